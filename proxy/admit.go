@@ -7,7 +7,6 @@ import (
 
 	"github.com/valyala/fasthttp"
 
-	"github.com/queengate/queengate/internal/httpkit"
 	"github.com/queengate/queengate/internal/tracing"
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/proxy/auth"
@@ -18,8 +17,8 @@ import (
 // judge decides everything that can be decided on a request's head, in the order of the package comment, and leaves
 // the verdict in the exchange.
 func (g *Gateway) judge(ctx *fasthttp.RequestCtx, c *clientConn) {
-	now := time.Now()
-	c.ex = exchange{judged: true, start: now, id: httpkit.RequestIDAt(now)}
+	c.beginExchange()
+	c.ex.judged = true
 	c.ex.refusal = g.judgeHead(&ctx.Request.Header, c)
 }
 
@@ -29,7 +28,14 @@ func (g *Gateway) judgeHead(rh *fasthttp.RequestHeader, c *clientConn) *wire.Err
 	if ex.head, e = g.headWalls.scanHead(rh.RawHeaders(), rh.IsHTTP11()); e != nil {
 		return e
 	}
+	if e = trustedProxies(g.cfg.TrustedProxies).applyForwarded(rh, ex); e != nil {
+		return e
+	}
 	e = g.classify(rh, ex)
+	if ex.mount != nil {
+		ex.method, ex.load = string(rh.Method()), &g.mountLoad
+		return g.judgeBody(rh, ex)
+	}
 	if g.tracer != nil {
 		ex.span = g.tracer.Serve(ex.route.Name(), ex.start, ex.head.traceparent, false)
 	}

@@ -136,8 +136,11 @@ type bodyLimit struct {
 	planned bool // the plan's; otherwise the gateway's own
 }
 
-// bodyLimit returns the cap of the body of a route for a cluster.
+// bodyLimit returns the cap of the body of a route for a cluster. Without a route it is that of a mount.
 func (g *Gateway) bodyLimit(route *wire.Route, cluster *plans.Cluster) bodyLimit {
+	if route == nil {
+		return bodyLimit{bytes: maxMountBody}
+	}
 	if !usesBody(route.Op) {
 		return bodyLimit{bytes: maxIgnoredBody}
 	}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"net/netip"
 	"runtime/debug"
 	"slices"
 	"strings"
@@ -20,6 +21,8 @@ type Config struct {
 	Domains []string
 	// SharedHosts are hosts that name no cluster: it comes from the credential. nil: localhost, 127.0.0.1 and ::1.
 	SharedHosts []string
+	// TrustedProxies are the load balancers whose X-Forwarded-For and X-Forwarded-Proto headers are used.
+	TrustedProxies []netip.Prefix
 
 	MaxHeadBytes    int // request line and headers together; the read buffer of a connection. Default 8 KiB
 	MaxHeaders      int // default 100

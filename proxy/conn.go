@@ -41,9 +41,10 @@ const (
 // Close may be called by any goroutine, everything else belongs to the one that serves the connection.
 type clientConn struct {
 	net.Conn
-	gateway *Gateway
-	addr    netip.Addr
-	load    *clusterLoad // of the first cluster that was served here, which the connection counts for
+	gateway  *Gateway
+	addr     netip.Addr
+	addrText string
+	load     *clusterLoad // of the first cluster that was served here, which the connection counts for
 
 	ex exchange
 

@@ -1,6 +1,9 @@
 package proxy
 
 import (
+	"crypto/tls"
+	"net/netip"
+	"strconv"
 	"time"
 
 	"github.com/valyala/fasthttp"
@@ -34,6 +37,12 @@ type exchange struct {
 	subject string // of the principal
 	span    tracing.Span
 
+	client     netip.Addr // behind any trusted proxies
+	clientText string     // client, for the log
+	https      bool       // the client uses TLS, to the gateway or to a trusted proxy
+	mount      *Mount     // serves the request instead of a route
+	method     string     // of a request to a mount
+
 	principal auth.Principal
 	report    quota.Report
 	refusal   *wire.Error // what the head is refused with
@@ -44,6 +53,13 @@ type exchange struct {
 	slotted bool // it holds a slot
 	bytesIn int
 	cause   error // behind a 5xx or a degraded answer, for the log
+}
+
+// beginExchange resets the connection's exchange for a new request.
+func (c *clientConn) beginExchange() {
+	now := time.Now()
+	_, https := c.Conn.(*tls.Conn)
+	c.ex = exchange{start: now, id: httpkit.RequestIDAt(now), client: c.addr, clientText: c.addrText, https: https}
 }
 
 // pops reports whether the request is a pop.
@@ -72,10 +88,15 @@ func (g *Gateway) refund(ex *exchange) {
 // answer is complete or, for a streamed one, when its last byte was passed on.
 func (g *Gateway) finish(ex *exchange, status int, code wire.Code, limit string, bytesOut int) {
 	now := time.Now()
-	g.metrics.observe(ex.route, status, code, now.Sub(ex.start))
 	a := httpkit.Access{
 		RequestID: ex.id, Status: status, Code: string(code), Limit: limit, At: now, Duration: now.Sub(ex.start),
-		BytesIn: ex.bytesIn, BytesOut: bytesOut, Principal: ex.subject, Err: ex.cause,
+		BytesIn: ex.bytesIn, BytesOut: bytesOut, Principal: ex.subject, Client: ex.clientText, Err: ex.cause,
+	}
+	if ex.mount != nil {
+		a.Method, a.Route = ex.method, ex.mount.Prefix
+		g.metrics.requests.WithLabelValues(a.Route, strconv.Itoa(status), string(code)).Inc()
+	} else {
+		g.metrics.observe(ex.route, status, code, a.Duration)
 	}
 	if ex.report.Shadowed {
 		a.Shadow = ex.report.Name

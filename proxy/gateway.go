@@ -80,6 +80,8 @@ type Gateway struct {
 	drainOnce    sync.Once
 
 	listeners []*clientListener // before Run
+	mounts    []Mount           // before Run
+	mountLoad clusterLoad       // all mounts together get one cluster's share of the body budget
 }
 
 // New returns a Gateway that listens nowhere yet. It does no I/O and starts nothing, and registers

@@ -51,7 +51,7 @@ func (l *clientListener) Accept() (net.Conn, error) {
 			_ = c.Close()
 			continue
 		}
-		cc := &clientConn{Conn: c, gateway: l.gateway, addr: addr, first: httpkit.NewFirstRead(c)}
+		cc := &clientConn{Conn: c, gateway: l.gateway, addr: addr, addrText: addr.String(), first: httpkit.NewFirstRead(c)}
 		l.gateway.walls.keep(cc)
 		return &httpkit.HoldbackConn{Conn: cc}, nil
 	}
@@ -74,6 +74,7 @@ func addressOf(c net.Conn) netip.Addr {
 // connWalls counts open connections, in all and per address. Safe for concurrent use.
 type connWalls struct {
 	max, maxAddress int
+	proxies         trustedProxies // exempt: their connections carry many clients
 	open            atomic.Int64
 
 	// mu guards perAddress and conns.
@@ -83,7 +84,10 @@ type connWalls struct {
 }
 
 func newConnWalls(c *Config) *connWalls {
-	return &connWalls{max: c.MaxConns, maxAddress: c.MaxAddressConns, perAddress: map[netip.Addr]int{}, conns: map[*clientConn]struct{}{}}
+	return &connWalls{
+		max: c.MaxConns, maxAddress: c.MaxAddressConns, proxies: c.TrustedProxies,
+		perAddress: map[netip.Addr]int{}, conns: map[*clientConn]struct{}{},
+	}
 }
 
 // wallKey is what connections are counted under: an IPv6 customer owns a whole /64.
@@ -99,7 +103,7 @@ func wallKey(a netip.Addr) netip.Addr {
 }
 
 func (w *connWalls) counted(a netip.Addr) bool {
-	return w.maxAddress >= 0 && a.IsValid() && !a.IsLoopback()
+	return w.maxAddress >= 0 && a.IsValid() && !a.IsLoopback() && !w.proxies.contains(a)
 }
 
 // enter counts a new connection, or reports that a wall is reached.

@@ -67,7 +67,7 @@ func (g *Gateway) catchUp(at time.Time) bool {
 // prompt: it must not wait.
 func (g *Gateway) authenticate(c *clientConn, ex *exchange, snap *plans.Snapshot, prompt bool) *wire.Error {
 	ex.place = g.locate(ex, snap)
-	r := auth.Request{Authorization: ex.head.authorization, Remote: c.addr, Now: ex.start, Prompt: prompt}
+	r := auth.Request{Authorization: ex.head.authorization, Remote: c.ex.client, Now: ex.start, Prompt: prompt}
 	if at := ex.place.cluster; at != nil {
 		r.Tenant = at.TenantID
 	}

@@ -119,6 +119,10 @@ func (g *Gateway) serve(ctx *fasthttp.RequestCtx, c *clientConn) {
 		g.refuse(ctx, c, e)
 		return
 	}
+	if ex.mount != nil {
+		g.serveMount(ctx, c)
+		return
+	}
 	if answersItself(ex.route) {
 		g.openAPI(ctx, c)
 		return
@@ -191,7 +195,7 @@ func (g *Gateway) unreadable(ctx *fasthttp.RequestCtx, err error) {
 	}
 	e := httpkit.HeadError(err)
 	if !c.ex.judged {
-		c.ex = exchange{start: time.Now(), id: httpkit.NewRequestID()}
+		c.beginExchange()
 		if isTimeout(err) {
 			e.Detail = "the request head arrives too slowly"
 		}

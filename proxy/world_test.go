@@ -86,6 +86,7 @@ type options struct {
 	foreign *auth.ForeignConfig
 	fleet   *quota.FleetOptions
 	tracer  *tracing.Tracer
+	mounts  []Mount
 	log     io.Writer // instead of the test's
 }
 
@@ -148,6 +149,9 @@ func setup(t testing.TB, o options) *world {
 	var server *tls.Config
 	server, w.clientTLS = selfSigned(t)
 	w.plain, w.secure = plain.Addr().String(), secure.Addr().String()
+	for _, m := range o.mounts {
+		w.gateway.Mount(m)
+	}
 	w.gateway.Listen(plain)
 	w.gateway.ListenTLS(secure, server)
 	ctx, stop := context.WithCancel(context.Background())

@@ -28,6 +28,7 @@ type Access struct {
 	BytesIn   int    // of the body
 	BytesOut  int    // of the body
 	Principal string // public id of the key, or the user
+	Client    string // IP address
 	Err       error  // the cause behind a 5xx or a degraded answer, never shown to the caller
 	TraceID   string // of a trace that is sampled, with the span of this process in it
 	SpanID    string
@@ -91,6 +92,7 @@ func tell[T form[T]](a *Access, to T) {
 	to.Int("bytes_in", a.BytesIn)
 	to.Int("bytes_out", a.BytesOut)
 	text("principal", a.Principal)
+	text("client", a.Client)
 	text("trace_id", a.TraceID)
 	text("span_id", a.SpanID)
 	if a.Err != nil {

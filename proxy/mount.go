@@ -1,0 +1,135 @@
+package proxy
+
+import (
+	"bytes"
+	"context"
+	"io"
+	"net/http"
+	"net/netip"
+	"net/url"
+	"strings"
+
+	"github.com/valyala/fasthttp"
+
+	"github.com/queengate/queengate/internal/httpkit"
+	"github.com/queengate/queengate/wire"
+)
+
+// maxMountBody is the largest request body that a mounted handler receives.
+const maxMountBody = 1 << 20
+
+// Mount is a handler that shares the gateway's listeners, such as the admin API or the dashboard. Connection, header and
+// body limits apply to it. Credentials and plans do not: the handler authenticates its callers itself.
+//
+// In the request, RemoteAddr and URL.Scheme describe the client rather than a trusted proxy, and the X-Queen-Request-Id
+// header holds the request id. The body, at most 1 MiB, has been read. The response is buffered.
+type Mount struct {
+	// Prefix selects a path and everything below it; a trailing slash is ignored. "/" selects only the root.
+	Prefix          string
+	Handler         http.Handler
+	SharedHostsOnly bool // other hosts answer 404
+}
+
+// Mount adds a handler. The first matching one wins. Call it before Run, not concurrently.
+func (g *Gateway) Mount(m Mount) { g.mounts = append(g.mounts, m) }
+
+func (m *Mount) matches(path []byte) bool {
+	p := strings.TrimSuffix(m.Prefix, "/")
+	if p == "" {
+		return string(path) == "/"
+	}
+	return len(path) >= len(p) && string(path[:len(p)]) == p && (len(path) == len(p) || path[len(p)] == '/')
+}
+
+// findMount returns the mount that serves a path on a host, or nil.
+func (g *Gateway) findMount(host, path []byte) *Mount {
+	for i := range g.mounts {
+		m := &g.mounts[i]
+		if !m.matches(path) {
+			continue
+		}
+		if name, ok := appendHost(nil, host); ok && (!m.SharedHostsOnly || g.isShared(name)) {
+			return m
+		}
+	}
+	return nil
+}
+
+func (g *Gateway) serveMount(ctx *fasthttp.RequestCtx, c *clientConn) {
+	ex := &c.ex
+	body, e := g.readBody(ctx, c)
+	if e != nil {
+		g.refuse(ctx, c, e)
+		return
+	}
+	defer body.release()
+	r, e := standardRequest(&ctx.Request.Header, ex, body)
+	if e != nil {
+		g.refuse(ctx, c, e)
+		return
+	}
+	deadline, cancel := context.WithTimeout(context.Background(), g.cfg.UpstreamTime)
+	defer cancel()
+	w := &mountWriter{response: &ctx.Response, header: http.Header{}}
+	ex.mount.Handler.ServeHTTP(w, r.WithContext(deadline))
+	w.WriteHeader(http.StatusOK)
+	httpkit.SetRequestID(&ctx.Response.Header, ex.id)
+	g.finish(ex, ctx.Response.StatusCode(), "", "", len(ctx.Response.Body()))
+}
+
+// standardRequest converts a request for net/http. Unlike fasthttpadaptor it copies every string, so handlers may keep them.
+func standardRequest(h *fasthttp.RequestHeader, ex *exchange, body *bodyBuffer) (*http.Request, *wire.Error) {
+	r := &http.Request{
+		Method: ex.method, RequestURI: string(h.RequestURI()), Proto: string(h.Protocol()), Host: string(ex.head.host),
+		Header: http.Header{}, Body: http.NoBody, RemoteAddr: netip.AddrPortFrom(ex.client, 0).String(),
+	}
+	r.ProtoMajor, r.ProtoMinor, _ = http.ParseHTTPVersion(r.Proto)
+	var err error
+	if r.URL, err = url.ParseRequestURI(r.RequestURI); err != nil {
+		return nil, malformed("the request target is malformed")
+	}
+	r.URL.Scheme = "http"
+	if ex.https {
+		r.URL.Scheme = "https"
+	}
+	for key, value := range h.All() {
+		switch name := string(key); name {
+		case "Host", "Expect", "Content-Length", "Content-Encoding", "Transfer-Encoding": // already applied
+		default:
+			r.Header.Add(name, string(value))
+		}
+	}
+	r.Header.Set(wire.HeaderRequestID, ex.id)
+	if body != nil && len(body.b) > 0 {
+		r.Body, r.ContentLength = io.NopCloser(bytes.NewReader(body.b)), int64(len(body.b))
+	}
+	return r, nil
+}
+
+// mountWriter is an http.ResponseWriter that fills a fasthttp response.
+type mountWriter struct {
+	response *fasthttp.Response
+	header   http.Header
+	started  bool
+}
+
+func (w *mountWriter) Header() http.Header { return w.header }
+
+func (w *mountWriter) WriteHeader(status int) {
+	if w.started {
+		return
+	}
+	w.started = true
+	w.response.SetStatusCode(status)
+	for name, values := range w.header {
+		for _, v := range values {
+			w.response.Header.Add(name, v)
+		}
+	}
+}
+
+func (w *mountWriter) Write(p []byte) (int, error) {
+	w.WriteHeader(http.StatusOK)
+	w.response.AppendBody(p)
+	return len(p), nil
+}
