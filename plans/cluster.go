@@ -52,6 +52,7 @@ type Cluster struct {
 	Status       Status
 	Limits       Limits
 	Features     map[string]bool
+	CORSOrigins  []string // browser origins that may call it; "*" is any
 }
 
 // Scope is what an API key may do.

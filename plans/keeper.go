@@ -71,6 +71,9 @@ func (k *keeper) open(maxAge time.Duration, now time.Time) (*document, *catalogu
 	if err := d.check(k.Origin, maxAge, now); err != nil {
 		return nil, nil, err
 	}
+	if err := d.Rows.upgrade(); err != nil {
+		return nil, nil, err
+	}
 	c, err := restore(d.Rows)
 	if err != nil {
 		return nil, nil, err

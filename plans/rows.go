@@ -15,8 +15,8 @@ import (
 
 // rawRows are rows of the catalogue as the database sent them: by the statement that reads them whole, and by the key
 // by which the change log names them. The last-known-good file holds them, and a start reads them by the same
-// functions as those of the database: a column or a table that is added comes along by itself, a statement that
-// changed makes the file one of another version, and what fails closed there fails closed here.
+// functions as those of the database: what fails closed there fails closed here. See upgrade for how a statement
+// may change between releases.
 type rawRows map[string]map[string][]byte
 
 // reading is what one look at the catalogue asks for, in order.
@@ -231,6 +231,9 @@ func (k *keptRow) Scan(dest ...any) error {
 		k.plans = make([]plan, len(dest))
 	}
 	for i, c := range k.columns {
+		if c.oid == absentColumn {
+			continue
+		}
 		p := &k.plans[i]
 		if p.ScanPlan == nil || p.oid != c.oid || p.format != c.format {
 			*p = plan{k.types.PlanScan(c.oid, c.format, dest[i]), c.oid, c.format}

@@ -40,6 +40,7 @@ type clusterRow struct {
 	brokerTenant uuid.UUID
 	cell         string
 	spread       int
+	corsOrigins  []string
 	plan         string
 	status       Status
 	overrides    Overrides
@@ -110,7 +111,7 @@ const (
 	max_retained_bytes, max_retention_seconds, monthly_msgs_quota, unbounded_retention, monthly_basis, features, modes
 	FROM queengate.plans`
 	sqlClusters = `SELECT id, slug, tenant_id, broker_tenant_uuid, cell, spread, plan_code, status, overrides,
-	unbounded_retention, monthly_basis, modes
+	unbounded_retention, monthly_basis, modes, cors_origins
 	FROM queengate.clusters`
 	sqlOperators = `SELECT id FROM (SELECT id FROM queengate.users WHERE is_operator) AS operators`
 	sqlRoles     = `SELECT user_id, cluster_id, role FROM queengate.cluster_roles`
@@ -232,7 +233,7 @@ func (c *catalogue) scanCluster(rows pgx.Rows) error {
 	var overrides, modes []byte
 	var unbounded, basis *string
 	err := rows.Scan(&id, &r.slug, &r.tenant, &r.brokerTenant, &r.cell, &r.spread, &r.plan, &status, &overrides,
-		&unbounded, &basis, &modes)
+		&unbounded, &basis, &modes, &r.corsOrigins)
 	if err != nil {
 		return err
 	}
