@@ -1,0 +1,71 @@
+package wire
+
+import "time"
+
+// Cell is a pool of brokers on one database.
+type Cell struct {
+	Slug          string    `json:"slug"`
+	BaseURL       string    `json:"base_url"`
+	Class         string    `json:"class"`
+	Region        string    `json:"region,omitzero"`
+	Status        string    `json:"status"`
+	Capacity      float64   `json:"capacity_msgs_per_sec"`
+	CommittedRate float64   `json:"committed_msgs_per_sec" etag:"-" doc:"Sum of its clusters' message rates."`
+	Clusters      int       `json:"clusters" etag:"-"`
+	CreatedAt     time.Time `json:"created_at"`
+}
+
+// CellCreate registers a cell. BaseURL is required.
+type CellCreate struct {
+	Slug string `json:"slug" format:"slug"`
+	CellPatch
+}
+
+// CellPatch changes the fields of a cell that are set.
+type CellPatch struct {
+	BaseURL  *string  `json:"base_url,omitzero" doc:"Broker addresses, [dns+]http://host:port, separated by commas. Required for a new cell."`
+	Class    *string  `json:"class,omitzero" enum:"shared,dedicated"`
+	Region   *string  `json:"region,omitzero" doc:"A slug; empty clears it."`
+	Status   *string  `json:"status,omitzero" enum:"active,draining,dead"`
+	Capacity *float64 `json:"capacity_msgs_per_sec,omitzero" minimum:"1" maximum:"1000000000" doc:"Weighs the cell in placement. Default: 10000."`
+}
+
+// BrokerAddress adds an address to a cell's base_url.
+type BrokerAddress struct {
+	URL string `json:"url"`
+}
+
+// BrokerHealth is a broker as the responding gateway sees it.
+type BrokerHealth struct {
+	Address      string `json:"address"`
+	State        string `json:"state" enum:"ready,database_down,draining,ejected,key_rejected,down"`
+	Ejections    int64  `json:"ejections"`
+	SpoolPending *int64 `json:"spool_pending" doc:"Messages waiting in the spool. Null if the broker did not respond."`
+	SpoolFailed  *int64 `json:"spool_failed"`
+	Error        string `json:"error,omitzero"`
+}
+
+// CellMaintenance holds a cell's maintenance switches. A request leaves absent ones unchanged.
+type CellMaintenance struct {
+	Push *bool `json:"push,omitzero" doc:"True keeps pushes away from the database."`
+	Pop  *bool `json:"pop,omitzero" doc:"True stops deliveries."`
+}
+
+// GatewayStatus describes the installation as the responding gateway sees it.
+type GatewayStatus struct {
+	Gateway   string      `json:"gateway" doc:"Host name."`
+	Version   string      `json:"version"`
+	StartedAt time.Time   `json:"started_at"`
+	SyncedAt  time.Time   `json:"synced_at" doc:"When plans and keys were last read from the control database."`
+	Redis     RedisStatus `json:"redis"`
+	Tenants   int         `json:"tenants"`
+	Clusters  int         `json:"clusters"`
+	Cells     int         `json:"cells"`
+}
+
+// RedisStatus says whether gateways share their limits through Redis.
+type RedisStatus struct {
+	State    string   `json:"state" enum:"not_configured,connected,degraded"`
+	Gateways int      `json:"gateways"`
+	Degraded []string `json:"degraded_gateways" doc:"Gateways that cannot reach Redis."`
+}

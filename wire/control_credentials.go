@@ -1,0 +1,111 @@
+package wire
+
+import (
+	"time"
+
+	"github.com/google/uuid"
+)
+
+// APIKey is a credential for the queues of one cluster.
+type APIKey struct {
+	ID           uuid.UUID  `json:"id"`
+	Key          string     `json:"key,omitzero" etag:"-" doc:"The secret. Returned only when the key is created."`
+	PublicID     string     `json:"public_id"`
+	Name         string     `json:"name"`
+	Status       string     `json:"status" enum:"active,pending,expired,revoked"`
+	Scopes       []string   `json:"scopes"`
+	AllowedCIDRs []string   `json:"allowed_cidrs"`
+	Limits       Limits     `json:"limits"`
+	RotatedFrom  uuid.UUID  `json:"rotated_from,omitzero"`
+	NotBefore    *time.Time `json:"not_before"`
+	ExpiresAt    *time.Time `json:"expires_at"`
+	RevokedAt    *time.Time `json:"revoked_at"`
+	LastUsedAt   *time.Time `json:"last_used_at" etag:"-"`
+	CreatedAt    time.Time  `json:"created_at"`
+}
+
+// APIKeyCreate creates an API key.
+type APIKeyCreate struct {
+	Name         string     `json:"name" format:"label"`
+	Scopes       []string   `json:"scopes" minItems:"1" enum:"produce,consume,admin,read,read:payload"`
+	NotBefore    *time.Time `json:"not_before,omitzero"`
+	ExpiresAt    *time.Time `json:"expires_at,omitzero"`
+	AllowedCIDRs []string   `json:"allowed_cidrs,omitzero" maxItems:"64" doc:"Networks or addresses. Empty allows all."`
+	Limits       Limits     `json:"limits,omitzero" doc:"max_req_per_sec, req_burst, max_msgs_per_sec and msgs_burst."`
+}
+
+// APIKeyPatch changes a key's own limits.
+type APIKeyPatch struct {
+	Limits Limits `json:"limits" doc:"Merged by name; null lifts a limit."`
+}
+
+// APIKeyRotate replaces a key with one that has the same rights and a new secret.
+type APIKeyRotate struct {
+	OverlapSeconds *int64     `json:"overlap_s,omitzero" minimum:"0" maximum:"7776000" doc:"How long the old key stays valid. Default: one day."`
+	ExpiresAt      *time.Time `json:"expires_at,omitzero" doc:"Default: the same lifetime as the old key."`
+}
+
+// OperatorKey is a credential for the admin API.
+type OperatorKey struct {
+	ID        uuid.UUID  `json:"id"`
+	Key       string     `json:"key,omitzero" etag:"-" doc:"The secret. Returned only when the key is created."`
+	PublicID  string     `json:"public_id"`
+	Name      string     `json:"name"`
+	Status    string     `json:"status" enum:"active,expired,revoked"`
+	Scopes    []string   `json:"scopes"`
+	ExpiresAt *time.Time `json:"expires_at"`
+	RevokedAt *time.Time `json:"revoked_at"`
+	CreatedAt time.Time  `json:"created_at"`
+}
+
+// OperatorKeyCreate creates an operator key.
+type OperatorKeyCreate struct {
+	Name      string     `json:"name" format:"label"`
+	Scopes    []string   `json:"scopes" minItems:"1" enum:"plans,tenants,clusters,cells,users,audit,usage"`
+	ExpiresAt *time.Time `json:"expires_at,omitzero"`
+}
+
+// Issuer is an identity provider whose tokens a tenant's clusters accept.
+type Issuer struct {
+	ID   uuid.UUID `json:"id"`
+	Name string    `json:"name"`
+	IssuerConfig
+	CreatedAt time.Time `json:"created_at"`
+}
+
+// IssuerConfig creates or replaces an issuer.
+type IssuerConfig struct {
+	Issuer     string      `json:"issuer" doc:"The iss claim, a URL."`
+	Audience   string      `json:"audience" minLength:"1" maxLength:"512"`
+	JWKSURL    string      `json:"jwks_url,omitzero" doc:"Default: from the issuer's discovery document."`
+	Algorithms []string    `json:"algorithms,omitzero" minItems:"1" enum:"RS256,ES256,EdDSA"`
+	Rules      []ClaimRule `json:"rules" maxItems:"64"`
+	Active     *bool       `json:"active,omitzero" doc:"Default: unchanged, or true for a new issuer."`
+}
+
+// IssuerPatch enables or disables an issuer.
+type IssuerPatch struct {
+	Active bool `json:"active"`
+}
+
+// ClaimRule grants roles or scopes to tokens whose claim has a value.
+type ClaimRule struct {
+	Claim    any      `json:"claim" doc:"A claim name, or a list of names that leads into nested objects."`
+	Value    string   `json:"value"`
+	Roles    []string `json:"roles,omitzero" enum:"admin,producer,consumer,viewer"`
+	Scopes   []string `json:"scopes,omitzero" enum:"produce,consume,admin,read,read:payload"`
+	Clusters []string `json:"clusters,omitzero" doc:"Slugs. Default: all clusters of the tenant."`
+}
+
+// TokenRevocation revokes one token by JTI, the tokens issued so far to Subject, or, with neither, all tokens issued so far.
+type TokenRevocation struct {
+	Subject   *string    `json:"subject,omitzero" minLength:"1" maxLength:"512"`
+	JTI       *string    `json:"jti,omitzero" minLength:"1"`
+	ExpiresAt *time.Time `json:"expires_at,omitzero" doc:"When the token expires. Required with jti."`
+}
+
+// SessionRevocation revokes a token that Queengate signed, and the tokens that name it as their session.
+type SessionRevocation struct {
+	JTI       string    `json:"jti" minLength:"1" maxLength:"255"`
+	ExpiresAt time.Time `json:"expires_at"`
+}
