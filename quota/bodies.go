@@ -69,7 +69,7 @@ func (d *decision) refuseBody() *wire.Error {
 		d.ask.Messages = 1
 		wait = max(wait, d.promise(limitKeyMessages), d.promise(limitMessages))
 	}
-	d.countedIn.add(limitRefusals, plans.Enforce, over)
+	d.count(limitRefusals, plans.Enforce, over)
 	e := wire.Errorf(wire.RateLimited, "too many requests of the cluster were refused after their body had been read")
 	e.RetryAfter, e.Close = wait, true
 	e.Limit = &wire.Limit{

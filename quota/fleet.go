@@ -83,7 +83,7 @@ var (
 	dutyText   string
 	dutyScript = newScript(dutyText)
 
-	scripts = []*script{decideScript, namesScript, slotsScript, beatScript, measuredScript, monthScript, dutyScript}
+	scripts = []*script{decideScript, namesScript, slotsScript, beatScript, measuredScript, monthScript, dutyScript, refusalsScript}
 )
 
 // layout is the version of the keys and values in Redis. Gateways of two versions do not share.
@@ -190,7 +190,7 @@ type keys struct {
 	requests, messages, delivery string
 	slots, ours                  string
 	names, queues, partition     string
-	storage, months              string
+	storage, months, refusals    string
 	key                          string // of its buckets, with its id to come
 	lane                         byte
 }
@@ -200,7 +200,7 @@ func (f *fleet) keysOf(id uuid.UUID) keys {
 	return keys{
 		requests: stem + "b:req", messages: stem + "b:msgs", delivery: stem + "b:dlv", key: stem + "b:",
 		slots: stem + "p", ours: stem + "p:" + f.name, names: stem + "n", queues: stem + "q", partition: stem + "q:",
-		storage: stem + "s", months: stem + "m:", lane: id[14],
+		storage: stem + "s", months: stem + "m:", refusals: stem + "r", lane: id[14],
 	}
 }
 
@@ -351,6 +351,7 @@ func (f *fleet) run(ctx context.Context) error {
 			f.tend(now)
 			if f.beats.due(now, f.asking()) {
 				f.beat(now)
+				f.flushRefusals()
 			}
 		}
 	}
@@ -360,6 +361,7 @@ func (f *fleet) run(ctx context.Context) error {
 func (f *fleet) leave() error {
 	now := time.Now()
 	f.returnLeases(now, true)
+	f.flushRefusals()
 	f.pipe.drains.Wait()
 	ctx, cancel := context.WithTimeout(context.Background(), f.pipe.budget)
 	defer cancel()

@@ -204,7 +204,11 @@ func (g *Gate) BodyRefusalAllowed(c *plans.Cluster, now time.Time) bool {
 }
 
 // BodyOver counts a refusal by the plan's cap on a body: whoever reads it enforces that.
-func (g *Gate) BodyOver(c *plans.Cluster) { g.shard(c.ID).tally.add(limitBody, plans.Enforce, over) }
+func (g *Gate) BodyOver(c *plans.Cluster) {
+	s := g.shard(c.ID)
+	s.tally.add(limitBody, plans.Enforce, over)
+	s.refusals.add(c.ID, limitBody, plans.Enforce, g.clock())
+}
 
 // BodyRefused charges the refusal budget for a refusal that the caller made while or after it read a body (too large,
 // too slow, unparseable). Refusals of Admit are charged by Admit.

@@ -95,13 +95,13 @@ type decision struct {
 	t     int64 // now on the gate's clock
 	names survey
 
-	told      *told // what the fleet's Redis has decided of it; nil when it was not asked
-	surveyed  bool
-	nearest   *rule            // the rule with the least share left
-	share     float64          // of nearest; below zero when it would have refused, in shadow mode
-	overs     [limitCount]bool // the rules that would have
-	scratch   []hold           // memory for surveys
-	countedIn *tally
+	told     *told // what the fleet's Redis has decided of it; nil when it was not asked
+	surveyed bool
+	nearest  *rule            // the rule with the least share left
+	share    float64          // of nearest; below zero when it would have refused, in shadow mode
+	overs    [limitCount]bool // the rules that would have
+	scratch  []hold           // memory for surveys
+	shard    *shard           // where decisions are counted
 }
 
 // scratchHolds bounds the memory that an account keeps for surveys.
@@ -140,7 +140,7 @@ func (d *decision) run(rules []rule) *wire.Error {
 		}
 		mode := d.acc.modes[r.limit]
 		if s == over && mode == plans.Enforce {
-			d.countedIn.add(r.limit, mode, over)
+			d.count(r.limit, mode, over)
 			d.nearest = r
 			return r.refuse(d)
 		}
@@ -149,13 +149,21 @@ func (d *decision) run(rules []rule) *wire.Error {
 			d.overs[r.limit] = true
 		}
 		if !d.head {
-			d.countedIn.add(r.limit, mode, s) // once per request
+			d.count(r.limit, mode, s) // once per request
 		}
 		if share < d.share {
 			d.nearest, d.share = r, share
 		}
 	}
 	return nil
+}
+
+// count records how the request stands with one limit.
+func (d *decision) count(l limit, mode plans.Mode, s standing) {
+	d.shard.tally.add(l, mode, s)
+	if s == over {
+		d.shard.refusals.add(d.c.ID, l, mode, d.now)
+	}
 }
 
 // report describes the nearest limit as it is now; the zero Report when the request touched none.

@@ -23,9 +23,10 @@ const (
 // shard is a part of the clusters. Its map is never changed, only replaced: requests find their ledger without a lock,
 // and a shard is small enough to be copied for a new cluster.
 type shard struct {
-	mu      sync.Mutex // held to replace ledgers
-	ledgers atomic.Pointer[map[uuid.UUID]*ledger]
-	tally   tally
+	mu       sync.Mutex // held to replace ledgers
+	ledgers  atomic.Pointer[map[uuid.UUID]*ledger]
+	tally    tally
+	refusals refusalLog
 }
 
 // all returns the ledgers as they are now; the map must not be changed.
@@ -52,7 +53,7 @@ func (s *shard) ledger(id uuid.UUID, seed maphash.Seed, given *ledger) *ledger {
 		return l
 	}
 	l := &ledger{acc: newAccount(seed)}
-	l.desk.countedIn = &s.tally
+	l.desk.shard = s
 	next := make(map[uuid.UUID]*ledger, len(now)+1)
 	maps.Copy(next, now)
 	next[id] = l
@@ -113,6 +114,7 @@ func (g *Gate) sweepUntil(ctx context.Context) {
 func (g *Gate) Sweep(now time.Time) (dropped int) {
 	t := g.at(now)
 	for i := range g.shards {
+		g.shards[i].refusals.sweep(now)
 		dropped += g.shards[i].drop(func(id uuid.UUID, l *ledger) bool { return l.sweep(now, t, id, &g.months) })
 	}
 	return dropped
@@ -140,6 +142,7 @@ func (g *Gate) Forget(id uuid.UUID) {
 	if g.fleet != nil {
 		g.fleet.forget(id)
 	}
+	g.shard(id).refusals.forget(id)
 	g.shard(id).drop(func(other uuid.UUID, l *ledger) bool {
 		if other != id {
 			return false

@@ -1,0 +1,140 @@
+package quota
+
+import (
+	"context"
+	"time"
+
+	"github.com/queengate/queengate/plans"
+)
+
+// statusTimeout bounds the Redis reads of Status.
+const statusTimeout = time.Second
+
+// Status is the live state of a cluster's limits.
+type Status struct {
+	Limits  []LimitStatus // every limit, set or not, in the order of evaluation
+	Partial bool          // other gateways' figures are missing, because they cannot be read from Redis
+}
+
+// LimitStatus is the live state of one limit.
+type LimitStatus struct {
+	Name string // a plans.Limit constant, "billing" (the cluster's status) or "refusals" (the budget for refused bodies)
+	Mode plans.Mode
+
+	// Bucket is the level of req, msgs or delivery. It is nil for other limits and for a rate that is unlimited or off.
+	Bucket *BucketLevel
+
+	// Used is the usage of queues, partitions (of the fullest queue), parked, storage or month. It is nil for other
+	// limits and when the usage is not tracked, as for a limit that is not set.
+	Used *int64
+
+	Refused  Refusals
+	Shadowed Refusals // passed in shadow mode, and would have been refused
+}
+
+// Status returns the levels and refusal counts of a cluster, for the whole fleet when Redis answers. It uses up none of
+// the plan. It may wait for Redis and, like EnsureSeeded, for the brokers and the control database.
+func (g *Gate) Status(ctx context.Context, c *plans.Cluster, now time.Time) Status {
+	unseeded := g.EnsureSeeded(ctx, c) != nil
+	view := fleetView{refusals: g.shard(c.ID).refusals.of(c.ID)}
+	status := Status{Limits: make([]LimitStatus, limitCount), Partial: g.FleetStatus().Problem != ""}
+	if g.fleet != nil && !g.fleet.look(ctx, c, &view, now) {
+		status.Partial = true
+	}
+	of := status.Limits
+	for i := range limitCount {
+		counts := view.refusals.by[i]
+		of[i] = LimitStatus{
+			Name: limitNames[i], Mode: c.Limits.Mode(limitNames[i]),
+			Refused: counts[plans.Enforce].public(), Shadowed: counts[plans.Shadow].public(),
+		}
+	}
+	levels := g.Snapshot(c, now)
+	of[limitRequests].Bucket, of[limitMessages].Bucket, of[limitDelivery].Bucket = levels.Requests, levels.Messages, levels.Delivery
+	used := func(i limit, most *int64, n int64) {
+		if most != nil && of[i].Mode != plans.Off && (n > 0 || !unseeded) {
+			of[i].Used = &n
+		}
+	}
+	if levels.Queues != nil {
+		used(limitQueues, c.Limits.MaxQueues, max(int64(*levels.Queues), view.queues))
+	}
+	if levels.FullestQueue != nil {
+		used(limitPartitions, c.Limits.MaxPartitionsPerQueue, max(int64(*levels.FullestQueue), view.partitions))
+	}
+	used(limitParked, c.Limits.MaxParkedPops, max(int64(levels.Parked), view.parked))
+	used(limitStorage, c.Limits.MaxRetainedBytes, levels.RetainedBytes)
+	used(limitMonth, c.Limits.MonthlyMessages, levels.MonthMessages)
+	return status
+}
+
+// fleetView holds the figures in Redis that an account does not mirror.
+type fleetView struct {
+	parked, queues, partitions int64
+	refusals                   refusalCounts
+}
+
+// look fills view and brings the cluster's account up to date with Redis. It reports whether Redis answered.
+func (f *fleet) look(ctx context.Context, c *plans.Cluster, view *fleetView, now time.Time) (ok bool) {
+	if view.parked, ok = f.refresh(c, now); !ok {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
+	defer cancel()
+	var err error
+	if view.refusals, err = f.refusals(ctx, c.ID); err != nil {
+		return false
+	}
+	return true
+}
+
+// refresh makes the account mirror Redis with a call that takes nothing, and returns the fleet's parked polls.
+func (f *fleet) refresh(c *plans.Cluster, now time.Time) (parked int64, ok bool) {
+	t := f.gate.at(now)
+	l := f.gate.open(c, t)
+	defer l.mu.Unlock()
+	s := f.join(l, c.ID, t)
+	if !s.mirrors {
+		return 0, false
+	}
+	x := &call{script: decideScript, done: make(chan struct{})}
+	e := f.express(l, s, &c.Limits, nil, t, now)
+	e.act, e.slot = actLook, f.newSlot() // the script counts slots only for a call that names one
+	e.fill(x, f, s)
+	f.pipe.send(s.keys.lane, x)
+	l.mu.Unlock()
+	f.pipe.await(s.keys.lane, x)
+	l.mu.Lock()
+	r, ok := e.read(x)
+	if !ok || !s.mirrors {
+		e.lost(l)
+		return 0, false
+	}
+	e.load(f, l, s, &r)
+	e.lend(s, &r, false)
+	e.restore(l)
+	return r.used, true
+}
+
+// FleetStatus says how this gateway shares limits with others.
+type FleetStatus struct {
+	Mode     string // "local", "exact" or "leased"
+	Redis    string // "none", "ok" or "unavailable"
+	Gateways int    // running, this one included
+	Problem  string // why limits are not shared as they should be, for operators; empty when they are
+}
+
+// FleetStatus does no I/O.
+func (g *Gate) FleetStatus() FleetStatus {
+	s := FleetStatus{Mode: "local", Redis: "none", Gateways: 1}
+	if f := g.fleet; f != nil {
+		s = FleetStatus{Mode: "exact", Redis: "ok", Gateways: int(f.seen.Load())}
+		if f.leases {
+			s.Mode = "leased"
+		}
+		if !f.asking() {
+			s.Redis, s.Problem = "unavailable", g.Standing()
+		}
+	}
+	return s
+}
