@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"time"
 )
 
 // Mode says what happens when a limit is exceeded.
@@ -52,6 +53,7 @@ type Limits struct {
 	MaxRetainedBytes      *int64 // raw payload bytes
 	MaxRetentionSeconds   *int64
 	MonthlyMessages       *int64
+	MaxDelayMillis        *int64          // how long a request may wait at the gateway for a rate; nil or zero: not at all
 	Unbounded             Unbounded       // of queues without retention, under MaxRetentionSeconds
 	Basis                 Basis           // of MonthlyMessages
 	Zone                  Zone            // of the tenant, whose calendar months count
@@ -60,6 +62,17 @@ type Limits struct {
 
 // Mode returns the mode of a limit.
 func (l *Limits) Mode(name string) Mode { return l.Modes[name] }
+
+// maxDelayMillis is the largest max_delay_ms that the database accepts. Queen's SDKs time out after 30 seconds.
+const maxDelayMillis = 25_000
+
+// MaxDelay returns how long a request may wait at the gateway for a rate; zero means that it is refused at once.
+func (l *Limits) MaxDelay() time.Duration {
+	if l.MaxDelayMillis == nil {
+		return 0
+	}
+	return time.Duration(min(*l.MaxDelayMillis, maxDelayMillis)) * time.Millisecond
+}
 
 // String returns the mode as it stands in the database, headers and metrics.
 func (m Mode) String() string {
@@ -99,6 +112,7 @@ var (
 		"max_retained_bytes":       func(l *Limits) **int64 { return &l.MaxRetainedBytes },
 		"max_retention_seconds":    func(l *Limits) **int64 { return &l.MaxRetentionSeconds },
 		"monthly_msgs_quota":       func(l *Limits) **int64 { return &l.MonthlyMessages },
+		"max_delay_ms":             func(l *Limits) **int64 { return &l.MaxDelayMillis },
 	}
 )
 
@@ -121,6 +135,9 @@ func (l *Limits) Validate() error {
 		if v := *field(l); v != nil && (*v < 0 || *v > maxAmount) {
 			errs = append(errs, fmt.Errorf("%s = %d: want 0..%g or none", name, *v, float64(maxAmount)))
 		}
+	}
+	if v := l.MaxDelayMillis; v != nil && *v > maxDelayMillis {
+		errs = append(errs, fmt.Errorf("max_delay_ms = %d: want 0..%d or none", *v, maxDelayMillis))
 	}
 	if positive(l.RequestsPerSecond) && below(l.RequestsBurst, 1) {
 		errs = append(errs, fmt.Errorf("req_burst = %g: want at least 1, or no request can pass", *l.RequestsBurst))

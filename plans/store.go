@@ -108,7 +108,7 @@ const (
 	sqlCells   = `SELECT slug, base_url, status FROM queengate.cells`
 	sqlPlans   = `SELECT code, name, cell_class, active, max_req_per_sec, req_burst, max_msgs_per_sec, msgs_burst,
 	max_delivery_per_sec, delivery_burst, max_queues, max_partitions_per_queue, max_parked_pops, max_payload_bytes, max_batch_items, max_body_bytes,
-	max_retained_bytes, max_retention_seconds, monthly_msgs_quota, unbounded_retention, monthly_basis, features, modes
+	max_retained_bytes, max_retention_seconds, monthly_msgs_quota, unbounded_retention, monthly_basis, features, modes, max_delay_ms
 	FROM queengate.plans`
 	sqlClusters = `SELECT id, slug, tenant_id, broker_tenant_uuid, cell, spread, plan_code, status, overrides,
 	unbounded_retention, monthly_basis, modes, cors_origins
@@ -211,7 +211,7 @@ func (c *catalogue) scanPlan(rows pgx.Rows) error {
 	err := rows.Scan(&p.Code, &p.Name, &p.CellClass, &p.Active, &l.RequestsPerSecond, &l.RequestsBurst,
 		&l.MessagesPerSecond, &l.MessagesBurst, &l.DeliveryPerSecond, &l.DeliveryBurst, &l.MaxQueues, &l.MaxPartitionsPerQueue, &l.MaxParkedPops,
 		&l.MaxPayloadBytes, &l.MaxBatchItems, &l.MaxBodyBytes, &l.MaxRetainedBytes, &l.MaxRetentionSeconds,
-		&l.MonthlyMessages, &unbounded, &basis, &features, &modes)
+		&l.MonthlyMessages, &unbounded, &basis, &features, &modes, &l.MaxDelayMillis)
 	if err != nil {
 		return err
 	}
