@@ -1,0 +1,130 @@
+package wire
+
+import "time"
+
+// LoginOptions tells a login page which methods to offer.
+type LoginOptions struct {
+	SSO               bool   `json:"sso"`
+	SSOName           string `json:"sso_name"`
+	Mail              bool   `json:"mail"` // invitations and password resets are sent by email
+	MinPasswordLength int    `json:"min_password_length"`
+}
+
+// Login is a password login. Code is needed only if the account uses TOTP.
+type Login struct {
+	Email    string `json:"email"`
+	Password string `json:"password"`
+	Code     string `json:"code,omitempty"`
+}
+
+// Me describes the user of a session.
+type Me struct {
+	UserID           string      `json:"user_id"`
+	Email            string      `json:"email"`
+	Name             string      `json:"name"`
+	TenantSlug       *string     `json:"tenant_slug"` // null for an operator outside any tenant
+	IsOperator       bool        `json:"is_operator"`
+	HasLocalPassword bool        `json:"has_local_password"`
+	TOTPEnabled      bool        `json:"totp_enabled"`
+	ExpiresAt        time.Time   `json:"expires_at"`
+	Clusters         []MeCluster `json:"clusters"` // the first 1,000 by slug; an operator is admin of every cluster
+	MoreClusters     bool        `json:"more_clusters"`
+	ActingCluster    *MeCluster  `json:"acting_cluster,omitempty"` // named by X-Queen-Act-Cluster, if the user has a role there
+	ActClusterHeader string      `json:"act_cluster_header"`
+}
+
+// MeCluster is a cluster on which the user has a role.
+type MeCluster struct {
+	ID         string   `json:"id"`
+	Slug       string   `json:"slug"`
+	Role       string   `json:"role"` // the first of Roles
+	Roles      []string `json:"roles"`
+	TenantID   string   `json:"tenant_id"`
+	TenantSlug string   `json:"tenant_slug"`
+	Status     string   `json:"status"`
+	CellSlug   string   `json:"cell_slug"`
+}
+
+// SessionToken is a short-lived bearer token for the queue routes. It is revoked with its session.
+type SessionToken struct {
+	Token     string `json:"token"`
+	ExpiresIn int    `json:"expires_in"` // seconds
+}
+
+// Session is one login of a user.
+type Session struct {
+	ID        string    `json:"id"`
+	Method    string    `json:"method" enum:"password,sso"`
+	Address   string    `json:"address"`
+	UserAgent string    `json:"user_agent"`
+	CreatedAt time.Time `json:"created_at"`
+	ExpiresAt time.Time `json:"expires_at"`
+	Current   bool      `json:"current"`
+}
+
+// PasswordChange replaces the password of the logged-in user.
+type PasswordChange struct {
+	CurrentPassword string `json:"current_password"`
+	NewPassword     string `json:"new_password"`
+}
+
+// EmailAddress names an account.
+type EmailAddress struct {
+	Email string `json:"email" format:"email"`
+}
+
+// LinkToken is the fragment of an invitation or password reset link.
+type LinkToken struct {
+	Token string `json:"token"`
+}
+
+// LinkInfo describes a link that can still be used. The tenant, cluster and role are set for an invitation.
+type LinkInfo struct {
+	Kind        string    `json:"kind" enum:"invite,reset"`
+	Email       string    `json:"email"`
+	TenantName  string    `json:"tenant_name,omitempty"`
+	ClusterSlug string    `json:"cluster_slug,omitempty"`
+	Role        string    `json:"role,omitempty"`
+	ExpiresAt   time.Time `json:"expires_at"`
+}
+
+// InviteAccept creates the account of an invited user.
+type InviteAccept struct {
+	Token    string `json:"token"`
+	Password string `json:"password"`
+	Name     string `json:"name,omitempty"`
+}
+
+// PasswordReset sets a password with a reset link.
+type PasswordReset struct {
+	Token    string `json:"token"`
+	Password string `json:"password"`
+}
+
+// TOTPSetup starts TOTP enrollment.
+type TOTPSetup struct {
+	Password string `json:"password"`
+}
+
+// TOTPSecret is the secret for an authenticator app, in three forms.
+type TOTPSecret struct {
+	Secret string `json:"secret"`  // base32
+	URI    string `json:"uri"`     // otpauth:
+	QRCode string `json:"qr_code"` // a PNG as a data: URL
+}
+
+// TOTPCode is the six-digit code of an authenticator app.
+type TOTPCode struct {
+	Code string `json:"code"`
+}
+
+// TOTPDisable turns TOTP off.
+type TOTPDisable struct {
+	Password string `json:"password"`
+	Code     string `json:"code"`
+}
+
+// SSORedirect is the identity provider's address that the browser must open.
+type SSORedirect struct {
+	URL string `json:"url"`
+}
