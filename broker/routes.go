@@ -166,6 +166,9 @@ func newExchange(ctx *fasthttp.RequestCtx) *exchange {
 
 func (b *Broker) dispatch(x *exchange) error {
 	h := &x.ctx.Request.Header
+	if e := httpkit.CheckVersion(h); e != nil {
+		return e
+	}
 	if len(h.Peek(fasthttp.HeaderTrailer)) > 0 || len(h.PeekTrailerKeys()) > 0 {
 		// A trailer can move a header of ours behind the body.
 		return &wire.Error{Code: wire.InvalidRequest, Detail: "trailers are not accepted", Close: true}
@@ -229,7 +232,10 @@ func (b *Broker) conclude(x *exchange, e *wire.Error) {
 // refuseHead answers what could not be read as a request.
 func (b *Broker) refuseHead(ctx *fasthttp.RequestCtx, err error) {
 	x := &exchange{ctx: ctx, begin: time.Now(), requestID: httpkit.NewRequestID()}
-	e := httpkit.HeadError(err)
+	e := httpkit.FramingError(ctx.Conn())
+	if e == nil {
+		e = httpkit.HeadError(err)
+	}
 	if e.Code == wire.SlowBody && b.draining.Load() {
 		e = &wire.Error{Code: wire.Draining, RetryAfter: time.Second, Outcome: wire.OutcomeNone, Close: true} // not its fault: see conns.hurry
 	}

@@ -237,6 +237,9 @@ func (c *catalogue) scanCluster(rows pgx.Rows) error {
 	if err != nil {
 		return err
 	}
+	if len(r.corsOrigins) == 0 {
+		r.corsOrigins = nil
+	}
 	r.status, r.policies = ParseStatus(status), parsePolicies(unbounded, basis)
 	// Most clusters have neither, and at ten thousand of them the parser would be half the cost of a load.
 	if len(overrides) > len("{}") {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/valyala/fasthttp"
 
+	"github.com/queengate/queengate/internal/httpkit"
 	"github.com/queengate/queengate/internal/tracing"
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/proxy/auth"
@@ -24,17 +25,22 @@ func (g *Gateway) judge(ctx *fasthttp.RequestCtx, c *clientConn) {
 
 func (g *Gateway) judgeHead(rh *fasthttp.RequestHeader, c *clientConn) *wire.Error {
 	ex := &c.ex
-	var e *wire.Error
-	if ex.head, e = g.headWalls.scanHead(rh.RawHeaders(), rh.IsHTTP11()); e != nil {
+	e := g.readHead(rh, ex)
+	if e != nil {
 		return e
 	}
-	if e = trustedProxies(g.cfg.TrustedProxies).applyForwarded(rh, ex); e != nil {
-		return e
+	if g.needsRedirect(rh, ex) {
+		ex.local = (*Gateway).serveRedirect
+		return nil
 	}
 	e = g.classify(rh, ex)
-	if ex.mount != nil {
-		ex.method, ex.load = string(rh.Method()), &g.mountLoad
+	switch {
+	case ex.mount != nil:
+		ex.local, ex.method, ex.load = (*Gateway).serveMount, string(rh.Method()), &g.mountLoad
 		return g.judgeBody(rh, ex)
+	case isPreflight(rh, ex):
+		ex.local = (*Gateway).servePreflight
+		return nil
 	}
 	if g.tracer != nil {
 		ex.span = g.tracer.Serve(ex.route.Name(), ex.start, ex.head.traceparent, false)
@@ -43,6 +49,7 @@ func (g *Gateway) judgeHead(rh *fasthttp.RequestHeader, c *clientConn) *wire.Err
 		return e
 	}
 	if answersItself(ex.route) {
+		ex.local = (*Gateway).openAPI
 		return nil
 	}
 	snap, e := g.recognise(c, ex)
@@ -65,6 +72,22 @@ func (g *Gateway) judgeHead(rh *fasthttp.RequestHeader, c *clientConn) *wire.Err
 		return e
 	}
 	return g.judgeBody(rh, ex)
+}
+
+// readHead validates the request line and headers, and records who the client is.
+func (g *Gateway) readHead(rh *fasthttp.RequestHeader, ex *exchange) (e *wire.Error) {
+	if e = httpkit.CheckVersion(rh); e != nil {
+		return e
+	}
+	if ex.head, e = g.headWalls.scanHead(rh.RawHeaders(), rh.IsHTTP11()); e != nil {
+		return e
+	}
+	if ex.head.origin != "" {
+		ex.place = g.locate(ex, g.book.Snapshot()) // refusals before authentication need CORS headers too
+	}
+	e = trustedProxies(g.cfg.TrustedProxies).applyForwarded(rh, ex)
+	ex.hsts = g.wantsHSTS(ex)
+	return e
 }
 
 // entitle decides whether the cluster's state, the features of its plan and the principal's rights on it allow a route.
@@ -100,6 +123,9 @@ func (g *Gateway) enter(c *clientConn, cluster *plans.Cluster) *wire.Error {
 func (g *Gateway) judgeBody(rh *fasthttp.RequestHeader, ex *exchange) *wire.Error {
 	if !ex.head.framed {
 		return nil
+	}
+	if ex.head.badEncoding {
+		return &wire.Error{Code: wire.UnsupportedEncoding}
 	}
 	size := int64(rh.ContentLength()) // negative: chunked
 	if limit := g.bodyLimit(ex.route, ex.cluster); size > limit.bytes || limit.blocks() {

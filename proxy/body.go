@@ -8,6 +8,7 @@ import (
 
 	"github.com/valyala/fasthttp"
 
+	"github.com/queengate/queengate/internal/httpkit"
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/wire"
 )
@@ -180,6 +181,8 @@ func overloaded(detail string) *wire.Error {
 	return &wire.Error{Code: wire.GatewayOverloaded, Detail: detail, RetryAfter: time.Second, Close: true}
 }
 
+var errBodyBudget = overloaded("the gateway's memory for request bodies is used up")
+
 // readBody reads the body of an accepted head, under the byte caps, the shared budget and the pace. Its faults leave
 // the rest unread and close the connection. The caller releases the buffer, which is nil for a request without a body.
 func (g *Gateway) readBody(ctx *fasthttp.RequestCtx, c *clientConn) (*bodyBuffer, *wire.Error) {
@@ -192,7 +195,7 @@ func (g *Gateway) readBody(ctx *fasthttp.RequestCtx, c *clientConn) (*bodyBuffer
 	declared := int64(ctx.Request.Header.ContentLength()) // -1: chunked
 	buf := newBodyBuffer(g.budget, ex.load, min(max(declared, smallestBody), firstRead))
 	if buf == nil {
-		return nil, overloaded("the gateway's memory for request bodies is used up")
+		return nil, errBodyBudget
 	}
 	fail := func(e *wire.Error) (*bodyBuffer, *wire.Error) {
 		ex.bytesIn = len(buf.b)
@@ -201,7 +204,7 @@ func (g *Gateway) readBody(ctx *fasthttp.RequestCtx, c *clientConn) (*bodyBuffer
 	}
 	for {
 		if len(buf.b) == cap(buf.b) && !buf.grow() {
-			return fail(overloaded("the gateway's memory for request bodies is used up"))
+			return fail(errBodyBudget)
 		}
 		if declared < 0 || declared > prefetched {
 			if c.Conn.SetReadDeadline(g.bodyDeadline(ex.start, max(declared, int64(len(buf.b))), int64(len(buf.b)))) != nil {
@@ -220,7 +223,12 @@ func (g *Gateway) readBody(ctx *fasthttp.RequestCtx, c *clientConn) (*bodyBuffer
 				return fail(malformed("trailers are not accepted"))
 			}
 			ex.bytesIn = len(buf.b)
+			if ex.head.gzip {
+				return g.inflate(ex, buf, limit)
+			}
 			return buf, nil
+		case httpkit.FramingError(ctx.Conn()) != nil:
+			return fail(httpkit.FramingError(ctx.Conn()))
 		case isTimeout(err):
 			return fail(&wire.Error{Code: wire.SlowBody, Close: true})
 		case isHangUp(err):

@@ -24,6 +24,11 @@ type Config struct {
 	// TrustedProxies are the load balancers whose X-Forwarded-For and X-Forwarded-Proto headers are used.
 	TrustedProxies []netip.Prefix
 
+	ProxyProtocol   bool          // connections from TrustedProxies begin with a PROXY protocol header
+	RedirectPort    int           // plain HTTP is redirected to HTTPS on this port. Default: no redirect
+	HSTS            time.Duration // max-age of Strict-Transport-Security. Default: no header
+	MaxAuthFailures int           // invalid credentials per minute and address before they are throttled. Default: no limit
+
 	MaxHeadBytes    int // request line and headers together; the read buffer of a connection. Default 8 KiB
 	MaxHeaders      int // default 100
 	MaxTargetBytes  int // path and query. Default 6 KiB

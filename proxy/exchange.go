@@ -42,6 +42,10 @@ type exchange struct {
 	https      bool       // the client uses TLS, to the gateway or to a trusted proxy
 	mount      *Mount     // serves the request instead of a route
 	method     string     // of a request to a mount
+	hsts       bool       // the response carries Strict-Transport-Security
+
+	// local answers a request that needs no credential and no broker; nil for all others.
+	local func(*Gateway, *fasthttp.RequestCtx, *clientConn)
 
 	principal auth.Principal
 	report    quota.Report
@@ -111,15 +115,26 @@ func (g *Gateway) finish(ex *exchange, status int, code wire.Code, limit string,
 	a.Log(g.log)
 }
 
-// refuse answers e and finishes the exchange. A waiting poll is answered a little later.
+// refuse answers e and finishes the exchange. A waiting poll and a throttled address are answered a little later.
 func (g *Gateway) refuse(ctx *fasthttp.RequestCtx, c *clientConn, e *wire.Error) {
 	ex := &c.ex
-	if status := e.Code.Status(); ex.waits() && status >= 401 && status < 500 {
+	if status := e.Code.Status(); ex.waits() && status >= 401 && status < 500 || e.Code == wire.AuthThrottled {
 		begin := time.Now()
 		g.holdRefusal(c)
 		e = later(e, &ex.report, time.Since(begin))
 	}
 	g.answerRefusal(ctx, c, e)
+}
+
+// respondEmpty answers with a status and no body. If the request has a body, it stays unread and the connection closes.
+func (g *Gateway) respondEmpty(ctx *fasthttp.RequestCtx, c *clientConn, status int) {
+	if c.ex.head.framed {
+		c.closeAfter()
+		ctx.SetConnectionClose()
+	}
+	httpkit.SetRequestID(&ctx.Response.Header, c.ex.id)
+	ctx.SetStatusCode(status)
+	g.finish(&c.ex, status, "", "", 0)
 }
 
 // later returns a refusal as it is true after a while: what a limit promised for then is nearer by now.

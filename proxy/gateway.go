@@ -72,6 +72,10 @@ type Gateway struct {
 	sharedHosts map[string]struct{}
 	domains     map[string]struct{}
 
+	authFailures *authFailures
+	hsts         []byte // value of the header
+	origins      atomic.Pointer[originIndex]
+
 	heldRefusals atomic.Int64
 	newKeys      atomic.Int64 // requests whose key may be newer than the snapshot
 	asleep       atomic.Int64 // polls without a handler
@@ -99,6 +103,7 @@ func New(o Options) (*Gateway, error) {
 		slots:  newSlots(&cfg, o.Book),
 		budget: newByteBudget(&cfg), parked: parkedPolls{polls: map[*parkedPoll]struct{}{}},
 		sharedHosts: map[string]struct{}{}, domains: map[string]struct{}{}, draining: make(chan struct{}),
+		authFailures: newAuthFailures(cfg.MaxAuthFailures), hsts: fmt.Appendf(nil, "max-age=%d", cfg.HSTS/time.Second),
 	}
 	for _, h := range cfg.SharedHosts {
 		g.sharedHosts[strings.ToLower(strings.Trim(h, "[]."))] = struct{}{}
@@ -133,11 +138,13 @@ func (g *Gateway) Gate() *quota.Gate { return g.gate }
 func (g *Gateway) Cells() *Cells { return g.cells }
 
 // Listen adds a listener, which the gateway owns from now on. Before Run only, not concurrently.
-func (g *Gateway) Listen(ln net.Listener) { g.listen(deadlines.Listener{Listener: ln}) }
+func (g *Gateway) Listen(ln net.Listener) {
+	g.listen(deadlines.Listener{Listener: g.withProxyProtocol(ln)})
+}
 
 // ListenTLS is Listen for clients that speak TLS.
 func (g *Gateway) ListenTLS(ln net.Listener, c *tls.Config) {
-	g.listen(tls.NewListener(deadlines.Listener{Listener: ln}, c))
+	g.listen(tls.NewListener(deadlines.Listener{Listener: g.withProxyProtocol(ln)}, c))
 }
 
 func (g *Gateway) listen(ln net.Listener) {

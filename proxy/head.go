@@ -14,6 +14,9 @@ type head struct {
 	authorization []byte
 	act           []byte // X-Queen-Act-Cluster
 	traceparent   []byte
+	origin        string
+	gzip          bool // Content-Encoding
+	badEncoding   bool // any other Content-Encoding, or gzip twice
 	hasAct        bool
 	framed        bool // declares a body: Content-Length above 0, or chunked
 }
@@ -75,6 +78,10 @@ func (w headWalls) scanHead(raw []byte, http11 bool) (head, *wire.Error) {
 				hosts++
 				h.host = value
 			}
+		case len("Origin"):
+			if isName(name, "origin") {
+				h.origin = string(value)
+			}
 		case len("Trailer"):
 			if isName(name, "trailer") {
 				return h, malformed("trailers are not accepted")
@@ -98,7 +105,8 @@ func (w headWalls) scanHead(raw []byte, http11 bool) (head, *wire.Error) {
 			}
 		case len("Content-Encoding"):
 			if isName(name, "content-encoding") && len(value) > 0 && !isName(value, "identity") {
-				return h, malformed("content encodings are not accepted")
+				gzip := isName(value, "gzip") || isName(value, "x-gzip")
+				h.gzip, h.badEncoding = gzip, h.badEncoding || h.gzip || !gzip
 			}
 		case len("Transfer-Encoding"):
 			if isName(name, "transfer-encoding") {

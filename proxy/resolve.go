@@ -44,6 +44,11 @@ const (
 func (g *Gateway) recognise(c *clientConn, ex *exchange) (*plans.Snapshot, *wire.Error) {
 	snap := g.book.Snapshot()
 	e := g.authenticate(c, ex, snap, false)
+	if e != nil && e.Code == wire.Unauthorized && len(ex.head.authorization) > 0 {
+		if throttled := g.authFailures.record(ex.client, ex.start); throttled != nil {
+			return snap, throttled
+		}
+	}
 	if !auth.KeyUnknown(e) || !g.catchUp(ex.start) {
 		return snap, e
 	}

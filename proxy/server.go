@@ -85,6 +85,7 @@ func (g *Gateway) expect(ctx *fasthttp.RequestCtx) (status int) {
 		if asked || e.Close || size < 0 || size > maxIgnoredBody {
 			c.closeAfter()
 			g.refuse(ctx, c, closing(e))
+			g.setBrowserHeaders(ctx, c)
 			c.ex.judged = false
 			return ctx.Response.StatusCode()
 		}
@@ -97,6 +98,7 @@ func (g *Gateway) expect(ctx *fasthttp.RequestCtx) (status int) {
 // handle serves a request whose head has been read, and the first bytes of its body, or a poll that was asleep.
 func (g *Gateway) handle(ctx *fasthttp.RequestCtx) {
 	c := clientOf(ctx)
+	defer g.setBrowserHeaders(ctx, c)
 	defer g.barrier(ctx, c, nil)
 	if p, ok := httpkit.Resumed(ctx).(*poll); ok {
 		p.resume(ctx)
@@ -119,12 +121,8 @@ func (g *Gateway) serve(ctx *fasthttp.RequestCtx, c *clientConn) {
 		g.refuse(ctx, c, e)
 		return
 	}
-	if ex.mount != nil {
-		g.serveMount(ctx, c)
-		return
-	}
-	if answersItself(ex.route) {
-		g.openAPI(ctx, c)
+	if ex.local != nil {
+		ex.local(g, ctx, c)
 		return
 	}
 	body, e := g.readBody(ctx, c)
@@ -187,6 +185,7 @@ func (g *Gateway) barrier(ctx *fasthttp.RequestCtx, c *clientConn, then func()) 
 // connection ends.
 func (g *Gateway) unreadable(ctx *fasthttp.RequestCtx, err error) {
 	c := clientOf(ctx)
+	defer g.setBrowserHeaders(ctx, c)
 	defer g.barrier(ctx, c, nil)
 	if c.ex.judged && c.ex.refusal != nil {
 		g.refuse(ctx, c, closing(c.ex.refusal))

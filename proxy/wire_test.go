@@ -139,7 +139,6 @@ func TestWhatTwoReadersCouldReadDifferentlyIsRefused(t *testing.T) {
 		"a user in the target":       "POST http://u@acme.example.com/api/v1/push HTTP/1.1\r\n" + host + auth + length + "\r\n" + aPush,
 		"a fragment":                 "POST /api/v1/push#x HTTP/1.1\r\n" + host + auth + length + "\r\n" + aPush,
 		"two acting clusters":        "POST /api/v1/push HTTP/1.1\r\n" + host + auth + "X-Queen-Act-Cluster: a\r\nX-Queen-Act-Cluster: b\r\n" + length + "\r\n" + aPush,
-		"a coded body":               "POST /api/v1/push HTTP/1.1\r\n" + host + auth + "Content-Encoding: gzip\r\n" + length + "\r\n" + aPush,
 		"broken chunks":              "POST /api/v1/push HTTP/1.1\r\n" + host + auth + "Transfer-Encoding: chunked\r\n\r\nzz\r\n" + aPush + "\r\n0\r\n\r\n",
 		"old HTTP with chunks":       "POST /api/v1/push HTTP/1.0\r\n" + host + auth + "Transfer-Encoding: chunked\r\n\r\n0\r\n\r\n",
 	} {

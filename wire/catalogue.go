@@ -28,6 +28,8 @@ const (
 	NoSuchRoute          Code = "no_such_route"
 	NotFound             Code = "not_found"
 	MethodNotAllowed     Code = "method_not_allowed"
+	UnsupportedEncoding  Code = "unsupported_encoding"
+	AuthThrottled        Code = "auth_throttled"
 	SlowBody             Code = "slow_body"
 	PayloadTooLarge      Code = "payload_too_large"
 	BatchExceedsBurst    Code = "batch_exceeds_burst"
@@ -84,6 +86,8 @@ var catalogue = map[Code]spec{
 	NoSuchRoute:          {404, Never, "Not Found"},
 	NotFound:             {404, Never, "not found"},
 	MethodNotAllowed:     {405, Never, "the method is not allowed on this path"},
+	UnsupportedEncoding:  {415, Never, "unsupported Content-Encoding: send the body uncompressed or as gzip"},
+	AuthThrottled:        {429, RetryAfter, "the API key or token is invalid, and this address has sent too many invalid ones"},
 	SlowBody:             {408, Never, "the body arrives too slowly"},
 	PayloadTooLarge:      {413, Never, "the request is larger than allowed"},
 	BatchExceedsBurst:    {413, Never, "the batch can never fit the message burst of the plan"},

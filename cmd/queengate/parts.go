@@ -219,12 +219,16 @@ func newGateway(ctx context.Context, log *slog.Logger, all *config, key ed25519.
 	if fleet != nil {
 		fleet.Absences = store
 	}
+	cfg := proxy.Config{
+		Domains: c.Domains, SharedHosts: c.SharedHosts, MaxBodyBytes: c.MaxBodyBytes, MaxConns: c.MaxConns, MaxInFlight: c.MaxInFlight,
+		LongPollMax: c.LongPollMax, PopTimeout: all.PopTimeout, DrainDelay: c.DrainDelay, DrainTime: c.DrainTime, CellKey: key, Brokers: brokers,
+	}
+	if err := c.Edge.apply(&cfg); err != nil {
+		return nil, nil, usageError{err}
+	}
 	g, err := proxy.New(proxy.Options{
 		Log: log, Book: book, Verifier: verifier, Metrics: reg, Fleet: fleet, Months: store, Shelf: shelf, Tracer: tracer,
-		Config: proxy.Config{
-			Domains: c.Domains, SharedHosts: c.SharedHosts, MaxBodyBytes: c.MaxBodyBytes, MaxConns: c.MaxConns, MaxInFlight: c.MaxInFlight,
-			LongPollMax: c.LongPollMax, PopTimeout: all.PopTimeout, DrainDelay: c.DrainDelay, DrainTime: c.DrainTime, CellKey: key, Brokers: brokers,
-		},
+		Config: cfg,
 	})
 	if err != nil {
 		return nil, nil, usageError{err}

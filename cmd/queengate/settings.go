@@ -54,6 +54,7 @@ type databaseConfig struct {
 const tlsAddressed = "address"
 
 type gatewayConfig struct {
+	Edge         edgeConfig
 	CellKey      conf.Secret
 	Domains      []string
 	SharedHosts  []string
@@ -131,7 +132,7 @@ func defaults() *config {
 		Gateway: gatewayConfig{
 			SharedHosts: []string{"localhost", "127.0.0.1", "::1"}, MaxBodyBytes: 16 << 20, MaxConns: 50_000, MaxInFlight: 1024,
 			LongPollMax: 90 * time.Second, DrainTime: 25 * time.Second, IssuerRefresh: 15 * time.Minute, IssuerMaxAge: 24 * time.Hour,
-			BookMaxAge: plans.DefaultMaxAge, WipeSettle: 3 * time.Minute,
+			BookMaxAge: plans.DefaultMaxAge, WipeSettle: 3 * time.Minute, Edge: defaultEdge,
 		},
 		Broker: brokerConfig{
 			Addr: "127.0.0.1:6632", Cell: "local", Tenancy: true, MaxBodyBytes: 64 << 20, MaxParked: 50_000,
@@ -232,6 +233,8 @@ func (c *gatewayConfig) declare(s *conf.Set) {
 	s.Secret(&c.JWTSecret, "jwt_secret", "HS256 secret of session tokens, at least 32 bytes.", conf.Env("QUEEN_PROXY_JWT_SECRET"))
 	s.String(&c.JWTPublicKey, "jwt_public_key", "Public key of session tokens without a key id, as PEM text: Ed25519 (EdDSA) or RSA (RS256).", conf.Env("QUEEN_PROXY_JWT_ED25519_PUB_PEM"))
 	s.List(&c.JWTKeys, "jwt_keys", "Public keys of session tokens by their key id, as KID=FILE: PEM of Ed25519 (EdDSA) or RSA (RS256); two during a rotation.")
+
+	c.Edge.declare(s)
 
 	s.Section("gateway", "Gateway: issuers of tenants. Their keys are fetched from public addresses by https.", "up", "gateway")
 	s.List(&c.IssuerNetworks, "issuer_networks", "Networks (CIDR) where issuers may be although they are not public, also by http. Whoever sets a tenant's issuers reaches them.")

@@ -35,7 +35,7 @@ var nextRequest = []byte("GET / HTTP/1.1\r\nHost: resumed\r\n\r\n")
 func Detach(ctx *fasthttp.RequestCtx, then func(*Detached)) bool {
 	c, plain := ctx.Conn().(*HoldbackConn)
 	h := &ctx.Request.Header
-	if !plain || !sentriesStand || socketOf(c.Conn) == nil || c.pending != nil ||
+	if !plain || !sentriesStand || socketOf(c.Conn) == nil || c.pending != nil || c.framing.err != nil ||
 		!h.IsHTTP11() || h.ConnectionClose() || len(ctx.Request.Body()) > 0 {
 		return false
 	}

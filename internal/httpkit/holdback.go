@@ -28,6 +28,7 @@ func (l HoldbackListener) Accept() (net.Conn, error) {
 type HoldbackConn struct {
 	net.Conn
 	first   *FirstRead
+	framing framing
 	held    []byte                // what a watch or first read ahead
 	pending error                 // what it met after that, for the Read that follows
 	watch   atomic.Pointer[Watch] // the one that has a sentry, while it looks out
@@ -58,7 +59,7 @@ func Holdback(c net.Conn) (*HoldbackConn, bool) {
 // NetConn returns the connection underneath.
 func (c *HoldbackConn) NetConn() net.Conn { return c.Conn }
 
-// Read implements net.Conn: first what a watch held back, then the connection.
+// Read implements net.Conn: first what a watch held back, then the connection. Invalid chunk framing ends the input.
 func (c *HoldbackConn) Read(p []byte) (int, error) {
 	if len(p) == 0 {
 		return 0, nil
@@ -66,6 +67,17 @@ func (c *HoldbackConn) Read(p []byte) (int, error) {
 	if c.detaching {
 		return 0, errDetached
 	}
+	if c.framing.err != nil {
+		return 0, c.framing.err
+	}
+	n, err := c.read(p)
+	if valid := c.framing.scan(p[:n]); valid < n {
+		return valid, c.framing.err
+	}
+	return n, err
+}
+
+func (c *HoldbackConn) read(p []byte) (int, error) {
 	if len(c.held) > 0 {
 		return c.takeHeld(p), nil
 	}

@@ -28,3 +28,4 @@ BEGIN
         jsonb_build_object('from', v_cluster.cors_origins, 'to', v_origins));
 END
 $$;
+REVOKE ALL ON ALL ROUTINES IN SCHEMA queengate FROM PUBLIC;

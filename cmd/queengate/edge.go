@@ -1,0 +1,63 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"net/netip"
+	"time"
+
+	"github.com/queengate/queengate/internal/conf"
+	"github.com/queengate/queengate/proxy"
+)
+
+// edgeConfig holds the settings of a gateway that faces the internet.
+type edgeConfig struct {
+	TrustedProxies  []string
+	ProxyProtocol   bool
+	MaxAddressConns int
+	MaxClusterConns int
+	MaxAuthFailures int
+	HSTS            time.Duration
+	Redirect        bool
+	RedirectPort    int
+}
+
+const year = 365 * 24 * time.Hour
+
+var defaultEdge = edgeConfig{MaxAddressConns: 2000, MaxClusterConns: 5000, MaxAuthFailures: 120, HSTS: year, RedirectPort: 443}
+
+func (c *edgeConfig) declare(s *conf.Set) {
+	s.Section("gateway", "Gateway: public edge. See docs/operations/edge.md.", "up", "gateway")
+	s.List(&c.TrustedProxies, "trusted_proxies", "Addresses or CIDR networks of load balancers that may report the client's address, by X-Forwarded-For or the PROXY protocol.")
+	s.Bool(&c.ProxyProtocol, "proxy_protocol", "Require a PROXY protocol header, version 1 or 2, on connections from gateway.trusted_proxies.")
+	conf.Int(s, &c.MaxAddressConns, "max_address_conns", "Open connections per client address (IPv6: per /64). Loopback and trusted proxies are exempt.", 1, 1_000_000)
+	conf.Int(s, &c.MaxClusterConns, "max_cluster_conns", "Open connections per cluster.", 1, 1_000_000)
+	conf.Int(s, &c.MaxAuthFailures, "max_auth_failures", "Invalid credentials per minute and client address before further ones get a delayed 429; 0 turns this off. Valid credentials always pass.", 0, 1_000_000)
+	s.Duration(&c.HSTS, "hsts", "max-age of the Strict-Transport-Security header on HTTPS responses; 0 omits the header.", 0, 2*year)
+	s.Bool(&c.Redirect, "https_redirect", "Redirect plain HTTP requests to HTTPS, except ACME challenges.")
+	conf.Int(s, &c.RedirectPort, "https_redirect_port", "Public HTTPS port that the redirect points to.", 1, 65535)
+	s.Check(func() error { return c.apply(new(proxy.Config)) })
+}
+
+// apply validates the settings and copies them to a gateway's configuration.
+func (c *edgeConfig) apply(to *proxy.Config) error {
+	if c.ProxyProtocol && len(c.TrustedProxies) == 0 {
+		return errors.New("gateway.proxy_protocol is on: list the load balancers in gateway.trusted_proxies")
+	}
+	for _, text := range c.TrustedProxies {
+		network, err := netip.ParsePrefix(text)
+		if addr, addrErr := netip.ParseAddr(text); addrErr == nil {
+			network, err = addr.Prefix(addr.BitLen())
+		}
+		if err != nil || network.Addr().Is4In6() {
+			return fmt.Errorf("gateway.trusted_proxies = %q: want an IP address or a network such as 10.0.0.0/8", text)
+		}
+		to.TrustedProxies = append(to.TrustedProxies, network)
+	}
+	to.ProxyProtocol, to.MaxAuthFailures, to.HSTS = c.ProxyProtocol, c.MaxAuthFailures, c.HSTS
+	to.MaxAddressConns, to.MaxClusterConns = c.MaxAddressConns, c.MaxClusterConns
+	if c.Redirect {
+		to.RedirectPort = c.RedirectPort
+	}
+	return nil
+}

@@ -1,0 +1,79 @@
+package proxy
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/valyala/fasthttp"
+
+	"github.com/queengate/queengate/plans"
+	"github.com/queengate/queengate/wire"
+)
+
+// exposedHeaders are the response headers that a page on an allowed origin may read.
+var exposedHeaders = strings.Join([]string{
+	wire.HeaderRequestID, wire.HeaderRetryAfter, wire.HeaderRateLimit, wire.HeaderRateLimitPolicy, wire.HeaderDegraded,
+	wire.HeaderLimitName, wire.HeaderLimitLimit, wire.HeaderLimitRemaining, wire.HeaderLimitReset, wire.HeaderLimitMode,
+}, ", ")
+
+// originIndex holds the CORS origins of all clusters of one snapshot.
+type originIndex struct {
+	snapshot *plans.Snapshot
+	origins  map[string]bool
+}
+
+// allowsOrigin reports whether the request's origin may read the response. On a shared host the cluster is unknown
+// until the credential is verified, and a preflight has none: until then any cluster's origin is allowed.
+func (g *Gateway) allowsOrigin(ex *exchange) bool {
+	cluster := ex.cluster
+	if cluster == nil && !ex.place.shared {
+		cluster = ex.place.cluster
+	}
+	if cluster != nil {
+		return slices.Contains(cluster.CORSOrigins, ex.head.origin) || slices.Contains(cluster.CORSOrigins, "*")
+	}
+	if !ex.place.shared {
+		return false
+	}
+	index := g.origins.Load()
+	if snap := g.book.Snapshot(); index == nil || index.snapshot != snap {
+		index = &originIndex{snapshot: snap, origins: map[string]bool{}}
+		for _, c := range snap.Clusters() {
+			for _, origin := range c.CORSOrigins {
+				index.origins[origin] = true
+			}
+		}
+		g.origins.Store(index)
+	}
+	return index.origins[ex.head.origin] || index.origins["*"]
+}
+
+func isPreflight(h *fasthttp.RequestHeader, ex *exchange) bool {
+	return ex.head.origin != "" && h.IsOptions() && len(h.Peek(fasthttp.HeaderAccessControlRequestMethod)) > 0
+}
+
+// servePreflight answers a CORS preflight. An unknown cluster looks like one that does not allow the origin.
+func (g *Gateway) servePreflight(ctx *fasthttp.RequestCtx, c *clientConn) {
+	if !g.allowsOrigin(&c.ex) {
+		g.refuse(ctx, c, wire.Errorf(wire.Forbidden, "the origin is not allowed: add it to the cluster's cors_origins"))
+		return
+	}
+	h := &ctx.Response.Header
+	h.Set(fasthttp.HeaderAccessControlAllowMethods, "GET, POST, PUT, PATCH, DELETE")
+	// Any header may be sent, because only known ones reach a broker.
+	h.SetBytesV(fasthttp.HeaderAccessControlAllowHeaders, ctx.Request.Header.Peek(fasthttp.HeaderAccessControlRequestHeaders))
+	h.Set(fasthttp.HeaderAccessControlMaxAge, "600")
+	g.respondEmpty(ctx, c, fasthttp.StatusNoContent)
+}
+
+// setCORSHeaders lets an allowed origin read the response. Cookies are never allowed.
+func (g *Gateway) setCORSHeaders(h *fasthttp.ResponseHeader, ex *exchange) {
+	if ex.head.origin == "" || ex.mount != nil {
+		return
+	}
+	h.Set(fasthttp.HeaderVary, fasthttp.HeaderOrigin)
+	if g.allowsOrigin(ex) {
+		h.Set(fasthttp.HeaderAccessControlAllowOrigin, ex.head.origin)
+		h.Set(fasthttp.HeaderAccessControlExposeHeaders, exposedHeaders)
+	}
+}

@@ -1,0 +1,138 @@
+package proxy
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"errors"
+	"net"
+	"sync"
+	"time"
+
+	"github.com/pires/go-proxyproto"
+)
+
+// proxyProtocolListener requires a PROXY protocol header (version 1 or 2) from trusted proxies and accepts other peers
+// unchanged. Connection limits need the client's address at Accept, so each header is read in its own goroutine;
+// with the library's listener one silent peer would block all others.
+type proxyProtocolListener struct {
+	net.Listener
+	gateway *Gateway
+	start   func()
+	stop    context.CancelFunc
+	done    <-chan struct{}
+	ready   chan acceptResult
+}
+
+type acceptResult struct {
+	conn net.Conn
+	err  error
+}
+
+// withProxyProtocol wraps ln if the PROXY protocol is on.
+func (g *Gateway) withProxyProtocol(ln net.Listener) net.Listener {
+	if !g.cfg.ProxyProtocol {
+		return ln
+	}
+	ctx, stop := context.WithCancel(context.Background())
+	l := &proxyProtocolListener{Listener: ln, gateway: g, stop: stop, done: ctx.Done(), ready: make(chan acceptResult)}
+	l.start = sync.OnceFunc(func() { go l.run(ctx) })
+	return l
+}
+
+func (l *proxyProtocolListener) Accept() (net.Conn, error) {
+	l.start()
+	select {
+	case r := <-l.ready:
+		return r.conn, r.err
+	case <-l.done:
+		return nil, net.ErrClosed
+	}
+}
+
+func (l *proxyProtocolListener) Close() error {
+	l.stop()
+	return l.Listener.Close()
+}
+
+func (l *proxyProtocolListener) run(ctx context.Context) {
+	g := l.gateway
+	pending := make(chan struct{}, g.cfg.MaxConns)
+	for ctx.Err() == nil {
+		c, err := l.Listener.Accept()
+		if err != nil || !trustedProxies(g.cfg.TrustedProxies).contains(addressOf(c)) {
+			l.deliver(acceptResult{c, err})
+			continue
+		}
+		pending <- struct{}{}
+		go func() {
+			defer func() { <-pending }()
+			proxied, err := readProxyHeader(ctx, c, g.cfg.HeadTime)
+			if err != nil {
+				g.log.Debug("no valid PROXY protocol header; closing the connection", "peer", c.RemoteAddr(), "err", err)
+				g.metrics.connsRefused.Inc()
+				c.Close()
+				return
+			}
+			l.deliver(acceptResult{conn: proxied})
+		}()
+	}
+}
+
+func (l *proxyProtocolListener) deliver(r acceptResult) {
+	select {
+	case l.ready <- r:
+	case <-l.done:
+		if r.conn != nil {
+			r.conn.Close()
+		}
+	}
+}
+
+// readProxyHeader closes c if the header takes longer than timeout or ctx ends.
+func readProxyHeader(ctx context.Context, c net.Conn, timeout time.Duration) (net.Conn, error) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	defer context.AfterFunc(ctx, func() { c.Close() })()
+	r := bufio.NewReader(c)
+	header, err := proxyproto.Read(r)
+	if err != nil {
+		return nil, err
+	}
+	rest, err := r.Peek(r.Buffered())
+	p := &proxiedConn{Conn: c, client: c.RemoteAddr(), unread: bytes.Clone(rest)}
+	if source, _, ok := header.TCPAddrs(); ok && header.Command.IsProxy() { // a health check names no client
+		p.client = source
+	}
+	return p, err
+}
+
+// proxiedConn is a connection after its PROXY protocol header.
+type proxiedConn struct {
+	net.Conn
+	client net.Addr
+	unread []byte // arrived together with the header
+}
+
+func (c *proxiedConn) Read(p []byte) (int, error) {
+	if len(c.unread) == 0 {
+		c.unread = nil
+		return c.Conn.Read(p)
+	}
+	n := copy(p, c.unread)
+	c.unread = c.unread[n:]
+	return n, nil
+}
+
+func (c *proxiedConn) RemoteAddr() net.Addr { return c.client }
+
+// NetConn exposes the socket, so that a parked poll notices a hang-up.
+func (c *proxiedConn) NetConn() net.Conn { return c.Conn }
+
+// CloseWrite supports the lingering close.
+func (c *proxiedConn) CloseWrite() error {
+	if half, ok := c.Conn.(interface{ CloseWrite() error }); ok {
+		return half.CloseWrite()
+	}
+	return errors.ErrUnsupported
+}
