@@ -13,6 +13,7 @@ import (
 	"github.com/queengate/queengate/broker/seal"
 	"github.com/queengate/queengate/broker/segment"
 	"github.com/queengate/queengate/broker/store"
+	"github.com/queengate/queengate/internal/benchdata"
 )
 
 // BenchmarkPushOne pushes one message of 256 bytes per request from 64 producers over loopback, each with a partition
@@ -29,10 +30,6 @@ func BenchmarkPushOneEncrypted(b *testing.B) {
 func benchmarkPush(b *testing.B, w *world) {
 	const producers = 64
 	client := &fasthttp.Client{MaxConnsPerHost: producers}
-	payload := make([]byte, 240)
-	for i := range payload {
-		payload[i] = 'x'
-	}
 	requests := make(chan struct{}, producers)
 	var wg sync.WaitGroup
 	for p := range producers {
@@ -40,7 +37,7 @@ func benchmarkPush(b *testing.B, w *world) {
 			req, resp := fasthttp.AcquireRequest(), fasthttp.AcquireResponse()
 			req.SetRequestURI("http://" + w.addr + "/api/v1/push")
 			req.Header.SetMethod("POST")
-			req.SetBodyString(`{"items":[{"queue":"bench","partition":"p` + strconv.Itoa(p) + `","payload":"` + string(payload) + `"}]}`)
+			req.SetBodyString(`{"items":[{"queue":"bench","partition":"p` + strconv.Itoa(p) + `","payload":` + string(benchdata.Order(p, 256)) + `}]}`)
 			for range requests {
 				if err := client.Do(req, resp); err != nil || resp.StatusCode() != 201 {
 					b.Errorf("%v %d %s", err, resp.StatusCode(), resp.Body())
@@ -66,7 +63,7 @@ func BenchmarkSealed(b *testing.B) {
 	for _, n := range []int{1, 100} {
 		frames := make([]segment.Frame, n)
 		for i := range frames {
-			frames[i] = segment.Frame{TransactionID: "0195c1b2-7f3a-7000-8000-0123456789ab", Payload: make([]byte, 256)}
+			frames[i] = segment.Frame{TransactionID: "0195c1b2-7f3a-7000-8000-0123456789ab", Payload: benchdata.Order(i, 256)}
 		}
 		for _, encrypted := range []bool{false, true} {
 			to := store.Partition{ID: 1, Queue: "bench", Encrypted: encrypted}

@@ -16,6 +16,7 @@ import (
 
 	"github.com/valyala/fasthttp"
 
+	"github.com/queengate/queengate/internal/benchdata"
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/quota"
 	"github.com/queengate/queengate/wire"
@@ -121,7 +122,7 @@ func BenchmarkPush(b *testing.B) {
 		w.cluster.Limits.MessagesPerSecond, w.cluster.Limits.MessagesBurst = one(1e9), one(1e9)
 	}})
 	silence(w)
-	body := `{"items":[{"queue":"orders","partition":"p1","transactionId":"0198f0aa-0000-7000-8000-000000000000","payload":{"text":"` + strings.Repeat("x", 900) + `"}}]}`
+	body := `{"items":[{"queue":"orders","partition":"p1","transactionId":"0198f0aa-0000-7000-8000-000000000000","payload":` + string(benchdata.Order(0, 911)) + `}]}`
 	request := []byte(w.push(body, "Content-Type: application/json", "Accept: */*", "User-Agent: bench"))
 	b.ReportAllocs()
 	b.SetParallelism(8)
@@ -205,8 +206,8 @@ func BenchmarkPolicy(b *testing.B) {
 		}
 	}})
 	silence(w)
-	const around = `{"queue":"orders","partition":"p1","transactionId":"0198f0aa-0000-7000-8000-000000000000","payload":{"text":"%s"}}`
-	message := fmt.Sprintf(around, strings.Repeat("x", 1<<10-len(around)-len(`{"items":[]}`)+len("%s")))
+	const around = `{"queue":"orders","partition":"p1","transactionId":"0198f0aa-0000-7000-8000-000000000000","payload":%s}`
+	message := fmt.Sprintf(around, benchdata.Order(0, 1<<10-len(around)-len(`{"items":[]}`)+len("%s")))
 	for _, credential := range []struct{ name, text string }{{"key", w.key}, {"token", w.token(w.cluster.ID)}} {
 		for _, messages := range []int{1, 64} {
 			body := []byte(`{"items":[` + strings.Repeat(message+",", messages-1) + message + `]}`)
@@ -241,7 +242,7 @@ func BenchmarkPolicy(b *testing.B) {
 
 // BenchmarkMeasure is the scan of a 1 KB push.
 func BenchmarkMeasure(b *testing.B) {
-	body := []byte(`{"items":[{"queue":"orders","partition":"p1","payload":{"text":"` + strings.Repeat("x", 950) + `"}}]}`)
+	body := []byte(`{"items":[{"queue":"orders","partition":"p1","payload":` + string(benchdata.Order(0, 961)) + `}]}`)
 	ex := &exchange{route: &wire.Routes[0], cluster: &plans.Cluster{}}
 	b.ReportAllocs()
 	b.SetBytes(int64(len(body)))

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/google/uuid"
+
+	"github.com/queengate/queengate/internal/benchdata"
 )
 
 var update = flag.Bool("update", false, "rewrite the golden wire files")
@@ -91,14 +93,17 @@ func TestAppendStringIsJSON(t *testing.T) {
 }
 
 func BenchmarkScanPush(b *testing.B) {
-	item := func(size int) string {
-		payload := `{"order":"0123456789","lines":[{"sku":"abc-123","qty":3,"price":12.5}],"note":"`
-		return `{"queue":"orders","partition":"c-17","transactionId":"0198f000-0000-7000-8000-0000000000aa","payload":` +
-			payload + strings.Repeat("n", size-len(payload)-2) + `"}}`
+	push := func(n, size int) string {
+		items := make([]string, n)
+		for i := range items {
+			items[i] = `{"queue":"orders","partition":"c-17","transactionId":"0198f000-0000-7000-8000-0000000000aa","payload":` +
+				string(benchdata.Order(i, size)) + `}`
+		}
+		return `{"items":[` + strings.Join(items, ",") + `]}`
 	}
 	for name, body := range map[string]string{
-		"1KB":      `{"items":[` + item(1000) + `]}`,
-		"100x256B": `{"items":[` + strings.Repeat(item(256)+",", 99) + item(256) + `]}`,
+		"1KB":      push(1, 1000),
+		"100x256B": push(100, 256),
 	} {
 		b.Run(name, func(b *testing.B) {
 			text := []byte(body)

@@ -10,6 +10,8 @@ import (
 
 	"github.com/google/uuid"
 	"pgregory.net/rapid"
+
+	"github.com/queengate/queengate/internal/benchdata"
 )
 
 // key returns the n-th key of the tests.
@@ -278,7 +280,7 @@ func FuzzOpen(f *testing.F) {
 func BenchmarkSeal(b *testing.B) {
 	ring := NewRing(key(b, 1))
 	for _, size := range []int{256, 4096} {
-		payload := bytes.Repeat([]byte("x"), size)
+		payload := benchdata.Order(0, size)
 		dst := make([]byte, 0, size+Overhead)
 		b.Run(fmt.Sprint(size), func(b *testing.B) {
 			b.ReportAllocs()
@@ -294,7 +296,7 @@ func BenchmarkSeal(b *testing.B) {
 
 func BenchmarkOpen(b *testing.B) {
 	ring := NewRing(key(b, 1))
-	sealed, err := ring.Seal(nil, &home, "t", bytes.Repeat([]byte("x"), 256))
+	sealed, err := ring.Seal(nil, &home, "t", benchdata.Order(0, 256))
 	if err != nil {
 		b.Fatal(err)
 	}

@@ -15,6 +15,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/queengate/queengate/broker/segment"
+	"github.com/queengate/queengate/internal/benchdata"
 )
 
 func frames(r *segment.Reader) []segment.Frame {
@@ -244,7 +245,7 @@ func BenchmarkEncode(b *testing.B) {
 	for _, n := range []int{1, 100} {
 		fs := make([]segment.Frame, n)
 		for i := range fs {
-			fs[i] = segment.Frame{TransactionID: fmt.Sprintf("0195c1b2-7f3a-7000-8000-%012d", i), Payload: []byte(fmt.Sprintf(`{"n":%d,"text":"%s"}`, i, strings.Repeat("lorem ipsum ", 19)))}
+			fs[i] = segment.Frame{TransactionID: fmt.Sprintf("0195c1b2-7f3a-7000-8000-%012d", i), Payload: benchdata.Order(i, 256)}
 		}
 		b.Run(fmt.Sprint(n), func(b *testing.B) {
 			b.ReportAllocs()
@@ -260,7 +261,7 @@ func BenchmarkEncode(b *testing.B) {
 func BenchmarkOpen(b *testing.B) {
 	fs := make([]segment.Frame, 100)
 	for i := range fs {
-		fs[i] = segment.Frame{TransactionID: fmt.Sprintf("0195c1b2-7f3a-7000-8000-%012d", i), Payload: bytes.Repeat([]byte("lorem "), 42)}
+		fs[i] = segment.Frame{TransactionID: fmt.Sprintf("0195c1b2-7f3a-7000-8000-%012d", i), Payload: benchdata.Order(i, 256)}
 	}
 	blob := segment.Encode(nil, fs)
 	b.ReportAllocs()

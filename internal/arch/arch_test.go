@@ -84,6 +84,7 @@ var mayImport = map[string][]string{
 	"internal/obs":       {},
 	"internal/memory":    {},
 	"internal/small":     {},
+	"internal/benchdata": {},
 	"internal/spool":     {},
 	"internal/datadir":   {},
 	"internal/embedpg":   {"internal/datadir"},

@@ -31,12 +31,14 @@ BEGIN
 	RETURN v;
 END $$;`
 
+// The pgbench scripts repeat one payload: PostgreSQL stores rows this small uncompressed, so variety would only add the
+// cost of generating it.
 func insertScript() string {
-	return fmt.Sprintf(`INSERT INTO message (queue, partition, txn, payload) VALUES ('orders', 'p1', 'order-0198f000-' || random(), '%s');`, payload)
+	return fmt.Sprintf(`INSERT INTO message (queue, partition, txn, payload) VALUES ('orders', 'p1', 'order-0198f000-' || random(), '%s');`, nextPayload())
 }
 
 func pushScript() string {
-	return fmt.Sprintf("\\set lane random(1, 64)\nSELECT push_one(:lane, '%s');\n", payload)
+	return fmt.Sprintf("\\set lane random(1, 64)\nSELECT push_one(:lane, '%s');\n", nextPayload())
 }
 
 // storePush calls the routine of our own store from workers without HTTP, fusion or deduplication: PostgreSQL's ceiling
@@ -57,7 +59,7 @@ func (w *world) storePush(workers, batch int) func(context.Context, time.Duratio
 		return w.workersFor(ctx, d, workers, func(i int) (int, error) {
 			v, err := s.PushBundle(ctx, []store.Segment{{
 				PartitionID: parts[i].ID, Tenant: tenant, Count: batch,
-				RawBytes: int64(batch * len(payload)), Blob: blob, Hashes: hashes,
+				RawBytes: int64(batch * payloadBytes), Blob: blob, Hashes: hashes,
 			}})
 			if err == nil && v[0].Status != store.PushStored {
 				err = fmt.Errorf("status %d", v[0].Status)
@@ -84,7 +86,7 @@ func (w *world) storeBundle(partitions int) func(context.Context, time.Duration)
 		segs := make([]store.Segment, partitions)
 		for i := range segs {
 			blob, hashes := encoded(1)
-			segs[i] = store.Segment{PartitionID: parts[i].ID, Tenant: tenant, Count: 1, RawBytes: int64(len(payload)), Blob: blob, Hashes: hashes}
+			segs[i] = store.Segment{PartitionID: parts[i].ID, Tenant: tenant, Count: 1, RawBytes: payloadBytes, Blob: blob, Hashes: hashes}
 		}
 		return w.workersFor(ctx, d, 1, func(int) (int, error) {
 			_, err := s.PushBundle(ctx, segs)
@@ -96,7 +98,7 @@ func (w *world) storeBundle(partitions int) func(context.Context, time.Duration)
 func encoded(batch int) (blob, hashes []byte) {
 	frames := make([]segment.Frame, batch)
 	for i := range frames {
-		frames[i] = segment.Frame{TransactionID: uuid.NewString(), Payload: []byte(payload)}
+		frames[i] = segment.Frame{TransactionID: uuid.NewString(), Payload: nextPayload()}
 		h := segment.HashID(frames[i].TransactionID)
 		hashes = append(hashes, h[:]...)
 	}
@@ -120,7 +122,7 @@ func (w *world) storeDrain(workers, take, messages int) func(context.Context, ti
 			segs := make([]store.Segment, workers)
 			for i := range segs {
 				blob, hashes := encoded(100)
-				segs[i] = store.Segment{PartitionID: parts[i].ID, Tenant: tenant, Count: 100, RawBytes: 100 * int64(len(payload)), Blob: blob, Hashes: hashes}
+				segs[i] = store.Segment{PartitionID: parts[i].ID, Tenant: tenant, Count: 100, RawBytes: 100 * payloadBytes, Blob: blob, Hashes: hashes}
 			}
 			if _, err := s.PushBundle(ctx, segs); err != nil {
 				return sample{}, err

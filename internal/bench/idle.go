@@ -109,7 +109,7 @@ func (i *idleWorld) use(ctx context.Context, b *lone) error {
 			if n > 0 {
 				body.WriteByte(',')
 			}
-			fmt.Fprintf(&body, `{"queue":%q,"payload":%d}`, idleQueue(from+n), n)
+			fmt.Fprintf(&body, `{"queue":%q,"payload":%s}`, idleQueue(from+n), nextPayload())
 		}
 		body.WriteString(`]}`)
 		if err := b.call("POST", "/api/v1/push", body.String(), 201); err != nil {
@@ -427,7 +427,7 @@ func (b *lone) wakeLatency(ctx context.Context, from *lone) (w wakeTimes, err er
 			return w, err
 		}
 		began := time.Now()
-		if err := from.call("POST", "/api/v1/push", fmt.Sprintf(`{"items":[{"queue":%q,"partition":"p","payload":%s}]}`, queue, payload), 201); err != nil {
+		if err := from.call("POST", "/api/v1/push", fmt.Sprintf(`{"items":[{"queue":%q,"partition":"p","payload":%s}]}`, queue, nextPayload()), 201); err != nil {
 			return w, err
 		}
 		w.push = append(w.push, time.Since(began))

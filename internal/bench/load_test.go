@@ -60,7 +60,7 @@ func TestADeliveryIsReadAsTheWireWritesIt(t *testing.T) {
 	answer := wire.PopAnswer{Queue: "orders", PartitionID: part, LeaseID: "lease", Group: "g", PartitionsClaimed: 1}
 	for i := range 3 {
 		answer.Messages = append(answer.Messages, wire.Message{
-			TransactionID: fmt.Sprint("t", i), Data: []byte(payload), PartitionID: part, Queue: "orders", CreatedAt: time.Now(),
+			TransactionID: fmt.Sprint("t", i), Data: payloadOf(0), PartitionID: part, Queue: "orders", CreatedAt: time.Now(),
 		})
 	}
 	var d delivery
@@ -82,7 +82,7 @@ func TestADeliveryIsReadAsTheWireWritesIt(t *testing.T) {
 	}
 	for name, text := range map[string]string{
 		"no lease":     `{"messages":[]}`,
-		"no partition": `{"leaseId":"l","messages":[{"transactionId":"t","data":` + payload + `}]}`,
+		"no partition": `{"leaseId":"l","messages":[{"transactionId":"t","data":` + string(payloadOf(0)) + `}]}`,
 		"no stamp":     `{"leaseId":"l","messages":[{"transactionId":"t","data":{"x":1}}]}`,
 	} {
 		if err := d.read([]byte(text)); err == nil {

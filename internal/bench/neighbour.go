@@ -243,7 +243,7 @@ func (n *noise) send() error {
 				time.Sleep(time.Until(at))
 				request := m.next(time.Now())
 				if n.Makes {
-					request = t.post("/api/v1/push", fmt.Appendf(nil, `{"items":[{"queue":%q,"partition":"%d-%d","payload":0}]}`, n.Queue, i, at.UnixNano()))
+					request = t.post("/api/v1/push", fmt.Appendf(nil, `{"items":[{"queue":%q,"partition":"%d-%d","payload":%s}]}`, n.Queue, i, at.UnixNano(), nextPayload()))
 				}
 				_, _, err = c.do(request)
 			}

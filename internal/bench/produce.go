@@ -12,32 +12,25 @@ import (
 	"time"
 )
 
-const payloadBytes = 256
-
 // A message of the loads has places of fixed width, which are overwritten from one request to the next: the lane, the
-// transaction id's number and the time it was sent, in nanoseconds.
+// transaction id's number, and the payload, which starts with the time it was sent, in nanoseconds.
 const (
 	laneWidth   = 6
 	serialWidth = 12
 	stampWidth  = 19
 )
 
-var payload = func() string {
-	s := `{"at":` + strings.Repeat("1", stampWidth) + `,"note":"`
-	return s + strings.Repeat("n", payloadBytes-len(s)-2) + `"}`
-}()
-
 func item(queue string) string {
 	return `{"queue":"` + queue + `","partition":"p` + strings.Repeat("0", laneWidth) +
-		`","transactionId":"order-0198f000-` + strings.Repeat("0", serialWidth) + `","payload":` + payload + `}`
+		`","transactionId":"order-0198f000-` + strings.Repeat("0", serialWidth) + `","payload":` + string(payloadOf(0)) + `}`
 }
 
 var messageSerial atomic.Int64
 
 // template is a request whose messages can be changed in place.
 type template struct {
-	bytes                 []byte
-	lanes, serials, times []int // where they begin
+	bytes                    []byte
+	lanes, serials, payloads []int // where they begin
 }
 
 // pushRequest is a push of n messages.
@@ -58,18 +51,19 @@ func newTemplate(request []byte) *template {
 			at = append(at, i)
 		}
 	}
-	m.lanes, m.serials, m.times = all(`"partition":"p`), all(`"order-0198f000-`), all(`"payload":{"at":`)
+	m.lanes, m.serials, m.payloads = all(`"partition":"p`), all(`"order-0198f000-`), all(`"payload":`)
 	return m
 }
 
-// next gives the messages fresh transaction ids and the time.
+// next gives the messages fresh transaction ids and payloads, stamped with the time.
 func (m *template) next(at time.Time) []byte {
 	id := messageSerial.Add(int64(len(m.serials))) - int64(len(m.serials))
 	for i, p := range m.serials {
 		digits(m.bytes[p:p+serialWidth], id+int64(i))
 	}
-	for _, p := range m.times {
-		digits(m.bytes[p:p+stampWidth], at.UnixNano())
+	for i, p := range m.payloads {
+		copy(m.bytes[p:], payloadOf(id+int64(i)))
+		digits(m.bytes[p+len(`{"at":`):][:stampWidth], at.UnixNano())
 	}
 	return m.bytes
 }

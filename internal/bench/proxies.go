@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/queengate/queengate/internal/benchdata"
 	"github.com/queengate/queengate/internal/bootstrap"
 )
 
@@ -179,9 +180,9 @@ func (w *world) rivalTLS() *tls.Config {
 
 // push1KB is a push of one message whose body has 1 KB.
 func (t *target) push1KB() []byte {
-	const around = `{"items":[{"queue":"orders","partition":"p1","transactionId":"0198f0aa-0000-7000-8000-000000000000","payload":{"text":"%s"}}]}`
+	const around = `{"items":[{"queue":"orders","partition":"p1","transactionId":"0198f0aa-0000-7000-8000-000000000000","payload":%s}]}`
 	fill := proxyBody - len(around) + len("%s")
-	return t.post("/api/v1/push", fmt.Appendf(nil, around, strings.Repeat("x", fill)))
+	return t.post("/api/v1/push", fmt.Appendf(nil, around, benchdata.Order(0, fill)))
 }
 
 func (w *world) pushes1KB(s scene) func(context.Context, time.Duration) (sample, error) {

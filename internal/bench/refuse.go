@@ -3,9 +3,10 @@ package main
 import (
 	"context"
 	"fmt"
-	"strings"
 	"sync/atomic"
 	"time"
+
+	"github.com/queengate/queengate/internal/benchdata"
 )
 
 // refusals is what a tenant costs that does not listen: requests that are answered 429 by their head.
@@ -75,7 +76,7 @@ func (t *target) refused(ctx context.Context, body int, d time.Duration) (sample
 	const waited = 64 << 10
 	request := t.get("/api/v1/pop/queue/refused")
 	if body > 0 {
-		text := `{"items":[{"queue":"refused","payload":"` + strings.Repeat("x", body) + `"}]}`
+		text := `{"items":[{"queue":"refused","payload":` + string(benchdata.Order(0, body)) + `}]}`
 		request = t.post("/api/v1/push", []byte(text))
 		if body > waited {
 			request = request[:len(request)-len(text)]
