@@ -38,7 +38,7 @@ func TestMain(m *testing.M) {
 		defer os.RemoveAll(dir)
 		ctx, cancel := launch.Deadline(5 * time.Minute)
 		defer cancel()
-		if bin, err = launch.Build(ctx, dir, "-race"); err != nil {
+		if bin, err = launch.Build(ctx, dir, launch.RaceFlag()); err != nil {
 			fmt.Fprintln(os.Stderr, err)
 			return 1
 		}
@@ -99,6 +99,10 @@ func startSystem(dir string, args ...string) (*system, error) { return startWith
 
 // startWith is startSystem with more environment.
 func startWith(env []string, dir string, args ...string) (*system, error) {
+	return startBinary(bin, env, dir, args...)
+}
+
+func startBinary(bin string, env []string, dir string, args ...string) (*system, error) {
 	ctx, cancel := launch.Deadline(time.Minute)
 	defer cancel()
 	p, err := launch.Up(ctx, bin, dir, env, args...)
