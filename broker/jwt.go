@@ -20,7 +20,7 @@ type JWT struct {
 	Keys   *bearer.Remote // behind Tokens, when keys are fetched: the broker keeps them fresh
 
 	RoleClaim  string // names of the claims that state roles: a text,
-	RolesClaim string // and a list of texts. The token's roles are those of both
+	RolesClaim string // and a list of texts. The token's roles are those of both. Dots lead into objects
 	Roles      []Role
 
 	// SkipPaths are served without a look at the credential, as if there were no JWT. "/" is that path alone; a longer one

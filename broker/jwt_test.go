@@ -593,3 +593,27 @@ func TestAFaultOfOursWhileJudgingIsA500(t *testing.T) {
 	}
 	w.do("GET", "/livez", "").want(t, 200)
 }
+
+func TestProviderTokenShapes(t *testing.T) {
+	t.Parallel()
+	roles := map[string]any{"roles": []string{"offline_access", "read-only"}}
+	groups := append(slices.Repeat([]string{uuid.NewString()}, 200), "read-only")
+	for name, c := range map[string]struct {
+		claim  string
+		token  []any
+		status int
+	}{
+		"Keycloak realm roles":        {"realm_access.roles", []any{"realm_access", roles}, 200},
+		"Keycloak client with dots":   {"resource_access.q.example.roles", []any{"resource_access", map[string]any{"q.example": roles}}, 200},
+		"Keycloak, another client":    {"resource_access.q.roles", []any{"resource_access", map[string]any{"other": roles}}, 403},
+		"exact name before path":      {"a.roles", []any{"a.roles", []string{"x"}, "a", roles}, 403},
+		"Entra with 200 groups":       {"groups", []any{"groups", groups}, 200},
+		"Cognito access token":        {"scope", []any{"aud", nil, "token_use", "access", "client_id", "queues", "scope", "openid read-only"}, 200},
+		"Cognito, another app client": {"scope", []any{"aud", nil, "token_use", "access", "client_id", "other", "scope", "read-only"}, 401},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := setup(t, withJWT(t, func(j *JWT) { j.RolesClaim = c.claim }))
+			w.do("GET", "/api/v1/resources/queues", "", bearing(clientToken(t, c.token...))...).want(t, c.status)
+		})
+	}
+}

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -42,6 +43,9 @@ func (c *Claims) UnmarshalJSON(payload []byte) error {
 		}
 	}
 	c.Audience = audience
+	if c.ID == "" {
+		c.ID, _ = c.Text("uti") // Microsoft Entra's name for jti; one of another type is no id
+	}
 	c.Expires, c.NotBefore, c.IssuedAt = timeOf(expires), timeOf(notBefore), timeOf(issuedAt)
 	return nil
 }
@@ -60,18 +64,43 @@ func dateOf(t time.Time) *jwt.NumericDate {
 	return &jwt.NumericDate{Time: t}
 }
 
-// Text returns the claim of that name, "" when it is absent; one that is no text is an error.
+// isFor reports whether the token is meant for audience. Amazon Cognito's access tokens have no "aud" and name the app
+// client in "client_id" instead.
+func (c *Claims) isFor(audience string) bool {
+	if len(c.Audience) > 0 {
+		return slices.Contains(c.Audience, audience)
+	}
+	// A claim of another type reads as "", which matches nothing.
+	use, _ := c.Text("token_use")
+	client, _ := c.Text("client_id")
+	return use == "access" && client == audience
+}
+
+// isScope reports whether a claim holds OAuth scopes: words separated by spaces.
+func isScope(name string) bool { return name == "scope" || name == "scp" }
+
+func scopes(text string) []string {
+	return strings.FieldsFunc(text, func(r rune) bool { return r == ' ' })
+}
+
+// Text returns the claim of that name, "" when it is absent; one that is no text is an error. A name with dots
+// that is no claim itself is a path into objects, such as realm_access.roles.
 func (c *Claims) Text(name string) (text string, err error) {
 	return text, c.decode(name, &text)
 }
 
-// Texts returns the claim of that name, nil when it is absent; one that is no list of texts is an error.
+// Texts is Text for a list of texts, nil when it is absent. "scope" and "scp" may also be one text of several words.
 func (c *Claims) Texts(name string) (texts []string, err error) {
+	if isScope(name) {
+		if text, err := c.Text(name); err == nil && text != "" {
+			return scopes(text), nil
+		}
+	}
 	return texts, c.decode(name, &texts)
 }
 
 // Values returns the texts of a claim: itself if it is a text, its texts if it is a list; a path of several names leads into
-// objects. Whatever else stands there, or nothing, is none.
+// objects. Whatever else stands there, or nothing, is none. "scope" and "scp" yield each of their words as well.
 func (c *Claims) Values(path []string) []string {
 	if len(path) == 0 {
 		return nil
@@ -89,6 +118,9 @@ func (c *Claims) Values(path []string) []string {
 		return nil
 	}
 	if json.Unmarshal(raw, &text) == nil {
+		if len(path) == 1 && isScope(path[0]) && strings.Contains(text, " ") {
+			return append(scopes(text), text) // a stored rule may name the whole text
+		}
 		return []string{text}
 	}
 	var list []json.RawMessage
@@ -124,9 +156,23 @@ func StatedIssuer(token string) string {
 	return issuer
 }
 
+// lookup finds a dotted path in an object, or returns nil. Names may contain dots themselves; the longest wins.
+func lookup(object map[string]json.RawMessage, path string) json.RawMessage {
+	if raw, stated := object[path]; stated {
+		return raw
+	}
+	for dot := strings.LastIndexByte(path, '.'); dot > 0; dot = strings.LastIndexByte(path[:dot], '.') {
+		var inside map[string]json.RawMessage
+		if json.Unmarshal(object[path[:dot]], &inside) == nil {
+			return lookup(inside, path[dot+1:])
+		}
+	}
+	return nil
+}
+
 func (c *Claims) decode(name string, into any) error {
-	raw, stated := c.raw[name]
-	if !stated {
+	raw := lookup(c.raw, name)
+	if raw == nil {
 		return nil
 	}
 	if err := json.Unmarshal(raw, into); err != nil {

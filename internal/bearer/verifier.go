@@ -10,8 +10,9 @@ import (
 	"github.com/golang-jwt/jwt/v5"
 )
 
-// MaxTokenBytes is the length of the longest token that is looked at.
-const MaxTokenBytes = 8 << 10
+// MaxTokenBytes is the length of the longest token that is looked at. Microsoft Entra lists up to 200 groups, which take
+// 11 kB beside the other claims.
+const MaxTokenBytes = 16 << 10
 
 // Leeway bounds: the clock difference that is forgiven to exp, nbf and iat.
 const (
@@ -24,7 +25,7 @@ type Config struct {
 	Algorithms    []string      // accepted; at least one, every other is refused
 	Keys          Keys          // where keys come from
 	Issuer        string        // when set, "iss" must be it
-	Audience      string        // when set, "aud" must be it or contain it
+	Audience      string        // when set, "aud" must be it or contain it; for Cognito's access tokens, "client_id"
 	Leeway        time.Duration // 0..MaxLeeway
 	RequireExpiry bool          // refuse tokens without "exp"
 }
@@ -90,7 +91,7 @@ func (v *Verifier) Verify(token string, now time.Time) (*Claims, error) {
 	switch {
 	case v.cfg.Issuer != "" && c.Issuer != v.cfg.Issuer:
 		return nil, Refuse(WrongIssuer, nil)
-	case v.cfg.Audience != "" && !slices.Contains(c.Audience, v.cfg.Audience):
+	case v.cfg.Audience != "" && !c.isFor(v.cfg.Audience):
 		return nil, Refuse(WrongAudience, nil)
 	}
 	return &c.Claims, nil

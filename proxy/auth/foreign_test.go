@@ -15,6 +15,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"net/netip"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -554,5 +555,45 @@ func BenchmarkVerifyForeign(b *testing.B) {
 		if _, err := w.verifier.Verify(snap, r); err != nil {
 			b.Fatal(err)
 		}
+	}
+}
+
+func TestProviderTokenShapes(t *testing.T) {
+	t.Parallel()
+	w := setupForeign(t)
+	w.issuer.Rules = []plans.ClaimRule{
+		{Claim: []string{"scope"}, Value: "write"},
+		{Claim: []string{"scope"}, Value: "a b"},
+		{Claim: []string{"scp"}, Value: "write"},
+		{Claim: []string{"groups"}, Value: "write"},
+	}
+	const refused = -1
+	for name, c := range map[string]struct {
+		claims []any
+		rules  int
+	}{
+		"one scope of several":         {[]any{"scope", "read write"}, 1},
+		"part of a scope":              {[]any{"scope", "read writer"}, 0},
+		"a rule on the whole text":     {[]any{"scope", "a b"}, 1},
+		"scp as words":                 {[]any{"scp", "write read"}, 1},
+		"scp as a list":                {[]any{"scp", []string{"read", "write"}}, 1},
+		"other claims are not split":   {[]any{"groups", "never write"}, 0},
+		"200 groups":                   {[]any{"groups", append(slices.Repeat([]string{uuid.NewString()}, 200), "write")}, 1},
+		"Cognito access token":         {[]any{"aud", nil, "token_use", "access", "client_id", "queengate", "scope", "write"}, 1},
+		"Cognito, another client":      {[]any{"aud", nil, "token_use", "access", "client_id", "other"}, refused},
+		"client_id beside another aud": {[]any{"aud", "other", "token_use", "access", "client_id", "queengate"}, refused},
+		"client_id without token_use":  {[]any{"aud", nil, "client_id", "queengate"}, refused},
+	} {
+		got := refused
+		p, err := w.ask(w.es(t, c.claims...), now)
+		if err == nil {
+			got = len(p.Foreign.Rules)
+		}
+		if got != c.rules {
+			t.Errorf("%s: %d rules match, want %d (%v)", name, got, c.rules, err)
+		}
+	}
+	if p, err := w.ask(w.es(t, "jti", nil, "uti", "entra-1"), now); err != nil || p.JTI != issuedID(w.issuer, "entra-1") {
+		t.Errorf("an Entra token is revoked under %q, want its uti (%v)", p.JTI, err)
 	}
 }
