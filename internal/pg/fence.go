@@ -9,6 +9,7 @@ import (
 	"net"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
@@ -28,6 +29,10 @@ type fence struct {
 	log      *slog.Logger
 	poolers  poolers
 	heard    atomic.Int64 // when the server last said something, on whatever line
+	warned   sync.Map     // messages of warnOnce
+
+	mustWrite  bool         // read-only sessions are refused
+	readOnlyAt atomic.Int64 // stamp of when an open session last found the database read-only
 
 	admission sync.Mutex // held while a life is looked at for the first time
 
@@ -48,7 +53,7 @@ type link struct {
 func newFence(c *Config) (*fence, error) {
 	f := &fence{
 		admit: c.Admit, memory: memory(c.TimelineFile), log: cmp.Or(c.Log, slog.New(slog.DiscardHandler)),
-		lives: map[identity]Life{}, admitted: map[Life]bool{}, links: map[*session]link{},
+		lives: map[identity]Life{}, admitted: map[Life]bool{}, links: map[*session]link{}, mustWrite: c.Watch != nil,
 	}
 	var err error
 	f.newest, err = f.memory.load()
@@ -78,6 +83,13 @@ func (f *fence) guard(pc *pgxpool.Config) {
 			notice(c, n)
 		}
 	}
+	keepOpen := cc.OnPgError
+	cc.OnPgError = func(c *pgconn.PgConn, e *pgconn.PgError) bool {
+		if e.Code == stateReadOnly {
+			f.readOnlyAt.Store(stamp(time.Now()))
+		}
+		return keepOpen(c, e)
+	}
 	pc.BeforeConnect = func(ctx context.Context, c *pgx.ConnConfig) error {
 		if before != nil {
 			if err := before(ctx, c); err != nil {
@@ -88,7 +100,7 @@ func (f *fence) guard(pc *pgxpool.Config) {
 		return nil
 	}
 	pc.PrepareConn = func(ctx context.Context, c *pgx.Conn) (bool, error) {
-		if s := sessionOf(c.PgConn()); s != nil && s.replaced.Load() {
+		if !f.reusable(c.PgConn()) {
 			return false, nil
 		}
 		if prepare == nil {
@@ -101,7 +113,7 @@ func (f *fence) guard(pc *pgxpool.Config) {
 // meet lets a new session in, or says why not. What is set for the session is set last: under a pooler that hands
 // sessions around it would be set for others.
 func (f *fence) meet(ctx context.Context, c *pgconn.PgConn) error {
-	id, backend, direct, err := identify(ctx, c)
+	id, backend, direct, err := f.identify(ctx, c)
 	if err != nil {
 		return err
 	}
@@ -114,13 +126,20 @@ func (f *fence) meet(ctx context.Context, c *pgconn.PgConn) error {
 	if err != nil {
 		return err
 	}
+	readOnly, err := f.inspect(ctx, c)
+	if err != nil {
+		return err
+	}
+	if readOnly && f.mustWrite {
+		return errReadOnly
+	}
 	if err := f.look(ctx, c, life); err != nil {
 		return err
 	}
 	if _, err := c.Exec(ctx, f.settings).ReadAll(); err != nil {
 		return fmt.Errorf("set up the session: %w", err)
 	}
-	return f.enter(c, &session{life: life, id: id, backend: backend})
+	return f.enter(c, &session{life: life, id: id, backend: backend, began: time.Now(), readOnly: readOnly, greetedReadOnly: reportsReadOnly(c)})
 }
 
 // pass numbers the life, unless a later primary has been met. A timeline that is new is remembered before anything is

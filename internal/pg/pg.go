@@ -27,7 +27,7 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// Settings of every session (design.md 5.10): a vanished process must not hold a partition for more than five
+// Settings of every session: a vanished process must not hold a partition for more than five
 // seconds, and a committing statement is bounded by the server, never by a cancel from our side.
 var sessionParams = map[string]string{
 	"timezone":                            "UTC",
@@ -40,10 +40,6 @@ var sessionParams = map[string]string{
 	"tcp_keepalives_count":                "2",
 	"tcp_user_timeout":                    "4s",
 }
-
-// forced are settings that an address cannot change: without warnings, a commit that nobody confirmed looks like any
-// other (Confirmed).
-var forced = map[string]string{"client_min_messages": "warning"}
 
 // pingAfter is how long a session may have been idle to be used without asking first whether it still lives. It is above
 // the rhythm of what an idle process asks once a second, which would otherwise be two round trips each time.
@@ -69,9 +65,10 @@ type Config struct {
 	// Admit looks at each life of the database once, on its first session and before anything else is done in it. With
 	// an error there is no session; the next one asks again.
 	Admit func(context.Context, *pgconn.PgConn) error
-	// Watch is made the watch over the pool's database, with a session besides MaxConn. nil: none.
+	// Watch is made the watch over the pool's database, with a session besides MaxConn. nil: none. A watched pool is
+	// for writing: it treats a read-only database as unavailable.
 	Watch *Watch
-	Log   *slog.Logger // failovers, and a TimelineFile that cannot be written; nil: not said
+	Log   *slog.Logger // failovers, risky server settings, and a TimelineFile that cannot be written; nil: not said
 }
 
 // ErrAddress says that an address cannot be parsed, without quoting it.
@@ -140,7 +137,7 @@ func (c *Config) settings(params map[string]string) string {
 		delete(params, k)
 		fmt.Fprintf(&set, "SET %s TO '%s';", k, strings.ReplaceAll(all[k], "'", "''"))
 	}
-	return set.String()
+	return set.String() + derived
 }
 
 // Open returns a pool. Connections are made when they are needed, so an absent database is not an error here.
@@ -191,7 +188,7 @@ func Retryable(err error) bool {
 	return false
 }
 
-// Unavailable reports that the database could not be asked: it is away, starting, stopping or full.
+// Unavailable reports that the database could not be asked: it is away, starting, stopping, full or read-only.
 func Unavailable(err error) bool {
 	if err == nil {
 		return false
@@ -204,7 +201,7 @@ func Unavailable(err error) bool {
 		case "08", "53", "57", "58":
 			return s != "57014" // a statement over its own bound is a verdict on the statement
 		}
-		return false
+		return s == stateReadOnly
 	}
 	var ne net.Error
 	var ce *pgconn.ConnectError
@@ -218,7 +215,7 @@ func Unavailable(err error) bool {
 func Away(err error) bool {
 	var certificate *tls.CertificateVerificationError
 	switch s := State(err); {
-	case errors.Is(err, ErrPooled), errors.As(err, &certificate), strings.HasPrefix(s, "28"), s == "3D000", s == "42501":
+	case errors.Is(err, ErrPooled), errors.Is(err, ErrUnsupported), errors.As(err, &certificate), strings.HasPrefix(s, "28"), s == "3D000", s == "42501":
 		return false
 	}
 	return Unavailable(err)

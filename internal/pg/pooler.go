@@ -34,7 +34,7 @@ const (
 )
 
 // backend names the server session that answers.
-const backend = `SELECT pid || '@' || backend_start FROM pg_stat_activity WHERE pid = pg_backend_pid()`
+const backend = `SELECT ` + BackendName + ` FROM pg_stat_activity WHERE pid = pg_backend_pid()`
 
 // check returns ErrPooled when the session of first may not be first's alone.
 func (p *poolers) check(ctx context.Context, first *pgconn.PgConn, id identity) error {

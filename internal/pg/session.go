@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"strconv"
 	"sync/atomic"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
@@ -30,12 +31,11 @@ type identity struct {
 	started  string // when the server process began
 }
 
-// whoami is answered in text. pg_walfile_name names the timeline that is written to now; pg_control_checkpoint would
-// name the one before until a promoted server has made its first checkpoint.
-const whoami = `SELECT system_identifier, extract(epoch FROM pg_postmaster_start_time()),
-CASE WHEN NOT pg_is_in_recovery() THEN ('x' || left(pg_walfile_name(pg_current_wal_lsn()), 8))::bit(32)::bigint END,
-pg_backend_pid(), (SELECT ` + BackendName + ` FROM pg_stat_activity WHERE pid = pg_backend_pid())
-FROM pg_control_system()`
+const whoami = `SELECT pg_is_in_recovery(), extract(epoch FROM pg_postmaster_start_time()), pg_backend_pid(), (` + backend + `)`
+
+// whichTimeline uses pg_walfile_name, which names the timeline that is written to now; pg_control_checkpoint would name
+// the one before until a promoted server has made its first checkpoint.
+const whichTimeline = `SELECT system_identifier, left(pg_walfile_name(pg_current_wal_lsn()), 8) FROM pg_control_system()`
 
 // session is what we remember of a connection. It belongs to whoever holds the connection, but for replaced.
 type session struct {
@@ -45,6 +45,10 @@ type session struct {
 	replaced    atomic.Bool // a later primary has been met
 	backend     string      // see BackendOf
 	line        *line       // nil: of a connection that was dialled past us
+
+	began           time.Time
+	readOnly        bool // when it began
+	greetedReadOnly bool // reportsReadOnly when it began
 }
 
 const sessionKey = "queengate.session"
@@ -85,20 +89,34 @@ const BackendName = `pid || '@' || coalesce(extract(epoch FROM backend_start)::t
 
 // identify asks a new session whose it is, which process of the server it has, and whether it goes to the server itself or to
 // a pooler: those make up the process id that a session is told when it begins.
-func identify(ctx context.Context, c *pgconn.PgConn) (id identity, backend string, direct bool, err error) {
+func (f *fence) identify(ctx context.Context, c *pgconn.PgConn) (id identity, backend string, direct bool, err error) {
 	row, err := only(ctx, c, whoami)
 	if err != nil {
-		return id, "", false, fmt.Errorf("ask for the timeline: %w", err)
+		return id, "", false, fmt.Errorf("identify the server: %w", err)
 	}
-	if row[2] == nil {
+	if string(row[0]) == "t" {
 		return id, "", false, errors.New("the server is a standby")
 	}
-	timeline, err := strconv.ParseUint(string(row[2]), 10, 32)
-	if err != nil {
+	id.started = string(row[1])
+	if id.system, id.timeline, err = f.timeline(ctx, c); err != nil {
 		return id, "", false, fmt.Errorf("ask for the timeline: %w", err)
 	}
-	id = identity{system: string(row[0]), started: string(row[1]), timeline: uint32(timeline)}
-	return id, string(row[4]), string(row[3]) == strconv.FormatUint(uint64(c.PID()), 10), nil
+	return id, string(row[3]), string(row[2]) == strconv.FormatUint(uint64(c.PID()), 10), nil
+}
+
+// timeline returns zero values for a server that withholds its WAL functions, as some managed services do. Its start time
+// still tells its lives apart.
+func (f *fence) timeline(ctx context.Context, c *pgconn.PgConn) (system string, timeline uint32, err error) {
+	row, err := only(ctx, c, whichTimeline)
+	if s := State(err); s != "" && s != "57014" && !Unavailable(err) {
+		f.warnOnce("cannot read the database's timeline; a primary that a failover replaced will not be detected", "err", err)
+		return "", 0, nil
+	}
+	if err != nil {
+		return "", 0, err
+	}
+	n, err := strconv.ParseUint(string(row[1]), 16, 32)
+	return string(row[0]), uint32(n), err
 }
 
 // only runs a statement that answers with one row of text.

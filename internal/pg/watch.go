@@ -39,7 +39,7 @@ func (w *Watch) Ping(ctx context.Context) error {
 }
 
 func (w *Watch) ask(ctx context.Context) error {
-	if w.conn != nil && sessionOf(w.conn).replaced.Load() {
+	if w.conn != nil && !w.fence.reusable(w.conn) {
 		w.closeLocked()
 	}
 	if w.conn == nil {
@@ -55,6 +55,9 @@ func (w *Watch) ask(ctx context.Context) error {
 	stop := context.AfterFunc(ctx, sessionOf(w.conn).line.cut)
 	err := w.conn.Ping(context.WithoutCancel(ctx))
 	stop()
+	if err == nil && !w.fence.reusable(w.conn) {
+		err = errors.New("the server was replaced or has become read-only")
+	}
 	if err != nil {
 		w.closeLocked()
 		err = errors.Join(ctx.Err(), err)
