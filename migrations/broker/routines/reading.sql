@@ -82,9 +82,15 @@ LANGUAGE plpgsql VOLATILE AS $$
 DECLARE
     v_now timestamptz := clock_timestamp();
 BEGIN
-    SELECT min(a.xact_start), coalesce(bool_or(a.xact_start IS NULL AND a.state IS NULL), false) INTO at, degraded
+    -- Another role's session shows neither its state nor its backend_type, and with track_activities off none shows a start
+    -- time. pg_locks shows to everyone whether it is in a transaction. Autovacuum workers have no user.
+    SELECT min(a.xact_start),
+           coalesce(bool_or(CASE WHEN a.state IS NULL OR a.state = 'disabled'
+                                 THEN a.pid IN (SELECT l.pid FROM pg_locks l WHERE l.locktype = 'virtualxid') END), false)
+      INTO at, degraded
       FROM pg_stat_activity a
-     WHERE a.datname = current_database() AND a.backend_type = 'client backend' AND a.pid <> pg_backend_pid();
+     WHERE a.datname = current_database() AND a.pid <> pg_backend_pid()
+       AND coalesce(a.backend_type = 'client backend', a.usesysid IS NOT NULL);
     at := least(at, v_now);
     IF degraded THEN
         at := least(at, v_now - interval '1 minute');
