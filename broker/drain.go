@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -23,8 +24,8 @@ const (
 	// drainFirst and drainLast are the pauses between attempts while the database is away.
 	drainFirst = 100 * time.Millisecond
 	drainLast  = time.Second
-	// drainAttempts is how often the oldest messages are offered that the database refuses for their own sake.
-	drainAttempts = 5
+	// drainWarnEvery spaces the log lines about an error that blocks the spool.
+	drainWarnEvery = time.Minute
 
 	// sidecarAge is how long the database remembers every transaction id at least (keep_txn in retention.sql).
 	sidecarAge = 15 * time.Minute
@@ -38,35 +39,35 @@ func (b *Broker) runDrain(ctx context.Context) error {
 	l := b.spooled
 	timer := time.NewTimer(0)
 	defer timer.Stop()
-	pause, attempts := drainFirst, 0
+	replays := time.NewTicker(quarantinePoll)
+	defer replays.Stop()
+	pause := drainFirst
+	var warned time.Time
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
+		case <-replays.C:
+			b.replayQuarantine()
+			continue
 		case <-l.wake:
 		case <-timer.C:
 		}
-		for ctx.Err() == nil && !l.disk.Empty() {
-			// What is offered and has no answer may be stored, and is in doubt from then on.
-			if b.pinger.lost.Load() {
+		// What is offered and has no answer may be stored, and is in doubt from then on.
+		for ctx.Err() == nil && !l.disk.Empty() && !b.pinger.lost.Load() {
+			open, err := b.drainReady()
+			if open {
+				err = b.drainOnce()
+			}
+			l.away.Store(spoolable(err))
+			if err != nil && time.Since(warned) >= drainWarnEvery {
+				warned = time.Now()
+				b.log.Warn("cannot store buffered messages; they stay in the spool", "messages", l.messages(), "err", err)
+			}
+			if !open || err != nil {
 				break
 			}
-			open, err := b.drainOpen()
-			if err == nil && !open {
-				break
-			}
-			if err == nil {
-				err = b.drainOnce(&attempts)
-			}
-			if err == nil {
-				pause = drainFirst
-				continue
-			}
-			if spoolable(err) {
-				l.away.Store(true)
-			}
-			b.log.Debug("the spool waits", "messages", l.messages(), "err", err)
-			break
+			pause = drainFirst
 		}
 		switch {
 		case l.disk.Empty():
@@ -78,8 +79,22 @@ func (b *Broker) runDrain(ctx context.Context) error {
 	}
 }
 
-// drainOnce offers the oldest messages and takes them off the spool when all have a verdict. With an error they stay.
-func (b *Broker) drainOnce(attempts *int) error {
+// drainReady is drainOpen, after a read if the database has just failed: a write on a dead pooled connection would leave
+// the outcome of a whole batch unknown.
+func (b *Broker) drainReady() (bool, error) {
+	if b.spooled.away.Load() {
+		ctx, cancel := b.database()
+		defer cancel()
+		if _, err := b.db.Switches(ctx); err != nil {
+			return false, err
+		}
+	}
+	return b.drainOpen()
+}
+
+// drainOnce offers the oldest messages. Those that are stored, dropped or quarantined leave the spool; the error says why
+// others stay.
+func (b *Broker) drainOnce() error {
 	l := b.spooled
 	batch, err := l.disk.Next(drainRecords, drainBytes)
 	if err != nil || batch == nil {
@@ -87,43 +102,44 @@ func (b *Broker) drainOnce(attempts *int) error {
 	}
 	d := &drained{b: b, at: time.Now()}
 	for i := range batch.Records {
-		if err := d.add(&batch.Records[i]); err != nil {
-			batch.Return(false)
-			return err
+		d.add(&batch.Records[i])
+	}
+	failure := d.offer()
+	var settled []int
+	for i, r := range d.all {
+		if messageFault(r.err) {
+			d.quarantine(r)
+		}
+		if r.state == recordPending {
+			failure = cmp.Or(failure, r.err)
+		} else {
+			settled = append(settled, i)
 		}
 	}
-	tried, err := d.offer()
-	if err != nil {
-		batch.Return(tried)
-		return err
-	}
-	if bad := d.refused(); len(bad) > 0 {
-		if *attempts++; *attempts < drainAttempts {
-			batch.Return(true)
-			return bad[0].err
-		}
-		for _, r := range bad {
-			if err := l.disk.Quarantine(r.data, r.err.Error()); err != nil {
-				batch.Return(true)
-				return err
-			}
-			b.log.Error("a buffered message is in quarantine", "queue", r.rec.pair.Queue, "partition", r.rec.pair.Partition, "err", r.err)
-		}
-	}
-	*attempts = 0
-	l.away.Store(false)
-	b.pinger.answered()
-	if err := batch.Settle(); err != nil {
-		return err
-	}
-	for _, r := range d.all {
-		if r.known {
-			l.add(spooledLane{r.rec.tenant, r.rec.pair}, -1)
-		}
+	if len(settled) == len(d.all) {
+		l.away.Store(false)
+		failure = batch.Settle()
+	} else {
+		batch.SettleSome(settled, slices.ContainsFunc(d.all, func(r *drainedRecord) bool { return unsure(r.err) }))
 	}
 	d.count()
-	d.forgo()
-	return nil
+	return failure
+}
+
+// errInDoubt marks a message for which storing and dropping are both unsafe, however long it waits.
+var errInDoubt = errors.New("the message may be stored already")
+
+// messageFault reports an error that the record itself causes, so that no retry and no repair of database or broker can
+// help. Any error not listed here keeps the message in the spool.
+func messageFault(err error) bool {
+	if err == nil || spoolable(err) {
+		return false
+	}
+	switch wire.AsError(err).Code {
+	case wire.InvalidRequest, wire.PayloadTooLarge, wire.MessageCorrupt:
+		return true
+	}
+	return errors.Is(err, errSpoolRecord) || errors.Is(err, errInDoubt) || store.BadText(err)
 }
 
 // drained is a batch of the spool on its way to the database.
@@ -137,39 +153,50 @@ type drained struct {
 type drainedRecord struct {
 	rec   spoolRecord
 	data  []byte
-	known bool // it was read, and counted in spooled
-	since time.Time
-	group *pushGroup
-	index int  // of its frame
-	ended bool // its tenant was removed: it is dropped
+	since time.Time  // from when on it may be stored already; zero: it is not
+	group *pushGroup // nil: the record is unreadable
+	index int        // of its frame
+	state recordState
 	err   error
 }
 
-// add reads a record. An error is the disk's: what cannot be read is in quarantine.
-func (d *drained) add(raw *spool.Record) error {
+type recordState uint8
+
+const (
+	recordPending recordState = iota
+	recordStored
+	recordDropped // its tenant was removed
+	recordQuarantined
+)
+
+// add decodes and decrypts a record.
+func (d *drained) add(raw *spool.Record) {
 	r := &drainedRecord{data: raw.Data}
-	var err error
-	if r.rec, err = readSpoolRecord(raw.Data); err != nil {
-		return d.b.spooled.disk.Quarantine(raw.Data, err.Error())
-	}
-	r.known = true
 	d.all = append(d.all, r)
+	if r.rec, r.err = readSpoolRecord(raw.Data); r.err != nil {
+		return
+	}
 	switch {
 	case r.rec.unsure:
 		r.since = r.rec.accepted
 	case raw.Unsure:
 		r.since = raw.Since
 	}
-	if err := d.b.openRecord(&r.rec); err != nil {
-		r.err = err
-		return nil
-	}
+	r.err = d.b.openRecord(&r.rec)
 	p := d.batch(r)
 	g := p.group(r.rec.pair)
 	p.items = append(p.items, pushPlace{group: g, frame: len(g.frames)})
 	r.group, r.index = g, len(g.frames)
 	g.frames = append(g.frames, segment.Frame{TransactionID: r.rec.txn, Payload: r.rec.payload, ProducerSub: r.rec.sub})
-	return nil
+}
+
+func (d *drained) quarantine(r *drainedRecord) {
+	if err := d.b.spooled.disk.Quarantine(r.data, r.err.Error()); err != nil {
+		r.err = err
+		return
+	}
+	r.state = recordQuarantined
+	d.b.log.Error("a buffered message is in quarantine", "queue", r.rec.pair.Queue, "partition", r.rec.pair.Partition, "err", r.err)
 }
 
 // batch returns the batch of the record's tenant. The gateway has counted what these pushes create, so no cap is asked
@@ -190,27 +217,27 @@ func (d *drained) batch(r *drainedRecord) *pushBatch {
 	return p
 }
 
-// offer asks the database to store all. tried says that with an error some may be stored.
-func (d *drained) offer() (tried bool, err error) {
+// offer asks the database to store all. It stops at the first round with an error that is not a message's fault, so that
+// no message overtakes an earlier one of its partition.
+func (d *drained) offer() error {
 	for _, p := range d.batches {
 		if err := d.resolve(p); err != nil {
-			return false, err
+			return err
 		}
 	}
 	if err := d.settled(); err != nil {
-		return false, err
+		return err
 	}
 	d.doubt()
 	for _, round := range d.runs() {
-		tried = true
 		if err := d.push(round); err != nil {
-			return true, err
+			return err
 		}
 		if err := d.isolate(round); err != nil {
-			return true, err
+			return err
 		}
 	}
-	return tried, nil
+	return nil
 }
 
 // settled makes sure that what may be stored already is stored by now or never will be: as long as the statement that was
@@ -231,14 +258,10 @@ func (d *drained) settled() error {
 // isolate offers the records of refused stretches one by one: one of them is at fault.
 func (d *drained) isolate(round [][]*drainedRecord) error {
 	for _, run := range round {
-		if len(run) == 1 || !slices.ContainsFunc(run, func(r *drainedRecord) bool { return r.err != nil }) {
-			continue
-		}
 		for _, r := range run {
-			if r.err == nil {
+			if r.state != recordPending || r.err != nil {
 				continue
 			}
-			r.err = nil
 			if err := d.push([][]*drainedRecord{{r}}); err != nil {
 				return err
 			}
@@ -251,48 +274,39 @@ func (d *drained) isolate(round [][]*drainedRecord) error {
 // that was removed must not make it anew, nor lie in quarantine for ever: it goes nowhere.
 func (d *drained) resolve(p *pushBatch) error {
 	err := p.resolve(p.groups)
-	if err == nil || passing(err) {
-		return err
-	}
 	if store.Closed(err) {
 		for _, r := range d.all {
-			if r.rec.tenant == p.who.tenant {
-				r.ended, r.err = true, nil
+			if r.group != nil && r.rec.tenant == p.who.tenant {
+				r.state, r.err = recordDropped, nil
 			}
 		}
 		return nil
 	}
+	if !messageFault(err) {
+		return err
+	}
 	for _, g := range p.groups {
-		if err := p.resolve([]*pushGroup{g}); passing(err) {
-			return err
-		} else if err != nil {
+		if err := p.resolve([]*pushGroup{g}); messageFault(err) {
 			for _, r := range d.all {
 				if r.group == g {
 					r.err = err
 				}
 			}
+		} else if err != nil {
+			return err
 		}
 	}
 	return nil
 }
 
-// passing reports an error that time cures.
-func passing(err error) bool {
-	var e *wire.Error
-	if spoolable(err) {
-		return true
-	}
-	return errors.As(err, &e) && (e.Code == wire.BrokerOverloaded || e.Code == wire.Draining)
-}
-
 // doubt refuses what may be stored already and is too old for the database to know.
 func (d *drained) doubt() {
 	for _, r := range d.all {
-		if r.since.IsZero() || r.err != nil || r.ended {
+		if r.since.IsZero() || r.err != nil || r.state != recordPending {
 			continue
 		}
 		if age := d.at.Sub(r.since); age+2*clockDoubt > max(sidecarAge, r.group.partition.DedupWindow) {
-			r.err = fmt.Errorf("the message may be stored already, and %v later the database does not know", age.Round(time.Second))
+			r.err = fmt.Errorf("%w, and %v later the database does not know", errInDoubt, age.Round(time.Second))
 		}
 	}
 }
@@ -302,8 +316,12 @@ func (d *drained) doubt() {
 func (d *drained) runs() (rounds [][][]*drainedRecord) {
 	lanes := map[*pushGroup][]*drainedRecord{}
 	var order []*pushGroup
+	blocked := map[*pushGroup]bool{} // by a record that stays in the spool
 	for _, r := range d.all {
-		if r.err != nil || r.ended {
+		if r.err != nil && !messageFault(r.err) {
+			blocked[r.group] = true
+		}
+		if r.err != nil || r.state != recordPending || blocked[r.group] {
 			continue
 		}
 		if lanes[r.group] == nil {
@@ -354,9 +372,12 @@ func (d *drained) push(round [][]*drainedRecord) error {
 				// Deleted or newly encrypted a moment ago: the next attempt looks it up anew.
 				d.b.names.forget(r.rec.tenant, r.rec.pair.Queue)
 				wait = errors.New("a partition has changed")
-			case passing(v.Err):
-				wait = v.Err
-			default:
+			case v.Err == nil:
+				r.state = recordStored
+				d.b.pinger.answered()
+			case !messageFault(v.Err):
+				r.err, wait = v.Err, v.Err
+			case len(run) == 1: // otherwise isolate finds the one at fault
 				r.err = v.Err
 			}
 		}
@@ -378,42 +399,22 @@ func (d *drained) window(run []*drainedRecord) time.Duration {
 	return d.at.Sub(oldest) + clockDoubt
 }
 
-// refused returns the records that the database refuses for their own sake.
-func (d *drained) refused() (bad []*drainedRecord) {
-	for _, r := range d.all {
-		if r.err != nil {
-			bad = append(bad, r)
-		}
-	}
-	return bad
-}
-
-// count adds what was stored to the history. Requests were counted when they were answered.
+// count accounts for the records that have left the spool. Requests were counted when they were answered.
 func (d *drained) count() {
-	for _, p := range d.batches {
-		if slices.ContainsFunc(d.all, func(r *drainedRecord) bool { return r.ended && r.rec.tenant == p.who.tenant }) {
-			continue
-		}
-		byQueue := map[string]int64{}
-		for _, g := range p.groups {
-			byQueue[g.pair.Queue] += int64(len(g.frames))
-		}
-		for queue, n := range byQueue {
-			d.b.history.add(p.who.tenant, queue, store.Activity{PushMessages: n})
-		}
-	}
-}
-
-// forgo counts what was dropped, and says so once per tenant and batch.
-func (d *drained) forgo() {
 	dropped := map[uuid.UUID]int64{}
 	for _, r := range d.all {
-		if r.ended {
+		switch {
+		case r.group == nil || r.state == recordPending:
+			continue
+		case r.state == recordStored:
+			d.b.history.add(r.rec.tenant, r.rec.pair.Queue, store.Activity{PushMessages: 1})
+		case r.state == recordDropped:
 			dropped[r.rec.tenant]++
+			d.b.spooled.dropped.Add(1)
 		}
+		d.b.spooled.add(spooledLane{r.rec.tenant, r.rec.pair}, -1)
 	}
 	for tenant, n := range dropped {
-		d.b.spooled.dropped.Add(n)
 		d.b.log.Info("buffered messages of a removed tenant are dropped", "tenant", tenant, "messages", n)
 	}
 }

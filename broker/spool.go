@@ -70,6 +70,22 @@ func (l *spooled) add(lane spooledLane, n int) {
 	}
 }
 
+// append writes records, of which counts has the number per partition, and wakes the drain.
+func (l *spooled) append(records [][]byte, counts map[spooledLane]int) error {
+	defer l.signal() // after a failure too: only the drain resets away
+	// Counted first: what is pushed while these are written goes behind them.
+	for lane, n := range counts {
+		l.add(lane, n)
+	}
+	err := l.disk.Append(records...)
+	if err != nil {
+		for lane, n := range counts {
+			l.add(lane, -n)
+		}
+	}
+	return err
+}
+
 // before reports that a partition of the groups has messages in the spool.
 func (l *spooled) before(tenant uuid.UUID, groups []*pushGroup) bool {
 	l.mu.Lock()
@@ -171,17 +187,9 @@ func (p *pushBatch) spool(now time.Time) {
 	if len(records) == 0 {
 		return
 	}
-	// Counted first: what is pushed while these are written goes behind them.
-	for lane, n := range counts {
-		l.add(lane, n)
-	}
-	err := l.disk.Append(records...)
+	err := l.append(records, counts)
 	if err == nil {
-		l.signal()
 		return
-	}
-	for lane, n := range counts {
-		l.add(lane, -n)
 	}
 	p.b.log.Warn("the spool does not take messages", "messages", len(records), "err", err)
 	for _, g := range p.groups {

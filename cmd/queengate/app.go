@@ -25,6 +25,7 @@ func commands() []command {
 		{"migrate", "bring the schemas of a database to this version", runMigrate},
 		{"bootstrap", "create a cell, a tenant, its cluster and its first keys", runBootstrap},
 		{"operator-token", "print the headers with which an operator asks a broker", runOperatorToken},
+		{"quarantine", "list or replay the messages that a broker's spool has quarantined", runQuarantine},
 		{"check-config", "check the settings of a command and print them", runCheckConfig},
 	}
 }

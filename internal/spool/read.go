@@ -1,6 +1,7 @@
 package spool
 
 import (
+	"cmp"
 	"encoding/hex"
 	"encoding/json"
 	"errors"
@@ -8,6 +9,8 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"reflect"
+	"slices"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -23,9 +26,41 @@ type Record struct {
 // Batch is the oldest records of the spool. Settle or Return it before the next.
 type Batch struct {
 	Records []Record
+	extents []extent // of Records
 	s       *Spool
 	end     int64
 	before  int64 // how far records were handed out when it was made
+}
+
+// extent is a range of bytes in a file.
+type extent struct {
+	From int64 `json:"from"`
+	To   int64 `json:"to"`
+}
+
+// extents are sorted and do not touch each other.
+type extents []extent
+
+// skip returns the end of the extent that begins at offset, or offset if none does.
+func (all extents) skip(offset int64) int64 {
+	if i, found := slices.BinarySearchFunc(all, offset, func(e extent, at int64) int { return cmp.Compare(e.From, at) }); found {
+		return all[i].To
+	}
+	return offset
+}
+
+// with returns the union of all and more, which must not overlap.
+func (all extents) with(more extents) (union extents) {
+	sorted := slices.Concat(all, more)
+	slices.SortFunc(sorted, func(a, b extent) int { return cmp.Compare(a.From, b.From) })
+	for _, e := range sorted {
+		if n := len(union); n > 0 && union[n-1].To == e.From {
+			union[n-1].To = e.To
+		} else {
+			union = append(union, e)
+		}
+	}
+	return union
 }
 
 // reader is how far the spool has been read. Besides Open and Close it belongs to whoever calls Next.
@@ -33,10 +68,11 @@ type reader struct {
 	name    string // of the file in hand, "" none
 	key     key
 	data    []byte
-	pos     int64 // settled up to here
-	sent    int64 // handed out up to here, by this process or an earlier one
-	since   int64 // and since when, in milliseconds; 0 while nothing is
-	spoiled int64 // damage is in quarantine up to here
+	pos     int64   // settled up to here
+	sent    int64   // handed out up to here, by this process or an earlier one
+	since   int64   // and since when, in milliseconds; 0 while nothing is
+	spoiled int64   // damage is in quarantine up to here
+	early   extents // settled ahead of pos
 	place   position
 	blind   bool         // the position could not be read: all of the oldest file may have been delivered
 	past    map[key]bool // files that were settled
@@ -48,6 +84,8 @@ type position struct {
 	Done int64  `json:"done"`
 	Sent int64  `json:"sent"`
 	At   int64  `json:"at"` // when the first of those was handed out, in milliseconds
+
+	Early extents `json:"early,omitempty"` // settled ahead of Done
 }
 
 // recall reads the position that an earlier process noted.
@@ -69,7 +107,7 @@ func (s *Spool) recall() error {
 
 // note puts the position on disk.
 func (s *Spool) note(p position) error {
-	if p == s.reader.place {
+	if reflect.DeepEqual(p, s.reader.place) {
 		return nil
 	}
 	text, err := json.Marshal(p)
@@ -93,7 +131,7 @@ func (s *Spool) note(p position) error {
 	return nil
 }
 
-// remember notes at the end of the process what was settled.
+// remember notes what was settled.
 func (s *Spool) remember() error {
 	r := &s.reader
 	if r.name == "" {
@@ -103,7 +141,7 @@ func (s *Spool) remember() error {
 }
 
 func (r *reader) position() position {
-	return position{Key: hex.EncodeToString(r.key[:]), Done: r.pos, Sent: max(r.pos, r.sent), At: r.since}
+	return position{Key: hex.EncodeToString(r.key[:]), Done: r.pos, Sent: max(r.pos, r.sent), At: r.since, Early: r.early}
 }
 
 // Next returns up to records records of at most bytes bytes in all, one at least; nil when the spool is empty. A file
@@ -115,8 +153,8 @@ func (s *Spool) Next(records int, bytes int64) (*Batch, error) {
 			return nil, err
 		}
 		b := &Batch{s: s, before: r.sent}
-		at := r.pos
-		for len(b.Records) < records && at < int64(len(r.data)) {
+		at := r.early.skip(r.pos)
+		for ; len(b.Records) < records && at < int64(len(r.data)); at = r.early.skip(at) {
 			data, skipped, size := r.key.next(r.data[at:])
 			if skipped > 0 {
 				if err := s.spoil(at, int64(skipped)); err != nil {
@@ -133,6 +171,7 @@ func (s *Spool) Next(records int, bytes int64) (*Batch, error) {
 				rec.Since = time.UnixMilli(r.since)
 			}
 			b.Records = append(b.Records, rec)
+			b.extents = append(b.extents, extent{at, at + int64(size)})
 			at += int64(size)
 		}
 		if len(b.Records) == 0 {
@@ -146,7 +185,11 @@ func (s *Spool) Next(records int, bytes int64) (*Batch, error) {
 			r.since = time.Now().UnixMilli()
 		}
 		r.sent = max(r.sent, at)
-		return b, s.note(r.position())
+		if err := s.note(r.position()); err != nil {
+			r.sent = b.before
+			return nil, err
+		}
+		return b, nil
 	}
 }
 
@@ -154,6 +197,9 @@ func (s *Spool) Next(records int, bytes int64) (*Batch, error) {
 func (b *Batch) Settle() error {
 	r := &b.s.reader
 	r.pos = b.end
+	for len(r.early) > 0 && r.early[0].From < r.pos {
+		r.early = r.early[1:]
+	}
 	b.s.settled.Add(int64(len(b.Records)))
 	if r.pos == int64(len(r.data)) {
 		return b.s.finish()
@@ -162,9 +208,23 @@ func (b *Batch) Settle() error {
 }
 
 // Return leaves the batch to come again. unsure says that some of it may have been delivered.
-func (b *Batch) Return(unsure bool) {
+func (b *Batch) Return(unsure bool) { b.SettleSome(nil, unsure) }
+
+// SettleSome settles the records with these indexes and returns the others, of which unsure says that some may have been
+// delivered.
+func (b *Batch) SettleSome(indexes []int, unsure bool) {
+	r := &b.s.reader
+	settled := make(extents, len(indexes))
+	for n, i := range indexes {
+		settled[n] = b.extents[i]
+	}
+	r.early = r.early.with(settled)
+	b.s.settled.Add(int64(len(settled)))
 	if !unsure {
-		b.s.reader.sent = b.before
+		r.sent = b.before
+	}
+	if err := b.s.remember(); err != nil {
+		b.s.log.Warn("cannot save the spool position; after a crash the batch counts as possibly delivered", "err", err)
 	}
 }
 
@@ -182,7 +242,7 @@ func (s *Spool) load() (bool, error) {
 		if err := s.pass(&job{seal: name, err: make(chan error, 1)}); err != nil {
 			return false, err
 		}
-		data, err := s.readFile(name)
+		data, err := readFile(filepath.Join(s.cfg.Dir, name))
 		if err != nil {
 			return false, err
 		}
@@ -199,7 +259,7 @@ func (s *Spool) load() (bool, error) {
 		blind := r.blind
 		*r = reader{name: name, key: k, data: data, pos: int64(fileHead), sent: int64(fileHead), place: r.place, past: r.past}
 		if p := r.place; p.Key == hex.EncodeToString(k[:]) && p.Done >= r.pos && p.Done <= int64(len(data)) {
-			r.pos, r.sent, r.since = p.Done, p.Sent, p.At
+			r.pos, r.sent, r.since, r.early = p.Done, p.Sent, p.At, p.Early
 		}
 		if blind {
 			r.sent, r.since = int64(len(data)), begun(name).UnixMilli()
@@ -209,8 +269,8 @@ func (s *Spool) load() (bool, error) {
 	return true, nil
 }
 
-func (s *Spool) readFile(name string) ([]byte, error) {
-	f, err := os.OpenFile(filepath.Join(s.cfg.Dir, name), os.O_RDONLY|unix.O_NOFOLLOW, 0)
+func readFile(path string) ([]byte, error) {
+	f, err := os.OpenFile(path, os.O_RDONLY|unix.O_NOFOLLOW, 0)
 	if err != nil {
 		return nil, fmt.Errorf("spool: %w", err)
 	}
@@ -282,7 +342,7 @@ func (s *Spool) Each(f func(data []byte)) error {
 	names := append([]string(nil), s.files...)
 	s.mu.Unlock()
 	for _, name := range names {
-		data, err := s.readFile(name)
+		data, err := readFile(filepath.Join(s.cfg.Dir, name))
 		if err != nil {
 			return err
 		}
@@ -290,16 +350,19 @@ func (s *Spool) Each(f func(data []byte)) error {
 		if err != nil {
 			continue // Next puts it aside
 		}
-		at := fileHead
-		if p := s.reader.place; p.Key == hex.EncodeToString(k[:]) && p.Done >= int64(at) && p.Done <= int64(len(data)) {
-			at = int(p.Done)
+		at := int64(fileHead)
+		var early extents
+		if p := s.reader.place; p.Key == hex.EncodeToString(k[:]) && p.Done >= at && p.Done <= int64(len(data)) {
+			at, early = p.Done, p.Early
 		}
-		for at < len(data) {
+		for at = early.skip(at); at < int64(len(data)); at = early.skip(at) {
 			rec, skipped, size := k.next(data[at:])
-			if size > 0 {
-				f(rec)
+			if skipped > 0 {
+				at += int64(skipped)
+				continue
 			}
-			at += skipped + size
+			f(rec)
+			at += int64(size)
 		}
 	}
 	return nil

@@ -189,17 +189,6 @@ func (s *Spool) Empty() bool {
 	return len(s.files) == 0
 }
 
-// Quarantine keeps a record that cannot be delivered, with the reason in its name's second file, for a person to look
-// at. It never follows anything the record says.
-func (s *Spool) Quarantine(data []byte, reason string) error {
-	n := s.quarantined.Add(1)
-	name := filepath.Join(s.cfg.Dir, quarantineName, fmt.Sprintf("%013d-%08d", time.Now().UnixMilli(), n))
-	if err := errors.Join(keep(name+".record", data), keep(name+".reason", []byte(reason+"\n")), syncDir(filepath.Dir(name))); err != nil {
-		return err
-	}
-	return nil
-}
-
 // keep writes a file and waits for the disk.
 func keep(name string, data []byte) error {
 	f, err := os.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_EXCL|unix.O_NOFOLLOW, 0o600)

@@ -50,7 +50,7 @@ const (
 var All = []Mutant{
 	{
 		"pushes do not wait for the disk of PostgreSQL",
-		nil, // a setting does it
+		edit("internal/pg/defaults.go", "'off', 'on'", "'off', 'off'"),
 		Kill{Run: []string{
 			"-workloads", "W1", "-nemeses", "N8:immediate", "-brokers", "1",
 			"-postgres", "synchronous_commit=off", "-postgres", "wal_writer_delay=10s",
@@ -157,7 +157,7 @@ var All = []Mutant{
 	{
 		"the spool lets go of messages before the database has them",
 		[]Edit{
-			{"broker/drain.go", "	tried, err := d.offer()\n", "	_ = batch.Settle()\n	tried, err := d.offer()\n"},
+			{"broker/drain.go", "	failure := d.offer()\n", "	_ = batch.Settle()\n	failure := d.offer()\n"},
 		},
 		test("./broker", "TestAKillInTheDrainStoresNothingTwice|TestPushesOfAnOutageAreStoredInOrderAfterIt|TestAnUnknownOutcome"),
 	},
