@@ -26,6 +26,7 @@ func (c *catalogue) apply(ch *changes, found *catalogue) {
 	replace(c.revoked, found.revoked, ch.sessions)
 	replace(c.issuers, found.issuers, ch.issuers)
 	replace(c.cutoffs, found.cutoffs, ch.cutoffs)
+	replace(c.domains, found.domains, ch.domains)
 }
 
 func replace[K comparable, V any](all, found map[K]V, ids []K) {
@@ -67,6 +68,9 @@ func (c *catalogue) snapshot(prev *Snapshot, ch *changes, seq int64, now time.Ti
 	}
 	if ch.all || len(ch.cutoffs) > 0 {
 		next.cutoffs = indexCutoffs(slices.Collect(maps.Values(c.cutoffs)))
+	}
+	if ch.all || len(ch.domains) > 0 {
+		next.domains = maps.Clone(c.domains)
 	}
 	clusters := c.changedClusters(ch)
 	if ch.all || len(clusters) > 0 {

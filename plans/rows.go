@@ -120,6 +120,7 @@ func (q query) replay(raw rawRows) error {
 // as of revocations, it is taken to.
 var grants = map[string]bool{
 	sqlTenants: true, sqlCells: true, sqlPlans: true, sqlClusters: true, sqlOperators: true, sqlRoles: true, sqlKeys: true,
+	sqlDomains: true,
 }
 
 // apply replaces what was asked for by what was found of it; all says that it was everything. It reports whether

@@ -27,6 +27,7 @@ type Snapshot struct {
 	cutoffs   map[cutoffKey]time.Time
 	cells     map[string]*Cell
 	plans     map[string]*Plan
+	domains   map[string]uuid.UUID // verified custom domains and their clusters
 }
 
 // ClusterBySlug returns the cluster, or nil.

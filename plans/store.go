@@ -24,6 +24,7 @@ type catalogue struct {
 	revoked   map[string]time.Time
 	issuers   map[uuid.UUID]*Issuer // active ones
 	cutoffs   map[uuid.UUID]Cutoff
+	domains   map[string]uuid.UUID // verified custom domains and their clusters
 
 	raw rawRows // what was found, as it came; nil unless that is kept
 }
@@ -58,7 +59,7 @@ type changes struct {
 	all                                   bool
 	tenants, clusters, users, roles, keys []uuid.UUID
 	issuers, cutoffs                      []uuid.UUID
-	cells, plans, sessions                []string
+	cells, plans, sessions, domains       []string
 }
 
 // note adds a row of the change log. An id that is none means that this program is older than the row: all is read.
@@ -70,6 +71,9 @@ func (c *changes) note(kind, id string) {
 		return
 	case "plan":
 		c.plans = append(c.plans, id)
+		return
+	case "domain":
+		c.domains = append(c.domains, id)
 		return
 	case "session":
 		c.sessions = append(c.sessions, id)
@@ -135,7 +139,7 @@ func newReading(ch *changes) (*catalogue, reading) {
 		tenants: map[uuid.UUID]tenantRow{}, cells: map[string]*Cell{}, plans: map[string]*Plan{},
 		clusters: map[uuid.UUID]clusterRow{}, operators: map[uuid.UUID]bool{},
 		roles: map[uuid.UUID]map[uuid.UUID][]Role{}, keys: map[uuid.UUID]keyRow{}, revoked: map[string]time.Time{},
-		issuers: map[uuid.UUID]*Issuer{}, cutoffs: map[uuid.UUID]Cutoff{},
+		issuers: map[uuid.UUID]*Issuer{}, cutoffs: map[uuid.UUID]Cutoff{}, domains: map[string]uuid.UUID{},
 	}
 	var b reading
 	queue(&b, ch, sqlTenants, "id", ch.tenants, c.scanTenant)
@@ -148,6 +152,7 @@ func newReading(ch *changes) (*catalogue, reading) {
 	queue(&b, ch, sqlRevoked, "jti", ch.sessions, c.scanRevoked)
 	queue(&b, ch, sqlIssuers, "id", ch.issuers, c.scanIssuer)
 	queue(&b, ch, sqlCutoffs, "id", ch.cutoffs, c.scanCutoff)
+	queue(&b, ch, sqlDomains, "name", ch.domains, c.scanDomain)
 	return c, b
 }
 

@@ -144,11 +144,12 @@ func (g *Gateway) isShared(host []byte) bool {
 }
 
 // clusterOfHost takes the first label of a canonical host for a slug, under the configured domains if there are any.
+// Outside those domains a verified custom domain comes first.
 func (g *Gateway) clusterOfHost(host []byte, snap *plans.Snapshot) *plans.Cluster {
 	label, rest, _ := bytes.Cut(host, []byte{'.'})
-	if len(g.domains) > 0 {
-		if _, ours := g.domains[string(rest)]; !ours {
-			return nil
+	if _, ours := g.domains[string(rest)]; !ours {
+		if cluster := snap.ClusterByDomain(host); cluster != nil || len(g.domains) > 0 {
+			return cluster
 		}
 	}
 	return snap.ClusterBySlug(string(label))
