@@ -29,7 +29,7 @@ test/race: ## all tests but the end-to-end ones
 	$(TESTENV) $(GOTEST) -timeout 8m $$(go list ./... | grep -v /internal/e2e$$)
 
 test/e2e: ## the end-to-end tests: the real binary, PostgreSQL and sockets
-	@scripts/need.sh cc curl postgres redis
+	@scripts/need.sh cc curl postgres redis knot
 	$(TESTENV) $(GOTEST) -timeout 10m ./internal/e2e
 
 rel-test: ## the judge of reliability runs: its self-tests (deploy/rel, a module of its own)

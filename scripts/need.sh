@@ -16,6 +16,7 @@ has() {
 	redis) command -v redis-server >/dev/null ;;
 	curl) command -v curl >/dev/null ;; # the lines to paste, which the tests paste too
 	nginx | haproxy | caddy) PATH=$PATH:/usr/sbin command -v "$1" >/dev/null ;; # what the bench measures the gateway beside
+	knot) PATH=$PATH:/usr/sbin command -v knotd >/dev/null ;; # the name server of the ACME tests
 	cc) command -v "${CC:-gcc}" >/dev/null ;; # the race detector needs cgo
 	esac
 }
@@ -26,6 +27,7 @@ packages() {
 	redis) echo "redis-server" ;;
 	curl) echo "curl" ;;
 	nginx | haproxy | caddy) echo "$1" ;;
+	knot) echo "knot" ;;
 	cc) echo "gcc libc6-dev" ;;
 	*) echo "need.sh: unknown program $1" >&2 && return 2 ;;
 	esac

@@ -1,6 +1,7 @@
 package tls
 
 import (
+	"bytes"
 	"crypto/tls"
 	"fmt"
 	"log/slog"
@@ -43,16 +44,18 @@ func OpenFiles(log *slog.Logger, cert, key string, now func() time.Time) (*Files
 // Config returns a server configuration with the certificate of the files.
 func (f *Files) Config() *tls.Config { return config(f.certificate) }
 
-func (f *Files) certificate(*tls.ClientHelloInfo) (*tls.Certificate, error) {
+func (f *Files) certificate(*tls.ClientHelloInfo) (*tls.Certificate, error) { return f.current(), nil }
+
+func (f *Files) current() *tls.Certificate {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.now().Sub(f.checked) < checkEvery {
-		return f.pair, nil
+		return f.pair
 	}
 	if err := f.reload(); err != nil {
 		f.log.Warn("the changed certificate is not taken", "err", err)
 	}
-	return f.pair, nil
+	return f.pair
 }
 
 // reload reads the pair if a file has changed since the last look. Callers but OpenFiles hold mu.
@@ -70,9 +73,18 @@ func (f *Files) reload() error {
 		return nil
 	}
 	f.stamp = seen
-	pair, err := tls.LoadX509KeyPair(f.cert, f.key)
+	var texts [2][]byte
+	for i, name := range []string{f.cert, f.key} {
+		text, err := os.ReadFile(name)
+		if err != nil {
+			return err
+		}
+		// A byte order mark hides the PEM block after it. A chain joined from several files may have several.
+		texts[i] = bytes.ReplaceAll(text, []byte("\uFEFF"), nil)
+	}
+	pair, err := tls.X509KeyPair(texts[0], texts[1])
 	if err != nil {
-		return err
+		return fmt.Errorf("%s with %s: %w", f.cert, f.key, err)
 	}
 	f.pair = &pair
 	f.log.Info("certificate loaded", "file", f.cert, "names", pair.Leaf.DNSNames, "not_after", pair.Leaf.NotAfter)

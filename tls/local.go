@@ -15,7 +15,9 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -30,11 +32,16 @@ const (
 )
 
 // localNames is what the leaf is for. Verifiers based on OpenSSL take no wildcard right below a top-level name, so
-// demo.localhost stands beside it.
+// each other name under localhost gets a certificate of its own.
 var (
 	localNames = []string{"localhost", "demo.localhost", "*.localhost"}
 	localIPs   = []net.IP{net.IPv4(127, 0, 0, 1).To4(), net.IPv6loopback}
 )
+
+var clusterHost = regexp.MustCompile(`^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?\.localhost$`)
+
+// maxLocalNames bounds the cache of per-name certificates, whose names clients choose.
+const maxLocalNames = 1024
 
 // Local is a certificate authority of this machine and the server certificate it signs: ECDSA P-256, made at the first
 // start, the leaf renewed when it nears its end. The authority is constrained to localhost names and loopback
@@ -44,8 +51,9 @@ type Local struct {
 	dir string
 	now func() time.Time
 
-	mu   sync.Mutex // guards what follows
-	leaf *tls.Certificate
+	mu       sync.Mutex // guards what follows
+	ca, leaf *tls.Certificate
+	byName   map[string]*tls.Certificate // copies of leaf for one name each
 }
 
 // OpenLocal opens the authority in dir, creating it when there is none. now is the clock (time.Now).
@@ -61,7 +69,39 @@ func OpenLocal(log *slog.Logger, dir string, now func() time.Time) (*Local, erro
 func (l *Local) CAFile() string { return filepath.Join(l.dir, "ca.pem") }
 
 // Config returns a server configuration with the authority's certificate.
-func (l *Local) Config() *tls.Config { return config(l.certificate) }
+func (l *Local) Config() *tls.Config { return config(l.certificateByName) }
+
+// certificateByName signs a certificate for any <cluster>.localhost, so a handshake does not reveal which clusters exist.
+func (l *Local) certificateByName(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
+	leaf, err := l.certificate(hello)
+	if err != nil || hello == nil {
+		return leaf, err
+	}
+	name := strings.ToLower(hello.ServerName)
+	if slices.Contains(localNames, name) || !clusterHost.MatchString(name) {
+		return leaf, nil
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if cert := l.byName[name]; cert != nil {
+		return cert, nil
+	}
+	template := *l.leaf.Leaf
+	template.SerialNumber, template.DNSNames, template.IPAddresses = nil, []string{name}, nil // nil: a random serial
+	der, err := x509.CreateCertificate(rand.Reader, &template, l.ca.Leaf, template.PublicKey, l.ca.PrivateKey)
+	if err != nil {
+		return nil, err
+	}
+	cert := &tls.Certificate{Certificate: [][]byte{der}, PrivateKey: l.leaf.PrivateKey}
+	if cert.Leaf, err = x509.ParseCertificate(der); err != nil {
+		return nil, err
+	}
+	if len(l.byName) >= maxLocalNames {
+		clear(l.byName)
+	}
+	l.byName[name] = cert
+	return cert, nil
+}
 
 func (l *Local) certificate(*tls.ClientHelloInfo) (*tls.Certificate, error) {
 	l.mu.Lock()
@@ -77,7 +117,7 @@ func (l *Local) certificate(*tls.ClientHelloInfo) (*tls.Certificate, error) {
 	if err != nil {
 		return nil, err
 	}
-	l.leaf = leaf
+	l.leaf, l.byName = leaf, map[string]*tls.Certificate{}
 	return leaf, nil
 }
 
@@ -93,6 +133,7 @@ func (l *Local) load() (*tls.Certificate, error) {
 	case err != nil:
 		return nil, err
 	}
+	l.ca = ca
 	leaf, err := l.read("localhost")
 	if err == nil && leaf.Leaf.CheckSignatureFrom(ca.Leaf) == nil && slices.Equal(leaf.Leaf.DNSNames, localNames) &&
 		l.now().Before(leaf.Leaf.NotAfter.Add(-renewAt)) {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
+	"net"
 
 	"github.com/queengate/queengate/internal/datadir"
 	"github.com/queengate/queengate/internal/memory"
@@ -64,15 +65,14 @@ func runGateway(ctx context.Context, in *invocation) (ended error) {
 	if plain != nil {
 		g.Listen(plain)
 	}
+	var secure net.Listener
 	switch {
-	case certificate != nil && c.HTTPS != "":
-		secure, err := listen(ctx, "https", c.HTTPS)
-		if err != nil {
+	case c.HTTPS != "" && (len(certificate.Files) > 0 || c.ACME.Email != ""):
+		if secure, err = listen(ctx, "https", c.HTTPS); err != nil {
 			return err
 		}
-		g.ListenTLS(secure, certificate)
 	case plain == nil:
-		return usageError{errors.New("http and https are both off: want an address for one, and tls.cert with tls.key for https")}
+		return usageError{errors.New("http and https are both off: want an address for one, and acme.email or tls.cert with tls.key for https")}
 	default:
 		log.Info("https is off: it has no certificate or no address")
 	}
@@ -92,6 +92,12 @@ func runGateway(ctx context.Context, in *invocation) (ended error) {
 	group.Add("book", book)
 	group.Add("quota", g.Gate())
 	group.Add("wipe", newWiper(log, &c.Gateway, pool, g, book, reg))
+	err = c.serveHTTPS(ctx, certificate, httpsParts{
+		log: log, gateway: g, book: book, pool: pool, key: key, dir: dir, reg: reg, group: group, plain: plain, secure: secure,
+	})
+	if err != nil {
+		return err
+	}
 	group.Add("gateway", g)
 	return group.Run(ctx)
 }

@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"crypto/ed25519"
-	cryptotls "crypto/tls"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -34,7 +33,6 @@ import (
 	"github.com/queengate/queengate/proxy/auth"
 	"github.com/queengate/queengate/quota"
 	"github.com/queengate/queengate/quota/meter"
-	"github.com/queengate/queengate/tls"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -325,18 +323,6 @@ func (c *gatewayConfig) foreign() (*auth.ForeignConfig, error) {
 	return &auth.ForeignConfig{
 		Fetcher: bearer.NewFetcher(bearer.FetcherConfig{Networks: networks}), Refresh: c.IssuerRefresh, MaxAge: c.IssuerMaxAge,
 	}, errors.Join(errs...)
-}
-
-// certificate returns the TLS configuration of the files, nil when none are configured.
-func (c *config) certificate(log *slog.Logger) (*cryptotls.Config, error) {
-	if c.TLSCert == "" {
-		return nil, nil
-	}
-	f, err := tls.OpenFiles(log, c.TLSCert, c.TLSKey, time.Now)
-	if err != nil {
-		return nil, err
-	}
-	return f.Config(), nil
 }
 
 // stderrLogger is the log of a part that runs by itself; flush writes out its last lines.

@@ -34,6 +34,8 @@ type config struct {
 	Quota            quotaConfig
 
 	TLSCert, TLSKey string
+	TLSPairs        []string
+	ACME            acmeConfig
 
 	Gateway gatewayConfig
 	Broker  brokerConfig
@@ -143,6 +145,7 @@ func defaults() *config {
 			RetentionInterval: 5 * time.Second, RetentionBatch: 1000, RetentionParallelism: 1, CleanupDays: 30, CleanupPartitions: true, HistoryDays: 90, TraceDays: 90,
 			JWT: defaultJWT(),
 		},
+		ACME: defaultACME(),
 		Otel: defaultOtel(),
 		Mesh: meshConfig{Addr: "127.0.0.1:6633", Heartbeat: time.Second, Dead: 5 * time.Second},
 	}
@@ -201,6 +204,7 @@ func settings(c *config) *conf.Set {
 	s.Section("tls", "Certificate. It serves the HTTPS address and is read again when its files change; `up` makes a local authority without it.", "up", "gateway")
 	s.String(&c.TLSCert, "cert", "PEM file with the certificate and its chain.", conf.Env("QUEEN_PROXY_TLS_CERT"))
 	s.String(&c.TLSKey, "key", "PEM file with the private key.", conf.Env("QUEEN_PROXY_TLS_KEY"))
+	s.List(&c.TLSPairs, "pairs", "Further certificates as CERT_FILE=KEY_FILE, selected by server name (SNI).")
 	s.Check(func() error {
 		if (c.TLSCert == "") != (c.TLSKey == "") {
 			return errors.New("tls.cert and tls.key: want both or neither")
@@ -208,6 +212,7 @@ func settings(c *config) *conf.Set {
 		return nil
 	})
 
+	c.declareACME(s)
 	c.Gateway.declare(s)
 	c.Broker.declare(s)
 	c.Mesh.declare(s)

@@ -27,7 +27,6 @@ import (
 	"github.com/queengate/queengate/internal/obs"
 	"github.com/queengate/queengate/internal/pg"
 	"github.com/queengate/queengate/internal/run"
-	"github.com/queengate/queengate/proxy"
 	"github.com/queengate/queengate/tls"
 	"github.com/queengate/queengate/wire"
 )
@@ -258,9 +257,6 @@ func (u *up) serve(ctx context.Context, began time.Time) (ended error) {
 		return err
 	}
 	g.Listen(u.listeners.http)
-	if err := u.secure(g); err != nil {
-		return err
-	}
 	health := g.Health()
 	maps.Copy(health, map[string]obs.Health{"database": pinged(queues), "redis": fleetHealth(g.Gate()), "control": book.Health})
 	if u.listeners.ops != nil {
@@ -273,6 +269,9 @@ func (u *up) serve(ctx context.Context, began time.Time) (ended error) {
 	u.group.Add("broker", b)
 	u.group.Add("quota", g.Gate())
 	u.group.Add("wipe", newWiper(u.log, &c.Gateway, control, g, book, reg))
+	if err := u.secure(ctx, httpsParts{gateway: g, book: book, pool: control, key: key, reg: reg}); err != nil {
+		return err
+	}
 	u.group.Add("gateway", g)
 	u.group.Add("announcement", run.Func(func(ctx context.Context) error {
 		if err := untilHealthy(ctx, health); err != nil {
@@ -292,8 +291,8 @@ func (u *up) serve(ctx context.Context, began time.Time) (ended error) {
 	return err
 }
 
-// secure gives the gateway the HTTPS listener, with the configured certificate or one of a local authority.
-func (u *up) secure(g *proxy.Gateway) error {
+// secure gives the gateway the HTTPS listener, with a local authority unless certificate files are configured.
+func (u *up) secure(ctx context.Context, p httpsParts) error {
 	if u.listeners.https == nil {
 		return nil
 	}
@@ -301,7 +300,7 @@ func (u *up) secure(g *proxy.Gateway) error {
 	if err != nil {
 		return err
 	}
-	if certificate == nil {
+	if len(certificate.Files) == 0 {
 		folder, err := u.dir.Sub("tls")
 		if err != nil {
 			return err
@@ -310,10 +309,10 @@ func (u *up) secure(g *proxy.Gateway) error {
 		if err != nil {
 			return err
 		}
-		u.creds.CAFile, certificate = local.CAFile(), local.Config()
+		u.creds.CAFile, certificate.Local = local.CAFile(), local
 	}
-	g.ListenTLS(u.listeners.https, certificate)
-	return nil
+	p.log, p.group, p.plain, p.secure = u.log, u.group, u.listeners.http, u.listeners.https
+	return u.c.serveHTTPS(ctx, certificate, p)
 }
 
 // describe completes the credentials with addresses. They use 127.0.0.1: *.localhost does not resolve everywhere.
@@ -330,7 +329,7 @@ func (u *up) describe(brokerURL string) {
 	u.creds.BrokerURL = brokerURL
 	u.creds.PostgresDSN = u.c.Postgres.DSN.Reveal()
 	u.creds.Cluster, u.creds.ClusterHost = "demo", "demo.localhost"
-	if u.creds.GatewayHTTPSURL == "" || u.c.TLSCert != "" {
+	if u.creds.GatewayHTTPSURL == "" || u.c.TLSCert != "" || len(u.c.TLSPairs) > 0 {
 		u.creds.CAFile = ""
 	}
 }
