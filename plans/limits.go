@@ -116,6 +116,21 @@ var (
 	}
 )
 
+// ByName returns every limit under its name in the database; nil means that it is not set.
+func (l *Limits) ByName() map[string]*float64 {
+	all := make(map[string]*float64, len(rateFields)+len(amountFields))
+	for name, field := range rateFields {
+		all[name] = *field(l)
+	}
+	for name, field := range amountFields {
+		all[name] = nil
+		if v := *field(l); v != nil {
+			all[name] = new(float64(*v))
+		}
+	}
+	return all
+}
+
 // The ranges the database accepts; see the domains queengate.rate and queengate.amount.
 const (
 	maxRate   = 1e9
