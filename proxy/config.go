@@ -29,7 +29,7 @@ type Config struct {
 	HSTS            time.Duration // max-age of Strict-Transport-Security. Default: no header
 	MaxAuthFailures int           // invalid credentials per minute and address before they are throttled. Default: no limit
 
-	MaxHeadBytes    int // request line and headers together; the read buffer of a connection. Default 8 KiB
+	MaxHeadBytes    int // request line and headers together; the read buffer of a connection. Default 16 KiB
 	MaxHeaders      int // default 100
 	MaxTargetBytes  int // path and query. Default 6 KiB
 	MaxConns        int // default 50 000
@@ -89,7 +89,7 @@ func (c Config) withDefaults() Config {
 	if c.SharedHosts == nil {
 		c.SharedHosts = []string{"localhost", "127.0.0.1", "::1"}
 	}
-	orDefault(&c.MaxHeadBytes, 8<<10)
+	orDefault(&c.MaxHeadBytes, 16<<10)
 	orDefault(&c.MaxHeaders, 100)
 	orDefault(&c.MaxTargetBytes, 6<<10)
 	orDefault(&c.MaxConns, 50_000)

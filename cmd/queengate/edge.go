@@ -14,6 +14,7 @@ import (
 type edgeConfig struct {
 	TrustedProxies  []string
 	ProxyProtocol   bool
+	MaxHeadBytes    int
 	MaxAddressConns int
 	MaxClusterConns int
 	MaxAuthFailures int
@@ -24,12 +25,13 @@ type edgeConfig struct {
 
 const year = 365 * 24 * time.Hour
 
-var defaultEdge = edgeConfig{MaxAddressConns: 2000, MaxClusterConns: 5000, MaxAuthFailures: 120, HSTS: year, RedirectPort: 443}
+var defaultEdge = edgeConfig{MaxHeadBytes: 16 << 10, MaxAddressConns: 2000, MaxClusterConns: 5000, MaxAuthFailures: 120, HSTS: year, RedirectPort: 443}
 
 func (c *edgeConfig) declare(s *conf.Set) {
 	s.Section("gateway", "Gateway: public edge. See docs/operations/edge.md.", "up", "gateway")
 	s.List(&c.TrustedProxies, "trusted_proxies", "Addresses or CIDR networks of load balancers that may report the client's address, by X-Forwarded-For or the PROXY protocol.")
 	s.Bool(&c.ProxyProtocol, "proxy_protocol", "Require a PROXY protocol header, version 1 or 2, on connections from gateway.trusted_proxies.")
+	conf.Int(s, &c.MaxHeadBytes, "max_head_bytes", "Largest request line and headers together; also the read buffer of each connection.", 8<<10, 1<<20)
 	conf.Int(s, &c.MaxAddressConns, "max_address_conns", "Open connections per client address (IPv6: per /64). Loopback and trusted proxies are exempt.", 1, 1_000_000)
 	conf.Int(s, &c.MaxClusterConns, "max_cluster_conns", "Open connections per cluster.", 1, 1_000_000)
 	conf.Int(s, &c.MaxAuthFailures, "max_auth_failures", "Invalid credentials per minute and client address before further ones get a delayed 429; 0 turns this off. Valid credentials always pass.", 0, 1_000_000)
@@ -55,7 +57,7 @@ func (c *edgeConfig) apply(to *proxy.Config) error {
 		to.TrustedProxies = append(to.TrustedProxies, network)
 	}
 	to.ProxyProtocol, to.MaxAuthFailures, to.HSTS = c.ProxyProtocol, c.MaxAuthFailures, c.HSTS
-	to.MaxAddressConns, to.MaxClusterConns = c.MaxAddressConns, c.MaxClusterConns
+	to.MaxAddressConns, to.MaxClusterConns, to.MaxHeadBytes = c.MaxAddressConns, c.MaxClusterConns, c.MaxHeadBytes
 	if c.Redirect {
 		to.RedirectPort = c.RedirectPort
 	}
