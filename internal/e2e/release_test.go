@@ -1,0 +1,214 @@
+//go:build compat
+
+package e2e
+
+import (
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+	"github.com/jackc/pgx/v5"
+
+	"github.com/queengate/queengate/internal/launch"
+)
+
+// released returns a path in the source tree of the last release, where scripts/compat.sh has built its binary.
+func released(t *testing.T, name string) string {
+	dir := os.Getenv("QUEENGATE_TEST_RELEASE")
+	if dir == "" {
+		t.Fatal("QUEENGATE_TEST_RELEASE is not set: run make compat")
+	}
+	return filepath.Join(dir, name)
+}
+
+func startRelease(t *testing.T, binary, dir string) *system {
+	t.Helper()
+	s, err := startBinary(binary, []string{"QUEENGATE_BROKER_ENCRYPTION_KEY=" + strings.Repeat("0123456789abcdef", 4)}, dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	s.stopAtEnd(t)
+	return s
+}
+
+func plainRequest(t *testing.T, method, url, authorization, body string) reply {
+	t.Helper()
+	req, _ := http.NewRequestWithContext(t.Context(), method, url, strings.NewReader(body))
+	req.Header.Set("Authorization", authorization)
+	resp, err := http.DefaultClient.Do(req)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer resp.Body.Close()
+	text, _ := io.ReadAll(resp.Body)
+	return reply{status: resp.StatusCode, body: text}
+}
+
+func commandOutput(t *testing.T, name string, args ...string) string {
+	t.Helper()
+	cmd := exec.Command(name, args...)
+	cmd.Env = launch.Environ()
+	out, err := cmd.CombinedOutput()
+	if err != nil {
+		t.Fatalf("%s %q: %v\n%s", name, args, err, out)
+	}
+	return string(out)
+}
+
+// publicNames lists, by kind, the names that users of a release can depend on.
+func publicNames(t *testing.T, binary, source, settingsPage string) map[string][]string {
+	names := map[string][]string{}
+	add := func(kind, pattern, text string) {
+		names[kind] = append(names[kind], regexp.MustCompile(pattern).FindAllString(text, -1)...)
+	}
+	s := startRelease(t, binary, dataDir(t))
+	c := s.newCluster(t, `{}`)
+	c.push(t, items("q", "p", "a", 1))
+	c.pop(t, "q", "autoAck=true")
+	for kind, url := range map[string]string{"gateway route": s.proc.Credentials.GatewayURL, "broker route": s.proc.Credentials.BrokerURL} {
+		doc := decode[struct{ Paths map[string]m }](t, plainRequest(t, "GET", url+"/openapi.json", "", "").body)
+		names[kind] = nil
+		for path, methods := range doc.Paths {
+			for method := range methods {
+				names[kind] = append(names[kind], method+" "+path)
+			}
+		}
+	}
+	add("metric", `# TYPE queen\w+ \w+`, string(plainRequest(t, "GET", s.proc.Credentials.OpsURL+"/metrics", "", "").body))
+	// Some metrics appear only with Redis, a mesh or a fault.
+	add("metric declaration", `"queen(gate)?_\w+"`,
+		commandOutput(t, "grep", "-rh", "--include=*.go", "--exclude=*_test.go", "--exclude-dir=node_modules", `"queen`, source))
+	for _, command := range []string{"up", "gateway", "broker", "migrate", "bootstrap", "operator-token"} {
+		add("flag of "+command, `(?m)^ +--?[a-z-]+`, commandOutput(t, binary, command, "--help"))
+	}
+	add("setting", "(?m)^\\| `[a-z_.]+`|`[A-Z][A-Z_0-9]+`", commandOutput(t, "cat", filepath.Join(source, settingsPage)))
+	rows, _ := s.db.Query(t.Context(), `SELECT oid::regprocedure || ' ' || coalesce(pg_get_function_result(oid), '')
+		FROM pg_proc WHERE pronamespace::regnamespace::text IN ('queen', 'queengate')`)
+	var err error
+	if names["SQL routine"], err = pgx.CollectRows(rows, pgx.RowTo[string]); err != nil {
+		t.Fatal(err)
+	}
+	return names
+}
+
+func TestReleasedNamesStillExist(t *testing.T) {
+	t.Parallel()
+	today := publicNames(t, bin, "../..", "docs/config.md")
+	for kind, names := range publicNames(t, released(t, "queengate"), released(t, "."), "docs/config.md") {
+		if len(names) == 0 {
+			t.Errorf("found no %s in the release", kind)
+		}
+		for _, name := range names {
+			if !slices.Contains(today[kind], name) {
+				t.Errorf("%s is gone: %s", kind, name)
+			}
+		}
+	}
+}
+
+func TestReleasedDataOpens(t *testing.T) {
+	t.Parallel()
+	dir := dataDir(t)
+	old := startRelease(t, released(t, "queengate"), dir)
+	c := old.newCluster(t, `{}`)
+	maintenance := func(on bool) {
+		_, token, _ := strings.Cut(commandOutput(t, bin, "operator-token", "--data", dir), ":")
+		url := c.proc.Credentials.BrokerURL + "/api/v1/system/maintenance"
+		if r := plainRequest(t, "POST", url, strings.TrimSpace(token), fmt.Sprintf(`{"enabled":%t}`, on)); r.status != 200 {
+			t.Fatalf("maintenance: %d %s", r.status, r.body)
+		}
+	}
+	if r := c.call(t, "POST", "/api/v1/configure", m{"queue": "secret", "options": m{"encryptionEnabled": true}}); r.status != 200 {
+		t.Fatalf("configure: %d %s", r.status, r.body)
+	}
+	const fromStart = "subscriptionMode=all&batch=10&autoAck=true&consumerGroup="
+	stored, queues := map[string][]message{}, []string{"plain", "secret"}
+	for _, q := range queues {
+		c.push(t, items(q, "p", "stored", 4))
+		stored[q] = c.pop(t, q, fromStart+"before").Messages
+		leased := c.pop(t, q, "subscriptionMode=all&batch=2&consumerGroup=g").Messages
+		c.ack(t, []m{ackOf(leased[0], "completed"), ackOf(leased[1], "dlq")}, "g")
+	}
+	maintenance(true)
+	for _, q := range queues {
+		if got := c.push(t, items(q, "p", "spooled", 1)); got[0].Status != "buffered" {
+			t.Fatalf("push during maintenance: %+v", got)
+		}
+	}
+	old.stop(t)
+
+	c.system = startRelease(t, bin, dir)
+	if was, is := old.proc.Credentials, c.proc.Credentials; was.APIKey != is.APIKey || was.AdminKey != is.AdminKey {
+		t.Error("the demo keys changed")
+	}
+	for _, q := range queues {
+		if diff := cmp.Diff(stored[q], c.pop(t, q, fromStart+"after").Messages); diff != "" {
+			t.Errorf("%s: messages (-before +after):\n%s", q, diff)
+		}
+		if diff := cmp.Diff(stored[q][2:], c.pop(t, q, fromStart+"g").Messages); diff != "" {
+			t.Errorf("%s: messages after the cursor (-want +got):\n%s", q, diff)
+		}
+		dead := decode[popAnswer](t, c.call(t, "GET", "/api/v1/dlq?queue="+q, nil).body).Messages
+		if len(dead) != 1 || string(dead[0].Data) != `{"n":1}` {
+			t.Errorf("%s: dead letters %+v", q, dead)
+		}
+	}
+	maintenance(false)
+	for _, q := range queues {
+		got := c.pop(t, q, fromStart+"g&wait=true&timeout=50000").Messages
+		if len(got) != 1 || got[0].TransactionID != "spooled-0" || string(got[0].Data) != `{"n":0}` {
+			t.Errorf("%s: from the spool %+v", q, got)
+		}
+		eventually(t, time.Minute, "a known transaction id is a duplicate", func() bool {
+			status := c.push(t, items(q, "p", "stored", 1))[0].Status
+			if status == "queued" {
+				t.Fatalf("%s: a known transaction id was stored again", q)
+			}
+			return status == "duplicate"
+		})
+	}
+}
+
+func TestReleasedGatewaySnapshotOpens(t *testing.T) {
+	t.Parallel()
+	dir, gatewayDir := dataDir(t), t.TempDir()
+	s := startRelease(t, released(t, "queengate"), dir)
+	c := s.newCluster(t, `{"max_batch_items":1}`)
+	gateway := func(binary string) (*launch.Process, string) {
+		ctx, cancel := launch.Deadline(time.Minute)
+		defer cancel()
+		addr := freeAddr(t)
+		env := []string{"QUEENGATE_POSTGRES_DSN=" + s.proc.Credentials.PostgresDSN, "QUEENGATE_GATEWAY_CELL_KEY_FILE=" + filepath.Join(dir, "keys/cell.key")}
+		p, err := launch.Part(ctx, binary, freeAddr(t), env, "gateway", "--data", gatewayDir, "--http", addr)
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(p.Kill)
+		return p, "http://" + addr
+	}
+	old, _ := gateway(released(t, "queengate"))
+	eventually(t, time.Minute, "the snapshot file is written", func() bool {
+		_, err := os.Stat(filepath.Join(gatewayDir, "control.book"))
+		return err == nil
+	})
+	old.Kill()
+	s.stop(t)
+
+	// Without a database, only the file can supply the key, its scopes and the override.
+	_, url := gateway(bin)
+	const twoItems = `{"items":[{"queue":"q","payload":1},{"queue":"q","payload":2}]}`
+	for credential, want := range map[string]int{c.produce: 413, c.read: 403, "qk_unknown": 401} {
+		if r := plainRequest(t, "POST", url+"/api/v1/push", "Bearer "+credential, twoItems); r.status != want {
+			t.Errorf("got %d %s, want %d", r.status, r.body, want)
+		}
+	}
+}
