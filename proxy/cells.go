@@ -10,6 +10,7 @@ import (
 	"net/url"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/google/uuid"
@@ -50,16 +51,24 @@ const maxInternalAnswer = 16 << 20
 
 // ask makes one internal call to a ready broker of the cell on behalf of a cluster and reads the JSON answer into out.
 func (cs *Cells) ask(ctx context.Context, p *pool, as *plans.Cluster, method, path string, body []byte, out any) error {
-	deadline, ok := ctx.Deadline()
-	if !ok {
-		return errors.New("an internal call without a deadline")
-	}
 	b := p.pick(homeKey(as.BrokerTenant, 0), needReady, nil)
 	if b == nil {
 		return fmt.Errorf("cell %s has no ready broker", p.cell)
 	}
-	now := time.Now()
-	tok, err := cs.tokens.of(as, wire.AccessInternal, subjectGateway, false, now)
+	return cs.askBroker(ctx, b, as, method, path, body, out)
+}
+
+// askBroker is ask for a given broker.
+func (cs *Cells) askBroker(ctx context.Context, b *broker, as *plans.Cluster, method, path string, body []byte, out any) error {
+	deadline, ok := ctx.Deadline()
+	if !ok {
+		return errors.New("an internal call without a deadline")
+	}
+	access := wire.AccessAdmin
+	if strings.HasPrefix(path, "/internal/") {
+		access = wire.AccessInternal
+	}
+	tok, err := cs.tokens.of(as, access, subjectGateway, false, time.Now())
 	if err != nil {
 		return err
 	}

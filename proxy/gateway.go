@@ -76,6 +76,7 @@ type Gateway struct {
 	hsts         []byte // value of the header
 	origins      atomic.Pointer[originIndex]
 
+	usedKeys     sync.Map // set of the ids of API keys, since FlushUsedKeys
 	heldRefusals atomic.Int64
 	newKeys      atomic.Int64 // requests whose key may be newer than the snapshot
 	asleep       atomic.Int64 // polls without a handler

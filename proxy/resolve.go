@@ -81,6 +81,7 @@ func (g *Gateway) authenticate(c *clientConn, ex *exchange, snap *plans.Snapshot
 		return wire.AsError(err)
 	}
 	ex.principal, ex.subject = p, p.Subject()
+	g.noteKeyUse(p.Key)
 	return nil
 }
 

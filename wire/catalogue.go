@@ -30,6 +30,8 @@ const (
 	MethodNotAllowed     Code = "method_not_allowed"
 	UnsupportedEncoding  Code = "unsupported_encoding"
 	AuthThrottled        Code = "auth_throttled"
+	Conflict             Code = "conflict"
+	PreconditionFailed   Code = "precondition_failed"
 	SlowBody             Code = "slow_body"
 	PayloadTooLarge      Code = "payload_too_large"
 	BatchExceedsBurst    Code = "batch_exceeds_burst"
@@ -88,6 +90,8 @@ var catalogue = map[Code]spec{
 	MethodNotAllowed:     {405, Never, "the method is not allowed on this path"},
 	UnsupportedEncoding:  {415, Never, "unsupported Content-Encoding: send the body uncompressed or as gzip"},
 	AuthThrottled:        {429, RetryAfter, "the API key or token is invalid, and this address has sent too many invalid ones"},
+	Conflict:             {409, Never, "the request conflicts with the current state"},
+	PreconditionFailed:   {412, Never, "the resource has changed since it was read; reload it and try again"},
 	SlowBody:             {408, Never, "the body arrives too slowly"},
 	PayloadTooLarge:      {413, Never, "the request is larger than allowed"},
 	BatchExceedsBurst:    {413, Never, "the batch can never fit the message burst of the plan"},

@@ -66,6 +66,8 @@ type GatewayStatus struct {
 // RedisStatus says whether gateways share their limits through Redis.
 type RedisStatus struct {
 	State    string   `json:"state" enum:"not_configured,connected,degraded"`
+	Mode     string   `json:"mode" enum:"local,exact,leased"`
+	Problem  string   `json:"problem,omitzero" doc:"Why limits are not shared as they should be."`
 	Gateways int      `json:"gateways"`
 	Degraded []string `json:"degraded_gateways" doc:"Gateways that cannot reach Redis."`
 }

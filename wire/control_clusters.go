@@ -67,6 +67,7 @@ type EffectiveLimits struct {
 	UnboundedRetention string          `json:"unbounded_retention"`
 	MonthlyBasis       string          `json:"monthly_basis"`
 	Levels             []LimitLevel    `json:"levels"`
+	Partial            bool            `json:"partial" doc:"Levels and counts cover only the responding gateway."`
 	InFlightBytes      int64           `json:"in_flight_bytes"`
 	Month              string          `json:"month" doc:"YYYY-MM in the tenant's time zone."`
 	BlockReasons       []string        `json:"block_reasons" doc:"Why pushes are refused: storage, monthly_quota or a lifecycle state."`

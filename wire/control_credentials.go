@@ -76,7 +76,7 @@ type Issuer struct {
 // IssuerConfig creates or replaces an issuer.
 type IssuerConfig struct {
 	Issuer     string      `json:"issuer" doc:"The iss claim, a URL."`
-	Audience   string      `json:"audience" minLength:"1" maxLength:"512"`
+	Audience   string      `json:"audience" minLength:"1" maxLength:"512" doc:"The aud claim; for Cognito access tokens, the app client id."`
 	JWKSURL    string      `json:"jwks_url,omitzero" doc:"Default: from the issuer's discovery document."`
 	Algorithms []string    `json:"algorithms,omitzero" minItems:"1" enum:"RS256,ES256,EdDSA"`
 	Rules      []ClaimRule `json:"rules" maxItems:"64"`
@@ -100,7 +100,7 @@ type ClaimRule struct {
 // TokenRevocation revokes one token by JTI, the tokens issued so far to Subject, or, with neither, all tokens issued so far.
 type TokenRevocation struct {
 	Subject   *string    `json:"subject,omitzero" minLength:"1" maxLength:"512"`
-	JTI       *string    `json:"jti,omitzero" minLength:"1"`
+	JTI       *string    `json:"jti,omitzero" minLength:"1" doc:"The jti claim; for Entra ID, the uti claim."`
 	ExpiresAt *time.Time `json:"expires_at,omitzero" doc:"When the token expires. Required with jti."`
 }
 

@@ -58,7 +58,7 @@ var mayImport = map[string][]string{
 	"proxy":          {"proxy/...", "plans", "quota/...", "wire", "internal/deadlines", "internal/fair", "internal/httpkit", "internal/obs", "internal/tracing"},
 	"proxy/auth":     {"plans", "wire", "internal/bearer", "internal/pg"},
 	"proxy/wipe":     {"plans", "wire", "internal/pg"},
-	"proxy/control":  {"proxy/auth", "plans", "quota/meter", "internal/pg", "internal/httpkit"},
+	"proxy/control":  {"proxy", "proxy/auth", "proxy/login", "plans", "quota", "wire", "internal/pg"},
 	"broker":         {"broker/...", "mesh", "wire", "internal/bearer", "internal/deadlines", "internal/fair", "internal/httpkit", "internal/obs", "internal/small", "internal/spool", "internal/tracing"},
 	"broker/store":   {"broker/segment", "wire", "internal/pg"},
 	"broker/fuse":    {"broker/store", "broker/segment", "wire", "internal/fair", "internal/pg", "internal/tracing"},

@@ -34,11 +34,23 @@ func NewKey(env string) (plaintext, publicID string, hash [sha256.Size]byte) {
 	if !ValidEnv(env) {
 		panic("auth: invalid environment of a key: " + env)
 	}
+	return newKey(keyPrefix + env + "_")
+}
+
+// OperatorKeyPrefix begins every key for the admin API.
+const OperatorKeyPrefix = "qa_"
+
+// NewOperatorKey makes a key for the admin API. It has the form of an API key, with its own prefix and no environment.
+func NewOperatorKey() (plaintext, publicID string, hash [sha256.Size]byte) {
+	return newKey(OperatorKeyPrefix)
+}
+
+func newKey(prefix string) (plaintext, publicID string, hash [sha256.Size]byte) {
 	var raw [secretRawSize]byte
 	// crypto/rand.Read never fails: the runtime ends the process instead.
 	_, _ = rand.Read(raw[:])
 	publicID = randomBase62(publicIDLen)
-	key := append([]byte(keyPrefix+env+"_"+publicID+"_"), base64.RawURLEncoding.EncodeToString(raw[:])...)
+	key := append([]byte(prefix+publicID+"_"), base64.RawURLEncoding.EncodeToString(raw[:])...)
 	sum := checksum(key)
 	key = append(append(key, '_'), sum[:]...)
 	return string(key), publicID, sha256.Sum256(key)

@@ -89,4 +89,21 @@ BEGIN
     RETURN v_result;
 END
 $$;
+
+CREATE OR REPLACE FUNCTION queengate.set_tenant_name(p_tenant uuid, p_name text) RETURNS void
+LANGUAGE plpgsql
+SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+    v_old text;
+BEGIN
+    PERFORM queengate.lock_changes();
+    SELECT name INTO v_old FROM queengate.tenants WHERE id = p_tenant;
+    IF NOT FOUND THEN
+        RAISE EXCEPTION 'unknown tenant %', p_tenant USING ERRCODE = 'no_data_found';
+    END IF;
+    UPDATE queengate.tenants SET name = p_name WHERE id = p_tenant;
+    PERFORM queengate.audit(p_tenant, NULL, 'tenant_renamed', p_name, jsonb_build_object('from', v_old));
+END
+$$;
 REVOKE ALL ON ALL ROUTINES IN SCHEMA queengate FROM PUBLIC;

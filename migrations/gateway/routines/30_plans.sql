@@ -114,11 +114,11 @@ BEGIN
     UPDATE queengate.plans SET
         (name, active, max_req_per_sec, req_burst, max_msgs_per_sec, msgs_burst, max_delivery_per_sec, delivery_burst,
             max_queues, max_partitions_per_queue, max_parked_pops, max_payload_bytes, max_batch_items, max_body_bytes, max_retained_bytes,
-            max_retention_seconds, monthly_msgs_quota, features, modes)
+            max_retention_seconds, monthly_msgs_quota, max_delay_ms, features, modes)
         = (v_new.name, v_new.active, v_new.max_req_per_sec, v_new.req_burst, v_new.max_msgs_per_sec, v_new.msgs_burst,
             v_new.max_delivery_per_sec, v_new.delivery_burst, v_new.max_queues, v_new.max_partitions_per_queue, v_new.max_parked_pops, v_new.max_payload_bytes,
             v_new.max_batch_items, v_new.max_body_bytes, v_new.max_retained_bytes, v_new.max_retention_seconds,
-            v_new.monthly_msgs_quota, v_new.features, v_new.modes)
+            v_new.monthly_msgs_quota, v_new.max_delay_ms, v_new.features, v_new.modes)
         WHERE code = p_code;
     PERFORM queengate.audit(NULL, NULL, 'plan_changed', p_code, (
         SELECT jsonb_build_object('from', coalesce(jsonb_object_agg(o.key, o.value), '{}'),
@@ -136,7 +136,7 @@ AS $$
 BEGIN
     PERFORM queengate.lock_changes();
     IF EXISTS (SELECT FROM queengate.cells WHERE slug = p_slug) THEN
-        RAISE EXCEPTION 'cell % exists', p_slug USING ERRCODE = 'unique_violation';
+        RAISE EXCEPTION 'cell % exists', p_slug USING ERRCODE = 'unique_violation', COLUMN = 'slug';
     END IF;
     INSERT INTO queengate.cells (slug, base_url, class, region) VALUES (p_slug, p_base_url, p_class, p_region);
     PERFORM queengate.audit(NULL, NULL, 'cell_created', p_slug,
@@ -162,6 +162,45 @@ BEGIN
     PERFORM queengate.audit(NULL, NULL, 'cell_changed', p_slug, jsonb_build_object(
         'from', jsonb_build_object('base_url', v_old.base_url, 'status', v_old.status),
         'to', jsonb_build_object('base_url', coalesce(p_base_url, v_old.base_url), 'status', coalesce(p_status, v_old.status))));
+END
+$$;
+
+-- delete_plan deletes a plan that no cluster uses.
+CREATE OR REPLACE FUNCTION queengate.delete_plan(p_code text) RETURNS void
+LANGUAGE plpgsql
+SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+    v_old queengate.plans;
+BEGIN
+    PERFORM queengate.lock_changes();
+    IF EXISTS (SELECT FROM queengate.clusters WHERE plan_code = p_code) THEN
+        RAISE EXCEPTION 'plan % is in use: move its clusters to another plan, or make it inactive', p_code
+            USING ERRCODE = 'object_not_in_prerequisite_state';
+    END IF;
+    DELETE FROM queengate.plans WHERE code = p_code RETURNING * INTO v_old;
+    IF NOT FOUND THEN
+        RAISE EXCEPTION 'unknown plan %', p_code USING ERRCODE = 'no_data_found';
+    END IF;
+    PERFORM queengate.audit(NULL, NULL, 'plan_deleted', p_code, jsonb_build_object('plan', to_jsonb(v_old)));
+END
+$$;
+
+-- delete_cell deletes a cell that holds no cluster.
+CREATE OR REPLACE FUNCTION queengate.delete_cell(p_slug text) RETURNS void
+LANGUAGE plpgsql
+SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+    PERFORM queengate.lock_changes();
+    IF EXISTS (SELECT FROM queengate.clusters WHERE cell = p_slug) THEN
+        RAISE EXCEPTION 'cell % still holds clusters', p_slug USING ERRCODE = 'object_not_in_prerequisite_state';
+    END IF;
+    DELETE FROM queengate.cells WHERE slug = p_slug;
+    IF NOT FOUND THEN
+        RAISE EXCEPTION 'unknown cell %', p_slug USING ERRCODE = 'no_data_found';
+    END IF;
+    PERFORM queengate.audit(NULL, NULL, 'cell_deleted', p_slug);
 END
 $$;
 REVOKE ALL ON ALL ROUTINES IN SCHEMA queengate FROM PUBLIC;

@@ -14,16 +14,16 @@ BEGIN
         RAISE EXCEPTION 'unknown tenant %', p_tenant USING ERRCODE = 'no_data_found';
     END IF;
     IF v_status = 'deleting' THEN
-        RAISE EXCEPTION 'tenant % is being deleted', p_tenant USING ERRCODE = 'object_not_in_prerequisite_state';
+        RAISE EXCEPTION 'tenant % is being deleted', p_tenant USING ERRCODE = 'object_not_in_prerequisite_state', COLUMN = 'tenant';
     END IF;
     PERFORM queengate.check_assignable(p_plan);
     SELECT status INTO v_status FROM queengate.cells WHERE slug = p_cell;
     IF NOT FOUND THEN
-        RAISE EXCEPTION 'unknown cell %', p_cell USING ERRCODE = 'no_data_found';
+        RAISE EXCEPTION 'unknown cell %', p_cell USING ERRCODE = 'no_data_found', COLUMN = 'cell';
     END IF;
     IF v_status <> 'active' THEN
         RAISE EXCEPTION 'cell % is % and takes no new cluster', p_cell, v_status
-            USING ERRCODE = 'object_not_in_prerequisite_state';
+            USING ERRCODE = 'object_not_in_prerequisite_state', COLUMN = 'cell';
     END IF;
     IF EXISTS (SELECT FROM queengate.clusters WHERE slug = p_slug) THEN
         RAISE EXCEPTION 'cluster % exists', p_slug USING ERRCODE = 'unique_violation';

@@ -158,7 +158,7 @@ LANGUAGE sql
 SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS $$
     UPDATE queengate.api_keys SET last_used_at = p_at
-    WHERE id IN (SELECT id FROM queengate.api_keys WHERE id = ANY (p_keys) ORDER BY id FOR UPDATE)
+    WHERE id IN (SELECT id FROM queengate.api_keys WHERE id = ANY (p_keys) ORDER BY id FOR UPDATE SKIP LOCKED)
       AND (last_used_at IS NULL OR last_used_at < p_at)
 $$;
 REVOKE ALL ON ALL ROUTINES IN SCHEMA queengate FROM PUBLIC;

@@ -37,8 +37,8 @@ BEGIN
             v_user.id := queengate.create_user(v_tenant, p_email, p_password_hash);
             v_user.password_hash := p_password_hash;
             v_created := true;
-        ELSIF v_user.tenant_id <> v_tenant THEN
-            RAISE EXCEPTION 'user % belongs to another tenant', p_email USING ERRCODE = 'insufficient_privilege';
+        ELSIF v_user.tenant_id IS DISTINCT FROM v_tenant THEN
+            RAISE EXCEPTION 'user % belongs to another tenant', p_email USING ERRCODE = 'insufficient_privilege', COLUMN = 'admin_email';
         END IF;
         PERFORM queengate.grant_cluster_role(v_cluster.id, p_email, 'admin');
     END IF;

@@ -1,0 +1,253 @@
+package control
+
+import (
+	"crypto/sha256"
+	"errors"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/google/uuid"
+	"github.com/jackc/pgx/v5"
+	"golang.org/x/time/rate"
+
+	"github.com/queengate/queengate/plans"
+	"github.com/queengate/queengate/proxy/auth"
+	"github.com/queengate/queengate/wire"
+)
+
+// scope is a set of areas of the admin API.
+type scope uint8
+
+const (
+	scopePlans scope = 1 << iota
+	scopeTenants
+	scopeClusters
+	scopeCells
+	scopeUsers
+	scopeAudit
+	scopeUsage
+	// scopeAll is required wherever a caller could otherwise gain scopes: for operators and operator keys.
+	scopeAll scope = 1<<iota - 1
+)
+
+var scopeNames = []string{"plans", "tenants", "clusters", "cells", "users", "audit", "usage"}
+
+func parseScopes(names []string) (s scope) {
+	for i, name := range scopeNames {
+		if slices.Contains(names, name) {
+			s |= 1 << i
+		}
+	}
+	return s
+}
+
+func (s scope) names() []string {
+	names := []string{}
+	for i, name := range scopeNames {
+		if s&(1<<i) != 0 {
+			names = append(names, name)
+		}
+	}
+	return names
+}
+
+// role is a console user's level of access. Each includes those before it.
+type role uint8
+
+const (
+	roleMember role = iota + 1
+	roleAdmin
+	roleTenantAdmin
+)
+
+var roleDescriptions = map[role]string{
+	roleMember:      "a role on the cluster",
+	roleAdmin:       "the admin role on the cluster",
+	roleTenantAdmin: "the admin role on every cluster of the tenant",
+}
+
+// caller is an authenticated user or operator key.
+type caller struct {
+	user, key uuid.UUID // one of them is set
+	scopes    scope     // an operator's session has all
+	role      role      // in the console
+	roleName  string    // in the console: the highest role on the cluster
+}
+
+func (c caller) has(s scope) bool { return c.scopes&s == s }
+
+// actor returns the caller as the audit log names it.
+func (c caller) actor() (kind string, id uuid.UUID) {
+	if c.key != uuid.Nil {
+		return "api_key", c.key
+	}
+	return "user", c.user
+}
+
+// The budget of a user who is not an operator, in tokens, at each gateway. A read costs one.
+const (
+	userRate      = 50
+	userBurst     = 500
+	userWriteCost = 10
+)
+
+var errUnauthenticated = wire.Errorf(wire.Unauthorized, "log in, or send a valid operator key (qa_...) as a bearer token")
+
+// authenticate reads credentials and rights from the database, not the cache, so revocation applies at once.
+func (c *call) authenticate() (err error) {
+	scheme, token, _ := strings.Cut(c.r.Header.Get("Authorization"), " ")
+	if token = strings.TrimSpace(token); strings.EqualFold(scheme, "Bearer") {
+		hash := sha256.Sum256([]byte(token))
+		if strings.HasPrefix(token, auth.OperatorKeyPrefix) {
+			return c.authenticateKey(hash[:])
+		}
+		if c.api.opts.Book.Snapshot().KeyByHash(hash) != nil {
+			return wire.Errorf(wire.Forbidden, "a cluster's API key works only on queue routes; log in or use an operator key (qa_...)")
+		}
+	}
+	if c.caller.user, err = c.api.opts.Session(c.r); err != nil {
+		return err
+	}
+	var operator bool
+	err = c.db.QueryRow(c.ctx, "SELECT is_operator FROM queengate.users WHERE id = $1", c.caller.user).Scan(&operator)
+	switch {
+	case errors.Is(err, pgx.ErrNoRows):
+		return errUnauthenticated
+	case err != nil:
+		return err
+	case operator:
+		c.caller.scopes = scopeAll
+		return nil
+	}
+	return c.spendBudget()
+}
+
+func (c *call) authenticateKey(hash []byte) error {
+	var scopes []string
+	var expired bool
+	err := c.db.QueryRow(c.ctx, `SELECT id, scopes, coalesce(expires_at <= now(), false)
+		FROM queengate.operator_keys WHERE hash = $1 AND revoked_at IS NULL`, hash).Scan(&c.caller.key, &scopes, &expired)
+	switch {
+	case errors.Is(err, pgx.ErrNoRows):
+		return errUnauthenticated
+	case expired:
+		return wire.Errorf(wire.KeyExpired, "the operator key has expired")
+	}
+	c.caller.scopes = parseScopes(scopes)
+	return err
+}
+
+func (c *call) spendBudget() error {
+	cost := userWriteCost
+	if c.r.Method == http.MethodGet {
+		cost = 1
+	}
+	budget, _ := c.api.budgets.LoadOrStore(c.caller.user, rate.NewLimiter(userRate, userBurst))
+	if !budget.(*rate.Limiter).AllowN(time.Now(), cost) {
+		return wire.Errorf(wire.RateLimited, "too many console requests; retry in a second")
+	}
+	return nil
+}
+
+func (c *call) authorize() error {
+	switch {
+	case c.console:
+		return c.authorizeConsole()
+	case c.caller.scopes == 0:
+		return wire.Errorf(wire.Forbidden, "the admin API is for operators only")
+	case c.route.orScope != 0 && c.caller.has(c.route.orScope):
+		return nil
+	}
+	return c.require(c.route.scope)
+}
+
+// require refuses a caller who lacks any of the scopes.
+func (c *call) require(s scope) error {
+	if missing := s &^ c.caller.scopes; missing != 0 {
+		return wire.Errorf(wire.Forbidden, "the operator key lacks these scopes: %s", strings.Join(missing.names(), ", "))
+	}
+	return nil
+}
+
+// errNoRole is the same for an unknown cluster and for another tenant's.
+var errNoRole = wire.Errorf(wire.Forbidden, "you have no role on this cluster")
+
+func (c *call) authorizeConsole() error {
+	if c.caller.user == uuid.Nil {
+		return wire.Errorf(wire.Forbidden, "the console API needs a login; operator keys work under %s", wire.AdminPrefix)
+	}
+	if err := c.selectCluster(); err != nil {
+		return err
+	}
+	var roles []string
+	var tenantAdmin, suspended bool
+	err := c.db.QueryRow(c.ctx, `SELECT t.id, ARRAY[c.status, t.status] && '{suspended,deleting}',
+			ARRAY(SELECT role FROM queengate.cluster_roles WHERE user_id = $2 AND cluster_id = c.id),
+			NOT EXISTS (SELECT id FROM queengate.clusters WHERE tenant_id = t.id
+				EXCEPT SELECT cluster_id FROM queengate.cluster_roles WHERE user_id = $2 AND role = 'admin')
+		FROM queengate.clusters c JOIN queengate.tenants t ON t.id = c.tenant_id WHERE c.id = $1`,
+		c.cluster, c.caller.user).Scan(&c.tenant, &suspended, &roles, &tenantAdmin)
+	if errors.Is(err, pgx.ErrNoRows) {
+		return errNoRole
+	} else if err != nil {
+		return err
+	}
+	highest := plans.RoleNone
+	for _, name := range roles {
+		highest = max(highest, plans.ParseRole(name))
+	}
+	switch {
+	case c.caller.has(scopeAll):
+		c.caller.role, highest = roleTenantAdmin, plans.RoleAdmin
+	case highest == plans.RoleNone:
+		return errNoRole
+	case suspended:
+		return &wire.Error{Code: wire.ClusterSuspended}
+	case tenantAdmin:
+		c.caller.role = roleTenantAdmin
+	case highest == plans.RoleAdmin:
+		c.caller.role = roleAdmin
+	default:
+		c.caller.role = roleMember
+	}
+	c.caller.roleName = highest.String()
+	if c.caller.role < c.route.role {
+		return wire.Errorf(wire.Forbidden, "this needs %s", roleDescriptions[c.route.role])
+	}
+	return nil
+}
+
+// selectCluster finds the cluster of a console request: the host's, the one in the header, or the user's only one.
+func (c *call) selectCluster() (err error) {
+	ref := c.r.Header.Get(wire.HeaderActCluster)
+	if ref != "" {
+		if c.cluster, err = c.findCluster(ref); isNotFound(err) {
+			return errNoRole
+		} else if err != nil {
+			return err
+		}
+	}
+	own, shared := c.api.opts.Gateway.HostCluster(c.r.Host)
+	switch {
+	case shared && ref != "":
+	case shared:
+		ids, err := value[[]uuid.UUID](c, "",
+			"SELECT ARRAY(SELECT DISTINCT cluster_id FROM queengate.cluster_roles WHERE user_id = $1 LIMIT 2)", c.caller.user)
+		if err != nil {
+			return err
+		}
+		if len(ids) != 1 {
+			return wire.Errorf(wire.Forbidden, "name the cluster to act on with %s", wire.HeaderActCluster)
+		}
+		c.cluster = ids[0]
+	case own == nil:
+		return &wire.Error{Code: wire.ClusterUnknown}
+	case ref != "" && c.cluster != own.ID:
+		return errNoRole
+	default:
+		c.cluster = own.ID
+	}
+	return nil
+}

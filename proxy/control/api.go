@@ -1,0 +1,104 @@
+// Package control serves the admin API (/api/admin/v1) and the tenant console API (/api/console).
+//
+// One route table drives routing, authorization, validation and the OpenAPI document. Handlers read the control database
+// directly and write only through its SQL routines, in one transaction per request that names the caller for the audit log.
+package control
+
+import (
+	"context"
+	"log/slog"
+	"net/http"
+	"sync"
+	"time"
+
+	"github.com/danielgtaylor/huma/v2"
+	"github.com/google/uuid"
+	"github.com/jackc/pgx/v5/pgxpool"
+	"golang.org/x/sync/semaphore"
+
+	"github.com/queengate/queengate/plans"
+	"github.com/queengate/queengate/proxy"
+)
+
+// Options are the dependencies of an API.
+type Options struct {
+	Log     *slog.Logger
+	Pool    *pgxpool.Pool // of the control database
+	Book    *plans.Book
+	Gateway *proxy.Gateway
+	Version string
+	// Secret encrypts the responses kept for Idempotency-Key. All gateways need the same one.
+	Secret []byte
+	// Session returns the user who is logged in, after checking for CSRF. Its refusals are *wire.Error.
+	Session func(*http.Request) (uuid.UUID, error)
+	// HashPassword checks a new password against the password rules and hashes it.
+	HashPassword func(ctx context.Context, password string) (string, error)
+}
+
+// API is the admin API and the console API. It is safe for concurrent use.
+type API struct {
+	opts    Options
+	routes  []route
+	schemas huma.Registry
+	openAPI func() ([]byte, error)
+	started time.Time
+	// The database serializes writers. Queueing them here keeps the pool free for readers.
+	writer *semaphore.Weighted
+	// budgets maps the id of a console user to a *rate.Limiter.
+	budgets sync.Map
+}
+
+// New returns an API. It does no I/O.
+func New(o Options) *API {
+	a := &API{opts: o, routes: allRoutes(), started: time.Now(), writer: semaphore.NewWeighted(1)}
+	a.schemas = newSchemas(a.routes)
+	a.openAPI = sync.OnceValues(a.buildOpenAPI)
+	return a
+}
+
+// Admin returns the handler of the paths under wire.AdminPrefix.
+func (a *API) Admin() http.Handler { return a.router(false) }
+
+// Console returns the handler of the paths under wire.ConsolePrefix.
+func (a *API) Console() http.Handler { return a.router(true) }
+
+const (
+	keyUseInterval = 10 * time.Second
+	sweepInterval  = 10 * time.Minute
+)
+
+// Run records when API keys were last used and deletes expired rows, until ctx ends.
+func (a *API) Run(ctx context.Context) error {
+	keyUse, sweep := time.Tick(keyUseInterval), time.Tick(sweepInterval)
+	for {
+		var err error
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-keyUse:
+			err = a.saveKeyUse(ctx)
+		case <-sweep:
+			err = a.sweep(ctx)
+		}
+		if err != nil && ctx.Err() == nil {
+			a.opts.Log.Warn("control database housekeeping failed; will retry", "err", err)
+		}
+	}
+}
+
+func (a *API) saveKeyUse(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	return a.opts.Gateway.FlushUsedKeys(func(keys []uuid.UUID) error {
+		_, err := a.opts.Pool.Exec(ctx, "SELECT queengate.touch_api_keys($1, now())", keys)
+		return err
+	})
+}
+
+func (a *API) sweep(ctx context.Context) error {
+	a.budgets.Clear()
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	_, err := a.opts.Pool.Exec(ctx, "SELECT queengate.sweep_admin_api(), queengate.sweep_revoked_tokens(), queengate.prune_inval_log()")
+	return err
+}

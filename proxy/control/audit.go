@@ -1,0 +1,69 @@
+package control
+
+import (
+	"time"
+
+	"github.com/queengate/queengate/wire"
+)
+
+func auditRoutes() []route {
+	return []route{
+		{
+			method: "GET", admin: "/audit", scope: scopeAudit, summary: "Read the audit log, newest first",
+			query: paged("tenant", "cluster", "actor", "action", "from", "to", "q"), handler: noBody(listAudit),
+		},
+		{
+			method: "GET", console: "/audit", role: roleAdmin, summary: "Read the cluster's audit log, newest first",
+			query: paged("actor", "action", "from", "to", "q"), handler: noBody(listAudit),
+		},
+	}
+}
+
+// selectAudit names the actors. Unless $1 is true, actors from outside the row's tenant appear only as "operator".
+const selectAudit = `SELECT o.*,
+		(SELECT slug FROM queengate.tenants WHERE id = o.tenant_id) AS tenant,
+		(SELECT slug FROM queengate.clusters WHERE id = o.cluster_id) AS cluster,
+		(SELECT CASE WHEN $1 OR a.tenant_id = o.tenant_id THEN a.name ELSE 'operator' END FROM ` + actors + `
+			WHERE a.id = CASE WHEN o.actor_id ~ '^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$' THEN o.actor_id::uuid END) AS actor_name
+	FROM queengate.operations o`
+
+const actors = `(SELECT id, email::text AS name, tenant_id FROM queengate.users UNION ALL SELECT id, name, NULL FROM queengate.operator_keys) a`
+
+func listAudit(c *call) (page wire.List[wire.AuditEntry], err error) {
+	operator := c.caller.has(scopeAudit)
+	l := listing{
+		sql: selectAudit, args: []any{operator}, key: "at, id", desc: true, search: "concat_ws(' ', action, target)", filters: []string{"action"},
+	}
+	switch {
+	case !c.console:
+		l.filterOwner(c, "tenant")
+		l.filterOwner(c, "cluster")
+	case c.caller.role == roleTenantAdmin:
+		l.where("tenant_id = ?", c.tenant)
+		l.where("cluster_id = ? OR cluster_id IS NULL", c.cluster)
+	default:
+		l.where("cluster_id = ?", c.cluster)
+	}
+	switch actor := c.query.Get("actor"); actor {
+	case "":
+	case "user", "api_key", "control_plane", "system":
+		l.where("actor = ?", actor)
+	default:
+		ids, err := value[[]string](c, "actor",
+			"SELECT ARRAY(SELECT id::text FROM "+actors+" WHERE name IN ($1, lower($1)) AND ($2 OR tenant_id = $3))", actor, operator, c.tenant)
+		if err != nil {
+			return page, err
+		}
+		l.where("actor_id = ANY (?)", append(ids, actor))
+	}
+	for name, condition := range map[string]string{"from": "at >= ?", "to": "at < ?"} {
+		if text := c.query.Get(name); text != "" {
+			at, err := time.Parse(time.RFC3339, text)
+			if err != nil {
+				return page, badField(name, "expected %s", timeRule)
+			}
+			l.where(condition, at)
+		}
+	}
+	return list[wire.AuditEntry](c, l)
+}

@@ -1,0 +1,176 @@
+package control
+
+import (
+	"cmp"
+	"context"
+	"net/http"
+	"net/url"
+	"time"
+
+	"github.com/go-json-experiment/json"
+	"github.com/go-json-experiment/json/jsontext"
+	"github.com/google/uuid"
+	"github.com/jackc/pgx/v5"
+
+	"github.com/queengate/queengate/internal/pg"
+)
+
+const (
+	requestTimeout = 15 * time.Second
+	// catchUpTimeout bounds the wait for this gateway's cache to see a change.
+	catchUpTimeout = time.Second
+)
+
+// call is the state of one request.
+type call struct {
+	ctx     context.Context
+	api     *API
+	r       *http.Request
+	route   *route
+	console bool
+	caller  caller
+
+	query    url.Values
+	input    any // the decoded body
+	prepared any // the result of route.prepare
+
+	// tenant and cluster come from the path or, in the console, from the host or X-Queen-Act-Cluster.
+	tenant, cluster uuid.UUID
+
+	db        querier // the transaction of a write, otherwise the pool
+	committed []func()
+}
+
+// afterCommit schedules f to run between the commit and the encoding of the response.
+func (c *call) afterCommit(f func()) { c.committed = append(c.committed, f) }
+
+// response is an encoded result.
+type response struct {
+	Body     jsontext.Value
+	ETag     string
+	replayed bool
+}
+
+func newResponse(out any) (*response, error) {
+	body, err := json.Marshal(out, json.Deterministic(true))
+	if err != nil {
+		return nil, err
+	}
+	etag, err := etagOf(out)
+	return &response{Body: body, ETag: etag}, err
+}
+
+func (a *API) serve(w http.ResponseWriter, r *http.Request, console bool, methods map[string]*route) {
+	ctx, cancel := context.WithTimeout(r.Context(), requestTimeout)
+	defer cancel()
+	c := &call{ctx: ctx, api: a, r: r.WithContext(ctx), console: console, db: a.opts.Pool}
+	res, err := c.handle(methods)
+	if err != nil {
+		a.writeError(w, r, err)
+		return
+	}
+	w.Header().Set("ETag", res.ETag)
+	if res.replayed {
+		w.Header().Set("Idempotent-Replayed", "true")
+	}
+	writeJSON(w, cmp.Or(c.route.status, http.StatusOK), append(res.Body, '\n'))
+}
+
+func writeJSON(w http.ResponseWriter, status int, body []byte) {
+	w.Header().Set("Content-Type", "application/json")
+	w.Header().Set("Cache-Control", "no-store")
+	w.Header().Set("X-Content-Type-Options", "nosniff")
+	w.WriteHeader(status)
+	_, _ = w.Write(body) // fails only if the client has gone
+}
+
+func (c *call) handle(methods map[string]*route) (_ *response, err error) {
+	if err := c.authenticate(); err != nil {
+		return nil, err
+	}
+	if c.route, err = pickRoute(methods, c.r.Method); err != nil {
+		return nil, err
+	}
+	for _, step := range []func() error{c.authorize, c.readQuery, c.readBody} {
+		if err := step(); err != nil {
+			return nil, err
+		}
+	}
+	if c.route.method != http.MethodGet {
+		return c.write()
+	}
+	out, err := c.run()
+	if err != nil {
+		return nil, err
+	}
+	return newResponse(out)
+}
+
+func (c *call) run() (any, error) {
+	if err := c.resolvePath(); err != nil {
+		return nil, err
+	}
+	if err := c.checkIfMatch(); err != nil {
+		return nil, err
+	}
+	return c.route.handler.run(c)
+}
+
+// write runs the handler in a transaction, unless the request repeats one that has succeeded.
+func (c *call) write() (*response, error) {
+	key, err := c.idempotencyKey()
+	if err != nil {
+		return nil, err
+	}
+	if c.route.prepare != nil {
+		if err := c.route.prepare(c); err != nil {
+			return nil, err
+		}
+	}
+	var out any
+	var replay *response
+	err = c.transact(func() (err error) {
+		if replay, err = key.load(c); err != nil || replay != nil {
+			return err
+		}
+		if out, err = c.run(); err != nil {
+			return err
+		}
+		return key.save(c, out)
+	})
+	if err != nil || replay != nil {
+		return replay, err
+	}
+	for _, f := range c.committed {
+		f()
+		if err := key.save(c, out); err != nil { // f may have amended the result
+			return nil, err
+		}
+	}
+	c.catchUp()
+	return newResponse(out)
+}
+
+// transact runs f under the control database's write lock, so whatever f reads stays true until the commit.
+func (c *call) transact(f func() error) error {
+	if err := c.api.writer.Acquire(c.ctx, 1); err != nil {
+		return err
+	}
+	defer c.api.writer.Release(1)
+	defer func() { c.db = c.api.opts.Pool }()
+	return pg.Tx(c.ctx, c.api.opts.Pool, func(tx pgx.Tx) error {
+		c.db, c.committed = tx, nil
+		actor, id := c.caller.actor()
+		if _, err := tx.Exec(c.ctx, "SELECT queengate.lock_changes(), queengate.act_as($1, $2)", actor, id.String()); err != nil {
+			return err
+		}
+		return f()
+	})
+}
+
+// catchUp waits briefly until this gateway enforces everything committed so far.
+func (c *call) catchUp() {
+	ctx, cancel := context.WithTimeout(c.ctx, catchUpTimeout)
+	defer cancel()
+	c.api.opts.Book.CatchUp(ctx, time.Now())
+}

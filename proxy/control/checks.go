@@ -1,0 +1,90 @@
+package control
+
+import (
+	"errors"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/queengate/queengate/plans"
+	"github.com/queengate/queengate/wire"
+)
+
+// The database owns the rules for limits, modes and features. These checks apply them entry by entry to name the bad field.
+
+// checkEntries refuses the first entry of a map that the SQL function valid rejects.
+func checkEntries[V any](c *call, field, valid string, entries map[string]V, expected string) error {
+	if len(entries) == 0 {
+		return nil
+	}
+	bad, err := value[*string](c, field,
+		"SELECT min(key) FROM jsonb_each($1) WHERE NOT queengate."+valid+"(jsonb_build_object(key, value))", entries)
+	if err != nil || bad == nil {
+		return err
+	}
+	return badField(joinField(field, *bad), "expected %s", expected)
+}
+
+var (
+	planLimitNames = slices.Sorted(maps.Keys(new(plans.Limits).ByName()))
+	keyLimitNames  = []string{"max_req_per_sec", "req_burst", "max_msgs_per_sec", "msgs_burst"}
+)
+
+// checkLimits checks the names and ranges of limits, and that they do not contradict each other once merged over base.
+func checkLimits(c *call, field string, limits, base wire.Limits, names []string) error {
+	if limits == nil {
+		return nil
+	}
+	for _, name := range slices.Sorted(maps.Keys(limits)) {
+		if !slices.Contains(names, name) {
+			return badField(joinField(field, name), "unknown limit; expected one of %s", strings.Join(names, ", "))
+		}
+	}
+	err := checkEntries(c, field, "valid_limits", limits,
+		"null (unlimited) or a number from 0: rates and bursts up to 1e9, other limits whole and up to 1e15, max_delay_ms up to 25000")
+	if err != nil {
+		return err
+	}
+	_, err = c.db.Exec(c.ctx,
+		"SELECT queengate.check_plan(jsonb_populate_record(NULL::queengate.plans, coalesce($1::jsonb, '{}') || $2::jsonb))", base, limits)
+	if pe, ok := errors.AsType[*pgconn.PgError](err); ok {
+		field = joinField(field, blame(pe.Message, limits))
+	}
+	return refusal(field, err)
+}
+
+// blame picks the limit at fault from a message of check_plan, which begins with a limit's name and may mention another.
+// It prefers one that the request set.
+func blame(message string, given wire.Limits) string {
+	words := strings.Fields(message)
+	return words[max(0, slices.IndexFunc(words, func(word string) bool { return given[word] != nil }))]
+}
+
+func checkModes(c *call, field string, modes wire.Modes) error {
+	return checkEntries(c, field, "valid_modes", modes,
+		"enforce, shadow or off, for one of "+strings.Join(slices.Sorted(maps.Keys(limitKinds)), ", "))
+}
+
+func checkPlan(c *call, in wire.PlanPatch, base wire.Limits) error {
+	if err := checkLimits(c, "limits", in.Limits, base, planLimitNames); err != nil {
+		return err
+	}
+	if err := checkModes(c, "modes", in.Modes); err != nil {
+		return err
+	}
+	return checkEntries(c, "features", "valid_features", in.Features, "a name of lower-case letters and underscores")
+}
+
+// checkOverrides checks a cluster's overrides against its plan. An operator may throttle a cluster below the plan's batch or
+// payload size without restating that size; larger requests then get 413.
+func checkOverrides(c *call, field string, overrides wire.Limits) error {
+	plan, err := one[wire.Plan](c, "plan", selectPlans+" WHERE code = (queengate.cluster($1)).plan_code", c.cluster)
+	if err != nil {
+		return err
+	}
+	delete(plan.Limits, "max_batch_items")
+	delete(plan.Limits, "max_payload_bytes")
+	return checkLimits(c, field, overrides, plan.Limits, planLimitNames)
+}

@@ -1,0 +1,106 @@
+package control
+
+import (
+	"fmt"
+
+	"github.com/queengate/queengate/wire"
+)
+
+func issuerRoutes() []route {
+	const issuer = "/issuers/{issuer}"
+	// An issuer opens all the tenant's clusters, so the tenants scope alone is not enough.
+	issuers := under("/tenants/{tenant}", scopeTenants|scopeClusters, roleTenantAdmin, []route{
+		{method: "GET", console: "/issuers", summary: "List token issuers", query: paged(), handler: noBody(listIssuers)},
+		{method: "GET", console: issuer, summary: "Get a token issuer", handler: noBody(getIssuer)},
+		{method: "PUT", console: issuer, summary: "Create or replace a token issuer", handler: withBody(putIssuer)},
+		{method: "PATCH", console: issuer, summary: "Enable or disable a token issuer", handler: withBody(patchIssuer)},
+		{method: "DELETE", console: issuer, summary: "Delete a token issuer", handler: noBody(deleteIssuer)},
+		{method: "POST", console: issuer + "/revoke", summary: "Revoke tokens of an issuer", handler: withBody(revokeIssuerTokens)},
+	})
+	return append(issuers,
+		route{
+			method: "POST", admin: "/tenants/{tenant}/tokens/revoke", scope: scopeTenants,
+			summary: "Revoke all tokens issued so far for a tenant's clusters", handler: noBody(revokeTenantTokens),
+		},
+		route{method: "POST", admin: "/tokens/revoke", scope: scopeAll, summary: "Revoke a token signed by Queengate", handler: withBody(revokeToken)},
+	)
+}
+
+const selectIssuers = "SELECT * FROM queengate.issuers WHERE tenant_id = $1"
+
+func listIssuers(c *call) (wire.List[wire.Issuer], error) {
+	return list[wire.Issuer](c, listing{sql: selectIssuers, args: []any{c.tenant}, key: "name"})
+}
+
+func getIssuer(c *call) (wire.Issuer, error) {
+	return one[wire.Issuer](c, "issuer", selectIssuers+" AND name = $2", c.tenant, c.r.PathValue("issuer"))
+}
+
+func putIssuer(c *call, in wire.IssuerConfig) (wire.Issuer, error) {
+	name := c.r.PathValue("issuer")
+	bad, err := value[*int](c, "rules", `SELECT min(n) - 1 FROM jsonb_array_elements($1) WITH ORDINALITY r (rule, n)
+		WHERE NOT queengate.valid_claim_rule(rule)`, in.Rules)
+	if bad != nil {
+		err = badField(fmt.Sprintf("rules[%d]", *bad),
+			"expected a claim (a name or up to 8 nested names), a value, at least one role or scope, and optionally 1 to 64 cluster slugs")
+	}
+	e := edit{c, err}
+	e.set(true, "name", "SELECT $1::queengate.slug", name)
+	e.set(true, "", "SELECT queengate.set_issuer($1, $2, $3, $4, $5, nullif($6, ''), coalesce($7::text[], '{RS256,ES256,EdDSA}'))",
+		c.tenant, name, in.Issuer, in.Audience, in.Rules, in.JWKSURL, in.Algorithms)
+	if e.err == nil && in.Active != nil {
+		return patchIssuer(c, wire.IssuerPatch{Active: *in.Active})
+	}
+	return edited(e, getIssuer)
+}
+
+func patchIssuer(c *call, in wire.IssuerPatch) (wire.Issuer, error) {
+	old, err := getIssuer(c)
+	e := edit{c, err}
+	e.set(differs(old.Active, in.Active), "", "SELECT queengate.set_issuer_active($1, $2, $3)", c.tenant, old.Name, in.Active)
+	return edited(e, getIssuer)
+}
+
+func deleteIssuer(c *call) (wire.OK, error) {
+	return c.act("SELECT queengate.delete_issuer($1, $2)", c.tenant, c.r.PathValue("issuer"))
+}
+
+// maxRevocations bounds the single revocations that tenants can store for an issuer; every gateway holds them in memory.
+const maxRevocations = 10_000
+
+func revokeIssuerTokens(c *call, in wire.TokenRevocation) (wire.OK, error) {
+	issuer, err := getIssuer(c)
+	switch {
+	case err != nil:
+	case in.JTI != nil && in.Subject != nil:
+		err = badField("subject", "give either subject or jti")
+	case (in.JTI == nil) != (in.ExpiresAt == nil):
+		err = badField("expires_at", "give jti and expires_at together")
+	case c.console && (in.JTI != nil || in.Subject != nil):
+		err = checkRevocationCount(c, issuer)
+	}
+	if err != nil {
+		return wire.OK{}, err
+	}
+	if in.JTI != nil {
+		return c.act("SELECT queengate.revoke_issuer_token($1, $2, $3, $4)", c.tenant, issuer.Name, in.JTI, in.ExpiresAt)
+	}
+	return c.act("SELECT queengate.revoke_issuer_tokens($1, $2, $3)", c.tenant, issuer.Name, in.Subject)
+}
+
+func checkRevocationCount(c *call, issuer wire.Issuer) error {
+	count, err := value[int](c, "", `SELECT (SELECT count(*) FROM queengate.token_cutoffs WHERE issuer_id = $1)
+		+ (SELECT count(*) FROM queengate.revoked_tokens WHERE starts_with(jti, $1::text))`, issuer.ID)
+	if count >= maxRevocations {
+		return wire.Errorf(wire.Conflict, "the issuer already has %d revocations; revoke all its tokens instead", count)
+	}
+	return err
+}
+
+func revokeTenantTokens(c *call) (wire.OK, error) {
+	return c.act("SELECT queengate.revoke_tenant_tokens($1)", c.tenant)
+}
+
+func revokeToken(c *call, in wire.SessionRevocation) (wire.OK, error) {
+	return c.act("SELECT queengate.revoke_session($1, $2)", in.JTI, in.ExpiresAt)
+}

@@ -1,0 +1,158 @@
+package control
+
+import (
+	"cmp"
+	"fmt"
+	"net/http"
+	"net/netip"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/queengate/queengate/proxy/auth"
+	"github.com/queengate/queengate/wire"
+)
+
+// maxKeys bounds the unrevoked keys that tenants can create for a cluster, because every gateway holds them in memory.
+const maxKeys = 1000
+
+func keyRoutes() []route {
+	return under("/clusters/{cluster}", scopeClusters, roleAdmin, []route{
+		{method: "GET", console: "/keys", summary: "List API keys, newest first", query: paged("q", "status"), handler: noBody(listKeys)},
+		{method: "POST", console: "/keys", summary: "Create an API key", status: http.StatusCreated, handler: withBody(createKey)},
+		{method: "GET", console: "/keys/{key}", summary: "Get an API key", handler: noBody(getKey)},
+		{method: "PATCH", console: "/keys/{key}", summary: "Change an API key's own limits", handler: withBody(patchKey)},
+		{method: "DELETE", console: "/keys/{key}", summary: "Revoke an API key", handler: noBody(revokeKey)},
+		{method: "POST", console: "/keys/{key}/rotate", summary: "Rotate an API key", status: http.StatusCreated, handler: withBody(rotateKey)},
+	})
+}
+
+const (
+	selectKeys = `SELECT id, public_id, name, scopes, allowed_cidrs, rotated_from, revoked_at, last_used_at, created_at,
+			nullif(not_before, '-infinity') AS not_before, nullif(expires_at, 'infinity') AS expires_at,
+			CASE WHEN revoked_at IS NOT NULL THEN 'revoked' WHEN expires_at <= now() THEN 'expired'
+				WHEN not_before > now() THEN 'pending' ELSE 'active' END AS status,
+			json_strip_nulls(json_build_object('max_req_per_sec', max_req_per_sec, 'req_burst', req_burst,
+				'max_msgs_per_sec', max_msgs_per_sec, 'msgs_burst', msgs_burst)) AS limits
+		FROM queengate.api_keys WHERE cluster_id = $1`
+	keyIsLive = "revoked_at IS NULL AND coalesce(expires_at > now(), true)"
+)
+
+func listKeys(c *call) (wire.List[wire.APIKey], error) {
+	return list[wire.APIKey](c, listing{
+		sql: selectKeys, args: []any{c.cluster}, key: "created_at, id", desc: true, search: "name || ' ' || public_id",
+		choices: map[string][]string{"status": {"active", "pending", "expired", "revoked"}},
+	})
+}
+
+func getKey(c *call) (wire.APIKey, error) { return readKey(c, c.r.PathValue("key")) }
+
+func readKey(c *call, ref string) (wire.APIKey, error) {
+	return one[wire.APIKey](c, "key", selectKeys+" AND (id = $2 OR public_id = $3)", c.cluster, asID(ref), ref)
+}
+
+func createKey(c *call, in wire.APIKeyCreate) (wire.APIKey, error) {
+	networks, err := parseNetworks(in.AllowedCIDRs)
+	if err != nil {
+		return wire.APIKey{}, err
+	}
+	if err := cmp.Or(checkYear("not_before", in.NotBefore), checkExpiry(in.ExpiresAt)); err != nil {
+		return wire.APIKey{}, err
+	}
+	if in.NotBefore != nil && in.ExpiresAt != nil && !in.ExpiresAt.After(*in.NotBefore) {
+		return wire.APIKey{}, badField("expires_at", "must be after not_before")
+	}
+	return mintKey(c, func(hash []byte, publicID string) error {
+		id, err := value[uuid.UUID](c, "", "SELECT queengate.issue_api_key($1, $2, $3, $4, $5, $6, $7, $8)",
+			c.cluster, in.Name, hash, publicID, in.Scopes, in.NotBefore, in.ExpiresAt, networks)
+		if err != nil {
+			return err
+		}
+		return setKeyLimits(c, wire.APIKey{ID: id}, in.Limits)
+	})
+}
+
+func rotateKey(c *call, in wire.APIKeyRotate) (wire.APIKey, error) {
+	old, err := getKey(c)
+	if err := cmp.Or(err, checkExpiry(in.ExpiresAt)); err != nil {
+		return old, err
+	}
+	return mintKey(c, func(hash []byte, publicID string) error {
+		return c.exec("", "SELECT queengate.rotate_api_key($1, $2, $3, $4, make_interval(secs => coalesce($5, 86400)), $6)",
+			c.cluster, old.ID, hash, publicID, in.OverlapSeconds, in.ExpiresAt)
+	})
+}
+
+// mintKey generates a secret, has store register it and returns the key with the secret.
+func mintKey(c *call, store func(hash []byte, publicID string) error) (key wire.APIKey, err error) {
+	count, err := value[int](c, "", "SELECT count(*) FROM queengate.api_keys WHERE cluster_id = $1 AND revoked_at IS NULL", c.cluster)
+	if err != nil {
+		return key, err
+	}
+	if c.console && count >= maxKeys {
+		return key, wire.Errorf(wire.Conflict, "the cluster already has %d keys; revoke unused and expired ones first", count)
+	}
+	secret, publicID, hash := auth.NewKey("live")
+	if err := store(hash[:], publicID); err != nil {
+		return key, err
+	}
+	key, err = readKey(c, publicID)
+	key.Key = secret
+	return key, err
+}
+
+func patchKey(c *call, in wire.APIKeyPatch) (wire.APIKey, error) {
+	key, err := getKey(c)
+	if err != nil {
+		return key, err
+	}
+	return edited(edit{c, setKeyLimits(c, key, in.Limits)}, getKey)
+}
+
+func setKeyLimits(c *call, key wire.APIKey, limits wire.Limits) error {
+	if err := checkLimits(c, "limits", limits, key.Limits, keyLimitNames); err != nil || len(limits) == 0 {
+		return err
+	}
+	return c.exec("", "SELECT queengate.set_api_key_limits($1, $2, $3)", c.cluster, key.ID, limits)
+}
+
+func revokeKey(c *call) (wire.OK, error) {
+	key, err := getKey(c)
+	if err != nil || key.RevokedAt != nil {
+		return wire.OK{OK: true}, err
+	}
+	return c.act("SELECT queengate.revoke_api_key($1, $2)", c.cluster, key.ID)
+}
+
+func checkExpiry(at *time.Time) error {
+	if at != nil && !at.After(time.Now()) {
+		return badField("expires_at", "must be in the future")
+	}
+	return checkYear("expires_at", at)
+}
+
+// checkYear keeps a time far from the years that RFC 3339 cannot express, even after time zone shifts and rotations.
+func checkYear(field string, at *time.Time) error {
+	if at != nil && (at.Year() < 2000 || at.Year() > 3000) {
+		return badField(field, "expected a year from 2000 to 3000; leave the field out for no bound")
+	}
+	return nil
+}
+
+func parseNetworks(texts []string) (networks []netip.Prefix, _ error) {
+	for i, text := range texts {
+		field := fmt.Sprintf("allowed_cidrs[%d]", i)
+		if addr, err := netip.ParseAddr(text); err == nil {
+			text = fmt.Sprintf("%s/%d", addr, addr.BitLen())
+		}
+		network, err := netip.ParsePrefix(text)
+		if err != nil || network.Addr().Is4In6() {
+			return nil, badField(field, "expected an address or network, such as 10.0.0.0/8 or 2001:db8::/32")
+		}
+		if network != network.Masked() {
+			return nil, badField(field, "has host bits set; use %s or %s", network.Masked(), network.Addr())
+		}
+		networks = append(networks, network)
+	}
+	return networks, nil
+}

@@ -1,0 +1,124 @@
+package control
+
+import (
+	"cmp"
+	"encoding/json"
+	"net/http"
+	"reflect"
+	"strconv"
+	"strings"
+
+	"github.com/danielgtaylor/huma/v2"
+
+	"github.com/queengate/queengate/wire"
+)
+
+// errorBody documents the output of wire.Error.AppendJSON.
+type errorBody struct {
+	Error        string `json:"error"`
+	Code         string `json:"code"`
+	Field        string `json:"field,omitzero" doc:"The body field, query parameter or header at fault."`
+	RequestID    string `json:"request_id"`
+	Retryable    bool   `json:"retryable"`
+	RetryAfterMS int64  `json:"retry_after_ms"`
+	Outcome      string `json:"outcome" enum:"none,unknown"`
+}
+
+var parameterDocs = map[string]string{
+	"tenant":              "Slug or id.",
+	"cluster":             "Slug or id.",
+	"key":                 "Id or public id.",
+	"q":                   "Text to search for, ignoring case.",
+	"limit":               "Page size, from 1 to 1000. Default: 100.",
+	"after":               "The next value of the previous page.",
+	"actor":               "Kind of actor, id, email address or name of an operator key.",
+	"from":                "RFC 3339 time, inclusive.",
+	"to":                  "RFC 3339 time, exclusive.",
+	"force":               "true forgets the tenant at once and leaves its messages in the cell. Use it only if the cell is lost.",
+	"If-Match":            "The resource's ETag. The request fails with 412 if the resource has changed.",
+	idempotencyHeader:     "For 24 hours, repeating the request with the same key returns the first response.",
+	wire.HeaderActCluster: "Slug or id of the cluster. Needed on a shared host by users with several clusters.",
+}
+
+func (a *API) serveOpenAPI(w http.ResponseWriter, r *http.Request) {
+	if doc, err := a.openAPI(); err != nil {
+		a.writeError(w, r, err)
+	} else {
+		writeJSON(w, http.StatusOK, doc)
+	}
+}
+
+func (a *API) buildOpenAPI() ([]byte, error) {
+	doc := &huma.OpenAPI{
+		OpenAPI: "3.1.0",
+		Info:    &huma.Info{Title: "Queengate admin and console API", Version: a.opts.Version},
+		Components: &huma.Components{Schemas: newSchemas(a.routes), SecuritySchemes: map[string]*huma.SecurityScheme{
+			"operatorKey": {Type: "http", Scheme: "bearer", BearerFormat: "qa_..."},
+			"session":     {Type: "apiKey", In: "cookie", Name: "queen_session", Description: "Set by POST /auth/login; named __Host-queen_session on HTTPS."},
+		}},
+	}
+	for _, rt := range a.routes {
+		for _, console := range []bool{false, true} {
+			if rt.path(console) != "" {
+				doc.AddOperation(a.operation(doc.Components.Schemas, &rt, console))
+			}
+		}
+	}
+	return json.Marshal(doc)
+}
+
+func (a *API) operation(schemas huma.Registry, rt *route, console bool) *huma.Operation {
+	content := func(t reflect.Type) map[string]*huma.MediaType {
+		return map[string]*huma.MediaType{"application/json": {Schema: schemas.Schema(t, true, "")}}
+	}
+	status := cmp.Or(rt.status, http.StatusOK)
+	short := strings.NewReplacer(wire.AdminPrefix, "", "/api", "", "{", "by-", "}", "").Replace(rt.path(console))
+	op := &huma.Operation{
+		Method: rt.method, Path: rt.path(console), Summary: rt.summary, Parameters: a.parameters(rt, console),
+		OperationID: strings.ToLower(rt.method) + strings.ReplaceAll(short, "/", "-"),
+		Tags:        strings.Split(short, "/")[1:2],
+		Security:    []map[string][]string{{"session": {}}},
+		Responses: map[string]*huma.Response{
+			strconv.Itoa(status): {Description: http.StatusText(status), Content: content(rt.handler.out)},
+			"default":            {Description: "Error", Content: content(reflect.TypeFor[errorBody]())},
+		},
+	}
+	if rt.handler.in != emptyBody {
+		op.RequestBody = &huma.RequestBody{Required: true, Content: content(rt.handler.in)}
+	}
+	if console {
+		op.Description = "Needs " + roleDescriptions[rt.role] + "."
+		return op
+	}
+	op.Security = append(op.Security, map[string][]string{"operatorKey": rt.scope.names()})
+	if rt.orScope != 0 {
+		op.Security = append(op.Security, map[string][]string{"operatorKey": rt.orScope.names()})
+	}
+	return op
+}
+
+func (a *API) parameters(rt *route, console bool) (params []*huma.Param) {
+	add := func(in, name string) {
+		params = append(params, &huma.Param{
+			In: in, Name: name, Required: in == "path", Description: parameterDocs[name], Schema: &huma.Schema{Type: huma.TypeString},
+		})
+	}
+	for segment := range strings.SplitSeq(rt.path(console), "/") {
+		if strings.HasPrefix(segment, "{") {
+			add("path", strings.Trim(segment, "{}"))
+		}
+	}
+	for _, name := range rt.query {
+		add("query", name)
+	}
+	if console {
+		add("header", wire.HeaderActCluster)
+	}
+	if rt.method != http.MethodGet {
+		add("header", idempotencyHeader)
+		if a.resourceRoute(rt, console) != nil {
+			add("header", "If-Match")
+		}
+	}
+	return params
+}

@@ -1,0 +1,111 @@
+package control
+
+import (
+	"maps"
+	"net/http"
+	"reflect"
+	"slices"
+	"strings"
+
+	"github.com/queengate/queengate/wire"
+)
+
+func allRoutes() []route {
+	return slices.Concat(
+		planRoutes(),
+		tenantRoutes(),
+		clusterRoutes(),
+		jobRoutes(),
+		limitRoutes(),
+		keyRoutes(),
+		issuerRoutes(),
+		cellRoutes(),
+		statusRoutes(),
+		operatorKeyRoutes(),
+		auditRoutes(),
+	)
+}
+
+// route is one operation, served by the admin API, the console API or both.
+type route struct {
+	method  string
+	admin   string // path under wire.AdminPrefix; {tenant} and {cluster} are resolved before the handler runs
+	scope   scope  // an operator key needs all of these
+	orScope scope  // or all of these
+	console string // path under wire.ConsolePrefix
+	role    role   // the least role that a console user needs
+	status  int    // of success; 0 means 200
+	summary string
+	query   []string // the accepted query parameters
+	handler handler
+	// prepare does the slow part of a write, such as hashing, before the transaction takes the global write lock.
+	prepare func(*call) error
+}
+
+// under gives console routes their access rules and serves them in the admin API too, below prefix.
+func under(prefix string, s scope, r role, routes []route) []route {
+	for i := range routes {
+		routes[i].admin, routes[i].scope, routes[i].role = prefix+routes[i].console, s, r
+	}
+	return routes
+}
+
+// path returns the route's full pattern in one of the two APIs, or "" if that API does not serve it.
+func (rt *route) path(console bool) string {
+	switch {
+	case console && rt.console != "":
+		return wire.ConsolePrefix + rt.console
+	case !console && rt.admin != "":
+		return wire.AdminPrefix + rt.admin
+	}
+	return ""
+}
+
+// handler is a function with the types of its request and response bodies.
+type handler struct {
+	in, out reflect.Type
+	run     func(*call) (any, error)
+}
+
+var emptyBody = reflect.TypeFor[struct{}]()
+
+func withBody[In, Out any](f func(*call, In) (Out, error)) handler {
+	return handler{reflect.TypeFor[In](), reflect.TypeFor[Out](), func(c *call) (any, error) { return f(c, c.input.(In)) }}
+}
+
+func noBody[Out any](f func(*call) (Out, error)) handler {
+	return handler{emptyBody, reflect.TypeFor[Out](), func(c *call) (any, error) { return f(c) }}
+}
+
+func (a *API) router(console bool) http.Handler {
+	byPath := map[string]map[string]*route{"/": nil} // "/" catches unknown paths
+	for i := range a.routes {
+		rt := &a.routes[i]
+		if path := rt.path(console); path != "" {
+			if byPath[path] == nil {
+				byPath[path] = map[string]*route{}
+			}
+			byPath[path][rt.method] = rt
+		}
+	}
+	mux := http.NewServeMux()
+	mux.HandleFunc("GET "+wire.AdminPrefix+"/openapi.json", a.serveOpenAPI)
+	for path, methods := range byPath {
+		mux.HandleFunc(path, func(w http.ResponseWriter, r *http.Request) { a.serve(w, r, console, methods) })
+	}
+	return mux
+}
+
+// pickRoute selects a method's route among those of one path.
+func pickRoute(methods map[string]*route, method string) (*route, error) {
+	if method == http.MethodHead {
+		method = http.MethodGet
+	}
+	if rt := methods[method]; rt != nil {
+		return rt, nil
+	}
+	if methods == nil {
+		return nil, wire.Errorf(wire.NoSuchRoute, "no such route; see %s/openapi.json", wire.AdminPrefix)
+	}
+	return nil, &wire.Error{Code: wire.MethodNotAllowed, Allow: strings.Join(slices.Sorted(maps.Keys(methods)), ", ")}
+}

@@ -1,0 +1,55 @@
+package control
+
+import (
+	"net/http"
+
+	"github.com/google/uuid"
+
+	"github.com/queengate/queengate/wire"
+)
+
+func tenantRoutes() []route {
+	const tenant = "/tenants/{tenant}"
+	return []route{
+		{method: "GET", admin: "/tenants", scope: scopeTenants, summary: "List tenants", query: paged("q", "status"), handler: noBody(listTenants)},
+		{method: "POST", admin: "/tenants", scope: scopeTenants, summary: "Create a tenant", status: http.StatusCreated, handler: withBody(createTenant)},
+		{method: "GET", admin: tenant, scope: scopeTenants, summary: "Get a tenant", handler: noBody(getTenant)},
+		{method: "PATCH", admin: tenant, scope: scopeTenants, summary: "Change a tenant", handler: withBody(patchTenant)},
+		{method: "PUT", admin: tenant + "/status", scope: scopeTenants, summary: "Set a tenant's state", handler: withBody(setTenantStatus)},
+		{
+			method: "POST", admin: "/bootstrap", scope: scopeTenants | scopeClusters,
+			summary: "Create a tenant, cluster, admin and key, as far as they are missing", prepare: prepareBootstrap, handler: withBody(bootstrap),
+		},
+	}
+}
+
+const selectTenants = `SELECT t.*, (SELECT count(*) FROM queengate.clusters WHERE tenant_id = t.id) AS clusters FROM queengate.tenants t`
+
+var lifecycleFilter = map[string][]string{"status": {"active", "grace", "push_blocked", "export_only", "paused", "suspended", "deleting"}}
+
+func listTenants(c *call) (wire.List[wire.Tenant], error) {
+	return list[wire.Tenant](c, listing{sql: selectTenants, key: "slug", search: "slug || ' ' || name", choices: lifecycleFilter})
+}
+
+func getTenant(c *call) (wire.Tenant, error) {
+	return one[wire.Tenant](c, "tenant", selectTenants+" WHERE id = $1", c.tenant)
+}
+
+func createTenant(c *call, in wire.TenantCreate) (_ wire.Tenant, err error) {
+	if c.tenant, err = value[uuid.UUID](c, "slug", "SELECT queengate.create_tenant($1, $2)", in.Slug, in.Name); err != nil {
+		return wire.Tenant{}, err
+	}
+	return patchTenant(c, in.TenantPatch)
+}
+
+func patchTenant(c *call, in wire.TenantPatch) (wire.Tenant, error) {
+	old, err := getTenant(c)
+	e := edit{c, err}
+	e.set(differs(in.Name, old.Name), "name", "SELECT queengate.set_tenant_name($1, $2)", c.tenant, in.Name)
+	e.set(differs(in.TimeZone, old.TimeZone), "time_zone", "SELECT queengate.set_tenant_time_zone($1, $2)", c.tenant, in.TimeZone)
+	return edited(e, getTenant)
+}
+
+func setTenantStatus(c *call, in wire.StatusChange) (wire.Tenant, error) {
+	return edited(edit{c, c.exec("status", "SELECT queengate.set_tenant_status($1, $2)", c.tenant, in.Status)}, getTenant)
+}

@@ -1,0 +1,122 @@
+package proxy
+
+import (
+	"context"
+	"fmt"
+	"sync"
+
+	"github.com/google/uuid"
+
+	"github.com/queengate/queengate/plans"
+	"github.com/queengate/queengate/wire"
+)
+
+// This file is the gateway's interface to the admin API.
+
+// HostCluster returns the cluster that a Host header names, or nil, and whether the host is a shared one.
+func (g *Gateway) HostCluster(host string) (_ *plans.Cluster, shared bool) {
+	var ex exchange
+	ex.head.host = []byte(host)
+	at := g.locate(&ex, g.book.Snapshot())
+	return at.cluster, at.shared
+}
+
+func (g *Gateway) noteKeyUse(key *plans.Key) {
+	if key == nil {
+		return
+	}
+	if _, noted := g.usedKeys.Load(key.ID); !noted { // Load neither locks nor allocates
+		g.usedKeys.Store(key.ID, nil)
+	}
+}
+
+// FlushUsedKeys passes save the API keys, if any, that have authenticated a request since the last successful flush.
+func (g *Gateway) FlushUsedKeys(save func([]uuid.UUID) error) error {
+	var ids []uuid.UUID
+	for id := range g.usedKeys.Range {
+		ids = append(ids, id.(uuid.UUID))
+	}
+	if ids == nil {
+		return nil
+	}
+	if err := save(ids); err != nil {
+		return err
+	}
+	for _, id := range ids {
+		g.usedKeys.Delete(id)
+	}
+	return nil
+}
+
+// CheckBrokerAddresses reports why a gateway could not use a cell's base URL, or nil.
+func CheckBrokerAddresses(baseURL string) error {
+	_, err := readEndpoints(baseURL)
+	return err
+}
+
+// Brokers returns the health and spool depth of each broker of a cell. ctx needs a deadline.
+func (cs *Cells) Brokers(ctx context.Context, cell string) ([]wire.BrokerHealth, error) {
+	p, err := cs.pools.of(cs.book.Snapshot(), cell)
+	if err != nil {
+		return nil, err
+	}
+	brokers := p.brokers()
+	all := make([]wire.BrokerHealth, len(brokers))
+	var asking sync.WaitGroup
+	for i, b := range brokers {
+		asking.Go(func() { all[i] = cs.brokerHealth(ctx, b) })
+	}
+	asking.Wait()
+	return all, nil
+}
+
+func (cs *Cells) brokerHealth(ctx context.Context, b *broker) wire.BrokerHealth {
+	var spool struct {
+		Pending, Failed *int64
+		DBHealthy       bool
+	}
+	err := cs.askBroker(ctx, b, &b.pool.self, "GET", "/api/v1/status/buffers", nil, &spool)
+	h := wire.BrokerHealth{
+		Address: b.address, State: "ready", Ejections: b.ejectionsTotal.Load(), SpoolPending: spool.Pending, SpoolFailed: spool.Failed,
+	}
+	if err != nil {
+		h.Error = err.Error()
+	}
+	switch {
+	case b.is(isLive | isDraining):
+		h.State = "draining"
+	case b.is(isLive) && b.refuses.Load():
+		h.State = "key_rejected"
+	case err != nil:
+		h.State = "down"
+	case !spool.DBHealthy:
+		h.State = "database_down"
+	case b.is(isEjected):
+		h.State = "ejected"
+	}
+	return h
+}
+
+// Maintenance sets those of a cell's maintenance switches that change names, and returns both. After an error one of them
+// may have been set. ctx needs a deadline.
+func (cs *Cells) Maintenance(ctx context.Context, cell string, change wire.CellMaintenance) (wire.CellMaintenance, error) {
+	const route = "/api/v1/system/maintenance"
+	p, err := cs.pools.of(cs.book.Snapshot(), cell)
+	if err != nil {
+		return wire.CellMaintenance{}, err
+	}
+	for path, on := range map[string]*bool{route: change.Push, route + "/pop": change.Pop} {
+		if on == nil {
+			continue
+		}
+		if err := cs.ask(ctx, p, &p.self, "POST", path, fmt.Appendf(nil, `{"enabled":%t}`, *on), &struct{}{}); err != nil {
+			return wire.CellMaintenance{}, err
+		}
+	}
+	var now struct {
+		Push *bool `json:"maintenanceMode"`
+		Pop  *bool `json:"popMaintenanceMode"`
+	}
+	err = cs.ask(ctx, p, &p.self, "GET", route, nil, &now)
+	return wire.CellMaintenance(now), err
+}
