@@ -176,6 +176,8 @@ var (
 		[]string{"cell", "broker", "probe"}, nil)
 	brokerEjections = prometheus.NewDesc("queengate_proxy_broker_ejections_total",
 		"How often a broker was taken out before its probes said so.", []string{"cell", "broker"}, nil)
+	brokerIdle = prometheus.NewDesc("queengate_proxy_broker_idle_connections",
+		"Pooled connections to a broker that no request is using.", []string{"cell", "broker"}, nil)
 	brokerLosses = prometheus.NewDesc("queengate_proxy_broker_lost_answers_total",
 		"Requests to a broker whose answer did not come.", []string{"cell", "broker"}, nil)
 )
@@ -184,6 +186,7 @@ var (
 func (s brokerStates) Describe(d chan<- *prometheus.Desc) {
 	d <- brokerUp
 	d <- brokerEjections
+	d <- brokerIdle
 	d <- brokerLosses
 }
 
@@ -191,6 +194,7 @@ func (s brokerStates) Describe(d chan<- *prometheus.Desc) {
 func (s brokerStates) Collect(out chan<- prometheus.Metric) {
 	for _, p := range s.cells.pools.all() {
 		for _, b := range p.brokers() {
+			out <- prometheus.MustNewConstMetric(brokerIdle, prometheus.GaugeValue, float64(b.conns.idleCount()), p.cell, b.address)
 			for probe, up := range map[string]bool{
 				"livez": b.is(isLive), "readyz": b.is(isReady), "key": !b.refuses.Load(), "serving": b.able(needLive),
 			} {

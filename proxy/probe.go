@@ -48,6 +48,7 @@ func (ps *pools) watch(ctx context.Context, b *broker, which probe) {
 		seen := b.seenFaults()
 		v := ps.ask(b, which)
 		last = time.Now()
+		b.conns.expire(last)
 		next := ps.interval
 		if !b.probed(which, v, seen, last) {
 			next /= 4

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"net"
+	"slices"
 	"sync"
 	"syscall"
 	"time"
@@ -163,6 +164,27 @@ func (uc *upstreamConns) put(c *upstreamConn, now time.Time) {
 	if old != nil {
 		_ = old.Conn.Close()
 	}
+}
+
+// expire closes the connections that have been idle for too long. Without it they would stay open until traffic resumes.
+func (uc *upstreamConns) expire(now time.Time) {
+	uc.mu.Lock()
+	n := 0
+	for n < len(uc.idle) && now.Sub(uc.idle[n].used) > upstreamIdle {
+		n++
+	}
+	old := slices.Clone(uc.idle[:n])
+	uc.idle = slices.Delete(uc.idle, 0, n)
+	uc.mu.Unlock()
+	for _, c := range old {
+		_ = c.Conn.Close()
+	}
+}
+
+func (uc *upstreamConns) idleCount() int {
+	uc.mu.Lock()
+	defer uc.mu.Unlock()
+	return len(uc.idle)
 }
 
 // drop closes what is idle now.
