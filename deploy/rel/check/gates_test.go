@@ -214,6 +214,10 @@ var badGates = []bad{
 		s.noted(hist.Rest, &hist.RestNote{Process: "gw1", PID: 7, Goroutines: 50, Files: 90})
 		s.noted(hist.Rest, &hist.RestNote{Process: "gw1", PID: 7, After: true, Goroutines: 75, Files: 80})
 	}, "75 goroutines and 80 open files"},
+	{"a shrinking pool hides descriptors that stay behind", F1, nil, func(s *story) {
+		s.noted(hist.Rest, &hist.RestNote{Process: "gw1", PID: 7, Goroutines: 50, Files: 46, Pooled: 20})
+		s.noted(hist.Rest, &hist.RestNote{Process: "gw1", PID: 7, After: true, Goroutines: 50, Files: 46, Pooled: 11})
+	}},
 	{"descriptors stay behind", F1, nil, func(s *story) {
 		s.noted(hist.Rest, &hist.RestNote{Process: "gw1", PID: 7, Goroutines: 50, Files: 1000})
 		s.noted(hist.Rest, &hist.RestNote{Process: "gw1", PID: 7, After: true, Goroutines: 50, Files: 1021})

@@ -139,7 +139,9 @@ func (j *judge) rests() {
 		}
 		j.rules[F1].checked++
 		if !n.Within(was.RestNote) {
-			j.late(F1, n.at-int64(restTime), n.at, nil, "%s has %d goroutines and %d open files after the storm, and had %d and %d before", n.Process, n.Goroutines, n.Files, was.Goroutines, was.Files)
+			j.late(F1, n.at-int64(restTime), n.at, nil, "%s has %d goroutines and %d open files after the storm, and had %d and %d before; "+
+				"open after (%d pooled): %s; open before (%d pooled): %s",
+				n.Process, n.Goroutines, n.Files, was.Goroutines, was.Files, n.Pooled, n.Descriptors, was.Pooled, was.Descriptors)
 		}
 	}
 }

@@ -114,18 +114,25 @@ type RestNote struct {
 	After      bool   `json:"after,omitzero"`
 	Goroutines int    `json:"goroutines"`
 	Files      int    `json:"files"` // open descriptors
+
+	Pooled      int    `json:"pooled,omitzero"`      // of Files: idle connections from gateways to brokers
+	Descriptors string `json:"descriptors,omitzero"` // Files by kind
 }
 
 // Within reports whether a process holds no more than before, but for what comes and goes by itself: a fiftieth, or a few
 // connections to the database and workers of the server, which wait for ten seconds for more to do. A broker has connections
-// besides that gateways keep.
+// besides that gateways keep. Pooled connections count neither before nor after: their number follows the recent peak
+// of concurrent requests.
 func (n *RestNote) Within(before *RestNote) bool {
 	connections, workers := 8, 24
+	routines, routinesBefore := n.Goroutines, before.Goroutines
 	if n.Broker {
 		connections, workers = 64, 64
+		routines, routinesBefore = routines-n.Pooled, routinesBefore-before.Pooled // one serves each connection
 	}
 	const part = 50
-	return n.Goroutines <= before.Goroutines+max(workers, before.Goroutines/part) && n.Files <= before.Files+max(connections, before.Files/part)
+	files, filesBefore := n.Files-n.Pooled, before.Files-before.Pooled
+	return routines <= routinesBefore+max(workers, routinesBefore/part) && files <= filesBefore+max(connections, filesBefore/part)
 }
 
 // PoolNote is what one gateway says of the brokers of its cell.

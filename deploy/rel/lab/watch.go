@@ -118,7 +118,9 @@ func (l *Lab) AtRest(ctx context.Context, after bool) {
 	defer cancel()
 	note := func(name string, pid int, broker bool, metrics func(context.Context) ([]byte, error)) {
 		for {
-			n := hist.RestNote{Process: name, PID: pid, Broker: broker, After: after, Files: int(usage(pid)["files"])}
+			n := hist.RestNote{Process: name, PID: pid, Broker: broker, After: after}
+			n.Files, n.Descriptors = l.descriptors(pid)
+			n.Pooled = l.pooled(context.WithoutCancel(ctx), name)
 			if text, err := metrics(context.WithoutCancel(ctx)); err == nil {
 				v, _ := gauge(text, routineSeries)
 				n.Goroutines = int(v)
