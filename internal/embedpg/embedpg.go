@@ -2,7 +2,7 @@
 // folder, reachable through a Unix socket only.
 //
 // Promises: fsync is on and nothing committed is lost by any way the processes may die; a start after kill -9 of this
-// process, of PostgreSQL, or of both recovers by itself; started by root, PostgreSQL runs as an unprivileged user. The
+// process, of PostgreSQL, or of both recovers by itself (on Linux); started by root, PostgreSQL runs as an unprivileged user. The
 // caller holds the data folder (package datadir), which is what makes it safe to end an orphan found on the cluster.
 //
 // It does not upgrade a cluster from one major version to the next and never touches an outside PostgreSQL.
@@ -20,7 +20,6 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
-	"golang.org/x/sys/unix"
 
 	"github.com/queengate/queengate/internal/datadir"
 )
@@ -218,8 +217,7 @@ func (s *Server) create(ctx context.Context) error {
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return fmt.Errorf("initdb: %w\n%s", err, tail(out))
 	}
-	// initdb would sync a thousand files one by one.
-	if err := syncFilesystem(building); err != nil {
+	if err := s.syncCluster(ctx, short); err != nil {
 		return fmt.Errorf("create the database: %w", err)
 	}
 	if err := os.Rename(building, s.cluster); err != nil {
@@ -233,15 +231,6 @@ func (s *Server) create(ctx context.Context) error {
 	}
 	s.log.Info("created the database", "dir", s.cluster, "version", s.bins.Version, "dur_ms", time.Since(began).Milliseconds())
 	return nil
-}
-
-// syncFilesystem writes out everything on the file system of the folder.
-func syncFilesystem(path string) error {
-	d, err := os.Open(path)
-	if err != nil {
-		return err
-	}
-	return errors.Join(unix.Syncfs(int(d.Fd())), d.Close())
 }
 
 // awaitReady connects until the server takes connections, and makes the database at the first start.

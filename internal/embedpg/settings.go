@@ -22,8 +22,7 @@ func (s *Server) arguments() []string {
 		{"superuser_reserved_connections", "3"},
 		{"fsync", "on"},
 		{"full_page_writes", "on"},
-		// After a crash: one call instead of an fsync per file, which takes many seconds on a busy disk.
-		{"recovery_init_sync_method", "syncfs"},
+		{"recovery_init_sync_method", recoverySync},
 		{"synchronous_commit", "on"},
 		{"shared_buffers", fmt.Sprintf("%dMB", buffers>>20)},
 		{"effective_cache_size", fmt.Sprintf("%dMB", 2*buffers>>20)},
