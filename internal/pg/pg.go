@@ -7,6 +7,7 @@
 package pg
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -15,6 +16,7 @@ import (
 	"log/slog"
 	"maps"
 	"net"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -74,10 +76,13 @@ type Config struct {
 // ErrAddress says that an address cannot be parsed, without quoting it.
 var ErrAddress = errors.New("the PostgreSQL address cannot be parsed")
 
+var settingName = regexp.MustCompile(`^[\w.$]+$`)
+
 // Parse returns the pool configuration of c with our session settings; it does no I/O beyond reading the files that c
 // and the address name. Its sessions are with primaries only, each with its Life. Errors quote no part of the address:
 // ErrAddress, or what is wrong with TLS, CA, target_session_attrs or the TimelineFile.
 func Parse(c Config) (*pgxpool.Config, error) {
+	c.DSN = strings.TrimSpace(c.DSN)
 	protection, err := c.protect()
 	if err != nil {
 		return nil, err
@@ -90,7 +95,13 @@ func Parse(c Config) (*pgxpool.Config, error) {
 	pc, err := pgxpool.ParseConfig(protection.address(c.DSN))
 	if err != nil {
 		// pgx quotes the DSN with its password masked, but a malformed one may escape the mask.
-		return nil, ErrAddress
+		return nil, cmp.Or(checkTLSFiles(c.DSN), ErrAddress)
+	}
+	// pgx reads a URL behind a prefix or a quote as key=value text with one odd setting, and connects to the default host.
+	for name, value := range pc.ConnConfig.RuntimeParams {
+		if !settingName.MatchString(name) || isURL(strings.Trim(value, `"`)) {
+			return nil, ErrAddress
+		}
 	}
 	if err := protection.finish(&pc.ConnConfig.Config); err != nil {
 		return nil, err

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"net/url"
+	"os"
 	"regexp"
 	"slices"
 	"strings"
@@ -129,6 +130,24 @@ func Roots(text string) (*x509.CertPool, error) {
 		return nil, errors.New("the certificate authority's text is not PEM: want -----BEGIN CERTIFICATE----- and its end")
 	}
 	return roots, nil
+}
+
+// checkTLSFiles explains why pgx, which reads the files of an address itself, could not use one of them.
+func checkTLSFiles(dsn string) error {
+	said := addressed(dsn)
+	for _, key := range []string{"sslrootcert", "sslcert", "sslkey"} {
+		if said[key] == "" || said[key] == "system" {
+			continue
+		}
+		text, err := os.ReadFile(said[key])
+		if err != nil {
+			return fmt.Errorf("%s: %w", key, errors.Unwrap(err)) // without the path, which is part of the address
+		}
+		if block, _ := pem.Decode(text); block == nil {
+			return fmt.Errorf("%s: want a PEM file in UTF-8 without a byte order mark", key)
+		}
+	}
+	return nil
 }
 
 func isURL(dsn string) bool {

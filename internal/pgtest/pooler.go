@@ -17,7 +17,7 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-// Pooler is a PgBouncer of one test in front of a Server, on a port of 127.0.0.1. It trusts everybody.
+// Pooler is a PgBouncer of one test in front of a Server, on a port of 127.0.0.1. It trusts the logins postgres and app.
 type Pooler struct {
 	Port int
 }
@@ -35,7 +35,7 @@ func NewPooler(t testing.TB, s *Server, settings ...string) *Pooler {
 	p := &Pooler{Port: FreePort(t)}
 	users, config := filepath.Join(s.Host, fmt.Sprint("users", p.Port)), filepath.Join(s.Host, fmt.Sprint("pooler", p.Port))
 	for path, text := range map[string]string{
-		users: "\"postgres\" \"\"\n",
+		users: "\"postgres\" \"\"\n\"app\" \"\"\n",
 		config: fmt.Sprintf("[databases]\npostgres = host=%s port=%d dbname=postgres\n[pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = %d\nunix_socket_dir =\n"+
 			"auth_type = trust\nauth_file = %s\nlogfile =\n%s\n", s.Host, s.Port, p.Port, users, strings.Join(settings, "\n")),
 	} {
