@@ -11,8 +11,9 @@ import (
 	"errors"
 	"fmt"
 	"math/big"
-	"os"
 	"time"
+
+	"github.com/queengate/queengate/internal/textfile"
 )
 
 // protocol is negotiated in the handshake, so that nodes of an incompatible version refuse each other there.
@@ -89,7 +90,7 @@ func mint(signer ed25519.PrivateKey) (*tls.Certificate, error) {
 func fileAuthority(c Config) (*authority, error) {
 	a := &authority{
 		own: func() (*tls.Certificate, error) {
-			cert, err := tls.LoadX509KeyPair(c.CertFile, c.KeyFile)
+			cert, err := readKeyPair(c.CertFile, c.KeyFile)
 			if err != nil {
 				return nil, fmt.Errorf("mesh.cert_file: %w", err)
 			}
@@ -112,8 +113,17 @@ func fileAuthority(c Config) (*authority, error) {
 	return a, errors.Join(certErr, rootErr)
 }
 
+func readKeyPair(certFile, keyFile string) (tls.Certificate, error) {
+	cert, certErr := textfile.Read(certFile)
+	key, keyErr := textfile.Read(keyFile)
+	if err := errors.Join(certErr, keyErr); err != nil {
+		return tls.Certificate{}, err
+	}
+	return tls.X509KeyPair(cert, key)
+}
+
 func readRoots(file string) (*x509.CertPool, error) {
-	text, err := os.ReadFile(file)
+	text, err := textfile.Read(file)
 	if err != nil {
 		return nil, fmt.Errorf("mesh.ca_file: %w", err)
 	}

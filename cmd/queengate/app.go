@@ -104,6 +104,11 @@ func (in *invocation) load(extra func(*flag.FlagSet)) (*config, error) {
 		return nil, usageError{fmt.Errorf("unexpected argument %q", req.Args[0])}
 	}
 	c.inert = req.Inert
+	if req.Check {
+		if err := in.checkFlag(c); err != nil {
+			return nil, err
+		}
+	}
 	return c, in.answer(set, req)
 }
 

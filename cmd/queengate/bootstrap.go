@@ -5,12 +5,12 @@ import (
 	"encoding/json"
 	"flag"
 	"fmt"
-	"os"
 	"strings"
 
 	"golang.org/x/crypto/bcrypt"
 
 	"github.com/queengate/queengate/internal/bootstrap"
+	"github.com/queengate/queengate/internal/textfile"
 	"github.com/queengate/queengate/plans"
 )
 
@@ -54,7 +54,7 @@ func runBootstrap(ctx context.Context, in *invocation) error {
 		return err
 	}
 	if passwordFile != "" {
-		text, err := os.ReadFile(passwordFile)
+		text, err := textfile.Read(passwordFile)
 		if err != nil {
 			return usageError{err}
 		}

@@ -4,7 +4,14 @@ import (
 	"context"
 	"errors"
 	"flag"
+	"fmt"
+	"log/slog"
+	"os"
 	"slices"
+
+	"github.com/queengate/queengate/internal/datadir"
+	"github.com/queengate/queengate/mesh"
+	"github.com/queengate/queengate/proxy/auth"
 )
 
 // runCheckConfig checks the settings of another command as that command would and prints them.
@@ -17,12 +24,59 @@ func runCheckConfig(_ context.Context, in *invocation) error {
 		return usageError{errors.New("usage: queengate check-config COMMAND [flags of the command]")}
 	}
 	target := in.args[0]
-	set := settings(defaults())
+	c := defaults()
+	set := settings(c)
 	if _, err := set.Load(target, in.args[1:], in.environ, in.stderr, nil); err != nil {
 		if errors.Is(err, flag.ErrHelp) {
 			return err
 		}
 		return usageError{err}
 	}
+	if err := c.checkKeys(target); err != nil {
+		return err
+	}
 	return set.Print(in.stdout, target)
+}
+
+// checkFlag is checkKeys for --check-config, which also checks a deployment's settings on a machine without its certificate.
+func (in *invocation) checkFlag(c *config) error {
+	if _, err := os.Stat(c.TLSCert); c.TLSCert != "" && errors.Is(err, os.ErrNotExist) {
+		fmt.Fprintf(in.stderr, "warning: tls.cert and tls.key were not checked: %v\n", err)
+		without := *c
+		without.TLSCert, without.TLSKey = "", ""
+		c = &without
+	}
+	return c.checkKeys(in.command)
+}
+
+// checkKeys reads the keys and certificates that the command reads when it starts. It opens no connection.
+func (c *config) checkKeys(command string) error {
+	log := slog.New(slog.DiscardHandler)
+	var errs []error
+	if command == "gateway" {
+		if _, err := datadir.ParseCellKey([]byte(c.Gateway.CellKey.Reveal())); err != nil {
+			errs = append(errs, fmt.Errorf("gateway.cell_key = redacted: %w", err))
+		}
+	}
+	switch command {
+	case "gateway", "up":
+		keys, err := c.Gateway.verifier()
+		if err == nil {
+			_, err = auth.New(keys)
+		}
+		errs = append(errs, err)
+		_, err = c.certificate(log)
+		errs = append(errs, err)
+	case "broker":
+		_, err := readPublicKeys(c.Broker.CellKeys, datadir.ParseCellPublicKey)
+		errs = append(errs, err)
+		if cfg := c.Mesh.mesh(); cfg.Enabled() {
+			_, err := mesh.New(log, cfg, command, nil)
+			errs = append(errs, err)
+		}
+	}
+	if err := errors.Join(errs...); err != nil {
+		return usageError{err}
+	}
+	return nil
 }

@@ -43,7 +43,9 @@ func runGateway(ctx context.Context, in *invocation) (ended error) {
 	} else {
 		defer func() { ended = errors.Join(ended, dir.Close()) }()
 	}
-	pool, err := newPool(ctx, "postgres.control_dsn", c.control().conn(), c.ControlPool, "queengate-gateway")
+	at := c.control().conn()
+	at.Log = log
+	pool, err := newPool(ctx, "postgres.control_dsn", at, c.ControlPool, "queengate-gateway")
 	if err != nil {
 		return err
 	}

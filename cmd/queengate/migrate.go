@@ -58,5 +58,9 @@ func (s schema) apply(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return migrations.Apply(ctx, pc.ConnConfig, s.set)
+	err = migrations.Apply(ctx, pc.ConnConfig, s.set)
+	if pg.State(err) == "42501" {
+		return fmt.Errorf("%w; the role must own the database, or have CREATE on it and on schema public and own Queengate's tables", err)
+	}
+	return err
 }

@@ -27,6 +27,7 @@ import (
 	"github.com/queengate/queengate/internal/obs"
 	"github.com/queengate/queengate/internal/pg"
 	"github.com/queengate/queengate/internal/spool"
+	"github.com/queengate/queengate/internal/textfile"
 	"github.com/queengate/queengate/internal/tracing"
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/proxy"
@@ -295,7 +296,7 @@ func (c *gatewayConfig) verifier() (auth.Config, error) {
 			errs = append(errs, fmt.Errorf("gateway.jwt_keys: %q: want KID=FILE", entry))
 			continue
 		}
-		text, err := os.ReadFile(file)
+		text, err := textfile.Read(file)
 		if err != nil {
 			errs = append(errs, fmt.Errorf("gateway.jwt_keys: %w", err))
 			continue
@@ -348,7 +349,7 @@ func readPublicKeys(files []string, parse func([]byte) (ed25519.PublicKey, error
 	keys := map[string]ed25519.PublicKey{}
 	var errs []error
 	for _, name := range files {
-		text, err := os.ReadFile(name)
+		text, err := textfile.Read(name)
 		if err != nil {
 			errs = append(errs, fmt.Errorf("broker.cell_keys: %w", err))
 			continue

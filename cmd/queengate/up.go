@@ -209,7 +209,7 @@ func (u *up) serve(ctx context.Context, began time.Time) (ended error) {
 	}
 	defer control.Close()
 	watch, at := new(pg.Watch), c.queues()
-	at.Watch = watch
+	at.Watch, at.Log = watch, u.log
 	queues, err := openPool(ctx, "postgres.dsn", at, c.BrokerPool, "queengate-broker")
 	if err != nil {
 		return err

@@ -66,7 +66,7 @@ var mayImport = map[string][]string{
 	"broker/seal":    {},
 	"broker/park":    {"internal/small"},
 	"broker/janitor": {"broker/store"},
-	"mesh":           {},
+	"mesh":           {"internal/textfile"},
 	"tls":            {"internal/certstore", "internal/datadir"},
 	"dashboard":      {"internal/httpkit"},
 	"migrations":     {},
@@ -79,7 +79,8 @@ var mayImport = map[string][]string{
 	"internal/bearer": {},
 	// Both sides share what is scarce among tenants.
 	"internal/fair":      {},
-	"internal/conf":      {},
+	"internal/conf":      {"internal/textfile"},
+	"internal/textfile":  {},
 	"internal/run":       {},
 	"internal/obs":       {},
 	"internal/memory":    {},

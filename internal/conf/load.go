@@ -1,16 +1,18 @@
 package conf
 
 import (
+	"bytes"
 	"errors"
 	"flag"
 	"fmt"
 	"io"
 	"maps"
-	"os"
 	"slices"
 	"strings"
 
 	"go.yaml.in/yaml/v3"
+
+	"github.com/queengate/queengate/internal/textfile"
 )
 
 // Request is what a command line asks for beside running.
@@ -120,6 +122,8 @@ func (t *setting) usage() string {
 
 // take parses a value; a problem names everything needed to mend it.
 func (t *setting) take(v, origin string) error {
+	// A variable filled from a file, as by a Kubernetes secret, keeps the file's byte order mark.
+	v = strings.TrimPrefix(v, "\ufeff")
 	if err := t.parse(v); err != nil {
 		if t.secret {
 			v = redacted
@@ -132,7 +136,7 @@ func (t *setting) take(v, origin string) error {
 
 // takeFile reads a secret from a file: without the line end that editors add.
 func (t *setting) takeFile(name, origin string) error {
-	text, err := os.ReadFile(name)
+	text, err := textfile.Read(name)
 	if err != nil {
 		return fmt.Errorf("%s: %w (%s)", t.key, err, origin)
 	}
@@ -186,23 +190,35 @@ func (s *Set) fromEnv(env map[string]string) (problems []error) {
 }
 
 func (s *Set) fromFile(name string) (problems []error) {
-	text, err := os.ReadFile(name)
+	text, err := textfile.Read(name)
 	if err != nil {
 		return []error{err}
 	}
-	var doc yaml.Node
-	if err := yaml.Unmarshal(text, &doc); err != nil {
+	doc, err := document(text)
+	if err != nil {
 		return []error{fmt.Errorf("%s: %w", name, err)}
 	}
-	if len(doc.Content) == 0 {
+	if doc == nil {
 		return nil // an empty file
 	}
 	settings := map[string]*setting{}
+	sections := map[string]bool{}
 	for t := range s.of("") {
 		settings[t.key] = t
+		for i, c := range t.key {
+			if c == '.' {
+				sections[t.key[:i]] = true
+			}
+		}
 	}
 	seen := map[string]bool{}
-	flatten(doc.Content[0], "", func(key string, n *yaml.Node, err error) {
+	flatten(doc, "", func(key string, n *yaml.Node, err error) {
+		if isNull(n) {
+			if sections[key] && settings[key] == nil {
+				return // all its entries are commented out
+			}
+			n.Value = "" // "null" and "~" are not the value
+		}
 		origin := fmt.Sprintf("%s line %d", name, n.Line)
 		t, fromFile := settings[key], false
 		if t == nil {
@@ -225,6 +241,28 @@ func (s *Set) fromFile(name string) (problems []error) {
 	})
 	return problems
 }
+
+// document returns the settings of a YAML text, or nil when it has none. Empty documents do not count.
+func document(text []byte) (root *yaml.Node, err error) {
+	for dec := yaml.NewDecoder(bytes.NewReader(text)); ; {
+		var doc yaml.Node
+		switch err := dec.Decode(&doc); {
+		case errors.Is(err, io.EOF):
+			return root, nil
+		case err != nil:
+			return nil, err
+		case len(doc.Content) == 0 || isNull(doc.Content[0]):
+		case root != nil:
+			return nil, fmt.Errorf("line %d begins a second document: want all settings in one, without --- between them", doc.Line)
+		case doc.Content[0].Kind != yaml.MappingNode:
+			return nil, fmt.Errorf("line %d: want settings as \"key: value\"", doc.Content[0].Line)
+		default:
+			root = doc.Content[0]
+		}
+	}
+}
+
+func isNull(n *yaml.Node) bool { return n.Tag == "!!null" }
 
 // flatten calls each for every value below n, its key written with dots. Lists become one text with commas.
 func flatten(n *yaml.Node, key string, each func(key string, n *yaml.Node, err error)) {
