@@ -70,7 +70,7 @@ func TestADeliveryIsReadAsTheWireWritesIt(t *testing.T) {
 	if string(d.lease) != "lease" || len(d.messages) != 3 {
 		t.Fatalf("lease %q with %d messages, want lease with 3", d.lease, len(d.messages))
 	}
-	if m := d.messages[2]; string(m.txn) != "t2" || string(m.partition) != part.String() || m.sent != 1_111_111_111_111_111_111 {
+	if m := d.messages[2]; string(m.txn) != "t2" || string(m.partition) != part.String() || !bytes.HasPrefix(payloadOf(0), fmt.Appendf(nil, `{"at":%d,`, m.sent)) {
 		t.Errorf("the last message is %q in %q of %d", m.txn, m.partition, m.sent)
 	}
 	batch, err := wire.ScanAck(d.appendAckBatch(nil, "g"), true)
