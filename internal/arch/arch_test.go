@@ -71,7 +71,8 @@ var mayImport = map[string][]string{
 	"dashboard":      {"internal/httpkit"},
 	"migrations":     {},
 	"cmd/queengate":  {"..."},
-	"cmd/queenctl":   {"client", "wire", "internal/conf"},
+	"cmd/queenctl":   {"client/...", "wire", "internal/datadir", "internal/obs"},
+	"client/control": {"wire"},
 	// Tests only: they hold the files for operators against the program.
 	"deploy": {"..."},
 

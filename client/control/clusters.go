@@ -1,0 +1,46 @@
+package control
+
+import (
+	"context"
+	"iter"
+	"net/http"
+
+	"github.com/queengate/queengate/wire"
+)
+
+// Clusters lists clusters. Filters: q, tenant, plan, cell, status.
+func (c *Client) Clusters(ctx context.Context, f Filter) iter.Seq2[wire.Cluster, error] {
+	return list[wire.Cluster](ctx, c, "/clusters", f)
+}
+
+// CreateCluster creates a cluster.
+func (c *Client) CreateCluster(ctx context.Context, in wire.ClusterCreate) (wire.Cluster, error) {
+	return call[wire.Cluster](ctx, c, http.MethodPost, "/clusters", in)
+}
+
+// Cluster returns a cluster and its ETag.
+func (c *Client) Cluster(ctx context.Context, cluster string) (out wire.Cluster, etag string, err error) {
+	etag, err = c.do(ctx, request{method: http.MethodGet, path: path("clusters", cluster)}, &out)
+	return out, etag, err
+}
+
+// UpdateCluster changes a cluster. Unless etag is "", it fails with status 412 if the cluster has changed since it was read.
+func (c *Client) UpdateCluster(ctx context.Context, cluster string, in wire.ClusterPatch, etag string) (out wire.Cluster, err error) {
+	_, err = c.do(ctx, request{method: http.MethodPatch, path: path("clusters", cluster), in: in, ifMatch: etag}, &out)
+	return out, err
+}
+
+// SetClusterStatus sets a cluster's lifecycle state.
+func (c *Client) SetClusterStatus(ctx context.Context, cluster, status string) (wire.Cluster, error) {
+	return call[wire.Cluster](ctx, c, http.MethodPut, path("clusters", cluster, "status"), wire.StatusChange{Status: status})
+}
+
+// EffectiveLimits returns the limits in force for a cluster, with their current use.
+func (c *Client) EffectiveLimits(ctx context.Context, cluster string) (wire.EffectiveLimits, error) {
+	return call[wire.EffectiveLimits](ctx, c, http.MethodGet, path("clusters", cluster, "effective"), nil)
+}
+
+// DeleteCluster starts deleting a cluster and all its data.
+func (c *Client) DeleteCluster(ctx context.Context, cluster string) (wire.Job, error) {
+	return call[wire.Job](ctx, c, http.MethodDelete, path("clusters", cluster), nil)
+}

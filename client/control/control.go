@@ -1,0 +1,211 @@
+// Package control is a Go client for Queengate's admin API: plans, tenants, clusters, keys, users, cells and the audit
+// log. Request and response bodies are the types of package wire. Tenants and clusters are named by slug or id, users by
+// email address or id, and keys by public id or id.
+//
+// A call that gets no response, a 429 or a 502 to 504 is tried up to three times. Writes carry an Idempotency-Key, so
+// a retry never applies a change twice.
+package control
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/rand"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"iter"
+	"net/http"
+	"net/url"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/queengate/queengate/wire"
+)
+
+const (
+	maxAttempts      = 3
+	attemptTimeout   = 30 * time.Second
+	retryPause       = 250 * time.Millisecond
+	maxResponseBytes = 64 << 20
+)
+
+// Options are the settings of a [Client].
+type Options struct {
+	URL        string       // of a gateway's shared host or admin listener, without a path
+	Key        string       // an operator key, qa_…
+	HTTPClient *http.Client // nil means the default; redirects are never followed
+}
+
+// Client calls the admin API. It is safe for concurrent use.
+type Client struct {
+	http      http.Client
+	base, key string
+}
+
+// New returns a client without contacting the server.
+func New(o Options) (*Client, error) {
+	u, err := url.Parse(o.URL)
+	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" || u.User != nil || u.RequestURI() != "/" {
+		return nil, errors.New("control: URL: want http(s)://host[:port]")
+	}
+	c := &Client{http: *cmp.Or(o.HTTPClient, http.DefaultClient), base: u.Scheme + "://" + u.Host, key: o.Key}
+	c.http.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
+	return c, nil
+}
+
+// Error is an error response of the API.
+type Error struct {
+	Status    int       `json:"-"`
+	Code      wire.Code `json:"code"`
+	Message   string    `json:"error"`
+	Field     string    `json:"field"` // the invalid field, such as limits.max_queues, if any
+	RequestID string    `json:"request_id"`
+
+	retryAfter time.Duration
+}
+
+// Error returns the status, code and message in one line.
+func (e *Error) Error() string {
+	text := strings.TrimSpace(fmt.Sprintf("%d %s", e.Status, e.Code)) + ": " + cmp.Or(e.Message, http.StatusText(e.Status))
+	if !strings.Contains(e.Message, e.Field) {
+		text += " (field " + e.Field + ")"
+	}
+	if e.RequestID != "" {
+		text += " [request " + e.RequestID + "]"
+	}
+	return text
+}
+
+// Filter narrows a list by the query parameters of its route, such as "status". Most lists take "q", a substring to
+// search for. "limit" sets the page size. Empty values are ignored.
+type Filter map[string]string
+
+// Collect reads a whole list into a slice.
+func Collect[T any](list iter.Seq2[T, error]) ([]T, error) {
+	items := []T{}
+	for item, err := range list {
+		if err != nil {
+			return nil, err
+		}
+		items = append(items, item)
+	}
+	return items, nil
+}
+
+// list fetches pages as the caller iterates. An error is the last element.
+func list[T any](ctx context.Context, c *Client, path string, filter Filter) iter.Seq2[T, error] {
+	return func(yield func(T, error) bool) {
+		query := url.Values{}
+		for name, value := range filter {
+			if value != "" {
+				query.Set(name, value)
+			}
+		}
+		for {
+			page, err := call[wire.List[T]](ctx, c, http.MethodGet, strings.TrimSuffix(path+"?"+query.Encode(), "?"), nil)
+			if err != nil {
+				yield(*new(T), err)
+				return
+			}
+			for _, item := range page.Items {
+				if !yield(item, nil) {
+					return
+				}
+			}
+			if page.Next == "" {
+				return
+			}
+			query.Set("after", page.Next)
+		}
+	}
+}
+
+// path joins and escapes segments.
+func path(segments ...string) string {
+	var b strings.Builder
+	for _, s := range segments {
+		b.WriteString("/" + url.PathEscape(s))
+	}
+	return b.String()
+}
+
+func call[T any](ctx context.Context, c *Client, method, path string, in any) (out T, err error) {
+	_, err = c.do(ctx, request{method: method, path: path, in: in}, &out)
+	return out, err
+}
+
+// act is call for routes without a body or a result.
+func (c *Client) act(ctx context.Context, method, path string) error {
+	_, err := call[struct{}](ctx, c, method, path, nil)
+	return err
+}
+
+type request struct {
+	method, path string
+	in           any
+	ifMatch      string
+}
+
+// do sends a request with retries, decodes the response into out and returns its ETag.
+func (c *Client) do(ctx context.Context, r request, out any) (etag string, err error) {
+	header := http.Header{"Authorization": {"Bearer " + c.key}}
+	var body []byte
+	if r.in != nil {
+		if body, err = json.Marshal(r.in); err != nil {
+			return "", err
+		}
+		header.Set("Content-Type", "application/json")
+	}
+	if r.method != http.MethodGet {
+		header.Set("Idempotency-Key", rand.Text())
+	}
+	if r.ifMatch != "" {
+		header.Set("If-Match", r.ifMatch)
+	}
+	for attempt := 1; ; attempt++ {
+		req, err := http.NewRequestWithContext(ctx, r.method, c.base+wire.AdminPrefix+r.path, bytes.NewReader(body))
+		if err != nil {
+			return "", err
+		}
+		req.Header = header.Clone()
+		if etag, err = c.send(req, out); err == nil || attempt == maxAttempts {
+			return etag, err
+		}
+		wait := retryPause * time.Duration(attempt)
+		if e, ok := errors.AsType[*Error](err); ok {
+			temporary := e.Status == http.StatusTooManyRequests || e.Status >= http.StatusBadGateway && e.Status <= http.StatusGatewayTimeout
+			if wait = max(wait, e.retryAfter); !temporary || wait > attemptTimeout {
+				return "", err
+			}
+		}
+		select {
+		case <-time.After(wait):
+		case <-ctx.Done():
+			return "", err
+		}
+	}
+}
+
+func (c *Client) send(req *http.Request, out any) (etag string, err error) {
+	ctx, cancel := context.WithTimeout(req.Context(), attemptTimeout)
+	defer cancel()
+	resp, err := c.http.Do(req.WithContext(ctx))
+	if err != nil {
+		return "", err
+	}
+	defer resp.Body.Close()
+	body := json.NewDecoder(io.LimitReader(resp.Body, maxResponseBytes))
+	if resp.StatusCode/100 != 2 {
+		seconds, _ := strconv.Atoi(resp.Header.Get(wire.HeaderRetryAfter))
+		e := &Error{Status: resp.StatusCode, retryAfter: time.Duration(seconds) * time.Second}
+		_ = body.Decode(e) // a load balancer's error page leaves just the status
+		return "", e
+	}
+	if err := body.Decode(out); err != nil {
+		return "", fmt.Errorf("%s %s: invalid response: %w", req.Method, req.URL.Path, err)
+	}
+	return resp.Header.Get("ETag"), nil
+}

@@ -1,0 +1,53 @@
+package control
+
+import (
+	"context"
+	"iter"
+	"net/http"
+	"strconv"
+
+	"github.com/queengate/queengate/wire"
+)
+
+// Tenants lists tenants. Filters: q, status.
+func (c *Client) Tenants(ctx context.Context, f Filter) iter.Seq2[wire.Tenant, error] {
+	return list[wire.Tenant](ctx, c, "/tenants", f)
+}
+
+// CreateTenant creates a tenant without clusters.
+func (c *Client) CreateTenant(ctx context.Context, in wire.TenantCreate) (wire.Tenant, error) {
+	return call[wire.Tenant](ctx, c, http.MethodPost, "/tenants", in)
+}
+
+// Tenant returns a tenant and its ETag.
+func (c *Client) Tenant(ctx context.Context, tenant string) (out wire.Tenant, etag string, err error) {
+	etag, err = c.do(ctx, request{method: http.MethodGet, path: path("tenants", tenant)}, &out)
+	return out, etag, err
+}
+
+// UpdateTenant changes a tenant. Unless etag is "", it fails with status 412 if the tenant has changed since it was read.
+func (c *Client) UpdateTenant(ctx context.Context, tenant string, in wire.TenantPatch, etag string) (out wire.Tenant, err error) {
+	_, err = c.do(ctx, request{method: http.MethodPatch, path: path("tenants", tenant), in: in, ifMatch: etag}, &out)
+	return out, err
+}
+
+// SetTenantStatus sets the lifecycle state that applies to all of a tenant's clusters.
+func (c *Client) SetTenantStatus(ctx context.Context, tenant, status string) (wire.Tenant, error) {
+	return call[wire.Tenant](ctx, c, http.MethodPut, path("tenants", tenant, "status"), wire.StatusChange{Status: status})
+}
+
+// DeleteTenant starts deleting a tenant and all its data. With force, meant for a lost cell, it deletes the tenant's
+// records without waiting for brokers to remove the data.
+func (c *Client) DeleteTenant(ctx context.Context, tenant string, force bool) (wire.Job, error) {
+	return call[wire.Job](ctx, c, http.MethodDelete, path("tenants", tenant)+"?force="+strconv.FormatBool(force), nil)
+}
+
+// Jobs lists deletions of tenants and clusters. Filter: state.
+func (c *Client) Jobs(ctx context.Context, f Filter) iter.Seq2[wire.Job, error] {
+	return list[wire.Job](ctx, c, "/jobs", f)
+}
+
+// Job returns the progress of a deletion.
+func (c *Client) Job(ctx context.Context, id string) (wire.Job, error) {
+	return call[wire.Job](ctx, c, http.MethodGet, path("jobs", id), nil)
+}

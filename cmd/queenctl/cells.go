@@ -1,0 +1,35 @@
+package main
+
+import (
+	"context"
+
+	"github.com/spf13/cobra"
+
+	"github.com/queengate/queengate/client/control"
+	"github.com/queengate/queengate/wire"
+)
+
+var cellTable = table[wire.Cell]{"CELL CLASS STATUS CLUSTERS BROKERS", func(c wire.Cell) row {
+	return row{c.Slug, c.Class, c.Status, c.Clusters, c.BaseURL}
+}}
+
+func (a *app) cellsCommand() *cobra.Command {
+	var patch wire.CellPatch
+	show, names := cellTable.printer(a), cellTable.names(a, (*control.Client).Cells)
+	create := command(a.admin, "create CELL", "Register a pool of brokers", func(ctx context.Context, c *control.Client, args []string) error {
+		return show(c.CreateCell(ctx, wire.CellCreate{Slug: args[0], CellPatch: patch}))
+	})
+	update := command(a.admin, "update CELL", "Change a cell's brokers, class or status", func(ctx context.Context, c *control.Client, args []string) error {
+		return show(c.UpdateCell(ctx, args[0], patch))
+	}, names)
+	for _, cmd := range []*cobra.Command{create, update} {
+		cmd.Flags().Var(ifGiven(&patch.BaseURL, verbatim), "brokers", "`addresses` of the brokers, http://host:port, separated by commas")
+		cmd.Flags().Var(ifGiven(&patch.Class, verbatim), "class", "`class`: shared or dedicated")
+		cmd.Flags().Var(ifGiven(&patch.Status, verbatim), "status", "`status`: active, draining or dead")
+	}
+	must(create.MarkFlagRequired("brokers"))
+	update.MarkFlagsOneRequired("brokers", "class", "status")
+	return group("cells", "Manage pools of brokers",
+		cellTable.listCommand(a, "List cells", (*control.Client).Cells, "q", "status", "class"), create, update,
+		a.deleteCommand("cell", "Delete a cell that has no clusters", (*control.Client).DeleteCell, names))
+}

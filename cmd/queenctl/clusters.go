@@ -1,0 +1,144 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/queengate/queengate/client/control"
+	"github.com/queengate/queengate/wire"
+)
+
+var clusterTable = table[wire.Cluster]{"CLUSTER TENANT PLAN CELL STATUS OVERRIDES MODES", func(c wire.Cluster) row {
+	status := c.Status
+	if c.TenantStatus != "active" {
+		status += " (tenant " + c.TenantStatus + ")"
+	}
+	var modes []string
+	for _, name := range slices.Sorted(maps.Keys(c.Modes)) {
+		modes = append(modes, name+"="+c.Modes[name])
+	}
+	return row{c.Slug, c.Tenant, c.Plan, c.Cell, status, formatLimits(c.Overrides), modes}
+}}
+
+func (a *app) clusterNames() lister { return clusterTable.names(a, (*control.Client).Clusters) }
+
+func (a *app) clustersCommand() *cobra.Command {
+	show := clusterTable.printer(a)
+	return group("clusters", "Manage clusters and their limits",
+		clusterTable.listCommand(a, "List clusters", (*control.Client).Clusters, "q", "tenant", "plan", "cell", "status"),
+		command(a.admin, "get CLUSTER", "Show a cluster", func(ctx context.Context, c *control.Client, args []string) error {
+			cluster, _, err := c.Cluster(ctx, args[0])
+			return show(cluster, err)
+		}, a.clusterNames()),
+		a.createClusterCommand(),
+		a.updateClusterCommand(),
+		command(a.admin, "limits CLUSTER", "Show the limits in force, their use and their refusals", a.showLimits, a.clusterNames()),
+		command(a.admin, "set-status CLUSTER STATUS", "Set a cluster to "+strings.Join(lifecycleStates, ", "),
+			func(ctx context.Context, c *control.Client, args []string) error {
+				return show(c.SetClusterStatus(ctx, args[0], args[1]))
+			}, a.clusterNames(), oneOf(lifecycleStates...)),
+		a.deletionCommand("cluster", (*control.Client).DeleteCluster, a.clusterNames()),
+	)
+}
+
+// clusterFlags are the flags that create and update share.
+type clusterFlags struct {
+	wire.ClusterPatch
+	limits, modes []string
+}
+
+func (c *clusterFlags) register(a *app, cmd *cobra.Command) {
+	f := cmd.Flags()
+	f.Var(ifGiven(&c.Plan, verbatim), "plan", "`code` of the plan")
+	f.StringArrayVar(&c.limits, "limit", nil, "override a limit: `NAME=VALUE`, NAME=unlimited or NAME=inherit (repeatable)")
+	f.StringArrayVar(&c.modes, "mode", nil, "set a limit to enforce, shadow, off or inherit: `NAME=MODE` (repeatable)")
+	f.Var(ifGiven(&c.Spread, parsePositive), "spread", "`number` of brokers that share the cluster's queues")
+	f.StringSliceVar(&c.CORSOrigins, "cors-origins", nil, "`origins` of web pages that may call the cluster, or none")
+	must(cmd.RegisterFlagCompletionFunc("plan", completion(a.planNames())))
+}
+
+// patch merges the flags into the cluster's overrides and modes, which the API replaces as a whole.
+func (c *clusterFlags) patch(current wire.Cluster) (p wire.ClusterPatch, err error) {
+	p = c.ClusterPatch
+	if slices.Equal(p.CORSOrigins, []string{"none"}) {
+		p.CORSOrigins = []string{}
+	}
+	if c.limits != nil {
+		p.Overrides, err = assign(current.Overrides, c.limits, parseLimit)
+	}
+	if c.modes != nil && err == nil {
+		p.Modes, err = assign(current.Modes, c.modes, func(_, mode string) (string, error) { return mode, nil })
+	}
+	return p, err
+}
+
+func (a *app) createClusterCommand() *cobra.Command {
+	var (
+		in    wire.ClusterCreate
+		flags clusterFlags
+	)
+	cmd := command(a.admin, "create CLUSTER", "Create a cluster", func(ctx context.Context, c *control.Client, args []string) (err error) {
+		in.Slug = args[0]
+		if in.ClusterPatch, err = flags.patch(wire.Cluster{}); err != nil {
+			return err
+		}
+		return clusterTable.printer(a)(c.CreateCluster(ctx, in))
+	})
+	flags.register(a, cmd)
+	cmd.Flags().StringVar(&in.Tenant, "tenant", "", "`tenant` that owns the cluster")
+	cmd.Flags().StringVar(&in.Cell, "cell", "", "`cell` to place it on (default the least loaded)")
+	must(cmd.MarkFlagRequired("tenant"))
+	must(cmd.RegisterFlagCompletionFunc("tenant", completion(a.tenantNames())))
+	return cmd
+}
+
+func (a *app) updateClusterCommand() *cobra.Command {
+	var flags clusterFlags
+	cmd := command(a.admin, "update CLUSTER", "Change a cluster's plan, overrides or modes", func(ctx context.Context, c *control.Client, args []string) error {
+		current, etag, err := c.Cluster(ctx, args[0])
+		if err != nil {
+			return err
+		}
+		patch, err := flags.patch(current)
+		if err != nil {
+			return err
+		}
+		return clusterTable.printer(a)(c.UpdateCluster(ctx, args[0], patch, etag))
+	}, a.clusterNames())
+	cmd.Example = "  queenctl clusters update acme --plan pro --limit max_retained_bytes=50GiB --mode msgs=shadow"
+	flags.register(a, cmd)
+	cmd.MarkFlagsOneRequired("plan", "limit", "mode", "spread", "cors-origins")
+	return cmd
+}
+
+func (a *app) showLimits(ctx context.Context, c *control.Client, args []string) error {
+	limits, err := c.EffectiveLimits(ctx, args[0])
+	if err != nil {
+		return err
+	}
+	rows := []row{{"NAME", "LIMIT", "VALUE", "BURST", "USED", "SOURCE", "MODE", "REFUSED", "SHADOWED"}}
+	for _, l := range limits.Levels {
+		value, used, source := formatLimit(l.Field, l.Limit), "", "plan "+limits.Plan
+		if _, overridden := limits.Overrides[l.Field]; overridden {
+			source = "override"
+		} else if l.Field == "" {
+			value, source = "", "each key"
+		}
+		if s, _ := limitScale(l.Field); l.Used != nil && s == &sizes {
+			used = roundedSize(int64(*l.Used))
+		} else if l.Used != nil {
+			used = fmt.Sprintf("%.0f", *l.Used)
+		}
+		rows = append(rows, row{l.Name, l.Field, value, l.Burst, used, source, l.Mode, l.Refused, l.Shadowed})
+	}
+	rows = append(rows, row{}, row{"Maximum delay:", formatLimit("max_delay_ms", limits.Limits["max_delay_ms"])})
+	if len(limits.BlockReasons) > 0 {
+		rows = append(rows, row{"Pushes blocked by:", limits.BlockReasons})
+	}
+	return a.print(limits, rows...)
+}

@@ -1,0 +1,113 @@
+package main
+
+import (
+	"bufio"
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"iter"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/queengate/queengate/client"
+)
+
+const maxLineBytes = 32 << 20
+
+// inputMessage is a message to push and the line, or argument, it came from.
+type inputMessage struct {
+	client.Item
+	line, size int
+}
+
+// messageFormat says how a JSON value becomes a message.
+type messageFormat struct {
+	defaults                client.Item
+	partitionField, idField string
+	envelope                bool
+}
+
+// lines yields the messages of a JSON Lines stream from line number first on, and stops after an error. It skips blank lines.
+func (f *messageFormat) lines(r io.Reader, first int) iter.Seq2[inputMessage, error] {
+	return func(yield func(inputMessage, error) bool) {
+		scanner := bufio.NewScanner(asUTF8(r))
+		scanner.Buffer(nil, maxLineBytes)
+		line := 1
+		for ; scanner.Scan(); line++ {
+			text := bytes.Trim(scanner.Bytes(), " \t\r\ufeff") // concatenated files each bring a byte order mark
+			if len(text) == 0 || line < first {
+				continue
+			}
+			item, err := f.parse(text)
+			if _, ok := errors.AsType[*json.SyntaxError](err); ok {
+				err = fmt.Errorf("%w (want one JSON value per line, as 'jq -c' writes)", err)
+			}
+			if err != nil {
+				yield(inputMessage{}, fmt.Errorf("line %d: %w", line, err))
+				return
+			}
+			if !yield(inputMessage{item, line, len(text)}, nil) {
+				return
+			}
+		}
+		if err := scanner.Err(); errors.Is(err, bufio.ErrTooLong) {
+			yield(inputMessage{}, fmt.Errorf("line %d is longer than %s", line, sizes.format(maxLineBytes)))
+		} else if err != nil {
+			yield(inputMessage{}, err)
+		}
+	}
+}
+
+// parse keeps the payload as raw JSON, so that numbers and key order reach the queue unchanged.
+func (f *messageFormat) parse(text []byte) (item client.Item, err error) {
+	if !utf8.Valid(text) || bytes.IndexByte(text, 0) >= 0 {
+		return item, errors.New("not UTF-8 text")
+	}
+	var payload json.RawMessage
+	if err := json.Unmarshal(text, &payload); err != nil {
+		return item, fmt.Errorf("invalid JSON: %w", err)
+	}
+	item = f.defaults
+	if f.envelope {
+		var m tailMessage
+		dec := json.NewDecoder(bytes.NewReader(payload))
+		dec.DisallowUnknownFields()
+		if err := dec.Decode(&m); err != nil {
+			return item, fmt.Errorf("invalid envelope: %w", err)
+		}
+		if m.Payload == nil {
+			return item, errors.New(`the envelope has no "payload"`)
+		}
+		payload, item.Partition, item.TransactionID = m.Payload, cmp.Or(item.Partition, m.Partition), m.TransactionID
+	}
+	item.Payload = payload
+	if f.partitionField != "" {
+		item.Partition, err = fieldText(payload, f.partitionField)
+	}
+	if f.idField != "" && err == nil {
+		item.TransactionID, err = fieldText(payload, f.idField)
+	}
+	return item, err
+}
+
+// fieldText returns the string or number at a dotted path.
+func fieldText(value json.RawMessage, path string) (string, error) {
+	for name := range strings.SplitSeq(path, ".") {
+		var object map[string]json.RawMessage
+		if json.Unmarshal(value, &object) != nil || object[name] == nil {
+			return "", fmt.Errorf("the payload has no field %q", path)
+		}
+		value = object[name]
+	}
+	var text string
+	if json.Unmarshal(value, &text) != nil && json.Unmarshal(value, new(json.Number)) == nil {
+		text = string(value)
+	}
+	if text == "" {
+		return "", fmt.Errorf("field %q must be a number or a non-empty string", path)
+	}
+	return text, nil
+}

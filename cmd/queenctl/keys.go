@@ -1,0 +1,109 @@
+package main
+
+import (
+	"context"
+
+	"github.com/spf13/cobra"
+
+	"github.com/queengate/queengate/client/control"
+	"github.com/queengate/queengate/wire"
+)
+
+var (
+	keyTable = table[wire.APIKey]{"KEY NAME STATUS SCOPES NETWORKS LIMITS EXPIRES LAST-USED", func(k wire.APIKey) row {
+		return row{k.PublicID, k.Name, k.Status, k.Scopes, k.AllowedCIDRs, formatLimits(k.Limits), k.ExpiresAt, k.LastUsedAt}
+	}}
+	operatorKeyTable = table[wire.OperatorKey]{"KEY NAME STATUS SCOPES EXPIRES", func(k wire.OperatorKey) row {
+		return row{k.PublicID, k.Name, k.Status, k.Scopes, k.ExpiresAt}
+	}}
+)
+
+const expiresHelp = "`time` of expiry, or a lifetime such as 90d"
+
+func (a *app) keysCommand() *cobra.Command {
+	filter := largePages()
+	list := command(a.admin, "list CLUSTER", "List a cluster's API keys", func(ctx context.Context, c *control.Client, args []string) error {
+		return keyTable.printAll(a, c.Keys(ctx, args[0], filter))
+	}, a.clusterNames())
+	filterFlags(list, filter, "q", "status")
+	revoke := command(a.admin, "revoke CLUSTER KEY", "Revoke an API key", func(ctx context.Context, c *control.Client, args []string) error {
+		return a.revoke(args[1], func() error { return c.RevokeKey(ctx, args[0], args[1]) })
+	}, a.clusterNames())
+	return group("keys", "Manage the API keys of clusters", list, a.createKeyCommand(), a.rotateKeyCommand(), revoke)
+}
+
+func (a *app) createKeyCommand() *cobra.Command {
+	var (
+		in     wire.APIKeyCreate
+		limits []string
+	)
+	cmd := command(a.admin, "create CLUSTER NAME", "Create an API key and print its secret",
+		func(ctx context.Context, c *control.Client, args []string) (err error) {
+			in.Name = args[1]
+			if in.Limits, err = assign(in.Limits, limits, parseLimit); err != nil {
+				return err
+			}
+			k, err := c.CreateKey(ctx, args[0], in)
+			if err != nil {
+				return err
+			}
+			return a.printSecret(k, k.PublicID, k.Key)
+		}, a.clusterNames())
+	f := cmd.Flags()
+	f.StringSliceVar(&in.Scopes, "scopes", []string{"produce", "consume", "read"}, "`list` of produce, consume, read, read:payload, admin")
+	f.Var(ifGiven(&in.ExpiresAt, parseFuture), "expires", expiresHelp)
+	f.StringSliceVar(&in.AllowedCIDRs, "cidr", nil, "`networks` that may use the key")
+	f.StringArrayVar(&limits, "limit", nil, "a rate or burst of the key itself: `NAME=VALUE` (repeatable)")
+	return cmd
+}
+
+func (a *app) rotateKeyCommand() *cobra.Command {
+	var in wire.APIKeyRotate
+	cmd := command(a.admin, "rotate CLUSTER KEY", "Replace an API key and print the new secret",
+		func(ctx context.Context, c *control.Client, args []string) error {
+			k, err := c.RotateKey(ctx, args[0], args[1], in)
+			if err != nil {
+				return err
+			}
+			return a.printSecret(k, k.PublicID, k.Key)
+		}, a.clusterNames())
+	cmd.Flags().Var(ifGiven(&in.OverlapSeconds, secondsAs[int64]), "overlap", "`duration` for which the old key stays valid (default 1d)")
+	cmd.Flags().Var(ifGiven(&in.ExpiresAt, parseFuture), "expires", expiresHelp)
+	return cmd
+}
+
+func (a *app) operatorKeysCommand() *cobra.Command {
+	var in wire.OperatorKeyCreate
+	create := command(a.admin, "create NAME", "Create an operator key and print its secret", func(ctx context.Context, c *control.Client, args []string) error {
+		in.Name = args[0]
+		k, err := c.CreateOperatorKey(ctx, in)
+		if err != nil {
+			return err
+		}
+		return a.printSecret(k, k.PublicID, k.Key)
+	})
+	create.Flags().StringSliceVar(&in.Scopes, "scopes", nil, "`list` of plans, tenants, clusters, cells, users, audit, usage")
+	create.Flags().Var(ifGiven(&in.ExpiresAt, parseFuture), "expires", expiresHelp)
+	must(create.MarkFlagRequired("scopes"))
+	revoke := command(a.admin, "revoke KEY", "Revoke an operator key", func(ctx context.Context, c *control.Client, args []string) error {
+		return a.revoke(args[0], func() error { return c.RevokeOperatorKey(ctx, args[0]) })
+	}, operatorKeyTable.names(a, (*control.Client).OperatorKeys))
+	return group("operator-keys", "Manage the keys of the admin API",
+		operatorKeyTable.listCommand(a, "List operator keys", (*control.Client).OperatorKeys, "q", "status"), create, revoke)
+}
+
+// printSecret puts nothing but the secret on standard output, so that a script can capture it.
+func (a *app) printSecret(key any, publicID, secret string) error {
+	a.notef("Created key %s. Its secret is shown only once.", publicID)
+	return a.printf(key, "%s", secret)
+}
+
+func (a *app) revoke(key string, call func() error) error {
+	if err := a.confirm("revoke key "+key, key); err != nil {
+		return err
+	}
+	if err := call(); err != nil {
+		return err
+	}
+	return a.printf(map[string]string{"revoked": key}, "Revoked key %s.", key)
+}

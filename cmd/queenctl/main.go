@@ -1,0 +1,143 @@
+// Command queenctl is the command-line client of Queengate. It works with a cluster's queues through an API key and
+// administers the service through an operator key. docs/guides/queenctl.md is its manual.
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/signal"
+	"slices"
+	"syscall"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/queengate/queengate/internal/obs"
+)
+
+// Exit statuses other than 0.
+const (
+	exitFailure = 1
+	exitUsage   = 2
+	exitDiffers = 3 // plans diff --exit-code
+)
+
+var errDiffers = errors.New("the plans differ")
+
+func main() {
+	a := &app{stdin: os.Stdin, stdout: os.Stdout, stderr: os.Stderr, getenv: os.Getenv}
+	os.Exit(a.run(context.Background(), os.Args[1:]))
+}
+
+// app is one invocation: its streams, environment and global flags.
+type app struct {
+	stdin          io.Reader
+	stdout, stderr io.Writer
+	getenv         func(string) string
+
+	configFile  string
+	contextName string
+	overrides   target
+	json, yes   bool
+}
+
+// run executes a command line and returns the exit status.
+func (a *app) run(ctx context.Context, args []string) int {
+	root := a.rootCommand()
+	root.SetArgs(args)
+	parsed := false
+	root.PersistentPreRunE = func(cmd *cobra.Command, args []string) error {
+		err := errors.Join(rejectEmpty(cmd, args), cmd.ValidateRequiredFlags(), cmd.ValidateFlagGroups())
+		parsed = err == nil
+		return err
+	}
+	cmd, err := root.ExecuteContextC(ctx)
+	switch {
+	case err == nil:
+		return 0
+	case errors.Is(err, errDiffers):
+		return exitDiffers
+	case !parsed:
+		fmt.Fprintf(a.stderr, "queenctl: %v\nUsage: %s\nRun '%s --help' for details.\n", err, cmd.UseLine(), cmd.CommandPath())
+		return exitUsage
+	}
+	a.notef("queenctl: %v", err)
+	return exitFailure
+}
+
+func (a *app) rootCommand() *cobra.Command {
+	root := &cobra.Command{
+		Use:   "queenctl",
+		Short: "Work with Queengate's queues and administer its tenants",
+		Example: `  queenctl context import /var/lib/queengate/credentials.json
+  queenctl push orders '{"id": 1}'
+  queenctl tail orders`,
+		Version:       obs.Version(),
+		SilenceErrors: true,
+		SilenceUsage:  true,
+	}
+	root.SetOut(a.stdout)
+	root.SetErr(a.stderr)
+	f := root.PersistentFlags()
+	f.StringVar(&a.configFile, "config", "", "`file` of saved contexts ($QUEENCTL_CONFIG)")
+	f.StringVar(&a.contextName, "context", "", "`name` of the context to use ($QUEENCTL_CONTEXT)")
+	for _, s := range a.overrides.settings() {
+		f.StringVar(s.value, s.flag, "", fmt.Sprintf("%s ($%s)", s.help, s.variable()))
+	}
+	f.BoolVar(&a.json, "json", false, "print JSON instead of text")
+	f.BoolVarP(&a.yes, "yes", "y", false, "do not ask for confirmation")
+	must(root.RegisterFlagCompletionFunc("context", completion(a.contextNames)))
+
+	section := func(title string, commands ...*cobra.Command) {
+		root.AddGroup(&cobra.Group{ID: title, Title: title})
+		for _, c := range commands {
+			c.GroupID = title
+		}
+		root.AddCommand(commands...)
+	}
+	section("Messages and queues:", a.pushCommand(), a.tailCommand(), a.queuesCommand(), a.groupsCommand(), a.dlqCommand())
+	section("Administration:",
+		a.plansCommand(),
+		a.tenantsCommand(),
+		a.clustersCommand(),
+		a.keysCommand(),
+		a.usersCommand(),
+		a.cellsCommand(),
+		a.operatorKeysCommand(),
+		a.jobsCommand(),
+		a.auditCommand(),
+	)
+	root.AddCommand(a.contextCommand(), a.statusCommand())
+	return root
+}
+
+// clearable are the flags for which an empty value means "remove the setting".
+var clearable = []string{"namespace", "task"}
+
+// rejectEmpty refuses empty arguments. They usually come from an unset shell variable, and as a filter of a deleting
+// command they would select everything.
+func rejectEmpty(cmd *cobra.Command, args []string) (err error) {
+	if cmd.Name() == cobra.ShellCompRequestCmd {
+		return nil
+	}
+	if i := slices.Index(args, ""); i >= 0 {
+		return fmt.Errorf("argument %d is empty", i+1)
+	}
+	cmd.Flags().Visit(func(f *pflag.Flag) {
+		list, isList := f.Value.(pflag.SliceValue)
+		if f.Value.String() == "" && !slices.Contains(clearable, f.Name) || isList && len(list.GetSlice()) == 0 {
+			err = fmt.Errorf("--%s is empty: give it a value or leave it out", f.Name)
+		}
+	})
+	return err
+}
+
+// interruptible is for commands that have something to report when they are interrupted. A second signal ends the process.
+func interruptible(ctx context.Context) (context.Context, context.CancelFunc) {
+	ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
+	context.AfterFunc(ctx, stop)
+	return ctx, stop
+}

@@ -1,0 +1,153 @@
+package main
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+
+	"go.yaml.in/yaml/v3"
+
+	"github.com/queengate/queengate/wire"
+)
+
+// planFile is the document that `plans export` writes and `plans apply` reads.
+type planFile struct {
+	Plans []planSpec `yaml:"plans" json:"plans"`
+}
+
+// planSpec describes a plan completely: a field that is left out has its default.
+type planSpec struct {
+	Code               string          `yaml:"code" json:"code"`
+	Name               string          `yaml:"name" json:"name"`
+	CellClass          string          `yaml:"cell_class" json:"cell_class"`
+	Active             *bool           `yaml:"active" json:"active"`
+	UnboundedRetention string          `yaml:"unbounded_retention" json:"unbounded_retention"`
+	MonthlyBasis       string          `yaml:"monthly_basis" json:"monthly_basis"`
+	Limits             planLimits      `yaml:"limits" json:"limits"`
+	Features           map[string]bool `yaml:"features,omitempty" json:"features,omitempty"`
+	Modes              wire.Modes      `yaml:"modes,omitempty" json:"modes,omitempty"`
+}
+
+func specOf(p wire.Plan) planSpec {
+	return planSpec{
+		Code: p.Code, Name: p.Name, CellClass: p.CellClass, Active: &p.Active, UnboundedRetention: p.UnboundedRetention,
+		MonthlyBasis: p.MonthlyBasis, Limits: planLimits(p.Limits), Features: p.Features, Modes: p.Modes,
+	}
+}
+
+// planLimits are limits written with units.
+type planLimits wire.Limits
+
+func (l planLimits) MarshalYAML() (any, error) {
+	values := map[string]*yaml.Node{}
+	for name, value := range l {
+		values[name] = &yaml.Node{Kind: yaml.ScalarNode, Value: formatLimit(name, value)}
+	}
+	return values, nil
+}
+
+// UnmarshalYAML parses the text as written, since YAML's own rules would read 010 as 8 and a forgotten value as null.
+func (l *planLimits) UnmarshalYAML(node *yaml.Node) error {
+	var values map[string]yaml.Node
+	if err := node.Decode(&values); err != nil {
+		return err
+	}
+	*l = planLimits{}
+	for _, name := range slices.Sorted(maps.Keys(values)) {
+		n := values[name]
+		value, err := parseLimit(name, cmp.Or(n.Alias, &n).Value)
+		if err != nil {
+			return fmt.Errorf("line %d: %w", n.Line, err)
+		}
+		(*l)[name] = value
+	}
+	return nil
+}
+
+// parsePlans reads one or more plan documents and fills in the defaults.
+func parsePlans(text []byte) ([]planSpec, error) {
+	documents, err := decodeYAML[planFile](text)
+	if err != nil {
+		return nil, err
+	}
+	var specs []planSpec
+	for _, document := range documents {
+		for _, s := range document.Plans {
+			if s.Code == "" {
+				return nil, fmt.Errorf("plan number %d has no code", len(specs)+1)
+			}
+			if slices.ContainsFunc(specs, func(earlier planSpec) bool { return earlier.Code == s.Code }) {
+				return nil, fmt.Errorf("plan %s is defined twice", s.Code)
+			}
+			s.Name = cmp.Or(s.Name, s.Code)
+			s.CellClass = cmp.Or(s.CellClass, "shared")
+			s.Active = cmp.Or(s.Active, new(true))
+			s.UnboundedRetention = cmp.Or(s.UnboundedRetention, "allow")
+			s.MonthlyBasis = cmp.Or(s.MonthlyBasis, "push")
+			specs = append(specs, s)
+		}
+	}
+	if len(specs) == 0 {
+		return nil, errors.New("no plans found: want a list under 'plans:', as 'queenctl plans export' writes")
+	}
+	return specs, nil
+}
+
+// patch returns the request that turns the current plan into s.
+func (s planSpec) patch(current planSpec) wire.PlanPatch {
+	p := wire.PlanPatch{
+		Name: &s.Name, CellClass: &s.CellClass, Active: s.Active, UnboundedRetention: &s.UnboundedRetention, MonthlyBasis: &s.MonthlyBasis,
+		Limits: wire.Limits{}, Features: map[string]bool{}, Modes: wire.Modes{},
+	}
+	for name := range current.Limits {
+		p.Limits[name] = nil
+	}
+	maps.Copy(p.Limits, s.Limits)
+	maps.Copy(p.Features, s.Features)
+	maps.Copy(p.Modes, s.Modes)
+	return p
+}
+
+// fieldChange is one difference between two plans. From is empty for a new plan.
+type fieldChange struct {
+	Field string `json:"field"`
+	From  string `json:"from,omitempty"`
+	To    string `json:"to"`
+}
+
+// changesFrom compares values, not spellings: 1024KiB equals 1MiB, and an absent mode equals enforce.
+func (s planSpec) changesFrom(old planSpec) (changes []fieldChange) {
+	compare := func(field, from, to string) {
+		if from == to {
+			return
+		}
+		if old.Code == "" {
+			from = ""
+		}
+		changes = append(changes, fieldChange{field, from, to})
+	}
+	compare("name", old.Name, s.Name)
+	compare("cell_class", old.CellClass, s.CellClass)
+	compare("active", cell(old.Active), cell(s.Active))
+	compare("unbounded_retention", old.UnboundedRetention, s.UnboundedRetention)
+	compare("monthly_basis", old.MonthlyBasis, s.MonthlyBasis)
+	for _, name := range keysOfBoth(old.Limits, s.Limits) {
+		compare("limits."+name, formatLimit(name, old.Limits[name]), formatLimit(name, s.Limits[name]))
+	}
+	for _, name := range keysOfBoth(old.Features, s.Features) {
+		compare("features."+name, strconv.FormatBool(old.Features[name]), strconv.FormatBool(s.Features[name]))
+	}
+	for _, name := range keysOfBoth(old.Modes, s.Modes) {
+		compare("modes."+name, cmp.Or(old.Modes[name], "enforce"), cmp.Or(s.Modes[name], "enforce"))
+	}
+	return changes
+}
+
+func keysOfBoth[M ~map[string]V, V any](a, b M) []string {
+	keys := slices.AppendSeq(slices.Collect(maps.Keys(a)), maps.Keys(b))
+	slices.Sort(keys)
+	return slices.Compact(keys)
+}

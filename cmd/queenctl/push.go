@@ -1,0 +1,219 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"iter"
+	"net/http"
+	"os"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/queengate/queengate/client"
+	"github.com/queengate/queengate/wire"
+)
+
+const (
+	maxBatchBytes = 1 << 20
+	// batchLinger is how long a partial batch waits for more lines from a slow pipe.
+	batchLinger = 100 * time.Millisecond
+)
+
+// pusher sends messages in order, one batch at a time.
+type pusher struct {
+	app       *app
+	client    *client.Client
+	format    messageFormat
+	file      string
+	batchSize int
+	nextLine  int // every message before this line is stored
+	totals    pushTotals
+}
+
+type pushTotals struct {
+	Queued    int64 `json:"queued"`
+	Buffered  int64 `json:"buffered"`
+	Duplicate int64 `json:"duplicate"`
+}
+
+func (t pushTotals) sum() int64 { return t.Queued + t.Buffered + t.Duplicate }
+
+func (a *app) pushCommand() *cobra.Command {
+	p := &pusher{app: a, batchSize: 100, nextLine: 1}
+	cmd := command(a.data, "push QUEUE [JSON]", "Push one message, or JSON Lines from a file or standard input", p.run, a.queueNames())
+	cmd.Example = `  queenctl push orders '{"id": 1}' --partition customer-7
+  queenctl push orders -f orders.jsonl --id-field id --partition-field customer.id
+  queenctl tail orders --all --json | queenctl push orders-copy --envelope`
+	f := cmd.Flags()
+	f.StringVarP(&p.file, "file", "f", "", "JSON Lines `file` with one payload per line (default standard input)")
+	f.StringVarP(&p.format.defaults.Partition, "partition", "p", "", "`name` of the partition")
+	f.StringVar(&p.format.defaults.TransactionID, "id", "", "transaction `id` of a single message")
+	f.StringVar(&p.format.partitionField, "partition-field", "", "take the partition from this payload `field`")
+	f.StringVar(&p.format.idField, "id-field", "", "take the transaction id from this payload `field`, which makes a rerun safe")
+	f.BoolVar(&p.format.envelope, "envelope", false, "read objects with payload, partition and transactionId, as 'tail --json' prints")
+	f.Var(parsed(&p.batchSize, parsePositive), "batch", "most `messages` per request (default 100)")
+	f.Var(parsed(&p.nextLine, parsePositive), "from-line", "start at this `line`")
+	cmd.MarkFlagsMutuallyExclusive("partition", "partition-field")
+	cmd.MarkFlagsMutuallyExclusive("id", "id-field", "envelope")
+	return cmd
+}
+
+func (p *pusher) run(ctx context.Context, c *client.Client, args []string) (err error) {
+	p.client, p.format.defaults.Queue = c, args[0]
+	switch payload := optional(args, 1); {
+	case payload != "" && p.file != "":
+		err = errors.New("give either a JSON argument or --file")
+	case payload != "" && payload != "-":
+		err = p.pushOne(ctx, payload)
+	case p.format.defaults.TransactionID != "":
+		err = errors.New("--id would make every line a duplicate of the first: use --id-field")
+	case payload == "" && p.file == "" && isTerminal(p.app.stdin):
+		err = errors.New("nothing to push: give a JSON argument, --file or a pipe")
+	default:
+		err = p.pushFile(ctx, cmp.Or(p.file, "-"))
+	}
+	if err != nil {
+		return err
+	}
+	t := p.totals
+	return p.app.printf(t, "Pushed %s to %s: %d queued, %d buffered, %d duplicate.", count(t.sum(), "message"), args[0], t.Queued, t.Buffered, t.Duplicate)
+}
+
+func (p *pusher) pushOne(ctx context.Context, payload string) error {
+	item, err := p.format.parse([]byte(payload))
+	if err != nil {
+		return fmt.Errorf("payload: %w", err)
+	}
+	return p.send(ctx, []inputMessage{{Item: item}})
+}
+
+func (p *pusher) pushFile(ctx context.Context, path string) error {
+	input, err := p.app.open(path)
+	if err != nil {
+		return err
+	}
+	defer input.Close()
+	total, err := p.validate(input)
+	if err != nil {
+		return fmt.Errorf("%s: %w; nothing was pushed", path, err)
+	}
+	bar := p.app.startProgress("Pushing", total)
+	defer bar.stop()
+	ctx, stop := interruptible(ctx)
+	defer stop()
+	if err := p.stream(ctx, p.format.lines(input, p.nextLine), bar); err != nil {
+		return fmt.Errorf("%w; %s pushed, continue with --from-line %d", err, count(p.totals.sum(), "message"), p.nextLine)
+	}
+	return nil
+}
+
+// validate parses a regular file, rewinds it and returns the number of messages. It leaves a pipe unread.
+func (p *pusher) validate(input io.Reader) (total int64, err error) {
+	f, ok := input.(*os.File)
+	if !ok {
+		return 0, nil
+	}
+	if info, err := f.Stat(); err != nil || !info.Mode().IsRegular() {
+		return 0, err
+	}
+	for _, err := range p.format.lines(f, p.nextLine) {
+		if err != nil {
+			return 0, err
+		}
+		total++
+	}
+	_, err = f.Seek(0, io.SeekStart)
+	return total, err
+}
+
+// stream sends batches until the input ends or fails. The caller must cancel ctx afterwards to release the reader.
+func (p *pusher) stream(ctx context.Context, input iter.Seq2[inputMessage, error], bar progress) error {
+	messages := make(chan inputMessage)
+	var readErr error // set before messages is closed
+	go func() {
+		defer close(messages)
+		for m, err := range input {
+			if readErr = err; err != nil {
+				return
+			}
+			select {
+			case messages <- m:
+			case <-ctx.Done():
+				return
+			}
+		}
+	}()
+	for {
+		batch := p.nextBatch(ctx, messages)
+		if ctx.Err() != nil {
+			return context.Cause(ctx)
+		}
+		if len(batch) == 0 {
+			return readErr
+		}
+		if err := p.send(ctx, batch); err != nil {
+			return err
+		}
+		bar.set(p.totals.sum())
+	}
+}
+
+func (p *pusher) nextBatch(ctx context.Context, messages <-chan inputMessage) (batch []inputMessage) {
+	var linger <-chan time.Time
+	for size := 0; len(batch) < p.batchSize && size < maxBatchBytes; {
+		select {
+		case m, ok := <-messages:
+			if !ok {
+				return batch
+			}
+			if linger == nil {
+				linger = time.After(batchLinger)
+			}
+			batch, size = append(batch, m), size+m.size
+		case <-linger:
+			return batch
+		case <-ctx.Done():
+			return nil
+		}
+	}
+	return batch
+}
+
+// send pushes messages. It halves the batch size when the server rejects a whole batch as too large or invalid, which
+// either fits the plan or isolates the offending line.
+func (p *pusher) send(ctx context.Context, messages []inputMessage) error {
+	for len(messages) > 0 {
+		items := make([]client.Item, min(len(messages), p.batchSize))
+		for i := range items {
+			items[i] = messages[i].Item
+		}
+		p.nextLine = messages[0].line
+		results, err := p.client.Push(ctx, items...)
+		if refusal, ok := errors.AsType[*client.Error](err); ok && refusal.Outcome == wire.OutcomeNone {
+			if len(items) == 1 || refusal.Status != http.StatusRequestEntityTooLarge && refusal.Status != http.StatusBadRequest {
+				return err
+			}
+			p.batchSize = len(items) / 2
+			continue
+		}
+		if err != nil {
+			return fmt.Errorf("%w; the last batch (%s) may be partly or wholly stored", err, count(len(items), "message"))
+		}
+		for _, r := range results {
+			switch r.Status {
+			case wire.Duplicate:
+				p.totals.Duplicate++
+			case wire.Buffered:
+				p.totals.Buffered++
+			default:
+				p.totals.Queued++
+			}
+		}
+		p.nextLine, messages = messages[len(items)-1].line+1, messages[len(items):]
+	}
+	return nil
+}

@@ -1,0 +1,125 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"reflect"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/queengate/queengate/client"
+	"github.com/queengate/queengate/wire"
+)
+
+func (a *app) queueNames() lister {
+	return namesOf(a.data, (*client.Client).Queues, func(q client.Queue) string { return q.Name })
+}
+
+func (a *app) queuesCommand() *cobra.Command {
+	return group("queues", "List, configure and delete queues",
+		command(a.data, "list", "List the queues", a.listQueues),
+		command(a.data, "get QUEUE", "Show a queue's options and partitions", a.getQueue, a.queueNames()),
+		a.configureCommand(),
+		command(a.data, "delete QUEUE", "Delete a queue with its messages and dead letters", a.deleteQueue, a.queueNames()),
+	)
+}
+
+func (a *app) listQueues(ctx context.Context, c *client.Client, _ []string) error {
+	queues, err := c.Queues(ctx)
+	if err != nil {
+		return err
+	}
+	return printList(a, queues, "NAME PARTITIONS MESSAGES PENDING LEASED DEAD SIZE", func(q client.Queue) row {
+		m := q.Messages
+		return row{q.Name, q.Partitions, m.Total, m.Pending, m.Processing, m.DeadLetter, roundedSize(q.RetainedBytes)}
+	})
+}
+
+func (a *app) getQueue(ctx context.Context, c *client.Client, args []string) error {
+	q, err := c.Queue(ctx, args[0])
+	if err != nil {
+		return err
+	}
+	options, rows := describeOptions(q.Options)
+	rows = append(rows, row{}, row{"PARTITION", "MESSAGES", "PENDING", "LEASED", "DEAD"})
+	for _, p := range q.Partitions {
+		rows = append(rows, row{p.Name, p.Stats.Total, p.Stats.Pending, p.Stats.Processing, p.Stats.DeadLetter})
+	}
+	return a.print(struct {
+		client.QueueDetail
+		Options map[string]any `json:"options"`
+	}{q, options}, rows...)
+}
+
+// describeOptions returns queue options under their HTTP API names, which wire.QueueOptions has no tags for.
+func describeOptions(o wire.QueueOptions) (map[string]any, []row) {
+	options, acronyms := map[string]any{}, strings.NewReplacer("TTL", "ttl", "DLQ", "dlq")
+	for field, value := range reflect.ValueOf(o).Fields() {
+		name := acronyms.Replace(field.Name)
+		options[strings.ToLower(name[:1])+name[1:]] = value.Interface()
+	}
+	rows := []row{{"OPTION", "VALUE"}}
+	for _, name := range slices.Sorted(maps.Keys(options)) {
+		rows = append(rows, row{name, options[name]})
+	}
+	return options, rows
+}
+
+func (a *app) configureCommand() *cobra.Command {
+	var o client.QueueOptions
+	cmd := command(a.data, "configure QUEUE", "Create a queue or change the given options",
+		func(ctx context.Context, c *client.Client, args []string) error {
+			// The server ignores a retention period unless retention is also enabled.
+			for _, period := range []*time.Duration{o.Retention, o.CompletedRetention} {
+				if period != nil && *period > 0 && o.RetentionEnabled == nil {
+					o.RetentionEnabled = new(true)
+				}
+			}
+			effective, err := c.Configure(ctx, args[0], o, wire.ConfigureMerge)
+			if err != nil {
+				return err
+			}
+			options, rows := describeOptions(effective)
+			return a.print(options, rows...)
+		}, a.queueNames())
+	cmd.Aliases = []string{"create"}
+	f := cmd.Flags()
+	f.Var(ifGiven(&o.Namespace, verbatim), "namespace", "`name` of the namespace")
+	f.Var(ifGiven(&o.Task, verbatim), "task", "`name` of the task")
+	f.Var(ifGiven(&o.RetryLimit, strconv.Atoi), "retry-limit", "`number` of retries before a message becomes a dead letter")
+	f.Var(ifGiven(&o.LeaseTime, parseSeconds), "lease", "`duration` of a lease")
+	f.Var(ifGiven(&o.DelayedProcessing, parseSeconds), "delay", "deliver a message only after this `duration`")
+	f.Var(ifGiven(&o.WindowBuffer, parseSeconds), "window-buffer", "deliver from a partition only after it was idle for this `duration`")
+	f.Var(ifGiven(&o.Retention, parseSeconds), "retention", "delete messages after this `duration`")
+	f.Var(ifGiven(&o.CompletedRetention, parseSeconds), "completed-retention", "delete messages that every group has read after this `duration`")
+	f.Var(ifGiven(&o.MaxWaitTime, parseSeconds), "max-wait", "delete unread messages after this `duration`")
+	f.Var(ifGiven(&o.MinPopWaitTime, parseDuration), "min-pop-wait", "`duration` for which a pop waits for a full batch")
+	f.Var(ifGiven(&o.DedupWindow, parseSeconds), "dedup-window", "remember transaction ids for this `duration`")
+	toggle := func(p **bool, name, help string) {
+		f.VarPF(ifGiven(p, strconv.ParseBool), name, "", help+" (`bool`)").NoOptDefVal = "true"
+	}
+	toggle(&o.DeadLetterQueue, "dlq", "keep messages that exhaust their retries")
+	toggle(&o.EncryptionEnabled, "encryption", "encrypt new payloads at rest")
+	toggle(&o.RetentionEnabled, "retention-enabled", "apply the retention periods; implied by setting one")
+	return cmd
+}
+
+func (a *app) deleteQueue(ctx context.Context, c *client.Client, args []string) error {
+	name := args[0]
+	if err := a.confirm("delete queue "+name+" and all its messages", name); err != nil {
+		return err
+	}
+	existed, err := c.DeleteQueue(ctx, name)
+	if err != nil {
+		return err
+	}
+	if !existed {
+		return fmt.Errorf("queue %q not found", name)
+	}
+	return a.printDeleted("queue", name)
+}

@@ -1,0 +1,213 @@
+package main
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/queengate/queengate/client"
+	"github.com/queengate/queengate/wire"
+)
+
+const (
+	// pollInterval paces commands that watch something. Every poll counts against the plan's request rate.
+	pollInterval = 500 * time.Millisecond
+
+	partitionsPerFetch = 256
+	bytesPerFetch      = 8 << 20
+	maxTailLines       = 10_000 // they are held in memory for sorting
+)
+
+// pause waits for the next poll.
+func pause(ctx context.Context) error {
+	select {
+	case <-time.After(pollInterval):
+		return nil
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+}
+
+// tailMessage is a line of `tail --json` and of `push --envelope`.
+type tailMessage struct {
+	Partition string `json:"partition"`
+	client.Record
+}
+
+// tailer reads a queue by offset, which leaves leases and consumer groups untouched.
+type tailer struct {
+	app              *app
+	client           *client.Client
+	queue, partition string
+	lines            int
+	all, follow      bool
+	next             map[string]int64 // by partition: the first offset not yet read
+}
+
+func (a *app) tailCommand() *cobra.Command {
+	t := &tailer{app: a, next: map[string]int64{}}
+	cmd := command(a.data, "tail QUEUE", "Print a queue's newest messages without consuming them", t.run, a.queueNames())
+	f := cmd.Flags()
+	f.IntVarP(&t.lines, "lines", "n", 10, "number of `messages` to print")
+	f.BoolVar(&t.all, "all", false, "print every retained message")
+	f.BoolVarP(&t.follow, "follow", "f", false, "keep printing new messages")
+	f.StringVarP(&t.partition, "partition", "p", "", "read only the partition with this `name`")
+	cmd.MarkFlagsMutuallyExclusive("lines", "all")
+	return cmd
+}
+
+func (t *tailer) run(ctx context.Context, c *client.Client, args []string) error {
+	if t.lines < 0 || t.lines > maxTailLines {
+		return fmt.Errorf("--lines must be between 0 and %d; --all prints everything", maxTailLines)
+	}
+	t.client, t.queue = c, args[0]
+	partitions, since, err := t.changed(ctx, time.Time{})
+	switch {
+	case err != nil:
+	case t.partition != "" && len(partitions) == 0 && !t.follow:
+		err = fmt.Errorf("queue %q has no partition %q", t.queue, t.partition)
+	case t.all:
+		err = t.read(ctx, partitions, t.print)
+	default:
+		err = t.printNewest(ctx, partitions)
+	}
+	if err != nil || !t.follow {
+		return err
+	}
+	return t.watch(ctx, since)
+}
+
+func (t *tailer) watch(ctx context.Context, since time.Time) error {
+	for pause(ctx) == nil {
+		partitions, next, err := t.changed(ctx, since)
+		if err == nil {
+			err = t.read(ctx, partitions, t.print)
+		}
+		if err == nil || ctx.Err() != nil {
+			since = next
+		} else if e, ok := errors.AsType[*client.Error](err); ok && e.Temporary() {
+			t.app.notef("queenctl: %v; will retry", err)
+		} else {
+			return err
+		}
+	}
+	return nil
+}
+
+func (t *tailer) changed(ctx context.Context, since time.Time) ([]wire.ChangedPartition, time.Time, error) {
+	partitions, next, err := t.client.ChangedPartitions(ctx, t.queue, since)
+	return slices.DeleteFunc(partitions, func(p wire.ChangedPartition) bool { return t.partition != "" && p.Name != t.partition }), next, err
+}
+
+// printNewest prints the last t.lines messages across all partitions.
+func (t *tailer) printNewest(ctx context.Context, partitions []wire.ChangedPartition) error {
+	slices.SortFunc(partitions, func(a, b wire.ChangedPartition) int { return b.LastWriteAt.Compare(a.LastWriteAt) })
+	var recent []wire.ChangedPartition
+	for _, p := range partitions {
+		t.next[p.Name] = p.LastOffset + 1
+		if t.lines == 0 || p.LastOffset < p.LogStart {
+			continue
+		}
+		// Only the t.lines partitions written last can hold them, but LastWriteAt lags by up to a second.
+		if len(recent) < t.lines || recent[t.lines-1].LastWriteAt.Sub(p.LastWriteAt) <= time.Second {
+			t.next[p.Name] = max(p.LogStart, p.LastOffset+1-int64(t.lines))
+			recent = append(recent, p)
+		}
+	}
+	var newest []tailMessage
+	err := t.read(ctx, recent, func(messages []tailMessage) error {
+		newest = append(newest, messages...)
+		sortByTime(newest)
+		newest = slices.Delete(newest, 0, max(0, len(newest)-t.lines))
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	return t.print(newest)
+}
+
+// read passes the unread messages of the partitions, up to their listed last offsets, to emit, one response at a time.
+func (t *tailer) read(ctx context.Context, partitions []wire.ChangedPartition, emit func([]tailMessage) error) error {
+	for _, p := range partitions {
+		// An offset beyond the end means that the partition was deleted and created again.
+		if next, known := t.next[p.Name]; !known || next > p.LastOffset+1 {
+			t.next[p.Name] = p.LogStart
+		}
+	}
+	for {
+		partitions = slices.DeleteFunc(partitions, func(p wire.ChangedPartition) bool { return t.next[p.Name] > p.LastOffset })
+		if len(partitions) == 0 {
+			return nil
+		}
+		messages, err := t.fetch(ctx, partitions[:min(len(partitions), partitionsPerFetch)])
+		if err != nil {
+			return err
+		}
+		sortByTime(messages)
+		if err := emit(messages); err != nil {
+			return err
+		}
+	}
+}
+
+func (t *tailer) fetch(ctx context.Context, partitions []wire.ChangedPartition) (messages []tailMessage, err error) {
+	ranges := make([]client.FetchRange, len(partitions))
+	for i, p := range partitions {
+		ranges[i] = client.FetchRange{Queue: t.queue, Partition: p.Name, Offset: t.next[p.Name], MaxBytes: bytesPerFetch / int64(len(ranges))}
+	}
+	results, err := t.client.Fetch(ctx, ranges...)
+	if err != nil {
+		return nil, err
+	}
+	for i, result := range results {
+		p := &partitions[i]
+		switch from := t.next[p.Name]; {
+		case result.Error == wire.OffsetOutOfRange && from < result.LogStart:
+			t.app.notef("queenctl: partition %s: offsets %d to %d were deleted before they could be read", p.Name, from, result.LogStart-1)
+			t.next[p.Name] = result.LogStart
+		case result.Error != "":
+			return nil, fmt.Errorf("partition %s, offset %d: %s", p.Name, from, result.Error)
+		}
+		p.LastOffset = min(p.LastOffset, result.HighWatermark-1) // lower only if the partition was deleted meanwhile
+		for _, record := range result.Records {
+			if record.Offset <= p.LastOffset {
+				messages = append(messages, tailMessage{p.Name, record})
+				t.next[p.Name] = record.Offset + 1
+			}
+		}
+	}
+	return messages, nil
+}
+
+// sortByTime keeps each partition in offset order, since times never decrease within a partition.
+func sortByTime(messages []tailMessage) {
+	slices.SortStableFunc(messages, func(a, b tailMessage) int { return a.CreatedAt.Compare(b.CreatedAt) })
+}
+
+func (t *tailer) print(messages []tailMessage) error {
+	var out, payload bytes.Buffer
+	enc := json.NewEncoder(&out)
+	enc.SetEscapeHTML(false)
+	for _, m := range messages {
+		var err error
+		if t.app.json {
+			err = enc.Encode(m)
+		} else {
+			payload.Reset()
+			err = json.Compact(&payload, m.Payload)
+			fmt.Fprintf(&out, "%s  %s@%d  %s\n", cell(m.CreatedAt), cell(m.Partition), m.Offset, cell(payload.String()))
+		}
+		if err != nil {
+			return err
+		}
+	}
+	_, err := out.WriteTo(t.app.stdout)
+	return err
+}
