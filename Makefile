@@ -5,35 +5,78 @@ SHELL := /bin/bash
 BIN := bin/queengate
 TOOL := go tool -modfile=tools/go.mod
 TESTENV := scripts/testenv.sh
-# Tests run together with the race detector and in random order, always.
-GOTEST := go test -race -shuffle=on
+GOTEST := go test -shuffle=on
+TEST_PROGRAMS := curl postgres redis knot
+WEB := dashboard/web
+NPM := npm --prefix $(WEB) --no-audit --no-fund --no-update-notifier
 ARGS ?=
 
-.PHONY: help build run test test/race test/e2e fuzz bench lint fmt generate baseline verify check rel rel-gateway rel-nightly rel-mutants rel-test
+.PHONY: help build dashboard run install dist cross test test/go test/browser test/race test/e2e compat fuzz bench
+.PHONY: lint fmt generate baseline verify check rel rel-gateway rel-nightly rel-mutants rel-test need-node
 
 help: ## print this help
 	@awk -F ':.*## ' '/^[a-z0-9\/-]+:.*## /{printf "  %-12s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 
-build: ## build the server into bin/
-	go build -o $(BIN) ./cmd/queengate
+build: ## build queengate and queenctl into bin/, with the dashboard if Node is available
+	@$(MAKE) --no-print-directory dashboard || echo "The dashboard was not built; continuing. Everything else works without it." >&2
+	go build -o bin/ ./cmd/...
+
+dashboard: $(WEB)/node_modules/.build-packages ## build the dashboard, which the next Go build embeds
+	$(NPM) run --silent build
+
+need-node:
+	@scripts/need.sh node
+
+# Building needs a handful of packages; the linters and Playwright are installed only by the targets that use them.
+$(WEB)/node_modules/.build-packages: $(WEB)/package-lock.json | need-node
+	$(NPM) ci --omit=dev
+	@touch $@
+
+$(WEB)/node_modules/.all-packages: $(WEB)/package-lock.json | need-node
+	$(NPM) ci --include=dev
+	@touch $@ $(@D)/.build-packages
 
 run: ## build, then run everything on this machine; ARGS="--http 127.0.0.1:8081" passes flags
 	@scripts/need.sh postgres curl
 	@$(MAKE) --no-print-directory build
 	@exec $(BIN) up $(ARGS)
 
-test: rel-test test/race test/e2e ## all tests, with a temporary PostgreSQL and Redis
+install: dashboard ## install queengate and queenctl into GOBIN (default ~/go/bin)
+	go install ./cmd/...
 
-test/race: ## all tests but the end-to-end ones
-	@scripts/need.sh cc curl postgres redis
-	$(TESTENV) $(GOTEST) -timeout 8m $$(go list ./... | grep -v /internal/e2e$$)
+dist: dashboard ## write archives and checksums to dist/; PLATFORMS="linux/amd64 linux/arm64" (default: this machine's)
+	scripts/dist.sh $(PLATFORMS)
 
-test/e2e: ## the end-to-end tests: the real binary, PostgreSQL and sockets
-	@scripts/need.sh cc curl postgres redis knot
-	$(TESTENV) $(GOTEST) -timeout 10m ./internal/e2e
+cross: ## check that both programs compile for macOS and linux/arm64
+	CGO_ENABLED=0 GOOS=darwin GOARCH=arm64 go build ./cmd/...
+	CGO_ENABLED=0 GOOS=linux GOARCH=arm64 go build ./cmd/...
 
-rel-test: ## the judge of reliability runs: its self-tests (deploy/rel, a module of its own)
-	@scripts/need.sh cc
+test: test/go rel-test test/browser ## all functional tests, with a temporary PostgreSQL and Redis and a real browser
+
+test/go: ## the Go tests, end-to-end ones included; needs no Node
+	@scripts/need.sh $(TEST_PROGRAMS)
+	$(TESTENV) $(GOTEST) -timeout 10m ./...
+
+test/browser: $(WEB)/node_modules/.all-packages ## the dashboard in Chromium against the real server; ARGS passes flags to Playwright
+	@scripts/need.sh curl postgres chromium
+	@$(MAKE) --no-print-directory dashboard
+	go build -o $(BIN) ./cmd/queengate
+	QUEENGATE_BIN="$(CURDIR)/$(BIN)" $(NPM) test -- $(ARGS)
+
+test/race: ## the Go tests with the race detector, except the end-to-end ones
+	@scripts/need.sh cc $(TEST_PROGRAMS)
+	$(TESTENV) $(GOTEST) -race -timeout 8m $$(go list ./... | grep -v /internal/e2e$$)
+	cd deploy/rel && $(GOTEST) -race -timeout 2m ./...
+
+test/e2e: ## the end-to-end tests with the race detector: the real binary, PostgreSQL and sockets
+	@scripts/need.sh cc $(TEST_PROGRAMS)
+	$(TESTENV) $(GOTEST) -race -timeout 10m ./internal/e2e
+
+compat: ## check compatibility with the previous release
+	@scripts/need.sh postgres
+	scripts/compat.sh
+
+rel-test: ## the self-tests of the reliability harness (deploy/rel, a separate module)
 	cd deploy/rel && $(GOTEST) -timeout 2m ./...
 
 rel: ## the reliability run: all workloads under all faults, judged (two minutes); ARGS="-seed 7" repeats one
@@ -68,9 +111,10 @@ bench: ## the product beside PostgreSQL's own ceiling, in one run; ARGS passes f
 	@[ -z "$(RIVALS)" ] || scripts/need.sh $(RIVALS) || echo "the bench goes on without the rows of what is missing" >&2
 	go run ./internal/bench $(ARGS)
 
-lint: ## vet and staticcheck
-	go vet ./...
-	$(TOOL) staticcheck ./...
+lint: $(WEB)/node_modules/.all-packages ## vet, staticcheck, tsc, ESLint and Prettier
+	$(NPM) run check
+	go vet -tags compat ./...
+	$(TOOL) staticcheck -tags compat ./...
 	cd deploy/rel && go vet ./... && go tool -modfile=../../tools/go.mod staticcheck ./...
 
 fmt: ## format the code

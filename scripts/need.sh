@@ -17,6 +17,11 @@ has() {
 	curl) command -v curl >/dev/null ;; # the lines to paste, which the tests paste too
 	nginx | haproxy | caddy) PATH=$PATH:/usr/sbin command -v "$1" >/dev/null ;; # what the bench measures the gateway beside
 	knot) PATH=$PATH:/usr/sbin command -v knotd >/dev/null ;; # the name server of the ACME tests
+	node)
+		command -v npm >/dev/null &&
+			node -e 'const [major, minor] = process.versions.node.split(".").map(Number); process.exit(major * 1000 + minor < 18018 ? 1 : 0)' 2>/dev/null
+		;;
+	chromium) command -v "${CHROMIUM_BIN:-chromium}" chromium-browser google-chrome >/dev/null ;;
 	cc) command -v "${CC:-gcc}" >/dev/null ;; # the race detector needs cgo
 	esac
 }
@@ -28,11 +33,14 @@ packages() {
 	curl) echo "curl" ;;
 	nginx | haproxy | caddy) echo "$1" ;;
 	knot) echo "knot" ;;
+	node) echo "nodejs npm" ;;
+	chromium) echo "chromium" ;;
 	cc) echo "gcc libc6-dev" ;;
 	*) echo "need.sh: unknown program $1" >&2 && return 2 ;;
 	esac
 }
 
+versions="PostgreSQL 15 or newer, Node 18.18 or newer"
 missing=""
 for program in "$@"; do
 	list=$(packages "$program")
@@ -41,7 +49,7 @@ done
 [ -n "$missing" ] || exit 0
 
 if [ "$(id -u)" != 0 ] || ! command -v apt-get >/dev/null; then
-	echo "These packages are needed (their names on Debian; PostgreSQL 15 or newer):$missing" >&2
+	echo "These packages are needed (their names on Debian; $versions):$missing" >&2
 	echo "Install them, then run this again." >&2
 	exit 1
 fi
@@ -58,5 +66,5 @@ apt-get update -qq >&2
 # shellcheck disable=SC2086 # a list of words
 apt-get install -y -qq --no-install-recommends $missing >&2
 for program in "$@"; do
-	has "$program" || { echo "need.sh: $program is still missing after the installation (PostgreSQL must be 15 or newer)" >&2; exit 1; }
+	has "$program" || { echo "need.sh: $program is still missing after the installation ($versions)" >&2; exit 1; }
 done

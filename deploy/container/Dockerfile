@@ -1,21 +1,29 @@
 # syntax=docker/dockerfile:1
-# The server, from the root of the repository:
+# queengate with its dashboard, and queenctl. Build from the root of the repository:
 #   docker build -f deploy/container/Dockerfile -t queengate:local .
 # The build sees .git, because the version that /metrics and /readyz show is the commit's.
+
+FROM node:22-bookworm-slim AS dashboard
+WORKDIR /src/dashboard/web
+COPY dashboard/web/package.json dashboard/web/package-lock.json ./
+RUN --mount=type=cache,target=/root/.npm npm ci --omit=dev --no-audit --no-fund
+COPY dashboard/web ./
+RUN npm run build
 
 FROM golang:1.26-bookworm AS build
 WORKDIR /src
 COPY go.mod go.sum ./
 RUN --mount=type=cache,target=/go/pkg/mod go mod download
 COPY . .
+COPY --from=dashboard /src/dashboard/static/dist dashboard/static/dist
 RUN --mount=type=cache,target=/go/pkg/mod --mount=type=cache,target=/root/.cache/go-build \
     git config --global --add safe.directory /src && \
-    CGO_ENABLED=0 go build -trimpath -ldflags='-s -w' -o /out/queengate ./cmd/queengate && \
+    CGO_ENABLED=0 go build -trimpath -ldflags='-s -w' -o /out/bin/ ./cmd/... && \
     mkdir -p /out/spool
 
 # No shell, no package manager: certificates of public authorities, time zones and an account without rights.
 FROM gcr.io/distroless/static-debian12:nonroot
-COPY --from=build /out/queengate /usr/local/bin/queengate
+COPY --from=build /out/bin/ /usr/local/bin/
 # A fresh volume takes owner and mode from the folder that it covers.
 COPY --from=build --chown=65532:65532 /out/spool /var/lib/queengate
 USER 65532:65532

@@ -1,0 +1,23 @@
+#!/usr/bin/env bash
+# Replaces dist/ with one archive per platform and SHA256SUMS: dist.sh [OS/ARCH...]
+# Run it through `make dist`, which builds the dashboard first.
+set -euo pipefail
+cd "$(dirname "$0")/.."
+[ $# -gt 0 ] || set -- "$(go env GOOS)/$(go env GOARCH)"
+version=${VERSION:-$(git describe --tags --always --dirty 2>/dev/null || echo devel)}
+
+rm -rf dist
+for platform in "$@"; do
+	name=queengate-${version#v}-${platform/\//-}
+	mkdir -p "dist/$name/deploy"
+	CGO_ENABLED=0 GOOS=${platform%/*} GOARCH=${platform#*/} go build -trimpath -ldflags='-s -w' -o "dist/$name/" ./cmd/...
+	cp -R LICENSE README.md CHANGELOG.md docs "dist/$name/"
+	cp -R deploy/{systemd,helm,prometheus,grafana,patroni} "dist/$name/deploy/"
+	tar -C dist -czf "dist/$name.tar.gz" "$name"
+	rm -r "dist/$name"
+done
+
+cd dist
+checksum=(sha256sum)
+command -v sha256sum >/dev/null || checksum=(shasum -a 256)
+"${checksum[@]}" queengate-*.tar.gz | tee SHA256SUMS
