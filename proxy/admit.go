@@ -162,6 +162,9 @@ func (g *Gateway) admit(ex *exchange, ask *quota.Ask) (*quota.Admission, quota.R
 // nothing unparsed is forwarded. The body of an extension may be absent or malformed, and then says nothing.
 func measure(ex *exchange, body []byte) (quota.Ask, *wire.Error) {
 	ask := quota.Ask{Cost: ex.route.Cost, Key: ex.principal.Key}
+	if err := ex.route.CheckFilters(ex.query, body); err != nil {
+		return ask, wire.AsError(err)
+	}
 	ex.aimByHead()
 	switch ex.route.Op {
 	case wire.OpPush:

@@ -1,11 +1,9 @@
 package wire
 
 import (
-	"bytes"
 	"strconv"
 	"strings"
 	"time"
-	"unicode/utf8"
 )
 
 // Args are the parameters of a query, for routes other than a pop. A reader of a route asks for each one by name and
@@ -17,56 +15,24 @@ type Args struct {
 	err    error
 }
 
-// ParseArgs parses a raw query. Keys that are not among known are ignored; a known key given twice, a bad escape and
+// ParseArgs parses a raw query. A key that differs from an absent known one only in letter case or underscores is read as
+// that key, and other unknown keys are ignored. A known key given twice, a bad escape and
 // invalid UTF-8 are InvalidRequest, which Err returns.
 func ParseArgs(query []byte, known ...string) *Args { return (&Args{}).parse(query, known) }
 
 // ParseExactArgs is ParseArgs for routes that destroy or cannot be undone: there a filter that is misspelt must not choose
-// everything, so a key that is not among known is InvalidRequest too.
+// everything, so a key that is not exactly a known one is InvalidRequest too.
 func ParseExactArgs(query []byte, known ...string) *Args {
 	return (&Args{exact: true}).parse(query, known)
 }
 
 func (a *Args) parse(query []byte, known []string) *Args {
-	for len(query) > 0 && a.err == nil {
-		var pair []byte
-		pair, query, _ = bytes.Cut(query, []byte{'&'})
-		if len(pair) > 0 {
-			a.add(pair, known)
-		}
-	}
-	return a
-}
-
-func (a *Args) add(pair []byte, known []string) {
-	rawKey, rawValue, _ := bytes.Cut(pair, []byte{'='})
-	key, ok := decodeQuery(rawKey)
-	if !ok {
-		a.fail("the query has an invalid escape")
-		return
-	}
-	for _, k := range known {
-		if k != key {
-			continue
-		}
-		value, ok := decodeQuery(rawValue)
-		if !ok || !utf8.ValidString(value) {
-			a.fail("the query has an invalid escape in %s", key)
-			return
-		}
-		if _, twice := a.values[key]; twice {
-			a.fail("the query has %s twice", key)
-			return
-		}
-		if a.values == nil {
-			a.values = make(map[string]string, len(known))
-		}
+	a.values = map[string]string{}
+	a.err = scanQuery(query, known, make([]queryValue, len(known)), a.exact, func(key, value string) error {
 		a.values[key] = value
-		return
-	}
-	if a.exact {
-		a.fail("the query has a parameter that this route does not take; it takes %s", strings.Join(known, ", "))
-	}
+		return nil
+	})
+	return a
 }
 
 func (a *Args) fail(format string, args ...any) {
@@ -126,14 +92,14 @@ func (a *Args) Bool(key string, def bool) bool {
 	return def
 }
 
-// Time returns an RFC 3339 time, def without a value.
+// Time returns a time in a spelling of ParseTime or in milliseconds since 1970, def without a value.
 func (a *Args) Time(key string, def time.Time) time.Time {
 	v := a.values[key]
 	if v == "" {
 		return def
 	}
-	at, err := time.Parse(time.RFC3339Nano, v)
-	if err != nil {
+	at, ok := parseBound(v)
+	if !ok || a.exact && at.IsZero() { // the zero time would mean no filter
 		a.fail("%s must be a time like 2026-09-01T10:11:12Z", key)
 		return def
 	}
@@ -151,7 +117,7 @@ func (a *Args) OneOf(key string, words ...string) string {
 			return v
 		}
 	}
-	a.fail("bad %s", key)
+	a.fail("bad %s: use one of %s", key, strings.TrimPrefix(strings.Join(words, ", "), ", "))
 	return words[0]
 }
 
@@ -161,7 +127,15 @@ type Page struct{ Limit, Offset int }
 // maxOffset bounds how deep a page may lie.
 const maxOffset = 1 << 31
 
-// Page returns limit and offset; limit is 1…most.
+// Limit returns the page size of a list, def without a value. A larger one than most is served as most.
+func (a *Args) Limit(def, most int) int {
+	if n, ok := clampedInt(a.values["limit"]); ok && n > int64(most) {
+		return most
+	}
+	return a.Int("limit", def, 1, most)
+}
+
+// Page returns Limit and the offset.
 func (a *Args) Page(def, most int) Page {
-	return Page{Limit: a.Int("limit", def, 1, most), Offset: a.Int("offset", 0, 0, maxOffset)}
+	return Page{Limit: a.Limit(def, most), Offset: a.Int("offset", 0, 0, maxOffset)}
 }

@@ -119,6 +119,18 @@ func sinkName(s string) bool {
 	return true
 }
 
+var (
+	optionKeys    = withOptionKeys()
+	configureKeys = withOptionKeys("queue", "mode", "options")
+)
+
+func withOptionKeys(names ...string) *keySet {
+	for i := range options {
+		names = append(names, options[i].name)
+	}
+	return keysOf(names...)
+}
+
 func optionIndex(key []byte) int {
 	for i := range options {
 		if options[i].name == string(key) {
@@ -171,12 +183,12 @@ func (r *ConfigureRequest) Retention() int64 {
 // ScanConfigure reads a configure body. Options stand in "options" or, as old clients send them, at the top level;
 // when "options" is an object, only namespace and task are also read from the top level, and the ones inside win.
 func ScanConfigure(body []byte) (ConfigureRequest, error) {
-	s := scanner{b: body}
+	s := newScanner(body)
 	var req ConfigureRequest
 	var inside [optionCount]optionValue
 	var keys seen
 	nested := false
-	err := s.object(func(key []byte) error {
+	err := s.object(configureKeys, 1, func(key []byte) error {
 		switch string(key) {
 		case "queue":
 			if err := keys.add(30, "queue"); err != nil {
@@ -209,9 +221,9 @@ func ScanConfigure(body []byte) (ConfigureRequest, error) {
 			}
 			nested = true
 			var known seen
-			return s.object(func(key []byte) error { return s.option(key, &known, &inside, 2) })
+			return s.object(optionKeys, 2, func(key []byte) error { return s.option(key, &known, &inside) })
 		}
-		return s.option(key, &keys, &req.set, 1)
+		return s.option(key, &keys, &req.set)
 	})
 	if err == nil {
 		err = s.end()
@@ -246,12 +258,11 @@ func (s *scanner) configureMode(into *ConfigureMode) error {
 	return bad(`mode must be "merge" or "replace"`)
 }
 
-// option consumes the value of key into set when it is an option, and skips it otherwise.
-func (s *scanner) option(key []byte, known *seen, set *[optionCount]optionValue, depth int) error {
+// option consumes the value of key into set when it is an option.
+func (s *scanner) option(key []byte, known *seen, set *[optionCount]optionValue) error {
 	i := optionIndex(key)
 	if i < 0 {
-		_, err := s.skip(depth)
-		return err
+		return errUnknownKey
 	}
 	o := &options[i]
 	if err := known.add(uint(i), o.name); err != nil {

@@ -1,7 +1,8 @@
 package wire
 
 import (
-	"bytes"
+	"strconv"
+	"strings"
 	"time"
 )
 
@@ -11,14 +12,21 @@ type Seek struct {
 	At    time.Time // without ToEnd: to the first message of that time or later
 }
 
-// ScanSeek reads {"toEnd":true} or {"timestamp":"…"}. A body that says neither means the end: published SDKs send {} or
+var (
+	seekKeys         = keysOf("toEnd", "timestamp")
+	subscriptionKeys = keysOf("subscriptionTimestamp")
+)
+
+// ScanSeek reads {"toEnd":true} or {"timestamp":"…"}. An empty body means the end: published SDKs send {} or
 // nothing for it. Everything else is an *Error of InvalidRequest.
 func ScanSeek(body []byte) (to Seek, err error) {
-	s := scanner{b: body}
+	s := newScanner(body)
 	var keys seen
-	timed, empty := false, true
-	if !blank(body) {
-		err = s.object(func(key []byte) error {
+	// A timestamp without a value is an unset variable or an invalid date, and must not skip the backlog. Only a client that
+	// writes every absent member as null means the end by it.
+	timed, nulls := false, 0
+	if !s.absent() {
+		err = s.object(seekKeys, 1, func(key []byte) error {
 			switch string(key) {
 			case "toEnd":
 				if err := keys.add(0, "toEnd"); err != nil {
@@ -26,18 +34,21 @@ func ScanSeek(body []byte) (to Seek, err error) {
 				}
 				var null bool
 				to.ToEnd, null, err = s.optionalFlag("toEnd")
-				empty = empty && null
+				if null {
+					nulls++
+				}
 				return err
 			case "timestamp":
 				if err := keys.add(1, "timestamp"); err != nil {
 					return err
 				}
+				if k, _ := s.peek(); k == kindNull {
+					nulls++
+				}
 				to.At, timed, err = s.time("timestamp")
-				empty = empty && !timed
 				return err
 			}
-			_, err := s.skip(1)
-			return err
+			return errUnknownKey
 		})
 		if err == nil {
 			err = s.end()
@@ -50,25 +61,21 @@ func ScanSeek(body []byte) (to Seek, err error) {
 		return Seek{}, bad("toEnd and timestamp exclude each other")
 	case to.ToEnd || timed:
 		return to, nil
-	case empty:
+	case keys == 0, keys == 1 && nulls == 1, nulls == 2:
 		return Seek{ToEnd: true}, nil
 	}
 	return Seek{}, Errorf(InvalidRequest, "Must specify toEnd=true or a timestamp")
 }
 
-// blank reports that a body is absent, whatever white space a client sends instead.
-func blank(body []byte) bool { return len(bytes.Trim(body, " \t\r\n")) == 0 }
-
 // ScanSubscription reads {"subscriptionTimestamp":"…"}.
 func ScanSubscription(body []byte) (at time.Time, err error) {
-	s := scanner{b: body}
+	s := newScanner(body)
 	var keys seen
 	given := false
-	if !blank(body) {
-		err = s.object(func(key []byte) error {
+	if !s.absent() {
+		err = s.object(subscriptionKeys, 1, func(key []byte) error {
 			if string(key) != "subscriptionTimestamp" {
-				_, err := s.skip(1)
-				return err
+				return errUnknownKey
 			}
 			if err := keys.add(0, "subscriptionTimestamp"); err != nil {
 				return err
@@ -135,4 +142,21 @@ func ParseTime(text string) (time.Time, bool) {
 		}
 	}
 	return time.Time{}, false
+}
+
+// parseBound reads a time at which a read starts or ends. Besides the spellings of ParseTime it takes the zero time,
+// milliseconds since 1970, and a zone whose unescaped plus sign a query has turned into a space.
+func parseBound(text string) (time.Time, bool) {
+	// Smaller numbers are refused: they could be seconds, or a date without its dashes.
+	const minMillis = 100_000_000_000
+	if at, err := time.Parse(time.RFC3339Nano, text); err == nil {
+		return at, true
+	}
+	if ms, err := strconv.ParseInt(text, 10, 64); err == nil {
+		return time.UnixMilli(ms).UTC(), ms >= minMillis && ms <= maxMillis
+	}
+	if i := strings.LastIndexByte(text, ' '); i > len(time.DateOnly) {
+		text = text[:i] + "+" + text[i+1:]
+	}
+	return ParseTime(text)
 }

@@ -5,17 +5,22 @@ import "time"
 // Destination is where dead letters shall return to; the zero value means where they came from.
 type Destination struct{ Queue, Partition string }
 
+var (
+	replayKeys        = keysOf("queue", "partition")
+	deadLetterKeys    = keysOf("consumerGroup", "error")
+	redriveKeys       = closedKeys("the redrive", "queue", "consumerGroup", "partition", "limit", "rate", "dryRun", "destination", "filter")
+	redriveFilterKeys = closedKeys("filter", "partition", "error", "from", "to", "transactionIds")
+	destinationKeys   = closedKeys("destination", "queue", "partition")
+)
+
 // ScanReplay reads the body of a replay: absent, or {"queue":…,"partition":…} with both or none of the two. A blank
 // name is refused, so that a mistake does not become the default partition. null counts as absent.
 func ScanReplay(body []byte) (Destination, error) {
-	s := scanner{b: body}
+	s := newScanner(body)
 	if s.absent() {
 		return Destination{}, nil
 	}
-	to, err := s.destination(func([]byte) error {
-		_, err := s.skip(1)
-		return err
-	})
+	to, err := s.destination(replayKeys, 1)
 	if err == nil {
 		err = s.end()
 	}
@@ -31,17 +36,17 @@ func (s *scanner) absent() bool {
 	return s.i == len(s.b)
 }
 
-// destination consumes an object that names a partition; other is called for a member that does neither.
-func (s *scanner) destination(other func(key []byte) error) (to Destination, err error) {
+// destination consumes an object that names a partition.
+func (s *scanner) destination(known *keySet, depth int) (to Destination, err error) {
 	var keys seen
-	err = s.object(func(key []byte) error {
+	err = s.object(known, depth, func(key []byte) error {
 		switch string(key) {
 		case "queue":
 			return s.filled(&keys, 0, "queue", &to.Queue)
 		case "partition":
 			return s.filled(&keys, 1, "partition", &to.Partition)
 		}
-		return other(key)
+		return errUnknownKey
 	})
 	if err == nil && (to.Queue == "") != (to.Partition == "") {
 		err = bad("a destination names both queue and partition, or neither")
@@ -113,14 +118,14 @@ const (
 //	 "filter":{"partition":…, "error":…, "from":…, "to":…, "transactionIds":[…]}}
 //
 // of which only queue is required; null counts as absent. partition may stand in either place, not in both. from and to
-// are RFC 3339 times of failing, to is exclusive. A key that is not known is refused wherever it stands: what it was meant
+// are times of failing, to is exclusive. A key that is not known is refused wherever it stands: what it was meant
 // to leave out would be moved, and a move cannot be undone.
 func ScanRedrive(body []byte) (RedriveRequest, error) {
-	s := scanner{b: body}
+	s := newScanner(body)
 	r := RedriveRequest{Rate: DefaultRedriveRate}
 	var keys seen
 	var filtered string // the partition that the filter names
-	err := s.object(func(key []byte) (err error) {
+	err := s.object(redriveKeys, 1, func(key []byte) (err error) {
 		var there bool
 		switch string(key) {
 		case "queue":
@@ -147,17 +152,14 @@ func ScanRedrive(body []byte) (RedriveRequest, error) {
 			return s.truth(&keys, redriveDryRun, "dryRun", &r.DryRun)
 		case "destination":
 			if there, err = s.known(&keys, redriveTo, "destination", kindObject, "an object"); there {
-				r.Destination, err = s.destination(func([]byte) error {
-					return bad("destination has a key that is not known; its keys are queue and partition")
-				})
+				r.Destination, err = s.destination(destinationKeys, 2)
 			}
 		case "filter":
 			if there, err = s.known(&keys, redriveFilter, "filter", kindObject, "an object"); there {
 				err = s.redriveFilter(&r, &filtered)
 			}
 		default:
-			// The key is not repeated: a text of a 4xx must be free of words that clients search for.
-			err = bad("the redrive has a key that is not known; its keys are queue, consumerGroup, partition, limit, rate, dryRun, destination and filter")
+			return errUnknownKey
 		}
 		return err
 	})
@@ -181,7 +183,7 @@ func ScanRedrive(body []byte) (RedriveRequest, error) {
 
 func (s *scanner) redriveFilter(r *RedriveRequest, partition *string) error {
 	var keys seen
-	return s.object(func(key []byte) (err error) {
+	return s.object(redriveFilterKeys, 2, func(key []byte) (err error) {
 		switch string(key) {
 		case "partition":
 			return s.filled(&keys, filterPartition, "partition", partition)
@@ -189,7 +191,11 @@ func (s *scanner) redriveFilter(r *RedriveRequest, partition *string) error {
 			if err := keys.add(filterError, "error"); err != nil {
 				return err
 			}
-			r.ErrorPart, _, err = s.optionalText("error")
+			var null bool
+			r.ErrorPart, null, err = s.errorText()
+			if err == nil && !null && r.ErrorPart == "" {
+				err = bad("error must not be blank")
+			}
 			if err == nil && hasControl(r.ErrorPart) {
 				err = bad("control characters are not allowed in error")
 			}
@@ -204,7 +210,7 @@ func (s *scanner) redriveFilter(r *RedriveRequest, partition *string) error {
 				err = s.array(func(i int) error { return s.transactionID(i, r) })
 			}
 		default:
-			err = bad("filter has a key that is not known; its keys are partition, error, from, to and transactionIds")
+			return errUnknownKey
 		}
 		return err
 	})
@@ -266,7 +272,7 @@ func (s *scanner) truth(keys *seen, bit uint, key string, into *bool) error {
 	return bad("%s must be true or false", key)
 }
 
-// instant consumes an RFC 3339 time or null.
+// instant consumes a time or null.
 func (s *scanner) instant(keys *seen, bit uint, key string, into *time.Time) error {
 	if err := keys.add(bit, key); err != nil {
 		return err
@@ -275,7 +281,8 @@ func (s *scanner) instant(keys *seen, bit uint, key string, into *time.Time) err
 	if err != nil || null {
 		return err
 	}
-	if *into, err = time.Parse(time.RFC3339Nano, text); err != nil {
+	var ok bool
+	if *into, ok = ParseTime(text); !ok {
 		return bad("%s must be a time like 2026-09-01T10:11:12Z", key)
 	}
 	return nil
@@ -290,12 +297,12 @@ type DeadLetterRequest struct {
 // ScanDeadLetter reads {"consumerGroup":…,"error":…}, both optional, or an absent body. null counts as absent.
 func ScanDeadLetter(body []byte) (DeadLetterRequest, error) {
 	r := DeadLetterRequest{Group: QueueModeGroup}
-	s := scanner{b: body}
+	s := newScanner(body)
 	if s.absent() {
 		return r, nil
 	}
 	var keys seen
-	err := s.object(func(key []byte) (err error) {
+	err := s.object(deadLetterKeys, 1, func(key []byte) (err error) {
 		switch string(key) {
 		case "consumerGroup":
 			return s.filled(&keys, 0, "consumerGroup", &r.Group)
@@ -303,11 +310,10 @@ func ScanDeadLetter(body []byte) (DeadLetterRequest, error) {
 			if err := keys.add(1, "error"); err != nil {
 				return err
 			}
-			r.Error, _, err = s.optionalText("error")
+			r.Error, _, err = s.errorText()
 			return err
 		}
-		_, err = s.skip(1)
-		return err
+		return errUnknownKey
 	})
 	if err == nil {
 		err = s.end()

@@ -112,7 +112,7 @@ func oracleRedrive(body []byte) (RedriveRequest, error) {
 	case partition != "":
 		r.Partition = partition
 	}
-	if r.ErrorPart, _, err = f.str("error"); err != nil || hasControl(r.ErrorPart) {
+	if r.ErrorPart, there, err = f.str("error"); err != nil || there && r.ErrorPart == "" || hasControl(r.ErrorPart) {
 		return fail()
 	}
 	for key, into := range map[string]*time.Time{"from": &r.From, "to": &r.Before} {
@@ -121,7 +121,8 @@ func oracleRedrive(body []byte) (RedriveRequest, error) {
 			return fail()
 		}
 		if found {
-			if *into, err = time.Parse(time.RFC3339Nano, text); err != nil {
+			var ok bool
+			if *into, ok = ParseTime(text); !ok {
 				return fail()
 			}
 		}
@@ -174,6 +175,7 @@ func agree[T any](t *testing.T, body []byte, scan, oracle func([]byte) (T, error
 	t.Helper()
 	got, err := scan(body)
 	want, wantErr := oracle(body)
+	skipRepaired(t, body, err)
 	if (err == nil) != (wantErr == nil) {
 		t.Fatalf("%q: %v, the oracle %v", body, err, wantErr)
 	}

@@ -8,6 +8,15 @@ const (
 	MaxTransactionIDBytes = 65535 // a segment frame stores its length in 16 bits
 )
 
+// Limits of the lists in a request. A transaction may hold MaxPushItems messages and MaxAcks acknowledgements.
+const (
+	MaxPushItems = 50_000 // a plan's max_batch_items can only lower it
+	MaxAcks      = 10_000 // as many as one pop delivers
+
+	maxOperations     = MaxPushItems + MaxAcks
+	maxRequiredLeases = MaxAcks
+)
+
 // DefaultPartition is the partition of an item that names none.
 const DefaultPartition = "Default"
 

@@ -141,6 +141,7 @@ type queryParam struct {
 	kind     string // a JSON type, "time", or the words it may be, separated or ended by |
 	def      any    // nil: none
 	most     int    // of a number; 0: no bound
+	clamp    int    // a larger number is served as this one; 0: none
 	required bool
 }
 
@@ -156,6 +157,9 @@ func (p queryParam) schema() object {
 	}
 	if p.def != nil {
 		s["default"] = p.def
+	}
+	if p.clamp > 0 {
+		s["description"] = "a larger value than " + strconv.Itoa(p.clamp) + " is served as that"
 	}
 	if p.most > 0 {
 		s["maximum"] = p.most

@@ -1,6 +1,6 @@
 package wire
 
-// opDoc is what the document says of an operation beyond its route.
+// opDoc is what the document says of an operation beyond its route. Route.CheckFilters enforces query.
 type opDoc struct {
 	id       string
 	tag      string
@@ -37,7 +37,7 @@ var (
 		{name: "timeout", kind: "integer", def: DefaultTimeout.Milliseconds()},
 		{name: "leaseSeconds", kind: "integer"},
 		{name: "consumerGroup", kind: "string"},
-		{name: "subscriptionMode", kind: "all|new|new-only"},
+		{name: "subscriptionMode", kind: "all|new|new-only|new_only|newonly"},
 		{name: "subscriptionFrom", kind: "string"},
 		{name: "conflation", kind: "boolean"},
 		{name: "autopilot", kind: "boolean", def: false},
@@ -89,7 +89,7 @@ var opDocs = map[Op]opDoc{
 		queryParam{name: "task", kind: "string"}, queryParam{name: "status", kind: "pending|processing|completed|dead_letter"},
 		queryParam{name: "from", kind: "time"}, queryParam{name: "to", kind: "time"}, queryParam{name: "cursor", kind: "string"})},
 	OpGetMessage:        {id: "getMessage", tag: "browse", answers: answers200("StoredMessage")},
-	OpDeleteMessage:     {id: "deleteMessage", tag: "dead letters", answers: answers200("MessageDeleted")},
+	OpDeleteMessage:     {id: "deleteMessage", tag: "dead letters", query: []queryParam{{name: "consumerGroup", kind: "string"}}, answers: answers200("MessageDeleted")},
 	OpRetryMessage:      {id: "retryMessage", tag: "dead letters", body: "ReplayRequest", optional: true, answers: answers200("ReplayAnswer")},
 	OpDeadLetterMessage: {id: "deadLetterMessage", tag: "dead letters", body: "DeadLetterRequest", optional: true, answers: answers200("Object")},
 	OpListDeadLetters: {
@@ -110,7 +110,7 @@ var opDocs = map[Op]opDoc{
 	OpRedrive:          {id: "redrive", tag: "dead letters", body: "RedriveRequest", answers: []opAnswer{{202, "begun", "Redrive"}, {200, "counted, of a dry run", "Redrive"}}},
 	OpListRedrives: {
 		id: "listRedrives", tag: "dead letters", answers: answers200("RedriveList"),
-		query: []queryParam{{name: "queue", kind: "string"}, {name: "state", kind: "running|done|cancelled|failed"}, {name: "limit", kind: "integer", def: 100, most: 1000}},
+		query: []queryParam{{name: "queue", kind: "string"}, {name: "state", kind: "running|done|cancelled|failed"}, {name: "limit", kind: "integer", def: 100, clamp: 1000}},
 	},
 	OpCancelRedrive: {id: "cancelRedrive", tag: "dead letters", answers: answers200("Redrive")},
 	OpRedriveStatus: {id: "redriveStatus", tag: "dead letters", answers: answers200("Redrive")},
@@ -137,15 +137,15 @@ var opDocs = map[Op]opDoc{
 	OpRetentionHistory: {id: "retentionHistory", tag: "analytics", query: append([]queryParam{{name: "groupBy", kind: "queue|"}}, ofTime...), answers: answers200("RetentionHistory")},
 	OpWorkload: {
 		id: "workload", tag: "analytics", answers: answers200("Workload"),
-		query: append([]queryParam{{name: "limit", kind: "integer", def: 200, most: 1000}}, fromTo...),
+		query: append([]queryParam{{name: "limit", kind: "integer", def: 200, clamp: 1000}}, fromTo...),
 	},
 	OpDeadLetterSignatures: {
 		id: "deadLetterSignatures", tag: "analytics", answers: answers200("DeadLetterSignatures"),
-		query: append([]queryParam{{name: "queue", kind: "string", required: true}, {name: "limit", kind: "integer", def: 200, most: 1000}}, fromTo...),
+		query: append([]queryParam{{name: "queue", kind: "string", required: true}, {name: "limit", kind: "integer", def: 200, clamp: 1000}}, fromTo...),
 	},
 	OpPartitionLiveness: {
 		id: "partitionLiveness", tag: "analytics", answers: answers200("PartitionLiveness"),
-		query: append([]queryParam{{name: "queue", kind: "string"}, {name: "limit", kind: "integer", def: 20, most: 200}}, fromTo...),
+		query: append([]queryParam{{name: "queue", kind: "string"}, {name: "limit", kind: "integer", def: 20, clamp: 200}}, fromTo...),
 	},
 
 	OpSystemMetrics:     {id: "systemMetrics", tag: "system", query: fromTo, answers: answers200("SystemMetrics")},

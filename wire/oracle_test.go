@@ -99,10 +99,31 @@ func oracleValue(d *jsontext.Decoder, body []byte, depth int) (node, error) {
 	return n, nil
 }
 
-// get returns the one member of that key; a second one is refused.
+// get returns the one member of that key; a second one is refused. Without the exact key, its variants count.
 func (n node) get(key string) (v node, found bool, err error) {
+	if v, found, err = n.find(func(k string) bool { return k == key }); found {
+		return v, found, err
+	}
+	return n.find(func(k string) bool {
+		k = strings.ReplaceAll(k, "_", "")
+		return len(k) == len(key) && strings.EqualFold(k, key)
+	})
+}
+
+// skipRepaired skips a body whose encoding the scanner may repair and the oracle's reader refuses; inputs_test.go has those.
+func skipRepaired(t *testing.T, body []byte, scanErr error) {
+	t.Helper()
+	valid := func(lax bool) bool {
+		return jsontext.Value(body).IsValid(jsontext.AllowDuplicateNames(true), jsontext.AllowInvalidUTF8(lax))
+	}
+	if scanErr == nil && (bytes.HasPrefix(body, []byte("\uFEFF")) || valid(true) && !valid(false)) {
+		t.Skip("repaired encoding")
+	}
+}
+
+func (n node) find(match func(key string) bool) (v node, found bool, err error) {
 	for _, m := range n.members {
-		if n.kind == '{' && m.key == key {
+		if n.kind == '{' && match(m.key) {
 			if found {
 				return v, true, errOracle
 			}
@@ -163,7 +184,7 @@ func oraclePush(body []byte) ([]PushItem, error) {
 			it.Partition = p
 		}
 		id, _, err := n.str("transactionId")
-		if err != nil || len(id) > MaxTransactionIDBytes || hasControl(id) {
+		if err != nil || len(id) > MaxTransactionIDBytes || hasControl(id) || id == "." || id == ".." {
 			return nil, errOracle
 		}
 		it.TransactionID = optional(id)
@@ -190,6 +211,12 @@ func FuzzScanPush(f *testing.F) {
 	f.Fuzz(func(t *testing.T, body []byte) {
 		want, wantErr := oraclePush(body)
 		got, err := pushItems(string(body))
+		for _, it := range got {
+			if !jsontext.Value(it.Payload).IsValid(jsontext.AllowDuplicateNames(true)) {
+				t.Fatalf("accepted the payload %q", it.Payload)
+			}
+		}
+		skipRepaired(t, body, err)
 		if (err == nil) != (wantErr == nil) {
 			t.Fatalf("scanner says %v, oracle says %v", err, wantErr)
 		}
@@ -236,8 +263,11 @@ func oracleAck(body []byte, batch bool) (AckRequest, error) {
 		if len(it.TransactionID) > MaxTransactionIDBytes {
 			return req, errOracle
 		}
+		if _, given, _ := n.str("status"); !given {
+			status = "completed"
+		}
 		switch status {
-		case "", "completed", "success", "acked", "ok":
+		case "completed", "success", "acked", "ok":
 		case "retry":
 			it.Status = AckRetry
 		case "dlq":
@@ -260,6 +290,7 @@ func FuzzScanAck(f *testing.F) {
 	f.Fuzz(func(t *testing.T, body []byte, batch bool) {
 		want, wantErr := oracleAck(body, batch)
 		got, err := ScanAck(body, batch)
+		skipRepaired(t, body, err)
 		if (err == nil) != (wantErr == nil) {
 			t.Fatalf("scanner says %v, oracle says %v", err, wantErr)
 		}
@@ -358,6 +389,7 @@ func FuzzScanConfigure(f *testing.F) {
 	f.Fuzz(func(t *testing.T, body []byte) {
 		queue, want, wantErr := oracleConfigure(body)
 		req, err := ScanConfigure(body)
+		skipRepaired(t, body, err)
 		if (err == nil) != (wantErr == nil) {
 			t.Fatalf("scanner says %v, oracle says %v", err, wantErr)
 		}

@@ -2,6 +2,7 @@ package wire
 
 import (
 	"bytes"
+	"slices"
 	"strings"
 	"unicode/utf8"
 )
@@ -18,7 +19,6 @@ type pattern struct {
 	segments []string       // a parameter is ""
 	limits   [maxParams]int // bytes of each parameter
 	routes   []*Route       // one per method
-	allow    string
 }
 
 // patterns is Routes by number of segments: a path is compared with a handful of patterns at most.
@@ -45,10 +45,6 @@ func compile(routes []Route) [maxSegments + 1][]*pattern {
 			table[len(p.segments)] = append(table[len(p.segments)], p)
 		}
 		p.routes = append(p.routes, r)
-		if p.allow != "" {
-			p.allow += ", "
-		}
-		p.allow += r.Method
 	}
 	return table
 }
@@ -93,6 +89,7 @@ func Match(method string, path []byte) (*Route, Params, error) {
 	if n > maxSegments {
 		return nil, Params{}, &Error{Code: NoSuchRoute}
 	}
+	var allow []string
 	for _, p := range patterns[n] {
 		if !p.matches(segs[:n]) {
 			continue
@@ -103,7 +100,15 @@ func Match(method string, path []byte) (*Route, Params, error) {
 				return r, params, err
 			}
 		}
-		return nil, Params{}, &Error{Code: MethodNotAllowed, Allow: p.allow}
+		// A later pattern may take as a name what this one has as a fixed word.
+		for _, r := range p.routes {
+			if !slices.Contains(allow, r.Method) {
+				allow = append(allow, r.Method)
+			}
+		}
+	}
+	if allow != nil {
+		return nil, Params{}, &Error{Code: MethodNotAllowed, Allow: strings.Join(allow, ", ")}
 	}
 	return nil, Params{}, &Error{Code: NoSuchRoute}
 }
@@ -230,6 +235,9 @@ func AppendPath(dst []byte, r *Route, p Params) []byte {
 		if !strings.HasPrefix(seg, ":") {
 			dst = append(dst, seg...)
 			continue
+		}
+		if r.Op == OpGetGroup && p[k] == "lagging" {
+			return append(dst, "%6Cagging"...) // unescaped, it is the list of lagging groups
 		}
 		dst = appendEscaped(dst, p[k])
 		k++

@@ -109,7 +109,7 @@ func TestParsePopQuery(t *testing.T) {
 		"stray ampersands":     {"&&wait=true&", with(func(q *PopQuery) { q.Wait = true })},
 		"everything":           {"batch=5&partitions=3&autoAck=true&wait=false&timeout=1500&leaseSeconds=9&consumerGroup=a%26b+c&subscriptionMode=all&subscriptionFrom=now&conflation=true&autopilot=true&namespace=n%2F&task=t", PopQuery{5, true, 3, true, true, false, 1500 * time.Millisecond, true, 9, "a&b c", "all", "now", true, true, "n/", "t"}},
 		"less than one is one": {"batch=0&partitions=-1&leaseSeconds=-3", with(func(q *PopQuery) { q.Batch, q.BatchGiven, q.Partitions, q.PartitionsGiven = 1, true, 0, true })},
-		"unknown keys":         {"Namespace=x&pilot=true&Batch=7", base},
+		"unknown keys":         {"space=x&pilot=true&batches=7", base},
 		"an escaped key":       {"w%61it=true", with(func(q *PopQuery) { q.Wait = true })},
 		"an empty group":       {"consumerGroup=", base},
 	}
@@ -127,7 +127,7 @@ func TestParsePopQuery(t *testing.T) {
 	}
 	for name, query := range map[string]string{
 		"a number that is none": "batch=abc", "a boolean that is none": "wait=1", "a negative wait": "timeout=-1", "a wait that is none": "timeout=x", "a key twice": "wait=true&wait=true",
-		"a key twice, once escaped": "wait=true&w%61it=true", "a bad escape": "batch=%", "a conflation that is none": "conflation=1", "a control character in a task": "task=%00", "a long namespace": "namespace=" + strings.Repeat("n", 513), "an overflow": "batch=99999999999",
+		"a key twice, once escaped": "wait=true&w%61it=true", "a bad escape": "batch=%", "a conflation that is none": "conflation=1", "a control character in a task": "task=%00", "a long namespace": "namespace=" + strings.Repeat("n", 513), "an overflow": "leaseSeconds=99999999999",
 		"a control character": "consumerGroup=a%1fb", "a long group": "consumerGroup=" + strings.Repeat("g", 513), "invalid UTF-8": "consumerGroup=%ff",
 	} {
 		t.Run("refuses "+name, func(t *testing.T) {

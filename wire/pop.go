@@ -19,7 +19,7 @@ type PopQuery struct {
 	LeaseSeconds     int           // 0: the queue's own
 	Group            string        // QueueModeGroup when absent
 	SubscriptionMode string        // as sent: all, new and its spellings; "" when absent
-	SubscriptionFrom string        // as sent: now or an RFC 3339 time; "" when absent
+	SubscriptionFrom string        // as sent: now or a time, see Start; "" when absent
 	Conflation       bool          // of each partition only the newest message
 	Autopilot        bool          // the broker may choose what the query does not name of batch and partitions
 	Namespace        string        // of a discovery pop: exact, "" matches any; ignored by the other forms

@@ -2,8 +2,12 @@ package wire
 
 import (
 	"bytes"
+	"cmp"
+	"errors"
+	"math"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 	"unicode/utf8"
 )
@@ -14,45 +18,95 @@ const (
 	DefaultTimeout = 30 * time.Second
 )
 
-// The known keys of a pop; the index of a key is its bit in seen.
+// The known keys of a pop.
 var popKeys = [...]string{
 	"batch", "partitions", "autoAck", "wait", "timeout", "leaseSeconds", "consumerGroup", "subscriptionMode",
 	"subscriptionFrom", "conflation", "autopilot", "namespace", "task",
 }
 
-// ParsePopQuery parses the raw query string of a pop once; every failure is InvalidRequest. Unknown keys are ignored,
-// a known key given twice is refused, booleans are true or false and nothing else.
+// ParsePopQuery parses the raw query string of a pop once; every failure is InvalidRequest. Keys are matched as by
+// ParseArgs. Booleans are true or false in any letter case.
 func ParsePopQuery(query []byte) (PopQuery, error) {
 	q := PopQuery{Batch: DefaultBatch, Partitions: 1, Timeout: DefaultTimeout, Group: QueueModeGroup}
-	var keys seen
+	var found [len(popKeys)]queryValue
+	err := scanQuery(query, popKeys[:], found[:], false, q.set)
+	return q, err
+}
+
+// queryValue is what a query holds for one known key.
+type queryValue struct {
+	raw             []byte
+	exact, variants int // occurrences
+}
+
+// scanQuery calls each with every known key of the query and its decoded value. found is scratch space, one element per
+// known key. Variants of keys follow the rule of keySet; strict refuses them and unknown keys.
+func scanQuery(query []byte, known []string, found []queryValue, strict bool, each func(key, value string) error) error {
 	for len(query) > 0 {
 		var pair []byte
 		pair, query, _ = bytes.Cut(query, []byte{'&'})
 		if len(pair) == 0 {
 			continue
 		}
-		rawKey, rawValue, _ := bytes.Cut(pair, []byte{'='})
+		rawKey, raw, _ := bytes.Cut(pair, []byte{'='})
 		key, ok := decodeQuery(rawKey)
 		if !ok {
-			return q, Errorf(InvalidRequest, "the query has an invalid escape")
+			return Errorf(InvalidRequest, "the query has an invalid escape")
 		}
-		bit := slices.Index(popKeys[:], key)
-		if bit < 0 {
-			continue
-		}
-		value, ok := decodeQuery(rawValue)
-		if !ok || !utf8.ValidString(value) {
-			return q, Errorf(InvalidRequest, "the query has an invalid escape in %s", key)
-		}
-		if keys&(1<<bit) != 0 {
-			return q, Errorf(InvalidRequest, "the query has %s twice", key)
-		}
-		keys |= 1 << bit
-		if err := q.set(key, value); err != nil {
-			return q, err
+		if i := slices.Index(known, key); i >= 0 {
+			found[i] = queryValue{raw: raw, exact: found[i].exact + 1}
+		} else if strict {
+			return Errorf(InvalidRequest, "the query has a parameter that this route does not take; it takes %s", cmp.Or(strings.Join(known, ", "), "none"))
+		} else if i := variantOf(known, key); i >= 0 && found[i].exact == 0 {
+			found[i] = queryValue{raw: raw, variants: found[i].variants + 1}
 		}
 	}
-	return q, nil
+	for i, key := range known {
+		n := found[i].exact + found[i].variants
+		if n == 0 {
+			continue
+		}
+		value, ok := decodeQuery(found[i].raw)
+		switch {
+		case n > 1:
+			return Errorf(InvalidRequest, "the query has %s twice", keyLabel(key))
+		case !ok || !utf8.ValidString(value):
+			return Errorf(InvalidRequest, "the query has an invalid escape in %s", keyLabel(key))
+		}
+		if err := each(key, value); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// keyLabel names a query key in an error. SDKs treat a 4xx that contains "timeout" as an empty poll.
+func keyLabel(key string) string {
+	if key == "timeout" {
+		return "the wait in milliseconds"
+	}
+	return key
+}
+
+// Start returns where the pop's group starts if it is new to the queue; the time is set for SeedTimestamp only.
+// defaultMode applies when the query has neither subscriptionFrom nor subscriptionMode.
+func (q *PopQuery) Start(defaultMode string) (SeedMode, time.Time) {
+	switch {
+	case q.Group == QueueModeGroup:
+		return SeedAll, time.Time{}
+	case strings.EqualFold(q.SubscriptionFrom, "now"):
+		return SeedNew, time.Time{}
+	case q.SubscriptionFrom != "":
+		if at, ok := parseBound(q.SubscriptionFrom); ok && !at.IsZero() {
+			return SeedTimestamp, at
+		}
+		return SeedAll, time.Time{}
+	}
+	switch cmp.Or(strings.ToLower(strings.ReplaceAll(q.SubscriptionMode, " ", "")), defaultMode) {
+	case "new", "new-only", "new_only", "newonly":
+		return SeedNew, time.Time{}
+	}
+	return SeedAll, time.Time{}
 }
 
 func (q *PopQuery) set(key, value string) (err error) {
@@ -93,6 +147,11 @@ func (q *PopQuery) set(key, value string) (err error) {
 		q.SubscriptionMode = value
 	case "subscriptionFrom":
 		q.SubscriptionFrom = value
+		if value != "" && !strings.EqualFold(value, "now") {
+			if _, ok := parseBound(value); !ok {
+				err = Errorf(InvalidRequest, "subscriptionFrom must be now, a date, a time like 2026-09-01T10:11:12Z or milliseconds since 1970")
+			}
+		}
 	}
 	return err
 }
@@ -110,19 +169,23 @@ func queryName(key, value string) error {
 	return nil
 }
 
+// queryInt reads a whole number. One beyond 32 bits is clamped where it is only an upper bound, which a lease time is not.
 func queryInt(key, value string) (int, error) {
-	n, err := strconv.ParseInt(value, 10, 32)
-	if err != nil {
-		if key == "timeout" { // the word itself must not stand in a 4xx
-			key = "the wait in the query"
-		}
-		return 0, Errorf(InvalidRequest, "%s must be a whole number", key)
+	n, ok := clampedInt(value)
+	if !ok || key == "leaseSeconds" && n > math.MaxInt32 {
+		return 0, Errorf(InvalidRequest, "%s must be a whole number, at most %d", keyLabel(key), math.MaxInt32)
 	}
-	return int(n), nil
+	return int(min(max(n, math.MinInt32), math.MaxInt32)), nil
+}
+
+// clampedInt reads a decimal number of any length, clamped to 64 bits.
+func clampedInt(text string) (int64, bool) {
+	n, err := strconv.ParseInt(text, 10, 64)
+	return n, err == nil || errors.Is(err, strconv.ErrRange) && strings.Trim(text[1:], "0123456789") == ""
 }
 
 func queryBool(key, value string) (bool, error) {
-	switch value {
+	switch strings.ToLower(value) {
 	case "true":
 		return true, nil
 	case "false":

@@ -35,19 +35,26 @@ type FetchRequest struct {
 // Waits reports whether the request may be held.
 func (r *FetchRequest) Waits() bool { return r.MaxWait > 0 && r.MinBytes > 0 && len(r.Entries) > 0 }
 
+var (
+	fetchKeys        = keysOf("entries", "maxWaitMs", "minBytes")
+	fetchEntryKeys   = keysOf("queue", "partition", "offset", "maxBytes")
+	changedKeys      = keysOf("entries")
+	changedEntryKeys = keysOf("queue", "since", "after", "limit")
+)
+
 // ScanFetch reads {"entries":[{queue, partition, offset, maxBytes}], maxWaitMs, minBytes}. A partition may be written
 // as a whole number, which means its digits.
 func ScanFetch(body []byte) (FetchRequest, error) {
-	s := scanner{b: body}
+	s := newScanner(body)
 	req := FetchRequest{MinBytes: 1}
 	var keys seen
-	err := s.object(func(key []byte) error {
+	err := s.object(fetchKeys, 1, func(key []byte) error {
 		switch string(key) {
 		case "entries":
 			if err := keys.add(0, "entries"); err != nil {
 				return err
 			}
-			return s.array(func(i int) error {
+			return s.list("entries", func(i int) error {
 				if i == MaxFetchEntries {
 					return bad("more than %d entries", MaxFetchEntries)
 				}
@@ -70,8 +77,7 @@ func ScanFetch(body []byte) (FetchRequest, error) {
 			req.MinBytes, err = s.size("minBytes", 1)
 			return err
 		}
-		_, err := s.skip(1)
-		return err
+		return errUnknownKey
 	})
 	if err == nil && keys&1 == 0 {
 		err = bad("entries is missing")
@@ -91,7 +97,7 @@ func (s *scanner) fetchEntry(index int) (FetchEntry, error) {
 		return e, err
 	}
 	var keys seen
-	err := s.object(func(key []byte) (err error) {
+	err := s.object(fetchEntryKeys, 3, func(key []byte) (err error) {
 		switch string(key) {
 		case "queue":
 			if err := keys.add(0, "queue"); err != nil {
@@ -118,7 +124,7 @@ func (s *scanner) fetchEntry(index int) (FetchEntry, error) {
 			e.MaxBytes, err = s.size("maxBytes", defaultFetchBytes)
 			e.MaxBytes = min(e.MaxBytes, MaxFetchBytes)
 		default:
-			_, err = s.skip(3)
+			return errUnknownKey
 		}
 		return err
 	})
@@ -143,18 +149,17 @@ type ChangedEntry struct {
 
 // ScanChanged reads {"entries":[{queue, since, after, limit}]}. A time is RFC 3339 or milliseconds since 1970.
 func ScanChanged(body []byte) ([]ChangedEntry, error) {
-	s := scanner{b: body}
+	s := newScanner(body)
 	var entries []ChangedEntry
 	var keys seen
-	err := s.object(func(key []byte) error {
+	err := s.object(changedKeys, 1, func(key []byte) error {
 		if string(key) != "entries" {
-			_, err := s.skip(1)
-			return err
+			return errUnknownKey
 		}
 		if err := keys.add(0, "entries"); err != nil {
 			return err
 		}
-		return s.array(func(i int) error {
+		return s.list("entries", func(i int) error {
 			if i == MaxChangedEntries {
 				return bad("more than %d entries", MaxChangedEntries)
 			}
@@ -181,7 +186,7 @@ func (s *scanner) changedEntry(index int) (ChangedEntry, error) {
 		return e, err
 	}
 	var keys seen
-	err := s.object(func(key []byte) (err error) {
+	err := s.object(changedEntryKeys, 3, func(key []byte) (err error) {
 		switch string(key) {
 		case "queue":
 			if err := keys.add(0, "queue"); err != nil {
@@ -204,12 +209,12 @@ func (s *scanner) changedEntry(index int) (ChangedEntry, error) {
 			}
 			var n int64
 			n, err = s.size("limit", MaxChangedLimit)
-			if err == nil && (n < 1 || n > MaxChangedLimit) {
+			if err == nil && n < 1 {
 				err = bad("limit of entry %d must be 1…%d", index, MaxChangedLimit)
 			}
 			e.Limit = int(min(n, MaxChangedLimit))
 		default:
-			_, err = s.skip(3)
+			return errUnknownKey
 		}
 		return err
 	})
@@ -266,7 +271,7 @@ func (s *scanner) whole(what string) (int64, error) {
 	}
 	f, err := strconv.ParseFloat(text, 64)
 	if err != nil || f != math.Trunc(f) || math.Abs(f) > 1<<53 {
-		return 0, bad("%s must be a whole number", what)
+		return 0, bad("%s must be a whole number within ±%d", what, int64(math.MaxInt64))
 	}
 	return int64(f), nil
 }
@@ -305,8 +310,8 @@ func (s *scanner) since(what string) (time.Time, error) {
 		if err != nil {
 			return time.Time{}, err
 		}
-		at, err := time.Parse(time.RFC3339Nano, text)
-		if err != nil {
+		at, ok := parseBound(text)
+		if !ok {
 			return time.Time{}, bad("%s must be a time like 2026-09-01T10:11:12Z", what)
 		}
 		return at.UTC(), nil

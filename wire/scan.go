@@ -1,6 +1,7 @@
 package wire
 
 import (
+	"errors"
 	"math"
 	"strconv"
 	"strings"
@@ -18,6 +19,15 @@ func (s *seen) add(bit uint, key string) error {
 	return nil
 }
 
+var (
+	pushKeys     = keysOf("items")
+	pushItemKeys = keysOf("queue", "partition", "transactionId", "payload")
+	ackKeys      = lenientKeys("transactionId", "partitionId", "leaseId", "status", "error", "consumerGroup")
+	ackBatchKeys = keysOf("acknowledgments", "consumerGroup")
+	ackItemKeys  = lenientKeys("transactionId", "partitionId", "leaseId", "status", "error")
+	extendKeys   = keysOf("seconds")
+)
+
 // ScanPush reads {"items":[…]} and calls each once per item in order; an error of each ends the scan and is returned
 // as it is. Anything malformed is an *Error of InvalidRequest whose detail begins with "bad body: ".
 //
@@ -26,8 +36,8 @@ func (s *seen) add(bit uint, key string) error {
 func ScanPush(body []byte, each func(index int, item PushItem) error) error {
 	p := pushScanners.Get().(*pushScanner)
 	defer p.free()
-	p.scanner.b, p.each = body, each
-	if err := p.scanner.object(p.root); err != nil {
+	*p.scanner, p.each = newScanner(body), each
+	if err := p.scanner.object(pushKeys, 1, p.root); err != nil {
 		return err
 	}
 	if p.body == 0 {
@@ -76,8 +86,7 @@ const (
 
 func (p *pushScanner) top(key []byte) error {
 	if string(key) != "items" {
-		_, err := p.skip(1)
-		return err
+		return errUnknownKey
 	}
 	if err := p.body.add(0, "items"); err != nil {
 		return err
@@ -86,11 +95,14 @@ func (p *pushScanner) top(key []byte) error {
 }
 
 func (p *pushScanner) item(index int) error {
+	if index == MaxPushItems {
+		return tooMany("items", MaxPushItems)
+	}
 	if err := p.wantObject("item", index); err != nil {
 		return err
 	}
 	p.index, p.it, p.keys = index, PushItem{Partition: DefaultPartition}, 0
-	if err := p.object(p.member); err != nil {
+	if err := p.object(pushItemKeys, 3, p.member); err != nil {
 		return err
 	}
 	if p.keys&(1<<keyQueue) == 0 {
@@ -146,6 +158,9 @@ func (p *pushScanner) field(key []byte) (err error) {
 		if hasControl(id) {
 			return bad("control characters are not allowed in transactionId of item %d", p.index)
 		}
+		if string(id) == "." || string(id) == ".." {
+			return bad("transactionId of item %d must not be %q: no URL path can name it", p.index, string(id))
+		}
 		if len(id) > 0 {
 			p.it.TransactionID = id
 		}
@@ -155,7 +170,7 @@ func (p *pushScanner) field(key []byte) (err error) {
 		}
 		p.it.Payload, err = p.skip(3)
 	default:
-		_, err = p.skip(3)
+		return errUnknownKey
 	}
 	return err
 }
@@ -184,7 +199,7 @@ func (s *scanner) name(what, last string) (string, error) {
 // A missing transactionId or partitionId is not malformed: that item fails alone, in its result. The group of a batch
 // is that of the call; a group on one of its items is ignored. An empty group means QueueModeGroup.
 func ScanAck(body []byte, batch bool) (AckRequest, error) {
-	s := scanner{b: body}
+	s := newScanner(body)
 	req := AckRequest{Group: QueueModeGroup}
 	var err error
 	if batch {
@@ -208,13 +223,16 @@ func ScanAck(body []byte, batch bool) (AckRequest, error) {
 
 func (s *scanner) ackBatch(req *AckRequest) error {
 	var keys seen
-	err := s.object(func(key []byte) error {
+	err := s.object(ackBatchKeys, 1, func(key []byte) error {
 		switch string(key) {
 		case "acknowledgments":
 			if err := keys.add(0, "acknowledgments"); err != nil {
 				return err
 			}
 			return s.list("acknowledgments", func(i int) error {
+				if i == MaxAcks {
+					return tooMany("acknowledgments", MaxAcks)
+				}
 				it, err := s.ackItem(i, 3, nil)
 				req.Items = append(req.Items, it)
 				return err
@@ -225,8 +243,7 @@ func (s *scanner) ackBatch(req *AckRequest) error {
 			}
 			return s.group(&req.Group)
 		}
-		_, err := s.skip(1)
-		return err
+		return errUnknownKey
 	})
 	if err == nil && keys&1 == 0 {
 		return bad("acknowledgments is missing")
@@ -259,8 +276,11 @@ func (s *scanner) ackItem(index, depth int, group *string) (AckItem, error) {
 		*into, _, err = s.optionalText(name)
 		return err
 	}
-	var status string
-	err := s.object(func(key []byte) error {
+	known := ackKeys
+	if group == nil {
+		known = ackItemKeys
+	}
+	err := s.object(known, depth, func(key []byte) (err error) {
 		switch string(key) {
 		case "transactionId":
 			return field(0, "transactionId", &it.TransactionID)
@@ -269,9 +289,20 @@ func (s *scanner) ackItem(index, depth int, group *string) (AckItem, error) {
 		case "leaseId":
 			return field(2, "leaseId", &it.LeaseID)
 		case "status":
-			return field(3, "status", &status)
+			if err := keys.add(3, "status"); err != nil {
+				return err
+			}
+			status, null, err := s.optionalText("status")
+			if !null {
+				it.Status = foldStatus(status)
+			}
+			return err
 		case "error":
-			return field(4, "error", &it.Error)
+			if err := keys.add(4, "error"); err != nil {
+				return err
+			}
+			it.Error, _, err = s.errorText()
+			return err
 		case "consumerGroup":
 			if group != nil {
 				if err := keys.add(5, "consumerGroup"); err != nil {
@@ -280,8 +311,7 @@ func (s *scanner) ackItem(index, depth int, group *string) (AckItem, error) {
 				return s.group(group)
 			}
 		}
-		_, err := s.skip(depth)
-		return err
+		return errUnknownKey
 	})
 	if err != nil {
 		return it, err
@@ -289,14 +319,13 @@ func (s *scanner) ackItem(index, depth int, group *string) (AckItem, error) {
 	if len(it.TransactionID) > MaxTransactionIDBytes {
 		return it, bad("transactionId of acknowledgment %d is longer than %d bytes", index, MaxTransactionIDBytes)
 	}
-	it.Status = foldStatus(status)
 	return it, nil
 }
 
 // foldStatus is case-sensitive; what it does not know is a failure, so that a typo never completes a message.
 func foldStatus(s string) AckStatus {
 	switch s {
-	case "", "completed", "success", "acked", "ok":
+	case "completed", "success", "acked", "ok":
 		return AckCompleted
 	case "retry":
 		return AckRetry
@@ -313,13 +342,12 @@ func ScanExtend(body []byte) (seconds int, ok bool, err error) {
 	if len(strings.TrimSpace(string(body))) == 0 {
 		return 0, false, nil
 	}
-	s := scanner{b: body}
+	s := newScanner(body)
 	var keys seen
 	tooLong := false
-	err = s.object(func(key []byte) error {
+	err = s.object(extendKeys, 1, func(key []byte) error {
 		if string(key) != "seconds" {
-			_, err := s.skip(1)
-			return err
+			return errUnknownKey
 		}
 		if err := keys.add(0, "seconds"); err != nil {
 			return err
@@ -329,8 +357,7 @@ func ScanExtend(body []byte) (seconds int, ok bool, err error) {
 			return err
 		}
 		if k != kindNumber {
-			_, err := s.skip(1)
-			return err
+			return s.ignore(1)
 		}
 		start := s.i
 		if err := s.number(); err != nil {
@@ -343,6 +370,8 @@ func ScanExtend(body []byte) (seconds int, ok bool, err error) {
 		return nil
 	})
 	switch {
+	case errors.Is(err, errAmbiguousKey):
+		return 0, false, err
 	case err != nil || s.end() != nil || !ok:
 		return 0, false, nil
 	case tooLong:

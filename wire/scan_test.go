@@ -81,7 +81,7 @@ func TestScanPushRefuses(t *testing.T) {
 		"trailing text":                   {`{"items":[]} x`, "position 13"},
 		"a trailing comma":                {`{"items":[],}`, "position 12"},
 		"a trailing comma in a payload":   {item(`"x":[1,]`), "position"},
-		"a byte order mark":               {"\ufeff" + `{"items":[]}`, "position 0"},
+		"two byte order marks":            {"\ufeff\ufeff" + `{"items":[]}`, "position 3"},
 		"invalid UTF-8 in a payload":      {item("\"x\":\"\xff\""), "UTF-8"},
 		"an unpaired surrogate":           {item(`"x":"\ud800"`), "invalid escape"},
 		"a raw newline in a string":       {item("\"x\":\"a\nb\""), "raw control character"},

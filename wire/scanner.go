@@ -5,17 +5,29 @@ import (
 	"math"
 	"math/bits"
 	"strconv"
+	"strings"
 	"unicode/utf8"
 )
 
 // scanner walks JSON text once, checking all of it and building nothing. It is the only parser of request bodies in
 // the product; its oracle in the tests is a strict token reader.
 //
-// It differs from encoding/json where that would let two readers disagree: keys match in exact case, a duplicate key
+// It differs from encoding/json where that would let two readers disagree: keys match by keySet, a duplicate key
 // that means something is an error, invalid UTF-8 and unpaired surrogate escapes are errors, and nesting is bounded.
 type scanner struct {
 	b []byte
 	i int // the next unread byte
+
+	lenient bool // strings may hold invalid UTF-8 and unpaired surrogates
+}
+
+// newScanner returns a scanner at the start of body, past a UTF-8 byte order mark.
+func newScanner(body []byte) scanner {
+	const bom = "\uFEFF"
+	if len(body) >= len(bom) && string(body[:len(bom)]) == bom {
+		return scanner{b: body, i: len(bom)}
+	}
+	return scanner{b: body}
 }
 
 // kind is the first byte of a value, folded: digits and '-' become '0', the letters of true and false 't' and 'f'.
@@ -36,11 +48,9 @@ func bad(format string, args ...any) *Error {
 	return Errorf(InvalidRequest, "bad body: "+format, args...)
 }
 
-func (s *scanner) syntax() error {
-	if s.i >= len(s.b) {
-		return bad("unexpected end of the JSON text")
-	}
-	return bad("unexpected byte at position %d", s.i)
+// tooMany refuses a list that exceeds its limit.
+func tooMany(what string, limit int) *Error {
+	return bad("more than %d %s; split the request", limit, what)
 }
 
 func (s *scanner) space() {
@@ -86,9 +96,14 @@ func (s *scanner) end() error {
 	return nil
 }
 
-// object calls each for every member with the scanner at the member's value, which each must consume.
-func (s *scanner) object(each func(key []byte) error) error {
+// object calls each for every member with the scanner at the member's value, which each must consume unless it returns
+// errUnknownKey: then keys decides. depth counts the open arrays and objects, this one included.
+func (s *scanner) object(keys *keySet, depth int, each func(key []byte) error) error {
+	start, hasVariants := s.i, false
 	if err := s.open('{'); err != nil {
+		if s.ignore(depth-1) == nil {
+			return bad("unexpected value at position %d: it must be an object", start)
+		}
 		return err
 	}
 	s.space()
@@ -112,7 +127,14 @@ func (s *scanner) object(each func(key []byte) error) error {
 		}
 		s.i++
 		if err := each(raw); err != nil {
-			return err
+			if err != errUnknownKey {
+				return err
+			}
+			variant, err := s.unknown(keys, raw, depth)
+			if err != nil {
+				return err
+			}
+			hasVariants = hasVariants || variant
 		}
 		s.space()
 		if s.i >= len(s.b) {
@@ -123,6 +145,9 @@ func (s *scanner) object(each func(key []byte) error) error {
 			s.i++
 		case '}':
 			s.i++
+			if hasVariants {
+				return s.variants(start, keys, depth, each)
+			}
 			return nil
 		default:
 			return s.syntax()
@@ -271,6 +296,14 @@ func (s *scanner) skip(depth int) ([]byte, error) {
 	}
 }
 
+// ignore consumes a value that is not read, or not yet. Its strings need not be valid Unicode.
+func (s *scanner) ignore(depth int) error {
+	s.lenient = true
+	_, err := s.skip(depth)
+	s.lenient = false
+	return err
+}
+
 // key consumes a member name and its colon.
 func (s *scanner) key() error {
 	s.space()
@@ -375,7 +408,7 @@ func (s *scanner) str() (raw []byte, escaped bool, err error) {
 		case c == '"':
 			s.i = i + 1
 			raw = b[start:i]
-			if wide && !utf8.Valid(raw) {
+			if wide && !s.lenient && !utf8.Valid(raw) {
 				return nil, false, bad("invalid UTF-8 in a string at position %d", start)
 			}
 			return raw, escaped, nil
@@ -383,8 +416,11 @@ func (s *scanner) str() (raw []byte, escaped bool, err error) {
 			escaped = true
 			n := escapeLen(b[i:])
 			if n == 0 {
-				s.i = i
-				return nil, false, bad("invalid escape at position %d", i)
+				if !s.lenient || !isUnicodeEscape(b[i:]) {
+					s.i = i
+					return nil, false, s.badEscape()
+				}
+				n = 6
 			}
 			i += n
 		case c < 0x20:
@@ -465,7 +501,7 @@ func unescape(dst, raw []byte) []byte {
 		case 't':
 			dst = append(dst, '\t')
 		case 'u':
-			n := escapeLen(raw[i:])
+			n := max(escapeLen(raw[i:]), 6) // AppendRune writes U+FFFD for an unpaired surrogate
 			r, _ := hex4(raw[i+2:])
 			if n == 12 {
 				low, _ := hex4(raw[i+8:])
@@ -513,6 +549,15 @@ func (s *scanner) optionalText(what string) (text string, null bool, err error) 
 	return "", false, bad("%s must be a string", what)
 }
 
+// errorText consumes the description of a failure, or null. Broken characters become U+FFFD: clients shorten such texts
+// at arbitrary places, and a refused nack would block its partition.
+func (s *scanner) errorText() (text string, null bool, err error) {
+	s.lenient = true
+	text, null, err = s.optionalText("error")
+	s.lenient = false
+	return strings.ToValidUTF8(text, "\uFFFD"), null, err
+}
+
 // optionalBytes is optionalText without a string of its own; null is empty.
 func (s *scanner) optionalBytes(what string) ([]byte, error) {
 	k, err := s.peek()
@@ -541,7 +586,7 @@ func (s *scanner) integer(what string) (int, error) {
 	// 300.0 and 3e2 are whole numbers too: some encoders write them.
 	f, err := strconv.ParseFloat(string(text), 64)
 	if err != nil || f != math.Trunc(f) || math.Abs(f) > math.MaxInt32 {
-		return 0, bad("%s must be a whole number", what)
+		return 0, bad("%s must be a whole number within ±%d", what, math.MaxInt32)
 	}
 	return int(f), nil
 }

@@ -30,10 +30,15 @@ const (
 	traceNames
 )
 
+var (
+	traceKeys  = keysOf("transactionId", "partitionId", "data", "consumerGroup", "eventType", "traceNames")
+	switchKeys = keysOf("enabled")
+)
+
 // ScanTrace reads a trace event. transactionId, partitionId and data are required; null counts as absent for all but
 // data. traceNames is a string or an array of strings, none of them empty; repeated ones are dropped.
 func ScanTrace(body []byte) (TraceRequest, error) {
-	s := scanner{b: body}
+	s := newScanner(body)
 	t := TraceRequest{Group: QueueModeGroup}
 	var keys seen
 	text := func(bit uint, key string, into *string) error {
@@ -44,7 +49,7 @@ func ScanTrace(body []byte) (TraceRequest, error) {
 		*into, _, err = s.optionalText(key)
 		return err
 	}
-	err := s.object(func(key []byte) (err error) {
+	err := s.object(traceKeys, 1, func(key []byte) (err error) {
 		switch string(key) {
 		case "transactionId":
 			return text(traceTransaction, "transactionId", &t.TransactionID)
@@ -70,8 +75,7 @@ func ScanTrace(body []byte) (TraceRequest, error) {
 			t.Names, err = s.traceNames()
 			return err
 		}
-		_, err = s.skip(1)
-		return err
+		return errUnknownKey
 	})
 	if err == nil {
 		err = s.end()
@@ -146,15 +150,14 @@ func (s *scanner) traceNames() (names []string, err error) {
 
 // ScanSwitch reads {"enabled":bool}: the body of an operator's switch.
 func ScanSwitch(body []byte) (on bool, err error) {
-	s := scanner{b: body}
+	s := newScanner(body)
 	if s.absent() {
 		return false, errSwitch
 	}
 	var keys seen
-	err = s.object(func(key []byte) error {
+	err = s.object(switchKeys, 1, func(key []byte) error {
 		if string(key) != "enabled" {
-			_, err := s.skip(1)
-			return err
+			return errUnknownKey
 		}
 		if err := keys.add(0, "enabled"); err != nil {
 			return err

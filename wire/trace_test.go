@@ -140,6 +140,7 @@ func FuzzScanTrace(f *testing.F) {
 	f.Fuzz(func(t *testing.T, body []byte) {
 		got, err := ScanTrace(body)
 		want, wantErr := oracleTrace(body)
+		skipRepaired(t, body, err)
 		if (err == nil) != (wantErr == nil) {
 			t.Fatalf("%q: scanner %v, oracle %v", body, err, wantErr)
 		}

@@ -62,8 +62,7 @@ type TransactionResult struct {
 	Noop          bool // of an ack: the cursor had passed it already
 }
 
-// AppendTransactionResults appends the answer to a committed transaction: one result per pushed item, then one per ack,
-// each in the order of the operations.
+// AppendTransactionResults appends the answer to a committed transaction: the results in the order given.
 func AppendTransactionResults(dst []byte, id uuid.UUID, rs []TransactionResult) []byte {
 	dst = append(dst, `{"transactionId":`...)
 	dst = AppendUUID(dst, id)

@@ -11,9 +11,30 @@ import "github.com/google/uuid"
 // Whatever is malformed is an *Error of InvalidRequest whose detail begins with "bad body: " and whose body has the
 // members of a failed transaction too.
 func ScanTransaction(body []byte) (Transaction, error) {
-	s := scanner{b: body}
-	t := transactionScanner{scanner: &s, push: pushScanner{scanner: &s}}
-	err := s.object(t.top)
+	t, _, err := scanTransaction(body, false)
+	return t, err
+}
+
+// ScanOrderedTransaction is ScanTransaction that also returns the request order: order[i] is the index, counting the
+// pushes and then the acks, of the i-th element of the request.
+func ScanOrderedTransaction(body []byte) (t Transaction, order []int, err error) {
+	t, pushesBefore, err := scanTransaction(body, true)
+	push := 0
+	for ack, before := range append(pushesBefore, len(t.Pushes)) {
+		for ; push < before; push++ {
+			order = append(order, push)
+		}
+		if ack < len(t.Acks) {
+			order = append(order, len(t.Pushes)+ack)
+		}
+	}
+	return t, order, err
+}
+
+func scanTransaction(body []byte, ordered bool) (_ Transaction, pushesBefore []int, _ error) {
+	s := newScanner(body)
+	t := transactionScanner{scanner: &s, push: pushScanner{scanner: &s}, ordered: ordered}
+	err := s.object(transactionKeys, 1, t.top)
 	switch {
 	case err != nil:
 	case t.keys&(1<<keyOperations) == 0:
@@ -26,10 +47,17 @@ func ScanTransaction(body []byte) (Transaction, error) {
 	if err != nil {
 		e := *AsError(err)
 		e.Members = string(appendFailure(nil, uuid.Must(uuid.NewV7()), ReasonBadRequest))
-		return Transaction{}, &e
+		return Transaction{}, nil, &e
 	}
-	return t.out, nil
+	return t.out, t.pushesBefore, nil
 }
+
+var (
+	transactionKeys     = keysOf("operations", "requiredLeases", "kv", "timers")
+	operationKeys       = lenientKeys("type")
+	pushOperationKeys   = keysOf("type", "items", "queue", "partition", "transactionId", "payload", "data", "traceId")
+	transactionItemKeys = keysOf("queue", "partition", "transactionId", "payload", "data", "traceId")
+)
 
 // Bits of the known keys of the body.
 const (
@@ -55,6 +83,9 @@ type transactionScanner struct {
 	keys  seen // of the body
 	count int  // of operations
 
+	ordered      bool
+	pushesBefore []int // if ordered: for each ack, how many pushes precede it
+
 	traceID string // of the item being read
 	data    []byte
 	depth   int // of its values
@@ -72,6 +103,9 @@ func (t *transactionScanner) top(key []byte) error {
 			return err
 		}
 		return t.optionalArray("requiredLeases", func(i int) error {
+			if i == maxRequiredLeases {
+				return tooMany("requiredLeases", maxRequiredLeases)
+			}
 			lease, _, err := t.optionalText("requiredLeases")
 			if err == nil && lease != "" {
 				t.out.Leases = append(t.out.Leases, lease)
@@ -83,8 +117,7 @@ func (t *transactionScanner) top(key []byte) error {
 	case "timers":
 		return t.unserved(keyTimers, "timers")
 	}
-	_, err := t.skip(1)
-	return err
+	return errUnknownKey
 }
 
 // optionalArray consumes null or an array.
@@ -112,16 +145,18 @@ func (t *transactionScanner) unserved(bit uint, name string) error {
 var errTypeSeen = Errorf(InvalidRequest, "the type is known")
 
 func (t *transactionScanner) operation(index int) error {
+	if index == maxOperations {
+		return tooMany("operations", maxOperations)
+	}
 	t.count++
 	if err := t.wantObject("operation", index); err != nil {
 		return err
 	}
 	// What a field means depends on the type, which may come last: look for it first. SDKs send it first.
 	start, kind := t.i, ""
-	err := t.object(func(key []byte) error {
+	err := t.object(operationKeys, 3, func(key []byte) error {
 		if string(key) != "type" {
-			_, err := t.skip(3)
-			return err
+			return errUnknownKey
 		}
 		switch k, err := t.peek(); {
 		case err != nil:
@@ -155,7 +190,7 @@ func (t *transactionScanner) pushOperation() error {
 	flat := len(t.out.Pushes)
 	listed := false
 	t.begin(flat, 3)
-	err := t.object(func(key []byte) error {
+	err := t.object(pushOperationKeys, 3, func(key []byte) error {
 		switch string(key) {
 		case "type":
 			return t.skipKnown(keyType, "type")
@@ -189,8 +224,7 @@ func (t *transactionScanner) skipKnown(bit uint, name string) error {
 	if err := t.push.keys.add(bit, name); err != nil {
 		return err
 	}
-	_, err := t.skip(3)
-	return err
+	return t.ignore(3)
 }
 
 // item consumes one item of the list form.
@@ -200,7 +234,7 @@ func (t *transactionScanner) item(int) error {
 		return err
 	}
 	t.begin(at, 5)
-	if err := t.object(t.field); err != nil {
+	if err := t.object(transactionItemKeys, 5, t.field); err != nil {
 		return err
 	}
 	return t.finish(at)
@@ -235,8 +269,7 @@ func (t *transactionScanner) field(key []byte) (err error) {
 			return err
 		}
 		if k != kindString {
-			_, err := t.skip(t.depth)
-			return err
+			return t.ignore(t.depth)
 		}
 		text, err := t.text()
 		if err != nil {
@@ -249,12 +282,14 @@ func (t *transactionScanner) field(key []byte) (err error) {
 	case "queue", "partition", "transactionId":
 		return t.push.field(key)
 	}
-	_, err = t.skip(t.depth)
-	return err
+	return errUnknownKey
 }
 
 // finish takes the item that has been read.
 func (t *transactionScanner) finish(index int) error {
+	if index == MaxPushItems {
+		return tooMany("items", MaxPushItems)
+	}
 	p := &t.push
 	if p.keys&(1<<keyQueue) == 0 {
 		return bad("queue of item %d is missing", index)
@@ -271,17 +306,19 @@ func (t *transactionScanner) finish(index int) error {
 }
 
 func (t *transactionScanner) ackOperation(index int) error {
+	if len(t.out.Acks) == MaxAcks {
+		return tooMany("acknowledgments", MaxAcks)
+	}
 	// An acknowledgement as such has no type, so a second one is looked for apart.
 	start := t.i
 	var keys seen
-	err := t.object(func(key []byte) error {
+	err := t.object(nil, 3, func(key []byte) error {
 		if string(key) == "type" {
 			if err := keys.add(0, "type"); err != nil {
 				return err
 			}
 		}
-		_, err := t.skip(3)
-		return err
+		return t.ignore(3)
 	})
 	if err != nil {
 		return err
@@ -299,6 +336,9 @@ func (t *transactionScanner) ackOperation(index int) error {
 		return bad("partitionId of acknowledgment %d is missing", index)
 	}
 	a.AckItem = it
+	if t.ordered {
+		t.pushesBefore = append(t.pushesBefore, len(t.out.Pushes))
+	}
 	t.out.Acks = append(t.out.Acks, a)
 	return nil
 }

@@ -1,0 +1,60 @@
+package wire
+
+import "cmp"
+
+// movingRoutes has the body keys of the routes that move cursors or messages at an operator's request.
+var movingRoutes = [...]*keySet{
+	OpSeekQueue:         seekKeys,
+	OpSeekPartition:     seekKeys,
+	OpSetSubscription:   subscriptionKeys,
+	OpDeadLetterMessage: deadLetterKeys,
+	OpRetryMessage:      replayKeys,
+	OpReplayDeadLetter:  replayKeys,
+	OpRedrive:           redriveKeys,
+}
+
+// Destructive reports whether the route deletes, skips or moves messages or cursors at an operator's request.
+func (r *Route) Destructive() bool {
+	return r.Flow() == FlowRemove || int(r.Op) < len(movingRoutes) && movingRoutes[r.Op] != nil
+}
+
+// CheckFilters refuses, with InvalidRequest, the parts of a destructive request that would otherwise be ignored and so
+// widen its effect: unknown or empty query parameters and unknown body keys. Other routes always pass.
+func (r *Route) CheckFilters(query, body []byte) error {
+	if !r.Destructive() {
+		return nil
+	}
+	var known []string
+	for _, p := range opDocs[r.Op].query {
+		known = append(known, p.name)
+	}
+	err := scanQuery(query, known, make([]queryValue, len(known)), true, func(key, value string) error {
+		if value == "" {
+			return Errorf(InvalidRequest, "%s must not be empty", key)
+		}
+		return nil
+	})
+	s := newScanner(body)
+	if err != nil || s.absent() {
+		return err
+	}
+	if r.Flow() == FlowRemove {
+		return s.noBody()
+	}
+	keys := movingRoutes[r.Op]
+	return s.object(nil, 1, func(key []byte) error {
+		if variantOf(keys.names, key) < 0 {
+			return keys.refuseKey(cmp.Or(keys.closed, "the request"))
+		}
+		return s.ignore(1)
+	})
+}
+
+// noBody consumes null or {}, which HTTP libraries send in place of nothing, and refuses everything else.
+func (s *scanner) noBody() error {
+	refusal := bad("this route takes no body; filters belong in the query")
+	if s.literal("null") != nil && s.object(nil, 1, func([]byte) error { return refusal }) != nil || !s.absent() {
+		return refusal
+	}
+	return nil
+}

@@ -1,0 +1,112 @@
+package wire
+
+import (
+	"errors"
+	"slices"
+	"strings"
+)
+
+// keySet lists the keys of one kind of JSON object and says what happens to all others.
+//
+// A variant is a key that differs from a known one only in letter case or underscores. It is read as that key unless the
+// exact key is present too. Bodies that use the exact keys never consult their keySet.
+type keySet struct {
+	names   []string // at most 32
+	lenient bool     // the strings of unknown members need not be valid Unicode
+	closed  string   // if set, variants and unknown keys are refused, and this names the object in the error
+}
+
+func keysOf(names ...string) *keySet { return &keySet{names: names} }
+
+func lenientKeys(names ...string) *keySet { return &keySet{names: names, lenient: true} }
+
+func closedKeys(what string, names ...string) *keySet { return &keySet{names: names, closed: what} }
+
+// refuseKey does not quote the key: a 4xx must be free of the words that SDKs search for.
+func (k *keySet) refuseKey(what string) error {
+	last := len(k.names) - 1
+	list := k.names[last]
+	if last > 0 {
+		list = strings.Join(k.names[:last], ", ") + " and " + list
+	}
+	return bad("%s has a key that is not known; its keys are %s", what, list)
+}
+
+// errUnknownKey is returned by the callback of scanner.object for a key it does not know, with the value unread.
+var errUnknownKey = errors.New("unknown key")
+
+// errAmbiguousKey is the cause of the refusal of two variants of one key.
+var errAmbiguousKey = errors.New("ambiguous key")
+
+// unknown consumes the value of a key that is not exactly a known one, and reports whether the key is a variant.
+func (s *scanner) unknown(keys *keySet, key []byte, depth int) (variant bool, err error) {
+	if keys.closed != "" {
+		return false, keys.refuseKey(keys.closed)
+	}
+	if variant = variantOf(keys.names, key) >= 0; variant || keys.lenient {
+		return variant, s.ignore(depth)
+	}
+	_, err = s.skip(depth)
+	return false, err
+}
+
+// variants goes through the object at start again and passes each the variants whose exact key is absent.
+func (s *scanner) variants(start int, keys *keySet, depth int, each func(key []byte) error) error {
+	var exact, repeated seen
+	var valueAt [32]int
+	s.i = start
+	err := s.object(nil, depth, func(key []byte) error {
+		switch i := variantOf(keys.names, key); {
+		case i < 0:
+		case keys.names[i] == string(key):
+			exact |= 1 << i
+		case valueAt[i] != 0:
+			repeated |= 1 << i
+		default:
+			valueAt[i] = s.i
+		}
+		return s.ignore(depth)
+	})
+	if err != nil {
+		return err
+	}
+	end := s.i
+	for i, name := range keys.names {
+		if valueAt[i] == 0 || exact&(1<<i) != 0 {
+			continue
+		}
+		if repeated&(1<<i) != 0 {
+			return bad("duplicate key %q in other spellings", name).Because(errAmbiguousKey)
+		}
+		s.i = valueAt[i]
+		if err := each([]byte(name)); err != nil {
+			return err
+		}
+	}
+	s.i = end
+	return nil
+}
+
+// variantOf returns the index of the name that key equals apart from ASCII letter case and underscores, or -1.
+func variantOf[T string | []byte](names []string, key T) int {
+	return slices.IndexFunc(names, func(name string) bool {
+		for i := range len(key) {
+			if key[i] == '_' {
+				continue
+			}
+			name = strings.TrimLeft(name, "_")
+			if name == "" || lowerASCII(name[0]) != lowerASCII(key[i]) {
+				return false
+			}
+			name = name[1:]
+		}
+		return name == ""
+	})
+}
+
+func lowerASCII(c byte) byte {
+	if c >= 'A' && c <= 'Z' {
+		return c + 'a' - 'A'
+	}
+	return c
+}
