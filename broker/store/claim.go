@@ -13,7 +13,7 @@ import (
 
 var claimBundleCall = hotStatement("claim", `SELECT candidate, state, uid, name, after, through, attempt, until, visible_at,
   last_offset, base_offset, end_offset, created_at, blob, skipped
-FROM queen.claim_bundle($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15)`, true)
+FROM queen.claim_bundle($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16)`, true)
 
 // Columns and states of queen.claim_bundle.
 const (
@@ -42,6 +42,7 @@ const (
 	stateMissing
 	stateUnseeded
 	stateChosen // chosen by the snapshot; without rows of stateTook the lock was lost
+	stateTooLarge
 )
 
 // claimRounds bounds how often one call asks again for a pop that got nothing: a first contact costs a second round,
@@ -115,7 +116,7 @@ type claimBundle struct {
 	claims  []Claim
 	results [][]Claimed
 	open    [][]bool // by claim and candidate: no final verdict yet
-	took    []bool   // by claim: something is taken, so it is not asked again
+	took    []bool   // by claim: something is taken or too large, so it is not asked again
 	life    pg.Life  // of the session that is asked
 
 	// The round: the pops that ask, and their candidates, each with the 1-based number of its pop.
@@ -220,6 +221,7 @@ func (b *claimBundle) write(c *call, leaseAsync bool) {
 	c.int8s(m, func(i int) int64 { return int64(b.claims[b.slots[i].claim].WindowFull) })
 	c.bool(leaseAsync && !slices.ContainsFunc(b.pops, func(i int) bool { return b.claims[i].AutoAck }))
 	c.int8s(m, func(i int) int64 { return gate(i).Of.Queue })
+	c.int8s(n, func(i int) int64 { return pop(i).Memory })
 }
 
 // absorb takes one row of a round.
@@ -248,6 +250,9 @@ func (b *claimBundle) absorb(r [][]byte) {
 		out.Until, out.UID = asTime(r[claimUntil]), uuid.UUID(r[claimUID])
 	case stateMissing:
 		*open, out.Status = false, ClaimMissing
+	case stateTooLarge:
+		b.took[at.claim] = true
+		out.Status, out.Memory = ClaimTooLarge, asInt8(r[claimSkipped])
 	case stateSkipped:
 		out.Status = ClaimSkipped
 	case stateUnseeded:

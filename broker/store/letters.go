@@ -57,7 +57,7 @@ coalesce(d.transaction_id, ''), d.payload, d.error, d.retry_count, d.created_at,
   AND ($6::timestamptz IS NULL OR d.failed_at < $6) AND ($7::text[] IS NULL OR d.transaction_id = ANY ($7))`
 	letterOfQueue = ` AND d.queue = $8`
 
-	// A page ends before its payloads pass so many bytes more than one letter: sizes are known without reading them. One
+	// A page ends before its payloads and errors pass so many bytes more than one letter: sizes are known without reading them. One
 	// letter more than the page may have is looked at, so that the last page knows that it is.
 	letterPage = `
 SELECT ` + letterColumns + `, w.found
@@ -65,7 +65,7 @@ FROM (
     SELECT l.id, sum(l.size) OVER (ORDER BY l.failed_at DESC, l.id DESC) - l.size AS before,
            row_number() OVER (ORDER BY l.failed_at DESC, l.id DESC) AS place, count(*) OVER () AS found
     FROM (
-        SELECT d.id, d.failed_at, coalesce(octet_length(d.payload), 0) AS size
+        SELECT d.id, d.failed_at, coalesce(octet_length(d.payload), 0) + coalesce(octet_length(d.error), 0) AS size
         FROM queen.log_dlq d WHERE `
 	letterPageEnd = `
         ORDER BY d.failed_at DESC, d.id DESC`

@@ -2,7 +2,9 @@ package store
 
 import (
 	"bytes"
+	"cmp"
 	"context"
+	"math"
 
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
@@ -61,7 +63,7 @@ func (s *Store) claimReady(ctx context.Context, conn *pgx.Conn, b *claimBundle) 
 	c.uuids(n, func(i int) uuid.UUID { return pop(i).Worker })
 	c.int8s(n, func(i int) int64 { return pop(i).gate(0).Lease.Milliseconds() })
 	c.int8s(n, func(i int) int64 { return int64(max(pop(i).Budget, 1)) })
-	c.int8s(n, func(i int) int64 { return pop(i).bytes() })
+	c.int8s(n, func(i int) int64 { return min(pop(i).bytes(), cmp.Or(pop(i).Memory, math.MaxInt64)) })
 	c.int8s(n, func(i int) int64 { return pop(i).Candidates[0] })
 	c.bool(s.leaseAsync)
 	c.int8s(n, func(i int) int64 { return pop(i).gate(0).Of.Queue })

@@ -139,6 +139,7 @@ const (
 	ClaimMissing                         // the partition does not exist any more
 	ClaimUnregistered                    // the group has neither a cursor there nor a registration: Register, and claim again
 	ClaimStale                           // nothing done: the queue was looked up in another life of the database; look it up again
+	ClaimTooLarge                        // nothing done: the pop needs Claimed.Memory, which is more than Claim.Memory
 )
 
 // Claim is one pop's wish: try Candidates in order until Budget messages or MaxPartitions partitions are taken.
@@ -157,6 +158,7 @@ type Claim struct {
 	MaxPartitions int           // 0: no cap
 	AutoAck       bool          // a partition that may hold encrypted messages is leased all the same: see Claimed.Expires
 	Conflate      bool          // lease all that is visible, deliver the newest message of it; not with AutoAck
+	Memory        int64         // bounds the payload bytes of the whole segments returned, see ClaimTooLarge; 0: no bound
 }
 
 // Gate is what the queue of one candidate asks for.
@@ -210,6 +212,7 @@ type Claimed struct {
 	Until       time.Time       // ClaimLeased: when the foreign lease ends
 	VisibleAt   time.Time       // ClaimEmpty: when delayed messages become visible; zero when none are pending
 	LastOffset  int64           // ClaimTook, ClaimEmpty: the partition's last offset: Through == LastOffset means drained
+	Memory      int64           // ClaimTooLarge: what the whole pop needs
 }
 
 // AckItem is one acknowledgement of a group.

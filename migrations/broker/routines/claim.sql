@@ -10,13 +10,17 @@
 -- A conflating pop leases everything that is visible behind the cursor and is given the newest message of it alone,
 -- which counts as one; skipped says how many positions that leaves out.
 --
+-- p_memory bounds, per pop, the uncompressed size of the whole segments returned; 0 is no bound. A pop that needs more
+-- takes nothing and is told its need in skipped. Nor does a pop take anything while it has room for a candidate without
+-- a cursor: the caller seeds the cursor and asks again.
+--
 -- It decides on what the snapshot shows and only then locks, and only the rows it takes: a lock writes, and a candidate
 -- that is not needed must not look busy to another broker. SKIP LOCKED never waits, so claims join no lock cycle. A row
 -- that moved between the snapshot and the lock fails the re-check of `locked` and is left alone; the caller asks again.
 --
 -- Rows: first one per candidate with what the snapshot says, then one per delivered segment of what was taken; a
 -- candidate of the second kind is taken whatever its first row says. states: 1 nothing, 2 leased, 3 not looked at,
--- 4 no such partition, 5 no cursor, 6 chosen.
+-- 4 no such partition, 5 no cursor, 6 chosen, 7 over p_memory.
 --
 -- Plans: every lookup is by key whatever the statistics say, so the plan is generic, and the ways by which a cached
 -- plan of an empty table could read a grown one whole are closed.
@@ -26,7 +30,7 @@ CREATE OR REPLACE FUNCTION queen.claim_bundle(
     p_group text[], p_worker uuid[], p_budget bigint[], p_bytes bigint[], p_partitions bigint[], p_auto boolean[],
     p_conflate boolean[],
     p_wish integer[], p_candidate bigint[], p_lease_ms bigint[], p_delay_ms bigint[], p_window_ms bigint[],
-    p_window_full bigint[], p_relaxed boolean, p_queue bigint[])
+    p_window_full bigint[], p_relaxed boolean, p_queue bigint[], p_memory bigint[])
 RETURNS TABLE (
     candidate bigint, state integer, uid uuid, name text, after bigint, through bigint, attempt integer,
     until timestamptz, visible_at timestamptz, last_offset bigint,
@@ -133,7 +137,11 @@ BEGIN
     ), scaled AS (
         -- Segments are weighed only where all that the chosen partitions retain could be too much. first is where
         -- delivery begins, and its segment.
-        SELECT c.*, c.chosen AND sum(c.retained_bytes) FILTER (WHERE c.chosen) OVER (PARTITION BY c.wish) > p_bytes[c.wish] AS heavy,
+        SELECT c.*, c.chosen AND sum(c.retained_bytes) FILTER (WHERE c.chosen) OVER pop > p_bytes[c.wish] AS heavy,
+               sum(c.retained_bytes) FILTER (WHERE c.chosen) OVER pop > nullif(p_memory[c.wish], 0) AS may_overflow,
+               bool_or(c.state = 5 AND c.last_offset >= c.want) OVER pop
+                   AND sum(CASE WHEN c.conflate THEN 1 ELSE c.through - c.start + 1 END) FILTER (WHERE c.chosen) OVER pop < c.budget
+                   AND (p_partitions[c.wish] <= 0 OR count(*) FILTER (WHERE c.chosen) OVER pop < p_partitions[c.wish]) AS seed_first,
                CASE WHEN c.conflate THEN c.through ELSE c.start END AS first,
                CASE WHEN c.conflate AND c.chosen THEN (
                     SELECT g.base_offset FROM queen.log_segments g
@@ -141,6 +149,7 @@ BEGIN
                      ORDER BY g.base_offset DESC LIMIT 1)
                     ELSE c.head END AS first_base
           FROM cut c
+        WINDOW pop AS (PARTITION BY c.wish)
     ), weighed AS (
         -- A part of a segment weighs its share of it.
         SELECT s.*, b.bytes
@@ -155,12 +164,13 @@ BEGIN
                w.heavy AND coalesce(sum(w.bytes) OVER earlier, 0) = 0 AS foremost
           FROM weighed w
         WINDOW earlier AS (PARTITION BY w.wish ORDER BY w.pos ROWS BETWEEN UNBOUNDED PRECEDING AND 1 PRECEDING)
-    ), fitted AS MATERIALIZED (
+    ), trimmed AS (
         -- What is too heavy ends with the last message that fits; the very first message of a pop always does.
         SELECT r.pos, r.wish, r.id, r.grp, r.conflate, r.uid, r.name, r.last_offset, r.committed, r.lease_expires_at, r.state,
-               r.hollow, r.open, r.ripe_at, r.start, r.first, r.first_base, p_auto[r.wish] AND NOT r.sealed AS auto,
+               r.hollow, r.open, r.ripe_at, r.start, r.first, r.first_base, p_auto[r.wish] AND NOT r.sealed AS auto, r.may_overflow,
                CASE WHEN r.bytes > r.room AND NOT r.conflate THEN f.reach ELSE r.through END AS through,
-               r.chosen AND (NOT r.heavy OR r.bytes <= r.room OR r.foremost OR (f.reach IS NOT NULL AND NOT r.conflate)) AS chosen
+               r.chosen AND NOT r.seed_first
+                   AND (NOT r.heavy OR r.bytes <= r.room OR r.foremost OR (f.reach IS NOT NULL AND NOT r.conflate)) AS wanted
           FROM roomed r
           LEFT JOIN LATERAL (
                 SELECT max(g.low + g.n - 1)::bigint AS reach
@@ -179,6 +189,13 @@ BEGIN
                                ) g
                        ) g
                  WHERE g.n > 0) f ON true
+    ), fitted AS MATERIALIZED (
+        SELECT t.*, t.wanted AND (t.memory > p_memory[t.wish]) IS NOT TRUE AS chosen
+          FROM (SELECT t.*, sum(CASE WHEN t.wanted AND t.may_overflow THEN (
+                            SELECT sum(g.raw_bytes) FROM queen.log_segments g
+                             WHERE g.partition_id = t.id AND g.base_offset >= t.first_base AND g.base_offset <= t.through) END)
+                            OVER (PARTITION BY t.wish)::bigint AS memory
+                  FROM trimmed t) t
     ), locked AS MATERIALIZED (
         SELECT c.pos, c.wish, c.id, c.grp, c.conflate, c.auto, c.uid, c.name, c.hollow, c.last_offset, c.start,
                CASE WHEN c.conflate THEN c.through ELSE c.start END AS first, c.first_base,
@@ -211,13 +228,14 @@ BEGIN
         RETURNING l.*, greatest(k.attempt_count, 1) AS attempt, k.lease_expires_at
     )
     SELECT c.pos, CASE WHEN c.chosen THEN 6
+                       WHEN c.wanted THEN 7
                        WHEN c.state <> 6 THEN c.state
                        WHEN c.open THEN 3
                        ELSE 1 END,
            c.uid, NULL::text, c.committed, NULL::bigint, NULL::integer,
            CASE WHEN c.state = 2 THEN c.lease_expires_at WHEN c.chosen THEN v_now + interval '250 ms' END,
            CASE WHEN c.state = 6 AND NOT c.open AND NOT c.hollow THEN c.ripe_at END,
-           c.last_offset, NULL::bigint, NULL::bigint, NULL::timestamptz, NULL::bytea, NULL::bigint
+           c.last_offset, NULL::bigint, NULL::bigint, NULL::timestamptz, NULL::bytea, c.memory
       FROM fitted c
     UNION ALL
     SELECT m.pos, 0, m.uid, m.name, m.first - 1, m.through, m.attempt, m.lease_expires_at, NULL::timestamptz, m.last_offset,
@@ -230,7 +248,23 @@ BEGIN
      WHERE NOT m.hollow;
 END $$;
 
--- As the brokers of the release before call it: without p_queue.
+-- As the brokers of the release before call it: without p_memory.
+CREATE OR REPLACE FUNCTION queen.claim_bundle(
+    p_group text[], p_worker uuid[], p_budget bigint[], p_bytes bigint[], p_partitions bigint[], p_auto boolean[],
+    p_conflate boolean[],
+    p_wish integer[], p_candidate bigint[], p_lease_ms bigint[], p_delay_ms bigint[], p_window_ms bigint[],
+    p_window_full bigint[], p_relaxed boolean, p_queue bigint[])
+RETURNS TABLE (
+    candidate bigint, state integer, uid uuid, name text, after bigint, through bigint, attempt integer,
+    until timestamptz, visible_at timestamptz, last_offset bigint,
+    base_offset bigint, end_offset bigint, created_at timestamptz, blob bytea, skipped bigint)
+LANGUAGE sql
+AS $$
+    SELECT * FROM queen.claim_bundle(p_group, p_worker, p_budget, p_bytes, p_partitions, p_auto, p_conflate, p_wish,
+        p_candidate, p_lease_ms, p_delay_ms, p_window_ms, p_window_full, p_relaxed, p_queue, NULL)
+$$;
+
+-- As older brokers call it: without p_queue.
 CREATE OR REPLACE FUNCTION queen.claim_bundle(
     p_group text[], p_worker uuid[], p_budget bigint[], p_bytes bigint[], p_partitions bigint[], p_auto boolean[],
     p_conflate boolean[],
