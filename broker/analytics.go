@@ -305,7 +305,7 @@ func loadRows(all []store.QueueLoad, span store.Span, now time.Time, named bool)
 // workload answers with the busiest queues of the tenant.
 func (b *Broker) workload(x *exchange) error {
 	args := x.args("from", "to", "limit")
-	limit := args.Int("limit", 200, 1, 1000)
+	limit := args.Limit(200, 1000)
 	now := time.Now()
 	span, err := spanOf(args, now, defaultSpan)
 	if err != nil {

@@ -189,6 +189,7 @@ type Broker struct {
 	headWall fasthttp.RequestHandler // nil without JWT
 
 	transactions *fair.Places[uuid.UUID] // in the database
+	responses    *fair.Bytes[uuid.UUID]  // memory of responses with payloads
 	provisions   *provisioner
 	weights      *fair.Weights[uuid.UUID] // of tenants, as the gateways' tokens state them
 
@@ -227,6 +228,7 @@ func New(log *slog.Logger, deps Deps, cfg Config) *Broker {
 	b.weights = &fair.Weights[uuid.UUID]{}
 	b.cfg.Fuse.Weigh = b.weights.Of
 	b.transactions = fair.NewPlaces(maxTransactions, 1, maxVisitors, b.weights.Of)
+	b.responses = fair.NewBytes[uuid.UUID](b.cfg.ResponseBudgetBytes)
 	b.provisions = newProvisioner(b.weights.Of, func(tenant uuid.UUID, pairs []store.Pair, caps store.Caps) ([]store.Partition, error) {
 		if err := b.unanswered(); err != nil {
 			return nil, err

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/google/uuid"
-	"github.com/valyala/fasthttp"
 
 	"github.com/queengate/queengate/broker/segment"
 	"github.com/queengate/queengate/broker/store"
@@ -51,7 +50,7 @@ func (b *Broker) listMessages(x *exchange) error {
 		f.Namespace = q.Name("ns")
 	}
 	status := q.OneOf("status", statusAny, statusPending, statusProcessing, statusCompleted, statusDead)
-	limit, skip := q.Int("limit", defaultBrowse, 1, maxPage), q.Int("offset", 0, 0, maxSkip)
+	limit, skip := q.Limit(defaultBrowse, maxPage), q.Int("offset", 0, 0, maxSkip)
 	if err := q.Err(); err != nil {
 		return err
 	}
@@ -74,7 +73,19 @@ func (b *Broker) listMessages(x *exchange) error {
 	if err := br.run(ctx, f); err != nil {
 		return err
 	}
-	x.reply(fasthttp.StatusOK, br.append)
+	if err := b.reserveResponse(x, br.memory()); err != nil {
+		return err
+	}
+	ctx, cancel = b.database() // the wait for the budget is not the database's time
+	defer cancel()
+	if err := br.open(ctx); err != nil {
+		return err
+	}
+	size := 0
+	for i := range br.rows {
+		size += 2 * (len(br.rows[i].shown.payload) + envelopeBytes)
+	}
+	x.replySized(size, br.append)
 	return nil
 }
 
@@ -151,10 +162,18 @@ func (br *browse) run(ctx context.Context, f store.BrowseFilter) error {
 		}
 	}
 	heap.Init(&br.lanes)
-	if err := br.merge(ctx); err != nil {
-		return err
+	return br.merge(ctx)
+}
+
+// memory estimates the size of the page, whose rows hold each payload twice.
+func (br *browse) memory() int64 {
+	var payload int64
+	for i := range br.rows {
+		if i == 0 || br.rows[i].address() != br.rows[i-1].address() {
+			payload += br.rows[i].head.RawBytes
+		}
 	}
-	return br.open(ctx)
+	return 2 * (min(payload, maxPageBytes) + int64(len(br.rows))*envelopeBytes)
 }
 
 // merge takes heads in order until the page is full or a bound is met.
@@ -285,7 +304,8 @@ func (br *browse) open(ctx context.Context) error {
 			}
 			row.frame = r.Frame(int(row.at - s.Base))
 			row.shown = br.b.show(row.lane.BrowseLane, &row.frame, br.blind)
-			if bytes += len(row.shown.payload); bytes > maxPageBytes && i > 0 {
+			// A payload that is withheld counts too: the row keeps its segment in memory.
+			if bytes += len(row.frame.Payload); bytes > maxPageBytes && i > 0 {
 				br.cut(i)
 				return nil
 			}

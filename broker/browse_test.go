@@ -119,7 +119,7 @@ func TestBrowsingTellsStatusesByTheCursors(t *testing.T) {
 			t.Errorf("%s: %q, want %q", query, txnsOf(p), want)
 		}
 	}
-	for _, query := range []string{"status=lost", "limit=0", "limit=1001", "from=now", "cursor=x", "cursor=1_2_3", "status=dead_letter&cursor=x", "offset=-1"} {
+	for _, query := range []string{"status=lost", "limit=0", "from=now", "cursor=x", "cursor=1_2_3", "status=dead_letter&cursor=x", "offset=-1"} {
 		w.do("GET", "/api/v1/messages?"+query, "").want(t, 400)
 	}
 	m := p.Messages[0]

@@ -63,6 +63,15 @@ type Config struct {
 	redrivePause      time.Duration  // after the first step that the database undid, then doubled; 1 s
 	SegmentCacheBytes int64          // 64 MiB of opened segments; negative: none is kept
 	LeaseCacheBytes   int64          // 64 MiB of what was delivered under which lease; negative: nothing is
+
+	ResponseBudgetBytes int64         // 128 MiB of payload being read and sent at once, shared among tenants
+	responseWait        time.Duration // 15 s for a share of it: half of what a gateway waits for a response
+
+	// ResultsInRequestOrder lists the results of a transaction as its operations were sent, instead of pushes first.
+	ResultsInRequestOrder bool
+
+	// GatewayURL is named to clients that come straight to a broker with Tenancy; "" names no address.
+	GatewayURL string
 }
 
 func (c Config) withDefaults() Config {
@@ -91,6 +100,8 @@ func (c Config) withDefaults() Config {
 			c.Hostname = name
 		}
 	}
+	set(&c.ResponseBudgetBytes, 128<<20)
+	set(&c.responseWait, 15*time.Second)
 	set(&c.redrivePause, time.Second)
 	set(&c.SegmentCacheBytes, 64<<20)
 	set(&c.LeaseCacheBytes, 64<<20)
@@ -123,6 +134,7 @@ func (c Config) Validate() error {
 		errs = append(errs, c.JWT.validate())
 	}
 	check(c.MaxBodyBytes >= 1024, "broker.max_body_bytes = %d: want at least 1024", c.MaxBodyBytes)
+	check(c.ResponseBudgetBytes >= 1<<20, "broker.response_budget_mb: %d bytes, want at least 1 MiB", c.ResponseBudgetBytes)
 	check(c.MaxParked >= 1, "broker.max_parked = %d: want at least 1", c.MaxParked)
 	check(c.PopTimeout >= 0, "broker.pop_timeout = %v: want 0 or more", c.PopTimeout)
 	check(c.Autopilot == autopilotOn || c.Autopilot == autopilotShadow || c.Autopilot == autopilotOff, "broker.autopilot = %q: want on, shadow or off", c.Autopilot)

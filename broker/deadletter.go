@@ -27,12 +27,15 @@ const (
 func (b *Broker) listDeadLetters(x *exchange) error {
 	q := wire.ParseArgs(x.ctx.URI().QueryString(), "queue", "consumerGroup", "partition", "from", "to", "limit", "offset", "cursor")
 	f := letterFilter(q)
-	limit, skip := q.Int("limit", defaultLetters, 1, maxPage), q.Int("offset", 0, 0, maxSkip)
+	limit, skip := q.Limit(defaultLetters, maxPage), q.Int("offset", 0, 0, maxSkip)
 	if err := q.Err(); err != nil {
 		return err
 	}
 	after, err := parseLetterCursor(q.Text("cursor"))
 	if err != nil {
+		return err
+	}
+	if err := b.reserveResponse(x, maxPageBytes); err != nil {
 		return err
 	}
 	ctx, cancel := b.database()
@@ -41,7 +44,7 @@ func (b *Broker) listDeadLetters(x *exchange) error {
 	if err != nil {
 		return err
 	}
-	x.reply(fasthttp.StatusOK, func(dst []byte) []byte {
+	x.replySized(lettersSize(page), func(dst []byte) []byte {
 		dst = append(dst, `{"messages":[`...)
 		for i := range page {
 			if i > 0 {
@@ -60,6 +63,14 @@ func (b *Broker) listDeadLetters(x *exchange) error {
 		return append(wire.AppendString(dst, letterCursor(store.LetterKey{FailedAt: last.FailedAt, ID: last.ID})), '}')
 	})
 	return nil
+}
+
+// lettersSize estimates the JSON of dead letters.
+func lettersSize(page []store.Letter) (size int) {
+	for i := range page {
+		size += len(page[i].Payload) + len(page[i].Error) + envelopeBytes
+	}
+	return size
 }
 
 // letterFilter reads what chooses dead letters, for a listing and for a purge alike.
@@ -281,7 +292,7 @@ type signature struct {
 // deadLetterSignatures groups the newest dead letters of a queue by kind of failure, the most frequent first.
 func (b *Broker) deadLetterSignatures(x *exchange) error {
 	q := wire.ParseArgs(x.ctx.URI().QueryString(), "queue", "limit")
-	queue, limit := q.Name("queue"), q.Int("limit", defaultSignatures, 1, maxPage)
+	queue, limit := q.Name("queue"), q.Limit(defaultSignatures, maxPage)
 	if err := q.Err(); err != nil {
 		return err
 	}

@@ -347,7 +347,7 @@ func TestLettersAreListedNewestFirst(t *testing.T) {
 			t.Errorf("%s: %d letters, want %d", query, n, want)
 		}
 	}
-	for _, query := range []string{"limit=0", "limit=1001", "limit=x", "offset=-1", "from=yesterday", "cursor=zzz", "queue=a&queue=b", "queue=%01"} {
+	for _, query := range []string{"limit=0", "limit=x", "offset=-1", "from=yesterday", "cursor=zzz", "queue=a&queue=b", "queue=%01"} {
 		w.do("GET", "/api/v1/dlq?"+query, "").want(t, 400)
 	}
 }
@@ -534,7 +534,7 @@ func TestSignaturesMergeFailuresOfAKind(t *testing.T) {
 	if _, err := w.pool.Exec(t.Context(), `UPDATE queen.log_dlq SET error = 'no order ' || gen_random_uuid() WHERE offset_ > 25`); err != nil {
 		t.Fatal(err)
 	}
-	w.do("GET", "/api/v1/analytics/dlq-signatures?queue=q&limit=1001", "").want(t, 400)
+	w.do("GET", "/api/v1/analytics/dlq-signatures?queue=q&limit=1001", "").want(t, 200)
 	if a := w.do("GET", "/api/v1/analytics/dlq-signatures", "").want(t, 400); decode[refusal](t, a).Error != "queue required" {
 		t.Errorf("%s", a.body)
 	}

@@ -167,7 +167,11 @@ func (p *popping) deliver(got *claimed) error {
 	}
 	p.b.metrics.popped(len(answer.Messages))
 	p.b.history.popped(p.key.Tenant, answer, p.b.clock.database(time.Now()))
-	p.x.reply(200, func(dst []byte) []byte { return wire.AppendPopAnswer(dst, answer) })
+	size := 0
+	for i := range answer.Messages {
+		size += len(answer.Messages[i].Data) + envelopeBytes
+	}
+	p.x.replySized(size, func(dst []byte) []byte { return wire.AppendPopAnswer(dst, answer) })
 	p.x.ctx.Response.Header.Set(wire.HeaderDelivered, strconv.Itoa(firstDeliveries(answer)))
 	return nil
 }

@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"context"
 	"errors"
 	"time"
 
@@ -22,6 +23,20 @@ func keyMissing(cause error) *wire.Error {
 	e := wire.Wrap(wire.EncryptionKeyMissing, cause)
 	e.RetryAfter = keyRetry
 	return e
+}
+
+// checkEncryptionKey refuses to switch encryption on without a key, since the queue would then refuse every push. A queue
+// that is encrypted already may be configured again, and a read-only key shows that a key is being rolled out.
+func (b *Broker) checkEncryptionKey(ctx context.Context, tenant uuid.UUID, req *wire.ConfigureRequest) error {
+	var none wire.QueueOptions
+	if len(b.cfg.Encryption.IDs()) > 0 || !req.Apply(none, none, wire.ConfigureReplace).EncryptionEnabled {
+		return nil
+	}
+	q, err := b.db.LookupQueue(ctx, tenant, req.Queue)
+	if err != nil || q != nil && q.Options.EncryptionEnabled {
+		return err
+	}
+	return wire.Errorf(wire.InvalidRequest, "encryptionEnabled needs an encryption key and the broker has none: set broker.encryption_key (QUEEN_ENCRYPTION_KEY)")
 }
 
 // sealed returns frames as the partition stores them: the frames themselves, or copies with sealed payloads when its

@@ -404,3 +404,14 @@ func TestAMoveMeetsTheFlagOfItsDestination(t *testing.T) {
 		t.Errorf("stored %+v", fs)
 	}
 }
+
+func TestEnablingEncryptionWithoutAKeyIsRefused(t *testing.T) {
+	t.Parallel()
+	w := setup(t, nil)
+	if a := w.do("POST", "/api/v1/configure", `{"queue":"q","encryptionEnabled":true}`).want(t, 400); !strings.Contains(a.body, "broker.encryption_key") {
+		t.Errorf("the setting is not named: %s", a.body)
+	}
+	w.one("q", "still works")
+	serve(t, w.pool, with(testKey(t, 1))).encrypt("q", true)
+	w.encrypt("q", true)
+}

@@ -23,6 +23,8 @@ const (
 	// maxFetchRecords bounds the messages of one entry, maxFetchTotal the payload of one answer.
 	maxFetchRecords = 10_000
 	maxFetchTotal   = 64 << 20
+	// recordBytes estimates the JSON around the payload of one record.
+	recordBytes = 128
 	// fetchPause spaces the looks of a fetch that waits for more than there is, while somebody writes without pause.
 	fetchPause = 20 * time.Millisecond
 )
@@ -141,8 +143,27 @@ func (f *fetching) gone() <-chan struct{} {
 	return f.hangup.Gone()
 }
 
+// memory estimates what the response needs: whole segments, also where an entry starts inside one, and the JSON around
+// each record. Entries that come after maxFetchTotal is reached lose their segments and return no records.
+func (f *fetching) memory() (total int64) {
+	for i := range f.ranges {
+		r := &f.ranges[i]
+		if len(r.Segments) == 0 || total >= maxFetchTotal {
+			r.Segments = nil
+			continue
+		}
+		base, end := r.Segments[0].Base, r.Segments[len(r.Segments)-1].End+1
+		records := end - max(base, f.req.Entries[i].Offset)
+		total += r.Bytes*(end-base)/records + min(records, maxFetchRecords)*recordBytes
+	}
+	return total
+}
+
 // answer opens the segments that were found and answers with what fits.
 func (f *fetching) answer() error {
+	if err := f.b.reserveResponse(f.x, f.memory()); err != nil {
+		return err
+	}
 	opened, err := f.b.openAll(f.ranges)
 	if err != nil {
 		return err
@@ -161,7 +182,7 @@ func (f *fetching) answer() error {
 			records += len(out.Records)
 		}
 	}
-	f.x.reply(fasthttp.StatusOK, func(dst []byte) []byte { return wire.AppendFetchAnswer(dst, results) })
+	f.x.replySized(int(total)+records*recordBytes, func(dst []byte) []byte { return wire.AppendFetchAnswer(dst, results) })
 	f.x.ctx.Response.Header.Set(wire.HeaderDelivered, strconv.Itoa(records))
 	return nil
 }

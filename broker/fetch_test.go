@@ -341,7 +341,7 @@ func TestPartitionLivenessCounts(t *testing.T) {
 	if all := decode[live](t, w.do("GET", "/api/v1/analytics/partition-liveness", "").want(t, 200)); all.Total != 3 {
 		t.Errorf("%+v", all)
 	}
-	w.do("GET", "/api/v1/analytics/partition-liveness?limit=201", "").want(t, 400)
+	w.do("GET", "/api/v1/analytics/partition-liveness?limit=201", "").want(t, 200)
 }
 
 // TestAPopIsBoundedByBytes: a large batch of large messages comes in several answers.

@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"cmp"
 	"crypto/ed25519"
 	"time"
 
@@ -88,6 +89,17 @@ func (v *verifier) identify(h *fasthttp.RequestHeader, path []byte, r *wire.Rout
 		tenant: claims.Tenant, cluster: claims.Cluster, subject: claims.Subject, access: claims.Access,
 		caps: capsOf(&claims), blind: claims.WithholdPayloads,
 	}, nil
+}
+
+// pointToGateway adds directions to the refusal of a request that came straight to a broker behind gateways.
+func (b *Broker) pointToGateway(h *fasthttp.RequestHeader, refusal error) error {
+	if !b.cfg.Tenancy || len(h.Peek(wire.HeaderTenant)) > 0 {
+		return refusal
+	}
+	e := *wire.AsError(refusal)
+	e.Detail = e.Text() + "; this is a broker's internal port: send requests to the gateway at " +
+		cmp.Or(b.cfg.GatewayURL, "its own address") + " with an API key (Authorization: Bearer <key>)"
+	return &e
 }
 
 // capsOf is what a token says of what its bearer creates.

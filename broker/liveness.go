@@ -8,7 +8,7 @@ import (
 // were written last.
 func (b *Broker) partitionLiveness(x *exchange) error {
 	args := x.args("queue", "limit")
-	queue, limit := args.Name("queue"), args.Int("limit", 20, 1, 200)
+	queue, limit := args.Name("queue"), args.Limit(20, 200)
 	if err := args.Err(); err != nil {
 		return err
 	}

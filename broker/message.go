@@ -16,6 +16,9 @@ func (b *Broker) getMessage(x *exchange) error {
 	if err != nil {
 		return err
 	}
+	if err := b.reserveResponse(x, maxPageBytes); err != nil {
+		return err
+	}
 	ctx, cancel := b.database()
 	defer cancel()
 	lane, err := b.db.Lane(ctx, x.who.tenant, at.partition)
@@ -109,6 +112,9 @@ func (b *Broker) listDeadMessages(x *exchange, f *store.BrowseFilter, cursor str
 	if err != nil {
 		return err
 	}
+	if err := b.reserveResponse(x, 2*maxPageBytes); err != nil {
+		return err
+	}
 	ctx, cancel := b.database()
 	defer cancel()
 	page, more, err := b.db.Letters(ctx, x.who.tenant, store.LetterFilter{
@@ -142,7 +148,7 @@ func (b *Broker) listDeadMessages(x *exchange, f *store.BrowseFilter, cursor str
 		row.state = read.standing(l.Offset, true)
 		rows = append(rows, row)
 	}
-	x.reply(fasthttp.StatusOK, func(dst []byte) []byte {
+	x.replySized(2*lettersSize(page), func(dst []byte) []byte {
 		dst = append(dst, `{"messages":[`...)
 		for i := range rows {
 			if i > 0 {

@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"errors"
 	"sync/atomic"
 	"time"
 
@@ -116,7 +117,12 @@ func (p *popping) run() error {
 			continue
 		}
 		got, looked, err := p.attempt()
+		if got == nil {
+			p.b.releaseResponse(p.x)
+		}
 		switch {
+		case errors.Is(err, errResponseBudget):
+			return p.endOverBudget()
 		case err != nil && p.q.Wait && away(err) && !p.unsure:
 			if w := p.rest(); w != park.Ready {
 				return p.end(w)
@@ -131,7 +137,7 @@ func (p *popping) run() error {
 			return p.deliver(got)
 		case looked && (p.q.Wait && time.Now().Before(p.deadline) || idle < maxIdleClaims):
 			continue
-		case !p.q.Wait && p.b.feed.away.Load():
+		case !p.q.Wait && p.b.databaseLost():
 			// Nothing is ready as far as this broker knows, and it knows that it is behind.
 			return &wire.Error{Code: wire.DatabaseUnavailable, Outcome: wire.OutcomeNone}
 		case !p.q.Wait:
@@ -320,31 +326,10 @@ func (b *Broker) pending(p *store.Pending) park.Pending {
 func seconds(n int) time.Duration { return time.Duration(n) * time.Second }
 
 // seed says where the group starts on a partition it has no cursor for: at the beginning in queue mode, else as the
-// query or the configuration says. A time that cannot be read means now.
+// query or the configuration says.
 func (p *popping) seed() store.Seed {
-	s := p.start()
-	s.Conflation = p.q.Conflation
-	return s
-}
-
-func (p *popping) start() store.Seed {
-	if p.q.Group == wire.QueueModeGroup {
-		return store.Seed{Mode: wire.SeedAll}
-	}
-	if from := p.q.SubscriptionFrom; from != "" {
-		if at, err := time.Parse(time.RFC3339Nano, from); err == nil {
-			return store.Seed{Mode: wire.SeedTimestamp, From: at}
-		}
-		return store.Seed{Mode: wire.SeedNew}
-	}
-	mode := p.q.SubscriptionMode
-	if mode == "" {
-		mode = p.b.cfg.SubscriptionMode
-	}
-	if mode == "new" || mode == "new-only" {
-		return store.Seed{Mode: wire.SeedNew}
-	}
-	return store.Seed{Mode: wire.SeedAll}
+	mode, from := p.q.Start(p.b.cfg.SubscriptionMode)
+	return store.Seed{Mode: mode, From: from, Conflation: p.q.Conflation}
 }
 
 // findPartition looks up the partition of a pinned pop; 0 when there is none.
@@ -411,13 +396,13 @@ func (p *popping) claim(ids []int64, queues []string, gates []store.Gate) (*clai
 	} else {
 		c.Gates = gates
 	}
-	call := p.b.claims.doFor(p.x.span, p.key.Tenant, c)[0]
-	if call.err != nil {
-		p.unsure = p.q.AutoAck && wire.AsError(call.err).Outcome == wire.OutcomeUnknown
-		return nil, true, call.err
+	verdicts, err := p.claimWithinBudget(c)
+	if err != nil {
+		p.unsure = p.q.AutoAck && wire.AsError(err).Outcome == wire.OutcomeUnknown
+		return nil, true, err
 	}
-	p.report(queues, gates, call.out)
-	for i, v := range call.out {
+	p.report(queues, gates, verdicts)
+	for i, v := range verdicts {
 		if v.Status == store.ClaimTook {
 			at := min(i, len(gates)-1)
 			got.verdicts, got.queues = append(got.verdicts, v), append(got.queues, queues[at])

@@ -3,6 +3,7 @@ package broker
 import (
 	"cmp"
 	"slices"
+	"strconv"
 	"sync"
 	"time"
 
@@ -57,6 +58,9 @@ func (p *pushBatch) run(x *exchange) error {
 	}
 	p.b.metrics.pushed(len(results))
 	p.record()
+	if n := storedCount(results); n < len(results) {
+		x.ctx.Response.Header.Set(wire.HeaderStored, strconv.Itoa(n))
+	}
 	x.reply(fasthttp.StatusCreated, func(dst []byte) []byte { return wire.AppendPushResults(dst, results) })
 	return nil
 }
@@ -397,4 +401,14 @@ func (p *pushBatch) results() ([]wire.PushResult, *wire.Error) {
 		return p.answer, nil
 	}
 	return nil, refusal
+}
+
+// storedCount is how many items were or may have been stored. Gateways charge those to the monthly allowance.
+func storedCount(results []wire.PushResult) (n int) {
+	for i := range results {
+		if r := &results[i]; r.Status != wire.Duplicate && (r.Status != wire.Failed || r.Outcome == wire.OutcomeUnknown) {
+			n++
+		}
+	}
+	return n
 }

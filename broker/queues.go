@@ -19,6 +19,9 @@ func (b *Broker) configure(x *exchange) error {
 	}
 	ctx, cancel := b.database()
 	defer cancel()
+	if err := b.checkEncryptionKey(ctx, x.who.tenant, &req); err != nil {
+		return err
+	}
 	q, err := b.db.Configure(ctx, x.who.tenant, &req, b.cfg.ConfigureMode, x.who.caps)
 	if err != nil {
 		return err

@@ -74,7 +74,7 @@ const (
 // whose id was lost with its answer is found again.
 func (b *Broker) listRedrives(x *exchange) error {
 	q := x.args("queue", "state", "limit")
-	queue, limit := q.Name("queue"), q.Int("limit", defaultRedrives, 1, maxRedrivesPage)
+	queue, limit := q.Name("queue"), q.Limit(defaultRedrives, maxRedrivesPage)
 	state := q.OneOf("state", "", string(store.RedriveRunning), string(store.RedriveDone), string(store.RedriveCancelled), string(store.RedriveFailed))
 	if err := q.Err(); err != nil {
 		return err

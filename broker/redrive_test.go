@@ -423,7 +423,7 @@ func TestRedrivesAreListedNewestFirst(t *testing.T) {
 	if listed := w.do("GET", "/api/v1/dlq/redrive?state=cancelled", "").want(t, 200).body; listed != `{"redrives":[{`+strings.TrimPrefix(one, `{"success":true,`)+`]}` || !strings.Contains(one, `"transactionIds":100},"limit":90,`) {
 		t.Errorf("%s\n%s", listed, one)
 	}
-	for _, query := range []string{"?limit=0", "?limit=1001", "?state=lost", "?queue=%01"} {
+	for _, query := range []string{"?limit=0", "?state=lost", "?queue=%01"} {
 		w.do("GET", "/api/v1/dlq/redrive"+query, "").want(t, 400)
 	}
 }

@@ -28,7 +28,7 @@ func (x *exchange) filter(def int) (store.ResourceFilter, error) {
 	args := x.args("queue", "partition", "namespace", "task", "limit", "offset")
 	f := store.ResourceFilter{
 		Queue: args.Name("queue"), Partition: args.Name("partition"), Namespace: args.Name("namespace"), Task: args.Name("task"),
-		Page: wire.Page{Limit: args.Int("limit", def, 1, math.MaxInt32), Offset: args.Int("offset", 0, 0, math.MaxInt32)},
+		Page: wire.Page{Limit: args.Limit(def, math.MaxInt32), Offset: args.Int("offset", 0, 0, math.MaxInt32)},
 	}
 	return f, args.Err()
 }

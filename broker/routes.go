@@ -25,6 +25,7 @@ type exchange struct {
 	span      tracing.Span
 	gone      bool   // the client hung up: there is nobody to answer
 	parked    bool   // it has been detached, and another call of serve will answer
+	reserved  int64  // bytes held of the response budget
 	preface   []byte // members, each with its comma, that stand before those of an error body
 }
 
@@ -134,6 +135,7 @@ func (b *Broker) serve(ctx *fasthttp.RequestCtx) {
 	defer func() {
 		if !x.parked {
 			b.metrics.inFlight.Add(-1)
+			b.holdUntilSent(x)
 		}
 	}()
 	var err error
@@ -178,10 +180,13 @@ func (b *Broker) dispatch(x *exchange) error {
 	var missing, denied error
 	x.route, x.params, missing = wire.Match(string(h.Method()), path)
 	if x.who, denied = b.verifier.identify(h, path, x.route, x.begin); denied != nil {
-		return denied
+		return b.pointToGateway(h, denied)
 	}
 	if missing != nil {
-		return missing
+		return b.pointToGateway(h, missing)
+	}
+	if err := x.route.CheckFilters(x.ctx.URI().QueryString(), x.ctx.PostBody()); err != nil {
+		return err
 	}
 	if b.tracer != nil && x.route.Tenant {
 		// With tenancy the caller has just proved that it is a gateway of the cell.

@@ -74,6 +74,9 @@ func rowOf(t *store.Trace, blind bool) traceRow {
 func (b *Broker) tracesOfMessage(x *exchange) error {
 	rows := []traceRow{}
 	if partition, err := uuid.Parse(x.params[0]); err == nil {
+		if err := b.reserveResponse(x, maxTracePage*wire.MaxTraceDataBytes); err != nil {
+			return err
+		}
 		ctx, cancel := b.database()
 		defer cancel()
 		found, err := b.db.TracesOfMessage(ctx, x.who.tenant, partition, segment.HashID(x.params[1]))
@@ -96,6 +99,9 @@ func (b *Broker) tracesByName(x *exchange) error {
 	args := x.args("limit", "offset")
 	page := args.Page(100, maxTracePage)
 	if err := args.Err(); err != nil {
+		return err
+	}
+	if err := b.reserveResponse(x, int64(page.Limit)*wire.MaxTraceDataBytes); err != nil {
 		return err
 	}
 	ctx, cancel := b.database()

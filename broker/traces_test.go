@@ -96,7 +96,7 @@ func TestTracesRefuse(t *testing.T) {
 		"a required key is missing":  {"POST", "/api/v1/traces", `{"partitionId":"` + uuid.NewString() + `","data":1}`, 400},
 		"a partition that is no id":  {"POST", "/api/v1/traces", `{"transactionId":"t","partitionId":"p","data":1}`, 400},
 		"a partition of nobody":      {"POST", "/api/v1/traces", `{"transactionId":"t","partitionId":"` + uuid.NewString() + `","data":1}`, 404},
-		"a page that is too long":    {"GET", "/api/v1/traces/names?limit=100000", "", 400},
+		"a page without rows":        {"GET", "/api/v1/traces/names?limit=0", "", 400},
 		"an offset that is negative": {"GET", "/api/v1/traces/by-name/x?offset=-1", "", 400},
 	} {
 		if a := w.do(c.method, c.path, c.body); a.status != c.status {

@@ -32,7 +32,7 @@ const (
 //
 // The queues and partitions it pushes to are resolved or created before, outside of it, as a push does.
 func (b *Broker) transaction(x *exchange) error {
-	req, err := wire.ScanTransaction(x.ctx.PostBody())
+	req, order, err := b.scanTransaction(x.ctx.PostBody())
 	if err != nil {
 		return err
 	}
@@ -51,7 +51,7 @@ func (b *Broker) transaction(x *exchange) error {
 	if t.rejected != nil {
 		x.ctx.Response.Header.Set(wire.HeaderStored, "0")
 		x.reply(fasthttp.StatusOK, func(dst []byte) []byte {
-			return wire.AppendTransactionFailure(dst, id, t.rejected.reason, t.rejected.text, t.rejected.index)
+			return order.mark(wire.AppendTransactionFailure(dst, id, t.rejected.reason, t.rejected.text, order.index(t.rejected.index)))
 		})
 		return nil
 	}
@@ -59,7 +59,9 @@ func (b *Broker) transaction(x *exchange) error {
 	b.metrics.pushed(len(req.Pushes))
 	b.metrics.acked(len(req.Acks))
 	x.ctx.Response.Header.Set(wire.HeaderStored, strconv.Itoa(stored))
-	x.reply(fasthttp.StatusOK, func(dst []byte) []byte { return wire.AppendTransactionResults(dst, id, results) })
+	x.reply(fasthttp.StatusOK, func(dst []byte) []byte {
+		return order.mark(wire.AppendTransactionResults(dst, id, order.arrange(results)))
+	})
 	return nil
 }
 

@@ -62,6 +62,7 @@ type Ring struct {
 	single  atomic.Bool  // the group conflates
 	claims  atomic.Int64 // see Yield
 	yield   atomic.Int64 // messages per claimed partition, in 1/1024
+	memory  atomic.Int64 // see ExpectedBytes
 	delay   atomic.Int64 // delayedProcessing of the queue, for the probe
 
 	// All below is guarded by board.mu.
@@ -353,6 +354,12 @@ func (r *Ring) Took(partitions, messages int) {
 func (r *Ring) Yield() (messages float64, claims int64) {
 	return float64(r.yield.Load()) / 1024, r.claims.Load()
 }
+
+// ExpectedBytes returns how much memory the next claim is likely to need, as noted by ExpectBytes.
+func (r *Ring) ExpectedBytes() int64 { return r.memory.Load() }
+
+// ExpectBytes notes an estimate for ExpectedBytes.
+func (r *Ring) ExpectBytes(n int64) { r.memory.Store(n) }
 
 // SetDelay tells the ring the queue's delayedProcessing, which Probe hands back.
 func (r *Ring) SetDelay(d time.Duration) { r.delay.Store(int64(d)) }
