@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -24,7 +25,7 @@ const (
 // Settlement is the outcome of one message.
 type Settlement struct {
 	Message *Message
-	Status  Status
+	Status  Status // "" means Completed
 	Reason  string // kept with a dead letter; of no use with Completed
 }
 
@@ -119,7 +120,7 @@ type ack struct {
 
 func (s *Settlement) encode() ack {
 	return ack{
-		TransactionID: s.Message.TransactionID, PartitionID: s.Message.PartitionID, Status: s.Status, Error: s.Reason,
+		TransactionID: s.Message.TransactionID, PartitionID: s.Message.PartitionID, Status: cmp.Or(s.Status, Completed), Error: s.Reason,
 		LeaseID: s.Message.LeaseID,
 	}
 }
@@ -128,7 +129,8 @@ func (s *Settlement) encode() ack {
 // the cursor to where it is. A failure without a lease would hit whoever holds the partition by then.
 func (s *Settlement) repeatable() bool { return s.Message.LeaseID != "" || s.Status == Completed }
 
-// Settle reports the outcome of messages of one group, and returns a result for each, in their order.
+// Settle reports the outcome of messages of one group, and returns a result for each, in their order. One call takes
+// at most [wire.MaxAcks].
 //
 // In each partition the earliest message that is not completed decides: completions before it count, those after it do
 // not, and the rest of the lease is delivered again. When some were not carried out, the results come with an

@@ -15,6 +15,7 @@ type Transaction struct {
 	leases     []string
 	made       map[string]bool // transaction ids made here: nobody else can have pushed them
 	pushed     []item
+	isPush     []bool // of each pushed item and settlement, in request order
 	repeatable bool
 	err        error
 }
@@ -36,6 +37,7 @@ func (t *Transaction) Push(items ...Item) *Transaction {
 			t.made[e.TransactionID] = true
 		}
 		encoded[i] = e
+		t.isPush = append(t.isPush, true)
 	}
 	if len(encoded) > 0 {
 		t.pushed = append(t.pushed, encoded...)
@@ -62,6 +64,7 @@ func (t *Transaction) Settle(list ...Settlement) *Transaction {
 		a := s.encode()
 		a.Type, a.Group = "ack", s.Message.Group
 		t.operations = append(t.operations, a)
+		t.isPush = append(t.isPush, false)
 		t.repeatable = t.repeatable && s.repeatable()
 		if a.LeaseID != "" && !slices.Contains(t.leases, a.LeaseID) {
 			t.leases = append(t.leases, a.LeaseID)
@@ -74,8 +77,8 @@ func (t *Transaction) Settle(list ...Settlement) *Transaction {
 type TransactionResult struct {
 	ID string
 
-	// Results are those of the items pushed and then of the messages settled, each in the order they were added. They
-	// are nil with Before.
+	// Results are those of the items pushed and then of the messages settled, each in the order they were added. That
+	// holds whatever order the broker is set to answer in. They are nil with Before.
 	Results []OperationResult
 
 	// Before says that a repeat found the transaction committed by an earlier request of the same call, whose answer was
@@ -136,10 +139,14 @@ func (t *Transaction) Commit(ctx context.Context) (TransactionResult, error) {
 		Reason  string            `json:"reason"`
 		Error   string            `json:"error"`
 		Index   *int              `json:"failedIndex"`
+		Order   string            `json:"resultOrder"`
 	}
 	r, err := t.c.ask(ctx, &call{method: "POST", path: "/api/v1/transaction", body: body, repeatable: t.repeatable}, &answer)
 	if err != nil {
 		return TransactionResult{}, err
+	}
+	if answer.Order == "request" {
+		answer.Results = t.pushesFirst(answer.Results, answer.Index)
 	}
 	if answer.Success {
 		return TransactionResult{ID: answer.ID, Results: answer.Results}, nil
@@ -153,4 +160,29 @@ func (t *Transaction) Commit(ctx context.Context) (TransactionResult, error) {
 		return TransactionResult{ID: answer.ID, Before: true}, nil
 	}
 	return TransactionResult{}, e
+}
+
+// pushesFirst converts results, and the index of a failure unless it is nil, from request order to that of
+// [TransactionResult.Results].
+func (t *Transaction) pushesFirst(results []OperationResult, failed *int) []OperationResult {
+	var pushes, acks []int
+	for i, push := range t.isPush {
+		if push {
+			pushes = append(pushes, i)
+		} else {
+			acks = append(acks, i)
+		}
+	}
+	order := append(pushes, acks...)
+	if failed != nil {
+		*failed = slices.Index(order, *failed)
+	}
+	if len(results) != len(order) {
+		return results
+	}
+	sorted := make([]OperationResult, len(order))
+	for i, from := range order {
+		sorted[i] = results[from]
+	}
+	return sorted
 }
