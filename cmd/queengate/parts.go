@@ -141,6 +141,8 @@ func newBroker(c *brokerConfig, pops time.Duration, with brokerParts) (*broker.B
 		LeaseCacheBytes: mebibytes(c.LeaseCacheMB), SegmentCacheBytes: mebibytes(c.SegmentCacheMB),
 		HistoryKeep: time.Duration(c.HistoryDays) * 24 * time.Hour, TraceKeep: time.Duration(c.TraceDays) * 24 * time.Hour,
 		Encryption: keyring,
+
+		ResponseBudgetBytes: mebibytes(c.ResponseBudgetMB), ResultsInRequestOrder: c.ResultOrder == "request", GatewayURL: c.GatewayURL,
 		Janitor: janitor.Config{
 			Interval: c.RetentionInterval, BatchSize: c.RetentionBatch, Parallelism: c.RetentionParallelism,
 			CleanupDays: c.CleanupDays, KeepPartitions: !c.CleanupPartitions,

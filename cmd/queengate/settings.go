@@ -111,6 +111,9 @@ type brokerConfig struct {
 	DedupCacheMB     int
 	LeaseCacheMB     int
 	SegmentCacheMB   int
+	ResponseBudgetMB int
+	ResultOrder      string
+	GatewayURL       string // set by `up` only
 
 	RetentionInterval    time.Duration
 	RetentionBatch       int
@@ -142,6 +145,7 @@ func defaults() *config {
 			ConfigureMode: "replace", SubscriptionMode: "new", DrainDelay: 2 * time.Second, DrainTime: 20 * time.Second,
 			Autopilot: "on", AutopilotBatch: 100, AutopilotDwellPops: 16,
 			SpoolMaxBytes: 1 << 30, BundlePartitions: 256, DedupCacheMB: 512, LeaseCacheMB: 64, SegmentCacheMB: 64,
+			ResponseBudgetMB: 128, ResultOrder: "pushes_first",
 			RetentionInterval: 5 * time.Second, RetentionBatch: 1000, RetentionParallelism: 1, CleanupDays: 30, CleanupPartitions: true, HistoryDays: 90, TraceDays: 90,
 			JWT: defaultJWT(),
 		},
@@ -275,6 +279,7 @@ func (c *brokerConfig) declare(s *conf.Set) {
 	conf.Int(s, &c.MaxParked, "max_parked", "Waiting polls.", 1, 10_000_000)
 	conf.Int(s, &c.MaxPendingBytes, "max_pending_bytes", "Bytes of pushes that wait for the database. A tenant may hold as much as is free: alone half, with another a third each.", 1<<20, 1<<40)
 	conf.Int(s, &c.WindowBatch, "window_batch", "Messages in a partition that end the windowBuffer of its queue before its time.", 1, 1_000_000, conf.Env("QUEEN_HOTLIST_WINDOW_BATCH"))
+	s.Enum(&c.ResultOrder, "transaction_result_order", "Order of the results of a transaction: pushes before acks, or request order as in Queen.", []string{"pushes_first", "request"})
 	s.Enum(&c.ConfigureMode, "configure_mode", "What a configure call without a mode does to the options it omits.", []string{"replace", "merge"}, conf.Env("QUEENGATE_CONFIGURE_MODE"))
 	s.Enum(&c.SubscriptionMode, "subscription_mode", "Where a consumer group starts that does not say: what is new, or all that is retained.", []string{"new", "all"}, conf.EnvFunc(subscriptionMode, "DEFAULT_SUBSCRIPTION_MODE"))
 	s.Bool(&c.LeaseAsync, "lease_async_commit", "Grant leases without waiting for the disk: faster, but a crash of the database may let two workers overlap on a batch.", conf.Env("QUEENGATE_LEASE_ASYNC_COMMIT"))
@@ -283,7 +288,7 @@ func (c *brokerConfig) declare(s *conf.Set) {
 	s.Duration(&c.DrainTime, "drain_time", "For requests in flight when service ends.", time.Second, drainBudget)
 	s.Check(func() error { return drains("broker", c.DrainDelay, c.DrainTime) })
 
-	s.Section("broker", "Broker: encryption at rest. Queues with `encryptionEnabled` store their payloads encrypted; without a key, pushes to them are refused.", "up", "broker")
+	s.Section("broker", "Broker: encryption at rest. Queues with `encryptionEnabled` store their payloads encrypted; without a key, the option and pushes to such queues are refused. `up` creates a key in its data folder.", "up", "broker")
 	s.Secret(&c.EncryptionKey, "encryption_key", "Key that encrypts, 64 hexadecimal digits (openssl rand -hex 32). It decrypts too.", conf.Env("QUEEN_ENCRYPTION_KEY"))
 	s.Secret(&c.ReadKeys, "encryption_read_keys", "Further keys that decrypt only, separated by commas or white space: those from before a rotation, and the next one while it is handed out.")
 	s.Check(func() error { _, err := c.encryption(); return err })
@@ -301,6 +306,7 @@ func (c *brokerConfig) declare(s *conf.Set) {
 	conf.Int(s, &c.BundlePartitions, "bundle_partitions", "Partitions that share one statement of pushes.", 1, 4096, conf.Env("QUEEN_V2_BUNDLE_MAX"))
 	conf.Int(s, &c.DedupCacheMB, "dedup_cache_mb", "MiB of known transaction ids, which spare the database a look; 0 is none, and it always looks.", 0, 1<<20, bounded("QUEEN_DEDUP_CACHE", "QUEEN_DEDUP_CACHE_MB"))
 	conf.Int(s, &c.LeaseCacheMB, "lease_cache_mb", "MiB of what was delivered under which lease, which spares an ack a search; 0 is none.", 0, 1<<20, bounded("QUEEN_ACK_REGISTRY", "QUEEN_ACK_REGISTRY_MB"))
+	conf.Int(s, &c.ResponseBudgetMB, "response_budget_mb", "MiB of payload being read and sent to clients at once, shared fairly among tenants. Readers beyond it wait.", 1, 1<<20)
 	conf.Int(s, &c.SegmentCacheMB, "segment_cache_mb", "MiB of opened segments, for groups that read the same; 0 is none.", 0, 1<<20)
 
 	s.Section("broker", "Broker: retention. One broker of a cell at a time does it.", "up", "broker")

@@ -227,6 +227,10 @@ func (u *up) serve(ctx context.Context, began time.Time) (ended error) {
 	c.Broker.Cell, c.Broker.Tenancy = demoCell, true
 	c.Broker.JWT.Enabled = false // clients come to the gateway
 	c.Broker.DrainDelay = 0      // and its only gateway has ended before it
+	c.Broker.GatewayURL = "http://" + reachable(u.listeners.http)
+	if err := ensureEncryptionKey(u.dir, &c.Broker); err != nil {
+		return err
+	}
 	public := key.Public().(ed25519.PublicKey)
 	reg := obs.NewRegistry()
 	brokerTracer, err := c.Otel.tracer(u.log, "broker", reg)

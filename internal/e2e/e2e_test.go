@@ -134,7 +134,7 @@ func (s *system) stopAtEnd(t *testing.T) {
 }
 
 // stop is what stopAtEnd does, now; the system may have ended before.
-func (s *system) stop(t *testing.T) {
+func (s *system) stop(t testing.TB) {
 	t.Helper()
 	s.db.Close()
 	select {
@@ -154,7 +154,7 @@ func (s *system) stop(t *testing.T) {
 
 // dataDir is a folder of the test's own that the unprivileged PostgreSQL of a run as root may pass through, unlike
 // t.TempDir.
-func dataDir(t *testing.T) string {
+func dataDir(t testing.TB) string {
 	t.Helper()
 	dir, err := os.MkdirTemp("", "queengate-data-")
 	if err == nil {

@@ -1,0 +1,31 @@
+package main
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/queengate/queengate/internal/conf"
+	"github.com/queengate/queengate/internal/datadir"
+)
+
+func TestGeneratedEncryptionKeySurvivesRestartsAndAConfiguredKey(t *testing.T) {
+	t.Parallel()
+	dir, err := datadir.Open(t.TempDir())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer dir.Close()
+	own := conf.Secret(strings.Repeat("0123", 16))
+	starts := []brokerConfig{{}, {}, {EncryptionKey: own}}
+	for i := range starts {
+		if err := ensureEncryptionKey(dir, &starts[i]); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if starts[0].EncryptionKey == "" || starts[0].EncryptionKey != starts[1].EncryptionKey {
+		t.Error("the generated key was not kept")
+	}
+	if ring, err := starts[2].encryption(); err != nil || len(ring.IDs()) != 2 || starts[2].EncryptionKey != own {
+		t.Errorf("with a configured key: %v, %v", ring.IDs(), err)
+	}
+}
