@@ -483,7 +483,7 @@ func TestOnlyABundleOfLeasesCommitsAsynchronously(t *testing.T) {
 		b.next()
 		cl := newCall()
 		b.write(cl, w.store.leaseAsync)
-		if got := cl.buf[cl.ends[len(cl.ends)-3]-1] == 1; got == auto { // of the last but one parameter
+		if got := cl.buf[cl.ends[len(cl.ends)-3]-1] == 1; got == auto { // p_relaxed, the third parameter from the end
 			t.Errorf("auto ack %v: relaxed %v", auto, got)
 		}
 		cl.release()
