@@ -21,7 +21,7 @@ func (g *Gateway) classify(rh *fasthttp.RequestHeader, ex *exchange) *wire.Error
 	if e != nil {
 		return e
 	}
-	if ex.mount = g.findMount(ex.head.host, path); ex.mount != nil {
+	if ex.mount = g.findMount(ex, path); ex.mount != nil {
 		return nil
 	}
 	route, params, err := wire.Match(string(rh.Method()), path)

@@ -44,6 +44,7 @@ type clientConn struct {
 	gateway  *Gateway
 	addr     netip.Addr
 	addrText string
+	private  bool
 	load     *clusterLoad // of the first cluster that was served here, which the connection counts for
 
 	ex exchange

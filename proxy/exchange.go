@@ -40,6 +40,7 @@ type exchange struct {
 	client     netip.Addr // behind any trusted proxies
 	clientText string     // client, for the log
 	https      bool       // the client uses TLS, to the gateway or to a trusted proxy
+	private    bool       // it came through a private listener
 	mount      *Mount     // serves the request instead of a route
 	method     string     // of a request to a mount
 	hsts       bool       // the response carries Strict-Transport-Security
@@ -63,7 +64,7 @@ type exchange struct {
 func (c *clientConn) beginExchange() {
 	now := time.Now()
 	_, https := c.Conn.(*tls.Conn)
-	c.ex = exchange{start: now, id: httpkit.RequestIDAt(now), client: c.addr, clientText: c.addrText, https: https}
+	c.ex = exchange{start: now, id: httpkit.RequestIDAt(now), client: c.addr, clientText: c.addrText, https: https, private: c.private}
 }
 
 // pops reports whether the request is a pop.

@@ -38,7 +38,7 @@ func (g *Gateway) wantsHSTS(ex *exchange) bool {
 }
 
 func (g *Gateway) needsRedirect(h *fasthttp.RequestHeader, ex *exchange) bool {
-	return g.cfg.RedirectPort != 0 && !ex.https && !bytes.HasPrefix(h.RequestURI(), []byte(acmeChallengePath))
+	return g.cfg.RedirectPort != 0 && !ex.https && !ex.private && !bytes.HasPrefix(h.RequestURI(), []byte(acmeChallengePath))
 }
 
 // serveRedirect sends the client to the same URL over HTTPS. Status 308 preserves the method and the body.

@@ -18,6 +18,7 @@ import (
 type clientListener struct {
 	net.Listener
 	gateway *Gateway
+	private bool
 	closing sync.Once
 	closed  error
 }
@@ -51,7 +52,7 @@ func (l *clientListener) Accept() (net.Conn, error) {
 			_ = c.Close()
 			continue
 		}
-		cc := &clientConn{Conn: c, gateway: l.gateway, addr: addr, addrText: addr.String(), first: httpkit.NewFirstRead(c)}
+		cc := &clientConn{Conn: c, gateway: l.gateway, private: l.private, addr: addr, addrText: addr.String(), first: httpkit.NewFirstRead(c)}
 		l.gateway.walls.keep(cc)
 		return &httpkit.HoldbackConn{Conn: cc}, nil
 	}

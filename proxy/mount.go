@@ -28,6 +28,7 @@ type Mount struct {
 	Prefix          string
 	Handler         http.Handler
 	SharedHostsOnly bool // other hosts answer 404
+	PrivateOnly     bool // only listeners added with ListenPrivate serve it
 }
 
 // Mount adds a handler. The first matching one wins. Call it before Run, not concurrently.
@@ -41,14 +42,14 @@ func (m *Mount) matches(path []byte) bool {
 	return len(path) >= len(p) && string(path[:len(p)]) == p && (len(path) == len(p) || path[len(p)] == '/')
 }
 
-// findMount returns the mount that serves a path on a host, or nil.
-func (g *Gateway) findMount(host, path []byte) *Mount {
+// findMount returns the mount that serves a request's path, or nil.
+func (g *Gateway) findMount(ex *exchange, path []byte) *Mount {
 	for i := range g.mounts {
 		m := &g.mounts[i]
-		if !m.matches(path) {
+		if !m.matches(path) || m.PrivateOnly && !ex.private {
 			continue
 		}
-		if name, ok := appendHost(nil, host); ok && (!m.SharedHostsOnly || g.isShared(name)) {
+		if name, ok := appendHost(nil, ex.head.host); ok && (!m.SharedHostsOnly || g.isShared(name)) {
 			return m
 		}
 	}

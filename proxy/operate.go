@@ -3,15 +3,24 @@ package proxy
 import (
 	"context"
 	"fmt"
+	"net"
+	"strconv"
 	"sync"
 
 	"github.com/google/uuid"
 
+	"github.com/queengate/queengate/internal/deadlines"
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/wire"
 )
 
 // This file is the gateway's interface to the admin API.
+
+// ListenPrivate is Listen for the operators' network. The listener also serves PrivateOnly mounts, and uses neither the
+// PROXY protocol nor the redirect to HTTPS.
+func (g *Gateway) ListenPrivate(ln net.Listener) {
+	g.listeners = append(g.listeners, &clientListener{Listener: deadlines.Listener{Listener: ln}, gateway: g, private: true})
+}
 
 // HostCluster returns the cluster that a Host header names, or nil, and whether the host is a shared one.
 func (g *Gateway) HostCluster(host string) (_ *plans.Cluster, shared bool) {
@@ -50,7 +59,12 @@ func (g *Gateway) FlushUsedKeys(save func([]uuid.UUID) error) error {
 
 // CheckBrokerAddresses reports why a gateway could not use a cell's base URL, or nil.
 func CheckBrokerAddresses(baseURL string) error {
-	_, err := readEndpoints(baseURL)
+	endpoints, err := readEndpoints(baseURL)
+	for _, e := range endpoints {
+		if port, err := strconv.ParseUint(e.port, 10, 16); err != nil || port == 0 {
+			return fmt.Errorf("broker address %q: want a port from 1 to 65535", e.address())
+		}
+	}
 	return err
 }
 
