@@ -97,8 +97,14 @@ type ClaimRule struct {
 	Clusters []string `json:"clusters,omitzero" doc:"Slugs. Default: all clusters of the tenant."`
 }
 
+// TokenCutoff revokes the tokens that were issued before a time.
+type TokenCutoff struct {
+	Before *time.Time `json:"before,omitzero" doc:"Default: now. Up to an hour ahead, for issuers whose clock is fast."`
+}
+
 // TokenRevocation revokes one token by JTI, the tokens issued so far to Subject, or, with neither, all tokens issued so far.
 type TokenRevocation struct {
+	TokenCutoff
 	Subject   *string    `json:"subject,omitzero" minLength:"1" maxLength:"512"`
 	JTI       *string    `json:"jti,omitzero" minLength:"1" doc:"The jti claim; for Entra ID, the uti claim."`
 	ExpiresAt *time.Time `json:"expires_at,omitzero" doc:"When the token expires. Required with jti."`

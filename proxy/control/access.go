@@ -90,7 +90,7 @@ func (c caller) actor() (kind string, id uuid.UUID) {
 const (
 	userRate      = 50
 	userBurst     = 500
-	userWriteCost = 10
+	userWriteCost = 5
 )
 
 var errUnauthenticated = wire.Errorf(wire.Unauthorized, "log in, or send a valid operator key (qa_...) as a bearer token")
@@ -119,9 +119,10 @@ func (c *call) authenticate() (err error) {
 		return err
 	case operator:
 		c.caller.scopes = scopeAll
-		return nil
+	case c.console:
+		return c.spendBudget()
 	}
-	return c.spendBudget()
+	return nil
 }
 
 func (c *call) authenticateKey(hash []byte) error {

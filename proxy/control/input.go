@@ -98,7 +98,7 @@ func (c *call) readBody() error {
 		body = []byte("{}") // not for maps, where a forgotten body would clear everything
 	}
 	in, generic := reflect.New(t), map[string]any{}
-	if err := checkTokens(body, c.route.method == http.MethodPatch && t.Kind() == reflect.Struct); err != nil {
+	if err := checkTokens(body, c.route.status != http.StatusCreated && t.Kind() == reflect.Struct); err != nil {
 		return err
 	}
 	for _, target := range []any{in.Interface(), &generic} {
@@ -122,8 +122,9 @@ func (c *call) readBody() error {
 	return badField(detail.Location, "%s", detail.Message)
 }
 
-// checkTokens refuses valid JSON that decoding would misread or that the database cannot store.
-func checkTokens(body []byte, patch bool) error {
+// checkTokens refuses valid JSON that decoding would misread or that the database cannot store. A null field decodes
+// like an absent one, which is right for a new resource but would silently ignore an attempt to clear a value.
+func checkTokens(body []byte, refuseNull bool) error {
 	for d := jsontext.NewDecoder(bytes.NewReader(body)); ; {
 		token, err := d.ReadToken()
 		switch {
@@ -135,8 +136,8 @@ func checkTokens(body []byte, patch bool) error {
 			return badField(fieldAt(d.StackPointer()), "nested too deeply")
 		case token.Kind() == '"' && !storable(token.String()):
 			return badField(fieldAt(d.StackPointer()), "must not contain NUL")
-		case token.Kind() == 'n' && patch && d.StackDepth() == 1:
-			return badField(fieldAt(d.StackPointer()), "must not be null; leave it out to keep its value")
+		case token.Kind() == 'n' && refuseNull && d.StackDepth() == 1:
+			return badField(fieldAt(d.StackPointer()), "must not be null; give a value or leave the field out")
 		}
 	}
 }

@@ -1,7 +1,9 @@
 package control
 
 import (
+	"cmp"
 	"fmt"
+	"time"
 
 	"github.com/queengate/queengate/wire"
 )
@@ -20,7 +22,7 @@ func issuerRoutes() []route {
 	return append(issuers,
 		route{
 			method: "POST", admin: "/tenants/{tenant}/tokens/revoke", scope: scopeTenants,
-			summary: "Revoke all tokens issued so far for a tenant's clusters", handler: noBody(revokeTenantTokens),
+			summary: "Revoke all tokens issued so far for a tenant's clusters", handler: withBody(revokeTenantTokens),
 		},
 		route{method: "POST", admin: "/tokens/revoke", scope: scopeAll, summary: "Revoke a token signed by Queengate", handler: withBody(revokeToken)},
 	)
@@ -72,20 +74,20 @@ func revokeIssuerTokens(c *call, in wire.TokenRevocation) (wire.OK, error) {
 	issuer, err := getIssuer(c)
 	switch {
 	case err != nil:
-	case in.JTI != nil && in.Subject != nil:
-		err = badField("subject", "give either subject or jti")
+	case in.JTI != nil && (in.Subject != nil || in.Before != nil):
+		err = badField("jti", "cannot be combined with subject or before")
 	case (in.JTI == nil) != (in.ExpiresAt == nil):
 		err = badField("expires_at", "give jti and expires_at together")
 	case c.console && (in.JTI != nil || in.Subject != nil):
 		err = checkRevocationCount(c, issuer)
 	}
-	if err != nil {
+	if err := cmp.Or(err, checkCutoff(in.TokenCutoff), checkYear("expires_at", in.ExpiresAt)); err != nil {
 		return wire.OK{}, err
 	}
 	if in.JTI != nil {
 		return c.act("SELECT queengate.revoke_issuer_token($1, $2, $3, $4)", c.tenant, issuer.Name, in.JTI, in.ExpiresAt)
 	}
-	return c.act("SELECT queengate.revoke_issuer_tokens($1, $2, $3)", c.tenant, issuer.Name, in.Subject)
+	return c.act("SELECT queengate.revoke_issuer_tokens($1, $2, $3, coalesce($4, clock_timestamp()))", c.tenant, issuer.Name, in.Subject, in.Before)
 }
 
 func checkRevocationCount(c *call, issuer wire.Issuer) error {
@@ -97,8 +99,19 @@ func checkRevocationCount(c *call, issuer wire.Issuer) error {
 	return err
 }
 
-func revokeTenantTokens(c *call) (wire.OK, error) {
-	return c.act("SELECT queengate.revoke_tenant_tokens($1)", c.tenant)
+func revokeTenantTokens(c *call, in wire.TokenCutoff) (wire.OK, error) {
+	if err := checkCutoff(in); err != nil {
+		return wire.OK{}, err
+	}
+	return c.act("SELECT queengate.revoke_tenant_tokens($1, coalesce($2, clock_timestamp()))", c.tenant, in.Before)
+}
+
+// checkCutoff guards against a mistyped date: a cutoff can never be moved back.
+func checkCutoff(in wire.TokenCutoff) error {
+	if in.Before != nil && time.Until(*in.Before) > time.Hour {
+		return badField("before", "must be at most one hour in the future")
+	}
+	return checkYear("before", in.Before)
 }
 
 func revokeToken(c *call, in wire.SessionRevocation) (wire.OK, error) {

@@ -134,7 +134,7 @@ func checkExpiry(at *time.Time) error {
 // checkYear keeps a time far from the years that RFC 3339 cannot express, even after time zone shifts and rotations.
 func checkYear(field string, at *time.Time) error {
 	if at != nil && (at.Year() < 2000 || at.Year() > 3000) {
-		return badField(field, "expected a year from 2000 to 3000; leave the field out for no bound")
+		return badField(field, "expected a year from 2000 to 3000")
 	}
 	return nil
 }
