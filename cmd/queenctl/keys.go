@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"maps"
 
 	"github.com/spf13/cobra"
 
@@ -11,6 +12,7 @@ import (
 
 var (
 	keyTable = table[wire.APIKey]{"KEY NAME STATUS SCOPES NETWORKS LIMITS EXPIRES LAST-USED", func(k wire.APIKey) row {
+		maps.DeleteFunc(k.Limits, func(_ string, value *float64) bool { return value == nil })
 		return row{k.PublicID, k.Name, k.Status, k.Scopes, k.AllowedCIDRs, formatLimits(k.Limits), k.ExpiresAt, k.LastUsedAt}
 	}}
 	operatorKeyTable = table[wire.OperatorKey]{"KEY NAME STATUS SCOPES EXPIRES", func(k wire.OperatorKey) row {
