@@ -1,6 +1,7 @@
 package deploy
 
 import (
+	"errors"
 	"fmt"
 	"maps"
 	"path"
@@ -361,10 +362,10 @@ func TestTheNotesNameEveryBroker(t *testing.T) {
 		t.Errorf("got\n%s\nwant %s", notes, want)
 	}
 	lines := invocations(notes)
-	if len(lines) != 1 {
-		t.Fatalf("got the command lines %v, want one", lines)
+	if len(lines) != 2 {
+		t.Fatalf("got the command lines %v, want bootstrap and operator", lines)
 	}
-	if err := program(t).checkInvocation(lines[0]); err != nil {
+	if err := errors.Join(program(t).checkInvocation(lines[0]), program(t).checkInvocation(lines[1])); err != nil {
 		t.Error(err)
 	}
 }

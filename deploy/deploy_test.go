@@ -190,6 +190,7 @@ func samples(t *testing.T) string {
 		"QUEENGATE_POSTGRES_CONTROL_DSN_FILE":        "postgres://queen:secret@db-1:5432/queen",
 		"QUEENGATE_GATEWAY_CELL_KEY_FILE":            string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: privateDER})),
 		"QUEENGATE_BROKER_CELL_KEYS":                 string(pem.EncodeToMemory(&pem.Block{Type: "PUBLIC KEY", Bytes: publicDER})),
+		"QUEENGATE_ACME_CLOUDFLARE_TOKEN_FILE":       strings.Repeat("t", 40),
 		"QUEENGATE_MESH_SECRET_FILE":                 strings.Repeat("5a", 32),
 		"QUEENGATE_REDIS_URL_FILE":                   "redis://:secret@redis:6379/0",
 		"QUEENGATE_BROKER_ENCRYPTION_KEY_FILE":       strings.Repeat("0123456789abcdef", 4),
@@ -215,7 +216,7 @@ func checkEnvironment(t *testing.T, command string, env map[string]string) {
 			if strings.Contains(value, "@") || !strings.Contains(value, "://") {
 				t.Errorf("%s: %s holds a secret in clear: want %s_FILE", command, name, name)
 			}
-		case slices.Contains(runtimeVariables, name):
+		case slices.Contains(runtimeVariables, name), name == "PGSSLROOTCERT":
 			continue
 		case strings.HasSuffix(name, "_FILE") && s.secrets[strings.TrimSuffix(name, "_FILE")], name == "QUEENGATE_BROKER_CELL_KEYS":
 			sample := filepath.Join(dir, name)

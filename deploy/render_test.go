@@ -2,12 +2,14 @@ package deploy
 
 import (
 	"bytes"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -68,6 +70,11 @@ func renderTexts(t *testing.T, release, values string) (map[string]string, error
 			merge(merged, doc)
 		}
 	}
+	// Helm reads values through JSON, which makes every number a float.
+	text, err := json.Marshal(merged)
+	if err = errors.Join(err, json.Unmarshal(text, &merged)); err != nil {
+		return nil, err
+	}
 	about := decode[map[string]any](t, "Chart.yaml", read(t, chart+"/Chart.yaml"))[0]
 	data := map[string]any{
 		"Values":  merged,
@@ -120,7 +127,10 @@ func helmFunctions(root *template.Template) template.FuncMap {
 		pad := strings.Repeat(" ", n)
 		return pad + strings.ReplaceAll(s, "\n", "\n"+pad)
 	}
-	number := func(v any) int { // of YAML all whole numbers are int
+	number := func(v any) int {
+		if f, ok := v.(float64); ok {
+			return int(f)
+		}
 		n, _ := v.(int)
 		return n
 	}
@@ -141,6 +151,20 @@ func helmFunctions(root *template.Template) template.FuncMap {
 			err := enc.Encode(v)
 			return strings.TrimSuffix(out.String(), "\n"), err
 		},
+		"toJson": func(v any) (string, error) {
+			text, err := json.Marshal(v)
+			return string(text), err
+		},
+		"fromYaml": func(text string) (m map[string]any, err error) {
+			err = yaml.Unmarshal([]byte(text), &m)
+			return m, err
+		},
+		"mergeOverwrite": func(into, from map[string]any) map[string]any {
+			merge(into, from)
+			return into
+		},
+		"kindIs":  func(kind string, v any) bool { return reflect.ValueOf(v).Kind().String() == kind },
+		"trim":    strings.TrimSpace,
 		"nindent": func(n int, s string) string { return "\n" + indent(n, s) },
 		"quote":   func(v any) string { return fmt.Sprintf("%q", fmt.Sprint(v)) },
 		"default": func(fallback, v any) any {
@@ -186,19 +210,25 @@ secrets:
   redis: {name: redis}
   encryption: {name: encryption, readKeys: read}
   tls: {name: tls}
+  postgresCA: {name: "2026"}
+  gateway: {keys: [QUEENGATE_ACME_CLOUDFLARE_TOKEN]}
   cellPublicKeys: {keys: [old.pub, new.pub]}
+acme: {email: ops@example.com, ca: "https://ca.example/directory", dnsProvider: cloudflare}
+migration:
+  env: {QUEENGATE_LOG_LEVEL: debug}
 imagePullSecrets: [{name: pull}]
 broker:
   replicas: 5
-  env: {QUEENGATE_BROKER_MAX_PARKED: 1000}
+  env: {QUEENGATE_BROKER_MAX_PARKED: 1000, QUEENGATE_BROKER_MAX_PENDING_BYTES: 536870912}
   podAnnotations: {a: b}
   nodeSelector: {disk: fast}
   tolerations: [{key: k, operator: Exists}]
   spool: {storageClass: fast}
 gateway:
   domains: [mq.example.com, mq.example.org]
-  env: {QUEENGATE_GATEWAY_LONG_POLL_MAX: 30s}
-  service: {type: LoadBalancer, annotations: {a: b}}
+  env: {QUEENGATE_GATEWAY_LONG_POLL_MAX: 30s, QUEENGATE_GATEWAY_MAX_BODY_BYTES: 33554432, QUEENGATE_GATEWAY_HTTPS_REDIRECT: false, QUEENGATE_GATEWAY_MAX_AUTH_FAILURES: 0}
+  hosts: [mq.example.com]
+  service: {type: LoadBalancer, externalTrafficPolicy: Local, annotations: {a: b}}
 networkPolicy:
   clients: [{ipBlock: {cidr: 10.0.0.0/8}}]
 podMonitor: {enabled: true, labels: {release: prometheus}}

@@ -70,7 +70,7 @@ func readEnv(t *testing.T, name string) map[string]string {
 // parts are the units that serve, with the example files of their environment and the drop-ins they may have.
 var parts = map[string]struct{ examples, dropIns []string }{
 	"broker":  {[]string{"broker.env", "broker-1.env"}, []string{"broker-encryption.conf"}},
-	"gateway": {[]string{"gateway.env"}, []string{"gateway-redis.conf", "gateway-tls.conf"}},
+	"gateway": {[]string{"gateway.env", "gateway-acme.env"}, []string{"gateway-redis.conf", "gateway-tls.conf", "gateway-acme.conf"}},
 }
 
 func TestUnitsRunTheProgramAsItWants(t *testing.T) {

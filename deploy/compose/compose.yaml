@@ -3,7 +3,9 @@
 #   deploy/compose/secrets.sh                                    # keys and passwords, once
 #   docker compose -f deploy/compose/compose.yaml up -d --build
 #   docker compose -f deploy/compose/compose.yaml run --rm bootstrap   # a tenant; prints its keys, once
+#   docker compose -f deploy/compose/compose.yaml exec gateway-1 queengate operator --email you@example.com --key queenctl
 #
+# The last line prints a login for the dashboard, http://127.0.0.1:8080/dashboard/. compose.https.yaml adds public HTTPS.
 # Clients use http://127.0.0.1:8080 and :8081 alike. `--profile metrics` adds Prometheus (:9099) and Grafana (:3000).
 # docs/operations/deploying.md says what to change for more than one machine.
 name: queengate
@@ -65,6 +67,10 @@ x-gateway: &gateway
 x-gateway-environment: &gateway-environment
   QUEENGATE_POSTGRES_DSN_FILE: /run/secrets/postgres.dsn
   QUEENGATE_REDIS_URL: redis://redis:6379/0
+  # The number of gateways: while Redis is unavailable, each enforces this share of a plan.
+  QUEENGATE_QUOTA_FLEET_SIZE: "2"
+  # The service names are for clients in other containers.
+  QUEENGATE_GATEWAY_SHARED_HOSTS: localhost,127.0.0.1,::1,gateway-1,gateway-2
   QUEENGATE_GATEWAY_CELL_KEY_FILE: /run/secrets/cell.key
   # What it starts with while the control database is away.
   QUEENGATE_DATA: /var/lib/queengate/gateway

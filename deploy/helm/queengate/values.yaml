@@ -14,6 +14,8 @@ secrets:
   postgres: {name: queengate-postgres, key: dsn}
   # The control database of the gateways, when it is another.
   control: {name: "", key: dsn}
+  # PEM certificates of a private CA that signed the database servers, for brokers, gateways and migrations.
+  postgresCA: {name: "", key: ca.crt}
   # The gateways' Ed25519 private key, and the public keys that brokers believe: two during a rotation.
   cellKey: {name: queengate-cell-key, key: cell.key}
   cellPublicKeys: {name: queengate-cell-public-keys, keys: [cell.pub]}
@@ -25,6 +27,20 @@ secrets:
   redis: {name: "", key: url}
   # A secret of type kubernetes.io/tls; with one the gateways serve HTTPS.
   tls: {name: ""}
+  # Other secret settings of the gateways. Each key is named after its variable, such as QUEENGATE_ACME_CLOUDFLARE_TOKEN.
+  gateway: {name: queengate-gateway, keys: []}
+
+# Automatic certificates for gateway.hosts, the clusters under gateway.domains, and custom domains.
+acme:
+  # Setting it turns ACME on and accepts the CA's terms of service.
+  email: ""
+  # Directory URL; empty means Let's Encrypt.
+  ca: ""
+  # none, rfc2136 or cloudflare. With a provider, one wildcard certificate covers all clusters.
+  dnsProvider: none
+
+# The DNS suffix of the Kubernetes cluster.
+clusterDomain: cluster.local
 
 cell: local
 
@@ -53,13 +69,16 @@ broker:
   podAnnotations: {}
 
 gateway:
-  replicas: 2
+  # A number, or auto: 2 with Redis and 1 without, since each gateway would then admit a whole plan.
+  replicas: auto
   env: {}
   resources:
     requests: {cpu: "1", memory: 512Mi}
     limits: {memory: 1Gi}
   goMemLimit: 900MiB
   postgresPool: 8
+  # Public names for the dashboard, the admin API and requests with any cluster's key. Links point to https:// and the first.
+  hosts: []
   # Suffixes under which the first label of a host names a cluster; without one, any suffix.
   domains: []
   # Longer than the endpoints of a service and a load balancer in front need to forget a pod.
@@ -67,6 +86,8 @@ gateway:
   drainTimeSeconds: 25
   service:
     type: ClusterIP
+    # Local keeps clients' addresses behind a LoadBalancer, which key networks and login throttling need.
+    externalTrafficPolicy: ""
     annotations: {}
   nodeSelector: {}
   tolerations: []
@@ -75,6 +96,7 @@ gateway:
 # Brings the schemas up to date before an installation and every upgrade.
 migration:
   enabled: true
+  env: {}
   # A large log takes its time; an interrupted migration begins again.
   deadlineSeconds: 3600
   resources:

@@ -72,6 +72,9 @@ spec:
           securityContext:
             {{- include "queengate.containerSecurity" . | nindent 12 }}
           env:
+            {{- if .Values.secrets.postgresCA.name }}
+            - {name: PGSSLROOTCERT, value: /etc/queengate/postgres-ca/ca.crt}
+            {{- end }}
             - {name: GOMEMLIMIT, value: {{ $v.goMemLimit | quote }}}
             - {name: QUEENGATE_LOG_LEVEL, value: {{ .Values.logLevel }}}
             - {name: QUEENGATE_POSTGRES_DSN_FILE, value: /etc/queengate/postgres/dsn}
@@ -96,9 +99,7 @@ spec:
             {{- end }}
             {{- end }}
             - {name: QUEENGATE_OPS, value: ":9090"}
-            {{- range $key, $value := $v.env }}
-            - {name: {{ $key }}, value: {{ $value | quote }}}
-            {{- end }}
+            {{- include "queengate.env" $v.env | trim | nindent 12 }}
           ports:
             - {name: http, containerPort: 6632}
             - {name: mesh, containerPort: 6633}
@@ -129,26 +130,35 @@ spec:
             {{- if $encryption.name }}
             - {name: encryption, mountPath: /etc/queengate/encryption, readOnly: true}
             {{- end }}
+            {{- if .Values.secrets.postgresCA.name }}
+            - {name: postgres-ca, mountPath: /etc/queengate/postgres-ca, readOnly: true}
+            {{- end }}
       volumes:
+        {{- if .Values.secrets.postgresCA.name }}
+        - name: postgres-ca
+          secret:
+            secretName: {{ quote .Values.secrets.postgresCA.name }}
+            items: [{key: {{ quote .Values.secrets.postgresCA.key }}, path: ca.crt}]
+        {{- end }}
         - name: postgres
           secret:
-            secretName: {{ .Values.secrets.postgres.name }}
-            items: [{key: {{ .Values.secrets.postgres.key }}, path: dsn}]
+            secretName: {{ quote .Values.secrets.postgres.name }}
+            items: [{key: {{ quote .Values.secrets.postgres.key }}, path: dsn}]
         - name: cell
           secret:
-            secretName: {{ .Values.secrets.cellPublicKeys.name }}
+            secretName: {{ quote .Values.secrets.cellPublicKeys.name }}
         - name: mesh
           secret:
-            secretName: {{ .Values.secrets.mesh.name }}
-            items: [{key: {{ .Values.secrets.mesh.key }}, path: secret}]
+            secretName: {{ quote .Values.secrets.mesh.name }}
+            items: [{key: {{ quote .Values.secrets.mesh.key }}, path: secret}]
         {{- if $encryption.name }}
         - name: encryption
           secret:
-            secretName: {{ $encryption.name }}
+            secretName: {{ quote $encryption.name }}
             items:
-              - {key: {{ $encryption.key }}, path: key}
+              - {key: {{ quote $encryption.key }}, path: key}
               {{- with $encryption.readKeys }}
-              - {key: {{ . }}, path: read-keys}
+              - {key: {{ quote . }}, path: read-keys}
               {{- end }}
         {{- end }}
   volumeClaimTemplates:
@@ -157,7 +167,7 @@ spec:
       spec:
         accessModes: [ReadWriteOnce]
         {{- with $v.spool.storageClass }}
-        storageClassName: {{ . }}
+        storageClassName: {{ quote . }}
         {{- end }}
         resources:
           requests: {storage: {{ $v.spool.size }}}

@@ -1,6 +1,7 @@
 {{- $name := include "queengate.name" . -}}
 {{- $gateway := dict "root" . "component" "gateway" -}}
 {{- $v := .Values.gateway -}}
+{{- $https := or .Values.secrets.tls.name .Values.acme.email -}}
 {{- $control := .Values.secrets.control -}}
 {{- if not $control.name -}}
 {{- $control = .Values.secrets.postgres -}}
@@ -17,11 +18,14 @@ metadata:
   {{- end }}
 spec:
   type: {{ $v.service.type }}
+  {{- with $v.service.externalTrafficPolicy }}
+  externalTrafficPolicy: {{ . }}
+  {{- end }}
   selector:
     {{- include "queengate.selector" $gateway | nindent 4 }}
   ports:
     - {name: http, port: 80, targetPort: http}
-    {{- if .Values.secrets.tls.name }}
+    {{- if $https }}
     - {name: https, port: 443, targetPort: https}
     {{- end }}
 ---
@@ -32,7 +36,7 @@ metadata:
   labels:
     {{- include "queengate.labels" $gateway | nindent 4 }}
 spec:
-  replicas: {{ $v.replicas }}
+  replicas: {{ include "queengate.gatewayReplicas" . }}
   strategy:
     rollingUpdate: {maxSurge: 1, maxUnavailable: 0}
   selector:
@@ -75,6 +79,9 @@ spec:
           securityContext:
             {{- include "queengate.containerSecurity" . | nindent 12 }}
           env:
+            {{- if .Values.secrets.postgresCA.name }}
+            - {name: PGSSLROOTCERT, value: /etc/queengate/postgres-ca/ca.crt}
+            {{- end }}
             - {name: GOMEMLIMIT, value: {{ $v.goMemLimit | quote }}}
             - {name: QUEENGATE_LOG_LEVEL, value: {{ .Values.logLevel }}}
             - {name: QUEENGATE_POSTGRES_CONTROL_DSN_FILE, value: /etc/queengate/control/dsn}
@@ -87,8 +94,10 @@ spec:
             - {name: QUEENGATE_GATEWAY_DRAIN_DELAY, value: {{ $v.drainDelaySeconds }}s}
             - {name: QUEENGATE_GATEWAY_DRAIN_TIME, value: {{ $v.drainTimeSeconds }}s}
             - {name: QUEENGATE_HTTP, value: ":8080"}
-            {{- if .Values.secrets.tls.name }}
+            {{- if $https }}
             - {name: QUEENGATE_HTTPS, value: ":8443"}
+            {{- end }}
+            {{- if .Values.secrets.tls.name }}
             - {name: QUEENGATE_TLS_CERT, value: /etc/queengate/tls/tls.crt}
             - {name: QUEENGATE_TLS_KEY, value: /etc/queengate/tls/tls.key}
             {{- end }}
@@ -96,12 +105,10 @@ spec:
             - {name: QUEENGATE_REDIS_URL_FILE, value: /etc/queengate/redis/url}
             {{- end }}
             - {name: QUEENGATE_OPS, value: ":9090"}
-            {{- range $key, $value := $v.env }}
-            - {name: {{ $key }}, value: {{ $value | quote }}}
-            {{- end }}
+            {{- include "queengate.env" (mergeOverwrite (include "queengate.gatewayDefaults" . | fromYaml) $v.env) | trim | nindent 12 }}
           ports:
             - {name: http, containerPort: 8080}
-            {{- if .Values.secrets.tls.name }}
+            {{- if $https }}
             - {name: https, containerPort: 8443}
             {{- end }}
             - {name: ops, containerPort: 9090}
@@ -132,29 +139,46 @@ spec:
             {{- if .Values.secrets.tls.name }}
             - {name: tls, mountPath: /etc/queengate/tls, readOnly: true}
             {{- end }}
+            {{- if .Values.secrets.gateway.keys }}
+            - {name: settings, mountPath: /etc/queengate/settings, readOnly: true}
+            {{- end }}
+            {{- if .Values.secrets.postgresCA.name }}
+            - {name: postgres-ca, mountPath: /etc/queengate/postgres-ca, readOnly: true}
+            {{- end }}
       volumes:
+        {{- if .Values.secrets.postgresCA.name }}
+        - name: postgres-ca
+          secret:
+            secretName: {{ quote .Values.secrets.postgresCA.name }}
+            items: [{key: {{ quote .Values.secrets.postgresCA.key }}, path: ca.crt}]
+        {{- end }}
+        {{- if .Values.secrets.gateway.keys }}
+        - name: settings
+          secret:
+            secretName: {{ quote .Values.secrets.gateway.name }}
+        {{- end }}
         # What a container that starts again in its pod goes on with while the control database is away.
         - name: data
           emptyDir: {}
         - name: control
           secret:
-            secretName: {{ $control.name }}
-            items: [{key: {{ $control.key }}, path: dsn}]
+            secretName: {{ quote $control.name }}
+            items: [{key: {{ quote $control.key }}, path: dsn}]
         - name: cell
           secret:
-            secretName: {{ .Values.secrets.cellKey.name }}
-            items: [{key: {{ .Values.secrets.cellKey.key }}, path: key}]
+            secretName: {{ quote .Values.secrets.cellKey.name }}
+            items: [{key: {{ quote .Values.secrets.cellKey.key }}, path: key}]
         {{- if .Values.secrets.redis.name }}
         - name: redis
           secret:
-            secretName: {{ .Values.secrets.redis.name }}
-            items: [{key: {{ .Values.secrets.redis.key }}, path: url}]
+            secretName: {{ quote .Values.secrets.redis.name }}
+            items: [{key: {{ quote .Values.secrets.redis.key }}, path: url}]
         {{- end }}
         {{- if .Values.secrets.tls.name }}
         # Read again when a renewal changes it.
         - name: tls
           secret:
-            secretName: {{ .Values.secrets.tls.name }}
+            secretName: {{ quote .Values.secrets.tls.name }}
         {{- end }}
 ---
 apiVersion: policy/v1

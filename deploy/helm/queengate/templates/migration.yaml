@@ -37,10 +37,14 @@ spec:
           securityContext:
             {{- include "queengate.containerSecurity" . | nindent 12 }}
           env:
+            {{- if .Values.secrets.postgresCA.name }}
+            - {name: PGSSLROOTCERT, value: /etc/queengate/postgres-ca/ca.crt}
+            {{- end }}
             - {name: QUEENGATE_POSTGRES_DSN_FILE, value: /etc/queengate/postgres/dsn}
             {{- if $control.name }}
             - {name: QUEENGATE_POSTGRES_CONTROL_DSN_FILE, value: /etc/queengate/control/dsn}
             {{- end }}
+            {{- include "queengate.env" .Values.migration.env | trim | nindent 12 }}
           resources:
             {{- toYaml .Values.migration.resources | nindent 12 }}
           volumeMounts:
@@ -48,15 +52,24 @@ spec:
             {{- if $control.name }}
             - {name: control, mountPath: /etc/queengate/control, readOnly: true}
             {{- end }}
+            {{- if .Values.secrets.postgresCA.name }}
+            - {name: postgres-ca, mountPath: /etc/queengate/postgres-ca, readOnly: true}
+            {{- end }}
       volumes:
+        {{- if .Values.secrets.postgresCA.name }}
+        - name: postgres-ca
+          secret:
+            secretName: {{ quote .Values.secrets.postgresCA.name }}
+            items: [{key: {{ quote .Values.secrets.postgresCA.key }}, path: ca.crt}]
+        {{- end }}
         - name: postgres
           secret:
-            secretName: {{ .Values.secrets.postgres.name }}
-            items: [{key: {{ .Values.secrets.postgres.key }}, path: dsn}]
+            secretName: {{ quote .Values.secrets.postgres.name }}
+            items: [{key: {{ quote .Values.secrets.postgres.key }}, path: dsn}]
         {{- if $control.name }}
         - name: control
           secret:
-            secretName: {{ $control.name }}
-            items: [{key: {{ $control.key }}, path: dsn}]
+            secretName: {{ quote $control.name }}
+            items: [{key: {{ quote $control.key }}, path: dsn}]
         {{- end }}
 {{- end }}

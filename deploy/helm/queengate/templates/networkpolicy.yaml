@@ -48,7 +48,7 @@ spec:
   ingress:
     - ports:
         - {port: http, protocol: TCP}
-        {{- if .Values.secrets.tls.name }}
+        {{- if or .Values.secrets.tls.name .Values.acme.email }}
         - {port: https, protocol: TCP}
         {{- end }}
       {{- with .Values.networkPolicy.clients }}
