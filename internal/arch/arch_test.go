@@ -89,6 +89,7 @@ var mayImport = map[string][]string{
 	"internal/benchdata": {},
 	"internal/spool":     {},
 	"internal/certstore": {},
+	"internal/dnstest":   {"internal/dnsname", "internal/pgtest", "internal/rfc2136"},
 	"internal/dnsname":   {},
 	"internal/rfc2136":   {},
 	"internal/datadir":   {},
