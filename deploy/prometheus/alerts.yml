@@ -35,6 +35,38 @@ groups:
           summary: 'Gateway {{ $labels.instance }} refuses requests for want of memory for bodies.'
           description: 'Add a gateway, or memory with GOMEMLIMIT.'
           runbook: docs/operations/runbook.md#queengategatewayfull
+      - alert: QueengateCertificateExpiring
+        expr: 'max by (kind) (queengate_tls_certificates{kind!="custom", state="expiring"}) > 0'
+        for: 15m
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ $value }} {{ $labels.kind }} certificates are about to expire or have expired.'
+          description: 'Clients cannot connect once a certificate expires.'
+          runbook: docs/operations/runbook.md#queengatecertificateexpiring
+      - alert: QueengateCertificateMissing
+        expr: 'max(queengate_tls_certificates{kind="service", state="missing"}) > 0'
+        for: 15m
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ $value }} host names have no certificate.'
+          description: 'HTTPS does not work for a cluster or a shared host.'
+          runbook: docs/operations/runbook.md#queengatecertificatemissing
+      - alert: QueengateCertificateOrderFails
+        expr: 'max(queengate_tls_failing_orders{kind="service"}) > 0'
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: 'Ordering or renewing fails for {{ $value }} certificates.'
+          description: 'Existing certificates keep serving while the gateways retry.'
+          runbook: docs/operations/runbook.md#queengatecertificateorderfails
+      - alert: QueengateCustomDomainFails
+        expr: 'max(queengate_tls_failing_orders{kind="custom"}) + max(queengate_tls_certificates{kind="custom", state="expiring"}) > 0'
+        for: 6h
+        labels: {severity: info}
+        annotations:
+          summary: 'Certificates of custom domains cannot be ordered or are about to expire.'
+          description: 'Usually the domain no longer points at the gateways.'
+          runbook: docs/operations/runbook.md#queengatecustomdomainfails
       - alert: QueengateBrokerUnreachable
         expr: 'min by (cell, broker) (queengate_proxy_broker_up{probe="livez"}) == 0'
         for: 1m
