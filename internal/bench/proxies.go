@@ -7,6 +7,7 @@ import (
 	"runtime"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/queengate/queengate/internal/benchdata"
@@ -50,6 +51,8 @@ func (w *world) proxies() group {
 			{"even-nginx", "through nginx with limit_req", w.evenly(scene{proxy: "nginx"})},
 			{"even-haproxy", "through HAProxy with a stick table", w.evenly(scene{proxy: "haproxy"})},
 
+			{"handshake-domains-gateway", "full TLS handshakes with the gateway across 1,000 custom domains", w.handshakes(scene{proxy: "gateway", domains: customDomains})},
+			{"handshake-domains-nginx", "with nginx", w.handshakes(scene{proxy: "nginx", domains: customDomains})},
 			{"handshake-gateway", "full TLS handshakes with the gateway", w.handshakes(scene{proxy: "gateway"})},
 			{"handshake-nginx", "with nginx", w.handshakes(scene{proxy: "nginx"})},
 			{"handshake-haproxy", "with HAProxy", w.handshakes(scene{proxy: "haproxy"})},
@@ -103,6 +106,7 @@ func (w *world) proxies() group {
 		single("a4: CPU of a push at 1,000 a second, gateway, µs", "even-gateway", cpu, 160, 120),
 		times("the same, gateway / nginx", "even-gateway", "even-nginx", cpu, 0, 0),
 		times("a9: CPU of a handshake, gateway / nginx", "handshake-gateway", "handshake-nginx", cpu, 1.3, 1.05),
+		times("CPU of a handshake with 1,000 custom domains, gateway / nginx", "handshake-domains-gateway", "handshake-domains-nginx", cpu, 1.05, 1.05),
 		single("CPU of a refusal, gateway, µs", "refuse-gateway", cpu, 50, 50),
 		times("CPU of a refusal, gateway / nginx", "refuse-gateway", "refuse-nginx", cpu, 0, 0),
 		times("CPU of a refusal, gateway / HAProxy", "refuse-gateway", "refuse-haproxy", cpu, 0, 0),
@@ -199,8 +203,10 @@ func (w *world) evenly(s scene) func(context.Context, time.Duration) (sample, er
 
 func (w *world) handshakes(s scene) func(context.Context, time.Duration) (sample, error) {
 	return w.on(s, func(ctx context.Context, st *stage, d time.Duration) (sample, error) {
+		targets := st.targets()
+		var turn atomic.Int64
 		return st.measure(ctx, d, calls{workers: handshakeConns, call: func(int) error {
-			c, err := st.target.dial()
+			c, err := targets[int(turn.Add(1))%len(targets)].dial()
 			if err != nil {
 				return err
 			}

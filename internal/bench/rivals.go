@@ -86,6 +86,7 @@ type front struct {
 	Clients          int  // it must take
 	Files            int  // and for them open
 	Root             bool // it is started as root
+	Domains          []customDomain
 }
 
 // A rival takes more clients than any case has, each of which may have a connection to the upstream.

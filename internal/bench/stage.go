@@ -18,6 +18,8 @@ type scene struct {
 	mode  string // of the gateway's quotas; "" is local
 	spent bool   // the tenant has no request left
 	procs int    // goroutines that the gateway runs at once; 0: as it likes
+
+	domains int // custom domains, each with its own certificate
 }
 
 // stage is a scene that stands.
@@ -28,6 +30,7 @@ type stage struct {
 	deaf                   bool                // the proxy does not hear clients hang up
 	profile                func(d time.Duration) (finish func() error)
 	stops                  []func() error
+	domains                []customDomain
 }
 
 // on runs f on a stage of its own.
@@ -66,6 +69,9 @@ func (w *world) build(ctx context.Context, s scene, st *stage) error {
 		t.tls, cert, key = nil, "", ""
 	}
 	st.target = t
+	if err := w.addDomains(ctx, st, s.domains); err != nil {
+		return err
+	}
 	switch s.proxy {
 	case "":
 		if t.addr = u.secure; s.plain {
@@ -80,7 +86,7 @@ func (w *world) build(ctx context.Context, s scene, st *stage) error {
 			t.addr = g.plain
 		}
 	default:
-		c, addr, err := rivals[s.proxy].start(front{Upstream: u.plain, Cert: cert, Key: key, Spent: s.spent})
+		c, addr, err := rivals[s.proxy].start(front{Upstream: u.plain, Cert: cert, Key: key, Spent: s.spent, Domains: st.domains})
 		if err != nil {
 			return err
 		}
@@ -109,7 +115,7 @@ func (w *world) stageGateway(ctx context.Context, s scene, st *stage, u *upstrea
 	if mode == "" {
 		mode = "local"
 	}
-	variables := []string{"QUEENGATE_QUOTA_MODE=" + mode}
+	variables := append(st.acmeVariables(), "QUEENGATE_QUOTA_MODE="+mode)
 	if s.procs > 0 {
 		variables = append(variables, fmt.Sprint("GOMAXPROCS=", s.procs))
 	}
