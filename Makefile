@@ -64,7 +64,7 @@ test/browser: $(WEB)/node_modules/.all-packages ## the dashboard in Chromium aga
 	QUEENGATE_BIN="$(CURDIR)/$(BIN)" $(NPM) test -- $(ARGS)
 
 test/race: ## the Go tests with the race detector, except the end-to-end ones
-	@scripts/need.sh cc $(TEST_PROGRAMS) knot
+	@scripts/need.sh cc $(TEST_PROGRAMS)
 	$(TESTENV) $(GOTEST) -race -timeout 8m $$(go list ./... | grep -v /internal/e2e$$)
 	cd deploy/rel && $(GOTEST) -race -timeout 2m ./...
 

@@ -58,7 +58,7 @@ var mayImport = map[string][]string{
 	"proxy":          {"proxy/...", "plans", "quota/...", "wire", "internal/deadlines", "internal/fair", "internal/httpkit", "internal/obs", "internal/tracing"},
 	"proxy/auth":     {"plans", "wire", "internal/bearer", "internal/pg"},
 	"proxy/wipe":     {"plans", "wire", "internal/pg"},
-	"proxy/control":  {"proxy", "proxy/auth", "proxy/login", "plans", "quota", "wire", "internal/pg"},
+	"proxy/control":  {"proxy", "proxy/auth", "proxy/login", "plans", "quota", "wire", "internal/dnsname", "internal/pg"},
 	"broker":         {"broker/...", "mesh", "wire", "internal/bearer", "internal/deadlines", "internal/fair", "internal/httpkit", "internal/obs", "internal/small", "internal/spool", "internal/tracing"},
 	"broker/store":   {"broker/segment", "wire", "internal/pg"},
 	"broker/fuse":    {"broker/store", "broker/segment", "wire", "internal/fair", "internal/pg", "internal/tracing"},
@@ -188,7 +188,7 @@ func TestOnlyStoresSpeakToPostgres(t *testing.T) {
 	t.Parallel()
 	may := []string{
 		"internal/pg", "internal/pgtest", "internal/embedpg", "internal/bootstrap", "internal/bench", "internal/e2e", "migrations",
-		"broker/store", "plans", "tls", "quota/meter", "proxy/auth", "proxy/control", "proxy/wipe", "cmd/queengate",
+		"broker/store", "plans", "tls", "internal/certstore", "quota/meter", "proxy/auth", "proxy/control", "proxy/wipe", "cmd/queengate",
 	}
 	for _, p := range list(t) {
 		for _, imp := range p.Imports {
