@@ -23,7 +23,7 @@ import (
 const Prefix = "/dashboard/"
 
 // contentSecurityPolicy allows no inline code, no other host, and no assignment of strings to innerHTML.
-const contentSecurityPolicy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; font-src 'self'; " +
+const contentSecurityPolicy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; font-src 'self'; " +
 	"connect-src 'self'; base-uri 'none'; form-action 'self'; frame-ancestors 'none'; require-trusted-types-for 'script'"
 
 // contentTypes is used instead of package mime, whose results depend on files of the host.

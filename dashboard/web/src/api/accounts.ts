@@ -1,0 +1,77 @@
+// The parts of the types in wire/login*.go that the dashboard reads.
+
+export interface LoginOptions {
+  sso: boolean;
+  sso_name: string;
+  mail: boolean;
+  min_password_length: number;
+}
+
+export interface MeCluster {
+  slug: string;
+  roles: string[];
+  tenant_slug: string;
+}
+
+interface Account {
+  email: string;
+  name: string;
+  totp_enabled: boolean;
+}
+
+export interface Me extends Account {
+  user_id: string;
+  is_operator: boolean;
+  has_local_password: boolean;
+  clusters: MeCluster[];
+  more_clusters: boolean;
+  acting_cluster?: MeCluster;
+}
+
+export interface User extends Account {
+  id: string;
+  tenant_slug: string | null;
+  is_operator: boolean;
+  sso_linked: boolean;
+  last_login_at: string | null;
+  roles: { cluster_slug: string; role: string }[];
+  link?: Link;
+}
+
+export interface Member extends Account {
+  user_id: string;
+  roles: string[];
+  last_login_at: string | null;
+}
+
+export interface Invite {
+  id: string;
+  email: string;
+  role: string;
+  expires_at: string;
+  link?: Link;
+}
+
+export interface Link {
+  url?: string;
+  mail_error?: string;
+  expires_at: string;
+}
+
+export interface LinkInfo {
+  kind: 'invite' | 'reset';
+  email: string;
+  tenant_name?: string;
+  cluster_slug?: string;
+  role?: string;
+}
+
+export interface LoginSession {
+  id: string;
+  method: string;
+  address: string;
+  user_agent: string;
+  created_at: string;
+  expires_at: string;
+  current: boolean;
+}

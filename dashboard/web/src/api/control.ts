@@ -1,0 +1,169 @@
+// The parts of the types in wire/control*.go that the dashboard reads.
+import { withQuery } from '../lib/router';
+import { api } from './client';
+import { path } from './http';
+
+/** Like `path`, under the admin API. */
+export const admin = (text: TemplateStringsArray, ...names: string[]) => '/api/admin/v1' + path(text, ...names);
+
+export interface List<T> {
+  items: T[];
+  next?: string;
+}
+
+/** Reads every page of a short list, such as the plans. */
+export async function listAll<T>(url: string, signal?: AbortSignal): Promise<T[]> {
+  const items: T[] = [];
+  let after: string | undefined;
+  do {
+    const page: List<T> = await api.get(withQuery(url, { limit: 1000, after }), signal);
+    items.push(...page.items);
+    after = page.next;
+  } while (after);
+  return items;
+}
+
+/** Null is unlimited. In overrides, an absent limit follows the plan. */
+export type Limits = Partial<Record<string, number | null>>;
+export type Modes = Partial<Record<string, string>>;
+
+export interface Policies {
+  modes: Modes;
+  unbounded_retention: string;
+  monthly_basis: string;
+}
+
+export interface Plan extends Policies {
+  code: string;
+  name: string;
+  cell_class: string;
+  active: boolean;
+  limits: Limits;
+  features: Record<string, boolean>;
+  clusters: number;
+}
+
+export interface Tenant {
+  id: string;
+  slug: string;
+  name: string;
+  status: string;
+  time_zone: string;
+  clusters: number;
+  created_at: string;
+}
+
+export interface Cluster extends Policies {
+  id: string;
+  slug: string;
+  tenant: string;
+  plan: string;
+  cell: string;
+  status: string;
+  tenant_status: string;
+  overrides: Limits;
+  spread: number;
+  created_at: string;
+}
+
+export interface Level {
+  name: string;
+  field?: string;
+  mode: string;
+  limit: number | null;
+  burst: number | null;
+  used: number | null;
+  refused: number;
+  shadowed: number;
+  last_refused_at: string | null;
+}
+
+export interface EffectiveLimits {
+  plan: string;
+  status: string;
+  limits: Limits;
+  plan_limits: Limits;
+  overrides: Limits;
+  levels: Level[];
+  block_reasons: string[];
+}
+
+export interface Key {
+  id: string;
+  key?: string;
+  public_id: string;
+  name: string;
+  status: string;
+  scopes: string[];
+  expires_at: string | null;
+}
+
+export interface ApiKey extends Key {
+  allowed_cidrs: string[];
+  limits: Limits;
+  last_used_at: string | null;
+}
+
+export interface Issuer {
+  name: string;
+  issuer: string;
+  audience: string;
+  jwks_url?: string;
+  algorithms?: string[];
+  rules: unknown[];
+  active: boolean;
+}
+
+export interface AuditEntry {
+  at: string;
+  tenant?: string;
+  cluster?: string;
+  actor: string;
+  actor_id?: string;
+  actor_name?: string;
+  action: string;
+  target?: string;
+  meta: object;
+}
+
+export interface Job {
+  kind: string;
+  target: string;
+  state: string;
+  progress: number;
+  rows_removed: number;
+  bytes_left: number;
+  clusters: { failure?: string }[];
+  started_at: string;
+}
+
+export interface Cell {
+  slug: string;
+  base_url: string;
+  class: string;
+  region?: string;
+  status: string;
+  capacity_msgs_per_sec: number;
+  committed_msgs_per_sec: number;
+  clusters: number;
+}
+
+export interface Broker {
+  address: string;
+  state: string;
+  ejections: number;
+  spool_pending: number | null;
+  spool_failed: number | null;
+  error?: string;
+}
+
+export interface GatewayStatus {
+  gateway: string;
+  version: string;
+  started_at: string;
+  synced_at: string;
+  tenants: number;
+  clusters: number;
+  cells: number;
+  redis: { state: string; gateways: number; degraded_gateways: string[] };
+}

@@ -1,0 +1,82 @@
+import { parseKeepingPayloads } from '../lib/json';
+
+const timeoutMs = 30_000;
+
+/** The servers' error envelope. */
+interface Envelope {
+  error?: string;
+  code?: string;
+  field?: string;
+  request_id?: string;
+  retry_after_ms?: number;
+}
+
+export class ApiError extends Error {
+  readonly code?: string;
+  readonly field?: string;
+  readonly requestId?: string;
+  readonly retryAfterMs?: number;
+
+  /** Status 0 means that the error arose in the browser. */
+  constructor(
+    body: Envelope,
+    readonly status = 0,
+  ) {
+    super(body.error ?? `The server responded with status ${status}.`);
+    this.code = body.code;
+    this.field = body.field;
+    this.requestId = body.request_id;
+    this.retryAfterMs = body.retry_after_ms;
+  }
+}
+
+export const invalid = (field: string, error: string) => new ApiError({ field, error });
+
+export function toApiError(error: unknown): ApiError {
+  return error instanceof ApiError
+    ? error
+    : new ApiError({ error: error instanceof Error ? error.message : String(error) });
+}
+
+/** A template tag that escapes each value as one path segment. */
+export const path = (text: TemplateStringsArray, ...names: string[]) =>
+  String.raw(text, ...names.map(encodeURIComponent));
+
+export interface Options {
+  /** A string is sent as it is, anything else as JSON. */
+  body?: object | string;
+  headers?: Record<string, string>;
+  signal?: AbortSignal;
+}
+
+const etags = new WeakMap<object, string | null>();
+
+/** The version of a resource that `send` returned. */
+export const etagOf = (resource: object) => etags.get(resource);
+
+export async function send<T>(method: string, url: string, { body, headers, signal }: Options = {}): Promise<T> {
+  // Browsers resolve dot segments, even escaped ones, which would address a different resource.
+  if (/^[^?]*\/\.\.?(?:[/?]|$)/.test(url))
+    throw new ApiError({ error: 'A browser cannot address the names "." and "..".' });
+  let response: Response, text: string;
+  try {
+    response = await fetch(url, {
+      method,
+      headers: { ...(body !== undefined && { 'Content-Type': 'application/json' }), ...headers },
+      body: typeof body === 'object' ? JSON.stringify(body) : body,
+      signal: AbortSignal.any([AbortSignal.timeout(timeoutMs), ...(signal ? [signal] : [])]),
+    });
+    text = await response.text();
+  } catch {
+    const advice = method === 'GET' ? '' : ' The change may have been made; check before you try again.';
+    throw new ApiError({ error: `The server did not respond.${advice}` });
+  }
+  const isJSON = response.headers.get('Content-Type')?.includes('json');
+  if (!response.ok || (text && !isJSON))
+    throw new ApiError(isJSON ? (JSON.parse(text) as Envelope) : {}, response.status);
+  const result = (
+    url.startsWith('/api/v1/') && text.includes('"data"') ? parseKeepingPayloads(text) : JSON.parse(text || 'null')
+  ) as T;
+  if (result instanceof Object) etags.set(result, response.headers.get('ETag'));
+  return result;
+}

@@ -1,0 +1,76 @@
+import { useEffect, useState } from 'preact/hooks';
+import { Store } from '../lib/store';
+import { api } from './client';
+import { toApiError, type ApiError } from './http';
+
+/** Polling intervals in milliseconds. */
+export const live = 3000;
+export const slow = 15_000;
+
+/** While loading, neither data nor error is set. After a failed refresh both are, and `at` dates the data. */
+export interface Query<T> {
+  data?: T;
+  error?: ApiError;
+  at?: number;
+}
+
+const refreshes = new Store(0);
+
+/** Reloads everything on screen. */
+export const refresh = () => refreshes.set(refreshes.get() + 1);
+
+/**
+ * Loads a URL, and reloads it every `interval` ms while the tab is visible. A null URL loads nothing.
+ * Requests never overlap, a slow server is polled less often, and Retry-After is honoured.
+ * `fetcher` must keep its identity between renders.
+ */
+export function useQuery<T>(
+  url: string | null,
+  interval?: number,
+  fetcher: (url: string, signal: AbortSignal) => Promise<T> = api.get,
+): Query<T> {
+  const [state, setState] = useState<Query<T> & { url?: string }>({});
+  useEffect(() => {
+    if (url === null) return;
+    let timer: number | undefined;
+    let controller: AbortController | undefined;
+    const stop = () => {
+      clearTimeout(timer);
+      controller?.abort();
+    };
+    const tick = () => {
+      if (document.hidden) timer = window.setTimeout(tick, 500);
+      else void load();
+    };
+    const load = async () => {
+      stop();
+      const { signal } = (controller = new AbortController());
+      const started = performance.now();
+      const result: Query<T> = await fetcher(url, signal).then(
+        (data) => ({ data, error: undefined, at: Date.now() }),
+        (error: unknown) => ({ error: toApiError(error) }),
+      );
+      if (signal.aborted) return;
+      setState((old) => ({ ...(old.url === url && old), ...result, url }));
+      const wait = Math.max(interval ?? 0, result.error?.retryAfterMs ?? 0);
+      if (wait) timer = window.setTimeout(tick, Math.max(wait, 2 * (performance.now() - started)));
+    };
+    void load();
+    const unsubscribe = refreshes.subscribe(() => void load());
+    return () => {
+      stop();
+      unsubscribe();
+    };
+  }, [url, interval, fetcher]);
+  return state.url === url ? state : {};
+}
+
+const manyRows = 1000;
+
+/** Polls a list that the server returns whole: live while it is short, slowly once it has many rows. */
+export function useSizedQuery<T>(url: string, rows: (data: T) => number): Query<T> {
+  const [large, setLarge] = useState(false);
+  const query = useQuery<T>(url, large ? slow : live);
+  if (!large && query.data && rows(query.data) > manyRows) setLarge(true);
+  return query;
+}

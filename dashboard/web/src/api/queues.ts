@@ -1,0 +1,141 @@
+// The parts of the /api/v1 responses that the dashboard reads.
+
+/** The group of consumers that name no group. */
+export const defaultGroup = '__QUEUE_MODE__';
+export const groupLabel = (name: string) => (name === defaultGroup ? '(default group)' : name);
+
+export interface Counts {
+  total: number;
+  pending: number;
+  processing: number;
+  completed: number;
+  deadLetter: number;
+}
+
+export interface Totals {
+  queues: number;
+  partitions: number;
+  messages: Counts;
+  lag: { time: { max: number } };
+}
+
+export interface QueueSummary {
+  name: string;
+  namespace: string;
+  task: string;
+  partitions: number;
+  retainedBytes: number;
+  messages: Pick<Counts, 'total' | 'pending' | 'processing'>;
+}
+
+export type QueueOptions = Record<string, string | number | boolean | null>;
+
+export interface Partition {
+  id: string;
+  name: string;
+  stats: Counts;
+  newestMessage: string | null;
+}
+
+export interface QueueDetail {
+  name: string;
+  options: QueueOptions;
+  partitions: Partition[];
+  totals: Counts;
+  retainedBytes: number;
+}
+
+export interface QueueOps {
+  timeRange: { from: string; to: string };
+  bucketMinutes: number;
+  series: { bucket: string; pushPerSecond: number; popPerSecond: number; ackPerSecond: number }[];
+}
+
+export interface Payload {
+  /** JSON text, exactly as stored. */
+  data?: string;
+  payloadWithheld?: boolean;
+  payloadAvailable?: boolean;
+}
+
+export interface Message extends Payload {
+  id: string;
+  transactionId: string;
+  partitionId: string;
+  queue: string;
+  partition: string;
+  status: string;
+  createdAt: string;
+  producerSub: string | null;
+  retryCount: number;
+  errorMessage?: string | null;
+  consumerGroups?: { name: string; consumed: boolean; leaseExpiresAt: string | null }[];
+}
+
+export interface MessagePage<T> {
+  messages: T[];
+  partial?: boolean;
+  nextCursor: string | null;
+}
+
+export interface DeadLetter extends Payload {
+  id: string;
+  transactionId: string | null;
+  partitionId: string | null;
+  queue: string;
+  partition: string;
+  consumerGroup: string;
+  errorMessage: string | null;
+  retryCount: number;
+  failedAt: string;
+}
+
+export interface ErrorSignature {
+  signature: string;
+  count: number;
+}
+
+export interface Redrive {
+  id: string;
+  queue: string;
+  state: string;
+  createdAt: string;
+  errorMessage?: string | null;
+  progress: { matched: number; moved: number; duplicate: number; failed: number; gone: number };
+}
+
+export interface Group {
+  name: string;
+  queue: string;
+  members: number;
+  partitions: number;
+  lagMessages: number;
+  lagSeconds: number;
+  state: string;
+}
+
+export interface Cursor {
+  partition: string;
+  totalConsumed: number;
+  offsetLag: number;
+  timeLagSeconds: number;
+  leaseActive: boolean;
+}
+
+export interface TraceName {
+  trace_name: string;
+  trace_count: number;
+  message_count: number;
+  last_seen: string;
+}
+
+export interface TraceEvent {
+  id: string;
+  event_type: string;
+  data: string;
+  data_withheld?: boolean;
+  consumer_group: string;
+  created_at: string;
+  transaction_id?: string;
+  partition_id?: string;
+}

@@ -1,0 +1,46 @@
+// Payloads are handled as text: JSON.parse would round large numbers, reorder keys and drop repeated ones.
+
+const token = /"[^"\\]*(?:\\.[^"\\]*)*"|[{}[\],:]|[^\s{}[\],:"]+/g;
+const opens = (t?: string) => t === '{' || t === '[';
+const closes = (t?: string) => t === '}' || t === ']';
+
+/** Parses a response, but leaves the value of every "data" member as JSON text. */
+export function parseKeepingPayloads(text: string): unknown {
+  const parts: string[] = [];
+  let copied = 0;
+  let previous = '';
+  let depth: number | undefined; // set while inside a payload
+  for (const { 0: t, index } of text.matchAll(token)) {
+    const end = index + t.length;
+    if (depth !== undefined) {
+      depth += Number(opens(t)) - Number(closes(t));
+      if (depth > 0) continue;
+      parts.push(JSON.stringify(text.slice(copied, end).trim()));
+      [copied, depth] = [end, undefined];
+    } else if (t === ':' && previous === '"data"') {
+      parts.push(text.slice(copied, end));
+      [copied, depth] = [end, 0];
+    }
+    previous = t;
+  }
+  return JSON.parse(parts.join('') + text.slice(copied));
+}
+
+const maxIndentedLength = 200_000;
+const maxIndent = 20;
+
+/** Indents JSON text, changing only white space. Very long text is returned as it is. */
+export function indent(text: string): string {
+  if (text.length > maxIndentedLength) return text;
+  let out = '';
+  let depth = 0;
+  let previous: string | undefined;
+  for (const [t] of text.matchAll(token)) {
+    if (closes(t)) depth--;
+    if (previous === ',' || opens(previous) !== closes(t)) out += '\n' + '  '.repeat(Math.min(depth, maxIndent));
+    out += t === ':' ? ': ' : t;
+    if (opens(t)) depth++;
+    previous = t;
+  }
+  return out;
+}

@@ -1,0 +1,150 @@
+import type { LoginSession } from '../../api/accounts';
+import { api } from '../../api/client';
+import { path } from '../../api/http';
+import { session } from '../../api/session';
+import { useStore } from '../../lib/store';
+import { Action, FormDialog, Opens } from '../../ui/dialog';
+import { Notice } from '../../ui/feedback';
+import { Input, type Values } from '../../ui/form';
+import { Card, Page } from '../../ui/layout';
+import { ListTable } from '../../ui/list';
+import { actions, type Column } from '../../ui/table';
+import { Badge, Code, Time } from '../../ui/values';
+import { NewPassword } from './links';
+import { CodeInput, readCode } from './login';
+
+export const sessionColumns: Column<LoginSession>[] = [
+  {
+    title: 'Address',
+    cell: (s) => (
+      <>
+        {s.address}
+        <small title={s.user_agent}>{s.user_agent}</small>
+      </>
+    ),
+  },
+  { title: 'Method', cell: (s) => (s.method === 'sso' ? 'Single sign-on' : 'Password') },
+  { title: 'Started', cell: (s) => <Time at={s.created_at} /> },
+  { title: 'Expires', cell: (s) => <Time at={s.expires_at} /> },
+];
+
+export function Account() {
+  const { me } = useStore(session);
+  if (!me) return null;
+  return (
+    <Page title="Your account" about={me.email}>
+      {me.has_local_password ? (
+        <>
+          <Card
+            title="Password"
+            about="Changing it ends your other sessions."
+            actions={
+              <Opens label="Change password">
+                <ChangePassword />
+              </Opens>
+            }
+          />
+          <Card
+            title="Two-factor authentication"
+            about={
+              me.totp_enabled
+                ? 'On. Logging in takes a code from your authenticator app.'
+                : 'Off. Protect your account with codes from an authenticator app.'
+            }
+            actions={
+              me.totp_enabled ? (
+                <Opens label="Turn off">
+                  <DisableTOTP />
+                </Opens>
+              ) : (
+                <Opens label="Turn on" kind="primary">
+                  <EnableTOTP />
+                </Opens>
+              )
+            }
+          />
+        </>
+      ) : (
+        <Notice>You log in through your identity provider, which manages your password and second factor.</Notice>
+      )}
+      <Card
+        title="Sessions"
+        actions={
+          <Action label="End other sessions" run={() => api.delete('/auth/sessions')} done="Other sessions ended">
+            Every other browser is logged out.
+          </Action>
+        }
+      >
+        <ListTable<LoginSession>
+          label="Sessions"
+          url="/auth/sessions"
+          columns={[
+            ...sessionColumns,
+            actions((s) =>
+              s.current ? (
+                <Badge tone="good">This session</Badge>
+              ) : (
+                <Action label="End session" run={() => api.delete(path`/auth/sessions/${s.id}`)} done="Session ended">
+                  The browser at {s.address} is logged out.
+                </Action>
+              ),
+            ),
+          ]}
+        />
+      </Card>
+    </Page>
+  );
+}
+
+const CurrentPassword = ({ name = 'password' }) => (
+  <Input name={name} label="Current password" type="password" autocomplete="current-password" required />
+);
+
+function ChangePassword() {
+  return (
+    <FormDialog
+      title="Change password"
+      submit="Change password"
+      onSubmit={(values) => api.post('/auth/password', Object.fromEntries(values)).then(() => 'Password changed')}
+    >
+      <CurrentPassword name="current_password" />
+      <NewPassword name="new_password" />
+    </FormDialog>
+  );
+}
+
+function EnableTOTP() {
+  const enable = (values: Values) =>
+    api.post('/auth/totp/enable', { code: readCode(values) }).then(() => 'Two-factor authentication is on');
+  async function setUp(values: Values) {
+    const totp = await api.post<{ secret: string; qr_code: string }>('/auth/totp/setup', {
+      password: values.text('password'),
+    });
+    return (
+      <FormDialog title="Add Queengate to your authenticator" submit="Turn on" onSubmit={enable}>
+        <p>Scan the code with your authenticator app, or enter the secret there.</p>
+        <img class="qr" src={totp.qr_code} alt="QR code of the secret" />
+        <Code label="Secret" text={totp.secret} />
+        <CodeInput />
+      </FormDialog>
+    );
+  }
+  return (
+    <FormDialog title="Turn on two-factor authentication" submit="Continue" onSubmit={setUp}>
+      <CurrentPassword />
+    </FormDialog>
+  );
+}
+
+function DisableTOTP() {
+  const disable = (values: Values) =>
+    api
+      .post('/auth/totp/disable', { password: values.text('password'), code: readCode(values) })
+      .then(() => 'Two-factor authentication is off');
+  return (
+    <FormDialog title="Turn off two-factor authentication" submit="Turn off" danger onSubmit={disable}>
+      <CurrentPassword />
+      <CodeInput />
+    </FormDialog>
+  );
+}

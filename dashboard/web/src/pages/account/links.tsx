@@ -1,0 +1,152 @@
+// Invitation and password reset links: showing one, asking for one and using one.
+import { useState } from 'preact/hooks';
+import type { Link, LinkInfo } from '../../api/accounts';
+import { api, setUser } from '../../api/client';
+import { toApiError } from '../../api/http';
+import { useQuery } from '../../api/query';
+import { href, navigate } from '../../lib/router';
+import { Dialog, FormDialog, Opens } from '../../ui/dialog';
+import { Loaded, Notice, toast } from '../../ui/feedback';
+import { Form, Input, type Values } from '../../ui/form';
+import { Entrance } from '../../ui/layout';
+import { Code, Time } from '../../ui/values';
+import { useLoginOptions } from './login';
+
+/** The result of a FormDialog that created a link: a confirmation if it was mailed, or else the link to pass on. */
+export function linkResult(email: string, link: Link) {
+  if (!link.url) return `Link sent to ${email}`;
+  return (
+    <Dialog title="Pass this link on">
+      {link.mail_error && <Notice tone="warn">The email could not be sent: {link.mail_error}</Notice>}
+      <p>
+        It lets <strong>{email}</strong> set a password. It works once, until <Time at={link.expires_at} />, and is not
+        shown again.
+      </p>
+      <Code label="Link" text={new URL(link.url, location.origin).href} />
+    </Dialog>
+  );
+}
+
+export function ResetPassword({ url, email }: { url: string; email: string }) {
+  return (
+    <Opens label="Reset password">
+      <FormDialog
+        title="Reset password"
+        submit="Create link"
+        onSubmit={async () => linkResult(email, await api.post(`${url}/reset`))}
+      >
+        <p>
+          Creates a link with which <strong>{email}</strong> can set a new password.
+        </p>
+      </FormDialog>
+    </Opens>
+  );
+}
+
+export function NewPassword({ name }: { name: string }) {
+  const least = useLoginOptions()?.min_password_length;
+  return (
+    <Input
+      name={name}
+      label="New password"
+      type="password"
+      autocomplete="new-password"
+      required
+      minLength={least}
+      hint={least ? `At least ${least} characters.` : undefined}
+    />
+  );
+}
+
+const token = () => location.hash.slice(1);
+const inspect = (url: string) => api.post<LinkInfo>(url, { token: token() });
+const BackToLogin = () => <a href={href('login')}>Back to login</a>;
+
+export function SetPassword() {
+  const query = useQuery('/auth/link', undefined, inspect);
+  if (query.error?.status === 404 || !token()) {
+    return (
+      <Entrance title="This link no longer works">
+        <p>It has expired or was already used. Ask your admin for a new one.</p>
+        <BackToLogin />
+      </Entrance>
+    );
+  }
+  return (
+    <Entrance title="Set your password">
+      <Loaded query={query}>
+        {(link) => (link.kind === 'invite' ? <AcceptInvite link={link} /> : <AcceptReset link={link} />)}
+      </Loaded>
+    </Entrance>
+  );
+}
+
+function AcceptInvite({ link }: { link: LinkInfo }) {
+  const options = useLoginOptions();
+  async function accept(values: Values) {
+    setUser(
+      await api.post('/auth/invite', {
+        token: token(),
+        name: values.optional('name'),
+        password: values.text('password'),
+      }),
+    );
+    navigate(href('start', { cluster: link.cluster_slug }), { replace: true });
+  }
+  function acceptBySSO() {
+    api.post<{ url: string }>('/auth/oidc/invite', { token: token() }).then(
+      ({ url }) => location.assign(url),
+      (error: unknown) => toast(toApiError(error).message, 'bad'),
+    );
+  }
+  return (
+    <>
+      <p>
+        <strong>{link.email}</strong> is invited to {link.tenant_name}, as {link.role} of the cluster{' '}
+        <strong>{link.cluster_slug}</strong>.
+      </p>
+      <Form submit="Accept invitation" onSubmit={accept}>
+        <Input name="name" label="Your name" autocomplete="name" />
+        <input hidden autocomplete="username" value={link.email} />
+        <NewPassword name="password" />
+      </Form>
+      {options?.sso && <button onClick={acceptBySSO}>Continue with {options.sso_name}</button>}
+    </>
+  );
+}
+
+function AcceptReset({ link }: { link: LinkInfo }) {
+  async function reset(values: Values) {
+    await api.post('/auth/reset', { token: token(), password: values.text('password') });
+    navigate(href('login'), { replace: true });
+    toast('Password set. You can log in now.');
+  }
+  return (
+    <Form submit="Set password" onSubmit={reset}>
+      <p>
+        For <strong>{link.email}</strong>.
+      </p>
+      <input hidden autocomplete="username" value={link.email} />
+      <NewPassword name="password" />
+    </Form>
+  );
+}
+
+export function ForgotPassword() {
+  const [sent, setSent] = useState(false);
+  return (
+    <Entrance title="Reset your password">
+      {sent ? (
+        <Notice tone="good">If this address has an account, a link is on its way.</Notice>
+      ) : (
+        <Form
+          submit="Send link"
+          onSubmit={(values) => api.post('/auth/forgot', { email: values.text('email') }).then(() => setSent(true))}
+        >
+          <Input name="email" label="Email" type="email" autocomplete="username" required />
+        </Form>
+      )}
+      <BackToLogin />
+    </Entrance>
+  );
+}

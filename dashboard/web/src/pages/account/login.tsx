@@ -1,0 +1,85 @@
+import { useState } from 'preact/hooks';
+import type { LoginOptions } from '../../api/accounts';
+import { setUser } from '../../api/client';
+import { invalid, send, toApiError } from '../../api/http';
+import { useQuery } from '../../api/query';
+import { session } from '../../api/session';
+import { href, navigate, route, useParams, withQuery } from '../../lib/router';
+import { Notice } from '../../ui/feedback';
+import { Form, Input, type Values } from '../../ui/form';
+import { Entrance } from '../../ui/layout';
+
+const ssoErrors = new Map([
+  ['sso_unavailable', 'The identity provider is unavailable. Try again later.'],
+  ['email_unverified', 'The identity provider has not verified your email address.'],
+  ['not_provisioned', 'You have no account here. Ask an admin for an invitation.'],
+]);
+
+export const useLoginOptions = () => useQuery<LoginOptions>('/auth/config').data;
+
+export const CodeInput = () => (
+  <Input
+    name="code"
+    label="Authentication code"
+    required
+    autocomplete="one-time-code"
+    hint="The six digits in your authenticator app."
+  />
+);
+
+export const readCode = (values: Values) => values.optional('code')?.replaceAll(' ', '');
+
+function destination() {
+  const {
+    page,
+    params: { next },
+  } = route.get();
+  if (page !== 'login') return location.pathname + location.search;
+  return next?.startsWith('/dashboard/') ? next : href('');
+}
+
+export function Login() {
+  const options = useLoginOptions();
+  const { error } = useParams();
+  const [needsCode, setNeedsCode] = useState(false);
+  const afterSSO = error === 'totp_required';
+  async function logIn(values: Values) {
+    const body = { email: values.optional('email'), password: values.optional('password'), code: readCode(values) };
+    try {
+      setUser(await send('POST', afterSSO ? '/auth/oidc/totp' : '/auth/login', { body }));
+    } catch (failure) {
+      if (toApiError(failure).code !== 'totp_required') throw failure;
+      setNeedsCode(true);
+      throw invalid(
+        'code',
+        body.code ? 'That code is wrong or was already used.' : 'Enter your authentication code to continue.',
+      );
+    }
+    navigate(destination(), { replace: true });
+  }
+  return (
+    <Entrance title="Log in">
+      {session.get().state === 'expired' && <Notice>Your session has ended. Log in to continue.</Notice>}
+      {error && !afterSSO && <Notice tone="bad">{ssoErrors.get(error) ?? 'Single sign-on failed. Try again.'}</Notice>}
+      <Form submit="Log in" onSubmit={logIn}>
+        {!afterSSO && (
+          <>
+            <Input name="email" label="Email" type="email" autocomplete="username" required />
+            <Input name="password" label="Password" type="password" autocomplete="current-password" required />
+          </>
+        )}
+        {(needsCode || afterSSO) && <CodeInput />}
+      </Form>
+      {options?.sso && (
+        <a class="button" href={withQuery('/auth/oidc/start', { next: destination() })}>
+          Continue with {options.sso_name}
+        </a>
+      )}
+      {options?.mail ? (
+        <a href={href('forgot')}>Forgot your password?</a>
+      ) : (
+        <small>Forgot your password? Ask an admin for a reset link.</small>
+      )}
+    </Entrance>
+  );
+}

@@ -1,0 +1,76 @@
+import { admin, type AuditEntry } from '../../api/control';
+import { sentence, utc } from '../../lib/format';
+import { useParams, withQuery } from '../../lib/router';
+import { Dialog, Opens } from '../../ui/dialog';
+import { Filters, Input } from '../../ui/form';
+import { Card, Facts, Page } from '../../ui/layout';
+import { ListTable } from '../../ui/list';
+import { actions, type Column } from '../../ui/table';
+import { Code, Time } from '../../ui/values';
+
+export const ClusterAudit = () => (
+  <Page title="Audit log" about="Who changed keys, members and settings, newest first.">
+    <AuditLog />
+  </Page>
+);
+
+export const OperatorAudit = () => (
+  <Page title="Global audit log" about="Administrative changes across all tenants, newest first.">
+    <AuditLog global />
+  </Page>
+);
+
+const actorOf = (entry: AuditEntry) => entry.actor_name ?? entry.actor_id ?? sentence(entry.actor);
+
+const scope: Column<AuditEntry> = {
+  title: 'Tenant / cluster',
+  cell: (e) => [e.tenant, e.cluster].filter(Boolean).join(' / ') || '–',
+};
+
+function AuditLog({ global }: { global?: boolean }) {
+  const { q, actor, tenant, from, to } = useParams();
+  const url = withQuery(global ? admin`/audit` : '/api/console/audit', {
+    q,
+    actor,
+    tenant,
+    from: utc(from),
+    to: utc(to),
+  });
+  return (
+    <Card>
+      <Filters>
+        <Input name="q" label="Search" placeholder="Action or target" initial={q} />
+        <Input name="actor" label="Actor" placeholder="Email or key name" initial={actor} />
+        {global && <Input name="tenant" label="Tenant" placeholder="All" initial={tenant} />}
+        <Input name="from" label="From" type="datetime-local" initial={from} />
+        <Input name="to" label="To" type="datetime-local" initial={to} />
+      </Filters>
+      <ListTable<AuditEntry>
+        label="Audit entries"
+        url={url}
+        columns={[
+          { title: 'Time', cell: (e) => <Time at={e.at} /> },
+          {
+            title: 'Action',
+            cell: (e) => (
+              <>
+                <code>{e.action}</code>
+                <small>{e.target}</small>
+              </>
+            ),
+          },
+          { title: 'Actor', cell: actorOf },
+          ...(global ? [scope] : []),
+          actions((e) => (
+            <Opens label="Details">
+              <Dialog title={e.action}>
+                <Facts of={{ Time: <Time at={e.at} />, Actor: actorOf(e), Target: e.target, Cluster: e.cluster }} />
+                <Code label="Details" text={JSON.stringify(e.meta, null, 2)} />
+              </Dialog>
+            </Opens>
+          )),
+        ]}
+      />
+    </Card>
+  );
+}

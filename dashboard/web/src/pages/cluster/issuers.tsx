@@ -1,0 +1,125 @@
+import { ShieldCheck } from 'lucide-preact';
+import { api } from '../../api/client';
+import { listAll, type Issuer } from '../../api/control';
+import { invalid, path } from '../../api/http';
+import { ConfirmDialog, FormDialog, Opens } from '../../ui/dialog';
+import { Empty } from '../../ui/feedback';
+import { Checkbox, Choices, Input, TextArea, type Values } from '../../ui/form';
+import { Card } from '../../ui/layout';
+import { ListTable } from '../../ui/list';
+import { actions } from '../../ui/table';
+import { Status } from '../../ui/values';
+
+const exampleRules = [{ claim: 'groups', value: 'queue-writers', roles: ['producer'] }];
+
+export function Issuers({ url }: { url: string }) {
+  return (
+    <Card
+      title="Token issuers"
+      about="Identity providers whose JWTs the tenant's clusters accept."
+      actions={
+        <Opens label="Add issuer">
+          <EditIssuer url={url} />
+        </Opens>
+      }
+    >
+      <ListTable<Issuer>
+        label="Token issuers"
+        url={url}
+        empty={
+          <Empty icon={ShieldCheck} title="No token issuers">
+            Add one to let applications use its tokens instead of API keys.
+          </Empty>
+        }
+        columns={[
+          {
+            title: 'Issuer',
+            cell: (i) => (
+              <>
+                <strong>{i.name}</strong>
+                <small>{i.issuer}</small>
+              </>
+            ),
+          },
+          { title: 'Audience', cell: (i) => i.audience },
+          { title: 'Status', cell: (i) => <Status of={i.active ? 'active' : 'disabled'} /> },
+          actions((i) => (
+            <>
+              <Opens label="Edit">
+                <EditIssuer url={url} issuer={i} />
+              </Opens>
+              <Opens label="Revoke tokens">
+                <RevokeTokens url={url + path`/${i.name}/revoke`} />
+              </Opens>
+              <Opens label="Delete" kind="danger">
+                <ConfirmDialog
+                  title="Delete issuer"
+                  name={i.name}
+                  onSubmit={() => api.delete(url + path`/${i.name}`).then(() => 'Issuer deleted')}
+                >
+                  Its tokens stop working on all clusters of the tenant.
+                </ConfirmDialog>
+              </Opens>
+            </>
+          )),
+        ]}
+      />
+    </Card>
+  );
+}
+
+function EditIssuer({ url, issuer }: { url: string; issuer?: Issuer }) {
+  async function save(values: Values) {
+    const name = issuer?.name ?? values.text('name');
+    if (!issuer && (await listAll<Issuer>(url)).some((i) => i.name === name))
+      throw invalid('name', 'An issuer with this name already exists.');
+    await api.put(url + path`/${name}`, {
+      issuer: values.text('issuer'),
+      audience: values.text('audience'),
+      jwks_url: values.optional('jwks_url'),
+      algorithms: values.checked('algorithms'),
+      rules: values.json('rules'),
+      active: values.has('active'),
+    });
+    return 'Issuer saved';
+  }
+  return (
+    <FormDialog title={issuer ? `Edit ${issuer.name}` : 'Add a token issuer'} submit="Save" wide onSubmit={save}>
+      {!issuer && <Input name="name" label="Name" required />}
+      <div class="fields">
+        <Input name="issuer" label="Issuer URL" type="url" required hint="The iss claim." initial={issuer?.issuer} />
+        <Input name="audience" label="Audience" required hint="The aud claim." initial={issuer?.audience} />
+        <Input name="jwks_url" label="JWKS URL" type="url" placeholder="Discovered" initial={issuer?.jwks_url} />
+      </div>
+      <Choices
+        name="algorithms"
+        legend="Algorithms"
+        options={{ RS256: '', ES256: '', EdDSA: '' }}
+        initial={issuer?.algorithms ?? ['RS256']}
+      />
+      <TextArea
+        name="rules"
+        label="Rules"
+        rows={9}
+        required
+        hint='A token whose claim has the value gets the "roles" or "scopes". Add "clusters" to restrict a rule.'
+        initial={JSON.stringify(issuer?.rules ?? exampleRules, null, 2)}
+      />
+      <Checkbox name="active" label="Accept its tokens" initial={issuer?.active ?? true} />
+    </FormDialog>
+  );
+}
+
+function RevokeTokens({ url }: { url: string }) {
+  return (
+    <FormDialog
+      title="Revoke tokens"
+      submit="Revoke tokens"
+      danger
+      onSubmit={(values) => api.post(url, { subject: values.optional('subject') }).then(() => 'Tokens revoked')}
+    >
+      <p>Tokens issued until now stop working. New ones are accepted.</p>
+      <Input name="subject" label="Subject" placeholder="Everyone" hint="The sub claim." />
+    </FormDialog>
+  );
+}

@@ -1,0 +1,201 @@
+import { KeyRound } from 'lucide-preact';
+import { api } from '../../api/client';
+import type { ApiKey, Key, Limits } from '../../api/control';
+import { keyLimits, limitText, parseLimit, showLimit } from '../../api/limits';
+import { ConfirmDialog, Dialog, FormDialog, Opens } from '../../ui/dialog';
+import { Empty, Notice } from '../../ui/feedback';
+import { Choices, Fieldset, Input, Select, type Values } from '../../ui/form';
+import { Card, Page } from '../../ui/layout';
+import { SearchList } from '../../ui/list';
+import { actions, type Column } from '../../ui/table';
+import { Badges, Code, Status, Time } from '../../ui/values';
+import { firstCommand } from './snippets';
+
+const url = '/api/console/keys';
+
+const scopes = {
+  produce: 'Push messages',
+  consume: 'Pop and acknowledge',
+  read: 'List queues and statistics',
+  'read:payload': 'Also read payloads',
+  admin: 'Configure and delete queues',
+};
+
+export const keyColumns: Column<Key>[] = [
+  {
+    title: 'Name',
+    cell: (k) => (
+      <>
+        <strong>{k.name}</strong>
+        <small>
+          <code>{k.public_id}</code>
+        </small>
+      </>
+    ),
+  },
+  { title: 'Scopes', cell: (k) => <Badges of={k.scopes} /> },
+  {
+    title: 'Status',
+    cell: (k) => (
+      <>
+        <Status of={k.status} />
+        {k.expires_at && k.status !== 'revoked' && (
+          <small>
+            Until <Time at={k.expires_at} />
+          </small>
+        )}
+      </>
+    ),
+  },
+];
+
+export const ExpiryInput = () => (
+  <Input name="expires_at" label="Expires" type="datetime-local" hint="Leave empty for a key that does not expire." />
+);
+
+export function Revoke({ url, name }: { url: string; name: string }) {
+  return (
+    <Opens label="Revoke" kind="danger">
+      <ConfirmDialog title="Revoke key" name={name} onSubmit={() => api.delete(url).then(() => 'Key revoked')}>
+        Everything that uses this key loses access. This cannot be undone.
+      </ConfirmDialog>
+    </Opens>
+  );
+}
+
+export function Secret({ secret, command }: { secret: string; command: string }) {
+  return (
+    <Dialog title="Your new key" wide>
+      <Notice tone="warn">Copy the key now. It is not shown again.</Notice>
+      <Code label="Key" text={secret} />
+      <h3>Try it</h3>
+      <Code label="Command" text={command} />
+    </Dialog>
+  );
+}
+
+const reveal = ({ key = '', scopes }: Key) => <Secret secret={key} command={firstCommand(key, scopes)} />;
+
+function restrictions(key: ApiKey) {
+  const rates = keyLimits.filter((l) => l.name && typeof key.limits[l.field] === 'number');
+  const lines = [...key.allowed_cidrs, ...rates.map((l) => `${l.label} ${showLimit(l, key.limits[l.field])}`)];
+  return lines.length ? lines.map((line) => <small key={line}>{line}</small>) : <span class="muted">None</span>;
+}
+
+export function Keys() {
+  return (
+    <Page title="API keys" about="Credentials for the applications that use this cluster." actions={<NewKeyButton />}>
+      <Card>
+        <SearchList<ApiKey>
+          label="Keys"
+          url={url}
+          empty={
+            <Empty icon={KeyRound} title="No API keys yet">
+              Create one for each application, so that you can revoke them separately.
+            </Empty>
+          }
+          columns={[
+            ...keyColumns,
+            { title: 'Restrictions', cell: restrictions },
+            { title: 'Last used', cell: (k) => <Time at={k.last_used_at} /> },
+            actions(
+              (k) =>
+                ['active', 'pending'].includes(k.status) && (
+                  <>
+                    <Opens label="Limits">
+                      <EditLimits of={k} />
+                    </Opens>
+                    <Opens label="Rotate">
+                      <Rotate of={k} />
+                    </Opens>
+                    <Revoke url={`${url}/${k.id}`} name={k.name} />
+                  </>
+                ),
+            ),
+          ]}
+        />
+      </Card>
+    </Page>
+  );
+}
+
+function LimitFields({ limits }: { limits: Limits }) {
+  return (
+    <Fieldset legend="Limits of this key, within the plan">
+      {keyLimits.map((l) => (
+        <Input
+          key={l.field}
+          name={l.field}
+          label={l.label}
+          hint={l.about}
+          placeholder={showLimit(l, null)}
+          initial={limitText(l, limits[l.field] ?? undefined)}
+        />
+      ))}
+    </Fieldset>
+  );
+}
+
+const readLimits = (values: Values) =>
+  Object.fromEntries(keyLimits.map((l) => [l.field, parseLimit(l, values.text(l.field)) ?? null]));
+
+export function NewKeyButton() {
+  async function create(values: Values) {
+    return reveal(
+      await api.post(url, {
+        name: values.text('name'),
+        scopes: values.checked('scopes'),
+        expires_at: values.time('expires_at'),
+        allowed_cidrs: values.list('allowed_cidrs'),
+        limits: readLimits(values),
+      }),
+    );
+  }
+  return (
+    <Opens label="New key" kind="create">
+      <FormDialog title="New API key" submit="Create key" onSubmit={create}>
+        <Input name="name" label="Name" required placeholder="checkout-service" />
+        <Choices name="scopes" legend="Scopes" options={scopes} initial={['produce', 'consume']} />
+        <details>
+          <summary>Expiry, networks and limits</summary>
+          <div class="stack">
+            <ExpiryInput />
+            <Input
+              name="allowed_cidrs"
+              label="Allowed networks"
+              placeholder="Anywhere"
+              hint="Addresses or CIDR ranges, separated by commas."
+            />
+            <LimitFields limits={{}} />
+          </div>
+        </details>
+      </FormDialog>
+    </Opens>
+  );
+}
+
+function EditLimits({ of: key }: { of: ApiKey }) {
+  const save = (values: Values) =>
+    api.patch(`${url}/${key.id}`, { limits: readLimits(values) }).then(() => 'Key limits saved');
+  return (
+    <FormDialog title={key.name} submit="Save" onSubmit={save}>
+      <LimitFields limits={key.limits} />
+    </FormDialog>
+  );
+}
+
+function Rotate({ of: key }: { of: Key }) {
+  const rotate = async (values: Values) =>
+    reveal(await api.post(`${url}/${key.id}/rotate`, { overlap_s: values.number('overlap_s') }));
+  return (
+    <FormDialog title={`Rotate ${key.name}`} submit="Rotate key" onSubmit={rotate}>
+      <p>Creates a key with the same rights and a new secret.</p>
+      <Select
+        name="overlap_s"
+        label="The old key stops working"
+        initial={86400}
+        options={{ 0: 'Now', 3600: 'In 1 hour', 86400: 'In 1 day', 604800: 'In 7 days' }}
+      />
+    </FormDialog>
+  );
+}

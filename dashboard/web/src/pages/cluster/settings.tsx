@@ -1,0 +1,42 @@
+import { api } from '../../api/client';
+import { useQuery } from '../../api/query';
+import { FormDialog, Opens } from '../../ui/dialog';
+import { Loaded } from '../../ui/feedback';
+import { TextArea, type Values } from '../../ui/form';
+import { Card, Facts, Page } from '../../ui/layout';
+import { Issuers } from './issuers';
+
+const url = '/api/console/settings';
+
+export function ClusterSettings() {
+  const query = useQuery<{ cors_origins: string[] }>(url);
+  const save = (values: Values) =>
+    api.patch(url, { cors_origins: values.list('cors_origins') }, query.data).then(() => 'Origins saved');
+  return (
+    <Page title="Settings" about="Access for web pages and for your own identity provider.">
+      <Card
+        title="Browser access (CORS)"
+        about="Web pages that may call the queue API of this cluster."
+        actions={
+          query.data && (
+            <Opens label="Edit origins">
+              <FormDialog title="Browser access" submit="Save" onSubmit={save}>
+                <TextArea
+                  name="cors_origins"
+                  label="Allowed origins"
+                  hint="One per line, such as https://app.example.com."
+                  initial={query.data.cors_origins.join('\n')}
+                />
+              </FormDialog>
+            </Opens>
+          )
+        }
+      >
+        <Loaded query={query}>
+          {(settings) => <Facts of={{ 'Allowed origins': settings.cors_origins.join(', ') || 'None' }} />}
+        </Loaded>
+      </Card>
+      <Issuers url="/api/console/issuers" />
+    </Page>
+  );
+}

@@ -1,0 +1,57 @@
+import { useSizedQuery } from '../../api/query';
+import type { Totals } from '../../api/queues';
+import { can, standalone } from '../../api/session';
+import { plural } from '../../lib/format';
+import { href, useParams } from '../../lib/router';
+import { Loaded, Notice } from '../../ui/feedback';
+import { Card, Page, Segmented } from '../../ui/layout';
+import { Code } from '../../ui/values';
+import { NewKeyButton } from './keys';
+import { languages, snippets } from './snippets';
+
+export function GettingStarted() {
+  const { language = 'curl' } = useParams();
+  const totals = useSizedQuery<Totals>('/api/v1/resources/overview', (t) => t.partitions);
+  const { push, consume } = snippets(language);
+  const first = standalone ? 1 : 2;
+  return (
+    <Page
+      title="Getting started"
+      about="Send and receive your first message."
+      actions={<Segmented param="language" value={language} options={languages} />}
+    >
+      {!standalone && (
+        <Card
+          title="1. Get an API key"
+          about={can('admin') ? 'It needs the produce and consume scopes.' : 'Ask an admin of this cluster for a key.'}
+          actions={can('admin') && <NewKeyButton />}
+        >
+          <Code label="Environment" text="export QUEENGATE_KEY=your-key" />
+        </Card>
+      )}
+      <Card title={`${first}. Push a message`} about="The queue is created by its first message.">
+        <Code label="Push example" text={push} />
+        <Loaded query={totals}>
+          {({ messages }) =>
+            messages.total ? (
+              <Notice tone="good">
+                {plural(messages.total, 'message')} stored. <a href={href('messages')}>Browse messages</a>
+              </Notice>
+            ) : (
+              <Notice>Waiting for your first message…</Notice>
+            )
+          }
+        </Loaded>
+      </Card>
+      <Card
+        title={`${first + 1}. Consume it`}
+        about="Consumers with the same group name share the work; each group receives every message."
+      >
+        <Code label="Consume example" text={consume} />
+      </Card>
+      <p class="muted">
+        Every route is described in the <a href="/openapi.json">OpenAPI document</a>.
+      </p>
+    </Page>
+  );
+}

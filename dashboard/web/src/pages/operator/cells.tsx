@@ -1,0 +1,254 @@
+import { api } from '../../api/client';
+import { admin, type Broker, type Cell, type List } from '../../api/control';
+import { live, slow, useQuery } from '../../api/query';
+import { count, sentence, sum } from '../../lib/format';
+import { useParams } from '../../lib/router';
+import { Action, FormDialog, Opens } from '../../ui/dialog';
+import { Loaded } from '../../ui/feedback';
+import { Input, Select, TextArea, type Values } from '../../ui/form';
+import { Card, Facts, Page } from '../../ui/layout';
+import { SearchList } from '../../ui/list';
+import { actions, numeric, Table } from '../../ui/table';
+import { Badge, Meter, Status } from '../../ui/values';
+import { ClusterList } from './clusters';
+import { cellClasses, DeleteResource, ResourceLink, SlugInput } from './resource';
+
+export function Cells() {
+  return (
+    <Page
+      title="Cells"
+      about="A cell is a pool of brokers on one PostgreSQL database."
+      actions={
+        <Opens label="New cell" kind="create">
+          <EditCell />
+        </Opens>
+      }
+    >
+      <Card>
+        <CellList />
+      </Card>
+    </Page>
+  );
+}
+
+function committed({ committed_msgs_per_sec: rate, capacity_msgs_per_sec: capacity }: Cell) {
+  return (
+    <>
+      <Meter label="Committed rate" share={rate / capacity} tone={rate > capacity ? 'warn' : 'info'} />
+      <small>
+        {count(rate)} of {count(capacity)} messages/s
+      </small>
+    </>
+  );
+}
+
+export function CellList() {
+  return (
+    <SearchList<Cell>
+      label="Cells"
+      url={admin`/cells`}
+      columns={[
+        {
+          title: 'Cell',
+          cell: (c) => (
+            <>
+              <ResourceLink kind="cell" id={c.slug} />
+              <small>
+                {sentence(c.class)} {c.region}
+              </small>
+            </>
+          ),
+        },
+        { title: 'Status', cell: (c) => <Status of={c.status} /> },
+        { title: 'Brokers', cell: (c) => <Health cell={c.slug} /> },
+        { title: 'Committed rate', cell: committed },
+        numeric('Clusters', (c) => c.clusters),
+      ]}
+    />
+  );
+}
+
+function Health({ cell }: { cell: string }) {
+  const { data, error } = useQuery<List<Broker>>(admin`/cells/${cell}/brokers`, slow);
+  if (error)
+    return (
+      <>
+        <Badge tone="bad">Unknown</Badge>
+        <small>{error.message}</small>
+      </>
+    );
+  if (!data) return <span class="muted">Checking…</span>;
+  const ready = data.items.filter((b) => b.state === 'ready').length;
+  const spooled = sum(data.items, (b) => b.spool_pending ?? 0);
+  return (
+    <>
+      <Badge tone={!ready ? 'bad' : ready < data.items.length ? 'warn' : 'good'}>
+        {ready} of {data.items.length} ready
+      </Badge>{' '}
+      {spooled > 0 && <Badge tone="warn">{count(spooled)} spooled</Badge>}
+    </>
+  );
+}
+
+function EditCell({ cell }: { cell?: Cell }) {
+  async function save(values: Values) {
+    const body = {
+      ...Object.fromEntries(values),
+      base_url: values.list('base_url').join(','),
+      capacity_msgs_per_sec: values.number('capacity_msgs_per_sec'),
+    };
+    await (cell ? api.patch(admin`/cells/${cell.slug}`, body, cell) : api.post(admin`/cells`, body));
+    return 'Cell saved';
+  }
+  return (
+    <FormDialog title={cell ? `Edit ${cell.slug}` : 'New cell'} submit="Save" onSubmit={save}>
+      {!cell && <SlugInput />}
+      <TextArea
+        name="base_url"
+        label="Broker addresses"
+        rows={3}
+        required
+        hint="One per line: http://host:port, or dns+http://host:port for every address of a name."
+        initial={cell?.base_url.replaceAll(',', '\n')}
+      />
+      <div class="fields">
+        <Select name="class" label="Class" options={cellClasses} initial={cell?.class} />
+        <Input name="region" label="Region" initial={cell?.region} />
+        <Select
+          name="status"
+          label="Status"
+          hint="Only active cells get new clusters."
+          options={{ active: 'Active', draining: 'Draining', dead: 'Dead' }}
+          initial={cell?.status}
+        />
+        <Input
+          name="capacity_msgs_per_sec"
+          label="Capacity (messages/s)"
+          type="number"
+          min={1}
+          step="any"
+          hint="Weighs the cell in placement."
+          placeholder="10000"
+          initial={cell?.capacity_msgs_per_sec}
+        />
+      </div>
+    </FormDialog>
+  );
+}
+
+export function CellDetail() {
+  const { id = '' } = useParams();
+  const url = admin`/cells/${id}`;
+  const query = useQuery<Cell>(url);
+  return (
+    <Page
+      title={id}
+      parent={['Cells', 'admin/cells']}
+      actions={
+        query.data && (
+          <>
+            <Opens label="Edit">
+              <EditCell cell={query.data} />
+            </Opens>
+            <DeleteResource kind="cell" id={id}>
+              Only a cell without clusters can be deleted. Its brokers keep running.
+            </DeleteResource>
+          </>
+        )
+      }
+    >
+      <Loaded query={query}>
+        {(c) => (
+          <>
+            <Card>
+              <Facts
+                of={{
+                  Status: <Status of={c.status} />,
+                  Class: sentence(c.class),
+                  Region: c.region,
+                  'Committed rate': committed(c),
+                }}
+              />
+            </Card>
+            <Brokers url={`${url}/brokers`} />
+            <Maintenance url={`${url}/maintenance`} />
+            <Card title="Clusters">
+              <ClusterList filter={{ cell: id }} />
+            </Card>
+          </>
+        )}
+      </Loaded>
+    </Page>
+  );
+}
+
+const known = (n: number | null) => (n === null ? 'Unknown' : count(n));
+
+function Brokers({ url }: { url: string }) {
+  return (
+    <Card title="Brokers" about="As this gateway sees them. Figures cover all tenants of the cell.">
+      <Loaded query={useQuery<List<Broker>>(url, live)}>
+        {({ items }) => (
+          <Table<Broker>
+            label="Brokers"
+            rows={items}
+            columns={[
+              { title: 'Address', cell: (b) => <code>{b.address}</code> },
+              {
+                title: 'State',
+                kind: 'wrap',
+                cell: (b) => (
+                  <>
+                    <Status of={b.state} />
+                    <small>{b.error}</small>
+                  </>
+                ),
+              },
+              { title: 'Spool depth', kind: 'numeric', cell: (b) => known(b.spool_pending) },
+              { title: 'Spool failures', kind: 'numeric', cell: (b) => known(b.spool_failed) },
+              numeric('Ejections', (b) => b.ejections),
+            ]}
+          />
+        )}
+      </Loaded>
+    </Card>
+  );
+}
+
+const switches = [
+  {
+    name: 'push',
+    noun: 'writes',
+    effect: 'Pushes go to the spool instead of the database. Brokers without a spool refuse them.',
+  },
+  { name: 'pop', noun: 'deliveries', effect: 'Consumers receive no messages.' },
+] as const;
+
+function Maintenance({ url }: { url: string }) {
+  return (
+    <Card title="Maintenance" about="Affects every cluster of the cell.">
+      <Loaded query={useQuery<{ push: boolean; pop: boolean }>(url, slow)}>
+        {(paused) => (
+          <Table<(typeof switches)[number]>
+            label="Maintenance"
+            rows={[...switches]}
+            columns={[
+              { title: 'Operation', cell: (s) => <strong>{sentence(s.noun)}</strong> },
+              { title: 'State', cell: (s) => <Status of={paused[s.name] ? 'paused' : 'active'} /> },
+              { title: 'While paused', kind: 'wrap', cell: (s) => s.effect },
+              actions(({ name, noun, effect }) => (
+                <Action
+                  label={`${paused[name] ? 'Resume' : 'Pause'} ${noun}`}
+                  run={() => api.put(url, { [name]: !paused[name] })}
+                  done={`${sentence(noun)} ${paused[name] ? 'resumed' : 'paused'}`}
+                >
+                  {!paused[name] && effect} This affects every cluster of the cell.
+                </Action>
+              )),
+            ]}
+          />
+        )}
+      </Loaded>
+    </Card>
+  );
+}

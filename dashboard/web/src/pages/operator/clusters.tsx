@@ -1,0 +1,206 @@
+import { api } from '../../api/client';
+import { admin, type Cluster, type Plan } from '../../api/control';
+import { etagOf } from '../../api/http';
+import { useQuery } from '../../api/query';
+import { plural } from '../../lib/format';
+import { href, navigate, useParams, withQuery, type Params } from '../../lib/router';
+import { FormDialog, openDialog, Opens } from '../../ui/dialog';
+import { Loaded } from '../../ui/feedback';
+import { Form, Input, type Values } from '../../ui/form';
+import { Card, Facts, Page, Segmented } from '../../ui/layout';
+import { SearchList } from '../../ui/list';
+import { actions, Changes } from '../../ui/table';
+import { Badge, Status } from '../../ui/values';
+import { Levels } from '../cluster/limits';
+import { InviteDialog } from '../cluster/members';
+import { describeSettings, differences, LimitEditor, readSettings } from './limit-editor';
+import { PlanSelect } from './plans';
+import { DeleteResource, resourceHref, ResourceLink, SlugInput, StatusDialog } from './resource';
+
+export function Clusters() {
+  const { plan } = useParams();
+  return (
+    <Page
+      title="Clusters"
+      about={
+        plan ? (
+          <>
+            On the plan {plan}. <a href={href('admin/clusters')}>Show all</a>
+          </>
+        ) : (
+          'Each cluster has its own queues, keys and plan.'
+        )
+      }
+      actions={<NewClusterButton />}
+    >
+      <Card>
+        <ClusterList filter={{ plan }} />
+      </Card>
+    </Page>
+  );
+}
+
+const statusOf = (c: Cluster) => (
+  <>
+    <Status of={c.status} />
+    {c.tenant_status !== 'active' && (
+      <>
+        {' '}
+        Tenant: <Status of={c.tenant_status} />
+      </>
+    )}
+  </>
+);
+
+function planOf(cluster: Cluster) {
+  const overrides = Object.keys(cluster.overrides).length + Object.keys(cluster.modes).length;
+  return (
+    <>
+      <ResourceLink kind="plan" id={cluster.plan} />{' '}
+      {overrides > 0 && <Badge tone="info">{plural(overrides, 'override')}</Badge>}
+    </>
+  );
+}
+
+export function ClusterList({ filter }: { filter: Params }) {
+  return (
+    <SearchList<Cluster>
+      label="Clusters"
+      url={withQuery(admin`/clusters`, filter)}
+      columns={[
+        { title: 'Cluster', cell: (c) => <ResourceLink kind="cluster" id={c.slug} /> },
+        { title: 'Tenant', cell: (c) => c.tenant },
+        { title: 'Plan', cell: planOf },
+        { title: 'Cell', cell: (c) => c.cell },
+        { title: 'Status', cell: statusOf },
+        actions((c) => (
+          <Opens label="Invite admin">
+            <InviteDialog cluster={admin`/clusters/${c.slug}`} role="admin" />
+          </Opens>
+        )),
+      ]}
+    />
+  );
+}
+
+export function NewClusterButton({ tenant }: { tenant?: string }) {
+  async function create(values: Values) {
+    const { slug } = await api.post<Cluster>(admin`/clusters`, {
+      tenant,
+      ...Object.fromEntries(values),
+      cell: values.optional('cell'),
+    });
+    navigate(resourceHref({ kind: 'cluster', id: slug }));
+    return 'Cluster created';
+  }
+  return (
+    <Opens label="New cluster" kind="create">
+      <FormDialog title="New cluster" submit="Create cluster" onSubmit={create}>
+        {!tenant && <Input name="tenant" label="Tenant" required hint="The tenant's slug." />}
+        <SlugInput />
+        <div class="fields">
+          <PlanSelect />
+          <Input name="cell" label="Cell" placeholder="The least loaded" />
+        </div>
+      </FormDialog>
+    </Opens>
+  );
+}
+
+export function ClusterDetail() {
+  const { id = '', tab = 'levels' } = useParams();
+  const url = admin`/clusters/${id}`;
+  const query = useQuery<Cluster>(url);
+  const cluster = query.data;
+  async function save(values: Values) {
+    const plan = values.optional('plan'); // sent only if changed: a retired plan cannot be assigned again
+    await api.patch(url, { plan: plan === cluster?.plan ? undefined : plan, spread: values.number('spread') }, cluster);
+    return 'Cluster saved';
+  }
+  return (
+    <Page
+      title={id}
+      parent={['Clusters', 'admin/clusters']}
+      actions={
+        cluster &&
+        cluster.status !== 'deleting' && (
+          <>
+            <Opens label="Change plan">
+              <FormDialog title="Change plan" submit="Save" onSubmit={save}>
+                <PlanSelect current={cluster.plan} />
+                <Input
+                  name="spread"
+                  label="Spread"
+                  type="number"
+                  min={1}
+                  max={256}
+                  required
+                  hint="How many of the cell's brokers serve this cluster."
+                  initial={cluster.spread}
+                />
+              </FormDialog>
+            </Opens>
+            <Opens label="Change status">
+              <StatusDialog kind="cluster" id={id} current={cluster.status} />
+            </Opens>
+            <DeleteResource kind="cluster" id={id}>
+              This permanently deletes the cluster with all its queues, messages and keys.
+            </DeleteResource>
+            <a class="button primary" href={href('', { cluster: cluster.slug })}>
+              Open cluster
+            </a>
+          </>
+        )
+      }
+    >
+      <Loaded query={query}>
+        {(c) => (
+          <>
+            <Card>
+              <Facts
+                of={{
+                  Status: statusOf(c),
+                  Tenant: <ResourceLink kind="tenant" id={c.tenant} />,
+                  Plan: planOf(c),
+                  Cell: <ResourceLink kind="cell" id={c.cell} />,
+                }}
+              />
+            </Card>
+            <Segmented
+              param="tab"
+              value={tab}
+              options={{ levels: 'Live levels', overrides: 'Overrides and shadow mode' }}
+            />
+            {tab === 'overrides' ? <Overrides url={url} cluster={c} /> : <Levels url={`${url}/effective`} />}
+          </>
+        )}
+      </Loaded>
+    </Page>
+  );
+}
+
+function Overrides({ url, cluster }: { url: string; cluster: Cluster }) {
+  const current = { ...cluster, limits: cluster.overrides };
+  function review(values: Values) {
+    const next = readSettings(values, current, 'overrides');
+    const { limits: overrides, ...policies } = next;
+    openDialog(
+      <FormDialog
+        title="Review changes"
+        submit="Save overrides"
+        onSubmit={() => api.patch(url, { overrides, ...policies }, cluster).then(() => 'Overrides saved')}
+      >
+        <Changes of={differences(describeSettings(current, 'overrides'), describeSettings(next, 'overrides'))} />
+      </FormDialog>,
+    );
+  }
+  return (
+    <Loaded query={useQuery<Plan>(admin`/plans/${cluster.plan}`)}>
+      {(plan) => (
+        <Form key={etagOf(cluster)} submit="Review changes" onSubmit={review}>
+          <LimitEditor current={current} plan={plan} />
+        </Form>
+      )}
+    </Loaded>
+  );
+}

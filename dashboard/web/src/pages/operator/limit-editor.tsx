@@ -1,0 +1,140 @@
+// The form fields that plans and cluster overrides share.
+import type { Limits, Policies } from '../../api/control';
+import { allLimits, limitText, parseLimit, planLimits, showLimit } from '../../api/limits';
+import { sentence } from '../../lib/format';
+import { Input, Select, type Values } from '../../ui/form';
+import { Card } from '../../ui/layout';
+import { Table, type Change } from '../../ui/table';
+
+export interface Settings extends Policies {
+  limits: Limits;
+}
+
+const modes = { enforce: 'Enforce', shadow: 'Shadow', off: 'Off' };
+
+const policies: { field: 'unbounded_retention' | 'monthly_basis'; label: string; options: Record<string, string> }[] = [
+  {
+    field: 'unbounded_retention',
+    label: 'Queues without retention',
+    options: { allow: 'Allowed', ceiling: 'Get the retention limit', refuse: 'Refused' },
+  },
+  {
+    field: 'monthly_basis',
+    label: 'The monthly quota counts',
+    options: { push: 'Pushes', 'push+delivery': 'Pushes and deliveries' },
+  },
+];
+
+/** With `plan`, `current` holds overrides, and an empty field follows that plan. */
+export function LimitEditor({ current, plan }: { current: Settings; plan?: Settings }) {
+  return (
+    <>
+      <Card
+        title={plan ? 'Overrides' : 'Limits'}
+        about={`${plan ? 'An empty field follows the plan, “unlimited” lifts the limit, and 0 blocks.' : '0 blocks.'} Sizes and times take units: 20 GiB, 7 d. Shadow mode counts what a limit would refuse, and lets it pass.`}
+      >
+        <Table
+          label="Limits"
+          rows={allLimits}
+          columns={[
+            {
+              title: 'Limit',
+              cell: (l) => (
+                <>
+                  <strong>{l.label}</strong>
+                  <small>{l.about}</small>
+                </>
+              ),
+            },
+            {
+              title: 'Value',
+              cell: (l) =>
+                l.field ? (
+                  <Input
+                    name={l.field}
+                    label={l.label}
+                    hideLabel
+                    placeholder={plan ? `Plan: ${showLimit(l, plan.limits[l.field])}` : showLimit(l, null)}
+                    initial={!plan && current.limits[l.field] === null ? '' : limitText(l, current.limits[l.field])}
+                  />
+                ) : (
+                  <span class="muted">{l.unset}</span>
+                ),
+            },
+            {
+              title: 'Mode',
+              cell: ({ name, label }) =>
+                name && (
+                  <Select
+                    name={name}
+                    label={`${label} mode`}
+                    hideLabel
+                    initial={current.modes[name]}
+                    options={{ ...(plan && { '': `Plan: ${sentence(plan.modes[name] ?? 'enforce')}` }), ...modes }}
+                  />
+                ),
+            },
+          ]}
+        />
+      </Card>
+      <Card title="Policies">
+        <div class="fields">
+          {policies.map(({ field, label, options }) => (
+            <Select
+              key={field}
+              name={field}
+              label={label}
+              initial={current[field]}
+              options={{ ...(plan && { inherit: `Plan: ${options[plan[field]] ?? plan[field]}` }), ...options }}
+            />
+          ))}
+        </div>
+      </Card>
+    </>
+  );
+}
+
+type Target = 'plan' | 'overrides';
+
+/** Reads a LimitEditor. Limits and modes that this version does not know keep their current values. */
+export function readSettings(values: Values, current: Settings, target: Target): Settings {
+  const limits = { ...current.limits };
+  const modes = { ...current.modes };
+  for (const limit of planLimits) {
+    const value = parseLimit(limit, values.text(limit.field));
+    limits[limit.field] = target === 'plan' ? (value ?? null) : value;
+  }
+  for (const { name } of allLimits) {
+    if (name) modes[name] = target === 'plan' && values.text(name) === 'enforce' ? undefined : values.optional(name);
+  }
+  return {
+    limits,
+    modes,
+    unbounded_retention: values.text('unbounded_retention'),
+    monthly_basis: values.text('monthly_basis'),
+  };
+}
+
+/** Every setting as exact text, by its label. */
+export function describeSettings(settings: Settings, target: Target): Record<string, string> {
+  const inherited = 'As in the plan';
+  const text: Record<string, string> = {};
+  for (const limit of allLimits) {
+    const value = settings.limits[limit.field];
+    if (value === undefined && target === 'overrides') text[limit.label] = inherited;
+    else text[limit.label] = value && limit.kind.units ? limitText(limit, value) : showLimit(limit, value);
+    if (limit.name)
+      text[`${limit.label} mode`] = sentence(settings.modes[limit.name] ?? (target === 'plan' ? 'enforce' : inherited));
+  }
+  for (const { field, label, options } of policies) text[label] = options[settings[field]] ?? inherited;
+  return text;
+}
+
+/** Throws if there are none. */
+export function differences(before: Record<string, string>, after: Record<string, string>): Change[] {
+  const changes = Object.entries(after)
+    .map(([name, after]) => ({ name, before: before[name] ?? '', after }))
+    .filter((c) => c.before !== c.after);
+  if (!changes.length) throw new Error('Nothing has changed.');
+  return changes;
+}

@@ -1,0 +1,200 @@
+import { Plus } from 'lucide-preact';
+import { api } from '../../api/client';
+import { admin, listAll, type Plan } from '../../api/control';
+import { etagOf } from '../../api/http';
+import { planLimits, showLimit } from '../../api/limits';
+import { useQuery } from '../../api/query';
+import { plural } from '../../lib/format';
+import { href, navigate, useParams } from '../../lib/router';
+import { FormDialog, openDialog } from '../../ui/dialog';
+import { Loaded, Notice, toast } from '../../ui/feedback';
+import { Checkbox, Form, Input, Select, type Values } from '../../ui/form';
+import { Card, Page } from '../../ui/layout';
+import { SearchList } from '../../ui/list';
+import { Changes, numeric, type Column } from '../../ui/table';
+import { Badge } from '../../ui/values';
+import { describeSettings, differences, LimitEditor, readSettings } from './limit-editor';
+import { cellClasses, DeleteResource, ResourceLink } from './resource';
+
+type Draft = Omit<Plan, 'code' | 'clusters'>;
+
+const blank: Draft = {
+  name: '',
+  cell_class: 'shared',
+  active: true,
+  limits: {},
+  modes: {},
+  features: {},
+  unbounded_retention: 'allow',
+  monthly_basis: 'push',
+};
+
+const headlineLimits = planLimits.filter((l) => ['req', 'msgs', 'month', 'storage', 'queues'].includes(l.name ?? ''));
+
+export function PlanSelect({ current }: { current?: string }) {
+  return (
+    <Loaded query={useQuery(admin`/plans`, undefined, listAll<Plan>)}>
+      {(plans) => (
+        <Select
+          name="plan"
+          label="Plan"
+          required
+          initial={current}
+          options={{
+            '': 'Select a plan',
+            ...Object.fromEntries(plans.filter((p) => p.active || p.code === current).map((p) => [p.code, p.code])),
+          }}
+        />
+      )}
+    </Loaded>
+  );
+}
+
+export function Plans() {
+  return (
+    <Page
+      title="Plans"
+      about="Named sets of limits. A change applies to every cluster on the plan."
+      actions={
+        <a class="button primary" href={href('admin/plans/detail')}>
+          <Plus />
+          New plan
+        </a>
+      }
+    >
+      <Card>
+        <SearchList<Plan>
+          label="Plans"
+          url={admin`/plans`}
+          columns={[
+            {
+              title: 'Plan',
+              cell: (p) => (
+                <>
+                  <ResourceLink kind="plan" id={p.code} /> {!p.active && <Badge>Retired</Badge>}
+                  <small>{p.name}</small>
+                </>
+              ),
+            },
+            ...headlineLimits.map((l): Column<Plan> => ({
+              title: l.label,
+              kind: 'numeric',
+              cell: (p) => showLimit(l, p.limits[l.field]),
+            })),
+            numeric('Clusters', (p) => p.clusters),
+          ]}
+        />
+      </Card>
+    </Page>
+  );
+}
+
+export function PlanEditor() {
+  const { id, copy } = useParams();
+  const source = id ?? copy;
+  const query = useQuery<Plan>(source ? admin`/plans/${source}` : null);
+  return (
+    <Page
+      title={id ?? 'New plan'}
+      parent={['Plans', 'admin/plans']}
+      about={
+        id &&
+        query.data && (
+          <>
+            Used by <a href={href('admin/clusters', { plan: id })}>{plural(query.data.clusters, 'cluster')}</a>
+          </>
+        )
+      }
+      actions={
+        id && (
+          <>
+            <a class="button" href={href('admin/plans/detail', { copy: id })}>
+              Duplicate
+            </a>
+            <DeleteResource kind="plan" id={id}>
+              Only a plan without clusters can be deleted.
+            </DeleteResource>
+          </>
+        )
+      }
+    >
+      {source ? (
+        <Loaded query={query}>
+          {(plan) => <PlanForm key={etagOf(plan)} initial={plan} existing={id ? plan : undefined} />}
+        </Loaded>
+      ) : (
+        <PlanForm initial={blank} />
+      )}
+    </Page>
+  );
+}
+
+const featuresOf = (plan: Draft) =>
+  Object.keys(plan.features)
+    .filter((name) => plan.features[name])
+    .sort()
+    .join(', ');
+
+const describe = (plan: Draft) => ({
+  Name: plan.name,
+  'Cell class': plan.cell_class,
+  'Can be assigned': plan.active ? 'Yes' : 'No',
+  Features: featuresOf(plan) || 'None',
+  ...describeSettings(plan, 'plan'),
+});
+
+function PlanForm({ initial, existing }: { initial: Draft; existing?: Plan }) {
+  async function submit(values: Values) {
+    const code = existing?.code ?? values.text('code');
+    const draft: Draft = {
+      ...readSettings(values, initial, 'plan'),
+      name: values.optional('name') ?? code,
+      cell_class: values.text('cell_class'),
+      active: values.has('active'),
+      features: Object.fromEntries(values.list('features').map((name) => [name, true])),
+    };
+    if (!existing) {
+      await api.post(admin`/plans`, { code, ...draft });
+      navigate(href('admin/plans'));
+      toast('Plan created');
+      return;
+    }
+    openDialog(
+      <FormDialog
+        title="Review changes"
+        submit="Save plan"
+        onSubmit={() => api.patch(admin`/plans/${code}`, draft, existing).then(() => 'Plan saved')}
+      >
+        <Changes of={differences(describe(existing), describe(draft))} />
+        <Notice>This applies to {plural(existing.clusters, 'cluster')} at once.</Notice>
+      </FormDialog>,
+    );
+  }
+  return (
+    <Form submit={existing ? 'Review changes' : 'Create plan'} onSubmit={submit}>
+      <Card>
+        <div class="fields">
+          {!existing && <Input name="code" label="Code" required hint="Lower-case letters, digits and hyphens." />}
+          <Input name="name" label="Name" initial={existing?.name} />
+          <Select name="cell_class" label="Cell class" options={cellClasses} initial={initial.cell_class} />
+          <Input
+            name="features"
+            label="Features"
+            placeholder="None"
+            hint="Names, separated by commas."
+            initial={featuresOf(initial)}
+          />
+        </div>
+        <div class="stack">
+          <Checkbox
+            name="active"
+            label="Can be assigned"
+            hint="Clusters that already have the plan keep it either way."
+            initial={initial.active}
+          />
+        </div>
+      </Card>
+      <LimitEditor current={initial} />
+    </Form>
+  );
+}

@@ -1,0 +1,70 @@
+// Controls that several kinds of admin resource share.
+import type { RenderableProps } from 'preact';
+import { useState } from 'preact/hooks';
+import { api } from '../../api/client';
+import { admin } from '../../api/control';
+import { sentence } from '../../lib/format';
+import { href, navigate, withQuery } from '../../lib/router';
+import { ConfirmDialog, FormDialog, Opens } from '../../ui/dialog';
+import { Input, Select } from '../../ui/form';
+
+interface Resource {
+  kind: 'plan' | 'tenant' | 'cluster' | 'cell' | 'user';
+  id: string;
+}
+
+export const cellClasses = { shared: 'Shared', dedicated: 'Dedicated' };
+
+export const resourceHref = ({ kind, id }: Resource) => href(`admin/${kind}s/detail`, { id });
+
+export const ResourceLink = (resource: Resource) => <a href={resourceHref(resource)}>{resource.id}</a>;
+
+export const SlugInput = () => (
+  <Input name="slug" label="Slug" required hint="Lower-case letters, digits and hyphens. It cannot be changed." />
+);
+
+export function DeleteResource({ kind, id, children }: RenderableProps<Resource>) {
+  async function remove() {
+    await api.delete(withQuery(admin`/${kind}s/${id}`, { force: kind === 'tenant' ? 'true' : null }));
+    const job = kind === 'tenant' || kind === 'cluster';
+    navigate(href(job ? 'admin/system' : `admin/${kind}s`));
+    return job ? 'Deletion started' : `${sentence(kind)} deleted`;
+  }
+  return (
+    <Opens label="Delete" kind="danger">
+      <ConfirmDialog title={`Delete ${kind}`} name={id} onSubmit={remove}>
+        {children}
+      </ConfirmDialog>
+    </Opens>
+  );
+}
+
+const statuses: Record<string, string> = {
+  active: 'All requests are served.',
+  grace: 'Pushes get 403, for example while a payment is late. Everything else works.',
+  push_blocked: 'Pushes get 403. Everything else works.',
+  export_only: 'Messages can be read, consumed and deleted. Nothing can be added.',
+  paused: 'Every request gets 429. Clients wait and resume by themselves.',
+  suspended: 'Every request gets 403.',
+};
+
+export function StatusDialog({ kind, id, current }: Resource & { current: string }) {
+  const [status, setStatus] = useState(current);
+  const names = Object.keys(statuses).filter((name) => kind === 'tenant' || name !== 'grace');
+  return (
+    <FormDialog
+      title={`Status of ${id}`}
+      submit="Change status"
+      onSubmit={() => api.put(admin`/${kind}s/${id}/status`, { status }).then(() => 'Status changed')}
+    >
+      <Select
+        name="status"
+        label="Status"
+        initial={current}
+        hint={statuses[status]}
+        options={Object.fromEntries(names.map((name) => [name, sentence(name)]))}
+        onChange={setStatus}
+      />
+    </FormDialog>
+  );
+}

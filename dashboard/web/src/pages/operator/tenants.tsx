@@ -1,0 +1,144 @@
+import { Building2 } from 'lucide-preact';
+import { useRef } from 'preact/hooks';
+import { api } from '../../api/client';
+import { admin, type Tenant } from '../../api/control';
+import { invalid, toApiError } from '../../api/http';
+import { useQuery } from '../../api/query';
+import { href, navigate, useParams } from '../../lib/router';
+import { Action, FormDialog, Opens } from '../../ui/dialog';
+import { Empty, Loaded } from '../../ui/feedback';
+import { Input, type Values } from '../../ui/form';
+import { Card, Facts, Page } from '../../ui/layout';
+import { SearchList } from '../../ui/list';
+import { numeric } from '../../ui/table';
+import { Status, Time } from '../../ui/values';
+import { Issuers } from '../cluster/issuers';
+import { ClusterList, NewClusterButton } from './clusters';
+import { PlanSelect } from './plans';
+import { DeleteResource, resourceHref, ResourceLink, SlugInput, StatusDialog } from './resource';
+
+export function Tenants() {
+  return (
+    <Page
+      title="Tenants"
+      about="The customers or teams that own clusters."
+      actions={
+        <Opens label="New tenant" kind="create">
+          <NewTenant />
+        </Opens>
+      }
+    >
+      <Card>
+        <SearchList<Tenant>
+          label="Tenants"
+          url={admin`/tenants`}
+          empty={
+            <Empty icon={Building2} title="No tenants yet">
+              Add a <a href={href('admin/cells')}>cell</a> if there is none, then create the first tenant.
+            </Empty>
+          }
+          columns={[
+            { title: 'Tenant', cell: (t) => <ResourceLink kind="tenant" id={t.slug} /> },
+            { title: 'Name', cell: (t) => t.name },
+            { title: 'Status', cell: (t) => <Status of={t.status} /> },
+            { title: 'Created', cell: (t) => <Time at={t.created_at} /> },
+            numeric('Clusters', (t) => t.clusters),
+          ]}
+        />
+      </Card>
+    </Page>
+  );
+}
+
+function NewTenant() {
+  const created = useRef<string>(); // lets the user retry when only the cluster failed
+  async function create(values: Values) {
+    const slug = values.text('slug');
+    if (created.current !== slug) await api.post(admin`/tenants`, { slug, name: values.optional('name') });
+    created.current = slug;
+    await api
+      .post(admin`/clusters`, { tenant: slug, slug: values.optional('cluster') ?? slug, plan: values.text('plan') })
+      .catch((error: unknown) => {
+        throw invalid('cluster', `The tenant was created, but its cluster was not: ${toApiError(error).message}`);
+      });
+    navigate(resourceHref({ kind: 'tenant', id: slug }));
+    return 'Tenant created. Next, invite its admin.';
+  }
+  return (
+    <FormDialog title="New tenant" submit="Create tenant" onSubmit={create}>
+      <SlugInput />
+      <Input name="name" label="Name" />
+      <div class="fields">
+        <Input name="cluster" label="First cluster" placeholder="Same as the slug" />
+        <PlanSelect />
+      </div>
+    </FormDialog>
+  );
+}
+
+export function TenantDetail() {
+  const { id = '' } = useParams();
+  const url = admin`/tenants/${id}`;
+  const query = useQuery<Tenant>(url);
+  const tenant = query.data;
+  return (
+    <Page
+      title={id}
+      parent={['Tenants', 'admin/tenants']}
+      about={tenant?.name}
+      actions={
+        tenant &&
+        tenant.status !== 'deleting' && (
+          <>
+            <Opens label="Edit">
+              <FormDialog
+                title="Edit tenant"
+                submit="Save"
+                onSubmit={(values) => api.patch(url, Object.fromEntries(values), tenant).then(() => 'Tenant saved')}
+              >
+                <Input name="name" label="Name" required initial={tenant.name} />
+                <Input
+                  name="time_zone"
+                  label="Time zone"
+                  required
+                  hint="Monthly quotas reset in this zone, such as Europe/Rome."
+                  initial={tenant.time_zone}
+                />
+              </FormDialog>
+            </Opens>
+            <Opens label="Change status">
+              <StatusDialog kind="tenant" id={id} current={tenant.status} />
+            </Opens>
+            <Action label="Revoke all tokens" run={() => api.post(`${url}/tokens/revoke`)} done="Tokens revoked">
+              Tokens issued for this tenant until now stop working. API keys are not affected.
+            </Action>
+            <DeleteResource kind="tenant" id={id}>
+              This permanently deletes the tenant with all its clusters, messages, keys and users.
+            </DeleteResource>
+          </>
+        )
+      }
+    >
+      <Loaded query={query}>
+        {(t) => (
+          <>
+            <Card>
+              <Facts
+                of={{
+                  Status: <Status of={t.status} />,
+                  'Time zone': t.time_zone,
+                  Created: <Time at={t.created_at} />,
+                  Activity: <a href={href('admin/audit', { tenant: id })}>Audit entries</a>,
+                }}
+              />
+            </Card>
+            <Card title="Clusters" actions={<NewClusterButton tenant={id} />}>
+              <ClusterList filter={{ tenant: id }} />
+            </Card>
+            <Issuers url={`${url}/issuers`} />
+          </>
+        )}
+      </Loaded>
+    </Page>
+  );
+}

@@ -1,0 +1,161 @@
+import type { User } from '../../api/accounts';
+import { api } from '../../api/client';
+import { admin } from '../../api/control';
+import { useQuery } from '../../api/query';
+import { href, useParams } from '../../lib/router';
+import { Action, FormDialog, Opens } from '../../ui/dialog';
+import { Empty, Loaded } from '../../ui/feedback';
+import { Checkbox, Input, type Values } from '../../ui/form';
+import { Card, Facts, Page } from '../../ui/layout';
+import { ListTable, SearchList } from '../../ui/list';
+import { Table } from '../../ui/table';
+import { Badge, Time } from '../../ui/values';
+import { sessionColumns } from '../account/account';
+import { linkResult, ResetPassword } from '../account/links';
+import { DeleteResource, ResourceLink } from './resource';
+
+export function UserList() {
+  return (
+    <Page
+      title="Users"
+      about="Everyone who can log in."
+      actions={
+        <Opens label="New user" kind="create">
+          <EditUser />
+        </Opens>
+      }
+    >
+      <Card>
+        <SearchList<User>
+          label="Users"
+          url={admin`/users`}
+          columns={[
+            {
+              title: 'User',
+              cell: (u) => (
+                <>
+                  <ResourceLink kind="user" id={u.email} /> {u.is_operator && <Badge tone="info">Operator</Badge>}
+                  <small>{u.name}</small>
+                </>
+              ),
+            },
+            { title: 'Tenant', cell: (u) => u.tenant_slug ?? '–' },
+            { title: 'Two-factor', cell: (u) => (u.totp_enabled ? 'On' : 'Off') },
+            { title: 'Last login', cell: (u) => <Time at={u.last_login_at} absent="Never" /> },
+          ]}
+        />
+      </Card>
+    </Page>
+  );
+}
+
+function EditUser({ user }: { user?: User }) {
+  async function save(values: Values) {
+    const body = {
+      email: values.optional('email'),
+      tenant: values.optional('tenant'),
+      name: values.optional('name'),
+      is_operator: values.has('is_operator'),
+    };
+    const { email, link } = await (user
+      ? api.patch<User>(admin`/users/${user.id}`, body, user)
+      : api.post<User>(admin`/users`, body));
+    return link ? linkResult(email, link) : 'User saved';
+  }
+  return (
+    <FormDialog title={user ? 'Edit user' : 'New user'} submit="Save" onSubmit={save}>
+      {!user && <Input name="email" label="Email" type="email" required />}
+      <Input name="name" label="Name" required={!!user?.name} initial={user?.name} />
+      {!user && <Input name="tenant" label="Tenant" hint="The tenant's slug. An operator needs none." />}
+      <Checkbox
+        name="is_operator"
+        label="Operator"
+        hint="Has full access to every tenant, including payloads."
+        initial={user?.is_operator}
+      />
+    </FormDialog>
+  );
+}
+
+export function UserDetail() {
+  const { id = '' } = useParams();
+  const url = admin`/users/${id}`;
+  const query = useQuery<User>(url);
+  const user = query.data;
+  return (
+    <Page
+      title={id}
+      parent={['Users', 'admin/users']}
+      about={user?.name}
+      actions={
+        user && (
+          <>
+            <Opens label="Edit">
+              <EditUser user={user} />
+            </Opens>
+            <ResetPassword url={url} email={user.email} />
+            {user.totp_enabled && (
+              <Action
+                label="Reset two-factor"
+                run={() => api.post(`${url}/mfa-reset`)}
+                done="Two-factor authentication is off"
+              >
+                {user.email} can then log in without a code.
+              </Action>
+            )}
+            <DeleteResource kind="user" id={id}>
+              This permanently deletes the account and ends its sessions.
+            </DeleteResource>
+          </>
+        )
+      }
+    >
+      <Loaded query={query}>
+        {(u) => (
+          <>
+            <Card>
+              <Facts
+                of={{
+                  Tenant: u.tenant_slug && <ResourceLink kind="tenant" id={u.tenant_slug} />,
+                  'Two-factor': u.totp_enabled ? 'On' : 'Off',
+                  'Single sign-on': u.sso_linked ? 'Linked' : 'Not linked',
+                  'Last login': <Time at={u.last_login_at} absent="Never" />,
+                }}
+              />
+            </Card>
+            <Card title="Roles" actions={u.is_operator && <Badge tone="info">Operator</Badge>}>
+              <Table
+                label="Roles"
+                rows={u.roles}
+                empty={
+                  <Empty title="No cluster roles">
+                    {u.is_operator
+                      ? 'Operators are admins of every cluster.'
+                      : "Grant one on a cluster's Members page."}
+                  </Empty>
+                }
+                columns={[
+                  {
+                    title: 'Cluster',
+                    cell: (r) => <a href={href('members', { cluster: r.cluster_slug })}>{r.cluster_slug}</a>,
+                  },
+                  { title: 'Role', cell: (r) => <Badge>{r.role}</Badge> },
+                ]}
+              />
+            </Card>
+            <Card
+              title="Sessions"
+              actions={
+                <Action label="End all sessions" run={() => api.post(`${url}/sessions/revoke`)} done="Sessions ended">
+                  {u.email} is logged out everywhere.
+                </Action>
+              }
+            >
+              <ListTable label="Sessions" url={`${url}/sessions`} columns={sessionColumns} />
+            </Card>
+          </>
+        )}
+      </Loaded>
+    </Page>
+  );
+}

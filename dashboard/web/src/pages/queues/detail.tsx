@@ -1,0 +1,132 @@
+import { api } from '../../api/client';
+import { path } from '../../api/http';
+import { useSizedQuery } from '../../api/query';
+import type { Counts, Partition, QueueDetail } from '../../api/queues';
+import { can } from '../../api/session';
+import { bytes, count, plural } from '../../lib/format';
+import { href, navigate, useParams, withQuery } from '../../lib/router';
+import { ConfirmDialog, Opens } from '../../ui/dialog';
+import { Empty, Loaded } from '../../ui/feedback';
+import { Card, Page, Segmented, Stat } from '../../ui/layout';
+import { actions, numeric, SearchTable } from '../../ui/table';
+import { Time } from '../../ui/values';
+import { Backlog, Throughput } from './charts';
+import { Options } from './options';
+import { PushButton } from './push';
+
+export function CountStats({ counts }: { counts: Counts }) {
+  return (
+    <>
+      <Stat label="Pending" value={count(counts.pending)} note="waiting for a consumer" />
+      <Stat label="In flight" value={count(counts.processing)} note="leased to consumers" />
+      <Stat label="Dead letters" value={count(counts.deadLetter)} note="failed and set aside" />
+    </>
+  );
+}
+
+export function Queue() {
+  const { queue = '', tab = 'activity' } = useParams();
+  const url = path`/api/v1/resources/queues/${queue}`;
+  const query = useSizedQuery<QueueDetail>(url, (q) => q.partitions.length);
+  async function remove() {
+    await api.delete(url);
+    navigate(href('queues'));
+    return 'Queue deleted';
+  }
+  return (
+    <Page
+      title={queue}
+      parent={['Queues', 'queues']}
+      actions={
+        query.data && (
+          <>
+            <a class="button" href={href('messages', { queue })}>
+              Browse messages
+            </a>
+            {can('admin') && (
+              <>
+                <Clear queue={queue} />
+                <Opens label="Delete" kind="danger">
+                  <ConfirmDialog title="Delete queue" name={queue} onSubmit={remove}>
+                    This permanently deletes the queue with its messages, dead letters and consumer positions.
+                  </ConfirmDialog>
+                </Opens>
+              </>
+            )}
+            <PushButton label="Push message" initial={{ queue }} />
+          </>
+        )
+      }
+    >
+      <Loaded query={query}>
+        {(detail) => (
+          <>
+            <dl class="stats">
+              <CountStats counts={detail.totals} />
+              <Stat
+                label="Stored"
+                value={count(detail.totals.total)}
+                note={`${bytes(detail.retainedBytes)} in ${plural(detail.partitions.length, 'partition')}`}
+              />
+            </dl>
+            <Segmented param="tab" value={tab} options={{ activity: 'Activity', options: 'Options' }} />
+            {tab === 'options' ? (
+              <Options queue={queue} options={detail.options} />
+            ) : (
+              <>
+                <div class="columns">
+                  <Throughput queue={queue} />
+                  <Backlog counts={detail.totals} />
+                </div>
+                <Partitions detail={detail} />
+              </>
+            )}
+          </>
+        )}
+      </Loaded>
+    </Page>
+  );
+}
+
+function Partitions({ detail: { name: queue, partitions } }: { detail: QueueDetail }) {
+  return (
+    <Card title="Partitions">
+      <SearchTable<Partition>
+        label="Partitions"
+        rows={partitions}
+        text={(p) => p.name}
+        empty={<Empty title="No partitions yet">A partition is created by its first message.</Empty>}
+        columns={[
+          {
+            title: 'Partition',
+            value: (p) => p.name,
+            cell: (p) => <a href={href('messages', { queue, partition: p.name })}>{p.name}</a>,
+          },
+          numeric('Pending', (p) => p.stats.pending),
+          numeric('In flight', (p) => p.stats.processing),
+          numeric('Dead letters', (p) => p.stats.deadLetter),
+          numeric('Stored', (p) => p.stats.total),
+          { title: 'Last push', value: (p) => p.newestMessage ?? '', cell: (p) => <Time at={p.newestMessage} /> },
+          actions((p) => can('admin') && <Clear queue={queue} partition={p.name} />),
+        ]}
+      />
+    </Card>
+  );
+}
+
+function Clear({ queue, partition }: { queue: string; partition?: string }) {
+  const what = partition ? 'partition' : 'queue';
+  async function clear() {
+    const result = await api.delete<{ deletedMessages: number }>(
+      withQuery(path`/api/v1/queues/${queue}/clear`, { partition }),
+    );
+    return `${plural(result.deletedMessages, 'message')} deleted`;
+  }
+  return (
+    <Opens label="Clear">
+      <ConfirmDialog title={`Clear ${what}`} name={partition ?? queue} onSubmit={clear}>
+        This permanently deletes all messages and dead letters of the {what}. The queue keeps its options.
+      </ConfirmDialog>
+    </Opens>
+  );
+}

@@ -1,0 +1,174 @@
+import { useState } from 'preact/hooks';
+import { api } from '../../api/client';
+import { path } from '../../api/http';
+import { useSizedQuery } from '../../api/query';
+import { groupLabel, type Cursor, type Group } from '../../api/queues';
+import { can } from '../../api/session';
+import { count, duration, plural, sum } from '../../lib/format';
+import { href, navigate, useParams } from '../../lib/router';
+import { ConfirmDialog, FormDialog, Opens } from '../../ui/dialog';
+import { Empty, Loaded, Notice } from '../../ui/feedback';
+import { Input, Select, type Values } from '../../ui/form';
+import { Card, Page, Stat } from '../../ui/layout';
+import { actions, numeric, SearchTable } from '../../ui/table';
+import { Status } from '../../ui/values';
+import { QueueLink } from './list';
+
+export const useGroups = () =>
+  useSizedQuery<Group[]>('/api/v1/consumer-groups', (groups) => sum(groups, (g) => g.partitions));
+
+export function Groups() {
+  return (
+    <Page title="Consumer groups" about="Each group reads a queue at its own pace.">
+      <Card>
+        <Loaded query={useGroups()}>
+          {(groups) => (
+            <SearchTable<Group>
+              label="Groups"
+              rows={groups}
+              text={(g) => `${groupLabel(g.name)} ${g.queue}`}
+              empty={<Empty title="No consumer groups yet">A group appears when it first polls a queue.</Empty>}
+              columns={[
+                {
+                  title: 'Group',
+                  value: (g) => g.name,
+                  cell: (g) => (
+                    <a href={href('groups/detail', { group: g.name, queue: g.queue })}>{groupLabel(g.name)}</a>
+                  ),
+                },
+                { title: 'Queue', value: (g) => g.queue, cell: (g) => g.queue },
+                { title: 'State', value: (g) => g.state, cell: (g) => <Status of={g.state} /> },
+                numeric('Partitions', (g) => g.partitions),
+                numeric('Leases', (g) => g.members),
+                numeric('Lag', (g) => g.lagMessages),
+                numeric('Oldest unread', (g) => g.lagSeconds, duration),
+              ]}
+            />
+          )}
+        </Loaded>
+      </Card>
+    </Page>
+  );
+}
+
+type CursorsByQueue = Partial<Record<string, { partitions: Cursor[] }>>;
+
+export function GroupDetail() {
+  const { group = '', queue = '' } = useParams();
+  const cursorsOf = (queues: CursorsByQueue) => queues[queue]?.partitions ?? [];
+  const query = useSizedQuery<CursorsByQueue>(
+    path`/api/v1/consumer-groups/${group}`,
+    (queues) => cursorsOf(queues).length,
+  );
+  const url = path`/api/v1/consumer-groups/${group}/queues/${queue}`;
+  async function remove() {
+    await api.delete(url);
+    navigate(href('groups'));
+    return 'Group deleted';
+  }
+  return (
+    <Page
+      title={groupLabel(group)}
+      parent={['Consumer groups', 'groups']}
+      about={
+        <>
+          Reading <QueueLink queue={queue} />
+        </>
+      }
+      actions={
+        can('admin') && (
+          <>
+            <Opens label="Delete" kind="danger">
+              <ConfirmDialog title="Delete group" name={groupLabel(group)} onSubmit={remove}>
+                This deletes the group's positions in this queue. If its consumers poll again, they start as a new
+                group.
+              </ConfirmDialog>
+            </Opens>
+            <Opens label="Seek all partitions" kind="primary">
+              <Seek url={url} title="Seek all partitions" />
+            </Opens>
+          </>
+        )
+      }
+    >
+      <Loaded query={query}>{(queues) => <Cursors url={url} cursors={cursorsOf(queues)} />}</Loaded>
+    </Page>
+  );
+}
+
+function Cursors({ url, cursors }: { url: string; cursors: Cursor[] }) {
+  if (!cursors.length)
+    return (
+      <Card>
+        <Empty title="This group has no position in the queue" />
+      </Card>
+    );
+  return (
+    <>
+      <dl class="stats">
+        <Stat label="Lag" value={count(sum(cursors, (c) => c.offsetLag))} note="messages left to process" />
+        <Stat
+          label="Oldest unread"
+          value={duration(cursors.reduce((max, c) => Math.max(max, c.timeLagSeconds), 0))}
+          note="since it was pushed"
+        />
+        <Stat
+          label="Consumed"
+          value={count(sum(cursors, (c) => c.totalConsumed))}
+          note={`from ${plural(cursors.length, 'partition')}`}
+        />
+      </dl>
+      <Card>
+        <SearchTable<Cursor>
+          label="Partitions"
+          rows={cursors}
+          text={(c) => c.partition}
+          columns={[
+            { title: 'Partition', value: (c) => c.partition, cell: (c) => c.partition },
+            { title: 'State', cell: (c) => <Status of={c.leaseActive ? 'processing' : 'idle'} /> },
+            numeric('Consumed', (c) => c.totalConsumed),
+            numeric('Lag', (c) => c.offsetLag),
+            numeric('Oldest unread', (c) => c.timeLagSeconds, duration),
+            actions(
+              (c) =>
+                can('admin') && (
+                  <Opens label="Seek">
+                    <Seek url={url + path`/partitions/${c.partition}`} title={`Seek ${c.partition}`} />
+                  </Opens>
+                ),
+            ),
+          ]}
+        />
+      </Card>
+    </>
+  );
+}
+
+const effects: Record<string, string> = {
+  time: 'The group skips earlier messages and receives all later ones, even those it has processed.',
+  start: 'The group receives every stored message again.',
+  end: 'The group skips every message it has not read yet.',
+};
+
+function Seek({ url, title }: { url: string; title: string }) {
+  const [target, setTarget] = useState('time');
+  async function seek(values: Values) {
+    const body = target === 'end' ? { toEnd: true } : { timestamp: values.time('timestamp') ?? '2000-01-01T00:00:00Z' };
+    const result = await api.post<{ partitionsUpdated?: number; updated?: boolean }>(`${url}/seek`, body);
+    return `Position moved in ${plural(result.partitionsUpdated ?? Number(result.updated), 'partition')}`;
+  }
+  return (
+    <FormDialog title={title} submit="Seek" onSubmit={seek}>
+      <Select
+        name="target"
+        label="Move to"
+        options={{ time: 'A point in time', start: 'The oldest message', end: 'The end' }}
+        onChange={setTarget}
+      />
+      {target === 'time' && (
+        <Input name="timestamp" label="Time" type="datetime-local" step={1} required hint="In your local time zone." />
+      )}
+      <Notice tone="warn">{effects[target]}</Notice>
+    </FormDialog>
+  );
+}

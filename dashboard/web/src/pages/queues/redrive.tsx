@@ -1,0 +1,127 @@
+import { useEffect, useRef } from 'preact/hooks';
+import { api } from '../../api/client';
+import { path } from '../../api/http';
+import { live, refresh, useQuery } from '../../api/query';
+import type { Redrive } from '../../api/queues';
+import { can } from '../../api/session';
+import { count, plural } from '../../lib/format';
+import { withQuery } from '../../lib/router';
+import { Action, FormDialog } from '../../ui/dialog';
+import { Loaded } from '../../ui/feedback';
+import { Input, type Values } from '../../ui/form';
+import { Card } from '../../ui/layout';
+import { actions, numeric, Table } from '../../ui/table';
+import { Meter, Status, Time } from '../../ui/values';
+
+const url = '/api/v1/dlq/redrive';
+const recentShown = 3;
+
+/** Counts the matching dead letters with a dry run, and asks before moving them. */
+async function preview(values: Values) {
+  const destination = values.optional('destination');
+  const request = {
+    queue: values.text('queue'),
+    consumerGroup: values.optional('consumerGroup'),
+    filter: { partition: values.optional('partition'), error: values.optional('error') },
+    destination: destination && { queue: destination },
+    rate: values.number('rate'),
+    limit: values.number('limit'),
+  };
+  const { progress } = await api.post<Redrive>(url, { ...request, dryRun: true });
+  if (!progress.matched) throw new Error('No dead letters match.');
+  return (
+    <FormDialog
+      title={`Redrive ${plural(progress.matched, 'dead letter')}?`}
+      submit="Start redrive"
+      onSubmit={() => api.post(url, request).then(() => 'Redrive started')}
+    >
+      <p>
+        They move to <strong>{destination ?? request.queue}</strong>, where every consumer group receives them. You can
+        stop a redrive, but not undo it.
+      </p>
+    </FormDialog>
+  );
+}
+
+export function StartRedrive(initial: { queue?: string; consumerGroup?: string; partition?: string }) {
+  return (
+    <FormDialog title="Redrive dead letters" submit="Preview" onSubmit={preview}>
+      <Input name="queue" label="Queue" required initial={initial.queue} />
+      <div class="fields">
+        <Input name="consumerGroup" label="Consumer group" placeholder="All" initial={initial.consumerGroup} />
+        <Input name="partition" label="Partition" placeholder="All" initial={initial.partition} />
+        <Input name="error" label="Error contains" placeholder="Anything" />
+        <Input name="destination" label="Destination queue" placeholder="The same queue" />
+        <Input name="rate" label="Messages per second" type="number" min={1} placeholder="Default" />
+        <Input name="limit" label="At most" type="number" min={1} placeholder="All" />
+      </div>
+    </FormDialog>
+  );
+}
+
+export function Redrives({ queue }: { queue?: string }) {
+  const query = useQuery<{ redrives: Redrive[] }>(withQuery(url, { queue }), live);
+
+  // The list of dead letters is not polled, so reload it when a redrive ends.
+  const ended = query.data?.redrives
+    .filter((r) => r.state !== 'running')
+    .map((r) => r.id)
+    .join();
+  const before = useRef(ended);
+  useEffect(() => {
+    if (before.current !== undefined && ended) refresh();
+    before.current = ended;
+  }, [ended]);
+
+  if (!query.error && !query.data?.redrives.length) return null;
+  return (
+    <Card title="Recent redrives">
+      <Loaded query={query}>
+        {({ redrives }) => (
+          <Table<Redrive>
+            label="Redrives"
+            rows={redrives.filter((r, i) => i < recentShown || r.state === 'running')}
+            columns={[
+              { title: 'Queue', cell: (r) => r.queue },
+              {
+                title: 'State',
+                kind: 'wrap',
+                cell: (r) => (
+                  <>
+                    <Status of={r.state} />
+                    <small>{r.errorMessage}</small>
+                  </>
+                ),
+              },
+              {
+                title: 'Progress',
+                cell: ({ progress: p }) => (
+                  <>
+                    <Meter
+                      label="Progress"
+                      share={p.matched ? (p.moved + p.duplicate + p.failed + p.gone) / p.matched : 1}
+                    />
+                    <small>
+                      {count(p.moved)} of {count(p.matched)} moved
+                    </small>
+                  </>
+                ),
+              },
+              numeric('Failed', (r) => r.progress.failed),
+              { title: 'Started', cell: (r) => <Time at={r.createdAt} /> },
+              actions(
+                (r) =>
+                  can('admin') &&
+                  r.state === 'running' && (
+                    <Action label="Stop redrive" run={() => api.delete(url + path`/${r.id}`)} done="Redrive stopped">
+                      Messages already moved stay in the queue. The rest remain dead letters.
+                    </Action>
+                  ),
+              ),
+            ]}
+          />
+        )}
+      </Loaded>
+    </Card>
+  );
+}

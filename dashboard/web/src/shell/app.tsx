@@ -1,0 +1,141 @@
+import { Lock, SearchX } from 'lucide-preact';
+import { useCallback, useErrorBoundary, useLayoutEffect, useRef } from 'preact/hooks';
+import { api, setUser } from '../api/client';
+import { toApiError } from '../api/http';
+import { useQuery, type Query } from '../api/query';
+import { currentCluster, session, standalone } from '../api/session';
+import { href, navigate, route, setParams, useParams } from '../lib/router';
+import { useStore } from '../lib/store';
+import { ForgotPassword, SetPassword } from '../pages/account/links';
+import { Login } from '../pages/account/login';
+import { DialogHost } from '../ui/dialog';
+import { Empty, Failure, Loaded, ToastHost } from '../ui/feedback';
+import { Card, Page } from '../ui/layout';
+import { audiences, findRoute } from './routes';
+import { Sidebar } from './sidebar';
+
+export function App() {
+  return (
+    <>
+      <Screen />
+      <ToastHost />
+    </>
+  );
+}
+
+function Screen() {
+  const { page } = useStore(route);
+  const { state } = useStore(session);
+  if (standalone) return <Shell user={{}} />;
+  if (page === 'invite' || page === 'reset') return <SetPassword key={location.hash} />;
+  if (page === 'forgot') return <ForgotPassword />;
+  // The login form takes the place of the page, so the address survives the login.
+  return page === 'login' || state === 'out' || state === 'expired' ? <Login /> : <Authenticated />;
+}
+
+const userInterval = 60_000;
+
+/** Keeps the user's roles current, and selects a cluster when the address names none. */
+function Authenticated() {
+  const { cluster } = useParams();
+  const { me } = useStore(session);
+  const load = useCallback(
+    async (url: string, signal: AbortSignal) => setUser(await api.get(url, signal), cluster),
+    [cluster],
+  );
+  const user = useQuery('/auth/me', userInterval, load);
+  const preferred = me && (me.clusters.find((c) => c.slug === localStorage.getItem('cluster')) ?? me.clusters[0]);
+  useLayoutEffect(() => {
+    if (cluster) localStorage.setItem('cluster', cluster);
+    else if (preferred) setParams({ cluster: preferred.slug });
+    else if (me?.is_operator && !route.get().page) navigate(href('admin/tenants'), { replace: true });
+  }, [cluster, preferred, me]);
+  if (!me || (!cluster && preferred))
+    return (
+      <main class="entrance">
+        <Pending query={user} />
+      </main>
+    );
+  return <Shell user={user} />;
+}
+
+const Pending = ({ query }: { query: Query<unknown> }) => <Loaded query={{ error: query.error }}>{() => null}</Loaded>;
+
+function Shell({ user }: { user: Query<unknown> }) {
+  const { page, params } = useStore(route);
+  const main = useRef<HTMLElement>(null);
+  // Each cluster and each resource gets a fresh page, so that no state carries over from another.
+  const key = JSON.stringify([
+    page,
+    params.cluster,
+    page.endsWith('/detail') && [params.id, params.queue, params.group],
+  ]);
+  const shown = useRef(key);
+  useLayoutEffect(() => {
+    if (shown.current === key) return;
+    shown.current = key;
+    main.current?.focus();
+    scrollTo(0, 0);
+  }, [key]);
+  return (
+    <div class="shell">
+      <header>
+        <button class="visually-hidden" onClick={() => main.current?.focus()}>
+          Skip to content
+        </button>
+        <Sidebar />
+      </header>
+      <main ref={main} tabIndex={-1}>
+        <Content key={key} user={user} />
+      </main>
+      <DialogHost />
+    </div>
+  );
+}
+
+function Content({ user }: { user: Query<unknown> }) {
+  const [crash, retry]: [unknown, () => void] = useErrorBoundary();
+  const {
+    page,
+    params: { cluster },
+  } = route.get();
+  const current = session.get();
+  const found = findRoute(page);
+  if (crash)
+    return (
+      <Page title="This page failed">
+        <Failure error={toApiError(crash)} retry={retry} />
+      </Page>
+    );
+  if (!found)
+    return (
+      <Page title="Page not found">
+        <Card>
+          <Empty icon={SearchX} title="There is no page at this address">
+            <a href={href('')}>Go to the overview</a>
+          </Empty>
+        </Card>
+      </Page>
+    );
+  if (audiences[found.for].allowed()) {
+    const View = (page !== found.path && found.detail) || found.page;
+    return <View />;
+  }
+  if (current.state === 'in' && current.cluster !== cluster) return <Pending query={user} />;
+  return (
+    <Page title="No access">
+      <Card>
+        <Empty
+          icon={Lock}
+          title={
+            standalone || currentCluster()
+              ? 'This page is not available to you'
+              : 'This cluster does not exist, or you are not a member'
+          }
+        >
+          {standalone ? 'It needs a gateway.' : 'Select another cluster, or ask an admin for access.'}
+        </Empty>
+      </Card>
+    </Page>
+  );
+}

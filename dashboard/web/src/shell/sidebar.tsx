@@ -1,0 +1,112 @@
+import { ChevronsUpDown, LogOut, Menu, Moon, Sun } from 'lucide-preact';
+import { Fragment } from 'preact';
+import { useEffect, useState } from 'preact/hooks';
+import type { Me } from '../api/accounts';
+import { logOut } from '../api/client';
+import { toApiError } from '../api/http';
+import { currentCluster, session } from '../api/session';
+import { href, route } from '../lib/router';
+import { useStore } from '../lib/store';
+import { theme, toggleTheme } from '../lib/theme';
+import { Dialog, openDialog } from '../ui/dialog';
+import { toast } from '../ui/feedback';
+import { IconButton } from '../ui/layout';
+import { NoMatches, SearchBox, Table } from '../ui/table';
+import { Badges } from '../ui/values';
+import { audiences, findRoute, routes } from './routes';
+
+export function Sidebar() {
+  const { me } = useStore(session);
+  const dark = useStore(theme) === 'dark';
+  const [open, setOpen] = useState(false); // on phones
+  useEffect(() => route.subscribe(() => setOpen(false)), []);
+  const cluster = currentCluster();
+  const leave = () =>
+    void logOut().catch((error: unknown) => toast(`Could not log out. ${toApiError(error).message}`, 'bad'));
+  return (
+    <div class={open ? 'sidebar open' : 'sidebar'}>
+      <div class="brand">
+        Queengate
+        <button aria-label="Menu" aria-expanded={open} onClick={() => setOpen(!open)}>
+          <Menu />
+        </button>
+      </div>
+      {me && me.clusters.length > 0 && (
+        <button class="cluster-switch" title="Switch cluster" onClick={() => openDialog(<ClusterPicker me={me} />)}>
+          <span>
+            {cluster?.slug ?? 'Select a cluster'}
+            {cluster && <small>Tenant {cluster.tenant_slug}</small>}
+          </span>
+          <ChevronsUpDown />
+        </button>
+      )}
+      <Navigation />
+      <div class="sidebar-footer">
+        {me ? (
+          <a href={href('account')} title="Your account">
+            {me.name || me.email}
+          </a>
+        ) : (
+          <span>Standalone broker</span>
+        )}
+        <IconButton icon={dark ? Sun : Moon} label={dark ? 'Light theme' : 'Dark theme'} onClick={toggleTheme} />
+        {me && <IconButton icon={LogOut} label="Log out" onClick={leave} />}
+      </div>
+    </div>
+  );
+}
+
+function Navigation() {
+  const active = findRoute(useStore(route).page);
+  const links = routes.flatMap((r) =>
+    r.nav && audiences[r.for].allowed() ? [{ path: r.path, nav: r.nav, heading: audiences[r.for].heading }] : [],
+  );
+  return (
+    <nav aria-label="Pages">
+      {links.map(({ path, heading, nav: [label, Icon] }, i) => (
+        <Fragment key={path}>
+          {heading && heading !== links[i - 1]?.heading && <p>{heading}</p>}
+          <a href={href(path)} aria-current={path === active?.path ? 'page' : undefined}>
+            <Icon />
+            {label}
+          </a>
+        </Fragment>
+      ))}
+    </nav>
+  );
+}
+
+const clustersShown = 10;
+
+function ClusterPicker({ me }: { me: Me }) {
+  const [q, setQ] = useState('');
+  const matches = me.clusters.filter((c) => `${c.slug} ${c.tenant_slug}`.includes(q.toLowerCase()));
+  return (
+    <Dialog title="Switch cluster">
+      <SearchBox label="Clusters" value={q} onInput={setQ} />
+      <Table
+        label="Clusters"
+        rows={matches.slice(0, clustersShown)}
+        empty={<NoMatches />}
+        columns={[
+          { title: 'Cluster', cell: (c) => <a href={href('', { cluster: c.slug })}>{c.slug}</a> },
+          { title: 'Tenant', cell: (c) => c.tenant_slug },
+          { title: 'Your role', cell: (c) => <Badges of={c.roles} /> },
+        ]}
+      />
+      {matches.length > clustersShown && (
+        <small>{matches.length - clustersShown} more match. Type to narrow the list.</small>
+      )}
+      {me.more_clusters && (
+        <p>
+          This list has only the first {me.clusters.length} clusters.{' '}
+          {me.is_operator ? (
+            <a href={href('admin/clusters', { q })}>Search all clusters</a>
+          ) : (
+            q && <a href={href('', { cluster: q })}>Open {q}</a>
+          )}
+        </p>
+      )}
+    </Dialog>
+  );
+}

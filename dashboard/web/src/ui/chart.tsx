@@ -1,0 +1,83 @@
+import { useLayoutEffect, useRef } from 'preact/hooks';
+import uPlot from 'uplot';
+import { compact, count } from '../lib/format';
+import { useStore } from '../lib/store';
+import { theme } from '../lib/theme';
+
+const height = 200;
+const colors = ['#7565f0', '#14a88a', '#e0922b'];
+
+function options(labels: string[], width: number, dark: boolean): uPlot.Options {
+  const axis = { stroke: dark ? '#9da1b4' : '#5e6173', font: '11px Inter, sans-serif', ticks: { show: false } };
+  const clock = (seconds: number, step: number) => new Date(seconds * 1000).toTimeString().slice(0, step < 60 ? 8 : 5);
+  return {
+    width,
+    height,
+    cursor: { y: false, drag: { x: false } },
+    legend: { markers: { width: 2, fill: (_, i) => colors[i - 1] ?? '' } },
+    scales: {
+      x: {
+        range: (plot, _, max) => {
+          const last = plot.data[0].at(-1) ?? max;
+          return [Math.min(plot.data[0][0] ?? last, last - 60), last];
+        },
+      },
+      y: { range: (_plot, _min, max) => [0, Math.max(1, max * 1.15)] },
+    },
+    axes: [
+      {
+        ...axis,
+        size: 28,
+        space: 80,
+        grid: { show: false },
+        values: (_plot, ticks, _axis, _space, step) => ticks.map((t) => clock(t, step)),
+      },
+      {
+        ...axis,
+        size: 44,
+        grid: { stroke: dark ? '#292c38' : '#ececf2', width: 1 },
+        values: (_, ticks) => ticks.map(compact),
+      },
+    ],
+    series: [
+      { value: (_, t: number | null) => (t === null ? '' : clock(t, 1)) },
+      ...labels.map((label, i): uPlot.Series => ({
+        label,
+        width: 2,
+        stroke: colors[i],
+        fill: i === 0 ? '#7565f01f' : undefined,
+        points: { show: (plot) => plot.data[0].length < 3 },
+        value: (_, n: number | null) => (n === null ? '' : count(n)),
+      })),
+    ],
+  };
+}
+
+/** A time in Unix seconds and a value per series. A missing value is drawn as a gap. */
+export type Sample = [time: number, ...values: number[]];
+
+/** `series` must keep its identity between renders. */
+export function Chart({ label, series, samples }: { label: string; series: string[]; samples: Sample[] }) {
+  const box = useRef<HTMLDivElement>(null);
+  const plot = useRef<uPlot>();
+  const dark = useStore(theme) === 'dark';
+  useLayoutEffect(() => {
+    const element = box.current;
+    if (!element) return;
+    const chart = (plot.current = new uPlot(options(series, element.clientWidth, dark), [[]], element));
+    const observer = new ResizeObserver(() => chart.setSize({ width: element.clientWidth, height }));
+    observer.observe(element);
+    return () => {
+      observer.disconnect();
+      chart.destroy();
+    };
+  }, [series, dark]);
+  useLayoutEffect(() => {
+    plot.current?.setData([samples.map((s) => s[0]), ...series.map((_, i) => samples.map((s) => s[i + 1] ?? null))]);
+  });
+  const latest = samples
+    .at(-1)
+    ?.slice(1)
+    .map((value, i) => `${series[i] ?? ''} ${count(value)}`);
+  return <div ref={box} class="chart" role="img" aria-label={`${label}. Latest: ${latest?.join(', ') || 'no data'}`} />;
+}

@@ -1,0 +1,255 @@
+// Fields are uncontrolled: the browser holds their values, so polling never overwrites what the user types.
+import { createContext, type ComponentChildren, type InputHTMLAttributes, type RenderableProps } from 'preact';
+import { useContext, useEffect, useId, useRef, useState } from 'preact/hooks';
+import { invalid, toApiError, type ApiError } from '../api/http';
+import { refresh } from '../api/query';
+import { setParams, useParams } from '../lib/router';
+import { Failure } from './feedback';
+
+/** Typed access to a submitted form. Optional readers return undefined for an empty field. */
+export class Values extends FormData {
+  text(name: string): string {
+    return this.checked(name)[0] ?? '';
+  }
+
+  optional(name: string) {
+    return this.text(name) || undefined;
+  }
+
+  number(name: string) {
+    return this.text(name) ? Number(this.text(name)) : undefined;
+  }
+
+  time(name: string) {
+    return this.text(name) ? new Date(this.text(name)).toISOString() : undefined;
+  }
+
+  /** The values of a group of checkboxes. */
+  checked(name: string): string[] {
+    return this.getAll(name).filter((value) => typeof value === 'string');
+  }
+
+  /** Entries separated by commas or white space. */
+  list(name: string) {
+    return this.text(name)
+      .split(/[\s,]+/)
+      .filter(Boolean);
+  }
+
+  json(name: string): unknown {
+    try {
+      return JSON.parse(this.text(name));
+    } catch (error) {
+      throw invalid(name, `Invalid JSON in ${name}: ${toApiError(error).message}`);
+    }
+  }
+}
+
+const InvalidField = createContext<string | undefined>(undefined);
+
+export interface FormProps {
+  submit: string;
+  danger?: boolean;
+  disabled?: boolean;
+  secondary?: ComponentChildren;
+  onSubmit: (values: Values) => Promise<void> | void;
+}
+
+/** Submits once at a time, shows the error, and moves the focus to the field that the error names. */
+export function Form({ submit, danger, disabled, secondary, onSubmit, children }: RenderableProps<FormProps>) {
+  const form = useRef<HTMLFormElement>(null);
+  const [busy, setBusy] = useState(false);
+  const [error, setError] = useState<ApiError>();
+  useEffect(() => {
+    form.current?.querySelector('[role=alert]')?.scrollIntoView({ block: 'nearest' });
+    form.current?.querySelector<HTMLElement>('[aria-invalid=true]')?.focus();
+  }, [error]);
+  async function run(values: Values) {
+    setBusy(true);
+    setError(undefined);
+    try {
+      await onSubmit(values);
+    } catch (failure) {
+      setError(toApiError(failure));
+    }
+    setBusy(false);
+  }
+  return (
+    <form
+      ref={form}
+      class="stack"
+      onSubmit={(event) => {
+        event.preventDefault();
+        if (!busy) void run(new Values(event.currentTarget));
+      }}
+    >
+      <InvalidField.Provider value={error?.field?.split('.').at(-1)}>{children}</InvalidField.Provider>
+      <div class="form-actions">
+        {error && <Failure error={error} />}
+        {secondary}
+        <button class={danger ? 'primary danger' : 'primary'} disabled={disabled} aria-busy={busy}>
+          {submit}
+        </button>
+      </div>
+    </form>
+  );
+}
+
+interface FieldProps {
+  name: string;
+  label: string;
+  hint?: string;
+  hideLabel?: boolean;
+  required?: boolean;
+  initial?: string | number | null;
+}
+
+/** Returns the attributes of a control, and a function that puts the label and hint around it. */
+function useField({ name, label, hint, hideLabel, required }: FieldProps) {
+  const id = useId();
+  const attributes = {
+    id,
+    name,
+    required,
+    'aria-invalid': useContext(InvalidField) === name,
+    'aria-describedby': hint && `${id}-hint`,
+  };
+  const labelled = (control: ComponentChildren) => (
+    <div class="field">
+      <label for={id} class={hideLabel ? 'visually-hidden' : undefined}>
+        {label}
+      </label>
+      {control}
+      {hint && <small id={`${id}-hint`}>{hint}</small>}
+    </div>
+  );
+  return [attributes, labelled] as const;
+}
+
+type InputProps = FieldProps &
+  Pick<InputHTMLAttributes, 'type' | 'placeholder' | 'min' | 'max' | 'step' | 'minLength' | 'autocomplete' | 'onInput'>;
+
+export function Input({ label, hint, hideLabel, initial, ...input }: InputProps) {
+  const [attributes, labelled] = useField({ label, hint, hideLabel, ...input });
+  return labelled(
+    <input autocomplete="off" spellcheck={false} defaultValue={String(initial ?? '')} {...input} {...attributes} />,
+  );
+}
+
+export function TextArea(props: FieldProps & { rows?: number }) {
+  const [attributes, labelled] = useField(props);
+  return labelled(
+    <textarea rows={props.rows ?? 6} spellcheck={false} defaultValue={String(props.initial ?? '')} {...attributes} />,
+  );
+}
+
+export function Select(props: FieldProps & { options: Record<string, string>; onChange?: (value: string) => void }) {
+  const [attributes, labelled] = useField(props);
+  const [value, setValue] = useState(String(props.initial ?? Object.keys(props.options)[0]));
+  return labelled(
+    <select
+      {...attributes}
+      value={value}
+      onInput={(event) => {
+        setValue(event.currentTarget.value);
+        props.onChange?.(event.currentTarget.value);
+      }}
+    >
+      {Object.entries(props.options).map(([key, label]) => (
+        <option key={key} value={key}>
+          {label}
+        </option>
+      ))}
+    </select>,
+  );
+}
+
+export function Checkbox({
+  name,
+  value = 'on',
+  label,
+  hint,
+  initial,
+}: {
+  name: string;
+  value?: string;
+  label: string;
+  hint?: string;
+  initial?: boolean;
+}) {
+  const id = useId();
+  return (
+    <div class="checkbox">
+      <input
+        type="checkbox"
+        id={id}
+        name={name}
+        value={value}
+        defaultChecked={initial}
+        aria-describedby={hint && `${id}-hint`}
+      />
+      <div>
+        <label for={id}>{label}</label>
+        {hint && <small id={`${id}-hint`}>{hint}</small>}
+      </div>
+    </div>
+  );
+}
+
+export function Fieldset({ legend, children }: RenderableProps<{ legend: string }>) {
+  return (
+    <fieldset>
+      <legend>{legend}</legend>
+      <div class="fields">{children}</div>
+    </fieldset>
+  );
+}
+
+/** A checkbox per option. Options map a value to its explanation. */
+export function Choices({
+  name,
+  legend,
+  options,
+  initial = [],
+}: {
+  name: string;
+  legend: string;
+  options: Record<string, string>;
+  initial?: string[];
+}) {
+  return (
+    <Fieldset legend={legend}>
+      {[...new Set([...Object.keys(options), ...initial])].map((value) => (
+        <Checkbox
+          key={value}
+          name={name}
+          value={value}
+          label={value}
+          hint={options[value]}
+          initial={initial.includes(value)}
+        />
+      ))}
+    </Fieldset>
+  );
+}
+
+/** A row of fields whose values become query parameters of the same names. */
+export function Filters({ children }: RenderableProps<object>) {
+  const params = useParams();
+  return (
+    <form
+      key={JSON.stringify(params)}
+      class="toolbar"
+      onSubmit={(event) => {
+        event.preventDefault();
+        const values = new Values(event.currentTarget);
+        const changed = [...values.keys()].filter((name) => values.text(name) !== (params[name] ?? ''));
+        if (changed.length) setParams(Object.fromEntries(changed.map((name) => [name, values.text(name)])));
+        else refresh();
+      }}
+    >
+      {children}
+      <button>Apply</button>
+    </form>
+  );
+}

@@ -1,0 +1,132 @@
+import { ChevronLeft, type LucideIcon } from 'lucide-preact';
+import type { ComponentChildren, RenderableProps } from 'preact';
+import { useEffect } from 'preact/hooks';
+import { here, href } from '../lib/router';
+
+interface Heading {
+  title: string;
+  about?: ComponentChildren;
+  actions?: ComponentChildren;
+}
+
+function useTitle(title: string) {
+  useEffect(() => {
+    document.title = `${title} · Queengate`;
+  }, [title]);
+}
+
+export function Page({
+  title,
+  about,
+  actions,
+  parent,
+  children,
+}: RenderableProps<Heading & { parent?: [label: string, page: string] }>) {
+  useTitle(title);
+  return (
+    <div class="stack">
+      <div class="page-header">
+        <div>
+          {parent && (
+            <a class="row" href={href(parent[1])}>
+              <ChevronLeft />
+              {parent[0]}
+            </a>
+          )}
+          <h1>{title}</h1>
+          {about && <p class="muted">{about}</p>}
+        </div>
+        {actions && <div class="row">{actions}</div>}
+      </div>
+      {children}
+    </div>
+  );
+}
+
+/** The frame of pages shown before login. */
+export function Entrance({ title, children }: RenderableProps<{ title: string }>) {
+  useTitle(title);
+  return (
+    <main class="entrance">
+      <div class="brand">Queengate</div>
+      <div class="card">
+        <div class="stack">
+          <h1>{title}</h1>
+          {children}
+        </div>
+      </div>
+    </main>
+  );
+}
+
+export function Card({ title, about, actions, children }: RenderableProps<Partial<Heading>>) {
+  return (
+    <section class="card">
+      {title && (
+        <header>
+          <div>
+            <h2>{title}</h2>
+            {about && <small>{about}</small>}
+          </div>
+          {actions && <div class="row">{actions}</div>}
+        </header>
+      )}
+      {children}
+    </section>
+  );
+}
+
+/** One figure inside a `<dl class="stats">`. */
+export function Stat({ label, value, note }: { label: string; value: string; note?: string }) {
+  return (
+    <div class="card">
+      <dt>{label}</dt>
+      <dd>
+        <strong>{value}</strong>
+        <small>{note}</small>
+      </dd>
+    </div>
+  );
+}
+
+export function Facts({ of }: { of: Record<string, ComponentChildren> }) {
+  return (
+    <dl class="facts">
+      {Object.entries(of).map(([label, value]) => (
+        <div key={label}>
+          <dt>{label}</dt>
+          <dd>{value ?? '–'}</dd>
+        </div>
+      ))}
+    </dl>
+  );
+}
+
+/** Links that switch one query parameter. */
+export function Segmented({
+  param,
+  value,
+  options,
+}: {
+  param: string;
+  value: string;
+  options: Record<string, string>;
+}) {
+  return (
+    <div class="segmented">
+      {Object.entries(options).map(([key, label]) => (
+        <a key={key} href={here({ [param]: key })} aria-current={key === value || undefined}>
+          {label}
+        </a>
+      ))}
+    </div>
+  );
+}
+
+export function IconButton({ icon: Icon, label, onClick }: { icon: LucideIcon; label: string; onClick: () => void }) {
+  return (
+    <button type="button" class="icon" aria-label={label} title={label} onClick={onClick}>
+      <Icon />
+    </button>
+  );
+}
