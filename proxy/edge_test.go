@@ -149,6 +149,7 @@ func TestBadCredentialsAreThrottledAndValidOnesPass(t *testing.T) {
 	if r := c.roundTrip(bad); r.StatusCode != 429 || r.code() != "auth_throttled" || r.Header.Get("Retry-After") == "" {
 		t.Errorf("second failure: %d %s", r.StatusCode, r.body)
 	}
+	c.roundTrip(strings.Replace(bad, "qk_wrong", "an.expired.token", 1)).want(t, 401)
 	c.roundTrip(w.push(aPush)).want(t, 201)
 
 	f, now := newAuthFailures(1), time.Now()

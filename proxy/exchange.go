@@ -43,6 +43,7 @@ type exchange struct {
 	private    bool       // it came through a private listener
 	mount      *Mount     // serves the request instead of a route
 	method     string     // of a request to a mount
+	throttled  bool       // its address has sent too many invalid credentials
 	hsts       bool       // the response carries Strict-Transport-Security
 
 	// local answers a request that needs no credential and no broker; nil for all others.
@@ -119,7 +120,7 @@ func (g *Gateway) finish(ex *exchange, status int, code wire.Code, limit string,
 // refuse answers e and finishes the exchange. A waiting poll and a throttled address are answered a little later.
 func (g *Gateway) refuse(ctx *fasthttp.RequestCtx, c *clientConn, e *wire.Error) {
 	ex := &c.ex
-	if status := e.Code.Status(); ex.waits() && status >= 401 && status < 500 || e.Code == wire.AuthThrottled {
+	if status := e.Code.Status(); ex.waits() && status >= 401 && status < 500 || ex.throttled {
 		begin := time.Now()
 		g.holdRefusal(c)
 		e = later(e, &ex.report, time.Since(begin))

@@ -46,6 +46,10 @@ func (g *Gateway) recognise(c *clientConn, ex *exchange) (*plans.Snapshot, *wire
 	e := g.authenticate(c, ex, snap, false)
 	if e != nil && e.Code == wire.Unauthorized && len(ex.head.authorization) > 0 {
 		if throttled := g.authFailures.record(ex.client, ex.start); throttled != nil {
+			ex.throttled = true
+			if bytes.ContainsRune(ex.head.authorization, '.') {
+				return snap, e // a token keeps its 401, which is what makes a client renew it
+			}
 			return snap, throttled
 		}
 	}

@@ -89,7 +89,7 @@ var catalogue = map[Code]spec{
 	NotFound:             {404, Never, "not found"},
 	MethodNotAllowed:     {405, Never, "the method is not allowed on this path"},
 	UnsupportedEncoding:  {415, Never, "unsupported Content-Encoding: send the body uncompressed or as gzip"},
-	AuthThrottled:        {429, RetryAfter, "the API key or token is invalid, and this address has sent too many invalid ones"},
+	AuthThrottled:        {429, RetryAfter, "the API key is invalid, and this address has sent too many invalid credentials"},
 	Conflict:             {409, Never, "the request conflicts with the current state"},
 	PreconditionFailed:   {412, Never, "the resource has changed since it was read; reload it and try again"},
 	SlowBody:             {408, Never, "the body arrives too slowly"},

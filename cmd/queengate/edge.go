@@ -34,7 +34,7 @@ func (c *edgeConfig) declare(s *conf.Set) {
 	conf.Int(s, &c.MaxHeadBytes, "max_head_bytes", "Largest request line and headers together; also the read buffer of each connection.", 8<<10, 1<<20)
 	conf.Int(s, &c.MaxAddressConns, "max_address_conns", "Open connections per client address (IPv6: per /64). Loopback and trusted proxies are exempt.", 1, 1_000_000)
 	conf.Int(s, &c.MaxClusterConns, "max_cluster_conns", "Open connections per cluster.", 1, 1_000_000)
-	conf.Int(s, &c.MaxAuthFailures, "max_auth_failures", "Invalid credentials per minute and client address before further ones get a delayed 429; 0 turns this off. Valid credentials always pass.", 0, 1_000_000)
+	conf.Int(s, &c.MaxAuthFailures, "max_auth_failures", "Invalid credentials per minute and client address before further ones are delayed and, for keys, answered with 429; 0 turns this off. Valid credentials always pass.", 0, 1_000_000)
 	s.Duration(&c.HSTS, "hsts", "max-age of the Strict-Transport-Security header on HTTPS responses; 0 omits the header.", 0, 2*year)
 	s.Bool(&c.Redirect, "https_redirect", "Redirect plain HTTP requests to HTTPS, except ACME challenges.")
 	conf.Int(s, &c.RedirectPort, "https_redirect_port", "Public HTTPS port that the redirect points to.", 1, 65535)

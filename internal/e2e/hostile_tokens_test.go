@@ -57,7 +57,7 @@ func newTokenWorld(t *testing.T) *tokenWorld {
 	}
 	s, err := startWith([]string{
 		"QUEENGATE_GATEWAY_JWT_ISSUER=idp", "QUEENGATE_GATEWAY_JWT_AUDIENCE=queues", "QUEENGATE_GATEWAY_JWT_SECRET=" + string(w.secret),
-		"QUEENGATE_GATEWAY_JWT_KEYS=" + strings.Join(keys, ","),
+		"QUEENGATE_GATEWAY_JWT_KEYS=" + strings.Join(keys, ","), "QUEENGATE_GATEWAY_MAX_AUTH_FAILURES=0",
 	}, filepath.Join(dir, "data"), "--postgres", pgtest.DSN(t))
 	if err != nil {
 		t.Fatal(err)

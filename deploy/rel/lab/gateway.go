@@ -166,6 +166,7 @@ func (g *Gateway) environment() []string {
 		"QUEENGATE_POSTGRES_DSN=" + dsn(ports...), "QUEENGATE_GATEWAY_CELL_KEY_FILE=" + g.lab.cell.private,
 		"QUEENGATE_GATEWAY_DRAIN_TIME=5s", fmt.Sprintf("QUEENGATE_QUOTA_FLEET_SIZE=%d", g.lab.cfg.Gateways),
 		"QUEENGATE_GATEWAY_JWT_ISSUER=" + sessionIssuer, "QUEENGATE_GATEWAY_JWT_SECRET=" + sessionSecret,
+		"QUEENGATE_GATEWAY_MAX_AUTH_FAILURES=0", // delayed refusals would weaken the floods
 	}
 	if g.lab.cfg.Quota != "" {
 		env = append(env, "QUEENGATE_QUOTA_MODE="+g.lab.cfg.Quota)
