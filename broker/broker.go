@@ -20,6 +20,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"net/http"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -151,6 +152,9 @@ type Deps struct {
 	Spool    Spool                       // where pushes wait while the database is away; nil: they are refused
 	Mesh     Mesh                        // to the other brokers of the cell; nil: there are none, or they hear by the feed
 	Tracer   *tracing.Tracer             // nil: no traces
+
+	// Dashboard serves /dashboard/ while tenancy and JWT are both off; nil: no dashboard.
+	Dashboard http.Handler
 
 	// Cut ends the statements in flight of a database that stands still: that has said nothing for quiet, although it was
 	// asked something at asked or before. nil: they wait for it.

@@ -183,6 +183,9 @@ func (b *Broker) dispatch(x *exchange) error {
 		return b.pointToGateway(h, denied)
 	}
 	if missing != nil {
+		if b.serveDashboard(x.ctx) {
+			return nil
+		}
 		return b.pointToGateway(h, missing)
 	}
 	if err := x.route.CheckFilters(x.ctx.URI().QueryString(), x.ctx.PostBody()); err != nil {

@@ -22,6 +22,7 @@ import (
 	"github.com/queengate/queengate/broker/fuse"
 	"github.com/queengate/queengate/broker/janitor"
 	"github.com/queengate/queengate/broker/store"
+	"github.com/queengate/queengate/dashboard"
 	"github.com/queengate/queengate/internal/bearer"
 	"github.com/queengate/queengate/internal/datadir"
 	"github.com/queengate/queengate/internal/obs"
@@ -153,7 +154,7 @@ func newBroker(c *brokerConfig, pops time.Duration, with brokerParts) (*broker.B
 	}
 	return broker.New(log, broker.Deps{
 		Store: store.New(with.pool, store.LeaseAsyncCommit(c.LeaseAsync)), Ping: with.watch.Ping, Cut: with.watch.Cut, Registry: with.reg, Listener: with.ln, Socket: with.local,
-		Mesh: with.mesh, Spool: with.spool, Tracer: with.tracer,
+		Mesh: with.mesh, Spool: with.spool, Tracer: with.tracer, Dashboard: dashboard.BrokerHandler(),
 	}, cfg), nil
 }
 
