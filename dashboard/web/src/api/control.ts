@@ -86,6 +86,7 @@ export interface EffectiveLimits {
   overrides: Limits;
   levels: Level[];
   block_reasons: string[];
+  partial: boolean;
 }
 
 export interface Key {
@@ -165,5 +166,5 @@ export interface GatewayStatus {
   tenants: number;
   clusters: number;
   cells: number;
-  redis: { state: string; gateways: number; degraded_gateways: string[] };
+  redis: { state: string; mode: string; problem?: string; gateways: number; degraded_gateways: string[] };
 }

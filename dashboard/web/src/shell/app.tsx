@@ -1,6 +1,8 @@
 import { Lock, SearchX } from 'lucide-preact';
+import type { RenderableProps } from 'preact';
 import { useCallback, useErrorBoundary, useLayoutEffect, useRef } from 'preact/hooks';
 import { api, setUser } from '../api/client';
+import { admin } from '../api/control';
 import { toApiError } from '../api/http';
 import { useQuery, type Query } from '../api/query';
 import { currentCluster, session, standalone } from '../api/session';
@@ -94,7 +96,7 @@ function Shell({ user }: { user: Query<unknown> }) {
 }
 
 function Content({ user }: { user: Query<unknown> }) {
-  const [crash, retry]: [unknown, () => void] = useErrorBoundary();
+  const [crash, retry] = useErrorBoundary() as [unknown, () => void];
   const {
     page,
     params: { cluster },
@@ -119,7 +121,13 @@ function Content({ user }: { user: Query<unknown> }) {
     );
   if (audiences[found.for].allowed()) {
     const View = (page !== found.path && found.detail) || found.page;
-    return <View />;
+    return found.for === 'operator' ? (
+      <NeedsAdminAPI>
+        <View />
+      </NeedsAdminAPI>
+    ) : (
+      <View />
+    );
   }
   if (current.state === 'in' && current.cluster !== cluster) return <Pending query={user} />;
   return (
@@ -134,6 +142,21 @@ function Content({ user }: { user: Query<unknown> }) {
           }
         >
           {standalone ? 'It needs a gateway.' : 'Select another cluster, or ask an admin for access.'}
+        </Empty>
+      </Card>
+    </Page>
+  );
+}
+
+/** The admin API is absent from cluster hosts, and from all public listeners once it has a private one. */
+function NeedsAdminAPI({ children }: RenderableProps<object>) {
+  if (useQuery(admin`/status`).error?.status !== 404) return <>{children}</>;
+  return (
+    <Page title="Not available at this address">
+      <Card>
+        <Empty icon={Lock} title="The admin API is served elsewhere">
+          Open the dashboard on the private listener (<code>admin.addr</code>) if there is one, or else on a shared host
+          of the gateway.
         </Empty>
       </Card>
     </Page>

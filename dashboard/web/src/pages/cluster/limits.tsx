@@ -41,6 +41,7 @@ export function Levels({ url }: { url: string }) {
     <Loaded query={useQuery<EffectiveLimits>(url, live)}>
       {(effective) => (
         <>
+          {effective.partial && <Notice>These levels and counts cover only the gateway that serves this page.</Notice>}
           {effective.block_reasons.map((reason) => (
             <Notice key={reason} tone="bad">
               {explainBlock(reason)}
@@ -87,6 +88,7 @@ export function Levels({ url }: { url: string }) {
               ]}
             />
           </Card>
+<small>Counts restart after 24 hours without a refusal. Viewing the dashboard does not count against these limits.</small>
         </>
       )}
     </Loaded>

@@ -19,7 +19,7 @@ export const languages = { curl: 'curl', js: 'JavaScript', go: 'Go' };
 const javascript = {
   push: `async function call(path, body) {
   const response = await fetch('${api}' + path, {
-    method: body ? 'POST' : 'GET',${standalone ? '' : "\n    headers: { Authorization: 'Bearer ' + process.env.QUEENGATE_KEY },"}
+    method: body ? 'POST' : 'GET',${standalone ? '' : "\n    headers: { Authorization: 'Bearer ' + process.env.API_KEY },"}
     body: JSON.stringify(body),
   });
   if (!response.ok) throw new Error(await response.text());
@@ -36,7 +36,7 @@ for (const { data, transactionId, partitionId, leaseId, consumerGroup } of messa
 
 const go = {
   push: `// import "github.com/queengate/queengate/client"
-c, err := client.New(client.Options{URLs: []string{"${location.origin}"}${standalone ? '' : ', Key: os.Getenv("QUEENGATE_KEY")'}})
+c, err := client.New(client.Options{URLs: []string{"${location.origin}"}${standalone ? '' : ', Key: os.Getenv("API_KEY")'}})
 if err != nil {
 	return err
 }
@@ -48,10 +48,10 @@ if _, err := c.Push(ctx, client.Item{Queue: "orders", Payload: map[string]string
   consume: `return c.Consume(ctx, "orders", func(ctx context.Context, m *client.Message) error {
 	fmt.Println(string(m.Data))
 	return nil // acknowledges the message
-}, client.ConsumeOptions{})`,
+}, client.ConsumeOptions{PopOptions: client.PopOptions{Group: "workers", SubscriptionMode: client.FromAll}})`,
 };
 
 export function snippets(language: string) {
   if (language === 'js') return javascript;
-  return language === 'go' ? go : { push: curlPush('$QUEENGATE_KEY'), consume: curlPop('$QUEENGATE_KEY') };
+  return language === 'go' ? go : { push: curlPush('$API_KEY'), consume: curlPop('$API_KEY') };
 }

@@ -26,7 +26,7 @@ export function GettingStarted() {
           about={can('admin') ? 'It needs the produce and consume scopes.' : 'Ask an admin of this cluster for a key.'}
           actions={can('admin') && <NewKeyButton />}
         >
-          <Code label="Environment" text="export QUEENGATE_KEY=your-key" />
+          <Code label="Environment" text="export API_KEY=your-key" />
         </Card>
       )}
       <Card title={`${first}. Push a message`} about="The queue is created by its first message.">

@@ -42,7 +42,8 @@ export function System() {
                 ) : (
                   <Facts
                     of={{
-                      'Gateways sharing limits': redis.gateways,
+                      Mode: sentence(redis.mode),
+                      Problem: redis.problem ?? 'None',
                       'Cannot reach Redis': redis.degraded_gateways.join(', ') || 'None',
                     }}
                   />
