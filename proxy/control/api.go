@@ -33,6 +33,10 @@ type Options struct {
 	Session func(*http.Request) (uuid.UUID, error)
 	// HashPassword checks a new password against the password rules and hashes it.
 	HashPassword func(ctx context.Context, password string) (string, error)
+	// Domains are the suffixes of cluster hosts. Custom domains cannot lie under them.
+	Domains []string
+	// Resolvers (host:port) look up the ownership records of custom domains. Empty: the system's.
+	Resolvers []string
 }
 
 // API is the admin API and the console API. It is safe for concurrent use.

@@ -23,6 +23,7 @@ func allRoutes() []route {
 		statusRoutes(),
 		operatorKeyRoutes(),
 		auditRoutes(),
+		domainRoutes(),
 	)
 }
 
