@@ -1,0 +1,112 @@
+import { Globe } from 'lucide-preact';
+import { api } from '../../api/client';
+import { sentence } from '../../lib/format';
+import { Action, ConfirmDialog, FormDialog, Opens } from '../../ui/dialog';
+import { Empty } from '../../ui/feedback';
+import { Input, type Values } from '../../ui/form';
+import { Card, Page } from '../../ui/layout';
+import { ListTable } from '../../ui/list';
+import { actions } from '../../ui/table';
+import { Badge, Code, Time } from '../../ui/values';
+
+const url = '/api/console/domains';
+
+const tones = { pending: 'warn', verified: 'info', active: 'good', failing: 'bad', expired: 'bad' } as const;
+
+interface Domain {
+  name: string;
+  status: keyof typeof tones;
+  txt_name: string;
+  txt_value: string;
+  target?: string;
+  expires_at?: string;
+  error?: string;
+}
+
+const verify = (domain: Domain) => api.post(`${url}/${domain.name}/verify`);
+
+export function Domains() {
+  return (
+    <Page title="Domains" about="Your own host names for this cluster's queue API." actions={<AddButton />}>
+      <Card>
+        <ListTable<Domain>
+          label="Domains"
+          url={url}
+          interval={5000}
+          empty={
+            <Empty icon={Globe} title="No custom domains yet">
+              Add a host name, then prove with a DNS record that it is yours.
+            </Empty>
+          }
+          columns={[
+            { title: 'Domain', cell: (d) => <strong>{d.name}</strong> },
+            {
+              title: 'Status',
+              cell: (d) => (
+                <>
+                  <Badge tone={tones[d.status]}>{sentence(d.status)}</Badge>
+                  {d.error && <small>{d.error}</small>}
+                </>
+              ),
+            },
+            { title: 'CNAME target', cell: (d) => d.target ?? location.hostname },
+            { title: 'Certificate expires', cell: (d) => <Time at={d.expires_at} /> },
+            actions((d) => <RowActions of={d} />),
+          ]}
+        />
+      </Card>
+    </Page>
+  );
+}
+
+function RowActions({ of: domain }: { of: Domain }) {
+  const remove = () => api.delete(`${url}/${domain.name}`).then(() => 'Domain removed');
+  return (
+    <>
+      {domain.status === 'pending' && (
+        <Opens label="Verify">
+          <Records of={domain} />
+        </Opens>
+      )}
+      {domain.error && (
+        <Action label="Retry" run={() => verify(domain)} done="Certificate order scheduled">
+          Orders the certificate again. Check first that {domain.name} points to this service.
+        </Action>
+      )}
+      <Opens label="Remove" kind="danger">
+        <ConfirmDialog title="Remove domain" name={domain.name} onSubmit={remove}>
+          Clients that use this name lose access, and its certificate is deleted.
+        </ConfirmDialog>
+      </Opens>
+    </>
+  );
+}
+
+function AddButton() {
+  const add = async (values: Values) => <Records of={await api.post(url, { name: values.text('name') })} />;
+  return (
+    <Opens label="New domain" kind="create">
+      <FormDialog title="New domain" submit="Add domain" onSubmit={add}>
+        <Input name="name" label="Host name" required placeholder="queue.example.com" />
+      </FormDialog>
+    </Opens>
+  );
+}
+
+function Records({ of: domain }: { of: Domain }) {
+  return (
+    <FormDialog
+      title={`Verify ${domain.name}`}
+      wide
+      submit="Verify"
+      onSubmit={() => verify(domain).then(() => 'Domain verified')}
+    >
+      <p>Create two records at your DNS provider. You can close this dialog and verify later.</p>
+      <h3>1. A TXT record with this name and value</h3>
+      <Code label="TXT name" text={domain.txt_name} />
+      <Code label="TXT value" text={domain.txt_value} />
+      <h3>2. A CNAME record from {domain.name} to</h3>
+      <Code label="CNAME target" text={domain.target ?? location.hostname} />
+    </FormDialog>
+  );
+}
