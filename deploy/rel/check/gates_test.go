@@ -216,8 +216,8 @@ var badGates = []bad{
 	}, "75 goroutines and 80 open files"},
 	{"a shrinking pool hides descriptors that stay behind", F1, nil, func(s *story) {
 		s.noted(hist.Rest, &hist.RestNote{Process: "gw1", PID: 7, Goroutines: 50, Files: 46, Pooled: 20})
-		s.noted(hist.Rest, &hist.RestNote{Process: "gw1", PID: 7, After: true, Goroutines: 50, Files: 46, Pooled: 11})
-	}},
+		s.noted(hist.Rest, &hist.RestNote{Process: "gw1", PID: 7, After: true, Goroutines: 50, Files: 46, Pooled: 11, Descriptors: "9 tcp from a client"})
+	}, "(11 pooled): 9 tcp from a client"},
 	{"descriptors stay behind", F1, nil, func(s *story) {
 		s.noted(hist.Rest, &hist.RestNote{Process: "gw1", PID: 7, Goroutines: 50, Files: 1000})
 		s.noted(hist.Rest, &hist.RestNote{Process: "gw1", PID: 7, After: true, Goroutines: 50, Files: 1021})
