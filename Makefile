@@ -6,7 +6,7 @@ BIN := bin/queengate
 TOOL := go tool -modfile=tools/go.mod
 TESTENV := scripts/testenv.sh
 GOTEST := go test -shuffle=on
-TEST_PROGRAMS := curl postgres redis knot
+TEST_PROGRAMS := curl postgres pgbouncer redis knot
 WEB := dashboard/web
 NPM := npm --prefix $(WEB) --no-audit --no-fund --no-update-notifier
 ARGS ?=

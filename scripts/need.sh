@@ -22,6 +22,7 @@ has() {
 			node -e 'const [major, minor] = process.versions.node.split(".").map(Number); process.exit(major * 1000 + minor < 18018 ? 1 : 0)' 2>/dev/null
 		;;
 	chromium) command -v "${CHROMIUM_BIN:-chromium}" chromium-browser google-chrome >/dev/null ;;
+	pgbouncer) PATH=$PATH:/usr/sbin command -v pgbouncer >/dev/null ;;
 	cc) command -v "${CC:-gcc}" >/dev/null ;; # the race detector needs cgo
 	esac
 }
@@ -31,7 +32,7 @@ packages() {
 	postgres) echo "postgresql" ;;
 	redis) echo "redis-server" ;;
 	curl) echo "curl" ;;
-	nginx | haproxy | caddy) echo "$1" ;;
+	nginx | haproxy | caddy | pgbouncer) echo "$1" ;;
 	knot) echo "knot" ;;
 	node) echo "nodejs npm" ;;
 	chromium) echo "chromium" ;;
