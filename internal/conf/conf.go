@@ -44,6 +44,7 @@ type setting struct {
 	secret          bool
 	emptyCounts     bool
 	file            bool // it may be named by a file
+	emptyFile       bool // the value in force came from a file with nothing in it
 	honoured        []honoured
 	fallback        string // the default, as text
 	origin          string // where the value in force came from; "" is the default

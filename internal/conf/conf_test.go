@@ -307,19 +307,30 @@ func TestALongTextMayStandInAFileAndPrints(t *testing.T) {
 func TestFilesAsPeopleSaveThem(t *testing.T) {
 	t.Parallel()
 	for name, tc := range map[string]struct{ text, password, problem string }{
-		"byte order marks":    {text: "\ufeffquota.password_file: " + write(t, "secret", "\ufeffp\r\n"), password: "p"},
-		"empty documents":     {text: "---\n---\nquota.password: p\n---\n# end\n", password: "p"},
-		"an empty section":    {text: "other:\n#  number: 2\nquota.password: p", password: "p"},
-		"null is no text":     {text: "quota.password: null"},
-		"quoted null is":      {text: `quota.password: "null"`, password: "null"},
-		"a second document":   {text: "debug: true\n---\nquota.password: p", problem: "line 2 begins a second document"},
-		"a misspelt section":  {text: "qouta:\n", problem: "qouta: no such setting"},
-		"an environment file": {text: "QUEENGATE_DEBUG=true", problem: `want settings as "key: value"`},
+		"byte order marks":       {text: "\ufeffquota.password_file: " + write(t, "secret", "\ufeffp\r\n"), password: "p"},
+		"empty documents":        {text: "---\n---\nquota.password: p\n---\n# end\n", password: "p"},
+		"an empty section":       {text: "other:\n#  number: 2\nquota.password: p", password: "p"},
+		"null is no text":        {text: "quota.password: null"},
+		"quoted null is":         {text: `quota.password: "null"`, password: "null"},
+		"a second document":      {text: "debug: true\n---\nquota.password: p", problem: "line 2 begins a second document"},
+		"tabs":                   {text: "quota:\n\tmode: off", problem: "not tabs"},
+		"no space after a colon": {text: "quota:\n  mode:off", problem: "space after the colon"},
+		"a misspelt section":     {text: "qouta:\n", problem: "qouta: no such setting"},
+		"an environment file":    {text: "QUEENGATE_DEBUG=true", problem: `want settings as "key: value"`},
 	} {
 		var c world
 		_, err := settings(&c).Load("run", []string{"--config", write(t, "c.yaml", tc.text)}, nil, io.Discard, nil)
 		if (err == nil) != (tc.problem == "") || err != nil && !strings.Contains(err.Error(), tc.problem) || c.Password.Reveal() != tc.password {
 			t.Errorf("%s: got %q, %v, want %q, %q", name, c.Password.Reveal(), err, tc.password, tc.problem)
 		}
+	}
+}
+
+func TestAnEmptySecretFileIsReported(t *testing.T) {
+	t.Parallel()
+	var out strings.Builder
+	_, err := settings(new(world)).Load("run", nil, []string{"QUEENGATE_QUOTA_PASSWORD_FILE=" + write(t, "secret", "\n")}, &out, nil)
+	if err != nil || !strings.Contains(out.String(), "quota.password is empty") {
+		t.Errorf("got %q, %v, want a warning", &out, err)
 	}
 }

@@ -65,6 +65,9 @@ func (s *Set) Load(command string, args, environ []string, usage io.Writer, extr
 		if v, ok := given[t]; ok {
 			problems = append(problems, t.take(v, "flag --"+t.flag))
 		}
+		if t.emptyFile { // not an error: deployments mount empty files for optional secrets
+			fmt.Fprintf(usage, "warning: the file of %s is empty (%s)\n", t.key, t.origin)
+		}
 	}
 	if err := errors.Join(problems...); err != nil {
 		return req, err
@@ -130,7 +133,7 @@ func (t *setting) take(v, origin string) error {
 		}
 		return fmt.Errorf("%s = %s: %w (%s)", t.key, v, err, origin)
 	}
-	t.origin = origin
+	t.origin, t.emptyFile = origin, false
 	return nil
 }
 
@@ -140,7 +143,9 @@ func (t *setting) takeFile(name, origin string) error {
 	if err != nil {
 		return fmt.Errorf("%s: %w (%s)", t.key, err, origin)
 	}
-	return t.take(strings.TrimRight(string(text), "\r\n"), origin)
+	err = t.take(strings.TrimRight(string(text), "\r\n"), origin)
+	t.emptyFile = len(bytes.TrimSpace(text)) == 0
+	return err
 }
 
 func (s *Set) fromEnv(env map[string]string) (problems []error) {
@@ -231,6 +236,8 @@ func (s *Set) fromFile(name string) (problems []error) {
 			err = fmt.Errorf("%s: set twice (%s)", key, origin)
 		case fromFile:
 			err = t.takeFile(n.Value, origin)
+		case settings[key] == nil && sections[key]:
+			err = fmt.Errorf("%s: this is a section: want \"key: value\" below it, with a plain space after the colon (%s)", key, origin)
 		case settings[key] == nil:
 			err = fmt.Errorf("%s: no such setting (%s)", key, origin)
 		default:
@@ -249,6 +256,8 @@ func document(text []byte) (root *yaml.Node, err error) {
 		switch err := dec.Decode(&doc); {
 		case errors.Is(err, io.EOF):
 			return root, nil
+		case err != nil && bytes.Contains(text, []byte("\n\t")):
+			return nil, fmt.Errorf("%w; indent with spaces, not tabs", err)
 		case err != nil:
 			return nil, err
 		case len(doc.Content) == 0 || isNull(doc.Content[0]):
