@@ -157,7 +157,7 @@ func TestNothingUnparsedIsForwarded(t *testing.T) {
 		"push, no JSON":        {"/api/v1/push", "x"},
 		"push, no items":       {"/api/v1/push", "{}"},
 		"push, a twin key":     {"/api/v1/push", `{"items":[{"queue":"q","queue":"r","payload":1}]}`},
-		"push, another case":   {"/api/v1/push", `{"Items":[{"queue":"q","payload":1}]}`},
+		"push, two spellings":  {"/api/v1/push", `{"ITEMS":[],"Items":[{"queue":"q","payload":1}]}`},
 		"push, more behind it": {"/api/v1/push", aPush + "{}"},
 		"push, nothing":        {"/api/v1/push", ""},
 		"ack, an array":        {"/api/v1/ack", "[]"},

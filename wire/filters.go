@@ -1,6 +1,9 @@
 package wire
 
-import "cmp"
+import (
+	"cmp"
+	"regexp"
+)
 
 // movingRoutes has the body keys of the routes that move cursors or messages at an operator's request.
 var movingRoutes = [...]*keySet{
@@ -19,7 +22,7 @@ func (r *Route) Destructive() bool {
 }
 
 // CheckFilters refuses, with InvalidRequest, the parts of a destructive request that would otherwise be ignored and so
-// widen its effect: unknown or empty query parameters and unknown body keys. Other routes always pass.
+// widen its effect: unknown or empty query parameters and filters in the body that it does not take. Other routes always pass.
 func (r *Route) CheckFilters(query, body []byte) error {
 	if !r.Destructive() {
 		return nil
@@ -41,13 +44,28 @@ func (r *Route) CheckFilters(query, body []byte) error {
 	if r.Flow() == FlowRemove {
 		return s.noBody()
 	}
-	keys := movingRoutes[r.Op]
-	return s.object(nil, 1, func(key []byte) error {
+	return s.noStrayFilter(movingRoutes[r.Op])
+}
+
+// filterLike matches the keys by which a client might try to narrow or direct a move.
+var filterLike = regexp.MustCompile(`(?i)queue|part|group|consum|namespace|task|time|offset|dest|target|filter|limit|dry|^(from|to|since)$`)
+
+// noStrayFilter consumes the body of a moving route. The protocol promises to ignore unknown keys there, so they are
+// refused only if they look like a filter, or if they are all that a seek says: it would skip the backlog.
+func (s *scanner) noStrayFilter(keys *keySet) error {
+	var known, unknown, filter bool
+	err := s.object(nil, 1, func(key []byte) error {
 		if variantOf(keys.names, key) < 0 {
-			return keys.refuseKey(cmp.Or(keys.closed, "the request"))
+			unknown, filter = true, filter || filterLike.Match(key)
+		} else if k, _ := s.peek(); k != kindNull {
+			known = true
 		}
 		return s.ignore(1)
 	})
+	if err == nil && (filter || keys == seekKeys && unknown && !known) {
+		return keys.refuseKey(cmp.Or(keys.closed, "the request"))
+	}
+	return err
 }
 
 // noBody consumes null or {}, which HTTP libraries send in place of nothing, and refuses everything else.

@@ -166,7 +166,7 @@ func TestSubscriptionFromSpellings(t *testing.T) {
 func TestEveryDeletingRouteChecksItsFilters(t *testing.T) {
 	t.Parallel()
 	for _, r := range slices.DeleteFunc(slices.Clone(Routes), func(r Route) bool { return r.Method != "DELETE" && !r.Destructive() }) {
-		if r.CheckFilters([]byte("x=1"), nil) == nil || r.CheckFilters(nil, []byte(`{"x":1}`)) == nil {
+		if r.CheckFilters([]byte("x=1"), nil) == nil || r.CheckFilters(nil, []byte(`{"partitions":["a"]}`)) == nil {
 			t.Errorf("%s ignores an unknown filter", r.Name())
 		}
 		if err := r.CheckFilters(nil, []byte("{ }")); err != nil {

@@ -31,7 +31,8 @@ func TestMisreadFiltersDestroyNothing(t *testing.T) {
 		"DELETE /resources/queues/q?partition=b", "DELETE /consumer-groups/__QUEUE_MODE__?queue=r",
 		"DELETE /dlq?queue=q&partition=", "DELETE /dlq?queue=q&limit", "DELETE /dlq?queue=q&to=0001-01-01T00:00:00Z",
 		"DELETE /messages/" + id + "/t-0?group=g", "POST /messages/" + id + `/t-1/dlq {"group":"g"}`,
-		seek + "?timestamp=2020-01-01", seek + ` {"time":"2020-01-01"}`, seek + ` {"timestamp":""}`, seek + ` {"timestamp":null}`,
+		seek + "?timestamp=2020-01-01", seek + ` {"ts":"2020-01-01"}`,
+		seek + ` {"toEnd":true,"partition":"b"}`, seek + ` {"timestamp":""}`, seek + ` {"timestamp":null}`,
 		`POST /dlq/redrive?dryRun=true {"queue":"q"}`, `POST /dlq/redrive {"queue":"q","filter":{"error":""}}`,
 	} {
 		c.expect(t, request, 400, "invalid_request")

@@ -183,8 +183,8 @@ func TestEverySpellingOfWaitingIsCounted(t *testing.T) {
 		"wait=true;timeout=60000": {400, 403},
 		// These ask for more than the client's own time, were it a wait.
 		"x=y;wait=true&timeout=80000": {204, 400},
-		"Wait=true&timeout=80000":     {204},
-		"WAIT=true&timeout=80000":     {204},
+		"Wait=true&timeout=80000":     {403},
+		"WAIT=true&timeout=80000":     {403},
 		"wait[]=true&timeout=80000":   {204},
 		"wait=false&timeout=80000":    {204},
 		"timeout=80000":               {204},
@@ -206,14 +206,14 @@ func TestWhatIsStoredIsWhatWasCounted(t *testing.T) {
 		"a partition that is a number": `{"items":[{"queue":"q","partition":7,"payload":1}]}`,
 		"a queue twice":                `{"items":[{"queue":"a","queue":"b","payload":1}]}`,
 		"items twice":                  `{"items":[],"items":[{"queue":"q","payload":1}]}`,
-		"items in another case":        `{"Items":[{"queue":"q","payload":1}]}`,
+		"items in two spellings":       `{"ITEMS":[],"Items":[{"queue":"q","payload":1}]}`,
 		"a payload twice":              `{"items":[{"queue":"q","payload":1,"payload":"` + strings.Repeat("x", 1000) + `"}]}`,
 		"a tail":                       `{"items":[{"queue":"q","payload":1}]}{"items":[{"queue":"q","payload":2}]}`,
 		"no UTF-8":                     "{\"items\":[{\"queue\":\"q\",\"payload\":\"\xff\"}]}",
 		"a comment":                    `{"items":[{"queue":"q","payload":1}]/**/}`,
 		"a trailing comma":             `{"items":[{"queue":"q","payload":1},]}`,
 		"no number":                    `{"items":[{"queue":"q","payload":NaN}]}`,
-		"a byte order mark":            "\xef\xbb\xbf" + `{"items":[{"queue":"q","payload":1}]}`,
+		"a UTF-16 byte order mark":     "\xff\xfe" + `{"items":[{"queue":"q","payload":1}]}`,
 		"a deep nest":                  `{"items":[{"queue":"q","payload":` + strings.Repeat("[", 100) + strings.Repeat("]", 100) + `}]}`,
 		"an empty name":                `{"items":[{"queue":"","payload":1}]}`,
 		"a control character":          `{"items":[{"queue":"q\u0000","payload":1}]}`,
@@ -266,6 +266,7 @@ func TestTooFewOpenFilesAreToldAtTheStart(t *testing.T) {
 
 // boundedLabels are the labels that series on the operators' scrape may have, each a set that no tenant makes larger.
 var boundedLabels = []string{
+	"key", // the configured encryption keys
 	"route", "status", "code", "kind", "why", "outcome", "part", "cell", "broker", "probe", "version", "go", "le", "quantile", "class", "task",
 	"rule", "cause", "op", "result", "mode", "limit", "verdict", "reason", "scope",
 	"keys", // of issuers: the state of their keys
