@@ -48,7 +48,7 @@ func (r *Route) CheckFilters(query, body []byte) error {
 }
 
 // filterLike matches the keys by which a client might try to narrow or direct a move.
-var filterLike = regexp.MustCompile(`(?i)queue|part|group|consum|namespace|task|time|offset|dest|target|filter|limit|dry|^(from|to|since)$`)
+var filterLike = regexp.MustCompile(`(?i)queue(s|_?names?)?$|part|group|consum|namespace|task|time|offset|dest|target|filter|limit|dry|^(from|to|since)$`)
 
 // noStrayFilter consumes the body of a moving route. The protocol promises to ignore unknown keys there, so they are
 // refused only if they look like a filter, or if they are all that a seek says: it would skip the backlog.
