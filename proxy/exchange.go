@@ -168,6 +168,10 @@ func (g *Gateway) answerRefusal(ctx *fasthttp.RequestCtx, c *clientConn, e *wire
 	if e.Close {
 		c.closeAfter()
 	}
+	if ex.endsEmpty(e) {
+		g.noContent(ctx, c, e.Code)
+		return
+	}
 	if ex.cause == nil && status >= 500 {
 		ex.cause = e.Unwrap()
 	}

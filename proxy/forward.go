@@ -309,7 +309,7 @@ func (g *Gateway) conclude(ctx *fasthttp.RequestCtx, c *clientConn, a *answer, a
 	case ex.route.Op == wire.OpTransaction, ask.Cost == wire.CostReplay:
 		g.concludeStored(ex, a, ask)
 	default:
-		g.settle(ex, quota.Outcome{Stored: true, StoredBytes: ask.PayloadBytes, Delivered: delivered(a)})
+		g.settle(ex, quota.Outcome{Stored: true, StoredBytes: ask.PayloadBytes, Skipped: skipped(a, ask), Delivered: delivered(a)})
 		switch ex.route.Op {
 		case wire.OpDeleteQueue:
 			g.gate.QueueDeleted(ex.cluster, ex.params[0])

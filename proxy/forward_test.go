@@ -61,7 +61,7 @@ func TestThePlansBodyCapNamesItsLimit(t *testing.T) {
 		r := w.ask(request)
 		for header, want := range map[string]string{
 			"X-Queen-Limit-Name": "body", "X-Queen-Limit-Limit": "100", "X-Queen-Limit-Remaining": "0", "X-Queen-Limit-Reset": "0",
-			"X-Queen-Limit-Mode": "enforce", "RateLimit-Policy": `"body";q=100`, "RateLimit": `"body";r=0`,
+			"X-Queen-Limit-Mode": "enforce", "RateLimit-Policy": "", "RateLimit": "",
 		} {
 			if got := r.Header.Get(header); got != want {
 				t.Errorf("%s: %s is %q, want %q", name, header, got, want)

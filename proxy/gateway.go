@@ -42,6 +42,7 @@ type Options struct {
 	Verifier *auth.Verifier // run by the Gateway
 	Metrics  prometheus.Registerer
 	Fleet    *quota.FleetOptions // how limits are shared with other gateways; nil: this one is alone
+	Peers    quota.Peers         // where gateways count each other; nil: nowhere
 	Months   quota.Months        // where monthly use is kept; nil: it begins with the gateway
 	Shelf    quota.Shelf         // what could not be saved of it when the gateway stops; nil: that is lost
 	Tracer   *tracing.Tracer     // nil: no traces
@@ -123,7 +124,7 @@ func New(o Options) (*Gateway, error) {
 	if o.Fleet != nil {
 		limits = append(limits, quota.WithFleet(*o.Fleet))
 	}
-	g.gate = quota.NewGate(o.Log, limits...)
+	g.gate = quota.NewGate(o.Log, append(limits, quota.WithPeers(o.Peers))...)
 	cells.pools.lost = func(cell string) { g.gate.BrokerLost(cell, time.Now()) }
 	g.server = g.newServer()
 	o.Book.OnChange(g.pools.follow)

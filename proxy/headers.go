@@ -188,12 +188,16 @@ func setLimitHeaders(h *fasthttp.ResponseHeader, r *quota.Report) {
 	text = append(text, mode...)
 	set(names.limitMode)
 
-	// Structured fields of the IETF draft: "req";q=120;w=2 and "req";r=118;t=1.
+	// Structured fields of the IETF draft: "req";q=120;w=2 and "req";r=118;t=1. Clients pace themselves by them, so they
+	// state only rates.
+	if r.Window <= 0 {
+		return
+	}
 	text = append(append(append(text, '"'), r.Name...), `";q=`...)
 	text = strconv.AppendInt(text, limit, 10)
-	if w := int64(math.Ceil(r.Window.Seconds())); w > 0 {
-		text = append(text, ";w="...)
-		text = strconv.AppendInt(text, w, 10)
+	text = strconv.AppendInt(append(text, ";w="...), int64(math.Ceil(r.Window.Seconds())), 10)
+	if r.Name != plans.LimitRequests && r.Name != plans.LimitKeyRequests && r.Name != "refusals" {
+		text = append(text, `;qu="messages"`...) // the default unit is requests
 	}
 	set(names.rateLimitPolicy)
 	text = append(append(append(text, '"'), r.Name...), `";r=`...)

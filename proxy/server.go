@@ -113,10 +113,8 @@ func (g *Gateway) handle(ctx *fasthttp.RequestCtx) {
 
 func (g *Gateway) serve(ctx *fasthttp.RequestCtx, c *clientConn) {
 	ex := &c.ex
-	if e := ex.refusal; e != nil {
-		if ex.head.framed && !e.Close && !drainBody(ctx.RequestBodyStream()) {
-			e = closing(e)
-		}
+	if ex.refusal != nil {
+		e := g.drainRefused(ctx, ex)
 		c.arrival = time.Time{}
 		g.refuse(ctx, c, e)
 		return
@@ -150,8 +148,7 @@ func (g *Gateway) serve(ctx *fasthttp.RequestCtx, c *clientConn) {
 		g.refuse(ctx, c, e)
 		return
 	}
-	if ex.admission, ex.report, e = g.admit(ex, &ask); e != nil {
-		g.refuse(ctx, c, e)
+	if !g.throttle(ctx, c, &ask, text) {
 		return
 	}
 	// Whatever breaks from here on: the request may have had its effect.

@@ -3,6 +3,8 @@ package proxy
 import (
 	"strconv"
 
+	"github.com/valyala/fasthttp"
+
 	"github.com/queengate/queengate/proxy/auth"
 	"github.com/queengate/queengate/quota"
 	"github.com/queengate/queengate/wire"
@@ -17,7 +19,7 @@ func measureTransaction(ex *exchange, body []byte) (ask quota.Ask, refusal *wire
 	}
 	ex.acks = len(tx.Acks) > 0
 	aimTransaction(ex, &tx)
-	ask.Cost = wire.CostMessages
+	ask.Cost, ask.Key = wire.CostMessages, ex.principal.Key
 	if len(tx.Pushes) == 0 {
 		ask.Cost = wire.CostSettle
 	}
@@ -53,11 +55,20 @@ func (g *Gateway) allowAcks(ex *exchange) *wire.Error {
 	return wire.AsError(auth.Allow(g.book.Snapshot(), &ex.principal, ex.cluster, wire.ClassConsume))
 }
 
+// skipped is how many pushed messages the broker says that it did not store: duplicates and failed items.
+func skipped(a *answer, ask *quota.Ask) int {
+	stored, err := fasthttp.ParseUint(a.resp.Header.Peek(wire.HeaderStored))
+	if err != nil {
+		return 0
+	}
+	return max(0, ask.Messages-stored)
+}
+
 // concludeStored settles a transaction, replay or redrive that was answered with success, whether or not it had an
 // effect: the broker says in a header how many messages it stored or will return. One that stored none may have created
 // what it names all the same.
 func (g *Gateway) concludeStored(ex *exchange, a *answer, ask *quota.Ask) {
-	o := quota.Outcome{Stored: true, StoredBytes: ask.PayloadBytes} // by a broker that does not say
+	o := quota.Outcome{Stored: true, StoredBytes: ask.PayloadBytes, Skipped: skipped(a, ask)} // by a broker that does not say
 	if n, err := strconv.Atoi(string(a.resp.Header.Peek(wire.HeaderStored))); err == nil {
 		o.Stored = n > 0
 		if ask.Cost == wire.CostReplay {

@@ -63,6 +63,8 @@ type account struct {
 	storage  storage
 	month    month
 
+	waitlist *waitlist // nil unless a rate has refused lately
+
 	open    int // admissions not yet ended
 	bodies  bodyBudget
 	touched int64
@@ -184,6 +186,9 @@ func (acc *account) debit(n, now int64) (limit, int64) {
 	}
 	b.refill(now)
 	b.debit(n, b.debtFloor())
+	if i == limitMessages {
+		acc.waitlist.use(messageUsage{Delivered: float64(n)}, now)
+	}
 	return i, n
 }
 

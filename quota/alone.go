@@ -17,20 +17,6 @@ type Absences interface {
 // absencesBudget bounds a call: what comes later is late for the next one.
 const absencesBudget = time.Second
 
-// watchAbsences runs until ctx ends.
-func (f *fleet) watchAbsences(ctx context.Context) {
-	tick := time.NewTicker(beatEvery)
-	defer tick.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-			f.tellAbsences(ctx)
-		}
-	}
-}
-
 // tellAbsences says that this gateway is alone or, while others are missed in Redis, asks which of them are. What cannot be
 // asked is not known: a gateway that is missed then counts as dead when its time has come, as one that says nothing does.
 func (f *fleet) tellAbsences(ctx context.Context) {
@@ -41,7 +27,7 @@ func (f *fleet) tellAbsences(ctx context.Context) {
 	switch {
 	case !f.asking():
 		err = f.absences.SayAlone(ctx, f.name)
-	case f.deaf.Load()+f.dead.Load() > 0:
+	case f.deaf.Load()+f.dead.Load()+f.gate.peers.degraded.Load() > 0:
 		alone, err = f.absences.Alone(ctx)
 	}
 	f.alone.Store(&alone)

@@ -22,7 +22,7 @@ else
   redis.call('PEXPIRE', KEYS[3], 120000)
   redis.call('ZADD', KEYS[1], plain(now), ARGV[2])
 end
-for i = 5, #ARGV do redis.call('ZADD', KEYS[1], 'XX', 'GT', plain(now - 5e6), ARGV[i]) end
+for i = 5, #ARGV do redis.call('ZADD', KEYS[1], 'GT', plain(now - 5e6), ARGV[i]) end
 redis.call('ZREMRANGEBYSCORE', KEYS[1], '-inf', '(' .. plain(now - 30e6))
 redis.call('PEXPIRE', KEYS[1], 120000)
 local function silent(us) return redis.call('ZCOUNT', KEYS[1], '-inf', '(' .. plain(now - us)) end

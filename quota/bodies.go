@@ -17,12 +17,39 @@ const (
 
 	// refusalHorizon bounds how far heads are spread over the budget's future.
 	refusalHorizon = 10 * second
+
+	// smallBody is the size up to which a gateway reads even the body of a refused request, to keep the connection.
+	smallBody = 64 << 10
+
+	// smallPerRefusal is how many small bodies count as one large one when 403s are paced.
+	smallPerRefusal = 10
 )
 
 // bodyBudget is the budget of refused bodies. The zero value is full. Not safe for concurrent use.
 type bodyBudget struct {
-	limiter *rate.Limiter // nil until the first refusal
-	tail    int64         // the time the last refused head was told
+	limiter   *rate.Limiter // nil until the first refusal
+	tail      int64         // the time the last refused head was told
+	forbidden *rate.Limiter // paces 403s; nil until the first
+}
+
+// ForbiddenPause returns how long to hold back a 403 of Admit for a body of the given size, at most a second. A 403 does
+// not spend the budget of refused bodies, whose 429 would hide the cause and invite retries. Clients that keep sending
+// are slowed down instead.
+func (g *Gate) ForbiddenPause(c *plans.Cluster, bodyBytes int64, now time.Time) time.Duration {
+	l := g.open(c, g.at(now))
+	defer l.mu.Unlock()
+	b := &l.acc.bodies
+	if b.forbidden == nil {
+		b.forbidden = rate.NewLimiter(refusalsPerSecond*smallPerRefusal, refusalsBurst*smallPerRefusal)
+	}
+	if b.forbidden.TokensAt(now) <= -float64(b.forbidden.Limit()) {
+		return time.Second
+	}
+	cost := 1
+	if bodyBytes > smallBody {
+		cost = smallPerRefusal
+	}
+	return min(time.Second, b.forbidden.ReserveN(now, cost).DelayFrom(now))
 }
 
 // spend charges one refusal; an empty budget stays empty.

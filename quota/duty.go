@@ -57,7 +57,7 @@ func (f *fleet) askDuty(ctx context.Context, cell string, span time.Duration, id
 	defer cancel()
 	stem := f.prefix + "{cell:" + cell + "}:"
 	args := append([]any{f.ask(time.Now()), f.name, span.Microseconds()}, ids...)
-	all, err := f.pipe.client.Eval(ctx, dutyText, []string{stem + "served", stem + "asker"}, args...).Slice()
+	all, err := f.pipe.redis().Eval(ctx, dutyText, []string{stem + "served", stem + "asker"}, args...).Slice()
 	if err != nil {
 		return nil, fmt.Errorf("duty of cell %s: %w", cell, err)
 	}

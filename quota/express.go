@@ -310,6 +310,7 @@ func (e *expression) load(f *fleet, l *ledger, s *partaking, r *reply) {
 		}
 		b.level, b.rem, b.at, b.rate = r.level, r.rem*1000, max(b.at, e.t), r.rate
 		b.line, b.settle = line{r.owed, b.at}, line{r.settle, b.at}
+		s.waitlist.throttled = s.waitlist.throttled || r.owed > 0
 	}
 	s.seen, s.fresh = e.t, true
 	if e.key != nil {

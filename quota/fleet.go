@@ -21,7 +21,10 @@ import (
 
 // FleetOptions say how gateways share their limits.
 type FleetOptions struct {
-	Redis *redis.Options // where; the gate makes its own client and closes it at the end of Run
+	// Where Redis is: set one of the three. The gate makes its own client and closes it at the end of Run.
+	Redis    *redis.Options // one address; Run detects a Redis Cluster node, or a Sentinel that watches one master
+	Cluster  *redis.ClusterOptions
+	Sentinel *redis.FailoverOptions
 
 	// Leases lets a gateway take tokens ahead for clusters that are busy on it, and decide alone while they last.
 	// Without it every decision is made in Redis.
@@ -83,7 +86,7 @@ var (
 	dutyText   string
 	dutyScript = newScript(dutyText)
 
-	scripts = []*script{decideScript, namesScript, slotsScript, beatScript, measuredScript, monthScript, dutyScript, refusalsScript}
+	scripts = []*script{decideScript, namesScript, slotsScript, beatScript, measuredScript, monthScript, dutyScript, refusalsScript, waitlistScript}
 )
 
 // layout is the version of the keys and values in Redis. Gateways of two versions do not share.
@@ -107,8 +110,10 @@ type fleet struct {
 	dead  atomic.Int64 // gateways whose heartbeat was missing for too long, within half a minute
 	beats beats
 
-	// Only who beats and tends uses these.
-	state  int64        // which one Redis has, as heard last; 0: not yet
+	state    atomic.Int64 // identifies the data that Redis holds, as heard last; 0: not yet
+	eviction atomic.Value // string; see evicts
+
+	// Only who beats and tends uses it.
 	retold []busyLedger // of which Redis is still to be told anew
 
 	remember func(gateways int) error // nil: nobody is told
@@ -116,7 +121,7 @@ type fleet struct {
 
 	absences Absences // nil: nobody hears of those that are alone
 	alone    atomic.Pointer[[]string]
-	unheard  bool // the last call failed; only watchAbsences uses it
+	unheard  bool // the last call failed; only tellAbsences uses it
 
 	slotNumber atomic.Int64
 	epochs     atomic.Int64 // of ledgers with Redis: a new one after each absence
@@ -136,13 +141,6 @@ type fleet struct {
 }
 
 func newFleet(g *Gate, o FleetOptions) *fleet {
-	settings := *o.Redis
-	settings.MaxRetries = -1 // a decision that was sent may have been made
-	settings.ContextTimeoutEnabled = true
-	settings.DialTimeout = time.Second
-	settings.DialerRetries = 1
-	settings.PoolSize = max(settings.PoolSize, laneCount+4)
-	settings.MaxActiveConns = 0
 	f := &fleet{
 		gate: g, log: g.log, leases: o.Leases, name: g.name, prefix: o.Prefix, size: max(1, int64(o.Size)),
 		busy: map[uuid.UUID]*ledger{}, ask: func(time.Time) any { return "" },
@@ -152,11 +150,12 @@ func newFleet(g *Gate, o FleetOptions) *fleet {
 		f.prefix = "qg"
 	}
 	f.prefix += ":" + layout + ":"
-	f.pipe = pipe{client: redis.NewClient(&settings), budget: o.Budget, lost: f.lost}
+	f.pipe = pipe{budget: o.Budget, lost: f.lost}
+	f.pipe.configure(&o)
 	if o.Budget <= 0 {
 		f.pipe.budget = defaultBudget
 	}
-	f.clock = func(ctx context.Context) (time.Time, error) { return f.pipe.client.Time(ctx).Result() }
+	f.clock = func(ctx context.Context) (time.Time, error) { return f.pipe.redis().Time(ctx).Result() }
 	f.stats.init()
 	f.pipe.observe = f.stats.observe
 	f.remember, f.told = o.Remember, int64(o.Known)
@@ -180,7 +179,7 @@ func (f *fleet) lost(err error) {
 }
 
 // gateways is among how many a plan is shared out.
-func (f *fleet) gateways() int64 { return max(f.size, f.seen.Load()) }
+func (f *fleet) gateways() int64 { return max(f.size, f.seen.Load(), 1+f.gate.peers.others.Load()) }
 
 // asking reports whether Redis is asked for decisions.
 func (f *fleet) asking() bool { return !f.pipe.away.Load() }
@@ -190,7 +189,8 @@ type keys struct {
 	requests, messages, delivery string
 	slots, ours                  string
 	names, queues, partition     string
-	storage, months, refusals    string
+	storage, months              string
+	refusals, waitlist           string
 	key                          string // of its buckets, with its id to come
 	lane                         byte
 }
@@ -200,7 +200,7 @@ func (f *fleet) keysOf(id uuid.UUID) keys {
 	return keys{
 		requests: stem + "b:req", messages: stem + "b:msgs", delivery: stem + "b:dlv", key: stem + "b:",
 		slots: stem + "p", ours: stem + "p:" + f.name, names: stem + "n", queues: stem + "q", partition: stem + "q:",
-		storage: stem + "s", months: stem + "m:", refusals: stem + "r", lane: id[14],
+		storage: stem + "s", months: stem + "m:", refusals: stem + "r", waitlist: stem + "w", lane: id[14],
 	}
 }
 
@@ -210,16 +210,21 @@ const erasePage = 1000
 // erase removes every key of a cluster. They are found by their names, for others of the product may keep some too.
 func (f *fleet) erase(ctx context.Context, id uuid.UUID) error {
 	pattern := f.prefix + "{" + id.String() + "}:*"
+	err := f.pipe.eachPrimary(ctx, func(ctx context.Context, node *redis.Client) error { return unlinkAll(ctx, node, pattern) })
+	if err != nil {
+		return fmt.Errorf("erase %s in Redis: %w", id, err)
+	}
+	return nil
+}
+
+func unlinkAll(ctx context.Context, node *redis.Client, pattern string) error {
 	for cursor := uint64(0); ; {
-		keys, next, err := f.pipe.client.Scan(ctx, cursor, pattern, erasePage).Result()
+		keys, next, err := node.Scan(ctx, cursor, pattern, erasePage).Result()
 		if err == nil && len(keys) > 0 {
-			err = f.pipe.client.Unlink(ctx, keys...).Err()
+			err = node.Unlink(ctx, keys...).Err()
 		}
-		if err != nil {
-			return fmt.Errorf("erase %s in Redis: %w", id, err)
-		}
-		if cursor = next; cursor == 0 {
-			return nil
+		if cursor = next; cursor == 0 || err != nil {
+			return err
 		}
 	}
 }
@@ -234,6 +239,7 @@ type partaking struct {
 	messages side
 	delivery side // which is never leased: what pops deliver is known only afterwards
 	meter    tempo
+	waitlist waitlistSync
 
 	epoch   int64 // of what Redis knows of purses: a call of an earlier one is void
 	storage purse
@@ -295,6 +301,9 @@ func (f *fleet) join(l *ledger, id uuid.UUID, t int64) *partaking {
 			}
 		}
 	}
+	if !s.mirrors {
+		l.acc.split(f.gateways(), t) // gateways start and stop during an outage too
+	}
 	s.requests.expire(t)
 	s.messages.expire(t)
 	s.storage.expire(t)
@@ -335,11 +344,14 @@ func (f *fleet) busyWith(id uuid.UUID, l *ledger) {
 // run beats and tends until ctx ends, and then takes leave.
 func (f *fleet) run(ctx context.Context) error {
 	f.beats.seenAt = time.Now() // what is known from before is believed for a while
-	f.beat(f.beats.seenAt)
+	if f.connect() {
+		f.beat(f.beats.seenAt)
+	}
+	var watch sync.WaitGroup
+	defer watch.Wait()
+	watch.Go(func() { repeat(ctx, evictionCheckEvery, f.checkEviction) })
 	if f.absences != nil {
-		var watch sync.WaitGroup
-		watch.Go(func() { f.watchAbsences(ctx) })
-		defer watch.Wait()
+		watch.Go(func() { repeat(ctx, beatEvery, f.tellAbsences) })
 	}
 	tick := time.NewTicker(tendEvery)
 	defer tick.Stop()
@@ -349,7 +361,7 @@ func (f *fleet) run(ctx context.Context) error {
 			return f.leave()
 		case now := <-tick.C:
 			f.tend(now)
-			if f.beats.due(now, f.asking()) {
+			if f.beats.due(now, f.asking()) && (f.asking() || f.connect()) {
 				f.beat(now)
 				f.flushRefusals()
 			}
@@ -367,7 +379,7 @@ func (f *fleet) leave() error {
 	defer cancel()
 	var err error
 	if f.asking() {
-		err = f.pipe.client.ZRem(ctx, f.prefix+"{gateways}", f.name).Err()
+		err = f.pipe.redis().ZRem(ctx, f.prefix+"{gateways}", f.name).Err()
 	}
 	return errors.Join(err, f.pipe.close())
 }

@@ -66,6 +66,9 @@ func (f *fleet) admitOnce(c *plans.Cluster, a *Ask, now time.Time, read bool) (*
 	g := f.gate
 	t := g.at(now)
 	l := g.open(c, t)
+	if a.Fingerprint != 0 {
+		f.readWaitlist(l, c, now)
+	}
 	s := f.join(l, c.ID, t)
 	d := &l.desk
 	d.begin(&l.acc, c, *a, false, now, t)
@@ -322,8 +325,21 @@ func (s *partaking) mayRefuse(d *decision, i limit) bool {
 
 // settle ends an admission of a locked ledger: what it delivered is debited from a rate, the slot is freed, names are
 // confirmed or released. Nobody waits for it: it goes ahead of whatever the cluster asks next.
-func (f *fleet) settle(l *ledger, a *Admission, delivered int64, stored bool, now time.Time) {
-	s := f.join(l, a.id, f.gate.at(now))
+func (f *fleet) settle(l *ledger, a *Admission, delivered int64, o Outcome, now time.Time) {
+	s := f.debit(l, a.id, delivered, now)
+	what := "release"
+	if o.Stored {
+		what = "confirm"
+	}
+	f.end(l, s, a, what, now)
+	if o.Skipped > 0 {
+		f.flush(l, s, a.id, now) // other gateways may use that part of the month at once
+	}
+}
+
+// debit charges deliveries to a locked ledger. Redis is told with the next call.
+func (f *fleet) debit(l *ledger, id uuid.UUID, delivered int64, now time.Time) *partaking {
+	s := f.join(l, id, f.gate.at(now))
 	switch from, n := l.acc.debit(delivered, f.gate.at(now)); {
 	case !s.mirrors:
 	case from == limitDelivery:
@@ -331,11 +347,8 @@ func (f *fleet) settle(l *ledger, a *Admission, delivered int64, stored bool, no
 	default:
 		s.messages.debit += n
 	}
-	what := "release"
-	if stored {
-		what = "confirm"
-	}
-	f.end(l, s, a, what, now)
+	f.writeWaitlist(l, now)
+	return s
 }
 
 // refund ends an admission of a locked ledger that took no effect.

@@ -59,6 +59,7 @@ func (s *fleetStats) observe(calls int, d time.Duration, err error) {
 
 var (
 	awayDesc     = prometheus.NewDesc("queengate_quota_redis_away", "1 while this gateway decides without Redis.", nil, nil)
+	evictsDesc   = prometheus.NewDesc("queengate_quota_redis_evicts", "1 while the maxmemory-policy of Redis may evict keys.", nil, nil)
 	gatewaysDesc = prometheus.NewDesc("queengate_quota_gateways", "Gateways of the fleet, by state.", []string{"state"}, nil)
 )
 
@@ -72,6 +73,7 @@ func (f *fleet) describe(ch chan<- *prometheus.Desc) {
 		c.Describe(ch)
 	}
 	ch <- awayDesc
+	ch <- evictsDesc
 	ch <- gatewaysDesc
 }
 
@@ -84,6 +86,7 @@ func (f *fleet) collect(ch chan<- prometheus.Metric) {
 		away = 1
 	}
 	ch <- prometheus.MustNewConstMetric(awayDesc, prometheus.GaugeValue, away)
+	ch <- prometheus.MustNewConstMetric(evictsDesc, prometheus.GaugeValue, float64(flag(f.evicts() != "")))
 	deaf := f.deaf.Load()
 	ch <- prometheus.MustNewConstMetric(gatewaysDesc, prometheus.GaugeValue, float64(f.heard.Load()-deaf), "heard")
 	ch <- prometheus.MustNewConstMetric(gatewaysDesc, prometheus.GaugeValue, float64(deaf), "missing")

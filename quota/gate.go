@@ -3,6 +3,7 @@ package quota
 import (
 	"hash/maphash"
 	"log/slog"
+	"net/http"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -31,6 +32,12 @@ type Ask struct {
 	Retention    int64     // the larger of retentionSeconds and completedRetentionSeconds of a configure; 0: none stated
 	Wait         bool      // takes a parked slot
 	Deadline     time.Time // when a waiting pop ends by itself
+
+	// Fingerprint is the same for a request and its retries, and should differ between requests. With it, a retry has
+	// priority over newer requests. Zero keeps the request out of the waitlist: no priority, no delay.
+	Fingerprint uint64
+	DelayUntil  time.Time // until when the request may wait for a rate; see Report.Delay
+	Delay       *Delay    // from the last Report, when a delayed request asks again
 }
 
 // Report is the state of the limit closest to refusing, for the X-Queen-Limit-* and RateLimit headers. On a refusal
@@ -42,8 +49,9 @@ type Report struct {
 	Reset     time.Duration // refused: the wait; a rate: until it is full; month: until the next; otherwise 0
 	Window    time.Duration // of RateLimit-Policy: burst / rate; 0 for limits that are no rate
 	Mode      plans.Mode
-	Shadowed  bool // in shadow mode: it would have refused
-	Alone     bool // decided with this gateway's part of the plan, since the fleet's Redis is away
+	Shadowed  bool   // in shadow mode: it would have refused
+	Alone     bool   // decided with this gateway's part of the plan, since the fleet's Redis is away
+	Delay     *Delay // with a refusal: the request should wait and ask again instead
 }
 
 // Outcome is what became of an admitted request. Settle records it: accepted pairs are confirmed, the slot is freed,
@@ -53,6 +61,7 @@ type Outcome struct {
 	Stored      bool // a push, replay or configure took effect (2xx)
 	Returned    int  // messages that a replay returns, when they are more than the one it was admitted with
 	StoredBytes int64
+	Skipped     int // messages of a Stored request that were not stored, such as duplicates
 }
 
 // Admission is a granted request; the caller must end it with exactly one of Settle and Refund. A second end does
@@ -96,6 +105,8 @@ type Gate struct {
 	name       string // of this gateway, a number: unique among all, new at each start
 	months     months
 	measurer   Measurer
+	peers      peers
+	delayed    atomic.Int64 // requests that wait for a rate
 }
 
 // An Option changes a gate at its making.
@@ -225,6 +236,14 @@ func (g *Gate) BodyRefused(c *plans.Cluster, now time.Time) {
 // error is nil exactly when the Admission is not. Alone Admit does no I/O; in a fleet it may wait for Redis. Call EnsureSeeded before it for a push or a
 // configure, and see Recount for a refusal on counts.
 func (g *Gate) Admit(c *plans.Cluster, a *Ask, now time.Time) (*Admission, Report, *wire.Error) {
+	adm, report, err := g.admit(c, a, now)
+	if err != nil {
+		g.enlist(c, a, false, &report, err, now)
+	}
+	return adm, report, err
+}
+
+func (g *Gate) admit(c *plans.Cluster, a *Ask, now time.Time) (*Admission, Report, *wire.Error) {
 	if g.fleet != nil {
 		return g.fleet.admit(c, a, now)
 	}
@@ -239,7 +258,7 @@ func (g *Gate) Admit(c *plans.Cluster, a *Ask, now time.Time) (*Admission, Repor
 func (g *Gate) decide(l *ledger, d *decision, now time.Time) (*Admission, Report, *wire.Error) {
 	err := d.run(order[:])
 	if err != nil {
-		if readsBody(d.ask.Cost) {
+		if readsBody(d.ask.Cost) && !d.enlists(err) && err.Code.Status() != http.StatusForbidden { // see ForbiddenPause
 			l.acc.bodies.spend(now)
 		}
 		report := l.alone(d.report(err))
@@ -248,6 +267,10 @@ func (g *Gate) decide(l *ledger, d *decision, now time.Time) (*Admission, Report
 	}
 	adm := &Admission{ledger: l, id: d.c.ID, cluster: d.c.Slug, cell: d.c.Cell, place: -1}
 	d.commit(adm)
+	if l.acc.waitlist != nil {
+		d.redeem(adm)
+		g.fleet.writeWaitlist(l, now)
+	}
 	if adm.place >= 0 {
 		g.parked.Add(1)
 	}
@@ -269,8 +292,8 @@ func (g *Gate) Settle(a *Admission, o Outcome, now time.Time) {
 		acc.names.release(a.holds)
 	} else {
 		acc.names.confirm(a.holds)
-		g.count(l, a, max(a.counted, int64(o.Returned)))
-		if acc.live[limitStorage] {
+		g.count(l, a, max(a.counted-int64(o.Skipped), int64(o.Returned)))
+		if acc.live[limitStorage] && (o.Skipped == 0 || int64(o.Skipped) < a.counted) {
 			acc.storage.store(o.StoredBytes, now)
 			acc.storage.untoldAt = g.at(now)
 			g.judge(l, acc.limits.MaxRetainedBytes, a.cluster)
@@ -282,11 +305,11 @@ func (g *Gate) Settle(a *Admission, o Outcome, now time.Time) {
 		g.count(l, a, int64(o.Delivered))
 	}
 	var delivered int64
-	if o.Delivered > 0 && !a.undelivered && !g.recoveries.cover(a.cell, g.at(now)) {
+	if o.Delivered > 0 && !a.undelivered && !g.recoveries.cover(a.cell, g.at(now)) && !acc.deferDebit(units(o.Delivered)) {
 		delivered = units(o.Delivered)
 	}
 	if g.fleet != nil {
-		g.fleet.settle(l, a, delivered, o.Stored, now)
+		g.fleet.settle(l, a, delivered, o, now)
 		return
 	}
 	acc.debit(delivered, g.at(now))

@@ -2,6 +2,7 @@ package quota
 
 import (
 	"context"
+	"fmt"
 	"time"
 
 	"github.com/google/uuid"
@@ -50,6 +51,7 @@ func (f *fleet) beat(now time.Time) {
 	back := !f.asking()
 	if back {
 		if _, err := f.tell("probe", now); err != nil {
+			f.pipe.fail(fmt.Errorf("write within redis.budget (%v): %w", f.pipe.budget, err))
 			return
 		}
 		f.log.Info("Redis is back: limits are the fleet's again")
@@ -68,10 +70,9 @@ func (f *fleet) beat(now time.Time) {
 	f.deaf.Store(heard[1])
 	f.dead.Store(heard[2])
 	f.note()
-	if state := heard[3]; back || state != f.state && f.state != 0 {
+	if was := f.state.Swap(heard[3]); back || was != heard[3] && was != 0 {
 		f.retellAll()
 	}
-	f.state = heard[3]
 }
 
 // retellAll has Redis told what this gateway has counted of months, whether it has traffic or not: Redis lost its state, or may

@@ -29,8 +29,10 @@ var (
 	decisionsDesc = prometheus.NewDesc("queengate_quota_decisions_total",
 		"Decisions by limit, mode and verdict. In shadow mode a denied request went through.",
 		[]string{"limit", "mode", "verdict"}, nil)
-	parkedDesc  = prometheus.NewDesc("queengate_quota_parked_polls", "Long polls that hold a slot.", nil, nil)
-	ledgersDesc = prometheus.NewDesc("queengate_quota_clusters", "Clusters with a ledger in memory.", nil, nil)
+	parkedDesc   = prometheus.NewDesc("queengate_quota_parked_polls", "Long polls that hold a slot.", nil, nil)
+	delayedDesc  = prometheus.NewDesc("queengate_quota_delayed_requests", "Requests that wait at this gateway for a rate.", nil, nil)
+	unsharedDesc = prometheus.NewDesc("queengate_quota_unshared_gateways", "Other gateways that share no Redis with this one.", nil, nil)
+	ledgersDesc  = prometheus.NewDesc("queengate_quota_clusters", "Clusters with a ledger in memory.", nil, nil)
 )
 
 // Describe implements prometheus.Collector.
@@ -38,6 +40,8 @@ func (g *Gate) Describe(ch chan<- *prometheus.Desc) {
 	ch <- decisionsDesc
 	ch <- parkedDesc
 	ch <- ledgersDesc
+	ch <- delayedDesc
+	ch <- unsharedDesc
 	g.months.warned.Describe(ch)
 	g.months.saves.Describe(ch)
 	if g.fleet != nil {
@@ -68,6 +72,8 @@ func (g *Gate) Collect(ch chan<- prometheus.Metric) {
 	}
 	ch <- prometheus.MustNewConstMetric(parkedDesc, prometheus.GaugeValue, float64(g.parked.Load()))
 	ch <- prometheus.MustNewConstMetric(ledgersDesc, prometheus.GaugeValue, float64(ledgers))
+	ch <- prometheus.MustNewConstMetric(delayedDesc, prometheus.GaugeValue, float64(g.delayed.Load()))
+	ch <- prometheus.MustNewConstMetric(unsharedDesc, prometheus.GaugeValue, float64(g.peers.unshared.Load()))
 	g.months.warned.Collect(ch)
 	g.months.saves.Collect(ch)
 	if g.fleet != nil {

@@ -95,6 +95,8 @@ type decision struct {
 	t     int64 // now on the gate's clock
 	names survey
 
+	position position // in the waitlist
+
 	told     *told // what the fleet's Redis has decided of it; nil when it was not asked
 	surveyed bool
 	nearest  *rule            // the rule with the least share left
@@ -114,11 +116,14 @@ func (d *decision) begin(acc *account, c *plans.Cluster, ask Ask, head bool, now
 	d.names, d.surveyed, d.told = survey{}, false, nil
 	d.nearest, d.share = nil, 2
 	d.overs = [limitCount]bool{}
+	if d.position = (position{}); acc.waitlist != nil && ask.Fingerprint != 0 {
+		d.locate()
+	}
 }
 
 // clear drops what belongs to the caller.
 func (d *decision) clear() {
-	d.c, d.key, d.ask.Key, d.ask.Pairs, d.told = nil, nil, nil, nil, nil
+	d.c, d.key, d.ask.Key, d.ask.Pairs, d.ask.Delay, d.told = nil, nil, nil, nil, nil, nil
 	if d.surveyed && cap(d.names.holds) <= scratchHolds {
 		d.scratch = d.names.holds[:0]
 	}
@@ -140,15 +145,18 @@ func (d *decision) run(rules []rule) *wire.Error {
 		}
 		mode := d.acc.modes[r.limit]
 		if s == over && mode == plans.Enforce {
-			d.count(r.limit, mode, over)
 			d.nearest = r
-			return r.refuse(d)
+			err := r.refuse(d)
+			if !d.enlists(err) {
+				d.count(r.limit, mode, over)
+			}
+			return err
 		}
 		if s == over {
 			share = -1
 			d.overs[r.limit] = true
 		}
-		if !d.head {
+		if !d.head && (d.ask.Delay == nil || r.limit >= d.ask.Delay.counted) {
 			d.count(r.limit, mode, s) // once per request
 		}
 		if share < d.share {

@@ -46,8 +46,9 @@ type call struct {
 	then func(*call)
 	done chan struct{} // closed when answered; nil when nobody waits
 
-	reply  []int64 // of scripts that answer with numbers
-	answer packed  // of decide.lua
+	reply  []int64  // of scripts that answer with numbers
+	answer packed   // of decide.lua
+	texts  []string // of waitlist.lua
 	err    error
 }
 
@@ -68,9 +69,10 @@ func (x *call) finish() {
 // The first failure, of the network or of Redis itself, is the last one that anybody waits for: the pipe is then away
 // and answers errAway at once, until back is called. Safe for concurrent use.
 type pipe struct {
-	client *redis.Client
-	budget time.Duration // for one round trip
-	lost   func(error)   // told once per absence
+	connection
+	failed atomic.Pointer[error] // the last failure
+	budget time.Duration         // for one round trip
+	lost   func(error)           // told once per absence
 	away   atomic.Bool
 	loaded atomic.Bool // Redis knows the scripts, unless it has forgotten them
 	lanes  [laneCount]lane
@@ -199,12 +201,13 @@ func (p *pipe) exchange(calls []*call) error {
 	ctx, cancel := context.WithTimeout(context.Background(), p.budget)
 	defer cancel()
 	if !p.loaded.Load() {
-		if err := p.load(ctx); err != nil {
+		if err := p.eachPrimary(ctx, loadScripts); err != nil {
 			for _, x := range calls {
 				x.err = err
 			}
 			return err
 		}
+		p.loaded.Store(true)
 	}
 	unknown := p.round(ctx, calls, false)
 	if len(unknown) > 0 {
@@ -218,23 +221,10 @@ func (p *pipe) exchange(calls []*call) error {
 	return nil
 }
 
-// load gives Redis the scripts, so that calls run in the order in which they are sent.
-func (p *pipe) load(ctx context.Context) error {
-	pipeline := p.client.Pipeline()
-	for _, s := range scripts {
-		pipeline.ScriptLoad(ctx, s.text)
-	}
-	if _, err := pipeline.Exec(ctx); err != nil {
-		return fmt.Errorf("give redis the scripts: %w", err)
-	}
-	p.loaded.Store(true)
-	return nil
-}
-
 // round sends the calls, with their scripts or only the names of those, and returns the calls whose scripts Redis does
 // not know. They took no effect.
 func (p *pipe) round(ctx context.Context, calls []*call, whole bool) (unknown []*call) {
-	pipeline := p.client.Pipeline()
+	pipeline := p.redis().Pipeline()
 	runs := runsOf(calls)
 	replies := make([]*redis.Cmd, len(runs))
 	for i, r := range runs {
@@ -264,22 +254,31 @@ func (p *pipe) round(ctx context.Context, calls []*call, whole bool) (unknown []
 
 // fail begins an absence.
 func (p *pipe) fail(err error) {
+	p.failed.Store(&err)
 	p.loaded.Store(false)
 	if !p.away.Swap(true) {
 		p.lost(err)
 	}
 }
 
+// failure returns the last failure, or nil.
+func (p *pipe) failure() error {
+	if err := p.failed.Load(); err != nil {
+		return *err
+	}
+	return nil
+}
+
 // try runs one call by itself, on any connection, within ctx; it is how an absence ends.
 func (p *pipe) try(ctx context.Context, x *call) error {
-	x.reply, x.err = p.client.Eval(ctx, x.script.text, x.keys, x.args...).Int64Slice()
+	x.reply, x.err = p.redis().Eval(ctx, x.script.text, x.keys, x.args...).Int64Slice()
 	return x.err
 }
 
 // close waits for what is in flight and closes the connections.
 func (p *pipe) close() error {
 	p.drains.Wait()
-	if err := p.client.Close(); err != nil {
+	if err := p.disconnect(); err != nil {
 		return fmt.Errorf("close redis: %w", err)
 	}
 	return nil

@@ -55,15 +55,16 @@ func (d *decision) bucket(i limit) *bucket {
 // asks returns what the request wants of a rate, and the level at which it passes; a nil bucket when it wants nothing.
 // What a pop will deliver is not known before: it passes while the bucket holds a message, and is debited afterwards.
 func (d *decision) asks(i limit) (b *bucket, n, need int64) {
+	reserved := d.position.reserved[i]
 	switch i {
 	case limitRequests, limitKeyRequests:
 		if b = d.bucket(i); b == nil {
 			return nil, 0, 0
 		}
 		if settles(d.ask.Cost) {
-			return b, token, token - b.burst
+			return b, token, token - b.burst + reserved
 		}
-		return b, token, token
+		return b, token, token + reserved
 	case limitMessages, limitKeyMessages:
 		if n = units(d.ask.Messages); n == 0 || !pushes[d.ask.Cost] {
 			return nil, 0, 0
@@ -72,12 +73,12 @@ func (d *decision) asks(i limit) (b *bucket, n, need int64) {
 			return nil, 0, 0
 		}
 		b.makeRoom(n, d.t)
-		return b, n, n
+		return b, n, n + reserved
 	}
 	if !pops[d.ask.Cost] {
 		return nil, 0, 0
 	}
-	return &d.acc.delivery, token, token
+	return &d.acc.delivery, token, token + reserved
 }
 
 func checkRate(i limit) func(*decision) (standing, float64) {
@@ -85,6 +86,9 @@ func checkRate(i limit) func(*decision) (standing, float64) {
 		b, n, need := d.asks(i)
 		if b == nil {
 			return untouched, 0
+		}
+		if d.head && !b.blocked() && d.acc.limits.MaxDelay() > 0 {
+			return untouched, 0 // Admit decides whether it waits
 		}
 		b.refill(d.t)
 		if b.blocked() || n > b.largest || b.level < need {
@@ -121,14 +125,23 @@ func reportRate(i limit) func(*decision) Report {
 	return func(d *decision) Report { return reportBucket(d.bucket(i)) }
 }
 
-// lacks is how long a rate has to grow until the request passes it; 0 when it does, when time will not help, or when
-// nobody enforces it.
-func (d *decision) lacks(i limit) time.Duration {
+// enforced returns the bucket of a rate that can make the request wait, and the level at which it passes; otherwise nil.
+func (d *decision) enforced(i limit) (b *bucket, need int64) {
 	if !d.acc.live[i] || d.acc.modes[i] != plans.Enforce {
-		return 0
+		return nil, 0
 	}
 	b, n, need := d.asks(i)
 	if b == nil || b.blocked() || n > b.largest {
+		return nil, 0
+	}
+	return b, need
+}
+
+// lacks is how long a rate has to grow until the request passes it; 0 when it does, when time will not help, or when
+// nobody enforces it.
+func (d *decision) lacks(i limit) time.Duration {
+	b, need := d.enforced(i)
+	if b == nil {
 		return 0
 	}
 	if b.refill(d.t); b.level >= need {

@@ -135,7 +135,7 @@ func (counts *refusalCounts) takeUnsent() []any {
 
 // refusals returns the fleet's counts for a cluster, or this gateway's own with an error.
 func (f *fleet) refusals(ctx context.Context, id uuid.UUID) (refusalCounts, error) {
-	fields, err := f.pipe.client.HGetAll(ctx, f.keysOf(id).refusals).Result()
+	fields, err := f.pipe.redis().HGetAll(ctx, f.keysOf(id).refusals).Result()
 	number := func(field string) int64 {
 		n, _ := strconv.ParseInt(fields[field], 10, 64) // a missing field is zero
 		return n

@@ -64,6 +64,10 @@ var errAnswers = errors.New("not an answer for each decision")
 
 // answer gives each call its part of what the script answered.
 func (r run) answer(reply *redis.Cmd) error {
+	if r[0].script == waitlistScript {
+		r[0].texts, r[0].err = reply.StringSlice()
+		return r[0].err
+	}
 	if r[0].script != decideScript {
 		var err error
 		r[0].reply, err = reply.Int64Slice()

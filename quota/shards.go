@@ -85,6 +85,12 @@ func (g *Gate) Run(ctx context.Context) error {
 	if g.fleet != nil {
 		group.Go(func() error { return g.fleet.run(ctx) })
 	}
+	if g.peers.store != nil {
+		group.Go(func() error {
+			g.watchPeers(ctx)
+			return nil
+		})
+	}
 	if g.months.store != nil {
 		group.Go(func() error { return g.saveUntil(ctx) })
 	}
@@ -125,6 +131,7 @@ func (l *ledger) sweep(now time.Time, t int64, id uuid.UUID, ms *months) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.acc.forgetKeys(t)
+	l.acc.pruneWaitlist(t)
 	if t-l.acc.touched < idleAfter.Nanoseconds() || l.listing != nil || !l.acc.idle(now, t) {
 		return false
 	}

@@ -4,11 +4,16 @@ import (
 	"context"
 	"time"
 
+	"github.com/redis/go-redis/v9"
+
 	"github.com/queengate/queengate/plans"
 )
 
 // statusTimeout bounds the Redis reads of Status.
 const statusTimeout = time.Second
+
+// statusQueues bounds the queues in Redis among which Status looks for the fullest.
+const statusQueues = 1000
 
 // Status is the live state of a cluster's limits.
 type Status struct {
@@ -37,7 +42,7 @@ type LimitStatus struct {
 func (g *Gate) Status(ctx context.Context, c *plans.Cluster, now time.Time) Status {
 	unseeded := g.EnsureSeeded(ctx, c) != nil
 	view := fleetView{refusals: g.shard(c.ID).refusals.of(c.ID)}
-	status := Status{Limits: make([]LimitStatus, limitCount), Partial: g.FleetStatus().Problem != ""}
+	status := Status{Limits: make([]LimitStatus, limitCount), Partial: g.peers.unshared.Load() > 0}
 	if g.fleet != nil && !g.fleet.look(ctx, c, &view, now) {
 		status.Partial = true
 	}
@@ -85,7 +90,22 @@ func (f *fleet) look(ctx context.Context, c *plans.Cluster, view *fleetView, now
 	if view.refusals, err = f.refusals(ctx, c.ID); err != nil {
 		return false
 	}
-	return true
+	k := f.keysOf(c.ID)
+	queues, err := f.pipe.redis().ZRange(ctx, k.queues, 0, statusQueues-1).Result()
+	if err != nil {
+		return false
+	}
+	pipeline := f.pipe.redis().Pipeline()
+	counts := []*redis.IntCmd{pipeline.ZCard(ctx, k.queues)}
+	for _, queue := range queues {
+		counts = append(counts, pipeline.ZCard(ctx, k.partition+queue))
+	}
+	_, err = pipeline.Exec(ctx)
+	view.queues = counts[0].Val()
+	for _, count := range counts[1:] {
+		view.partitions = max(view.partitions, count.Val())
+	}
+	return err == nil
 }
 
 // refresh makes the account mirror Redis with a call that takes nothing, and returns the fleet's parked polls.
@@ -114,27 +134,4 @@ func (f *fleet) refresh(c *plans.Cluster, now time.Time) (parked int64, ok bool)
 	e.lend(s, &r, false)
 	e.restore(l)
 	return r.used, true
-}
-
-// FleetStatus says how this gateway shares limits with others.
-type FleetStatus struct {
-	Mode     string // "local", "exact" or "leased"
-	Redis    string // "none", "ok" or "unavailable"
-	Gateways int    // running, this one included
-	Problem  string // why limits are not shared as they should be, for operators; empty when they are
-}
-
-// FleetStatus does no I/O.
-func (g *Gate) FleetStatus() FleetStatus {
-	s := FleetStatus{Mode: "local", Redis: "none", Gateways: 1}
-	if f := g.fleet; f != nil {
-		s = FleetStatus{Mode: "exact", Redis: "ok", Gateways: int(f.seen.Load())}
-		if f.leases {
-			s.Mode = "leased"
-		}
-		if !f.asking() {
-			s.Redis, s.Problem = "unavailable", g.Standing()
-		}
-	}
-	return s
 }

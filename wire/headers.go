@@ -10,7 +10,8 @@ const (
 	HeaderDelivered  = "X-Queen-Delivered" // broker to gateway, on a pop: how many messages are delivered for the first time
 
 	// HeaderStored is from broker to gateway, on a transaction or a replay: how many messages it stored, 0 when it was
-	// rolled back or the message was there; on a redrive, how many letters it found and will return.
+	// rolled back or the message was there; on a redrive, how many letters it found and will return. On a push
+	// it is sent only when some items were duplicates or failed.
 	HeaderStored = "X-Queen-Stored"
 
 	// HeaderDegraded says on a pop's empty answer that the gateway's cell could not serve it.

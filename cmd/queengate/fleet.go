@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io/fs"
 	"log/slog"
+	"net/url"
 	"os"
 	"strconv"
 	"strings"
@@ -39,22 +40,20 @@ type quotaConfig struct {
 
 func (c *config) declareQuota(s *conf.Set) {
 	s.Section("redis", "Redis: the limits of a fleet of gateways. One gateway alone keeps them exactly, in memory, without it.", "up", "gateway")
-	s.Secret(&c.Redis, "url", "Address, redis://[user:password@]host:port/db, rediss:// for TLS, or unix:///path. Requests are served without it too, see docs/design/fleet-limits.md; /healthz says how it is.", conf.Flag("redis"))
+	s.Secret(&c.Redis, "url", "Address, redis://[user:password@]host:port/db, rediss:// for TLS, or unix:///path. A Redis Cluster is detected. For Sentinel add ?master_name=NAME. addr=host:port adds further nodes or Sentinels. See docs/operations/redis.md.", conf.Flag("redis"))
 	s.Duration(&c.Quota.Budget, "budget", "How long a request may wait for Redis. The first that waits in vain is the last: until Redis answers again each gateway decides with its part of every plan.", time.Millisecond, time.Second)
 	s.Check(func() error {
 		if c.Redis == "" {
 			return nil
 		}
-		if _, err := redis.ParseURL(c.Redis.Reveal()); err != nil {
-			return errors.New("redis.url = redacted: want redis://host:port, rediss:// or unix://")
-		}
-		return nil
+		_, err := parseRedisURL(c.Redis.Reveal())
+		return err
 	})
 
 	s.Section("quota", "Limits.", "up", "gateway")
 	s.Enum(&c.Quota.Mode, "mode", "Who decides: this gateway's memory, Redis for every request, or this gateway with tokens that it leases from Redis. auto is leased with an address of Redis and local without.",
 		[]string{modeAuto, modeLocal, modeExact, modeLeased})
-	conf.Int(s, &c.Quota.Fleet, "fleet_size", "Gateways to count on, at least, while Redis is away and before they have heard of each other: each decides with so small a part of every plan.", 1, maxFleet, conf.Env("QUEENGATE_FLEET_SIZE"))
+	conf.Int(s, &c.Quota.Fleet, "fleet_size", "Least number of gateways among which plans are divided while Redis is unavailable. Gateways also count each other in Redis and in the control database.", 1, maxFleet, conf.Env("QUEENGATE_FLEET_SIZE"))
 	s.Check(func() error {
 		if (c.Quota.Mode == modeExact || c.Quota.Mode == modeLeased) && c.Redis == "" {
 			return fmt.Errorf("quota.mode = %s: needs redis.url", c.Quota.Mode)
@@ -68,14 +67,50 @@ func (c *config) fleet() (*quota.FleetOptions, error) {
 	if c.Redis == "" || c.Quota.Mode == modeLocal {
 		return nil, nil
 	}
-	o, err := redis.ParseURL(c.Redis.Reveal())
+	o, err := parseRedisURL(c.Redis.Reveal())
 	if err != nil {
-		return nil, errors.New("redis.url cannot be parsed") // the parser's error quotes the address
+		return nil, err
 	}
 	redis.SetLogger(unsaid{}) // the gate says what there is to say, and nothing may bypass the log
-	return &quota.FleetOptions{
-		Redis: o, Leases: c.Quota.Mode != modeExact, Budget: c.Quota.Budget, Size: c.Quota.Fleet,
-	}, nil
+	o.Leases, o.Budget, o.Size = c.Quota.Mode != modeExact, c.Quota.Budget, c.Quota.Fleet
+	return o, nil
+}
+
+// errRedisURL replaces the parsers' errors, which may quote the password.
+var errRedisURL = errors.New("redis.url = redacted: want redis://host:port, rediss:// or unix://, " +
+	"with ?master_name=NAME for Sentinel and addr=host:port for each further Sentinel or Redis Cluster node")
+
+// parseRedisURL returns options that say only where Redis is.
+func parseRedisURL(address string) (*quota.FleetOptions, error) {
+	address = strings.TrimSpace(address)
+	u, err := url.Parse(address)
+	if err != nil {
+		return nil, errRedisURL
+	}
+	query := u.Query()
+	for _, name := range []string{"read_only", "replica_only", "route_by_latency", "route_randomly"} {
+		if query.Has(name) {
+			return nil, fmt.Errorf("redis.url: remove %s: limits are decided on primaries only", name)
+		}
+	}
+	var o quota.FleetOptions
+	switch {
+	case query.Get("master_name") != "":
+		if o.Sentinel, err = redis.ParseFailoverURL(address); err == nil && !query.Has("username") && !query.Has("password") {
+			o.Sentinel.Username, o.Sentinel.Password = o.Sentinel.SentinelUsername, o.Sentinel.SentinelPassword
+		}
+	case query.Has("addr"):
+		if db := strings.Trim(u.Path, "/"); db != "" && db != "0" {
+			return nil, errors.New("redis.url: a Redis Cluster has only database 0")
+		}
+		o.Cluster, err = redis.ParseClusterURL(address)
+	default:
+		o.Redis, err = redis.ParseURL(address)
+	}
+	if err != nil {
+		return nil, errRedisURL
+	}
+	return &o, nil
 }
 
 // fleetFile is where a gateway keeps, in its data folder, how many gateways it has heard of.
@@ -102,9 +137,15 @@ func rememberFleet(o *quota.FleetOptions, dir *datadir.Dir, log *slog.Logger) {
 	}
 }
 
-// fleetHealth shows how limits are decided. That Redis is away fails nothing.
+// fleetHealth shows how limits are decided, and what is wrong with that. It never fails readiness: all gateways would be
+// taken out of service at once.
 func fleetHealth(gate *quota.Gate) obs.Health {
-	return func(context.Context) (string, error) { return gate.Standing(), nil }
+	return func(context.Context) (string, error) {
+		if problem := gate.FleetStatus().Problem; problem != "" {
+			return gate.Standing() + "; " + problem, nil
+		}
+		return gate.Standing(), nil
+	}
 }
 
 // unsaid is the log of the Redis client.

@@ -229,7 +229,7 @@ func newGateway(ctx context.Context, log *slog.Logger, all *config, key ed25519.
 		return nil, nil, usageError{err}
 	}
 	g, err := proxy.New(proxy.Options{
-		Log: log, Book: book, Verifier: verifier, Metrics: reg, Fleet: fleet, Months: store, Shelf: shelf, Tracer: tracer,
+		Log: log, Book: book, Verifier: verifier, Metrics: reg, Fleet: fleet, Peers: store, Months: store, Shelf: shelf, Tracer: tracer,
 		Config: cfg,
 	})
 	if err != nil {

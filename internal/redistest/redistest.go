@@ -40,12 +40,19 @@ func Options(t testing.TB) *redis.Options {
 type Server struct {
 	t      testing.TB
 	socket string
+	port   string // "0": none
+	flags  []string
 	proc   *exec.Cmd
 	client *redis.Client
 }
 
 // New starts a Redis.
 func New(t testing.TB) *Server {
+	t.Helper()
+	return start(t, "0")
+}
+
+func start(t testing.TB, port string, flags ...string) *Server {
 	t.Helper()
 	if _, err := exec.LookPath("redis-server"); err != nil {
 		t.Fatalf("%v: run the tests with `make test`, which says what to install", err)
@@ -54,7 +61,7 @@ func New(t testing.TB) *Server {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := &Server{t: t, socket: filepath.Join(dir, "s")}
+	s := &Server{t: t, socket: filepath.Join(dir, "s"), port: port, flags: flags}
 	s.client = redis.NewClient(s.Options())
 	t.Cleanup(func() {
 		if err := s.client.Close(); err != nil {
@@ -77,8 +84,13 @@ func (s *Server) Options() *redis.Options { return &redis.Options{Network: "unix
 // Start starts it, empty, and returns when it answers.
 func (s *Server) Start() {
 	s.t.Helper()
-	s.proc = exec.Command("redis-server", "--port", "0", "--unixsocket", s.socket, "--save", "", "--appendonly", "no",
+	config := s.socket + ".conf" // a Sentinel needs a file for its state
+	if err := os.WriteFile(config, nil, 0o600); err != nil {
+		s.t.Fatal(err)
+	}
+	s.proc = exec.Command("redis-server", config, "--bind", "127.0.0.1", "--port", s.port, "--unixsocket", s.socket, "--save", "", "--appendonly", "no",
 		"--dir", filepath.Dir(s.socket))
+	s.proc.Args = append(s.proc.Args, s.flags...)
 	if err := s.proc.Start(); err != nil {
 		s.t.Fatal(err)
 	}

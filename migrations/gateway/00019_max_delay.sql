@@ -4,7 +4,7 @@
 -- +goose Up
 
 -- NULL or 0: refuse at once.
-ALTER TABLE queengate.plans ADD COLUMN max_delay_ms queengate.amount CHECK (max_delay_ms <= 25000);
+ALTER TABLE queengate.plans ADD COLUMN max_delay_ms bigint CHECK (max_delay_ms BETWEEN 0 AND 25000);
 
 -- +goose StatementBegin
 CREATE OR REPLACE FUNCTION queengate.valid_limits(p_limits jsonb) RETURNS boolean

@@ -1,0 +1,28 @@
+-- announce_gateway records that a gateway is running and returns the others. Gateways of the previous release show up
+-- only while they cannot reach Redis. Rows of crashed gateways are deleted after an hour.
+CREATE OR REPLACE FUNCTION queengate.announce_gateway(p_gateway text, p_redis text)
+RETURNS TABLE (redis text, overlapping boolean)
+LANGUAGE sql
+SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$
+    INSERT INTO queengate.running_gateways (gateway, redis) VALUES (p_gateway, p_redis)
+    ON CONFLICT (gateway) DO UPDATE SET redis = excluded.redis, seen_at = now();
+    DELETE FROM queengate.running_gateways WHERE gateway IN (
+        SELECT g.gateway FROM queengate.running_gateways g WHERE g.seen_at < now() - interval '1 hour' FOR UPDATE SKIP LOCKED);
+    SELECT other.redis, other.seen_at > own.started_at
+    FROM queengate.running_gateways own, (
+        SELECT g.gateway, g.redis, g.seen_at FROM queengate.running_gateways g
+        UNION ALL
+        SELECT a.gateway, 'unavailable', a.said_at FROM queengate.gateways_alone a
+        WHERE a.gateway NOT IN (SELECT g.gateway FROM queengate.running_gateways g)) other
+    WHERE own.gateway = p_gateway AND other.gateway <> p_gateway AND other.seen_at > now() - interval '5 s';
+$$;
+
+CREATE OR REPLACE FUNCTION queengate.retire_gateway(p_gateway text) RETURNS void
+LANGUAGE sql
+SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$
+    DELETE FROM queengate.running_gateways WHERE gateway = p_gateway;
+    DELETE FROM queengate.gateways_alone WHERE gateway = p_gateway;
+$$;
+REVOKE ALL ON ALL ROUTINES IN SCHEMA queengate FROM PUBLIC;

@@ -1,0 +1,132 @@
+package proxy
+
+import (
+	"io"
+	"time"
+
+	"github.com/cespare/xxhash/v2"
+	"github.com/valyala/fasthttp"
+
+	"github.com/queengate/queengate/quota"
+	"github.com/queengate/queengate/wire"
+)
+
+// fingerprintBytes is how much of each end of a body goes into its fingerprint.
+const fingerprintBytes = 1 << 10
+
+// fingerprint is the same for a request and its retries, on every gateway. A collision only mixes up the priorities of
+// two requests of one cluster.
+func fingerprint(ctx *fasthttp.RequestCtx, ex *exchange, body []byte) uint64 {
+	var h xxhash.Digest
+	h.ResetWithSeed(uint64(len(body)))
+	front := min(len(body), fingerprintBytes)
+	_, _ = h.WriteString(ex.subject) // writes to a digest cannot fail
+	_, _ = h.Write(ctx.Request.Header.RequestURI())
+	_, _ = h.Write(body[:front])
+	_, _ = h.Write(body[max(front, len(body)-fingerprintBytes):])
+	return h.Sum64() | 1
+}
+
+// drainRefused reads the small body of a request that was refused on its headers, so that the connection can be kept,
+// and returns the refusal to send. A request that was refused for a rate gets a place in the waitlist.
+func (g *Gateway) drainRefused(ctx *fasthttp.RequestCtx, ex *exchange) *wire.Error {
+	e, stream := ex.refusal, ctx.RequestBodyStream()
+	if e.Close {
+		return e
+	}
+	var body []byte
+	enlist := e.Code == wire.RateLimited && ex.cluster != nil
+	if ex.head.framed && stream != nil {
+		size := int64(ctx.Request.Header.ContentLength())
+		if enlist && size > 0 && size <= maxIgnoredBody && usesBody(ex.route.Op) && !ex.head.gzip {
+			if buf := newBodyBuffer(g.budget, ex.load, size); buf != nil {
+				defer buf.release()
+				body = buf.b[:size]
+			}
+		}
+		if _, err := io.ReadFull(stream, body); err != nil || !drainBody(stream) {
+			return closing(e)
+		}
+		enlist = enlist && int64(len(body)) == size // without its body, the retry would not be recognised
+	}
+	if enlist {
+		ask := quota.Ask{Cost: ex.route.Cost, Key: ex.principal.Key, Fingerprint: fingerprint(ctx, ex, body)}
+		g.gate.HeadRefused(ex.cluster, &ask, &ex.report, e, time.Now())
+	}
+	return e
+}
+
+// throttle admits a request, after a delay if the plan has one, or answers it and reports false.
+func (g *Gateway) throttle(ctx *fasthttp.RequestCtx, c *clientConn, ask *quota.Ask, body []byte) bool {
+	ex := &c.ex
+	ask.Fingerprint = fingerprint(ctx, ex, body)
+	if most := ex.cluster.Limits.MaxDelay(); most > 0 && (len(body) == 0 || g.budget.mayDelay(ex.load)) {
+		if ask.DelayUntil = ex.start.Add(most); ask.Wait {
+			ask.DelayUntil = earliest(ask.DelayUntil, ask.Deadline)
+		}
+	}
+	var e *wire.Error
+	var interrupted error
+	if ex.admission, ex.report, e = g.admit(ex, ask); ex.report.Delay != nil {
+		e, interrupted = g.delay(c, ask)
+	}
+	switch {
+	case interrupted == errClientGone:
+		g.metrics.hangUps.Inc()
+		ctx.SetConnectionClose()
+		ctx.SetStatusCode(fasthttp.StatusNoContent) // there is nobody to read it
+		g.finish(ex, statusGone, "", "", 0)
+	case interrupted == errDraining && ask.Wait:
+		ctx.SetConnectionClose()
+		g.noContent(ctx, c, "")
+	case interrupted == errDraining:
+		g.refuse(ctx, c, &wire.Error{Code: wire.Draining, RetryAfter: unavailableRetry, Outcome: wire.OutcomeNone, Close: true})
+	case e == nil:
+		return true
+	default:
+		if len(body) > 0 && e.Code.Status() == fasthttp.StatusForbidden {
+			time.Sleep(g.gate.ForbiddenPause(ex.cluster, int64(len(body)), time.Now()))
+		}
+		g.refuse(ctx, c, e)
+	}
+	return false
+}
+
+// mayDelay reports whether a body that is in memory may stay there while its request is delayed. A quarter of the budget,
+// and of the cluster's share, is left to requests that need not wait, such as acks.
+func (b *byteBudget) mayDelay(l *clusterLoad) bool {
+	return b.used.Load() <= b.total/4*3 && l.bodyBytes.Load() <= b.share/4*3
+}
+
+// delay holds a request until it is admitted, refused or interrupted. Like a parked poll, it is interrupted when its client
+// hangs up, its credential or cluster stops being valid, or the gateway drains.
+func (g *Gateway) delay(c *clientConn, ask *quota.Ask) (refusal *wire.Error, interrupted error) {
+	ex := &c.ex
+	ask.Delay = ex.report.Delay
+	defer func() { g.gate.EndDelay(ask.Delay, time.Now()) }()
+	parked := g.park(c, ask.DelayUntil)
+	defer g.unpark(parked)
+	defer c.watch(func() { parked.cancel(errClientGone) })()
+	for ex.report.Delay != nil {
+		select {
+		case <-ask.Delay.Turn:
+		case <-time.After(ask.Delay.Sleep):
+		case <-parked.done:
+		}
+		if interrupted = parked.gave(); interrupted != nil {
+			ex.report = quota.Report{}
+			return parked.verdict(), interrupted
+		}
+		if current := g.book.Snapshot().ClusterByID(ex.cluster.ID); current != nil {
+			ex.cluster = current // its plan may have changed
+		}
+		ex.admission, ex.report, refusal = g.admit(ex, ask)
+	}
+	return refusal, nil
+}
+
+// endsEmpty reports whether a refusal is answered as an empty pop: a plan with a maximum delay is for clients whose
+// consumers stop at the first 429.
+func (ex *exchange) endsEmpty(e *wire.Error) bool {
+	return e.Code == wire.RateLimited && ex.waits() && ex.cluster != nil && ex.cluster.Limits.MaxDelay() > 0
+}

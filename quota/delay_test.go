@@ -1,0 +1,82 @@
+package quota
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/queengate/queengate/plans"
+	"github.com/queengate/queengate/wire"
+)
+
+// pushWithDelay sends the batches a millisecond apart and waits as a gateway does. It returns the indexes of the admitted
+// ones in the order of admission. With consume, every message is delivered as soon as it is stored.
+func pushWithDelay(t *testing.T, gates []*Gate, c *plans.Cluster, consume bool, batches ...int) (admitted []int) {
+	var all crowd
+	for i, n := range batches {
+		g, ask, arrival := gates[i%len(gates)], push(n), start.Add(time.Duration(i)*time.Millisecond)
+		ask.Fingerprint, ask.DelayUntil = 1, arrival.Add(c.Limits.MaxDelay())
+		var wake time.Time
+		all = append(all, &caller{at: arrival, step: func(who *caller) {
+			now := who.at
+			if who.at = now.Add(10 * time.Millisecond); now.Before(wake) {
+				select {
+				case <-ask.Delay.Turn:
+				default:
+					return
+				}
+			}
+			report, err := send(g, c, ask, stored, now)
+			if report.Delay != nil {
+				ask.Delay, wake = report.Delay, now.Add(report.Delay.Sleep)
+				return
+			}
+			if who.done = true; ask.Delay != nil {
+				if g.EndDelay(ask.Delay, now); err != nil {
+					t.Errorf("batch %d was delayed and then refused: %v", i, err)
+				}
+			}
+			if err == nil {
+				admitted = append(admitted, i)
+			}
+			if _, err := send(g, c, &Ask{Cost: wire.CostDelivery, Fingerprint: 2}, Outcome{Delivered: n * int(flag(consume))}, now); err != nil {
+				t.Errorf("a pop queues behind pushes: %v", err)
+			}
+		}})
+	}
+	all.run(start.Add(time.Hour))
+	return admitted
+}
+
+func maxDelay(d time.Duration) func(*plans.Limits) {
+	return func(l *plans.Limits) { l.MaxDelayMillis = new(d.Milliseconds()) }
+}
+
+func TestDelayedRequestsPassInArrivalOrder(t *testing.T) {
+	t.Parallel()
+	for _, n := range []int{1, 3} {
+		gates := gatewaysOf(t, n)
+		c := clusterWith(limits(requestRate(100, 100), messageRate(10, 50), maxDelay(8*time.Second)))
+		// Small batches do not overtake large ones. Batch 6 would have to wait for more than eight seconds.
+		got := pushWithDelay(t, gates, c, false, 50, 40, 3, 20, 3, 3, 50, 3)
+		if want := []int{0, 1, 2, 3, 4, 5, 7}; !slices.Equal(got, want) {
+			t.Errorf("%d gateways admitted %v, want %v", n, got, want)
+		}
+		if got := gates[0].Status(t.Context(), c, start).Limits[limitMessages].Refused.Count; got != 1 {
+			t.Errorf("%d gateways counted %d refusals, want 1", n, got)
+		}
+	}
+}
+
+func TestDeliveriesAreChargedAfterDelayedPushes(t *testing.T) {
+	t.Parallel()
+	for _, n := range []int{1, 3} {
+		gates := gatewaysOf(t, n)
+		c := clusterWith(limits(messageRate(600, 2000), maxDelay(25*time.Second)))
+		if got := pushWithDelay(t, gates, c, true, slices.Repeat([]int{100}, 100)...); len(got) != 100 {
+			t.Errorf("%d gateways admitted %d of 100 batches", n, len(got))
+		}
+		// 20,000 tokens take 30 seconds beyond the burst.
+		refused(t, gates[0], c, push(1), start.Add(29*time.Second), wire.RateLimited, plans.LimitMessages)
+	}
+}

@@ -1,0 +1,183 @@
+package quota
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+	"github.com/redis/go-redis/v9/maintnotifications"
+	"golang.org/x/sync/errgroup"
+)
+
+// readyConnections is how many connections to each primary are opened ahead of need: the lanes, the heartbeat, and a few
+// for background reads. Clients use them in rotation, so that none is closed for being idle.
+const readyConnections = laneCount + 4
+
+// No client retries a command: a decision that was sent may have been made.
+
+func newSingleClient(o redis.Options) *redis.Client {
+	o.MaxRetries, o.DialerRetries, o.DialTimeout, o.ContextTimeoutEnabled = -1, 1, time.Second, true
+	o.PoolSize, o.MaxActiveConns, o.PoolFIFO, o.ConnMaxIdleTime = max(o.PoolSize, readyConnections), 0, true, -1
+	o.PipelinePoolSize, o.DisableIdentity = -1, true
+	o.MaintNotificationsConfig = &maintnotifications.Config{Mode: maintnotifications.ModeDisabled}
+	return redis.NewClient(&o)
+}
+
+func newSentinelClient(o redis.FailoverOptions) *redis.Client {
+	o.MaxRetries, o.DialerRetries, o.DialTimeout, o.ContextTimeoutEnabled = -1, 1, time.Second, true
+	o.PoolSize, o.MaxActiveConns, o.PoolFIFO, o.ConnMaxIdleTime = max(o.PoolSize, readyConnections), 0, true, -1
+	o.PipelinePoolSize, o.DisableIdentity = -1, true
+	return redis.NewFailoverClient(&o)
+}
+
+func newClusterClient(o redis.ClusterOptions) *redis.ClusterClient {
+	o.PoolSize, o.ContextTimeoutEnabled, o.DisableRoutingPolicies = max(o.PoolSize, readyConnections), true, true
+	o.MinRetryBackoff, o.MaxRetryBackoff = -1, -1 // follow redirects at once
+	o.NewClient = func(node *redis.Options) *redis.Client { return newSingleClient(*node) }
+	client := redis.NewClusterClient(&o)
+	client.AddHook(noResend{})
+	return client
+}
+
+// noResend keeps a cluster client from sending a pipeline again after a network error. It still follows redirects.
+type noResend struct{}
+
+type onceOnly struct{ redis.Cmder }
+
+func (onceOnly) NoRetry() bool { return true }
+
+func (noResend) DialHook(next redis.DialHook) redis.DialHook          { return next }
+func (noResend) ProcessHook(next redis.ProcessHook) redis.ProcessHook { return next }
+
+func (noResend) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.ProcessPipelineHook {
+	return func(ctx context.Context, cmds []redis.Cmder) error {
+		for i, cmd := range cmds {
+			cmds[i] = onceOnly{cmd}
+		}
+		return next(ctx, cmds)
+	}
+}
+
+// connection is the way to a single Redis server, a Redis Cluster, or the primary that Sentinels name.
+type connection struct {
+	client   redis.UniversalClient                 // as configured
+	single   *redis.Options                        // a lone address, until the kind of server behind it is known
+	detected atomic.Pointer[redis.UniversalClient] // replaces client when that is a cluster node or a Sentinel
+}
+
+func (c *connection) configure(o *FleetOptions) {
+	switch {
+	case o.Sentinel != nil:
+		c.client = newSentinelClient(*o.Sentinel)
+	case o.Cluster != nil:
+		c.client = newClusterClient(*o.Cluster)
+	default:
+		c.client, c.single = newSingleClient(*o.Redis), o.Redis
+	}
+}
+
+// redis returns the client to use.
+func (c *connection) redis() redis.UniversalClient {
+	if client := c.detected.Load(); client != nil {
+		return *client
+	}
+	return c.client
+}
+
+// connect opens connections and loads the scripts, so that no request has to. Calls must be serial.
+func (c *connection) connect(ctx context.Context) error {
+	if err := c.detect(ctx); err != nil {
+		return err
+	}
+	return c.eachPrimary(ctx, func(ctx context.Context, node *redis.Client) error {
+		if err := loadScripts(ctx, node); err != nil {
+			return err
+		}
+		var pings errgroup.Group
+		for range readyConnections {
+			conn := node.Conn()
+			defer conn.Close() // back to the pool, once all are open
+			pings.Go(func() error { return conn.Ping(ctx).Err() })
+		}
+		return pings.Wait()
+	})
+}
+
+// loadScripts gives a server the scripts, so that calls run in the order in which they are sent.
+func loadScripts(ctx context.Context, node *redis.Client) error {
+	pipeline := node.Pipeline()
+	for _, s := range scripts {
+		pipeline.ScriptLoad(ctx, s.text)
+	}
+	if _, err := pipeline.Exec(ctx); err != nil {
+		return fmt.Errorf("load scripts: %w", err)
+	}
+	return nil
+}
+
+// detect asks a lone address what kind of server it is.
+func (c *connection) detect(ctx context.Context) error {
+	o := c.single
+	if o == nil {
+		return nil
+	}
+	hello := redis.NewMapStringInterfaceCmd(ctx, "hello")
+	if err := c.client.Process(ctx, hello); err != nil && !redis.HasErrorPrefix(err, "unknown command") {
+		return err
+	}
+	var client redis.UniversalClient
+	switch hello.Val()["mode"] {
+	case "cluster":
+		client = newClusterClient(redis.ClusterOptions{
+			Addrs: []string{o.Addr}, Username: o.Username, Password: o.Password, TLSConfig: o.TLSConfig,
+		})
+	case "sentinel":
+		masters := redis.NewMapStringStringSliceCmd(ctx, "sentinel", "masters")
+		if err := c.client.Process(ctx, masters); err != nil || len(masters.Val()) != 1 {
+			return cmp.Or(err, fmt.Errorf("the address is a Sentinel of %d masters: add ?master_name=", len(masters.Val())))
+		}
+		client = newSentinelClient(redis.FailoverOptions{
+			MasterName: masters.Val()[0]["name"], SentinelAddrs: []string{o.Addr}, TLSConfig: o.TLSConfig,
+			SentinelUsername: o.Username, SentinelPassword: o.Password, Username: o.Username, Password: o.Password,
+		})
+	}
+	if c.single = nil; client != nil {
+		c.detected.Store(&client)
+	}
+	return nil
+}
+
+// eachPrimary calls visit for every server that takes writes, concurrently. It reloads a cluster's topology first.
+func (c *connection) eachPrimary(ctx context.Context, visit func(context.Context, *redis.Client) error) error {
+	client := c.redis()
+	if cluster, ok := client.(*redis.ClusterClient); ok {
+		return cluster.ForEachMaster(ctx, visit)
+	}
+	return visit(ctx, client.(*redis.Client))
+}
+
+// evictionPolicy returns the maxmemory-policy of a server that may evict keys, or "" when none does.
+func (c *connection) evictionPolicy(ctx context.Context) (string, error) {
+	var found atomic.Value
+	err := c.eachPrimary(ctx, func(ctx context.Context, node *redis.Client) error {
+		info := node.InfoMap(ctx, "memory")
+		if policy := info.Item("Memory", "maxmemory_policy"); policy != "noeviction" && info.Item("Memory", "maxmemory") != "0" {
+			found.Store(policy)
+		}
+		return info.Err()
+	})
+	policy, _ := found.Load().(string)
+	return policy, err
+}
+
+func (c *connection) disconnect() error {
+	err := c.client.Close()
+	if client := c.detected.Load(); client != nil {
+		err = errors.Join(err, (*client).Close())
+	}
+	return err
+}

@@ -1,0 +1,198 @@
+package quota
+
+import (
+	"context"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/queengate/queengate/internal/pgtest"
+	"github.com/queengate/queengate/internal/redistest"
+	"github.com/queengate/queengate/migrations"
+	"github.com/queengate/queengate/plans"
+	"github.com/queengate/queengate/quota/meter"
+)
+
+// runningGate returns a gate that runs on the real clock until the test ends.
+func runningGate(t *testing.T, options ...Option) *Gate {
+	g, done := testGate(options...), make(chan error)
+	go func() { done <- g.Run(t.Context()) }()
+	t.Cleanup(func() { <-done })
+	return g
+}
+
+// awaitStatus waits until ok holds for every gate.
+func awaitStatus(t *testing.T, ok func(FleetStatus) bool, gates ...*Gate) {
+	t.Helper()
+	deadline := time.Now().Add(time.Minute)
+	for _, g := range gates {
+		for !ok(g.FleetStatus()) {
+			if time.Now().After(deadline) {
+				t.Fatalf("the status stays %+v", g.FleetStatus())
+			}
+			time.Sleep(10 * time.Millisecond)
+		}
+	}
+}
+
+func healthy(gateways int) func(FleetStatus) bool {
+	return func(s FleetStatus) bool { return s.Problem == "" && s.Gateways == gateways }
+}
+
+func reports(problem string) func(FleetStatus) bool {
+	return func(s FleetStatus) bool { return strings.Contains(s.Problem, problem) }
+}
+
+// wantOneBurst offers a new cluster three bursts through the gates, and returns it with how many requests were decided
+// without Redis.
+func wantOneBurst(t *testing.T, gates ...*Gate) (c *plans.Cluster, degraded int) {
+	t.Helper()
+	c = clusterWith(requestRate(0.001, 4))
+	admitted := 0
+	for i := range 12 {
+		adm, report, _ := gates[i%len(gates)].Admit(c, &Ask{Fingerprint: uint64(i + 1)}, time.Now())
+		admitted, degraded = admitted+int(flag(adm != nil)), degraded+int(flag(report.Alone))
+	}
+	if admitted != 4 {
+		t.Fatalf("%d requests admitted, want the burst of 4", admitted)
+	}
+	return c, degraded
+}
+
+func TestOnePlanIsEnforcedThroughAFailover(t *testing.T) {
+	t.Parallel()
+	for name, topology := range map[string]func(*testing.T) (explicit FleetOptions, entry, primary *redistest.Server){
+		"Redis Cluster": func(t *testing.T) (FleetOptions, *redistest.Server, *redistest.Server) {
+			nodes := redistest.NewCluster(t)
+			return FleetOptions{Cluster: &redis.ClusterOptions{Addrs: []string{nodes[1].Addr()}}}, nodes[0], nodes[0]
+		},
+		"Sentinel": func(t *testing.T) (FleetOptions, *redistest.Server, *redistest.Server) {
+			sentinel, primary := redistest.NewSentinel(t)
+			o := &redis.FailoverOptions{MasterName: redistest.MasterName, SentinelAddrs: []string{sentinel.Addr()}}
+			return FleetOptions{Sentinel: o}, sentinel, primary
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			explicit, entry, primary := topology(t)
+			explicit.Budget = testBudget
+			a := runningGate(t, WithFleet(explicit))
+			b := runningGate(t, WithFleet(FleetOptions{Redis: &redis.Options{Addr: entry.Addr()}, Budget: testBudget}))
+			shared := func() (c *plans.Cluster) {
+				awaitStatus(t, healthy(2), a, b)
+				for range 20 { // enough to reach every node
+					var degraded int
+					if c, degraded = wantOneBurst(t, a, b); degraded > 0 {
+						t.Fatalf("%d requests decided without Redis: %v, %v", degraded, a.fleet.pipe.failure(), b.fleet.pipe.failure())
+					}
+				}
+				return c
+			}
+			shared()
+			primary.Kill()
+			awaitStatus(t, func(FleetStatus) bool {
+				for _, g := range []*Gate{a, b} {
+					admit(t, g, clusterWith(requestRate(1, 2)), pop(), time.Now()) // requests are served meanwhile
+				}
+				return a.fleet.pipe.failure() != nil && b.fleet.pipe.failure() != nil
+			}, a)
+			c := shared()
+
+			if err := b.Erase(context.Background(), c.ID); err != nil {
+				t.Fatal(err)
+			}
+			if n, err := a.fleet.pipe.redis().Exists(t.Context(), a.fleet.keysOf(c.ID).requests).Result(); n != 0 || err != nil {
+				t.Errorf("the bucket of an erased cluster: %d keys, %v", n, err)
+			}
+		})
+	}
+}
+
+func TestConnectingIsNotLimitedByTheBudget(t *testing.T) {
+	t.Parallel()
+	link := redistest.NewLink(t, redistest.New(t).Options())
+	link.Slow(time.Second) // one round trip fits the budget; a handshake before it does not
+	g := runningGate(t, WithFleet(FleetOptions{Redis: link.Options(), Budget: 2 * time.Second}))
+	awaitStatus(t, func(FleetStatus) bool { return g.fleet.state.Load() != 0 }, g)
+	if _, report, err := g.Admit(clusterWith(requestRate(1, 1)), pop(), time.Now()); err != nil || report.Alone {
+		t.Fatalf("%+v, %v: %v", report, err, g.fleet.pipe.failure())
+	}
+	link.Heal()
+}
+
+func TestAnEvictionPolicyIsReported(t *testing.T) {
+	t.Parallel()
+	server := redistest.New(t)
+	g := newFleetWorld(t, server.Options(), false).gate(nil)
+	for _, test := range []struct {
+		memory, policy string
+		reported       bool
+	}{{"0", "volatile-lru", false}, {"64mb", "volatile-lru", true}, {"64mb", "noeviction", false}} {
+		server.Do("config", "set", "maxmemory", test.memory, "maxmemory-policy", test.policy)
+		awaitStatus(t, func(FleetStatus) bool {
+			g.fleet.checkEviction(t.Context())
+			return reports("may evict")(g.FleetStatus()) == test.reported
+		}, g)
+	}
+}
+
+func TestGatewaysCountEachOtherInTheDatabase(t *testing.T) {
+	t.Parallel()
+	pair := func(t *testing.T, addresses ...*redis.Options) (gates []*Gate) {
+		store := meter.NewStore(pgtest.New(t, migrations.Gateway))
+		for _, o := range addresses {
+			options := []Option{WithPeers(store)}
+			if o != nil {
+				options = append(options, WithFleet(FleetOptions{Redis: o, Budget: testBudget, Absences: store}))
+			}
+			gates = append(gates, runningGate(t, options...))
+		}
+		awaitStatus(t, func(s FleetStatus) bool { return s.Gateways == 2 }, gates...)
+		return gates
+	}
+	wrongPassword := func(o *redis.Options) *redis.Options {
+		o.Username, o.Password = "nobody", "wrong"
+		return o
+	}
+	multiplied := reports("plans are enforced more than once")
+	for name, test := range map[string]func(*testing.T, *redistest.Server){
+		"a wrong password divides the plan": func(t *testing.T, s *redistest.Server) {
+			gates := pair(t, wrongPassword(s.Options()), wrongPassword(s.Options()))
+			awaitStatus(t, reports("misconfigured: WRONGPASS"), gates...)
+			wantOneBurst(t, gates...)
+		},
+		"a gateway that never reached Redis keeps its share": func(t *testing.T, s *redistest.Server) {
+			g := pair(t, s.Options(), wrongPassword(s.Options()))[0]
+			awaitStatus(t, func(FleetStatus) bool { return g.fleet.refillShare() == 0.5 }, g)
+		},
+		"no Redis":          func(t *testing.T, _ *redistest.Server) { awaitStatus(t, multiplied, pair(t, nil, nil)...) },
+		"one without Redis": func(t *testing.T, s *redistest.Server) { awaitStatus(t, multiplied, pair(t, s.Options(), nil)...) },
+		"different Redis databases": func(t *testing.T, s *redistest.Server) {
+			other := s.Options()
+			other.DB = 1
+			awaitStatus(t, multiplied, pair(t, s.Options(), other)...)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			test(t, redistest.New(t))
+		})
+	}
+}
+
+func TestSharingOrCrashedGatewaysAreNoProblem(t *testing.T) {
+	t.Parallel()
+	peers := WithPeers(meter.NewStore(pgtest.New(t, migrations.Gateway)))
+	testGate(peers).countPeers(t.Context()) // has no Redis, and never announces itself again
+	w := newFleetWorld(t, redistest.Options(t), false)
+	gates := []*Gate{w.gate(nil, peers), w.gate(nil, peers)}
+	for i := range 4 * mismatchRounds {
+		g := gates[i%2]
+		g.fleet.beat(start)
+		if g.countPeers(t.Context()); g.FleetStatus().Problem != "" {
+			t.Fatal(g.FleetStatus().Problem)
+		}
+	}
+}

@@ -1,0 +1,136 @@
+package quota
+
+import (
+	"cmp"
+	_ "embed"
+	"encoding/binary"
+	"time"
+
+	"github.com/queengate/queengate/plans"
+)
+
+// A retry may reach any gateway, so each keeps a copy of a throttled cluster's waitlist, and they exchange their changes
+// through a Redis stream. A lost update costs a request its priority and nothing else.
+
+// waitlistMaxAge is how old a gateway's copy may be when it decides.
+const waitlistMaxAge = int64(10 * time.Millisecond)
+
+var (
+	//go:embed waitlist.lua
+	waitlistText   string
+	waitlistScript = newScript(waitlistText)
+)
+
+// waitlistSync is the state of a ledger's exchange.
+type waitlistSync struct {
+	pending *call     // at most one is queued or in flight
+	cursor  string    // the last stream entry read; empty before the first exchange
+	at      int64     // of the last exchange
+	latest  time.Time // when one was last wanted
+
+	throttled bool // a bucket in Redis has shown that some gateway refuses requests
+}
+
+// readWaitlist brings the waitlist of a locked ledger up to date, releasing the lock while it waits. f may be nil.
+func (f *fleet) readWaitlist(l *ledger, c *plans.Cluster, now time.Time) {
+	if f == nil {
+		return
+	}
+	t := f.gate.at(now)
+	s := f.join(l, c.ID, t)
+	if s.waitlist.throttled {
+		s.waitlist.throttled = false
+		l.acc.openWaitlist(t)
+	}
+	if l.acc.waitlist == nil {
+		return
+	}
+	l.acc.waitlist.shared = s.mirrors
+	if !s.mirrors || s.waitlist.cursor != "" && t-s.waitlist.at < waitlistMaxAge {
+		return
+	}
+	x := f.exchangeWaitlist(l, now)
+	l.mu.Unlock()
+	f.pipe.await(s.keys.lane, x)
+	l.mu.Lock()
+	l.acc.apply(&c.Limits, t)
+}
+
+// writeWaitlist sends the changes to the waitlist of a locked ledger, without waiting. f may be nil.
+func (f *fleet) writeWaitlist(l *ledger, now time.Time) {
+	if w := l.acc.waitlist; f != nil && w != nil && (len(w.unsent) > 0 || w.unsentUsage.Delivered > 0) {
+		f.exchangeWaitlist(l, now)
+		f.pipe.push(l.partaking.keys.lane)
+	}
+}
+
+// exchangeWaitlist queues a call of waitlist.lua for a locked ledger, or returns the one that is pending.
+func (f *fleet) exchangeWaitlist(l *ledger, now time.Time) *call {
+	s, t := l.partaking, f.gate.at(now)
+	state := &s.waitlist
+	if state.latest = now; state.pending != nil {
+		return state.pending
+	}
+	state.pending = &call{
+		script: waitlistScript, keys: []string{s.keys.waitlist}, done: make(chan struct{}),
+		args: []any{f.ask(now), f.name, cmp.Or(state.cursor, "0-0"), l.acc.waitlist.takeUpdate(t)},
+		then: func(x *call) {
+			l.mu.Lock()
+			defer l.mu.Unlock()
+			if state.pending = nil; x.err != nil {
+				return
+			}
+			state.cursor, state.at = x.texts[0], t
+			for _, text := range x.texts[1:] {
+				update := packed(text)
+				l.acc.openWaitlist(t).applyUpdate(update[8:], t-update.at(0)*int64(time.Microsecond), t)
+			}
+			f.writeWaitlist(l, state.latest)
+		},
+	}
+	f.pipe.send(s.keys.lane, state.pending)
+	return state.pending
+}
+
+// takeUpdate encodes the unsent changes: a messageUsage, then tickets with times relative to now.
+func (w *waitlist) takeUpdate(now int64) []byte {
+	if len(w.unsent) == 0 && w.unsentUsage == (messageUsage{}) {
+		return nil
+	}
+	for i := range w.unsent {
+		w.unsent[i].From -= now
+		w.unsent[i].To -= now
+	}
+	update, _ := binary.Append(nil, binary.LittleEndian, w.unsentUsage) // fixed-size values cannot fail
+	update, _ = binary.Append(update, binary.LittleEndian, w.unsent)
+	w.unsent, w.unsentUsage = nil, messageUsage{}
+	return update
+}
+
+// applyUpdate applies what another gateway's takeUpdate returned at the time sent.
+func (w *waitlist) applyUpdate(update []byte, sent, now int64) {
+	var usage messageUsage
+	n, err := binary.Decode(update, binary.LittleEndian, &usage)
+	if now-sent < usageMemory {
+		w.addUsage(usage, sent)
+	}
+	for err == nil {
+		var t ticket
+		update = update[n:]
+		if n, err = binary.Decode(update, binary.LittleEndian, &t); err == nil {
+			t.From += sent
+			t.To += sent
+			w.apply(t)
+		}
+	}
+}
+
+// refillShare is the part of their rates at which Redis refills buckets: less than all while gateways are cut off from
+// it. f may be nil.
+func (f *fleet) refillShare() float64 {
+	if f == nil || !f.asking() {
+		return 1
+	}
+	all := f.gateways()
+	return float64(max(1, all-f.deaf.Load())) / float64(all)
+}

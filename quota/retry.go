@@ -1,0 +1,183 @@
+package quota
+
+import (
+	"cmp"
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"github.com/queengate/queengate/plans"
+	"github.com/queengate/queengate/wire"
+)
+
+const (
+	// retryJitter is how much earlier or later than told Queen's SDKs retry.
+	retryJitter = 0.2
+
+	// retryTransit allows for the time that a refusal and its retry spend in the network.
+	retryTransit = 250 * time.Millisecond
+
+	// lateAllowance is extra time, as a share of its cost, for an earlier request that is too large to share the bucket
+	// with the next: the bucket starts to fill for the next only when that one has come.
+	lateAllowance = 0.3
+
+	// retryHorizon bounds how long other tickets make a returning client wait; promiseSeconds does for a first refusal.
+	retryHorizon = 5 * time.Minute
+)
+
+// refusingRate returns the rate that err is a 429 of.
+func refusingRate(err *wire.Error) (limit, bool) {
+	if err == nil || err.Code != wire.RateLimited || err.Limit == nil {
+		return 0, false
+	}
+	i := slices.Index(limitNames[:limitRates], err.Limit.Name)
+	return limit(i), i >= 0
+}
+
+// enlists reports whether err is left to enlist, which counts and charges it unless the request is delayed instead.
+func (d *decision) enlists(err *wire.Error) bool {
+	_, ok := refusingRate(err)
+	return ok && d.ask.Fingerprint != 0
+}
+
+// HeadRefused gives a request that AskHead refused for a rate its place in the waitlist, and corrects the wait in err and
+// report. It needs the Cost, Key and Fingerprint of a. Other refusals are left as they are. In a fleet it may wait for Redis.
+func (g *Gate) HeadRefused(c *plans.Cluster, a *Ask, report *Report, err *wire.Error, now time.Time) {
+	g.enlist(c, a, true, report, err, now)
+}
+
+// enlist completes the refusal of a request by a rate: the request is either delayed or given a ticket for its retry.
+func (g *Gate) enlist(c *plans.Cluster, a *Ask, head bool, report *Report, err *wire.Error, now time.Time) {
+	refusing, ok := refusingRate(err)
+	if !ok || a.Fingerprint == 0 {
+		return
+	}
+	t := g.at(now)
+	l := g.open(c, t)
+	defer l.mu.Unlock()
+	l.acc.openWaitlist(t)
+	g.fleet.readWaitlist(l, c, now)
+	defer g.fleet.writeWaitlist(l, now)
+	l.acc.openWaitlist(t) // the lock was released
+	d := &l.desk
+	d.begin(&l.acc, c, *a, head, now, t)
+	defer d.clear()
+
+	next := d.nextTicket(refusing)
+	if report.Delay = d.delay(l, next, refusing); report.Delay != nil {
+		if a.Delay == nil {
+			g.delayed.Add(1)
+		}
+		return
+	}
+	wait, listed := d.scheduleRetry(next, g.fleet.refillShare())
+	if listed {
+		err.RetryAfter, err.Limit.ResetSeconds, report.Reset = wait, wait.Seconds(), wait
+	}
+	if head {
+		return
+	}
+	d.count(refusing, plans.Enforce, over)
+	// The size of the waitlist already bounds these refusals. Charging them would lock out clients that wait as told.
+	if free := listed && (a.BodyBytes <= smallBody || next.Rank >= rankReturned); !free && readsBody(a.Cost) {
+		l.acc.bodies.spend(now)
+	}
+}
+
+func newTicketID() uint64 { return rand.Uint64() | 1 }
+
+// nextTicket returns the ticket of the request on the desk after one more refusal, without its times.
+func (d *decision) nextTicket(refusing limit) ticket {
+	t := d.position.ticket
+	t.ID, t.Copy = cmp.Or(t.ID, newTicketID()), d.position.hasCopies()
+	if t.Rank != rankDelayed {
+		t.Arrived = d.now.UnixNano()
+	} else {
+		t.Rank = rankNew
+	}
+	t.Rank = min(t.Rank+1, rankLast)
+	t.Request, t.Key, t.Messages = d.ask.Fingerprint, d.keyTag(), max(t.Messages, units(d.ask.Messages))
+	t.Rates = d.rateBit(refusing)
+	for i := refusing + 1; i < limitRates; i++ {
+		// A key that is over its own rate gets no place in its cluster's buckets.
+		if (i.ofKey() || !refusing.ofKey()) && d.lacks(i) > 0 {
+			t.Rates |= d.rateBit(i)
+		}
+	}
+	return t
+}
+
+// turn returns how long the buckets need for the request on the desk alone, and after all tickets of at least its rank.
+func (d *decision) turn(own *ticket) (alone, queued time.Duration) {
+	w := d.acc.waitlist
+	for i := range limitRates {
+		b, need := d.enforced(i)
+		if b == nil {
+			continue
+		}
+		b.refill(d.t)
+		need -= d.position.reserved[i]
+		var ahead float64
+		for j := range w.tickets {
+			// A first refusal that is due may be this very request, retried with another body.
+			t := &w.tickets[j]
+			if !d.competes(t, i) || t.Rank < own.Rank && !own.Copy || t.Rank == rankRefused && !t.Copy && d.t >= t.From {
+				continue
+			}
+			ahead += d.cost(t, i)
+			if own.Rank == rankLast && !own.Copy && int64(d.cost(t, i))+need > b.room {
+				ahead += lateAllowance * d.cost(t, i)
+			}
+		}
+		missing := need - b.level
+		alone = max(alone, b.untilGrown(missing))
+		if own.Rates&d.rateBit(i) != 0 {
+			queued = max(queued, b.untilGrown(missing+int64(min(ahead, maxShared))))
+		}
+	}
+	return alone, max(alone, queued)
+}
+
+// scheduleRetry stores t and returns when its request should be retried; listed is false when the waitlist is full.
+// share is the part of their rates at which the buckets refill.
+func (d *decision) scheduleRetry(t ticket, share float64) (wait time.Duration, listed bool) {
+	w := d.acc.waitlist
+	if d.ask.Delay != nil {
+		t.ID = newTicketID() // EndDelay removes the old one
+	}
+	if t.Rank == rankRefused && (len(w.tickets)-len(w.delays) >= maxRetryTickets || d.position.copies >= 2*floodCopies) {
+		return 0, false
+	}
+	alone, queued := d.turn(&t)
+	horizon := retryHorizon
+	if t.Rank == rankRefused || t.Copy {
+		horizon = promiseSeconds * time.Second
+	}
+	if t.Rank >= rankUrgent {
+		share *= 1 - retryJitter // it has no attempts to spare for coming early
+	}
+	wait = scale(alone+(queued-alone)%horizon, 1/share)
+	wait = (max(wait, time.Millisecond) + time.Microsecond - 1).Truncate(time.Microsecond)
+	header := (wait + time.Second - 1).Truncate(time.Second)
+	t.From, t.To = d.t+int64(scale(wait, 1-retryJitter)), d.t+int64(scale(header, 1+retryJitter)+retryTransit)
+	w.put(t)
+	return wait, true
+}
+
+// scale multiplies a duration, saturating far below an overflow.
+func scale(d time.Duration, by float64) time.Duration {
+	return time.Duration(min(float64(d)*by, 1<<60))
+}
+
+// redeem takes an admitted request off the waitlist.
+func (d *decision) redeem(a *Admission) {
+	w, t := d.acc.waitlist, d.position.ticket
+	w.use(messageUsage{Pushed: float64(a.messagesTaken)}, d.t)
+	switch {
+	case d.position.hasCopies() && d.t >= w.floodsUntil:
+		// The client's next request will look like a retry of one of the copies, and must not take that one's ticket.
+		w.put(ticket{ID: cmp.Or(t.ID, newTicketID()), Request: d.ask.Fingerprint, Rank: rankNew, From: d.t, To: d.t + int64(retryTransit)})
+	case t.ID != 0:
+		w.put(ticket{ID: t.ID, Rank: rankRemoved})
+	}
+}

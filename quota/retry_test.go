@@ -1,0 +1,200 @@
+package quota
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"testing"
+	"time"
+
+	"github.com/queengate/queengate/internal/redistest"
+	"github.com/queengate/queengate/plans"
+	"github.com/queengate/queengate/wire"
+)
+
+// gatewaysOf returns one local gate, or several that share a Redis.
+func gatewaysOf(t *testing.T, n int) []*Gate {
+	if n == 1 {
+		return []*Gate{testGate()}
+	}
+	w := newFleetWorld(t, redistest.Options(t), true)
+	gates := make([]*Gate, n)
+	for i := range gates {
+		gates[i] = w.gate(nil)
+	}
+	return gates
+}
+
+// send asks for a request as the gateway does, and settles it with o if it is admitted.
+func send(g *Gate, c *plans.Cluster, ask *Ask, o Outcome, now time.Time) (Report, *wire.Error) {
+	if g.fleet != nil {
+		defer heard(g)
+	}
+	report, err := g.AskHead(c, ask.Key, ask.Cost, now)
+	if err != nil {
+		g.HeadRefused(c, &Ask{Cost: ask.Cost, Key: ask.Key, Fingerprint: ask.Fingerprint}, &report, err, now)
+		return report, err
+	}
+	adm, report, err := g.Admit(c, ask, now)
+	if err == nil {
+		g.Settle(adm, o, now)
+	}
+	return report, err
+}
+
+// producers is a workload of clients that push one batch after the other and obey Retry-After within 20 %.
+type producers struct {
+	clients, pushes int
+	batches         []int         // sizes, dealt out to the clients
+	groups          int           // consumer groups, each of which is delivered every message
+	poll            time.Duration // between their pops
+	rate, burst     float64
+	ofRequests      bool // the rate limits requests; otherwise messages, beside three times as many requests
+	identical       bool // all pushes have the same body
+}
+
+// run returns the most attempts that a push needed and the share of the rate that was used. It checks the admission bound.
+func (p producers) run(t *testing.T, gates []*Gate, seed uint64) (attempts int, used float64) {
+	dice := rand.New(rand.NewPCG(seed, 0))
+	c := clusterWith(limits(requestRate(3*p.rate, 6*p.rate), messageRate(p.rate, p.burst)))
+	if p.ofRequests {
+		c = clusterWith(requestRate(p.rate, p.burst))
+	}
+	latency := func() time.Duration { return time.Duration(2+dice.IntN(20)) * time.Millisecond }
+	var all crowd
+	running, backlog, spent, level, last := p.clients, 0, 0, p.burst, start
+	for i := range p.clients {
+		ask, left := push(p.batches[i%len(p.batches)]), p.pushes
+		all = append(all, &caller{at: start.Add(latency()), step: func(who *caller) {
+			now := who.at
+			who.at = now.Add(latency())
+			who.attempts++
+			if ask.Fingerprint = 1; !p.identical {
+				ask.Fingerprint = uint64(i<<16 + left)
+			}
+			if _, err := send(gates[dice.IntN(len(gates))], c, ask, stored, now); err != nil {
+				who.at = who.at.Add(time.Duration(err.RetryAfterSeconds()*(800+dice.IntN(401))) * time.Millisecond)
+				return
+			}
+			if level = min(p.burst, level+p.rate*now.Sub(last).Seconds()) - float64(ask.Messages); level < -1e-6 {
+				t.Fatalf("at %v: %v more admitted than burst + rate x time", now.Sub(start), -level)
+			}
+			attempts, who.attempts, last = max(attempts, who.attempts), 0, now
+			backlog, spent = backlog+p.groups*ask.Messages, spent+ask.Messages
+			if left--; left == 0 {
+				who.done = true
+				running--
+			}
+		}})
+	}
+	all = append(all, &caller{at: start, step: func(who *caller) {
+		if who.done = running == 0 || p.groups == 0; backlog > 0 && !who.done {
+			ask := &Ask{Cost: wire.CostDelivery, Fingerprint: 1 << 63}
+			if _, err := send(gates[dice.IntN(len(gates))], c, ask, Outcome{Delivered: backlog}, who.at); err == nil {
+				spent, backlog = spent+backlog, 0
+			}
+		}
+		who.at = who.at.Add(p.poll + latency())
+	}})
+	if all.run(start.Add(3 * time.Hour)); running > 0 {
+		t.Fatalf("%d producers never finished", running)
+	}
+	return attempts, (float64(spent) - p.burst) / (p.rate * last.Sub(start).Seconds())
+}
+
+func TestObeyingRetryAfterTakesAtMostFiveAttempts(t *testing.T) {
+	t.Parallel()
+	free := func(clients, pushes, groups int, batches ...int) producers {
+		return producers{clients: clients, pushes: pushes, groups: groups, batches: batches, rate: 20, burst: 100}
+	}
+	slow, identical := free(8, 14, 1, 10), free(8, 14, 1, 10)
+	slow.poll, identical.identical = 2*time.Second, true
+	for name, p := range map[string]producers{
+		"8 producers of 10":       free(8, 14, 1, 10),
+		"no consumer":             free(8, 14, 0, 10),
+		"three consumer groups":   free(8, 14, 3, 10),
+		"a consumer that lags":    slow,
+		"identical bodies":        identical,
+		"1 producer of 10":        free(1, 60, 1, 10),
+		"2 producers of 50":       free(2, 20, 1, 50),
+		"8 producers of 50":       free(8, 10, 1, 50),
+		"32 producers of 10":      free(32, 8, 1, 10),
+		"32 producers of 25":      free(32, 6, 1, 25),
+		"64 producers of 1":       free(64, 14, 1, 1),
+		"200 producers of 5":      free(200, 4, 1, 5),
+		"mixed batch sizes":       free(16, 14, 1, 1, 5, 20, 50),
+		"a larger plan":           {clients: 32, pushes: 10, groups: 1, batches: []int{100}, rate: 200, burst: 800},
+		"the request rate limits": {clients: 40, pushes: 14, batches: []int{1}, rate: 10, burst: 20, ofRequests: true},
+	} {
+		for gateways, seeds := range map[int]uint64{1: 10, 3: 1} {
+			t.Run(fmt.Sprintf("%s/%d gateways", name, gateways), func(t *testing.T) {
+				t.Parallel()
+				for seed := range seeds {
+					if attempts, used := p.run(t, gatewaysOf(t, gateways), seed); attempts > 5 || used < 0.9 {
+						t.Errorf("seed %d: %d attempts and %.0f %% of the rate, want at most 5 and at least 90 %%", seed, attempts, 100*used)
+					}
+				}
+			})
+		}
+	}
+}
+
+// A batch as large as the burst fits only a full bucket, so each moment that a retry is late wastes refill, and each one
+// that it is early wastes an attempt. Such clients do worse, but stay well within the ten attempts of Queen's SDKs.
+func TestBatchesAsLargeAsTheBurstGetIn(t *testing.T) {
+	t.Parallel()
+	p := producers{clients: 8, pushes: 10, groups: 1, batches: []int{100}, rate: 20, burst: 100}
+	for _, n := range []int{1, 3} {
+		if attempts, used := p.run(t, gatewaysOf(t, n), 0); attempts > 6 || used < 0.8 {
+			t.Errorf("%d gateways: %d attempts and %.0f %% of the rate", n, attempts, 100*used)
+		}
+	}
+}
+
+func TestClientsThatIgnoreRetryAfterStillGetTheRate(t *testing.T) {
+	t.Parallel()
+	for _, identical := range []bool{true, false} {
+		for _, plan := range []struct{ rate, burst float64 }{{10, 20}, {20, 10}, {20, 100}} {
+			g, c, dice := testGate(), clusterWith(messageRate(plan.rate, plan.burst)), rand.New(rand.NewPCG(1, 0))
+			admitted := 0
+			for at := time.Duration(0); at < time.Minute; at += 20 * time.Millisecond {
+				ask := push(1 + dice.IntN(2)*dice.IntN(5))
+				if ask.Fingerprint = dice.Uint64(); identical {
+					ask.Fingerprint = uint64(ask.Messages)
+				}
+				if _, err := send(g, c, ask, stored, start.Add(at)); err == nil {
+					admitted += ask.Messages
+				}
+			}
+			if most := plan.burst + 60*plan.rate; float64(admitted) < 0.99*most || float64(admitted) > most {
+				t.Errorf("%+v, identical %v: %d of %v messages admitted", plan, identical, admitted, most)
+			}
+			acc := &g.shard(c.ID).all()[c.ID].acc
+			if n := len(acc.waitlist.tickets); n > maxRetryTickets {
+				t.Errorf("%d tickets", n)
+			}
+			if g.Sweep(start.Add(time.Hour)); acc.waitlist != nil {
+				t.Error("the waitlist of an idle cluster is kept")
+			}
+		}
+	}
+}
+
+func TestALoneClientIsAdmittedWhenToldWhateverItSends(t *testing.T) {
+	t.Parallel()
+	for _, n := range []int{1, 3} {
+		gates, c, now := gatewaysOf(t, n), clusterWith(requestRate(0.4, 1)), start
+		dice, due := rand.New(rand.NewPCG(1, 0)), true
+		for i := range 400 {
+			_, err := send(gates[dice.IntN(n)], c, &Ask{Fingerprint: uint64(max(1, i-200))}, Outcome{}, now)
+			if err != nil && due {
+				t.Fatalf("%d gateways, request %d: %v", n, i, err)
+			}
+			now, due = now.Add(5*time.Millisecond), err != nil && dice.IntN(5) > 1
+			if due {
+				now = now.Add(time.Duration(err.RetryAfterSeconds()) * time.Second)
+			} else if err != nil {
+				now = now.Add(max(0, err.RetryAfter-400*time.Millisecond))
+			}
+		}
+	}
+}

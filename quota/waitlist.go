@@ -1,0 +1,264 @@
+package quota
+
+import (
+	"cmp"
+	"encoding/binary"
+	"math"
+	"slices"
+)
+
+// A waitlist remembers the requests that a cluster's rates have refused or delayed, so that newer requests leave them
+// their tokens. It only ever raises the bucket level that a request needs: whatever it holds, no more is admitted than
+// the buckets allow. docs/adr/0013-waitlist.md has the reasoning.
+
+const (
+	maxRetryTickets = 1024   // per cluster; further refusals get a Retry-After but no priority
+	maxDelayed      = 10_000 // per cluster; further requests are refused
+
+	// floodCopies is how many tickets for identical requests mark a client that does not wait as told.
+	floodCopies = 64
+
+	// waitlistLinger is how long a ticket stays valid after it was due, and how long an empty waitlist is kept.
+	waitlistLinger = 5 * second
+
+	// usageMemory is the time constant of the measured ratio of deliveries to pushes.
+	usageMemory = 20 * second
+	maxFanOut   = 8
+)
+
+// Ranks of tickets. Up to rankUrgent, the rank is the number of times that the request was refused.
+const (
+	rankNew      = 0 // stands for the next request of a client whose requests are identical: that one is no retry
+	rankRefused  = 1
+	rankReturned = 2 // the client has shown that it retries, so tokens are reserved for it
+	rankUrgent   = 3
+	rankLast     = 4
+	rankDelayed  = 5 // waits at a gateway
+	rankRemoved  = 6 // only in updates for other gateways
+)
+
+// ticket is the place of one request. Its fields are exported for encoding/binary, by which gateways exchange it.
+type ticket struct {
+	ID       uint64
+	Request  uint64 // Ask.Fingerprint
+	Key      uint64 // of the API key, if that has limits of its own
+	Arrived  int64  // Unix nanoseconds; only orders tickets, the same way on every gateway
+	From, To int64  // when the request is expected back, on the gate's clock
+	Messages int64  // millionths
+	Rates    rateSet
+	Rank     uint8
+	Copy     bool // other tickets have the same Request, so a retry may be matched with the wrong one
+}
+
+// rateSet has a bit for each rate that a request waits for. Acks have bits of their own, since they may go into debt
+// and must not queue behind other requests.
+type rateSet uint16
+
+func (d *decision) rateBit(i limit) rateSet {
+	if settles(d.ask.Cost) {
+		return 1 << (i + limitRates)
+	}
+	return 1 << i
+}
+
+// before reports whether t has priority over other.
+func (t *ticket) before(other *ticket) bool {
+	if t.Rank != other.Rank {
+		return t.Rank > other.Rank
+	}
+	return t.Arrived < other.Arrived || t.Arrived == other.Arrived && t.ID < other.ID
+}
+
+// waitlist is guarded by its ledger's mutex.
+type waitlist struct {
+	tickets     []ticket // sorted by From
+	delays      []*Delay // of this gateway, in arrival order
+	keepUntil   int64
+	floodsUntil int64 // tickets for identical requests are ignored until then
+
+	recent   messageUsage // decays with usageMemory
+	recentAt int64
+
+	// In a fleet: not yet sent to the other gateways.
+	shared      bool
+	unsent      []ticket
+	unsentUsage messageUsage
+}
+
+// messageUsage is what was taken from the cluster's message bucket, in millionths.
+type messageUsage struct{ Pushed, Delivered float64 }
+
+// openWaitlist returns the account's waitlist, creating it if needed.
+func (acc *account) openWaitlist(now int64) *waitlist {
+	if acc.waitlist == nil {
+		acc.waitlist = &waitlist{keepUntil: now, floodsUntil: now, recentAt: now}
+	}
+	acc.waitlist.keepUntil = max(acc.waitlist.keepUntil, now+waitlistLinger)
+	return acc.waitlist
+}
+
+// pruneWaitlist drops expired tickets, and the waitlist itself once the cluster is no longer throttled.
+func (acc *account) pruneWaitlist(now int64) {
+	w := acc.waitlist
+	if w == nil {
+		return
+	}
+	for i := len(w.tickets) - 1; i >= 0; i-- {
+		if t := &w.tickets[i]; now > t.To+waitlistLinger || now > t.To && t.Rank == rankNew {
+			w.tickets = slices.Delete(w.tickets, i, i+1)
+		}
+	}
+	if len(w.tickets)+len(w.delays) == 0 && now > w.keepUntil {
+		acc.waitlist = nil
+	}
+}
+
+// put adds, replaces or removes a ticket, here and on the other gateways.
+func (w *waitlist) put(t ticket) {
+	if w.apply(t); w.shared {
+		w.unsent = append(w.unsent, t)
+	}
+}
+
+func (w *waitlist) apply(t ticket) {
+	w.tickets = slices.DeleteFunc(w.tickets, func(old ticket) bool { return old.ID == t.ID })
+	if t.Rank < rankRemoved && len(w.tickets) < maxRetryTickets+maxDelayed {
+		i, _ := slices.BinarySearchFunc(w.tickets, t.From+1, func(old ticket, from int64) int { return cmp.Compare(old.From, from) })
+		w.tickets = slices.Insert(w.tickets, i, t)
+	}
+}
+
+// use records usage of this gateway. w may be nil.
+func (w *waitlist) use(u messageUsage, now int64) {
+	if w == nil {
+		return
+	}
+	if w.addUsage(u, now); w.shared {
+		w.unsentUsage.Pushed += u.Pushed
+		w.unsentUsage.Delivered += u.Delivered
+	}
+}
+
+func (w *waitlist) addUsage(u messageUsage, now int64) {
+	kept := math.Exp(float64(min(0, w.recentAt-now)) / float64(usageMemory))
+	w.recent = messageUsage{w.recent.Pushed*kept + u.Pushed, w.recent.Delivered*kept + u.Delivered}
+	w.recentAt = max(w.recentAt, now)
+}
+
+// fanOut is how many deliveries have lately been debited per pushed message. It is bounded because consumers may
+// be reading a backlog that no recent push has caused.
+func (w *waitlist) fanOut(b *bucket) float64 {
+	return min(maxFanOut, w.recent.Delivered/max(w.recent.Pushed, float64(b.room)/3))
+}
+
+// position is where a request stands in the waitlist.
+type position struct {
+	ticket   ticket            // ID 0: it has none yet
+	copies   int               // tickets with its fingerprint
+	reserved [limitRates]int64 // tokens that it must leave in each bucket
+}
+
+// hasCopies reports whether other tickets have the request's fingerprint.
+func (p *position) hasCopies() bool { return p.copies > 1 || p.copies == 1 && p.ticket.ID == 0 }
+
+// locate finds the ticket of the request on the desk, and the tokens reserved for requests with priority over it.
+func (d *decision) locate() {
+	if d.acc.pruneWaitlist(d.t); d.acc.waitlist == nil {
+		return
+	}
+	if delay := d.ask.Delay; delay != nil {
+		d.position.ticket = delay.ticket
+	} else {
+		d.position.ticket, d.position.copies = d.acc.waitlist.match(d.ask.Fingerprint, d.t)
+	}
+	for i := range limitRates {
+		if b, need := d.enforced(i); b != nil {
+			d.position.reserved[i] = d.reserved(i, b, b.room-need)
+		}
+	}
+}
+
+// match returns the ticket that a request is a retry of, and how many tickets have its fingerprint.
+func (w *waitlist) match(fingerprint uint64, now int64) (found ticket, copies int) {
+	for i := range w.tickets {
+		t := &w.tickets[i]
+		if t.Request != fingerprint || t.Rank == rankDelayed {
+			continue
+		}
+		copies++
+		if now >= t.From && (found.ID == 0 || t.Rank == rankNew || found.Rank != rankNew && t.To < found.To) {
+			found = *t
+		}
+	}
+	if copies > floodCopies {
+		w.floodsUntil = now + waitlistLinger
+		found = ticket{}
+	}
+	return found, copies
+}
+
+// keyTag identifies the request's key in tickets.
+func (d *decision) keyTag() uint64 {
+	if d.key == nil {
+		return 0
+	}
+	return binary.LittleEndian.Uint64(d.key.id[8:])
+}
+
+// competes reports whether t is another request that waits for the same bucket as the one on the desk.
+func (d *decision) competes(t *ticket, i limit) bool {
+	return t.Rates&d.rateBit(i) != 0 && t.ID != d.position.ticket.ID && d.t <= t.To && (!i.ofKey() || t.Key == d.keyTag())
+}
+
+// cost is what admitting t will take from a rate, including the deliveries that its messages will cause.
+func (d *decision) cost(t *ticket, i limit) float64 {
+	switch {
+	case i == limitMessages && t.Rank != rankDelayed:
+		return float64(t.Messages) * (1 + d.acc.waitlist.fanOut(&d.acc.messages))
+	case i == limitMessages || i == limitKeyMessages:
+		return float64(t.Messages)
+	}
+	return float64(token)
+}
+
+// reserved returns how many tokens the request must leave in a bucket so that each ticket with priority over it finds its
+// own when it is due. spare is what a full bucket would have left after the request.
+func (d *decision) reserved(i limit, b *bucket, spare int64) int64 {
+	w, own := d.acc.waitlist, &d.position.ticket
+	if d.delayAhead(i) != nil {
+		return spare + 1 // never overtakes
+	}
+	var total, reserved float64
+	if i == limitMessages && own.Rank != rankDelayed {
+		total = float64(units(d.ask.Messages)) * w.fanOut(b) // its own deliveries
+	}
+	// A full bucket wastes its refill, so tickets that may never be redeemed leave room for a second of it.
+	most := spare - b.rate
+	for j := range w.tickets {
+		t := &w.tickets[j]
+		if !d.competes(t, i) || !w.reserves(t, own, d.t) {
+			continue
+		}
+		total += d.cost(t, i)
+		due := total - float64(b.rate)*float64(max(0, t.From-d.t))/float64(second)
+		reserved = max(reserved, due)
+		if due > 0 && !t.Copy {
+			most = max(most, spare)
+			if t.Rank == rankLast {
+				most = spare + 1
+			}
+		}
+	}
+	return int64(max(0, min(reserved, float64(most))))
+}
+
+// reserves reports whether the holder of own must leave tokens for t.
+func (w *waitlist) reserves(t, own *ticket, now int64) bool {
+	switch {
+	case t.Copy: // ranks of identical requests get mixed up, so all their retries go before all new requests
+		return now >= w.floodsUntil && own.Rank == rankNew
+	case t.Rank >= rankLast:
+		return t.before(own)
+	}
+	return t.Rank >= rankReturned && t.Rank > own.Rank
+}
