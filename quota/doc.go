@@ -42,7 +42,9 @@
 // it has taken nothing of its siblings, not even a place in their line.
 //
 // A refusal names the true wait, and the bucket remembers what it promised, so that a crowd does not return together.
-// Promises, the refusal budget and counters of metrics are the only things a refusal changes.
+// With Ask.Fingerprint a retry has priority over newer requests, and with Ask.DelayUntil a request may wait instead
+// (waitlist.go, retry.go, delay.go). Promises, the waitlist,
+// the refusal budget and counters of metrics are the only things a refusal changes.
 //
 // Counts are decided here and made exact by the broker, which counts under the tenant's row. Whenever this gateway
 // does not know a count, it lets the request through.

@@ -72,8 +72,6 @@ func (f *fleet) describe(ch chan<- *prometheus.Desc) {
 	for _, c := range f.collectors() {
 		c.Describe(ch)
 	}
-	ch <- awayDesc
-	ch <- evictsDesc
 	ch <- gatewaysDesc
 }
 
@@ -81,12 +79,6 @@ func (f *fleet) collect(ch chan<- prometheus.Metric) {
 	for _, c := range f.collectors() {
 		c.Collect(ch)
 	}
-	away := 0.0
-	if !f.asking() {
-		away = 1
-	}
-	ch <- prometheus.MustNewConstMetric(awayDesc, prometheus.GaugeValue, away)
-	ch <- prometheus.MustNewConstMetric(evictsDesc, prometheus.GaugeValue, float64(flag(f.evicts() != "")))
 	deaf := f.deaf.Load()
 	ch <- prometheus.MustNewConstMetric(gatewaysDesc, prometheus.GaugeValue, float64(f.heard.Load()-deaf), "heard")
 	ch <- prometheus.MustNewConstMetric(gatewaysDesc, prometheus.GaugeValue, float64(deaf), "missing")

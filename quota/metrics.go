@@ -42,6 +42,8 @@ func (g *Gate) Describe(ch chan<- *prometheus.Desc) {
 	ch <- ledgersDesc
 	ch <- delayedDesc
 	ch <- unsharedDesc
+	ch <- awayDesc
+	ch <- evictsDesc
 	g.months.warned.Describe(ch)
 	g.months.saves.Describe(ch)
 	if g.fleet != nil {
@@ -74,6 +76,8 @@ func (g *Gate) Collect(ch chan<- prometheus.Metric) {
 	ch <- prometheus.MustNewConstMetric(ledgersDesc, prometheus.GaugeValue, float64(ledgers))
 	ch <- prometheus.MustNewConstMetric(delayedDesc, prometheus.GaugeValue, float64(g.delayed.Load()))
 	ch <- prometheus.MustNewConstMetric(unsharedDesc, prometheus.GaugeValue, float64(g.peers.unshared.Load()))
+	ch <- prometheus.MustNewConstMetric(awayDesc, prometheus.GaugeValue, float64(flag(g.fleet != nil && !g.fleet.asking())))
+	ch <- prometheus.MustNewConstMetric(evictsDesc, prometheus.GaugeValue, float64(flag(g.fleet != nil && g.fleet.evicts() != "")))
 	g.months.warned.Collect(ch)
 	g.months.saves.Collect(ch)
 	if g.fleet != nil {

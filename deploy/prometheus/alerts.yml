@@ -114,6 +114,30 @@ groups:
           summary: 'Most requests are refused by limits.'
           description: 'One tenant that ignores Retry-After, or plans that no longer fit; the log of requests says who.'
           runbook: docs/operations/runbook.md#queengatelimitsrefusemost
+      - alert: QueengateRedisUnavailable
+        expr: 'avg_over_time(queengate_quota_redis_away[2m]) > 0.5'
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: 'A gateway cannot use Redis.'
+          description: 'It enforces only its share of every plan, so tenants with uneven traffic are refused early.'
+          runbook: docs/operations/runbook.md#queengateredisunavailable
+      - alert: QueengatePlansMultiplied
+        expr: 'max(queengate_quota_unshared_gateways) > 0'
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: 'Gateways do not share one Redis.'
+          description: 'Each group of gateways enforces whole plans, so tenants get a multiple of their rates.'
+          runbook: docs/operations/runbook.md#queengateplansmultiplied
+      - alert: QueengateRedisEvicts
+        expr: 'max(queengate_quota_redis_evicts) > 0'
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: 'Redis may evict keys.'
+          description: 'An evicted bucket comes back full, so tenants can exceed their rates.'
+          runbook: docs/operations/runbook.md#queengateredisevicts
       - alert: QueengateDescriptorsNearLimit
         expr: 'process_open_fds{job=~"queengate-.*"} / process_max_fds > 0.8'
         for: 5m
