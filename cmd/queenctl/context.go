@@ -110,6 +110,9 @@ func (a *app) contextCommand() *cobra.Command {
 }
 
 func (a *app) listContexts(_ context.Context, cfg *config, _ []string) error {
+	if err := cfg.require(cfg.Current); err != nil && cfg.Current != "" {
+		a.notef("The current context is invalid: %v", err)
+	}
 	var list []contextSummary
 	for _, name := range cfg.names() {
 		list = append(list, cfg.summary(name))
