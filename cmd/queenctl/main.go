@@ -105,6 +105,7 @@ func (a *app) rootCommand() *cobra.Command {
 		a.clustersCommand(),
 		a.keysCommand(),
 		a.usersCommand(),
+		a.domainsCommand(),
 		a.cellsCommand(),
 		a.operatorKeysCommand(),
 		a.jobsCommand(),
