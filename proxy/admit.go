@@ -67,6 +67,9 @@ func (g *Gateway) judgeHead(rh *fasthttp.RequestHeader, c *clientConn) *wire.Err
 	if e = entitle(snap, &ex.principal, cluster, ex.route); e != nil {
 		return e
 	}
+	if ex.dashboardRead() {
+		return ex.load.dashboard.take(ex.principal.User, ex.start)
+	}
 	if ex.report, e = g.gate.AskHead(cluster, ex.principal.Key, ex.route.Cost, ex.start); e != nil {
 		endAdmission(ex.span.Child(spanAdmission, tracing.Internal), &ex.report, e)
 		return e
@@ -138,6 +141,9 @@ func (g *Gateway) judgeBody(rh *fasthttp.RequestHeader, ex *exchange) *wire.Erro
 // a refusal because of a count is looked at once more with fresh names, since other gateways delete too, and one because of
 // an estimate of retained bytes with a fresh measure.
 func (g *Gateway) admit(ex *exchange, ask *quota.Ask) (*quota.Admission, quota.Report, *wire.Error) {
+	if ex.dashboardRead() {
+		return nil, quota.Report{}, nil
+	}
 	ctx := context.Background() // the gate bounds its listings itself
 	span := ex.span.Child(spanAdmission, tracing.Internal)
 	counts := len(ask.Pairs) > 0

@@ -14,6 +14,7 @@ type clusterLoad struct {
 	conns     atomic.Int64
 	bodyBytes atomic.Int64
 	lastUsed  atomic.Int64 // Unix seconds
+	dashboard dashboardBudget
 }
 
 // touch notes that the cluster is in use.

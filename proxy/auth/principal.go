@@ -23,6 +23,8 @@ type Principal struct {
 	Issued  time.Time    // zero: it does not say, so every cut-off counts
 
 	Ends time.Time // when the credential ends, with the leeway of the clocks; zero: never
+
+	Dashboard bool // the credential is a DashboardToken; with it an operator is admin of every cluster
 }
 
 // Foreign is the bearer of a token by an issuer of the tenant's own. Immutable.
@@ -71,7 +73,7 @@ func rolesOf(roles ...plans.Role) (set roleSet) {
 	return set
 }
 
-// grants is spec/gateway.md 4.2 by class. The admin scope implies reading, but neither producing nor consuming. A class
+// grants lists what each route class requires. The admin scope implies reading, but neither producing nor consuming. A class
 // that is not here asks for what nobody has.
 var grants = [...]grant{
 	wire.ClassProduce:    {plans.ScopeProduce, rolesOf(plans.RoleAdmin, plans.RoleProducer)},
@@ -117,6 +119,9 @@ func (p *Principal) holds(snap *plans.Snapshot, c *plans.Cluster, need grant) er
 	}
 	if p.Cluster != uuid.Nil && p.Cluster != c.ID {
 		return errOtherCluster
+	}
+	if p.Dashboard && snap.Operator(p.User) {
+		return nil
 	}
 	roles := p.Roles
 	if roles == nil || p.issuedBefore(snap.RolesSince(p.User, c.ID)) {

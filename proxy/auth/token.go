@@ -90,6 +90,9 @@ func (v *Verifier) parseToken(snap *plans.Snapshot, token string, r *Request) (*
 	if v.tokens != nil && issuer == v.issuer {
 		return v.parseOurs(token, r.Now)
 	}
+	if issuer == dashboardIssuer {
+		return v.parseDashboard(token, r.Now)
+	}
 	if i := snap.Issuer(r.Tenant, issuer); i != nil && v.foreign != nil {
 		return v.parseForeign(i, token, r)
 	}

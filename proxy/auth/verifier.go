@@ -2,10 +2,12 @@ package auth
 
 import (
 	"context"
+	"crypto/ed25519"
 	"errors"
 	"fmt"
 	"net/netip"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/google/uuid"
@@ -34,6 +36,8 @@ type Verifier struct {
 	foreign  *sources         // of keys of tenants' issuers; nil: there are none
 	leeway   time.Duration
 	sessions *bearer.Cache[session]
+
+	dashboardKeys atomic.Pointer[map[string]ed25519.PublicKey]
 }
 
 // Request is a credential with what its judgement depends on.
