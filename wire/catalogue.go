@@ -18,6 +18,8 @@ const (
 	TenantAmbiguous      Code = "tenant_ambiguous"
 	Unauthorized         Code = "unauthorized"
 	KeyExpired           Code = "key_expired"
+	TOTPRequired         Code = "totp_required"
+	CSRFRejected         Code = "csrf_rejected"
 	Forbidden            Code = "forbidden"
 	ClusterSuspended     Code = "cluster_suspended"
 	PushBlocked          Code = "push_blocked"
@@ -78,6 +80,8 @@ var catalogue = map[Code]spec{
 	TenantAmbiguous:      {400, Never, "the request states more than one tenant"},
 	Unauthorized:         {401, Never, "a valid API key or token is required"},
 	KeyExpired:           {401, Never, "the API key has expired"},
+	TOTPRequired:         {401, Never, "enter the code from your authenticator app"},
+	CSRFRejected:         {403, Never, "a write with a session cookie needs an Origin header that matches the gateway"},
 	Forbidden:            {403, Never, "the credential does not allow this"},
 	ClusterSuspended:     {403, Never, "the cluster is suspended"},
 	PushBlocked:          {403, Never, "pushes to the cluster are blocked by its billing state"},

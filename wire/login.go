@@ -85,14 +85,16 @@ type LinkInfo struct {
 	TenantName  string    `json:"tenant_name,omitempty"`
 	ClusterSlug string    `json:"cluster_slug,omitempty"`
 	Role        string    `json:"role,omitempty"`
+	HasAccount  bool      `json:"has_account,omitempty"` // the invited address already has an account in this tenant
 	ExpiresAt   time.Time `json:"expires_at"`
 }
 
-// InviteAccept creates the account of an invited user.
+// InviteAccept creates the account of an invited user. If the account exists, Password and Code are its current credentials.
 type InviteAccept struct {
 	Token    string `json:"token"`
 	Password string `json:"password"`
 	Name     string `json:"name,omitempty"`
+	Code     string `json:"code,omitempty"`
 }
 
 // PasswordReset sets a password with a reset link.

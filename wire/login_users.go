@@ -14,9 +14,9 @@ type User struct {
 	TOTPEnabled      bool       `json:"totp_enabled"`
 	SSOLinked        bool       `json:"sso_linked"`
 	CreatedAt        time.Time  `json:"created_at"`
-	LastLoginAt      *time.Time `json:"last_login_at"`
+	LastLoginAt      *time.Time `json:"last_login_at" etag:"-"`
 	Roles            []UserRole `json:"roles"`
-	Link             *Link      `json:"link,omitempty"` // only when the user is created without a password
+	Link             *Link      `json:"link,omitempty" etag:"-"` // only when the user is created without a password
 }
 
 // UserRole is one role of a user on a cluster.

@@ -56,6 +56,7 @@ var mayImport = map[string][]string{
 	"quota":          {"quota/...", "plans", "wire"},
 	"quota/meter":    {"internal/datadir", "internal/pg", "internal/spool"}, // what is not saved is in the data folder
 	"proxy":          {"proxy/...", "plans", "quota/...", "wire", "internal/deadlines", "internal/fair", "internal/httpkit", "internal/obs", "internal/tracing"},
+	"proxy/login":    {"proxy/auth", "wire", "internal/pg"},
 	"proxy/auth":     {"plans", "wire", "internal/bearer", "internal/pg"},
 	"proxy/wipe":     {"plans", "wire", "internal/pg"},
 	"proxy/control":  {"proxy", "proxy/auth", "proxy/login", "plans", "quota", "wire", "internal/dnsname", "internal/pg"},
@@ -188,7 +189,7 @@ func TestOnlyStoresSpeakToPostgres(t *testing.T) {
 	t.Parallel()
 	may := []string{
 		"internal/pg", "internal/pgtest", "internal/embedpg", "internal/bootstrap", "internal/bench", "internal/e2e", "migrations",
-		"broker/store", "plans", "tls", "internal/certstore", "quota/meter", "proxy/auth", "proxy/control", "proxy/wipe", "cmd/queengate",
+		"broker/store", "plans", "tls", "internal/certstore", "quota/meter", "proxy/auth", "proxy/control", "proxy/login", "proxy/wipe", "cmd/queengate",
 	}
 	for _, p := range list(t) {
 		for _, imp := range p.Imports {

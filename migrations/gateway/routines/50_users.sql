@@ -41,7 +41,7 @@ BEGIN
 END
 $$;
 
--- set_operator is the only way to make or unmake an operator; a cell must also allow operators.
+-- set_operator grants or removes operator rights.
 CREATE OR REPLACE FUNCTION queengate.set_operator(p_email text, p_operator boolean) RETURNS void
 LANGUAGE plpgsql
 SECURITY DEFINER SET search_path = pg_catalog, pg_temp
@@ -55,6 +55,8 @@ BEGIN
         RAISE EXCEPTION 'unknown user %', p_email USING ERRCODE = 'no_data_found';
     END IF;
     UPDATE queengate.users SET is_operator = p_operator WHERE id = v_user.id;
+    -- A reset link issued for an ordinary account must not open an operator's.
+    DELETE FROM queengate.login_links WHERE user_id = v_user.id AND p_operator AND NOT v_user.is_operator;
     PERFORM queengate.audit(v_user.tenant_id, NULL, 'operator_set', v_user.id::text,
         jsonb_build_object('from', v_user.is_operator, 'to', p_operator));
 END
@@ -76,7 +78,7 @@ BEGIN
     IF NOT FOUND THEN
         RAISE EXCEPTION 'unknown user %', p_email USING ERRCODE = 'no_data_found';
     END IF;
-    IF v_user.tenant_id <> v_cluster.tenant_id THEN
+    IF v_user.tenant_id IS DISTINCT FROM v_cluster.tenant_id THEN
         RAISE EXCEPTION 'user % is not of the tenant of cluster %', p_email, v_cluster.slug
             USING ERRCODE = 'insufficient_privilege';
     END IF;

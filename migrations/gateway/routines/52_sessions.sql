@@ -1,0 +1,179 @@
+-- Sessions and the credentials that start them: passwords, TOTP and single sign-on.
+
+-- end_sessions ends a user's sessions, or only p_only, and revokes their bearer tokens. It returns how many ended.
+CREATE OR REPLACE FUNCTION queengate.end_sessions(p_user uuid, p_only uuid DEFAULT NULL, p_except uuid DEFAULT NULL) RETURNS bigint
+LANGUAGE plpgsql
+SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+    v_count bigint;
+BEGIN
+    PERFORM queengate.lock_changes();
+    WITH ended AS (
+        DELETE FROM queengate.sessions WHERE user_id = p_user AND id = coalesce(p_only, id) AND id IS DISTINCT FROM p_except RETURNING id)
+    SELECT count(queengate.revoke_session(id::text, now() + interval '15 minutes', p_user)) INTO v_count FROM ended;
+    RETURN v_count;
+END
+$$;
+
+-- start_session records a login. A user keeps the 100 newest sessions.
+CREATE OR REPLACE FUNCTION queengate.start_session(
+    p_user uuid, p_token_hash bytea, p_method text, p_address text, p_user_agent text, p_ttl interval) RETURNS void
+LANGUAGE plpgsql
+SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+    PERFORM queengate.lock_changes();
+    PERFORM queengate.end_sessions(p_user, id)
+        FROM (SELECT id FROM queengate.sessions WHERE user_id = p_user ORDER BY created_at DESC OFFSET 99) oldest;
+    INSERT INTO queengate.sessions (token_hash, user_id, method, address, user_agent, expires_at)
+        VALUES (p_token_hash, p_user, p_method, p_address, left(p_user_agent, 200), now() + p_ttl);
+    IF p_method <> 'pending' THEN
+        UPDATE queengate.users SET last_login_at = now() WHERE id = p_user;
+        PERFORM queengate.audit((queengate.account(p_user)).tenant_id, NULL, 'login', p_user::text, jsonb_build_object('method', p_method));
+    END IF;
+END
+$$;
+
+-- set_password also ends the user's reset links, login throttling and sessions other than p_session.
+CREATE OR REPLACE FUNCTION queengate.set_password(p_user uuid, p_hash text, p_exposed_to uuid, p_session uuid DEFAULT NULL) RETURNS void
+LANGUAGE plpgsql
+SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+    v_user queengate.users;
+BEGIN
+    PERFORM queengate.lock_changes();
+    v_user := queengate.account(p_user);
+    UPDATE queengate.users SET password_hash = p_hash, password_exposed_to = p_exposed_to WHERE id = p_user;
+    DELETE FROM queengate.login_links WHERE user_id = p_user;
+    DELETE FROM queengate.login_attempts WHERE key = queengate.attempt_key('login account', v_user.email);
+    PERFORM queengate.end_sessions(p_user, p_except => p_session);
+    PERFORM queengate.audit(v_user.tenant_id, NULL, 'password_changed', p_user::text);
+END
+$$;
+
+-- rehash_password replaces an outdated hash by another of the same password.
+CREATE OR REPLACE FUNCTION queengate.rehash_password(p_user uuid, p_old text, p_new text) RETURNS void
+LANGUAGE sql
+SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$
+    SELECT queengate.lock_changes();
+    UPDATE queengate.users SET password_hash = p_new WHERE id = p_user AND password_hash = p_old
+$$;
+
+-- begin_totp stores a secret that takes effect with enable_totp.
+CREATE OR REPLACE FUNCTION queengate.begin_totp(p_user uuid, p_secret text) RETURNS void
+LANGUAGE plpgsql
+SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+    PERFORM queengate.lock_changes();
+    UPDATE queengate.users SET totp_secret = p_secret, totp_step = 0 WHERE id = p_user AND NOT totp_enabled;
+    IF NOT FOUND THEN
+        RAISE EXCEPTION 'two-factor authentication is already on' USING ERRCODE = 'object_not_in_prerequisite_state';
+    END IF;
+END
+$$;
+
+-- use_totp_step reports whether the code of a time step is unused, and marks it and all earlier ones as used.
+CREATE OR REPLACE FUNCTION queengate.use_totp_step(p_user uuid, p_step bigint) RETURNS boolean
+LANGUAGE plpgsql
+SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+    PERFORM queengate.lock_changes();
+    UPDATE queengate.users SET totp_step = p_step WHERE id = p_user AND totp_step < p_step;
+    RETURN FOUND;
+END
+$$;
+
+CREATE OR REPLACE FUNCTION queengate.enable_totp(p_user uuid, p_session uuid) RETURNS void
+LANGUAGE plpgsql
+SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+    PERFORM queengate.lock_changes();
+    UPDATE queengate.users SET totp_enabled = true WHERE id = p_user AND totp_secret IS NOT NULL AND NOT totp_enabled;
+    IF FOUND THEN
+        PERFORM queengate.end_sessions(p_user, p_except => p_session);
+        PERFORM queengate.audit((queengate.account(p_user)).tenant_id, NULL, 'totp_enabled', p_user::text);
+    END IF;
+END
+$$;
+
+CREATE OR REPLACE FUNCTION queengate.disable_totp(p_user uuid) RETURNS void
+LANGUAGE plpgsql
+SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+    PERFORM queengate.lock_changes();
+    UPDATE queengate.users SET totp_enabled = false, totp_secret = NULL WHERE id = p_user AND totp_secret IS NOT NULL;
+    IF FOUND THEN
+        PERFORM queengate.audit((queengate.account(p_user)).tenant_id, NULL, 'totp_disabled', p_user::text);
+    END IF;
+END
+$$;
+
+-- sso_user returns the account of an identity. A new identity is linked by p_email, which is NULL unless the provider has
+-- verified it. p_invite is the token hash of an invitation to accept, or NULL.
+CREATE OR REPLACE FUNCTION queengate.sso_user(p_provider text, p_subject text, p_email text, p_invite bytea) RETURNS uuid
+LANGUAGE plpgsql
+SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+    v_id   uuid;
+    v_user queengate.users;
+BEGIN
+    PERFORM queengate.lock_changes();
+    IF p_invite IS NOT NULL THEN
+        IF (queengate.valid_link(p_invite)).email IS DISTINCT FROM p_email THEN
+            RAISE EXCEPTION 'the invitation is for another email address' USING ERRCODE = 'no_data_found';
+        END IF;
+        PERFORM queengate.accept_invite(p_invite, (SELECT id FROM queengate.users WHERE email = p_email), NULL, NULL);
+    END IF;
+    SELECT user_id INTO v_id FROM queengate.identities WHERE provider = p_provider AND provider_id = p_subject;
+    IF FOUND THEN
+        RETURN v_id;
+    END IF;
+    -- An address that the provider has reassigned must not open the account of its previous holder.
+    SELECT * INTO v_user FROM queengate.users u
+        WHERE email = p_email AND NOT EXISTS (SELECT FROM queengate.identities WHERE user_id = u.id AND provider = p_provider);
+    IF NOT FOUND THEN
+        RAISE EXCEPTION 'no account matches this identity' USING ERRCODE = 'no_data_found';
+    END IF;
+    PERFORM queengate.act_as('user', v_user.id::text);
+    -- Someone else may have registered the address. Its verified owner must not share the account with them.
+    IF v_user.password_exposed_to IS NOT NULL THEN
+        PERFORM queengate.set_password(v_user.id, NULL, NULL);
+        PERFORM queengate.disable_totp(v_user.id);
+    END IF;
+    DELETE FROM queengate.login_links WHERE user_id = v_user.id;
+    PERFORM queengate.link_identity(v_user.id, p_provider, p_subject);
+    RETURN v_user.id;
+END
+$$;
+
+-- publish_session_key keeps a gateway's key trusted for longer than the tokens it signs can live.
+CREATE OR REPLACE FUNCTION queengate.publish_session_key(p_key bytea) RETURNS void
+LANGUAGE sql
+SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$
+    INSERT INTO queengate.session_keys VALUES (p_key, now() + interval '20 minutes')
+        ON CONFLICT (public_key) DO UPDATE SET expires_at = EXCLUDED.expires_at
+$$;
+
+CREATE OR REPLACE FUNCTION queengate.sweep_logins() RETURNS void
+LANGUAGE plpgsql
+SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+    PERFORM queengate.lock_changes();
+    DELETE FROM queengate.sessions s WHERE NOT EXISTS (SELECT FROM queengate.live_sessions l WHERE l.id = s.id);
+    DELETE FROM queengate.login_links WHERE expires_at < now();
+    DELETE FROM queengate.session_keys WHERE expires_at < now();
+    DELETE FROM queengate.login_attempts
+        WHERE key IN (SELECT key FROM queengate.login_attempts WHERE expires_at < now() FOR UPDATE SKIP LOCKED);
+END
+$$;
+REVOKE ALL ON ALL ROUTINES IN SCHEMA queengate FROM PUBLIC;

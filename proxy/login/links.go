@@ -1,0 +1,188 @@
+package login
+
+import (
+	"context"
+	"crypto/rand"
+	"crypto/sha256"
+	"encoding/base64"
+	"encoding/hex"
+	"errors"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/queengate/queengate/wire"
+)
+
+// Default lifetimes of links.
+const (
+	InviteTTL = 7 * 24 * time.Hour
+	ResetTTL  = time.Hour
+)
+
+const (
+	kindInvite      = "invite"
+	kindReset       = "reset"
+	dashboardPath   = "/dashboard/"
+	maxQueuedResets = 256
+	maxNameLength   = 200
+)
+
+// Token is the secret of a session or a link. Only its hash is stored.
+type Token string
+
+// NewToken returns a token of 256 random bits.
+func NewToken() Token {
+	var b [32]byte
+	_, _ = rand.Read(b[:]) // never fails
+	return Token(base64.RawURLEncoding.EncodeToString(b[:]))
+}
+
+// Hash returns the form in which the token is stored.
+func (t Token) Hash() []byte {
+	sum := sha256.Sum256([]byte(t))
+	return sum[:]
+}
+
+// path puts the token in the fragment, which browsers do not send to servers and so stays out of their logs.
+func (t Token) path(kind string) string { return dashboardPath + kind + "#" + string(t) }
+
+// Deliver mails a stored link that the sender of r has issued. If SMTP is off or fails, it returns the URL to pass on.
+func (s *Service) Deliver(r *http.Request, token Token, info wire.LinkInfo) wire.Link {
+	link := wire.Link{ExpiresAt: info.ExpiresAt}
+	if s.opts.SMTP.Addr != "" {
+		if link.Mailed = s.mailLink(r.Context(), token, info); link.Mailed {
+			return link
+		}
+		link.MailError = "the email could not be sent; the gateway's log has the cause"
+	}
+	link.URL = s.linkOrigin(r) + token.path(info.Kind)
+	return link
+}
+
+// linkOrigin returns the origin for a link shown to the sender of r, or "" if the settings vouch for none.
+func (s *Service) linkOrigin(r *http.Request) string {
+	host := (&url.URL{Host: r.Host}).Hostname()
+	if s.opts.PublicURL == "" && slices.ContainsFunc(s.opts.SharedHosts, func(h string) bool { return strings.EqualFold(h, host) }) {
+		return s.origin(r)
+	}
+	return s.opts.PublicURL
+}
+
+// findLink describes a usable link of a kind; "" is any kind.
+func (c *call) findLink(token, kind string) (wire.LinkInfo, error) {
+	return value[wire.LinkInfo](c.ctx, c.db, `SELECT to_jsonb(i) FROM (
+		SELECT CASE WHEN l.user_id IS NULL THEN 'invite' ELSE 'reset' END AS kind, l.email, l.role, l.expires_at,
+			t.name AS tenant_name, c.slug AS cluster_slug,
+			EXISTS (SELECT FROM queengate.users u WHERE u.email = l.email AND u.tenant_id = t.id) AS has_account
+		FROM queengate.valid_link($1, nullif($2, '')) l
+		LEFT JOIN queengate.clusters c ON c.id = l.cluster_id LEFT JOIN queengate.tenants t ON t.id = c.tenant_id) i`,
+		Token(token).Hash(), kind)
+}
+
+func (c *call) describeLink(in wire.LinkToken) (wire.LinkInfo, error) {
+	return c.findLink(in.Token, "")
+}
+
+func (c *call) acceptInvite(in wire.InviteAccept) (wire.Me, error) {
+	link, err := c.findLink(in.Token, kindInvite)
+	if err != nil {
+		return wire.Me{}, err
+	}
+	var a account
+	if link.HasAccount {
+		a, err = c.joinAsExistingUser(link.Email, in)
+	} else {
+		a, err = c.joinAsNewUser(in)
+	}
+	if err != nil {
+		return wire.Me{}, err
+	}
+	return c.startSession(a, methodPassword)
+}
+
+func (c *call) joinAsNewUser(in wire.InviteAccept) (account, error) {
+	if err := checkText("name", in.Name, maxNameLength); in.Name != "" && err != nil {
+		return account{}, err
+	}
+	if err := CheckPassword("password", in.Password); err != nil {
+		return account{}, err
+	}
+	// Throttled, because a refusal suggests that the address has an account elsewhere and leaves the link usable.
+	var a account
+	hash := Token(in.Token).Hash()
+	err := c.attempt(hex.EncodeToString(hash), func() (_ bool, err error) {
+		a, err = value[account](c.ctx, c.db, `SELECT to_jsonb(queengate.account(queengate.accept_invite($1, NULL, $2, nullif($3, ''))))`,
+			hash, Hash(in.Password), in.Name)
+		return true, err
+	})
+	return a, err
+}
+
+func (c *call) joinAsExistingUser(email string, in wire.InviteAccept) (account, error) {
+	a, err := c.verify(wire.Login{Email: email, Password: in.Password, Code: in.Code})
+	if errors.Is(err, errWrongPassword) {
+		return a, badField("password", "must be the current password of your existing account")
+	}
+	if err != nil {
+		return a, err
+	}
+	return a, c.db.execAs(c.ctx, a, `SELECT queengate.accept_invite($1, $2, NULL, NULL)`, Token(in.Token).Hash(), a.ID)
+}
+
+// resetPassword does not log the user in, so that a link cannot bypass TOTP.
+func (c *call) resetPassword(in wire.PasswordReset) (wire.OK, error) {
+	if _, err := c.findLink(in.Token, kindReset); err != nil {
+		return done, err
+	}
+	hash, err := c.HashPassword(c.ctx, in.Password)
+	if err != nil {
+		return done, err
+	}
+	return c.applied(c.db.exec(c.ctx, `SELECT queengate.reset_password($1, $2)`, Token(in.Token).Hash(), hash))
+}
+
+// forgotPassword responds before the account is looked up, so neither the response nor its timing depends on it.
+func (c *call) forgotPassword(in wire.EmailAddress) (wire.OK, error) {
+	if c.opts.SMTP.Addr == "" {
+		return done, wire.Errorf(wire.Conflict, "email is not configured; ask an admin for a reset link")
+	}
+	if err := checkText("email", in.Email, maxEmailLength); err != nil {
+		return done, err
+	}
+	if err := c.throttle(sqlCountAttempt, "reset", in.Email); err != nil {
+		return done, err
+	}
+	select {
+	case c.resets <- in.Email:
+		return done, nil
+	default:
+		return done, wire.Errorf(wire.GatewayOverloaded, "too many reset requests; try again")
+	}
+}
+
+// mailResets serves forgotPassword. It skips accounts that use only single sign-on: a password would let their users in
+// after the identity provider has removed them.
+func (s *Service) mailResets(ctx context.Context) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case email := <-s.resets:
+			token := NewToken()
+			info, err := value[wire.LinkInfo](ctx, s.db, `SELECT to_jsonb(queengate.issue_reset(id, $2, $3, NULL, NULL))
+				FROM queengate.users u WHERE email = lower(btrim($1)) AND (password_hash IS NOT NULL OR NOT queengate.can_log_in(u))`,
+				email, token.Hash(), ResetTTL)
+			if err == nil {
+				info.Kind = kindReset
+				s.mailLink(ctx, token, info)
+			} else if !errors.Is(err, pgx.ErrNoRows) {
+				s.opts.Log.Warn("cannot create a requested reset link", "err", err)
+			}
+		}
+	}
+}

@@ -1,0 +1,95 @@
+package login
+
+import (
+	"cmp"
+	"errors"
+	"strings"
+
+	"github.com/queengate/queengate/wire"
+)
+
+const maxEmailLength = 254
+
+var errWrongPassword = wire.Errorf(wire.Unauthorized, "wrong email address or password")
+
+func (c *call) options() (wire.LoginOptions, error) {
+	return wire.LoginOptions{
+		SSO: c.opts.OIDC.Issuer != "", SSOName: cmp.Or(c.opts.OIDC.Name, "single sign-on"),
+		Mail: c.opts.SMTP.Addr != "", MinPasswordLength: minPasswordLength,
+	}, nil
+}
+
+func (c *call) login(in wire.Login) (wire.Me, error) {
+	if err := checkText("email", in.Email, maxEmailLength); err != nil {
+		return wire.Me{}, err
+	}
+	if in.Password == "" {
+		return wire.Me{}, badField("password", "is required")
+	}
+	a, err := c.verify(in)
+	if err != nil {
+		return wire.Me{}, err
+	}
+	me, err := c.startSession(a, methodPassword)
+	if errors.Is(err, errCredentialsChanged) { // for example, a parallel login has upgraded the hash
+		return c.login(in)
+	}
+	return me, err
+}
+
+// verify checks all credentials of an account, and upgrades a bcrypt hash to argon2id.
+func (c *call) verify(in wire.Login) (a account, err error) {
+	err = c.attempt(in.Email, func() (complete bool, err error) {
+		if a, err = c.db.account(c.ctx, in.Email); err != nil {
+			return false, err
+		}
+		if !PasswordMatches(a.PasswordHash, in.Password) {
+			return false, errWrongPassword
+		}
+		if old := a.PasswordHash; !strings.HasPrefix(old, "$argon2id$") {
+			a.PasswordHash = Hash(in.Password)
+			if err := c.db.exec(c.ctx, `SELECT queengate.rehash_password($1, $2, $3)`, a.ID, old, a.PasswordHash); err != nil {
+				return false, err
+			}
+		}
+		if a.TOTPEnabled && in.Code != "" {
+			return true, c.useCode(a, in.Code, errWrongLoginCode)
+		}
+		return !a.TOTPEnabled, nil
+	})
+	if err == nil && a.TOTPEnabled && in.Code == "" {
+		err = &wire.Error{Code: wire.TOTPRequired}
+	}
+	return a, err
+}
+
+// confirmPassword checks the logged-in user's password before a sensitive change.
+func (c *call) confirmPassword(field, password string) error {
+	a := c.session.Account
+	if a.PasswordHash == "" {
+		return wire.Errorf(wire.Conflict, "this account uses single sign-on and has no password")
+	}
+	return c.attempt(a.Email, func() (bool, error) {
+		if !PasswordMatches(a.PasswordHash, password) {
+			return false, badField(field, "is wrong")
+		}
+		return !a.TOTPEnabled, nil
+	})
+}
+
+func (c *call) changePassword(in wire.PasswordChange) (wire.OK, error) {
+	if err := CheckPassword("new_password", in.NewPassword); err != nil {
+		return done, err
+	}
+	if err := c.confirmPassword("current_password", in.CurrentPassword); err != nil {
+		return done, err
+	}
+	hash, err := c.HashPassword(c.ctx, in.NewPassword)
+	if err != nil {
+		return done, err
+	}
+	// password_exposed_to stays: knowing the old password does not prove who owns the email address.
+	a := c.session.Account
+	return c.applied(c.db.execAs(c.ctx, a, `SELECT queengate.set_password(id, $2, password_exposed_to, $3) FROM queengate.account($1)`,
+		a.ID, hash, c.session.ID))
+}

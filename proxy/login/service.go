@@ -1,0 +1,145 @@
+// Package login authenticates people: passwords, TOTP, single sign-on, invitations and password resets.
+//
+// Sessions, links and throttling are kept in the control database, so any gateway can serve any request. The session
+// cookie authenticates /auth and the control APIs. For the queue routes it is exchanged for a short-lived bearer token,
+// which package auth verifies without the database.
+package login
+
+import (
+	"cmp"
+	"context"
+	"crypto/ed25519"
+	"crypto/hkdf"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"net/url"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/queengate/queengate/proxy/auth"
+)
+
+// DefaultSessionTTL is how long a login lasts unless configured otherwise.
+const DefaultSessionTTL = 24 * time.Hour
+
+// Config holds the settings. The zero value offers password logins only.
+type Config struct {
+	PublicURL   string   // the gateway's origin as browsers see it; required for OIDC and SMTP
+	SharedHosts []string // hosts that may appear in a link when PublicURL is empty
+	SessionTTL  time.Duration
+	OIDC        OIDC
+	SMTP        SMTP
+}
+
+// Validate returns all problems of the settings, joined.
+func (c Config) Validate() error {
+	var err error
+	if c.PublicURL != "" {
+		u, bad := url.Parse(c.PublicURL)
+		if bad != nil || u.Scheme != "http" && u.Scheme != "https" || u.Hostname() == "" ||
+			u.Scheme+"://"+u.Host != strings.TrimSuffix(c.PublicURL, "/") {
+			err = errors.New("login.public_url: want an address without a path, such as https://queues.example.com")
+		}
+	} else if c.OIDC.Issuer != "" || c.SMTP.Addr != "" {
+		err = errors.New("login.public_url is required with oidc.issuer or smtp.addr")
+	}
+	return errors.Join(err, c.OIDC.validate(), c.SMTP.validate())
+}
+
+// Options are the settings and dependencies of a Service.
+type Options struct {
+	Config
+	Log      *slog.Logger
+	Pool     *pgxpool.Pool  // the control database
+	Verifier *auth.Verifier // receives the keys of bearer tokens
+	Secret   []byte         // at least 32 bytes that survive a restart; gateways may have different ones
+	// CatchUp, if set, waits until this gateway enforces the changes committed before an instant.
+	CatchUp func(context.Context, time.Time) bool
+}
+
+// Service is the HTTP handler of /auth. It is safe for concurrent use.
+type Service struct {
+	opts   Options
+	db     *store
+	key    ed25519.PrivateKey
+	hasher *hasher
+	sso    *provider
+	resets chan string // email addresses that asked for a reset link
+	mux    *http.ServeMux
+}
+
+// New returns a Service. It does no I/O.
+func New(opts Options) (*Service, error) {
+	if err := opts.Validate(); err != nil {
+		return nil, err
+	}
+	if len(opts.Secret) < ed25519.SeedSize {
+		return nil, errors.New("the login secret must have at least 32 bytes")
+	}
+	seed, err := hkdf.Key(sha256.New, opts.Secret, nil, "queengate dashboard tokens", ed25519.SeedSize)
+	if err != nil {
+		return nil, fmt.Errorf("derive the token key: %w", err)
+	}
+	opts.PublicURL = strings.TrimSuffix(opts.PublicURL, "/")
+	opts.SessionTTL = cmp.Or(opts.SessionTTL, DefaultSessionTTL)
+	s := &Service{
+		opts: opts, db: newStore(opts.Pool), key: ed25519.NewKeyFromSeed(seed), hasher: newHasher(),
+		sso: newProvider(opts.OIDC, opts.PublicURL+callbackPath), resets: make(chan string, maxQueuedResets),
+	}
+	s.mux = s.newMux()
+	opts.Verifier.SetDashboardKeys([]ed25519.PublicKey{s.publicKey()})
+	return s, nil
+}
+
+func (s *Service) publicKey() ed25519.PublicKey { return s.key.Public().(ed25519.PublicKey) }
+
+// Run mails requested reset links, exchanges token keys with other gateways and deletes expired rows, until ctx ends.
+func (s *Service) Run(ctx context.Context) error {
+	var wg sync.WaitGroup
+	wg.Go(func() { s.mailResets(ctx) })
+	wg.Go(func() { s.repeat(ctx, 5*time.Second, "load dashboard token keys", s.loadKeys) })
+	s.repeat(ctx, time.Minute, "publish the dashboard token key and delete expired logins", s.maintain)
+	wg.Wait()
+	return nil
+}
+
+// repeat runs a task now and at every interval. After a failure it retries sooner, and logs once per outage.
+func (s *Service) repeat(ctx context.Context, interval time.Duration, name string, task func(context.Context) error) {
+	for failing := false; ctx.Err() == nil; {
+		err := task(ctx)
+		if err != nil && !failing && ctx.Err() == nil {
+			s.opts.Log.Warn("cannot "+name+"; will retry", "err", err)
+		}
+		wait := interval
+		if failing = err != nil; failing {
+			wait = 5 * time.Second
+		}
+		select {
+		case <-time.After(wait):
+		case <-ctx.Done():
+		}
+	}
+}
+
+func (s *Service) maintain(ctx context.Context) error {
+	return s.db.exec(ctx, `SELECT queengate.sweep_logins(), queengate.publish_session_key($1)`, []byte(s.publicKey()))
+}
+
+func (s *Service) loadKeys(ctx context.Context) error {
+	published, err := value[[][]byte](ctx, s.db, `SELECT array_agg(public_key) FROM queengate.session_keys WHERE expires_at > now()`)
+	if err != nil {
+		return err
+	}
+	keys := []ed25519.PublicKey{s.publicKey()}
+	for _, key := range published {
+		keys = append(keys, key)
+	}
+	s.opts.Verifier.SetDashboardKeys(keys)
+	return nil
+}

@@ -1,0 +1,159 @@
+package login
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/google/uuid"
+	"github.com/jackc/pgx/v5"
+
+	"github.com/queengate/queengate/proxy/auth"
+	"github.com/queengate/queengate/wire"
+)
+
+// How a session was started.
+const (
+	methodPassword = "password"
+	methodSSO      = "sso"
+	methodPending  = "pending" // passed single sign-on; good only for entering a TOTP code
+)
+
+const (
+	bearerTTL     = 15 * time.Minute // end_sessions and publish_session_key depend on it
+	maxMeClusters = 1000
+)
+
+var errNoSession = wire.Errorf(wire.Unauthorized, "you are not logged in, or your session has ended")
+
+type session struct {
+	ID        uuid.UUID
+	Method    string
+	ExpiresAt time.Time `json:"expires_at"`
+	CheckedAt time.Time `json:"checked_at"` // by the database's clock, which also dates revocations
+	Account   account
+}
+
+// Authenticate returns the user of the request's session cookie, and checks writes for cross-site request forgery.
+// Refusals are *wire.Error.
+func (s *Service) Authenticate(r *http.Request) (user uuid.UUID, err error) {
+	found, err := s.authenticate(r)
+	return found.Account.ID, err
+}
+
+func (s *Service) authenticate(r *http.Request) (session, error) {
+	if err := s.checkOrigin(r); err != nil {
+		return session{}, err
+	}
+	found, err := s.findSession(r.Context(), Token(s.cookie(r, sessionCookie)))
+	if found.Method == methodPending {
+		return session{}, errNoSession
+	}
+	return found, err
+}
+
+func (s *Service) findSession(ctx context.Context, token Token) (session, error) {
+	if token == "" {
+		return session{}, errNoSession
+	}
+	found, err := value[session](ctx, s.db, `SELECT to_jsonb(s) || jsonb_build_object('checked_at', now(), 'account', u)
+		FROM queengate.live_sessions s JOIN queengate.users u ON u.id = s.user_id WHERE s.token_hash = $1`, token.Hash())
+	if errors.Is(err, pgx.ErrNoRows) {
+		return session{}, errNoSession
+	}
+	return found, err
+}
+
+// startSession logs the browser in as a user whose credentials have been checked.
+func (c *call) startSession(a account, method string) (wire.Me, error) {
+	token, ttl := NewToken(), c.opts.SessionTTL
+	if method == methodPending {
+		ttl = ssoTTL
+	}
+	err := c.db.execAs(c.ctx, a, `SELECT queengate.start_session($1, $2, $3, $4, $5, $6)`,
+		a.ID, token.Hash(), method, c.clientAddr().String(), strings.ToValidUTF8(c.r.UserAgent(), "?"), ttl)
+	if _, err = c.applied(err); err != nil {
+		return wire.Me{}, err
+	}
+	if c.session, err = c.findSession(c.ctx, token); err != nil {
+		return wire.Me{}, err
+	}
+	c.setCookie(sessionCookie, string(token), ttl)
+	return c.me()
+}
+
+const sqlMe = `
+	WITH access AS NOT MATERIALIZED (
+		SELECT id, ARRAY['admin'] AS roles FROM queengate.clusters WHERE queengate.is_operator($1)
+		UNION ALL
+		SELECT cluster_id, array_agg(role ORDER BY role) FROM queengate.cluster_roles
+		WHERE user_id = $1 AND NOT queengate.is_operator($1) GROUP BY cluster_id
+	), mine AS (
+		SELECT c.id, c.slug, a.roles[1] AS role, a.roles, c.tenant_id, t.slug AS tenant_slug, c.cell AS cell_slug,
+			states[greatest(array_position(states, c.status), array_position(states, t.status))] AS status
+		FROM access a JOIN queengate.clusters c USING (id) JOIN queengate.tenants t ON t.id = c.tenant_id,
+			CAST('{active,grace,push_blocked,export_only,paused,suspended,deleting}' AS text[]) states
+	)
+	SELECT jsonb_build_object('user_id', u.id, 'email', u.email, 'name', u.name, 'tenant_slug', t.slug,
+		'is_operator', u.is_operator, 'has_local_password', u.password_hash IS NOT NULL, 'totp_enabled', u.totp_enabled,
+		'clusters', (SELECT jsonb_agg(m) FROM (SELECT * FROM mine ORDER BY slug LIMIT $3) m),
+		'more_clusters', (SELECT count(*) > $3 FROM mine),
+		'acting_cluster', (SELECT to_jsonb(m) FROM mine m WHERE $2 IN (id::text, slug) ORDER BY slug = $2 LIMIT 1))
+	FROM queengate.account($1) u LEFT JOIN queengate.tenants t ON t.id = u.tenant_id`
+
+func (c *call) me() (wire.Me, error) {
+	acting := strings.ToLower(c.r.Header.Get(wire.HeaderActCluster))
+	me, err := value[wire.Me](c.ctx, c.db, sqlMe, c.session.Account.ID, acting, maxMeClusters)
+	me.ExpiresAt, me.ActClusterHeader = c.session.ExpiresAt, wire.HeaderActCluster
+	return me, err
+}
+
+func (c *call) sessionToken() (wire.SessionToken, error) {
+	s := c.session
+	ttl := min(bearerTTL, s.ExpiresAt.Sub(s.CheckedAt))
+	token, err := auth.DashboardToken{User: s.Account.ID, Session: s.ID, Issued: s.CheckedAt, Expires: time.Now().Add(ttl)}.Sign(c.key)
+	return wire.SessionToken{Token: token, ExpiresIn: int(ttl.Seconds())}, err
+}
+
+func (c *call) listSessions() (wire.List[wire.Session], error) {
+	items, err := value[[]wire.Session](c.ctx, c.db, `SELECT jsonb_agg(s ORDER BY created_at DESC)
+		FROM (SELECT *, id = $2 AS current FROM queengate.live_sessions WHERE user_id = $1 AND method <> 'pending') s`,
+		c.session.Account.ID, c.session.ID)
+	return wire.List[wire.Session]{Items: items}, err
+}
+
+func (c *call) logout() (wire.OK, error) {
+	s, err := c.findSession(c.ctx, Token(c.cookie(c.r, sessionCookie)))
+	if err == nil {
+		_, err = c.revoke(s.Account, s.ID)
+	}
+	if err != nil && !errors.Is(err, errNoSession) {
+		return done, err // the cookie stays, so that the user can try again
+	}
+	c.clearCookie(sessionCookie)
+	return done, nil
+}
+
+func (c *call) endSession() (wire.OK, error) {
+	own, err := c.listSessions()
+	if err != nil {
+		return done, err
+	}
+	for _, s := range own.Items {
+		if s.ID == c.r.PathValue("id") {
+			return c.revoke(c.session.Account, uuid.MustParse(s.ID))
+		}
+	}
+	return done, wire.Errorf(wire.NotFound, "session not found")
+}
+
+func (c *call) revoke(a account, id uuid.UUID) (wire.OK, error) {
+	return c.applied(c.db.execAs(c.ctx, a, `SELECT queengate.end_sessions($1, $2)`, a.ID, id))
+}
+
+func (c *call) endOtherSessions() (wire.OK, error) {
+	a := c.session.Account
+	return c.applied(c.db.execAs(c.ctx, a, `SELECT queengate.end_sessions($1, p_except => $2)`, a.ID, c.session.ID))
+}

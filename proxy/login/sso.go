@@ -1,0 +1,145 @@
+package login
+
+import (
+	"crypto/rand"
+	"crypto/subtle"
+	"errors"
+	"fmt"
+	"net/url"
+	"path"
+	"strings"
+	"time"
+
+	"github.com/coreos/go-oidc/v3/oidc"
+	"golang.org/x/oauth2"
+
+	"github.com/queengate/queengate/wire"
+)
+
+const (
+	startPath    = "/auth/oidc/start"
+	callbackPath = "/auth/oidc/callback"
+	ssoTTL       = 10 * time.Minute
+	maxNextBytes = 1000 // so that it fits in a cookie
+)
+
+var errNoSSO = wire.Errorf(wire.Conflict, "single sign-on is not configured")
+
+// safeNext returns next if it is a dashboard page, and the start page otherwise.
+func safeNext(next string) string {
+	u, err := url.Parse(next)
+	if err != nil || len(next) > maxNextBytes || !strings.HasPrefix(next, dashboardPath) || strings.Contains(next, `\`) ||
+		!strings.HasPrefix(path.Clean(u.Path)+"/", dashboardPath) {
+		return dashboardPath
+	}
+	return next
+}
+
+// loginPage returns the login page with an error code for it to explain, and logs the cause if there is one.
+func (c *call) loginPage(code string, cause error) string {
+	if cause != nil {
+		c.opts.Log.Warn("single sign-on failed", "code", code, "request_id", c.r.Header.Get(wire.HeaderRequestID), "err", cause)
+	}
+	return dashboardPath + "login?error=" + code
+}
+
+// beginSSO returns the provider's login URL. The flow's secrets stay in a cookie, which ties the callback to this browser
+// and lets any gateway serve it.
+func (c *call) beginSSO(next, invite string) (string, error) {
+	if c.sso.Issuer == "" {
+		return "", errNoSSO
+	}
+	_, config, err := c.sso.discover(c.ctx)
+	if err != nil {
+		return "", wire.Errorf(wire.BadGateway, "the identity provider is unavailable").Because(err)
+	}
+	state, nonce, verifier := rand.Text(), rand.Text(), oauth2.GenerateVerifier()
+	flow := url.Values{"state": {state}, "nonce": {nonce}, "verifier": {verifier}, "next": {next}, "invite": {invite}}
+	c.setCookie(ssoCookie, flow.Encode(), ssoTTL)
+	return config.AuthCodeURL(state, oidc.Nonce(nonce), oauth2.S256ChallengeOption(verifier)), nil
+}
+
+func (c *call) startSSO() string {
+	query := c.r.URL.Query()
+	next := safeNext(query.Get("next"))
+	// The cookie must be set on the host of the callback. "moved" prevents a loop behind a proxy that rewrites Host.
+	if c.sso.Issuer != "" && !strings.EqualFold(c.origin(c.r), c.opts.PublicURL) && !query.Has("moved") {
+		return c.opts.PublicURL + startPath + "?moved&next=" + url.QueryEscape(next)
+	}
+	to, err := c.beginSSO(next, "")
+	if err != nil {
+		return c.loginPage("sso_unavailable", errors.Unwrap(err))
+	}
+	return to
+}
+
+func (c *call) inviteSSO(in wire.LinkToken) (wire.SSORedirect, error) {
+	if _, err := c.findLink(in.Token, kindInvite); err != nil {
+		return wire.SSORedirect{}, err
+	}
+	to, err := c.beginSSO(dashboardPath, in.Token)
+	return wire.SSORedirect{URL: to}, err
+}
+
+func (c *call) finishSSO() string {
+	query := c.r.URL.Query()
+	flow, err := url.ParseQuery(c.cookie(c.r, ssoCookie))
+	if state := flow.Get("state"); err != nil || c.sso.Issuer == "" || state == "" ||
+		subtle.ConstantTimeCompare([]byte(state), []byte(query.Get("state"))) != 1 {
+		return c.loginPage("sso_failed", nil)
+	}
+	c.clearCookie(ssoCookie)
+	if query.Has("error") {
+		return c.loginPage("sso_failed", fmt.Errorf("the provider returned %.100q", query.Get("error")))
+	}
+	who, err := c.sso.identify(c.ctx, query.Get("code"), flow.Get("verifier"), flow.Get("nonce"))
+	if err != nil {
+		return c.loginPage("sso_failed", err)
+	}
+	return c.loginIdentity(who, Token(flow.Get("invite")), safeNext(flow.Get("next")))
+}
+
+// loginIdentity starts a session for an authenticated identity and returns the page to show.
+func (c *call) loginIdentity(who identity, invite Token, next string) string {
+	var inviteHash []byte
+	if invite != "" {
+		inviteHash = invite.Hash()
+	}
+	a, err := value[account](c.ctx, c.db, `SELECT to_jsonb(queengate.account(queengate.sso_user($1, $2, nullif($3, ''), $4)))`,
+		c.sso.id(), who.subject, who.email, inviteHash)
+	switch {
+	case err == nil:
+	case wire.AsError(err).Code.Status() >= 500:
+		return c.loginPage("sso_unavailable", err)
+	case who.email == "":
+		return c.loginPage("email_unverified", err)
+	default:
+		return c.loginPage("not_provisioned", err)
+	}
+	method := methodSSO
+	if a.TOTPEnabled {
+		method, next = methodPending, c.loginPage("totp_required", nil)+"&next="+url.QueryEscape(next)
+	}
+	if _, err := c.startSession(a, method); err != nil {
+		return c.loginPage("sso_failed", err)
+	}
+	return next
+}
+
+// confirmSSO exchanges a pending session and a TOTP code for a full session.
+func (c *call) confirmSSO(in wire.TOTPCode) (wire.Me, error) {
+	pending, err := c.findSession(c.ctx, Token(c.cookie(c.r, sessionCookie)))
+	if err != nil {
+		return wire.Me{}, err
+	}
+	if pending.Method != methodPending {
+		return wire.Me{}, wire.Errorf(wire.Conflict, "you are already logged in")
+	}
+	if err := c.confirmCode(pending.Account, in.Code, errWrongLoginCode); err != nil {
+		return wire.Me{}, err
+	}
+	if _, err := c.revoke(pending.Account, pending.ID); err != nil {
+		return wire.Me{}, err
+	}
+	return c.startSession(pending.Account, methodSSO)
+}

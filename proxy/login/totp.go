@@ -1,0 +1,87 @@
+package login
+
+import (
+	"bytes"
+	"encoding/base64"
+	"fmt"
+	"image/png"
+	"strings"
+	"time"
+
+	"github.com/pquerna/otp/hotp"
+	"github.com/pquerna/otp/totp"
+
+	"github.com/queengate/queengate/wire"
+)
+
+const (
+	totpPeriod = 30 // seconds
+	qrPixels   = 256
+)
+
+var (
+	errWrongLoginCode = wire.Errorf(wire.TOTPRequired, "the code is wrong or was already used")
+	errWrongCodeField = badField("code", "is wrong or was already used")
+)
+
+// useCode accepts a code of the current or an adjacent time step, once. Otherwise it returns wrong.
+func (c *call) useCode(a account, code string, wrong error) error {
+	now := time.Now().Unix() / totpPeriod
+	for step := now + 1; step >= now-1 && a.TOTPSecret != ""; step-- {
+		if !hotp.Validate(strings.ReplaceAll(code, " ", ""), uint64(step), a.TOTPSecret) {
+			continue
+		}
+		if unused, err := value[bool](c.ctx, c.db, `SELECT queengate.use_totp_step($1, $2)`, a.ID, step); err != nil || unused {
+			return err
+		}
+	}
+	return wrong
+}
+
+// confirmCode is useCode under the login throttle.
+func (c *call) confirmCode(a account, code string, wrong error) error {
+	return c.attempt(a.Email, func() (bool, error) { return false, c.useCode(a, code, wrong) })
+}
+
+func (c *call) setupTOTP(in wire.TOTPSetup) (out wire.TOTPSecret, err error) {
+	if err := c.confirmPassword("password", in.Password); err != nil {
+		return out, err
+	}
+	a := c.session.Account
+	key, err := totp.Generate(totp.GenerateOpts{Issuer: "Queengate", AccountName: a.Email, Period: totpPeriod})
+	if err != nil {
+		return out, fmt.Errorf("generate a TOTP secret: %w", err)
+	}
+	var qr bytes.Buffer
+	image, err := key.Image(qrPixels, qrPixels)
+	if err == nil {
+		err = png.Encode(&qr, image)
+	}
+	if err != nil {
+		return out, fmt.Errorf("draw a QR code: %w", err)
+	}
+	out = wire.TOTPSecret{Secret: key.Secret(), URI: key.URL(), QRCode: "data:image/png;base64," + base64.StdEncoding.EncodeToString(qr.Bytes())}
+	return out, c.db.execAs(c.ctx, a, `SELECT queengate.begin_totp($1, $2)`, a.ID, key.Secret())
+}
+
+func (c *call) enableTOTP(in wire.TOTPCode) (wire.OK, error) {
+	a := c.session.Account
+	if a.TOTPSecret == "" {
+		return done, wire.Errorf(wire.Conflict, "create a secret with /auth/totp/setup first")
+	}
+	if err := c.confirmCode(a, in.Code, errWrongCodeField); err != nil {
+		return done, err
+	}
+	return c.applied(c.db.execAs(c.ctx, a, `SELECT queengate.enable_totp($1, $2)`, a.ID, c.session.ID))
+}
+
+func (c *call) disableTOTP(in wire.TOTPDisable) (wire.OK, error) {
+	a := c.session.Account
+	if err := c.confirmPassword("password", in.Password); err != nil {
+		return done, err
+	}
+	if err := c.confirmCode(a, in.Code, errWrongCodeField); err != nil {
+		return done, err
+	}
+	return done, c.db.execAs(c.ctx, a, `SELECT queengate.disable_totp($1)`, a.ID)
+}
