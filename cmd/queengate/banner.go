@@ -14,7 +14,14 @@ import (
 func printBanner(w io.Writer, dir *datadir.Dir, c *credentials, took time.Duration) {
 	var b strings.Builder
 	fmt.Fprintf(&b, "\nQueengate is ready (%.1f s)\n\n", took.Seconds())
+	password := c.AdminPassword
+	if c.passwordOutdated {
+		password = "(changed; for a new one, remove admin_password from " + credentialsFile + " and restart)"
+	}
 	for _, line := range [][2]string{
+		{"dashboard", c.DashboardURL},
+		{"login", c.AdminEmail},
+		{"password", password},
 		{"gateway", strings.TrimSpace(c.GatewayURL + "  " + c.GatewayHTTPSURL)},
 		{"operators", c.OpsURL},
 		{"demo key", c.APIKey},

@@ -7,11 +7,9 @@ import (
 	"fmt"
 	"strings"
 
-	"golang.org/x/crypto/bcrypt"
-
 	"github.com/queengate/queengate/internal/bootstrap"
-	"github.com/queengate/queengate/internal/textfile"
 	"github.com/queengate/queengate/plans"
+	"github.com/queengate/queengate/proxy/login"
 )
 
 // parseKey reads what a key is to be called, and what it may do.
@@ -54,15 +52,11 @@ func runBootstrap(ctx context.Context, in *invocation) error {
 		return err
 	}
 	if passwordFile != "" {
-		text, err := textfile.Read(passwordFile)
+		password, err := readPassword(passwordFile)
 		if err != nil {
-			return usageError{err}
+			return err
 		}
-		hash, err := bcrypt.GenerateFromPassword([]byte(strings.TrimRight(string(text), "\r\n")), bcrypt.DefaultCost)
-		if err != nil {
-			return usageError{err}
-		}
-		r.PasswordHash = string(hash)
+		r.PasswordHash = login.Hash(password)
 	}
 	pool, err := openPool(ctx, "postgres.control_dsn", c.control().conn(), 2, "queengate-bootstrap")
 	if err != nil {

@@ -30,7 +30,13 @@ type credentials struct {
 	ReadKey         string `json:"read_key"`
 	ProduceKey      string `json:"produce_key"`
 	ConsumeKey      string `json:"consume_key"`
-	AdminKey        string `json:"admin_key"`
+	AdminKey        string `json:"admin_key"` // the demo cluster's key with the admin scope
+	DashboardURL    string `json:"dashboard_url"`
+	AdminEmail      string `json:"admin_email"`
+	AdminPassword   string `json:"admin_password"`
+	OperatorKey     string `json:"operator_key"` // for the admin API
+
+	passwordOutdated bool // AdminPassword no longer logs in
 }
 
 const credentialsFile = "credentials.json"
@@ -85,6 +91,11 @@ func ensureDemo(ctx context.Context, pool *pgxpool.Pool, c *credentials, cell, b
 		result, err := bootstrap.Bootstrap(ctx, pool, request)
 		if err != nil {
 			return err
+		}
+		if result.Created { // Queen's 0.15 SDKs never retry a 429, so the demo delays requests instead
+			if _, err := pool.Exec(ctx, `SELECT queengate.set_limit_override($1, '{"max_delay_ms": 25000}')`, result.ClusterID); err != nil {
+				return fmt.Errorf("set the demo cluster's maximum delay: %w", err)
+			}
 		}
 		for _, k := range result.Keys {
 			*c.key(k.Name) = k.Plaintext.Reveal()

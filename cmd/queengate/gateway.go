@@ -100,6 +100,13 @@ func runGateway(ctx context.Context, in *invocation) (ended error) {
 	if err != nil {
 		return err
 	}
+	admin, err := listen(ctx, "admin.addr", c.Admin)
+	if err != nil {
+		return err
+	}
+	if err := c.serveControlPlane(ctx, controlPlane{log, g, book, key, group, admin}); err != nil {
+		return err
+	}
 	group.Add("gateway", g)
 	return group.Run(ctx)
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/queengate/queengate/internal/datadir"
+	"github.com/queengate/queengate/internal/textfile"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -48,7 +49,7 @@ func runOperatorToken(_ context.Context, in *invocation) error {
 	key, err := datadir.CellKey(c.dataDir())
 	if keyFile != "" {
 		var text []byte
-		if text, err = os.ReadFile(keyFile); err == nil {
+		if text, err = textfile.Read(keyFile); err == nil {
 			key, err = datadir.ParseCellKey(text)
 		}
 	}

@@ -41,6 +41,8 @@ type config struct {
 	Broker  brokerConfig
 	Mesh    meshConfig
 	Otel    otelConfig
+	Admin   string
+	Login   loginSettings
 
 	inert []conf.Inert // variables that are set for nothing
 }
@@ -150,7 +152,7 @@ func defaults() *config {
 			JWT: defaultJWT(),
 		},
 		ACME: defaultACME(),
-		Otel: defaultOtel(),
+		Otel: defaultOtel(), Login: defaultLogin(),
 		Mesh: meshConfig{Addr: "127.0.0.1:6633", Heartbeat: time.Second, Dead: 5 * time.Second},
 	}
 }
@@ -185,7 +187,7 @@ func settings(c *config) *conf.Set {
 		[]string{"debug", "info", "warn", "error"}, conf.EnvFunc(logLevel, "LOG_LEVEL"))
 	s.Enum(&c.LogFormat, "format", "Form of the lines.", []string{"json", "text"}, conf.EnvFunc(logFormat, "QUEEN_LOG_JSON"))
 
-	s.Section("postgres", "Databases.", "up", "gateway", "broker", "migrate", "bootstrap")
+	s.Section("postgres", "Databases.", "up", "gateway", "broker", "migrate", "bootstrap", "operator")
 	s.Secret(&c.Postgres.DSN, "dsn", "Address of PostgreSQL, as a URL or key=value text; several hosts are tried in order, and only a primary is taken. `up` starts a private one without it.", conf.Flag("postgres"), existingBroker.address())
 	tlsModes := []string{tlsAddressed, string(pg.TLSOff), string(pg.TLSInsecure), string(pg.TLSVerify)}
 	const tlsMeaning = "TLS of its sessions: what sslmode in the address says, none, with whatever certificate, or with one for the host's name by an authority we trust. A contradiction to the address is refused."
@@ -218,6 +220,8 @@ func settings(c *config) *conf.Set {
 
 	c.declareACME(s)
 	c.Gateway.declare(s)
+	c.declareAdmin(s)
+	c.declareLogin(s)
 	c.Broker.declare(s)
 	c.Mesh.declare(s)
 	c.Otel.declare(s)

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"crypto/ed25519"
 	"errors"
@@ -19,6 +20,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/queengate/queengate/dashboard"
 	"github.com/queengate/queengate/internal/conf"
 	"github.com/queengate/queengate/internal/datadir"
 	"github.com/queengate/queengate/internal/embedpg"
@@ -53,7 +55,7 @@ type up struct {
 	listeners listeners
 }
 
-type listeners struct{ http, https, ops, broker, socket net.Listener }
+type listeners struct{ http, https, ops, admin, broker, socket net.Listener }
 
 // runUp runs everything on this machine until ctx ends.
 func runUp(ctx context.Context, in *invocation) (err error) {
@@ -109,6 +111,7 @@ func (u *up) listen(ctx context.Context) error {
 		{"http", u.c.HTTP, &u.listeners.http},
 		{"https", u.c.HTTPS, &u.listeners.https},
 		{"ops", u.c.Ops, &u.listeners.ops},
+		{"admin.addr", u.c.Admin, &u.listeners.admin},
 		{"broker.addr", u.c.Broker.Addr, &u.listeners.broker},
 	} {
 		var err error
@@ -220,6 +223,9 @@ func (u *up) serve(ctx context.Context, began time.Time) (ended error) {
 	if err := u.minds(ctx, control, brokerURL); err != nil {
 		return err
 	}
+	if err := ensureOperator(ctx, control, u.creds); err != nil {
+		return err
+	}
 	if err := ensureDemo(ctx, control, u.creds, demoCell, brokerURL); err != nil {
 		return err
 	}
@@ -276,6 +282,9 @@ func (u *up) serve(ctx context.Context, began time.Time) (ended error) {
 	if err := u.secure(ctx, httpsParts{gateway: g, book: book, pool: control, key: key, reg: reg}); err != nil {
 		return err
 	}
+	if err := c.serveControlPlane(ctx, controlPlane{u.log, g, book, key, u.group, u.listeners.admin}); err != nil {
+		return err
+	}
 	u.group.Add("gateway", g)
 	u.group.Add("announcement", run.Func(func(ctx context.Context) error {
 		if err := untilHealthy(ctx, health); err != nil {
@@ -329,6 +338,7 @@ func (u *up) describe(brokerURL string) {
 	}
 	u.creds.GatewayURL = of("http", u.listeners.http)
 	u.creds.GatewayHTTPSURL = of("https", u.listeners.https)
+	u.creds.DashboardURL = cmp.Or(of("http", u.listeners.admin), strings.TrimSuffix(u.c.Login.PublicURL, "/"), u.creds.GatewayURL) + dashboard.Prefix
 	u.creds.OpsURL = of("http", u.listeners.ops)
 	u.creds.BrokerURL = brokerURL
 	u.creds.PostgresDSN = u.c.Postgres.DSN.Reveal()

@@ -36,6 +36,10 @@ type Credentials struct {
 	ProduceKey      string `json:"produce_key"`
 	ConsumeKey      string `json:"consume_key"`
 	AdminKey        string `json:"admin_key"`
+	DashboardURL    string `json:"dashboard_url"`
+	AdminEmail      string `json:"admin_email"`
+	AdminPassword   string `json:"admin_password"`
+	OperatorKey     string `json:"operator_key"`
 }
 
 // Build compiles cmd/queengate into dir and returns the path of the binary. flags go to go build.

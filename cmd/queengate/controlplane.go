@@ -1,0 +1,73 @@
+package main
+
+import (
+	"context"
+	"crypto/ed25519"
+	"log/slog"
+	"net"
+	"net/http"
+
+	"github.com/queengate/queengate/dashboard"
+	"github.com/queengate/queengate/internal/conf"
+	"github.com/queengate/queengate/internal/obs"
+	"github.com/queengate/queengate/internal/run"
+	"github.com/queengate/queengate/plans"
+	"github.com/queengate/queengate/proxy"
+	"github.com/queengate/queengate/proxy/control"
+	"github.com/queengate/queengate/proxy/login"
+	"github.com/queengate/queengate/wire"
+)
+
+const controlPlanePool = 4 // connections
+
+// controlPlane is what logins, the control APIs and the dashboard need from a gateway's process.
+type controlPlane struct {
+	log     *slog.Logger
+	gateway *proxy.Gateway
+	book    *plans.Book
+	key     ed25519.PrivateKey
+	group   *run.Group
+	private net.Listener // of admin.addr, or nil
+}
+
+func (c *config) declareAdmin(s *conf.Set) {
+	s.Section("admin", "Admin API.", "up", "gateway")
+	s.Addr(&c.Admin, "addr", "Private listen address, plain HTTP. When set, the admin API is served only here.", conf.Flag("admin"))
+}
+
+// serveControlPlane mounts the handlers on the gateway and adds their background work to the group.
+func (c *config) serveControlPlane(ctx context.Context, p controlPlane) error {
+	// A pool of its own keeps a flood of logins from delaying plan changes and revocations.
+	pool, err := newPool(ctx, "postgres.control_dsn", c.control().conn(), controlPlanePool, "queengate-admin")
+	if err != nil {
+		return err
+	}
+	p.group.Add("admin pool", run.Func(func(ctx context.Context) error {
+		<-ctx.Done()
+		pool.Close()
+		return nil
+	}))
+	g := p.gateway
+	logins, err := login.New(login.Options{
+		Config: c.loginConfig(), Log: p.log.With("part", "login"), Pool: pool, Verifier: g.Verifier(),
+		Secret: p.key.Seed(), CatchUp: p.book.CatchUp,
+	})
+	if err != nil {
+		return usageError{err}
+	}
+	api := control.New(control.Options{
+		Log: p.log.With("part", "control"), Pool: pool, Book: p.book, Gateway: g, Version: obs.Version(), Secret: p.key.Seed(),
+		Session: logins.Authenticate, HashPassword: logins.HashPassword,
+	})
+	if p.private != nil {
+		g.ListenPrivate(p.private)
+	}
+	g.Mount(proxy.Mount{Prefix: wire.AdminPrefix, Handler: api.Admin(), SharedHostsOnly: p.private == nil, PrivateOnly: p.private != nil})
+	g.Mount(proxy.Mount{Prefix: wire.ConsolePrefix, Handler: api.Console()})
+	g.Mount(proxy.Mount{Prefix: login.Prefix, Handler: logins})
+	g.Mount(proxy.Mount{Prefix: dashboard.Prefix, Handler: dashboard.Handler()})
+	g.Mount(proxy.Mount{Prefix: "/", Handler: http.RedirectHandler(dashboard.Prefix, http.StatusFound)})
+	p.group.Add("login", logins)
+	p.group.Add("control", api)
+	return nil
+}

@@ -1,0 +1,46 @@
+package main
+
+import (
+	"time"
+
+	"github.com/queengate/queengate/internal/conf"
+	"github.com/queengate/queengate/proxy/login"
+)
+
+// loginSettings are the settings of dashboard logins.
+type loginSettings struct {
+	login.Config
+	ClientSecret, SMTPPassword conf.Secret
+}
+
+func defaultLogin() loginSettings {
+	return loginSettings{Config: login.Config{SessionTTL: login.DefaultSessionTTL, SMTP: login.SMTP{TLS: "starttls"}}}
+}
+
+func (c *config) declareLogin(s *conf.Set) {
+	l := &c.Login
+	s.Section("login", "Logins. See docs/operations/logins.md.", "up", "gateway")
+	s.String(&l.PublicURL, "public_url", "Address at which browsers reach the gateway, such as https://queues.example.com. Links point to it. Required for single sign-on and email.")
+	s.Duration(&l.SessionTTL, "session_ttl", "How long a login lasts.", time.Second, 30*24*time.Hour)
+
+	s.Section("oidc", "Single sign-on. Register login.public_url + /auth/oidc/callback as the redirect URI.", "up", "gateway")
+	s.String(&l.OIDC.Issuer, "issuer", "Issuer URL of the OpenID Connect provider; without one, single sign-on is off.")
+	s.String(&l.OIDC.ClientID, "client_id", "Client id at the provider.")
+	s.Secret(&l.ClientSecret, "client_secret", "Client secret; none for a public client.")
+	s.String(&l.OIDC.Name, "name", "Name of the provider on the login page.")
+
+	s.Section("smtp", "Email. Without it, invitation and reset links are shown to the admin who creates them.", "up", "gateway")
+	s.String(&l.SMTP.Addr, "addr", "Mail server as host:port.")
+	s.String(&l.SMTP.From, "from", "Sender address.")
+	s.String(&l.SMTP.Username, "username", "User name, if the server requires authentication.")
+	s.Secret(&l.SMTPPassword, "password", "Password for smtp.username.")
+	s.Enum(&l.SMTP.TLS, "tls", "Encryption: required STARTTLS (port 587), TLS from the start (port 465), or none, even for the password.", []string{"starttls", "implicit", "off"})
+	s.Text(&l.SMTP.CA, "ca", "CA certificates to trust for the mail server instead of the system's, as PEM text.")
+	s.Check(func() error { return c.loginConfig().Validate() })
+}
+
+func (c *config) loginConfig() login.Config {
+	l := c.Login.Config
+	l.SharedHosts, l.OIDC.ClientSecret, l.SMTP.Password = c.Gateway.SharedHosts, c.Login.ClientSecret.Reveal(), c.Login.SMTPPassword.Reveal()
+	return l
+}
