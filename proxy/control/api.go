@@ -18,6 +18,7 @@ import (
 
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/proxy"
+	"github.com/queengate/queengate/proxy/login"
 )
 
 // Options are the dependencies of an API.
@@ -26,6 +27,7 @@ type Options struct {
 	Pool    *pgxpool.Pool // of the control database
 	Book    *plans.Book
 	Gateway *proxy.Gateway
+	Login   *login.Service
 	Version string
 	// Secret encrypts the responses kept for Idempotency-Key. All gateways need the same one.
 	Secret []byte

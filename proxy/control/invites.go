@@ -1,0 +1,113 @@
+package control
+
+import (
+	"cmp"
+	"errors"
+	"net/http"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/queengate/queengate/proxy/login"
+	"github.com/queengate/queengate/wire"
+)
+
+func inviteRoutes() []route {
+	return under("/clusters/{cluster}", scopeUsers, roleAdmin, []route{
+		{method: "GET", console: "/invites", summary: "List pending invitations", query: paged("q"), handler: noBody(listInvites)},
+		{method: "POST", console: "/invites", summary: "Invite a member", status: http.StatusCreated, handler: withBody(createInvite)},
+		{method: "DELETE", console: "/invites/{invite}", summary: "Revoke an invitation", handler: noBody(revokeInvite)},
+	})
+}
+
+const selectInvites = "SELECT id, email, role, 'pending' AS status, created_at, expires_at FROM "
+
+func listInvites(c *call) (wire.List[wire.Invite], error) {
+	return list[wire.Invite](c, listing{
+		sql:  selectInvites + "queengate.login_links l WHERE cluster_id = $1 AND queengate.link_usable(l)",
+		args: []any{c.cluster}, key: "email", search: "email",
+	})
+}
+
+func revokeInvite(c *call) (wire.OK, error) {
+	return c.act("SELECT queengate.revoke_invite($1, $2)", c.cluster, asID(c.r.PathValue("invite")))
+}
+
+func createInvite(c *call, in wire.InviteCreate) (wire.Invite, error) {
+	ttl := cmp.Or(time.Duration(in.TTL)*time.Second, login.InviteTTL)
+	user, err := findUser(c, in.Email)
+	switch {
+	case isNotFound(err):
+	case err != nil:
+		return wire.Invite{}, err
+	case c.inTenant(user):
+		return inviteTenantUser(c, user, in.Role, ttl)
+	case c.caller.has(scopeUsers):
+		return wire.Invite{}, fieldError(wire.Conflict, "email", "this address has an account outside the tenant")
+	}
+	// A tenant's admin gets the same response for an outside account as for a new address. accept_invite refuses that link.
+	return issueInvite(c, in.Email, in.Role, ttl)
+}
+
+// inviteTenantUser gives the role to an existing user of the tenant, with a link if the user cannot log in yet.
+func inviteTenantUser(c *call, user wire.User, role string, ttl time.Duration) (out wire.Invite, err error) {
+	canLogIn := user.HasLocalPassword || user.SSOLinked
+	if _, err := findMember(c, user.ID); err == nil && canLogIn {
+		return out, fieldError(wire.Conflict, "email", "already a member of this cluster")
+	} else if err != nil && !isNotFound(err) {
+		return out, err
+	}
+	// If another cluster's admin may have chosen the password, the user must also show this invitation's link.
+	trusted, err := value[bool](c, "",
+		"SELECT password_exposed_to IS NULL OR queengate.administers(password_exposed_to, $2) FROM queengate.account($1)", user.ID, c.cluster)
+	if err != nil {
+		return out, err
+	} else if !trusted {
+		return issueInvite(c, user.Email, role, ttl)
+	}
+	out = wire.Invite{Email: user.Email, Role: role, Status: "added"}
+	if _, err := setMemberRoles(c, user.ID, []string{role}); err != nil || canLogIn {
+		return out, err
+	}
+	if out.Link, err = issueReset(c, user.ID, ttl); errors.Is(err, errResetForbidden) {
+		return out, nil
+	}
+	return out, err
+}
+
+func issueInvite(c *call, email, role string, ttl time.Duration) (wire.Invite, error) {
+	token := login.NewToken()
+	invite, err := one[wire.Invite](c, "invitation", selectInvites+"queengate.issue_invite($1, $2, $3, $4, $5, $6, $7)",
+		c.cluster, email, role, token.Hash(), ttl, optionalID(c.caller.user), optionalID(c.caller.key))
+	if err != nil {
+		return invite, err
+	}
+	slug, err := value[string](c, "", "SELECT slug FROM queengate.cluster($1)", c.cluster)
+	invite.Link = deliver(c, token, wire.LinkInfo{Kind: "invite", Email: invite.Email, ClusterSlug: slug, Role: role, ExpiresAt: invite.ExpiresAt})
+	return invite, err
+}
+
+var errResetForbidden = wire.Errorf(wire.Forbidden, "this account has rights that you lack; ask an operator to reset its password")
+
+func issueReset(c *call, user string, ttl time.Duration) (*wire.Link, error) {
+	allowed, err := value[bool](c, "", "SELECT $3 AND NOT queengate.is_operator($2) OR queengate.may_reset($1, $2)",
+		c.caller.user, user, c.caller.has(scopeUsers))
+	if err != nil {
+		return nil, err
+	} else if !allowed && !c.caller.has(scopeAll) {
+		return nil, errResetForbidden
+	}
+	token := login.NewToken()
+	info, err := one[wire.LinkInfo](c, "user", "SELECT 'reset' AS kind, email, expires_at FROM queengate.issue_reset($1, $2, $3, $4, $5)",
+		user, token.Hash(), ttl, optionalID(c.caller.user), optionalID(c.caller.key))
+	return deliver(c, token, info), err
+}
+
+// deliver returns a link that is filled in after the commit, because mailing it is slow and cannot be rolled back.
+func deliver(c *call, token login.Token, info wire.LinkInfo) *wire.Link {
+	link := &wire.Link{ExpiresAt: info.ExpiresAt}
+	c.afterCommit(func() { *link = c.api.opts.Login.Deliver(c.r, token, info) })
+	return link
+}
+
+func optionalID(id uuid.UUID) uuid.NullUUID { return uuid.NullUUID{UUID: id, Valid: id != uuid.Nil} }

@@ -1,0 +1,79 @@
+package control
+
+import (
+	"github.com/queengate/queengate/proxy/login"
+	"github.com/queengate/queengate/wire"
+)
+
+func memberRoutes() []route {
+	const member = "/members/{user}"
+	return under("/clusters/{cluster}", scopeUsers, roleAdmin, []route{
+		{method: "GET", console: "/members", summary: "List members", query: paged("q"), handler: noBody(listMembers)},
+		{method: "POST", console: "/members", summary: "Set the roles of a user of the tenant", handler: withBody(grantMember)},
+		{
+			method: "DELETE", console: "/members", summary: "Remove a member by email address",
+			handler: withBody(func(c *call, in wire.EmailAddress) (wire.OK, error) { return removeMember(c, in.Email) }),
+		},
+		{
+			method: "DELETE", console: member, summary: "Remove a member",
+			handler: noBody(func(c *call) (wire.OK, error) { return removeMember(c, c.r.PathValue("user")) }),
+		},
+		{method: "POST", console: member + "/reset", summary: "Issue a password reset link for a member", handler: noBody(resetMember)},
+	})
+}
+
+const selectMembers = `SELECT u.id AS user_id, u.email, u.name, u.totp_enabled, u.last_login_at, g.roles[1] AS role, g.roles, g.granted_at
+	FROM queengate.users u JOIN (SELECT user_id, array_agg(role ORDER BY role) AS roles, min(created_at) AS granted_at
+		FROM queengate.cluster_roles WHERE cluster_id = $1 GROUP BY user_id) g ON g.user_id = u.id`
+
+func listMembers(c *call) (wire.List[wire.Member], error) {
+	return list[wire.Member](c, listing{sql: selectMembers, args: []any{c.cluster}, key: "email", search: searchPeople})
+}
+
+// findMember resolves an id or an email address among the cluster's members.
+func findMember(c *call, ref string) (wire.Member, error) {
+	return one[wire.Member](c, "member", selectMembers+" WHERE u.id = $2 OR u.email = lower(btrim($3))", c.cluster, asID(ref), ref)
+}
+
+func (c *call) inTenant(user wire.User) bool {
+	return user.TenantID != nil && *user.TenantID == c.tenant.String()
+}
+
+func setMemberRoles(c *call, user string, roles []string) (wire.OK, error) {
+	return c.act("SELECT queengate.set_member_roles($1, $2, $3)", c.cluster, user, roles)
+}
+
+func grantMember(c *call, in wire.MemberGrant) (wire.Member, error) {
+	if (in.Role == "") == (len(in.Roles) == 0) {
+		return wire.Member{}, badField("role", "set either role or roles")
+	} else if in.Role != "" {
+		in.Roles = []string{in.Role}
+	}
+	user, err := findUser(c, in.Email)
+	if isNotFound(err) || err == nil && !c.inTenant(user) {
+		err = fieldError(wire.NotFound, "email", "no user of this tenant has this address; send an invitation")
+	}
+	if err == nil {
+		_, err = setMemberRoles(c, user.ID, in.Roles)
+	}
+	if err != nil {
+		return wire.Member{}, err
+	}
+	return findMember(c, user.ID)
+}
+
+func removeMember(c *call, ref string) (wire.OK, error) {
+	member, err := findMember(c, ref)
+	if err != nil {
+		return wire.OK{}, err
+	}
+	return setMemberRoles(c, member.UserID, []string{})
+}
+
+func resetMember(c *call) (*wire.Link, error) {
+	member, err := findMember(c, c.r.PathValue("user"))
+	if err != nil {
+		return nil, err
+	}
+	return issueReset(c, member.UserID, login.ResetTTL)
+}
