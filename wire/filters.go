@@ -28,7 +28,7 @@ func (r *Route) CheckFilters(query, body []byte) error {
 		return nil
 	}
 	var known []string
-	for _, p := range opDocs[r.Op].query {
+	for _, p := range specs[r.Op].query {
 		known = append(known, p.name)
 	}
 	err := scanQuery(query, known, make([]queryValue, len(known)), true, func(key, value string) error {

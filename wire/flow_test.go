@@ -73,7 +73,11 @@ func TestFeaturesGateTheWayIn(t *testing.T) {
 	if gated == 0 {
 		t.Error("no route is gated")
 	}
-	for op := range features {
+	for _, s := range routeTable {
+		op := s.Op
+		if s.feature == "" {
+			continue
+		}
 		if !slices.ContainsFunc(Routes, func(r Route) bool { return r.Op == op && r.Class != ClassBlocked }) {
 			t.Errorf("operation %d has a feature and no route", op)
 		}

@@ -1,7 +1,7 @@
 package wire
 
 import (
-	_ "embed"
+	"embed"
 	"encoding/json"
 	"slices"
 	"strconv"
@@ -10,8 +10,23 @@ import (
 
 // schemas are the components of the document, by name: the shapes of bodies, written by hand.
 //
-//go:embed openapi/schemas.json
-var schemas []byte
+//go:embed openapi/*.json
+var schemas embed.FS
+
+// loadSchemas merges the schema files. They are part of the program and a test parses them, so errors panic.
+func loadSchemas() (all object) {
+	files, err := schemas.ReadDir("openapi")
+	for i := 0; err == nil && i < len(files); i++ {
+		var text []byte
+		if text, err = schemas.ReadFile("openapi/" + files[i].Name()); err == nil {
+			err = json.Unmarshal(text, &all)
+		}
+	}
+	if err != nil {
+		panic(err)
+	}
+	return all
+}
 
 // OpenAPIInfo says what a document describes.
 type OpenAPIInfo struct {
@@ -27,10 +42,7 @@ type object = map[string]any
 // OpenAPI returns an OpenAPI 3.1 document of the routes, made of Routes, the table of operations and the schemas. It is
 // built from the program alone: build it once and keep it.
 func OpenAPI(info OpenAPIInfo) []byte {
-	var components object
-	if err := json.Unmarshal(schemas, &components); err != nil {
-		panic(err) // part of the program, parsed by a test
-	}
+	components := loadSchemas()
 	codes := Codes()
 	slices.Sort(codes)
 	components["ErrorCode"] = object{"type": "string", "enum": codes}
@@ -88,14 +100,14 @@ func content(schema string) object {
 }
 
 func operation(r *Route, info *OpenAPIInfo, used map[string]bool) object {
-	d := opDocs[r.Op]
+	d := specs[r.Op]
 	id := d.id
 	for n := 2; used[id]; n++ {
 		id = d.id + strconv.Itoa(n) // the operation is served under two paths
 	}
 	used[id] = true
 	responses := object{"default": object{"description": "refused or failed", "content": content("Error")}}
-	for _, a := range d.answers {
+	for _, a := range d.responses {
 		response := object{"description": a.text}
 		if a.schema != "" {
 			response["content"] = content(a.schema)
@@ -122,7 +134,7 @@ func operation(r *Route, info *OpenAPIInfo, used map[string]bool) object {
 	return op
 }
 
-func parametersOf(r *Route, d opDoc) []any {
+func parametersOf(r *Route, d routeSpec) []any {
 	var all []any
 	for s := range strings.SplitSeq(r.Pattern, "/") {
 		if name, ok := strings.CutPrefix(s, ":"); ok {

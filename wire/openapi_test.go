@@ -14,20 +14,17 @@ func everything(*Route) bool { return true }
 
 func TestEveryOperationIsDescribed(t *testing.T) {
 	t.Parallel()
-	var components map[string]json.RawMessage
-	if err := json.Unmarshal(schemas, &components); err != nil {
-		t.Fatal(err)
-	}
+	components := loadSchemas()
 	ops := map[Op]bool{}
 	ids := map[string]Op{}
 	for _, r := range Routes {
 		ops[r.Op] = true
-		d, ok := opDocs[r.Op]
-		if !ok {
+		d := specs[r.Op]
+		if d.Op != r.Op {
 			t.Errorf("%s %s is not described", r.Method, r.Pattern)
 			continue
 		}
-		if d.id == "" || d.tag == "" || len(d.answers) == 0 {
+		if d.id == "" || d.tag == "" || len(d.responses) == 0 {
 			t.Errorf("%s %s: the description is not complete: %+v", r.Method, r.Pattern, d)
 		}
 		if other, twice := ids[d.id]; twice && other != r.Op {
@@ -38,7 +35,7 @@ func TestEveryOperationIsDescribed(t *testing.T) {
 			t.Errorf("%s %s has a body", r.Method, r.Pattern)
 		}
 		names := []string{d.body}
-		for _, a := range d.answers {
+		for _, a := range d.responses {
 			names = append(names, a.schema)
 		}
 		for _, name := range names {
@@ -47,8 +44,8 @@ func TestEveryOperationIsDescribed(t *testing.T) {
 			}
 		}
 	}
-	for op, d := range opDocs {
-		if !ops[op] {
+	for _, d := range routeTable {
+		if !ops[d.Op] {
 			t.Errorf("%s describes an operation without a route", d.id)
 		}
 	}
@@ -266,11 +263,8 @@ func (v *validator) kind(at, kind string) {
 
 func TestOpenAPIDescribesTheOptionsOfAQueue(t *testing.T) {
 	t.Parallel()
-	var components map[string]struct{ Properties map[string]any }
-	if err := json.Unmarshal(schemas, &components); err != nil {
-		t.Fatal(err)
-	}
-	described := components["QueueOptions"].Properties
+	components := loadSchemas()
+	described := components["QueueOptions"].(object)["properties"].(object)
 	for i := range options {
 		if _, ok := described[options[i].name]; !ok {
 			t.Errorf("%s is not described", options[i].name)
