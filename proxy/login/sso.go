@@ -32,7 +32,7 @@ func safeNext(next string) string {
 		!strings.HasPrefix(path.Clean(u.Path)+"/", dashboardPath) {
 		return dashboardPath
 	}
-	return next
+	return u.String()
 }
 
 // loginPage returns the login page with an error code for it to explain, and logs the cause if there is one.
