@@ -632,6 +632,7 @@ var explained = []string{
 	"a poll too many waits", "a slot is lost", "a gauge counts a client that is gone", "a broker waits for nobody",
 	"a slot is lost while a broker stands still",
 	"goroutines stay behind", "descriptors stay behind",
+	"a shrinking pool hides descriptors that stay behind",
 	"a place is lost", "a deleted queue counts", "a block is not released",
 	"a neighbour is felt", "a neighbour waits, and the victim more",
 	"a key outlives its revocation", "a key comes back to life", "a lost notification is not made up for",
