@@ -304,8 +304,9 @@ func TestATenantIsWipedThroughAKillOfEverything(t *testing.T) {
 	eventually(t, 30*time.Second, "empty spools", func() bool {
 		dropped, waiting = 0, 0
 		for _, b := range f.brokers {
-			dropped += metric(t, "http://"+b.ops+"/metrics", "queengate_spool_dropped_total")
+			// In this order: the drain may finish between the two scrapes.
 			waiting += metric(t, "http://"+b.ops+"/metrics", "queengate_spool_messages")
+			dropped += metric(t, "http://"+b.ops+"/metrics", "queengate_spool_dropped_total")
 		}
 		return waiting == 0
 	})
