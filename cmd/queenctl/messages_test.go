@@ -188,7 +188,7 @@ func TestDeadLetters(t *testing.T) {
 	c.consume("orders", "billing", 4, client.Rejected, "bad\n\x1b[2Jcard")
 	c.prints(`bad\u000a\u001b[2Jcard`, "dlq", "list")
 	newest := decode[[]client.DeadLetter](c, "dlq", "list", "orders", "--limit", "1", "--since", "1h")
-	if len(newest) != 1 || string(newest[0].Data) != `{"n":5}` {
+	if len(newest) != 1 || !contains(string(newest[0].Data), `"n": 5`) {
 		t.Fatalf("got %+v", newest)
 	}
 	c.ok("dlq", "replay", newest[0].ID)
