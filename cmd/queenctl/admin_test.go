@@ -53,8 +53,11 @@ func TestInvalidPlanFileChangesNothing(t *testing.T) {
 		"{code: b, limits: {max_queues: [1]}}":              "line 3: max_queues",
 		"{code: b, limits: {max_queues: 1, max_queues: 2}}": "already defined",
 		"{code: b, limits: {max_retained_bytes: 20G}}":      `line 3: max_retained_bytes: "20G"`,
-		"{name: b}":                 "has no code",
-		"{code: " + c.cluster + "}": "defined twice",
+		"{code: B}":                       "lower-case",
+		"{code: b, cell_class: Shared}":   "not one of shared, dedicated",
+		"{code: b, modes: {msgs: shadw}}": "modes.msgs",
+		"{name: b}":                       "has no code",
+		"{code: " + c.cluster + "}":       "defined twice",
 	} {
 		c.with("plans:\n- code: "+c.cluster+"\n- "+plan).fails(want, "plans", "apply", "-f", "-")
 	}
@@ -111,7 +114,8 @@ func TestTenantLifecycle(t *testing.T) {
 		t.Errorf("--limit 2 printed %d entries", len(entries))
 	}
 	c.fails("--yes", "tenants", "delete", c.cluster)
-	job := decode[wire.Job](c, "clusters", "delete", c.cluster, "--yes")
+	c.ok("clusters", "create", c.cluster+"-b", "--tenant", c.cluster)
+	job := decode[wire.Job](c, "clusters", "delete", c.cluster+"-b", "--yes")
 	c.prints("done 100%", "jobs", "wait", job.ID.String())
 	c.prints("done", "tenants", "delete", c.cluster, "--yes", "--wait")
 	c.prints("[]", "tenants", "list", "--search", c.cluster, "--json")

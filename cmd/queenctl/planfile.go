@@ -5,8 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"reflect"
+	"regexp"
 	"slices"
 	"strconv"
+	"strings"
 
 	"go.yaml.in/yaml/v3"
 
@@ -87,6 +90,9 @@ func parsePlans(text []byte) ([]planSpec, error) {
 			s.Active = cmp.Or(s.Active, new(true))
 			s.UnboundedRetention = cmp.Or(s.UnboundedRetention, "allow")
 			s.MonthlyBasis = cmp.Or(s.MonthlyBasis, "push")
+			if err := s.checkKeywords(); err != nil {
+				return nil, fmt.Errorf("plan %s: %w", s.Code, err)
+			}
 			specs = append(specs, s)
 		}
 	}
@@ -94,6 +100,29 @@ func parsePlans(text []byte) ([]planSpec, error) {
 		return nil, errors.New("no plans found: want a list under 'plans:', as 'queenctl plans export' writes")
 	}
 	return specs, nil
+}
+
+// checkKeywords applies the rules that package wire declares, so that diff finds a typo and apply does not stop halfway.
+func (s planSpec) checkKeywords() (err error) {
+	rule := func(field, name string) string {
+		f, _ := reflect.TypeFor[wire.PlanCreate]().FieldByName(field)
+		return f.Tag.Get(name)
+	}
+	if !regexp.MustCompile(rule("Code", "pattern")).MatchString(s.Code) {
+		return fmt.Errorf("code: want %s", rule("Code", "patternDescription"))
+	}
+	check := func(field, value, allowed string) {
+		if words := strings.Split(allowed, ","); !slices.Contains(words, value) {
+			err = fmt.Errorf("%s: %q is not one of %s", field, value, strings.Join(words, ", "))
+		}
+	}
+	check("cell_class", s.CellClass, rule("CellClass", "enum"))
+	check("unbounded_retention", s.UnboundedRetention, rule("UnboundedRetention", "enum"))
+	check("monthly_basis", s.MonthlyBasis, rule("MonthlyBasis", "enum"))
+	for name, mode := range s.Modes {
+		check("modes."+name, mode, "enforce,shadow,off")
+	}
+	return err
 }
 
 // patch returns the request that turns the current plan into s.
