@@ -107,7 +107,7 @@ func (c *call) authenticate() (err error) {
 			return wire.Errorf(wire.Forbidden, "a cluster's API key works only on queue routes; log in or use an operator key (qa_...)")
 		}
 	}
-	if c.caller.user, err = c.api.opts.Session(c.r); err != nil {
+	if c.caller.user, err = c.api.opts.Login.Authenticate(c.r); err != nil {
 		return err
 	}
 	var operator bool

@@ -18,7 +18,7 @@ func prepareBootstrap(c *call) (err error) {
 	if err := c.require(scopeUsers); err != nil || in.Password == "" {
 		return err
 	}
-	c.prepared, err = c.api.opts.HashPassword(c.ctx, in.Password)
+	c.prepared, err = c.api.opts.Login.HashPassword(c.ctx, in.Password)
 	return err
 }
 

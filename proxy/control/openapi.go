@@ -10,6 +10,7 @@ import (
 
 	"github.com/danielgtaylor/huma/v2"
 
+	"github.com/queengate/queengate/proxy/login"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -64,29 +65,60 @@ func (a *API) buildOpenAPI() ([]byte, error) {
 			}
 		}
 	}
+	for _, rt := range login.Routes() {
+		doc.AddOperation(describe(doc.Components.Schemas, rt))
+	}
 	return json.Marshal(doc)
 }
 
-func (a *API) operation(schemas huma.Registry, rt *route, console bool) *huma.Operation {
+// describe returns the parts of an operation that the login routes and the control routes have in common.
+func describe(schemas huma.Registry, rt login.Route) *huma.Operation {
 	content := func(t reflect.Type) map[string]*huma.MediaType {
+		if t == nil || t == emptyBody {
+			return nil
+		}
 		return map[string]*huma.MediaType{"application/json": {Schema: schemas.Schema(t, true, "")}}
 	}
-	status := cmp.Or(rt.status, http.StatusOK)
-	short := strings.NewReplacer(wire.AdminPrefix, "", "/api", "", "{", "by-", "}", "").Replace(rt.path(console))
+	status := cmp.Or(rt.Status, http.StatusOK)
+	short := strings.NewReplacer(wire.AdminPrefix, "", "/api", "", "{", "by-", "}", "").Replace(rt.Path)
 	op := &huma.Operation{
-		Method: rt.method, Path: rt.path(console), Summary: rt.summary, Parameters: a.parameters(rt, console),
-		OperationID: strings.ToLower(rt.method) + strings.ReplaceAll(short, "/", "-"),
+		Method: rt.Method, Path: rt.Path, Summary: rt.Summary,
+		OperationID: strings.ToLower(rt.Method) + strings.ReplaceAll(short, "/", "-"),
 		Tags:        strings.Split(short, "/")[1:2],
-		Security:    []map[string][]string{{"session": {}}},
 		Responses: map[string]*huma.Response{
-			strconv.Itoa(status): {Description: http.StatusText(status), Content: content(rt.handler.out)},
+			strconv.Itoa(status): {Description: http.StatusText(status), Content: content(rt.Out)},
 			"default":            {Description: "Error", Content: content(reflect.TypeFor[errorBody]())},
 		},
 	}
-	if rt.handler.in != emptyBody {
-		op.RequestBody = &huma.RequestBody{Required: true, Content: content(rt.handler.in)}
+	if body := content(rt.In); body != nil {
+		op.RequestBody = &huma.RequestBody{Required: true, Content: body}
+	}
+	if !rt.Public {
+		op.Security = []map[string][]string{{"session": {}}}
+	}
+	for segment := range strings.SplitSeq(rt.Path, "/") {
+		if strings.HasPrefix(segment, "{") {
+			addParameter(op, "path", strings.Trim(segment, "{}"))
+		}
+	}
+	for _, name := range rt.Query {
+		addParameter(op, "query", name)
+	}
+	return op
+}
+
+func (a *API) operation(schemas huma.Registry, rt *route, console bool) *huma.Operation {
+	op := describe(schemas, login.Route{
+		Method: rt.method, Path: rt.path(console), Summary: rt.summary, Status: rt.status, Query: rt.query, In: rt.handler.in, Out: rt.handler.out,
+	})
+	if rt.method != http.MethodGet {
+		addParameter(op, "header", idempotencyHeader)
+		if a.resourceRoute(rt, console) != nil {
+			addParameter(op, "header", "If-Match")
+		}
 	}
 	if console {
+		addParameter(op, "header", wire.HeaderActCluster)
 		op.Description = "Needs " + roleDescriptions[rt.role] + "."
 		return op
 	}
@@ -97,28 +129,8 @@ func (a *API) operation(schemas huma.Registry, rt *route, console bool) *huma.Op
 	return op
 }
 
-func (a *API) parameters(rt *route, console bool) (params []*huma.Param) {
-	add := func(in, name string) {
-		params = append(params, &huma.Param{
-			In: in, Name: name, Required: in == "path", Description: parameterDocs[name], Schema: &huma.Schema{Type: huma.TypeString},
-		})
-	}
-	for segment := range strings.SplitSeq(rt.path(console), "/") {
-		if strings.HasPrefix(segment, "{") {
-			add("path", strings.Trim(segment, "{}"))
-		}
-	}
-	for _, name := range rt.query {
-		add("query", name)
-	}
-	if console {
-		add("header", wire.HeaderActCluster)
-	}
-	if rt.method != http.MethodGet {
-		add("header", idempotencyHeader)
-		if a.resourceRoute(rt, console) != nil {
-			add("header", "If-Match")
-		}
-	}
-	return params
+func addParameter(op *huma.Operation, in, name string) {
+	op.Parameters = append(op.Parameters, &huma.Param{
+		In: in, Name: name, Required: in == "path", Description: parameterDocs[name], Schema: &huma.Schema{Type: huma.TypeString},
+	})
 }
