@@ -1,0 +1,296 @@
+package e2e
+
+import (
+	"os"
+	"os/exec"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/queengate/queengate/internal/pgtest"
+	"github.com/queengate/queengate/wire"
+)
+
+func limitLevel(r adminReply, name string) wire.LimitLevel {
+	levels := decode[wire.EffectiveLimits](r.t, r.body).Levels
+	return levels[slices.IndexFunc(levels, func(l wire.LimitLevel) bool { return l.Name == name })]
+}
+
+// awaitPush repeats a push until a change is in force.
+func (a adminClient) awaitPush(status int) {
+	a.t.Helper()
+	eventually(a.t, 20*time.Second, "the change to apply to pushes", func() bool {
+		return a.do("POST /api/v1/push", items("orders", "p", uniqueSlug(), 1)).status == status
+	})
+}
+
+func TestAdminLimitsApplyToTraffic(t *testing.T) {
+	t.Parallel()
+	op, slug := shared(t).asOperator(t), uniqueSlug()
+	path := "/clusters/" + slug
+	op.want(201, "POST /plans", m{"code": slug, "limits": m{"max_msgs_per_sec": 0.001, "msgs_burst": 2, "max_queues": 5}})
+	op.want(201, "POST /tenants", m{"slug": slug})
+	op.want(201, "POST /clusters", m{"tenant": slug, "slug": slug, "plan": slug})
+	_, admin := op.newMember(slug, "admin")
+	queues := op.with(key(admin.want(201, "POST /api/console/keys", `{"name":"app","scopes":["produce"]}`).text("key")))
+	queues.awaitPush(201)
+	queues.pushOne(201)
+	queues.pushOne(429)
+
+	limits := admin.get("/api/console/limits")
+	if l := limitLevel(limits, "msgs"); l.Refused != 1 || l.LastRefusedAt == nil || *l.Used < 1.5 || *l.Burst != 2 {
+		t.Errorf("message rate after a refusal: %s", limits.body)
+	}
+	if *limitLevel(limits, "queues").Used != 1 || *limitLevel(limits, "storage").Used == 0 {
+		t.Errorf("usage after two pushes: %s", limits.body)
+	}
+	admin.get("/api/console/overview").has(`{"slug":%q,"role":"admin","usage":{"msgs":2},"push_block":null}`, slug)
+
+	op.want(200, "PUT "+path+"/mode", `{"msgs":"shadow"}`)
+	queues.awaitPush(201)
+	if l := limitLevel(op.get(path+"/effective"), "msgs"); l.Shadowed != 1 || l.Mode != "shadow" {
+		t.Errorf("message rate in shadow mode: %+v", l)
+	}
+	op.want(200, "PUT "+path+"/mode", `{}`)
+	queues.awaitPush(429)
+	op.want(200, "PUT "+path+"/overrides", `{"max_msgs_per_sec":1000}`)
+	queues.awaitPush(201)
+
+	op.want(200, "PATCH /plans/"+slug, `{"limits":{"monthly_msgs_quota":1}}`)
+	queues.awaitPush(403)
+	op.get(path + "/effective").has(`{"block_reasons":["monthly_quota"],"limits":{"max_msgs_per_sec":1000},"plan_limits":{"max_msgs_per_sec":0.001}}`)
+	op.want(200, "PATCH "+path+"/overrides", `{"monthly_msgs_quota":null}`).has(`{"overrides":{"max_msgs_per_sec":1000,"monthly_msgs_quota":null}}`)
+	queues.awaitPush(201)
+
+	op.want(200, "PUT /tenants/"+slug+"/status", `{"status":"suspended"}`)
+	queues.awaitPush(403)
+	admin.want(403, "GET /api/console/keys", nil).has(`{"code":"cluster_suspended"}`)
+}
+
+func TestAdminPatchesChangeOnlyTheirFields(t *testing.T) {
+	t.Parallel()
+	op := shared(t).asOperator(t)
+	slug, _ := op.newTenant()
+	op.want(201, "POST /plans", m{"code": slug})
+	issuer := "/tenants/" + slug + "/issuers/ci"
+	const config = `{"issuer":"https://id.invalid","audience":"q","rules":[{"claim":["a","b"],"value":"v","roles":["viewer"]}]}`
+	op.want(200, "PUT "+issuer, config).has(`{"active":true,"algorithms":["RS256","ES256","EdDSA"]}`)
+	for path, patches := range map[string][]string{
+		"/plans/" + slug: {
+			`{"name":"<b>'Ü'</b>"}`, `{"active":false}`, `{"cell_class":"dedicated"}`, `{"features":{"traces":true}}`, `{"modes":{"req":"off"}}`,
+			`{"unbounded_retention":"refuse"}`, `{"monthly_basis":"push+delivery"}`,
+			`{"limits":{"max_retained_bytes":1e15,"max_queues":0}}`, `{"limits":{"max_delay_ms":250,"req_burst":null}}`,
+		},
+		"/tenants/" + slug: {`{"name":"Acme"}`, `{"time_zone":"Asia/Tokyo"}`},
+		"/clusters/" + slug: {
+			`{"plan":"pro"}`, `{"overrides":{"max_msgs_per_sec":1,"msgs_burst":1}}`, `{"modes":{"month":"shadow"}}`, `{"spread":4}`,
+			`{"unbounded_retention":"ceiling"}`, `{"monthly_basis":"push"}`, `{"cors_origins":["https://app.example"]}`,
+		},
+		issuer: {`{"active":false}`},
+	} {
+		for _, patch := range patches {
+			op.want(200, "PATCH "+path, patch)
+		}
+		for _, patch := range patches {
+			op.get(path).has("%s", patch)
+		}
+	}
+	op.get(issuer).has(config)
+	const cleared = `{"overrides":{},"modes":{},"cors_origins":[],"monthly_basis":"inherit"}`
+	op.want(200, "PATCH /clusters/"+slug, cleared).has(cleared)
+	op.want(200, "PUT /clusters/"+slug+"/overrides", "null")
+}
+
+func TestAdminKeyLifecycle(t *testing.T) {
+	t.Parallel()
+	op := shared(t).asOperator(t)
+	slug, _ := op.newTenant()
+	keys := "/clusters/" + slug + "/keys"
+	create := func(fields string) adminReply {
+		return op.want(201, "POST "+keys, `{"name":"app","scopes":["produce"],`+fields+`}`)
+	}
+	using := func(r adminReply) adminClient { return op.with(key(r.text("key"))) }
+
+	using(create(`"allowed_cidrs":["192.0.2.0/24"]`)).awaitPush(403)
+	using(create(`"not_before":"2999-01-01T00:00:00Z"`).has(`{"status":"pending"}`)).pushOne(401)
+	first := create(`"allowed_cidrs":["127.0.0.1"],"limits":{"max_req_per_sec":500}`)
+	second := op.want(201, "POST "+keys+"/"+first.text("public_id")+"/rotate", nil).
+		has(`{"rotated_from":%q,"allowed_cidrs":["127.0.0.1/32"],"limits":{"max_req_per_sec":500}}`, first.text("id"))
+	third := op.want(201, "POST "+keys+"/"+second.text("id")+"/rotate", `{"overlap_s":0}`)
+	using(second).awaitPush(401)
+	using(third).awaitPush(201)
+	using(first).pushOne(201)
+
+	op.want(200, "PATCH "+keys+"/"+third.text("id"), `{"limits":{"max_req_per_sec":0.001,"req_burst":1}}`)
+	using(third).awaitPush(429)
+	op.want(200, "DELETE "+keys+"/"+third.text("id"), nil)
+	using(third).awaitPush(401)
+	op.get(keys+"?status=revoked").has(`{"items":[{"id":%q}]}`, third.text("id"))
+	if list := op.get(keys); strings.Contains(string(list.body), "qk_") {
+		t.Errorf("the list holds a secret: %s", list.body)
+	}
+	eventually(t, time.Minute, "the key's use to be recorded", func() bool { return op.get(keys+"/"+first.text("id")).text("last_used_at") != "" })
+}
+
+func TestAdminConsoleIsBounded(t *testing.T) {
+	t.Parallel()
+	s, _ := startOnTestServer(t)
+	op := s.asOperator(t)
+	slug, _ := op.newTenant()
+	_, admin := op.newMember(slug, "admin")
+	op.exec(t, `SELECT queengate.issue_api_key(id, 'k', sha256(n::text::bytea), NULL, '{read}')
+		FROM queengate.clusters, generate_series(3, 1000) n WHERE slug = $1`, slug)
+	admin.want(201, "POST /api/console/keys", `{"name":"the thousandth","scopes":["read"]}`)
+	admin.want(409, "POST /api/console/keys", `{"name":"one more","scopes":["read"]}`)
+
+	const issuer = "/api/console/issuers/ci"
+	admin.want(200, "PUT "+issuer, `{"issuer":"https://id.invalid","audience":"q","rules":[]}`)
+	op.exec(t, `INSERT INTO queengate.token_cutoffs (tenant_id, issuer_id, subject, not_before)
+		SELECT tenant_id, id, n, now() FROM queengate.issuers, generate_series(2, 10000) n`)
+	admin.want(200, "POST "+issuer+"/revoke", `{"jti":"last","expires_at":"2999-01-01T00:00:00Z"}`)
+	admin.want(409, "POST "+issuer+"/revoke", `{"subject":"one more"}`)
+	admin.want(200, "POST "+issuer+"/revoke", nil)
+
+	for sent := 0; admin.do("POST /api/console/keys", nil).status != 429; sent++ {
+		if sent == 2000 {
+			t.Fatal("the user is never throttled")
+		}
+	}
+	_, colleague := op.newMember(slug, "viewer")
+	colleague.get("/api/console/overview")
+}
+
+func TestAdminBootstrapKeepsWhatExists(t *testing.T) {
+	t.Parallel()
+	op, slug := shared(t).asOperator(t), uniqueSlug()
+	body := m{"tenant_slug": slug, "admin_email": slug + "@example.com", "password": memberPassword}
+	op.scoped("tenants", "clusters").want(403, "POST /bootstrap", body)
+	op.want(200, "POST /bootstrap", body).has(`{"created":true,"password_set":true,"can_login":true}`)
+	body["password"] = "another " + memberPassword
+	op.want(200, "POST /bootstrap", body).has(`{"created":false,"password_set":false,"api_key":null}`)
+	op.loggedIn(slug+"@example.com", memberPassword).get("/api/console/overview").has(`{"role":"admin"}`)
+	body["tenant_slug"] = uniqueSlug()
+	op.want(409, "POST /bootstrap", body).has(`{"field":"admin_email"}`)
+}
+
+func TestAdminAuditNamesTheActor(t *testing.T) {
+	t.Parallel()
+	op := shared(t).asOperator(t)
+	slug, _ := op.newTenant()
+	email, admin := op.newMember(slug, "admin")
+	op.scoped("clusters").want(200, "PUT /clusters/"+slug+"/plan", `{"plan":"pro"}`)
+	admin.want(200, "PATCH /api/console/settings", `{"cors_origins":["*"]}`)
+	const newest = `{"items":[{"action":"cluster_cors_set","actor":"user","actor_name":%q},
+		{"action":"plan_assigned","actor":"api_key","actor_name":%q,"meta":{"from":"free"}}]}`
+	op.get("/audit?limit=2&cluster="+slug).has(newest, email, "scoped")
+	admin.get("/api/console/audit?limit=2").has(newest, email, "operator")
+	op.get("/audit?q=CORS&actor=" + email).has(`{"items":[{"action":"cluster_cors_set"}]}`)
+	op.get("/audit?from=2999-01-01T00:00:00Z").has(`{"items":[]}`)
+	admin.get("/api/console/audit?actor=scoped").has(`{"items":[]}`)
+	if tenants := slices.Compact(admin.get("/api/console/audit").column("tenant")); !slices.Equal(tenants, []string{slug}) {
+		t.Errorf("the console shows rows of %v", tenants)
+	}
+
+	admin.get("/api/console/audit?action=tenant_created").has(`{"items":[{"target":%q}]}`, slug)
+	op.want(201, "POST /clusters", m{"tenant": slug, "slug": uniqueSlug()}) // now the user is not admin of the whole tenant
+	admin.get("/api/console/audit?action=tenant_created").has(`{"items":[]}`)
+}
+
+func TestAdminPlacementAndBrokers(t *testing.T) {
+	t.Parallel()
+	s, _ := startOnTestServer(t)
+	op, unused := s.asOperator(t), "http://"+freeAddr(t)
+	slug, queues := op.newTenant()
+	place := func(status int) adminReply {
+		return op.want(status, "POST /clusters", m{"tenant": slug, "slug": uniqueSlug(), "plan": "dedicated-s"})
+	}
+	place(409).has(`{"field":"cell"}`)
+	for cell, capacity := range map[string]int{"a": 1000, "b": 2500} {
+		op.want(201, "POST /cells", m{"slug": cell, "base_url": unused, "class": "dedicated", "capacity_msgs_per_sec": capacity})
+	}
+	for _, cell := range []string{"a", "b", "b", "b", "a"} {
+		place(201).has(`{"cell":%q}`, cell)
+	}
+	op.want(200, "PATCH /cells/b", `{"status":"draining","region":"eu"}`).has(`{"clusters":3,"committed_msgs_per_sec":1800,"region":"eu"}`)
+	place(201).has(`{"cell":"a"}`)
+
+	other := "http://" + freeAddr(t)
+	op.want(200, "POST /cells/a/brokers", m{"url": other}).has(`{"base_url":%q}`, unused+","+other)
+	op.want(200, "DELETE /cells/a/brokers?url="+unused, nil).has(`{"base_url":%q}`, other)
+	op.want(409, "DELETE /cells/a/brokers?url="+other, nil)
+	op.get("/cells/b/brokers").has(`{"items":[{"state":"down","spool_pending":null}]}`)
+	op.want(503, "GET /cells/b/maintenance", nil)
+
+	queues.awaitPush(201)
+	op.want(200, "PUT /cells/local/maintenance", `{"push":true}`).has(`{"push":true,"pop":false}`)
+	queues.pushOne(201).has(`[{"status":"buffered"}]`)
+	op.get("/cells/local/brokers").has(`{"items":[{"state":"ready","spool_pending":1}]}`)
+	op.want(200, "PUT /cells/local/maintenance", `{"push":false,"pop":true}`).has(`{"push":false,"pop":true}`)
+	op.get("/audit?limit=1").has(`{"items":[{"action":"cell_maintenance_set","meta":{"pop":true}}]}`)
+	op.get("/status").has(`{"cells":3,"redis":{"state":"not_configured"}}`)
+}
+
+func TestAdminDeletionJobs(t *testing.T) {
+	t.Parallel()
+	s, err := startWith([]string{"QUEENGATE_GATEWAY_WIPE_SETTLE=0s"}, t.TempDir(), "--postgres", pgtest.DSN(t))
+	if err != nil {
+		t.Fatal(err)
+	}
+	s.stopAtEnd(t)
+	op := s.asOperator(t)
+	for _, kind := range []string{"tenant", "cluster"} {
+		slug, queues := op.newTenant()
+		queues.awaitPush(201)
+		path, once := "/"+kind+"s/"+slug, op.with(header("Idempotency-Key", kind))
+		id := once.want(202, "DELETE "+path, nil).
+			has(`{"kind":"delete_%s","state":"running","progress":0,"clusters":[{"cluster":%q,"state":"waiting"}]}`, kind, slug).text("id")
+		eventually(t, time.Minute, "the job to finish", func() bool { return op.get("/jobs/"+id).text("state") == "done" })
+		op.get("/jobs/"+id).has(`{"target":%q,"progress":1,"bytes_removed":%d,"clusters":[]}`, slug, len(`{"n":0}`))
+		op.want(404, "GET "+path, nil)
+		once.want(202, "DELETE "+path, nil)
+	}
+
+	op.want(201, "POST /cells", m{"slug": "lost", "base_url": "http://" + freeAddr(t)})
+	id := op.want(200, "POST /bootstrap", `{"tenant_slug":"stuck","cell":"lost"}`).text("tenant_id")
+	op.want(202, "DELETE /tenants/stuck", nil)
+	op.want(409, "PUT /tenants/stuck/status", `{"status":"active"}`)
+	op.get("/jobs?state=running").has(`{"items":[{"target":"stuck"}]}`)
+	eventually(t, time.Minute, "the job to report why it is stuck", func() bool {
+		return decode[wire.Job](t, op.get("/jobs/"+id).body).Clusters[0].Failure != ""
+	})
+	op.want(202, "DELETE /tenants/stuck?force=true", nil).has(`{"state":"done"}`)
+	op.get("/audit?limit=1&tenant=" + id).has(`{"items":[{"action":"tenant_deleted"}]}`)
+}
+
+func TestAdminPrivateListener(t *testing.T) {
+	t.Parallel()
+	addr := freeAddr(t)
+	s := start(t, t.TempDir(), "--postgres", pgtest.DSN(t), "--admin", addr)
+	public := s.asOperator(t)
+	public.want(404, "GET /plans", nil)
+	public.with(host(addr)).want(404, "GET /plans", nil)
+	public.at(addr).with(host("admin.internal")).get("/plans")
+	public.anonymous().at(addr).want(401, "GET /plans", nil)
+	public.with(key(s.proc.Credentials.APIKey)).at(addr).pushOne(201)
+}
+
+func TestAdminGuideRuns(t *testing.T) {
+	t.Parallel()
+	s, _ := startOnTestServer(t)
+	page, err := os.ReadFile("../../docs/operations/tenants-and-plans.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	var script []byte
+	for _, block := range regexp.MustCompile("(?s)```sh\n(.*?)```").FindAllSubmatch(page, -1) {
+		script = append(script, block[1]...)
+	}
+	sh := exec.CommandContext(t.Context(), "sh", "-ec", string(script))
+	sh.Env = append(os.Environ(), "URL="+s.proc.Credentials.GatewayURL, "OPERATOR_KEY="+s.proc.Credentials.OperatorKey)
+	if out, err := sh.CombinedOutput(); err != nil {
+		t.Fatalf("%v\n%s", err, out)
+	}
+	s.asOperator(t).get("/tenants/acme").has(`{"status":"deleting"}`)
+}
