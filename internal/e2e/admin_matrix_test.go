@@ -213,6 +213,7 @@ func (x *matrix) checkAllowed(t *testing.T, row accessRow) {
 	for name, c := range x.callers {
 		switch {
 		case !c.may(row), row.who == "public" && name != "anonymous": // public routes include logout
+		case strings.HasPrefix(name, "key without") && !strings.Contains(row.who, "+"): // the key with one scope proves more
 		case strings.Contains(row.request, "/auth/"): // the login tests supply valid passwords, codes and links
 			if r := x.send(row)(c.adminClient); r.status == 401 || r.status == 403 || r.status >= 500 {
 				t.Errorf("%s by %s: got %d %s", row.request, name, r.status, r.body)

@@ -50,6 +50,7 @@ func newSchemas(routes []route) huma.Registry {
 			case "label":
 				p.Pattern, p.PatternDescription = `^[^\x00-\x1f\x7f-\x9f]{1,200}$`, labelRule
 			}
+			p.Nullable = p.Nullable && p.Type != huma.TypeArray // we encode a nil slice as []
 			p.PrecomputeMessages()
 		}
 	}
