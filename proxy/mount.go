@@ -29,6 +29,9 @@ type Mount struct {
 	Handler         http.Handler
 	SharedHostsOnly bool // other hosts answer 404
 	PrivateOnly     bool // only listeners added with ListenPrivate serve it
+	// CustomDomains serves it on tenants' own domains too. Never set it for a handler that takes passwords or cookies:
+	// the tenant can point the name at another server and collect them.
+	CustomDomains bool
 }
 
 // Mount adds a handler. The first matching one wins. Call it before Run, not concurrently.
@@ -49,11 +52,18 @@ func (g *Gateway) findMount(ex *exchange, path []byte) *Mount {
 		if !m.matches(path) || m.PrivateOnly && !ex.private {
 			continue
 		}
-		if name, ok := appendHost(nil, ex.head.host); ok && (!m.SharedHostsOnly || g.isShared(name)) {
+		if name, ok := appendHost(nil, ex.head.host); ok && g.mountServesHost(m, name) {
 			return m
 		}
 	}
 	return nil
+}
+
+func (g *Gateway) mountServesHost(m *Mount, host []byte) bool {
+	if g.isShared(host) {
+		return true
+	}
+	return !m.SharedHostsOnly && (m.CustomDomains || g.book.Snapshot().ClusterByDomain(host) == nil)
 }
 
 func (g *Gateway) serveMount(ctx *fasthttp.RequestCtx, c *clientConn) {

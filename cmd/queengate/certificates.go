@@ -66,7 +66,7 @@ func (c *config) serveHTTPS(ctx context.Context, sources *tls.Sources, p httpsPa
 		if sources.ACME, err = c.openACME(ctx, sources, p); err != nil {
 			return err
 		}
-		p.gateway.Mount(proxy.Mount{Prefix: tls.ChallengePath, Handler: sources.ACME})
+		p.gateway.Mount(proxy.Mount{Prefix: tls.ChallengePath, Handler: sources.ACME, CustomDomains: true})
 		p.group.Add("certificates", sources.ACME)
 	}
 	if p.secure != nil {

@@ -40,7 +40,7 @@ func TestACMEEveryGatewayAnswersTheChallengeOfOneOrder(t *testing.T) {
 
 func TestACMEWildcardAndCustomDomains(t *testing.T) {
 	t.Parallel()
-	f := startACME(t, pgtest.DSN(t), "dns-01", "QUEENGATE_ACME_TENANT_ORDERS_PER_HOUR=2")
+	f := startACME(t, pgtest.DSN(t), "dns-01", "QUEENGATE_ACME_CHALLENGES=http-01", "QUEENGATE_ACME_TENANT_ORDERS_PER_HOUR=2")
 	call := func(name string, routines ...string) {
 		for _, routine := range routines {
 			f.up.exec(t, `SELECT queengate.`+routine+`(id, $1) FROM queengate.clusters WHERE slug = 'demo'`, name)
