@@ -252,6 +252,9 @@ func TestAdminDeletionJobs(t *testing.T) {
 		once.want(202, "DELETE "+path, nil)
 	}
 
+	op.want(201, "POST /tenants", `{"slug":"empty"}`)
+	op.want(202, "DELETE /tenants/empty", nil).has(`{"state":"done"}`)
+
 	op.want(201, "POST /cells", m{"slug": "lost", "base_url": "http://" + freeAddr(t)})
 	id := op.want(200, "POST /bootstrap", `{"tenant_slug":"stuck","cell":"lost"}`).text("tenant_id")
 	op.want(202, "DELETE /tenants/stuck", nil)

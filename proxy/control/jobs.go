@@ -52,7 +52,9 @@ func deleteTenant(c *call) (wire.Job, error) {
 	e := edit{c, err}
 	e.set(operators, "", "SELECT queengate.require_other_operator(NULL, $1)", c.tenant)
 	e.set(true, "", "SELECT queengate.set_tenant_status($1, 'deleting')", c.tenant)
-	e.set(c.query.Get("force") == "true", "", "SELECT queengate.delete_tenant($1, true)", c.tenant)
+	// Without clusters there is nothing to wipe, so the job finishes at once.
+	e.set(true, "", "SELECT queengate.delete_tenant($1, $2) WHERE $2 OR NOT EXISTS (SELECT FROM queengate.clusters WHERE tenant_id = $1)",
+		c.tenant, c.query.Get("force") == "true")
 	if e.err != nil {
 		return wire.Job{}, e.err
 	}
