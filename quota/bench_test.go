@@ -124,3 +124,13 @@ func benchFleet(b *testing.B, leases bool) {
 
 func BenchmarkPushExact(b *testing.B)  { benchFleet(b, false) }
 func BenchmarkPushLeased(b *testing.B) { benchFleet(b, true) }
+
+// A refusal during a flood, with the waitlist full of retry tickets.
+func BenchmarkRefusedPush(b *testing.B) {
+	g, c, ask := testGate(), clusterWith(messageRate(1, 1)), push(1)
+	b.ReportAllocs()
+	for b.Loop() {
+		ask.Fingerprint++
+		g.Admit(c, ask, start)
+	}
+}

@@ -110,10 +110,11 @@ type fleet struct {
 	dead  atomic.Int64 // gateways whose heartbeat was missing for too long, within half a minute
 	beats beats
 
-	state    atomic.Int64 // identifies the data that Redis holds, as heard last; 0: not yet
+	identity atomic.Int64 // state, for other goroutines
 	eviction atomic.Value // string; see evicts
 
-	// Only who beats and tends uses it.
+	// Only who beats and tends uses these.
+	state  int64        // which one Redis has, as heard last; 0: not yet
 	retold []busyLedger // of which Redis is still to be told anew
 
 	remember func(gateways int) error // nil: nobody is told

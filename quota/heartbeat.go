@@ -70,9 +70,11 @@ func (f *fleet) beat(now time.Time) {
 	f.deaf.Store(heard[1])
 	f.dead.Store(heard[2])
 	f.note()
-	if was := f.state.Swap(heard[3]); back || was != heard[3] && was != 0 {
+	if state := heard[3]; back || state != f.state && f.state != 0 {
 		f.retellAll()
 	}
+	f.state = heard[3]
+	f.identity.Store(f.state)
 }
 
 // retellAll has Redis told what this gateway has counted of months, whether it has traffic or not: Redis lost its state, or may

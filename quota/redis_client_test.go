@@ -115,7 +115,7 @@ func TestConnectingIsNotLimitedByTheBudget(t *testing.T) {
 	link := redistest.NewLink(t, redistest.New(t).Options())
 	link.Slow(time.Second) // one round trip fits the budget; a handshake before it does not
 	g := runningGate(t, WithFleet(FleetOptions{Redis: link.Options(), Budget: 2 * time.Second}))
-	awaitStatus(t, func(FleetStatus) bool { return g.fleet.state.Load() != 0 }, g)
+	awaitStatus(t, func(FleetStatus) bool { return g.fleet.identity.Load() != 0 }, g)
 	if _, report, err := g.Admit(clusterWith(requestRate(1, 1)), pop(), time.Now()); err != nil || report.Alone {
 		t.Fatalf("%+v, %v: %v", report, err, g.fleet.pipe.failure())
 	}

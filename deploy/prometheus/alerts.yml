@@ -115,7 +115,7 @@ groups:
           description: 'One tenant that ignores Retry-After, or plans that no longer fit; the log of requests says who.'
           runbook: docs/operations/runbook.md#queengatelimitsrefusemost
       - alert: QueengateRedisUnavailable
-        expr: 'avg_over_time(queengate_quota_redis_away[2m]) > 0.5'
+        expr: 'queengate_quota_redis_away > 0'
         for: 2m
         labels: {severity: warning}
         annotations:
