@@ -118,6 +118,9 @@ func (d *decision) turn(own *ticket) (alone, queued time.Duration) {
 		b.refill(d.t)
 		need -= d.position.reserved[i]
 		var ahead float64
+		if own.Copy && own.Rank >= rankReturned {
+			ahead = float64(b.room-need) / 2 // a margin, since other retries may take its tokens
+		}
 		for j := range w.tickets {
 			// A first refusal that is due may be this very request, retried with another body.
 			t := &w.tickets[j]
