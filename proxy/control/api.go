@@ -31,10 +31,6 @@ type Options struct {
 	Version string
 	// Secret encrypts the responses kept for Idempotency-Key. All gateways need the same one.
 	Secret []byte
-	// Session returns the user who is logged in, after checking for CSRF. Its refusals are *wire.Error.
-	Session func(*http.Request) (uuid.UUID, error)
-	// HashPassword checks a new password against the password rules and hashes it.
-	HashPassword func(ctx context.Context, password string) (string, error)
 	// Domains are the suffixes of cluster hosts. Custom domains cannot lie under them.
 	Domains []string
 	// Resolvers (host:port) look up the ownership records of custom domains. Empty: the system's.
