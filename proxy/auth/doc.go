@@ -6,6 +6,8 @@
 // (docs/design/credentials.md). Everything is decided from a plans.Snapshot, without I/O but for keys that are not there
 // yet, so a revocation counts as soon as the snapshot has it, also for a token whose signature was verified before.
 //
+// A DashboardToken is a third kind of JWT, which gateways sign themselves for users who have logged in.
+//
 // An issuer counts at its tenant's places and nowhere else: the caller says which tenant a request goes to.
 //
 // What an attacker can try and why it fails: a token names a key id, and the algorithm is a property of that key, never

@@ -1,0 +1,124 @@
+package e2e
+
+import (
+	"fmt"
+	"net/http"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/pquerna/otp/totp"
+
+	"github.com/queengate/queengate/internal/pgtest"
+	"github.com/queengate/queengate/wire"
+)
+
+const (
+	otherPassword = "quince lantern 73 harbor"
+	trustLoopback = "QUEENGATE_GATEWAY_TRUSTED_PROXIES=127.0.0.1"
+	listQueues    = "GET /api/v1/resources/queues"
+)
+
+// startLogins starts a system for a test that fails logins, which would throttle the other tests of a shared one.
+func startLogins(t *testing.T, addr string, env ...string) adminClient {
+	t.Helper()
+	s, err := startWith(append(env, trustLoopback), t.TempDir(), "--postgres", pgtest.DSN(t), "--http", addr)
+	if err != nil {
+		t.Fatal(err)
+	}
+	s.stopAtEnd(t)
+	return s.asOperator(t)
+}
+
+// processes runs further commands on the system's database.
+func (a adminClient) processes() *fleet {
+	return &fleet{t: a.t, env: []string{"QUEENGATE_POSTGRES_DSN=" + a.proc.Credentials.PostgresDSN, trustLoopback}}
+}
+
+// secondGateway starts another gateway and returns the option that sends a request to it.
+func (a adminClient) secondGateway() callOption {
+	addr := freeAddr(a.t)
+	a.processes().start(&part{
+		ops: freeAddr(a.t), args: []string{"gateway", "--http", addr, "--https", "off"},
+		env: []string{"QUEENGATE_GATEWAY_CELL_KEY_FILE=" + filepath.Join(filepath.Dir(a.proc.Credentials.CAFile), "..", "keys", "cell.key")},
+	})
+	return func(r *http.Request) { r.URL.Host = addr }
+}
+
+func (a adminClient) operatorSession() adminClient {
+	return a.loggedIn(a.proc.Credentials.AdminEmail, a.proc.Credentials.AdminPassword)
+}
+
+func (a adminClient) tryLogin(status int, email, password string) adminReply {
+	a.t.Helper()
+	return a.anonymous().want(status, "POST /auth/login", m{"email": email, "password": password})
+}
+
+// bearer exchanges the session for a token that acts on a cluster.
+func (a adminClient) bearer(cluster string) adminClient {
+	a.t.Helper()
+	return a.anonymous().with(key(a.get("/auth/session-token").text("token")), header(wire.HeaderActCluster, cluster))
+}
+
+func (a adminClient) awaitStatus(status int, request string) {
+	a.t.Helper()
+	eventually(a.t, 30*time.Second, fmt.Sprint(status, " from ", request), func() bool { return a.do(request, nil).status == status })
+}
+
+// invite returns the token of a new invitation to the admin's cluster.
+func (a adminClient) invite(email string) string {
+	a.t.Helper()
+	return a.want(201, "POST /api/console/invites", m{"email": email, "role": "viewer"}).linkToken()
+}
+
+func (r adminReply) linkToken() string {
+	r.t.Helper()
+	body := decode[struct {
+		URL  string
+		Link wire.Link
+	}](r.t, r.body)
+	_, token, found := strings.Cut(body.URL+body.Link.URL, "#")
+	if !found {
+		r.t.Fatalf("no link in %s", r.body)
+	}
+	return token
+}
+
+// useLink sets otherPassword with a link of the kind "invite" or "reset".
+func (a adminClient) useLink(status int, kind, token string) adminReply {
+	a.t.Helper()
+	return a.anonymous().want(status, "POST /auth/"+kind, m{"token": token, "password": otherPassword})
+}
+
+// enableTOTP enrolls a member and returns a source of codes. Each call makes the current code unused again.
+func (a adminClient) enableTOTP() func() string {
+	a.t.Helper()
+	secret := a.want(200, "POST /auth/totp/setup", m{"password": memberPassword}).text("secret")
+	code := func() string {
+		a.exec(a.t, "UPDATE queengate.users SET totp_step = 0 WHERE totp_secret = $1", secret)
+		code, err := totp.GenerateCode(secret, time.Now())
+		if err != nil {
+			a.t.Fatal(err)
+		}
+		return code
+	}
+	a.want(200, "POST /auth/totp/enable", m{"code": code()})
+	return code
+}
+
+// wantRace sends one request per wanted status at once, and compares the statuses in ascending order.
+func wantRace(t *testing.T, want []int, send func(i int) adminReply) {
+	t.Helper()
+	got := make([]int, len(want))
+	var wg sync.WaitGroup
+	for i := range got {
+		wg.Go(func() { got[i] = send(i).status })
+	}
+	wg.Wait()
+	if slices.Sort(got); !slices.Equal(got, want) {
+		t.Fatalf("concurrent requests: got %v, want %v", got, want)
+	}
+}

@@ -1,0 +1,172 @@
+package e2e
+
+import (
+	"crypto/sha256"
+	"encoding/base64"
+	"net/http"
+	"net/http/cookiejar"
+	"net/http/httptest"
+	"net/url"
+	"strings"
+	"testing"
+
+	"github.com/zitadel/oidc/v3/example/server/storage"
+	"github.com/zitadel/oidc/v3/pkg/op"
+)
+
+// anyUser is an identity provider's directory in which every name "SUBJECT|EMAIL" exists.
+type anyUser struct{}
+
+func (anyUser) ExampleClientID() string                       { return "service" }
+func (d anyUser) GetUserByUsername(name string) *storage.User { return d.GetUserByID(name) }
+func (anyUser) GetUserByID(id string) *storage.User {
+	subject, email, _ := strings.Cut(id, "|")
+	return &storage.User{ID: id, Username: id, Email: email, EmailVerified: subject != "unverified"}
+}
+
+// ssoSystem is a gateway whose identity provider is zitadel/oidc.
+type ssoSystem struct {
+	adminClient
+	issuer string
+	store  *storage.Storage
+}
+
+func startSSO(t *testing.T) ssoSystem {
+	addr, server := freeAddr(t), httptest.NewUnstartedServer(nil)
+	issuer := "http://" + server.Listener.Addr().String()
+	store := storage.NewStorageWithClients(anyUser{}, map[string]*storage.Client{
+		"queengate": storage.WebClient("queengate", "secret", "http://"+addr+"/auth/oidc/callback"),
+	})
+	provider, err := op.NewProvider(&op.Config{CryptoKey: sha256.Sum256(nil), CodeMethodS256: true}, store, op.StaticIssuer(issuer), op.WithAllowInsecure())
+	if err != nil {
+		t.Fatal(err)
+	}
+	server.Config.Handler = provider
+	server.Start()
+	t.Cleanup(server.Close)
+	return ssoSystem{startLogins(t, addr, "QUEENGATE_LOGIN_PUBLIC_URL=http://"+addr, "QUEENGATE_OIDC_ISSUER="+issuer,
+		"QUEENGATE_OIDC_CLIENT_ID=queengate", "QUEENGATE_OIDC_CLIENT_SECRET=secret"), issuer, store}
+}
+
+// ssoBrowser keeps cookies and follows one redirect at a time. Its adminClient sends the same cookies.
+type ssoBrowser struct {
+	ssoSystem
+	jar *cookiejar.Jar
+}
+
+func (s ssoSystem) browser() ssoBrowser {
+	jar, _ := cookiejar.New(nil)
+	s.adminClient = s.anonymous().with(func(r *http.Request) {
+		for _, c := range jar.Cookies(r.URL) {
+			r.AddCookie(c)
+		}
+	})
+	return ssoBrowser{s, jar}
+}
+
+func (b ssoBrowser) follow(address string) *url.URL {
+	b.t.Helper()
+	client := http.Client{Jar: b.jar, CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
+	resp, err := client.Get(address)
+	if err != nil {
+		b.t.Fatal(err)
+	}
+	defer resp.Body.Close()
+	to, err := resp.Location()
+	if err != nil {
+		b.t.Fatalf("GET %s: %s without a redirect", address, resp.Status)
+	}
+	return to
+}
+
+func (b ssoBrowser) post(path string, body m) adminReply {
+	b.t.Helper()
+	r := b.want(200, "POST "+path, body)
+	b.jar.SetCookies(&url.URL{Scheme: "http", Host: "127.0.0.1"}, (&http.Response{Header: r.header}).Cookies())
+	return r
+}
+
+func (b ssoBrowser) begin() *url.URL {
+	return b.follow(b.proc.Credentials.GatewayURL + "/auth/oidc/start?next=/dashboard/queues")
+}
+
+// authorize logs in at the provider and returns the callback address.
+func (b ssoBrowser) authorize(address, user string) string {
+	b.t.Helper()
+	id := b.follow(address).Query().Get("authRequestID")
+	if err := b.store.CheckUsernamePassword(user, "", id); err != nil {
+		b.t.Fatal(err)
+	}
+	return b.follow(b.issuer + "/authorize/callback?id=" + id).String()
+}
+
+func (b ssoBrowser) landsOn(page, callback string) ssoBrowser {
+	b.t.Helper()
+	if got := b.follow(callback).RequestURI(); got != "/dashboard/"+page {
+		b.t.Fatalf("landed on %s, want /dashboard/%s\n%s", got, page, b.proc.Output())
+	}
+	if strings.HasPrefix(page, "login") {
+		b.want(401, "GET /auth/me", nil)
+	}
+	return b
+}
+
+func (s ssoSystem) signOn(user, page string) ssoBrowser {
+	s.t.Helper()
+	b := s.browser()
+	return b.landsOn(page, b.authorize(b.begin().String(), user))
+}
+
+func TestLoginSSOLinksAccounts(t *testing.T) {
+	t.Parallel()
+	s := startSSO(t)
+	const refused = "login?error=not_provisioned"
+	slug, _ := s.newTenant()
+	email, admin := s.newMember(slug, "admin")
+	s.signOn("1|nobody@example.com", refused)
+	s.signOn("unverified|"+email, "login?error=email_unverified")
+	for range 2 {
+		s.signOn("1|"+strings.ToUpper(email), "queues").get("/auth/me").has(`{"email":%q,"has_local_password":true}`, email)
+	}
+	s.signOn("2|"+email, refused) // the provider gave the address to someone else
+
+	s.useLink(200, "invite", admin.invite("kim@example.com"))
+	squatter := s.loggedIn("kim@example.com", otherPassword)
+	s.signOn("1|\u212aim@example.com", refused)
+	s.signOn("1|kim@example.com", "queues").get("/auth/me").has(`{"has_local_password":false}`)
+	squatter.want(401, "GET /auth/me", nil)
+
+	invite, b := m{"token": admin.invite("lee@example.com")}, s.browser()
+	b.landsOn(refused, b.authorize(b.post("/auth/oidc/invite", invite).text("url"), "1|kim@example.com"))
+	b.landsOn("", b.authorize(b.post("/auth/oidc/invite", invite).text("url"), "1|lee@example.com"))
+	b.get("/api/console/overview").has(`{"role":"viewer"}`)
+
+	code := admin.enableTOTP()
+	b = s.signOn("1|"+strings.ToUpper(email), "login?error=totp_required&next=%2Fdashboard%2Fqueues")
+	b.want(401, "POST /auth/oidc/totp", m{"code": "wrong"})
+	b.post("/auth/oidc/totp", m{"code": code()})
+	b.get("/api/console/keys")
+}
+
+func TestLoginSSOIsBoundToTheBrowser(t *testing.T) {
+	t.Parallel()
+	s := startSSO(t)
+	const failed = "login?error=sso_failed"
+	user := "1|" + s.proc.Credentials.AdminEmail
+	for _, parameter := range []string{"state", "nonce", "code_challenge"} {
+		b := s.browser()
+		address := b.begin()
+		query := address.Query()
+		if !query.Has(parameter) || query.Get("code_challenge_method") != "S256" {
+			t.Fatalf("no %s or no PKCE in %s", parameter, address)
+		}
+		query.Set(parameter, base64.RawURLEncoding.EncodeToString(make([]byte, sha256.Size)))
+		address.RawQuery = query.Encode()
+		b.landsOn(failed, b.authorize(address.String(), user))
+	}
+	b := s.browser()
+	callback := b.authorize(b.begin().String(), user)
+	s.browser().landsOn(failed, callback)
+	b.landsOn("queues", callback).post("/auth/logout", m{})
+	b.landsOn(failed, callback)
+}
