@@ -61,6 +61,7 @@ export interface Link {
 export interface LinkInfo {
   kind: 'invite' | 'reset';
   email: string;
+  has_account?: boolean;
   tenant_name?: string;
   cluster_slug?: string;
   role?: string;

@@ -3,6 +3,7 @@ import {
   Boxes,
   Building2,
   Gauge,
+  Globe,
   KeyRound,
   KeySquare,
   Layers,
@@ -24,6 +25,7 @@ import type { FunctionComponent } from 'preact';
 import { can, currentCluster, session, standalone } from '../api/session';
 import { Account } from '../pages/account/account';
 import { ClusterAudit, OperatorAudit } from '../pages/cluster/audit';
+import { Domains } from '../pages/cluster/domains';
 import { Keys } from '../pages/cluster/keys';
 import { LimitsPage } from '../pages/cluster/limits';
 import { Members } from '../pages/cluster/members';
@@ -73,6 +75,7 @@ export const routes: PageRoute[] = [
   { path: 'limits', for: 'member', page: LimitsPage, nav: ['Limits', Gauge] },
   { path: 'keys', for: 'admin', page: Keys, nav: ['API keys', KeyRound] },
   { path: 'members', for: 'admin', page: Members, nav: ['Members', Users] },
+  { path: 'domains', for: 'admin', page: Domains, nav: ['Domains', Globe] },
   { path: 'audit', for: 'admin', page: ClusterAudit, nav: ['Audit log', ScrollText] },
   { path: 'settings', for: 'admin', page: ClusterSettings, nav: ['Settings', Settings] },
   { path: 'admin/system', for: 'operator', page: System, nav: ['System', Activity] },

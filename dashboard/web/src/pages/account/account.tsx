@@ -11,7 +11,7 @@ import { ListTable } from '../../ui/list';
 import { actions, type Column } from '../../ui/table';
 import { Badge, Code, Time } from '../../ui/values';
 import { NewPassword } from './links';
-import { CodeInput, readCode } from './login';
+import { CodeInput, CurrentPassword, readCode } from './login';
 
 export const sessionColumns: Column<LoginSession>[] = [
   {
@@ -95,10 +95,6 @@ export function Account() {
     </Page>
   );
 }
-
-const CurrentPassword = ({ name = 'password' }) => (
-  <Input name={name} label="Current password" type="password" autocomplete="current-password" required />
-);
 
 function ChangePassword() {
   return (

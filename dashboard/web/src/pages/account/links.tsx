@@ -1,16 +1,16 @@
 // Invitation and password reset links: showing one, asking for one and using one.
 import { useState } from 'preact/hooks';
 import type { Link, LinkInfo } from '../../api/accounts';
-import { api, setUser } from '../../api/client';
+import { api } from '../../api/client';
 import { toApiError } from '../../api/http';
 import { useQuery } from '../../api/query';
-import { href, navigate } from '../../lib/router';
+import { href, navigate, route } from '../../lib/router';
 import { Dialog, FormDialog, Opens } from '../../ui/dialog';
 import { Loaded, Notice, toast } from '../../ui/feedback';
 import { Form, Input, type Values } from '../../ui/form';
 import { Entrance } from '../../ui/layout';
 import { Code, Time } from '../../ui/values';
-import { useLoginOptions } from './login';
+import { CodeInput, CurrentPassword, useAuthenticate, useLoginOptions } from './login';
 
 /** The result of a FormDialog that created a link: a confirmation if it was mailed, or else the link to pass on. */
 export function linkResult(email: string, link: Link) {
@@ -73,7 +73,7 @@ export function SetPassword() {
     );
   }
   return (
-    <Entrance title="Set your password">
+    <Entrance title={route.get().page === 'invite' ? 'Accept your invitation' : 'Set your password'}>
       <Loaded query={query}>
         {(link) => (link.kind === 'invite' ? <AcceptInvite link={link} /> : <AcceptReset link={link} />)}
       </Loaded>
@@ -83,14 +83,9 @@ export function SetPassword() {
 
 function AcceptInvite({ link }: { link: LinkInfo }) {
   const options = useLoginOptions();
+  const [needsCode, authenticate] = useAuthenticate();
   async function accept(values: Values) {
-    setUser(
-      await api.post('/auth/invite', {
-        token: token(),
-        name: values.optional('name'),
-        password: values.text('password'),
-      }),
-    );
+    await authenticate('/auth/invite', values, { token: token(), name: values.optional('name') });
     navigate(href('start', { cluster: link.cluster_slug }), { replace: true });
   }
   function acceptBySSO() {
@@ -106,9 +101,10 @@ function AcceptInvite({ link }: { link: LinkInfo }) {
         <strong>{link.cluster_slug}</strong>.
       </p>
       <Form submit="Accept invitation" onSubmit={accept}>
-        <Input name="name" label="Your name" autocomplete="name" />
+        {!link.has_account && <Input name="name" label="Your name" autocomplete="name" />}
         <input hidden autocomplete="username" value={link.email} />
-        <NewPassword name="password" />
+        {link.has_account ? <CurrentPassword /> : <NewPassword name="password" />}
+        {needsCode && <CodeInput />}
       </Form>
       {options?.sso && <button onClick={acceptBySSO}>Continue with {options.sso_name}</button>}
     </>

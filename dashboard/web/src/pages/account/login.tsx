@@ -17,6 +17,10 @@ const ssoErrors = new Map([
 
 export const useLoginOptions = () => useQuery<LoginOptions>('/auth/config').data;
 
+export const CurrentPassword = ({ name = 'password' }) => (
+  <Input name={name} label="Current password" type="password" autocomplete="current-password" required />
+);
+
 export const CodeInput = () => (
   <Input
     name="code"
@@ -28,6 +32,25 @@ export const CodeInput = () => (
 );
 
 export const readCode = (values: Values) => values.optional('code')?.replaceAll(' ', '');
+
+/** Starts a session from a form's password and code. `needsCode` turns true when the server asks for a code. */
+export function useAuthenticate() {
+  const [needsCode, setNeedsCode] = useState(false);
+  async function authenticate(url: string, values: Values, identity: object) {
+    const body = { ...identity, password: values.optional('password'), code: readCode(values) };
+    try {
+      setUser(await send('POST', url, { body }));
+    } catch (failure) {
+      if (toApiError(failure).code !== 'totp_required') throw failure;
+      setNeedsCode(true);
+      throw invalid(
+        'code',
+        body.code ? 'That code is wrong or was already used.' : 'Enter your authentication code to continue.',
+      );
+    }
+  }
+  return [needsCode, authenticate] as const;
+}
 
 function destination() {
   const {
@@ -41,20 +64,10 @@ function destination() {
 export function Login() {
   const options = useLoginOptions();
   const { error } = useParams();
-  const [needsCode, setNeedsCode] = useState(false);
+  const [needsCode, authenticate] = useAuthenticate();
   const afterSSO = error === 'totp_required';
   async function logIn(values: Values) {
-    const body = { email: values.optional('email'), password: values.optional('password'), code: readCode(values) };
-    try {
-      setUser(await send('POST', afterSSO ? '/auth/oidc/totp' : '/auth/login', { body }));
-    } catch (failure) {
-      if (toApiError(failure).code !== 'totp_required') throw failure;
-      setNeedsCode(true);
-      throw invalid(
-        'code',
-        body.code ? 'That code is wrong or was already used.' : 'Enter your authentication code to continue.',
-      );
-    }
+    await authenticate(afterSSO ? '/auth/oidc/totp' : '/auth/login', values, { email: values.optional('email') });
     navigate(destination(), { replace: true });
   }
   return (

@@ -88,7 +88,9 @@ export function Levels({ url }: { url: string }) {
               ]}
             />
           </Card>
-<small>Counts restart after 24 hours without a refusal. Viewing the dashboard does not count against these limits.</small>
+          <small>
+            Counts restart after 24 hours without a refusal. Viewing the dashboard does not count against these limits.
+          </small>
         </>
       )}
     </Loaded>

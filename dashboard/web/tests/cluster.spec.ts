@@ -1,0 +1,107 @@
+import { expect, password, test } from './support/fixtures';
+import { client } from './support/server';
+
+test('create, limit, rotate and revoke a key, and find it in the audit log', async ({ ui, server, tenant }) => {
+  const read = (key: string) =>
+    client(server.gateway_url, key)('GET', '/api/v1/resources/queues').then(() => 'ok', String);
+  await ui.open('keys');
+  await ui.click('New key');
+  await ui.dialog.getByText('Expiry, networks and limits').click();
+  await ui.submit('Create key', {
+    Name: 'reports',
+    read: true,
+    Expires: '2099-01-01T00:00',
+    'Allowed networks': 'nowhere',
+  });
+  await expect(ui.field('Allowed networks')).toBeFocused();
+  await ui.expectAccessible();
+  await ui.submit('Create key', { 'Allowed networks': '127.0.0.0/8' });
+  const first = await ui.take('Key');
+  expect(await read(first)).toBe('ok');
+
+  const active = ui.row(/reports.*Active/);
+  await ui.click('Limits', active);
+  await ui.save('Save', { 'Request rate': '50' });
+  await expect(active).toContainText(/2099.*127.0.0.0\/8.*Request rate 50\/s/);
+  await ui.click('Rotate', active);
+  await ui.submit('Rotate key', { 'The old key stops working': ['0'] });
+  const second = await ui.take('Key');
+  await expect.poll(() => read(first)).toContain('status 401');
+  expect(await read(second)).toBe('ok');
+  await expect(ui.row('reports')).toHaveCount(2);
+  await ui.click('Revoke', active);
+  await ui.confirm('Revoke key', 'reports');
+  await expect.poll(() => read(second)).toContain('status 401');
+
+  await ui.go('Audit log');
+  await ui.submit('Apply', { Search: 'revoke', Actor: tenant.email });
+  await expect(ui.row('created')).toHaveCount(0);
+  await ui.click('Details');
+  await expect(ui.dialog).toContainText(tenant.email);
+});
+
+test('invite, promote, reset and remove a member', async ({ operator, visitor: member, tenant }) => {
+  const Email = `member@${tenant.slug}.test`;
+  async function invite() {
+    await operator.click('Invite member');
+    await operator.submit('Invite', { Email });
+    return operator.take('Link');
+  }
+  await tenant.push('orders');
+  await operator.open('members', { cluster: tenant.slug });
+  const withdrawn = await invite();
+  await operator.act('Withdraw');
+  await member.page.goto(withdrawn);
+  await member.expectTitle('This link no longer works');
+  await member.page.goto(await invite());
+  await expect(member.main).toContainText(Email);
+  await member.expectAccessible();
+  await member.submit('Accept invitation', { 'New password': password });
+
+  await member.go('Messages');
+  await expect(member.row('orders')).toContainText('Your role cannot read payloads');
+  await expect(member.page.locator('body')).not.toContainText(/Push message|API keys|Tenants/);
+  await member.open('admin/plans');
+  await member.expectTitle('No access');
+
+  await operator.page.reload();
+  await operator.click('Roles', operator.row(Email));
+  await operator.save('Save', { viewer: false, consumer: true });
+  await operator.click('Reset password', operator.row(Email));
+  await operator.click('Create link');
+  await member.page.goto(await operator.take('Link'));
+  await member.submit('Set password', { 'New password': `new ${password}` });
+  await member.logIn(Email, `new ${password}`);
+  await member.go('Messages');
+  await expect(member.row('orders')).toContainText('{"order":0}');
+
+  await operator.click('Remove', operator.row(Email));
+  await operator.confirm('Remove member', Email);
+  await member.page.reload();
+  await member.expectTitle('No access');
+  await operator.click('Roles', operator.row(tenant.email));
+  await operator.submit('Save', { admin: false, viewer: true });
+  await operator.expectError(/last admin/);
+});
+
+test('edit CORS origins and token issuers', async ({ ui }) => {
+  await ui.open('settings');
+  await ui.click('Edit origins');
+  await ui.save('Save', { 'Allowed origins': 'https://a.test\nhttps://b.test' });
+  await expect(ui.main).toContainText('https://a.test, https://b.test');
+  await ui.click('Add issuer');
+  await ui.save('Save', {
+    Name: 'corp',
+    'Issuer URL': 'https://id.test',
+    Audience: 'queues',
+    'Accept its tokens': false,
+  });
+  await ui.click('Edit');
+  await ui.save('Save', { Audience: 'events' });
+  await expect(ui.row('corp')).toContainText(/events.*Disabled/);
+  await ui.act('Revoke tokens');
+  await ui.expectToast('Tokens revoked');
+  await ui.click('Delete');
+  await ui.confirm('Delete issuer', 'corp');
+  await expect(ui.main).toContainText('No token issuers');
+});

@@ -1,0 +1,122 @@
+import { TOTP } from 'otpauth';
+import type { Dashboard } from './support/dashboard';
+import { expect, password, startSession, test } from './support/fixtures';
+import { startIdentityProvider, startMailServer } from './support/providers';
+import { freeAddress, withServer } from './support/server';
+
+test('a deep link survives login and a revoked session', async ({ visitor: ui, operator, tenant }) => {
+  await tenant.push('orders');
+  await ui.open('queues/detail', { queue: 'orders' });
+  await ui.logIn(tenant.email, 'not the password');
+  await ui.expectError(/password/);
+  await ui.expectAccessible();
+  await ui.logIn(tenant.email, password);
+  await expect(ui.stat('Pending')).toHaveText('1');
+
+  await operator.open('admin/users/detail', { id: tenant.email });
+  await operator.act('End all sessions');
+  await expect(ui.main).toContainText('Your session has ended');
+  await ui.logIn(tenant.email, password);
+  await ui.expectTitle('orders');
+  await expect(ui.stat('Pending')).toHaveText('1');
+});
+
+test('an expired session returns to the login form', ({ visitor: ui }) =>
+  withServer({ QUEENGATE_LOGIN_SESSION_TTL: '2s' }, async (server) => {
+    await ui.page.goto(server.dashboard_url);
+    await ui.logIn(server.admin_email, server.admin_password);
+    await expect(ui.main).toContainText('Your session has ended');
+    await ui.page.close();
+  }));
+
+test('end sessions, change the password and log out', async ({ ui, server, tenant }) => {
+  await startSession(ui, server, tenant.email, password);
+  await startSession(ui, server, tenant.email, password);
+  await ui.open('account');
+  await ui.act('End session');
+  await expect(ui.row('Password')).toHaveCount(2);
+  await ui.act('End other sessions');
+  await expect(ui.row('Password')).toHaveText([/This session/]);
+  await ui.click('Change password');
+  await ui.save('Change password', { 'Current password': password, 'New password': `new ${password}` });
+  await ui.logOut();
+  await ui.open('login', { next: '//elsewhere.test/' });
+  await ui.logIn(tenant.email, `new ${password}`);
+  await ui.expectTitle('Overview');
+});
+
+/** Turns TOTP on and returns the field for one more use. A code works once, so it holds the next period's code. */
+async function enrol(ui: Dashboard) {
+  await ui.click('Turn on');
+  await ui.submit('Continue', { 'Current password': password });
+  const totp = new TOTP({ secret: await ui.field('Secret').innerText() });
+  await ui.save('Turn on', { 'Authentication code': totp.generate() });
+  return { 'Authentication code': totp.generate({ timestamp: Date.now() + 30_000 }) };
+}
+
+test('two-factor authentication', async ({ ui, operator, tenant, server }) => {
+  await ui.open('account');
+  let code = await enrol(ui);
+  await ui.click('Turn off');
+  await ui.save('Turn off', { 'Current password': password, ...code });
+  code = await enrol(ui);
+  await ui.logOut();
+  await ui.logIn(tenant.email, password);
+  await ui.submit('Log in', code);
+  await ui.expectTitle('Overview');
+  await operator.open('admin/users/detail', { id: tenant.email });
+  await operator.act('Reset two-factor');
+  expect(await server.admin('GET', `/users/${tenant.email}`)).toMatchObject({ totp_enabled: false });
+});
+
+test('single sign-on and mailed links', async ({ visitor: ui }) => {
+  const email = 'sso@example.test';
+  const address = await freeAddress();
+  const provider = await startIdentityProvider(`http://${address}`, email);
+  const mail = await startMailServer();
+  const settings = {
+    QUEENGATE_LOGIN_PUBLIC_URL: `http://${address}`,
+    QUEENGATE_OIDC_ISSUER: provider.issuer,
+    QUEENGATE_OIDC_CLIENT_ID: 'queengate',
+    QUEENGATE_OIDC_CLIENT_SECRET: 'secret',
+    QUEENGATE_OIDC_NAME: 'Example ID',
+    QUEENGATE_SMTP_ADDR: mail.address,
+    QUEENGATE_SMTP_FROM: 'queengate@example.test',
+    QUEENGATE_SMTP_TLS: 'none',
+  };
+  async function openMailedLink() {
+    await expect.poll(() => mail.links).toHaveLength(1);
+    await ui.page.goto(mail.links.pop() ?? '');
+  }
+  await withServer(
+    settings,
+    async (server) => {
+      await ui.page.goto(server.dashboard_url);
+      await ui.follow('Continue with Example ID');
+      await ui.expectError('You have no account here');
+
+      await ui.follow('Forgot your password?');
+      await ui.submit('Send link', { Email: server.admin_email });
+      await openMailedLink();
+      await ui.submit('Set password', { 'New password': password });
+      await ui.logIn(server.admin_email, password);
+      await ui.go('Members');
+      await ui.click('Invite member');
+      await ui.save('Invite', { Email: email });
+      await ui.logOut();
+
+      await openMailedLink();
+      await ui.click('Continue with Example ID');
+      await expect(ui.page.getByTitle('Your account')).toHaveText(email);
+      await ui.logOut();
+      await ui.page.goto(`${server.gateway_url}/dashboard/limits`);
+      await ui.follow('Continue with Example ID');
+      await ui.expectTitle('Limits');
+      await ui.page.close();
+    },
+    address,
+  ).finally(() => {
+    provider.stop();
+    mail.stop();
+  });
+});

@@ -1,0 +1,122 @@
+import { expect, test } from './support/fixtures';
+
+const markup = `<img src=x onerror="alert('1')"></td><b>&amp;%2F?#`;
+
+test('every page is accessible, fits a phone and shows markup as text', async ({ operator: ui, tenant, server }) => {
+  const { page } = ui;
+  const { slug, email } = tenant;
+  await tenant.api('POST', '/configure', { queue: markup, options: { namespace: markup, task: markup } });
+  await tenant.api('POST', '/push', {
+    items: [{ queue: markup, partition: markup, transactionId: markup, payload: { [markup]: markup } }],
+  });
+  const [delivery] = await tenant.consume(markup, markup, 1, markup);
+  await tenant.api('POST', '/traces', {
+    transactionId: markup,
+    partitionId: delivery?.partitionId,
+    consumerGroup: markup,
+    eventType: markup,
+    traceNames: [markup],
+    data: markup,
+  });
+  for (const resource of [`/tenants/${slug}`, `/users/${email}`, '/plans/no-limits'])
+    await server.admin('PATCH', resource, { name: markup });
+  await server.admin('POST', `/clusters/${slug}/keys`, { name: markup, scopes: ['read'] });
+  await server.admin('POST', '/operator-keys', { name: markup, scopes: ['audit'] });
+  await server.admin('PUT', `/tenants/${slug}/issuers/corp`, {
+    issuer: 'https://id.test',
+    audience: markup,
+    rules: [],
+    active: false,
+  });
+  const { cell } = await server.admin<{ cell: string }>('GET', `/clusters/${slug}`);
+
+  // For each link of the navigation: text that the page must show, then links to follow with the text behind each.
+  const tour: Record<string, [shows: string, ...deeper: [link: string, shows: string][]]> = {
+    Overview: [markup],
+    Queues: [markup, [markup, markup], ['Options', 'Lease time']],
+    Messages: [markup, [markup, JSON.stringify(markup)]],
+    'Consumer groups': [markup, [markup, markup]],
+    'Dead letters': [markup, [markup, 'Common errors']],
+    Traces: [markup, [markup, JSON.stringify(markup)]],
+    'Getting started': ['1 message stored'],
+    Limits: ['Request rate'],
+    'API keys': [markup],
+    Members: [markup],
+    Domains: ['domain'],
+    'Audit log': ['Details'],
+    Settings: [markup],
+    System: ['Not configured'],
+    Tenants: [markup, [slug, markup]],
+    Clusters: [slug, [slug, 'Refused'], ['Overrides and shadow mode', 'Policies']],
+    Plans: [markup, ['no-limits', 'Policies']],
+    Cells: ['ready', [cell, 'Spool depth']],
+    Users: [markup, [email, markup]],
+    'Operator keys': [markup],
+    'Global audit log': [slug],
+  };
+
+  async function check(shows: string) {
+    await expect(page.locator('main, dialog').last()).toContainText(shows);
+    await expect(page.locator('[role=progressbar], [role=alert], img, b')).toHaveText([]);
+    await ui.expectAccessible();
+    await page.emulateMedia({ colorScheme: 'dark' });
+    await page.setViewportSize({ width: 375, height: 700 });
+    await expect(page.locator('html')).toHaveAttribute('data-theme', 'dark');
+    await expect(page.locator('html')).toHaveJSProperty('scrollWidth', 375);
+    await ui.expectAccessible('color-contrast');
+    await page.emulateMedia({ colorScheme: 'light' });
+    await page.setViewportSize({ width: 1440, height: 900 });
+  }
+
+  await ui.open('account', { cluster: slug });
+  await check('This session');
+  await expect(page.getByRole('navigation').getByRole('link')).toHaveText(Object.keys(tour));
+  for (const [name, [shows, ...deeper]] of Object.entries(tour)) {
+    await test.step(name, async () => {
+      await ui.go(name);
+      await check(shows);
+      for (const [link, shows] of deeper) {
+        await ui.follow(link);
+        await check(shows);
+      }
+    });
+  }
+  await ui.go('Dead letters');
+  await ui.click('Inspect');
+  await check(JSON.stringify(markup));
+});
+
+test('the content security policy blocks injected markup', async ({ page }) => {
+  await page.goto('/');
+  await expect(page.evaluate((html) => (document.body.innerHTML = html), markup)).rejects.toThrow('TrustedHTML');
+});
+
+test('keyboard, history, theme and phone menu', async ({ ui }) => {
+  const { page } = ui;
+  const press = async (...keys: string[]) => {
+    for (const key of keys) await page.keyboard.press(key);
+  };
+  await ui.open('queues');
+  await expect(ui.main).toContainText('No queues yet');
+  await press('Tab', 'Enter', 'Tab', 'Enter');
+  await expect(ui.field('Name')).toBeFocused();
+  await press('Escape');
+  await expect(page.getByRole('button', { name: 'New queue' })).toBeFocused();
+  await press('Enter', 'q', 'Enter');
+  await ui.expectTitle('q');
+  await ui.click('Delete');
+  await page.goBack();
+  await ui.expectTitle('Queues');
+  await expect(ui.dialog).toBeHidden();
+
+  await page.getByRole('button', { name: 'Dark theme' }).click();
+  await ui.open('no-such-page');
+  await ui.expectTitle('Page not found');
+  await expect(page.locator('html')).toHaveCSS('color-scheme', 'dark');
+
+  await page.setViewportSize({ width: 375, height: 700 });
+  await page.getByRole('button', { name: 'Menu' }).click();
+  await ui.go('Limits');
+  await ui.expectTitle('Limits');
+  await expect(page.getByRole('navigation')).toBeHidden();
+});

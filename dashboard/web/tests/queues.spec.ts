@@ -1,0 +1,201 @@
+import { execFileSync, execSync } from 'node:child_process';
+import { expect, test } from './support/fixtures';
+import { anyPort, client, freeAddress, start } from './support/server';
+
+test('create, configure, push to, clear and delete a queue', async ({ ui, tenant }) => {
+  await ui.open('queues');
+  await expect(ui.main).toContainText('No queues yet');
+  await ui.click('New queue');
+  await ui.save('Create queue', { Name: 'jobs' });
+
+  await ui.follow('Options');
+  await ui.submit('Review changes', { 'Lease time (s)': '45', 'Keep dead letters': false });
+  await expect(ui.dialog.getByRole('cell')).toHaveText([
+    'Lease time (s)',
+    '300',
+    '45',
+    'Keep dead letters',
+    'On',
+    'Off',
+  ]);
+  await tenant.api('POST', '/configure', { queue: 'jobs', mode: 'merge', options: { retryLimit: 9 } });
+  await ui.save('Save options');
+  expect(await tenant.api('GET', '/resources/queues/jobs')).toMatchObject({
+    options: { leaseTime: 45, deadLetterQueue: false, retryLimit: 9 },
+  });
+
+  await tenant.push('jobs', 2);
+  await ui.follow('Activity');
+  await ui.click('Push message');
+  await ui.submit('Push', { Payload: '{oops' });
+  await ui.expectError('Invalid JSON');
+  await expect(ui.field('Payload')).toBeFocused();
+  await ui.save('Push', { Payload: '1', Partition: 'p0', 'Transaction ID': 'jobs-0' });
+  await ui.expectToast('Duplicate');
+  await expect(ui.stat('Stored')).toHaveText('2');
+
+  await ui.click('Clear', ui.row('p0'));
+  await ui.confirm('Clear partition', 'p0');
+  await expect(ui.stat('Stored')).toHaveText('1');
+  await ui.click('Clear');
+  await ui.confirm('Clear queue', 'jobs');
+  await expect(ui.stat('Stored')).toHaveText('0');
+  await ui.click('Delete');
+  await ui.confirm('Delete queue', 'jobs');
+  await expect(ui.main).toContainText('No queues yet');
+});
+
+test('a payload is pushed, shown and copied without rounding', async ({ ui }) => {
+  const payload = '{"id":12345678901234567890,"2":1.10,"data":[]}';
+  await ui.open('messages');
+  await ui.click('Push message');
+  await ui.save('Push', { Queue: 'exact', Payload: payload, 'Transaction ID': 'big' });
+  await ui.follow('big');
+  await ui.page.context().grantPermissions(['clipboard-read', 'clipboard-write']);
+  await ui.click('Copy');
+  await expect
+    .poll(() => ui.page.evaluate(() => navigator.clipboard.readText()))
+    .toBe('{\n  "id": 12345678901234567890,\n  "2": 1.10,\n  "data": []\n}');
+  await ui.click('Push a copy');
+  await ui.save('Push');
+  await ui.click('Move to dead letters');
+  await ui.save('Move message', { Reason: 'blocks the partition' });
+  await ui.go('Messages');
+  await expect(ui.row(payload)).toHaveCount(2);
+  await ui.submit('Apply', { Status: ['dead_letter'] });
+  await expect(ui.row(payload)).toHaveText([/^big/]);
+});
+
+test('10,000 partitions can be paged, sorted and searched, and the view is a link', async ({ ui, tenant }) => {
+  await tenant.push('wide', 10_000);
+  await ui.open('queues/detail', { queue: 'wide' });
+  await ui.click('Partition');
+  await ui.click('Next');
+  await ui.page.reload();
+  await expect(ui.main).toContainText('51–100 of 10,000');
+  await expect(ui.row(/^p\d/)).toHaveCount(50);
+  await expect(ui.row(/^p\d/).first().getByRole('link')).toHaveText('p9949');
+  await ui.field('Search partitions').fill('p7777');
+  await ui.follow('p7777');
+  await expect(ui.row('wide')).toHaveText([/"order":7777/]);
+});
+
+test('seek and delete a consumer group', async ({ ui, tenant }) => {
+  await tenant.push('orders', 3);
+  await tenant.consume('orders', 'billing', 1);
+  await ui.open('groups');
+  await ui.follow('billing');
+  await expect(ui.stat('Lag')).toHaveText('2');
+  await ui.click('Seek all partitions');
+  await ui.save('Seek', { 'Move to': ['end'] });
+  await expect(ui.stat('Lag')).toHaveText('0');
+  await ui.click('Seek', ui.row('p1'));
+  await ui.save('Seek', { 'Move to': ['start'] });
+  await expect(ui.stat('Lag')).toHaveText('1');
+  await ui.click('Seek all partitions');
+  await ui.save('Seek', { Time: '2020-01-01T00:00' });
+  await expect(ui.stat('Lag')).toHaveText('3');
+  await ui.click('Delete');
+  await ui.confirm('Delete group', 'billing');
+  await expect(ui.main).toContainText('No consumer groups yet');
+});
+
+test('page, replay, delete, redrive and purge dead letters', async ({ ui, tenant }) => {
+  await tenant.push('orders', 90);
+  await tenant.consume('orders', 'billing', 90, 'card declined');
+  await ui.open('dead-letters', { queue: 'orders' });
+  await ui.click('Next');
+  await expect(ui.row('billing')).toHaveCount(40);
+  await ui.act('Replay');
+  await expect(ui.row('billing')).toHaveCount(39);
+  await ui.click('Delete');
+  await ui.confirm('Delete dead letter', 'delete');
+  await expect(ui.row('billing')).toHaveCount(38);
+
+  await ui.click('Redrive');
+  await ui.submit('Preview', { 'Error contains': 'timeout' });
+  await ui.expectError('No dead letters match');
+  await ui.submit('Preview', { 'Error contains': 'declined', 'At most': '5', 'Destination queue': 'retries' });
+  await expect(ui.dialog).toContainText('Redrive 5 dead letters?');
+  await ui.save('Start redrive');
+  await expect(ui.row('Done')).toContainText('5 of 5 moved');
+  await expect(ui.row('billing')).toHaveCount(33);
+  expect(await tenant.api('GET', '/resources/queues/retries')).toMatchObject({ totals: { total: 5 } });
+
+  await ui.click('Previous');
+  await ui.click('Redrive');
+  await ui.submit('Preview', { 'Messages per second': '1' });
+  await ui.save('Start redrive');
+  await ui.act('Stop redrive');
+  await expect(ui.row('Cancelled')).toBeVisible();
+  await ui.click('Purge');
+  await ui.confirm('Purge dead letters', 'orders');
+  await expect(ui.main).toContainText('No dead letters');
+});
+
+test('a failed call is shown as a failure, never as zero', async ({ ui, tenant }) => {
+  await tenant.push('orders', 2);
+  await ui.page.route('**/api/v1/**', (route) => route.abort());
+  await ui.open('');
+  await expect(ui.main.getByText('Could not load')).toHaveCount(3);
+  await expect(ui.main).not.toContainText(/Pending|All clear|No queues/);
+  await ui.page.unrouteAll();
+  await expect(ui.stat('Pending')).toHaveText('2');
+
+  await ui.page.route('**/api/v1/**', (route) => route.fulfill({ status: 502, body: '<h1>Bad Gateway</h1>' }));
+  await ui.expectError(/Not updated since.*502/);
+  await ui.go('Messages');
+  await ui.expectError('Could not load');
+  await ui.page.unrouteAll();
+  await ui.click('Retry');
+  await expect(ui.row('orders')).toHaveCount(2);
+});
+
+test('polling neither uses the plan nor stops when the tenant is throttled', async ({ ui, tenant, server }) => {
+  await server.admin('PUT', `/clusters/${tenant.slug}/overrides`, { max_req_per_sec: 0.001, req_burst: 1 });
+  await ui.open('');
+  await expect(ui.main).toContainText('All clear');
+  await tenant.push('orders');
+  await expect(tenant.push('orders')).rejects.toThrow('status 429');
+  await ui.go('Queues');
+  await expect(ui.row('orders')).toBeVisible();
+});
+
+test('the curl and JavaScript snippets run as shown', async ({ ui }) => {
+  await ui.open('start');
+  await ui.click('New key');
+  await ui.submit('Create key', { Name: 'snippets' });
+  const env = { PATH: process.env.PATH, API_KEY: await ui.take('Key') };
+  const script = async () =>
+    `${await ui.field('Push example').innerText()}\n${await ui.field('Consume example').innerText()}`;
+  expect(String(execSync(await script(), { env }))).toContain('"data":{"hello":"world"}');
+  await ui.follow('JavaScript');
+  expect(String(execFileSync(process.execPath, ['--input-type=module'], { env, input: await script() }))).toContain(
+    "hello: 'world'",
+  );
+});
+
+test('a broker serves the queue pages only with authentication off', async ({ visitor: ui, server }) => {
+  expect((await fetch(`${server.broker_url}/dashboard/`)).status).toBe(401);
+
+  const address = await freeAddress();
+  const broker = await start(
+    ['broker', '--broker', address, '--ops', anyPort, '--postgres', server.postgres_dsn],
+    { QUEENGATE_BROKER_TENANCY: 'false' },
+    'broker is serving',
+  );
+  try {
+    const parked = client(`http://${address}/api/v1`)('GET', '/pop/queue/bare?wait=true&timeout=60000');
+    await ui.page.goto(`http://${address}/`);
+    await expect(ui.main).toContainText('All clear');
+    await expect(ui.page.getByRole('navigation')).not.toContainText(/Limits|API keys|Tenants/);
+    await ui.go('Messages');
+    await ui.click('Push message');
+    await ui.save('Push', { Queue: 'bare' });
+    await expect(ui.row('bare')).toContainText('world');
+    expect(await parked).toMatchObject({ messages: [{ data: { hello: 'world' } }] });
+  } finally {
+    await ui.page.close();
+    await broker.stop();
+  }
+});

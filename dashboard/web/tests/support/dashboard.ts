@@ -1,0 +1,131 @@
+import { AxeBuilder } from '@axe-core/playwright';
+import { expect, type Locator, type Page } from '@playwright/test';
+
+/** Values by the label of their field. A list holds the value of a select's option. */
+type Fields = Record<string, string | boolean | [string]>;
+
+/** Operates the dashboard by roles and labels, as a user does. */
+export class Dashboard {
+  readonly dialog: Locator;
+  readonly main: Locator;
+  /** Script errors, CSP violations and requests to other hosts. Any of them fails the test. */
+  readonly problems: string[] = [];
+
+  constructor(readonly page: Page) {
+    this.dialog = page.getByRole('dialog');
+    this.main = page.getByRole('main');
+    page.on('pageerror', (error) => this.problems.push(String(error)));
+    page.on('console', (message) => {
+      if (message.type() === 'error' && !message.text().startsWith('Failed to load resource'))
+        this.problems.push(message.text());
+    });
+    page.on('request', (request) => {
+      if (!request.url().startsWith('http://127.0.0.1:')) this.problems.push(`request to ${request.url()}`);
+    });
+  }
+
+  async open(path: string, params: Record<string, string> = {}) {
+    await this.page.goto(`/dashboard/${path}?${new URLSearchParams(params).toString()}`);
+  }
+
+  /** The open dialog, or else the page. */
+  private get front() {
+    return this.page.locator('main, dialog[open]').last();
+  }
+
+  async go(name: string) {
+    await this.follow(name, this.page.getByRole('navigation'));
+  }
+
+  async follow(name: string, within = this.front) {
+    await within.getByRole('link', { name, exact: true }).first().click();
+  }
+
+  async click(name: string, within = this.front) {
+    await within.getByRole('button', { name, exact: true }).first().click();
+  }
+
+  field(label: string) {
+    return this.front.getByLabel(label, { exact: true });
+  }
+
+  async submit(button: string, fields: Fields = {}) {
+    for (const [label, value] of Object.entries(fields)) {
+      if (typeof value === 'string') await this.field(label).fill(value);
+      else if (typeof value === 'boolean') await this.field(label).setChecked(value);
+      else await this.field(label).selectOption(value);
+    }
+    await this.click(button);
+  }
+
+  /** Submits a dialog and expects it to close. */
+  async save(button: string, fields: Fields = {}) {
+    await this.submit(button, fields);
+    await expect(this.dialog).toHaveText([]);
+  }
+
+  /** Runs an action whose dialog only asks whether to go on. */
+  async act(name: string, within?: Locator) {
+    await this.click(name, within);
+    await this.save(name);
+  }
+
+  /** Passes a typed confirmation, after checking that a wrong name does not. */
+  async confirm(button: string, name: string) {
+    const label = `Type “${name}” to confirm`;
+    await this.field(label).fill(`${name}x`);
+    await expect(this.dialog.getByRole('button', { name: button })).toBeDisabled();
+    await this.save(button, { [label]: name });
+  }
+
+  async logIn(Email: string, Password: string) {
+    await this.submit('Log in', { Email, Password });
+  }
+
+  async logOut() {
+    await this.click('Log out', this.page.getByRole('banner'));
+    await this.expectTitle('Log in');
+  }
+
+  /** Reads a secret or link from the dialog that shows it once, and closes the dialog. */
+  async take(label: string) {
+    const text = await this.field(label).innerText();
+    await this.click('Close');
+    return text;
+  }
+
+  row(text: string | RegExp) {
+    return this.front.locator('tbody tr').filter({ hasText: text });
+  }
+
+  stat(label: string) {
+    return this.page
+      .locator('.stats > div')
+      .filter({ has: this.page.getByText(label, { exact: true }) })
+      .locator('strong');
+  }
+
+  async expectTitle(title: string) {
+    await expect(this.page.getByRole('heading', { level: 1 })).toHaveText(title);
+  }
+
+  async expectToast(text: string) {
+    await expect(this.page.getByRole('status')).toContainText(text);
+  }
+
+  async expectError(text: string | RegExp) {
+    await expect(this.front.getByRole('alert').first()).toContainText(text);
+  }
+
+  /** Runs axe-core: all its default rules, or only the named ones. */
+  async expectAccessible(...rules: string[]) {
+    const axe = new AxeBuilder({ page: this.page }).setLegacyMode().options({ resultTypes: ['violations'] });
+    const { violations } = await (rules.length ? axe.withRules(rules) : axe).analyze();
+    expect
+      .soft(
+        violations.flatMap((v) => v.nodes.map((n) => `${v.id}: ${n.html}`)),
+        this.page.url(),
+      )
+      .toEqual([]);
+  }
+}
