@@ -35,7 +35,7 @@ test('create, limit, rotate and revoke a key, and find it in the audit log', asy
 
   await ui.go('Audit log');
   await ui.submit('Apply', { Search: 'revoke', Actor: tenant.email });
-  await expect(ui.row('created')).toHaveCount(0);
+  await expect(ui.row('issued')).toHaveCount(0);
   await ui.click('Details');
   await expect(ui.dialog).toContainText(tenant.email);
 });
@@ -60,7 +60,7 @@ test('invite, promote, reset and remove a member', async ({ operator, visitor: m
 
   await member.go('Messages');
   await expect(member.row('orders')).toContainText('Your role cannot read payloads');
-  await expect(member.page.locator('body')).not.toContainText(/Push message|API keys|Tenants/);
+  await expect(member.page.locator('body')).not.toContainText(/Push message|API keys|Operator/);
   await member.open('admin/plans');
   await member.expectTitle('No access');
 

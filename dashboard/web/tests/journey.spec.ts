@@ -15,6 +15,7 @@ test('from the printed login to a first message, a 429 and a raised limit', asyn
   });
 
   const invitation = await test.step('creates a plan and a tenant, and invites its admin', async () => {
+    await operator.enter('Operator');
     await operator.go('Plans');
     await operator.follow('New plan');
     // One message per 1,000 s: only the override can let a later push through.

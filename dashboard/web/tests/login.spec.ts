@@ -82,7 +82,7 @@ test('single sign-on and mailed links', async ({ visitor: ui }) => {
     QUEENGATE_OIDC_NAME: 'Example ID',
     QUEENGATE_SMTP_ADDR: mail.address,
     QUEENGATE_SMTP_FROM: 'queengate@example.test',
-    QUEENGATE_SMTP_TLS: 'none',
+    QUEENGATE_SMTP_TLS: 'off',
   };
   async function openMailedLink() {
     await expect.poll(() => mail.links).toHaveLength(1);

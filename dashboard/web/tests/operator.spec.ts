@@ -72,7 +72,7 @@ test('edit a tenant, add and switch clusters, and delete both', async ({ operato
   await ui.click('New cluster');
   await ui.save('Create cluster', { Slug: 'staging', Plan: ['free'] });
 
-  await ui.go('Overview');
+  await ui.enter('Cluster');
   await expect(ui.stat('Queues')).toHaveText('1');
   await ui.page.getByTitle('Switch cluster').click();
   await ui.field('Search clusters').fill('stag');

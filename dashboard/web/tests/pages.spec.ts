@@ -31,7 +31,8 @@ test('every page is accessible, fits a phone and shows markup as text', async ({
   const { cell } = await server.admin<{ cell: string }>('GET', `/clusters/${slug}`);
 
   // For each link of the navigation: text that the page must show, then links to follow with the text behind each.
-  const tour: Record<string, [shows: string, ...deeper: [link: string, shows: string][]]> = {
+  type Tour = Record<string, [shows: string, ...deeper: [link: string, shows: string][]]>;
+  const clusterPages: Tour = {
     Overview: [markup],
     Queues: [markup, [markup, markup], ['Options', 'Lease time']],
     Messages: [markup, [markup, JSON.stringify(markup)]],
@@ -45,6 +46,8 @@ test('every page is accessible, fits a phone and shows markup as text', async ({
     Domains: ['domain'],
     'Audit log': ['Details'],
     Settings: [markup],
+  };
+  const operatorPages: Tour = {
     System: ['Not configured'],
     Tenants: [markup, [slug, markup]],
     Clusters: [slug, [slug, 'Refused'], ['Overrides and shadow mode', 'Policies']],
@@ -68,19 +71,26 @@ test('every page is accessible, fits a phone and shows markup as text', async ({
     await page.setViewportSize({ width: 1440, height: 900 });
   }
 
+  async function visit(tour: Tour) {
+    await expect(page.getByRole('navigation').getByRole('link')).toHaveText(Object.keys(tour));
+    for (const [name, [shows, ...deeper]] of Object.entries(tour)) {
+      await test.step(name, async () => {
+        await ui.go(name);
+        await check(shows);
+        for (const [link, shows] of deeper) {
+          await ui.follow(link);
+          await check(shows);
+        }
+      });
+    }
+  }
+
   await ui.open('account', { cluster: slug });
   await check('This session');
-  await expect(page.getByRole('navigation').getByRole('link')).toHaveText(Object.keys(tour));
-  for (const [name, [shows, ...deeper]] of Object.entries(tour)) {
-    await test.step(name, async () => {
-      await ui.go(name);
-      await check(shows);
-      for (const [link, shows] of deeper) {
-        await ui.follow(link);
-        await check(shows);
-      }
-    });
-  }
+  await ui.enter('Operator');
+  await visit(operatorPages);
+  await ui.enter('Cluster');
+  await visit(clusterPages);
   await ui.go('Dead letters');
   await ui.click('Inspect');
   await check(JSON.stringify(markup));

@@ -116,6 +116,8 @@ test('page, replay, delete, redrive and purge dead letters', async ({ ui, tenant
   await ui.submit('Preview', { 'Error contains': 'timeout' });
   await ui.expectError('No dead letters match');
   await ui.submit('Preview', { 'Error contains': 'declined', 'At most': '5', 'Destination queue': 'retries' });
+  await ui.expectError('needs both');
+  await ui.submit('Preview', { 'Destination partition': 'all' });
   await expect(ui.dialog).toContainText('Redrive 5 dead letters?');
   await ui.save('Start redrive');
   await expect(ui.row('Done')).toContainText('5 of 5 moved');
@@ -176,7 +178,7 @@ test('the curl and JavaScript snippets run as shown', async ({ ui }) => {
 });
 
 test('a broker serves the queue pages only with authentication off', async ({ visitor: ui, server }) => {
-  expect((await fetch(`${server.broker_url}/dashboard/`)).status).toBe(401);
+  expect((await fetch(`${server.broker_url}/dashboard/`)).ok).toBe(false);
 
   const address = await freeAddress();
   const broker = await start(

@@ -124,7 +124,7 @@ export interface AuditEntry {
   actor_name?: string;
   action: string;
   target?: string;
-  meta: object;
+  meta: Record<string, unknown>;
 }
 
 export interface Job {

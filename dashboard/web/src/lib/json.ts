@@ -44,3 +44,7 @@ export function indent(text: string): string {
   }
   return out;
 }
+
+/** Removes needless escapes from the strings in JSON text. The broker escapes angle brackets in trace data. */
+export const unescapeStrings = (text: string) =>
+  text.replace(token, (t) => (t.startsWith('"') ? JSON.stringify(JSON.parse(t)) : t));

@@ -49,9 +49,9 @@ import { Traces } from '../pages/queues/traces';
 /** Who may open a page, and the heading that it is listed under. */
 export const audiences = {
   queues: { heading: '', allowed: () => standalone || !!currentCluster() },
-  member: { heading: 'Cluster', allowed: () => !!currentCluster() },
-  admin: { heading: 'Cluster', allowed: () => !standalone && can('admin') },
-  operator: { heading: 'Operator', allowed: () => !!session.get().me?.is_operator },
+  member: { heading: 'Manage', allowed: () => !!currentCluster() },
+  admin: { heading: 'Manage', allowed: () => !standalone && can('admin') },
+  operator: { heading: '', allowed: () => !!session.get().me?.is_operator },
   user: { heading: '', allowed: () => !standalone },
 };
 

@@ -21,6 +21,8 @@ export function Sidebar() {
   const [open, setOpen] = useState(false); // on phones
   useEffect(() => route.subscribe(() => setOpen(false)), []);
   const cluster = currentCluster();
+  const active = findRoute(useStore(route).page);
+  const operating = !!me?.is_operator && (active?.for === 'operator' || !me.clusters.length);
   const leave = () =>
     void logOut().catch((error: unknown) => toast(`Could not log out. ${toApiError(error).message}`, 'bad'));
   return (
@@ -31,7 +33,17 @@ export function Sidebar() {
           <Menu />
         </button>
       </div>
-      {me && me.clusters.length > 0 && (
+      {me?.is_operator && me.clusters.length > 0 && (
+        <div class="segmented">
+          <a href={href('')} aria-current={!operating || undefined}>
+            Cluster
+          </a>
+          <a href={href('admin/system')} aria-current={operating || undefined}>
+            Operator
+          </a>
+        </div>
+      )}
+      {me && me.clusters.length > 0 && !operating && (
         <button class="cluster-switch" title="Switch cluster" onClick={() => openDialog(<ClusterPicker me={me} />)}>
           <span>
             {cluster?.slug ?? 'Select a cluster'}
@@ -40,7 +52,7 @@ export function Sidebar() {
           <ChevronsUpDown />
         </button>
       )}
-      <Navigation />
+      <Navigation active={active?.path} operating={operating} />
       <div class="sidebar-footer">
         {me ? (
           <a href={href('account')} title="Your account">
@@ -56,17 +68,18 @@ export function Sidebar() {
   );
 }
 
-function Navigation() {
-  const active = findRoute(useStore(route).page);
+function Navigation({ active, operating }: { active?: string; operating: boolean }) {
   const links = routes.flatMap((r) =>
-    r.nav && audiences[r.for].allowed() ? [{ path: r.path, nav: r.nav, heading: audiences[r.for].heading }] : [],
+    r.nav && (r.for === 'operator') === operating && audiences[r.for].allowed()
+      ? [{ path: r.path, nav: r.nav, heading: audiences[r.for].heading }]
+      : [],
   );
   return (
     <nav aria-label="Pages">
       {links.map(({ path, heading, nav: [label, Icon] }, i) => (
         <Fragment key={path}>
           {heading && heading !== links[i - 1]?.heading && <p>{heading}</p>}
-          <a href={href(path)} aria-current={path === active?.path ? 'page' : undefined}>
+          <a href={href(path)} aria-current={path === active ? 'page' : undefined}>
             <Icon />
             {label}
           </a>

@@ -3,6 +3,7 @@ import type { ComponentChildren, RenderableProps } from 'preact';
 import { useEffect } from 'preact/hooks';
 import type { ApiError } from '../api/http';
 import { refresh, type Query } from '../api/query';
+import { sentence } from '../lib/format';
 import { Store, useStore } from '../lib/store';
 
 export type Tone = 'neutral' | 'info' | 'good' | 'warn' | 'bad';
@@ -36,7 +37,7 @@ export function Failure({ error, retry, children }: RenderableProps<{ error: Api
         )
       }
     >
-      {children} {error.message}
+      {children} {error.message.replace(/^[a-z]+ /, sentence)}
       {error.requestId && error.status >= 500 && <small>Request ID {error.requestId}</small>}
     </Notice>
   );

@@ -83,7 +83,9 @@ export function Form({ submit, danger, disabled, secondary, onSubmit, children }
         if (!busy) void run(new Values(event.currentTarget));
       }}
     >
-      <InvalidField.Provider value={error?.field?.split('.').at(-1)}>{children}</InvalidField.Provider>
+      <InvalidField.Provider value={error?.field?.replace(/^(limits|overrides|modes)\./, '').split(/[.[]/)[0]}>
+        {children}
+      </InvalidField.Provider>
       <div class="form-actions">
         {error && <Failure error={error} />}
         {secondary}

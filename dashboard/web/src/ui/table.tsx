@@ -51,7 +51,7 @@ export function Table<T>({ label, columns, rows, empty, sorting }: TableProps<T>
           {rows.map((row, i) => (
             <tr key={i}>
               {columns.map((c) => (
-                <td key={c.title} class={c.kind}>
+                <td key={c.title} data-label={c.title} class={c.kind}>
                   {c.cell(row)}
                 </td>
               ))}
@@ -65,13 +65,17 @@ export function Table<T>({ label, columns, rows, empty, sorting }: TableProps<T>
 
 function Header<T>({ column: { title, kind }, sorting }: { column: Column<T>; sorting?: Sorting }) {
   if (!sorting)
-    return <th class={kind}>{kind === 'actions' ? <span class="visually-hidden">{title}</span> : title}</th>;
+    return (
+      <th scope="col" class={kind}>
+        {kind === 'actions' ? <span class="visually-hidden">{title}</span> : title}
+      </th>
+    );
   const sorted = sorting.title === title;
   const [direction, Arrow] = sorting.descending
     ? (['descending', ArrowDown] as const)
     : (['ascending', ArrowUp] as const);
   return (
-    <th class={kind} aria-sort={sorted ? direction : undefined}>
+    <th scope="col" class={kind} aria-sort={sorted ? direction : undefined}>
       <button onClick={() => sorting.toggle(title)}>
         {title}
         {sorted && <Arrow />}

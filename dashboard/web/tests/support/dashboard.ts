@@ -33,6 +33,11 @@ export class Dashboard {
     return this.page.locator('main, dialog[open]').last();
   }
 
+  /** Switches an operator's navigation. */
+  async enter(area: 'Cluster' | 'Operator') {
+    await this.follow(area, this.page.getByRole('banner'));
+  }
+
   async go(name: string) {
     await this.follow(name, this.page.getByRole('navigation'));
   }

@@ -42,6 +42,7 @@ export async function start(args: string[], settings: Record<string, string>, re
     async stop() {
       kill();
       await exited;
+      process.off('exit', kill);
     },
   };
 }

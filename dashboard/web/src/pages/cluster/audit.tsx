@@ -55,11 +55,19 @@ function AuditLog({ global }: { global?: boolean }) {
             cell: (e) => (
               <>
                 <code>{e.action}</code>
-                <small>{e.target}</small>
+                <small>{[e.meta.email, e.meta.name, e.target].find((name) => typeof name === 'string')}</small>
               </>
             ),
           },
-          { title: 'Actor', cell: actorOf },
+          {
+            title: 'Actor',
+            cell: (e) => (
+              <>
+                {actorOf(e)}
+                {e.actor === 'api_key' && <small>Operator key</small>}
+              </>
+            ),
+          },
           ...(global ? [scope] : []),
           actions((e) => (
             <Opens label="Details">

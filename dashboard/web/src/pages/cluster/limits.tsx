@@ -1,5 +1,5 @@
 import type { EffectiveLimits, Level } from '../../api/control';
-import { limitOf, nearlyFull, refusedRecently, showLimit, usedShare } from '../../api/limits';
+import { allLimits, limitOf, nearlyFull, refusedRecently, showLimit, usedShare } from '../../api/limits';
 import { live, useQuery } from '../../api/query';
 import { session } from '../../api/session';
 import { count, sentence } from '../../lib/format';
@@ -64,7 +64,7 @@ export function Levels({ url }: { url: string }) {
           >
             <Table<Level>
               label="Limits"
-              rows={effective.levels}
+              rows={effective.levels.toSorted((a, b) => allLimits.indexOf(limitOf(a)) - allLimits.indexOf(limitOf(b)))}
               columns={[
                 {
                   title: 'Limit',

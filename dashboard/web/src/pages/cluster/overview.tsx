@@ -96,7 +96,9 @@ function* findings(limits?: EffectiveLimits, totals?: Totals, groups: Group[] = 
 function Attention({ totals }: { totals: Query<Totals> }) {
   const limits = useQuery<EffectiveLimits>(standalone ? null : '/api/console/limits', live);
   const groups = useGroups();
-  const found = [...findings(limits.data, totals.data, groups.data)];
+  const found = [...findings(limits.data, totals.data, groups.data)].sort(
+    ([a], [b]) => Number(b === 'bad') - Number(a === 'bad'),
+  );
   const error = limits.error ?? totals.error ?? groups.error;
   const complete = !error && totals.data && groups.data && (standalone || limits.data); // "all clear" needs every source
   return (

@@ -8,7 +8,7 @@ import { plural } from '../../lib/format';
 import { href, navigate, useParams } from '../../lib/router';
 import { FormDialog, openDialog } from '../../ui/dialog';
 import { Loaded, Notice, toast } from '../../ui/feedback';
-import { Checkbox, Form, Input, Select, type Values } from '../../ui/form';
+import { Checkbox, Choices, Form, Input, Select, type Values } from '../../ui/form';
 import { Card, Page } from '../../ui/layout';
 import { SearchList } from '../../ui/list';
 import { Changes, numeric, type Column } from '../../ui/table';
@@ -24,7 +24,7 @@ const blank: Draft = {
   active: true,
   limits: {},
   modes: {},
-  features: {},
+  features: { traces: true },
   unbounded_retention: 'allow',
   monthly_basis: 'push',
 };
@@ -132,14 +132,13 @@ export function PlanEditor() {
 const featuresOf = (plan: Draft) =>
   Object.keys(plan.features)
     .filter((name) => plan.features[name])
-    .sort()
-    .join(', ');
+    .sort();
 
 const describe = (plan: Draft) => ({
   Name: plan.name,
   'Cell class': plan.cell_class,
   'Can be assigned': plan.active ? 'Yes' : 'No',
-  Features: featuresOf(plan) || 'None',
+  Features: featuresOf(plan).join(', ') || 'None',
   ...describeSettings(plan, 'plan'),
 });
 
@@ -151,7 +150,7 @@ function PlanForm({ initial, existing }: { initial: Draft; existing?: Plan }) {
       name: values.optional('name') ?? code,
       cell_class: values.text('cell_class'),
       active: values.has('active'),
-      features: Object.fromEntries(values.list('features').map((name) => [name, true])),
+      features: Object.fromEntries(values.checked('features').map((name) => [name, true])),
     };
     if (!existing) {
       await api.post(admin`/plans`, { code, ...draft });
@@ -177,13 +176,6 @@ function PlanForm({ initial, existing }: { initial: Draft; existing?: Plan }) {
           {!existing && <Input name="code" label="Code" required hint="Lower-case letters, digits and hyphens." />}
           <Input name="name" label="Name" initial={existing?.name} />
           <Select name="cell_class" label="Cell class" options={cellClasses} initial={initial.cell_class} />
-          <Input
-            name="features"
-            label="Features"
-            placeholder="None"
-            hint="Names, separated by commas."
-            initial={featuresOf(initial)}
-          />
         </div>
         <div class="stack">
           <Checkbox
@@ -191,6 +183,12 @@ function PlanForm({ initial, existing }: { initial: Draft; existing?: Plan }) {
             label="Can be assigned"
             hint="Clusters that already have the plan keep it either way."
             initial={initial.active}
+          />
+          <Choices
+            name="features"
+            legend="Features"
+            options={{ traces: 'Record trace events' }}
+            initial={featuresOf(initial)}
           />
         </div>
       </Card>

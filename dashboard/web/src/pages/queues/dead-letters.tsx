@@ -13,7 +13,7 @@ import { Card, Facts, Page } from '../../ui/layout';
 import { actions, CursorPages, numeric, Table } from '../../ui/table';
 import { Time } from '../../ui/values';
 import { PayloadView } from './messages';
-import { Redrives, StartRedrive } from './redrive';
+import { DestinationFields, readDestination, Redrives, StartRedrive } from './redrive';
 
 export function DeadLetters() {
   const { queue, consumerGroup, partition } = useParams();
@@ -144,10 +144,10 @@ function Inspect({ letter }: { letter: DeadLetter }) {
 
 function Replay({ letter }: { letter: DeadLetter }) {
   async function replay(values: Values) {
-    const { result } = await api.post<{ result: string }>(path`/api/v1/dlq/${letter.id}/replay`, {
-      queue: values.optional('queue'),
-      partition: values.optional('partition'),
-    });
+    const { result } = await api.post<{ result: string }>(
+      path`/api/v1/dlq/${letter.id}/replay`,
+      readDestination(values),
+    );
     return result === 'duplicate'
       ? 'The message was already in the queue; the dead letter was removed'
       : 'Message replayed';
@@ -155,10 +155,7 @@ function Replay({ letter }: { letter: DeadLetter }) {
   return (
     <FormDialog title="Replay dead letter" submit="Replay" onSubmit={replay}>
       <p>The message moves to the end of the partition. Every consumer group of the queue receives it.</p>
-      <div class="fields">
-        <Input name="queue" label="Queue" placeholder={letter.queue} />
-        <Input name="partition" label="Partition" placeholder={letter.partition} />
-      </div>
+      <DestinationFields />
     </FormDialog>
   );
 }

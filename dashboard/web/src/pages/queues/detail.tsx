@@ -17,7 +17,7 @@ import { PushButton } from './push';
 export function CountStats({ counts }: { counts: Counts }) {
   return (
     <>
-      <Stat label="Pending" value={count(counts.pending)} note="waiting for a consumer" />
+      <Stat label="Pending" value={count(counts.pending)} note="not yet acknowledged" />
       <Stat label="In flight" value={count(counts.processing)} note="leased to consumers" />
       <Stat label="Dead letters" value={count(counts.deadLetter)} note="failed and set aside" />
     </>

@@ -1,6 +1,6 @@
 import { useEffect, useRef } from 'preact/hooks';
 import { api } from '../../api/client';
-import { path } from '../../api/http';
+import { invalid, path } from '../../api/http';
 import { live, refresh, useQuery } from '../../api/query';
 import type { Redrive } from '../../api/queues';
 import { can } from '../../api/session';
@@ -16,14 +16,28 @@ import { Meter, Status, Time } from '../../ui/values';
 const url = '/api/v1/dlq/redrive';
 const recentShown = 3;
 
+export const DestinationFields = () => (
+  <div class="fields">
+    <Input name="toQueue" label="Destination queue" placeholder="The original" />
+    <Input name="toPartition" label="Destination partition" placeholder="The original" />
+  </div>
+);
+
+export function readDestination(values: Values) {
+  const [queue, partition] = [values.text('toQueue'), values.text('toPartition')];
+  if (!queue !== !partition)
+    throw invalid(queue ? 'toPartition' : 'toQueue', 'A destination needs both a queue and a partition.');
+  return queue ? { queue, partition } : undefined;
+}
+
 /** Counts the matching dead letters with a dry run, and asks before moving them. */
 async function preview(values: Values) {
-  const destination = values.optional('destination');
+  const destination = readDestination(values);
   const request = {
     queue: values.text('queue'),
     consumerGroup: values.optional('consumerGroup'),
     filter: { partition: values.optional('partition'), error: values.optional('error') },
-    destination: destination && { queue: destination },
+    destination,
     rate: values.number('rate'),
     limit: values.number('limit'),
   };
@@ -36,8 +50,8 @@ async function preview(values: Values) {
       onSubmit={() => api.post(url, request).then(() => 'Redrive started')}
     >
       <p>
-        They move to <strong>{destination ?? request.queue}</strong>, where every consumer group receives them. You can
-        stop a redrive, but not undo it.
+        They move to <strong>{destination?.queue ?? request.queue}</strong>, where every consumer group receives them.
+        You can stop a redrive, but not undo it.
       </p>
     </FormDialog>
   );
@@ -51,10 +65,11 @@ export function StartRedrive(initial: { queue?: string; consumerGroup?: string; 
         <Input name="consumerGroup" label="Consumer group" placeholder="All" initial={initial.consumerGroup} />
         <Input name="partition" label="Partition" placeholder="All" initial={initial.partition} />
         <Input name="error" label="Error contains" placeholder="Anything" />
-        <Input name="destination" label="Destination queue" placeholder="The same queue" />
+
         <Input name="rate" label="Messages per second" type="number" min={1} placeholder="Default" />
         <Input name="limit" label="At most" type="number" min={1} placeholder="All" />
       </div>
+      <DestinationFields />
     </FormDialog>
   );
 }

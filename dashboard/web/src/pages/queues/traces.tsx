@@ -2,7 +2,7 @@ import { Route } from 'lucide-preact';
 import { path } from '../../api/http';
 import { useQuery } from '../../api/query';
 import { groupLabel, type TraceEvent, type TraceName } from '../../api/queues';
-import { indent } from '../../lib/json';
+import { indent, unescapeStrings } from '../../lib/json';
 import { href, useParams, withQuery } from '../../lib/router';
 import { Empty, Loaded } from '../../ui/feedback';
 import { Filters, Input } from '../../ui/form';
@@ -18,7 +18,7 @@ export const MessageLink = ({ partition, id }: { partition: string; id: string }
 
 const NoTraces = () => (
   <Empty icon={Route} title="No trace events">
-    Consumers record them with <code>POST /api/v1/traces</code>.
+    Consumers record them with <code>POST /api/v1/traces</code>, if the plan includes traces.
   </Empty>
 );
 
@@ -38,7 +38,7 @@ export function Timeline({ events }: { events: TraceEvent[] }) {
           {e.data_withheld ? (
             <small>Your role cannot read event data.</small>
           ) : (
-            <Code label="Event data" text={indent(e.data)} />
+            <Code label="Event data" text={indent(unescapeStrings(e.data))} />
           )}
         </li>
       ))}
