@@ -14,7 +14,8 @@ import (
 // feed, so all brokers obey within a second or two and nobody asks for them alone; only a broker whose feed sleeps,
 // because nobody has asked it anything, reads them with its first request.
 type switches struct {
-	push, pop atomic.Bool // on: pushes are refused, pops deliver nothing
+	push, pop atomic.Bool  // on: pushes are refused, pops deliver nothing
+	features  atomic.Value // store.Paused
 	seen      atomic.Int64
 	known     atomic.Bool // they were read at least once
 
@@ -47,6 +48,7 @@ func (b *Broker) obeyLocked(now store.Switches, asked time.Time) {
 	}
 	s.seen.Store(asked.UnixNano())
 	s.known.Store(true)
+	s.features.Store(now.Paused)
 	if s.push.Swap(now.Push) && !now.Push {
 		b.spooled.signal() // what was diverted may go to the database
 	}
@@ -104,6 +106,18 @@ func (b *Broker) pushesOpen(now time.Time) error {
 		return &wire.Error{Code: wire.Maintenance, RetryAfter: maintenanceRetry}
 	}
 	return nil
+}
+
+// paused reports which optional features the operator has paused.
+func (b *Broker) paused() store.Paused {
+	b.look(time.Now())
+	return b.switches.current().Paused
+}
+
+// current returns the last reading.
+func (s *switches) current() store.Switches {
+	paused, _ := s.features.Load().(store.Paused)
+	return store.Switches{Push: s.push.Load(), Pop: s.pop.Load(), Paused: paused}
 }
 
 // popsOpen reports whether pops deliver.

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"math"
 	"time"
+
+	"github.com/queengate/queengate/wire"
 )
 
 // Mode says what happens when a limit is exceeded.
@@ -30,6 +32,8 @@ const (
 	LimitParked     = "parked"
 	LimitStorage    = "storage"
 	LimitMonth      = "month"
+	LimitKVReads    = "kv_reads"
+	LimitKVWrites   = "kv_writes"
 
 	LimitKeyRequests = "key_req" // of one API key
 	LimitKeyMessages = "key_msgs"
@@ -58,6 +62,18 @@ type Limits struct {
 	Basis                 Basis           // of MonthlyMessages
 	Zone                  Zone            // of the tenant, whose calendar months count
 	Modes                 map[string]Mode // by limit name; absent means Enforce
+
+	KVReadsPerSecond    *float64
+	KVReadsBurst        *float64
+	KVWritesPerSecond   *float64
+	KVWritesBurst       *float64
+	MaxKVRows           *int64
+	MaxKVBytes          *int64
+	MaxTimers           *int64
+	TimerHorizonSeconds *int64
+	MaxStreamQueries    *int64
+	MaxEphemeralBytes   *int64
+	MaxEphemeralQueues  *int64
 }
 
 // Mode returns the mode of a limit.
@@ -85,36 +101,134 @@ func (m Mode) String() string {
 	return "enforce"
 }
 
-// limitNames is the closed set of keys of Limits.Modes.
-var limitNames = map[string]bool{
-	LimitRequests: true, LimitMessages: true, LimitDelivery: true, LimitKeyRequests: true, LimitKeyMessages: true,
-	LimitQueues: true, LimitPartitions: true, LimitPayload: true, LimitBatch: true, LimitBody: true, LimitRetention: true,
-	LimitParked: true, LimitStorage: true, LimitMonth: true,
+// definitions is the table of limits. Add rows at the end: saved snapshots hold the columns in this order.
+var definitions = []Definition{
+	{
+		Name: LimitRequests, Column: "max_req_per_sec", Burst: "req_burst", Unit: "requests_per_second",
+		Label: "Request rate", About: "Requests per second",
+		rate: func(l *Limits) (_, _ **float64) { return &l.RequestsPerSecond, &l.RequestsBurst },
+	},
+	{
+		Name: LimitMessages, Column: "max_msgs_per_sec", Burst: "msgs_burst", Unit: "messages_per_second",
+		Label: "Message rate", About: "Messages per second",
+		rate: func(l *Limits) (_, _ **float64) { return &l.MessagesPerSecond, &l.MessagesBurst },
+	},
+	{
+		Name: LimitDelivery, Column: "max_delivery_per_sec", Burst: "delivery_burst", Unit: "messages_per_second",
+		Label: "Delivery rate", About: "Messages delivered per second", Unset: "Shares the message rate",
+		rate: func(l *Limits) (_, _ **float64) { return &l.DeliveryPerSecond, &l.DeliveryBurst },
+	},
+	{
+		Name: LimitKeyRequests, Unit: "requests_per_second",
+		Label: "Key request rate", About: "Of one API key", Unset: "Set per key",
+	},
+	{
+		Name: LimitKeyMessages, Unit: "messages_per_second",
+		Label: "Key message rate", About: "Of one API key", Unset: "Set per key",
+	},
+	{
+		Name: LimitQueues, Column: "max_queues", Unit: "queues",
+		Label: "Queues", About: "In the cluster",
+		amount: func(l *Limits) **int64 { return &l.MaxQueues },
+	},
+	{
+		Name: LimitPartitions, Column: "max_partitions_per_queue", Unit: "partitions",
+		Label: "Partitions", About: "Per queue",
+		amount: func(l *Limits) **int64 { return &l.MaxPartitionsPerQueue },
+	},
+	{
+		Name: LimitParked, Column: "max_parked_pops", Unit: "polls",
+		Label: "Parked polls", About: "Long polls waiting at once",
+		amount: func(l *Limits) **int64 { return &l.MaxParkedPops },
+	},
+	{
+		Name: LimitPayload, Column: "max_payload_bytes", Unit: "bytes",
+		Label: "Payload size", About: "Per message",
+		amount: func(l *Limits) **int64 { return &l.MaxPayloadBytes },
+	},
+	{
+		Name: LimitBatch, Column: "max_batch_items", Unit: "items",
+		Label: "Batch size", About: "Messages per request",
+		amount: func(l *Limits) **int64 { return &l.MaxBatchItems },
+	},
+	{
+		Name: LimitBody, Column: "max_body_bytes", Unit: "bytes",
+		Label: "Body size", About: "Per request",
+		amount: func(l *Limits) **int64 { return &l.MaxBodyBytes },
+	},
+	{
+		Name: LimitStorage, Column: "max_retained_bytes", Unit: "bytes",
+		Label: "Storage", About: "Size of all stored payloads",
+		amount: func(l *Limits) **int64 { return &l.MaxRetainedBytes },
+	},
+	{
+		Name: LimitRetention, Column: "max_retention_seconds", Unit: "seconds",
+		Label: "Retention", About: "Longest a queue may set",
+		amount: func(l *Limits) **int64 { return &l.MaxRetentionSeconds },
+	},
+	{
+		Name: LimitMonth, Column: "monthly_msgs_quota", Unit: "messages",
+		Label: "Monthly messages", About: "Per calendar month",
+		amount: func(l *Limits) **int64 { return &l.MonthlyMessages },
+	},
+	{
+		Column: "max_delay_ms", Unit: "milliseconds",
+		Label: "Throttling delay", About: "Milliseconds a request may wait instead of getting 429", Unset: "Off",
+		amount: func(l *Limits) **int64 { return &l.MaxDelayMillis },
+	},
+	{
+		Name: LimitKVReads, Column: "kv_reads_per_sec", Burst: "kv_reads_burst", Unit: "reads_per_second",
+		Label: "KV read rate", About: "Reads per second", Feature: wire.FeatureKV,
+		rate: func(l *Limits) (_, _ **float64) { return &l.KVReadsPerSecond, &l.KVReadsBurst },
+	},
+	{
+		Name: LimitKVWrites, Column: "kv_writes_per_sec", Burst: "kv_writes_burst", Unit: "writes_per_second",
+		Label: "KV write rate", About: "Writes per second", Feature: wire.FeatureKV,
+		rate: func(l *Limits) (_, _ **float64) { return &l.KVWritesPerSecond, &l.KVWritesBurst },
+	},
+	{
+		Name: wire.LimitKVRows, Column: "kv_max_rows", Unit: "keys",
+		Label: "KV keys", About: "In the cluster", Feature: wire.FeatureKV,
+		amount: func(l *Limits) **int64 { return &l.MaxKVRows },
+		grant:  func(g *wire.Grants) **int64 { return &g.KVRows },
+	},
+	{
+		Name: wire.LimitKVBytes, Column: "kv_max_bytes", Unit: "bytes",
+		Label: "KV size", About: "Of all entries", Feature: wire.FeatureKV,
+		amount: func(l *Limits) **int64 { return &l.MaxKVBytes },
+		grant:  func(g *wire.Grants) **int64 { return &g.KVBytes },
+	},
+	{
+		Name: wire.LimitTimers, Column: "max_timers", Unit: "timers",
+		Label: "Pending timers", About: "Scheduled and not yet fired", Feature: wire.FeatureTimers,
+		amount: func(l *Limits) **int64 { return &l.MaxTimers },
+		grant:  func(g *wire.Grants) **int64 { return &g.Timers },
+	},
+	{
+		Name: wire.LimitTimerHorizon, Column: "timer_horizon_s", Unit: "seconds",
+		Label: "Timer horizon", About: "Longest delay of a timer", Feature: wire.FeatureTimers,
+		amount: func(l *Limits) **int64 { return &l.TimerHorizonSeconds },
+		grant:  func(g *wire.Grants) **int64 { return &g.TimerHorizonSeconds },
+	},
+	{
+		Name: wire.LimitStreamQueries, Column: "stream_queries", Unit: "queries",
+		Label: "Stream queries", About: "Registered in the cluster", Feature: wire.FeatureStreams,
+		amount: func(l *Limits) **int64 { return &l.MaxStreamQueries },
+		grant:  func(g *wire.Grants) **int64 { return &g.StreamQueries },
+	},
+	{
+		Name: wire.LimitEphemeralBytes, Column: "eph_max_bytes", Unit: "bytes",
+		Label: "Ephemeral memory", About: "Size of all ephemeral messages", Feature: wire.FeatureEphemeral,
+		amount: func(l *Limits) **int64 { return &l.MaxEphemeralBytes },
+		grant:  func(g *wire.Grants) **int64 { return &g.EphemeralBytes },
+	},
+	{
+		Name: wire.LimitEphemeralQueues, Column: "eph_max_queues", Unit: "queues",
+		Label: "Ephemeral queues", About: "Existing at once", Feature: wire.FeatureEphemeral,
+		amount: func(l *Limits) **int64 { return &l.MaxEphemeralQueues },
+		grant:  func(g *wire.Grants) **int64 { return &g.EphemeralQueues },
+	},
 }
-
-// rateFields and amountFields tie the names of the database and of overrides to the fields of Limits.
-var (
-	rateFields = map[string]func(*Limits) **float64{
-		"max_req_per_sec":      func(l *Limits) **float64 { return &l.RequestsPerSecond },
-		"req_burst":            func(l *Limits) **float64 { return &l.RequestsBurst },
-		"max_msgs_per_sec":     func(l *Limits) **float64 { return &l.MessagesPerSecond },
-		"msgs_burst":           func(l *Limits) **float64 { return &l.MessagesBurst },
-		"max_delivery_per_sec": func(l *Limits) **float64 { return &l.DeliveryPerSecond },
-		"delivery_burst":       func(l *Limits) **float64 { return &l.DeliveryBurst },
-	}
-	amountFields = map[string]func(*Limits) **int64{
-		"max_queues":               func(l *Limits) **int64 { return &l.MaxQueues },
-		"max_partitions_per_queue": func(l *Limits) **int64 { return &l.MaxPartitionsPerQueue },
-		"max_parked_pops":          func(l *Limits) **int64 { return &l.MaxParkedPops },
-		"max_payload_bytes":        func(l *Limits) **int64 { return &l.MaxPayloadBytes },
-		"max_batch_items":          func(l *Limits) **int64 { return &l.MaxBatchItems },
-		"max_body_bytes":           func(l *Limits) **int64 { return &l.MaxBodyBytes },
-		"max_retained_bytes":       func(l *Limits) **int64 { return &l.MaxRetainedBytes },
-		"max_retention_seconds":    func(l *Limits) **int64 { return &l.MaxRetentionSeconds },
-		"monthly_msgs_quota":       func(l *Limits) **int64 { return &l.MonthlyMessages },
-		"max_delay_ms":             func(l *Limits) **int64 { return &l.MaxDelayMillis },
-	}
-)
 
 // ByName returns every limit under its name in the database; nil means that it is not set.
 func (l *Limits) ByName() map[string]*float64 {
@@ -154,14 +268,10 @@ func (l *Limits) Validate() error {
 	if v := l.MaxDelayMillis; v != nil && *v > maxDelayMillis {
 		errs = append(errs, fmt.Errorf("max_delay_ms = %d: want 0..%d or none", *v, maxDelayMillis))
 	}
-	if positive(l.RequestsPerSecond) && below(l.RequestsBurst, 1) {
-		errs = append(errs, fmt.Errorf("req_burst = %g: want at least 1, or no request can pass", *l.RequestsBurst))
-	}
-	if positive(l.MessagesPerSecond) && below(l.MessagesBurst, 1) {
-		errs = append(errs, fmt.Errorf("msgs_burst = %g: want at least 1, or no message can pass", *l.MessagesBurst))
-	}
-	if positive(l.DeliveryPerSecond) && below(l.DeliveryBurst, 1) {
-		errs = append(errs, fmt.Errorf("delivery_burst = %g: want at least 1, or no message can be delivered", *l.DeliveryBurst))
+	for _, d := range definitions {
+		if rate, burst := d.Rate(l); positive(rate) && below(burst, 1) {
+			errs = append(errs, fmt.Errorf("%s = %g: want at least 1, or nothing can pass", d.Burst, *burst))
+		}
 	}
 	if positive(l.MessagesPerSecond) && l.MaxBatchItems != nil && below(l.MessagesBurst, float64(*l.MaxBatchItems)) {
 		errs = append(errs, fmt.Errorf("msgs_burst = %g: want at least max_batch_items = %d, or a legal batch can never pass",
@@ -179,9 +289,12 @@ func below(v *float64, bound float64) bool { return v != nil && *v < bound }
 // settleBursts gives every rate its burst: twice the rate when none is set, at least one token, since a smaller bucket
 // lets nothing through; none for an unlimited rate; zero for a blocked one, or a full bucket would pass before it.
 func (l *Limits) settleBursts() {
-	l.RequestsBurst = settledBurst(l.RequestsPerSecond, l.RequestsBurst)
-	l.MessagesBurst = settledBurst(l.MessagesPerSecond, l.MessagesBurst)
-	l.DeliveryBurst = settledBurst(l.DeliveryPerSecond, l.DeliveryBurst)
+	for _, d := range definitions {
+		if d.rate != nil {
+			rate, burst := d.rate(l)
+			*burst = settledBurst(*rate, *burst)
+		}
+	}
 }
 
 func settledBurst(rate, burst *float64) *float64 {

@@ -61,7 +61,7 @@ func ParseModes(raw []byte) (map[string]Mode, error) {
 		default:
 			continue
 		}
-		if !limitNames[name] {
+		if _, ok := Define(name); !ok {
 			continue
 		}
 		if modes == nil {

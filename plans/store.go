@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/netip"
+	"slices"
 	"time"
 
 	"github.com/google/uuid"
@@ -108,12 +109,8 @@ func (c *changes) note(kind, id string) {
 // keys are primary keys, except that of roles, which leads the primary key. No locks: they run in one read-only
 // snapshot.
 const (
-	sqlTenants = `SELECT id, slug, status, time_zone FROM queengate.tenants`
-	sqlCells   = `SELECT slug, base_url, status FROM queengate.cells`
-	sqlPlans   = `SELECT code, name, cell_class, active, max_req_per_sec, req_burst, max_msgs_per_sec, msgs_burst,
-	max_delivery_per_sec, delivery_burst, max_queues, max_partitions_per_queue, max_parked_pops, max_payload_bytes, max_batch_items, max_body_bytes,
-	max_retained_bytes, max_retention_seconds, monthly_msgs_quota, unbounded_retention, monthly_basis, features, modes, max_delay_ms
-	FROM queengate.plans`
+	sqlTenants  = `SELECT id, slug, status, time_zone FROM queengate.tenants`
+	sqlCells    = `SELECT slug, base_url, status FROM queengate.cells`
 	sqlClusters = `SELECT id, slug, tenant_id, broker_tenant_uuid, cell, spread, plan_code, status, overrides,
 	unbounded_retention, monthly_basis, modes, cors_origins
 	FROM queengate.clusters`
@@ -213,10 +210,9 @@ func (c *catalogue) scanPlan(rows pgx.Rows) error {
 	var features, modes []byte
 	var unbounded, basis string
 	l := &p.Limits
-	err := rows.Scan(&p.Code, &p.Name, &p.CellClass, &p.Active, &l.RequestsPerSecond, &l.RequestsBurst,
-		&l.MessagesPerSecond, &l.MessagesBurst, &l.DeliveryPerSecond, &l.DeliveryBurst, &l.MaxQueues, &l.MaxPartitionsPerQueue, &l.MaxParkedPops,
-		&l.MaxPayloadBytes, &l.MaxBatchItems, &l.MaxBodyBytes, &l.MaxRetainedBytes, &l.MaxRetentionSeconds,
-		&l.MonthlyMessages, &unbounded, &basis, &features, &modes, &l.MaxDelayMillis)
+	limits := l.scanTargets()
+	err := rows.Scan(slices.Concat([]any{&p.Code, &p.Name, &p.CellClass, &p.Active}, limits[:leadingLimits],
+		[]any{&unbounded, &basis, &features, &modes}, limits[leadingLimits:])...)
 	if err != nil {
 		return err
 	}

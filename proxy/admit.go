@@ -222,6 +222,10 @@ func measure(ex *exchange, body []byte) (quota.Ask, *wire.Error) {
 			ask.Wait, ask.Deadline = true, ex.start.Add(ex.pop.Timeout)
 		}
 	default:
+		if m := measurers[ex.route.Op]; m != nil {
+			measured, err := m(ex, ask, body)
+			return measured, wire.AsError(err)
+		}
 		if check := checks[ex.route.Op]; check != nil {
 			if err := check(ex, body); err != nil {
 				return ask, wire.AsError(err)

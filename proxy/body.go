@@ -94,7 +94,7 @@ func usesBody(op wire.Op) bool {
 		wire.OpRedrive:
 		return true
 	}
-	return checks[op] != nil
+	return checks[op] != nil || measurers[op] != nil
 }
 
 // checks has the scanners of bodies that cost nothing beyond their request: a gateway only makes sure that the broker

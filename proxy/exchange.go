@@ -19,16 +19,19 @@ import (
 // exchange is what is known about the request a connection is serving. It lives in its clientConn and is overwritten by
 // the next request.
 type exchange struct {
-	judged  bool
-	start   time.Time
-	id      string // request id
-	head    head
-	route   *wire.Route // nil when none matched
-	params  wire.Params
-	query   []byte // raw, of a route other than a pop
-	pop     wire.PopQuery
-	hold    time.Duration  // for how long a broker may hold the request, other than a pop; 0: not at all
-	acks    bool           // of a transaction: it acknowledges
+	judged bool
+	start  time.Time
+	id     string // request id
+	head   head
+	route  *wire.Route // nil when none matched
+	params wire.Params
+	query  []byte // raw, of a route other than a pop
+	pop    wire.PopQuery
+	hold   time.Duration // for how long a broker may hold the request, other than a pop; 0: not at all
+	acks   bool          // of a transaction: it acknowledges
+
+	requirements []requirement // of the operations in the body
+
 	place   place          // by the head alone
 	share   wire.Share     // of a cluster that is spread over several brokers
 	shared  bool           // share is known

@@ -73,6 +73,7 @@ func (t *cellTokens) of(c *plans.Cluster, access wire.Access, subject string, bl
 	claims := wire.CellClaims{
 		Subject: subject, Tenant: c.BrokerTenant, Cluster: c.Slug, Access: access, WithholdPayloads: blind, Expires: now.Add(tokenLife),
 		RequestsPerSecond: c.Limits.RequestsPerSecond, // whatever its mode: it is the tenant's weight
+		Grants:            c.Grants(),
 	}
 	if c.Limits.Mode(plans.LimitQueues) == plans.Enforce {
 		claims.MaxQueues = c.Limits.MaxQueues

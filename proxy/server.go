@@ -141,7 +141,7 @@ func (g *Gateway) serve(ctx *fasthttp.RequestCtx, c *clientConn) {
 		text = nil
 	}
 	if e == nil {
-		e = g.allowAcks(ex)
+		e = g.allowBody(ex)
 	}
 	if e != nil {
 		g.gate.BodyRefused(ex.cluster, time.Now())

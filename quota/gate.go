@@ -33,6 +33,9 @@ type Ask struct {
 	Wait         bool      // takes a parked slot
 	Deadline     time.Time // when a waiting pop ends by itself
 
+	KVReads, KVWrites int  // taken from the KV rates, whatever the Cost
+	Transient         bool // the messages stay in memory: they count against rates and sizes, not storage or the month
+
 	// Fingerprint is the same for a request and its retries, and should differ between requests. With it, a retry has
 	// priority over newer requests. Zero keeps the request out of the waitlist: no priority, no delay.
 	Fingerprint uint64

@@ -17,16 +17,14 @@ import (
 // The switches travel along, so that every broker obeys them within a second and nobody asks for them alone, and so do
 // the markers of moved cursors. Index: cursor_moves (moved_at).
 var changes = statement(`WITH v AS MATERIALIZED (
-      SELECT sum(c.version)::bigint AS version,
-             (SELECT s.value @> '{"enabled": true}' FROM queen.system_state s WHERE s.key = '` + StateMaintenance + `') AS push_off,
-             (SELECT s.value @> '{"enabled": true}' FROM queen.system_state s WHERE s.key = '` + StatePopMaintenance + `') AS pop_off
+      SELECT sum(c.version)::bigint AS version, (` + switchesOn + `) AS switches
         FROM queen.config_version c)
-SELECT v.version, v.push_off, v.pop_off, p.id, p.queue_id, q.tenant_id, q.name, p.last_offset, NULL::bigint AS move, NULL AS consumer_group
+SELECT v.version, v.switches, p.id, p.queue_id, q.tenant_id, q.name, p.last_offset, NULL::bigint AS move, NULL AS consumer_group
 FROM v
 LEFT JOIN (queen.written_since(now() - $1::bigint * interval '1 microsecond') p
      CROSS JOIN LATERAL (SELECT q.tenant_id, q.name FROM queen.queues q WHERE q.id = p.queue_id LIMIT 1) q) ON true
 UNION ALL
-SELECT v.version, v.push_off, v.pop_off, NULL, NULL, m.tenant_id, m.queue, NULL, m.id, coalesce(m.consumer_group, '')
+SELECT v.version, v.switches, NULL, NULL, m.tenant_id, m.queue, NULL, m.id, coalesce(m.consumer_group, '')
 FROM v
 JOIN queen.cursor_moves m ON m.moved_at >= now() - greatest($1::bigint, 60000000) * interval '1 microsecond'`)
 
@@ -56,11 +54,11 @@ func (s *Store) Changes(ctx context.Context, window time.Duration) (written []Ch
 		var id, queueID, last, move *int64
 		var tenant *uuid.UUID
 		var queue, group *string
-		var pushOff, popOff *bool
-		if err := rows.Scan(&now.ConfigVersion, &pushOff, &popOff, &id, &queueID, &tenant, &queue, &last, &move, &group); err != nil {
+		var on []string
+		if err := rows.Scan(&now.ConfigVersion, &on, &id, &queueID, &tenant, &queue, &last, &move, &group); err != nil {
 			return err
 		}
-		now.Switches = Switches{Push: pushOff != nil && *pushOff, Pop: popOff != nil && *popOff}
+		now.Switches = switchesOf(on)
 		if id != nil {
 			written = append(written, Change{PartitionID: *id, QueueID: *queueID, Tenant: *tenant, Queue: *queue, LastOffset: *last})
 		}

@@ -14,6 +14,12 @@ import (
 const (
 	StateMaintenance    = "maintenance_mode"     // pushes go to the spool
 	StatePopMaintenance = "pop_maintenance_mode" // pops deliver nothing
+
+	StateKVPaused             = "kv_paused"
+	StateTimersSchedulePaused = "timers_schedule_paused"
+	StateTimersFirePaused     = "timers_fire_paused"
+	StateStreamsPaused        = "streams_paused"
+	StateEphemeralPaused      = "ephemeral_paused"
 )
 
 var (
@@ -27,13 +33,43 @@ type switchState struct {
 	Enabled bool `json:"enabled"`
 }
 
-var switchesNow = statement(`SELECT coalesce(bool_or(s.key = '` + StateMaintenance + `'), false), coalesce(bool_or(s.key = '` + StatePopMaintenance + `'), false)
-FROM queen.system_state s WHERE s.key IN ('` + StateMaintenance + `', '` + StatePopMaintenance + `') AND s.value @> '{"enabled": true}'`)
+// switchesOn selects the keys of the switches that are on, or NULL if none is.
+const switchesOn = `SELECT array_agg(s.key) FROM queen.system_state s WHERE s.value @> '{"enabled": true}'`
+
+var switchesNow = statement(switchesOn)
+
+func switchesOf(on []string) (s Switches) {
+	for _, key := range on {
+		s.Set(key, true)
+	}
+	return s
+}
+
+// Set changes the switch stored under key. It ignores unknown keys.
+func (s *Switches) Set(key string, on bool) {
+	switch key {
+	case StateMaintenance:
+		s.Push = on
+	case StatePopMaintenance:
+		s.Pop = on
+	case StateKVPaused:
+		s.Paused.KV = on
+	case StateTimersSchedulePaused:
+		s.Paused.TimersSchedule = on
+	case StateTimersFirePaused:
+		s.Paused.TimersFire = on
+	case StateStreamsPaused:
+		s.Paused.Streams = on
+	case StateEphemeralPaused:
+		s.Paused.Ephemeral = on
+	}
+}
 
 // Switches reads the operator's switches. The change feed brings them too.
 func (s *Store) Switches(ctx context.Context) (now Switches, err error) {
-	err = s.pool.QueryRow(ctx, switchesNow).Scan(&now.Push, &now.Pop)
-	return now, pg.Error("read switches", err)
+	var on []string
+	err = s.pool.QueryRow(ctx, switchesNow).Scan(&on)
+	return switchesOf(on), pg.Error("read switches", err)
 }
 
 // SetSwitch sets the switch of that key for all brokers. It is durable when it returns.

@@ -42,6 +42,7 @@ type Pair struct{ Queue, Partition string }
 type Caps struct {
 	MaxQueues, MaxPartitions *int64
 	Unbounded                Unbounded
+	Grants                   wire.Grants
 }
 
 // Unbounded is what becomes of a queue without retention (retentionEnabled with a retentionSeconds above 0) when it is
@@ -279,7 +280,13 @@ type Change struct {
 }
 
 // Switches are the operator's switches as they stand in the database: true stops the operation.
-type Switches struct{ Push, Pop bool }
+type Switches struct {
+	Push, Pop bool
+	Paused    Paused
+}
+
+// Paused says which optional features the operator has paused.
+type Paused struct{ KV, TimersSchedule, TimersFire, Streams, Ephemeral bool }
 
 // CursorMove says that an operator moved or removed cursors: what rings believe of them is out of date.
 type CursorMove struct {

@@ -52,7 +52,7 @@ func list(t *testing.T) []pkg {
 var mayImport = map[string][]string{
 	"wire":           {},
 	"client":         {"wire"},
-	"plans":          {"internal/datadir", "internal/pg"}, // the last-known-good file is in the data folder
+	"plans":          {"wire", "internal/datadir", "internal/pg"}, // the last-known-good file is in the data folder
 	"quota":          {"quota/...", "plans", "wire"},
 	"quota/meter":    {"internal/datadir", "internal/pg", "internal/spool"}, // what is not saved is in the data folder
 	"proxy":          {"proxy/...", "plans", "quota/...", "wire", "internal/deadlines", "internal/fair", "internal/httpkit", "internal/obs", "internal/tracing"},

@@ -5,17 +5,16 @@ CREATE OR REPLACE FUNCTION queengate.check_plan(p queengate.plans) RETURNS void
 LANGUAGE plpgsql
 SET search_path = pg_catalog, pg_temp
 AS $$
+DECLARE
+    v_burst record;
 BEGIN
-    IF p.max_req_per_sec > 0 AND p.req_burst < 1 THEN
-        RAISE EXCEPTION 'req_burst % is below 1: no request could ever pass', p.req_burst
-            USING ERRCODE = 'invalid_parameter_value';
-    END IF;
-    IF p.max_msgs_per_sec > 0 AND p.msgs_burst < 1 THEN
-        RAISE EXCEPTION 'msgs_burst % is below 1: no message could ever pass', p.msgs_burst
-            USING ERRCODE = 'invalid_parameter_value';
-    END IF;
-    IF p.max_delivery_per_sec > 0 AND p.delivery_burst < 1 THEN
-        RAISE EXCEPTION 'delivery_burst % is below 1: no message could ever be delivered', p.delivery_burst
+    -- The burst of the rate [max_]<name>_per_sec is <name>_burst.
+    SELECT b.key, b.value INTO v_burst
+    FROM jsonb_each(jsonb_strip_nulls(to_jsonb(p))) r
+    JOIN jsonb_each(jsonb_strip_nulls(to_jsonb(p))) b ON b.key = substring(r.key FROM '^(?:max_)?(.*)_per_sec$') || '_burst'
+    WHERE r.value > '0' AND b.value < '1' ORDER BY b.key LIMIT 1;
+    IF FOUND THEN
+        RAISE EXCEPTION '% % is below 1: nothing could ever pass', v_burst.key, v_burst.value
             USING ERRCODE = 'invalid_parameter_value';
     END IF;
     IF p.max_msgs_per_sec > 0 AND p.max_batch_items > coalesce(p.msgs_burst, greatest(1, 2 * p.max_msgs_per_sec)) THEN
@@ -110,16 +109,10 @@ BEGIN
     v_new.active := coalesce(p_active, v_old.active);
     PERFORM queengate.check_modes(v_new.modes);
     PERFORM queengate.check_plan(v_new);
-    -- A row's columns in one assignment would re-key it; the key and the birth are left out.
-    UPDATE queengate.plans SET
-        (name, active, max_req_per_sec, req_burst, max_msgs_per_sec, msgs_burst, max_delivery_per_sec, delivery_burst,
-            max_queues, max_partitions_per_queue, max_parked_pops, max_payload_bytes, max_batch_items, max_body_bytes, max_retained_bytes,
-            max_retention_seconds, monthly_msgs_quota, max_delay_ms, features, modes)
-        = (v_new.name, v_new.active, v_new.max_req_per_sec, v_new.req_burst, v_new.max_msgs_per_sec, v_new.msgs_burst,
-            v_new.max_delivery_per_sec, v_new.delivery_burst, v_new.max_queues, v_new.max_partitions_per_queue, v_new.max_parked_pops, v_new.max_payload_bytes,
-            v_new.max_batch_items, v_new.max_body_bytes, v_new.max_retained_bytes, v_new.max_retention_seconds,
-            v_new.monthly_msgs_quota, v_new.max_delay_ms, v_new.features, v_new.modes)
-        WHERE code = p_code;
+    EXECUTE (
+        SELECT format('UPDATE queengate.plans SET %s WHERE code = ($1).code', string_agg(format('%1$I = ($1).%1$I', c), ', '))
+        FROM unnest(ARRAY['name', 'active', 'features', 'modes'] || ARRAY(SELECT jsonb_object_keys(p_limits))) AS c)
+    USING v_new;
     PERFORM queengate.audit(NULL, NULL, 'plan_changed', p_code, (
         SELECT jsonb_build_object('from', coalesce(jsonb_object_agg(o.key, o.value), '{}'),
                                   'to', coalesce(jsonb_object_agg(n.key, n.value), '{}'))
