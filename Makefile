@@ -65,12 +65,12 @@ test/browser: $(WEB)/node_modules/.all-packages ## the dashboard in Chromium aga
 
 test/race: ## the Go tests with the race detector, except the end-to-end ones
 	@scripts/need.sh cc $(TEST_PROGRAMS)
-	$(TESTENV) $(GOTEST) -race -timeout 8m $$(go list ./... | grep -v /internal/e2e$$)
+	$(TESTENV) $(GOTEST) -race -timeout 8m $$(go list ./... | grep -v /test/e2e$$)
 	cd deploy/rel && $(GOTEST) -race -timeout 2m ./...
 
 test/e2e: ## the end-to-end tests with the race detector: the real binary, PostgreSQL and sockets
 	@scripts/need.sh cc $(TEST_PROGRAMS)
-	$(TESTENV) $(GOTEST) -race -timeout 10m ./internal/e2e
+	$(TESTENV) $(GOTEST) -race -timeout 10m ./test/e2e
 
 compat: ## check compatibility with the previous release
 	@scripts/need.sh postgres
@@ -109,7 +109,7 @@ EVERY_RIVAL := redis nginx haproxy caddy
 bench: ## the product beside PostgreSQL's own ceiling, in one run; ARGS passes flags
 	@scripts/need.sh postgres
 	@[ -z "$(RIVALS)" ] || scripts/need.sh $(RIVALS) || echo "the bench goes on without the rows of what is missing" >&2
-	go run ./internal/bench $(ARGS)
+	go run ./test/bench $(ARGS)
 
 lint: $(WEB)/node_modules/.all-packages ## vet, staticcheck, tsc, ESLint and Prettier
 	$(NPM) run check

@@ -10,7 +10,7 @@ import (
 )
 
 // A token that withholds payloads is shown messages without them, and gives nothing that only hands out payloads. That no
-// route of reading forgets it is shown through a gateway, by internal/e2e TestReadingShowsPayloadsToWhoMaySeeThem.
+// route of reading forgets it is shown through a gateway, by test/e2e TestReadingShowsPayloadsToWhoMaySeeThem.
 func TestATokenWithholdsPayloads(t *testing.T) {
 	t.Parallel()
 	m := newMint(t)

@@ -19,4 +19,4 @@ for dir in . deploy/rel; do
 done
 
 go -C "$old" build -o queengate ./cmd/queengate
-QUEENGATE_TEST_RELEASE=$old go test -tags compat -run '^TestRelease' ./internal/e2e
+QUEENGATE_TEST_RELEASE=$old go test -tags compat -run '^TestRelease' ./test/e2e

@@ -17,7 +17,7 @@ import (
 	"github.com/queengate/queengate/migrations"
 )
 
-// openIdle manages known.example but is not run. Orders are tested in internal/e2e.
+// openIdle manages known.example but is not run. Orders are tested in test/e2e.
 func openIdle(t *testing.T, pool *pgxpool.Pool, file string) *ACME {
 	a := must(OpenACME(t.Context(), quiet, pool, ACMEConfig{
 		CA: "https://127.0.0.1/unused", Email: "ops@known.example", HTTPPort: 1, TLSPort: 1, OrdersPerHour: 1, TenantOrdersPerHour: 1,

@@ -17,7 +17,7 @@ func TestDomainsAreAddedVerifiedAndRemoved(t *testing.T) {
 	c.prints("_queengate."+name+" TXT "+d.TXTValue, "domains", "records", c.cluster, name)
 	c.prints(name+" pending", "domains", "list", c.cluster)
 
-	// The shared server would ask the system's resolver about a pending domain. internal/e2e tests the lookup.
+	// The shared server would ask the system's resolver about a pending domain. test/e2e tests the lookup.
 	db, err := pgx.Connect(t.Context(), server.Credentials.PostgresDSN)
 	if err != nil {
 		t.Fatal(err)

@@ -10,8 +10,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/queengate/queengate/internal/benchdata"
 	"github.com/queengate/queengate/internal/bootstrap"
+	"github.com/queengate/queengate/test/benchdata"
 )
 
 // Sizes of the cases about proxies, those of the targets.

@@ -87,7 +87,7 @@ var mayImport = map[string][]string{
 	"internal/obs":       {},
 	"internal/memory":    {},
 	"internal/small":     {},
-	"internal/benchdata": {},
+	"test/benchdata":     {},
 	"internal/spool":     {},
 	"internal/certstore": {},
 	"internal/dnstest":   {"internal/dnsname", "internal/pgtest", "internal/rfc2136"},
@@ -104,11 +104,11 @@ var mayImport = map[string][]string{
 	// It writes what a control plane would, so it stands on the same ground.
 	"internal/bootstrap": {"plans", "proxy/auth", "internal/conf", "internal/pg"},
 	// These start and measure the whole system; no other package may import them.
-	"internal/launch":       {},
-	"internal/bench":        {"..."},
-	"internal/e2e":          {"..."},
-	"internal/e2e/contract": {"..."},
-	"internal/arch":         {},
+	"internal/launch":   {},
+	"test/bench":        {"..."},
+	"test/e2e":          {"..."},
+	"test/e2e/contract": {"..."},
+	"test/arch":         {},
 }
 
 // walls are the arrows that must not exist even by a detour, with their reasons.
@@ -188,7 +188,7 @@ func TestWallsHoldAgainstDetours(t *testing.T) {
 func TestOnlyStoresSpeakToPostgres(t *testing.T) {
 	t.Parallel()
 	may := []string{
-		"internal/pg", "internal/pgtest", "internal/embedpg", "internal/bootstrap", "internal/bench", "internal/e2e", "migrations",
+		"internal/pg", "internal/pgtest", "internal/embedpg", "internal/bootstrap", "test/bench", "test/e2e", "migrations",
 		"broker/store", "plans", "tls", "internal/certstore", "quota/meter", "proxy/auth", "proxy/control", "proxy/login", "proxy/wipe", "cmd/queengate",
 	}
 	for _, p := range list(t) {
