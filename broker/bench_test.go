@@ -13,7 +13,7 @@ import (
 	"github.com/queengate/queengate/broker/seal"
 	"github.com/queengate/queengate/broker/segment"
 	"github.com/queengate/queengate/broker/store"
-	"github.com/queengate/queengate/test/benchdata"
+	"github.com/queengate/queengate/internal/testkit/benchdata"
 )
 
 // BenchmarkPushOne pushes one message of 256 bytes per request from 64 producers over loopback, each with a partition

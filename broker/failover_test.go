@@ -13,7 +13,7 @@ import (
 
 	"github.com/queengate/queengate/broker/store"
 	"github.com/queengate/queengate/internal/pg"
-	"github.com/queengate/queengate/internal/pgtest"
+	"github.com/queengate/queengate/internal/testkit/pgtest"
 	"github.com/queengate/queengate/mesh"
 	"github.com/queengate/queengate/migrations"
 	"github.com/queengate/queengate/wire"

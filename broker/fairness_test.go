@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/queengate/queengate/broker/store"
-	"github.com/queengate/queengate/internal/pgtest"
+	"github.com/queengate/queengate/internal/testkit/pgtest"
 	"github.com/queengate/queengate/migrations"
 	"github.com/queengate/queengate/wire"
 )

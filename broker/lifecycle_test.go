@@ -18,7 +18,7 @@ import (
 	"time"
 
 	"github.com/queengate/queengate/broker/store"
-	"github.com/queengate/queengate/internal/pgtest"
+	"github.com/queengate/queengate/internal/testkit/pgtest"
 	"github.com/queengate/queengate/migrations"
 	"github.com/queengate/queengate/wire"
 )

@@ -19,8 +19,8 @@ import (
 
 	"github.com/queengate/queengate/broker/seal"
 	"github.com/queengate/queengate/broker/store"
-	"github.com/queengate/queengate/internal/pgtest"
 	"github.com/queengate/queengate/internal/spool"
+	"github.com/queengate/queengate/internal/testkit/pgtest"
 	"github.com/queengate/queengate/migrations"
 	"github.com/queengate/queengate/wire"
 )

@@ -24,7 +24,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"github.com/queengate/queengate/internal/launch"
+	"github.com/queengate/queengate/internal/testkit/launch"
 )
 
 // runtimeVariables are Go's own, which every program has.

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/queengate/queengate/internal/pgtest"
+	"github.com/queengate/queengate/internal/testkit/pgtest"
 )
 
 func (p pod) env() map[string]string {

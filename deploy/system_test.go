@@ -20,7 +20,7 @@ import (
 	"github.com/prometheus/common/expfmt"
 	"github.com/prometheus/common/model"
 
-	"github.com/queengate/queengate/internal/pgtest"
+	"github.com/queengate/queengate/internal/testkit/pgtest"
 )
 
 // part is a running broker or gateway.

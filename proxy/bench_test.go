@@ -16,7 +16,7 @@ import (
 
 	"github.com/valyala/fasthttp"
 
-	"github.com/queengate/queengate/test/benchdata"
+	"github.com/queengate/queengate/internal/testkit/benchdata"
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/quota"
 	"github.com/queengate/queengate/wire"

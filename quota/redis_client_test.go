@@ -8,8 +8,8 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
-	"github.com/queengate/queengate/internal/pgtest"
-	"github.com/queengate/queengate/internal/redistest"
+	"github.com/queengate/queengate/internal/testkit/pgtest"
+	"github.com/queengate/queengate/internal/testkit/redistest"
 	"github.com/queengate/queengate/migrations"
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/quota/meter"

@@ -11,7 +11,7 @@ import (
 
 	"github.com/google/uuid"
 
-	"github.com/queengate/queengate/test/benchdata"
+	"github.com/queengate/queengate/internal/testkit/benchdata"
 )
 
 var update = flag.Bool("update", false, "rewrite the golden wire files")

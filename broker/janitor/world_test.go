@@ -13,7 +13,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/queengate/queengate/broker/store"
-	"github.com/queengate/queengate/internal/pgtest"
+	"github.com/queengate/queengate/internal/testkit/pgtest"
 	"github.com/queengate/queengate/migrations"
 	"github.com/queengate/queengate/wire"
 )

@@ -11,7 +11,7 @@ import (
 	"github.com/google/uuid"
 	"pgregory.net/rapid"
 
-	"github.com/queengate/queengate/test/benchdata"
+	"github.com/queengate/queengate/internal/testkit/benchdata"
 )
 
 // key returns the n-th key of the tests.

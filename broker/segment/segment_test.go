@@ -15,7 +15,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/queengate/queengate/broker/segment"
-	"github.com/queengate/queengate/test/benchdata"
+	"github.com/queengate/queengate/internal/testkit/benchdata"
 )
 
 func frames(r *segment.Reader) []segment.Frame {

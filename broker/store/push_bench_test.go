@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"github.com/queengate/queengate/internal/pg"
-	"github.com/queengate/queengate/internal/pgtest"
+	"github.com/queengate/queengate/internal/testkit/pgtest"
 	"github.com/queengate/queengate/migrations"
 )
 

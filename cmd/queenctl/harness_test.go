@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/queengate/queengate/client"
-	"github.com/queengate/queengate/internal/launch"
+	"github.com/queengate/queengate/internal/testkit/launch"
 )
 
 // The tests share one real `queengate up`, started by the first test that needs it.

@@ -11,7 +11,7 @@ import (
 	"testing"
 
 	"github.com/queengate/queengate/internal/conf"
-	"github.com/queengate/queengate/internal/pgtest"
+	"github.com/queengate/queengate/internal/testkit/pgtest"
 )
 
 // existingVariables are the names that the existing broker reads, and those of the proxy's database.

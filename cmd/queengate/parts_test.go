@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"github.com/queengate/queengate/internal/datadir"
-	"github.com/queengate/queengate/internal/pgtest"
+	"github.com/queengate/queengate/internal/testkit/pgtest"
 )
 
 // freeAddr returns a loopback address that nobody listens on.

@@ -25,7 +25,7 @@ import (
 
 	"github.com/queengate/queengate/internal/bootstrap"
 	"github.com/queengate/queengate/internal/conf"
-	"github.com/queengate/queengate/internal/pgtest"
+	"github.com/queengate/queengate/internal/testkit/pgtest"
 	"github.com/queengate/queengate/migrations"
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/quota"

@@ -14,8 +14,8 @@ import (
 	"github.com/libdns/libdns"
 
 	"github.com/queengate/queengate/internal/dnsname"
-	"github.com/queengate/queengate/internal/pgtest"
 	"github.com/queengate/queengate/internal/rfc2136"
+	"github.com/queengate/queengate/internal/testkit/pgtest"
 )
 
 const config = `server:

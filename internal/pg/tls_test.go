@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"github.com/queengate/queengate/internal/pg"
-	"github.com/queengate/queengate/internal/pgtest"
+	"github.com/queengate/queengate/internal/testkit/pgtest"
 )
 
 // authority is a certificate authority of one test.

@@ -80,35 +80,35 @@ var mayImport = map[string][]string{
 	// Both sides verify signed tokens; what a token allows is each side's own business.
 	"internal/bearer": {},
 	// Both sides share what is scarce among tenants.
-	"internal/fair":      {},
-	"internal/conf":      {"internal/textfile"},
-	"internal/textfile":  {},
-	"internal/run":       {},
-	"internal/obs":       {},
-	"internal/memory":    {},
-	"internal/small":     {},
-	"test/benchdata":     {},
-	"internal/spool":     {},
-	"internal/certstore": {},
-	"internal/dnstest":   {"internal/dnsname", "internal/pgtest", "internal/rfc2136"},
-	"internal/dnsname":   {},
-	"internal/rfc2136":   {},
-	"internal/datadir":   {},
-	"internal/embedpg":   {"internal/datadir"},
-	"internal/tracing":   {},
-	"internal/deadlines": {},
-	"internal/httpkit":   {"wire", "internal/obs", "internal/tracing"},
-	"internal/pg":        {"wire"},
-	"internal/redistest": {},
-	"internal/pgtest":    {"migrations", "internal/pg", "internal/embedpg"},
+	"internal/fair":              {},
+	"internal/conf":              {"internal/textfile"},
+	"internal/textfile":          {},
+	"internal/run":               {},
+	"internal/obs":               {},
+	"internal/memory":            {},
+	"internal/small":             {},
+	"internal/testkit/benchdata": {},
+	"internal/spool":             {},
+	"internal/certstore":         {},
+	"internal/dnstest":           {"internal/dnsname", "internal/testkit/pgtest", "internal/rfc2136"},
+	"internal/dnsname":           {},
+	"internal/rfc2136":           {},
+	"internal/datadir":           {},
+	"internal/embedpg":           {"internal/datadir"},
+	"internal/tracing":           {},
+	"internal/deadlines":         {},
+	"internal/httpkit":           {"wire", "internal/obs", "internal/tracing"},
+	"internal/pg":                {"wire"},
+	"internal/testkit/redistest": {},
+	"internal/testkit/pgtest":    {"migrations", "internal/pg", "internal/embedpg"},
 	// It writes what a control plane would, so it stands on the same ground.
 	"internal/bootstrap": {"plans", "proxy/auth", "internal/conf", "internal/pg"},
 	// These start and measure the whole system; no other package may import them.
-	"internal/launch":   {},
-	"test/bench":        {"..."},
-	"test/e2e":          {"..."},
-	"test/e2e/contract": {"..."},
-	"test/arch":         {},
+	"internal/testkit/launch": {},
+	"test/bench":              {"..."},
+	"test/e2e":                {"..."},
+	"test/e2e/contract":       {"..."},
+	"test/arch":               {},
 }
 
 // walls are the arrows that must not exist even by a detour, with their reasons.
@@ -188,7 +188,7 @@ func TestWallsHoldAgainstDetours(t *testing.T) {
 func TestOnlyStoresSpeakToPostgres(t *testing.T) {
 	t.Parallel()
 	may := []string{
-		"internal/pg", "internal/pgtest", "internal/embedpg", "internal/bootstrap", "test/bench", "test/e2e", "migrations",
+		"internal/pg", "internal/testkit/pgtest", "internal/embedpg", "internal/bootstrap", "test/bench", "test/e2e", "migrations",
 		"broker/store", "plans", "tls", "internal/certstore", "quota/meter", "proxy/auth", "proxy/control", "proxy/login", "proxy/wipe", "cmd/queengate",
 	}
 	for _, p := range list(t) {
@@ -229,7 +229,7 @@ func TestNoBinaryLinksTheTestingPackage(t *testing.T) {
 	if !slices.Contains(deps, module+"/wire") {
 		t.Fatalf("go list -deps tells nothing of use: %d packages", len(deps))
 	}
-	for _, bad := range []string{"testing", module + "/internal/pgtest", module + "/internal/redistest", module + "/internal/launch"} {
+	for _, bad := range []string{"testing", module + "/internal/testkit/pgtest", module + "/internal/testkit/redistest", module + "/internal/testkit/launch"} {
 		if slices.Contains(deps, bad) {
 			t.Errorf("a binary links %s: test flags and test code do not belong there", bad)
 		}

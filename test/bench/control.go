@@ -13,7 +13,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/queengate/queengate/internal/launch"
+	"github.com/queengate/queengate/internal/testkit/launch"
 	"github.com/queengate/queengate/wire"
 )
 

@@ -22,7 +22,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/queengate/queengate/internal/launch"
+	"github.com/queengate/queengate/internal/testkit/launch"
 )
 
 func main() {

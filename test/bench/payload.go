@@ -4,7 +4,7 @@ import (
 	"sync"
 
 	"github.com/queengate/queengate/broker/segment"
-	"github.com/queengate/queengate/test/benchdata"
+	"github.com/queengate/queengate/internal/testkit/benchdata"
 )
 
 const payloadBytes = 256

@@ -19,7 +19,7 @@ import (
 	"github.com/valyala/fasthttp"
 	"golang.org/x/sys/unix"
 
-	"github.com/queengate/queengate/internal/launch"
+	"github.com/queengate/queengate/internal/testkit/launch"
 )
 
 // lone is a broker without tenancy, or a gateway, in a process of its own: what it costs is nobody else's.

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/queengate/queengate/internal/bootstrap"
-	"github.com/queengate/queengate/test/benchdata"
+	"github.com/queengate/queengate/internal/testkit/benchdata"
 )
 
 // Sizes of the cases about proxies, those of the targets.

@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/queengate/queengate/test/benchdata"
+	"github.com/queengate/queengate/internal/testkit/benchdata"
 )
 
 // refusals is what a tenant costs that does not listen: requests that are answered 429 by their head.

@@ -20,8 +20,8 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/queengate/queengate/internal/datadir"
-	"github.com/queengate/queengate/internal/launch"
 	"github.com/queengate/queengate/internal/pg"
+	"github.com/queengate/queengate/internal/testkit/launch"
 	"github.com/queengate/queengate/migrations"
 	"github.com/queengate/queengate/wire"
 )

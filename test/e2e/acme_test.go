@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/queengate/queengate/internal/pgtest"
+	"github.com/queengate/queengate/internal/testkit/pgtest"
 )
 
 const demoHost = "demo.queues.example"

@@ -9,8 +9,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/queengate/queengate/internal/launch"
-	"github.com/queengate/queengate/internal/pgtest"
+	"github.com/queengate/queengate/internal/testkit/launch"
+	"github.com/queengate/queengate/internal/testkit/pgtest"
 )
 
 func TestAdminRefusalsNameTheFieldAndChangeNothing(t *testing.T) {

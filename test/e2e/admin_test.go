@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/queengate/queengate/internal/pgtest"
+	"github.com/queengate/queengate/internal/testkit/pgtest"
 	"github.com/queengate/queengate/wire"
 )
 

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/queengate/queengate/internal/dnstest"
-	"github.com/queengate/queengate/internal/pgtest"
+	"github.com/queengate/queengate/internal/testkit/pgtest"
 	"github.com/queengate/queengate/wire"
 )
 

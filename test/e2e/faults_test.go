@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/queengate/queengate/internal/launch"
+	"github.com/queengate/queengate/internal/testkit/launch"
 )
 
 // postmaster returns the process id of the private PostgreSQL of a data folder.

@@ -22,8 +22,8 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/queengate/queengate/internal/datadir"
-	"github.com/queengate/queengate/internal/launch"
-	"github.com/queengate/queengate/internal/pgtest"
+	"github.com/queengate/queengate/internal/testkit/launch"
+	"github.com/queengate/queengate/internal/testkit/pgtest"
 )
 
 // fleet is three brokers with a mesh on one database, and two gateways in front of them, each a process.

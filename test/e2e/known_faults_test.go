@@ -19,8 +19,8 @@ import (
 	"github.com/prometheus/common/expfmt"
 	"github.com/prometheus/common/model"
 
-	"github.com/queengate/queengate/internal/launch"
-	"github.com/queengate/queengate/internal/pgtest"
+	"github.com/queengate/queengate/internal/testkit/launch"
+	"github.com/queengate/queengate/internal/testkit/pgtest"
 )
 
 // The faults of the existing proxy, by their numbers (W13 and so on), that nothing but the running system can show to be

@@ -14,8 +14,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/queengate/queengate/internal/launch"
-	"github.com/queengate/queengate/internal/pgtest"
+	"github.com/queengate/queengate/internal/testkit/launch"
+	"github.com/queengate/queengate/internal/testkit/pgtest"
 )
 
 // outageVariable says how long the cell's database stays away; half a minute is for a machine with time.

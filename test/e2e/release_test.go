@@ -18,7 +18,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/jackc/pgx/v5"
 
-	"github.com/queengate/queengate/internal/launch"
+	"github.com/queengate/queengate/internal/testkit/launch"
 )
 
 // released returns a path in the source tree of the last release, where scripts/compat.sh has built its binary.

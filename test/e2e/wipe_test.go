@@ -17,8 +17,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/redis/go-redis/v9"
 
-	"github.com/queengate/queengate/internal/pgtest"
-	"github.com/queengate/queengate/internal/redistest"
+	"github.com/queengate/queengate/internal/testkit/pgtest"
+	"github.com/queengate/queengate/internal/testkit/redistest"
 )
 
 // tenantOfFleet is a tenant of a fleet with something of everything.
