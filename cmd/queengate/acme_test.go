@@ -12,7 +12,7 @@ import (
 	"github.com/libdns/cloudflare"
 	"github.com/mholt/acmez/v3/acme"
 
-	"github.com/queengate/queengate/internal/dnstest"
+	"github.com/queengate/queengate/internal/testkit/dnstest"
 	"github.com/queengate/queengate/plans"
 )
 

@@ -8,7 +8,7 @@ import (
 	"github.com/libdns/libdns"
 
 	"github.com/queengate/queengate/internal/dnsname"
-	"github.com/queengate/queengate/internal/dnstest"
+	"github.com/queengate/queengate/internal/testkit/dnstest"
 )
 
 func TestUpdatesNeedTheKeyAndChangeOneValue(t *testing.T) {

@@ -90,7 +90,7 @@ var mayImport = map[string][]string{
 	"internal/testkit/benchdata": {},
 	"internal/spool":             {},
 	"internal/certstore":         {},
-	"internal/dnstest":           {"internal/dnsname", "internal/testkit/pgtest", "internal/rfc2136"},
+	"internal/testkit/dnstest":   {"internal/dnsname", "internal/testkit/pgtest", "internal/rfc2136"},
 	"internal/dnsname":           {},
 	"internal/rfc2136":           {},
 	"internal/datadir":           {},

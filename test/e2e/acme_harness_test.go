@@ -20,7 +20,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/queengate/queengate/internal/dnstest"
+	"github.com/queengate/queengate/internal/testkit/dnstest"
 	servertls "github.com/queengate/queengate/tls"
 )
 

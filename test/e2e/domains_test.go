@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/queengate/queengate/internal/dnstest"
+	"github.com/queengate/queengate/internal/testkit/dnstest"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
 	"github.com/queengate/queengate/wire"
 )

@@ -266,7 +266,8 @@ func TestTooFewOpenFilesAreToldAtTheStart(t *testing.T) {
 
 // boundedLabels are the labels that series on the operators' scrape may have, each a set that no tenant makes larger.
 var boundedLabels = []string{
-	"key", // the configured encryption keys
+	"key",   // the configured encryption keys
+	"state", // of certificates
 	"route", "status", "code", "kind", "why", "outcome", "part", "cell", "broker", "probe", "version", "go", "le", "quantile", "class", "task",
 	"rule", "cause", "op", "result", "mode", "limit", "verdict", "reason", "scope",
 	"keys", // of issuers: the state of their keys
