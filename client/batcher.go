@@ -117,7 +117,7 @@ func (b *Batcher) Add(ctx context.Context, i Item) (*Pending, error) {
 		b.since = time.Now()
 	}
 	b.waiting = append(b.waiting, p)
-	b.bytes += len(encoded.Payload)
+	b.bytes += encoded.size()
 	b.added++
 	if n := len(b.waiting); n == 1 || n >= b.o.Items || b.bytes >= b.o.Bytes {
 		b.wake()
@@ -207,7 +207,7 @@ func (b *Batcher) next() (batch []*Pending, wait time.Duration, over bool) {
 	}
 	n, size := 0, 0
 	for n < len(b.waiting) && n < b.o.Items {
-		size += len(b.waiting[n].item.Payload)
+		size += b.waiting[n].item.size()
 		if n > 0 && size > b.o.Bytes {
 			break
 		}
@@ -216,7 +216,7 @@ func (b *Batcher) next() (batch []*Pending, wait time.Duration, over bool) {
 	batch = b.waiting[:n:n]
 	b.waiting = append([]*Pending(nil), b.waiting[n:]...)
 	for _, p := range batch {
-		b.bytes -= len(p.item.Payload)
+		b.bytes -= p.item.size()
 	}
 	return batch, 0, false
 }

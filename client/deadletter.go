@@ -24,6 +24,7 @@ type DeadLetter struct {
 	Offset           int64           `json:"offset"`
 	MessageCreatedAt time.Time       `json:"messageCreatedAt"`
 	FailedAt         time.Time       `json:"failedAt"`
+	Headers          Headers         `json:"headers,omitempty"`
 }
 
 // DeadLetterFilter chooses dead letters; the zero value means all.

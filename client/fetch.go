@@ -24,6 +24,7 @@ type Record struct {
 	TransactionID string          `json:"transactionId"`
 	CreatedAt     time.Time       `json:"ts"`
 	Payload       json.RawMessage `json:"payload"`
+	Headers       Headers         `json:"headers,omitempty"`
 }
 
 // FetchResult is the result for one [FetchRange].

@@ -27,6 +27,7 @@ type Message struct {
 	LeaseExpiresAt  time.Time       `json:"leaseExpiresAt"`
 	Group           string          `json:"consumerGroup"`
 	DeliveryAttempt int             `json:"deliveryAttempt"` // from 1; how often the run it stands first in was delivered
+	Headers         Headers         `json:"headers,omitempty"`
 }
 
 // Decode unmarshals the payload into v.

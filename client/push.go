@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 
 	"github.com/google/uuid"
 
@@ -25,6 +26,9 @@ type Item struct {
 
 	// TraceID joins messages in traces; only a transaction keeps it, and only if it is a UUID.
 	TraceID string
+
+	// Headers are optional: &Headers{"type": "order"}. The pointer keeps Item comparable.
+	Headers *Headers
 }
 
 // item is an Item on the wire.
@@ -34,6 +38,7 @@ type item struct {
 	TransactionID string          `json:"transactionId"`
 	Payload       json.RawMessage `json:"payload"`
 	TraceID       string          `json:"traceId,omitempty"`
+	Headers       Headers         `json:"headers,omitempty"`
 }
 
 // encode fixes the id and the bytes of an item, so that every repeat sends the same.
@@ -49,8 +54,14 @@ func (i Item) encode() (item, error) {
 		}
 		i.TransactionID = id.String()
 	}
-	return item{i.Queue, i.Partition, i.TransactionID, payload, i.TraceID}, nil
+	var headers Headers
+	if i.Headers != nil {
+		headers = maps.Clone(*i.Headers)
+	}
+	return item{i.Queue, i.Partition, i.TransactionID, payload, i.TraceID, headers}, nil
 }
+
+func (i *item) size() int { return len(i.Payload) + i.Headers.size() }
 
 // PushResult is what became of one item.
 type PushResult struct {

@@ -281,7 +281,7 @@ func askReturn(ask *quota.Ask, to wire.Destination) {
 
 // count adds a pushed message to what a request asks.
 func count(ask *quota.Ask, pairs *pairSet, i int, item *wire.PushItem) {
-	n := int64(len(item.Payload))
+	n := int64(item.Size())
 	ask.Messages++
 	ask.PayloadBytes += n
 	if n > ask.LargestItem {

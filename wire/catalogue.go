@@ -48,6 +48,11 @@ const (
 	BrokerOverloaded     Code = "broker_overloaded"
 	BrokerUnavailable    Code = "broker_unavailable"
 	DatabaseUnavailable  Code = "database_unavailable"
+	TimersBadRequest     Code = "timers_bad_request"
+	TimersQuotaExceeded  Code = "timers_quota_exceeded"
+	TimerHorizonExceeded Code = "timer_horizon_exceeded"
+	TimersDisabled       Code = "timers_disabled"
+	TimersUnavailable    Code = "timers_unavailable"
 	Draining             Code = "draining"
 	Maintenance          Code = "maintenance"
 	KeysUnavailable      Code = "keys_unavailable"
@@ -110,6 +115,11 @@ var catalogue = map[Code]spec{
 	BrokerOverloaded:     {503, RetryAfter, "the broker is full"},
 	BrokerUnavailable:    {503, RetryAfter, "no broker of the cell is ready"},
 	DatabaseUnavailable:  {503, RetryAfter, "the database is away"},
+	TimersBadRequest:     {400, Never, "the timer request is malformed"},
+	TimersQuotaExceeded:  {403, Never, "the plan's number of pending timers is reached"},
+	TimerHorizonExceeded: {403, Never, "the timer's delay is longer than allowed"},
+	TimersDisabled:       {503, RetryAfter, "an operator has paused the scheduling of timers"},
+	TimersUnavailable:    {503, RetryAfter, "timers are unavailable because the database cannot be reached"},
 	Draining:             {503, RetryAfter, "the process is shutting down"},
 	Maintenance:          {503, RetryAfter, "an operator has stopped pushes for maintenance"},
 	KeysUnavailable:      {500, Backoff, "the keys of tokens are not available"},

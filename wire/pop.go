@@ -38,7 +38,7 @@ type Message struct {
 	ID              uuid.UUID
 	TransactionID   string
 	TraceID         string // "" is rendered as null
-	Data            []byte // raw JSON; aliases the segment
+	Data            []byte // raw JSON with any headers, see PushItem.Content; aliases the segment
 	ProducerSub     string // "" is rendered as null
 	CreatedAt       time.Time
 	PartitionID     uuid.UUID

@@ -12,6 +12,7 @@ type PushItem struct {
 	Partition     string
 	TransactionID []byte
 	Payload       []byte
+	Headers       []byte // a JSON object of strings that aliases the body; nil: none
 }
 
 // Verdict is what became of one pushed message.

@@ -16,6 +16,7 @@ type routeSpec struct {
 
 var routeTable = slices.Concat(
 	queueRoutes,
+	timerRoutes,
 )
 
 // Routes lists every route, for the gateway's classifier and the broker's router. Any other path is 404 on both.

@@ -79,6 +79,11 @@ const (
 	OpTenantUsage // internal: retained bytes and counts of tenants, for gateways
 	OpTenantNames // internal: queue and partition names of one tenant, for gateways
 	OpWipeTenant  // internal: some steps of the removal of a tenant
+
+	OpTimers
+	OpListTimers
+	OpGetTimer
+	OpCancelTimer
 )
 
 // queueRoutes are the routes of durable queues and of the broker itself.

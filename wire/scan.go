@@ -21,7 +21,7 @@ func (s *seen) add(bit uint, key string) error {
 
 var (
 	pushKeys     = keysOf("items")
-	pushItemKeys = keysOf("queue", "partition", "transactionId", "payload")
+	pushItemKeys = keysOf("queue", "partition", "transactionId", "payload", "headers")
 	ackKeys      = lenientKeys("transactionId", "partitionId", "leaseId", "status", "error", "consumerGroup")
 	ackBatchKeys = keysOf("acknowledgments", "consumerGroup")
 	ackItemKeys  = lenientKeys("transactionId", "partitionId", "leaseId", "status", "error")
@@ -81,6 +81,7 @@ const (
 	keyQueue = iota
 	keyPartition
 	keyTransactionID
+	keyHeaders
 	keyPayload
 )
 
@@ -152,14 +153,8 @@ func (p *pushScanner) field(key []byte) (err error) {
 		if err != nil {
 			return err
 		}
-		if len(id) > MaxTransactionIDBytes {
-			return bad("transactionId of item %d is longer than %d bytes", p.index, MaxTransactionIDBytes)
-		}
-		if hasControl(id) {
-			return bad("control characters are not allowed in transactionId of item %d", p.index)
-		}
-		if string(id) == "." || string(id) == ".." {
-			return bad("transactionId of item %d must not be %q: no URL path can name it", p.index, string(id))
+		if err := checkTransactionID("transactionId", p.index, id); err != nil {
+			return err
 		}
 		if len(id) > 0 {
 			p.it.TransactionID = id
@@ -169,10 +164,27 @@ func (p *pushScanner) field(key []byte) (err error) {
 			return err
 		}
 		p.it.Payload, err = p.skip(3)
+	case "headers":
+		if err := p.keys.add(keyHeaders, "headers"); err != nil {
+			return err
+		}
+		p.it.Headers, err = p.headers(p.index)
 	default:
 		return errUnknownKey
 	}
 	return err
+}
+
+func checkTransactionID(field string, index int, id []byte) error {
+	switch {
+	case len(id) > MaxTransactionIDBytes:
+		return bad("%s of item %d is longer than %d bytes", field, index, MaxTransactionIDBytes)
+	case hasControl(id):
+		return bad("control characters are not allowed in %s of item %d", field, index)
+	case string(id) == "." || string(id) == "..":
+		return bad("%s of item %d must not be %q: no URL path can name it", field, index, string(id))
+	}
+	return nil
 }
 
 // name consumes a name, returning last itself when it is the same; the empty last of a first item is no name.

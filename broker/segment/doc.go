@@ -3,7 +3,7 @@
 // A segment is the unit of storage: the messages that one flush put into one partition, immutable once written. A
 // message inside it is a frame, addressed by position: the message at offset O of a segment with base B is frame O-B.
 // What all frames share (partition, base, created_at) stands in the segment's row, so no frame repeats it, and message
-// ids are computed (MessageID) instead of stored.
+// ids are computed (MessageID) instead of stored. Only a fired timer carries its id, which was promised earlier.
 //
 // # Bytes
 //
@@ -21,11 +21,12 @@
 //	         0  4n where each frame ends, counted from the end of this table
 //	        4n  …  the frames, back to back
 //
-//	frame    0  1  flags: 1 trace id as 16 bytes, 2 trace id as text, 4 producer subject, 8 payload is encrypted
+//	frame    0  1  flags: 1 trace id as 16 bytes, 2 trace id as text, 4 producer subject, 8 payload is encrypted, 16 id
 //	         1  2  length of the transaction id, then the transaction id
 //	         …  16 trace id (flag 1), or 2 + length (flag 2)
 //	         …  2 + length: producer subject (flag 4)
-//	         …     the payload, up to the frame's end
+//	         …  16 message id (flag 16)
+//	         …     the payload with any headers (wire.PushItem.Content), up to the frame's end
 //
 // The table makes slicing free of walks. Bodies below 512 bytes, bodies that zstd cannot shrink by an eighth and those
 // that are for the most part encrypted stay raw. Unknown versions, codecs and flags are refused, never guessed at.

@@ -16,11 +16,13 @@ import (
 // bytes.
 type Frame struct {
 	TransactionID string // at most MaxText bytes
-	Payload       []byte // as sent: raw JSON, or the encryption envelope when Encrypted
+	Payload       []byte // raw JSON with any headers, or the encryption envelope when Encrypted
 	ProducerSub   string // "" none; at most MaxText bytes
 	TraceID       string // "" none; at most MaxText bytes; a canonical lower-case UUID takes 16 bytes
 	Encrypted     bool   // Payload is an encryption envelope, not what the sender wrote
 	Added         uint16 // bytes by which it is longer than what was sent; for the books of the encoding side, not stored
+
+	ID uuid.UUID // a message id assigned before the message had an offset; zero: computed, see MessageID
 }
 
 // SentBytes returns the length of the payload as its sender wrote it, where the frame was made.
@@ -48,6 +50,7 @@ const (
 	flagTraceText
 	flagProducer
 	flagEncrypted
+	flagID
 	flagsKnown = 1<<iota - 1
 )
 
@@ -107,6 +110,10 @@ func (b *Builder) Add(f *Frame) {
 	if f.ProducerSub != "" {
 		flags |= flagProducer
 		p = appendText(p, f.ProducerSub)
+	}
+	if f.ID != (uuid.UUID{}) {
+		flags |= flagID
+		p = append(p, f.ID[:]...)
 	}
 	if f.Encrypted {
 		flags |= flagEncrypted

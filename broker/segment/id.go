@@ -30,6 +30,14 @@ func MessageID(createdAt time.Time, offset, partition int64) uuid.UUID {
 	return id
 }
 
+// MessageID returns the id that the frame carries, or else the one computed from its position.
+func (f *Frame) MessageID(createdAt time.Time, offset, partition int64) uuid.UUID {
+	if f.ID != (uuid.UUID{}) {
+		return f.ID
+	}
+	return MessageID(createdAt, offset, partition)
+}
+
 // mix scatters a surrogate over 34 bits without ever mapping two to one: multiplication by an odd number modulo 2^34
 // and a shift by half the width are both invertible. Without it the ids of neighbours would differ in their last
 // digit only, and a reader would take them for a sequence.

@@ -122,6 +122,9 @@ func wellFormed(p []byte) bool {
 	if flags&flagProducer != 0 {
 		text()
 	}
+	if flags&flagID != 0 && need >= 0 {
+		need += 16
+	}
 	return need >= 0 && need <= len(p)
 }
 
@@ -150,6 +153,9 @@ func (r *Reader) Frame(i int) Frame {
 	}
 	if flags&flagProducer != 0 {
 		f.ProducerSub, p = cutText(p)
+	}
+	if flags&flagID != 0 {
+		f.ID, p = uuid.UUID(p[:16]), p[16:]
 	}
 	f.Payload = p
 	return f

@@ -37,8 +37,8 @@ func TestClaimDeliversFromTheCursorUpToTheBudget(t *testing.T) {
 		for _, s := range got.Segments {
 			bases = append(bases, s.Base)
 			for at := max(s.Base, got.After+1); at <= min(s.End, got.Through); at++ {
-				if name, body, err := openFrame(s.Blob, int(at-s.Base)); err != nil || name != txn(at) || string(body) != payload(txn(at)) {
-					t.Errorf("message %d is %s %s, %v", at, name, body, err)
+				if f, err := openFrame(s.Blob, int(at-s.Base)); err != nil || f.TransactionID != txn(at) || string(f.Payload) != payload(txn(at)) {
+					t.Errorf("message %d is %s %s, %v", at, f.TransactionID, f.Payload, err)
 				}
 			}
 		}

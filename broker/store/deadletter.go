@@ -11,17 +11,16 @@ import (
 	"github.com/queengate/queengate/broker/segment"
 )
 
-// openFrame returns the transaction id and the payload of frame i of a segment.
-func openFrame(blob []byte, i int) (transactionID string, payload []byte, err error) {
+// openFrame returns frame i of a segment.
+func openFrame(blob []byte, i int) (segment.Frame, error) {
 	r, err := segment.Open(blob)
 	if err != nil {
-		return "", nil, err
+		return segment.Frame{}, err
 	}
 	if i < 0 || i >= r.Len() {
-		return "", nil, segment.ErrCorrupt
+		return segment.Frame{}, segment.ErrCorrupt
 	}
-	f := r.Frame(i)
-	return f.TransactionID, f.Payload, nil
+	return r.Frame(i), nil
 }
 
 // Reasons of a dead letter beside those its consumer gave.
@@ -75,13 +74,13 @@ func (s *Store) frames(ctx context.Context, at []frameAddress) ([]*frame, error)
 	err := s.run(ctx, framesCall, c, func(row [][]byte) {
 		f := out[asInt8(row[0])-1]
 		f.createdAt = asTime(row[4])
-		f.message = segment.MessageID(f.createdAt, f.offset, asInt8(row[1]))
-		txn, payload, err := openFrame(bytes.Clone(row[5]), int(f.offset-asInt8(row[2])))
+		stored, err := openFrame(bytes.Clone(row[5]), int(f.offset-asInt8(row[2])))
+		f.message = stored.MessageID(f.createdAt, f.offset, asInt8(row[1]))
 		if err != nil {
 			f.flaw = flawUnreadable // the segment stays where it is and can be looked at
 			return
 		}
-		f.txn, f.payload, f.flaw = storable(txn), payload, ""
+		f.txn, f.payload, f.flaw = storable(stored.TransactionID), stored.Payload, ""
 	})
 	return out, err
 }

@@ -240,8 +240,8 @@ func (e *engine) delivered(l *modelLane, r Claimed) {
 			e.rt.Fatalf("segment %d..%d does not continue at %d", s.Base, s.End, at)
 		}
 		for ; at <= min(s.End, r.Through); at++ {
-			if name, _, err := openFrame(s.Blob, int(at-s.Base)); err != nil || name != l.names[at] {
-				e.rt.Fatalf("message %d is %q, want %q: %v", at, name, l.names[at], err)
+			if f, err := openFrame(s.Blob, int(at-s.Base)); err != nil || f.TransactionID != l.names[at] {
+				e.rt.Fatalf("message %d is %q, want %q: %v", at, f.TransactionID, l.names[at], err)
 			}
 		}
 	}

@@ -8,7 +8,6 @@ import (
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
 
-	"github.com/queengate/queengate/broker/segment"
 	"github.com/queengate/queengate/internal/pg"
 	"github.com/queengate/queengate/wire"
 )
@@ -156,7 +155,7 @@ func (s *Store) DeadLetterHead(ctx context.Context, tenant uuid.UUID, m *StoredM
 	var queue *string
 	var until *time.Time
 	err := s.commit(ctx, "dead-letter message", deadLetterHead, []any{
-		tenant, m.PartitionUID, group, m.Offset, v.ID, segment.MessageID(m.CreatedAt, m.Offset, m.PartitionID),
+		tenant, m.PartitionUID, group, m.Offset, v.ID, m.Frame.MessageID(m.CreatedAt, m.Offset, m.PartitionID),
 		storable(m.Frame.TransactionID), m.Frame.Payload, storable(reason), m.CreatedAt,
 	}, []any{&v.Outcome, &partition, &queue, &head, &committed, &last, &until})
 	if err != nil {

@@ -130,6 +130,7 @@ BEGIN
     SELECT q.id INTO v_queue FROM queen.queues q WHERE q.tenant_id = p_tenant AND q.name = p_queue;
     existed := FOUND;
     -- No push can land between the count and the deletion: the rows are locked as delete_partitions locks them.
+    PERFORM queen.lock_timers(p_tenant);
     SELECT coalesce(array_agg(l.id), '{}'), coalesce(sum(l.retained), 0) INTO partitions, messages
     FROM (
         SELECT p.id, greatest(p.last_offset - p.log_start + 1, 0) AS retained

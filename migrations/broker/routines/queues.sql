@@ -1,10 +1,10 @@
--- queen.delete_partitions deletes those of the partitions that belong to the tenant, with their cursors and dead
+-- queen.delete_partitions deletes those of the partitions that belong to the tenant, with their timers, cursors and dead
 -- letters, and gives their bytes back. It returns the ids it deleted. Their log is listed in dropped_partitions in the
 -- same transaction and swept afterwards, so the cost here is per partition, not per message: nobody can reach the
 -- rows any more, since ids are never used again.
 --
 -- Every deletion of a partition goes through here; nothing else may delete from log_partitions.
--- Locks: the tenant's row, then the partition rows ascending (it waits for pushes in flight), then their consumers, their
+-- Locks: the tenant's row, lock_timers, the partition rows ascending (it waits for pushes in flight), then their consumers, their
 -- letters and trims (it waits for a replay, and for a step of sweep_trimmed, which want nothing that it holds).
 CREATE OR REPLACE FUNCTION queen.delete_partitions(p_tenant uuid, p_partitions bigint[]) RETURNS bigint[]
 LANGUAGE plpgsql AS $$
@@ -13,6 +13,7 @@ DECLARE
     v_bytes numeric;
 BEGIN
     PERFORM queen.lock_tenant(p_tenant);
+    PERFORM queen.lock_timers(p_tenant);
 
     SELECT coalesce(array_agg(l.id), '{}'), coalesce(sum(l.retained_bytes), 0) INTO v_ids, v_bytes
     FROM (
@@ -26,6 +27,7 @@ BEGIN
         RETURN v_ids;
     END IF;
 
+    PERFORM queen.delete_timers(p_tenant, ARRAY(SELECT t.ctid FROM queen.timers t WHERE t.partition_id = ANY (v_ids)));
     PERFORM 1 FROM queen.log_consumers c WHERE c.partition_id = ANY (v_ids) ORDER BY c.partition_id, c.consumer_group FOR UPDATE;
     DELETE FROM queen.log_consumers c WHERE c.partition_id = ANY (v_ids);
     DELETE FROM queen.log_dlq d WHERE d.partition_id = ANY (v_ids);

@@ -412,7 +412,7 @@ BEGIN
     RETURN v_segments + v_txns;
 END $$;
 
--- idle_partitions lists partitions that are empty and to which nobody has come for p_idle. Vetoes: a dead letter, a live
+-- idle_partitions lists partitions that are empty and to which nobody has come for p_idle. Vetoes: a timer, a dead letter, a live
 -- lease, and a group that was created, was given a lease, or whose lease ended within that time. idle_since is never later
 -- than last_write_at and leads to the candidates; the last write itself decides.
 -- No lock. Indexes: log_partitions_idle, log_dlq_partition, log_consumers_pkey.
@@ -430,6 +430,7 @@ BEGIN
     RETURN QUERY
     SELECT q.tenant_id, p.id FROM queen.log_partitions p JOIN queen.queues q ON q.id = p.queue_id
      WHERE p.oldest_live_at IS NULL AND greatest(p.created_at, p.idle_since) < v_since AND greatest(p.created_at, p.last_write_at) < v_since
+       AND NOT EXISTS (SELECT FROM queen.timers t WHERE t.partition_id = p.id)
        AND NOT EXISTS (SELECT FROM queen.log_dlq d WHERE d.partition_id = p.id)
        AND NOT EXISTS (SELECT FROM queen.log_consumers k WHERE k.partition_id = p.id
                           AND greatest(k.created_at, k.lease_acquired_at, k.lease_expires_at) >= v_since)
@@ -450,11 +451,13 @@ BEGIN
         RETURN NULL;
     END IF;
     PERFORM queen.lock_tenant(p_tenant);
+    PERFORM queen.lock_timers(p_tenant);
     PERFORM 1 FROM queen.log_partitions p WHERE p.id = ANY (p_partitions) ORDER BY p.id FOR UPDATE SKIP LOCKED;
     -- A statement of its own: it sees what the last holders of the rows committed.
     SELECT array_agg(l.id) INTO v_ids FROM (
         SELECT p.id FROM queen.log_partitions p
          WHERE p.id = ANY (p_partitions) AND p.oldest_live_at IS NULL AND greatest(p.created_at, p.last_write_at) < v_since
+           AND NOT EXISTS (SELECT FROM queen.timers t WHERE t.partition_id = p.id)
            AND NOT EXISTS (SELECT FROM queen.log_dlq d WHERE d.partition_id = p.id)
            AND NOT EXISTS (SELECT FROM queen.log_consumers k WHERE k.partition_id = p.id
                               AND greatest(k.created_at, k.lease_acquired_at, k.lease_expires_at) >= v_since)

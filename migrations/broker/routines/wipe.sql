@@ -24,6 +24,11 @@ BEGIN
     GET DIAGNOSTICS removed = ROW_COUNT;
     IF removed > 0 THEN RETURN; END IF;
 
+    what := 'timers';
+    PERFORM queen.lock_timers(p_tenant);
+    removed := queen.delete_timers(p_tenant, ARRAY(SELECT x.ctid FROM queen.timers x WHERE x.tenant_id = p_tenant LIMIT p_limit));
+    IF removed > 0 THEN RETURN; END IF;
+
     -- Of letters there may be any number to a partition. Those that others hold go with it.
     what := 'dead letters';
     DELETE FROM queen.log_dlq d WHERE d.ctid = ANY (ARRAY(
@@ -93,6 +98,7 @@ BEGIN
     IF removed = p_limit THEN RETURN; END IF;
 
     what := 'tenant';
+    DELETE FROM queen.timer_counts c WHERE c.tenant_id = p_tenant;
     DELETE FROM queen.tenants t WHERE t.tenant_id = p_tenant;
     GET DIAGNOSTICS removed = ROW_COUNT;
     done := true;

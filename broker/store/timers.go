@@ -1,0 +1,148 @@
+package store
+
+import (
+	"bytes"
+	"context"
+	"slices"
+	"time"
+
+	"github.com/google/uuid"
+	"github.com/jackc/pgx/v5"
+
+	"github.com/queengate/queengate/internal/pg"
+	"github.com/queengate/queengate/wire"
+)
+
+var applyTimersCall = statement(`SELECT refused, pending, applied_at, old_txns
+FROM queen.apply_timers($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12)`)
+
+// ErrTimerPartitionChanged means that a partition of a TimerCall was deleted or encrypted after it was looked up.
+// Nothing was written: look the partitions up again and repeat.
+var ErrTimerPartitionChanged = &wire.Error{Code: wire.QueueChanging, RetryAfter: time.Second, Outcome: wire.OutcomeNone}
+
+// TimerCall is the timer operations of one request. They take effect together or not at all.
+type TimerCall struct {
+	Tenant    uuid.UUID
+	Producer  string
+	MaxTimers *int64 // nil: unlimited
+	Writes    []TimerWrite
+}
+
+// TimerWrite is an operation that is ready to be stored. A cancel has only Op.
+type TimerWrite struct {
+	Op        *wire.TimerOp
+	Partition Partition
+	MessageID uuid.UUID
+	Content   []byte // sealed if the partition is encrypted
+}
+
+// TimerOutcome is the results of a TimerCall, or its refusal: wire.TimersQuotaExceeded or ErrTimerPartitionChanged.
+type TimerOutcome struct {
+	Results []wire.TimerResult
+	Err     error
+}
+
+// ApplyTimers runs calls in one commit and returns their outcomes in order. A refused call does not affect the others.
+func (s *Store) ApplyTimers(ctx context.Context, calls []*TimerCall) ([]TimerOutcome, error) {
+	const op = "apply timers"
+	conn, err := s.acquire(ctx, op)
+	if err != nil {
+		return nil, err
+	}
+	defer conn.Release()
+	outcomes, err := sendTimerCalls(ctx, conn.Conn(), calls)
+	return outcomes, pg.Error(op, pg.Confirmed(conn.Conn(), err))
+}
+
+// applyTimers runs one call inside the caller's transaction.
+func applyTimers(ctx context.Context, conn *pgx.Conn, call *TimerCall) ([]wire.TimerResult, error) {
+	outcomes, err := sendTimerCalls(ctx, conn, []*TimerCall{call})
+	if err != nil {
+		return nil, pg.Error("apply timers", err)
+	}
+	return outcomes[0].Results, outcomes[0].Err
+}
+
+// sendTimerCalls pipelines calls in the order of their tenants, which is the lock order.
+func sendTimerCalls(ctx context.Context, conn *pgx.Conn, calls []*TimerCall) ([]TimerOutcome, error) {
+	order := make([]int, len(calls))
+	for i := range order {
+		order[i] = i
+	}
+	slices.SortStableFunc(order, func(a, b int) int { return bytes.Compare(calls[a].Tenant[:], calls[b].Tenant[:]) })
+	outcomes := make([]TimerOutcome, len(calls))
+	var batch pgx.Batch
+	for _, i := range order {
+		if calls[i].resolvedBefore(pg.LifeOf(conn)) {
+			outcomes[i].Err = ErrTimerPartitionChanged
+			continue
+		}
+		batch.Queue(applyTimersCall, calls[i].args()...).QueryRow(func(row pgx.Row) error { return calls[i].scan(row, &outcomes[i]) })
+	}
+	return outcomes, conn.SendBatch(context.WithoutCancel(ctx), &batch).Close()
+}
+
+// resolvedBefore reports whether a partition id predates a restart or failover, after which it may name another partition.
+func (c *TimerCall) resolvedBefore(life Life) bool {
+	return slices.ContainsFunc(c.Writes, func(w TimerWrite) bool { return w.Partition.Life != 0 && w.Partition.Life != life })
+}
+
+// delay adds a microsecond per position, so that timers with equal delays fire in request order.
+func (c *TimerCall) delay(i int) time.Duration {
+	return c.Writes[i].Op.Delay + time.Duration(i)*time.Microsecond
+}
+
+func (c *TimerCall) args() []any {
+	n := len(c.Writes)
+	queues, keys, txns := make([]string, n), make([]string, n), make([]string, n)
+	partitions, delays, sizes := make([]int64, n), make([]int64, n), make([]int32, n)
+	ids, contents, sealed := make([][16]byte, n), make([][]byte, n), make([]bool, n)
+	for i, w := range c.Writes {
+		queues[i], keys[i] = w.Op.Queue, w.Op.Key
+		if !w.Op.Cancel {
+			partitions[i], delays[i], sizes[i] = w.Partition.ID, c.delay(i).Microseconds(), int32(w.Op.Size())
+			txns[i], ids[i], contents[i], sealed[i] = string(w.Op.TransactionID), w.MessageID, w.Content, w.Partition.Encrypted
+		}
+	}
+	return []any{c.Tenant, c.MaxTimers, storable(c.Producer), queues, keys, partitions, delays, txns, ids, contents, sizes, sealed}
+}
+
+func (c *TimerCall) scan(row pgx.Row, out *TimerOutcome) error {
+	var refused string
+	var pending int64
+	var now time.Time
+	var oldTxns []string
+	if err := row.Scan(&refused, &pending, &now, &oldTxns); err != nil {
+		return err
+	}
+	switch refused {
+	case "stale":
+		out.Err = ErrTimerPartitionChanged
+	case "limit":
+		out.Err = &wire.Error{
+			Code:  wire.TimersQuotaExceeded,
+			Limit: &wire.Limit{Name: wire.LimitTimers, Limit: float64(*c.MaxTimers), Used: float64(pending), Unit: "timers"},
+		}
+	default:
+		for i, old := range oldTxns {
+			out.Results = append(out.Results, c.result(i, old, now))
+		}
+	}
+	return nil
+}
+
+func (c *TimerCall) result(i int, oldTxn string, now time.Time) wire.TimerResult {
+	w := &c.Writes[i]
+	r := wire.TimerResult{Queue: w.Op.Queue, Key: w.Op.Key, TransactionID: string(w.Op.TransactionID), MessageID: w.MessageID}
+	switch {
+	case w.Op.Cancel && oldTxn == "":
+		r.Status = wire.TimerAbsent
+	case w.Op.Cancel:
+		r.Status, r.TransactionID = wire.TimerCancelled, oldTxn
+	case oldTxn == "":
+		r.Status, r.DeliverAt = wire.TimerScheduled, now.Add(c.delay(i))
+	default:
+		r.Status, r.DeliverAt = wire.TimerRescheduled, now.Add(c.delay(i))
+	}
+	return r
+}

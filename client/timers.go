@@ -1,0 +1,94 @@
+package client
+
+import (
+	"context"
+	"fmt"
+	"net/url"
+	"strconv"
+	"time"
+
+	"github.com/queengate/queengate/wire"
+)
+
+// Timer is a message to push later. Item.Queue and Key identify it while it is pending.
+type Timer struct {
+	Key   string
+	Delay time.Duration // zero or less: due now
+	Item  Item
+}
+
+// timerOp is a schedule or a cancel on the wire.
+type timerOp struct {
+	Op            string  `json:"op"`
+	Queue         string  `json:"queue"`
+	Key           string  `json:"timerKey"`
+	Partition     string  `json:"partition,omitempty"`
+	DelayMillis   float64 `json:"delayMs"`
+	TransactionID string  `json:"txn,omitempty"`
+	Payload       []byte  `json:"payload,omitempty"`
+	Headers       Headers `json:"headers,omitempty"`
+}
+
+func (t *Timer) encode() (timerOp, error) {
+	it, err := t.Item.encode()
+	return timerOp{"schedule", it.Queue, t.Key, it.Partition, float64(t.Delay) / float64(time.Millisecond), it.TransactionID, it.Payload, it.Headers}, err
+}
+
+// Schedule stores up to wire.MaxTimerOps timers, all or none, and returns a result for each. A timer replaces a pending one
+// with the same queue and key. The call is not retried after an unknown outcome, since a timer that has fired meanwhile
+// would fire again.
+func (c *Client) Schedule(ctx context.Context, timers ...Timer) ([]wire.TimerResult, error) {
+	ops := make([]timerOp, len(timers))
+	for i := range timers {
+		var err error
+		if ops[i], err = timers[i].encode(); err != nil {
+			return nil, err
+		}
+	}
+	var response struct{ Results []wire.TimerResult }
+	r, err := c.ask(ctx, &call{method: "POST", path: "/api/v1/timers", body: map[string]any{"operations": ops}}, &response)
+	if err == nil && len(response.Results) != len(ops) {
+		return nil, r.strange(fmt.Errorf("%d results for %d timers", len(response.Results), len(ops)))
+	}
+	return response.Results, err
+}
+
+// CancelTimer reports whether it removed a pending timer, which then never fires. After false the timer may have fired.
+func (c *Client) CancelTimer(ctx context.Context, queue, key string) (bool, error) {
+	var result wire.TimerResult
+	_, err := c.ask(ctx, &call{method: "DELETE", path: timersPath(queue) + "/" + url.PathEscape(key)}, &result)
+	return result.Status == wire.TimerCancelled, err
+}
+
+// Timer returns a pending timer with its payload, or nil if there is none.
+func (c *Client) Timer(ctx context.Context, queue, key string) (*wire.Timer, error) {
+	var t wire.Timer
+	if _, err := c.ask(ctx, &call{method: "GET", path: timersPath(queue) + "/" + url.PathEscape(key), repeatable: true}, &t); err != nil || !t.Found {
+		return nil, err
+	}
+	return &t, nil
+}
+
+// Timers lists, without payloads, up to limit pending timers (0: 100) whose keys begin with prefix and sort after after.
+// next is the after of the following page, or "" on the last.
+func (c *Client) Timers(ctx context.Context, queue, prefix, after string, limit int) (timers []wire.Timer, next string, err error) {
+	query := url.Values{"prefix": {prefix}, "after": {after}}
+	if limit > 0 {
+		query.Set("limit", strconv.Itoa(limit))
+	}
+	var page wire.TimerPage
+	_, err = c.ask(ctx, &call{method: "GET", path: timersPath(queue) + "?" + query.Encode(), repeatable: true}, &page)
+	if page.NextAfter != nil {
+		next = *page.NextAfter
+	}
+	return page.Rows, next, err
+}
+
+// CountTimers counts the pending timers whose keys begin with prefix, which must have 1 to 128 bytes.
+func (c *Client) CountTimers(ctx context.Context, queue, prefix string) (int64, error) {
+	var response struct{ Count int64 }
+	_, err := c.ask(ctx, &call{method: "GET", path: timersPath(queue) + "?mode=count&prefix=" + url.QueryEscape(prefix), repeatable: true}, &response)
+	return response.Count, err
+}
+
+func timersPath(queue string) string { return "/api/v1/timers/" + url.PathEscape(queue) }

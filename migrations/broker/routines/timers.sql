@@ -1,0 +1,175 @@
+-- lock_timers serializes a tenant's timer requests with each other and with the deletion of its partitions. That keeps
+-- the limit exact and every timer's partition in place. Lock order: after the tenant's row and KV, before partitions.
+CREATE OR REPLACE FUNCTION queen.lock_timers(p_tenant uuid) RETURNS void
+LANGUAGE sql AS $$
+    SELECT pg_advisory_xact_lock(hashtextextended('queen.timers ' || p_tenant, 0))
+$$;
+
+-- timer_shards may be raised but never lowered: timers in a higher shard would not fire.
+CREATE OR REPLACE FUNCTION queen.timer_shards() RETURNS integer
+LANGUAGE sql IMMUTABLE AS $$ SELECT 64 $$;
+
+-- account_timers adds to a tenant's number of timers and to its retained bytes.
+CREATE OR REPLACE FUNCTION queen.account_timers(p_tenant uuid, p_firing boolean, p_timers bigint, p_bytes bigint) RETURNS void
+LANGUAGE plpgsql AS $$
+BEGIN
+    IF p_timers <> 0 THEN
+        INSERT INTO queen.timer_counts AS c VALUES (p_tenant, p_firing, p_timers)
+        ON CONFLICT (tenant_id, firing) DO UPDATE SET timers = c.timers + p_timers;
+    END IF;
+    IF p_bytes <> 0 THEN
+        INSERT INTO queen.retained_ledger (tenant_id, bytes) VALUES (p_tenant, p_bytes);
+    END IF;
+END
+$$;
+
+-- delete_timers deletes a tenant's timers by row address and returns their number. The caller holds lock_timers.
+CREATE OR REPLACE FUNCTION queen.delete_timers(p_tenant uuid, p_rows tid[]) RETURNS bigint
+LANGUAGE plpgsql SET enable_seqscan = off SET enable_indexscan = off SET enable_bitmapscan = off AS $$
+DECLARE
+    v_count bigint;
+    v_bytes bigint;
+BEGIN
+    WITH gone AS (DELETE FROM queen.timers t WHERE t.ctid = ANY (p_rows) AND t.tenant_id = p_tenant RETURNING t.raw_bytes)
+    SELECT count(*), sum(g.raw_bytes) INTO v_count, v_bytes FROM gone g;
+    PERFORM queen.account_timers(p_tenant, false, -v_count, -v_bytes);
+    RETURN v_count;
+END
+$$;
+
+-- apply_timers schedules and cancels timers of one tenant, all or none. A (queue, key) occurs once. Partition 0 marks a
+-- cancel. Delays are microseconds from applied_at. old_txns has the txn of each timer that was pending, or ''.
+--
+-- A refusal writes nothing: 'stale' (a partition is gone or has become encrypted) or 'limit' (p_max, NULL for none).
+-- Locks: lock_timers, then timer rows. It waits for a timer that is being fired, and then finds it absent.
+CREATE OR REPLACE FUNCTION queen.apply_timers(
+    p_tenant uuid, p_max bigint, p_producer text, p_queues text[], p_keys text[], p_partitions bigint[], p_delays bigint[],
+    p_txns text[], p_ids uuid[], p_payloads bytea[], p_raw_bytes integer[], p_sealed boolean[],
+    OUT refused text, OUT pending bigint, OUT applied_at timestamptz, OUT old_txns text[])
+LANGUAGE plpgsql SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET jit = off AS $$
+DECLARE
+    v_cancelled tid[];
+    v_added     bigint;
+    v_bytes     bigint;
+    v_stale     boolean;
+BEGIN
+    PERFORM queen.lock_timers(p_tenant);
+    SELECT array_agg(coalesce(t.txn, '') ORDER BY o.n),
+           array_agg(t.ctid) FILTER (WHERE o.partition_id = 0 AND t.txn IS NOT NULL),
+           count(*) FILTER (WHERE o.partition_id <> 0) - count(t.txn),
+           sum(o.raw_bytes - coalesce(t.raw_bytes, 0)),
+           bool_or(o.partition_id <> 0
+               AND (SELECT o.sealed OR NOT p.encrypted FROM queen.log_partitions p WHERE p.id = o.partition_id) IS NOT TRUE)
+      INTO old_txns, v_cancelled, v_added, v_bytes, v_stale
+      FROM unnest(p_queues, p_keys, p_partitions, p_raw_bytes, p_sealed) WITH ORDINALITY AS o (queue, key, partition_id, raw_bytes, sealed, n)
+      LEFT JOIN LATERAL (
+           SELECT x.ctid, x.txn, x.raw_bytes FROM queen.timers x
+            WHERE x.tenant_id = p_tenant AND x.queue = o.queue AND x.timer_key = o.key FOR UPDATE) t ON true;
+
+    SELECT coalesce(sum(c.timers), 0) INTO pending FROM queen.timer_counts c WHERE c.tenant_id = p_tenant;
+    applied_at := clock_timestamp();
+    refused := CASE WHEN v_stale THEN 'stale' WHEN v_added > 0 AND pending + v_added > p_max THEN 'limit' ELSE '' END;
+    IF refused <> '' THEN
+        RETURN;
+    END IF;
+
+    IF v_cancelled IS NOT NULL THEN
+        DELETE FROM queen.timers t WHERE t.ctid = ANY (v_cancelled);
+    END IF;
+    INSERT INTO queen.timers (tenant_id, message_id, partition_id, deliver_at, created_at, updated_at, raw_bytes, shard,
+                              queue, timer_key, txn, producer_sub, payload)
+    SELECT p_tenant, o.id, o.partition_id, applied_at + o.delay * interval '1 microsecond', applied_at, applied_at, o.raw_bytes,
+           abs(uuid_hash(p_tenant) % queen.timer_shards()), o.queue, o.key, o.txn, p_producer, o.payload
+      FROM unnest(p_queues, p_keys, p_partitions, p_delays, p_txns, p_ids, p_payloads, p_raw_bytes)
+           AS o (queue, key, partition_id, delay, txn, id, payload, raw_bytes)
+     WHERE o.partition_id <> 0
+    ON CONFLICT (tenant_id, queue, timer_key) DO UPDATE
+       SET message_id = excluded.message_id, partition_id = excluded.partition_id, deliver_at = excluded.deliver_at,
+           updated_at = excluded.updated_at, raw_bytes = excluded.raw_bytes, txn = excluded.txn,
+           producer_sub = excluded.producer_sub, payload = excluded.payload;
+    PERFORM queen.account_timers(p_tenant, false, v_added, v_bytes);
+END
+$$;
+
+-- next_timers returns the shards that have due timers and the microseconds until the earliest timer, NULL without one.
+-- It ignores the partitions in p_skip. No lock. Index: timers_due, one probe per shard.
+CREATE OR REPLACE FUNCTION queen.next_timers(p_skip bigint[], OUT shards integer[], OUT wait bigint)
+LANGUAGE plpgsql
+SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET enable_bitmapscan = off SET jit = off AS $$
+BEGIN
+    SELECT array_agg(s.shard) FILTER (WHERE t.deliver_at <= now()), extract(epoch FROM min(t.deliver_at) - now()) * 1000000
+      INTO shards, wait
+      FROM generate_series(0, queen.timer_shards() - 1) AS s (shard)
+     CROSS JOIN LATERAL (
+           SELECT x.deliver_at FROM queen.timers x
+            WHERE x.shard = s.shard AND x.partition_id <> ALL (p_skip) ORDER BY x.deliver_at LIMIT 1) t;
+END
+$$;
+
+-- due_timers returns the earliest due timers of each shard: at most p_limit, and none after the one that reaches p_bytes.
+-- No lock. Indexes: timers_due, log_partitions_pkey.
+CREATE OR REPLACE FUNCTION queen.due_timers(p_shards integer[], p_skip bigint[], p_limit integer, p_bytes bigint)
+RETURNS TABLE (address tid, tenant_id uuid, queue text, queue_id bigint, partition_id bigint, encrypted boolean,
+               message_id uuid, txn text, producer_sub text, payload bytea, raw_bytes integer, deliver_at timestamptz)
+LANGUAGE plpgsql
+SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET enable_bitmapscan = off SET jit = off AS $$
+BEGIN
+    RETURN QUERY
+    SELECT t.ctid, t.tenant_id, t.queue, p.queue_id, t.partition_id, p.encrypted,
+           t.message_id, t.txn, t.producer_sub, t.payload, t.raw_bytes, t.deliver_at
+      FROM unnest(p_shards) AS s (shard)
+     CROSS JOIN LATERAL (
+           SELECT x.ctid, x.*, sum(x.raw_bytes + octet_length(x.txn) + octet_length(x.producer_sub))
+                      OVER (ORDER BY x.deliver_at ROWS BETWEEN UNBOUNDED PRECEDING AND 1 PRECEDING) AS bytes_before
+             FROM queen.timers x
+            WHERE x.shard = s.shard AND x.deliver_at <= now() AND x.partition_id <> ALL (p_skip)
+            ORDER BY x.deliver_at LIMIT p_limit) t
+     CROSS JOIN LATERAL (SELECT y.queue_id, y.encrypted FROM queen.log_partitions y WHERE y.id = t.partition_id LIMIT 1) p
+     WHERE coalesce(t.bytes_before, 0) < p_bytes
+     ORDER BY t.partition_id, t.deliver_at;
+END
+$$;
+
+-- fire_timers stores segments (p_*, as in push_bundle) and deletes the timers they were made of (t_*), in one commit.
+-- t_segments has the ordinal of each timer's segment. A segment is stored only if all its timers are unchanged.
+--
+-- It returns push_bundle's status for each segment; 3 (missing) also means that a timer was changed, removed or locked.
+-- Locks: partition rows, skipping busy ones unless p_wait; timer rows, always skipping, because requests lock them before
+-- partitions; then the firing rows of timer_counts in tenant order.
+CREATE OR REPLACE FUNCTION queen.fire_timers(
+    p_wait boolean, p_partitions bigint[], p_counts integer[], p_raw_bytes bigint[], p_tenants uuid[], p_blobs bytea[],
+    p_hashes bytea[], p_sealed boolean[], t_segments integer[], t_rows tid[], t_ids uuid[])
+RETURNS TABLE (ordinal integer, status smallint, last_offset bigint, created_at timestamptz)
+LANGUAGE plpgsql
+SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET lock_timeout = '100ms' SET jit = off AS $$
+DECLARE
+    v_zeros  bigint[] := array_fill(0, ARRAY[cardinality(p_partitions)]);
+    v_stored boolean[] := array_fill(false, ARRAY[cardinality(p_partitions)]);
+BEGIN
+    IF p_wait THEN
+        PERFORM FROM queen.log_partitions p WHERE p.id = ANY (p_partitions) ORDER BY p.id FOR NO KEY UPDATE;
+    END IF;
+    FOR ordinal IN
+        SELECT DISTINCT w.segment FROM unnest(t_segments, t_rows, t_ids) AS w (segment, address, id)
+          LEFT JOIN LATERAL (SELECT x.message_id, x.deliver_at FROM queen.timers x WHERE x.ctid = w.address FOR UPDATE SKIP LOCKED) t ON true
+         WHERE (t.message_id = w.id AND t.deliver_at <= now()) IS NOT TRUE
+    LOOP
+        p_partitions[ordinal] := 0; -- no such partition, so push_bundle leaves the segment out
+    END LOOP;
+
+    FOR ordinal, status, last_offset, created_at IN
+        SELECT b.ordinal, b.status, coalesce(b.last_offset, -1), coalesce(b.created_at, now())
+          FROM queen.push_bundle(false, p_partitions, p_counts, p_raw_bytes, v_zeros, v_zeros, p_tenants, p_blobs, p_hashes, p_sealed) b
+    LOOP
+        v_stored[ordinal] := status = 0;
+        RETURN NEXT;
+    END LOOP;
+
+    DELETE FROM queen.timers t WHERE t.ctid = ANY (ARRAY(
+        SELECT w.address FROM unnest(t_segments, t_rows) AS w (segment, address) WHERE v_stored[w.segment]));
+    PERFORM queen.account_timers(f.tenant, true, -f.timers, -f.bytes)
+       FROM (SELECT s.tenant, sum(s.timers) AS timers, sum(s.bytes)::bigint AS bytes
+               FROM unnest(p_tenants, p_counts, p_raw_bytes, v_stored) AS s (tenant, timers, bytes, stored)
+              WHERE s.stored GROUP BY s.tenant ORDER BY s.tenant) f;
+END
+$$;
