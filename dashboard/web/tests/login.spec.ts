@@ -108,9 +108,18 @@ test('single sign-on and mailed links', async ({ visitor: ui }) => {
       await openMailedLink();
       await ui.click('Continue with Example ID');
       await expect(ui.page.getByTitle('Your account')).toHaveText(email);
+
+      // An account that also has a password and TOTP is asked for its code after single sign-on.
+      await server.admin('POST', `/users/${email}/reset`);
+      await openMailedLink();
+      await ui.submit('Set password', { 'New password': password });
+      await ui.logIn(email, password);
+      await ui.page.getByTitle('Your account').click();
+      const code = await enrol(ui);
       await ui.logOut();
       await ui.page.goto(`${server.gateway_url}/dashboard/limits`);
       await ui.follow('Continue with Example ID');
+      await ui.submit('Log in', code);
       await ui.expectTitle('Limits');
       await ui.page.close();
     },
@@ -119,4 +128,16 @@ test('single sign-on and mailed links', async ({ visitor: ui }) => {
     provider.stop();
     mail.stop();
   });
+});
+
+test('an existing account accepts an invitation with its current password', async ({ visitor: ui, server, tenant }) => {
+  const email = `twice@${tenant.slug}.test`;
+  const { link } = await server.admin<{ link: { url: string } }>('POST', `/clusters/${tenant.slug}/invites`, {
+    email,
+    role: 'viewer',
+  });
+  await server.admin('POST', '/users', { email, password, tenant: tenant.slug });
+  await ui.page.goto(link.url);
+  await ui.submit('Accept invitation', { 'Current password': password });
+  await ui.expectTitle('Getting started');
 });

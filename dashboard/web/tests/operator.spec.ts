@@ -86,6 +86,7 @@ test('edit a tenant, add and switch clusters, and delete both', async ({ operato
     await expect(ui.row(`${id}Delete ${kind}`).getByRole('meter')).toBeVisible();
   }
   await expect(tenant.api('GET', '/resources/queues')).rejects.toThrow(/status 40[13]/);
+  await expect(ui.row('Delete tenant')).toContainText(/[1-9]\d* rows? removed/);
 });
 
 test('cells, maintenance and spool depth', async ({ operator: ui, server, tenant }) => {

@@ -33,6 +33,12 @@ test('create, configure, push to, clear and delete a queue', async ({ ui, tenant
   await ui.save('Push', { Payload: '1', Partition: 'p0', 'Transaction ID': 'jobs-0' });
   await ui.expectToast('Duplicate');
   await expect(ui.stat('Stored')).toHaveText('2');
+  await expect(ui.main.getByRole('img', { name: 'Backlog. Latest: Pending 2, In flight 0' })).toBeVisible();
+  const widerBuckets = ui.page.waitForResponse(
+    async (r) => r.url().includes('queue-ops') && ((await r.json()) as { bucketMinutes: number }).bucketMinutes > 1,
+  );
+  await ui.follow('24 h');
+  await widerBuckets;
 
   await ui.click('Clear', ui.row('p0'));
   await ui.confirm('Clear partition', 'p0');

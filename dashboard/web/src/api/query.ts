@@ -1,4 +1,4 @@
-import { useEffect, useState } from 'preact/hooks';
+import { useEffect, useRef, useState } from 'preact/hooks';
 import { Store } from '../lib/store';
 import { api } from './client';
 import { toApiError, type ApiError } from './http';
@@ -26,10 +26,12 @@ export const refresh = () => refreshes.set(refreshes.get() + 1);
  */
 export function useQuery<T>(
   url: string | null,
-  interval?: number,
+  interval?: number | ((data?: T) => number),
   fetcher: (url: string, signal: AbortSignal) => Promise<T> = api.get,
 ): Query<T> {
   const [state, setState] = useState<Query<T> & { url?: string }>({});
+  const pace = useRef(interval);
+  pace.current = interval;
   useEffect(() => {
     if (url === null) return;
     let timer: number | undefined;
@@ -52,7 +54,8 @@ export function useQuery<T>(
       );
       if (signal.aborted) return;
       setState((old) => ({ ...(old.url === url && old), ...result, url }));
-      const wait = Math.max(interval ?? 0, result.error?.retryAfterMs ?? 0);
+      const pause = typeof pace.current === 'function' ? pace.current(result.data) : pace.current;
+      const wait = Math.max(pause ?? 0, result.error?.retryAfterMs ?? 0);
       if (wait) timer = window.setTimeout(tick, Math.max(wait, 2 * (performance.now() - started)));
     };
     void load();
@@ -61,7 +64,7 @@ export function useQuery<T>(
       stop();
       unsubscribe();
     };
-  }, [url, interval, fetcher]);
+  }, [url, fetcher]);
   return state.url === url ? state : {};
 }
 
@@ -69,8 +72,5 @@ const manyRows = 1000;
 
 /** Polls a list that the server returns whole: live while it is short, slowly once it has many rows. */
 export function useSizedQuery<T>(url: string, rows: (data: T) => number): Query<T> {
-  const [large, setLarge] = useState(false);
-  const query = useQuery<T>(url, large ? slow : live);
-  if (!large && query.data && rows(query.data) > manyRows) setLarge(true);
-  return query;
+  return useQuery<T>(url, (data) => (data && rows(data) > manyRows ? slow : live));
 }

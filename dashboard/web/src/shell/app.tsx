@@ -46,7 +46,9 @@ function Authenticated() {
     [cluster],
   );
   const user = useQuery('/auth/me', userInterval, load);
-  const preferred = me && (me.clusters.find((c) => c.slug === localStorage.getItem('cluster')) ?? me.clusters[0]);
+  const named = (slug?: string | null) => me?.clusters.find((c) => c.slug === slug);
+  // A cluster's own host name starts with its slug, and serves no other cluster.
+  const preferred = named(location.hostname.split('.')[0]) ?? named(localStorage.getItem('cluster')) ?? me?.clusters[0];
   useLayoutEffect(() => {
     if (cluster) localStorage.setItem('cluster', cluster);
     else if (preferred) setParams({ cluster: preferred.slug });

@@ -4,7 +4,7 @@ import { useState } from 'preact/hooks';
 import { api } from '../../api/client';
 import { admin } from '../../api/control';
 import { sentence } from '../../lib/format';
-import { href, navigate, withQuery } from '../../lib/router';
+import { href, navigate } from '../../lib/router';
 import { ConfirmDialog, FormDialog, Opens } from '../../ui/dialog';
 import { Input, Select } from '../../ui/form';
 
@@ -25,7 +25,7 @@ export const SlugInput = () => (
 
 export function DeleteResource({ kind, id, children }: RenderableProps<Resource>) {
   async function remove() {
-    await api.delete(withQuery(admin`/${kind}s/${id}`, { force: kind === 'tenant' ? 'true' : null }));
+    await api.delete(admin`/${kind}s/${id}`);
     const job = kind === 'tenant' || kind === 'cluster';
     navigate(href(job ? 'admin/system' : `admin/${kind}s`));
     return job ? 'Deletion started' : `${sentence(kind)} deleted`;

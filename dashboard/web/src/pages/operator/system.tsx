@@ -44,7 +44,7 @@ export function System() {
                     of={{
                       Mode: sentence(redis.mode),
                       Problem: redis.problem ?? 'None',
-                      'Cannot reach Redis': redis.degraded_gateways.join(', ') || 'None',
+                      'Cannot reach Redis': plural(redis.degraded_gateways.length, 'gateway'),
                     }}
                   />
                 )}
