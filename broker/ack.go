@@ -7,6 +7,7 @@ import (
 	"github.com/google/uuid"
 	"github.com/valyala/fasthttp"
 
+	"github.com/queengate/queengate/broker/internal/httpapi"
 	"github.com/queengate/queengate/broker/segment"
 	"github.com/queengate/queengate/broker/store"
 	"github.com/queengate/queengate/internal/tracing"
@@ -15,19 +16,19 @@ import (
 
 // ack serves both ack routes: 200 with one result per item in request order, whatever became of them. Only when no
 // item at all could be decided does the request fail as a whole.
-func (b *Broker) ack(x *exchange) error {
-	req, err := wire.ScanAck(x.ctx.PostBody(), x.route.Op == wire.OpAckBatch)
+func (b *Broker) ack(x *httpapi.Exchange) error {
+	req, err := wire.ScanAck(x.Ctx.PostBody(), x.Route.Op == wire.OpAckBatch)
 	if err != nil {
 		return err
 	}
 	results := make([]wire.AckResult, len(req.Items))
-	groups, places := b.ackGroups(x.who.tenant, &req, results)
-	calls := b.acks.doFor(x.span, x.who.tenant, groups...)
+	groups, places := b.ackGroups(x.Caller.Tenant, &req, results)
+	calls := b.acks.Do(x.Span, x.Caller.Tenant, groups...)
 	var refusal *wire.Error
 	decided := false
 	for i := range calls {
 		c := &calls[i]
-		if err := cmp.Or(c.err, c.out.Err); err != nil {
+		if err := cmp.Or(c.Err, c.Out.Err); err != nil {
 			e := wire.AsError(err)
 			if refusal == nil || e.Outcome == wire.OutcomeUnknown {
 				refusal = e
@@ -39,25 +40,25 @@ func (b *Broker) ack(x *exchange) error {
 		}
 		decided = true
 		for k, at := range places[i] {
-			v := c.out.Items[k]
+			v := c.Out.Items[k]
 			r := &results[at]
 			r.Success, r.Error, r.DLQ, r.Noop = v.Success, v.Error, v.DLQ, v.Noop
 			if v.Error == store.AckUndecided {
 				r.Outcome = wire.OutcomeNone
 			}
-			r.LeaseReleased = c.out.LeaseReleased
+			r.LeaseReleased = c.Out.LeaseReleased
 			if k == 0 {
-				r.Conflated = c.out.Conflated
+				r.Conflated = c.Out.Conflated
 			}
 		}
-		b.settled(&c.in, &c.out)
-		b.history.acked(&c.in, &c.out)
+		b.settled(&c.In, &c.Out)
+		b.history.Acked(&c.In, &c.Out)
 	}
 	if refusal != nil && !decided {
 		return refusal
 	}
 	b.metrics.acked(len(results))
-	x.reply(fasthttp.StatusOK, func(dst []byte) []byte { return wire.AppendAckResults(dst, results) })
+	x.Reply(fasthttp.StatusOK, func(dst []byte) []byte { return wire.AppendAckResults(dst, results) })
 	return nil
 }
 
@@ -127,42 +128,42 @@ func (b *Broker) locate(groups []store.AckGroup) {
 		if g.Lease == "" {
 			continue
 		}
-		key, parts := b.leases.held(g.Lease, g.Tenant)
+		key, parts := b.leases.Get(g.Lease, g.Tenant)
 		if parts == nil || key.Group != g.Group {
 			continue
 		}
 		for k := range parts {
-			if parts[k].uid == g.Partition {
-				parts[k].locate(g.Items)
+			if parts[k].UID == g.Partition {
+				parts[k].Locate(g.Items)
 			}
 		}
 	}
 }
 
 // extend renews a lease: 200 whether or not it was still there.
-func (b *Broker) extend(x *exchange) error {
-	id := x.params[0]
-	n, ok, err := wire.ScanExtend(x.ctx.PostBody())
+func (b *Broker) extend(x *httpapi.Exchange) error {
+	id := x.Params[0]
+	n, ok, err := wire.ScanExtend(x.Ctx.PostBody())
 	if err != nil {
 		return err
 	}
 	if !ok {
 		n = 0 // the larger of a minute and the queue's lease time
 	}
-	key, parts := b.leases.held(id, x.who.tenant)
+	key, parts := b.leases.Get(id, x.Caller.Tenant)
 	var renewed int
 	var expires time.Time
-	ctx, cancel := b.database()
+	ctx, cancel := httpapi.DBContext()
 	defer cancel()
-	span := x.span.Child("extend", tracing.Client)
+	span := x.Span.Child("extend", tracing.Client)
 	if parts != nil {
 		ids := make([]int64, len(parts))
 		for i := range parts {
-			ids[i] = parts[i].partition
+			ids[i] = parts[i].Partition
 		}
-		renewed, expires, err = b.db.ExtendKnown(ctx, x.who.tenant, id, n, ids)
+		renewed, expires, err = b.db.ExtendKnown(ctx, x.Caller.Tenant, id, n, ids)
 	} else {
-		renewed, expires, err = b.db.Extend(ctx, x.who.tenant, id, n)
+		renewed, expires, err = b.db.Extend(ctx, x.Caller.Tenant, id, n)
 	}
 	endTrip(span, tracing.Cargo{Requests: 1, Items: 1}, err)
 	if err != nil {
@@ -172,13 +173,13 @@ func (b *Broker) extend(x *exchange) error {
 	if renewed > 0 {
 		answer.ExpiresAt = wire.FormatMillis(expires)
 		until := b.clock.local(expires)
-		b.leases.extended(id, until)
+		b.leases.Extend(id, until)
 		if renewed == len(parts) { // else some of them are over, and which ones is for the probe to find out
 			for i := range parts {
-				b.park.Extend(key, parts[i].partition, until)
+				b.park.Extend(key, parts[i].Partition, until)
 			}
 		}
 	}
-	x.reply(fasthttp.StatusOK, func(dst []byte) []byte { return wire.AppendExtendResult(dst, answer) })
+	x.Reply(fasthttp.StatusOK, func(dst []byte) []byte { return wire.AppendExtendResult(dst, answer) })
 	return nil
 }

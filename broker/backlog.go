@@ -1,17 +1,15 @@
 package broker
 
-import "github.com/prometheus/client_golang/prometheus"
+import (
+	"github.com/prometheus/client_golang/prometheus"
 
-// backlog is what waits of one class of work, as a scrape shows it.
-type backlog struct {
-	pending, tenants int    // calls, and whose they are
-	refused, turns   uint64 // since the start; turns: how often the turn passed from one tenant to another
-}
+	"github.com/queengate/queengate/broker/internal/batch"
+)
 
 // backlogs are the families of what waits, by class. None has a tenant as a label: how many wait is a number, who they
 // are is for the log of requests.
 type backlogs struct {
-	classes                          map[string]func() backlog
+	classes                          map[string]func() batch.Backlog
 	pending, tenants, refused, turns *prometheus.Desc
 }
 
@@ -20,22 +18,22 @@ func newBacklogs(b *Broker) *backlogs {
 		return prometheus.NewDesc("queengate_broker_"+name, help, []string{"class"}, nil)
 	}
 	return &backlogs{
-		classes: map[string]func() backlog{
-			"push": func() backlog {
+		classes: map[string]func() batch.Backlog{
+			"push": func() batch.Backlog {
 				s := b.fuser.Stats()
-				return backlog{s.Pending, s.PendingTenants, s.Refused, s.Turns}
+				return batch.Backlog{Pending: s.Pending, Tenants: s.PendingTenants, Refused: s.Refused, Turns: s.Turns}
 			},
-			"pop": func() backlog { return b.claims.backlog() },
-			"ack": func() backlog { return b.acks.backlog() },
-			"transaction": func() backlog {
+			"pop": func() batch.Backlog { return b.claims.Backlog() },
+			"ack": func() batch.Backlog { return b.acks.Backlog() },
+			"transaction": func() batch.Backlog {
 				s := b.transactions.Stats()
-				return backlog{s.Waiting, s.Owners, s.Refused, s.Turns}
+				return batch.Backlog{Pending: s.Waiting, Tenants: s.Owners, Refused: s.Refused, Turns: s.Turns}
 			},
-			"response": func() backlog {
+			"response": func() batch.Backlog {
 				s := b.responses.Stats()
-				return backlog{s.Waiting, s.Owners, s.Refused, s.Turns}
+				return batch.Backlog{Pending: s.Waiting, Tenants: s.Owners, Refused: s.Refused, Turns: s.Turns}
 			},
-			"provision": func() backlog { return b.provisions.backlog() },
+			"provision": func() batch.Backlog { return b.provisions.Backlog() },
 		},
 		pending: desc("pending_calls", "Calls that wait for the database's answer; of transactions, for a place; of new partitions, for their turn; of responses, for memory."),
 		tenants: desc("pending_tenants", "Tenants they are from."),
@@ -55,9 +53,9 @@ func (s *backlogs) Describe(out chan<- *prometheus.Desc) {
 func (s *backlogs) Collect(out chan<- prometheus.Metric) {
 	for class, read := range s.classes {
 		l := read()
-		out <- prometheus.MustNewConstMetric(s.pending, prometheus.GaugeValue, float64(l.pending), class)
-		out <- prometheus.MustNewConstMetric(s.tenants, prometheus.GaugeValue, float64(l.tenants), class)
-		out <- prometheus.MustNewConstMetric(s.refused, prometheus.CounterValue, float64(l.refused), class)
-		out <- prometheus.MustNewConstMetric(s.turns, prometheus.CounterValue, float64(l.turns), class)
+		out <- prometheus.MustNewConstMetric(s.pending, prometheus.GaugeValue, float64(l.Pending), class)
+		out <- prometheus.MustNewConstMetric(s.tenants, prometheus.GaugeValue, float64(l.Tenants), class)
+		out <- prometheus.MustNewConstMetric(s.refused, prometheus.CounterValue, float64(l.Refused), class)
+		out <- prometheus.MustNewConstMetric(s.turns, prometheus.CounterValue, float64(l.Turns), class)
 	}
 }

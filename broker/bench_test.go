@@ -10,6 +10,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/valyala/fasthttp"
 
+	"github.com/queengate/queengate/broker/internal/payload"
 	"github.com/queengate/queengate/broker/seal"
 	"github.com/queengate/queengate/broker/segment"
 	"github.com/queengate/queengate/broker/store"
@@ -58,8 +59,7 @@ func benchmarkPush(b *testing.B, w *world) {
 // BenchmarkSealed measures what encryption adds to a request of so many messages of 256 bytes before it is offered: the
 // plain one passes through untouched.
 func BenchmarkSealed(b *testing.B) {
-	w := &Broker{cfg: Config{Encryption: seal.NewRing(testKey(b, 1))}}
-	w.metrics = newMetrics(prometheus.NewRegistry(), w)
+	cipher := payload.NewCipher(seal.NewRing(testKey(b, 1)), prometheus.NewRegistry())
 	for _, n := range []int{1, 100} {
 		frames := make([]segment.Frame, n)
 		for i := range frames {
@@ -70,7 +70,7 @@ func BenchmarkSealed(b *testing.B) {
 			b.Run(fmt.Sprintf("%d/encrypted=%t", n, encrypted), func(b *testing.B) {
 				b.ReportAllocs()
 				for b.Loop() {
-					if _, err := w.sealed(&to, frames); err != nil {
+					if _, err := cipher.Seal(&to, frames); err != nil {
 						b.Fatal(err)
 					}
 				}

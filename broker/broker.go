@@ -30,6 +30,14 @@ import (
 	"github.com/valyala/fasthttp"
 
 	"github.com/queengate/queengate/broker/fuse"
+	"github.com/queengate/queengate/broker/internal/authn"
+	"github.com/queengate/queengate/broker/internal/batch"
+	"github.com/queengate/queengate/broker/internal/cache"
+	"github.com/queengate/queengate/broker/internal/dlq"
+	"github.com/queengate/queengate/broker/internal/hint"
+	"github.com/queengate/queengate/broker/internal/history"
+	"github.com/queengate/queengate/broker/internal/httpapi"
+	"github.com/queengate/queengate/broker/internal/payload"
 	"github.com/queengate/queengate/broker/janitor"
 	"github.com/queengate/queengate/broker/park"
 	"github.com/queengate/queengate/broker/store"
@@ -38,109 +46,7 @@ import (
 	"github.com/queengate/queengate/internal/fair"
 	"github.com/queengate/queengate/internal/httpkit"
 	"github.com/queengate/queengate/internal/tracing"
-	"github.com/queengate/queengate/wire"
 )
-
-// Store is the database side of a broker; *store.Store is the real one.
-type Store interface {
-	fuse.Pusher
-	janitor.Store
-	RetentionHistory(ctx context.Context, tenant uuid.UUID, queue string, span store.Span, byQueue bool) ([]store.RetentionPoint, error)
-	Provision(ctx context.Context, tenant uuid.UUID, pairs []store.Pair, caps store.Caps) ([]store.Partition, error)
-	Lookup(ctx context.Context, tenant uuid.UUID, pairs []store.Pair) ([]store.Partition, error)
-	LookupQueue(ctx context.Context, tenant uuid.UUID, queue string) (*store.Queue, error)
-	Configure(ctx context.Context, tenant uuid.UUID, req *wire.ConfigureRequest, absent wire.ConfigureMode, caps store.Caps) (*store.Queue, error)
-	DeleteQueue(ctx context.Context, tenant uuid.UUID, queue string) (existed bool, partitions []int64, err error)
-	Changes(ctx context.Context, window time.Duration) (changes []store.Change, now store.Shared, err error)
-	Usage(ctx context.Context, tenants []uuid.UUID) ([]store.Usage, error)
-	CloseTenant(ctx context.Context, tenant uuid.UUID) error
-	WipeTenant(ctx context.Context, tenant uuid.UUID) (store.Wiped, error)
-	Names(ctx context.Context, tenant uuid.UUID, after store.Pair, limit int) ([]store.Pair, error)
-	Register(ctx context.Context, tenant uuid.UUID, group, queue string, seed store.Seed) (conflates bool, err error)
-	RegisterScope(ctx context.Context, scope store.Scope, group string, seed store.Seed) (conflates bool, err error)
-	ScopeQueues(ctx context.Context, scopes []store.Scope) ([][]store.Member, error)
-	FetchRanges(ctx context.Context, tenant uuid.UUID, entries []wire.FetchEntry, records, total int64) ([]store.Range, error)
-	Blobs(ctx context.Context, life store.Life, keys []store.SegmentKey) ([]store.StoredSegment, error)
-	SafeTime(ctx context.Context) (at time.Time, degraded bool, err error)
-	Changed(ctx context.Context, tenant uuid.UUID, queue string, since time.Time, after string, limit int) (page []wire.ChangedPartition, exists bool, err error)
-	Liveness(ctx context.Context, tenant uuid.UUID, queue string, limit int) (store.Liveness, error)
-	PendingIn(ctx context.Context, queues []int64, group string) ([]store.Pending, error)
-	ClaimBundle(ctx context.Context, claims []store.Claim) ([][]store.Claimed, error)
-	AckBundle(ctx context.Context, groups []store.AckGroup) ([]store.AckVerdict, error)
-	Transact(ctx context.Context, t *store.Transaction) (store.TransactionVerdict, error)
-	Extend(ctx context.Context, tenant uuid.UUID, lease string, seconds int) (renewed int, expires time.Time, err error)
-	ExtendKnown(ctx context.Context, tenant uuid.UUID, lease string, seconds int, partitions []int64) (renewed int, expires time.Time, err error)
-	Pending(ctx context.Context, queueID int64, group string, delay time.Duration) ([]store.Pending, error)
-	Queues(ctx context.Context, tenant uuid.UUID, f store.ResourceFilter) ([]store.Summary, error)
-	QueuePartitions(ctx context.Context, q *store.Queue) ([]store.PartitionDetail, error)
-	Overview(ctx context.Context, tenant uuid.UUID) (store.Overview, error)
-	Namespaces(ctx context.Context, tenant uuid.UUID) ([]store.ScopeSummary, error)
-	Tasks(ctx context.Context, tenant uuid.UUID) ([]store.ScopeSummary, error)
-	Partitions(ctx context.Context, tenant uuid.UUID, f store.ResourceFilter) (page []store.PartitionSummary, matching int64, err error)
-	QueueDepth(ctx context.Context, q *store.Queue, group string) (store.Depth, error)
-	ClearQueue(ctx context.Context, tenant uuid.UUID, queue, partition string) (store.Cleared, error)
-	Groups(ctx context.Context, tenant uuid.UUID) ([]store.Group, error)
-	LaggingLanes(ctx context.Context, tenant uuid.UUID, least time.Duration) ([]store.Lane, error)
-	GroupLanes(ctx context.Context, tenant uuid.UUID, group string) ([]store.Lane, error)
-	Seek(ctx context.Context, tenant uuid.UUID, group, queue, partition string, to wire.Seek) (moved int64, err error)
-	DeleteGroup(ctx context.Context, tenant uuid.UUID, group, queue string, registrations bool) (store.DeletedGroup, error)
-	SetSubscription(ctx context.Context, tenant uuid.UUID, group string, from time.Time) (registrations int64, err error)
-	FoldUsage(ctx context.Context) (moved int64, err error)
-	SweepDropped(ctx context.Context) (removed int64, err error)
-	Switches(ctx context.Context) (store.Switches, error)
-	SetSwitch(ctx context.Context, key string, on bool) error
-	AddTrace(ctx context.Context, tenant uuid.UUID, t *store.Trace) error
-	TracesOfMessage(ctx context.Context, tenant, partition uuid.UUID, message store.Hash) ([]store.Trace, error)
-	TracesByName(ctx context.Context, tenant uuid.UUID, name string, page wire.Page) (all []store.Trace, total int64, err error)
-	TraceNames(ctx context.Context, tenant uuid.UUID, page wire.Page) (all []store.TraceName, total int64, err error)
-	DeadLetterCounts(ctx context.Context, tenant uuid.UUID) (map[string]int64, error)
-	DeadLetters(ctx context.Context, tenant uuid.UUID) (store.DeadLetterSummary, error)
-	Leases(ctx context.Context, tenant uuid.UUID) (all store.Leases, consumed map[string]int64, err error)
-	QueueActivity(ctx context.Context, q *store.Queue) (map[int64]store.PartitionActivity, error)
-	PartitionGrowth(ctx context.Context, tenant uuid.UUID, queue string, span store.Span) ([]store.Growth, error)
-	QueueHistory(ctx context.Context, tenant uuid.UUID, queue string, span store.Span) ([]store.Point, error)
-	TenantHistory(ctx context.Context, tenant uuid.UUID, span store.Span) ([]store.Point, error)
-	CellHistory(ctx context.Context, span store.Span) ([]store.Point, error)
-	ProcessHistory(ctx context.Context, span store.Span) ([]store.ProcessPoint, error)
-	Workload(ctx context.Context, tenant uuid.UUID, span store.Span, limit int) ([]store.QueueLoad, error)
-	Parked(ctx context.Context, tenant uuid.UUID, queue string, span store.Span) ([]store.ParkedChange, error)
-	Brokers(ctx context.Context, since time.Time) ([]store.Broker, error)
-	CellTotals(ctx context.Context) (store.Totals, error)
-	CellCounts(ctx context.Context) (store.CellCounts, error)
-	Postgres(ctx context.Context) (store.Postgres, error)
-	Pool() store.PoolStats
-	Lingering(ctx context.Context) (int, error)
-	WriteMinute(ctx context.Context, b store.Broker, m *store.Minute) error
-	PurgeHistory(ctx context.Context, keep time.Duration) (removed int64, err error)
-	PurgeTraces(ctx context.Context, keep time.Duration) (removed int64, err error)
-	PendingOf(ctx context.Context, partitions []int64, groups []string, delay []time.Duration) ([]store.Pending, error)
-	BrowseLanes(ctx context.Context, tenant uuid.UUID, f store.BrowseFilter, most int) ([]*store.BrowseLane, error)
-	Lane(ctx context.Context, tenant, uid uuid.UUID) (*store.BrowseLane, error)
-	SegmentHeads(ctx context.Context, ranges []store.OffsetRange) ([][]store.SegmentHead, error)
-	Segments(ctx context.Context, known store.Life, at []store.SegmentAddress) ([]store.StoredSegment, error)
-	DeadOffsets(ctx context.Context, tenant uuid.UUID, ranges []store.OffsetRange) ([][]store.DeadOffset, error)
-	Message(ctx context.Context, l *store.BrowseLane, transactionID string) (*store.StoredMessage, error)
-	Letters(ctx context.Context, tenant uuid.UUID, f store.LetterFilter, after store.LetterKey, limit, skip, maxBytes int) (page []store.Letter, more bool, err error)
-	LettersByID(ctx context.Context, tenant uuid.UUID, ids []uuid.UUID) ([]store.Letter, error)
-	Letter(ctx context.Context, tenant, id uuid.UUID) (*store.Letter, error)
-	LetterAt(ctx context.Context, tenant, partition uuid.UUID, transactionID, group string) (*store.Letter, error)
-	LetterSignatures(ctx context.Context, tenant uuid.UUID, queue string, newest int) ([]store.LetterSignature, error)
-	CountLetters(ctx context.Context, tenant uuid.UUID, f store.LetterFilter, limit int) (int64, error)
-	Redrives(ctx context.Context, tenant uuid.UUID, queue string, state store.RedriveState, limit int) ([]*store.Redrive, error)
-	DeleteLettersAt(ctx context.Context, tenant, partition uuid.UUID, transactionID, group string) (deleted int64, err error)
-	PurgeLetters(ctx context.Context, tenant uuid.UUID, f store.LetterFilter, limit int) (deleted int64, err error)
-	DeadLetterHead(ctx context.Context, tenant uuid.UUID, m *store.StoredMessage, group, reason string) (store.HeadVerdict, error)
-	MoveLetters(ctx context.Context, m *store.Move) (store.MoveVerdict, error)
-	StartRedrive(ctx context.Context, r *store.Redrive) (*store.Redrive, error)
-	Redrive(ctx context.Context, tenant, id uuid.UUID) (*store.Redrive, error)
-	CancelRedrive(ctx context.Context, tenant, id uuid.UUID) (*store.Redrive, error)
-	ClaimRedrive(ctx context.Context, holder string) (*store.Redrive, error)
-	RedrivePage(ctx context.Context, r *store.Redrive, limit int) ([]store.RedriveItem, error)
-	SettleRedrive(ctx context.Context, r *store.Redrive, upTo store.LetterKey, failed int) (held bool, err error)
-	RenewRedrive(ctx context.Context, r *store.Redrive) (held bool, err error)
-	ReleaseRedrive(ctx context.Context, r *store.Redrive) error
-	FinishRedrive(ctx context.Context, r *store.Redrive, state store.RedriveState, reason string) error
-}
 
 // Deps is what a broker stands on.
 type Deps struct {
@@ -168,33 +74,35 @@ type Broker struct {
 	deps Deps
 	cfg  Config
 
-	names    *names
+	names    *cache.Names
 	park     *park.Registry
 	scopes   *scopes
 	fuser    *fuse.Fuser
-	claims   *combiner[store.Claim, []store.Claimed, claimKey]
-	acks     *combiner[store.AckGroup, store.AckVerdict, ackKey]
-	segments *segmentCache
-	leases   *leaseRegistry
-	verifier *verifier
+	claims   *batch.Combiner[store.Claim, []store.Claimed, claimKey]
+	acks     *batch.Combiner[store.AckGroup, store.AckVerdict, ackKey]
+	segments *cache.Segments
+	leases   *cache.Leases
+	verifier *authn.Verifier
 	metrics  *metrics
 	tracer   *tracing.Tracer // nil: off
 	pinger   *pinger
 	clock    clock
 	feed     feed
-	hints    *hints
+	hints    *hint.Sender
 	spooled  *spooled
-	redrives *redrives
+	payloads *payload.Cipher
+	handlers httpapi.Routes
 	switches switches
-	history  *history
+	history  *history.Recorder
 	janitor  *janitor.Janitor
 	server   *fasthttp.Server
 	conns    *conns                  // of server
 	headWall fasthttp.RequestHandler // nil without JWT
 
 	transactions *fair.Places[uuid.UUID] // in the database
-	responses    *fair.Bytes[uuid.UUID]  // memory of responses with payloads
-	provisions   *provisioner
+	responses    *httpapi.ResponseBudget // memory of responses with payloads
+	deadLetters  *dlq.API
+	provisions   *batch.Provisioner
 	weights      *fair.Weights[uuid.UUID] // of tenants, as the gateways' tokens state them
 
 	draining atomic.Bool
@@ -228,66 +136,51 @@ const maxHeadBytes = 32 << 10
 // New returns a broker. cfg must have passed Validate.
 func New(log *slog.Logger, deps Deps, cfg Config) *Broker {
 	b := &Broker{log: log, db: deps.Store, deps: deps, cfg: cfg.withDefaults(), tracer: deps.Tracer}
-	b.names = newNames()
+	b.names = cache.NewNames()
 	b.weights = &fair.Weights[uuid.UUID]{}
 	b.cfg.Fuse.Weigh = b.weights.Of
 	b.transactions = fair.NewPlaces(maxTransactions, 1, maxVisitors, b.weights.Of)
-	b.responses = fair.NewBytes[uuid.UUID](b.cfg.ResponseBudgetBytes)
-	b.provisions = newProvisioner(b.weights.Of, func(tenant uuid.UUID, pairs []store.Pair, caps store.Caps) ([]store.Partition, error) {
-		if err := b.unanswered(); err != nil {
-			return nil, err
-		}
-		ctx, cancel := b.database()
-		defer cancel()
-		return b.db.Provision(ctx, tenant, pairs, caps)
-	})
+	b.responses = &httpapi.ResponseBudget{Bytes: fair.NewBytes[uuid.UUID](b.cfg.ResponseBudgetBytes), Wait: b.cfg.responseWait}
+	b.provisions = batch.NewProvisioner(maxVisitors, httpapi.DBTimeout, b.weights.Of, b.provision)
 	b.park = park.New(b.cfg.MaxParked)
 	b.scopes = newScopes()
-	b.hints = newHints(deps.Mesh)
+	b.hints = hint.NewSender(deps.Mesh)
 	b.spooled = newSpooled(deps.Spool)
 	b.feed.due, b.feed.every = make(chan struct{}, 1), feedEvery
 	b.fuser = fuse.New(log, deps.Store, b.cfg.Fuse, b.landed)
-	b.segments = newSegmentCache(b.cfg.SegmentCacheBytes)
-	b.leases = newLeaseRegistry(b.cfg.LeaseCacheBytes)
-	b.history = newHistory(b.cfg.Hostname)
+	b.segments = cache.NewSegments(b.cfg.SegmentCacheBytes)
+	b.leases = cache.NewLeases(b.cfg.LeaseCacheBytes)
 	b.janitor = b.newJanitor()
 	b.metrics = newMetrics(deps.Registry, b)
-	b.verifier = newVerifier(&b.cfg, b.weights)
-	b.redrives = newRedrives()
+	b.verifier = authn.NewVerifier(b.cfg.authentication(), b.weights)
+	b.payloads = payload.NewCipher(b.cfg.Encryption, deps.Registry)
+	b.history = history.New(b.cfg.Hostname, history.Deps{DB: b.db, Log: log, Park: b.park, Work: &b.metrics.work, QueueExists: b.names.Exists})
+	b.deadLetters = &dlq.API{
+		DB: b.db, Log: log, Names: b.names, Provisions: b.provisions, Payloads: b.payloads,
+		Redrives: dlq.NewRuns(), RetryPause: b.cfg.redrivePause,
+		PushesOpen: b.pushesOpen, OnPushed: b.landed, OnCreated: b.named, OnReleased: b.released,
+	}
 	b.pinger = &pinger{ping: deps.Ping, onLost: b.lost}
-	b.claims = newCombiner(bundling[store.Claim, []store.Claimed, claimKey]{
-		name: "claim", run: func(cs []store.Claim) ([][]store.Claimed, error) {
-			if err := b.unanswered(); err != nil {
-				return nil, err
-			}
-			ctx, cancel := b.database()
-			defer cancel()
-			return b.db.ClaimBundle(ctx, cs)
-		},
-		keys: func(c store.Claim, each func(claimKey)) {
+	b.claims = batch.NewCombiner(batch.Config[store.Claim, []store.Claimed, claimKey]{
+		Name: "claim", Run: guarded(b, b.claimBatch),
+		Keys: func(c store.Claim, each func(claimKey)) {
 			for _, id := range c.Candidates {
 				each(claimKey{id, c.Group})
 			}
 		},
 		// What a claim costs goes with the partitions it looks at.
-		cost:  func(c store.Claim) int64 { return int64(max(len(c.Candidates), 1)) },
-		items: func(c store.Claim) int { return len(c.Candidates) },
-		max:   maxClaimsPerBundle, note: b.metrics.bundle("pop"),
+		Cost:  func(c store.Claim) int64 { return int64(max(len(c.Candidates), 1)) },
+		Items: func(c store.Claim) int { return len(c.Candidates) },
+		Max:   maxClaimsPerBundle, Observe: b.metrics.bundle("pop"),
 	}, b.weights.Of)
-	b.acks = newCombiner(bundling[store.AckGroup, store.AckVerdict, ackKey]{
-		name: "ack", run: func(gs []store.AckGroup) ([]store.AckVerdict, error) {
-			if err := b.unanswered(); err != nil {
-				return nil, err
-			}
-			ctx, cancel := b.database()
-			defer cancel()
-			return b.db.AckBundle(ctx, gs)
-		},
-		keys:  func(g store.AckGroup, each func(ackKey)) { each(ackKey{g.Tenant, g.Partition, g.Group}) },
-		cost:  func(g store.AckGroup) int64 { return 1 + int64(len(g.Items))/ackItemsPerCost },
-		items: func(g store.AckGroup) int { return len(g.Items) },
-		max:   maxAcksPerBundle, note: b.metrics.bundle("ack"),
+	b.acks = batch.NewCombiner(batch.Config[store.AckGroup, store.AckVerdict, ackKey]{
+		Name: "ack", Run: guarded(b, b.ackBatch),
+		Keys:  func(g store.AckGroup, each func(ackKey)) { each(ackKey{g.Tenant, g.Partition, g.Group}) },
+		Cost:  func(g store.AckGroup) int64 { return 1 + int64(len(g.Items))/ackItemsPerCost },
+		Items: func(g store.AckGroup) int { return len(g.Items) },
+		Max:   maxAcksPerBundle, Observe: b.metrics.bundle("ack"),
 	}, b.weights.Of)
+	b.handlers = b.routes()
 	b.conns = newConns()
 	b.server = &fasthttp.Server{
 		ConnState:    b.conns.note,
@@ -356,14 +249,14 @@ func (b *Broker) Run(ctx context.Context) error {
 	start("sweep", b.runSweep)
 	if m := b.deps.Mesh; m != nil {
 		start("mesh", func(ctx context.Context) error { return m.Run(ctx, b.hear) })
-		start("hints", b.hints.run)
+		start("hints", b.hints.Run)
 	}
 	if b.deps.Spool != nil {
 		start("spool", b.runDrain)
 	}
-	start("redrives", b.runRedrives)
+	start("redrives", b.deadLetters.RunRedrives)
 	start("janitor", b.janitor.Run)
-	start("history", func(ctx context.Context) error { return b.runHistory(ctx, ln.Addr()) })
+	start("history", func(ctx context.Context) error { return b.history.Run(ctx, ln.Addr()) })
 	if j := b.cfg.JWT; j != nil && j.Keys != nil {
 		start("keys of tokens", j.Keys.Run)
 	}

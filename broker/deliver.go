@@ -9,6 +9,8 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/queengate/queengate/broker/internal/cache"
+	"github.com/queengate/queengate/broker/internal/httpapi"
 	"github.com/queengate/queengate/broker/park"
 	"github.com/queengate/queengate/broker/seal"
 	"github.com/queengate/queengate/broker/segment"
@@ -21,13 +23,13 @@ import (
 // Of a partition with a message that cannot be decrypted only what comes before it is delivered: the verdict then ends
 // there. The rest stays leased until the lease ends, so that the other partitions of the queue have their turn before it
 // is tried again, and nothing of it is passed over. The error is about such a message when nothing else is left.
-func (b *Broker) open(got *claimed, key park.Key, autoAck bool) (*wire.PopAnswer, []delivered, error) {
+func (b *Broker) open(got *claimed, key park.Key, autoAck bool) (*wire.PopAnswer, []cache.Delivered, error) {
 	a := &wire.PopAnswer{Group: key.Group, Queue: got.queue, Messages: make([]wire.Message, 0, count(got.verdicts))}
-	leased := make([]delivered, 0, len(got.verdicts))
+	leased := make([]cache.Delivered, 0, len(got.verdicts))
 	var unread error
 	for i := range got.verdicts {
 		v := &got.verdicts[i]
-		d := delivered{partition: v.PartitionID, uid: v.UID, after: v.After}
+		d := cache.Delivered{Partition: v.PartitionID, UID: v.UID, After: v.After}
 		before := len(a.Messages)
 		at := seal.Place{Tenant: key.Tenant, Queue: got.queues[i], Partition: v.PartitionID}
 		known := &d
@@ -65,10 +67,10 @@ func (b *Broker) open(got *claimed, key park.Key, autoAck bool) (*wire.PopAnswer
 
 // openBatch appends the messages of one partition, and to d, unless it is nil, what the lease registry remembers of them,
 // up to a message that cannot be decrypted: sealed says why.
-func (b *Broker) openBatch(a *wire.PopAnswer, d *delivered, v *store.Claimed, at *seal.Place) (sealed, err error) {
+func (b *Broker) openBatch(a *wire.PopAnswer, d *cache.Delivered, v *store.Claimed, at *seal.Place) (sealed, err error) {
 	for j := range v.Segments {
 		s := &v.Segments[j]
-		r, err := b.segments.open(v.PartitionID, s)
+		r, err := b.segments.Open(v.PartitionID, s)
 		if err != nil {
 			return nil, fmt.Errorf("segment %d of partition %d: %w", s.Base, v.PartitionID, err)
 		}
@@ -78,7 +80,7 @@ func (b *Broker) openBatch(a *wire.PopAnswer, d *delivered, v *store.Claimed, at
 		}
 		for offset := max(s.Base, v.After+1); offset <= min(s.End, v.Through); offset++ {
 			f := r.Frame(int(offset - s.Base))
-			data, err := b.payload(at, &f)
+			data, err := b.payloads.Open(at, &f)
 			if err != nil {
 				v.Through = offset - 1
 				return err, nil
@@ -89,7 +91,7 @@ func (b *Broker) openBatch(a *wire.PopAnswer, d *delivered, v *store.Claimed, at
 				Queue: at.Queue, Offset: offset, DeliveryAttempt: v.Attempt,
 			})
 			if d != nil {
-				d.add(offset, segment.HashID(f.TransactionID))
+				d.Add(offset, segment.HashID(f.TransactionID))
 			}
 		}
 	}
@@ -112,17 +114,17 @@ func (p *popping) settleSealed(got *claimed, a *wire.PopAnswer) error {
 		return nil
 	}
 	var failed error
-	for _, c := range p.b.acks.doFor(p.x.span, p.key.Tenant, groups...) {
-		switch err := cmp.Or(c.err, c.out.Err); {
+	for _, c := range p.b.acks.Do(p.x.Span, p.key.Tenant, groups...) {
+		switch err := cmp.Or(c.Err, c.Out.Err); {
 		case err != nil:
 			failed = err
-		case !c.out.Items[0].Success:
-			failed = fmt.Errorf("the lease of a pop under autoAck: %s", c.out.Items[0].Error)
+		case !c.Out.Items[0].Success:
+			failed = fmt.Errorf("the lease of a pop under autoAck: %s", c.Out.Items[0].Error)
 		default:
-			p.b.settled(&c.in, &c.out)
+			p.b.settled(&c.In, &c.Out)
 			continue
 		}
-		a.Messages = slices.DeleteFunc(a.Messages, func(m wire.Message) bool { return m.PartitionID == c.in.Partition })
+		a.Messages = slices.DeleteFunc(a.Messages, func(m wire.Message) bool { return m.PartitionID == c.In.Partition })
 		a.PartitionsClaimed--
 	}
 	if len(a.Messages) == 0 {
@@ -163,16 +165,16 @@ func (p *popping) deliver(got *claimed) error {
 	p.advise(len(answer.Messages))
 	answer.Conflation, answer.Conflict, answer.Autopilot = p.q.Conflation || p.conflate, p.conflict, p.pilot
 	if !p.q.AutoAck {
-		p.b.leases.grant(got.worker, p.key, got.lease, delivered)
+		p.b.leases.Grant(got.worker, p.key, got.lease, delivered)
 	}
 	p.b.metrics.popped(len(answer.Messages))
-	p.b.history.popped(p.key.Tenant, answer, p.b.clock.database(time.Now()))
+	p.b.history.Popped(p.key.Tenant, answer, p.b.clock.database(time.Now()))
 	size := 0
 	for i := range answer.Messages {
-		size += len(answer.Messages[i].Data) + envelopeBytes
+		size += len(answer.Messages[i].Data) + httpapi.EnvelopeBytes
 	}
-	p.x.replySized(size, func(dst []byte) []byte { return wire.AppendPopAnswer(dst, answer) })
-	p.x.ctx.Response.Header.Set(wire.HeaderDelivered, strconv.Itoa(firstDeliveries(answer)))
+	p.x.ReplySized(size, func(dst []byte) []byte { return wire.AppendPopAnswer(dst, answer) })
+	p.x.Ctx.Response.Header.Set(wire.HeaderDelivered, strconv.Itoa(firstDeliveries(answer)))
 	return nil
 }
 
@@ -218,12 +220,12 @@ func (p *popping) release(got *claimed) {
 			Items: []store.AckItem{{Hash: p.b.firstHash(v), Status: wire.AckRetry, Offset: v.After + 1}},
 		})
 	}
-	for _, c := range p.b.acks.doFor(p.x.span, p.key.Tenant, groups...) {
-		if c.err != nil {
-			p.b.log.Warn("a lease could not be released", "request_id", p.x.requestID, "err", c.err)
+	for _, c := range p.b.acks.Do(p.x.Span, p.key.Tenant, groups...) {
+		if c.Err != nil {
+			p.b.log.Warn("a lease could not be released", "request_id", p.x.RequestID, "err", c.Err)
 			continue
 		}
-		p.b.settled(&c.in, &c.out)
+		p.b.settled(&c.In, &c.Out)
 	}
 }
 

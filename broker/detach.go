@@ -19,7 +19,7 @@ func (p *popping) detach() bool {
 	b := p.b
 	// A drain that began before this is seen below; one that begins afterwards waits for the pop.
 	b.detached.Add(1)
-	if p.inPlace || b.draining.Load() || !httpkit.Detach(p.x.ctx, p.parkDetached) {
+	if p.inPlace || b.draining.Load() || !httpkit.Detach(p.x.Ctx, p.parkDetached) {
 		b.detached.Add(-1)
 		return false
 	}
@@ -27,7 +27,7 @@ func (p *popping) detach() bool {
 		p.watch.Stop()
 		p.watch = nil
 	}
-	p.x.ctx, p.x.parked = nil, true
+	p.x.Ctx, p.x.Parked = nil, true
 	return true
 }
 
@@ -69,7 +69,7 @@ func (p *popping) resume(w park.Wake) {
 	}
 	// The server has no place for it and has closed the connection.
 	p.close()
-	p.x.span.End()
+	p.x.Span.End()
 	p.b.metrics.inFlight.Add(-1)
 	p.b.detached.Add(-1)
 }
@@ -85,7 +85,7 @@ func (p *popping) goOn() error {
 
 // conclude ends a pop unless it has been detached.
 func (p *popping) conclude() {
-	if !p.x.parked {
+	if !p.x.Parked {
 		p.close()
 	}
 }

@@ -16,6 +16,8 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/queengate/queengate/broker/internal/dlq"
+	"github.com/queengate/queengate/broker/internal/history"
 	"github.com/queengate/queengate/broker/store"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
 	"github.com/queengate/queengate/migrations"
@@ -214,12 +216,12 @@ func TestWhatAnIdleBrokerAsksDoesNotGrow(t *testing.T) {
 				t.Error(err)
 			}
 		}},
-		{"redrives", redriveLook, func() {
+		{"redrives", dlq.ClaimInterval, func() {
 			if _, err := w.b.db.ClaimRedrive(ctx, "x"); err != nil {
 				t.Error(err)
 			}
 		}},
-		{"history", historyEvery, func() { w.b.flushHistory(ctx, time.Now()) }},
+		{"history", history.Interval, func() { w.b.history.Flush(ctx, time.Now()) }},
 	} {
 		const turns = 5
 		for range turns {

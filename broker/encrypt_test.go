@@ -2,10 +2,12 @@ package broker
 
 import (
 	"bytes"
+	"context"
 	"encoding/json"
 	"fmt"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/queengate/queengate/broker/seal"
@@ -375,30 +377,38 @@ func TestARedriveLeavesWhatItCannotDecrypt(t *testing.T) {
 	}
 }
 
-// The move of a letter meets the flag under the lock, as a push does.
+// encryptBeforeMove turns encryption on between a replay's lookup and its first move.
+type encryptBeforeMove struct {
+	Store
+	encrypt func()
+	refused atomic.Bool
+}
+
+func (s *encryptBeforeMove) MoveLetters(ctx context.Context, m *store.Move) (store.MoveVerdict, error) {
+	s.encrypt()
+	v, err := s.Store.MoveLetters(ctx, m)
+	if err == nil && v.Outcome == store.MovePlain {
+		s.refused.Store(true)
+	}
+	return v, err
+}
+
+// A move checks the destination's encryption flag under the lock, as a push does.
 func TestAMoveMeetsTheFlagOfItsDestination(t *testing.T) {
 	t.Parallel()
 	w := setup(t, with(testKey(t, 1)))
 	w.one("q", "a")
 	w.file("q", "g", "broken")
-	found, err := w.b.db.Lookup(t.Context(), DefaultTenant, []store.Pair{{Queue: "q", Partition: "Default"}})
-	if err != nil {
-		t.Fatal(err)
-	}
 	letters, _, err := w.b.db.Letters(t.Context(), DefaultTenant, store.LetterFilter{Queue: "q"}, store.LetterKey{}, 1, 0, 1<<20)
 	if err != nil {
 		t.Fatal(err)
 	}
-	w.encrypt("q", true)
-	m, err := w.b.newMove(DefaultTenant, found[0], "", letters)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if v, err := w.b.move(m); err != nil || v.Outcome != store.MovePlain {
-		t.Fatalf("plaintext moved: %+v, %v", v, err)
-	}
-	if r, _ := w.replay(letters[0].ID.String(), ""); r.Result != "moved" {
+	db := &encryptBeforeMove{Store: w.b.db, encrypt: func() { w.encrypt("q", true) }}
+	if r, _ := serveFrom(t, w.pool, db, with(testKey(t, 1))).replay(letters[0].ID.String(), ""); r.Result != "moved" {
 		t.Errorf("%+v", r)
+	}
+	if !db.refused.Load() {
+		t.Error("the plaintext move was not refused")
 	}
 	if fs := w.frames("q"); len(fs) != 2 || !fs[1].Encrypted {
 		t.Errorf("stored %+v", fs)

@@ -207,7 +207,7 @@ func TestIdsThatAFailoverGaveToOthersAreNotUsed(t *testing.T) {
 // idsOf returns the numbers of the lost partitions as the broker remembers them.
 func idsOf(w *world, many int, name func(string, int) string) (ids []int64) {
 	for i := range many {
-		if p, ok := w.b.names.partition(DefaultTenant, name("lost", i), wire.DefaultPartition); ok {
+		if p, ok := w.b.names.Partition(DefaultTenant, name("lost", i), wire.DefaultPartition); ok {
 			ids = append(ids, p.ID)
 		}
 	}

@@ -4,15 +4,21 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
 
+	"github.com/google/uuid"
+
+	"github.com/queengate/queengate/broker/internal/batch"
 	"github.com/queengate/queengate/broker/store"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
 	"github.com/queengate/queengate/migrations"
 	"github.com/queengate/queengate/wire"
 )
+
+var tenantA, tenantB = uuid.UUID{15: 0xa}, uuid.UUID{15: 0xb}
 
 // turnstile stands before a store, notes for whom each bundle is and can hold bundles up.
 type turnstile struct {
@@ -66,7 +72,7 @@ func (s *turnstile) hold(w *world, one func(int)) (open func()) {
 	s.held, s.bundles = held, nil
 	s.mu.Unlock()
 	var wg sync.WaitGroup
-	for i := range maxFlights {
+	for i := range batch.MaxInFlight {
 		wg.Go(func() { one(i) })
 		w.until("a bundle in flight", func() bool { return len(s.seen()) == i+1 })
 	}
@@ -130,9 +136,9 @@ func TestATenantThatOffersFiftyTimesAsMuchDelaysItsNeighbourByABundle(t *testing
 		open := db.hold(w, func(i int) { call(flood, "POST", "/api/v1/push", items(many+i, 1)) })
 		var wg sync.WaitGroup
 		wg.Go(func() { call(flood, "POST", "/api/v1/push", items(0, many)) })
-		w.until("the flood waits", func() bool { return w.b.fuser.Stats().Pending == many+maxFlights })
+		w.until("the flood waits", func() bool { return w.b.fuser.Stats().Pending == many+batch.MaxInFlight })
 		wg.Go(func() { call(lone, "POST", "/api/v1/push", items(0, few)) })
-		w.until("the neighbour waits", func() bool { return w.b.fuser.Stats().Pending == many+few+maxFlights })
+		w.until("the neighbour waits", func() bool { return w.b.fuser.Stats().Pending == many+few+batch.MaxInFlight })
 		open()
 		wg.Wait()
 		next(t, tenantB.String(), few)
@@ -150,11 +156,11 @@ func TestATenantThatOffersFiftyTimesAsMuchDelaysItsNeighbourByABundle(t *testing
 		for i := range many {
 			wg.Go(func() { pop(flood, "flood", i) })
 		}
-		w.until("the flood waits", func() bool { return w.b.claims.waiting() == many })
+		w.until("the flood waits", func() bool { return w.b.claims.Waiting() == many })
 		for i := range few {
 			wg.Go(func() { pop(lone, "lone", i) })
 		}
-		w.until("the neighbour waits", func() bool { return w.b.claims.waiting() == many+few })
+		w.until("the neighbour waits", func() bool { return w.b.claims.Waiting() == many+few })
 		open()
 		wg.Wait()
 		next(t, "lone", few)
@@ -185,12 +191,62 @@ func TestATenantThatOffersFiftyTimesAsMuchDelaysItsNeighbourByABundle(t *testing
 		})
 		var wg sync.WaitGroup
 		wg.Go(func() { ack(flood, big) })
-		w.until("the flood waits", func() bool { return w.b.acks.waiting() > maxAcksPerBundle })
-		before := w.b.acks.waiting()
+		w.until("the flood waits", func() bool { return w.b.acks.Waiting() > maxAcksPerBundle })
+		before := w.b.acks.Waiting()
 		wg.Go(func() { ack(lone, small) })
-		w.until("the neighbour waits", func() bool { return w.b.acks.waiting() == before+few })
+		w.until("the neighbour waits", func() bool { return w.b.acks.Waiting() == before+few })
 		open()
 		wg.Wait()
 		next(t, tenantB.String(), few)
 	})
+}
+
+// TestATenantThatMakesPartitionsLeavesTheSessionsToOthers: its row is taken, and nothing that it asks for can go on.
+func TestATenantThatMakesPartitionsLeavesTheSessionsToOthers(t *testing.T) {
+	t.Parallel()
+	m := newMint(t)
+	pool := pgtest.New(t, migrations.Broker)
+	w := serveFrom(t, pool, store.New(pool), m.tenancy)
+	maker, neighbour := m.headers(tenantA, wire.AccessReadWrite), m.headers(tenantB, wire.AccessReadWrite)
+	push := func(headers []string, partition int) error {
+		a, err := w.try("POST", "/api/v1/push", fmt.Sprintf(`{"items":[{"queue":"q","partition":"p%d","payload":1}]}`, partition), headers...)
+		if err == nil && a.status != 201 {
+			err = fmt.Errorf("%d %s", a.status, a.body)
+		}
+		return err
+	}
+	for _, headers := range [][]string{maker, neighbour} {
+		if err := push(headers, 0); err != nil {
+			t.Fatal(err)
+		}
+	}
+	tx, err := pool.Begin(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := tx.Exec(t.Context(), "SELECT 1 FROM queen.tenants WHERE tenant_id = $1 FOR UPDATE", tenantA); err != nil {
+		t.Fatal(err)
+	}
+	const many = 100 // sessions has the pool fewer
+	var wg sync.WaitGroup
+	failed := make([]error, many)
+	for i := range many {
+		wg.Go(func() { failed[i] = push(maker, 1+i) })
+	}
+	w.until("they wait", func() bool { return w.b.provisions.Backlog().Pending == many-1 })
+	if n := pool.Stat().AcquiredConns(); n > 1+batch.MaxProvisions {
+		t.Errorf("%d sessions are taken", n)
+	}
+	for i := range 3 { // two that are there and one that is new
+		if err := push(neighbour, i%2*1000); err != nil {
+			t.Errorf("the neighbour: %v", err)
+		}
+	}
+	if err := tx.Rollback(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	wg.Wait()
+	if i := slices.IndexFunc(failed, func(err error) bool { return err != nil }); i >= 0 {
+		t.Error(failed[i])
+	}
 }

@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/queengate/queengate/broker/internal/httpapi"
 	"github.com/queengate/queengate/broker/park"
 	"github.com/queengate/queengate/broker/store"
 )
@@ -24,15 +25,7 @@ const (
 
 	sweepEvery = time.Minute
 	ringIdle   = 5 * time.Minute
-
-	// databaseWait bounds how long a statement waits for a free session, and a read as a whole.
-	databaseWait = 5 * time.Second
 )
-
-// database returns a context for one statement. Statements that commit heed it only until they have a session.
-func (b *Broker) database() (context.Context, context.CancelFunc) {
-	return context.WithTimeout(context.Background(), databaseWait)
-}
 
 // feed is what the broker knows of the change feed: the one query per second by which it hears of other brokers.
 type feed struct {
@@ -178,7 +171,7 @@ func (b *Broker) feedRound(ctx context.Context, r *rounds, now time.Time) {
 	if !b.feed.swept.Load() {
 		b.sweepDropped(ctx)
 	}
-	if b.park.Boards() == 0 && b.names.empty() && !b.feed.away.Load() && !b.pinger.lost.Load() {
+	if b.park.Boards() == 0 && b.names.Empty() && !b.feed.away.Load() && !b.pinger.lost.Load() {
 		// A ring made from now on asks the database itself; what it cannot know is what came before this round.
 		r.heard = now
 		return
@@ -214,7 +207,7 @@ func (b *Broker) feedRound(ctx context.Context, r *rounds, now time.Time) {
 // sweepDropped deletes one bounded step of the log of deleted queues. What a broker that died left over is found by the
 // first step of the next one to start.
 func (b *Broker) sweepDropped(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, databaseWait)
+	ctx, cancel := context.WithTimeout(ctx, httpapi.DBTimeout)
 	defer cancel()
 	// Set before the step: a deletion meanwhile clears it again.
 	b.feed.swept.Store(true)
@@ -229,7 +222,7 @@ func (b *Broker) sweepDropped(ctx context.Context) {
 
 // readFeed reads what was written within window and tells the rings.
 func (b *Broker) readFeed(ctx context.Context, window time.Duration, now time.Time) error {
-	ctx, cancel := context.WithTimeout(ctx, databaseWait)
+	ctx, cancel := context.WithTimeout(ctx, httpapi.DBTimeout)
 	defer cancel()
 	changes, shared, err := b.db.Changes(ctx, min(window, feedGap))
 	if err != nil {
@@ -243,7 +236,7 @@ func (b *Broker) readFeed(ctx context.Context, window time.Duration, now time.Ti
 	}
 	b.feed.life = shared.Life
 	b.feed.shown.Store(&shownLife{shared.Life, shared.Timeline})
-	b.names.version.Store(shared.ConfigVersion)
+	b.names.Version.Store(shared.ConfigVersion)
 	b.obey(shared.Switches, now)
 	for _, m := range b.feed.newMoves(shared.Moves, now) {
 		b.lookAgain(m.Tenant, m.Queue, m.Group)
@@ -266,9 +259,9 @@ func (b *Broker) resume(silent time.Duration) {
 // partitions to other partitions.
 func (b *Broker) unlearn() {
 	b.fuser.ForgetAll()
-	b.segments.clear()
-	b.leases.clear()
-	b.names.clear()
+	b.segments.Clear()
+	b.leases.Clear()
+	b.names.Clear()
 	b.scopes.version.Store(-1)
 	b.feed.forget(time.Now())
 	b.park.Reset()
@@ -277,19 +270,19 @@ func (b *Broker) unlearn() {
 // probe asks, in one statement for all of them, after leases that may have ended without our hearing of it, and after
 // partitions that are awaited by name.
 func (b *Broker) probe(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, databaseWait)
+	ctx, cancel := context.WithTimeout(ctx, httpapi.DBTimeout)
 	defer cancel()
 	for _, u := range b.park.Strangers() {
 		pairs := make([]store.Pair, len(u.Partitions))
 		for i, name := range u.Partitions {
 			pairs[i] = store.Pair{Queue: u.Queue, Partition: name}
 		}
-		version := b.names.version.Load()
+		version := b.names.Version.Load()
 		found, err := b.db.Lookup(ctx, u.Tenant, pairs)
 		if err != nil {
 			return err
 		}
-		b.names.learn(version, found)
+		b.names.Put(version, found)
 		for _, p := range found {
 			if p.ID != 0 {
 				b.park.Named(p.Tenant, p.Queue, p.Name, p.ID)
@@ -325,7 +318,7 @@ func (b *Broker) probe(ctx context.Context) error {
 }
 
 func (b *Broker) foldUsage(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, databaseWait)
+	ctx, cancel := context.WithTimeout(ctx, httpapi.DBTimeout)
 	defer cancel()
 	_, err := b.db.FoldUsage(ctx)
 	return err
@@ -342,8 +335,8 @@ func (b *Broker) runSweep(ctx context.Context) error {
 		case now := <-tick.C:
 			b.park.Sweep(now.Add(-ringIdle))
 			b.sweepScopes(now.Add(-ringIdle))
-			b.leases.sweep(now)
-			b.segments.sweep(now.Add(-ringIdle))
+			b.leases.Sweep(now)
+			b.segments.Sweep(now.Add(-ringIdle))
 		}
 	}
 }

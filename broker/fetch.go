@@ -11,6 +11,8 @@ import (
 	"github.com/google/uuid"
 	"github.com/valyala/fasthttp"
 
+	"github.com/queengate/queengate/broker/internal/cache"
+	"github.com/queengate/queengate/broker/internal/httpapi"
 	"github.com/queengate/queengate/broker/park"
 	"github.com/queengate/queengate/broker/seal"
 	"github.com/queengate/queengate/broker/segment"
@@ -31,8 +33,8 @@ const (
 
 // fetch reads messages by offset, without a cursor and without a lease: 200 with one answer per entry. It may wait for
 // minBytes; an entry that is in error ends the wait. A parked fetch asks the database nothing.
-func (b *Broker) fetch(x *exchange) error {
-	req, err := wire.ScanFetch(x.ctx.PostBody())
+func (b *Broker) fetch(x *httpapi.Exchange) error {
+	req, err := wire.ScanFetch(x.Ctx.PostBody())
 	if err != nil {
 		return err
 	}
@@ -42,7 +44,7 @@ func (b *Broker) fetch(x *exchange) error {
 		return err
 	}
 	if req.Waits() && !f.enough() {
-		if err := f.wait(x.begin.Add(req.MaxWait)); err != nil || x.gone {
+		if err := f.wait(x.Begin.Add(req.MaxWait)); err != nil || x.Gone {
 			return err
 		}
 	}
@@ -52,7 +54,7 @@ func (b *Broker) fetch(x *exchange) error {
 // fetching is one fetch on its way.
 type fetching struct {
 	b      *Broker
-	x      *exchange
+	x      *httpapi.Exchange
 	req    *wire.FetchRequest
 	ranges []store.Range
 	hangup *httpkit.Watch
@@ -68,9 +70,9 @@ func (f *fetching) read() (err error) {
 	if len(f.req.Entries) == 0 {
 		return nil
 	}
-	ctx, cancel := f.b.database()
+	ctx, cancel := httpapi.DBContext()
 	defer cancel()
-	f.ranges, err = f.b.db.FetchRanges(ctx, f.x.who.tenant, f.req.Entries, maxFetchRecords, maxFetchTotal)
+	f.ranges, err = f.b.db.FetchRanges(ctx, f.x.Caller.Tenant, f.req.Entries, maxFetchRecords, maxFetchTotal)
 	return err
 }
 
@@ -102,7 +104,7 @@ func (f *fetching) wait(until time.Time) error {
 	for i := range f.ranges {
 		interests[i] = park.Interest{Queue: f.req.Entries[i].Queue, Partition: f.ranges[i].PartitionID}
 	}
-	w := f.b.park.Watch(f.x.who.tenant, interests)
+	w := f.b.park.Watch(f.x.Caller.Tenant, interests)
 	defer w.Leave()
 	gone := f.gone()
 	for {
@@ -116,9 +118,9 @@ func (f *fetching) wait(until time.Time) error {
 			return &wire.Error{Code: wire.BrokerOverloaded, Detail: "too many polls are waiting", RetryAfter: time.Second}
 		case park.Gone:
 			f.b.metrics.hangups.Inc()
-			f.x.gone = true
-			f.x.ctx.SetConnectionClose()
-			httpkit.WriteNoContent(f.x.ctx)
+			f.x.Gone = true
+			f.x.Ctx.SetConnectionClose()
+			httpkit.WriteNoContent(f.x.Ctx)
 			return nil
 		default:
 			return f.read()
@@ -135,7 +137,7 @@ func (f *fetching) wait(until time.Time) error {
 }
 
 func (f *fetching) gone() <-chan struct{} {
-	c, ok := httpkit.Holdback(f.x.ctx.Conn())
+	c, ok := httpkit.Holdback(f.x.Ctx.Conn())
 	if !ok {
 		return nil
 	}
@@ -161,7 +163,7 @@ func (f *fetching) memory() (total int64) {
 
 // answer opens the segments that were found and answers with what fits.
 func (f *fetching) answer() error {
-	if err := f.b.reserveResponse(f.x, f.memory()); err != nil {
+	if err := f.x.ReserveResponse(f.memory()); err != nil {
 		return err
 	}
 	opened, err := f.b.openAll(f.ranges)
@@ -178,30 +180,30 @@ func (f *fetching) answer() error {
 		}
 		out.HighWatermark, out.LogStart = r.LastOffset+1, r.LogStart
 		if out.Error == "" {
-			out.Records, out.Error = f.b.cutRecords(f.x.who.tenant, e, r, opened, &total)
+			out.Records, out.Error = f.b.cutRecords(f.x.Caller.Tenant, e, r, opened, &total)
 			records += len(out.Records)
 		}
 	}
-	f.x.replySized(int(total)+records*recordBytes, func(dst []byte) []byte { return wire.AppendFetchAnswer(dst, results) })
-	f.x.ctx.Response.Header.Set(wire.HeaderDelivered, strconv.Itoa(records))
+	f.x.ReplySized(int(total)+records*recordBytes, func(dst []byte) []byte { return wire.AppendFetchAnswer(dst, results) })
+	f.x.Ctx.Response.Header.Set(wire.HeaderDelivered, strconv.Itoa(records))
 	return nil
 }
 
 // cutRecords takes the messages of an entry until its bytes, its records or the bytes of the whole answer are spent. The
 // first one is taken whatever its size, unless the answer is full. It stops before a message that cannot be decrypted;
 // when that is the first, fault says so.
-func (b *Broker) cutRecords(tenant uuid.UUID, e *wire.FetchEntry, r *store.Range, opened map[segmentKey]*segment.Reader, total *int64) (out []wire.Record, fault string) {
+func (b *Broker) cutRecords(tenant uuid.UUID, e *wire.FetchEntry, r *store.Range, opened map[cache.SegmentKey]*segment.Reader, total *int64) (out []wire.Record, fault string) {
 	at := seal.Place{Tenant: tenant, Queue: e.Queue, Partition: r.PartitionID}
 	var bytes int64
 	for j := range r.Segments {
 		s := &r.Segments[j]
-		reader := opened[segmentKey{r.Life, r.PartitionID, s.Base}]
+		reader := opened[cache.SegmentKey{Life: r.Life, Partition: r.PartitionID, Base: s.Base}]
 		if reader == nil {
 			return out, "" // retention was quicker; the next fetch learns where the log begins now
 		}
 		for offset := max(s.Base, e.Offset); offset <= s.End; offset++ {
 			m := reader.Frame(int(offset - s.Base))
-			payload, err := b.payload(&at, &m)
+			payload, err := b.payloads.Open(&at, &m)
 			switch {
 			case err == nil:
 			case len(out) > 0:
@@ -225,28 +227,28 @@ func (b *Broker) cutRecords(tenant uuid.UUID, e *wire.FetchEntry, r *store.Range
 
 // openAll opens the segments of all ranges, which are of one life of the database: those that are not in the cache after one statement that reads their bytes.
 // A segment that retention has removed meanwhile is missing.
-func (b *Broker) openAll(ranges []store.Range) (map[segmentKey]*segment.Reader, error) {
-	opened := map[segmentKey]*segment.Reader{}
-	asked := map[segmentKey]struct{}{}
+func (b *Broker) openAll(ranges []store.Range) (map[cache.SegmentKey]*segment.Reader, error) {
+	opened := map[cache.SegmentKey]*segment.Reader{}
+	asked := map[cache.SegmentKey]struct{}{}
 	var missing []store.SegmentKey
 	for i := range ranges {
 		for j := range ranges[i].Segments {
-			k := segmentKey{ranges[i].Life, ranges[i].PartitionID, ranges[i].Segments[j].Base}
+			k := cache.SegmentKey{Life: ranges[i].Life, Partition: ranges[i].PartitionID, Base: ranges[i].Segments[j].Base}
 			if _, again := asked[k]; again {
 				continue
 			}
 			asked[k] = struct{}{}
-			if r := b.segments.cached(k); r != nil {
+			if r := b.segments.Get(k); r != nil {
 				opened[k] = r
 			} else {
-				missing = append(missing, store.SegmentKey{Partition: k.partition, Base: k.base})
+				missing = append(missing, store.SegmentKey{Partition: k.Partition, Base: k.Base})
 			}
 		}
 	}
 	if len(missing) == 0 {
 		return opened, nil
 	}
-	ctx, cancel := b.database()
+	ctx, cancel := httpapi.DBContext()
 	defer cancel()
 	blobs, err := b.db.Blobs(ctx, ranges[0].Life, missing)
 	if err != nil {
@@ -256,7 +258,7 @@ func (b *Broker) openAll(ranges []store.Range) (map[segmentKey]*segment.Reader, 
 		if blobs[i].Blob == nil {
 			continue
 		}
-		r, err := b.segments.open(missing[i].Partition, &blobs[i])
+		r, err := b.segments.Open(missing[i].Partition, &blobs[i])
 		if err != nil {
 			return nil, fmt.Errorf("segment %d of partition %d: %w", missing[i].Base, missing[i].Partition, err)
 		}
@@ -264,19 +266,19 @@ func (b *Broker) openAll(ranges []store.Range) (map[segmentKey]*segment.Reader, 
 			return nil, fmt.Errorf("segment %d of partition %d has %d messages, its row says %d",
 				missing[i].Base, missing[i].Partition, r.Len(), blobs[i].End-blobs[i].Base+1)
 		}
-		opened[segmentKey{blobs[i].Life, missing[i].Partition, missing[i].Base}] = r
+		opened[cache.SegmentKey{Life: blobs[i].Life, Partition: missing[i].Partition, Base: missing[i].Base}] = r
 	}
 	return opened, nil
 }
 
 // partitionsChanged lists the partitions of queues that were written since a time, and says up to when the lists are
 // complete: a reader that asks again since then misses nothing.
-func (b *Broker) partitionsChanged(x *exchange) error {
-	entries, err := wire.ScanChanged(x.ctx.PostBody())
+func (b *Broker) partitionsChanged(x *httpapi.Exchange) error {
+	entries, err := wire.ScanChanged(x.Ctx.PostBody())
 	if err != nil {
 		return err
 	}
-	ctx, cancel := b.database()
+	ctx, cancel := httpapi.DBContext()
 	defer cancel()
 	answer := wire.ChangedAnswer{Entries: make([]wire.ChangedResult, len(entries))}
 	if answer.SafeTime, answer.Degraded, err = b.db.SafeTime(ctx); err != nil {
@@ -290,7 +292,7 @@ func (b *Broker) partitionsChanged(x *exchange) error {
 			out.Error = wire.BadCursor
 			continue
 		}
-		page, exists, err := b.db.Changed(ctx, x.who.tenant, e.Queue, e.Since, after, e.Limit)
+		page, exists, err := b.db.Changed(ctx, x.Caller.Tenant, e.Queue, e.Since, after, e.Limit)
 		if err != nil {
 			return err
 		}
@@ -303,7 +305,7 @@ func (b *Broker) partitionsChanged(x *exchange) error {
 			out.Next = makeCursor(page[len(page)-1].Name)
 		}
 	}
-	x.reply(fasthttp.StatusOK, func(dst []byte) []byte { return wire.AppendChangedAnswer(dst, &answer) })
+	x.Reply(fasthttp.StatusOK, func(dst []byte) []byte { return wire.AppendChangedAnswer(dst, &answer) })
 	return nil
 }
 

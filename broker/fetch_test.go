@@ -161,8 +161,8 @@ func TestFetchWaits(t *testing.T) {
 			if _, err := w.pool.Exec(t.Context(), "UPDATE queen.log_partitions SET name = name || id WHERE name = 'later'"); err != nil {
 				t.Fatal(err)
 			}
-			w.b.names.clear()
-			other.b.names.clear()
+			w.b.names.Clear()
+			other.b.names.Clear()
 		}
 	}
 	begin := time.Now()

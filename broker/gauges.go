@@ -7,6 +7,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/queengate/queengate/broker/internal/history"
 	"github.com/queengate/queengate/broker/store"
 )
 
@@ -91,11 +92,11 @@ func (s *gauges) Collect(out chan<- prometheus.Metric) {
 		out <- prometheus.MustNewConstMetric(d, kind, v, labels...)
 	}
 	gauge := func(d *prometheus.Desc, v float64, labels ...string) { send(d, prometheus.GaugeValue, v, labels...) }
-	gauge(s.rss, float64(residentBytes()))
-	user, system := cpuTime()
+	gauge(s.rss, float64(history.ResidentBytes()))
+	user, system := history.CPUTime()
 	send(s.cpu, prometheus.CounterValue, user.Seconds(), "user")
 	send(s.cpu, prometheus.CounterValue, system.Seconds(), "system")
-	mean, _ := schedLag(schedCounts(), nil)
+	mean, _ := history.SchedLag(history.SchedCounts(), nil)
 	gauge(s.sched, mean)
 	pool := b.db.Pool()
 	for name, n := range map[string]int{"size": pool.Size, "idle": pool.Idle, "active": pool.Active} {
@@ -112,7 +113,7 @@ func (s *gauges) Collect(out chan<- prometheus.Metric) {
 	if st.Flushes > 0 {
 		gauge(s.itemsPer, float64(st.Segments)/float64(st.Flushes), "push")
 	}
-	send(s.lost, prometheus.CounterValue, float64(b.history.lost.Load()))
+	send(s.lost, prometheus.CounterValue, float64(b.history.Lost.Load()))
 	t, err := s.cellTotals()
 	if err != nil {
 		return

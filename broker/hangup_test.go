@@ -7,6 +7,13 @@ import (
 	"runtime"
 	"sync"
 	"testing"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/queengate/queengate/broker/internal/httpapi"
+	"github.com/queengate/queengate/broker/park"
+	"github.com/queengate/queengate/broker/store"
 )
 
 // dialPoll sends a waiting pop on a connection of its own and returns it without reading the answer.
@@ -116,5 +123,36 @@ func TestKeepAliveAfterAWaitingPop(t *testing.T) {
 		if got := string(b[:n]); len(got) < 12 || got[9:12] != "204" {
 			t.Fatalf("got %q", got)
 		}
+	}
+}
+
+// TestAClaimForAClientThatHasGoneIsReleased pins that the release charges nothing and redelivers at once.
+func TestAClaimForAClientThatHasGoneIsReleased(t *testing.T) {
+	t.Parallel()
+	w := setup(t, nil)
+	w.one("q", "a")
+	w.one("q", "b")
+	first := w.pop("q")
+	v := store.Claimed{}
+	if err := w.pool.QueryRow(t.Context(), "SELECT uid FROM queen.log_partitions").Scan(&v.UID); err != nil {
+		t.Fatal(err)
+	}
+	v.After, v.Expires = -1, time.Now().Add(time.Minute)
+	var s store.StoredSegment
+	if err := w.pool.QueryRow(t.Context(), "SELECT base_offset, end_offset, blob FROM queen.log_segments ORDER BY base_offset LIMIT 1").Scan(
+		&s.Base, &s.End, &s.Blob,
+	); err != nil {
+		t.Fatal(err)
+	}
+	v.Segments = []store.StoredSegment{s}
+	p := popping{b: w.b, x: &httpapi.Exchange{}, key: park.Key{Tenant: DefaultTenant, Queue: "q", Group: "__QUEUE_MODE__"}}
+	p.release(&claimed{worker: uuid.MustParse(first.LeaseID), verdicts: []store.Claimed{v}})
+	again := w.pop("q")
+	if len(again.Messages) != 2 || again.Messages[0].DeliveryAttempt != 2 {
+		t.Fatalf("after the release: %+v", again)
+	}
+	var charged int
+	if err := w.pool.QueryRow(t.Context(), "SELECT batch_retry_count FROM queen.log_consumers").Scan(&charged); err != nil || charged != 0 {
+		t.Errorf("charged %d (%v), want 0", charged, err)
 	}
 }

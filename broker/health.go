@@ -10,6 +10,7 @@ import (
 
 	"github.com/valyala/fasthttp"
 
+	"github.com/queengate/queengate/broker/internal/httpapi"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -99,12 +100,12 @@ func (b *Broker) unanswered() error {
 }
 
 // health answers 200 or 503 after a round trip to the database.
-func (b *Broker) health(x *exchange) error {
+func (b *Broker) health(x *httpapi.Exchange) error {
 	status, word, database := fasthttp.StatusOK, "healthy", "connected"
 	if err := b.pinger.check(pingShared); err != nil {
 		status, word, database = fasthttp.StatusServiceUnavailable, "unhealthy", "disconnected"
 	}
-	x.reply(status, func(dst []byte) []byte {
+	x.Reply(status, func(dst []byte) []byte {
 		dst = append(dst, `{"status":"`+word+`","database":"`+database+`","engine":"postgres","version":`...)
 		return append(wire.AppendString(dst, b.cfg.Version), '}')
 	})
@@ -121,20 +122,20 @@ func (b *Broker) Serving(context.Context) (fact string, err error) {
 }
 
 // livez answers 200 as long as the process serves.
-func (b *Broker) livez(x *exchange) error {
-	x.reply(fasthttp.StatusOK, func(dst []byte) []byte { return append(dst, `{"status":"alive"}`...) })
+func (b *Broker) livez(x *httpapi.Exchange) error {
+	x.Reply(fasthttp.StatusOK, func(dst []byte) []byte { return append(dst, `{"status":"alive"}`...) })
 	return nil
 }
 
 // readyz answers 200 when the database answers, or did a moment ago, and the broker is not draining.
-func (b *Broker) readyz(x *exchange) error {
+func (b *Broker) readyz(x *httpapi.Exchange) error {
 	draining := b.draining.Load()
 	ready := !draining && b.pinger.check(readyShared) == nil
 	status := fasthttp.StatusOK
 	if !ready {
 		status = fasthttp.StatusServiceUnavailable
 	}
-	x.reply(status, func(dst []byte) []byte {
+	x.Reply(status, func(dst []byte) []byte {
 		dst = append(dst, `{"ready":`...)
 		dst = strconv.AppendBool(dst, ready)
 		dst = append(dst, `,"draining":`...)

@@ -4,13 +4,8 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
-	"slices"
 	"testing"
 
-	"github.com/google/go-cmp/cmp"
-	"github.com/google/uuid"
-
-	"github.com/queengate/queengate/broker/fuse"
 	"github.com/queengate/queengate/broker/store"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
 	"github.com/queengate/queengate/mesh"
@@ -131,89 +126,4 @@ func TestASwitchIsObeyedByTheOtherBroker(t *testing.T) {
 	b.until("closed pushes", func() bool { return b.b.switches.push.Load() })
 	a.do("POST", "/api/v1/system/maintenance", `{"enabled":false}`).want(t, 200)
 	b.until("open pushes", func() bool { return !b.b.switches.push.Load() })
-}
-
-func TestHintsOfOnePartitionAreOne(t *testing.T) {
-	t.Parallel()
-	r := &recorder{}
-	h := newHints(r)
-	b := &Broker{hints: h}
-	tenant := uuid.New()
-	for last := range int64(3) {
-		b.hints.landed(landedAt(tenant, 7, last))
-	}
-	b.hints.landed(landedAt(tenant, 8, 40))
-	h.mu.Lock()
-	h.send(h.marks, h.freed, h.names, h.news)
-	h.mu.Unlock()
-	var got []mark
-	for _, f := range r.frames {
-		if err := readHints(f, (*fieldReader).mark, func(m mark) { got = append(got, m) }); err != nil {
-			t.Fatal(err)
-		}
-	}
-	slices.SortFunc(got, func(a, b mark) int { return int(a.partition - b.partition) })
-	want := []mark{{tenant, "q", 7, 2, 3}, {tenant, "q", 8, 40, 1}}
-	if d := cmp.Diff(want, got, cmp.AllowUnexported(mark{})); d != "" {
-		t.Error(d)
-	}
-}
-
-func TestTooManyHintsBecomeALookAtTheFeed(t *testing.T) {
-	t.Parallel()
-	h := newHints(&recorder{})
-	tenant := uuid.New()
-	for p := range int64(maxHints + 1) {
-		h.landed(landedAt(tenant, p, 1))
-	}
-	if len(h.marks) != maxHints || !h.news {
-		t.Errorf("%d marks and news %v, want %d and true", len(h.marks), h.news, maxHints)
-	}
-}
-
-// What is read is what was written, and whatever else comes is refused without a panic.
-func FuzzHints(f *testing.F) {
-	m := mark{uuid.New(), "orders", 7, 41, 3}
-	r := freed{uuid.New(), "orders", "billing", 7, 40, 41}
-	n := named{uuid.New(), "orders", "late", 9}
-	f.Add(m.append(nil))
-	f.Add(r.append(r.append(nil)))
-	f.Add(n.append(nil))
-	f.Add([]byte{})
-	f.Fuzz(func(t *testing.T, payload []byte) {
-		again(t, payload, (*fieldReader).mark, (*mark).append)
-		again(t, payload, (*fieldReader).freed, (*freed).append)
-		again(t, payload, (*fieldReader).named, (*named).append)
-	})
-}
-
-// again reads a payload, writes what was read, and reads that: both readings must agree.
-func again[T comparable](t *testing.T, payload []byte, read func(*fieldReader) T, write func(*T, []byte) []byte) {
-	var first, second []T
-	if err := readHints(payload, read, func(e T) { first = append(first, e) }); err != nil {
-		return
-	}
-	var bytes []byte
-	for i := range first {
-		bytes = write(&first[i], bytes)
-	}
-	if err := readHints(bytes, read, func(e T) { second = append(second, e) }); err != nil {
-		t.Fatalf("%x does not come back: %v", bytes, err)
-	}
-	if !slices.Equal(first, second) {
-		t.Fatalf("%v came back as %v", first, second)
-	}
-}
-
-// recorder is a mesh with one peer that keeps what it is sent.
-type recorder struct {
-	Mesh
-	frames [][]byte
-}
-
-func (r *recorder) Stats() mesh.Stats               { return mesh.Stats{Out: 1} }
-func (r *recorder) Broadcast(_ mesh.Kind, p []byte) { r.frames = append(r.frames, p) }
-
-func landedAt(tenant uuid.UUID, partition, last int64) []fuse.Landed {
-	return []fuse.Landed{{Partition: partition, Tenant: tenant, Queue: "q", LastOffset: last, Count: 1}}
 }

@@ -2,6 +2,7 @@ package broker
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/url"
 	"testing"
@@ -9,16 +10,16 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/queengate/queengate/broker/internal/stats"
 	"github.com/queengate/queengate/broker/store"
+	"github.com/queengate/queengate/internal/testkit/pgtest"
+	"github.com/queengate/queengate/migrations"
 )
 
 // minute ends the minute under way and writes it.
 func (w *world) minute() {
 	w.t.Helper()
-	w.b.flushHistory(context.Background(), time.Now())
-	w.b.history.mu.Lock()
-	defer w.b.history.mu.Unlock()
-	if n := len(w.b.history.waiting); n > 0 {
+	if n := w.b.history.Flush(context.Background(), time.Now()); n > 0 {
 		w.t.Fatalf("%d minutes could not be written", n)
 	}
 }
@@ -57,7 +58,7 @@ func TestAMinuteSaysWhatHappened(t *testing.T) {
 	ops := decode[struct {
 		BucketMinutes int
 		Series        []struct {
-			opsRow
+			stats.OpsRow
 			Bucket time.Time `json:"bucket"`
 		}
 		Queues []string
@@ -82,7 +83,7 @@ func TestAMinuteSaysWhatHappened(t *testing.T) {
 		t.Errorf("lag %+v", lag)
 	}
 	load := decode[struct {
-		Queues []loadRow
+		Queues []stats.LoadRow
 		Totals struct{ PushMessages int }
 	}](t, w.do("GET", "/api/v1/analytics/workload?limit=5", "").want(t, 200))
 	if len(load.Queues) != 2 || load.Queues[0].Queue != "orders" || load.Queues[0].PushMessages != 5 || load.Totals.PushMessages != 5 || load.Queues[0].Tenant != nil {
@@ -153,19 +154,22 @@ func soon() string {
 	return url.QueryEscape(time.Now().Add(10 * time.Minute).UTC().Format(time.RFC3339))
 }
 
+// repeatedWrites writes every minute three times, as retries after lost acknowledgements would.
+type repeatedWrites struct{ Store }
+
+func (s repeatedWrites) WriteMinute(ctx context.Context, b store.Broker, m *store.Minute) (err error) {
+	for range 3 {
+		err = errors.Join(err, s.Store.WriteMinute(ctx, b, m))
+	}
+	return err
+}
+
 func TestAMinuteOfUnknownOutcomeIsWrittenOnce(t *testing.T) {
 	t.Parallel()
-	w := setup(t, nil)
+	pool := pgtest.New(t, migrations.Broker)
+	w := serveFrom(t, pool, repeatedWrites{store.New(pool)}, nil)
 	w.one("q", "a")
-	h := w.b.history
-	h.mu.Lock()
-	m, self := w.b.takeMinuteLocked(time.Now()), h.broker
-	h.mu.Unlock()
-	for range 3 {
-		if err := w.b.db.WriteMinute(t.Context(), self, m); err != nil {
-			t.Fatal(err)
-		}
-	}
+	w.minute()
 	totals, err := w.b.db.CellTotals(t.Context())
 	if err != nil || totals.PushMessages != 1 || totals.PushRequests != 1 {
 		t.Errorf("%+v %v", totals, err)
@@ -175,42 +179,17 @@ func TestAMinuteOfUnknownOutcomeIsWrittenOnce(t *testing.T) {
 	}
 }
 
-func TestHistoryIsBoundedAndNamesNoMinuteTwice(t *testing.T) {
-	t.Parallel()
-	w := setup(t, nil)
-	h := w.b.history
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	tenant := uuid.New()
-	for i := range maxHistoryRows + 5000 {
-		h.add(tenant, fmt.Sprint(i), store.Activity{PushMessages: 1})
-	}
-	if h.lost.Load() == 0 {
-		t.Error("nothing was given up")
-	}
-	now := time.Now()
-	first := w.b.takeMinuteLocked(now)
-	if n := len(first.Queues); n > maxHistoryRows {
-		t.Errorf("%d rows", n)
-	}
-	h.add(tenant, "q", store.Activity{PushMessages: 1})
-	back := w.b.takeMinuteLocked(now.Add(-time.Hour))
-	if !back.Bucket.After(first.Bucket) {
-		t.Errorf("buckets %v and %v", first.Bucket, back.Bucket)
-	}
-}
-
 func TestTenantsDoNotSeeEachOthersHistory(t *testing.T) {
 	t.Parallel()
 	w := setup(t, nil)
-	w.b.history.add(uuid.New(), "orders", store.Activity{PushMessages: 7})
+	w.b.history.Add(uuid.New(), "orders", store.Activity{PushMessages: 7})
 	w.minute()
 	for _, path := range []string{"/api/v1/analytics/queue-ops", "/api/v1/analytics/workload", "/api/v1/analytics/queue-lag"} {
 		if a := w.do("GET", path, "").want(t, 200); len(a.body) > 200 {
 			t.Errorf("%s: %s", path, a.body)
 		}
 	}
-	cell := decode[struct{ Queues []loadRow }](t, w.do("GET", "/api/v1/analytics/worker-metrics", "").want(t, 200))
+	cell := decode[struct{ Queues []stats.LoadRow }](t, w.do("GET", "/api/v1/analytics/worker-metrics", "").want(t, 200))
 	if len(cell.Queues) != 1 || cell.Queues[0].Tenant == nil || cell.Queues[0].PushMessages != 7 {
 		t.Errorf("the operator sees %+v", cell)
 	}
@@ -241,32 +220,5 @@ func TestTheLastMinuteIsWrittenAtTheStop(t *testing.T) {
 	w.stop()
 	if n := w.rows("queue_metrics"); n != 1 {
 		t.Errorf("%d rows", n)
-	}
-}
-
-func TestBucketsFollowTheSpan(t *testing.T) {
-	t.Parallel()
-	for span, want := range map[time.Duration]time.Duration{
-		0: time.Minute, time.Hour: time.Minute, time.Hour + 1: 5 * time.Minute, 6 * time.Hour: 5 * time.Minute,
-		24 * time.Hour: 15 * time.Minute, 7 * 24 * time.Hour: time.Hour, 8 * 24 * time.Hour: 6 * time.Hour,
-	} {
-		if got := bucketWidth(span); got != want {
-			t.Errorf("%v: %v, want %v", span, got, want)
-		}
-	}
-}
-
-func TestParkedGaugePlaysBack(t *testing.T) {
-	t.Parallel()
-	a, b, start := uuid.New(), uuid.New(), time.Unix(1_000_000, 0)
-	g := newParkedGauge([]store.ParkedChange{
-		{At: start, Queue: "q", Broker: a, Parked: 3},
-		{At: start.Add(time.Minute), Queue: "q", Broker: b, Parked: 4},
-		{At: start.Add(2 * time.Minute), Queue: "q", Broker: a, Parked: 0},
-	})
-	for i, want := range []int{0, 3, 7, 4} {
-		if got := g.until(start.Add(time.Duration(i) * time.Minute)).total("q"); got != want {
-			t.Errorf("before minute %d: %d, want %d", i, got, want)
-		}
 	}
 }

@@ -203,11 +203,11 @@ func TestARememberedTokenEndsInTime(t *testing.T) {
 		t.Fatal(err)
 	}
 	for range 2 {
-		if _, err := w.b.verifier.identify(&h, nil, route, now); err != nil {
+		if _, err := w.b.verifier.Identify(&h, nil, route, now); err != nil {
 			t.Errorf("while it is good: %v", err)
 		}
 	}
-	if _, err := w.b.verifier.identify(&h, nil, route, now.Add(2*time.Minute)); wire.AsError(err) == nil || wire.AsError(err).Code != wire.Unauthorized {
+	if _, err := w.b.verifier.Identify(&h, nil, route, now.Add(2*time.Minute)); wire.AsError(err) == nil || wire.AsError(err).Code != wire.Unauthorized {
 		t.Errorf("afterwards: %v", err)
 	}
 }

@@ -2,7 +2,6 @@ package broker
 
 import (
 	"context"
-	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -52,70 +51,4 @@ func registerJanitor(reg *prometheus.Registry, b *Broker) {
 	count("busy_total", "Partitions passed over because others held them.", func(s janitor.Stats) uint64 { return s.Skipped })
 	count("errors_total", "Turns and tasks of upkeep that failed.", func(s janitor.Stats) uint64 { return s.Errors })
 	count("fenced_total", "Tasks that another broker took over before they were done.", func(s janitor.Stats) uint64 { return s.Fenced })
-}
-
-type retentionPoint struct {
-	Bucket millis `json:"bucket"`
-	retentionTotals
-}
-
-type retentionTotals struct {
-	Queue              string `json:"queueName,omitempty"`
-	RetentionMsgs      int64  `json:"retentionMsgs"`
-	CompletedRetention int64  `json:"completedRetentionMsgs"`
-	EvictionMsgs       int64  `json:"evictionMsgs"`
-	TotalMsgs          int64  `json:"totalMsgs"`
-	EventCount         int64  `json:"eventCount"`
-	PartitionsDeleted  int64  `json:"partitionsDeleted"`
-}
-
-func (t *retentionTotals) add(p *store.RetentionPoint) {
-	t.RetentionMsgs += p.ByAge
-	t.CompletedRetention += p.ByCompletion
-	t.EvictionMsgs += p.ByWait
-	t.TotalMsgs += p.ByAge + p.ByCompletion + p.ByWait
-	t.EventCount += p.Events
-	t.PartitionsDeleted += p.PartitionsDeleted
-}
-
-// retentionHistory answers with what retention removed: a series over time, or with groupBy=queue a row per queue.
-func (b *Broker) retentionHistory(x *exchange) error {
-	args := x.args("from", "to", "queue", "groupBy")
-	queue, groupBy := args.Name("queue"), args.OneOf("groupBy", "", "queue")
-	span, err := spanOf(args, time.Now(), 24*time.Hour)
-	if err != nil {
-		return err
-	}
-	ctx, cancel := b.database()
-	defer cancel()
-	points, err := b.db.RetentionHistory(ctx, x.who.tenant, queue, span, groupBy != "")
-	if err != nil {
-		return err
-	}
-	out := struct {
-		TimeRange     timeRange          `json:"timeRange"`
-		BucketMinutes int                `json:"bucketMinutes"`
-		GroupBy       string             `json:"groupBy,omitempty"`
-		Series        []retentionPoint   `json:"series"`
-		Rows          []*retentionTotals `json:"rows,omitempty"`
-		Totals        retentionTotals    `json:"totals"`
-	}{TimeRange: rangeOf(span), BucketMinutes: minutesOf(span.Width), GroupBy: groupBy, Series: []retentionPoint{}}
-	rows := map[string]*retentionTotals{}
-	for i := range points {
-		p := &points[i]
-		out.Totals.add(p)
-		if groupBy == "" {
-			out.Series = append(out.Series, retentionPoint{Bucket: millis(p.At)})
-			out.Series[len(out.Series)-1].add(p)
-			continue
-		}
-		row := rows[p.Queue]
-		if row == nil {
-			row = &retentionTotals{Queue: p.Queue}
-			rows[p.Queue] = row
-			out.Rows = append(out.Rows, row)
-		}
-		row.add(p)
-	}
-	return x.answer(out)
 }

@@ -503,36 +503,6 @@ func TestKeysOfAnAddress(t *testing.T) {
 	}
 }
 
-func TestRememberedTokensEnd(t *testing.T) {
-	t.Parallel()
-	var cfg Config
-	withJWT(t, nil)(&cfg)
-	c := newClients(cfg.JWT)
-	now := time.Now()
-	token := []byte(clientToken(t, "role", "admin", "exp", now.Add(time.Minute).Unix(), "nbf", now.Unix()))
-	first, err := c.verify(token, now)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if second, err := c.verify(token, now); err != nil || second.subject != first.subject || c.cache.Get(token) != second {
-		t.Errorf("the second use: %+v, %v", second, err)
-	}
-	end := time.Unix(now.Add(time.Minute).Unix(), 0).Add(bearer.DefaultLeeway)
-	if _, err := c.verify(token, end.Add(-time.Nanosecond)); err != nil {
-		t.Errorf("within the leeway: %v", err)
-	}
-	if _, err := c.verify(token, end); wire.AsError(err).Text() != "Token has expired" {
-		t.Errorf("at its end: %v", err)
-	}
-	if _, err := c.verify(token, now.Add(-bearer.DefaultLeeway-time.Second)); wire.AsError(err).Text() != "Token not yet valid" {
-		t.Errorf("before its time: %v", err)
-	}
-	bad := []byte(string(token) + "A")
-	if _, err := c.verify(bad, now); err == nil || c.cache.Get(bad) != nil {
-		t.Error("a refused token is remembered")
-	}
-}
-
 func TestJWTIsHeldToItsTerms(t *testing.T) {
 	t.Parallel()
 	m := newMint(t)
@@ -555,19 +525,6 @@ func TestJWTIsHeldToItsTerms(t *testing.T) {
 		c.change(&cfg)
 		if err := cfg.Validate(); err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%s: %v, want %q", rule, err, c.want)
-		}
-	}
-}
-
-func BenchmarkRememberedToken(b *testing.B) {
-	var cfg Config
-	withJWT(b, nil)(&cfg)
-	c := newClients(cfg.JWT)
-	token, now := []byte(clientToken(b, "role", "admin")), time.Now()
-	b.ReportAllocs()
-	for b.Loop() {
-		if _, err := c.verify(token, now); err != nil {
-			b.Fatal(err)
 		}
 	}
 }

@@ -11,7 +11,8 @@ import (
 	"github.com/prometheus/common/expfmt"
 	"github.com/valyala/fasthttp"
 
-	"github.com/queengate/queengate/broker/seal"
+	"github.com/queengate/queengate/broker/internal/history"
+	"github.com/queengate/queengate/broker/internal/httpapi"
 	"github.com/queengate/queengate/internal/bearer"
 	"github.com/queengate/queengate/wire"
 )
@@ -24,16 +25,13 @@ type metrics struct {
 	hangups  prometheus.Counter
 	badHints prometheus.Counter
 	inFlight atomic.Int64 // requests
-	work     workTotals
+	work     history.Totals
 
 	requests map[string]*[6]prometheus.Counter // by route, then by the first digit of the status
 	seconds  map[string]prometheus.Observer    // by route
 	calls    map[string]tally                  // push, pop, ack
 	flights  map[string]flights                // pop, ack
 	pops     map[bool]prometheus.Counter       // by whether the pop names its partition
-	sealed   prometheus.Counter                // payloads encrypted
-	opened   map[seal.KeyID]prometheus.Counter // payloads decrypted, by key
-	unopened map[wire.Code]prometheus.Counter  // payloads that could not be, by reason
 	fills    prometheus.Counter
 	fillTime prometheus.Counter                   // microseconds
 	refused  map[bearer.Reason]prometheus.Counter // nil without JWT
@@ -109,22 +107,6 @@ func newMetrics(reg *prometheus.Registry, b *Broker) *metrics {
 	reg.MustRegister(fired, items, flight, rtt)
 	for _, op := range []string{"pop", "ack"} {
 		m.flights[op] = flights{fired.WithLabelValues(op), items.WithLabelValues(op), flight.WithLabelValues(op), rtt.WithLabelValues(op)}
-	}
-
-	m.sealed = counter("queengate_broker_sealed_total", "Payloads that were encrypted to be stored.")
-	opened := prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "queengate_broker_opened_total", Help: "Payloads that were decrypted, by the id of their key.",
-	}, []string{"key"})
-	unopened := prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "queengate_broker_unopened_total", Help: "Payloads that could not be decrypted: their key is not configured, or they are not what was stored.",
-	}, []string{"reason"})
-	reg.MustRegister(opened, unopened)
-	m.opened, m.unopened = map[seal.KeyID]prometheus.Counter{}, map[wire.Code]prometheus.Counter{}
-	for _, id := range b.cfg.Encryption.IDs() {
-		m.opened[id] = opened.WithLabelValues(id.String())
-	}
-	for _, reason := range []wire.Code{wire.EncryptionKeyMissing, wire.MessageCorrupt} {
-		m.unopened[reason] = unopened.WithLabelValues(string(reason))
 	}
 
 	gauge := func(name, help string, f func() float64) { registerGauge(reg, name, help, f) }
@@ -236,7 +218,7 @@ func (m *metrics) count(op string, messages int) {
 	t := m.calls[op]
 	t.requests.Inc()
 	t.messages.Add(float64(messages))
-	m.work.messages.Add(int64(messages))
+	m.work.Messages.Add(int64(messages))
 }
 
 func (m *metrics) pushed(messages int) { m.count("push", messages) }
@@ -261,7 +243,7 @@ func (m *metrics) bundle(op string) func(items int, d time.Duration) {
 }
 
 // serveMetrics answers with everything on the registry in the Prometheus text format.
-func (b *Broker) serveMetrics(x *exchange) error {
+func (b *Broker) serveMetrics(x *httpapi.Exchange) error {
 	families, err := b.metrics.registry.Gather()
 	if err != nil {
 		return fmt.Errorf("gather metrics: %w", err)
@@ -274,8 +256,8 @@ func (b *Broker) serveMetrics(x *exchange) error {
 			return fmt.Errorf("encode metrics: %w", err)
 		}
 	}
-	x.ctx.Response.SetStatusCode(fasthttp.StatusOK)
-	x.ctx.Response.Header.SetContentType(string(format))
-	x.ctx.Response.SetBodyRaw(out.Bytes())
+	x.Ctx.Response.SetStatusCode(fasthttp.StatusOK)
+	x.Ctx.Response.Header.SetContentType(string(format))
+	x.Ctx.Response.SetBodyRaw(out.Bytes())
 	return nil
 }

@@ -3,6 +3,7 @@ package broker
 import (
 	"sync"
 
+	"github.com/queengate/queengate/broker/internal/httpapi"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -12,7 +13,7 @@ var openAPIDocument = sync.OnceValue(func() []byte {
 })
 
 // openAPI answers with the description of the broker's own routes.
-func (b *Broker) openAPI(x *exchange) error {
-	x.reply(200, func(dst []byte) []byte { return append(dst, openAPIDocument()...) })
+func (b *Broker) openAPI(x *httpapi.Exchange) error {
+	x.Reply(200, func(dst []byte) []byte { return append(dst, openAPIDocument()...) })
 	return nil
 }

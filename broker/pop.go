@@ -7,6 +7,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/queengate/queengate/broker/internal/httpapi"
 	"github.com/queengate/queengate/broker/park"
 	"github.com/queengate/queengate/broker/store"
 	"github.com/queengate/queengate/internal/httpkit"
@@ -32,13 +33,13 @@ const (
 // Its ticket is taken before anything else, so that no push between a claim and a wait is missed. A waiting poll is
 // held while the database is away and ends in 204, unless it acknowledges by itself and a claim of its may have gone
 // through: then what it took is gone, and its client must hear of it. A poll whose client hangs up receives nothing.
-func (b *Broker) pop(x *exchange) error {
-	q, err := wire.ParsePopQuery(x.ctx.URI().QueryString())
+func (b *Broker) pop(x *httpapi.Exchange) error {
+	q, err := wire.ParsePopQuery(x.Ctx.URI().QueryString())
 	if err != nil {
 		return err
 	}
-	if err := refusable(x.route.Op, &q); err != nil {
-		x.preface = []byte(`"success":false,"messages":[],`)
+	if err := refusable(x.Route.Op, &q); err != nil {
+		x.ErrorPrefix = []byte(`"success":false,"messages":[],`)
 		return err
 	}
 	if !q.TimeoutGiven {
@@ -46,13 +47,13 @@ func (b *Broker) pop(x *exchange) error {
 	}
 	p := &popping{
 		b: b, x: x, q: q,
-		key:      park.Key{Tenant: x.who.tenant, Queue: x.params[0], Group: q.Group},
-		deadline: x.begin.Add(q.Timeout - wire.PollMargin(q.Timeout)),
+		key:      park.Key{Tenant: x.Caller.Tenant, Queue: x.Params[0], Group: q.Group},
+		deadline: x.Begin.Add(q.Timeout - wire.PollMargin(q.Timeout)),
 	}
 	var pin park.Pin
-	switch x.route.Op {
+	switch x.Route.Op {
 	case wire.OpPopPartition:
-		p.pinned, pin.Name = true, x.params[1]
+		p.pinned, pin.Name = true, x.Params[1]
 	case wire.OpPopDiscover:
 		p.scope = b.scopes.enter(store.Scope{Tenant: p.key.Tenant, Namespace: q.Namespace, Task: q.Task})
 		p.key.Queue = p.scope.name
@@ -67,7 +68,7 @@ func (b *Broker) pop(x *exchange) error {
 // popping is one pop on its way.
 type popping struct {
 	b          *Broker
-	x          *exchange
+	x          *httpapi.Exchange
 	q          wire.PopQuery
 	key        park.Key
 	pinned     bool
@@ -118,12 +119,12 @@ func (p *popping) run() error {
 		}
 		got, looked, err := p.attempt()
 		if got == nil {
-			p.b.releaseResponse(p.x)
+			p.x.ReleaseResponse()
 		}
 		switch {
-		case errors.Is(err, errResponseBudget):
+		case errors.Is(err, httpapi.ErrResponseBudget):
 			return p.endOverBudget()
-		case err != nil && p.q.Wait && away(err) && !p.unsure:
+		case err != nil && p.q.Wait && httpapi.DBUnavailable(err) && !p.unsure:
 			if w := p.rest(); w != park.Ready {
 				return p.end(w)
 			}
@@ -174,7 +175,7 @@ func (p *popping) gone() <-chan struct{} {
 		p.sentry = nil
 	}
 	if p.watch == nil {
-		c, ok := httpkit.Holdback(p.x.ctx.Conn())
+		c, ok := httpkit.Holdback(p.x.Ctx.Conn())
 		if !ok {
 			return nil
 		}
@@ -203,19 +204,19 @@ func (p *popping) end(w park.Wake) error {
 		return &wire.Error{Code: wire.BrokerOverloaded, Detail: "too many polls are waiting", RetryAfter: time.Second}
 	case park.Gone:
 		p.b.metrics.hangups.Inc()
-		p.x.gone = true
-		p.x.ctx.SetConnectionClose()
+		p.x.Gone = true
+		p.x.Ctx.SetConnectionClose()
 	}
 	p.b.metrics.popped(0)
-	if !p.q.Wait && p.b.names.exists(p.key.Tenant, p.key.Queue) {
-		p.b.history.add(p.key.Tenant, p.key.Queue, store.Activity{PopEmpty: 1})
+	if !p.q.Wait && p.b.names.Exists(p.key.Tenant, p.key.Queue) {
+		p.b.history.Add(p.key.Tenant, p.key.Queue, store.Activity{PopEmpty: 1})
 	}
 	if p.q.Conflation {
 		paused := !p.b.popsOpen()
-		p.x.reply(200, func(dst []byte) []byte { return wire.AppendEmptyPop(dst, p.key.Group, p.conflict, paused) })
+		p.x.Reply(200, func(dst []byte) []byte { return wire.AppendEmptyPop(dst, p.key.Group, p.conflict, paused) })
 		return nil
 	}
-	httpkit.WriteNoContent(p.x.ctx)
+	httpkit.WriteNoContent(p.x.Ctx)
 	return nil
 }
 
@@ -255,7 +256,7 @@ func (p *popping) attempt() (got *claimed, looked bool, err error) {
 	}
 	if queue == nil {
 		// Something was pushed to a queue that was not there when we looked, or that is not there any more.
-		b.names.forget(p.key.Tenant, p.key.Queue)
+		b.names.Forget(p.key.Tenant, p.key.Queue)
 		if queue, err = b.queue(p.key.Tenant, p.key.Queue); err == nil && queue == nil {
 			p.ticket.Report(vanished(len(ids)))
 		}
@@ -294,7 +295,7 @@ func (p *popping) prepare(queue *store.Queue) error {
 		ring.SetDelay(seconds(queue.Options.DelayedProcessing))
 	}
 	return ring.Prepare(epoch, func() ([]park.Pending, error) {
-		ctx, cancel := b.database()
+		ctx, cancel := httpapi.DBContext()
 		defer cancel()
 		conflates, err := b.db.Register(ctx, p.key.Tenant, p.key.Group, p.key.Queue, p.seed())
 		if err != nil {
@@ -334,18 +335,18 @@ func (p *popping) seed() store.Seed {
 
 // findPartition looks up the partition of a pinned pop; 0 when there is none.
 func (p *popping) findPartition() (int64, error) {
-	name := p.x.params[1]
-	if known, ok := p.b.names.partition(p.key.Tenant, p.key.Queue, name); ok {
+	name := p.x.Params[1]
+	if known, ok := p.b.names.Partition(p.key.Tenant, p.key.Queue, name); ok {
 		return known.ID, nil
 	}
-	version := p.b.names.version.Load()
-	ctx, cancel := p.b.database()
+	version := p.b.names.Version.Load()
+	ctx, cancel := httpapi.DBContext()
 	defer cancel()
 	found, err := p.b.db.Lookup(ctx, p.key.Tenant, []store.Pair{{Queue: p.key.Queue, Partition: name}})
 	if err != nil {
 		return 0, err
 	}
-	p.b.names.learn(version, found)
+	p.b.names.Put(version, found)
 	return found[0].ID, nil
 }
 
@@ -449,12 +450,12 @@ func (p *popping) report(queues []string, gates []store.Gate, verdicts []store.C
 			o.Kind, o.Until = park.Foreign, clock.local(v.Until)
 		case store.ClaimMissing:
 			o.Kind = park.Vanished
-			p.b.names.forget(p.key.Tenant, queues[min(i, len(queues)-1)])
+			p.b.names.Forget(p.key.Tenant, queues[min(i, len(queues)-1)])
 			if p.pinned {
 				p.ticket.Unpin()
 			}
 		case store.ClaimStale: // it is looked up again, and then its ring's partitions are worth what the database says
-			p.b.names.forget(p.key.Tenant, queues[min(i, len(queues)-1)])
+			p.b.names.Forget(p.key.Tenant, queues[min(i, len(queues)-1)])
 			o.Kind = park.Skipped
 		case store.ClaimUnregistered:
 			unregistered = true

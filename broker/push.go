@@ -11,6 +11,8 @@ import (
 	"github.com/valyala/fasthttp"
 
 	"github.com/queengate/queengate/broker/fuse"
+	"github.com/queengate/queengate/broker/internal/authn"
+	"github.com/queengate/queengate/broker/internal/httpapi"
 	"github.com/queengate/queengate/broker/segment"
 	"github.com/queengate/queengate/broker/store"
 	"github.com/queengate/queengate/internal/httpkit"
@@ -30,26 +32,26 @@ var errQueueChanging = &wire.Error{Code: wire.QueueChanging, RetryAfter: time.Se
 //
 // Every queue and partition is resolved or created before the first item is offered, so a refusal over a cap stores
 // nothing. Payloads alias the request body, which stays in place until the handler returns.
-func (b *Broker) push(x *exchange) error {
+func (b *Broker) push(x *httpapi.Exchange) error {
 	p := pushBatches.Get().(*pushBatch)
-	p.b, p.who, p.span = b, &x.who, x.span
+	p.b, p.who, p.span = b, &x.Caller, x.Span
 	err := p.run(x)
 	p.free() // not after a panic: then the fuser may still have its frames
 	return err
 }
 
-func (p *pushBatch) run(x *exchange) error {
-	if err := wire.ScanPush(x.ctx.PostBody(), p.each); err != nil {
+func (p *pushBatch) run(x *httpapi.Exchange) error {
+	if err := wire.ScanPush(x.Ctx.PostBody(), p.each); err != nil {
 		return err
 	}
 	if p.b.spooled.disk == nil {
-		if err := p.b.pushesOpen(x.begin); err != nil {
+		if err := p.b.pushesOpen(x.Begin); err != nil {
 			return err
 		}
 	}
-	if p.diverts(x.begin) {
-		p.spool(x.begin)
-	} else if err := p.store(x.begin); err != nil {
+	if p.diverts(x.Begin) {
+		p.spool(x.Begin)
+	} else if err := p.store(x.Begin); err != nil {
 		return err
 	}
 	results, refusal := p.results()
@@ -59,9 +61,9 @@ func (p *pushBatch) run(x *exchange) error {
 	p.b.metrics.pushed(len(results))
 	p.record()
 	if n := storedCount(results); n < len(results) {
-		x.ctx.Response.Header.Set(wire.HeaderStored, strconv.Itoa(n))
+		x.Ctx.Response.Header.Set(wire.HeaderStored, strconv.Itoa(n))
 	}
-	x.reply(fasthttp.StatusCreated, func(dst []byte) []byte { return wire.AppendPushResults(dst, results) })
+	x.Reply(fasthttp.StatusCreated, func(dst []byte) []byte { return wire.AppendPushResults(dst, results) })
 	return nil
 }
 
@@ -109,7 +111,7 @@ func (p *pushBatch) repeat() {
 // which is what a transaction needs; submit takes one of the pool.
 type pushBatch struct {
 	b       *Broker
-	who     *identity
+	who     *authn.Identity
 	span    tracing.Span // of the request
 	items   []pushPlace
 	groups  []*pushGroup
@@ -191,7 +193,7 @@ func (p *pushBatch) add(item wire.PushItem) {
 		return
 	}
 	p.items = append(p.items, pushPlace{g, len(g.frames), false})
-	g.frames = append(g.frames, segment.Frame{TransactionID: txn, Payload: item.Payload, ProducerSub: p.who.subject})
+	g.frames = append(g.frames, segment.Frame{TransactionID: txn, Payload: item.Payload, ProducerSub: p.who.Subject})
 }
 
 // group returns the group of a partition. Most requests name one, or the same one many times in a row.
@@ -258,7 +260,7 @@ func (p *pushBatch) resolve(groups []*pushGroup) error {
 	var pairs []store.Pair
 	var unknown []*pushGroup
 	for _, g := range groups {
-		if known, ok := p.b.names.target(p.who.tenant, g.pair.Queue, g.pair.Partition); ok {
+		if known, ok := p.b.names.Target(p.who.Tenant, g.pair.Queue, g.pair.Partition); ok {
 			g.partition = known
 			continue
 		}
@@ -268,14 +270,14 @@ func (p *pushBatch) resolve(groups []*pushGroup) error {
 	if len(pairs) == 0 {
 		return nil
 	}
-	version := p.b.names.version.Load()
+	version := p.b.names.Version.Load()
 	span := p.span.Child("provision", tracing.Client)
-	found, err := p.b.provisions.do(p.who.tenant, pairs, p.who.caps)
+	found, err := p.b.provisions.Do(p.who.Tenant, pairs, p.who.Caps)
 	endTrip(span, tracing.Cargo{Requests: 1, Items: len(pairs)}, err)
 	if err != nil {
 		return err
 	}
-	p.b.names.learn(version, found)
+	p.b.names.Put(version, found)
 	for i, g := range unknown {
 		g.partition = found[i]
 		p.b.named(&found[i])
@@ -313,7 +315,7 @@ func (p *pushBatch) start(g *pushGroup, frames []segment.Frame, out []fuse.Resul
 
 // startUnsure is start for frames that may be stored already, within the last window; 0: they are not.
 func (p *pushBatch) startUnsure(g *pushGroup, window time.Duration, frames []segment.Frame, out []fuse.Result, done func()) {
-	stored, err := p.b.sealed(&g.partition, frames)
+	stored, err := p.b.payloads.Seal(&g.partition, frames)
 	if err != nil {
 		e := wire.AsError(err)
 		for i := range out {
@@ -336,7 +338,7 @@ func (p *pushBatch) missing() (again []*pushGroup) {
 			}
 		}
 		if g.redo != nil {
-			p.b.names.forget(p.who.tenant, g.pair.Queue)
+			p.b.names.Forget(p.who.Tenant, g.pair.Queue)
 			again = append(again, g)
 		}
 	}
@@ -355,7 +357,7 @@ func (p *pushBatch) record() {
 		if i == 0 || p.groups[i-1].pair.Queue != g.pair.Queue {
 			a.PushRequests = 1
 		}
-		p.b.history.add(p.who.tenant, g.pair.Queue, a)
+		p.b.history.Add(p.who.Tenant, g.pair.Queue, a)
 	}
 }
 

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"testing"
 
+	"github.com/queengate/queengate/broker/internal/authn"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -14,7 +15,7 @@ func TestABatchFindsPartitionsAndRepeatsHoweverMany(t *testing.T) {
 			t.Parallel()
 			p := new(pushBatch)
 			for round := range 2 { // the second in memory that was used before
-				p.who = &identity{subject: "s"}
+				p.who = &authn.Identity{Subject: "s"}
 				// n ids on each of n partitions, and all of it once more.
 				for range 2 {
 					for i := range n * n {
@@ -45,7 +46,7 @@ func TestABatchFindsPartitionsAndRepeatsHoweverMany(t *testing.T) {
 func TestABatchGivenBackKeepsNobodysMemory(t *testing.T) {
 	t.Parallel()
 	p := new(pushBatch)
-	p.who = &identity{}
+	p.who = &authn.Identity{}
 	p.add(wire.PushItem{Queue: "q", Partition: "p", TransactionID: []byte("t"), Payload: []byte("1")})
 	g := p.groups[0]
 	frames := g.frames

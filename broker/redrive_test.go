@@ -11,6 +11,8 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/queengate/queengate/broker/internal/dlq"
+	"github.com/queengate/queengate/broker/segment"
 	"github.com/queengate/queengate/broker/store"
 	"github.com/queengate/queengate/wire"
 )
@@ -79,7 +81,7 @@ func TestARedriveMovesAThousandLettersInOrderAtItsRate(t *testing.T) {
 		t.Fatalf("%+v", started)
 	}
 	r := w.ended(started.ID)
-	if took, least := time.Since(begin), (1000-redriveChunk)*time.Second/rate; took < least {
+	if took, least := time.Since(begin), (1000-dlq.RedriveChunk)*time.Second/rate; took < least {
 		t.Errorf("a thousand letters took %v, less than %v", took, least)
 	}
 	if p := r.Progress; r.State != "done" || p.Moved != 1000 || p.Duplicate+p.Failed+p.Gone+p.Remaining != 0 || !p.Done || r.FinishedAt == nil {
@@ -173,7 +175,7 @@ func TestARedriveSurvivesItsBroker(t *testing.T) {
 	if _, err := w.pool.Exec(t.Context(), "UPDATE queen.redrives SET lease_until = clock_timestamp() - interval '1 second'"); err != nil {
 		t.Fatal(err)
 	}
-	w.b.redrives.look()
+	w.b.deadLetters.Redrives.Wake()
 	end := w.ended(r.ID.String())
 	if p := end.Progress; end.State != "done" || p.Moved != 400 || p.Matched != 400 || p.Gone != 0 {
 		t.Errorf("%+v", end)
@@ -198,19 +200,18 @@ func TestARedriveSurvivesItsBroker(t *testing.T) {
 
 func (w *world) moveOf(t *testing.T, db *store.Store, to store.Partition, items []store.RedriveItem, r *store.Redrive) *store.Move {
 	t.Helper()
-	ids := make([]uuid.UUID, len(items))
-	for i := range items {
-		ids[i] = items[i].ID
+	m := &store.Move{Tenant: DefaultTenant, Partition: to, Redrive: r}
+	var frames []segment.Frame
+	for _, item := range items {
+		l, err := db.Letter(t.Context(), DefaultTenant, item.ID)
+		if err != nil {
+			t.Fatal(err)
+		}
+		m.Letters = append(m.Letters, l.ID)
+		m.RawBytes += int64(len(l.Payload))
+		frames = append(frames, segment.Frame{TransactionID: store.LetterPrefix + l.ID.String(), Payload: l.Payload})
 	}
-	letters, err := db.LettersByID(t.Context(), DefaultTenant, ids)
-	if err != nil {
-		t.Fatal(err)
-	}
-	m, err := w.b.newMove(DefaultTenant, to, "", inOrder(letters, ids))
-	if err != nil {
-		t.Fatal(err)
-	}
-	m.Redrive = r
+	m.Blob, m.Hashes = segment.Encode(nil, frames), segment.AppendHashes(nil, frames)
 	return m
 }
 
@@ -228,7 +229,7 @@ func TestAStoppedBrokerHandsItsRedriveOver(t *testing.T) {
 	if _, err := w.pool.Exec(t.Context(), "UPDATE queen.redrives SET rate = 1000"); err != nil { // it need not, any more
 		t.Fatal(err)
 	}
-	other.b.redrives.look()
+	other.b.deadLetters.Redrives.Wake()
 	if r := other.ended(id); r.State != "done" || r.Progress.Moved != 300 {
 		t.Errorf("%+v", r)
 	}
@@ -247,7 +248,7 @@ func TestACancelledRedriveStops(t *testing.T) {
 	if r.State != "cancelled" || !r.Progress.Cancelled || r.Progress.Done || r.Progress.Remaining != 100-r.Progress.Moved {
 		t.Errorf("%+v", r)
 	}
-	w.until("the run ends", func() bool { w.b.redrives.mu.Lock(); defer w.b.redrives.mu.Unlock(); return w.b.redrives.running == 0 })
+	w.until("the run ends", func() bool { return w.b.deadLetters.Redrives.Count() == 0 })
 	if n := w.letters("limit=1000").Total; n != 100-r.Progress.Moved {
 		t.Errorf("%d letters after %d moves", n, r.Progress.Moved)
 	}
@@ -377,7 +378,7 @@ func TestALimitedRedriveMovesTheOldest(t *testing.T) {
 	if _, err := w.pool.Exec(t.Context(), "UPDATE queen.redrives SET lease_until = clock_timestamp() - interval '1 second'"); err != nil {
 		t.Fatal(err)
 	}
-	w.b.redrives.look()
+	w.b.deadLetters.Redrives.Wake()
 	if end := w.ended(r.ID.String()); end.State != "done" || end.Progress.Moved != 30 || end.Limit == nil || *end.Limit != 30 {
 		t.Errorf("%+v", end)
 	}

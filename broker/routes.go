@@ -2,140 +2,88 @@ package broker
 
 import (
 	"context"
-	"errors"
 	"log/slog"
+	"maps"
 	"time"
 
 	"github.com/google/uuid"
 	"github.com/valyala/fasthttp"
 
+	"github.com/queengate/queengate/broker/internal/browse"
+	"github.com/queengate/queengate/broker/internal/httpapi"
+	"github.com/queengate/queengate/broker/internal/manage"
+	"github.com/queengate/queengate/broker/internal/stats"
 	"github.com/queengate/queengate/internal/httpkit"
-	"github.com/queengate/queengate/internal/tracing"
 	"github.com/queengate/queengate/wire"
 )
-
-// exchange is one request and its answer.
-type exchange struct {
-	ctx       *fasthttp.RequestCtx
-	begin     time.Time
-	requestID string
-	route     *wire.Route
-	params    wire.Params
-	who       identity
-	span      tracing.Span
-	gone      bool   // the client hung up: there is nobody to answer
-	parked    bool   // it has been detached, and another call of serve will answer
-	reserved  int64  // bytes held of the response budget
-	preface   []byte // members, each with its comma, that stand before those of an error body
-}
 
 // statusGone is logged for a client that hung up; it never goes over the wire.
 const statusGone = 499
 
-// handlers has one entry per Op of wire.Routes; a test holds the two together.
-var handlers = map[wire.Op]func(*Broker, *exchange) error{
-	wire.OpPush:         (*Broker).push,
-	wire.OpPop:          (*Broker).pop,
-	wire.OpPopPartition: (*Broker).pop,
-	wire.OpPopDiscover:  (*Broker).pop,
+// routes returns a handler for every Op of wire.Routes.
+func (b *Broker) routes() httpapi.Routes {
+	management := &manage.API{
+		DB: b.db, Log: b.log, Keys: b.cfg.Encryption, ConfigureMode: b.cfg.ConfigureMode, DefaultTenant: DefaultTenant,
+		Draining: b.draining.Load, OnConfigured: b.configured, OnCursorsMoved: b.moved, OnDeleted: b.vanished,
+	}
+	all := b.coreRoutes()
+	for _, group := range []httpapi.Routes{
+		management.Routes(),
+		b.deadLetters.Routes(),
+		(&browse.API{DB: b.db, Segments: b.segments, Payloads: b.payloads}).Routes(),
+		(&stats.API{DB: b.db, BrokerID: b.history.Broker.ID}).Routes(),
+	} {
+		maps.Copy(all, group)
+	}
+	return all
+}
 
-	wire.OpFetch:             (*Broker).fetch,
-	wire.OpPartitionsChanged: (*Broker).partitionsChanged,
-	wire.OpPartitionLiveness: (*Broker).partitionLiveness,
-
-	wire.OpAck:         (*Broker).ack,
-	wire.OpAckBatch:    (*Broker).ack,
-	wire.OpExtend:      (*Broker).extend,
-	wire.OpConfigure:   (*Broker).configure,
-	wire.OpListQueues:  (*Broker).listQueues,
-	wire.OpGetQueue:    (*Broker).queueDetail,
-	wire.OpDeleteQueue: (*Broker).deleteQueue,
-	wire.OpHealth:      (*Broker).health,
-	wire.OpLivez:       (*Broker).livez,
-	wire.OpReadyz:      (*Broker).readyz,
-	wire.OpMetrics:     (*Broker).serveMetrics,
-	wire.OpTenantUsage: (*Broker).tenantUsage,
-	wire.OpTenantNames: (*Broker).tenantNames,
-	wire.OpWipeTenant:  (*Broker).wipeTenant,
-
-	wire.OpListMessages:         (*Broker).listMessages,
-	wire.OpGetMessage:           (*Broker).getMessage,
-	wire.OpDeleteMessage:        (*Broker).deleteMessage,
-	wire.OpRetryMessage:         (*Broker).retryMessage,
-	wire.OpDeadLetterMessage:    (*Broker).deadLetterMessage,
-	wire.OpListDeadLetters:      (*Broker).listDeadLetters,
-	wire.OpPurgeDeadLetters:     (*Broker).purgeDeadLetters,
-	wire.OpReplayDeadLetter:     (*Broker).replayDeadLetter,
-	wire.OpRedrive:              (*Broker).startRedrive,
-	wire.OpListRedrives:         (*Broker).listRedrives,
-	wire.OpRedriveStatus:        (*Broker).redriveStatus,
-	wire.OpCancelRedrive:        (*Broker).cancelRedrive,
-	wire.OpDeadLetterSignatures: (*Broker).deadLetterSignatures,
-
-	wire.OpTransaction: (*Broker).transaction,
-
-	wire.OpAddTrace:        (*Broker).addTrace,
-	wire.OpTraceNames:      (*Broker).traceNames,
-	wire.OpTracesByName:    (*Broker).tracesByName,
-	wire.OpTracesOfMessage: (*Broker).tracesOfMessage,
-
-	wire.OpStatus:            (*Broker).status,
-	wire.OpStatusQueues:      (*Broker).statusQueues,
-	wire.OpStatusQueue:       (*Broker).statusQueue,
-	wire.OpStatusAnalytics:   (*Broker).statusAnalytics,
-	wire.OpStatusBuffers:     (*Broker).statusBuffers,
-	wire.OpQueueLag:          (*Broker).queueLag,
-	wire.OpQueueOps:          (*Broker).queueOps,
-	wire.OpParkedReplicas:    (*Broker).parkedReplicas,
-	wire.OpWorkload:          (*Broker).workload,
-	wire.OpSystemMetrics:     (*Broker).systemMetrics,
-	wire.OpWorkerMetrics:     (*Broker).workerMetrics,
-	wire.OpPostgresStats:     (*Broker).postgresStats,
-	wire.OpRefreshStats:      (*Broker).refreshStats,
-	wire.OpMaintenance:       (*Broker).maintenance,
-	wire.OpSetMaintenance:    (*Broker).setMaintenance,
-	wire.OpPopMaintenance:    (*Broker).popMaintenance,
-	wire.OpSetPopMaintenance: (*Broker).popMaintenance,
-	wire.OpSharedState:       (*Broker).sharedState,
-	wire.OpMetricsJSON:       (*Broker).metricsJSON,
-	wire.OpOpenAPI:           (*Broker).openAPI,
-
-	wire.OpRetentionHistory: (*Broker).retentionHistory,
-
-	wire.OpOverview:         (*Broker).overview,
-	wire.OpNamespaces:       (*Broker).namespaces,
-	wire.OpTasks:            (*Broker).tasks,
-	wire.OpListPartitions:   (*Broker).listPartitions,
-	wire.OpQueueDepth:       (*Broker).queueDepth,
-	wire.OpClearQueue:       (*Broker).clearQueue,
-	wire.OpListGroups:       (*Broker).listGroups,
-	wire.OpLaggingGroups:    (*Broker).laggingGroups,
-	wire.OpGetGroup:         (*Broker).groupDetail,
-	wire.OpSetSubscription:  (*Broker).setSubscription,
-	wire.OpSeekQueue:        (*Broker).seek,
-	wire.OpSeekPartition:    (*Broker).seek,
-	wire.OpDeleteGroup:      (*Broker).deleteGroup,
-	wire.OpDeleteGroupQueue: (*Broker).deleteGroup,
+// coreRoutes returns the handlers of the data path and of this process's own state.
+func (b *Broker) coreRoutes() httpapi.Routes {
+	return httpapi.Routes{
+		wire.OpPush:              b.push,
+		wire.OpPop:               b.pop,
+		wire.OpPopPartition:      b.pop,
+		wire.OpPopDiscover:       b.pop,
+		wire.OpFetch:             b.fetch,
+		wire.OpPartitionsChanged: b.partitionsChanged,
+		wire.OpAck:               b.ack,
+		wire.OpAckBatch:          b.ack,
+		wire.OpExtend:            b.extend,
+		wire.OpHealth:            b.health,
+		wire.OpLivez:             b.livez,
+		wire.OpReadyz:            b.readyz,
+		wire.OpMetrics:           b.serveMetrics,
+		wire.OpTransaction:       b.transaction,
+		wire.OpStatusBuffers:     b.statusBuffers,
+		wire.OpMaintenance:       b.maintenance,
+		wire.OpSetMaintenance:    b.setMaintenance,
+		wire.OpPopMaintenance:    b.popMaintenance,
+		wire.OpSetPopMaintenance: b.popMaintenance,
+		wire.OpSharedState:       b.sharedState,
+		wire.OpMetricsJSON:       b.metricsJSON,
+		wire.OpOpenAPI:           b.openAPI,
+	}
 }
 
 // serve answers one request: route, identity, use case, and one place for errors, metrics and the log line. A pop that has
 // to wait it leaves unanswered, detached; it is called again when the wait is over.
 func (b *Broker) serve(ctx *fasthttp.RequestCtx) {
 	p, resumed := httpkit.Resumed(ctx).(*popping)
-	var x *exchange
+	var x *httpapi.Exchange
 	if resumed {
 		b.detached.Add(-1)
 		x = p.x
-		x.ctx, x.parked = ctx, false
-		httpkit.SetRequestID(&ctx.Response.Header, x.requestID)
+		x.Ctx, x.Parked = ctx, false
+		httpkit.SetRequestID(&ctx.Response.Header, x.RequestID)
 	} else {
 		b.metrics.inFlight.Add(1)
-		x = newExchange(ctx)
+		x = httpapi.NewExchange(ctx, b.responses)
 	}
 	defer func() {
-		if !x.parked {
+		if !x.Parked {
 			b.metrics.inFlight.Add(-1)
-			b.holdUntilSent(x)
+			x.HoldUntilSent()
 		}
 	}()
 	var err error
@@ -144,14 +92,14 @@ func (b *Broker) serve(ctx *fasthttp.RequestCtx) {
 	} else {
 		err = b.dispatch(x)
 	}
-	if x.parked {
+	if x.Parked {
 		return
 	}
 	var e *wire.Error
 	if err != nil {
 		e = wire.AsError(err)
-		httpkit.WriteError(ctx, e, x.requestID)
-		x.prefaceBody()
+		httpkit.WriteError(ctx, e, x.RequestID)
+		x.PrefixErrorBody()
 	}
 	if b.draining.Load() {
 		ctx.SetConnectionClose() // the client finds a broker that stays
@@ -160,14 +108,8 @@ func (b *Broker) serve(ctx *fasthttp.RequestCtx) {
 	b.conclude(x, e)
 }
 
-func newExchange(ctx *fasthttp.RequestCtx) *exchange {
-	x := &exchange{ctx: ctx, begin: time.Now(), requestID: httpkit.TakeRequestID(ctx.Request.Header.Peek(wire.HeaderRequestID))}
-	httpkit.SetRequestID(&ctx.Response.Header, x.requestID)
-	return x
-}
-
-func (b *Broker) dispatch(x *exchange) error {
-	h := &x.ctx.Request.Header
+func (b *Broker) dispatch(x *httpapi.Exchange) error {
+	h := &x.Ctx.Request.Header
 	if e := httpkit.CheckVersion(h); e != nil {
 		return e
 	}
@@ -176,47 +118,47 @@ func (b *Broker) dispatch(x *exchange) error {
 		return &wire.Error{Code: wire.InvalidRequest, Detail: "trailers are not accepted", Close: true}
 	}
 	// The verdict on the credential comes before that on the path: only who may look around is told what is not there.
-	path := x.ctx.URI().PathOriginal()
+	path := x.Ctx.URI().PathOriginal()
 	var missing, denied error
-	x.route, x.params, missing = wire.Match(string(h.Method()), path)
-	if x.who, denied = b.verifier.identify(h, path, x.route, x.begin); denied != nil {
+	x.Route, x.Params, missing = wire.Match(string(h.Method()), path)
+	if x.Caller, denied = b.verifier.Identify(h, path, x.Route, x.Begin); denied != nil {
 		return b.pointToGateway(h, denied)
 	}
 	if missing != nil {
-		if b.serveDashboard(x.ctx) {
+		if b.serveDashboard(x.Ctx) {
 			return nil
 		}
 		return b.pointToGateway(h, missing)
 	}
-	if err := x.route.CheckFilters(x.ctx.URI().QueryString(), x.ctx.PostBody()); err != nil {
+	if err := x.Route.CheckFilters(x.Ctx.URI().QueryString(), x.Ctx.PostBody()); err != nil {
 		return err
 	}
-	if b.tracer != nil && x.route.Tenant {
+	if b.tracer != nil && x.Route.Tenant {
 		// With tenancy the caller has just proved that it is a gateway of the cell.
-		x.span = b.tracer.Serve(x.route.Name(), x.begin, h.Peek("Traceparent"), b.cfg.Tenancy)
+		x.Span = b.tracer.Serve(x.Route.Name(), x.Begin, h.Peek("Traceparent"), b.cfg.Tenancy)
 	}
-	return handlers[x.route.Op](b, x)
+	return b.handlers[x.Route.Op](x)
 }
 
 // conclude counts and logs a request that has been answered.
-func (b *Broker) conclude(x *exchange, e *wire.Error) {
+func (b *Broker) conclude(x *httpapi.Exchange, e *wire.Error) {
 	now := time.Now()
 	a := httpkit.Access{
-		RequestID: x.requestID, Cluster: x.who.cluster, Status: x.ctx.Response.StatusCode(),
-		At: now, Duration: now.Sub(x.begin), BytesIn: len(x.ctx.Request.Body()), BytesOut: len(x.ctx.Response.Body()),
-		Principal: x.who.subject, Echo: b.cfg.Tenancy,
+		RequestID: x.RequestID, Cluster: x.Caller.Cluster, Status: x.Ctx.Response.StatusCode(),
+		At: now, Duration: now.Sub(x.Begin), BytesIn: len(x.Ctx.Request.Body()), BytesOut: len(x.Ctx.Response.Body()),
+		Principal: x.Caller.Subject, Echo: b.cfg.Tenancy,
 	}
-	if x.gone {
+	if x.Gone {
 		a.Status = statusGone
 	}
-	if x.route != nil {
-		a.Method, a.Route = x.route.Method, x.route.Pattern
-		a.Probe = x.route.Op == wire.OpLivez || x.route.Op == wire.OpReadyz
-		if x.who.tenant != uuid.Nil && b.log.Enabled(context.Background(), slog.LevelInfo) {
-			a.Tenant = x.who.tenant.String()
+	if x.Route != nil {
+		a.Method, a.Route = x.Route.Method, x.Route.Pattern
+		a.Probe = x.Route.Op == wire.OpLivez || x.Route.Op == wire.OpReadyz
+		if x.Caller.Tenant != uuid.Nil && b.log.Enabled(context.Background(), slog.LevelInfo) {
+			a.Tenant = x.Caller.Tenant.String()
 		}
 	} else {
-		a.Method = string(x.ctx.Method())
+		a.Method = string(x.Ctx.Method())
 	}
 	if e != nil {
 		b.metrics.refusal(e)
@@ -227,19 +169,19 @@ func (b *Broker) conclude(x *exchange, e *wire.Error) {
 		a.Err = e.Unwrap()
 	}
 	if e != nil && (e.Code == wire.DatabaseUnavailable || e.Code == wire.Internal) {
-		b.metrics.work.dbErrors.Add(1)
+		b.metrics.work.DbErrors.Add(1)
 	}
-	if x.route != nil && x.route.Tenant {
-		b.metrics.work.requests.Add(1)
+	if x.Route != nil && x.Route.Tenant {
+		b.metrics.work.Requests.Add(1)
 	}
 	b.metrics.request(a.Route, a.Status, a.Duration)
-	a.EndSpan(x.span)
+	a.EndSpan(x.Span)
 	a.Log(b.log)
 }
 
 // refuseHead answers what could not be read as a request.
 func (b *Broker) refuseHead(ctx *fasthttp.RequestCtx, err error) {
-	x := &exchange{ctx: ctx, begin: time.Now(), requestID: httpkit.NewRequestID()}
+	x := &httpapi.Exchange{Ctx: ctx, Begin: time.Now(), RequestID: httpkit.NewRequestID()}
 	e := httpkit.FramingError(ctx.Conn())
 	if e == nil {
 		e = httpkit.HeadError(err)
@@ -247,31 +189,6 @@ func (b *Broker) refuseHead(ctx *fasthttp.RequestCtx, err error) {
 	if e.Code == wire.SlowBody && b.draining.Load() {
 		e = &wire.Error{Code: wire.Draining, RetryAfter: time.Second, Outcome: wire.OutcomeNone, Close: true} // not its fault: see conns.hurry
 	}
-	httpkit.WriteError(ctx, e, x.requestID)
+	httpkit.WriteError(ctx, e, x.RequestID)
 	b.conclude(x, e)
-}
-
-// prefaceBody puts the members that a route owes its refusals in front of an error body.
-func (x *exchange) prefaceBody() {
-	if len(x.preface) == 0 {
-		return
-	}
-	rest := x.ctx.Response.Body()[1:]
-	body := make([]byte, 0, 1+len(x.preface)+len(rest))
-	body = append(append(append(body, '{'), x.preface...), rest...)
-	x.ctx.Response.SetBodyRaw(body)
-}
-
-// reply answers status with the JSON that fill appends; the buffer is the pooled one of the response.
-func (x *exchange) reply(status int, fill func(dst []byte) []byte) {
-	r := &x.ctx.Response
-	r.SetStatusCode(status)
-	r.Header.SetContentType(httpkit.ContentTypeJSON)
-	r.SwapBody(fill(r.SwapBody(nil)[:0]))
-}
-
-// away reports an error that says the database could not be asked.
-func away(err error) bool {
-	var e *wire.Error
-	return errors.As(err, &e) && e.Code == wire.DatabaseUnavailable
 }

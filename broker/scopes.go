@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/queengate/queengate/broker/internal/httpapi"
 	"github.com/queengate/queengate/broker/park"
 	"github.com/queengate/queengate/broker/store"
 )
@@ -90,7 +91,7 @@ func (b *Broker) openScope(s *scope) error {
 	if s.generation.Load() != 0 {
 		return nil
 	}
-	ctx, cancel := b.database()
+	ctx, cancel := httpapi.DBContext()
 	defer cancel()
 	found, err := b.db.ScopeQueues(ctx, []store.Scope{s.Scope})
 	if err != nil {
@@ -126,9 +127,9 @@ func (b *Broker) followScopes(ctx context.Context) error {
 	if len(all) == 0 {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, databaseWait)
+	ctx, cancel := context.WithTimeout(ctx, httpapi.DBTimeout)
 	defer cancel()
-	if version := b.names.version.Load(); version != b.scopes.version.Load() {
+	if version := b.names.Version.Load(); version != b.scopes.version.Load() {
 		of := make([]store.Scope, len(all))
 		for i, s := range all {
 			of[i] = s.Scope
@@ -173,7 +174,7 @@ func (b *Broker) scanScope(s *scope, ring *park.Ring, group string, seed store.S
 			ids = append(ids, id)
 		}
 	}
-	ctx, cancel := b.database()
+	ctx, cancel := httpapi.DBContext()
 	defer cancel()
 	conflates, err := b.db.RegisterScope(ctx, s.Scope, group, seed)
 	if err != nil {

@@ -9,6 +9,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/queengate/queengate/broker/fuse"
+	"github.com/queengate/queengate/broker/internal/payload"
 	"github.com/queengate/queengate/broker/seal"
 	"github.com/queengate/queengate/broker/store"
 	"github.com/queengate/queengate/internal/spool"
@@ -136,7 +137,7 @@ func (p *pushBatch) diverts(now time.Time) bool {
 		return false
 	}
 	p.b.look(now)
-	return p.b.switches.push.Load() || p.b.databaseLost() || l.before(p.who.tenant, p.groups)
+	return p.b.switches.push.Load() || p.b.databaseLost() || l.before(p.who.Tenant, p.groups)
 }
 
 // spoolable reports an error of which the spool is the cure: the database is away, or did not say what it did.
@@ -169,7 +170,7 @@ func (p *pushBatch) spool(now time.Time) {
 				continue
 			}
 			rec := spoolRecord{
-				accepted: now, unsure: unsure(v.Err), tenant: p.who.tenant, pair: g.pair, ceiling: p.who.caps.Unbounded.Ceiling,
+				accepted: now, unsure: unsure(v.Err), tenant: p.who.Tenant, pair: g.pair, ceiling: p.who.Caps.Unbounded.Ceiling,
 				txn: g.frames[i].TransactionID, sub: g.frames[i].ProducerSub, payload: g.frames[i].Payload,
 			}
 			if err := p.b.sealRecord(&rec); err != nil {
@@ -181,7 +182,7 @@ func (p *pushBatch) spool(now time.Time) {
 			}
 			g.buffered[i] = true
 			records = append(records, rec.append(nil))
-			counts[spooledLane{p.who.tenant, g.pair}]++
+			counts[spooledLane{p.who.Tenant, g.pair}]++
 		}
 	}
 	if len(records) == 0 {
@@ -225,7 +226,7 @@ func (b *Broker) sealRecord(r *spoolRecord) error {
 	at := r.place()
 	sealed, err := b.cfg.Encryption.Seal(nil, &at, r.txn, r.payload)
 	if err != nil {
-		return keyMissing(err)
+		return payload.KeyMissing(err)
 	}
 	r.payload, r.sealed = sealed, true
 	return nil
@@ -237,7 +238,7 @@ func (b *Broker) openRecord(r *spoolRecord) error {
 		return nil
 	}
 	at := r.place()
-	payload, err := b.unseal(&at, r.txn, r.payload)
+	payload, err := b.payloads.Decrypt(&at, r.txn, r.payload)
 	if err == nil {
 		r.payload, r.sealed = payload, false
 	}

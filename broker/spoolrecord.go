@@ -7,6 +7,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/queengate/queengate/broker/internal/hint"
 	"github.com/queengate/queengate/broker/store"
 )
 
@@ -52,10 +53,10 @@ func (r *spoolRecord) append(dst []byte) []byte {
 		dst = binary.AppendVarint(dst, r.ceiling)
 	}
 	dst = append(dst, r.tenant[:]...)
-	dst = appendText(dst, r.pair.Queue)
-	dst = appendText(dst, r.pair.Partition)
-	dst = appendText(dst, r.txn)
-	dst = appendText(dst, r.sub)
+	dst = hint.AppendText(dst, r.pair.Queue)
+	dst = hint.AppendText(dst, r.pair.Partition)
+	dst = hint.AppendText(dst, r.txn)
+	dst = hint.AppendText(dst, r.sub)
 	return append(dst, r.payload...)
 }
 
@@ -65,18 +66,18 @@ func readSpoolRecord(data []byte) (rec spoolRecord, err error) {
 		return rec, errSpoolRecord
 	}
 	rec.unsure, rec.sealed = data[1]&spoolUnsure != 0, data[1]&spoolSealed != 0
-	r := fieldReader{rest: data[2:]}
-	rec.accepted = time.UnixMilli(r.number())
+	r := hint.FieldReader{Rest: data[2:]}
+	rec.accepted = time.UnixMilli(r.Number())
 	if data[1]&spoolCeiling != 0 {
-		if rec.ceiling = r.number(); rec.ceiling <= 0 {
+		if rec.ceiling = r.Number(); rec.ceiling <= 0 {
 			return spoolRecord{}, errSpoolRecord
 		}
 	}
-	rec.tenant = r.tenant()
-	rec.pair.Queue, rec.pair.Partition = r.text(), r.text()
-	rec.txn, rec.sub = r.text(), r.text()
-	rec.payload = r.rest
-	if r.bad {
+	rec.tenant = r.Tenant()
+	rec.pair.Queue, rec.pair.Partition = r.Text(), r.Text()
+	rec.txn, rec.sub = r.Text(), r.Text()
+	rec.payload = r.Rest
+	if r.Bad {
 		return spoolRecord{}, errSpoolRecord
 	}
 	return rec, nil

@@ -4,9 +4,7 @@ import (
 	"encoding/json"
 	"strings"
 	"testing"
-	"time"
 
-	"github.com/queengate/queengate/broker/store"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -174,25 +172,5 @@ func TestOpenAPIIsServed(t *testing.T) {
 	}
 	if b := w.do("GET", "/openapi.json", "").want(t, 200); b.body != a.body {
 		t.Error("two answers differ")
-	}
-}
-
-func TestThroughputJoinsActivityAndProcesses(t *testing.T) {
-	t.Parallel()
-	at := time.Date(2026, 9, 1, 10, 0, 0, 0, time.UTC)
-	span := store.Span{From: at, To: at.Add(2 * bucketWidth(0)), Width: bucketWidth(0)}
-	rows := throughput(span, []store.Point{{Bucket: at, Activity: store.Activity{PushMessages: 120, PopMessages: 2, LagMs: 10, LagMaxMs: 9}}}, []store.ProcessPoint{
-		{Bucket: at, Process: store.Process{PoolIdle: 4, SchedLagMs: 1, RSSBytes: 1 << 20}},
-		{Bucket: at.Add(span.Width), Process: store.Process{PoolIdle: 7}},
-		{Bucket: at, Process: store.Process{PoolIdle: 2, SchedLagMs: 3, RSSBytes: 2 << 20}},
-	}, at.Add(span.Width*5))
-	if len(rows) != 2 {
-		t.Fatalf("%+v", rows)
-	}
-	if r := rows[0]; r.Ingested != 120 || r.IngestedPerSecond != 2 || r.AvgLagMs != 5 || r.MinFreeSlots != 2 || r.AvgEventLoopLagMs != 2 || r.RSSMb != 3 {
-		t.Errorf("%+v", r)
-	}
-	if rows[1].MinFreeSlots != 7 || rows[1].Ingested != 0 {
-		t.Errorf("%+v", rows[1])
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/queengate/queengate/broker/internal/httpapi"
 	"github.com/queengate/queengate/broker/park"
 	"github.com/queengate/queengate/broker/store"
 	"github.com/queengate/queengate/wire"
@@ -69,7 +70,7 @@ func (b *Broker) look(now time.Time) {
 	if fresh() {
 		return // somebody else has just looked
 	}
-	ctx, cancel := b.database()
+	ctx, cancel := httpapi.DBContext()
 	defer cancel()
 	asked := time.Now()
 	found, err := b.db.Switches(ctx)
@@ -88,7 +89,7 @@ func (b *Broker) drainOpen() (bool, error) {
 	if s.known.Load() && (!closed || time.Now().UnixNano()-s.seen.Load() < int64(switchesAge)) {
 		return !closed, nil
 	}
-	ctx, cancel := b.database()
+	ctx, cancel := httpapi.DBContext()
 	defer cancel()
 	asked := time.Now()
 	found, err := b.db.Switches(ctx)

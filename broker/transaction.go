@@ -9,6 +9,8 @@ import (
 	"github.com/valyala/fasthttp"
 
 	"github.com/queengate/queengate/broker/fuse"
+	"github.com/queengate/queengate/broker/internal/authn"
+	"github.com/queengate/queengate/broker/internal/httpapi"
 	"github.com/queengate/queengate/broker/segment"
 	"github.com/queengate/queengate/broker/store"
 	"github.com/queengate/queengate/internal/httpkit"
@@ -31,13 +33,13 @@ const (
 // read is 400 in the same envelope; a refusal over a cap or a database that is away are errors like any other.
 //
 // The queues and partitions it pushes to are resolved or created before, outside of it, as a push does.
-func (b *Broker) transaction(x *exchange) error {
-	req, order, err := b.scanTransaction(x.ctx.PostBody())
+func (b *Broker) transaction(x *httpapi.Exchange) error {
+	req, order, err := b.scanTransaction(x.Ctx.PostBody())
 	if err != nil {
 		return err
 	}
 	if len(req.Pushes) > 0 {
-		if err := b.pushesOpen(x.begin); err != nil {
+		if err := b.pushesOpen(x.Begin); err != nil {
 			return err
 		}
 	}
@@ -49,8 +51,8 @@ func (b *Broker) transaction(x *exchange) error {
 	}
 	id := httpkit.NewUUID()
 	if t.rejected != nil {
-		x.ctx.Response.Header.Set(wire.HeaderStored, "0")
-		x.reply(fasthttp.StatusOK, func(dst []byte) []byte {
+		x.Ctx.Response.Header.Set(wire.HeaderStored, "0")
+		x.Reply(fasthttp.StatusOK, func(dst []byte) []byte {
 			return order.mark(wire.AppendTransactionFailure(dst, id, t.rejected.reason, t.rejected.text, order.index(t.rejected.index)))
 		})
 		return nil
@@ -58,8 +60,8 @@ func (b *Broker) transaction(x *exchange) error {
 	results, stored := t.results()
 	b.metrics.pushed(len(req.Pushes))
 	b.metrics.acked(len(req.Acks))
-	x.ctx.Response.Header.Set(wire.HeaderStored, strconv.Itoa(stored))
-	x.reply(fasthttp.StatusOK, func(dst []byte) []byte {
+	x.Ctx.Response.Header.Set(wire.HeaderStored, strconv.Itoa(stored))
+	x.Reply(fasthttp.StatusOK, func(dst []byte) []byte {
 		return order.mark(wire.AppendTransactionResults(dst, id, order.arrange(results)))
 	})
 	return nil
@@ -75,7 +77,7 @@ type rejection struct {
 // transactionCall is one transaction on its way.
 type transactionCall struct {
 	b       *Broker
-	who     *identity
+	who     *authn.Identity
 	req     *wire.Transaction
 	batch   *pushBatch
 	in      store.Transaction
@@ -88,9 +90,9 @@ type transactionCall struct {
 // ackPlace says where the verdict of an ack stands.
 type ackPlace struct{ group, item int }
 
-func newTransaction(b *Broker, x *exchange, req *wire.Transaction) *transactionCall {
-	who := &x.who
-	t := &transactionCall{b: b, who: who, req: req, batch: &pushBatch{b: b, who: who, span: x.span}}
+func newTransaction(b *Broker, x *httpapi.Exchange, req *wire.Transaction) *transactionCall {
+	who := &x.Caller
+	t := &transactionCall{b: b, who: who, req: req, batch: &pushBatch{b: b, who: who, span: x.Span}}
 	for i := range req.Pushes {
 		p := &req.Pushes[i]
 		t.batch.add(p.PushItem)
@@ -98,7 +100,7 @@ func newTransaction(b *Broker, x *exchange, req *wire.Transaction) *transactionC
 			at.group.frames[at.frame].TraceID = p.TraceID
 		}
 	}
-	t.in = store.Transaction{Tenant: who.tenant, Fenced: req.Fenced()}
+	t.in = store.Transaction{Tenant: who.Tenant, Fenced: req.Fenced()}
 	known := map[string]struct{}{}
 	name := func(lease string) {
 		if _, ok := known[lease]; !ok && lease != "" {
@@ -133,7 +135,7 @@ func (t *transactionCall) groupAcks(name func(lease string)) {
 		if !ok {
 			g = len(t.in.Acks)
 			index[at] = g
-			t.in.Acks = append(t.in.Acks, store.AckGroup{Tenant: t.who.tenant, Partition: uid, Group: a.Group})
+			t.in.Acks = append(t.in.Acks, store.AckGroup{Tenant: t.who.Tenant, Partition: uid, Group: a.Group})
 		}
 		group := &t.in.Acks[g]
 		switch {
@@ -160,7 +162,7 @@ func (t *transactionCall) reject(i int, why string) {
 
 // run carries the transaction out, or notes why it was rolled back.
 func (t *transactionCall) run() error {
-	if !t.b.transactions.Enter(t.who.tenant, 0, databaseWait, nil) {
+	if !t.b.transactions.Enter(t.who.Tenant, 0, httpapi.DBTimeout, nil) {
 		return &wire.Error{Code: wire.BrokerOverloaded, Detail: "too many transactions are waiting", RetryAfter: time.Second, Outcome: wire.OutcomeNone}
 	}
 	defer t.b.transactions.Leave()
@@ -177,7 +179,7 @@ func (t *transactionCall) run() error {
 		}
 		for i := range t.verdict.Pushes {
 			if s := t.verdict.Pushes[i].Status; s == store.PushMissing || s == store.PushPlain {
-				t.b.names.forget(t.who.tenant, t.batch.groups[i].pair.Queue)
+				t.b.names.Forget(t.who.Tenant, t.batch.groups[i].pair.Queue)
 			}
 		}
 	}
@@ -196,7 +198,7 @@ func (t *transactionCall) attempt() error {
 	defer held.Release()
 	t.in.Pushes = make([]store.Segment, len(groups))
 	for i, g := range groups {
-		sg, err := t.b.segment(g, t.who.tenant)
+		sg, err := t.b.segment(g, t.who.Tenant)
 		if err != nil {
 			return err
 		}
@@ -205,7 +207,7 @@ func (t *transactionCall) attempt() error {
 	}
 	// A committing statement heeds its context only until it has a session; the reads between two tries have the same
 	// bound.
-	ctx, cancel := context.WithTimeout(context.Background(), databaseWait)
+	ctx, cancel := context.WithTimeout(context.Background(), httpapi.DBTimeout)
 	defer cancel()
 	span := t.batch.span.Child("transaction", tracing.Client)
 	var err error
@@ -218,7 +220,7 @@ func (t *transactionCall) attempt() error {
 	for i, g := range groups {
 		v, sg := &t.verdict.Pushes[i], &t.in.Pushes[i]
 		held.Stored(sg.PartitionID, sg.Hashes, v)
-		t.b.history.pushed(sg.Tenant, g.pair.Queue, sg.Count)
+		t.b.history.Pushed(sg.Tenant, g.pair.Queue, sg.Count)
 		landed = append(landed, fuse.Landed{
 			Partition: sg.PartitionID, QueueID: g.partition.QueueID, Tenant: sg.Tenant, Queue: g.pair.Queue,
 			LastOffset: v.LastOffset, Count: sg.Count,
@@ -226,16 +228,16 @@ func (t *transactionCall) attempt() error {
 	}
 	switch {
 	case len(groups) > 0:
-		t.b.history.transacted(t.who.tenant, groups[0].pair.Queue)
+		t.b.history.Transacted(t.who.Tenant, groups[0].pair.Queue)
 	case len(t.verdict.Acks) > 0:
-		t.b.history.transacted(t.who.tenant, t.verdict.Acks[0].Queue)
+		t.b.history.Transacted(t.who.Tenant, t.verdict.Acks[0].Queue)
 	}
 	if len(landed) > 0 {
 		t.b.landed(landed)
 	}
 	for i := range t.in.Acks {
 		t.settled(&t.in.Acks[i], &t.verdict.Acks[i])
-		t.b.history.acked(&t.in.Acks[i], &t.verdict.Acks[i])
+		t.b.history.Acked(&t.in.Acks[i], &t.verdict.Acks[i])
 	}
 	return nil
 }
@@ -248,15 +250,15 @@ func (t *transactionCall) settled(g *store.AckGroup, v *store.AckVerdict) {
 		return
 	}
 	for _, lease := range t.in.Leases {
-		if key, parts := t.b.leases.held(lease, g.Tenant); parts != nil && key.Group == g.Group {
-			t.b.leases.released(lease, v.PartitionID)
+		if key, parts := t.b.leases.Get(lease, g.Tenant); parts != nil && key.Group == g.Group {
+			t.b.leases.Release(lease, v.PartitionID)
 		}
 	}
 }
 
 // segment encodes the frames of a group, not yet offered to anybody.
 func (b *Broker) segment(g *pushGroup, tenant uuid.UUID) (store.Segment, error) {
-	frames, err := b.sealed(&g.partition, g.frames)
+	frames, err := b.payloads.Seal(&g.partition, g.frames)
 	if err != nil {
 		return store.Segment{}, err
 	}

@@ -110,7 +110,7 @@ func TestATransactionMovesAMessage(t *testing.T) {
 	if again := w.pop("in?consumerGroup=g"); again.Messages != nil {
 		t.Errorf("delivered again: %+v", again)
 	}
-	if n := len(w.b.leases.byID); n != 2 { // those of the two pops of out
+	if n := w.b.leases.Len(); n != 2 { // those of the two pops of out
 		t.Errorf("%d leases are remembered", n)
 	}
 }

@@ -81,7 +81,7 @@ var All = []Mutant{
 	{
 		"what was learned of one life of the database is believed in the next", // three walls stand before that
 		[]Edit{
-			{"broker/feed.go", "	b.fuser.ForgetAll()\n	b.segments.clear()\n	b.leases.clear()\n	b.names.clear()\n", ""},
+			{"broker/feed.go", "	b.fuser.ForgetAll()\n	b.segments.Clear()\n	b.leases.Clear()\n	b.names.Clear()\n", ""},
 			{"broker/store/push.go", "segs[order[i]].Verified.in(life)", "segs[order[i]].Verified.Offset"},
 			{"broker/fuse/flush.go", "case v.LastOffset < e.verified || v.Life != e.life:", "case v.LastOffset < e.verified:"},
 		},
@@ -157,18 +157,18 @@ var All = []Mutant{
 	{
 		"the spool lets go of messages before the database has them",
 		[]Edit{
-			{"broker/drain.go", "	failure := d.offer()\n", "	_ = batch.Settle()\n	failure := d.offer()\n"},
+			{"broker/spooldrain.go", "	failure := d.offer()\n", "	_ = batch.Settle()\n	failure := d.offer()\n"},
 		},
 		test("./broker", "TestAKillInTheDrainStoresNothingTwice|TestPushesOfAnOutageAreStoredInOrderAfterIt|TestAnUnknownOutcome"),
 	},
 	{
 		"the drain gives messages new transaction ids",
-		edit("broker/drain.go", "segment.Frame{TransactionID: r.rec.txn,", `segment.Frame{TransactionID: r.rec.txn + "'",`),
+		edit("broker/spooldrain.go", "segment.Frame{TransactionID: r.rec.txn,", `segment.Frame{TransactionID: r.rec.txn + "'",`),
 		test("./broker", "TestPushesOfAnOutageAreStoredInOrderAfterIt"),
 	},
 	{
 		"a push overtakes what waits in the spool",
-		edit("broker/spool.go", " || l.before(p.who.tenant, p.groups)", ""),
+		edit("broker/spool.go", " || l.before(p.who.Tenant, p.groups)", ""),
 		test("./broker", "TestAPushGoesBehindTheSpooledOnesOfItsPartition"),
 	},
 	{
@@ -178,7 +178,7 @@ var All = []Mutant{
 	},
 	{
 		"a lost claim that acknowledges by itself ends in 204",
-		edit("broker/pop.go", "away(err) && !p.unsure:", "away(err):"),
+		edit("broker/pop.go", "httpapi.DBUnavailable(err) && !p.unsure:", "httpapi.DBUnavailable(err):"),
 		test("./broker", "TestALostClaimThatAcknowledgesByItselfIsSaid"),
 	},
 	{
@@ -188,7 +188,7 @@ var All = []Mutant{
 	},
 	{
 		"queues are remembered without their tenant",
-		edit("broker/names.go", "n, k := b.names, queueKey{tenant, name}", "n, k := b.names, queueKey{name: name}"),
+		edit("broker/internal/cache/names.go", "k := queueKey{tenant, name}", "k := queueKey{name: name}"),
 		test("./broker", "TestTenantsWithTheSameNamesMeetNowhere"),
 	},
 	{
@@ -244,7 +244,7 @@ var All = []Mutant{
 	},
 	{
 		"queues are remembered without their tenant, and read by a neighbour",
-		edit("broker/names.go", "n, k := b.names, queueKey{tenant, name}", "n, k := b.names, queueKey{name: name}"),
+		edit("broker/internal/cache/names.go", "k := queueKey{tenant, name}", "k := queueKey{name: name}"),
 		Kill{Run: gates("G5", "none"), Rule: "I1"},
 	},
 	{
@@ -291,7 +291,7 @@ var All = []Mutant{
 			{"quota/rules.go", "	if s.newQueues > 0 && used > most {", "	if s.newQueues > 0 && used < 0 {"},
 			{"quota/rules.go", "	if s.grows && int64(s.growsTo) > most {", "	if s.grows && most < 0 {"},
 			{"quota/decide.lua", "  judge(4, queue_mode, new_queues > 0 and queues + new_queues > most_queues)\n  judge(8, partition_mode, grows_to > most_partitions)\n", ""},
-			{"broker/identity.go", "caps := store.Caps{MaxQueues: c.MaxQueues, MaxPartitions: c.MaxPartitions}", "caps := store.Caps{}"},
+			{"broker/internal/authn/authn.go", "caps := store.Caps{MaxQueues: c.MaxQueues, MaxPartitions: c.MaxPartitions, Grants: c.Grants}", "caps := store.Caps{Grants: c.Grants}"},
 		},
 		Kill{Run: gates("G3", "none"), Rule: "C5"},
 	},

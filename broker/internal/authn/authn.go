@@ -1,0 +1,158 @@
+// Package authn authenticates broker requests, by a gateway's signed token or by a client's own JWT.
+package authn
+
+import (
+	"crypto/ed25519"
+	"time"
+
+	"github.com/google/uuid"
+	"github.com/valyala/fasthttp"
+
+	"github.com/queengate/queengate/broker/store"
+	"github.com/queengate/queengate/internal/bearer"
+	"github.com/queengate/queengate/internal/fair"
+	"github.com/queengate/queengate/wire"
+)
+
+// Identity is who asks, as the broker believes it.
+type Identity struct {
+	Tenant           uuid.UUID
+	Cluster          string
+	Subject          string
+	access           wire.Access
+	Caps             store.Caps
+	WithholdPayloads bool // payloads are withheld
+}
+
+// Config selects how callers are authenticated.
+type Config struct {
+	Tenancy       bool                         // take the tenant from a gateway's token
+	Cell          string                       // audience of gateway tokens
+	Keys          map[string]ed25519.PublicKey // gateway keys by id
+	JWT           *JWT                         // nil: client tokens are not accepted
+	DefaultTenant uuid.UUID                    // the tenant of every request without Tenancy
+}
+
+// Verifier turns a request's credentials into an identity.
+type Verifier struct {
+	cfg     Config
+	cache   *bearer.Cache[wire.CellClaims]
+	weights *fair.Weights[uuid.UUID]
+	jwt     *jwtVerifier // nil without JWT
+}
+
+// maxCachedTokens is how many verified tokens are remembered. A gateway uses one token per cluster, level and principal
+// for minutes, and a client its own, so a broker meets thousands.
+const maxCachedTokens = 16384
+
+// NewVerifier returns a verifier that records the scheduling weight from each gateway token in weights.
+func NewVerifier(cfg Config, weights *fair.Weights[uuid.UUID]) *Verifier {
+	v := &Verifier{weights: weights, cfg: cfg}
+	var err error
+	if v.cache, err = bearer.NewCache[wire.CellClaims](maxCachedTokens); err != nil {
+		panic(err) // the size is ours
+	}
+	if cfg.JWT != nil {
+		v.jwt = newJWTVerifier(cfg.JWT, cfg.DefaultTenant)
+	}
+	return v
+}
+
+// Identify returns the identity behind a request for a path, or the verdict that refuses it. r is nil for a path, or a
+// method, that does not exist.
+func (v *Verifier) Identify(h *fasthttp.RequestHeader, path []byte, r *wire.Route, now time.Time) (Identity, error) {
+	if v.jwt != nil {
+		return v.jwt.identify(h, path, r, now)
+	}
+	if r == nil {
+		return Identity{}, nil
+	}
+	if r.Access == wire.AccessPublic {
+		return Identity{access: wire.AccessPublic}, nil
+	}
+	if !v.cfg.Tenancy && r.Access != wire.AccessInternal {
+		return Identity{Tenant: v.cfg.DefaultTenant, access: wire.AccessAdmin}, nil
+	}
+	// Whether the request states one tenant is its shape and reveals nothing, so it is judged before the credential:
+	// a request without a statement, or with two, is malformed whoever sends it.
+	var stated uuid.UUID
+	if r.Tenant {
+		var err error
+		if stated, err = tenantHeader(h); err != nil {
+			return Identity{}, err
+		}
+	}
+	claims, err := v.token(h, now)
+	if err != nil {
+		return Identity{}, err
+	}
+	// Whoever consumes is given payloads: a gateway lets nobody consume who may not see them.
+	if !claims.Access.Admits(r.Access) || claims.WithholdPayloads && r.Class == wire.ClassConsume {
+		return Identity{}, errNoPermission
+	}
+	if r.Tenant && stated != claims.Tenant {
+		return Identity{}, wire.Errorf(wire.TenantAmbiguous, "the tenant header and the token name different tenants")
+	}
+	return Identity{
+		Tenant: claims.Tenant, Cluster: claims.Cluster, Subject: claims.Subject, access: claims.Access,
+		Caps: capsOf(&claims), WithholdPayloads: claims.WithholdPayloads,
+	}, nil
+}
+
+// capsOf is what a token says of what its bearer creates.
+func capsOf(c *wire.CellClaims) store.Caps {
+	caps := store.Caps{MaxQueues: c.MaxQueues, MaxPartitions: c.MaxPartitions, Grants: c.Grants}
+	if c.RetentionCeiling != nil {
+		caps.Unbounded = store.Unbounded{Ceiling: *c.RetentionCeiling, Refuse: c.RefuseUnbounded}
+	}
+	return caps
+}
+
+func tenantHeader(h *fasthttp.RequestHeader) (uuid.UUID, error) {
+	switch sent := h.PeekAll(wire.HeaderTenant); len(sent) {
+	case 0:
+		return uuid.UUID{}, &wire.Error{Code: wire.TenantRequired}
+	case 1:
+		if len(sent[0]) == 0 {
+			return uuid.UUID{}, &wire.Error{Code: wire.TenantRequired}
+		}
+		tenant, err := uuid.ParseBytes(sent[0])
+		if err != nil || len(sent[0]) != 36 {
+			return uuid.UUID{}, wire.Errorf(wire.InvalidRequest, "invalid x-queen-tenant header (must be a UUID)")
+		}
+		return tenant, nil
+	default:
+		return uuid.UUID{}, &wire.Error{Code: wire.TenantAmbiguous}
+	}
+}
+
+func (v *Verifier) token(h *fasthttp.RequestHeader, now time.Time) (wire.CellClaims, error) {
+	credential, err := credentialOf(h)
+	if err != nil {
+		return wire.CellClaims{}, err
+	}
+	// The leeway for clocks that differ is not given from memory: such a token is verified every time.
+	if c := v.cache.Get(credential); c != nil && now.Before(c.Expires) {
+		return *c, nil
+	}
+	if len(credential) > bearer.MaxTokenBytes {
+		return wire.CellClaims{}, &wire.Error{Code: wire.Unauthorized}
+	}
+	token := string(credential)
+	c, err := wire.VerifyCell(v.cfg.Keys, v.cfg.Cell, token, now)
+	if err != nil {
+		return wire.CellClaims{}, wire.Wrap(wire.Unauthorized, err)
+	}
+	v.cache.Put(token, c.Expires, c)
+	v.weights.Set(c.Tenant, weightOf(&c))
+	return c, nil
+}
+
+// weightOf is what the turns of a tenant are worth, by what a gateway states of its plan. One without a rate, and one of
+// whom an older gateway states nothing, is as usual.
+func weightOf(c *wire.CellClaims) fair.Weight {
+	if c.RequestsPerSecond == nil {
+		return fair.Usual
+	}
+	return fair.WeightOf(*c.RequestsPerSecond)
+}

@@ -1,0 +1,61 @@
+package browse
+
+import (
+	"bytes"
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/queengate/queengate/broker/internal/dlq"
+)
+
+// position is where a message stands in the order of browsing: newest first, then by partition, then by offset downwards.
+type position struct {
+	created   time.Time
+	partition uuid.UUID
+	offset    int64
+}
+
+func (p position) String() string {
+	return fmt.Sprintf("%d_%s_%d", p.created.UnixMicro(), p.partition, p.offset)
+}
+
+// parsePosition reads what String wrote; "" is the zero place.
+func parsePosition(s string) (p position, err error) {
+	if s == "" {
+		return position{}, nil
+	}
+	head, tail, ok := lastCut(s)
+	if ok {
+		p.created, p.partition, ok = dlq.CutCursor(head)
+	}
+	if ok {
+		p.offset, err = strconv.ParseInt(tail, 10, 64)
+	}
+	if !ok || err != nil || p.offset < 0 {
+		return position{}, dlq.BadCursor()
+	}
+	return p, nil
+}
+
+// before reports that p comes first.
+func (p position) before(q position) bool {
+	if !p.created.Equal(q.created) {
+		return p.created.After(q.created)
+	}
+	if c := bytes.Compare(p.partition[:], q.partition[:]); c != 0 {
+		return c > 0
+	}
+	return p.offset > q.offset
+}
+
+func lastCut(s string) (head, tail string, ok bool) {
+	i := strings.LastIndexByte(s, '_')
+	if i < 0 {
+		return "", "", false
+	}
+	return s[:i], s[i+1:], true
+}

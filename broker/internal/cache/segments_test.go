@@ -1,0 +1,83 @@
+package cache
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/queengate/queengate/broker/segment"
+	"github.com/queengate/queengate/broker/store"
+)
+
+// stored is a segment of one message at offset 0, as it was in that life of the database.
+func stored(life store.Life, payload string) *store.StoredSegment {
+	var b segment.Builder
+	b.Reset()
+	b.Add(&segment.Frame{TransactionID: "t", Payload: []byte(payload)})
+	return &store.StoredSegment{Blob: b.Append(nil), Life: life}
+}
+
+func TestASegmentOfAnotherLifeIsNotTakenForTheCachedOne(t *testing.T) {
+	t.Parallel()
+	c := NewSegments(1 << 20)
+	payload := func(s *store.StoredSegment) string {
+		r, err := c.Open(7, s)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return string(r.Frame(0).Payload)
+	}
+	for i, want := range []string{"old", "old", "new", "new", "old"} {
+		life := store.Life(1)
+		if want == "new" {
+			life = 2
+		}
+		if got := payload(stored(life, want)); got != want {
+			t.Errorf("%d: got %s, want %s", i, got, want)
+		}
+	}
+	if c.Get(SegmentKey{Life: 2, Partition: 7, Base: 0}) == nil || c.bytes <= 0 {
+		t.Error("the newer one is not kept")
+	}
+	if c.Get(SegmentKey{Life: 3, Partition: 7, Base: 0}) != nil {
+		t.Error("a segment of an earlier life is found in a later one")
+	}
+	if payload(stored(0, "unknown")); c.Get(SegmentKey{Life: 0, Partition: 7, Base: 0}) != nil {
+		t.Error("a segment of no life is kept")
+	}
+	c.Clear()
+	if c.Get(SegmentKey{Life: 2, Partition: 7, Base: 0}) != nil || c.bytes != 0 || c.order.Len() != 0 {
+		t.Error("something is left after a clear")
+	}
+}
+
+func TestACacheOfNothingKeepsNothing(t *testing.T) {
+	t.Parallel()
+	c := NewSegments(-1)
+	if _, err := c.Open(7, stored(1, "x")); err != nil || c.bytes != 0 {
+		t.Errorf("got %d bytes, %v", c.bytes, err)
+	}
+}
+
+func TestSegmentsThatNobodyReadsAreForgotten(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := NewSegments(1 << 20)
+		blob := segment.Encode(nil, []segment.Frame{{TransactionID: "a", Payload: []byte("1")}})
+		for base := range int64(2) {
+			if _, err := c.Open(1, &store.StoredSegment{Base: base, Blob: blob, Life: 1}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		time.Sleep(time.Minute)
+		c.Get(SegmentKey{Life: 1, Partition: 1, Base: 0})
+		c.Sweep(time.Now().Add(-time.Second))
+		if c.Get(SegmentKey{Life: 1, Partition: 1, Base: 0}) == nil || c.Get(SegmentKey{Life: 1, Partition: 1, Base: 1}) != nil {
+			t.Errorf("kept: the one in use %v, the other %v", c.Get(SegmentKey{Life: 1, Partition: 1, Base: 0}) != nil, c.Get(SegmentKey{Life: 1, Partition: 1, Base: 1}) != nil)
+		}
+		c.Sweep(time.Now().Add(time.Second))
+		if len(c.items) != 0 || c.bytes != 0 {
+			t.Errorf("%d segments of %d bytes are left", len(c.items), c.bytes)
+		}
+	})
+}

@@ -1,0 +1,268 @@
+package dlq
+
+import (
+	"cmp"
+	"math"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/google/uuid"
+	"github.com/valyala/fasthttp"
+
+	"github.com/queengate/queengate/broker/internal/authn"
+	"github.com/queengate/queengate/broker/internal/hint"
+	"github.com/queengate/queengate/broker/internal/httpapi"
+	"github.com/queengate/queengate/broker/store"
+	"github.com/queengate/queengate/wire"
+)
+
+const (
+	defaultLetters = 100
+	MaxPage        = 1000     // rows of a page of messages or dead letters
+	MaxSkip        = 100_000  // rows that a page may lie behind; deeper ones are reached by cursor
+	MaxPageBytes   = 16 << 20 // of payloads in a page, which then ends early
+)
+
+// listDeadLetters answers with a page of dead letters, the one that failed last first. nextCursor goes on where the page
+// ends without reading what came before; the last page has none.
+func (api *API) listDeadLetters(x *httpapi.Exchange) error {
+	q := wire.ParseArgs(x.Ctx.URI().QueryString(), "queue", "consumerGroup", "partition", "from", "to", "limit", "offset", "cursor")
+	f := letterFilter(q)
+	limit, skip := q.Limit(defaultLetters, MaxPage), q.Int("offset", 0, 0, MaxSkip)
+	if err := q.Err(); err != nil {
+		return err
+	}
+	after, err := ParseCursor(q.Text("cursor"))
+	if err != nil {
+		return err
+	}
+	if err := x.ReserveResponse(MaxPageBytes); err != nil {
+		return err
+	}
+	ctx, cancel := httpapi.DBContext()
+	defer cancel()
+	page, more, err := api.DB.Letters(ctx, x.Caller.Tenant, f, after, limit, skip, MaxPageBytes)
+	if err != nil {
+		return err
+	}
+	x.ReplySized(LettersSize(page), func(dst []byte) []byte {
+		dst = append(dst, `{"messages":[`...)
+		for i := range page {
+			if i > 0 {
+				dst = append(dst, ',')
+			}
+			dst = api.appendLetter(dst, &x.Caller, &page[i])
+		}
+		dst = httpapi.AppendInt(dst, `],"pagination":{"limit":`, int64(limit))
+		dst = httpapi.AppendInt(dst, `,"offset":`, int64(skip))
+		dst = httpapi.AppendInt(dst, `},"total":`, int64(len(page)))
+		dst = append(dst, `,"nextCursor":`...)
+		if !more {
+			return append(dst, `null}`...)
+		}
+		last := &page[len(page)-1]
+		return append(wire.AppendString(dst, FormatCursor(store.LetterKey{FailedAt: last.FailedAt, ID: last.ID})), '}')
+	})
+	return nil
+}
+
+// LettersSize estimates the JSON of dead letters.
+func LettersSize(page []store.Letter) (size int) {
+	for i := range page {
+		size += len(page[i].Payload) + len(page[i].Error) + httpapi.EnvelopeBytes
+	}
+	return size
+}
+
+// letterFilter reads what chooses dead letters, for a listing and for a purge alike.
+func letterFilter(q *wire.Args) store.LetterFilter {
+	return store.LetterFilter{
+		Queue: q.Name("queue"), Group: q.Name("consumerGroup"), Partition: q.Name("partition"),
+		From: q.Time("from", time.Time{}), Before: ThroughMinute(q.Time("to", time.Time{})),
+	}
+}
+
+func (api *API) appendLetter(dst []byte, who *authn.Identity, l *store.Letter) []byte {
+	shown := api.Payloads.ViewDeadLetter(who.Tenant, l, who.WithholdPayloads)
+	dst = append(dst, `{"id":`...)
+	dst = wire.AppendUUID(dst, l.ID)
+	dst = append(dst, `,"transactionId":`...)
+	dst = httpapi.AppendOptional(dst, l.TransactionID)
+	dst = append(dst, `,"partitionId":`...)
+	dst = wire.AppendUUID(dst, l.PartitionUID)
+	dst = append(dst, `,"queue":`...)
+	dst = wire.AppendString(dst, l.Queue)
+	dst = append(dst, `,"partition":`...)
+	dst = wire.AppendString(dst, l.Partition)
+	dst = append(dst, `,"consumerGroup":`...)
+	dst = wire.AppendString(dst, l.Group)
+	dst = append(dst, `,"errorMessage":`...)
+	dst = wire.AppendString(dst, l.Error)
+	dst = httpapi.AppendInt(dst, `,"retryCount":`, int64(l.RetryCount))
+	dst = append(dst, `,"data":`...)
+	dst = httpapi.AppendJSON(dst, shown.Payload)
+	dst = shown.Append(dst)
+	dst = append(dst, `,"producerSub":null,"messageId":`...)
+	if l.MessageID == uuid.Nil {
+		dst = append(dst, "null"...)
+	} else {
+		dst = wire.AppendUUID(dst, l.MessageID)
+	}
+	dst = httpapi.AppendInt(dst, `,"offset":`, l.Offset)
+	dst = append(dst, `,"messageCreatedAt":`...)
+	dst = httpapi.AppendTime(dst, l.CreatedAt)
+	// createdAt is that of the letter: what clients of the older broker sort by.
+	dst = append(dst, `,"createdAt":`...)
+	dst = httpapi.AppendTime(dst, l.FailedAt)
+	dst = append(dst, `,"failedAt":`...)
+	dst = httpapi.AppendTime(dst, l.FailedAt)
+	return append(dst, '}')
+}
+
+// ThroughMinute makes a bound that includes its minute exclusive; the zero time stays.
+func ThroughMinute(t time.Time) time.Time {
+	if t.IsZero() {
+		return t
+	}
+	return t.Truncate(time.Minute).Add(time.Minute)
+}
+
+// purgeStep is how many letters a purge deletes in one commit, purgeTime how long one request goes on.
+const (
+	purgeStep = 1000
+	purgeTime = 15 * time.Second
+)
+
+// purgeDeadLetters deletes dead letters of a queue in bounded commits: those that a listing with the same group, partition
+// and times shows, the one that failed last first, and no more than limit of them. A parameter that a purge does not
+// take is refused. more says that it gave up for the time being; asking again goes on, with a limit lowered by deleted.
+func (api *API) purgeDeadLetters(x *httpapi.Exchange) error {
+	q := wire.ParseExactArgs(x.Ctx.URI().QueryString(), "queue", "consumerGroup", "partition", "from", "to", "limit")
+	f := letterFilter(q)
+	limit := int64(q.Int("limit", math.MaxInt, 1, wire.MaxRedriveLimit))
+	if err := q.Err(); err != nil {
+		return err
+	}
+	if f.Queue == "" {
+		return wire.Errorf(wire.InvalidRequest, "queue is required")
+	}
+	var deleted int64
+	more := true
+	for more && time.Since(x.Begin) < purgeTime {
+		ctx, cancel := httpapi.DBContext()
+		n, err := api.DB.PurgeLetters(ctx, x.Caller.Tenant, f, int(min(purgeStep, limit-deleted)))
+		cancel()
+		if err != nil {
+			return err
+		}
+		deleted += n
+		more = n > 0 && deleted < limit
+	}
+	x.Reply(fasthttp.StatusOK, func(dst []byte) []byte {
+		dst = httpapi.AppendInt(dst, `{"success":true,"deleted":`, deleted)
+		dst = append(dst, `,"queue":`...)
+		dst = wire.AppendString(dst, f.Queue)
+		dst = append(dst, `,"consumerGroup":`...)
+		dst = httpapi.AppendOptional(dst, f.Group)
+		dst = append(dst, `,"partition":`...)
+		dst = httpapi.AppendOptional(dst, f.Partition)
+		return append(strconv.AppendBool(append(dst, `,"more":`...), more), '}')
+	})
+	return nil
+}
+
+// deleteMessage deletes the dead letters of a message, of all groups unless the query names one. A message in the log
+// cannot be deleted.
+func (api *API) deleteMessage(x *httpapi.Exchange) error {
+	q := wire.ParseArgs(x.Ctx.URI().QueryString(), "consumerGroup")
+	group := q.Name("consumerGroup")
+	if err := q.Err(); err != nil {
+		return err
+	}
+	at, err := ParseAddress(x)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := httpapi.DBContext()
+	defer cancel()
+	n, err := api.DB.DeleteLettersAt(ctx, x.Caller.Tenant, at.Partition, at.TransactionID, group)
+	if err != nil {
+		return err
+	}
+	if n == 0 {
+		return messageMissing(x, "Message not found")
+	}
+	x.Reply(fasthttp.StatusOK, func(dst []byte) []byte {
+		dst = append(dst, `{"success":true,"partitionId":`...)
+		dst = wire.AppendUUID(dst, at.Partition)
+		dst = append(dst, `,"transactionId":`...)
+		dst = wire.AppendString(dst, at.TransactionID)
+		dst = httpapi.AppendInt(dst, `,"deleted":`, n)
+		return append(dst, `,"message":"Message deleted successfully"}`...)
+	})
+	return nil
+}
+
+// manualReason is the error of a letter that was filed by an operator who gave none.
+const manualReason = "Dead-lettered by request"
+
+// deadLetterMessage files the next message of a group as a dead letter and moves the cursor past it: the way to get rid
+// of a message that blocks its partition. A message further on cannot be taken out of order, and one that is leased
+// belongs to its worker.
+func (api *API) deadLetterMessage(x *httpapi.Exchange) error {
+	req, err := wire.ScanDeadLetter(x.Ctx.PostBody())
+	if err != nil {
+		return err
+	}
+	at, err := ParseAddress(x)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := httpapi.DBContext()
+	defer cancel()
+	lane, err := api.DB.Lane(ctx, x.Caller.Tenant, at.Partition)
+	if err != nil {
+		return err
+	}
+	if lane == nil {
+		return messageMissing(x, "Message not found")
+	}
+	if req.Group != wire.QueueModeGroup && !slices.ContainsFunc(lane.Cursors, func(c store.BrowseCursor) bool { return c.Group == req.Group }) {
+		return messageMissing(x, "Consumer group not found on the partition")
+	}
+	m, err := api.DB.Message(ctx, lane, at.TransactionID)
+	if err != nil {
+		return err
+	}
+	if m == nil {
+		return messageMissing(x, "Message not found")
+	}
+	v, err := api.DB.DeadLetterHead(ctx, x.Caller.Tenant, m, req.Group, cmp.Or(req.Error, manualReason))
+	if err != nil {
+		return err
+	}
+	switch v.Outcome {
+	case store.HeadNoPartition, store.HeadNoCursor:
+		return messageMissing(x, "Message not found")
+	case store.HeadConsumed:
+		return wire.Errorf(wire.InvalidRequest, "the group has consumed the message already")
+	case store.HeadLeased:
+		return wire.Errorf(wire.InvalidRequest, "the group's next messages are leased until %s; their worker decides", wire.FormatMillis(v.Until))
+	case store.HeadBehind:
+		return wire.Errorf(wire.InvalidRequest, "the message is at offset %d and the group's next one is %d: only that one can be dead-lettered", m.Offset, v.Head)
+	}
+	api.OnReleased(hint.Released{Tenant: x.Caller.Tenant, Queue: v.Queue, Group: req.Group, Partition: v.PartitionID, Committed: v.Committed, Last: v.LastOffset})
+	x.Reply(fasthttp.StatusOK, func(dst []byte) []byte {
+		dst = append(dst, `{"success":true,"partitionId":`...)
+		dst = wire.AppendUUID(dst, at.Partition)
+		dst = append(dst, `,"transactionId":`...)
+		dst = wire.AppendString(dst, at.TransactionID)
+		dst = append(dst, `,"consumerGroup":`...)
+		dst = wire.AppendString(dst, req.Group)
+		dst = append(dst, `,"dlqId":`...)
+		dst = wire.AppendUUID(dst, v.ID)
+		return append(dst, `,"message":"Message moved to the dead letter queue"}`...)
+	})
+	return nil
+}

@@ -1,0 +1,128 @@
+package dlq
+
+import (
+	"cmp"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/google/uuid"
+	"github.com/valyala/fasthttp"
+
+	"github.com/queengate/queengate/broker/internal/httpapi"
+	"github.com/queengate/queengate/broker/store"
+	"github.com/queengate/queengate/wire"
+)
+
+// Bounds of an analysis of dead letters: it looks at the newest of them.
+const (
+	defaultSignatures = 200
+	analysedLetters   = 10_000
+)
+
+// signature is a kind of failure: errors that differ only in numbers and ids.
+type signature struct {
+	text        string
+	sample      string
+	sampleID    uuid.UUID
+	count       int64
+	groups      []string
+	first, last time.Time
+}
+
+// deadLetterSignatures groups the newest dead letters of a queue by kind of failure, the most frequent first.
+func (api *API) deadLetterSignatures(x *httpapi.Exchange) error {
+	q := wire.ParseArgs(x.Ctx.URI().QueryString(), "queue", "limit")
+	queue, limit := q.Name("queue"), q.Limit(defaultSignatures, MaxPage)
+	if err := q.Err(); err != nil {
+		return err
+	}
+	if queue == "" {
+		return wire.Errorf(wire.InvalidRequest, "queue required")
+	}
+	ctx, cancel := httpapi.DBContext()
+	defer cancel()
+	raw, err := api.DB.LetterSignatures(ctx, x.Caller.Tenant, queue, analysedLetters)
+	if err != nil {
+		return err
+	}
+	kinds, letters := kindsOf(raw)
+	total := len(kinds)
+	kinds = kinds[:min(total, limit)]
+	x.Reply(fasthttp.StatusOK, func(dst []byte) []byte {
+		dst = append(dst, `{"queue":`...)
+		dst = wire.AppendString(dst, queue)
+		dst = httpapi.AppendInt(dst, `,"letters":`, letters)
+		dst = httpapi.AppendInt(dst, `,"total":`, int64(total))
+		dst = append(dst, `,"signatures":[`...)
+		for i, k := range kinds {
+			if i > 0 {
+				dst = append(dst, ',')
+			}
+			dst = append(dst, `{"signature":`...)
+			dst = wire.AppendString(dst, k.text)
+			dst = httpapi.AppendInt(dst, `,"count":`, k.count)
+			dst = append(dst, `,"consumerGroups":[`...)
+			for j, g := range k.groups {
+				if j > 0 {
+					dst = append(dst, ',')
+				}
+				dst = wire.AppendString(dst, g)
+			}
+			dst = append(dst, `],"sampleError":`...)
+			dst = wire.AppendString(dst, k.sample)
+			dst = append(dst, `,"sampleId":`...)
+			dst = wire.AppendUUID(dst, k.sampleID)
+			dst = append(dst, `,"firstFailedAt":`...)
+			dst = httpapi.AppendTime(dst, k.first)
+			dst = append(dst, `,"lastFailedAt":`...)
+			dst = append(httpapi.AppendTime(dst, k.last), '}')
+		}
+		return append(dst, `]}`...)
+	})
+	return nil
+}
+
+// kindsOf merges counted errors that differ in details only, and returns how many letters they stand for.
+func kindsOf(raw []store.LetterSignature) (kinds []*signature, letters int64) {
+	byText := map[string]*signature{}
+	for i := range raw {
+		r := &raw[i]
+		letters += r.Count
+		text := signatureOf(r.Error)
+		k := byText[text]
+		if k == nil {
+			k = &signature{text: text, sample: r.Error, sampleID: r.Newest, first: r.First, last: r.Last}
+			byText[text] = k
+			kinds = append(kinds, k)
+		}
+		k.count += r.Count
+		if r.First.Before(k.first) {
+			k.first = r.First
+		}
+		if r.Last.After(k.last) {
+			k.last, k.sample, k.sampleID = r.Last, r.Error, r.Newest
+		}
+		if !slices.Contains(k.groups, r.Group) {
+			k.groups = append(k.groups, r.Group)
+		}
+	}
+	for _, k := range kinds {
+		slices.Sort(k.groups)
+	}
+	slices.SortStableFunc(kinds, func(a, b *signature) int {
+		return cmp.Or(cmp.Compare(b.count, a.count), b.last.Compare(a.last), strings.Compare(a.text, b.text))
+	})
+	return kinds, letters
+}
+
+var (
+	hexWords = regexp.MustCompile(`\b[0-9a-fA-F]{8}(-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12}\b|\b0x[0-9a-fA-F]+\b|\b[0-9a-fA-F]{16,}\b`)
+	numbers  = regexp.MustCompile(`[0-9]+`)
+)
+
+// signatureOf replaces what differs between failures of one kind.
+func signatureOf(text string) string {
+	return numbers.ReplaceAllString(hexWords.ReplaceAllString(text, "<id>"), "<n>")
+}

@@ -1,0 +1,139 @@
+package hint
+
+import (
+	"encoding/binary"
+	"errors"
+
+	"github.com/google/uuid"
+
+	"github.com/queengate/queengate/mesh"
+)
+
+// The frames brokers send each other. Each says where to look: the receiver does with it what it does with its own
+// news, and whatever it then delivers, the database has decided. A frame holds any number of entries.
+const (
+	KindPushed   = mesh.FirstKind     // partitions with new messages
+	KindReleased = mesh.FirstKind + 1 // partitions whose lease an ack or a nack has ended
+	KindCreated  = mesh.FirstKind + 2 // partitions that have come to be
+	KindChanged  = mesh.FirstKind + 3 // empty: the change feed has something now, read it
+)
+
+// Pushed is an entry of hintMarks.
+type Pushed struct {
+	Tenant    uuid.UUID
+	Queue     string
+	Partition int64
+	Last      int64 // offset of the newest message
+	Count     int64 // new ones
+}
+
+// Released is an entry of hintFreed.
+type Released struct {
+	Tenant          uuid.UUID
+	Queue, Group    string
+	Partition       int64
+	Committed, Last int64
+}
+
+// Created is an entry of hintNamed.
+type Created struct {
+	Tenant      uuid.UUID
+	Queue, Name string
+	Partition   int64
+}
+
+var errHint = errors.New("a hint cannot be read")
+
+func (m *Pushed) append(dst []byte) []byte {
+	dst = append(dst, m.Tenant[:]...)
+	dst = AppendText(dst, m.Queue)
+	dst = binary.AppendVarint(dst, m.Partition)
+	dst = binary.AppendVarint(dst, m.Last)
+	return binary.AppendVarint(dst, m.Count)
+}
+
+func (f *Released) append(dst []byte) []byte {
+	dst = append(dst, f.Tenant[:]...)
+	dst = AppendText(dst, f.Queue)
+	dst = AppendText(dst, f.Group)
+	dst = binary.AppendVarint(dst, f.Partition)
+	dst = binary.AppendVarint(dst, f.Committed)
+	return binary.AppendVarint(dst, f.Last)
+}
+
+func (n *Created) append(dst []byte) []byte {
+	dst = append(dst, n.Tenant[:]...)
+	dst = AppendText(dst, n.Queue)
+	dst = AppendText(dst, n.Name)
+	return binary.AppendVarint(dst, n.Partition)
+}
+
+func AppendText(dst []byte, s string) []byte {
+	return append(binary.AppendUvarint(dst, uint64(len(s))), s...)
+}
+
+// FieldReader takes fields off a payload; after the first that is not there, bad is set and all are zero.
+type FieldReader struct {
+	Rest []byte
+	Bad  bool
+}
+
+func (r *FieldReader) take(n uint64) []byte {
+	if r.Bad || n > uint64(len(r.Rest)) {
+		r.Bad, r.Rest = true, nil
+		return nil
+	}
+	p := r.Rest[:n]
+	r.Rest = r.Rest[n:]
+	return p
+}
+
+func (r *FieldReader) Tenant() (id uuid.UUID) {
+	copy(id[:], r.take(uint64(len(id))))
+	return id
+}
+
+func (r *FieldReader) Text() string {
+	n, size := binary.Uvarint(r.Rest)
+	if size <= 0 {
+		r.Bad, r.Rest = true, nil
+		return ""
+	}
+	r.Rest = r.Rest[size:]
+	return string(r.take(n))
+}
+
+func (r *FieldReader) Number() int64 {
+	n, size := binary.Varint(r.Rest)
+	if size <= 0 {
+		r.Bad, r.Rest = true, nil
+		return 0
+	}
+	r.Rest = r.Rest[size:]
+	return n
+}
+
+func (r *FieldReader) Pushed() Pushed {
+	return Pushed{Tenant: r.Tenant(), Queue: r.Text(), Partition: r.Number(), Last: r.Number(), Count: r.Number()}
+}
+
+func (r *FieldReader) Released() Released {
+	return Released{Tenant: r.Tenant(), Queue: r.Text(), Group: r.Text(), Partition: r.Number(), Committed: r.Number(), Last: r.Number()}
+}
+
+func (r *FieldReader) Created() Created {
+	return Created{Tenant: r.Tenant(), Queue: r.Text(), Name: r.Text(), Partition: r.Number()}
+}
+
+// Read calls each for the entries of a payload, up to the first that cannot be read.
+func Read[T any](payload []byte, read func(*FieldReader) T, each func(T)) error {
+	r := FieldReader{Rest: payload}
+	for len(r.Rest) > 0 {
+		entry := read(&r)
+		if r.Bad {
+			return errHint
+		}
+		each(entry)
+	}
+	return nil
+}

@@ -1,0 +1,85 @@
+package httpapi
+
+import (
+	"time"
+
+	"github.com/google/uuid"
+	"github.com/valyala/fasthttp"
+
+	"github.com/queengate/queengate/internal/fair"
+	"github.com/queengate/queengate/internal/httpkit"
+	"github.com/queengate/queengate/wire"
+)
+
+// ResponseBudget limits the memory of responses that carry payloads.
+type ResponseBudget struct {
+	*fair.Bytes[uuid.UUID]
+	Wait time.Duration // how long a request waits for memory
+}
+
+// Every route that returns payloads reserves memory before it reads them and keeps it until the response is sent
+// (docs/adr/0015-response-budget.md).
+
+const (
+	// EnvelopeBytes estimates the JSON around one payload.
+	EnvelopeBytes = 512
+	// smallResponse fits a socket's send buffer, so a slow client cannot keep it in memory.
+	smallResponse = 16 << 10
+	// maxPooledResponse keeps large buffers out of the server's pool, where no budget counts them.
+	maxPooledResponse = 1 << 20
+)
+
+var ErrResponseBudget = &wire.Error{Code: wire.BrokerOverloaded, Detail: "too many large responses are being sent; try again", RetryAfter: time.Second}
+
+// ReserveResponse waits for size bytes of the response budget. A request calls it once.
+func (x *Exchange) ReserveResponse(size int64) error {
+	if size > 0 && !x.budget.Acquire(x.Caller.Tenant, size, x.budget.Wait, nil) {
+		return ErrResponseBudget
+	}
+	x.Reserved = size
+	return nil
+}
+
+// ReleaseResponse returns the request's reservation, if it has one.
+func (x *Exchange) ReleaseResponse() {
+	if x.Reserved > 0 {
+		x.budget.Resize(x.Caller.Tenant, x.Reserved, 0)
+		x.Reserved = 0
+	}
+}
+
+// HoldUntilSent replaces the estimate of a finished request with the size of its response.
+func (x *Exchange) HoldUntilSent() {
+	if x.Reserved == 0 {
+		return
+	}
+	size := int64(len(x.Ctx.Response.Body()))
+	if size <= smallResponse {
+		x.ReleaseResponse()
+		return
+	}
+	x.budget.Resize(x.Caller.Tenant, x.Reserved, size)
+	x.Reserved = size
+	x.Ctx.SetUserValue("response budget", sending{x})
+}
+
+// sending is a response being written. fasthttp closes a request's user values when the write has ended or failed.
+type sending struct {
+	x *Exchange
+}
+
+// Close implements io.Closer.
+func (s sending) Close() error {
+	s.x.ReleaseResponse()
+	return nil
+}
+
+// ReplySized is reply with status 200 for a body of about size bytes.
+func (x *Exchange) ReplySized(size int, fill func(dst []byte) []byte) {
+	if size <= maxPooledResponse {
+		x.Reply(fasthttp.StatusOK, fill)
+		return
+	}
+	x.Ctx.Response.Header.SetContentType(httpkit.ContentTypeJSON)
+	x.Ctx.Response.SetBodyRaw(fill(make([]byte, 0, size+smallResponse)))
+}

@@ -1,0 +1,83 @@
+// Package httpapi is what the broker's route handlers share: the request state, JSON responses, the response memory
+// budget and the database timeout.
+package httpapi
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/valyala/fasthttp"
+
+	"github.com/queengate/queengate/broker/internal/authn"
+	"github.com/queengate/queengate/internal/httpkit"
+	"github.com/queengate/queengate/internal/tracing"
+	"github.com/queengate/queengate/wire"
+)
+
+// Handler serves one route. The broker turns a returned error into the response.
+type Handler func(*Exchange) error
+
+// Routes holds the handlers of a group of routes.
+type Routes = map[wire.Op]Handler
+
+// DBTimeout limits how long a statement waits for a connection, and the total time of a read.
+const DBTimeout = 5 * time.Second
+
+// DBContext returns the context for one statement. Writes observe it only until they have a connection.
+func DBContext() (context.Context, context.CancelFunc) {
+	return context.WithTimeout(context.Background(), DBTimeout)
+}
+
+// Args parses the query of a request.
+func (x *Exchange) Args(known ...string) *wire.Args {
+	return wire.ParseArgs(x.Ctx.URI().QueryString(), known...)
+}
+
+// Exchange is one request and its answer.
+type Exchange struct {
+	Ctx         *fasthttp.RequestCtx
+	Begin       time.Time
+	RequestID   string
+	Route       *wire.Route
+	Params      wire.Params
+	Caller      authn.Identity
+	Span        tracing.Span
+	Gone        bool // the client hung up: there is nobody to answer
+	Parked      bool // it has been detached, and another call of serve will answer
+	budget      *ResponseBudget
+	Reserved    int64  // bytes held of the response budget
+	ErrorPrefix []byte // members, each with its comma, that stand before those of an error body
+}
+
+// NewExchange starts a request and sets its id on the response.
+func NewExchange(ctx *fasthttp.RequestCtx, budget *ResponseBudget) *Exchange {
+	x := &Exchange{Ctx: ctx, budget: budget, Begin: time.Now(), RequestID: httpkit.TakeRequestID(ctx.Request.Header.Peek(wire.HeaderRequestID))}
+	httpkit.SetRequestID(&ctx.Response.Header, x.RequestID)
+	return x
+}
+
+// PrefixErrorBody puts the members that a route owes its refusals in front of an error body.
+func (x *Exchange) PrefixErrorBody() {
+	if len(x.ErrorPrefix) == 0 {
+		return
+	}
+	rest := x.Ctx.Response.Body()[1:]
+	body := make([]byte, 0, 1+len(x.ErrorPrefix)+len(rest))
+	body = append(append(append(body, '{'), x.ErrorPrefix...), rest...)
+	x.Ctx.Response.SetBodyRaw(body)
+}
+
+// Reply answers status with the JSON that fill appends; the buffer is the pooled one of the response.
+func (x *Exchange) Reply(status int, fill func(dst []byte) []byte) {
+	r := &x.Ctx.Response
+	r.SetStatusCode(status)
+	r.Header.SetContentType(httpkit.ContentTypeJSON)
+	r.SwapBody(fill(r.SwapBody(nil)[:0]))
+}
+
+// DBUnavailable reports an error that says the database could not be asked.
+func DBUnavailable(err error) bool {
+	var e *wire.Error
+	return errors.As(err, &e) && e.Code == wire.DatabaseUnavailable
+}

@@ -1,0 +1,73 @@
+package httpapi
+
+import (
+	"encoding/json"
+	"fmt"
+	"strconv"
+	"time"
+
+	"github.com/valyala/fasthttp"
+
+	"github.com/queengate/queengate/wire"
+)
+
+// JSON replies 200 with v as JSON: for what operators read, where the shape matters and the nanoseconds do not.
+func (x *Exchange) JSON(v any) error {
+	raw, err := json.Marshal(v)
+	if err != nil {
+		return fmt.Errorf("encode the answer of %s: %w", x.Route.Pattern, err)
+	}
+	x.Reply(fasthttp.StatusOK, func(dst []byte) []byte { return append(dst, raw...) })
+	return nil
+}
+
+// Millis is a time with milliseconds on the wire, null when it is zero.
+type Millis time.Time
+
+// MarshalJSON implements json.Marshaler.
+func (m Millis) MarshalJSON() ([]byte, error) {
+	return AppendTime(nil, time.Time(m)), nil
+}
+
+// Pagination echoes the page of a list.
+type Pagination struct {
+	Limit  int `json:"limit"`
+	Offset int `json:"offset"`
+}
+
+// Paginate returns the part of all that is on the page.
+func Paginate[T any](all []T, page wire.Page) []T {
+	from := min(page.Offset, len(all))
+	return all[from:min(from+page.Limit, len(all))]
+}
+
+// Round keeps what a chart can show.
+func Round(f float64) float64 { return float64(int64(f*1000+0.5)) / 1000 }
+
+// AppendJSON appends a payload as it was sent, or null when it is gone.
+func AppendJSON(dst, payload []byte) []byte {
+	if payload == nil {
+		return append(dst, "null"...)
+	}
+	return append(dst, payload...)
+}
+
+func AppendInt(dst []byte, key string, n int64) []byte {
+	return strconv.AppendInt(append(dst, key...), n, 10)
+}
+
+// AppendTime appends t with milliseconds, or null for the zero time.
+func AppendTime(dst []byte, t time.Time) []byte {
+	if t.IsZero() {
+		return append(dst, "null"...)
+	}
+	return wire.AppendString(dst, wire.FormatMillis(t))
+}
+
+// AppendOptional appends s, or null when it is empty.
+func AppendOptional(dst []byte, s string) []byte {
+	if s == "" {
+		return append(dst, "null"...)
+	}
+	return wire.AppendString(dst, s)
+}

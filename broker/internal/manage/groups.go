@@ -1,0 +1,243 @@
+package manage
+
+import (
+	"math"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/queengate/queengate/broker/internal/httpapi"
+	"github.com/queengate/queengate/broker/store"
+	"github.com/queengate/queengate/wire"
+)
+
+// groupLagging is how many seconds old the oldest pending message of a group may be before the group counts as lagging.
+const groupLagging = 300
+
+// listGroups answers with a bare array, one entry per (group, queue). Besides the contract's names the entries have those
+// that the existing command line reads.
+func (api *API) listGroups(x *httpapi.Exchange) error {
+	ctx, cancel := httpapi.DBContext()
+	defer cancel()
+	groups, err := api.DB.Groups(ctx, x.Caller.Tenant)
+	if err != nil {
+		return err
+	}
+	type entry struct {
+		Name              string         `json:"name"`
+		Topics            []string       `json:"topics"`
+		QueueName         string         `json:"queueName"`
+		Queue             string         `json:"queue"`
+		Members           int64          `json:"members"` // live leases
+		PartitionCursors  int64          `json:"partitionCursors"`
+		Partitions        int64          `json:"partitions"`
+		PartitionsWithLag int64          `json:"partitionsWithLag"`
+		TotalLag          int64          `json:"totalLag"`
+		LagMessages       int64          `json:"lagMessages"`
+		MaxTimeLag        int64          `json:"maxTimeLag"` // seconds
+		LagSeconds        int64          `json:"lagSeconds"`
+		State             string         `json:"state"`
+		Storage           string         `json:"storage"`
+		Mode              *string        `json:"subscriptionMode"`
+		From              httpapi.Millis `json:"subscriptionTimestamp"`
+		Registered        httpapi.Millis `json:"subscriptionCreatedAt"`
+		Conflation        bool           `json:"conflation"`
+	}
+	all := make([]entry, len(groups))
+	for i := range groups {
+		g := &groups[i]
+		all[i] = entry{
+			Name: g.Name, Topics: []string{g.Queue}, QueueName: g.Queue, Queue: g.Queue, Members: g.Workers,
+			PartitionCursors: g.Cursors, Partitions: g.Cursors, PartitionsWithLag: g.Lagging,
+			TotalLag: g.Pending, LagMessages: g.Pending, MaxTimeLag: g.LagSeconds, LagSeconds: g.LagSeconds,
+			State: groupState(g), Storage: "segments", From: httpapi.Millis(g.From), Registered: httpapi.Millis(g.Registered), Conflation: g.Conflation,
+		}
+		if g.Mode != "" {
+			all[i].Mode = &g.Mode
+		}
+	}
+	return x.JSON(all)
+}
+
+// groupState is Dead for a group that has no cursor on the queue and is to get none: the queue is not there, or nobody has
+// read it.
+func groupState(g *store.Group) string {
+	switch {
+	case g.LagSeconds > groupLagging:
+		return "Lagging"
+	case g.Cursors == 0 && !g.Seeding:
+		return "Dead"
+	}
+	return "Stable"
+}
+
+// laggingGroups answers with a bare array of the partitions where a group is behind, the oldest first.
+func (api *API) laggingGroups(x *httpapi.Exchange) error {
+	args := x.Args("minLagSeconds")
+	least := args.Int("minLagSeconds", 3600, 0, math.MaxInt32)
+	if err := args.Err(); err != nil {
+		return err
+	}
+	ctx, cancel := httpapi.DBContext()
+	defer cancel()
+	behind, err := api.DB.LaggingLanes(ctx, x.Caller.Tenant, time.Duration(least)*time.Second)
+	if err != nil {
+		return err
+	}
+	type row struct {
+		Group        string         `json:"consumer_group"`
+		Queue        string         `json:"queue_name"`
+		Partition    string         `json:"partition_name"`
+		PartitionID  uuid.UUID      `json:"partition_id"`
+		Worker       *uuid.UUID     `json:"worker_id"`
+		OffsetLag    int64          `json:"offset_lag"`
+		TimeLag      int64          `json:"time_lag_seconds"`
+		LagHours     float64        `json:"lag_hours"`
+		Oldest       httpapi.Millis `json:"oldest_unconsumed_at"`
+		LastConsumed *string        `json:"last_consumed_at"` // nobody records it
+	}
+	rows := make([]row, len(behind))
+	for i := range behind {
+		l := &behind[i]
+		rows[i] = row{
+			Group: l.Group, Queue: l.Queue, Partition: l.Partition, PartitionID: l.PartitionID, Worker: worker(l),
+			OffsetLag: l.Pending, TimeLag: l.LagSeconds, LagHours: math.Round(float64(l.LagSeconds)/36) / 100, Oldest: httpapi.Millis(l.Since),
+		}
+	}
+	return x.JSON(rows)
+}
+
+// worker is the lease that a lane is out under, nil for none.
+func worker(l *store.Lane) *uuid.UUID {
+	if l.Worker == uuid.Nil {
+		return nil
+	}
+	return &l.Worker
+}
+
+// groupDetail answers with the partitions of a group by queue; an unknown group has none.
+func (api *API) groupDetail(x *httpapi.Exchange) error {
+	ctx, cancel := httpapi.DBContext()
+	defer cancel()
+	lanes, err := api.DB.GroupLanes(ctx, x.Caller.Tenant, x.Params[0])
+	if err != nil {
+		return err
+	}
+	type partition struct {
+		Partition    string         `json:"partition"`
+		PartitionID  uuid.UUID      `json:"partitionId"`
+		Worker       *uuid.UUID     `json:"workerId"`
+		LastConsumed httpapi.Millis `json:"lastConsumedAt"` // when the live lease was granted
+		Consumed     int64          `json:"totalConsumed"`
+		OffsetLag    int64          `json:"offsetLag"`
+		TimeLag      int64          `json:"timeLagSeconds"`
+		LeaseActive  bool           `json:"leaseActive"`
+	}
+	type queue struct {
+		Conflation bool        `json:"conflation"`
+		Partitions []partition `json:"partitions"`
+	}
+	queues := map[string]*queue{}
+	for i := range lanes {
+		l := &lanes[i]
+		q := queues[l.Queue]
+		if q == nil {
+			q = &queue{Conflation: l.Conflation}
+			queues[l.Queue] = q
+		}
+		q.Partitions = append(q.Partitions, partition{
+			Partition: l.Partition, PartitionID: l.PartitionID, Worker: worker(l), LastConsumed: httpapi.Millis(l.Acquired),
+			Consumed: l.Consumed, OffsetLag: l.Pending, TimeLag: l.LagSeconds, LeaseActive: l.Worker != uuid.Nil,
+		})
+	}
+	return x.JSON(queues)
+}
+
+// setSubscription changes where a group starts on partitions that it has not read yet.
+func (api *API) setSubscription(x *httpapi.Exchange) error {
+	from, err := wire.ScanSubscription(x.Ctx.PostBody())
+	if err != nil {
+		return err
+	}
+	ctx, cancel := httpapi.DBContext()
+	defer cancel()
+	n, err := api.DB.SetSubscription(ctx, x.Caller.Tenant, x.Params[0], from)
+	if err != nil {
+		return err
+	}
+	return x.JSON(struct {
+		Success bool           `json:"success"`
+		Group   string         `json:"consumerGroup"`
+		From    httpapi.Millis `json:"newTimestamp"`
+		Rows    int64          `json:"rowsUpdated"`
+	}{true, x.Params[0], httpapi.Millis(from), n})
+}
+
+// seek moves the cursors of a group on a queue or on one partition, and wakes who waits for them.
+func (api *API) seek(x *httpapi.Exchange) error {
+	group, queue, partition := x.Params[0], x.Params[1], x.Params[2]
+	one := x.Route.Op == wire.OpSeekPartition
+	to, err := wire.ScanSeek(x.Ctx.PostBody())
+	if err != nil {
+		return err
+	}
+	ctx, cancel := httpapi.DBContext()
+	defer cancel()
+	n, err := api.DB.Seek(ctx, x.Caller.Tenant, group, queue, partition, to)
+	if err != nil {
+		return err
+	}
+	switch {
+	case n == 0 && one:
+		x.ErrorPrefix = append(x.ErrorPrefix, `"success":false,`...)
+		return wire.Errorf(wire.NotFound, "Partition not found")
+	case n == 0:
+		x.ErrorPrefix = append(x.ErrorPrefix, `"success":false,`...)
+		return wire.Errorf(wire.NotFound, "Queue not found or has no partitions")
+	}
+	api.OnCursorsMoved(x.Caller.Tenant, queue, group)
+	type answer struct {
+		Success   bool           `json:"success"`
+		Group     string         `json:"consumerGroup"`
+		Queue     string         `json:"queueName"`
+		Partition string         `json:"partitionName,omitempty"`
+		ToEnd     bool           `json:"seekToEnd"`
+		At        httpapi.Millis `json:"targetTimestamp"` // null: the end
+		Updated   *bool          `json:"updated,omitempty"`
+		Moved     *int64         `json:"partitionsUpdated,omitempty"`
+	}
+	a := answer{Success: true, Group: group, Queue: queue, Partition: partition, ToEnd: to.ToEnd, At: httpapi.Millis(to.At)}
+	if one {
+		a.Updated = &a.Success
+	} else {
+		a.Moved = &n
+	}
+	return x.JSON(a)
+}
+
+// deleteGroup forgets a group on a queue or everywhere: 200 whether or not there was one. With deleteMetadata=false its
+// registrations stay, and the group starts over by them.
+func (api *API) deleteGroup(x *httpapi.Exchange) error {
+	group, queue := x.Params[0], x.Params[1]
+	args := x.Args("deleteMetadata")
+	registrations := args.Bool("deleteMetadata", true)
+	if err := args.Err(); err != nil {
+		return err
+	}
+	ctx, cancel := httpapi.DBContext()
+	defer cancel()
+	gone, err := api.DB.DeleteGroup(ctx, x.Caller.Tenant, group, queue, registrations)
+	if err != nil {
+		return err
+	}
+	for _, q := range gone.Queues {
+		api.OnCursorsMoved(x.Caller.Tenant, q, group)
+	}
+	return x.JSON(struct {
+		Success       bool   `json:"success"`
+		Group         string `json:"consumerGroup"`
+		Queue         string `json:"queueName,omitempty"`
+		Cursors       int64  `json:"deletedPartitions"`
+		Registrations bool   `json:"metadataDeleted"`
+	}{true, group, queue, gone.Cursors, registrations})
+}

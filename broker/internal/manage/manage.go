@@ -1,0 +1,86 @@
+// Package manage serves the routes that inspect, configure and delete queues, consumer groups and tenants.
+package manage
+
+import (
+	"context"
+	"log/slog"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/queengate/queengate/broker/internal/httpapi"
+	"github.com/queengate/queengate/broker/seal"
+	"github.com/queengate/queengate/broker/store"
+	"github.com/queengate/queengate/wire"
+)
+
+// QueueReader looks up a queue and its partitions.
+type QueueReader interface {
+	LookupQueue(ctx context.Context, tenant uuid.UUID, queue string) (*store.Queue, error)
+	QueuePartitions(ctx context.Context, q *store.Queue) ([]store.PartitionDetail, error)
+}
+
+// Store is the part of the message store that this package uses.
+type Store interface {
+	QueueReader
+	Configure(ctx context.Context, tenant uuid.UUID, req *wire.ConfigureRequest, absent wire.ConfigureMode, caps store.Caps) (*store.Queue, error)
+	DeleteQueue(ctx context.Context, tenant uuid.UUID, queue string) (existed bool, partitions []int64, err error)
+	Usage(ctx context.Context, tenants []uuid.UUID) ([]store.Usage, error)
+	CloseTenant(ctx context.Context, tenant uuid.UUID) error
+	WipeTenant(ctx context.Context, tenant uuid.UUID) (store.Wiped, error)
+	Names(ctx context.Context, tenant uuid.UUID, after store.Pair, limit int) ([]store.Pair, error)
+	Queues(ctx context.Context, tenant uuid.UUID, f store.ResourceFilter) ([]store.Summary, error)
+	Overview(ctx context.Context, tenant uuid.UUID) (store.Overview, error)
+	Namespaces(ctx context.Context, tenant uuid.UUID) ([]store.ScopeSummary, error)
+	Tasks(ctx context.Context, tenant uuid.UUID) ([]store.ScopeSummary, error)
+	Partitions(ctx context.Context, tenant uuid.UUID, f store.ResourceFilter) (page []store.PartitionSummary, matching int64, err error)
+	QueueDepth(ctx context.Context, q *store.Queue, group string) (store.Depth, error)
+	ClearQueue(ctx context.Context, tenant uuid.UUID, queue, partition string) (store.Cleared, error)
+	Groups(ctx context.Context, tenant uuid.UUID) ([]store.Group, error)
+	LaggingLanes(ctx context.Context, tenant uuid.UUID, least time.Duration) ([]store.Lane, error)
+	GroupLanes(ctx context.Context, tenant uuid.UUID, group string) ([]store.Lane, error)
+	Seek(ctx context.Context, tenant uuid.UUID, group, queue, partition string, to wire.Seek) (moved int64, err error)
+	DeleteGroup(ctx context.Context, tenant uuid.UUID, group, queue string, registrations bool) (store.DeletedGroup, error)
+	SetSubscription(ctx context.Context, tenant uuid.UUID, group string, from time.Time) (registrations int64, err error)
+}
+
+// API serves the routes of this package.
+type API struct {
+	DB            Store
+	Log           *slog.Logger
+	Keys          *seal.Ring         // nil: no encryption keys
+	ConfigureMode wire.ConfigureMode // for requests that name none
+	DefaultTenant uuid.UUID          // cannot be deleted
+
+	Draining       func() bool // the broker is shutting down
+	OnConfigured   func(tenant uuid.UUID, queue string)
+	OnCursorsMoved func(tenant uuid.UUID, queue, group string)
+	OnDeleted      func(tenant uuid.UUID, queue string, partitions []int64)
+}
+
+// Routes returns the handlers.
+func (api *API) Routes() httpapi.Routes {
+	return httpapi.Routes{
+		wire.OpConfigure:        api.configure,
+		wire.OpListQueues:       api.listQueues,
+		wire.OpGetQueue:         api.queueDetail,
+		wire.OpDeleteQueue:      api.deleteQueue,
+		wire.OpTenantUsage:      api.tenantUsage,
+		wire.OpTenantNames:      api.tenantNames,
+		wire.OpWipeTenant:       api.wipeTenant,
+		wire.OpOverview:         api.overview,
+		wire.OpNamespaces:       api.namespaces,
+		wire.OpTasks:            api.tasks,
+		wire.OpListPartitions:   api.listPartitions,
+		wire.OpQueueDepth:       api.queueDepth,
+		wire.OpClearQueue:       api.clearQueue,
+		wire.OpListGroups:       api.listGroups,
+		wire.OpLaggingGroups:    api.laggingGroups,
+		wire.OpGetGroup:         api.groupDetail,
+		wire.OpSetSubscription:  api.setSubscription,
+		wire.OpSeekQueue:        api.seek,
+		wire.OpSeekPartition:    api.seek,
+		wire.OpDeleteGroup:      api.deleteGroup,
+		wire.OpDeleteGroupQueue: api.deleteGroup,
+	}
+}

@@ -1,0 +1,174 @@
+// Package payload encrypts payloads on their way to the database and decrypts them on their way out. Each ciphertext
+// is bound to its tenant, queue, partition and transaction id.
+package payload
+
+import (
+	"errors"
+	"strconv"
+	"time"
+
+	"github.com/google/uuid"
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/queengate/queengate/broker/seal"
+	"github.com/queengate/queengate/broker/segment"
+	"github.com/queengate/queengate/broker/store"
+	"github.com/queengate/queengate/wire"
+)
+
+// Cipher encrypts and decrypts payloads and counts both.
+type Cipher struct {
+	keys      *seal.Ring
+	encrypted prometheus.Counter
+	decrypted map[seal.KeyID]prometheus.Counter
+	failed    map[wire.Code]prometheus.Counter
+}
+
+// NewCipher registers the cipher's counters on reg. keys may be nil.
+func NewCipher(keys *seal.Ring, reg prometheus.Registerer) *Cipher {
+	c := &Cipher{keys: keys, decrypted: map[seal.KeyID]prometheus.Counter{}, failed: map[wire.Code]prometheus.Counter{}}
+	c.encrypted = prometheus.NewCounter(prometheus.CounterOpts{
+		Name: "queengate_broker_sealed_total", Help: "Payloads that were encrypted to be stored.",
+	})
+	decrypted := prometheus.NewCounterVec(prometheus.CounterOpts{
+		Name: "queengate_broker_opened_total", Help: "Payloads that were decrypted, by the id of their key.",
+	}, []string{"key"})
+	failed := prometheus.NewCounterVec(prometheus.CounterOpts{
+		Name: "queengate_broker_unopened_total", Help: "Payloads that could not be decrypted: their key is not configured, or they are not what was stored.",
+	}, []string{"reason"})
+	reg.MustRegister(c.encrypted, decrypted, failed)
+	for _, id := range keys.IDs() {
+		c.decrypted[id] = decrypted.WithLabelValues(id.String())
+	}
+	for _, reason := range []wire.Code{wire.EncryptionKeyMissing, wire.MessageCorrupt} {
+		c.failed[reason] = failed.WithLabelValues(string(reason))
+	}
+	return c
+}
+
+// keyRetry is what a request is told for which no key is there: another broker may have it, or an operator brings it.
+const keyRetry = 5 * time.Second
+
+func KeyMissing(cause error) *wire.Error {
+	e := wire.Wrap(wire.EncryptionKeyMissing, cause)
+	e.RetryAfter = keyRetry
+	return e
+}
+
+// Seal returns frames as the partition stores them: the frames themselves, or copies with sealed payloads when its
+// queue is encrypted. Error: wire.EncryptionKeyMissing.
+func (c *Cipher) Seal(to *store.Partition, frames []segment.Frame) ([]segment.Frame, error) {
+	if !to.Encrypted {
+		return frames, nil
+	}
+	return c.SealAll(to, frames)
+}
+
+// SealAll returns copies of the frames with payloads sealed for the partition, whatever its queue asks for.
+func (c *Cipher) SealAll(to *store.Partition, frames []segment.Frame) ([]segment.Frame, error) {
+	at := placeIn(to)
+	size := len(frames) * seal.Overhead
+	for i := range frames {
+		size += len(frames[i].Payload)
+	}
+	room := make([]byte, 0, size)
+	out := make([]segment.Frame, len(frames))
+	for i := range frames {
+		start := len(room)
+		var err error
+		if room, err = c.keys.Seal(room, &at, frames[i].TransactionID, frames[i].Payload); err != nil {
+			return nil, KeyMissing(err)
+		}
+		out[i] = frames[i]
+		out[i].Payload, out[i].Encrypted, out[i].Added = room[start:len(room):len(room)], true, seal.Overhead
+	}
+	c.encrypted.Add(float64(len(frames)))
+	return out, nil
+}
+
+func placeIn(p *store.Partition) seal.Place {
+	return seal.Place{Tenant: p.Tenant, Queue: p.Queue, Partition: p.ID}
+}
+
+// Open returns the payload of a stored frame as it was sent. Errors: wire.EncryptionKeyMissing, and
+// wire.MessageCorrupt for one that is not what was stored there.
+func (c *Cipher) Open(at *seal.Place, f *segment.Frame) ([]byte, error) {
+	if !f.Encrypted {
+		return f.Payload, nil
+	}
+	return c.Decrypt(at, f.TransactionID, f.Payload)
+}
+
+// OpenDeadLetter is payload for a dead letter. nil stays nil: retention had removed it.
+func (c *Cipher) OpenDeadLetter(tenant uuid.UUID, l *store.Letter) ([]byte, error) {
+	if !seal.Is(l.Payload) {
+		return l.Payload, nil
+	}
+	at := seal.Place{Tenant: tenant, Queue: l.Queue, Partition: l.PartitionID}
+	return c.Decrypt(&at, l.TransactionID, l.Payload)
+}
+
+func (c *Cipher) Decrypt(at *seal.Place, transactionID string, envelope []byte) ([]byte, error) {
+	payload, err := c.keys.Open(nil, at, transactionID, envelope)
+	if err == nil {
+		id, _ := seal.KeyOf(envelope)
+		c.decrypted[id].Inc()
+		return payload, nil
+	}
+	e := wire.Wrap(wire.MessageCorrupt, err)
+	if errors.Is(err, seal.ErrKey) {
+		id, _ := seal.KeyOf(envelope)
+		e = KeyMissing(err)
+		e.Detail = "the message is encrypted with the key " + id.String() + ", which this broker does not have"
+	}
+	c.failed[e.Code].Inc()
+	return nil, e
+}
+
+// View is a payload as browsing shows it.
+type View struct {
+	Payload   []byte // nil: gone, withheld, or it could not be decrypted
+	encrypted bool   // as it is stored
+	withheld  bool   // the reader may not see it
+	errorText string // why it could not be decrypted
+}
+
+// View opens the payload of a message for a reader who sees what can be seen, or is blind to payloads.
+func (c *Cipher) View(lane *store.BrowseLane, f *segment.Frame, blind bool) View {
+	if blind {
+		return View{encrypted: f.Encrypted, withheld: true}
+	}
+	at := seal.Place{Tenant: lane.Queue.Tenant, Queue: lane.Queue.Name, Partition: lane.ID}
+	payload, err := c.Open(&at, f)
+	return newView(payload, f.Encrypted, err)
+}
+
+func (c *Cipher) ViewDeadLetter(tenant uuid.UUID, l *store.Letter, blind bool) View {
+	if blind {
+		return View{encrypted: seal.Is(l.Payload), withheld: true}
+	}
+	payload, err := c.OpenDeadLetter(tenant, l)
+	return newView(payload, seal.Is(l.Payload), err)
+}
+
+func newView(payload []byte, encrypted bool, err error) View {
+	s := View{Payload: payload, encrypted: encrypted}
+	if err != nil {
+		s.Payload, s.errorText = nil, wire.AsError(err).Text()
+	}
+	return s
+}
+
+// Append appends what there is to say of a payload: its encryption, and why it is not there.
+func (s *View) Append(dst []byte) []byte {
+	dst = append(dst, `,"isEncrypted":`...)
+	dst = strconv.AppendBool(dst, s.encrypted)
+	if s.withheld {
+		dst = append(dst, `,"payloadWithheld":true`...)
+	}
+	if s.errorText != "" {
+		dst = append(dst, `,"payloadError":`...)
+		dst = wire.AppendString(dst, s.errorText)
+	}
+	return dst
+}
