@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math"
 	"strconv"
+	"strings"
 	"sync"
 	"time"
 
@@ -156,6 +157,17 @@ var names = struct {
 	[]byte(wire.HeaderDraining),
 }
 
+// quotaUnits holds the qu parameter of RateLimit-Policy for each rate that does not count requests, the default unit.
+var quotaUnits = func() map[string]string {
+	units := map[string]string{}
+	for _, d := range plans.Definitions() {
+		if unit, ok := strings.CutSuffix(d.Unit, "_per_second"); ok && unit != "requests" {
+			units[d.Name] = `;qu="` + unit + `"`
+		}
+	}
+	return units
+}()
+
 // setLimitHeaders states the limit closest to refusing. A report without a name states nothing: the plan has no limit
 // on the route.
 func setLimitHeaders(h *fasthttp.ResponseHeader, r *quota.Report) {
@@ -197,9 +209,7 @@ func setLimitHeaders(h *fasthttp.ResponseHeader, r *quota.Report) {
 	text = append(append(append(text, '"'), r.Name...), `";q=`...)
 	text = strconv.AppendInt(text, limit, 10)
 	text = strconv.AppendInt(append(text, ";w="...), int64(math.Ceil(r.Window.Seconds())), 10)
-	if r.Name != plans.LimitRequests && r.Name != plans.LimitKeyRequests && r.Name != "refusals" {
-		text = append(text, `;qu="messages"`...) // the default unit is requests
-	}
+	text = append(text, quotaUnits[r.Name]...)
 	set(names.rateLimitPolicy)
 	text = append(append(append(text, '"'), r.Name...), `";r=`...)
 	text = strconv.AppendInt(text, remaining, 10)

@@ -9,44 +9,6 @@ import (
 	"github.com/queengate/queengate/plans"
 )
 
-// limit is the index of a limit in tables; limitNames has its public name.
-type limit uint8
-
-const (
-	limitKeyRequests limit = iota // rates come first, as they are asked: a key's before its cluster's
-	limitRequests
-	limitKeyMessages
-	limitMessages
-	limitDelivery
-	limitQueues
-	limitPartitions
-	limitBody
-	limitPayload
-	limitBatch
-	limitRetention
-	limitParked
-	limitStorage
-	limitMonth
-	limitLife     // what a state of the life cycle holds back: hard, in no plan
-	limitRefusals // the budget of refusals after a body was read: ours, in no plan
-	limitCount
-
-	limitRates = limitDelivery + 1 // so many limits are rates, each with a bucket
-)
-
-// Names of the limits that stand in no plan.
-const (
-	nameBilling  = "billing"
-	nameRefusals = "refusals"
-)
-
-var limitNames = [limitCount]string{
-	plans.LimitKeyRequests, plans.LimitRequests, plans.LimitKeyMessages, plans.LimitMessages, plans.LimitDelivery,
-	plans.LimitQueues, plans.LimitPartitions, plans.LimitBody, plans.LimitPayload,
-	plans.LimitBatch, plans.LimitRetention, plans.LimitParked, plans.LimitStorage, plans.LimitMonth,
-	nameBilling, nameRefusals,
-}
-
 // account is everything one cluster has used and may still use. Its owner holds the mutex of its ledger.
 type account struct {
 	limits *plans.Limits // as applied last; its address tells a new plan
@@ -54,14 +16,12 @@ type account struct {
 	modes  [limitCount]plans.Mode
 	live   [limitCount]bool // set and not off
 
-	requests bucket
-	messages bucket
-	delivery bucket
-	keys     map[uuid.UUID]*keyAccount // those with limits of their own, by id
-	parked   slots
-	names    registry
-	storage  storage
-	month    month
+	buckets [limitRates]bucket        // of clusterRates
+	keys    map[uuid.UUID]*keyAccount // those with limits of their own, by id
+	parked  slots
+	names   registry
+	storage storage
+	month   month
 
 	waitlist *waitlist // nil unless a rate has refused lately
 
@@ -84,23 +44,10 @@ func (acc *account) apply(l *plans.Limits, now int64) {
 	acc.limits = l
 	for i := range acc.modes {
 		acc.modes[i] = l.Mode(limitNames[i])
-		acc.live[i] = acc.modes[i] != plans.Off
+		acc.live[i] = acc.modes[i] != plans.Off && definitions[i].IsSet(l)
 	}
 	acc.modes[limitLife], acc.live[limitLife] = plans.Enforce, true
 	acc.modes[limitRefusals], acc.live[limitRefusals] = plans.Enforce, true
-	set := func(i limit, isSet bool) { acc.live[i] = acc.live[i] && isSet }
-	set(limitRequests, l.RequestsPerSecond != nil)
-	set(limitMessages, l.MessagesPerSecond != nil)
-	set(limitDelivery, l.DeliveryPerSecond != nil)
-	set(limitQueues, l.MaxQueues != nil)
-	set(limitPartitions, l.MaxPartitionsPerQueue != nil)
-	set(limitBody, l.MaxBodyBytes != nil)
-	set(limitPayload, l.MaxPayloadBytes != nil)
-	set(limitBatch, l.MaxBatchItems != nil)
-	set(limitRetention, l.MaxRetentionSeconds != nil)
-	set(limitParked, l.MaxParkedPops != nil)
-	set(limitStorage, l.MaxRetainedBytes != nil)
-	set(limitMonth, l.MonthlyMessages != nil)
 
 	acc.judgeKeys()
 
@@ -120,25 +67,45 @@ func (acc *account) apply(l *plans.Limits, now int64) {
 
 // configure gives the buckets the plan's rates, or this gateway's part of them.
 func (acc *account) configure(now int64) {
-	l := acc.limits
-	if acc.live[limitRequests] {
-		acc.configureBucket(&acc.requests, l.RequestsPerSecond, l.RequestsBurst, now)
-		acc.requests.forgive(-acc.requests.burst) // a smaller burst: acks must not wait for the old one's debt
-	}
-	if acc.live[limitMessages] {
-		acc.configureBucket(&acc.messages, l.MessagesPerSecond, l.MessagesBurst, now)
-		acc.messages.forgive(acc.messages.debtFloor())
-	}
-	if acc.live[limitDelivery] {
-		acc.configureBucket(&acc.delivery, l.DeliveryPerSecond, l.DeliveryBurst, now)
-		acc.delivery.forgive(acc.delivery.debtFloor())
+	for _, i := range clusterRates {
+		if acc.live[i] {
+			perSecond, burst := definitions[i].Rate(acc.limits)
+			acc.configureBucket(i, &acc.buckets[i], perSecond, burst, now)
+		}
 	}
 }
 
-func (acc *account) configureBucket(b *bucket, perSecond, burst *float64, now int64) {
+func (acc *account) configureBucket(i limit, b *bucket, perSecond, burst *float64, now int64) {
 	rate, whole := rateAndBurst(perSecond, burst)
 	b.configure(acc.part(rate), acc.part(whole), now)
 	b.largest = max(b.burst, whole)
+	b.forgive(lowestLevel(i, b)) // debt from a larger plan must not outlast it
+}
+
+// lowestLevel bounds the debt of a rate's bucket.
+func lowestLevel(i limit, b *bucket) int64 {
+	if i.ofRequests() {
+		return -b.burst
+	}
+	return b.debtFloor()
+}
+
+// bucket returns the bucket of a rate, or nil for a per-key rate that k does not have. k may be nil.
+func (acc *account) bucket(i limit, k *keyAccount) *bucket {
+	if i.ofKey() {
+		return k.bucket(i)
+	}
+	return &acc.buckets[i]
+}
+
+// refund returns an admission's tokens to their buckets.
+func (acc *account) refund(a *Admission, now int64) {
+	for i := range limitRates {
+		if b := acc.bucket(i, a.key); b != nil {
+			b.refill(now)
+			b.give(a.taken[i])
+		}
+	}
 }
 
 // part is this gateway's part of a rate or burst; some never becomes nothing, since nothing is a block.
@@ -161,9 +128,9 @@ func (acc *account) split(parts, now int64) {
 		b.refill(now)
 		b.level = floorDiv(b.level*was, parts)
 	}
-	share(&acc.requests)
-	share(&acc.messages)
-	share(&acc.delivery)
+	for _, i := range clusterRates {
+		share(&acc.buckets[i])
+	}
 	if acc.limits != nil {
 		acc.configure(now)
 	}
@@ -177,13 +144,14 @@ func (acc *account) split(parts, now int64) {
 // debit charges n delivered to the rate of deliveries, or to that of messages when the plan has none, down to the floor
 // of its debt. It returns which of the two, and how much it was charged: nothing when that is not limited.
 func (acc *account) debit(n, now int64) (limit, int64) {
-	i, b := limitDelivery, &acc.delivery
+	i := limitDelivery
 	if acc.limits.DeliveryPerSecond == nil {
-		i, b = limitMessages, &acc.messages
+		i = limitMessages
 	}
 	if n == 0 || !acc.live[i] {
 		return i, 0
 	}
+	b := &acc.buckets[i]
 	b.refill(now)
 	b.debit(n, b.debtFloor())
 	if i == limitMessages {
@@ -216,9 +184,9 @@ func (acc *account) countsNames() bool { return acc.live[limitQueues] || acc.liv
 
 // refill brings the cluster's buckets up to now.
 func (acc *account) refill(now int64) {
-	acc.requests.refill(now)
-	acc.messages.refill(now)
-	acc.delivery.refill(now)
+	for _, i := range clusterRates {
+		acc.buckets[i].refill(now)
+	}
 }
 
 // idle reports that nothing but the names is worth keeping: buckets full, promises kept, nothing open or counted.
@@ -229,7 +197,12 @@ func (acc *account) idle(now time.Time, t int64) bool {
 			return false
 		}
 	}
-	return acc.open == 0 && acc.requests.full() && acc.messages.full() && acc.delivery.full() && acc.bodies.full(now)
+	for _, i := range clusterRates {
+		if !acc.buckets[i].full() {
+			return false
+		}
+	}
+	return acc.open == 0 && acc.bodies.full(now)
 }
 
 // blank reports that an idle account would be the same if it were made anew; kept says that somebody keeps months.

@@ -37,7 +37,7 @@ func booksOf(g *Gate, c *plans.Cluster, now time.Time) books {
 	acc.refill(g.at(now))
 	acc.month.roll(now, "")
 	b := books{
-		Requests: acc.requests, Messages: acc.messages, Delivery: acc.delivery, Names: acc.names.names, Storage: acc.storage, Month: acc.month,
+		Requests: acc.buckets[limitRequests], Messages: acc.buckets[limitMessages], Delivery: acc.buckets[limitDelivery], Names: acc.names.names, Storage: acc.storage, Month: acc.month,
 		QueuesKnown: acc.names.queuesKnown, PartitionsKnown: acc.names.partitionsKnown, Open: acc.open,
 		Queues: make(map[uint64]queueNames), Keys: make(map[uuid.UUID][2]bucket),
 	}

@@ -79,9 +79,9 @@ func (acc *account) deferDebit(n int64) bool {
 	}
 	for _, delay := range slices.Backward(acc.waitlist.delays) {
 		if delay.ticket.Rates&(1<<limitMessages) != 0 {
-			n = min(n, -acc.messages.debtFloor()-delay.debit)
+			n = min(n, -acc.buckets[limitMessages].debtFloor()-delay.debit)
 			delay.debit += n
-			delay.ticket.Messages += n
+			delay.ticket.Amounts[limitMessages] += n
 			acc.waitlist.put(delay.ticket)
 			return true
 		}
@@ -101,11 +101,7 @@ func (g *Gate) EndDelay(delay *Delay, now time.Time) {
 	}
 	w.delays = slices.Delete(w.delays, i, i+1)
 	w.put(ticket{ID: delay.ticket.ID, Rank: rankRemoved})
-	if g.fleet == nil {
-		l.acc.debit(delay.debit, g.at(now))
-	} else if s := g.fleet.debit(l, delay.cluster, delay.debit, now); s.due() {
-		g.fleet.flush(l, s, delay.cluster, now)
-	}
+	g.backend.chargeDeferred(l, delay.cluster, delay.debit, now)
 	g.delayed.Add(-1)
 	close(delay.done)
 }

@@ -3,6 +3,7 @@ package quota
 import (
 	"encoding/binary"
 	"math"
+	"slices"
 	"time"
 
 	"github.com/google/uuid"
@@ -91,7 +92,7 @@ func (f *fleet) begin(t int64, now time.Time) *expression {
 
 // express begins a call with everything that is to be told, and with leases if they pay and nobody else speaks of them.
 // Of keys it tells only what concerns the one that asks.
-func (f *fleet) express(l *ledger, s *partaking, limits *plans.Limits, key *keyAccount, t int64, now time.Time) *expression {
+func (f *fleet) express(l *ledger, s *partaking, limits *plans.Limits, key *keyAccount, wanted [limitRates]bool, t int64, now time.Time) *expression {
 	acc := &l.acc
 	e := f.begin(t, now)
 	e.leasing = f.leases && !s.leasing && (s.meter.perSecond >= leaseFrom || s.leases())
@@ -99,12 +100,15 @@ func (f *fleet) express(l *ledger, s *partaking, limits *plans.Limits, key *keyA
 		s.number++
 		s.leasing = true
 	}
-	k := &s.keys
-	e.tellKey(acc, k, key, limitKeyRequests)
-	e.tell(acc, limitRequests, k.requests, &acc.requests, &s.requests, limits.RequestsPerSecond, limits.RequestsBurst)
-	e.tellKey(acc, k, key, limitKeyMessages)
-	e.tell(acc, limitMessages, k.messages, &acc.messages, &s.messages, limits.MessagesPerSecond, limits.MessagesBurst)
-	e.tell(acc, limitDelivery, k.delivery, &acc.delivery, &s.delivery, limits.DeliveryPerSecond, limits.DeliveryBurst)
+	for i := range limitRates {
+		switch to := &s.rates[i]; {
+		case i.ofKey():
+			e.tellKey(acc, &s.keys, key, i)
+		case !rateSpecs[i].onDemand || wanted[i] || to.due() || to.hinted:
+			perSecond, burst := definitions[i].Rate(limits)
+			e.tell(acc, i, s.keys.buckets[i], &acc.buckets[i], to, perSecond, burst)
+		}
+	}
 	for i := range e.rates {
 		b := &e.rates[i]
 		if !e.leasing || !b.limit.leasable() {
@@ -125,11 +129,11 @@ func (e *expression) tellKey(acc *account, names *keys, k *keyAccount, i limit) 
 		return
 	}
 	e.key = k
-	stem, l := names.key+k.id.String(), k.limits
+	name, l := names.key+k.id.String()+":"+rateSpecs[i].redisKey, k.limits
 	if i == limitKeyRequests {
-		e.tell(acc, i, stem+":req", &k.requests, &k.requestsSide, l.RequestsPerSecond, l.RequestsBurst)
+		e.tell(acc, i, name, &k.requests, &k.requestsSide, l.RequestsPerSecond, l.RequestsBurst)
 	} else {
-		e.tell(acc, i, stem+":msgs", &k.messages, &k.messagesSide, l.MessagesPerSecond, l.MessagesBurst)
+		e.tell(acc, i, name, &k.messages, &k.messagesSide, l.MessagesPerSecond, l.MessagesBurst)
 	}
 }
 
@@ -144,11 +148,7 @@ func (e *expression) tell(acc *account, i limit, name string, of *bucket, to *si
 	rate, whole := rateAndBurst(perSecond, burst)
 	b.rate, b.burst = min(rate, maxShared), min(whole, maxShared)
 	b.burst = max(b.burst, token)
-	b.floor = -b.burst
-	if !i.ofRequests() {
-		whole := bucket{rate: b.rate, burst: b.burst}
-		b.floor = whole.debtFloor()
-	}
+	b.floor = lowestLevel(i, &bucket{rate: b.rate, burst: b.burst})
 	b.hint, b.hinted = to.hint, to.hinted
 	b.give, b.debit, b.owe = to.give, to.debit, to.owe
 	to.give, to.debit, to.owe, to.hinted = 0, 0, 0, false
@@ -420,17 +420,19 @@ func (f *fleet) flush(l *ledger, s *partaking, id uuid.UUID, now time.Time) {
 }
 
 // due reports whether something is to be told of the cluster's buckets.
-func (s *partaking) due() bool { return s.requests.due() || s.messages.due() || s.delivery.due() }
+func (s *partaking) due() bool {
+	return slices.ContainsFunc(clusterRates, func(i limit) bool { return s.rates[i].due() })
+}
 
 // refill asks for more of what leases hold, ahead of need, when half of it is gone.
 func (f *fleet) refill(l *ledger, s *partaking, id uuid.UUID, now time.Time) {
 	lowPurse := func(p *purse, i limit) bool { return l.acc.live[i] && p.left < p.taken/2 }
-	low := func(to *side, b *bucket, i limit) bool {
+	low := func(i limit) bool {
+		to, b := &s.rates[i], &l.acc.buckets[i]
 		return l.acc.live[i] && !b.blocked() && to.left < to.slice(b.rate, b.burst, f.gateways())/2
 	}
 	if s.leasing || s.meter.perSecond < leaseFrom ||
-		!low(&s.requests, &l.acc.requests, limitRequests) && !low(&s.messages, &l.acc.messages, limitMessages) &&
-			!lowPurse(&s.storage, limitStorage) && !lowPurse(&s.month, limitMonth) {
+		!slices.ContainsFunc(leasableRates, low) && !lowPurse(&s.storage, limitStorage) && !lowPurse(&s.month, limitMonth) {
 		return
 	}
 	f.queue(l, s, id, now, false, func(s *partaking) bool { return !s.leasing })
@@ -452,7 +454,7 @@ func (f *fleet) queue(l *ledger, s *partaking, id uuid.UUID, now time.Time, back
 			if !s.mirrors || l.acc.limits == nil || !due(s) {
 				return false
 			}
-			e = f.express(l, s, l.acc.limits, nil, f.gate.at(now), now)
+			e = f.express(l, s, l.acc.limits, nil, [limitRates]bool{}, f.gate.at(now), now)
 			if back && e.leasing {
 				e.giveBack(s)
 			}

@@ -55,7 +55,12 @@ type FleetOptions struct {
 const defaultBudget = 25 * time.Millisecond
 
 // WithFleet makes the gate one of a fleet.
-func WithFleet(o FleetOptions) Option { return func(g *Gate) { g.fleet = newFleet(g, o) } }
+func WithFleet(o FleetOptions) Option {
+	return func(g *Gate) {
+		g.fleet = newFleet(g, o)
+		g.backend = g.fleet
+	}
+}
 
 var (
 	//go:embed decide.lua
@@ -187,22 +192,25 @@ func (f *fleet) asking() bool { return !f.pipe.away.Load() }
 
 // keys are the names of what Redis keeps for a cluster. The cluster's id is the hash tag: a cluster lives on one node.
 type keys struct {
-	requests, messages, delivery string
-	slots, ours                  string
-	names, queues, partition     string
-	storage, months              string
-	refusals, waitlist           string
-	key                          string // of its buckets, with its id to come
-	lane                         byte
+	buckets                  [limitRates]string
+	slots, ours              string
+	names, queues, partition string
+	storage, months          string
+	refusals, waitlist       string
+	key                      string // of its buckets, with its id to come
+	lane                     byte
 }
 
 func (f *fleet) keysOf(id uuid.UUID) keys {
 	stem := f.prefix + "{" + id.String() + "}:"
-	return keys{
-		requests: stem + "b:req", messages: stem + "b:msgs", delivery: stem + "b:dlv", key: stem + "b:",
-		slots: stem + "p", ours: stem + "p:" + f.name, names: stem + "n", queues: stem + "q", partition: stem + "q:",
+	k := keys{
+		key: stem + "b:", slots: stem + "p", ours: stem + "p:" + f.name, names: stem + "n", queues: stem + "q", partition: stem + "q:",
 		storage: stem + "s", months: stem + "m:", refusals: stem + "r", waitlist: stem + "w", lane: id[14],
 	}
+	for _, i := range clusterRates {
+		k.buckets[i] = k.key + rateSpecs[i].redisKey
+	}
+	return k
 }
 
 // erasePage is how many keys one call looks at: a fraction of a millisecond of Redis.
@@ -235,10 +243,8 @@ type partaking struct {
 	keys     keys
 	mirrors  bool // the account mirrors Redis; otherwise it is a part of the plan
 	seen     int64
-	fresh    bool // the mirror is from Redis, at seen
-	requests side
-	messages side
-	delivery side // which is never leased: what pops deliver is known only afterwards
+	fresh    bool             // the mirror is from Redis, at seen
+	rates    [limitRates]side // of clusterRates
 	meter    tempo
 	waitlist waitlistSync
 
@@ -293,9 +299,9 @@ func (f *fleet) join(l *ledger, id uuid.UUID, t int64) *partaking {
 			acc.split(1, t)
 			acc.storage.mirror(t)
 			s.epoch = f.epochs.Add(1)
-			s.requests.recall(&acc.requests)
-			s.messages.recall(&acc.messages)
-			s.delivery.recall(&acc.delivery)
+			for _, i := range clusterRates {
+				s.rates[i].recall(&acc.buckets[i])
+			}
 			for _, k := range acc.keys {
 				k.requestsSide.recall(&k.requests)
 				k.messagesSide.recall(&k.messages)
@@ -305,8 +311,9 @@ func (f *fleet) join(l *ledger, id uuid.UUID, t int64) *partaking {
 	if !s.mirrors {
 		l.acc.split(f.gateways(), t) // gateways start and stop during an outage too
 	}
-	s.requests.expire(t)
-	s.messages.expire(t)
+	for _, i := range leasableRates {
+		s.rates[i].expire(t)
+	}
 	s.storage.expire(t)
 	s.month.expire(t)
 	return s
@@ -315,10 +322,10 @@ func (f *fleet) join(l *ledger, id uuid.UUID, t int64) *partaking {
 // part ends the mirror: the gateway goes on with its part of the last known level and with what it has leased.
 func (f *fleet) part(s *partaking, acc *account, t int64) {
 	acc.split(f.gateways(), t)
-	// What is leased is this gateway's already.
-	acc.requests.give(s.requests.left)
-	acc.messages.give(s.messages.left)
-	s.requests, s.messages, s.delivery = newSide(&s.requests), newSide(&s.messages), side{}
+	for _, i := range clusterRates {
+		acc.buckets[i].give(s.rates[i].left) // leased tokens already belong to this gateway
+		s.rates[i] = newSide(&s.rates[i])
+	}
 	for _, k := range acc.keys {
 		k.requestsSide, k.messagesSide, k.fresh = side{}, side{}, false
 	}

@@ -15,9 +15,9 @@ type question struct {
 	rates          [limitRates]bool // of their buckets
 	slot           bool
 	storage, month bool
-	pairs          []Pair // that may be new
-	n              int64  // millionths of the message bucket
-	read           bool   // use over time that Redis has lost is read before the request is let in
+	pairs          []Pair            // that may be new
+	amounts        [limitRates]int64 // needed of each, in millionths
+	read           bool              // use over time that Redis has lost is read before the request is let in
 }
 
 func (q *question) empty() bool {
@@ -34,13 +34,11 @@ func (f *fleet) question(d *decision) (q question) {
 			continue
 		}
 		b, n, _ := d.asks(i)
-		if q.rates[i] = b != nil && !b.blocked(); i == limitMessages {
-			q.n = n
-		}
+		q.rates[i], q.amounts[i] = b != nil && !b.blocked(), n
 	}
 	q.slot = asked(limitParked) && d.ask.Wait && (*acc.limits.MaxParkedPops > 0 || acc.modes[limitParked] != plans.Enforce)
-	q.storage = asked(limitStorage) && d.ask.Messages > 0
-	q.month = asked(limitMonth) && d.ask.Messages > 0
+	q.storage = asked(limitStorage) && d.ask.durable()
+	q.month = asked(limitMonth) && d.ask.durable()
 	if asked(limitQueues) || asked(limitPartitions) {
 		q.pairs = acc.names.unknown(d.ask.Pairs, acc.live[limitPartitions])
 	}
@@ -56,8 +54,8 @@ var rulesOf = func() (of [limitCount]*rule) {
 }()
 
 // admit is Gate.Admit in a fleet.
-func (f *fleet) admit(c *plans.Cluster, a *Ask, now time.Time) (*Admission, Report, *wire.Error) {
-	return f.admitOnce(c, a, now, true)
+func (f *fleet) admit(c *plans.Cluster, a Ask, now time.Time) (*Admission, Report, *wire.Error) {
+	return f.admitOnce(c, &a, now, true)
 }
 
 // admitOnce is admit. With read, what Redis has lost of use over time is read anew before the request is let in by what
@@ -76,15 +74,9 @@ func (f *fleet) admitOnce(c *plans.Cluster, a *Ask, now time.Time, read bool) (*
 	q.read = read
 	if !s.mirrors || q.empty() {
 		defer l.mu.Unlock()
-		f.stats.local.Inc()
-		adm, report, err := g.decide(l, d, now)
-		f.seat(l, c.ID, adm)
-		return adm, report, err
+		return f.decideLocally(l, now)
 	}
-	s.meter.roll(t, &s.requests.lease, &s.messages.lease)
-	s.meter.decisions++
-	s.requests.spent += token
-	s.messages.spent += q.n
+	s.recordDemand(&q, t)
 	if f.leases && !q.slot && len(q.pairs) == 0 && s.covers(d, &q, t) {
 		defer l.mu.Unlock()
 		f.stats.leased.Inc()
@@ -99,11 +91,34 @@ func (f *fleet) admitOnce(c *plans.Cluster, a *Ask, now time.Time, read bool) (*
 	return f.central(l, s, c, a, &q, nil, nil, now)
 }
 
+// decideLocally decides the ledger's current request from its account alone.
+func (f *fleet) decideLocally(l *ledger, now time.Time) (*Admission, Report, *wire.Error) {
+	f.stats.local.Inc()
+	adm, report, err := f.gate.decide(l, &l.desk, now)
+	f.seat(l, adm)
+	return adm, report, err
+}
+
+// recordDemand counts a request towards the size of the next leases.
+func (s *partaking) recordDemand(q *question, t int64) {
+	elapsed := s.meter.roll(t)
+	s.meter.decisions++
+	for _, i := range leasableRates {
+		if elapsed > 0 {
+			s.rates[i].measureDemand(elapsed)
+		}
+		s.rates[i].spent += q.amounts[i]
+	}
+}
+
 // covers reports whether leases pay for the request. There are none of a key's rates nor of deliveries.
 func (s *partaking) covers(d *decision, q *question, t int64) bool {
-	return (!q.rates[limitRequests] || s.requests.holds(token, t)) && (!q.rates[limitMessages] || s.messages.holds(q.n, t)) &&
-		!q.rates[limitKeyRequests] && !q.rates[limitKeyMessages] && !q.rates[limitDelivery] &&
-		(!q.storage || s.storage.holds(max(0, d.ask.PayloadBytes), t) && !d.acc.storage.full(*d.acc.limits.MaxRetainedBytes, 1)) &&
+	for i := range limitRates {
+		if q.rates[i] && !s.rates[i].holds(q.amounts[i], t) {
+			return false
+		}
+	}
+	return (!q.storage || s.storage.holds(max(0, d.ask.PayloadBytes), t) && !d.acc.storage.full(*d.acc.limits.MaxRetainedBytes, 1)) &&
 		(!q.month || s.month.holds(int64(d.ask.Messages), t))
 }
 
@@ -112,20 +127,22 @@ func (s *partaking) covers(d *decision, q *question, t int64) bool {
 func (f *fleet) spend(l *ledger, s *partaking, d *decision, q *question, now time.Time,
 ) (*Admission, Report, *wire.Error) {
 	acc := &l.acc
-	acc.refill(d.t)
-	requests, messages := acc.requests.level, acc.messages.level
-	if q.rates[limitRequests] {
-		acc.requests.level = max(0, requests) + s.requests.left
-	}
-	if q.rates[limitMessages] {
-		acc.messages.level = max(0, messages) + s.messages.left
+	var levels [limitRates]int64
+	for _, i := range leasableRates {
+		b := &acc.buckets[i]
+		b.refill(d.t)
+		if levels[i] = b.level; q.rates[i] {
+			b.level = max(0, b.level) + s.rates[i].left
+		}
 	}
 	adm, report, err := f.gate.decide(l, d, now)
-	acc.requests.level, acc.messages.level = requests, messages
+	for _, i := range leasableRates {
+		if acc.buckets[i].level = levels[i]; adm != nil {
+			s.rates[i].left -= adm.taken[i]
+		}
+	}
 	if adm != nil {
 		adm.central = true
-		s.requests.left -= adm.requestTaken
-		s.messages.left -= adm.messagesTaken
 		if q.storage {
 			s.storage.left -= adm.bytes
 		}
@@ -141,11 +158,79 @@ func (f *fleet) spend(l *ledger, s *partaking, d *decision, q *question, now tim
 // held, and go back when it is refused; prior is what was decided of them.
 func (f *fleet) central(l *ledger, s *partaking, c *plans.Cluster, a *Ask, q *question, held []group, prior *told,
 	now time.Time,
-) (*Admission, Report, *wire.Error) {
+) (adm *Admission, report Report, err *wire.Error) {
 	g, d := f.gate, &l.desk
 	t := d.t
-	x := &call{script: decideScript, done: make(chan struct{})}
-	e := f.express(l, s, &c.Limits, d.key, t, now)
+	e, x := f.prepareDecision(l, q, prior)
+	d.clear()
+	f.roundTrip(l, x)
+	defer l.mu.Unlock()
+	l.acc.apply(&c.Limits, t)
+
+	r, ok := e.read(x)
+	if !ok || !s.mirrors { // Redis did not decide
+		e.lost(l)
+		f.join(l, c.ID, t)
+		d.begin(&l.acc, c, *a, false, now, t)
+		adm, report, err := f.decideLocally(l, now)
+		if adm != nil && s.mirrors {
+			s.heldHere(&l.acc, adm, 1)
+		}
+		return f.keep(l, s, adm, held, now), report, err
+	}
+
+	// Copy the reply into the account, and run the rules over it.
+	f.stats.redis.Inc()
+	d.begin(&l.acc, c, *a, false, now, t)
+	e.load(f, l, s, &r)
+	if len(e.groups) > 0 {
+		f.heed(l, s, &r)
+	}
+	d.told = e.told(&r, prior)
+	granted := e.act == actDecide && !r.denied
+	reload := q.read && granted && g.rereads(l, e.month.lacks(&r.month), e.storage.lacks(&r.storage))
+	if !reload {
+		adm, report, err = g.decide(l, d, now)
+		wholeMicroseconds(err)
+	}
+
+	// Reconcile what Redis took with the verdict.
+	switch {
+	case adm != nil:
+		adm.central, adm.slot = true, e.slot
+		if !granted {
+			s.heldHere(&l.acc, adm, 1)
+		}
+		f.seat(l, adm)
+	case granted:
+		e.undo(f, s, &r)
+	}
+	if r.known && (adm != nil || granted) {
+		held = append(held, e.groups...)
+	}
+	e.lend(s, &r, granted)
+	e.restore(l)
+	if s.leases() {
+		f.busyWith(c.ID, l)
+	}
+	f.keep(l, s, adm, held, now)
+	if !reload {
+		return adm, report, err
+	}
+
+	// Redis has lost the storage or monthly usage: reload it and start again.
+	d.clear()
+	l.mu.Unlock()
+	defer l.mu.Lock()                                // for the deferred Unlock, even if a store panics
+	_ = g.ensureBooks(context.Background(), c, true) // on failure the last known usage applies
+	return f.admitOnce(c, a, now, false)
+}
+
+// prepareDecision builds the script call for the ledger's current request. If the request is certain to be refused, the
+// call only finds out whether an earlier limit refuses it too.
+func (f *fleet) prepareDecision(l *ledger, q *question, prior *told) (*expression, *call) {
+	d, s := &l.desk, l.partaking
+	e := f.express(l, s, &d.c.Limits, d.key, q.rates, d.t, d.now)
 	e.act = actDecide
 	if d.told = prior; d.refusedBesides(q) || prior != nil && prior.over != 0 {
 		e.act = actLook
@@ -153,78 +238,22 @@ func (f *fleet) central(l *ledger, s *partaking, c *plans.Cluster, a *Ask, q *qu
 	e.ask(d, q)
 	if q.slot {
 		e.slot = f.newSlot()
-		e.deadline = max(0, a.Deadline.Sub(now).Microseconds())
+		e.deadline = max(0, d.ask.Deadline.Sub(d.now).Microseconds())
 		e.mostSlots = *l.acc.limits.MaxParkedPops
 	}
-	groups := groupPairs(&s.keys, q.pairs)
-	e.names(&l.acc, d.ask.Cost, groups)
+	e.names(&l.acc, d.ask.Cost, groupPairs(&s.keys, q.pairs))
+	x := &call{script: decideScript, done: make(chan struct{})}
 	e.fill(x, f, s)
-	f.pipe.send(s.keys.lane, x)
-	d.clear()
-	l.mu.Unlock()
-	f.pipe.await(s.keys.lane, x)
+	return e, x
+}
 
+// roundTrip sends a call for a locked ledger, and releases the lock until the reply arrives.
+func (f *fleet) roundTrip(l *ledger, x *call) {
+	lane := l.partaking.keys.lane
+	f.pipe.send(lane, x)
+	l.mu.Unlock()
+	f.pipe.await(lane, x)
 	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.acc.apply(&c.Limits, t)
-	r, ok := e.read(x)
-	if !ok || !s.mirrors {
-		e.lost(l)
-		f.join(l, c.ID, t)
-		d.begin(&l.acc, c, *a, false, now, t)
-		f.stats.local.Inc()
-		adm, report, err := g.decide(l, d, now)
-		f.seat(l, c.ID, adm)
-		if adm != nil && s.mirrors {
-			s.heldHere(&l.acc, adm, 1)
-		}
-		return f.keep(l, s, adm, held, now), report, err
-	}
-	f.stats.redis.Inc()
-	d.begin(&l.acc, c, *a, false, now, t)
-	e.load(f, l, s, &r)
-	if len(groups) > 0 {
-		f.heed(l, s, &r)
-	}
-	d.told = e.told(&r, prior)
-	granted := e.act == actDecide && !r.denied
-	if q.read && granted && g.rereads(l, e.month.lacks(&r.month), e.storage.lacks(&r.storage)) {
-		e.undo(f, s, &r)
-		if r.known && len(groups) > 0 {
-			held = append(held, groups...)
-		}
-		e.lend(s, &r, granted)
-		e.restore(l)
-		f.keep(l, s, nil, held, now)
-		d.clear()
-		l.mu.Unlock()
-		defer l.mu.Lock()                                // for the one that unlocks it, also when a store panics
-		_ = g.ensureBooks(context.Background(), c, true) // what cannot be read is what was heard last
-		return f.admitOnce(c, a, now, false)
-	}
-	adm, report, err := g.decide(l, d, now)
-	wholeMicroseconds(err)
-	if adm != nil {
-		adm.central, adm.slot = true, e.slot
-		if !granted {
-			s.heldHere(&l.acc, adm, 1)
-		}
-		if r.known && len(groups) > 0 {
-			held = append(held, groups...)
-		}
-		f.seat(l, c.ID, adm)
-	} else if granted { // a rule that Redis does not know refuses by now
-		e.undo(f, s, &r)
-		if r.known {
-			held = append(held, groups...)
-		}
-	}
-	e.lend(s, &r, granted)
-	e.restore(l)
-	if s.leases() {
-		f.busyWith(c.ID, l)
-	}
-	return f.keep(l, s, adm, held, now), report, err
 }
 
 // undo gives back what a granted call took in Redis: with the next call, which may be the next decision of the cluster.
@@ -251,9 +280,9 @@ func (f *fleet) keep(l *ledger, s *partaking, adm *Admission, held []group, now 
 }
 
 // seat sees to it that Redis goes on hearing of a poll's slot, or will when it is back.
-func (f *fleet) seat(l *ledger, id uuid.UUID, adm *Admission) {
+func (f *fleet) seat(l *ledger, adm *Admission) {
 	if adm != nil && adm.place >= 0 && l.acc.live[limitParked] {
-		f.busyWith(id, l)
+		f.busyWith(adm.cluster.ID, l)
 	}
 }
 
@@ -290,9 +319,9 @@ func (d *decision) refusedBesides(q *question) bool {
 // askHead is Gate.AskHead's question in a fleet, and asks nobody: a head may be refused by what Redis said last, within a
 // second and only while no lease has a token. Whom it refuses is promised a time all the same, which Redis hears of with
 // the next call. Otherwise the whole request is asked for, once.
-func (f *fleet) askHead(l *ledger, d *decision, id uuid.UUID) *wire.Error {
-	s := f.join(l, id, d.t)
-	for i, to := range [headRules]*side{limitRequests: &s.requests, limitKeyRequests: d.key.side(limitKeyRequests)} {
+func (f *fleet) askHead(l *ledger, d *decision) *wire.Error {
+	s := f.join(l, d.c.ID, d.t)
+	for i, to := range [headRules]*side{limitRequests: &s.rates[limitRequests], limitKeyRequests: d.key.side(limitKeyRequests)} {
 		if s.mirrors && !s.mayRefuse(d, limit(i)) {
 			continue
 		}
@@ -320,53 +349,50 @@ func (s *partaking) mayRefuse(d *decision, i limit) bool {
 	case i == limitKeyRequests:
 		return recent(d.key.fresh, d.key.seen)
 	}
-	return recent(s.fresh, s.seen) && !s.requests.holds(token, d.t)
+	return recent(s.fresh, s.seen) && !s.rates[limitRequests].holds(token, d.t)
 }
 
 // settle ends an admission of a locked ledger: what it delivered is debited from a rate, the slot is freed, names are
 // confirmed or released. Nobody waits for it: it goes ahead of whatever the cluster asks next.
 func (f *fleet) settle(l *ledger, a *Admission, delivered int64, o Outcome, now time.Time) {
-	s := f.debit(l, a.id, delivered, now)
+	s := f.debit(l, a.cluster.ID, delivered, now)
 	what := "release"
 	if o.Stored {
 		what = "confirm"
 	}
 	f.end(l, s, a, what, now)
 	if o.Skipped > 0 {
-		f.flush(l, s, a.id, now) // other gateways may use that part of the month at once
+		f.flush(l, s, a.cluster.ID, now) // other gateways may use that part of the month at once
 	}
 }
 
 // debit charges deliveries to a locked ledger. Redis is told with the next call.
 func (f *fleet) debit(l *ledger, id uuid.UUID, delivered int64, now time.Time) *partaking {
 	s := f.join(l, id, f.gate.at(now))
-	switch from, n := l.acc.debit(delivered, f.gate.at(now)); {
-	case !s.mirrors:
-	case from == limitDelivery:
-		s.delivery.debit += n
-	default:
-		s.messages.debit += n
+	if i, n := l.acc.debit(delivered, f.gate.at(now)); s.mirrors {
+		s.rates[i].debit += n
 	}
 	f.writeWaitlist(l, now)
 	return s
 }
 
+func (f *fleet) chargeDeferred(l *ledger, cluster uuid.UUID, delivered int64, now time.Time) {
+	if s := f.debit(l, cluster, delivered, now); s.due() {
+		f.flush(l, s, cluster, now)
+	}
+}
+
 // refund ends an admission of a locked ledger that took no effect.
 func (f *fleet) refund(l *ledger, a *Admission, now time.Time) {
-	s := f.join(l, a.id, f.gate.at(now))
-	acc := &l.acc
-	acc.refill(f.gate.at(now))
-	if a.central == s.mirrors { // otherwise it was taken from what is no more
-		acc.requests.give(a.requestTaken)
-		acc.messages.give(a.messagesTaken)
-		if s.mirrors {
-			s.requests.give += a.requestTaken
-			s.messages.give += a.messagesTaken
+	s := f.join(l, a.cluster.ID, f.gate.at(now))
+	if a.central == s.mirrors { // otherwise the mode has changed, and the balance that paid is gone
+		l.acc.refund(a, f.gate.at(now))
+	}
+	if a.central && s.mirrors {
+		for _, i := range clusterRates {
+			s.rates[i].give += a.taken[i]
 		}
-		if a.key != nil {
-			a.key.giveBack(f.gate.at(now))
-			f.refundKey(l, s, a.key, now)
-		}
+		f.refundKey(l, s, a, now)
 	}
 	f.end(l, s, a, "release", now)
 }
@@ -383,23 +409,23 @@ func (f *fleet) end(l *ledger, s *partaking, a *Admission, names string, now tim
 	s.heldHere(&l.acc, a, -1)
 	freed := names == "release" && a.counted > 0
 	if !freed && s.untold(&l.acc) && !s.tended {
-		f.busyWith(a.id, l) // it is told with the next call, or soon
+		f.busyWith(a.cluster.ID, l) // it is told with the next call, or soon
 	}
 	if freed || s.due() {
-		f.flush(l, s, a.id, now)
+		f.flush(l, s, a.cluster.ID, now)
 	}
 }
 
 // refundKey tells Redis what a key gets back, by a call of its own: few requests are refunded, and few keys have limits.
-func (f *fleet) refundKey(l *ledger, s *partaking, t *taken, now time.Time) {
-	if !s.mirrors || t.requests+t.messages == 0 {
+func (f *fleet) refundKey(l *ledger, s *partaking, a *Admission, now time.Time) {
+	if a.taken[limitKeyRequests]+a.taken[limitKeyMessages] == 0 {
 		return
 	}
-	t.key.requestsSide.give += t.requests
-	t.key.messagesSide.give += t.messages
+	a.key.requestsSide.give += a.taken[limitKeyRequests]
+	a.key.messagesSide.give += a.taken[limitKeyMessages]
 	e := f.begin(f.gate.at(now), now)
-	e.tellKey(&l.acc, &s.keys, t.key, limitKeyRequests)
-	e.tellKey(&l.acc, &s.keys, t.key, limitKeyMessages)
+	e.tellKey(&l.acc, &s.keys, a.key, limitKeyRequests)
+	e.tellKey(&l.acc, &s.keys, a.key, limitKeyMessages)
 	x := &call{script: decideScript}
 	e.fill(x, f, s)
 	f.pipe.send(s.keys.lane, x)

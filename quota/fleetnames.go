@@ -143,10 +143,7 @@ func (f *fleet) admitMany(c *plans.Cluster, a *Ask, pairs []Pair, now time.Time)
 		e.names(&l.acc, a.Cost, part)
 		x := &call{script: decideScript, done: make(chan struct{})}
 		e.fill(x, f, s)
-		f.pipe.send(s.keys.lane, x)
-		l.mu.Unlock()
-		f.pipe.await(s.keys.lane, x)
-		l.mu.Lock()
+		f.roundTrip(l, x)
 		l.acc.apply(&c.Limits, t)
 		r, ok := e.read(x)
 		if !ok {
@@ -168,8 +165,7 @@ func (f *fleet) admitMany(c *plans.Cluster, a *Ask, pairs []Pair, now time.Time)
 	d.begin(&l.acc, c, *a, false, now, t)
 	if !s.mirrors {
 		defer l.mu.Unlock()
-		f.stats.local.Inc()
-		adm, report, err := g.decide(l, d, now)
+		adm, report, err := f.decideLocally(l, now)
 		return f.keep(l, s, adm, held, now), report, err
 	}
 	q := f.question(d)

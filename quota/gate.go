@@ -19,30 +19,6 @@ import (
 // Pair names a partition that a request may create. Partition "" means only the queue (configure).
 type Pair struct{ Queue, Partition string }
 
-// Ask is everything a request costs, known after its body was read. The gate keeps nothing of it.
-type Ask struct {
-	Cost         wire.Cost
-	Key          *plans.Key // whose limits count too; nil: nobody's
-	Messages     int        // items of a push; 1 for what returns stored messages
-	BodyBytes    int64      // of the body as it was sent
-	PayloadBytes int64      // sum of raw payloads
-	LargestItem  int64      // bytes of the largest payload
-	LargestIndex int
-	Pairs        []Pair    // distinct pairs of a push, the queue of a configure, the destination of a replay
-	Retention    int64     // the larger of retentionSeconds and completedRetentionSeconds of a configure; 0: none stated
-	Wait         bool      // takes a parked slot
-	Deadline     time.Time // when a waiting pop ends by itself
-
-	KVReads, KVWrites int  // taken from the KV rates, whatever the Cost
-	Transient         bool // the messages stay in memory: they count against rates and sizes, not storage or the month
-
-	// Fingerprint is the same for a request and its retries, and should differ between requests. With it, a retry has
-	// priority over newer requests. Zero keeps the request out of the waitlist: no priority, no delay.
-	Fingerprint uint64
-	DelayUntil  time.Time // until when the request may wait for a rate; see Report.Delay
-	Delay       *Delay    // from the last Report, when a delayed request asks again
-}
-
 // Report is the state of the limit closest to refusing, for the X-Queen-Limit-* and RateLimit headers. On a refusal
 // it is the limit that refused. The zero Report (Name "") means that the plan limits nothing the request touches.
 type Report struct {
@@ -70,21 +46,19 @@ type Outcome struct {
 // Admission is a granted request; the caller must end it with exactly one of Settle and Refund. A second end does
 // nothing.
 type Admission struct {
-	ledger        *ledger
-	id            uuid.UUID
-	cluster       string // slug, for the log
-	cell          string
-	holds         []hold // names reserved
-	requestTaken  int64  // millionths of a token
-	messagesTaken int64
-	key           *taken // of the key that asked; nil when it has no limits of its own
-	counted       int64  // messages reserved of the month
-	month         meter.Month
-	bytes         int64 // reserved of the retained bytes
-	deadline      int64 // of the slot, on the gate's clock
-	place         int32 // in slots; -1 when it holds none
-	ended         bool
-	undelivered   bool // what it delivers is not debited: in shadow mode it was over the delivery rate
+	ledger      *ledger
+	cluster     *plans.Cluster
+	holds       []hold            // names reserved
+	taken       [limitRates]int64 // from each bucket, in millionths of a token
+	key         *keyAccount       // nil when the key has no limits of its own
+	counted     int64             // messages reserved of the month
+	month       meter.Month
+	bytes       int64 // reserved of the retained bytes
+	deadline    int64 // of the slot, on the gate's clock
+	place       int32 // in slots; -1 when it holds none
+	transient   bool  // see Ask.Transient
+	ended       bool
+	undelivered bool // what it delivers is not debited: in shadow mode it was over the delivery rate
 
 	// In a fleet: what Redis has given.
 	central  bool // the tokens
@@ -104,6 +78,7 @@ type Gate struct {
 	parked     atomic.Int64
 	registerer prometheus.Registerer
 	recoveries recoveries
+	backend    backend
 	fleet      *fleet // nil: this gateway is alone
 	name       string // of this gateway, a number: unique among all, new at each start
 	months     months
@@ -128,6 +103,7 @@ func WithRegisterer(r prometheus.Registerer) Option { return func(g *Gate) { g.r
 // NewGate returns a gate.
 func NewGate(log *slog.Logger, options ...Option) *Gate {
 	g := &Gate{log: log, clock: time.Now, epoch: time.Now(), seed: maphash.MakeSeed(), name: newName()}
+	g.backend = localBackend{g}
 	g.months.init()
 	for _, o := range options {
 		o(g)
@@ -194,12 +170,7 @@ func (g *Gate) AskHead(c *plans.Cluster, key *plans.Key, cost wire.Cost, now tim
 	defer l.mu.Unlock()
 	d := &l.desk
 	d.begin(&l.acc, c, Ask{Cost: cost, Key: key}, true, now, t)
-	var err *wire.Error
-	if g.fleet == nil {
-		err = d.run(order[:headRules])
-	} else {
-		err = g.fleet.askHead(l, d, c.ID)
-	}
+	err := g.backend.askHead(l, d)
 	report := l.alone(d.report(err))
 	if err == nil && readsBody(cost) {
 		if err = d.refuseBody(); err != nil {
@@ -239,27 +210,16 @@ func (g *Gate) BodyRefused(c *plans.Cluster, now time.Time) {
 // error is nil exactly when the Admission is not. Alone Admit does no I/O; in a fleet it may wait for Redis. Call EnsureSeeded before it for a push or a
 // configure, and see Recount for a refusal on counts.
 func (g *Gate) Admit(c *plans.Cluster, a *Ask, now time.Time) (*Admission, Report, *wire.Error) {
-	adm, report, err := g.admit(c, a, now)
+	adm, report, err := g.backend.admit(c, *a, now)
 	if err != nil {
 		g.enlist(c, a, false, &report, err, now)
 	}
 	return adm, report, err
 }
 
-func (g *Gate) admit(c *plans.Cluster, a *Ask, now time.Time) (*Admission, Report, *wire.Error) {
-	if g.fleet != nil {
-		return g.fleet.admit(c, a, now)
-	}
-	t := g.at(now)
-	l := g.open(c, t)
-	defer l.mu.Unlock()
-	l.desk.begin(&l.acc, c, *a, false, now, t)
-	return g.decide(l, &l.desk, now)
-}
-
 // decide asks every rule about the request on the desk of a locked ledger, takes what they grant and clears the desk.
 func (g *Gate) decide(l *ledger, d *decision, now time.Time) (*Admission, Report, *wire.Error) {
-	err := d.run(order[:])
+	err := d.run(order)
 	if err != nil {
 		if readsBody(d.ask.Cost) && !d.enlists(err) && err.Code.Status() != http.StatusForbidden { // see ForbiddenPause
 			l.acc.bodies.spend(now)
@@ -268,7 +228,7 @@ func (g *Gate) decide(l *ledger, d *decision, now time.Time) (*Admission, Report
 		d.clear()
 		return nil, report, err
 	}
-	adm := &Admission{ledger: l, id: d.c.ID, cluster: d.c.Slug, cell: d.c.Cell, place: -1}
+	adm := &Admission{ledger: l, cluster: d.c, place: -1}
 	d.commit(adm)
 	if l.acc.waitlist != nil {
 		d.redeem(adm)
@@ -296,10 +256,10 @@ func (g *Gate) Settle(a *Admission, o Outcome, now time.Time) {
 	} else {
 		acc.names.confirm(a.holds)
 		g.count(l, a, max(a.counted-int64(o.Skipped), int64(o.Returned)))
-		if acc.live[limitStorage] && (o.Skipped == 0 || int64(o.Skipped) < a.counted) {
+		if acc.live[limitStorage] && !a.transient && (o.Skipped == 0 || int64(o.Skipped) < a.counted) {
 			acc.storage.store(o.StoredBytes, now)
 			acc.storage.untoldAt = g.at(now)
-			g.judge(l, acc.limits.MaxRetainedBytes, a.cluster)
+			g.judge(l, acc.limits.MaxRetainedBytes, a.cluster.Slug)
 		}
 	}
 	if o.Delivered > 0 && acc.limits.Basis == plans.CountDeliveries {
@@ -308,14 +268,10 @@ func (g *Gate) Settle(a *Admission, o Outcome, now time.Time) {
 		g.count(l, a, int64(o.Delivered))
 	}
 	var delivered int64
-	if o.Delivered > 0 && !a.undelivered && !g.recoveries.cover(a.cell, g.at(now)) && !acc.deferDebit(units(o.Delivered)) {
+	if o.Delivered > 0 && !a.undelivered && !g.recoveries.cover(a.cluster.Cell, g.at(now)) && !acc.deferDebit(units(o.Delivered)) {
 		delivered = units(o.Delivered)
 	}
-	if g.fleet != nil {
-		g.fleet.settle(l, a, delivered, o, now)
-		return
-	}
-	acc.debit(delivered, g.at(now))
+	g.backend.settle(l, a, delivered, o, now)
 }
 
 // Refund ends an admission that certainly did not reach a broker: tokens, pairs and the slot return.
@@ -326,18 +282,8 @@ func (g *Gate) Refund(a *Admission, now time.Time) {
 	if !g.end(a, now) {
 		return
 	}
-	acc := &l.acc
-	acc.names.release(a.holds)
-	if g.fleet != nil {
-		g.fleet.refund(l, a, now)
-		return
-	}
-	acc.refill(g.at(now))
-	acc.requests.give(a.requestTaken)
-	acc.messages.give(a.messagesTaken)
-	if k := a.key; k != nil {
-		k.giveBack(g.at(now))
-	}
+	l.acc.names.release(a.holds)
+	g.backend.refund(l, a, now)
 }
 
 // end does what both ends have in common; false means that a has ended before.
@@ -350,7 +296,7 @@ func (g *Gate) end(a *Admission, now time.Time) bool {
 	acc.touched = max(acc.touched, g.at(now))
 	acc.open--
 	if a.key != nil {
-		a.key.key.open--
+		a.key.open--
 	}
 	acc.storage.reserved -= a.bytes
 	if a.month == acc.month.month {

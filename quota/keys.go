@@ -23,21 +23,6 @@ type keyAccount struct {
 	fresh                      bool  // it has said so
 }
 
-// taken is what an admission took from its key.
-type taken struct {
-	key                *keyAccount
-	requests, messages int64 // millionths of a token
-}
-
-// giveBack returns what was taken.
-func (t *taken) giveBack(now int64) {
-	k := t.key
-	k.requests.refill(now)
-	k.messages.refill(now)
-	k.requests.give(t.requests)
-	k.messages.give(t.messages)
-}
-
 // bucket returns the bucket of a key's rate; nil when the key does not have that limit. k may be nil.
 func (k *keyAccount) bucket(i limit) *bucket {
 	switch {
@@ -94,12 +79,10 @@ func (acc *account) judgeKeys() {
 func (acc *account) configureKey(k *keyAccount, now int64) {
 	l := k.limits
 	if l.RequestsPerSecond != nil {
-		acc.configureBucket(&k.requests, l.RequestsPerSecond, l.RequestsBurst, now)
-		k.requests.forgive(-k.requests.burst)
+		acc.configureBucket(limitKeyRequests, &k.requests, l.RequestsPerSecond, l.RequestsBurst, now)
 	}
 	if l.MessagesPerSecond != nil {
-		acc.configureBucket(&k.messages, l.MessagesPerSecond, l.MessagesBurst, now)
-		k.messages.forgive(k.messages.debtFloor())
+		acc.configureBucket(limitKeyMessages, &k.messages, l.MessagesPerSecond, l.MessagesBurst, now)
 	}
 }
 

@@ -54,16 +54,18 @@ type tempo struct {
 	perSecond int64 // of the last window
 }
 
-// roll ends a window when it is over.
-func (m *tempo) roll(t int64, leases ...*lease) {
-	took := t - m.since
-	if took < demandWindow.Nanoseconds() {
-		return
+// roll starts a new window if the current one is over, and returns the length of the one that ended, or zero.
+func (m *tempo) roll(t int64) (elapsed int64) {
+	if elapsed = t - m.since; elapsed < demandWindow.Nanoseconds() {
+		return 0
 	}
-	perSecond := func(n int64) int64 { return int64(float64(n) * float64(second) / float64(took)) }
-	m.perSecond = perSecond(m.decisions)
-	for _, l := range leases {
-		l.demand, l.spent = perSecond(l.spent), 0
-	}
-	m.since, m.decisions = t, 0
+	m.perSecond, m.since, m.decisions = ratePerSecond(m.decisions, elapsed), t, 0
+	return elapsed
+}
+
+// measureDemand ends a demand window of the given length.
+func (l *lease) measureDemand(elapsed int64) { l.demand, l.spent = ratePerSecond(l.spent, elapsed), 0 }
+
+func ratePerSecond(n, elapsed int64) int64 {
+	return int64(float64(n) * float64(second) / float64(elapsed))
 }

@@ -42,15 +42,7 @@ func (g *Gate) Snapshot(c *plans.Cluster, now time.Time) Levels {
 		Parked: len(acc.parked), RetainedBytes: acc.storage.settled(), ReservedBytes: acc.storage.reserved,
 		StorageBlocked: acc.storage.blocked, MonthMessages: acc.month.others + acc.month.own, Open: acc.open,
 	}
-	if acc.live[limitRequests] {
-		s.Requests = levelOf(&acc.requests)
-	}
-	if acc.live[limitMessages] {
-		s.Messages = levelOf(&acc.messages)
-	}
-	if acc.live[limitDelivery] {
-		s.Delivery = levelOf(&acc.delivery)
-	}
+	s.Requests, s.Messages, s.Delivery = acc.level(limitRequests), acc.level(limitMessages), acc.level(limitDelivery)
 	if !acc.storage.computed.IsZero() {
 		s.MeasuredAt = new(acc.storage.computed)
 	}
@@ -66,7 +58,12 @@ func (g *Gate) Snapshot(c *plans.Cluster, now time.Time) Levels {
 	return s
 }
 
-func levelOf(b *bucket) *BucketLevel {
+// level returns the state of a cluster's rate, or nil if it is unlimited or off.
+func (acc *account) level(i limit) *BucketLevel {
+	if !acc.live[i] {
+		return nil
+	}
+	b := &acc.buckets[i]
 	return &BucketLevel{
 		PerSecond: tokens(b.rate), Burst: tokens(b.room), Level: tokens(b.level), Promised: tokens(b.line.left(b)),
 	}

@@ -75,7 +75,7 @@ func (g *Gate) count(l *ledger, a *Admission, messages int64) {
 	acc := &l.acc
 	acc.month.count(a.month, messages)
 	if g.months.store != nil && acc.live[limitMonth] && messages > 0 {
-		g.months.note(a.id, l)
+		g.months.note(a.cluster.ID, l)
 	}
 }
 

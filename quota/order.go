@@ -11,7 +11,7 @@ import (
 // after every rule has passed.
 type rule struct {
 	limit limit
-	costs [wire.CostConfigure + 1]bool // of which routes it is asked
+	costs costSet // of which routes it is asked
 
 	// check says how the request stands, and which share of the limit would be left (for the report of the limit
 	// closest to refusing).
@@ -37,12 +37,7 @@ const (
 // payload, long-poll slots, retained bytes, then the monthly allowance and the hold of the life cycle. The answer to a request
 // is its first refusal in this order. The cap on the whole body is enforced by whoever reads it; what comes here is over it in
 // shadow mode only.
-var order = [...]rule{
-	rateRule(limitKeyRequests, all),
-	rateRule(limitRequests, all),
-	rateRule(limitKeyMessages, pushes),
-	rateRule(limitMessages, pushes),
-	rateRule(limitDelivery, pops),
+var order = append(rateRules(), []rule{
 	{limitQueues, creates, checkQueues, refuseQueues, reportQueues},
 	{limitPartitions, stores, checkPartitions, refusePartitions, reportPartitions},
 	{limitBody, all, checkBodySize, refuseBodySize, reportBodySize},
@@ -53,14 +48,20 @@ var order = [...]rule{
 	{limitStorage, stores, checkStorage, refuseStorage, reportStorage},
 	{limitMonth, stores, checkMonth, refuseMonth, reportMonth},
 	{limitLife, stores, checkLife, refuseLife, reportLife},
-}
+}...)
 
 // headRules are the rules that a head is asked for.
 const headRules = 2
 
-func rateRule(i limit, costs [wire.CostConfigure + 1]bool) rule {
-	return rule{i, costs, checkRate(i), refuseRate(i), reportRate(i)}
+func rateRules() (rules []rule) {
+	for i := range limitRates {
+		rules = append(rules, rule{i, rateSpecs[i].costs, checkRate(i), refuseRate(i), reportRate(i)})
+	}
+	return rules
 }
+
+// costSet is a set of routes, by wire.Cost.
+type costSet [wire.CostConfigure + 1]bool
 
 // Which routes a rule is asked for, by wire.Cost.
 var (
@@ -73,7 +74,7 @@ var (
 	creates    = costs(wire.CostMessages, wire.CostReplay, wire.CostConfigure)
 )
 
-func costs(cs ...wire.Cost) (set [wire.CostConfigure + 1]bool) {
+func costs(cs ...wire.Cost) (set costSet) {
 	for _, c := range cs {
 		set[c] = true
 	}
@@ -194,12 +195,17 @@ func (d *decision) report(refused *wire.Error) Report {
 func (d *decision) commit(a *Admission) {
 	acc, ask := d.acc, &d.ask
 	acc.open++
-	if acc.live[limitRequests] && !d.overs[limitRequests] {
-		acc.requests.take(token)
-		a.requestTaken = token
+	if a.key = d.key; a.key != nil {
+		a.key.open++
 	}
-	if d.key != nil {
-		a.key = d.takeOfKey()
+	for i := range limitRates {
+		if !acc.live[i] || d.overs[i] || i == limitDelivery { // deliveries are debited afterwards
+			continue
+		}
+		if b, n, _ := d.asks(i); b != nil {
+			b.take(n)
+			a.taken[i] = n
+		}
 	}
 	a.undelivered = d.overs[limitDelivery]
 	if ask.Cost == wire.CostDelivery && ask.Wait {
@@ -212,12 +218,8 @@ func (d *decision) commit(a *Admission) {
 		acc.names.reserve(a.holds)
 		d.names.queues += d.names.newQueues
 	}
-	if !stores[ask.Cost] {
+	if a.transient = ask.Transient; a.transient || !stores[ask.Cost] {
 		return
-	}
-	if pushes[ask.Cost] && acc.live[limitMessages] && !d.overs[limitMessages] {
-		a.messagesTaken = units(ask.Messages)
-		acc.messages.take(a.messagesTaken)
 	}
 	a.bytes = max(0, ask.PayloadBytes)
 	a.counted = int64(max(0, ask.Messages))
@@ -225,23 +227,4 @@ func (d *decision) commit(a *Admission) {
 	acc.month.roll(d.now, acc.limits.Zone)
 	a.month = acc.month.month
 	acc.month.reserved += a.counted
-}
-
-// takeOfKey takes what the request costs its key.
-func (d *decision) takeOfKey() *taken {
-	k := &taken{key: d.key}
-	k.key.open++
-	take := func(i limit) int64 {
-		if !d.acc.live[i] || d.overs[i] {
-			return 0
-		}
-		b, n, _ := d.asks(i)
-		if b == nil {
-			return 0
-		}
-		b.take(n)
-		return n
-	}
-	k.requests, k.messages = take(limitKeyRequests), take(limitKeyMessages)
-	return k
 }

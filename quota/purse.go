@@ -1,6 +1,7 @@
 package quota
 
 import (
+	"slices"
 	"time"
 
 	"github.com/queengate/queengate/plans"
@@ -82,7 +83,7 @@ func (p *purseArgs) pack(to packed) packed {
 
 // leases reports that something taken ahead is left.
 func (s *partaking) leases() bool {
-	return s.requests.left+s.messages.left > 0 || s.storage.left+s.month.left > 0
+	return s.storage.left+s.month.left > 0 || slices.ContainsFunc(leasableRates, func(i limit) bool { return s.rates[i].left > 0 })
 }
 
 // untold reports that there is something to tell of use over time.

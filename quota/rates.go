@@ -3,82 +3,46 @@ package quota
 import (
 	"math"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/wire"
 )
 
-// (1) Rate with burst. Five buckets: requests of the key and of its cluster, messages of both, deliveries of the cluster.
-// The key's comes first: a key over its own rate takes no place in the line of its siblings.
-
-// rateText is how a rate is spoken of.
-type rateText struct {
-	owner, noun, unit string
-	nothing           string // what a rate of zero says
-}
-
-var rateTexts = [limitRates]rateText{
-	limitKeyRequests: {"key", "request", "requests_per_second", "the key is allowed no requests"},
-	limitRequests:    {"cluster", "request", "requests_per_second", "the plan allows no requests"},
-	limitKeyMessages: {"key", "message", "messages_per_second", "the key is allowed no messages"},
-	limitMessages:    {"cluster", "message", "messages_per_second", "the plan allows no messages"},
-	limitDelivery:    {"cluster", "delivery", "messages_per_second", "the plan allows no deliveries"},
-}
-
-// ofKey reports whether a rate is a key's own.
-func (l limit) ofKey() bool { return l == limitKeyRequests || l == limitKeyMessages }
-
-// ofRequests reports whether a rate counts requests.
-func (l limit) ofRequests() bool { return l == limitKeyRequests || l == limitRequests }
-
-// leasable reports whether tokens of a rate are taken ahead of need.
-func (l limit) leasable() bool { return l == limitRequests || l == limitMessages }
+// Rules for rates. A key's bucket is checked before its cluster's, so that a key over its own rate does not delay the
+// cluster's other keys.
 
 // settles reports whether a route may go into debt for its request: acks, nacks and extensions, and what could turn out
 // to be one.
 func settles(c wire.Cost) bool { return c == wire.CostSettle || c == wire.CostMixed }
 
 // bucket returns the bucket of a rate; nil when the request's key has none.
-func (d *decision) bucket(i limit) *bucket {
-	switch i {
-	case limitRequests:
-		return &d.acc.requests
-	case limitMessages:
-		return &d.acc.messages
-	case limitDelivery:
-		return &d.acc.delivery
-	}
-	return d.key.bucket(i)
-}
+func (d *decision) bucket(i limit) *bucket { return d.acc.bucket(i, d.key) }
 
 // asks returns what the request wants of a rate, and the level at which it passes; a nil bucket when it wants nothing.
 // What a pop will deliver is not known before: it passes while the bucket holds a message, and is debited afterwards.
 func (d *decision) asks(i limit) (b *bucket, n, need int64) {
-	reserved := d.position.reserved[i]
-	switch i {
-	case limitRequests, limitKeyRequests:
-		if b = d.bucket(i); b == nil {
-			return nil, 0, 0
-		}
-		if settles(d.ask.Cost) {
-			return b, token, token - b.burst + reserved
-		}
-		return b, token, token + reserved
-	case limitMessages, limitKeyMessages:
-		if n = units(d.ask.Messages); n == 0 || !pushes[d.ask.Cost] {
-			return nil, 0, 0
-		}
-		if b = d.bucket(i); b == nil {
-			return nil, 0, 0
-		}
-		b.makeRoom(n, d.t)
-		return b, n, n + reserved
-	}
-	if !pops[d.ask.Cost] {
+	if n = units(d.ask.amount(i)); n == 0 || !rateSpecs[i].costs[d.ask.Cost] {
 		return nil, 0, 0
 	}
-	return &d.acc.delivery, token, token + reserved
+	if b = d.bucket(i); b == nil {
+		return nil, 0, 0
+	}
+	b.makeRoom(n, d.t)
+	need = n + d.position.reserved[i]
+	if i.ofRequests() && settles(d.ask.Cost) {
+		need -= b.burst
+	}
+	return b, n, need
+}
+
+// ownerText picks the wording for a key's rate or a cluster's.
+func (l limit) ownerText(key, cluster string) string {
+	if l.ofKey() {
+		return key
+	}
+	return cluster
 }
 
 func checkRate(i limit) func(*decision) (standing, float64) {
@@ -103,7 +67,7 @@ func refuseRate(i limit) func(*decision) *wire.Error {
 		b, n, _ := d.asks(i)
 		switch {
 		case b.blocked():
-			return blocked(limitNames[i], rateTexts[i].unit, rateTexts[i].nothing)
+			return blocked(limitNames[i], definitions[i].Unit, i.ownerText("the key is allowed no ", "the plan allows no ")+rateSpecs[i].plural)
 		case n > b.largest:
 			return d.exceedsBurst(i, b)
 		}
@@ -175,13 +139,13 @@ func reportBucket(b *bucket) Report {
 // limited is 429. Used is the rate that the emptied share of the bucket stands for: the full rate when the bucket is
 // empty, more in debt.
 func (d *decision) limited(i limit, b *bucket, wait time.Duration) *wire.Error {
-	text, perSecond := &rateTexts[i], d.perSecond(i)
-	e := wire.Errorf(wire.RateLimited, "the %s's %s rate of %s per second (burst %s) is used up", text.owner, text.noun,
-		decimal(perSecond), decimal(tokens(b.room)))
+	perSecond := d.perSecond(i)
+	e := wire.Errorf(wire.RateLimited, "the %s's %s rate of %s per second (burst %s) is used up",
+		i.ownerText("key", "cluster"), rateSpecs[i].noun, decimal(perSecond), decimal(tokens(b.room)))
 	e.RetryAfter = wait
 	used := perSecond * float64(b.room-b.level) / float64(b.room)
 	e.Limit = &wire.Limit{
-		Name: limitNames[i], Limit: perSecond, Used: math.Round(used*1000) / 1000, Unit: text.unit,
+		Name: limitNames[i], Limit: perSecond, Used: math.Round(used*1000) / 1000, Unit: definitions[i].Unit,
 		ResetSeconds: wait.Seconds(),
 	}
 	return e
@@ -189,14 +153,11 @@ func (d *decision) limited(i limit, b *bucket, wait time.Duration) *wire.Error {
 
 // exceedsBurst is 413 for a batch that no time can let in.
 func (d *decision) exceedsBurst(i limit, b *bucket) *wire.Error {
-	owner, most := "plan", b.largest/token
-	if i.ofKey() {
-		owner = "key"
-	}
+	n, most := d.ask.amount(i), b.largest/token
 	e := wire.Errorf(wire.BatchExceedsBurst,
-		"a batch of %d messages can never fit: the %s's burst admits at most %d at once", d.ask.Messages, owner, most)
+		"a batch of %d %s can never fit: the %s's burst admits at most %d at once", n, rateSpecs[i].plural, i.ownerText("key", "plan"), most)
 	e.Limit = &wire.Limit{
-		Name: limitNames[i], Limit: float64(most), Used: float64(d.ask.Messages), Unit: "messages",
+		Name: limitNames[i], Limit: float64(most), Used: float64(n), Unit: strings.TrimSuffix(definitions[i].Unit, "_per_second"),
 	}
 	return e
 }
@@ -204,16 +165,13 @@ func (d *decision) exceedsBurst(i limit, b *bucket) *wire.Error {
 // perSecond is a rate as the plan or the key has it: the whole one, also while it is shared out.
 func (d *decision) perSecond(i limit) float64 {
 	switch i {
-	case limitRequests:
-		return *d.acc.limits.RequestsPerSecond
-	case limitMessages:
-		return *d.acc.limits.MessagesPerSecond
-	case limitDelivery:
-		return *d.acc.limits.DeliveryPerSecond
 	case limitKeyRequests:
 		return *d.key.limits.RequestsPerSecond
+	case limitKeyMessages:
+		return *d.key.limits.MessagesPerSecond
 	}
-	return *d.key.limits.MessagesPerSecond
+	perSecond, _ := definitions[i].Rate(d.acc.limits)
+	return *perSecond
 }
 
 func decimal(f float64) string { return strconv.FormatFloat(f, 'f', -1, 64) }

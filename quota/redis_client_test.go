@@ -103,7 +103,7 @@ func TestOnePlanIsEnforcedThroughAFailover(t *testing.T) {
 			if err := b.Erase(context.Background(), c.ID); err != nil {
 				t.Fatal(err)
 			}
-			if n, err := a.fleet.pipe.redis().Exists(t.Context(), a.fleet.keysOf(c.ID).requests).Result(); n != 0 || err != nil {
+			if n, err := a.fleet.pipe.redis().Exists(t.Context(), a.fleet.keysOf(c.ID).buckets[limitRequests]).Result(); n != 0 || err != nil {
 				t.Errorf("the bucket of an erased cluster: %d keys, %v", n, err)
 			}
 		})

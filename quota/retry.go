@@ -96,7 +96,10 @@ func (d *decision) nextTicket(refusing limit) ticket {
 		t.Rank = rankNew
 	}
 	t.Rank = min(t.Rank+1, rankLast)
-	t.Request, t.Key, t.Messages = d.ask.Fingerprint, d.keyTag(), max(t.Messages, units(d.ask.Messages))
+	t.Request, t.Key = d.ask.Fingerprint, d.keyTag()
+	for i := range limitRates {
+		t.Amounts[i] = max(t.Amounts[i], units(d.ask.amount(i)))
+	}
 	t.Rates = d.rateBit(refusing)
 	for i := refusing + 1; i < limitRates; i++ {
 		// A key that is over its own rate gets no place in its cluster's buckets.
@@ -175,7 +178,7 @@ func scale(d time.Duration, by float64) time.Duration {
 // redeem takes an admitted request off the waitlist.
 func (d *decision) redeem(a *Admission) {
 	w, t := d.acc.waitlist, d.position.ticket
-	w.use(messageUsage{Pushed: float64(a.messagesTaken)}, d.t)
+	w.use(messageUsage{Pushed: float64(a.taken[limitMessages])}, d.t)
 	switch {
 	case d.position.hasCopies() && d.t >= w.floodsUntil:
 		// The client's next request will look like a retry of one of the copies, and must not take that one's ticket.

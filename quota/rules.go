@@ -235,7 +235,7 @@ func reportParked(d *decision) Report {
 // (5) Retained bytes, monthly allowance; the hold of the life cycle is in life.go. A push without items stores nothing and passes the first two.
 
 func checkStorage(d *decision) (standing, float64) {
-	if d.ask.Messages == 0 {
+	if !d.ask.durable() {
 		return untouched, 0
 	}
 	most := *d.acc.limits.MaxRetainedBytes
@@ -263,7 +263,7 @@ func reportStorage(d *decision) Report {
 }
 
 func checkMonth(d *decision) (standing, float64) {
-	if d.ask.Messages == 0 {
+	if !d.ask.durable() {
 		return untouched, 0
 	}
 	m, most := &d.acc.month, *d.acc.limits.MonthlyMessages

@@ -26,7 +26,7 @@ type LimitStatus struct {
 	Name string // a plans.Limit constant, "billing" (the cluster's status) or "refusals" (the budget for refused bodies)
 	Mode plans.Mode
 
-	// Bucket is the level of req, msgs or delivery. It is nil for other limits and for a rate that is unlimited or off.
+	// Bucket is the level of a cluster's rate. It is nil for other limits and for a rate that is unlimited or off.
 	Bucket *BucketLevel
 
 	// Used is the usage of queues, partitions (of the fullest queue), parked, storage or month. It is nil for other
@@ -55,7 +55,11 @@ func (g *Gate) Status(ctx context.Context, c *plans.Cluster, now time.Time) Stat
 		}
 	}
 	levels := g.Snapshot(c, now)
-	of[limitRequests].Bucket, of[limitMessages].Bucket, of[limitDelivery].Bucket = levels.Requests, levels.Messages, levels.Delivery
+	l := g.open(c, g.at(now))
+	for _, i := range clusterRates {
+		of[i].Bucket = l.acc.level(i)
+	}
+	l.mu.Unlock()
 	used := func(i limit, most *int64, n int64) {
 		if most != nil && of[i].Mode != plans.Off && (n > 0 || !unseeded) {
 			of[i].Used = &n
@@ -118,13 +122,14 @@ func (f *fleet) refresh(c *plans.Cluster, now time.Time) (parked int64, ok bool)
 		return 0, false
 	}
 	x := &call{script: decideScript, done: make(chan struct{})}
-	e := f.express(l, s, &c.Limits, nil, t, now)
+	var rates [limitRates]bool
+	for _, i := range clusterRates {
+		rates[i] = true
+	}
+	e := f.express(l, s, &c.Limits, nil, rates, t, now)
 	e.act, e.slot = actLook, f.newSlot() // the script counts slots only for a call that names one
 	e.fill(x, f, s)
-	f.pipe.send(s.keys.lane, x)
-	l.mu.Unlock()
-	f.pipe.await(s.keys.lane, x)
-	l.mu.Lock()
+	f.roundTrip(l, x)
 	r, ok := e.read(x)
 	if !ok || !s.mirrors {
 		e.lost(l)

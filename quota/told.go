@@ -15,12 +15,6 @@ type told struct {
 	growsTo    int // of the fullest that grows; 0: none does
 }
 
-// toldBits are the bits of the limits that Redis decides, as decide.lua has them.
-var toldBits = [limitCount]uint16{
-	limitRequests: 1, limitMessages: 2, limitQueues: 4, limitPartitions: 8, limitParked: 16,
-	limitDelivery: 32, limitKeyRequests: 64, limitKeyMessages: 128, limitStorage: 256, limitMonth: 512,
-}
-
 // asked reports whether Redis has decided the limit.
 func (t *told) asked(l limit) bool { return t != nil && t.mask&toldBits[l] != 0 }
 

@@ -40,11 +40,11 @@ const (
 // ticket is the place of one request. Its fields are exported for encoding/binary, by which gateways exchange it.
 type ticket struct {
 	ID       uint64
-	Request  uint64 // Ask.Fingerprint
-	Key      uint64 // of the API key, if that has limits of its own
-	Arrived  int64  // Unix nanoseconds; only orders tickets, the same way on every gateway
-	From, To int64  // when the request is expected back, on the gate's clock
-	Messages int64  // millionths
+	Request  uint64            // Ask.Fingerprint
+	Key      uint64            // of the API key, if that has limits of its own
+	Arrived  int64             // Unix nanoseconds; only orders tickets, the same way on every gateway
+	From, To int64             // when the request is expected back, on the gate's clock
+	Amounts  [limitRates]int64 // needed of each rate, in millionths
 	Rates    rateSet
 	Rank     uint8
 	Copy     bool // other tickets have the same Request, so a retry may be matched with the wrong one
@@ -52,7 +52,7 @@ type ticket struct {
 
 // rateSet has a bit for each rate that a request waits for. Acks have bits of their own, since they may go into debt
 // and must not queue behind other requests.
-type rateSet uint16
+type rateSet uint32
 
 func (d *decision) rateBit(i limit) rateSet {
 	if settles(d.ask.Cost) {
@@ -212,13 +212,10 @@ func (d *decision) competes(t *ticket, i limit) bool {
 
 // cost is what admitting t will take from a rate, including the deliveries that its messages will cause.
 func (d *decision) cost(t *ticket, i limit) float64 {
-	switch {
-	case i == limitMessages && t.Rank != rankDelayed:
-		return float64(t.Messages) * (1 + d.acc.waitlist.fanOut(&d.acc.messages))
-	case i == limitMessages || i == limitKeyMessages:
-		return float64(t.Messages)
+	if i == limitMessages && t.Rank != rankDelayed {
+		return float64(t.Amounts[i]) * (1 + d.acc.waitlist.fanOut(&d.acc.buckets[i]))
 	}
-	return float64(token)
+	return float64(t.Amounts[i])
 }
 
 // reserved returns how many tokens the request must leave in a bucket so that each ticket with priority over it finds its

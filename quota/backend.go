@@ -1,0 +1,48 @@
+package quota
+
+import (
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/queengate/queengate/plans"
+	"github.com/queengate/queengate/wire"
+)
+
+// backend keeps the balances: in this process (localBackend) or in Redis (fleet). Both leave the verdict to Gate.decide.
+// Methods that take a ledger are called with it locked.
+type backend interface {
+	// askHead checks the request rates without taking anything.
+	askHead(l *ledger, d *decision) *wire.Error
+	// admit decides a whole request. It takes the Ask by value, since a pointer would escape to the heap.
+	admit(c *plans.Cluster, a Ask, now time.Time) (*Admission, Report, *wire.Error)
+	// settle ends an admission that reached a broker, and charges its deliveries.
+	settle(l *ledger, a *Admission, delivered int64, o Outcome, now time.Time)
+	// refund ends an admission that had no effect.
+	refund(l *ledger, a *Admission, now time.Time)
+	// chargeDeferred charges the deliveries that were queued behind a delayed request.
+	chargeDeferred(l *ledger, cluster uuid.UUID, delivered int64, now time.Time)
+}
+
+// localBackend serves a gateway without Redis, whose accounts hold the only balances.
+type localBackend struct{ gate *Gate }
+
+func (localBackend) askHead(_ *ledger, d *decision) *wire.Error { return d.run(order[:headRules]) }
+
+func (b localBackend) admit(c *plans.Cluster, a Ask, now time.Time) (*Admission, Report, *wire.Error) {
+	t := b.gate.at(now)
+	l := b.gate.open(c, t)
+	defer l.mu.Unlock()
+	l.desk.begin(&l.acc, c, a, false, now, t)
+	return b.gate.decide(l, &l.desk, now)
+}
+
+func (b localBackend) settle(l *ledger, _ *Admission, delivered int64, _ Outcome, now time.Time) {
+	l.acc.debit(delivered, b.gate.at(now))
+}
+
+func (b localBackend) refund(l *ledger, a *Admission, now time.Time) { l.acc.refund(a, b.gate.at(now)) }
+
+func (b localBackend) chargeDeferred(l *ledger, _ uuid.UUID, delivered int64, now time.Time) {
+	l.acc.debit(delivered, b.gate.at(now))
+}
