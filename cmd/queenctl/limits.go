@@ -23,7 +23,7 @@ func limitScale(name string) (*scale, int64) {
 	switch {
 	case strings.HasSuffix(name, "_bytes"):
 		return &sizes, 1
-	case strings.HasSuffix(name, "_seconds"):
+	case strings.HasSuffix(name, "_seconds"), strings.HasSuffix(name, "_s"):
 		return &milliseconds, 1000
 	case strings.HasSuffix(name, "_ms"):
 		return &milliseconds, 1

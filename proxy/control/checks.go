@@ -63,8 +63,13 @@ func blame(message string, given wire.Limits) string {
 }
 
 func checkModes(c *call, field string, modes wire.Modes) error {
-	return checkEntries(c, field, "valid_modes", modes,
-		"enforce, shadow or off, for one of "+strings.Join(slices.Sorted(maps.Keys(limitKinds)), ", "))
+	var names []string
+	for _, d := range plans.Definitions() {
+		if d.Name != "" {
+			names = append(names, d.Name)
+		}
+	}
+	return checkEntries(c, field, "valid_modes", modes, "enforce, shadow or off, for one of "+strings.Join(names, ", "))
 }
 
 func checkPlan(c *call, in wire.PlanPatch, base wire.Limits) error {

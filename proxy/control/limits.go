@@ -19,24 +19,6 @@ func limitRoutes() []route {
 	}
 }
 
-// limitKinds describes each limit by its short name.
-var limitKinds = map[string]struct{ unit, field, burst string }{
-	plans.LimitRequests:    {"requests_per_second", "max_req_per_sec", "req_burst"},
-	plans.LimitMessages:    {"messages_per_second", "max_msgs_per_sec", "msgs_burst"},
-	plans.LimitDelivery:    {"messages_per_second", "max_delivery_per_sec", "delivery_burst"},
-	plans.LimitKeyRequests: {"requests_per_second", "", ""},
-	plans.LimitKeyMessages: {"messages_per_second", "", ""},
-	plans.LimitQueues:      {"queues", "max_queues", ""},
-	plans.LimitPartitions:  {"partitions", "max_partitions_per_queue", ""},
-	plans.LimitPayload:     {"bytes", "max_payload_bytes", ""},
-	plans.LimitBatch:       {"items", "max_batch_items", ""},
-	plans.LimitBody:        {"bytes", "max_body_bytes", ""},
-	plans.LimitRetention:   {"seconds", "max_retention_seconds", ""},
-	plans.LimitParked:      {"polls", "max_parked_pops", ""},
-	plans.LimitStorage:     {"bytes", "max_retained_bytes", ""},
-	plans.LimitMonth:       {"messages", "monthly_msgs_quota", ""},
-}
-
 // usage is a cluster as this gateway enforces it, with its live levels.
 type usage struct {
 	cluster  *plans.Cluster
@@ -96,17 +78,21 @@ func getEffective(c *call) (wire.EffectiveLimits, error) {
 		out.BlockReasons = append(out.BlockReasons, out.Status)
 	}
 	for _, s := range u.status.Limits {
-		if _, ok := limitKinds[s.Name]; ok {
-			out.Levels = append(out.Levels, u.level(s, out.Limits))
+		if d, ok := plans.Define(s.Name); ok {
+			out.Levels = append(out.Levels, u.level(d, s, out.Limits))
+		}
+	}
+	for _, d := range plans.Definitions() {
+		if d.AtBroker() {
+			out.Levels = append(out.Levels, u.level(d, quota.LimitStatus{Name: d.Name, Mode: u.cluster.Limits.Mode(d.Name)}, out.Limits))
 		}
 	}
 	return out, err
 }
 
-func (u *usage) level(s quota.LimitStatus, limits wire.Limits) wire.LimitLevel {
-	kind := limitKinds[s.Name]
+func (u *usage) level(d plans.Definition, s quota.LimitStatus, limits wire.Limits) wire.LimitLevel {
 	level := wire.LimitLevel{
-		Name: s.Name, Field: kind.field, Unit: kind.unit, Mode: s.Mode.String(), Limit: limits[kind.field], Burst: limits[kind.burst],
+		Name: s.Name, Field: d.Column, Unit: d.Unit, Mode: s.Mode.String(), Limit: limits[d.Column], Burst: limits[d.Burst],
 		Refused: s.Refused.Count, Shadowed: s.Shadowed.Count,
 	}
 	if s.Refused.Count > 0 {
