@@ -131,7 +131,7 @@ var known = sync.OnceValues(func() (*settings, error) {
 		if err != nil {
 			return nil, err
 		}
-		for _, f := range regexp.MustCompile(`(?m)^  -([a-z-]+)`).FindAllStringSubmatch(usage, -1) {
+		for _, f := range regexp.MustCompile(`(?m)(?:^  -|[[(|] ?--)([a-z-]+)`).FindAllStringSubmatch(usage, -1) {
 			s.flags[m[1]] = append(s.flags[m[1]], f[1])
 		}
 	}
