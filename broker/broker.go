@@ -62,6 +62,9 @@ type Deps struct {
 	// Dashboard serves /dashboard/ while tenancy and JWT are both off; nil: no dashboard.
 	Dashboard http.Handler
 
+	// Streams stores stream queries and state; nil: Store does, if it implements StreamStore.
+	Streams StreamStore
+
 	// Cut ends the statements in flight of a database that stands still: that has said nothing for quiet, although it was
 	// asked something at asked or before. nil: they wait for it.
 	Cut func(asked time.Time, quiet time.Duration) (sessions int, still bool)

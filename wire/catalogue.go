@@ -54,6 +54,8 @@ const (
 	TimersDisabled       Code = "timers_disabled"
 	TimersUnavailable    Code = "timers_unavailable"
 	Draining             Code = "draining"
+	StreamsDisabled      Code = "streams_disabled"
+	StateTooLarge        Code = "state_too_large"
 	Maintenance          Code = "maintenance"
 	KeysUnavailable      Code = "keys_unavailable"
 	EncryptionKeyMissing Code = "encryption_key_missing"
@@ -121,6 +123,8 @@ var catalogue = map[Code]spec{
 	TimersDisabled:       {503, RetryAfter, "an operator has paused the scheduling of timers"},
 	TimersUnavailable:    {503, RetryAfter, "timers are unavailable because the database cannot be reached"},
 	Draining:             {503, RetryAfter, "the process is shutting down"},
+	StreamsDisabled:      {503, RetryAfter, "an operator has paused streams"},
+	StateTooLarge:        {413, Never, "the stream state is larger than allowed"},
 	Maintenance:          {503, RetryAfter, "an operator has stopped pushes for maintenance"},
 	KeysUnavailable:      {500, Backoff, "the keys of tokens are not available"},
 	EncryptionKeyMissing: {503, RetryAfter, "the queue is encrypted and the broker lacks the key"},

@@ -16,6 +16,7 @@ type routeSpec struct {
 
 var routeTable = slices.Concat(
 	queueRoutes,
+	streamRoutes,
 	timerRoutes,
 )
 

@@ -84,6 +84,14 @@ const (
 	OpListTimers
 	OpGetTimer
 	OpCancelTimer
+
+	OpRegisterStream
+	OpListStreams
+	OpDeleteStream
+	OpStreamState
+	OpStreamPartitions
+	OpStreamCycle
+	OpStreamClaim
 )
 
 // queueRoutes are the routes of durable queues and of the broker itself.

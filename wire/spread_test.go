@@ -64,7 +64,7 @@ func TestEveryRouteSaysHowItFindsItsBroker(t *testing.T) {
 		has := func(param string) bool { return strings.Contains(r.Pattern+"/", "/:"+param+"/") }
 		want := ByTenant
 		switch {
-		case r.Op == OpAck, r.Op == OpAckBatch, r.Op == OpTransaction:
+		case r.Op == OpAck, r.Op == OpAckBatch, r.Op == OpTransaction, r.Op == OpStreamCycle, r.Op == OpStreamClaim:
 			want = BySettled
 		case has("lease"):
 			want = ByLease

@@ -105,6 +105,7 @@ func (w *world) fill(name string) tenancy {
 	}
 	_, err = w.store.Seek(w.ctx, of.id, "g", "sales.orders", "", wire.Seek{ToEnd: true})
 	must(err)
+	must(cycleOn(w.ctx, w.store, &Cycle{Source: ps[0]}))
 	_, err = w.store.StartRedrive(w.ctx, &Redrive{Tenant: of.id, Filter: LetterFilter{Queue: "sales.orders"}, Rate: 1})
 	must(err)
 	must(w.store.AddTrace(w.ctx, of.id, &Trace{ID: uuid.New(), Partition: ps[0].UID, TransactionID: "m0", Data: []byte("1"), Names: []string{"n", "o"}}))

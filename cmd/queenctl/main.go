@@ -98,7 +98,7 @@ func (a *app) rootCommand() *cobra.Command {
 		}
 		root.AddCommand(commands...)
 	}
-	section("Messages and queues:", a.pushCommand(), a.tailCommand(), a.queuesCommand(), a.groupsCommand(), a.dlqCommand())
+	section("Messages and queues:", a.pushCommand(), a.tailCommand(), a.queuesCommand(), a.groupsCommand(), a.dlqCommand(), a.streamsCommand())
 	section("Administration:",
 		a.plansCommand(),
 		a.tenantsCommand(),

@@ -1,5 +1,5 @@
--- queen.delete_partitions deletes those of the partitions that belong to the tenant, with their timers, cursors and dead
--- letters, and gives their bytes back. It returns the ids it deleted. Their log is listed in dropped_partitions in the
+-- queen.delete_partitions deletes those of the partitions that belong to the tenant, with their timers, cursors, dead
+-- letters and stream state, and gives their bytes back. It returns the ids it deleted. Their log is listed in dropped_partitions in the
 -- same transaction and swept afterwards, so the cost here is per partition, not per message: nobody can reach the
 -- rows any more, since ids are never used again.
 --
@@ -31,6 +31,11 @@ BEGIN
     PERFORM 1 FROM queen.log_consumers c WHERE c.partition_id = ANY (v_ids) ORDER BY c.partition_id, c.consumer_group FOR UPDATE;
     DELETE FROM queen.log_consumers c WHERE c.partition_id = ANY (v_ids);
     DELETE FROM queen.log_dlq d WHERE d.partition_id = ANY (v_ids);
+    WITH gone AS (
+        DELETE FROM queen.stream_state s
+        WHERE s.partition_uid = ANY (ARRAY(SELECT p.uid FROM queen.log_partitions p WHERE p.id = ANY (v_ids))) RETURNING s.bytes
+    )
+    SELECT v_bytes + coalesce(sum(g.bytes), 0) INTO v_bytes FROM gone g;
     -- From here on their whole log is the business of sweep_dropped: two sweeps of the same rows could wait for each other.
     DELETE FROM queen.log_trims t WHERE t.partition_id = ANY (v_ids);
 

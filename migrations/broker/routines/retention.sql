@@ -432,6 +432,7 @@ BEGIN
      WHERE p.oldest_live_at IS NULL AND greatest(p.created_at, p.idle_since) < v_since AND greatest(p.created_at, p.last_write_at) < v_since
        AND NOT EXISTS (SELECT FROM queen.timers t WHERE t.partition_id = p.id)
        AND NOT EXISTS (SELECT FROM queen.log_dlq d WHERE d.partition_id = p.id)
+       AND NOT EXISTS (SELECT FROM queen.stream_state s WHERE s.partition_uid = p.uid)
        AND NOT EXISTS (SELECT FROM queen.log_consumers k WHERE k.partition_id = p.id
                           AND greatest(k.created_at, k.lease_acquired_at, k.lease_expires_at) >= v_since)
      ORDER BY greatest(p.created_at, p.idle_since) LIMIT p_limit;
@@ -459,6 +460,7 @@ BEGIN
          WHERE p.id = ANY (p_partitions) AND p.oldest_live_at IS NULL AND greatest(p.created_at, p.last_write_at) < v_since
            AND NOT EXISTS (SELECT FROM queen.timers t WHERE t.partition_id = p.id)
            AND NOT EXISTS (SELECT FROM queen.log_dlq d WHERE d.partition_id = p.id)
+           AND NOT EXISTS (SELECT FROM queen.stream_state s WHERE s.partition_uid = p.uid)
            AND NOT EXISTS (SELECT FROM queen.log_consumers k WHERE k.partition_id = p.id
                               AND greatest(k.created_at, k.lease_acquired_at, k.lease_expires_at) >= v_since)
          ORDER BY p.id FOR UPDATE SKIP LOCKED) l;

@@ -36,6 +36,10 @@ BEGIN
     GET DIAGNOSTICS removed = ROW_COUNT;
     IF removed > 0 THEN RETURN; END IF;
 
+    what := 'streams';
+    removed := queen.delete_stream(p_tenant, (SELECT min(q.name) FROM queen.stream_queries q WHERE q.tenant_id = p_tenant), p_limit);
+    IF removed > 0 THEN RETURN; END IF;
+
     -- A partition costs as much as some ten rows.
     what := 'partitions';
     v_ids := ARRAY(SELECT p.id FROM queen.queues q JOIN queen.log_partitions p ON p.queue_id = q.id

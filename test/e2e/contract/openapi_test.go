@@ -21,6 +21,7 @@ func TestAnswersAreWhatTheDocumentSays(t *testing.T) {
 	t.Parallel()
 	s := guarded(t)
 	d := newDocument(t, s)
+	d.talkStreams(uuid.New())
 	tenant := uuid.New()
 	d.talk(tenant)
 	// What a route refuses is described too.
