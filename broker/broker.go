@@ -38,6 +38,7 @@ import (
 	"github.com/queengate/queengate/broker/internal/history"
 	"github.com/queengate/queengate/broker/internal/httpapi"
 	"github.com/queengate/queengate/broker/internal/payload"
+	"github.com/queengate/queengate/broker/internal/timers"
 	"github.com/queengate/queengate/broker/janitor"
 	"github.com/queengate/queengate/broker/park"
 	"github.com/queengate/queengate/broker/store"
@@ -55,6 +56,7 @@ type Deps struct {
 	Registry *prometheus.Registry        // the broker's metrics are registered on it and served from it
 	Listener net.Listener                // nil: Run listens on Config.Addr
 	Socket   net.Listener                // for gateways on this machine, besides; nil: none
+	Timers   TimerStore                  // nil: timer requests are refused, and this broker fires none
 	Spool    Spool                       // where pushes wait while the database is away; nil: they are refused
 	Mesh     Mesh                        // to the other brokers of the cell; nil: there are none, or they hear by the feed
 	Tracer   *tracing.Tracer             // nil: no traces
@@ -97,6 +99,7 @@ type Broker struct {
 	handlers httpapi.Routes
 	switches switches
 	history  *history.Recorder
+	timers   *timers.Service
 	janitor  *janitor.Janitor
 	server   *fasthttp.Server
 	conns    *conns                  // of server
@@ -163,6 +166,7 @@ func New(log *slog.Logger, deps Deps, cfg Config) *Broker {
 		Redrives: dlq.NewRuns(), RetryPause: b.cfg.redrivePause,
 		PushesOpen: b.pushesOpen, OnPushed: b.landed, OnCreated: b.named, OnReleased: b.released,
 	}
+	b.timers = b.newTimers()
 	b.pinger = &pinger{ping: deps.Ping, onLost: b.lost}
 	b.claims = batch.NewCombiner(batch.Config[store.Claim, []store.Claimed, claimKey]{
 		Name: "claim", Run: guarded(b, b.claimBatch),
@@ -258,6 +262,7 @@ func (b *Broker) Run(ctx context.Context) error {
 		start("spool", b.runDrain)
 	}
 	start("redrives", b.deadLetters.RunRedrives)
+	start("timers", b.timers.Run)
 	start("janitor", b.janitor.Run)
 	start("history", func(ctx context.Context) error { return b.history.Run(ctx, ln.Addr()) })
 	if j := b.cfg.JWT; j != nil && j.Keys != nil {

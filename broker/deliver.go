@@ -86,7 +86,7 @@ func (b *Broker) openBatch(a *wire.PopAnswer, d *cache.Delivered, v *store.Claim
 				return err, nil
 			}
 			a.Messages = append(a.Messages, wire.Message{
-				ID: segment.MessageID(s.CreatedAt, offset, v.PartitionID), TransactionID: f.TransactionID, TraceID: f.TraceID,
+				ID: f.MessageID(s.CreatedAt, offset, v.PartitionID), TransactionID: f.TransactionID, TraceID: f.TraceID,
 				Data: data, ProducerSub: f.ProducerSub, CreatedAt: s.CreatedAt, PartitionID: v.UID, Partition: v.Name,
 				Queue: at.Queue, Offset: offset, DeliveryAttempt: v.Attempt,
 			})

@@ -193,7 +193,7 @@ func (p *pushBatch) add(item wire.PushItem) {
 		return
 	}
 	p.items = append(p.items, pushPlace{g, len(g.frames), false})
-	g.frames = append(g.frames, segment.Frame{TransactionID: txn, Payload: item.Payload, ProducerSub: p.who.Subject})
+	g.frames = append(g.frames, segment.Frame{TransactionID: txn, Payload: item.Content(), ProducerSub: p.who.Subject})
 }
 
 // group returns the group of a partition. Most requests name one, or the same one many times in a row.

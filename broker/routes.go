@@ -30,6 +30,7 @@ func (b *Broker) routes() httpapi.Routes {
 	for _, group := range []httpapi.Routes{
 		management.Routes(),
 		b.streamRoutes(),
+		b.timers.Routes(),
 		b.deadLetters.Routes(),
 		(&browse.API{DB: b.db, Segments: b.segments, Payloads: b.payloads}).Routes(),
 		(&stats.API{DB: b.db, BrokerID: b.history.Broker.ID}).Routes(),

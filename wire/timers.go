@@ -16,6 +16,9 @@ const (
 	MaxTimerDelay        = 90 * 24 * time.Hour
 )
 
+// HeaderTimersHint carries advice when a broker refuses a request that mixes schedules and cancels.
+const HeaderTimersHint = "X-Queen-Timers-Hint"
+
 var timerRoutes = []routeSpec{
 	{
 		// Declared as a batch of cancels, which no plan blocks. Gateways treat each schedule in it as a push.

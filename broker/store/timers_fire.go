@@ -13,7 +13,7 @@ import (
 )
 
 var (
-	nextTimers = statement(`SELECT shards, least(wait, $2) FROM queen.next_timers(coalesce($1::bigint[], '{}'))`)
+	nextTimers = statement(`SELECT shards, wait FROM queen.next_timers(coalesce($1::bigint[], '{}'), $2)`)
 	dueTimers  = statement(`SELECT address, tenant_id, queue, queue_id, partition_id, encrypted, message_id, txn, producer_sub, payload, raw_bytes, deliver_at
 FROM queen.due_timers($1, coalesce($2::bigint[], '{}'), $3, $4)`)
 	fireTimers = statement(`SELECT ordinal, status, last_offset, created_at FROM queen.fire_timers($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11)`)
@@ -28,13 +28,17 @@ type TimerBatch struct {
 	rows []pgtype.TID
 }
 
+// Truncate keeps the first n timers.
+func (b *TimerBatch) Truncate(n int) {
+	b.Frames, b.DeliverAt, b.rows = b.Frames[:n], b.DeliverAt[:n], b.rows[:n]
+}
+
 // NextTimers returns the shards that have due timers and the time until the earliest timer, at most maxWait. It ignores
 // the partitions in skip. Its cost does not grow with the number of pending timers.
 func (s *Store) NextTimers(ctx context.Context, skip []int64, maxWait time.Duration) (shards []int32, wait time.Duration, err error) {
-	var micros int64
-	err = s.query(ctx, "find next timer", nextTimers, []any{skip, maxWait.Microseconds()},
-		func(rows pgx.Rows) error { return rows.Scan(&shards, &micros) })
-	return shards, time.Duration(micros) * time.Microsecond, err
+	err = s.query(ctx, "find next timer", nextTimers, []any{skip, maxWait},
+		func(rows pgx.Rows) error { return rows.Scan(&shards, &wait) })
+	return shards, wait, err
 }
 
 // DueTimers reads due timers without locking them. The shards, at least one, share limit and maxBytes equally, but each

@@ -112,6 +112,7 @@ func (w *world) fill(name string) tenancy {
 	must(w.store.WriteMinute(w.ctx, Broker{ID: uuid.New(), Hostname: "h", Started: time.Now()}, &Minute{
 		Bucket: time.Now().Truncate(time.Minute), Queues: []QueueMinute{{Tenant: of.id, Queue: "other"}},
 	}))
+	must(w.applyTimers(scheduleCall(ps[0], time.Hour, "k"))[0].Err)
 	// Retention has trimmed a partition and not swept it, and a deleted one is not swept either.
 	w.exec("UPDATE queen.queues SET retention_enabled = true, retention_seconds = 1 WHERE id = $1", ps[0].QueueID)
 	w.exec("UPDATE queen.log_segments SET created_at = created_at - interval '1 h' WHERE partition_id = $1", ps[1].ID)
@@ -193,7 +194,7 @@ func TestAWipeLeavesNothingOfTheTenantAndAllOfTheOthers(t *testing.T) {
 			order = append(order, s.What)
 		}
 	}
-	want := []string{"redrives", "dead letters", "partitions", "queues", "log", "registrations", "traces", "history", "ledger", "tenant"}
+	want := []string{"redrives", "timers", "dead letters", "partitions", "queues", "log", "registrations", "traces", "history", "ledger", "tenant"}
 	if d := cmp.Diff(want[:8], order[:8]); d != "" || !slices.Equal(order[8:], want[9:]) {
 		t.Errorf("the order of the steps: %v", order)
 	}

@@ -155,6 +155,7 @@ func newBroker(c *brokerConfig, pops time.Duration, with brokerParts) (*broker.B
 	return broker.New(log, broker.Deps{
 		Store: store.New(with.pool, store.LeaseAsyncCommit(c.LeaseAsync)), Ping: with.watch.Ping, Cut: with.watch.Cut, Registry: with.reg, Listener: with.ln, Socket: with.local,
 		Mesh: with.mesh, Spool: with.spool, Tracer: with.tracer, Dashboard: dashboard.BrokerHandler(),
+		Timers: store.New(with.pool),
 	}, cfg), nil
 }
 

@@ -76,6 +76,7 @@ var mayImport = map[string][]string{
 	"broker/internal/hint":    {"broker/fuse", "broker/store", "mesh"},
 	"broker/internal/history": {"broker/park", "broker/store", "internal/httpkit", "wire"},
 	"broker/internal/streams": {"broker/internal/httpapi", "broker/internal/payload", "broker/seal", "broker/segment", "broker/store", "internal/httpkit", "wire"},
+	"broker/internal/timers":  {"broker/fuse", "broker/internal/authn", "broker/internal/batch", "broker/internal/httpapi", "broker/internal/payload", "broker/seal", "broker/segment", "broker/store", "internal/fair", "internal/httpkit", "wire"},
 	"broker/internal/stats":   {"broker/internal/history", "broker/internal/httpapi", "broker/internal/manage", "broker/segment", "broker/store", "internal/httpkit", "wire"},
 	"broker/internal/dlq":     {"broker/fuse", "broker/internal/authn", "broker/internal/batch", "broker/internal/cache", "broker/internal/hint", "broker/internal/httpapi", "broker/internal/payload", "broker/seal", "broker/segment", "broker/store", "internal/httpkit", "wire"},
 	"broker/internal/browse":  {"broker/internal/cache", "broker/internal/dlq", "broker/internal/httpapi", "broker/internal/payload", "broker/segment", "broker/store", "wire"},

@@ -91,18 +91,19 @@ BEGIN
 END
 $$;
 
--- next_timers returns the shards that have due timers and the microseconds until the earliest timer, NULL without one.
+-- next_timers returns the shards that have due timers and the time until the earliest timer, at most p_max_wait.
 -- It ignores the partitions in p_skip. No lock. Index: timers_due, one probe per shard.
-CREATE OR REPLACE FUNCTION queen.next_timers(p_skip bigint[], OUT shards integer[], OUT wait bigint)
+CREATE OR REPLACE FUNCTION queen.next_timers(p_skip bigint[], p_max_wait interval, OUT shards integer[], OUT wait interval)
 LANGUAGE plpgsql
 SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET enable_bitmapscan = off SET jit = off AS $$
 BEGIN
-    SELECT array_agg(s.shard) FILTER (WHERE t.deliver_at <= now()), extract(epoch FROM min(t.deliver_at) - now()) * 1000000
+    SELECT array_agg(s.shard) FILTER (WHERE t.deliver_at <= now()), least(min(t.deliver_at) - now(), p_max_wait)
       INTO shards, wait
       FROM generate_series(0, queen.timer_shards() - 1) AS s (shard)
      CROSS JOIN LATERAL (
            SELECT x.deliver_at FROM queen.timers x
-            WHERE x.shard = s.shard AND x.partition_id <> ALL (p_skip) ORDER BY x.deliver_at LIMIT 1) t;
+            WHERE x.shard = s.shard AND x.deliver_at <= now() + p_max_wait AND x.partition_id <> ALL (p_skip)
+            ORDER BY x.deliver_at LIMIT 1) t;
 END
 $$;
 

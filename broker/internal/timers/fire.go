@@ -1,0 +1,163 @@
+package timers
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/queengate/queengate/broker/fuse"
+	"github.com/queengate/queengate/broker/internal/httpapi"
+	"github.com/queengate/queengate/broker/store"
+)
+
+const (
+	// pollInterval is the longest sleep, and so the time to take over the timers of a broker that has stopped.
+	pollInterval = 2 * time.Second
+	// roundInterval is the least time between the starts of two rounds. Timers that fall due within it share a commit.
+	roundInterval = 10 * time.Millisecond
+	// retryInterval applies after an error, during a pause and to a postponed partition.
+	retryInterval = 500 * time.Millisecond
+
+	maxRoundTimers = 1000
+	maxRoundBytes  = 8 << 20
+	// maxConflicts is the number of conflicts in a row after which a partition's first timer is taken to be locked.
+	maxConflicts = 20
+)
+
+// firer is the state of the firing loop. Its maps are keyed by partition id.
+type firer struct {
+	*Service
+	skipUntil map[int64]time.Time
+	conflicts map[int64]int // consecutive rounds in which a timer changed between reading and firing
+}
+
+// Run fires due timers until ctx ends.
+func (s *Service) Run(ctx context.Context) error {
+	if s.deps.DB == nil {
+		return nil
+	}
+	f := firer{Service: s, skipUntil: map[int64]time.Time{}}
+	for failing := false; ctx.Err() == nil; {
+		pace := time.After(roundInterval)
+		wait, err := f.round(ctx)
+		if err != nil && !failing && ctx.Err() == nil {
+			s.deps.Log.Warn("cannot fire timers; will retry", "err", err)
+		}
+		if failing = err != nil; failing {
+			wait = retryInterval
+		}
+		select {
+		case <-ctx.Done():
+		case <-s.wake:
+		case <-time.After(wait):
+		}
+		<-pace
+	}
+	return nil
+}
+
+// round fires one batch of due timers, or returns how long to wait for the next.
+func (f *firer) round(ctx context.Context) (time.Duration, error) {
+	ctx, cancel := context.WithTimeout(ctx, httpapi.DBTimeout)
+	defer cancel()
+	now, maxWait := time.Now(), pollInterval
+	maps.DeleteFunc(f.skipUntil, func(_ int64, until time.Time) bool { return until.Before(now) })
+	skip := slices.Collect(maps.Keys(f.skipUntil))
+	if len(skip) > 0 {
+		maxWait = retryInterval
+	}
+	shards, wait, err := f.deps.DB.NextTimers(ctx, skip, maxWait)
+	if err != nil || len(shards) == 0 {
+		f.conflicts = nil
+		return wait, err
+	}
+	if f.deps.Paused().TimersFire || f.deps.PushesOpen(now) != nil {
+		return retryInterval, nil
+	}
+	due, err := f.deps.DB.DueTimers(ctx, shards, skip, maxRoundTimers, maxRoundBytes)
+	if err != nil {
+		return 0, err
+	}
+	busy, err := f.fire(ctx, f.prepareBatches(due), false)
+	if err == nil {
+		busy, err = f.fire(ctx, busy, true)
+	}
+	for _, b := range busy {
+		f.postpone(b, "the partition is locked")
+	}
+	return 0, err
+}
+
+// prepareBatches returns the batches that can be fired. Each conflict halves a partition's batch, so that a steady flow
+// of cancels cannot keep it from firing.
+func (f *firer) prepareBatches(due []*store.TimerBatch) (ready []*store.TimerBatch) {
+	previous := f.conflicts
+	f.conflicts = map[int64]int{}
+	for _, b := range due {
+		n := previous[b.Partition.ID]
+		b.Truncate(max(len(b.Frames)>>n, 1))
+		if n == maxConflicts {
+			f.postpone(b, "a timer is locked")
+		} else if err := f.encrypt(b); err != nil {
+			f.postpone(b, err.Error())
+		} else {
+			f.conflicts[b.Partition.ID] = n
+			ready = append(ready, b)
+		}
+	}
+	return ready
+}
+
+// encrypt seals the timers that were scheduled before their queue became encrypted.
+func (f *firer) encrypt(b *store.TimerBatch) error {
+	for i := range b.Frames {
+		if !b.Frames[i].Encrypted {
+			sealed, err := f.deps.Payloads.Seal(&b.Partition, b.Frames[i:i+1])
+			if err != nil {
+				return err
+			}
+			b.Frames[i] = sealed[0]
+		}
+	}
+	return nil
+}
+
+// fire commits batches, announces their messages and returns the batches whose partition was locked.
+func (f *firer) fire(ctx context.Context, batches []*store.TimerBatch, wait bool) (busy []*store.TimerBatch, err error) {
+	if len(batches) == 0 {
+		return nil, nil
+	}
+	verdicts, err := f.deps.DB.FireTimers(ctx, batches, wait)
+	if err != nil {
+		return nil, err
+	}
+	var fired []fuse.Landed
+	for i, b := range batches {
+		switch p, v := &b.Partition, &verdicts[i]; v.Status {
+		case store.PushStored:
+			delete(f.conflicts, p.ID)
+			fired = append(fired, fuse.Landed{Partition: p.ID, QueueID: p.QueueID, Tenant: p.Tenant, Queue: p.Queue, LastOffset: v.LastOffset, Count: len(b.Frames)})
+			for _, at := range b.DeliverAt {
+				f.lateness.Observe(v.CreatedAt.Sub(at).Seconds())
+			}
+		case store.PushBusy:
+			busy = append(busy, b)
+		default:
+			f.conflicts[p.ID]++
+		}
+	}
+	if len(fired) > 0 {
+		f.deps.Fired(fired)
+	}
+	return busy, nil
+}
+
+// postpone leaves a partition out for a while, so that it does not hold up the timers behind it.
+func (f *firer) postpone(b *store.TimerBatch, reason string) {
+	if len(f.skipUntil) == 0 {
+		f.deps.Log.Warn("cannot fire a partition's timers; will retry", "tenant", b.Partition.Tenant, "queue", b.Partition.Queue, "reason", reason)
+	}
+	f.skipUntil[b.Partition.ID] = time.Now().Add(retryInterval)
+	f.postponed.Inc()
+}

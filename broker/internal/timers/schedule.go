@@ -1,0 +1,129 @@
+package timers
+
+import (
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/queengate/queengate/broker/internal/authn"
+	"github.com/queengate/queengate/broker/internal/httpapi"
+	"github.com/queengate/queengate/broker/segment"
+	"github.com/queengate/queengate/broker/store"
+	"github.com/queengate/queengate/internal/httpkit"
+	"github.com/queengate/queengate/wire"
+)
+
+var (
+	errNoStore = wire.Errorf(wire.FeatureGated, "this broker was started without timers")
+	errPaused  = &wire.Error{Code: wire.TimersDisabled, RetryAfter: 5 * time.Second}
+)
+
+// Prepare checks operations against the pause switches and the plan, creates the partitions they name and encrypts their
+// payloads. Cancels pass every check.
+func (s *Service) Prepare(caller *authn.Identity, ops []wire.TimerOp) (*store.TimerCall, error) {
+	if s.deps.DB == nil {
+		return nil, errNoStore
+	}
+	call := &store.TimerCall{Tenant: caller.Tenant, Producer: caller.Subject, MaxTimers: caller.Caps.Grants.Timers, Writes: make([]store.TimerWrite, len(ops))}
+	var schedules []*store.TimerWrite
+	var pairs []store.Pair
+	var longest time.Duration
+	for i := range ops {
+		op := &ops[i]
+		call.Writes[i].Op = op
+		if !op.Cancel {
+			schedules = append(schedules, &call.Writes[i])
+			pairs = append(pairs, store.Pair{Queue: op.Queue, Partition: op.Partition})
+			longest = max(longest, op.Delay)
+		}
+	}
+	if len(schedules) == 0 {
+		return call, nil
+	}
+	if err := s.allowSchedule(caller.Caps.Grants, longest); err != nil {
+		return nil, err
+	}
+	partitions, err := s.deps.Resolve(caller, pairs)
+	if err != nil {
+		return nil, err
+	}
+	for i, w := range schedules {
+		frames, err := s.deps.Payloads.Seal(&partitions[i], []segment.Frame{{TransactionID: string(w.Op.TransactionID), Payload: w.Op.Content()}})
+		if err != nil {
+			return nil, err
+		}
+		w.Partition, w.MessageID, w.Content = partitions[i], httpkit.NewUUID(), frames[0].Payload
+	}
+	return call, nil
+}
+
+func (s *Service) allowSchedule(grants wire.Grants, delay time.Duration) error {
+	if err := grants.Require(wire.FeatureTimers); err != nil {
+		return err
+	}
+	horizon := wire.MaxTimerDelay.Seconds()
+	if limit := grants.TimerHorizonSeconds; limit != nil {
+		horizon = min(horizon, float64(*limit))
+	}
+	if delay.Seconds() > horizon || horizon == 0 {
+		return &wire.Error{
+			Code: wire.TimerHorizonExceeded, Detail: fmt.Sprintf("delayMs exceeds the timer horizon of %.0f seconds", horizon),
+			Limit: &wire.Limit{Name: wire.LimitTimerHorizon, Limit: horizon, Used: delay.Seconds(), Unit: "seconds"},
+		}
+	}
+	if s.deps.Paused().TimersSchedule {
+		return errPaused
+	}
+	return s.deps.PushesOpen(time.Now())
+}
+
+// Forget makes the next Prepare look the call's partitions up again. Use it after store.ErrTimerPartitionChanged.
+func (s *Service) Forget(call *store.TimerCall) {
+	for _, w := range call.Writes {
+		s.deps.ForgetQueue(call.Tenant, w.Op.Queue)
+	}
+}
+
+// Committed wakes the firing loop if a timer of the call is due before its next poll, and counts the call's schedules.
+func (s *Service) Committed(call *store.TimerCall) (scheduled int) {
+	s.deps.UsageChanged()
+	for _, w := range call.Writes {
+		if w.Op.Cancel {
+			continue
+		}
+		scheduled++
+		if w.Op.Delay < 2*pollInterval { // the delay began before the commit
+			select {
+			case s.wake <- struct{}{}:
+			default:
+			}
+		}
+	}
+	return scheduled
+}
+
+// apply runs the operations of a request, in a commit shared with concurrent requests.
+func (s *Service) apply(x *httpapi.Exchange, ops []wire.TimerOp) ([]wire.TimerResult, error) {
+	const attempts = 4
+	if len(ops) == 0 {
+		return []wire.TimerResult{}, nil
+	}
+	for range attempts {
+		call, err := s.Prepare(&x.Caller, ops)
+		if err != nil {
+			return nil, err
+		}
+		switch done := s.commits.Do(x.Span, call.Tenant, call)[0]; {
+		case done.Err != nil:
+			return nil, done.Err
+		case errors.Is(done.Out.Err, store.ErrTimerPartitionChanged):
+			s.Forget(call)
+		case done.Out.Err != nil:
+			return nil, done.Out.Err
+		default:
+			s.Committed(call)
+			return done.Out.Results, nil
+		}
+	}
+	return nil, store.ErrTimerPartitionChanged
+}

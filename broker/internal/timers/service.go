@@ -1,0 +1,89 @@
+// Package timers schedules messages for later and fires them when they are due. Pending timers exist only in
+// PostgreSQL, and every broker fires any of them (docs/adr/0017-timers-and-headers.md).
+package timers
+
+import (
+	"context"
+	"log/slog"
+	"time"
+
+	"github.com/google/uuid"
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promauto"
+
+	"github.com/queengate/queengate/broker/fuse"
+	"github.com/queengate/queengate/broker/internal/authn"
+	"github.com/queengate/queengate/broker/internal/batch"
+	"github.com/queengate/queengate/broker/internal/payload"
+	"github.com/queengate/queengate/broker/store"
+	"github.com/queengate/queengate/internal/fair"
+	"github.com/queengate/queengate/wire"
+)
+
+// Store is the database side of timers; *store.Store implements it.
+type Store interface {
+	ApplyTimers(ctx context.Context, calls []*store.TimerCall) ([]store.TimerOutcome, error)
+	Timer(ctx context.Context, tenant uuid.UUID, queue, key string) (t wire.Timer, partition int64, err error)
+	ListTimers(ctx context.Context, tenant uuid.UUID, queue string, q wire.TimerQuery, maxBytes int) (wire.TimerPage, error)
+	CountTimers(ctx context.Context, tenant uuid.UUID, queue, prefix string) (int64, error)
+	NextTimers(ctx context.Context, skip []int64, maxWait time.Duration) (shards []int32, wait time.Duration, err error)
+	DueTimers(ctx context.Context, shards []int32, skip []int64, limit, maxBytes int) ([]*store.TimerBatch, error)
+	FireTimers(ctx context.Context, batches []*store.TimerBatch, wait bool) ([]store.PushVerdict, error)
+}
+
+// Deps is what the service needs from its broker.
+type Deps struct {
+	DB       Store // nil: every timer request is refused
+	Log      *slog.Logger
+	Registry prometheus.Registerer
+	Payloads *payload.Cipher
+	Weights  *fair.Weights[uuid.UUID]
+
+	Commit func([]*store.TimerCall) ([]store.TimerOutcome, error) // DB.ApplyTimers with the broker's timeout
+
+	Paused       func() store.Paused
+	PushesOpen   func(time.Time) error
+	Resolve      func(*authn.Identity, []store.Pair) ([]store.Partition, error) // creates missing partitions
+	ForgetQueue  func(tenant uuid.UUID, queue string)                           // drops what Resolve has cached
+	UsageChanged func()                                                         // retained bytes have changed
+	Fired        func([]fuse.Landed)
+}
+
+// Service serves the timer routes and runs the firing loop.
+type Service struct {
+	deps    Deps
+	commits *batch.Combiner[*store.TimerCall, store.TimerOutcome, struct{}]
+	wake    chan struct{}
+
+	lateness  prometheus.Histogram
+	postponed prometheus.Counter
+}
+
+// maxCallsPerCommit bounds how long one commit holds the timer locks of its tenants.
+const maxCallsPerCommit = 32
+
+// New returns a service. It does no I/O.
+func New(deps Deps) *Service {
+	metrics := promauto.With(deps.Registry)
+	commitTime := metrics.NewHistogram(prometheus.HistogramOpts{
+		Name: "queengate_broker_timer_commit_seconds", Help: "Duration of the commits that schedule and cancel timers.",
+	})
+	return &Service{
+		deps: deps,
+		wake: make(chan struct{}, 1),
+		commits: batch.NewCombiner(batch.Config[*store.TimerCall, store.TimerOutcome, struct{}]{
+			Name: "timers", Max: maxCallsPerCommit, Run: deps.Commit,
+			Observe: func(_ int, d time.Duration) { commitTime.Observe(d.Seconds()) },
+			Keys:    func(*store.TimerCall, func(struct{})) {}, // calls run one after the other, so none conflict
+			Cost:    func(c *store.TimerCall) int64 { return int64(len(c.Writes)) },
+			Items:   func(c *store.TimerCall) int { return len(c.Writes) },
+		}, deps.Weights.Of),
+		lateness: metrics.NewHistogram(prometheus.HistogramOpts{
+			Name: "queengate_broker_timer_lateness_seconds", Help: "Time from a timer's deliverAt until it fired.",
+			Buckets: []float64{0.01, 0.025, 0.05, 0.1, 0.25, 1, 2.5, 10, 60},
+		}),
+		postponed: metrics.NewCounter(prometheus.CounterOpts{
+			Name: "queengate_broker_timer_postponements_total", Help: "Times that a lock or a missing key postponed a partition's due timers.",
+		}),
+	}
+}
