@@ -34,6 +34,7 @@ import (
 	"github.com/queengate/queengate/broker/internal/batch"
 	"github.com/queengate/queengate/broker/internal/cache"
 	"github.com/queengate/queengate/broker/internal/dlq"
+	"github.com/queengate/queengate/broker/internal/ephemeral"
 	"github.com/queengate/queengate/broker/internal/hint"
 	"github.com/queengate/queengate/broker/internal/history"
 	"github.com/queengate/queengate/broker/internal/httpapi"
@@ -105,6 +106,7 @@ type Broker struct {
 	conns    *conns                  // of server
 	headWall fasthttp.RequestHandler // nil without JWT
 
+	ephemeral    *ephemeral.Service
 	transactions *fair.Places[uuid.UUID] // in the database
 	responses    *httpapi.ResponseBudget // memory of responses with payloads
 	deadLetters  *dlq.API
@@ -188,6 +190,7 @@ func New(log *slog.Logger, deps Deps, cfg Config) *Broker {
 		Max:   maxAcksPerBundle, Observe: b.metrics.bundle("ack"),
 	}, b.weights.Of)
 	b.handlers = b.routes()
+	b.ephemeral = b.newEphemeral()
 	b.conns = newConns()
 	b.server = &fasthttp.Server{
 		ConnState:    b.conns.note,
@@ -251,6 +254,8 @@ func (b *Broker) Run(ctx context.Context) error {
 			}
 		})
 	}
+	b.ephemeral.Advertise(ln.Addr())
+	start("ephemeral", b.ephemeral.Run)
 	start("fuser", b.fuser.Run)
 	start("feed", b.runFeed)
 	start("sweep", b.runSweep)
@@ -321,6 +326,7 @@ func (b *Broker) drain(ctx context.Context, listeners []net.Listener) error {
 		time.Sleep(b.cfg.DrainDelay) // load balancers are reading the red light
 	}
 	b.park.Drain()
+	b.ephemeral.Drain(ctx)
 	ctx, cancel := context.WithTimeout(ctx, b.cfg.DrainTimeout)
 	defer cancel()
 	waited := b.awaitDetached(ctx)

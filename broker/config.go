@@ -58,6 +58,7 @@ type Config struct {
 	AutopilotBatch     int    // 100: the batch chosen
 	AutopilotDwellPops int    // 16 claims of a group are watched before more than one partition is chosen
 
+	Ephemeral         EphemeralConfig
 	Fuse              fuse.Config
 	Janitor           janitor.Config // its HistoryKeep is the one above
 	redrivePause      time.Duration  // after the first step that the database undid, then doubled; 1 s

@@ -254,7 +254,6 @@ func TestWhatIsNotThereIsToldToReadersAndWriters(t *testing.T) {
 	}{
 		{"GET", "/api/v1/nope", 404},
 		{"PUT", "/api/v1/push", 405},
-		{"GET", "/api/v1/ephemeral/pop", 404},
 		{"GET", "/api/v1/resources/../system/maintenance", 400},
 		{"POST", "/api/v1/resources/queues/%zz", 405},
 		{"POST", "/nope", 404},

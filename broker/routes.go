@@ -28,6 +28,7 @@ func (b *Broker) routes() httpapi.Routes {
 	}
 	all := b.coreRoutes()
 	for _, group := range []httpapi.Routes{
+		b.ephemeral.Routes(),
 		management.Routes(),
 		b.streamRoutes(),
 		b.timers.Routes(),

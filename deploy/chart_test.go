@@ -306,7 +306,7 @@ func TestSelectorsFindTheirPods(t *testing.T) {
 func checkPolicies(t *testing.T, objects map[string]object, found func(string, map[string]any) []string) {
 	t.Helper()
 	for name, want := range map[string]map[string]string{
-		"NetworkPolicy cell-broker":  {"http": "Deployment cell-gateway", "mesh": "StatefulSet cell-broker", "ops": "monitoring"},
+		"NetworkPolicy cell-broker":  {"http": "Deployment cell-gateway,StatefulSet cell-broker", "mesh": "StatefulSet cell-broker", "ops": "monitoring"},
 		"NetworkPolicy cell-gateway": {"http": "", "ops": "monitoring"},
 	} {
 		got := map[string]string{}

@@ -217,7 +217,7 @@ func measure(ex *exchange, body []byte) (quota.Ask, *wire.Error) {
 			ex.hold = r.MaxWait
 		}
 		ask.Cost = wire.CostDelivery // what it reads is debited like what a pop delivers; it takes no slot
-	case wire.OpPop, wire.OpPopPartition, wire.OpPopDiscover:
+	case wire.OpPop, wire.OpPopPartition, wire.OpPopDiscover, wire.OpEphemeralPop:
 		if ex.pop.Wait {
 			ask.Wait, ask.Deadline = true, ex.start.Add(ex.pop.Timeout)
 		}

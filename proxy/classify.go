@@ -40,7 +40,7 @@ func (g *Gateway) classify(rh *fasthttp.RequestHeader, ex *exchange) *wire.Error
 		return malformed("a GET has no body")
 	}
 	if route.Cost == wire.CostDelivery {
-		if ex.pop, err = wire.ParsePopQuery(query); err != nil {
+		if err = ex.parsePop(query); err != nil {
 			return wire.AsError(err)
 		}
 		if !ex.pop.TimeoutGiven {

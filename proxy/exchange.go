@@ -28,7 +28,10 @@ type exchange struct {
 	query  []byte // raw, of a route other than a pop
 	pop    wire.PopQuery
 	hold   time.Duration // for how long a broker may hold the request, other than a pop; 0: not at all
-	acks   bool          // of a transaction: it acknowledges
+
+	ephemeral wire.EphemeralTarget // of an ephemeral pop
+
+	acks bool // of a transaction: it acknowledges
 
 	requirements []requirement // of the operations in the body
 

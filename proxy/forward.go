@@ -355,7 +355,9 @@ func (a *answer) peek() []byte {
 func (a *answer) saysNone() bool { return bytes.Contains(a.peek(), outcomeNone) }
 
 // failed reports whether the answer says that the broker fails, and nothing about the request.
-func (a *answer) failed() bool { return a.status() >= 500 || a.status() == fasthttp.StatusUnauthorized }
+func (a *answer) failed() bool {
+	return a.status() >= 500 && !a.refusesEphemeral() || a.status() == fasthttp.StatusUnauthorized
+}
 
 // failure is what an answer that failed says. A 401 refuses what the gateway says about itself: the client's credential
 // is not at fault.
@@ -385,10 +387,10 @@ func (g *Gateway) noContent(ctx *fasthttp.RequestCtx, c *clientConn, code wire.C
 	httpkit.SetRequestID(h, c.ex.id)
 	c.ex.stateTrace(h)
 	setLimitHeaders(h, &c.ex.report)
-	if pop := &c.ex.pop; pop.Conflation {
+	if body := c.ex.emptyPop(); body != nil {
 		h.SetContentType(httpkit.ContentTypeJSON)
 		ctx.Response.SetStatusCode(fasthttp.StatusOK)
-		ctx.Response.SetBodyRaw(wire.AppendEmptyPop(nil, pop.Group, false, false))
+		ctx.Response.SetBodyRaw(body)
 		g.finish(&c.ex, fasthttp.StatusOK, code, "", len(ctx.Response.Body()))
 		return
 	}

@@ -123,7 +123,7 @@ func appendHead(dst []byte, ex *exchange, tok *cellToken, span tracing.Span, hos
 			q.Timeout, q.TimeoutGiven = wait, true
 		}
 		dst = append(dst, '?')
-		dst = q.AppendQuery(dst)
+		dst = ex.appendPopQuery(dst, q)
 	case len(ex.query) > 0:
 		dst = append(dst, '?')
 		dst, _ = appendQuery(dst, ex.query) // classify has seen that it is well-formed

@@ -131,6 +131,15 @@ var catalogue = map[Code]spec{
 	MessageCorrupt:       {500, Backoff, "the message is not what was stored"},
 	QueueChanging:        {503, RetryAfter, "the queue is being deleted or configured"},
 	ExportOnly:           {403, Never, "the cluster is open for export only: nothing is written to it"},
+
+	EphemeralBadRequest:    {400, Never, "the request to an ephemeral queue is malformed"},
+	EphemeralQuotaExceeded: {403, Never, "a limit on the cluster's ephemeral queues is reached"},
+	EphemeralQueueNotFound: {404, Never, "the ephemeral queue does not exist"},
+	QueueFull:              {429, RetryAfter, "the ephemeral queue is full"},
+	EphemeralUnavailable:   {503, RetryAfter, "the broker's memory for ephemeral queues is full"},
+	EphemeralDisabled:      {503, RetryAfter, "an operator has paused ephemeral queues"},
+	EphemeralForwardFailed: {503, RetryAfter, "the broker that owns the ephemeral queue cannot be reached"},
+	OwnerMoved:             {503, RetryAfter, "the ephemeral queue is moving to another broker"},
 }
 
 // Codes returns every code of the catalogue in no particular order.

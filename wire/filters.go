@@ -27,6 +27,14 @@ func (r *Route) CheckFilters(query, body []byte) error {
 	if !r.Destructive() {
 		return nil
 	}
+	err := r.checkFilters(query, body)
+	if r.Feature() == FeatureEphemeral {
+		return asEphemeralError(err)
+	}
+	return err
+}
+
+func (r *Route) checkFilters(query, body []byte) error {
 	var known []string
 	for _, p := range specs[r.Op].query {
 		known = append(known, p.name)
@@ -40,6 +48,9 @@ func (r *Route) CheckFilters(query, body []byte) error {
 	s := newScanner(body)
 	if err != nil || s.absent() {
 		return err
+	}
+	if r.Op == OpEphemeralReset {
+		return nil // its scanner refuses unknown keys
 	}
 	if r.Flow() == FlowRemove {
 		return s.noBody()

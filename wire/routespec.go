@@ -17,6 +17,7 @@ type routeSpec struct {
 var routeTable = slices.Concat(
 	queueRoutes,
 	streamRoutes,
+	ephemeralRoutes,
 	timerRoutes,
 )
 

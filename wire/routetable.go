@@ -92,6 +92,15 @@ const (
 	OpStreamPartitions
 	OpStreamCycle
 	OpStreamClaim
+
+	OpEphemeralPush
+	OpEphemeralPop
+	OpEphemeralAck
+	OpEphemeralConfigure
+	OpEphemeralReset
+	OpEphemeralDelete
+	OpEphemeralList
+	OpEphemeralDepth
 )
 
 // queueRoutes are the routes of durable queues and of the broker itself.

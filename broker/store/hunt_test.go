@@ -22,6 +22,7 @@ import (
 var readers = strings.Fields(`
 	Blobs Brokers BrowseLanes CellCounts CellHistory CellTotals Changed Changes CountLetters DeadLetterCounts DeadLetters
 	DeadOffsets FetchRanges GroupLanes Groups LaggingLanes Lane Leases Letter LetterAt LetterSignatures Letters LettersByID
+	EphemeralQueues
 	Lingering Liveness Lookup LookupQueue Message Names Namespaces Overview Parked PartitionGrowth Partitions Pending PendingIn
 	PendingOf Pool Postgres ProcessHistory QueueActivity QueueDepth QueueHistory QueuePartitions Queues Redrive RedrivePage Redrives
 	RetentionFirm RetentionHistory RetentionSoft SafeTime ScopeQueues SegmentHeads Segments Sidecar SidecarDue State
@@ -361,6 +362,16 @@ var writers = map[string]func(h *hunter) error{
 			}
 			return only(h.db.Trim(h.ctx, l, ids, 10, false))
 		})
+	},
+	"ClaimEphemeral": func(h *hunter) error { return h.asEphemeralOwner(func(EphemeralLease) error { return nil }) },
+	"RenewEphemeral": func(h *hunter) error {
+		return h.asEphemeralOwner(func(l EphemeralLease) error { return only(h.db.RenewEphemeral(h.ctx, []EphemeralLease{l}, 0)) })
+	},
+	"DeclareEphemeral": func(h *hunter) error {
+		return h.asEphemeralOwner(func(l EphemeralLease) error { return h.db.DeclareEphemeral(h.ctx, l, wire.EphemeralConfig{Queue: "q"}) })
+	},
+	"DeleteEphemeral": func(h *hunter) error {
+		return h.asEphemeralOwner(func(l EphemeralLease) error { return h.db.DeleteEphemeral(h.ctx, l, "q") })
 	},
 	"CloseTenant": func(h *hunter) error { return h.db.CloseTenant(h.ctx, uuid.New()) },
 	"WipeTenant": func(h *hunter) error {

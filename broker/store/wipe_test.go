@@ -108,6 +108,9 @@ func (w *world) fill(name string) tenancy {
 	must(cycleOn(w.ctx, w.store, &Cycle{Source: ps[0]}))
 	_, err = w.store.StartRedrive(w.ctx, &Redrive{Tenant: of.id, Filter: LetterFilter{Queue: "sales.orders"}, Rate: 1})
 	must(err)
+	_, owned, err := w.store.ClaimEphemeral(w.ctx, of.id, EphemeralOwner{Epoch: "e"}, time.Minute)
+	must(err)
+	must(w.store.DeclareEphemeral(w.ctx, owned, wire.EphemeralConfig{Queue: "q"}))
 	must(w.store.AddTrace(w.ctx, of.id, &Trace{ID: uuid.New(), Partition: ps[0].UID, TransactionID: "m0", Data: []byte("1"), Names: []string{"n", "o"}}))
 	must(w.store.WriteMinute(w.ctx, Broker{ID: uuid.New(), Hostname: "h", Started: time.Now()}, &Minute{
 		Bucket: time.Now().Truncate(time.Minute), Queues: []QueueMinute{{Tenant: of.id, Queue: "other"}},

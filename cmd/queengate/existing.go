@@ -259,7 +259,7 @@ var inertVariables = []struct{ instead, prefix, endings string }{
 	{"there are no timers", "QUEEN_TIMERS_", "MAX_PAYLOAD_BYTES MAX_HORIZON_S MAX_OPS_PER_CALL"},
 	{"there are no timers", "QUEEN_SWEEPER", `- _MIN_SLEEP_MS _MAX_SLEEP_MS _IDLE_MAX_SLEEP_MS _IDLE_AFTER_CYCLES _LEASE_MS _CLAIM_BATCH _CYCLE_MAX_ROWS _DUE_CAP
 		_MAX_FIRE_BYTES _MAX_ATTEMPTS _PARALLELISM _ISOLATE_ON_PERMANENT _FIRE_RATE_PER_TENANT _BACKOFF_MIN_MS _BACKOFF_MAX_MS _TRANSIENT_BACKOFF_MS`},
-	{"there are no ephemeral queues", "QUEEN_EPHEMERAL_", "MAX_BYTES QUEUE_MAX_BYTES QUEUE_MAX_LENGTH LEASE_S RETRY_LIMIT IMPLICIT_IDLE_S REQUIRE_GRANT RATE BURST"},
+	{"plans grant ephemeral queues and limit their rate", "QUEEN_EPHEMERAL_", "REQUIRE_GRANT RATE BURST"},
 	{"there is no such facade", "QUEEN_", "KAFKA_EMBEDDED SQS_EMBEDDED S3_EMBEDDED"},
 	{"it had lost its effect in the existing broker too", "QUEEN_", "SEG_PUSH_* SEG_POP_* VEGAS_* KV_ENABLED TIMERS_ENABLED"},
 }

@@ -141,7 +141,7 @@ func newBroker(c *brokerConfig, pops time.Duration, with brokerParts) (*broker.B
 		Fuse:            fuse.Config{MaxPendingBytes: c.MaxPendingBytes, MaxBundlePartitions: c.BundlePartitions, DedupCacheBytes: mebibytes(c.DedupCacheMB)},
 		LeaseCacheBytes: mebibytes(c.LeaseCacheMB), SegmentCacheBytes: mebibytes(c.SegmentCacheMB),
 		HistoryKeep: time.Duration(c.HistoryDays) * 24 * time.Hour, TraceKeep: time.Duration(c.TraceDays) * 24 * time.Hour,
-		Encryption: keyring,
+		Encryption: keyring, Ephemeral: c.Ephemeral,
 
 		ResponseBudgetBytes: mebibytes(c.ResponseBudgetMB), ResultsInRequestOrder: c.ResultOrder == "request", GatewayURL: c.GatewayURL,
 		Janitor: janitor.Config{

@@ -9,6 +9,7 @@ import (
 	"time"
 	"unicode"
 
+	"github.com/queengate/queengate/broker"
 	"github.com/queengate/queengate/broker/janitor"
 	"github.com/queengate/queengate/broker/seal"
 	"github.com/queengate/queengate/internal/conf"
@@ -113,6 +114,7 @@ type brokerConfig struct {
 	DedupCacheMB     int
 	LeaseCacheMB     int
 	SegmentCacheMB   int
+	Ephemeral        broker.EphemeralConfig
 	ResponseBudgetMB int
 	ResultOrder      string
 	GatewayURL       string // set by `up` only
@@ -147,7 +149,7 @@ func defaults() *config {
 			ConfigureMode: "replace", SubscriptionMode: "new", DrainDelay: 2 * time.Second, DrainTime: 20 * time.Second,
 			Autopilot: "on", AutopilotBatch: 100, AutopilotDwellPops: 16,
 			SpoolMaxBytes: 1 << 30, BundlePartitions: 256, DedupCacheMB: 512, LeaseCacheMB: 64, SegmentCacheMB: 64,
-			ResponseBudgetMB: 128, ResultOrder: "pushes_first",
+			ResponseBudgetMB: 128, ResultOrder: "pushes_first", Ephemeral: broker.EphemeralConfig{}.WithDefaults(),
 			RetentionInterval: 5 * time.Second, RetentionBatch: 1000, RetentionParallelism: 1, CleanupDays: 30, CleanupPartitions: true, HistoryDays: 90, TraceDays: 90,
 			JWT: defaultJWT(),
 		},
@@ -310,6 +312,7 @@ func (c *brokerConfig) declare(s *conf.Set) {
 	conf.Int(s, &c.BundlePartitions, "bundle_partitions", "Partitions that share one statement of pushes.", 1, 4096, conf.Env("QUEEN_V2_BUNDLE_MAX"))
 	conf.Int(s, &c.DedupCacheMB, "dedup_cache_mb", "MiB of known transaction ids, which spare the database a look; 0 is none, and it always looks.", 0, 1<<20, bounded("QUEEN_DEDUP_CACHE", "QUEEN_DEDUP_CACHE_MB"))
 	conf.Int(s, &c.LeaseCacheMB, "lease_cache_mb", "MiB of what was delivered under which lease, which spares an ack a search; 0 is none.", 0, 1<<20, bounded("QUEEN_ACK_REGISTRY", "QUEEN_ACK_REGISTRY_MB"))
+	declareEphemeral(s, &c.Ephemeral)
 	conf.Int(s, &c.ResponseBudgetMB, "response_budget_mb", "MiB of payload being read and sent to clients at once, shared fairly among tenants. Readers beyond it wait.", 1, 1<<20)
 	conf.Int(s, &c.SegmentCacheMB, "segment_cache_mb", "MiB of opened segments, for groups that read the same; 0 is none.", 0, 1<<20)
 

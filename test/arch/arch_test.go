@@ -68,6 +68,8 @@ var mayImport = map[string][]string{
 	"broker/park":    {"internal/small"},
 	"broker/janitor": {"broker/store"},
 
+	"broker/internal/ephemeral": {"broker/internal/httpapi", "broker/store", "internal/httpkit", "wire"},
+
 	"broker/internal/authn":   {"broker/store", "internal/bearer", "internal/fair", "wire"},
 	"broker/internal/httpapi": {"broker/internal/authn", "internal/fair", "internal/httpkit", "internal/tracing", "wire"},
 	"broker/internal/cache":   {"broker/park", "broker/segment", "broker/store", "internal/small"},

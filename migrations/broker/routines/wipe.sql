@@ -17,6 +17,14 @@ BEGIN
     done := false;
     PERFORM 1 FROM queen.tenants t WHERE t.tenant_id = p_tenant FOR UPDATE;
 
+    -- The owner frees the messages when its next renewal finds no lease.
+    what := 'ephemeral queues';
+    DELETE FROM queen.ephemeral_owners o WHERE o.tenant_id = p_tenant;
+    DELETE FROM queen.ephemeral_queues e WHERE e.ctid = ANY (ARRAY(
+        SELECT x.ctid FROM queen.ephemeral_queues x WHERE x.tenant_id = p_tenant LIMIT p_limit));
+    GET DIAGNOSTICS removed = ROW_COUNT;
+    IF removed > 0 THEN RETURN; END IF;
+
     -- Nobody moves letters back into a log that is about to go.
     what := 'redrives';
     DELETE FROM queen.redrives r WHERE r.ctid = ANY (ARRAY(

@@ -137,7 +137,7 @@ func absent(t *testing.T, s *service, calls ...[3]string) {
 
 func testNoKV(t *testing.T, s *service) {
 	absent(t, s, [3]string{"POST", "/api/v1/kv", `{"operations":[]}`}, [3]string{"GET", "/api/v1/kv/ns/key", ""},
-		[3]string{"GET", "/api/v1/resources/kv/namespaces", ""}, [3]string{"POST", "/api/v1/timers", `[]`}, [3]string{"POST", "/api/v1/ephemeral/push", `{}`})
+		[3]string{"GET", "/api/v1/resources/kv/namespaces", ""}, [3]string{"POST", "/api/v1/timers", `[]`})
 }
 
 func testNoStreams(t *testing.T, s *service) {

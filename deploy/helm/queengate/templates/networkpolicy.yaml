@@ -19,6 +19,9 @@ spec:
         - podSelector:
             matchLabels:
               {{- include "queengate.selector" $gateway | nindent 14 }}
+        - podSelector: # brokers forward to the owner of an ephemeral queue
+            matchLabels:
+              {{- include "queengate.selector" $broker | nindent 14 }}
       ports:
         - {port: http, protocol: TCP}
     - from:

@@ -1,0 +1,14 @@
+package broker
+
+import "github.com/queengate/queengate/broker/internal/ephemeral"
+
+// EphemeralConfig holds the settings of in-memory queues. Zero values take defaults.
+type EphemeralConfig = ephemeral.Config
+
+// newEphemeral serves ephemeral queues if the store has their methods, as *store.Store does.
+func (b *Broker) newEphemeral() *ephemeral.Service {
+	db, _ := b.db.(ephemeral.Store)
+	return ephemeral.New(ephemeral.Deps{
+		DB: db, Log: b.log, Registry: b.deps.Registry, Paused: b.paused, MaxWaiting: b.cfg.MaxParked, PopTimeout: b.cfg.PopTimeout,
+	}, b.cfg.Ephemeral)
+}

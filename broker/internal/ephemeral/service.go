@@ -1,0 +1,124 @@
+// Package ephemeral serves queues that live in a broker's memory.
+//
+// One broker owns all ephemeral queues of a tenant, under a lease in PostgreSQL, and the others forward to it. Push, pop
+// and ack run no SQL. Messages are lost when the owner stops or loses its lease; declared options are stored.
+// docs/adr/0018-ephemeral-ownership.md gives the reasons.
+package ephemeral
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"log/slog"
+	"math/rand/v2"
+	"net/http"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/google/uuid"
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promauto"
+	"golang.org/x/sync/singleflight"
+
+	"github.com/queengate/queengate/broker/store"
+	"github.com/queengate/queengate/wire"
+)
+
+// Store keeps owners and declarations.
+type Store interface {
+	ClaimEphemeral(ctx context.Context, tenant uuid.UUID, self store.EphemeralOwner, ttl time.Duration) (store.EphemeralOwner, store.EphemeralLease, error)
+	RenewEphemeral(ctx context.Context, leases []store.EphemeralLease, ttl time.Duration) (map[uuid.UUID]bool, error)
+	EphemeralQueues(ctx context.Context, tenant uuid.UUID) ([]wire.EphemeralConfig, error)
+	DeclareEphemeral(ctx context.Context, l store.EphemeralLease, c wire.EphemeralConfig) error
+	DeleteEphemeral(ctx context.Context, l store.EphemeralLease, queue string) error
+}
+
+// Config holds the operator's settings. Zero values take the defaults named.
+type Config struct {
+	MaxBytes      int64                 // 256 MiB for all tenants, bookkeeping included
+	Defaults      wire.EphemeralOptions // 16 MiB, 10,000 messages, reject, leases of 30 s, 5 deliveries
+	IdleTime      time.Duration         // 5 min, after which an empty queue is collected
+	AdvertiseAddr string                // host:port at which other brokers reach this one; derived from the listener
+}
+
+// Deps is what the service takes from its broker.
+type Deps struct {
+	DB         Store // nil disables the routes
+	Log        *slog.Logger
+	Registry   prometheus.Registerer
+	Paused     func() store.Paused
+	MaxWaiting int           // pops
+	PopTimeout time.Duration // of a waiting pop that names none
+}
+
+// Service is the ephemeral queues of one broker. It is safe for concurrent use.
+type Service struct {
+	deps  Deps
+	cfg   Config
+	epoch string // identifies this run
+	peers *http.Transport
+
+	claims   singleflight.Group
+	renewing sync.Mutex    // keeps a renewal from undoing the release by Drain
+	draining chan struct{} // closed by Drain
+
+	mu     sync.RWMutex
+	owners map[uuid.UUID]owner // nil after Drain
+
+	pushed                 atomic.Uint64
+	bytes, queues, waiting atomic.Int64
+	dropped                *prometheus.CounterVec
+	forwarded              prometheus.Counter
+}
+
+// WithDefaults fills in the zero values.
+func (cfg Config) WithDefaults() Config {
+	cfg.MaxBytes = cmp.Or(cfg.MaxBytes, 256<<20)
+	cfg.IdleTime = cmp.Or(cfg.IdleTime, 5*time.Minute)
+	cfg.Defaults = withDefaults(cfg.Defaults, wire.EphemeralOptions{
+		MaxBytes: 16 << 20, MaxLength: 10_000, Policy: wire.EphemeralReject, LeaseSeconds: 30, RetryLimit: 5,
+	})
+	return cfg
+}
+
+// New returns a service without doing I/O.
+func New(deps Deps, cfg Config) *Service {
+	s := &Service{
+		deps: deps, cfg: cfg.WithDefaults(), epoch: fmt.Sprintf("%016x", rand.Uint64()), peers: newTransport(),
+		draining: make(chan struct{}), owners: map[uuid.UUID]owner{},
+	}
+	s.registerMetrics(promauto.With(deps.Registry))
+	return s
+}
+
+func withDefaults(o, defaults wire.EphemeralOptions) wire.EphemeralOptions {
+	o.MaxBytes = cmp.Or(o.MaxBytes, defaults.MaxBytes)
+	o.MaxLength = cmp.Or(o.MaxLength, defaults.MaxLength)
+	o.Policy = cmp.Or(o.Policy, defaults.Policy)
+	o.LeaseSeconds = cmp.Or(o.LeaseSeconds, defaults.LeaseSeconds)
+	o.RetryLimit = cmp.Or(o.RetryLimit, defaults.RetryLimit)
+	return o
+}
+
+func (s *Service) registerMetrics(f promauto.Factory) {
+	gauge := func(name, help string, v *atomic.Int64) {
+		f.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help}, func() float64 { return float64(v.Load()) })
+	}
+	gauge("queengate_broker_ephemeral_bytes", "Memory of ephemeral queues, bookkeeping included.", &s.bytes)
+	gauge("queengate_broker_ephemeral_queues", "Ephemeral queues that this broker owns.", &s.queues)
+	gauge("queengate_broker_ephemeral_waiting", "Pops waiting on ephemeral queues.", &s.waiting)
+	f.NewCounterFunc(prometheus.CounterOpts{Name: "queengate_broker_ephemeral_pushed_total", Help: "Ephemeral messages pushed."},
+		func() float64 { return float64(s.pushed.Load()) })
+	s.dropped = f.NewCounterVec(prometheus.CounterOpts{
+		Name: "queengate_broker_ephemeral_dropped_total", Help: "Ephemeral messages dropped, by cause: bounds, ttl, retry or owner.",
+	}, []string{"cause"})
+	s.forwarded = f.NewCounter(prometheus.CounterOpts{
+		Name: "queengate_broker_ephemeral_forwarded_total", Help: "Ephemeral requests forwarded to their owner.",
+	})
+}
+
+// Usage returns what this broker holds, and the epoch in its message ids.
+func (s *Service) Usage() (bytes, maxBytes int64, queues int, epoch string) {
+	return s.bytes.Load(), s.cfg.MaxBytes, int(s.queues.Load()), s.epoch
+}

@@ -1,0 +1,59 @@
+package proxy
+
+import (
+	"github.com/queengate/queengate/quota"
+	"github.com/queengate/queengate/wire"
+)
+
+func init() {
+	measurers[wire.OpEphemeralPush] = measureEphemeralPush
+	checks[wire.OpEphemeralAck] = only(wire.ScanEphemeralAcks)
+	checks[wire.OpEphemeralConfigure] = only(wire.ScanEphemeralConfig)
+	checks[wire.OpEphemeralReset] = only(wire.ScanEphemeralReset)
+}
+
+func measureEphemeralPush(_ *exchange, ask quota.Ask, body []byte) (quota.Ask, error) {
+	push, err := wire.ScanEphemeralPush(body)
+	ask.Transient, ask.Messages = true, len(push.Payloads)
+	for i, payload := range push.Payloads {
+		if n := int64(len(payload)); n > ask.LargestItem {
+			ask.LargestItem, ask.LargestIndex = n, i
+		}
+	}
+	return ask, err
+}
+
+// Durable and ephemeral pops share the long-poll code. They differ in their query and in their empty response.
+
+func (ex *exchange) parsePop(query []byte) (err error) {
+	if ex.route.Op == wire.OpEphemeralPop {
+		ex.ephemeral, ex.pop, err = wire.ParseEphemeralPop(query)
+	} else {
+		ex.pop, err = wire.ParsePopQuery(query)
+	}
+	return err
+}
+
+func (ex *exchange) appendPopQuery(dst []byte, q wire.PopQuery) []byte {
+	if ex.route.Op == wire.OpEphemeralPop {
+		return ex.ephemeral.AppendQuery(dst, q)
+	}
+	return q.AppendQuery(dst)
+}
+
+// emptyPop returns the body of a pop without messages, or nil if its response is 204.
+func (ex *exchange) emptyPop() []byte {
+	switch {
+	case ex.route.Op == wire.OpEphemeralPop:
+		return wire.AppendEphemeralPop(nil, ex.ephemeral.Queue, nil)
+	case ex.pop.Conflation:
+		return wire.AppendEmptyPop(nil, ex.pop.Group, false, false)
+	}
+	return nil
+}
+
+// refusesEphemeral reports a 503 from a healthy broker whose ephemeral queues are paused or full. Clients must see it.
+func (a *answer) refusesEphemeral() bool {
+	code := codeOfAnswer(a.status(), a.peek())
+	return code == wire.EphemeralDisabled || code == wire.EphemeralUnavailable
+}

@@ -1,0 +1,243 @@
+package wire
+
+import (
+	"cmp"
+	"slices"
+)
+
+var (
+	ephemeralPushKeys    = keysOf("queue", "messages", "partition")
+	ephemeralMessageKeys = keysOf("payload", "headers")
+	ephemeralAcksKeys    = keysOf("queue", "acks", "group")
+	ephemeralAckKeys     = lenientKeys("id", "status")
+	ephemeralConfigKeys  = keysOf("queue", "options")
+	ephemeralOptionKeys  = closedKeys("options", "maxBytes", "maxLength", "policy", "ttlSeconds", "leaseSeconds", "retryLimit", "windowBuffer")
+	ephemeralWindowKeys  = closedKeys("windowBuffer", "ms", "count")
+	ephemeralResetKeys   = closedKeys("the request", "queue")
+	ephemeralPopKeys     = [...]string{"queue", "partition", "group", "batch", "wait", "timeout", "autoAck", "where"}
+)
+
+// asEphemeralError gives a parse error the code that SDKs expect from these routes.
+func asEphemeralError(err error) error {
+	if err == nil {
+		return nil
+	}
+	return &Error{Code: EphemeralBadRequest, Detail: AsError(err).Detail}
+}
+
+// ephemeralObject consumes an object and calls each for its known keys. The first required keys of the set must be
+// present; the others count as absent when they are null.
+func (s *scanner) ephemeralObject(keys *keySet, required, depth int, each func(key string) error) error {
+	var found seen
+	err := s.object(keys, depth, func(key []byte) error {
+		i := slices.Index(keys.names, string(key))
+		if i < 0 {
+			return errUnknownKey
+		}
+		if err := found.add(uint(i), keys.names[i]); err != nil {
+			return err
+		}
+		if k, _ := s.peek(); k == kindNull && i >= required {
+			return s.literal("null")
+		}
+		return each(keys.names[i])
+	})
+	for i, name := range keys.names[:required] {
+		if err == nil && found&(1<<i) == 0 {
+			err = bad("%s is missing", name)
+		}
+	}
+	return err
+}
+
+// ephemeralBody consumes a whole request. It reads the queue itself and passes the other keys to each.
+func (s *scanner) ephemeralBody(keys *keySet, required int, queue *string, each func(key string) error) error {
+	err := s.ephemeralObject(keys, required, 1, func(key string) error {
+		if key == "queue" {
+			return s.ephemeralName(key, queue)
+		}
+		return each(key)
+	})
+	if err == nil {
+		err = cmp.Or(s.end(), checkQueue(*queue))
+	}
+	return asEphemeralError(err)
+}
+
+// ephemeralName consumes a name. An empty one leaves the default in place.
+func (s *scanner) ephemeralName(key string, into *string) error {
+	name, _, err := s.optionalText(key)
+	*into = cmp.Or(name, *into)
+	return cmp.Or(err, checkName(key, name))
+}
+
+// ephemeralItems consumes a list of objects, each through item.
+func (s *scanner) ephemeralItems(key string, item func() error) error {
+	return s.list(key, func(i int) error {
+		if i == MaxEphemeralItems {
+			return tooMany(key, MaxEphemeralItems)
+		}
+		if err := s.wantObject("item", i); err != nil {
+			return err
+		}
+		if err := item(); err != nil {
+			return Errorf(InvalidRequest, "%s, in %s[%d]", AsError(err).Detail, key, i)
+		}
+		return nil
+	})
+}
+
+// ScanEphemeralPush parses a push. Like the other ephemeral parsers it fails with EphemeralBadRequest.
+func ScanEphemeralPush(body []byte) (EphemeralPush, error) {
+	s, p := newScanner(body), EphemeralPush{Partition: DefaultPartition}
+	member := func(key string) error {
+		if key == "headers" {
+			return bad("ephemeral messages do not support headers")
+		}
+		payload, err := s.skip(3)
+		p.Payloads = append(p.Payloads, payload)
+		return err
+	}
+	err := s.ephemeralBody(ephemeralPushKeys, 2, &p.Queue, func(key string) error {
+		if key == "partition" {
+			return s.ephemeralName(key, &p.Partition)
+		}
+		return s.ephemeralItems(key, func() error { return s.ephemeralObject(ephemeralMessageKeys, 1, 3, member) })
+	})
+	return p, err
+}
+
+// ScanEphemeralAcks parses an ack request.
+func ScanEphemeralAcks(body []byte) (EphemeralAcks, error) {
+	s, r := newScanner(body), EphemeralAcks{Group: QueueModeGroup}
+	err := s.ephemeralBody(ephemeralAcksKeys, 2, &r.Queue, func(key string) error {
+		if key == "group" {
+			return s.ephemeralName(key, &r.Group)
+		}
+		return s.ephemeralItems(key, func() error {
+			ack, err := s.ephemeralAck()
+			r.Acks = append(r.Acks, ack)
+			return err
+		})
+	})
+	return r, err
+}
+
+func (s *scanner) ephemeralAck() (ack EphemeralAck, err error) {
+	err = s.ephemeralObject(ephemeralAckKeys, 1, 3, func(key string) error {
+		text, _, err := s.optionalText(key)
+		switch {
+		case err != nil:
+			return err
+		case key == "id":
+			ack.ID = text
+		case text == "failed", text == "retry":
+			ack.Failed = true
+		case foldStatus(text) != AckCompleted:
+			return bad("status must be completed, failed or retry")
+		}
+		return nil
+	})
+	return ack, err
+}
+
+// ScanEphemeralConfig parses a configure request.
+func ScanEphemeralConfig(body []byte) (c EphemeralConfig, err error) {
+	s := newScanner(body)
+	err = s.ephemeralBody(ephemeralConfigKeys, 1, &c.Queue, func(string) error {
+		return s.ephemeralObject(ephemeralOptionKeys, 0, 2, func(key string) error { return s.ephemeralOption(key, &c.Options) })
+	})
+	return c, err
+}
+
+func (s *scanner) ephemeralOption(key string, o *EphemeralOptions) (err error) {
+	atLeast := func(least int) int {
+		n, invalid := s.integer(key)
+		if invalid != nil || n < least {
+			err = bad("%s must be a whole number from %d to 2147483647", key, least)
+		}
+		return n
+	}
+	switch key {
+	case "maxBytes":
+		o.MaxBytes = atLeast(1)
+	case "maxLength":
+		o.MaxLength = atLeast(1)
+	case "ttlSeconds":
+		o.TTLSeconds = atLeast(0)
+	case "leaseSeconds":
+		o.LeaseSeconds = atLeast(1)
+	case "retryLimit":
+		o.RetryLimit = max(atLeast(0), 1) // without retries there is still one delivery
+	case "policy":
+		if o.Policy, _, err = s.optionalText(key); o.Policy != EphemeralReject && o.Policy != EphemeralDropOldest {
+			err = bad("policy must be reject or dropOldest")
+		}
+	case "windowBuffer":
+		if k, _ := s.peek(); k != kindObject {
+			return bad("windowBuffer must be an object with ms and count")
+		}
+		err = s.ephemeralObject(ephemeralWindowKeys, 0, 3, func(key string) error { return s.ephemeralOption(key, o) })
+	case "ms":
+		o.Window.Millis = atLeast(0)
+	case "count":
+		o.Window.Count = atLeast(0)
+	}
+	return err
+}
+
+// ScanEphemeralReset parses a reset. It refuses other keys than the queue, which might be meant as filters.
+func ScanEphemeralReset(body []byte) (queue string, err error) {
+	s := newScanner(body)
+	err = s.ephemeralBody(ephemeralResetKeys, 1, &queue, nil)
+	return queue, err
+}
+
+// ParseEphemeralPop parses the query of a pop. Of PopQuery it uses Group, Batch, Wait, Timeout and AutoAck.
+func ParseEphemeralPop(query []byte) (t EphemeralTarget, q PopQuery, err error) {
+	q = PopQuery{Batch: 1, Timeout: DefaultTimeout, Group: QueueModeGroup}
+	var found [len(ephemeralPopKeys)]queryValue
+	err = scanQuery(query, ephemeralPopKeys[:], found[:], false, func(key, value string) error {
+		switch key {
+		case "queue":
+			t.Queue = value
+		case "partition":
+			t.Partition = value
+		case "group":
+			q.Group = cmp.Or(value, QueueModeGroup)
+		case "where":
+			return Errorf(InvalidRequest, "where is not supported")
+		default:
+			return q.set(key, value)
+		}
+		return queryName(key, value)
+	})
+	if err == nil && t.Queue == "" {
+		err = Errorf(InvalidRequest, "the query must name a queue")
+	}
+	q.Batch, q.Timeout = min(q.Batch, MaxEphemeralItems), min(q.Timeout, MaxEphemeralWait)
+	return t, q, asEphemeralError(err)
+}
+
+// AppendQuery appends the query that ParseEphemeralPop reads back as t and q.
+func (t EphemeralTarget) AppendQuery(dst []byte, q PopQuery) []byte {
+	a := paramAppender{dst: dst}
+	a.text("queue", t.Queue)
+	a.text("partition", t.Partition)
+	if q.Group != QueueModeGroup {
+		a.text("group", q.Group)
+	}
+	a.number("batch", int64(q.Batch))
+	a.flag("autoAck", q.AutoAck)
+	a.flag("wait", q.Wait)
+	if q.Wait {
+		a.number("timeout", q.Timeout.Milliseconds())
+	}
+	return a.dst
+}
+
+// ParseEphemeralDepth returns the group in the query of a depth request, or "".
+func ParseEphemeralDepth(query []byte) (group string, err error) {
+	args := ParseArgs(query, "group")
+	return args.Name("group"), asEphemeralError(args.Err())
+}
