@@ -1,0 +1,148 @@
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+
+	"github.com/spf13/cobra"
+
+	"github.com/queengate/queengate/client"
+	"github.com/queengate/queengate/wire"
+)
+
+func (a *app) ephemeralCommand() *cobra.Command {
+	return group("ephemeral", "Work with in-memory queues",
+		command(a.data, "list", "List ephemeral queues", a.listEphemeral),
+		a.onEphemeral("depth QUEUE [GROUP]", "Show the backlog by partition and group", a.ephemeralDepth),
+		a.ephemeralPushCommand(),
+		a.ephemeralPopCommand(),
+		a.ephemeralConfigureCommand(),
+		a.onEphemeral("reset QUEUE", "Drop all messages", a.resetEphemeral),
+		a.onEphemeral("delete QUEUE", "Delete a queue with its messages, groups and options", a.deleteEphemeral),
+	)
+}
+
+// onEphemeral builds a command whose first argument is an ephemeral queue.
+func (a *app) onEphemeral(usage, summary string, run func(context.Context, client.Ephemeral, []string) error) *cobra.Command {
+	return command(a.data, usage, summary, func(ctx context.Context, c *client.Client, args []string) error {
+		return run(ctx, c.Ephemeral(args[0]), args)
+	}, namesOf(a.data, (*client.Client).EphemeralQueues, func(q wire.EphemeralQueue) string { return q.Queue }))
+}
+
+func (a *app) listEphemeral(ctx context.Context, c *client.Client, _ []string) error {
+	queues, err := c.EphemeralQueues(ctx)
+	if err != nil {
+		return err
+	}
+	return printList(a, queues, "QUEUE TIER MESSAGES SIZE GROUPS DROPPED", func(q wire.EphemeralQueue) row {
+		return row{q.Queue, q.Tier, q.Depth, roundedSize(q.Bytes), q.Groups, q.Drops.Bounds + q.Drops.TTL + q.Drops.Retry}
+	})
+}
+
+func (a *app) ephemeralDepth(ctx context.Context, q client.Ephemeral, args []string) error {
+	depth, err := q.Depth(ctx, optional(args, 1))
+	if err != nil {
+		return err
+	}
+	rows := []row{{"PARTITION", "PENDING", "SIZE"}}
+	for _, p := range depth.Partitions {
+		rows = append(rows, row{p.Partition, p.Pending, roundedSize(p.Bytes)})
+	}
+	rows = append(rows, row{}, row{"GROUP", "PENDING", "SKIPPED"})
+	for _, g := range depth.Groups {
+		rows = append(rows, row{g.Group, g.Pending, g.Skipped})
+	}
+	return a.print(depth, rows...)
+}
+
+func (a *app) ephemeralPushCommand() *cobra.Command {
+	var partition string
+	cmd := a.onEphemeral("push QUEUE JSON...", "Push messages, all or none", func(ctx context.Context, q client.Ephemeral, args []string) error {
+		var payloads []any
+		for i, text := range args[1:] {
+			var payload json.RawMessage
+			if err := json.Unmarshal([]byte(text), &payload); err != nil {
+				return fmt.Errorf("message %d is not JSON: %w", i+1, explainSyntax(err, []byte(text)))
+			}
+			payloads = append(payloads, payload)
+		}
+		if err := q.Push(ctx, partition, payloads...); err != nil {
+			return err
+		}
+		return a.printf(map[string]int{"pushed": len(payloads)}, "Pushed %s.", count(len(payloads), "message"))
+	})
+	cmd.Flags().StringVarP(&partition, "partition", "p", "", "`name` of the partition")
+	return cmd
+}
+
+func (a *app) ephemeralPopCommand() *cobra.Command {
+	var o client.EphemeralPopOptions
+	cmd := a.onEphemeral("pop QUEUE", "Print messages, then acknowledge them", func(ctx context.Context, q client.Ephemeral, _ []string) error {
+		messages, err := q.Pop(ctx, o)
+		if err != nil {
+			return err
+		}
+		err = printList(a, messages, "PARTITION ATTEMPT PAYLOAD", func(m wire.EphemeralMessage) row {
+			return row{m.Partition, m.Attempts, string(m.Payload)}
+		})
+		if err == nil && len(messages) > 0 {
+			_, err = q.Ack(ctx, o.Group, messages...)
+		}
+		return err
+	})
+	f := cmd.Flags()
+	f.StringVarP(&o.Partition, "partition", "p", "", "read only the partition with this `name`")
+	f.StringVarP(&o.Group, "group", "g", "", "`name` of the consumer group")
+	f.Var(parsed(&o.Batch, parsePositive), "batch", "largest `number` of messages (default 1)")
+	f.Var(parsed(&o.Wait, parseDuration), "wait", "`duration` to wait for a message")
+	return cmd
+}
+
+func (a *app) ephemeralConfigureCommand() *cobra.Command {
+	var o wire.EphemeralOptions
+	cmd := a.onEphemeral("configure QUEUE", "Declare a queue; omitted options return to their defaults", func(ctx context.Context, q client.Ephemeral, args []string) error {
+		stored, err := q.Configure(ctx, o)
+		if err != nil {
+			return err
+		}
+		return a.printf(stored, "Configured ephemeral queue %s.", args[0])
+	})
+	f := cmd.Flags()
+	f.Var(parsed(&o.MaxLength, parsePositive), "max-length", "largest `number` of messages held")
+	f.Var(parsed(&o.MaxBytes, parsePositive), "max-bytes", "`bytes` of payload held at most")
+	f.StringVar(&o.Policy, "policy", "", "`action` when full: reject or dropOldest")
+	f.Var(parsed(&o.TTLSeconds, secondsAs[int]), "ttl", "`duration` after which a message is dropped")
+	f.Var(parsed(&o.LeaseSeconds, secondsAs[int]), "lease", "`duration` that a consumer has to acknowledge")
+	f.Var(parsed(&o.RetryLimit, parsePositive), "retry-limit", "`number` of deliveries, the first included")
+	f.Var(parsed(&o.Window.Millis, parsePositive), "window-ms", "`milliseconds` for which a waiting pop collects a batch")
+	f.Var(parsed(&o.Window.Count, parsePositive), "window-count", "`number` of messages that ends the window early")
+	return cmd
+}
+
+func (a *app) resetEphemeral(ctx context.Context, q client.Ephemeral, args []string) error {
+	if _, err := q.Depth(ctx, ""); err != nil { // a reset of a misspelt name would succeed
+		return err
+	}
+	if err := a.confirm("drop all messages of ephemeral queue "+args[0], args[0]); err != nil {
+		return err
+	}
+	dropped, err := q.Reset(ctx)
+	if err != nil {
+		return err
+	}
+	return a.printf(map[string]int{"dropped": dropped}, "Dropped %s.", count(dropped, "message"))
+}
+
+func (a *app) deleteEphemeral(ctx context.Context, q client.Ephemeral, args []string) error {
+	if err := a.confirm("delete ephemeral queue "+args[0], args[0]); err != nil {
+		return err
+	}
+	switch existed, err := q.Delete(ctx); {
+	case err != nil:
+		return err
+	case !existed:
+		return fmt.Errorf("ephemeral queue %q not found", args[0])
+	}
+	return a.printDeleted("ephemeral queue", args[0])
+}

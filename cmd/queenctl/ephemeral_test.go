@@ -1,0 +1,18 @@
+package main
+
+import "testing"
+
+func TestEphemeral(t *testing.T) {
+	t.Parallel()
+	c := newCLI(t)
+	c.prints(`"ttlSeconds": 600`, "ephemeral", "configure", "a/b", "--ttl", "10m", "--max-length", "2", "--policy", "dropOldest", "--json")
+	c.fails("message 2 is not JSON", "ephemeral", "push", "a/b", "1", "{")
+	c.prints("Pushed 2 messages", "ephemeral", "push", "a/b", "1", "12345678901234567890")
+	c.ok("ephemeral", "push", "a/b", "3")
+	c.prints("Default 1 12345678901234567890", "ephemeral", "pop", "a/b", "--group", "g")
+	c.prints("a/b declared 1", "ephemeral", "list")
+	c.prints("g 1 0", "ephemeral", "depth", "a/b")
+	c.prints("Dropped 1 message", "ephemeral", "reset", "a/b", "--yes")
+	c.ok("ephemeral", "delete", "a/b", "--yes")
+	c.fails("not found", "ephemeral", "delete", "a/b", "--yes")
+}
