@@ -14,14 +14,14 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// Identity is who asks, as the broker believes it.
+// Identity is the authenticated caller.
 type Identity struct {
 	Tenant           uuid.UUID
 	Cluster          string
 	Subject          string
 	access           wire.Access
 	Caps             store.Caps
-	WithholdPayloads bool // payloads are withheld
+	WithholdPayloads bool
 }
 
 // Config selects how callers are authenticated.
@@ -41,8 +41,8 @@ type Verifier struct {
 	jwt     *jwtVerifier // nil without JWT
 }
 
-// maxCachedTokens is how many verified tokens are remembered. A gateway uses one token per cluster, level and principal
-// for minutes, and a client its own, so a broker meets thousands.
+// maxCachedTokens limits the cache of verified tokens. A gateway uses one token per cluster, access level and
+// principal for minutes, so a broker sees thousands.
 const maxCachedTokens = 16384
 
 // NewVerifier returns a verifier that records the scheduling weight from each gateway token in weights.
@@ -50,7 +50,7 @@ func NewVerifier(cfg Config, weights *fair.Weights[uuid.UUID]) *Verifier {
 	v := &Verifier{weights: weights, cfg: cfg}
 	var err error
 	if v.cache, err = bearer.NewCache[wire.CellClaims](maxCachedTokens); err != nil {
-		panic(err) // the size is ours
+		panic(err) // the size is a valid constant
 	}
 	if cfg.JWT != nil {
 		v.jwt = newJWTVerifier(cfg.JWT, cfg.DefaultTenant)
@@ -58,8 +58,7 @@ func NewVerifier(cfg Config, weights *fair.Weights[uuid.UUID]) *Verifier {
 	return v
 }
 
-// Identify returns the identity behind a request for a path, or the verdict that refuses it. r is nil for a path, or a
-// method, that does not exist.
+// Identify authenticates and authorizes a request. r is nil for an unknown path or method.
 func (v *Verifier) Identify(h *fasthttp.RequestHeader, path []byte, r *wire.Route, now time.Time) (Identity, error) {
 	if v.jwt != nil {
 		return v.jwt.identify(h, path, r, now)
@@ -73,8 +72,8 @@ func (v *Verifier) Identify(h *fasthttp.RequestHeader, path []byte, r *wire.Rout
 	if !v.cfg.Tenancy && r.Access != wire.AccessInternal {
 		return Identity{Tenant: v.cfg.DefaultTenant, access: wire.AccessAdmin}, nil
 	}
-	// Whether the request states one tenant is its shape and reveals nothing, so it is judged before the credential:
-	// a request without a statement, or with two, is malformed whoever sends it.
+	// A missing or repeated tenant header is malformed whoever sends it, so checking it before the credential reveals
+	// nothing.
 	var stated uuid.UUID
 	if r.Tenant {
 		var err error
@@ -86,7 +85,7 @@ func (v *Verifier) Identify(h *fasthttp.RequestHeader, path []byte, r *wire.Rout
 	if err != nil {
 		return Identity{}, err
 	}
-	// Whoever consumes is given payloads: a gateway lets nobody consume who may not see them.
+	// Consuming returns payloads, so it needs permission to see them.
 	if !claims.Access.Admits(r.Access) || claims.WithholdPayloads && r.Class == wire.ClassConsume {
 		return Identity{}, errNoPermission
 	}
@@ -99,7 +98,7 @@ func (v *Verifier) Identify(h *fasthttp.RequestHeader, path []byte, r *wire.Rout
 	}, nil
 }
 
-// capsOf is what a token says of what its bearer creates.
+// capsOf returns the plan limits that a token carries.
 func capsOf(c *wire.CellClaims) store.Caps {
 	caps := store.Caps{MaxQueues: c.MaxQueues, MaxPartitions: c.MaxPartitions, Grants: c.Grants}
 	if c.RetentionCeiling != nil {
@@ -131,7 +130,7 @@ func (v *Verifier) token(h *fasthttp.RequestHeader, now time.Time) (wire.CellCla
 	if err != nil {
 		return wire.CellClaims{}, err
 	}
-	// The leeway for clocks that differ is not given from memory: such a token is verified every time.
+	// The cache grants no clock-skew leeway: an expired token is verified on every use.
 	if c := v.cache.Get(credential); c != nil && now.Before(c.Expires) {
 		return *c, nil
 	}
@@ -148,8 +147,7 @@ func (v *Verifier) token(h *fasthttp.RequestHeader, now time.Time) (wire.CellCla
 	return c, nil
 }
 
-// weightOf is what the turns of a tenant are worth, by what a gateway states of its plan. One without a rate, and one of
-// whom an older gateway states nothing, is as usual.
+// weightOf derives a tenant's scheduling weight from its plan's request rate. A token without a rate gets the default.
 func weightOf(c *wire.CellClaims) fair.Weight {
 	if c.RequestsPerSecond == nil {
 		return fair.Usual

@@ -26,7 +26,7 @@ type Role struct {
 	Access wire.Access
 }
 
-// client is what a verified token says. Immutable.
+// client holds the claims of a verified token. It is immutable.
 type client struct {
 	subject    string
 	grants     grants
@@ -40,7 +40,7 @@ type grants uint8
 
 func (g grants) allow(need wire.Access) bool { return g&(1<<need) != 0 }
 
-// grantsOf returns the levels that a role admits. What is for gateways is the admin's when there is no gateway.
+// grantsOf returns the levels that a role admits. Without a gateway, admins may also use the internal routes.
 func grantsOf(role wire.Access) (g grants) {
 	for need := wire.AccessPublic; need <= wire.AccessInternal; need++ {
 		if role.Admits(need) {
@@ -53,18 +53,18 @@ func grantsOf(role wire.Access) (g grants) {
 	return g
 }
 
-// jwtVerifier decides on requests of clients that come with tokens of their own.
+// jwtVerifier authenticates clients that send their own tokens.
 type jwtVerifier struct {
 	cfg    *JWT
 	tenant uuid.UUID
-	grants map[string]grants // by word
+	grants map[string]grants // by role name
 	cache  *bearer.Cache[client]
 }
 
 func newJWTVerifier(cfg *JWT, tenant uuid.UUID) *jwtVerifier {
 	cache, err := bearer.NewCache[client](maxCachedTokens)
 	if err != nil {
-		panic(err) // the size is ours
+		panic(err) // the size is a valid constant
 	}
 	c := &jwtVerifier{cfg: cfg, tenant: tenant, grants: map[string]grants{}, cache: cache}
 	for _, r := range cfg.Roles {
@@ -75,7 +75,7 @@ func newJWTVerifier(cfg *JWT, tenant uuid.UUID) *jwtVerifier {
 	return c
 }
 
-// Refusals that say nothing of the request are made once.
+// Errors that do not depend on the request are allocated once.
 var (
 	errNoCredential   = wire.Errorf(wire.Unauthorized, "Authentication required")
 	errTwoCredentials = wire.Errorf(wire.InvalidRequest, "the request carries more than one credential")
@@ -89,8 +89,8 @@ var (
 	}()
 )
 
-// identify returns who asks for a path, or the verdict that refuses. r is nil for a path, or a method, that does not
-// exist: it asks for read-write, so that only those who may look around are told. It may wait while keys are fetched.
+// identify authenticates and authorizes a request, and may block while keys are fetched. An unknown route (r is nil)
+// needs read-write access, so that other callers cannot probe for routes.
 func (c *jwtVerifier) identify(h *fasthttp.RequestHeader, path []byte, r *wire.Route, now time.Time) (Identity, error) {
 	need := wire.AccessReadWrite
 	if r != nil {
@@ -137,14 +137,14 @@ func credentialOf(h *fasthttp.RequestHeader) ([]byte, error) {
 	return nil, errTwoCredentials
 }
 
-// verify returns the client of a token. A signature is paid for once; time is judged on every use, and keys that have
-// changed are asked again, with the comparisons of bearer, so that the first use and the next agree.
+// verify returns a token's claims. The signature check is cached until the keys change. Validity times are checked on
+// every use, with the same comparisons as package bearer.
 func (c *jwtVerifier) verify(credential []byte, now time.Time) (*client, error) {
 	if len(credential) > bearer.MaxTokenBytes {
 		return nil, tokenError(bearer.Refuse(bearer.BadHeader, errors.New("the token is too long")))
 	}
 	tokens := c.cfg.Tokens
-	generation := tokens.Generation() // before the keys are used: a change meanwhile makes this look old, never new
+	generation := tokens.Generation() // read first, so that a concurrent key change makes the entry stale
 	if who := c.cache.Get(credential); who != nil && who.generation == generation {
 		switch {
 		case !who.expires.IsZero() && !now.Before(who.expires.Add(tokens.Leeway())):
@@ -168,8 +168,8 @@ func (c *jwtVerifier) verify(credential []byte, now time.Time) (*client, error) 
 	return &who, nil
 }
 
-// grantsOf collects what the words of both claims give. Words nobody configured give nothing, and so does a claim of
-// another form: providers use these names for purposes of their own.
+// grantsOf combines the roles of both claims. Unknown roles and claims of another type are ignored, because providers
+// use these claim names for other purposes too.
 func (c *jwtVerifier) grantsOf(claims *bearer.Claims) (g grants) {
 	if word, err := claims.Text(c.cfg.RoleClaim); err == nil {
 		g |= c.grants[word]
@@ -182,7 +182,7 @@ func (c *jwtVerifier) grantsOf(claims *bearer.Claims) (g grants) {
 	return g
 }
 
-// checkSubject holds the producer of messages to what is asked of all names.
+// checkSubject applies the rules for names to the subject, which is stored as the producer of messages.
 func checkSubject(sub string) error {
 	if len(sub) > wire.MaxNameBytes || strings.ContainsFunc(sub, func(r rune) bool { return r < 0x20 || r == 0x7f }) {
 		return errors.New("the subject is too long or has control characters")
@@ -190,7 +190,7 @@ func checkSubject(sub string) error {
 	return nil
 }
 
-// tokenError turns a refusal into a verdict, and stays its cause.
+// tokenError wraps a verification failure in its API error.
 func tokenError(err error) error {
 	var r *bearer.Refusal
 	if !errors.As(err, &r) {

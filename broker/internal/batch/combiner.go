@@ -14,38 +14,39 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// Combiner lets concurrent calls share one statement and one commit: calls that come while a bundle is in flight form
-// the next one, so bundles grow with load and a lone call goes out at once, in its caller's goroutine. Use newCombiner.
+// Combiner lets concurrent calls share one statement and one commit. Calls that arrive while a batch is running form
+// the next one, so batches grow with load and a single call runs at once on its caller's goroutine.
 //
-// A bundle is filled from the tenants in turn, by their weights (package fair), and a tenant may have a share of the calls that wait: beyond
-// it its calls are refused. One bundle is in flight; a second goes out only when the first is slow, since more of them
-// would fragment the bundles (targets.md 2). Calls that share a key never travel in one bundle and keep their order.
+// Batches are filled by weighted round-robin over tenants, and a tenant that exceeds its share of pending calls is
+// rejected. A second batch starts only when the first is slow, since more concurrency would make batches smaller.
+// Calls that share a key go in separate batches, in order.
 type Combiner[In, Out any, K comparable] struct {
 	Config[In, Out, K]
 
 	mu       sync.Mutex // guards all below
 	budget   *fair.Budget[uuid.UUID]
-	ready    *fair.Queue[uuid.UUID, *call[In, Out]] // calls for the next bundle
-	blocked  int                                    // calls that wait for one of the same key to leave first
-	last     map[K]*call[In, Out]                   // of the calls that wait, the latest with the key
+	ready    *fair.Queue[uuid.UUID, *Call[In, Out]] // calls for the next batch
+	blocked  int                                    // calls waiting behind another with the same key
+	last     map[K]*Call[In, Out]                   // the latest waiting call per key
 	inFlight int
-	started  time.Time     // of the last flight
-	avgTime  time.Duration // moving average of a flight
-	timer    *time.Timer   // looks whether a second flight is due; nil when not armed
+	started  time.Time     // of the latest batch
+	avgTime  time.Duration // moving average of batch duration
+	timer    *time.Timer   // starts a second batch when due; nil when not armed
 }
 
-// Config says what a combiner combines.
+// Config describes the statement that a Combiner runs.
 type Config[In, Out any, K comparable] struct {
 	Name    string                    // of the round trip, in traces
-	Run     func([]In) ([]Out, error) // the outputs answer the inputs in order
+	Run     func([]In) ([]Out, error) // returns one output per input, in order
 	Keys    func(In, func(K))
-	Cost    func(In) int64                   // at least 1: what the call takes of its tenant's turns of callQuantum
+	Cost    func(In) int64                   // scheduling cost, at least 1; see callQuantum
 	Items   func(In) int                     // of a call, for traces
-	Max     int                              // calls per bundle
-	Observe func(items int, d time.Duration) // observes a flight
+	Max     int                              // calls per batch
+	Observe func(items int, d time.Duration) // called after each batch
 }
 
-type call[In, Out any] struct {
+// Call is one input with its result.
+type Call[In, Out any] struct {
 	In   In
 	Out  Out
 	Err  error
@@ -53,43 +54,44 @@ type call[In, Out any] struct {
 	span tracing.Span // of the request that makes the call
 
 	tenant uuid.UUID
-	waits  int              // for how many calls that share a key with it
-	next   []*call[In, Out] // those that wait for this one, once per key
+	waits  int              // number of earlier calls that block this one
+	next   []*Call[In, Out] // calls blocked by this one, once per key
 }
 
-// MaxInFlight and slowFlight say when a second bundle goes out beside the first.
+// Up to MaxInFlight batches run at once, if the first has taken at least slowBatch.
 const (
 	MaxInFlight = 2
 	slowBatch   = 2 * time.Millisecond
 )
 
 const (
-	// callQuantum is what a tenant may spend per turn, in the unit of bundling.cost: a bundle has many turns.
+	// callQuantum is the Config.Cost that a tenant may spend per round. A batch spans many rounds.
 	callQuantum = 8
-	// maxPendingCalls bounds the calls without an answer, shared by fair.Budget's rule.
+	// maxPendingCalls limits unfinished calls. fair.Budget divides it among tenants.
 	maxPendingCalls = 1 << 17
 )
 
+// NewCombiner returns a combiner that schedules tenants by the weights from weigh.
 func NewCombiner[In, Out any, K comparable](b Config[In, Out, K], weigh func(uuid.UUID) fair.Weight) *Combiner[In, Out, K] {
 	return &Combiner[In, Out, K]{
 		Config: b,
 		budget: fair.NewBudget[uuid.UUID](maxPendingCalls),
-		ready:  fair.New[uuid.UUID](callQuantum, func(p *call[In, Out]) int64 { return b.Cost(p.In) }, weigh),
-		last:   map[K]*call[In, Out]{},
+		ready:  fair.New[uuid.UUID](callQuantum, func(p *Call[In, Out]) int64 { return b.Cost(p.In) }, weigh),
+		last:   map[K]*Call[In, Out]{},
 	}
 }
 
-// do runs ins of one tenant, together where their keys allow it, and waits for all of them. When too many calls of the
-// tenant are waiting, each of ins has the error wire.BrokerOverloaded and none was run.
-func (c *Combiner[In, Out, K]) Do(span tracing.Span, tenant uuid.UUID, ins ...In) []call[In, Out] {
+// Do runs a tenant's inputs, batched where their keys allow, and waits for all results. Round trips are traced under
+// span. If the tenant has too many pending calls, nothing runs and each call fails with wire.BrokerOverloaded.
+func (c *Combiner[In, Out, K]) Do(span tracing.Span, tenant uuid.UUID, ins ...In) []Call[In, Out] {
 	if len(ins) == 0 {
 		return nil
 	}
-	calls := make([]call[In, Out], len(ins))
+	calls := make([]Call[In, Out], len(ins))
 	var done sync.WaitGroup
 	done.Add(len(ins))
 	for i, in := range ins {
-		calls[i] = call[In, Out]{In: in, done: &done, span: span, tenant: tenant}
+		calls[i] = Call[In, Out]{In: in, done: &done, span: span, tenant: tenant}
 	}
 	c.mu.Lock()
 	if !c.budget.Hold(tenant, int64(len(ins))) {
@@ -99,10 +101,10 @@ func (c *Combiner[In, Out, K]) Do(span tracing.Span, tenant uuid.UUID, ins ...In
 		}
 		return calls
 	}
-	var mine []*call[In, Out]
-	if c.inFlight == 0 && len(calls) == 1 { // nothing waits while nothing flies
+	var mine []*Call[In, Out]
+	if c.inFlight == 0 && len(calls) == 1 { // the queue is empty whenever no batch is running
 		c.startLocked()
-		mine = []*call[In, Out]{&calls[0]}
+		mine = []*Call[In, Out]{&calls[0]}
 	} else {
 		for i := range calls {
 			c.enqueueLocked(&calls[i])
@@ -121,22 +123,22 @@ func (c *Combiner[In, Out, K]) Do(span tracing.Span, tenant uuid.UUID, ins ...In
 	return calls
 }
 
-// Backlog counts the calls without an answer.
+// Backlog counts unfinished calls.
 func (c *Combiner[In, Out, K]) Backlog() Backlog {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return Backlog{int(c.budget.Used()), c.budget.Owners(), c.budget.Refused(), c.ready.Turns()}
 }
 
-// Waiting returns the number of calls that wait for the next bundle.
+// Waiting returns the number of calls that wait for the next batch.
 func (c *Combiner[In, Out, K]) Waiting() int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.ready.Len() + c.blocked
 }
 
-// enqueueLocked lets a call wait for the next bundle, or for the calls that share a key with it to leave before.
-func (c *Combiner[In, Out, K]) enqueueLocked(p *call[In, Out]) {
+// enqueueLocked queues a call for the next batch, or behind earlier calls that share a key with it.
+func (c *Combiner[In, Out, K]) enqueueLocked(p *Call[In, Out]) {
 	c.Keys(p.In, func(k K) {
 		if before := c.last[k]; before != nil && before != p {
 			before.next = append(before.next, p)
@@ -151,8 +153,8 @@ func (c *Combiner[In, Out, K]) enqueueLocked(p *call[In, Out]) {
 	c.ready.Push(p.tenant, p)
 }
 
-// unblockLocked lets those go on that waited for a call which has left, in the bundle after its own.
-func (c *Combiner[In, Out, K]) unblockLocked(p *call[In, Out]) {
+// unblockLocked queues the calls that p blocked, for the batch after p's.
+func (c *Combiner[In, Out, K]) unblockLocked(p *Call[In, Out]) {
 	c.Keys(p.In, func(k K) {
 		if c.last[k] == p {
 			delete(c.last, k)
@@ -167,10 +169,10 @@ func (c *Combiner[In, Out, K]) unblockLocked(p *call[In, Out]) {
 	p.next = nil
 }
 
-// takeBatchLocked takes the next bundle off the calls that wait and counts its flight.
-func (c *Combiner[In, Out, K]) takeBatchLocked() []*call[In, Out] {
+// takeBatchLocked removes the next batch from the queue and counts it as running.
+func (c *Combiner[In, Out, K]) takeBatchLocked() []*Call[In, Out] {
 	c.startLocked()
-	batch := make([]*call[In, Out], 0, min(c.ready.Len(), c.Max))
+	batch := make([]*Call[In, Out], 0, min(c.ready.Len(), c.Max))
 	for len(batch) < c.Max {
 		p, _, ok := c.ready.Next()
 		if !ok {
@@ -190,7 +192,7 @@ func (c *Combiner[In, Out, K]) startLocked() {
 	c.started = time.Now()
 }
 
-// scheduleLocked sends a second bundle when the first has been out for long, or sees to it that somebody looks then.
+// scheduleLocked starts a second batch if the first is slow, or sets a timer to check again.
 func (c *Combiner[In, Out, K]) scheduleLocked() {
 	if c.ready.Len() == 0 || c.inFlight >= MaxInFlight {
 		return
@@ -210,7 +212,7 @@ func (c *Combiner[In, Out, K]) scheduleLocked() {
 	}
 }
 
-func (c *Combiner[In, Out, K]) runBatch(batch []*call[In, Out]) {
+func (c *Combiner[In, Out, K]) runBatch(batch []*Call[In, Out]) {
 	begin := time.Now()
 	c.bisect(batch)
 	took := time.Since(begin)
@@ -230,9 +232,8 @@ func (c *Combiner[In, Out, K]) runBatch(batch []*call[In, Out]) {
 	}
 }
 
-// bisect runs a bundle; when an error is the fault of one of its calls, halves are run again until only that call
-// has it.
-func (c *Combiner[In, Out, K]) bisect(batch []*call[In, Out]) {
+// bisect runs a batch. If one call makes it fail, it retries each half until only that call has the error.
+func (c *Combiner[In, Out, K]) bisect(batch []*Call[In, Out]) {
 	err := c.try(batch)
 	if err == nil {
 		return
@@ -248,7 +249,7 @@ func (c *Combiner[In, Out, K]) bisect(batch []*call[In, Out]) {
 	c.bisect(batch[half:])
 }
 
-func (c *Combiner[In, Out, K]) try(batch []*call[In, Out]) (err error) {
+func (c *Combiner[In, Out, K]) try(batch []*Call[In, Out]) (err error) {
 	var trip tracing.Trip
 	began := time.Now()
 	defer func() {
@@ -269,7 +270,7 @@ func (c *Combiner[In, Out, K]) try(batch []*call[In, Out]) (err error) {
 		return err
 	}
 	if len(outs) != len(ins) {
-		return fmt.Errorf("bundle of %d calls has %d answers", len(ins), len(outs))
+		return fmt.Errorf("batch of %d calls returned %d results", len(ins), len(outs))
 	}
 	for i, p := range batch {
 		p.Out = outs[i]
@@ -277,19 +278,20 @@ func (c *Combiner[In, Out, K]) try(batch []*call[In, Out]) (err error) {
 	return nil
 }
 
-// panicError carries a panic of a bundle to all who travelled in it; the barrier of each request then sees an error.
+// panicError reports a panic to every call in the batch.
 type panicError struct{ value any }
 
-func (e *panicError) Error() string { return fmt.Sprintf("panic in a bundle: %v", e.value) }
+func (e *panicError) Error() string { return fmt.Sprintf("panic in a batch: %v", e.value) }
 
-// splittable reports that nothing of the bundle was committed and that the database is there: some call is at fault.
+// splittable reports whether the batch was rolled back by a working database, which means that a call caused the
+// error.
 func splittable(err error) bool {
 	var e *wire.Error
 	return errors.As(err, &e) && e.Code != wire.DatabaseUnavailable && e.Outcome != wire.OutcomeUnknown
 }
 
-// cargo counts what a bundle carries, for traces.
-func (c *Combiner[In, Out, K]) cargo(batch []*call[In, Out]) tracing.Cargo {
+// cargo counts what a batch carries, for traces.
+func (c *Combiner[In, Out, K]) cargo(batch []*Call[In, Out]) tracing.Cargo {
 	all := tracing.Cargo{Requests: len(batch)}
 	for _, p := range batch {
 		all.Items += c.Items(p.In)
@@ -297,13 +299,13 @@ func (c *Combiner[In, Out, K]) cargo(batch []*call[In, Out]) tracing.Cargo {
 	return all
 }
 
-// Backlog is what waits of one class of work, as a scrape shows it.
+// Backlog describes the pending calls of one kind, for metrics.
 type Backlog struct {
-	Pending, Tenants int    // calls, and whose they are
-	Refused, Turns   uint64 // since the start; turns: how often the turn passed from one tenant to another
+	Pending, Tenants int    // calls, and the distinct tenants they belong to
+	Refused, Turns   uint64 // totals of rejected calls and of switches between tenants
 }
 
-// TraceCode names an error in a trace, by its code: its text may quote what is nobody's business.
+// TraceCode returns an error's code for a trace. Its text is left out because it may quote tenant data.
 func TraceCode(err error) string {
 	if err == nil {
 		return ""

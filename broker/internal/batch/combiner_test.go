@@ -250,7 +250,7 @@ func TestABundleIsSharedByTheWeightsOfTheTenants(t *testing.T) {
 		c, bundles := echo(nil)
 		weights := fair.Weights[uuid.UUID]{}
 		weights.Set(tenantB, 3*fair.Usual)
-		c.ready = fair.New(callQuantum, func(p *call[int, int]) int64 { return c.Cost(p.In) }, weights.Of)
+		c.ready = fair.New(callQuantum, func(p *Call[int, int]) int64 { return c.Cost(p.In) }, weights.Of)
 		var wg sync.WaitGroup
 		wg.Go(func() { c.Do(tracing.Span{}, tenantA, 99) })
 		synctest.Wait()

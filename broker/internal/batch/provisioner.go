@@ -13,16 +13,15 @@ import (
 )
 
 const (
-	// MaxProvisions bounds the statements that find or make partitions in the database at a time.
+	// MaxProvisions limits concurrent provisioning statements.
 	MaxProvisions = 4
-	// maxProvisionPairs bounds the partitions of a statement that several calls share: it holds the tenant's row for so long.
+	// maxProvisionPairs limits the partitions in a merged statement, and so how long it locks the tenant's row.
 	maxProvisionPairs = 512
 )
 
-// Provisioner finds partitions, and makes those that are missing. Whoever makes one holds the row of its tenant, so of
-// several statements of a tenant all but one would wait there, each with a session of the pool that other tenants lack. So a
-// tenant has one in flight; the calls that come meanwhile share the next one; and the tenants take turns for the few places
-// that there are. Safe for concurrent use.
+// Provisioner finds partitions and creates missing ones. Creating one locks the tenant's row, so concurrent statements
+// of a tenant would only tie up pool connections. Each tenant therefore runs one statement at a time, calls that
+// arrive meanwhile share the next, and tenants share MaxProvisions slots fairly. It is safe for concurrent use.
 type Provisioner struct {
 	run   func(tenant uuid.UUID, pairs []store.Pair, caps store.Caps) ([]store.Partition, error)
 	slots *fair.Places[uuid.UUID]
@@ -30,7 +29,7 @@ type Provisioner struct {
 
 	mu      sync.Mutex // guards all below
 	budget  *fair.Budget[uuid.UUID]
-	waiting map[uuid.UUID][]*provisionCall // by tenant with a statement in flight: who waits for it to end
+	waiting map[uuid.UUID][]*provisionCall // has an entry for each tenant with a running statement
 }
 
 // provisionCall is what one request wants.
@@ -42,6 +41,8 @@ type provisionCall struct {
 	done  chan struct{}
 }
 
+// NewProvisioner returns a provisioner that calls run. Up to maxWaiters calls may queue, and a statement waits at most
+// wait for a slot.
 func NewProvisioner(maxWaiters int64, wait time.Duration, weigh func(uuid.UUID) fair.Weight, run func(uuid.UUID, []store.Pair, store.Caps) ([]store.Partition, error)) *Provisioner {
 	return &Provisioner{
 		run:     run,
@@ -52,7 +53,7 @@ func NewProvisioner(maxWaiters int64, wait time.Duration, weigh func(uuid.UUID) 
 	}
 }
 
-// Do is store.Provision. It does no more than wait when other calls of the tenant are in the database.
+// Do works like store.Store.Provision, after waiting for the tenant's running statement.
 func (p *Provisioner) Do(tenant uuid.UUID, pairs []store.Pair, caps store.Caps) ([]store.Partition, error) {
 	c := &provisionCall{pairs: pairs, caps: caps, done: make(chan struct{})}
 	p.mu.Lock()
@@ -77,7 +78,7 @@ var errTooManyProvisions = &wire.Error{
 	Code: wire.BrokerOverloaded, Detail: "too many new partitions are waiting", RetryAfter: time.Second, Outcome: wire.OutcomeNone,
 }
 
-// serve answers calls of a tenant, and sees to it that those are answered that came meanwhile.
+// serve completes calls, then starts the tenant's calls that arrived meanwhile.
 func (p *Provisioner) serve(tenant uuid.UUID, calls []*provisionCall) {
 	defer func() {
 		for _, c := range calls {
@@ -100,7 +101,7 @@ func (p *Provisioner) serve(tenant uuid.UUID, calls []*provisionCall) {
 		}
 	}
 	if err := calls[len(calls)-1].err; dbUnavailable(err) {
-		// Nobody who waits behind would fare better, and each statement waits for a session as long as it may.
+		// Fail the queued calls too; otherwise each would wait out its own connection timeout.
 		for _, c := range p.takeAll(tenant) {
 			c.err = err
 			close(c.done)
@@ -108,7 +109,7 @@ func (p *Provisioner) serve(tenant uuid.UUID, calls []*provisionCall) {
 	}
 }
 
-// dbUnavailable reports whether the database could not be asked, or did not answer.
+// dbUnavailable reports whether err means that the database is unavailable.
 func dbUnavailable(err error) bool {
 	return err != nil && wire.AsError(err).Code == wire.DatabaseUnavailable
 }
@@ -123,8 +124,8 @@ func (p *Provisioner) takeAll(tenant uuid.UUID) []*provisionCall {
 	return line
 }
 
-// runMerged answers several calls with one statement. It reports false when they must be answered one by one: the plan may
-// have room for some of them.
+// runMerged completes several calls with one statement. It returns false if they must run separately, because the plan
+// may have room for only some of them.
 func (p *Provisioner) runMerged(tenant uuid.UUID, calls []*provisionCall) bool {
 	if len(calls) == 1 {
 		return false
@@ -170,7 +171,7 @@ func sameCaps(a, b store.Caps) bool {
 	return a.Unbounded == b.Unbounded && same(a.MaxQueues, b.MaxQueues) && same(a.MaxPartitions, b.MaxPartitions)
 }
 
-// Backlog counts the calls that wait behind one of their tenant, and the statements that wait for a place.
+// Backlog counts queued calls and statements waiting for a slot.
 func (p *Provisioner) Backlog() Backlog {
 	s := p.slots.Stats()
 	p.mu.Lock()

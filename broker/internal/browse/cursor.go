@@ -12,7 +12,7 @@ import (
 	"github.com/queengate/queengate/broker/internal/dlq"
 )
 
-// position is where a message stands in the order of browsing: newest first, then by partition, then by offset downwards.
+// position is a message's sort key: creation time, partition and offset, all descending.
 type position struct {
 	created   time.Time
 	partition uuid.UUID
@@ -23,7 +23,7 @@ func (p position) String() string {
 	return fmt.Sprintf("%d_%s_%d", p.created.UnixMicro(), p.partition, p.offset)
 }
 
-// parsePosition reads what String wrote; "" is the zero place.
+// parsePosition reverses String. An empty string is the zero position.
 func parsePosition(s string) (p position, err error) {
 	if s == "" {
 		return position{}, nil

@@ -18,20 +18,19 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// Browsing reads messages newest first without a cursor of its own. It merges the partitions by the heads of their
-// segments, which say when and how many; what a message's status is follows from the cursors of its partition; only the
-// segments of the page are fetched and opened.
+// A listing merges partitions, newest first, using only segment headers (time and message count). Status follows from
+// each partition's cursors. Only the segments on the page are fetched and decoded.
 
 // Bounds of one request. A page that meets one is partial and has a nextCursor.
 const (
 	defaultBrowse     = 200
 	defaultWindow     = time.Hour // before now, when the query names no from
 	maxPartitions     = 1000      // partitions, those written last
-	maxHeaders        = 20_000    // heads of segments
-	maxRefills        = 200       // reads of heads
+	maxHeaders        = 20_000    // segment headers
+	maxRefills        = 200       // queries for headers
 	segmentsPerRead   = 64        // segments per read, or fewer:
-	bytesPerRead      = 4 << 20   // of payload per read, but for a single segment
-	minHeadersPerRead = 8         // heads of a partition that the first read takes, at least
+	bytesPerRead      = 4 << 20   // payload per read; a single segment may exceed it
+	minHeadersPerRead = 8         // headers per partition in the first read
 )
 
 // Statuses of a message.
@@ -43,7 +42,7 @@ const (
 	statusAny        = ""
 )
 
-// listMessages answers with a page of messages.
+// listMessages returns a page of messages.
 func (api *API) listMessages(x *httpapi.Exchange) error {
 	q := wire.ParseArgs(x.Ctx.URI().QueryString(), "queue", "partition", "namespace", "ns", "task", "status", "from", "to", "limit", "offset", "cursor")
 	f := store.BrowseFilter{
@@ -71,32 +70,32 @@ func (api *API) listMessages(x *httpapi.Exchange) error {
 	if !after.created.IsZero() && after.created.Before(f.Before) {
 		f.Before = after.created.Add(time.Microsecond)
 	}
-	br := &pager{api: api, tenant: x.Caller.Tenant, withhold: x.Caller.WithholdPayloads, status: status, after: after, skip: skip, limit: limit}
+	pg := &pager{api: api, tenant: x.Caller.Tenant, withhold: x.Caller.WithholdPayloads, status: status, after: after, skip: skip, limit: limit}
 	ctx, cancel := httpapi.DBContext()
 	defer cancel()
-	if err := br.run(ctx, f); err != nil {
+	if err := pg.run(ctx, f); err != nil {
 		return err
 	}
-	if err := x.ReserveResponse(br.memory()); err != nil {
+	if err := x.ReserveResponse(pg.memory()); err != nil {
 		return err
 	}
-	ctx, cancel = httpapi.DBContext() // the wait for the budget is not the database's time
+	ctx, cancel = httpapi.DBContext() // restart the timeout after waiting for memory
 	defer cancel()
-	if err := br.open(ctx); err != nil {
+	if err := pg.open(ctx); err != nil {
 		return err
 	}
 	size := 0
-	for i := range br.rows {
-		size += 2 * (len(br.rows[i].view.Payload) + httpapi.EnvelopeBytes)
+	for i := range pg.rows {
+		size += 2 * (len(pg.rows[i].view.Payload) + httpapi.EnvelopeBytes)
 	}
-	x.ReplySized(size, br.append)
+	x.ReplySized(size, pg.append)
 	return nil
 }
 
 // farFuture is a bound that chooses everything.
 var farFuture = time.Date(9999, 1, 1, 0, 0, 0, 0, time.UTC)
 
-// pager is one page on its way.
+// pager builds one page of messages.
 type pager struct {
 	api      *API
 	tenant   uuid.UUID
@@ -123,10 +122,10 @@ type pageRow struct {
 	state deliveryStatus
 	frame segment.Frame
 	view  payload.View
-	gone  bool // retention was faster
+	gone  bool // removed by retention meanwhile
 }
 
-// partitionScan is a partition with the heads that are read and not used yet.
+// partitionScan is a partition with its buffered segment headers.
 type partitionScan struct {
 	*store.BrowseLane
 	progress
@@ -136,19 +135,19 @@ type partitionScan struct {
 	dead  map[int64]store.DeadOffset
 }
 
-func (br *pager) run(ctx context.Context, f store.BrowseFilter) error {
-	found, err := br.api.DB.BrowseLanes(ctx, br.tenant, f, maxPartitions)
+func (pg *pager) run(ctx context.Context, f store.BrowseFilter) error {
+	found, err := pg.api.DB.BrowseLanes(ctx, pg.tenant, f, maxPartitions)
 	if err != nil {
 		return err
 	}
-	need := int64(br.limit + br.skip)
+	need := int64(pg.limit + pg.skip)
 	// The newest messages are in the partitions written last, as many of either.
-	br.partial = len(found) == maxPartitions && (need > maxPartitions || br.status != statusAny || !f.Before.Equal(farFuture))
-	br.mode.learn(found)
+	pg.partial = len(found) == maxPartitions && (need > maxPartitions || pg.status != statusAny || !f.Before.Equal(farFuture))
+	pg.mode.learn(found)
 	var fresh []*partitionScan
 	for _, l := range found {
 		lane := &partitionScan{BrowseLane: l, progress: progressOf(l), dead: map[int64]store.DeadOffset{}}
-		lane.narrow(br.status)
+		lane.narrow(pg.status)
 		lane.next = lane.High
 		if lane.next >= lane.Low {
 			fresh = append(fresh, lane)
@@ -157,96 +156,96 @@ func (br *pager) run(ctx context.Context, f store.BrowseFilter) error {
 	for _, lane := range fresh {
 		lane.chunk = min(need, max(minHeadersPerRead, min(2*need, maxHeaders/2)/int64(len(fresh))))
 	}
-	if err := br.refill(ctx, fresh); err != nil {
+	if err := pg.refill(ctx, fresh); err != nil {
 		return err
 	}
 	for _, lane := range fresh {
 		if len(lane.heads) > 0 {
-			br.lanes = append(br.lanes, lane)
+			pg.lanes = append(pg.lanes, lane)
 		}
 	}
-	heap.Init(&br.lanes)
-	return br.merge(ctx)
+	heap.Init(&pg.lanes)
+	return pg.merge(ctx)
 }
 
 // memory estimates the size of the page, whose rows hold each payload twice.
-func (br *pager) memory() int64 {
+func (pg *pager) memory() int64 {
 	var payload int64
-	for i := range br.rows {
-		if i == 0 || br.rows[i].address() != br.rows[i-1].address() {
-			payload += br.rows[i].head.RawBytes
+	for i := range pg.rows {
+		if i == 0 || pg.rows[i].address() != pg.rows[i-1].address() {
+			payload += pg.rows[i].head.RawBytes
 		}
 	}
-	return 2 * (min(payload, dlq.MaxPageBytes) + int64(len(br.rows))*httpapi.EnvelopeBytes)
+	return 2 * (min(payload, dlq.MaxPageBytes) + int64(len(pg.rows))*httpapi.EnvelopeBytes)
 }
 
-// merge takes heads in order until the page is full or a bound is met.
-func (br *pager) merge(ctx context.Context) error {
-	for len(br.lanes) > 0 && len(br.rows) < br.limit {
-		lane := br.lanes[0]
-		br.take(lane)
+// merge consumes headers in order until the page is full or a limit is reached.
+func (pg *pager) merge(ctx context.Context) error {
+	for len(pg.lanes) > 0 && len(pg.rows) < pg.limit {
+		lane := pg.lanes[0]
+		pg.take(lane)
 		if len(lane.heads) == 0 && lane.next >= lane.Low {
-			if br.heads >= maxHeaders || br.refills >= maxRefills {
-				br.partial = true
+			if pg.heads >= maxHeaders || pg.refills >= maxRefills {
+				pg.partial = true
 				return nil
 			}
 			lane.chunk = min(2*lane.chunk, maxHeaders/4)
-			if err := br.refill(ctx, []*partitionScan{lane}); err != nil {
+			if err := pg.refill(ctx, []*partitionScan{lane}); err != nil {
 				return err
 			}
 		}
 		if len(lane.heads) > 0 {
-			heap.Fix(&br.lanes, 0)
+			heap.Fix(&pg.lanes, 0)
 		} else {
-			heap.Pop(&br.lanes)
+			heap.Pop(&pg.lanes)
 		}
 	}
 	return nil
 }
 
-// take uses up the first head of a lane.
-func (br *pager) take(lane *partitionScan) {
+// take consumes a partition's first header.
+func (pg *pager) take(lane *partitionScan) {
 	head := lane.heads[0]
 	lane.heads = lane.heads[1:]
 	for at := min(head.End, lane.High); at >= max(head.Base, lane.Low); at-- {
 		here := position{head.CreatedAt, lane.UID, at}
-		if !br.after.created.IsZero() && !br.after.before(here) {
+		if !pg.after.created.IsZero() && !pg.after.before(here) {
 			continue
 		}
-		br.last = here
+		pg.last = here
 		_, dead := lane.dead[at]
 		state := lane.statusAt(at, dead)
-		if br.status != statusAny && br.status != state.status {
+		if pg.status != statusAny && pg.status != state.status {
 			continue
 		}
-		if br.skip > 0 {
-			br.skip--
+		if pg.skip > 0 {
+			pg.skip--
 			continue
 		}
-		br.rows = append(br.rows, pageRow{lane: lane, head: head, at: at, state: state})
-		if len(br.rows) == br.limit {
+		pg.rows = append(pg.rows, pageRow{lane: lane, head: head, at: at, state: state})
+		if len(pg.rows) == pg.limit {
 			return
 		}
 	}
 }
 
-// refill reads the next heads of lanes, and which of their messages are dead.
-func (br *pager) refill(ctx context.Context, lanes []*partitionScan) error {
+// refill reads the partitions' next headers and their dead-lettered offsets.
+func (pg *pager) refill(ctx context.Context, lanes []*partitionScan) error {
 	if len(lanes) == 0 {
 		return nil
 	}
-	br.refills++
+	pg.refills++
 	ranges := make([]store.OffsetRange, len(lanes))
 	for i, l := range lanes {
 		ranges[i] = store.OffsetRange{Partition: l.ID, Low: l.Low, High: l.next, Most: l.chunk}
 	}
-	heads, err := br.api.DB.SegmentHeads(ctx, ranges)
+	heads, err := pg.api.DB.SegmentHeads(ctx, ranges)
 	if err != nil {
 		return err
 	}
 	for i, l := range lanes {
 		l.heads = heads[i]
-		br.heads += len(l.heads)
+		pg.heads += len(l.heads)
 		l.next = l.Low - 1
 		if n := len(l.heads); n > 0 {
 			ranges[i].Low = max(l.Low, l.heads[n-1].Base)
@@ -255,7 +254,7 @@ func (br *pager) refill(ctx context.Context, lanes []*partitionScan) error {
 			}
 		}
 	}
-	dead, err := br.api.DB.DeadOffsets(ctx, br.tenant, ranges)
+	dead, err := pg.api.DB.DeadOffsets(ctx, pg.tenant, ranges)
 	if err != nil {
 		return err
 	}
@@ -269,48 +268,48 @@ func (br *pager) refill(ctx context.Context, lanes []*partitionScan) error {
 }
 
 // open fetches the segments of the page, a few at a time, and ends the page early when it grows too big.
-func (br *pager) open(ctx context.Context) error {
+func (pg *pager) open(ctx context.Context) error {
 	bytes := 0
-	for i := 0; i < len(br.rows); {
+	for i := 0; i < len(pg.rows); {
 		if bytes > dlq.MaxPageBytes {
-			br.cut(i)
+			pg.cut(i)
 			return nil
 		}
 		var want []store.SegmentAddress
 		known := map[store.SegmentAddress]int{}
 		j, size := i, int64(0)
-		for ; j < len(br.rows); j++ {
-			at := br.rows[j].address()
+		for ; j < len(pg.rows); j++ {
+			at := pg.rows[j].address()
 			if _, ok := known[at]; ok {
 				continue
 			}
-			size += br.rows[j].head.RawBytes
+			size += pg.rows[j].head.RawBytes
 			if len(want) == segmentsPerRead || len(want) > 0 && size > bytesPerRead {
 				break
 			}
 			known[at] = len(want)
 			want = append(want, at)
 		}
-		got, err := br.api.DB.Segments(ctx, br.rows[i].lane.Life, want) // all lanes were read at once
+		got, err := pg.api.DB.Segments(ctx, pg.rows[i].lane.Life, want) // all partitions were read at once
 		if err != nil {
 			return err
 		}
 		for ; i < j; i++ {
-			row := &br.rows[i]
+			row := &pg.rows[i]
 			s := &got[known[row.address()]]
 			if s.Blob == nil {
 				row.gone = true
 				continue
 			}
-			r, err := br.api.Segments.Open(row.lane.ID, s)
+			r, err := pg.api.Segments.Open(row.lane.ID, s)
 			if err != nil || int64(r.Len()) != s.End-s.Base+1 {
 				return fmt.Errorf("segment %d of partition %d cannot be opened: %w", s.Base, row.lane.ID, err)
 			}
 			row.frame = r.Frame(int(row.at - s.Base))
-			row.view = br.api.Payloads.View(row.lane.BrowseLane, &row.frame, br.withhold)
+			row.view = pg.api.Payloads.View(row.lane.BrowseLane, &row.frame, pg.withhold)
 			// A payload that is withheld counts too: the row keeps its segment in memory.
 			if bytes += len(row.frame.Payload); bytes > dlq.MaxPageBytes && i > 0 {
-				br.cut(i)
+				pg.cut(i)
 				return nil
 			}
 		}
@@ -323,17 +322,17 @@ func (r *pageRow) address() store.SegmentAddress {
 }
 
 // cut ends the page before row i.
-func (br *pager) cut(i int) {
-	br.rows, br.partial = br.rows[:i], true
-	br.last = position{br.rows[i-1].head.CreatedAt, br.rows[i-1].lane.UID, br.rows[i-1].at}
+func (pg *pager) cut(i int) {
+	pg.rows, pg.partial = pg.rows[:i], true
+	pg.last = position{pg.rows[i-1].head.CreatedAt, pg.rows[i-1].lane.UID, pg.rows[i-1].at}
 }
 
-func (br *pager) append(dst []byte) []byte {
-	full := len(br.rows) == br.limit
+func (pg *pager) append(dst []byte) []byte {
+	full := len(pg.rows) == pg.limit
 	dst = append(dst, `{"messages":[`...)
 	n := 0
-	for i := range br.rows {
-		r := &br.rows[i]
+	for i := range pg.rows {
+		r := &pg.rows[i]
 		if r.gone {
 			continue
 		}
@@ -352,18 +351,18 @@ func (br *pager) append(dst []byte) []byte {
 		dst = append(m.append(dst), '}')
 	}
 	dst = append(dst, `],"mode":`...)
-	dst = br.mode.append(dst)
+	dst = pg.mode.append(dst)
 	dst = httpapi.AppendInt(dst, `,"total":`, int64(n))
 	dst = append(dst, `,"partial":`...)
-	dst = strconv.AppendBool(dst, br.partial)
+	dst = strconv.AppendBool(dst, pg.partial)
 	dst = append(dst, `,"nextCursor":`...)
-	if (full || br.partial) && !br.last.created.IsZero() {
-		return append(wire.AppendString(dst, br.last.String()), '}')
+	if (full || pg.partial) && !pg.last.created.IsZero() {
+		return append(wire.AppendString(dst, pg.last.String()), '}')
 	}
 	return append(dst, `null}`...)
 }
 
-// scanHeap has the lane with the newest head in front.
+// scanHeap orders partitions by their newest header.
 type scanHeap []*partitionScan
 
 func (h scanHeap) Len() int      { return len(h) }
@@ -376,7 +375,7 @@ func (l *partitionScan) first() position {
 	return position{l.heads[0].CreatedAt, l.UID, l.heads[0].End}
 }
 
-// Push is never called: a browse begins with all its lanes.
+// Push is never called: the heap starts with all partitions.
 func (h *scanHeap) Push(any) { panic("browse: a lane is added") }
 
 func (h *scanHeap) Pop() any {

@@ -13,7 +13,7 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// getMessage answers with one message: the first one in the log that has the transaction id, or else its newest dead
+// getMessage returns one message: the first one in the log that has the transaction id, or else its newest dead
 // letter.
 func (api *API) getMessage(x *httpapi.Exchange) error {
 	at, err := dlq.ParseAddress(x)
@@ -102,15 +102,15 @@ func (api *API) getMessage(x *httpapi.Exchange) error {
 	return nil
 }
 
-// deadRow shows a dead letter as the message it was. Its segment may be gone, so the letter is its own.
-func (api *API) deadRow(lane *store.BrowseLane, l *store.Letter, blind bool) messageRow {
+// deadRow presents a dead letter as a message, without reading its segment, which may be gone.
+func (api *API) deadRow(lane *store.BrowseLane, l *store.Letter, withhold bool) messageRow {
 	return messageRow{
 		lane: lane, state: deliveryStatus{status: statusDead}, id: l.MessageID, transactionID: l.TransactionID, offset: l.Offset,
-		base: l.Offset, created: l.CreatedAt, view: api.Payloads.ViewDeadLetter(lane.Queue.Tenant, l, blind), retries: l.RetryCount,
+		base: l.Offset, created: l.CreatedAt, view: api.Payloads.ViewDeadLetter(lane.Queue.Tenant, l, withhold), retries: l.RetryCount,
 	}
 }
 
-// listDeadMessages answers a browse for dead letters: those that failed within the window, whenever they were stored.
+// listDeadMessages lists the dead letters that failed within the time range, whenever they were pushed.
 func (api *API) listDeadMessages(x *httpapi.Exchange, f *store.BrowseFilter, cursor string, limit, skip int) error {
 	after, err := dlq.ParseCursor(cursor)
 	if err != nil {
@@ -138,7 +138,7 @@ func (api *API) listDeadMessages(x *httpapi.Exchange, f *store.BrowseFilter, cur
 				return err
 			}
 			if lane == nil {
-				continue // deleted meanwhile, and the letter with it
+				continue // deleted meanwhile, and the dead letter with it
 			}
 			lanes[l.PartitionUID] = lane
 			mode.learn([]*store.BrowseLane{lane})

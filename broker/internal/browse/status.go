@@ -40,7 +40,7 @@ func progressOf(l *store.BrowseLane) progress {
 	return r
 }
 
-// counted are the cursors that decide on a status.
+// counted returns the cursors that determine a message's status.
 func (r *progress) counted() []store.BrowseCursor {
 	if len(r.groups) == 0 && r.queue != nil {
 		return []store.BrowseCursor{*r.queue}
@@ -48,7 +48,7 @@ func (r *progress) counted() []store.BrowseCursor {
 	return r.groups
 }
 
-// narrow leaves the offsets that may have a status.
+// narrow restricts the scan to offsets that can have the status.
 func (l *partitionScan) narrow(status string) {
 	switch status {
 	case statusPending:
@@ -60,7 +60,7 @@ func (l *partitionScan) narrow(status string) {
 	}
 }
 
-// deliveryStatus is what the readers think of one message.
+// deliveryStatus is the state of one message across consumer groups.
 type deliveryStatus struct {
 	status      string
 	queueStatus string // "" when nobody reads in queue mode
@@ -114,7 +114,7 @@ func (s *deliveryStatus) lease(c *store.BrowseCursor, at int64) {
 	}
 }
 
-// browseMode says how the partitions of an answer are read.
+// browseMode says how the partitions of a response are read.
 type browseMode struct {
 	queue  bool
 	groups map[string]struct{}

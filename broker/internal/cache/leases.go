@@ -11,16 +11,15 @@ import (
 	"github.com/queengate/queengate/broker/store"
 )
 
-// Leases remembers what this broker delivered under which lease, so that an ack can name offsets instead of
-// having them searched, and an extension the partitions. It is never needed for correctness: the database decides on
-// every lease, and a forgotten one costs a search.
+// Leases caches the messages this broker delivered under each lease, so that acks can pass offsets and extensions
+// partitions to the database. The database validates every lease; a cache miss only costs a search.
 type Leases struct {
 	limit int64
 
 	mu    sync.Mutex // guards all below and the leases
 	bytes int64
-	byID  map[string]*list.Element // by lease id as it stands on the wire
-	order list.List                // of *lease, the one granted last in front
+	byID  map[string]*list.Element // by lease id, as clients send it
+	order list.List                // of *lease, newest first
 }
 
 // lease is what one pop delivered.
@@ -28,7 +27,7 @@ type lease struct {
 	id      string
 	key     park.Key
 	parts   []Delivered
-	expires time.Time // of this memory, not of the lease
+	expires time.Time // of the cache entry
 	bytes   int64
 }
 
@@ -41,8 +40,8 @@ type Delivered struct {
 	gap       bool
 }
 
-// Add appends the identity of the message at offset. Retention may have left a gap below it; offsets then do not
-// follow from places, and the span is not remembered.
+// Add records the hash of the message at offset. If retention left a gap before it, offsets no longer follow from
+// positions and the hashes are dropped.
 func (d *Delivered) Add(offset int64, h store.Hash) {
 	if d.gap = d.gap || offset != d.After+1+int64(len(d.hashes)); d.gap {
 		d.hashes = nil
@@ -51,9 +50,10 @@ func (d *Delivered) Add(offset int64, h store.Hash) {
 	d.hashes = append(d.hashes, h)
 }
 
-// leaseGrace is how much longer than the lease itself its memory is kept: for extensions and late acks.
+// leaseGrace keeps an entry past the end of its lease, for extensions and late acks.
 const leaseGrace = 10 * time.Second
 
+// NewLeases returns a cache of at most limit bytes.
 func NewLeases(limit int64) *Leases {
 	return &Leases{limit: max(limit, 0), byID: map[string]*list.Element{}}
 }
@@ -109,7 +109,7 @@ func (r *Leases) Release(id string, partition int64) {
 	}
 }
 
-// Forget drops what is remembered of a group's leases on a queue, of every group's when it is "".
+// Forget drops a group's leases on a queue, or those of all groups if k.Group is empty.
 func (r *Leases) Forget(k park.Key) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -137,7 +137,7 @@ func (r *Leases) Get(id string, tenant uuid.UUID) (park.Key, []Delivered) {
 	return l.key, l.parts
 }
 
-// Extend keeps the memory of a lease for as long as the lease now lives.
+// Extend keeps an entry until the lease's new expiry.
 func (r *Leases) Extend(id string, until time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -159,7 +159,7 @@ func (r *Leases) Sweep(now time.Time) {
 	}
 }
 
-// fewItems is up to where comparing one by one beats building a map.
+// fewItems is the largest count for which a linear search beats building a map.
 const fewItems = 8
 
 // Locate fills the offsets of acknowledged messages from what the partition delivered. A message that was delivered

@@ -13,9 +13,8 @@ import (
 	"github.com/queengate/queengate/internal/small"
 )
 
-// Names remembers what the names of tenants resolve to: queues with their options and partitions with their ids. Ids
-// are never used again and a deleted one is reported missing by the statement that meets it, so only options can be
-// stale, for at most refreshAge after the change feed has told of a change.
+// Names caches queues with their options and partitions with their ids. Ids are never reused and statements report
+// deleted ones, so only options can be stale, for at most refreshAge after the change feed reports a change.
 type Names struct {
 	Version atomic.Int64 // configuration version of the database, from the change feed
 
@@ -30,20 +29,20 @@ type queueKey struct {
 }
 
 type queueEntry struct {
-	queue      *store.Queue // nil: does not exist, or was never looked up (asked zero)
+	queue      *store.Queue // nil: does not exist, or not looked up yet (loaded is zero)
 	loaded     time.Time
-	version    int64 // of names when queue was read
+	version    int64 // Names.Version when queue was read
 	partitions small.Map[string, partitionEntry]
-	latest     queueOptions // as the latest of them to be looked up told
+	latest     queueOptions // from the latest partition lookup
 }
 
 type partitionEntry struct {
 	store.Partition
 	loaded  time.Time
-	version int64 // of names when the partition was read
+	version int64 // Names.Version when the partition was read
 }
 
-// queueOptions are what a look-up of a partition tells of its queue.
+// queueOptions are the queue settings that a partition lookup returns.
 type queueOptions struct {
 	id          int64
 	dedupWindow time.Duration
@@ -53,20 +52,21 @@ type queueOptions struct {
 }
 
 const (
-	// refreshAge is how long an entry is used after the configuration version has moved: it bounds the look-ups of a
-	// broker while somebody creates queues without pause.
+	// refreshAge is how long an entry stays usable when the configuration version has changed. It limits lookups while
+	// queues are being created continuously.
 	refreshAge = 2 * time.Second
-	// maxKnownPartitions bounds the cache, which starts anew when it is full: about 200 bytes each.
+	// maxKnownPartitions limits the entries, of about 200 bytes each. A full cache is emptied.
 	maxKnownPartitions = 500_000
 )
 
+// NewNames returns an empty cache.
 func NewNames() *Names { return &Names{queues: map[queueKey]*queueEntry{}} }
 
-func (n *Names) fresh(asked time.Time, version int64) bool {
-	return version == n.Version.Load() || time.Since(asked) < refreshAge
+func (n *Names) fresh(loaded time.Time, version int64) bool {
+	return version == n.Version.Load() || time.Since(loaded) < refreshAge
 }
 
-// Queue returns the queue, from memory when it may, nil when there is none.
+// Queue returns a queue, or nil if it does not exist. It calls load unless a fresh entry is cached.
 func (n *Names) Queue(tenant uuid.UUID, name string, load func() (*store.Queue, error)) (*store.Queue, error) {
 	k := queueKey{tenant, name}
 	n.mu.RLock()
@@ -80,7 +80,7 @@ func (n *Names) Queue(tenant uuid.UUID, name string, load func() (*store.Queue, 
 	if hit {
 		return q, nil
 	}
-	version, asked := n.Version.Load(), time.Now()
+	version, loaded := n.Version.Load(), time.Now()
 	q, err := load()
 	if err != nil {
 		return nil, err
@@ -88,7 +88,7 @@ func (n *Names) Queue(tenant uuid.UUID, name string, load func() (*store.Queue, 
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	known = n.entryLocked(k)
-	known.queue, known.loaded, known.version = q, asked, version
+	known.queue, known.loaded, known.version = q, loaded, version
 	return q, nil
 }
 
@@ -101,7 +101,7 @@ func (n *Names) entryLocked(k queueKey) *queueEntry {
 		}
 		known = &queueEntry{}
 		n.queues[k] = known
-		n.partitions++ // an entry of its own, so that names of absent queues are bounded too
+		n.partitions++ // count the queue too, so that entries for missing queues are limited
 	}
 	return known
 }
@@ -126,9 +126,8 @@ func (n *Names) Partition(tenant uuid.UUID, queue, name string) (store.Partition
 	return p.Partition, ok && n.fresh(p.loaded, p.version)
 }
 
-// Target returns a partition to push to from memory. A push that meets a deleted one is told so, so only the options
-// of the queue must be fresh, and the latest look-up of any of its partitions tells them: a change of the
-// configuration costs a look-up per queue, however many partitions are written to.
+// Target returns a cached partition to push to. The push itself detects a deleted partition, so only the queue's
+// options must be fresh. Any partition lookup refreshes them, so a configuration change costs one lookup per queue.
 func (n *Names) Target(tenant uuid.UUID, queue, name string) (store.Partition, bool) {
 	n.mu.RLock()
 	defer n.mu.RUnlock()
@@ -155,7 +154,7 @@ func (n *Names) Put(version int64, ps []store.Partition) {
 			known.loaded = time.Time{} // it exists after all
 		}
 		if known.latest.id != p.QueueID {
-			// Another queue of the same name: nothing of the one before holds.
+			// The queue was recreated: its old partitions are gone.
 			n.partitions -= known.partitions.Len()
 			known.partitions = small.Map[string, partitionEntry]{}
 		}

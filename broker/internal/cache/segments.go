@@ -9,18 +9,19 @@ import (
 	"github.com/queengate/queengate/broker/store"
 )
 
-// Segments keeps opened segments, so that several groups, or a redelivery, inflate and check the same bytes once.
-// A segment is immutable and ids of partitions are never used again in one life of the database. In another one both may
-// be another's, so the life is part of the key: what a failover has lost is not found, however late anybody notices.
+// Segments is an LRU cache of decoded segments, so that groups and redeliveries decompress and verify the same bytes
+// once. Segments are immutable, but ids and offsets can be reused after a failover or restore, so the key includes the
+// database incarnation (store.Life).
 type Segments struct {
 	limit int64
 
 	mu    sync.Mutex // guards all below
 	bytes int64
 	items map[SegmentKey]*list.Element
-	order list.List // of *cachedSegment, the one used last in front
+	order list.List // of *cachedSegment, most recently used first
 }
 
+// SegmentKey identifies a segment within one database incarnation.
 type SegmentKey struct {
 	Life            store.Life
 	Partition, Base int64
@@ -33,11 +34,12 @@ type cachedSegment struct {
 	used   time.Time
 }
 
+// NewSegments returns a cache of at most limit bytes.
 func NewSegments(limit int64) *Segments {
 	return &Segments{limit: max(limit, 0), items: map[SegmentKey]*list.Element{}}
 }
 
-// Get returns a reader that is held already, or nil.
+// Get returns a cached reader, or nil.
 func (c *Segments) Get(k SegmentKey) *segment.Reader {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -82,7 +84,7 @@ func (c *Segments) Open(partition int64, s *store.StoredSegment) (*segment.Reade
 	}
 	size := readerBytes(r)
 	if size > c.limit/8 || s.Life == 0 {
-		return r, nil // it would push out too many others, or is of who knows when
+		return r, nil // too large to cache, or from an unknown incarnation
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -14,11 +14,12 @@ import (
 
 // Cursors of pages name the last row of a page; callers send them back as they are.
 
+// FormatCursor returns the cursor of a page that ends with k.
 func FormatCursor(k store.LetterKey) string {
 	return fmt.Sprintf("%d_%s", k.FailedAt.UnixMicro(), k.ID)
 }
 
-// ParseCursor reads what letterCursor wrote; "" is the zero key.
+// ParseCursor reverses FormatCursor. An empty string is the zero key.
 func ParseCursor(s string) (store.LetterKey, error) {
 	if s == "" {
 		return store.LetterKey{}, nil
@@ -30,6 +31,7 @@ func ParseCursor(s string) (store.LetterKey, error) {
 	return store.LetterKey{FailedAt: stamp, ID: id}, nil
 }
 
+// CutCursor parses the timestamp and UUID that every cursor starts with.
 func CutCursor(s string) (time.Time, uuid.UUID, bool) {
 	stamp, id, ok := strings.Cut(s, "_")
 	micros, err := strconv.ParseInt(stamp, 10, 64)
@@ -41,6 +43,7 @@ func CutCursor(s string) (time.Time, uuid.UUID, bool) {
 	return time.UnixMicro(micros).UTC(), uid, true
 }
 
+// BadCursor returns the error for a malformed cursor.
 func BadCursor() error {
-	return wire.Errorf(wire.InvalidRequest, "cursor is none that a page of this list ended with")
+	return wire.Errorf(wire.InvalidRequest, "invalid cursor: use the nextCursor value of the previous page")
 }

@@ -17,15 +17,15 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
+// Page limits, shared with message browsing.
 const (
 	defaultLetters = 100
 	MaxPage        = 1000     // rows of a page of messages or dead letters
-	MaxSkip        = 100_000  // rows that a page may lie behind; deeper ones are reached by cursor
+	MaxSkip        = 100_000  // largest offset; deeper pages need a cursor
 	MaxPageBytes   = 16 << 20 // of payloads in a page, which then ends early
 )
 
-// listDeadLetters answers with a page of dead letters, the one that failed last first. nextCursor goes on where the page
-// ends without reading what came before; the last page has none.
+// listDeadLetters returns a page of dead letters, newest first. Every page but the last has a nextCursor.
 func (api *API) listDeadLetters(x *httpapi.Exchange) error {
 	q := wire.ParseArgs(x.Ctx.URI().QueryString(), "queue", "consumerGroup", "partition", "from", "to", "limit", "offset", "cursor")
 	f := letterFilter(q)
@@ -75,7 +75,7 @@ func LettersSize(page []store.Letter) (size int) {
 	return size
 }
 
-// letterFilter reads what chooses dead letters, for a listing and for a purge alike.
+// letterFilter parses the filter shared by listing and purging.
 func letterFilter(q *wire.Args) store.LetterFilter {
 	return store.LetterFilter{
 		Queue: q.Name("queue"), Group: q.Name("consumerGroup"), Partition: q.Name("partition"),
@@ -84,7 +84,7 @@ func letterFilter(q *wire.Args) store.LetterFilter {
 }
 
 func (api *API) appendLetter(dst []byte, who *authn.Identity, l *store.Letter) []byte {
-	shown := api.Payloads.ViewDeadLetter(who.Tenant, l, who.WithholdPayloads)
+	view := api.Payloads.ViewDeadLetter(who.Tenant, l, who.WithholdPayloads)
 	dst = append(dst, `{"id":`...)
 	dst = wire.AppendUUID(dst, l.ID)
 	dst = append(dst, `,"transactionId":`...)
@@ -101,8 +101,8 @@ func (api *API) appendLetter(dst []byte, who *authn.Identity, l *store.Letter) [
 	dst = wire.AppendString(dst, l.Error)
 	dst = httpapi.AppendInt(dst, `,"retryCount":`, int64(l.RetryCount))
 	dst = append(dst, `,"data":`...)
-	dst = httpapi.AppendJSON(dst, shown.Payload)
-	dst = shown.Append(dst)
+	dst = httpapi.AppendJSON(dst, view.Payload)
+	dst = view.Append(dst)
 	dst = append(dst, `,"producerSub":null,"messageId":`...)
 	if l.MessageID == uuid.Nil {
 		dst = append(dst, "null"...)
@@ -112,7 +112,7 @@ func (api *API) appendLetter(dst []byte, who *authn.Identity, l *store.Letter) [
 	dst = httpapi.AppendInt(dst, `,"offset":`, l.Offset)
 	dst = append(dst, `,"messageCreatedAt":`...)
 	dst = httpapi.AppendTime(dst, l.CreatedAt)
-	// createdAt is that of the letter: what clients of the older broker sort by.
+	// createdAt is the failure time, which Queen's clients sort by.
 	dst = append(dst, `,"createdAt":`...)
 	dst = httpapi.AppendTime(dst, l.FailedAt)
 	dst = append(dst, `,"failedAt":`...)
@@ -128,15 +128,15 @@ func ThroughMinute(t time.Time) time.Time {
 	return t.Truncate(time.Minute).Add(time.Minute)
 }
 
-// purgeStep is how many letters a purge deletes in one commit, purgeTime how long one request goes on.
+// purgeStep is how many dead letters a purge deletes in one commit, purgeTime how long one request goes on.
 const (
 	purgeStep = 1000
 	purgeTime = 15 * time.Second
 )
 
-// purgeDeadLetters deletes dead letters of a queue in bounded commits: those that a listing with the same group, partition
-// and times shows, the one that failed last first, and no more than limit of them. A parameter that a purge does not
-// take is refused. more says that it gave up for the time being; asking again goes on, with a limit lowered by deleted.
+// purgeDeadLetters deletes up to limit matching dead letters, newest first, in small transactions. Unknown parameters
+// are rejected. If time runs out, the response has more=true and the caller repeats the request with limit reduced by
+// deleted.
 func (api *API) purgeDeadLetters(x *httpapi.Exchange) error {
 	q := wire.ParseExactArgs(x.Ctx.URI().QueryString(), "queue", "consumerGroup", "partition", "from", "to", "limit")
 	f := letterFilter(q)
@@ -204,12 +204,11 @@ func (api *API) deleteMessage(x *httpapi.Exchange) error {
 	return nil
 }
 
-// manualReason is the error of a letter that was filed by an operator who gave none.
+// manualReason is the default error text of a manually dead-lettered message.
 const manualReason = "Dead-lettered by request"
 
-// deadLetterMessage files the next message of a group as a dead letter and moves the cursor past it: the way to get rid
-// of a message that blocks its partition. A message further on cannot be taken out of order, and one that is leased
-// belongs to its worker.
+// deadLetterMessage dead-letters a group's next message and advances its cursor, to unblock a partition. Later
+// messages and leased messages are rejected.
 func (api *API) deadLetterMessage(x *httpapi.Exchange) error {
 	req, err := wire.ScanDeadLetter(x.Ctx.PostBody())
 	if err != nil {
@@ -248,7 +247,7 @@ func (api *API) deadLetterMessage(x *httpapi.Exchange) error {
 	case store.HeadConsumed:
 		return wire.Errorf(wire.InvalidRequest, "the group has consumed the message already")
 	case store.HeadLeased:
-		return wire.Errorf(wire.InvalidRequest, "the group's next messages are leased until %s; their worker decides", wire.FormatMillis(v.Until))
+		return wire.Errorf(wire.InvalidRequest, "the group's next messages are leased until %s; wait for an ack or for the lease to expire", wire.FormatMillis(v.Until))
 	case store.HeadBehind:
 		return wire.Errorf(wire.InvalidRequest, "the message is at offset %d and the group's next one is %d: only that one can be dead-lettered", m.Offset, v.Head)
 	}

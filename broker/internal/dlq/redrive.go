@@ -13,10 +13,10 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// countWait bounds the counting of the letters that a redrive is to move.
+// countWait limits the time to count a redrive's dead letters.
 const countWait = 25 * time.Second
 
-// startRedrive records a redrive and answers 202 with its state, or with a dry run only counts.
+// startRedrive records a redrive and responds 202 with its state, or with a dry run only counts.
 func (api *API) startRedrive(x *httpapi.Exchange) error {
 	req, err := wire.ScanRedrive(x.Ctx.PostBody())
 	if err != nil {
@@ -50,7 +50,7 @@ func (api *API) startRedrive(x *httpapi.Exchange) error {
 		return err
 	}
 	if to := r.Destination; to != (store.Pair{}) {
-		// Made here, where the caller's caps are known.
+		// Create the destination now, while the caller's plan limits are known.
 		if _, err := api.Provisions.Do(x.Caller.Tenant, []store.Pair{to}, x.Caller.Caps); err != nil {
 			return err
 		}
@@ -71,8 +71,8 @@ const (
 	maxRedrivesPage = 1000
 )
 
-// listRedrives answers with the redrives of a tenant that run or ended within the last week, the newest first, so that one
-// whose id was lost with its answer is found again.
+// listRedrives returns running redrives and those of the last week, newest first, so that a caller can recover a lost
+// id.
 func (api *API) listRedrives(x *httpapi.Exchange) error {
 	q := x.Args("queue", "state", "limit")
 	queue, limit := q.Name("queue"), q.Limit(defaultRedrives, maxRedrivesPage)
@@ -99,22 +99,22 @@ func (api *API) listRedrives(x *httpapi.Exchange) error {
 	return nil
 }
 
-// redriveStatus answers with the progress of a redrive.
+// redriveStatus returns the progress of a redrive.
 func (api *API) redriveStatus(x *httpapi.Exchange) error { return api.serveRedrive(x, api.DB.Redrive) }
 
-// cancelRedrive ends a redrive and answers with how far it came; what it has moved stays moved.
+// cancelRedrive stops a redrive and returns its progress. Messages already moved stay moved.
 func (api *API) cancelRedrive(x *httpapi.Exchange) error {
 	return api.serveRedrive(x, api.DB.CancelRedrive)
 }
 
-func (api *API) serveRedrive(x *httpapi.Exchange, ask func(context.Context, uuid.UUID, uuid.UUID) (*store.Redrive, error)) error {
+func (api *API) serveRedrive(x *httpapi.Exchange, load func(context.Context, uuid.UUID, uuid.UUID) (*store.Redrive, error)) error {
 	id, err := uuid.Parse(x.Params[0])
 	if err != nil || len(x.Params[0]) != 36 {
 		return wire.Errorf(wire.NotFound, "Redrive not found")
 	}
 	ctx, cancel := httpapi.DBContext()
 	defer cancel()
-	r, err := ask(ctx, x.Caller.Tenant, id)
+	r, err := load(ctx, x.Caller.Tenant, id)
 	if err != nil {
 		return err
 	}

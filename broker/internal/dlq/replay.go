@@ -15,14 +15,14 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// A replay puts a dead letter back at the end of a partition and deletes the letter, in one transaction, under a
-// transaction id made of the letter's own: however often it is asked for, the message returns once. Every group sees
-// it again. Redrives (redrive.go) move letters the same way.
+// A replay appends a dead letter to a partition and deletes it, in one transaction. The new transaction id derives
+// from the dead letter's id, so repeating a replay adds no second message. Every group receives the message again.
+// Redrives move dead letters the same way.
 
-// replayTries is how often a replay looks again for a destination that was deleted, or became encrypted, under it.
+// replayTries limits attempts when the destination is concurrently deleted or switched to encryption.
 const replayTries = 3
 
-// replayDeadLetter replays the letter with the id of the path, to another partition when the body names one.
+// replayDeadLetter replays the dead letter with the id of the path, to another partition when the body names one.
 func (api *API) replayDeadLetter(x *httpapi.Exchange) error {
 	id, err := uuid.Parse(x.Params[0])
 	if err != nil || len(x.Params[0]) != 36 {
@@ -69,7 +69,7 @@ func (api *API) retryMessage(x *httpapi.Exchange) error {
 	return api.replay(x, l, store.Pair{})
 }
 
-// replay moves one letter and answers.
+// replay moves one dead letter and responds.
 func (api *API) replay(x *httpapi.Exchange, l *store.Letter, to store.Pair) error {
 	if err := api.PushesOpen(x.Begin); err != nil {
 		x.ErrorPrefix = appendLetterRefusal(nil, "maintenance", l.ID, "false")
@@ -113,7 +113,7 @@ func (api *API) replay(x *httpapi.Exchange, l *store.Letter, to store.Pair) erro
 	return replayFailed(x, l.ID, wire.Errorf(wire.NotFound, "the queue is being deleted or configured"))
 }
 
-// destination finds where a letter goes: the named partition, which is created under the caller's caps if need be, or
+// destination finds where a dead letter goes: the named partition, which is created under the caller's caps if need be, or
 // the one it came from, which has ID 0 when it is gone.
 func (api *API) destination(x *httpapi.Exchange, l *store.Letter, to store.Pair) (store.Partition, error) {
 	version := api.Names.Version.Load()
@@ -136,10 +136,8 @@ func (api *API) destination(x *httpapi.Exchange, l *store.Letter, to store.Pair)
 	return found[0], nil
 }
 
-// newMove packs letters into the segment that carries them back, in their order.
-//
-// What was encrypted stays so: a letter is sealed anew for the place it goes to, whether or not the queue there is
-// encrypted, and so are those that travel with it. Errors: wire.EncryptionKeyMissing, wire.MessageCorrupt.
+// newMove packs dead letters into one segment, in order. If any was encrypted, all are encrypted for the destination,
+// whatever its queue's setting. It fails with wire.EncryptionKeyMissing or wire.MessageCorrupt.
 func (api *API) newMove(tenant uuid.UUID, to store.Partition, producer string, letters []store.Letter) (*store.Move, error) {
 	m := &store.Move{Tenant: tenant, Partition: to, Sealed: to.Encrypted}
 	frames := make([]segment.Frame, len(letters))
@@ -164,8 +162,8 @@ func (api *API) newMove(tenant uuid.UUID, to store.Partition, producer string, l
 	return m, nil
 }
 
-// scanDuplicates reads the partition's recent transaction ids without a lock, so that the probe under the lock has only the
-// newest to look at. It returns the offset up to which none of the letters but those in seen are in the log.
+// scanDuplicates reads the partition's recent transaction ids without a lock, so that the check under the lock covers
+// only newer ones. It returns how far it read and which dead letters are already in the log.
 func (api *API) scanDuplicates(to store.Partition, letters []uuid.UUID) (verified store.Watermark, seen map[uuid.UUID]bool, err error) {
 	if to.DedupWindow == 0 {
 		return store.Watermark{}, nil, nil
@@ -187,7 +185,7 @@ func (api *API) scanDuplicates(to store.Partition, letters []uuid.UUID) (verifie
 		}
 	})
 	if len(seen) > 0 && len(letters) == 1 {
-		verified = store.Watermark{} // the routine shall find it and answer with the original
+		verified = store.Watermark{} // let the database find the duplicate and return the original
 	}
 	return verified, seen, err
 }
@@ -195,7 +193,7 @@ func (api *API) scanDuplicates(to store.Partition, letters []uuid.UUID) (verifie
 // dedupScanTimeout bounds the reading of a partition's transaction ids: an hour at thousands a second takes seconds.
 const dedupScanTimeout = 20 * time.Second
 
-// move runs one move and announces what landed.
+// move runs one move and announces the committed messages.
 func (api *API) move(m *store.Move) (store.MoveVerdict, error) {
 	ctx, cancel := httpapi.DBContext()
 	defer cancel()
@@ -209,7 +207,7 @@ func (api *API) move(m *store.Move) (store.MoveVerdict, error) {
 	return v, err
 }
 
-// replyReplayed answers a replay that left no letter behind.
+// replyReplayed writes the response to a successful replay.
 func replyReplayed(x *httpapi.Exchange, l *store.Letter, to *store.Partition, status wire.Verdict, offset int64, created time.Time) error {
 	result, stored := "moved", "1"
 	if status == wire.Duplicate {
@@ -241,7 +239,7 @@ func replyReplayed(x *httpapi.Exchange, l *store.Letter, to *store.Partition, st
 	return nil
 }
 
-// replayFailed refuses a replay whose letter is still there, or, when the outcome is unknown, may be.
+// replayFailed adds to err's response whether the dead letter was removed: false, or null if the outcome is unknown.
 func replayFailed(x *httpapi.Exchange, id uuid.UUID, err error) error {
 	removed := "false"
 	if wire.AsError(err).Outcome == wire.OutcomeUnknown {
@@ -257,7 +255,7 @@ func letterGone(x *httpapi.Exchange, id uuid.UUID) error {
 	return wire.Errorf(wire.NotFound, "Dead letter not found")
 }
 
-// appendLetterRefusal appends the members that stand before those of every error body.
+// appendLetterRefusal appends the members that start a replay's error body.
 func appendLetterRefusal(dst []byte, result string, id uuid.UUID, removed string) []byte {
 	dst = append(dst, `"success":false,"result":`...)
 	dst = wire.AppendString(dst, result)
@@ -274,7 +272,7 @@ type messageAddress struct {
 	TransactionID string
 }
 
-// ParseAddress reads the message that the path names. A partition id that is no UUID belongs to nobody, like a stranger's.
+// ParseAddress reads the message address from the path. A malformed partition id gives 404, as another tenant's does.
 func ParseAddress(x *httpapi.Exchange) (messageAddress, error) {
 	uid, err := uuid.Parse(x.Params[0])
 	if err != nil || len(x.Params[0]) != 36 {

@@ -15,25 +15,24 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// A redrive is a row of the database; brokers take turns at running it. Whoever claims it pages through the letters
-// that it is to move, from old to new, and moves them in small transactions at its rate. Each moves counters and lease
-// with the letters, under the fence of the claim, so a broker that dies loses no count and one that comes back from a
-// pause moves nothing that is not its own.
+// A redrive is a database row that one broker at a time claims and runs. The broker moves the dead letters, oldest
+// first, in small rate-limited transactions. Each also updates the counters and the lease and is fenced by the claim,
+// so a crash loses no count and a broker that lost its claim moves nothing.
 
 const (
-	ClaimInterval = 10 * time.Second // how often a broker looks for redrives that nobody runs
-	redriveSlots  = 32               // run by one broker at once: most of their time they wait for their rate
-	renewInterval = 5 * time.Second  // between signs of life of a run that moves nothing
-	pageTimeout   = 20 * time.Second // for a page: a rare filter may look at every letter of a queue
+	ClaimInterval = 10 * time.Second // between looks for unclaimed redrives
+	redriveSlots  = 32               // concurrent redrives per broker; they mostly wait for their rate
+	renewInterval = 5 * time.Second  // between lease renewals while nothing is moved
+	pageTimeout   = 20 * time.Second // a selective filter may scan every dead letter of a queue
 
 	RedriveChunk      = 250     // letters per transaction, at most
-	redriveChunkBytes = 4 << 20 // of payload per transaction, but for a single letter
+	redriveChunkBytes = 4 << 20 // payload per transaction; a single dead letter may exceed it
 	redrivePage       = 1000    // letters looked at ahead
 
-	redriveTries = 5 // in a row that the database undoes, before the redrive is given up
+	redriveTries = 5 // consecutive rollbacks before a redrive fails
 )
 
-// Runs is what a broker runs at the moment.
+// Runs tracks the redrives that this broker is running.
 type Runs struct {
 	holder  string
 	wake    chan struct{} // capacity 1: there may be one to claim
@@ -41,6 +40,7 @@ type Runs struct {
 	running int
 }
 
+// NewRuns returns an empty set with a new claim holder id.
 func NewRuns() *Runs {
 	return &Runs{holder: httpkit.NewUUID().String(), wake: make(chan struct{}, 1)}
 }
@@ -49,7 +49,7 @@ func NewRuns() *Runs {
 func (r *Runs) Wake() {
 	select {
 	case r.wake <- struct{}{}:
-	default: // it will
+	default: // a wake-up is already pending
 	}
 }
 
@@ -66,7 +66,7 @@ func (r *Runs) add(n int) {
 	r.running += n
 }
 
-// RunRedrives runs what nobody runs, until ctx ends; then it gives up its claims, so that another broker goes on.
+// RunRedrives claims and runs redrives until ctx ends, then releases them for another broker to resume.
 func (api *API) RunRedrives(ctx context.Context) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -74,12 +74,12 @@ func (api *API) RunRedrives(ctx context.Context) error {
 	defer tick.Stop()
 	for {
 		for api.Redrives.Count() < redriveSlots {
-			ask, cancel := context.WithTimeout(ctx, httpapi.DBTimeout)
-			r, err := api.DB.ClaimRedrive(ask, api.Redrives.holder)
+			stmtCtx, cancel := context.WithTimeout(ctx, httpapi.DBTimeout)
+			r, err := api.DB.ClaimRedrive(stmtCtx, api.Redrives.holder)
 			cancel()
 			if err != nil {
 				if ctx.Err() == nil {
-					api.Log.Debug("redrives could not be claimed", "err", err)
+					api.Log.Debug("cannot claim redrives; will retry", "err", err)
 				}
 				break
 			}
@@ -90,7 +90,7 @@ func (api *API) RunRedrives(ctx context.Context) error {
 			wg.Go(func() {
 				api.redrive(ctx, r)
 				api.Redrives.add(-1)
-				api.Redrives.Wake() // one that found no slot
+				api.Redrives.Wake() // another redrive may be waiting for the slot
 			})
 		}
 		select {
@@ -102,8 +102,8 @@ func (api *API) RunRedrives(ctx context.Context) error {
 	}
 }
 
-// errLost ends a run whose redrive ended or is another's.
-var errLost = errors.New("the redrive is held by nobody or another broker")
+// errLost stops a run that no longer holds its claim.
+var errLost = errors.New("redrive claim lost")
 
 // redrive runs a claimed redrive until it ends, is lost, or ctx ends.
 func (api *API) redrive(ctx context.Context, r *store.Redrive) {
@@ -121,32 +121,32 @@ func (api *API) redrive(ctx context.Context, r *store.Redrive) {
 	case err == nil:
 		err = api.DB.FinishRedrive(end, r, store.RedriveFailed, reason)
 	case wire.AsError(err).Code == wire.Internal && wire.AsError(err).Outcome != wire.OutcomeNone:
-		api.Log.Error("a redrive failed", "redrive", r.ID, "err", err)
+		api.Log.Error("redrive failed", "redrive", r.ID, "err", err)
 		err = api.DB.FinishRedrive(end, r, store.RedriveFailed, wire.Internal.Text())
 	default:
-		// The database is away or busy. The claim runs out, and whoever takes it up goes on where this one stopped.
-		api.Log.Warn("a redrive is interrupted", "redrive", r.ID, "err", err)
+		// The database is unavailable or busy. The claim will expire and the next holder resumes from here.
+		api.Log.Warn("redrive interrupted; it resumes when its claim expires", "redrive", r.ID, "err", err)
 		return
 	}
 	if err != nil {
-		api.Log.Debug("the end of a redrive was not recorded", "redrive", r.ID, "err", err)
+		api.Log.Debug("cannot record the end of a redrive", "redrive", r.ID, "err", err)
 	}
 }
 
-// redriveRun is one broker's turn at a redrive.
+// redriveRun is the state of a redrive while this broker holds it.
 type redriveRun struct {
 	api     *API
 	r       *store.Redrive
-	next    time.Time // when the rate allows the next letter
-	renewed time.Time // the last sign of life
+	next    time.Time // when the rate allows the next dead letter
+	renewed time.Time // last lease renewal
 	done    int       // steps that were committed
 
 	undecryptable int // letters of the page that could not be decrypted; they stay
 }
 
-// runWithRetries runs all, and again when the database has undone a step: what is wrong may pass. What does not pass within a
-// few tries in a row becomes the reason of a failed redrive, so that nothing is tried for ever; asking for the redrive
-// again goes on where this one stopped. While the database is away there is nothing to count: that is an interruption.
+// runWithRetries calls moveAll and retries after rollbacks. After redriveTries in a row it returns the reason for
+// failing the redrive; a new redrive can move the rest. A database outage interrupts the run and does not count as a
+// try.
 func (run *redriveRun) runWithRetries(ctx context.Context) (reason string, err error) {
 	pauses := run.api.RetryPause
 	for tries, done := 1, 0; ; tries++ {
@@ -158,7 +158,7 @@ func (run *redriveRun) runWithRetries(ctx context.Context) (reason string, err e
 		if run.done > done {
 			tries, done, pauses = 1, run.done, run.api.RetryPause
 		}
-		run.api.Log.Warn("a step of a redrive was undone", "redrive", run.r.ID, "try", tries, "err", err)
+		run.api.Log.Warn("redrive step rolled back", "redrive", run.r.ID, "try", tries, "err", err)
 		if tries == redriveTries {
 			return store.RedriveReason(err), nil
 		}
@@ -174,19 +174,19 @@ func (run *redriveRun) runWithRetries(ctx context.Context) (reason string, err e
 
 // moveAll moves everything that is left. A reason says why the redrive cannot go on.
 func (run *redriveRun) moveAll(ctx context.Context) (reason string, err error) {
-	// A page holds what five seconds can move: letters that others replay meanwhile are met as gone.
+	// Read about five seconds of work ahead. Dead dead letters replayed meanwhile are skipped.
 	ahead := min(max(5*run.r.Rate, 10), redrivePage)
 	for {
-		ask, cancel := context.WithTimeout(ctx, pageTimeout)
-		page, err := run.api.DB.RedrivePage(ask, run.r, ahead)
+		stmtCtx, cancel := context.WithTimeout(ctx, pageTimeout)
+		page, err := run.api.DB.RedrivePage(stmtCtx, run.r, ahead)
 		cancel()
 		if err != nil || len(page) == 0 {
 			return "", err
 		}
 		failed := 0
 		run.undecryptable = 0
-		for _, lane := range run.byDestination(page, &failed) {
-			if reason, err := run.moveBatch(ctx, lane); reason != "" || err != nil {
+		for _, part := range run.byDestination(page, &failed) {
+			if reason, err := run.moveBatch(ctx, part); reason != "" || err != nil {
 				return reason, err
 			}
 		}
@@ -202,7 +202,7 @@ func (run *redriveRun) moveAll(ctx context.Context) (reason string, err error) {
 	}
 }
 
-// renew gives a sign of life when none was given for a while.
+// renew extends the claim if renewInterval has passed.
 func (run *redriveRun) renew(ctx context.Context) error {
 	if time.Since(run.renewed) < renewInterval {
 		return nil
@@ -224,8 +224,8 @@ type partitionBatch struct {
 	items []store.RedriveItem
 }
 
-// byDestination sorts a page by where its letters go, and counts those that have nothing to go.
-func (run *redriveRun) byDestination(page []store.RedriveItem, failed *int) (lanes []*partitionBatch) {
+// byDestination groups a page by destination, and counts dead letters without a payload as failed.
+func (run *redriveRun) byDestination(page []store.RedriveItem, failed *int) (batches []*partitionBatch) {
 	byName := map[store.Pair]*partitionBatch{}
 	for _, it := range page {
 		if it.Bytes < 0 {
@@ -240,19 +240,19 @@ func (run *redriveRun) byDestination(page []store.RedriveItem, failed *int) (lan
 		if l == nil {
 			l = &partitionBatch{to: to}
 			byName[to] = l
-			lanes = append(lanes, l)
+			batches = append(batches, l)
 		}
 		l.items = append(l.items, it)
 	}
-	return lanes
+	return batches
 }
 
 func (run *redriveRun) moveBatch(ctx context.Context, l *partitionBatch) (reason string, err error) {
 	if err := run.renew(ctx); err != nil {
 		return "", err
 	}
-	ask, cancel := context.WithTimeout(ctx, httpapi.DBTimeout)
-	found, err := run.api.DB.Lookup(ask, run.r.Tenant, []store.Pair{l.to})
+	stmtCtx, cancel := context.WithTimeout(ctx, httpapi.DBTimeout)
+	found, err := run.api.DB.Lookup(stmtCtx, run.r.Tenant, []store.Pair{l.to})
 	cancel()
 	if err != nil {
 		return "", err
@@ -275,18 +275,19 @@ func (run *redriveRun) moveBatch(ctx context.Context, l *partitionBatch) (reason
 		n := run.chunk(rest, seen)
 		chunk := rest[:n]
 		rest = rest[n:]
-		vouched := verified
+		checked := verified
 		if seen[chunk[0].ID] {
-			vouched = store.Watermark{} // the probe shall find it
+			checked = store.Watermark{} // let the database find the duplicate
 		}
-		if reason, err := run.move(ctx, found[0], chunk, vouched); reason != "" || err != nil {
+		if reason, err := run.move(ctx, found[0], chunk, checked); reason != "" || err != nil {
 			return reason, err
 		}
 	}
 	return "", nil
 }
 
-// missing says what a destination that is gone means: with a partition its letters are gone too.
+// missing returns the failure reason for a deleted destination. A deleted source partition is no failure: its dead
+// letters were deleted with it.
 func (run *redriveRun) missing() (reason string) {
 	if run.r.Destination == (store.Pair{}) {
 		return ""
@@ -294,8 +295,8 @@ func (run *redriveRun) missing() (reason string) {
 	return "the destination does not exist any more"
 }
 
-// chunk returns how many of the letters go into one transaction: what a quarter of a second may move, bounded in bytes.
-// One that is in the log already goes alone.
+// chunk returns the size of the next transaction: a quarter second of work, limited in bytes. A known duplicate goes
+// alone.
 func (run *redriveRun) chunk(items []store.RedriveItem, seen map[uuid.UUID]bool) int {
 	most := min(max(run.r.Rate/4, 1), RedriveChunk, len(items))
 	bytes := 0
@@ -308,7 +309,8 @@ func (run *redriveRun) chunk(items []store.RedriveItem, seen map[uuid.UUID]bool)
 	return most
 }
 
-// move moves a chunk, waiting for its turn; if some of it changed meanwhile or cannot be decrypted, one by one.
+// move waits for the rate limit and moves a chunk. It falls back to moveEach if a dead letter changed or cannot be
+// decrypted.
 func (run *redriveRun) move(ctx context.Context, to store.Partition, items []store.RedriveItem, verified store.Watermark) (reason string, err error) {
 	if err := run.wait(ctx, len(items)); err != nil {
 		return "", err
@@ -317,24 +319,24 @@ func (run *redriveRun) move(ctx context.Context, to store.Partition, items []sto
 	for i := range items {
 		ids[i] = items[i].ID
 	}
-	ask, cancel := context.WithTimeout(ctx, httpapi.DBTimeout)
-	letters, err := run.api.DB.LettersByID(ask, run.r.Tenant, ids)
+	stmtCtx, cancel := context.WithTimeout(ctx, httpapi.DBTimeout)
+	letters, err := run.api.DB.LettersByID(stmtCtx, run.r.Tenant, ids)
 	cancel()
 	if err != nil {
 		return "", err
 	}
 	letters = inOrder(letters, ids)
 	if len(letters) == 0 {
-		return "", nil // others were faster
+		return "", nil // already replayed or deleted
 	}
 	m, err := run.api.newMove(run.r.Tenant, to, run.r.Producer, letters)
 	switch {
 	case err == nil:
 	case errors.Is(err, seal.ErrNoKey):
-		return "", err // a broker with a key goes on
+		return "", err // a broker with a key will resume
 	case len(letters) == 1:
 		run.undecryptable++
-		run.api.Log.Error("a dead letter cannot be decrypted", "redrive", run.r.ID, "letter", letters[0].ID, "err", err)
+		run.api.Log.Error("cannot decrypt dead letter; redrive skips it", "redrive", run.r.ID, "letter", letters[0].ID, "err", err)
 		return "", nil
 	default:
 		return run.moveEach(ctx, to, items)
@@ -349,7 +351,7 @@ func (run *redriveRun) move(ctx context.Context, to store.Partition, items []sto
 	case v.Outcome == store.MoveMissing:
 		return run.missing(), nil
 	case v.Outcome == store.MovePlain:
-		to.Encrypted = true // since it was looked up
+		to.Encrypted = true // enabled after the lookup
 		run.next = run.next.Add(-run.cost(len(items)))
 		return run.move(ctx, to, items, verified)
 	}
@@ -360,10 +362,10 @@ func (run *redriveRun) move(ctx context.Context, to store.Partition, items []sto
 	if v.Outcome == store.MoveDone || len(letters) == 1 {
 		return "", nil
 	}
-	return run.moveEach(ctx, to, items) // some are gone, held by another, or were in the log
+	return run.moveEach(ctx, to, items) // some are deleted, locked or duplicates
 }
 
-// moveEach moves the letters of a chunk one by one; their share of the rate is paid.
+// moveEach moves a chunk one by one, without charging the rate limit again.
 func (run *redriveRun) moveEach(ctx context.Context, to store.Partition, items []store.RedriveItem) (reason string, err error) {
 	for i := range items {
 		run.next = run.next.Add(-run.cost(1))
@@ -374,7 +376,7 @@ func (run *redriveRun) moveEach(ctx context.Context, to store.Partition, items [
 	return "", nil
 }
 
-// inOrder returns the letters in the order of ids, without those that are gone.
+// inOrder returns the dead letters in the order of ids, without those that are gone.
 func inOrder(letters []store.Letter, ids []uuid.UUID) []store.Letter {
 	at := make(map[uuid.UUID]int, len(letters))
 	for i := range letters {
@@ -389,12 +391,12 @@ func inOrder(letters []store.Letter, ids []uuid.UUID) []store.Letter {
 	return out
 }
 
-// cost is the time that n letters take at the redrive's rate.
+// cost is the time that n dead letters take at the redrive's rate.
 func (run *redriveRun) cost(n int) time.Duration {
 	return time.Duration(n) * time.Second / time.Duration(run.r.Rate)
 }
 
-// wait returns when the rate allows n more letters and no operator has stopped pushes. Time that was not used is not
+// wait returns when the rate allows n more dead letters and no operator has stopped pushes. Time that was not used is not
 // saved up.
 func (run *redriveRun) wait(ctx context.Context, n int) error {
 	for run.api.PushesOpen(time.Now()) != nil {
@@ -414,7 +416,7 @@ func (run *redriveRun) wait(ctx context.Context, n int) error {
 	return pause(ctx, until)
 }
 
-// pause waits, or returns why it does not.
+// pause sleeps for d or until ctx ends.
 func pause(ctx context.Context, d time.Duration) error {
 	if d <= 0 {
 		return ctx.Err()

@@ -84,7 +84,7 @@ func (api *API) deadLetterSignatures(x *httpapi.Exchange) error {
 	return nil
 }
 
-// kindsOf merges counted errors that differ in details only, and returns how many letters they stand for.
+// kindsOf merges counted errors that differ in details only, and returns how many dead letters they stand for.
 func kindsOf(raw []store.LetterSignature) (kinds []*signature, letters int64) {
 	byText := map[string]*signature{}
 	for i := range raw {

@@ -9,25 +9,24 @@ import (
 	"github.com/queengate/queengate/mesh"
 )
 
-// The frames brokers send each other. Each says where to look: the receiver does with it what it does with its own
-// news, and whatever it then delivers, the database has decided. A frame holds any number of entries.
+// Frame kinds. A frame holds any number of entries, which the receiver handles like local events.
 const (
 	KindPushed   = mesh.FirstKind     // partitions with new messages
 	KindReleased = mesh.FirstKind + 1 // partitions whose lease an ack or a nack has ended
-	KindCreated  = mesh.FirstKind + 2 // partitions that have come to be
-	KindChanged  = mesh.FirstKind + 3 // empty: the change feed has something now, read it
+	KindCreated  = mesh.FirstKind + 2 // new partitions
+	KindChanged  = mesh.FirstKind + 3 // no entries: read the change feed now
 )
 
-// Pushed is an entry of hintMarks.
+// Pushed is an entry of KindPushed.
 type Pushed struct {
 	Tenant    uuid.UUID
 	Queue     string
 	Partition int64
 	Last      int64 // offset of the newest message
-	Count     int64 // new ones
+	Count     int64 // number of new messages
 }
 
-// Released is an entry of hintFreed.
+// Released is an entry of KindReleased.
 type Released struct {
 	Tenant          uuid.UUID
 	Queue, Group    string
@@ -35,14 +34,14 @@ type Released struct {
 	Committed, Last int64
 }
 
-// Created is an entry of hintNamed.
+// Created is an entry of KindCreated.
 type Created struct {
 	Tenant      uuid.UUID
 	Queue, Name string
 	Partition   int64
 }
 
-var errHint = errors.New("a hint cannot be read")
+var errHint = errors.New("malformed hint")
 
 func (m *Pushed) append(dst []byte) []byte {
 	dst = append(dst, m.Tenant[:]...)
@@ -68,11 +67,12 @@ func (n *Created) append(dst []byte) []byte {
 	return binary.AppendVarint(dst, n.Partition)
 }
 
+// AppendText appends s with a length prefix. Spool records use this encoding too, so it must not change.
 func AppendText(dst []byte, s string) []byte {
 	return append(binary.AppendUvarint(dst, uint64(len(s))), s...)
 }
 
-// FieldReader takes fields off a payload; after the first that is not there, bad is set and all are zero.
+// FieldReader decodes fields from Rest. After a truncated field, Bad is set and all reads return zero values.
 type FieldReader struct {
 	Rest []byte
 	Bad  bool
@@ -88,11 +88,13 @@ func (r *FieldReader) take(n uint64) []byte {
 	return p
 }
 
+// Tenant reads a UUID.
 func (r *FieldReader) Tenant() (id uuid.UUID) {
 	copy(id[:], r.take(uint64(len(id))))
 	return id
 }
 
+// Text reads a string written by AppendText.
 func (r *FieldReader) Text() string {
 	n, size := binary.Uvarint(r.Rest)
 	if size <= 0 {
@@ -103,6 +105,7 @@ func (r *FieldReader) Text() string {
 	return string(r.take(n))
 }
 
+// Number reads a varint.
 func (r *FieldReader) Number() int64 {
 	n, size := binary.Varint(r.Rest)
 	if size <= 0 {
@@ -113,14 +116,17 @@ func (r *FieldReader) Number() int64 {
 	return n
 }
 
+// Pushed reads an entry of KindPushed.
 func (r *FieldReader) Pushed() Pushed {
 	return Pushed{Tenant: r.Tenant(), Queue: r.Text(), Partition: r.Number(), Last: r.Number(), Count: r.Number()}
 }
 
+// Released reads an entry of KindReleased.
 func (r *FieldReader) Released() Released {
 	return Released{Tenant: r.Tenant(), Queue: r.Text(), Group: r.Text(), Partition: r.Number(), Committed: r.Number(), Last: r.Number()}
 }
 
+// Created reads an entry of KindCreated.
 func (r *FieldReader) Created() Created {
 	return Created{Tenant: r.Tenant(), Queue: r.Text(), Name: r.Text(), Partition: r.Number()}
 }

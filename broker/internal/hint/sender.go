@@ -17,10 +17,10 @@ type Broadcaster interface {
 	Stats() mesh.Stats
 }
 
-// Sender gathers what the other brokers should hear of. What comes while a frame is being written goes out with the
-// next, each partition once, so frames grow with the load and a lone push is heard of at once.
+// Sender batches hints for the other brokers. Hints that arrive during a write go out in the next frame, merged per
+// partition, so frames grow with load and a single push is announced at once.
 type Sender struct {
-	mesh Broadcaster // nil: this broker is alone
+	mesh Broadcaster // nil: no mesh
 	wake chan struct{}
 
 	mu       sync.Mutex // guards all below
@@ -36,20 +36,21 @@ type releasedKey struct {
 }
 
 const (
-	// maxHints bounds what waits. Beyond it the others are told to read the feed, which knows of every push, if a little later.
+	// maxHints limits queued hints per kind. If pushes overflow, peers are told to read the change feed instead.
 	maxHints = 8192
 	// maxFrameBytes is where a frame is full. Names have at most 512 bytes, so the last entry fits too.
 	maxFrameBytes = 256 << 10
 )
 
+// NewSender returns a sender. If m is nil, it discards all hints.
 func NewSender(m Broadcaster) *Sender {
 	return &Sender{mesh: m, wake: make(chan struct{}, 1), pushed: map[int64]Pushed{}, released: map[releasedKey]Released{}}
 }
 
-// noPeers reports that nobody would hear.
+// noPeers reports whether no other broker is connected.
 func (h *Sender) noPeers() bool { return h.mesh == nil || h.mesh.Stats().Out == 0 }
 
-// Pushed tells of new messages.
+// Pushed announces new messages.
 func (h *Sender) Pushed(all []fuse.Landed) {
 	if h.noPeers() {
 		return
@@ -71,21 +72,21 @@ func (h *Sender) Pushed(all []fuse.Landed) {
 	h.signal()
 }
 
-// Released tells of a lease that has ended before its time.
+// Released announces a lease that ended before its expiry.
 func (h *Sender) Released(f Released) {
 	if h.noPeers() {
 		return
 	}
 	h.mu.Lock()
-	// One that finds no room is found free by the probe of doubtful leases, within a second.
+	// If the hint is dropped, the peers' lease probe finds the release within a second.
 	if k := (releasedKey{f.Partition, f.Group}); len(h.released) < maxHints {
-		h.released[k] = f // the later one says more
+		h.released[k] = f // the latest release wins
 	}
 	h.mu.Unlock()
 	h.signal()
 }
 
-// Created tells of a partition that has come to be.
+// Created announces a new partition.
 func (h *Sender) Created(p *store.Partition) {
 	if h.noPeers() {
 		return
@@ -98,8 +99,7 @@ func (h *Sender) Created(p *store.Partition) {
 	h.signal()
 }
 
-// Changed tells that the change feed has something that is not a message: a cursor that was moved, a queue that was
-// configured or deleted, a switch.
+// Changed asks peers to read the change feed, after a change to a cursor, a queue or a switch.
 func (h *Sender) Changed() {
 	if h.noPeers() {
 		return
@@ -113,7 +113,7 @@ func (h *Sender) Changed() {
 func (h *Sender) signal() {
 	select {
 	case h.wake <- struct{}{}:
-	default: // the loop has not looked yet
+	default: // a wake-up is already pending
 	}
 }
 
@@ -126,22 +126,22 @@ func (h *Sender) Run(ctx context.Context) error {
 		case <-h.wake:
 		}
 		h.mu.Lock()
-		marks, released, names, news := h.pushed, h.released, h.created, h.changed
+		pushed, released, created, changed := h.pushed, h.released, h.created, h.changed
 		h.pushed, h.released, h.created, h.changed = map[int64]Pushed{}, map[releasedKey]Released{}, nil, false
 		h.mu.Unlock()
-		h.send(marks, released, names, news)
+		h.send(pushed, released, created, changed)
 	}
 }
 
-func (h *Sender) send(marks map[int64]Pushed, released map[releasedKey]Released, names []Created, news bool) {
+func (h *Sender) send(pushed map[int64]Pushed, released map[releasedKey]Released, created []Created, changed bool) {
 	var buf []byte
-	// Names first: who waits for one looks the partition up and is then ready for its mark.
-	for i := range names {
-		buf = names[i].append(buf)
+	// New partitions go first, so that polls waiting on a name know its id when the push arrives.
+	for i := range created {
+		buf = created[i].append(buf)
 		buf = h.flush(KindCreated, buf, maxFrameBytes)
 	}
 	buf = h.flush(KindCreated, buf, 1)
-	for _, m := range marks {
+	for _, m := range pushed {
 		buf = m.append(buf)
 		buf = h.flush(KindPushed, buf, maxFrameBytes)
 	}
@@ -151,16 +151,16 @@ func (h *Sender) send(marks map[int64]Pushed, released map[releasedKey]Released,
 		buf = h.flush(KindReleased, buf, maxFrameBytes)
 	}
 	h.flush(KindReleased, buf, 1)
-	if news {
+	if changed {
 		h.mesh.Broadcast(KindChanged, nil)
 	}
 }
 
-// flush sends buf when it has at least so many bytes, and returns what to go on with.
+// flush sends buf if it has at least the given size, and returns the buffer to continue with.
 func (h *Sender) flush(kind mesh.Kind, buf []byte, least int) []byte {
 	if len(buf) < least {
 		return buf
 	}
 	h.mesh.Broadcast(kind, buf)
-	return nil // the frame keeps it
+	return nil // the mesh now owns buf
 }

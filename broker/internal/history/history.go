@@ -38,19 +38,18 @@ type queueKey struct {
 	name   string
 }
 
-// Recorder gathers what queues do, per minute, and writes it once a minute in one statement.
+// Recorder counts queue activity and writes it once a minute, in one statement.
 //
-// Only queues that did something have a row: a poll that waited in vain is not something, since the number of waiting
-// polls shows it, and that number is written only when it has changed. So ten thousand idle queues write nothing.
-// A minute is kept until it is written, and written again as it is when the outcome was unknown: its numbers are exact.
-// What a killed broker had not written yet, a minute at most, is lost. The janitor deletes what is too old.
+// Idle queues get no rows: an empty long poll is not activity, and the number of parked polls is written only when it
+// changes. A minute is kept until it is written and retried unchanged, so counts are exact. A killed broker loses its
+// unwritten counts. The janitor deletes old rows.
 type Recorder struct {
 	deps   Deps
 	Broker store.Broker // its port is guarded by mu
 
 	seed   maphash.Seed
 	shards [shardCount]shard
-	Lost   atomic.Int64 // rows given up because too many were waiting
+	Lost   atomic.Int64 // rows dropped because of maxRows
 
 	mu      sync.Mutex // guards all below; held during a write
 	since   time.Time
@@ -72,13 +71,14 @@ const (
 	writeTimeout = 5 * time.Second
 	// Interval is the width of a bucket.
 	Interval = time.Minute
-	// maxRows bounds the queues of one minute and the rows that wait for the database, about 250 bytes each.
-	// Beyond it new queues are not gathered and the oldest minutes are given up; lost counts both.
+	// maxRows limits both the queues per minute and the unwritten rows, at about 250 bytes each. Beyond it, new queues and
+	// the oldest minutes are dropped and counted in Lost.
 	maxRows = 100_000
 	// shutdownTimeout bounds the last write of a broker that stops.
 	shutdownTimeout = 2 * time.Second
 )
 
+// New returns a recorder with a new broker id.
 func New(hostname string, deps Deps) *Recorder {
 	h := &Recorder{
 		deps:   deps,
@@ -158,7 +158,7 @@ func (h *Recorder) Acked(g *store.AckGroup, v *store.AckVerdict) {
 	h.Add(g.Tenant, v.Queue, a)
 }
 
-// Run writes a minute after each minute, until ctx ends, and then what is left.
+// Run flushes every minute, and once more when ctx ends.
 func (h *Recorder) Run(ctx context.Context, addr net.Addr) error {
 	if tcp, ok := addr.(*net.TCPAddr); ok {
 		h.mu.Lock()
@@ -180,7 +180,7 @@ func (h *Recorder) Run(ctx context.Context, addr net.Addr) error {
 	}
 }
 
-// Flush takes the minute that ends now and writes all that waits, oldest first.
+// Flush closes the current minute and writes all pending ones, oldest first. It returns how many are left.
 func (h *Recorder) Flush(ctx context.Context, now time.Time) (unwritten int) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -197,7 +197,7 @@ func (h *Recorder) Flush(ctx context.Context, now time.Time) (unwritten int) {
 		err := h.deps.DB.WriteMinute(ctx, h.Broker, h.waiting[0])
 		cancel()
 		if err != nil {
-			h.deps.Log.Warn("the history of a minute could not be written", "minutes", len(h.waiting), "err", err)
+			h.deps.Log.Warn("cannot write metrics history; will retry", "minutes", len(h.waiting), "err", err)
 			break
 		}
 		h.dropFirstLocked()
@@ -207,11 +207,11 @@ func (h *Recorder) Flush(ctx context.Context, now time.Time) (unwritten int) {
 
 func (h *Recorder) dropFirstLocked() {
 	h.rows -= 1 + len(h.waiting[0].Queues)
-	h.waiting[0] = nil // the slice keeps its place
+	h.waiting[0] = nil // let the minute be garbage collected
 	h.waiting = h.waiting[1:]
 }
 
-// takeMinuteLocked empties the counters into a minute, nil when there is nothing to say.
+// takeMinuteLocked moves the counters into a Minute. It returns nil if the broker was idle.
 func (h *Recorder) takeMinuteLocked(now time.Time) *store.Minute {
 	bucket := h.since.Truncate(Interval)
 	if !bucket.After(h.last) {
@@ -234,7 +234,7 @@ func (h *Recorder) takeMinuteLocked(now time.Time) *store.Minute {
 	}
 	waiting := map[queueKey]int{}
 	h.deps.Park.Parked(func(tenant uuid.UUID, queue string, polls int) {
-		if h.deps.QueueExists(tenant, queue) { // neither a scope nor a name that a stranger made up
+		if h.deps.QueueExists(tenant, queue) { // skip scopes and queues that do not exist
 			waiting[queueKey{tenant, queue}] = polls
 		}
 	})

@@ -28,8 +28,7 @@ func CPUTime() (user, system time.Duration) {
 	return time.Duration(u.Utime.Nano()), time.Duration(u.Stime.Nano())
 }
 
-// ResidentBytes returns the memory of the process that is in RAM, or what the runtime has of the system where that is
-// not to be had.
+// ResidentBytes returns the resident set size, or the runtime's total memory where /proc is unavailable.
 func ResidentBytes() int64 {
 	if raw, err := os.ReadFile("/proc/self/statm"); err == nil {
 		if f := bytes.Fields(raw); len(f) > 1 {
@@ -41,6 +40,7 @@ func ResidentBytes() int64 {
 	return int64(RuntimeBytes("/memory/classes/total:bytes"))
 }
 
+// RuntimeBytes reads a runtime/metrics value, or returns 0 if the name is unknown.
 func RuntimeBytes(name string) uint64 {
 	s := []rtm.Sample{{Name: name}}
 	rtm.Read(s)
@@ -50,6 +50,7 @@ func RuntimeBytes(name string) uint64 {
 	return s[0].Value.Uint64()
 }
 
+// Names of runtime metrics.
 const (
 	HeapInUse  = "/memory/classes/heap/objects:bytes"
 	HeapUnused = "/memory/classes/heap/unused:bytes"
@@ -58,7 +59,7 @@ const (
 	schedWait  = "/sched/latencies:seconds"
 )
 
-// SchedCounts returns how often goroutines waited how long for a processor, since the start.
+// SchedCounts returns the cumulative histogram of scheduler latency.
 func SchedCounts() *rtm.Float64Histogram {
 	s := []rtm.Sample{{Name: schedWait}}
 	rtm.Read(s)
@@ -68,8 +69,8 @@ func SchedCounts() *rtm.Float64Histogram {
 	return s[0].Value.Float64Histogram()
 }
 
-// SchedLag returns the mean and the largest wait for a processor, in milliseconds, that h has beyond before, which may
-// be nil. Both are as exact as the buckets of the runtime.
+// SchedLag returns the mean and maximum scheduler latency in milliseconds since the counts in before, which may be
+// nil. Precision is that of the histogram's buckets.
 func SchedLag(h *rtm.Float64Histogram, before []uint64) (mean, most float64) {
 	var n uint64
 	var sum float64
@@ -97,7 +98,7 @@ func SchedLag(h *rtm.Float64Histogram, before []uint64) (mean, most float64) {
 	return sum / float64(n) * 1000, most * 1000
 }
 
-// sampler makes samples of the process, each of the time since the one before. It belongs to the history's loop.
+// sampler computes process statistics since its previous sample. Recorder.mu guards it.
 type sampler struct {
 	at                           time.Time
 	requests, messages, dbErrors int64

@@ -29,6 +29,7 @@ const (
 	maxPooledResponse = 1 << 20
 )
 
+// ErrResponseBudget rejects a request that timed out waiting for response memory.
 var ErrResponseBudget = &wire.Error{Code: wire.BrokerOverloaded, Detail: "too many large responses are being sent; try again", RetryAfter: time.Second}
 
 // ReserveResponse waits for size bytes of the response budget. A request calls it once.
@@ -74,7 +75,7 @@ func (s sending) Close() error {
 	return nil
 }
 
-// ReplySized is reply with status 200 for a body of about size bytes.
+// ReplySized is Reply with status 200 for a body of about size bytes.
 func (x *Exchange) ReplySized(size int, fill func(dst []byte) []byte) {
 	if size <= maxPooledResponse {
 		x.Reply(fasthttp.StatusOK, fill)

@@ -34,7 +34,7 @@ func (x *Exchange) Args(known ...string) *wire.Args {
 	return wire.ParseArgs(x.Ctx.URI().QueryString(), known...)
 }
 
-// Exchange is one request and its answer.
+// Exchange is one request and its response.
 type Exchange struct {
 	Ctx         *fasthttp.RequestCtx
 	Begin       time.Time
@@ -43,11 +43,11 @@ type Exchange struct {
 	Params      wire.Params
 	Caller      authn.Identity
 	Span        tracing.Span
-	Gone        bool // the client hung up: there is nobody to answer
-	Parked      bool // it has been detached, and another call of serve will answer
+	Gone        bool // the client disconnected
+	Parked      bool // detached from its goroutine; the broker resumes it later
 	budget      *ResponseBudget
 	Reserved    int64  // bytes held of the response budget
-	ErrorPrefix []byte // members, each with its comma, that stand before those of an error body
+	ErrorPrefix []byte // JSON members, each with a trailing comma, that start an error body
 }
 
 // NewExchange starts a request and sets its id on the response.
@@ -57,7 +57,7 @@ func NewExchange(ctx *fasthttp.RequestCtx, budget *ResponseBudget) *Exchange {
 	return x
 }
 
-// PrefixErrorBody puts the members that a route owes its refusals in front of an error body.
+// PrefixErrorBody inserts ErrorPrefix at the start of the error body already written.
 func (x *Exchange) PrefixErrorBody() {
 	if len(x.ErrorPrefix) == 0 {
 		return
@@ -68,7 +68,7 @@ func (x *Exchange) PrefixErrorBody() {
 	x.Ctx.Response.SetBodyRaw(body)
 }
 
-// Reply answers status with the JSON that fill appends; the buffer is the pooled one of the response.
+// Reply responds with the JSON that fill appends to the response's pooled buffer.
 func (x *Exchange) Reply(status int, fill func(dst []byte) []byte) {
 	r := &x.Ctx.Response
 	r.SetStatusCode(status)
@@ -76,7 +76,7 @@ func (x *Exchange) Reply(status int, fill func(dst []byte) []byte) {
 	r.SwapBody(fill(r.SwapBody(nil)[:0]))
 }
 
-// DBUnavailable reports an error that says the database could not be asked.
+// DBUnavailable reports whether err means that the database is unavailable.
 func DBUnavailable(err error) bool {
 	var e *wire.Error
 	return errors.As(err, &e) && e.Code == wire.DatabaseUnavailable

@@ -11,11 +11,11 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// JSON replies 200 with v as JSON: for what operators read, where the shape matters and the nanoseconds do not.
+// JSON responds 200 with v. Routes that carry payloads use Reply, which keeps their bytes unchanged.
 func (x *Exchange) JSON(v any) error {
 	raw, err := json.Marshal(v)
 	if err != nil {
-		return fmt.Errorf("encode the answer of %s: %w", x.Route.Pattern, err)
+		return fmt.Errorf("encode response of %s: %w", x.Route.Pattern, err)
 	}
 	x.Reply(fasthttp.StatusOK, func(dst []byte) []byte { return append(dst, raw...) })
 	return nil
@@ -41,7 +41,7 @@ func Paginate[T any](all []T, page wire.Page) []T {
 	return all[from:min(from+page.Limit, len(all))]
 }
 
-// Round keeps what a chart can show.
+// Round rounds a non-negative number to three decimals.
 func Round(f float64) float64 { return float64(int64(f*1000+0.5)) / 1000 }
 
 // AppendJSON appends a payload as it was sent, or null when it is gone.
@@ -52,6 +52,7 @@ func AppendJSON(dst, payload []byte) []byte {
 	return append(dst, payload...)
 }
 
+// AppendInt appends key as it is, followed by n.
 func AppendInt(dst []byte, key string, n int64) []byte {
 	return strconv.AppendInt(append(dst, key...), n, 10)
 }

@@ -14,8 +14,8 @@ import (
 // groupLagging is how many seconds old the oldest pending message of a group may be before the group counts as lagging.
 const groupLagging = 300
 
-// listGroups answers with a bare array, one entry per (group, queue). Besides the contract's names the entries have those
-// that the existing command line reads.
+// listGroups returns an array with one entry per group and queue. Some fields repeat under the names that Queen's CLI
+// reads.
 func (api *API) listGroups(x *httpapi.Exchange) error {
 	ctx, cancel := httpapi.DBContext()
 	defer cancel()
@@ -59,8 +59,7 @@ func (api *API) listGroups(x *httpapi.Exchange) error {
 	return x.JSON(all)
 }
 
-// groupState is Dead for a group that has no cursor on the queue and is to get none: the queue is not there, or nobody has
-// read it.
+// groupState is Dead for a group that has no cursors on the queue and none being created.
 func groupState(g *store.Group) string {
 	switch {
 	case g.LagSeconds > groupLagging:
@@ -71,7 +70,7 @@ func groupState(g *store.Group) string {
 	return "Stable"
 }
 
-// laggingGroups answers with a bare array of the partitions where a group is behind, the oldest first.
+// laggingGroups returns a bare array of the partitions where a group is behind, the oldest first.
 func (api *API) laggingGroups(x *httpapi.Exchange) error {
 	args := x.Args("minLagSeconds")
 	least := args.Int("minLagSeconds", 3600, 0, math.MaxInt32)
@@ -94,7 +93,7 @@ func (api *API) laggingGroups(x *httpapi.Exchange) error {
 		TimeLag      int64          `json:"time_lag_seconds"`
 		LagHours     float64        `json:"lag_hours"`
 		Oldest       httpapi.Millis `json:"oldest_unconsumed_at"`
-		LastConsumed *string        `json:"last_consumed_at"` // nobody records it
+		LastConsumed *string        `json:"last_consumed_at"` // not recorded: always null
 	}
 	rows := make([]row, len(behind))
 	for i := range behind {
@@ -107,7 +106,7 @@ func (api *API) laggingGroups(x *httpapi.Exchange) error {
 	return x.JSON(rows)
 }
 
-// worker is the lease that a lane is out under, nil for none.
+// worker returns the partition's current lease, or nil.
 func worker(l *store.Lane) *uuid.UUID {
 	if l.Worker == uuid.Nil {
 		return nil
@@ -115,7 +114,7 @@ func worker(l *store.Lane) *uuid.UUID {
 	return &l.Worker
 }
 
-// groupDetail answers with the partitions of a group by queue; an unknown group has none.
+// groupDetail returns the partitions of a group by queue; an unknown group has none.
 func (api *API) groupDetail(x *httpapi.Exchange) error {
 	ctx, cancel := httpapi.DBContext()
 	defer cancel()
@@ -173,7 +172,7 @@ func (api *API) setSubscription(x *httpapi.Exchange) error {
 	}{true, x.Params[0], httpapi.Millis(from), n})
 }
 
-// seek moves the cursors of a group on a queue or on one partition, and wakes who waits for them.
+// seek moves a group's cursors on a queue or one partition, and wakes its parked polls.
 func (api *API) seek(x *httpapi.Exchange) error {
 	group, queue, partition := x.Params[0], x.Params[1], x.Params[2]
 	one := x.Route.Op == wire.OpSeekPartition
@@ -215,8 +214,8 @@ func (api *API) seek(x *httpapi.Exchange) error {
 	return x.JSON(a)
 }
 
-// deleteGroup forgets a group on a queue or everywhere: 200 whether or not there was one. With deleteMetadata=false its
-// registrations stay, and the group starts over by them.
+// deleteGroup deletes a group from one queue or all, and succeeds even if it did not exist. With deleteMetadata=false
+// the subscriptions stay and the group restarts from them.
 func (api *API) deleteGroup(x *httpapi.Exchange) error {
 	group, queue := x.Params[0], x.Params[1]
 	args := x.Args("deleteMetadata")

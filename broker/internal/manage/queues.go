@@ -12,7 +12,7 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// configure creates a queue or sets its options, and answers with the effective ones.
+// configure creates a queue or sets its options, and returns the effective ones.
 func (api *API) configure(x *httpapi.Exchange) error {
 	req, err := wire.ScanConfigure(x.Ctx.PostBody())
 	if err != nil {
@@ -29,7 +29,7 @@ func (api *API) configure(x *httpapi.Exchange) error {
 	}
 	api.OnConfigured(x.Caller.Tenant, req.Queue)
 	if q.Options.EncryptionEnabled && !api.Keys.Seals() {
-		api.Log.Warn("an encrypted queue takes no message from this broker: it has no key", "tenant", q.Tenant, "queue", q.Name)
+		api.Log.Warn("no active encryption key; this broker rejects pushes to the encrypted queue", "tenant", q.Tenant, "queue", q.Name)
 	}
 	x.Reply(fasthttp.StatusOK, func(dst []byte) []byte {
 		dst = append(dst, `{"configured":true,"queueId":`...)
@@ -71,8 +71,7 @@ func (api *API) deleteQueue(x *httpapi.Exchange) error {
 	return nil
 }
 
-// listQueues answers with the queues of the tenant, all of them unless the query narrows it. Besides the contract's keys
-// the entries have options that the existing command line reads.
+// listQueues returns the tenant's matching queues, including the options that Queen's CLI reads.
 func (api *API) listQueues(x *httpapi.Exchange) error {
 	f, err := parseFilter(x, 0)
 	if err != nil {
@@ -126,7 +125,7 @@ func QueueInPath(ctx context.Context, db QueueReader, x *httpapi.Exchange) (*sto
 	return q, parts, err
 }
 
-// queueDetail answers with one queue, its options and its partitions, or 404.
+// queueDetail returns one queue, its options and its partitions, or 404.
 func (api *API) queueDetail(x *httpapi.Exchange) error {
 	ctx, cancel := httpapi.DBContext()
 	defer cancel()

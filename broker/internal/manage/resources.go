@@ -10,7 +10,7 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// counts are the messages of something as its slowest reader sees them.
+// counts are message counts relative to the slowest consumer group.
 type counts struct {
 	Total      int64  `json:"total"`
 	Pending    int64  `json:"pending"`
@@ -24,7 +24,7 @@ func countsFrom(c *store.Counts) counts {
 	return counts{Total: c.Total, Pending: c.Pending, Processing: c.Processing, Completed: c.Completed(), DeadLetter: c.DeadLetter}
 }
 
-// parseFilter reads the parameters by which listings are narrowed; without a limit all is listed unless def says otherwise.
+// parseFilter parses the filter of a listing. def is the default limit; 0 means no limit.
 func parseFilter(x *httpapi.Exchange, def int) (store.ResourceFilter, error) {
 	args := x.Args("queue", "partition", "namespace", "task", "limit", "offset")
 	f := store.ResourceFilter{
@@ -34,7 +34,7 @@ func parseFilter(x *httpapi.Exchange, def int) (store.ResourceFilter, error) {
 	return f, args.Err()
 }
 
-// overview answers with the totals of the tenant.
+// overview returns the totals of the tenant.
 func (api *API) overview(x *httpapi.Exchange) error {
 	ctx, cancel := httpapi.DBContext()
 	defer cancel()
@@ -77,8 +77,7 @@ func (api *API) overview(x *httpapi.Exchange) error {
 	return x.JSON(a)
 }
 
-// scopeEntry is a namespace or a task in a listing. Besides the contract's names it has those that the existing command
-// line reads.
+// scopeEntry is a namespace or task in a listing. Some fields repeat under the names that Queen's CLI reads.
 type scopeEntry struct {
 	Namespace      string `json:"namespace,omitempty"`
 	Task           string `json:"task,omitempty"`
@@ -106,7 +105,7 @@ func scopeEntries(scopes []store.ScopeSummary, finish func(*scopeEntry, *int64))
 	return all
 }
 
-// namespaces answers with the namespaces of the tenant's queues.
+// namespaces returns the namespaces of the tenant's queues.
 func (api *API) namespaces(x *httpapi.Exchange) error {
 	ctx, cancel := httpapi.DBContext()
 	defer cancel()
@@ -119,7 +118,7 @@ func (api *API) namespaces(x *httpapi.Exchange) error {
 	}{scopeEntries(all, func(e *scopeEntry, tasks *int64) { e.Namespace, e.TaskCount = e.Name, tasks })})
 }
 
-// tasks answers with the tasks of the tenant's queues.
+// tasks returns the tasks of the tenant's queues.
 func (api *API) tasks(x *httpapi.Exchange) error {
 	ctx, cancel := httpapi.DBContext()
 	defer cancel()
@@ -151,7 +150,7 @@ func partitionOf(p *store.PartitionDetail) partitionEntry {
 // partitionPage is how many partitions are listed when the query does not say.
 const partitionPage = 1000
 
-// listPartitions answers with a page of the tenant's partitions by queue and name; total says how many match in all.
+// listPartitions returns a page of the tenant's partitions by queue and name; total says how many match in all.
 func (api *API) listPartitions(x *httpapi.Exchange) error {
 	f, err := parseFilter(x, partitionPage)
 	if err != nil {
@@ -183,7 +182,7 @@ func (api *API) listPartitions(x *httpapi.Exchange) error {
 	}{all, httpapi.Pagination{f.Limit, f.Offset}, total})
 }
 
-// queueDepth answers with what a group has to read in a queue, or 404.
+// queueDepth returns what a group has to read in a queue, or 404.
 func (api *API) queueDepth(x *httpapi.Exchange) error {
 	args := x.Args("group")
 	group := args.Name("group")

@@ -12,13 +12,12 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// The internal routes are for gateways: what they count plans against. They ask for a token of level internal, with
-// tenancy on or off.
+// Gateways use these routes to enforce plans. They need a token with internal access, with or without tenancy.
 
-// maxUsageTenants bounds one question about usage.
+// maxUsageTenants limits the tenants in one usage request.
 const maxUsageTenants = 10_000
 
-// tenantUsage answers {"tenants":[uuid…]} with what each of them occupies, in order.
+// tenantUsage returns the storage and queue count of each requested tenant, in order.
 func (api *API) tenantUsage(x *httpapi.Exchange) error {
 	var req struct {
 		Tenants []uuid.UUID `json:"tenants"`
@@ -27,7 +26,7 @@ func (api *API) tenantUsage(x *httpapi.Exchange) error {
 		return wire.Errorf(wire.InvalidRequest, `bad body: want {"tenants":[…]} with at most %d UUIDs`, maxUsageTenants)
 	}
 	if req.Tenants == nil {
-		req.Tenants = []uuid.UUID{} // nil would ask for everybody
+		req.Tenants = []uuid.UUID{} // nil would select all tenants
 	}
 	ctx, cancel := httpapi.DBContext()
 	defer cancel()
@@ -61,7 +60,7 @@ const (
 	maxNames     = 10_000
 )
 
-// tenantNames answers with a page of a tenant's queue and partition names, in their order.
+// tenantNames returns a page of a tenant's queue and partition names, in their order.
 func (api *API) tenantNames(x *httpapi.Exchange) error {
 	tenant, err := uuid.Parse(x.Params[0])
 	if err != nil {

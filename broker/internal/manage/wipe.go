@@ -13,14 +13,12 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// wipeTime is how long one request to wipe a tenant takes steps: short enough for the deadline of any caller and to let
-// go of the database between requests, long enough that most tenants need one.
+// wipeTime limits one deletion request. It fits any caller's deadline and is enough for most tenants.
 const wipeTime = 2 * time.Second
 
-// wipeTenant takes steps of the removal of a tenant for a while, and answers how far it has come. Its first deed is to
-// close the tenant, so that it stores nothing any more and cannot begin again. There is no way back: the token must name
-// the tenant as well as the path does, and the one tenant of a broker without tenancy is never removed: there, every client
-// with the role of an administrator comes as far as this.
+// wipeTenant closes a tenant to writes for good, deletes its data for up to wipeTime and reports progress. This is
+// irreversible, so the token and the path must name the same tenant. The default tenant is protected, because any
+// admin of a standalone broker can reach this route.
 func (api *API) wipeTenant(x *httpapi.Exchange) error {
 	tenant, err := uuid.Parse(x.Params[0])
 	if err != nil || tenant == uuid.Nil {
@@ -30,7 +28,7 @@ func (api *API) wipeTenant(x *httpapi.Exchange) error {
 		return wire.Errorf(wire.TenantAmbiguous, "the path and the token name different tenants")
 	}
 	if tenant == api.DefaultTenant {
-		return wire.Errorf(wire.Forbidden, "a broker without tenants removes none")
+		return wire.Errorf(wire.Forbidden, "the default tenant cannot be deleted")
 	}
 	within := func(do func(context.Context) error) error {
 		ctx, cancel := httpapi.DBContext()
@@ -51,7 +49,7 @@ func (api *API) wipeTenant(x *httpapi.Exchange) error {
 			return err
 		}
 		sum.Rows, sum.What, sum.Done = sum.Rows+w.Rows, w.What, w.Done
-		// A step that removes nothing has met somebody at the same rows: the caller comes again.
+		// No progress means that another transaction holds the rows; the caller retries.
 		if w.Rows == 0 || time.Since(begin) > wipeTime || api.Draining() {
 			break
 		}
@@ -67,7 +65,7 @@ func (api *API) wipeTenant(x *httpapi.Exchange) error {
 		return err
 	}
 	if sum.Rows > 0 || !sum.Done {
-		api.Log.Info("a tenant is being removed", "tenant", tenant, "rows", sum.Rows, "at", sum.What, "done", sum.Done)
+		api.Log.Info("deleting tenant data", "tenant", tenant, "rows", sum.Rows, "at", sum.What, "done", sum.Done)
 	}
 	x.Reply(fasthttp.StatusOK, func(dst []byte) []byte {
 		dst = append(dst, `{"rows":`...)

@@ -46,9 +46,10 @@ func NewCipher(keys *seal.Ring, reg prometheus.Registerer) *Cipher {
 	return c
 }
 
-// keyRetry is what a request is told for which no key is there: another broker may have it, or an operator brings it.
+// keyRetry is the Retry-After for a missing key: another broker may have it, or an operator may add it.
 const keyRetry = 5 * time.Second
 
+// KeyMissing wraps cause in a retryable wire.EncryptionKeyMissing error.
 func KeyMissing(cause error) *wire.Error {
 	e := wire.Wrap(wire.EncryptionKeyMissing, cause)
 	e.RetryAfter = keyRetry
@@ -90,8 +91,7 @@ func placeIn(p *store.Partition) seal.Place {
 	return seal.Place{Tenant: p.Tenant, Queue: p.Queue, Partition: p.ID}
 }
 
-// Open returns the payload of a stored frame as it was sent. Errors: wire.EncryptionKeyMissing, and
-// wire.MessageCorrupt for one that is not what was stored there.
+// Open returns a frame's plaintext payload. It fails as Decrypt does.
 func (c *Cipher) Open(at *seal.Place, f *segment.Frame) ([]byte, error) {
 	if !f.Encrypted {
 		return f.Payload, nil
@@ -99,7 +99,7 @@ func (c *Cipher) Open(at *seal.Place, f *segment.Frame) ([]byte, error) {
 	return c.Decrypt(at, f.TransactionID, f.Payload)
 }
 
-// OpenDeadLetter is payload for a dead letter. nil stays nil: retention had removed it.
+// OpenDeadLetter returns a dead letter's plaintext payload, or nil if retention removed it.
 func (c *Cipher) OpenDeadLetter(tenant uuid.UUID, l *store.Letter) ([]byte, error) {
 	if !seal.Is(l.Payload) {
 		return l.Payload, nil
@@ -108,6 +108,8 @@ func (c *Cipher) OpenDeadLetter(tenant uuid.UUID, l *store.Letter) ([]byte, erro
 	return c.Decrypt(&at, l.TransactionID, l.Payload)
 }
 
+// Decrypt opens an envelope. It fails with wire.EncryptionKeyMissing, or with wire.MessageCorrupt if the envelope was
+// altered or belongs elsewhere.
 func (c *Cipher) Decrypt(at *seal.Place, transactionID string, envelope []byte) ([]byte, error) {
 	payload, err := c.keys.Open(nil, at, transactionID, envelope)
 	if err == nil {
@@ -133,9 +135,9 @@ type View struct {
 	errorText string // why it could not be decrypted
 }
 
-// View opens the payload of a message for a reader who sees what can be seen, or is blind to payloads.
-func (c *Cipher) View(lane *store.BrowseLane, f *segment.Frame, blind bool) View {
-	if blind {
+// View prepares a message's payload for display, or withholds it.
+func (c *Cipher) View(lane *store.BrowseLane, f *segment.Frame, withhold bool) View {
+	if withhold {
 		return View{encrypted: f.Encrypted, withheld: true}
 	}
 	at := seal.Place{Tenant: lane.Queue.Tenant, Queue: lane.Queue.Name, Partition: lane.ID}
@@ -143,8 +145,9 @@ func (c *Cipher) View(lane *store.BrowseLane, f *segment.Frame, blind bool) View
 	return newView(payload, f.Encrypted, err)
 }
 
-func (c *Cipher) ViewDeadLetter(tenant uuid.UUID, l *store.Letter, blind bool) View {
-	if blind {
+// ViewDeadLetter is View for a dead letter.
+func (c *Cipher) ViewDeadLetter(tenant uuid.UUID, l *store.Letter, withhold bool) View {
+	if withhold {
 		return View{encrypted: seal.Is(l.Payload), withheld: true}
 	}
 	payload, err := c.OpenDeadLetter(tenant, l)
@@ -159,7 +162,7 @@ func newView(payload []byte, encrypted bool, err error) View {
 	return s
 }
 
-// Append appends what there is to say of a payload: its encryption, and why it is not there.
+// Append appends the JSON members that say whether the payload is encrypted and why it is absent.
 func (s *View) Append(dst []byte) []byte {
 	dst = append(dst, `,"isEncrypted":`...)
 	dst = strconv.AppendBool(dst, s.encrypted)

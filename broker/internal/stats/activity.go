@@ -6,7 +6,7 @@ import (
 	"github.com/queengate/queengate/broker/internal/httpapi"
 )
 
-// partitionLiveness answers with how many partitions of the tenant, or of a queue, are written, and with those that
+// partitionLiveness returns how many partitions of the tenant, or of a queue, are written, and with those that
 // were written last.
 func (api *API) partitionLiveness(x *httpapi.Exchange) error {
 	args := x.Args("queue", "limit")

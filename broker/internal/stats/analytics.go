@@ -11,7 +11,7 @@ import (
 	"github.com/queengate/queengate/broker/store"
 )
 
-// queueLag answers with how old messages were when they were delivered, newest bucket first: a bare array.
+// queueLag returns how old messages were when they were delivered, newest bucket first: a bare array.
 func (api *API) queueLag(x *httpapi.Exchange) error {
 	args := x.Args("from", "to", "queue")
 	queue := args.Name("queue")
@@ -67,7 +67,7 @@ type OpsRow struct {
 	DeadLetterMessages int64          `json:"dlqMessages"`
 }
 
-// queueOps answers with what happened on each queue per bucket. Buckets without activity are left out.
+// queueOps returns what happened on each queue per bucket. Buckets without activity are left out.
 func (api *API) queueOps(x *httpapi.Exchange) error {
 	args := x.Args("from", "to", "queue")
 	queue := args.Name("queue")
@@ -169,7 +169,7 @@ func (api *API) parkedSteps(tenant uuid.UUID, queue string, span store.Span) ([]
 		last[lane{s.Queue, s.Broker}] = s.Parked
 	}
 	for l, polls := range last {
-		// A broker with waiting polls writes every minute; one that was killed says nothing any more.
+		// A broker with parked polls writes every minute, so a silent one has stopped.
 		if end := seen[l.broker].Add(parkedSilence); polls > 0 && end.Before(span.To) {
 			steps = append(steps, store.ParkedChange{At: end, Queue: l.queue, Broker: l.broker})
 		}
@@ -180,7 +180,7 @@ func (api *API) parkedSteps(tenant uuid.UUID, queue string, span store.Span) ([]
 
 const parkedSilence = 3 * history.Interval
 
-// parkedGauge plays the changes back.
+// parkedGauge replays changes to compute the number of parked polls at a given time.
 type parkedGauge struct {
 	steps []store.ParkedChange
 	now   map[string]map[uuid.UUID]int
@@ -190,7 +190,7 @@ func newParkedGauge(steps []store.ParkedChange) *parkedGauge {
 	return &parkedGauge{steps: steps, now: map[string]map[uuid.UUID]int{}}
 }
 
-// until plays back what is before at; times must not go back.
+// until applies the changes before at, which must not decrease between calls.
 func (g *parkedGauge) until(at time.Time) *parkedGauge {
 	for len(g.steps) > 0 && g.steps[0].At.Before(at) {
 		s := g.steps[0]
@@ -214,7 +214,7 @@ func (g *parkedGauge) total(queue string) (n int) {
 	return n
 }
 
-// parkedReplicas answers with how many polls waited on each queue at each broker: a row per change and bucket.
+// parkedReplicas returns how many polls waited on each queue at each broker: a row per change and bucket.
 func (api *API) parkedReplicas(x *httpapi.Exchange) error {
 	args := x.Args("from", "to", "queue")
 	queue := args.Name("queue")
@@ -274,7 +274,7 @@ func (api *API) parkedReplicas(x *httpapi.Exchange) error {
 
 // LoadRow is a queue with its share of the work.
 type LoadRow struct {
-	Tenant        *uuid.UUID `json:"tenant,omitempty"` // where the answer is of all tenants
+	Tenant        *uuid.UUID `json:"tenant,omitempty"` // set in cell-wide responses
 	Queue         string     `json:"queueName"`
 	PushRequests  int64      `json:"pushRequests"`
 	PushMessages  int64      `json:"pushMessages"`
@@ -304,7 +304,7 @@ func loadRows(all []store.QueueLoad, span store.Span, now time.Time, named bool)
 	return rows
 }
 
-// workload answers with the busiest queues of the tenant.
+// workload returns the busiest queues of the tenant.
 func (api *API) workload(x *httpapi.Exchange) error {
 	args := x.Args("from", "to", "limit")
 	limit := args.Limit(200, 1000)

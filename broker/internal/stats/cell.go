@@ -9,8 +9,7 @@ import (
 	"github.com/queengate/queengate/broker/store"
 )
 
-// What an operator reads about the processes and the database, and the switches. None of it is about one tenant, and
-// no gateway lets it through.
+// Operator routes about the cell's brokers and database. They span all tenants, so gateways do not forward them.
 
 // processMetrics is a bucket of one process.
 type processMetrics struct {
@@ -38,7 +37,7 @@ func metricsOf(p *store.Process) processMetrics {
 	}
 }
 
-// systemMetrics answers with the history of every broker.
+// systemMetrics returns the history of every broker.
 func (api *API) systemMetrics(x *httpapi.Exchange) error {
 	span, err := parseTimeRange(x.Args("from", "to"), time.Now(), defaultSpan)
 	if err != nil {
@@ -90,7 +89,7 @@ func (api *API) systemMetrics(x *httpapi.Exchange) error {
 // busiestQueues is how many queues of the cell worker-metrics names.
 const busiestQueues = 100
 
-// workerMetrics answers with what the whole cell did.
+// workerMetrics returns what the whole cell did.
 func (api *API) workerMetrics(x *httpapi.Exchange) error {
 	now := time.Now()
 	span, err := parseTimeRange(x.Args("from", "to"), now, defaultSpan)
@@ -150,7 +149,7 @@ func (api *API) workerMetrics(x *httpapi.Exchange) error {
 	})
 }
 
-// postgresStats answers with what the database says about itself.
+// postgresStats returns PostgreSQL's own statistics.
 func (api *API) postgresStats(x *httpapi.Exchange) error {
 	ctx, cancel := httpapi.DBContext()
 	defer cancel()
@@ -217,8 +216,7 @@ type poolStats struct {
 	Max    int `json:"max"`
 }
 
-// refreshStats answers with the sizes of the cell. There is nothing to refresh: every number is computed when somebody
-// asks for it.
+// refreshStats returns the cell's totals. They are computed on demand, so there is nothing to refresh.
 func (api *API) refreshStats(x *httpapi.Exchange) error {
 	ctx, cancel := httpapi.DBContext()
 	defer cancel()

@@ -31,7 +31,7 @@ func (t *retentionTotals) add(p *store.RetentionPoint) {
 	t.PartitionsDeleted += p.PartitionsDeleted
 }
 
-// retentionHistory answers with what retention removed: a series over time, or with groupBy=queue a row per queue.
+// retentionHistory returns what retention removed: a series over time, or with groupBy=queue a row per queue.
 func (api *API) retentionHistory(x *httpapi.Exchange) error {
 	args := x.Args("from", "to", "queue", "groupBy")
 	queue, groupBy := args.Name("queue"), args.OneOf("groupBy", "", "queue")

@@ -11,10 +11,10 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// engine names what keeps the messages, as /health does.
+// engine is the storage engine's name, as in /health.
 const engine = "postgres"
 
-// statusQueueRow is a queue in a list. The counters stand twice: clients of different ages look in different places.
+// statusQueueRow is a queue in a list. The counters appear twice because client versions read different fields.
 type statusQueueRow struct {
 	ID         uuid.UUID      `json:"id"`
 	Name       string         `json:"name"`
@@ -50,7 +50,7 @@ func (c *statusCounts) add(o statusCounts) {
 	c.DeadLetter += o.DeadLetter
 }
 
-// summaries returns the tenant's queues that f lets pass, with their dead letters.
+// summaries returns the queues that match f, with dead-letter counts.
 func (api *API) summaries(tenant uuid.UUID, f store.ResourceFilter) ([]store.Summary, error) {
 	ctx, cancel := httpapi.DBContext()
 	defer cancel()
@@ -68,7 +68,7 @@ func (api *API) summaries(tenant uuid.UUID, f store.ResourceFilter) ([]store.Sum
 	return queues, nil
 }
 
-// statusQueues answers with a page of the tenant's queues, by name.
+// statusQueues returns a page of the tenant's queues, by name.
 func (api *API) statusQueues(x *httpapi.Exchange) error {
 	args := x.Args("limit", "offset", "namespace", "task")
 	page, filter := args.Page(100, 10_000), store.ResourceFilter{Namespace: args.Name("namespace"), Task: args.Name("task")}
@@ -118,7 +118,7 @@ type statusPartition struct {
 	Total         int64          `json:"total"`
 }
 
-// statusQueue answers with one queue and its partitions, or 404.
+// statusQueue returns one queue and its partitions, or 404.
 func (api *API) statusQueue(x *httpapi.Exchange) error {
 	ctx, cancel := httpapi.DBContext()
 	defer cancel()
@@ -176,8 +176,7 @@ func (api *API) statusQueue(x *httpapi.Exchange) error {
 	return x.JSON(answer)
 }
 
-// status answers /status with the fact that the process serves, and /api/v1/status with the state of the tenant and
-// of the process in one picture.
+// status serves /status, a liveness check, and /api/v1/status, a report on the tenant and the brokers.
 func (api *API) status(x *httpapi.Exchange) error {
 	if x.Route.Pattern == "/status" {
 		return x.JSON(struct {
@@ -198,7 +197,7 @@ func (api *API) status(x *httpapi.Exchange) error {
 	return x.JSON(p)
 }
 
-// statusReport is the answer of /api/v1/status.
+// statusReport is the response of /api/v1/status.
 type statusReport struct {
 	TimeRange     timeRange       `json:"timeRange"`
 	BucketMinutes int             `json:"bucketMinutes"`
@@ -321,7 +320,7 @@ func per(n, of int64) float64 {
 	return httpapi.Round(float64(n) / float64(of))
 }
 
-// statusAnalytics answers with the number of messages pushed per interval.
+// statusAnalytics returns the number of messages pushed per interval.
 func (api *API) statusAnalytics(x *httpapi.Exchange) error {
 	args := x.Args("interval", "from", "to")
 	interval := args.OneOf("interval", "hour", "minute", "day")
@@ -355,5 +354,5 @@ func (api *API) statusAnalytics(x *httpapi.Exchange) error {
 	}{data, interval, httpapi.Millis(span.From), httpapi.Millis(span.To)})
 }
 
-// maxIntervals bounds the points of one answer: a week of minutes.
+// maxIntervals bounds the points of one response: a week of minutes.
 const maxIntervals = 7 * 24 * 60

@@ -10,7 +10,7 @@ import (
 	"github.com/queengate/queengate/broker/store"
 )
 
-// throughputRow is a bucket of everything: what a tenant, or the whole cell, did, and what the brokers were like.
+// throughputRow is one time bucket of tenant or cell activity, with the brokers' process statistics.
 type throughputRow struct {
 	Timestamp          httpapi.Millis `json:"timestamp"`
 	Ingested           int64          `json:"ingested"`
@@ -81,7 +81,7 @@ func throughput(span store.Span, points []store.Point, process []store.ProcessPo
 	return rows
 }
 
-// workerRow is a broker process: what the existing system calls a worker.
+// workerRow is a broker process, which Queen calls a worker.
 type workerRow struct {
 	Hostname          string         `json:"hostname"`
 	WorkerID          string         `json:"workerId"`

@@ -13,7 +13,7 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// addTrace notes an event beside a message: 201, or 404 for a partition the tenant does not have.
+// addTrace records an event for a message: 201, or 404 if the tenant has no such partition.
 func (api *API) addTrace(x *httpapi.Exchange) error {
 	req, err := wire.ScanTrace(x.Ctx.PostBody())
 	if err != nil {
@@ -39,7 +39,7 @@ func (api *API) addTrace(x *httpapi.Exchange) error {
 	return nil
 }
 
-// traceRow is one event as it is read: these answers are snake_case, unlike all others.
+// traceRow is one event as it is read: these responses are snake_case, unlike all others.
 type traceRow struct {
 	ID        uuid.UUID       `json:"id"`
 	EventType string          `json:"event_type"`
@@ -48,7 +48,7 @@ type traceRow struct {
 	Worker    string          `json:"worker_id"`
 	CreatedAt httpapi.Millis  `json:"created_at"`
 	Names     []string        `json:"trace_names"`
-	Withheld  bool            `json:"data_withheld,omitempty"` // data is there, and not for this reader
+	Withheld  bool            `json:"data_withheld,omitempty"` // the caller may not see the data
 }
 
 // namedTraceRow is an event found by its name.
@@ -61,17 +61,16 @@ type namedTraceRow struct {
 	Payload       *struct{} `json:"message_payload"` // always null: the message may be gone
 }
 
-// rowOf shows an event. What a consumer notes beside a message may well be taken from it, so its data is for who may see
-// payloads.
-func rowOf(t *store.Trace, blind bool) traceRow {
+// rowOf converts an event. Its data may quote the message, so it is withheld whenever payloads are.
+func rowOf(t *store.Trace, withhold bool) traceRow {
 	row := traceRow{ID: t.ID, EventType: t.Event, Data: t.Data, Group: t.Group, Worker: t.Worker, CreatedAt: httpapi.Millis(t.Created), Names: t.Names}
-	if blind {
+	if withhold {
 		row.Data, row.Withheld = nil, true
 	}
 	return row
 }
 
-// tracesOfMessage answers with the events of a message, oldest first; an unknown message has none.
+// tracesOfMessage returns the events of a message, oldest first; an unknown message has none.
 func (api *API) tracesOfMessage(x *httpapi.Exchange) error {
 	rows := []traceRow{}
 	if partition, err := uuid.Parse(x.Params[0]); err == nil {
@@ -95,7 +94,7 @@ func (api *API) tracesOfMessage(x *httpapi.Exchange) error {
 
 const maxTracePage = 1000
 
-// tracesByName answers with a page of the events of a name, newest first.
+// tracesByName returns a page of the events of a name, newest first.
 func (api *API) tracesByName(x *httpapi.Exchange) error {
 	args := x.Args("limit", "offset")
 	page := args.Page(100, maxTracePage)
@@ -123,7 +122,7 @@ func (api *API) tracesByName(x *httpapi.Exchange) error {
 	}{rows, total, httpapi.Pagination(page)})
 }
 
-// traceNames answers with a page of the tenant's trace names, those seen last first.
+// traceNames returns a page of the tenant's trace names, those seen last first.
 func (api *API) traceNames(x *httpapi.Exchange) error {
 	args := x.Args("limit", "offset")
 	page := args.Page(50, maxTracePage)
