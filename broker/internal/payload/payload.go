@@ -24,8 +24,8 @@ type Cipher struct {
 	failed    map[wire.Code]prometheus.Counter
 }
 
-// NewCipher registers the cipher's counters on reg. keys may be nil.
-func NewCipher(keys *seal.Ring, reg prometheus.Registerer) *Cipher {
+// NewCipher registers the cipher's counters on reg. Both keys and reg may be nil.
+func NewCipher(keys *seal.Ring, reg *prometheus.Registry) *Cipher {
 	c := &Cipher{keys: keys, decrypted: map[seal.KeyID]prometheus.Counter{}, failed: map[wire.Code]prometheus.Counter{}}
 	c.encrypted = prometheus.NewCounter(prometheus.CounterOpts{
 		Name: "queengate_broker_sealed_total", Help: "Payloads that were encrypted to be stored.",
@@ -36,7 +36,9 @@ func NewCipher(keys *seal.Ring, reg prometheus.Registerer) *Cipher {
 	failed := prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "queengate_broker_unopened_total", Help: "Payloads that could not be decrypted: their key is not configured, or they are not what was stored.",
 	}, []string{"reason"})
-	reg.MustRegister(c.encrypted, decrypted, failed)
+	if reg != nil {
+		reg.MustRegister(c.encrypted, decrypted, failed)
+	}
 	for _, id := range keys.IDs() {
 		c.decrypted[id] = decrypted.WithLabelValues(id.String())
 	}
