@@ -222,9 +222,9 @@ func (h *Recorder) takeMinuteLocked(now time.Time) *store.Minute {
 	for i := range h.shards {
 		s := &h.shards[i]
 		s.mu.Lock()
-		taken := s.queues
-		if len(taken) > 0 {
-			s.queues = make(map[queueKey]*store.Activity, len(taken))
+		var taken map[queueKey]*store.Activity
+		if n := len(s.queues); n > 0 {
+			taken, s.queues = s.queues, make(map[queueKey]*store.Activity, n)
 		}
 		s.mu.Unlock()
 		for k, a := range taken {
