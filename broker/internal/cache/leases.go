@@ -1,7 +1,6 @@
 package cache
 
 import (
-	"container/list"
 	"sync"
 	"time"
 
@@ -14,21 +13,15 @@ import (
 // Leases caches the messages this broker delivered under each lease, so that acks can pass offsets and extensions
 // partitions to the database. The database validates every lease; a cache miss only costs a search.
 type Leases struct {
-	limit int64
-
-	mu    sync.Mutex // guards all below and the leases
-	bytes int64
-	byID  map[string]*list.Element // by lease id, as clients send it
-	order list.List                // of *lease, newest first
+	mu                  sync.Mutex
+	*lru[string, lease] // by lease id, as clients send it
 }
 
 // lease is what one pop delivered.
 type lease struct {
-	id      string
 	key     park.Key
 	parts   []Delivered
 	expires time.Time // of the cache entry
-	bytes   int64
 }
 
 // Delivered is the contiguous span of one partition under a lease.
@@ -55,48 +48,36 @@ const leaseGrace = 10 * time.Second
 
 // NewLeases returns a cache of at most limit bytes.
 func NewLeases(limit int64) *Leases {
-	return &Leases{limit: max(limit, 0), byID: map[string]*list.Element{}}
+	return &Leases{lru: newLRU[string, lease](limit)}
 }
 
 // Grant remembers a lease.
 func (r *Leases) Grant(worker uuid.UUID, key park.Key, d time.Duration, parts []Delivered) {
-	l := &lease{id: worker.String(), key: key, parts: parts, expires: time.Now().Add(d + leaseGrace), bytes: 256}
+	id, size := worker.String(), int64(256)
+	l := lease{key: key, parts: parts, expires: time.Now().Add(d + leaseGrace)}
 	for i := range parts {
-		l.bytes += 96 + int64(len(parts[i].hashes))*16
+		size += 96 + int64(len(parts[i].hashes))*16
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.byID[l.id] = r.order.PushFront(l)
-	r.bytes += l.bytes
-	for r.bytes > r.limit {
-		r.dropLocked(r.order.Back())
-	}
+	r.put(id, l, size)
 }
 
 // Clear forgets every lease.
 func (r *Leases) Clear() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	clear(r.byID)
-	r.order.Init()
-	r.bytes = 0
-}
-
-func (r *Leases) dropLocked(e *list.Element) {
-	l := r.order.Remove(e).(*lease)
-	delete(r.byID, l.id)
-	r.bytes -= l.bytes
+	r.clear()
 }
 
 // Release forgets a partition of a lease, and the lease with its last one.
 func (r *Leases) Release(id string, partition int64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	e := r.byID[id]
-	if e == nil {
+	l := r.get(id)
+	if l == nil {
 		return
 	}
-	l := e.Value.(*lease)
 	for i := range l.parts {
 		if l.parts[i].Partition == partition {
 			// Readers outside the lock hold the old slice: make a new one.
@@ -105,7 +86,7 @@ func (r *Leases) Release(id string, partition int64) {
 		}
 	}
 	if len(l.parts) == 0 {
-		r.dropLocked(e)
+		r.remove(id)
 	}
 }
 
@@ -113,12 +94,10 @@ func (r *Leases) Release(id string, partition int64) {
 func (r *Leases) Forget(k park.Key) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for e := r.order.Back(); e != nil; {
-		prev := e.Prev()
-		if l := e.Value.(*lease); l.key.Tenant == k.Tenant && l.key.Queue == k.Queue && (k.Group == "" || l.key.Group == k.Group) {
-			r.dropLocked(e)
+	for id, l := range r.oldestFirst {
+		if l.key.Tenant == k.Tenant && l.key.Queue == k.Queue && (k.Group == "" || l.key.Group == k.Group) {
+			r.remove(id)
 		}
-		e = prev
 	}
 }
 
@@ -126,11 +105,10 @@ func (r *Leases) Forget(k park.Key) {
 func (r *Leases) Get(id string, tenant uuid.UUID) (park.Key, []Delivered) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	e := r.byID[id]
-	if e == nil {
+	l := r.get(id)
+	if l == nil {
 		return park.Key{}, nil
 	}
-	l := e.Value.(*lease)
 	if l.key.Tenant != tenant {
 		return park.Key{}, nil
 	}
@@ -141,8 +119,8 @@ func (r *Leases) Get(id string, tenant uuid.UUID) (park.Key, []Delivered) {
 func (r *Leases) Extend(id string, until time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if e := r.byID[id]; e != nil {
-		e.Value.(*lease).expires = until.Add(leaseGrace)
+	if l := r.get(id); l != nil {
+		l.expires = until.Add(leaseGrace)
 	}
 }
 
@@ -150,12 +128,10 @@ func (r *Leases) Extend(id string, until time.Time) {
 func (r *Leases) Sweep(now time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for e := r.order.Back(); e != nil; {
-		prev := e.Prev()
-		if now.After(e.Value.(*lease).expires) {
-			r.dropLocked(e)
+	for id, l := range r.oldestFirst {
+		if now.After(l.expires) {
+			r.remove(id)
 		}
-		e = prev
 	}
 }
 
@@ -203,5 +179,5 @@ func (d *Delivered) Locate(items []store.AckItem) {
 func (r *Leases) Len() int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return len(r.byID)
+	return len(r.items)
 }

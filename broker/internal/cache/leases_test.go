@@ -76,7 +76,7 @@ func TestLeasesAreForgottenByReleaseByTimeAndForRoom(t *testing.T) {
 		t.Errorf("after one release: %v, a reader's copy %v", parts, before)
 	}
 	r.Release(two.String(), 2)
-	if _, parts := r.Get(two.String(), key.Tenant); parts != nil || len(r.byID) != 0 || r.bytes != 0 {
+	if _, parts := r.Get(two.String(), key.Tenant); parts != nil || len(r.items) != 0 || r.bytes != 0 {
 		t.Error("a lease without partitions is kept")
 	}
 	old, extended := uuid.New(), uuid.New()
@@ -93,7 +93,7 @@ func TestLeasesAreForgottenByReleaseByTimeAndForRoom(t *testing.T) {
 	for range 10 {
 		r.Grant(uuid.New(), key, time.Minute, []Delivered{a})
 	}
-	if r.bytes > 1000 || len(r.byID) == 0 {
-		t.Errorf("%d bytes in %d leases, want at most 1000", r.bytes, len(r.byID))
+	if r.bytes > 1000 || len(r.items) == 0 {
+		t.Errorf("%d bytes in %d leases, want at most 1000", r.bytes, len(r.items))
 	}
 }

@@ -1,7 +1,6 @@
 package cache
 
 import (
-	"container/list"
 	"sync"
 	"time"
 
@@ -13,12 +12,8 @@ import (
 // once. Segments are immutable, but ids and offsets can be reused after a failover or restore, so the key includes the
 // database incarnation (store.Life).
 type Segments struct {
-	limit int64
-
-	mu    sync.Mutex // guards all below
-	bytes int64
-	items map[SegmentKey]*list.Element
-	order list.List // of *cachedSegment, most recently used first
+	mu sync.Mutex
+	*lru[SegmentKey, cachedSegment]
 }
 
 // SegmentKey identifies a segment within one database incarnation.
@@ -28,31 +23,24 @@ type SegmentKey struct {
 }
 
 type cachedSegment struct {
-	key    SegmentKey
 	reader *segment.Reader
-	bytes  int64
 	used   time.Time
 }
 
 // NewSegments returns a cache of at most limit bytes.
 func NewSegments(limit int64) *Segments {
-	return &Segments{limit: max(limit, 0), items: map[SegmentKey]*list.Element{}}
+	return &Segments{lru: newLRU[SegmentKey, cachedSegment](limit)}
 }
 
 // Get returns a cached reader, or nil.
 func (c *Segments) Get(k SegmentKey) *segment.Reader {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	e := c.items[k]
-	if e == nil {
+	s := c.get(k)
+	if s == nil {
 		return nil
 	}
-	return c.useLocked(e)
-}
-
-func (c *Segments) useLocked(e *list.Element) *segment.Reader {
-	c.order.MoveToFront(e)
-	s := e.Value.(*cachedSegment)
+	c.touch(k)
 	s.used = time.Now()
 	return s.reader
 }
@@ -61,15 +49,12 @@ func (c *Segments) useLocked(e *list.Element) *segment.Reader {
 func (c *Segments) Sweep(before time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for e := c.order.Back(); e != nil && e.Value.(*cachedSegment).used.Before(before); e = c.order.Back() {
-		c.dropLocked(e)
+	for k, s := range c.oldestFirst {
+		if !s.used.Before(before) {
+			break
+		}
+		c.remove(k)
 	}
-}
-
-func (c *Segments) dropLocked(e *list.Element) {
-	gone := c.order.Remove(e).(*cachedSegment)
-	delete(c.items, gone.key)
-	c.bytes -= gone.bytes
 }
 
 // Open returns a reader of a stored segment. Two callers may open the same one at once; the earlier stays.
@@ -88,13 +73,8 @@ func (c *Segments) Open(partition int64, s *store.StoredSegment) (*segment.Reade
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.items[k] != nil {
-		return r, nil
-	}
-	c.items[k] = c.order.PushFront(&cachedSegment{k, r, size, time.Now()})
-	c.bytes += size
-	for c.bytes > c.limit {
-		c.dropLocked(c.order.Back())
+	if c.get(k) == nil {
+		c.put(k, cachedSegment{r, time.Now()}, size)
 	}
 	return r, nil
 }
@@ -103,9 +83,7 @@ func (c *Segments) Open(partition int64, s *store.StoredSegment) (*segment.Reade
 func (c *Segments) Clear() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	clear(c.items)
-	c.order.Init()
-	c.bytes = 0
+	c.clear()
 }
 
 // readerBytes estimates what a reader holds: its frames and the bookkeeping of the cache.
