@@ -39,12 +39,12 @@ func (api *API) startRedrive(x *httpapi.Exchange) error {
 		if err != nil {
 			return err
 		}
-		x.Reply(fasthttp.StatusOK, func(dst []byte) []byte {
-			dst = append(dst, `{"success":true,"dryRun":true,"queue":`...)
-			dst = wire.AppendString(dst, req.Queue)
-			return append(httpapi.AppendInt(dst, `,"progress":{"matched":`, n), `}}`...)
-		})
-		return nil
+		return x.JSON(struct {
+			Success  bool             `json:"success"`
+			DryRun   bool             `json:"dryRun"`
+			Queue    string           `json:"queue"`
+			Progress map[string]int64 `json:"progress"`
+		}{true, true, req.Queue, map[string]int64{"matched": n}})
 	}
 	if err := api.PushesOpen(x.Begin); err != nil {
 		return err
@@ -61,8 +61,7 @@ func (api *API) startRedrive(x *httpapi.Exchange) error {
 	}
 	api.Redrives.Wake()
 	x.Ctx.Response.Header.Set(wire.HeaderStored, strconv.FormatInt(started.Matched, 10))
-	replyRedrive(x, fasthttp.StatusAccepted, started)
-	return nil
+	return replyRedrive(x, fasthttp.StatusAccepted, started)
 }
 
 // Bounds of a list of redrives.
@@ -86,17 +85,11 @@ func (api *API) listRedrives(x *httpapi.Exchange) error {
 	if err != nil {
 		return err
 	}
-	x.Reply(fasthttp.StatusOK, func(dst []byte) []byte {
-		dst = append(dst, `{"redrives":[`...)
-		for i, r := range all {
-			if i > 0 {
-				dst = append(dst, ',')
-			}
-			dst = append(appendRedrive(append(dst, '{'), r), '}')
-		}
-		return append(dst, `]}`...)
-	})
-	return nil
+	views := make([]redriveView, len(all))
+	for i, r := range all {
+		views[i] = viewOf(r)
+	}
+	return x.JSON(map[string][]redriveView{"redrives": views})
 }
 
 // redriveStatus returns the progress of a redrive.
@@ -121,75 +114,85 @@ func (api *API) serveRedrive(x *httpapi.Exchange, load func(context.Context, uui
 	if r == nil {
 		return wire.Errorf(wire.NotFound, "Redrive not found")
 	}
-	replyRedrive(x, fasthttp.StatusOK, r)
-	return nil
+	return replyRedrive(x, fasthttp.StatusOK, r)
 }
 
-func replyRedrive(x *httpapi.Exchange, status int, r *store.Redrive) {
-	x.Reply(status, func(dst []byte) []byte {
-		return append(appendRedrive(append(dst, `{"success":true,`...), r), '}')
-	})
+func replyRedrive(x *httpapi.Exchange, status int, r *store.Redrive) error {
+	return x.JSONStatus(status, struct {
+		Success bool `json:"success"`
+		redriveView
+	}{true, viewOf(r)})
 }
 
-// appendRedrive appends the members that tell of a redrive.
-func appendRedrive(dst []byte, r *store.Redrive) []byte {
-	settled := r.Moved + r.Duplicate + r.Failed
-	var remaining, gone int64
-	if r.State == store.RedriveDone {
-		gone = max(0, r.Matched-settled) // replayed or deleted by others meanwhile
-	} else {
-		remaining = max(0, r.Matched-settled)
+// redriveView is a redrive in a response.
+type redriveView struct {
+	ID          uuid.UUID           `json:"id"`
+	Queue       string              `json:"queue"`
+	Group       *string             `json:"consumerGroup"`
+	State       store.RedriveState  `json:"state"`
+	Rate        int                 `json:"rate"`
+	Filter      redriveFilter       `json:"filter"`
+	Limit       *int                `json:"limit"`
+	Destination *redriveDestination `json:"destination"`
+	Progress    redriveProgress     `json:"progress"`
+	Error       *string             `json:"errorMessage"`
+	Created     httpapi.Millis      `json:"createdAt"`
+	Finished    httpapi.Millis      `json:"finishedAt"`
+}
+
+type redriveFilter struct {
+	Partition      *string        `json:"partition"`
+	Error          *string        `json:"error"`
+	From           httpapi.Millis `json:"from"`
+	To             httpapi.Millis `json:"to"`
+	TransactionIDs *int           `json:"transactionIds"` // how many were listed
+}
+
+type redriveDestination struct {
+	Queue     string `json:"queue"`
+	Partition string `json:"partition"`
+}
+
+type redriveProgress struct {
+	Matched   int64 `json:"matched"`
+	Moved     int64 `json:"moved"`
+	Duplicate int64 `json:"duplicate"`
+	Failed    int64 `json:"failed"`
+	Gone      int64 `json:"gone"` // replayed or deleted by others meanwhile
+	Remaining int64 `json:"remaining"`
+	Done      bool  `json:"done"`
+	Cancelled bool  `json:"cancelled"`
+}
+
+func viewOf(r *store.Redrive) redriveView {
+	f := &r.Filter
+	v := redriveView{
+		ID: r.ID, Queue: f.Queue, Group: nullIfZero(f.Group), State: r.State, Rate: r.Rate, Limit: nullIfZero(r.Limit),
+		Destination: nullIfZero(redriveDestination(r.Destination)), Error: nullIfZero(r.Error),
+		Created: httpapi.Millis(r.Created), Finished: httpapi.Millis(r.Finished),
+		Filter: redriveFilter{
+			Partition: nullIfZero(f.Partition), Error: nullIfZero(f.ErrorPart), From: httpapi.Millis(f.From), To: httpapi.Millis(f.Before),
+		},
+		Progress: redriveProgress{
+			Matched: r.Matched, Moved: r.Moved, Duplicate: r.Duplicate, Failed: r.Failed,
+			Done: r.State == store.RedriveDone, Cancelled: r.State == store.RedriveCancelled,
+		},
 	}
-	dst = append(dst, `"id":`...)
-	dst = wire.AppendUUID(dst, r.ID)
-	dst = append(dst, `,"queue":`...)
-	dst = wire.AppendString(dst, r.Filter.Queue)
-	dst = append(dst, `,"consumerGroup":`...)
-	dst = httpapi.AppendOptional(dst, r.Filter.Group)
-	dst = append(dst, `,"state":`...)
-	dst = wire.AppendString(dst, string(r.State))
-	dst = httpapi.AppendInt(dst, `,"rate":`, int64(r.Rate))
-	dst = append(dst, `,"filter":{"partition":`...)
-	dst = httpapi.AppendOptional(dst, r.Filter.Partition)
-	dst = append(dst, `,"error":`...)
-	dst = httpapi.AppendOptional(dst, r.Filter.ErrorPart)
-	dst = append(dst, `,"from":`...)
-	dst = httpapi.AppendTime(dst, r.Filter.From)
-	dst = append(dst, `,"to":`...)
-	dst = httpapi.AppendTime(dst, r.Filter.Before)
-	if r.Listed < 0 {
-		dst = append(dst, `,"transactionIds":null`...)
-	} else {
-		dst = httpapi.AppendInt(dst, `,"transactionIds":`, int64(r.Listed))
+	if r.Listed >= 0 {
+		v.Filter.TransactionIDs = &r.Listed
 	}
-	if r.Limit == 0 {
-		dst = append(dst, `},"limit":null`...)
+	if left := max(0, r.Matched-r.Moved-r.Duplicate-r.Failed); v.Progress.Done {
+		v.Progress.Gone = left
 	} else {
-		dst = httpapi.AppendInt(dst, `},"limit":`, int64(r.Limit))
+		v.Progress.Remaining = left
 	}
-	dst = append(dst, `,"destination":`...)
-	if to := r.Destination; to == (store.Pair{}) {
-		dst = append(dst, "null"...)
-	} else {
-		dst = append(dst, `{"queue":`...)
-		dst = wire.AppendString(dst, to.Queue)
-		dst = append(dst, `,"partition":`...)
-		dst = append(wire.AppendString(dst, to.Partition), '}')
+	return v
+}
+
+func nullIfZero[T comparable](v T) *T {
+	var zero T
+	if v == zero {
+		return nil
 	}
-	dst = httpapi.AppendInt(dst, `,"progress":{"matched":`, r.Matched)
-	dst = httpapi.AppendInt(dst, `,"moved":`, r.Moved)
-	dst = httpapi.AppendInt(dst, `,"duplicate":`, r.Duplicate)
-	dst = httpapi.AppendInt(dst, `,"failed":`, r.Failed)
-	dst = httpapi.AppendInt(dst, `,"gone":`, gone)
-	dst = httpapi.AppendInt(dst, `,"remaining":`, remaining)
-	dst = append(dst, `,"done":`...)
-	dst = strconv.AppendBool(dst, r.State == store.RedriveDone)
-	dst = append(dst, `,"cancelled":`...)
-	dst = strconv.AppendBool(dst, r.State == store.RedriveCancelled)
-	dst = append(dst, `},"errorMessage":`...)
-	dst = httpapi.AppendOptional(dst, r.Error)
-	dst = append(dst, `,"createdAt":`...)
-	dst = httpapi.AppendTime(dst, r.Created)
-	dst = append(dst, `,"finishedAt":`...)
-	return httpapi.AppendTime(dst, r.Finished)
+	return &v
 }

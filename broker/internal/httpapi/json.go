@@ -12,12 +12,15 @@ import (
 )
 
 // JSON responds 200 with v. Routes that carry payloads use Reply, which keeps their bytes unchanged.
-func (x *Exchange) JSON(v any) error {
+func (x *Exchange) JSON(v any) error { return x.JSONStatus(fasthttp.StatusOK, v) }
+
+// JSONStatus is JSON with another status.
+func (x *Exchange) JSONStatus(status int, v any) error {
 	raw, err := json.Marshal(v)
 	if err != nil {
 		return fmt.Errorf("encode response of %s: %w", x.Route.Pattern, err)
 	}
-	x.Reply(fasthttp.StatusOK, func(dst []byte) []byte { return append(dst, raw...) })
+	x.Reply(status, func(dst []byte) []byte { return append(dst, raw...) })
 	return nil
 }
 

@@ -2,10 +2,9 @@ package manage
 
 import (
 	"context"
-	"strconv"
+	"encoding/json"
 
 	"github.com/google/uuid"
-	"github.com/valyala/fasthttp"
 
 	"github.com/queengate/queengate/broker/internal/httpapi"
 	"github.com/queengate/queengate/broker/store"
@@ -31,19 +30,16 @@ func (api *API) configure(x *httpapi.Exchange) error {
 	if q.Options.EncryptionEnabled && !api.Keys.Seals() {
 		api.Log.Warn("no active encryption key; this broker rejects pushes to the encrypted queue", "tenant", q.Tenant, "queue", q.Name)
 	}
-	x.Reply(fasthttp.StatusOK, func(dst []byte) []byte {
-		dst = append(dst, `{"configured":true,"queueId":`...)
-		dst = wire.AppendUUID(dst, q.UID)
-		dst = append(dst, `,"partitionId":null,"queue":`...)
-		dst = wire.AppendString(dst, q.Name)
-		dst = append(dst, `,"namespace":`...)
-		dst = wire.AppendString(dst, q.Options.Namespace)
-		dst = append(dst, `,"task":`...)
-		dst = wire.AppendString(dst, q.Options.Task)
-		dst = append(dst, `,"storage":"segments","options":`...)
-		return append(wire.AppendOptions(dst, q.Options), '}')
-	})
-	return nil
+	return x.JSON(struct {
+		Configured  bool            `json:"configured"`
+		QueueID     uuid.UUID       `json:"queueId"`
+		PartitionID *uuid.UUID      `json:"partitionId"` // always null
+		Queue       string          `json:"queue"`
+		Namespace   string          `json:"namespace"`
+		Task        string          `json:"task"`
+		Storage     string          `json:"storage"`
+		Options     json.RawMessage `json:"options"`
+	}{true, q.UID, nil, q.Name, q.Options.Namespace, q.Options.Task, "segments", wire.AppendOptions(nil, q.Options)})
 }
 
 // deleteQueue removes a queue with all it holds: 200 whether or not it was there.
@@ -56,19 +52,16 @@ func (api *API) deleteQueue(x *httpapi.Exchange) error {
 		return err
 	}
 	api.OnDeleted(x.Caller.Tenant, name, partitions)
-	x.Reply(fasthttp.StatusOK, func(dst []byte) []byte {
-		dst = append(dst, `{"deleted":`...)
-		dst = strconv.AppendBool(dst, existed)
-		dst = append(dst, `,"queue":`...)
-		dst = wire.AppendString(dst, name)
-		dst = append(dst, `,"existed":`...)
-		dst = strconv.AppendBool(dst, existed)
-		if !existed {
-			dst = append(dst, `,"message":"Queue not found, nothing was deleted"`...)
-		}
-		return append(dst, '}')
-	})
-	return nil
+	var message string
+	if !existed {
+		message = "Queue not found, nothing was deleted"
+	}
+	return x.JSON(struct {
+		Deleted bool   `json:"deleted"`
+		Queue   string `json:"queue"`
+		Existed bool   `json:"existed"`
+		Message string `json:"message,omitempty"`
+	}{existed, name, existed, message})
 }
 
 // listQueues returns the tenant's matching queues, including the options that Queen's CLI reads.
@@ -83,33 +76,38 @@ func (api *API) listQueues(x *httpapi.Exchange) error {
 	if err != nil {
 		return err
 	}
-	x.Reply(fasthttp.StatusOK, func(dst []byte) []byte {
-		dst = append(dst, `{"queues":[`...)
-		for i := range queues {
-			q := &queues[i]
-			if i > 0 {
-				dst = append(dst, ',')
-			}
-			dst = appendQueueHead(dst, &q.Queue)
-			dst = httpapi.AppendInt(dst, `,"partitions":`, q.Partitions)
-			dst = httpapi.AppendInt(dst, `,"retainedBytes":`, q.RetainedBytes)
-			dst = httpapi.AppendInt(dst, `,"segments":{"segments":`, q.Segments)
-			dst = httpapi.AppendInt(dst, `,"messages":`, q.Total)
-			dst = httpapi.AppendInt(dst, `},"messages":{"total":`, q.Total)
-			dst = httpapi.AppendInt(dst, `,"pending":`, q.Pending)
-			dst = httpapi.AppendInt(dst, `,"processing":`, q.Processing)
-			dst = httpapi.AppendInt(dst, `},"partitionCount":`, q.Partitions)
-			dst = httpapi.AppendInt(dst, `,"priority":`, int64(q.Options.Priority))
-			dst = httpapi.AppendInt(dst, `,"leaseTime":`, int64(q.Options.LeaseTime))
-			dst = httpapi.AppendInt(dst, `,"retryLimit":`, int64(q.Options.RetryLimit))
-			dst = httpapi.AppendInt(dst, `,"maxSize":`, int64(q.Options.MaxSize))
-			dst = append(dst, `,"encryptionEnabled":`...)
-			dst = strconv.AppendBool(dst, q.Options.EncryptionEnabled)
-			dst = append(dst, '}')
+	type segments struct {
+		Segments int64 `json:"segments"`
+		Messages int64 `json:"messages"`
+	}
+	type messages struct {
+		Total      int64 `json:"total"`
+		Pending    int64 `json:"pending"`
+		Processing int64 `json:"processing"`
+	}
+	type entry struct {
+		queueHeader
+		Partitions     int64    `json:"partitions"`
+		RetainedBytes  int64    `json:"retainedBytes"`
+		Segments       segments `json:"segments"`
+		Messages       messages `json:"messages"`
+		PartitionCount int64    `json:"partitionCount"`
+		Priority       int      `json:"priority"`
+		LeaseTime      int      `json:"leaseTime"`
+		RetryLimit     int      `json:"retryLimit"`
+		MaxSize        int      `json:"maxSize"`
+		Encrypted      bool     `json:"encryptionEnabled"`
+	}
+	entries := make([]entry, len(queues))
+	for i := range queues {
+		q, o := &queues[i], &queues[i].Options
+		entries[i] = entry{
+			queueHeader: headerOf(&q.Queue), Partitions: q.Partitions, PartitionCount: q.Partitions, RetainedBytes: q.RetainedBytes,
+			Segments: segments{q.Segments, q.Total}, Messages: messages{q.Total, q.Pending, q.Processing},
+			Priority: o.Priority, LeaseTime: o.LeaseTime, RetryLimit: o.RetryLimit, MaxSize: o.MaxSize, Encrypted: o.EncryptionEnabled,
 		}
-		return append(dst, `]}`...)
-	})
-	return nil
+	}
+	return x.JSON(map[string][]entry{"queues": entries})
 }
 
 // QueueInPath returns the queue that the path names with its partitions; wire.NotFound when there is none.
@@ -133,69 +131,48 @@ func (api *API) queueDetail(x *httpapi.Exchange) error {
 	if err != nil {
 		return err
 	}
-	x.Reply(fasthttp.StatusOK, func(dst []byte) []byte {
-		dst = appendQueueHead(dst, q)
-		dst = append(dst, `,"options":`...)
-		dst = wire.AppendOptions(dst, q.Options)
-		dst = append(dst, `,"partitions":[`...)
-		var total store.Counts
-		var bytes, segments int64
-		for i := range parts {
-			p := &parts[i]
-			if i > 0 {
-				dst = append(dst, ',')
-			}
-			dst = append(dst, `{"id":`...)
-			dst = wire.AppendUUID(dst, p.UID)
-			dst = append(dst, `,"name":`...)
-			dst = wire.AppendString(dst, p.Name)
-			dst = append(dst, `,"createdAt":`...)
-			dst = httpapi.AppendTime(dst, p.Created)
-			dst = append(dst, `,"stats":`...)
-			dst = appendCounts(dst, p.Counts)
-			dst = append(dst, `,"oldestMessage":`...)
-			dst = httpapi.AppendTime(dst, p.Oldest)
-			dst = append(dst, `,"newestMessage":`...)
-			dst = httpapi.AppendTime(dst, p.Newest)
-			dst = append(dst, '}')
-			total.Total += p.Total
-			total.Pending += p.Pending
-			total.Processing += p.Processing
-			total.DeadLetter += p.DeadLetter
-			bytes += p.RetainedBytes
-			segments += p.Segments
-		}
-		dst = append(dst, `],"totals":`...)
-		dst = appendCounts(dst, total)
-		dst = httpapi.AppendInt(dst, `,"retainedBytes":`, bytes)
-		dst = httpapi.AppendInt(dst, `,"segments":`, segments)
-		return append(dst, '}')
-	})
-	return nil
+	type partition struct {
+		ID      uuid.UUID      `json:"id"`
+		Name    string         `json:"name"`
+		Created httpapi.Millis `json:"createdAt"`
+		Stats   counts         `json:"stats"`
+		Oldest  httpapi.Millis `json:"oldestMessage"`
+		Newest  httpapi.Millis `json:"newestMessage"`
+	}
+	rows := make([]partition, len(parts))
+	var total store.Counts
+	var retained, segments int64
+	for i := range parts {
+		p := &parts[i]
+		rows[i] = partition{p.UID, p.Name, httpapi.Millis(p.Created), countsFrom(&p.Counts), httpapi.Millis(p.Oldest), httpapi.Millis(p.Newest)}
+		total.Total += p.Total
+		total.Pending += p.Pending
+		total.Processing += p.Processing
+		total.DeadLetter += p.DeadLetter
+		retained += p.RetainedBytes
+		segments += p.Segments
+	}
+	return x.JSON(struct {
+		queueHeader
+		Options       json.RawMessage `json:"options"`
+		Partitions    []partition     `json:"partitions"`
+		Totals        counts          `json:"totals"`
+		RetainedBytes int64           `json:"retainedBytes"`
+		Segments      int64           `json:"segments"`
+	}{headerOf(q), wire.AppendOptions(nil, q.Options), rows, countsFrom(&total), retained, segments})
 }
 
-// appendQueueHead opens the object of a queue with the keys that every listing of it has.
-func appendQueueHead(dst []byte, q *store.Queue) []byte {
-	dst = append(dst, `{"id":`...)
-	dst = wire.AppendUUID(dst, q.UID)
-	dst = append(dst, `,"name":`...)
-	dst = wire.AppendString(dst, q.Name)
-	dst = append(dst, `,"namespace":`...)
-	dst = wire.AppendString(dst, q.Options.Namespace)
-	dst = append(dst, `,"task":`...)
-	dst = wire.AppendString(dst, q.Options.Task)
-	dst = append(dst, `,"createdAt":`...)
-	return httpapi.AppendTime(dst, q.Created)
+// queueHeader has the fields that a queue's list entry and its detail share.
+type queueHeader struct {
+	ID        uuid.UUID      `json:"id"`
+	Name      string         `json:"name"`
+	Namespace string         `json:"namespace"`
+	Task      string         `json:"task"`
+	Created   httpapi.Millis `json:"createdAt"`
 }
 
-func appendCounts(dst []byte, c store.Counts) []byte {
-	dst = httpapi.AppendInt(dst, `{"total":`, c.Total)
-	dst = httpapi.AppendInt(dst, `,"pending":`, c.Pending)
-	dst = httpapi.AppendInt(dst, `,"processing":`, c.Processing)
-	dst = httpapi.AppendInt(dst, `,"completed":`, c.Completed())
-	dst = append(dst, `,"failed":null`...)
-	dst = httpapi.AppendInt(dst, `,"deadLetter":`, c.DeadLetter)
-	return append(dst, '}')
+func headerOf(q *store.Queue) queueHeader {
+	return queueHeader{q.UID, q.Name, q.Options.Namespace, q.Options.Task, httpapi.Millis(q.Created)}
 }
 
 // checkEncryptionKey refuses to switch encryption on without a key, since the queue would then refuse every push. A queue

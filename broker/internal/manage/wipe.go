@@ -2,11 +2,9 @@ package manage
 
 import (
 	"context"
-	"strconv"
 	"time"
 
 	"github.com/google/uuid"
-	"github.com/valyala/fasthttp"
 
 	"github.com/queengate/queengate/broker/internal/httpapi"
 	"github.com/queengate/queengate/broker/store"
@@ -67,15 +65,5 @@ func (api *API) wipeTenant(x *httpapi.Exchange) error {
 	if sum.Rows > 0 || !sum.Done {
 		api.Log.Info("deleting tenant data", "tenant", tenant, "rows", sum.Rows, "at", sum.What, "done", sum.Done)
 	}
-	x.Reply(fasthttp.StatusOK, func(dst []byte) []byte {
-		dst = append(dst, `{"rows":`...)
-		dst = strconv.AppendInt(dst, sum.Rows, 10)
-		dst = append(dst, `,"what":`...)
-		dst = wire.AppendString(dst, sum.What)
-		dst = append(dst, `,"done":`...)
-		dst = strconv.AppendBool(dst, sum.Done)
-		dst = httpapi.AppendInt(dst, `,"queues":`, sum.Queues)
-		return append(httpapi.AppendInt(dst, `,"retained_bytes":`, sum.RetainedBytes), '}')
-	})
-	return nil
+	return x.JSON(sum)
 }
