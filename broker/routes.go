@@ -29,6 +29,7 @@ func (b *Broker) routes() httpapi.Routes {
 	all := b.coreRoutes()
 	for _, group := range []httpapi.Routes{
 		b.ephemeral.Routes(),
+		b.pauseRoutes(),
 		management.Routes(),
 		b.streamRoutes(),
 		b.timers.Routes(),

@@ -75,12 +75,13 @@ func (b *Broker) maintenance(x *httpapi.Exchange) error {
 	}
 	s, waiting := b.spooled.stats(), b.spooled.messages()
 	return x.JSON(struct {
-		Push     bool        `json:"maintenanceMode"`
-		Pop      bool        `json:"popMaintenanceMode"`
-		Buffered int         `json:"bufferedMessages"`
-		Healthy  bool        `json:"bufferHealthy"`
-		Stats    bufferStats `json:"bufferStats"`
-	}{now.Push, now.Pop, waiting, true, bufferStats{Pending: waiting, Failed: int(s.Quarantined), DBHealthy: true}}) // the database has just answered
+		Push     bool                 `json:"maintenanceMode"`
+		Pop      bool                 `json:"popMaintenanceMode"`
+		Buffered int                  `json:"bufferedMessages"`
+		Healthy  bool                 `json:"bufferHealthy"`
+		Stats    bufferStats          `json:"bufferStats"`
+		Paused   wire.CellMaintenance `json:"pausedFeatures"`
+	}{now.Push, now.Pop, waiting, true, bufferStats{Pending: waiting, Failed: int(s.Quarantined), DBHealthy: true}, pausedFeatures(now.Paused)}) // the database has just answered
 }
 
 // setMaintenance switches push maintenance.

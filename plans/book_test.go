@@ -138,6 +138,10 @@ func TestLoadedSnapshot(t *testing.T) {
 			MaxQueues: new(int64(20)), MaxPartitionsPerQueue: new(int64(1000)), MaxParkedPops: new(int64(50)),
 			MaxPayloadBytes: new(int64(256 << 10)), MaxBatchItems: new(int64(100)), MaxRetainedBytes: new(int64(1 << 30)),
 			MaxRetentionSeconds: new(int64(7 * 86400)), Zone: "UTC",
+			KVReadsPerSecond: new(100.0), KVReadsBurst: new(1024.0), KVWritesPerSecond: new(40.0), KVWritesBurst: new(256.0),
+			MaxKVRows: new(int64(100_000)), MaxKVBytes: new(int64(64 << 20)), MaxStreamQueries: new(int64(5)),
+			MaxTimers: new(int64(10_000)), TimerHorizonSeconds: new(int64(7 * 86400)),
+			MaxEphemeralBytes: new(int64(8 << 20)), MaxEphemeralQueues: new(int64(20)),
 		},
 		Features: map[string]bool{"kv": true, "timers": true, "ephemeral": true},
 	}

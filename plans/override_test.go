@@ -105,6 +105,7 @@ func TestMergeAgainstModel(t *testing.T) {
 		}
 		for rate, burst := range map[string]string{
 			"max_req_per_sec": "req_burst", "max_msgs_per_sec": "msgs_burst", "max_delivery_per_sec": "delivery_burst",
+			"kv_reads_per_sec": "kv_reads_burst", "kv_writes_per_sec": "kv_writes_burst",
 		} {
 			switch r := model[rate]; {
 			case r == nil:

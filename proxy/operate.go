@@ -111,26 +111,41 @@ func (cs *Cells) brokerHealth(ctx context.Context, b *broker) wire.BrokerHealth 
 	return h
 }
 
-// Maintenance sets those of a cell's maintenance switches that change names, and returns both. After an error one of them
+// Maintenance sets those of a cell's maintenance switches that change names, and returns all. After an error some of them
 // may have been set. ctx needs a deadline.
 func (cs *Cells) Maintenance(ctx context.Context, cell string, change wire.CellMaintenance) (wire.CellMaintenance, error) {
-	const route = "/api/v1/system/maintenance"
+	const system = "/api/v1/system/"
 	p, err := cs.pools.of(cs.book.Snapshot(), cell)
 	if err != nil {
 		return wire.CellMaintenance{}, err
 	}
-	for path, on := range map[string]*bool{route: change.Push, route + "/pop": change.Pop} {
-		if on == nil {
+	for _, s := range []struct {
+		pause       *bool
+		path, field string
+		whenPaused  bool // the value of field that pauses
+	}{
+		{change.Push, "maintenance", "enabled", true},
+		{change.Pop, "maintenance/pop", "enabled", true},
+		{change.KV, "kv-timers", "kv", false},
+		{change.TimersSchedule, "kv-timers", "timersSchedule", false},
+		{change.TimersFire, "kv-timers", "timersFire", false},
+		{change.Streams, "streams", "enabled", false},
+		{change.Ephemeral, "ephemeral", "enabled", false},
+	} {
+		if s.pause == nil {
 			continue
 		}
-		if err := cs.ask(ctx, p, &p.self, "POST", path, fmt.Appendf(nil, `{"enabled":%t}`, *on), &struct{}{}); err != nil {
+		body := fmt.Appendf(nil, `{%q:%t}`, s.field, *s.pause == s.whenPaused)
+		if err := cs.ask(ctx, p, &p.self, "POST", system+s.path, body, &struct{}{}); err != nil {
 			return wire.CellMaintenance{}, err
 		}
 	}
 	var now struct {
-		Push *bool `json:"maintenanceMode"`
-		Pop  *bool `json:"popMaintenanceMode"`
+		Push   *bool                `json:"maintenanceMode"`
+		Pop    *bool                `json:"popMaintenanceMode"`
+		Paused wire.CellMaintenance `json:"pausedFeatures"` // absent from older brokers
 	}
-	err = cs.ask(ctx, p, &p.self, "GET", route, nil, &now)
-	return wire.CellMaintenance(now), err
+	err = cs.ask(ctx, p, &p.self, "GET", system+"maintenance", nil, &now)
+	now.Paused.Push, now.Paused.Pop = now.Push, now.Pop
+	return now.Paused, err
 }

@@ -49,6 +49,12 @@ type BrokerHealth struct {
 type CellMaintenance struct {
 	Push *bool `json:"push,omitzero" doc:"True keeps pushes away from the database."`
 	Pop  *bool `json:"pop,omitzero" doc:"True stops deliveries."`
+
+	KV             *bool `json:"kv,omitzero" doc:"True refuses KV operations."`
+	TimersSchedule *bool `json:"timers_schedule,omitzero" doc:"True refuses new timers. Timers can still be cancelled."`
+	TimersFire     *bool `json:"timers_fire,omitzero" doc:"True holds due timers until it is cleared."`
+	Streams        *bool `json:"streams,omitzero" doc:"True pauses stream processing."`
+	Ephemeral      *bool `json:"ephemeral,omitzero" doc:"True pauses ephemeral queues."`
 }
 
 // GatewayStatus describes the installation as the responding gateway sees it.

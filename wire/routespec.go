@@ -18,6 +18,7 @@ var routeTable = slices.Concat(
 	queueRoutes,
 	streamRoutes,
 	ephemeralRoutes,
+	pauseRoutes,
 	timerRoutes,
 )
 

@@ -80,6 +80,13 @@ const (
 	OpTenantNames // internal: queue and partition names of one tenant, for gateways
 	OpWipeTenant  // internal: some steps of the removal of a tenant
 
+	OpKVTimersSwitch
+	OpSetKVTimersSwitch
+	OpStreamsSwitch
+	OpSetStreamsSwitch
+	OpEphemeralSwitch
+	OpSetEphemeralSwitch
+
 	OpTimers
 	OpListTimers
 	OpGetTimer

@@ -30,10 +30,7 @@ const (
 	traceNames
 )
 
-var (
-	traceKeys  = keysOf("transactionId", "partitionId", "data", "consumerGroup", "eventType", "traceNames")
-	switchKeys = keysOf("enabled")
-)
+var traceKeys = keysOf("transactionId", "partitionId", "data", "consumerGroup", "eventType", "traceNames")
 
 // ScanTrace reads a trace event. transactionId, partitionId and data are required; null counts as absent for all but
 // data. traceNames is a string or an array of strings, none of them empty; repeated ones are dropped.
@@ -150,36 +147,6 @@ func (s *scanner) traceNames() (names []string, err error) {
 
 // ScanSwitch reads {"enabled":bool}: the body of an operator's switch.
 func ScanSwitch(body []byte) (on bool, err error) {
-	s := newScanner(body)
-	if s.absent() {
-		return false, errSwitch
-	}
-	var keys seen
-	err = s.object(switchKeys, 1, func(key []byte) error {
-		if string(key) != "enabled" {
-			return errUnknownKey
-		}
-		if err := keys.add(0, "enabled"); err != nil {
-			return err
-		}
-		switch k, err := s.peek(); {
-		case err != nil:
-			return err
-		case k == kindTrue:
-			on = true
-			return s.literal("true")
-		case k == kindFalse:
-			return s.literal("false")
-		}
-		return errSwitch
-	})
-	if err == nil {
-		err = s.end()
-	}
-	if err == nil && keys == 0 {
-		err = errSwitch
-	}
-	return on && err == nil, err
+	values, err := ScanSwitches(body, "enabled")
+	return values["enabled"], err
 }
-
-var errSwitch = Errorf(InvalidRequest, "enabled (boolean) is required")

@@ -336,6 +336,10 @@ func (d *document) talk(tenant uuid.UUID) {
 	ask("GET", "/api/v1/analytics/retention?groupBy=mood", nil, 400)
 	ask("POST", "/api/v1/stats/refresh", nil, 200)
 	ask("POST", "/internal/v1/tenants/usage", m{"tenants": []string{tenant.String()}}, 200)
+	for path, field := range map[string]string{"kv-timers": "kv", "streams": "enabled", "ephemeral": "enabled"} {
+		ask("GET", "/api/v1/system/"+path, nil, 200)
+		ask("POST", "/api/v1/system/"+path, m{field: true}, 200)
+	}
 	ask("POST", "/api/v1/system/maintenance/pop", m{"enabled": false}, 200)
 	ask("POST", "/api/v1/system/maintenance", m{"enabled": true}, 200)
 	ask("POST", "/api/v1/push", m{"items": []m{item("e")}}, 503)
