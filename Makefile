@@ -6,7 +6,7 @@ BIN := bin/queengate
 TOOL := go tool -modfile=tools/go.mod
 TESTENV := scripts/testenv.sh
 GOTEST := go test -shuffle=on
-TEST_PROGRAMS := curl postgres pgbouncer redis knot
+TEST_PROGRAMS := curl jq postgres pgbouncer redis knot
 WEB := dashboard/web
 NPM := npm --prefix $(WEB) --no-audit --no-fund --no-update-notifier
 ARGS ?=
@@ -38,6 +38,7 @@ $(WEB)/node_modules/.all-packages: $(WEB)/package-lock.json | need-node
 
 run: ## build, then run everything on this machine; ARGS="--http 127.0.0.1:8081" passes flags
 	@scripts/need.sh postgres curl
+	@scripts/need.sh jq || echo "Only the examples in the manual need jq; continuing." >&2
 	@$(MAKE) --no-print-directory build
 	@exec $(BIN) up $(ARGS)
 
@@ -120,7 +121,8 @@ lint: $(WEB)/node_modules/.all-packages ## vet, staticcheck, tsc, ESLint and Pre
 fmt: ## format the code
 	$(TOOL) gofumpt -w -extra $$(git ls-files --cached --others --exclude-standard '*.go')
 
-generate: ## write what is generated: docs/config.md
+generate: ## regenerate the tables in docs/reference
+	go test ./test/arch -run '^TestReferenceTablesAreUpToDate$$' -update
 	go test ./cmd/queengate -run '^TestTheReferenceOfSettingsIsUpToDate$$' -update
 
 baseline: ## with a release: record its schema and statements, which the next one must not break
@@ -132,6 +134,7 @@ verify: ## fail when formatting or something generated is stale
 	go mod verify
 	cd deploy/rel && go mod verify
 	go test ./cmd/queengate -run '^TestTheReferenceOfSettingsIsUpToDate$$'
+	go test ./test/arch
 
 check: ## everything that CI runs
 	.ci/run

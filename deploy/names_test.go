@@ -142,32 +142,6 @@ func TestEveryPathAndMetricInTheTextsExists(t *testing.T) {
 	}
 }
 
-var link = regexp.MustCompile(`\]\(([^)#:]*)(?:#([^)]*))?\)`)
-
-func TestLinksOfTheDocumentsLead(t *testing.T) {
-	t.Parallel()
-	for path, text := range files(t) {
-		if filepath.Ext(path) != ".md" {
-			continue
-		}
-		for _, m := range link.FindAllStringSubmatch(text, -1) {
-			target := path
-			if m[1] != "" {
-				target = filepath.Join(filepath.Dir(path), m[1])
-			}
-			if m[2] == "" {
-				if matches, err := filepath.Glob(target); err != nil || len(matches) == 0 {
-					t.Errorf("%s: the link to %s leads nowhere", path, m[1])
-				}
-				continue
-			}
-			if !slices.Contains(anchors(read(t, target)), m[2]) {
-				t.Errorf("%s: %s has no section %s", path, target, m[2])
-			}
-		}
-	}
-}
-
 // anchors are the names of a document's sections as they stand in links.
 func anchors(text string) (names []string) {
 	for _, m := range regexp.MustCompile(`(?m)^#+ (.+)$`).FindAllStringSubmatch(text, -1) {

@@ -14,7 +14,7 @@ has() {
 		return 1
 		;;
 	redis) command -v redis-server >/dev/null ;;
-	curl) command -v curl >/dev/null ;; # the lines to paste, which the tests paste too
+	curl | jq) command -v "$1" >/dev/null ;; # the lines to paste, which the tests paste too
 	nginx | haproxy | caddy) PATH=$PATH:/usr/sbin command -v "$1" >/dev/null ;; # what the bench measures the gateway beside
 	knot) PATH=$PATH:/usr/sbin command -v knotd >/dev/null ;; # the name server of the ACME tests
 	node)
@@ -31,7 +31,7 @@ packages() {
 	case $1 in
 	postgres) echo "postgresql" ;;
 	redis) echo "redis-server" ;;
-	curl) echo "curl" ;;
+	curl | jq) echo "$1" ;;
 	nginx | haproxy | caddy | pgbouncer) echo "$1" ;;
 	knot) echo "knot" ;;
 	node) echo "nodejs npm" ;;

@@ -45,59 +45,53 @@ func (s *Set) Markdown(w io.Writer) error {
 			b.WriteString(rest + " ")
 		}
 		fmt.Fprintf(&b, "Read by %s.\n\n", strings.Join(sec.commands, ", "))
-		b.WriteString("| Key | Default | Bounds | Variable | Flag | Meaning |\n|---|---|---|---|---|---|\n")
+		b.WriteString("| Key | Meaning, default, variable and flag |\n|---|---|\n")
 		for _, t := range sec.settings {
-			names := "`" + t.env() + "`"
+			names := []string{t.env()}
 			if t.file {
-				names += ", `" + t.env() + "_FILE`"
+				names = append(names, t.env()+"_FILE")
 			}
-			for _, h := range t.honoured {
-				names += "; also `" + strings.Join(h.names, "`, `") + "`"
-			}
-			flag := ""
 			if t.flag != "" {
-				flag = "`--" + t.flag + "`"
+				names = append(names, "--"+t.flag)
 			}
-			fallback := ""
+			text := t.doc
 			if t.fallback != "" {
-				fallback = "`" + t.fallback + "`"
+				text += " Default `" + t.fallback + "`."
 			}
-			fmt.Fprintf(&b, "| `%s` | %s | %s | %s | %s | %s |\n", t.key, fallback, t.bound, names, flag, strings.ReplaceAll(t.doc, "|", `\|`))
+			if t.bound != "" {
+				text += " (" + t.bound + ")"
+			}
+			fmt.Fprintf(&b, "| `%s` | %s<br>`%s` |\n", t.key, strings.ReplaceAll(text, "|", `\|`), strings.Join(names, "`, `"))
 		}
 	}
-	s.existing(&b)
+	s.aliases(&b)
 	_, err := io.WriteString(w, b.String())
 	return err
 }
 
-// existing writes what became of each variable of the existing system, by name.
-func (s *Set) existing(b *strings.Builder) {
-	here := map[string][]string{}
+// aliases writes the other variables that are read or warned about, grouped by their effect.
+func (s *Set) aliases(b *strings.Builder) {
+	names := map[string][]string{}
 	for t := range s.of("") {
 		for _, h := range t.honoured {
-			for _, name := range h.names {
-				if !strings.HasPrefix(name, Prefix) {
-					here[name] = append(here[name], "`"+t.key+"`")
-				}
-			}
+			effect := "`" + t.key + "`"
+			names[effect] = append(names[effect], h.names...)
 		}
 	}
 	for _, n := range s.inert {
-		for _, name := range n.names {
-			here[name] = append(here[name], "no effect: "+n.instead)
-		}
+		effect := "no effect: " + n.instead
+		names[effect] = append(names[effect], n.names...)
 	}
 	b.WriteString(`
-## Variables of the existing system
+## Queen and OpenTelemetry variables
 
-Each of them is one of our settings, or has no effect: then a start that finds it set warns and says what is there
-instead. Switches are true or false, 1 or 0, yes or no, on or off, in any case; a switch or a number that is none of it
-stops the start. Intervals below their least value count as that. A setting's own variable ranks above them.
+A setting's own variable overrides these aliases. Those without effect cause a warning. Switches take true/false, 1/0, yes/no or
+on/off, and intervals below the minimum are raised to it.
 
-| Variable | Here |
+| Variables | Setting |
 |---|---|
 `)
-	for _, name := range slices.Sorted(maps.Keys(here)) {
-		fmt.Fprintf(b, "| `%s` | %s |\n", name, strings.Join(here[name], ", "))
+	for _, effect := range slices.Sorted(maps.Keys(names)) {
+		fmt.Fprintf(b, "| `%s` | %s |\n", strings.Join(names[effect], "`, `"), effect)
 	}
 }

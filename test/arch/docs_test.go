@@ -1,8 +1,6 @@
 package arch
 
 import (
-	"io/fs"
-	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -16,41 +14,18 @@ var (
 	testWord = regexp.MustCompile("`([a-z][a-z0-9/_]*)`|\\b((?:Test|Fuzz|Benchmark)[A-Z]\\w*)")
 )
 
-// A text that says which test holds a promise must be right about it: tests are renamed, and nobody looks.
-func TestTheTestsThatTheTextsNameExist(t *testing.T) {
+func TestTestsNamedInDocsExist(t *testing.T) {
 	t.Parallel()
-	root := filepath.Join("..", "..")
 	tests, texts := map[string][]string{}, map[string]string{} // by folder, by path
-	err := filepath.WalkDir(root, func(path string, d fs.DirEntry, err error) error {
-		if err != nil {
-			return err
-		}
-		if d.IsDir() {
-			if path != root && strings.HasPrefix(d.Name(), ".") {
-				return fs.SkipDir
+	for _, name := range sourceFiles(t) {
+		switch folder := filepath.Dir(name); {
+		case strings.HasSuffix(name, ".md"):
+			texts[name] = readFile(t, name)
+		case strings.HasSuffix(name, "_test.go"):
+			for _, m := range testFunc.FindAllStringSubmatch(readFile(t, name), -1) {
+				tests[folder] = append(tests[folder], m[1])
 			}
-			return nil
 		}
-		code := strings.HasSuffix(path, "_test.go")
-		if !code && filepath.Ext(path) != ".md" {
-			return nil
-		}
-		text, err := os.ReadFile(path)
-		if err != nil {
-			return err
-		}
-		if !code {
-			texts[path] = string(text)
-			return nil
-		}
-		folder, err := filepath.Rel(root, filepath.Dir(path))
-		for _, m := range testFunc.FindAllStringSubmatch(string(text), -1) {
-			tests[folder] = append(tests[folder], m[1])
-		}
-		return err
-	})
-	if err != nil {
-		t.Fatal(err)
 	}
 	named := 0
 	for path, text := range texts {

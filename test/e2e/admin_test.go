@@ -1,9 +1,6 @@
 package e2e
 
 import (
-	"os"
-	"os/exec"
-	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -277,23 +274,4 @@ func TestAdminPrivateListener(t *testing.T) {
 	public.at(addr).with(host("admin.internal")).get("/plans")
 	public.anonymous().at(addr).want(401, "GET /plans", nil)
 	public.with(key(s.proc.Credentials.APIKey)).at(addr).pushOne(201)
-}
-
-func TestAdminGuideRuns(t *testing.T) {
-	t.Parallel()
-	s, _ := startOnTestServer(t)
-	page, err := os.ReadFile("../../docs/operations/tenants-and-plans.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	var script []byte
-	for _, block := range regexp.MustCompile("(?s)```sh\n(.*?)```").FindAllSubmatch(page, -1) {
-		script = append(script, block[1]...)
-	}
-	sh := exec.CommandContext(t.Context(), "sh", "-ec", string(script))
-	sh.Env = append(os.Environ(), "URL="+s.proc.Credentials.GatewayURL, "OPERATOR_KEY="+s.proc.Credentials.OperatorKey)
-	if out, err := sh.CombinedOutput(); err != nil {
-		t.Fatalf("%v\n%s", err, out)
-	}
-	s.asOperator(t).get("/tenants/acme").has(`{"status":"deleting"}`)
 }

@@ -1,0 +1,104 @@
+package arch
+
+import (
+	"io/fs"
+	"os"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+)
+
+const repositoryRoot = "../../"
+
+var (
+	markdownLink = regexp.MustCompile(`\]\(([^):\s]+)\)`)
+	heading      = regexp.MustCompile(`(?m)^#+ (.+)$`)
+	punctuation  = regexp.MustCompile(`[^a-z0-9_ -]`)
+	// citation is a page that code or configuration names, outside a Go string that is only that name.
+	citation = regexp.MustCompile(`[\s(]([\w/-]+\.md(?:#[\w-]+)?)`)
+)
+
+// movedPages are cited by released migrations, which cannot be edited. CONTRIBUTING.md says where they went.
+var movedPages = []string{"docs/design/credentials.md", "docs/design/encryption.md", "docs/design/leases.md", "docs/design/retention.md"}
+
+func TestLinksResolveAndPagesAreIndexed(t *testing.T) {
+	t.Parallel()
+	index := readFile(t, "docs/README.md")
+	for _, name := range sourceFiles(t) {
+		if path.Ext(name) != ".md" {
+			continue
+		}
+		for _, m := range markdownLink.FindAllStringSubmatch(readFile(t, name), -1) {
+			target := path.Join(path.Dir(name), m[1])
+			if strings.HasPrefix(m[1], "#") {
+				target = name + m[1]
+			}
+			if !resolves(t, target) {
+				t.Errorf("%s: broken link %s", name, m[1])
+			}
+		}
+		if page, ok := strings.CutPrefix(name, "docs/"); ok && page != "README.md" && path.Dir(page) != "adr" && !strings.Contains(index, "("+page+")") {
+			t.Errorf("docs/README.md does not list %s", page)
+		}
+	}
+}
+
+func TestCitedPagesExist(t *testing.T) {
+	t.Parallel()
+	for _, name := range sourceFiles(t) {
+		if path.Ext(name) == ".md" {
+			continue
+		}
+		numbered, _ := path.Match("migrations/*/0*.sql", name)
+		for _, m := range citation.FindAllStringSubmatch(readFile(t, name), -1) {
+			exempt := numbered && slices.Contains(movedPages, m[1]) || m[1] == "report.md" // written by a reliability run
+			if !exempt && !resolves(t, m[1]) && !resolves(t, path.Join(path.Dir(name), m[1])) {
+				t.Errorf("%s cites %s, which is not in the repository", name, m[1])
+			}
+		}
+	}
+}
+
+// resolves reports whether a path, and the heading that its fragment names, exist.
+func resolves(t *testing.T, target string) bool {
+	name, fragment, _ := strings.Cut(target, "#")
+	if _, err := os.Stat(repositoryRoot + name); err != nil {
+		return false
+	}
+	return fragment == "" || slices.ContainsFunc(heading.FindAllStringSubmatch(readFile(t, name), -1), func(m []string) bool {
+		return strings.ReplaceAll(punctuation.ReplaceAllString(strings.ToLower(m[1]), ""), " ", "-") == fragment
+	})
+}
+
+// sourceFiles lists the repository's source, configuration and documentation files, relative to its root.
+func sourceFiles(t *testing.T) (names []string) {
+	t.Helper()
+	skipped := strings.Fields("node_modules dist bin data testdata test-results playwright-report")
+	extensions := strings.Fields(".go .sql .lua .md .ts .tsx .sh .yml .yaml .json .env .conf .service .txt .tpl")
+	err := fs.WalkDir(os.DirFS(repositoryRoot), ".", func(name string, d fs.DirEntry, err error) error {
+		switch {
+		case err != nil:
+			return err
+		case d.IsDir() && name != "." && (strings.HasPrefix(d.Name(), ".") || slices.Contains(skipped, d.Name())):
+			return fs.SkipDir
+		case !d.IsDir() && (slices.Contains(extensions, path.Ext(name)) || name == "Makefile"):
+			names = append(names, name)
+		}
+		return nil
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return names
+}
+
+func readFile(t *testing.T, name string) string {
+	t.Helper()
+	text, err := os.ReadFile(repositoryRoot + name)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(text)
+}
