@@ -14,7 +14,7 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// JWT lets clients use a broker by themselves, with tokens of an issuer that the operator trusts (docs/design/broker-jwt.md).
+// JWT lets clients use a broker by themselves, with tokens of an issuer that the operator trusts (docs/operations/standalone-broker.md).
 // All belongs to DefaultTenant then, and the tenant header is not read.
 type JWT struct {
 	Tokens *bearer.Verifier

@@ -11,7 +11,7 @@
 // what is shared is filled from the tenants in turn, however much one of them offers (docs/design/fairness.md); a
 // parked poll costs no SQL, no timer and no goroutine (detach.go), and a poll whose client hangs up receives nothing.
 // Whatever lands messages is announced in one place (announce.go). Errors say whether a repeat can double
-// (wire.Outcome). An idle broker asks the database less than twice a second (docs/design/parked-polls.md).
+// (wire.Outcome). An idle broker asks the database less than twice a second (docs/design/delivery.md).
 package broker
 
 import (

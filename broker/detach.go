@@ -11,7 +11,7 @@ import (
 
 // A pop that has to wait lets go of its goroutine, its buffers and its request: what is left is a popping, its ticket and
 // a connection with a sentry on it, between 2 and 3 KB. When it is woken the server calls serve on the connection once
-// more, and the pop goes on where it was. See docs/design/parked-polls.md.
+// more, and the pop goes on where it was. See docs/design/delivery.md.
 
 // detach ends the handler's part in a pop that waits and reports whether it did: then the handler returns at once, and
 // the pop belongs to parkDetached. What cannot be detached waits in its goroutine.

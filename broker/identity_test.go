@@ -189,7 +189,7 @@ func TestCapsOfTheTokenRefuseTheWholeRequest(t *testing.T) {
 	}
 }
 
-// A token that is remembered ends when it says, like one that is new (W19: there it never ends).
+// A token that is remembered ends when it says, like one that is new (in Queen's proxy it never ends).
 func TestARememberedTokenEndsInTime(t *testing.T) {
 	t.Parallel()
 	m := newMint(t)

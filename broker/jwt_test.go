@@ -84,7 +84,7 @@ func errorOf(t testing.TB, a answer) (body struct{ Error, Code, Outcome string }
 	return body
 }
 
-// TestEveryRouteAgainstEveryRole holds the route table against the levels of spec/broker-http.md 1.4 as they stand there.
+// TestEveryRouteAgainstEveryRole holds the route table against Queen's access levels.
 func TestEveryRouteAgainstEveryRole(t *testing.T) {
 	t.Parallel()
 	w := setup(t, withJWT(t, nil))

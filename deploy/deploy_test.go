@@ -104,11 +104,11 @@ type settings struct {
 	flags              map[string][]string
 }
 
-// known is what the program says of itself: docs/config.md is generated from its declarations, which a test of theirs
+// known is what the program says of itself: docs/reference/config.md is generated from its declarations, which a test of theirs
 // sees to, and the rest is its own help.
 var known = sync.OnceValues(func() (*settings, error) {
 	s := &settings{variables: map[string]bool{"QUEENGATE_CONFIG": true}, secrets: map[string]bool{}, flags: map[string][]string{}}
-	reference, err := os.ReadFile("../docs/config.md")
+	reference, err := os.ReadFile("../docs/reference/config.md")
 	if err != nil {
 		return nil, err
 	}

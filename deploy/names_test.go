@@ -31,7 +31,7 @@ func TestEveryVariableIsOneOfTheProgram(t *testing.T) {
 func TestEveryKeyOfTheSettingsFileIsOneOfTheProgram(t *testing.T) {
 	t.Parallel()
 	values, keys := decode[object](t, "values.yaml", read(t, chart+"/values.yaml"))[0], map[string]bool{}
-	for _, m := range regexp.MustCompile("(?m)^\\| `([a-z_.]+)` \\|").FindAllStringSubmatch(read(t, "../docs/config.md"), -1) {
+	for _, m := range regexp.MustCompile("(?m)^\\| `([a-z_.]+)` \\|").FindAllStringSubmatch(read(t, "../docs/reference/config.md"), -1) {
 		keys[m[1]] = true
 	}
 	key := regexp.MustCompile(`\b(?:gateway|broker|mesh|postgres|redis|tls|log)\.[a-z][a-z_]*[a-z]\b`)

@@ -9,7 +9,7 @@ import (
 )
 
 // Status is a state of the life cycle, of a cluster or of its tenant, the better ones first: what counts is the worse of
-// the two. What each lets through: docs/design/life-cycle.md.
+// the two. What each lets through: docs/reference/limits.md.
 type Status uint8
 
 const (

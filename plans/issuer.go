@@ -9,7 +9,7 @@ import (
 	"github.com/google/uuid"
 )
 
-// Issuer is an identity provider whose tokens count on the clusters of one tenant (docs/design/credentials.md). Immutable.
+// Issuer is an identity provider whose tokens count on the clusters of one tenant (docs/design/gateway.md). Immutable.
 type Issuer struct {
 	ID         uuid.UUID
 	Tenant     uuid.UUID

@@ -62,7 +62,7 @@ func (w *world) decided(mode, verdict string) map[string]float64 {
 	return counts
 }
 
-// W9: what a limit refuses is told, there, to the client alone. Here it stands in one line of the log, under the id that the
+// What a limit refuses is told, there, to the client alone. Here it stands in one line of the log, under the id that the
 // client has, and in a counter by limit; in shadow mode as well, though the request goes through.
 func TestDecisionsOfEveryLimitAreLoggedAndCounted(t *testing.T) {
 	t.Parallel()

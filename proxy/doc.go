@@ -3,7 +3,7 @@
 //
 // # The order of evaluation
 //
-// It is the same on every host and stands here only (design.md 4.2):
+// It is the same on every host (see also docs/reference/limits.md):
 //
 //	connection walls      head limits, framing, one Host, one credential     400 414 431
 //	path and class        canonical path, query of a pop                     400 404 405
@@ -11,11 +11,12 @@
 //	credential            nothing about a cluster is revealed before it      401
 //	host and cluster      the two must agree                                 421 403
 //	life-cycle status     suspended, paused                                  403 429
+//	plan feature          for writes only                                    403
 //	role or scope                                                            403
 //	request bucket        asked on the head, nothing is taken                429
 //	body                  byte caps, shared byte budget, pace, one scan      413 403 503 408 400
 //	the plan              quota.Gate.Admit: all or nothing                   413 429 403
-//	broker                rendezvous choice (docs/design/upstream.md)        502 503 504
+//	broker                rendezvous choice (docs/design/gateway.md)        502 503 504
 //
 // Everything above "body" is decided on the head: a client that has not sent one byte of its body gets the full answer.
 //

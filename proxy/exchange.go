@@ -205,7 +205,7 @@ func closing(e *wire.Error) *wire.Error {
 }
 
 // holdRefusal delays the answer to a refused waiting poll: published clients poll again at once on every 4xx, as fast
-// as they are refused (spec/sdk-contract.md 1.3). It holds no slot, ends when the client goes or the gateway drains,
+// as they are refused. It holds no slot, ends when the client goes or the gateway drains,
 // and the number of held polls is bounded: beyond it refusals are answered at once.
 func (g *Gateway) holdRefusal(c *clientConn) {
 	if g.cfg.RefusalHold <= 0 || g.heldRefusals.Add(1) > int64(g.cfg.MaxHeldRefusals) {

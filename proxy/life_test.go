@@ -75,7 +75,7 @@ func TestEveryRouteUnderEveryFeature(t *testing.T) {
 	}
 }
 
-// A scope reaches the directions that it is for, on every route (W14 of the existing proxy: a key that may only produce
+// A scope reaches the directions that it is for, on every route (in Queen's proxy a key that may only produce
 // popped and read what belongs to a feature).
 func TestScopesKeepToTheirDirections(t *testing.T) {
 	t.Parallel()
@@ -104,7 +104,7 @@ func TestScopesKeepToTheirDirections(t *testing.T) {
 	}
 }
 
-// The states over the wire, where a body decides too. Paused is 429 with a wait that published consumers survive (W37).
+// The states over the wire, where a body decides too. Paused is 429 with a wait that published consumers survive.
 func TestStatesOverTheWire(t *testing.T) {
 	t.Parallel()
 	post := func(w *world, path, body string) string {
@@ -177,7 +177,7 @@ func TestAParkedPollFollowsTheState(t *testing.T) {
 	}
 }
 
-// Whoever has no credential, or one of another cluster, learns no state from the answer (W17).
+// Whoever has no credential, or one of another cluster, learns no state from the answer.
 func TestTheStateIsNotTold(t *testing.T) {
 	t.Parallel()
 	answers := map[string]map[string]bool{}

@@ -289,7 +289,7 @@ func TestUsageIsFollowed(t *testing.T) {
 	}
 }
 
-// W11: cells are asked side by side, so one that does not answer delays no other.
+// Cells are asked side by side, so one that does not answer delays no other.
 func TestACellThatHangsDelaysNoOther(t *testing.T) {
 	t.Parallel()
 	var second *scripted
@@ -320,7 +320,7 @@ func TestACellThatHangsDelaysNoOther(t *testing.T) {
 	await(t, ended)
 }
 
-// W5: a gateway that starts with a cluster over its cap does not let pushes through until it has asked in its turn.
+// A gateway that starts with a cluster over its cap does not let pushes through until it has asked in its turn.
 func TestAFullClusterIsRefusedFromTheFirstPush(t *testing.T) {
 	t.Parallel()
 	w := setup(t, options{
@@ -336,7 +336,7 @@ func TestAFullClusterIsRefusedFromTheFirstPush(t *testing.T) {
 	}
 }
 
-// W11: nobody is asked about clusters that have no cap on what they retain.
+// Nobody is asked about clusters that have no cap on what they retain.
 func TestClustersWithoutACapAreNotMeasured(t *testing.T) {
 	t.Parallel()
 	w := setup(t, options{})
@@ -352,7 +352,7 @@ func TestClustersWithoutACapAreNotMeasured(t *testing.T) {
 	}
 }
 
-// W7: a name counts when something was stored under it, or may have been, and not because somebody tried.
+// A name counts when something was stored under it, or may have been, and not because somebody tried.
 func TestAPushThatStoresNothingHoldsNoName(t *testing.T) {
 	t.Parallel()
 	for what, c := range map[string]struct {

@@ -108,7 +108,7 @@ func (p *poll) serve(ctx *fasthttp.RequestCtx) {
 const dozeAfter = 20 * time.Millisecond
 
 // awaitAnswer returns the answer that ends a poll, nil when its time is over or it was given up, or says that the poll
-// sleeps. Which ends of an attempt let the poll go on elsewhere: docs/design/upstream.md.
+// sleeps. Which ends of an attempt let the poll go on elsewhere: docs/design/gateway.md.
 func (p *poll) awaitAnswer(ctx *fasthttp.RequestCtx) (a *answer, asleep bool) {
 	g, ex := p.gateway, &p.conn.ex
 	for {

@@ -123,7 +123,7 @@ func TestAHangUpBehindFurtherBytesGivesThePollUp(t *testing.T) {
 	}
 }
 
-// W38: published clients give a poll up five seconds after the wait that they asked for, and take the next one for lost. By
+// Published clients give a poll up five seconds after the wait that they asked for, and take the next one for lost. By
 // then a broker that is late has been answered for, a second of network included.
 func TestAPollIsAnsweredBeforeItsClientGivesUp(t *testing.T) {
 	t.Parallel()

@@ -30,7 +30,7 @@ type end struct {
 	offers   int // to the other broker
 }
 
-// TestWhatIsOfferedAgain is the table of docs/design/upstream.md, cell by cell: what becomes of a request whose broker
+// TestWhatIsOfferedAgain is the table of docs/design/gateway.md, cell by cell: what becomes of a request whose broker
 // fails before a byte was sent, before its answer, and within it, while another broker is well.
 func TestWhatIsOfferedAgain(t *testing.T) {
 	t.Parallel()
@@ -140,7 +140,7 @@ func deaf(t *testing.T) string {
 	}
 }
 
-// W35: the time to connect is bounded, for itself and far below the time of a request.
+// The time to connect is bounded, for itself and far below the time of a request.
 func TestABrokerThatTakesNoConnectionIsGivenUp(t *testing.T) {
 	t.Parallel()
 	gone := deaf(t)

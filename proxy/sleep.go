@@ -15,7 +15,7 @@ import (
 
 // sleep is a poll that waits for its broker and for which nobody waits: no goroutine, no request, no buffers. What is left
 // are the two connections with a sentry on each, and a timer. Whatever happens first wakes the poll, which then goes on
-// in a handler of the server, on the same connection. See docs/design/parked-polls.md.
+// in a handler of the server, on the same connection. See docs/design/delivery.md.
 type sleep struct {
 	poll   *poll
 	conn   *httpkit.Detached

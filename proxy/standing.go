@@ -10,7 +10,7 @@ import (
 	"github.com/valyala/fasthttp"
 )
 
-// What takes a broker out of service and brings it back (docs/design/upstream.md).
+// What takes a broker out of service and brings it back (docs/design/gateway.md).
 const (
 	// failuresOut bad probes in a row take a broker out, successesIn good ones bring it back.
 	failuresOut = 2

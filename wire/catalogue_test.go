@@ -26,7 +26,7 @@ func TestCatalogue(t *testing.T) {
 	}
 }
 
-// assertNoTrap checks the rule that keeps published SDKs from polling without pause (spec/sdk-contract.md 1.3).
+// assertNoTrap checks the rule that keeps published SDKs from polling without pause.
 func assertNoTrap(t *testing.T, text string) {
 	t.Helper()
 	for _, word := range []string{"timeout", "connection", "timed out", "deadline exceeded"} {

@@ -1,6 +1,6 @@
 package wire
 
-// QueueOptions are the options of a queue with the units of the wire (spec/broker-http.md 2.6).
+// QueueOptions are the options of a queue with the units of the wire.
 type QueueOptions struct {
 	Namespace                   string
 	Task                        string
@@ -71,7 +71,7 @@ type option struct {
 
 const optionCount = 21
 
-// options is the table of spec/broker-http.md 2.6. Values out of range are refused, but for the one that the protocol
+// options lists the queue options. Values out of range are refused, but for the one that the protocol
 // clamps; its answer echoes what became of it.
 var options = [optionCount]option{
 	{name: "namespace", str: func(o *QueueOptions) *string { return &o.Namespace }},

@@ -1,6 +1,6 @@
 package wire
 
-// The bounds both sides apply to what a client sends (design.md 2). They are properties of the protocol, not of a
+// The bounds both sides apply to what a client sends. They are properties of the protocol, not of a
 // plan: what exceeds them is malformed and answered 400, whatever the tenant pays.
 const (
 	MaxNesting            = 64    // levels of arrays and objects in a request body

@@ -12,7 +12,7 @@ import (
 	"unicode/utf8"
 )
 
-// Defaults of a pop (spec/broker-http.md 2.2).
+// Defaults of a pop.
 const (
 	DefaultBatch   = 200
 	DefaultTimeout = 30 * time.Second

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// Bounds of the reads by offset (spec/broker-http.md 2.8 and 2.9). Sizes and waits above theirs are served as the bound.
+// Bounds of the reads by offset. Sizes and waits above theirs are served as the bound.
 const (
 	MaxFetchEntries   = 1024
 	MaxFetchBytes     = 8 << 20 // of one entry

@@ -9,7 +9,7 @@ import (
 	"github.com/google/uuid"
 )
 
-// Way says by what a request finds its broker when its cluster is spread over several (docs/design/upstream.md). It is
+// Way says by what a request finds its broker when its cluster is spread over several (docs/design/gateway.md). It is
 // a matter of speed alone: any broker of the cell serves any request.
 type Way uint8
 

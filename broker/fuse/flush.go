@@ -95,7 +95,7 @@ func (w *worker) attempt() {
 // offer pushes parts in one call and applies what comes of it.
 func (w *worker) offer(parts []part) {
 	// No deadline: a committing statement is bounded by the session's statement_timeout and lock_timeout, since a
-	// cancel from our side would make the outcome unknown (design.md 5.10).
+	// cancel from our side would make the outcome unknown.
 	ctx := context.Background()
 	call := w.f.db.PushBundle
 	if w.index < 0 {

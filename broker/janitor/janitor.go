@@ -1,7 +1,7 @@
 // Package janitor does the background upkeep of a cell: retention, the purge of the hash sidecar, partitions that nobody
 // comes to any more, old history, the log of writes behind the change feed, and cursors that groups are still to get on
 // large queues. What may be deleted, and why nobody waits
-// meanwhile, stands in docs/design/retention.md.
+// meanwhile, stands in docs/design/storage.md.
 //
 // Every broker runs a janitor. A task is done by one of them at a time, under a claim in the database with a time and a
 // fence (store.TaskLease): whatever a task writes checks the claim in its own transaction, so a janitor that was

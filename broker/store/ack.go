@@ -68,7 +68,7 @@ const (
 const actFiled = 3
 
 // AckBundle decides many groups in one statement and one commit, verdicts in input order. The decision table is in
-// docs/design/ack.md. Dead letters are filed in the statement that moves the cursor past them.
+// docs/design/delivery.md. Dead letters are filed in the statement that moves the cursor past them.
 //
 // Groups of one (partition, consumer group) that only complete under one lease are decided as one; any other that
 // meets its like is decided after it, in a commit of its own. Three cases cost another round trip, for their groups

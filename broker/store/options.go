@@ -17,7 +17,7 @@ func defaultOptions() options {
 }
 
 // LeaseAsyncCommit lets a bundle that only grants leases commit without waiting for the disk
-// (QUEENGATE_LEASE_ASYNC_COMMIT, design.md 5.5). A crash of the database may then forget a lease it granted, and two
+// (QUEENGATE_LEASE_ASYNC_COMMIT). A crash of the database may then forget a lease it granted, and two
 // workers overlap on one batch; the test of the lease at the ack still protects the cursor. A seal that is forgotten
 // is made again. Every other move of a cursor, registrations and seeds always wait.
 func LeaseAsyncCommit(on bool) Option { return func(o *options) { o.leaseAsync = on } }

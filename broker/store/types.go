@@ -122,7 +122,7 @@ type PushVerdict struct {
 	Dups       []Dup     // PushDuplicate: in frame order, each with its lowest original offset
 }
 
-// Seed says where a group starts on a partition it has no cursor for yet (spec/broker-engine.md 3.7).
+// Seed says where a group starts on a partition it has no cursor for yet.
 type Seed struct {
 	Mode       wire.SeedMode
 	From       time.Time // for SeedTimestamp

@@ -86,7 +86,7 @@ func printUsage(w io.Writer) {
 		fmt.Fprintf(w, "  %-14s %s\n", c.name, c.summary)
 	}
 	fmt.Fprintf(w, "  %-14s %s\n", "version", "print the version")
-	fmt.Fprint(w, "\nqueengate COMMAND -h lists the flags; docs/config.md has all settings.\n")
+	fmt.Fprint(w, "\nqueengate COMMAND -h lists the flags; docs/reference/config.md has all settings.\n")
 }
 
 // load reads the settings of the command. It answers --print-config and --check-config itself, with errDone. extra

@@ -13,9 +13,9 @@ import (
 	"github.com/queengate/queengate/broker/seal"
 )
 
-var update = flag.Bool("update", false, "write docs/config.md")
+var update = flag.Bool("update", false, "write docs/reference/config.md")
 
-const reference = "../../docs/config.md"
+const reference = "../../docs/reference/config.md"
 
 func TestTheReferenceOfSettingsIsUpToDate(t *testing.T) {
 	var want bytes.Buffer
@@ -36,7 +36,7 @@ values stop the start. ` + "`queengate COMMAND --print-config`" + ` shows each v
 	}
 	got, err := os.ReadFile(reference)
 	if err != nil || !bytes.Equal(got, want.Bytes()) {
-		t.Errorf("docs/config.md is stale (%v): run make generate", err)
+		t.Errorf("docs/reference/config.md is stale (%v): run make generate", err)
 	}
 }
 

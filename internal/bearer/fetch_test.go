@@ -214,7 +214,7 @@ func TestASlowAnswerEndsWithItsTime(t *testing.T) {
 	}
 }
 
-// TestAPeerThatHangsUpRudelyIsRead is W36 of spec/gateway.md 12: there, a fetch failed when the other end closed without the
+// TestAPeerThatHangsUpRudelyIsRead covers a fault of Queen's proxy: a fetch failed when the other end closed without the
 // farewell of TLS. What is complete by its length is complete.
 func TestAPeerThatHangsUpRudelyIsRead(t *testing.T) {
 	t.Parallel()

@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// TestAFetchGoesToItsAddressAndNoFurther (S3): whoever holds the address of the keys can neither send us elsewhere nor
+// TestAFetchGoesToItsAddressAndNoFurther: whoever holds the address of the keys can neither send us elsewhere nor
 // cost us more than a fetch may, and a bad answer leaves the good keys in force.
 func TestAFetchGoesToItsAddressAndNoFurther(t *testing.T) {
 	t.Parallel()

@@ -1,6 +1,6 @@
 // Package conf fills a program's configuration from its sources, in this order: defaults, a YAML file, the environment,
 // flags; what comes later wins. Each setting is declared once, with its key, bounds and meaning, and everything else
-// follows from that: parsing, validation, `--print-config` and the reference in docs/config.md.
+// follows from that: parsing, validation, `--print-config` and the reference in docs/reference/config.md.
 //
 // It is strict: an unknown key, an unknown variable with our prefix, a duplicate key or a value out of bounds is an
 // error, and all problems are reported together. Secrets never leave it in clear: they print as "redacted" and may be

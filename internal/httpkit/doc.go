@@ -8,5 +8,5 @@
 // HoldbackConn closes three gaps of fasthttp: a handler is never told that its client has gone (Watch, Sentry), one that
 // waits for long pins a goroutine, a request and buffers (Detach), and a connection closed with unread input may destroy
 // the answer on its way, since a reset overtakes it (Linger). It sits directly on the socket, under TLS, and costs nothing
-// until a handler asks for it. The mechanism is described in docs/design/parked-polls.md.
+// until a handler asks for it. The mechanism is described in docs/design/delivery.md.
 package httpkit

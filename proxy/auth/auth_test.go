@@ -212,7 +212,7 @@ func TestKeysDiffer(t *testing.T) {
 	}
 }
 
-// TestAllowMatrix states spec/gateway.md 4.2 once more, as a table of who may use which class, and runs it over every
+// TestAllowMatrix states the access rules independently, as a table of who may use which class, and runs it over every
 // route of the protocol.
 func TestAllowMatrix(t *testing.T) {
 	t.Parallel()

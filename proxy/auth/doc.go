@@ -3,7 +3,7 @@
 // A credential is the value of an Authorization header: an API key, which begins with "qk_", or a signed token; the
 // word Bearer before it is optional. Keys are random and are looked up by their SHA-256. Tokens are JWTs: of users of ours,
 // by configured keys, or of a tenant's own issuer, by keys that are fetched and whose rules say what the bearer may do
-// (docs/design/credentials.md). Everything is decided from a plans.Snapshot, without I/O but for keys that are not there
+// (docs/design/gateway.md). Everything is decided from a plans.Snapshot, without I/O but for keys that are not there
 // yet, so a revocation counts as soon as the snapshot has it, also for a token whose signature was verified before.
 //
 // A DashboardToken is a third kind of JWT, which gateways sign themselves for users who have logged in.

@@ -11,7 +11,7 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// TestRevocationsReachTokensOfOurs is W32 of spec/gateway.md 12: there, short bearers outlived the logout of their session,
+// TestRevocationsReachTokensOfOurs covers a fault of Queen's proxy: short bearers outlived the logout of their session,
 // and a revocation was seen a minute late or not at all. Here a snapshot that has it is all it takes, also for a token that
 // is remembered.
 func TestRevocationsReachTokensOfOurs(t *testing.T) {

@@ -7,5 +7,5 @@
 // stands in queengate.wipes, for whoever goes on and for people (queengate.wipe_progress).
 //
 // A wipe is over when its cell says that nothing is left, and says so again after brokers have written down what they
-// still had in memory. docs/design/wipe.md tells it from the broker's side too.
+// still had in memory. docs/design/storage.md tells it from the broker's side too.
 package wipe

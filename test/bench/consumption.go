@@ -35,9 +35,9 @@ func (w *world) consumption() group {
 			{"drain-one", "pop of 1 and ack, 64 consumers, to the broker", drain(w.broker, one)},
 		},
 		ratios: []ratio{
-			{"c1: drain / claim and ack alone", "drain-direct", "store-drain", 0.18, 0.30},
+			{"drain / claim and ack alone", "drain-direct", "store-drain", 0.18, 0.30},
 			{"drain, gateway / direct", "drain-gateway", "drain-direct", 0, 0},
-			{"c4: pop of 1 and ack / claim and ack alone, message by message", "drain-one", "store-drain-one", 0, 2.5},
+			{"pop of 1 and ack / claim and ack alone, message by message", "drain-one", "store-drain-one", 0, 2.5},
 		},
 	}
 }
@@ -62,12 +62,12 @@ func (w *world) flows() group {
 		},
 		ratios: []ratio{
 			// RabbitMQ's quorum queues moved 11,400 a second where the INSERT made 23,500; the target is 1.5 of that.
-			{"c2: end to end / one-row INSERT", "flow", "pg-insert", 0.49, 0.73},
+			{"end to end / one-row INSERT", "flow", "pg-insert", 0.49, 0.73},
 			{"deliveries to four groups / to one", "fan-out", "flow", 0, 0},
 		},
 		bounds: []bound{
-			{"c6: commits per delivered message at 1,000 a second", "flow-1000", func(s sample) float64 { return s.commits }, 2.7, 1.5},
-			{"c6: commits per delivered message, saturated", "flow", func(s sample) float64 { return s.commits }, 0, 0.2},
+			{"commits per delivered message at 1,000 a second", "flow-1000", func(s sample) float64 { return s.commits }, 2.7, 1.5},
+			{"commits per delivered message, saturated", "flow", func(s sample) float64 { return s.commits }, 0, 0.2},
 		},
 	}
 }
@@ -83,8 +83,8 @@ func (w *world) latencies() group {
 			{"latency-gateway", "the same through the gateway", freshFlow(w.gateway, paced)},
 		},
 		bounds: []bound{
-			{"c3: p50 end to end at 500 a second, calm, ms", "latency-direct", calm50, 3.1, 2.0},
-			{"c3: p99 end to end at 500 a second, calm, ms", "latency-direct", calm99, 8.25, 6.6},
+			{"p50 end to end at 500 a second, calm, ms", "latency-direct", calm50, 3.1, 2.0},
+			{"p99 end to end at 500 a second, calm, ms", "latency-direct", calm99, 8.25, 6.6},
 		},
 	}
 }

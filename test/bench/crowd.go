@@ -170,7 +170,7 @@ func (w *world) gatewayPollsCase(ctx context.Context, d time.Duration) (s sample
 	cpu = runTime(g.cmd.Process.Pid) - cpu
 	per, just := rested[1].minus(rested[0]), come[1].minus(come[0])
 	s.figures = []figure{
-		{"d2: resident bytes of a gateway per parked TLS poll, with its side of the broker's connection", "KB", per.resident / gatewayPolls / 1024, 36, 27},
+		{"resident bytes of a gateway per parked TLS poll, with its side of the broker's connection", "KB", per.resident / gatewayPolls / 1024, 36, 27},
 		{"the same just after they have come", "KB", just.resident / gatewayPolls / 1024, 0, 0},
 		{"live heap per parked TLS poll", "KB", per.heap / gatewayPolls / 1024, 0, 0},
 		{"stacks per parked TLS poll", "KB", per.stacks / gatewayPolls / 1024, 0, 0},

@@ -213,10 +213,10 @@ func (w *world) idleCase(ctx context.Context, d time.Duration) (sample, error) {
 			return nil, err
 		}
 		return append(out,
-			figure{"e1: broker heap per idle queue, partition and cursor", "KB", after.minus(before).heap / idleQueues / 1024, 5, 1.5},
-			figure{"e4: resident size of a broker that has met no queue", "MB", before.resident / (1 << 20), 80, 40},
+			figure{"broker heap per idle queue, partition and cursor", "KB", after.minus(before).heap / idleQueues / 1024, 5, 1.5},
+			figure{"resident size of a broker that has met no queue", "MB", before.resident / (1 << 20), 80, 40},
 			figure{"the same after all of them were used", "MB", after.resident / (1 << 20), 0, 0},
-			figure{"e5: start of the process to the first answered pop", "s", cold.Seconds(), 5, 1},
+			figure{"start of the process to the first answered pop", "s", cold.Seconds(), 5, 1},
 		), nil
 	})
 }
@@ -248,9 +248,9 @@ func (i *idleWorld) quiet(ctx context.Context, b *lone, d time.Duration) (_ []fi
 		return nil, err
 	}
 	return []figure{
-		{"e2: CPU of an idle broker and its part of PostgreSQL", "cores", (broker + database).Seconds() / took, 0.05, 0.015},
+		{"CPU of an idle broker and its part of PostgreSQL", "cores", (broker + database).Seconds() / took, 0.05, 0.015},
 		{"the broker alone", "cores", broker.Seconds() / took, 0, 0},
-		{"e3: SQL statements per second", "1/s", float64(after-commits) / took, 10, 2},
+		{"SQL statements per second", "1/s", float64(after-commits) / took, 10, 2},
 	}, nil
 }
 
@@ -372,13 +372,13 @@ func (w *world) parkedCase(ctx context.Context, d time.Duration) (sample, error)
 			return nil, err
 		}
 		return []figure{
-			{"d1: resident bytes per parked poll", "KB", per.resident / parkedPolls / 1024, 16, 10},
+			{"resident bytes per parked poll", "KB", per.resident / parkedPolls / 1024, 16, 10},
 			{"live heap per parked poll", "KB", per.heap / parkedPolls / 1024, 0, 0},
 			{"stacks per parked poll", "KB", per.stacks / parkedPolls / 1024, 0, 0},
-			{"d4: wake among 5,000, push to answer, p50 over push alone", "ms", wake.percent(50), 3, 1},
+			{"wake among 5,000, push to answer, p50 over push alone", "ms", wake.percent(50), 3, 1},
 			{"the same at the tenth percentile, for a machine that others use", "ms", wake.percent(10), 0, 0},
-			{"d3: CPU of a broker with 10,000 polls on 10,000 queues", "cores", quiet[1].value, 0.1, 0.03},
-			{"e3: SQL statements per second with them", "1/s", quiet[2].value, 10, 2},
+			{"CPU of a broker with 10,000 polls on 10,000 queues", "cores", quiet[1].value, 0.1, 0.03},
+			{"SQL statements per second with them", "1/s", quiet[2].value, 10, 2},
 		}, nil
 	})
 }

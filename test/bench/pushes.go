@@ -38,21 +38,21 @@ func (w *world) pushes() group {
 			{"push-b1000", "push of 1,000", push(production{producers: producers, batch: 1000})},
 		},
 		ratios: []ratio{
-			{"b1: push of 1 / one-row INSERT", "push-b1", "pg-insert", 0.7, 0.95},
-			{"b1': push of 1 / push routine per message", "push-b1", "pg-push", 1.4, 1.9},
-			{"bd: deduplication on / off", "push-b1", "push-b1-nodedup", 0.8, 0.93},
-			{"b1x: 256 producers / bundles of 256 alone", "push-b1-p256", "store-bundle-256", 0.35, 0.5},
+			{"push of 1 / one-row INSERT", "push-b1", "pg-insert", 0.7, 0.95},
+			{"push of 1 / push routine per message", "push-b1", "pg-push", 1.4, 1.9},
+			{"deduplication on / off", "push-b1", "push-b1-nodedup", 0.8, 0.93},
+			{"256 producers / bundles of 256 alone", "push-b1-p256", "store-bundle-256", 0.35, 0.5},
 			{"1 partition / 64", "push-b1-lanes1", "push-b1", 0, 0},
 			{"16 partitions / 64", "push-b1-lanes16", "push-b1", 0, 0},
 			{"1,000 partitions / 64", "push-b1-lanes1000", "push-b1", 0, 0},
-			{"b10: push of 10 / push routine alone", "push-b10", "store-push-b10", 0.8, 1.1},
-			{"b100: push of 100 / push routine alone", "push-b100", "store-push-b100", 0.45, 0.6},
+			{"push of 10 / push routine alone", "push-b10", "store-push-b10", 0.8, 1.1},
+			{"push of 100 / push routine alone", "push-b100", "store-push-b100", 0.45, 0.6},
 			{"push of 1,000 / push routine alone", "push-b1000", "store-push-b1000", 0, 0},
 		},
 		bounds: []bound{
-			{"bp: p99 of a push of 1 at saturation, ms", "push-b1", func(s sample) float64 { return ms(s.p99) }, 14.9, 7.9},
-			{"bc: PostgreSQL CPU of a push of 1, µs", "push-b1", func(s sample) float64 { return us(s.postgres) }, 25, 18},
-			{"bc: PostgreSQL CPU per message in pushes of 100, µs", "push-b100", func(s sample) float64 { return us(s.postgres) }, 4, 3.2},
+			{"p99 of a push of 1 at saturation, ms", "push-b1", func(s sample) float64 { return ms(s.p99) }, 14.9, 7.9},
+			{"PostgreSQL CPU of a push of 1, µs", "push-b1", func(s sample) float64 { return us(s.postgres) }, 25, 18},
+			{"PostgreSQL CPU per message in pushes of 100, µs", "push-b100", func(s sample) float64 { return us(s.postgres) }, 4, 3.2},
 		},
 	}
 }
@@ -75,17 +75,17 @@ func (w *world) gateways() group {
 			{"flow-gateway-tls", "the same through the gateway over TLS", freshFlow(w.gatewayTLS, saturated)},
 		},
 		ratios: []ratio{
-			{"a6: push of 1, gateway over TLS / direct", "b1-gateway-tls", "b1-direct", 0.50, 0.65},
-			{"a7: push of 100, gateway over TLS / direct", "b100-gateway-tls", "b100-direct", 0.70, 0.82},
-			{"a7': end to end, gateway over TLS / direct", "flow-gateway-tls", "flow-direct", 0.60, 0.72},
+			{"push of 1, gateway over TLS / direct", "b1-gateway-tls", "b1-direct", 0.50, 0.65},
+			{"push of 100, gateway over TLS / direct", "b100-gateway-tls", "b100-direct", 0.70, 0.82},
+			{"end to end, gateway over TLS / direct", "flow-gateway-tls", "flow-direct", 0.60, 0.72},
 			// 8,000 a second where the INSERT makes 23,500.
-			{"c5: end to end through the gateway / one-row INSERT", "flow-gateway", "pg-insert", 0.21, 0.34},
+			{"end to end through the gateway / one-row INSERT", "flow-gateway", "pg-insert", 0.21, 0.34},
 			{"push of 1, gateway / direct", "b1-gateway", "b1-direct", 0, 0},
 			{"push of 100, gateway / direct", "b100-gateway", "b100-direct", 0, 0},
 			{"end to end, gateway / direct", "flow-gateway", "flow-direct", 0, 0},
 		},
 		bounds: []bound{
-			{"c5: p99 from push to pop through the gateway, ms", "flow-gateway", func(s sample) float64 { return ms(s.p99) }, 100, 100},
+			{"p99 from push to pop through the gateway, ms", "flow-gateway", func(s sample) float64 { return ms(s.p99) }, 100, 100},
 		},
 	}
 }

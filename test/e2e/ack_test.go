@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// TestAckDecisionTable walks the table of docs/design/ack.md through the real processes. Every case has a queue of its
+// TestAckDecisionTable walks the table of docs/design/delivery.md through the real processes. Every case has a queue of its
 // own with five messages, of which a pop leased all.
 func TestAckDecisionTable(t *testing.T) {
 	t.Parallel()

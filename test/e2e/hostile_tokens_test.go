@@ -112,7 +112,7 @@ func token(t *testing.T, method jwt.SigningMethod, by any, c jwt.Claims, header 
 	return text
 }
 
-// TestHostileTokens (S2) sends tokens that forge, confuse or overstate to the real gateway. A refusal is always the same
+// TestHostileTokens sends tokens that forge, confuse or overstate to the real gateway. A refusal is always the same
 // 401 without a word on the reason, no token makes anybody fetch anything, and a good token passes before and after.
 func TestHostileTokens(t *testing.T) {
 	t.Parallel()
@@ -278,7 +278,7 @@ func pushBy(credential string) string {
 	return fmt.Sprintf("POST /api/v1/push HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer %s\r\nContent-Length: %d\r\n\r\n%s", credential, len(body), body)
 }
 
-// TestTwoKeysOfOneIDAreNoConfiguration (S2): which of them counted would be chance.
+// TestTwoKeysOfOneIDAreNoConfiguration: which of them counted would be chance.
 func TestTwoKeysOfOneIDAreNoConfiguration(t *testing.T) {
 	t.Parallel()
 	dir := dataDir(t)

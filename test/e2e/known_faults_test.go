@@ -23,10 +23,10 @@ import (
 	"github.com/queengate/queengate/internal/testkit/pgtest"
 )
 
-// The faults of the existing proxy, by their numbers (W13 and so on), that nothing but the running system can show to be
-// absent. docs/design/known-faults.md lists all of them with their tests.
+// The faults of the existing proxy that nothing but the running system can show to be
+// absent. docs/reference/queen-compatibility.md lists all of them with their tests.
 
-// W13: retrying a dead letter, there, was reading.
+// Retrying a dead letter, there, was reading.
 func TestAReadKeyChangesNothing(t *testing.T) {
 	t.Parallel()
 	c := shared(t).newCluster(t, "")
@@ -77,7 +77,7 @@ func TestAReadKeyChangesNothing(t *testing.T) {
 	}
 }
 
-// W17: who has no credential learns of no cluster whether it is there or how it fares.
+// Who has no credential learns of no cluster whether it is there or how it fares.
 func TestWithoutACredentialNothingIsRevealed(t *testing.T) {
 	t.Parallel()
 	s := shared(t)
@@ -114,7 +114,7 @@ func TestWithoutACredentialNothingIsRevealed(t *testing.T) {
 	}
 }
 
-// W42: a path has one meaning or none. Each of these is another route to one reader than to the next.
+// A path has one meaning or none. Each of these is another route to one reader than to the next.
 func TestPathsHaveOneMeaning(t *testing.T) {
 	t.Parallel()
 	c := shared(t).newCluster(t, "")
@@ -162,7 +162,7 @@ func TestPathsHaveOneMeaning(t *testing.T) {
 	}
 }
 
-// W43: whatever makes a pop wait is seen by who counts the waiting. The cluster may park nothing at all.
+// Whatever makes a pop wait is seen by who counts the waiting. The cluster may park nothing at all.
 func TestEverySpellingOfWaitingIsCounted(t *testing.T) {
 	t.Parallel()
 	c := shared(t).newCluster(t, `{"max_parked_pops":0}`)
@@ -197,7 +197,7 @@ func TestEverySpellingOfWaitingIsCounted(t *testing.T) {
 	}
 }
 
-// W41: what cannot be parsed is refused by the gateway and reaches no broker; what the gateway counts is what is stored.
+// What cannot be parsed is refused by the gateway and reaches no broker; what the gateway counts is what is stored.
 func TestWhatIsStoredIsWhatWasCounted(t *testing.T) {
 	t.Parallel()
 	c := shared(t).newCluster(t, "")
@@ -240,7 +240,7 @@ func TestWhatIsStoredIsWhatWasCounted(t *testing.T) {
 	}
 }
 
-// W23: a process that may open too few files for what it promises says so at its start, and what it may is a metric.
+// A process that may open too few files for what it promises says so at its start, and what it may is a metric.
 func TestTooFewOpenFilesAreToldAtTheStart(t *testing.T) {
 	t.Parallel()
 	dir := dataDir(t)

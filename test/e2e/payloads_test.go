@@ -9,7 +9,7 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// W15: who may not consume, there, reads every payload by listing messages. Of each route that a read key may use the test
+// Who may not consume, there, reads every payload by listing messages. Of each route that a read key may use the test
 // finds out by itself whether it shows payloads: asked with a key that may see them, it does.
 func TestReadingShowsPayloadsToWhoMaySeeThem(t *testing.T) {
 	t.Parallel()

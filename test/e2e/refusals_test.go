@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// fault is one reason to refuse a push, in the order of evaluation of docs/design/order-of-evaluation.md. Each makes
+// fault is one reason to refuse a push, in the order of evaluation of docs/reference/limits.md. Each makes
 // the same request fail in one way; two together must answer as the first of them.
 type fault struct {
 	name   string

@@ -102,7 +102,7 @@ func publicNames(t *testing.T, binary, source, settingsPage string) map[string][
 
 func TestReleasedNamesStillExist(t *testing.T) {
 	t.Parallel()
-	today := publicNames(t, bin, "../..", "docs/config.md")
+	today := publicNames(t, bin, "../..", "docs/reference/config.md")
 	for kind, names := range publicNames(t, released(t, "queengate"), released(t, "."), "docs/config.md") {
 		if len(names) == 0 {
 			t.Errorf("found no %s in the release", kind)

@@ -222,7 +222,7 @@ func (g *guarded) pop(ctx context.Context, gateway int, b *bearerOf, credential 
 
 // TestARevocationReachesEveryGateway parks polls on two gateways and revokes what lets them in: both end their poll and
 // refuse the next request, also when nobody is told and the subscription is gone: then the poll of the change log finds it.
-// It is W32 of spec/gateway.md 12, and half of W36: that changes are told at all is for TestNotificationsAreFollowed of
+// Notification of changes is covered by TestNotificationsAreFollowed of
 // package plans, where no poll helps out.
 func TestARevocationReachesEveryGateway(t *testing.T) {
 	t.Parallel()

@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// dialect is how a published SDK takes what it is told, as spec/sdk-contract.md 1.3 has read it from the sources. It is
+// dialect is how a published SDK takes what it is told, according to its source code. It is
 // what the gateway's answers are made for; whoever changes an answer sees here whom it stops.
 type dialect struct {
 	name    string

@@ -21,7 +21,7 @@ import (
 )
 
 // The attacks of this file are told by bytes, to the processes as they run: what a library of HTTP would refuse to send is
-// what an attacker sends. Each row is named by the rule it attacks; docs/design/known-faults.md says where the other
+// what an attacker sends. Each row is named by the rule it attacks; docs/reference/queen-compatibility.md says where the other
 // security rules are tested.
 
 // raw sends bytes to an address and returns the first answer; ended reports whether the server then closes.
@@ -94,7 +94,7 @@ func cellToken(t *testing.T, key ed25519.PrivateKey, cell string, claims wire.Ce
 // localCell is the cell of `queengate up`.
 const localCell = "local"
 
-// TestSpoofedHeaders (S4): no header makes a client another, or tells the broker anything. The victim's queue is never in
+// TestSpoofedHeaders: no header makes a client another, or tells the broker anything. The victim's queue is never in
 // an answer, whatever the answer is.
 func TestSpoofedHeaders(t *testing.T) {
 	t.Parallel()
@@ -176,7 +176,7 @@ func TestSpoofedHeaders(t *testing.T) {
 	})
 }
 
-// TestTrailers (S5): a trailer, announced or not, never reaches a broker as a header nor moves one of ours behind the
+// TestTrailers: a trailer, announced or not, never reaches a broker as a header nor moves one of ours behind the
 // body. It is refused at both ends, whether the body is small enough to be there at once or streams in.
 func TestTrailers(t *testing.T) {
 	t.Parallel()
@@ -246,7 +246,7 @@ func TestTrailers(t *testing.T) {
 	})
 }
 
-// TestBrokerTrust (S7): a broker's port believes nothing but a token of the cell's key for this cell, in force, at the
+// TestBrokerTrust: a broker's port believes nothing but a token of the cell's key for this cell, in force, at the
 // route's level, for the tenant that the request names.
 func TestBrokerTrust(t *testing.T) {
 	t.Parallel()

@@ -46,7 +46,7 @@ cell: local
 
 broker:
   replicas: 3
-  # For what the values below do not cover: variables of docs/config.md, as {name: value}.
+  # For what the values below do not cover: variables of docs/reference/config.md, as {name: value}.
   env: {}
   resources:
     requests: {cpu: "1", memory: 1Gi}

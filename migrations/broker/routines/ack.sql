@@ -1,4 +1,4 @@
--- ack_bundle decides the acknowledgements of many groups in one statement and one commit: docs/design/ack.md.
+-- ack_bundle decides the acknowledgements of many groups in one statement and one commit: docs/design/delivery.md.
 --
 -- Groups: one array element per (tenant, partition, consumer group); a (partition, group) may appear only once in a call.
 -- p_named says that a lease was named, p_lease is NULL when what was named cannot be a lease id.

@@ -1,4 +1,4 @@
--- Retention, in steps that hold nobody up: docs/design/retention.md.
+-- Retention, in steps that hold nobody up: docs/design/storage.md.
 
 -- The rules of every queue as ages; NULL means that a rule is off. What is older than keep_txn has no sidecar row, and
 -- what is older than firm goes whatever any group has done. What is older than soft goes if the groups let it.

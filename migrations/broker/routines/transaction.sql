@@ -1,5 +1,5 @@
 -- transact stores segments and decides acknowledgements, all or nothing, in one statement and one commit:
--- docs/design/transactions.md.
+-- docs/design/storage.md.
 --
 -- t_*: the segments, at most one per partition, ascending by partition: as in queen.push_bundle.
 -- p_*, f_*: the acknowledgements, at most one group per (partition, consumer group): as in queen.ack_bundle. t_passed

@@ -6,7 +6,7 @@
 -- Whatever the tenant writes meanwhile is a tenant's that begins anew: who wants it to end closes the tenant first.
 --
 -- Locks: the tenant's row, then those of delete_partitions. Rows of redrives, letters, traces and metrics that others work
--- on are waited for or left to a later step: docs/design/wipe.md. A part of a tenant that has no row any more (minutes
+-- on are waited for or left to a later step: docs/design/storage.md. A part of a tenant that has no row any more (minutes
 -- that a broker wrote late) is removed as well.
 CREATE OR REPLACE FUNCTION queen.wipe_tenant(
     p_tenant uuid, p_limit integer, OUT what text, OUT removed bigint, OUT done boolean)

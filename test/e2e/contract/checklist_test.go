@@ -6,8 +6,8 @@ import (
 	"github.com/queengate/queengate/broker"
 )
 
-// checklist is the compatibility checklist of the broker's HTTP contract (spec/broker-http.md 7), line by line and in its
-// order. Where design.md decides otherwise, the test says so and asserts what it decides.
+// checklist is the compatibility checklist of the broker's HTTP contract, line by line and in its
+// order. Where Queengate differs on purpose, the test says so.
 var checklist = []struct {
 	line string
 	test func(*testing.T, *service)

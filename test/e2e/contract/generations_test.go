@@ -17,8 +17,8 @@ import (
 	"github.com/queengate/queengate/migrations"
 )
 
-// generations are the rows of spec/broker-http.md 4 by number: what the generations of clients and brokers differ in, and
-// the one behaviour that serves all of them. On configure, and wherever else it differs, design.md decides.
+// generations lists what the generations of clients and brokers differ in, and
+// the one behaviour that serves all of them.
 var generations = []struct {
 	topic string
 	test  func(*testing.T, *service)
