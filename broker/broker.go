@@ -38,6 +38,7 @@ import (
 	"github.com/queengate/queengate/broker/internal/hint"
 	"github.com/queengate/queengate/broker/internal/history"
 	"github.com/queengate/queengate/broker/internal/httpapi"
+	"github.com/queengate/queengate/broker/internal/kv"
 	"github.com/queengate/queengate/broker/internal/payload"
 	"github.com/queengate/queengate/broker/internal/timers"
 	"github.com/queengate/queengate/broker/janitor"
@@ -101,6 +102,7 @@ type Broker struct {
 	switches switches
 	history  *history.Recorder
 	timers   *timers.Service
+	kv       *kv.API
 	janitor  *janitor.Janitor
 	server   *fasthttp.Server
 	conns    *conns                  // of server
@@ -170,6 +172,7 @@ func New(log *slog.Logger, deps Deps, cfg Config) *Broker {
 	}
 	b.timers = b.newTimers()
 	b.pinger = &pinger{ping: deps.Ping, onLost: b.lost}
+	b.kv = b.newKV()
 	b.claims = batch.NewCombiner(batch.Config[store.Claim, []store.Claimed, claimKey]{
 		Name: "claim", Run: guarded(b, b.claimBatch),
 		Keys: func(c store.Claim, each func(claimKey)) {
@@ -266,6 +269,7 @@ func (b *Broker) Run(ctx context.Context) error {
 	if b.deps.Spool != nil {
 		start("spool", b.runDrain)
 	}
+	start("kv", b.kv.Run)
 	start("redrives", b.deadLetters.RunRedrives)
 	start("timers", b.timers.Run)
 	start("janitor", b.janitor.Run)

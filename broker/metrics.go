@@ -30,7 +30,7 @@ type metrics struct {
 	requests map[string]*[6]prometheus.Counter // by route, then by the first digit of the status
 	seconds  map[string]prometheus.Observer    // by route
 	calls    map[string]tally                  // push, pop, ack
-	flights  map[string]flights                // pop, ack
+	flights  map[string]flights                // pop, ack, kv
 	pops     map[bool]prometheus.Counter       // by whether the pop names its partition
 	fills    prometheus.Counter
 	fillTime prometheus.Counter                   // microseconds
@@ -105,7 +105,7 @@ func newMetrics(reg *prometheus.Registry, b *Broker) *metrics {
 		Objectives: map[float64]float64{.5: .05, .95: .01, .99: .001},
 	}, []string{"op"})
 	reg.MustRegister(fired, items, flight, rtt)
-	for _, op := range []string{"pop", "ack"} {
+	for _, op := range []string{"pop", "ack", "kv"} {
 		m.flights[op] = flights{fired.WithLabelValues(op), items.WithLabelValues(op), flight.WithLabelValues(op), rtt.WithLabelValues(op)}
 	}
 

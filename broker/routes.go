@@ -33,6 +33,7 @@ func (b *Broker) routes() httpapi.Routes {
 		management.Routes(),
 		b.streamRoutes(),
 		b.timers.Routes(),
+		b.kv.Routes(),
 		b.deadLetters.Routes(),
 		(&browse.API{DB: b.db, Segments: b.segments, Payloads: b.payloads}).Routes(),
 		(&stats.API{DB: b.db, BrokerID: b.history.Broker.ID}).Routes(),

@@ -2,6 +2,7 @@ package broker
 
 import (
 	"context"
+	"errors"
 	"strconv"
 	"time"
 
@@ -45,24 +46,30 @@ func (b *Broker) transaction(x *httpapi.Exchange) error {
 	}
 	t := newTransaction(b, x, &req)
 	if t.rejected == nil {
-		if err := t.run(); err != nil {
-			return err
+		if err := t.run(x); err != nil {
+			return refuseTransaction(x, err)
 		}
 	}
 	id := httpkit.NewUUID()
 	if t.rejected != nil {
 		x.Ctx.Response.Header.Set(wire.HeaderStored, "0")
 		x.Reply(fasthttp.StatusOK, func(dst []byte) []byte {
+			if kv := t.in.KV; t.rejected.reason == wire.ReasonKVPrecondition {
+				return wire.AppendPreconditionFailure(dst, id, &req, kv.Failed, &kv.Results[kv.Failed])
+			}
 			return order.mark(wire.AppendTransactionFailure(dst, id, t.rejected.reason, t.rejected.text, order.index(t.rejected.index)))
 		})
 		return nil
 	}
 	results, stored := t.results()
+	if t.in.Timers != nil {
+		stored += b.timers.Committed(t.in.Timers)
+	}
 	b.metrics.pushed(len(req.Pushes))
 	b.metrics.acked(len(req.Acks))
 	x.Ctx.Response.Header.Set(wire.HeaderStored, strconv.Itoa(stored))
 	x.Reply(fasthttp.StatusOK, func(dst []byte) []byte {
-		return order.mark(wire.AppendTransactionResults(dst, id, order.arrange(results)))
+		return order.mark(t.appendRiderResults(wire.AppendTransactionResults(dst, id, order.arrange(results))))
 	})
 	return nil
 }
@@ -161,7 +168,10 @@ func (t *transactionCall) reject(i int, why string) {
 }
 
 // run carries the transaction out, or notes why it was rolled back.
-func (t *transactionCall) run() error {
+func (t *transactionCall) run(x *httpapi.Exchange) error {
+	if err := t.prepareRiders(x); err != nil || t.rejected != nil {
+		return err
+	}
 	if !t.b.transactions.Enter(t.who.Tenant, 0, httpapi.DBTimeout, nil) {
 		return &wire.Error{Code: wire.BrokerOverloaded, Detail: "too many transactions are waiting", RetryAfter: time.Second, Outcome: wire.OutcomeNone}
 	}
@@ -170,7 +180,14 @@ func (t *transactionCall) run() error {
 		if err := t.batch.resolve(t.batch.groups); err != nil {
 			return err
 		}
-		if err := t.attempt(); err != nil {
+		err := t.attempt()
+		if errors.Is(err, store.ErrTimerPartitionChanged) {
+			t.b.timers.Forget(t.in.Timers)
+			if err = t.prepareTimers(); err == nil {
+				continue
+			}
+		}
+		if err != nil {
 			return err
 		}
 		if t.verdict.Status != store.TransactionMissing {
@@ -282,6 +299,8 @@ func (b *Broker) segment(g *pushGroup, tenant uuid.UUID) (store.Segment, error) 
 func (t *transactionCall) judge() {
 	v := &t.verdict
 	switch v.Status {
+	case store.TransactionPrecondition:
+		t.rejected = &rejection{reason: wire.ReasonKVPrecondition}
 	case store.TransactionDuplicate:
 		type frame struct {
 			group *pushGroup

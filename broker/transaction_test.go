@@ -240,7 +240,7 @@ func TestARolledBackTransactionSaysWhy(t *testing.T) {
 func TestTransactionsThatCannotBeRead(t *testing.T) {
 	t.Parallel()
 	w := setup(t, nil)
-	for _, body := range []string{``, `{}`, `{"operations":[]}`, `{"operations":[{"type":"x"}]}`, `{"operations":[],"kv":[{"op":"get"}]}`, `{"operations":[{"type":"ack","partitionId":"p"}]}`} {
+	for _, body := range []string{``, `{}`, `{"operations":[]}`, `{"operations":[{"type":"x"}]}`, `{"operations":[],"kv":{}}`, `{"operations":[{"type":"ack","partitionId":"p"}]}`} {
 		a := w.do("POST", "/api/v1/transaction", body).want(t, 400)
 		r := decode[transacted](t, a)
 		if r.Success || r.Reason != "bad_request" || !strings.HasPrefix(r.Error, "bad body: ") || r.Results == nil || !strings.Contains(a.body, `"code":"invalid_request"`) {

@@ -49,7 +49,7 @@ func (g *Gateway) classify(rh *fasthttp.RequestHeader, ex *exchange) *wire.Error
 		ex.pop.Timeout = min(ex.pop.Timeout, g.cfg.LongPollMax)
 		return nil
 	}
-	if !usesBody(route.Op) || route.Destructive() { // other routes with a body ignore their query
+	if !usesBody(route.Op) || route.Destructive() || route.Feature() == wire.FeatureKV { // other routes with a body ignore their query
 		if _, ok := appendQuery(nil, query); !ok {
 			return &wire.Error{Code: wire.InvalidRequest, Detail: "the query has an invalid escape"}
 		}

@@ -119,7 +119,7 @@ func (g *Gateway) route(ex *exchange) (*pool, *cellToken, *wire.Error) {
 	if err != nil {
 		return nil, nil, wire.Wrap(wire.BrokerUnavailable, err)
 	}
-	blind := !auth.SeesPayloads(snap, &ex.principal, ex.cluster)
+	blind := !auth.SeesPayloads(snap, &ex.principal, ex.cluster) && !ex.seesKVValues(snap)
 	tok, err := g.tokens.of(ex.cluster, ex.route.Access, ex.subject, blind, ex.start)
 	if err != nil {
 		return nil, nil, wire.Wrap(wire.Internal, err)

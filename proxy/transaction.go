@@ -22,11 +22,16 @@ func measureTransaction(ex *exchange, body []byte) (ask quota.Ask, refusal *wire
 	ask.Cost, ask.Key = wire.CostMessages, ex.principal.Key
 	if len(tx.Pushes) == 0 {
 		ask.Cost = wire.CostSettle
+		if !ex.acks {
+			ask.Cost = wire.CostRequest
+		}
 	}
+	countKV(ex, &ask, tx.KV)
 	var pairs pairSet
 	for i := range tx.Pushes {
 		count(&ask, &pairs, i, &tx.Pushes[i].PushItem)
 	}
+	countTimers(ex, &ask, &pairs, tx.Timers)
 	ask.Pairs = pairs.list
 	return ask, nil
 }

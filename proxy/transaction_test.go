@@ -57,7 +57,7 @@ func TestATransactionIsMeasured(t *testing.T) {
 		"no messages at all":     {func(l *plans.Limits) { l.MessagesPerSecond, l.MessagesBurst = one(0.0), one(0.0) }, transactionOf(1, 1), 403, "quota_exceeded", "msgs"},
 		"acks count no messages": {func(l *plans.Limits) { l.MessagesPerSecond, l.MessagesBurst = one(0.0), one(0.0) }, transactionOf(0, 9), 200, "", ""},
 		"malformed":              {func(*plans.Limits) {}, `{"operations":[{"type":"pop"}]}`, 400, "invalid_request", ""},
-		"riders":                 {func(*plans.Limits) {}, `{"operations":[],"kv":[{}]}`, 400, "invalid_request", ""},
+		"riders":                 {func(*plans.Limits) {}, `{"operations":[],"kv":[{}]}`, 400, "kv_bad_request", ""},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

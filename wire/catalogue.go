@@ -57,6 +57,10 @@ const (
 	StreamsDisabled      Code = "streams_disabled"
 	StateTooLarge        Code = "state_too_large"
 	Maintenance          Code = "maintenance"
+	KVBadRequest         Code = "kv_bad_request"
+	KVQuotaExceeded      Code = "kv_quota_exceeded"
+	KVDisabled           Code = "kv_disabled"
+	KVUnavailable        Code = "kv_unavailable"
 	KeysUnavailable      Code = "keys_unavailable"
 	EncryptionKeyMissing Code = "encryption_key_missing"
 	MessageCorrupt       Code = "message_corrupt"
@@ -126,6 +130,10 @@ var catalogue = map[Code]spec{
 	StreamsDisabled:      {503, RetryAfter, "an operator has paused streams"},
 	StateTooLarge:        {413, Never, "the stream state is larger than allowed"},
 	Maintenance:          {503, RetryAfter, "an operator has stopped pushes for maintenance"},
+	KVBadRequest:         {400, Never, "the key-value request is malformed"},
+	KVQuotaExceeded:      {403, Never, "the plan's limit of keys or key-value bytes is reached"},
+	KVDisabled:           {503, RetryAfter, "an operator has paused the key-value store"},
+	KVUnavailable:        {503, RetryAfter, "the key-value store is unavailable"},
 	KeysUnavailable:      {500, Backoff, "the keys of tokens are not available"},
 	EncryptionKeyMissing: {503, RetryAfter, "the queue is encrypted and the broker lacks the key"},
 	MessageCorrupt:       {500, Backoff, "the message is not what was stored"},

@@ -128,7 +128,7 @@ func withOptionKeys(names ...string) *keySet {
 	for i := range options {
 		names = append(names, options[i].name)
 	}
-	return keysOf(names...)
+	return keysOf(append(names, readingQueueOptions...)...)
 }
 
 func optionIndex(key []byte) int {
@@ -262,7 +262,7 @@ func (s *scanner) configureMode(into *ConfigureMode) error {
 func (s *scanner) option(key []byte, known *seen, set *[optionCount]optionValue) error {
 	i := optionIndex(key)
 	if i < 0 {
-		return errUnknownKey
+		return s.foreignOption(key)
 	}
 	o := &options[i]
 	if err := known.add(uint(i), o.name); err != nil {

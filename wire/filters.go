@@ -24,6 +24,9 @@ func (r *Route) Destructive() bool {
 // CheckFilters refuses, with InvalidRequest, the parts of a destructive request that would otherwise be ignored and so
 // widen its effect: unknown or empty query parameters and filters in the body that it does not take. Other routes always pass.
 func (r *Route) CheckFilters(query, body []byte) error {
+	if kvPathKind(r.Op) != "" {
+		return checkKVQuery(query) // ScanKV checks the body
+	}
 	if !r.Destructive() {
 		return nil
 	}

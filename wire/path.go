@@ -18,6 +18,7 @@ const (
 type pattern struct {
 	segments []string       // a parameter is ""
 	limits   [maxParams]int // bytes of each parameter
+	greedy   bool           // the last parameter takes the rest of the path, slashes included
 	routes   []*Route       // one per method
 }
 
@@ -36,6 +37,7 @@ func compile(routes []Route) [maxSegments + 1][]*pattern {
 			for seg := range strings.SplitSeq(r.Pattern[1:], "/") {
 				if name, ok := strings.CutPrefix(seg, ":"); ok {
 					p.limits[params] = paramBytes(name)
+					p.greedy = name == "key" || name == "timerKey"
 					params++
 					seg = ""
 				}
@@ -86,6 +88,7 @@ func Match(method string, path []byte) (*Route, Params, error) {
 		}
 		rest = after
 	}
+	n = joinGreedy(path, &segs, n)
 	if n > maxSegments {
 		return nil, Params{}, &Error{Code: NoSuchRoute}
 	}
@@ -97,6 +100,9 @@ func Match(method string, path []byte) (*Route, Params, error) {
 		for _, r := range p.routes {
 			if r.Method == method {
 				params, err := p.params(segs[:n])
+				if err != nil && kvPathKind(r.Op) != "" {
+					err = kvInvalid("kv_bad_key", "%s", AsError(err).Detail)
+				}
 				return r, params, err
 			}
 		}
@@ -111,6 +117,22 @@ func Match(method string, path []byte) (*Route, Params, error) {
 		return nil, Params{}, &Error{Code: MethodNotAllowed, Allow: strings.Join(allow, ", ")}
 	}
 	return nil, Params{}, &Error{Code: NoSuchRoute}
+}
+
+var greedyPatterns = slices.DeleteFunc(slices.Concat(patterns[:]...), func(p *pattern) bool { return !p.greedy })
+
+// joinGreedy makes the rest of the path one segment if a greedy pattern matches. It returns the number of segments.
+func joinGreedy(path []byte, segs *[maxSegments][]byte, n int) int {
+	for _, p := range greedyPatterns {
+		if size := len(p.segments); n > size && p.matches(segs[:size]) {
+			for _, seg := range segs[:size-1] {
+				path = path[1+len(seg):]
+			}
+			segs[size-1] = path[1:]
+			return size
+		}
+	}
+	return n
 }
 
 // checkSegment refuses a segment that a proxy or a file server would treat as something else than a name. root allows

@@ -21,7 +21,7 @@ const (
 // The known keys of a pop.
 var popKeys = [...]string{
 	"batch", "partitions", "autoAck", "wait", "timeout", "leaseSeconds", "consumerGroup", "subscriptionMode",
-	"subscriptionFrom", "conflation", "autopilot", "namespace", "task",
+	"subscriptionFrom", "conflation", "autopilot", "namespace", "task", "where",
 }
 
 // ParsePopQuery parses the raw query string of a pop once; every failure is InvalidRequest. Keys are matched as by
@@ -143,6 +143,10 @@ func (q *PopQuery) set(key, value string) (err error) {
 		q.Namespace, err = value, queryName(key, value)
 	case "task":
 		q.Task, err = value, queryName(key, value)
+	case "where":
+		if value != "" {
+			err = errPopFilter
+		}
 	case "subscriptionMode":
 		q.SubscriptionMode = value
 	case "subscriptionFrom":

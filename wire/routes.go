@@ -6,11 +6,13 @@ import "fmt"
 type Class uint8
 
 const (
-	ClassBlocked    Class = iota // never through a gateway: 404 route_blocked
-	ClassProduce                 // scope produce; roles admin, producer
-	ClassConsume                 // scope consume; roles admin, consumer
-	ClassQueueAdmin              // scope admin; role admin
-	ClassRead                    // scope read or admin; any role
+	ClassBlocked        Class = iota // never through a gateway: 404 route_blocked
+	ClassProduce                     // scope produce; roles admin, producer
+	ClassConsume                     // scope consume; roles admin, consumer
+	ClassQueueAdmin                  // scope admin; role admin
+	ClassRead                        // scope read or admin; any role
+	ClassAnyRole                     // any scope; any role
+	ClassProduceOrAdmin              // scope produce or admin; roles admin, producer
 )
 
 // Cost is how a request is counted against the plan beyond its one request.

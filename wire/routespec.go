@@ -19,6 +19,7 @@ var routeTable = slices.Concat(
 	streamRoutes,
 	ephemeralRoutes,
 	pauseRoutes,
+	kvRoutes,
 	timerRoutes,
 )
 

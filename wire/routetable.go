@@ -108,6 +108,14 @@ const (
 	OpEphemeralDelete
 	OpEphemeralList
 	OpEphemeralDepth
+
+	OpKV
+	OpKVGet
+	OpKVPut
+	OpKVDelete
+	OpKVNamespaces
+	OpKVList
+	OpLocks
 )
 
 // queueRoutes are the routes of durable queues and of the broker itself.

@@ -26,6 +26,8 @@ type Transaction struct {
 	Acks   []TransactionAck
 	// Leases are the requiredLeases, without empty ones; whether they are UUIDs is not checked.
 	Leases []string
+	KV     []KVOp
+	Timers []TimerOp
 }
 
 // Fenced reports whether a lease is named anywhere: then every ack must be covered by one.
@@ -48,6 +50,10 @@ const (
 	ReasonBadRequest  Reason = "bad_request"
 	ReasonDuplicate   Reason = "duplicate"    // a push repeats what is stored
 	ReasonAckRejected Reason = "ack_rejected" // an ack cannot be carried out, or a lease is not held
+
+	ReasonKVPrecondition Reason = "kv_precondition" // a required key-value operation was not applied
+	ReasonTooLarge       Reason = "payload_too_large"
+	ReasonTimerHorizon   Reason = "timer_horizon_exceeded"
 )
 
 // TransactionResult is the result of one element of a transaction that was committed.

@@ -1,15 +1,18 @@
 package wire
 
-import "github.com/google/uuid"
+import (
+	"strings"
+
+	"github.com/google/uuid"
+)
 
 // ScanTransaction reads {"operations":[…],"requiredLeases":[…]}. Payloads alias the body.
 //
 // A push is {"type":"push","items":[…]} or the fields of one item beside type; with items, such fields mean nothing.
 // In an item "data" is another name of payload, which wins, and a traceId that is no UUID is dropped. An ack is
-// {"type":"ack"} with the fields of an acknowledgement and a consumerGroup of its own. kv and timers are not served:
-// null and [] are the same as absent, anything else is refused. So are an unknown type and an empty list of operations.
-// Whatever is malformed is an *Error of InvalidRequest whose detail begins with "bad body: " and whose body has the
-// members of a failed transaction too.
+// {"type":"ack"} with the fields of an acknowledgement and a consumerGroup of its own. The optional arrays kv and timers
+// hold riders. An unknown type and an empty transaction are refused. Every refusal is an *Error with the members of a
+// failed transaction: InvalidRequest, with a detail that begins with "bad body: ", or the code of the rider's family.
 func ScanTransaction(body []byte) (Transaction, error) {
 	t, _, err := scanTransaction(body, false)
 	return t, err
@@ -39,24 +42,36 @@ func scanTransaction(body []byte, ordered bool) (_ Transaction, pushesBefore []i
 	case err != nil:
 	case t.keys&(1<<keyOperations) == 0:
 		err = bad("operations is missing")
-	case t.count == 0:
+	case t.count+len(t.out.KV)+len(t.out.Timers) == 0:
 		err = bad("operations is empty")
 	default:
 		err = s.end()
 	}
 	if err != nil {
-		e := *AsError(err)
-		e.Members = string(appendFailure(nil, uuid.Must(uuid.NewV7()), ReasonBadRequest))
-		return Transaction{}, nil, &e
+		return Transaction{}, nil, asTransactionError(err)
 	}
 	return t.out, t.pushesBefore, nil
+}
+
+// asTransactionError adds the members of a failed transaction to a refusal. A rider's own reason becomes "detail".
+func asTransactionError(err error) *Error {
+	e, reason := *AsError(err), ReasonBadRequest
+	if e.Code == PayloadTooLarge {
+		reason = ReasonTooLarge
+	}
+	members := string(appendFailure(nil, uuid.Must(uuid.NewV7()), reason))
+	if own, ok := strings.CutPrefix(e.Members, `"reason":`); ok {
+		members += `,"detail":` + own
+	}
+	e.Members = members
+	return &e
 }
 
 var (
 	transactionKeys     = keysOf("operations", "requiredLeases", "kv", "timers")
 	operationKeys       = lenientKeys("type")
-	pushOperationKeys   = keysOf("type", "items", "queue", "partition", "transactionId", "payload", "data", "traceId")
-	transactionItemKeys = keysOf("queue", "partition", "transactionId", "payload", "data", "traceId")
+	pushOperationKeys   = keysOf("type", "items", "queue", "partition", "transactionId", "payload", "data", "traceId", "headers")
+	transactionItemKeys = keysOf("queue", "partition", "transactionId", "payload", "data", "traceId", "headers")
 )
 
 // Bits of the known keys of the body.
@@ -113,9 +128,17 @@ func (t *transactionScanner) top(key []byte) error {
 			return err
 		})
 	case "kv":
-		return t.unserved(keyKV, "kv")
+		given, err := t.known(&t.keys, keyKV, "kv", kindArray, "an array")
+		if given {
+			t.out.KV, err = t.kvRiders()
+		}
+		return err
 	case "timers":
-		return t.unserved(keyTimers, "timers")
+		given, err := t.known(&t.keys, keyTimers, "timers", kindArray, "an array")
+		if given {
+			t.out.Timers, err = t.timerOps(2)
+		}
+		return err
 	}
 	return errUnknownKey
 }
@@ -131,14 +154,6 @@ func (t *transactionScanner) optionalArray(what string, each func(int) error) er
 		return bad("%s must be an array", what)
 	}
 	return t.array(each)
-}
-
-// unserved consumes a rider of the protocol that this broker does not serve: it must be absent, null or empty.
-func (t *transactionScanner) unserved(bit uint, name string) error {
-	if err := t.keys.add(bit, name); err != nil {
-		return err
-	}
-	return t.optionalArray(name, func(int) error { return bad("%s operations are not served in a transaction", name) })
 }
 
 // errTypeSeen ends the search for an operation's type.
@@ -179,6 +194,8 @@ func (t *transactionScanner) operation(index int) error {
 		return t.pushOperation()
 	case "ack":
 		return t.ackOperation(index)
+	case "link":
+		return linkUnsupported(index)
 	case "":
 		return bad("type of operation %d is missing", index)
 	}
@@ -279,7 +296,7 @@ func (t *transactionScanner) field(key []byte) (err error) {
 			t.traceID = id.String()
 		}
 		return nil
-	case "queue", "partition", "transactionId":
+	case "queue", "partition", "transactionId", "headers":
 		return t.push.field(key)
 	}
 	return errUnknownKey

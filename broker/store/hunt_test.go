@@ -23,6 +23,7 @@ var readers = strings.Fields(`
 	Blobs Brokers BrowseLanes CellCounts CellHistory CellTotals Changed Changes CountLetters DeadLetterCounts DeadLetters
 	DeadOffsets FetchRanges GroupLanes Groups LaggingLanes Lane Leases Letter LetterAt LetterSignatures Letters LettersByID
 	EphemeralQueues
+	KVNamespaces TenantsWithExpiredKV
 	Lingering Liveness Lookup LookupQueue Message Names Namespaces Overview Parked PartitionGrowth Partitions Pending PendingIn
 	PendingOf Pool Postgres ProcessHistory QueueActivity QueueDepth QueueHistory QueuePartitions Queues Redrive RedrivePage Redrives
 	RetentionFirm RetentionHistory RetentionSoft SafeTime ScopeQueues SegmentHeads Segments Sidecar SidecarDue State
@@ -337,6 +338,12 @@ var writers = map[string]func(h *hunter) error{
 		return err
 	},
 	"SweepDropped": func(h *hunter) error { return only(h.db.SweepDropped(h.ctx)) },
+	"RunKV": func(h *hunter) error {
+		calls := []*KVCall{h.kvCall(), h.kvCall()}
+		h.db.RunKV(h.ctx, h.tenant, calls)
+		return calls[0].Err
+	},
+	"SweepKV": func(h *hunter) error { return only(h.db.SweepKV(h.ctx, h.tenant)) },
 	"SweepTrimmed": func(h *hunter) error {
 		return h.under(TaskRetention, func(l TaskLease) error { return only(h.db.SweepTrimmed(h.ctx, l, 10)) })
 	},
@@ -345,7 +352,11 @@ var writers = map[string]func(h *hunter) error{
 		if err != nil {
 			return err
 		}
-		return only(h.db.Transact(h.ctx, &Transaction{Tenant: h.tenant, Pushes: h.segments(), Acks: acks, Fenced: leases != nil, Leases: leases}))
+		t := &Transaction{Tenant: h.tenant, Pushes: h.segments(), Acks: acks, Fenced: leases != nil, Leases: leases}
+		if h.IntN(2) == 0 {
+			t.KV = h.kvCall()
+		}
+		return only(h.db.Transact(h.ctx, t))
 	},
 	"Trim": func(h *hunter) error {
 		return h.under(TaskRetention, func(l TaskLease) error {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/google/uuid"
+	"github.com/jackc/pgx/v5"
 
 	"github.com/queengate/queengate/internal/pg"
 	"github.com/queengate/queengate/wire"
@@ -21,16 +22,20 @@ type Transaction struct {
 	// of Leases that is live: the one it names, else the one that holds it; and every one of Leases must be held.
 	Fenced bool
 	Leases []string // all leases named anywhere, each once
+
+	KV     *KVCall    // evaluated before everything else; Transact fills in its results. nil: none
+	Timers *TimerCall // nil: none
 }
 
 // TransactionStatus is what became of a transaction.
 type TransactionStatus uint8
 
 const (
-	TransactionCommitted TransactionStatus = iota
-	TransactionDuplicate                   // Pushes with PushDuplicate name the frames seen before
-	TransactionRejected                    // an item of Acks without Success, else StaleLease, says why
-	TransactionMissing                     // Pushes with PushMissing or PushPlain: what was known of their partition is out of date; look up and repeat
+	TransactionCommitted    TransactionStatus = iota
+	TransactionDuplicate                      // Pushes with PushDuplicate name the frames seen before
+	TransactionRejected                       // an item of Acks without Success, else StaleLease, says why
+	TransactionMissing                        // Pushes with PushMissing or PushPlain: what was known of their partition is out of date; look up and repeat
+	TransactionPrecondition                   // Transaction.KV.Failed names a required operation that was not applied
 )
 
 // TransactionVerdict answers a transaction. Unless it was committed, nothing was written, and what it says is why.
@@ -39,6 +44,7 @@ type TransactionVerdict struct {
 	Pushes     []PushVerdict // in the order of Transaction.Pushes
 	Acks       []AckVerdict  // in the order of Transaction.Acks
 	StaleLease int           // of Transaction.Leases: a lease that is not held; -1 when no lease as such is at fault
+	Timers     []wire.TimerResult
 }
 
 var transactCall = hotStatement("transaction", `SELECT kind, segment, status, frame, at_offset, end_offset, created_at,
@@ -73,7 +79,7 @@ const (
 	transactRepeats = 5
 )
 
-// Transact carries out t in one statement and one commit, or not at all. Acknowledgements obey the decision table of
+// Transact carries out t in one commit, or not at all. Acknowledgements obey the decision table of
 // AckBundle, except that one that is not a success refuses everything; a completion that the cursor has passed already
 // is a success. Dead letters are filed in the same commit.
 //
@@ -107,6 +113,9 @@ func (s *Store) Transact(ctx context.Context, t *Transaction) (TransactionVerdic
 	}
 	for range transactRounds {
 		status, done, err := x.round(ctx)
+		for attempt := 0; overKVQuota(err) && s.freeKVQuota(ctx, t.Tenant, attempt); attempt++ {
+			status, done, err = x.round(ctx)
+		}
 		if err != nil {
 			return TransactionVerdict{}, err
 		}
@@ -128,12 +137,14 @@ type transact struct {
 	leases []uuid.UUID
 	passed [][]bool // items of each group that the cursor has passed
 	pushes []PushVerdict
+	timers []wire.TimerResult
 	stale  int     // index of a lease that is not held; -1
+	unmet  bool    // a required KV operation was not applied
 	life   pg.Life // of the session that is asked
 }
 
 func (x *transact) verdict(s TransactionStatus) TransactionVerdict {
-	return TransactionVerdict{Status: s, Pushes: x.pushes, Acks: x.bundle.verdicts, StaleLease: x.stale}
+	return TransactionVerdict{Status: s, Pushes: x.pushes, Acks: x.bundle.verdicts, StaleLease: x.stale, Timers: x.timers}
 }
 
 // refused reports whether some item has failed for good.
@@ -156,6 +167,9 @@ func (x *transact) round(ctx context.Context) (status TransactionStatus, done bo
 	}
 	if applied {
 		return TransactionCommitted, true, x.settle()
+	}
+	if x.unmet {
+		return TransactionPrecondition, true, nil
 	}
 	for i := range x.pushes {
 		switch x.pushes[i].Status {
@@ -268,26 +282,62 @@ func (x *transact) ask(ctx context.Context) (applied bool, err error) {
 	x.write(c, width)
 	for range transactRepeats {
 		x.reset()
-		err = runOn(ctx, conn.Conn(), transactCall, c, func(r [][]byte) { applied = x.absorb(r) || applied })
-		if !pg.Retryable(err) {
+		if applied, err = x.execute(ctx, conn.Conn(), c); !pg.Retryable(err) {
 			break
 		}
-		applied = false
 	}
-	switch pg.State(err) {
-	case lockNotAvailable, queryCanceled:
-		e := wire.Wrap(wire.DatabaseUnavailable, err)
-		e.Detail, e.RetryAfter, e.Outcome = "the database could not carry this out within its own bounds", time.Second, wire.OutcomeNone
-		return false, e
-	}
-	if err != nil {
-		return false, err
-	}
-	return applied, nil
+	return applied && err == nil, contended(err)
 }
 
-// queryCanceled is the SQLSTATE of a statement_timeout that ran out.
-const queryCanceled = "57014"
+// execute runs the statement. With riders it does so inside the database transaction that holds their locks.
+func (x *transact) execute(ctx context.Context, conn *pgx.Conn, c *call) (applied bool, err error) {
+	pushAndAck := func() (bool, error) {
+		err := runOn(ctx, conn, transactCall, c, func(r [][]byte) { applied = x.absorb(r) || applied })
+		return applied, err
+	}
+	kv, timers := x.in.KV, x.in.Timers
+	if kv == nil && timers == nil {
+		return pushAndAck()
+	}
+	var calls []*KVCall
+	if kv != nil {
+		calls = append(calls, kv)
+	}
+	err = withKV(ctx, conn, x.in.Tenant, calls, func() (_ bool, err error) {
+		if kv != nil {
+			if x.unmet = kv.Failed >= 0; x.unmet || kv.Err != nil {
+				return false, kv.Err
+			}
+		}
+		if timers != nil {
+			if x.timers, err = applyTimers(ctx, conn, timers); err != nil {
+				return false, err
+			}
+		}
+		return pushAndAck()
+	})
+	return applied, err
+}
+
+// contended turns a rollback that other sessions caused into an error that invites a retry.
+func contended(err error) error {
+	if errors.Is(err, pg.ErrUnconfirmed) {
+		return err
+	}
+	switch pg.State(err) {
+	case lockNotAvailable, queryCanceled, serializationFailure:
+		e := wire.Wrap(wire.DatabaseUnavailable, err)
+		e.Detail, e.RetryAfter, e.Outcome = "the database could not carry this out within its own bounds", time.Second, wire.OutcomeNone
+		return e
+	}
+	return err
+}
+
+// SQLSTATEs.
+const (
+	queryCanceled        = "57014" // statement_timeout ran out
+	serializationFailure = "40001"
+)
 
 // reset forgets what an earlier attempt said.
 func (x *transact) reset() {

@@ -116,6 +116,7 @@ func (w *world) fill(name string) tenancy {
 		Bucket: time.Now().Truncate(time.Minute), Queues: []QueueMinute{{Tenant: of.id, Queue: "other"}},
 	}))
 	must(w.applyTimers(scheduleCall(ps[0], time.Hour, "k"))[0].Err)
+	must(sub.runKV(putKey("k")).Err)
 	// Retention has trimmed a partition and not swept it, and a deleted one is not swept either.
 	w.exec("UPDATE queen.queues SET retention_enabled = true, retention_seconds = 1 WHERE id = $1", ps[0].QueueID)
 	w.exec("UPDATE queen.log_segments SET created_at = created_at - interval '1 h' WHERE partition_id = $1", ps[1].ID)

@@ -83,6 +83,11 @@ var grants = [...]grant{
 		plans.ScopeRead | plans.ScopeReadPayload | plans.ScopeAdmin,
 		rolesOf(plans.RoleAdmin, plans.RoleProducer, plans.RoleConsumer, plans.RoleViewer),
 	},
+	wire.ClassAnyRole: {
+		plans.ScopeRead | plans.ScopeReadPayload | plans.ScopeAdmin | plans.ScopeProduce | plans.ScopeConsume,
+		rolesOf(plans.RoleAdmin, plans.RoleProducer, plans.RoleConsumer, plans.RoleViewer),
+	},
+	wire.ClassProduceOrAdmin: {plans.ScopeProduce | plans.ScopeAdmin, rolesOf(plans.RoleAdmin, plans.RoleProducer)},
 }
 
 // payloads is what shows its holder the payloads of messages where a route of reading answers with messages. Payloads are what

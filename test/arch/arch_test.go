@@ -75,6 +75,7 @@ var mayImport = map[string][]string{
 	"broker/internal/cache":   {"broker/park", "broker/segment", "broker/store", "internal/small"},
 	"broker/internal/batch":   {"broker/store", "internal/fair", "internal/tracing", "wire"},
 	"broker/internal/payload": {"broker/seal", "broker/segment", "broker/store", "wire"},
+	"broker/internal/kv":      {"broker/internal/httpapi", "broker/store", "internal/fair", "wire"},
 	"broker/internal/hint":    {"broker/fuse", "broker/store", "mesh"},
 	"broker/internal/history": {"broker/park", "broker/store", "internal/httpkit", "wire"},
 	"broker/internal/streams": {"broker/internal/httpapi", "broker/internal/payload", "broker/seal", "broker/segment", "broker/store", "internal/httpkit", "wire"},

@@ -15,6 +15,10 @@ DECLARE
     v_ids bigint[];
 BEGIN
     done := false;
+    what := 'kv';
+    removed := queen.kv_wipe(p_tenant, p_limit); -- its lock precedes all others
+    IF removed > 0 THEN RETURN; END IF;
+
     PERFORM 1 FROM queen.tenants t WHERE t.tenant_id = p_tenant FOR UPDATE;
 
     -- The owner frees the messages when its next renewal finds no lease.

@@ -34,7 +34,7 @@ var checklist = []struct {
 	{"a new group sees what is new, a later partition from its start, all reads history, queue mode always all", testSubscriptions},
 	{"consumer-groups and lagging are bare arrays, lagging is snake_case and not shadowed by a group", testGroupLists},
 	{"DELETE of a group is 200 with a body", testDeleteGroup},
-	{"KV is not part of this server: its routes are 404, which SDKs read as unsupported", testNoKV},
+	{"KV answers one result per operation, with boolean verdicts", testKV},
 	{"streams are not part of this server: their routes are 404", testNoStreams},
 	{"roles: write-only pushes and does not pop, read-only does not pop, rw is no admin", testRoles},
 	{"an unknown route is 404 no_such_route, /health is 200 or 503", testUnknownRouteAndHealth},

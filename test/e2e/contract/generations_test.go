@@ -57,7 +57,7 @@ var generations = []struct {
 	32: {"the message plane never answers 429", testRowNo429},
 	33: {"conflation is echoed whenever it was asked for", testRowConflation},
 	34: {"autopilot is accepted and echoed", testRowAutopilot},
-	35: {"KV check and locks are 404", testRowLocks},
+	35: {"the guard of a lock is a KV check", testRowLocks},
 }
 
 func TestGenerations(t *testing.T) {
@@ -486,8 +486,4 @@ func testRowAutopilot(t *testing.T, s *service) {
 	if o["partitionsClaimed"] != 1.0 || pilot["batch"] != 10.0 || pilot["partitions"] == nil || pilot["waitMs"] == nil {
 		t.Errorf("a chosen batch stays, and with it one partition: %s", r.body)
 	}
-}
-
-func testRowLocks(t *testing.T, s *service) {
-	absent(t, s, [3]string{"POST", "/api/v1/kv", `{"operations":[{"op":"check","ns":"n","key":"k"}]}`}, [3]string{"POST", "/api/v1/locks", `{"operations":[]}`})
 }

@@ -135,11 +135,6 @@ func absent(t *testing.T, s *service, calls ...[3]string) {
 	}
 }
 
-func testNoKV(t *testing.T, s *service) {
-	absent(t, s, [3]string{"POST", "/api/v1/kv", `{"operations":[]}`}, [3]string{"GET", "/api/v1/kv/ns/key", ""},
-		[3]string{"GET", "/api/v1/resources/kv/namespaces", ""}, [3]string{"POST", "/api/v1/timers", `[]`})
-}
-
 func testNoStreams(t *testing.T, s *service) {
 	absent(t, s, [3]string{"POST", "/streams/v1/queries", `{"name":"n"}`}, [3]string{"POST", "/streams/v1/cycle", `{}`}, [3]string{"POST", "/api/v1/stream/poll", `{}`})
 }

@@ -220,11 +220,9 @@ func testTransactions(t *testing.T, s *service) {
 	if o := s.transact(stale); o["success"] != false || o["reason"] != "ack_rejected" {
 		t.Errorf("another lease: %v", o)
 	}
-	// Key-value is not served: a transaction that counts on it must not commit without.
 	rider := js("completed", m{"queue": "txout", "payload": 5})
 	rider["kv"] = []m{{"op": "put", "ns": "n", "key": "k", "value": 1, "forever": true, "expect": 7, "required": true}}
-	r := s.do("POST", "/api/v1/transaction", text(t, rider)).want(t, 400)
-	if o := decode[m](t, r); o["success"] != false || o["reason"] != "bad_request" || o["error"] == "" {
+	if o := s.transact(rider); o["success"] != false || o["reason"] != "kv_precondition" || o["error"] == "" {
 		t.Errorf("a rider: %v", o)
 	}
 	p := s.some("txout?batch=10")

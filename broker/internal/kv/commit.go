@@ -1,0 +1,103 @@
+package kv
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/queengate/queengate/broker/internal/httpapi"
+	"github.com/queengate/queengate/broker/store"
+	"github.com/queengate/queengate/wire"
+)
+
+// Commits are shared within a tenant only: a batch waits for key locks, and must not keep other tenants waiting.
+const (
+	maxSessions = 4       // tenants with a batch in the database
+	maxWaiting  = 1 << 14 // requests, shared by fair.Budget's rule
+	batchKeys   = 256     // a batch takes calls until it has this many keys
+	listKeys    = 32      // what a list adds to that, for its extra statement
+)
+
+var errOverloaded = &wire.Error{Code: wire.KVUnavailable, Detail: "too many key-value requests are waiting; try again"}
+
+type request struct {
+	call *store.KVCall
+	done chan struct{}
+}
+
+// run adds a call to its tenant's next batch and waits for the outcome.
+func (a *API) run(tenant uuid.UUID, call *store.KVCall) error {
+	r := &request{call, make(chan struct{})}
+	a.mu.Lock()
+	if !a.budget.Hold(tenant, 1) {
+		a.mu.Unlock()
+		return errOverloaded
+	}
+	queue, running := a.waiting[tenant]
+	a.waiting[tenant] = append(queue, r)
+	a.mu.Unlock()
+	if !running {
+		go a.commitAll(tenant)
+	}
+	<-r.done
+	return call.Err
+}
+
+func (a *API) commitAll(tenant uuid.UUID) {
+	for batch := a.nextBatch(tenant); len(batch) > 0; batch = a.nextBatch(tenant) {
+		err := a.commit(tenant, batch)
+		for _, r := range batch {
+			if err != nil {
+				r.call.Err = err
+			}
+			close(r.done)
+		}
+		clear(batch) // the queue shares its array
+	}
+}
+
+func (a *API) nextBatch(tenant uuid.UUID) []*request {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	queue, n := a.waiting[tenant], 0
+	if len(queue) == 0 {
+		delete(a.waiting, tenant)
+		return nil
+	}
+	for keys := 0; n < len(queue) && keys < batchKeys; n++ {
+		for _, op := range queue[n].call.Ops {
+			if keys += op.KeyCount(); op.Kind.Lists() {
+				keys += listKeys
+			}
+		}
+	}
+	a.waiting[tenant] = queue[n:]
+	a.budget.Release(tenant, int64(n))
+	return queue[:n]
+}
+
+func (a *API) commit(tenant uuid.UUID, batch []*request) (err error) {
+	defer func() {
+		if p := recover(); p != nil { // no request handler is on this stack
+			err = fmt.Errorf("panic in a key-value batch: %v", p)
+		}
+	}()
+	if !a.sessions.Enter(tenant, 0, httpapi.DBTimeout, nil) {
+		return errOverloaded
+	}
+	defer a.sessions.Leave()
+	if err := a.Available(); err != nil {
+		return err
+	}
+	calls := make([]*store.KVCall, len(batch))
+	for i, r := range batch {
+		calls[i] = r.call
+	}
+	ctx, cancel := httpapi.DBContext()
+	defer cancel()
+	began := time.Now()
+	a.DB.RunKV(ctx, tenant, calls)
+	a.Observe(len(calls), time.Since(began))
+	return nil
+}

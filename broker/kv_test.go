@@ -1,0 +1,46 @@
+package broker
+
+import (
+	"fmt"
+	"strings"
+	"sync"
+	"testing"
+)
+
+func TestExpiredKeysAreListedUntilTheSweep(t *testing.T) {
+	t.Parallel()
+	w := setup(t, nil)
+	w.do("PUT", "/api/v1/kv/n/short", `{"value":1,"ttlSeconds":1}`).want(t, 200)
+	w.do("PUT", "/api/v1/kv/n/long", `{"value":1,"ttlSeconds":3600}`).want(t, 200)
+	list := func() string {
+		return w.do("POST", "/api/v1/resources/kv/list", `{"namespace":"n","includeExpired":true}`).want(t, 200).body
+	}
+	w.until("the key expires", func() bool { return strings.Contains(list(), `"expired":true`) })
+	if err := w.b.kv.Sweep(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	if got := list(); strings.Contains(got, "short") || !strings.Contains(got, "long") {
+		t.Errorf("after the sweep: %s", got)
+	}
+}
+
+func TestKVIncrementsOnTwoBrokersAreDistinct(t *testing.T) {
+	t.Parallel()
+	first := setup(t, nil)
+	brokers := []*world{first, serve(t, first.pool, nil)}
+	bodies := make([]string, 100)
+	var wg sync.WaitGroup
+	for i := range bodies {
+		wg.Go(func() {
+			a, err := brokers[i%2].try("POST", "/api/v1/kv", `[{"op":"incr","ns":"n","key":"k","delta":1,"forever":true}]`)
+			bodies[i] = fmt.Sprint(a.body, err)
+		})
+	}
+	wg.Wait()
+	all := strings.Join(bodies, "\n")
+	for i := range bodies {
+		if !strings.Contains(all, fmt.Sprintf(`"value":%d,`, i+1)) {
+			t.Fatalf("no increment returned %d:\n%s", i+1, all)
+		}
+	}
+}

@@ -1,0 +1,125 @@
+package store
+
+import (
+	"fmt"
+	"math/big"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/queengate/queengate/wire"
+)
+
+func putKey(key string) wire.KVOp {
+	return wire.KVOp{Kind: wire.KVPut, Namespace: "n", Key: key, Value: []byte("1"), TTL: time.Hour}
+}
+
+func incrKey(key string, delta int64) wire.KVOp {
+	return wire.KVOp{Kind: wire.KVIncr, Namespace: "n", Key: key, Delta: big.NewRat(delta, 1)}
+}
+
+func (w *world) runKV(ops ...wire.KVOp) *KVCall { return w.runLimitedKV(nil, ops...) }
+
+func (w *world) runLimitedKV(maxKeys *int64, ops ...wire.KVOp) *KVCall {
+	c := &KVCall{Ops: ops, MaxKeys: maxKeys}
+	w.store.RunKV(w.ctx, w.tenant, []*KVCall{c})
+	if c.Err != nil && !overKVQuota(c.Err) && !Closed(c.Err) {
+		w.t.Error(c.Err)
+	}
+	return c
+}
+
+func (h *hunter) kvCall() *KVCall {
+	c := &KVCall{MaxKeys: new(int64(100))}
+	for _, k := range h.Perm(4)[:3] {
+		op := putKey(fmt.Sprint(k))
+		op.TTL = time.Millisecond
+		c.Ops = append(c.Ops, op)
+	}
+	return c
+}
+
+// wantKVRows checks the number of stored rows, and that the usage table agrees with them.
+func (w *world) wantKVRows(want int) {
+	w.t.Helper()
+	var rows, size, keys, bytes int
+	w.scan(`SELECT * FROM (SELECT count(*), coalesce(sum(size), 0) FROM queen.kv) k, (SELECT sum(keys), sum(bytes) FROM queen.kv_usage) u`, nil, &rows, &size, &keys, &bytes)
+	if rows != want || keys != rows || bytes != size {
+		w.t.Errorf("%d rows of %d bytes, counted as %d of %d; want %d rows", rows, size, keys, bytes, want)
+	}
+}
+
+func inSessions(n int, run func(i int)) {
+	var wg sync.WaitGroup
+	for i := range n {
+		wg.Go(func() { run(i) })
+	}
+	wg.Wait()
+}
+
+func TestKVUndoesOnlyTheFailedCallOfABatch(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	unmet := wire.KVOp{Kind: wire.KVCheck, Namespace: "n", Key: "a", Expect: new(int64), Required: true}
+	calls := []*KVCall{
+		{Ops: []wire.KVOp{incrKey("a", 1)}},
+		{Ops: []wire.KVOp{incrKey("a", 10), putKey("b"), unmet}},
+		{Ops: []wire.KVOp{incrKey("a", 100), putKey("c")}, MaxKeys: new(int64(1))},
+		{Ops: []wire.KVOp{incrKey("a", 1000)}},
+	}
+	w.store.RunKV(w.ctx, w.tenant, calls)
+	if calls[1].Failed != 2 || !overKVQuota(calls[2].Err) || calls[3].Err != nil || string(calls[3].Results[0].Value) != "1001" {
+		t.Errorf("%+v\n%+v\n%+v", calls[1], calls[2], calls[3])
+	}
+	w.wantKVRows(1)
+}
+
+func TestKVCallsOfConcurrentSessionsAreSerializable(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	var sizes sync.Map
+	inSessions(40, func(i int) {
+		ops := []wire.KVOp{incrKey("x", 1), incrKey("y", 1)}
+		if r := w.runKV(ops[i%2], ops[1-i%2]).Results; string(r[0].Value) != string(r[1].Value) {
+			t.Errorf("the counters differ: %s and %s", r[0].Value, r[1].Value)
+		}
+		r := w.runKV(putKey(fmt.Sprint("p/", i)), wire.KVOp{Kind: wire.KVGetPrefix, Namespace: "n", Key: "p/", Limit: 100}).Results
+		if _, twice := sizes.LoadOrStore(len(r[1].Rows), i); twice {
+			t.Errorf("two calls each added a key and saw %d", len(r[1].Rows))
+		}
+	})
+	if got := w.runKV(incrKey("x", 0)).Results[0].Value; string(got) != "40" {
+		t.Errorf("40 increments gave %s", got)
+	}
+	w.wantKVRows(42)
+}
+
+func TestKVKeyLimitIsExactAndIgnoresExpiredKeys(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	for round := range 3 {
+		var stored atomic.Int64
+		inSessions(20, func(i int) {
+			if w.runLimitedKV(new(int64(5)), putKey(fmt.Sprint(round, "/", i))).Err == nil {
+				stored.Add(1)
+			}
+		})
+		if stored.Load() != 5 {
+			t.Errorf("round %d stored %d keys under a limit of 5", round, stored.Load())
+		}
+		w.wantKVRows(5)
+		w.exec("UPDATE queen.kv SET expires_at = now(), sweep_at = now()")
+	}
+}
+
+func TestAClosedTenantWritesNoKeys(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	if err := w.store.CloseTenant(w.ctx, w.tenant); err != nil {
+		t.Fatal(err)
+	}
+	if err := w.runKV(putKey("k")).Err; !Closed(err) {
+		t.Errorf("got %v, want the refusal of a removed tenant", err)
+	}
+}

@@ -1,0 +1,249 @@
+package store
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/cespare/xxhash/v2"
+	"github.com/google/uuid"
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgtype"
+
+	"github.com/queengate/queengate/internal/pg"
+	"github.com/queengate/queengate/wire"
+)
+
+var (
+	lockKV    = statement(`SELECT locked_at, closed, used_keys, used_bytes, versions FROM queen.kv_lock($1, $2, $3)`)
+	readKV    = statement(`SELECT ordinal, size, value, version, created_at, updated_at, expires_at FROM queen.kv_read($1, $2, $3, $4)`)
+	writeKV   = statement(`SELECT queen.kv_write($1, $2, $3, $4, $5, $6, $7, $8, $9)`)
+	accountKV = statement(`SELECT queen.kv_account($1, $2, $3, $4, $5)`)
+)
+
+const (
+	// maxKeyLocks is PostgreSQL's default share of the lock table per session. More keys lock their whole tenant.
+	maxKeyLocks = 64
+	// maxPermitBytes fits the value of any permit.
+	maxPermitBytes = 1024
+)
+
+type kvName struct{ namespace, key string }
+
+// kvEntry is the state of one key within a transaction.
+type kvEntry struct {
+	kvName
+	row        wire.KVRow // zero if absent or expired
+	size       int32      // counted in the tenant's usage, even if expired; 0 without a stored row
+	valueBytes int32      // the longest value that an operation needs to see
+	dirty      bool
+}
+
+type kvUsage struct{ keys, bytes int64 }
+
+// kvTx is a database transaction that holds the locks of some calls. They are evaluated in memory, so many calls on one
+// key cost one row write.
+type kvTx struct {
+	conn   *pgx.Conn
+	tenant uuid.UUID
+
+	entries    []kvEntry
+	index      map[kvName]int // into entries
+	lockTenant bool
+	writes     int
+
+	now               time.Time
+	closed            bool
+	versions          []int64 // unused so far
+	initial, usage    kvUsage
+	maxKeys, maxBytes *int64    // the limits under which usage last grew
+	undo              []kvEntry // entries as they were before the current call changed them
+}
+
+// withKV begins a transaction on conn, evaluates calls and runs rest. It commits if rest says so, and otherwise rolls back.
+func withKV(ctx context.Context, conn *pgx.Conn, tenant uuid.UUID, calls []*KVCall, rest func() (commit bool, err error)) error {
+	ctx = context.WithoutCancel(ctx)
+	defer func() {
+		if conn.PgConn().TxStatus() != 'I' {
+			_, _ = conn.Exec(ctx, "ROLLBACK") // the pool closes a session that stays in a transaction
+		}
+	}()
+	tx := &kvTx{conn: conn, tenant: tenant, entries: make([]kvEntry, 0, len(calls)), index: make(map[kvName]int, len(calls))}
+	if err := tx.run(ctx, calls); err != nil {
+		return rolledBack(pg.Error("kv", err))
+	}
+	if commit, err := rest(); err != nil || !commit {
+		return rolledBack(err)
+	}
+	return pg.Error("commit kv", pg.Confirmed(conn, tx.commit(ctx)))
+}
+
+// rolledBack marks an error from before the COMMIT as having had no effect. It leaves shared error values unchanged.
+func rolledBack(err error) error {
+	if e := wire.AsError(err); e != nil && e.Outcome == wire.OutcomeUnknown {
+		return untouched(e)
+	}
+	return err
+}
+
+func (tx *kvTx) run(ctx context.Context, calls []*KVCall) error {
+	var b pgx.Batch
+	b.Queue("BEGIN")
+	if len(calls) > 0 {
+		for _, c := range calls {
+			for i := range c.Ops {
+				tx.plan(&c.Ops[i])
+			}
+		}
+		b.Queue(lockKV, tx.tenant, tx.keyLocks(), tx.writes).QueryRow(func(r pgx.Row) error {
+			return r.Scan(&tx.now, &tx.closed, &tx.initial.keys, &tx.initial.bytes, &tx.versions)
+		})
+		tx.queueRead(&b)
+	}
+	if err := tx.conn.SendBatch(ctx, &b).Close(); err != nil {
+		return err
+	}
+	tx.usage = tx.initial
+	for _, c := range calls {
+		if tx.evaluate(c) {
+			if err := tx.readLists(ctx, c); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// plan notes the keys that an operation needs locked and read.
+func (tx *kvTx) plan(op *wire.KVOp) {
+	if op.Kind.Flow() == wire.FlowWrite {
+		tx.writes++
+	}
+	need := func(key string, valueBytes int32) {
+		name := kvName{op.Namespace, key}
+		i, ok := tx.index[name]
+		if !ok {
+			i = len(tx.entries)
+			tx.index[name], tx.entries = i, append(tx.entries, kvEntry{kvName: name})
+		}
+		tx.entries[i].valueBytes = max(tx.entries[i].valueBytes, valueBytes)
+	}
+	switch op.Kind {
+	case wire.KVGetPrefix, wire.LockHolders:
+		tx.lockTenant = true // no key may appear in the range
+	case wire.KVGetMany:
+		for _, key := range op.Keys {
+			need(key, 0)
+		}
+	case wire.LockAcquire, wire.LockRenew, wire.LockRelease:
+		for i := range op.KeyCount() {
+			need(wire.PermitKey(op.Key, op.Slot+i), maxPermitBytes)
+		}
+	default:
+		if op.Kind == wire.KVPut && op.Expect == nil {
+			need(op.Key, 0)
+		} else {
+			need(op.Key, wire.MaxKVValueBytes)
+		}
+	}
+}
+
+// ResponseBytes estimates the most memory that the values read for the call can take.
+func (c *KVCall) ResponseBytes() int64 {
+	var keys, lists int
+	for i := range c.Ops {
+		switch op := &c.Ops[i]; {
+		case op.Kind.Lists():
+			keys += wire.MaxKVValueBytes // the row that crosses the budget
+			lists += max(op.Limit, len(op.Keys)) * wire.MaxKVValueBytes
+		case op.Kind == wire.LockAcquire:
+			keys += op.Limit * maxPermitBytes
+		case op.Kind == wire.KVPut && op.Expect == nil:
+			keys += len(op.Value)
+		default:
+			keys += wire.MaxKVValueBytes
+		}
+	}
+	return int64(keys + min(lists, wire.MaxKVListBytes))
+}
+
+// keyLocks returns the advisory locks of the keys in lock order, or nil to lock the tenant. All brokers of a cell must
+// hash alike, across releases too.
+func (tx *kvTx) keyLocks() []int64 {
+	if tx.lockTenant || len(tx.entries) > maxKeyLocks {
+		return nil
+	}
+	locks := make([]int64, len(tx.entries))
+	for i := range tx.entries {
+		locks[i] = int64(xxhash.Sum64String(string(tx.tenant[:]) + tx.entries[i].namespace + "/" + tx.entries[i].key))
+	}
+	slices.Sort(locks)
+	return locks
+}
+
+func (tx *kvTx) queueRead(b *pgx.Batch) {
+	n := len(tx.entries)
+	namespaces, keys, valueBytes := make([]string, n), make([][]byte, n), make([]int32, n)
+	for i := range tx.entries {
+		e := &tx.entries[i]
+		namespaces[i], keys[i], valueBytes[i] = e.namespace, []byte(e.key), e.valueBytes
+	}
+	b.Queue(readKV, tx.tenant, namespaces, pgtype.FlatArray[[]byte](keys), valueBytes).Query(func(rows pgx.Rows) error {
+		var ordinal int
+		var size int32
+		return tx.eachRow(rows, &ordinal, &size, func(row wire.KVRow) {
+			e := &tx.entries[ordinal-1]
+			e.size, row.Key = size, e.key
+			if !row.Expired {
+				e.row = row
+			}
+		})
+	})
+}
+
+// eachRow scans rows whose columns are first, second, value, version, created_at, updated_at and expires_at.
+func (tx *kvTx) eachRow(rows pgx.Rows, first, second any, each func(wire.KVRow)) error {
+	var row wire.KVRow
+	var expires pgtype.Timestamptz
+	_, err := pgx.ForEachRow(rows, []any{first, second, &row.Value, &row.Version, &row.CreatedAt, &row.UpdatedAt, &expires}, func() error {
+		row.ExpiresAt, row.Expired = expires.Time, expires.Valid && !expires.Time.After(tx.now)
+		each(row)
+		return nil
+	})
+	return err
+}
+
+// queueWrites adds the statement that stores the changed entries, if there are any.
+func (tx *kvTx) queueWrites(b *pgx.Batch) {
+	var (
+		namespaces       []string
+		keys, values     pgtype.FlatArray[[]byte]
+		sizes            []int32
+		versions         []int64
+		created, expires pgtype.FlatArray[pgtype.Timestamptz]
+	)
+	for i := range tx.entries {
+		e := &tx.entries[i]
+		if !e.dirty {
+			continue
+		}
+		e.dirty = false
+		namespaces, keys, values = append(namespaces, e.namespace), append(keys, []byte(e.key)), append(values, e.row.Value)
+		sizes, versions = append(sizes, e.size), append(versions, e.row.Version)
+		created = append(created, pgtype.Timestamptz{Time: e.row.CreatedAt, Valid: true})
+		expires = append(expires, pgtype.Timestamptz{Time: e.row.ExpiresAt, Valid: !e.row.ExpiresAt.IsZero()})
+	}
+	if len(keys) > 0 {
+		b.Queue(writeKV, tx.tenant, tx.now, namespaces, keys, values, sizes, versions, created, expires)
+	}
+}
+
+func (tx *kvTx) commit(ctx context.Context) error {
+	var b pgx.Batch
+	tx.queueWrites(&b)
+	if tx.usage != tx.initial {
+		b.Queue(accountKV, tx.tenant, tx.usage.keys-tx.initial.keys, tx.usage.bytes-tx.initial.bytes, tx.maxKeys, tx.maxBytes)
+	}
+	b.Queue("COMMIT")
+	return tx.conn.SendBatch(ctx, &b).Close()
+}

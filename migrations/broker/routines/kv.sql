@@ -1,0 +1,113 @@
+-- A broker runs key-value operations in one transaction: kv_lock, kv_read, its own evaluation, kv_write
+-- (docs/adr/0016-key-value-store.md). Advisory locks protect the rows, and also keys that do not exist yet.
+-- Lock order: the tenant's KV lock, key locks ascending, everything outside KV, the usage row.
+-- Sequential scans are off because a plan made while the table was empty stays in use while it grows.
+
+CREATE OR REPLACE FUNCTION queen.kv_tenant_lock(p_tenant uuid) RETURNS bigint
+LANGUAGE sql IMMUTABLE AS $$ SELECT uuid_hash_extended(p_tenant, 26) $$;
+
+-- kv_lock locks the key hashes p_locks, or all keys of the tenant if that is NULL. It then returns the time, the tenant's
+-- state, and p_versions ascending versions above any that the locked keys ever had.
+CREATE OR REPLACE FUNCTION queen.kv_lock(
+    p_tenant uuid, p_locks bigint[], p_versions integer,
+    OUT locked_at timestamptz, OUT closed boolean, OUT used_keys bigint, OUT used_bytes bigint, OUT versions bigint[])
+LANGUAGE plpgsql SET plan_cache_mode = force_generic_plan SET enable_seqscan = off AS $$
+BEGIN
+    IF p_locks IS NULL THEN
+        PERFORM pg_advisory_xact_lock(queen.kv_tenant_lock(p_tenant));
+    ELSE
+        PERFORM pg_advisory_xact_lock_shared(queen.kv_tenant_lock(p_tenant));
+        PERFORM pg_advisory_xact_lock(l) FROM unnest(p_locks) l;
+    END IF;
+    SELECT clock_timestamp(), EXISTS (SELECT FROM queen.closed_tenants c WHERE c.tenant = p_tenant),
+           coalesce(sum(u.keys), 0), coalesce(sum(u.bytes), 0),
+           ARRAY(SELECT nextval('queen.kv_version') FROM generate_series(1, p_versions))
+    INTO locked_at, closed, used_keys, used_bytes, versions
+    FROM queen.kv_usage u WHERE u.tenant_id = p_tenant;
+END
+$$;
+
+-- kv_read returns the stored rows among the keys, expired or not. A value longer than its p_value_bytes is NULL.
+CREATE OR REPLACE FUNCTION queen.kv_read(p_tenant uuid, p_namespaces text[], p_keys bytea[], p_value_bytes integer[])
+RETURNS TABLE (ordinal bigint, size integer, value bytea, version bigint, created_at timestamptz, updated_at timestamptz, expires_at timestamptz)
+LANGUAGE plpgsql STABLE SET plan_cache_mode = force_generic_plan SET enable_seqscan = off AS $$
+BEGIN
+    RETURN QUERY
+    SELECT w.n, r.size, CASE WHEN octet_length(r.value) <= w.value_bytes THEN r.value END,
+           r.version, r.created_at, r.updated_at, r.expires_at
+    FROM unnest(p_namespaces, p_keys, p_value_bytes) WITH ORDINALITY AS w (namespace, key, value_bytes, n)
+    CROSS JOIN LATERAL (
+        SELECT * FROM queen.kv k WHERE k.tenant_id = p_tenant AND k.namespace = w.namespace AND k.key = w.key OFFSET 0) r;
+END
+$$;
+
+-- kv_write stores rows, and deletes those with version 0.
+CREATE OR REPLACE FUNCTION queen.kv_write(
+    p_tenant uuid, p_now timestamptz, p_namespaces text[], p_keys bytea[], p_values bytea[], p_sizes integer[],
+    p_versions bigint[], p_created timestamptz[], p_expires timestamptz[]) RETURNS void
+LANGUAGE plpgsql SET plan_cache_mode = force_generic_plan SET enable_seqscan = off AS $$
+DECLARE
+    i integer;
+BEGIN
+    FOREACH i IN ARRAY array_positions(p_versions, 0::bigint) LOOP
+        DELETE FROM queen.kv k WHERE k.tenant_id = p_tenant AND k.namespace = p_namespaces[i] AND k.key = p_keys[i];
+    END LOOP;
+    INSERT INTO queen.kv (tenant_id, updated_at, namespace, key, value, size, version, created_at, expires_at, sweep_at)
+    SELECT p_tenant, p_now, w.*, date_bin('1 minute', w.expires_at, timestamptz 'epoch')
+    FROM unnest(p_namespaces, p_keys, p_values, p_sizes, p_versions, p_created, p_expires)
+         AS w (namespace, key, value, size, version, created_at, expires_at)
+    WHERE w.version <> 0
+    ON CONFLICT (tenant_id, namespace, key) DO UPDATE
+    SET value = excluded.value, size = excluded.size, version = excluded.version, created_at = excluded.created_at,
+        updated_at = excluded.updated_at, expires_at = excluded.expires_at, sweep_at = excluded.sweep_at;
+END
+$$;
+
+-- kv_account adds to a tenant's usage. Writers with a limit queue on slot 0, which makes the limit exact; the others
+-- spread over 16 slots and commit in parallel. The broker has checked the limits already, so a failure here means that a
+-- concurrent writer took the room, and the broker starts again.
+CREATE OR REPLACE FUNCTION queen.kv_account(p_tenant uuid, p_keys bigint, p_bytes bigint, p_max_keys bigint, p_max_bytes bigint)
+RETURNS void LANGUAGE plpgsql SET enable_seqscan = off AS $$
+DECLARE
+    v_limited boolean := p_max_keys IS NOT NULL OR p_max_bytes IS NOT NULL;
+BEGIN
+    INSERT INTO queen.kv_usage AS u (tenant_id, slot, keys, bytes)
+    VALUES (p_tenant, CASE WHEN v_limited THEN 0 ELSE pg_backend_pid() % 16 END, p_keys, p_bytes)
+    ON CONFLICT (tenant_id, slot) DO UPDATE SET keys = u.keys + p_keys, bytes = u.bytes + p_bytes;
+    IF v_limited AND (SELECT sum(u.keys) > p_max_keys OR sum(u.bytes) > p_max_bytes FROM queen.kv_usage u WHERE u.tenant_id = p_tenant) THEN
+        RAISE serialization_failure USING MESSAGE = 'a concurrent write used the remaining key-value quota';
+    END IF;
+END
+$$;
+
+-- kv_sweep deletes at most p_limit expired keys of a tenant and returns how many. Index: kv_sweep.
+CREATE OR REPLACE FUNCTION queen.kv_sweep(p_tenant uuid, p_limit integer, OUT removed bigint)
+LANGUAGE plpgsql SET plan_cache_mode = force_custom_plan AS $$
+DECLARE
+    v_bytes bigint;
+BEGIN
+    PERFORM pg_advisory_xact_lock(queen.kv_tenant_lock(p_tenant));
+    WITH gone AS (
+        DELETE FROM queen.kv k WHERE k.ctid = ANY (ARRAY(
+            SELECT x.ctid FROM queen.kv x WHERE x.tenant_id = p_tenant AND x.sweep_at <= now() AND x.expires_at <= now()
+            ORDER BY x.sweep_at LIMIT p_limit))
+        RETURNING k.size)
+    SELECT count(*), sum(gone.size) INTO removed, v_bytes FROM gone;
+    IF removed > 0 THEN
+        PERFORM queen.kv_account(p_tenant, -removed, -v_bytes, NULL, NULL);
+    END IF;
+END
+$$;
+
+-- kv_wipe deletes at most p_limit keys of a tenant, and its usage with the last of them. It returns how many keys.
+CREATE OR REPLACE FUNCTION queen.kv_wipe(p_tenant uuid, p_limit integer, OUT removed bigint)
+LANGUAGE plpgsql AS $$
+BEGIN
+    PERFORM pg_advisory_xact_lock(queen.kv_tenant_lock(p_tenant));
+    DELETE FROM queen.kv k WHERE k.ctid = ANY (ARRAY(SELECT x.ctid FROM queen.kv x WHERE x.tenant_id = p_tenant LIMIT p_limit));
+    GET DIAGNOSTICS removed = ROW_COUNT;
+    IF removed < p_limit THEN
+        DELETE FROM queen.kv_usage u WHERE u.tenant_id = p_tenant;
+    END IF;
+END
+$$;

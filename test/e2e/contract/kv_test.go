@@ -1,0 +1,32 @@
+package contract
+
+import "testing"
+
+func (s *service) kvResults(t *testing.T, path string, ops ...any) []m {
+	t.Helper()
+	results := decode[struct{ Results []m }](t, s.do("POST", path, text(t, m{"operations": ops})).want(t, 200)).Results
+	if len(results) != len(ops) {
+		t.Fatalf("%d operations have the results %v", len(ops), results)
+	}
+	return results
+}
+
+func testKV(t *testing.T, s *service) {
+	has(t, decode[m](t, s.do("PUT", "/api/v1/kv/n/k", `{"value":null,"ttlSeconds":600}`).want(t, 200)), "applied", "key", "value", "version")
+	r := s.kvResults(t, "/api/v1/kv", m{"op": "putIfAbsent", "ns": "n", "key": "k", "value": 1, "forever": true}, m{"op": "get", "ns": "n", "key": "k"})
+	if r[0]["applied"] != false || r[1]["found"] != true || r[0]["version"] != r[1]["version"] {
+		t.Error(r)
+	}
+	has(t, decode[m](t, s.do("GET", "/api/v1/kv/n/k", "").want(t, 200)), "value", "expiresAt", "updatedAt")
+	has(t, decode[m](t, s.do("GET", "/api/v1/resources/kv/namespaces", "").want(t, 200)), "namespaces")
+	has(t, decode[m](t, s.do("POST", "/api/v1/resources/kv/list", `{"namespace":"n"}`).want(t, 200)), "rows", "truncated", "nextAfter", "bytes")
+	has(t, decode[m](t, s.do("DELETE", "/api/v1/kv/n/k", "").want(t, 200)), "applied")
+}
+
+func testRowLocks(t *testing.T, s *service) {
+	lock := s.kvResults(t, "/api/v1/locks", m{"op": "acquire", "name": "job", "ttlSeconds": 600}, m{"op": "get", "name": "job"})[0]
+	check := s.kvResults(t, "/api/v1/kv", lock["guard"])[0]
+	if _, hasValue := check["value"]; hasValue || check["applied"] != true || check["version"] != lock["token"] {
+		t.Errorf("lock %v, check %v", lock, check)
+	}
+}
