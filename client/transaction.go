@@ -5,9 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+
+	"github.com/queengate/queengate/wire"
 )
 
-// Transaction gathers pushes and settlements that are carried out in one commit, all or none: with it a message is
+// Transaction gathers pushes, settlements, KV operations and timers for one commit, all or none: with it a message is
 // handed on exactly once. Build it, then commit it once. It is not safe for concurrent use.
 type Transaction struct {
 	c          *Client
@@ -16,13 +18,15 @@ type Transaction struct {
 	made       map[string]bool // transaction ids made here: nobody else can have pushed them
 	pushed     []item
 	isPush     []bool // of each pushed item and settlement, in request order
+	kv         []KVOp
+	timers     []timerOp
 	repeatable bool
 	err        error
 }
 
 // Transaction returns an empty transaction.
 func (c *Client) Transaction() *Transaction {
-	return &Transaction{c: c, made: map[string]bool{}, repeatable: true}
+	return &Transaction{c: c, operations: []any{}, made: map[string]bool{}, repeatable: true}
 }
 
 // Push adds items. Unlike in a [Client.Push] a duplicate of a stored message undoes the transaction.
@@ -84,6 +88,9 @@ type TransactionResult struct {
 	// Before says that a repeat found the transaction committed by an earlier request of the same call, whose answer was
 	// lost.
 	Before bool
+
+	KV     []KVResult         // in the order added
+	Timers []wire.TimerResult // in the order added
 }
 
 // OperationResult is what one operation of a committed transaction did.
@@ -101,11 +108,14 @@ type OperationResult struct {
 type TransactionError struct {
 	Reason  string // a word of the contract, such as duplicate or ack_rejected
 	Message string // for people
-	Index   int    // of the operation that failed, counted as in Results; -1 when it is none of them
+	Index   int    // of the operation that failed, counting Results and then KV; -1 when it is none of them
 
 	// Unsure says that an earlier request of the same call went without an answer: it may have been carried out, and
 	// this refusal be its consequence.
 	Unsure bool
+
+	Precondition *PreconditionError // set if a required KV operation was the reason
+	alreadyDone  bool
 }
 
 // Error returns the reason and the text.
@@ -113,25 +123,27 @@ func (e *TransactionError) Error() string {
 	return fmt.Sprintf("the transaction was undone (%s): %s", e.Reason, e.Message)
 }
 
-// Is reports that target is ErrLeaseLost and that a lost lease was the reason.
+// Is matches ErrLeaseLost and ErrAlreadyDone when they were the reason.
 func (e *TransactionError) Is(target error) bool {
-	return target == ErrLeaseLost && leaseLost(e.Message)
+	return target == ErrLeaseLost && leaseLost(e.Message) || target == ErrAlreadyDone && e.alreadyDone
 }
 
 // Commit carries the transaction out. Errors: [*TransactionError] when it was undone, [*Error] when the call failed; the
 // outcome of that says whether it may have been committed. It is repeated only if a repeat is recognised: settlements
-// without a lease, other than completions, are not.
+// without a lease, other than completions, are not, nor are KV writes and timers. With [Transaction.Once] everything is.
 func (t *Transaction) Commit(ctx context.Context) (TransactionResult, error) {
-	if t.err == nil && len(t.operations) == 0 {
+	if t.err == nil && len(t.operations)+len(t.kv)+len(t.timers) == 0 {
 		t.err = errors.New("the transaction is empty")
 	}
 	if t.err != nil {
 		return TransactionResult{}, t.err
 	}
 	body := struct {
-		Operations []any    `json:"operations"`
-		Leases     []string `json:"requiredLeases,omitempty"`
-	}{t.operations, t.leases}
+		Operations []any     `json:"operations"`
+		Leases     []string  `json:"requiredLeases,omitempty"`
+		KV         []KVOp    `json:"kv,omitempty"`
+		Timers     []timerOp `json:"timers,omitempty"`
+	}{t.operations, t.leases, t.kv, t.timers}
 	var answer struct {
 		ID      string            `json:"transactionId"`
 		Success bool              `json:"success"`
@@ -141,7 +153,7 @@ func (t *Transaction) Commit(ctx context.Context) (TransactionResult, error) {
 		Index   *int              `json:"failedIndex"`
 		Order   string            `json:"resultOrder"`
 	}
-	r, err := t.c.ask(ctx, &call{method: "POST", path: "/api/v1/transaction", body: body, repeatable: t.repeatable}, &answer)
+	r, err := t.c.ask(ctx, &call{method: "POST", path: "/api/v1/transaction", body: body, repeatable: t.safeToRepeat()}, &answer)
 	if err != nil {
 		return TransactionResult{}, err
 	}
@@ -149,12 +161,13 @@ func (t *Transaction) Commit(ctx context.Context) (TransactionResult, error) {
 		answer.Results = t.pushesFirst(answer.Results, answer.Index)
 	}
 	if answer.Success {
-		return TransactionResult{ID: answer.ID, Results: answer.Results}, nil
+		return t.withRiders(r, TransactionResult{ID: answer.ID, Results: answer.Results})
 	}
 	e := &TransactionError{Reason: answer.Reason, Message: answer.Error, Index: -1, Unsure: r.unsure}
 	if answer.Index != nil {
 		e.Index = *answer.Index
 	}
+	t.explainPrecondition(r, e)
 	// Pushes are counted before acks, so the index of a duplicate is that of an item.
 	if r.unsure && answer.Reason == "duplicate" && e.Index >= 0 && e.Index < len(t.pushed) && t.made[t.pushed[e.Index].TransactionID] {
 		return TransactionResult{ID: answer.ID, Before: true}, nil
@@ -174,6 +187,9 @@ func (t *Transaction) pushesFirst(results []OperationResult, failed *int) []Oper
 		}
 	}
 	order := append(pushes, acks...)
+	for range len(t.kv) + len(t.timers) {
+		order = append(order, len(order))
+	}
 	if failed != nil {
 		*failed = slices.Index(order, *failed)
 	}
