@@ -199,7 +199,7 @@ func New(log *slog.Logger, deps Deps, cfg Config) *Broker {
 		ConnState:    b.conns.note,
 		Handler:      httpkit.Barrier(log, b.metrics.panics, b.serve),
 		ErrorHandler: b.refuseHead,
-		Logger:       quietLogger{log},
+		Logger:       httpkit.ServerLog{Log: log},
 
 		MaxRequestBodySize: b.cfg.MaxBodyBytes,
 		ReadBufferSize:     maxHeadBytes,
@@ -345,13 +345,6 @@ func (b *Broker) drain(ctx context.Context, listeners []net.Listener) error {
 		err = fmt.Errorf("broker: requests were still running after %v: %w", b.cfg.DrainTimeout, err)
 	}
 	return errors.Join(waited, err)
-}
-
-// quietLogger takes what fasthttp has to say about broken connections: nothing anybody must act on.
-type quietLogger struct{ log *slog.Logger }
-
-func (l quietLogger) Printf(format string, args ...any) {
-	l.log.Debug("http server", "text", fmt.Sprintf(format, args...))
 }
 
 // clock keeps the difference between the database's clock, which decides on leases, and ours, which wakes.

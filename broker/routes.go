@@ -17,9 +17,6 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// statusGone is logged for a client that hung up; it never goes over the wire.
-const statusGone = 499
-
 // routes returns a handler for every Op of wire.Routes.
 func (b *Broker) routes() httpapi.Routes {
 	management := &manage.API{
@@ -154,7 +151,7 @@ func (b *Broker) conclude(x *httpapi.Exchange, e *wire.Error) {
 		Principal: x.Caller.Subject, Echo: b.cfg.Tenancy,
 	}
 	if x.Gone {
-		a.Status = statusGone
+		a.Status = httpkit.StatusClientClosed
 	}
 	if x.Route != nil {
 		a.Method, a.Route = x.Route.Method, x.Route.Pattern

@@ -250,7 +250,7 @@ func (g *Gateway) giveUp(ctx *fasthttp.RequestCtx, c *clientConn, k *call) {
 	if k.gave() == errClientGone {
 		g.metrics.hangUps.Inc()
 		ctx.SetStatusCode(fasthttp.StatusNoContent) // there is nobody to read it
-		g.finish(ex, statusGone, "", "", 0)
+		g.finish(ex, httpkit.StatusClientClosed, "", "", 0)
 		return
 	}
 	g.refuse(ctx, c, &wire.Error{Code: wire.Draining, RetryAfter: unavailableRetry})

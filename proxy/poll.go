@@ -5,6 +5,7 @@ import (
 
 	"github.com/valyala/fasthttp"
 
+	"github.com/queengate/queengate/internal/httpkit"
 	"github.com/queengate/queengate/quota"
 	"github.com/queengate/queengate/wire"
 )
@@ -16,9 +17,6 @@ const lossPause = time.Second
 // pollSlack is how much before the end of a poll an empty answer counts as its regular end: brokers answer a little
 // early, so that the answer is there in time, and the way back takes some of it too.
 func pollSlack(timeout time.Duration) time.Duration { return 2 * wire.PollMargin(timeout) }
-
-// statusGone is logged for a client that hung up; it never goes over the wire.
-const statusGone = 499
 
 // poll is a waiting pop on its way: one broker after the other, until one answers or its time is over. It holds the
 // parking slot of its admission. While the cell has no ready broker the poll is held; it ends in 204, whatever happens
@@ -89,7 +87,7 @@ func (p *poll) serve(ctx *fasthttp.RequestCtx) {
 		g.metrics.hangUps.Inc()
 		ctx.SetConnectionClose()
 		ctx.SetStatusCode(fasthttp.StatusNoContent) // there is nobody to read it
-		g.finish(ex, statusGone, "", "", 0)
+		g.finish(ex, httpkit.StatusClientClosed, "", "", 0)
 		return
 	case p.gave() == errDraining:
 		g.settle(ex, quota.Outcome{})

@@ -2,7 +2,6 @@ package proxy
 
 import (
 	"fmt"
-	"log/slog"
 	"math"
 	"runtime/debug"
 	"time"
@@ -55,7 +54,7 @@ func (g *Gateway) newServer() *fasthttp.Server {
 		CloseOnShutdown:              true,
 		SecureErrorLogMessage:        true,
 		LazyRequestTime:              true,
-		Logger:                       serverLog{g.log},
+		Logger:                       httpkit.ServerLog{Log: g.log},
 	}
 }
 
@@ -205,11 +204,4 @@ func (g *Gateway) unreadable(ctx *fasthttp.RequestCtx, err error) {
 	c.closeAfter()
 	g.refuse(ctx, c, e)
 	c.ex.judged = false
-}
-
-// serverLog takes what fasthttp logs about connections.
-type serverLog struct{ log *slog.Logger }
-
-func (l serverLog) Printf(format string, args ...any) {
-	l.log.Debug("http server", "text", fmt.Sprintf(format, args...))
 }

@@ -7,6 +7,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 	"github.com/valyala/fasthttp"
 
+	"github.com/queengate/queengate/internal/httpkit"
 	"github.com/queengate/queengate/quota"
 	"github.com/queengate/queengate/wire"
 )
@@ -75,7 +76,7 @@ func (g *Gateway) throttle(ctx *fasthttp.RequestCtx, c *clientConn, ask *quota.A
 		g.metrics.hangUps.Inc()
 		ctx.SetConnectionClose()
 		ctx.SetStatusCode(fasthttp.StatusNoContent) // there is nobody to read it
-		g.finish(ex, statusGone, "", "", 0)
+		g.finish(ex, httpkit.StatusClientClosed, "", "", 0)
 	case interrupted == errDraining && ask.Wait:
 		ctx.SetConnectionClose()
 		g.noContent(ctx, c, "")

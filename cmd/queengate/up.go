@@ -11,7 +11,6 @@ import (
 	"maps"
 	"net"
 	"net/url"
-	"os"
 	"path/filepath"
 	"strings"
 	"syscall"
@@ -391,12 +390,7 @@ func (u *up) openLog() (closeLog func(), err error) {
 	}
 	name := folder + "/queengate.log"
 	const large = 64 << 20
-	if st, err := os.Stat(name); err == nil && st.Size() > large {
-		if err := os.Rename(name, name+".1"); err != nil {
-			return nil, err
-		}
-	}
-	f, err := os.OpenFile(name, os.O_WRONLY|os.O_APPEND|os.O_CREATE, 0o600)
+	f, err := datadir.OpenLog(name, large)
 	if err != nil {
 		return nil, err
 	}

@@ -278,12 +278,7 @@ func (s *Server) openLog() (*os.File, error) {
 		return nil, err
 	}
 	name := s.logName()
-	if st, err := os.Stat(name); err == nil && st.Size() > large {
-		if err := os.Rename(name, name+".1"); err != nil {
-			return nil, err
-		}
-	}
-	return os.OpenFile(name, os.O_WRONLY|os.O_APPEND|os.O_CREATE, 0o600)
+	return datadir.OpenLog(name, large)
 }
 
 func (s *Server) logName() string { return filepath.Join(s.dir.Path("log"), "postgres.log") }

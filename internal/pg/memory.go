@@ -9,6 +9,8 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"github.com/queengate/queengate/internal/datadir"
 )
 
 // memory is the path of the file that outlives the process with the highest timeline seen of each database, a line of
@@ -59,23 +61,7 @@ func (m memory) store(newest map[string]uint32) error {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
 	}
-	f, err := os.CreateTemp(dir, ".timelines-*")
-	if err != nil {
-		return err
-	}
-	_, err = f.WriteString(text.String())
-	err = errors.Join(err, f.Sync(), f.Close())
-	if err == nil {
-		err = os.Rename(f.Name(), string(m))
-	}
-	if err != nil {
-		return errors.Join(err, os.Remove(f.Name()))
-	}
-	d, err := os.Open(dir)
-	if err != nil {
-		return err
-	}
-	return errors.Join(d.Sync(), d.Close())
+	return datadir.WriteFile(string(m), []byte(text.String()), 0o600)
 }
 
 // replaced is the verdict on a server whose timeline is not the newest.

@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/queengate/queengate/internal/datadir"
 )
 
 // A file is a head (magic, key, check of both) and records (mark, length, check, bytes). Mark and check of a record are
@@ -168,11 +170,7 @@ func begun(name string) time.Time {
 }
 
 func syncDir(dir string) error {
-	d, err := os.Open(dir)
-	if err != nil {
-		return fmt.Errorf("spool: %w", err)
-	}
-	if err := errors.Join(d.Sync(), d.Close()); err != nil {
+	if err := datadir.SyncDir(dir); err != nil {
 		return fmt.Errorf("spool: %w", err)
 	}
 	return nil

@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/queengate/queengate/internal/datadir"
 )
 
 // A quarantine entry is ID.record with ID.reason beside it, or a whole spool file. A replay request is a file in the
@@ -87,14 +89,11 @@ func readEntry(dir, id string) (Entry, error) {
 // RequestReplay asks the process that holds the spool in dir, or the next one to open it, to replay these entries.
 func RequestReplay(dir string, ids []string) error {
 	name := filepath.Join(dir, fmt.Sprintf("%d.replay", time.Now().UnixNano()))
-	if err := keep(name+".new", []byte(strings.Join(ids, "\n"))); err != nil {
-		return err
-	}
-	// The requester may be root and the holder not.
-	if err := errors.Join(os.Chmod(name+".new", 0o644), os.Rename(name+".new", name)); err != nil {
+	// Readable by all: the requester may be root and the holder not.
+	if err := datadir.WriteFile(name, []byte(strings.Join(ids, "\n")), 0o644); err != nil {
 		return fmt.Errorf("spool: %w", err)
 	}
-	return syncDir(dir)
+	return nil
 }
 
 // Replay carries out pending replay requests: it passes their records to save, in order, and removes them from

@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/queengate/queengate/internal/datadir"
 )
 
 // Record is one that was appended.
@@ -91,7 +93,11 @@ type position struct {
 // recall reads the position that an earlier process noted.
 func (s *Spool) recall() error {
 	s.reader.past = map[key]bool{}
-	text, err := os.ReadFile(filepath.Join(s.cfg.Dir, stateName))
+	name := filepath.Join(s.cfg.Dir, stateName)
+	if err := datadir.RemoveDrafts(name); err != nil {
+		return fmt.Errorf("spool: %w", err)
+	}
+	text, err := os.ReadFile(name)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
@@ -114,18 +120,8 @@ func (s *Spool) note(p position) error {
 	if err != nil {
 		return fmt.Errorf("spool: %w", err)
 	}
-	fresh := filepath.Join(s.cfg.Dir, stateName+".new")
-	if err := os.Remove(fresh); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := datadir.WriteFile(filepath.Join(s.cfg.Dir, stateName), text, 0o600); err != nil {
 		return fmt.Errorf("spool: %w", err)
-	}
-	if err := keep(fresh, text); err != nil {
-		return err
-	}
-	if err := os.Rename(fresh, filepath.Join(s.cfg.Dir, stateName)); err != nil {
-		return fmt.Errorf("spool: %w", err)
-	}
-	if err := syncDir(s.cfg.Dir); err != nil {
-		return err
 	}
 	s.reader.place = p
 	return nil

@@ -105,7 +105,7 @@ var mayImport = map[string][]string{
 	"internal/memory":            {},
 	"internal/small":             {},
 	"internal/testkit/benchdata": {},
-	"internal/spool":             {},
+	"internal/spool":             {"internal/datadir"},
 	"internal/certstore":         {},
 	"internal/testkit/dnstest":   {"internal/dnsname", "internal/testkit/pgtest", "internal/rfc2136"},
 	"internal/dnsname":           {},
@@ -115,7 +115,7 @@ var mayImport = map[string][]string{
 	"internal/tracing":           {},
 	"internal/deadlines":         {},
 	"internal/httpkit":           {"wire", "internal/obs", "internal/tracing"},
-	"internal/pg":                {"wire"},
+	"internal/pg":                {"wire", "internal/datadir"},
 	"internal/testkit/redistest": {},
 	"internal/testkit/pgtest":    {"migrations", "internal/pg", "internal/embedpg"},
 	// It writes what a control plane would, so it stands on the same ground.
