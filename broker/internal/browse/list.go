@@ -343,7 +343,7 @@ func (pg *pager) append(dst []byte) []byte {
 		m := messageRow{
 			lane: r.lane.BrowseLane, state: r.state, transactionID: r.frame.TransactionID, offset: r.at, base: r.head.Base,
 			created: r.head.CreatedAt, frame: r.frame, view: r.view,
-			id: segment.MessageID(r.head.CreatedAt, r.at, r.lane.ID),
+			id: r.frame.MessageID(r.head.CreatedAt, r.at, r.lane.ID),
 		}
 		if d, dead := r.lane.dead[r.at]; dead {
 			m.retries = d.RetryCount
@@ -440,7 +440,8 @@ func (m *messageRow) append(dst []byte) []byte {
 	dst = append(dst, `,"leaseExpiresAt":`...)
 	dst = httpapi.AppendTime(dst, m.state.leasedUntil)
 	dst = append(dst, `,"data":`...)
-	dst = httpapi.AppendJSON(dst, m.view.Payload)
+	bare, _ := wire.SplitContent(m.view.Payload) // the second copy brings the headers
+	dst = httpapi.AppendJSON(dst, bare)
 	dst = append(dst, `,"payload":`...)
 	dst = httpapi.AppendJSON(dst, m.view.Payload)
 	dst = m.view.Append(dst)

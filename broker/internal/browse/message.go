@@ -8,7 +8,6 @@ import (
 
 	"github.com/queengate/queengate/broker/internal/dlq"
 	"github.com/queengate/queengate/broker/internal/httpapi"
-	"github.com/queengate/queengate/broker/segment"
 	"github.com/queengate/queengate/broker/store"
 	"github.com/queengate/queengate/wire"
 )
@@ -48,7 +47,7 @@ func (api *API) getMessage(x *httpapi.Exchange) error {
 			l = nil // of another message with the id
 		}
 		row.state = read.statusAt(m.Offset, l != nil)
-		row.id, row.offset, row.base, row.created = segment.MessageID(m.CreatedAt, m.Offset, lane.ID), m.Offset, m.Base, m.CreatedAt
+		row.id, row.offset, row.base, row.created = m.Frame.MessageID(m.CreatedAt, m.Offset, lane.ID), m.Offset, m.Base, m.CreatedAt
 		row.frame, row.view = m.Frame, api.Payloads.View(lane, &m.Frame, x.Caller.WithholdPayloads)
 	case l != nil:
 		row = api.deadRow(lane, l, x.Caller.WithholdPayloads)
