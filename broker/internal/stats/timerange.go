@@ -9,13 +9,12 @@ import (
 )
 
 const (
-	// maxSpan bounds what one question about the past reads.
+	// maxSpan limits the time range of a query.
 	maxSpan     = 400 * 24 * time.Hour
 	defaultSpan = time.Hour
 )
 
-// bucketWidth is how wide the buckets of a span are, so that no answer has more than a few hundred of them
-// (spec/broker-http.md 3.6).
+// bucketWidth chooses wider buckets for longer time ranges, to limit the size of a response.
 func bucketWidth(span time.Duration) time.Duration {
 	switch {
 	case span <= time.Hour:
@@ -30,7 +29,8 @@ func bucketWidth(span time.Duration) time.Duration {
 	return 6 * time.Hour
 }
 
-// parseTimeRange reads from and to; without them it is the last so long. The bucket that to lies in belongs to the span.
+// parseTimeRange reads from and to. to defaults to now, and from to last before it. The bucket that contains to is
+// included.
 func parseTimeRange(args *wire.Args, now time.Time, last time.Duration) (store.Span, error) {
 	s := store.Span{To: args.Time("to", now)}
 	s.From = args.Time("from", s.To.Add(-last))
@@ -42,7 +42,7 @@ func parseTimeRange(args *wire.Args, now time.Time, last time.Duration) (store.S
 		return s, wire.Errorf(wire.InvalidRequest, "from must not be later than to")
 	}
 	if d > maxSpan {
-		return s, wire.Errorf(wire.InvalidRequest, "from and to lie more than %d days apart", int(maxSpan.Hours()/24))
+		return s, wire.Errorf(wire.InvalidRequest, "from and to must be at most %d days apart", int(maxSpan.Hours()/24))
 	}
 	s.Width = bucketWidth(d)
 	s.From = s.From.Truncate(time.Minute)
@@ -59,7 +59,7 @@ func rangeOf(s store.Span) timeRange { return timeRange{httpapi.Millis(s.From), 
 
 func minutesOf(d time.Duration) int { return int(d.Minutes()) }
 
-// covered is how many seconds of a bucket that begins at at lie within the span and in the past: what a rate is by.
+// covered returns the elapsed seconds of the bucket starting at at that lie within s: the divisor for rates.
 func covered(s store.Span, at, now time.Time) float64 {
 	from, to := at, at.Add(s.Width)
 	if from.Before(s.From) {
