@@ -173,7 +173,7 @@ test('the curl and JavaScript snippets run as shown', async ({ ui }) => {
   await ui.open('start');
   await ui.click('New key');
   await ui.submit('Create key', { Name: 'snippets' });
-  const env = { ...process.env, no_proxy: '*', API_KEY: await ui.take('Key') };
+  const env = { ...process.env, no_proxy: '*', FORCE_COLOR: '0', API_KEY: await ui.take('Key') };
   const script = async () =>
     `${await ui.field('Push example').innerText()}\n${await ui.field('Consume example').innerText()}`;
   expect(String(execSync(await script(), { env }))).toContain('"data":{"hello":"world"}');

@@ -45,12 +45,6 @@ export interface QueueDetail {
   retainedBytes: number;
 }
 
-export interface QueueOps {
-  timeRange: { from: string; to: string };
-  bucketMinutes: number;
-  series: { bucket: string; pushPerSecond: number; popPerSecond: number; ackPerSecond: number }[];
-}
-
 export interface Payload {
   /** JSON text, exactly as stored. */
   data?: string;

@@ -5,7 +5,7 @@ import { session } from '../../api/session';
 import { useStore } from '../../lib/store';
 import { Action, FormDialog, Opens } from '../../ui/dialog';
 import { Notice } from '../../ui/feedback';
-import { Input, type Values } from '../../ui/form';
+import type { Values } from '../../ui/form';
 import { Card, Page } from '../../ui/layout';
 import { ListTable } from '../../ui/list';
 import { actions, type Column } from '../../ui/table';

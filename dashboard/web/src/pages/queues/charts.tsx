@@ -1,7 +1,8 @@
 import { useCallback, useEffect, useState } from 'preact/hooks';
 import { api } from '../../api/client';
 import { slow, useQuery } from '../../api/query';
-import type { Counts, QueueOps } from '../../api/queues';
+import type { Counts } from '../../api/queues';
+import { clusterRates, queueRates } from '../../api/throughput';
 import { useParams, withQuery } from '../../lib/router';
 import { Chart, type Sample } from '../../ui/chart';
 import { Loaded } from '../../ui/feedback';
@@ -12,38 +13,18 @@ const throughputSeries = ['Pushed', 'Delivered', 'Acknowledged'];
 const backlogSeries = ['Pending', 'In flight'];
 const maxBacklogSamples = 200;
 
-/** Brokers write each minute's counts just after it ends. Later buckets are unknown, not zero. */
-const historyDelaySeconds = 65;
-
-/** Adds up the queues. The server omits buckets without traffic. */
-function totalRates({ timeRange, bucketMinutes, series }: QueueOps): Sample[] {
-  const step = bucketMinutes * 60;
-  const seconds = (time: string) => Date.parse(time) / 1000;
-  const rates = new Map<number, number[]>();
-  for (
-    let t = Math.ceil(seconds(timeRange.from) / step) * step;
-    t < seconds(timeRange.to) - historyDelaySeconds;
-    t += step
-  )
-    rates.set(t, [0, 0, 0]);
-  for (const row of series) {
-    const t = seconds(row.bucket);
-    const [pushed = 0, delivered = 0, acked = 0] = rates.get(t) ?? [];
-    rates.set(t, [pushed + row.pushPerSecond, delivered + row.popPerSecond, acked + row.ackPerSecond]);
-  }
-  return [...rates].map(([t, values]): Sample => [t, ...values]).sort((a, b) => a[0] - b[0]);
-}
-
 export function Throughput({ queue }: { queue?: string }) {
   const { minutes = '15' } = useParams();
   const load = useCallback(
     async (url: string, signal: AbortSignal) => {
       const from = new Date(Date.now() - Number(minutes) * 60_000).toISOString();
-      return totalRates(await api.get(withQuery(url, { from }), signal));
+      return queue
+        ? queueRates(await api.get(withQuery(url, { from, queue }), signal))
+        : clusterRates(await api.get(withQuery(url, { from, interval: 'minute' }), signal));
     },
-    [minutes],
+    [minutes, queue],
   );
-  const query = useQuery(withQuery('/api/v1/analytics/queue-ops', { queue }), slow, load);
+  const query = useQuery(queue ? '/api/v1/analytics/queue-ops' : '/api/v1/status/analytics', slow, load);
   return (
     <Card
       title="Throughput"
