@@ -192,8 +192,8 @@ func New(log *slog.Logger, deps Deps, cfg Config) *Broker {
 		Items: func(g store.AckGroup) int { return len(g.Items) },
 		Max:   maxAcksPerBundle, Observe: b.metrics.bundle("ack"),
 	}, b.weights.Of)
-	b.handlers = b.routes()
 	b.ephemeral = b.newEphemeral()
+	b.handlers = b.routes()
 	b.conns = newConns()
 	b.server = &fasthttp.Server{
 		ConnState:    b.conns.note,
