@@ -53,7 +53,7 @@ func (r *Route) checkFilters(query, body []byte) error {
 		return err
 	}
 	if r.Op == OpEphemeralReset {
-		return nil // its scanner refuses unknown keys
+		return s.noStrayFilter(ephemeralResetKeys)
 	}
 	if r.Flow() == FlowRemove {
 		return s.noBody()

@@ -27,7 +27,7 @@ func TestDirectionsAgreeWithTheTableOfRoutes(t *testing.T) {
 		}
 		var want []Flow
 		switch {
-		case r.Method == "DELETE", r.Op == OpClearQueue:
+		case r.Method == "DELETE", r.Op == OpClearQueue, r.Op == OpEphemeralReset:
 			want = []Flow{FlowRemove}
 		case r.Cost == CostDelivery, r.Cost == CostSettle:
 			want = []Flow{FlowOut}

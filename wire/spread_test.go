@@ -66,6 +66,7 @@ func TestEveryRouteSaysHowItFindsItsBroker(t *testing.T) {
 		switch {
 		case r.Op == OpAck, r.Op == OpAckBatch, r.Op == OpTransaction, r.Op == OpStreamCycle, r.Op == OpStreamClaim:
 			want = BySettled
+		case r.Feature() == FeatureEphemeral: // one broker owns all queues of a tenant
 		case has("lease"):
 			want = ByLease
 		case has("queue"), inBody[r.Op]:
