@@ -1,0 +1,192 @@
+import { api } from '../../api/client';
+import { path } from '../../api/http';
+import { useSizedQuery } from '../../api/query';
+import { groupLabel } from '../../api/queues';
+import { can } from '../../api/session';
+import { bytes, count, plural, sentence } from '../../lib/format';
+import { href, navigate, useParams } from '../../lib/router';
+import { ConfirmDialog, FormDialog, Opens } from '../../ui/dialog';
+import { Empty, Loaded } from '../../ui/feedback';
+import { Input, Select, type Values } from '../../ui/form';
+import { Card, Page, Stat } from '../../ui/layout';
+import { actions, numeric, SearchTable } from '../../ui/table';
+import { Badge } from '../../ui/values';
+
+const numericOptions = [
+  ['maxLength', 'Maximum messages'],
+  ['maxBytes', 'Maximum bytes'],
+  ['ttlSeconds', 'Time to live (s)'],
+  ['leaseSeconds', 'Lease time (s)'],
+  ['retryLimit', 'Maximum deliveries'],
+] as const;
+
+interface Queue {
+  queue: string;
+  tier: string;
+  depth: number;
+  bytes: number;
+  groups: number;
+  drops: { bounds: number; ttl: number; retry: number };
+  options: Record<(typeof numericOptions)[number][0], number> & { policy: string };
+}
+
+interface Depth {
+  pending: number;
+  bytes: number;
+  partitions: { partition: string; pending: number; bytes: number }[];
+  groups: { group: string; pending: number; skipped: number }[];
+}
+
+export function EphemeralQueues() {
+  const query = useSizedQuery<{ queues: Queue[] }>('/api/v1/ephemeral/queues', (r) => r.queues.length);
+  return (
+    <Page
+      title="Ephemeral queues"
+      about="Held in a broker's memory. Their messages are lost when it stops."
+      actions={
+        can('admin') && (
+          <Opens label="Declare queue" kind="primary">
+            <Configure />
+          </Opens>
+        )
+      }
+    >
+      <Card>
+        <Loaded query={query}>
+          {({ queues }) => (
+            <SearchTable<Queue>
+              label="Ephemeral queues"
+              rows={queues}
+              text={(q) => q.queue}
+              empty={<Empty title="No ephemeral queues yet">The first push or pop creates one.</Empty>}
+              columns={[
+                {
+                  title: 'Queue',
+                  value: (q) => q.queue,
+                  cell: (q) => <a href={href('ephemeral/detail', { queue: q.queue })}>{q.queue}</a>,
+                },
+                { title: 'Tier', value: (q) => q.tier, cell: (q) => <Badge>{sentence(q.tier)}</Badge> },
+                numeric('Messages', (q) => q.depth),
+                numeric('Size', (q) => q.bytes, bytes),
+                numeric('Groups', (q) => q.groups),
+                numeric('Evicted', (q) => q.drops.bounds),
+                numeric('Expired', (q) => q.drops.ttl),
+                numeric('Failed', (q) => q.drops.retry),
+                actions(
+                  (q) =>
+                    can('admin') && (
+                      <Opens label="Configure">
+                        <Configure existing={q} />
+                      </Opens>
+                    ),
+                ),
+              ]}
+            />
+          )}
+        </Loaded>
+      </Card>
+    </Page>
+  );
+}
+
+function Configure({ existing }: { existing?: Queue }) {
+  async function save(values: Values) {
+    const numbers = Object.fromEntries(numericOptions.map(([name]) => [name, values.number(name)]));
+    await api.post('/api/v1/ephemeral/configure', {
+      queue: existing?.queue ?? values.text('queue'),
+      options: { ...existing?.options, ...numbers, policy: values.text('policy') },
+    });
+    return 'Options saved';
+  }
+  return (
+    <FormDialog title={existing ? `Configure ${existing.queue}` : 'Declare queue'} submit="Save" onSubmit={save}>
+      {!existing && <Input name="queue" label="Name" required />}
+      <Select
+        name="policy"
+        label="When full"
+        initial={existing?.options.policy}
+        options={{ reject: 'Reject pushes', dropOldest: 'Drop the oldest messages' }}
+      />
+      {numericOptions.map(([name, label]) => (
+        <Input
+          key={name}
+          name={name}
+          label={label}
+          type="number"
+          placeholder="Default"
+          initial={existing?.options[name]}
+        />
+      ))}
+    </FormDialog>
+  );
+}
+
+export function EphemeralDetail() {
+  const { queue = '' } = useParams();
+  const query = useSizedQuery<Depth>(path`/api/v1/ephemeral/queues/${queue}/depth`, (d) => d.partitions.length);
+  async function reset() {
+    const { dropped } = await api.post<{ dropped: number }>('/api/v1/ephemeral/reset', { queue });
+    return `Dropped ${plural(dropped, 'message')}`;
+  }
+  async function remove() {
+    await api.delete(path`/api/v1/ephemeral/queue/${queue}`);
+    navigate(href('ephemeral'));
+    return 'Queue deleted';
+  }
+  const buttons = (
+    <>
+      <Opens label="Reset">
+        <ConfirmDialog title="Reset queue" name={queue} onSubmit={reset}>
+          This drops all messages. Groups and options stay.
+        </ConfirmDialog>
+      </Opens>
+      <Opens label="Delete" kind="danger">
+        <ConfirmDialog title="Delete queue" name={queue} onSubmit={remove}>
+          This deletes the queue with its messages, groups and options.
+        </ConfirmDialog>
+      </Opens>
+    </>
+  );
+  return (
+    <Page title={queue} parent={['Ephemeral queues', 'ephemeral']} actions={can('admin') && buttons}>
+      <Loaded query={query}>{(depth) => <Backlog depth={depth} />}</Loaded>
+    </Page>
+  );
+}
+
+function Backlog({ depth }: { depth: Depth }) {
+  return (
+    <>
+      <dl class="stats">
+        <Stat label="Pending" value={count(depth.pending)} note="for the group furthest behind" />
+        <Stat label="Size" value={bytes(depth.bytes)} note={`in ${plural(depth.partitions.length, 'partition')}`} />
+      </dl>
+      <Card>
+        <SearchTable<Depth['groups'][number]>
+          label="Groups"
+          rows={depth.groups}
+          text={(g) => groupLabel(g.group)}
+          empty={<Empty title="No group has polled this queue" />}
+          columns={[
+            { title: 'Group', value: (g) => g.group, cell: (g) => groupLabel(g.group) },
+            numeric('Pending', (g) => g.pending),
+            numeric('Skipped', (g) => g.skipped),
+          ]}
+        />
+      </Card>
+      <Card>
+        <SearchTable<Depth['partitions'][number]>
+          label="Partitions"
+          rows={depth.partitions}
+          text={(p) => p.partition}
+          empty={<Empty title="The queue is empty" />}
+          columns={[
+            { title: 'Partition', value: (p) => p.partition, cell: (p) => p.partition },
+            numeric('Pending', (p) => p.pending),
+            numeric('Size', (p) => p.bytes, bytes),
+          ]}
+        />
+      </Card>
+    </>
+  );
+}
