@@ -273,7 +273,7 @@ func TestVariablesWithoutEffectAreReportedToTheirCommands(t *testing.T) {
 		t.Errorf("another command: got %v, %v", req.Inert, err)
 	}
 	var doc strings.Builder
-	if err := s.Markdown(&doc); err != nil || !strings.Contains(doc.String(), "| `OLD_DEAD` | no effect: nothing |\n") || !strings.Contains(doc.String(), "| `OLD_SLOTS` | `quota.slots_max` |\n") {
+	if err := s.Markdown(&doc); err != nil || !strings.Contains(doc.String(), "| `OLD_DEAD`, `OLD_FAMILY_*` | no effect: nothing |\n") || !strings.Contains(doc.String(), "| `OLD_SLOTS` | `quota.slots_max` |\n") {
 		t.Errorf("%v in the reference:\n%s", err, doc.String())
 	}
 }
