@@ -37,8 +37,8 @@ func newBacklogs(b *Broker) *backlogs {
 		},
 		pending: desc("pending_calls", "Calls that wait for the database's answer; of transactions, for a place; of new partitions, for their turn; of responses, for memory."),
 		tenants: desc("pending_tenants", "Tenants they are from."),
-		refused: desc("overloads_total", "Calls refused because their tenant had its share waiting."),
-		turns:   desc("turns_total", "How often the turn passed from one tenant to another."),
+		refused: desc("overloads_total", "Calls refused because their tenant's backlog was full."),
+		turns:   desc("turns_total", "Round-robin switches between tenants."),
 	}
 }
 

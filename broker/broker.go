@@ -283,7 +283,7 @@ func (b *Broker) Run(ctx context.Context) error {
 	}
 	b.log.Info("broker is serving", "addr", ln.Addr().String(), "tenancy", b.cfg.Tenancy, "jwt", b.cfg.JWT != nil)
 	if id, ok := b.cfg.Encryption.Active(); ok {
-		b.log.Info("payloads of encrypted queues are sealed", "key", id, "keys", len(b.cfg.Encryption.IDs()))
+		b.log.Info("payload encryption is enabled", "key", id, "keys", len(b.cfg.Encryption.IDs()))
 	}
 
 	var errs []error

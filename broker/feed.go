@@ -165,7 +165,7 @@ func (b *Broker) feedRound(ctx context.Context, r *rounds, now time.Time) {
 	if b.feed.dirty.Swap(false) {
 		if err := b.foldUsage(ctx); err != nil {
 			b.feed.dirty.Store(true)
-			b.log.Debug("retained bytes could not be folded", "err", err)
+			b.log.Debug("cannot update retained byte totals; will retry", "err", err)
 		}
 	}
 	if !b.feed.swept.Load() {
@@ -183,7 +183,7 @@ func (b *Broker) feedRound(ctx context.Context, r *rounds, now time.Time) {
 	window = max(window, now.Sub(r.heard)+feedNarrow)
 	if err := b.readFeed(ctx, window, now); err != nil {
 		if ctx.Err() == nil && !b.feed.away.Swap(true) {
-			b.log.Warn("the database is away", "err", err)
+			b.log.Warn("the database is unavailable", "err", err)
 		}
 		b.giveBack()
 		return
@@ -197,7 +197,7 @@ func (b *Broker) feedRound(ctx context.Context, r *rounds, now time.Time) {
 	}
 	r.heard = now
 	if err := b.followScopes(ctx); err != nil && ctx.Err() == nil {
-		b.log.Debug("queues of scopes could not be looked up", "err", err)
+		b.log.Debug("cannot look up the queues of a namespace or task", "err", err)
 	}
 	if err := b.probe(ctx); err != nil && ctx.Err() == nil {
 		b.log.Debug("leases could not be probed", "err", err)
@@ -231,7 +231,7 @@ func (b *Broker) readFeed(ctx context.Context, window time.Duration, now time.Ti
 	b.pinger.answered()
 	if b.feed.life != 0 && b.feed.life != shared.Life && !b.feed.away.Load() {
 		// A failover may fit between two rounds.
-		b.log.Info("the database is another one")
+		b.log.Info("the database restarted, failed over or was restored")
 		b.unlearn()
 	}
 	b.feed.life = shared.Life
@@ -250,7 +250,7 @@ func (b *Broker) readFeed(ctx context.Context, window time.Duration, now time.Ti
 // resume makes everything that was believed of the database be read anew: it may be another one now, promoted with
 // less than the old one had, and a feed that was silent for longer than its window may have missed a write.
 func (b *Broker) resume(silent time.Duration) {
-	b.log.Info("the database is back", "away_ms", silent.Milliseconds())
+	b.log.Info("the database is available again", "away_ms", silent.Milliseconds())
 	b.unlearn()
 	b.feed.away.Store(false)
 }

@@ -35,7 +35,7 @@ const (
 	batchesFired = "queen_batches_fired_total"
 	batchesHelp  = "Statements shared by concurrent requests."
 	batchItems   = "queen_batch_items_fired_total"
-	itemsHelp    = "Calls that travelled in them; of push, segments."
+	itemsHelp    = "Calls carried by shared statements; for push, segments."
 )
 
 const (
@@ -48,20 +48,20 @@ func newGauges(b *Broker) *gauges {
 		return prometheus.NewDesc(name, help, labels, nil)
 	}
 	cell := func(name, help string) *prometheus.Desc {
-		return prometheus.NewDesc(name, help+" since the cell was made, up to a minute ago; the same at every broker.", nil, prometheus.Labels{"scope": "cluster"})
+		return prometheus.NewDesc(name, help+" in the whole cell, up to a minute old.", nil, prometheus.Labels{"scope": "cluster"})
 	}
 	s := &gauges{
 		b:              b,
 		rss:            desc("queen_process_resident_memory_bytes", "Memory of the process in RAM."),
 		cpu:            desc("queengate_broker_cpu_seconds_total", "Processor time of the process.", "mode"),
 		sched:          desc("queen_event_loop_lag_avg_milliseconds", "Mean wait of a goroutine for a processor since start."),
-		healthy:        desc("queen_file_buffer_db_healthy", "1 while the change feed can ask the database."),
+		healthy:        desc("queen_file_buffer_db_healthy", "1 while the change feed can query the database."),
 		maintenance:    desc("queen_maintenance_mode_enabled", "1 while the operator has stopped pushes."),
 		popMaintenance: desc("queengate_broker_pop_maintenance_enabled", "1 while the operator has stopped pops."),
 		itemsPer:       desc("queen_fusion_items_per_batch", "Mean calls per shared statement since start; push: segments.", "op"),
 		fired:          desc(batchesFired, batchesHelp, "op"),
 		items:          desc(batchItems, itemsHelp, "op"),
-		lost:           desc("queengate_broker_history_lost_total", "Rows of the per-minute history given up because too many were waiting."),
+		lost:           desc("queengate_broker_history_lost_total", "Per-minute history rows dropped because the buffer was full."),
 		pool:           map[string]*prometheus.Desc{}, buffer: map[string]*prometheus.Desc{}, totals: map[string]*prometheus.Desc{},
 	}
 	for _, state := range []string{"size", "idle", "active"} {
@@ -77,7 +77,7 @@ func newGauges(b *Broker) *gauges {
 	s.totals["transactions"] = cell("queen_cluster_transactions_total", "Transactions")
 	s.totals["dlq"] = cell("queen_cluster_dlq_total", "Dead letters")
 	s.totals["db_errors"] = cell("queen_cluster_db_errors_total", "Requests that failed at the database")
-	s.totals["ack"] = prometheus.NewDesc("queen_cluster_ack_total", "Acknowledged messages since the cell was made, up to a minute ago; the same at every broker.",
+	s.totals["ack"] = prometheus.NewDesc("queen_cluster_ack_total", "Acknowledged messages in the whole cell, up to a minute old.",
 		[]string{"result"}, prometheus.Labels{"scope": "cluster"})
 	return s
 }

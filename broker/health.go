@@ -86,7 +86,7 @@ func (b *Broker) lost(asked time.Time) (still bool) {
 	}
 	n, still := b.deps.Cut(asked, silent)
 	if n > 0 {
-		b.log.Warn("the database does not answer: what waited for it is given up", "sessions", n)
+		b.log.Warn("the database is not responding; aborting calls in flight", "sessions", n)
 	}
 	return still
 }

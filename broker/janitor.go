@@ -35,20 +35,20 @@ func registerJanitor(reg *prometheus.Registry, b *Broker) {
 		add(name, help, nil, func(s janitor.Stats) float64 { return float64(f(s)) })
 	}
 	for _, task := range []string{store.TaskRetention, store.TaskSidecar, store.TaskPartitions, store.TaskHistory, store.TaskWrites, store.TaskCursors} {
-		add("runs_total", "Tasks of upkeep that this broker did.", prometheus.Labels{"task": task},
+		add("runs_total", "Janitor tasks run by this broker.", prometheus.Labels{"task": task},
 			func(s janitor.Stats) float64 { return float64(s.Runs[task]) })
 	}
-	const removed = "Messages that retention removed, by the rule that let them go."
+	const removed = "Messages removed by retention, by rule."
 	add("messages_total", removed, prometheus.Labels{"rule": "retention"}, func(s janitor.Stats) float64 { return float64(s.ByAge) })
 	add("messages_total", removed, prometheus.Labels{"rule": "completed_retention"}, func(s janitor.Stats) float64 { return float64(s.ByCompletion) })
 	add("messages_total", removed, prometheus.Labels{"rule": "eviction"}, func(s janitor.Stats) float64 { return float64(s.ByWait) })
-	add("run_seconds_total", "Time spent in tasks of upkeep.", nil, func(s janitor.Stats) float64 { return s.Busy.Seconds() })
+	add("run_seconds_total", "Time spent in janitor tasks.", nil, func(s janitor.Stats) float64 { return s.Busy.Seconds() })
 	count("segments_total", "Segments removed.", func(s janitor.Stats) uint64 { return s.Segments })
 	count("sidecar_rows_total", "Hash rows removed.", func(s janitor.Stats) uint64 { return s.Txns })
-	count("freed_bytes_total", "Payload bytes given back to tenants.", func(s janitor.Stats) uint64 { return s.Bytes })
-	count("deleted_rows_total", "Rows of the log deleted behind what was removed.", func(s janitor.Stats) uint64 { return s.Rows })
-	count("partitions_total", "Partitions deleted because nobody came to them.", func(s janitor.Stats) uint64 { return s.Partitions })
-	count("busy_total", "Partitions passed over because others held them.", func(s janitor.Stats) uint64 { return s.Skipped })
-	count("errors_total", "Turns and tasks of upkeep that failed.", func(s janitor.Stats) uint64 { return s.Errors })
+	count("freed_bytes_total", "Payload bytes freed by retention.", func(s janitor.Stats) uint64 { return s.Bytes })
+	count("deleted_rows_total", "Log rows deleted by retention.", func(s janitor.Stats) uint64 { return s.Rows })
+	count("partitions_total", "Idle, empty partitions deleted.", func(s janitor.Stats) uint64 { return s.Partitions })
+	count("busy_total", "Partitions skipped because they were locked.", func(s janitor.Stats) uint64 { return s.Skipped })
+	count("errors_total", "Failed janitor runs and tasks.", func(s janitor.Stats) uint64 { return s.Errors })
 	count("fenced_total", "Tasks that another broker took over before they were done.", func(s janitor.Stats) uint64 { return s.Fenced })
 }

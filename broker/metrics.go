@@ -62,13 +62,13 @@ func newMetrics(reg *prometheus.Registry, b *Broker) *metrics {
 	}
 	m.panics = counter("queengate_broker_panics_total", "Requests that ended in a panic.")
 	m.hangups = counter("queengate_broker_hangups_total", "Waiting pops whose client hung up.")
-	m.badHints = counter("queengate_broker_unreadable_hints_total", "Frames of other brokers that could not be read to their end.")
+	m.badHints = counter("queengate_broker_unreadable_hints_total", "Malformed frames from peers.")
 
 	requests := prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "queengate_broker_requests_total", Help: "Requests by route and class of status; route is empty when none matched.",
 	}, []string{"route", "status"})
 	seconds := prometheus.NewHistogramVec(prometheus.HistogramOpts{
-		Name: "queengate_broker_request_seconds", Help: "Time from the head of a request to its answer, waiting included.",
+		Name: "queengate_broker_request_seconds", Help: "Request duration, including waiting.",
 		Buckets: []float64{.0005, .001, .002, .005, .01, .02, .05, .1, .25, .5, 1, 5, 30},
 	}, []string{"route"})
 	reg.MustRegister(requests, seconds)
@@ -120,12 +120,12 @@ func newMetrics(reg *prometheus.Registry, b *Broker) *metrics {
 	m.fills = counter("queen_pop_fill_wait_total", "Pops that held what they had until more came (minPopWaitTime).")
 	m.fillTime = counter("queen_pop_fill_wait_microseconds_total", "Time they held it.")
 	reg.MustRegister(newGauges(b), newBacklogs(b))
-	gauge("queen_uptime_seconds", "Seconds since the broker was made.", func() float64 { return time.Since(since).Seconds() })
+	gauge("queen_uptime_seconds", "Broker uptime in seconds.", func() float64 { return time.Since(since).Seconds() })
 	gauge("queengate_broker_requests_in_flight", "Requests that are being served, waiting ones included.", func() float64 { return float64(m.inFlight.Load()) })
 	gauge("queengate_broker_parked_polls", "Pops that wait.", func() float64 { return float64(b.park.Waiting()) })
-	gauge("queen_parked_long_polls", "Pops that wait, under the name of the existing broker.", func() float64 { return float64(b.park.Waiting()) })
-	gauge("queengate_broker_read_queues", "Queues somebody reads or has read lately.", func() float64 { return float64(b.park.Boards()) })
-	gauge("queengate_broker_database_away", "1 while the change feed cannot ask the database.", func() float64 {
+	gauge("queen_parked_long_polls", "Parked polls.", func() float64 { return float64(b.park.Waiting()) })
+	gauge("queengate_broker_read_queues", "Queues with recent consumers.", func() float64 { return float64(b.park.Boards()) })
+	gauge("queengate_broker_database_away", "1 while the change feed cannot query the database.", func() float64 {
 		if b.feed.away.Load() {
 			return 1
 		}
@@ -144,15 +144,15 @@ func newMetrics(reg *prometheus.Registry, b *Broker) *metrics {
 	stats("queengate_broker_fuse_flushes_total", "Push bundles offered to the database.", func() uint64 { return b.fuser.Stats().Flushes })
 	stats("queengate_broker_fuse_segments_total", "Segments offered in them.", func() uint64 { return b.fuser.Stats().Segments })
 	stats("queengate_broker_fuse_stored_total", "Messages committed.", func() uint64 { return b.fuser.Stats().Stored })
-	stats("queengate_broker_fuse_duplicates_total", "Messages the database had seen before.", func() uint64 { return b.fuser.Stats().Duplicates })
+	stats("queengate_broker_fuse_duplicates_total", "Duplicate messages.", func() uint64 { return b.fuser.Stats().Duplicates })
 	shown := func() shownLife {
 		if s := b.feed.shown.Load(); s != nil {
 			return *s
 		}
 		return shownLife{}
 	}
-	gauge("queengate_broker_database_timeline", "Timeline of the database as the change feed has seen it last; 0 before.", func() float64 { return float64(shown().timeline) })
-	gauge("queengate_broker_database_lives", "Databases that this process has met one after the other: it grows with every failover and restart.", func() float64 { return float64(shown().life) })
+	gauge("queengate_broker_database_timeline", "Last observed PostgreSQL timeline; 0 before the first.", func() float64 { return float64(shown().timeline) })
+	gauge("queengate_broker_database_lives", "Database incarnations seen; rises with each failover or restart.", func() float64 { return float64(shown().life) })
 	gauge("queengate_broker_fuse_pending_bytes", "Payload bytes that wait for a commit.", func() float64 { return float64(b.fuser.Stats().PendingBytes) })
 	gauge("queengate_broker_dedup_cache_bytes", "Bytes of the deduplication cache.", func() float64 { return float64(b.fuser.Stats().CacheBytes) })
 	registerJanitor(reg, b)
@@ -175,7 +175,7 @@ func (m *metrics) registerJWT(j *JWT) {
 		return
 	}
 	refused := prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "queengate_broker_jwt_refused_total", Help: "Tokens of clients that were not believed.",
+		Name: "queengate_broker_jwt_refused_total", Help: "Rejected client tokens.",
 	}, []string{"reason"})
 	m.registry.MustRegister(refused)
 	m.refused = map[bearer.Reason]prometheus.Counter{}
@@ -187,13 +187,13 @@ func (m *metrics) registerJWT(j *JWT) {
 	}
 	m.registry.MustRegister(
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-			Name: "queengate_broker_jwks_keys", Help: "Keys of the fetched set that are in use.",
+			Name: "queengate_broker_jwks_keys", Help: "JWKS keys in use.",
 		}, func() float64 { return float64(j.Keys.Stats().Keys) }),
 		prometheus.NewCounterFunc(prometheus.CounterOpts{
-			Name: "queengate_broker_jwks_fetches_total", Help: "Fetches of the set of keys.",
+			Name: "queengate_broker_jwks_fetches_total", Help: "JWKS fetches.",
 		}, func() float64 { return float64(j.Keys.Stats().Fetches) }),
 		prometheus.NewCounterFunc(prometheus.CounterOpts{
-			Name: "queengate_broker_jwks_failures_total", Help: "Fetches that failed; the set known before stays in force.",
+			Name: "queengate_broker_jwks_failures_total", Help: "Failed JWKS fetches.",
 		}, func() float64 { return float64(j.Keys.Stats().Failures) }),
 	)
 }

@@ -115,7 +115,7 @@ func TestALostClaimThatAcknowledgesByItselfIsSaid(t *testing.T) {
 		t.Errorf("the pop that lost its messages says %d %s", a.status, a.body)
 	}
 	cable.lose(false, 0)
-	w.until("the database is back", func() bool { return w.do("GET", "/health", "").status == 200 })
+	w.until("the database is available again", func() bool { return w.do("GET", "/health", "").status == 200 })
 	w.one("q", "third")
 	if got := w.pop("q?autoAck=true&wait=true&timeout=20000"); len(got.Messages) != 1 || got.Messages[0].TransactionID != "third" {
 		t.Errorf("delivered %+v: want what comes behind the lost one", got)
@@ -141,7 +141,7 @@ func TestAnAckThatLostAnAnswerDoesNotSayThatNothingHappened(t *testing.T) {
 		a := other.do("POST", "/api/v1/ack", fmt.Sprintf(`{"transactionId":%q,"partitionId":%q,"leaseId":%q,"status":"dlq","error":"x"}`,
 			id, got.Messages[0].PartitionID, got.LeaseID))
 		cable.lose(false, 0)
-		w.until("the database is back", func() bool {
+		w.until("the database is available again", func() bool {
 			return w.do("GET", "/health", "").status == 200 && other.do("GET", "/health", "").status == 200
 		})
 		dead := strings.Contains(w.do("GET", "/api/v1/dlq?queue=q", "").want(t, 200).body, `"transactionId":"`+id+`"`)

@@ -192,7 +192,7 @@ func (p *pushBatch) spool(now time.Time) {
 	if err == nil {
 		return
 	}
-	p.b.log.Warn("the spool does not take messages", "messages", len(records), "err", err)
+	p.b.log.Warn("cannot write to the spool; refusing pushes", "messages", len(records), "err", err)
 	for _, g := range p.groups {
 		for i := range g.buffered {
 			if g.buffered[i] {
@@ -206,9 +206,9 @@ func (p *pushBatch) spool(now time.Time) {
 // refusedBySpool is the verdict on a message that neither the database nor the disk has taken for certain.
 func refusedBySpool(verdict, refusal error) error {
 	e := wire.Wrap(wire.DatabaseUnavailable, errors.Join(verdict, refusal))
-	e.Detail = "the database is away and the spool does not take the message"
+	e.Detail = "the database is unavailable and the spool cannot be written"
 	if errors.Is(refusal, spool.ErrFull) {
-		e.Detail = "the database is away and the spool is full"
+		e.Detail = "the database is unavailable and the spool is full"
 	}
 	e.Outcome = wire.OutcomeNone
 	if unsure(verdict) || errors.Is(refusal, spool.ErrUnknown) {

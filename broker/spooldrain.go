@@ -252,7 +252,7 @@ func (d *drained) settled() error {
 	defer cancel()
 	n, err := d.b.db.Lingering(ctx)
 	if err == nil && n > 0 {
-		err = fmt.Errorf("%d lost sessions may still store what is in doubt", n)
+		err = fmt.Errorf("waiting for %d broken sessions whose pushes may still commit", n)
 	}
 	return err
 }

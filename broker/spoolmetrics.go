@@ -38,5 +38,5 @@ func registerSpool(reg *prometheus.Registry, l *spooled) {
 	count("appended_total", "Messages that were put into the spool since start.", func(s spool.Stats) int64 { return s.Appended })
 	count("settled_total", "Messages that left the spool, for the database or for quarantine.", func(s spool.Stats) int64 { return s.Settled })
 	count("refused_total", "Messages that found no room in the spool or whose write failed.", func(s spool.Stats) int64 { return s.Refused })
-	count("quarantined_total", "Messages and damaged stretches that were put into quarantine: somebody has to look at them.", func(s spool.Stats) int64 { return s.Quarantined })
+	count("quarantined_total", "Messages and damaged file regions moved to quarantine.", func(s spool.Stats) int64 { return s.Quarantined })
 }

@@ -130,7 +130,7 @@ func TestWhatIsInFlightEndsWhenTheDatabaseStandsStill(t *testing.T) {
 	w.buffered(items(item("plain", "a", "3"), item("q", "a", "3")))
 
 	server.Thaw()
-	w.until("the database is back", func() bool { return w.do("GET", "/readyz", "").status == 200 })
+	w.until("the database is available again", func() bool { return w.do("GET", "/readyz", "").status == 200 })
 	w.drained()
 	for _, queue := range []string{"plain", "q"} {
 		if d := cmp.Diff([]string{"1", "2", "3"}, w.all(queue, "a")); d != "" {

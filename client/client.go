@@ -241,7 +241,7 @@ func (c *Client) attempt(ctx context.Context, base string, k *call, body []byte)
 		return nil, refusal(resp.StatusCode, resp.Header, text)
 	}
 	if err != nil {
-		return nil, broken(fmt.Errorf("the answer broke off: %w", err))
+		return nil, broken(fmt.Errorf("incomplete response: %w", err))
 	}
 	if k.wait <= 0 && resp.Header.Get(wire.HeaderDegraded) != "" {
 		return nil, &Error{
@@ -267,7 +267,7 @@ func (c *Client) ask(ctx context.Context, k *call, out any) (*reply, error) {
 // decode reads the body into out. An answer that cannot be read may well have been a success.
 func (r *reply) decode(out any) error {
 	if err := json.Unmarshal(r.body, out); err != nil {
-		return r.strange(fmt.Errorf("the answer cannot be read: %w", err))
+		return r.strange(fmt.Errorf("cannot parse the response: %w", err))
 	}
 	return nil
 }
@@ -275,7 +275,7 @@ func (r *reply) decode(out any) error {
 // strange is an answer that says success and does not make sense.
 func (r *reply) strange(err error) *Error {
 	return &Error{
-		Status: r.status, Message: "not an answer of this API", RequestID: r.header.Get(wire.HeaderRequestID),
+		Status: r.status, Message: "not a response of the queue API", RequestID: r.header.Get(wire.HeaderRequestID),
 		Outcome: wire.OutcomeUnknown, cause: err,
 	}
 }

@@ -201,11 +201,11 @@ func TestSilence(t *testing.T) {
 
 func TestErrorCarriesTheRefusal(t *testing.T) {
 	t.Parallel()
-	c, _ := start(t, script(t, answer{status: 403, retryAfter: "", body: `{"error":"the cluster's retained bytes are used up","code":"storage_quota_exceeded","request_id":"r-7",
+	c, _ := start(t, script(t, answer{status: 403, retryAfter: "", body: `{"error":"the cluster's storage quota is used up; delete messages or raise the limit","code":"storage_quota_exceeded","request_id":"r-7",
 		"retryable":false,"retry_after_ms":0,"outcome":"none","limit":{"name":"storage","limit":1000,"used":1001,"unit":"bytes","reset_s":0}}`}))
 	e := as(t, push(t.Context(), c))
 	want := &Error{
-		Status: 403, Code: wire.StorageQuotaExceeded, Message: "the cluster's retained bytes are used up", RequestID: "r-7", Outcome: wire.OutcomeNone,
+		Status: 403, Code: wire.StorageQuotaExceeded, Message: "the cluster's storage quota is used up; delete messages or raise the limit", RequestID: "r-7", Outcome: wire.OutcomeNone,
 		Limit: &wire.Limit{Name: "storage", Limit: 1000, Used: 1001, Unit: "bytes"}, Attempts: 1,
 	}
 	if d := cmp.Diff(want, e, cmp.AllowUnexported(Error{})); d != "" {

@@ -89,7 +89,7 @@ func (c *Client) ConsumeBatch(ctx context.Context, queue string, h BatchHandler,
 
 func (c *Client) consume(ctx context.Context, queue string, o ConsumeOptions, handle func(*batch)) error {
 	if o.AutoAck {
-		return errors.New("a consumer settles what it has handled: AutoAck must be off")
+		return errors.New("Consume acknowledges messages itself: turn AutoAck off")
 	}
 	if o.Wait <= 0 {
 		o.Wait = 30 * time.Second

@@ -27,7 +27,7 @@ func demo() *httptest.Server {
 		for i, item := range body.Items {
 			if item.Queue == "full" {
 				w.WriteHeader(http.StatusForbidden)
-				fmt.Fprint(w, `{"error":"the cluster's retained bytes are used up","code":"storage_quota_exceeded","outcome":"none",
+				fmt.Fprint(w, `{"error":"the cluster's storage quota is used up; delete messages or raise the limit","code":"storage_quota_exceeded","outcome":"none",
 					"limit":{"name":"storage","limit":1000000,"used":1000000,"unit":"bytes","reset_s":0}}`)
 				return
 			}

@@ -62,7 +62,7 @@ func (l *link) run(ctx context.Context) {
 			continue
 		case peer != "":
 			told = false
-			l.m.log.Info("a peer of the mesh is gone", "peer", peer, "addr", l.addr, "err", err)
+			l.m.log.Info("mesh peer disconnected", "peer", peer, "addr", l.addr, "err", err)
 			if time.Since(began) > redialLast {
 				pause = redialFirst
 			}
@@ -98,7 +98,7 @@ func (l *link) serve(ctx context.Context) (peer string, err error) {
 	if peer == "" {
 		peer = l.addr // a node may go without a name
 	}
-	l.m.log.Info("a peer of the mesh is there", "peer", peer, "addr", l.addr)
+	l.m.log.Info("mesh peer connected", "peer", peer, "addr", l.addr)
 	defer l.drain()
 	l.up.Store(true) // before it is counted: whoever sees the count may rely on it
 	defer l.up.Store(false)

@@ -124,7 +124,7 @@ func (b *Book) Load(ctx context.Context) error {
 	err := b.reload(ctx)
 	switch {
 	case err == nil && unusable != nil && !errors.Is(unusable, os.ErrNotExist):
-		b.log.Warn("the last-known-good file was of no use and is replaced", "file", b.keeper.Path, "reason", unusable)
+		b.log.Warn("replacing an unusable last-known-good file", "file", b.keeper.Path, "reason", unusable)
 		return nil
 	case err == nil:
 		return nil
@@ -136,7 +136,7 @@ func (b *Book) Load(ctx context.Context) error {
 	b.away.Store(true)
 	b.rows = rows
 	b.publish(&changes{all: true}, kept.Seq, kept.Synced)
-	b.log.Warn("control database cannot be read: this gateway starts with what it knew last", "file", b.keeper.Path,
+	b.log.Warn("control database cannot be read; starting from the last-known-good file", "file", b.keeper.Path,
 		"age_s", int64(time.Since(kept.Synced).Seconds()), "clusters", len(b.Snapshot().Clusters()), "err", err)
 	return nil
 }
@@ -250,13 +250,13 @@ func (b *Book) look(ctx context.Context) {
 	case ctx.Err() != nil:
 		return
 	case err != nil && b.away.CompareAndSwap(false, true):
-		b.log.Warn("control database cannot be read: the last snapshot stays in force", "for_s", int64(b.left().Seconds()), "err", err)
+		b.log.Warn("control database cannot be read; serving cached plans and keys", "for_s", int64(b.left().Seconds()), "err", err)
 	case err == nil && b.away.CompareAndSwap(true, false):
-		b.log.Info("control database is read again", "seq", b.anchor.seq)
+		b.log.Info("control database is available again", "seq", b.anchor.seq)
 	}
 	if err != nil && b.rows != nil && b.left() <= 0 {
 		b.rows, b.anchor = nil, anchor{}
-		b.log.Error("control database was away for too long: what was known of it is in force no more", "max_age", b.maxAge.String(), "err", err)
+		b.log.Error("control database unavailable too long; cached plans and keys expired", "max_age", b.maxAge.String(), "err", err)
 		b.exchange(&Snapshot{})
 	}
 }
@@ -430,7 +430,7 @@ func (b *Book) listen(ctx context.Context, wakeC chan<- struct{}) {
 		if healthy {
 			backoff = minBackoff
 		}
-		b.log.Debug("listening for changes was interrupted: the poll stands in", "err", err)
+		b.log.Debug("change notifications interrupted; polling until they resume", "err", err)
 		select {
 		case <-ctx.Done():
 		case <-time.After(backoff/2 + rand.N(backoff)):

@@ -113,7 +113,7 @@ func (k *keeper) remove() {
 	k.stored.Store(0)
 	if err := os.Remove(k.Path); err != nil && !errors.Is(err, os.ErrNotExist) {
 		k.failed.Add(1)
-		k.log.Error("a last-known-good file cannot be removed that allows too much", "file", k.Path, "err", err)
+		k.log.Error("cannot remove an outdated last-known-good file; delete it, since it may hold revoked keys", "file", k.Path, "err", err)
 	}
 }
 
@@ -121,7 +121,7 @@ func (k *keeper) remove() {
 func (b *Book) keep(ctx context.Context) {
 	k := b.keeper
 	if err := datadir.RemoveDrafts(k.Path); err != nil {
-		b.log.Warn("drafts of the last-known-good file are left over", "err", err)
+		b.log.Warn("cannot remove temporary last-known-good files", "err", err)
 	}
 	again := time.NewTicker(max(b.maxAge/freshness, storePause))
 	defer again.Stop()

@@ -157,7 +157,7 @@ func TestABookStartsFromItsFileWhileTheDatabaseIsAway(t *testing.T) {
 			if !after.Synced().Equal(before.Synced()) {
 				t.Errorf("synced: got %v, want that of the file, %v", after.Synced(), before.Synced())
 			}
-			if fact, err := after.Health(t.Context()); err != nil || !strings.HasPrefix(fact, "away since ") {
+			if fact, err := after.Health(t.Context()); err != nil || !strings.HasPrefix(fact, "unavailable since ") {
 				t.Errorf("health: %q, %v", fact, err)
 			}
 			if s := after.Snapshot(); s.KeyByHash([32]byte(hash(9))) != nil || s.ClusterBySlug("nope") != nil || !s.Revoked("token-1") {
@@ -315,7 +315,7 @@ func TestABookWithoutADatabaseComesToItsEnd(t *testing.T) {
 			b.synced.Store(time.Now().Add(time.Second - b.maxAge).UnixNano()) // most of its time is over
 			running(t, b)
 			eventually(t, "the end", func() bool { return b.Snapshot().ClusterBySlug("acme-main") == nil })
-			if _, err := b.Health(t.Context()); err == nil || !strings.Contains(err.Error(), "in force no more") {
+			if _, err := b.Health(t.Context()); err == nil || !strings.Contains(err.Error(), "cached plans and keys expired") {
 				t.Errorf("health: %v", err)
 			}
 			if b.Snapshot().KeyByID(f.key) != nil || len(b.Snapshot().Cells()) != 0 {

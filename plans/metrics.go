@@ -11,11 +11,11 @@ import (
 
 var (
 	descAway = prometheus.NewDesc("queengate_control_database_away",
-		"1 while the control database cannot be read and the gateway serves what it knew last.", nil, nil)
+		"1 while the control database is unavailable and cached data is served.", nil, nil)
 	descBookAge = prometheus.NewDesc("queengate_control_book_age_seconds",
-		"Time since what the gateway knows was last known to be the control database's state.", nil, nil)
+		"Time since the last sync with the control database.", nil, nil)
 	descFileAge = prometheus.NewDesc("queengate_control_file_age_seconds",
-		"The same of the last-known-good file; absent while there is none.", nil, nil)
+		"Age of the last-known-good file; absent without one.", nil, nil)
 	descFileErrors = prometheus.NewDesc("queengate_control_file_errors_total",
 		"Times the last-known-good file could not be written or removed.", nil, nil)
 )
@@ -60,8 +60,8 @@ func (b *Book) Health(context.Context) (fact string, err error) {
 	case !b.away.Load():
 		return "read", nil
 	case left <= 0:
-		return "", fmt.Errorf("the control database is away since %s: what was known of it is in force no more", synced.UTC().Format(time.RFC3339))
+		return "", fmt.Errorf("control database unavailable since %s: cached plans and keys expired", synced.UTC().Format(time.RFC3339))
 	default:
-		return fmt.Sprintf("away since %s: known clusters are served for another %v", synced.UTC().Format(time.RFC3339), left.Round(time.Second)), nil
+		return fmt.Sprintf("unavailable since %s: known clusters are served for another %v", synced.UTC().Format(time.RFC3339), left.Round(time.Second)), nil
 	}
 }

@@ -197,7 +197,7 @@ type column struct {
 	value  []byte // nil: NULL
 }
 
-var errTornRow = errors.New("a kept row is torn")
+var errTornRow = errors.New("a saved row is truncated")
 
 // read takes the first row of some and returns the rest.
 func (k *keptRow) read(rows []byte) (rest []byte, err error) {

@@ -37,10 +37,10 @@ type document struct {
 
 // Why a file is not used.
 var (
-	errNotSealed    = errors.New("it is truncated, or no file of a book")
+	errNotSealed    = errors.New("it is truncated or not a snapshot file")
 	errForeignSeal  = errors.New("it was not sealed with this gateway's secret, or something changed it since")
-	errOtherOrigin  = errors.New("it is of another control database")
-	errOtherVersion = errors.New("it is of another version of this program")
+	errOtherOrigin  = errors.New("it belongs to another control database")
+	errOtherVersion = errors.New("it was written by an incompatible version")
 	errFuture       = errors.New("it is from the future: the clock is wrong")
 )
 

@@ -149,7 +149,7 @@ func (g *Gateway) admit(ex *exchange, ask *quota.Ask) (*quota.Admission, quota.R
 	counts := len(ask.Pairs) > 0
 	if counts {
 		if err := g.gate.EnsureSeeded(ctx, ex.cluster); err != nil {
-			g.log.Debug("counts are not known", "cluster", ex.cluster.Slug, "err", err)
+			g.log.Debug("cannot load queue and partition counts", "cluster", ex.cluster.Slug, "err", err)
 		}
 	}
 	a, report, e := g.gate.Admit(ex.cluster, ask, time.Now())

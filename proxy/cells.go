@@ -144,7 +144,7 @@ func (cs *Cells) Measure(ctx context.Context, c *plans.Cluster) (quota.Usage, er
 			return quota.Usage{RetainedBytes: u.RetainedBytes, ComputedAt: u.ComputedAt}, nil
 		}
 	}
-	return quota.Usage{}, fmt.Errorf("cell %s says nothing of the cluster", c.Cell)
+	return quota.Usage{}, fmt.Errorf("cell %s reported no usage for the cluster", c.Cell)
 }
 
 // usage asks a cell how many bytes the tenants of some clusters retain.
@@ -157,7 +157,7 @@ func (cs *Cells) usage(ctx context.Context, cell string, tenants []uuid.UUID) ([
 	for some := range slices.Chunk(tenants, wire.MaxUsageTenants) {
 		body, err := json.Marshal(wire.UsageQuestion{Tenants: some})
 		if err != nil {
-			return nil, fmt.Errorf("encode the question of usage: %w", err)
+			return nil, fmt.Errorf("encode the usage request: %w", err)
 		}
 		var answer wire.UsageAnswer
 		// The question is about many tenants, so it is asked as none of them.
@@ -228,7 +228,7 @@ func (g *Gateway) measureUsage(ctx context.Context, now time.Time) {
 		asking.Go(func() error {
 			ids, since := g.gate.UsageDuty(ctx, cell, served, g.cfg.UsageInterval)
 			if err := g.measureCell(ctx, snap, cell, ids, since); err != nil {
-				g.log.Warn("usage is not known", "cell", cell, "err", err)
+				g.log.Warn("cannot load usage from the cell", "cell", cell, "err", err)
 				g.gate.UsageFailed(ctx, cell)
 			}
 			return nil // the last measure stays in force

@@ -125,7 +125,7 @@ func (w headWalls) scanHead(raw []byte, http11 bool) (head, *wire.Error) {
 	}
 	switch {
 	case hosts > 1 || hosts == 0 && http11:
-		return h, malformed("a request has exactly one Host")
+		return h, malformed("send exactly one Host header")
 	case lengths > 1:
 		return h, malformed("the content length is given twice")
 	case encodings > 1:
@@ -133,9 +133,9 @@ func (w headWalls) scanHead(raw []byte, http11 bool) (head, *wire.Error) {
 	case lengths > 0 && encodings > 0:
 		return h, malformed("content length and transfer encoding exclude each other")
 	case credentials > 1:
-		return h, malformed("a request has one credential")
+		return h, malformed("send only one Authorization header")
 	case acts > 1:
-		return h, malformed("a request names one cluster to act on")
+		return h, malformed("send only one X-Queen-Act-Cluster header")
 	}
 	return h, nil
 }

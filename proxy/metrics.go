@@ -89,10 +89,10 @@ var latencies = []float64{.0001, .00025, .0005, .001, .0025, .005, .01, .025, .0
 
 func newMetrics(reg prometheus.Registerer, g *Gateway) *metrics {
 	seconds := prometheus.NewHistogramVec(prometheus.HistogramOpts{
-		Name: "queengate_proxy_request_seconds", Help: "Time from a request's head to its answer.", Buckets: latencies,
+		Name: "queengate_proxy_request_seconds", Help: "Request duration.", Buckets: latencies,
 	}, []string{"route"})
 	upstream := prometheus.NewHistogramVec(prometheus.HistogramOpts{
-		Name: "queengate_proxy_upstream_seconds", Help: "Time to the head of a broker's answer, without waiting polls.", Buckets: latencies,
+		Name: "queengate_proxy_upstream_seconds", Help: "Time to a broker's response headers, excluding long polls.", Buckets: latencies,
 	}, []string{"route"})
 	m := &metrics{
 		requests: prometheus.NewCounterVec(prometheus.CounterOpts{
@@ -111,16 +111,16 @@ func newMetrics(reg prometheus.Registerer, g *Gateway) *metrics {
 			Name: "queengate_proxy_connections_refused_total", Help: "Connections closed at a wall.",
 		}),
 		retryAfter: prometheus.NewHistogram(prometheus.HistogramOpts{
-			Name: "queengate_proxy_retry_after_seconds", Help: "Wait that a refusal promised, as in its Retry-After.",
+			Name: "queengate_proxy_retry_after_seconds", Help: "Retry-After values sent.",
 			Buckets: []float64{1, 2, 5, 10, 30, 60, 300, 900, 3600, 86400},
 		}),
 		repeats: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "queengate_proxy_repeats_total",
-			Help: "Requests that went to another broker: of which nothing was sent, reads without an answer, polls that a stopping broker gave back, and polls whose answer was lost.",
+			Help: "Requests retried on another broker, by reason.",
 		}, []string{"why"}),
 		upstreamErrors: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "queengate_proxy_upstream_errors_total",
-			Help: "Attempts at a broker that failed: before a byte was sent (connect), by the deadline, cut off since the broker was dead, lost after sending, or in the middle of the answer.",
+			Help: "Failed broker calls: connect, deadline, dead (aborted by probes), lost (no response) or answer (truncated response).",
 		}, []string{"kind"}),
 	}
 	gauge := func(name, help string, f func() float64) prometheus.GaugeFunc {
@@ -129,17 +129,17 @@ func newMetrics(reg prometheus.Registerer, g *Gateway) *metrics {
 	reg.MustRegister(seconds, upstream, m.requests, m.parked, m.hangUps, m.panics, m.connsRefused, m.retryAfter, m.repeats, m.upstreamErrors,
 		gauge("queengate_proxy_connections", "Open client connections.", func() float64 { return float64(g.walls.open.Load()) }),
 		gauge("queengate_proxy_body_bytes", "Memory taken by request bodies.", func() float64 { return float64(g.budget.used.Load()) }),
-		gauge("queengate_proxy_held_refusals", "Refused polls whose answer is held back.", func() float64 { return float64(g.heldRefusals.Load()) }),
-		gauge("queengate_proxy_in_flight", "Requests that brokers have, but for those that wait for messages.",
+		gauge("queengate_proxy_held_refusals", "Refusals being delayed.", func() float64 { return float64(g.heldRefusals.Load()) }),
+		gauge("queengate_proxy_in_flight", "Requests in flight at brokers, excluding long polls.",
 			func() float64 { return float64(g.cfg.MaxInFlight - g.slots.places.Stats().Free) }),
-		gauge("queengate_proxy_waiting_requests", "Requests that wait for a slot, since brokers have as many as they may.",
+		gauge("queengate_proxy_waiting_requests", "Requests queued at gateway.max_in_flight.",
 			func() float64 { return float64(g.slots.places.Stats().Waiting) }),
 		gauge("queengate_proxy_waiting_clusters", "Clusters whose requests wait for a slot.",
 			func() float64 { return float64(g.slots.places.Stats().Owners) }),
 		prometheus.NewCounterFunc(prometheus.CounterOpts{
-			Name: "queengate_proxy_turns_total", Help: "How often the turn passed from one waiting cluster to another.",
+			Name: "queengate_proxy_turns_total", Help: "Round-robin switches between waiting clusters.",
 		}, func() float64 { return float64(g.slots.places.Stats().Turns) }),
-		gauge("queengate_proxy_sleeping_polls", "Waiting polls for which no goroutine waits.", func() float64 { return float64(g.asleep.Load()) }),
+		gauge("queengate_proxy_sleeping_polls", "Parked polls detached from their goroutine.", func() float64 { return float64(g.asleep.Load()) }),
 		brokerStates{g.cells},
 	)
 	for _, why := range []string{repeatUnsent, repeatRead, repeatDrained, repeatLost} {
@@ -175,11 +175,11 @@ var (
 		"Whether a broker answers the probe; key: whether it accepts the gateway's signature; serving: whether it gets new requests.",
 		[]string{"cell", "broker", "probe"}, nil)
 	brokerEjections = prometheus.NewDesc("queengate_proxy_broker_ejections_total",
-		"How often a broker was taken out before its probes said so.", []string{"cell", "broker"}, nil)
+		"Broker ejections caused by failed requests.", []string{"cell", "broker"}, nil)
 	brokerIdle = prometheus.NewDesc("queengate_proxy_broker_idle_connections",
 		"Pooled connections to a broker that no request is using.", []string{"cell", "broker"}, nil)
 	brokerLosses = prometheus.NewDesc("queengate_proxy_broker_lost_answers_total",
-		"Requests to a broker whose answer did not come.", []string{"cell", "broker"}, nil)
+		"Broker requests that got no response.", []string{"cell", "broker"}, nil)
 )
 
 // Describe implements prometheus.Collector.

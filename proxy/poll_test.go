@@ -439,7 +439,7 @@ func TestAPopNeverEndsInA5xxForItsCell(t *testing.T) {
 		ail  func(w *world)
 		code string
 	}{
-		"the database is away": {func(w *world) {
+		"the database is unavailable": {func(w *world) {
 			w.broker.unready.Store(true)
 			probed(w, func(p *pool) bool { return p.any(needReady) })
 		}, "broker_unavailable"},

@@ -192,7 +192,7 @@ func (g *Gateway) unreadable(ctx *fasthttp.RequestCtx, err error) {
 	if !c.ex.judged {
 		c.beginExchange()
 		if isTimeout(err) {
-			e.Detail = "the request head arrives too slowly"
+			e.Detail = "the request headers arrive too slowly"
 		}
 	}
 	if isTimeout(err) {

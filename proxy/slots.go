@@ -58,7 +58,7 @@ func kindOf(ex *exchange) int {
 // errFull is what a request is told for which there was no slot in time. Nothing of it was sent.
 func errFull() *wire.Error {
 	return &wire.Error{
-		Code: wire.GatewayOverloaded, Detail: "more requests wait than the brokers take", RetryAfter: time.Second, Outcome: wire.OutcomeNone,
+		Code: wire.GatewayOverloaded, Detail: "too many requests are waiting for a broker; retry later", RetryAfter: time.Second, Outcome: wire.OutcomeNone,
 	}
 }
 

@@ -53,7 +53,7 @@ func (f *Files) current() *tls.Certificate {
 		return f.pair
 	}
 	if err := f.reload(); err != nil {
-		f.log.Warn("the changed certificate is not taken", "err", err)
+		f.log.Warn("cannot load the changed certificate; keeping the previous one", "err", err)
 	}
 	return f.pair
 }

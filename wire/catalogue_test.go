@@ -48,7 +48,7 @@ func TestErrorBody(t *testing.T) {
 		},
 		"a limit is named with its numbers": {
 			&Error{Code: RateLimited, RetryAfter: 1500 * time.Millisecond, Limit: &Limit{"req", 10, 10.5, "requests_per_second", 1.5}},
-			`{"error":"the cluster's rate is used up","code":"rate_limited","request_id":"r1","retryable":true,"retry_after_ms":1500,"outcome":"none","limit":{"name":"req","limit":10,"used":10.5,"unit":"requests_per_second","reset_s":1.5}}`,
+			`{"error":"rate limit exceeded; wait for Retry-After","code":"rate_limited","request_id":"r1","retryable":true,"retry_after_ms":1500,"outcome":"none","limit":{"name":"req","limit":10,"used":10.5,"unit":"requests_per_second","reset_s":1.5}}`,
 		},
 		"a fault may have taken effect": {
 			AsError(errors.New("secret detail")),

@@ -173,7 +173,7 @@ func ScanRedrive(body []byte) (RedriveRequest, error) {
 	case r.Partition == "":
 		r.Partition = filtered
 	case filtered != "":
-		err = bad("partition stands beside the filter and in it")
+		err = bad("give partition either in the filter or beside it, not both")
 	}
 	if err != nil {
 		return RedriveRequest{}, err

@@ -198,7 +198,7 @@ func TestARedriveRefusesWhatItDoesNotKnow(t *testing.T) {
 		"a limit below none":            {`{"queue":"q","limit":-1}`, "limit must be 1…1000000000"},
 		"a limit that is no number":     {`{"queue":"q","limit":"3"}`, "limit must be a whole number"},
 		"a limit twice":                 {`{"queue":"q","limit":3,"limit":4}`, "duplicate key"},
-		"two partitions":                {`{"queue":"q","partition":"a","filter":{"partition":"b"}}`, "partition stands beside the filter and in it"},
+		"two partitions":                {`{"queue":"q","partition":"a","filter":{"partition":"b"}}`, "give partition either in the filter or beside it, not both"},
 		"a blank partition":             {`{"queue":"q","partition":""}`, "partition must not be blank"},
 		"a filter as a list of strings": {`{"queue":"q","filter":["a"]}`, "filter must be an object"},
 	} {

@@ -50,7 +50,7 @@ func TestGolden(t *testing.T) {
 		"push_results.json": AppendPushResults(nil, []PushResult{
 			{0, id, "ord-1", "orders", Queued, 41, "", ""},
 			{1, id, "ord-1", "orders", Duplicate, 41, "", ""},
-			{2, uuid.Nil, "ord-2", "orders", Failed, -1, "the database is away", OutcomeUnknown},
+			{2, uuid.Nil, "ord-2", "orders", Failed, -1, "the database is unavailable", OutcomeUnknown},
 			{3, id, "ord-3", "orders", Buffered, -1, "", ""},
 		}),
 		"push_empty.json": AppendPushResults(nil, nil),

@@ -116,7 +116,7 @@ func operation(r *Route, info *OpenAPIInfo, used map[string]bool) object {
 	}
 	if info.Gateway && r.Access != AccessPublic {
 		responses["429"] = object{
-			"description": "a rate of the plan is used up",
+			"description": "a rate limit of the plan is exceeded",
 			"headers":     object{HeaderRetryAfter: object{"description": "whole seconds", "schema": object{"type": "integer", "minimum": 1}}},
 			"content":     content("Error"),
 		}

@@ -128,6 +128,6 @@ func internal(outcome wire.Outcome, cause error) *wire.Error {
 // outOfTime is the verdict on frames whose partition or statement was not to be had within the bounds of the session.
 func outOfTime(cause error) *wire.Error {
 	e := wire.Wrap(wire.DatabaseUnavailable, cause)
-	e.Detail, e.RetryAfter, e.Outcome = "the database could not store this within its own bounds", time.Second, wire.OutcomeNone
+	e.Detail, e.RetryAfter, e.Outcome = "the database hit its statement or lock time limit; retry the push", time.Second, wire.OutcomeNone
 	return e
 }

@@ -273,7 +273,7 @@ func (f *Fuser) accept(p *store.Partition, q *push) *wire.Error {
 		return &wire.Error{Code: wire.Draining}
 	}
 	if f.lanes[p.ID].another(p) {
-		return &wire.Error{Code: wire.DatabaseUnavailable, Detail: "the database was replaced by another one meanwhile", RetryAfter: time.Second}
+		return &wire.Error{Code: wire.DatabaseUnavailable, Detail: "the database restarted or failed over during the push", RetryAfter: time.Second}
 	}
 	if !f.budget.Hold(p.Tenant, q.bytes) {
 		return &wire.Error{Code: wire.BrokerOverloaded, RetryAfter: time.Second}

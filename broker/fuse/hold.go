@@ -154,6 +154,6 @@ func (h *Held) Release() {
 
 // rewoundLocked empties the cache: the database is another one, or has less than it once had.
 func (f *Fuser) rewoundLocked() {
-	f.log.Warn("the database was replaced, restarted or set back: the dedup cache starts over")
+	f.log.Warn("the database restarted, failed over or was restored; clearing the dedup cache")
 	f.cache.clear()
 }

@@ -80,7 +80,7 @@ func (f *Fuser) read(ctx context.Context, l *lane, part store.Partition) {
 			e.reset(part.DedupWindow)
 		}
 		if ctx.Err() == nil {
-			f.log.Warn("sidecar read ended early: pushes to the partition probe more than they need", "partition", part.ID, "err", err)
+			f.log.Warn("cannot fill the dedup cache; pushes to the partition check the database instead", "partition", part.ID, "err", err)
 		}
 	}
 	f.cache.account(e, now)
@@ -90,7 +90,7 @@ func (f *Fuser) read(ctx context.Context, l *lane, part store.Partition) {
 
 var (
 	errNoRoom    = errors.New("the dedup cache is full")
-	errOtherLife = errors.New("the database is another one than what is known was learned of")
+	errOtherLife = errors.New("dedup cache is stale: database restarted, failed over or was restored")
 )
 
 // fill adds the rows behind the entry's watermark and moves it. A partial read leaves the watermark where it was.

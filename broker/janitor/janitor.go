@@ -97,7 +97,7 @@ func (j *Janitor) Run(ctx context.Context) error {
 		case <-tick.C:
 			if err := j.Turn(ctx); err != nil && ctx.Err() == nil {
 				j.count(func(s *Stats) { s.Errors++ })
-				j.log.Debug("upkeep could not ask for its tasks", "err", err)
+				j.log.Debug("the janitor cannot claim its tasks; will retry", "err", err)
 			}
 		}
 	}
@@ -170,7 +170,7 @@ func (j *Janitor) conclude(ctx context.Context, task string, took time.Duration,
 	case news:
 		j.log.Warn("upkeep fails", "task", task, "err", err)
 	case lost:
-		j.log.Info("another broker has taken over upkeep", "task", task)
+		j.log.Info("another broker has taken over the janitor task", "task", task)
 	}
 }
 

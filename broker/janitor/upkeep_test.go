@@ -328,7 +328,7 @@ func (f *fake) ClaimTasks(context.Context, string, time.Duration, []store.Task, 
 func TestRunTakesATurnEveryInterval(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		f := &fake{turns: make(chan struct{}), fail: errors.New("the database is away")}
+		f := &fake{turns: make(chan struct{}), fail: errors.New("the database is unavailable")}
 		j := (&world{t: t}).janitor(f, Config{Interval: 200 * time.Millisecond})
 		ctx, cancel := context.WithCancel(t.Context())
 		ended := make(chan error, 1)

@@ -26,9 +26,9 @@ const (
 
 // What errors.Is finds in an error of Seal or Open.
 var (
-	ErrNoKey  = errors.New("no key to encrypt with")                // Seal: the ring has no active key
-	ErrKey    = errors.New("the payload's key is not configured")   // Open: another broker may have it
-	ErrBroken = errors.New("the payload's encryption is not whole") // Open: changed, moved, or no envelope at all
+	ErrNoKey  = errors.New("no key to encrypt with")              // Seal: the ring has no active key
+	ErrKey    = errors.New("the payload's key is not configured") // Open: another broker may have it
+	ErrBroken = errors.New("the encrypted payload is corrupt")    // Open: changed, moved, or no envelope at all
 )
 
 // Place is where a message stands for good. An envelope opens only in the place it was sealed for.

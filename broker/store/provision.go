@@ -114,11 +114,11 @@ func provisionOn(ctx context.Context, db rowQuerier, tenant uuid.UUID, pairs []P
 	case refused == nil:
 		return queues, nil
 	case *refused == "queues":
-		return 0, overCap("queues", *caps.MaxQueues, *used, "the plan's number of queues is reached")
+		return 0, overCap("queues", *caps.MaxQueues, *used, "the plan's queue limit is reached; delete a queue or raise the limit")
 	case *refused == "retention":
 		return 0, caps.Unbounded.refuse(*queue)
 	}
-	return 0, overCap("partitions", *caps.MaxPartitions, *used, fmt.Sprintf("the plan's number of partitions is reached in queue %q", *queue))
+	return 0, overCap("partitions", *caps.MaxPartitions, *used, fmt.Sprintf("the plan's partition limit is reached in queue %q", *queue))
 }
 
 func overCap(name string, limit, used int64, detail string) error {

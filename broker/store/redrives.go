@@ -202,7 +202,7 @@ const maxRedriveWait = time.Hour
 func tooManyRedrives(running int, seconds float64) error {
 	wait := min(max(time.Duration(seconds*float64(time.Second)), time.Second), maxRedriveWait)
 	return &wire.Error{
-		Code: wire.RateLimited, Detail: "so many redrives are running already; wait for one or cancel it", RetryAfter: wait,
+		Code: wire.RateLimited, Detail: "too many redrives are running; wait for one or cancel it", RetryAfter: wait,
 		Limit: &wire.Limit{Name: "redrives", Limit: maxRedrives, Used: float64(running), Unit: "redrives", ResetSeconds: wait.Seconds()},
 	}
 }
@@ -235,9 +235,9 @@ func orNone(r *Redrive, op string, err error) (*Redrive, error) {
 // RedriveReason says, to the one who asked for a redrive, which error of the database ended it.
 func RedriveReason(err error) string {
 	if state := pg.State(err); state != "" {
-		return "the database undid every attempt to go on (SQLSTATE " + state + "); ask again to go on with what is left"
+		return "the database rolled back every attempt (SQLSTATE " + state + "); start another redrive for the remaining dead letters"
 	}
-	return "every attempt to go on failed without effect; ask again to go on with what is left"
+	return "every attempt failed; start another redrive for the remaining dead letters"
 }
 
 // CancelRedrive ends a redrive that runs and returns it, or nil when there is none. What it has moved stays moved; one

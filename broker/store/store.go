@@ -79,8 +79,8 @@ func (s *Store) commit(ctx context.Context, op, sql string, args, dest []any) er
 
 // errOtherLife says that the database is not the one any more in which the ids at hand were looked up.
 func errOtherLife(op string) error {
-	e := wire.Wrap(wire.DatabaseUnavailable, fmt.Errorf("%s: the ids are of another life of the database", op))
-	e.Detail, e.RetryAfter, e.Outcome = "the database was replaced by another one meanwhile", time.Second, wire.OutcomeNone
+	e := wire.Wrap(wire.DatabaseUnavailable, fmt.Errorf("%s: the ids predate a database restart, failover or restore", op))
+	e.Detail, e.RetryAfter, e.Outcome = "the database restarted or failed over during the push", time.Second, wire.OutcomeNone
 	return e
 }
 

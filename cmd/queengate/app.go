@@ -22,10 +22,10 @@ func commands() []command {
 		{"up", "run everything on this machine, with a private PostgreSQL and a demo tenant", runUp},
 		{"gateway", "run a gateway", runGateway},
 		{"broker", "run a broker", runBroker},
-		{"migrate", "bring the schemas of a database to this version", runMigrate},
+		{"migrate", "upgrade the database schemas to this version", runMigrate},
 		{"bootstrap", "create a cell, a tenant, its cluster and its first keys", runBootstrap},
 		{"operator", "create an operator's login, or recover it", runOperator},
-		{"operator-token", "print the headers with which an operator asks a broker", runOperatorToken},
+		{"operator-token", "print authorization headers for calling a broker directly", runOperatorToken},
 		{"quarantine", "list or replay the messages that a broker's spool has quarantined", runQuarantine},
 		{"check-config", "check the settings of a command and print them", runCheckConfig},
 	}

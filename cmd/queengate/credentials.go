@@ -110,7 +110,7 @@ func ensureDemo(ctx context.Context, pool *pgxpool.Pool, c *credentials, cell, b
 			}
 		}
 	}
-	return errors.New("the demo tenant's keys cannot be made")
+	return errors.New("cannot create the demo tenant's keys")
 }
 
 // lostKeys returns the live keys that carry the name of one of ours but another text.

@@ -81,7 +81,7 @@ func openQueues(ctx context.Context, log *slog.Logger, c *config) (*queueDatabas
 	switch err := d.prepare(ctx); {
 	case err == nil:
 	case passing(err):
-		log.Warn("the database is away: the broker starts without it and is not ready", "err", err)
+		log.Warn("the database is unavailable; the broker starts but is not ready", "err", err)
 	default:
 		d.close()
 		return nil, err
@@ -123,7 +123,7 @@ func (d *queueDatabase) Run(ctx context.Context) error {
 		err := d.prepare(ctx)
 		if err == nil {
 			if last != "" {
-				d.log.Info("the database is there")
+				d.log.Info("connected to the database")
 			}
 			break
 		}

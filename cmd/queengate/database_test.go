@@ -56,7 +56,7 @@ func TestABrokerStartsWithoutItsDatabase(t *testing.T) {
 			server.Stop()
 			addr, ops := freeAddr(t), freeAddr(t)
 			ctx, cancel := context.WithCancel(context.Background())
-			out := &watch{seen: make(chan struct{}), want: "the database is away"}
+			out := &watch{seen: make(chan struct{}), want: "the database is unavailable"}
 			ended := make(chan int, 1)
 			go func() {
 				ended <- app(ctx, []string{"broker", "--broker", addr, "--ops", ops}, environ, out, out)

@@ -227,41 +227,41 @@ func or(v, fallback string) string {
 // inertVariables are the variables of the existing broker that have no effect here, and what is there instead. A name is
 // the prefix and one of the endings; a lone dash ends nothing.
 var inertVariables = []struct{ instead, prefix, endings string }{
-	{"a broker believes the tenant of a gateway's signed token only: broker.tenancy, broker.cell_keys", "QUEEN_", "TENANCY_HEADER KV_TRUSTED_PROXY"},
+	{"the tenant comes from the gateway's signed token: broker.tenancy, broker.cell_keys", "QUEEN_", "TENANCY_HEADER KV_TRUSTED_PROXY"},
 	{"the level is log.level, also by LOG_LEVEL", "RUST_LOG", "-"},
 	{"rates are in /metrics and in the history of a queue", "QUEEN_LOG_", "RATES_MS TOPN_QUEUES"},
 	{"brokers find each other, and themselves, among mesh.peers", "QUEEN_", "MESH_ADVERTISE_HOST"},
-	{"what a broker remembers follows the database's version of it, every second", "QUEEN_", "CACHE_REFRESH_INTERVAL_MS"},
+	{"caches are invalidated from the database every second", "QUEEN_", "CACHE_REFRESH_INTERVAL_MS"},
 
-	{"a parked poll is woken and does not look by itself", "POP_WAIT_", "INITIAL_INTERVAL_MS BACKOFF_THRESHOLD BACKOFF_MULTIPLIER MAX_INTERVAL_MS"},
-	{"a claim begins with what is known to be ready", "QUEEN_", "POP_PENDING_GATE"},
-	{"concurrent pops always share statements, and none is held back for it", "QUEEN_POP_FUSION", "- _SHARDS _HOLD_MS _MAX_JOBS _CONCURRENCY"},
-	{"concurrent acks always share statements, and none is held back for it", "QUEEN_ACK_FUSION", "- _SHARDS _HOLD_MS"},
-	{"the choice follows what a group's claims yield and how many of its consumers wait", "QUEEN_POP_AUTOPILOT_", "TARGET_AGE_MS DWELL_MS MAX_LANES BURST_CAP"},
+	{"parked polls are woken by events", "POP_WAIT_", "INITIAL_INTERVAL_MS BACKOFF_THRESHOLD BACKOFF_MULTIPLIER MAX_INTERVAL_MS"},
+	{"claims start with partitions known to be ready", "QUEEN_", "POP_PENDING_GATE"},
+	{"concurrent pops always share statements, without added delay", "QUEEN_POP_FUSION", "- _SHARDS _HOLD_MS _MAX_JOBS _CONCURRENCY"},
+	{"concurrent acks always share statements, without added delay", "QUEEN_ACK_FUSION", "- _SHARDS _HOLD_MS"},
+	{"the autopilot follows claim results and waiting consumers", "QUEEN_POP_AUTOPILOT_", "TARGET_AGE_MS DWELL_MS MAX_LANES BURST_CAP"},
 
-	{"a push leaves at once, or with the next statement, whose size sets itself up to broker.bundle_partitions", "QUEEN_V2_FUSION_", "SHARDS HOLD_MS FRAMES MAX_INFLIGHT MIN_FRAMES MIN_WAIT_MS"},
-	{"the level of compression is fixed: the one that costs least for what it saves", "QUEEN_V2_", "ZSTD_LEVEL"},
+	{"push batches size themselves, up to broker.bundle_partitions", "QUEEN_V2_FUSION_", "SHARDS HOLD_MS FRAMES MAX_INFLIGHT MIN_FRAMES MIN_WAIT_MS"},
+	{"the compression level is fixed", "QUEEN_V2_", "ZSTD_LEVEL"},
 	{"shared statements are in /metrics", "QUEEN_V2_", "BUNDLE_LOG"},
 	{"ready partitions are known from pushes and from the change feed, always", "QUEEN_HOTLIST", `- _SHARDS _RESEED_MS _RESEED_FULL_MS
 		_RESEED_WINDOW_MS _IDLE_SWEEP_MS _UNSERVED_TRIM_MS _TRACE`},
 	{"statements are shared, and postgres.broker_pool bounds them; there is no admission to tune", "QUEEN_ADMISSION_", `INIT MIN MAX POOL_RESERVE NOSYNC_BUDGET
 		SHARE_PUSH SHARE_POP SHARE_ACK SHARE_MAINT TICK_MS TRAIN_GAP_US TRACE`},
 
-	{"what is due is found by an index; broker.retention_interval and broker.retention_batch_size pace it", "QUEEN_RETENTION_", "DUE_CAP SAFETY_WALK_MS"},
+	{"tune retention with broker.retention_interval and broker.retention_batch_size", "QUEEN_RETENTION_", "DUE_CAP SAFETY_WALK_MS"},
 	{"statistics are computed when they are asked for", "STATS_", "INTERVAL_MS"},
 	{"retained bytes are counted with every change and summed within a second", "RETAINED_BYTES_", "INTERVAL_MS"},
 	{"the history has a row per minute and queue with activity, written when the minute ends", "METRICS_", "FLUSH_MS"},
 
-	{"the spool writes and drains as fast as its disk and the database let it; broker.spool_max_bytes bounds it", "FILE_BUFFER_", "FLUSH_MS MAX_BATCH EVENTS_PER_FILE"},
-	{"there is no key-value store", "QUEEN_KV_", `POOL_SIZE MAX_VALUE_BYTES MAX_KEY_BYTES MAX_OPS_PER_CALL MAX_KEYS_PER_CALL MAX_READ_BYTES PREFIX_LIMIT
+	{"the spool is not paced; broker.spool_max_bytes limits its size", "FILE_BUFFER_", "FLUSH_MS MAX_BATCH EVENTS_PER_FILE"},
+	{"KV limits come from the plan", "QUEEN_KV_", `POOL_SIZE MAX_VALUE_BYTES MAX_KEY_BYTES MAX_OPS_PER_CALL MAX_KEYS_PER_CALL MAX_READ_BYTES PREFIX_LIMIT
 		REQUIRE_GRANT READ_RATE READ_BURST WRITE_RATE WRITE_BURST CELL_RATE MAX_TENANTS USAGE_EVERY_MS QUOTA_REFRESH_MS QUOTA_RELEASE_PERCENT
 		QUOTA_HOT_PERCENT STANDALONE_SHED_AFTER EXPIRE_EVERY_MS EXPIRE_BATCH`},
-	{"there are no timers", "QUEEN_TIMERS_", "MAX_PAYLOAD_BYTES MAX_HORIZON_S MAX_OPS_PER_CALL"},
-	{"there are no timers", "QUEEN_SWEEPER", `- _MIN_SLEEP_MS _MAX_SLEEP_MS _IDLE_MAX_SLEEP_MS _IDLE_AFTER_CYCLES _LEASE_MS _CLAIM_BATCH _CYCLE_MAX_ROWS _DUE_CAP
+	{"timer limits come from the plan", "QUEEN_TIMERS_", "MAX_PAYLOAD_BYTES MAX_HORIZON_S MAX_OPS_PER_CALL"},
+	{"timer limits come from the plan", "QUEEN_SWEEPER", `- _MIN_SLEEP_MS _MAX_SLEEP_MS _IDLE_MAX_SLEEP_MS _IDLE_AFTER_CYCLES _LEASE_MS _CLAIM_BATCH _CYCLE_MAX_ROWS _DUE_CAP
 		_MAX_FIRE_BYTES _MAX_ATTEMPTS _PARALLELISM _ISOLATE_ON_PERMANENT _FIRE_RATE_PER_TENANT _BACKOFF_MIN_MS _BACKOFF_MAX_MS _TRANSIENT_BACKOFF_MS`},
 	{"plans grant ephemeral queues and limit their rate", "QUEEN_EPHEMERAL_", "REQUIRE_GRANT RATE BURST"},
-	{"there is no such facade", "QUEEN_", "KAFKA_EMBEDDED SQS_EMBEDDED S3_EMBEDDED"},
-	{"it had lost its effect in the existing broker too", "QUEEN_", "SEG_PUSH_* SEG_POP_* VEGAS_* KV_ENABLED TIMERS_ENABLED"},
+	{"this protocol is not supported", "QUEEN_", "KAFKA_EMBEDDED SQS_EMBEDDED S3_EMBEDDED"},
+	{"it has no effect in Queen 1.x either", "QUEEN_", "SEG_PUSH_* SEG_POP_* VEGAS_* KV_ENABLED TIMERS_ENABLED"},
 }
 
 func declareInert(s *conf.Set) {

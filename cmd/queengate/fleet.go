@@ -39,9 +39,9 @@ type quotaConfig struct {
 }
 
 func (c *config) declareQuota(s *conf.Set) {
-	s.Section("redis", "Redis: the limits of a fleet of gateways. One gateway alone keeps them exactly, in memory, without it.", "up", "gateway")
+	s.Section("redis", "Redis. It shares limits between gateways; a single gateway does not need it.", "up", "gateway")
 	s.Secret(&c.Redis, "url", "Address, redis://[user:password@]host:port/db, rediss:// for TLS, or unix:///path. A Redis Cluster is detected. For Sentinel add ?master_name=NAME. addr=host:port adds further nodes or Sentinels. See docs/operations/redis.md.", conf.Flag("redis"))
-	s.Duration(&c.Quota.Budget, "budget", "How long a request may wait for Redis. The first that waits in vain is the last: until Redis answers again each gateway decides with its part of every plan.", time.Millisecond, time.Second)
+	s.Duration(&c.Quota.Budget, "budget", "How long a request may wait for Redis. After one timeout, each gateway enforces its 1/N share of every plan until Redis responds again.", time.Millisecond, time.Second)
 	s.Check(func() error {
 		if c.Redis == "" {
 			return nil
@@ -51,7 +51,7 @@ func (c *config) declareQuota(s *conf.Set) {
 	})
 
 	s.Section("quota", "Limits.", "up", "gateway")
-	s.Enum(&c.Quota.Mode, "mode", "Who decides: this gateway's memory, Redis for every request, or this gateway with tokens that it leases from Redis. auto is leased with an address of Redis and local without.",
+	s.Enum(&c.Quota.Mode, "mode", "Where limits are checked: in memory (local), in Redis for every request (exact), or with tokens leased from Redis (leased). auto is leased with redis.url and local without.",
 		[]string{modeAuto, modeLocal, modeExact, modeLeased})
 	conf.Int(s, &c.Quota.Fleet, "fleet_size", "Least number of gateways among which plans are divided while Redis is unavailable. Gateways also count each other in Redis and in the control database.", 1, maxFleet, conf.Env("QUEENGATE_FLEET_SIZE"))
 	s.Check(func() error {
@@ -130,7 +130,7 @@ func rememberFleet(o *quota.FleetOptions, dir *datadir.Dir, log *slog.Logger) {
 		}
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		log.Warn("the remembered number of gateways is not believed", "file", dir.Path(fleetFile), "err", err)
+		log.Warn("ignoring an invalid saved gateway count", "file", dir.Path(fleetFile), "err", err)
 	}
 	o.Remember = func(gateways int) error {
 		return dir.WriteFile(fleetFile, []byte(strconv.Itoa(min(gateways, maxFleet))+"\n"))

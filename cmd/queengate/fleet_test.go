@@ -41,7 +41,7 @@ func TestTheFleetIsRememberedInTheDataFolder(t *testing.T) {
 			var log strings.Builder
 			var o quota.FleetOptions
 			rememberFleet(&o, dir, slog.New(slog.NewTextHandler(&log, nil)))
-			if o.Known != tc.known || strings.Contains(log.String(), "not believed") != tc.warns {
+			if o.Known != tc.known || strings.Contains(log.String(), "invalid saved gateway count") != tc.warns {
 				t.Fatalf("known %d, want %d; log %q", o.Known, tc.known, log.String())
 			}
 			for _, n := range []int{3, 2000} {

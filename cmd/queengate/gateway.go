@@ -37,7 +37,7 @@ func runGateway(ctx context.Context, in *invocation) (ended error) {
 	}
 	var dir *datadir.Dir
 	if c.Data == "" {
-		log.Warn("there is no data folder: this gateway does not start while the control database is away")
+		log.Warn("no data folder: set data so that this gateway can start while the control database is unavailable")
 	} else if dir, err = datadir.Open(c.Data); err != nil {
 		return fmt.Errorf("data: %w", err)
 	} else {

@@ -46,27 +46,27 @@ func defaultJWT() jwtConfig {
 }
 
 func (c *jwtConfig) declare(s *conf.Set) {
-	s.Section("broker", "Broker: clients of its own. With tokens (JWTs) they use a broker without a gateway; broker.tenancy must be off.", "broker")
-	s.Bool(&c.Enabled, "jwt_enabled", "Ask every request for a token.", conf.Env("JWT_ENABLED"))
-	s.Enum(&c.Algorithm, "jwt_algorithm", "Algorithms that are accepted: the one named; RS256 with its whole family; auto for HS256, HS384, HS512, RS256, RS384, RS512 and EdDSA, as far as there are keys.",
+	s.Section("broker", "Broker: direct clients. They authenticate with JWTs instead of using a gateway; broker.tenancy must be off.", "broker")
+	s.Bool(&c.Enabled, "jwt_enabled", "Require a token on every request.", conf.Env("JWT_ENABLED"))
+	s.Enum(&c.Algorithm, "jwt_algorithm", "Accepted algorithm. RS256 includes its family; auto accepts HS256, HS384, HS512, RS256, RS384, RS512 and EdDSA where a key is configured.",
 		bearer.AlgorithmSets(), conf.Env("JWT_ALGORITHM"))
 	s.Secret(&c.Secret, "jwt_secret", "Shared secret of the HS algorithms, at least 32 bytes.", conf.Env("JWT_SECRET"))
-	s.String(&c.PublicKey, "jwt_public_key", "Public key of the other algorithms as PEM text, for all key ids; it goes before the set of keys.", conf.Env("JWT_PUBLIC_KEY"))
+	s.String(&c.PublicKey, "jwt_public_key", "Public key as PEM text, for all key ids; takes precedence over the JWKS.", conf.Env("JWT_PUBLIC_KEY"))
 	s.String(&c.JWKSURL, "jwt_jwks_url", "Address of the issuer's set of public keys (JWKS).", conf.Env("JWT_JWKS_URL"))
-	s.Duration(&c.JWKSRefresh, "jwt_jwks_refresh", "How often the set is fetched; an unknown key id has it fetched at once, every five seconds at most.",
+	s.Duration(&c.JWKSRefresh, "jwt_jwks_refresh", "JWKS refresh interval. An unknown key id triggers a fetch, at most every five seconds.",
 		time.Second, 7*24*time.Hour, seconds("JWT_JWKS_REFRESH_INTERVAL", time.Second))
 	s.Duration(&c.JWKSTimeout, "jwt_jwks_timeout", "For one fetch.", 10*time.Millisecond, time.Minute, milliseconds("JWT_JWKS_TIMEOUT_MS", 10*time.Millisecond))
 	s.String(&c.Issuer, "jwt_issuer", "Issuer that tokens must have; without one, any.", conf.Env("JWT_ISSUER"))
 	s.String(&c.Audience, "jwt_audience", "Audience that tokens must name; without one, any. For access tokens of Amazon Cognito, the app client id.", conf.Env("JWT_AUDIENCE"))
-	s.Duration(&c.ClockSkew, "jwt_clock_skew", "Difference of clocks that is forgiven to exp, nbf and iat.", 0, bearer.MaxLeeway, seconds("JWT_CLOCK_SKEW", 0))
-	s.Bool(&c.RequireExpiry, "jwt_require_expiry", "Refuse tokens without exp, which never end.")
+	s.Duration(&c.ClockSkew, "jwt_clock_skew", "Clock skew allowed for exp, nbf and iat.", 0, bearer.MaxLeeway, seconds("JWT_CLOCK_SKEW", 0))
+	s.Bool(&c.RequireExpiry, "jwt_require_expiry", "Refuse tokens without exp.")
 	s.String(&c.RoleClaim, "jwt_roles_claim", "Claim with one role, a text.", conf.Env("JWT_ROLES_CLAIM"))
 	s.String(&c.RolesClaim, "jwt_roles_array_claim", "Claim with a list of roles; a token has those of both claims. Either may be a path with dots, such as realm_access.roles.", conf.Env("JWT_ROLES_ARRAY_CLAIM"))
-	s.String(&c.Admin, "jwt_role_admin", "Role that may do all.", conf.Env("JWT_ROLE_ADMIN"))
+	s.String(&c.Admin, "jwt_role_admin", "Role with full access.", conf.Env("JWT_ROLE_ADMIN"))
 	s.String(&c.ReadWrite, "jwt_role_read_write", "Role that may push, pop, acknowledge, configure and read.", conf.Env("JWT_ROLE_READ_WRITE"))
-	s.String(&c.ReadOnly, "jwt_role_read_only", "Role that may look, and take nothing.", conf.Env("JWT_ROLE_READ_ONLY"))
+	s.String(&c.ReadOnly, "jwt_role_read_only", "Role that may only read.", conf.Env("JWT_ROLE_READ_ONLY"))
 	s.String(&c.WriteOnly, "jwt_role_write_only", "Role that may push, and nothing else.", conf.Env("JWT_ROLE_WRITE_ONLY"))
-	s.List(&c.SkipPaths, "jwt_skip_paths", "Paths served without a look at the credential; one that ends in a slash counts with all below it, but for the slash alone. An empty variable clears the list.",
+	s.List(&c.SkipPaths, "jwt_skip_paths", "Paths served without authentication. A trailing slash includes everything below, except for / itself. An empty variable clears the list.",
 		conf.Env("JWT_SKIP_PATHS"), conf.EmptyCounts())
 	s.Check(func() error {
 		_, err := c.build(nil)
@@ -133,7 +133,7 @@ func (c *jwtConfig) keys(log *slog.Logger, algs []string, j *broker.JWT) (keys b
 		keys.Public = bearer.Fixed{Key: key}
 		accepted = append(accepted, fits...)
 		if c.JWKSURL != "" && log != nil {
-			log.Warn("broker.jwt_jwks_url is not used: broker.jwt_public_key goes before it")
+			log.Warn("broker.jwt_jwks_url is not used: broker.jwt_public_key takes precedence")
 		}
 	case c.JWKSURL != "":
 		j.Keys, err = bearer.NewRemote(bearer.RemoteConfig{URL: c.JWKSURL, Algorithms: public, Refresh: c.JWKSRefresh, Timeout: c.JWKSTimeout, Log: log})

@@ -24,17 +24,17 @@ type meshConfig struct {
 }
 
 func (c *meshConfig) declare(s *conf.Set) {
-	s.Section("mesh", "Mesh. Brokers of one cell tell each other what is new, so that a poll on one hears at once of a push on another; without it within a second. It is used once there are peers.", "broker")
+	s.Section("mesh", "Mesh. Brokers of a cell notify each other of pushes, so that polls wake at once instead of within a second. Setting peers turns it on.", "broker")
 	s.Addr(&c.Addr, "addr", "Listen address; beyond loopback it needs a secret or certificates.", address("QUEEN_MESH_PORT", "QUEEN_MESH_BIND_ADDR", "6633", "QUEEN_UDP_NOTIFY_PORT"))
-	s.List(&c.Peers, "peers", "The brokers of the cell as host[:port], this one may be among them; a name that stands for several addresses means all of them.",
+	s.List(&c.Peers, "peers", "The cell's brokers as host[:port], optionally including this one. Every address of a name is a peer.",
 		conf.EnvFunc(meshPeers, "QUEEN_MESH_PEERS", "QUEEN_UDP_PEERS", "QUEEN_SYNC_ENABLED"))
-	s.Secret(&c.Secret, "secret", "Secret that all brokers of the cell share, at least 16 bytes. Several, separated by commas, are all accepted and the first signs: to rotate, add the new one behind the old everywhere, then swap them, then remove the old.",
+	s.Secret(&c.Secret, "secret", "Secret shared by the cell's brokers, at least 16 bytes. In a comma-separated list all are accepted and the first signs. To rotate: append the new one everywhere, swap them, remove the old one.",
 		conf.Env("QUEEN_SYNC_SECRET"))
-	s.String(&c.CertFile, "cert_file", "PEM file with this broker's certificate: mutual TLS with an authority of your own instead of a secret.")
+	s.String(&c.CertFile, "cert_file", "PEM file with this broker's certificate, for mutual TLS instead of a secret.")
 	s.String(&c.KeyFile, "key_file", "PEM file with its private key.")
-	s.String(&c.CAFile, "ca_file", "PEM file with the authority that has signed the certificates of all brokers, and of nobody else.")
-	s.Duration(&c.Heartbeat, "heartbeat", "Between two signs of life.", 10*time.Millisecond, time.Minute, milliseconds("QUEEN_SYNC_HEARTBEAT_MS", 10*time.Millisecond))
-	s.Duration(&c.Dead, "dead", "Silence after which a connection is given up.", 100*time.Millisecond, 10*time.Minute, milliseconds("QUEEN_SYNC_DEAD_THRESHOLD_MS", 100*time.Millisecond))
+	s.String(&c.CAFile, "ca_file", "PEM file with the CA that signs broker certificates, and no others.")
+	s.Duration(&c.Heartbeat, "heartbeat", "Heartbeat interval.", 10*time.Millisecond, time.Minute, milliseconds("QUEEN_SYNC_HEARTBEAT_MS", 10*time.Millisecond))
+	s.Duration(&c.Dead, "dead", "Close a connection after this long without a heartbeat.", 100*time.Millisecond, 10*time.Minute, milliseconds("QUEEN_SYNC_DEAD_THRESHOLD_MS", 100*time.Millisecond))
 	s.Check(func() error {
 		if cfg := c.mesh(); cfg.Enabled() {
 			return cfg.Validate()
@@ -61,7 +61,7 @@ func newMesh(ctx context.Context, log *slog.Logger, c *meshConfig) (broker.Mesh,
 	cfg := c.mesh()
 	if !cfg.Enabled() {
 		if len(cfg.Secrets) > 0 || cfg.CertFile != "" {
-			log.Warn("the mesh is off, although it has a secret or certificates: mesh.peers names nobody")
+			log.Warn("the mesh is off, although it has a secret or certificates: set mesh.peers")
 		}
 		return nil, nil
 	}

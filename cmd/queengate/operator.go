@@ -26,9 +26,9 @@ func runOperatorToken(_ context.Context, in *invocation) error {
 	c, err := in.load(func(fs *flag.FlagSet) {
 		fs.StringVar(&keyFile, "cell-key", "", "`file` with the cell's private key; without one, that of the data folder of `up`")
 		fs.StringVar(&cell, "cell", demoCell, "`slug` of the cell")
-		fs.StringVar(&tenant, "tenant", "", "`id` of a tenant at the broker (broker_tenant of bootstrap), to ask in its name; without one, for routes of the cell")
+		fs.StringVar(&tenant, "tenant", "", "`id` of the tenant to act as (broker_tenant of bootstrap); omit for cell-wide routes")
 		fs.StringVar(&access, "access", wire.AccessAdmin.String(), "`level`: admin, or internal for the routes that gateways use")
-		fs.DurationVar(&ttl, "ttl", 10*time.Minute, "how long the token is good")
+		fs.DurationVar(&ttl, "ttl", 10*time.Minute, "token lifetime")
 	})
 	if err != nil {
 		return err
@@ -54,7 +54,7 @@ func runOperatorToken(_ context.Context, in *invocation) error {
 		}
 	}
 	if errors.Is(err, os.ErrNotExist) {
-		return usageError{fmt.Errorf("the cell's key is not there: want --cell-key, or --data with the folder of `up`: %w", err)}
+		return usageError{fmt.Errorf("cannot find the cell key: pass --cell-key, or --data with the folder of `up`: %w", err)}
 	}
 	if err != nil {
 		return usageError{err}

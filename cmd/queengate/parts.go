@@ -162,7 +162,7 @@ func newBroker(c *brokerConfig, pops time.Duration, with brokerParts) (*broker.B
 // openSpool opens the broker's spool, or nothing without a folder. close is never nil.
 func openSpool(log *slog.Logger, c *brokerConfig) (s broker.Spool, close func() error, err error) {
 	if c.SpoolDir == "" {
-		log.Warn("there is no broker.spool_dir: pushes are refused while the database is away")
+		log.Warn("broker.spool_dir is not set: pushes are refused while the database is unavailable")
 		return nil, func() error { return nil }, nil
 	}
 	disk, err := spool.Open(log.With("part", "spool"), spool.Config{Dir: c.SpoolDir, MaxBytes: c.SpoolMaxBytes})
@@ -344,7 +344,7 @@ func (in *invocation) stderrLogger(c *config) (log *slog.Logger, flush func(), e
 // warn names the variables of the existing system that are set for nothing.
 func (c *config) warn(log *slog.Logger) {
 	for _, v := range c.inert {
-		log.Warn("a variable of the existing system has no effect here", "variable", v.Name, "instead", v.Instead)
+		log.Warn("ignoring a Queen variable that has no effect here", "variable", v.Name, "instead", v.Instead)
 	}
 }
 

@@ -175,7 +175,7 @@ func settings(c *config) *conf.Set {
 	s := &conf.Set{}
 
 	s.Section("", "State.", "up", "gateway", "operator-token")
-	s.String(&c.Data, "data", "Data folder; without one ./data, or /var/lib/queengate for root. `gateway` has none without this setting; in it a gateway of its own keeps what it starts with while the control database or Redis is away.", conf.Flag("data"))
+	s.String(&c.Data, "data", "Data folder. `up` defaults to ./data, or /var/lib/queengate for root. `gateway` has no default; it caches there what it needs to start without the control database or Redis. One folder per process.", conf.Flag("data"))
 
 	s.Section("", "Client addresses.", "up", "gateway")
 	s.Addr(&c.HTTP, "http", "Listen address for plain HTTP.", conf.Flag("http"), address("QUEEN_PROXY_PORT", "QUEEN_PROXY_BIND_ADDR", "6711"))
@@ -185,31 +185,31 @@ func settings(c *config) *conf.Set {
 	s.Addr(&c.Ops, "ops", "Listen address of the operators' port.", conf.Flag("ops"))
 
 	s.Section("log", "Log.", "up", "gateway", "broker")
-	s.Enum(&c.LogLevel, "level", "Least level that is written; info has one line per request. `up` writes it to log/queengate.log in the data folder, and warnings to the terminal too. Lines below warn are gathered for up to 50 ms: a kill loses those.",
+	s.Enum(&c.LogLevel, "level", "Minimum level; info logs every request. `up` writes log/queengate.log in the data folder and also prints warnings. Lines below warn are buffered for up to 50 ms.",
 		[]string{"debug", "info", "warn", "error"}, conf.EnvFunc(logLevel, "LOG_LEVEL"))
 	s.Enum(&c.LogFormat, "format", "Form of the lines.", []string{"json", "text"}, conf.EnvFunc(logFormat, "QUEEN_LOG_JSON"))
 
 	s.Section("postgres", "Databases.", "up", "gateway", "broker", "migrate", "bootstrap", "operator")
 	s.Secret(&c.Postgres.DSN, "dsn", "Address of PostgreSQL, as a URL or key=value text; several hosts are tried in order, and only a primary is taken. `up` starts a private one without it.", conf.Flag("postgres"), existingBroker.address())
 	tlsModes := []string{tlsAddressed, string(pg.TLSOff), string(pg.TLSInsecure), string(pg.TLSVerify)}
-	const tlsMeaning = "TLS of its sessions: what sslmode in the address says, none, with whatever certificate, or with one for the host's name by an authority we trust. A contradiction to the address is refused."
+	const tlsMeaning = "TLS to PostgreSQL: follow the address's sslmode, turn it off, accept any certificate, or verify certificate and host name. Must not contradict the address."
 	s.Enum(&c.Postgres.TLS, "tls", tlsMeaning, tlsModes, existingBroker.tls())
-	s.Text(&c.Postgres.CA, "tls_ca", "Certificates of the authorities to trust instead of the system's, as PEM text; with it tls is verify.", conf.Env("PG_SSL_ROOT_CERT"))
-	s.Secret(&c.Control.DSN, "control_dsn", "Address of the control database (tenants, plans, keys) when it is another than postgres.dsn.", existingControl.address())
-	s.Enum(&c.Control.TLS, "control_tls", "postgres.tls for the control database, when that is another.", tlsModes, existingControl.tls())
-	s.Text(&c.Control.CA, "control_tls_ca", "postgres.tls_ca for the control database, when that is another.", conf.Env("PXDB_SSL_ROOT_CERT"))
-	s.Duration(&c.StatementTimeout, "statement_timeout", "When the database ends a statement of a broker; statement_timeout in the address wins.", time.Second, 10*time.Minute, milliseconds("QUEEN_STMT_TIMEOUT_MS", time.Second))
-	conf.Int(s, &c.BrokerPool, "broker_pool", "Connections of a broker, besides one that asks whether the database answers.", 4, 1000, conf.Env("DB_POOL_SIZE"))
+	s.Text(&c.Postgres.CA, "tls_ca", "CA certificates to trust instead of the system's, as PEM text; implies tls = verify.", conf.Env("PG_SSL_ROOT_CERT"))
+	s.Secret(&c.Control.DSN, "control_dsn", "Address of the control database (tenants, plans, keys), if it differs from postgres.dsn.", existingControl.address())
+	s.Enum(&c.Control.TLS, "control_tls", "postgres.tls for a separate control database.", tlsModes, existingControl.tls())
+	s.Text(&c.Control.CA, "control_tls_ca", "postgres.tls_ca for a separate control database.", conf.Env("PXDB_SSL_ROOT_CERT"))
+	s.Duration(&c.StatementTimeout, "statement_timeout", "Statement timeout of a broker; statement_timeout in the address takes precedence.", time.Second, 10*time.Minute, milliseconds("QUEEN_STMT_TIMEOUT_MS", time.Second))
+	conf.Int(s, &c.BrokerPool, "broker_pool", "Connections per broker, plus one for health checks.", 4, 1000, conf.Env("DB_POOL_SIZE"))
 	conf.Int(s, &c.ControlPool, "control_pool", "Connections of a gateway to the control database.", 2, 1000, conf.Env("PXDB_POOL_SIZE"))
 	s.Check(func() error { return c.Postgres.check("") })
 	s.Check(func() error { return c.Control.check("control_") })
 
 	s.Section("pop", "Polls.", "up", "gateway", "broker")
-	s.Duration(&c.PopTimeout, "timeout", "How long a waiting pop that does not say it waits.", time.Millisecond, 10*time.Minute, milliseconds("POP_DEFAULT_TIMEOUT_MS", time.Millisecond), milliseconds("DEFAULT_TIMEOUT", time.Millisecond))
+	s.Duration(&c.PopTimeout, "timeout", "Wait of a long poll that gives no timeout.", time.Millisecond, 10*time.Minute, milliseconds("POP_DEFAULT_TIMEOUT_MS", time.Millisecond), milliseconds("DEFAULT_TIMEOUT", time.Millisecond))
 
 	c.declareQuota(s)
 
-	s.Section("tls", "Certificate. It serves the HTTPS address and is read again when its files change; `up` makes a local authority without it.", "up", "gateway")
+	s.Section("tls", "Certificate. Its files are reloaded when they change; without them `up` creates a local CA.", "up", "gateway")
 	s.String(&c.TLSCert, "cert", "PEM file with the certificate and its chain.", conf.Env("QUEEN_PROXY_TLS_CERT"))
 	s.String(&c.TLSKey, "key", "PEM file with the private key.", conf.Env("QUEEN_PROXY_TLS_KEY"))
 	s.List(&c.TLSPairs, "pairs", "Further certificates as CERT_FILE=KEY_FILE, selected by server name (SNI).")
@@ -233,16 +233,16 @@ func settings(c *config) *conf.Set {
 func (c *gatewayConfig) declare(s *conf.Set) {
 	s.Section("gateway", "Gateway.", "up", "gateway")
 	s.List(&c.Domains, "domains", "Suffixes under which the first label of a host names a cluster; without one, any suffix.")
-	s.List(&c.SharedHosts, "shared_hosts", "Hosts that name no cluster: it comes from the credential.", conf.Env("QUEEN_PROXY_SHARED_HOSTS"))
+	s.List(&c.SharedHosts, "shared_hosts", "Hosts on which the credential, not the host name, selects the cluster.", conf.Env("QUEEN_PROXY_SHARED_HOSTS"))
 	conf.Int(s, &c.MaxBodyBytes, "max_body_bytes", "Largest request body, whatever the plan says.", 1<<10, 1<<30, conf.Env("QUEEN_PROXY_MAX_BODY_BYTES"))
 	conf.Int(s, &c.MaxConns, "max_conns", "Open client connections.", 16, 1_000_000, conf.Env("QUEEN_EDGE_MAX_CONNS"))
-	conf.Int(s, &c.MaxInFlight, "max_in_flight", "Requests at brokers at a time, but for those that wait for messages. Beyond it acknowledgements go before pops and pops before pushes, and tenants take turns by the request rates of their plans.", 1, 1_000_000)
+	conf.Int(s, &c.MaxInFlight, "max_in_flight", "Concurrent requests to brokers, excluding long polls. Beyond it acks go before pops and pops before pushes, and tenants are weighted by their plans' request rates.", 1, 1_000_000)
 	s.Duration(&c.LongPollMax, "long_poll_max", "Longest wait of a poll.", time.Second, 10*time.Minute, milliseconds("QUEEN_PROXY_LONGPOLL_MAX_MS", 0))
-	s.Duration(&c.BookMaxAge, "book_max_age", "How long a gateway serves the clusters, plans and keys that it knows after the control database was last heard of, from memory or, after a restart, from its data folder. Then it refuses all until the database is back.", time.Minute, plans.DefaultMaxAge)
-	s.Duration(&c.DrainDelay, "drain_delay", "How long readiness is red before the drain begins, for load balancers.", 0, 5*time.Minute)
-	s.Duration(&c.DrainTime, "drain_time", "For requests under way when service ends.", time.Second, drainBudget, milliseconds("QUEEN_PROXY_SHUTDOWN_DRAIN_MS", 0))
+	s.Duration(&c.BookMaxAge, "book_max_age", "How long a gateway serves cached clusters, plans and keys while the control database is unavailable, also across restarts. Afterwards it refuses all requests.", time.Minute, plans.DefaultMaxAge)
+	s.Duration(&c.DrainDelay, "drain_delay", "How long readiness fails before shutdown begins, so that load balancers notice.", 0, 5*time.Minute)
+	s.Duration(&c.DrainTime, "drain_time", "Time for requests in flight to finish at shutdown.", time.Second, drainBudget, milliseconds("QUEEN_PROXY_SHUTDOWN_DRAIN_MS", 0))
 	s.Check(func() error { return drains("gateway", c.DrainDelay, c.DrainTime) })
-	s.Duration(&c.WipeSettle, "wipe_settle", "How long after a cell has said that nothing of a deleted cluster is left it is asked once more: brokers write what they had in memory down within two minutes.", 0, 24*time.Hour)
+	s.Duration(&c.WipeSettle, "wipe_settle", "Delay before a deleted cluster's cell is checked once more; brokers flush buffered data within two minutes.", 0, 24*time.Hour)
 	s.String(&c.JWTIssuer, "jwt_issuer", "Issuer of session tokens; needed with a key.", conf.Env("QUEEN_PROXY_JWT_ISS"))
 	s.String(&c.JWTAudience, "jwt_audience", "Audience that session tokens must name; without one, any.", conf.Env("QUEEN_PROXY_JWT_AUD"))
 	s.Secret(&c.JWTSecret, "jwt_secret", "HS256 secret of session tokens, at least 32 bytes.", conf.Env("QUEEN_PROXY_JWT_SECRET"))
@@ -252,7 +252,7 @@ func (c *gatewayConfig) declare(s *conf.Set) {
 	c.Edge.declare(s)
 
 	s.Section("gateway", "Gateway: issuers of tenants. Their keys are fetched from public addresses by https.", "up", "gateway")
-	s.List(&c.IssuerNetworks, "issuer_networks", "Networks (CIDR) where issuers may be although they are not public, also by http. Whoever sets a tenant's issuers reaches them.")
+	s.List(&c.IssuerNetworks, "issuer_networks", "Private networks (CIDR) in which issuers are allowed, also over http. Anyone who can configure an issuer can make the gateway call them.")
 	s.Duration(&c.IssuerRefresh, "issuer_refresh", "How often the keys of an issuer in use are fetched.", time.Minute, 24*time.Hour)
 	s.Duration(&c.IssuerMaxAge, "issuer_max_age", "How long keys are used while they cannot be fetched.", time.Minute, 30*24*time.Hour)
 	s.Check(func() error {
@@ -261,14 +261,14 @@ func (c *gatewayConfig) declare(s *conf.Set) {
 	})
 
 	s.Section("gateway", "Gateway: upstream. The control database says where the brokers of a cell are (`bootstrap --base-url`).", "gateway")
-	s.List(&c.Brokers, "brokers", "Other addresses of a cell's brokers, as seen from this gateway: CELL=http://host:port, once per broker, CELL=dns+http://host:port for all addresses of a name, or CELL=unix:PATH for the socket of a broker on this machine.")
+	s.List(&c.Brokers, "brokers", "Override a cell's broker addresses for this gateway: CELL=http://host:port per broker, CELL=dns+http://host:port for all addresses of a name, or CELL=unix:PATH.")
 	s.Check(func() error {
 		_, err := c.brokers()
 		return err
 	})
 
-	s.Section("gateway", "Gateway: trust. The gateway states the tenant of a request to a broker under its signature; `up` makes a key by itself.", "gateway")
-	s.Secret(&c.CellKey, "cell_key", "Ed25519 private key as PEM text (openssl genpkey -algorithm ed25519): it signs what a gateway states to a broker.")
+	s.Section("gateway", "Gateway: trust. The gateway signs the tenant of each request for the broker; `up` creates the key.", "gateway")
+	s.Secret(&c.CellKey, "cell_key", "Ed25519 private key as PEM text (openssl genpkey -algorithm ed25519); signs the tokens sent to brokers.")
 	s.Check(func() error {
 		if c.CellKey == "" {
 			return errors.New("gateway.cell_key is missing: want an Ed25519 private key as PEM text, or gateway.cell_key_file")
@@ -280,61 +280,61 @@ func (c *gatewayConfig) declare(s *conf.Set) {
 func (c *brokerConfig) declare(s *conf.Set) {
 	s.Section("broker", "Broker.", "up", "broker")
 	s.Addr(&c.Addr, "addr", "Listen address.", conf.Flag("broker"), address("PORT", "QUEEN_BIND_ADDR", "6632"))
-	s.String(&c.Socket, "socket", "Path of a Unix socket to listen on as well: gateways on the same machine reach it as unix:PATH, for about three fifths of the cost of the loopback. `up` uses broker.sock in the data folder.")
+	s.String(&c.Socket, "socket", "Additional Unix socket, which gateways on the same machine reach as unix:PATH. `up` uses broker.sock in the data folder.")
 	conf.Int(s, &c.MaxBodyBytes, "max_body_bytes", "Largest request body.", 1<<10, 1<<30, conf.Env("QUEEN_MAX_BODY_BYTES"))
 	conf.Int(s, &c.MaxParked, "max_parked", "Waiting polls.", 1, 10_000_000)
-	conf.Int(s, &c.MaxPendingBytes, "max_pending_bytes", "Bytes of pushes that wait for the database. A tenant may hold as much as is free: alone half, with another a third each.", 1<<20, 1<<40)
-	conf.Int(s, &c.WindowBatch, "window_batch", "Messages in a partition that end the windowBuffer of its queue before its time.", 1, 1_000_000, conf.Env("QUEEN_HOTLIST_WINDOW_BATCH"))
+	conf.Int(s, &c.MaxPendingBytes, "max_pending_bytes", "Bytes of pushes waiting for the database. One tenant may use half, two a third each, and so on.", 1<<20, 1<<40)
+	conf.Int(s, &c.WindowBatch, "window_batch", "Messages in a partition that end its queue's windowBuffer early.", 1, 1_000_000, conf.Env("QUEEN_HOTLIST_WINDOW_BATCH"))
 	s.Enum(&c.ResultOrder, "transaction_result_order", "Order of the results of a transaction: pushes before acks, or request order as in Queen.", []string{"pushes_first", "request"})
 	s.Enum(&c.ConfigureMode, "configure_mode", "What a configure call without a mode does to the options it omits.", []string{"replace", "merge"}, conf.Env("QUEENGATE_CONFIGURE_MODE"))
-	s.Enum(&c.SubscriptionMode, "subscription_mode", "Where a consumer group starts that does not say: what is new, or all that is retained.", []string{"new", "all"}, conf.EnvFunc(subscriptionMode, "DEFAULT_SUBSCRIPTION_MODE"))
+	s.Enum(&c.SubscriptionMode, "subscription_mode", "Default start of a new consumer group: new messages only, or all retained ones.", []string{"new", "all"}, conf.EnvFunc(subscriptionMode, "DEFAULT_SUBSCRIPTION_MODE"))
 	s.Bool(&c.LeaseAsync, "lease_async_commit", "Grant leases without waiting for the disk: faster, but a crash of the database may let two workers overlap on a batch.", conf.Env("QUEENGATE_LEASE_ASYNC_COMMIT"))
-	s.String(&c.Name, "name", "Name of this broker in the history of metrics; without one the machine's.", conf.Env("QUEEN_SERVER_ID"))
+	s.String(&c.Name, "name", "Name of this broker in the metrics history; defaults to the host name.", conf.Env("QUEEN_SERVER_ID"))
 	s.Bool(&c.Migrate, "migrate", "Bring the schema of the database up to date at the start; `up` always does.", conf.Env("QUEEN_APPLY_SCHEMA"))
-	s.Duration(&c.DrainTime, "drain_time", "For requests in flight when service ends.", time.Second, drainBudget)
+	s.Duration(&c.DrainTime, "drain_time", "Time for requests in flight to finish at shutdown.", time.Second, drainBudget)
 	s.Check(func() error { return drains("broker", c.DrainDelay, c.DrainTime) })
 
 	s.Section("broker", "Broker: encryption at rest. Queues with `encryptionEnabled` store their payloads encrypted; without a key, the option and pushes to such queues are refused. `up` creates a key in its data folder.", "up", "broker")
 	s.Secret(&c.EncryptionKey, "encryption_key", "Key that encrypts, 64 hexadecimal digits (openssl rand -hex 32). It decrypts too.", conf.Env("QUEEN_ENCRYPTION_KEY"))
-	s.Secret(&c.ReadKeys, "encryption_read_keys", "Further keys that decrypt only, separated by commas or white space: those from before a rotation, and the next one while it is handed out.")
+	s.Secret(&c.ReadKeys, "encryption_read_keys", "Additional keys that only decrypt, separated by commas or white space; for rotation.")
 	s.Check(func() error { _, err := c.encryption(); return err })
 
-	s.Section("broker", "Broker: pops that leave the choice.", "up", "broker")
+	s.Section("broker", "Broker: pop autopilot.", "up", "broker")
 	s.Enum(&c.Autopilot, "autopilot", "Whether the broker chooses batch and partitions for a pop that asks it to; shadow only counts what it would choose.", []string{"on", "shadow", "off"}, conf.EnvFunc(autopilot, "QUEEN_POP_AUTOPILOT"))
 	conf.Int(s, &c.AutopilotBatch, "autopilot_batch", "The batch it chooses.", 1, 10_000, conf.Env("QUEEN_POP_AUTOPILOT_BATCH"))
-	conf.Int(s, &c.AutopilotDwellPops, "autopilot_dwell_pops", "Claims of a group that are watched before it chooses more than one partition.", 1, 1_000_000, conf.Env("QUEEN_POP_AUTOPILOT_DWELL_POPS"))
+	conf.Int(s, &c.AutopilotDwellPops, "autopilot_dwell_pops", "Claims observed per group before the autopilot chooses more than one partition.", 1, 1_000_000, conf.Env("QUEEN_POP_AUTOPILOT_DWELL_POPS"))
 
-	s.Section("broker", "Broker: spool. Pushes wait there, on disk, while the database is away or an operator has stopped pushes.", "up", "broker")
-	s.String(&c.SpoolDir, "spool_dir", "Folder of the spool, this broker's own and on a disk that stays with it; without one pushes are refused while the database is away. `up` uses spool in the data folder.", conf.Env("FILE_BUFFER_DIR"))
+	s.Section("broker", "Broker: spool. It buffers pushes on disk during a database outage or maintenance.", "up", "broker")
+	s.String(&c.SpoolDir, "spool_dir", "Spool folder, one per broker, on a persistent disk. Without it pushes are refused while the database is unavailable. `up` uses spool in the data folder.", conf.Env("FILE_BUFFER_DIR"))
 	conf.Int(s, &c.SpoolMaxBytes, "spool_max_bytes", "Size of the spool; pushes beyond it fail.", 1<<20, 1<<50)
 
 	s.Section("broker", "Broker: memory.", "up", "broker")
 	conf.Int(s, &c.BundlePartitions, "bundle_partitions", "Partitions that share one statement of pushes.", 1, 4096, conf.Env("QUEEN_V2_BUNDLE_MAX"))
-	conf.Int(s, &c.DedupCacheMB, "dedup_cache_mb", "MiB of known transaction ids, which spare the database a look; 0 is none, and it always looks.", 0, 1<<20, bounded("QUEEN_DEDUP_CACHE", "QUEEN_DEDUP_CACHE_MB"))
-	conf.Int(s, &c.LeaseCacheMB, "lease_cache_mb", "MiB of what was delivered under which lease, which spares an ack a search; 0 is none.", 0, 1<<20, bounded("QUEEN_ACK_REGISTRY", "QUEEN_ACK_REGISTRY_MB"))
+	conf.Int(s, &c.DedupCacheMB, "dedup_cache_mb", "Deduplication cache in MiB; 0 turns it off.", 0, 1<<20, bounded("QUEEN_DEDUP_CACHE", "QUEEN_DEDUP_CACHE_MB"))
+	conf.Int(s, &c.LeaseCacheMB, "lease_cache_mb", "Cache of leased messages in MiB, which speeds up acks; 0 turns it off.", 0, 1<<20, bounded("QUEEN_ACK_REGISTRY", "QUEEN_ACK_REGISTRY_MB"))
 	declareEphemeral(s, &c.Ephemeral)
 	conf.Int(s, &c.ResponseBudgetMB, "response_budget_mb", "MiB of payload being read and sent to clients at once, shared fairly among tenants. Readers beyond it wait.", 1, 1<<20)
-	conf.Int(s, &c.SegmentCacheMB, "segment_cache_mb", "MiB of opened segments, for groups that read the same; 0 is none.", 0, 1<<20)
+	conf.Int(s, &c.SegmentCacheMB, "segment_cache_mb", "Cache of decompressed segments in MiB; 0 turns it off.", 0, 1<<20)
 
 	s.Section("broker", "Broker: retention. One broker of a cell at a time does it.", "up", "broker")
-	s.Duration(&c.RetentionInterval, "retention_interval", "How often it is looked for what a queue's options let go.", janitor.MinInterval, janitor.MaxInterval, milliseconds("RETENTION_INTERVAL", janitor.MinInterval))
-	conf.Int(s, &c.RetentionBatch, "retention_batch_size", "Rows that one step removes of a partition.", 1, janitor.MaxBatchSize, conf.Env("RETENTION_BATCH_SIZE"))
+	s.Duration(&c.RetentionInterval, "retention_interval", "Interval between retention runs.", janitor.MinInterval, janitor.MaxInterval, milliseconds("RETENTION_INTERVAL", janitor.MinInterval))
+	conf.Int(s, &c.RetentionBatch, "retention_batch_size", "Rows removed per partition and step.", 1, janitor.MaxBatchSize, conf.Env("RETENTION_BATCH_SIZE"))
 	conf.Int(s, &c.RetentionParallelism, "retention_parallelism", "Steps at the same time; each uses a connection.", 1, janitor.MaxParallelism, conf.Env("RETENTION_PARALLELISM"))
-	s.Bool(&c.CleanupPartitions, "partition_cleanup", "Delete empty partitions that nobody comes to.", conf.Env("QUEEN_PARTITION_CLEANUP_ENABLED"))
+	s.Bool(&c.CleanupPartitions, "partition_cleanup", "Delete idle, empty partitions.", conf.Env("QUEEN_PARTITION_CLEANUP_ENABLED"))
 	conf.Int(s, &c.CleanupDays, "partition_cleanup_days", "After so many days.", 1, janitor.MaxDays, conf.Env("PARTITION_CLEANUP_DAYS"))
-	conf.Int(s, &c.HistoryDays, "history_days", "Days that the minutes of throughput are kept; retention's own history as long.", 2, janitor.MaxDays, atLeast("METRICS_RETENTION_DAYS", 2))
-	conf.Int(s, &c.TraceDays, "trace_days", "Days that trace events beside messages are kept.", 1, janitor.MaxDays)
+	conf.Int(s, &c.HistoryDays, "history_days", "Days of throughput and retention history to keep.", 2, janitor.MaxDays, atLeast("METRICS_RETENTION_DAYS", 2))
+	conf.Int(s, &c.TraceDays, "trace_days", "Days of message trace events to keep.", 1, janitor.MaxDays)
 
 	declareInert(s)
 
 	s.Section("broker", "Broker: one of several.", "broker")
-	s.Duration(&c.DrainDelay, "drain_delay", "How long readiness is red before the drain begins: gateways notice within a second and a half, and send what comes next to another broker.", 0, 5*time.Minute)
+	s.Duration(&c.DrainDelay, "drain_delay", "How long readiness fails before shutdown begins; gateways switch brokers within 1.5 s.", 0, 5*time.Minute)
 
-	s.Section("broker", "Broker: trust. `up` sees to it by itself.", "broker")
+	s.Section("broker", "Broker: trust. `up` configures it automatically.", "broker")
 	s.Bool(&c.Tenancy, "tenancy", "Take the tenant of a request from the gateway's signed token. Off, there is one tenant, and no credential unless broker.jwt_enabled: for a private network only.")
 	s.String(&c.Cell, "cell", "Slug of the broker's cell.")
 	s.List(&c.CellKeys, "cell_keys", "PEM files with the Ed25519 public keys of the gateways (openssl pkey -pubout); two during a rotation.")
-	s.String(&c.TimelineFile, "timeline_file", "File that keeps the highest timeline of the database that was seen, so that a broker that starts again refuses a primary that was replaced meanwhile; without one, timelines in the folder of the spool, and without a spool it is known as long as the process lives.")
+	s.String(&c.TimelineFile, "timeline_file", "File that records the highest PostgreSQL timeline seen, so that a restarted broker refuses a replaced primary. Defaults to timelines in the spool folder; without a spool it is kept in memory.")
 	s.Check(func() error {
 		if c.Tenancy && len(c.CellKeys) == 0 {
 			return errors.New("broker.cell_keys is empty: want at least one file with a public key while broker.tenancy is on")

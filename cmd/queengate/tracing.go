@@ -39,11 +39,11 @@ func (c *otelConfig) declare(s *conf.Set) {
 	s.Secret(&c.Headers, "headers", "Headers sent to the collector, such as its credentials: name=value, separated by commas, values percent-encoded.",
 		conf.Env("OTEL_EXPORTER_OTLP_HEADERS", "OTEL_EXPORTER_OTLP_TRACES_HEADERS"))
 	s.Text(&c.CA, "ca", "Certificates of the authorities to trust for the collector instead of the system's, as PEM text.")
-	s.Duration(&c.Timeout, "timeout", "For one batch, repeats included; a stop waits no longer for the last one.", 100*time.Millisecond, time.Minute,
+	s.Duration(&c.Timeout, "timeout", "Export timeout per batch, including retries; also limits the wait at shutdown.", 100*time.Millisecond, time.Minute,
 		milliseconds("OTEL_EXPORTER_OTLP_TIMEOUT", 100*time.Millisecond), milliseconds("OTEL_EXPORTER_OTLP_TRACES_TIMEOUT", 100*time.Millisecond))
-	s.Float(&c.Ratio, "ratio", "Part of the traces beginning here that is sampled. What continues a trace is sampled as that is.", 0, 1,
+	s.Float(&c.Ratio, "ratio", "Fraction of new traces to sample. Continued traces follow their parent.", 0, 1,
 		conf.EnvFunc(otelRatio, "OTEL_TRACES_SAMPLER", "OTEL_TRACES_SAMPLER_ARG"))
-	s.Enum(&c.Clients, "clients", "What the traceparent of a client is good for: nothing, a link from our trace, or to be the parent, whose sampling then decides. A broker always continues the trace of its gateways.",
+	s.Enum(&c.Clients, "clients", "How a client's traceparent is used: ignored, linked, or as the parent, whose sampling then applies. Brokers always continue a gateway's trace.",
 		[]string{string(tracing.Ignore), string(tracing.Link), string(tracing.Continue)})
 	s.String(&c.Service, "service", "service.name of the spans; without one queengate-gateway or queengate-broker.", conf.Env("OTEL_SERVICE_NAME"))
 	s.String(&c.Attributes, "attributes", "Further attributes of the resource: name=value, separated by commas, values percent-encoded.", conf.Env("OTEL_RESOURCE_ATTRIBUTES"))

@@ -9,7 +9,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: 'Gateway {{ $labels.instance }} does not answer its scrape.'
-          description: 'Clients that hold connections to it fail over; look whether the process runs and what its last lines say.'
+          description: 'Clients fail over to other gateways. Check that the process runs, and read its log.'
           runbook: docs/operations/runbook.md#queengategatewaydown
       - alert: QueengateGatewayErrors
         expr: 'sum by (code) (rate(queengate_proxy_requests_total{status=~"[25]..", code!~"|draining"}[5m])) / scalar(sum(rate(queengate_proxy_requests_total[5m]))) > 0.01'
@@ -17,22 +17,22 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: '{{ $value | humanizePercentage }} of the requests fail with {{ $labels.code }}.'
-          description: 'The code says whose fault it is: database_unavailable, broker_unavailable and bad_gateway lie behind the gateway, gateway_overloaded in it.'
+          description: 'Check PostgreSQL for database_unavailable, the brokers for broker_unavailable and bad_gateway, and the gateway for gateway_overloaded.'
           runbook: docs/operations/runbook.md#queengategatewayerrors
       - alert: QueengateGatewaySlow
         expr: 'histogram_quantile(0.99, sum by (le) (rate(queengate_proxy_upstream_seconds_bucket{route="/api/v1/push"}[5m]))) > 0.5'
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: 'The slowest hundredth of the pushes takes {{ $value | humanizeDuration }}.'
-          description: 'Compare with the duration of bundles on the brokers and with PostgreSQL''s disk.'
+          summary: 'The p99 push latency is {{ $value | humanizeDuration }}.'
+          description: 'Check statement durations on the brokers and the disk of PostgreSQL.'
           runbook: docs/operations/runbook.md#queengategatewayslow
       - alert: QueengateGatewayFull
         expr: 'rate(queengate_proxy_requests_total{code="gateway_overloaded"}[5m]) > 0'
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: 'Gateway {{ $labels.instance }} refuses requests for want of memory for bodies.'
+          summary: 'Gateway {{ $labels.instance }} is out of memory for request bodies.'
           description: 'Add a gateway, or memory with GOMEMLIMIT.'
           runbook: docs/operations/runbook.md#queengategatewayfull
       - alert: QueengateCertificateExpiring
@@ -81,7 +81,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'Broker {{ $labels.broker }} of cell {{ $labels.cell }} is alive but not ready.'
-          description: 'It drains or its database is away.'
+          description: 'It is shutting down or cannot reach its database.'
           runbook: docs/operations/runbook.md#queengatebrokernotready
       - alert: QueengateKeyRefused
         expr: 'min by (cell, broker) (queengate_proxy_broker_up{probe="key"}) == 0'
@@ -97,14 +97,14 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'Gateways cannot read the control database.'
-          description: 'They serve the clusters and keys that they know, until gateway.book_max_age is over; changes and revocations reach nobody meanwhile.'
+          description: 'They serve cached clusters and keys until gateway.book_max_age. Changes and revocations do not take effect. Restore the database.'
           runbook: docs/operations/runbook.md#queengatecontroldatabaseaway
       - alert: QueengateBookNotKept
         expr: 'increase(queengate_control_file_errors_total[15m]) > 0'
         labels: {severity: warning}
         annotations:
           summary: 'Gateway {{ $labels.instance }} cannot write its last-known-good file.'
-          description: 'Should it start again while the control database is away, it would not come up.'
+          description: 'It cannot restart during a control database outage. Check space and permissions in its data folder.'
           runbook: docs/operations/runbook.md#queengatebooknotkept
       - alert: QueengateLimitsRefuseMost
         expr: 'sum(rate(queengate_proxy_requests_total{code="rate_limited"}[15m])) / sum(rate(queengate_proxy_requests_total[15m])) > 0.5'
@@ -112,7 +112,7 @@ groups:
         labels: {severity: info}
         annotations:
           summary: 'Most requests are refused by limits.'
-          description: 'One tenant that ignores Retry-After, or plans that no longer fit; the log of requests says who.'
+          description: 'A tenant ignores Retry-After or has outgrown its plan. The access log names it.'
           runbook: docs/operations/runbook.md#queengatelimitsrefusemost
       - alert: QueengateRedisUnavailable
         expr: 'queengate_quota_redis_away > 0'
@@ -152,7 +152,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'The removal of deleted tenants fails.'
-          description: 'Steps are taken again every few seconds; what a deleted tenant had stays meanwhile, and so does its space.'
+          description: 'Deletion is retried every few seconds; the data stays until then. The gateway log has the cause.'
           runbook: docs/operations/runbook.md#queengatewipefails
       - alert: QueengatePanics
         expr: 'increase(queengate_proxy_panics_total[15m]) > 0 or increase(queengate_broker_panics_total[15m]) > 0'
@@ -170,14 +170,14 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: 'Broker {{ $labels.instance }} does not answer its scrape.'
-          description: 'Its tenants are served by the others; what lies in its spool waits until it is back.'
+          description: 'Other brokers serve its tenants. Restart it, so that its spool is replayed.'
           runbook: docs/operations/runbook.md#queengatebrokerdown
       - alert: QueengateDatabaseAway
         expr: 'queengate_broker_database_away == 1'
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: 'Broker {{ $labels.instance }} cannot ask its database.'
+          summary: 'Broker {{ $labels.instance }} cannot query its database.'
           description: 'Pushes are buffered where there is a spool, everything else answers 503. Look at PostgreSQL, then at its failover.'
           runbook: docs/operations/runbook.md#queengatedatabaseaway
       - alert: QueengateWritesStand
@@ -186,7 +186,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: 'Pushes wait at {{ $labels.instance }} and none is committed.'
-          description: 'The database answers reads and finishes no commit: its synchronous standby is away, or its disk is full.'
+          description: 'The database serves reads but commits hang. Check the synchronous standby and disk space.'
           runbook: docs/operations/runbook.md#queengatewritesstand
       - alert: QueengatePushesWait
         expr: 'queengate_broker_fuse_pending_bytes > 192 * 1024 * 1024'
@@ -194,7 +194,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: '{{ $value | humanize1024 }}B of pushes wait at {{ $labels.instance }}.'
-          description: 'Above broker.max_pending_bytes tenants are refused. The database is slower than what comes in.'
+          description: 'The database cannot keep up. Pushes are refused above broker.max_pending_bytes.'
           runbook: docs/operations/runbook.md#queengatepusheswait
       - alert: QueengateBrokerFull
         expr: 'sum by (instance, class) (rate(queengate_broker_overloads_total[5m])) > 0'
@@ -202,7 +202,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: '{{ $labels.instance }} refuses calls of the class {{ $labels.class }}.'
-          description: 'A tenant had its share waiting. One of them offers more than the cell can do, or the database is slow.'
+          description: 'The backlog of a tenant is full: it sends more than the cell can handle, or the database is slow.'
           runbook: docs/operations/runbook.md#queengatebrokerfull
       - alert: QueengateBundlesSlow
         expr: 'histogram_quantile(0.99, sum by (le, op) (rate(queengate_broker_bundle_seconds_bucket[5m]))) > 0.5'
@@ -218,7 +218,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'Pushes or pops have been stopped by an operator for an hour.'
-          description: 'Ask who did, or switch them on again.'
+          description: 'Turn maintenance off if it is no longer needed.'
           runbook: docs/operations/runbook.md#queengatemaintenanceforgotten
       - alert: QueengateMeshIncomplete
         expr: 'queengate_mesh_peers < scalar(count(up{job="queengate-broker"} == 1)) - 1'
@@ -226,14 +226,14 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'Broker {{ $labels.instance }} sends hints to {{ $value }} of the others.'
-          description: 'Polls on it hear of pushes elsewhere within a second instead of at once. Peers, secret or network differ.'
+          description: 'Polls wake up to a second late. Check mesh.peers, mesh.secret and the network.'
           runbook: docs/operations/runbook.md#queengatemeshincomplete
       - alert: QueengateMeshUnauthenticated
         expr: 'increase(queengate_mesh_unauthenticated_total[15m]) > 0'
         labels: {severity: warning}
         annotations:
-          summary: 'Somebody without the secret tries to enter the mesh of {{ $labels.instance }}.'
-          description: 'During a rotation a step was left out; at other times look at who can reach the port.'
+          summary: 'Mesh connections to {{ $labels.instance }} fail authentication.'
+          description: 'Finish the secret rotation if one is under way; otherwise check who can reach the port.'
           runbook: docs/operations/runbook.md#queengatemeshunauthenticated
       - alert: QueengateMeshDrops
         expr: 'rate(queengate_mesh_frames_dropped_total[5m]) > 1'
@@ -241,7 +241,7 @@ groups:
         labels: {severity: info}
         annotations:
           summary: '{{ $labels.instance }} drops hints.'
-          description: 'A peer does not keep up or is away; polls there are a second slower.'
+          description: 'A peer is slow or unreachable, so its polls wake up to a second late.'
           runbook: docs/operations/runbook.md#queengatemeshdrops
       - alert: QueengateSpooling
         expr: 'queengate_spool_messages > 0'
@@ -256,7 +256,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: 'The oldest push in the spool of {{ $labels.instance }} waits for {{ $value | humanizeDuration }}.'
-          description: 'The database is away for long, or the drain is stuck: look whether the number settled rises.'
+          description: 'The database is unavailable or replay is stuck. The broker log has the cause.'
           runbook: docs/operations/runbook.md#queengatespoolold
       - alert: QueengateSpoolRefuses
         expr: 'increase(queengate_spool_refused_total[5m]) > 0'
@@ -269,8 +269,8 @@ groups:
         expr: 'increase(queengate_spool_quarantined_total[15m]) > 0'
         labels: {severity: critical}
         annotations:
-          summary: '{{ $labels.instance }} set spooled records aside.'
-          description: 'They were damaged, refused by the database, or too old to say whether it has them. They are kept: see the runbook.'
+          summary: '{{ $labels.instance }} quarantined spooled records.'
+          description: 'They are damaged, invalid or too old to deduplicate. The runbook shows how to list and replay them.'
           runbook: docs/operations/runbook.md#queengatespoolquarantine
       - alert: QueengateJanitorErrors
         expr: 'rate(queengate_janitor_errors_total[15m]) > 0'
@@ -278,7 +278,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'Retention fails on {{ $labels.instance }}.'
-          description: 'The log says at what. Messages stay longer than their queue wants, and tables grow.'
+          description: 'Expired messages stay and tables grow. The broker log has the cause.'
           runbook: docs/operations/runbook.md#queengatejanitorerrors
       - alert: QueengateJanitorIdle
         expr: 'sum(increase(queengate_janitor_runs_total{task="retention"}[30m])) == 0'
@@ -293,7 +293,7 @@ groups:
         labels: {severity: info}
         annotations:
           summary: '{{ $value }} messages became dead letters in a quarter of an hour.'
-          description: 'A consumer fails on what it gets; tenants see theirs in /api/v1/dlq.'
+          description: 'A consumer keeps failing. Tenants see the errors in /api/v1/dlq.'
           runbook: docs/operations/runbook.md#queengatedeadletters
       - alert: QueengateAcksFail
         expr: 'max(rate(queen_cluster_ack_total{result="failed"}[15m])) / max(rate(queen_cluster_ack_messages_total[15m])) > 0.2'
@@ -301,7 +301,7 @@ groups:
         labels: {severity: info}
         annotations:
           summary: '{{ $value | humanizePercentage }} of the acknowledgements say that the work failed.'
-          description: 'Consumers give messages back; the log of requests says whose.'
+          description: 'Consumers are rejecting messages. The access log names the tenant.'
           runbook: docs/operations/runbook.md#queengateacksfail
       - alert: QueengateProcessorWait
         expr: 'queen_event_loop_lag_avg_milliseconds > 5'
@@ -336,7 +336,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: '{{ $value | humanizePercentage }} of the connections of {{ $labels.instance }} are taken.'
-          description: 'postgres.broker_pool and one more times brokers, postgres.control_pool times gateways, and everybody else must fit.'
+          description: 'Raise max_connections, or lower postgres.broker_pool and postgres.control_pool.'
           runbook: docs/operations/runbook.md#queengatepostgresconnections
       - alert: QueengateReplicationLag
         expr: 'pg_replication_lag_seconds > 30'
@@ -352,12 +352,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'A transaction on {{ $labels.instance }} is open for {{ $value | humanizeDuration }}.'
-          description: 'It keeps vacuum from cleaning cursors and partitions, which are updated all the time. Not ours: we end at 30 s.'
+          description: 'It blocks vacuum of cursors and partitions. Find it in pg_stat_activity; broker statements end after 30 s.'
           runbook: docs/operations/runbook.md#queengatepostgreslongtransaction
       - alert: QueengatePostgresDeadlocks
         expr: 'increase(pg_stat_database_deadlocks[15m]) > 5'
         labels: {severity: info}
         annotations:
           summary: 'Deadlocks on {{ $labels.instance }}.'
-          description: 'The server''s log names the statements. Ours lock in one order; a report helps.'
+          description: 'The PostgreSQL log names the statements. Report it if they come from Queengate.'
           runbook: docs/operations/runbook.md#queengatepostgresdeadlocks

@@ -81,7 +81,7 @@ func (f *Fetcher) Discovered(issuer string) Source {
 		var doc map[string]json.RawMessage // names are exact in a map
 		var stated, address string
 		if json.Unmarshal(body, &doc) != nil || json.Unmarshal(doc["issuer"], &stated) != nil || json.Unmarshal(doc["jwks_uri"], &address) != nil {
-			return nil, errors.New("discovery: the answer is no discovery document")
+			return nil, errors.New("discovery: the response is not a discovery document")
 		}
 		if stated != issuer {
 			return nil, errors.New("discovery: the document is of another issuer")
@@ -120,14 +120,14 @@ func get(ctx context.Context, client *http.Client, address string, limit int64) 
 	}
 	defer resp.Body.Close()
 	if resp.StatusCode != http.StatusOK {
-		return nil, fmt.Errorf("the answer has status %d", resp.StatusCode)
+		return nil, fmt.Errorf("the response has status %d", resp.StatusCode)
 	}
 	body, err := io.ReadAll(io.LimitReader(resp.Body, limit+1))
 	if err != nil {
 		return nil, err
 	}
 	if int64(len(body)) > limit {
-		return nil, fmt.Errorf("the answer is longer than %d bytes", limit)
+		return nil, fmt.Errorf("the response is longer than %d bytes", limit)
 	}
 	return body, nil
 }

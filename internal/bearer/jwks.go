@@ -35,7 +35,7 @@ func parseSet(body []byte, algs []string) (keys []Key, skipped []error, err erro
 		Keys []json.RawMessage `json:"keys"`
 	}
 	if err := json.Unmarshal(body, &doc); err != nil {
-		return nil, nil, errors.New("the answer is no key set")
+		return nil, nil, errors.New("the response is not a JWKS")
 	}
 	for i, raw := range doc.Keys {
 		k, err := parseKey(raw)

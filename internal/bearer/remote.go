@@ -101,7 +101,7 @@ func NewRemote(cfg RemoteConfig) (*Remote, error) {
 // interval. It never fails: without keys tokens are refused with KeysUnavailable. It returns when ctx ends.
 func (r *Remote) Run(ctx context.Context) error {
 	if u, err := url.Parse(r.cfg.URL); err == nil && u.Scheme == "http" {
-		r.cfg.Log.Warn("the keys of tokens are fetched without TLS: whoever sits between may forge tokens", "host", u.Host)
+		r.cfg.Log.Warn("the JWKS is fetched without TLS, which lets an attacker on the path forge tokens; use https", "host", u.Host)
 	}
 	for {
 		select {
@@ -235,7 +235,7 @@ func (r *Remote) noteLocked(ctx context.Context, err error) {
 	switch {
 	case err == nil:
 		if r.failure != nil {
-			r.cfg.Log.Info("the keys of tokens are available again")
+			r.cfg.Log.Info("the JWKS is available again")
 		}
 	case ctx.Err() != nil: // we stop
 	default:
@@ -244,7 +244,7 @@ func (r *Remote) noteLocked(ctx context.Context, err error) {
 		if r.failure == nil {
 			level = slog.LevelWarn
 		}
-		r.cfg.Log.Log(ctx, level, "the keys of tokens cannot be fetched; those known stay in force", "err", err)
+		r.cfg.Log.Log(ctx, level, "cannot fetch the JWKS; keeping the known keys", "err", err)
 	}
 }
 
@@ -269,9 +269,9 @@ func (r *Remote) fetchSet(ctx context.Context) (changed bool, err error) {
 		fresh.generation = old.generation + 1
 	}
 	r.set.Store(fresh)
-	r.cfg.Log.Info("the keys of tokens have changed", "keys", len(keys), "left_out", len(skipped))
+	r.cfg.Log.Info("the JWKS has changed", "keys", len(keys), "left_out", len(skipped))
 	for _, err := range skipped {
-		r.cfg.Log.Debug("a key of the set is left out", "err", err)
+		r.cfg.Log.Debug("ignoring an unusable key in the JWKS", "err", err)
 	}
 	return true, nil
 }

@@ -312,7 +312,7 @@ func TestRunKeepsTheKeysFresh(t *testing.T) {
 		t.Errorf("Run ended with %v", err)
 	}
 	text := log.String()
-	for line, times := range map[string]int{"without TLS": 1, "cannot be fetched": 1, "available again": 1, "have changed": 2} {
+	for line, times := range map[string]int{"without TLS": 1, "cannot fetch": 1, "available again": 1, "has changed": 2} {
 		if got := strings.Count(text, line); got != times {
 			t.Errorf("%q is logged %d times, want %d:\n%s", line, got, times, text)
 		}

@@ -65,7 +65,7 @@ func (l *lookout) run() {
 			}
 		}
 	})
-	panic(fmt.Sprintf("the look-out for hang-ups ended: %v", err)) // its descriptor is never closed
+	panic(fmt.Sprintf("the connection watcher failed: %v", err)) // its descriptor is never closed
 }
 
 func (l *lookout) report(events []unix.EpollEvent) {

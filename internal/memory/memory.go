@@ -33,7 +33,7 @@ type Upkeep struct {
 // New returns an Upkeep that counts on reg.
 func New(reg prometheus.Registerer) *Upkeep {
 	u := &Upkeep{read: read, free: debug.FreeOSMemory, returns: prometheus.NewCounter(prometheus.CounterOpts{
-		Name: "queengate_memory_returns_total", Help: "How often memory that lay spare was given back to the system.",
+		Name: "queengate_memory_returns_total", Help: "Releases of unused memory to the operating system.",
 	})}
 	reg.MustRegister(u.returns)
 	return u

@@ -46,7 +46,7 @@ func NewLogger(w io.Writer, format, level string) (*slog.Logger, error) {
 func NewRegistry() *prometheus.Registry {
 	r := prometheus.NewRegistry()
 	info := prometheus.NewGauge(prometheus.GaugeOpts{
-		Name: "queengate_build_info", Help: "Always 1; the labels tell what runs.",
+		Name: "queengate_build_info", Help: "Always 1; the labels give the version.",
 		ConstLabels: prometheus.Labels{"version": Version(), "go": goVersion()},
 	})
 	info.Set(1)

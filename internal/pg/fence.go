@@ -157,7 +157,7 @@ func (f *fence) pass(id identity) (Life, error) {
 	}
 	if f.unkept { // new, or not kept when it was: each session tries once more
 		if err := f.memory.store(f.newest); err != nil {
-			f.log.Error("the timeline of the database could not be kept: a broker that starts again would not know that its old primary was replaced", "err", err)
+			f.log.Error("cannot save the database timeline; after a restart this broker could accept a replaced primary", "err", err)
 		} else {
 			f.unkept = false
 		}
@@ -184,7 +184,7 @@ func (f *fence) cutLocked(id identity) {
 		cut++
 	}
 	if len(f.lives) > 0 {
-		f.log.Warn("a later primary has replaced the one before", "timeline", id.timeline, "sessions_cut", cut)
+		f.log.Warn("the database failed over to a new primary", "timeline", id.timeline, "sessions_cut", cut)
 	}
 }
 

@@ -177,7 +177,7 @@ func TestTheFileOfTimelinesIsSharedAndReadWhole(t *testing.T) {
 	if got := lifeOf(t, pool); got != 1 {
 		t.Errorf("with no folder for the file: got life %d, want 1", got)
 	}
-	if !strings.Contains(log.String(), "could not be kept") {
+	if !strings.Contains(log.String(), "cannot save the database timeline") {
 		t.Errorf("a file that cannot be written is not said: %q", log.String())
 	}
 	if err := os.Remove(folder); err != nil {

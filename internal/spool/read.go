@@ -105,7 +105,7 @@ func (s *Spool) recall() error {
 		return fmt.Errorf("spool: %w", err)
 	}
 	if err := json.Unmarshal(text, &s.reader.place); err != nil {
-		s.log.Error("the position of the spool is damaged; its oldest file is handed out from the start", "err", err)
+		s.log.Error("the spool position is damaged; replaying the oldest file from its start", "err", err)
 		s.reader.blind = true
 	}
 	return nil

@@ -118,7 +118,7 @@ func (s *Spool) find() error {
 			return fmt.Errorf("spool: %w", err)
 		}
 		if !info.Mode().IsRegular() {
-			s.log.Warn("a spool file is no regular file and is left alone", "name", e.Name(), "mode", info.Mode().String())
+			s.log.Warn("ignoring a spool entry that is not a regular file", "name", e.Name(), "mode", info.Mode().String())
 			continue
 		}
 		n, err := strconv.Atoi(strings.TrimLeft(m[2][:len(m[2])-1], "0") + m[2][len(m[2])-1:])

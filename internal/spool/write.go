@@ -177,7 +177,7 @@ func (s *Spool) endLocked() {
 // poisoned gives up a file whose write failed. What is on disk of it before that write stays to be read.
 func (s *Spool) poisoned(out *output, cause error) error {
 	gone := out.cut()
-	s.log.Error("a spool file cannot be written and is given up", "name", out.name, "err", cause, "cut", gone)
+	s.log.Error("cannot write a spool file; closing it", "name", out.name, "err", cause, "cut", gone)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.out = nil

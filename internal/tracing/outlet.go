@@ -31,7 +31,7 @@ type outlet struct {
 func newOutlet(log *slog.Logger, exporter sdk.SpanExporter, timeout time.Duration, reg prometheus.Registerer) *outlet {
 	spans := prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "queengate_tracing_spans_total",
-		Help: "Spans that ended: exported to the collector, dropped because it is too slow, or failed in a batch that it did not take.",
+		Help: "Finished spans: exported, dropped because the collector is slow, or failed.",
 	}, []string{"outcome"})
 	reg.MustRegister(spans)
 	return &outlet{
@@ -113,9 +113,9 @@ func (o *outlet) send(ctx context.Context, batch []sdk.ReadOnlySpan) []sdk.ReadO
 	err := o.exporter.ExportSpans(ctx, batch)
 	switch {
 	case err == nil && o.failing:
-		o.log.Info("the collector takes traces again")
+		o.log.Info("trace export works again")
 	case err != nil && !o.failing:
-		o.log.Warn("the collector does not take traces; spans are lost until it does", "err", err)
+		o.log.Warn("cannot export traces; dropping spans until the collector recovers", "err", err)
 	}
 	if o.failing = err != nil; o.failing {
 		o.failed.Add(n)

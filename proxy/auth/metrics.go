@@ -38,7 +38,7 @@ func (m *sourceMetrics) counting(fetch bearer.Source) bearer.Source {
 }
 
 var issuersDesc = prometheus.NewDesc("queengate_auth_issuers",
-	"Tenants' issuers whose tokens came within the hour, by whether their keys can be used.", []string{"keys"}, nil)
+	"Issuers used in the last hour, by whether their keys are usable.", []string{"keys"}, nil)
 
 // Describe implements prometheus.Collector.
 func (ss *sources) Describe(ch chan<- *prometheus.Desc) {

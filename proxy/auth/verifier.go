@@ -63,7 +63,7 @@ func New(cfg Config) (*Verifier, error) {
 		errs = append(errs, fmt.Errorf("jwt leeway = %s: want 0..%s", tokens.Leeway, bearer.MaxLeeway))
 	}
 	if len(cfg.Keys) > 0 && cfg.Issuer == "" {
-		errs = append(errs, errors.New("jwt issuer is empty: tokens of anybody's issuer would be believed"))
+		errs = append(errs, errors.New("jwt issuer is empty: set it, or tokens of any issuer would be accepted"))
 	}
 	ring := bearer.Ring{}
 	for _, k := range cfg.Keys {

@@ -13,16 +13,16 @@ type metrics struct {
 func newMetrics(reg prometheus.Registerer) *metrics {
 	m := &metrics{
 		clusters: prometheus.NewGauge(prometheus.GaugeOpts{
-			Name: "queengate_wipe_clusters", Help: "Clusters whose data is to be removed, as this gateway saw last.",
+			Name: "queengate_wipe_clusters", Help: "Clusters awaiting deletion.",
 		}),
 		rows: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "queengate_wipe_rows_total", Help: "Rows of deleted clusters that their cells have removed for this gateway.",
 		}),
 		ended: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "queengate_wipe_ended_total", Help: "Clusters that this gateway has removed to the end.",
+			Name: "queengate_wipe_ended_total", Help: "Cluster deletions completed by this gateway.",
 		}),
 		failures: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "queengate_wipe_failures_total", Help: "Steps of removals that failed; they are taken again.",
+			Name: "queengate_wipe_failures_total", Help: "Failed deletion steps; they are retried.",
 		}),
 	}
 	reg.MustRegister(m.clusters, m.rows, m.ended, m.failures)

@@ -144,7 +144,7 @@ func (w *Wiper) round(ctx context.Context) (pause time.Duration) {
 	if err != nil {
 		if ctx.Err() == nil && !w.quiet {
 			w.quiet = true
-			w.log.Warn("what is to be removed cannot be read", "err", err)
+			w.log.Warn("cannot list pending deletions; will retry", "err", err)
 		}
 		return faultPause
 	}
@@ -167,7 +167,7 @@ func (w *Wiper) round(ctx context.Context) (pause time.Duration) {
 		}
 		t := &tenants[i]
 		if err := w.step(ctx, func(ctx context.Context) error { return w.db.deleteTenant(ctx, t.TenantID) }); err != nil {
-			w.fault(ctx, "a tenant cannot be forgotten", t, err)
+			w.fault(ctx, "cannot delete a tenant record; will retry", t, err)
 			pause = min(pause, faultPause)
 			continue
 		}
@@ -193,7 +193,7 @@ func (w *Wiper) mayWork(ctx context.Context) bool {
 	if err != nil {
 		fence = 0
 		if ctx.Err() == nil {
-			w.log.Warn("the lease of the wipe cannot be taken", "err", err)
+			w.log.Warn("cannot acquire the deletion lease; will retry", "err", err)
 		}
 	}
 	w.turn = turn{asked: true, fence: fence, taken: taken}
@@ -219,7 +219,7 @@ func (w *Wiper) advance(ctx context.Context, d *dying) time.Duration {
 	answer, err := w.cells.Wipe(asking, c)
 	cancel()
 	if err != nil {
-		w.fault(ctx, "a step of a wipe failed", c, err)
+		w.fault(ctx, "a deletion step failed; will retry", c, err)
 		// Should this fail too, the next attempt says what there is to say.
 		_ = w.step(ctx, func(ctx context.Context) error { return w.db.fail(ctx, w.turn.fence, c.ID, err) })
 		return faultPause
@@ -232,12 +232,12 @@ func (w *Wiper) advance(ctx context.Context, d *dying) time.Duration {
 	})
 	switch {
 	case err != nil:
-		w.fault(ctx, "the progress of a wipe cannot be noted", c, err)
+		w.fault(ctx, "cannot save deletion progress", c, err)
 		return faultPause
 	case ended:
 		return w.forget(ctx, d)
 	case answer.Done:
-		w.log.Info("a cell holds nothing of a cluster any more, and is asked once more", "tenant", c.Tenant, "cluster", c.Slug, "cell", c.Cell, "after", w.settle)
+		w.log.Info("cluster data is deleted; the cell will be checked once more", "tenant", c.Tenant, "cluster", c.Slug, "cell", c.Cell, "after", w.settle)
 		return w.settle
 	}
 	w.log.Debug("a wipe goes on", "cluster", c.Slug, "rows", answer.Rows, "at", answer.What, "bytes_left", answer.RetainedBytes)
@@ -264,11 +264,11 @@ func (w *Wiper) begin(ctx context.Context, c *plans.Cluster) error {
 func (w *Wiper) forget(ctx context.Context, d *dying) time.Duration {
 	c := &d.cluster
 	if err := w.step(ctx, func(ctx context.Context) error { return w.erase(ctx, c.ID) }); err != nil {
-		w.fault(ctx, "the limits of a cluster cannot be forgotten", c, err)
+		w.fault(ctx, "cannot delete a cluster's limit state; will retry", c, err)
 		return faultPause
 	}
 	if err := w.step(ctx, func(ctx context.Context) error { return w.db.deleteCluster(ctx, w.turn.fence, c.ID) }); err != nil {
-		w.fault(ctx, "a cluster cannot be forgotten", c, err)
+		w.fault(ctx, "cannot delete a cluster record; will retry", c, err)
 		return faultPause
 	}
 	w.metrics.ended.Inc()

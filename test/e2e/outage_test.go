@@ -425,11 +425,11 @@ func TestTheControlDatabaseStops(t *testing.T) {
 	serves("from the file")
 	away(1)
 	for _, g := range f.gateways {
-		if out := g.Output(); !strings.Contains(out, "this gateway starts with what it knew last") {
+		if out := g.Output(); !strings.Contains(out, "starting from the last-known-good file") {
 			t.Errorf("the start says nothing about the outage:\n%s", out)
 		}
 		for _, path := range []string{"/readyz", "/healthz"} {
-			if text := read(t, "http://"+g.ops+path); !strings.Contains(text, "away since ") {
+			if text := read(t, "http://"+g.ops+path); !strings.Contains(text, "unavailable since ") {
 				t.Errorf("%s says nothing about the outage: %s", path, text)
 			}
 		}

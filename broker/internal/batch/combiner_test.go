@@ -116,10 +116,10 @@ func TestOnlyTheCulpritFails(t *testing.T) {
 		err  error
 		fail int
 	}{
-		"a fault of one call":     {&wire.Error{Code: wire.Internal, Outcome: wire.OutcomeNone}, 1},
-		"an unknown outcome":      {&wire.Error{Code: wire.Internal, Outcome: wire.OutcomeUnknown}, 4},
-		"the database is away":    {&wire.Error{Code: wire.DatabaseUnavailable}, 4},
-		"an error without a word": {errors.New("broken"), 4},
+		"a fault of one call":         {&wire.Error{Code: wire.Internal, Outcome: wire.OutcomeNone}, 1},
+		"an unknown outcome":          {&wire.Error{Code: wire.Internal, Outcome: wire.OutcomeUnknown}, 4},
+		"the database is unavailable": {&wire.Error{Code: wire.DatabaseUnavailable}, 4},
+		"an error without a word":     {errors.New("broken"), 4},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

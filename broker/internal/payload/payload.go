@@ -34,7 +34,7 @@ func NewCipher(keys *seal.Ring, reg *prometheus.Registry) *Cipher {
 		Name: "queengate_broker_opened_total", Help: "Payloads that were decrypted, by the id of their key.",
 	}, []string{"key"})
 	failed := prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "queengate_broker_unopened_total", Help: "Payloads that could not be decrypted: their key is not configured, or they are not what was stored.",
+		Name: "queengate_broker_unopened_total", Help: "Payloads that could not be decrypted: missing key or corrupt data.",
 	}, []string{"reason"})
 	if reg != nil {
 		reg.MustRegister(c.encrypted, decrypted, failed)
