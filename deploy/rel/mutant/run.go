@@ -18,7 +18,7 @@ type Lab struct {
 	Root string // the product's source
 	Work string // an empty folder for the copy, binaries and runs
 	// Rel runs `rel run` with a binary and arguments, in a folder of runs, and returns the rules that failed, and those that
-	// a busy machine kept from being judged.
+	// could not be judged.
 	Rel func(ctx context.Context, binary string, args []string) (failed, unjudged []string, err error)
 	Out io.Writer // what killers print
 
@@ -74,7 +74,7 @@ func (l *Lab) Try(ctx context.Context, m *Mutant) (Outcome, error) {
 	case slices.Contains(failed, m.Kill.Rule):
 		return Killed, nil
 	case slices.Contains(unjudged, m.Kill.Rule):
-		return Broken, fmt.Errorf("%s was not judged: busy machine", m.Kill.Rule)
+		return Broken, fmt.Errorf("%s could not be judged", m.Kill.Rule)
 	}
 	return Survived, fmt.Errorf("want %s to fail, failed were %v", m.Kill.Rule, failed)
 }

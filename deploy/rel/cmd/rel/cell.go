@@ -93,6 +93,13 @@ type bench struct {
 	say          func(format string, args ...any)
 }
 
+// printingTo returns a copy of b that reports progress to w.
+func (b *bench) printingTo(w io.Writer) *bench {
+	own := *b
+	own.say = func(format string, args ...any) { fmt.Fprintf(w, format+"\n", args...) }
+	return &own
+}
+
 // The bounds of the phases that wait for the system, and the load before the first fault unless a cell says otherwise.
 const (
 	quietTime = 2 * time.Second
@@ -232,6 +239,9 @@ func (b *bench) play(ctx context.Context, rec *hist.Writer, c *cell, cfg lab.Con
 	l, ctx, err := lab.Up(ctx, rec, cfg)
 	defer func() {
 		err = errors.Join(err, l.Broken(), l.Down(), l.ScanLogs())
+		if err == nil { // otherwise the report could pass a run whose logs were never checked
+			rec.Phase(hist.Done)
+		}
 	}()
 	if err != nil {
 		return err
@@ -312,11 +322,7 @@ func (b *bench) play(ctx context.Context, rec *hist.Writer, c *cell, cfg lab.Con
 	if err := l.CheckTables(final, l.Current()); err != nil {
 		return err
 	}
-	if ctx.Err() != nil {
-		return context.Cause(ctx)
-	}
-	rec.Phase(hist.Done)
-	return nil
+	return context.Cause(ctx)
 }
 
 func wait(ctx context.Context, d time.Duration) {

@@ -96,7 +96,7 @@ func gate(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 		fmt.Fprintln(stderr, "rel gate:", err)
 		return exitUsage
 	}
-	b.say = func(format string, args ...any) { fmt.Fprintf(stdout, format+"\n", args...) }
+	b = b.printingTo(stdout)
 	b.say("seed %d", *seed)
 	worst := exitPass
 	var unjudged []string
@@ -130,6 +130,9 @@ func gate(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 	for _, why := range unjudged {
 		b.say("%s", why)
 	}
+	if len(unjudged) > 0 {
+		b.say("%s: the %d checks above neither passed nor failed; run again on a quiet machine", check.NotJudged, len(unjudged))
+	}
 	return worst
 }
 
@@ -142,10 +145,9 @@ type gated struct {
 // gateOne runs a cell, and once more if nothing was broken and nothing proved; on a machine that is busy most of the time it
 // would be no better.
 func gateOne(ctx context.Context, b *bench, c cell, stdout, stderr io.Writer) gated {
-	own := *b
-	own.say = func(format string, args ...any) { fmt.Fprintf(stdout, format+"\n", args...) }
+	own := b.printingTo(stdout)
 	for again := false; ; again = true {
-		report, code := one(ctx, &own, c, stdout, stderr)
+		report, code := one(ctx, own, c, stdout, stderr)
 		busy := report != nil && report.Verdict == check.NotJudged
 		switch {
 		case code != exitUnknown || ctx.Err() != nil:

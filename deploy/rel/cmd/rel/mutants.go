@@ -110,7 +110,7 @@ func reds(root, out string, seed uint64) func(context.Context, string, []string)
 			switch r.Verdict {
 			case check.Fail:
 				failed = append(failed, r.Rule)
-			case check.NotJudged:
+			case check.NotJudged, check.Unknown:
 				unjudged = append(unjudged, r.Rule)
 			}
 		}

@@ -2,13 +2,14 @@ package main
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"os"
-	"path/filepath"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/queengate/queengate/deploy/rel/check"
@@ -16,12 +17,12 @@ import (
 	"github.com/queengate/queengate/deploy/rel/lab"
 )
 
-// stateFile lists the cells of a night that are done, one a line: name, seed, verdict. A night that was broken off goes
-// on behind them; remove it to begin anew.
+// stateFile records the finished cells of a night, one per line: name, seed, verdict. A cell's last line counts.
+// Remove the file to start a new night.
 const stateFile = "nightly.state"
 
-// again is how often a cell that did not pass is run once more with its seed, to learn its rate.
-const again = 3
+// notRun is the summary's verdict for a cell that an interrupted night did not finish.
+const notRun check.Verdict = "NOT RUN"
 
 // nightFloors are what a cell of the night must have seen of its workload.
 var nightFloors = map[string]hist.Floors{
@@ -82,57 +83,82 @@ func matrix(seed uint64) []cell {
 // nightLoad is how long the load of a cell lasts, and gateQuiet how much of it gateways have before their first fault.
 const nightLoad, gateQuiet = 70 * time.Second, 8 * time.Second
 
-// night runs the cells that are not done.
-func night(ctx context.Context, b *bench, seed uint64, stdout, stderr io.Writer) int {
-	path := filepath.Join(b.out, stateFile)
-	done, began, err := readState(path, seed)
-	if err != nil {
-		fmt.Fprintln(stderr, "rel run:", err)
-		return exitUsage
-	}
-	worst := exitPass
-	for _, c := range matrix(began) {
-		if v, ok := done[c.name()]; ok {
-			b.say("%s is done: %s", c.name(), v)
-			worst = max(worst, exitOf(v, true))
-			continue
-		}
-		v := b.rate(ctx, c, stdout, stderr)
-		if ctx.Err() != nil {
-			return exitUnknown
-		}
-		worst = max(worst, exitOf(v, true))
-		if err := appendState(path, c, v); err != nil {
-			fmt.Fprintln(stderr, "rel run:", err)
-			return exitUsage
-		}
-	}
-	return worst
+// night runs the matrix, resuming from its state file.
+type night struct {
+	state    string // path of the state file
+	parallel int    // cells at a time
+	repeat   int    // reruns of a cell that did not pass
+	runCell  func(ctx context.Context, c cell, out io.Writer) check.Verdict
 }
 
-// rate runs a cell, and if it does not pass some times more with the same seed.
-func (b *bench) rate(ctx context.Context, c cell, stdout, stderr io.Writer) check.Verdict {
-	verdicts := map[check.Verdict]int{}
-	for n := 0; n <= again && ctx.Err() == nil; n++ {
-		report, dir, err := b.run(ctx, c)
-		show(stdout, report, dir)
-		v := verdict(report)
-		if err != nil {
-			fmt.Fprintln(stderr, "rel run:", err)
-			if v == check.Pass {
-				v = check.Unknown
+// run runs every cell that has neither passed nor failed yet, prints a summary and returns the exit code.
+func (n *night) run(ctx context.Context, seed uint64, stdout io.Writer) (int, error) {
+	done, seed, err := readState(n.state, seed)
+	if err != nil {
+		return exitUsage, err
+	}
+	cells := matrix(seed)
+	verdicts, errs := make([]check.Verdict, len(cells)), make([]error, len(cells))
+	pending := make(chan int, len(cells))
+	for i := range cells {
+		verdicts[i] = cmp.Or(done[cells[i].name()], notRun)
+		if verdicts[i] != check.Pass && verdicts[i] != check.Fail {
+			pending <- i
+		}
+	}
+	close(pending)
+	var workers sync.WaitGroup
+	for range n.parallel {
+		workers.Go(func() {
+			for i := range pending {
+				c := cells[i]
+				if v := n.attempt(ctx, c, &labelled{to: stdout, label: c.name() + ": "}); v != notRun {
+					verdicts[i], errs[i] = v, appendState(n.state, c, v)
+				}
 			}
+		})
+	}
+	workers.Wait()
+	return summarize(stdout, cells, verdicts), errors.Join(errs...)
+}
+
+// attempt runs a cell and reruns it with the same seed unless it passed. One failure fails the cell; later runs only
+// measure how often it fails. A run that was not judged gives way to the next one.
+func (n *night) attempt(ctx context.Context, c cell, out io.Writer) check.Verdict {
+	result := notRun
+	var runs []check.Verdict
+	for len(runs) <= n.repeat && result != check.Pass && ctx.Err() == nil {
+		v := n.runCell(ctx, c, out)
+		if ctx.Err() != nil {
+			break
 		}
-		verdicts[v]++
-		if n == 0 && v == check.Pass {
-			return v
+		runs = append(runs, v)
+		if result != check.Fail {
+			result = v
 		}
 	}
-	b.say("  of %d runs with seed %d: %d failed, %d could not be judged", again+1, c.Seed, verdicts[check.Fail], verdicts[check.Unknown]+verdicts[check.NotJudged])
-	if verdicts[check.Fail] > 0 {
-		return check.Fail
+	if len(runs) > 1 {
+		fmt.Fprintf(out, "  runs with seed %d: %q\n", c.Seed, runs)
 	}
-	return check.Unknown
+	return result
+}
+
+// summarize prints each cell's verdict and the totals, and returns the exit code. A failure outranks the other verdicts.
+func summarize(w io.Writer, cells []cell, verdicts []check.Verdict) int {
+	count := map[check.Verdict]int{}
+	for i, v := range verdicts {
+		count[v]++
+		fmt.Fprintf(w, "%-10s  %s\n", v, cells[i].name())
+	}
+	fmt.Fprintf(w, "%d cells: %d passed, %d failed, %d unknown, %d not judged (busy machine), %d not run\n",
+		len(cells), count[check.Pass], count[check.Fail], count[check.Unknown], count[check.NotJudged], count[notRun])
+	switch {
+	case count[check.Fail] > 0:
+		return exitFail
+	case count[check.Pass] < len(cells):
+		return exitUnknown
+	}
+	return exitPass
 }
 
 // readState reads the cells that are done, and the seed of the night, which a new night gets from seed.
@@ -147,18 +173,17 @@ func readState(path string, seed uint64) (map[string]check.Verdict, uint64, erro
 	}
 	defer func() { _ = f.Close() }()
 	for lines := bufio.NewScanner(f); lines.Scan(); {
-		var name, v string
 		switch line := lines.Text(); {
 		case strings.HasPrefix(line, "seed "):
 			if _, err := fmt.Sscanf(line, "seed %d", &seed); err != nil {
 				return nil, 0, fmt.Errorf("read %s: %w", path, err)
 			}
 		default:
-			var s uint64
-			if _, err := fmt.Sscan(line, &name, &s, &v); err != nil {
-				return nil, 0, fmt.Errorf("read %s: %w", path, err)
+			fields := strings.SplitN(line, " ", 3) // a verdict may contain a space
+			if len(fields) != 3 {
+				return nil, 0, fmt.Errorf("read %s: want name, seed and verdict, got %q", path, line)
 			}
-			done[name] = check.Verdict(v)
+			done[fields[0]] = check.Verdict(fields[2])
 		}
 	}
 	return done, seed, nil

@@ -41,6 +41,7 @@ type runFlags struct {
 	cell                 cell
 	product, binary, out string
 	keep, nightly        bool
+	parallel, repeat     int
 }
 
 func newRunFlags(stderr io.Writer) *runFlags {
@@ -75,6 +76,8 @@ func newRunFlags(stderr io.Writer) *runFlags {
 	f.StringVar(&f.out, "out", defaultOut(), "where runs are kept")
 	f.BoolVar(&f.keep, "keep", false, "keep the data of runs that pass, too")
 	f.BoolVar(&f.nightly, "nightly", false, "all cells of a night; a state file in -out lists those that are done")
+	f.IntVar(&f.parallel, "parallel", 1, "with -nightly: how many cells run side by side")
+	f.IntVar(&f.repeat, "repeat", 3, "with -nightly: how often a cell that did not pass is rerun")
 	return f
 }
 
@@ -115,6 +118,10 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 	if err := f.Parse(args); err != nil {
 		return exitUsage
 	}
+	if f.parallel < 1 || f.repeat < 0 {
+		fmt.Fprintln(stderr, "rel run: -parallel must be at least 1 and -repeat at least 0")
+		return exitUsage
+	}
 	if f.cell.Seed == 0 {
 		f.cell.Seed = uint64(time.Now().UnixNano())
 	}
@@ -124,7 +131,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 		return exitUsage
 	}
 	b.keep = f.keep
-	b.say = func(format string, args ...any) { fmt.Fprintf(stdout, format+"\n", args...) }
+	b = b.printingTo(stdout)
 	if f.whole() {
 		f.cell.Floors = smokeFloors
 		f.cell.Nemeses = slices.DeleteFunc(slices.Clone(f.cell.Nemeses), func(n string) bool {
@@ -136,7 +143,17 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 		})
 	}
 	if f.nightly {
-		return night(ctx, b, f.cell.Seed, stdout, stderr)
+		n := night{state: filepath.Join(b.out, stateFile), parallel: f.parallel, repeat: f.repeat}
+		n.runCell = func(ctx context.Context, c cell, out io.Writer) check.Verdict {
+			report, _ := one(ctx, b.printingTo(out), c, out, stderr)
+			return verdict(report)
+		}
+		code, err := n.run(ctx, f.cell.Seed, stdout)
+		if err != nil {
+			fmt.Fprintln(stderr, "rel run:", err)
+			return exitUsage
+		}
+		return code
 	}
 	_, code := one(ctx, b, f.cell, stdout, stderr)
 	if code == exitUnknown && f.whole() && ctx.Err() == nil {
