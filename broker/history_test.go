@@ -90,10 +90,10 @@ func TestAMinuteSaysWhatHappened(t *testing.T) {
 		t.Errorf("workload %+v", load)
 	}
 	points := decode[struct {
-		DataPoints []struct{ Messages int }
+		DataPoints []struct{ Messages, PopMessages, AckMessages int }
 		Interval   string
 	}](t, w.do("GET", "/api/v1/status/analytics?interval=day", "").want(t, 200))
-	if len(points.DataPoints) != 1 || points.DataPoints[0].Messages != 5 || points.Interval != "day" {
+	if len(points.DataPoints) != 1 || points.DataPoints[0].Messages != 5 || points.DataPoints[0].PopMessages != 4 || points.DataPoints[0].AckMessages != 2 || points.Interval != "day" {
 		t.Errorf("analytics %+v", points)
 	}
 	totals, err := w.b.db.CellTotals(t.Context())

@@ -340,11 +340,14 @@ func (api *API) statusAnalytics(x *httpapi.Exchange) error {
 	}
 	type dataPoint struct {
 		Timestamp httpapi.Millis `json:"timestamp"`
-		Messages  int64          `json:"messages"`
+		Messages  int64          `json:"messages"` // pushed
+		Popped    int64          `json:"popMessages"`
+		Acked     int64          `json:"ackMessages"`
 	}
 	data := []dataPoint{}
 	for i := range points {
-		data = append(data, dataPoint{httpapi.Millis(points[i].Bucket), points[i].PushMessages})
+		p := &points[i]
+		data = append(data, dataPoint{httpapi.Millis(p.Bucket), p.PushMessages, p.PopMessages, p.AckSuccess + p.AckFailed})
 	}
 	return x.JSON(struct {
 		DataPoints []dataPoint    `json:"dataPoints"`
