@@ -7,21 +7,22 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/queengate/queengate/plans"
+	"github.com/queengate/queengate/quota/internal/limit"
 )
 
 // account is everything one cluster has used and may still use. Its owner holds the mutex of its ledger.
 type account struct {
 	limits *plans.Limits // as applied last; its address tells a new plan
-	parts  int64         // among how many the plan is shared out: 1, or the fleet while its Redis is away
+	parts  int64         // gateways that split the plan in degraded mode; otherwise 1
 	modes  [limitCount]plans.Mode
 	live   [limitCount]bool // set and not off
 
-	buckets [limitRates]bucket        // of clusterRates
+	buckets [limitRates]limit.Bucket  // of clusterRates
 	keys    map[uuid.UUID]*keyAccount // those with limits of their own, by id
 	parked  slots
-	names   registry
-	storage storage
-	month   month
+	names   limit.Registry
+	storage limit.Storage
+	month   limit.Month
 
 	waitlist *waitlist // nil unless a rate has refused lately
 
@@ -30,7 +31,9 @@ type account struct {
 	touched int64
 }
 
-func newAccount(seed maphash.Seed) account { return account{parts: 1, names: registry{seed: seed}} }
+func newAccount(seed maphash.Seed) account {
+	return account{parts: 1, names: limit.Registry{Seed: seed}}
+}
 
 // apply makes l count from now on. Balances are kept.
 func (acc *account) apply(l *plans.Limits, now int64) {
@@ -49,19 +52,19 @@ func (acc *account) apply(l *plans.Limits, now int64) {
 	acc.modes[limitLife], acc.live[limitLife] = plans.Enforce, true
 	acc.modes[limitRefusals], acc.live[limitRefusals] = plans.Enforce, true
 
-	acc.judgeKeys()
+	acc.updateKeyRates()
 
 	acc.configure(now)
 	if !acc.live[limitQueues] && !acc.live[limitPartitions] {
-		acc.names.forget() // what is not counted is not known when a cap comes back
+		acc.names.Forget() // what is not counted is not known when a cap comes back
 	} else if !acc.live[limitPartitions] {
-		acc.names.partitionsKnown = false
+		acc.names.PartitionsKnown = false
 	}
 	if old != nil && old.Zone != l.Zone {
-		acc.month.move()
+		acc.month.ZoneChanged()
 	}
 	if old == nil || !same(old.MaxRetainedBytes, l.MaxRetainedBytes) {
-		acc.storage.judge(l.MaxRetainedBytes, true)
+		acc.storage.UpdateBlock(l.MaxRetainedBytes, true)
 	}
 }
 
@@ -75,23 +78,23 @@ func (acc *account) configure(now int64) {
 	}
 }
 
-func (acc *account) configureBucket(i limit, b *bucket, perSecond, burst *float64, now int64) {
+func (acc *account) configureBucket(i limitID, b *limit.Bucket, perSecond, burst *float64, now int64) {
 	rate, whole := rateAndBurst(perSecond, burst)
-	b.configure(acc.part(rate), acc.part(whole), now)
-	b.largest = max(b.burst, whole)
-	b.forgive(lowestLevel(i, b)) // debt from a larger plan must not outlast it
+	b.Configure(acc.part(rate), acc.part(whole), now)
+	b.Largest = max(b.Burst, whole)
+	b.Forgive(lowestLevel(i, b)) // debt from a larger plan must not outlast it
 }
 
 // lowestLevel bounds the debt of a rate's bucket.
-func lowestLevel(i limit, b *bucket) int64 {
+func lowestLevel(i limitID, b *limit.Bucket) int64 {
 	if i.ofRequests() {
-		return -b.burst
+		return -b.Burst
 	}
-	return b.debtFloor()
+	return b.DebtFloor()
 }
 
 // bucket returns the bucket of a rate, or nil for a per-key rate that k does not have. k may be nil.
-func (acc *account) bucket(i limit, k *keyAccount) *bucket {
+func (acc *account) bucket(i limitID, k *keyAccount) *limit.Bucket {
 	if i.ofKey() {
 		return k.bucket(i)
 	}
@@ -102,13 +105,13 @@ func (acc *account) bucket(i limit, k *keyAccount) *bucket {
 func (acc *account) refund(a *Admission, now int64) {
 	for i := range limitRates {
 		if b := acc.bucket(i, a.key); b != nil {
-			b.refill(now)
-			b.give(a.taken[i])
+			b.Refill(now)
+			b.Give(a.taken[i])
 		}
 	}
 }
 
-// part is this gateway's part of a rate or burst; some never becomes nothing, since nothing is a block.
+// part returns this gateway's share of a rate or burst. It never rounds to zero, which would block.
 func (acc *account) part(whole int64) int64 {
 	if whole == 0 {
 		return 0
@@ -116,17 +119,17 @@ func (acc *account) part(whole int64) int64 {
 	return max(1, whole/acc.parts)
 }
 
-// split shares the plan out among so many gateways, and this one's part of what is left; 1 takes it back, on the guess
-// that the others have as much.
+// split reduces rates and levels to a 1/parts share. Going back to 1 assumes that the other gateways have the same
+// levels.
 func (acc *account) split(parts, now int64) {
 	if parts == acc.parts {
 		return
 	}
 	was := acc.parts
 	acc.parts = parts
-	share := func(b *bucket) {
-		b.refill(now)
-		b.level = floorDiv(b.level*was, parts)
+	share := func(b *limit.Bucket) {
+		b.Refill(now)
+		b.Level = floorDiv(b.Level*was, parts)
 	}
 	for _, i := range clusterRates {
 		share(&acc.buckets[i])
@@ -141,9 +144,9 @@ func (acc *account) split(parts, now int64) {
 	}
 }
 
-// debit charges n delivered to the rate of deliveries, or to that of messages when the plan has none, down to the floor
-// of its debt. It returns which of the two, and how much it was charged: nothing when that is not limited.
-func (acc *account) debit(n, now int64) (limit, int64) {
+// debit charges n deliveries to the delivery rate, or to the message rate if the plan has none. It returns the rate and
+// the amount charged, which is zero for an unlimited rate.
+func (acc *account) debit(n, now int64) (limitID, int64) {
 	i := limitDelivery
 	if acc.limits.DeliveryPerSecond == nil {
 		i = limitMessages
@@ -152,8 +155,8 @@ func (acc *account) debit(n, now int64) (limit, int64) {
 		return i, 0
 	}
 	b := &acc.buckets[i]
-	b.refill(now)
-	b.debit(n, b.debtFloor())
+	b.Refill(now)
+	b.Debit(n, b.DebtFloor())
 	if i == limitMessages {
 		acc.waitlist.use(messageUsage{Delivered: float64(n)}, now)
 	}
@@ -172,9 +175,9 @@ func floorDiv(a, b int64) int64 {
 // rateAndBurst is a rate of the plan in millionths; an absent burst is twice the rate.
 func rateAndBurst(perSecond, burst *float64) (rate, whole int64) {
 	if burst == nil {
-		return micro(*perSecond), micro(2 * *perSecond)
+		return limit.Micro(*perSecond), limit.Micro(2 * *perSecond)
 	}
-	return micro(*perSecond), micro(*burst)
+	return limit.Micro(*perSecond), limit.Micro(*burst)
 }
 
 func same(a, b *int64) bool { return a == b || a != nil && b != nil && *a == *b }
@@ -185,7 +188,7 @@ func (acc *account) countsNames() bool { return acc.live[limitQueues] || acc.liv
 // refill brings the cluster's buckets up to now.
 func (acc *account) refill(now int64) {
 	for _, i := range clusterRates {
-		acc.buckets[i].refill(now)
+		acc.buckets[i].Refill(now)
 	}
 }
 
@@ -198,18 +201,18 @@ func (acc *account) idle(now time.Time, t int64) bool {
 		}
 	}
 	for _, i := range clusterRates {
-		if !acc.buckets[i].full() {
+		if !acc.buckets[i].Full() {
 			return false
 		}
 	}
 	return acc.open == 0 && acc.bodies.full(now)
 }
 
-// blank reports that an idle account would be the same if it were made anew; kept says that somebody keeps months.
+// blank reports whether an idle account equals a new one. kept says that monthly usage is saved in the database.
 func (acc *account) blank(now time.Time, kept bool) bool {
-	counted := acc.month.own > 0 && now.Unix() < acc.month.end || acc.month.past.own > acc.month.past.saved
+	counted := acc.month.Own > 0 && now.Unix() < acc.month.End || acc.month.Past.Own > acc.month.Past.Saved
 	if kept && acc.live[limitMonth] { // the control database has what was counted
-		counted = acc.month.unsaved()
+		counted = acc.month.Unsaved()
 	}
-	return !counted && (acc.storage.mirrored && acc.storage.untold == 0 || acc.storage.total(1) == 0)
+	return !counted && (acc.storage.Mirrored && acc.storage.Unreported == 0 || acc.storage.Total(1) == 0)
 }

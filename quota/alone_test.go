@@ -65,17 +65,17 @@ func TestAGatewayThatIsAloneKeepsItsShare(t *testing.T) {
 					link.Cut()
 					r.run(10 * time.Second)
 					others := r.gates[0].fleet
-					if missing, dead := others.deaf.Load(), others.dead.Load(); missing != 1 || dead != 0 {
+					if missing, dead := others.missing.Load(), others.dead.Load(); missing != 1 || dead != 0 {
 						t.Fatalf("%d missing, %d dead while it says that it is alone, want 1 and 0", missing, dead)
 					}
 					test.after(r, db)
 					r.run(10 * time.Second)
-					if missing, dead := others.deaf.Load() == 1, others.dead.Load() == 1; missing == test.dead || dead != test.dead {
+					if missing, dead := others.missing.Load() == 1, others.dead.Load() == 1; missing == test.dead || dead != test.dead {
 						t.Fatalf("missing: %v, dead: %v", missing, dead)
 					}
 					if link.Heal(); !test.dead {
 						r.run(2 * time.Second)
-						if !r.gates[2].fleet.asking() || others.deaf.Load()+others.dead.Load() != 0 {
+						if !r.gates[2].fleet.connected() || others.missing.Load()+others.dead.Load() != 0 {
 							t.Fatal("the gateway has not come back")
 						}
 					}

@@ -13,20 +13,21 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/queengate/queengate/plans"
+	"github.com/queengate/queengate/quota/internal/limit"
 	"github.com/queengate/queengate/wire"
 )
 
 // books is everything of an account that a refused request must leave as it was: all but promises, the refusal budget
 // and the time it was last touched.
 type books struct {
-	Requests, Messages, Delivery bucket
-	Keys                         map[uuid.UUID][2]bucket
+	Requests, Messages, Delivery limit.Bucket
+	Keys                         map[uuid.UUID][2]limit.Bucket
 	Parked                       []int64
-	Queues                       map[uint64]queueNames
+	Queues                       map[uint64]limit.QueueNames
 	Names                        int
 	QueuesKnown, PartitionsKnown bool
-	Storage                      storage
-	Month                        month
+	Storage                      limit.Storage
+	Month                        limit.Month
 	Open                         int
 }
 
@@ -35,43 +36,43 @@ func booksOf(g *Gate, c *plans.Cluster, now time.Time) books {
 	defer l.mu.Unlock()
 	acc := &l.acc
 	acc.refill(g.at(now))
-	acc.month.roll(now, "")
+	acc.month.Roll(now, "")
 	b := books{
-		Requests: acc.buckets[limitRequests], Messages: acc.buckets[limitMessages], Delivery: acc.buckets[limitDelivery], Names: acc.names.names, Storage: acc.storage, Month: acc.month,
-		QueuesKnown: acc.names.queuesKnown, PartitionsKnown: acc.names.partitionsKnown, Open: acc.open,
-		Queues: make(map[uint64]queueNames), Keys: make(map[uuid.UUID][2]bucket),
+		Requests: acc.buckets[limitRequests], Messages: acc.buckets[limitMessages], Delivery: acc.buckets[limitDelivery], Names: acc.names.Names, Storage: acc.storage, Month: acc.month,
+		QueuesKnown: acc.names.QueuesKnown, PartitionsKnown: acc.names.PartitionsKnown, Open: acc.open,
+		Queues: make(map[uint64]limit.QueueNames), Keys: make(map[uuid.UUID][2]limit.Bucket),
 	}
 	promisedNothing(&b.Requests, &b.Messages, &b.Delivery)
 	for id, k := range acc.keys {
-		k.requests.refill(g.at(now))
-		k.messages.refill(g.at(now))
-		both := [2]bucket{k.requests, k.messages}
+		k.requests.Refill(g.at(now))
+		k.messages.Refill(g.at(now))
+		both := [2]limit.Bucket{k.requests, k.messages}
 		promisedNothing(&both[0], &both[1])
-		if both != [2]bucket{} { // a key that was never asked for is as good as one that has no limits
+		if both != [2]limit.Bucket{} { // a key that was never asked for is as good as one that has no limits
 			b.Keys[id] = both
 		}
 	}
 	for _, a := range acc.parked {
 		b.Parked = append(b.Parked, a.deadline)
 	}
-	for q, names := range acc.names.queues {
+	for q, names := range acc.names.Queues {
 		n := *names
-		n.partitions = maps.Clone(names.partitions)
+		n.Partitions = maps.Clone(names.Partitions)
 		b.Queues[q] = n
 	}
-	b.Storage.recent = append([]deposit(nil), acc.storage.recent...)
+	b.Storage.Recent = append([]limit.Deposit(nil), acc.storage.Recent...)
 	return b
 }
 
-func promisedNothing(buckets ...*bucket) {
+func promisedNothing(buckets ...*limit.Bucket) {
 	for _, b := range buckets {
-		b.line, b.settle = line{}, line{}
+		b.Backlog, b.AckBacklog = limit.Backlog{}, limit.Backlog{}
 	}
 }
 
 func diffBooks(before, after books) string {
-	return cmp.Diff(before, after, cmp.AllowUnexported(books{}, bucket{}, line{}, queueNames{}, storage{}, deposit{},
-		month{}, monthCount{}))
+	return cmp.Diff(before, after, cmp.AllowUnexported(books{}, limit.Bucket{}, limit.Backlog{}, limit.QueueNames{}, limit.Storage{}, limit.Deposit{},
+		limit.Month{}, limit.MonthCount{}))
 }
 
 // reference is what the names of a cluster are, in plain maps: what a broker would have.
@@ -157,7 +158,7 @@ func TestARefusalLeavesEverythingAsItWas(t *testing.T) {
 		keys := []*plans.Key{nil, keyWith(), keyWith(limitsOfKey), keyWith(limitsOfKey)}
 		ref := &reference{stored: map[Pair]bool{}, reserved: map[Pair]int{}}
 		l := g.open(c, g.at(start))
-		l.acc.names.queuesKnown, l.acc.names.partitionsKnown = true, true // nothing exists yet
+		l.acc.names.QueuesKnown, l.acc.names.PartitionsKnown = true, true // nothing exists yet
 		l.mu.Unlock()
 
 		type opened struct {
@@ -167,7 +168,7 @@ func TestARefusalLeavesEverythingAsItWas(t *testing.T) {
 		var open []opened
 		now := start
 		for range rapid.IntRange(1, 40).Draw(t, "steps") {
-			now = now.Add(time.Duration(rapid.Int64Range(0, second).Draw(t, "dt")))
+			now = now.Add(time.Duration(rapid.Int64Range(0, limit.Second).Draw(t, "dt")))
 			switch rapid.SampledFrom([]string{"ask", "ask", "ask", "ask", "end", "refund at once", "delete", "edit"}).Draw(t, "step") {
 			case "ask", "refund at once":
 				ask := by(rapid.SampledFrom(keys).Draw(t, "key"), drawAsk(t, now))
@@ -188,14 +189,14 @@ func TestARefusalLeavesEverythingAsItWas(t *testing.T) {
 				if rapid.Bool().Draw(t, "refund") {
 					g.Refund(a, now)
 					after := booksOf(g, c, now)
-					if after.Requests.level != before.Requests.level || after.Messages.level != before.Messages.level {
-						t.Fatalf("a refund at once left %d and %d tokens, want %d and %d", after.Requests.level,
-							after.Messages.level, before.Requests.level, before.Messages.level)
+					if after.Requests.Level != before.Requests.Level || after.Messages.Level != before.Messages.Level {
+						t.Fatalf("a refund at once left %d and %d tokens, want %d and %d", after.Requests.Level,
+							after.Messages.Level, before.Requests.Level, before.Messages.Level)
 					}
 					// A bucket that was full loses the remainder of a millionth in between.
 					after.Requests, after.Messages = before.Requests, before.Messages
 					for id, was := range before.Keys {
-						if is := after.Keys[id]; is[0].level != was[0].level || is[1].level != was[1].level {
+						if is := after.Keys[id]; is[0].Level != was[0].Level || is[1].Level != was[1].Level {
 							t.Fatalf("a refund at once left its key %+v, want %+v", is, was)
 						}
 						after.Keys[id] = was
@@ -261,14 +262,14 @@ func TestARefusalLeavesEverythingAsItWas(t *testing.T) {
 			g.Settle(o.a, Outcome{}, now)
 		}
 		end := booksOf(g, c, now)
-		if end.Open != 0 || len(end.Parked) != 0 || end.Storage.reserved != 0 || end.Month.reserved != 0 {
+		if end.Open != 0 || len(end.Parked) != 0 || end.Storage.Reserved != 0 || end.Month.Reserved != 0 {
 			t.Fatalf("after the last end %+v", end)
 		}
 		for _, q := range end.Queues {
-			if q.reserved != 0 {
+			if q.Reserved != 0 {
 				t.Fatal("a queue is still reserved")
 			}
-			for _, n := range q.partitions {
+			for _, n := range q.Partitions {
 				if n != 0 {
 					t.Fatal("a partition is still reserved")
 				}
@@ -306,7 +307,7 @@ func drawAsk(t *rapid.T, now time.Time) *Ask {
 		ask.Retention = rapid.Int64Range(0, 120).Draw(t, "retention")
 	case wire.CostDelivery:
 		ask.Wait = rapid.Bool().Draw(t, "wait")
-		ask.Deadline = now.Add(time.Duration(rapid.Int64Range(0, 60*second).Draw(t, "deadline")))
+		ask.Deadline = now.Add(time.Duration(rapid.Int64Range(0, 60*limit.Second).Draw(t, "deadline")))
 	}
 	return ask
 }

@@ -33,8 +33,8 @@ func (b localBackend) admit(c *plans.Cluster, a Ask, now time.Time) (*Admission,
 	t := b.gate.at(now)
 	l := b.gate.open(c, t)
 	defer l.mu.Unlock()
-	l.desk.begin(&l.acc, c, a, false, now, t)
-	return b.gate.decide(l, &l.desk, now)
+	l.decision.begin(&l.acc, c, a, false, now, t)
+	return b.gate.decide(l, &l.decision, now)
 }
 
 func (b localBackend) settle(l *ledger, _ *Admission, delivered int64, _ Outcome, now time.Time) {

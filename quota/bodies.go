@@ -6,6 +6,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/queengate/queengate/plans"
+	"github.com/queengate/queengate/quota/internal/limit"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -16,7 +17,7 @@ const (
 	refusalsBurst     = 40
 
 	// refusalHorizon bounds how far heads are spread over the budget's future.
-	refusalHorizon = 10 * second
+	refusalHorizon = 10 * limit.Second
 
 	// smallBody is the size up to which a gateway reads even the body of a refused request, to keep the connection.
 	smallBody = 64 << 10
@@ -65,12 +66,12 @@ func (b *bodyBudget) wait(now time.Time) time.Duration {
 	if b.limiter == nil {
 		return 0
 	}
-	return max(0, time.Duration((1-b.limiter.TokensAt(now))/refusalsPerSecond*float64(second)))
+	return max(0, time.Duration((1-b.limiter.TokensAt(now))/refusalsPerSecond*float64(limit.Second)))
 }
 
 // promise spreads refused heads over the time to come: each is told one refusal's time after the one before.
 func (b *bodyBudget) promise(wait time.Duration, t int64) time.Duration {
-	told := max(t+wait.Nanoseconds(), b.tail+second/refusalsPerSecond)
+	told := max(t+wait.Nanoseconds(), b.tail+limit.Second/refusalsPerSecond)
 	if told > t+refusalHorizon {
 		told = t + wait.Nanoseconds()
 	}

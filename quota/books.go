@@ -15,22 +15,22 @@ import (
 // wanted says what of a locked ledger's use over time has to be read before it can be judged, and whether what the gate
 // goes on with meanwhile is a last value: then nobody else waits for the reading.
 func (g *Gate) wanted(l *ledger, limits *plans.Limits) (month, bytes, stale bool) {
-	acc, s := &l.acc, l.partaking
+	acc, s := &l.acc, l.shared
 	lost := s != nil && s.mirrors
 	if g.months.store != nil && limits.MonthlyMessages != nil && limits.Mode(plans.LimitMonth) != plans.Off {
 		m := &acc.month
-		m.roll(g.clock(), limits.Zone)
-		deaf := s != nil && !s.mirrors && g.clock().Unix() > m.heard // it hears of the others by the database alone
-		month = !m.known || lost && s.month.lost || deaf
-		stale = month && m.known
+		m.Roll(g.clock(), limits.Zone)
+		deaf := s != nil && !s.mirrors && g.clock().Unix() > m.LoadedAt // it hears of the others by the database alone
+		month = !m.Known || lost && s.month.lost || deaf
+		stale = month && m.Known
 	}
 	if g.measurer != nil && measures(limits) {
 		switch {
 		case lost:
 			bytes = s.storage.lost
-		case acc.storage.mirrored:
+		case acc.storage.Mirrored:
 		default:
-			bytes = acc.storage.computed.IsZero()
+			bytes = acc.storage.Computed.IsZero()
 		}
 		stale = bytes && !month
 	}
@@ -70,7 +70,7 @@ func (g *Gate) ensureBooks(ctx context.Context, c *plans.Cluster, anew bool) err
 	}
 	under := &listing{done: make(chan struct{})}
 	l.reading = under
-	id := l.acc.month.month
+	id := l.acc.month.Month
 	l.mu.Unlock()
 	return g.readBooks(ctx, c, l, under, id, month, bytes)
 }
@@ -95,7 +95,7 @@ func (g *Gate) readBooks(ctx context.Context, c *plans.Cluster, l *ledger, under
 		if err != nil {
 			pause = failurePause
 		}
-		if l.read.err = err; err != nil || l.partaking != nil {
+		if l.read.err = err; err != nil || l.shared != nil {
 			l.read.notBefore = g.clock().Add(pause)
 		}
 		l.reading, under.err = nil, err
@@ -140,22 +140,22 @@ func (g *Gate) Remeasure(ctx context.Context, c *plans.Cluster) bool {
 		}
 	}
 	now := g.clock()
-	if l.acc.storage.blocked || now.Before(l.remeasure) {
+	if l.acc.storage.Blocked || now.Before(l.remeasure) {
 		l.mu.Unlock()
 		return false
 	}
 	l.remeasure = now.Add(remeasurePause)
 	under := &listing{done: make(chan struct{})}
 	l.reading = under
-	id := l.acc.month.month
+	id := l.acc.month.Month
 	l.mu.Unlock()
 	if g.readBooks(ctx, c, l, under, id, false, true) == nil {
 		return true
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	was := l.acc.storage.blocked
-	l.acc.storage.block(*c.Limits.MaxRetainedBytes)
+	was := l.acc.storage.Blocked
+	l.acc.storage.Block(*c.Limits.MaxRetainedBytes)
 	g.blockChanged(&l.acc.storage, was, c.Slug)
 	return false
 }
@@ -181,18 +181,18 @@ func (g *Gate) loadMonth(ctx context.Context, cluster uuid.UUID, l *ledger, id m
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	m := &l.acc.month
-	if m.month != id {
+	if m.Month != id {
 		return nil // it turned meanwhile, and the next is asked for
 	}
-	if s := l.partaking; !m.known || s == nil || !s.mirrors {
-		m.hear(all, counted[g.name])
-		m.saved = max(m.saved, counted[g.name])
-		m.heard = g.clock().Unix()
+	if s := l.shared; !m.Known || s == nil || !s.mirrors {
+		m.SetTotals(all, counted[g.name])
+		m.Saved = max(m.Saved, counted[g.name])
+		m.LoadedAt = g.clock().Unix()
 	}
 	if g.fleet != nil {
 		g.fleet.seedMonth(l, cluster, id, counted)
-		if s := l.partaking; s.mirrors && s.untold(&l.acc) {
-			g.fleet.busyWith(cluster, l)
+		if s := l.shared; s.mirrors && s.hasUnreported(&l.acc) {
+			g.fleet.markBusy(cluster, l)
 		}
 	}
 	return nil

@@ -21,12 +21,12 @@ type Delay struct {
 	cluster uuid.UUID
 	ticket  ticket
 	done    chan struct{}
-	counted limit // limits before this one have counted the request in their metrics
-	debit   int64 // deliveries to charge once this request has left
+	counted limitID // limits before this one have counted the request in their metrics
+	debit   int64   // deliveries to charge once this request has left
 }
 
-// delay lets the request on the desk wait, if its tokens arrive before Ask.DelayUntil. It returns nil otherwise.
-func (d *decision) delay(l *ledger, t ticket, refusing limit) *Delay {
+// delay lets the current request wait, if its tokens arrive before Ask.DelayUntil. It returns nil otherwise.
+func (d *decision) delay(l *ledger, t ticket, refusing limitID) *Delay {
 	w, delay := d.acc.waitlist, d.ask.Delay
 	if !d.ask.DelayUntil.After(d.now) {
 		return nil
@@ -58,8 +58,8 @@ func (d *decision) delay(l *ledger, t ticket, refusing limit) *Delay {
 	return delay
 }
 
-// delayAhead returns the last request that waits at this gateway for a rate before the one on the desk, or nil.
-func (d *decision) delayAhead(i limit) (last *Delay) {
+// delayAhead returns the last request that waits at this gateway for a rate before the current one, or nil.
+func (d *decision) delayAhead(i limitID) (last *Delay) {
 	for _, other := range d.acc.waitlist.delays {
 		if other == d.ask.Delay {
 			break
@@ -79,7 +79,7 @@ func (acc *account) deferDebit(n int64) bool {
 	}
 	for _, delay := range slices.Backward(acc.waitlist.delays) {
 		if delay.ticket.Rates&(1<<limitMessages) != 0 {
-			n = min(n, -acc.buckets[limitMessages].debtFloor()-delay.debit)
+			n = min(n, -acc.buckets[limitMessages].DebtFloor()-delay.debit)
 			delay.debit += n
 			delay.ticket.Amounts[limitMessages] += n
 			acc.waitlist.put(delay.ticket)

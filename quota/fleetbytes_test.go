@@ -11,6 +11,7 @@ import (
 
 	"github.com/queengate/queengate/internal/testkit/redistest"
 	"github.com/queengate/queengate/plans"
+	"github.com/queengate/queengate/quota/internal/redispipe"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -217,7 +218,7 @@ func TestWhatHappenedWithoutRedisCountsWhenItIsBack(t *testing.T) {
 				o.pass(time.Second)
 				setBudget(testBudget, o.gates...)
 				o.server.Resume()
-				for !o.gates[0].fleet.asking() {
+				for !o.gates[0].fleet.connected() {
 					o.pass(100 * time.Millisecond)
 				}
 				o.pass(time.Second)
@@ -295,7 +296,7 @@ func TestOneGatewayAsksForAll(t *testing.T) {
 	if len(ids) != 1 || ids[0] != clusters[2] {
 		t.Errorf("after two minutes %v are asked for, want only what is in use", ids)
 	}
-	gates[0].fleet.pipe.fail(errAway)
+	gates[0].fleet.pipe.Fail(redispipe.ErrUnavailable)
 	ids, since := gates[0].UsageDuty(context.Background(), "c1", clusters[:1], interval)
 	if len(ids) != 1 || !since.IsZero() {
 		t.Errorf("without Redis a gateway asks for %v as of %v, want its own", ids, since)
@@ -312,7 +313,7 @@ type scales struct {
 func (s *scales) Measure(context.Context, *plans.Cluster) (Usage, error) {
 	s.asked++
 	if s.broken {
-		return Usage{}, errAway
+		return Usage{}, redispipe.ErrUnavailable
 	}
 	if s.now != nil {
 		return Usage{RetainedBytes: s.bytes, ComputedAt: s.now()}, nil

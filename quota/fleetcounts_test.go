@@ -10,6 +10,7 @@ import (
 
 	"github.com/queengate/queengate/internal/testkit/redistest"
 	"github.com/queengate/queengate/plans"
+	"github.com/queengate/queengate/quota/internal/redispipe"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -23,7 +24,7 @@ func pairOfGates(t *testing.T, pairs ...Pair) (a, b *Gate, names *fakeSeeder) {
 }
 
 // heard waits until Redis has heard what a gateway says without waiting.
-func heard(g *Gate) { g.fleet.pipe.drains.Wait() }
+func heard(g *Gate) { g.fleet.pipe.Wait() }
 
 func TestSlotsAreTheFleets(t *testing.T) {
 	t.Parallel()
@@ -92,12 +93,12 @@ func TestSlotsAreComparedAndRepaired(t *testing.T) {
 	refused(t, b, c, waitingPop(start.Add(time.Hour)), start.Add(slotBeat), wire.RateLimited, plans.LimitParked)
 
 	l := a.lock(c.ID)
-	stray := a.fleet.slotsCall(l.partaking, "add", start)
+	stray := a.fleet.slotsCall(l.shared, "add", start)
 	l.mu.Unlock()
-	stray.args = append(stray.args, 3_600_000_000, "stray")
-	stray.done = make(chan struct{})
-	a.fleet.pipe.send(0, stray)
-	a.fleet.pipe.await(0, stray)
+	stray.Args = append(stray.Args, 3_600_000_000, "stray")
+	stray.Done = make(chan struct{})
+	a.fleet.pipe.Send(0, stray)
+	a.fleet.pipe.Await(0, stray)
 	for i := range 3 {
 		a.fleet.tend(start.Add(time.Duration(i+2) * slotBeat))
 		heard(a)
@@ -112,7 +113,7 @@ func TestPollsOfAnAbsenceCountAfterwards(t *testing.T) {
 	t.Parallel()
 	a, b, _ := pairOfGates(t)
 	c := clusterWith(func(l *plans.Limits) { l.MaxParkedPops = new(int64(2)) })
-	a.fleet.pipe.fail(errAway)
+	a.fleet.pipe.Fail(redispipe.ErrUnavailable)
 	poll := admit(t, a, c, waitingPop(start.Add(time.Hour)), start)
 	a.fleet.beat(start)
 	a.fleet.tend(start)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/queengate/queengate/internal/testkit/redistest"
 	"github.com/queengate/queengate/plans"
+	"github.com/queengate/queengate/quota/internal/redispipe"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -62,10 +63,10 @@ func TestAFleetStandsWhenRedisDoesNot(t *testing.T) {
 				fault.end(r.server)
 				r.run(2 * time.Second)
 				for i, g := range r.gates {
-					if !g.fleet.asking() {
+					if !g.fleet.connected() {
 						t.Errorf("gateway %d has not come back", i)
 					}
-					if failed := value(t, g.fleet.stats.trips.WithLabelValues("failed")); failed > laneCount {
+					if failed := value(t, g.fleet.stats.trips.WithLabelValues("failed")); failed > redispipe.LaneCount {
 						t.Errorf("%v round trips were waited for in vain, want at most one per lane", failed)
 					}
 				}
@@ -105,14 +106,14 @@ func TestAGatewayIsCutOff(t *testing.T) {
 					setBudget(faultBudget, r.gates[2])
 					fault(link)
 					r.run(cut.lasts)
-					missing, dead := r.gates[0].fleet.deaf.Load() == 1, r.gates[0].fleet.dead.Load() == 1
-					if r.gates[2].fleet.asking() || missing == cut.dead || dead != cut.dead {
-						t.Fatalf("cut off: %v, missing: %v, dead: %v", !r.gates[2].fleet.asking(), missing, dead)
+					missing, dead := r.gates[0].fleet.missing.Load() == 1, r.gates[0].fleet.dead.Load() == 1
+					if r.gates[2].fleet.connected() || missing == cut.dead || dead != cut.dead {
+						t.Fatalf("cut off: %v, missing: %v, dead: %v", !r.gates[2].fleet.connected(), missing, dead)
 					}
 					setBudget(testBudget, r.gates[2])
 					link.Heal()
 					r.run(2 * time.Second)
-					if f := r.gates[0].fleet; !r.gates[2].fleet.asking() || f.deaf.Load()+f.dead.Load() != 0 {
+					if f := r.gates[0].fleet; !r.gates[2].fleet.connected() || f.missing.Load()+f.dead.Load() != 0 {
 						t.Fatal("the gateway has not come back")
 					}
 					r.judge(cut.over, 0.9)
@@ -129,7 +130,7 @@ func TestABatchAboveThePartIsSavedUpFor(t *testing.T) {
 	w := newFleetWorld(t, redistest.Options(t), false)
 	w.size = 4
 	g := w.gate(nil)
-	g.fleet.pipe.fail(errAway)
+	g.fleet.pipe.Fail(redispipe.ErrUnavailable)
 	c := clusterWith(messageRate(40, 80)) // a part is 10 a second, 20 at once
 	refused(t, g, c, push(81), start, wire.BatchExceedsBurst, plans.LimitMessages)
 	now := start
@@ -161,7 +162,7 @@ func TestWhatIsSavedUpEndsWithTheAbsence(t *testing.T) {
 	w := newFleetWorld(t, redistest.Options(t), false)
 	w.size = 4
 	g := w.gate(nil)
-	g.fleet.pipe.fail(errAway)
+	g.fleet.pipe.Fail(redispipe.ErrUnavailable)
 	c := clusterWith(messageRate(40, 80))
 	limit := func(n int, now time.Time) float64 {
 		t.Helper()
@@ -182,7 +183,7 @@ func TestWhatIsSavedUpEndsWithTheAbsence(t *testing.T) {
 		t.Fatalf("the bucket holds %v, want 80", got)
 	}
 	heard(g)
-	g.fleet.pipe.fail(errAway)
+	g.fleet.pipe.Fail(redispipe.ErrUnavailable)
 	now = now.Add(time.Minute)
 	if got := limit(1, now); got != 20 {
 		t.Fatalf("the next absence begins with a part of %v, want 20", got)

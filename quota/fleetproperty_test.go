@@ -120,7 +120,7 @@ func (r *fleetRun) run(d time.Duration) {
 			if whole {
 				g.fleet.beat(r.now)
 				if g.fleet.absences != nil {
-					g.fleet.tellAbsences(r.t.Context())
+					g.fleet.exchangeDegraded(r.t.Context())
 				}
 			}
 		}
@@ -284,11 +284,11 @@ func TestAGatewayDies(t *testing.T) {
 			r.dead[1] = true
 		}
 		r.run(5 * time.Second)
-		if want := int64(len(r.dead)); r.gates[0].fleet.deaf.Load() != want {
-			t.Fatalf("%d gateways are missing, want %d", r.gates[0].fleet.deaf.Load(), want)
+		if want := int64(len(r.dead)); r.gates[0].fleet.missing.Load() != want {
+			t.Fatalf("%d gateways are missing, want %d", r.gates[0].fleet.missing.Load(), want)
 		}
 		r.run(45 * time.Second)
-		if r.gates[0].fleet.deaf.Load() != 0 {
+		if r.gates[0].fleet.missing.Load() != 0 {
 			t.Fatal("a dead gateway is missed after three quarters of a minute")
 		}
 		least := 0.99
@@ -344,7 +344,7 @@ func TestDebtIsNotForgivenByIdling(t *testing.T) {
 		c := clusterWith(messageRate(10, 20))
 		first, last := r.gates[0], r.gates[len(r.gates)-1]
 		first.Settle(admit(t, first, c, pop(), start), Outcome{Delivered: 120}, start)
-		first.fleet.pipe.drains.Wait()
+		first.fleet.pipe.Wait()
 		err := refused(t, last, c, push(1), start, wire.RateLimited, plans.LimitMessages)
 		if want := 10100 * time.Millisecond; err.RetryAfter != want {
 			t.Fatalf("wait %v, want %v", err.RetryAfter, want)
@@ -391,6 +391,6 @@ const faultBudget = 250 * time.Millisecond
 func setBudget(d time.Duration, gates ...*Gate) {
 	for _, g := range gates {
 		heard(g)
-		g.fleet.pipe.budget = d
+		g.fleet.pipe.Budget = d
 	}
 }

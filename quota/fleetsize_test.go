@@ -9,6 +9,7 @@ import (
 
 	"github.com/queengate/queengate/internal/testkit/redistest"
 	"github.com/queengate/queengate/plans"
+	"github.com/queengate/queengate/quota/internal/redispipe"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -26,7 +27,7 @@ func TestAGatewayThatStartsAloneCountsOnTheOthers(t *testing.T) {
 			w := newFleetWorld(t, redistest.Options(t), true)
 			w.size, w.known = test.size, test.known
 			g := w.gate(nil)
-			g.fleet.pipe.fail(errAway)
+			g.fleet.pipe.Fail(redispipe.ErrUnavailable)
 			c := clusterWith(requestRate(16, 16))
 			for range 16 / test.part {
 				admit(t, g, c, pop(), start)

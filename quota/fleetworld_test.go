@@ -52,7 +52,7 @@ func (w *fleetWorld) gate(s Seeder, options ...Option) *Gate {
 	}
 	g := NewGate(slog.New(slog.DiscardHandler), options...)
 	g.epoch = start.Add(-time.Hour)
-	g.fleet.ask = func(now time.Time) any {
+	g.fleet.scriptTime = func(now time.Time) any {
 		if w.now != nil {
 			now = w.now()
 		}
@@ -70,7 +70,7 @@ func (w *fleetWorld) gate(s Seeder, options ...Option) *Gate {
 	}
 	g.fleet.clock = func(context.Context) (time.Time, error) { return g.fleet.listingTime(), nil }
 	w.t.Cleanup(func() {
-		if err := g.fleet.pipe.close(); err != nil {
+		if err := g.fleet.pipe.Close(); err != nil {
 			w.t.Error(err)
 		}
 	})

@@ -453,18 +453,18 @@ func TestConcurrentUse(t *testing.T) {
 	month := int64(0)
 	for _, c := range clusters {
 		b := booksOf(g, c, end)
-		if b.Open != 0 || len(b.Parked) != 0 || b.Storage.reserved != 0 || b.Month.reserved != 0 || len(b.Queues) > 3 {
+		if b.Open != 0 || len(b.Parked) != 0 || b.Storage.Reserved != 0 || b.Month.Reserved != 0 || len(b.Queues) > 3 {
 			t.Errorf("at the end %+v", b)
 		}
-		if b.Requests.level > b.Requests.burst || b.Messages.level > b.Messages.burst {
+		if b.Requests.Level > b.Requests.Burst || b.Messages.Level > b.Messages.Burst {
 			t.Errorf("more tokens than the burst: %+v", b)
 		}
 		for _, q := range b.Queues {
-			if len(q.partitions) > 4 {
-				t.Errorf("%d partitions", len(q.partitions))
+			if len(q.Partitions) > 4 {
+				t.Errorf("%d partitions", len(q.Partitions))
 			}
 		}
-		month += b.Month.own
+		month += b.Month.Own
 	}
 	if month != storedMessages.Load() {
 		t.Errorf("%d messages counted, %d stored", month, storedMessages.Load())

@@ -35,13 +35,13 @@ func (g *Gate) FleetStatus() FleetStatus {
 		))
 	}
 	if f := g.fleet; f != nil {
-		s.Mode, s.Redis, s.Gateways = "exact", "ok", max(s.Gateways, int(f.heard.Load()))
+		s.Mode, s.Redis, s.Gateways = "exact", "ok", max(s.Gateways, int(f.live.Load()))
 		if f.leases {
 			s.Mode = "leased"
 		}
-		if !f.asking() {
+		if !f.connected() {
 			s.Redis = "unavailable"
-			problems = append(problems, describeFailure(f.pipe.failure()))
+			problems = append(problems, describeFailure(f.pipe.Failure()))
 		}
 		if policy := f.evicts(); policy != "" {
 			problems = append(problems, "Redis may evict keys, which refills rate limits: change maxmemory-policy from "+policy+" to noeviction")
@@ -66,17 +66,17 @@ func describeFailure(err error) string {
 
 // connect prepares the connections to Redis, with a time limit of its own, and reports whether it succeeded.
 func (f *fleet) connect() bool {
-	ctx, cancel := context.WithTimeout(context.Background(), max(time.Second, connectRoundTrips*f.pipe.budget))
+	ctx, cancel := context.WithTimeout(context.Background(), max(time.Second, connectRoundTrips*f.pipe.Budget))
 	defer cancel()
-	err := f.pipe.connect(ctx)
+	err := f.pipe.Connect(ctx)
 	if err == nil {
-		f.pipe.loaded.Store(true)
+		f.pipe.Loaded.Store(true)
 		return true
 	}
-	if misconfigured(err) && !misconfigured(f.pipe.failure()) {
+	if misconfigured(err) && !misconfigured(f.pipe.Failure()) {
 		f.log.Error("Redis is misconfigured; check the credentials and certificate of redis.url", "err", err)
 	}
-	f.pipe.fail(err)
+	f.pipe.Fail(err)
 	return false
 }
 
@@ -90,7 +90,7 @@ func (f *fleet) evicts() string {
 func (f *fleet) checkEviction(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
 	defer cancel()
-	policy, err := f.pipe.evictionPolicy(ctx)
+	policy, err := f.pipe.EvictionPolicy(ctx)
 	if err == nil && f.eviction.Swap(policy) != policy && policy != "" {
 		f.log.Warn("Redis may evict keys, which refills rate limits; set maxmemory-policy to noeviction", "policy", policy)
 	}

@@ -4,27 +4,27 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/queengate/queengate/plans"
+	"github.com/queengate/queengate/quota/internal/limit"
 )
 
-// keyAccount is what one API key with limits of its own has used and may still use, under its cluster's plan, together with
-// the keys it was rotated from and to: limits are of who holds them. It lives in the account of its cluster and is guarded by
-// the same mutex, so that both are decided together.
+// keyAccount holds the buckets of an API key with its own limits, shared with its replacements after rotation. The
+// cluster's mutex guards it, so that both are decided together.
 type keyAccount struct {
 	id       uuid.UUID        // plans.Key.LimitedAs
 	limits   *plans.KeyLimits // as applied last
-	requests bucket           // set up by the first such limit
-	messages bucket
+	requests limit.Bucket     // set up by the first such limit
+	messages limit.Bucket
 	open     int   // admissions not yet ended
 	touched  int64 // on the gate's clock
 
 	// In a fleet.
-	requestsSide, messagesSide side
-	seen                       int64 // when Redis said what the buckets mirror
-	fresh                      bool  // it has said so
+	requestsUpdate, messagesUpdate bucketUpdate
+	seen                           int64 // time of the last reply from Redis
+	fresh                          bool  // seen is valid
 }
 
 // bucket returns the bucket of a key's rate; nil when the key does not have that limit. k may be nil.
-func (k *keyAccount) bucket(i limit) *bucket {
+func (k *keyAccount) bucket(i limitID) *limit.Bucket {
 	switch {
 	case k == nil:
 	case i == limitKeyRequests && k.limits.RequestsPerSecond != nil:
@@ -35,15 +35,15 @@ func (k *keyAccount) bucket(i limit) *bucket {
 	return nil
 }
 
-// side returns what is to be told of a key's rate; nil when there is no key.
-func (k *keyAccount) side(i limit) *side {
+// update returns the pending update of a key's rate, or nil if k is nil.
+func (k *keyAccount) update(i limitID) *bucketUpdate {
 	switch {
 	case k == nil:
 		return nil
 	case i == limitKeyRequests:
-		return &k.requestsSide
+		return &k.requestsUpdate
 	}
-	return &k.messagesSide
+	return &k.messagesUpdate
 }
 
 // key returns the account of a key and makes its limits count; nil when the key has none.
@@ -58,7 +58,7 @@ func (acc *account) key(key *plans.Key, now int64) *keyAccount {
 		}
 		k = &keyAccount{id: key.LimitedAs, touched: now}
 		acc.keys[key.LimitedAs] = k
-		acc.judgeKeys()
+		acc.updateKeyRates()
 	}
 	k.touched = max(k.touched, now)
 	if k.limits != key.Limits {
@@ -68,9 +68,9 @@ func (acc *account) key(key *plans.Key, now int64) *keyAccount {
 	return k
 }
 
-// judgeKeys says whether limits of keys are looked at: not while no key has any.
-func (acc *account) judgeKeys() {
-	for _, i := range [...]limit{limitKeyRequests, limitKeyMessages} {
+// updateKeyRates enables the per-key rules while some key has limits.
+func (acc *account) updateKeyRates() {
+	for _, i := range [...]limitID{limitKeyRequests, limitKeyMessages} {
 		acc.live[i] = len(acc.keys) > 0 && acc.modes[i] != plans.Off
 	}
 }
@@ -88,9 +88,9 @@ func (acc *account) configureKey(k *keyAccount, now int64) {
 
 // idle reports that nothing of the key is worth keeping.
 func (k *keyAccount) idle(now int64) bool {
-	k.requests.refill(now)
-	k.messages.refill(now)
-	return k.open == 0 && k.requests.full() && k.messages.full()
+	k.requests.Refill(now)
+	k.messages.Refill(now)
+	return k.open == 0 && k.requests.Full() && k.messages.Full()
 }
 
 // forgetKeys drops the keys that have been silent for a while and would be the same if they came anew.
@@ -100,5 +100,5 @@ func (acc *account) forgetKeys(now int64) {
 			delete(acc.keys, id)
 		}
 	}
-	acc.judgeKeys()
+	acc.updateKeyRates()
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/queengate/queengate/internal/testkit/redistest"
 	"github.com/queengate/queengate/plans"
+	"github.com/queengate/queengate/quota/internal/redispipe"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -348,7 +349,7 @@ func TestAKeyHasItsPartWhileRedisIsAway(t *testing.T) {
 		c := clusterWith(requestRate(4000, 8000))
 		key := keyWith(keyRequests(4, 8))
 		admit(t, g, c, by(key, pop()), start) // seven are left: a part of one and three quarters
-		g.fleet.pipe.fail(errAway)
+		g.fleet.pipe.Fail(redispipe.ErrUnavailable)
 		admit(t, g, c, by(key, pop()), start)
 		err := refused(t, g, c, by(key, pop()), start, wire.RateLimited, plans.LimitKeyRequests)
 		if err.RetryAfter != 250*time.Millisecond {

@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/queengate/queengate/plans"
+	"github.com/queengate/queengate/quota/internal/limit"
 )
 
 // Levels is what a cluster has used and may still use, for operators. Rates and counts that the plan does not limit
@@ -37,34 +38,34 @@ func (g *Gate) Snapshot(c *plans.Cluster, now time.Time) Levels {
 	defer l.mu.Unlock()
 	acc := &l.acc
 	acc.refill(g.at(now))
-	acc.month.roll(now, acc.limits.Zone)
+	acc.month.Roll(now, acc.limits.Zone)
 	s := Levels{
-		Parked: len(acc.parked), RetainedBytes: acc.storage.settled(), ReservedBytes: acc.storage.reserved,
-		StorageBlocked: acc.storage.blocked, MonthMessages: acc.month.others + acc.month.own, Open: acc.open,
+		Parked: len(acc.parked), RetainedBytes: acc.storage.Settled(), ReservedBytes: acc.storage.Reserved,
+		StorageBlocked: acc.storage.Blocked, MonthMessages: acc.month.Others + acc.month.Own, Open: acc.open,
 	}
 	s.Requests, s.Messages, s.Delivery = acc.level(limitRequests), acc.level(limitMessages), acc.level(limitDelivery)
-	if !acc.storage.computed.IsZero() {
-		s.MeasuredAt = new(acc.storage.computed)
+	if !acc.storage.Computed.IsZero() {
+		s.MeasuredAt = new(acc.storage.Computed)
 	}
-	if acc.live[limitQueues] && acc.names.queuesKnown {
-		s.Queues = new(len(acc.names.queues))
+	if acc.live[limitQueues] && acc.names.QueuesKnown {
+		s.Queues = new(len(acc.names.Queues))
 	}
-	if acc.live[limitPartitions] && acc.names.partitionsKnown {
+	if acc.live[limitPartitions] && acc.names.PartitionsKnown {
 		s.FullestQueue = new(int)
-		for _, names := range acc.names.queues {
-			*s.FullestQueue = max(*s.FullestQueue, len(names.partitions))
+		for _, names := range acc.names.Queues {
+			*s.FullestQueue = max(*s.FullestQueue, len(names.Partitions))
 		}
 	}
 	return s
 }
 
 // level returns the state of a cluster's rate, or nil if it is unlimited or off.
-func (acc *account) level(i limit) *BucketLevel {
+func (acc *account) level(i limitID) *BucketLevel {
 	if !acc.live[i] {
 		return nil
 	}
 	b := &acc.buckets[i]
 	return &BucketLevel{
-		PerSecond: tokens(b.rate), Burst: tokens(b.room), Level: tokens(b.level), Promised: tokens(b.line.left(b)),
+		PerSecond: limit.Tokens(b.Rate), Burst: limit.Tokens(b.Capacity), Level: limit.Tokens(b.Level), Promised: limit.Tokens(b.Backlog.Left(b)),
 	}
 }

@@ -7,11 +7,11 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// limit indexes the tables of limits. Rates come first, in the order of evaluation.
-type limit uint8
+// limitID indexes the tables of limits. Rates come first, in the order of evaluation.
+type limitID uint8
 
 const (
-	limitKeyRequests limit = iota
+	limitKeyRequests limitID = iota
 	limitRequests
 	limitKeyMessages
 	limitMessages
@@ -95,7 +95,7 @@ type Ask struct {
 func (a *Ask) durable() bool { return a.Messages > 0 && !a.Transient }
 
 // amount returns how many tokens a request needs of a rate that applies to it.
-func (a *Ask) amount(i limit) int {
+func (a *Ask) amount(i limitID) int {
 	switch i {
 	case limitKeyMessages, limitMessages:
 		return a.Messages
@@ -107,8 +107,8 @@ func (a *Ask) amount(i limit) int {
 	return 1
 }
 
-// toldBits identifies, in calls of decide.lua, the limits that Redis decides. A new rate takes any free bit.
-var toldBits = [limitCount]uint16{
+// redisBits identifies, in calls of decide.lua, the limits that Redis decides. A new rate takes any free bit.
+var redisBits = [limitCount]uint16{
 	limitRequests: 1, limitMessages: 2, limitQueues: 4, limitPartitions: 8, limitParked: 16,
 	limitDelivery: 32, limitKeyRequests: 64, limitKeyMessages: 128, limitStorage: 256, limitMonth: 512,
 	limitKVReads: 1024, limitKVWrites: 2048,
@@ -123,7 +123,7 @@ var definitions = func() (of [limitCount]plans.Definition) {
 }()
 
 // clusterRates and leasableRates are the subsets of rates that loops need.
-var clusterRates, leasableRates = func() (cluster, leasable []limit) {
+var clusterRates, leasableRates = func() (cluster, leasable []limitID) {
 	for i := range limitRates {
 		if !i.ofKey() {
 			cluster = append(cluster, i)
@@ -136,9 +136,9 @@ var clusterRates, leasableRates = func() (cluster, leasable []limit) {
 }()
 
 // ofKey reports whether each API key has its own bucket for the rate.
-func (l limit) ofKey() bool { return l == limitKeyRequests || l == limitKeyMessages }
+func (l limitID) ofKey() bool { return l == limitKeyRequests || l == limitKeyMessages }
 
 // ofRequests reports whether the rate counts requests.
-func (l limit) ofRequests() bool { return l == limitKeyRequests || l == limitRequests }
+func (l limitID) ofRequests() bool { return l == limitKeyRequests || l == limitRequests }
 
-func (l limit) leasable() bool { return rateSpecs[l].leasable }
+func (l limitID) leasable() bool { return rateSpecs[l].leasable }

@@ -17,7 +17,7 @@ var (
 )
 
 // add counts one decision of a limit. In shadow mode deny means that the request would have been refused.
-func (t *tally) add(l limit, m plans.Mode, s standing) {
+func (t *tally) add(l limitID, m plans.Mode, s checkResult) {
 	verdict := 0
 	if s == over {
 		verdict = 1
@@ -76,7 +76,7 @@ func (g *Gate) Collect(ch chan<- prometheus.Metric) {
 	ch <- prometheus.MustNewConstMetric(ledgersDesc, prometheus.GaugeValue, float64(ledgers))
 	ch <- prometheus.MustNewConstMetric(delayedDesc, prometheus.GaugeValue, float64(g.delayed.Load()))
 	ch <- prometheus.MustNewConstMetric(unsharedDesc, prometheus.GaugeValue, float64(g.peers.unshared.Load()))
-	ch <- prometheus.MustNewConstMetric(awayDesc, prometheus.GaugeValue, float64(flag(g.fleet != nil && !g.fleet.asking())))
+	ch <- prometheus.MustNewConstMetric(awayDesc, prometheus.GaugeValue, float64(flag(g.fleet != nil && !g.fleet.connected())))
 	ch <- prometheus.MustNewConstMetric(evictsDesc, prometheus.GaugeValue, float64(flag(g.fleet != nil && g.fleet.evicts() != "")))
 	g.months.warned.Collect(ch)
 	g.months.saves.Collect(ch)

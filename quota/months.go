@@ -73,7 +73,7 @@ func (ms *months) init() {
 // count counts messages of an admission in its month.
 func (g *Gate) count(l *ledger, a *Admission, messages int64) {
 	acc := &l.acc
-	acc.month.count(a.month, messages)
+	acc.month.Count(a.month, messages)
 	if g.months.store != nil && acc.live[limitMonth] && messages > 0 {
 		g.months.note(a.cluster.ID, l)
 	}
@@ -173,7 +173,7 @@ func (g *Gate) SaveMonths(ctx context.Context) error {
 func (g *Gate) learnMonth(ctx context.Context, id uuid.UUID, l *ledger) error {
 	l.mu.Lock()
 	l.unsaved = false
-	known, m := l.acc.month.known, l.acc.month.month
+	known, m := l.acc.month.Known, l.acc.month.Month
 	l.mu.Unlock()
 	if known {
 		return nil
@@ -200,11 +200,11 @@ func (l *ledger) takeUnsaved(id uuid.UUID) (counts []unsaved) {
 	if l.acc.live[limitMonth] && l.acc.modes[limitMonth] != plans.Off {
 		most = *l.acc.limits.MonthlyMessages
 	}
-	if m.known && m.own > m.saved {
-		counts = append(counts, unsaved{meter.Count{Cluster: id, Month: m.month, Messages: m.own}, l, most})
+	if m.Known && m.Own > m.Saved {
+		counts = append(counts, unsaved{meter.Count{Cluster: id, Month: m.Month, Messages: m.Own}, l, most})
 	}
-	if m.past.own > m.past.saved && m.pastKnown {
-		counts = append(counts, unsaved{meter.Count{Cluster: id, Month: m.past.month, Messages: m.past.own}, l, -1})
+	if m.Past.Own > m.Past.Saved && m.PastKnown {
+		counts = append(counts, unsaved{meter.Count{Cluster: id, Month: m.Past.Month, Messages: m.Past.Own}, l, -1})
 	}
 	return counts
 }
@@ -245,23 +245,23 @@ func (u *unsaved) saved(g *Gate, total int64) (warned int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	m := &l.acc.month
-	if m.past.month == u.Month {
-		m.past.saved = max(m.past.saved, u.Messages)
+	if m.Past.Month == u.Month {
+		m.Past.Saved = max(m.Past.Saved, u.Messages)
 		return 100
 	}
-	if m.month != u.Month {
+	if m.Month != u.Month {
 		return 100
 	}
-	m.saved = max(m.saved, u.Messages)
-	switch s := l.partaking; {
+	m.Saved = max(m.Saved, u.Messages)
+	switch s := l.shared; {
 	case s == nil || !s.mirrors: // it hears of the others by the database alone
-		m.others, m.anchor, m.heard = max(0, total-u.Messages), u.Messages, g.clock().Unix()
-	case total > m.others+m.own: // Redis has lost something
+		m.Others, m.Anchor, m.LoadedAt = max(0, total-u.Messages), u.Messages, g.clock().Unix()
+	case total > m.Others+m.Own: // Redis has lost something
 		s.month.lost = true
 	}
-	warned = m.warned
+	warned = m.Warned
 	if u.most > 0 {
-		m.warned = max(warned, mark(total, u.most))
+		m.Warned = max(warned, mark(total, u.most))
 	}
 	return warned
 }
@@ -302,8 +302,8 @@ func (u *unsaved) unwarned(g *Gate, from int) {
 	l := u.ledger
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if m := &l.acc.month; m.month == u.Month {
-		m.warned, m.saved = from, min(m.saved, m.own-1)
+	if m := &l.acc.month; m.Month == u.Month {
+		m.Warned, m.Saved = from, min(m.Saved, m.Own-1)
 		g.months.note(u.Cluster, l)
 	}
 }

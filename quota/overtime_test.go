@@ -534,7 +534,7 @@ func TestAKilledGatewayLosesASecond(t *testing.T) {
 		o.offer(dead, 40, 10)
 		o.pass(time.Second)
 		o.offer(dead, 20, 10)
-		o.now = o.now.Add(tellEvery)
+		o.now = o.now.Add(reportEvery)
 		dead.fleet.tend(o.now)
 		heard(dead)
 		o.gates = o.gates[1:]

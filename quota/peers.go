@@ -43,7 +43,7 @@ func (g *Gate) redisIdentity() string {
 	if f == nil {
 		return meter.NoRedis
 	}
-	if state := f.identity.Load(); state != 0 && f.asking() {
+	if state := f.identity.Load(); state != 0 && f.connected() {
 		return strconv.FormatInt(state, 10)
 	}
 	return meter.RedisUnavailable

@@ -85,7 +85,7 @@ func TestOnePlanIsEnforcedThroughAFailover(t *testing.T) {
 				for range 20 { // enough to reach every node
 					var degraded int
 					if c, degraded = wantOneBurst(t, a, b); degraded > 0 {
-						t.Fatalf("%d requests decided without Redis: %v, %v", degraded, a.fleet.pipe.failure(), b.fleet.pipe.failure())
+						t.Fatalf("%d requests decided without Redis: %v, %v", degraded, a.fleet.pipe.Failure(), b.fleet.pipe.Failure())
 					}
 				}
 				return c
@@ -96,14 +96,14 @@ func TestOnePlanIsEnforcedThroughAFailover(t *testing.T) {
 				for _, g := range []*Gate{a, b} {
 					admit(t, g, clusterWith(requestRate(1, 2)), pop(), time.Now()) // requests are served meanwhile
 				}
-				return a.fleet.pipe.failure() != nil && b.fleet.pipe.failure() != nil
+				return a.fleet.pipe.Failure() != nil && b.fleet.pipe.Failure() != nil
 			}, a)
 			c := shared()
 
 			if err := b.Erase(context.Background(), c.ID); err != nil {
 				t.Fatal(err)
 			}
-			if n, err := a.fleet.pipe.redis().Exists(t.Context(), a.fleet.keysOf(c.ID).buckets[limitRequests]).Result(); n != 0 || err != nil {
+			if n, err := a.fleet.pipe.Client().Exists(t.Context(), a.fleet.keysOf(c.ID).buckets[limitRequests]).Result(); n != 0 || err != nil {
 				t.Errorf("the bucket of an erased cluster: %d keys, %v", n, err)
 			}
 		})
@@ -117,7 +117,7 @@ func TestConnectingIsNotLimitedByTheBudget(t *testing.T) {
 	g := runningGate(t, WithFleet(FleetOptions{Redis: link.Options(), Budget: 2 * time.Second}))
 	awaitStatus(t, func(FleetStatus) bool { return g.fleet.identity.Load() != 0 }, g)
 	if _, report, err := g.Admit(clusterWith(requestRate(1, 1)), pop(), time.Now()); err != nil || report.Alone {
-		t.Fatalf("%+v, %v: %v", report, err, g.fleet.pipe.failure())
+		t.Fatalf("%+v, %v: %v", report, err, g.fleet.pipe.Failure())
 	}
 	link.Heal()
 }

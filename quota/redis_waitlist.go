@@ -2,11 +2,11 @@ package quota
 
 import (
 	"cmp"
-	_ "embed"
 	"encoding/binary"
 	"time"
 
 	"github.com/queengate/queengate/plans"
+	"github.com/queengate/queengate/quota/internal/redispipe"
 )
 
 // A retry may reach any gateway, so each keeps a copy of a throttled cluster's waitlist, and they exchange their changes
@@ -15,18 +15,12 @@ import (
 // waitlistMaxAge is how old a gateway's copy may be when it decides.
 const waitlistMaxAge = int64(10 * time.Millisecond)
 
-var (
-	//go:embed waitlist.lua
-	waitlistText   string
-	waitlistScript = newScript(waitlistText)
-)
-
 // waitlistSync is the state of a ledger's exchange.
 type waitlistSync struct {
-	pending *call     // at most one is queued or in flight
-	cursor  string    // the last stream entry read; empty before the first exchange
-	at      int64     // of the last exchange
-	latest  time.Time // when one was last wanted
+	pending *redispipe.Call // at most one is queued or in flight
+	cursor  string          // the last stream entry read; empty before the first exchange
+	at      int64           // of the last exchange
+	latest  time.Time       // when one was last wanted
 
 	throttled bool // a bucket in Redis has shown that some gateway refuses requests
 }
@@ -37,7 +31,7 @@ func (f *fleet) readWaitlist(l *ledger, c *plans.Cluster, now time.Time) {
 		return
 	}
 	t := f.gate.at(now)
-	s := f.join(l, c.ID, t)
+	s := f.syncMode(l, c.ID, t)
 	if s.waitlist.throttled {
 		s.waitlist.throttled = false
 		l.acc.openWaitlist(t)
@@ -51,7 +45,7 @@ func (f *fleet) readWaitlist(l *ledger, c *plans.Cluster, now time.Time) {
 	}
 	x := f.exchangeWaitlist(l, now)
 	l.mu.Unlock()
-	f.pipe.await(s.keys.lane, x)
+	f.pipe.Await(s.keys.lane, x)
 	l.mu.Lock()
 	l.acc.apply(&c.Limits, t)
 }
@@ -60,35 +54,35 @@ func (f *fleet) readWaitlist(l *ledger, c *plans.Cluster, now time.Time) {
 func (f *fleet) writeWaitlist(l *ledger, now time.Time) {
 	if w := l.acc.waitlist; f != nil && w != nil && (len(w.unsent) > 0 || w.unsentUsage.Delivered > 0) {
 		f.exchangeWaitlist(l, now)
-		f.pipe.push(l.partaking.keys.lane)
+		f.pipe.Flush(l.shared.keys.lane)
 	}
 }
 
 // exchangeWaitlist queues a call of waitlist.lua for a locked ledger, or returns the one that is pending.
-func (f *fleet) exchangeWaitlist(l *ledger, now time.Time) *call {
-	s, t := l.partaking, f.gate.at(now)
+func (f *fleet) exchangeWaitlist(l *ledger, now time.Time) *redispipe.Call {
+	s, t := l.shared, f.gate.at(now)
 	state := &s.waitlist
 	if state.latest = now; state.pending != nil {
 		return state.pending
 	}
-	state.pending = &call{
-		script: waitlistScript, keys: []string{s.keys.waitlist}, done: make(chan struct{}),
-		args: []any{f.ask(now), f.name, cmp.Or(state.cursor, "0-0"), l.acc.waitlist.takeUpdate(t)},
-		then: func(x *call) {
+	state.pending = &redispipe.Call{
+		Script: redispipe.Waitlist, Keys: []string{s.keys.waitlist}, Done: make(chan struct{}),
+		Args: []any{f.scriptTime(now), f.name, cmp.Or(state.cursor, "0-0"), l.acc.waitlist.takeUpdate(t)},
+		Then: func(x *redispipe.Call) {
 			l.mu.Lock()
 			defer l.mu.Unlock()
-			if state.pending = nil; x.err != nil {
+			if state.pending = nil; x.Err != nil {
 				return
 			}
-			state.cursor, state.at = x.texts[0], t
-			for _, text := range x.texts[1:] {
-				update := packed(text)
-				l.acc.openWaitlist(t).applyUpdate(update[8:], t-update.at(0)*int64(time.Microsecond), t)
+			state.cursor, state.at = x.Texts[0], t
+			for _, text := range x.Texts[1:] {
+				update := redispipe.Packed(text)
+				l.acc.openWaitlist(t).applyUpdate(update[8:], t-update.At(0)*int64(time.Microsecond), t)
 			}
 			f.writeWaitlist(l, state.latest)
 		},
 	}
-	f.pipe.send(s.keys.lane, state.pending)
+	f.pipe.Send(s.keys.lane, state.pending)
 	return state.pending
 }
 
@@ -128,9 +122,9 @@ func (w *waitlist) applyUpdate(update []byte, sent, now int64) {
 // refillShare is the part of their rates at which Redis refills buckets: less than all while gateways are cut off from
 // it. f may be nil.
 func (f *fleet) refillShare() float64 {
-	if f == nil || !f.asking() {
+	if f == nil || !f.connected() {
 		return 1
 	}
 	all := f.gateways()
-	return float64(max(1, all-f.deaf.Load())) / float64(all)
+	return float64(max(1, all-f.missing.Load())) / float64(all)
 }

@@ -1,10 +1,7 @@
 package quota
 
 import (
-	"context"
-	_ "embed"
 	"maps"
-	"strconv"
 	"sync"
 	"time"
 
@@ -19,12 +16,6 @@ const refusalRetention = 24 * time.Hour
 // refusalFlushes bounds the clusters per shard whose counts go to Redis in one round, so that decisions do not queue
 // behind them.
 const refusalFlushes = 4
-
-var (
-	//go:embed refusals.lua
-	refusalsText   string
-	refusalsScript = newScript(refusalsText)
-)
 
 // Refusals counts the requests that exceeded one limit. A cluster's counts restart after 24 hours without any.
 type Refusals struct {
@@ -60,7 +51,7 @@ type refusalLog struct {
 	clusters map[uuid.UUID]*refusalCounts
 }
 
-func (r *refusalLog) add(id uuid.UUID, l limit, mode plans.Mode, now time.Time) {
+func (r *refusalLog) add(id uuid.UUID, l limitID, mode plans.Mode, now time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	counts := r.clusters[id]
@@ -95,57 +86,4 @@ func (r *refusalLog) sweep(now time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	maps.DeleteFunc(r.clusters, func(_ uuid.UUID, c *refusalCounts) bool { return now.Sub(c.last) > refusalRetention })
-}
-
-// refusalField names a count in the cluster's Redis hash. The same name with ":at" holds the time of the last refusal.
-func refusalField(l limit, mode int) string { return limitNames[l] + ":" + modeNames[mode] }
-
-// flushRefusals adds this gateway's new refusals to the fleet's counts. A call that fails is not repeated, since it may
-// have been counted.
-func (f *fleet) flushRefusals() {
-	for i := 0; i < shardCount && f.asking(); i++ {
-		r, left := &f.gate.shards[i].refusals, refusalFlushes
-		r.mu.Lock()
-		for id, counts := range r.clusters {
-			if counts.unsent && left > 0 {
-				left--
-				k := f.keysOf(id)
-				f.pipe.send(k.lane, &call{script: refusalsScript, keys: []string{k.refusals}, args: counts.takeUnsent()})
-				f.pipe.push(k.lane)
-			}
-		}
-		r.mu.Unlock()
-	}
-}
-
-// takeUnsent returns the arguments of refusals.lua and marks the counts as sent.
-func (counts *refusalCounts) takeUnsent() []any {
-	args := []any{refusalRetention.Milliseconds()}
-	for l := range limitCount {
-		for mode := range modeNames {
-			if c := &counts.by[l][mode]; c.unsent > 0 {
-				args = append(args, refusalField(l, mode), c.unsent, c.last)
-				c.unsent = 0
-			}
-		}
-	}
-	counts.unsent = false
-	return args
-}
-
-// refusals returns the fleet's counts for a cluster, or this gateway's own with an error.
-func (f *fleet) refusals(ctx context.Context, id uuid.UUID) (refusalCounts, error) {
-	fields, err := f.pipe.redis().HGetAll(ctx, f.keysOf(id).refusals).Result()
-	number := func(field string) int64 {
-		n, _ := strconv.ParseInt(fields[field], 10, 64) // a missing field is zero
-		return n
-	}
-	counts := f.gate.shard(id).refusals.of(id)
-	for l := range limitCount {
-		for mode := range modeNames {
-			c, field := &counts.by[l][mode], refusalField(l, mode)
-			c.count, c.last = max(c.count, number(field)+c.unsent), max(c.last, number(field+":at"))
-		}
-	}
-	return counts, err
 }

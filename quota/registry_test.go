@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/queengate/queengate/plans"
+	"github.com/queengate/queengate/quota/internal/limit"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -131,7 +132,7 @@ func TestNames(t *testing.T) {
 			for i := range 100 {
 				g.Settle(admit(t, g, c, push(1, Pair{"a", fmt.Sprint(i)}), start), stored, start)
 			}
-			if gate, ok := g.(*Gate); ok && gate.lock(c.ID).acc.names.names != 1 {
+			if gate, ok := g.(*Gate); ok && gate.lock(c.ID).acc.names.Names != 1 {
 				t.Fatal("partitions are remembered")
 			}
 		},
@@ -240,25 +241,25 @@ func TestAListingMissesNothingThatHappensMeanwhile(t *testing.T) {
 		t.Helper()
 		total := 0
 		for q, parts := range want {
-			e := r.queues[r.hash(q)]
-			if e == nil || len(e.partitions) != len(parts) {
+			e := r.Queues[r.Hash(q)]
+			if e == nil || len(e.Partitions) != len(parts) {
 				t.Fatalf("%s: queue %s is %+v, want %v", when, q, e, parts)
 			}
 			for _, p := range parts {
-				if _, ok := e.partitions[r.hash(p)]; !ok {
+				if _, ok := e.Partitions[r.Hash(p)]; !ok {
 					t.Fatalf("%s: partition %s/%s is missing", when, q, p)
 				}
 			}
 			total += 1 + len(parts)
 		}
-		if len(r.queues) != len(want) || r.names != total {
-			t.Fatalf("%s: %d queues and %d names, want %d and %d", when, len(r.queues), r.names, len(want), total)
+		if len(r.Queues) != len(want) || r.Names != total {
+			t.Fatalf("%s: %d queues and %d names, want %d and %d", when, len(r.Queues), r.Names, len(want), total)
 		}
 	}
 	known := map[string][]string{"a": {"1"}, "back": {"2"}, "new": {"1"}}
 	withHeld := map[string][]string{"a": {"1"}, "back": {"2"}, "new": {"1"}, "held": {"1"}}
 	check("after the listing", withHeld)
-	r.release(held.holds)
+	r.Release(held.names)
 	check("after the release", known)
 }
 
@@ -319,7 +320,7 @@ func TestMoreNamesThanAGatewayCountsAreTheBrokers(t *testing.T) {
 	calls := 0
 	g.seeder = seederFunc(func(each func(Pair) error) error {
 		calls++
-		for i := range maxNames + 1 {
+		for i := range limit.MaxNames + 1 {
 			if err := each(Pair{"q", fmt.Sprint(i)}); err != nil {
 				return err
 			}
@@ -327,7 +328,7 @@ func TestMoreNamesThanAGatewayCountsAreTheBrokers(t *testing.T) {
 		return nil
 	})
 	c := clusterWith(counted(1, 5))
-	if err := g.EnsureSeeded(t.Context(), c); !errors.Is(err, errTooManyNames) {
+	if err := g.EnsureSeeded(t.Context(), c); !errors.Is(err, limit.ErrTooManyNames) {
 		t.Fatalf("got %v", err)
 	}
 	admit(t, g, c, push(1, Pair{"x", "1"}), start)
@@ -350,7 +351,7 @@ func TestANameThatCollidesIsLetThrough(t *testing.T) {
 	refused(t, g, c, push(1, Pair{"q", "b"}), start, wire.QuotaExceeded, plans.LimitPartitions)
 	l := g.lock(c.ID)
 	r := &l.acc.names
-	r.queues[r.hash("q")].partitions[r.hash("b")] = 0 // as if a known name had the hash of b
+	r.Queues[r.Hash("q")].Partitions[r.Hash("b")] = 0 // as if a known name had the hash of b
 	l.mu.Unlock()
 	admit(t, g, c, push(1, Pair{"q", "b"}), start)
 }

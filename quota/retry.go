@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/queengate/queengate/plans"
+	"github.com/queengate/queengate/quota/internal/limit"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -26,12 +27,12 @@ const (
 )
 
 // refusingRate returns the rate that err is a 429 of.
-func refusingRate(err *wire.Error) (limit, bool) {
+func refusingRate(err *wire.Error) (limitID, bool) {
 	if err == nil || err.Code != wire.RateLimited || err.Limit == nil {
 		return 0, false
 	}
 	i := slices.Index(limitNames[:limitRates], err.Limit.Name)
-	return limit(i), i >= 0
+	return limitID(i), i >= 0
 }
 
 // enlists reports whether err is left to enlist, which counts and charges it unless the request is delayed instead.
@@ -59,7 +60,7 @@ func (g *Gate) enlist(c *plans.Cluster, a *Ask, head bool, report *Report, err *
 	g.fleet.readWaitlist(l, c, now)
 	defer g.fleet.writeWaitlist(l, now)
 	l.acc.openWaitlist(t) // the lock was released
-	d := &l.desk
+	d := &l.decision
 	d.begin(&l.acc, c, *a, head, now, t)
 	defer d.clear()
 
@@ -86,8 +87,8 @@ func (g *Gate) enlist(c *plans.Cluster, a *Ask, head bool, report *Report, err *
 
 func newTicketID() uint64 { return rand.Uint64() | 1 }
 
-// nextTicket returns the ticket of the request on the desk after one more refusal, without its times.
-func (d *decision) nextTicket(refusing limit) ticket {
+// nextTicket returns the ticket of the current request after one more refusal, without its times.
+func (d *decision) nextTicket(refusing limitID) ticket {
 	t := d.position.ticket
 	t.ID, t.Copy = cmp.Or(t.ID, newTicketID()), d.position.hasCopies()
 	if t.Rank != rankDelayed {
@@ -98,7 +99,7 @@ func (d *decision) nextTicket(refusing limit) ticket {
 	t.Rank = min(t.Rank+1, rankLast)
 	t.Request, t.Key = d.ask.Fingerprint, d.keyTag()
 	for i := range limitRates {
-		t.Amounts[i] = max(t.Amounts[i], units(d.ask.amount(i)))
+		t.Amounts[i] = max(t.Amounts[i], limit.Units(d.ask.amount(i)))
 	}
 	t.Rates = d.rateBit(refusing)
 	for i := refusing + 1; i < limitRates; i++ {
@@ -110,7 +111,7 @@ func (d *decision) nextTicket(refusing limit) ticket {
 	return t
 }
 
-// turn returns how long the buckets need for the request on the desk alone, and after all tickets of at least its rank.
+// turn returns how long the buckets need for the current request alone, and after all tickets of at least its rank.
 func (d *decision) turn(own *ticket) (alone, queued time.Duration) {
 	w := d.acc.waitlist
 	for i := range limitRates {
@@ -118,11 +119,11 @@ func (d *decision) turn(own *ticket) (alone, queued time.Duration) {
 		if b == nil {
 			continue
 		}
-		b.refill(d.t)
+		b.Refill(d.t)
 		need -= d.position.reserved[i]
 		var ahead float64
 		if own.Copy && own.Rank >= rankReturned {
-			ahead = float64(b.room-need) / 2 // a margin, since other retries may take its tokens
+			ahead = float64(b.Capacity-need) / 2 // a margin, since other retries may take its tokens
 		}
 		for j := range w.tickets {
 			// A first refusal that is due may be this very request, retried with another body.
@@ -131,14 +132,14 @@ func (d *decision) turn(own *ticket) (alone, queued time.Duration) {
 				continue
 			}
 			ahead += d.cost(t, i)
-			if own.Rank == rankLast && !own.Copy && int64(d.cost(t, i))+need > b.room {
+			if own.Rank == rankLast && !own.Copy && int64(d.cost(t, i))+need > b.Capacity {
 				ahead += lateAllowance * d.cost(t, i)
 			}
 		}
-		missing := need - b.level
-		alone = max(alone, b.untilGrown(missing))
+		missing := need - b.Level
+		alone = max(alone, b.UntilGrown(missing))
 		if own.Rates&d.rateBit(i) != 0 {
-			queued = max(queued, b.untilGrown(missing+int64(min(ahead, maxShared))))
+			queued = max(queued, b.UntilGrown(missing+int64(min(ahead, maxShared))))
 		}
 	}
 	return alone, max(alone, queued)
@@ -157,7 +158,7 @@ func (d *decision) scheduleRetry(t ticket, share float64) (wait time.Duration, l
 	alone, queued := d.turn(&t)
 	horizon := retryHorizon
 	if t.Rank == rankRefused || t.Copy {
-		horizon = promiseSeconds * time.Second
+		horizon = limit.PromiseSeconds * time.Second
 	}
 	if t.Rank >= rankUrgent {
 		share *= 1 - retryJitter // it has no attempts to spare for coming early

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/queengate/queengate/plans"
+	"github.com/queengate/queengate/quota/internal/limit"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -18,67 +19,67 @@ func blocked(name, unit, text string) *wire.Error {
 
 // (2) Counts. A count that is not known refuses nothing: the broker counts exactly.
 
-// survey looks up the pairs once for both counts.
-func (d *decision) survey() *survey {
-	if !d.surveyed {
-		d.surveyed = true
-		d.names = d.acc.names.survey(d.ask.Pairs, d.acc.live[limitPartitions], d.scratch)
-		d.told.count(&d.names)
+// countChange looks up the pairs once for both counts.
+func (d *decision) countChange() *limit.CountChange {
+	if !d.previewed {
+		d.previewed = true
+		d.names = limit.Preview(&d.acc.names, d.ask.Pairs, d.acc.live[limitPartitions], d.scratch)
+		d.verdict.count(&d.names)
 	}
 	return &d.names
 }
 
-func checkQueues(d *decision) (standing, float64) {
+func checkQueues(d *decision) (checkResult, float64) {
 	if len(d.ask.Pairs) == 0 {
 		return untouched, 0
 	}
-	s, most := d.survey(), *d.acc.limits.MaxQueues
-	if !d.acc.names.queuesKnown && !d.told.asked(limitQueues) {
+	s, most := d.countChange(), *d.acc.limits.MaxQueues
+	if !d.acc.names.QueuesKnown && !d.verdict.asked(limitQueues) {
 		return untouched, 0
 	}
-	used := int64(s.queues + s.newQueues)
-	if s.newQueues > 0 && used > most {
+	used := int64(s.Queues + s.NewQueues)
+	if s.NewQueues > 0 && used > most {
 		return over, 0
 	}
 	return fits, left(most, used)
 }
 
 func refuseQueues(d *decision) *wire.Error {
-	most, used := *d.acc.limits.MaxQueues, d.names.queues
+	most, used := *d.acc.limits.MaxQueues, d.names.Queues
 	return quota(plans.LimitQueues, "queues", most, int64(used),
-		"the plan allows %d queues and %d exist; the request needs %d more", most, used, d.names.newQueues)
+		"the plan allows %d queues and %d exist; the request needs %d more", most, used, d.names.NewQueues)
 }
 
 func reportQueues(d *decision) Report {
-	return reportCount(*d.acc.limits.MaxQueues, int64(d.names.queues))
+	return reportCount(*d.acc.limits.MaxQueues, int64(d.names.Queues))
 }
 
-func checkPartitions(d *decision) (standing, float64) {
+func checkPartitions(d *decision) (checkResult, float64) {
 	if len(d.ask.Pairs) == 0 {
 		return untouched, 0
 	}
-	s, most := d.survey(), *d.acc.limits.MaxPartitionsPerQueue
-	if !d.acc.names.partitionsKnown && !d.told.asked(limitPartitions) {
+	s, most := d.countChange(), *d.acc.limits.MaxPartitionsPerQueue
+	if !d.acc.names.PartitionsKnown && !d.verdict.asked(limitPartitions) {
 		return untouched, 0
 	}
-	if s.grows && int64(s.growsTo) > most {
+	if s.Grows && int64(s.GrowsTo) > most {
 		return over, 0
 	}
-	if s.partitions == 0 {
+	if s.Partitions == 0 {
 		return untouched, 0 // only Default, which is free
 	}
-	return fits, left(most, int64(s.partitions))
+	return fits, left(most, int64(s.Partitions))
 }
 
 func refusePartitions(d *decision) *wire.Error {
 	most := *d.acc.limits.MaxPartitionsPerQueue
-	return quota(plans.LimitPartitions, "partitions", most, int64(d.names.growsTo),
+	return quota(plans.LimitPartitions, "partitions", most, int64(d.names.GrowsTo),
 		"the plan allows %d partitions per queue beside %s; the request would make %d", most, wire.DefaultPartition,
-		d.names.growsTo)
+		d.names.GrowsTo)
 }
 
 func reportPartitions(d *decision) Report {
-	return reportCount(*d.acc.limits.MaxPartitionsPerQueue, int64(d.names.partitions))
+	return reportCount(*d.acc.limits.MaxPartitionsPerQueue, int64(d.names.Partitions))
 }
 
 // left is the share of most that is not used.
@@ -102,7 +103,7 @@ func quota(name, unit string, most, used int64, text string, args ...any) *wire.
 
 // (3) Payload: body, item, batch, retention ceiling. A cap of zero allows none and is 403, any other is 413.
 
-func checkBodySize(d *decision) (standing, float64) {
+func checkBodySize(d *decision) (checkResult, float64) {
 	return checkSize(d.ask.BodyBytes, *d.acc.limits.MaxBodyBytes)
 }
 
@@ -115,12 +116,12 @@ func reportBodySize(d *decision) Report {
 	return reportCount(*d.acc.limits.MaxBodyBytes, d.ask.BodyBytes)
 }
 
-func checkPayload(d *decision) (standing, float64) {
+func checkPayload(d *decision) (checkResult, float64) {
 	return checkSize(d.ask.LargestItem, *d.acc.limits.MaxPayloadBytes)
 }
 
 // checkSize compares a size with its cap. A size uses nothing up, so it is never the closest limit.
-func checkSize(size, most int64) (standing, float64) {
+func checkSize(size, most int64) (checkResult, float64) {
 	switch {
 	case size > most:
 		return over, 0
@@ -139,7 +140,7 @@ func reportPayload(d *decision) Report {
 	return reportCount(*d.acc.limits.MaxPayloadBytes, d.ask.LargestItem)
 }
 
-func checkBatch(d *decision) (standing, float64) {
+func checkBatch(d *decision) (checkResult, float64) {
 	return checkSize(int64(d.ask.Messages), *d.acc.limits.MaxBatchItems)
 }
 
@@ -161,7 +162,7 @@ func tooLarge(name, unit string, most, size int64, what string) *wire.Error {
 	return e
 }
 
-func checkRetention(d *decision) (standing, float64) {
+func checkRetention(d *decision) (checkResult, float64) {
 	return checkSize(d.ask.Retention, *d.acc.limits.MaxRetentionSeconds)
 }
 
@@ -177,7 +178,7 @@ func reportRetention(d *decision) Report {
 
 // (4) Long-poll slots.
 
-func checkParked(d *decision) (standing, float64) {
+func checkParked(d *decision) (checkResult, float64) {
 	if !d.ask.Wait {
 		return untouched, 0
 	}
@@ -209,16 +210,16 @@ func (d *decision) mostParked() int64 {
 
 // parked is how many slots are taken, in the fleet when Redis was asked.
 func (d *decision) parked() int64 {
-	if d.told.asked(limitParked) {
-		return d.told.parked
+	if d.verdict.asked(limitParked) {
+		return d.verdict.parked
 	}
 	return int64(len(d.acc.parked))
 }
 
 // untilSlot is the time to the earliest deadline among the parked, at the latest.
 func (d *decision) untilSlot() time.Duration {
-	if d.told.asked(limitParked) {
-		return max(time.Millisecond, d.told.untilSlot)
+	if d.verdict.asked(limitParked) {
+		return max(time.Millisecond, d.verdict.untilSlot)
 	}
 	deadline, _ := d.acc.parked.earliest()
 	return max(time.Millisecond, time.Duration(deadline-d.t)) // a slot past its deadline is about to be freed
@@ -234,41 +235,41 @@ func reportParked(d *decision) Report {
 
 // (5) Retained bytes, monthly allowance; the hold of the life cycle is in life.go. A push without items stores nothing and passes the first two.
 
-func checkStorage(d *decision) (standing, float64) {
+func checkStorage(d *decision) (checkResult, float64) {
 	if !d.ask.durable() {
 		return untouched, 0
 	}
 	most := *d.acc.limits.MaxRetainedBytes
-	if d.acc.storage.full(most, d.acc.parts) {
+	if d.acc.storage.Full(most, d.acc.parts) {
 		return over, 0
 	}
-	return fits, left(most, d.acc.storage.total(d.acc.parts)+d.ask.PayloadBytes)
+	return fits, left(most, d.acc.storage.Total(d.acc.parts)+d.ask.PayloadBytes)
 }
 
 func refuseStorage(d *decision) *wire.Error {
-	most, used := *d.acc.limits.MaxRetainedBytes, d.acc.storage.total(d.acc.parts)
+	most, used := *d.acc.limits.MaxRetainedBytes, d.acc.storage.Total(d.acc.parts)
 	e := wire.Errorf(wire.StorageQuotaExceeded, "the cluster retains %d of %d bytes", used, most)
 	switch {
 	case most == 0:
 		e.Detail = "the plan stores nothing: its cap on retained bytes is zero"
-	case d.acc.storage.blocked:
-		e.Detail += fmt.Sprintf("; pushes resume at %d", releaseLevel(most))
+	case d.acc.storage.Blocked:
+		e.Detail += fmt.Sprintf("; pushes resume at %d", limit.ReleaseLevel(most))
 	}
 	e.Limit = &wire.Limit{Name: plans.LimitStorage, Limit: float64(most), Used: float64(used), Unit: "bytes"}
 	return e
 }
 
 func reportStorage(d *decision) Report {
-	return reportCount(*d.acc.limits.MaxRetainedBytes, d.acc.storage.total(d.acc.parts))
+	return reportCount(*d.acc.limits.MaxRetainedBytes, d.acc.storage.Total(d.acc.parts))
 }
 
-func checkMonth(d *decision) (standing, float64) {
+func checkMonth(d *decision) (checkResult, float64) {
 	if !d.ask.durable() {
 		return untouched, 0
 	}
 	m, most := &d.acc.month, *d.acc.limits.MonthlyMessages
-	m.roll(d.now, d.acc.limits.Zone)
-	used := m.used(d.acc.parts) + int64(d.ask.Messages)
+	m.Roll(d.now, d.acc.limits.Zone)
+	used := m.Used(d.acc.parts) + int64(d.ask.Messages)
 	if used > most {
 		return over, 0
 	}
@@ -277,18 +278,18 @@ func checkMonth(d *decision) (standing, float64) {
 
 func refuseMonth(d *decision) *wire.Error {
 	m, most := &d.acc.month, *d.acc.limits.MonthlyMessages
-	used := m.used(d.acc.parts)
+	used := m.Used(d.acc.parts)
 	e := quota(plans.LimitMonth, "messages", most, used,
 		"%d of the month's %d messages are used; the request has %d", used, most, d.ask.Messages)
 	if int64(d.ask.Messages) <= most {
-		e.Limit.ResetSeconds = m.until(d.now).Seconds()
+		e.Limit.ResetSeconds = m.Until(d.now).Seconds()
 	}
 	return e
 }
 
 func reportMonth(d *decision) Report {
 	m := &d.acc.month
-	r := reportCount(*d.acc.limits.MonthlyMessages, m.used(d.acc.parts))
-	r.Reset = m.until(d.now)
+	r := reportCount(*d.acc.limits.MonthlyMessages, m.Used(d.acc.parts))
+	r.Reset = m.Until(d.now)
 	return r
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"runtime"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -15,16 +14,22 @@ import (
 
 	"github.com/queengate/queengate/internal/testkit/redistest"
 	"github.com/queengate/queengate/plans"
+	"github.com/queengate/queengate/quota/internal/redispipe"
 	"github.com/queengate/queengate/wire"
 )
 
 // together makes the requests wait for one round trip, in their order, and returns what was admitted. Meanwhile others end.
 func together(g *Gate, c *plans.Cluster, asks []*Ask, now time.Time, end func()) []*Admission {
 	p := &g.fleet.pipe
-	l := &p.lanes[g.fleet.keysOf(c.ID).lane%laneCount]
-	l.mu.Lock()
-	l.busy = true // with a round trip that takes its time
-	l.mu.Unlock()
+	lane := g.fleet.keysOf(c.ID).lane
+	busy, release := make(chan struct{}), make(chan struct{})
+	p.Send(lane, &redispipe.Call{Prepare: func(*redispipe.Call) bool { // stands for a slow round trip
+		close(busy)
+		<-release
+		return false
+	}})
+	p.Flush(lane)
+	<-busy
 	done, ended := make(chan *Admission, len(asks)), 0
 	var admitted []*Admission
 	take := func(a *Admission) {
@@ -32,11 +37,7 @@ func together(g *Gate, c *plans.Cluster, asks []*Ask, now time.Time, end func())
 			admitted = append(admitted, a)
 		}
 	}
-	waiting := func() int {
-		l.mu.Lock()
-		defer l.mu.Unlock()
-		return len(l.queue)
-	}
+	waiting := func() int { return p.Queued(lane) }
 	for _, ask := range asks {
 		end()
 		before, was := waiting(), ended
@@ -53,7 +54,7 @@ func together(g *Gate, c *plans.Cluster, asks []*Ask, now time.Time, end func())
 			}
 		}
 	}
-	p.leave(l)
+	close(release)
 	for ended < len(asks) {
 		take(<-done)
 	}
@@ -95,7 +96,7 @@ func (d *double) repeat(ctx context.Context, cmd *redis.Cmd) {
 	}
 	sha, args := words[1].(string), words[3+n:]
 	runs := [][]any{args}
-	if sha == decideScript.sha && args[2].(int) > 1 {
+	if sha == redispipe.Decide.Hash() && args[2].(int) > 1 {
 		d.shared++
 		runs = nil
 		for _, call := range args[3:] {
@@ -128,8 +129,8 @@ func numbers(answer any) string {
 		return fmt.Sprint(answer)
 	}
 	var all []int64
-	for p := packed(text); len(all) < p.len(); {
-		all = append(all, p.at(len(all)))
+	for p := redispipe.Packed(text); len(all) < p.Len(); {
+		all = append(all, p.At(len(all)))
 	}
 	return fmt.Sprint(all)
 }
@@ -172,7 +173,7 @@ func TestRequestsOfOneRunAreDecidedOneByOne(t *testing.T) {
 			client := redis.NewClient(server.Options())
 			t.Cleanup(func() { _ = client.Close() })
 			d := &double{t: t, client: client, from: w.prefix, to: "double:" + w.prefix}
-			g.fleet.pipe.client.AddHook(d)
+			g.fleet.pipe.Client().AddHook(d)
 			rapid.Check(t, func(rt *rapid.T) {
 				offerTogether(t, rt, g)
 				if t.Failed() {
@@ -228,7 +229,7 @@ func offerTogether(t *testing.T, rt *rapid.T, g *Gate) {
 	var open []*Admission
 	for range rapid.IntRange(1, 8).Draw(rt, "rounds") {
 		now = now.Add(time.Duration(rapid.Int64Range(0, 2e6).Draw(rt, "dt")) * time.Microsecond)
-		asks := make([]*Ask, rapid.IntRange(1, 2*maxRun).Draw(rt, "asks"))
+		asks := make([]*Ask, rapid.IntRange(1, 2*redispipe.MaxBatch).Draw(rt, "asks"))
 		for i := range asks {
 			ask := &Ask{Cost: rapid.SampledFrom([]wire.Cost{
 				wire.CostRequest, wire.CostMessages, wire.CostMessages, wire.CostDelivery, wire.CostSettle,
@@ -266,44 +267,4 @@ func offerTogether(t *testing.T, rt *rapid.T, g *Gate) {
 		g.Settle(a, Outcome{}, now)
 	}
 	heard(g)
-}
-
-// Decisions of a cluster that wait at once are one run, up to its bound, and nothing of the cluster changes places.
-func TestWhatWaitsTogetherRunsTogether(t *testing.T) {
-	t.Parallel()
-	of := func(s *script, cluster string, args int) *call {
-		return &call{script: s, keys: []string{"qg:1:{" + cluster + "}:p"}, args: make([]any, args)}
-	}
-	plain := func(cluster string) *call { return of(decideScript, cluster, fixedArgs) }
-	named := func(cluster string) *call { return of(decideScript, cluster, fixedArgs+2) }
-	other := func(cluster string) *call { return of(slotsScript, cluster, fixedArgs) }
-	for _, test := range []struct {
-		name  string
-		calls []*call
-		runs  [][]int
-	}{
-		{"one", []*call{plain("a")}, [][]int{{0}}},
-		{"of one cluster", []*call{plain("a"), plain("a"), plain("a")}, [][]int{{0, 1, 2}}},
-		{"of two", []*call{plain("a"), plain("b"), plain("a"), plain("b")}, [][]int{{0, 2}, {1, 3}}},
-		{"with names", []*call{plain("a"), named("a"), plain("a"), plain("a")}, [][]int{{0}, {1}, {2, 3}}},
-		{"around another call", []*call{plain("a"), other("a"), plain("b"), plain("a")}, [][]int{{0}, {1}, {2}, {3}}},
-		{"too many", slices.Repeat([]*call{plain("a")}, maxRun+1), [][]int{make([]int, maxRun), {0}}},
-	} {
-		t.Run(test.name, func(t *testing.T) {
-			runs := runsOf(test.calls)
-			if len(runs) != len(test.runs) {
-				t.Fatalf("%d runs, want %d", len(runs), len(test.runs))
-			}
-			for i, r := range runs {
-				if len(r) != len(test.runs[i]) {
-					t.Fatalf("run %d has %d calls, want %d", i, len(r), len(test.runs[i]))
-				}
-				for k, x := range r {
-					if want := test.calls[test.runs[i][k]]; x != want {
-						t.Errorf("call %d of run %d is another", k, i)
-					}
-				}
-			}
-		})
-	}
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/queengate/queengate/plans"
+	"github.com/queengate/queengate/quota/internal/limit"
 )
 
 // Seeder lists what a cluster has: each queue (as a Pair without partition, or by its partitions) and each named
@@ -20,11 +21,6 @@ const (
 	listingPause  = time.Second     // between two listings of a cluster
 	failurePause  = 5 * time.Second // after a listing that failed
 	tooManyPause  = 5 * time.Minute // after one that found more names than we count
-)
-
-var (
-	errTooManyNames   = errors.New("more names than a gateway counts")
-	errTooManyChanges = errors.New("too many changes during the listing")
 )
 
 // pace says when a cluster's names may be listed again.
@@ -67,7 +63,7 @@ func (g *Gate) ensure(ctx context.Context, c *plans.Cluster, anew bool) error {
 	}
 	l := g.lock(c.ID)
 	names := &l.acc.names
-	known := names.queuesKnown && (names.partitionsKnown || !partitions)
+	known := names.QueuesKnown && (names.PartitionsKnown || !partitions)
 	switch {
 	case known && !l.listed.wanted && !anew:
 		l.mu.Unlock()
@@ -92,13 +88,13 @@ func (g *Gate) ensure(ctx context.Context, c *plans.Cluster, anew bool) error {
 	under := &listing{done: make(chan struct{})}
 	l.listing = under
 	l.listed.wanted = false
-	into := names.begin()
+	into := names.Begin()
 	l.mu.Unlock()
 	return g.list(ctx, c, l, under, into, partitions)
 }
 
 // list runs one listing and ends it whatever happens: the ledger must not wait for ever for a seeder that panicked.
-func (g *Gate) list(ctx context.Context, c *plans.Cluster, l *ledger, under *listing, into *registry, partitions bool,
+func (g *Gate) list(ctx context.Context, c *plans.Cluster, l *ledger, under *listing, into *limit.Registry, partitions bool,
 ) (err error) {
 	err = errors.New("listing of names did not end")
 	defer func() {
@@ -106,15 +102,15 @@ func (g *Gate) list(ctx context.Context, c *plans.Cluster, l *ledger, under *lis
 		defer l.mu.Unlock()
 		pause := listingPause
 		if err == nil {
-			err = l.acc.names.adopt(into, partitions)
+			err = l.acc.names.Adopt(into, partitions)
 		} else {
-			l.acc.names.abandon()
+			l.acc.names.Abandon()
 		}
 		if err != nil {
 			err = fmt.Errorf("list names of cluster %s: %w", c.Slug, err)
 		}
 		switch {
-		case errors.Is(err, errTooManyNames):
+		case errors.Is(err, limit.ErrTooManyNames):
 			pause = tooManyPause
 		case err != nil:
 			pause = failurePause
@@ -128,8 +124,8 @@ func (g *Gate) list(ctx context.Context, c *plans.Cluster, l *ledger, under *lis
 	budget, cancel := context.WithTimeout(context.WithoutCancel(ctx), listingBudget)
 	defer cancel()
 	err = g.seeder.Seed(budget, c, func(p Pair) error {
-		if !into.add(p, partitions) {
-			return errTooManyNames
+		if !into.Add(p, partitions) {
+			return limit.ErrTooManyNames
 		}
 		return nil
 	})

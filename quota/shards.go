@@ -53,7 +53,7 @@ func (s *shard) ledger(id uuid.UUID, seed maphash.Seed, given *ledger) *ledger {
 		return l
 	}
 	l := &ledger{acc: newAccount(seed)}
-	l.desk.shard = s
+	l.decision.shard = s
 	next := make(map[uuid.UUID]*ledger, len(now)+1)
 	maps.Copy(next, now)
 	next[id] = l
@@ -135,10 +135,10 @@ func (l *ledger) sweep(now time.Time, t int64, id uuid.UUID, ms *months) bool {
 	if t-l.acc.touched < idleAfter.Nanoseconds() || l.listing != nil || !l.acc.idle(now, t) {
 		return false
 	}
-	l.acc.names.forget()
-	l.desk.scratch = nil
+	l.acc.names.Forget()
+	l.decision.scratch = nil
 	l.gone = l.acc.blank(now, ms.store != nil)
-	if m := &l.acc.month; l.gone && m.own+m.past.own > 0 && ms.store != nil {
+	if m := &l.acc.month; l.gone && m.Own+m.Past.Own > 0 && ms.store != nil {
 		ms.forget(id)
 	}
 	return l.gone

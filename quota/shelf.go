@@ -88,11 +88,11 @@ func (g *Gate) owed() meter.Unsaved {
 	for id, l := range due {
 		l.mu.Lock()
 		m, first := &l.acc.month, !ms.hasForgotten(id)
-		if (m.known || first) && m.own > m.saved {
-			u.Counts = append(u.Counts, meter.Count{Cluster: id, Month: m.month, Messages: m.own})
+		if (m.Known || first) && m.Own > m.Saved {
+			u.Counts = append(u.Counts, meter.Count{Cluster: id, Month: m.Month, Messages: m.Own})
 		}
-		if (m.pastKnown || first) && m.past.own > m.past.saved {
-			u.Counts = append(u.Counts, meter.Count{Cluster: id, Month: m.past.month, Messages: m.past.own})
+		if (m.PastKnown || first) && m.Past.Own > m.Past.Saved {
+			u.Counts = append(u.Counts, meter.Count{Cluster: id, Month: m.Past.Month, Messages: m.Past.Own})
 		}
 		l.mu.Unlock()
 	}

@@ -4,8 +4,6 @@ import (
 	"context"
 	"time"
 
-	"github.com/redis/go-redis/v9"
-
 	"github.com/queengate/queengate/plans"
 )
 
@@ -60,7 +58,7 @@ func (g *Gate) Status(ctx context.Context, c *plans.Cluster, now time.Time) Stat
 		of[i].Bucket = l.acc.level(i)
 	}
 	l.mu.Unlock()
-	used := func(i limit, most *int64, n int64) {
+	used := func(i limitID, most *int64, n int64) {
 		if most != nil && of[i].Mode != plans.Off && (n > 0 || !unseeded) {
 			of[i].Used = &n
 		}
@@ -75,68 +73,4 @@ func (g *Gate) Status(ctx context.Context, c *plans.Cluster, now time.Time) Stat
 	used(limitStorage, c.Limits.MaxRetainedBytes, levels.RetainedBytes)
 	used(limitMonth, c.Limits.MonthlyMessages, levels.MonthMessages)
 	return status
-}
-
-// fleetView holds the figures in Redis that an account does not mirror.
-type fleetView struct {
-	parked, queues, partitions int64
-	refusals                   refusalCounts
-}
-
-// look fills view and brings the cluster's account up to date with Redis. It reports whether Redis answered.
-func (f *fleet) look(ctx context.Context, c *plans.Cluster, view *fleetView, now time.Time) (ok bool) {
-	if view.parked, ok = f.refresh(c, now); !ok {
-		return false
-	}
-	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
-	defer cancel()
-	var err error
-	if view.refusals, err = f.refusals(ctx, c.ID); err != nil {
-		return false
-	}
-	k := f.keysOf(c.ID)
-	queues, err := f.pipe.redis().ZRange(ctx, k.queues, 0, statusQueues-1).Result()
-	if err != nil {
-		return false
-	}
-	pipeline := f.pipe.redis().Pipeline()
-	counts := []*redis.IntCmd{pipeline.ZCard(ctx, k.queues)}
-	for _, queue := range queues {
-		counts = append(counts, pipeline.ZCard(ctx, k.partition+queue))
-	}
-	_, err = pipeline.Exec(ctx)
-	view.queues = counts[0].Val()
-	for _, count := range counts[1:] {
-		view.partitions = max(view.partitions, count.Val())
-	}
-	return err == nil
-}
-
-// refresh makes the account mirror Redis with a call that takes nothing, and returns the fleet's parked polls.
-func (f *fleet) refresh(c *plans.Cluster, now time.Time) (parked int64, ok bool) {
-	t := f.gate.at(now)
-	l := f.gate.open(c, t)
-	defer l.mu.Unlock()
-	s := f.join(l, c.ID, t)
-	if !s.mirrors {
-		return 0, false
-	}
-	x := &call{script: decideScript, done: make(chan struct{})}
-	var rates [limitRates]bool
-	for _, i := range clusterRates {
-		rates[i] = true
-	}
-	e := f.express(l, s, &c.Limits, nil, rates, t, now)
-	e.act, e.slot = actLook, f.newSlot() // the script counts slots only for a call that names one
-	e.fill(x, f, s)
-	f.roundTrip(l, x)
-	r, ok := e.read(x)
-	if !ok || !s.mirrors {
-		e.lost(l)
-		return 0, false
-	}
-	e.load(f, l, s, &r)
-	e.lend(s, &r, false)
-	e.restore(l)
-	return r.used, true
 }

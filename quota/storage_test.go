@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/queengate/queengate/plans"
+	"github.com/queengate/queengate/quota/internal/limit"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -113,11 +114,11 @@ func TestRetainedBytes(t *testing.T) {
 func TestReleaseLevelNeverOverflows(t *testing.T) {
 	t.Parallel()
 	for most, want := range map[int64]int64{0: 0, 1: 0, 10: 9, 99: 89, 101: 90, 256 << 20: 241591910} {
-		if got := releaseLevel(most); got != want {
+		if got := limit.ReleaseLevel(most); got != want {
 			t.Errorf("release of %d at %d, want %d", most, got, want)
 		}
 	}
-	if got := releaseLevel(math.MaxInt64); got <= 0 || got == math.MaxInt64 {
+	if got := limit.ReleaseLevel(math.MaxInt64); got <= 0 || got == math.MaxInt64 {
 		t.Errorf("release at %d", got)
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/queengate/queengate/plans"
+	"github.com/queengate/queengate/quota/internal/limit"
 )
 
 // Usage is what a broker last measured for a cluster.
@@ -39,7 +40,7 @@ func measures(l *plans.Limits) bool {
 // cluster, the others get none, and a gateway that stops asking is followed by another after two intervals. since goes
 // into Usage.Since. While Redis is away each asks for itself. It may wait for Redis.
 func (g *Gate) UsageDuty(ctx context.Context, cell string, served []uuid.UUID, interval time.Duration) (ask []uuid.UUID, since time.Time) {
-	if f := g.fleet; f != nil && f.asking() {
+	if f := g.fleet; f != nil && f.connected() {
 		if ask, since, err := f.duty(ctx, cell, served, interval); err == nil {
 			return ask, since
 		}
@@ -57,22 +58,22 @@ func (g *Gate) Measured(c *plans.Cluster, u Usage) {
 	if g.fleet != nil && g.fleet.measured(l, c, u) {
 		return
 	}
-	if l.acc.storage.measure(u) {
-		g.judge(l, c.Limits.MaxRetainedBytes, c.Slug)
+	if l.acc.storage.Measure(u.RetainedBytes, u.ComputedAt) {
+		g.updateStorageBlock(l, c.Limits.MaxRetainedBytes, c.Slug)
 	}
 }
 
-// judge sets or releases the storage block of a locked ledger.
-func (g *Gate) judge(l *ledger, most *int64, cluster string) {
+// updateStorageBlock sets or releases the storage block of a locked ledger.
+func (g *Gate) updateStorageBlock(l *ledger, most *int64, cluster string) {
 	s := &l.acc.storage
-	was := s.blocked
-	s.judge(most, false)
+	was := s.Blocked
+	s.UpdateBlock(most, false)
 	g.blockChanged(s, was, cluster)
 }
 
 // blockChanged says so in the log.
-func (g *Gate) blockChanged(s *storage, was bool, cluster string) {
-	if s.blocked != was {
-		g.log.Info("storage block changed", "cluster", cluster, "blocked", s.blocked, "retained_bytes", s.settled())
+func (g *Gate) blockChanged(s *limit.Storage, was bool, cluster string) {
+	if s.Blocked != was {
+		g.log.Info("storage block changed", "cluster", cluster, "blocked", s.Blocked, "retained_bytes", s.Settled())
 	}
 }

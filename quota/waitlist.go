@@ -5,6 +5,8 @@ import (
 	"encoding/binary"
 	"math"
 	"slices"
+
+	"github.com/queengate/queengate/quota/internal/limit"
 )
 
 // A waitlist remembers the requests that a cluster's rates have refused or delayed, so that newer requests leave them
@@ -19,10 +21,10 @@ const (
 	floodCopies = 64
 
 	// waitlistLinger is how long a ticket stays valid after it was due, and how long an empty waitlist is kept.
-	waitlistLinger = 5 * second
+	waitlistLinger = 5 * limit.Second
 
 	// usageMemory is the time constant of the measured ratio of deliveries to pushes.
-	usageMemory = 20 * second
+	usageMemory = 20 * limit.Second
 	maxFanOut   = 8
 )
 
@@ -54,7 +56,7 @@ type ticket struct {
 // and must not queue behind other requests.
 type rateSet uint32
 
-func (d *decision) rateBit(i limit) rateSet {
+func (d *decision) rateBit(i limitID) rateSet {
 	if settles(d.ask.Cost) {
 		return 1 << (i + limitRates)
 	}
@@ -147,8 +149,8 @@ func (w *waitlist) addUsage(u messageUsage, now int64) {
 
 // fanOut is how many deliveries have lately been debited per pushed message. It is bounded because consumers may
 // be reading a backlog that no recent push has caused.
-func (w *waitlist) fanOut(b *bucket) float64 {
-	return min(maxFanOut, w.recent.Delivered/max(w.recent.Pushed, float64(b.room)/3))
+func (w *waitlist) fanOut(b *limit.Bucket) float64 {
+	return min(maxFanOut, w.recent.Delivered/max(w.recent.Pushed, float64(b.Capacity)/3))
 }
 
 // position is where a request stands in the waitlist.
@@ -161,7 +163,7 @@ type position struct {
 // hasCopies reports whether other tickets have the request's fingerprint.
 func (p *position) hasCopies() bool { return p.copies > 1 || p.copies == 1 && p.ticket.ID == 0 }
 
-// locate finds the ticket of the request on the desk, and the tokens reserved for requests with priority over it.
+// locate finds the ticket of the current request, and the tokens reserved for requests with priority over it.
 func (d *decision) locate() {
 	if d.acc.pruneWaitlist(d.t); d.acc.waitlist == nil {
 		return
@@ -173,7 +175,7 @@ func (d *decision) locate() {
 	}
 	for i := range limitRates {
 		if b, need := d.enforced(i); b != nil {
-			d.position.reserved[i] = d.reserved(i, b, b.room-need)
+			d.position.reserved[i] = d.reserved(i, b, b.Capacity-need)
 		}
 	}
 }
@@ -205,13 +207,13 @@ func (d *decision) keyTag() uint64 {
 	return binary.LittleEndian.Uint64(d.key.id[8:])
 }
 
-// competes reports whether t is another request that waits for the same bucket as the one on the desk.
-func (d *decision) competes(t *ticket, i limit) bool {
+// competes reports whether t is another request that waits for the same bucket as the current one.
+func (d *decision) competes(t *ticket, i limitID) bool {
 	return t.Rates&d.rateBit(i) != 0 && t.ID != d.position.ticket.ID && d.t <= t.To && (!i.ofKey() || t.Key == d.keyTag())
 }
 
 // cost is what admitting t will take from a rate, including the deliveries that its messages will cause.
-func (d *decision) cost(t *ticket, i limit) float64 {
+func (d *decision) cost(t *ticket, i limitID) float64 {
 	if i == limitMessages && t.Rank != rankDelayed {
 		return float64(t.Amounts[i]) * (1 + d.acc.waitlist.fanOut(&d.acc.buckets[i]))
 	}
@@ -220,24 +222,24 @@ func (d *decision) cost(t *ticket, i limit) float64 {
 
 // reserved returns how many tokens the request must leave in a bucket so that each ticket with priority over it finds its
 // own when it is due. spare is what a full bucket would have left after the request.
-func (d *decision) reserved(i limit, b *bucket, spare int64) int64 {
+func (d *decision) reserved(i limitID, b *limit.Bucket, spare int64) int64 {
 	w, own := d.acc.waitlist, &d.position.ticket
 	if d.delayAhead(i) != nil {
 		return spare + 1 // never overtakes
 	}
 	var total, reserved float64
 	if i == limitMessages && own.Rank != rankDelayed {
-		total = float64(units(d.ask.Messages)) * w.fanOut(b) // its own deliveries
+		total = float64(limit.Units(d.ask.Messages)) * w.fanOut(b) // its own deliveries
 	}
 	// A full bucket wastes its refill, so tickets that may never be redeemed leave room for a second of it.
-	most := spare - b.rate
+	most := spare - b.Rate
 	for j := range w.tickets {
 		t := &w.tickets[j]
 		if !d.competes(t, i) || !w.reserves(t, own, d.t) {
 			continue
 		}
 		total += d.cost(t, i)
-		due := total - float64(b.rate)*float64(max(0, t.From-d.t))/float64(second)
+		due := total - float64(b.Rate)*float64(max(0, t.From-d.t))/float64(limit.Second)
 		reserved = max(reserved, due)
 		if due > 0 && !t.Copy {
 			most = max(most, spare)

@@ -352,7 +352,7 @@ func TestRedisIsShownAsItIs(t *testing.T) {
 		"not wanted":      {os.Getenv("QUEENGATE_TEST_REDIS"), modeLocal, "limits are kept in memory"},
 		"leases":          {os.Getenv("QUEENGATE_TEST_REDIS"), modeAuto, "gateways lease their limits"},
 		"exact":           {os.Getenv("QUEENGATE_TEST_REDIS"), modeExact, "answers; it decides for"},
-		"nobody is there": {"redis://" + free.Addr().String(), modeLeased, "Redis is away; this gateway decides with its part"},
+		"nobody is there": {"redis://" + free.Addr().String(), modeLeased, "Redis is unavailable; this gateway enforces 1/"},
 	} {
 		t.Run(rule, func(t *testing.T) {
 			t.Parallel()

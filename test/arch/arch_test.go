@@ -50,23 +50,25 @@ func list(t *testing.T) []pkg {
 // mayImport lists what a package may import of this module; a trailing /... means a tree. Whoever adds an arrow adds
 // it here and says why in the commit.
 var mayImport = map[string][]string{
-	"wire":           {},
-	"client":         {"wire"},
-	"plans":          {"wire", "internal/datadir", "internal/pg"}, // the last-known-good file is in the data folder
-	"quota":          {"quota/...", "plans", "wire"},
-	"quota/meter":    {"internal/datadir", "internal/pg", "internal/spool"}, // what is not saved is in the data folder
-	"proxy":          {"proxy/...", "plans", "quota/...", "wire", "internal/deadlines", "internal/fair", "internal/httpkit", "internal/obs", "internal/tracing"},
-	"proxy/login":    {"proxy/auth", "wire", "internal/pg"},
-	"proxy/auth":     {"plans", "wire", "internal/bearer", "internal/pg"},
-	"proxy/wipe":     {"plans", "wire", "internal/pg"},
-	"proxy/control":  {"proxy", "proxy/auth", "proxy/login", "plans", "quota", "wire", "internal/dnsname", "internal/pg"},
-	"broker":         {"broker/...", "mesh", "wire", "internal/bearer", "internal/deadlines", "internal/fair", "internal/httpkit", "internal/obs", "internal/small", "internal/spool", "internal/tracing"},
-	"broker/store":   {"broker/segment", "wire", "internal/pg"},
-	"broker/fuse":    {"broker/store", "broker/segment", "wire", "internal/fair", "internal/pg", "internal/tracing"},
-	"broker/segment": {},
-	"broker/seal":    {},
-	"broker/park":    {"internal/small"},
-	"broker/janitor": {"broker/store"},
+	"wire":                     {},
+	"client":                   {"wire"},
+	"plans":                    {"wire", "internal/datadir", "internal/pg"}, // the last-known-good file is in the data folder
+	"quota":                    {"quota/...", "plans", "wire"},
+	"quota/internal/limit":     {"plans", "quota/meter", "wire"},
+	"quota/internal/redispipe": {},
+	"quota/meter":              {"internal/datadir", "internal/pg", "internal/spool"}, // what is not saved is in the data folder
+	"proxy":                    {"proxy/...", "plans", "quota/...", "wire", "internal/deadlines", "internal/fair", "internal/httpkit", "internal/obs", "internal/tracing"},
+	"proxy/login":              {"proxy/auth", "wire", "internal/pg"},
+	"proxy/auth":               {"plans", "wire", "internal/bearer", "internal/pg"},
+	"proxy/wipe":               {"plans", "wire", "internal/pg"},
+	"proxy/control":            {"proxy", "proxy/auth", "proxy/login", "plans", "quota", "wire", "internal/dnsname", "internal/pg"},
+	"broker":                   {"broker/...", "mesh", "wire", "internal/bearer", "internal/deadlines", "internal/fair", "internal/httpkit", "internal/obs", "internal/small", "internal/spool", "internal/tracing"},
+	"broker/store":             {"broker/segment", "wire", "internal/pg"},
+	"broker/fuse":              {"broker/store", "broker/segment", "wire", "internal/fair", "internal/pg", "internal/tracing"},
+	"broker/segment":           {},
+	"broker/seal":              {},
+	"broker/park":              {"internal/small"},
+	"broker/janitor":           {"broker/store"},
 
 	"broker/internal/ephemeral": {"broker/internal/httpapi", "broker/store", "internal/httpkit", "wire"},
 

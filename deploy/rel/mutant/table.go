@@ -203,7 +203,7 @@ var All = []Mutant{
 	},
 	{
 		"a place under a cap is not given back",
-		edit("quota/registry.go", "func (r *registry) release(holds []hold) {\n	for _, h := range holds {", "func (r *registry) release(holds []hold) {\n	for _, h := range holds[:0] {"),
+		edit("quota/internal/limit/registry.go", "func (r *Registry) Release(holds []NameReservation) {\n	for _, h := range holds {", "func (r *Registry) Release(holds []NameReservation) {\n	for _, h := range holds[:0] {"),
 		test("./quota", "TestNames|TestRefundReturnsEverything|TestARefusalLeavesEverythingAsItWas"),
 	},
 	{
@@ -213,7 +213,7 @@ var All = []Mutant{
 	},
 	{
 		"a tenth of the rate is kept back",
-		edit("quota/decide.lua", "  return b.rate\nend", "  return floor(b.rate * 0.9)\nend"),
+		edit("quota/internal/redispipe/decide.lua", "  return b.rate\nend", "  return floor(b.rate * 0.9)\nend"),
 		Kill{Run: gates("G1", "none"), Rule: "C2"},
 	},
 	{
@@ -224,8 +224,8 @@ var All = []Mutant{
 	{
 		"the gateway's estimate of retained bytes refuses nothing",
 		[]Edit{
-			{"quota/storage.go", "return s.blocked || s.total(parts) >= cap }", "return s.blocked }"},
-			{"quota/decide.lua", "  return p.blocked or used >= p.most\n", "  return p.blocked\n"},
+			{"quota/internal/limit/storage.go", "return s.Blocked || s.Total(parts) >= cap }", "return s.Blocked }"},
+			{"quota/internal/redispipe/decide.lua", "  return p.blocked or used >= p.most\n", "  return p.blocked\n"},
 		},
 		Kill{Run: gates("G3", "none"), Rule: "C6"},
 	},
@@ -259,7 +259,7 @@ var All = []Mutant{
 	},
 	{
 		"some more polls wait than a plan has slots",
-		edit("quota/decide.lua", "judge(16, slot_mode, used >= most_slots)", "judge(16, slot_mode, used >= most_slots + 5)"),
+		edit("quota/internal/redispipe/decide.lua", "judge(16, slot_mode, used >= most_slots)", "judge(16, slot_mode, used >= most_slots + 5)"),
 		Kill{Run: gates("G2", "none", "-load", "24s"), Rule: "C4"},
 	},
 	{
@@ -288,9 +288,9 @@ var All = []Mutant{
 	{
 		"neither gateways nor brokers count queues and partitions",
 		[]Edit{
-			{"quota/rules.go", "	if s.newQueues > 0 && used > most {", "	if s.newQueues > 0 && used < 0 {"},
-			{"quota/rules.go", "	if s.grows && int64(s.growsTo) > most {", "	if s.grows && most < 0 {"},
-			{"quota/decide.lua", "  judge(4, queue_mode, new_queues > 0 and queues + new_queues > most_queues)\n  judge(8, partition_mode, grows_to > most_partitions)\n", ""},
+			{"quota/rules.go", "	if s.NewQueues > 0 && used > most {", "	if s.NewQueues > 0 && used < 0 {"},
+			{"quota/rules.go", "	if s.Grows && int64(s.GrowsTo) > most {", "	if s.Grows && most < 0 {"},
+			{"quota/internal/redispipe/decide.lua", "  judge(4, queue_mode, new_queues > 0 and queues + new_queues > most_queues)\n  judge(8, partition_mode, grows_to > most_partitions)\n", ""},
 			{"broker/internal/authn/authn.go", "caps := store.Caps{MaxQueues: c.MaxQueues, MaxPartitions: c.MaxPartitions, Grants: c.Grants}", "caps := store.Caps{Grants: c.Grants}"},
 		},
 		Kill{Run: gates("G3", "none"), Rule: "C5"},

@@ -1,4 +1,4 @@
--- What a broker has measured of a cluster's retained bytes. What was stored before the measure was asked for is in it.
+-- Records a measurement of a cluster's retained bytes. It includes everything stored before it was requested.
 -- KEYS 1 storage (decide.lua says what it holds)
 -- ARGV when it was asked for, in microseconds of this Redis; bytes; the plan's cap, or -1
 --

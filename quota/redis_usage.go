@@ -11,14 +11,15 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/queengate/queengate/plans"
+	"github.com/queengate/queengate/quota/internal/redispipe"
 	"github.com/queengate/queengate/quota/meter"
 )
 
 // dutyChunk bounds the clusters of one call.
 const dutyChunk = 1000
 
-// duty tells Redis which clusters of a cell this gateway has served, and returns those that it is to ask for: all that
-// anybody has served, when it is its turn.
+// duty reports the clusters of a cell that this gateway has served. If this gateway is the one that measures the cell,
+// it returns the clusters served by any gateway.
 func (f *fleet) duty(ctx context.Context, cell string, served []uuid.UUID, interval time.Duration) ([]uuid.UUID, time.Time, error) {
 	chunks := slices.Collect(slices.Chunk(served, dutyChunk))
 	if len(chunks) == 0 {
@@ -53,11 +54,11 @@ func (f *fleet) duty(ctx context.Context, cell string, served []uuid.UUID, inter
 
 // askDuty makes one call of duty.lua.
 func (f *fleet) askDuty(ctx context.Context, cell string, span time.Duration, ids []any) ([]any, error) {
-	ctx, cancel := context.WithTimeout(ctx, max(f.pipe.budget, dutyBudget))
+	ctx, cancel := context.WithTimeout(ctx, max(f.pipe.Budget, dutyBudget))
 	defer cancel()
 	stem := f.prefix + "{cell:" + cell + "}:"
-	args := append([]any{f.ask(time.Now()), f.name, span.Microseconds()}, ids...)
-	all, err := f.pipe.redis().Eval(ctx, dutyText, []string{stem + "served", stem + "asker"}, args...).Slice()
+	args := append([]any{f.scriptTime(time.Now()), f.name, span.Microseconds()}, ids...)
+	all, err := redispipe.Duty.Eval(ctx, f.pipe.Client(), []string{stem + "served", stem + "asker"}, args...).Slice()
 	if err != nil {
 		return nil, fmt.Errorf("duty of cell %s: %w", cell, err)
 	}
@@ -67,21 +68,21 @@ func (f *fleet) askDuty(ctx context.Context, cell string, span time.Duration, id
 	return all, nil
 }
 
-// dutyBudget is what a call about duties may take: nobody waits for it.
+// dutyBudget is the timeout of these background calls.
 const dutyBudget = time.Second
 
-var errShortAnswer = errors.New("the answer is too short")
+var errShortAnswer = errors.New("incomplete reply from duty.lua")
 
-// UsageFailed says that the brokers of a cell did not answer this gateway: another one is to ask them, if there is one.
+// UsageFailed reports that a cell's brokers did not respond, so that another gateway takes over measuring them.
 func (g *Gate) UsageFailed(ctx context.Context, cell string) {
-	if f := g.fleet; f != nil && f.asking() {
+	if f := g.fleet; f != nil && f.connected() {
 		_, _ = f.askDuty(ctx, cell, 0, nil) // otherwise it is taken over a little later
 	}
 }
 
 // time is the clock of the fleet's Redis; the zero time without one.
 func (f *fleet) time(ctx context.Context) time.Time {
-	if f == nil || !f.asking() {
+	if f == nil || !f.connected() {
 		return time.Time{}
 	}
 	ctx, cancel := context.WithTimeout(ctx, dutyBudget)
@@ -93,9 +94,9 @@ func (f *fleet) time(ctx context.Context) time.Time {
 	return now
 }
 
-// measured tells Redis of a measure. false: Redis is away, and the measure is this gateway's own to keep.
+// measured sends a measurement to Redis. It returns false in degraded mode, when the caller must keep it.
 func (f *fleet) measured(l *ledger, c *plans.Cluster, u Usage) bool {
-	s := f.join(l, c.ID, l.acc.touched)
+	s := f.syncMode(l, c.ID, l.acc.touched)
 	if !s.mirrors {
 		return false
 	}
@@ -103,24 +104,24 @@ func (f *fleet) measured(l *ledger, c *plans.Cluster, u Usage) bool {
 	if since.IsZero() {
 		since = u.ComputedAt
 	}
-	f.pipe.send(s.keys.lane, &call{
-		script: measuredScript, keys: []string{s.keys.storage},
-		args: []any{since.UnixMicro(), max(0, u.RetainedBytes), min(*c.Limits.MaxRetainedBytes, maxShared)},
+	f.pipe.Send(s.keys.lane, &redispipe.Call{
+		Script: redispipe.Measured, Keys: []string{s.keys.storage},
+		Args: []any{since.UnixMicro(), max(0, u.RetainedBytes), min(*c.Limits.MaxRetainedBytes, maxShared)},
 	})
-	f.pipe.push(s.keys.lane)
+	f.pipe.Flush(s.keys.lane)
 	return true
 }
 
-// seedMonth tells Redis what the control database has of a month.
+// seedMonth sends Redis a month's counts from the control database.
 func (f *fleet) seedMonth(l *ledger, id uuid.UUID, m meter.Month, counted map[string]int64) {
-	s := f.join(l, id, l.acc.touched)
+	s := f.syncMode(l, id, l.acc.touched)
 	if !s.mirrors {
 		return
 	}
-	x := &call{script: monthScript, keys: []string{s.keys.months + m.String()}}
+	x := &redispipe.Call{Script: redispipe.Month, Keys: []string{s.keys.months + m.String()}}
 	for gateway, n := range counted {
-		x.args = append(x.args, gateway, n)
+		x.Args = append(x.Args, gateway, n)
 	}
-	f.pipe.send(s.keys.lane, x)
-	f.pipe.push(s.keys.lane)
+	f.pipe.Send(s.keys.lane, x)
+	f.pipe.Flush(s.keys.lane)
 }

@@ -1,4 +1,4 @@
-package quota
+package redispipe
 
 import (
 	"cmp"
@@ -15,7 +15,7 @@ import (
 
 // readyConnections is how many connections to each primary are opened ahead of need: the lanes, the heartbeat, and a few
 // for background reads. Clients use them in rotation, so that none is closed for being idle.
-const readyConnections = laneCount + 4
+const readyConnections = LaneCount + 4
 
 // No client retries a command: a decision that was sent may have been made.
 
@@ -69,31 +69,32 @@ type connection struct {
 	detected atomic.Pointer[redis.UniversalClient] // replaces client when that is a cluster node or a Sentinel
 }
 
-func (c *connection) configure(o *FleetOptions) {
+// Configure creates the client from whichever options are set. It does no I/O.
+func (c *connection) Configure(single *redis.Options, cluster *redis.ClusterOptions, sentinel *redis.FailoverOptions) {
 	switch {
-	case o.Sentinel != nil:
-		c.client = newSentinelClient(*o.Sentinel)
-	case o.Cluster != nil:
-		c.client = newClusterClient(*o.Cluster)
+	case sentinel != nil:
+		c.client = newSentinelClient(*sentinel)
+	case cluster != nil:
+		c.client = newClusterClient(*cluster)
 	default:
-		c.client, c.single = newSingleClient(*o.Redis), o.Redis
+		c.client, c.single = newSingleClient(*single), single
 	}
 }
 
-// redis returns the client to use.
-func (c *connection) redis() redis.UniversalClient {
+// Client returns the client to use.
+func (c *connection) Client() redis.UniversalClient {
 	if client := c.detected.Load(); client != nil {
 		return *client
 	}
 	return c.client
 }
 
-// connect opens connections and loads the scripts, so that no request has to. Calls must be serial.
-func (c *connection) connect(ctx context.Context) error {
+// Connect opens connections and loads the scripts, so that no request has to. Calls must be serial.
+func (c *connection) Connect(ctx context.Context) error {
 	if err := c.detect(ctx); err != nil {
 		return err
 	}
-	return c.eachPrimary(ctx, func(ctx context.Context, node *redis.Client) error {
+	return c.EachPrimary(ctx, func(ctx context.Context, node *redis.Client) error {
 		if err := loadScripts(ctx, node); err != nil {
 			return err
 		}
@@ -110,8 +111,8 @@ func (c *connection) connect(ctx context.Context) error {
 // loadScripts gives a server the scripts, so that calls run in the order in which they are sent.
 func loadScripts(ctx context.Context, node *redis.Client) error {
 	pipeline := node.Pipeline()
-	for _, s := range scripts {
-		pipeline.ScriptLoad(ctx, s.text)
+	for _, text := range sources {
+		pipeline.ScriptLoad(ctx, text)
 	}
 	if _, err := pipeline.Exec(ctx); err != nil {
 		return fmt.Errorf("load scripts: %w", err)
@@ -151,19 +152,19 @@ func (c *connection) detect(ctx context.Context) error {
 	return nil
 }
 
-// eachPrimary calls visit for every server that takes writes, concurrently. It reloads a cluster's topology first.
-func (c *connection) eachPrimary(ctx context.Context, visit func(context.Context, *redis.Client) error) error {
-	client := c.redis()
+// EachPrimary calls visit for every server that takes writes, concurrently. It reloads a cluster's topology first.
+func (c *connection) EachPrimary(ctx context.Context, visit func(context.Context, *redis.Client) error) error {
+	client := c.Client()
 	if cluster, ok := client.(*redis.ClusterClient); ok {
 		return cluster.ForEachMaster(ctx, visit)
 	}
 	return visit(ctx, client.(*redis.Client))
 }
 
-// evictionPolicy returns the maxmemory-policy of a server that may evict keys, or "" when none does.
-func (c *connection) evictionPolicy(ctx context.Context) (string, error) {
+// EvictionPolicy returns the maxmemory-policy of a server that may evict keys, or "" when none does.
+func (c *connection) EvictionPolicy(ctx context.Context) (string, error) {
 	var found atomic.Value
-	err := c.eachPrimary(ctx, func(ctx context.Context, node *redis.Client) error {
+	err := c.EachPrimary(ctx, func(ctx context.Context, node *redis.Client) error {
 		info := node.InfoMap(ctx, "memory")
 		if policy := info.Item("Memory", "maxmemory_policy"); policy != "noeviction" && info.Item("Memory", "maxmemory") != "0" {
 			found.Store(policy)

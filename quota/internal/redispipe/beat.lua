@@ -1,14 +1,12 @@
--- A gateway is alive, and asks Redis for its decisions.
+-- Records a gateway's heartbeat.
 -- KEYS 1 gateways  2 what a probe writes  3 which state this is
 -- ARGV now or "" for TIME, gateway, "beat" or "probe", a new name for the state, then gateways that are known to live without
 --      Redis
 --
--- A gateway that decides alone only probes, with a write as every decision needs one: a heartbeat that is executed but
--- not answered in time must not count. Answers how many gateways there are; how many of them have been silent for three
--- seconds, and decide alone if they live; and how many counted as dead within the last half minute: eight seconds of
--- silence are more than a hiccup of the link, and what the dead do not use is wanted by the others. Whoever is known to live
--- is missing for as long: its heartbeat is taken to be five seconds old. The last number names the state of this Redis: it is another
--- one when the state was lost, however briefly Redis was away, or when no gateway has beaten for two minutes.
+-- A degraded gateway only probes, with a write: a heartbeat whose reply is too late must not count. Returns the number of
+-- gateways; those missing (silent for three seconds); those declared dead (eight seconds) in the last half minute; and the
+-- identity of the data. A gateway known to be degraded stays missing, as if its heartbeat were five seconds old. The
+-- identity changes when Redis loses its data, or after two minutes without any heartbeat.
 local now = tonumber(ARGV[1])
 if not now then
   local t = redis.call('TIME')

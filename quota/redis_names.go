@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/queengate/queengate/plans"
+	"github.com/queengate/queengate/quota/internal/redispipe"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -23,27 +24,6 @@ type group struct {
 func nameHash(name string) string {
 	sum := sha256.Sum256([]byte(name))
 	return base64.RawURLEncoding.EncodeToString(sum[:16])
-}
-
-// unknown returns the pairs with a name that no broker has been seen to have.
-func (r *registry) unknown(pairs []Pair, partitions bool) (unknown []Pair) {
-	for _, p := range pairs {
-		names := r.queues[r.hash(p.Queue)]
-		named := partitions && p.Partition != "" && p.Partition != wire.DefaultPartition
-		if names != nil && names.known {
-			if !named {
-				continue
-			}
-			if reserved, ok := names.partitions[r.hash(p.Partition)]; ok && reserved == 0 {
-				continue
-			}
-		}
-		if !named {
-			p.Partition = ""
-		}
-		unknown = append(unknown, p)
-	}
-	return unknown
 }
 
 // groupPairs puts pairs together by queue; they may repeat.
@@ -90,69 +70,68 @@ func chunks(groups []group, each func([]group)) {
 }
 
 // namesCall is one call of names.lua.
-func (f *fleet) namesCall(k *keys, what string, stamp int64, groups []group, now time.Time) *call {
-	x := &call{script: namesScript, keys: []string{k.names, k.queues}, args: []any{f.ask(now), what, stamp, len(groups)}}
+func (f *fleet) namesCall(k *keys, what string, stamp int64, groups []group, now time.Time) *redispipe.Call {
+	x := &redispipe.Call{Script: redispipe.Names, Keys: []string{k.names, k.queues}, Args: []any{f.scriptTime(now), what, stamp, len(groups)}}
 	for _, g := range groups {
-		x.keys = append(x.keys, g.key)
-		x.args = append(x.args, g.queue, len(g.partitions))
+		x.Keys = append(x.Keys, g.key)
+		x.Args = append(x.Args, g.queue, len(g.partitions))
 		for _, p := range g.partitions {
-			x.args = append(x.args, p)
+			x.Args = append(x.Args, p)
 		}
 	}
 	return x
 }
 
-// endNames confirms or releases reserved names of a locked ledger. What is not said because Redis is away ends by
-// itself, and the next listing counts what is there.
-func (f *fleet) endNames(l *ledger, s *partaking, held []group, what string, now time.Time) {
+// endNames confirms or releases a locked ledger's reserved names. In degraded mode the reservations expire instead, and
+// the next listing corrects the counts.
+func (f *fleet) endNames(l *ledger, s *syncState, held []group, what string, now time.Time) {
 	if !s.mirrors {
 		l.listed.wanted = l.listed.wanted || what == "confirm"
 		return
 	}
-	chunks(held, func(part []group) { f.pipe.send(s.keys.lane, f.namesCall(&s.keys, what, 0, part, now)) })
-	f.pipe.push(s.keys.lane)
+	chunks(held, func(part []group) { f.pipe.Send(s.keys.lane, f.namesCall(&s.keys, what, 0, part, now)) })
+	f.pipe.Flush(s.keys.lane)
 }
 
-// heed takes what a call heard of the names in Redis: counts that nobody has listed are listed, and after a deletion
-// elsewhere nothing is believed to exist.
-func (f *fleet) heed(l *ledger, s *partaking, r *reply) {
+// applyNameState requests a listing if Redis has none, and drops the local names if another gateway has deleted a queue.
+func (f *fleet) applyNameState(l *ledger, s *syncState, r *reply) {
 	if !r.known {
 		l.listed.wanted = true
 	}
 	if s.generation >= 0 && r.generation != s.generation {
-		l.acc.names.forget()
+		l.acc.names.Forget()
 	}
 	s.generation = r.generation
 }
 
-// admitMany is admit for a request with more new names than one call takes: they are reserved part by part, then the
-// rest is decided at once. A part that does not fit refuses the request as a whole, unless its rate does before.
+// admitMany admits a request with more new names than fit in one call. It reserves them in chunks and then decides the
+// other limits. A chunk over the cap refuses the whole request, unless a rate does first.
 func (f *fleet) admitMany(c *plans.Cluster, a *Ask, pairs []Pair, now time.Time) (*Admission, Report, *wire.Error) {
 	g := f.gate
 	t := g.at(now)
 	var held []group
-	var prior told
+	var prior redisVerdict
 	l := g.open(c, t)
-	s := f.join(l, c.ID, t)
+	s := f.syncMode(l, c.ID, t)
 	chunks(groupPairs(&s.keys, pairs), func(part []group) {
 		if prior.over != 0 || !s.mirrors {
 			return
 		}
-		e := f.begin(t, now)
+		e := f.newCall(t, now)
 		e.act = actDecide
-		e.names(&l.acc, a.Cost, part)
-		x := &call{script: decideScript, done: make(chan struct{})}
-		e.fill(x, f, s)
+		e.addNames(&l.acc, a.Cost, part)
+		x := &redispipe.Call{Script: redispipe.Decide, Done: make(chan struct{})}
+		e.encode(x, f, s)
 		f.roundTrip(l, x)
 		l.acc.apply(&c.Limits, t)
-		r, ok := e.read(x)
+		r, ok := e.decode(x)
 		if !ok {
-			f.join(l, c.ID, t)
+			f.syncMode(l, c.ID, t)
 			return
 		}
-		f.heed(l, s, &r)
+		f.applyNameState(l, s, &r)
 		before := prior
-		prior = *e.told(&r, nil)
+		prior = *e.verdict(&r, nil)
 		if prior.queues = int(r.queues); before.mask != 0 {
 			prior.queues, prior.newQueues = before.queues, before.newQueues+prior.newQueues
 			prior.partitions, prior.growsTo = max(before.partitions, prior.partitions), max(before.growsTo, prior.growsTo)
@@ -161,43 +140,43 @@ func (f *fleet) admitMany(c *plans.Cluster, a *Ask, pairs []Pair, now time.Time)
 			held = append(held, part...)
 		}
 	})
-	d := &l.desk
+	d := &l.decision
 	d.begin(&l.acc, c, *a, false, now, t)
 	if !s.mirrors {
 		defer l.mu.Unlock()
 		adm, report, err := f.decideLocally(l, now)
-		return f.keep(l, s, adm, held, now), report, err
+		return f.assignNames(l, s, adm, held, now), report, err
 	}
-	q := f.question(d)
+	q := f.checksFor(d)
 	q.pairs = nil
-	return f.central(l, s, c, a, &q, held, &prior, now)
+	return f.decideInRedis(l, s, c, a, &q, held, &prior, now)
 }
 
 // queueDeleted tells the fleet that a queue is gone.
 func (f *fleet) queueDeleted(l *ledger, c *plans.Cluster, queue string, now time.Time) {
-	s := f.join(l, c.ID, f.gate.at(now))
+	s := f.syncMode(l, c.ID, f.gate.at(now))
 	if !s.mirrors {
 		return // the next listing counts what is there
 	}
 	x := f.namesCall(&s.keys, "delete", 0, groupPairs(&s.keys, []Pair{{Queue: queue}}), now)
-	x.then = func(x *call) {
+	x.Then = func(x *redispipe.Call) {
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		if x.err == nil && s.generation >= 0 && x.reply[1] == s.generation+1 {
-			s.generation = x.reply[1] // ours: this gateway has forgotten the queue already
+		if x.Err == nil && s.generation >= 0 && x.Numbers[1] == s.generation+1 {
+			s.generation = x.Numbers[1] // ours: this gateway has forgotten the queue already
 		}
 	}
-	f.pipe.send(s.keys.lane, x)
-	f.pipe.push(s.keys.lane)
+	f.pipe.Send(s.keys.lane, x)
+	f.pipe.Flush(s.keys.lane)
 }
 
-// sharedSeeder lists the names of a cluster for this gateway and, by the way, for the fleet.
+// sharedSeeder copies each listing of a cluster's names to Redis.
 type sharedSeeder struct {
 	fleet *fleet
 	inner Seeder
 }
 
-// Seed implements Seeder. Whatever Redis answers, the listing is this gateway's.
+// Seed implements Seeder. A Redis failure does not fail the listing.
 func (s sharedSeeder) Seed(ctx context.Context, c *plans.Cluster, each func(Pair) error) error {
 	up := upload{fleet: s.fleet, keys: s.fleet.keysOf(c.ID)}
 	up.stamp = up.run("listed", nil, 0)
@@ -226,16 +205,16 @@ type upload struct {
 // run makes one call and returns Redis's time, or 0.
 func (u *upload) run(what string, groups []group, more int64) int64 {
 	x := u.fleet.namesCall(&u.keys, what, u.stamp, groups, u.fleet.listingTime())
-	x.done = make(chan struct{})
-	u.fleet.pipe.send(u.keys.lane, x)
-	u.fleet.pipe.await(u.keys.lane, x)
-	if x.err != nil {
+	x.Done = make(chan struct{})
+	u.fleet.pipe.Send(u.keys.lane, x)
+	u.fleet.pipe.Await(u.keys.lane, x)
+	if x.Err != nil {
 		return 0
 	}
 	if more == 1 {
-		return x.reply[1]
+		return x.Numbers[1]
 	}
-	return x.reply[0]
+	return x.Numbers[0]
 }
 
 func (u *upload) add(p Pair) {
@@ -259,7 +238,7 @@ func (u *upload) flush() {
 	}
 }
 
-// finish says that the listing is complete: what it did not find goes.
+// finish marks the listing as complete and removes the names that it did not contain.
 func (u *upload) finish() {
 	u.flush()
 	for queue := range u.queues {

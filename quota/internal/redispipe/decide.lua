@@ -1,26 +1,25 @@
--- Decisions of one cluster, one by one in the order in which they were asked for: of each what was settled meanwhile, then
--- the ask, all or nothing, then a lease. What they have in common is read once and written once.
+-- Runs a batch of one cluster's calls in order. Each applies its pending updates, decides its request (all or nothing) and
+-- renews its leases. State is loaded and saved once per batch.
 --
--- The arithmetic is that of bucket.go, digit for digit (fleettwin_test.go compares them): whole millionths of a
--- token, whole microseconds of the clock of this Redis. Every intermediate result stays below 2^53, where doubles are
--- exact. Limits come with the call, so a plan edit needs no write here and two gateways in the middle of one agree on
--- the balance.
+-- The arithmetic matches limit.Bucket exactly (fleettwin_test.go compares them): whole millionths of a token and whole
+-- microseconds of Redis's clock. Intermediate results stay below 2^53, where doubles are exact. Limits come with each
+-- call, so a plan change needs no write here.
 --
 -- KEYS  1 gateways with slots  2 slots of this gateway  3 names: meta  4 queues  5 retained bytes  6 month
 --       7.. buckets, then partitions
 -- ARGV  now or "" for TIME, gateway, how many calls, the calls; and names if there is but one: per group its queue, and
 --       its partitions
 --
--- A call is packed, every number a double, since a number of its own costs Redis more than to reckon with it:
+-- A call is a string of packed doubles, which costs Redis less than separate arguments:
 --       act (0 settle only, 1 only look, 2 decide), share, of, died (1 or 0), epoch, buckets
 --       slot: number or 0, microseconds to its deadline, most, mode
 --       names: most queues, mode, most partitions, mode, groups
 --       per bucket, in the order of evaluation: bit, own (1: of a key, 0: of the cluster), rate, burst, floor, need, fit,
---       takes (1, or 0: it is debited later), mode, line (1, or 2 for an ack), never, told; if that is 1 then also hint (-1e18:
+--       takes (1, or 0: it is debited later), mode, line (1, or 2 for an ack), never, updated; if that is 1 then also hint (-1e18:
 --       none) give debit owe seq held back use wish
---       use over time, of bytes and then of the month: limited; if that is 1 then also most, mode, need, change of what is held,
+--       quotas, storage and then month: limited; if that is 1 then also most, mode, need, change of what is held,
 --       all that is held, used, age of the last that was stored, divisor of what may be taken ahead, what is left of that,
---       and of bytes after an absence what is retained at least, and 1 if that was blocked
+--       and of bytes after an outage what is retained at least, and 1 if that was blocked
 --       per group: partitions
 -- The answer has a string for each call, likewise packed; it is empty when the call came too late.
 --
@@ -28,14 +27,14 @@
 --   level rem at rate burst, two lines of promises (owed, as of): to those who must wait for the debt of acks and to acks
 --   themselves; kept; then per lease: gateway held expires seq
 --
--- While gateways are missing the bucket refills with the share of the others, and the rest is kept: a gateway that is cut
--- off spends as much without asking. When it is back that was its, and is forgotten; when it counts as dead it was
--- nobody's, and returns. Level and kept together are what the bucket would have held, so neither exceeds the plan.
+-- While gateways are missing, their share of the refill goes to kept, since a degraded gateway spends that much by itself.
+-- kept is discarded when they return, and added to the level when they are declared dead. Level plus kept never exceeds
+-- the plan.
 --
--- Use over time is a hash: total, what has been used; g, per gateway that holds some: gateway epoch held expires; at, when
--- the total was measured or loaded, without which it is only what gateways have said. Of bytes also d:<hundredth of a second>,
--- what was stored then and counts until a measure that is certainly later, measured, blocked and the cap for which that
--- was judged (measured.lua); of a month c:<gateway>, all that each gateway has counted.
+-- A storage or monthly quota is a hash. total: usage. g: reservations, each as gateway, epoch, held, expires. at: when
+-- total was measured or loaded; without it total is only what gateways have reported. Storage adds d:<centisecond> (bytes
+-- stored then, counted until a later measurement), measured, blocked and most (the cap that blocked refers to). A month
+-- adds c:<gateway>, each gateway's count.
 
 local floor, min, max = math.floor, math.min, math.max
 local pack, read = struct.pack, struct.unpack
@@ -52,7 +51,7 @@ local gateway = ARGV[2]
 local me = tonumber(gateway)
 local function plain(n) return string.format('%.0f', n) end
 
--- Of the call at hand: its text, how far that is read, and what it says of the fleet.
+-- The current call: its bytes, the read offset, and its view of the fleet.
 local text, at, share, of, died, epoch
 
 -- growth is what rate yields in dt on top of rem, and the new remainder.
@@ -90,7 +89,7 @@ local function grow(b, t)
   b.kept = max(0, min(b.kept, cap - b.level))
 end
 
--- free ends what was kept once nobody is missing; it is never more than there is room for.
+-- free releases the kept tokens once no gateway is missing.
 local function free(b)
   if share < of or b.kept == 0 then return end
   if died == 1 then b.level = b.level + b.kept end
@@ -137,7 +136,7 @@ local function promise(b)
   b.lines[b.line], b.dirty = {owed, b.at}, true
 end
 
--- load reads what is saved of a bucket; of one that is not, the call at hand says all.
+-- load reads a saved bucket. read_bucket initializes a new one.
 local function load(key)
   local b = {key = key, out = 0, kept = 0, leases = {}, lines = {{0, 0}, {0, 0}}}
   local saved = redis.call('GET', key)
@@ -156,13 +155,13 @@ local function load(key)
   return b
 end
 
--- hear reads what the call says of a bucket.
-local function hear(b)
-  local rate, burst, told
-  b.bit, b.own, rate, burst, b.floor, b.need, b.fit, b.takes, b.mode, b.line, b.never, told, at =
+-- read_bucket reads a bucket's arguments.
+local function read_bucket(b)
+  local rate, burst, updated
+  b.bit, b.own, rate, burst, b.floor, b.need, b.fit, b.takes, b.mode, b.line, b.never, updated, at =
     read('<dddddddddddd', text, at)
-  b.told, b.seq, b.use, b.wish, b.grant = told == 1, 0, 0, 0, 0
-  if b.told then
+  b.updated, b.seq, b.use, b.wish, b.grant = updated == 1, 0, 0, 0, 0
+  if b.updated then
     b.hint, b.give, b.debit, b.owe, b.seq, b.held, b.back, b.use, b.wish, at = read('<ddddddddd', text, at)
   end
   if not b.level then
@@ -176,9 +175,9 @@ local function hear(b)
   end
 end
 
--- settle enters what this gateway has to say of a bucket since its last call.
+-- settle applies the gateway's pending update to a bucket.
 local function settle(b)
-  if not b.told then return end
+  if not b.updated then return end
   if b.seq > 0 then
     if b.mine then
       b.out = b.out - b.mine[2]
@@ -220,9 +219,8 @@ local function save(b)
   redis.call('SET', b.key, cmsgpack.pack(v), 'PX', string.format('%.0f', ttl + 60000))
 end
 
--- purse is a limit over time, to be read when a call is about it. A gateway's record of an earlier epoch, before an absence,
--- is not gone on from.
-local function purse(key, month)
+-- quota is a storage or monthly quota, loaded on first use. A reservation from an earlier epoch is replaced, not updated.
+local function quota(key, month)
   return {key = key, month = month, total = 0, others = 0, counted = 0, rest = {}, stored = {}}
 end
 
@@ -242,8 +240,8 @@ local function open(p)
   end
 end
 
--- listen reads what the call says of a limit over time.
-local function listen(p)
+-- read_quota reads a quota's arguments.
+local function read_quota(p)
   local limited
   limited, at = read('<d', text, at)
   p.limited, p.grant = limited == 1, 0
@@ -253,7 +251,7 @@ local function listen(p)
   if not p.open then open(p) end
 end
 
--- enter takes what this gateway has used and no longer holds.
+-- enter applies the gateway's usage and the change of its reservation.
 local function enter(p)
   if not p.limited then return end
   if p.mine and p.mine[1] == epoch then
@@ -264,7 +262,7 @@ local function enter(p)
   if p.month then
     if p.used > p.counted then
       p.total = p.total + p.used - p.counted
-      p.counted, p.told, p.dirty = p.used, true, true
+      p.counted, p.updated, p.dirty = p.used, true, true
     end
   elseif p.used > 0 then
     local slot = floor((now - p.age) / 1e4)
@@ -305,7 +303,7 @@ local function keep(p)
     for _, x in ipairs({me, p.mine[1], p.mine[2], now + PENDING}) do g[#g + 1] = x end
   end
   local fields = {'g', cmsgpack.pack(g), 'total', plain(p.total)}
-  if p.told then
+  if p.updated then
     fields[#fields + 1] = 'c:' .. gateway
     fields[#fields + 1] = plain(p.counted)
   end
@@ -317,11 +315,11 @@ local function keep(p)
   redis.call('PEXPIRE', p.key, p.month and 3456000000 or 86400000)
 end
 
-local buckets, purses = {}, {purse(KEYS[5], false), purse(KEYS[6], true)}
-local bytes, month = purses[1], purses[2]
+local buckets, quotas = {}, {quota(KEYS[5], false), quota(KEYS[6], true)}
+local bytes, month = quotas[1], quotas[2]
 local stem = string.sub(KEYS[2], 1, -#gateway - 1)
 
--- Of the call at hand, too: which limits it is over, whether that denies it, and the first rate that does.
+-- The current result: the limits exceeded, whether the request is denied, and the first rate that denies it.
 local over, denied, rated
 
 local function judge(bit, mode, is_over)
@@ -332,7 +330,7 @@ end
 
 local function exceeds(b) return b.never == 1 or b.level + b.use < b.fit end
 
--- slots counts those that are taken. Those of a gateway that no longer beats are gone, and those long past their deadline.
+-- slots counts the poll slots in use, dropping those of dead gateways and those long past their deadline.
 local function slots()
   local used, earliest = 0, -1
   local holders = redis.call('ZRANGE', KEYS[1], 0, -1, 'WITHSCORES')
@@ -417,7 +415,7 @@ local function take(slot, deadline, fresh)
   end
 end
 
--- decide runs the call at hand and returns its answer.
+-- decide runs the current call and returns its reply.
 local function decide()
   local act, count, slot, deadline, most_slots, slot_mode
   local most_queues, queue_mode, most_partitions, partition_mode, groups
@@ -429,11 +427,11 @@ local function decide()
       b = load(KEYS[6 + i])
       buckets[i] = b
     end
-    hear(b)
+    read_bucket(b)
   end
-  listen(bytes)
-  listen(month)
-  for _, p in ipairs(purses) do
+  read_quota(bytes)
+  read_quota(month)
+  for _, p in ipairs(quotas) do
     if p.limited and p.mine and p.mine[1] > epoch then return '' end
   end
   for _, b in ipairs(buckets) do
@@ -457,7 +455,7 @@ local function decide()
       names(groups, most_queues, queue_mode, most_partitions, partition_mode)
   end
   judge(16, slot_mode, used >= most_slots)
-  for i, p in ipairs(purses) do
+  for i, p in ipairs(quotas) do
     if p.limited and p.mode > 0 then judge(128 * 2 ^ i, p.mode, full(p)) end
   end
   local bytes_found, month_found = bytes.total + bytes.others, month.total + month.others
@@ -477,7 +475,7 @@ local function decide()
   end
   if act == 2 and not denied then take(slot, deadline, fresh) end
   if act ~= 1 and not denied then
-    for _, p in ipairs(purses) do
+    for _, p in ipairs(quotas) do
       if p.limited then
         if act == 2 and p.mode > 0 and p.need > 0 then
           p.held, p.dirty = p.held + p.need, true

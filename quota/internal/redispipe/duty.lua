@@ -1,4 +1,4 @@
--- Which gateway asks the brokers of a cell what its clusters retain.
+-- Elects the gateway that measures the storage of a cell's clusters.
 -- KEYS 1 clusters served lately, by when  2 the gateway that asks
 -- ARGV now or "" for TIME, gateway, microseconds for which it has the duty, then the clusters that it served; with 0 it
 --      gives the duty up

@@ -1,8 +1,8 @@
--- What the control database has of a month: from now on its use is known here.
+-- Loads a month's usage from the control database.
 -- KEYS 1 month (decide.lua says what it holds)
 -- ARGV pairs of gateway and all that it has counted
 --
--- A gateway's count never falls, so that a row older than what it has told by itself changes nothing.
+-- A gateway's count never decreases, so a stale row changes nothing.
 local function plain(n) return string.format('%.0f', n) end
 local grown = 0
 for i = 1, #ARGV, 2 do

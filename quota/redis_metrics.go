@@ -6,7 +6,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// fleetStats are the metrics of a gate that decides with others.
+// fleetStats holds the metrics of the Redis backend.
 type fleetStats struct {
 	decided              *prometheus.CounterVec
 	redis, leased, local prometheus.Counter
@@ -46,7 +46,7 @@ func (s *fleetStats) init() {
 	})
 }
 
-// observe takes a round trip.
+// observe records a round trip.
 func (s *fleetStats) observe(calls int, d time.Duration, err error) {
 	result := "ok"
 	if err != nil {
@@ -79,8 +79,8 @@ func (f *fleet) collect(ch chan<- prometheus.Metric) {
 	for _, c := range f.collectors() {
 		c.Collect(ch)
 	}
-	deaf := f.deaf.Load()
-	ch <- prometheus.MustNewConstMetric(gatewaysDesc, prometheus.GaugeValue, float64(f.heard.Load()-deaf), "heard")
+	deaf := f.missing.Load()
+	ch <- prometheus.MustNewConstMetric(gatewaysDesc, prometheus.GaugeValue, float64(f.live.Load()-deaf), "heard")
 	ch <- prometheus.MustNewConstMetric(gatewaysDesc, prometheus.GaugeValue, float64(deaf), "missing")
 	ch <- prometheus.MustNewConstMetric(gatewaysDesc, prometheus.GaugeValue, float64(f.dead.Load()), "dead")
 }

@@ -1,0 +1,137 @@
+package quota
+
+import (
+	"net/http"
+	"time"
+
+	"github.com/queengate/queengate/plans"
+	"github.com/queengate/queengate/quota/internal/limit"
+	"github.com/queengate/queengate/wire"
+)
+
+// AskHead checks the request rates of the cluster and of key, which may be nil, before the body is read. It takes
+// nothing.
+//
+// It returns RateLimited, or QuotaExceeded for a rate of zero. While the cluster's budget for refused bodies is empty,
+// routes with a body get RateLimited with Close set and the limit "refusals"; the body must stay unread. CostMixed is
+// checked like an ack; pass Admit the real cost.
+func (g *Gate) AskHead(c *plans.Cluster, key *plans.Key, cost wire.Cost, now time.Time) (Report, *wire.Error) {
+	t := g.at(now)
+	l := g.open(c, t)
+	defer l.mu.Unlock()
+	d := &l.decision
+	d.begin(&l.acc, c, Ask{Cost: cost, Key: key}, true, now, t)
+	err := g.backend.askHead(l, d)
+	report := l.markDegraded(d.report(err))
+	if err == nil && readsBody(cost) {
+		if err = d.refuseBody(); err != nil {
+			report = reportBodies(err.RetryAfter)
+		}
+	}
+	d.clear()
+	return report, err
+}
+
+// Admit decides a whole request, all or nothing. It returns an Admission, or the first refusal in the order of the
+// rules: RateLimited (rates, parked polls) with the wait, BatchExceedsBurst, QuotaExceeded (counts, retention, month,
+// any limit of zero), PayloadTooLarge, StorageQuotaExceeded or PushBlocked.
+//
+// It may wait for Redis. Call EnsureSeeded first for a push or a configure, and see Recount for a refusal on counts.
+func (g *Gate) Admit(c *plans.Cluster, a *Ask, now time.Time) (*Admission, Report, *wire.Error) {
+	adm, report, err := g.backend.admit(c, *a, now)
+	if err != nil {
+		g.enlist(c, a, false, &report, err, now)
+	}
+	return adm, report, err
+}
+
+// decide runs the rules over a locked ledger's current request, commits it if they pass, and clears d.
+func (g *Gate) decide(l *ledger, d *decision, now time.Time) (*Admission, Report, *wire.Error) {
+	err := d.run(order)
+	if err != nil {
+		if readsBody(d.ask.Cost) && !d.enlists(err) && err.Code.Status() != http.StatusForbidden { // see ForbiddenPause
+			l.acc.bodies.spend(now)
+		}
+		report := l.markDegraded(d.report(err))
+		d.clear()
+		return nil, report, err
+	}
+	adm := &Admission{ledger: l, cluster: d.c, place: -1}
+	d.commit(adm)
+	if l.acc.waitlist != nil {
+		d.redeem(adm)
+		g.fleet.writeWaitlist(l, now)
+	}
+	if adm.place >= 0 {
+		g.parked.Add(1)
+	}
+	report := l.markDegraded(d.report(nil))
+	d.clear()
+	return adm, report, nil
+}
+
+// Settle ends an admission that reached a broker: its tokens are spent.
+func (g *Gate) Settle(a *Admission, o Outcome, now time.Time) {
+	l := a.ledger
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if !g.end(a, now) {
+		return
+	}
+	acc := &l.acc
+	if !o.Stored {
+		acc.names.Release(a.names)
+	} else {
+		acc.names.Confirm(a.names)
+		g.count(l, a, max(a.counted-int64(o.Skipped), int64(o.Returned)))
+		if acc.live[limitStorage] && !a.transient && (o.Skipped == 0 || int64(o.Skipped) < a.counted) {
+			acc.storage.Store(o.StoredBytes, now)
+			acc.storage.UnreportedAt = g.at(now)
+			g.updateStorageBlock(l, acc.limits.MaxRetainedBytes, a.cluster.Slug)
+		}
+	}
+	if o.Delivered > 0 && acc.limits.Basis == plans.CountDeliveries {
+		acc.month.Roll(now, acc.limits.Zone)
+		a.month = acc.month.Month
+		g.count(l, a, int64(o.Delivered))
+	}
+	var delivered int64
+	if o.Delivered > 0 && !a.undelivered && !g.recoveries.cover(a.cluster.Cell, g.at(now)) && !acc.deferDebit(limit.Units(o.Delivered)) {
+		delivered = limit.Units(o.Delivered)
+	}
+	g.backend.settle(l, a, delivered, o, now)
+}
+
+// Refund ends an admission that certainly did not reach a broker: tokens, pairs and the slot return.
+func (g *Gate) Refund(a *Admission, now time.Time) {
+	l := a.ledger
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if !g.end(a, now) {
+		return
+	}
+	l.acc.names.Release(a.names)
+	g.backend.refund(l, a, now)
+}
+
+// end is the common part of Settle and Refund. It returns false if a has already ended.
+func (g *Gate) end(a *Admission, now time.Time) bool {
+	if a.ended {
+		return false
+	}
+	a.ended = true
+	acc := &a.ledger.acc
+	acc.touched = max(acc.touched, g.at(now))
+	acc.open--
+	if a.key != nil {
+		a.key.open--
+	}
+	acc.storage.Reserved -= a.bytes
+	if a.month == acc.month.Month {
+		acc.month.Reserved -= a.counted
+	}
+	if acc.parked.leave(a) {
+		g.parked.Add(-1)
+	}
+	return true
+}

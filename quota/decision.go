@@ -1,0 +1,152 @@
+package quota
+
+import (
+	"time"
+
+	"github.com/queengate/queengate/plans"
+	"github.com/queengate/queengate/quota/internal/limit"
+	"github.com/queengate/queengate/wire"
+)
+
+// decision is the state of one request's evaluation. Each ledger reuses one, so that deciding does not allocate.
+type decision struct {
+	acc   *account
+	key   *keyAccount // of the asking key; nil when it has no limits of its own
+	c     *plans.Cluster
+	ask   Ask
+	head  bool // only the request buckets are asked and the body is unread
+	now   time.Time
+	t     int64 // now on the gate's clock
+	names limit.CountChange
+
+	position position // in the waitlist
+
+	verdict   *redisVerdict // nil unless Redis has checked the request
+	previewed bool
+	nearest   *rule                   // the rule with the least share left
+	share     float64                 // of nearest; below zero when it would have refused, in shadow mode
+	overs     [limitCount]bool        // the limits exceeded in shadow mode
+	scratch   []limit.NameReservation // reused by countChange
+	shard     *shard                  // where decisions are counted
+}
+
+// maxScratch bounds the reservations kept in decision.scratch.
+const maxScratch = 64
+
+// begin starts the evaluation of a request.
+func (d *decision) begin(acc *account, c *plans.Cluster, ask Ask, head bool, now time.Time, t int64) {
+	d.acc, d.c, d.ask, d.head, d.now, d.t = acc, c, ask, head, now, t
+	d.key = acc.key(ask.Key, t)
+	d.names, d.previewed, d.verdict = limit.CountChange{}, false, nil
+	d.nearest, d.share = nil, 2
+	d.overs = [limitCount]bool{}
+	if d.position = (position{}); acc.waitlist != nil && ask.Fingerprint != 0 {
+		d.locate()
+	}
+}
+
+// clear drops what belongs to the caller.
+func (d *decision) clear() {
+	d.c, d.key, d.ask.Key, d.ask.Pairs, d.ask.Delay, d.verdict = nil, nil, nil, nil, nil, nil
+	if d.previewed && cap(d.names.Reservations) <= maxScratch {
+		d.scratch = d.names.Reservations[:0]
+	}
+	d.names = limit.CountChange{}
+}
+
+// run returns the first refusal of the rules, or nil. It changes no balance, only the backlog of a refusing bucket.
+func (d *decision) run(rules []rule) *wire.Error {
+	for i := range rules {
+		r := &rules[i]
+		if !r.costs[d.ask.Cost] || !d.acc.live[r.limit] {
+			continue
+		}
+		s, share := r.check(d)
+		s = d.verdict.correct(r.limit, s)
+		if s == untouched {
+			continue
+		}
+		mode := d.acc.modes[r.limit]
+		if s == over && mode == plans.Enforce {
+			d.nearest = r
+			err := r.refuse(d)
+			if !d.enlists(err) {
+				d.count(r.limit, mode, over)
+			}
+			return err
+		}
+		if s == over {
+			share = -1
+			d.overs[r.limit] = true
+		}
+		if !d.head && (d.ask.Delay == nil || r.limit >= d.ask.Delay.counted) {
+			d.count(r.limit, mode, s) // once per request
+		}
+		if share < d.share {
+			d.nearest, d.share = r, share
+		}
+	}
+	return nil
+}
+
+// count records how the request stands with one limit.
+func (d *decision) count(l limitID, mode plans.Mode, s checkResult) {
+	d.shard.tally.add(l, mode, s)
+	if s == over {
+		d.shard.refusals.add(d.c.ID, l, mode, d.now)
+	}
+}
+
+// report describes the nearest limit as it is now; the zero Report when the request touched none.
+func (d *decision) report(refused *wire.Error) Report {
+	if d.nearest == nil {
+		return Report{}
+	}
+	rep := d.nearest.report(d)
+	rep.Name = limitNames[d.nearest.limit]
+	rep.Mode = d.acc.modes[d.nearest.limit]
+	rep.Shadowed = d.overs[d.nearest.limit]
+	rep.Remaining = max(0, rep.Remaining)
+	if refused != nil && refused.RetryAfter > 0 {
+		rep.Reset = refused.RetryAfter
+	}
+	return rep
+}
+
+// commit takes what the rules have granted. It cannot fail.
+func (d *decision) commit(a *Admission) {
+	acc, ask := d.acc, &d.ask
+	acc.open++
+	if a.key = d.key; a.key != nil {
+		a.key.open++
+	}
+	for i := range limitRates {
+		if !acc.live[i] || d.overs[i] || i == limitDelivery { // deliveries are debited afterwards
+			continue
+		}
+		if b, n, _ := d.asks(i); b != nil {
+			b.Take(n)
+			a.taken[i] = n
+		}
+	}
+	a.undelivered = d.overs[limitDelivery]
+	if ask.Cost == wire.CostDelivery && ask.Wait {
+		a.deadline = d.t + max(0, ask.Deadline.Sub(d.now).Nanoseconds())
+		acc.parked.park(a)
+		d.verdict.park()
+	}
+	if acc.countsNames() && len(d.names.Reservations) > 0 {
+		a.names = append([]limit.NameReservation(nil), d.names.Reservations...)
+		acc.names.Reserve(a.names)
+		d.names.Queues += d.names.NewQueues
+	}
+	if a.transient = ask.Transient; a.transient || !stores[ask.Cost] {
+		return
+	}
+	a.bytes = max(0, ask.PayloadBytes)
+	a.counted = int64(max(0, ask.Messages))
+	acc.storage.Reserved += a.bytes
+	acc.month.Roll(d.now, acc.limits.Zone)
+	a.month = acc.month.Month
+	acc.month.Reserved += a.counted
+}

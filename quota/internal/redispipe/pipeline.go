@@ -1,0 +1,284 @@
+package redispipe
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+)
+
+// LaneCount is the number of call queues, each with one round trip in flight. A cluster always uses the same one, so its
+// calls reach Redis in order.
+const LaneCount = 2
+
+// maxPipeline bounds the calls of one round trip, so that a burst does not keep Redis from the other gateways for long.
+const maxPipeline = 128
+
+// maxQueue bounds the calls waiting in a lane. Beyond it Redis is too slow and counts as unavailable.
+const maxQueue = 1 << 15
+
+// ErrUnavailable is the error of calls that were not sent because of an outage.
+var ErrUnavailable = errors.New("redis is unavailable")
+
+// Call is one script invocation. The caller sets the inputs and the pipeline sets the reply.
+type Call struct {
+	Script *redis.Script
+	Keys   []string
+	Args   []any
+
+	// Prepare, if set, fills in the call just before it is sent. Returning false cancels it.
+	Prepare func(*Call) bool
+	// Then, if set, is called when the call has ended.
+	Then func(*Call)
+	Done chan struct{} // closed when answered; nil when nobody waits
+
+	Numbers []int64  // of scripts that answer with numbers
+	Packed  Packed   // of decide.lua
+	Texts   []string // of waitlist.lua
+	Err     error
+}
+
+// finish notifies the call's owner.
+func (x *Call) finish() {
+	if x.Then != nil {
+		x.Then(x)
+	}
+	if x.Done != nil {
+		close(x.Done)
+	}
+}
+
+// Pipeline runs calls on Redis. A single call is sent at once from its caller's goroutine; calls that arrive while their
+// lane has a round trip in flight share the next one.
+//
+// After the first failure every call fails at once with ErrUnavailable, until the owner clears Unavailable. Safe for
+// concurrent use.
+type Pipeline struct {
+	connection
+	failed      atomic.Pointer[error] // the last failure
+	Budget      time.Duration         // for one round trip
+	OnOutage    func(error)           // called once per outage
+	Unavailable atomic.Bool
+	Loaded      atomic.Bool // the scripts were loaded; Redis may have lost them since
+	lanes       [LaneCount]lane
+	drains      sync.WaitGroup
+
+	Observe func(calls int, d time.Duration, err error)
+}
+
+type lane struct {
+	mu    sync.Mutex // guards all below
+	queue []*Call
+	busy  bool // a goroutine is draining the queue
+}
+
+// Send queues a call without sending it; follow it with Await or Flush. Calls of one lane execute in order.
+func (p *Pipeline) Send(lane byte, x *Call) {
+	l := &p.lanes[lane%LaneCount]
+	l.mu.Lock()
+	full := len(l.queue) >= maxQueue
+	if !full {
+		l.queue = append(l.queue, x)
+	}
+	l.mu.Unlock()
+	if full {
+		p.Fail(errors.New("too many calls are queued for Redis"))
+		x.Err = ErrUnavailable
+		p.drains.Go(x.finish) // the caller may hold a lock that Then needs
+	}
+}
+
+// Queued returns how many calls wait for a lane's next round trip.
+func (p *Pipeline) Queued(lane byte) int {
+	l := &p.lanes[lane%LaneCount]
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return len(l.queue)
+}
+
+// Wait blocks until all background round trips have ended.
+func (p *Pipeline) Wait() { p.drains.Wait() }
+
+// Await blocks until the call has ended. If the lane is idle the caller makes one round trip itself.
+func (p *Pipeline) Await(lane byte, x *Call) {
+	l := &p.lanes[lane%LaneCount]
+	if l.enter() {
+		p.roundTrip(l)
+		p.leave(l)
+	}
+	<-x.Done
+}
+
+// Flush sends a lane's queue in the background.
+func (p *Pipeline) Flush(lane byte) {
+	l := &p.lanes[lane%LaneCount]
+	if l.enter() {
+		p.drains.Go(func() { p.drain(l) })
+	}
+}
+
+// enter claims the lane for the caller. It returns false if the lane is busy or empty.
+func (l *lane) enter() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.busy || len(l.queue) == 0 {
+		return false
+	}
+	l.busy = true
+	return true
+}
+
+// leave releases the lane, or hands it to a goroutine if more calls have been queued.
+func (p *Pipeline) leave(l *lane) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if len(l.queue) == 0 {
+		l.busy = false
+		return
+	}
+	p.drains.Go(func() { p.drain(l) })
+}
+
+func (p *Pipeline) drain(l *lane) {
+	for {
+		p.roundTrip(l)
+		l.mu.Lock()
+		if len(l.queue) == 0 {
+			l.busy = false
+			l.mu.Unlock()
+			return
+		}
+		l.mu.Unlock()
+	}
+}
+
+// roundTrip makes one round trip for the head of the queue.
+func (p *Pipeline) roundTrip(l *lane) {
+	l.mu.Lock()
+	n := min(len(l.queue), maxPipeline)
+	batch := append([]*Call(nil), l.queue[:n]...)
+	l.queue = append(l.queue[:0], l.queue[n:]...)
+	l.mu.Unlock()
+
+	calls := batch[:0:n]
+	for _, x := range batch {
+		if x.Prepare == nil || x.Prepare(x) {
+			calls = append(calls, x)
+		} else {
+			x.finish()
+		}
+	}
+	if len(calls) == 0 {
+		return
+	}
+	began := time.Now()
+	err := p.exchange(calls)
+	if p.Observe != nil {
+		p.Observe(len(calls), time.Since(began), err)
+	}
+	if err != nil {
+		p.Fail(err)
+	}
+	for _, x := range calls {
+		x.finish()
+	}
+}
+
+// exchange executes the calls in one round trip, or two if Redis lacks a script. It returns the first error.
+func (p *Pipeline) exchange(calls []*Call) error {
+	if p.Unavailable.Load() {
+		for _, x := range calls {
+			x.Err = ErrUnavailable
+		}
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), p.Budget)
+	defer cancel()
+	if !p.Loaded.Load() {
+		if err := p.EachPrimary(ctx, loadScripts); err != nil {
+			for _, x := range calls {
+				x.Err = err
+			}
+			return err
+		}
+		p.Loaded.Store(true)
+	}
+	unknown := p.round(ctx, calls, false)
+	if len(unknown) > 0 {
+		p.round(ctx, unknown, true)
+	}
+	for _, x := range calls {
+		if x.Err != nil {
+			return x.Err
+		}
+	}
+	return nil
+}
+
+// round sends the calls with EVAL if whole is set, else with EVALSHA. It returns those that got NOSCRIPT and so had no
+// effect.
+func (p *Pipeline) round(ctx context.Context, calls []*Call, whole bool) (unknown []*Call) {
+	pipeline := p.Client().Pipeline()
+	runs := batchesOf(calls)
+	replies := make([]*redis.Cmd, len(runs))
+	for i, r := range runs {
+		x := r[0]
+		if args := r.args(); whole {
+			replies[i] = x.Script.Eval(ctx, pipeline, x.Keys, args...)
+		} else {
+			replies[i] = x.Script.EvalSha(ctx, pipeline, x.Keys, args...)
+		}
+	}
+	_, _ = pipeline.Exec(ctx) // every command has its own error
+	for i, r := range runs {
+		err := r.distribute(replies[i])
+		if err == nil {
+			continue
+		}
+		if !whole && strings.HasPrefix(err.Error(), "NOSCRIPT") {
+			unknown = append(unknown, r...)
+		}
+		err = fmt.Errorf("run Redis script: %w", err)
+		for _, x := range r {
+			x.Err = err
+		}
+	}
+	return unknown
+}
+
+// Fail marks Redis as unavailable.
+func (p *Pipeline) Fail(err error) {
+	p.failed.Store(&err)
+	p.Loaded.Store(false)
+	if !p.Unavailable.Swap(true) {
+		p.OnOutage(err)
+	}
+}
+
+// Failure returns the last failure, or nil.
+func (p *Pipeline) Failure() error {
+	if err := p.failed.Load(); err != nil {
+		return *err
+	}
+	return nil
+}
+
+// Try runs one call outside the lanes, even during an outage. Heartbeats use it to detect recovery.
+func (p *Pipeline) Try(ctx context.Context, x *Call) error {
+	x.Numbers, x.Err = x.Script.Eval(ctx, p.Client(), x.Keys, x.Args...).Int64Slice()
+	return x.Err
+}
+
+// Close waits for what is in flight and closes the connections.
+func (p *Pipeline) Close() error {
+	p.drains.Wait()
+	if err := p.disconnect(); err != nil {
+		return fmt.Errorf("close redis: %w", err)
+	}
+	return nil
+}

@@ -1,0 +1,52 @@
+package redispipe
+
+import (
+	"embed"
+	"encoding/binary"
+	"math"
+
+	"github.com/redis/go-redis/v9"
+)
+
+//go:embed *.lua
+var scriptFiles embed.FS
+
+// sources holds the text of every script, for loading into Redis.
+var sources []string
+
+// The scripts. Each file describes its keys, arguments and reply.
+var (
+	Decide    = newScript("decide.lua")
+	Names     = newScript("names.lua")
+	Slots     = newScript("slots.lua")
+	Heartbeat = newScript("beat.lua")
+	Measured  = newScript("measured.lua")
+	Month     = newScript("month.lua")
+	Duty      = newScript("duty.lua")
+	Refusals  = newScript("refusals.lua")
+	Waitlist  = newScript("waitlist.lua")
+)
+
+func newScript(file string) *redis.Script {
+	text, err := scriptFiles.ReadFile(file)
+	if err != nil {
+		panic(err) // the files are embedded
+	}
+	sources = append(sources, string(text))
+	return redis.NewScript(string(text))
+}
+
+// Packed is a list of numbers in decide.lua's encoding: little-endian doubles.
+type Packed []byte
+
+func (p *Packed) Add(numbers ...int64) {
+	for _, n := range numbers {
+		*p = binary.LittleEndian.AppendUint64(*p, math.Float64bits(float64(n)))
+	}
+}
+
+func (p Packed) Len() int { return len(p) / 8 }
+
+func (p Packed) At(i int) int64 {
+	return int64(math.Float64frombits(binary.LittleEndian.Uint64(p[8*i:])))
+}

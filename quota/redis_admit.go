@@ -1,0 +1,288 @@
+package quota
+
+import (
+	"context"
+	"time"
+
+	"github.com/queengate/queengate/plans"
+	"github.com/queengate/queengate/quota/internal/limit"
+	"github.com/queengate/queengate/quota/internal/redispipe"
+	"github.com/queengate/queengate/wire"
+)
+
+func (f *fleet) admit(c *plans.Cluster, a Ask, now time.Time) (*Admission, Report, *wire.Error) {
+	return f.admitOnce(c, &a, now, true)
+}
+
+// admitOnce decides a request in the cheapest way that is exact: locally, from leases, or in Redis. With reload, usage
+// that Redis has lost is reloaded first.
+func (f *fleet) admitOnce(c *plans.Cluster, a *Ask, now time.Time, reload bool) (*Admission, Report, *wire.Error) {
+	g := f.gate
+	t := g.at(now)
+	l := g.open(c, t)
+	if a.Fingerprint != 0 {
+		f.readWaitlist(l, c, now)
+	}
+	s := f.syncMode(l, c.ID, t)
+	d := &l.decision
+	d.begin(&l.acc, c, *a, false, now, t)
+	q := f.checksFor(d)
+	q.reload = reload
+	if !s.mirrors || q.empty() {
+		defer l.mu.Unlock()
+		return f.decideLocally(l, now)
+	}
+	s.recordDemand(&q, t)
+	if f.leases && !q.slot && len(q.pairs) == 0 && s.covers(d, &q, t) {
+		defer l.mu.Unlock()
+		f.stats.leased.Inc()
+		adm, report, err := f.decideFromLeases(l, s, d, &q, now)
+		f.refill(l, s, c.ID, now)
+		return adm, report, err
+	}
+	if len(q.pairs) > namesPerCall {
+		l.mu.Unlock()
+		return f.admitMany(c, a, q.pairs, now)
+	}
+	return f.decideInRedis(l, s, c, a, &q, nil, nil, now)
+}
+
+// decideLocally decides the ledger's current request from its account alone.
+func (f *fleet) decideLocally(l *ledger, now time.Time) (*Admission, Report, *wire.Error) {
+	f.stats.local.Inc()
+	adm, report, err := f.gate.decide(l, &l.decision, now)
+	f.trackSlot(l, adm)
+	return adm, report, err
+}
+
+// recordDemand counts a request towards the size of the next leases.
+func (s *syncState) recordDemand(q *redisChecks, t int64) {
+	elapsed := s.decisions.Roll(t)
+	s.decisions.Count++
+	for _, i := range leasableRates {
+		if elapsed > 0 {
+			s.rates[i].MeasureDemand(elapsed)
+		}
+		s.rates[i].Spent += q.amounts[i]
+	}
+}
+
+// covers reports whether leases and reservations pay for the whole request.
+func (s *syncState) covers(d *decision, q *redisChecks, t int64) bool {
+	for i := range limitRates {
+		if q.rates[i] && !s.rates[i].Holds(q.amounts[i], t) {
+			return false
+		}
+	}
+	return (!q.storage || s.storage.holds(max(0, d.ask.PayloadBytes), t) && !d.acc.storage.Full(*d.acc.limits.MaxRetainedBytes, 1)) &&
+		(!q.month || s.month.holds(int64(d.ask.Messages), t))
+}
+
+// decideFromLeases decides a request that leases cover. The last known level in Redis appears in headers but is not
+// spent.
+func (f *fleet) decideFromLeases(l *ledger, s *syncState, d *decision, q *redisChecks, now time.Time,
+) (*Admission, Report, *wire.Error) {
+	acc := &l.acc
+	var levels [limitRates]int64
+	for _, i := range leasableRates {
+		b := &acc.buckets[i]
+		b.Refill(d.t)
+		if levels[i] = b.Level; q.rates[i] {
+			b.Level = max(0, b.Level) + s.rates[i].Left
+		}
+	}
+	adm, report, err := f.gate.decide(l, d, now)
+	for _, i := range leasableRates {
+		if acc.buckets[i].Level = levels[i]; adm != nil {
+			s.rates[i].Left -= adm.taken[i]
+		}
+	}
+	if adm != nil {
+		adm.inRedis = true
+		if q.storage {
+			s.storage.left -= adm.bytes
+		}
+		if q.month {
+			s.month.left -= adm.counted
+		}
+		s.lastUsed = d.t
+	}
+	return adm, report, err
+}
+
+// decideInRedis decides a request with one script call. It takes the ledger locked and unlocks it. held and prior are
+// the names reserved by earlier calls for this request and their verdict; a refusal releases them.
+func (f *fleet) decideInRedis(l *ledger, s *syncState, c *plans.Cluster, a *Ask, q *redisChecks, held []group, prior *redisVerdict,
+	now time.Time,
+) (adm *Admission, report Report, err *wire.Error) {
+	g, d := f.gate, &l.decision
+	t := d.t
+	e, x := f.prepareDecision(l, q, prior)
+	d.clear()
+	f.roundTrip(l, x)
+	defer l.mu.Unlock()
+	l.acc.apply(&c.Limits, t)
+
+	r, ok := e.decode(x)
+	if !ok || !s.mirrors { // Redis did not decide
+		e.failed(l)
+		f.syncMode(l, c.ID, t)
+		d.begin(&l.acc, c, *a, false, now, t)
+		adm, report, err := f.decideLocally(l, now)
+		if adm != nil && s.mirrors {
+			s.adjustHeld(&l.acc, adm, 1)
+		}
+		return f.assignNames(l, s, adm, held, now), report, err
+	}
+
+	// Copy the reply into the account, and run the rules over it.
+	f.stats.redis.Inc()
+	d.begin(&l.acc, c, *a, false, now, t)
+	e.load(f, l, s, &r)
+	if len(e.groups) > 0 {
+		f.applyNameState(l, s, &r)
+	}
+	d.verdict = e.verdict(&r, prior)
+	granted := e.act == actDecide && !r.denied
+	reload := q.reload && granted && g.rereads(l, e.month.lacks(&r.month), e.storage.lacks(&r.storage))
+	if !reload {
+		adm, report, err = g.decide(l, d, now)
+		wholeMicroseconds(err)
+	}
+
+	// Reconcile what Redis took with the verdict.
+	switch {
+	case adm != nil:
+		adm.inRedis, adm.slot = true, e.slot
+		if !granted {
+			s.adjustHeld(&l.acc, adm, 1)
+		}
+		f.trackSlot(l, adm)
+	case granted:
+		e.undo(f, s, &r)
+	}
+	if r.known && (adm != nil || granted) {
+		held = append(held, e.groups...)
+	}
+	e.applyLeases(s, &r, granted)
+	e.restoreRates(l)
+	if s.hasLeases() {
+		f.markBusy(c.ID, l)
+	}
+	f.assignNames(l, s, adm, held, now)
+	if !reload {
+		return adm, report, err
+	}
+
+	// Redis has lost the storage or monthly usage: reload it and start again.
+	d.clear()
+	l.mu.Unlock()
+	defer l.mu.Lock()                                // for the deferred Unlock, even if a store panics
+	_ = g.ensureBooks(context.Background(), c, true) // on failure the last known usage applies
+	return f.admitOnce(c, a, now, false)
+}
+
+// prepareDecision builds the script call for the ledger's current request. If the request is certain to be refused, the
+// call only finds out whether an earlier limit refuses it too.
+func (f *fleet) prepareDecision(l *ledger, q *redisChecks, prior *redisVerdict) (*scriptCall, *redispipe.Call) {
+	d, s := &l.decision, l.shared
+	e := f.newSyncCall(l, s, &d.c.Limits, d.key, q.rates, d.t, d.now)
+	e.act = actDecide
+	if d.verdict = prior; d.refusedBesides(q) || prior != nil && prior.over != 0 {
+		e.act = actLook
+	}
+	e.addRequest(d, q)
+	if q.slot {
+		e.slot = f.newSlot()
+		e.deadline = max(0, d.ask.Deadline.Sub(d.now).Microseconds())
+		e.mostSlots = *l.acc.limits.MaxParkedPops
+	}
+	e.addNames(&l.acc, d.ask.Cost, groupPairs(&s.keys, q.pairs))
+	x := &redispipe.Call{Script: redispipe.Decide, Done: make(chan struct{})}
+	e.encode(x, f, s)
+	return e, x
+}
+
+// roundTrip sends a call for a locked ledger, and releases the lock until the reply arrives.
+func (f *fleet) roundTrip(l *ledger, x *redispipe.Call) {
+	lane := l.shared.keys.lane
+	f.pipe.Send(lane, x)
+	l.mu.Unlock()
+	f.pipe.Await(lane, x)
+	l.mu.Lock()
+}
+
+// undo refunds, with the cluster's next call, what this call took in Redis.
+func (e *scriptCall) undo(f *fleet, s *syncState, r *reply) {
+	for i := range e.rates {
+		b := &e.rates[i]
+		b.update.give += b.took(&r.rates[i])
+	}
+	s.storage.hold -= e.storage.need
+	if e.monthOf == s.monthOf {
+		s.month.hold -= e.month.need
+	}
+	f.freeSlot(s, e.slot)
+}
+
+// assignNames attaches reserved names to an admission, or releases them if adm is nil.
+func (f *fleet) assignNames(l *ledger, s *syncState, adm *Admission, held []group, now time.Time) *Admission {
+	if adm != nil {
+		adm.reserved = held
+	} else if len(held) > 0 {
+		f.endNames(l, s, held, "release", now)
+	}
+	return adm
+}
+
+// trackSlot makes the heartbeat renew an admission's poll slot.
+func (f *fleet) trackSlot(l *ledger, adm *Admission) {
+	if adm != nil && adm.place >= 0 && l.acc.live[limitParked] {
+		f.markBusy(adm.cluster.ID, l)
+	}
+}
+
+// newSlot numbers a slot of this gateway.
+func (f *fleet) newSlot() int64 { return f.slotNumber.Add(1) }
+
+// wholeMicroseconds rounds a wait up to the resolution of Redis's clock.
+func wholeMicroseconds(err *wire.Error) {
+	if err != nil {
+		err.RetryAfter = (err.RetryAfter + time.Microsecond - 1).Truncate(time.Microsecond)
+	}
+}
+
+// askHead checks the request rates without calling Redis. It refuses only if the mirror is under a second old and no
+// lease has a token; the refusal joins the backlog in Redis with the next call. Otherwise admit decides.
+func (f *fleet) askHead(l *ledger, d *decision) *wire.Error {
+	s := f.syncMode(l, d.c.ID, d.t)
+	for i, to := range [headRules]*bucketUpdate{limitRequests: &s.rates[limitRequests], limitKeyRequests: d.key.update(limitKeyRequests)} {
+		if s.mirrors && !s.mayRefuse(d, limitID(i)) {
+			continue
+		}
+		err := d.run(order[i : i+1])
+		if err == nil {
+			continue
+		}
+		if wholeMicroseconds(err); s.mirrors && !settles(d.ask.Cost) {
+			to.owe += limit.Token
+		}
+		return err
+	}
+	return nil
+}
+
+// mayRefuse reports whether local state is enough to refuse a request before its body is read.
+func (s *syncState) mayRefuse(d *decision, i limitID) bool {
+	recent := func(fresh bool, seen int64) bool { return fresh && d.t-seen < mirrorMaxAge }
+	b := d.bucket(i)
+	switch {
+	case b == nil:
+		return false
+	case b.Blocked():
+		return true
+	case i == limitKeyRequests:
+		return recent(d.key.fresh, d.key.seen)
+	}
+	return recent(s.fresh, s.seen) && !s.rates[limitRequests].Holds(limit.Token, d.t)
+}

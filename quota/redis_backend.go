@@ -1,0 +1,269 @@
+package quota
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"log/slog"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/google/uuid"
+	"github.com/redis/go-redis/v9"
+
+	"github.com/queengate/queengate/quota/internal/redispipe"
+)
+
+// FleetOptions say how gateways share their limits.
+type FleetOptions struct {
+	// Where Redis is: set one of the three. The gate makes its own client and closes it at the end of Run.
+	Redis    *redis.Options // one address; Run detects a Redis Cluster node, or a Sentinel that watches one master
+	Cluster  *redis.ClusterOptions
+	Sentinel *redis.FailoverOptions
+
+	// Leases lets a gateway take tokens ahead for clusters that are busy on it, and decide alone while they last.
+	// Without it every decision is made in Redis.
+	Leases bool
+
+	// Budget is how long a decision may wait for Redis; zero is 25 ms. The first timeout starts degraded mode, in which this
+	// gateway enforces its 1/N share of every plan without waiting.
+	Budget time.Duration
+
+	// Size is the minimum number of gateways to assume in degraded mode; zero is one.
+	Size int
+
+	// Known is the number of gateways before this one restarted, or zero. It is assumed until Redis responds, so that a
+	// gateway that starts during an outage does not admit the whole plan.
+	Known int
+
+	// Remember, is called, if set, whenever the number of gateways changes. Errors are logged. Calls are serial and delay
+	// only heartbeats.
+	Remember func(gateways int) error
+
+	// Absences, keeps, if set, the share of a degraded gateway reserved for it. Without it the others declare that gateway
+	// dead after eight seconds.
+	Absences Absences
+
+	Prefix string // of all keys; empty is "qg"
+}
+
+const defaultBudget = 25 * time.Millisecond
+
+// WithFleet makes the gate one of a fleet.
+func WithFleet(o FleetOptions) Option {
+	return func(g *Gate) {
+		g.fleet = newFleet(g, o)
+		g.backend = g.fleet
+	}
+}
+
+// layout is the version of the keys and values in Redis. Gateways of two versions do not share.
+const layout = "1"
+
+// fleet is the backend that shares limits through Redis. Accounts mirror Redis's last reply and the rules run over that
+// state, so refusals, waits and headers are built in one place. In degraded mode an account holds this gateway's 1/N
+// share.
+type fleet struct {
+	gate   *Gate
+	log    *slog.Logger
+	pipe   redispipe.Pipeline
+	leases bool
+	name   string // the gate's
+	prefix string
+
+	size    int64        // configured minimum of gateways
+	seen    atomic.Int64 // assumed number of gateways
+	live    atomic.Int64 // gateways at the last heartbeat
+	missing atomic.Int64 // of those, the ones whose heartbeat is missing
+	dead    atomic.Int64 // gateways whose heartbeat was missing for too long, within half a minute
+	beats   beats
+
+	identity atomic.Int64 // state, for other goroutines
+	eviction atomic.Value // string; see evicts
+
+	// Used only by the heartbeat goroutine.
+	state    int64        // identity of Redis's data; 0: not yet known
+	toResend []busyLedger // ledgers whose usage must be resent
+
+	remember   func(gateways int) error // may be nil
+	remembered int64                    // the last value passed to remember
+
+	absences       Absences // may be nil
+	degraded       atomic.Pointer[[]string]
+	absencesFailed bool // the last call failed; only exchangeDegraded uses it
+
+	slotNumber atomic.Int64
+	epochs     atomic.Int64 // source of syncState.epoch
+
+	mu   sync.Mutex // guards busy
+	busy map[uuid.UUID]*ledger
+
+	stats fleetStats
+
+	listingTime func() time.Time // the gate's clock, for listings
+
+	// clock asks Redis for its time. Tests have a clock of their own.
+	clock func(context.Context) (time.Time, error)
+
+	// scriptTime returns the scripts' time argument: empty, so that they use Redis's clock. Tests replace it.
+	scriptTime func(now time.Time) any
+}
+
+func newFleet(g *Gate, o FleetOptions) *fleet {
+	f := &fleet{
+		gate: g, log: g.log, leases: o.Leases, name: g.name, prefix: o.Prefix, size: max(1, int64(o.Size)),
+		busy: map[uuid.UUID]*ledger{}, scriptTime: func(time.Time) any { return "" },
+		listingTime: func() time.Time { return g.clock() },
+	}
+	if f.prefix == "" {
+		f.prefix = "qg"
+	}
+	f.prefix += ":" + layout + ":"
+	f.pipe = redispipe.Pipeline{Budget: o.Budget, OnOutage: f.onOutage}
+	f.pipe.Configure(o.Redis, o.Cluster, o.Sentinel)
+	if o.Budget <= 0 {
+		f.pipe.Budget = defaultBudget
+	}
+	f.clock = func(ctx context.Context) (time.Time, error) { return f.pipe.Client().Time(ctx).Result() }
+	f.stats.init()
+	f.pipe.Observe = f.stats.observe
+	f.remember, f.remembered = o.Remember, int64(o.Known)
+	f.absences = o.Absences
+	f.seen.Store(max(1, f.remembered))
+	f.live.Store(1)
+	return f
+}
+
+// newName returns a number that no other gateway has, small enough to be exact as a double.
+func newName() string {
+	var b [8]byte
+	_, _ = rand.Read(b[:]) // never fails
+	return strconv.FormatUint(binary.BigEndian.Uint64(b[:])>>13|1<<50, 10)
+}
+
+// onOutage records the start of degraded mode.
+func (f *fleet) onOutage(err error) {
+	f.stats.losses.Inc()
+	f.log.Warn("Redis is unavailable; this gateway enforces its share of each plan", "gateways", f.gateways(), "err", err)
+}
+
+// gateways returns the number of gateways that share each plan.
+func (f *fleet) gateways() int64 { return max(f.size, f.seen.Load(), 1+f.gate.peers.others.Load()) }
+
+// connected reports whether Redis makes the decisions.
+func (f *fleet) connected() bool { return !f.pipe.Unavailable.Load() }
+
+// keys holds a cluster's Redis keys. The cluster's id is their hash tag, so they are all on one node.
+type keys struct {
+	buckets                  [limitRates]string
+	slots, ours              string
+	names, queues, partition string
+	storage, months          string
+	refusals, waitlist       string
+	key                      string // prefix of the buckets of API keys
+	lane                     byte
+}
+
+func (f *fleet) keysOf(id uuid.UUID) keys {
+	stem := f.prefix + "{" + id.String() + "}:"
+	k := keys{
+		key: stem + "b:", slots: stem + "p", ours: stem + "p:" + f.name, names: stem + "n", queues: stem + "q", partition: stem + "q:",
+		storage: stem + "s", months: stem + "m:", refusals: stem + "r", waitlist: stem + "w", lane: id[14],
+	}
+	for _, i := range clusterRates {
+		k.buckets[i] = k.key + rateSpecs[i].redisKey
+	}
+	return k
+}
+
+// erasePage is how many keys one call looks at: a fraction of a millisecond of Redis.
+const erasePage = 1000
+
+// erase removes every key of a cluster. It scans by pattern, since other components may add keys too.
+func (f *fleet) erase(ctx context.Context, id uuid.UUID) error {
+	pattern := f.prefix + "{" + id.String() + "}:*"
+	err := f.pipe.EachPrimary(ctx, func(ctx context.Context, node *redis.Client) error { return unlinkAll(ctx, node, pattern) })
+	if err != nil {
+		return fmt.Errorf("erase %s in Redis: %w", id, err)
+	}
+	return nil
+}
+
+func unlinkAll(ctx context.Context, node *redis.Client, pattern string) error {
+	for cursor := uint64(0); ; {
+		keys, next, err := node.Scan(ctx, cursor, pattern, erasePage).Result()
+		if err == nil && len(keys) > 0 {
+			err = node.Unlink(ctx, keys...).Err()
+		}
+		if cursor = next; cursor == 0 || err != nil {
+			return err
+		}
+	}
+}
+
+// run sends heartbeats and maintains leases until ctx ends.
+func (f *fleet) run(ctx context.Context) error {
+	f.beats.seenAt = time.Now() // trust the saved fleet size for a while
+	if f.connect() {
+		f.beat(f.beats.seenAt)
+	}
+	var watch sync.WaitGroup
+	defer watch.Wait()
+	watch.Go(func() { repeat(ctx, evictionCheckEvery, f.checkEviction) })
+	if f.absences != nil {
+		watch.Go(func() { repeat(ctx, beatEvery, f.exchangeDegraded) })
+	}
+	tick := time.NewTicker(tendEvery)
+	defer tick.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return f.leave()
+		case now := <-tick.C:
+			f.tend(now)
+			if f.beats.due(now, f.connected()) && (f.connected() || f.connect()) {
+				f.beat(now)
+				f.flushRefusals()
+			}
+		}
+	}
+}
+
+// leave returns what this gateway holds: others need not wait for it to be declared dead.
+func (f *fleet) leave() error {
+	now := time.Now()
+	f.returnLeases(now, true)
+	f.flushRefusals()
+	f.pipe.Wait()
+	ctx, cancel := context.WithTimeout(context.Background(), f.pipe.Budget)
+	defer cancel()
+	var err error
+	if f.connected() {
+		err = f.pipe.Client().ZRem(ctx, f.prefix+"{gateways}", f.name).Err()
+	}
+	return errors.Join(err, f.pipe.Close())
+}
+
+// Standing says in a few words who decides the limits, for operators.
+func (g *Gate) Standing() string {
+	f := g.fleet
+	switch {
+	case f == nil:
+		return "limits are kept in memory"
+	case !f.connected():
+		return fmt.Sprintf("Redis is unavailable; this gateway enforces 1/%d of each plan", f.gateways())
+	case f.leases:
+		return fmt.Sprintf("answers; %d gateways lease their limits", f.seen.Load())
+	}
+	return fmt.Sprintf("answers; it decides for %d gateways", f.seen.Load())
+}
+
+// markDegraded flags a report made in degraded mode.
+func (l *ledger) markDegraded(r Report) Report {
+	r.Alone = r.Name != "" && l.shared != nil && !l.shared.mirrors
+	return r
+}

@@ -1,0 +1,256 @@
+package quota
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/queengate/queengate/quota/internal/limit"
+	"github.com/queengate/queengate/quota/internal/redispipe"
+)
+
+const (
+	tendEvery  = 50 * time.Millisecond
+	beatEvery  = time.Second
+	probeEvery = 250 * time.Millisecond // in degraded mode
+
+	// slotBeat is how often a cluster's poll slots are renewed. Redis drops them after three missed renewals.
+	slotBeat = 5 * time.Second
+
+	// fleetMemory is how long the previous fleet size is assumed after Redis reports fewer gateways.
+	fleetMemory = 30 * time.Second
+
+	// resendsPerRound bounds the clusters whose usage is resent at once, since an overlong call queue counts as an outage.
+	resendsPerRound = 1000
+)
+
+// beats paces the heartbeat. Only run uses it.
+type beats struct {
+	last   time.Time
+	seenAt time.Time // when Redis last confirmed the assumed fleet size
+}
+
+// due reports whether to beat at now.
+func (b *beats) due(now time.Time, asking bool) bool {
+	every := beatEvery
+	if !asking {
+		every = probeEvery
+	}
+	if now.Sub(b.last) < every {
+		return false
+	}
+	b.last = now
+	return true
+}
+
+// beat sends a heartbeat and reads the fleet's size. It ends degraded mode once a write succeeds within the decision
+// timeout.
+func (f *fleet) beat(now time.Time) {
+	back := !f.connected()
+	if back {
+		if _, err := f.callHeartbeat("probe", now); err != nil {
+			f.pipe.Fail(fmt.Errorf("write within redis.budget (%v): %w", f.pipe.Budget, err))
+			return
+		}
+		f.log.Info("Redis is available again; limits are shared")
+		f.pipe.Unavailable.Store(false)
+	}
+	counts, err := f.callHeartbeat("beat", now)
+	if err != nil {
+		f.pipe.Fail(err)
+		return
+	}
+	if n := counts[0]; n >= f.seen.Load() || now.Sub(f.beats.seenAt) > fleetMemory {
+		f.seen.Store(n)
+		f.beats.seenAt = now
+	}
+	f.live.Store(counts[0])
+	f.missing.Store(counts[1])
+	f.dead.Store(counts[2])
+	f.rememberSize()
+	if state := counts[3]; back || state != f.state && f.state != 0 {
+		f.resendAllUsage()
+	}
+	f.state = counts[3]
+	f.identity.Store(f.state)
+}
+
+// resendAllUsage schedules the monthly usage of all clusters, idle or not, to be resent after Redis may have lost data.
+func (f *fleet) resendAllUsage() {
+	f.toResend = f.toResend[:0]
+	for i := range f.gate.shards {
+		for id, l := range f.gate.shards[i].all() {
+			f.toResend = append(f.toResend, busyLedger{id, l})
+		}
+	}
+}
+
+// resendUsage marks the next scheduled ledgers as having unreported usage.
+func (f *fleet) resendUsage() {
+	n := min(len(f.toResend), resendsPerRound)
+	for _, e := range f.toResend[:n] {
+		e.l.mu.Lock()
+		if s := e.l.shared; s != nil && !e.l.gone {
+			s.month.reported = 0
+			f.markBusy(e.id, e.l)
+		}
+		e.l.mu.Unlock()
+	}
+	if f.toResend = f.toResend[n:]; len(f.toResend) == 0 {
+		f.toResend = nil
+	}
+}
+
+// rememberSize saves the number of gateways when it has changed.
+func (f *fleet) rememberSize() {
+	n := f.seen.Load()
+	if f.remember == nil || n == f.remembered {
+		return
+	}
+	f.remembered = n // one attempt per change
+	if err := f.remember(int(n)); err != nil {
+		f.log.Warn("cannot save the number of gateways; a restart during a Redis outage will use the old number",
+			"gateways", n, "err", err)
+	}
+}
+
+// callHeartbeat runs beat.lua. It returns the numbers of all, missing and recently dead gateways, and the identity of
+// Redis's data.
+func (f *fleet) callHeartbeat(what string, now time.Time) ([]int64, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), f.pipe.Budget)
+	defer cancel()
+	key := f.prefix + "{gateways}"
+	x := &redispipe.Call{Script: redispipe.Heartbeat, Keys: []string{key, key + ":probe", key + ":state"}, Args: []any{f.scriptTime(now), f.name, what, newName()}}
+	if alone := f.degraded.Load(); alone != nil {
+		for _, gateway := range *alone {
+			x.Args = append(x.Args, gateway)
+		}
+	}
+	err := f.pipe.Try(ctx, x)
+	return x.Numbers, err
+}
+
+// tend returns idle leases, renews poll slots and reports usage.
+func (f *fleet) tend(now time.Time) {
+	f.resendUsage()
+	f.returnLeases(now, false)
+	t := f.gate.at(now)
+	f.eachBusy(func(id uuid.UUID, l *ledger) (done bool) {
+		s := f.syncMode(l, id, t)
+		held := int64(0)
+		for _, a := range l.acc.parked {
+			if a.slot != 0 {
+				held++
+			}
+		}
+		limited := l.acc.live[limitParked] && len(l.acc.parked) > 0
+		if s.mirrors && (limited || held > 0) && t-s.slotsReportedAt >= slotBeat.Nanoseconds() {
+			s.slotsReportedAt = t
+			f.beatSlots(l, s, id, held, now)
+		}
+		unreported := s.mirrors && s.hasUnreported(&l.acc)
+		if unreported && t-s.reportedAt >= reportEvery.Nanoseconds() {
+			f.flush(l, s, id, now)
+		}
+		return !limited && held == 0 && !s.hasLeases() && !unreported
+	})
+}
+
+// busyLedger is the ledger of a cluster that needs tending.
+type busyLedger struct {
+	id uuid.UUID
+	l  *ledger
+}
+
+// eachBusy visits the ledgers that need tending, locked, and forgets those that are done.
+func (f *fleet) eachBusy(visit func(uuid.UUID, *ledger) (done bool)) {
+	f.mu.Lock()
+	all := make([]busyLedger, 0, len(f.busy))
+	for id, l := range f.busy {
+		all = append(all, busyLedger{id, l})
+	}
+	f.mu.Unlock()
+	for _, e := range all {
+		e.l.mu.Lock()
+		done := visit(e.id, e.l)
+		if done {
+			f.mu.Lock()
+			delete(f.busy, e.id)
+			f.mu.Unlock()
+			e.l.shared.tended = false
+		}
+		e.l.mu.Unlock()
+	}
+}
+
+// returnLeases returns idle leases, or all of them.
+func (f *fleet) returnLeases(now time.Time, all bool) {
+	t := f.gate.at(now)
+	f.eachBusy(func(id uuid.UUID, l *ledger) bool {
+		s := f.syncMode(l, id, t)
+		if s.hasLeases() && (all || t-s.lastUsed >= limit.LeaseIdle.Nanoseconds()) {
+			f.queue(l, s, id, now, true, func(s *syncState) bool { return !s.leasing })
+		} else if all && s.hasUnreported(&l.acc) {
+			f.flush(l, s, id, now)
+		}
+		return false
+	})
+}
+
+// beatSlots renews a locked ledger's poll slots. If Redis has a different number, after a lost reply or data loss, they
+// are resent: at once if it has none, otherwise on the second mismatch, since an admission may be in flight.
+func (f *fleet) beatSlots(l *ledger, s *syncState, id uuid.UUID, held int64, now time.Time) {
+	x := f.slotsCall(s, "beat", now)
+	x.Then = func(x *redispipe.Call) {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		if x.Err != nil || !s.mirrors {
+			return
+		}
+		f.stats.drift.Set(float64(x.Numbers[0] - held))
+		if x.Numbers[0] == held && held == int64(len(l.acc.parked)) {
+			s.slotsOff = 0
+			return
+		}
+		if s.slotsOff++; s.slotsOff >= 2 || x.Numbers[0] == 0 {
+			s.slotsOff = 0
+			f.stats.repairs.Inc()
+			f.renewSlots(l, s, now)
+		}
+	}
+	f.pipe.Send(s.keys.lane, x)
+	f.pipe.Flush(s.keys.lane)
+}
+
+func (f *fleet) slotsCall(s *syncState, what string, now time.Time) *redispipe.Call {
+	return &redispipe.Call{
+		Script: redispipe.Slots, Keys: []string{s.keys.slots, s.keys.ours}, Args: []any{f.scriptTime(now), f.name, what},
+	}
+}
+
+// renewSlots resends all slots of a locked ledger, including those granted in degraded mode.
+func (f *fleet) renewSlots(l *ledger, s *syncState, now time.Time) {
+	t := f.gate.at(now)
+	x := f.slotsCall(s, "renew", now)
+	for _, a := range l.acc.parked {
+		if a.slot == 0 {
+			a.slot = f.newSlot()
+		}
+		x.Args = append(x.Args, max(0, (a.deadline-t)/1000), a.slot)
+		if len(x.Args) >= 2*namesPerCall {
+			f.pipe.Send(s.keys.lane, x)
+			x = f.slotsCall(s, "add", now)
+		}
+	}
+	f.pipe.Send(s.keys.lane, x)
+	f.pipe.Flush(s.keys.lane)
+}
+
+// forget drops a deleted cluster. Its keys in Redis expire.
+func (f *fleet) forget(id uuid.UUID) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	delete(f.busy, id)
+}

@@ -1,0 +1,100 @@
+package quota
+
+import (
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/queengate/queengate/quota/internal/redispipe"
+)
+
+// settle debits deliveries, frees the poll slot, and confirms or releases names. It does not wait; the lane orders these
+// updates before the cluster's next decision.
+func (f *fleet) settle(l *ledger, a *Admission, delivered int64, o Outcome, now time.Time) {
+	s := f.debit(l, a.cluster.ID, delivered, now)
+	what := "release"
+	if o.Stored {
+		what = "confirm"
+	}
+	f.end(l, s, a, what, now)
+	if o.Skipped > 0 {
+		f.flush(l, s, a.cluster.ID, now) // other gateways may use that part of the month at once
+	}
+}
+
+// debit charges deliveries to a locked ledger. Redis is told with the next call.
+func (f *fleet) debit(l *ledger, id uuid.UUID, delivered int64, now time.Time) *syncState {
+	s := f.syncMode(l, id, f.gate.at(now))
+	if i, n := l.acc.debit(delivered, f.gate.at(now)); s.mirrors {
+		s.rates[i].debit += n
+	}
+	f.writeWaitlist(l, now)
+	return s
+}
+
+func (f *fleet) chargeDeferred(l *ledger, cluster uuid.UUID, delivered int64, now time.Time) {
+	if s := f.debit(l, cluster, delivered, now); s.due() {
+		f.flush(l, s, cluster, now)
+	}
+}
+
+// refund ends an admission of a locked ledger that took no effect.
+func (f *fleet) refund(l *ledger, a *Admission, now time.Time) {
+	s := f.syncMode(l, a.cluster.ID, f.gate.at(now))
+	if a.inRedis == s.mirrors { // otherwise the mode has changed, and the balance that paid is gone
+		l.acc.refund(a, f.gate.at(now))
+	}
+	if a.inRedis && s.mirrors {
+		for _, i := range clusterRates {
+			s.rates[i].give += a.taken[i]
+		}
+		f.refundKey(l, s, a, now)
+	}
+	f.end(l, s, a, "release", now)
+}
+
+func (f *fleet) end(l *ledger, s *syncState, a *Admission, names string, now time.Time) {
+	f.freeSlot(s, a.slot)
+	if len(a.reserved) > 0 {
+		f.endNames(l, s, a.reserved, names, now)
+	}
+	a.slot, a.reserved = 0, nil
+	if !s.mirrors {
+		return
+	}
+	s.adjustHeld(&l.acc, a, -1)
+	freed := names == "release" && a.counted > 0
+	if !freed && s.hasUnreported(&l.acc) && !s.tended {
+		f.markBusy(a.cluster.ID, l) // reported with the next call, or by tend
+	}
+	if freed || s.due() {
+		f.flush(l, s, a.cluster.ID, now)
+	}
+}
+
+// refundKey refunds a key's buckets with a separate call, which is rarely needed.
+func (f *fleet) refundKey(l *ledger, s *syncState, a *Admission, now time.Time) {
+	if a.taken[limitKeyRequests]+a.taken[limitKeyMessages] == 0 {
+		return
+	}
+	a.key.requestsUpdate.give += a.taken[limitKeyRequests]
+	a.key.messagesUpdate.give += a.taken[limitKeyMessages]
+	e := f.newCall(f.gate.at(now), now)
+	e.addKeyBucket(&l.acc, &s.keys, a.key, limitKeyRequests)
+	e.addKeyBucket(&l.acc, &s.keys, a.key, limitKeyMessages)
+	x := &redispipe.Call{Script: redispipe.Decide}
+	e.encode(x, f, s)
+	f.pipe.Send(s.keys.lane, x)
+	f.pipe.Flush(s.keys.lane)
+}
+
+// freeSlot frees a slot in Redis; none is 0.
+func (f *fleet) freeSlot(s *syncState, slot int64) {
+	if slot == 0 || !s.mirrors {
+		return // the remaining slots are resent after an outage
+	}
+	f.pipe.Send(s.keys.lane, &redispipe.Call{
+		Script: redispipe.Slots, Keys: []string{s.keys.slots, s.keys.ours}, Args: []any{"", f.name, "free", 0, slot},
+	})
+	f.pipe.Flush(s.keys.lane)
+}

@@ -1,0 +1,130 @@
+package quota
+
+import (
+	"context"
+	"strconv"
+	"time"
+
+	"github.com/google/uuid"
+	"github.com/redis/go-redis/v9"
+
+	"github.com/queengate/queengate/plans"
+	"github.com/queengate/queengate/quota/internal/redispipe"
+)
+
+// fleetView holds the figures in Redis that an account does not mirror.
+type fleetView struct {
+	parked, queues, partitions int64
+	refusals                   refusalCounts
+}
+
+// look fills view and brings the cluster's account up to date with Redis. It reports whether Redis answered.
+func (f *fleet) look(ctx context.Context, c *plans.Cluster, view *fleetView, now time.Time) (ok bool) {
+	if view.parked, ok = f.refresh(c, now); !ok {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
+	defer cancel()
+	var err error
+	if view.refusals, err = f.refusals(ctx, c.ID); err != nil {
+		return false
+	}
+	k := f.keysOf(c.ID)
+	queues, err := f.pipe.Client().ZRange(ctx, k.queues, 0, statusQueues-1).Result()
+	if err != nil {
+		return false
+	}
+	pipeline := f.pipe.Client().Pipeline()
+	counts := []*redis.IntCmd{pipeline.ZCard(ctx, k.queues)}
+	for _, queue := range queues {
+		counts = append(counts, pipeline.ZCard(ctx, k.partition+queue))
+	}
+	_, err = pipeline.Exec(ctx)
+	view.queues = counts[0].Val()
+	for _, count := range counts[1:] {
+		view.partitions = max(view.partitions, count.Val())
+	}
+	return err == nil
+}
+
+// refresh makes the account mirror Redis with a call that takes nothing, and returns the fleet's parked polls.
+func (f *fleet) refresh(c *plans.Cluster, now time.Time) (parked int64, ok bool) {
+	t := f.gate.at(now)
+	l := f.gate.open(c, t)
+	defer l.mu.Unlock()
+	s := f.syncMode(l, c.ID, t)
+	if !s.mirrors {
+		return 0, false
+	}
+	x := &redispipe.Call{Script: redispipe.Decide, Done: make(chan struct{})}
+	var rates [limitRates]bool
+	for _, i := range clusterRates {
+		rates[i] = true
+	}
+	e := f.newSyncCall(l, s, &c.Limits, nil, rates, t, now)
+	e.act, e.slot = actLook, f.newSlot() // the script counts slots only for a call that names one
+	e.encode(x, f, s)
+	f.roundTrip(l, x)
+	r, ok := e.decode(x)
+	if !ok || !s.mirrors {
+		e.failed(l)
+		return 0, false
+	}
+	e.load(f, l, s, &r)
+	e.applyLeases(s, &r, false)
+	e.restoreRates(l)
+	return r.used, true
+}
+
+// refusalField names a count in the cluster's Redis hash. The same name with ":at" holds the time of the last refusal.
+func refusalField(l limitID, mode int) string { return limitNames[l] + ":" + modeNames[mode] }
+
+// flushRefusals adds this gateway's new refusals to the fleet's counts. A call that fails is not repeated, since it may
+// have been counted.
+func (f *fleet) flushRefusals() {
+	for i := 0; i < shardCount && f.connected(); i++ {
+		r, left := &f.gate.shards[i].refusals, refusalFlushes
+		r.mu.Lock()
+		for id, counts := range r.clusters {
+			if counts.unsent && left > 0 {
+				left--
+				k := f.keysOf(id)
+				f.pipe.Send(k.lane, &redispipe.Call{Script: redispipe.Refusals, Keys: []string{k.refusals}, Args: counts.takeUnsent()})
+				f.pipe.Flush(k.lane)
+			}
+		}
+		r.mu.Unlock()
+	}
+}
+
+// takeUnsent returns the arguments of refusals.lua and marks the counts as sent.
+func (counts *refusalCounts) takeUnsent() []any {
+	args := []any{refusalRetention.Milliseconds()}
+	for l := range limitCount {
+		for mode := range modeNames {
+			if c := &counts.by[l][mode]; c.unsent > 0 {
+				args = append(args, refusalField(l, mode), c.unsent, c.last)
+				c.unsent = 0
+			}
+		}
+	}
+	counts.unsent = false
+	return args
+}
+
+// refusals returns the fleet's counts for a cluster, or this gateway's own with an error.
+func (f *fleet) refusals(ctx context.Context, id uuid.UUID) (refusalCounts, error) {
+	fields, err := f.pipe.Client().HGetAll(ctx, f.keysOf(id).refusals).Result()
+	number := func(field string) int64 {
+		n, _ := strconv.ParseInt(fields[field], 10, 64) // a missing field is zero
+		return n
+	}
+	counts := f.gate.shard(id).refusals.of(id)
+	for l := range limitCount {
+		for mode := range modeNames {
+			c, field := &counts.by[l][mode], refusalField(l, mode)
+			c.count, c.last = max(c.count, number(field)+c.unsent), max(c.last, number(field+":at"))
+		}
+	}
+	return counts, err
+}
