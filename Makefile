@@ -124,6 +124,7 @@ fmt: ## format the code
 generate: ## regenerate the tables in docs/reference
 	go test ./test/arch -run '^TestReferenceTablesAreUpToDate$$' -update
 	go test ./cmd/queengate -run '^TestTheReferenceOfSettingsIsUpToDate$$' -update
+	go test ./plans -run '^TestDashboardLimitsAreUpToDate$$' -update
 
 baseline: ## with a release: record its schema and statements, which the next one must not break
 	$(TESTENV) go test ./broker/store -run '^TestTheBaselineIsRecorded$$' -baseline

@@ -165,7 +165,7 @@ var (
 	onConfigure = []wire.Cost{wire.CostConfigure}
 )
 
-// faults stand in the order of design.md 4.2.
+// faults stand in the order of docs/reference/limits.md.
 var faults = []fault{
 	{
 		name:  "request bucket of the key",

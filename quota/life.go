@@ -26,7 +26,7 @@ var (
 	shut       = sentence{refusal: &wire.Error{Code: wire.ClusterSuspended}}
 )
 
-// life is what each state of a cluster lets through, by direction; docs/design/life-cycle.md shows the same table, and
+// life is what each state of a cluster lets through, by direction; docs/reference/limits.md shows the same table, and
 // says why. Every state refuses at least what the one before it refuses, so that of two states, the cluster's and its
 // tenant's, the later one is the worse.
 var life = [...]map[wire.Flow]sentence{

@@ -12,7 +12,7 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// wantLife is the table of docs/design/life-cycle.md: what is answered in a state, by direction. A star marks what is
+// wantLife is the table of docs/reference/limits.md: what is answered in a state, by direction. A star marks what is
 // decided with the plan, once the body is known.
 const wantLife = `
 | State | push | mixed | write | out | read | remove |
@@ -135,11 +135,11 @@ func TestAnUnknownStateOrDirectionIsClosed(t *testing.T) {
 // The page shows the table that is enforced.
 func TestThePageShowsTheTable(t *testing.T) {
 	t.Parallel()
-	text, err := os.ReadFile("../docs/design/life-cycle.md")
+	text, err := os.ReadFile("../docs/reference/limits.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	if !strings.Contains(string(text), strings.TrimSpace(wantLife)) {
-		t.Errorf("docs/design/life-cycle.md does not contain the table\n%s", wantLife)
+		t.Errorf("docs/reference/limits.md does not contain the table\n%s", wantLife)
 	}
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/google/uuid"
 )
 
-// CellClaims is what a gateway states to a broker in a short-lived Ed25519 token (design.md 4.9). Brokers in tenancy
+// CellClaims is what a gateway states to a broker in a short-lived Ed25519 token. Brokers in tenancy
 // mode believe the tenant only from here. Caps of nil mean unlimited.
 //
 // RetentionCeiling and RefuseUnbounded are the plan's word on queues without retention: with a ceiling such a queue is

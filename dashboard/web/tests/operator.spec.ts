@@ -15,7 +15,7 @@ test('edit, duplicate and delete a plan', async ({ operator: ui, server }) => {
   await expect(ui.field('Queues')).toHaveValue('6');
 
   await ui.submit('Review changes', { Storage: '20GiB', Queues: '' });
-  await expect(ui.dialog.getByRole('cell')).toHaveText(['Storage', 'Unlimited', '20 GiB', 'Queues', '6', 'Unlimited']);
+  await expect(ui.dialog.getByRole('cell')).toHaveText(['Queues', '6', 'Unlimited', 'Storage', 'Unlimited', '20 GiB']);
   await ui.save('Save plan');
   await ui.follow('Duplicate');
   await ui.submit('Create plan', { Code: 'silver', Retention: '7d' });
@@ -111,6 +111,25 @@ test('cells, maintenance and spool depth', async ({ operator: ui, server, tenant
   await ui.click('Delete');
   await ui.confirm('Delete cell', 'spare');
   await expect(server.admin('GET', '/cells/spare')).rejects.toThrow('status 404');
+});
+
+test('feature limits and pause switches', async ({ operator: ui, server, tenant }) => {
+  await server.admin('POST', '/plans', { code: 'stateful', features: { timers: true } });
+  await server.admin('PATCH', `/clusters/${tenant.slug}`, { plan: 'stateful' });
+  await ui.open('admin/plans/detail', { id: 'stateful' });
+  await ui.submit('Review changes', { kv: true, 'KV write rate': '50', 'KV size': '2MiB' });
+  await ui.save('Save plan');
+  await ui.open('limits', { cluster: tenant.slug });
+  await expect(ui.row('KV write rate')).toContainText('0 of a burst of 100');
+  await expect(ui.row('KV size')).toContainText('2 MiB');
+  await expect(ui.row('Pending timers')).toContainText('Unlimited');
+  await expect(ui.row('Stream queries')).toContainText('Not in the plan');
+
+  await ui.open('admin/cells/detail', { id: 'local' });
+  for (const noun of ['key-value operations', 'timer scheduling', 'timer firing', 'streams', 'ephemeral queues']) {
+    await ui.act(`Pause ${noun}`);
+    await ui.act(`Resume ${noun}`);
+  }
 });
 
 test('users and operator keys', async ({ operator: ui, server, tenant }) => {

@@ -84,6 +84,7 @@ export interface EffectiveLimits {
   limits: Limits;
   plan_limits: Limits;
   overrides: Limits;
+  features: Partial<Record<string, boolean>>;
   levels: Level[];
   block_reasons: string[];
   partial: boolean;

@@ -2,6 +2,7 @@
 import { bytes, byteUnits, duration, exactAmount, parseAmount, timeUnits, type Units } from '../lib/format';
 import type { Level } from './control';
 import { invalid } from './http';
+import definitions from './limits.generated.json';
 
 interface Kind {
   format: (n: number) => string;
@@ -26,72 +27,25 @@ export interface Limit {
   name?: string;
   /** What null means, if not "Unlimited". */
   unset?: string;
+  /** The plan feature that it limits. */
+  feature?: string;
 }
 
-const burstOf = (field: string, label: string): Limit => ({
-  field,
-  label,
-  about: 'Allowed at once',
-  kind: burst,
-  unset: 'Twice the rate',
+const kinds: Partial<Record<string, Kind>> = { bytes: size, seconds: time };
+
+/** The server's table of limits, with a row of its own for each burst. */
+export const allLimits = definitions.flatMap((d): Limit[] => {
+  const limit = { ...d, kind: d.unit.endsWith('_per_second') ? rate : (kinds[d.unit] ?? amount) };
+  if (!d.burst) return [limit];
+  const label = d.label.replace(/rate$/, 'burst');
+  return [limit, { field: d.burst, label, about: 'Allowed at once', kind: burst, unset: 'Twice the rate' }];
 });
 
+/** Leaves out the limits whose value each key sets. Plans and clusters set only their mode. */
+export const planLimits = allLimits.filter((l) => l.field);
+
 /** The limits that a single API key can also have. */
-export const keyLimits: Limit[] = [
-  { field: 'max_req_per_sec', name: 'req', label: 'Request rate', about: 'Requests per second', kind: rate },
-  burstOf('req_burst', 'Request burst'),
-  { field: 'max_msgs_per_sec', name: 'msgs', label: 'Message rate', about: 'Messages per second', kind: rate },
-  burstOf('msgs_burst', 'Message burst'),
-];
-
-export const planLimits: Limit[] = [
-  ...keyLimits,
-  {
-    field: 'max_delivery_per_sec',
-    name: 'delivery',
-    label: 'Delivery rate',
-    about: 'Messages delivered per second',
-    kind: rate,
-    unset: 'Shares the message rate',
-  },
-  burstOf('delivery_burst', 'Delivery burst'),
-  {
-    field: 'max_delay_ms',
-    label: 'Throttling delay',
-    about: 'Milliseconds a request may wait instead of getting 429',
-    kind: amount,
-    unset: 'Off',
-  },
-  { field: 'monthly_msgs_quota', name: 'month', label: 'Monthly messages', about: 'Per calendar month', kind: amount },
-  { field: 'max_retained_bytes', name: 'storage', label: 'Storage', about: 'Size of all stored payloads', kind: size },
-  {
-    field: 'max_retention_seconds',
-    name: 'retention',
-    label: 'Retention',
-    about: 'Longest a queue may set',
-    kind: time,
-  },
-  { field: 'max_queues', name: 'queues', label: 'Queues', about: 'In the cluster', kind: amount },
-  { field: 'max_partitions_per_queue', name: 'partitions', label: 'Partitions', about: 'Per queue', kind: amount },
-  {
-    field: 'max_parked_pops',
-    name: 'parked',
-    label: 'Parked polls',
-    about: 'Long polls waiting at once',
-    kind: amount,
-  },
-  { field: 'max_payload_bytes', name: 'payload', label: 'Payload size', about: 'Per message', kind: size },
-  { field: 'max_batch_items', name: 'batch', label: 'Batch size', about: 'Messages per request', kind: amount },
-  { field: 'max_body_bytes', name: 'body', label: 'Body size', about: 'Per request', kind: size },
-];
-
-/** Limits whose value each key sets. Plans and clusters set only their mode. */
-export const perKeyLimits: Limit[] = [
-  { field: '', name: 'key_req', label: 'Key request rate', about: 'Of one API key', kind: rate, unset: 'Set per key' },
-  { field: '', name: 'key_msgs', label: 'Key message rate', about: 'Of one API key', kind: rate, unset: 'Set per key' },
-];
-
-export const allLimits = [...planLimits, ...perKeyLimits];
+export const keyLimits = planLimits.filter((l) => /^(max_)?(req|msgs)_/.test(l.field));
 
 export const limitOf = ({ name }: Level): Limit =>
   allLimits.find((l) => l.name === name) ?? { field: '', label: name, about: '', kind: amount };

@@ -99,6 +99,7 @@ export function Levels({ url }: { url: string }) {
 
 function Allowed({ level, effective }: { level: Level; effective: EffectiveLimits }) {
   const limit = limitOf(level);
+  if (limit.feature && !effective.features[limit.feature]) return <span class="muted">Not in the plan</span>;
   return (
     <>
       {showLimit(limit, level.limit)}{' '}

@@ -222,12 +222,17 @@ const switches = [
     effect: 'Pushes go to the spool instead of the database. Brokers without a spool refuse them.',
   },
   { name: 'pop', noun: 'deliveries', effect: 'Consumers receive no messages.' },
+  { name: 'kv', noun: 'key-value operations', effect: 'They are refused, also in transactions.' },
+  { name: 'timers_schedule', noun: 'timer scheduling', effect: 'New timers are refused. Cancelling still works.' },
+  { name: 'timers_fire', noun: 'timer firing', effect: 'Due timers wait, and fire after the pause.' },
+  { name: 'streams', noun: 'streams', effect: 'Stream queries make no progress.' },
+  { name: 'ephemeral', noun: 'ephemeral queues', effect: 'Pushes to them and pops from them are refused.' },
 ] as const;
 
 function Maintenance({ url }: { url: string }) {
   return (
     <Card title="Maintenance" about="Affects every cluster of the cell.">
-      <Loaded query={useQuery<{ push: boolean; pop: boolean }>(url, slow)}>
+      <Loaded query={useQuery<Partial<Record<string, boolean>>>(url, slow)}>
         {(paused) => (
           <Table<(typeof switches)[number]>
             label="Maintenance"

@@ -24,7 +24,7 @@ const blank: Draft = {
   active: true,
   limits: {},
   modes: {},
-  features: { traces: true },
+  features: { kv: true, timers: true, streams: true, ephemeral: true, traces: true },
   unbounded_retention: 'allow',
   monthly_basis: 'push',
 };
@@ -187,7 +187,13 @@ function PlanForm({ initial, existing }: { initial: Draft; existing?: Plan }) {
           <Choices
             name="features"
             legend="Features"
-            options={{ traces: 'Record trace events' }}
+            options={{
+              kv: 'Key-value store',
+              timers: 'Scheduled messages',
+              streams: 'Stateful stream processing',
+              ephemeral: 'In-memory queues',
+              traces: 'Record trace events',
+            }}
             initial={featuresOf(initial)}
           />
         </div>
