@@ -59,3 +59,11 @@ func TestTransientMessagesUseOnlyTheRate(t *testing.T) {
 		admit(t, g, c, push(1), start)
 	})
 }
+
+func TestStateWithoutMessagesCountsAgainstStorage(t *testing.T) {
+	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeSeeder) {
+		c, state := clusterWith(retained(10)), &Ask{Cost: wire.CostMessages, PayloadBytes: 10}
+		g.Settle(admit(t, g, c, state, start), Outcome{Stored: true, StoredBytes: 10}, start)
+		refused(t, g, c, state, start, wire.StorageQuotaExceeded, plans.LimitStorage)
+	})
+}

@@ -94,6 +94,9 @@ type Ask struct {
 // durable reports whether the request stores messages that count against storage and the month.
 func (a *Ask) durable() bool { return a.Messages > 0 && !a.Transient }
 
+// retains reports whether the request adds to storage, as stream state does without any message.
+func (a *Ask) retains() bool { return a.durable() || a.PayloadBytes > 0 && !a.Transient }
+
 // amount returns how many tokens a request needs of a rate that applies to it.
 func (a *Ask) amount(i limitID) int {
 	switch i {

@@ -31,7 +31,7 @@ func (f *fleet) checksFor(d *decision) (q redisChecks) {
 		q.rates[i], q.amounts[i] = b != nil && !b.Blocked(), n
 	}
 	q.slot = asked(limitParked) && d.ask.Wait && (*acc.limits.MaxParkedPops > 0 || acc.modes[limitParked] != plans.Enforce)
-	q.storage = asked(limitStorage) && d.ask.durable()
+	q.storage = asked(limitStorage) && d.ask.retains()
 	q.month = asked(limitMonth) && d.ask.durable()
 	if asked(limitQueues) || asked(limitPartitions) {
 		q.pairs = limit.Unknown(&acc.names, d.ask.Pairs, acc.live[limitPartitions])

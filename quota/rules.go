@@ -236,7 +236,7 @@ func reportParked(d *decision) Report {
 // (5) Retained bytes, monthly allowance; the hold of the life cycle is in life.go. A push without items stores nothing and passes the first two.
 
 func checkStorage(d *decision) (checkResult, float64) {
-	if !d.ask.durable() {
+	if !d.ask.retains() {
 		return untouched, 0
 	}
 	most := *d.acc.limits.MaxRetainedBytes
