@@ -122,7 +122,7 @@ var known = sync.OnceValues(func() (*settings, error) {
 	if err != nil {
 		return nil, err
 	}
-	for _, m := range regexp.MustCompile(`(?m)^  ([a-z-]+) {2,}`).FindAllStringSubmatch(help, -1) {
+	for _, m := range regexp.MustCompile(`(?m)^  ([a-z-]+) +`).FindAllStringSubmatch(help, -1) {
 		s.flags[m[1]] = nil
 		if m[1] == "version" || m[1] == "check-config" {
 			continue

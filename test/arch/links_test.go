@@ -48,11 +48,12 @@ func TestLinksResolveAndPagesAreIndexed(t *testing.T) {
 func TestCitedPagesExist(t *testing.T) {
 	t.Parallel()
 	for _, name := range sourceFiles(t) {
-		if path.Ext(name) == ".md" {
+		text := readFile(t, name)
+		if path.Ext(name) == ".md" || !strings.Contains(text, ".md") {
 			continue
 		}
 		numbered, _ := path.Match("migrations/*/0*.sql", name)
-		for _, m := range citation.FindAllStringSubmatch(readFile(t, name), -1) {
+		for _, m := range citation.FindAllStringSubmatch(text, -1) {
 			exempt := numbered && slices.Contains(movedPages, m[1]) || m[1] == "report.md" // written by a reliability run
 			if !exempt && !resolves(t, m[1]) && !resolves(t, path.Join(path.Dir(name), m[1])) {
 				t.Errorf("%s cites %s, which is not in the repository", name, m[1])
