@@ -12,7 +12,7 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// adminClient calls a gateway with one credential. Paths outside /api and /auth are relative to the admin API.
+// adminClient calls a gateway with one credential. Paths outside /api, /auth and /streams are relative to the admin API.
 type adminClient struct {
 	*system
 	t    *testing.T
@@ -53,7 +53,7 @@ func (a adminClient) scoped(scopes ...string) adminClient {
 
 func splitRequest(request string) (method, path string) {
 	method, path, _ = strings.Cut(request, " ")
-	if !strings.HasPrefix(path, "/api/") && !strings.HasPrefix(path, "/auth/") {
+	if !strings.HasPrefix(path, "/api/") && !strings.HasPrefix(path, "/auth/") && !strings.HasPrefix(path, "/streams/") {
 		path = wire.AdminPrefix + path
 	}
 	return method, path
