@@ -213,7 +213,7 @@ func New(log *slog.Logger, deps Deps, cfg Config) *Broker {
 		SecureErrorLogMessage:        true, // an error text must not quote a request
 		DisablePreParseMultipartForm: true,
 		ReduceMemoryUsage:            true, // who waits gives its reader back
-		MaxIdleWorkerDuration:        3 * time.Second,
+		MaxIdleWorkerDuration:        b.cfg.WorkerIdleTime,
 		CloseOnShutdown:              true,
 	}
 	if b.cfg.JWT != nil {

@@ -42,6 +42,7 @@ type Config struct {
 	ReadTimeout      time.Duration // 60 s for head and body of one request
 	WriteTimeout     time.Duration // 60 s for one answer
 	IdleTimeout      time.Duration // 120 s between two requests
+	WorkerIdleTime   time.Duration // 3 s until an idle HTTP worker ends; their cleanup outlives Run by up to this time
 	DrainDelay       time.Duration // readiness is red for so long before the drain begins, for load balancers; 0
 	DrainTimeout     time.Duration // 20 s for requests in flight
 	drainArrival     time.Duration // 5 s of it for those that are still arriving
@@ -88,6 +89,7 @@ func (c Config) withDefaults() Config {
 	set(&c.ReadTimeout, time.Minute)
 	set(&c.WriteTimeout, time.Minute)
 	set(&c.IdleTimeout, 2*time.Minute)
+	set(&c.WorkerIdleTime, 3*time.Second)
 	set(&c.DrainTimeout, 20*time.Second)
 	set(&c.drainArrival, 5*time.Second)
 	set(&c.ConfigureMode, wire.ConfigureReplace)

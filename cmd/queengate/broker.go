@@ -29,7 +29,7 @@ func runBroker(ctx context.Context, in *invocation) (ended error) {
 	if err != nil {
 		return err
 	}
-	defer database.close()
+	defer database.Close()
 	ln, err := listen(ctx, "broker.addr", c.Broker.Addr)
 	if err != nil {
 		return err
@@ -52,7 +52,7 @@ func runBroker(ctx context.Context, in *invocation) (ended error) {
 		return err
 	}
 	defer func() { ended = errors.Join(ended, closeSpool()) }()
-	b, err := newBroker(&c.Broker, c.PopTimeout, brokerParts{log: log, keys: keys, pool: database.pool, watch: database.watch, reg: reg, ln: ln, local: local, mesh: m, spool: disk, tracer: tracer})
+	b, err := newBroker(&c.Broker, c.PopTimeout, brokerParts{log: log, keys: keys, pool: database.Pool, watch: database.Watch, reg: reg, ln: ln, local: local, mesh: m, spool: disk, tracer: tracer})
 	if err != nil {
 		return err
 	}
@@ -62,7 +62,7 @@ func runBroker(ctx context.Context, in *invocation) (ended error) {
 		return err
 	}
 	if ops != nil {
-		group.Add("ops", obs.NewOps(log, ops, reg, map[string]obs.Health{"database": pinged(database.pool), "broker": b.Serving}))
+		group.Add("ops", obs.NewOps(log, ops, reg, map[string]obs.Health{"database": pinged(database.Pool), "broker": b.Serving}))
 	}
 	group.Add("memory", memory.New(reg))
 	group.Add("tracing", tracer)

@@ -7,9 +7,9 @@ import (
 	"log/slog"
 	"time"
 
-	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/queengate/queengate/internal/cell"
 	"github.com/queengate/queengate/internal/obs"
 	"github.com/queengate/queengate/internal/pg"
 	"github.com/queengate/queengate/migrations"
@@ -56,53 +56,30 @@ func look(ctx context.Context, key string, pool *pgxpool.Pool) error {
 // queueDatabase is the database of a broker, which starts without it: what is away comes back, and meanwhile a broker can
 // say so. What no waiting cures fails the start.
 type queueDatabase struct {
-	pool   *pgxpool.Pool
-	watch  *pg.Watch
-	schema schema
-	log    *slog.Logger
-
-	migrate bool // still to be done
+	*cell.Database
+	log *slog.Logger
 }
 
-// openQueues opens the pool of a broker. No session begins on a schema that lacks what this program needs; it is checked
-// in each life of the database anew, since a failover can lose a migration too.
+// openQueues opens the database of a broker.
 func openQueues(ctx context.Context, log *slog.Logger, c *config) (*queueDatabase, error) {
 	at := c.queues()
-	at.TimelineFile, at.Log = c.Broker.timelines(), log
-	d := &queueDatabase{schema: schema{migrations.Broker, at}, log: log, migrate: c.Broker.Migrate, watch: new(pg.Watch)}
-	at.Watch = d.watch
-	at.Admit = func(ctx context.Context, conn *pgconn.PgConn) error {
-		return migrations.Check(ctx, conn, migrations.Broker)
+	if at.DSN == "" {
+		return nil, usageError{errors.New("postgres.dsn is missing: want the address of a PostgreSQL")}
 	}
-	var err error
-	if d.pool, err = newPool(ctx, "postgres.dsn", at, c.BrokerPool, "queengate-broker"); err != nil {
-		return nil, err
+	at.TimelineFile, at.Log, at.MaxConn, at.AppName = c.Broker.timelines(), log, c.BrokerPool, "queengate-broker"
+	d, err := cell.OpenDatabase(ctx, at, c.Broker.Migrate)
+	if err != nil {
+		return nil, fmt.Errorf("postgres.dsn: %w", err)
 	}
-	switch err := d.prepare(ctx); {
+	switch err := d.Prepare(ctx); {
 	case err == nil:
 	case passing(err):
 		log.Warn("the database is unavailable; the broker starts but is not ready", "err", err)
 	default:
-		d.close()
-		return nil, err
+		d.Close()
+		return nil, fmt.Errorf("postgres.dsn: %w", err)
 	}
-	return d, nil
-}
-
-func (d *queueDatabase) close() {
-	d.watch.Close()
-	d.pool.Close()
-}
-
-// prepare migrates, if that is still to be done, and looks whether the database answers.
-func (d *queueDatabase) prepare(ctx context.Context) error {
-	if d.migrate {
-		if err := d.schema.apply(ctx); err != nil {
-			return fmt.Errorf("postgres.dsn: %w", err)
-		}
-		d.migrate = false
-	}
-	return look(ctx, "postgres.dsn", d.pool)
+	return &queueDatabase{d, log}, nil
 }
 
 // passing reports that err may be over in a while by itself.
@@ -120,7 +97,7 @@ func (d *queueDatabase) Run(ctx context.Context) error {
 	defer tick.Stop()
 	last := ""
 	for {
-		err := d.prepare(ctx)
+		err := d.Prepare(ctx)
 		if err == nil {
 			if last != "" {
 				d.log.Info("connected to the database")

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/queengate/queengate/internal/cell"
 	"github.com/queengate/queengate/internal/pg"
 	"github.com/queengate/queengate/migrations"
 )
@@ -50,17 +51,4 @@ func (c *config) schemas() []schema {
 	return []schema{{migrations.Broker, c.Postgres.conn()}, {migrations.Gateway, c.control().conn()}}
 }
 
-// apply uses a connection of its own, whose bounds the migrations set: they may take their time.
-func (s schema) apply(ctx context.Context) error {
-	at := s.at
-	at.AppName = "queengate-migrate"
-	pc, err := pg.Parse(at)
-	if err != nil {
-		return err
-	}
-	err = migrations.Apply(ctx, pc.ConnConfig, s.set)
-	if pg.State(err) == "42501" {
-		return fmt.Errorf("%w; the role must own the database, or have CREATE on it and on schema public and own Queengate's tables", err)
-	}
-	return err
-}
+func (s schema) apply(ctx context.Context) error { return cell.Migrate(ctx, s.at, s.set) }

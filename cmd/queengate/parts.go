@@ -24,10 +24,10 @@ import (
 	"github.com/queengate/queengate/broker/store"
 	"github.com/queengate/queengate/dashboard"
 	"github.com/queengate/queengate/internal/bearer"
+	"github.com/queengate/queengate/internal/cell"
 	"github.com/queengate/queengate/internal/datadir"
 	"github.com/queengate/queengate/internal/obs"
 	"github.com/queengate/queengate/internal/pg"
-	"github.com/queengate/queengate/internal/spool"
 	"github.com/queengate/queengate/internal/textfile"
 	"github.com/queengate/queengate/internal/tracing"
 	"github.com/queengate/queengate/plans"
@@ -149,27 +149,25 @@ func newBroker(c *brokerConfig, pops time.Duration, with brokerParts) (*broker.B
 			CleanupDays: c.CleanupDays, KeepPartitions: !c.CleanupPartitions,
 		},
 	}
-	if err := cfg.Validate(); err != nil {
+	b, err := cell.NewBroker(log, with.pool, with.watch, broker.Deps{
+		Registry: with.reg, Listener: with.ln, Socket: with.local,
+		Mesh: with.mesh, Spool: with.spool, Tracer: with.tracer, Dashboard: dashboard.BrokerHandler(),
+	}, cfg, store.LeaseAsyncCommit(c.LeaseAsync))
+	if err != nil {
 		return nil, usageError{err}
 	}
-	return broker.New(log, broker.Deps{
-		Store: store.New(with.pool, store.LeaseAsyncCommit(c.LeaseAsync)), Ping: with.watch.Ping, Cut: with.watch.Cut, Registry: with.reg, Listener: with.ln, Socket: with.local,
-		Mesh: with.mesh, Spool: with.spool, Tracer: with.tracer, Dashboard: dashboard.BrokerHandler(),
-		Timers: store.New(with.pool),
-	}, cfg), nil
+	return b, nil
 }
 
 // openSpool opens the broker's spool, or nothing without a folder. close is never nil.
 func openSpool(log *slog.Logger, c *brokerConfig) (s broker.Spool, close func() error, err error) {
 	if c.SpoolDir == "" {
 		log.Warn("broker.spool_dir is not set: pushes are refused while the database is unavailable")
-		return nil, func() error { return nil }, nil
 	}
-	disk, err := spool.Open(log.With("part", "spool"), spool.Config{Dir: c.SpoolDir, MaxBytes: c.SpoolMaxBytes})
-	if err != nil {
+	if s, close, err = cell.OpenSpool(log, c.SpoolDir, c.SpoolMaxBytes); err != nil {
 		return nil, nil, fmt.Errorf("broker.spool_dir: %w", err)
 	}
-	return disk, disk.Close, nil
+	return s, close, nil
 }
 
 // mebibytes returns the bound of a cache; below 0 there is none of it.

@@ -91,6 +91,8 @@ var mayImport = map[string][]string{
 	"dashboard":               {"internal/httpkit"},
 	"migrations":              {},
 	"cmd/queengate":           {"..."},
+	"engine":                  {"broker", "client", "internal/cell", "internal/pg"},
+	"internal/cell":           {"broker", "broker/store", "internal/pg", "internal/spool", "migrations"},
 	"cmd/queenctl":            {"client/...", "wire", "internal/datadir", "internal/obs"},
 	"client/control":          {"wire"},
 	// Tests only: they hold the files for operators against the program.
@@ -207,7 +209,7 @@ func TestWallsHoldAgainstDetours(t *testing.T) {
 func TestOnlyStoresSpeakToPostgres(t *testing.T) {
 	t.Parallel()
 	may := []string{
-		"internal/pg", "internal/testkit/pgtest", "internal/embedpg", "internal/bootstrap", "test/bench", "test/e2e", "migrations",
+		"internal/pg", "internal/cell", "internal/testkit/pgtest", "internal/embedpg", "internal/bootstrap", "test/bench", "test/e2e", "migrations",
 		"broker/store", "plans", "tls", "internal/certstore", "quota/meter", "proxy/auth", "proxy/control", "proxy/login", "proxy/wipe", "cmd/queengate",
 	}
 	for _, p := range list(t) {

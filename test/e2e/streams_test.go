@@ -101,6 +101,9 @@ func TestStreamsObeyPlanLimits(t *testing.T) {
 	} {
 		t.Run(tc.limit, func(t *testing.T) {
 			q := shared(t).newStreamQuery(t, tc.plan)
+			if tc.limit == "storage" {
+				q.post(200, "cycle", tc.body) // as with pushes, the request that crosses the limit is admitted
+			}
 			q.post(tc.status, "cycle", tc.body).has(`{"limit":{"name":%q}}`, tc.limit)
 			q.post(200, "cycle", m{"state_ops": []m{{"type": "delete", "key": "k"}}}).has(`{"success":true}`)
 		})
@@ -143,9 +146,11 @@ func TestStreamsPauseAndTenantDeletion(t *testing.T) {
 	q.post(503, "cycle", sinkItems(1)).has(`{"code":"maintenance"}`)
 	q.post(200, "cycle", setState("v")).has(`{"success":true}`)
 
-	job := op.want(202, "DELETE /tenants/"+q.cluster.slug, nil).text("id")
-	eventually(t, time.Minute, "the deletion", func() bool { return op.get("/jobs/"+job).text("state") == "done" })
-	q.wantNumber(0, `SELECT count(*) + (SELECT count($1)) FROM queen.stream_state`)
+	op.want(202, "DELETE /tenants/"+q.cluster.slug, nil)
+	eventually(t, time.Minute, "the query and its state to be deleted", func() (gone bool) {
+		const sql = `SELECT NOT EXISTS (SELECT FROM queen.stream_state UNION ALL SELECT FROM queen.stream_queries)`
+		return s.db.QueryRow(t.Context(), sql).Scan(&gone) == nil && gone
+	})
 }
 
 func TestStreamClientAggregatesAndFlushes(t *testing.T) {
