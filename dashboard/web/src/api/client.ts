@@ -36,7 +36,7 @@ async function call<T>(method: string, url: string, options: Options, basedOn?: 
     ...(etag && { 'If-Match': etag }),
   };
   try {
-    return await (url.startsWith('/api/v1/') ? sendWithToken : send)<T>(method, url, { ...options, headers });
+    return await (/^\/(api|streams)\/v1\//.test(url) ? sendWithToken : send)<T>(method, url, { ...options, headers });
   } catch (error) {
     const { state } = session.get();
     if (unauthorized(error) && state !== 'expired') session.set({ state: state === 'in' ? 'expired' : 'out' });

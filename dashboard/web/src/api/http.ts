@@ -74,6 +74,7 @@ export async function send<T>(method: string, url: string, { body, headers, sign
   const isJSON = response.headers.get('Content-Type')?.includes('json');
   if (!response.ok || (text && !isJSON))
     throw new ApiError(isJSON ? (JSON.parse(text) as Envelope) : {}, response.status);
+  if (url === '/streams/v1/state/get') return parseKeepingPayloads(text, 'value') as T;
   const result = (
     url.startsWith('/api/v1/') && text.includes('"data"') ? parseKeepingPayloads(text) : JSON.parse(text || 'null')
   ) as T;

@@ -23,6 +23,6 @@ export function currentCluster(): MeCluster | undefined {
 }
 
 /** Decides which controls are shown. The servers enforce the rights. */
-export function can(role: 'admin' | 'producer'): boolean {
+export function can(role: 'admin' | 'producer' | 'consumer'): boolean {
   return standalone || !!currentCluster()?.roles.some((r) => r === role || r === 'admin');
 }

@@ -177,15 +177,16 @@ interface CursorPagesProps<P> {
   url: string;
   param?: string;
   interval?: number;
+  fetcher?: (url: string) => Promise<P>;
   next: (page: P) => string | null | undefined;
   children: (page: P) => ComponentChildren;
 }
 
 /** Loads a list from the server one page at a time. A new URL starts again at the first page. */
-export function CursorPages<P>({ url, param = 'cursor', interval, next, children }: CursorPagesProps<P>) {
+export function CursorPages<P>({ url, param = 'cursor', interval, fetcher, next, children }: CursorPagesProps<P>) {
   const [trail, setTrail] = useState({ url, cursors: [] as string[] });
   const cursors = trail.url === url ? trail.cursors : [];
-  const query = useQuery<P>(withQuery(url, { limit: pageSize, [param]: cursors.at(-1) }), interval);
+  const query = useQuery<P>(withQuery(url, { limit: pageSize, [param]: cursors.at(-1) }), interval, fetcher);
   const following = query.data && next(query.data);
   return (
     <>

@@ -1,0 +1,182 @@
+import { api } from '../../api/client';
+import { path } from '../../api/http';
+import { live, slow, useQuery } from '../../api/query';
+import { can } from '../../api/session';
+import { bytes, count } from '../../lib/format';
+import { here, href, navigate, useParams, withQuery } from '../../lib/router';
+import { ConfirmDialog, Opens } from '../../ui/dialog';
+import { Empty, Loaded } from '../../ui/feedback';
+import { Card, Facts, Page } from '../../ui/layout';
+import { CursorPages, numeric, pageSize, SearchTable, Table } from '../../ui/table';
+import { Time } from '../../ui/values';
+import { QueueLink } from './list';
+
+interface StreamQuery {
+  query_id: string;
+  name: string;
+  source_queue: string;
+  sink_queue: string;
+  config_hash: string;
+  state_keys: number;
+  state_bytes: number;
+  last_write_at: string | null;
+}
+
+interface PartitionPage {
+  partitions: { partition_id: string; partition: string; queue: string }[];
+  next: string | null;
+}
+
+interface StatePage {
+  /** `value` is JSON text. */
+  rows: { key: string; value: string; updated_at: string }[];
+  next: string | null;
+}
+
+async function loadQueries(url: string, signal: AbortSignal) {
+  const limit = 1000;
+  const all: StreamQuery[] = [];
+  for (;;) {
+    const page = await api.get<{ queries: StreamQuery[] }>(withQuery(url, { limit, offset: all.length }), signal);
+    all.push(...page.queries);
+    if (page.queries.length < limit) return all;
+  }
+}
+
+const useQueries = (name?: string) => useQuery(withQuery('/streams/v1/queries', { name }), slow, loadQueries);
+
+/** State is read with POST, so the parameters of the URL become the body. */
+function readState<T>(url: string) {
+  const { pathname, searchParams } = new URL(url, location.origin);
+  return api.post<T>(pathname, { ...Object.fromEntries(searchParams), limit: pageSize });
+}
+
+export function Streams() {
+  return (
+    <Page title="Streams" about="Queries that read a queue, keep state and write results exactly once.">
+      <Card>
+        <Loaded query={useQueries()}>
+          {(queries) => (
+            <SearchTable<StreamQuery>
+              label="Queries"
+              rows={queries}
+              text={(q) => `${q.name} ${q.source_queue} ${q.sink_queue}`}
+              empty={<Empty title="No stream queries yet">A query appears when its runner first starts.</Empty>}
+              columns={[
+                {
+                  title: 'Query',
+                  value: (q) => q.name,
+                  cell: (q) => <a href={href('streams/detail', { name: q.name })}>{q.name}</a>,
+                },
+                { title: 'Source', cell: (q) => q.source_queue },
+                { title: 'Sink', cell: (q) => q.sink_queue || '–' },
+                numeric('State keys', (q) => q.state_keys),
+                numeric('State size', (q) => q.state_bytes, bytes),
+                { title: 'Last write', cell: (q) => <Time at={q.last_write_at} /> },
+              ]}
+            />
+          )}
+        </Loaded>
+      </Card>
+    </Page>
+  );
+}
+
+export function StreamDetail() {
+  const { name = '' } = useParams();
+  async function remove() {
+    await api.delete(path`/streams/v1/queries/${name}`);
+    navigate(href('streams'));
+    return 'Query deleted';
+  }
+  const deletion = (
+    <Opens label="Delete" kind="danger">
+      <ConfirmDialog title="Delete query" name={name} onSubmit={remove}>
+        This deletes the query and all its state. Its runners fail until they restart. Its consumer group stays.
+      </ConfirmDialog>
+    </Opens>
+  );
+  return (
+    <Page title={name} parent={['Streams', 'streams']} actions={can('admin') && deletion}>
+      <Loaded query={useQueries(name)}>
+        {([query]) => (query?.name === name ? <Details query={query} /> : <Empty title="This query does not exist" />)}
+      </Loaded>
+    </Page>
+  );
+}
+
+function Details({ query }: { query: StreamQuery }) {
+  const { partition_id, partition = '' } = useParams();
+  const { query_id } = query;
+  return (
+    <>
+      <Card>
+        <Facts
+          of={{
+            Source: <QueueLink queue={query.source_queue} />,
+            Sink: query.sink_queue ? <QueueLink queue={query.sink_queue} /> : '–',
+            'Configuration hash': query.config_hash,
+            'State keys': count(query.state_keys),
+            'State size': bytes(query.state_bytes),
+          }}
+        />
+      </Card>
+      {!can('consumer') ? (
+        <Empty title="Reading state needs the consumer or admin role" />
+      ) : partition_id ? (
+        <Card
+          title={`State in ${partition}`}
+          actions={<a href={href('streams/detail', { name: query.name })}>All partitions</a>}
+        >
+          <State url={withQuery('/streams/v1/state/get', { query_id, partition_id })} />
+        </Card>
+      ) : (
+        <Card title="Partitions with state">
+          <Partitions url={withQuery('/streams/v1/state/partitions', { query_id })} />
+        </Card>
+      )}
+    </>
+  );
+}
+
+function Partitions({ url }: { url: string }) {
+  return (
+    <CursorPages<PartitionPage> url={url} fetcher={readState} interval={slow} param="after" next={(p) => p.next}>
+      {(page) => (
+        <Table
+          label="Partitions"
+          rows={page.partitions}
+          columns={[
+            {
+              title: 'Partition',
+              cell: ({ partition_id, partition }) => <a href={here({ partition_id, partition })}>{partition}</a>,
+            },
+            { title: 'Queue', cell: (p) => p.queue },
+          ]}
+        />
+      )}
+    </CursorPages>
+  );
+}
+
+const maxShownLength = 2000;
+const shorten = (text: string) => (text.length > maxShownLength ? `${text.slice(0, maxShownLength)}…` : text);
+
+function State({ url }: { url: string }) {
+  return (
+    <CursorPages<StatePage> url={url} fetcher={readState} interval={live} param="after" next={(p) => p.next}>
+      {(page) => (
+        <Table
+          label="State"
+          rows={page.rows}
+          columns={[
+            // Quoting shows the control character that SDKs put between the parts of a key.
+            { title: 'Key', kind: 'wrap', cell: (r) => <code>{JSON.stringify(r.key)}</code> },
+            { title: 'Value', kind: 'wrap', cell: (r) => <code>{shorten(r.value)}</code> },
+            { title: 'Updated', cell: (r) => <Time at={r.updated_at} /> },
+          ]}
+        />
+      )}
+    </CursorPages>
+  );
+}
