@@ -115,6 +115,6 @@ func TestEphemeralPauseAndTenantDeletion(t *testing.T) {
 	if held() == 0 {
 		t.Fatal("the leased message takes no memory")
 	}
-	op.want(202, "DELETE /tenants/"+slug+"?force=true", nil)
+	op.want(202, "DELETE /tenants/"+slug, nil)
 	eventually(t, time.Minute, "the tenant's memory to be freed", func() bool { return held() == 0 })
 }

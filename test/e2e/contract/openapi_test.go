@@ -23,6 +23,7 @@ func TestAnswersAreWhatTheDocumentSays(t *testing.T) {
 	d := newDocument(t, s)
 	d.talkStreams(uuid.New())
 	tenant := uuid.New()
+	d.talkEphemeral(uuid.New())
 	d.talk(tenant)
 	// What a route refuses is described too.
 	for i := range wire.Routes {
