@@ -10,6 +10,7 @@ test('every page is accessible, fits a phone and shows markup as text', async ({
     items: [{ queue: markup, partition: markup, transactionId: markup, payload: { [markup]: markup } }],
   });
   const [delivery] = await tenant.consume(markup, markup, 1, markup);
+  await tenant.api('POST', '/ephemeral/push', { queue: markup, partition: markup, messages: [{ payload: 1 }] });
   await tenant.api('POST', '/traces', {
     transactionId: markup,
     partitionId: delivery?.partitionId,
@@ -37,6 +38,7 @@ test('every page is accessible, fits a phone and shows markup as text', async ({
     Queues: [markup, [markup, markup], ['Options', 'Lease time']],
     Messages: [markup, [markup, JSON.stringify(markup)]],
     'Consumer groups': [markup, [markup, markup]],
+    'Ephemeral queues': [markup, [markup, 'Pending']],
     'Dead letters': [markup, [markup, 'Common errors']],
     Traces: [markup, [markup, JSON.stringify(markup)]],
     'Getting started': ['1 message stored'],

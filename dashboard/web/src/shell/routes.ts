@@ -19,6 +19,7 @@ import {
   UserCog,
   Users,
   Workflow,
+  Zap,
   type LucideIcon,
 } from 'lucide-preact';
 import type { FunctionComponent } from 'preact';
@@ -41,6 +42,7 @@ import { TenantDetail, Tenants } from '../pages/operator/tenants';
 import { UserDetail, UserList } from '../pages/operator/users';
 import { DeadLetters } from '../pages/queues/dead-letters';
 import { Queue } from '../pages/queues/detail';
+import { EphemeralDetail, EphemeralQueues } from '../pages/queues/ephemeral';
 import { GroupDetail, Groups } from '../pages/queues/groups';
 import { Queues } from '../pages/queues/list';
 import { MessageDetail, Messages } from '../pages/queues/messages';
@@ -69,6 +71,7 @@ export const routes: PageRoute[] = [
   { path: 'queues', for: 'queues', page: Queues, detail: Queue, nav: ['Queues', Layers] },
   { path: 'messages', for: 'queues', page: Messages, detail: MessageDetail, nav: ['Messages', Mail] },
   { path: 'groups', for: 'queues', page: Groups, detail: GroupDetail, nav: ['Consumer groups', Workflow] },
+  { path: 'ephemeral', for: 'queues', page: EphemeralQueues, detail: EphemeralDetail, nav: ['Ephemeral queues', Zap] },
   { path: 'dead-letters', for: 'queues', page: DeadLetters, nav: ['Dead letters', MailX] },
   { path: 'traces', for: 'queues', page: Traces, nav: ['Traces', Route] },
   { path: 'start', for: 'queues', page: GettingStarted, nav: ['Getting started', Rocket] },
