@@ -129,6 +129,7 @@ func New(o Options) (*Gateway, error) {
 	g.server = g.newServer()
 	o.Book.OnChange(g.pools.follow)
 	o.Book.OnChange(g.rejudge)
+	o.Book.OnChange(func(_, next *plans.Snapshot) { g.gate.ApplyLimits(next, time.Now()) })
 	o.Verifier.OnKeysChanged(func() { g.rejudge(nil, g.book.Snapshot()) })
 	return g, nil
 }

@@ -22,6 +22,8 @@ type backend interface {
 	refund(l *ledger, a *Admission, now time.Time)
 	// chargeDeferred charges the deliveries that were queued behind a delayed request.
 	chargeDeferred(l *ledger, cluster uuid.UUID, delivered int64, now time.Time)
+	// ratesChanged passes on the new rates of a key, or of the cluster if k is nil.
+	ratesChanged(l *ledger, cluster uuid.UUID, k *keyAccount, now time.Time)
 }
 
 // localBackend serves a gateway without Redis, whose accounts hold the only balances.

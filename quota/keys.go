@@ -11,6 +11,7 @@ import (
 // cluster's mutex guards it, so that both are decided together.
 type keyAccount struct {
 	id       uuid.UUID        // plans.Key.LimitedAs
+	lastKey  uuid.UUID        // the key that limits came from
 	limits   *plans.KeyLimits // as applied last
 	requests limit.Bucket     // set up by the first such limit
 	messages limit.Bucket
@@ -62,7 +63,7 @@ func (acc *account) key(key *plans.Key, now int64) *keyAccount {
 	}
 	k.touched = max(k.touched, now)
 	if k.limits != key.Limits {
-		k.limits = key.Limits
+		k.limits, k.lastKey = key.Limits, key.ID
 		acc.configureKey(k, now)
 	}
 	return k

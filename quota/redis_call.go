@@ -148,7 +148,7 @@ func (e *scriptCall) addBucket(acc *account, i limitID, name string, of *limit.B
 	b.floor = lowestLevel(i, &limit.Bucket{Rate: b.rate, Burst: b.burst})
 	b.hint, b.hinted = to.hint, to.hinted
 	b.give, b.debit, b.owe = to.give, to.debit, to.owe
-	to.give, to.debit, to.owe, to.hinted = 0, 0, 0, false
+	to.give, to.debit, to.owe, to.hinted, to.edited = 0, 0, 0, false, false
 }
 
 // addRequest adds the request's costs. Leased tokens are used first.

@@ -79,9 +79,14 @@ func (f *fleet) refundKey(l *ledger, s *syncState, a *Admission, now time.Time) 
 	}
 	a.key.requestsUpdate.give += a.taken[limitKeyRequests]
 	a.key.messagesUpdate.give += a.taken[limitKeyMessages]
+	f.flushKey(l, s, a.key, now)
+}
+
+// flushKey sends a key's rates and pending updates in the background.
+func (f *fleet) flushKey(l *ledger, s *syncState, k *keyAccount, now time.Time) {
 	e := f.newCall(f.gate.at(now), now)
-	e.addKeyBucket(&l.acc, &s.keys, a.key, limitKeyRequests)
-	e.addKeyBucket(&l.acc, &s.keys, a.key, limitKeyMessages)
+	e.addKeyBucket(&l.acc, &s.keys, k, limitKeyRequests)
+	e.addKeyBucket(&l.acc, &s.keys, k, limitKeyMessages)
 	x := &redispipe.Call{Script: redispipe.Decide}
 	e.encode(x, f, s)
 	f.pipe.Send(s.keys.lane, x)

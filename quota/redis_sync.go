@@ -43,10 +43,11 @@ type bucketUpdate struct {
 	give, debit, owe int64
 	hint             int64 // upper bound for the level in Redis, after an outage
 	hinted           bool
+	edited           bool // Redis may still refill at the old rate
 }
 
 // due reports whether the update must be sent even without a request.
-func (s *bucketUpdate) due() bool { return s.give+s.debit > 0 }
+func (s *bucketUpdate) due() bool { return s.give+s.debit > 0 || s.edited }
 
 // capAt limits the level in Redis to b's.
 func (s *bucketUpdate) capAt(b *limit.Bucket) { s.hint, s.hinted = b.Level, b.Configured }
@@ -130,7 +131,7 @@ func (f *fleet) flush(l *ledger, s *syncState, id uuid.UUID, now time.Time) {
 	})
 }
 
-// due reports whether a bucket has a refund or debit to report.
+// due reports whether a bucket has a refund, debit or new rate to report.
 func (s *syncState) due() bool {
 	return slices.ContainsFunc(clusterRates, func(i limitID) bool { return s.rates[i].due() })
 }

@@ -60,9 +60,7 @@ test('from the printed login to a first message, a 429 and a raised limit', asyn
     await operator.follow('Overrides and shadow mode');
     await operator.submit('Review changes', { 'Message rate': '1000', 'Message burst': '2000' });
     await operator.save('Save overrides');
-    // The bucket is empty, and starts to refill at the new rate with the next request. That one may still be refused.
-    expect([201, 429]).toContain(push());
-    expect(Array.from({ length: 5 }, push)).toEqual(Array(5).fill(201));
     await expect(admin.row(/^Message rate/)).toContainText('1,000/s Override');
+    expect(Array.from({ length: 5 }, push)).toEqual(Array(5).fill(201));
   });
 });
