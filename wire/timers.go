@@ -22,7 +22,7 @@ const HeaderTimersHint = "X-Queen-Timers-Hint"
 var timerRoutes = []routeSpec{
 	{
 		// Declared as a batch of cancels, which no plan blocks. Gateways treat each schedule in it as a push.
-		Route: Route{"POST", "/api/v1/timers", OpTimers, ClassProduce, CostRequest, AccessWriteOnly, true, ByQueue, "schedule, replace and cancel timers"},
+		Route: Route{"POST", "/api/v1/timers", OpTimers, ClassProduceOrAdmin, CostRequest, AccessWriteOnly, true, ByQueue, "schedule, replace and cancel timers"},
 		flow:  FlowOut, feature: FeatureTimers, id: "applyTimers", tag: "timers", body: "TimersRequest", responses: returns("TimerResults"),
 	},
 	{
@@ -35,7 +35,7 @@ var timerRoutes = []routeSpec{
 		flow:  FlowRead, feature: FeatureTimers, id: "getTimer", tag: "timers", responses: returns("Timer"),
 	},
 	{
-		Route: Route{"DELETE", "/api/v1/timers/:queue/:timerKey", OpCancelTimer, ClassProduce, CostRequest, AccessReadWrite, true, ByQueue, "cancel a timer"},
+		Route: Route{"DELETE", "/api/v1/timers/:queue/:timerKey", OpCancelTimer, ClassProduceOrAdmin, CostRequest, AccessReadWrite, true, ByQueue, "cancel a timer"},
 		flow:  FlowRemove, feature: FeatureTimers, id: "cancelTimer", tag: "timers", responses: returns("TimerResult"),
 		query: []queryParam{{name: "txn", kind: "string"}},
 	},
