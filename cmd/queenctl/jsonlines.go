@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io"
 	"iter"
+	"maps"
 	"strings"
 	"unicode/utf8"
 
@@ -82,6 +83,10 @@ func (f *messageFormat) parse(text []byte) (item client.Item, err error) {
 			return item, errors.New(`the envelope has no "payload"`)
 		}
 		payload, item.Partition, item.TransactionID = m.Payload, cmp.Or(item.Partition, m.Partition), m.TransactionID
+		if m.Headers != nil {
+			maps.Copy(m.Headers, *item.Headers) // --header wins
+			item.Headers = &m.Headers
+		}
 	}
 	item.Payload = payload
 	if f.partitionField != "" {

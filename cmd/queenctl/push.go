@@ -50,11 +50,10 @@ func (a *app) pushCommand() *cobra.Command {
   queenctl tail orders --all --json | queenctl push orders-copy --envelope`
 	f := cmd.Flags()
 	f.StringVarP(&p.file, "file", "f", "", "JSON Lines `file` with one payload per line (default standard input)")
-	f.StringVarP(&p.format.defaults.Partition, "partition", "p", "", "`name` of the partition")
-	f.StringVar(&p.format.defaults.TransactionID, "id", "", "transaction `id` of a single message")
+	itemFlags(cmd, &p.format.defaults)
 	f.StringVar(&p.format.partitionField, "partition-field", "", "take the partition from this payload `field`")
 	f.StringVar(&p.format.idField, "id-field", "", "take the transaction id from this payload `field`, which makes a rerun safe")
-	f.BoolVar(&p.format.envelope, "envelope", false, "read objects with payload, partition and transactionId, as 'tail --json' prints")
+	f.BoolVar(&p.format.envelope, "envelope", false, "read objects with payload, headers, partition and transactionId, as 'tail --json' prints")
 	f.Var(parsed(&p.batchSize, parsePositive), "batch", "most `messages` per request (default 100)")
 	f.Var(parsed(&p.nextLine, parsePositive), "from-line", "start at this `line`")
 	cmd.MarkFlagsMutuallyExclusive("partition", "partition-field")

@@ -25,7 +25,7 @@ func (a *app) queuesCommand() *cobra.Command {
 		command(a.data, "list", "List the queues", a.listQueues),
 		command(a.data, "get QUEUE", "Show a queue's options and partitions", a.getQueue, a.queueNames()),
 		a.configureCommand(),
-		command(a.data, "delete QUEUE", "Delete a queue with its messages and dead letters", a.deleteQueue, a.queueNames()),
+		command(a.data, "delete QUEUE", "Delete a queue with its messages, timers and dead letters", a.deleteQueue, a.queueNames()),
 	)
 }
 

@@ -202,6 +202,9 @@ func (t *tailer) print(messages []tailMessage) error {
 		} else {
 			payload.Reset()
 			err = json.Compact(&payload, m.Payload)
+			if len(m.Headers) > 0 {
+				payload.WriteString("  " + formatHeaders(m.Headers))
+			}
 			fmt.Fprintf(&out, "%s  %s@%d  %s\n", cell(m.CreatedAt), cell(m.Partition), m.Offset, cell(payload.String()))
 		}
 		if err != nil {
