@@ -48,6 +48,8 @@ export interface QueueDetail {
 export interface Payload {
   /** JSON text, exactly as stored. */
   data?: string;
+  /** JSON text; absent without headers. */
+  headers?: string;
   payloadWithheld?: boolean;
   payloadAvailable?: boolean;
 }

@@ -4,10 +4,10 @@ const token = /"[^"\\]*(?:\\.[^"\\]*)*"|[{}[\],:]|[^\s{}[\],:"]+/g;
 const opens = (t?: string) => t === '{' || t === '[';
 const closes = (t?: string) => t === '}' || t === ']';
 
-/** Parses a response, but leaves the value of every member with the given name as JSON text. */
+/** Parses a response, but leaves the value of every member with the given name, and message headers, as JSON text. */
 export function parseKeepingPayloads(text: string, member = 'data'): unknown {
-  const name = `"${member}"`;
-  if (!text.includes(name)) return JSON.parse(text || 'null');
+  const names = [`"${member}"`, '"headers"'];
+  if (!names.some((name) => text.includes(name))) return JSON.parse(text || 'null');
   const parts: string[] = [];
   let copied = 0;
   let previous = '';
@@ -19,7 +19,7 @@ export function parseKeepingPayloads(text: string, member = 'data'): unknown {
       if (depth > 0) continue;
       parts.push(JSON.stringify(text.slice(copied, end).trim()));
       [copied, depth] = [end, undefined];
-    } else if (t === ':' && previous === name) {
+    } else if (t === ':' && names.includes(previous)) {
       parts.push(text.slice(copied, end));
       [copied, depth] = [end, 0];
     }

@@ -1,5 +1,6 @@
 import {
   Activity,
+  AlarmClock,
   Boxes,
   Building2,
   Gauge,
@@ -46,6 +47,7 @@ import { EphemeralDetail, EphemeralQueues } from '../pages/queues/ephemeral';
 import { GroupDetail, Groups } from '../pages/queues/groups';
 import { Queues } from '../pages/queues/list';
 import { MessageDetail, Messages } from '../pages/queues/messages';
+import { Timers } from '../pages/queues/timers';
 import { Traces } from '../pages/queues/traces';
 
 /** Who may open a page, and the heading that it is listed under. */
@@ -72,6 +74,7 @@ export const routes: PageRoute[] = [
   { path: 'messages', for: 'queues', page: Messages, detail: MessageDetail, nav: ['Messages', Mail] },
   { path: 'groups', for: 'queues', page: Groups, detail: GroupDetail, nav: ['Consumer groups', Workflow] },
   { path: 'ephemeral', for: 'queues', page: EphemeralQueues, detail: EphemeralDetail, nav: ['Ephemeral queues', Zap] },
+  { path: 'timers', for: 'queues', page: Timers, nav: ['Timers', AlarmClock] },
   { path: 'dead-letters', for: 'queues', page: DeadLetters, nav: ['Dead letters', MailX] },
   { path: 'traces', for: 'queues', page: Traces, nav: ['Traces', Route] },
   { path: 'start', for: 'queues', page: GettingStarted, nav: ['Getting started', Rocket] },

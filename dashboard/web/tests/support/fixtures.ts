@@ -71,7 +71,10 @@ export const test = base.extend<Fixtures, { server: Server }>({
   server: [
     ({}, use) =>
       withServer({}, async (server) => {
-        await server.admin('POST', '/plans', { code: 'no-limits', features: { traces: true, ephemeral: true } });
+        await server.admin('POST', '/plans', {
+          code: 'no-limits',
+          features: { traces: true, timers: true, ephemeral: true },
+        });
         await use(server);
       }),
     { scope: 'worker' },

@@ -48,7 +48,7 @@ export function Queue() {
                 <Clear queue={queue} />
                 <Opens label="Delete" kind="danger">
                   <ConfirmDialog title="Delete queue" name={queue} onSubmit={remove}>
-                    This permanently deletes the queue with its messages, dead letters and consumer positions.
+                    This permanently deletes the queue with its messages, timers, dead letters and consumer positions.
                   </ConfirmDialog>
                 </Opens>
               </>
@@ -125,7 +125,7 @@ function Clear({ queue, partition }: { queue: string; partition?: string }) {
   return (
     <Opens label="Clear">
       <ConfirmDialog title={`Clear ${what}`} name={partition ?? queue} onSubmit={clear}>
-        This permanently deletes all messages and dead letters of the {what}. The queue keeps its options.
+        This permanently deletes all messages, timers and dead letters of the {what}. The queue keeps its options.
       </ConfirmDialog>
     </Opens>
   );

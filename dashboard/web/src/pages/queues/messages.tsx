@@ -4,7 +4,7 @@ import { useQuery } from '../../api/query';
 import { groupLabel, type Message, type MessagePage, type Payload, type TraceEvent } from '../../api/queues';
 import { can } from '../../api/session';
 import { utc } from '../../lib/format';
-import { indent } from '../../lib/json';
+import { indent, unescapeStrings } from '../../lib/json';
 import { href, useParams, withQuery } from '../../lib/router';
 import { FormDialog, Opens } from '../../ui/dialog';
 import { Empty, Loaded, Notice } from '../../ui/feedback';
@@ -34,7 +34,18 @@ function whyHidden(message: Payload) {
 
 export function PayloadView({ of }: { of: Payload }) {
   const reason = whyHidden(of);
-  return reason ? <Notice>{reason}</Notice> : <Code label="Payload" text={indent(of.data ?? 'null')} />;
+  if (reason) return <Notice>{reason}</Notice>;
+  return (
+    <div class="stack">
+      <Code label="Payload" text={indent(of.data ?? 'null')} />
+      {of.headers && (
+        <>
+          <h3>Headers</h3>
+          <Code label="Headers" text={indent(unescapeStrings(of.headers))} />
+        </>
+      )}
+    </div>
+  );
 }
 
 export function Messages() {

@@ -10,12 +10,19 @@ const outcomes: Partial<Record<string, string>> = {
   buffered: 'Buffered: the broker has spooled the message and will add it to the queue later',
 };
 
+export const HeadersField = ({ initial }: { initial?: string }) => (
+  <TextArea name="headers" label="Headers" rows={2} hint="Optional. A JSON object of strings." initial={initial} />
+);
+
+export const readHeaders = (values: Values) => (values.text('headers').trim() ? values.json('headers') : undefined);
+
 async function push(values: Values) {
   values.json('payload'); // only validates: the text is sent as typed, so that large numbers stay exact
   const address = JSON.stringify({
     queue: values.text('queue'),
     partition: values.optional('partition'),
     transactionId: values.optional('transactionId'),
+    headers: readHeaders(values),
   });
   const body = `{"items":[${address.slice(0, -1)},"payload":${values.text('payload')}}]}`;
   const [result] = await api.post<[{ status: string; error?: string }]>('/api/v1/push', body);
@@ -40,6 +47,7 @@ export function PushButton({ label, initial }: { label: string; initial: Partial
           hint="Any JSON value. Consumers receive it like any other message."
           initial={initial.data ?? '{"hello": "world"}'}
         />
+        <HeadersField initial={initial.headers} />
         <Input
           name="transactionId"
           label="Transaction ID"

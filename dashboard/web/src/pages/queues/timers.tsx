@@ -1,0 +1,172 @@
+import { AlarmClock } from 'lucide-preact';
+import { api } from '../../api/client';
+import { path } from '../../api/http';
+import { live, useQuery } from '../../api/query';
+import type { Payload, QueueSummary } from '../../api/queues';
+import { can } from '../../api/session';
+import { plural } from '../../lib/format';
+import { setParams, useParams, withQuery } from '../../lib/router';
+import { Action, Dialog, FormDialog, Opens } from '../../ui/dialog';
+import { Empty, Loaded, Notice } from '../../ui/feedback';
+import { Filters, Input, TextArea, type Values } from '../../ui/form';
+import { Card, Facts, Page } from '../../ui/layout';
+import { actions, CursorPages, Table } from '../../ui/table';
+import { Time } from '../../ui/values';
+import { PayloadView } from './messages';
+import { HeadersField, readHeaders } from './push';
+
+interface Timer {
+  queue: string;
+  timerKey: string;
+  partition: string;
+  txn: string;
+  messageId: string;
+  deliverAt: string;
+  updatedAt: string;
+}
+
+const toBase64 = (text: string) =>
+  btoa(Array.from(new TextEncoder().encode(text), (byte) => String.fromCharCode(byte)).join(''));
+const fromBase64 = (text: string) => new TextDecoder().decode(Uint8Array.from(atob(text), (c) => c.charCodeAt(0)));
+const urlOf = (timer: Timer) => path`/api/v1/timers/${timer.queue}/${timer.timerKey}`;
+
+const NoTimers = () => (
+  <Empty icon={AlarmClock} title="No pending timers">
+    Timers are listed one queue at a time, until they fire or are cancelled.
+  </Empty>
+);
+
+export function Timers() {
+  const { queue: chosen, prefix } = useParams();
+  const queues = useQuery<{ queues: QueueSummary[] }>(chosen ? null : '/api/v1/resources/queues');
+  const queue = chosen ?? queues.data?.queues[0]?.name;
+  return (
+    <Page
+      title="Timers"
+      about="Messages that will be pushed at a later time."
+      actions={
+        can('producer') && (
+          <Opens label="New timer" kind="create">
+            <Schedule queue={queue} />
+          </Opens>
+        )
+      }
+    >
+      <Card>
+        {queue ? (
+          <Pending key={queue} queue={queue} prefix={prefix} />
+        ) : (
+          <Loaded query={queues}>{() => <NoTimers />}</Loaded>
+        )}
+      </Card>
+    </Page>
+  );
+}
+
+async function cancel(timer: Timer) {
+  const { ok } = await api.delete<{ ok: boolean }>(urlOf(timer));
+  if (!ok) throw new Error('This timer is no longer pending. It may have fired.');
+}
+
+function Pending({ queue, prefix }: { queue: string; prefix?: string }) {
+  const url = path`/api/v1/timers/${queue}`;
+  const matching = useQuery<{ count: number }>(prefix ? withQuery(url, { mode: 'count', prefix }) : null, live);
+  return (
+    <>
+      <Filters>
+        <Input name="queue" label="Queue" initial={queue} />
+        <Input name="prefix" label="Key prefix" placeholder="All" initial={prefix} />
+      </Filters>
+      {matching.data && <Notice>{plural(matching.data.count, 'timer')} with this prefix</Notice>}
+      <CursorPages<{ rows: Timer[]; nextAfter: string | null }>
+        url={withQuery(url, { prefix })}
+        interval={live}
+        param="after"
+        next={(page) => page.nextAfter ?? undefined}
+      >
+        {(page) => (
+          <Table<Timer>
+            label="Timers"
+            rows={page.rows}
+            empty={<NoTimers />}
+            columns={[
+              { title: 'Key', cell: (t) => <code>{t.timerKey}</code> },
+              { title: 'Partition', cell: (t) => t.partition },
+              { title: 'Due', cell: (t) => <Time at={t.deliverAt} /> },
+              actions((t) => (
+                <>
+                  <Opens label="Inspect">
+                    <Inspect timer={t} />
+                  </Opens>
+                  {can('producer') && (
+                    <Action label="Cancel timer" run={() => cancel(t)} done="Timer cancelled">
+                      The message of <code>{t.timerKey}</code> will not be pushed.
+                    </Action>
+                  )}
+                </>
+              )),
+            ]}
+          />
+        )}
+      </CursorPages>
+    </>
+  );
+}
+
+function Inspect({ timer }: { timer: Timer }) {
+  const query = useQuery<{ found: false } | (Timer & Payload & { found: true; payload?: string })>(urlOf(timer));
+  return (
+    <Dialog title="Timer" wide>
+      <Loaded query={query}>
+        {(t) =>
+          t.found ? (
+            <>
+              <Facts
+                of={{
+                  Key: <code>{t.timerKey}</code>,
+                  Scheduled: <Time at={t.updatedAt} />,
+                  Due: <Time at={t.deliverAt} />,
+                  'Transaction ID': <code>{t.txn}</code>,
+                  'Message ID': <code>{t.messageId}</code>,
+                }}
+              />
+              <PayloadView of={{ ...t, data: fromBase64(t.payload ?? '') }} />
+            </>
+          ) : (
+            <Notice>This timer has fired or was cancelled.</Notice>
+          )
+        }
+      </Loaded>
+    </Dialog>
+  );
+}
+
+async function schedule(values: Values) {
+  values.json('payload'); // only validates: the text is sent as typed
+  const operation = {
+    op: 'schedule',
+    queue: values.text('queue'),
+    timerKey: values.text('timerKey'),
+    partition: values.optional('partition'),
+    delayMs: 1000 * Number(values.text('delay')),
+    txn: `${values.text('timerKey')}@${Date.now()}`,
+    payload: toBase64(values.text('payload')),
+    headers: readHeaders(values),
+  };
+  const { results } = await api.post<{ results: [{ status: string }] }>('/api/v1/timers', { operations: [operation] });
+  setParams({ queue: operation.queue });
+  return `Timer ${results[0].status}`;
+}
+
+const Schedule = ({ queue }: { queue?: string }) => (
+  <FormDialog title="Schedule a message" submit="Schedule" onSubmit={schedule}>
+    <div class="fields">
+      <Input name="queue" label="Queue" required initial={queue} />
+      <Input name="partition" label="Partition" placeholder="Default" />
+      <Input name="timerKey" label="Key" required hint="Replaces a pending timer with this key." />
+      <Input name="delay" label="Delay (s)" type="number" required initial="60" />
+    </div>
+    <TextArea name="payload" label="Payload" required initial="{}" />
+    <HeadersField />
+  </FormDialog>
+);
