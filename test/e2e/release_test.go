@@ -16,8 +16,10 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+	"github.com/google/go-cmp/cmp/cmpopts"
 	"github.com/jackc/pgx/v5"
 
+	"github.com/queengate/queengate/broker/store"
 	"github.com/queengate/queengate/internal/testkit/launch"
 )
 
@@ -210,5 +212,56 @@ func TestReleasedGatewaySnapshotOpens(t *testing.T) {
 		if r := plainRequest(t, "POST", url+"/api/v1/push", "Bearer "+credential, twoItems); r.status != want {
 			t.Errorf("got %d %s, want %d", r.status, r.body, want)
 		}
+	}
+}
+
+// During a rolling upgrade, and after a rollback, the release reads segments, dead letters and spool records written today.
+func TestReleaseReadsTodaysMessages(t *testing.T) {
+	t.Parallel()
+	dir := dataDir(t)
+	c := startRelease(t, bin, dir).newCluster(t, `{}`)
+	c.call(t, "POST", "/api/v1/configure", m{"queue": "secret", "options": m{"encryptionEnabled": true}}).shows(t, 200)
+	const fromStart, headers = "subscriptionMode=all&wait=true&consumerGroup=", `"headers":{"a":"b"}`
+	pushBoth := func(q string) []pushResult {
+		return c.push(t, m{"items": []m{{"queue": q, "payload": 1}, {"queue": q, "payload": 2, "headers": m{"a": "b"}}}})
+	}
+	stored := map[string][]message{"plain": nil, "secret": nil}
+	for q := range stored {
+		pushBoth(q)
+		stored[q] = c.pop(t, q, fromStart+"today").Messages
+		c.ack(t, []m{ackOf(stored[q][0], "completed"), ackOf(stored[q][1], "dlq")}, "today")
+	}
+	c.maintain(t, m{"push": true})
+	if got := pushBoth("spooled"); got[0].Status != "buffered" {
+		t.Fatalf("push during maintenance: %+v", got)
+	}
+	c.stop(t)
+
+	c.system = startRelease(t, released(t, "queengate"), dir)
+	for q, want := range stored {
+		r := c.call(t, "GET", "/api/v1/pop/queue/"+q+"?"+fromStart+"release", nil)
+		r.shows(t, 200, headers)
+		if diff := cmp.Diff(want, decode[popAnswer](t, r.body).Messages, cmpopts.IgnoreFields(message{}, "LeaseID")); diff != "" {
+			t.Errorf("%s: messages (-today +release):\n%s", q, diff)
+		}
+		c.call(t, "GET", "/api/v1/dlq?queue="+q, nil).shows(t, 200, `"data":2,`+headers)
+	}
+	c.exec(t, `DELETE FROM queen.system_state WHERE key = $1`, store.StateMaintenance)
+	for _, want := range []string{`"data":1,`, `"data":2,` + headers} {
+		c.call(t, "GET", "/api/v1/pop/queue/spooled?wait=true&autoAck=true&batch=1", nil).shows(t, 200, want)
+	}
+}
+
+func TestReleaseWritesTheSamePlainSegments(t *testing.T) {
+	t.Parallel()
+	dir := dataDir(t)
+	c := startRelease(t, released(t, "queengate"), dir).newCluster(t, `{}`)
+	c.push(t, items("release", "p", "id", 3))
+	c.stop(t)
+	c.system = startRelease(t, bin, dir)
+	c.push(t, items("today", "p", "id", 3))
+	var all, distinct int
+	if err := c.db.QueryRow(t.Context(), `SELECT count(*), count(DISTINCT blob) FROM queen.log_segments`).Scan(&all, &distinct); err != nil || all != 2 || distinct != 1 {
+		t.Errorf("%d segments, %d distinct, %v; want two equal ones", all, distinct, err)
 	}
 }

@@ -81,6 +81,7 @@ func fill(f *fleet) *tenantOfFleet {
 	}
 	o.ask("POST", "/api/v1/configure", m{"queue": "orders", "options": m{"dedupWindowSeconds": 3600, "retryLimit": 3}}, 200)
 	o.ask("POST", "/api/v1/ephemeral/configure", m{"queue": "presence"}, 201)
+	o.ask("POST", timersPath, []m{timerIn(time.Hour, "orders", "a")}, 200)
 	for _, lane := range []string{"a", "b", "c"} {
 		o.ask("POST", "/api/v1/push", items("orders", lane, lane, 20), 201)
 		o.ask("POST", "/api/v1/push", items("sales.events", lane, lane, 20), 201)
