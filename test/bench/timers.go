@@ -27,7 +27,7 @@ func (w *world) timers() group {
 				return w.spreadPush(ctx, []*lone{r.broker}, production{producers: producers, batch: 1}, d)
 			})},
 			{"timers-burst", "100,000 timers due together, 64 partitions", w.onTimerRig(timerRig.burst)},
-			{"timers-pending", "a broker with no and with 1,000,000 pending timers", w.onTimerRig(timerRig.pending)},
+			{"timers-pending", "a broker with 1,000 and with 1,000,000 pending timers", w.onTimerRig(timerRig.pending)},
 		},
 		ratios: []ratio{{"timers fired / single pushes", "timers-burst", "timers-push-b1", 1, 1}},
 	}
@@ -102,7 +102,7 @@ func (r timerRig) burst(ctx context.Context, _ time.Duration) (sample, error) {
 }
 
 func (r timerRig) pending(ctx context.Context, d time.Duration) (s sample, err error) {
-	for _, count := range []int{0, timersPending} {
+	for _, count := range []int{1000, timersPending} {
 		if err := r.fill(count); err != nil {
 			return s, err
 		}
@@ -110,10 +110,6 @@ func (r timerRig) pending(ctx context.Context, d time.Duration) (s sample, err e
 			if _, err := r.db.Exec(ctx, upkeep); err != nil {
 				return s, err
 			}
-		}
-		late, err := r.lateness(d)
-		if err != nil {
-			return s, err
 		}
 		const idleSeconds = 10
 		window := r.w.open()
@@ -125,12 +121,13 @@ func (r timerRig) pending(ctx context.Context, d time.Duration) (s sample, err e
 		}
 		with := fmt.Sprintf(", %d pending", count)
 		s.figures = append(s.figures,
-			figure{"p99 from due to popped" + with, "ms", ms(late), 100, 100},
 			figure{"idle CPU of queengate" + with, "ms/s", ms(idle.ours), 0, 0},
 			figure{"idle CPU of PostgreSQL" + with, "ms/s", ms(idle.postgres), 0, 0},
 			figure{"live heap of the broker" + with, "MiB", mem.heap / (1 << 20), 0, 0})
 	}
-	return s, nil
+	late, err := r.lateness(d) // last, because its traffic keeps the change feed busy for a minute
+	s.figures = append(s.figures, figure{"p99 from due to popped, with all pending", "ms", ms(late), 100, 100})
+	return s, err
 }
 
 // lateness returns the p99 of the time from when a client wanted a timer to fire until its long poll had the message.
