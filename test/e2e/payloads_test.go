@@ -49,7 +49,7 @@ func TestReadingShowsPayloadsToWhoMaySeeThem(t *testing.T) {
 	}
 	redrive := decode[struct{ ID string }](t, []byte(ask("POST", "/api/v1/dlq/redrive", m{"queue": "q", "partition": "none"}, c.full, 202)))
 	params := map[string]string{
-		":queue": "q", ":partition": msg.PartitionID, ":transaction": msg.TransactionID, ":group": "g", ":name": "n", ":id": redrive.ID,
+		":queue": "q", ":partition": msg.PartitionID, ":transaction": msg.TransactionID, ":group": "g", ":name": "n", ":id": redrive.ID, ":timerKey": "k",
 	}
 	queries := map[wire.Op][]string{wire.OpListMessages: {"", "?status=dead_letter", "?queue=q&partition=p"}, wire.OpDeadLetterSignatures: {"?queue=q"}}
 

@@ -14,7 +14,7 @@ import (
 )
 
 var (
-	errNoStore = wire.Errorf(wire.FeatureGated, "this broker was started without timers")
+	errNoStore = wire.Errorf(wire.NotFound, "this broker was started without timers")
 	errPaused  = &wire.Error{Code: wire.TimersDisabled, RetryAfter: 5 * time.Second}
 )
 

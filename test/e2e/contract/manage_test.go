@@ -150,7 +150,7 @@ func testRoles(t *testing.T, _ *service) {
 		want         int
 	}{
 		{wire.AccessWriteOnly, "POST", "/api/v1/push", push, 201},
-		{wire.AccessWriteOnly, "POST", "/api/v1/timers", `[]`, 404},
+		{wire.AccessWriteOnly, "POST", "/api/v1/timers", `[]`, 200},
 		{wire.AccessWriteOnly, "GET", "/api/v1/pop/queue/q", "", 403},
 		{wire.AccessReadOnly, "GET", "/api/v1/pop/queue/q", "", 403},
 		{wire.AccessReadOnly, "POST", "/api/v1/push", push, 403},

@@ -25,6 +25,7 @@ func TestAnswersAreWhatTheDocumentSays(t *testing.T) {
 	tenant := uuid.New()
 	d.talkEphemeral(uuid.New())
 	d.talk(tenant)
+	d.talkTimers(uuid.New())
 	// What a route refuses is described too.
 	for i := range wire.Routes {
 		r := &wire.Routes[i]

@@ -47,7 +47,7 @@ const cell = "cell-1"
 func serve(t testing.TB, change func(*broker.Config)) *service {
 	t.Helper()
 	pool := pgtest.New(t, migrations.Broker)
-	return listen(t, broker.Deps{Store: store.New(pool), Ping: pool.Ping}, change)
+	return listen(t, broker.Deps{Store: store.New(pool), Timers: store.New(pool), Ping: pool.Ping}, change)
 }
 
 // guarded starts a broker that believes tokens only.
