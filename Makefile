@@ -88,7 +88,7 @@ rel-gateway: ## the same for gateways: limits, slots, walls and pools of fleets 
 	@scripts/need.sh postgres redis
 	cd deploy/rel && go run ./cmd/rel gate $(ARGS)
 
-rel-nightly: ## seventy minutes of reliability runs; broken off, it goes on where it was
+rel-nightly: ## the full reliability matrix (over an hour, resumable); ARGS="-parallel 4" runs cells side by side
 	@scripts/need.sh postgres
 	cd deploy/rel && go run ./cmd/rel run -nightly $(ARGS)
 

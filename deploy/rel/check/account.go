@@ -198,7 +198,7 @@ func (j *judge) balance(l *lane, t *tally, stored []int32, siblings int) {
 	if t.buffered > 0 {
 		j.rules[D4].checked++
 	}
-	if t.unknown > 0 {
+	if t.unknown > 0 && !l.items[t.attempts[0]].timer {
 		j.rules[D3].checked++
 	}
 	if t.failed > 0 {
@@ -216,6 +216,7 @@ func (j *judge) balance(l *lane, t *tally, stored []int32, siblings int) {
 		switch {
 		case t.queued > 0:
 			j.bad(D1, show(hist.ItemQueued), "%s: %s was answered queued %d times and is there %d times, at %v", l.key, name(), t.queued, t.stored, stored)
+		case t.unknown > 0 && l.items[t.attempts[0]].timer: // M1 reports it
 		case t.unknown > 0:
 			j.bad(D3, show(hist.ItemUnknown), "%s: %s was sent %d times with unknown outcome and is there %d times, at %v", l.key, name(), t.unknown, t.stored, stored)
 		case t.buffered > 0:

@@ -56,6 +56,10 @@ type judge struct {
 	dead   letters
 	noise  []string // reasons for UNKNOWN that belong to no rule
 	anew   bool     // a queue was deleted: offsets began anew, see excuse
+
+	keys   map[string][]*keyOp   // by namespace/key, in order of completion
+	timers map[string][]*timerOp // by queue/key, likewise
+	states map[*lane][]stateRead
 }
 
 // reader is a group on a queue.
@@ -85,7 +89,7 @@ func Judge(r *hist.Reader, opt Options) (*Report, error) {
 
 // Options say how much effort is spent.
 type Options struct {
-	// Search bounds the searches of LIN, 20 s when zero. A bound that is met makes the rule UNKNOWN.
+	// Search bounds the searches of LIN, and those of K1, 20 s when zero. A bound that is met makes the rule UNKNOWN.
 	Search time.Duration
 }
 
@@ -93,6 +97,7 @@ func judgeEvents(h *hist.Header, events iter.Seq2[hist.Event, error], cut func()
 	j := &judge{
 		book: newBook(h), under: map[int64]*operation{}, leases: map[string]*lease{}, lost: map[reader]int64{}, hazy: map[reader]int64{},
 		sought: map[reader]seek{}, phases: map[string]bool{},
+		keys: map[string][]*keyOp{}, timers: map[string][]*timerOp{}, states: map[*lane][]stateRead{},
 	}
 	for _, q := range h.Queues {
 		for _, p := range q.Partitions {
@@ -247,6 +252,15 @@ func (j *judge) completed(o *operation, e *hist.Event) error {
 	case *hist.ReplayArgs:
 		v, _ := e.V.(*hist.ReplayAnswer)
 		j.dead.replayed(j, e, a, v)
+	case *hist.KVArgs:
+		return j.kvCompleted(o, e, a)
+	case *hist.TimerOp:
+		return j.timerCompleted(o, e, a)
+	case *hist.StateArgs:
+		if v, ok := e.V.(*hist.StateAnswer); ok && e.Kind == hist.OK && o.final {
+			l := j.lane(e.Tenant, a.Queue, a.Partition)
+			j.states[l] = append(j.states[l], stateRead{newRequest(o, e), v.Sum()})
+		}
 	case *hist.AskArgs:
 		j.asked(o, e, a)
 	case *hist.TargetArgs:
@@ -331,6 +345,11 @@ func (j *judge) finish(opt Options) {
 		j.retention(l)
 	}
 	j.transactions()
+	j.checkKeys(opt)
+	j.checkTimers()
+	for _, l := range j.all {
+		j.checkStream(l)
+	}
 	j.dead.finish(j)
 	j.serial()
 	j.linear(opt)

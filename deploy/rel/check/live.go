@@ -113,7 +113,7 @@ func (j *judge) outage(o *operation, e *hist.Event) {
 // needsDatabase reports whether an operation cannot do without the database: a push can only be buffered.
 func needsDatabase(f hist.Func) bool {
 	switch f {
-	case hist.Push, hist.Pop, hist.Ack, hist.Transaction, hist.Extend, hist.Fetch, hist.Health:
+	case hist.Push, hist.Pop, hist.Ack, hist.Transaction, hist.Extend, hist.Fetch, hist.Health, hist.KV, hist.Timer, hist.State:
 		return true
 	}
 	return false

@@ -98,15 +98,17 @@ func (j *judge) report() *Report {
 	h := j.header
 	r := &Report{Run: h.Run, Seed: h.Seed, Git: h.Git, Cmd: h.Cmd, Began: h.Began, Counts: j.counts}
 	var broken, open, busy []string
-	required := map[Rule]string{}
+	workloads := slices.Clone(h.Workloads)
 	for i := range h.Queues {
-		for _, rule := range mustSee[h.Queues[i].Workload] {
-			required[rule] = h.Queues[i].Workload
-		}
+		workloads = append(workloads, h.Queues[i].Workload)
 	}
 	for i := range h.Clusters {
-		for _, rule := range mustSee[h.Clusters[i].Workload] {
-			required[rule] = h.Clusters[i].Workload
+		workloads = append(workloads, h.Clusters[i].Workload)
+	}
+	required := map[Rule]string{}
+	for _, w := range workloads {
+		for _, rule := range mustSee[w] {
+			required[rule] = w
 		}
 	}
 	for rule := range ruleCount {
@@ -190,7 +192,7 @@ func (j *judge) excuse(r Rule) string {
 	}
 	if j.faults.lossy {
 		switch r {
-		case O2, O4, O6, D1, D4, X2, L1, L2, A1, A2, A3, A4, A5, A6, T1, T2, Q7, R1, R2:
+		case O2, O4, O6, D1, D4, X2, L1, L2, A1, A2, A3, A4, A5, A6, T1, T2, Q7, R1, R2, K1, K2, K3, K4, K5, K6, T4, S9, M1, M2, M4:
 			return "a failover lost commits by design"
 		}
 	}

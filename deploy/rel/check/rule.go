@@ -59,6 +59,19 @@ const (
 	EXT             // no process ended on its own
 	LOG             // no panic, data race or unexplained error in a log
 	SQL             // the database agrees with itself
+	K1              // registers
+	K2              // multi-key batches
+	K3              // claims
+	K4              // counters
+	K5              // key versions
+	K6              // key expiry
+	T4              // ours: T2 for counters in transactions
+	S9              // streams
+	M1              // timers fire once
+	M2              // cancels are final
+	M3              // no timer is early
+	M4              // no timer is lost
+	M5              // no timer is late
 	ruleCount
 )
 
@@ -115,6 +128,19 @@ var promises = [ruleCount]struct{ name, text string }{
 	EXT: {"EXT", "no process ended that nobody stopped"},
 	LOG: {"LOG", "no panic, data race or unexplained error in the logs"},
 	SQL: {"SQL", "the tables agree with themselves"},
+	K1:  {"K1", "operations on one key are linearizable"},
+	K2:  {"K2", "multi-key batches are strictly serializable"},
+	K3:  {"K3", "putIfAbsent has one winner, which every later read sees"},
+	K4:  {"K4", "a counter is the sum of its increments and stays within its min and max"},
+	K5:  {"K5", "a key's version only rises, also across deletion and expiry"},
+	K6:  {"K6", "a key is readable until its TTL ends, and absent afterwards"},
+	T4:  {"T4", "a counter incremented in transactions equals their stored outputs"},
+	S9:  {"S9", "each stream input has one sink record, and the state is the fold of those records"},
+	M1:  {"M1", "a schedule fires at most once"},
+	M2:  {"M2", "a timer that was cancelled, replaced or never committed does not fire"},
+	M3:  {"M3", "no timer fires before its delay has passed"},
+	M4:  {"M4", "a timer stays pending until it fires, is cancelled or is replaced"},
+	M5:  {"M5", "a timer fires within a second of its due time, or by a fault's recovery deadline"},
 }
 
 // String returns the name of the rule.
@@ -135,6 +161,13 @@ var mustSee = map[string][]Rule{
 	"W8":  {R1, R2, A1},
 	"W11": {V1, D1},
 	"W13": {B1, D4, B2},
+	"W3":  {K1, K5, K6},
+	"W3b": {K4},
+	"W3c": {K3},
+	"W4":  {K2},
+	"W5b": {T1, T2, T4, M4},
+	"W9":  {S9, T1},
+	"W10": {M1, M2, M3, M4, M5},
 	"G1":  {C1, C2, C3},
 	"G2":  {C4, F1},
 	"G3":  {C5, C6},

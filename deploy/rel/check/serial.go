@@ -33,14 +33,19 @@ func (j *judge) serial() {
 	for _, c := range s.groups {
 		s.positions(c)
 	}
-	g := newGraph(s.nodes)
 	j.rules[T3].checked += int64(len(s.nodes))
+	j.checkAcyclic(T3, s.nodes)
+}
+
+// checkAcyclic reports the worst dependency cycle among nodes as a violation of rule.
+func (j *judge) checkAcyclic(rule Rule, nodes []node) {
+	g := newGraph(nodes)
 	if c := g.worst(); c != nil {
 		ops := make([]int64, len(c.nodes))
 		for i, n := range c.nodes {
 			ops[i] = g.nodes[n].op
 		}
-		j.bad(T3, ops, "%s: no order explains the operations %s", c.class, c.describe(g))
+		j.bad(rule, ops, "%s: no order explains the operations %s", c.class, c.describe(g))
 	}
 }
 

@@ -90,6 +90,7 @@ func (j *judge) transacted(o *operation, e *hist.Event, a *hist.TransactionArgs,
 		}
 	}
 	j.settle(o, e, bundles)
+	j.addRiders(o, e, a, v, t)
 	j.txns = append(j.txns, t)
 }
 
@@ -222,7 +223,7 @@ func (j *judge) outputs() {
 	}
 	for _, c := range consumers {
 		set := covered[c]
-		if c.lane.queue == nil || c.lane.queue.Workload != "W5" || c.lane.deletes() || c.acks > 0 || !c.fromStart() {
+		if c.lane.queue == nil || c.lane.queue.Workload != "W5" && c.lane.queue.Workload != "W5b" || c.lane.deletes() || c.acks > 0 || !c.fromStart() {
 			continue
 		}
 		var highest *grant

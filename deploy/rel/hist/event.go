@@ -41,6 +41,9 @@ const (
 	Replay      Func = "replay"      // *ReplayArgs, *ReplayAnswer
 	Health      Func = "health"      // *HealthArgs, *HealthAnswer
 	Ask         Func = "ask"         // *AskArgs, *AskAnswer
+	KV          Func = "kv"          // *KVArgs, *KVAnswer
+	Timer       Func = "timer"       // *TimerOp, *TimerAnswer
+	State       Func = "state"       // *StateArgs, *StateAnswer
 )
 
 // Notes. Each carries its value in A.
@@ -79,6 +82,9 @@ var funcs = map[Func]struct{ args, answer func() any }{
 	DeadLetters: {make1[DeadLettersArgs], make1[DeadLettersAnswer]},
 	Replay:      {make1[ReplayArgs], make1[ReplayAnswer]},
 	Health:      {make1[HealthArgs], make1[HealthAnswer]},
+	KV:          {make1[KVArgs], make1[KVAnswer]},
+	Timer:       {make1[TimerOp], make1[TimerAnswer]},
+	State:       {make1[StateArgs], make1[StateAnswer]},
 	Phase:       {make1[PhaseNote], nil},
 	Exit:        {make1[ExitNote], nil},
 	Sample:      {make1[SampleNote], nil},

@@ -22,6 +22,8 @@ type Header struct {
 	Queues   []Queue           `json:"queues"`             // every queue whose messages are judged
 	Clusters []Cluster         `json:"clusters,omitempty"` // every cluster whose limits are judged
 	Floors   Floors            `json:"floors"`
+
+	Workloads []string `json:"workloads,omitempty"` // including those without a queue or cluster
 }
 
 // Topology is who took part. Addresses are those of Event.Node.

@@ -124,18 +124,21 @@ type TransactionArgs struct {
 	Pushes []PushItem       `json:"pushes,omitempty"`
 	Acks   []TransactionAck `json:"acks,omitempty"`
 	Leases []string         `json:"requiredLeases,omitempty"`
+	KV     []KVOp           `json:"kv,omitempty"`
+	Timer  *TimerOp         `json:"timer,omitzero"`
 }
 
 // TransactionResult is the result of one element.
 type TransactionResult struct {
 	Index         int    `json:"index"`
-	Type          string `json:"type"` // push or ack
+	Type          string `json:"type"` // push, ack, kv or timer
 	Success       bool   `json:"success"`
 	TransactionID string `json:"transactionId"`
 	MessageID     string `json:"messageId,omitzero"`
 	Duplicate     bool   `json:"duplicate,omitzero"`
 	DLQ           bool   `json:"dlq,omitzero"`
 	Noop          bool   `json:"noop,omitzero"`
+	TimerResult
 }
 
 // TransactionAnswer is its answer. An operation whose answer says success:false is Fail.

@@ -41,11 +41,25 @@ var invariants = []struct{ name, query string }{
 		`SELECT count(*), min(id::text) FROM queen.log_partitions WHERE oldest_live_at IS NULL AND idle_since > last_write_at`,
 	},
 	{
-		"a tenant's retained bytes are those of its partitions",
+		"a tenant's retained bytes are those of its partitions, pending timers and stream state",
 		`SELECT count(*), min(tenant_id::text) FROM (
 			SELECT t.tenant_id, t.retained_bytes + coalesce((SELECT sum(l.bytes) FROM queen.retained_ledger l WHERE l.tenant_id = t.tenant_id), 0) AS said,
-				coalesce((SELECT sum(p.retained_bytes) FROM queen.log_partitions p JOIN queen.queues q ON q.id = p.queue_id WHERE q.tenant_id = t.tenant_id), 0) AS counted
+				coalesce((SELECT sum(p.retained_bytes) FROM queen.log_partitions p JOIN queen.queues q ON q.id = p.queue_id WHERE q.tenant_id = t.tenant_id), 0)
+				+ coalesce((SELECT sum(m.raw_bytes) FROM queen.timers m WHERE m.tenant_id = t.tenant_id), 0)
+				+ coalesce((SELECT sum(s.bytes) FROM queen.stream_state s WHERE s.tenant_id = t.tenant_id), 0) AS counted
 			FROM queen.tenants t) x WHERE said <> counted`,
+	},
+	{
+		"a tenant's KV usage matches its keys",
+		`SELECT count(*), min(tenant_id::text) FROM (
+			SELECT tenant_id FROM (SELECT tenant_id, keys, bytes FROM queen.kv_usage UNION ALL SELECT tenant_id, -1, -size FROM queen.kv) u
+			GROUP BY tenant_id HAVING sum(keys) <> 0 OR sum(bytes) <> 0) x`,
+	},
+	{
+		"a tenant's timer count matches its pending timers",
+		`SELECT count(*), min(tenant_id::text) FROM (
+			SELECT tenant_id FROM (SELECT tenant_id, timers FROM queen.timer_counts UNION ALL SELECT tenant_id, -1 FROM queen.timers) u
+			GROUP BY tenant_id HAVING sum(timers) <> 0) x`,
 	},
 	{
 		"the sidecar of transaction ids has 16 bytes per message and no row without a partition",

@@ -47,7 +47,7 @@ const (
 )
 
 // All are the mutants.
-var All = []Mutant{
+var All = append([]Mutant{
 	{
 		"pushes do not wait for the disk of PostgreSQL",
 		edit("internal/pg/defaults.go", "'off', 'on'", "'off', 'off'"),
@@ -331,7 +331,7 @@ var All = []Mutant{
 	},
 	{
 		"a pop hands on what its broker says",
-		edit("proxy/forward.go", "{ return a.status() >= 500 ||", "{ return a.status() >= 999 ||"),
+		edit("proxy/forward.go", "return a.status() >= 500 &&", "return a.status() >= 999 &&"),
 		Kill{Run: []string{
 			"-workloads", "G11", "-nemeses", "N4:errors", "-brokers", "3", "-gateways", "2", "-quiet", "3s", "-once=false", "-load", "50s",
 		}, Rule: "P1"},
@@ -354,7 +354,7 @@ var All = []Mutant{
 		edit("proxy/pool.go", "	return 2*others >= len(all)", "	return others < len(all)"),
 		Kill{Run: pooled("N4:lost"), Rule: "P2"},
 	},
-}
+}, stateMutants...)
 
 func (k Kill) String() string {
 	if k.Package != "" {

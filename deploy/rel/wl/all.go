@@ -11,6 +11,14 @@ var all = map[string]func() Workload{
 	"W11": Wake,
 	"W13": Outage,
 
+	"W3":  register,
+	"W3b": counter,
+	"W3c": claim,
+	"W4":  multiKey,
+	"W5b": countingPipeline,
+	"W9":  streams,
+	"W10": timers,
+
 	"G1": Rates,
 	"G2": Slots,
 	"G3": Caps,

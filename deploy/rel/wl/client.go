@@ -201,9 +201,14 @@ func (c *Client) Transact(ctx context.Context, at Node, a hist.TransactionArgs) 
 		hist.TransactionAck
 	}
 	body := struct {
-		Operations []any    `json:"operations"`
-		Leases     []string `json:"requiredLeases,omitempty"`
-	}{Leases: a.Leases}
+		Operations []any          `json:"operations"`
+		Leases     []string       `json:"requiredLeases,omitempty"`
+		KV         []hist.KVOp    `json:"kv,omitempty"`
+		Timers     []hist.TimerOp `json:"timers,omitempty"`
+	}{Leases: a.Leases, KV: a.KV}
+	if a.Timer != nil {
+		body.Timers = []hist.TimerOp{*a.Timer}
+	}
 	if len(a.Pushes) > 0 {
 		body.Operations = append(body.Operations, pushes{"push", a.Pushes})
 	}

@@ -84,6 +84,9 @@ func (s *Stage) Final(ctx context.Context, workloads []Workload) {
 			for i := range w.Queues {
 				a.readAll(ctx, at, &w.Queues[i])
 			}
+			if w.final != nil {
+				w.final(ctx, a, at)
+			}
 		}
 		for i := range w.Queues {
 			if w.Queues[i].DeadLetters {

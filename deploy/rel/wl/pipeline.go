@@ -37,11 +37,7 @@ func (w *Workload) transform(ctx context.Context, a *Actor) {
 		if len(got.Messages) == 0 {
 			return false
 		}
-		t := hist.TransactionArgs{Leases: []string{got.LeaseID}}
-		for _, x := range acks(got.LeaseID, "", got.Messages...) {
-			t.Acks = append(t.Acks, hist.TransactionAck{AckItem: x, Group: "pipe"})
-			t.Pushes = append(t.Pushes, a.item(out.Name, one(a, out.Partitions)))
-		}
+		t := a.forward(got, "pipe", &out)
 		if !draining && a.chance(6) {
 			a.pause(ctx, in.Lease()*2)
 		}

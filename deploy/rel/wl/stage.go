@@ -50,6 +50,8 @@ type Workload struct {
 	Clusters []hist.Cluster                      // behind gateways
 	Prepare  func(context.Context, *Stage) error // what the system needs before, nil for nothing
 	Threads  []func(context.Context, *Actor)
+
+	final func(context.Context, *Actor, Node) // reads the state outside queues from a broker; may be nil
 }
 
 // Run plays all threads of workloads and returns when the last has ended: after Drain, or soon after ctx has ended.

@@ -137,7 +137,8 @@ func (b *bench) run(ctx context.Context, c cell) (report *check.Report, dir stri
 	plan := nem.Schedule(c.Seed, c.Nemeses, nem.Shape{Load: c.Load, Quiet: cmp.Or(c.Quiet, quietTime), Once: c.Once, Brokers: c.Brokers, Gateways: c.Gateways})
 	header := hist.Header{
 		Run: id, Seed: c.Seed, Git: lab.Revision(ctx, b.root), Cmd: c.command(), Queues: queues, Clusters: clusters, Floors: c.Floors,
-		Versions: map[string]string{"go": runtime.Version()}, Topology: hist.Topology{Mesh: true, Spool: b.spool, Quota: c.Quota},
+		Workloads: c.Workloads,
+		Versions:  map[string]string{"go": runtime.Version()}, Topology: hist.Topology{Mesh: true, Spool: b.spool, Quota: c.Quota},
 	}
 	for i := range c.Brokers {
 		header.Topology.Brokers = append(header.Topology.Brokers, fmt.Sprintf("br%d", i+1))
@@ -343,7 +344,7 @@ func show(w io.Writer, r *check.Report, dir string) {
 	k := r.Counts
 	fmt.Fprintf(w, "  %d operations (%d of unknown outcome), pushed %d, duplicates %d, buffered %d, acknowledged %d, redelivered %d, transactions %d, fenced %d, dead %d\n",
 		k.Operations, k.Infos, k.Pushes, k.Duplicates, k.Buffered, k.Acks, k.Redeliveries, k.Transactions, k.Fenced, k.DeadLetters)
-	judged := slices.DeleteFunc(slices.Clone(r.Rules), func(x check.RuleReport) bool { return x.Checked == 0 })
+	judged := slices.DeleteFunc(slices.Clone(r.Rules), func(x check.RuleReport) bool { return x.Verdict != check.Pass && x.Verdict != check.Fail })
 	names := make([]string, len(judged))
 	for i, x := range judged {
 		names[i] = fmt.Sprintf("%s:%d", x.Rule, x.Checked)

@@ -24,6 +24,9 @@ const stateFile = "nightly.state"
 // notRun is the summary's verdict for a cell that an interrupted night did not finish.
 const notRun check.Verdict = "NOT RUN"
 
+// stateWorkloads are those of KV, streams and timers. They are light enough to share a cell.
+const stateWorkloads = "W3+W3b+W3c+W4+W5b+W9+W10"
+
 // nightFloors are what a cell of the night must have seen of its workload.
 var nightFloors = map[string]hist.Floors{
 	"W1":  {Pushes: 2000, Reads: 2000, Transactions: 50},
@@ -34,6 +37,8 @@ var nightFloors = map[string]hist.Floors{
 	"W8":  {Deleted: 100},
 	"W11": {Wakes: 50},
 	"W13": {Buffered: 50},
+
+	stateWorkloads: {Transactions: 50, Fenced: 2},
 }
 
 // matrix is the cells of a night: every workload that keeps what it is given under every fault of processes, links and
@@ -46,7 +51,7 @@ func matrix(seed uint64) []cell {
 			Workloads: strings.Split(w, "+"), Nemeses: strings.Split(n, "+"), Load: nightLoad, Brokers: 3, Gateways: gateways,
 			Polls: 8, Seed: seed + uint64(len(cells)),
 		}
-		if len(c.Workloads) == 1 && gateways == 0 {
+		if gateways == 0 {
 			c.Floors = nightFloors[w]
 		}
 		if n == "N10" { // there is one standby
@@ -76,6 +81,9 @@ func matrix(seed uint64) []cell {
 	} {
 		c.Load, c.Quiet, c.Polls, c.Seed = nightLoad, gateQuiet, 3, seed+uint64(len(cells))
 		cells = append(cells, c)
+	}
+	for _, n := range []string{"N1+N8", "N3", "N5", "N10"} {
+		add(stateWorkloads, n, 0)
 	}
 	return cells
 }
