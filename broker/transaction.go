@@ -1,7 +1,6 @@
 package broker
 
 import (
-	"context"
 	"errors"
 	"strconv"
 	"time"
@@ -9,7 +8,6 @@ import (
 	"github.com/google/uuid"
 	"github.com/valyala/fasthttp"
 
-	"github.com/queengate/queengate/broker/fuse"
 	"github.com/queengate/queengate/broker/internal/authn"
 	"github.com/queengate/queengate/broker/internal/httpapi"
 	"github.com/queengate/queengate/broker/segment"
@@ -203,54 +201,29 @@ func (t *transactionCall) run(x *httpapi.Exchange) error {
 	return errQueueChanging
 }
 
-// attempt asks the database once, while the fuser keeps away from the partitions: so the watermarks of its dedup cache
-// serve here too, and no push finds their rows taken.
+// attempt sends the transaction to the database once, and announces what it committed.
 func (t *transactionCall) attempt() error {
 	groups := t.batch.groups
-	parts := make([]store.Partition, len(groups))
-	for i, g := range groups {
-		parts[i] = g.partition
-	}
-	held := t.b.fuser.Hold(parts)
-	defer held.Release()
-	t.in.Pushes = make([]store.Segment, len(groups))
-	for i, g := range groups {
-		sg, err := t.b.segment(g, t.who.Tenant)
-		if err != nil {
-			return err
+	err := t.batch.commitWith(func(segments []store.Segment) (_ []store.PushVerdict, err error) {
+		t.in.Pushes = segments
+		ctx, cancel := httpapi.DBContext()
+		defer cancel()
+		span := t.batch.span.Child("transaction", tracing.Client)
+		t.verdict, err = t.b.db.Transact(ctx, &t.in)
+		endTrip(span, tracing.Cargo{Requests: 1, Items: len(t.req.Pushes) + len(t.req.Acks), Lanes: len(groups)}, err)
+		if t.verdict.Status != store.TransactionCommitted {
+			return nil, err
 		}
-		sg.Verified = held.Vouched(sg.PartitionID, sg.Hashes)
-		t.in.Pushes[i] = sg
-	}
-	// A committing statement heeds its context only until it has a session; the reads between two tries have the same
-	// bound.
-	ctx, cancel := context.WithTimeout(context.Background(), httpapi.DBTimeout)
-	defer cancel()
-	span := t.batch.span.Child("transaction", tracing.Client)
-	var err error
-	t.verdict, err = t.b.db.Transact(ctx, &t.in)
-	endTrip(span, tracing.Cargo{Requests: 1, Items: len(t.req.Pushes) + len(t.req.Acks), Lanes: len(groups)}, err)
+		return t.verdict.Pushes, err
+	})
 	if err != nil || t.verdict.Status != store.TransactionCommitted {
 		return err
-	}
-	landed := make([]fuse.Landed, 0, len(groups))
-	for i, g := range groups {
-		v, sg := &t.verdict.Pushes[i], &t.in.Pushes[i]
-		held.Stored(sg.PartitionID, sg.Hashes, v)
-		t.b.history.Pushed(sg.Tenant, g.pair.Queue, sg.Count)
-		landed = append(landed, fuse.Landed{
-			Partition: sg.PartitionID, QueueID: g.partition.QueueID, Tenant: sg.Tenant, Queue: g.pair.Queue,
-			LastOffset: v.LastOffset, Count: sg.Count,
-		})
 	}
 	switch {
 	case len(groups) > 0:
 		t.b.history.Transacted(t.who.Tenant, groups[0].pair.Queue)
 	case len(t.verdict.Acks) > 0:
 		t.b.history.Transacted(t.who.Tenant, t.verdict.Acks[0].Queue)
-	}
-	if len(landed) > 0 {
-		t.b.landed(landed)
 	}
 	for i := range t.in.Acks {
 		t.settled(&t.in.Acks[i], &t.verdict.Acks[i])
