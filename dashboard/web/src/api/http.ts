@@ -74,7 +74,7 @@ export async function send<T>(method: string, url: string, { body, headers, sign
   const isJSON = response.headers.get('Content-Type')?.includes('json');
   if (!response.ok || (text && !isJSON))
     throw new ApiError(isJSON ? (JSON.parse(text) as Envelope) : {}, response.status);
-  if (url === '/streams/v1/state/get') return parseKeepingPayloads(text, 'value') as T;
+  if (url === '/api/v1/kv' || url === '/streams/v1/state/get') return parseKeepingPayloads(text, 'value') as T;
   const result = (url.startsWith('/api/v1/') ? parseKeepingPayloads(text) : JSON.parse(text || 'null')) as T;
   if (result instanceof Object) etags.set(result, response.headers.get('ETag'));
   return result;

@@ -3,6 +3,7 @@ import {
   AlarmClock,
   Boxes,
   Building2,
+  Database,
   Gauge,
   Globe,
   KeyRound,
@@ -45,6 +46,7 @@ import { DeadLetters } from '../pages/queues/dead-letters';
 import { Queue } from '../pages/queues/detail';
 import { EphemeralDetail, EphemeralQueues } from '../pages/queues/ephemeral';
 import { GroupDetail, Groups } from '../pages/queues/groups';
+import { KeyValue } from '../pages/queues/kv';
 import { Queues } from '../pages/queues/list';
 import { MessageDetail, Messages } from '../pages/queues/messages';
 import { Timers } from '../pages/queues/timers';
@@ -76,6 +78,7 @@ export const routes: PageRoute[] = [
   { path: 'ephemeral', for: 'queues', page: EphemeralQueues, detail: EphemeralDetail, nav: ['Ephemeral queues', Zap] },
   { path: 'timers', for: 'queues', page: Timers, nav: ['Timers', AlarmClock] },
   { path: 'dead-letters', for: 'queues', page: DeadLetters, nav: ['Dead letters', MailX] },
+  { path: 'kv', for: 'queues', page: KeyValue, nav: ['Key-value store', Database] },
   { path: 'traces', for: 'queues', page: Traces, nav: ['Traces', Route] },
   { path: 'start', for: 'queues', page: GettingStarted, nav: ['Getting started', Rocket] },
   { path: 'limits', for: 'member', page: LimitsPage, nav: ['Limits', Gauge] },

@@ -1,0 +1,170 @@
+import { Database } from 'lucide-preact';
+import { invalid } from '../../api/http';
+import { fetchEntry, fetchKeys, run, type Entry, type KeyPage, type Namespace } from '../../api/kv';
+import { useQuery } from '../../api/query';
+import { can } from '../../api/session';
+import { bytes, parseAmount, timeUnits } from '../../lib/format';
+import { indent } from '../../lib/json';
+import { href, useParams, withQuery } from '../../lib/router';
+import { ConfirmDialog, Dialog, FormDialog, Opens } from '../../ui/dialog';
+import { Empty, Loaded } from '../../ui/feedback';
+import { Filters, Input, TextArea, type Values } from '../../ui/form';
+import { Card, Page } from '../../ui/layout';
+import { actions, CursorPages, NoMatches, numeric, Table } from '../../ui/table';
+import { Code, Time } from '../../ui/values';
+
+export function KeyValue() {
+  const { namespace, prefix } = useParams();
+  return (
+    <Page
+      title="Key-value store"
+      about="State, counters and markers of finished steps. Held locks are in the namespace queen-locks."
+      actions={
+        can('producer') && (
+          <Opens label="New key" kind="create">
+            <EditKey ns={namespace} />
+          </Opens>
+        )
+      }
+    >
+      <Card>{namespace ? <Keys ns={namespace} prefix={prefix} /> : <Namespaces />}</Card>
+    </Page>
+  );
+}
+
+const Namespaces = () => (
+  <CursorPages<{ namespaces: Namespace[]; nextAfter?: string }>
+    url="/api/v1/resources/kv/namespaces"
+    param="after"
+    next={(page) => page.nextAfter}
+  >
+    {(page) => (
+      <Table<Namespace>
+        label="Namespaces"
+        rows={page.namespaces}
+        empty={
+          <Empty icon={Database} title="No keys yet">
+            Applications write them with <code>POST /api/v1/kv</code>, if the plan includes the key-value store.
+          </Empty>
+        }
+        columns={[
+          { title: 'Namespace', cell: ({ namespace }) => <a href={href('kv', { namespace })}>{namespace}</a> },
+          numeric('Keys', (n) => n.keys),
+          numeric('Size', (n) => n.bytes, bytes),
+        ]}
+      />
+    )}
+  </CursorPages>
+);
+
+const Keys = ({ ns, prefix }: { ns: string; prefix?: string }) => (
+  <>
+    <Filters>
+      <Input name="namespace" label="Namespace" placeholder="All" initial={ns} />
+      <Input name="prefix" label="Key prefix" placeholder="All" initial={prefix} />
+    </Filters>
+    <CursorPages<KeyPage>
+      url={withQuery('keys', { namespace: ns, prefix })}
+      fetcher={fetchKeys}
+      param="after"
+      next={(page) => page.nextAfter}
+    >
+      {(page) => (
+        <Table<Entry>
+          label="Keys"
+          rows={page.rows}
+          empty={<NoMatches />}
+          columns={[
+            { title: 'Key', cell: (e) => <code>{e.key}</code> },
+            { title: 'Version', cell: (e) => e.version },
+            { title: 'Updated', cell: (e) => <Time at={e.updatedAt} /> },
+            { title: 'Expires', cell: (e) => <Time at={e.expiresAt} absent="Never" /> },
+            actions((e) => (
+              <>
+                <Opens label="Inspect">
+                  <Inspect ns={ns} name={e.key} />
+                </Opens>
+                {can('producer') && <DeleteKey ns={ns} entry={e} />}
+              </>
+            )),
+          ]}
+        />
+      )}
+    </CursorPages>
+  </>
+);
+
+function Inspect({ ns, name }: { ns: string; name: string }) {
+  const query = useQuery(withQuery('entry', { ns, key: name }), undefined, fetchEntry);
+  return (
+    <Dialog title={name} wide>
+      <Loaded query={query}>
+        {(entry) =>
+          entry.value === undefined ? (
+            <p>{entry.found ? 'Your role cannot read values.' : 'The key has expired or was deleted.'}</p>
+          ) : (
+            <div class="stack">
+              <Code label="Value" text={indent(entry.value)} />
+              {can('producer') && (
+                <div class="row">
+                  <Opens label="Edit">
+                    <EditKey ns={ns} entry={entry} />
+                  </Opens>
+                </div>
+              )}
+            </div>
+          )
+        }
+      </Loaded>
+    </Dialog>
+  );
+}
+
+function readExpiry(values: Values) {
+  const text = values.text('ttl').trim();
+  if (text === 'never') return { forever: true };
+  const ttlSeconds = parseAmount(text, timeUnits);
+  if (!ttlSeconds) throw invalid('ttl', 'Enter a duration such as 30 min, or "never".');
+  return { ttlSeconds };
+}
+
+function EditKey({ ns, entry }: { ns?: string; entry?: Entry }) {
+  async function save(values: Values) {
+    values.json('value');
+    const target = entry
+      ? { ns, key: entry.key, expect: entry.version }
+      : { ns: values.text('ns'), key: values.text('key'), expect: 0 };
+    await run({ op: 'put', ...target, ...readExpiry(values) }, values.text('value'));
+    return 'Key saved';
+  }
+  return (
+    <FormDialog title={entry ? `Edit ${entry.key}` : 'New key'} submit="Save key" onSubmit={save}>
+      {!entry && (
+        <div class="fields">
+          <Input name="ns" label="Namespace" required initial={ns} />
+          <Input name="key" label="Key" required />
+        </div>
+      )}
+      <TextArea name="value" label="Value" required hint="Any JSON value, up to 64 KiB." initial={entry?.value} />
+      <Input
+        name="ttl"
+        label="Expires in"
+        required
+        hint='For example 30 min, 7 d or "never".'
+        initial={entry?.expiresAt === null ? 'never' : undefined}
+      />
+    </FormDialog>
+  );
+}
+
+const DeleteKey = ({ ns, entry: { key, version } }: { ns: string; entry: Entry }) => (
+  <Opens label="Delete" kind="danger">
+    <ConfirmDialog
+      title="Delete key"
+      name={key}
+      onSubmit={() => run({ op: 'delete', ns, key, expect: version }).then(() => 'Key deleted')}
+    >
+      Deleting a marker lets its step run again. Deleting a lock releases it.
+    </ConfirmDialog>
+  </Opens>
+);
