@@ -25,7 +25,7 @@ func (r *Route) Destructive() bool {
 // widen its effect: unknown or empty query parameters and filters in the body that it does not take. Other routes always pass.
 func (r *Route) CheckFilters(query, body []byte) error {
 	if kvPathKind(r.Op) != "" {
-		return checkKVQuery(query) // ScanKV checks the body
+		return checkKVFilters(r.Op, query, body)
 	}
 	if !r.Destructive() {
 		return nil

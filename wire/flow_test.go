@@ -31,7 +31,7 @@ func TestDirectionsAgreeWithTheTableOfRoutes(t *testing.T) {
 			want = []Flow{FlowRemove}
 		case r.Cost == CostDelivery, r.Cost == CostSettle:
 			want = []Flow{FlowOut}
-		case r.Method == "GET":
+		case r.Method == "GET", r.Class == ClassAnyRole: // writes in a KV batch are checked one by one
 			want = []Flow{FlowRead}
 		case r.Cost == CostMessages:
 			want = []Flow{FlowPush}
@@ -47,7 +47,7 @@ func TestDirectionsAgreeWithTheTableOfRoutes(t *testing.T) {
 		if !slices.Contains(want, r.Flow()) {
 			t.Errorf("%s %s: direction %s, want one of %v", r.Method, r.Pattern, r.Flow(), want)
 		}
-		if r.Flow() == FlowRead && r.Class != ClassRead || r.Class == ClassRead && r.Flow() != FlowRead {
+		if r.Flow() == FlowRead && r.Class != ClassRead && r.Class != ClassAnyRole || r.Class == ClassRead && r.Flow() != FlowRead {
 			t.Errorf("%s %s: direction %s, class %d", r.Method, r.Pattern, r.Flow(), r.Class)
 		}
 	}

@@ -60,16 +60,14 @@ func asKVError(err error) error {
 
 // kvFields holds the JSON text of the members of one operation. Its readers keep the first error.
 type kvFields struct {
-	raw     [kvFieldCount][]byte
-	members int // known or not
-	err     *Error
+	raw [kvFieldCount][]byte
+	err *Error
 }
 
 // scan consumes an object. Values may nest as deep as the payload of a push, wherever the object stands.
 func (f *kvFields) scan(s *scanner) error {
 	const depth = 3
 	err := s.object(kvKeys, depth, func(key []byte) (err error) {
-		f.members++
 		i := slices.Index(kvKeys.names, string(key))
 		switch {
 		case i < 0:

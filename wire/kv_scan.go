@@ -134,12 +134,23 @@ func kvPathKind(route Op) KVKind {
 	return ""
 }
 
-// checkKVQuery refuses any query on the routes of a single key: it is a misplaced condition or part of an unescaped key.
-func checkKVQuery(query []byte) error {
+// checkKVFilters is CheckFilters for the routes of a single key. A query is a misplaced condition or part of an unescaped
+// key, and a misspelt condition must not delete unconditionally.
+func checkKVFilters(route Op, query, body []byte) error {
 	if len(query) > 0 {
 		return kvInvalid("kv_no_query_string", "this route takes no query; put options in the body and percent-encode the key")
 	}
-	return nil
+	s := newScanner(body)
+	if route != OpKVDelete || s.absent() || s.literal("null") == nil {
+		return nil
+	}
+	return asKVError(s.object(nil, 1, func(key []byte) error {
+		switch string(key) {
+		case "expect", "required", "op", "ns", "namespace", "key": // ScanKV has its own error for the last four
+			return s.ignore(1)
+		}
+		return bad("the body of a DELETE takes only expect and required")
+	}))
 }
 
 // kvSingle consumes the body of a route that performs one operation.
@@ -168,15 +179,6 @@ func (f *kvFields) pathOperation(kind KVKind, ns, key string) KVOp {
 		if f.raw[i] != nil {
 			f.fail("kv_field_in_path", "%s must not be in the body: the method and path decide it", i)
 		}
-	}
-	others := f.members
-	for _, i := range []kvField{kvExpect, kvRequired} {
-		if f.raw[i] != nil {
-			others--
-		}
-	}
-	if kind == KVDelete && others > 0 { // a misspelt condition must not delete unconditionally
-		f.fail("kv_bad_body", "the body of a DELETE takes only expect and required")
 	}
 	return f.keyOperation(kind, f.checkNamespace(ns), key)
 }

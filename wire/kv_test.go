@@ -46,7 +46,7 @@ func TestScanKVNamesTheCause(t *testing.T) {
 		{OpKV, "[" + strings.Repeat(op("get", "")+",", 256) + op("get", "") + "]", "kv_too_many_ops"},
 		{OpKV, one("getMany", `,"keys":[`+strings.Repeat(`"k",`, 1024)+`"k"]`), "kv_too_many_keys"},
 		{OpKVPut, `{"key":"k"` + write + `}`, "kv_field_in_path"},
-		{OpKVDelete, `{"expected":3}`, "kv_bad_body"},
+		{OpKVDelete, `{"expect":"3"}`, "kv_bad_expect"},
 		{OpKVList, `{}`, "kv_bad_namespace"},
 		{OpLocks, `[{"op":"acquire","name":"a#1","ttlSeconds":1}]`, "kv_bad_key"},
 		{OpLocks, `[{"op":"acquire","name":"a","forever":true}]`, "kv_bad_ttl"},

@@ -31,7 +31,7 @@ func TestEveryOperationIsDescribed(t *testing.T) {
 			t.Errorf("%s names two operations", d.id)
 		}
 		ids[d.id] = r.Op
-		if d.body != "" && r.Method != "POST" {
+		if d.body != "" && r.Method != "POST" && r.Op != OpKVPut && r.Op != OpKVDelete {
 			t.Errorf("%s %s has a body", r.Method, r.Pattern)
 		}
 		names := []string{d.body}
@@ -199,7 +199,7 @@ func (v *validator) content(at string, c any) {
 
 // schemaMembers are the keywords the schemas use, with those of them that hold schemas again.
 var schemaMembers = []string{
-	"$ref", "type", "format", "description", "enum", "default", "minimum", "maximum", "minLength", "maxLength", "maxItems", "required",
+	"$ref", "type", "format", "description", "enum", "default", "minimum", "maximum", "minLength", "maxLength", "pattern", "maxItems", "required",
 	"properties", "items", "additionalProperties", "allOf", "oneOf",
 }
 

@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"errors"
+	"fmt"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -17,12 +18,13 @@ func TestKVOnceCommitsOneOfManyAttempts(t *testing.T) {
 	sdk := c.sdk(t, c.full)
 	var committed atomic.Int64
 	var wg sync.WaitGroup
-	for range 16 {
+	for i := range 16 {
 		wg.Go(func() {
 			r, err := sdk.Transaction().Push(client.Item{Queue: "out", Payload: 1}).
 				KV(client.KVOp{Op: wire.KVIncr, Namespace: "n", Key: "total", Delta: "5", TTL: client.Forever}).
+				Schedule(client.Timer{Key: fmt.Sprint("t", i), Delay: time.Hour, Item: client.Item{Queue: "later"}}).CancelTimer("later", "none").
 				Once("n", "step", time.Hour).Commit(t.Context())
-			if err == nil && len(r.Results) == 1 && len(r.KV) == 2 && string(r.KV[0].Value) == "5" {
+			if err == nil && len(r.Results) == 1 && string(r.KV[0].Value) == "5" && r.Timers[1].Status == wire.TimerAbsent {
 				committed.Add(1)
 			} else if !errors.Is(err, client.ErrAlreadyDone) {
 				t.Errorf("%+v, %v", r, err)
@@ -35,6 +37,9 @@ func TestKVOnceCommitsOneOfManyAttempts(t *testing.T) {
 	}
 	if r, err := sdk.KV("n").Incr(t.Context(), "total", 1, time.Hour); err != nil || string(r.Value) != "6" {
 		t.Errorf("the total is %s, %v; want 6", r.Value, err)
+	}
+	if n, err := sdk.CountTimers(t.Context(), "later", "t"); n != 1 || err != nil {
+		t.Errorf("%d timers are pending, %v; want 1", n, err)
 	}
 	if won, err := sdk.KV("n").Once(t.Context(), "step", time.Hour); won || err != nil {
 		t.Errorf("Once on an existing marker: %v, %v", won, err)
