@@ -30,7 +30,7 @@ $$;
 -- kv_read returns the stored rows among the keys, expired or not. A value longer than its p_value_bytes is NULL.
 CREATE OR REPLACE FUNCTION queen.kv_read(p_tenant uuid, p_namespaces text[], p_keys bytea[], p_value_bytes integer[])
 RETURNS TABLE (ordinal bigint, size integer, value bytea, version bigint, created_at timestamptz, updated_at timestamptz, expires_at timestamptz)
-LANGUAGE plpgsql STABLE SET plan_cache_mode = force_generic_plan SET enable_seqscan = off AS $$
+LANGUAGE plpgsql STABLE SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET enable_bitmapscan = off SET enable_memoize = off AS $$
 BEGIN
     RETURN QUERY
     SELECT w.n, r.size, CASE WHEN octet_length(r.value) <= w.value_bytes THEN r.value END,
