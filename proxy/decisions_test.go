@@ -74,6 +74,8 @@ func TestDecisionsOfEveryLimitAreLoggedAndCounted(t *testing.T) {
 		const body = `{"queue":"q","options":{"retentionSeconds":61}}`
 		return w.head("POST", "/api/v1/configure", fmt.Sprintf("Content-Length: %d", len(body))) + body
 	}
+	getKey := func(w *world) string { return w.head("GET", "/api/v1/kv/n/k") }
+	deleteKey := func(w *world) string { return w.head("DELETE", "/api/v1/kv/n/k") }
 	slow, burst, none, few := one(0.001), one(1.0), one(int64(0)), one(int64(1))
 	tests := map[string]struct {
 		spent  bool // the first request passes, the second is refused
@@ -86,6 +88,8 @@ func TestDecisionsOfEveryLimitAreLoggedAndCounted(t *testing.T) {
 		plans.LimitKeyMessages: {true, func(_ *plans.Limits, k *plans.KeyLimits) { k.MessagesPerSecond, k.MessagesBurst = slow, burst }, push, 429},
 		plans.LimitMessages:    {true, func(l *plans.Limits, _ *plans.KeyLimits) { l.MessagesPerSecond, l.MessagesBurst = slow, burst }, push, 429},
 		plans.LimitDelivery:    {true, func(l *plans.Limits, _ *plans.KeyLimits) { l.DeliveryPerSecond, l.DeliveryBurst = slow, burst }, pop, 429},
+		plans.LimitKVReads:     {true, func(l *plans.Limits, _ *plans.KeyLimits) { l.KVReadsPerSecond, l.KVReadsBurst = slow, burst }, getKey, 429},
+		plans.LimitKVWrites:    {true, func(l *plans.Limits, _ *plans.KeyLimits) { l.KVWritesPerSecond, l.KVWritesBurst = slow, burst }, deleteKey, 429},
 		plans.LimitQueues:      {false, func(l *plans.Limits, _ *plans.KeyLimits) { l.MaxQueues = none }, push, 403},
 		plans.LimitPartitions:  {false, func(l *plans.Limits, _ *plans.KeyLimits) { l.MaxPartitionsPerQueue = none }, named, 403},
 		plans.LimitBody:        {false, func(l *plans.Limits, _ *plans.KeyLimits) { l.MaxBodyBytes = few }, push, 413},

@@ -222,6 +222,9 @@ func TestAllowMatrix(t *testing.T) {
 		wire.ClassConsume:    "consume | admin consumer",
 		wire.ClassQueueAdmin: "admin | admin",
 		wire.ClassRead:       "read read:payload admin | admin producer consumer viewer",
+
+		wire.ClassAnyRole:        "read read:payload admin produce consume | admin producer consumer viewer",
+		wire.ClassProduceOrAdmin: "produce admin | admin producer",
 	}
 	w := setup()
 	user := uuid.New()

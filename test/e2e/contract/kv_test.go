@@ -1,6 +1,10 @@
 package contract
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/google/uuid"
+)
 
 func (s *service) kvResults(t *testing.T, path string, ops ...any) []m {
 	t.Helper()
@@ -17,10 +21,6 @@ func testKV(t *testing.T, s *service) {
 	if r[0]["applied"] != false || r[1]["found"] != true || r[0]["version"] != r[1]["version"] {
 		t.Error(r)
 	}
-	has(t, decode[m](t, s.do("GET", "/api/v1/kv/n/k", "").want(t, 200)), "value", "expiresAt", "updatedAt")
-	has(t, decode[m](t, s.do("GET", "/api/v1/resources/kv/namespaces", "").want(t, 200)), "namespaces")
-	has(t, decode[m](t, s.do("POST", "/api/v1/resources/kv/list", `{"namespace":"n"}`).want(t, 200)), "rows", "truncated", "nextAfter", "bytes")
-	has(t, decode[m](t, s.do("DELETE", "/api/v1/kv/n/k", "").want(t, 200)), "applied")
 }
 
 func testRowLocks(t *testing.T, s *service) {
@@ -29,4 +29,19 @@ func testRowLocks(t *testing.T, s *service) {
 	if _, hasValue := check["value"]; hasValue || check["applied"] != true || check["version"] != lock["token"] {
 		t.Errorf("lock %v, check %v", lock, check)
 	}
+}
+
+func (d *document) talkKV(tenant uuid.UUID) {
+	unmet := []m{{"op": "check", "ns": "n", "key": "k", "expect": 0, "required": true}}
+	lists := []m{{"op": "getMany", "ns": "n", "keys": []string{"k", "x"}}, {"op": "getPrefix", "ns": "n", "prefix": "k"}}
+	acquire := m{"op": "acquire", "name": "job", "ttlSeconds": 600}
+	d.ask(tenant, "PUT", "/api/v1/kv/n/k", m{"value": 1, "ttlSeconds": 600}, 200)
+	d.ask(tenant, "GET", "/api/v1/kv/n/k", nil, 200)
+	d.ask(tenant, "POST", "/api/v1/kv", m{"operations": lists}, 200)
+	d.ask(tenant, "POST", "/api/v1/kv", m{"operations": unmet}, 200)
+	d.ask(tenant, "POST", "/api/v1/transaction", m{"operations": []m{}, "kv": unmet}, 200)
+	d.ask(tenant, "POST", "/api/v1/locks", m{"operations": []m{acquire, acquire, {"op": "get", "name": "job"}}}, 200)
+	d.ask(tenant, "GET", "/api/v1/resources/kv/namespaces", nil, 200)
+	d.ask(tenant, "POST", "/api/v1/resources/kv/list", m{"namespace": "n"}, 200)
+	d.ask(tenant, "DELETE", "/api/v1/kv/n/k", nil, 200)
 }

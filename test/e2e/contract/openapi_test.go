@@ -21,6 +21,7 @@ func TestAnswersAreWhatTheDocumentSays(t *testing.T) {
 	t.Parallel()
 	s := guarded(t)
 	d := newDocument(t, s)
+	d.talkKV(uuid.New())
 	d.talkStreams(uuid.New())
 	tenant := uuid.New()
 	d.talkEphemeral(uuid.New())
