@@ -82,21 +82,19 @@ func minimalBrokerOn(b *testing.B, network, at string) (address string) {
 func BenchmarkRoundTrip(b *testing.B) {
 	for network, at := range map[string]string{"tcp": "127.0.0.1:0", "unix": socketPath(b)} {
 		b.Run(network, func(b *testing.B) {
-			d := &upstreamDialer{connectTime: patience, maxIdle: 64}
-			to := &broker{address: minimalBrokerOn(b, network, at)}
-			to.conns.max = d.maxIdle
-			b.Cleanup(to.conns.closeAll)
+			scheme := map[string]string{"tcp": "http://", "unix": "unix:"}[network]
+			to := unprobedPool(b, scheme+minimalBrokerOn(b, network, at)).Brokers()[0]
 			request := []byte("POST /api/v1/push HTTP/1.1\r\nHost: broker\r\nContent-Length: 600\r\n\r\n" + strings.Repeat("x", 600))
-			b.SetParallelism(max(1, d.maxIdle/runtime.GOMAXPROCS(0)))
+			b.SetParallelism(max(1, 64/runtime.GOMAXPROCS(0)))
 			began := processTime(b)
 			b.RunParallel(func(pb *testing.PB) {
 				for pb.Next() {
-					a, _, err := d.do(to, nil, request, nil, time.Now().Add(patience))
+					a, _, err := to.Do(request, nil, time.Now().Add(patience))
 					if err != nil {
 						b.Error(err)
 						return
 					}
-					a.discard()
+					a.Discard()
 				}
 			})
 			b.ReportMetric(float64((processTime(b)-began).Nanoseconds())/float64(b.N), "cpu-ns/op")

@@ -10,6 +10,7 @@ import (
 
 	"github.com/queengate/queengate/internal/httpkit"
 	"github.com/queengate/queengate/plans"
+	"github.com/queengate/queengate/proxy/internal/upstream"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -229,7 +230,7 @@ func (g *Gateway) readBody(ctx *fasthttp.RequestCtx, c *clientConn) (*bodyBuffer
 			return buf, nil
 		case httpkit.FramingError(ctx.Conn()) != nil:
 			return fail(httpkit.FramingError(ctx.Conn()))
-		case isTimeout(err):
+		case upstream.IsTimeout(err):
 			return fail(&wire.Error{Code: wire.SlowBody, Close: true})
 		case isHangUp(err):
 			return fail(malformed("the request body is incomplete"))

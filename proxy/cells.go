@@ -18,6 +18,7 @@ import (
 
 	"github.com/queengate/queengate/internal/httpkit"
 	"github.com/queengate/queengate/plans"
+	"github.com/queengate/queengate/proxy/internal/upstream"
 	"github.com/queengate/queengate/quota"
 	"github.com/queengate/queengate/wire"
 )
@@ -27,9 +28,8 @@ import (
 type Cells struct {
 	log    *slog.Logger
 	book   Book
-	pools  *pools
-	tokens *cellTokens
-	dialer *upstreamDialer
+	pools  *upstream.Pools
+	tokens *upstream.Tokens
 }
 
 var (
@@ -38,28 +38,28 @@ var (
 )
 
 func newCells(log *slog.Logger, c *Config, book Book) *Cells {
-	d := &upstreamDialer{connectTime: c.ConnectTime, maxIdle: c.MaxIdleUpstreams}
-	tokens := newCellTokens(c.CellKey)
-	return &Cells{log: log, book: book, pools: newPools(log, c, d, tokens), tokens: tokens, dialer: d}
+	tokens := upstream.NewTokens(c.CellKey)
+	pools := upstream.NewPools(log, upstream.Config{
+		Brokers: c.Brokers, ConnectTimeout: c.ConnectTime, MaxIdleConns: c.MaxIdleUpstreams,
+		ProbeInterval: c.ProbeInterval, SlowStart: c.SlowStart,
+	}, tokens)
+	return &Cells{log: log, book: book, pools: pools, tokens: tokens}
 }
-
-// subjectGateway is who asks when no client does.
-const subjectGateway = "gateway"
 
 // maxInternalAnswer bounds what is read of an answer to a question of ours.
 const maxInternalAnswer = 16 << 20
 
 // ask makes one internal call to a ready broker of the cell on behalf of a cluster and reads the JSON answer into out.
-func (cs *Cells) ask(ctx context.Context, p *pool, as *plans.Cluster, method, path string, body []byte, out any) error {
-	b := p.pick(homeKey(as.BrokerTenant, 0), needReady, nil)
+func (cs *Cells) ask(ctx context.Context, p *upstream.Pool, as *plans.Cluster, method, path string, body []byte, out any) error {
+	b := p.Pick(upstream.HashKey(as.BrokerTenant, 0), upstream.NeedReady, nil)
 	if b == nil {
-		return fmt.Errorf("cell %s has no ready broker", p.cell)
+		return fmt.Errorf("cell %s has no ready broker", p.Cell)
 	}
 	return cs.askBroker(ctx, b, as, method, path, body, out)
 }
 
 // askBroker is ask for a given broker.
-func (cs *Cells) askBroker(ctx context.Context, b *broker, as *plans.Cluster, method, path string, body []byte, out any) error {
+func (cs *Cells) askBroker(ctx context.Context, b *upstream.Broker, as *plans.Cluster, method, path string, body []byte, out any) error {
 	deadline, ok := ctx.Deadline()
 	if !ok {
 		return errors.New("an internal call without a deadline")
@@ -68,36 +68,34 @@ func (cs *Cells) askBroker(ctx context.Context, b *broker, as *plans.Cluster, me
 	if strings.HasPrefix(path, "/internal/") {
 		access = wire.AccessInternal
 	}
-	tok, err := cs.tokens.of(as, access, subjectGateway, false, time.Now())
+	tok, err := cs.tokens.Get(as, access, upstream.GatewaySubject, false, time.Now())
 	if err != nil {
 		return err
 	}
 	head := fmt.Appendf(nil, "%s %s HTTP/1.1\r\nHost: %s\r\n%s%s: %s\r\nContent-Length: %d\r\n",
-		method, path, b.host, tok.lines, wire.HeaderRequestID, httpkit.NewRequestID(), len(body))
+		method, path, b.Host, tok.Headers, wire.HeaderRequestID, httpkit.NewRequestID(), len(body))
 	if len(body) > 0 {
 		head = append(head, "Content-Type: application/json\r\n"...)
 	}
 	head = append(head, "\r\n"...)
-	a, far, err := cs.dialer.do(b, nil, head, body, deadline)
+	a, _, err := b.Do(head, body, deadline)
 	if err != nil {
-		b.fell(far, err)
-		return fmt.Errorf("ask %s of broker %s: %w", path, b.address, err)
+		return fmt.Errorf("ask %s of broker %s: %w", path, b.Address, err)
 	}
-	status := a.status()
-	b.answered(a)
+	status := a.Status()
 	var text []byte
-	if s := a.resp.BodyStream(); s != nil {
+	if s := a.HTTP.BodyStream(); s != nil {
 		if text, err = io.ReadAll(io.LimitReader(s, maxInternalAnswer+1)); err != nil || len(text) > maxInternalAnswer {
-			a.abandon()
-			return fmt.Errorf("read %s of broker %s: %w", path, b.address, err)
+			a.Abort()
+			return fmt.Errorf("read %s of broker %s: %w", path, b.Address, err)
 		}
 	}
-	a.release()
+	a.Release()
 	if status != 200 {
-		return fmt.Errorf("ask %s of broker %s: status %d", path, b.address, status)
+		return fmt.Errorf("ask %s of broker %s: status %d", path, b.Address, status)
 	}
 	if err := json.Unmarshal(text, out); err != nil {
-		return fmt.Errorf("read %s of broker %s: %w", path, b.address, err)
+		return fmt.Errorf("read %s of broker %s: %w", path, b.Address, err)
 	}
 	return nil
 }
@@ -107,7 +105,7 @@ const namesPage = 5000
 
 // Seed implements quota.Seeder with the names the cluster's brokers know.
 func (cs *Cells) Seed(ctx context.Context, c *plans.Cluster, each func(quota.Pair) error) error {
-	p, err := cs.pools.of(cs.book.Snapshot(), c.Cell)
+	p, err := cs.pools.Get(cs.book.Snapshot(), c.Cell)
 	if err != nil {
 		return err
 	}
@@ -149,7 +147,7 @@ func (cs *Cells) Measure(ctx context.Context, c *plans.Cluster) (quota.Usage, er
 
 // usage asks a cell how many bytes the tenants of some clusters retain.
 func (cs *Cells) usage(ctx context.Context, cell string, tenants []uuid.UUID) ([]wire.TenantUsage, error) {
-	p, err := cs.pools.of(cs.book.Snapshot(), cell)
+	p, err := cs.pools.Get(cs.book.Snapshot(), cell)
 	if err != nil {
 		return nil, err
 	}
@@ -161,7 +159,7 @@ func (cs *Cells) usage(ctx context.Context, cell string, tenants []uuid.UUID) ([
 		}
 		var answer wire.UsageAnswer
 		// The question is about many tenants, so it is asked as none of them.
-		if err := cs.ask(ctx, p, &p.self, "POST", "/internal/v1/tenants/usage", body, &answer); err != nil {
+		if err := cs.ask(ctx, p, &p.Self, "POST", "/internal/v1/tenants/usage", body, &answer); err != nil {
 			return nil, err
 		}
 		all = append(all, answer.Tenants...)
@@ -185,7 +183,7 @@ func (cs *Cells) Retained(ctx context.Context, c *plans.Cluster) (bytes int64, e
 // takes nothing of it any more. Call it until the answer says that it is done; it may be called by anybody at any time.
 // Errors are of the cell, and then some steps may have been taken; ctx needs a deadline.
 func (cs *Cells) Wipe(ctx context.Context, c *plans.Cluster) (answer wire.WipeAnswer, err error) {
-	p, err := cs.pools.of(cs.book.Snapshot(), c.Cell)
+	p, err := cs.pools.Get(cs.book.Snapshot(), c.Cell)
 	if err != nil {
 		return answer, err
 	}

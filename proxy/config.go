@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/queengate/queengate/proxy/internal/upstream"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -154,7 +155,7 @@ func (c Config) Validate() error {
 		bound(d > 0, key, d, "more than 0")
 	}
 	for cell, urls := range c.Brokers {
-		if _, err := readEndpoints(strings.Join(urls, ",")); err != nil {
+		if _, err := upstream.ParseEndpoints(strings.Join(urls, ",")); err != nil {
 			errs = append(errs, fmt.Errorf("proxy.brokers.%s: %w", cell, err))
 		}
 	}

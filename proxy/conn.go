@@ -13,6 +13,7 @@ import (
 	"github.com/valyala/fasthttp"
 
 	"github.com/queengate/queengate/internal/httpkit"
+	"github.com/queengate/queengate/proxy/internal/upstream"
 )
 
 // errRefused ends the reading of a body whose request is already refused.
@@ -184,7 +185,7 @@ func (c *clientConn) watch(gone func()) (stop func()) {
 		}
 		select {
 		case <-stopped:
-			if isTimeout(err) {
+			if upstream.IsTimeout(err) {
 				return
 			}
 		default:
@@ -223,12 +224,6 @@ func (c *clientConn) readAhead() error {
 		}
 	}
 	return nil
-}
-
-// isTimeout reports whether a deadline ended the operation. fasthttp's own timeouts are no net.Error.
-func isTimeout(err error) bool {
-	var t interface{ Timeout() bool }
-	return errors.As(err, &t) && t.Timeout()
 }
 
 func earliest(a, b time.Time) time.Time {

@@ -36,5 +36,6 @@
 // state of its cluster.
 //
 // What this package does not do: it keeps no counters of plans (package quota), reads no control database (packages
-// plans and auth) and speaks no TLS (the listeners it is given do).
+// plans and auth) and speaks no TLS (the listeners it is given do). Broker pools, health and connections are in
+// proxy/internal/upstream.
 package proxy

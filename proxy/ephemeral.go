@@ -1,6 +1,7 @@
 package proxy
 
 import (
+	"github.com/queengate/queengate/proxy/internal/upstream"
 	"github.com/queengate/queengate/quota"
 	"github.com/queengate/queengate/wire"
 )
@@ -53,7 +54,7 @@ func (ex *exchange) emptyPop() []byte {
 }
 
 // refusesEphemeral reports a 503 from a healthy broker whose ephemeral queues are paused or full. Clients must see it.
-func (a *answer) refusesEphemeral() bool {
-	code := codeOfAnswer(a.status(), a.peek())
+func refusesEphemeral(a *upstream.Response) bool {
+	code := codeOfAnswer(a.Status(), a.Peek())
 	return code == wire.EphemeralDisabled || code == wire.EphemeralUnavailable
 }

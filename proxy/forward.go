@@ -4,10 +4,8 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
-	"io"
 	"strconv"
 	"sync"
-	"syscall"
 	"time"
 
 	"github.com/valyala/fasthttp"
@@ -15,6 +13,7 @@ import (
 	"github.com/queengate/queengate/internal/httpkit"
 	"github.com/queengate/queengate/internal/tracing"
 	"github.com/queengate/queengate/proxy/auth"
+	"github.com/queengate/queengate/proxy/internal/upstream"
 	"github.com/queengate/queengate/quota"
 	"github.com/queengate/queengate/wire"
 )
@@ -30,97 +29,67 @@ const smallBody = 4 << 10
 var heads = sync.Pool{New: func() any { return new([]byte) }}
 
 // attempt sends the exchange's request to one broker and awaits its answer. One that waits there leaves its slot.
-func (g *Gateway) attempt(ex *exchange, tok *cellToken, b *broker, k *call, body []byte, wait time.Duration, deadline time.Time) (*answer, progress, error) {
+func (g *Gateway) attempt(ex *exchange, tok *upstream.Token, b *upstream.Broker, k *upstream.Call, body []byte, wait time.Duration, deadline time.Time) (*upstream.Response, upstream.Progress, error) {
 	begin := time.Now()
 	f, err := g.depart(ex, tok, b, k, body, begin, wait, deadline)
 	if err != nil {
-		return nil, unsent, err
+		return nil, upstream.Unsent, err
 	}
 	if wait > 0 {
 		g.slots.leave(ex)
 	}
-	a, far, err := f.answer()
+	a, far, err := awaitResponse(f)
 	if err == nil && wait == 0 {
-		g.metrics.upstreamTime.observe(ex.route, a.came.Sub(begin))
+		g.metrics.upstreamTime.observe(ex.route, a.Received.Sub(begin))
 	}
 	return a, far, err
 }
 
 // depart sends the exchange's request to one broker. An error says that no byte was sent.
-func (g *Gateway) depart(ex *exchange, tok *cellToken, b *broker, k *call, body []byte, now time.Time, wait time.Duration, deadline time.Time) (*flight, error) {
+func (g *Gateway) depart(ex *exchange, tok *upstream.Token, b *upstream.Broker, k *upstream.Call, body []byte, now time.Time, wait time.Duration, deadline time.Time) (*upstream.Request, error) {
 	span := ex.span.Child("upstream", tracing.Client)
 	buf := heads.Get().(*[]byte)
 	defer heads.Put(buf)
-	*buf = appendHead((*buf)[:0], ex, tok, span, b.host, wait, len(body))
+	*buf = appendHead((*buf)[:0], ex, tok, span, b.Host, wait, len(body))
 	if len(body) <= smallBody {
 		*buf, body = append(*buf, body...), nil
 	}
-	f, err := g.dialer.send(&b.conns, b, k, *buf, body, now, deadline)
+	f, err := b.Send(k, *buf, body, now, deadline)
 	switch {
 	case err == nil:
-		f.span = span
+		f.Span = span
 	case span.Sampled():
-		endAttempt(span, b, nil, unsent, err)
-	}
-	if err != nil {
-		b.fell(unsent, err)
+		endAttempt(span, b, nil, upstream.Unsent, err)
 	}
 	return f, err
 }
 
-// answer is land for a request whose end tells something about its broker.
-func (f *flight) answer() (*answer, progress, error) {
-	a, far, err := f.land()
-	if f.span.Sampled() {
-		endAttempt(f.span, f.broker, a, far, err)
-	}
-	if err != nil {
-		f.broker.fell(far, err)
-	} else {
-		f.broker.answered(a)
+// awaitResponse waits for the response headers and ends the span of the attempt.
+func awaitResponse(f *upstream.Request) (*upstream.Response, upstream.Progress, error) {
+	a, far, err := f.Wait()
+	if f.Span.Sampled() {
+		endAttempt(f.Span, f.Broker, a, far, err)
 	}
 	return a, far, err
 }
 
-// fell notes what a failed attempt says about the broker.
-func (b *broker) fell(far progress, err error) {
-	switch {
-	case far == unsent && unreachable(err):
-		b.failed()
-	case far != unsent && cutOff(err):
-		b.lost()
-	}
-}
-
-// unreachable reports whether a failed attempt speaks against the broker, and not against this gateway (too many open
-// files, no free port) or its client.
-func unreachable(err error) bool {
-	return isTimeout(err) || errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, syscall.ECONNRESET) ||
-		errors.Is(err, syscall.EHOSTUNREACH) || errors.Is(err, syscall.ENETUNREACH) || errors.Is(err, syscall.ENOENT) // no socket
-}
-
 // unanswered is the error of a request that a broker has, or may have, and whose answer did not come for err.
 func unanswered(err error) *wire.Error {
-	if isTimeout(err) || err == errBrokerDead {
+	if upstream.IsTimeout(err) || err == upstream.ErrBrokerDead {
 		return wire.Wrap(wire.UpstreamTimeout, err)
 	}
 	return wire.Wrap(wire.BadGateway, err)
 }
 
-// cutOff reports whether an attempt ended because the broker did: not by a deadline, and not by this gateway.
-func cutOff(err error) bool {
-	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
-}
-
 // route finds what every forward needs; its failures are ours, and nothing was sent.
-func (g *Gateway) route(ex *exchange) (*pool, *cellToken, *wire.Error) {
+func (g *Gateway) route(ex *exchange) (*upstream.Pool, *upstream.Token, *wire.Error) {
 	snap := g.book.Snapshot()
-	p, err := g.pools.of(snap, ex.cluster.Cell)
+	p, err := g.pools.Get(snap, ex.cluster.Cell)
 	if err != nil {
 		return nil, nil, wire.Wrap(wire.BrokerUnavailable, err)
 	}
 	blind := !auth.SeesPayloads(snap, &ex.principal, ex.cluster) && !ex.seesKVValues(snap)
-	tok, err := g.tokens.of(ex.cluster, ex.route.Access, ex.subject, blind, ex.start)
+	tok, err := g.tokens.Get(ex.cluster, ex.route.Access, ex.subject, blind, ex.start)
 	if err != nil {
 		return nil, nil, wire.Wrap(wire.Internal, err)
 	}
@@ -152,30 +121,30 @@ func (g *Gateway) forward(ctx *fasthttp.RequestCtx, c *clientConn, body []byte, 
 		fail(e)
 		return
 	}
-	n := needReady
+	n := upstream.NeedReady
 	if ex.route.Op == wire.OpPush {
-		n = needLive
+		n = upstream.NeedLive
 	}
 	read := ex.route.Method == fasthttp.MethodGet && !ex.pops() ||
 		ex.route.Op == wire.OpFetch || ex.route.Op == wire.OpPartitionsChanged
 	deadline := time.Now().Add(g.cfg.UpstreamTime)
-	var k *call
+	var k *upstream.Call
 	if ex.hold > 0 {
 		end := time.Now().Add(ex.hold)
 		deadline = end.Add(max(g.cfg.UpstreamTime, g.cfg.LongPollGrace))
 		parked := g.park(c, end)
 		defer g.unpark(parked)
-		k = parked.call
+		k = parked.Call
 		g.metrics.parked.Inc()
 		defer g.metrics.parked.Dec()
-		defer c.watch(func() { k.cancel(errClientGone) })()
+		defer c.watch(func() { k.Cancel(errClientGone) })()
 	}
-	var quit chan struct{}
+	var quit <-chan struct{}
 	if k != nil {
-		quit = k.done
+		quit = k.Done()
 	}
 	if !g.slots.enter(ex, g.cfg.SlotWait, quit) {
-		if k != nil && k.gave() != nil {
+		if k != nil && k.Err() != nil {
 			g.giveUp(ctx, c, k)
 			return
 		}
@@ -183,17 +152,17 @@ func (g *Gateway) forward(ctx *fasthttp.RequestCtx, c *clientConn, body []byte, 
 		return
 	}
 	defer g.slots.leave(ex)
-	var not tried
+	var not []*upstream.Broker
 	var cause error
 	why := repeatUnsent
 	for key := ex.home(); len(not) < maxOffers; {
-		b := p.pick(key, n, not)
+		b := p.Pick(key, n, not)
 		switch {
 		case b != nil:
-		case len(not) == 1 && not[0].able(n):
+		case len(not) == 1 && not[0].Available(n):
 			b = not[0] // it lost a connection, no more
-		case len(not) == 0 && n == needLive:
-			b = p.owner(key)
+		case len(not) == 0 && n == upstream.NeedLive:
+			b = p.Fallback(key)
 		}
 		if b == nil {
 			break
@@ -206,21 +175,21 @@ func (g *Gateway) forward(ctx *fasthttp.RequestCtx, c *clientConn, body []byte, 
 			g.conclude(ctx, c, a, ask)
 			return
 		}
-		if k != nil && k.gave() != nil {
+		if k != nil && k.Err() != nil {
 			g.giveUp(ctx, c, k)
 			return
 		}
-		if far != unsent && !read {
+		if far != upstream.Unsent && !read {
 			g.lost(ctx, c, err, ask)
 			return
 		}
 		g.metrics.upstreamErrors.WithLabelValues(faultKind(far, err)).Inc()
 		not, cause = append(not, b), err
-		if far == partial || far == sent && reached {
+		if far == upstream.Partial || far == upstream.Sent && reached {
 			reached = true
 			break
 		}
-		if why = repeatUnsent; far == sent {
+		if why = repeatUnsent; far == upstream.Sent {
 			why, reached = repeatRead, true
 		}
 	}
@@ -238,16 +207,16 @@ func (g *Gateway) forward(ctx *fasthttp.RequestCtx, c *clientConn, body []byte, 
 
 // giveUp ends a held request whose client has gone, that would be refused now, or that a draining gateway cannot wait
 // for.
-func (g *Gateway) giveUp(ctx *fasthttp.RequestCtx, c *clientConn, k *call) {
+func (g *Gateway) giveUp(ctx *fasthttp.RequestCtx, c *clientConn, k *upstream.Call) {
 	ex := &c.ex
 	g.settle(ex, quota.Outcome{})
-	if verdict, ok := errors.AsType[*wire.Error](k.gave()); ok {
+	if verdict, ok := errors.AsType[*wire.Error](k.Err()); ok {
 		ex.report = quota.Report{} // of the request that was let in
 		g.answerRefusal(ctx, c, verdict)
 		return
 	}
 	ctx.SetConnectionClose()
-	if k.gave() == errClientGone {
+	if k.Err() == errClientGone {
 		g.metrics.hangUps.Inc()
 		ctx.SetStatusCode(fasthttp.StatusNoContent) // there is nobody to read it
 		g.finish(ex, httpkit.StatusClientClosed, "", "", 0)
@@ -259,7 +228,7 @@ func (g *Gateway) giveUp(ctx *fasthttp.RequestCtx, c *clientConn, k *call) {
 // lost answers for a request that was sent and brought no answer: what became of it is not known.
 func (g *Gateway) lost(ctx *fasthttp.RequestCtx, c *clientConn, err error, ask *quota.Ask) {
 	ex := &c.ex
-	g.metrics.upstreamErrors.WithLabelValues(faultKind(sent, err)).Inc()
+	g.metrics.upstreamErrors.WithLabelValues(faultKind(upstream.Sent, err)).Inc()
 	e := unanswered(err)
 	if ex.pops() {
 		g.degrade(ctx, c, e)
@@ -271,33 +240,33 @@ func (g *Gateway) lost(ctx *fasthttp.RequestCtx, c *clientConn, err error, ask *
 	g.refuse(ctx, c, e)
 }
 
-func faultKind(far progress, err error) string {
+func faultKind(far upstream.Progress, err error) string {
 	switch {
-	case far == unsent:
+	case far == upstream.Unsent:
 		return faultConnect
-	case isTimeout(err):
+	case upstream.IsTimeout(err):
 		return faultDeadline
-	case err == errBrokerDead:
+	case err == upstream.ErrBrokerDead:
 		return faultDead
 	}
 	return faultLost
 }
 
 // conclude settles a broker's answer and relays it.
-func (g *Gateway) conclude(ctx *fasthttp.RequestCtx, c *clientConn, a *answer, ask *quota.Ask) {
-	ex, status := &c.ex, a.status()
+func (g *Gateway) conclude(ctx *fasthttp.RequestCtx, c *clientConn, a *upstream.Response, ask *quota.Ask) {
+	ex, status := &c.ex, a.Status()
 	switch {
-	case a.failed() && ex.pops():
-		g.degrade(ctx, c, a.failure())
-		a.discard()
+	case failed(a) && ex.pops():
+		g.degrade(ctx, c, failure(a))
+		a.Discard()
 		return
 	case status == fasthttp.StatusUnauthorized:
-		e := a.failure()
-		a.discard()
+		e := failure(a)
+		a.Discard()
 		g.refund(ex)
 		g.refuse(ctx, c, e)
 		return
-	case status >= 500 && a.saysNone():
+	case status >= 500 && saysNone(a):
 		g.refund(ex)
 	case status >= 500:
 		g.settle(ex, quota.Outcome{Stored: true, StoredBytes: ask.PayloadBytes})
@@ -321,8 +290,8 @@ func (g *Gateway) conclude(ctx *fasthttp.RequestCtx, c *clientConn, a *answer, a
 }
 
 // delivered reads how many first deliveries a broker states for a pop.
-func delivered(a *answer) int {
-	v := a.resp.Header.Peek(wire.HeaderDelivered)
+func delivered(a *upstream.Response) int {
+	v := a.HTTP.Header.Peek(wire.HeaderDelivered)
 	if len(v) == 0 {
 		return 0
 	}
@@ -336,36 +305,21 @@ func delivered(a *answer) int {
 // outcomeNone is how a broker says in an error body that nothing happened.
 var outcomeNone = []byte(`"outcome":"none"`)
 
-// peek returns the body of an error answer, which stays readable; nil when it is long or has not come whole.
-func (a *answer) peek() []byte {
-	size := a.size()
-	if size <= 0 || size > upstreamReadBuffer/2 {
-		return nil
-	}
-	// The stream reads through the connection's buffer, so a look ahead there takes nothing from it. An error means
-	// that the body has not come whole; reading it will say so again.
-	b, err := a.conn.br.Peek(size)
-	if err != nil {
-		return nil
-	}
-	return b
-}
-
 // saysNone reports whether an error answer states that nothing was stored or moved.
-func (a *answer) saysNone() bool { return bytes.Contains(a.peek(), outcomeNone) }
+func saysNone(a *upstream.Response) bool { return bytes.Contains(a.Peek(), outcomeNone) }
 
 // failed reports whether the answer says that the broker fails, and nothing about the request.
-func (a *answer) failed() bool {
-	return a.status() >= 500 && !a.refusesEphemeral() || a.status() == fasthttp.StatusUnauthorized
+func failed(a *upstream.Response) bool {
+	return a.Status() >= 500 && !refusesEphemeral(a) || a.Status() == fasthttp.StatusUnauthorized
 }
 
 // failure is what an answer that failed says. A 401 refuses what the gateway says about itself: the client's credential
 // is not at fault.
-func (a *answer) failure() *wire.Error {
-	if a.status() == fasthttp.StatusUnauthorized {
+func failure(a *upstream.Response) *wire.Error {
+	if a.Status() == fasthttp.StatusUnauthorized {
 		return wire.Wrap(wire.BadGateway, errors.New("the broker refused the gateway's token"))
 	}
-	return wire.Wrap(codeOfAnswer(a.status(), a.peek()), fmt.Errorf("the broker answered %d", a.status()))
+	return wire.Wrap(codeOfAnswer(a.Status(), a.Peek()), fmt.Errorf("the broker answered %d", a.Status()))
 }
 
 // degrade ends a pop that its cell cannot serve: in an empty answer, since published consumers end for good after a few

@@ -242,18 +242,11 @@ func TestLongAnswersAreStreamed(t *testing.T) {
 	if all, err := io.ReadAll(r.Body); err != nil || !bytes.Equal(all, long) {
 		t.Errorf("chunks came differently: %v", err)
 	}
-	until(t, "the upstream connection", func() bool { return len(idle(w)) > 0 })
+	until(t, "the upstream connection", func() bool { return w.gateway.pools.All()[0].Brokers()[0].IdleConns() > 0 })
 	r = get(c, "broken")
 	if _, err := io.ReadAll(r.Body); err == nil {
 		t.Error("a broken off answer looks whole")
 	}
-}
-
-func idle(w *world) []*upstreamConn {
-	b := w.gateway.pools.all()[0].brokers()[0]
-	b.conns.mu.Lock()
-	defer b.conns.mu.Unlock()
-	return append([]*upstreamConn(nil), b.conns.idle...)
 }
 
 func TestOutcomesOfABrokersDeath(t *testing.T) {
@@ -333,22 +326,19 @@ func TestOutcomesOfABrokersDeath(t *testing.T) {
 
 func TestAStaleConnectionIsNotUsed(t *testing.T) {
 	t.Parallel()
+	closed := make(chan struct{}, 20)
 	w := setup(t, options{address: rawBroker(t, func(c net.Conn, _ *http.Request, _ string) bool {
-		answerJSON(c, "201 Created", "[]") // and closes, without saying so
+		answerJSON(c, "201 Created", "[]")
+		c.Close() // without a Connection: close header
+		closed <- struct{}{}
 		return false
 	})})
 	for range 20 {
 		if r := w.ask(w.push(aPush)); r.StatusCode != 201 {
 			t.Fatalf("got %d %q", r.StatusCode, r.body)
 		}
-		until(t, "the broker's close", func() bool {
-			for _, c := range idle(w) {
-				if c.fresh(time.Now()) {
-					return false
-				}
-			}
-			return true
-		})
+		await(t, closed)
+		time.Sleep(2 * time.Millisecond) // connections idle for under 1 ms are reused unchecked
 	}
 }
 

@@ -20,6 +20,7 @@ import (
 	"github.com/queengate/queengate/internal/tracing"
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/proxy/auth"
+	"github.com/queengate/queengate/proxy/internal/upstream"
 	"github.com/queengate/queengate/quota"
 )
 
@@ -57,9 +58,8 @@ type Gateway struct {
 	verifier *auth.Verifier
 	gate     *quota.Gate
 	cells    *Cells
-	pools    *pools
-	tokens   *cellTokens
-	dialer   *upstreamDialer
+	pools    *upstream.Pools
+	tokens   *upstream.Tokens
 	server   *fasthttp.Server
 	metrics  *metrics
 	tracer   *tracing.Tracer // nil: off
@@ -101,7 +101,7 @@ func New(o Options) (*Gateway, error) {
 	cells := newCells(o.Log, &cfg, o.Book)
 	g := &Gateway{
 		log: o.Log, cfg: cfg, book: o.Book, verifier: o.Verifier, cells: cells, pools: cells.pools, tokens: cells.tokens,
-		dialer: cells.dialer, tracer: o.Tracer, headWalls: headWalls{maxHeaders: cfg.MaxHeaders}, walls: newConnWalls(&cfg), loads: newLoads(),
+		tracer: o.Tracer, headWalls: headWalls{maxHeaders: cfg.MaxHeaders}, walls: newConnWalls(&cfg), loads: newLoads(),
 		slots:  newSlots(&cfg, o.Book),
 		budget: newByteBudget(&cfg), parked: parkedPolls{polls: map[*parkedPoll]struct{}{}},
 		sharedHosts: map[string]struct{}{}, domains: map[string]struct{}{}, draining: make(chan struct{}),
@@ -125,9 +125,9 @@ func New(o Options) (*Gateway, error) {
 		limits = append(limits, quota.WithFleet(*o.Fleet))
 	}
 	g.gate = quota.NewGate(o.Log, append(limits, quota.WithPeers(o.Peers))...)
-	cells.pools.lost = func(cell string) { g.gate.BrokerLost(cell, time.Now()) }
+	cells.pools.OnBrokerLost = func(cell string) { g.gate.BrokerLost(cell, time.Now()) }
 	g.server = g.newServer()
-	o.Book.OnChange(g.pools.follow)
+	o.Book.OnChange(g.pools.Update)
 	o.Book.OnChange(g.rejudge)
 	o.Book.OnChange(func(_, next *plans.Snapshot) { g.gate.ApplyLimits(next, time.Now()) })
 	o.Verifier.OnKeysChanged(func() { g.rejudge(nil, g.book.Snapshot()) })
@@ -175,7 +175,7 @@ func (g *Gateway) Run(ctx context.Context) error {
 	})
 	g.serving.Store(true)
 	err := group.Wait()
-	g.pools.close()
+	g.pools.Close()
 	return err
 }
 

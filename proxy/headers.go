@@ -1,117 +1,24 @@
 package proxy
 
 import (
-	"crypto/ed25519"
-	"fmt"
 	"math"
 	"strconv"
 	"strings"
-	"sync"
 	"time"
 
-	"github.com/google/uuid"
 	"github.com/valyala/fasthttp"
 
 	"github.com/queengate/queengate/internal/tracing"
 	"github.com/queengate/queengate/plans"
+	"github.com/queengate/queengate/proxy/internal/upstream"
 	"github.com/queengate/queengate/quota"
 	"github.com/queengate/queengate/wire"
 )
 
-// A cell token lives tokenLife and is minted anew after tokenRenew, so that what goes out is good for at least the
-// difference, whatever the clocks of gateway and broker say about the rest.
-const (
-	tokenLife  = 120 * time.Second
-	tokenRenew = 60 * time.Second
-)
-
-// cellToken is a signed statement to a broker as header lines, ready to be copied into a request.
-type cellToken struct {
-	cluster *plans.Cluster
-	lines   []byte // "Authorization: …\r\nX-Queen-Tenant: …\r\n"
-	renew   time.Time
-}
-
-type tokenKey struct {
-	cluster uuid.UUID
-	access  wire.Access
-	subject string
-	blind   bool // payloads are withheld
-}
-
-// cellTokens mints and remembers tokens. Safe for concurrent use.
-type cellTokens struct {
-	key ed25519.PrivateKey
-
-	// mu guards what follows.
-	mu    sync.RWMutex
-	byKey map[tokenKey]*cellToken
-	swept time.Time // when stale tokens were last looked for
-}
-
-// Bounds of the remembered tokens. A tenant's issuer has as many subjects as it likes: from sweepTokens on stale ones are
-// looked for, not at every minting, and beyond maxTokens a token is minted and not remembered.
-const (
-	sweepTokens   = 4096
-	maxTokens     = 65536
-	sweepInterval = 10 * time.Second
-)
-
-func newCellTokens(key ed25519.PrivateKey) *cellTokens {
-	return &cellTokens{key: key, byKey: map[tokenKey]*cellToken{}}
-}
-
-// of returns a token that names the cluster's tenant and caps, the subject, the least access level of a route, and whether
-// its bearer is blind to payloads. A changed plan is a new *plans.Cluster, hence a new token.
-func (t *cellTokens) of(c *plans.Cluster, access wire.Access, subject string, blind bool, now time.Time) (*cellToken, error) {
-	k := tokenKey{c.ID, access, subject, blind}
-	t.mu.RLock()
-	tok := t.byKey[k]
-	t.mu.RUnlock()
-	if tok != nil && tok.cluster == c && now.Before(tok.renew) {
-		return tok, nil
-	}
-	claims := wire.CellClaims{
-		Subject: subject, Tenant: c.BrokerTenant, Cluster: c.Slug, Access: access, WithholdPayloads: blind, Expires: now.Add(tokenLife),
-		RequestsPerSecond: c.Limits.RequestsPerSecond, // whatever its mode: it is the tenant's weight
-		Grants:            c.Grants(),
-	}
-	if c.Limits.Mode(plans.LimitQueues) == plans.Enforce {
-		claims.MaxQueues = c.Limits.MaxQueues
-	}
-	if c.Limits.Mode(plans.LimitPartitions) == plans.Enforce {
-		claims.MaxPartitions = c.Limits.MaxPartitionsPerQueue
-	}
-	if ceiling := c.Limits.MaxRetentionSeconds; c.Limits.Unbounded != plans.AllowUnbounded && ceiling != nil && *ceiling > 0 &&
-		c.Limits.Mode(plans.LimitRetention) == plans.Enforce {
-		claims.RetentionCeiling, claims.RefuseUnbounded = ceiling, c.Limits.Unbounded == plans.RefuseUnbounded
-	}
-	signed, err := wire.SignCell(t.key, c.Cell, claims, now)
-	if err != nil {
-		return nil, fmt.Errorf("sign for cell %s: %w", c.Cell, err)
-	}
-	lines := fmt.Appendf(nil, "Authorization: Bearer %s\r\n%s: %s\r\n", signed, wire.HeaderTenant, c.BrokerTenant)
-	tok = &cellToken{cluster: c, lines: lines, renew: now.Add(tokenRenew)}
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if len(t.byKey) >= sweepTokens && now.Sub(t.swept) >= sweepInterval {
-		t.swept = now
-		for k, old := range t.byKey {
-			if now.After(old.renew) {
-				delete(t.byKey, k)
-			}
-		}
-	}
-	if _, known := t.byKey[k]; known || len(t.byKey) < maxTokens {
-		t.byKey[k] = tok
-	}
-	return tok, nil
-}
-
 // appendHead appends the head of the request a broker gets. Nothing in it is a byte the client sent: path and query
 // are written from their parsed form, headers come from an allow-list. wait is the rest of a waiting poll's time, span
 // what the broker continues.
-func appendHead(dst []byte, ex *exchange, tok *cellToken, span tracing.Span, host string, wait time.Duration, bodyLen int) []byte {
+func appendHead(dst []byte, ex *exchange, tok *upstream.Token, span tracing.Span, host string, wait time.Duration, bodyLen int) []byte {
 	r := ex.route
 	dst = append(dst, r.Method...)
 	dst = append(dst, ' ')
@@ -131,7 +38,7 @@ func appendHead(dst []byte, ex *exchange, tok *cellToken, span tracing.Span, hos
 	dst = append(dst, " HTTP/1.1\r\nHost: "...)
 	dst = append(dst, host...)
 	dst = append(dst, "\r\n"...)
-	dst = append(dst, tok.lines...)
+	dst = append(dst, tok.Headers...)
 	dst = append(dst, wire.HeaderRequestID+": "...)
 	dst = append(dst, ex.id...)
 	if span.Exists() {
@@ -150,11 +57,10 @@ func appendHead(dst []byte, ex *exchange, tok *cellToken, span tracing.Span, hos
 
 // names are header names as bytes: they are set on every answer, and fasthttp would normalise a string each time.
 var names = struct {
-	limitName, limitLimit, limitRemaining, limitReset, limitMode, rateLimitPolicy, rateLimit, draining []byte
+	limitName, limitLimit, limitRemaining, limitReset, limitMode, rateLimitPolicy, rateLimit []byte
 }{
 	[]byte(wire.HeaderLimitName), []byte(wire.HeaderLimitLimit), []byte(wire.HeaderLimitRemaining),
 	[]byte(wire.HeaderLimitReset), []byte(wire.HeaderLimitMode), []byte(wire.HeaderRateLimitPolicy), []byte(wire.HeaderRateLimit),
-	[]byte(wire.HeaderDraining),
 }
 
 // quotaUnits holds the qu parameter of RateLimit-Policy for each rate that does not count requests, the default unit.

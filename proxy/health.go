@@ -10,6 +10,7 @@ import (
 
 	"github.com/queengate/queengate/internal/obs"
 	"github.com/queengate/queengate/plans"
+	"github.com/queengate/queengate/proxy/internal/upstream"
 )
 
 // Health returns what readiness of the gateway consists of, by name: that it serves and does not drain, that it has a
@@ -47,10 +48,10 @@ func (g *Gateway) hasBrokers(context.Context) (string, error) {
 	var errs []error
 	var facts []string
 	for _, cell := range slices.Sorted(maps.Keys(cellsInUse(s))) {
-		p, err := g.pools.of(s, cell)
+		p, err := g.pools.Get(s, cell)
 		if err == nil {
 			var fact string
-			fact, err = p.health()
+			fact, err = poolHealth(p)
 			facts = append(facts, fact)
 		}
 		errs = append(errs, err)
@@ -58,28 +59,28 @@ func (g *Gateway) hasBrokers(context.Context) (string, error) {
 	return strings.Join(facts, "; "), errors.Join(errs...)
 }
 
-// health shows the brokers of the pool and returns what keeps it from serving. Some brokers may refuse the gateway's
+// poolHealth shows the brokers of the pool and returns what keeps it from serving. Some brokers may refuse the gateway's
 // key: were that a failure, one wrong broker would take every gateway out of service.
-func (p *pool) health() (fact string, _ error) {
+func poolHealth(p *upstream.Pool) (fact string, _ error) {
 	live, refusing := 0, 0
 	var each []string
-	for _, b := range p.brokers() {
-		word := b.word()
-		if b.is(isLive) {
+	for _, b := range p.Brokers() {
+		word := b.State()
+		if b.Is(upstream.Live) {
 			live++
-			if b.refuses.Load() {
+			if b.RejectsKey() {
 				refusing++
 				word += ", refuses this gateway's key"
 			}
 		}
-		each = append(each, b.address+" "+word)
+		each = append(each, b.Address+" "+word)
 	}
-	fact = p.cell + ": " + strings.Join(each, ", ")
+	fact = p.Cell + ": " + strings.Join(each, ", ")
 	switch {
 	case live == 0:
-		return fact, fmt.Errorf("cell %s has no live broker", p.cell)
+		return fact, fmt.Errorf("cell %s has no live broker", p.Cell)
 	case refusing == live:
-		return fact, fmt.Errorf("cell %s: its brokers refuse this gateway's key (401): they must know its public key", p.cell)
+		return fact, fmt.Errorf("cell %s: its brokers refuse this gateway's key (401): they must know its public key", p.Cell)
 	}
 	return fact, nil
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/queengate/queengate/proxy/internal/upstream"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -91,7 +92,7 @@ func newMetrics(reg prometheus.Registerer, g *Gateway) *metrics {
 	seconds := prometheus.NewHistogramVec(prometheus.HistogramOpts{
 		Name: "queengate_proxy_request_seconds", Help: "Request duration.", Buckets: latencies,
 	}, []string{"route"})
-	upstream := prometheus.NewHistogramVec(prometheus.HistogramOpts{
+	upstreamTime := prometheus.NewHistogramVec(prometheus.HistogramOpts{
 		Name: "queengate_proxy_upstream_seconds", Help: "Time to a broker's response headers, excluding long polls.", Buckets: latencies,
 	}, []string{"route"})
 	m := &metrics{
@@ -126,7 +127,7 @@ func newMetrics(reg prometheus.Registerer, g *Gateway) *metrics {
 	gauge := func(name, help string, f func() float64) prometheus.GaugeFunc {
 		return prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help}, f)
 	}
-	reg.MustRegister(seconds, upstream, m.requests, m.parked, m.hangUps, m.panics, m.connsRefused, m.retryAfter, m.repeats, m.upstreamErrors,
+	reg.MustRegister(seconds, upstreamTime, m.requests, m.parked, m.hangUps, m.panics, m.connsRefused, m.retryAfter, m.repeats, m.upstreamErrors,
 		gauge("queengate_proxy_connections", "Open client connections.", func() float64 { return float64(g.walls.open.Load()) }),
 		gauge("queengate_proxy_body_bytes", "Memory taken by request bodies.", func() float64 { return float64(g.budget.used.Load()) }),
 		gauge("queengate_proxy_held_refusals", "Refusals being delayed.", func() float64 { return float64(g.heldRefusals.Load()) }),
@@ -148,7 +149,7 @@ func newMetrics(reg prometheus.Registerer, g *Gateway) *metrics {
 	for _, kind := range []string{faultConnect, faultDeadline, faultDead, faultLost, faultAnswer} {
 		m.upstreamErrors.WithLabelValues(kind) // a rate needs the zero before the first
 	}
-	m.seconds, m.upstreamTime = newPerRoute(seconds), newPerRoute(upstream)
+	m.seconds, m.upstreamTime = newPerRoute(seconds), newPerRoute(upstreamTime)
 	return m
 }
 
@@ -192,20 +193,20 @@ func (s brokerStates) Describe(d chan<- *prometheus.Desc) {
 
 // Collect implements prometheus.Collector.
 func (s brokerStates) Collect(out chan<- prometheus.Metric) {
-	for _, p := range s.cells.pools.all() {
-		for _, b := range p.brokers() {
-			out <- prometheus.MustNewConstMetric(brokerIdle, prometheus.GaugeValue, float64(b.conns.idleCount()), p.cell, b.address)
+	for _, p := range s.cells.pools.All() {
+		for _, b := range p.Brokers() {
+			out <- prometheus.MustNewConstMetric(brokerIdle, prometheus.GaugeValue, float64(b.IdleConns()), p.Cell, b.Address)
 			for probe, up := range map[string]bool{
-				"livez": b.is(isLive), "readyz": b.is(isReady), "key": !b.refuses.Load(), "serving": b.able(needLive),
+				"livez": b.Is(upstream.Live), "readyz": b.Is(upstream.Ready), "key": !b.RejectsKey(), "serving": b.Available(upstream.NeedLive),
 			} {
 				v := 0.0
 				if up {
 					v = 1
 				}
-				out <- prometheus.MustNewConstMetric(brokerUp, prometheus.GaugeValue, v, p.cell, b.address, probe)
+				out <- prometheus.MustNewConstMetric(brokerUp, prometheus.GaugeValue, v, p.Cell, b.Address, probe)
 			}
-			for desc, n := range map[*prometheus.Desc]int64{brokerEjections: b.ejectionsTotal.Load(), brokerLosses: b.lossesTotal.Load()} {
-				out <- prometheus.MustNewConstMetric(desc, prometheus.CounterValue, float64(n), p.cell, b.address)
+			for desc, n := range map[*prometheus.Desc]int64{brokerEjections: b.Ejections(), brokerLosses: b.Losses()} {
+				out <- prometheus.MustNewConstMetric(desc, prometheus.CounterValue, float64(n), p.Cell, b.Address)
 			}
 		}
 	}

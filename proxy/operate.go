@@ -11,6 +11,7 @@ import (
 
 	"github.com/queengate/queengate/internal/deadlines"
 	"github.com/queengate/queengate/plans"
+	"github.com/queengate/queengate/proxy/internal/upstream"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -59,10 +60,10 @@ func (g *Gateway) FlushUsedKeys(save func([]uuid.UUID) error) error {
 
 // CheckBrokerAddresses reports why a gateway could not use a cell's base URL, or nil.
 func CheckBrokerAddresses(baseURL string) error {
-	endpoints, err := readEndpoints(baseURL)
+	endpoints, err := upstream.ParseEndpoints(baseURL)
 	for _, e := range endpoints {
-		if port, err := strconv.ParseUint(e.port, 10, 16); err != nil || port == 0 {
-			return fmt.Errorf("broker address %q: want a port from 1 to 65535", e.address())
+		if port, err := strconv.ParseUint(e.Port, 10, 16); err != nil || port == 0 {
+			return fmt.Errorf("broker address %q: want a port from 1 to 65535", e.Address())
 		}
 	}
 	return err
@@ -70,11 +71,11 @@ func CheckBrokerAddresses(baseURL string) error {
 
 // Brokers returns the health and spool depth of each broker of a cell. ctx needs a deadline.
 func (cs *Cells) Brokers(ctx context.Context, cell string) ([]wire.BrokerHealth, error) {
-	p, err := cs.pools.of(cs.book.Snapshot(), cell)
+	p, err := cs.pools.Get(cs.book.Snapshot(), cell)
 	if err != nil {
 		return nil, err
 	}
-	brokers := p.brokers()
+	brokers := p.Brokers()
 	all := make([]wire.BrokerHealth, len(brokers))
 	var asking sync.WaitGroup
 	for i, b := range brokers {
@@ -84,28 +85,28 @@ func (cs *Cells) Brokers(ctx context.Context, cell string) ([]wire.BrokerHealth,
 	return all, nil
 }
 
-func (cs *Cells) brokerHealth(ctx context.Context, b *broker) wire.BrokerHealth {
+func (cs *Cells) brokerHealth(ctx context.Context, b *upstream.Broker) wire.BrokerHealth {
 	var spool struct {
 		Pending, Failed *int64
 		DBHealthy       bool
 	}
-	err := cs.askBroker(ctx, b, &b.pool.self, "GET", "/api/v1/status/buffers", nil, &spool)
+	err := cs.askBroker(ctx, b, &b.Pool.Self, "GET", "/api/v1/status/buffers", nil, &spool)
 	h := wire.BrokerHealth{
-		Address: b.address, State: "ready", Ejections: b.ejectionsTotal.Load(), SpoolPending: spool.Pending, SpoolFailed: spool.Failed,
+		Address: b.Address, State: "ready", Ejections: b.Ejections(), SpoolPending: spool.Pending, SpoolFailed: spool.Failed,
 	}
 	if err != nil {
 		h.Error = err.Error()
 	}
 	switch {
-	case b.is(isLive | isDraining):
+	case b.Is(upstream.Live | upstream.Draining):
 		h.State = "draining"
-	case b.is(isLive) && b.refuses.Load():
+	case b.Is(upstream.Live) && b.RejectsKey():
 		h.State = "key_rejected"
 	case err != nil:
 		h.State = "down"
 	case !spool.DBHealthy:
 		h.State = "database_down"
-	case b.is(isEjected):
+	case b.Is(upstream.Ejected):
 		h.State = "ejected"
 	}
 	return h
@@ -115,7 +116,7 @@ func (cs *Cells) brokerHealth(ctx context.Context, b *broker) wire.BrokerHealth 
 // may have been set. ctx needs a deadline.
 func (cs *Cells) Maintenance(ctx context.Context, cell string, change wire.CellMaintenance) (wire.CellMaintenance, error) {
 	const system = "/api/v1/system/"
-	p, err := cs.pools.of(cs.book.Snapshot(), cell)
+	p, err := cs.pools.Get(cs.book.Snapshot(), cell)
 	if err != nil {
 		return wire.CellMaintenance{}, err
 	}
@@ -136,7 +137,7 @@ func (cs *Cells) Maintenance(ctx context.Context, cell string, change wire.CellM
 			continue
 		}
 		body := fmt.Appendf(nil, `{%q:%t}`, s.field, *s.pause == s.whenPaused)
-		if err := cs.ask(ctx, p, &p.self, "POST", system+s.path, body, &struct{}{}); err != nil {
+		if err := cs.ask(ctx, p, &p.Self, "POST", system+s.path, body, &struct{}{}); err != nil {
 			return wire.CellMaintenance{}, err
 		}
 	}
@@ -145,7 +146,7 @@ func (cs *Cells) Maintenance(ctx context.Context, cell string, change wire.CellM
 		Pop    *bool                `json:"popMaintenanceMode"`
 		Paused wire.CellMaintenance `json:"pausedFeatures"` // absent from older brokers
 	}
-	err = cs.ask(ctx, p, &p.self, "GET", system+"maintenance", nil, &now)
+	err = cs.ask(ctx, p, &p.Self, "GET", system+"maintenance", nil, &now)
 	now.Paused.Push, now.Paused.Pop = now.Push, now.Pop
 	return now.Paused, err
 }

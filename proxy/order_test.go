@@ -18,6 +18,7 @@ import (
 
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/proxy/auth"
+	"github.com/queengate/queengate/proxy/internal/upstream"
 )
 
 // change replaces acme by what f makes of a copy, for its key too.
@@ -455,12 +456,12 @@ func TestHealthTellsWhatIsMissing(t *testing.T) {
 		}
 	}
 	w.broker.unready.Store(true)
-	until(t, "unready brokers", func() bool { return !w.gateway.pools.all()[0].any(needReady) })
+	until(t, "unready brokers", func() bool { return !w.gateway.pools.All()[0].Available(upstream.NeedReady) })
 	if err := ask("brokers"); err != nil {
 		t.Errorf("a database that is away makes the gateway unready: %v", err)
 	}
 	w.broker.unready.Store(false)
-	until(t, "ready brokers", func() bool { return w.gateway.pools.all()[0].any(needReady) })
+	until(t, "ready brokers", func() bool { return w.gateway.pools.All()[0].Available(upstream.NeedReady) })
 	w.broker.wary.Store(true)
 	if r := w.ask(w.push(aPush)); r.StatusCode != 502 {
 		t.Errorf("a broker that refuses the gateway's key: got %d %q", r.StatusCode, r.body)

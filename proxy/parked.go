@@ -7,13 +7,14 @@ import (
 
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/proxy/auth"
+	"github.com/queengate/queengate/proxy/internal/upstream"
 	"github.com/queengate/queengate/wire"
 )
 
 // parkedPoll is a waiting poll as others see it: its call, which they may give up, and what it was let in for. The head
 // of its request, which its connection holds, stays as it is for as long as the poll is registered.
 type parkedPoll struct {
-	*call
+	*upstream.Call
 	conn *clientConn
 	last time.Time // when it ends at the latest
 
@@ -39,7 +40,7 @@ func (pp *parkedPolls) drain() {
 	pp.polls, pp.drained = map[*parkedPoll]struct{}{}, true
 	pp.mu.Unlock()
 	for p := range polls {
-		p.cancel(errDraining)
+		p.Cancel(errDraining)
 	}
 }
 
@@ -48,7 +49,7 @@ func (pp *parkedPolls) drain() {
 // drains gives it up at once.
 func (g *Gateway) park(c *clientConn, end time.Time) *parkedPoll {
 	p := &parkedPoll{
-		call: newCall(), conn: c, last: end.Add(g.cfg.LongPollGrace), cluster: c.ex.cluster, principal: c.ex.principal,
+		Call: upstream.NewCall(), conn: c, last: end.Add(g.cfg.LongPollGrace), cluster: c.ex.cluster, principal: c.ex.principal,
 	}
 	pp := &g.parked
 	pp.mu.Lock()
@@ -65,9 +66,9 @@ func (g *Gateway) park(c *clientConn, end time.Time) *parkedPoll {
 	pp.mu.Unlock()
 	switch {
 	case drained:
-		p.cancel(errDraining)
+		p.Cancel(errDraining)
 	case e != nil:
-		p.cancel(e)
+		p.Cancel(e)
 	}
 	return p
 }
@@ -95,7 +96,7 @@ func (g *Gateway) rejudge(_, snap *plans.Snapshot) {
 	}
 	g.parked.mu.Unlock()
 	for p, e := range refused {
-		p.cancel(e) // it closes a connection, which is not for the time under the lock
+		p.Cancel(e) // it closes a connection, which is not for the time under the lock
 	}
 }
 
@@ -146,7 +147,7 @@ func (g *Gateway) setAlarm(p *parkedPoll, now time.Time) {
 		}
 		g.parked.mu.Unlock()
 		if e != nil {
-			p.cancel(e)
+			p.Cancel(e)
 		}
 	})
 }
@@ -154,8 +155,14 @@ func (g *Gateway) setAlarm(p *parkedPoll, now time.Time) {
 // verdict returns the refusal because of which a poll was given up, nil when it was not or for another reason.
 func (p *parkedPoll) verdict() *wire.Error {
 	var e *wire.Error
-	if errors.As(p.gave(), &e) {
+	if errors.As(p.Err(), &e) {
 		return e
 	}
 	return nil
 }
+
+// Reasons to cancel a parked request.
+var (
+	errClientGone = errors.New("the client has hung up")
+	errDraining   = errors.New("the gateway drains")
+)

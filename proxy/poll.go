@@ -6,6 +6,7 @@ import (
 	"github.com/valyala/fasthttp"
 
 	"github.com/queengate/queengate/internal/httpkit"
+	"github.com/queengate/queengate/proxy/internal/upstream"
 	"github.com/queengate/queengate/quota"
 	"github.com/queengate/queengate/wire"
 )
@@ -30,7 +31,7 @@ type poll struct {
 	ask     quota.Ask
 	end     time.Time
 
-	flight    *flight // at a broker; nil: at none
+	flight    *upstream.Request // at a broker; nil: at none
 	deadline  time.Time
 	changes   <-chan struct{}  // of the pool, since before the broker of the flight was chosen
 	amiss     *wire.Error      // the last thing that went wrong
@@ -67,7 +68,7 @@ func (p *poll) serve(ctx *fasthttp.RequestCtx) {
 			p.close()
 		}
 	}()
-	var a *answer
+	var a *upstream.Response
 	if a, asleep = p.awaitAnswer(ctx); asleep {
 		return
 	}
@@ -82,14 +83,14 @@ func (p *poll) serve(ctx *fasthttp.RequestCtx) {
 		ex.report = quota.Report{} // of the request that was let in
 		g.answerRefusal(ctx, c, verdict)
 		return
-	case p.gave() == errClientGone:
+	case p.Err() == errClientGone:
 		g.settle(ex, quota.Outcome{})
 		g.metrics.hangUps.Inc()
 		ctx.SetConnectionClose()
 		ctx.SetStatusCode(fasthttp.StatusNoContent) // there is nobody to read it
 		g.finish(ex, httpkit.StatusClientClosed, "", "", 0)
 		return
-	case p.gave() == errDraining:
+	case p.Err() == errDraining:
 		g.settle(ex, quota.Outcome{})
 		ctx.SetConnectionClose() // the client finds a gateway that stays
 		g.noContent(ctx, c, "")
@@ -107,7 +108,7 @@ const dozeAfter = 20 * time.Millisecond
 
 // awaitAnswer returns the answer that ends a poll, nil when its time is over or it was given up, or says that the poll
 // sleeps. Which ends of an attempt let the poll go on elsewhere: docs/design/gateway.md.
-func (p *poll) awaitAnswer(ctx *fasthttp.RequestCtx) (a *answer, asleep bool) {
+func (p *poll) awaitAnswer(ctx *fasthttp.RequestCtx) (a *upstream.Response, asleep bool) {
 	g, ex := p.gateway, &p.conn.ex
 	for {
 		if p.flight == nil && !p.depart() {
@@ -115,32 +116,32 @@ func (p *poll) awaitAnswer(ctx *fasthttp.RequestCtx) (a *answer, asleep bool) {
 		}
 		if woken := p.woken && !p.inPlace; !woken {
 			p.watch()
-			if !p.flight.answersWithin(dozeAfter) && p.fallAsleep(ctx) {
+			if !p.flight.ReadyWithin(dozeAfter) && p.fallAsleep(ctx) {
 				return nil, true
 			}
 		}
 		p.woken = false
 		f := p.flight
 		p.flight = nil
-		a, far, err := f.answer()
+		a, far, err := awaitResponse(f)
 		why, pause := "", g.cfg.pollPause
 		switch {
-		case err != nil && p.gave() != nil:
+		case err != nil && p.Err() != nil:
 			return nil, false
 		case err != nil:
 			g.metrics.upstreamErrors.WithLabelValues(faultKind(far, err)).Inc()
 			p.amiss = unanswered(err)
-			if far == sent && !ex.pop.AutoAck {
+			if far == upstream.Sent && !ex.pop.AutoAck {
 				why = repeatLost
 			}
-		case a.failed():
-			p.amiss = a.failure()
-			if a.status() == fasthttp.StatusUnauthorized || a.saysNone() {
+		case failed(a):
+			p.amiss = failure(a)
+			if a.Status() == fasthttp.StatusUnauthorized || saysNone(a) {
 				why, pause = repeatUnsent, lossPause
 			}
-			a.discard()
-		case a.status() == fasthttp.StatusNoContent && time.Until(p.end) > pollSlack(ex.pop.Timeout):
-			a.discard()
+			a.Discard()
+		case a.Status() == fasthttp.StatusNoContent && time.Until(p.end) > pollSlack(ex.pop.Timeout):
+			a.Discard()
 			p.amiss = &wire.Error{Code: wire.Draining}
 			why = repeatDrained
 		default:
@@ -178,8 +179,8 @@ func (p *poll) depart() bool {
 			}
 			continue
 		}
-		p.changes = pool.changes()
-		b := pool.pick(key, needReady, nil)
+		p.changes = pool.Changes()
+		b := pool.Pick(key, upstream.NeedReady, nil)
 		if b == nil {
 			g.slots.leave(ex)
 			if !p.pause(time.Until(p.end), p.changes) {
@@ -189,13 +190,13 @@ func (p *poll) depart() bool {
 		}
 		p.deadline = p.end.Add(g.cfg.LongPollGrace)
 		now := time.Now()
-		f, err := g.depart(ex, tok, b, p.call, nil, now, max(p.end.Sub(now), time.Millisecond), p.deadline)
+		f, err := g.depart(ex, tok, b, p.Call, nil, now, max(p.end.Sub(now), time.Millisecond), p.deadline)
 		g.slots.leave(ex)
 		if err == nil {
 			p.flight = f
 			return true
 		}
-		if p.gave() != nil {
+		if p.Err() != nil {
 			return false
 		}
 		p.amiss = wire.Wrap(wire.BrokerUnavailable, err)
@@ -212,40 +213,18 @@ func (p *poll) enter() bool {
 	if p.gateway.slots.full() {
 		p.watch()
 	}
-	return p.gateway.slots.enter(&p.conn.ex, time.Until(p.end), p.done)
+	return p.gateway.slots.enter(&p.conn.ex, time.Until(p.end), p.Done())
 }
 
 // watch looks out for the client's hang-up for as long as a handler has the poll.
 func (p *poll) watch() {
 	if p.unwatch == nil {
-		p.unwatch = p.conn.watch(func() { p.cancel(errClientGone) })
+		p.unwatch = p.conn.watch(func() { p.Cancel(errClientGone) })
 	}
 }
 
 // pause waits for d, a change, or the end of the poll. It reports whether the poll goes on.
 func (p *poll) pause(d time.Duration, changes <-chan struct{}) bool {
 	p.watch()
-	return p.call.pause(d, p.end, changes)
-}
-
-// pause waits for d, a change, the end or the giving up of the call. It reports whether the call goes on.
-func (k *call) pause(d time.Duration, end time.Time, changes <-chan struct{}) bool {
-	d = min(d, time.Until(end))
-	if d > 0 {
-		t := time.NewTimer(d)
-		defer t.Stop()
-		select {
-		case <-t.C:
-		case <-changes:
-		case <-k.done:
-		}
-	}
-	return k.gave() == nil && time.Now().Before(end)
-}
-
-// gave returns why the call was given up, or nil.
-func (k *call) gave() error {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	return k.cause
+	return p.Sleep(d, p.end, changes)
 }

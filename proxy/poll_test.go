@@ -15,6 +15,7 @@ import (
 	"github.com/valyala/fasthttp"
 
 	"github.com/queengate/queengate/plans"
+	"github.com/queengate/queengate/proxy/internal/upstream"
 )
 
 func one[T any](v T) *T { return &v }
@@ -205,8 +206,8 @@ func TestPollsAreHeldWhileNoBrokerIsReady(t *testing.T) {
 	}})
 	w.ask(w.head("GET", "/api/v1/pop/queue/q")) // the pool exists now
 	w.broker.unready.Store(true)
-	p := w.gateway.pools.all()[0]
-	until(t, "the probes", func() bool { return !p.any(needReady) })
+	p := w.gateway.pools.All()[0]
+	until(t, "the probes", func() bool { return !p.Available(upstream.NeedReady) })
 
 	t.Run("to the end", func(t *testing.T) {
 		begin := time.Now()
@@ -247,7 +248,7 @@ func TestAPollIsHeldWhileBrokersRefuseTheGatewaysKey(t *testing.T) {
 	c := w.dial()
 	c.send(w.head("GET", waiting))
 	b := w.standingOf(w.broker.address)
-	until(t, "the refusal", b.refuses.Load)
+	until(t, "the refusal", b.RejectsKey)
 	w.broker.wary.Store(false)
 	if r := c.read(); r.StatusCode != 200 {
 		t.Errorf("got %d %q", r.StatusCode, r.body)
@@ -432,8 +433,8 @@ func TestAPopNeverEndsInA5xxForItsCell(t *testing.T) {
 			w.broker.handler.Store(&h)
 		}
 	}
-	probed := func(w *world, able func(p *pool) bool) {
-		until(t, "the probes", func() bool { return !able(w.gateway.pools.all()[0]) })
+	probed := func(w *world, able func(p *upstream.Pool) bool) {
+		until(t, "the probes", func() bool { return !able(w.gateway.pools.All()[0]) })
 	}
 	for name, c := range map[string]struct {
 		ail  func(w *world)
@@ -441,11 +442,11 @@ func TestAPopNeverEndsInA5xxForItsCell(t *testing.T) {
 	}{
 		"the database is unavailable": {func(w *world) {
 			w.broker.unready.Store(true)
-			probed(w, func(p *pool) bool { return p.any(needReady) })
+			probed(w, func(p *upstream.Pool) bool { return p.Available(upstream.NeedReady) })
 		}, "broker_unavailable"},
 		"no broker lives": {func(w *world) {
 			w.broker.silent.Store(true)
-			probed(w, func(p *pool) bool { return p.any(needLive) })
+			probed(w, func(p *upstream.Pool) bool { return p.Available(upstream.NeedLive) })
 		}, "broker_unavailable"},
 		"the cell is unknown": {func(w *world) {
 			w.facts.Cells = nil

@@ -1,11 +1,8 @@
 package proxy
 
 import (
-	"context"
-	"errors"
 	"fmt"
 	"io"
-	"log/slog"
 	"net"
 	"net/http"
 	"slices"
@@ -13,13 +10,13 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/google/uuid"
 	"github.com/valyala/fasthttp"
 
 	"github.com/queengate/queengate/plans"
+	"github.com/queengate/queengate/proxy/internal/upstream"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -47,117 +44,6 @@ func TestAnotherBrokerTakesARequestOfWhichNothingWasSent(t *testing.T) {
 	}
 }
 
-func addressesOf(p *pool) []string {
-	var out []string
-	for _, b := range p.brokers() {
-		out = append(out, b.address)
-	}
-	return out
-}
-
-func TestANameStandsForAllItsAddresses(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		type finding struct {
-			addresses []string
-			err       error
-		}
-		var now atomic.Pointer[finding]
-		now.Store(&finding{})
-		ps := newPools(slog.New(slog.DiscardHandler), &Config{ProbeInterval: time.Second}, &upstreamDialer{}, newCellTokens(nil))
-		ps.ask = func(*broker, probe) verdict { return verdict{answered: true, ok: true} }
-		ps.askKey = func(*broker) {}
-		ps.look = func(_ context.Context, host string) ([]string, error) {
-			if host != "brokers.local" {
-				t.Errorf("looked up %s", host)
-			}
-			f := now.Load()
-			return f.addresses, f.err
-		}
-		facts := func(url string) *plans.Snapshot {
-			return plans.Compose(plans.Facts{Cells: []*plans.Cell{{Slug: "c1", BaseURL: url}}})
-		}
-		snap := facts("http://10.9.9.9:1,dns+http://brokers.local:6632")
-		p, err := ps.of(snap, "c1")
-		if err != nil {
-			t.Fatal(err)
-		}
-		check := func(when string, want ...string) {
-			t.Helper()
-			synctest.Wait()
-			if got := addressesOf(p); !slices.Equal(got, want) {
-				t.Errorf("%s: %v, want %v", when, got, want)
-			}
-		}
-		check("before it is known", "10.9.9.9:1", "brokers.local:6632")
-		fixed := p.brokers()[0]
-		for _, step := range []struct {
-			when  string
-			found []string
-			err   error
-			want  []string
-		}{
-			{"two", []string{"10.0.0.2", "10.0.0.1"}, nil, []string{"10.0.0.1:6632", "10.0.0.2:6632", "10.9.9.9:1"}},
-			{"the resolver is away", nil, errors.New("away"), []string{"10.0.0.1:6632", "10.0.0.2:6632", "10.9.9.9:1"}},
-			{"it knows nothing", nil, nil, []string{"10.0.0.1:6632", "10.0.0.2:6632", "10.9.9.9:1"}},
-			{"another one", []string{"10.0.0.2", "10.0.0.3"}, nil, []string{"10.0.0.2:6632", "10.0.0.3:6632", "10.9.9.9:1"}},
-		} {
-			changes := p.changes()
-			before := addressesOf(p)
-			now.Store(&finding{step.found, step.err})
-			time.Sleep(resolveInterval)
-			check(step.when, step.want...)
-			select {
-			case <-changes:
-			default:
-				if !slices.Equal(before, step.want) {
-					t.Errorf("%s: nobody is told", step.when)
-				}
-			}
-		}
-		if p.brokers()[2] != fixed {
-			t.Error("a broker that stays is another one")
-		}
-		ps.follow(nil, facts("dns+http://brokers.local:6632"))
-		check("an address less", "10.0.0.2:6632", "10.0.0.3:6632")
-		ps.close()
-	})
-}
-
-func TestBrokerAddresses(t *testing.T) {
-	t.Parallel()
-	for list, want := range map[string]string{
-		"http://a:1":                "a:1",
-		"http://a:1/, http://b:2":   "a:1 b:2",
-		"http://a http://[::1]:2":   "a:80 [::1]:2",
-		"http://a:1,http://a:1":     "a:1",
-		"dns+http://a:1,http://a:1": "dns a:1 a:1",
-		"unix:/run/b.sock,http://a": "/run/b.sock a:80",
-		"unix:/a.sock unix:/a.sock": "/a.sock",
-		"unix:a.sock":               "",
-		"unix:":                     "",
-		"":                          "",
-		"https://a:1":               "",
-		"dns+https://a:1":           "",
-		"http://":                   "",
-		"http://a:1/path":           "",
-		"http://u@a:1":              "",
-		"a:1":                       "",
-	} {
-		endpoints, err := readEndpoints(list)
-		var got []string
-		for _, e := range endpoints {
-			if e.many {
-				got = append(got, "dns")
-			}
-			got = append(got, e.address())
-		}
-		if (err != nil) != (want == "") || strings.Join(got, " ") != want {
-			t.Errorf("%q: got %v, %v", list, got, err)
-		}
-	}
-}
-
 // crew is a world with n scripted brokers. The tenant's home is brokers[0]; the others follow by address.
 func crew(t *testing.T, n int, config func(*Config), broker fasthttp.RequestHandler) (*world, []*scripted) {
 	t.Helper()
@@ -178,14 +64,14 @@ func crew(t *testing.T, n int, config func(*Config), broker fasthttp.RequestHand
 		},
 		facts: func(w *world) { w.facts.Cells[0].BaseURL = strings.Join(urls, ",") },
 	})
-	p, err := w.gateway.pools.of(w.gateway.book.Snapshot(), "c1")
+	p, err := w.gateway.pools.Get(w.gateway.book.Snapshot(), "c1")
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, b := range all { // a first probe that begins later would undo what the answers of a test say
-		until(t, "the first probes", func() bool { return b.probed[livez].Load() && b.probed[readyz].Load() })
+		until(t, "the first probes", func() bool { return b.probed.livez.Load() && b.probed.readyz.Load() })
 	}
-	home := p.owner(homeKey(w.cluster.BrokerTenant, 0)).address
+	home := p.Fallback(upstream.HashKey(w.cluster.BrokerTenant, 0)).Address
 	slices.SortFunc(all, func(a, b *scripted) int {
 		if at := a.address == home; at != (b.address == home) {
 			if at {
@@ -199,9 +85,9 @@ func crew(t *testing.T, n int, config func(*Config), broker fasthttp.RequestHand
 }
 
 // standingOf returns what the gateway knows of a broker.
-func (w *world) standingOf(address string) *broker {
-	for _, b := range w.gateway.pools.all()[0].brokers() {
-		if b.address == address {
+func (w *world) standingOf(address string) *upstream.Broker {
+	for _, b := range w.gateway.pools.All()[0].Brokers() {
+		if b.Address == address {
 			return b
 		}
 	}
@@ -220,7 +106,7 @@ func TestACellsBrokersFollowTheSnapshot(t *testing.T) {
 	}
 	for _, b := range []*scripted{brokers[1], brokers[0]} {
 		only(b)
-		if got := addressesOf(w.gateway.pools.all()[0]); !slices.Equal(got, []string{b.address}) {
+		if got := w.gateway.pools.All()[0].Brokers(); len(got) != 1 || got[0].Address != b.address {
 			t.Fatalf("the pool is %v, want %s", got, b.address)
 		}
 		if r := w.ask(w.push(aPush)); r.StatusCode != 201 {
@@ -240,7 +126,7 @@ func TestAHeldPollGoesToABrokerThatIsNew(t *testing.T) {
 	cell.BaseURL = "http://" + brokers[0].address
 	w.facts.Cells[0] = &cell
 	w.publish()
-	until(t, "the probes", func() bool { return !w.standingOf(brokers[0].address).able(needReady) })
+	until(t, "the probes", func() bool { return !w.standingOf(brokers[0].address).Available(upstream.NeedReady) })
 	c := w.dial()
 	c.send(w.head("GET", waiting))
 	until(t, "the poll", func() bool { return w.slots() == 1 })
@@ -276,7 +162,7 @@ func TestABrokerThatStopsIsLeftAtItsFirstWord(t *testing.T) {
 	if n := len(brokers[0].seen); n != 0 {
 		t.Errorf("%d more requests went to a broker that stops", n)
 	}
-	if c := w.standingOf(brokers[0].address).conns.take(nil); c != nil {
+	if w.standingOf(brokers[0].address).IdleConns() != 0 {
 		t.Error("connections to a broker that stops are kept")
 	}
 	// Nobody else is there: pushes still go where they may be taken, and the rest is told to wait.
@@ -412,8 +298,7 @@ func TestWhatIsUnderWayAtABrokerThatIsAliveIsNotCutOff(t *testing.T) {
 			await(t, brokers[0].seen)
 			ail(brokers[0])
 			b := w.standingOf(brokers[0].address)
-			until(t, "the probes", func() bool { return b.word() == word })
-			b.seenFaults() // whatever the verdict asked for is done
+			until(t, "the probes", func() bool { return b.State() == word })
 			close(release)
 			if r := c.read(); r.StatusCode != 201 {
 				t.Errorf("got %d %q", r.StatusCode, r.body)
@@ -473,7 +358,7 @@ func TestHealthShowsThePool(t *testing.T) {
 	brokers[1].unready.Store(true)
 	brokers[2].dead.Store(true)
 	until(t, "the probes", func() bool {
-		return w.standingOf(brokers[1].address).word() == "live" && w.standingOf(brokers[2].address).word() == "out"
+		return w.standingOf(brokers[1].address).State() == "live" && w.standingOf(brokers[2].address).State() == "out"
 	})
 	fact, err := w.gateway.Health()["brokers"](t.Context())
 	if err != nil {
@@ -496,7 +381,7 @@ func TestHealthShowsThePool(t *testing.T) {
 	}
 	brokers[0].dead.Store(true)
 	brokers[1].dead.Store(true)
-	until(t, "the probes", func() bool { return !w.gateway.pools.all()[0].any(needLive) })
+	until(t, "the probes", func() bool { return !w.gateway.pools.All()[0].Available(upstream.NeedLive) })
 	if _, err := w.gateway.Health()["brokers"](t.Context()); err == nil {
 		t.Error("a pool without a live broker is well")
 	}

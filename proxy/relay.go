@@ -10,6 +10,7 @@ import (
 	"github.com/valyala/fasthttp"
 
 	"github.com/queengate/queengate/internal/httpkit"
+	"github.com/queengate/queengate/proxy/internal/upstream"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -27,37 +28,37 @@ var relayedHeaders = [][]byte{
 
 // relay passes a broker's answer to the client: status and body as they are, headers from the allow-list, ours added.
 // It ends the answer and finishes the exchange, for a streamed body when its last byte has gone or the client has.
-func (g *Gateway) relay(ctx *fasthttp.RequestCtx, c *clientConn, a *answer) {
+func (g *Gateway) relay(ctx *fasthttp.RequestCtx, c *clientConn, a *upstream.Response) {
 	ex, h := &c.ex, &ctx.Response.Header
-	status := a.status()
+	status := a.Status()
 	ctx.Response.SetStatusCode(status)
 	httpkit.SetRequestID(h, ex.id)
 	ex.stateTrace(h)
 	setLimitHeaders(h, &ex.report)
 	for _, name := range relayedHeaders {
-		if v := a.resp.Header.PeekCanonical(name); len(v) > 0 {
+		if v := a.HTTP.Header.PeekCanonical(name); len(v) > 0 {
 			h.SetCanonical(name, v)
 		}
 	}
-	size := a.size()
+	size := a.Size()
 	switch {
 	case status == fasthttp.StatusNoContent || size == 0:
 		h.SetNoDefaultContentType(true)
-		a.release()
+		a.Release()
 		g.finish(ex, status, codeOfStatus(status), "", 0)
 	case size > wholeAnswer || size < 0 && ctx.Request.Header.IsHTTP11():
 		ctx.Response.SetBodyStream(&relayStream{gateway: g, conn: c, answer: a, status: status, size: size}, size)
 	default:
 		n, err := g.copyWhole(&ctx.Response, a, size)
 		if err != nil {
-			if a.conn.wasCut() {
-				err = errBrokerDead
+			if a.BrokerDied() {
+				err = upstream.ErrBrokerDead
 			}
-			a.abandon()
+			a.Abort()
 			g.broken(ctx, c, err)
 			return
 		}
-		a.release()
+		a.Release()
 		g.finish(ex, status, codeOfAnswer(status, ctx.Response.Body()), "", n)
 	}
 }
@@ -66,9 +67,9 @@ var errTooLongForOldHTTP = errors.New("an answer of unknown length is too long f
 
 // copyWhole reads a body to its end. Its size is unknown only for HTTP/1.0 clients: they cannot read chunks, which
 // fasthttp would send them.
-func (g *Gateway) copyWhole(into *fasthttp.Response, a *answer, size int) (int, error) {
+func (g *Gateway) copyWhole(into *fasthttp.Response, a *upstream.Response, size int) (int, error) {
 	if size < 0 {
-		all, err := io.ReadAll(io.LimitReader(a.resp.BodyStream(), g.cfg.MaxBodyBytes+1))
+		all, err := io.ReadAll(io.LimitReader(a.HTTP.BodyStream(), g.cfg.MaxBodyBytes+1))
 		if err == nil && int64(len(all)) > g.cfg.MaxBodyBytes {
 			err = errTooLongForOldHTTP
 		}
@@ -79,20 +80,12 @@ func (g *Gateway) copyWhole(into *fasthttp.Response, a *answer, size int) (int, 
 	room := takeBody(class)
 	defer putBody(class, room)
 	body := (*room)[:size]
-	if _, err := io.ReadFull(a.resp.BodyStream(), body); err != nil {
+	if _, err := io.ReadFull(a.HTTP.BodyStream(), body); err != nil {
 		return 0, err
 	}
 	into.SetBody(body)
-	a.readEnd()
+	a.ReadEOF()
 	return size, nil
-}
-
-// readEnd lets the body's stream notice its end.
-func (a *answer) readEnd() {
-	var b [1]byte
-	if n, err := a.resp.BodyStream().Read(b[:]); n != 0 || err != io.EOF {
-		a.resp.SetConnectionClose() // the framing is off: do not use the connection again
-	}
 }
 
 // broken answers for a broker whose answer broke off. Its head said what became of the request, but not to the client.
@@ -115,7 +108,7 @@ func (g *Gateway) broken(ctx *fasthttp.RequestCtx, c *clientConn, err error) {
 type relayStream struct {
 	gateway *Gateway
 	conn    *clientConn
-	answer  *answer
+	answer  *upstream.Response
 	status  int
 	size    int // -1: not known
 	passed  int
@@ -124,10 +117,10 @@ type relayStream struct {
 
 // Read implements io.Reader. The broker has the whole upstream time again for every piece.
 func (s *relayStream) Read(p []byte) (int, error) {
-	if err := s.answer.conn.SetReadDeadline(time.Now().Add(s.gateway.cfg.UpstreamTime)); err != nil {
+	if err := s.answer.SetReadDeadline(time.Now().Add(s.gateway.cfg.UpstreamTime)); err != nil {
 		return 0, err
 	}
-	n, err := s.answer.resp.BodyStream().Read(p)
+	n, err := s.answer.HTTP.BodyStream().Read(p)
 	s.passed += n
 	if err == io.EOF {
 		s.ended = s.size < 0 || s.passed == s.size
@@ -142,14 +135,14 @@ func (s *relayStream) Read(p []byte) (int, error) {
 func (s *relayStream) Close() error {
 	// fasthttp stops reading when it has the announced size; the stream has not seen its end then.
 	if !s.ended && s.size >= 0 && s.passed == s.size {
-		s.answer.readEnd()
+		s.answer.ReadEOF()
 		s.ended = true
 	}
 	if s.ended {
-		s.answer.release()
+		s.answer.Release()
 	} else {
 		s.gateway.metrics.upstreamErrors.WithLabelValues(faultAnswer).Inc()
-		s.answer.abandon()
+		s.answer.Abort()
 	}
 	s.gateway.finish(&s.conn.ex, s.status, codeOfStatus(s.status), "", s.passed)
 	return nil

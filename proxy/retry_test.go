@@ -2,22 +2,23 @@ package proxy
 
 import (
 	"io"
-	"log/slog"
 	"net"
 	"net/http"
 	"strconv"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
 
 	"github.com/google/uuid"
+
+	"github.com/queengate/queengate/proxy/internal/upstream"
 )
 
 // lives makes the tenant of the world one whose owner is the first of the brokers.
 func (w *world) lives(at string, others ...string) {
-	p := newPool(slog.New(slog.DiscardHandler), "c1", 0)
-	p.join(append([]string{at}, others...), func(*broker) {})
-	for p.owner(homeKey(w.cluster.BrokerTenant, 0)).address != at {
+	p := unprobedPool(w.t, "http://"+strings.Join(append([]string{at}, others...), ",http://"))
+	for p.Fallback(upstream.HashKey(w.cluster.BrokerTenant, 0)).Address != at {
 		w.cluster.BrokerTenant = uuid.New()
 	}
 }

@@ -1,162 +1,15 @@
 package proxy
 
 import (
-	"fmt"
 	"log/slog"
 	"testing"
-	"testing/synctest"
-	"time"
 
 	"github.com/google/uuid"
 
 	"github.com/queengate/queengate/plans"
+	"github.com/queengate/queengate/proxy/internal/upstream"
 	"github.com/queengate/queengate/wire"
 )
-
-// testPool is a pool of n brokers that nobody probes.
-func testPool(n int) *pool {
-	p := newPool(slog.New(slog.DiscardHandler), "c1", 0)
-	addresses := make([]string, n)
-	for i := range addresses {
-		addresses[i] = fmt.Sprintf("10.0.0.%d:6632", i)
-	}
-	p.join(addresses, func(*broker) {})
-	return p
-}
-
-func TestTenantsAreSpreadEvenly(t *testing.T) {
-	t.Parallel()
-	const tenants = 3000
-	for _, n := range []int{2, 3, 5, 16} {
-		p := testPool(n)
-		count := map[*broker]int{}
-		for range tenants {
-			key := homeKey(uuid.New(), 0)
-			b := p.pick(key, needReady, nil)
-			if b != p.owner(key) || b != p.pick(key, needLive, nil) {
-				t.Fatal("a tenant has two brokers")
-			}
-			count[b]++
-		}
-		even := tenants / n
-		for b, got := range count {
-			if got < even*7/10 || got > even*13/10 {
-				t.Errorf("of %d brokers %s has %d of %d tenants, want about %d", n, b.address, got, tenants, even)
-			}
-		}
-	}
-}
-
-func TestOnlyTheTenantsOfALostBrokerMove(t *testing.T) {
-	t.Parallel()
-	const tenants = 3000
-	p := testPool(3)
-	before := map[uint64]*broker{}
-	for range tenants {
-		key := homeKey(uuid.New(), 0)
-		before[key] = p.pick(key, needReady, nil)
-	}
-	changes := p.changes()
-	lost := p.brokers()[1]
-	lost.failed()
-	select {
-	case <-changes:
-	default:
-		t.Error("nobody is told")
-	}
-	for key, b := range before {
-		now := p.pick(key, needReady, nil)
-		if b != lost && now != b || now == lost {
-			t.Fatalf("a tenant moved from %s to %s", b.address, now.address)
-		}
-		if other := p.pick(key, needReady, tried{now}); other == now || other == lost {
-			t.Fatal("a second attempt goes to the same broker")
-		}
-	}
-}
-
-func TestANewBrokerTakesTenantsFromAllAndGivesNoneAway(t *testing.T) {
-	t.Parallel()
-	const tenants = 3000
-	p := testPool(3)
-	before := map[uint64]string{}
-	for range tenants {
-		key := homeKey(uuid.New(), 0)
-		before[key] = p.pick(key, needReady, nil).address
-	}
-	const fourth = "10.0.1.1:6632"
-	p.join([]string{"10.0.0.0:6632", "10.0.0.1:6632", "10.0.0.2:6632", fourth}, func(*broker) {})
-	moved := map[string]int{}
-	for key, was := range before {
-		if now := p.pick(key, needReady, nil).address; now != was {
-			if now != fourth {
-				t.Fatalf("a tenant moved from %s to %s", was, now)
-			}
-			moved[was]++
-		}
-	}
-	total := 0
-	for was, n := range moved {
-		total += n
-		if n < tenants/12*6/10 || n > tenants/12*14/10 {
-			t.Errorf("%s gave %d tenants, want about %d", was, n, tenants/12)
-		}
-	}
-	if total < tenants/4*8/10 || total > tenants/4*12/10 {
-		t.Errorf("%d tenants moved, want about %d", total, tenants/4)
-	}
-}
-
-func TestASlowStartGivesTenantsBackOneAfterTheOther(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		const tenants = 2000
-		p := testPool(3)
-		p.slowStart = 10 * time.Second
-		back := p.brokers()[0]
-		var keys []uint64
-		for len(keys) < tenants {
-			if key := homeKey(uuid.New(), 0); p.pick(key, needReady, nil) == back {
-				keys = append(keys, key)
-			}
-		}
-		back.failed()
-		for range successesIn {
-			back.probed(livez, verdict{answered: true, ok: true}, back.seenFaults(), time.Now())
-			back.probed(readyz, verdict{answered: true, ok: true}, back.seenFaults(), time.Now())
-		}
-		has := map[uint64]bool{}
-		for second := range 11 {
-			n := 0
-			for _, key := range keys {
-				at := p.pick(key, needReady, nil) == back
-				if has[key] && !at {
-					t.Fatal("a tenant that was given back went away again")
-				}
-				if has[key] = at; at {
-					n++
-				}
-			}
-			if want := tenants * second / 10; n < want-tenants/20 || n > want+tenants/20 {
-				t.Errorf("after %d s the broker has %d of its tenants, want about %d", second, n, want)
-			}
-			time.Sleep(time.Second)
-		}
-	})
-}
-
-func TestAPoolWithoutAnybodyElseSkipsTheSlowStart(t *testing.T) {
-	t.Parallel()
-	p := testPool(2)
-	p.slowStart = time.Hour
-	for _, b := range p.brokers() {
-		b.risen.Store(time.Now().UnixNano())
-	}
-	key := homeKey(uuid.New(), 0)
-	if b := p.pick(key, needReady, nil); b == nil || b != p.owner(key) {
-		t.Errorf("got %v, want the owner", b)
-	}
-}
 
 // TestRequestsOfASpreadClusterGoByTheirQueue holds that everything that concerns a queue goes one way, whether it names
 // the queue or only an id of it.
@@ -218,10 +71,10 @@ func TestRequestsOfASpreadClusterGoByTheirQueue(t *testing.T) {
 			if c.free {
 				want = 0
 			}
-			if ex.home() != homeKey(cluster.BrokerTenant, want) {
+			if ex.home() != upstream.HashKey(cluster.BrokerTenant, want) {
 				t.Error("the key is another one")
 			}
-			if ex := measured(&plain); ex.shared || ex.home() != homeKey(plain.BrokerTenant, 0) {
+			if ex := measured(&plain); ex.shared || ex.home() != upstream.HashKey(plain.BrokerTenant, 0) {
 				t.Error("a cluster that is not spread goes by more than its tenant")
 			}
 		})
@@ -230,22 +83,36 @@ func TestRequestsOfASpreadClusterGoByTheirQueue(t *testing.T) {
 
 func TestSharesLieEvenlyAndTheFirstStaysAtHome(t *testing.T) {
 	t.Parallel()
-	p := testPool(3)
-	count := map[*broker]int{}
+	p := unprobedPool(t, "http://10.0.0.0:6632", "http://10.0.0.1:6632", "http://10.0.0.2:6632")
+	count := map[*upstream.Broker]int{}
 	const clusters, spread = 200, 16
 	for range clusters {
 		tenant := uuid.New()
 		for i := range uint64(spread) {
-			count[p.pick(homeKey(tenant, i), needReady, nil)]++
+			count[p.Pick(upstream.HashKey(tenant, i), upstream.NeedReady, nil)]++
 		}
 		ex := exchange{cluster: &plans.Cluster{BrokerTenant: tenant, Spread: spread}, shared: true, share: spread}
-		if ex.home() != homeKey(tenant, 0) {
+		if ex.home() != upstream.HashKey(tenant, 0) {
 			t.Fatal("the first share is not where the tenant was")
 		}
 	}
 	for b, n := range count {
 		if even := clusters * spread / 3; n < even*9/10 || n > even*11/10 {
-			t.Errorf("%s has %d shares, want about %d", b.address, n, even)
+			t.Errorf("%s has %d shares, want about %d", b.Address, n, even)
 		}
 	}
+}
+
+// unprobedPool returns a pool whose brokers are never probed.
+func unprobedPool(t testing.TB, urls ...string) *upstream.Pool {
+	t.Helper()
+	cfg := upstream.Config{Brokers: map[string][]string{"c1": urls}, ConnectTimeout: patience, MaxIdleConns: 64}
+	pools := upstream.NewPools(slog.New(slog.DiscardHandler), cfg, nil)
+	pools.Close() // pools created after Close start no probes
+	t.Cleanup(pools.Close)
+	p, err := pools.Get(nil, "c1")
+	if err != nil {
+		t.Fatal(err)
+	}
+	return p
 }

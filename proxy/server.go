@@ -9,6 +9,7 @@ import (
 	"github.com/valyala/fasthttp"
 
 	"github.com/queengate/queengate/internal/httpkit"
+	"github.com/queengate/queengate/proxy/internal/upstream"
 	"github.com/queengate/queengate/quota"
 	"github.com/queengate/queengate/wire"
 )
@@ -191,11 +192,11 @@ func (g *Gateway) unreadable(ctx *fasthttp.RequestCtx, err error) {
 	e := httpkit.HeadError(err)
 	if !c.ex.judged {
 		c.beginExchange()
-		if isTimeout(err) {
+		if upstream.IsTimeout(err) {
 			e.Detail = "the request headers arrive too slowly"
 		}
 	}
-	if isTimeout(err) {
+	if upstream.IsTimeout(err) {
 		e.Code = wire.SlowBody
 	}
 	if c.ex.cluster != nil {

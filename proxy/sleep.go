@@ -55,15 +55,15 @@ func (p *poll) fallAsleep(ctx *fasthttp.RequestCtx) bool {
 // lieDown begins the sleep when the server has let go of the connection.
 func (p *poll) lieDown(conn *httpkit.Detached) {
 	s := &sleep{poll: p, conn: conn}
-	p.sleeps(s.wake) // before the sentries: one on a connection that is closed behind it says nothing
-	p.flight.conn.asleep()
+	p.OnAbort(s.wake) // before the sentries: one on a connection that is closed behind it says nothing
+	brokerConn := p.flight.Park()
 	// A TLS client says that it closes before it does, so whatever it sends is looked at.
 	_, secure := p.conn.Conn.(*tls.Conn)
 	var stand [2]bool
 	if s.client, stand[0] = conn.Stand(secure, s.stir); !stand[0] {
 		s.client = nil
 	}
-	if s.broker, stand[1] = httpkit.Stand(p.flight.conn.Conn, true, s.wake); !stand[1] {
+	if s.broker, stand[1] = httpkit.Stand(brokerConn, true, s.wake); !stand[1] {
 		s.broker = nil
 	}
 	s.late = time.AfterFunc(time.Until(p.deadline), s.wake)
@@ -91,7 +91,7 @@ func (s *sleep) wake() {
 // end has the poll go on in a handler, in this goroutine, which then serves the connection.
 func (s *sleep) end() {
 	p := s.poll
-	p.sleeps(nil)
+	p.OnAbort(nil)
 	s.late.Stop()
 	for _, sentry := range []*httpkit.Sentry{s.client, s.broker} {
 		if sentry != nil {
@@ -100,7 +100,7 @@ func (s *sleep) end() {
 	}
 	if s.stirs.Load() {
 		if httpkit.HungUp(p.conn) {
-			p.cancel(errClientGone)
+			p.Cancel(errClientGone)
 		} else {
 			p.inPlace = true // it must be read to know what it wants
 		}
@@ -110,8 +110,8 @@ func (s *sleep) end() {
 		return
 	}
 	// The server has no place for it and has closed the connection.
-	p.cancel(errClientGone)
-	_, _, _ = p.flight.answer() // there is none
+	p.Cancel(errClientGone)
+	_, _, _ = awaitResponse(p.flight) // there is none
 	p.close()
 	p.gateway.settle(p.rise(), quota.Outcome{})
 }

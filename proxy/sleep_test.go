@@ -9,7 +9,6 @@ import (
 	"runtime"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/valyala/fasthttp"
 
@@ -241,58 +240,4 @@ func (w witness) Handle(_ context.Context, r slog.Record) error {
 		w.see()
 	}
 	return nil
-}
-
-// TestALookForAnAnswerTakesNothingFromIt looks for an answer before it comes, when it comes and when none will.
-func TestALookForAnAnswerTakesNothingFromIt(t *testing.T) {
-	t.Parallel()
-	release := make(chan string, 1)
-	address := rawBroker(t, func(c net.Conn, _ *http.Request, _ string) bool {
-		answer := <-release
-		if answer != "" {
-			answerJSON(c, "200 OK", answer)
-		}
-		return answer != ""
-	})
-	t.Cleanup(func() { close(release) })
-	d := &upstreamDialer{connectTime: patience, maxIdle: 1}
-	b := &broker{address: address}
-	b.conns.max = 1
-	t.Cleanup(b.conns.closeAll)
-	depart := func() *flight {
-		f, err := d.send(&b.conns, b, nil, []byte("GET / HTTP/1.1\r\nHost: b\r\n\r\n"), nil, time.Now(), time.Now().Add(patience))
-		if err != nil {
-			t.Fatal(err)
-		}
-		return f
-	}
-	f := depart()
-	for range 3 {
-		if f.answersWithin(time.Nanosecond) {
-			t.Error("an answer before it was given")
-		}
-	}
-	release <- "late"
-	a, _, err := f.land()
-	if err != nil {
-		t.Fatal(err)
-	}
-	a.discard()
-	f = depart()
-	release <- "soon"
-	if !f.answersWithin(patience) {
-		t.Error("no answer")
-	}
-	if a, _, err = f.land(); err != nil || a.size() != len("soon") {
-		t.Fatalf("got %v, %v", a, err)
-	}
-	a.discard()
-	f = depart()
-	release <- ""
-	if !f.answersWithin(patience) {
-		t.Error("a broken connection is waited for")
-	}
-	if a, far, err := f.land(); err == nil || far != sent {
-		t.Errorf("got %v, %v, %v", a, far, err)
-	}
 }

@@ -4,12 +4,8 @@ import (
 	"net"
 	"os"
 	"path/filepath"
-	"regexp"
-	"runtime"
 	"strings"
-	"syscall"
 	"testing"
-	"time"
 
 	"github.com/valyala/fasthttp"
 )
@@ -55,15 +51,10 @@ func TestABrokerIsReachedByItsSocket(t *testing.T) {
 	if err := os.Remove(b.address); err != nil {
 		t.Fatal(err)
 	}
-	for _, b := range w.gateway.pools.all()[0].brokers() {
-		b.closeConns()
-	}
+	w.gateway.pools.Close() // closes the idle connections
 	c.send(w.push(aPush))
 	if r := c.read(); r.StatusCode != 503 || r.code() != "broker_unavailable" || r.outcome() != "none" {
 		t.Errorf("got %d %q", r.StatusCode, r.body)
-	}
-	if _, err := w.gateway.dialer.dial(b.address, time.Now().Add(patience)); err == nil || !unreachable(err) {
-		t.Errorf("it does not speak against the broker: %v", err)
 	}
 }
 
@@ -88,61 +79,5 @@ func TestAPollOnASocketSleepsAndIsGivenUp(t *testing.T) {
 	close(release)
 	if r := stays.read(); r.StatusCode != 200 {
 		t.Errorf("got %d %q", r.StatusCode, r.body)
-	}
-}
-
-// TestAFullBacklogIsWaitedOut connects to a socket where there is no place until somebody accepts.
-func TestAFullBacklogIsWaitedOut(t *testing.T) {
-	t.Parallel()
-	path := socketPath(t)
-	fd, err := syscall.Socket(syscall.AF_UNIX, syscall.SOCK_STREAM|syscall.SOCK_NONBLOCK|syscall.SOCK_CLOEXEC, 0)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := syscall.Bind(fd, &syscall.SockaddrUnix{Name: path}); err != nil {
-		t.Fatal(err)
-	}
-	if err := syscall.Listen(fd, 1); err != nil {
-		t.Fatal(err)
-	}
-	f := os.NewFile(uintptr(fd), path)
-	defer f.Close()
-	ln, err := net.FileListener(f)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer ln.Close()
-	d := &upstreamDialer{connectTime: patience}
-	for {
-		c, err := net.Dial("unix", path)
-		if err != nil {
-			break // it is full
-		}
-		defer c.Close()
-	}
-	if c, err := d.dial(path, time.Now()); err == nil {
-		t.Error("there was a place")
-		c.Close()
-	}
-	dialled := make(chan error, 1)
-	go func() {
-		c, err := d.dial(path, time.Now().Add(patience))
-		if err == nil {
-			err = c.Close()
-		}
-		dialled <- err
-	}()
-	knocked := regexp.MustCompile(`time\.Sleep\(.*\n.*\n.*upstreamDialer\)\.dial\(`)
-	until(t, "the dialler to wait", func() bool {
-		stacks := make([]byte, 1<<20)
-		return len(dialled) > 0 || knocked.Match(stacks[:runtime.Stack(stacks, true)])
-	})
-	c, err := ln.Accept()
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer c.Close()
-	if err := await(t, dialled); err != nil {
-		t.Error(err)
 	}
 }

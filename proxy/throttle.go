@@ -107,14 +107,14 @@ func (g *Gateway) delay(c *clientConn, ask *quota.Ask) (refusal *wire.Error, int
 	defer func() { g.gate.EndDelay(ask.Delay, time.Now()) }()
 	parked := g.park(c, ask.DelayUntil)
 	defer g.unpark(parked)
-	defer c.watch(func() { parked.cancel(errClientGone) })()
+	defer c.watch(func() { parked.Cancel(errClientGone) })()
 	for ex.report.Delay != nil {
 		select {
 		case <-ask.Delay.Turn:
 		case <-time.After(ask.Delay.Sleep):
-		case <-parked.done:
+		case <-parked.Done():
 		}
-		if interrupted = parked.gave(); interrupted != nil {
+		if interrupted = parked.Err(); interrupted != nil {
 			ex.report = quota.Report{}
 			return parked.verdict(), interrupted
 		}

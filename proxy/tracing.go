@@ -7,6 +7,7 @@ import (
 	"go.opentelemetry.io/otel/attribute"
 
 	"github.com/queengate/queengate/internal/tracing"
+	"github.com/queengate/queengate/proxy/internal/upstream"
 	"github.com/queengate/queengate/quota"
 	"github.com/queengate/queengate/wire"
 )
@@ -49,12 +50,12 @@ func endAdmission(s tracing.Span, r *quota.Report, e *wire.Error) {
 }
 
 // endAttempt ends the span of one attempt at a broker, when the head of its answer is there or will not come.
-func endAttempt(s tracing.Span, b *broker, a *answer, far progress, err error) {
-	s.Set(attribute.String("server.address", b.address))
+func endAttempt(s tracing.Span, b *upstream.Broker, a *upstream.Response, far upstream.Progress, err error) {
+	s.Set(attribute.String("server.address", b.Address))
 	switch {
 	case err == nil:
-		s.Set(attribute.Int("http.response.status_code", a.status()))
-		if a.status() >= 500 {
+		s.Set(attribute.Int("http.response.status_code", a.Status()))
+		if a.Status() >= 500 {
 			s.Fail("the broker failed")
 		}
 	case errors.Is(err, errClientGone):

@@ -6,6 +6,7 @@ import (
 	"github.com/valyala/fasthttp"
 
 	"github.com/queengate/queengate/proxy/auth"
+	"github.com/queengate/queengate/proxy/internal/upstream"
 	"github.com/queengate/queengate/quota"
 	"github.com/queengate/queengate/wire"
 )
@@ -61,8 +62,8 @@ func (g *Gateway) allowAcks(ex *exchange) *wire.Error {
 }
 
 // skipped is how many pushed messages the broker says that it did not store: duplicates and failed items.
-func skipped(a *answer, ask *quota.Ask) int {
-	stored, err := fasthttp.ParseUint(a.resp.Header.Peek(wire.HeaderStored))
+func skipped(a *upstream.Response, ask *quota.Ask) int {
+	stored, err := fasthttp.ParseUint(a.HTTP.Header.Peek(wire.HeaderStored))
 	if err != nil {
 		return 0
 	}
@@ -72,9 +73,9 @@ func skipped(a *answer, ask *quota.Ask) int {
 // concludeStored settles a transaction, replay or redrive that was answered with success, whether or not it had an
 // effect: the broker says in a header how many messages it stored or will return. One that stored none may have created
 // what it names all the same.
-func (g *Gateway) concludeStored(ex *exchange, a *answer, ask *quota.Ask) {
+func (g *Gateway) concludeStored(ex *exchange, a *upstream.Response, ask *quota.Ask) {
 	o := quota.Outcome{Stored: true, StoredBytes: ask.PayloadBytes, Skipped: skipped(a, ask)} // by a broker that does not say
-	if n, err := strconv.Atoi(string(a.resp.Header.Peek(wire.HeaderStored))); err == nil {
+	if n, err := strconv.Atoi(string(a.HTTP.Header.Peek(wire.HeaderStored))); err == nil {
 		o.Stored = n > 0
 		if ask.Cost == wire.CostReplay {
 			o.Returned = n

@@ -58,6 +58,7 @@ var mayImport = map[string][]string{
 	"quota/internal/redispipe": {},
 	"quota/meter":              {"internal/datadir", "internal/pg", "internal/spool"}, // what is not saved is in the data folder
 	"proxy":                    {"proxy/...", "plans", "quota/...", "wire", "internal/deadlines", "internal/fair", "internal/httpkit", "internal/obs", "internal/tracing"},
+	"proxy/internal/upstream":  {"plans", "wire", "internal/deadlines", "internal/httpkit", "internal/tracing"},
 	"proxy/login":              {"proxy/auth", "wire", "internal/pg"},
 	"proxy/auth":               {"plans", "wire", "internal/bearer", "internal/pg"},
 	"proxy/wipe":               {"plans", "wire", "internal/pg"},

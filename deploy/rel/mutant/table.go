@@ -249,12 +249,12 @@ var All = append([]Mutant{
 	},
 	{
 		"a hang-up is noticed at the end of its poll",
-		edit("proxy/upstream.go", "		_ = k.conn.Close() // the reader of it reports what happened\n", ""),
+		edit("proxy/internal/upstream/call.go", "		_ = call.conn.Close() // the reader reports the error\n", ""),
 		Kill{Run: gates("G2", "none", "-load", "24s"), Rule: "C4"},
 	},
 	{
 		"a poll whose client hung up keeps its slot",
-		edit("proxy/poll.go", "	case p.gave() == errClientGone:\n		g.settle(ex, quota.Outcome{})\n", "	case p.gave() == errClientGone:\n		ex.admission = nil\n"),
+		edit("proxy/poll.go", "	case p.Err() == errClientGone:\n		g.settle(ex, quota.Outcome{})\n", "	case p.Err() == errClientGone:\n		ex.admission = nil\n"),
 		Kill{Run: gates("G2", "none", "-load", "24s"), Rule: "C4"},
 	},
 	{
@@ -269,12 +269,12 @@ var All = append([]Mutant{
 	},
 	{
 		"a poll whose client hung up is forgotten with all that it holds",
-		edit("proxy/sleep.go", "			p.cancel(errClientGone)\n		} else {", "			return\n		} else {"),
+		edit("proxy/sleep.go", "			p.Cancel(errClientGone)\n		} else {", "			return\n		} else {"),
 		Kill{Run: gates("G2", "none", "-load", "24s"), Rule: "F1"},
 	},
 	{
 		"a push that a broker refused keeps its places",
-		edit("proxy/forward.go", "	case status >= 500 && a.saysNone():\n		g.refund(ex)\n", "	case status >= 500 && a.saysNone():\n		ex.admission = nil\n"),
+		edit("proxy/forward.go", "	case status >= 500 && saysNone(a):\n		g.refund(ex)\n", "	case status >= 500 && saysNone(a):\n		ex.admission = nil\n"),
 		Kill{Run: gates("G3", "N4:refusals", "-load", "30s"), Rule: "C5"},
 	},
 	{
@@ -326,12 +326,12 @@ var All = append([]Mutant{
 	},
 	{
 		"what is under way at a broker that hangs is left there",
-		edit("proxy/standing.go", "		b.conns.cut()", "		_ = b.conns.cut"),
+		edit("proxy/internal/upstream/broker.go", "		b.conns.abortBusy()", "		_ = b.conns.abortBusy"),
 		Kill{Run: []string{"-workloads", "G11", "-nemeses", "N4:deaf-back", "-brokers", "3", "-gateways", "2", "-quiet", "3s"}, Rule: "P2"},
 	},
 	{
 		"a pop hands on what its broker says",
-		edit("proxy/forward.go", "return a.status() >= 500 &&", "return a.status() >= 999 &&"),
+		edit("proxy/forward.go", "return a.Status() >= 500 &&", "return a.Status() >= 999 &&"),
 		Kill{Run: []string{
 			"-workloads", "G11", "-nemeses", "N4:errors", "-brokers", "3", "-gateways", "2", "-quiet", "3s", "-once=false", "-load", "50s",
 		}, Rule: "P1"},
@@ -339,19 +339,19 @@ var All = append([]Mutant{
 	{
 		"a broker that does not answer stays in its pool",
 		[]Edit{
-			{"proxy/standing.go", "	failuresOut = 2\n", "	failuresOut = 1 << 30\n"},
-			{"proxy/standing.go", "	lossesOut = 3\n", "	lossesOut = 1 << 30\n"},
+			{"proxy/internal/upstream/broker.go", "	unhealthyThreshold = 2\n", "	unhealthyThreshold = 1 << 30\n"},
+			{"proxy/internal/upstream/broker.go", "	ejectionThreshold = 3\n", "	ejectionThreshold = 1 << 30\n"},
 		},
 		Kill{Run: append(pooled("N4:deaf-back"), "-once=false", "-load", "50s"), Rule: "P2"}, // some of them are long
 	},
 	{
 		"a push goes to another broker when its answer was lost",
-		edit("proxy/forward.go", "		if far != unsent && !read {", "		if far == partial && !read {"),
+		edit("proxy/forward.go", "		if far != upstream.Unsent && !read {", "		if far == upstream.Partial && !read {"),
 		Kill{Run: pooled("N4:lost"), Rule: "D2"},
 	},
 	{
 		"a pool takes out all of its brokers",
-		edit("proxy/pool.go", "	return 2*others >= len(all)", "	return others < len(all)"),
+		edit("proxy/internal/upstream/pool.go", "	return 2*others >= len(all)", "	return others < len(all)"),
 		Kill{Run: pooled("N4:lost"), Rule: "P2"},
 	},
 }, stateMutants...)

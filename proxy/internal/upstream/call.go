@@ -1,0 +1,109 @@
+package upstream
+
+import (
+	"net"
+	"sync"
+	"time"
+)
+
+// Call lets another goroutine cancel a waiting request. Safe for concurrent use.
+type Call struct {
+	// mu guards conn, cause and wake.
+	mu    sync.Mutex
+	conn  net.Conn
+	cause error
+	wake  func()        // see OnAbort
+	done  chan struct{} // closed by Cancel
+}
+
+// NewCall returns an active call.
+func NewCall() *Call { return &Call{done: make(chan struct{})} }
+
+// Cancel closes the call's connection, which also ends the wait at the broker. Only the first cause is kept.
+func (call *Call) Cancel(cause error) {
+	call.mu.Lock()
+	defer call.mu.Unlock()
+	if call.cause != nil {
+		return
+	}
+	call.cause = cause
+	close(call.done)
+	if call.conn != nil {
+		_ = call.conn.Close() // the reader reports the error
+	}
+	call.notifyLocked()
+}
+
+// notify runs the OnAbort callback, if any.
+func (call *Call) notify() {
+	call.mu.Lock()
+	defer call.mu.Unlock()
+	call.notifyLocked()
+}
+
+func (call *Call) notifyLocked() {
+	if call.wake != nil {
+		call.wake()
+	}
+}
+
+// OnAbort sets a callback that runs when the call is canceled or its broker dies, or immediately if the call is already
+// canceled. It must not block. Passing nil removes it.
+func (call *Call) OnAbort(wake func()) {
+	call.mu.Lock()
+	defer call.mu.Unlock()
+	call.wake = wake
+	if wake != nil && call.cause != nil {
+		wake()
+	}
+}
+
+// attach binds the call to a connection. It returns false if the call is already canceled. call may be nil.
+func (call *Call) attach(c net.Conn) bool {
+	if call == nil {
+		return true
+	}
+	call.mu.Lock()
+	defer call.mu.Unlock()
+	if call.cause != nil {
+		return false
+	}
+	call.conn = c
+	return true
+}
+
+// detach undoes attach and returns the cancellation cause, if any.
+func (call *Call) detach() error {
+	if call == nil {
+		return nil
+	}
+	call.mu.Lock()
+	defer call.mu.Unlock()
+	call.conn = nil
+	return call.cause
+}
+
+// Done returns a channel that Cancel closes.
+func (call *Call) Done() <-chan struct{} { return call.done }
+
+// Err returns the cancellation cause, or nil.
+func (call *Call) Err() error {
+	call.mu.Lock()
+	defer call.mu.Unlock()
+	return call.cause
+}
+
+// Sleep waits for d, a change, the end time or cancellation. It reports whether the call should continue.
+func (call *Call) Sleep(d time.Duration, end time.Time, changes <-chan struct{}) bool {
+	d = min(d, time.Until(end))
+	if d > 0 {
+		t := time.NewTimer(d)
+		defer t.Stop()
+		select {
+		case <-t.C:
+		case <-changes:
+		case <-call.done:
+		}
+	}
+	return call.Err() == nil && time.Now().Before(end)
+}

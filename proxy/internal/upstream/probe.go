@@ -1,0 +1,111 @@
+package upstream
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"time"
+
+	"github.com/queengate/queengate/internal/httpkit"
+	"github.com/queengate/queengate/wire"
+)
+
+// Probe timeouts. A hung broker must be out of service within 2.5 s: 1.1 intervals, a liveness timeout, a quarter
+// interval and a second timeout. The readiness timeout allows for a slow database.
+const (
+	livezTimeout  = 500 * time.Millisecond
+	readyzTimeout = 2 * time.Second
+)
+
+const (
+	// maxProbesPerInterval limits probes triggered by failed requests.
+	maxProbesPerInterval = 20
+	// keyInterval is the time between key checks while the broker accepts the key.
+	keyInterval = 10 * time.Second
+)
+
+// prober runs one probe.
+type prober func(b *Broker, which probe) probeResult
+
+// watch runs one probe until ctx ends: once per interval with 10% jitter, four times as often while the broker is down
+// or changing state, and immediately after a failed request.
+func (ps *Pools) watch(ctx context.Context, b *Broker, which probe) {
+	var last time.Time
+	pause := time.NewTimer(0)
+	defer pause.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-b.probeNow[which]:
+			if early := ps.interval/maxProbesPerInterval - time.Since(last); early > 0 {
+				pause.Reset(early)
+				continue
+			}
+		case <-pause.C:
+		}
+		seen := b.faultCount()
+		v := ps.probe(b, which)
+		last = time.Now()
+		b.conns.expire(last)
+		next := ps.interval
+		if !b.recordProbe(which, v, seen, last) {
+			next /= 4
+		}
+		pause.Reset(next*9/10 + rand.N(next/5+1)) // jitter keeps gateways from probing together
+	}
+}
+
+// watchKey periodically checks that a ready broker accepts the gateway's key. Otherwise a gateway with a wrong key would
+// look healthy until its first request.
+func (ps *Pools) watchKey(ctx context.Context, b *Broker) {
+	tick := time.NewTicker(ps.interval)
+	defer tick.Stop()
+	var asked time.Time
+	for {
+		if now := time.Now(); b.Available(NeedReady) && (b.rejectsKey.Load() || now.Sub(asked) >= keyInterval) {
+			asked = now
+			ps.checkKey(b)
+		}
+		select {
+		case <-ctx.Done():
+			return
+		case <-tick.C:
+		}
+	}
+}
+
+// checkKeyHTTP sends a signed request that lists the names of the nil tenant.
+func (ps *Pools) checkKeyHTTP(b *Broker) {
+	now := time.Now()
+	self := &b.Pool.Self
+	tok, err := ps.tokens.Get(self, wire.AccessInternal, GatewaySubject, false, now)
+	if err != nil {
+		ps.log.Error("cannot sign cell token; skipping key check", "cell", b.Pool.Cell, "err", err)
+		return
+	}
+	req := fmt.Appendf(nil, "GET /internal/v1/tenants/%s/names?limit=2 HTTP/1.1\r\nHost: %s\r\n%s%s: %s\r\n\r\n",
+		self.BrokerTenant, b.Host, tok.Headers, wire.HeaderRequestID, httpkit.NewRequestID())
+	resp, _, err := ps.dialer.sendProbe(b, req, now.Add(readyzTimeout))
+	if err != nil {
+		return // the health probes report connection failures
+	}
+	b.recordResponse(resp)
+	resp.Discard()
+}
+
+// probeHTTP is the default prober.
+func (ps *Pools) probeHTTP(b *Broker, which probe) probeResult {
+	path := "/livez"
+	if which == readyz {
+		path = "/readyz"
+	}
+	req := fmt.Appendf(nil, "GET %s HTTP/1.1\r\nHost: broker\r\n\r\n", path)
+	resp, _, err := ps.dialer.sendProbe(b, req, time.Now().Add(ps.ProbeTimeouts[which]))
+	if err != nil {
+		return probeResult{unresponsive: unreachable(err) || closedByPeer(err)}
+	}
+	v := probeResult{responded: true, ok: resp.Status() >= 200 && resp.Status() < 300, draining: resp.draining()}
+	resp.Discard()
+	return v
+}

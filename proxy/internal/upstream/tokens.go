@@ -1,0 +1,106 @@
+package upstream
+
+import (
+	"crypto/ed25519"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/queengate/queengate/plans"
+	"github.com/queengate/queengate/wire"
+)
+
+// GatewaySubject is the token subject of the gateway's own requests.
+const GatewaySubject = "gateway"
+
+// Tokens are renewed well before they expire, to tolerate clock skew between gateway and broker.
+const (
+	tokenLife  = 120 * time.Second
+	tokenRenew = 60 * time.Second
+)
+
+// Token is a signed cell token, formatted as request headers.
+type Token struct {
+	cluster *plans.Cluster
+	Headers []byte // "Authorization: …\r\nX-Queen-Tenant: …\r\n"
+	renew   time.Time
+}
+
+type tokenKey struct {
+	cluster          uuid.UUID
+	access           wire.Access
+	subject          string
+	withholdPayloads bool
+}
+
+// Tokens signs and caches cell tokens. Safe for concurrent use.
+type Tokens struct {
+	key ed25519.PrivateKey
+
+	// mu guards what follows.
+	mu    sync.RWMutex
+	byKey map[tokenKey]*Token
+	swept time.Time // time of the last sweep
+}
+
+// Cache limits, needed because a tenant's issuer can create any number of subjects. From sweepTokens entries on, stale
+// tokens are swept once per sweepInterval. Beyond maxTokens, new tokens are not cached.
+const (
+	sweepTokens   = 4096
+	maxTokens     = 65536
+	sweepInterval = 10 * time.Second
+)
+
+// NewTokens returns a cache of tokens signed with key.
+func NewTokens(key ed25519.PrivateKey) *Tokens {
+	return &Tokens{key: key, byKey: map[tokenKey]*Token{}}
+}
+
+// Get returns a token for the cluster's tenant and limits, the subject and the access level. A plan change creates a new
+// *plans.Cluster, which invalidates the cached token.
+func (t *Tokens) Get(c *plans.Cluster, access wire.Access, subject string, withholdPayloads bool, now time.Time) (*Token, error) {
+	key := tokenKey{c.ID, access, subject, withholdPayloads}
+	t.mu.RLock()
+	tok := t.byKey[key]
+	t.mu.RUnlock()
+	if tok != nil && tok.cluster == c && now.Before(tok.renew) {
+		return tok, nil
+	}
+	claims := wire.CellClaims{
+		Subject: subject, Tenant: c.BrokerTenant, Cluster: c.Slug, Access: access, WithholdPayloads: withholdPayloads, Expires: now.Add(tokenLife),
+		RequestsPerSecond: c.Limits.RequestsPerSecond, // whatever its mode: it is the tenant's weight
+		Grants:            c.Grants(),
+	}
+	if c.Limits.Mode(plans.LimitQueues) == plans.Enforce {
+		claims.MaxQueues = c.Limits.MaxQueues
+	}
+	if c.Limits.Mode(plans.LimitPartitions) == plans.Enforce {
+		claims.MaxPartitions = c.Limits.MaxPartitionsPerQueue
+	}
+	if ceiling := c.Limits.MaxRetentionSeconds; c.Limits.Unbounded != plans.AllowUnbounded && ceiling != nil && *ceiling > 0 &&
+		c.Limits.Mode(plans.LimitRetention) == plans.Enforce {
+		claims.RetentionCeiling, claims.RefuseUnbounded = ceiling, c.Limits.Unbounded == plans.RefuseUnbounded
+	}
+	signed, err := wire.SignCell(t.key, c.Cell, claims, now)
+	if err != nil {
+		return nil, fmt.Errorf("sign for cell %s: %w", c.Cell, err)
+	}
+	lines := fmt.Appendf(nil, "Authorization: Bearer %s\r\n%s: %s\r\n", signed, wire.HeaderTenant, c.BrokerTenant)
+	tok = &Token{cluster: c, Headers: lines, renew: now.Add(tokenRenew)}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if len(t.byKey) >= sweepTokens && now.Sub(t.swept) >= sweepInterval {
+		t.swept = now
+		for key, old := range t.byKey {
+			if now.After(old.renew) {
+				delete(t.byKey, key)
+			}
+		}
+	}
+	if _, known := t.byKey[key]; known || len(t.byKey) < maxTokens {
+		t.byKey[key] = tok
+	}
+	return tok, nil
+}
