@@ -60,7 +60,7 @@ func TestPushResultsByItem(t *testing.T) {
 	c, _ := start(t, script(t, golden(t, "push_results")))
 	results, err := c.Push(t.Context(), Item{}, Item{}, Item{}, Item{})
 	var e *PushError
-	if !errors.As(err, &e) || e.Error() != "1 of 4 messages were not stored: the database is away" {
+	if !errors.As(err, &e) || e.Error() != "1 of 4 messages were not stored: the database is unavailable" {
 		t.Errorf("got %v", err)
 	}
 	var got []string

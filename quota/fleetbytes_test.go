@@ -26,7 +26,7 @@ func (o *overtime) measure(bytes int64) {
 }
 
 // From the first byte on the fleet lets in what fits under the cap and one request more of each gateway, at most, whatever
-// is in flight and however seldom brokers measure (W5: an upstream let 2.5 GB past a cap of 256 MiB).
+// is in flight and however seldom brokers measure (Queen's proxy let 2.5 GB past a cap of 256 MiB).
 func TestRetainedBytesAreTheFleets(t *testing.T) {
 	const size = 10
 	eachOvertime(t, false, retained(30_000), func(t *testing.T, o *overtime) {
@@ -250,7 +250,7 @@ func TestBytesAreSharedOutWithoutRedis(t *testing.T) {
 	}, 1, 3)
 }
 
-// W11: of a fleet one gateway asks a cell, for the clusters of all. When it stops, or its cell does not answer it, another does.
+// Of a fleet one gateway asks a cell, for the clusters of all. When it stops, or its cell does not answer it, another does.
 func TestOneGatewayAsksForAll(t *testing.T) {
 	t.Parallel()
 	w := newFleetWorld(t, redistest.Options(t), false)

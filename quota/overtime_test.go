@@ -172,7 +172,7 @@ func monthOf(now time.Time) meter.Month {
 	return m
 }
 
-// The fleet stores exactly the month's allowance: no message more, and none that was left is refused (W12: a block within
+// The fleet stores exactly the month's allowance: no message more, and none that was left is refused (a block within
 // one request, not an hour).
 func TestAMonthIsTheFleets(t *testing.T) {
 	eachOvertime(t, false, allowance(3000), func(t *testing.T, o *overtime) {

@@ -16,7 +16,7 @@ const (
 )
 
 // MessageID computes the id of a message: UUIDv7 layout from the created_at milliseconds (48 bits), the offset (40
-// bits) and the partition surrogate (34 bits, bit-mixed), so ids rise with offsets within a partition (design.md 3).
+// bits) and the partition surrogate (34 bits, bit-mixed), so ids rise with offsets within a partition.
 //
 //	milliseconds 48 | version 4 | offset, high 12 | variant 2 | offset, low 28 | mixed partition 34
 //

@@ -327,7 +327,7 @@ func contended(err error) error {
 	switch pg.State(err) {
 	case lockNotAvailable, queryCanceled, serializationFailure:
 		e := wire.Wrap(wire.DatabaseUnavailable, err)
-		e.Detail, e.RetryAfter, e.Outcome = "the database could not carry this out within its own bounds", time.Second, wire.OutcomeNone
+		e.Detail, e.RetryAfter, e.Outcome = "the database hit its statement or lock time limit; retry the transaction", time.Second, wire.OutcomeNone
 		return e
 	}
 	return err

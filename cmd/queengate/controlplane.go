@@ -57,7 +57,7 @@ func (c *config) serveControlPlane(ctx context.Context, p controlPlane) error {
 	}
 	api := control.New(control.Options{
 		Log: p.log.With("part", "control"), Pool: pool, Book: p.book, Gateway: g, Version: obs.Version(), Secret: p.key.Seed(),
-		Login: logins,
+		Login:   logins,
 		Domains: c.Gateway.Domains, Resolvers: c.ACME.Resolvers,
 	})
 	if p.private != nil {

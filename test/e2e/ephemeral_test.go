@@ -111,7 +111,9 @@ func TestEphemeralPauseAndTenantDeletion(t *testing.T) {
 	op.want(200, "PUT /cells/local/maintenance", `{"ephemeral":false}`)
 	queues.want(200, pop, nil).has(`{"messages":[{"payload":"x"}]}`)
 
-	held := func() float64 { return metric(t, s.proc.Credentials.BrokerURL+"/metrics/prometheus", "queengate_broker_ephemeral_bytes") }
+	held := func() float64 {
+		return metric(t, s.proc.Credentials.BrokerURL+"/metrics/prometheus", "queengate_broker_ephemeral_bytes")
+	}
 	if held() == 0 {
 		t.Fatal("the leased message takes no memory")
 	}

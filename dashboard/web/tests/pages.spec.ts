@@ -39,6 +39,7 @@ test('every page is accessible, fits a phone and shows markup as text', async ({
     Messages: [markup, [markup, JSON.stringify(markup)]],
     'Consumer groups': [markup, [markup, markup]],
     'Ephemeral queues': [markup, [markup, 'Pending']],
+    Streams: ['No stream queries'],
     Timers: ['No pending timers'],
     'Dead letters': [markup, [markup, 'Common errors']],
     Traces: [markup, [markup, JSON.stringify(markup)]],

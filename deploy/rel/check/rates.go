@@ -17,7 +17,7 @@ const (
 	editTime = 2 * time.Second
 	// cutOff is for how long a gateway may spend its part of the rate after it has lost Redis while others have not: it is
 	// missed after three seconds, and beats once a second. It counts as dead after eight, of which one may lie before the
-	// cut, and then spends its part for as long as it is cut off. See docs/design/fleet-limits.md.
+	// cut, and then spends its part for as long as it is cut off. See docs/design/quotas.md.
 	cutOff, countsAsDead = 5 * time.Second, 7 * time.Second
 	// awayTime is how long a gateway may take to know that Redis is away.
 	awayTime = time.Second

@@ -35,7 +35,7 @@ var checklist = []struct {
 	{"consumer-groups and lagging are bare arrays, lagging is snake_case and not shadowed by a group", testGroupLists},
 	{"DELETE of a group is 200 with a body", testDeleteGroup},
 	{"KV answers one result per operation, with boolean verdicts", testKV},
-	{"streams are not part of this server: their routes are 404", testNoStreams},
+	{"the stream route that preceded /streams/v1 is 404", testNoLegacyStreams},
 	{"roles: write-only pushes and does not pop, read-only does not pop, rw is no admin", testRoles},
 	{"an unknown route is 404 no_such_route, /health is 200 or 503", testUnknownRouteAndHealth},
 	{"a body of 64 MiB and one byte is 413, invalid UTF-8 is 400", testBodyBounds},

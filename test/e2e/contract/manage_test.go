@@ -135,8 +135,8 @@ func absent(t *testing.T, s *service, calls ...[3]string) {
 	}
 }
 
-func testNoStreams(t *testing.T, s *service) {
-	absent(t, s, [3]string{"POST", "/streams/v1/queries", `{"name":"n"}`}, [3]string{"POST", "/streams/v1/cycle", `{}`}, [3]string{"POST", "/api/v1/stream/poll", `{}`})
+func testNoLegacyStreams(t *testing.T, s *service) {
+	absent(t, s, [3]string{"POST", "/api/v1/stream/poll", `{}`})
 }
 
 func testRoles(t *testing.T, _ *service) {

@@ -21,6 +21,7 @@ import {
   UserCog,
   Users,
   Workflow,
+  Waves,
   Zap,
   type LucideIcon,
 } from 'lucide-preact';
@@ -49,6 +50,7 @@ import { GroupDetail, Groups } from '../pages/queues/groups';
 import { KeyValue } from '../pages/queues/kv';
 import { Queues } from '../pages/queues/list';
 import { MessageDetail, Messages } from '../pages/queues/messages';
+import { StreamDetail, Streams } from '../pages/queues/streams';
 import { Timers } from '../pages/queues/timers';
 import { Traces } from '../pages/queues/traces';
 
@@ -75,6 +77,7 @@ export const routes: PageRoute[] = [
   { path: 'queues', for: 'queues', page: Queues, detail: Queue, nav: ['Queues', Layers] },
   { path: 'messages', for: 'queues', page: Messages, detail: MessageDetail, nav: ['Messages', Mail] },
   { path: 'groups', for: 'queues', page: Groups, detail: GroupDetail, nav: ['Consumer groups', Workflow] },
+  { path: 'streams', for: 'queues', page: Streams, detail: StreamDetail, nav: ['Streams', Waves] },
   { path: 'ephemeral', for: 'queues', page: EphemeralQueues, detail: EphemeralDetail, nav: ['Ephemeral queues', Zap] },
   { path: 'timers', for: 'queues', page: Timers, nav: ['Timers', AlarmClock] },
   { path: 'dead-letters', for: 'queues', page: DeadLetters, nav: ['Dead letters', MailX] },

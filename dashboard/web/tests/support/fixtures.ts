@@ -73,7 +73,7 @@ export const test = base.extend<Fixtures, { server: Server }>({
       withServer({}, async (server) => {
         await server.admin('POST', '/plans', {
           code: 'no-limits',
-          features: { kv: true, traces: true, timers: true, ephemeral: true },
+          features: { kv: true, traces: true, streams: true, timers: true, ephemeral: true },
         });
         await use(server);
       }),
