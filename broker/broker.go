@@ -145,6 +145,9 @@ const maxHeadBytes = 32 << 10
 
 // New returns a broker. cfg must have passed Validate.
 func New(log *slog.Logger, deps Deps, cfg Config) *Broker {
+	if deps.Registry == nil {
+		deps.Registry = prometheus.NewRegistry()
+	}
 	b := &Broker{log: log, db: deps.Store, deps: deps, cfg: cfg.withDefaults(), tracer: deps.Tracer}
 	b.names = cache.NewNames()
 	b.weights = &fair.Weights[uuid.UUID]{}

@@ -48,9 +48,6 @@ type flights struct {
 }
 
 func newMetrics(reg *prometheus.Registry, b *Broker) *metrics {
-	if reg == nil {
-		reg = prometheus.NewRegistry()
-	}
 	m := &metrics{
 		registry: reg, requests: map[string]*[6]prometheus.Counter{}, seconds: map[string]prometheus.Observer{},
 		calls: map[string]tally{}, flights: map[string]flights{},
