@@ -211,7 +211,7 @@ func TestErrorCarriesTheRefusal(t *testing.T) {
 	if d := cmp.Diff(want, e, cmp.AllowUnexported(Error{})); d != "" {
 		t.Error(d)
 	}
-	const text = "403 storage_quota_exceeded: the cluster's retained bytes are used up (limit storage: 1001 of 1000 bytes) [request r-7]"
+	const text = "403 storage_quota_exceeded: the cluster's storage quota is used up; delete messages or raise the limit (limit storage: 1001 of 1000 bytes) [request r-7]"
 	if e.Error() != text {
 		t.Errorf("got %q, want %q", e.Error(), text)
 	}

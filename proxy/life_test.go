@@ -79,6 +79,26 @@ func TestEveryRouteUnderEveryFeature(t *testing.T) {
 // popped and read what belongs to a feature).
 func TestScopesKeepToTheirDirections(t *testing.T) {
 	t.Parallel()
+	const produce, consume, read, admin = plans.ScopeProduce, plans.ScopeConsume, plans.ScopeRead, plans.ScopeAdmin
+	// These features have their own rules. Operations in a body may require more; the end-to-end tests cover those.
+	stateRoutes := map[string]plans.Scope{}
+	for scopes, routes := range map[plans.Scope][]string{
+		produce:         {"PUT /api/v1/kv/:ns/:key", "POST /api/v1/ephemeral/push"},
+		produce | admin: {"DELETE /api/v1/kv/:ns/:key", "POST /api/v1/timers", "DELETE /api/v1/timers/:queue/:timerKey"},
+		consume: {
+			"GET /api/v1/ephemeral/pop", "POST /api/v1/ephemeral/ack", "POST /streams/v1/queries", "POST /streams/v1/state/get",
+			"POST /streams/v1/state/partitions", "POST /streams/v1/cycle", "POST /streams/v1/claim",
+		},
+		admin: {
+			"POST /api/v1/ephemeral/configure", "POST /api/v1/ephemeral/reset", "DELETE /api/v1/ephemeral/queue/:queue",
+			"DELETE /streams/v1/queries/:name",
+		},
+		produce | consume | read | admin: {"POST /api/v1/kv", "GET /api/v1/kv/:ns/:key", "POST /api/v1/locks", "POST /api/v1/resources/kv/list"},
+	} {
+		for _, name := range routes {
+			stateRoutes[name] = scopes
+		}
+	}
 	reach := map[plans.Scope]map[wire.Flow]bool{
 		plans.ScopeProduce: {wire.FlowPush: true, wire.FlowMixed: true},
 		plans.ScopeConsume: {wire.FlowOut: true, wire.FlowWrite: true}, // a consumer writes trace events
@@ -89,6 +109,12 @@ func TestScopesKeepToTheirDirections(t *testing.T) {
 		for _, r := range clientRoutes() {
 			c := &plans.Cluster{ID: uuid.New(), Features: map[string]bool{string(r.Feature()): true}}
 			e := entitledBy(scope, c, r)
+			if want, ok := stateRoutes[r.Name()]; ok {
+				if got := e == nil; got != want.Has(scope) {
+					t.Errorf("scope %v on %s: allowed %t", scope.Names(), r.Name(), got)
+				}
+				continue
+			}
 			if e == nil && !may[r.Flow()] {
 				t.Errorf("scope %v reaches %s %s, which goes %s", scope.Names(), r.Method, r.Pattern, r.Flow())
 			}

@@ -18,13 +18,15 @@ func TestARaisedRateCountsFromTheEdit(t *testing.T) {
 			c = edited(c, messageRate(rate, 100))
 			key = &plans.Key{ID: keyID, LimitedAs: keyID, Cluster: c, Limits: &plans.KeyLimits{MessagesPerSecond: &rate, MessagesBurst: new(100.0)}}
 			g.(*Gate).ApplyLimits(plans.Compose(plans.Facts{Clusters: []*plans.Cluster{c}, Keys: []*plans.Key{key}}), start)
+			if f := g.(*Gate).fleet; f != nil {
+				f.pipe.Wait()
+			}
 		}
-		withKey := func(a *Ask) *Ask { a.Key = key; return a }
 		setRate(0.001)
-		admit(t, g, c, withKey(push(100)), start)
+		admit(t, g, c, by(key, push(100)), start)
 		setRate(10)
 		later := start.Add(2 * time.Second)
-		admit(t, g, c, withKey(push(20)), later)
+		admit(t, g, c, by(key, push(20)), later)
 		refused(t, g, c, push(1), later, wire.RateLimited, plans.LimitMessages)
 	})
 }

@@ -198,8 +198,10 @@ func TestAWipeLeavesNothingOfTheTenantAndAllOfTheOthers(t *testing.T) {
 			order = append(order, s.What)
 		}
 	}
-	want := []string{"redrives", "timers", "dead letters", "partitions", "queues", "log", "registrations", "traces", "history", "ledger", "tenant"}
-	if d := cmp.Diff(want[:8], order[:8]); d != "" || !slices.Equal(order[8:], want[9:]) {
+	want := []string{
+		"kv", "ephemeral queues", "redrives", "timers", "dead letters", "streams", "partitions", "queues", "log", "registrations", "traces", "history", "tenant",
+	}
+	if !slices.Equal(order, want) {
 		t.Errorf("the order of the steps: %v", order)
 	}
 	// A wipe of nobody is done at once and makes no tenant.
