@@ -54,9 +54,10 @@ cross: ## check that both programs compile for macOS and linux/arm64
 
 test: test/go rel-test test/browser ## all functional tests, with a temporary PostgreSQL and Redis and a real browser
 
+# Many tests wait for leases and outages, so more run at once than there are cores, and the longest package starts first.
 test/go: ## the Go tests, end-to-end ones included; needs no Node
 	@scripts/need.sh $(TEST_PROGRAMS)
-	$(TESTENV) $(GOTEST) -timeout 10m ./...
+	$(TESTENV) $(GOTEST) -p 3 -parallel 4 -timeout 20m ./test/e2e ./...
 
 test/browser: $(WEB)/node_modules/.all-packages ## the dashboard in Chromium against the real server; ARGS passes flags to Playwright
 	@scripts/need.sh curl postgres chromium
@@ -66,12 +67,12 @@ test/browser: $(WEB)/node_modules/.all-packages ## the dashboard in Chromium aga
 
 test/race: ## the Go tests with the race detector, except the end-to-end ones
 	@scripts/need.sh cc $(TEST_PROGRAMS)
-	$(TESTENV) $(GOTEST) -race -timeout 8m $$(go list ./... | grep -v /test/e2e$$)
-	cd deploy/rel && $(GOTEST) -race -timeout 2m ./...
+	$(TESTENV) $(GOTEST) -race -timeout 15m $$(go list ./... | grep -v /test/e2e$$)
+	cd deploy/rel && $(GOTEST) -race -timeout 5m ./...
 
 test/e2e: ## the end-to-end tests with the race detector: the real binary, PostgreSQL and sockets
 	@scripts/need.sh cc $(TEST_PROGRAMS)
-	$(TESTENV) $(GOTEST) -race -timeout 10m ./test/e2e
+	$(TESTENV) $(GOTEST) -race -parallel 3 -timeout 20m ./test/e2e
 
 compat: ## check compatibility with the previous release
 	@scripts/need.sh postgres

@@ -47,7 +47,7 @@ if [ -z "${QUEENGATE_TEST_POSTGRES:-}" ]; then
 	(cd / && "${as[@]}" "$bin/initdb" -D "$work/pg/data" -U postgres -A trust -E UTF8 --locale=C --no-sync --no-instructions >"$work/initdb.log" 2>&1) ||
 		{ cat "$work/initdb.log" >&2; exit 1; }
 	(cd / && exec "${as[@]}" "$bin/postgres" -D "$work/pg/data" -k "$work/pg" -c listen_addresses= -c fsync=off -c full_page_writes=off \
-		-c max_connections=400 -c shared_buffers=256MB -c jit=off -c autovacuum_naptime=10s) >"$work/postgres.log" 2>&1 &
+		-c max_connections=800 -c shared_buffers=256MB -c jit=off -c autovacuum_naptime=10s) >"$work/postgres.log" 2>&1 &
 	postgres_pid=$!
 	export QUEENGATE_TEST_POSTGRES="host=$work/pg user=postgres"
 fi

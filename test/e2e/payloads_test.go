@@ -47,6 +47,7 @@ func TestReadingShowsPayloadsToWhoMaySeeThem(t *testing.T) {
 	if r := c.ack(t, []m{ackOf(msg, "dlq")}, "g"); !r[0].DLQ {
 		t.Fatalf("buried %+v", r)
 	}
+	ask("POST", "/api/v1/ephemeral/push", m{"queue": "q", "messages": []m{{"payload": marker}}}, c.full, 201)
 	redrive := decode[struct{ ID string }](t, []byte(ask("POST", "/api/v1/dlq/redrive", m{"queue": "q", "partition": "none"}, c.full, 202)))
 	params := map[string]string{
 		":queue": "q", ":partition": msg.PartitionID, ":transaction": msg.TransactionID, ":group": "g", ":name": "n", ":id": redrive.ID, ":timerKey": "k",

@@ -179,7 +179,7 @@ func (api *API) listPartitions(x *httpapi.Exchange) error {
 		Partitions []entry            `json:"partitions"`
 		Pagination httpapi.Pagination `json:"pagination"`
 		Total      int64              `json:"total"`
-	}{all, httpapi.Pagination{f.Limit, f.Offset}, total})
+	}{all, httpapi.Pagination{Limit: f.Limit, Offset: f.Offset}, total})
 }
 
 // queueDepth returns what a group has to read in a queue, or 404.

@@ -45,7 +45,7 @@ type Credentials struct {
 // Build compiles cmd/queengate into dir and returns the path of the binary. flags go to go build.
 func Build(ctx context.Context, dir string, flags ...string) (string, error) {
 	bin := filepath.Join(dir, "queengate")
-	args := append(append([]string{"build"}, flags...), "-o", bin, "github.com/queengate/queengate/cmd/queengate")
+	args := append(append([]string{"build", "-ldflags=-w"}, flags...), "-o", bin, "github.com/queengate/queengate/cmd/queengate")
 	out, err := exec.CommandContext(ctx, "go", args...).CombinedOutput()
 	if err != nil {
 		return "", fmt.Errorf("go build: %w\n%s", err, out)
