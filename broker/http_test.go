@@ -125,6 +125,7 @@ func TestAmbiguousRequestsAreRefused(t *testing.T) {
 		"unannounced trailer": "POST /api/v1/push HTTP/1.1\r\nHost: q\r\nTransfer-Encoding: chunked\r\n\r\n" + chunked + "X-Queen-Tenant: x\r\n\r\n",
 		"HTTP/2.0":            "GET /livez HTTP/2.0\r\nHost: q\r\n\r\n",
 		"NUL in an extension": "POST /api/v1/push HTTP/1.1\r\nHost: q\r\nTransfer-Encoding: chunked\r\n\r\n1;\x00\r\n \r\n" + chunked + "\r\n",
+		"unsent trailer":      "POST /api/v1/push HTTP/1.1\r\nHost: q\r\nTrailer: X-Queen-Tenant\r\nTransfer-Encoding: chunked\r\n\r\n" + chunked + "\r\n",
 		"nonsense":            "NONSENSE\r\n\r\n",
 		"two body lengths":    "POST /api/v1/push HTTP/1.1\r\nHost: q\r\nContent-Length: 37\r\nContent-Length: 38\r\n\r\n" + body + " ",
 	} {
