@@ -63,10 +63,10 @@ type months struct {
 func (ms *months) init() {
 	ms.dirty, ms.forgotten = map[uuid.UUID]*ledger{}, map[uuid.UUID]struct{}{}
 	ms.warned = prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "queengate_quota_month_warnings_total", Help: "Marks of monthly allowances that were passed and told by this gateway, in percent.",
+		Name: "queengate_quota_month_warnings_total", Help: "Monthly quota warnings raised by this gateway, by percent used.",
 	}, []string{"percent"})
 	ms.saves = prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "queengate_quota_month_saves_total", Help: "Rounds of saving what months have used, by result.",
+		Name: "queengate_quota_month_saves_total", Help: "Saves of monthly usage, by result.",
 	}, []string{"result"})
 }
 
@@ -98,10 +98,10 @@ func (g *Gate) saveUntil(ctx context.Context) error {
 	for ctx.Err() == nil {
 		switch err := g.SaveMonths(ctx); {
 		case err != nil && !failing && ctx.Err() == nil:
-			g.log.Warn("what months have used is not saved, and is kept until it is", "err", err)
+			g.log.Warn("cannot save monthly usage; will retry", "err", err)
 			failing = true
 		case err == nil && failing:
-			g.log.Info("what months have used is saved again")
+			g.log.Info("saving monthly usage works again")
 			failing = false
 		}
 		select {
@@ -113,9 +113,9 @@ func (g *Gate) saveUntil(ctx context.Context) error {
 	switch err := g.SaveMonths(context.WithoutCancel(ctx)); {
 	case err == nil:
 	case g.months.shelved:
-		g.log.Warn("what months have used since it was saved last is kept for the next start", "err", err)
+		g.log.Warn("unsaved monthly usage is kept on disk for the next start", "err", err)
 	default:
-		g.log.Error("what months have used since it was saved last is lost to the control database", "err", err)
+		g.log.Error("unsaved monthly usage is lost", "err", err)
 	}
 	return nil
 }
@@ -290,7 +290,7 @@ func (g *Gate) warn(ctx context.Context, u *unsaved, from int, total int64) erro
 		}
 		if first {
 			g.months.warned.WithLabelValues(fmt.Sprint(percent)).Inc()
-			g.log.Warn("a monthly allowance is used up to a mark", "cluster", u.Cluster, "month", u.Month.String(),
+			g.log.Warn("monthly usage passed a warning threshold", "cluster", u.Cluster, "month", u.Month.String(),
 				"percent", percent, "messages", total, "allowance", u.most)
 		}
 	}

@@ -20,7 +20,7 @@ type fleetStats struct {
 func (s *fleetStats) init() {
 	by := prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "queengate_quota_decided_total",
-		Help: "Requests by who decided: redis, a lease taken from it, or this gateway alone (no shared limit, or Redis away).",
+		Help: "Requests by where limits were checked: in Redis, from a lease, or locally.",
 	}, []string{"by"})
 	s.redis, s.leased, s.local = by.WithLabelValues("redis"), by.WithLabelValues("lease"), by.WithLabelValues("local")
 	s.decided = by
@@ -36,13 +36,13 @@ func (s *fleetStats) init() {
 		Buckets: prometheus.ExponentialBuckets(1, 2, 8),
 	})
 	s.losses = prometheus.NewCounter(prometheus.CounterOpts{
-		Name: "queengate_quota_redis_losses_total", Help: "Times that Redis went away.",
+		Name: "queengate_quota_redis_losses_total", Help: "Redis outages.",
 	})
 	s.drift = prometheus.NewGauge(prometheus.GaugeOpts{
-		Name: "queengate_quota_slots_drift", Help: "Slots in Redis less those of real polls, of the cluster that was compared last.",
+		Name: "queengate_quota_slots_drift", Help: "Poll slots in Redis minus actual polls, for the last cluster checked.",
 	})
 	s.repairs = prometheus.NewCounter(prometheus.CounterOpts{
-		Name: "queengate_quota_slots_repairs_total", Help: "Times that the slots of a cluster were told to Redis anew.",
+		Name: "queengate_quota_slots_repairs_total", Help: "Resynchronizations of a cluster's poll slots with Redis.",
 	})
 }
 

@@ -34,7 +34,7 @@ func (g *Gate) recall() error {
 		if left, err = ms.shelf.Read(); err != nil {
 			return err
 		}
-		g.log.Error("what months had used when the gateway stopped is not known", "err", damaged)
+		g.log.Error("cannot read the unsaved monthly usage of the last run", "err", damaged)
 	}
 	ms.left, ms.shelved, ms.recalled = left, len(left) > 0, true
 	return nil
