@@ -51,7 +51,7 @@ func (g *Gate) saveLeft(ctx context.Context) error {
 		for len(u.Counts) > 0 {
 			n := min(len(u.Counts), saveBatch)
 			if _, err := ms.store.Save(ctx, u.Gateway, u.Counts[:n]); err != nil {
-				return fmt.Errorf("save what months had used when the gateway stopped: %w", err)
+				return fmt.Errorf("save the monthly usage of the last run: %w", err)
 			}
 			u.Counts = u.Counts[n:]
 		}
