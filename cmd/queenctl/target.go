@@ -2,10 +2,12 @@ package main
 
 import (
 	"cmp"
+	"context"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"net"
 	"net/http"
 	"net/url"
 	"os"
@@ -88,11 +90,26 @@ func (a *app) target() (target, error) {
 	return t, t.validate()
 }
 
+// newTransport returns a transport that, like curl and browsers, treats <cluster>.localhost as localhost (RFC 6761).
+func newTransport() *http.Transport {
+	t := http.DefaultTransport.(*http.Transport).Clone()
+	t.MaxIdleConnsPerHost = t.MaxIdleConns
+	dial := t.DialContext
+	t.DialContext = func(ctx context.Context, network, addr string) (net.Conn, error) {
+		if host, port, err := net.SplitHostPort(addr); err == nil && strings.HasSuffix(strings.ToLower(host), ".localhost") {
+			addr = net.JoinHostPort("localhost", port)
+		}
+		return dial(ctx, network, addr)
+	}
+	return t
+}
+
 // connect resolves the target and returns an HTTP client that trusts its certificate authority.
 func (a *app) connect() (target, *http.Client, error) {
 	t, err := a.target()
+	transport := newTransport()
 	if err != nil || t.CAFile == "" {
-		return t, nil, err
+		return t, &http.Client{Transport: transport}, err
 	}
 	pem, err := os.ReadFile(t.CAFile)
 	if err != nil {
@@ -102,7 +119,6 @@ func (a *app) connect() (target, *http.Client, error) {
 	if !roots.AppendCertsFromPEM(pem) {
 		return t, nil, fmt.Errorf("ca_file: %s contains no PEM certificate", t.CAFile)
 	}
-	transport := http.DefaultTransport.(*http.Transport).Clone()
 	transport.TLSClientConfig = &tls.Config{RootCAs: roots}
 	return t, &http.Client{Transport: transport}, nil
 }
