@@ -12,7 +12,7 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// The database owns the rules for limits, modes and features. These checks apply them entry by entry to name the bad field.
+// The database owns the rules for limits and modes. These checks apply them entry by entry to name the bad field.
 
 // checkEntries refuses the first entry of a map that the SQL function valid rejects.
 func checkEntries[V any](c *call, field, valid string, entries map[string]V, expected string) error {
@@ -30,6 +30,7 @@ func checkEntries[V any](c *call, field, valid string, entries map[string]V, exp
 var (
 	planLimitNames = slices.Sorted(maps.Keys(new(plans.Limits).ByName()))
 	keyLimitNames  = []string{"max_req_per_sec", "req_burst", "max_msgs_per_sec", "msgs_burst"}
+	planFeatures   = []wire.Feature{wire.FeatureTraces, wire.FeatureKV, wire.FeatureTimers, wire.FeatureStreams, wire.FeatureEphemeral}
 )
 
 // checkLimits checks the names and ranges of limits, and that they do not contradict each other once merged over base.
@@ -72,14 +73,20 @@ func checkModes(c *call, field string, modes wire.Modes) error {
 	return checkEntries(c, field, "valid_modes", modes, "enforce, shadow or off, for one of "+strings.Join(names, ", "))
 }
 
-func checkPlan(c *call, in wire.PlanPatch, base wire.Limits) error {
-	if err := checkLimits(c, "limits", in.Limits, base, planLimitNames); err != nil {
+func checkPlan(c *call, in wire.PlanPatch, old wire.Plan) error {
+	if err := checkLimits(c, "limits", in.Limits, old.Limits, planLimitNames); err != nil {
 		return err
 	}
 	if err := checkModes(c, "modes", in.Modes); err != nil {
 		return err
 	}
-	return checkEntries(c, "features", "valid_features", in.Features, "a name of lower-case letters and underscores")
+	for _, name := range slices.Sorted(maps.Keys(in.Features)) {
+		// SQL accepts other names. A plan that already has one must stay editable.
+		if _, stored := old.Features[name]; !stored && !slices.Contains(planFeatures, wire.Feature(name)) {
+			return badField(joinField("features", name), "unknown feature; expected one of %v", planFeatures)
+		}
+	}
+	return nil
 }
 
 // checkOverrides checks a cluster's overrides against its plan. An operator may throttle a cluster below the plan's batch or

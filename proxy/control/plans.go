@@ -33,7 +33,7 @@ func getPlan(c *call) (wire.Plan, error) {
 }
 
 func createPlan(c *call, in wire.PlanCreate) (wire.Plan, error) {
-	if err := checkPlan(c, in.PlanPatch, nil); err != nil {
+	if err := checkPlan(c, in.PlanPatch, wire.Plan{}); err != nil {
 		return wire.Plan{}, err
 	}
 	err := c.exec("code", `SELECT queengate.create_plan($1, coalesce($2, $1), coalesce($3::jsonb, '{}'), coalesce($4::jsonb, '{}'),
@@ -50,7 +50,7 @@ func patchPlan(c *call, in wire.PlanPatch) (wire.Plan, error) {
 	if err != nil {
 		return old, err
 	}
-	e := edit{c, checkPlan(c, in, old.Limits)}
+	e := edit{c, checkPlan(c, in, old)}
 	e.set(in.Limits != nil || in.Features != nil || in.Modes != nil || differs(in.Name, old.Name) || differs(in.Active, old.Active), "",
 		"SELECT queengate.set_plan($1, coalesce($2::jsonb, '{}'), $3, $4, $5, $6)", old.Code, in.Limits, in.Features, in.Modes, in.Name, in.Active)
 	e.set(differs(in.UnboundedRetention, old.UnboundedRetention) || differs(in.MonthlyBasis, old.MonthlyBasis), "",

@@ -52,6 +52,8 @@ func TestAdminRefusalsNameTheFieldAndChangeNothing(t *testing.T) {
 		{400, plan, `{"limits":{"max_batch_items":500}}`, "limits.max_batch_items"},
 		{400, plan, `{"modes":{"req":"maybe"}}`, "modes.req"},
 		{400, plan, `{"features":{"K V":true}}`, "features.K V"},
+		{400, plan, `{"features":{"timer":true}}`, "features.timer"},
+		{400, "POST /plans", `{"code":"a","features":{"stream":true}}`, "features.stream"},
 		{400, plan, `{"features":{"kv":null}}`, "features.kv"},
 		{409, "DELETE /plans/free", ``, ""},
 		{404, "DELETE /plans/none", ``, ""},
