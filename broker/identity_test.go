@@ -112,9 +112,9 @@ func TestAuthorizationMatrix(t *testing.T) {
 	t.Parallel()
 	m := newMint(t)
 	w := setup(t, m.tenancy)
-	tenant := uuid.New()
-	fill := strings.NewReplacer(":queue", "q", ":partition", "p", ":lease", uuid.NewString(), ":tenant", tenant.String())
 	for _, r := range wire.Routes {
+		tenant := uuid.New() // one route deletes its tenant
+		fill := strings.NewReplacer(":queue", "q", ":partition", "p", ":lease", uuid.NewString(), ":tenant", tenant.String())
 		for _, access := range []wire.Access{wire.AccessReadOnly, wire.AccessWriteOnly, wire.AccessReadWrite, wire.AccessAdmin, wire.AccessInternal} {
 			a := w.do(r.Method, fill.Replace(r.Pattern), "", m.headers(tenant, access)...)
 			if refused := a.status == 403; refused == access.Admits(r.Access) {

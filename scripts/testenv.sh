@@ -7,7 +7,13 @@ set -euo pipefail
 [ $# -gt 0 ] || { echo "usage: testenv.sh COMMAND [ARGUMENT...]" >&2; exit 2; }
 here=$(cd "$(dirname "$0")" && pwd)
 
-work=$(mktemp -d /tmp/queengate-test.XXXXXX)
+# Tests create and drop a thousand databases, which is much faster in memory. Use it if 4 GiB are free and programs may run there.
+base=/tmp
+if [ -w /dev/shm ] && ! grep -q ' /dev/shm .*noexec' /proc/mounts && [ "$(df -Pk /dev/shm | awk 'NR == 2 {print $4}')" -gt 4194304 ]; then
+	base=/dev/shm
+	export TMPDIR=$base
+fi
+work=$(mktemp -d "$base/queengate-test.XXXXXX")
 postgres_pid="" redis_pid=""
 cleanup() {
 	status=$?

@@ -50,7 +50,7 @@ func DSN(t testing.TB, sets ...migrations.Set) string {
 	template := ensureTemplate(t, ctx, conn, sets)
 	name := fmt.Sprintf("t_%d_%d_%d", os.Getpid(), time.Now().UnixNano()%1e9, serial.Add(1))
 	if err := exclusively(ctx, conn, func() error {
-		_, err := conn.Exec(ctx, fmt.Sprintf("CREATE DATABASE %s TEMPLATE %s", name, template))
+		_, err := conn.Exec(ctx, fmt.Sprintf("CREATE DATABASE %s TEMPLATE %s STRATEGY FILE_COPY", name, template))
 		return err
 	}); err != nil {
 		t.Fatalf("clone template: %v", err)
