@@ -161,6 +161,9 @@ func (f *kvFields) checkKey(key string) string {
 	if key == "" || len(key) > MaxNameBytes {
 		f.fail("kv_bad_key", "a key must have 1 to %d bytes", MaxNameBytes)
 	}
+	if key == "." || key == ".." {
+		f.fail("kv_bad_key", "a key must not be %q, because no URL can hold it", key)
+	}
 	return key
 }
 

@@ -30,6 +30,8 @@ func TestScanKVNamesTheCause(t *testing.T) {
 		{OpKV, one("acquire", ``), "kv_unknown_op"},
 		{OpKV, `[{"op":"get","ns":"Big","key":"k"}]`, "kv_bad_namespace"},
 		{OpKV, `[{"op":"get","ns":"n"}]`, "kv_bad_key"},
+		{OpKV, `[{"op":"get","ns":"n","key":"."}]`, "kv_bad_key"},
+		{OpKV, `[{"op":"get","ns":"n","key":".."}]`, "kv_bad_key"},
 		{OpKV, one("get", `,"tenant_id":"x"`), "kv_tenant_not_an_input"},
 		{OpKV, one("getPrefix", ``), "kv_prefix_required"},
 		{OpKV, one("put", `,"value":1,"forever":false`), "kv_expiry_not_specified"},
