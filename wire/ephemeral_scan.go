@@ -11,8 +11,8 @@ var (
 	ephemeralAcksKeys    = keysOf("queue", "acks", "group")
 	ephemeralAckKeys     = lenientKeys("id", "status")
 	ephemeralConfigKeys  = keysOf("queue", "options")
-	ephemeralOptionKeys  = closedKeys("options", "maxBytes", "maxLength", "policy", "ttlSeconds", "leaseSeconds", "retryLimit", "windowBuffer")
-	ephemeralWindowKeys  = closedKeys("windowBuffer", "ms", "count")
+	ephemeralOptionKeys  = closedKeysWithVariants("options", "maxBytes", "maxLength", "policy", "ttlSeconds", "leaseSeconds", "retryLimit", "windowBuffer")
+	ephemeralWindowKeys  = closedKeysWithVariants("windowBuffer", "ms", "count")
 	ephemeralResetKeys   = closedKeys("the request", "queue")
 	ephemeralPopKeys     = [...]string{"queue", "partition", "group", "batch", "wait", "timeout", "autoAck", "where"}
 )

@@ -13,14 +13,21 @@ import (
 type keySet struct {
 	names   []string // at most 32
 	lenient bool     // the strings of unknown members need not be valid Unicode
-	closed  string   // if set, variants and unknown keys are refused, and this names the object in the error
+	closed  string   // if set, unknown keys are refused, and this names the object in the error
+	exact   bool     // a closed set refuses variants too
 }
 
 func keysOf(names ...string) *keySet { return &keySet{names: names} }
 
 func lenientKeys(names ...string) *keySet { return &keySet{names: names, lenient: true} }
 
-func closedKeys(what string, names ...string) *keySet { return &keySet{names: names, closed: what} }
+func closedKeys(what string, names ...string) *keySet {
+	return &keySet{names: names, closed: what, exact: true}
+}
+
+func closedKeysWithVariants(what string, names ...string) *keySet {
+	return &keySet{names: names, closed: what}
+}
 
 // refuseKey does not quote the key: a 4xx must be free of the words that SDKs search for.
 func (k *keySet) refuseKey(what string) error {
@@ -40,10 +47,11 @@ var errAmbiguousKey = errors.New("ambiguous key")
 
 // unknown consumes the value of a key that is not exactly a known one, and reports whether the key is a variant.
 func (s *scanner) unknown(keys *keySet, key []byte, depth int) (variant bool, err error) {
-	if keys.closed != "" {
+	variant = variantOf(keys.names, key) >= 0
+	if keys.closed != "" && (keys.exact || !variant) {
 		return false, keys.refuseKey(keys.closed)
 	}
-	if variant = variantOf(keys.names, key) >= 0; variant || keys.lenient {
+	if variant || keys.lenient {
 		return variant, s.ignore(depth)
 	}
 	_, err = s.skip(depth)
