@@ -285,6 +285,9 @@ func TestAKillInTheDrainStoresNothingTwice(t *testing.T) {
 	db.lost.Store(1_000_000) // every answer of the drain is lost, as with a process that dies before it hears it
 	w.do("POST", "/api/v1/system/maintenance", `{"enabled":false}`).want(t, 200)
 	w.until("a drain that was stored", func() bool { return db.lost.Load() < 1_000_000 })
+	if n := disk.Stats().Settled; n != 0 {
+		t.Fatalf("%d messages left the spool before the database confirmed them", n)
+	}
 	copied := filepath.Join(t.TempDir(), "dead")
 	if err := os.CopyFS(copied, os.DirFS(dir)); err != nil {
 		t.Fatal(err)
