@@ -11,6 +11,7 @@ test('every page is accessible, fits a phone and shows markup as text', async ({
   });
   const [delivery] = await tenant.consume(markup, markup, 1, markup);
   await tenant.api('POST', '/ephemeral/push', { queue: markup, partition: markup, messages: [{ payload: 1 }] });
+  await tenant.api('POST', '/kv', { operations: [{ op: 'put', ns: 'carts', key: markup, value: 1, forever: true }] });
   await tenant.api('POST', '/traces', {
     transactionId: markup,
     partitionId: delivery?.partitionId,
@@ -38,11 +39,12 @@ test('every page is accessible, fits a phone and shows markup as text', async ({
     Queues: [markup, [markup, markup], ['Options', 'Lease time']],
     Messages: [markup, [markup, JSON.stringify(markup)]],
     'Consumer groups': [markup, [markup, markup]],
-    'Ephemeral queues': [markup, [markup, 'Pending']],
-    Streams: ['No stream queries'],
-    Timers: ['No pending timers'],
     'Dead letters': [markup, [markup, 'Common errors']],
     Traces: [markup, [markup, JSON.stringify(markup)]],
+    Timers: ['No pending timers'],
+    'Key-value store': ['carts', ['carts', markup]],
+    Streams: ['No stream queries'],
+    'Ephemeral queues': [markup, [markup, 'Pending']],
     'Getting started': ['1 message stored'],
     Limits: ['Request rate'],
     'API keys': [markup],
