@@ -233,6 +233,8 @@ func (d *decision) reserved(i limitID, b *limit.Bucket, spare int64) int64 {
 	}
 	// A full bucket wastes its refill, so tickets that may never be redeemed leave room for a second of it.
 	most := spare - b.Rate
+	// Where clients repeat push bodies, any apparent retry may be a new request whose sender will not come back.
+	repeats := i == limitMessages && slices.ContainsFunc(w.tickets, func(t ticket) bool { return t.Copy && t.Rates&d.rateBit(i) != 0 })
 	for j := range w.tickets {
 		t := &w.tickets[j]
 		if !d.competes(t, i) || !w.reserves(t, own, d.t) {
@@ -241,7 +243,7 @@ func (d *decision) reserved(i limitID, b *limit.Bucket, spare int64) int64 {
 		total += d.cost(t, i)
 		due := total - float64(b.Rate)*float64(max(0, t.From-d.t))/float64(limit.Second)
 		reserved = max(reserved, due)
-		if due > 0 && !t.Copy {
+		if due > 0 && !t.Copy && !repeats {
 			most = max(most, spare)
 			if t.Rank == rankLast {
 				most = spare + 1
