@@ -72,7 +72,7 @@ test/race: ## the Go tests with the race detector, except the end-to-end ones
 
 test/e2e: ## the end-to-end tests with the race detector: the real binary, PostgreSQL and sockets
 	@scripts/need.sh cc $(TEST_PROGRAMS)
-	$(TESTENV) $(GOTEST) -race -parallel 3 -timeout 20m ./test/e2e
+	$(TESTENV) $(GOTEST) -race -timeout 20m ./test/e2e
 
 compat: ## check compatibility with the previous release
 	@scripts/need.sh postgres

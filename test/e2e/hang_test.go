@@ -3,6 +3,8 @@ package e2e
 import (
 	"fmt"
 	"net/http"
+	"os"
+	"strings"
 	"sync"
 	"syscall"
 	"testing"
@@ -57,6 +59,11 @@ func TestABrokerStandsStill(t *testing.T) {
 			signal(syscall.SIGCONT)
 		}
 	}()
+	// The signal takes effect only when one of the broker's threads is scheduled; until then the others keep serving.
+	eventually(t, 20*time.Second, "the broker to stop", func() bool {
+		status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", home.PID()))
+		return strings.Contains(string(status), "(stopped)")
+	})
 	began := time.Now()
 	var asking sync.WaitGroup
 	for n := range f.gateways {
