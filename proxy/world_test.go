@@ -303,6 +303,7 @@ func scriptedOn(t testing.TB, ln net.Listener, handler fasthttp.RequestHandler) 
 		if err := s.ShutdownWithContext(ctx); err != nil {
 			t.Errorf("shut the broker down: %v", err)
 		}
+		ln.Close() // Shutdown misses a listener that Serve has not registered yet
 		<-served
 	})
 	return b
