@@ -35,7 +35,7 @@ type Role struct {
 	Access wire.Access
 }
 
-// DefaultSkipPaths are those of the existing broker. All of its own that we serve are public anyway.
+// DefaultSkipPaths match Queen 1.x. Those that Queengate serves are public anyway.
 var DefaultSkipPaths = []string{"/health", "/metrics/prometheus", "/metrics", "/"}
 
 func (j *JWT) validate() error {

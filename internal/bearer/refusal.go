@@ -44,7 +44,7 @@ var reasonTexts = [...]string{
 	KeysUnavailable:      "The keys of tokens are not available",
 }
 
-// String is the text of the existing broker, which has none for BadClaims.
+// String returns the text that Queen 1.x uses; it has none for BadClaims.
 func (r Reason) String() string { return reasonTexts[r] }
 
 // Refusal is the error of a token that is not believed.

@@ -199,7 +199,7 @@ func Retryable(err error) bool {
 	return false
 }
 
-// Unavailable reports that the database could not be asked: it is away, starting, stopping, full or read-only.
+// Unavailable reports that the database cannot be used: it is unreachable, starting, stopping, full or read-only.
 func Unavailable(err error) bool {
 	if err == nil {
 		return false

@@ -23,7 +23,7 @@ import (
 	"github.com/queengate/queengate/internal/testkit/pgtest"
 )
 
-// The faults of the existing proxy that nothing but the running system can show to be
+// The faults of Queen's proxy that nothing but the running system can show to be
 // absent. docs/reference/queen-compatibility.md lists all of them with their tests.
 
 // Retrying a dead letter, there, was reading.
