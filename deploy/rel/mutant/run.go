@@ -54,11 +54,11 @@ func (l *Lab) Try(ctx context.Context, m *Mutant) (Outcome, error) {
 		return Broken, err
 	}
 	defer undo()
-	binary := filepath.Join(l.Work, "queengate")
-	if err := l.build(ctx, binary); err != nil {
-		return Broken, err
-	}
 	if m.Kill.Package != "" {
+		// A compile error must not count as a failed test.
+		if err := l.command(ctx, "go", "build", m.Kill.Package); err != nil {
+			return Broken, err
+		}
 		switch err := l.test(ctx, m.Kill); {
 		case err == nil:
 			return Survived, nil
@@ -66,6 +66,10 @@ func (l *Lab) Try(ctx context.Context, m *Mutant) (Outcome, error) {
 			return Broken, ctx.Err()
 		}
 		return Killed, nil
+	}
+	binary := filepath.Join(l.Work, "queengate")
+	if err := l.command(ctx, "go", "build", "-o", binary, "./cmd/queengate"); err != nil {
+		return Broken, err
 	}
 	failed, unjudged, err := l.Rel(ctx, binary, m.Kill.Run)
 	switch {
@@ -154,10 +158,6 @@ func (e *Edit) Apply(text string) (string, error) {
 	return strings.Replace(text, e.Old, e.New, 1), nil
 }
 
-func (l *Lab) build(ctx context.Context, binary string) error {
-	return l.command(ctx, "go", "build", "-o", binary, "./cmd/queengate")
-}
-
 // control runs a killer without any mutant, once.
 func (l *Lab) control(ctx context.Context, k Kill) error {
 	key := k.Package + " " + k.Test
@@ -171,7 +171,7 @@ func (l *Lab) control(ctx context.Context, k Kill) error {
 
 // test runs tests of the copy with a PostgreSQL and Redis of their own, unless the environment names some.
 func (l *Lab) test(ctx context.Context, k Kill) error {
-	return l.command(ctx, "scripts/testenv.sh", "go", "test", "-count=1", "-failfast", "-timeout", testTime.String(), "-run", k.Test, k.Package)
+	return l.command(ctx, "scripts/testenv.sh", "go", "test", "-count=1", "-vet=off", "-failfast", "-timeout", testTime.String(), "-run", k.Test, k.Package)
 }
 
 func (l *Lab) command(ctx context.Context, program string, args ...string) error {
