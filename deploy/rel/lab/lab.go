@@ -248,12 +248,18 @@ const (
 	highestPort = 32_000
 )
 
+// givenPorts holds the ports that freePort has returned. Their processes may be stopped or not started yet.
+var givenPorts sync.Map
+
 // freePort returns a port that nobody listens on now, in an order that another lab on this machine will not have.
 func freePort() (int, error) {
 	var err error
 	for range 100 {
 		var ln net.Listener
 		port := lowestPort + rand.IntN(highestPort-lowestPort)
+		if _, given := givenPorts.LoadOrStore(port, true); given {
+			continue
+		}
 		if ln, err = net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", port)); err == nil {
 			return port, ln.Close()
 		}

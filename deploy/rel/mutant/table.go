@@ -75,7 +75,10 @@ var All = append([]Mutant{
 	},
 	{
 		"a primary that was replaced is written to",
-		edit("internal/pg/fence.go", "case id.timeline < newest:", "case false:"),
+		[]Edit{ // checked when a session connects, and again before it joins the pool
+			{"internal/pg/fence.go", "case id.timeline < newest:", "case false:"},
+			{"internal/pg/fence.go", "s.id.timeline < newest {\n\t\treturn f.memory", "false {\n\t\treturn f.memory"},
+		},
 		test("./internal/pg", "TestAPromotionIsAnotherLife"),
 	},
 	{

@@ -54,19 +54,21 @@ func matrix(seed uint64) []cell {
 		if gateways == 0 {
 			c.Floors = nightFloors[w]
 		}
-		if n == "N10" { // there is one standby
+		if strings.HasSuffix(n, "N10") { // there is one standby
 			c.Standby, c.Once = lab.SyncStandby, true
 		}
 		cells = append(cells, c)
 	}
-	for _, w := range []string{"W1", "W2", "W5", "W6", "W7", "W13"} {
+	for _, w := range []string{"W1", "W2", "W5", "W6", "W7"} {
 		for _, n := range []string{"N1", "N5", "N8", "N10"} {
 			add(w, n, 0)
 		}
 	}
-	add("W13", "N16", 0)
-	add("W13", "N14", 0)
-	add("W13", "N17", 0)
+	// The spool fills only while PostgreSQL is unreachable. Broker kills never cause that and a failover is too short,
+	// so both come with a network partition.
+	for _, n := range []string{"N5+N1", "N5", "N8", "N5+N10", "N16", "N14", "N17"} {
+		add("W13", n, 0)
+	}
 	add("W2", "N3", 0)
 	add("W8", "N1+N8", 0)
 	add("W11", "N6", 0)
