@@ -21,7 +21,7 @@ has() {
 		command -v npm >/dev/null &&
 			node -e 'const [major, minor] = process.versions.node.split(".").map(Number); process.exit(major * 1000 + minor < 18018 ? 1 : 0)' 2>/dev/null
 		;;
-	chromium) command -v "${CHROMIUM_BIN:-chromium}" chromium-browser google-chrome >/dev/null ;;
+	chromium) command -v "${CHROMIUM_BIN:-chromium-headless-shell}" chromium chromium-browser google-chrome >/dev/null ;;
 	pgbouncer) PATH=$PATH:/usr/sbin command -v pgbouncer >/dev/null ;;
 	cc) command -v "${CC:-gcc}" >/dev/null ;; # the race detector needs cgo
 	esac
@@ -35,7 +35,7 @@ packages() {
 	nginx | haproxy | caddy | pgbouncer) echo "$1" ;;
 	knot) echo "knot" ;;
 	node) echo "nodejs npm" ;;
-	chromium) echo "chromium" ;;
+	chromium) echo "chromium-headless-shell" ;;
 	cc) echo "gcc libc6-dev" ;;
 	*) echo "need.sh: unknown program $1" >&2 && return 2 ;;
 	esac

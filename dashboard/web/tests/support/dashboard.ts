@@ -1,5 +1,5 @@
-import { AxeBuilder } from '@axe-core/playwright';
 import { expect, type Locator, type Page } from '@playwright/test';
+import axe from 'axe-core';
 
 /** Values by the label of their field. A list holds the value of a select's option. */
 type Fields = Record<string, string | boolean | [string]>;
@@ -124,13 +124,15 @@ export class Dashboard {
 
   /** Runs axe-core: all its default rules, or only the named ones. */
   async expectAccessible(...rules: string[]) {
-    const axe = new AxeBuilder({ page: this.page }).setLegacyMode().options({ resultTypes: ['violations'] });
-    const { violations } = await (rules.length ? axe.withRules(rules) : axe).analyze();
-    expect
-      .soft(
-        violations.flatMap((v) => v.nodes.map((n) => `${v.id}: ${n.html}`)),
-        this.page.url(),
-      )
-      .toEqual([]);
+    // Loading axe-core takes longer than running it, so it is loaded once per document.
+    if (!(await this.page.evaluate(() => 'axe' in window))) await this.page.evaluate(axe.source);
+    const found = await this.page.evaluate(async (runOnly) => {
+      const { violations } = await (window as unknown as { axe: typeof axe }).axe.run({
+        resultTypes: ['violations'],
+        ...(runOnly.length > 0 && { runOnly }),
+      });
+      return violations.flatMap((v) => v.nodes.map((n) => `${v.id}: ${n.html}`));
+    }, rules);
+    expect.soft(found, this.page.url()).toEqual([]);
   }
 }
