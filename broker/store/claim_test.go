@@ -202,12 +202,10 @@ func TestAutoAckCommitsWithTheClaim(t *testing.T) {
 
 func TestClaimStepsOverWhatRetentionRemoved(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
 	for name, exact := range map[string]bool{"log_start is exact": true, "log_start lags": false} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			w := *w
-			w.t = t
+			w := newWorld(t) // expire locks every cursor of a database, and claims skip locked cursors
 			l := w.lane(name)
 			w.push(l, 2, 2, 2)
 			w.exec("DELETE FROM queen.log_segments WHERE partition_id = $1 AND base_offset < 4", l.id)

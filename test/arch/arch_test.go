@@ -121,7 +121,7 @@ var mayImport = map[string][]string{
 	"internal/deadlines":         {},
 	"internal/httpkit":           {"wire", "internal/obs", "internal/tracing"},
 	"internal/pg":                {"wire", "internal/datadir"},
-	"internal/testkit/redistest": {},
+	"internal/testkit/redistest": {"internal/testkit/pgtest"},
 	"internal/testkit/pgtest":    {"migrations", "internal/pg", "internal/embedpg"},
 	// It writes what a control plane would, so it stands on the same ground.
 	"internal/bootstrap": {"plans", "proxy/auth", "internal/conf", "internal/pg"},

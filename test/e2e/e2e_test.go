@@ -97,9 +97,13 @@ func shared(t *testing.T) *system {
 
 func startSystem(dir string, args ...string) (*system, error) { return startWith(nil, dir, args...) }
 
+// noAuthThrottle keeps the answer to an invalid key at 401. All tests come from one address, and many poll with a key
+// that is not valid yet. Package proxy tests the throttle.
+const noAuthThrottle = "QUEENGATE_GATEWAY_MAX_AUTH_FAILURES=0"
+
 // startWith is startSystem with more environment.
 func startWith(env []string, dir string, args ...string) (*system, error) {
-	return startBinary(bin, env, dir, args...)
+	return startBinary(bin, append([]string{noAuthThrottle}, env...), dir, args...)
 }
 
 func startBinary(bin string, env []string, dir string, args ...string) (*system, error) {

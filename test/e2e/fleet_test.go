@@ -88,7 +88,7 @@ func startFleetApart(t *testing.T, cell, control string, spread int, env ...stri
 	f.env = []string{
 		"QUEENGATE_POSTGRES_DSN=" + cell, "QUEENGATE_POSTGRES_CONTROL_DSN=" + control, "QUEENGATE_BROKER_CELL_KEYS=" + dir.Path("cell.pub"),
 		"QUEENGATE_GATEWAY_CELL_KEY_FILE=" + dir.Path("keys", "cell.key"), "QUEENGATE_MESH_SECRET=a secret of the test's own",
-		"QUEENGATE_POSTGRES_BROKER_POOL=6", "QUEENGATE_POSTGRES_CONTROL_POOL=2", "QUEENGATE_LOG_LEVEL=warn",
+		"QUEENGATE_POSTGRES_BROKER_POOL=6", "QUEENGATE_POSTGRES_CONTROL_POOL=2", "QUEENGATE_LOG_LEVEL=warn", noAuthThrottle,
 	}
 	f.env = append(f.env, env...)
 	var urls, peers []string

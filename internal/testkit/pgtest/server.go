@@ -81,7 +81,7 @@ func newServer(t testing.TB, settings []string) *Server {
 		t.Fatal(err)
 	}
 	// Not t.TempDir: the server's user must reach it, and the path of a socket is short.
-	work, err := os.MkdirTemp("/tmp", "queengate-pg")
+	work, err := os.MkdirTemp("", "queengate-pg")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -96,11 +96,17 @@ func newServer(t testing.TB, settings []string) *Server {
 }
 
 // FreePort returns a port of 127.0.0.1 that nobody listens on, for a process that must be told. It is below those that the
-// system hands out to connections, of which a test under load makes many.
+// system hands out to connections, of which a test under load makes many. An abstract socket reserves the number against
+// other test processes until the test ends, so a stopped server can get its port back.
 func FreePort(t testing.TB) int {
 	t.Helper()
 	for range 1000 {
 		port := 10_000 + int(ports.Add(1)+int64(os.Getpid())*37)%20_000
+		reservation, err := net.Listen("unix", fmt.Sprint("@queengate-test-port-", port))
+		if err != nil {
+			continue
+		}
+		t.Cleanup(func() { reservation.Close() })
 		ln, err := net.Listen("tcp", net.JoinHostPort("127.0.0.1", strconv.Itoa(port)))
 		if err != nil {
 			continue

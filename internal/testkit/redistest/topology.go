@@ -2,11 +2,12 @@ package redistest
 
 import (
 	"fmt"
-	"net"
 	"strconv"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/queengate/queengate/internal/testkit/pgtest"
 )
 
 // MasterName is the name under which the Sentinel of NewSentinel knows its primary.
@@ -14,12 +15,7 @@ const MasterName = "limits"
 
 func freePort(t testing.TB) string {
 	t.Helper()
-	ln, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer ln.Close()
-	return strconv.Itoa(ln.Addr().(*net.TCPAddr).Port)
+	return strconv.Itoa(pgtest.FreePort(t))
 }
 
 // Addr returns the TCP address of a server of NewCluster or NewSentinel.
