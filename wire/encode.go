@@ -1,6 +1,7 @@
 package wire
 
 import (
+	"encoding/binary"
 	"strconv"
 	"time"
 	"unicode/utf8"
@@ -13,8 +14,11 @@ const hexDigits = "0123456789abcdef"
 // AppendString appends s as a JSON string. Invalid UTF-8 becomes U+FFFD.
 func AppendString(dst []byte, s string) []byte {
 	dst = append(dst, '"')
-	from := 0
-	for i := 0; i < len(s); {
+	from, i := 0, 0
+	for len(s)-i >= 8 && special(binary.LittleEndian.Uint64([]byte(s[i:i+8]))) == 0 {
+		i += 8
+	}
+	for i < len(s) {
 		c := s[i]
 		if c < utf8.RuneSelf {
 			if c >= 0x20 && c != '"' && c != '\\' {
@@ -141,13 +145,7 @@ func AppendPopAnswer(dst []byte, a *PopAnswer) []byte {
 	dst = append(dst, `,"partitionsClaimed":`...)
 	dst = strconv.AppendInt(dst, int64(a.PartitionsClaimed), 10)
 	dst = append(dst, `,"messages":[`...)
-	for i := range a.Messages {
-		if i > 0 {
-			dst = append(dst, ',')
-		}
-		dst = appendMessage(dst, a, &a.Messages[i])
-	}
-	dst = append(dst, ']')
+	dst = append(appendMessages(dst, a), ']')
 	dst = appendConflation(dst, a.Conflation, a.Conflict)
 	if p := a.Autopilot; p != nil {
 		dst = append(dst, `,"autopilot":{"partitions":`...)
@@ -183,17 +181,43 @@ func AppendEmptyPop(dst []byte, group string, conflict, paused bool) []byte {
 	return append(appendConflation(dst, true, conflict), '}')
 }
 
-func appendMessage(dst []byte, a *PopAnswer, m *Message) []byte {
-	dst = append(dst, `{"id":`...)
-	dst = AppendUUID(dst, m.ID)
-	dst = append(dst, `,"transactionId":`...)
-	dst = AppendString(dst, m.TransactionID)
-	dst = append(dst, `,"traceId":`...)
-	dst = appendNullable(dst, m.TraceID)
-	dst = append(dst, `,"data":`...)
-	dst = append(dst, m.Data...)
-	dst = append(dst, `,"producerSub":`...)
-	dst = appendNullable(dst, m.ProducerSub)
+// appendMessages copies the members that a message shares with the one before it, instead of formatting them again.
+func appendMessages(dst []byte, a *PopAnswer) []byte {
+	var origin, lease []byte
+	for i := range a.Messages {
+		m := &a.Messages[i]
+		if i > 0 {
+			dst = append(dst, ',')
+		}
+		dst = AppendUUID(append(dst, `{"id":`...), m.ID)
+		dst = AppendString(append(dst, `,"transactionId":`...), m.TransactionID)
+		dst = appendNullable(append(dst, `,"traceId":`...), m.TraceID)
+		dst = append(append(dst, `,"data":`...), m.Data...)
+		dst = appendNullable(append(dst, `,"producerSub":`...), m.ProducerSub)
+		if from := len(dst); i > 0 && sameOrigin(m, &a.Messages[i-1]) {
+			dst = append(dst, origin...)
+		} else {
+			dst = appendOrigin(dst, m)
+			origin = dst[from:]
+		}
+		dst = strconv.AppendInt(append(dst, `,"offset":`...), m.Offset, 10)
+		if from := len(dst); i > 0 {
+			dst = append(dst, lease...)
+		} else {
+			dst = appendLease(dst, a)
+			lease = dst[from:]
+		}
+		dst = strconv.AppendInt(append(dst, `,"deliveryAttempt":`...), int64(max(m.DeliveryAttempt, 1)), 10)
+		dst = append(dst, '}')
+	}
+	return dst
+}
+
+func sameOrigin(a, b *Message) bool {
+	return a.CreatedAt.Equal(b.CreatedAt) && a.PartitionID == b.PartitionID && a.Partition == b.Partition && a.Queue == b.Queue
+}
+
+func appendOrigin(dst []byte, m *Message) []byte {
 	dst = append(dst, `,"createdAt":`...)
 	dst = AppendMicros(dst, m.CreatedAt)
 	dst = append(dst, `,"partitionId":`...)
@@ -201,9 +225,10 @@ func appendMessage(dst []byte, a *PopAnswer, m *Message) []byte {
 	dst = append(dst, `,"partition":`...)
 	dst = AppendString(dst, m.Partition)
 	dst = append(dst, `,"queue":`...)
-	dst = AppendString(dst, m.Queue)
-	dst = append(dst, `,"offset":`...)
-	dst = strconv.AppendInt(dst, m.Offset, 10)
+	return AppendString(dst, m.Queue)
+}
+
+func appendLease(dst []byte, a *PopAnswer) []byte {
 	dst = append(dst, `,"leaseId":`...)
 	dst = AppendString(dst, a.LeaseID)
 	dst = append(dst, `,"leaseExpiresAt":`...)
@@ -213,10 +238,7 @@ func appendMessage(dst []byte, a *PopAnswer, m *Message) []byte {
 		dst = AppendMicros(dst, a.LeaseExpiresAt)
 	}
 	dst = append(dst, `,"consumerGroup":`...)
-	dst = AppendString(dst, a.Group)
-	dst = append(dst, `,"deliveryAttempt":`...)
-	dst = strconv.AppendInt(dst, int64(max(m.DeliveryAttempt, 1)), 10)
-	return append(dst, '}')
+	return AppendString(dst, a.Group)
 }
 
 // AppendAckResults appends the bare array of an ack answer, with all seven base keys in each item: one published SDK

@@ -3,6 +3,7 @@ package wire
 import (
 	"errors"
 	"math"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -233,6 +234,9 @@ func ScanAck(body []byte, batch bool) (AckRequest, error) {
 	return req, nil
 }
 
+// typicalAckBytes is the JSON size of an acknowledgement with a short transaction id.
+const typicalAckBytes = 150
+
 func (s *scanner) ackBatch(req *AckRequest) error {
 	var keys seen
 	err := s.object(ackBatchKeys, 1, func(key []byte) error {
@@ -241,12 +245,14 @@ func (s *scanner) ackBatch(req *AckRequest) error {
 			if err := keys.add(0, "acknowledgments"); err != nil {
 				return err
 			}
+			var last AckItem
+			req.Items = slices.Grow(req.Items, min(len(s.b)/typicalAckBytes, 1024))
 			return s.list("acknowledgments", func(i int) error {
 				if i == MaxAcks {
 					return tooMany("acknowledgments", MaxAcks)
 				}
-				it, err := s.ackItem(i, 3, nil)
-				req.Items = append(req.Items, it)
+				it, err := s.ackItemAfter(&last, i, 3, nil)
+				req.Items, last = append(req.Items, it), it
 				return err
 			})
 		case "consumerGroup":
@@ -275,17 +281,24 @@ func (s *scanner) group(into *string) error {
 // ackItem consumes one acknowledgement whose members lie depth levels deep; group is where a consumerGroup goes, nil
 // when the item has none of its own.
 func (s *scanner) ackItem(index, depth int, group *string) (AckItem, error) {
+	return s.ackItemAfter(&AckItem{}, index, depth, group)
+}
+
+// ackItemAfter is ackItem that shares the strings it has in common with last.
+func (s *scanner) ackItemAfter(last *AckItem, index, depth int, group *string) (AckItem, error) {
 	var it AckItem
 	if err := s.wantObject("acknowledgment", index); err != nil {
 		return it, err
 	}
 	var keys seen
-	field := func(bit uint, name string, into *string) error {
+	field := func(bit uint, name, before string, into *string) error {
 		if err := keys.add(bit, name); err != nil {
 			return err
 		}
-		var err error
-		*into, _, err = s.optionalText(name)
+		text, err := s.optionalBytes(name)
+		if *into = before; string(text) != before {
+			*into = string(text)
+		}
 		return err
 	}
 	known := ackKeys
@@ -295,11 +308,11 @@ func (s *scanner) ackItem(index, depth int, group *string) (AckItem, error) {
 	err := s.object(known, depth, func(key []byte) (err error) {
 		switch string(key) {
 		case "transactionId":
-			return field(0, "transactionId", &it.TransactionID)
+			return field(0, "transactionId", "", &it.TransactionID)
 		case "partitionId":
-			return field(1, "partitionId", &it.PartitionID)
+			return field(1, "partitionId", last.PartitionID, &it.PartitionID)
 		case "leaseId":
-			return field(2, "leaseId", &it.LeaseID)
+			return field(2, "leaseId", last.LeaseID, &it.LeaseID)
 		case "status":
 			if err := keys.add(3, "status"); err != nil {
 				return err
