@@ -96,7 +96,8 @@ func (b *Broker) ackGroups(tenant uuid.UUID, req *wire.AckRequest, results []wir
 				index[at] = last
 				addresses = append(addresses, at)
 				groups = append(groups, store.AckGroup{Tenant: tenant, Partition: uid, Group: req.Group, Lease: item.LeaseID})
-				places = append(places, nil)
+				n := sameLease(req.Items[i:])
+				groups[last].Items, places = make([]store.AckItem, 0, n), append(places, make([]int, 0, n))
 			}
 		}
 		if item.TransactionID == "" {
@@ -119,6 +120,14 @@ func (b *Broker) ackGroups(tenant uuid.UUID, req *wire.AckRequest, results []wir
 	groups, places = groups[:kept], places[:kept]
 	b.locate(groups)
 	return groups, places
+}
+
+// sameLease counts the leading items with the partition and lease of the first.
+func sameLease(items []wire.AckItem) (n int) {
+	for n < len(items) && items[n].PartitionID == items[0].PartitionID && items[n].LeaseID == items[0].LeaseID {
+		n++
+	}
+	return n
 }
 
 // locate fills in the offsets this broker knows from having delivered the messages.

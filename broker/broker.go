@@ -160,7 +160,7 @@ func New(log *slog.Logger, deps Deps, cfg Config) *Broker {
 	b.hints = hint.NewSender(deps.Mesh)
 	b.spooled = newSpooled(deps.Spool)
 	b.feed.due, b.feed.every = make(chan struct{}, 1), feedEvery
-	b.fuser = fuse.New(log, deps.Store, b.cfg.Fuse, b.landed)
+	b.fuser = fuse.New(log, handoffPusher{deps.Store, b}, b.cfg.Fuse, b.landed)
 	b.segments = cache.NewSegments(b.cfg.SegmentCacheBytes)
 	b.leases = cache.NewLeases(b.cfg.LeaseCacheBytes)
 	b.janitor = b.newJanitor()

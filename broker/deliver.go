@@ -36,7 +36,7 @@ func (b *Broker) open(got *claimed, key park.Key, autoAck bool) (*wire.PopAnswer
 		if autoAck {
 			known = nil
 		}
-		sealed, err := b.openBatch(a, known, v, &at)
+		sealed, err := b.openBatch(a, known, got, v, &at)
 		if err != nil {
 			return nil, nil, err
 		}
@@ -67,10 +67,10 @@ func (b *Broker) open(got *claimed, key park.Key, autoAck bool) (*wire.PopAnswer
 
 // openBatch appends the messages of one partition, and to d, unless it is nil, what the lease registry remembers of them,
 // up to a message that cannot be decrypted: sealed says why.
-func (b *Broker) openBatch(a *wire.PopAnswer, d *cache.Delivered, v *store.Claimed, at *seal.Place) (sealed, err error) {
+func (b *Broker) openBatch(a *wire.PopAnswer, d *cache.Delivered, got *claimed, v *store.Claimed, at *seal.Place) (sealed, err error) {
 	for j := range v.Segments {
 		s := &v.Segments[j]
-		r, err := b.segments.Open(v.PartitionID, s)
+		r, err := b.openSegment(got, v, s)
 		if err != nil {
 			return nil, fmt.Errorf("segment %d of partition %d: %w", s.Base, v.PartitionID, err)
 		}
@@ -97,6 +97,20 @@ func (b *Broker) openBatch(a *wire.PopAnswer, d *cache.Delivered, v *store.Claim
 	}
 	return nil, nil
 }
+
+// openSegment returns a reader for a segment of a claim.
+func (b *Broker) openSegment(got *claimed, v *store.Claimed, s *store.StoredSegment) (*segment.Reader, error) {
+	switch {
+	case s.Blob == nil && got.cached != nil:
+		return got.cached, nil
+	case len(s.Blob) < minCachedSegment && s.End <= v.Through:
+		return segment.Open(s.Blob)
+	}
+	return b.segments.Open(v.PartitionID, s)
+}
+
+// minCachedSegment is the stored size below which opening a segment again costs less than caching it.
+const minCachedSegment = 1 << 10
 
 // settleSealed acknowledges what a pop under autoAck was given under a lease, since it might not have been possible to
 // decrypt it, and takes back from the answer what could not be acknowledged: it comes again.
@@ -217,7 +231,7 @@ func (p *popping) release(got *claimed) {
 		}
 		groups = append(groups, store.AckGroup{
 			Tenant: p.key.Tenant, Partition: v.UID, Group: p.key.Group, Lease: got.worker.String(),
-			Items: []store.AckItem{{Hash: p.b.firstHash(v), Status: wire.AckRetry, Offset: v.After + 1}},
+			Items: []store.AckItem{{Hash: p.b.firstHash(got, v), Status: wire.AckRetry, Offset: v.After + 1}},
 		})
 	}
 	for _, c := range p.b.acks.Do(p.x.Span, p.key.Tenant, groups...) {
@@ -230,9 +244,9 @@ func (p *popping) release(got *claimed) {
 }
 
 // firstHash returns the identity of the first message a claim delivered, zero when its segment cannot be read.
-func (b *Broker) firstHash(v *store.Claimed) store.Hash {
+func (b *Broker) firstHash(got *claimed, v *store.Claimed) store.Hash {
 	s := &v.Segments[0]
-	r, err := segment.Open(s.Blob)
+	r, err := b.openSegment(got, v, s)
 	if err != nil {
 		return store.Hash{}
 	}

@@ -1,14 +1,17 @@
 package broker
 
 import (
+	"cmp"
 	"errors"
 	"sync/atomic"
 	"time"
 
 	"github.com/google/uuid"
 
+	"github.com/queengate/queengate/broker/internal/cache"
 	"github.com/queengate/queengate/broker/internal/httpapi"
 	"github.com/queengate/queengate/broker/park"
+	"github.com/queengate/queengate/broker/segment"
 	"github.com/queengate/queengate/broker/store"
 	"github.com/queengate/queengate/internal/httpkit"
 	"github.com/queengate/queengate/wire"
@@ -59,6 +62,7 @@ func (b *Broker) pop(x *httpapi.Exchange) error {
 		p.key.Queue = p.scope.name
 	}
 	p.ticket = b.park.Join(p.key, pin)
+	p.ticket.Attach(p)
 	defer p.conclude()
 	b.metrics.pops[p.pinned].Inc()
 	p.size()
@@ -82,6 +86,9 @@ type popping struct {
 	deadline   time.Time
 	holdUntil  time.Time // end of minPopWaitTime, counted from the first partition in hand
 	ticket     *park.Ticket
+	queueID    int64          // of the first queue that the pop found under its name; 0: none yet
+	missed     bool           // its last claim took nothing
+	handoff    *handoff       // its claim in a push that is under way, or nil
 	unsure     bool           // a claim that acknowledges by itself ended without an answer
 	over       bool           // ended while it held what it had
 	wake       park.Wake      // how
@@ -96,6 +103,10 @@ type popping struct {
 }
 
 func (p *popping) close() {
+	if got := p.endHandoff(); got != nil { // woken, but the server had no place for it
+		p.release(got)
+		p.x.ReleaseResponse()
+	}
 	p.ticket.Leave()
 	if p.scope != nil {
 		p.scope.leave()
@@ -110,6 +121,9 @@ func (p *popping) close() {
 
 // run claims and waits by turns until the pop is answered or detached.
 func (p *popping) run() error {
+	if got := p.endHandoff(); got != nil {
+		return p.deliver(got)
+	}
 	for idle := 1; ; idle++ {
 		if !p.b.popsOpen() {
 			if w := p.closed(); w != park.Ready {
@@ -227,6 +241,7 @@ type claimed struct {
 	lease    time.Duration   // the longest
 	verdicts []store.Claimed // only those that took
 	queues   []string        // of each verdict
+	cached   *segment.Reader // of the segment that came without its blob
 }
 
 // attempt claims once from what is ready. looked says that there was something to look at, although nothing may have
@@ -250,7 +265,7 @@ func (p *popping) attempt() (got *claimed, looked bool, err error) {
 	if err := p.ticket.Lookup(p.findPartition); err != nil {
 		return nil, false, err
 	}
-	ids := p.ticket.Take(p.width)
+	ids := p.take(queue)
 	if len(ids) == 0 {
 		return nil, false, nil
 	}
@@ -265,13 +280,22 @@ func (p *popping) attempt() (got *claimed, looked bool, err error) {
 	if p.holds(queue) {
 		switch w := p.hold(queue); w {
 		case park.Ready, park.Deadline:
-			ids = p.ticket.Take(p.width)
+			ids = p.take(queue)
 		default:
 			p.over, p.wake = true, w
 			return nil, false, nil
 		}
 	}
 	return p.claim(ids, []string{queue.Name}, []store.Gate{p.gate(queue)})
+}
+
+// take picks the partitions to claim. It stops at those that fill the batch, unless the ring's counts do not say what a
+// claim yields or have just proved wrong.
+func (p *popping) take(queue *store.Queue) []int64 {
+	if g := p.gate(queue); p.missed || p.conflate || g.Delay > 0 || g.Window > 0 {
+		return p.ticket.Take(p.width)
+	}
+	return p.ticket.TakeFor(p.width, p.budget)
 }
 
 func vanished(n int) []park.Outcome {
@@ -291,13 +315,22 @@ func (p *popping) prepare(queue *store.Queue) error {
 	b, ring := p.b, p.ticket.Ring()
 	epoch := int64(noQueue)
 	if queue != nil {
-		epoch = queue.ID
+		epoch, p.queueID = queue.ID, cmp.Or(p.queueID, queue.ID)
 		ring.SetDelay(seconds(queue.Options.DelayedProcessing))
 	}
 	return ring.Prepare(epoch, func() ([]park.Pending, error) {
+		current, err := b.queue(p.key.Tenant, p.key.Queue) // the scan may be a repeat, with queue out of date
+		if err != nil {
+			return nil, err
+		}
+		seed := p.seed()
+		if seed.Mode == wire.SeedNew && p.queueID != 0 && (current == nil || current.ID != p.queueID) {
+			// The queue was deleted with its registrations. Whatever it holds now is newer than this poll.
+			seed.Mode = wire.SeedAll
+		}
 		ctx, cancel := httpapi.DBContext()
 		defer cancel()
-		conflates, err := b.db.Register(ctx, p.key.Tenant, p.key.Group, p.key.Queue, p.seed())
+		conflates, err := b.db.Register(ctx, p.key.Tenant, p.key.Group, p.key.Queue, seed)
 		if err != nil {
 			return nil, err
 		}
@@ -387,22 +420,49 @@ func (p *popping) gate(queue *store.Queue) store.Gate {
 // claim asks for the partitions in hand. queues and gates say where each belongs and what holds there, or have one
 // element for all.
 func (p *popping) claim(ids []int64, queues []string, gates []store.Gate) (*claimed, bool, error) {
-	got := &claimed{worker: p.share().Stamp(httpkit.NewUUID()), lease: gates[0].Lease}
-	c := store.Claim{
-		Candidates: ids, Of: gates[0].Of, Group: p.key.Group, Worker: got.worker, Lease: gates[0].Lease, Delay: gates[0].Delay, Window: gates[0].Window, WindowFull: p.b.cfg.WindowFull,
-		Budget: p.budget, Bytes: maxPopBytes, MaxPartitions: p.partitions, AutoAck: p.q.AutoAck, Conflate: p.conflate,
-	}
-	if p.scope == nil {
-		got.queue = queues[0]
-	} else {
+	c := p.newClaim(ids, gates[0])
+	if p.scope != nil {
 		c.Gates = gates
+	}
+	var cached *segment.Reader // held here, because the cache may evict it during the claim
+	if len(ids) == 1 {
+		key := cache.SegmentKey{Life: c.Of.Life, Partition: ids[0], Base: p.ticket.Segment()}
+		if cached = p.b.segments.Get(key); cached != nil {
+			c.Cached = &store.StoredSegment{Base: key.Base, Life: key.Life}
+		}
 	}
 	verdicts, err := p.claimWithinBudget(c)
 	if err != nil {
 		p.unsure = p.q.AutoAck && wire.AsError(err).Outcome == wire.OutcomeUnknown
 		return nil, true, err
 	}
+	got := p.collect(&c, queues, gates, verdicts)
+	if got != nil {
+		got.cached = cached
+	}
+	return got, true, nil
+}
+
+// newClaim describes the pop to the store, with a new lease id.
+func (p *popping) newClaim(ids []int64, g store.Gate) store.Claim {
+	partitions := p.partitions
+	if len(ids) == 1 {
+		partitions = 1 // the store has a shorter statement for that
+	}
+	return store.Claim{
+		Candidates: ids, Group: p.key.Group, Worker: p.share().Stamp(httpkit.NewUUID()),
+		Of: g.Of, Lease: g.Lease, Delay: g.Delay, Window: g.Window, WindowFull: p.b.cfg.WindowFull,
+		Budget: p.budget, Bytes: maxPopBytes, MaxPartitions: partitions, AutoAck: p.q.AutoAck, Conflate: p.conflate,
+	}
+}
+
+// collect reports the verdicts of a claim to the ring and returns what was taken, or nil.
+func (p *popping) collect(c *store.Claim, queues []string, gates []store.Gate, verdicts []store.Claimed) *claimed {
 	p.report(queues, gates, verdicts)
+	got := &claimed{worker: c.Worker, lease: c.Lease}
+	if p.scope == nil {
+		got.queue = queues[0]
+	}
 	for i, v := range verdicts {
 		if v.Status == store.ClaimTook {
 			at := min(i, len(gates)-1)
@@ -410,11 +470,11 @@ func (p *popping) claim(ids []int64, queues []string, gates []store.Gate) (*clai
 			got.lease = max(got.lease, gates[at].Lease)
 		}
 	}
-	if len(got.verdicts) == 0 {
-		return nil, true, nil
+	if p.missed = len(got.verdicts) == 0; p.missed {
+		return nil
 	}
 	p.ticket.Ring().Took(len(got.verdicts), int(count(got.verdicts)))
-	return got, true, nil
+	return got
 }
 
 // share is what the ids of the pop's leases carry: it leads gateways back to this broker, which remembers them.
@@ -440,6 +500,9 @@ func (p *popping) report(queues []string, gates []store.Gate, verdicts []store.C
 			if !v.Expires.IsZero() {
 				clock.learn(v.Expires.Add(-gates[min(i, len(gates)-1)].Lease), now)
 				o.Kind, o.Until = park.Leased, clock.local(v.Expires)
+				if n := len(v.Segments); n > 0 {
+					o.Segment = v.Segments[n-1].Base
+				}
 			}
 		case store.ClaimEmpty:
 			o.Kind, o.Until, o.Through = park.Empty, clock.local(v.VisibleAt), v.After

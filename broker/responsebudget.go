@@ -15,8 +15,7 @@ const minClaimBytes = 128 << 10
 // claimWithinBudget reserves what the group's pops have needed lately, and claims. If that is too little the database
 // takes nothing and reports the size, so a pop never waits for memory while it holds a lease.
 func (p *popping) claimWithinBudget(c store.Claim) ([]store.Claimed, error) {
-	ring := p.ticket.Ring()
-	c.Memory = max(ring.ExpectedBytes(), minClaimBytes)
+	c.Memory = max(p.ticket.Ring().ExpectedBytes(), minClaimBytes)
 	for {
 		if !p.reserve(c.Memory + int64(c.Budget)*httpapi.EnvelopeBytes) {
 			return nil, httpapi.ErrResponseBudget
@@ -24,13 +23,16 @@ func (p *popping) claimWithinBudget(c store.Claim) ([]store.Claimed, error) {
 		call := p.b.claims.Do(p.x.Span, p.key.Tenant, c)[0]
 		i := slices.IndexFunc(call.Out, func(v store.Claimed) bool { return v.Status == store.ClaimTooLarge })
 		if i < 0 {
-			ring.ExpectBytes(c.Memory - c.Memory/128) // the estimate decays until a claim corrects it
+			p.claimFitted(c.Memory)
 			return call.Out, call.Err
 		}
 		p.x.ReleaseResponse()
 		c.Memory = call.Out[i].Memory + call.Out[i].Memory/4 // room for messages that arrive meanwhile
 	}
 }
+
+// claimFitted lowers the group's estimate a little. It decays until a claim corrects it.
+func (p *popping) claimFitted(memory int64) { p.ticket.Ring().ExpectBytes(memory - memory/128) }
 
 // reserve is reserveResponse for a pop, which stops waiting at its deadline or when its client hangs up.
 func (p *popping) reserve(size int64) bool {

@@ -165,6 +165,7 @@ func (w *worker) encode(parts []part) []store.Segment {
 			PartitionID: p.batch.part.ID,
 			Known:       p.batch.part.Life,
 			Tenant:      p.batch.part.Tenant,
+			Queue:       p.batch.part.Queue,
 			Count:       len(p.live),
 			RawBytes:    raw,
 			Verified:    p.batch.verified,

@@ -31,6 +31,7 @@ type entry struct {
 	last      int64 // highest offset heard of; -1 none
 	full      int64 // delayed: to be offered when so many messages wait; 0: not before its time
 	base      int64 // where the group's cursor, or what it holds leased, is known to end; unknown otherwise
+	segment   int64 // see Outcome.Segment
 	owner     *Ticket
 	touched   time.Time // of the last change of state
 	alarm     alarm
@@ -48,6 +49,14 @@ func (e *entry) available() int64 {
 		return plenty
 	}
 	return max(0, e.last-e.base)
+}
+
+// known is available for a caller that must not overestimate.
+func (e *entry) known() int64 {
+	if e.base == unknown {
+		return 0
+	}
+	return e.available()
 }
 
 // Ring is one consumer group of a queue.

@@ -34,6 +34,7 @@ type Ticket struct {
 	wakeC   chan Wake  // capacity 1; nil before the first wait that blocks
 	waiting bool       // in a list of the ring; guarded by board.mu like all below
 	parked  func(Wake) // of a ticket that waits without a goroutine
+	poll    any        // see Attach
 	holding bool
 	need    int64 // holding: wake when this many messages are available
 	width   int   // holding: of this many partitions
@@ -75,7 +76,11 @@ func (t *Ticket) Unpin() {
 
 // Take fills the ticket's hand up to width partitions and returns all it holds, first come first. Nobody else is
 // given them until Report, Return or Leave. An empty answer means that nothing is ready; it is no promise of SQL.
-func (t *Ticket) Take(width int) []int64 {
+func (t *Ticket) Take(width int) []int64 { return t.TakeFor(width, math.MaxInt) }
+
+// TakeFor is Take that stops once the hand is known to hold so many messages, which leaves the other partitions to
+// other pops.
+func (t *Ticket) TakeFor(width, messages int) []int64 {
 	r := t.ring
 	r.board.mu.Lock()
 	defer r.board.mu.Unlock()
@@ -86,7 +91,12 @@ func (t *Ticket) Take(width int) []int64 {
 			t.takeLocked(e)
 		}
 	} else {
-		for len(t.taken) < width && r.fifo.front != nil {
+		need := int64(messages)
+		for _, e := range t.taken {
+			need -= e.known()
+		}
+		for len(t.taken) < width && need > 0 && r.fifo.front != nil {
+			need -= r.fifo.front.value.known()
 			t.takeLocked(r.fifo.front.value)
 		}
 	}
@@ -111,6 +121,16 @@ func (t *Ticket) Hand() []string {
 		queues[i] = e.queue
 	}
 	return queues
+}
+
+// Segment returns the Outcome.Segment last reported for the first partition in hand.
+func (t *Ticket) Segment() int64 {
+	t.ring.board.mu.Lock()
+	defer t.ring.board.mu.Unlock()
+	if len(t.taken) == 0 {
+		return 0
+	}
+	return t.taken[0].segment
 }
 
 // Supply returns how many partitions are ready in the ring and how many tickets stand in it, this one included.
@@ -145,6 +165,7 @@ type Outcome struct {
 	Last    int64     // Leased, Acked, Empty: the partition's last offset as the claim saw it
 	Through int64     // Leased, Acked: the last offset delivered; Empty with Until: the group's cursor
 	Full    int64     // Empty with Until: offer it before, once so many messages wait that the claim did not see; 0: never
+	Segment int64     // Leased: base offset of the last segment delivered, where the next claim may continue
 }
 
 // Kind is the sort of an Outcome.
@@ -183,7 +204,7 @@ func (t *Ticket) Report(outcomes []Outcome) {
 		}
 		switch o := outcomes[i]; o.Kind {
 		case Leased:
-			e.base, e.last, e.foreign = o.Through, max(e.last, o.Last), false
+			e.base, e.last, e.foreign, e.segment = o.Through, max(e.last, o.Last), false, o.Segment
 			r.untilLocked(e, leased, later(o.Until, soonest))
 		case Acked:
 			e.base = o.Through

@@ -1,6 +1,7 @@
 package store
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"sync"
@@ -141,25 +142,62 @@ func (s *Store) run(ctx context.Context, h *hot, c *call, each func(row [][]byte
 // runOn is run on a session that the caller holds.
 func runOn(ctx context.Context, conn *pgx.Conn, h *hot, c *call, each func(row [][]byte)) error {
 	if h.commits {
-		ctx = context.WithoutCancel(ctx)
+		ctx = context.Background()
 	}
-	if _, err := conn.Prepare(ctx, h.op, h.sql); err != nil {
+	prepared, err := conn.Prepare(ctx, h.op, h.sql)
+	if err != nil {
 		return pg.Error(h.op, err)
 	}
+	return h.conclude(conn, drain(conn.PgConn().ExecStatement(ctx, prepared, c.parameters(), allBinary, allBinary), each))
+}
+
+// execution is a statement with its parameters and the receiver of its rows.
+type execution struct {
+	*hot
+	call *call
+	each func(row [][]byte)
+}
+
+// commitTogether runs statements in one round trip and one transaction. Each sees the writes of those before it.
+// completed counts the statements that ended without an error; an error undoes them too.
+func commitTogether(conn *pgx.Conn, all ...execution) (completed int, err error) {
+	ctx := context.Background()
+	var batch pgconn.Batch
+	for _, e := range all {
+		prepared, err := conn.Prepare(ctx, e.op, e.sql)
+		if err != nil {
+			return 0, pg.Error(e.op, err)
+		}
+		batch.ExecStatement(prepared, e.call.parameters(), allBinary, allBinary)
+	}
+	results := conn.PgConn().ExecBatch(ctx, &batch)
+	for err == nil && completed < len(all) && results.NextResult() {
+		if err = drain(results.ResultReader(), all[completed].each); err == nil {
+			completed++
+		}
+	}
+	return completed, all[0].conclude(conn, cmp.Or(results.Close(), err))
+}
+
+func (c *call) parameters() [][]byte {
 	c.values = c.values[:0]
 	start := 0
 	for _, end := range c.ends {
 		c.values = append(c.values, c.buf[start:end:end])
 		start = end
 	}
-	err := drain(conn.PgConn().ExecPrepared(ctx, h.op, c.values, allBinary, allBinary), each)
+	return c.values
+}
+
+// conclude turns the result of running h into the caller's error.
+func (h *hot) conclude(conn *pgx.Conn, err error) error {
 	if h.commits {
 		err = pg.Confirmed(conn, err)
 	}
 	switch pg.State(err) {
 	case "0A000", "26000":
 		// The routine was replaced under its statement, or a pooler dropped it: a new connection prepares it afresh.
-		_ = conn.Close(context.WithoutCancel(ctx)) // it is given up, whatever it says
+		_ = conn.Close(context.Background()) // it is given up, whatever it says
 	}
 	return pg.Error(h.op, err)
 }

@@ -58,7 +58,11 @@ func (h *hunter) group() string { return fmt.Sprint("g", h.IntN(2)) }
 // segments offers a message to each of some partitions, now and then one that is known.
 func (h *hunter) segments() (segs []Segment) {
 	for _, p := range h.partitions() {
-		segs = append(segs, h.segmentOf(lane{p.ID, p.UID}, fmt.Sprint("m", h.IntN(500))))
+		s := h.segmentOf(lane{p.ID, p.UID}, fmt.Sprint("m", h.IntN(500)))
+		if h.IntN(8) == 0 {
+			s.Claims = []Claim{{Candidates: []int64{p.ID}, Group: h.group(), Worker: uuid.New(), Lease: time.Millisecond, MaxPartitions: 1}}
+		}
+		segs = append(segs, s)
 	}
 	return segs
 }

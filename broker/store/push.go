@@ -3,10 +3,12 @@ package store
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 
 	"github.com/google/uuid"
+	"github.com/jackc/pgx/v5"
 
 	"github.com/queengate/queengate/internal/pg"
 	"github.com/queengate/queengate/wire"
@@ -78,7 +80,7 @@ func (s *Store) push(ctx context.Context, segs []Segment, wait bool) ([]PushVerd
 	c.bools(n, func(i int) bool { return segs[order[i]].Sealed })
 
 	answered := 0
-	err = runOn(ctx, conn.Conn(), pushBundle, c, func(row [][]byte) {
+	claimed, err := pushAndClaim(ctx, conn.Conn(), segs, c, func(row [][]byte) {
 		v := &verdicts[order[asInt4(row[0])-1]]
 		v.Life = life
 		v.Status = PushStatus(asInt2(row[1]))
@@ -94,6 +96,10 @@ func (s *Store) push(ctx context.Context, segs []Segment, wait bool) ([]PushVerd
 		}
 		answered++
 	})
+	if errors.Is(err, errClaimFailed) {
+		conn.Release()
+		return s.push(ctx, withoutClaims(segs), wait)
+	}
 	if wait && pg.State(err) == lockNotAvailable {
 		for i := range verdicts {
 			verdicts[i] = PushVerdict{Status: PushBusy}
@@ -110,7 +116,42 @@ func (s *Store) push(ctx context.Context, segs []Segment, wait bool) ([]PushVerd
 		e.Outcome = wire.OutcomeUnknown
 		return nil, e
 	}
+	for i := range segs {
+		for range segs[i].Claims {
+			verdicts[i].Claimed, claimed = append(verdicts[i].Claimed, claimed[0]...), claimed[1:]
+		}
+	}
 	return verdicts, nil
+}
+
+// errClaimFailed reports that a push was rolled back only because of the claims in its transaction.
+var errClaimFailed = errors.New("a claim in the push's transaction failed")
+
+// pushAndClaim runs the push in c and the claims of segs in one commit, and returns a result per claim.
+func pushAndClaim(ctx context.Context, conn *pgx.Conn, segs []Segment, c *call, each func([][]byte)) ([][]Claimed, error) {
+	var claims []Claim
+	for i := range segs {
+		claims = append(claims, segs[i].Claims...)
+	}
+	b := newClaimBundle(claims, pg.LifeOf(conn))
+	claim, ok := b.ready(false) // the push must wait for the disk, whatever LeaseAsyncCommit says
+	if !ok {
+		return b.results, runOn(ctx, conn, pushBundle, c, each)
+	}
+	defer claim.call.release()
+	completed, err := commitTogether(conn, execution{pushBundle, c, each}, claim)
+	if err != nil && completed == 1 && wire.AsError(err).Outcome == wire.OutcomeNone {
+		return nil, errClaimFailed
+	}
+	return b.results, err
+}
+
+func withoutClaims(segs []Segment) []Segment {
+	segs = slices.Clone(segs)
+	for i := range segs {
+		segs[i].Claims = nil
+	}
+	return segs
 }
 
 // lockNotAvailable is the SQLSTATE of a lock_timeout that ran out.

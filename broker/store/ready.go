@@ -15,7 +15,7 @@ import (
 
 var claimReadyCall = hotStatement("claim ready", `SELECT candidate, uid, name, after, through, attempt, until, last_offset,
   base_offset, end_offset, created_at, blob
-FROM queen.claim_ready($1, $2, $3, $4, $5, $6, $7, $8)`, true)
+FROM queen.claim_ready($1, $2, $3, $4, $5, $6, $7, $8, $9)`, true)
 
 // Columns of queen.claim_ready.
 const (
@@ -36,6 +36,16 @@ const (
 // claimReady takes, for the pops that want one partition of a queue that defers nothing, the first candidate. Pops that
 // got nothing stay as they were.
 func (s *Store) claimReady(ctx context.Context, conn *pgx.Conn, b *claimBundle) error {
+	e, ok := b.ready(s.leaseAsync)
+	if !ok {
+		return nil
+	}
+	defer e.call.release()
+	return runOn(ctx, conn, e.hot, e.call, e.each)
+}
+
+// ready builds the statement of claimReady, if any pop qualifies. The caller releases its call.
+func (b *claimBundle) ready(async bool) (execution, bool) {
 	pops := make([]int, 0, len(b.claims))
 	for i := range b.claims {
 		p := &b.claims[i]
@@ -54,10 +64,9 @@ func (s *Store) claimReady(ctx context.Context, conn *pgx.Conn, b *claimBundle) 
 	}
 	clear(b.keys)
 	if len(pops) == 0 {
-		return nil
+		return execution{}, false
 	}
 	c := newCall()
-	defer c.release()
 	n, pop := len(pops), func(i int) *Claim { return &b.claims[pops[i]] }
 	c.texts(n, func(i int) string { return pop(i).Group })
 	c.uuids(n, func(i int) uuid.UUID { return pop(i).Worker })
@@ -65,9 +74,15 @@ func (s *Store) claimReady(ctx context.Context, conn *pgx.Conn, b *claimBundle) 
 	c.int8s(n, func(i int) int64 { return int64(max(pop(i).Budget, 1)) })
 	c.int8s(n, func(i int) int64 { return min(pop(i).bytes(), cmp.Or(pop(i).Memory, math.MaxInt64)) })
 	c.int8s(n, func(i int) int64 { return pop(i).Candidates[0] })
-	c.bool(s.leaseAsync)
+	c.bool(async)
 	c.int8s(n, func(i int) int64 { return pop(i).gate(0).Of.Queue })
-	return runOn(ctx, conn, claimReadyCall, c, func(r [][]byte) {
+	c.int8s(n, func(i int) int64 {
+		if s := pop(i).Cached; s != nil && s.Life == b.life {
+			return s.Base
+		}
+		return -1
+	})
+	return execution{claimReadyCall, c, func(r [][]byte) {
 		i := pops[asInt8(r[readyCandidate])-1]
 		out := &b.results[i][0]
 		if out.Status != ClaimTook {
@@ -81,7 +96,7 @@ func (s *Store) claimReady(ctx context.Context, conn *pgx.Conn, b *claimBundle) 
 		out.Segments = append(out.Segments, StoredSegment{
 			Base: asInt8(r[readyBase]), End: asInt8(r[readyEnd]), CreatedAt: asTime(r[readyCreated]), Blob: bytes.Clone(r[readyBlob]), Life: b.life,
 		})
-	})
+	}}, true
 }
 
 var ackCompletedCall = hotStatement("ack completed", `SELECT ordinal, outcome, partition_id, queue_id, queue, before, committed,

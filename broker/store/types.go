@@ -67,6 +67,11 @@ type Segment struct {
 	Blob        []byte        // package segment
 	Hashes      []byte        // 16 × Count
 	Sealed      bool          // every payload in it is encrypted
+
+	Queue string // of the partition, for whoever adds Claims; the store does not read it
+	// Claims are tried after the push, in its commit. Each has this partition as its only candidate, and MaxPartitions 1.
+	// Those with AutoAck, Conflate, a Delay or a Window are skipped.
+	Claims []Claim
 }
 
 // Life is a life of the database, as package pg numbers them.
@@ -120,6 +125,7 @@ type PushVerdict struct {
 	LastOffset int64     // of the partition as seen under the lock, after this push (PushStored, PushDuplicate)
 	Life       pg.Life   // of the database, in which all this is so
 	Dups       []Dup     // PushDuplicate: in frame order, each with its lowest original offset
+	Claimed    []Claimed // ClaimTook or not, for each of Segment.Claims; nil: nothing was taken
 }
 
 // Seed says where a group starts on a partition it has no cursor for yet.
@@ -148,18 +154,19 @@ type Claim struct {
 	Candidates    []int64 // partition ids, all of one queue, or with Gates of any
 	Of            Origin  // that queue
 	Group         string
-	Worker        uuid.UUID     // becomes the lease id
-	Lease         time.Duration // > 0
-	Delay         time.Duration // delayedProcessing: only messages at least this old
-	Window        time.Duration // windowBuffer: nothing before the oldest message that waits is so old
-	WindowFull    int           // but when so many messages wait the window is over; 0: it never is before its time
-	Gates         []Gate        // by candidate, instead of Of, Lease, Delay and Window; nil: those hold for all
-	Budget        int           // messages, at least 1
-	Bytes         int64         // of payload; the first message is delivered whatever its size; 0: no bound
-	MaxPartitions int           // 0: no cap
-	AutoAck       bool          // a partition that may hold encrypted messages is leased all the same: see Claimed.Expires
-	Conflate      bool          // lease all that is visible, deliver the newest message of it; not with AutoAck
-	Memory        int64         // bounds the payload bytes of the whole segments returned, see ClaimTooLarge; 0: no bound
+	Worker        uuid.UUID      // becomes the lease id
+	Lease         time.Duration  // > 0
+	Delay         time.Duration  // delayedProcessing: only messages at least this old
+	Window        time.Duration  // windowBuffer: nothing before the oldest message that waits is so old
+	WindowFull    int            // but when so many messages wait the window is over; 0: it never is before its time
+	Gates         []Gate         // by candidate, instead of Of, Lease, Delay and Window; nil: those hold for all
+	Budget        int            // messages, at least 1
+	Bytes         int64          // of payload; the first message is delivered whatever its size; 0: no bound
+	MaxPartitions int            // 0: no cap
+	AutoAck       bool           // a partition that may hold encrypted messages is leased all the same: see Claimed.Expires
+	Conflate      bool           // lease all that is visible, deliver the newest message of it; not with AutoAck
+	Memory        int64          // bounds the payload bytes of the whole segments returned, see ClaimTooLarge; 0: no bound
+	Cached        *StoredSegment // a segment of the first candidate that the caller has; it may come back without its Blob
 }
 
 // Gate is what the queue of one candidate asks for.

@@ -101,7 +101,7 @@ var All = append([]Mutant{
 	},
 	{
 		"the memory of one broker decides alone what is a duplicate",
-		edit(push, "i.time_window > 0 AND p.last_offset > i.verified AS unvouched", "false AS unvouched"),
+		edit(push, "p_windows[i.ordinal] > 0 AND p.last_offset > p_verified[i.ordinal] AS unvouched", "false AS unvouched"),
 		test("./broker/store", "TestDuplicateReportsTheLowestOriginal|TestRacingSessionsStoreEveryIDOnce"),
 	},
 	{

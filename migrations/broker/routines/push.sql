@@ -59,8 +59,8 @@ $$;
 --   status 4  plaintext: the partition's queue is encrypted and p_sealed does not say that every frame is
 -- last_offset is the partition's, as seen under its lock and after this push. Only status 0 wrote anything.
 --
--- Locks: the partition rows, ascending by id, so that two bundles cannot deadlock (an UPDATE joined to an array would
--- lock in the order of its plan). Busy ones are skipped unless p_wait asks to wait, bounded by lock_timeout. The lock
+-- Locks: the partition rows. Busy ones are skipped unless p_wait asks to wait, bounded by lock_timeout and ascending
+-- by id, so that two bundles cannot deadlock (an UPDATE joined to an array would lock in the order of its plan). The lock
 -- is FOR NO KEY UPDATE, the one an UPDATE takes: it excludes other pushes, retention and deletion, but not the KEY SHARE
 -- of a cursor being seeded.
 --
@@ -77,17 +77,19 @@ $$;
 -- The partition row moves no indexed column unless the partition was empty, so its update stays HOT however many partitions
 -- there are. What the change feed needs to know goes into log_writes, one row for all whose last_write_at moved.
 --
--- Indexes: log_partitions_pkey, twice. Plans must be generic: for array parameters the planner would prefer to plan
+-- Indexes: log_partitions_pkey, read backward for the reason given in ready.sql.
+-- Plans must be generic: for array parameters the planner would prefer to plan
 -- anew on every call, which costs three times the execution. Set-based, it costs half the CPU of a loop over segments
 -- from 16 partitions on, and as much as the loop for one.
 CREATE OR REPLACE FUNCTION queen.push_bundle(
     p_wait bool, p_partitions bigint[], p_counts integer[], p_raw_bytes bigint[], p_verified bigint[],
     p_windows bigint[], p_tenants uuid[], p_blobs bytea[], p_hashes bytea[], p_sealed boolean[] DEFAULT NULL
 ) RETURNS TABLE (ordinal integer, status smallint, frame integer, at_offset bigint, last_offset bigint, created_at timestamptz)
-LANGUAGE plpgsql SET plan_cache_mode = force_generic_plan AS $$
+LANGUAGE plpgsql SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET enable_bitmapscan = off SET jit = off AS $$
 #variable_conflict use_column
 DECLARE
-    v_locked bigint[];
+    v_locked integer[]; -- ordinals whose partition is locked
+    v_rows   tid[];     -- and those rows
     v_probe  integer[]; -- ordinals with rows nobody vouches for
     v_plain  integer[]; -- ordinals that would store plaintext where none may be
     v_dirty  integer[]; -- ordinals with a duplicate, once per duplicate; its frame, original offset and stamp follow
@@ -100,14 +102,16 @@ BEGIN
         PERFORM 1 FROM queen.log_partitions p WHERE p.id = ANY (p_partitions) ORDER BY p.id FOR NO KEY UPDATE;
     END IF;
 
-    SELECT array_agg(l.id), array_agg(l.ordinal) FILTER (WHERE l.unvouched AND NOT l.plain), array_agg(l.ordinal) FILTER (WHERE l.plain)
-    INTO v_locked, v_probe, v_plain
-    FROM (
-        SELECT p.id, i.ordinal, i.time_window > 0 AND p.last_offset > i.verified AS unvouched,
-            p.encrypted AND i.sealed IS NOT TRUE AS plain
-        FROM unnest(p_partitions, p_verified, p_windows, p_sealed) WITH ORDINALITY AS i (id, verified, time_window, sealed, ordinal)
-        JOIN queen.log_partitions p ON p.id = i.id
-        ORDER BY p.id
+    SELECT array_agg(i.ordinal), array_agg(l.ctid), array_agg(i.ordinal) FILTER (WHERE l.unvouched AND NOT l.plain),
+        array_agg(i.ordinal) FILTER (WHERE l.plain)
+    INTO v_locked, v_rows, v_probe, v_plain
+    FROM generate_series(1, cardinality(p_partitions)) AS i (ordinal)
+    CROSS JOIN LATERAL (
+        SELECT p.ctid, p_windows[i.ordinal] > 0 AND p.last_offset > p_verified[i.ordinal] AS unvouched,
+            p.encrypted AND p_sealed[i.ordinal] IS NOT TRUE AS plain
+        FROM queen.log_partitions p
+        WHERE p.id BETWEEN p_partitions[i.ordinal] AND p_partitions[i.ordinal]
+        ORDER BY p.id DESC LIMIT 1
         FOR NO KEY UPDATE OF p SKIP LOCKED
     ) l;
     v_now := clock_timestamp();
@@ -117,7 +121,7 @@ BEGIN
         SELECT i.ordinal::integer, (CASE WHEN p.id IS NULL THEN 3 ELSE 2 END)::smallint, NULL::integer, NULL::bigint, NULL::bigint, NULL::timestamptz
         FROM unnest(p_partitions) WITH ORDINALITY AS i (id, ordinal)
         LEFT JOIN queen.log_partitions p ON p.id = i.id
-        WHERE i.id <> ALL (coalesce(v_locked, '{}'));
+        WHERE i.ordinal <> ALL (coalesce(v_locked, '{}'));
         IF v_locked IS NULL THEN
             RETURN;
         END IF;
@@ -154,9 +158,10 @@ BEGIN
             retained_bytes  = p.retained_bytes + i.raw_bytes,
             segments        = p.segments + 1,
             sealed          = p.sealed OR i.sealed IS TRUE
-        FROM unnest(p_partitions, p_counts, p_raw_bytes, p_sealed) WITH ORDINALITY AS i (id, count, raw_bytes, sealed, ordinal)
-        WHERE p.id = i.id AND i.id = ANY (v_locked) AND (v_dirty IS NULL OR i.ordinal <> ALL (v_dirty))
-        RETURNING i.ordinal::integer AS ordinal, p.id, p.last_offset - i.count + 1 AS base_offset, p.last_offset, p.last_created_at,
+        FROM (SELECT l.*, p_counts[l.ordinal] AS count, p_raw_bytes[l.ordinal] AS raw_bytes, p_sealed[l.ordinal] AS sealed
+              FROM (SELECT unnest(v_locked) AS ordinal, unnest(v_rows) AS version) l) i
+        WHERE p.ctid = i.version AND (v_dirty IS NULL OR i.ordinal <> ALL (v_dirty))
+        RETURNING i.ordinal, p.id, p.last_offset - i.count + 1 AS base_offset, p.last_offset, p.last_created_at,
             p.last_write_at, i.raw_bytes
     ), written AS (
         INSERT INTO queen.log_writes (written_at, partitions)

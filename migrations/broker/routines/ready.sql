@@ -1,16 +1,20 @@
 -- The common claim and the common acknowledgement, as short statements of their own: most of what the general routines
 -- cost is starting a plan of thirty nodes. Both touch only what they are sure of and leave the rest without a row; the
 -- caller then asks the general routine, which alone decides what is wrong.
+--
+-- `key BETWEEN x AND x ORDER BY key DESC LIMIT 1` reads the index backward, so it usually meets a row's newest version
+-- first, and the update then goes by ctid. `key = x` would visit every version that an old snapshot keeps alive.
 
 -- claim_ready leases the next messages of many (partition, group) pairs, each for a pop that wants one partition and
 -- whose queue defers nothing. A pair is taken if its cursor is free, messages wait behind it and retention has removed
 -- none of them, nor are they too much: at most p_budget[i] messages from the cursor, of p_bytes[i] in whole segments.
 -- p_queue[i] is the queue that the partition is of, 0 whichever it is. A pair may appear only once in a call.
+-- The blob is NULL for the segment that begins at p_cached[i], which the caller has already.
 --
--- Locks and indexes are those of claim_bundle: rows in key order, SKIP LOCKED, by primary keys.
+-- Cursors are locked with SKIP LOCKED. One that changed after the statement's snapshot is not taken.
 CREATE OR REPLACE FUNCTION queen.claim_ready(
     p_group text[], p_worker uuid[], p_lease_ms bigint[], p_budget bigint[], p_bytes bigint[], p_candidate bigint[],
-    p_relaxed boolean, p_queue bigint[])
+    p_relaxed boolean, p_queue bigint[], p_cached bigint[])
 RETURNS TABLE (
     candidate bigint, uid uuid, name text, after bigint, through bigint, attempt integer, until timestamptz,
     last_offset bigint, base_offset bigint, end_offset bigint, created_at timestamptz, blob bytea)
@@ -30,50 +34,60 @@ BEGIN
         PERFORM set_config('synchronous_commit', 'off', true);
     END IF;
     RETURN QUERY
-    WITH locked AS MATERIALIZED (
-        SELECT c.pos, k.partition_id, k.consumer_group, k.committed, p.uid, p.name, p.last_offset
-          FROM unnest(p_candidate) WITH ORDINALITY AS c(id, pos)
-          JOIN queen.log_partitions p ON p.id = c.id AND p.queue_id = coalesce(nullif(p_queue[c.pos], 0), p.queue_id)
-          JOIN queen.log_consumers k ON k.partition_id = c.id AND k.consumer_group = p_group[c.pos]
-         WHERE p.last_offset > k.committed AND p.log_start <= k.committed + 1
-           AND (k.lease_expires_at IS NULL OR k.lease_expires_at <= v_now)
-           AND (p.retained_bytes <= p_bytes[c.pos] OR p_bytes[c.pos] >= (
-                SELECT sum(g.raw_bytes) FROM queen.log_segments g
-                 WHERE g.partition_id = c.id AND g.base_offset <= least(p.last_offset, k.committed + p_budget[c.pos])
-                   AND g.base_offset >= coalesce((
-                        SELECT h.base_offset FROM queen.log_segments h
-                         WHERE h.partition_id = c.id AND h.base_offset <= k.committed + 1
-                         ORDER BY h.base_offset DESC LIMIT 1), k.committed + 1)))
-         ORDER BY k.partition_id, k.consumer_group
-           FOR NO KEY UPDATE OF k SKIP LOCKED
-    ), moved AS (
+    WITH moved AS (
         UPDATE queen.log_consumers k
-           SET batch_end = least(l.last_offset, k.committed + p_budget[l.pos]),
-               worker_id = p_worker[l.pos],
-               lease_expires_at = v_now + p_lease_ms[l.pos] * interval '1 ms',
+           SET batch_end = l.through,
+               worker_id = p_worker[c.pos],
+               lease_expires_at = v_now + p_lease_ms[c.pos] * interval '1 ms',
                lease_acquired_at = v_now,
                lease_conflated = false,
                attempt_offset = k.committed + 1,
                attempt_count = CASE WHEN k.attempt_offset = k.committed + 1 THEN k.attempt_count + 1 ELSE 1 END
-          FROM locked l
-         WHERE k.partition_id = l.partition_id AND k.consumer_group = l.consumer_group
-        RETURNING l.pos, l.partition_id, l.uid, l.name, l.last_offset, k.committed, k.batch_end, k.attempt_count, k.lease_expires_at
+          FROM unnest(p_candidate) WITH ORDINALITY AS c(id, pos)
+         CROSS JOIN LATERAL (
+                SELECT p.queue_id, p.uid, p.name, p.last_offset, p.log_start, p.retained_bytes FROM queen.log_partitions p
+                 WHERE p.id BETWEEN c.id AND c.id ORDER BY p.id DESC LIMIT 1) p
+         CROSS JOIN LATERAL (
+                SELECT l.ctid, l.committed, least(p.last_offset, l.committed + p_budget[c.pos]) AS through
+                  FROM queen.log_consumers l
+                 WHERE l.partition_id = c.id AND l.consumer_group BETWEEN p_group[c.pos] AND p_group[c.pos]
+                   AND p.last_offset > l.committed AND p.log_start <= l.committed + 1
+                   AND (l.lease_expires_at IS NULL OR l.lease_expires_at <= v_now)
+                 ORDER BY l.consumer_group DESC LIMIT 1
+                   FOR NO KEY UPDATE SKIP LOCKED) l
+         CROSS JOIN LATERAL (
+                -- The segment that holds the first message.
+                SELECT h.base_offset, h.end_offset, h.raw_bytes FROM queen.log_segments h
+                 WHERE h.partition_id = c.id AND h.base_offset <= l.committed + 1
+                 ORDER BY h.base_offset DESC LIMIT 1) h
+         WHERE k.ctid = l.ctid AND p.queue_id = coalesce(nullif(p_queue[c.pos], 0), p.queue_id)
+           AND (p.retained_bytes <= p_bytes[c.pos] OR p_bytes[c.pos] >= CASE WHEN h.end_offset >= l.through THEN h.raw_bytes ELSE (
+                SELECT sum(g.raw_bytes) FROM queen.log_segments g
+                 WHERE g.partition_id = c.id AND g.base_offset BETWEEN h.base_offset AND l.through) END)
+        RETURNING c.pos, c.id, p.uid, p.name, p.last_offset, h.base_offset, k.committed, k.batch_end, k.attempt_count, k.lease_expires_at
     )
     SELECT m.pos, m.uid, m.name, m.committed, m.batch_end, m.attempt_count, m.lease_expires_at, m.last_offset,
-           g.base_offset, g.end_offset, g.created_at, g.blob
+           g.base_offset, g.end_offset, g.created_at, CASE WHEN g.base_offset = p_cached[m.pos] THEN NULL ELSE g.blob END
       FROM moved m
-      CROSS JOIN LATERAL (
-            -- From the segment that holds the first message, if one begins before it, to the end of the batch.
+     CROSS JOIN LATERAL (
             SELECT g.base_offset, g.end_offset, g.created_at, g.blob FROM queen.log_segments g
-             WHERE g.partition_id = m.partition_id AND g.base_offset <= m.batch_end
-               AND g.base_offset >= coalesce((
-                    SELECT h.base_offset FROM queen.log_segments h
-                     WHERE h.partition_id = m.partition_id AND h.base_offset <= m.committed + 1
-                     ORDER BY h.base_offset DESC LIMIT 1), m.committed + 1)
+             WHERE g.partition_id = m.id AND g.base_offset BETWEEN m.base_offset AND m.batch_end
              ORDER BY g.base_offset) g;
 END $$;
 
--- As the brokers of the release before call it: without p_queue.
+-- As the brokers of the release before call it: without p_cached.
+CREATE OR REPLACE FUNCTION queen.claim_ready(
+    p_group text[], p_worker uuid[], p_lease_ms bigint[], p_budget bigint[], p_bytes bigint[], p_candidate bigint[],
+    p_relaxed boolean, p_queue bigint[])
+RETURNS TABLE (
+    candidate bigint, uid uuid, name text, after bigint, through bigint, attempt integer, until timestamptz,
+    last_offset bigint, base_offset bigint, end_offset bigint, created_at timestamptz, blob bytea)
+LANGUAGE sql
+AS $$
+    SELECT * FROM queen.claim_ready(p_group, p_worker, p_lease_ms, p_budget, p_bytes, p_candidate, p_relaxed, p_queue, NULL)
+$$;
+
+-- As older brokers call it: without p_queue.
 CREATE OR REPLACE FUNCTION queen.claim_ready(
     p_group text[], p_worker uuid[], p_lease_ms bigint[], p_budget bigint[], p_bytes bigint[], p_candidate bigint[],
     p_relaxed boolean)
@@ -89,7 +103,7 @@ $$;
 -- but completions, name their lease and know their offsets. A group is decided if the lease is live and holds all it
 -- names; the columns are those of ack_bundle. A (partition, group) may appear only once in a call.
 --
--- Locks and indexes are those of ack_bundle: rows in key order, waiting.
+-- Like ack_bundle it waits for cursors in key order. One that has moved meanwhile is left undecided.
 CREATE OR REPLACE FUNCTION queen.ack_completed(
     p_tenant uuid[], p_partition uuid[], p_group text[], p_lease uuid[], p_low bigint[], p_done bigint[])
 RETURNS TABLE (
@@ -107,35 +121,32 @@ AS $$
 #variable_conflict use_column
 BEGIN
     RETURN QUERY
-    WITH locked AS MATERIALIZED (
-        -- The clock is read again when a row had to be waited for and has changed.
-        SELECT g.n, k.partition_id, k.consumer_group, k.committed AS before, p.queue_id, q.name AS queue, p.last_offset,
-               k.lease_conflated
-          FROM unnest(p_partition) WITH ORDINALITY AS g(uid, n)
-          JOIN queen.log_partitions p ON p.uid = g.uid
-          JOIN queen.queues q ON q.id = p.queue_id AND q.tenant_id = p_tenant[g.n]
-          JOIN queen.log_consumers k ON k.partition_id = p.id AND k.consumer_group = p_group[g.n]
-         WHERE k.worker_id = p_lease[g.n] AND k.lease_expires_at > clock_timestamp()
-           AND k.committed < p_low[g.n] AND k.batch_end >= p_done[g.n]
-         ORDER BY k.partition_id, k.consumer_group
-           FOR NO KEY UPDATE OF k
-    ), moved AS (
-        UPDATE queen.log_consumers k
-           SET committed = p_done[l.n],
-               batch_end = CASE WHEN k.batch_end > p_done[l.n] THEN k.batch_end END,
-               worker_id = CASE WHEN k.batch_end > p_done[l.n] THEN k.worker_id END,
-               lease_expires_at = CASE WHEN k.batch_end > p_done[l.n] THEN k.lease_expires_at END,
-               lease_acquired_at = CASE WHEN k.batch_end > p_done[l.n] THEN k.lease_acquired_at END,
-               batch_retry_count = CASE WHEN k.batch_end > p_done[l.n] THEN k.batch_retry_count ELSE 0 END,
-               -- What is left of a batch that stays out begins at its first uncommitted message.
-               attempt_offset = CASE WHEN k.batch_end > p_done[l.n] THEN p_done[l.n] + 1 END,
-               attempt_count = CASE WHEN k.batch_end > p_done[l.n] THEN k.attempt_count ELSE 0 END,
-               total_consumed = k.total_consumed + p_done[l.n] - k.committed
-          FROM locked l
-         WHERE k.partition_id = l.partition_id AND k.consumer_group = l.consumer_group
-        RETURNING l.*, k.committed, k.batch_end
-    )
-    SELECT m.n, 0, m.partition_id, m.queue_id, m.queue, m.before, m.committed, m.last_offset, 0, NULL::bigint,
-           m.batch_end IS NULL, NULL::bigint[], CASE WHEN m.lease_conflated THEN m.committed - m.before - 1 END
-      FROM moved m;
+    UPDATE queen.log_consumers k
+       SET committed = g.done,
+           batch_end = CASE WHEN k.batch_end > g.done THEN k.batch_end END,
+           worker_id = CASE WHEN k.batch_end > g.done THEN k.worker_id END,
+           lease_expires_at = CASE WHEN k.batch_end > g.done THEN k.lease_expires_at END,
+           lease_acquired_at = CASE WHEN k.batch_end > g.done THEN k.lease_acquired_at END,
+           batch_retry_count = CASE WHEN k.batch_end > g.done THEN k.batch_retry_count ELSE 0 END,
+           -- What is left of a batch that stays out begins at its first uncommitted message.
+           attempt_offset = CASE WHEN k.batch_end > g.done THEN g.done + 1 END,
+           attempt_count = CASE WHEN k.batch_end > g.done THEN k.attempt_count ELSE 0 END,
+           total_consumed = k.total_consumed + g.done - k.committed
+      FROM (SELECT g.n, p_done[g.n] AS done, l.ctid, l.committed AS before, p.queue_id, q.name AS queue, p.last_offset
+              FROM unnest(p_partition) WITH ORDINALITY AS g(uid, n)
+             CROSS JOIN LATERAL (
+                    SELECT p.id, p.queue_id, p.last_offset FROM queen.log_partitions p
+                     WHERE p.uid BETWEEN g.uid AND g.uid ORDER BY p.uid DESC LIMIT 1) p
+             CROSS JOIN LATERAL (SELECT q.tenant_id, q.name FROM queen.queues q WHERE q.id = p.queue_id LIMIT 1) q
+             CROSS JOIN LATERAL (
+                    SELECT l.ctid, l.consumer_group, l.committed FROM queen.log_consumers l
+                     WHERE l.partition_id = p.id AND l.consumer_group BETWEEN p_group[g.n] AND p_group[g.n]
+                     ORDER BY l.consumer_group DESC LIMIT 1) l
+             WHERE q.tenant_id = p_tenant[g.n]
+             ORDER BY p.id, l.consumer_group) g
+     -- The clock is read again when a row had to be waited for and has changed.
+     WHERE k.ctid = g.ctid AND k.worker_id = p_lease[g.n] AND k.lease_expires_at > clock_timestamp()
+       AND k.committed = g.before AND k.committed < p_low[g.n] AND k.batch_end >= g.done
+    RETURNING g.n, 0, k.partition_id, g.queue_id, g.queue, g.before, k.committed, g.last_offset, 0, NULL::bigint,
+              k.batch_end IS NULL, NULL::bigint[], CASE WHEN k.lease_conflated THEN k.committed - g.before - 1 END;
 END $$;

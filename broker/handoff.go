@@ -1,0 +1,128 @@
+package broker
+
+import (
+	"context"
+	"errors"
+
+	"github.com/queengate/queengate/broker/fuse"
+	"github.com/queengate/queengate/broker/internal/httpapi"
+	"github.com/queengate/queengate/broker/store"
+)
+
+// A poll that is parked when a push leaves for the database gets its lease in the push's commit, which saves a round trip
+// and a commit. If that yields nothing, the poll claims as usual. See docs/design/delivery.md.
+
+// maxHandoffBytes is the largest bundle that carries claims. A larger one would keep its polls waiting.
+const maxHandoffBytes = 1 << 20
+
+// handoff is a poll's claim in a push.
+type handoff struct {
+	claim   store.Claim
+	gate    store.Gate
+	segment int // index in the bundle
+	index   int // in the segment's Claims
+
+	done   chan struct{}  // closed when the push has ended
+	result *store.Claimed // nil: nothing was taken
+}
+
+// handoffPusher adds the claims of parked polls to the fuser's bundles.
+type handoffPusher struct {
+	fuse.Pusher
+	b *Broker
+}
+
+// PushBundle implements fuse.Pusher.
+func (h handoffPusher) PushBundle(ctx context.Context, segs []store.Segment) ([]store.PushVerdict, error) {
+	handoffs := h.b.addClaims(segs)
+	defer func() {
+		for _, o := range handoffs {
+			close(o.done)
+		}
+	}()
+	verdicts, err := h.Pusher.PushBundle(ctx, segs)
+	if err != nil || len(verdicts) != len(segs) {
+		return verdicts, err
+	}
+	for _, o := range handoffs {
+		if all := verdicts[o.segment].Claimed; o.index < len(all) && all[o.index].Status == store.ClaimTook {
+			o.result = &all[o.index]
+		}
+	}
+	return verdicts, nil
+}
+
+// addClaims wakes the polls that wait for the partitions of segs and adds their claims to the segments.
+func (b *Broker) addClaims(segs []store.Segment) (all []*handoff) {
+	if b.park.Waiting() == 0 || !quick(segs) || b.switches.pop.Load() {
+		return nil
+	}
+	for i := range segs {
+		s := &segs[i]
+		b.park.Expect(s.Tenant, s.Queue, s.PartitionID, func(poll any) bool {
+			p := poll.(*popping)
+			// A pop for several partitions gets more by claiming after the commit.
+			if len(all) == maxClaimsPerBundle || p.width > 1 && len(segs) > 1 || !p.beginHandoff(s.PartitionID) {
+				return false
+			}
+			p.handoff.segment, p.handoff.index = i, len(s.Claims)
+			s.Claims, all = append(s.Claims, p.handoff.claim), append(all, p.handoff)
+			return true
+		})
+	}
+	return all
+}
+
+// quick reports that a bundle is small and searches no whole deduplication window.
+func quick(segs []store.Segment) bool {
+	var bytes int64
+	for i := range segs {
+		s := &segs[i]
+		if bytes += s.RawBytes; bytes > maxHandoffBytes || s.DedupWindow > 0 && s.Verified.Life == 0 {
+			return false
+		}
+	}
+	return true
+}
+
+var errNotCached = errors.New("the queue's options are not cached")
+
+// beginHandoff prepares the claim of a parked poll and reserves its memory, if it can do so without waiting.
+func (p *popping) beginHandoff(partition int64) bool {
+	if p.q.AutoAck || p.conflate || p.vanished.Load() {
+		return false
+	}
+	queue, err := p.b.names.Queue(p.key.Tenant, p.key.Queue, func() (*store.Queue, error) { return nil, errNotCached })
+	if err != nil || queue == nil || p.holds(queue) {
+		return false
+	}
+	gate := p.gate(queue)
+	if gate.Delay > 0 || gate.Window > 0 {
+		return false
+	}
+	c := p.newClaim([]int64{partition}, gate)
+	c.Memory = max(p.ticket.Ring().ExpectedBytes(), minClaimBytes)
+	size := c.Memory + int64(c.Budget)*httpapi.EnvelopeBytes
+	if !p.b.responses.TryAcquire(p.key.Tenant, size) {
+		return false
+	}
+	p.x.Reserved = size
+	p.handoff = &handoff{claim: c, gate: gate, done: make(chan struct{})}
+	return true
+}
+
+// endHandoff waits for the push that carries the poll's claim, if there is one, and returns what it took, or nil.
+func (p *popping) endHandoff() *claimed {
+	o := p.handoff
+	if o == nil {
+		return nil
+	}
+	p.handoff = nil
+	<-o.done
+	if o.result == nil {
+		p.x.ReleaseResponse()
+		return nil
+	}
+	p.claimFitted(o.claim.Memory)
+	return p.collect(&o.claim, []string{p.key.Queue}, []store.Gate{o.gate}, []store.Claimed{*o.result})
+}

@@ -1,0 +1,115 @@
+package store
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/queengate/queengate/wire"
+)
+
+// seededLane returns an empty partition with a cursor for queue mode, and a claim on it.
+func (w *world) seededLane(name string) (lane, Claim) {
+	l := w.lane(name)
+	w.exec("INSERT INTO queen.log_consumers (partition_id, consumer_group) VALUES ($1, $2)", l.id, wire.QueueModeGroup)
+	c := w.claim(wire.QueueModeGroup, l)
+	c.MaxPartitions = 1
+	return l, c
+}
+
+// pushClaiming stores a message with c in the same commit and reports whether c took anything.
+func (w *world) pushClaiming(l lane, name string, c Claim) bool {
+	w.t.Helper()
+	s := w.segmentOf(l, name)
+	s.Claims = []Claim{c}
+	vs, err := w.store.PushBundle(w.ctx, []Segment{s})
+	if err != nil || vs[0].Status != PushStored {
+		w.t.Fatalf("push: %+v, %v", vs, err)
+	}
+	return len(vs[0].Claimed) == 1 && vs[0].Claimed[0].Status == ClaimTook
+}
+
+func TestAPushAndItsClaimShareOneDurableCommit(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, LeaseAsyncCommit(true))
+	l, c := w.seededLane("a")
+	w.exec("ALTER TABLE queen.log_consumers ADD CHECK (current_setting('synchronous_commit') <> 'off')")
+	if !w.pushClaiming(l, "a", c) {
+		t.Fatal("the claim took nothing")
+	}
+	var together bool
+	w.scan("SELECT k.xmin = g.xmin FROM queen.log_consumers k, queen.log_segments g", nil, &together)
+	if !together {
+		t.Error("the lease and the segment are of different transactions")
+	}
+	if w.pushClaiming(l, "b", c) {
+		t.Error("a leased partition was claimed again")
+	}
+}
+
+func TestAPushIsStoredWhateverBecomesOfItsClaim(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.exec("ALTER TABLE queen.log_consumers ADD CHECK (attempt_count < 2)")
+	other := w.connect()
+	for name, sql := range map[string]string{
+		"fails":     "UPDATE queen.log_consumers SET attempt_offset = 0, attempt_count = 1 WHERE partition_id = %d",
+		"no cursor": "DELETE FROM queen.log_consumers WHERE partition_id = %d",
+		"locked":    "BEGIN; SELECT FROM queen.log_consumers WHERE partition_id = %d FOR UPDATE",
+	} {
+		l, c := w.seededLane(name)
+		if _, err := other.Exec(w.ctx, "ROLLBACK;"+fmt.Sprintf(sql, l.id)); err != nil {
+			t.Fatal(err)
+		}
+		took := w.pushClaiming(l, "a", c)
+		var segments int
+		w.scan("SELECT count(*) FROM queen.log_segments WHERE partition_id = $1", []any{l.id}, &segments)
+		if took || segments != 1 {
+			t.Errorf("%s: took %v, %d segments stored", name, took, segments)
+		}
+	}
+}
+
+func TestACachedSegmentOfAnotherIncarnationIsReadAgain(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	l, c := w.seededLane("a")
+	w.push(l, 2, 2)
+	c.Cached = &w.pop(c)[0].Segments[0]
+	for _, omitted := range []bool{true, false} {
+		w.expire()
+		if got := w.pop(c)[0].Segments; len(got) != 2 || (got[0].Blob == nil) != omitted || got[1].Blob == nil {
+			t.Errorf("want the first blob omitted: %v, got %+v", omitted, got)
+		}
+		c.Cached.Life++
+	}
+}
+
+// Versions made by an open transaction cannot be pruned, like those that a backup's snapshot keeps.
+func TestPushClaimAndAckDoNotReadOldRowVersions(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	l, c := w.seededLane("a")
+	// PostgreSQL checks this key again only when one transaction updates a row twice, as this test does.
+	w.exec("ALTER TABLE queen.log_consumers DROP CONSTRAINT log_consumers_partition_id_fkey")
+	conn := w.connect()
+	const cycles = 500
+	pagesRead := func(from int) (n int) {
+		_, err := conn.Exec(w.ctx, fmt.Sprintf(`BEGIN; DO $$ BEGIN FOR i IN %d..%d LOOP
+    PERFORM queen.push_bundle(false, '{%[3]d}', '{1}', '{1}', '{-1}', '{0}', '{%[4]s}', '{x}', '{x}');
+    PERFORM queen.claim_ready('{%[5]s}', '{%[6]s}', '{600000}', '{1}', '{1000}', '{%[3]d}', false, NULL, NULL);
+    ASSERT (SELECT released FROM queen.ack_completed('{%[4]s}', '{%[7]s}', '{%[5]s}', '{%[6]s}', ARRAY[i], ARRAY[i]));
+END LOOP; END $$`, from, from+cycles-1, l.id, w.tenant, c.Group, c.Worker, l.uid))
+		if err == nil {
+			err = conn.QueryRow(w.ctx, `SELECT pg_stat_get_xact_blocks_fetched('queen.log_partitions'::regclass)
+    + pg_stat_get_xact_blocks_fetched('queen.log_consumers'::regclass)`).Scan(&n)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		return n
+	}
+	first := pagesRead(0)
+	if second := pagesRead(cycles) - first; first == 0 || second > first*5/4 {
+		t.Errorf("%d cycles read %d pages, and the next %[1]d read %[3]d", cycles, first, second)
+	}
+}
