@@ -22,6 +22,7 @@ func (b *Broker) routes() httpapi.Routes {
 	management := &manage.API{
 		DB: b.db, Log: b.log, Keys: b.cfg.Encryption, ConfigureMode: b.cfg.ConfigureMode, DefaultTenant: DefaultTenant,
 		Draining: b.draining.Load, OnConfigured: b.configured, OnCursorsMoved: b.moved, OnDeleted: b.vanished,
+		AddMemoryLevels: b.ephemeral.AddLevels,
 	}
 	all := b.coreRoutes()
 	for _, group := range []httpapi.Routes{

@@ -45,10 +45,18 @@ func (d *Definition) Rate(l *Limits) (perSecond, burst *float64) {
 	return *r, *b
 }
 
+// Amount returns the count or size that l sets, or nil if it sets none or the limit is a rate.
+func (d *Definition) Amount(l *Limits) *int64 {
+	if d.amount == nil {
+		return nil
+	}
+	return *d.amount(l)
+}
+
 // IsSet reports whether l has a value for the limit.
 func (d *Definition) IsSet(l *Limits) bool {
 	perSecond, _ := d.Rate(l)
-	return perSecond != nil || d.amount != nil && *d.amount(l) != nil
+	return perSecond != nil || d.Amount(l) != nil
 }
 
 // AtBroker reports whether brokers alone enforce the limit, so that gateways do not know its level.

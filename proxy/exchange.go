@@ -34,6 +34,7 @@ type exchange struct {
 	acks bool // of a transaction: it acknowledges
 
 	requirements []requirement // of the operations in the body
+	timerDelay   time.Duration // the longest in the body
 
 	place   place          // by the head alone
 	share   wire.Share     // of a cluster that is spread over several brokers
@@ -174,6 +175,7 @@ func (g *Gateway) answerRefusal(ctx *fasthttp.RequestCtx, c *clientConn, e *wire
 	if e.Close {
 		c.closeAfter()
 	}
+	g.recordGatewayRefusal(ex, e)
 	if ex.endsEmpty(e) {
 		g.noContent(ctx, c, e.Code)
 		return

@@ -279,6 +279,9 @@ func (g *Gateway) conclude(ctx *fasthttp.RequestCtx, c *clientConn, a *upstream.
 		g.concludeStored(ex, a, ask)
 	default:
 		g.settle(ex, quota.Outcome{Stored: true, StoredBytes: ask.PayloadBytes, Skipped: skipped(a, ask), Delivered: delivered(a)})
+		if n := delivered(a); n > 0 {
+			ex.load.demand.Delivered(n, a.Received)
+		}
 		switch ex.route.Op {
 		case wire.OpDeleteQueue:
 			g.gate.QueueDeleted(ex.cluster, ex.params[0])

@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/queengate/queengate/internal/deadlines"
+	"github.com/queengate/queengate/internal/refusals"
 	"github.com/queengate/queengate/internal/tracing"
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/proxy/auth"
@@ -63,6 +64,8 @@ type Gateway struct {
 	server   *fasthttp.Server
 	metrics  *metrics
 	tracer   *tracing.Tracer // nil: off
+
+	refusals *refusals.Log // nil: refusals are not recorded
 
 	headWalls   headWalls
 	walls       *connWalls

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/google/uuid"
+
+	"github.com/queengate/queengate/internal/demand"
 )
 
 // clusterLoad is what a cluster occupies of this gateway right now. Safe for concurrent use.
@@ -15,6 +17,7 @@ type clusterLoad struct {
 	bodyBytes atomic.Int64
 	lastUsed  atomic.Int64 // Unix seconds
 	dashboard dashboardBudget
+	demand    *demand.Tracker
 }
 
 // touch notes that the cluster is in use.
@@ -26,6 +29,8 @@ func (l *clusterLoad) touch(now time.Time) {
 
 // loads finds the clusterLoad of a cluster. Safe for concurrent use.
 type loads struct {
+	demand *demand.Recorder // nil: demand is not recorded
+
 	// mu guards byID.
 	mu   sync.RWMutex
 	byID map[uuid.UUID]*clusterLoad
@@ -43,7 +48,7 @@ func (ls *loads) of(id uuid.UUID) *clusterLoad {
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
 	if l = ls.byID[id]; l == nil {
-		l = &clusterLoad{id: id}
+		l = &clusterLoad{id: id, demand: ls.demand.Track(id)}
 		ls.byID[id] = l
 	}
 	return l

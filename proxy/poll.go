@@ -48,6 +48,7 @@ func (g *Gateway) poll(ctx *fasthttp.RequestCtx, c *clientConn, ask *quota.Ask) 
 	end := ex.start.Add(ex.pop.Timeout)
 	p := &poll{gateway: g, ask: *ask, end: end, parkedPoll: g.park(c, end)}
 	g.metrics.parked.Inc()
+	ex.load.demand.Park(time.Now())
 	p.serve(ctx)
 }
 
@@ -57,6 +58,7 @@ func (p *poll) close() {
 		p.unwatch()
 	}
 	p.gateway.metrics.parked.Dec()
+	p.conn.ex.load.demand.Unpark(time.Now())
 	p.gateway.unpark(p.parkedPoll)
 }
 

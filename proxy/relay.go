@@ -59,6 +59,7 @@ func (g *Gateway) relay(ctx *fasthttp.RequestCtx, c *clientConn, a *upstream.Res
 			return
 		}
 		a.Release()
+		g.recordBrokerResponse(ex, status, ctx.Response.Body())
 		g.finish(ex, status, codeOfAnswer(status, ctx.Response.Body()), "", n)
 	}
 }

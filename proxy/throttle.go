@@ -71,6 +71,7 @@ func (g *Gateway) throttle(ctx *fasthttp.RequestCtx, c *clientConn, ask *quota.A
 	if ex.admission, ex.report, e = g.admit(ex, ask); ex.report.Delay != nil {
 		e, interrupted = g.delay(c, ask)
 	}
+	ex.recordDemand(ask, e)
 	switch {
 	case interrupted == errClientGone:
 		g.metrics.hangUps.Inc()

@@ -25,6 +25,7 @@ func countTimers(ex *exchange, ask *quota.Ask, pairs *pairSet, ops []wire.TimerO
 		if !ops[i].Cancel {
 			ex.require(wire.FeatureTimers, wire.FlowPush, wire.ClassProduce)
 			ask.Cost = wire.CostMessages
+			ex.timerDelay = max(ex.timerDelay, ops[i].Delay)
 			count(ask, pairs, i, &ops[i].PushItem)
 		}
 	}

@@ -77,7 +77,7 @@ func (f *fleet) refresh(c *plans.Cluster, now time.Time) (parked int64, ok bool)
 }
 
 // refusalField names a count in the cluster's Redis hash. The same name with ":at" holds the time of the last refusal.
-func refusalField(l limitID, mode int) string { return limitNames[l] + ":" + modeNames[mode] }
+func refusalField(l, mode int) string { return countedNames[l] + ":" + modeNames[mode] }
 
 // flushRefusals adds this gateway's new refusals to the fleet's counts. A call that fails is not repeated, since it may
 // have been counted.
@@ -100,7 +100,7 @@ func (f *fleet) flushRefusals() {
 // takeUnsent returns the arguments of refusals.lua and marks the counts as sent.
 func (counts *refusalCounts) takeUnsent() []any {
 	args := []any{refusalRetention.Milliseconds()}
-	for l := range limitCount {
+	for l := range countedNames {
 		for mode := range modeNames {
 			if c := &counts.by[l][mode]; c.unsent > 0 {
 				args = append(args, refusalField(l, mode), c.unsent, c.last)
@@ -120,7 +120,7 @@ func (f *fleet) refusals(ctx context.Context, id uuid.UUID) (refusalCounts, erro
 		return n
 	}
 	counts := f.gate.shard(id).refusals.of(id)
-	for l := range limitCount {
+	for l := range countedNames {
 		for mode := range modeNames {
 			c, field := &counts.by[l][mode], refusalField(l, mode)
 			c.count, c.last = max(c.count, number(field)+c.unsent), max(c.last, number(field+":at"))

@@ -2,6 +2,7 @@ package quota
 
 import (
 	"maps"
+	"slices"
 	"sync"
 	"time"
 
@@ -16,6 +17,27 @@ const refusalRetention = 24 * time.Hour
 // refusalFlushes bounds the clusters per shard whose counts go to Redis in one round, so that decisions do not queue
 // behind them.
 const refusalFlushes = 4
+
+// countedNames extends limitNames with the limits that only brokers enforce.
+var countedNames = func() []string {
+	names := slices.Clone(limitNames[:])
+	for _, d := range plans.Definitions() {
+		if d.AtBroker() {
+			names = append(names, d.Name)
+		}
+	}
+	return names
+}()
+
+// maxCounted is the room for countedNames.
+const maxCounted = limitCount + 12
+
+// BrokerRefused counts a request that a broker refused because of the named limit. It ignores limits that are in no plan.
+func (g *Gate) BrokerRefused(c *plans.Cluster, name string) {
+	if i := slices.Index(countedNames, name); i >= 0 {
+		g.shard(c.ID).refusals.add(c.ID, limitID(i), plans.Enforce, g.clock())
+	}
+}
 
 // Refusals counts the requests that exceeded one limit. A cluster's counts restart after 24 hours without any.
 type Refusals struct {
@@ -39,7 +61,7 @@ func (c refusalCount) public() Refusals {
 
 // refusalCounts are the counts of one cluster.
 type refusalCounts struct {
-	by     [limitCount][len(modeNames)]refusalCount
+	by     [maxCounted][len(modeNames)]refusalCount
 	last   time.Time
 	unsent bool
 }

@@ -40,15 +40,15 @@ type LimitStatus struct {
 func (g *Gate) Status(ctx context.Context, c *plans.Cluster, now time.Time) Status {
 	unseeded := g.EnsureSeeded(ctx, c) != nil
 	view := fleetView{refusals: g.shard(c.ID).refusals.of(c.ID)}
-	status := Status{Limits: make([]LimitStatus, limitCount), Partial: g.peers.unshared.Load() > 0}
+	status := Status{Limits: make([]LimitStatus, len(countedNames)), Partial: g.peers.unshared.Load() > 0}
 	if g.fleet != nil && !g.fleet.look(ctx, c, &view, now) {
 		status.Partial = true
 	}
 	of := status.Limits
-	for i := range limitCount {
+	for i, name := range countedNames {
 		counts := view.refusals.by[i]
 		of[i] = LimitStatus{
-			Name: limitNames[i], Mode: c.Limits.Mode(limitNames[i]),
+			Name: name, Mode: c.Limits.Mode(name),
 			Refused: counts[plans.Enforce].public(), Shadowed: counts[plans.Shadow].public(),
 		}
 	}

@@ -30,6 +30,11 @@ func (c *Client) UpdatePlan(ctx context.Context, code string, in wire.PlanPatch,
 	return out, err
 }
 
+// PreviewPlan predicts which clusters UpdatePlan would restrict. It changes nothing.
+func (c *Client) PreviewPlan(ctx context.Context, code string, in wire.PlanPatch) (wire.PlanPreview, error) {
+	return call[wire.PlanPreview](ctx, c, http.MethodPost, path("plans", code, "preview"), in)
+}
+
 // DeletePlan deletes a plan that no cluster uses.
 func (c *Client) DeletePlan(ctx context.Context, code string) error {
 	return c.act(ctx, http.MethodDelete, path("plans", code))

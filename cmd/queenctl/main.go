@@ -110,6 +110,7 @@ func (a *app) rootCommand() *cobra.Command {
 		a.cellsCommand(),
 		a.operatorKeysCommand(),
 		a.jobsCommand(),
+		a.refusalCommand(),
 		a.auditCommand(),
 	)
 	root.AddCommand(a.contextCommand(), a.statusCommand())

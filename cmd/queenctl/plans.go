@@ -29,7 +29,7 @@ func (a *app) plansCommand() *cobra.Command {
 		file     string
 		exitCode bool
 	)
-	diff := command(a.admin, "diff", "Show what applying a plan file would change", func(ctx context.Context, c *control.Client, _ []string) error {
+	diff := command(a.admin, "diff", "Show what applying a plan file would change, and which clusters it would restrict", func(ctx context.Context, c *control.Client, _ []string) error {
 		changes, err := a.diffPlans(ctx, c, file)
 		if err == nil && exitCode && len(changes) > 0 {
 			return errDiffers
@@ -101,6 +101,8 @@ type planChange struct {
 	Clusters int           `json:"clusters"`
 	Fields   []fieldChange `json:"fields"`
 
+	Preview *wire.PlanPreview `json:"preview,omitempty"` // nil for a new plan
+
 	current, wanted planSpec
 	etag            string
 }
@@ -119,7 +121,7 @@ func (a *app) diffPlans(ctx context.Context, c *control.Client, file string) ([]
 	if err != nil {
 		return nil, err
 	}
-	if err := checkLimitNames(specs, plans); err != nil {
+	if err := checkNames(specs, plans); err != nil {
 		return nil, fmt.Errorf("%s: %w", file, err)
 	}
 	changes := []planChange{}
@@ -132,20 +134,30 @@ func (a *app) diffPlans(ctx context.Context, c *control.Client, file string) ([]
 			}
 			change.New, change.Clusters, change.current, change.etag = false, p.Clusters, specOf(p), etag
 		}
-		if change.Fields = wanted.changesFrom(change.current); len(change.Fields) > 0 {
-			changes = append(changes, change)
+		if change.Fields = wanted.changesFrom(change.current); len(change.Fields) == 0 {
+			continue
 		}
+		if err := change.preview(ctx, c, plans); err != nil {
+			return nil, fmt.Errorf("plan %s: %w", change.Code, err)
+		}
+		changes = append(changes, change)
 	}
 	return changes, a.printPlanChanges(changes)
 }
 
-// checkLimitNames finds misspelt limits before anything is applied. Every plan from the server lists all limits.
-func checkLimitNames(specs []planSpec, plans map[string]wire.Plan) error {
+// checkNames finds misspelt limits and features before anything is applied. Every plan from the server lists all limits.
+func checkNames(specs []planSpec, plans map[string]wire.Plan) error {
 	known := wire.Limits{}
 	for _, p := range plans {
 		maps.Copy(known, p.Limits)
 	}
 	for _, s := range specs {
+		for name := range s.Features {
+			// The server also accepts a name that the plan already has.
+			if _, stored := plans[s.Code].Features[name]; !stored && !slices.Contains(wire.PlanFeatures(), wire.Feature(name)) {
+				return fmt.Errorf("plan %s: unknown feature %q; the features are %v", s.Code, name, wire.PlanFeatures())
+			}
+		}
 		for name := range s.Limits {
 			if _, ok := known[name]; !ok && len(known) > 0 {
 				return fmt.Errorf("plan %s: unknown limit %q; the limits are %s", s.Code, name, strings.Join(slices.Sorted(maps.Keys(known)), ", "))
@@ -169,6 +181,7 @@ func (a *app) printPlanChanges(changes []planChange) error {
 		for _, f := range change.Fields {
 			rows = append(rows, row{"    " + f.Field, strings.TrimPrefix(f.From+" -> "+f.To, " -> ")})
 		}
+		rows = append(rows, previewRows(change.Preview)...)
 	}
 	return a.print(changes, rows...)
 }

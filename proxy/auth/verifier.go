@@ -155,6 +155,16 @@ func (v *Verifier) Stands(snap *plans.Snapshot, p *Principal, tenant uuid.UUID, 
 	return p.current(snap, tenant, now) && !p.revoked(snap, tenant)
 }
 
+// KeyOf returns the API key in an Authorization header, or nil. It does not authenticate: the key may have expired.
+func KeyOf(snap *plans.Snapshot, authorization []byte) *plans.Key {
+	if credential := bearer.Credential(authorization); isKey(credential) {
+		if hash, ok := hashKey(credential); ok {
+			return snap.KeyByHash(hash)
+		}
+	}
+	return nil
+}
+
 func verifyKey(snap *plans.Snapshot, credential []byte, remote netip.Addr, now time.Time) (Principal, error) {
 	hash, ok := hashKey(credential)
 	if !ok {

@@ -16,6 +16,8 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 	"golang.org/x/sync/semaphore"
 
+	"github.com/queengate/queengate/internal/demand"
+	"github.com/queengate/queengate/internal/refusals"
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/proxy"
 	"github.com/queengate/queengate/proxy/login"
@@ -48,13 +50,18 @@ type API struct {
 	writer *semaphore.Weighted
 	// budgets maps the id of a console user to a *rate.Limiter.
 	budgets sync.Map
+
+	demand   *demand.Recorder
+	refusals *refusals.Log
 }
 
-// New returns an API. It does no I/O.
+// New returns an API, and makes the gateway record refusals and demand for it. It does no I/O.
 func New(o Options) *API {
 	a := &API{opts: o, routes: allRoutes(), started: time.Now(), writer: semaphore.NewWeighted(1)}
 	a.schemas = newSchemas(a.routes)
 	a.openAPI = sync.OnceValues(a.buildOpenAPI)
+	a.demand, a.refusals = demand.NewRecorder(o.Pool), refusals.New(o.Pool)
+	o.Gateway.RecordTo(a.demand, a.refusals)
 	return a
 }
 
@@ -69,8 +76,11 @@ const (
 	sweepInterval  = 10 * time.Minute
 )
 
-// Run records when API keys were last used and deletes expired rows, until ctx ends.
+// Run saves refusals, demand and the last use of API keys, and deletes expired rows, until ctx ends.
 func (a *API) Run(ctx context.Context) error {
+	var recording sync.WaitGroup
+	defer recording.Wait()
+	recording.Go(func() { a.saveRecordings(ctx) })
 	keyUse, sweep := time.Tick(keyUseInterval), time.Tick(sweepInterval)
 	for {
 		var err error

@@ -96,7 +96,7 @@ func (c *call) handle(methods map[string]*route) (_ *response, err error) {
 			return nil, err
 		}
 	}
-	if c.route.method != http.MethodGet {
+	if c.route.writes() {
 		return c.write()
 	}
 	out, err := c.run()

@@ -30,7 +30,7 @@ func checkEntries[V any](c *call, field, valid string, entries map[string]V, exp
 var (
 	planLimitNames = slices.Sorted(maps.Keys(new(plans.Limits).ByName()))
 	keyLimitNames  = []string{"max_req_per_sec", "req_burst", "max_msgs_per_sec", "msgs_burst"}
-	planFeatures   = []wire.Feature{wire.FeatureTraces, wire.FeatureKV, wire.FeatureTimers, wire.FeatureStreams, wire.FeatureEphemeral}
+	planFeatures   = wire.PlanFeatures()
 )
 
 // checkLimits checks the names and ranges of limits, and that they do not contradict each other once merged over base.

@@ -4,6 +4,8 @@ import (
 	"context"
 	"time"
 
+	"github.com/google/uuid"
+
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/quota"
 	"github.com/queengate/queengate/wire"
@@ -77,17 +79,30 @@ func getEffective(c *call) (wire.EffectiveLimits, error) {
 	if u.cluster.Status != plans.Active {
 		out.BlockReasons = append(out.BlockReasons, out.Status)
 	}
+	held := brokerLevels(c, u.cluster)
 	for _, s := range u.status.Limits {
 		if d, ok := plans.Define(s.Name); ok {
+			if n, known := held[s.Name]; known && d.AtBroker() {
+				s.Used = &n
+			}
 			out.Levels = append(out.Levels, u.level(d, s, out.Limits))
 		}
 	}
-	for _, d := range plans.Definitions() {
-		if d.AtBroker() {
-			out.Levels = append(out.Levels, u.level(d, quota.LimitStatus{Name: d.Name, Mode: u.cluster.Limits.Mode(d.Name)}, out.Limits))
-		}
-	}
 	return out, err
+}
+
+// brokerLevels returns what the cluster holds by the name of the limit, as far as its brokers respond.
+func brokerLevels(c *call, cluster *plans.Cluster) map[string]int64 {
+	ctx, cancel := context.WithTimeout(c.ctx, brokerTimeout)
+	defer cancel()
+	levels := map[string]int64{}
+	err := c.api.opts.Gateway.Cells().Levels(ctx, cluster.Cell, []uuid.UUID{cluster.BrokerTenant}, func(_ uuid.UUID, limit string, n int64) {
+		levels[limit] = max(levels[limit], n)
+	})
+	if _, owned := levels[wire.LimitEphemeralBytes]; !owned && err == nil {
+		levels[wire.LimitEphemeralBytes] = 0
+	}
+	return levels
 }
 
 func (u *usage) level(d plans.Definition, s quota.LimitStatus, limits wire.Limits) wire.LimitLevel {

@@ -111,7 +111,7 @@ func (a *API) operation(schemas huma.Registry, rt *route, console bool) *huma.Op
 	op := describe(schemas, login.Route{
 		Method: rt.method, Path: rt.path(console), Summary: rt.summary, Status: rt.status, Query: rt.query, In: rt.handler.in, Out: rt.handler.out,
 	})
-	if rt.method != http.MethodGet {
+	if rt.writes() {
 		addParameter(op, "header", idempotencyHeader)
 		if a.resourceRoute(rt, console) != nil {
 			addParameter(op, "header", "If-Match")

@@ -13,6 +13,10 @@ func planRoutes() []route {
 		{method: "GET", admin: "/plans/{plan}", scope: scopePlans, summary: "Get a plan", handler: noBody(getPlan)},
 		{method: "PATCH", admin: "/plans/{plan}", scope: scopePlans, summary: "Change a plan for all its clusters", handler: withBody(patchPlan)},
 		{method: "DELETE", admin: "/plans/{plan}", scope: scopePlans, summary: "Delete an unused plan", handler: noBody(deletePlan)},
+		{
+			method: "POST", admin: "/plans/{plan}/preview", scope: scopePlans, readOnly: true,
+			summary: "Predict which clusters a change would restrict, without saving it", handler: withBody(previewPlan),
+		},
 	}
 }
 

@@ -13,6 +13,7 @@ import (
 func allRoutes() []route {
 	return slices.Concat(
 		planRoutes(),
+		refusalRoutes(),
 		tenantRoutes(),
 		clusterRoutes(),
 		jobRoutes(),
@@ -44,7 +45,11 @@ type route struct {
 	handler handler
 	// prepare does the slow part of a write, such as hashing, before the transaction takes the global write lock.
 	prepare func(*call) error
+	// readOnly marks a POST that changes nothing, and so runs without the write lock.
+	readOnly bool
 }
+
+func (rt *route) writes() bool { return rt.method != http.MethodGet && !rt.readOnly }
 
 // under gives console routes their access rules and serves them in the admin API too, below prefix.
 func under(prefix string, s scope, r role, routes []route) []route {

@@ -57,12 +57,12 @@ var mayImport = map[string][]string{
 	"quota/internal/limit":     {"plans", "quota/meter", "wire"},
 	"quota/internal/redispipe": {},
 	"quota/meter":              {"internal/datadir", "internal/pg", "internal/spool"}, // what is not saved is in the data folder
-	"proxy":                    {"proxy/...", "plans", "quota/...", "wire", "internal/deadlines", "internal/fair", "internal/httpkit", "internal/obs", "internal/tracing"},
+	"proxy":                    {"proxy/...", "plans", "quota/...", "wire", "internal/deadlines", "internal/demand", "internal/refusals", "internal/fair", "internal/httpkit", "internal/obs", "internal/tracing"},
 	"proxy/internal/upstream":  {"plans", "wire", "internal/deadlines", "internal/httpkit", "internal/tracing"},
 	"proxy/login":              {"proxy/auth", "wire", "internal/pg"},
 	"proxy/auth":               {"plans", "wire", "internal/bearer", "internal/pg"},
 	"proxy/wipe":               {"plans", "wire", "internal/pg"},
-	"proxy/control":            {"proxy", "proxy/auth", "proxy/login", "plans", "quota", "wire", "internal/dnsname", "internal/pg"},
+	"proxy/control":            {"proxy", "proxy/auth", "proxy/login", "plans", "quota", "wire", "internal/demand", "internal/refusals", "internal/dnsname", "internal/pg"},
 	"broker":                   {"broker/...", "mesh", "wire", "internal/bearer", "internal/deadlines", "internal/fair", "internal/httpkit", "internal/obs", "internal/small", "internal/spool", "internal/tracing"},
 	"broker/store":             {"broker/segment", "wire", "internal/pg"},
 	"broker/fuse":              {"broker/store", "broker/segment", "wire", "internal/fair", "internal/pg", "internal/tracing"},
@@ -104,6 +104,8 @@ var mayImport = map[string][]string{
 	// Both sides share what is scarce among tenants.
 	"internal/fair":              {},
 	"internal/conf":              {"internal/textfile"},
+	"internal/demand":            {"plans", "quota", "wire"},
+	"internal/refusals":          {"plans", "wire"},
 	"internal/textfile":          {},
 	"internal/run":               {},
 	"internal/obs":               {},

@@ -102,7 +102,7 @@ func newMatrix(t *testing.T) *matrix {
 	return x
 }
 
-var placeholder = regexp.MustCompile(`\{[a-z]+\}`)
+var placeholder = regexp.MustCompile(`\{[a-z_]+\}`)
 
 // send makes a row's request valid by creating the objects that it names, and returns a function that sends it.
 func (x *matrix) send(row accessRow) func(adminClient) adminReply {
@@ -127,6 +127,8 @@ func (x *matrix) create(placeholder, request string) string {
 			return "local"
 		}
 		op.want(201, "POST /cells", m{"slug": name, "class": "dedicated", "base_url": op.proc.Credentials.BrokerURL + "," + op.proc.Credentials.OpsURL})
+	case "{request_id}":
+		return x.callers["cluster key"].pushOne(403).text("request_id") // a key may not name a cluster
 	case "{url}":
 		return op.proc.Credentials.OpsURL
 	case "{job}":

@@ -56,6 +56,8 @@ type API struct {
 	OnConfigured   func(tenant uuid.UUID, queue string)
 	OnCursorsMoved func(tenant uuid.UUID, queue, group string)
 	OnDeleted      func(tenant uuid.UUID, queue string, partitions []int64)
+
+	AddMemoryLevels func(tenant uuid.UUID, levels map[string]int64) // adds the levels that are not in the database
 }
 
 // Routes returns the handlers.

@@ -1,6 +1,7 @@
 package manage
 
 import (
+	"context"
 	"encoding/json"
 	"strconv"
 
@@ -21,6 +22,7 @@ const maxUsageTenants = 10_000
 func (api *API) tenantUsage(x *httpapi.Exchange) error {
 	var req struct {
 		Tenants []uuid.UUID `json:"tenants"`
+		Levels  bool        `json:"levels"`
 	}
 	if err := json.Unmarshal(x.Ctx.PostBody(), &req); err != nil || len(req.Tenants) > maxUsageTenants {
 		return wire.Errorf(wire.InvalidRequest, `bad body: want {"tenants":[…]} with at most %d UUIDs`, maxUsageTenants)
@@ -30,6 +32,9 @@ func (api *API) tenantUsage(x *httpapi.Exchange) error {
 	}
 	ctx, cancel := httpapi.DBContext()
 	defer cancel()
+	if db, ok := api.DB.(levelStore); ok && req.Levels {
+		return api.tenantLevels(ctx, x, db, req.Tenants)
+	}
 	used, err := api.DB.Usage(ctx, req.Tenants)
 	if err != nil {
 		return err
@@ -52,6 +57,23 @@ func (api *API) tenantUsage(x *httpapi.Exchange) error {
 		return append(dst, `]}`...)
 	})
 	return nil
+}
+
+// levelStore is optional, because Store is part of an exported interface.
+type levelStore interface {
+	Levels(ctx context.Context, tenants []uuid.UUID) (map[uuid.UUID]map[string]int64, error)
+}
+
+// tenantLevels returns every count and size that a plan can limit.
+func (api *API) tenantLevels(ctx context.Context, x *httpapi.Exchange, db levelStore, tenants []uuid.UUID) error {
+	all, err := db.Levels(ctx, tenants)
+	if err != nil {
+		return err
+	}
+	for tenant, levels := range all {
+		api.AddMemoryLevels(tenant, levels)
+	}
+	return x.JSON(wire.LevelsAnswer{Levels: all})
 }
 
 // Bounds of a page of names.

@@ -47,7 +47,7 @@ export const planLimits = allLimits.filter((l) => l.field);
 /** The limits that a single API key can also have. */
 export const keyLimits = planLimits.filter((l) => /^(max_)?(req|msgs)_/.test(l.field));
 
-export const limitOf = ({ name }: Level): Limit =>
+export const limitOf = ({ name }: Pick<Level, 'name'>): Limit =>
   allLimits.find((l) => l.name === name) ?? { field: '', label: name, about: '', kind: amount };
 
 export function showLimit(limit: Limit, value: number | null | undefined): string {

@@ -17,6 +17,7 @@ import {
   ScrollText,
   Server,
   Settings,
+  ShieldX,
   SlidersHorizontal,
   UserCog,
   Users,
@@ -34,6 +35,7 @@ import { Keys } from '../pages/cluster/keys';
 import { LimitsPage } from '../pages/cluster/limits';
 import { Members } from '../pages/cluster/members';
 import { Overview } from '../pages/cluster/overview';
+import { ClusterRefusals, OperatorRefusals } from '../pages/cluster/refusals';
 import { ClusterSettings } from '../pages/cluster/settings';
 import { GettingStarted } from '../pages/cluster/start';
 import { CellDetail, Cells } from '../pages/operator/cells';
@@ -85,6 +87,7 @@ export const routes: PageRoute[] = [
   { path: 'ephemeral', for: 'queues', page: EphemeralQueues, detail: EphemeralDetail, nav: ['Ephemeral queues', Zap] },
   { path: 'start', for: 'queues', page: GettingStarted, nav: ['Getting started', Rocket] },
   { path: 'limits', for: 'member', page: LimitsPage, nav: ['Limits', Gauge] },
+  { path: 'refusals', for: 'member', page: ClusterRefusals, nav: ['Refusals', ShieldX] },
   { path: 'keys', for: 'admin', page: Keys, nav: ['API keys', KeyRound] },
   { path: 'members', for: 'admin', page: Members, nav: ['Members', Users] },
   { path: 'domains', for: 'admin', page: Domains, nav: ['Domains', Globe] },
@@ -94,6 +97,7 @@ export const routes: PageRoute[] = [
   { path: 'admin/tenants', for: 'operator', page: Tenants, detail: TenantDetail, nav: ['Tenants', Building2] },
   { path: 'admin/clusters', for: 'operator', page: Clusters, detail: ClusterDetail, nav: ['Clusters', Boxes] },
   { path: 'admin/plans', for: 'operator', page: Plans, detail: PlanEditor, nav: ['Plans', SlidersHorizontal] },
+  { path: 'admin/refusals', for: 'operator', page: OperatorRefusals, nav: ['Refusal lookup', ShieldX] },
   { path: 'admin/cells', for: 'operator', page: Cells, detail: CellDetail, nav: ['Cells', Server] },
   { path: 'admin/users', for: 'operator', page: UserList, detail: UserDetail, nav: ['Users', UserCog] },
   { path: 'admin/keys', for: 'operator', page: OperatorKeys, nav: ['Operator keys', KeySquare] },

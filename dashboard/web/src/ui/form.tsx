@@ -236,7 +236,7 @@ export function Choices({
 }
 
 /** A row of fields whose values become query parameters of the same names. */
-export function Filters({ children }: RenderableProps<object>) {
+export function Filters({ submit = 'Apply', children }: RenderableProps<{ submit?: string }>) {
   const params = useParams();
   return (
     <form
@@ -251,7 +251,7 @@ export function Filters({ children }: RenderableProps<object>) {
       }}
     >
       {children}
-      <button>Apply</button>
+      <button>{submit}</button>
     </form>
   );
 }

@@ -14,6 +14,7 @@ import { SearchList } from '../../ui/list';
 import { Changes, numeric, type Column } from '../../ui/table';
 import { Badge } from '../../ui/values';
 import { describeSettings, differences, LimitEditor, readSettings } from './limit-editor';
+import { PlanPreview } from './plan-preview';
 import { cellClasses, DeleteResource, ResourceLink } from './resource';
 
 type Draft = Omit<Plan, 'code' | 'clusters'>;
@@ -162,10 +163,12 @@ function PlanForm({ initial, existing }: { initial: Draft; existing?: Plan }) {
       <FormDialog
         title="Review changes"
         submit="Save plan"
+        wide
         onSubmit={() => api.patch(admin`/plans/${code}`, draft, existing).then(() => 'Plan saved')}
       >
         <Changes of={differences(describe(existing), describe(draft))} />
         <Notice>This applies to {plural(existing.clusters, 'cluster')} at once.</Notice>
+        <PlanPreview code={code} patch={draft} />
       </FormDialog>,
     );
   }

@@ -1,0 +1,73 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"net/http"
+	"slices"
+	"strings"
+
+	"github.com/queengate/queengate/client/control"
+	"github.com/queengate/queengate/wire"
+)
+
+// preview fails only if the server finds the change invalid. Other failures become a warning, so that they cannot block an
+// urgent change.
+func (change *planChange) preview(ctx context.Context, c *control.Client, plans map[string]wire.Plan) error {
+	base := change.current
+	if change.New && len(plans) > 0 {
+		// A new plan affects nobody, but previewing it in place of the least used plan has the server validate it.
+		base = specOf(slices.MinFunc(slices.Collect(maps.Values(plans)), func(a, b wire.Plan) int {
+			return cmp.Or(a.Clusters-b.Clusters, a.CreatedAt.Compare(b.CreatedAt))
+		}))
+	}
+	p, err := c.PreviewPlan(ctx, cmp.Or(base.Code, change.Code), change.wanted.patch(base))
+	if e, ok := errors.AsType[*control.Error](err); ok && e.Status == http.StatusBadRequest || ctx.Err() != nil {
+		return err
+	} else if err != nil {
+		p.Warnings = []string{"The preview failed: " + err.Error()}
+	}
+	if !change.New {
+		change.Preview = &p
+	}
+	return nil
+}
+
+// previewRows renders the preview below a plan's changes.
+func previewRows(p *wire.PlanPreview) (rows []row) {
+	if p == nil {
+		return nil
+	}
+	if len(p.Items) > 0 {
+		rows = []row{{"  Affected, going by the last 24 hours:"}, {"    CLUSTER", "LIMIT", "ALLOWED", "PEAK", "EFFECT"}}
+	} else if p.Clusters > 0 {
+		rows = []row{{"  No affected cluster found in the last 24 hours."}}
+	}
+	for _, i := range p.Items {
+		rows = append(rows, row{"    " + i.Cluster, i.Limit, formatLimit(i.Field, &i.Allowed), formatLimit(i.Field, &i.Peak), effect(i)})
+	}
+	for _, warning := range p.Warnings {
+		rows = append(rows, row{"  Warning: " + warning})
+	}
+	return rows
+}
+
+func effect(i wire.PlanImpact) string {
+	var parts []string
+	if i.OverNow {
+		parts = append(parts, "already over")
+	}
+	if i.Refused > 0 {
+		parts = append(parts, fmt.Sprintf("%s refused (now %d)", count(i.Refused, "request"), i.RefusedBefore))
+	}
+	if i.Delayed > 0 {
+		parts = append(parts, count(i.Delayed, "request")+" delayed")
+	}
+	if i.Seconds > 0 {
+		parts = append(parts, "during "+count(i.Seconds, "second"))
+	}
+	return strings.Join(parts, ", ")
+}

@@ -1,0 +1,225 @@
+package demand
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/google/uuid"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/queengate/queengate/plans"
+	"github.com/queengate/queengate/wire"
+)
+
+const (
+	previewWorkers   = 2 // each uses a core and a connection
+	clustersPerQuery = 25
+)
+
+var definitions = plans.Definitions()
+
+// Change is a cluster before and after a change of its plan.
+type Change struct {
+	Before, After *plans.Cluster
+	Levels        map[string]int64 // what it holds now, by the name of the limit
+}
+
+// allowed returns the enforced value of a limit that is not a rate, or infinity.
+func allowed(d *plans.Definition, l *plans.Limits) float64 {
+	if v := d.Amount(l); v != nil && d.Name != "" && l.Mode(d.Name) == plans.Enforce {
+		return float64(*v)
+	}
+	return math.Inf(1)
+}
+
+// unboundedPolicy returns the policy in force for queues without retention.
+func unboundedPolicy(l *plans.Limits) plans.Unbounded {
+	if l.MaxRetentionSeconds == nil || l.Mode(plans.LimitRetention) != plans.Enforce {
+		return plans.AllowUnbounded
+	}
+	return l.Unbounded
+}
+
+func (c *Change) restrictsUnbounded() bool {
+	return unboundedPolicy(&c.After.Limits) > unboundedPolicy(&c.Before.Limits)
+}
+
+// NeedsLevels reports whether the change lowers a count or size, so that Preview may look at Levels.
+func (c *Change) NeedsLevels() bool {
+	return c.restrictsUnbounded() || slices.ContainsFunc(definitions, func(d plans.Definition) bool {
+		return allowed(&d, &c.After.Limits) < allowed(&d, &c.Before.Limits)
+	})
+}
+
+// Preview replays the Window before now and returns the limits that would restrict a cluster more than before, in the order
+// of changes. Calls run one at a time.
+func (r *Recorder) Preview(ctx context.Context, changes []Change, now time.Time) ([]wire.PlanImpact, error) {
+	if err := r.previewing.Acquire(ctx, 1); err != nil {
+		return nil, err
+	}
+	defer r.previewing.Release(1)
+	if err := r.Flush(ctx, now); err != nil {
+		return nil, err
+	}
+	batches := slices.Collect(slices.Chunk(changes, clustersPerQuery))
+	impacts := make([][]wire.PlanImpact, len(batches))
+	group, ctx := errgroup.WithContext(ctx)
+	group.SetLimit(previewWorkers)
+	for i, batch := range batches {
+		group.Go(func() (err error) {
+			impacts[i], err = r.previewBatch(ctx, batch, now)
+			return err
+		})
+	}
+	if err := group.Wait(); err != nil {
+		return nil, fmt.Errorf("replay demand: %w", err)
+	}
+	return slices.Concat(impacts...), nil
+}
+
+func (r *Recorder) previewBatch(ctx context.Context, changes []Change, now time.Time) (impacts []wire.PlanImpact, err error) {
+	var (
+		from    = now.Add(-Window)
+		columns [columnCount]bool
+		ids     []uuid.UUID
+		byID    = map[uuid.UUID]*comparison{}
+	)
+	for _, change := range changes {
+		c := &comparison{Change: change, from: from.Unix(), columns: &columns}
+		if c.prepare(); len(c.results) > 0 {
+			ids, byID[c.After.ID] = append(ids, c.After.ID), c
+		}
+	}
+	if slices.Contains(columns[:], true) {
+		err = r.read(ctx, ids, columns, from, now, func(h *hourSum) {
+			for _, step := range byID[h.cluster].steps {
+				step(h)
+			}
+		})
+	}
+	for _, id := range ids {
+		c := byID[id]
+		for _, result := range c.results {
+			if impact, worse := result(); worse {
+				impact.Cluster, impact.Tenant = c.After.Slug, c.After.Tenant
+				impacts = append(impacts, impact)
+			}
+		}
+	}
+	return impacts, err
+}
+
+// comparison replays one cluster under both versions of each limit that becomes stricter.
+type comparison struct {
+	Change
+	from    int64                                    // Unix seconds
+	columns *[columnCount]bool                       // that the steps read
+	steps   []func(*hourSum)                         // run for each hour, in order
+	results []func() (_ wire.PlanImpact, worse bool) // run at the end
+}
+
+func (c *comparison) prepare() {
+	for i := range definitions {
+		if d := &definitions[i]; d.Burst != "" {
+			c.compareRate(d)
+		} else {
+			c.compareAmount(d)
+		}
+	}
+	for i, f := range features {
+		if c.Before.Features[string(f)] && !c.After.Features[string(f)] {
+			uses := c.sizesAbove(sizeFeatures+sizeID(i), 0)
+			c.results = append(c.results, func() (wire.PlanImpact, bool) {
+				uses.peak = uses.refused
+				return describe(wire.PlanImpact{Limit: "feature:" + string(f), Unit: "requests"}, &tally{}, uses)
+			})
+		}
+	}
+	if n := c.Levels[wire.LevelUnbounded]; n > 0 && c.restrictsUnbounded() {
+		c.results = append(c.results, func() (wire.PlanImpact, bool) {
+			return wire.PlanImpact{Limit: wire.LevelUnbounded, Unit: "queues", Peak: float64(n), OverNow: true}, true
+		})
+	}
+}
+
+func (c *comparison) step(column seriesID, f func(*hourSum)) {
+	c.columns[column], c.steps = true, append(c.steps, f)
+}
+
+func (c *comparison) sizesAbove(id sizeID, most float64) *tally {
+	t := new(tally)
+	c.step(sizesColumn, func(h *hourSum) { t.replaySizes(h.sizes, id, most, c.from) })
+	return t
+}
+
+func (c *comparison) compareRate(d *plans.Definition) {
+	before, limitedBefore := rateOf(d, &c.Before.Limits)
+	after, limited := rateOf(d, &c.After.Limits)
+	if !limited || limitedBefore && after.covers(before) {
+		return
+	}
+	old, changed := func() *tally { return new(tally) }, c.replayRate(d.Name, after)
+	if limitedBefore {
+		old = c.replayRate(d.Name, before)
+	}
+	c.results = append(c.results, func() (wire.PlanImpact, bool) {
+		return describe(wire.PlanImpact{Limit: d.Name, Field: d.Column, Unit: d.Unit, Allowed: after.perSecond}, old(), changed())
+	})
+}
+
+// replayRate adds the steps for a rate, and returns a function that gives their result.
+func (c *comparison) replayRate(name string, r rate) func() *tally {
+	b := newBucket(seriesID(slices.Index(seriesNames[:], name)), r)
+	c.step(b.id, func(h *hourSum) { b.replay(h, c.from) })
+	if r.deliveries {
+		c.columns[seriesDelivery] = true
+	}
+	// A batch above the burst never passes, but the average size of its second can hide it.
+	oversized := new(tally)
+	if id, ok := sizeOfLimit[name]; ok {
+		oversized = c.sizesAbove(id, r.burst)
+	}
+	return func() *tally {
+		b.refused, b.last = max(b.refused, oversized.refused), max(b.last, oversized.last)
+		return &b.tally
+	}
+}
+
+func (c *comparison) compareAmount(d *plans.Definition) {
+	before, after := allowed(d, &c.Before.Limits), allowed(d, &c.After.Limits)
+	if after >= before {
+		return
+	}
+	old, changed, level := c.replayAmount(d.Name, before), c.replayAmount(d.Name, after), float64(c.Levels[d.Name])
+	c.results = append(c.results, func() (wire.PlanImpact, bool) {
+		impact := wire.PlanImpact{Limit: d.Name, Field: d.Column, Unit: d.Unit, Allowed: after, Peak: level, OverNow: level > after}
+		return describe(impact, old, changed)
+	})
+}
+
+func (c *comparison) replayAmount(name string, most float64) *tally {
+	t := new(tally)
+	switch id, isSize := sizeOfLimit[name]; {
+	case isSize:
+		return c.sizesAbove(id, most)
+	case name == plans.LimitParked:
+		c.step(seriesParked, func(h *hourSum) { t.replayParked(h, most, c.from) })
+	case (name == plans.LimitStorage || name == plans.LimitMonth) && float64(c.Levels[name]) >= most:
+		return c.sizesAbove(sizeStores, 0) // a full quota refuses every push
+	}
+	return t
+}
+
+// describe completes an impact, and reports whether the cluster is worse off.
+func describe(impact wire.PlanImpact, before, after *tally) (_ wire.PlanImpact, worse bool) {
+	impact.Refused, impact.RefusedBefore, impact.Delayed, impact.Seconds = after.refused, before.refused, after.delayed, after.seconds
+	impact.Peak = max(impact.Peak, float64(after.peak))
+	if after.last > 0 {
+		impact.LastAt = time.Unix(after.last, 0).UTC()
+	}
+	return impact, impact.OverNow || cmp.Or(after.refused-before.refused, after.delayed-before.delayed) > 0
+}

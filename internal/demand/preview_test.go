@@ -1,0 +1,259 @@
+package demand
+
+import (
+	"log/slog"
+	"math"
+	"math/rand/v2"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/queengate/queengate/internal/testkit/pgtest"
+	"github.com/queengate/queengate/migrations"
+	"github.com/queengate/queengate/plans"
+	"github.com/queengate/queengate/quota"
+	"github.com/queengate/queengate/wire"
+)
+
+// start is two minutes before a full hour, so that the traffic of the tests spans two rows.
+var start = time.Date(2040, 3, 1, 9, 58, 0, 0, time.UTC)
+
+type values = map[string]float64
+
+// world is a cluster that is served by three gateways.
+type world struct {
+	*testing.T
+	id       uuid.UUID
+	gateways [3]*Tracker
+	recorder *Recorder // of the first
+}
+
+func newWorld(t *testing.T) *world {
+	t.Parallel()
+	w := &world{T: t, recorder: NewRecorder(pgtest.New(t, migrations.Gateway))}
+	w.exec("SELECT queengate.create_cell('c', 'http://broker.invalid:1')")
+	return w.newCluster(t)
+}
+
+func (w world) newCluster(t *testing.T) *world {
+	w.T = t
+	slug, pool := uuid.NewString(), w.recorder.pool
+	w.exec("SELECT queengate.bootstrap_tenant($1, NULL, $1, 'free', 'c', $1 || '@example.com')", slug)
+	w.check(pool.QueryRow(t.Context(), "SELECT id FROM queengate.clusters WHERE slug = $1", slug).Scan(&w.id))
+	w.gateways = [3]*Tracker{w.recorder.Track(w.id), NewRecorder(pool).Track(w.id), NewRecorder(pool).Track(w.id)}
+	return &w
+}
+
+func (w *world) check(err error) {
+	w.Helper()
+	if err != nil {
+		w.Fatal(err)
+	}
+}
+
+func (w *world) exec(sql string, args ...any) int64 {
+	w.Helper()
+	tag, err := w.recorder.pool.Exec(w.Context(), sql, args...)
+	w.check(err)
+	return tag.RowsAffected()
+}
+
+func (w *world) flush(now time.Time) {
+	for _, g := range w.gateways {
+		w.check(g.recorder.Flush(w.Context(), now))
+	}
+}
+
+func (w *world) cluster(limits values) *plans.Cluster {
+	o := plans.Overrides{}
+	for name, v := range limits {
+		o[name] = &v
+	}
+	return &plans.Cluster{ID: w.id, Limits: plans.Merge(plans.Limits{}, o, nil)}
+}
+
+// preview returns the only impact of a change, or the zero value.
+func (w *world) preview(before, after values, now time.Time) wire.PlanImpact {
+	w.Helper()
+	w.flush(now)
+	impacts, err := w.recorder.Preview(w.Context(), []Change{{Before: w.cluster(before), After: w.cluster(after)}}, now)
+	if w.check(err); len(impacts) > 1 {
+		w.Fatalf("got %+v, want at most one impact", impacts)
+	}
+	return append(impacts, wire.PlanImpact{})[0]
+}
+
+func (w *world) send(n int, ask quota.Ask, at time.Time) {
+	for i := range n {
+		w.gateways[i%3].Request(&ask, "", at)
+	}
+}
+
+func push(n int) quota.Ask { return quota.Ask{Cost: wire.CostMessages, Messages: n} }
+
+func TestPredictionMatchesEnforcement(t *testing.T) {
+	shared := newWorld(t)
+	const delivered = 5 // by each pop
+	pop, ack := quota.Ask{Cost: wire.CostDelivery}, quota.Ask{Cost: wire.CostSettle}
+	sized := func(n int64) quota.Ask {
+		return quota.Ask{Cost: wire.CostMessages, Messages: 1, LargestItem: n, BodyBytes: n}
+	}
+	// Each gives the seconds before request i. They average 30 to 50 requests per second.
+	patterns := map[string]func(r *rand.Rand, i int) float64{
+		"steady": func(*rand.Rand, int) float64 { return 0.02 },
+		"random": func(r *rand.Rand, _ int) float64 { return r.ExpFloat64() / 50 },
+		"bursts": func(r *rand.Rand, i int) float64 {
+			if i%150 == 0 {
+				return 1 + 8*r.Float64()
+			}
+			return 0.001
+		},
+	}
+	for name, c := range map[string]struct {
+		limits    values
+		mix       []quota.Ask
+		tolerance float64
+	}{
+		"ample":             {values{"max_req_per_sec": 200}, []quota.Ask{push(1)}, 0},
+		"blocked":           {values{"max_req_per_sec": 0}, []quota.Ask{push(1), ack}, 0},
+		"requests":          {values{"max_req_per_sec": 20}, []quota.Ask{push(1)}, .05},
+		"fractional rate":   {values{"max_req_per_sec": .5, "req_burst": 3}, []quota.Ask{push(1)}, .05},
+		"acks overdraw":     {values{"max_req_per_sec": 20}, []quota.Ask{push(1), ack}, .05},
+		"messages":          {values{"max_msgs_per_sec": 200}, []quota.Ask{push(10)}, .05},
+		"shared deliveries": {values{"max_msgs_per_sec": 150}, []quota.Ask{push(5), pop}, .05},
+		"delivery rate":     {values{"max_delivery_per_sec": 100}, []quota.Ask{pop}, .05},
+		"mixed batches":     {values{"max_msgs_per_sec": 200}, []quota.Ask{push(5), push(10), push(15)}, .3},
+		"above the burst":   {values{"max_msgs_per_sec": 1e6, "msgs_burst": 100}, []quota.Ask{push(1), push(1), push(101)}, 0},
+		"KV reads":          {values{"kv_reads_per_sec": 40}, []quota.Ask{{Cost: wire.CostRequest, KVReads: 2}}, .05},
+		"KV writes":         {values{"kv_writes_per_sec": 40}, []quota.Ask{{Cost: wire.CostRequest, KVWrites: 2}}, .05},
+		"batch":             {values{"max_batch_items": 10}, []quota.Ask{push(10), push(11)}, 0},
+		"payload":           {values{"max_payload_bytes": 1 << 20}, []quota.Ask{sized(1 << 20), sized(1<<20 + 1)}, 0},
+		"body at the limit": {values{"max_body_bytes": 1000}, []quota.Ask{sized(999), sized(1000)}, 0},
+		"retention":         {values{"max_retention_seconds": 86400}, []quota.Ask{{Cost: wire.CostConfigure, Retention: 86401}, ack}, 0},
+	} {
+		for pattern, gap := range patterns {
+			t.Run(name+"/"+pattern, func(t *testing.T) {
+				w, r, now := shared.newCluster(t), rand.New(rand.NewPCG(1, 2)), start
+				gate, cluster, refused := quota.NewGate(slog.New(slog.DiscardHandler)), w.cluster(c.limits), 0.0
+				for i := range 7500 {
+					now = now.Add(time.Duration(gap(r, i) * float64(time.Second)))
+					ask, gateway := c.mix[r.IntN(len(c.mix))], w.gateways[r.IntN(3)]
+					var outcome quota.Outcome
+					if gateway.Request(&ask, "", now); ask.Cost == wire.CostDelivery {
+						outcome.Delivered = delivered
+						gateway.Delivered(delivered, now)
+					}
+					if admission, _, err := gate.Admit(cluster, &ask, now); err != nil {
+						refused++
+					} else {
+						gate.Settle(admission, outcome, now)
+					}
+				}
+				predicted := float64(w.preview(nil, c.limits, now).Refused)
+				if t.Logf("predicted %v, refused %v", predicted, refused); math.Abs(predicted-refused) > c.tolerance*refused {
+					t.Errorf("the difference is above %v %%", 100*c.tolerance)
+				}
+			})
+		}
+	}
+}
+
+func TestOnlyWorseOutcomesAreListed(t *testing.T) {
+	w := newWorld(t)
+	w.send(30, push(1), start)
+	w.gateways[0].Request(new(push(1)), plans.LimitRequests, start)
+	w.gateways[0].Request(new(push(1)), plans.LimitStorage, start) // took nothing from the rate
+	burst := func(n, delay float64) values {
+		return values{"max_req_per_sec": 1, "req_burst": n, "max_delay_ms": delay}
+	}
+	for name, c := range map[string]struct {
+		before, after values
+		want          [3]int64 // refused before, refused, delayed
+	}{
+		"lowered":       {burst(20, 0), burst(10, 0), [3]int64{11, 21, 0}},
+		"still enough":  {burst(50, 0), burst(31, 0), [3]int64{}},
+		"raised":        {burst(10, 0), burst(20, 0), [3]int64{}},
+		"only delayed":  {nil, burst(10, 25000), [3]int64{0, 0, 21}},
+		"shorter delay": {burst(10, 25000), burst(10, 5000), [3]int64{0, 16, 5}},
+	} {
+		if i := w.preview(c.before, c.after, start); [3]int64{i.RefusedBefore, i.Refused, i.Delayed} != c.want {
+			t.Errorf("%s: got %+v, want %v", name, i, c.want)
+		}
+	}
+}
+
+func TestParkedPollsAddUpOverGatewaysButNotOverFlushes(t *testing.T) {
+	w := newWorld(t)
+	later := start.Add(20 * time.Second)
+	w.gateways[0].Park(start)
+	w.flush(start)
+	for range 3 {
+		w.gateways[1].Park(later)
+		w.flush(later)
+	}
+	w.gateways[0].Unpark(later)
+	if i := w.preview(nil, values{"max_parked_pops": 2}, later.Add(time.Minute)); i.Peak != 4 || i.Refused != 2 || !i.LastAt.Equal(later) {
+		t.Errorf("got %+v, want 2 of 4 refused", i)
+	}
+}
+
+func TestCompactionBoundsTheTableAndKeepsTheResult(t *testing.T) {
+	w := newWorld(t)
+	var now time.Time
+	for hour := range 30 {
+		now = start.Add(time.Duration(hour) * time.Hour)
+		w.send(300, push(200), now)
+	}
+	now = now.Add(time.Second)
+	for _, rows := range []int64{3 * 30, 25} {
+		for _, limits := range []values{{"max_req_per_sec": 0}, {"max_msgs_per_sec": 0}, {"max_batch_items": 199}} {
+			if i := w.preview(nil, limits, now); i.Refused != 24*300 {
+				t.Errorf("%v: got %+v, want the requests of 24 hours", limits, i)
+			}
+		}
+		if got := w.exec("SELECT FROM queengate.demand"); got != rows {
+			t.Errorf("got %d rows, want %d", got, rows)
+		}
+		w.check(w.recorder.Compact(t.Context(), now))
+	}
+
+	w.send(3, push(1), now)
+	w.exec("SELECT queengate.delete_tenant(id, true) FROM queengate.tenants")
+	w.flush(now)
+	if rows := w.exec("SELECT FROM queengate.demand"); rows != 0 {
+		t.Errorf("%d rows outlived their tenant", rows)
+	}
+}
+
+func TestFailedFlushIsRepeatedOnce(t *testing.T) {
+	w := newWorld(t)
+	w.send(1, push(1), start)
+	w.exec("ALTER TABLE queengate.demand ADD CONSTRAINT broken CHECK (false)")
+	if w.recorder.Flush(t.Context(), start) == nil {
+		t.Fatal("the flush did not fail")
+	}
+	w.exec("ALTER TABLE queengate.demand DROP CONSTRAINT broken")
+	if i := w.preview(nil, values{"max_req_per_sec": 0}, start); i.Refused != 1 {
+		t.Errorf("got %+v, want one request", i)
+	}
+}
+
+func TestEveryRateHasASeries(t *testing.T) {
+	t.Parallel()
+	for _, d := range definitions {
+		if d.Burst != "" && !slices.Contains(seriesNames[:], d.Name) {
+			t.Errorf("the demand on %s is not recorded: add a series and its column", d.Name)
+		}
+	}
+}
+
+func BenchmarkRecordPush(b *testing.B) {
+	tracker, ask := NewRecorder(nil).Track(uuid.New()), push(1)
+	b.ReportAllocs()
+	for i := int64(0); b.Loop(); i++ {
+		ask.LargestItem, ask.BodyBytes = 200+i%100, 300+i%100
+		tracker.Request(&ask, "", start)
+	}
+}

@@ -1,0 +1,93 @@
+package demand
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/google/uuid"
+	"github.com/jackc/pgx/v5/pgxpool"
+	"golang.org/x/sync/semaphore"
+)
+
+const (
+	// FlushInterval is how often Flush must be called.
+	FlushInterval = 5 * time.Second
+
+	maxUnsavedRows = 50_000 // of about 500 bytes; beyond it the oldest are dropped
+	rowsPerInsert  = 2000
+)
+
+// Recorder saves a gateway's demand in the control database, and replays that of all gateways. It is safe for
+// concurrent use.
+type Recorder struct {
+	pool       *pgxpool.Pool
+	previewing *semaphore.Weighted
+
+	mu     sync.Mutex
+	active []*Tracker
+
+	flushing *semaphore.Weighted // guards unsaved
+	unsaved  []row
+}
+
+// NewRecorder returns a Recorder. Its owner calls Flush and Compact regularly.
+func NewRecorder(pool *pgxpool.Pool) *Recorder {
+	return &Recorder{pool: pool, previewing: semaphore.NewWeighted(1), flushing: semaphore.NewWeighted(1)}
+}
+
+// Track returns a new Tracker for a cluster, or nil if r is nil.
+func (r *Recorder) Track(cluster uuid.UUID) *Tracker {
+	if r == nil {
+		return nil
+	}
+	return &Tracker{recorder: r, cluster: cluster}
+}
+
+func (r *Recorder) activate(t *Tracker) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.active = append(r.active, t)
+}
+
+// Flush saves everything recorded so far. After an error the next call tries again.
+func (r *Recorder) Flush(ctx context.Context, now time.Time) error {
+	if err := r.flushing.Acquire(ctx, 1); err != nil {
+		return err
+	}
+	defer r.flushing.Release(1)
+	r.mu.Lock()
+	active := r.active
+	r.active = nil
+	r.mu.Unlock()
+	for _, t := range active {
+		for _, b := range t.take(now.Unix()) {
+			r.unsaved = append(r.unsaved, b.encode(t.cluster))
+		}
+	}
+	r.unsaved = slices.Delete(r.unsaved, 0, max(0, len(r.unsaved)-maxUnsavedRows))
+	for len(r.unsaved) > 0 {
+		if err := r.saveOldest(ctx); err != nil {
+			return fmt.Errorf("save demand: %w", err)
+		}
+	}
+	r.unsaved = nil
+	return nil
+}
+
+func (r *Recorder) saveOldest(ctx context.Context) error {
+	tx, err := r.pool.Begin(ctx)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = tx.Rollback(ctx) }() // does nothing after the commit
+	n := min(len(r.unsaved), rowsPerInsert)
+	if err := insert(ctx, tx, r.unsaved[:n]); err != nil {
+		return err
+	}
+	// A commit that reports an error may have succeeded, and repeating it would invent a peak of twice the demand.
+	r.unsaved = r.unsaved[n:]
+	return tx.Commit(ctx)
+}

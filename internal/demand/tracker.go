@@ -1,0 +1,215 @@
+package demand
+
+import (
+	"math"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/queengate/queengate/plans"
+	"github.com/queengate/queengate/quota"
+	"github.com/queengate/queengate/wire"
+)
+
+// Tracker buffers one cluster's demand until its Recorder saves it. A cluster may have several, and an idle one holds no
+// buffer. It is safe for concurrent use, and a nil Tracker records nothing.
+type Tracker struct {
+	recorder *Recorder
+	cluster  uuid.UUID
+
+	mu       sync.Mutex
+	active   bool // listed in the recorder
+	buffers  []*buffer
+	parked   uint32 // polls waiting now
+	parkedTo int64  // the first Unix second that does not yet include them
+	saved    int64  // the last Unix second whose parked polls were saved
+	savedTop uint32 // and their number
+}
+
+// buffer is the unsaved part of one hour.
+type buffer struct {
+	hour    int64
+	first   int // the second of the hour that seconds begins with
+	seconds [][seriesCount]sample
+	sizes   histograms
+}
+
+// at returns the samples of a Unix second and the histograms of its hour. t is locked.
+func (t *Tracker) at(unix int64) (*[seriesCount]sample, *histograms) {
+	hour, second := unix/hourSeconds, int(unix%hourSeconds)
+	i := slices.IndexFunc(t.buffers, func(b *buffer) bool { return b.hour == hour })
+	if i < 0 {
+		i, t.buffers = len(t.buffers), append(t.buffers, &buffer{hour: hour, first: second})
+		if !t.active {
+			t.active = true
+			t.recorder.activate(t)
+		}
+	}
+	b := t.buffers[i]
+	if second < b.first {
+		b.seconds, b.first = append(make([][seriesCount]sample, b.first-second), b.seconds...), second
+	}
+	for second-b.first >= len(b.seconds) {
+		b.seconds = append(b.seconds, [seriesCount]sample{})
+	}
+	return &b.seconds[second-b.first], &b.sizes
+}
+
+func partOf(now time.Time) uint8 { return 1 << (uint(now.Nanosecond()) / (1e9 / secondParts)) }
+
+// Request records a request that was admitted or, unless refusedBy is "", refused by that limit.
+func (t *Tracker) Request(a *quota.Ask, refusedBy string, now time.Time) {
+	if t == nil {
+		return
+	}
+	unix, part := now.Unix(), partOf(now)
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	second, sizes := t.at(unix)
+	rate := func(id seriesID, requests, amount int) {
+		if refusedBy == "" || refusedBy == seriesNames[id] {
+			second[id].add(uint64(requests), uint64(amount), part)
+		}
+	}
+	size := func(id sizeID, limit string, n int64) {
+		if n > 0 && (refusedBy == "" || refusedBy == limit) {
+			sizes.add(id, n, 1, unix)
+		}
+	}
+	if a.Cost == wire.CostSettle || a.Cost == wire.CostMixed {
+		rate(seriesRequests, 0, 1)
+	} else {
+		rate(seriesRequests, 1, 0)
+	}
+	switch {
+	case a.Cost == wire.CostDelivery:
+		rate(seriesDelivery, 1, 0)
+	case a.Cost == wire.CostMessages && a.Messages > 0:
+		rate(seriesMessages, 1, a.Messages)
+		size(sizeBatch, plans.LimitBatch, int64(a.Messages))
+		size(sizePayload, plans.LimitPayload, a.LargestItem)
+	}
+	if a.Messages > 0 && !a.Transient {
+		size(sizeStores, "", 1)
+	}
+	if a.KVReads > 0 {
+		rate(seriesKVReads, 1, a.KVReads)
+		size(sizeKVReads, plans.LimitKVReads, int64(a.KVReads))
+	}
+	if a.KVWrites > 0 {
+		rate(seriesKVWrites, 1, a.KVWrites)
+		size(sizeKVWrites, plans.LimitKVWrites, int64(a.KVWrites))
+	}
+	size(sizeBody, plans.LimitBody, a.BodyBytes)
+	size(sizeRetention, plans.LimitRetention, a.Retention)
+}
+
+// Delivered records n first deliveries.
+func (t *Tracker) Delivered(n int, now time.Time) {
+	if t == nil {
+		return
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	second, _ := t.at(now.Unix())
+	second[seriesDelivery].add(0, uint64(n), partOf(now))
+}
+
+// Feature records an admitted request that needs f.
+func (t *Tracker) Feature(f wire.Feature, now time.Time) {
+	if i := slices.Index(features, f); i >= 0 {
+		t.size(sizeFeatures+sizeID(i), 1, now)
+	}
+}
+
+// TimerDelay records the longest delay of a request that schedules timers.
+func (t *Tracker) TimerDelay(delay time.Duration, now time.Time) {
+	t.size(sizeTimerDelay, max(1, int64(math.Ceil(delay.Seconds()))), now)
+}
+
+func (t *Tracker) size(id sizeID, n int64, now time.Time) {
+	if t == nil {
+		return
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	_, sizes := t.at(now.Unix())
+	sizes.add(id, n, 1, now.Unix())
+}
+
+// Park records the start of a long poll. Call Unpark at its end.
+func (t *Tracker) Park(now time.Time) {
+	if t == nil {
+		return
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.extendParked(now.Unix())
+	t.parked++
+	t.noteParked(now.Unix()).requests++
+}
+
+// Unpark records the end of a long poll.
+func (t *Tracker) Unpark(now time.Time) {
+	if t == nil {
+		return
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.extendParked(now.Unix())
+	t.parked--
+}
+
+// extendParked notes the waiting polls in every second up to unix, since other gateways may start polls in any of them.
+func (t *Tracker) extendParked(unix int64) {
+	for s := max(t.parkedTo, unix-hourSeconds); t.parked > 0 && s <= unix; s++ {
+		t.noteParked(s)
+	}
+	t.parkedTo = max(t.parkedTo, unix+1)
+}
+
+func (t *Tracker) noteParked(unix int64) *sample {
+	n := t.parked
+	if unix <= t.saved { // rows add up, so leave out what an earlier one has
+		n -= min(n, t.savedTop)
+	}
+	second, _ := t.at(unix)
+	s := &second[seriesParked]
+	s.amount, s.parts = max(s.amount, n), math.MaxUint8
+	return s
+}
+
+// take empties the tracker and returns its buffers.
+func (t *Tracker) take(unix int64) []*buffer {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.extendParked(unix)
+	if last := t.parkedTo - 1; last != t.saved {
+		t.saved, t.savedTop = last, 0
+	}
+	buffers := t.buffers
+	for _, b := range buffers {
+		if i := t.saved - b.hour*hourSeconds - int64(b.first); i >= 0 && i < int64(len(b.seconds)) {
+			t.savedTop += b.seconds[i][seriesParked].amount
+		}
+	}
+	if t.buffers, t.active = nil, t.parked > 0; t.active {
+		t.recorder.activate(t)
+	}
+	return buffers
+}
+
+func (b *buffer) encode(cluster uuid.UUID) row {
+	r := row{cluster: cluster, hour: b.hour}
+	samples := make([]sample, len(b.seconds))
+	for id := range seriesCount {
+		for i := range samples {
+			samples[i] = b.seconds[i][id]
+		}
+		r.columns[id] = appendSeries(nil, b.first, samples)
+	}
+	r.columns[sizesColumn] = b.sizes.encode()
+	return r
+}

@@ -1,0 +1,158 @@
+// Package refusals keeps refused requests in the control database, so that any gateway can explain one by its request id.
+package refusals
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/google/uuid"
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+	"golang.org/x/sync/semaphore"
+
+	"github.com/queengate/queengate/wire"
+)
+
+const (
+	// FlushInterval is how often Flush must be called.
+	FlushInterval = 500 * time.Millisecond
+
+	retention       = 24 * time.Hour
+	maxMessageBytes = 500
+	maxUnsaved      = 20_000 // beyond it new refusals are dropped
+	rowsPerWrite    = 2000
+)
+
+// Log records and finds refusals. It is safe for concurrent use.
+type Log struct {
+	pool     *pgxpool.Pool
+	flushing *semaphore.Weighted
+
+	mu       sync.Mutex
+	samplers samplers
+	unsaved  []*entry
+}
+
+type entry struct {
+	cluster uuid.UUID
+	wire.Refusal
+}
+
+// New returns a Log. Its owner calls Flush and Sweep regularly.
+func New(pool *pgxpool.Pool) *Log {
+	return &Log{pool: pool, flushing: semaphore.NewWeighted(1), samplers: samplers{byCluster: map[uuid.UUID]*sampler{}}}
+}
+
+// Record keeps a refusal unless sampling leaves it out. For a kept one it calls request, which describes the request and
+// must set RequestID to a UUID. cluster is uuid.Nil if it is unknown. Record does no I/O.
+func (l *Log) Record(cluster uuid.UUID, e *wire.Error, now time.Time, request func() wire.Refusal) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	s := l.samplers.of(cluster, now)
+	if len(l.unsaved) >= maxUnsaved || !s.keep(e, now) {
+		s.skipped = true
+		return
+	}
+	r := request()
+	r.At, r.Code, r.Message = now.UTC(), e.Code, e.Text()
+	r.Sampled, s.skipped = s.skipped, false
+	if len(r.Message) > maxMessageBytes {
+		r.Message = strings.ToValidUTF8(r.Message[:maxMessageBytes], "") + "…"
+	}
+	if e.Limit != nil {
+		r.Limit = new(wire.RefusedLimit(*e.Limit))
+	}
+	l.unsaved = append(l.unsaved, &entry{cluster, r})
+}
+
+// Flush saves everything recorded so far. After an error the next call tries again.
+func (l *Log) Flush(ctx context.Context) error {
+	if err := l.flushing.Acquire(ctx, 1); err != nil {
+		return err
+	}
+	defer l.flushing.Release(1)
+	l.mu.Lock()
+	unsaved := slices.Clone(l.unsaved)
+	l.mu.Unlock()
+	for batch := range slices.Chunk(unsaved, rowsPerWrite) {
+		if err := l.insert(ctx, batch); err != nil {
+			return fmt.Errorf("save refusals: %w", err)
+		}
+		l.mu.Lock()
+		l.unsaved = slices.Delete(l.unsaved, 0, len(batch))
+		l.mu.Unlock()
+	}
+	return nil
+}
+
+// insert skips the entries that are already saved, and those of deleted clusters.
+func (l *Log) insert(ctx context.Context, batch []*entry) error {
+	var (
+		ids, details []string
+		clusters     []uuid.UUID
+		times        []time.Time
+	)
+	for _, e := range batch {
+		detail, err := json.Marshal(e.Refusal)
+		if err != nil {
+			continue // a number that JSON cannot hold must not block the other entries
+		}
+		ids, clusters, times, details = append(ids, e.RequestID), append(clusters, e.cluster), append(times, e.At), append(details, string(detail))
+	}
+	_, err := l.pool.Exec(ctx, `INSERT INTO queengate.refusals (request_id, cluster_id, at, detail)
+		SELECT r.id::uuid, c.id, r.at, r.detail::json
+		FROM unnest($1::text[], $2::uuid[], $3::timestamptz[], $4::text[]) AS r (id, cluster, at, detail)
+		LEFT JOIN queengate.clusters c ON c.id = r.cluster
+		WHERE c.id IS NOT NULL OR r.cluster = $5
+		ON CONFLICT DO NOTHING`, ids, clusters, times, details, uuid.Nil)
+	return err
+}
+
+// Find returns a refusal, or a wire.NotFound error. Unless cluster is uuid.Nil, it finds only that cluster's. For a request
+// of the last seconds it may wait a second, until the gateway that refused it has saved it.
+func (l *Log) Find(ctx context.Context, id, cluster uuid.UUID, now time.Time) (r wire.Refusal, err error) {
+	if err := l.Flush(ctx); err != nil {
+		return r, err
+	}
+	read := func() error {
+		return l.pool.QueryRow(ctx, "SELECT detail FROM queengate.refusals WHERE request_id = $1 AND at >= $2 AND ($3 OR cluster_id = $4)",
+			id, now.Add(-retention), cluster == uuid.Nil, cluster).Scan(&r)
+	}
+	if err = read(); errors.Is(err, pgx.ErrNoRows) && recent(id, now) {
+		select {
+		case <-ctx.Done():
+		case <-time.After(2 * FlushInterval):
+		}
+		err = read()
+	}
+	if errors.Is(err, pgx.ErrNoRows) {
+		return r, wire.Errorf(wire.NotFound, "refusal not found: the request was not refused, is over 24 hours old, or was left out by sampling. %s", samplingRule)
+	}
+	r.Fix, r.Sampling = fix(&r), samplingRule
+	return r, err
+}
+
+// recent reads the start of a request from its id.
+func recent(id uuid.UUID, now time.Time) bool {
+	return id.Version() == 7 && now.Sub(time.Unix(id.Time().UnixTime())).Abs() < 3*time.Second
+}
+
+// Sweep deletes the refusals that are over 24 hours old.
+func (l *Log) Sweep(ctx context.Context, now time.Time) error {
+	for {
+		deleted, err := l.pool.Exec(ctx, `DELETE FROM queengate.refusals WHERE request_id = ANY (ARRAY(
+			SELECT request_id FROM queengate.refusals WHERE at < $1 ORDER BY at LIMIT $2 FOR UPDATE SKIP LOCKED))`, now.Add(-retention), rowsPerWrite)
+		if err != nil {
+			return fmt.Errorf("delete old refusals: %w", err)
+		}
+		if deleted.RowsAffected() < rowsPerWrite {
+			return nil
+		}
+	}
+}

@@ -1,0 +1,116 @@
+package refusals
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/queengate/queengate/internal/testkit/pgtest"
+	"github.com/queengate/queengate/migrations"
+	"github.com/queengate/queengate/plans"
+	"github.com/queengate/queengate/wire"
+)
+
+var (
+	start   = time.Date(2040, 3, 1, 12, 0, 0, 0, time.UTC)
+	limited = &wire.Error{Code: wire.RateLimited}
+)
+
+type world struct {
+	*Log
+	t       *testing.T
+	cluster uuid.UUID
+}
+
+func newWorld(t *testing.T) *world {
+	t.Parallel()
+	w := &world{Log: New(pgtest.New(t, migrations.Gateway)), t: t}
+	w.exec("SELECT queengate.create_cell('c', 'http://broker.invalid:1'), queengate.bootstrap_tenant('a', NULL, 'a', 'free', 'c', 'a@example.com')")
+	if err := w.pool.QueryRow(t.Context(), "SELECT id FROM queengate.clusters").Scan(&w.cluster); err != nil {
+		t.Fatal(err)
+	}
+	return w
+}
+
+func (w *world) exec(sql string) int64 {
+	tag, err := w.pool.Exec(w.t.Context(), sql)
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	return tag.RowsAffected()
+}
+
+func (w *world) refuse(cluster uuid.UUID, e *wire.Error, at time.Time) uuid.UUID {
+	id := uuid.New()
+	w.Record(cluster, e, at, func() wire.Refusal { return wire.Refusal{RequestID: id.String()} })
+	return id
+}
+
+func (w *world) want(found bool, id uuid.UUID, at time.Time) wire.Refusal {
+	w.t.Helper()
+	r, err := w.Find(w.t.Context(), id, uuid.Nil, at)
+	if found != (err == nil) || err != nil && !strings.Contains(err.Error(), samplingRule) {
+		w.t.Fatalf("got %+v, %v; want found = %v", r, err, found)
+	}
+	return r
+}
+
+func TestFloodIsSampledAndHidesNothingElse(t *testing.T) {
+	w := newWorld(t)
+	var flood []uuid.UUID
+	for range 2 * keptBurst {
+		flood = append(flood, w.refuse(w.cluster, limited, start))
+	}
+	w.want(false, flood[keptBurst], start)
+	lastKept, otherCause := flood[keptBurst-1], w.refuse(w.cluster, &wire.Error{Code: wire.Forbidden}, start)
+	if w.want(true, lastKept, start).Sampled || !w.want(true, otherCause, start).Sampled {
+		t.Error("want Sampled only after a refusal was left out")
+	}
+	w.want(true, w.refuse(uuid.Nil, limited, start), start)
+	for i := range keptPerSecond + 1 {
+		w.want(i < keptPerSecond, w.refuse(w.cluster, limited, start.Add(time.Second)), start)
+	}
+}
+
+func TestRefusalsEndAfterADayOrWithTheirTenant(t *testing.T) {
+	w := newWorld(t)
+	old, young := w.refuse(w.cluster, limited, start), w.refuse(w.cluster, limited, start.Add(time.Hour))
+	later := start.Add(retention + time.Second)
+	w.want(true, old, start.Add(retention))
+	w.want(false, old, later)
+	if err := w.Sweep(t.Context(), later); err != nil || w.exec("SELECT FROM queengate.refusals") != 1 {
+		t.Errorf("want one row after the sweep: %v", err)
+	}
+	w.want(true, young, later)
+	unsaved := w.refuse(w.cluster, limited, later)
+	w.exec("SELECT queengate.delete_tenant(id, true) FROM queengate.tenants")
+	w.want(false, young, later)
+	w.want(false, unsaved, later)
+}
+
+func TestRefusalsSurviveAnOutageInBoundedMemory(t *testing.T) {
+	w := newWorld(t)
+	w.exec("ALTER TABLE queengate.refusals ADD CONSTRAINT broken CHECK (false)")
+	id := w.refuse(w.cluster, wire.Errorf(wire.InvalidRequest, "\x00\xff%s", strings.Repeat("é", 1000)), start)
+	for range maxUnsaved {
+		w.refuse(uuid.New(), limited, start)
+	}
+	if err := w.Flush(t.Context()); err == nil || len(w.unsaved) != maxUnsaved {
+		t.Fatalf("got %v with %d unsaved", err, len(w.unsaved))
+	}
+	w.exec("ALTER TABLE queengate.refusals DROP CONSTRAINT broken")
+	if m := w.want(true, id, start).Message; !strings.HasPrefix(m, "\x00é") || len(m) > maxMessageBytes+len("…") {
+		t.Errorf("got message %q", m)
+	}
+}
+
+func TestEveryLimitHasAFix(t *testing.T) {
+	t.Parallel()
+	for _, d := range plans.Definitions() {
+		if d.Name != "" && limitFixes[d.Name] == "" {
+			t.Errorf("add %s to limitFixes", d.Name)
+		}
+	}
+}

@@ -1,0 +1,63 @@
+package control
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/queengate/queengate/internal/demand"
+	"github.com/queengate/queengate/internal/refusals"
+)
+
+const (
+	compactInterval  = 3 * time.Minute
+	lastFlushTimeout = time.Second
+)
+
+// saveRecordings saves and prunes this gateway's refusals and demand until ctx ends, and then saves once more.
+func (a *API) saveRecordings(ctx context.Context) {
+	flushDemand := func(ctx context.Context) error { return a.demand.Flush(ctx, time.Now()) }
+	var tasks sync.WaitGroup
+	tasks.Go(func() { a.repeat(ctx, refusals.FlushInterval, a.refusals.Flush) })
+	tasks.Go(func() { a.repeat(ctx, demand.FlushInterval, flushDemand) })
+	tasks.Go(func() { a.repeat(ctx, compactInterval, a.compactRecordings) })
+	tasks.Wait()
+
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), lastFlushTimeout)
+	defer cancel()
+	if err := errors.Join(a.refusals.Flush(ctx), flushDemand(ctx)); err != nil {
+		a.opts.Log.Warn("cannot save the last refusals and demand; lookups and previews will miss them", "err", err)
+	}
+}
+
+// repeat runs a task at an interval, and logs the first of consecutive failures.
+func (a *API) repeat(ctx context.Context, interval time.Duration, task func(context.Context) error) {
+	for tick, failing := time.Tick(interval), false; ; {
+		select {
+		case <-ctx.Done():
+			return
+		case <-tick:
+		}
+		limited, cancel := context.WithTimeout(ctx, max(interval, requestTimeout))
+		err := task(limited)
+		cancel()
+		if err != nil && !failing && ctx.Err() == nil {
+			a.opts.Log.Warn("cannot update recorded refusals or demand; will retry", "err", err)
+		}
+		failing = err != nil
+	}
+}
+
+// compactRecordings does nothing if another gateway has begun within the interval.
+func (a *API) compactRecordings(ctx context.Context) error {
+	var leased bool
+	err := a.opts.Pool.QueryRow(ctx, "SELECT queengate.take_lease('recordings', $1, $2) IS NOT NULL",
+		uuid.NewString(), compactInterval-requestTimeout).Scan(&leased)
+	if !leased {
+		return err
+	}
+	return errors.Join(a.refusals.Sweep(ctx, time.Now()), a.demand.Compact(ctx, time.Now()))
+}

@@ -1,0 +1,108 @@
+package proxy
+
+import (
+	"encoding/json"
+	"slices"
+	"time"
+
+	"github.com/google/uuid"
+	"github.com/valyala/fasthttp"
+
+	"github.com/queengate/queengate/internal/demand"
+	"github.com/queengate/queengate/internal/refusals"
+	"github.com/queengate/queengate/plans"
+	"github.com/queengate/queengate/proxy/auth"
+	"github.com/queengate/queengate/quota"
+	"github.com/queengate/queengate/wire"
+)
+
+// RecordTo makes the gateway record demand for plan previews, and refusals for lookups. Call it before Run.
+func (g *Gateway) RecordTo(d *demand.Recorder, r *refusals.Log) { g.loads.demand, g.refusals = d, r }
+
+// beforeBody reports whether a limit can refuse a request whose body is unread. Those refusals are demand too, and
+// recordGatewayRefusal records them.
+func beforeBody(l *wire.Limit) bool {
+	return l.Name == plans.LimitRequests || l.Name == plans.LimitBody
+}
+
+// recordDemand records a request that the plan has admitted, or refused with e.
+func (ex *exchange) recordDemand(ask *quota.Ask, e *wire.Error) {
+	t := ex.load.demand
+	if ex.admission == nil {
+		if e != nil && e.Limit != nil && !beforeBody(e.Limit) {
+			t.Request(ask, e.Limit.Name, ex.start)
+		}
+		return
+	}
+	t.Request(ask, "", ex.start)
+	needed := make([]wire.Feature, 0, 4)
+	if f := ex.route.Gate(); f != "" {
+		needed = append(needed, f)
+	}
+	for _, r := range ex.requirements {
+		if r.flow.In() && !slices.Contains(needed, r.feature) {
+			needed = append(needed, r.feature)
+		}
+	}
+	for _, f := range needed {
+		if t.Feature(f, ex.start); f == wire.FeatureTimers {
+			t.TimerDelay(ex.timerDelay, ex.start)
+		}
+	}
+}
+
+func (g *Gateway) recordGatewayRefusal(ex *exchange, e *wire.Error) {
+	if ex.mount != nil {
+		return
+	}
+	if l := e.Limit; l != nil && beforeBody(l) {
+		ex.load.demand.Request(&quota.Ask{Cost: ex.route.Cost, BodyBytes: int64(l.Used)}, l.Name, ex.start)
+	}
+	g.recordRefusal(ex, e, e.Code.Status(), "gateway")
+}
+
+// recordBrokerResponse records and counts a broker's response if it is a refusal. A missing queue or key is not one.
+func (g *Gateway) recordBrokerResponse(ex *exchange, status int, body []byte) {
+	if status < fasthttp.StatusBadRequest || status == fasthttp.StatusNotFound {
+		return
+	}
+	var parsed struct {
+		Code  wire.Code
+		Error string
+		Limit *wire.RefusedLimit
+	}
+	if json.Unmarshal(body, &parsed) != nil || parsed.Code.Text() == "" {
+		parsed.Code = codeOfAnswer(status, body)
+	}
+	if parsed.Limit != nil {
+		g.gate.BrokerRefused(ex.cluster, parsed.Limit.Name)
+	}
+	g.recordRefusal(ex, &wire.Error{Code: parsed.Code, Detail: parsed.Error, Limit: (*wire.Limit)(parsed.Limit)}, status, "broker")
+}
+
+func (g *Gateway) recordRefusal(ex *exchange, e *wire.Error, status int, source string) {
+	if g.refusals == nil {
+		return
+	}
+	cluster, key := ex.cluster, ex.principal.Key
+	if cluster == nil && key == nil {
+		key = auth.KeyOf(g.book.Snapshot(), ex.head.authorization) // an expired key still has an owner
+	}
+	if cluster == nil && key != nil {
+		cluster = key.Cluster
+	}
+	var id uuid.UUID
+	if cluster != nil {
+		id = cluster.ID
+	}
+	g.refusals.Record(id, e, time.Now(), func() wire.Refusal {
+		r := wire.Refusal{RequestID: ex.id, Status: status, Source: source, Route: ex.route.Name()}
+		if cluster != nil {
+			r.Tenant, r.Cluster, r.Plan, r.Subject = cluster.Tenant, cluster.Slug, cluster.PlanCode, ex.subject
+		}
+		if key != nil {
+			r.Key, r.Subject = &wire.RefusedKey{ID: key.ID, PublicID: key.PublicID, Name: key.Name}, ""
+		}
+		return r
+	})
+}

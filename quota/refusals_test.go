@@ -1,0 +1,27 @@
+package quota
+
+import (
+	"testing"
+
+	"github.com/queengate/queengate/plans"
+)
+
+func TestBrokerRefusalsAreCountedAcrossTheFleet(t *testing.T) {
+	t.Parallel()
+	a, b, _ := pairOfGates(t)
+	c := clusterWith(limits(messageRate(1, 10)))
+	for _, d := range plans.Definitions() {
+		a.BrokerRefused(c, d.Name)
+	}
+	a.fleet.flushRefusals()
+	heard(a)
+	counts := map[string]int64{}
+	for _, s := range b.Status(t.Context(), c, start).Limits {
+		counts[s.Name] = s.Refused.Count
+	}
+	for _, d := range plans.Definitions() {
+		if d.Name != "" && counts[d.Name] != 1 {
+			t.Errorf("%s: got %d refusals, want 1", d.Name, counts[d.Name])
+		}
+	}
+}

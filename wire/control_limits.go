@@ -1,0 +1,83 @@
+package wire
+
+import (
+	"time"
+
+	"github.com/google/uuid"
+)
+
+// PlanFeatures returns the features that a plan can include. Recorded demand refers to them by position: only append.
+func PlanFeatures() []Feature {
+	return []Feature{FeatureTraces, FeatureKV, FeatureTimers, FeatureStreams, FeatureEphemeral}
+}
+
+// Refusal explains why a request was refused. Names and numbers are as they were at that time.
+type Refusal struct {
+	RequestID string        `json:"request_id"`
+	At        time.Time     `json:"at"`
+	Code      Code          `json:"code"`
+	Status    int           `json:"status" doc:"The HTTP status of the error."`
+	Message   string        `json:"message"`
+	Source    string        `json:"source" enum:"gateway,broker"`
+	Route     string        `json:"route"`
+	Tenant    string        `json:"tenant,omitzero"`
+	Cluster   string        `json:"cluster,omitzero" doc:"Absent if the credential named no cluster."`
+	Plan      string        `json:"plan,omitzero"`
+	Key       *RefusedKey   `json:"key,omitzero"`
+	Subject   string        `json:"subject,omitzero" doc:"The holder of a token."`
+	Limit     *RefusedLimit `json:"limit,omitzero" doc:"Absent if the cause was not a limit."`
+	Fix       string        `json:"fix" doc:"What would make the request pass."`
+	Sampled   bool          `json:"sampled" doc:"Whether refusals of the cluster just before this one were left out."`
+	Sampling  string        `json:"sampling" doc:"Which refusals are kept."`
+}
+
+// RefusedKey is the API key of a refused request.
+type RefusedKey struct {
+	ID       uuid.UUID `json:"id"`
+	PublicID string    `json:"public_id"`
+	Name     string    `json:"name"`
+}
+
+// RefusedLimit is a Limit with the JSON names that it has in an error response.
+type RefusedLimit struct {
+	Name         string  `json:"name"`
+	Limit        float64 `json:"limit"`
+	Used         float64 `json:"used"`
+	Unit         string  `json:"unit"`
+	ResetSeconds float64 `json:"reset_s" doc:"Until the request would have fitted; 0 if waiting does not help."`
+}
+
+// PlanPreview predicts the effect of a PlanPatch.
+type PlanPreview struct {
+	From     time.Time    `json:"from" doc:"Start of the replayed period."`
+	To       time.Time    `json:"to"`
+	Clusters int          `json:"clusters" doc:"How many clusters have the plan."`
+	Items    []PlanImpact `json:"items" doc:"One per affected cluster and limit, ordered by slug."`
+	Warnings []string     `json:"warnings" doc:"What the preview could not check."`
+}
+
+// PlanImpact is a limit that would restrict a cluster more than it does now.
+type PlanImpact struct {
+	Cluster       string    `json:"cluster" doc:"Slug."`
+	Tenant        string    `json:"tenant"`
+	Limit         string    `json:"limit" doc:"The name of a limit, feature:NAME, or unbounded_retention."`
+	Field         string    `json:"field,omitzero" doc:"The limit's field in a plan."`
+	Unit          string    `json:"unit"`
+	Allowed       float64   `json:"allowed" doc:"After the change, with the cluster's overrides."`
+	Peak          float64   `json:"peak" doc:"The busiest second, the largest size, or the current count."`
+	OverNow       bool      `json:"over_now" doc:"Whether the cluster already holds more than would be allowed."`
+	Refused       int64     `json:"refused" doc:"Requests of the period that would be refused. Not predicted for counts of objects."`
+	RefusedBefore int64     `json:"refused_before" doc:"The same under the current plan."`
+	Delayed       int64     `json:"delayed" doc:"Requests that would wait under max_delay_ms, and then pass."`
+	Seconds       int64     `json:"seconds,omitzero" doc:"Of a rate or parked polls: the seconds with a refusal or delay."`
+	LastAt        time.Time `json:"last_at,omitzero" doc:"When the last such request came."`
+}
+
+// LevelsAnswer answers POST /internal/v1/tenants/usage with "levels":true: what each tenant holds, by the name of the limit.
+// Ephemeral queues are reported only by the broker that owns them.
+type LevelsAnswer struct {
+	Levels map[uuid.UUID]map[string]int64 `json:"levels"`
+}
+
+// LevelUnbounded is the entry of LevelsAnswer that counts queues without retention.
+const LevelUnbounded = "unbounded_retention"
