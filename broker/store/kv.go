@@ -21,10 +21,11 @@ type KVCall struct {
 	Err     error           // the call was refused or failed; Results and Failed mean nothing
 }
 
-// RunKV runs calls of one tenant in one commit, each atomically and as if it ran alone. ctx bounds the wait for a
+// RunKV runs calls of one tenant in shared commits, each atomically and as if it ran alone. ctx bounds the wait for a
 // connection.
 func (s *Store) RunKV(ctx context.Context, tenant uuid.UUID, calls []*KVCall) {
-	for attempt := 0; ; attempt++ {
+	calls = s.runSimpleKV(ctx, tenant, calls)
+	for attempt := 0; len(calls) > 0; attempt++ {
 		err := s.commitKV(ctx, tenant, calls)
 		var refused []*KVCall
 		for _, c := range calls {

@@ -123,3 +123,83 @@ func TestAClosedTenantWritesNoKeys(t *testing.T) {
 		t.Errorf("got %v, want the refusal of a removed tenant", err)
 	}
 }
+
+// The same write goes through kv_apply on key "a" and, with a second operation, through withKV on key "b".
+func TestSimpleKVWritesMatchTheGeneralPath(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	rows := 0
+	for stored, integer := range map[string]bool{
+		"": true, "9": true, "-10": true, "-0": true, "999999999999999999": true,
+		"9223372036854775807": false, "1.5": false, "1e-2": false, `"7"`: false, "[1]": false, "null": false,
+	} {
+		for _, expired := range []bool{false, true} {
+			for _, op := range []wire.KVOp{putKey(""), incrKey("", -3), incrKey("", 1<<maxDeltaBits-1)} {
+				op.Namespace, op.TTL = fmt.Sprint("n", rows), time.Duration(rows%4)*time.Hour
+				rows += 2
+				a, b := op, op
+				a.Key, b.Key = "a", "b"
+				var before wire.KVRow
+				if stored != "" {
+					seed := func(key string) wire.KVOp {
+						return wire.KVOp{Kind: wire.KVPut, Namespace: op.Namespace, Key: key, Value: []byte(stored), TTL: 9 * time.Hour}
+					}
+					before = w.runKV(seed("a"), seed("b")).Results[1].KVRow
+				}
+				if expired {
+					w.exec("UPDATE queen.kv SET expires_at = now() WHERE namespace = $1", op.Namespace)
+				}
+				simple := &KVCall{Ops: []wire.KVOp{a}}
+				left := w.store.runSimpleKV(w.ctx, w.tenant, []*KVCall{simple})
+				if applies := integer || expired || op.Kind == wire.KVPut; simple.Err != nil || applies != (left == nil) {
+					t.Fatalf("%v on %q, expired %v: %d calls left, %v", op.Kind, stored, expired, len(left), simple.Err)
+				}
+				if left != nil {
+					simple = w.runKV(a)
+				}
+				general := w.runKV(b, wire.KVOp{Kind: wire.KVGet, Namespace: op.Namespace, Key: "a"}).Results
+				show := func(r wire.KVResult) string {
+					return fmt.Sprintln(string(r.Value), r.Version > before.Version, r.CreatedAt.Equal(before.CreatedAt), r.ExpiresAt.Sub(r.UpdatedAt).Round(time.Hour))
+				}
+				got, want, read := simple.Results[0], general[0], general[1]
+				if got.Reason != want.Reason || show(got) != show(want) || show(read) != show(want) || read.Version != got.Version {
+					t.Errorf("%v on %q, expired %v:\ngot  %+v\nread %+v\nwant %+v", op.Kind, stored, expired, got, read, want)
+				}
+			}
+		}
+	}
+	w.wantKVRows(rows)
+}
+
+func TestSimpleKVCallsFailAlone(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	text := putKey("0")
+	text.Value = []byte(`"text"`)
+	w.runKV(text)
+	var calls []*KVCall
+	for i := range 2 * maxKeyLocks {
+		calls = append(calls, &KVCall{Ops: []wire.KVOp{incrKey(fmt.Sprint(i), int64(i))}})
+	}
+	w.store.RunKV(w.ctx, w.tenant, calls)
+	for i, c := range calls {
+		if c.Err != nil || i == 0 && c.Results[0].Reason != wire.KVNotANumber || i > 0 && string(c.Results[0].Value) != fmt.Sprint(i) {
+			t.Errorf("call %d: %+v", i, c)
+		}
+	}
+	grows, shrinks := &KVCall{Ops: []wire.KVOp{putKey("new")}, MaxBytes: new(int64(1))}, &KVCall{Ops: []wire.KVOp{putKey("0")}}
+	if w.store.RunKV(w.ctx, w.tenant, []*KVCall{shrinks, grows}); !overKVQuota(grows.Err) || shrinks.Err != nil {
+		t.Errorf("over the byte limit: %v and %v", grows.Err, shrinks.Err)
+	}
+	w.wantKVRows(len(calls))
+}
+
+func TestSimpleAndGeneralKVCallsExcludeEachOther(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	inSessions(40, func(i int) { w.runKV([]wire.KVOp{incrKey("x", 1), putKey("y")}[:1+i%2]...) })
+	if got := w.runKV(incrKey("x", 0)).Results[0].Value; string(got) != "40" {
+		t.Errorf("40 increments gave %s", got)
+	}
+	w.wantKVRows(2)
+}

@@ -60,6 +60,10 @@ type kvTx struct {
 	undo              []kvEntry // entries as they were before the current call changed them
 }
 
+func newKVTx(conn *pgx.Conn, tenant uuid.UUID, keys int) *kvTx {
+	return &kvTx{conn: conn, tenant: tenant, entries: make([]kvEntry, 0, keys), index: make(map[kvName]int, keys)}
+}
+
 // withKV begins a transaction on conn, evaluates calls and runs rest. It commits if rest says so, and otherwise rolls back.
 func withKV(ctx context.Context, conn *pgx.Conn, tenant uuid.UUID, calls []*KVCall, rest func() (commit bool, err error)) error {
 	ctx = context.WithoutCancel(ctx)
@@ -68,7 +72,7 @@ func withKV(ctx context.Context, conn *pgx.Conn, tenant uuid.UUID, calls []*KVCa
 			_, _ = conn.Exec(ctx, "ROLLBACK") // the pool closes a session that stays in a transaction
 		}
 	}()
-	tx := &kvTx{conn: conn, tenant: tenant, entries: make([]kvEntry, 0, len(calls)), index: make(map[kvName]int, len(calls))}
+	tx := newKVTx(conn, tenant, len(calls))
 	if err := tx.run(ctx, calls); err != nil {
 		return rolledBack(pg.Error("kv", err))
 	}

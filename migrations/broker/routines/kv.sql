@@ -80,6 +80,64 @@ BEGIN
 END
 $$;
 
+-- kv_apply is the whole transaction for distinct keys that are each set to p_values[i] or incremented by p_deltas[i]. TTLs
+-- are microseconds, NULL for forever. An empty p_locks locks the tenant. p_limits holds the tenant's limits on keys and
+-- bytes, and p_growth the most bytes that the call can add.
+--
+-- It returns a row per key written and leaves the others to the broker: counters that are not integers of up to 18 digits,
+-- and all keys if the tenant is closed or could reach a limit.
+CREATE OR REPLACE FUNCTION queen.kv_apply(
+    p_tenant uuid, p_locks bigint[], p_namespaces text[], p_keys bytea[], p_values bytea[], p_deltas bigint[], p_ttls bigint[],
+    p_growth bigint, p_limits bigint[])
+RETURNS TABLE (ordinal bigint, counter bytea, version bigint, created_at timestamptz, updated_at timestamptz, expires_at timestamptz)
+LANGUAGE plpgsql SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET enable_bitmapscan = off SET enable_memoize = off AS $$
+#variable_conflict use_column
+DECLARE
+    v_state record := queen.kv_lock(p_tenant, nullif(p_locks, '{}'), 0);
+    v_now   timestamptz := v_state.locked_at;
+    v_keys  bigint;
+    v_bytes bigint;
+BEGIN
+    IF v_state.closed OR v_state.used_keys + cardinality(p_keys) > p_limits[1] OR v_state.used_bytes + p_growth > p_limits[2] THEN
+        RETURN;
+    END IF;
+    updated_at := v_now;
+    FOR ordinal, counter, version, created_at, expires_at, v_keys, v_bytes IN
+        WITH changed AS MATERIALIZED (
+            SELECT w.n, w.namespace, w.key, w.delta, r.place, r.size AS old_size, nextval('queen.kv_version') AS version,
+                   octet_length(w.namespace) + octet_length(w.key) AS name_size,
+                   coalesce(w.value, textsend((w.delta + CASE WHEN r.live THEN encode(r.value, 'escape')::bigint ELSE 0 END)::text)) AS value,
+                   CASE WHEN r.live THEN r.created_at ELSE v_now END AS created_at,
+                   CASE WHEN r.live AND w.delta IS NOT NULL THEN r.expires_at ELSE v_now + w.ttl * interval '1 microsecond' END AS expires_at
+            FROM unnest(p_namespaces, p_keys, p_values, p_deltas, p_ttls) WITH ORDINALITY AS w (namespace, key, value, delta, ttl, n)
+            LEFT JOIN LATERAL (
+                SELECT k.ctid AS place, k.size, k.value, k.created_at, k.expires_at, (k.expires_at <= v_now) IS NOT TRUE AS live
+                FROM queen.kv k WHERE k.tenant_id = p_tenant AND k.namespace = w.namespace AND k.key = w.key OFFSET 0) r ON true
+            -- Values are JSON, so one made of these characters is an integer.
+            WHERE w.delta IS NULL OR r.live IS NOT TRUE OR (octet_length(r.value) <= 18 AND btrim(r.value, '-0123456789') = '')
+        ), updated AS (
+            UPDATE queen.kv k
+            SET value = c.value, size = c.name_size + octet_length(c.value), version = c.version, created_at = c.created_at,
+                updated_at = v_now, expires_at = c.expires_at, sweep_at = date_bin('1 minute', c.expires_at, timestamptz 'epoch')
+            FROM changed c WHERE k.ctid = c.place
+        ), inserted AS (
+            INSERT INTO queen.kv (tenant_id, namespace, key, value, size, version, created_at, updated_at, expires_at, sweep_at)
+            SELECT p_tenant, c.namespace, c.key, c.value, c.name_size + octet_length(c.value), c.version, c.created_at, v_now,
+                   c.expires_at, date_bin('1 minute', c.expires_at, timestamptz 'epoch')
+            FROM changed c WHERE c.place IS NULL
+        )
+        SELECT c.n, CASE WHEN c.delta IS NOT NULL THEN c.value END, c.version, c.created_at, c.expires_at,
+               count(*) FILTER (WHERE c.place IS NULL) OVER (), sum(c.name_size + octet_length(c.value) - coalesce(c.old_size, 0)) OVER ()
+        FROM changed c
+    LOOP
+        RETURN NEXT;
+    END LOOP;
+    IF v_keys <> 0 OR v_bytes <> 0 THEN
+        PERFORM queen.kv_account(p_tenant, v_keys, v_bytes, CASE WHEN v_keys > 0 THEN p_limits[1] END, CASE WHEN v_bytes > 0 THEN p_limits[2] END);
+    END IF;
+END
+$$;
+
 -- kv_sweep deletes at most p_limit expired keys of a tenant and returns how many. Index: kv_sweep.
 CREATE OR REPLACE FUNCTION queen.kv_sweep(p_tenant uuid, p_limit integer, OUT removed bigint)
 LANGUAGE plpgsql SET plan_cache_mode = force_custom_plan AS $$
