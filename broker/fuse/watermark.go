@@ -1,9 +1,7 @@
 package fuse
 
 import (
-	"encoding/binary"
 	"math"
-	"math/rand/v2"
 	"time"
 
 	"github.com/queengate/queengate/broker/store"
@@ -40,6 +38,8 @@ type entry struct {
 
 const (
 	sliceParts = 8
+	// minSliceIDs is how many ids a slice takes before another begins within the window.
+	minSliceIDs = 32
 	// skew is how much longer than the window ids are kept.
 	skew = 5 * time.Second
 	// sliceBytes is what a slice weighs beside its arrays.
@@ -105,7 +105,7 @@ func (e *entry) current(at, offset int64) *slice {
 	if n := len(e.slices); n > 0 {
 		s := &e.slices[n-1]
 		age, window := at-s.start, e.window.Milliseconds()
-		full := age >= window/sliceParts && s.table.n >= denseMax
+		full := age >= window/sliceParts && s.table.n >= minSliceIDs
 		if !full && age < window && offset-s.base <= math.MaxUint32 {
 			return s
 		}
@@ -143,85 +143,4 @@ type slice struct {
 	start, newest int64 // created_at of its first and of its latest id, Unix milliseconds
 	base          int64 // offset of its first id
 	table         table
-}
-
-// table maps 64-bit fingerprints to offsets. Up to denseMax of them stand in a row; more of them in an open-addressing
-// table with linear probing, at most three quarters full. Equal fingerprints at different offsets stand side by side,
-// so the earliest is always found and a chance collision costs a longer probe, never a wrong verdict.
-type table struct {
-	fp   []uint64 // 0 is an empty place
-	off  []uint32
-	n    int
-	open bool
-}
-
-const (
-	denseMax  = 32
-	firstOpen = 128
-)
-
-// secret scatters fingerprints over the places, so that nobody who chooses transaction ids can aim for one place.
-var secret = rand.Uint64() | 1
-
-func fingerprint(h *store.Hash) uint64 { return max(1, binary.LittleEndian.Uint64(h[:8])) }
-
-func (t *table) bytes() int64 { return int64(cap(t.fp))*8 + int64(cap(t.off))*4 }
-
-func (t *table) add(fp uint64, off uint32) {
-	if !t.open && t.n < denseMax {
-		t.fp = append(t.fp, fp)
-		t.off = append(t.off, off)
-		t.n++
-		return
-	}
-	if !t.open || 4*(t.n+1) > 3*len(t.fp) {
-		t.grow()
-	}
-	t.put(fp, off)
-	t.n++
-}
-
-func (t *table) grow() {
-	old := *t
-	size := firstOpen
-	if old.open {
-		size = 2 * len(old.fp)
-	}
-	t.fp, t.off, t.open = make([]uint64, size), make([]uint32, size), true
-	for i, fp := range old.fp {
-		if fp != 0 {
-			t.put(fp, old.off[i])
-		}
-	}
-}
-
-func (t *table) put(fp uint64, off uint32) {
-	mask := len(t.fp) - 1
-	i := t.place(fp)
-	for t.fp[i] != 0 {
-		i = (i + 1) & mask
-	}
-	t.fp[i], t.off[i] = fp, off
-}
-
-// place is the top bits of the product: the low ones depend on low bits of the fingerprint only.
-func (t *table) place(fp uint64) int { return int((fp * secret) >> 32 & uint64(len(t.fp)-1)) }
-
-func (t *table) find(fp uint64) (off uint32, ok bool) {
-	if !t.open {
-		for i, have := range t.fp {
-			if have == fp {
-				return t.off[i], true // they stand in the order of their offsets
-			}
-		}
-		return 0, false
-	}
-	mask := len(t.fp) - 1
-	off = math.MaxUint32
-	for i := t.place(fp); t.fp[i] != 0; i = (i + 1) & mask {
-		if t.fp[i] == fp {
-			off, ok = min(off, t.off[i]), true
-		}
-	}
-	return off, ok
 }

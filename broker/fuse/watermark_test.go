@@ -70,7 +70,7 @@ func TestAnEntryStaysSmall(t *testing.T) {
 		"one message per minute":      {time.Minute, 4_000},
 		"one message per ten minutes": {10 * time.Minute, 1_000},
 		"one message per two windows": {2 * time.Hour, 300},
-		"ten messages per second":     {100 * time.Millisecond, 45_000 * 36}, // 36000 in the window, 45 B each at worst
+		"ten messages per second":     {100 * time.Millisecond, 13 * 36_000}, // 36,000 in the window
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -91,20 +91,21 @@ func TestAnEntryStaysSmall(t *testing.T) {
 	}
 }
 
-func TestEqualFingerprintsKeepTheEarliestOffset(t *testing.T) {
+func TestATableFindsTheEarliestOffsetRoundedDown(t *testing.T) {
 	t.Parallel()
-	for _, n := range []int{3, 500} {
+	fp := func(i uint32) uint64 { return uint64(i+1) * 0x9e3779b97f4b << 16 } // distinct
+	for _, n := range []uint32{3, 500, 100_000} {
 		var tb table
+		for i := range 2 * n {
+			tb.add(fp(i%n), i)
+		}
 		for i := range n {
-			tb.add(uint64(i)%7+1, uint32(i+10))
-		}
-		for fp := uint64(1); fp <= min(7, uint64(n)); fp++ {
-			if off, ok := tb.find(fp); !ok || off != uint32(fp-1)+10 {
-				t.Errorf("of %d: find(%d) = %d, %v", n, fp, off, ok)
+			if off, ok := tb.find(fp(i)); !ok || off > i || i-off > 4*n/offsetMask {
+				t.Fatalf("of %d: id %d is found at %d, %v", n, i, off, ok)
 			}
-		}
-		if _, ok := tb.find(99); ok {
-			t.Errorf("of %d: found what was never added", n)
+			if _, ok := tb.find(fp(n + i)); ok {
+				t.Fatalf("of %d: found id %d, which was never added", n, n+i)
+			}
 		}
 	}
 }
