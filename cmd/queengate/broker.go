@@ -65,6 +65,7 @@ func runBroker(ctx context.Context, in *invocation) (ended error) {
 		group.Add("ops", obs.NewOps(log, ops, reg, map[string]obs.Health{"database": pinged(database.Pool), "broker": b.Serving}))
 	}
 	group.Add("memory", memory.New(reg))
+	group.Add("memory limit", c.Broker.memoryLimit)
 	group.Add("tracing", tracer)
 	group.Add("database", database)
 	group.Add("broker", b)

@@ -13,6 +13,7 @@ import (
 	"github.com/queengate/queengate/broker/janitor"
 	"github.com/queengate/queengate/broker/seal"
 	"github.com/queengate/queengate/internal/conf"
+	"github.com/queengate/queengate/internal/memory"
 	"github.com/queengate/queengate/internal/pg"
 	"github.com/queengate/queengate/plans"
 )
@@ -111,6 +112,8 @@ type brokerConfig struct {
 	BundlePartitions int
 	SpoolDir         string
 	SpoolMaxBytes    int64
+	MemoryMB         int
+	memoryLimit      memory.Limit // derived by shareMemory
 	DedupCacheMB     int
 	LeaseCacheMB     int
 	SegmentCacheMB   int
@@ -148,7 +151,8 @@ func defaults() *config {
 			MaxPendingBytes: 256 << 20, WindowBatch: 100,
 			ConfigureMode: "replace", SubscriptionMode: "new", DrainDelay: 2 * time.Second, DrainTime: 20 * time.Second,
 			Autopilot: "on", AutopilotBatch: 100, AutopilotDwellPops: 16,
-			SpoolMaxBytes: 1 << 30, BundlePartitions: 256, DedupCacheMB: 512, LeaseCacheMB: 64, SegmentCacheMB: 64,
+			SpoolMaxBytes: 1 << 30, BundlePartitions: 256,
+			MemoryMB: 380, DedupCacheMB: shareOfMemory, LeaseCacheMB: shareOfMemory, SegmentCacheMB: shareOfMemory,
 			ResponseBudgetMB: 128, ResultOrder: "pushes_first", Ephemeral: broker.EphemeralConfig{}.WithDefaults(),
 			RetentionInterval: 5 * time.Second, RetentionBatch: 1000, RetentionParallelism: 1, CleanupDays: 30, CleanupPartitions: true, HistoryDays: 90, TraceDays: 90,
 			JWT: defaultJWT(),
@@ -310,11 +314,9 @@ func (c *brokerConfig) declare(s *conf.Set) {
 
 	s.Section("broker", "Broker: memory.", "up", "broker")
 	conf.Int(s, &c.BundlePartitions, "bundle_partitions", "Partitions that share one statement of pushes.", 1, 4096, conf.Env("QUEEN_V2_BUNDLE_MAX"))
-	conf.Int(s, &c.DedupCacheMB, "dedup_cache_mb", "Deduplication cache in MiB; 0 turns it off.", 0, 1<<20, bounded("QUEEN_DEDUP_CACHE", "QUEEN_DEDUP_CACHE_MB"))
-	conf.Int(s, &c.LeaseCacheMB, "lease_cache_mb", "Cache of leased messages in MiB, which speeds up acks; 0 turns it off.", 0, 1<<20, bounded("QUEEN_ACK_REGISTRY", "QUEEN_ACK_REGISTRY_MB"))
+	declareMemory(s, c)
 	declareEphemeral(s, &c.Ephemeral)
 	conf.Int(s, &c.ResponseBudgetMB, "response_budget_mb", "MiB of payload being read and sent to clients at once, shared fairly among tenants. Readers beyond it wait.", 1, 1<<20)
-	conf.Int(s, &c.SegmentCacheMB, "segment_cache_mb", "Cache of decompressed segments in MiB; 0 turns it off.", 0, 1<<20)
 
 	s.Section("broker", "Broker: retention. One broker of a cell at a time does it.", "up", "broker")
 	s.Duration(&c.RetentionInterval, "retention_interval", "Interval between retention runs.", janitor.MinInterval, janitor.MaxInterval, milliseconds("RETENTION_INTERVAL", janitor.MinInterval))

@@ -272,6 +272,7 @@ func (u *up) serve(ctx context.Context, began time.Time) (ended error) {
 		u.group.Add("ops", obs.NewOps(u.log.With("part", "ops"), u.listeners.ops, reg, health))
 	}
 	u.group.Add("memory", memory.New(reg))
+	u.group.Add("memory limit", c.Broker.memoryLimit)
 	u.group.Add("traces of the broker", brokerTracer)
 	u.group.Add("traces of the gateway", gatewayTracer)
 	u.group.Add("book", book)
