@@ -26,8 +26,11 @@ func newBacklogs(b *Broker) *backlogs {
 			"pop": func() batch.Backlog { return b.claims.Backlog() },
 			"ack": func() batch.Backlog { return b.acks.Backlog() },
 			"transaction": func() batch.Backlog {
-				s := b.transactions.Stats()
-				return batch.Backlog{Pending: s.Waiting, Tenants: s.Owners, Refused: s.Refused, Turns: s.Turns}
+				s, shared := b.transactions.Stats(), b.bundles.Backlog()
+				return batch.Backlog{
+					Pending: s.Waiting + shared.Pending, Tenants: max(s.Owners, shared.Tenants),
+					Refused: s.Refused + shared.Refused, Turns: s.Turns + shared.Turns,
+				}
 			},
 			"response": func() batch.Backlog {
 				s := b.responses.Stats()

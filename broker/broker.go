@@ -110,6 +110,7 @@ type Broker struct {
 
 	ephemeral    *ephemeral.Service
 	transactions *fair.Places[uuid.UUID] // in the database
+	bundles      *transactionBundles
 	responses    *httpapi.ResponseBudget // memory of responses with payloads
 	deadLetters  *dlq.API
 	provisions   *batch.Provisioner
@@ -196,6 +197,7 @@ func New(log *slog.Logger, deps Deps, cfg Config) *Broker {
 		Max:   maxAcksPerBundle, Observe: b.metrics.bundle("ack"),
 	}, b.weights.Of)
 	b.ephemeral = b.newEphemeral()
+	b.bundles = b.newTransactionBundles()
 	b.handlers = b.routes()
 	b.conns = newConns()
 	b.server = &fasthttp.Server{

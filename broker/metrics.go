@@ -102,7 +102,7 @@ func newMetrics(reg *prometheus.Registry, b *Broker) *metrics {
 		Objectives: map[float64]float64{.5: .05, .95: .01, .99: .001},
 	}, []string{"op"})
 	reg.MustRegister(fired, items, flight, rtt)
-	for _, op := range []string{"pop", "ack", "kv"} {
+	for _, op := range []string{"pop", "ack", "kv", "transaction"} {
 		m.flights[op] = flights{fired.WithLabelValues(op), items.WithLabelValues(op), flight.WithLabelValues(op), rtt.WithLabelValues(op)}
 	}
 

@@ -18,7 +18,7 @@ import (
 )
 
 const (
-	// maxTransactions bounds those in the database at a time: each holds row locks, and beyond a few more of them only
+	// maxTransactions bounds those that run alone at a time: each holds row locks, and beyond a few more of them only
 	// wait for each other. It leaves sessions to pushes, pops and acks.
 	maxTransactions = 8
 	// maxVisitors bounds those that wait for their turn, shared by fair.Budget's rule.
@@ -90,6 +90,11 @@ type transactionCall struct {
 	verdict store.TransactionVerdict
 
 	rejected *rejection
+
+	// For a shared commit.
+	bytes  int              // of the request body
+	leased []store.AckGroup // in.Acks, each with the lease that covers it
+	hashes [][]byte         // of the frames of each push group
 }
 
 // ackPlace says where the verdict of an ack stands.
@@ -97,7 +102,7 @@ type ackPlace struct{ group, item int }
 
 func newTransaction(b *Broker, x *httpapi.Exchange, req *wire.Transaction) *transactionCall {
 	who := &x.Caller
-	t := &transactionCall{b: b, who: who, req: req, batch: &pushBatch{b: b, who: who, span: x.Span}}
+	t := &transactionCall{b: b, who: who, req: req, batch: &pushBatch{b: b, who: who, span: x.Span}, bytes: len(x.Ctx.PostBody())}
 	for i := range req.Pushes {
 		p := &req.Pushes[i]
 		t.batch.add(p.PushItem)
@@ -170,8 +175,29 @@ func (t *transactionCall) run(x *httpapi.Exchange) error {
 	if err := t.prepareRiders(x); err != nil || t.rejected != nil {
 		return err
 	}
+	committed, err := t.runBundled()
+	if err != nil {
+		return err
+	}
+	if !committed {
+		return t.runAlone()
+	}
+	t.recordCommit()
+	return nil
+}
+
+// enter takes a place in Broker.transactions.
+func (t *transactionCall) enter() error {
 	if !t.b.transactions.Enter(t.who.Tenant, 0, httpapi.DBTimeout, nil) {
 		return &wire.Error{Code: wire.BrokerOverloaded, Detail: "too many transactions are waiting", RetryAfter: time.Second, Outcome: wire.OutcomeNone}
+	}
+	return nil
+}
+
+// runAlone gives the transaction a statement of its own, which may wait for locks and says why it refuses.
+func (t *transactionCall) runAlone() error {
+	if err := t.enter(); err != nil {
+		return err
 	}
 	defer t.b.transactions.Leave()
 	for range 1 + transactionRepeats {
@@ -216,10 +242,15 @@ func (t *transactionCall) attempt() error {
 		}
 		return t.verdict.Pushes, err
 	})
-	if err != nil || t.verdict.Status != store.TransactionCommitted {
-		return err
+	if err == nil && t.verdict.Status == store.TransactionCommitted {
+		t.recordCommit()
 	}
-	switch {
+	return err
+}
+
+// recordCommit counts a committed transaction and announces the leases that it ended.
+func (t *transactionCall) recordCommit() {
+	switch groups := t.batch.groups; {
 	case len(groups) > 0:
 		t.b.history.Transacted(t.who.Tenant, groups[0].pair.Queue)
 	case len(t.verdict.Acks) > 0:
@@ -229,7 +260,6 @@ func (t *transactionCall) attempt() error {
 		t.settled(&t.in.Acks[i], &t.verdict.Acks[i])
 		t.b.history.Acked(&t.in.Acks[i], &t.verdict.Acks[i])
 	}
-	return nil
 }
 
 // settled tells the rings of an acknowledged group, and forgets what was delivered under its lease. A group that names

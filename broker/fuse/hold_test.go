@@ -250,3 +250,28 @@ func TestPartitionsWithOneNumberAreKeptApart(t *testing.T) {
 		w.stop()
 	})
 }
+
+func TestHoldWithinWaitsForABusyPartitionOnlyOnce(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w := start(t, newFake(t, 1, 2), fuse.Config{})
+		both := []store.Partition{partition(1, hour), partition(2, hour)}
+		w.push(both[1], "a")
+		try := func() string {
+			began := time.Now()
+			h := w.HoldWithin(both, time.Second)
+			defer h.Release()
+			want(t, "unseen", []bool{h.Unseen(2, hashesOf("b")), h.Unseen(2, hashesOf("b", "a"))}, []bool{true, false})
+			want(t, "held with another window", h.Has(new(partition(2, 0))), false)
+			return fmt.Sprint(h.Has(&both[0]), h.Has(&both[1]), time.Since(began))
+		}
+		busy := w.Hold(both[:1])
+		want(t, "first", try(), "false true 1s")
+		want(t, "second", try(), "false true 0s")
+		busy.Release()
+		want(t, "a push after the release", show(w.push(both[0], "x")), "[0]")
+		time.AfterFunc(time.Millisecond, w.Hold(both[:1]).Release)
+		want(t, "released in time", try(), "true true 1ms")
+		w.stop()
+	})
+}

@@ -362,6 +362,13 @@ var writers = map[string]func(h *hunter) error{
 		}
 		return only(h.db.Transact(h.ctx, t))
 	},
+	"TransactBundle": func(h *hunter) error {
+		acks, _, err := h.batches()
+		if err != nil {
+			return err
+		}
+		return only(h.db.TransactBundle(h.ctx, h.segments(), acks))
+	},
 	"Trim": func(h *hunter) error {
 		return h.under(TaskRetention, func(l TaskLease) error {
 			var ids []int64

@@ -359,14 +359,7 @@ func (x *transact) write(c *call, width int64) {
 	c.uuid(x.in.Tenant)
 	c.bool(x.in.Fenced)
 	c.uuids(len(x.leases), func(i int) uuid.UUID { return x.leases[i] })
-	c.int8s(n, func(i int) int64 { return segs[order[i]].PartitionID })
-	c.int4s(n, func(i int) int32 { return int32(segs[order[i]].Count) })
-	c.int8s(n, func(i int) int64 { return segs[order[i]].RawBytes })
-	c.int8s(n, func(i int) int64 { return segs[order[i]].Verified.in(x.life) })
-	c.int8s(n, func(i int) int64 { return segs[order[i]].DedupWindow.Microseconds() })
-	c.uuids(n, func(i int) uuid.UUID { return segs[order[i]].Tenant })
-	c.byteas(n, func(i int) []byte { return segs[order[i]].Blob })
-	c.byteas(n, func(i int) []byte { return segs[order[i]].Hashes })
+	c.transactionSegments(segs, order, x.life)
 
 	jobs := make([]*ackJob, len(x.bundle.jobs))
 	var passed []bool // of the items in the order in which the bundle writes their hashes
@@ -380,6 +373,19 @@ func (x *transact) write(c *call, width int64) {
 	c.bools(len(passed), func(i int) bool { return passed[i] })
 	x.bundle.write(c, jobs, width)
 	c.bools(n, func(i int) bool { return segs[order[i]].Sealed })
+}
+
+// transactionSegments writes the parameters t_partitions to t_hashes.
+func (c *call) transactionSegments(segs []Segment, order []int, life pg.Life) {
+	n := len(order)
+	c.int8s(n, func(i int) int64 { return segs[order[i]].PartitionID })
+	c.int4s(n, func(i int) int32 { return int32(segs[order[i]].Count) })
+	c.int8s(n, func(i int) int64 { return segs[order[i]].RawBytes })
+	c.int8s(n, func(i int) int64 { return segs[order[i]].Verified.in(life) })
+	c.int8s(n, func(i int) int64 { return segs[order[i]].DedupWindow.Microseconds() })
+	c.uuids(n, func(i int) uuid.UUID { return segs[order[i]].Tenant })
+	c.byteas(n, func(i int) []byte { return segs[order[i]].Blob })
+	c.byteas(n, func(i int) []byte { return segs[order[i]].Hashes })
 }
 
 // absorb takes one row. It reports whether the row says that the transaction was carried out.

@@ -1,0 +1,98 @@
+package store
+
+import (
+	"context"
+	"errors"
+
+	"github.com/google/uuid"
+
+	"github.com/queengate/queengate/internal/pg"
+	"github.com/queengate/queengate/wire"
+)
+
+var transactBundleCall = hotStatement("transaction bundle", `SELECT at_offset, created_at,
+  ordinal, outcome, partition_id, queue_id, queue, before, committed, last_offset, act, signal, released, offsets, skipped
+FROM queen.transact_bundle($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15)`, true)
+
+// BundleVerdict is the result of TransactBundle.
+type BundleVerdict struct {
+	Pushes []PushVerdict // in input order, if committed
+	Acks   []AckVerdict  // in input order, if committed
+
+	RefusedPushes, RefusedAcks []int // indexes of inputs that prevented the commit; there may be more
+}
+
+// Committed reports whether everything was written. Otherwise nothing was.
+func (v *BundleVerdict) Committed() bool { return len(v.RefusedPushes)+len(v.RefusedAcks) == 0 }
+
+// TransactBundle writes the segments and acks of many transactions, of any tenants, in one commit or not at all. Each
+// partition and each cursor may occur once.
+//
+// It never waits for a row. It refuses a segment that PushBundle would not store, and a group whose cursor is locked
+// or that does anything but complete known offsets under the live lease it names. The caller repeats the bundle without
+// the transactions concerned and gives those to Transact. Errors and ctx are as in Transact.
+func (s *Store) TransactBundle(ctx context.Context, segs []Segment, groups []AckGroup) (BundleVerdict, error) {
+	order, err := byPartition(segs)
+	if err != nil {
+		return BundleVerdict{}, err
+	}
+	acks := newAckBundle(groups)
+	if !acks.onePerCursor() {
+		return BundleVerdict{}, wire.Wrap(wire.Internal, errors.New("transaction bundle: an ack group is empty, invalid or repeated"))
+	}
+	conn, err := s.acquire(ctx, transactBundleCall.op)
+	if err != nil {
+		return BundleVerdict{}, err
+	}
+	defer conn.Release()
+	life := pg.LifeOf(conn.Conn())
+	if outdated := indexesWhere(segs, func(s *Segment) bool { return s.Known != 0 && s.Known != life }); outdated != nil {
+		return BundleVerdict{RefusedPushes: outdated}, nil
+	}
+	c := newCall()
+	defer c.release()
+	c.transactionSegments(segs, order, life)
+	c.bools(len(segs), func(i int) bool { return segs[order[i]].Sealed })
+	n, jobs := len(groups), acks.jobs
+	c.uuids(n, func(i int) uuid.UUID { return groups[i].Tenant })
+	c.uuids(n, func(i int) uuid.UUID { return groups[i].Partition })
+	c.texts(n, func(i int) string { return groups[i].Group })
+	c.nullableUUIDs(n, func(i int) (uuid.UUID, bool) { j := &jobs[i]; return j.lease, j.readable && !j.hashed && j.sig < 0 })
+	c.int8s(n, func(i int) int64 { return jobs[i].low })
+	c.int8s(n, func(i int) int64 { return jobs[i].top })
+
+	pushes := make([]PushVerdict, len(segs))
+	err = runOn(ctx, conn.Conn(), transactBundleCall, c, func(r [][]byte) {
+		base, created, ack := r[0], r[1], r[2:]
+		if i := asInt8(ack[ackOrdinal]) - 1; base == nil {
+			acks.absorb(&jobs[i], ack)
+		} else {
+			pushes[order[i]] = PushVerdict{Status: PushStored, Base: asInt8(base), CreatedAt: asTime(created), LastOffset: asInt8(ack[ackLast]), Life: life}
+		}
+	})
+	if err != nil {
+		return BundleVerdict{}, contended(err)
+	}
+	if refused := indexesWhere(jobs, func(j *ackJob) bool { return !j.done }); refused != nil {
+		return BundleVerdict{RefusedAcks: refused}, nil
+	}
+	if refused := indexesWhere(pushes, func(v *PushVerdict) bool { return v.CreatedAt.IsZero() }); refused != nil {
+		return BundleVerdict{RefusedPushes: refused}, nil
+	}
+	return BundleVerdict{Pushes: pushes, Acks: acks.verdicts}, nil
+}
+
+// onePerCursor reports whether every group is a job of its own and all fit in one round.
+func (b *ackBundle) onePerCursor() bool {
+	round, _ := b.next()
+	return len(round) == len(b.groups)
+}
+
+func indexesWhere[T any](all []T, match func(*T) bool) (indexes []int) {
+	for i := range all {
+		if match(&all[i]) {
+			indexes = append(indexes, i)
+		}
+	}
+	return indexes
+}
