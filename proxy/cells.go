@@ -179,6 +179,11 @@ func (cs *Cells) Retained(ctx context.Context, c *plans.Cluster) (bytes int64, e
 	return bytes, nil
 }
 
+// RetainedByTenant is Retained for many broker tenants of one cell.
+func (cs *Cells) RetainedByTenant(ctx context.Context, cell string, tenants []uuid.UUID) ([]wire.TenantUsage, error) {
+	return cs.usage(ctx, cell, tenants)
+}
+
 // Wipe has the cluster's cell take some steps of the removal of all it holds of the cluster, for good: from then on the cell
 // takes nothing of it any more. Call it until the answer says that it is done; it may be called by anybody at any time.
 // Errors are of the cell, and then some steps may have been taken; ctx needs a deadline.

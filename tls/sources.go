@@ -2,6 +2,7 @@ package tls
 
 import (
 	"crypto/tls"
+	"crypto/x509"
 	"slices"
 	"strings"
 
@@ -32,6 +33,14 @@ func (s *Sources) Config() *tls.Config {
 // HasFile reports whether a file covers the name, which may be a wildcard.
 func (s *Sources) HasFile(name string) bool {
 	return slices.ContainsFunc(s.Files, func(f *Files) bool { return match(f.current(), name) > 0 })
+}
+
+// FileCertificates returns the current leaf certificate of each file.
+func (s *Sources) FileCertificates() (leaves []*x509.Certificate) {
+	for _, f := range s.Files {
+		leaves = append(leaves, f.current().Leaf)
+	}
+	return leaves
 }
 
 func (s *Sources) certificate(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {

@@ -107,6 +107,8 @@ func (a *app) rootCommand() *cobra.Command {
 		a.keysCommand(),
 		a.usersCommand(),
 		a.domainsCommand(),
+		a.webhooksCommand(),
+		a.operatorWebhooksCommand(),
 		a.cellsCommand(),
 		a.operatorKeysCommand(),
 		a.jobsCommand(),

@@ -62,7 +62,7 @@ func (c *config) declareACME(s *conf.Set) {
 	s.List(&a.Hosts, "hosts", "Hosts that get a certificate besides clusters and custom domains; by default the public names in gateway.shared_hosts.")
 	s.List(&a.Challenges, "challenges", "Challenge types for names that the DNS provider does not handle: http-01 needs public port 80, tls-alpn-01 port 443.")
 	s.List(&a.Resolvers, "resolvers", "DNS servers (host:port) that check DNS-01 records and the ownership of custom domains; by default the system's.")
-	s.Secret(&a.StorageKeys, "storage_keys", "Keys that encrypt stored private keys, 64 hexadecimal digits each (openssl rand -hex 32), separated by commas. The first encrypts and all decrypt. By default a key is derived from the cell key.")
+	s.Secret(&a.StorageKeys, "storage_keys", "Keys that encrypt stored private keys and webhook secrets, 64 hexadecimal digits each (openssl rand -hex 32), separated by commas. The first encrypts and all decrypt. By default a key is derived from the cell key.")
 	conf.Int(s, &a.OrdersPerHour, "orders_per_hour", "Orders per hour across all gateways, renewals and retries included; also the burst.", 1, 100_000)
 	conf.Int(s, &a.TenantOrdersPerHour, "tenant_orders_per_hour", "The same limit for each tenant.", 1, 100_000)
 	s.Enum(&a.DNSProvider, "dns_provider", "Provider for DNS-01. With one, a wildcard certificate covers all clusters; without, each cluster gets its own.", []string{noDNSProvider, "rfc2136", "cloudflare"})
@@ -90,6 +90,11 @@ func (c *config) acme() (tls.ACMEConfig, error) {
 	for _, server := range a.Resolvers {
 		require(isHostPort(server), "acme.resolvers: %q: want host:port", server)
 	}
+	for i, text := range strings.Fields(strings.ReplaceAll(a.StorageKeys.Reveal(), ",", " ")) {
+		key, err := hex.DecodeString(text)
+		require(err == nil && len(key) == 32, "acme.storage_keys[%d] = redacted: want 64 hexadecimal digits", i)
+		cfg.Secrets = append(cfg.Secrets, key)
+	}
 	if a.Email == "" {
 		require(a.DNSProvider == noDNSProvider && a.EABKeyID == "" && len(a.Hosts) == 0,
 			"acme.email is missing: acme.dns_provider, acme.eab_key_id and acme.hosts have no effect without it")
@@ -107,11 +112,6 @@ func (c *config) acme() (tls.ACMEConfig, error) {
 	require((a.EABKeyID == "") == (a.EABHMACKey == ""), "acme.eab_key_id and acme.eab_hmac_key: want both or neither")
 	_, err = base64.RawURLEncoding.DecodeString(cfg.EABHMACKey)
 	require(err == nil, "acme.eab_hmac_key = redacted: want base64url")
-	for i, text := range strings.Fields(strings.ReplaceAll(a.StorageKeys.Reveal(), ",", " ")) {
-		key, err := hex.DecodeString(text)
-		require(err == nil && len(key) == 32, "acme.storage_keys[%d] = redacted: want 64 hexadecimal digits", i)
-		cfg.Secrets = append(cfg.Secrets, key)
-	}
 
 	require(c.HTTPS != "", "https = off: want an address while acme.email is set")
 	for _, challenge := range a.Challenges {

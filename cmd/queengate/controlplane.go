@@ -7,6 +7,8 @@ import (
 	"net"
 	"net/http"
 
+	"github.com/prometheus/client_golang/prometheus"
+
 	"github.com/queengate/queengate/dashboard"
 	"github.com/queengate/queengate/internal/conf"
 	"github.com/queengate/queengate/internal/obs"
@@ -15,6 +17,7 @@ import (
 	"github.com/queengate/queengate/proxy"
 	"github.com/queengate/queengate/proxy/control"
 	"github.com/queengate/queengate/proxy/login"
+	"github.com/queengate/queengate/tls"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -28,6 +31,9 @@ type controlPlane struct {
 	key     ed25519.PrivateKey
 	group   *run.Group
 	private net.Listener // of admin.addr, or nil
+
+	reg          prometheus.Registerer
+	certificates *tls.Sources
 }
 
 func (c *config) declareAdmin(s *conf.Set) {
@@ -55,9 +61,13 @@ func (c *config) serveControlPlane(ctx context.Context, p controlPlane) error {
 	if err != nil {
 		return usageError{err}
 	}
+	webhooks, err := c.newWebhooks(p, pool)
+	if err != nil {
+		return usageError{err}
+	}
 	api := control.New(control.Options{
 		Log: p.log.With("part", "control"), Pool: pool, Book: p.book, Gateway: g, Version: obs.Version(), Secret: p.key.Seed(),
-		Login:   logins,
+		Login: logins, Webhooks: webhooks,
 		Domains: c.Gateway.Domains, Resolvers: c.ACME.Resolvers,
 	})
 	if p.private != nil {
@@ -68,6 +78,7 @@ func (c *config) serveControlPlane(ctx context.Context, p controlPlane) error {
 	g.Mount(proxy.Mount{Prefix: login.Prefix, Handler: logins})
 	g.Mount(proxy.Mount{Prefix: dashboard.Prefix, Handler: dashboard.Handler()})
 	g.Mount(proxy.Mount{Prefix: "/", Handler: http.RedirectHandler(dashboard.Prefix, http.StatusFound)})
+	p.group.Add("webhooks", webhooks)
 	p.group.Add("login", logins)
 	p.group.Add("control", api)
 	return nil

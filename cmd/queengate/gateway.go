@@ -104,7 +104,7 @@ func runGateway(ctx context.Context, in *invocation) (ended error) {
 	if err != nil {
 		return err
 	}
-	if err := c.serveControlPlane(ctx, controlPlane{log, g, book, key, group, admin}); err != nil {
+	if err := c.serveControlPlane(ctx, controlPlane{log, g, book, key, group, admin, reg, certificate}); err != nil {
 		return err
 	}
 	group.Add("gateway", g)

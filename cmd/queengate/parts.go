@@ -308,18 +308,22 @@ func (c *gatewayConfig) verifier() (auth.Config, error) {
 	return a, errors.Join(errs...)
 }
 
-// foreign returns how the keys of tenants' issuers are fetched.
-func (c *gatewayConfig) foreign() (*auth.ForeignConfig, error) {
-	var errs []error
-	var networks []netip.Prefix
-	for _, text := range c.IssuerNetworks {
+func parseNetworks(setting string, texts []string) (networks []netip.Prefix, errs error) {
+	for _, text := range texts {
 		network, err := netip.ParsePrefix(text)
 		if err != nil || network != network.Masked() {
-			errs = append(errs, fmt.Errorf("gateway.issuer_networks: %q: want a network such as 10.0.0.0/8 or fd00::/8", text))
+			errs = errors.Join(errs, fmt.Errorf("%s: %q: want a network such as 10.0.0.0/8 or fd00::/8", setting, text))
 			continue
 		}
 		networks = append(networks, network)
 	}
+	return networks, errs
+}
+
+// foreign returns how the keys of tenants' issuers are fetched.
+func (c *gatewayConfig) foreign() (*auth.ForeignConfig, error) {
+	networks, err := parseNetworks("gateway.issuer_networks", c.IssuerNetworks)
+	errs := []error{err}
 	if c.IssuerMaxAge < c.IssuerRefresh {
 		errs = append(errs, fmt.Errorf("gateway.issuer_max_age = %v: want at least gateway.issuer_refresh = %v", c.IssuerMaxAge, c.IssuerRefresh))
 	}

@@ -38,6 +38,7 @@ type config struct {
 	TLSCert, TLSKey string
 	TLSPairs        []string
 	ACME            acmeConfig
+	Webhooks        webhooksConfig
 
 	Gateway gatewayConfig
 	Broker  brokerConfig
@@ -157,8 +158,9 @@ func defaults() *config {
 			RetentionInterval: 5 * time.Second, RetentionBatch: 1000, RetentionParallelism: 1, CleanupDays: 30, CleanupPartitions: true, HistoryDays: 90, TraceDays: 90,
 			JWT: defaultJWT(),
 		},
-		ACME: defaultACME(),
-		Otel: defaultOtel(), Login: defaultLogin(),
+		ACME:     defaultACME(),
+		Webhooks: webhooksConfig{CheckInterval: 15 * time.Second},
+		Otel:     defaultOtel(), Login: defaultLogin(),
 		Mesh: meshConfig{Addr: "127.0.0.1:6633", Heartbeat: time.Second, Dead: 5 * time.Second},
 	}
 }
@@ -227,6 +229,7 @@ func settings(c *config) *conf.Set {
 	c.declareACME(s)
 	c.Gateway.declare(s)
 	c.declareAdmin(s)
+	c.Webhooks.declare(s)
 	c.declareLogin(s)
 	c.Broker.declare(s)
 	c.Mesh.declare(s)

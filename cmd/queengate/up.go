@@ -279,10 +279,11 @@ func (u *up) serve(ctx context.Context, began time.Time) (ended error) {
 	u.group.Add("broker", b)
 	u.group.Add("quota", g.Gate())
 	u.group.Add("wipe", newWiper(u.log, &c.Gateway, control, g, book, reg))
-	if err := u.secure(ctx, httpsParts{gateway: g, book: book, pool: control, key: key, reg: reg}); err != nil {
+	certificates, err := u.secure(ctx, httpsParts{gateway: g, book: book, pool: control, key: key, reg: reg})
+	if err != nil {
 		return err
 	}
-	if err := c.serveControlPlane(ctx, controlPlane{u.log, g, book, key, u.group, u.listeners.admin}); err != nil {
+	if err := c.serveControlPlane(ctx, controlPlane{u.log, g, book, key, u.group, u.listeners.admin, reg, certificates}); err != nil {
 		return err
 	}
 	u.group.Add("gateway", g)
@@ -305,27 +306,27 @@ func (u *up) serve(ctx context.Context, began time.Time) (ended error) {
 }
 
 // secure gives the gateway the HTTPS listener, with a local authority unless certificate files are configured.
-func (u *up) secure(ctx context.Context, p httpsParts) error {
+func (u *up) secure(ctx context.Context, p httpsParts) (*tls.Sources, error) {
 	if u.listeners.https == nil {
-		return nil
+		return new(tls.Sources), nil
 	}
 	certificate, err := u.c.certificate(u.log)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	if len(certificate.Files) == 0 {
 		folder, err := u.dir.Sub("tls")
 		if err != nil {
-			return err
+			return nil, err
 		}
 		local, err := tls.OpenLocal(u.log.With("part", "tls"), folder, time.Now)
 		if err != nil {
-			return err
+			return nil, err
 		}
 		u.creds.CAFile, certificate.Local = local.CAFile(), local
 	}
 	p.log, p.group, p.plain, p.secure = u.log, u.group, u.listeners.http, u.listeners.https
-	return u.c.serveHTTPS(ctx, certificate, p)
+	return certificate, u.c.serveHTTPS(ctx, certificate, p)
 }
 
 // describe completes the credentials with addresses. They use 127.0.0.1: *.localhost does not resolve everywhere.

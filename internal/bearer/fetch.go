@@ -22,7 +22,15 @@ import (
 // public addresses only. The address is judged when the socket is made, after the name was resolved, so neither a name
 // that answers differently the second time nor an unusual spelling gets past it; redirects are not followed, no proxy is
 // asked, answers are bounded and not unpacked. Errors hold nothing of an answer. Safe for concurrent use.
-type Fetcher struct{ secure, plain *http.Client }
+type Fetcher struct {
+	secure, plain *http.Client
+	networks      []netip.Prefix
+}
+
+var (
+	errNotPublic  = errors.New("the address is not public")
+	errNeedsHTTPS = errors.New("use https: http is only for configured networks that are not public")
+)
 
 // FetcherConfig describes a Fetcher. The zero value is the strict one.
 type FetcherConfig struct {
@@ -40,13 +48,14 @@ const (
 
 // NewFetcher returns a Fetcher. It does no I/O.
 func NewFetcher(cfg FetcherConfig) *Fetcher {
-	client := func(admits func(netip.Addr) bool) *http.Client {
+	f := &Fetcher{networks: cfg.Networks}
+	client := func(secure bool) *http.Client {
 		dialer := &net.Dialer{Timeout: fetchHandshake, Resolver: cfg.Resolver, Control: func(_, address string, _ syscall.RawConn) error {
 			to, err := netip.ParseAddrPort(address)
-			if err != nil || !admits(to.Addr()) {
-				return errors.New("the address is not public")
+			if err != nil {
+				return errNotPublic
 			}
-			return nil
+			return f.admit(to.Addr(), secure)
 		}}
 		return &http.Client{CheckRedirect: noRedirects, Transport: &http.Transport{
 			Proxy: nil, DialContext: dialer.DialContext, DisableKeepAlives: true, DisableCompression: true,
@@ -54,14 +63,21 @@ func NewFetcher(cfg FetcherConfig) *Fetcher {
 			MaxResponseHeaderBytes: maxFetchHeaders,
 		}}
 	}
-	listed := func(a netip.Addr) bool {
-		a = a.Unmap().WithZone("")
-		return slices.ContainsFunc(cfg.Networks, func(n netip.Prefix) bool { return n.Contains(a) })
+	f.secure, f.plain = client(true), client(false)
+	return f
+}
+
+// admit allows the configured networks, and public addresses over https.
+func (f *Fetcher) admit(a netip.Addr, secure bool) error {
+	switch {
+	case slices.ContainsFunc(f.networks, func(n netip.Prefix) bool { return n.Contains(a.Unmap().WithZone("")) }):
+		return nil
+	case !isPublic(a):
+		return errNotPublic
+	case !secure:
+		return errNeedsHTTPS
 	}
-	return &Fetcher{
-		secure: client(func(a netip.Addr) bool { return isPublic(a) || listed(a) }),
-		plain:  client(listed),
-	}
+	return nil
 }
 
 // KeySet returns the source of the key set at an address.
@@ -91,15 +107,23 @@ func (f *Fetcher) Discovered(issuer string) Source {
 }
 
 func (f *Fetcher) get(ctx context.Context, address string, limit int64) ([]byte, error) {
+	client, err := f.clientFor(address)
+	if err != nil {
+		return nil, err
+	}
+	return get(ctx, client, address, limit)
+}
+
+func (f *Fetcher) clientFor(address string) (*http.Client, error) {
 	u, err := url.Parse(address)
 	if err != nil || u.Host == "" || u.User != nil {
 		return nil, errors.New("want an address without user and password")
 	}
 	switch u.Scheme {
 	case "https":
-		return get(ctx, f.secure, address, limit)
+		return f.secure, nil
 	case "http":
-		return get(ctx, f.plain, address, limit)
+		return f.plain, nil
 	}
 	return nil, errors.New("want an address that begins with https://")
 }

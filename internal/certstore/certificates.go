@@ -54,7 +54,7 @@ func (s *Store) Schedule(ctx context.Context, name string) (Schedule, error) {
 
 // Decode decrypts and parses a record's bundle.
 func (s *Store) Decode(name string, bundle []byte) (*tls.Certificate, error) {
-	text, _, err := s.decrypt(name, bundle)
+	text, _, err := s.keys.Decrypt(name, bundle)
 	if err != nil {
 		return nil, err
 	}
@@ -73,7 +73,7 @@ func (s *Store) BeginOrder(ctx context.Context, name string, cluster uuid.UUID, 
 func (s *Store) SaveCertificate(ctx context.Context, name string, text []byte, notAfter, renewAt time.Time) error {
 	return s.exec(ctx, `UPDATE queengate.certificates
 		SET bundle = $2, version = DEFAULT, not_after = $3, due_at = $4, checked_at = now(), failures = 0, last_error = ''
-		WHERE name = $1`, name, s.encrypt(name, text), notAfter, renewAt)
+		WHERE name = $1`, name, s.keys.Encrypt(name, text), notAfter, renewAt)
 }
 
 // SaveFailure completes a failed order. An earlier certificate stays.

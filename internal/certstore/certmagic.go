@@ -17,7 +17,7 @@ const keyOrBelow = `(key = $1 OR starts_with(key, $1 || '/'))`
 // Store implements certmagic.Storage.
 func (s *Store) Store(ctx context.Context, key string, value []byte) error {
 	return s.exec(ctx, `INSERT INTO queengate.acme_storage (key, value) VALUES ($1, $2)
-		ON CONFLICT (key) DO UPDATE SET value = $2, modified_at = now()`, key, s.encrypt(key, value))
+		ON CONFLICT (key) DO UPDATE SET value = $2, modified_at = now()`, key, s.keys.Encrypt(key, value))
 }
 
 // Load implements certmagic.Storage.
@@ -29,7 +29,7 @@ func (s *Store) Load(ctx context.Context, key string) ([]byte, error) {
 	if err != nil {
 		return nil, notExist(err)
 	}
-	value, _, err = s.decrypt(key, value)
+	value, _, err = s.keys.Decrypt(key, value)
 	return value, err
 }
 

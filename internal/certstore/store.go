@@ -4,70 +4,37 @@ package certstore
 
 import (
 	"context"
-	"crypto/aes"
-	"crypto/cipher"
-	"crypto/hkdf"
-	"crypto/sha256"
-	"errors"
 	"fmt"
 	"sync"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/queengate/queengate/internal/keyring"
 )
 
 // Timeout bounds a database call whose context may have no deadline.
 const Timeout = 10 * time.Second
 
 // ErrWrongKey means that no configured key decrypts a value.
-var ErrWrongKey = errors.New("encrypted with another key, or damaged")
+var ErrWrongKey = keyring.ErrWrongKey
 
 // Store is one gateway's access to the shared state. It is safe for concurrent use.
 type Store struct {
 	pool  *pgxpool.Pool
-	keys  []cipher.AEAD
+	keys  keyring.Ring
 	lease time.Duration // a lock outlives a crashed holder by this long
 	held  sync.Map      // lock name to *heldLock
 }
 
 // New returns a store that encrypts with the first secret and decrypts with any of them.
 func New(pool *pgxpool.Pool, secrets ...[]byte) (*Store, error) {
-	if len(secrets) == 0 {
-		return nil, errors.New("certificate storage needs an encryption key")
+	keys, err := keyring.New("queengate certificate storage 1", secrets...)
+	if err != nil {
+		return nil, err
 	}
-	s := &Store{pool: pool, lease: 30 * time.Second}
-	for _, secret := range secrets {
-		key, err := hkdf.Key(sha256.New, secret, nil, "queengate certificate storage 1", 32)
-		if err != nil {
-			return nil, err
-		}
-		block, err := aes.NewCipher(key)
-		if err != nil {
-			return nil, err
-		}
-		aead, err := cipher.NewGCMWithRandomNonce(block)
-		if err != nil {
-			return nil, err
-		}
-		s.keys = append(s.keys, aead)
-	}
-	return s, nil
-}
-
-// encrypt binds the value to its name, so that it cannot be moved to another row.
-func (s *Store) encrypt(name string, plain []byte) []byte {
-	return s.keys[0].Seal(nil, nil, plain, []byte(name))
-}
-
-// decrypt also returns the index of the key that matched.
-func (s *Store) decrypt(name string, value []byte) ([]byte, int, error) {
-	for i, key := range s.keys {
-		if plain, err := key.Open(nil, nil, value, []byte(name)); err == nil {
-			return plain, i, nil
-		}
-	}
-	return nil, 0, fmt.Errorf("%s: %w", name, ErrWrongKey)
+	return &Store{pool: pool, keys: keys, lease: 30 * time.Second}, nil
 }
 
 // Reencrypt rewrites the values of older keys with the first key. It skips values that it cannot decrypt, and returns
@@ -93,12 +60,12 @@ func (s *Store) Reencrypt(ctx context.Context) error {
 			return err
 		}
 		for _, v := range values {
-			plain, key, err := s.decrypt(v.Name, v.Value)
+			plain, key, err := s.keys.Decrypt(v.Name, v.Value)
 			found, readable = true, readable || err == nil
 			if err != nil || key == 0 {
 				continue
 			}
-			if err := s.exec(ctx, table.write, v.Name, v.Value, s.encrypt(v.Name, plain)); err != nil {
+			if err := s.exec(ctx, table.write, v.Name, v.Value, s.keys.Encrypt(v.Name, plain)); err != nil {
 				return err
 			}
 		}

@@ -74,7 +74,7 @@ func TestValuesAreEncryptedAndKeysRotate(t *testing.T) {
 	}
 	bundle := query[[]byte](t, pool, `SELECT bundle FROM queengate.certificates`)
 	for name, want := range map[string]error{"a.example": nil, "b.example": ErrWrongKey} {
-		if _, _, err := next.decrypt(name, bundle); !errors.Is(err, want) {
+		if _, _, err := next.keys.Decrypt(name, bundle); !errors.Is(err, want) {
 			t.Errorf("bundle read as %s: got %v, want %v", name, err, want)
 		}
 	}

@@ -18,6 +18,7 @@ import (
 
 	"github.com/queengate/queengate/internal/demand"
 	"github.com/queengate/queengate/internal/refusals"
+	"github.com/queengate/queengate/internal/webhook"
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/proxy"
 	"github.com/queengate/queengate/proxy/login"
@@ -37,6 +38,8 @@ type Options struct {
 	Domains []string
 	// Resolvers (host:port) look up the ownership records of custom domains. Empty: the system's.
 	Resolvers []string
+	// Webhooks checks the URLs of webhooks and creates their secrets.
+	Webhooks *webhook.Service
 }
 
 // API is the admin API and the console API. It is safe for concurrent use.

@@ -20,6 +20,7 @@ func allRoutes() []route {
 		limitRoutes(),
 		keyRoutes(),
 		issuerRoutes(),
+		webhookRoutes(),
 		userRoutes(),
 		memberRoutes(),
 		inviteRoutes(),

@@ -62,7 +62,7 @@ var mayImport = map[string][]string{
 	"proxy/login":              {"proxy/auth", "wire", "internal/pg"},
 	"proxy/auth":               {"plans", "wire", "internal/bearer", "internal/pg"},
 	"proxy/wipe":               {"plans", "wire", "internal/pg"},
-	"proxy/control":            {"proxy", "proxy/auth", "proxy/login", "plans", "quota", "wire", "internal/demand", "internal/refusals", "internal/dnsname", "internal/pg"},
+	"proxy/control":            {"proxy", "proxy/auth", "proxy/login", "plans", "quota", "wire", "internal/demand", "internal/refusals", "internal/webhook", "internal/dnsname", "internal/pg"},
 	"broker":                   {"broker/...", "mesh", "wire", "internal/bearer", "internal/deadlines", "internal/fair", "internal/httpkit", "internal/obs", "internal/small", "internal/spool", "internal/tracing"},
 	"broker/store":             {"broker/segment", "wire", "internal/pg"},
 	"broker/fuse":              {"broker/store", "broker/segment", "wire", "internal/fair", "internal/pg", "internal/tracing"},
@@ -113,7 +113,9 @@ var mayImport = map[string][]string{
 	"internal/small":             {},
 	"internal/testkit/benchdata": {},
 	"internal/spool":             {"internal/datadir"},
-	"internal/certstore":         {},
+	"internal/certstore":         {"internal/keyring"},
+	"internal/keyring":           {},
+	"internal/webhook":           {"plans", "wire", "internal/bearer", "internal/keyring"},
 	"internal/testkit/dnstest":   {"internal/dnsname", "internal/testkit/pgtest", "internal/rfc2136"},
 	"internal/dnsname":           {},
 	"internal/rfc2136":           {},
@@ -213,7 +215,7 @@ func TestOnlyStoresSpeakToPostgres(t *testing.T) {
 	t.Parallel()
 	may := []string{
 		"internal/pg", "internal/cell", "internal/testkit/pgtest", "internal/embedpg", "internal/bootstrap", "test/bench", "test/e2e", "migrations",
-		"broker/store", "plans", "tls", "internal/certstore", "quota/meter", "proxy/auth", "proxy/control", "proxy/login", "proxy/wipe", "cmd/queengate",
+		"broker/store", "plans", "tls", "internal/certstore", "internal/webhook", "quota/meter", "proxy/auth", "proxy/control", "proxy/login", "proxy/wipe", "cmd/queengate",
 	}
 	for _, p := range list(t) {
 		for _, imp := range p.Imports {

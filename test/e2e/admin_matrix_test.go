@@ -144,6 +144,18 @@ func (x *matrix) create(placeholder, request string) string {
 	case "{domain}":
 		name = "shop.example" // verified in SQL, so that no route asks DNS
 		op.exec(op.t, "SELECT queengate.add_domain(id, $2), queengate.verify_domain(id, $2) FROM queengate.clusters WHERE slug = $1", x.own, name)
+	case "{webhook}":
+		op.exec(op.t, "DELETE FROM queengate.webhooks") // an owner has at most ten
+		_, path, _ := strings.Cut(request, " ")
+		if strings.HasPrefix(path, "/webhooks") {
+			cluster = "POST "
+		}
+		url := strings.Replace(op.proc.Credentials.OpsURL, "http://127.0.0.1", "https://localhost", 1)
+		return op.want(201, cluster+"/webhooks", m{"url": url}).text("id")
+	case "{delivery}":
+		if err := op.db.QueryRow(op.t.Context(), "SELECT queengate.test_webhook(id) FROM queengate.webhooks").Scan(&name); err != nil {
+			op.t.Fatal(err)
+		}
 	case "{user}":
 		op.want(201, "POST /users", m{"email": email, "tenant": x.own})
 		op.want(200, cluster+"/members", m{"email": email, "role": "viewer"})

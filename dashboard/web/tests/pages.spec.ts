@@ -51,6 +51,7 @@ test('every page is accessible, fits a phone and shows markup as text', async ({
     'API keys': [markup],
     Members: [markup],
     Domains: ['domain'],
+    Webhooks: ['No webhooks yet'],
     'Audit log': ['Details'],
     Settings: [markup],
   };
@@ -63,6 +64,7 @@ test('every page is accessible, fits a phone and shows markup as text', async ({
     Cells: ['ready', [cell, 'Spool depth']],
     Users: [markup, [email, markup]],
     'Operator keys': [markup],
+    'Operator webhooks': ['No webhooks yet'],
     'Global audit log': [slug],
   };
 

@@ -23,6 +23,7 @@ import {
   Users,
   Workflow,
   Waves,
+  Webhook,
   Zap,
   type LucideIcon,
 } from 'lucide-preact';
@@ -38,6 +39,7 @@ import { Overview } from '../pages/cluster/overview';
 import { ClusterRefusals, OperatorRefusals } from '../pages/cluster/refusals';
 import { ClusterSettings } from '../pages/cluster/settings';
 import { GettingStarted } from '../pages/cluster/start';
+import { OperatorWebhookDetail, OperatorWebhooks, WebhookDetail, Webhooks } from '../pages/cluster/webhooks';
 import { CellDetail, Cells } from '../pages/operator/cells';
 import { ClusterDetail, Clusters } from '../pages/operator/clusters';
 import { OperatorKeys } from '../pages/operator/keys';
@@ -91,6 +93,7 @@ export const routes: PageRoute[] = [
   { path: 'keys', for: 'admin', page: Keys, nav: ['API keys', KeyRound] },
   { path: 'members', for: 'admin', page: Members, nav: ['Members', Users] },
   { path: 'domains', for: 'admin', page: Domains, nav: ['Domains', Globe] },
+  { path: 'webhooks', for: 'admin', page: Webhooks, detail: WebhookDetail, nav: ['Webhooks', Webhook] },
   { path: 'audit', for: 'admin', page: ClusterAudit, nav: ['Audit log', ScrollText] },
   { path: 'settings', for: 'admin', page: ClusterSettings, nav: ['Settings', Settings] },
   { path: 'admin/system', for: 'operator', page: System, nav: ['System', Activity] },
@@ -101,6 +104,13 @@ export const routes: PageRoute[] = [
   { path: 'admin/cells', for: 'operator', page: Cells, detail: CellDetail, nav: ['Cells', Server] },
   { path: 'admin/users', for: 'operator', page: UserList, detail: UserDetail, nav: ['Users', UserCog] },
   { path: 'admin/keys', for: 'operator', page: OperatorKeys, nav: ['Operator keys', KeySquare] },
+  {
+    path: 'admin/webhooks',
+    for: 'operator',
+    page: OperatorWebhooks,
+    detail: OperatorWebhookDetail,
+    nav: ['Operator webhooks', Webhook],
+  },
   { path: 'admin/audit', for: 'operator', page: OperatorAudit, nav: ['Global audit log', ScrollText] },
   { path: 'account', for: 'user', page: Account },
 ];

@@ -18,7 +18,7 @@ export const Badges = ({ of }: { of: string[] }) => (
 );
 
 const statuses: [Tone, string[]][] = [
-  ['good', ['active', 'completed', 'done', 'ready', 'stable', 'connected']],
+  ['good', ['active', 'completed', 'delivered', 'done', 'ready', 'stable', 'connected']],
   ['info', ['processing', 'running', 'shadow']],
   ['warn', ['lagging', 'grace', 'draining', 'push_blocked', 'export_only', 'degraded', 'paused', 'ejected']],
   ['bad', ['dead', 'dead_letter', 'failed', 'suspended', 'deleting', 'down', 'database_down', 'key_rejected']],

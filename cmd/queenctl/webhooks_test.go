@@ -1,0 +1,33 @@
+package main
+
+import (
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+
+	"github.com/queengate/queengate/wire"
+)
+
+func TestWebhookCommands(t *testing.T) {
+	t.Parallel()
+	c := newCLI(t)
+	receiver := httptest.NewTLSServer(http.NotFoundHandler())
+	defer receiver.Close()
+	c.fails("not public", "webhooks", "create", c.cluster, receiver.URL)
+	url := strings.Replace(receiver.URL, "127.0.0.1", "localhost", 1) // a name is checked when sending
+	id := decode[wire.Webhook](c, "webhooks", "create", c.cluster, url, "--events", "key.expiring").ID.String()
+	c.prints("key.expiring", "webhooks", "list", c.cluster)
+	c.prints(" all ", "webhooks", "update", c.cluster, id, "--events", "all")
+	c.prints("whsec_", "webhooks", "rotate", c.cluster, id)
+
+	delivery := decode[wire.WebhookDelivery](c, "webhooks", "test", c.cluster, id).ID.String()
+	c.prints(delivery, "webhooks", "deliveries", c.cluster, id, "--status", "pending")
+	c.prints("webhook.test pending", "webhooks", "resend", c.cluster, id, delivery)
+	c.ok("webhooks", "update", c.cluster, id, "--active", "false")
+	c.fails("disabled", "webhooks", "test", c.cluster, id)
+
+	c.fails("not found", "operator-webhooks", "delete", id, "--yes")
+	c.ok("webhooks", "delete", c.cluster, id, "--yes")
+	c.fails("not found", "webhooks", "deliveries", c.cluster, id)
+}

@@ -1,0 +1,45 @@
+package main
+
+import (
+	"errors"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/queengate/queengate/internal/conf"
+	"github.com/queengate/queengate/internal/webhook"
+)
+
+type webhooksConfig struct {
+	Networks, OperatorNetworks []string
+	CheckInterval              time.Duration
+}
+
+func (w *webhooksConfig) declare(s *conf.Set) {
+	s.Section("webhooks", "Webhooks; see docs/guides/webhooks.md.", "up", "gateway")
+	s.List(&w.Networks, "networks", "Private networks (CIDR) that webhooks may reach, also over http. Any cluster admin can make the gateway call them.")
+	s.List(&w.OperatorNetworks, "operator_networks", "Private networks (CIDR) that only the operator's webhooks may reach, also over http.")
+	s.Duration(&w.CheckInterval, "check_interval", "Time between checks of storage quotas and of the expiry of keys and certificates.", 100*time.Millisecond, time.Hour)
+	s.Check(func() error { _, err := w.options(); return err })
+}
+
+func (w *webhooksConfig) options() (webhook.Options, error) {
+	networks, err := parseNetworks("webhooks.networks", w.Networks)
+	operator, operatorErr := parseNetworks("webhooks.operator_networks", w.OperatorNetworks)
+	return webhook.Options{Networks: networks, OperatorNetworks: operator, CheckInterval: w.CheckInterval}, errors.Join(err, operatorErr)
+}
+
+func (c *config) newWebhooks(p controlPlane, pool *pgxpool.Pool) (*webhook.Service, error) {
+	o, err := c.Webhooks.options()
+	if err != nil {
+		return nil, err
+	}
+	acme, err := c.acme()
+	if err != nil {
+		return nil, err
+	}
+	o.Log, o.Pool, o.Metrics = p.log.With("part", "webhooks"), pool, p.reg
+	o.StorageKeys = append(acme.Secrets, p.key.Seed())
+	o.Snapshot, o.Retained, o.FileCertificates = p.book.Snapshot, p.gateway.Cells().RetainedByTenant, p.certificates.FileCertificates
+	return webhook.New(o)
+}

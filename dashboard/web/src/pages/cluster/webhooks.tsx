@@ -1,0 +1,239 @@
+import { Webhook as WebhookIcon } from 'lucide-preact';
+import { api } from '../../api/client';
+import { admin } from '../../api/control';
+import { live, useQuery } from '../../api/query';
+import { href, navigate, useParams } from '../../lib/router';
+import { Action, ConfirmDialog, Dialog, FormDialog, Opens } from '../../ui/dialog';
+import { Empty, Loaded, Notice } from '../../ui/feedback';
+import { Choices, Input, type Values } from '../../ui/form';
+import { Card, Page } from '../../ui/layout';
+import { ListTable } from '../../ui/list';
+import { actions, Table } from '../../ui/table';
+import { Badges, Code, Status, Time } from '../../ui/values';
+
+interface Webhook {
+  id: string;
+  url: string;
+  events: string[];
+  active: boolean;
+  secret?: string;
+  last_status?: string;
+}
+
+interface Attempt {
+  at: string;
+  duration_ms: number;
+  status?: number;
+  error?: string;
+}
+
+interface Delivery {
+  id: string;
+  type: string;
+  data: object;
+  status: string;
+  attempts: Attempt[];
+  next_attempt_at?: string;
+  created_at: string;
+}
+
+/** Whose webhooks a page shows. */
+interface Owner {
+  title: string;
+  about: string;
+  page: string;
+  url: string;
+  events: Record<string, string>;
+}
+
+const cluster: Owner = {
+  title: 'Webhooks',
+  about: "Signed notifications about this cluster's quotas, status, keys and certificates.",
+  page: 'webhooks',
+  url: '/api/console/webhooks',
+  events: {
+    'quota.threshold_reached': 'Monthly messages or storage at 80, 90 or 100%',
+    'cluster.status_changed': 'For example paused or suspended',
+    'key.expiring': 'Seven days and one day ahead',
+    'certificate.expiring': 'Seven days and one day ahead',
+  },
+};
+
+const operator: Owner = {
+  title: 'Operator webhooks',
+  about: 'Signed notifications about all clusters, operator keys and shared certificates.',
+  page: 'admin/webhooks',
+  url: admin`/webhooks`,
+  events: { ...cluster.events, 'cluster.deleted': 'A deletion has finished' },
+};
+
+export const Webhooks = () => <List owner={cluster} />;
+export const WebhookDetail = () => <Detail owner={cluster} />;
+export const OperatorWebhooks = () => <List owner={operator} />;
+export const OperatorWebhookDetail = () => <Detail owner={operator} />;
+
+const result = (attempt?: Attempt) => (attempt?.status ? `HTTP ${attempt.status}` : (attempt?.error ?? '–'));
+
+const reveal = ({ secret = '' }: Webhook) => (
+  <Dialog title="Signing secret" wide>
+    <Notice tone="warn">Copy the secret now. It is not shown again.</Notice>
+    <Code label="Secret" text={secret} />
+    <p>Verify requests with any Standard Webhooks library.</p>
+  </Dialog>
+);
+
+function Editor({ owner, hook }: { owner: Owner; hook?: Webhook }) {
+  const all = Object.keys(owner.events);
+  async function save(values: Values) {
+    const events = values.checked('events');
+    if (!events.length) throw new Error('Choose at least one event.');
+    const body = { url: values.text('url'), events: events.length === all.length ? [] : events };
+    if (!hook) return reveal(await api.post(owner.url, body));
+    await api.patch(`${owner.url}/${hook.id}`, body, hook);
+    return 'Webhook saved';
+  }
+  return (
+    <FormDialog title={hook ? 'Edit webhook' : 'New webhook'} submit="Save" onSubmit={save}>
+      <Input name="url" label="URL" required placeholder="https://example.com/hooks" initial={hook?.url} />
+      <Choices name="events" legend="Events" options={owner.events} initial={hook?.events.length ? hook.events : all} />
+    </FormDialog>
+  );
+}
+
+function List({ owner }: { owner: Owner }) {
+  const create = (
+    <Opens label="New webhook" kind="create">
+      <Editor owner={owner} />
+    </Opens>
+  );
+  return (
+    <Page title={owner.title} about={owner.about} actions={create}>
+      <Card>
+        <ListTable<Webhook>
+          label="Webhooks"
+          url={owner.url}
+          interval={live}
+          empty={
+            <Empty icon={WebhookIcon} title="No webhooks yet">
+              Add a URL to be notified before a quota runs out or a key expires.
+            </Empty>
+          }
+          columns={[
+            { title: 'URL', cell: (w) => <a href={href(`${owner.page}/detail`, { id: w.id })}>{w.url}</a> },
+            { title: 'Events', cell: (w) => (w.events.length ? <Badges of={w.events} /> : 'All') },
+            { title: 'Status', cell: (w) => <Status of={w.active ? 'active' : 'disabled'} /> },
+            { title: 'Last delivery', cell: (w) => (w.last_status ? <Status of={w.last_status} /> : '–') },
+          ]}
+        />
+      </Card>
+    </Page>
+  );
+}
+
+function Detail({ owner }: { owner: Owner }) {
+  const url = `${owner.url}/${encodeURIComponent(useParams().id ?? '')}`;
+  const query = useQuery<Webhook>(url, live);
+  const buttons = query.data && <Buttons owner={owner} hook={query.data} />;
+  return (
+    <Page title="Webhook" about={query.data?.url} parent={[owner.title, owner.page]} actions={buttons}>
+      <Loaded query={query}>
+        {({ active }) => (
+          <>
+            {!active && <Notice tone="warn">This webhook is disabled and receives no events.</Notice>}
+            <Deliveries url={`${url}/deliveries`} />
+          </>
+        )}
+      </Loaded>
+    </Page>
+  );
+}
+
+function Buttons({ owner, hook }: { owner: Owner; hook: Webhook }) {
+  const url = `${owner.url}/${hook.id}`;
+  async function remove() {
+    await api.delete(url);
+    navigate(href(owner.page));
+    return 'Webhook deleted';
+  }
+  return (
+    <>
+      <Action label="Send test" run={() => api.post(`${url}/test`)} done="Test event queued">
+        Sends an event of type webhook.test.
+      </Action>
+      <Opens label="Edit">
+        <Editor owner={owner} hook={hook} />
+      </Opens>
+      <Action
+        label={hook.active ? 'Disable' : 'Enable'}
+        run={() => api.patch(url, { active: !hook.active })}
+        done="Webhook saved"
+      >
+        While a webhook is disabled, its pending deliveries wait and new events are not recorded.
+      </Action>
+      <Opens label="Rotate secret">
+        <FormDialog
+          title="Rotate secret"
+          submit="Rotate"
+          onSubmit={() => api.post<Webhook>(`${url}/rotate`).then(reveal)}
+        >
+          <p>For 24 hours, requests are signed with both the new secret and the current one.</p>
+        </FormDialog>
+      </Opens>
+      <Opens label="Delete" kind="danger">
+        <ConfirmDialog title="Delete webhook" name="delete" onSubmit={remove}>
+          This also deletes its pending deliveries and its log.
+        </ConfirmDialog>
+      </Opens>
+    </>
+  );
+}
+
+function Deliveries({ url }: { url: string }) {
+  return (
+    <Card title="Deliveries" about="Failed requests are retried for about a day. The log is kept for 30 days.">
+      <ListTable<Delivery>
+        label="Deliveries"
+        url={url}
+        interval={live}
+        empty={<Empty title="No deliveries yet" />}
+        columns={[
+          { title: 'Created', cell: (d) => <Time at={d.created_at} /> },
+          { title: 'Event', cell: (d) => <code>{d.type}</code> },
+          { title: 'Status', cell: (d) => <Status of={d.status} /> },
+          { title: 'Last result', cell: (d) => result(d.attempts[0]) },
+          { title: 'Next attempt', cell: (d) => <Time at={d.next_attempt_at} /> },
+          actions((d) => (
+            <>
+              <Opens label="Inspect">
+                <Attempts of={d} />
+              </Opens>
+              <Action label="Resend" run={() => api.post(`${url}/${d.id}/resend`)} done="Delivery queued">
+                Sends this event again with the same webhook-id.
+              </Action>
+            </>
+          )),
+        ]}
+      />
+    </Card>
+  );
+}
+
+function Attempts({ of: { id, type, data, attempts } }: { of: Delivery }) {
+  return (
+    <Dialog title={type} wide>
+      <p>
+        Sent with webhook-id <code>{id}</code>
+      </p>
+      <Code label="Event data" text={JSON.stringify(data, null, 2)} />
+      <Table<Attempt>
+        label="Attempts"
+        rows={attempts}
+        columns={[
+          { title: 'Time', cell: (a) => <Time at={a.at} /> },
+          { title: 'Result', cell: result },
+          { title: 'Duration', cell: (a) => `${a.duration_ms} ms` },
+        ]}
+      />
+    </Dialog>
+  );
+}

@@ -1,0 +1,43 @@
+import { once } from 'node:events';
+import { createServer } from 'node:http';
+import type { AddressInfo } from 'node:net';
+import { expect, test } from './support/fixtures';
+
+test('create a webhook, read its delivery log and delete it', async ({ ui }) => {
+  const receiver = createServer((_, response) => response.end()).unref();
+  await once(receiver.listen(0, '127.0.0.1'), 'listening');
+  const url = `https://localhost:${(receiver.address() as AddressInfo).port}/<b>`;
+
+  await ui.open('webhooks');
+  await ui.click('New webhook');
+  await ui.submit('Save', { URL: 'hooks' });
+  await expect(ui.dialog).toContainText('begins with https://');
+  await ui.submit('Save', { URL: url });
+  const secret = await ui.take('Secret');
+  expect(secret).toMatch(/^whsec_/);
+
+  await ui.follow(url);
+  await ui.click('Send test');
+  await ui.save('Send test', {});
+  const refused = ui.row(/webhook.test.*Pending.*not public/);
+  await ui.click('Resend', refused);
+  await ui.save('Resend', {});
+  await ui.expectAccessible();
+  await ui.page.screenshot({ path: '/tmp/qg/hooks.png' });
+  await ui.click('Inspect', refused);
+  expect(await ui.take('Event data')).toContain('webhook_id');
+
+  await ui.click('Edit');
+  await ui.save('Save', { URL: `${url}/v2` });
+  await expect(ui.main).toContainText(`${url}/v2`);
+  await ui.click('Rotate secret');
+  await ui.submit('Rotate', {});
+  expect(await ui.take('Secret')).not.toBe(secret);
+  await ui.click('Disable');
+  await ui.save('Disable', {});
+  await expect(ui.main).toContainText('This webhook is disabled');
+  await ui.click('Delete');
+  await ui.confirm('Delete webhook', 'delete');
+  await expect(ui.main).toContainText('No webhooks yet');
+  receiver.close();
+});

@@ -1,0 +1,138 @@
+-- Webhooks and their deliveries. Lock order: cluster, webhook, delivery.
+
+-- audit_webhook leaves out the URL, which may contain a token.
+CREATE OR REPLACE FUNCTION queengate.audit_webhook(p_id uuid, p_action text) RETURNS void
+LANGUAGE sql
+SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$
+    SELECT queengate.audit(c.tenant_id, c.id, p_action, p_id::text, jsonb_build_object('events', w.events, 'active', w.active))
+    FROM queengate.webhooks w LEFT JOIN queengate.clusters c ON c.id = w.cluster_id WHERE w.id = p_id
+$$;
+
+CREATE OR REPLACE FUNCTION queengate.create_webhook(
+    p_id uuid, p_cluster uuid, p_url text, p_events text[], p_active boolean, p_secret bytea) RETURNS void
+LANGUAGE plpgsql
+SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+    PERFORM queengate.lock_changes();
+    IF (SELECT count(*) FROM queengate.webhooks WHERE cluster_id IS NOT DISTINCT FROM p_cluster) >= 10 THEN
+        RAISE EXCEPTION 'the limit of 10 webhooks is reached: delete one first' USING ERRCODE = 'object_not_in_prerequisite_state';
+    END IF;
+    INSERT INTO queengate.webhooks (id, cluster_id, url, events, active, secret)
+    VALUES (p_id, p_cluster, p_url, coalesce(p_events, '{}'), coalesce(p_active, true), p_secret);
+    PERFORM queengate.audit_webhook(p_id, 'webhook_created');
+END
+$$;
+
+-- update_webhook keeps the fields whose argument is NULL.
+CREATE OR REPLACE FUNCTION queengate.update_webhook(p_id uuid, p_url text, p_events text[], p_active boolean) RETURNS void
+LANGUAGE sql
+SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$
+    UPDATE queengate.webhooks SET url = coalesce(p_url, url), events = coalesce(p_events, events), active = coalesce(p_active, active)
+    WHERE id = p_id;
+    SELECT queengate.audit_webhook(p_id, 'webhook_updated');
+$$;
+
+CREATE OR REPLACE FUNCTION queengate.rotate_webhook_secret(p_id uuid, p_secret bytea) RETURNS void
+LANGUAGE sql
+SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$
+    UPDATE queengate.webhooks SET secret = p_secret, previous_secret = secret, previous_until = now() + interval '24 hours' WHERE id = p_id;
+    SELECT queengate.audit_webhook(p_id, 'webhook_secret_rotated');
+$$;
+
+CREATE OR REPLACE FUNCTION queengate.delete_webhook(p_id uuid) RETURNS void
+LANGUAGE sql
+SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$
+    SELECT queengate.audit_webhook(p_id, 'webhook_deleted');
+    DELETE FROM queengate.webhooks WHERE id = p_id;
+$$;
+
+-- test_webhook queues a test event and returns the id of its delivery.
+CREATE OR REPLACE FUNCTION queengate.test_webhook(p_id uuid) RETURNS uuid
+LANGUAGE sql
+SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$
+    SELECT queengate.audit_webhook(p_id, 'webhook_tested');
+    INSERT INTO queengate.webhook_deliveries (webhook_id, cluster_id, type, data)
+    SELECT id, cluster_id, 'webhook.test', jsonb_build_object('webhook_id', id) FROM queengate.webhooks WHERE id = p_id
+    RETURNING id;
+$$;
+
+-- resend_webhook_delivery makes a delivery due and restarts its retry schedule.
+CREATE OR REPLACE FUNCTION queengate.resend_webhook_delivery(p_webhook uuid, p_id uuid) RETURNS void
+LANGUAGE sql
+SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$
+    UPDATE queengate.webhook_deliveries SET status = 'pending', next_attempt_at = now(), failures = 0
+    WHERE id = p_id AND webhook_id = p_webhook;
+    SELECT queengate.audit_webhook(p_webhook, 'webhook_resent');
+$$;
+
+-- claim_webhook_delivery leases the least recently served webhook that has a due delivery, and returns the earliest one.
+-- Leasing the webhook means that a slow receiver occupies one sender in the whole fleet, whatever its backlog.
+CREATE OR REPLACE FUNCTION queengate.claim_webhook_delivery(p_lease interval) RETURNS TABLE (
+    id uuid, webhook_id uuid, leased_until timestamptz, url text, of_operator boolean, secret bytea, previous_secret bytea,
+    failures integer, type text, created_at timestamptz, data jsonb)
+LANGUAGE plpgsql
+SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+    v_webhook uuid;
+BEGIN
+    SELECT w.id INTO v_webhook FROM queengate.webhooks w
+    WHERE w.active AND w.leased_until <= now()
+        AND w.id IN (SELECT d.webhook_id FROM queengate.webhook_deliveries d WHERE d.next_attempt_at <= now())
+    ORDER BY w.leased_until LIMIT 1 FOR NO KEY UPDATE SKIP LOCKED;
+    IF NOT FOUND THEN
+        RETURN;
+    END IF;
+    -- A second statement sees the outcome that the previous lease holder recorded.
+    RETURN QUERY UPDATE queengate.webhooks w SET leased_until = clock_timestamp() + p_lease
+    FROM (SELECT * FROM queengate.webhook_deliveries x
+        WHERE x.webhook_id = v_webhook AND x.next_attempt_at <= now() ORDER BY x.next_attempt_at LIMIT 1) d
+    WHERE w.id = v_webhook
+    RETURNING d.id, w.id, w.leased_until, w.url, w.cluster_id IS NULL, w.secret,
+        CASE WHEN w.previous_until > now() THEN w.previous_secret END, d.failures, d.type, d.created_at, d.data;
+END
+$$;
+
+-- record_webhook_attempt stores the outcome of a claim and ends its lease. It does nothing if another gateway has taken
+-- the lease over. p_retry_in applies if p_status is pending. A response of 410 Gone disables the webhook.
+CREATE OR REPLACE FUNCTION queengate.record_webhook_attempt(
+    p_id uuid, p_webhook uuid, p_leased_until timestamptz, p_attempt jsonb, p_status text, p_retry_in interval) RETURNS void
+LANGUAGE plpgsql
+SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+    UPDATE queengate.webhooks SET leased_until = now() WHERE id = p_webhook AND leased_until = p_leased_until;
+    IF NOT FOUND THEN
+        RETURN;
+    END IF;
+    UPDATE queengate.webhook_deliveries SET status = p_status, failures = failures + (p_status <> 'delivered')::integer,
+        next_attempt_at = CASE WHEN p_status = 'pending' THEN now() + p_retry_in END, attempts = (p_attempt || attempts) - 20
+    WHERE id = p_id;
+    IF p_attempt @> '{"status": 410}' THEN
+        PERFORM queengate.update_webhook(p_webhook, NULL, NULL, false);
+    END IF;
+END
+$$;
+
+-- prune_webhooks keeps deliveries for 30 days, and 1,000 per webhook and cluster, preferring pending ones. Counting per
+-- cluster keeps one tenant from pushing the others' events out of an operator's webhook.
+CREATE OR REPLACE FUNCTION queengate.prune_webhooks() RETURNS void
+LANGUAGE sql
+SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$
+    DELETE FROM queengate.webhook_deliveries WHERE id IN (
+        SELECT id FROM (
+            SELECT id, created_at,
+                row_number() OVER (PARTITION BY webhook_id, cluster_id ORDER BY status = 'pending' DESC, created_at DESC) AS n
+            FROM queengate.webhook_deliveries) d
+        WHERE n > 1000 OR created_at < now() - interval '30 days');
+    DELETE FROM queengate.webhook_alerts WHERE expires_at < now();
+$$;
+REVOKE ALL ON ALL ROUTINES IN SCHEMA queengate FROM PUBLIC;

@@ -1,0 +1,44 @@
+package wire
+
+import (
+	"time"
+
+	"github.com/google/uuid"
+)
+
+// Webhook is a URL that receives the events of one cluster or, if it is the operator's, of all.
+type Webhook struct {
+	ID         uuid.UUID `json:"id"`
+	URL        string    `json:"url"`
+	Events     []string  `json:"events" doc:"Empty means all."`
+	Active     bool      `json:"active"`
+	Secret     string    `json:"secret,omitzero" etag:"-" doc:"The signing secret. Returned only when it is created or rotated."`
+	LastStatus string    `json:"last_status,omitzero" etag:"-" enum:"pending,delivered,failed" doc:"Status of the newest delivery."`
+	CreatedAt  time.Time `json:"created_at"`
+}
+
+// WebhookConfig creates a webhook, or changes the fields that it sets.
+type WebhookConfig struct {
+	URL    string   `json:"url,omitzero" minLength:"1" maxLength:"2048" doc:"Required for a new webhook."`
+	Events []string `json:"events,omitzero" uniqueItems:"true" enum:"quota.threshold_reached,cluster.status_changed,cluster.deleted,key.expiring,certificate.expiring" doc:"Empty means all, which is the default."`
+	Active *bool    `json:"active,omitzero" doc:"Default: true."`
+}
+
+// WebhookDelivery is one event for one webhook.
+type WebhookDelivery struct {
+	ID            uuid.UUID        `json:"id" doc:"Sent as the webhook-id header."`
+	Type          string           `json:"type"`
+	Data          map[string]any   `json:"data"`
+	Status        string           `json:"status" enum:"pending,delivered,failed"`
+	Attempts      []WebhookAttempt `json:"attempts" doc:"The last 20, newest first."`
+	NextAttemptAt *time.Time       `json:"next_attempt_at,omitzero"`
+	CreatedAt     time.Time        `json:"created_at"`
+}
+
+// WebhookAttempt is one HTTP request of a delivery. It has either a Status or an Error.
+type WebhookAttempt struct {
+	At             time.Time `json:"at"`
+	DurationMillis int64     `json:"duration_ms"`
+	Status         int       `json:"status,omitzero" doc:"HTTP status of the response."`
+	Error          string    `json:"error,omitzero" doc:"Why there was no response."`
+}
