@@ -17,7 +17,7 @@ func (a *app) dlqCommand() *cobra.Command {
 		a.listDeadLettersCommand(),
 		command(a.data, "replay ID", "Move one dead letter back to its queue", a.replayDeadLetter),
 		a.redriveCommand(),
-		command(a.data, "redrives [QUEUE]", "List running and recent redrives", a.listRedrives, a.queueNames()),
+		a.onQueue("redrives [QUEUE]", "List running and recent redrives", a.listRedrives),
 		command(a.data, "cancel ID", "Stop a redrive", a.cancelRedrive),
 		a.purgeCommand(),
 	)
@@ -36,7 +36,7 @@ func failureTimeFlags(cmd *cobra.Command, filter *client.DeadLetterFilter) {
 func (a *app) listDeadLettersCommand() *cobra.Command {
 	var filter client.DeadLetterFilter
 	limit := 100
-	cmd := command(a.data, "list [QUEUE]", "List dead letters, newest first; --json includes payloads",
+	cmd := a.onQueue("list [QUEUE]", "List dead letters, newest first; --json includes payloads",
 		func(ctx context.Context, c *client.Client, args []string) error {
 			filter.Queue = optional(args, 0)
 			var letters []client.DeadLetter
@@ -56,7 +56,7 @@ func (a *app) listDeadLettersCommand() *cobra.Command {
 			return printList(a, letters, "ID QUEUE PARTITION GROUP FAILED ERROR", func(l client.DeadLetter) row {
 				return row{l.ID, l.Queue, l.Partition, l.Group, l.FailedAt, l.Reason}
 			})
-		}, a.queueNames())
+		})
 	deadLetterFlags(cmd, &filter)
 	failureTimeFlags(cmd, &filter)
 	cmd.Flags().Var(parsed(&limit, parsePositive), "limit", "largest `number` to list (default 100)")
@@ -76,7 +76,7 @@ func (a *app) redriveCommand() *cobra.Command {
 		request client.RedriveRequest
 		noWait  bool
 	)
-	cmd := command(a.data, "redrive QUEUE", "Move a queue's dead letters back at a steady rate",
+	cmd := a.onQueue("redrive QUEUE", "Move a queue's dead letters back at a steady rate",
 		func(ctx context.Context, c *client.Client, args []string) error {
 			request.Queue = args[0]
 			r, err := c.Redrive(ctx, request)
@@ -95,7 +95,7 @@ func (a *app) redriveCommand() *cobra.Command {
 				return fmt.Errorf("redrive %s moved %d of %d, %d failed: %s", r.ID, p.Moved, p.Matched, p.Failed, cmp.Or(r.Error, r.State))
 			}
 			return a.printRedrive(r)
-		}, a.queueNames())
+		})
 	deadLetterFlags(cmd, &request.DeadLetterFilter)
 	failureTimeFlags(cmd, &request.DeadLetterFilter)
 	f := cmd.Flags()
@@ -149,7 +149,7 @@ func (a *app) cancelRedrive(ctx context.Context, c *client.Client, args []string
 
 func (a *app) purgeCommand() *cobra.Command {
 	var filter client.DeadLetterFilter
-	cmd := command(a.data, "purge QUEUE", "Delete a queue's dead letters",
+	cmd := a.onQueue("purge QUEUE", "Delete a queue's dead letters",
 		func(ctx context.Context, c *client.Client, args []string) error {
 			if err := a.confirm("delete dead letters of queue "+args[0], args[0]); err != nil {
 				return err
@@ -159,7 +159,7 @@ func (a *app) purgeCommand() *cobra.Command {
 				return fmt.Errorf("%w; %s deleted so far", err, count(n, "dead letter"))
 			}
 			return a.printf(map[string]int64{"deleted": n}, "Deleted %s.", count(n, "dead letter"))
-		}, a.queueNames())
+		})
 	deadLetterFlags(cmd, &filter)
 	return cmd
 }

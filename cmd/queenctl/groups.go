@@ -19,7 +19,7 @@ func (a *app) groupNames() lister {
 
 func (a *app) groupsCommand() *cobra.Command {
 	return group("groups", "Inspect, rewind and delete consumer groups",
-		command(a.data, "list [QUEUE]", "List consumer groups with their lag", a.listGroups, a.queueNames()),
+		a.onQueue("list [QUEUE]", "List consumer groups with their lag", a.listGroups),
 		a.seekCommand(),
 		command(a.data, "delete GROUP [QUEUE]", "Delete a group's cursors on one queue or on all", a.deleteGroup, a.groupNames(), a.queueNames()),
 	)

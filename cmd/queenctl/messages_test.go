@@ -201,3 +201,13 @@ func TestDeadLetters(t *testing.T) {
 		t.Errorf("the queue ends with %q", got)
 	}
 }
+
+func TestUnknownQueueIsAnError(t *testing.T) {
+	t.Parallel()
+	c := newCLI(t)
+	for _, command := range []string{
+		"groups list typo", "dlq list typo", "dlq redrives typo", "dlq redrive typo", "dlq purge typo --yes", "timers list typo", "timers count typo a",
+	} {
+		c.fails(`queue "typo" not found`, strings.Fields(command)...)
+	}
+}

@@ -2,8 +2,10 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
+	"net/http"
 	"reflect"
 	"slices"
 	"strconv"
@@ -122,4 +124,19 @@ func (a *app) deleteQueue(ctx context.Context, c *client.Client, args []string) 
 		return fmt.Errorf("queue %q not found", name)
 	}
 	return a.printDeleted("queue", name)
+}
+
+// onQueue is command for a first argument that, if given, must name an existing queue. For a misspelt name the server
+// would return an empty result.
+func (a *app) onQueue(usage, summary string, run func(context.Context, *client.Client, []string) error) *cobra.Command {
+	return command(a.data, usage, summary, func(ctx context.Context, c *client.Client, args []string) error {
+		if len(args) > 0 {
+			// Other errors are left to run: the key may be allowed that, but not this lookup.
+			_, err := c.Queue(ctx, args[0])
+			if e, ok := errors.AsType[*client.Error](err); ok && e.Status == http.StatusNotFound {
+				return fmt.Errorf("queue %q not found", args[0])
+			}
+		}
+		return run(ctx, c, args)
+	}, a.queueNames())
 }

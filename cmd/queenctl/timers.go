@@ -15,7 +15,7 @@ func (a *app) timersCommand() *cobra.Command {
 	return group("timers", "Schedule messages for later",
 		a.scheduleCommand(),
 		a.listTimersCommand(),
-		command(a.data, "count QUEUE PREFIX", "Count the pending timers whose keys begin with a prefix", a.countTimers, a.queueNames()),
+		a.onQueue("count QUEUE PREFIX", "Count the pending timers whose keys begin with a prefix", a.countTimers),
 		command(a.data, "get QUEUE KEY", "Show a pending timer with its payload", a.showTimer, a.queueNames()),
 		command(a.data, "cancel QUEUE KEY", "Cancel a pending timer", a.cancelTimer, a.queueNames()),
 	)
@@ -47,7 +47,7 @@ func (a *app) scheduleCommand() *cobra.Command {
 
 func (a *app) listTimersCommand() *cobra.Command {
 	limit := 100
-	cmd := command(a.data, "list QUEUE [PREFIX]", "List pending timers by key",
+	cmd := a.onQueue("list QUEUE [PREFIX]", "List pending timers by key",
 		func(ctx context.Context, c *client.Client, args []string) error {
 			var timers []wire.Timer
 			after := ""
@@ -64,7 +64,7 @@ func (a *app) listTimersCommand() *cobra.Command {
 			return printList(a, timers, "KEY PARTITION DUE TRANSACTION", func(t wire.Timer) row {
 				return row{t.Key, t.Partition, t.DeliverAt, t.TransactionID}
 			})
-		}, a.queueNames())
+		})
 	cmd.Flags().Var(parsed(&limit, parsePositive), "limit", "largest `number` to list (default 100)")
 	return cmd
 }
