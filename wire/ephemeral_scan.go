@@ -7,15 +7,27 @@ import (
 
 var (
 	ephemeralPushKeys    = keysOf("queue", "messages", "partition")
-	ephemeralMessageKeys = keysOf("payload", "headers")
-	ephemeralAcksKeys    = keysOf("queue", "acks", "group")
-	ephemeralAckKeys     = lenientKeys("id", "status")
-	ephemeralConfigKeys  = keysOf("queue", "options")
+	ephemeralMessageKeys = keysOf("payload", "queue", "partition", "headers", "transactionId")
+	ephemeralAcksKeys    = keysOf("queue", "acks", "group", "consumerGroup")
+	ephemeralAckKeys     = lenientKeys("id", "status", "queue", "group", "consumerGroup")
+	ephemeralConfigKeys  = closedKeysWithVariants("the request", "queue", "options")
 	ephemeralOptionKeys  = closedKeysWithVariants("options", "maxBytes", "maxLength", "policy", "ttlSeconds", "leaseSeconds", "retryLimit", "windowBuffer")
 	ephemeralWindowKeys  = closedKeysWithVariants("windowBuffer", "ms", "count")
 	ephemeralResetKeys   = closedKeys("the request", "queue")
-	ephemeralPopKeys     = [...]string{"queue", "partition", "group", "batch", "wait", "timeout", "autoAck", "where"}
+	ephemeralPopKeys     = [...]string{
+		"queue", "partition", "group", "consumerGroup", "batch", "wait", "timeout", "autoAck",
+		"where", "leaseSeconds", "subscriptionMode", "subscriptionFrom", "conflation", "partitions", "namespace", "task", // refused
+	}
 )
+
+// setEphemeralGroup takes the value of group or of consumerGroup, which is its name on durable routes.
+func setEphemeralGroup(group *string, name string) error {
+	if name != "" && *group != "" && name != *group {
+		return Errorf(InvalidRequest, "group and consumerGroup differ; send one of them")
+	}
+	*group = cmp.Or(name, *group)
+	return nil
+}
 
 // asEphemeralError gives a parse error the code that SDKs expect from these routes.
 func asEphemeralError(err error) error {
@@ -91,8 +103,11 @@ func (s *scanner) ephemeralItems(key string, item func() error) error {
 func ScanEphemeralPush(body []byte) (EphemeralPush, error) {
 	s, p := newScanner(body), EphemeralPush{Partition: DefaultPartition}
 	member := func(key string) error {
-		if key == "headers" {
-			return bad("ephemeral messages do not support headers")
+		switch key {
+		case "queue", "partition":
+			return bad("%s applies to the whole push and goes beside messages", key)
+		case "headers", "transactionId":
+			return bad("ephemeral messages do not support %s", key)
 		}
 		payload, err := s.skip(3)
 		p.Payloads = append(p.Payloads, payload)
@@ -109,10 +124,14 @@ func ScanEphemeralPush(body []byte) (EphemeralPush, error) {
 
 // ScanEphemeralAcks parses an ack request.
 func ScanEphemeralAcks(body []byte) (EphemeralAcks, error) {
-	s, r := newScanner(body), EphemeralAcks{Group: QueueModeGroup}
+	s, r := newScanner(body), EphemeralAcks{}
 	err := s.ephemeralBody(ephemeralAcksKeys, 2, &r.Queue, func(key string) error {
-		if key == "group" {
-			return s.ephemeralName(key, &r.Group)
+		if key != "acks" {
+			var name string
+			if err := s.ephemeralName(key, &name); err != nil {
+				return err
+			}
+			return setEphemeralGroup(&r.Group, name)
 		}
 		return s.ephemeralItems(key, func() error {
 			ack, err := s.ephemeralAck()
@@ -120,6 +139,7 @@ func ScanEphemeralAcks(body []byte) (EphemeralAcks, error) {
 			return err
 		})
 	})
+	r.Group = cmp.Or(r.Group, QueueModeGroup)
 	return r, err
 }
 
@@ -131,6 +151,8 @@ func (s *scanner) ephemeralAck() (ack EphemeralAck, err error) {
 			return err
 		case key == "id":
 			ack.ID = text
+		case key != "status":
+			return bad("%s applies to the whole request and goes beside acks", key)
 		case text == "failed", text == "retry":
 			ack.Failed = true
 		case foldStatus(text) != AckCompleted:
@@ -195,7 +217,7 @@ func ScanEphemeralReset(body []byte) (queue string, err error) {
 
 // ParseEphemeralPop parses the query of a pop. Of PopQuery it uses Group, Batch, Wait, Timeout and AutoAck.
 func ParseEphemeralPop(query []byte) (t EphemeralTarget, q PopQuery, err error) {
-	q = PopQuery{Batch: 1, Timeout: DefaultTimeout, Group: QueueModeGroup}
+	q = PopQuery{Batch: 1, Timeout: DefaultTimeout}
 	var found [len(ephemeralPopKeys)]queryValue
 	err = scanQuery(query, ephemeralPopKeys[:], found[:], false, func(key, value string) error {
 		switch key {
@@ -203,18 +225,19 @@ func ParseEphemeralPop(query []byte) (t EphemeralTarget, q PopQuery, err error) 
 			t.Queue = value
 		case "partition":
 			t.Partition = value
-		case "group":
-			q.Group = cmp.Or(value, QueueModeGroup)
-		case "where":
-			return Errorf(InvalidRequest, "where is not supported")
-		default:
+		case "group", "consumerGroup":
+			return cmp.Or(queryName(key, value), setEphemeralGroup(&q.Group, value))
+		case "batch", "wait", "timeout", "autoAck":
 			return q.set(key, value)
+		default:
+			return Errorf(InvalidRequest, "%s is not supported on an ephemeral pop", key)
 		}
 		return queryName(key, value)
 	})
 	if err == nil && t.Queue == "" {
 		err = Errorf(InvalidRequest, "the query must name a queue")
 	}
+	q.Group = cmp.Or(q.Group, QueueModeGroup)
 	q.Batch, q.Timeout = min(q.Batch, MaxEphemeralItems), min(q.Timeout, MaxEphemeralWait)
 	return t, q, asEphemeralError(err)
 }
@@ -238,6 +261,8 @@ func (t EphemeralTarget) AppendQuery(dst []byte, q PopQuery) []byte {
 
 // ParseEphemeralDepth returns the group in the query of a depth request, or "".
 func ParseEphemeralDepth(query []byte) (group string, err error) {
-	args := ParseArgs(query, "group")
-	return args.Name("group"), asEphemeralError(args.Err())
+	args := ParseArgs(query, "group", "consumerGroup")
+	group = args.Name("group")
+	err = setEphemeralGroup(&group, args.Name("consumerGroup"))
+	return group, asEphemeralError(cmp.Or(args.Err(), err))
 }
