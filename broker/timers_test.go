@@ -134,3 +134,19 @@ func TestScheduleRecreatesAQueueDeletedElsewhere(t *testing.T) {
 		t.Errorf("fired: %+v", got)
 	}
 }
+
+func TestTimerWaitsForItsEncryptionKeyWithoutBlockingOthers(t *testing.T) {
+	t.Parallel()
+	keyless := serveTimers(t, setup(t, nil).pool, nil)
+	keyless.switchTimers(`{"timersFire":false}`)
+	keyless.schedule(scheduleOp("sealed", "k", 0), scheduleOp("plain", "k", 0))
+	serve(t, keyless.pool, with(testKey(t, 1))).encrypt("sealed", true)
+	keyless.switchTimers(`{"timersFire":true}`)
+	keyless.awaitFired("plain")
+	if !decode[wire.Timer](t, keyless.do("GET", "/api/v1/timers/sealed/k", "")).Found {
+		t.Fatal("the timer is gone, although no broker could encrypt it")
+	}
+	if got := serveTimers(t, keyless.pool, with(testKey(t, 1))).awaitFired("sealed"); len(got) != 1 {
+		t.Errorf("fired %d messages, want 1", len(got))
+	}
+}
