@@ -7,6 +7,8 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/google/uuid"
+
 	"github.com/queengate/queengate/broker/store"
 	"github.com/queengate/queengate/wire"
 )
@@ -14,10 +16,10 @@ import (
 const oneEphemeral = `{"queue":"q","messages":[{"payload":null}]}`
 
 // ephemeral sends "METHOD path" and requires a status and a part of the response.
-func (w *world) ephemeral(request, body string, status int, part string) answer {
+func (w *world) ephemeral(request, body string, status int, part string, headers ...string) answer {
 	w.t.Helper()
 	method, path, _ := strings.Cut(request, " ")
-	a, err := w.try(method, "/api/v1/ephemeral/"+path, body)
+	a, err := w.try(method, "/api/v1/ephemeral/"+path, body, headers...)
 	if err != nil || a.status != status || !strings.Contains(a.body, part) {
 		w.t.Errorf("%s %.99s: %d %.400s %v, want %d with %.99s", request, body, a.status, a.body, err, status, part)
 	}
@@ -87,6 +89,13 @@ func TestEphemeralBadInputWritesNothing(t *testing.T) {
 		{"POST reset", `{"queue":"q","partition":"p"}`, "not known"},
 		{"POST reset?partition=p", `{"queue":"q"}`, "parameter"},
 		{"DELETE queue/q?group=g", "", "parameter"},
+		{"POST push", `{"queue":"q","messages":[{"payload":1,"partition":"p"}]}`, "partition applies to the whole push"},
+		{"POST push", `{"queue":"q","messages":[{"payload":1,"transactionId":"t"}]}`, "transactionId"},
+		{"POST ack", `{"queue":"q","acks":[{"id":"1","consumerGroup":"g"}]}`, "beside acks"},
+		{"POST ack", `{"queue":"q","group":"a","consumerGroup":"b","acks":[]}`, "differ"},
+		{"POST configure", `{"queue":"q","maxLength":2}`, "queue and options"},
+		{"GET pop?queue=q&group=a&consumerGroup=b", "", "differ"},
+		{"GET pop?queue=q&subscriptionMode=new", "", "subscriptionMode"},
 		{"GET pop", "", "queue"},
 		{"GET pop?queue=q&batch=x", "", "batch"},
 		{"GET pop?queue=q&where=x", "", "where"},
@@ -166,4 +175,35 @@ func TestEphemeralQueuesOfAnUnreachableOwnerWaitForItsLease(t *testing.T) {
 		t.Fatal(err)
 	}
 	w.ephemeral("POST push", oneEphemeral, 201, "")
+}
+
+func TestEphemeralConsumerGroupMeansGroup(t *testing.T) {
+	owner, other, _ := ephemeralCell(t)
+	owner.ephemeral("POST push", oneEphemeral, 201, "")
+	popped := other.ephemeral("GET pop?queue=q&consumerGroup=g&wait=true", "", 200, `"attempts":1`)
+	other.ephemeral("GET queues/q/depth?consumerGroup=g", "", 200, `"group":"g","tier":"implicit","pending":0`)
+	other.ephemeral("POST ack", `{"consumerGroup":"g",`+ephemeralAck(t, popped)[1:], 200, `"acked"`)
+}
+
+func TestEphemeralForwardingKeepsTheTenantAndItsLimits(t *testing.T) {
+	t.Parallel()
+	m := newMint(t)
+	a := setup(t, m.tenancy)
+	b := serve(t, a.pool, m.tenancy)
+	tenant := uuid.New()
+	grants := wire.Grants{EphemeralBytes: new(int64(4)), EphemeralQueues: new(int64(0)), Shadow: wire.LimitEphemeralQueues}
+	acme := []string{wire.HeaderTenant, tenant.String(), "Authorization", m.token(wire.CellClaims{Tenant: tenant, Access: wire.AccessReadWrite, Grants: grants})}
+	rival := m.headers(uuid.New(), wire.AccessReadWrite)
+	a.ephemeral("GET queues", "", 200, "", acme...) // a becomes the owner for both
+	a.ephemeral("GET queues", "", 200, "", rival...)
+
+	if got := b.ephemeral("POST push", oneEphemeral, 201, "", acme...).header.Get(wire.HeaderShadowed); got != grants.Shadow {
+		t.Errorf("shadowed limits: got %q, want %q", got, grants.Shadow)
+	}
+	b.ephemeral("POST push", oneEphemeral, 403, `"eph_bytes"`, acme...)
+	b.ephemeral("GET pop?queue=q", "", 200, `"messages":[]`, rival...)
+	ack := ephemeralAck(t, b.ephemeral("GET pop?queue=q&wait=true", "", 200, `"attempts":1`, acme...))
+	b.ephemeral("POST ack", ack, 200, `"unknown"`, rival...)
+	b.ephemeral("POST ack", ack, 401, "", wire.HeaderTenant, tenant.String())
+	a.ephemeral("POST ack", ack, 200, `"acked"`, acme...)
 }

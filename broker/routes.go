@@ -140,6 +140,9 @@ func (b *Broker) dispatch(x *httpapi.Exchange) error {
 		// With tenancy the caller has just proved that it is a gateway of the cell.
 		x.Span = b.tracer.Serve(x.Route.Name(), x.Begin, h.Peek("Traceparent"), b.cfg.Tenancy)
 	}
+	if x.Caller.Caps.Grants.Shadow != "" {
+		return handleWithShadowLimits(x, b.handlers[x.Route.Op])
+	}
 	return b.handlers[x.Route.Op](x)
 }
 

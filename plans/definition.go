@@ -21,7 +21,6 @@ type Definition struct {
 
 	rate   func(*Limits) (perSecond, burst **float64)
 	amount func(*Limits) **int64
-	grant  func(*wire.Grants) **int64
 }
 
 // Definitions returns every limit.
@@ -60,9 +59,9 @@ func (d *Definition) IsSet(l *Limits) bool {
 }
 
 // AtBroker reports whether brokers alone enforce the limit, so that gateways do not know its level.
-func (d *Definition) AtBroker() bool { return d.grant != nil }
+func (d *Definition) AtBroker() bool { return new(wire.Grants).Field(d.Name) != nil }
 
-// Grants returns the features and limits that brokers enforce for the cluster. Limits in shadow mode or off are left out.
+// Grants returns the features and limits that brokers enforce for the cluster. Limits that are off are left out.
 func (c *Cluster) Grants() wire.Grants {
 	lacks := func(f wire.Feature) bool { return !c.Features[string(f)] }
 	g := wire.Grants{
@@ -70,8 +69,13 @@ func (c *Cluster) Grants() wire.Grants {
 		NoStreams: lacks(wire.FeatureStreams), NoEphemeral: lacks(wire.FeatureEphemeral),
 	}
 	for _, d := range definitions {
-		if d.AtBroker() && c.Limits.Mode(d.Name) == Enforce {
-			*d.grant(&g) = *d.amount(&c.Limits)
+		mode := c.Limits.Mode(d.Name)
+		if !d.AtBroker() || !d.IsSet(&c.Limits) || mode == Off {
+			continue
+		}
+		*g.Field(d.Name) = *d.amount(&c.Limits)
+		if mode == Shadow {
+			g.Shadow = strings.TrimSpace(g.Shadow + " " + d.Name)
 		}
 	}
 	return g

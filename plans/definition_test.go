@@ -59,7 +59,7 @@ func TestTheDatabaseAcceptsEveryDefinition(t *testing.T) {
 	}
 }
 
-func TestGrantsHoldOnlyEnforcedLimits(t *testing.T) {
+func TestGrantsFollowModes(t *testing.T) {
 	t.Parallel()
 	c := Cluster{
 		Features: map[string]bool{"kv": true, "timers": true, "streams": false},
@@ -67,6 +67,7 @@ func TestGrantsHoldOnlyEnforcedLimits(t *testing.T) {
 			Overrides{"kv_max_rows": new(0.0), "timer_horizon_s": new(60.0)}, map[string]Mode{"kv_bytes": Shadow, "timers": Off}),
 	}
 	want := wire.Grants{NoStreams: true, NoEphemeral: true, KVRows: new(int64(0)), TimerHorizonSeconds: new(int64(60))}
+	want.KVBytes, want.Shadow = new(int64(2)), "kv_bytes"
 	if diff := cmp.Diff(want, c.Grants()); diff != "" {
 		t.Error(diff)
 	}

@@ -190,43 +190,36 @@ var definitions = []Definition{
 		Name: wire.LimitKVRows, Column: "kv_max_rows", Unit: "keys",
 		Label: "KV keys", About: "In the cluster", Feature: wire.FeatureKV,
 		amount: func(l *Limits) **int64 { return &l.MaxKVRows },
-		grant:  func(g *wire.Grants) **int64 { return &g.KVRows },
 	},
 	{
 		Name: wire.LimitKVBytes, Column: "kv_max_bytes", Unit: "bytes",
 		Label: "KV size", About: "Of all entries", Feature: wire.FeatureKV,
 		amount: func(l *Limits) **int64 { return &l.MaxKVBytes },
-		grant:  func(g *wire.Grants) **int64 { return &g.KVBytes },
 	},
 	{
 		Name: wire.LimitTimers, Column: "max_timers", Unit: "timers",
 		Label: "Pending timers", About: "Scheduled and not yet fired", Feature: wire.FeatureTimers,
 		amount: func(l *Limits) **int64 { return &l.MaxTimers },
-		grant:  func(g *wire.Grants) **int64 { return &g.Timers },
 	},
 	{
 		Name: wire.LimitTimerHorizon, Column: "timer_horizon_s", Unit: "seconds",
 		Label: "Timer horizon", About: "Longest delay of a timer", Feature: wire.FeatureTimers,
 		amount: func(l *Limits) **int64 { return &l.TimerHorizonSeconds },
-		grant:  func(g *wire.Grants) **int64 { return &g.TimerHorizonSeconds },
 	},
 	{
 		Name: wire.LimitStreamQueries, Column: "stream_queries", Unit: "queries",
 		Label: "Stream queries", About: "Registered in the cluster", Feature: wire.FeatureStreams,
 		amount: func(l *Limits) **int64 { return &l.MaxStreamQueries },
-		grant:  func(g *wire.Grants) **int64 { return &g.StreamQueries },
 	},
 	{
 		Name: wire.LimitEphemeralBytes, Column: "eph_max_bytes", Unit: "bytes",
 		Label: "Ephemeral memory", About: "Size of all ephemeral messages", Feature: wire.FeatureEphemeral,
 		amount: func(l *Limits) **int64 { return &l.MaxEphemeralBytes },
-		grant:  func(g *wire.Grants) **int64 { return &g.EphemeralBytes },
 	},
 	{
 		Name: wire.LimitEphemeralQueues, Column: "eph_max_queues", Unit: "queues",
 		Label: "Ephemeral queues", About: "Existing at once", Feature: wire.FeatureEphemeral,
 		amount: func(l *Limits) **int64 { return &l.MaxEphemeralQueues },
-		grant:  func(g *wire.Grants) **int64 { return &g.EphemeralQueues },
 	},
 }
 

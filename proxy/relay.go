@@ -34,6 +34,9 @@ func (g *Gateway) relay(ctx *fasthttp.RequestCtx, c *clientConn, a *upstream.Res
 	ctx.Response.SetStatusCode(status)
 	httpkit.SetRequestID(h, ex.id)
 	ex.stateTrace(h)
+	if names := a.HTTP.Header.PeekCanonical(shadowedHeader); len(names) > 0 {
+		g.countShadowed(ex, string(names))
+	}
 	setLimitHeaders(h, &ex.report)
 	for _, name := range relayedHeaders {
 		if v := a.HTTP.Header.PeekCanonical(name); len(v) > 0 {

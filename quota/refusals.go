@@ -33,9 +33,14 @@ var countedNames = func() []string {
 const maxCounted = limitCount + 12
 
 // BrokerRefused counts a request that a broker refused because of the named limit. It ignores limits that are in no plan.
-func (g *Gate) BrokerRefused(c *plans.Cluster, name string) {
+func (g *Gate) BrokerRefused(c *plans.Cluster, name string) { g.countAtBroker(c, name, plans.Enforce) }
+
+// BrokerShadowed is BrokerRefused for a request that passed because the limit is in shadow mode.
+func (g *Gate) BrokerShadowed(c *plans.Cluster, name string) { g.countAtBroker(c, name, plans.Shadow) }
+
+func (g *Gate) countAtBroker(c *plans.Cluster, name string, mode plans.Mode) {
 	if i := slices.Index(countedNames, name); i >= 0 {
-		g.shard(c.ID).refusals.add(c.ID, limitID(i), plans.Enforce, g.clock())
+		g.shard(c.ID).refusals.add(c.ID, limitID(i), mode, g.clock())
 	}
 }
 

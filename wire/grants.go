@@ -1,5 +1,10 @@
 package wire
 
+import (
+	"slices"
+	"strings"
+)
+
 // Plan features for the broker's optional route groups.
 const (
 	FeatureKV        Feature = "kv"
@@ -34,6 +39,8 @@ type Grants struct {
 	StreamQueries       *int64 `json:"stq,omitzero"`
 	EphemeralBytes      *int64 `json:"epb,omitzero"`
 	EphemeralQueues     *int64 `json:"epq,omitzero"`
+
+	Shadow string `json:"shd,omitzero"` // names of the set limits that are in shadow mode, separated by spaces
 }
 
 // Require returns a FeatureGated error if the plan does not include f. Only writes need a feature: existing data can
@@ -44,4 +51,45 @@ func (g Grants) Require(f Feature) error {
 		return Errorf(FeatureGated, "the plan does not include %s", f)
 	}
 	return nil
+}
+
+// Field returns the field of the named limit, or nil if brokers do not enforce it.
+func (g *Grants) Field(name string) **int64 {
+	switch name {
+	case LimitKVRows:
+		return &g.KVRows
+	case LimitKVBytes:
+		return &g.KVBytes
+	case LimitTimers:
+		return &g.Timers
+	case LimitTimerHorizon:
+		return &g.TimerHorizonSeconds
+	case LimitStreamQueries:
+		return &g.StreamQueries
+	case LimitEphemeralBytes:
+		return &g.EphemeralBytes
+	case LimitEphemeralQueues:
+		return &g.EphemeralQueues
+	}
+	return nil
+}
+
+// Lift removes a limit that a request has exceeded if it is in shadow mode, and reports whether it did.
+func (g *Grants) Lift(name string) bool {
+	field := g.Field(name)
+	if field == nil || *field == nil || !slices.Contains(strings.Fields(g.Shadow), name) {
+		return false
+	}
+	*field = nil
+	return true
+}
+
+// Lifted returns the names of the limits that Lift has removed, separated by spaces.
+func (g *Grants) Lifted() (names string) {
+	for name := range strings.FieldsSeq(g.Shadow) {
+		if field := g.Field(name); field != nil && *field == nil {
+			names += " " + name
+		}
+	}
+	return strings.TrimSpace(names)
 }

@@ -14,6 +14,9 @@ const (
 	// it is sent only when some items were duplicates or failed.
 	HeaderStored = "X-Queen-Stored"
 
+	// HeaderShadowed is from broker to gateway: the limits in shadow mode that the request exceeded, separated by spaces.
+	HeaderShadowed = "X-Queen-Shadowed"
+
 	// HeaderDegraded says on a pop's empty answer that the gateway's cell could not serve it.
 	HeaderDegraded = "X-Queen-Degraded"
 	// HeaderDraining is from broker to gateway, on every answer of a broker that stops: it wants no further requests.

@@ -146,7 +146,7 @@ func (s *Service) relay(ctx context.Context, x *httpapi.Exchange, to store.Ephem
 	if resp.StatusCode == wire.OwnerMoved.Status() && bytes.Contains(body, movedCode) {
 		return errMoved
 	}
-	for _, name := range []string{"Content-Type", wire.HeaderRetryAfter, wire.HeaderDelivered} {
+	for _, name := range []string{"Content-Type", wire.HeaderRetryAfter, wire.HeaderDelivered, wire.HeaderShadowed} {
 		if value := resp.Header.Get(name); value != "" {
 			x.Ctx.Response.Header.Set(name, value)
 		}

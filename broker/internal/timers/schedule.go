@@ -40,7 +40,7 @@ func (s *Service) Prepare(caller *authn.Identity, ops []wire.TimerOp) (*store.Ti
 	if len(schedules) == 0 {
 		return call, nil
 	}
-	if err := s.allowSchedule(caller.Caps.Grants, longest); err != nil {
+	if err := s.allowSchedule(&caller.Caps.Grants, longest); err != nil {
 		return nil, err
 	}
 	partitions, err := s.deps.Resolve(caller, pairs)
@@ -57,7 +57,7 @@ func (s *Service) Prepare(caller *authn.Identity, ops []wire.TimerOp) (*store.Ti
 	return call, nil
 }
 
-func (s *Service) allowSchedule(grants wire.Grants, delay time.Duration) error {
+func (s *Service) allowSchedule(grants *wire.Grants, delay time.Duration) error {
 	if err := grants.Require(wire.FeatureTimers); err != nil {
 		return err
 	}
@@ -66,6 +66,9 @@ func (s *Service) allowSchedule(grants wire.Grants, delay time.Duration) error {
 		horizon = min(horizon, float64(*limit))
 	}
 	if delay.Seconds() > horizon || horizon == 0 {
+		if grants.Lift(wire.LimitTimerHorizon) { // here, because a transaction turns this error into a 200
+			return s.allowSchedule(grants, delay)
+		}
 		return &wire.Error{
 			Code: wire.TimerHorizonExceeded, Detail: fmt.Sprintf("delayMs exceeds the timer horizon of %.0f seconds", horizon),
 			Limit: &wire.Limit{Name: wire.LimitTimerHorizon, Limit: horizon, Used: delay.Seconds(), Unit: "seconds"},

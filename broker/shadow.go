@@ -1,0 +1,27 @@
+package broker
+
+import (
+	"github.com/queengate/queengate/broker/internal/httpapi"
+	"github.com/queengate/queengate/wire"
+)
+
+// handleWithShadowLimits serves a request whose plan has limits in shadow mode. They are checked like enforced ones, so
+// shadow mode reports exactly what enforcement would refuse. A refusal writes nothing, and the request then runs again
+// without that limit.
+func handleWithShadowLimits(x *httpapi.Exchange, handle httpapi.Handler) error {
+	grants := &x.Caller.Caps.Grants
+	for {
+		err := handle(x)
+		if err == nil {
+			if lifted := grants.Lifted(); lifted != "" {
+				x.Ctx.Response.Header.Set(wire.HeaderShadowed, lifted)
+			}
+			return nil
+		}
+		if limit := wire.AsError(err).Limit; limit == nil || !grants.Lift(limit.Name) {
+			return err
+		}
+		x.ReleaseResponse()
+		x.Ctx.Response.Header.Del(wire.HeaderTimersHint)
+	}
+}
