@@ -15,6 +15,8 @@ import (
 	"github.com/queengate/queengate/plans"
 )
 
+const cellTimeout = 10 * time.Second
+
 func (s *Service) runChecks(ctx context.Context) {
 	tick := time.Tick(s.opts.CheckInterval)
 	for reencrypted := len(s.keys) == 1; ; {
@@ -37,11 +39,11 @@ func (s *Service) runChecks(ctx context.Context) {
 // check raises the events that no write announces, and prunes the tables. Every step can be repeated safely: the lease
 // only saves the other gateways the work.
 func (s *Service) check(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, databaseTimeout)
+	reading, cancel := context.WithTimeout(ctx, databaseTimeout)
 	defer cancel()
 	var leader, watchAll bool
 	var watched []uuid.UUID
-	err := s.opts.Pool.QueryRow(ctx, `SELECT queengate.take_lease('webhook_checks', $1, $2) IS NOT NULL,
+	err := s.opts.Pool.QueryRow(reading, `SELECT queengate.take_lease('webhook_checks', $1, $2) IS NOT NULL,
 			bool_or(active AND cluster_id IS NULL), array_agg(DISTINCT cluster_id) FILTER (WHERE active AND cluster_id IS NOT NULL)
 		FROM queengate.webhooks HAVING count(*) > 0`, s.id, 2*s.opts.CheckInterval).Scan(&leader, &watchAll, &watched)
 	if errors.Is(err, pgx.ErrNoRows) {
@@ -107,7 +109,9 @@ func (s *Service) checkStorage(ctx context.Context, clusters []*plans.Cluster) e
 }
 
 func (s *Service) checkCell(ctx context.Context, cell string, byTenant map[uuid.UUID]*plans.Cluster) error {
-	usage, err := s.opts.Retained(ctx, cell, slices.Collect(maps.Keys(byTenant)))
+	asking, cancel := context.WithTimeout(ctx, cellTimeout)
+	defer cancel()
+	usage, err := s.opts.Retained(asking, cell, slices.Collect(maps.Keys(byTenant)))
 	if err != nil {
 		return fmt.Errorf("measure storage in cell %s: %w", cell, err)
 	}

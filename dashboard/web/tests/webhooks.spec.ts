@@ -23,7 +23,6 @@ test('create a webhook, read its delivery log and delete it', async ({ ui }) => 
   await ui.click('Resend', refused);
   await ui.save('Resend', {});
   await ui.expectAccessible();
-  await ui.page.screenshot({ path: '/tmp/qg/hooks.png' });
   await ui.click('Inspect', refused);
   expect(await ui.take('Event data')).toContain('webhook_id');
 
