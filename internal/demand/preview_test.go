@@ -257,3 +257,31 @@ func BenchmarkRecordPush(b *testing.B) {
 		tracker.Request(&ask, "", start)
 	}
 }
+
+// BenchmarkReplay reports the time per recorded second, for random demand that averages 28 messages.
+func BenchmarkReplay(b *testing.B) {
+	r, hours := rand.New(rand.NewPCG(1, 2)), make([]hourSum, 24)
+	for h := range hours {
+		for i := range hourSeconds {
+			for range 1 + r.IntN(10) {
+				n, part := 1+r.Uint64N(9), uint8(1)<<r.IntN(secondParts)
+				hours[h].series[seriesMessages][i].add(1, n, part)
+				hours[h].series[seriesDelivery][i].add(1, n, part)
+			}
+		}
+	}
+	encoded, decoded := appendSeries(nil, 0, hours[0].series[seriesMessages][:]), new(series)
+	replay := func(perSecond float64) func(*hourSum) {
+		return func(h *hourSum) { newBucket(seriesMessages, rate{perSecond, 2 * perSecond, 0, true}).replay(h, 0) }
+	}
+	for name, f := range map[string]func(*hourSum){
+		"decode": func(*hourSum) { _ = decoded.merge(encoded) }, "ample": replay(500), "tight": replay(55),
+	} {
+		b.Run(name, func(b *testing.B) {
+			for i := 0; b.Loop(); i++ {
+				f(&hours[i%len(hours)])
+			}
+			b.ReportMetric(float64(b.Elapsed())/float64(b.N)/hourSeconds, "ns/second")
+		})
+	}
+}

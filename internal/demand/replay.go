@@ -1,7 +1,6 @@
 package demand
 
 import (
-	"math"
 	"math/bits"
 
 	"github.com/queengate/queengate/plans"
@@ -33,13 +32,13 @@ func (t *tally) replaySizes(h histograms, id sizeID, allowed float64, from int64
 // replayParked refuses the polls that began while all slots were taken.
 func (t *tally) replayParked(h *hourSum, allowed float64, from int64) {
 	for i, s := range &h.series[seriesParked] {
-		if at := h.hour*hourSeconds + int64(i); at >= from && float64(s.amount) > allowed {
-			refused := int64(s.requests)
+		if at := h.hour*hourSeconds + int64(i); at >= from && float64(s.amount()) > allowed {
+			refused := s.requests()
 			if allowed > 0 {
-				refused = min(refused, int64(s.amount)-int64(allowed))
+				refused = min(refused, s.amount()-int64(allowed))
 			}
 			t.hit(refused, 0, at)
-			t.peak = max(t.peak, int64(s.amount))
+			t.peak = max(t.peak, s.amount())
 		}
 	}
 }
@@ -65,105 +64,119 @@ func (r rate) covers(other rate) bool {
 	return r.perSecond >= other.perSecond && r.burst >= other.burst && r.delay >= other.delay && (!r.deliveries || other.deliveries)
 }
 
+// token is the unit of a bucket. Integers are exact, and let min and max compile without branches.
+const token = 8_000_000
+
 // bucket models a token bucket of package quota a second at a time. It takes the requests of a second to be equal in size,
-// and evenly spread from the first to the last eighth in which any arrived.
+// and evenly spread from the first to the last eighth in which any arrived. Times are in eighths of a second.
 type bucket struct {
-	rate
 	tally
-	id    seriesID
-	floor float64 // the deepest debt that acks or deliveries can leave
-	level float64
-	at    int64 // of level, in eighths of a second since the Unix epoch
+	id         seriesID
+	deliveries bool
+	maxBatch   int64 // the burst in whole tokens
+	burst      int64
+	perPart    int64 // refill
+	credit     int64 // how far delayed requests may overdraw
+	floor      int64 // the deepest debt that acks or deliveries can leave
+	fullAfter  int64 // the time from floor to burst, which keeps a refill from overflowing
+	level, at  int64
 }
 
 func newBucket(id seriesID, r rate) *bucket {
-	debt := min(5*r.burst, 60*r.perSecond)
-	if id == seriesRequests {
-		debt = r.burst
+	units := func(tokens float64) int64 { return int64(tokens*token + .5) }
+	b := &bucket{
+		id: id, deliveries: r.deliveries, maxBatch: int64(r.burst), burst: units(r.burst), level: units(r.burst),
+		perPart: units(r.perSecond / secondParts), credit: units(r.delay * r.perSecond),
 	}
-	return &bucket{rate: r, id: id, level: r.burst, floor: -debt - r.delay*r.perSecond}
+	if b.floor = -b.credit - units(min(5*r.burst, 60*r.perSecond)); id == seriesRequests {
+		b.floor = -b.credit - b.burst
+	}
+	b.fullAfter = (b.burst-b.floor)/max(1, b.perPart) + 1
+	return b
+}
+
+// spans holds the first eighth and the length of each value of sample.parts.
+var spans = func() (of [256]struct{ first, length uint8 }) {
+	for parts := range of {
+		first := bits.TrailingZeros8(uint8(parts))
+		of[parts].first, of[parts].length = uint8(first), uint8(bits.Len8(uint8(parts))-first)
+	}
+	return of
+}()
+
+// absorbs reports whether an hour is so quiet that the bucket refuses nothing, and is full again before its end. That is
+// true of most hours, and much cheaper to check than to replay.
+func (b *bucket) absorbs(h *hourSum) bool {
+	// The demand of two seconds can arrive at almost the same instant.
+	most := min(b.perPart*secondParts-b.burst/(hourSeconds/2), (min(b.level, b.burst)-token)/2) / token
+	var withRequests, withDeliveries int64
+	if b.id == seriesRequests {
+		withRequests = 1
+	} else if b.deliveries {
+		withDeliveries = 1
+	}
+	for i, s := range &h.series[b.id] {
+		if s.amount()+withRequests*s.requests()+withDeliveries*h.series[seriesDelivery][i].amount() > most {
+			return false
+		}
+	}
+	return most > 0
 }
 
 // replay runs the seconds of an hour that are not before from. A preview spends most of its time in this loop.
 func (b *bucket) replay(h *hourSum, from int64) {
-	start, perPart := h.hour*hourSeconds, b.perSecond/secondParts
+	start := h.hour * hourSeconds
+	if b.absorbs(h) {
+		from = max(from, start+hourSeconds-2) // only the end of the hour affects the next
+	}
 	own, delivery := &h.series[b.id], &h.series[seriesDelivery]
 	for i := max(0, from-start); i < hourSeconds; i++ {
 		// Requests need their amount to pass. A debit is taken even from an empty bucket.
-		requests, amount, debit, parts := int64(own[i].requests), int64(own[i].amount), int64(0), own[i].parts
+		requests, amount, debit, parts := own[i].requests(), own[i].amount(), int64(0), own[i].parts()
 		if b.id == seriesRequests {
 			amount, debit = requests, amount
-		} else if b.deliveries && delivery[i].amount > 0 {
-			debit, parts = int64(delivery[i].amount), parts|delivery[i].parts
+		} else if b.deliveries && delivery[i].amount() > 0 {
+			debit, parts = delivery[i].amount(), parts|delivery[i].parts()
 		}
 		if parts == 0 {
 			continue
 		}
 		b.peak = max(b.peak, amount+debit)
-		now := (start + i) * secondParts
-		first, end := now+int64(bits.TrailingZeros8(parts)), now+int64(bits.Len8(parts))
-		level, refill := b.level+float64(first-b.at)*perPart, float64(end-first)*perPart
-		if level > b.burst {
-			level = b.burst
-		}
-		b.level, b.at = level+(refill-float64(amount+debit)), end
-		if b.level < 1 || float64(amount) > b.burst*float64(requests) {
-			b.throttle(level, refill, float64(requests), float64(amount), float64(debit), start+i)
+		first, length := (start+i)*secondParts+int64(spans[parts].first), int64(spans[parts].length)
+		level, refill := min(b.burst, b.level+min(first-b.at, b.fullAfter)*b.perPart), length*b.perPart
+		b.level, b.at = level+(refill-(amount+debit)*token), first+length
+		if b.level < token || amount > b.maxBatch*requests {
+			b.throttle(level, refill-debit*token, requests, amount*token, start+i)
 		}
 	}
 }
 
-// epsilon keeps a rounding error from costing a whole request.
-const epsilon = 1e-6
-
-// throttle decides a second that begins at level and in which the tokens may not suffice.
-func (b *bucket) throttle(level, refill, requests, amount, debit float64, at int64) {
-	var passed, delayed, size float64
-	if requests == 0 {
-		debit += amount // deliveries to polls that began earlier
-	} else {
-		size = amount / requests
-		credit := level + b.delay*b.perSecond
-		available := credit + refill - debit
-		if debit > refill { // requests pass only until the bucket is empty
-			available = credit * (amount / (amount + debit - refill))
-		}
-		switch {
-		case b.id == seriesDelivery: // a pop needs one token, and pays afterwards
-			passed = (available-1+epsilon)/(size+epsilon*epsilon) + 1
-		case size <= b.burst:
-			passed = (available + epsilon) * (requests / amount)
-		}
-		passed = clamp(math.Floor(passed), requests)
+// throttle decides a second that begins at level and in which the tokens may not suffice. gain is its refill less its debits.
+func (b *bucket) throttle(level, gain, requests, amount, at int64) {
+	var passed, delayed int64
+	size := max(1, amount/max(1, requests))
+	switch available := level + b.credit; {
+	case requests == 0:
+		gain -= amount // deliveries to polls that began earlier
+	case b.id == seriesDelivery: // a pop needs one token, and pays afterwards
+		passed = (available + gain - token + size) / size
+	case size <= b.burst: // if debits outrun the refill, they empty the bucket along with the requests
+		passed = (available + max(gain, 0)) / (size - min(gain, 0)/requests)
 	}
-	b.level = level + refill - debit - passed*size
-	if b.delay > 0 && b.level < -epsilon {
-		if delayed = passed; level > 0 && passed > 0 {
-			if delayed = math.Ceil(-b.level / size); b.id == seriesDelivery {
+	passed = max(0, min(passed, requests))
+	b.level = level + gain - passed*size
+	if b.credit > 0 && b.level < 0 {
+		if delayed = passed; level > 0 {
+			if delayed = (size - 1 - b.level) / size; b.id == seriesDelivery {
 				delayed-- // the pop that empties the bucket does not wait
 			}
-			delayed = clamp(delayed, passed)
 		}
 	}
 	refused := requests - passed
-	if b.level < b.floor-epsilon {
-		if b.id == seriesRequests { // acks beyond the debt are refused; deliveries are forgiven
-			acks := math.Ceil(b.floor - b.level - epsilon)
-			refused, b.level = refused+acks, b.level+acks
-		} else {
-			b.level = b.floor
-		}
+	if b.id == seriesRequests && b.level < b.floor { // acks beyond the debt are refused; deliveries are forgiven
+		acks := (b.floor - b.level + token - 1) / token
+		refused, b.level = refused+acks, b.level+acks*token
 	}
-	b.hit(int64(refused), int64(delayed), at)
-}
-
-// clamp limits v to the range from 0 to most. The built-in min and max are slower, since they handle NaN.
-func clamp(v, most float64) float64 {
-	switch {
-	case v < 0:
-		return 0
-	case v > most:
-		return most
-	}
-	return v
+	b.level = max(b.level, b.floor)
+	b.hit(refused, min(delayed, passed), at)
 }

@@ -7,7 +7,6 @@ package demand
 import (
 	"encoding/binary"
 	"errors"
-	"math"
 	"time"
 
 	"github.com/queengate/queengate/plans"
@@ -39,16 +38,17 @@ var seriesNames = [seriesCount]string{
 	plans.LimitRequests, plans.LimitMessages, plans.LimitDelivery, plans.LimitKVReads, plans.LimitKVWrites, plans.LimitParked,
 }
 
-// sample is one second of a series.
-type sample struct {
-	requests, amount uint32
-	parts            uint8 // a bit for each eighth of the second with demand, to tell a burst from a steady flow
-}
+// sample is one second of a series, in one word for speed: 32 bits of amount, 24 of requests and 8 of parts.
+type sample uint64
+
+func (s sample) amount() int64   { return int64(s >> 32) }
+func (s sample) requests() int64 { return int64(uint32(s) >> 8) }
+
+// parts has a bit for each eighth of the second with demand, to tell a burst from a steady flow.
+func (s sample) parts() uint8 { return uint8(s) }
 
 func (s *sample) add(requests, amount uint64, parts uint8) {
-	s.requests += uint32(requests)
-	s.amount = uint32(min(uint64(s.amount)+amount, math.MaxUint32))
-	s.parts |= parts
+	*s = (*s + sample(amount<<32|requests<<8)) | sample(parts)
 }
 
 var errCorrupt = errors.New("stored demand is corrupt")
@@ -57,14 +57,14 @@ var errCorrupt = errors.New("stored demand is corrupt")
 // its first second and its length as uint16, then per sample a byte of parts and two uvarints.
 func appendSeries(dst []byte, first int, samples []sample) []byte {
 	for i := 0; i < len(samples); i++ {
-		if samples[i].parts == 0 {
+		if samples[i] == 0 {
 			continue
 		}
 		start, header := i, len(dst)
 		dst = append(binary.LittleEndian.AppendUint16(dst, uint16(first+i)), 0, 0)
-		for ; i < len(samples) && samples[i].parts != 0; i++ {
+		for ; i < len(samples) && samples[i] != 0; i++ {
 			s := samples[i]
-			dst = binary.AppendUvarint(binary.AppendUvarint(append(dst, s.parts), uint64(s.requests)), uint64(s.amount))
+			dst = binary.AppendUvarint(binary.AppendUvarint(append(dst, s.parts()), uint64(s.requests())), uint64(s.amount()))
 		}
 		binary.LittleEndian.PutUint16(dst[header+2:], uint16(i-start))
 	}
@@ -81,28 +81,38 @@ func (s *series) merge(data []byte) error {
 		if first+length > hourSeconds {
 			return errCorrupt
 		}
-		run, at := s[first:first+length], 4
-		for i := range run {
-			if at+2 >= len(data) {
-				return errCorrupt
-			}
-			if data[at+1]|data[at+2] < 0x80 { // the usual case, and several times faster
-				run[i].add(uint64(data[at+1]), uint64(data[at+2]), data[at])
-				at += 3
+		data = data[4:]
+		for run := s[first : first+length]; len(run) > 0; {
+			if n := mergeSmall(run, data); n > 0 {
+				run, data = run[n:], data[3*n:]
 				continue
 			}
-			requests, n := binary.Uvarint(data[at+1:])
-			amount, m := binary.Uvarint(data[at+1+max(n, 0):])
+			if len(data) == 0 {
+				return errCorrupt
+			}
+			requests, n := binary.Uvarint(data[1:])
+			amount, m := binary.Uvarint(data[1+max(n, 0):])
 			if n <= 0 || m <= 0 {
 				return errCorrupt
 			}
-			run[i].add(requests, amount, data[at])
-			at += 1 + n + m
+			run[0].add(requests, amount, data[0])
+			run, data = run[1:], data[1+n+m:]
 		}
-		data = data[at:]
 	}
 	if len(data) > 0 {
 		return errCorrupt
 	}
 	return nil
+}
+
+// mergeSmall is the fast path of merge. It adds the leading samples whose numbers take one byte each, and returns how many.
+func mergeSmall(run []sample, data []byte) (n int) {
+	for ; n < len(run) && len(data) > 3; n, data = n+1, data[3:] {
+		word := binary.LittleEndian.Uint32(data)
+		if word&0x808000 != 0 {
+			break
+		}
+		run[n].add(uint64(word>>8&0xff), uint64(word>>16&0xff), uint8(word))
+	}
+	return n
 }

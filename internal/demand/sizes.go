@@ -52,6 +52,9 @@ func (h *histograms) add(id sizeID, size, count, at int64) {
 	shift := max(0, bits.Len64(uint64(size-1))-binBits)
 	key := uint32(id)<<16 | uint32(shift)<<binBits | uint32((size-1)>>shift)
 	i, end := 0, len(*h)
+	if end > 0 && (*h)[end-1].key < key {
+		i = end // stored bins arrive in order
+	}
 	for i < end { // slices.BinarySearchFunc would cost a call per step, on every push
 		if middle := (i + end) / 2; (*h)[middle].key < key {
 			i = middle + 1
@@ -59,7 +62,9 @@ func (h *histograms) add(id sizeID, size, count, at int64) {
 			end = middle
 		}
 	}
-	if i == len(*h) || (*h)[i].key != key {
+	if i == len(*h) {
+		*h = append(*h, bin{key: key})
+	} else if (*h)[i].key != key {
 		*h = slices.Insert(*h, i, bin{key: key})
 	}
 	b := &(*h)[i]

@@ -22,10 +22,10 @@ type Tracker struct {
 	mu       sync.Mutex
 	active   bool // listed in the recorder
 	buffers  []*buffer
-	parked   uint32 // polls waiting now
-	parkedTo int64  // the first Unix second that does not yet include them
-	saved    int64  // the last Unix second whose parked polls were saved
-	savedTop uint32 // and their number
+	parked   int64 // polls waiting now
+	parkedTo int64 // the first Unix second that does not yet include them
+	saved    int64 // the last Unix second whose parked polls were saved
+	savedTop int64 // and their number
 }
 
 // buffer is the unsaved part of one hour.
@@ -148,7 +148,7 @@ func (t *Tracker) Park(now time.Time) {
 	defer t.mu.Unlock()
 	t.extendParked(now.Unix())
 	t.parked++
-	t.noteParked(now.Unix()).requests++
+	t.noteParked(now.Unix()).add(1, 0, 0)
 }
 
 // Unpark records the end of a long poll.
@@ -177,7 +177,7 @@ func (t *Tracker) noteParked(unix int64) *sample {
 	}
 	second, _ := t.at(unix)
 	s := &second[seriesParked]
-	s.amount, s.parts = max(s.amount, n), math.MaxUint8
+	s.add(0, uint64(max(0, n-s.amount())), math.MaxUint8)
 	return s
 }
 
@@ -192,7 +192,7 @@ func (t *Tracker) take(unix int64) []*buffer {
 	buffers := t.buffers
 	for _, b := range buffers {
 		if i := t.saved - b.hour*hourSeconds - int64(b.first); i >= 0 && i < int64(len(b.seconds)) {
-			t.savedTop += b.seconds[i][seriesParked].amount
+			t.savedTop += b.seconds[i][seriesParked].amount()
 		}
 	}
 	if t.buffers, t.active = nil, t.parked > 0; t.active {

@@ -11,7 +11,6 @@ test('preview a plan change, save it and look up the refusal', async ({ operator
     'Already over',
     '1 request refused',
   ]);
-  await operator.page.screenshot({ path: '/tmp/preview1.png' });
   await operator.save('Save plan');
 
   let error = '';
@@ -23,7 +22,6 @@ test('preview a plan change, save it and look up the refusal', async ({ operator
   await ui.submit('Look up', { 'Request ID': ` ${id} ` });
   await expect(ui.main).toContainText('Batch size: 2');
   await expect(ui.main).toContainText('Split the batch');
-  await ui.page.screenshot({ path: '/tmp/preview2.png' });
   await operator.open('admin/refusals', { id });
   await expect(operator.main).toContainText('payload_too_large');
 });

@@ -35,7 +35,7 @@ function Lookup({ title, url }: { title: string; url: string }) {
     <Page title={title} about="Find out why a request of the last 24 hours was refused, and what would fix it.">
       <Card>
         <Filters submit="Look up">
-          <Input name="id" label="Request ID" initial={id} size={40} />
+          <Input name="id" label="Request ID" initial={id} />
         </Filters>
         {!id && (
           <Empty title="Enter a request ID" icon={Search}>
