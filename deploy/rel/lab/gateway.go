@@ -164,7 +164,8 @@ func (g *Gateway) environment() []string {
 		"QUEENGATE_TLS_CERT=" + g.lab.cell.cert, "QUEENGATE_TLS_KEY=" + g.lab.cell.certKey, "QUEENGATE_DATA=" + filepath.Join(g.lab.dir, g.Name+"-data"),
 		"QUEENGATE_LOG_LEVEL=warn", "GOMAXPROCS=1",
 		"QUEENGATE_POSTGRES_DSN=" + dsn(ports...), "QUEENGATE_GATEWAY_CELL_KEY_FILE=" + g.lab.cell.private,
-		"QUEENGATE_GATEWAY_DRAIN_TIME=5s", fmt.Sprintf("QUEENGATE_QUOTA_FLEET_SIZE=%d", g.lab.cfg.Gateways),
+		"QUEENGATE_GATEWAY_DRAIN_TIME=10s", // longer than the 6 s for which the slow reader of G2 blocks a response
+		fmt.Sprintf("QUEENGATE_QUOTA_FLEET_SIZE=%d", g.lab.cfg.Gateways),
 		"QUEENGATE_GATEWAY_JWT_ISSUER=" + sessionIssuer, "QUEENGATE_GATEWAY_JWT_SECRET=" + sessionSecret,
 		"QUEENGATE_GATEWAY_MAX_AUTH_FAILURES=0", // delayed refusals would weaken the floods
 	}
