@@ -346,7 +346,8 @@ func TestGroupsOverHTTP(t *testing.T) {
 func TestAGroupBeginsAtOnceOnALargeQueue(t *testing.T) {
 	t.Parallel()
 	pool := pgtest.New(t, migrations.Broker)
-	here, there := serve(t, pool, nil), serve(t, pool, nil)
+	noSeeding := func(c *Config) { c.Janitor.Interval = time.Hour }
+	here := serve(t, pool, noSeeding)
 	const partitions = 70 // more than a pop looks at
 	items := make([]string, partitions)
 	for i := range items {
@@ -356,6 +357,13 @@ func TestAGroupBeginsAtOnceOnALargeQueue(t *testing.T) {
 	if _, err := pool.Exec(t.Context(), "UPDATE queen.queues SET partition_count = partition_count + 1000000"); err != nil {
 		t.Fatal(err)
 	}
+	// A broker that learned of the push only after the group began would check those partitions, which creates cursors.
+	there := serve(t, pool, noSeeding)
+	changes, _, err := there.b.db.Changes(t.Context(), feedGap)
+	if err != nil {
+		t.Fatal(err)
+	}
+	there.b.feed.news(changes, time.Now())
 	for _, w := range []*world{here, there} {
 		if got := w.pop("orders?consumerGroup=g&subscriptionMode=new"); len(got.Messages) != 0 {
 			t.Errorf("what was there before: %v", txns(got))
