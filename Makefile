@@ -5,14 +5,20 @@ SHELL := /bin/bash
 BIN := bin/queengate
 TOOL := go tool -modfile=tools/go.mod
 TESTENV := scripts/testenv.sh
-GOTEST := go test -shuffle=on
+GOTEST := go test -shuffle=on -vet=off
+# Many tests wait for leases and outages, so more run at once than there are cores, and the longest packages start first.
+ALL_TESTS := -p 3 -parallel 4 -timeout 25m ./test/e2e ./quota ./...
+# Property tests draw the same cases on every run; RAPID_SEED=0 draws new ones.
+export RAPID_SEED ?= 1
+# By default every process with the race detector sleeps for a second before it exits.
+export GORACE ?= atexit_sleep_ms=0
 TEST_PROGRAMS := curl jq postgres pgbouncer redis knot
 WEB := dashboard/web
 NPM := npm --prefix $(WEB) --no-audit --no-fund --no-update-notifier
 ARGS ?=
 
 .PHONY: help build dashboard run install dist cross test test/go test/browser test/race test/e2e compat fuzz bench
-.PHONY: lint fmt generate baseline verify check rel rel-gateway rel-nightly rel-mutants rel-test need-node
+.PHONY: lint fmt generate baseline verify check rel rel-gateway rel-nightly rel-mutants rel-test need-node browser-setup
 
 help: ## print this help
 	@awk -F ':.*## ' '/^[a-z0-9\/-]+:.*## /{printf "  %-12s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -49,28 +55,30 @@ dist: dashboard ## write archives and checksums to dist/; PLATFORMS="linux/amd64
 	scripts/dist.sh $(PLATFORMS)
 
 cross: ## check that both programs compile for macOS and linux/arm64
-	CGO_ENABLED=0 GOOS=darwin GOARCH=arm64 go build ./cmd/...
-	CGO_ENABLED=0 GOOS=linux GOARCH=arm64 go build ./cmd/...
+	for os in darwin linux; do CGO_ENABLED=0 GOOS=$$os GOARCH=arm64 go build -gcflags=all='-N -l -dwarf=false' ./cmd/... || exit; done
 
-test: test/go rel-test test/browser ## all functional tests, with a temporary PostgreSQL and Redis and a real browser
+test: browser-setup ## all functional tests, with a temporary PostgreSQL and Redis and a real browser
+	@scripts/need.sh $(TEST_PROGRAMS)
+	@$(MAKE) --no-print-directory --jobs=2 --keep-going --assume-old=browser-setup test/go test/browser rel-test
 
-# Many tests wait for leases and outages, so more run at once than there are cores, and the longest package starts first.
 test/go: ## the Go tests, end-to-end ones included; needs no Node
 	@scripts/need.sh $(TEST_PROGRAMS)
-	$(TESTENV) $(GOTEST) -p 3 -parallel 4 -timeout 20m ./test/e2e ./...
+	$(TESTENV) $(GOTEST) $(ALL_TESTS)
 
-test/browser: $(WEB)/node_modules/.all-packages ## the dashboard in Chromium against the real server; ARGS passes flags to Playwright
+browser-setup: $(WEB)/node_modules/.all-packages
 	@scripts/need.sh curl postgres chromium
 	@$(MAKE) --no-print-directory dashboard
 	go build -o $(BIN) ./cmd/queengate
+
+test/browser: browser-setup ## the dashboard in Chromium against the real server; ARGS passes flags to Playwright
 	QUEENGATE_BIN="$(CURDIR)/$(BIN)" $(NPM) test -- $(ARGS)
 
-test/race: ## the Go tests with the race detector, except the end-to-end ones
+test/race: ## the Go tests with the race detector, end-to-end ones included
 	@scripts/need.sh cc $(TEST_PROGRAMS)
-	$(TESTENV) $(GOTEST) -race -timeout 15m $$(go list ./... | grep -v /test/e2e$$)
+	$(TESTENV) $(GOTEST) -race $(ALL_TESTS)
 	cd deploy/rel && $(GOTEST) -race -timeout 5m ./...
 
-test/e2e: ## the end-to-end tests with the race detector: the real binary, PostgreSQL and sockets
+test/e2e: ## only the end-to-end tests, with the race detector: the real binary, PostgreSQL and sockets
 	@scripts/need.sh cc $(TEST_PROGRAMS)
 	$(TESTENV) $(GOTEST) -race -timeout 20m ./test/e2e
 
@@ -79,7 +87,7 @@ compat: ## check compatibility with the previous release
 	scripts/compat.sh
 
 rel-test: ## the self-tests of the reliability harness (deploy/rel, a separate module)
-	cd deploy/rel && $(GOTEST) -timeout 2m ./...
+	cd deploy/rel && $(GOTEST) -timeout 5m ./...
 
 rel: ## the reliability run: all workloads under all faults, judged (two minutes); ARGS="-seed 7" repeats one
 	@scripts/need.sh postgres

@@ -22,7 +22,7 @@ func TestACMEEveryGatewayAnswersTheChallengeOfOneOrder(t *testing.T) {
 	for challenge, want := range map[string][2]int64{"http-01": {3, 0}, "tls-alpn-01": {0, 3}} {
 		t.Run(challenge, func(t *testing.T) {
 			t.Parallel()
-			f := startACME(t, pgtest.DSN(t), challenge)
+			f := startACME(t, migratedDSN(t), challenge)
 			if _, err := f.handshake(f.secure[1], "unknown.queues.example"); err == nil || !strings.Contains(err.Error(), "unrecognized name") {
 				t.Errorf("unknown name: got %v, want the alert", err)
 			}
@@ -40,7 +40,7 @@ func TestACMEEveryGatewayAnswersTheChallengeOfOneOrder(t *testing.T) {
 
 func TestACMEWildcardAndCustomDomains(t *testing.T) {
 	t.Parallel()
-	f := startACME(t, pgtest.DSN(t), "dns-01", "QUEENGATE_ACME_CHALLENGES=http-01", "QUEENGATE_ACME_TENANT_ORDERS_PER_HOUR=2")
+	f := startACME(t, migratedDSN(t), "dns-01", "QUEENGATE_ACME_CHALLENGES=http-01", "QUEENGATE_ACME_TENANT_ORDERS_PER_HOUR=2")
 	call := func(name string, routines ...string) {
 		for _, routine := range routines {
 			f.up.exec(t, `SELECT queengate.`+routine+`(id, $1) FROM queengate.clusters WHERE slug = 'demo'`, name)

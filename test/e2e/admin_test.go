@@ -6,7 +6,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/queengate/queengate/internal/testkit/pgtest"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -231,7 +230,7 @@ func TestAdminPlacementAndBrokers(t *testing.T) {
 
 func TestAdminDeletionJobs(t *testing.T) {
 	t.Parallel()
-	s, err := startWith([]string{"QUEENGATE_GATEWAY_WIPE_SETTLE=0s"}, t.TempDir(), "--postgres", pgtest.DSN(t))
+	s, err := startWith([]string{"QUEENGATE_GATEWAY_WIPE_SETTLE=0s"}, t.TempDir(), "--postgres", migratedDSN(t))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -267,7 +266,7 @@ func TestAdminDeletionJobs(t *testing.T) {
 func TestAdminPrivateListener(t *testing.T) {
 	t.Parallel()
 	addr := freeAddr(t)
-	s := start(t, t.TempDir(), "--postgres", pgtest.DSN(t), "--admin", addr)
+	s := start(t, t.TempDir(), "--postgres", migratedDSN(t), "--admin", addr)
 	public := s.asOperator(t)
 	public.want(404, "GET /plans", nil)
 	public.with(host(addr)).want(404, "GET /plans", nil)

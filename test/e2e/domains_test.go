@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/queengate/queengate/internal/testkit/dnstest"
-	"github.com/queengate/queengate/internal/testkit/pgtest"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -16,7 +15,7 @@ func TestCustomDomainBelongsToWhoeverControlsItsDNS(t *testing.T) {
 	dns := dnstest.New(t)
 	s, err := startWith([]string{
 		"QUEENGATE_ACME_RESOLVERS=" + dns.Server, "QUEENGATE_GATEWAY_DOMAINS=queues.example", "QUEENGATE_GATEWAY_SHARED_HOSTS=127.0.0.1,app.example",
-	}, t.TempDir(), "--postgres", pgtest.DSN(t))
+	}, t.TempDir(), "--postgres", migratedDSN(t))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -23,6 +23,7 @@ import (
 
 	"github.com/queengate/queengate/internal/testkit/launch"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
+	"github.com/queengate/queengate/migrations"
 )
 
 // bin is the binary under test, built once with the race detector.
@@ -171,11 +172,17 @@ func dataDir(t testing.TB) string {
 	return dir
 }
 
+// migratedDSN is a new database of the test server that has both schemas, which saves a system a second at its start.
+func migratedDSN(t *testing.T) string {
+	t.Helper()
+	return pgtest.DSN(t, migrations.Broker, migrations.Gateway)
+}
+
 // startOnTestServer is start with a fresh database of the test server instead of a private PostgreSQL: faster, for
 // tests that restart the processes but do not harm the database.
 func startOnTestServer(t *testing.T) (*system, func() *system) {
 	t.Helper()
-	dsn, dir := pgtest.DSN(t), t.TempDir()
+	dsn, dir := migratedDSN(t), t.TempDir()
 	again := func() *system { return start(t, dir, "--postgres", dsn) }
 	return again(), again
 }

@@ -54,7 +54,7 @@ func freeAddr(t *testing.T) string {
 
 func startFleet(t *testing.T, spread int) *fleet {
 	t.Helper()
-	return startFleetOn(t, pgtest.DSN(t), spread)
+	return startFleetOn(t, migratedDSN(t), spread)
 }
 
 // startFleetOn is startFleet on an empty database of the test's own, with more environment.

@@ -24,7 +24,6 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/queengate/queengate/internal/testkit/launch"
-	"github.com/queengate/queengate/internal/testkit/pgtest"
 )
 
 // tokenWorld is a system that believes session tokens of an issuer of the test's, and a user with a role on a cluster.
@@ -58,7 +57,7 @@ func newTokenWorld(t *testing.T) *tokenWorld {
 	s, err := startWith([]string{
 		"QUEENGATE_GATEWAY_JWT_ISSUER=idp", "QUEENGATE_GATEWAY_JWT_AUDIENCE=queues", "QUEENGATE_GATEWAY_JWT_SECRET=" + string(w.secret),
 		"QUEENGATE_GATEWAY_JWT_KEYS=" + strings.Join(keys, ","), "QUEENGATE_GATEWAY_MAX_AUTH_FAILURES=0",
-	}, filepath.Join(dir, "data"), "--postgres", pgtest.DSN(t))
+	}, filepath.Join(dir, "data"), "--postgres", migratedDSN(t))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -298,7 +297,7 @@ func TestTwoKeysOfOneIDAreNoConfiguration(t *testing.T) {
 	defer cancel()
 	p, err := launch.Up(ctx, bin, filepath.Join(dir, "data"), []string{
 		"QUEENGATE_GATEWAY_JWT_ISSUER=idp", "QUEENGATE_GATEWAY_JWT_KEYS=" + strings.Join(keys, ","),
-	}, "--postgres", pgtest.DSN(t))
+	}, "--postgres", migratedDSN(t))
 	if err == nil {
 		p.Kill()
 		t.Fatal("it starts")

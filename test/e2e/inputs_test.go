@@ -86,7 +86,7 @@ func TestUpEncryptsAndPointsToItsGateway(t *testing.T) {
 
 func TestTransactionResultOrder(t *testing.T) {
 	t.Parallel()
-	ordered, err := startWith([]string{"QUEENGATE_BROKER_TRANSACTION_RESULT_ORDER=request"}, dataDir(t))
+	ordered, err := startWith([]string{"QUEENGATE_BROKER_TRANSACTION_RESULT_ORDER=request"}, dataDir(t), "--postgres", migratedDSN(t))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -14,8 +14,6 @@ import (
 
 	"github.com/golang-jwt/jwt/v5"
 	"github.com/google/uuid"
-
-	"github.com/queengate/queengate/internal/testkit/pgtest"
 )
 
 // TestTokens sends session tokens of each algorithm through the real gateway: the user's roles on the cluster decide, a
@@ -51,7 +49,7 @@ func TestTokens(t *testing.T) {
 	s, err := startWith([]string{
 		"QUEENGATE_GATEWAY_JWT_ISSUER=idp", "QUEENGATE_GATEWAY_JWT_AUDIENCE=queues", "QUEENGATE_GATEWAY_JWT_SECRET=" + string(secret),
 		"QUEENGATE_GATEWAY_JWT_KEYS=ed=" + edFile + ",rs=" + rsFile,
-	}, filepath.Join(dir, "data"), "--postgres", pgtest.DSN(t))
+	}, filepath.Join(dir, "data"), "--postgres", migratedDSN(t))
 	if err != nil {
 		t.Fatal(err)
 	}

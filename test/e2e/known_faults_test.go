@@ -20,7 +20,6 @@ import (
 	"github.com/prometheus/common/model"
 
 	"github.com/queengate/queengate/internal/testkit/launch"
-	"github.com/queengate/queengate/internal/testkit/pgtest"
 )
 
 // The faults of Queen's proxy that nothing but the running system can show to be
@@ -250,7 +249,7 @@ func TestTooFewOpenFilesAreToldAtTheStart(t *testing.T) {
 	}
 	ctx, cancel := launch.Deadline(time.Minute)
 	defer cancel()
-	p, err := launch.Up(ctx, limited, filepath.Join(dir, "data"), nil, "--postgres", pgtest.DSN(t))
+	p, err := launch.Up(ctx, limited, filepath.Join(dir, "data"), nil, "--postgres", migratedDSN(t))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -277,7 +276,7 @@ var boundedLabels = []string{
 // theirs is in the operators' scrape, and there are as many series as ten tenants make.
 func TestTenantsMakeNoSeries(t *testing.T) {
 	t.Parallel()
-	s, err := startWith([]string{"QUEENGATE_LOG_LEVEL=warn"}, dataDir(t), "--postgres", pgtest.DSN(t))
+	s, err := startWith([]string{"QUEENGATE_LOG_LEVEL=warn"}, dataDir(t), "--postgres", migratedDSN(t))
 	if err != nil {
 		t.Fatal(err)
 	}

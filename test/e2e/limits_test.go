@@ -172,9 +172,9 @@ func TestAnOverRateGroupDrains(t *testing.T) {
 // TestVanishingClients parks two thousand polls whose clients then vanish, half over TLS: slots, goroutines and broker
 // waiters all come back.
 func TestVanishingClients(t *testing.T) {
-	// Not parallel: it counts goroutines of the whole process.
+	t.Parallel()
 	const polls = 2000
-	s, err := startSystem(dataDir(t))
+	s, err := startSystem(dataDir(t), "--postgres", migratedDSN(t)) // its own, since goroutines are counted per process
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -12,7 +12,6 @@ import (
 
 	"github.com/pquerna/otp/totp"
 
-	"github.com/queengate/queengate/internal/testkit/pgtest"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -25,7 +24,7 @@ const (
 // startLogins starts a system for a test that fails logins, which would throttle the other tests of a shared one.
 func startLogins(t *testing.T, addr string, env ...string) adminClient {
 	t.Helper()
-	s, err := startWith(append(env, trustLoopback), t.TempDir(), "--postgres", pgtest.DSN(t), "--http", addr)
+	s, err := startWith(append(env, trustLoopback), t.TempDir(), "--postgres", migratedDSN(t), "--http", addr)
 	if err != nil {
 		t.Fatal(err)
 	}

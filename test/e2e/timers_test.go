@@ -32,7 +32,7 @@ func (r reply) shows(t *testing.T, status int, texts ...string) {
 
 // startEncrypting starts a private system with an encryption key.
 func startEncrypting(t *testing.T) *cluster {
-	s, err := startWith([]string{"QUEENGATE_BROKER_ENCRYPTION_KEY=" + strings.Repeat("0123456789abcdef", 4)}, dataDir(t))
+	s, err := startWith([]string{"QUEENGATE_BROKER_ENCRYPTION_KEY=" + strings.Repeat("0123456789abcdef", 4)}, dataDir(t), "--postgres", migratedDSN(t))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -18,8 +18,6 @@ import (
 	traces "go.opentelemetry.io/proto/otlp/trace/v1"
 	"google.golang.org/protobuf/encoding/prototext"
 	"google.golang.org/protobuf/proto"
-
-	"github.com/queengate/queengate/internal/testkit/pgtest"
 )
 
 // span is a span as a collector gets it.
@@ -161,7 +159,7 @@ func TestTracesReachFromTheClientToTheDatabase(t *testing.T) {
 	r := newReceiver(t)
 	dir := dataDir(t)
 	s, err := startWith([]string{"OTEL_EXPORTER_OTLP_ENDPOINT=" + r.URL, "OTEL_EXPORTER_OTLP_HEADERS=x-collector-key=" + collectorKey},
-		filepath.Join(dir, "data"), "--postgres", pgtest.DSN(t))
+		filepath.Join(dir, "data"), "--postgres", migratedDSN(t))
 	if err != nil {
 		t.Fatal(err)
 	}

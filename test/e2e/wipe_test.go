@@ -17,7 +17,6 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/redis/go-redis/v9"
 
-	"github.com/queengate/queengate/internal/testkit/pgtest"
 	"github.com/queengate/queengate/internal/testkit/redistest"
 )
 
@@ -195,7 +194,7 @@ func (f *fleet) maintenance(cellKey string, on bool) {
 func TestATenantIsWipedThroughAKillOfEverything(t *testing.T) {
 	t.Parallel()
 	server := redistest.New(t)
-	f := startFleetOn(t, pgtest.DSN(t), 1, "QUEENGATE_GATEWAY_WIPE_SETTLE=0s", "QUEENGATE_REDIS_URL=unix://"+server.Options().Addr)
+	f := startFleetOn(t, migratedDSN(t), 1, "QUEENGATE_GATEWAY_WIPE_SETTLE=0s", "QUEENGATE_REDIS_URL=unix://"+server.Options().Addr)
 	var cellKey string
 	for _, e := range f.env {
 		if v, ok := strings.CutPrefix(e, "QUEENGATE_GATEWAY_CELL_KEY_FILE="); ok {
