@@ -133,9 +133,8 @@ func TestHTTPIsForListedNetworksOnly(t *testing.T) {
 	if _, err := f.KeySet(plain.URL)(t.Context()); err == nil || plain.accepted.Load() != 0 {
 		t.Errorf("%v, %d connections", err, plain.accepted.Load())
 	}
-	// The address is public, and nobody is there to ask: it is refused before.
-	f = NewFetcher(FetcherConfig{Resolver: resolverTo(t, netip.MustParseAddr("8.8.8.8"))})
-	if _, err := f.KeySet("http://keys.example")(t.Context()); err == nil || !strings.Contains(err.Error(), "not public") {
+	// Only the check is called, so that a broken one cannot make this test connect to a public address.
+	if err := f.admit(netip.MustParseAddr("8.8.8.8"), false); !errors.Is(err, errNeedsHTTPS) {
 		t.Errorf("http to a public address: %v", err)
 	}
 }
