@@ -3,6 +3,7 @@ package memory
 import (
 	"context"
 	"runtime"
+	"runtime/debug"
 	"testing"
 	"testing/synctest"
 
@@ -69,6 +70,8 @@ func TestOnlyWhatWouldLieSpareIsGivenBack(t *testing.T) {
 // TestGarbageLiesSpareUntilItIsGivenBack reads the heap of this process.
 func TestGarbageLiesSpareUntilItIsGivenBack(t *testing.T) {
 	u := New(prometheus.NewRegistry())
+	defer debug.SetGCPercent(debug.SetGCPercent(-1)) // or the runtime may return the garbage first
+	u.free()
 	const much = 64 << 20
 	before := u.read()
 	held := make([]byte, much)
