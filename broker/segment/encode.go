@@ -37,7 +37,7 @@ const (
 	headerLen   = 16
 	tableEntry  = 4
 	version     = 1
-	minCompress = 512 // below it zstd costs more than it saves
+	minCompress = 1024 // below it zstd costs more than it saves
 )
 
 const (
