@@ -424,12 +424,10 @@ func (p *popping) claim(ids []int64, queues []string, gates []store.Gate) (*clai
 	if p.scope != nil {
 		c.Gates = gates
 	}
-	var cached *segment.Reader // held here, because the cache may evict it during the claim
-	if len(ids) == 1 {
-		key := cache.SegmentKey{Life: c.Of.Life, Partition: ids[0], Base: p.ticket.Segment()}
-		if cached = p.b.segments.Get(key); cached != nil {
-			c.Cached = &store.StoredSegment{Base: key.Base, Life: key.Life}
-		}
+	key := cache.SegmentKey{Life: c.Of.Life, Partition: ids[0], Base: p.ticket.Segment()}
+	cached := p.b.segments.Get(key) // held here, because the cache may evict it during the claim
+	if cached != nil {
+		c.Cached = &store.StoredSegment{Base: key.Base, Life: key.Life}
 	}
 	verdicts, err := p.claimWithinBudget(c)
 	if err != nil {
@@ -445,14 +443,11 @@ func (p *popping) claim(ids []int64, queues []string, gates []store.Gate) (*clai
 
 // newClaim describes the pop to the store, with a new lease id.
 func (p *popping) newClaim(ids []int64, g store.Gate) store.Claim {
-	partitions := p.partitions
-	if len(ids) == 1 {
-		partitions = 1 // the store has a shorter statement for that
-	}
 	return store.Claim{
 		Candidates: ids, Group: p.key.Group, Worker: p.share().Stamp(httpkit.NewUUID()),
 		Of: g.Of, Lease: g.Lease, Delay: g.Delay, Window: g.Window, WindowFull: p.b.cfg.WindowFull,
-		Budget: p.budget, Bytes: maxPopBytes, MaxPartitions: partitions, AutoAck: p.q.AutoAck, Conflate: p.conflate,
+		Budget: p.budget, Bytes: maxPopBytes, MaxPartitions: p.partitions, AutoAck: p.q.AutoAck, Conflate: p.conflate,
+		Ready: len(ids) == 1 || p.scope == nil && !p.missed,
 	}
 }
 

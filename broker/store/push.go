@@ -15,7 +15,7 @@ import (
 )
 
 var pushBundle = hotStatement("push", `SELECT ordinal, status, frame, at_offset, last_offset, created_at
-FROM queen.push_bundle($1, $2, $3, $4, $5, $6, $7, $8, $9, $10)`, true)
+FROM queen.push_bundle($1, $2, $3, $4, $5, $6, $7, $10, $8, $9)`, true)
 
 // PushBundle stores many segments in one statement and one commit. Verdicts are in input order; each segment stands
 // for itself, so one that is busy, missing, plaintext or holds a duplicate leaves the others stored.
@@ -75,9 +75,9 @@ func (s *Store) push(ctx context.Context, segs []Segment, wait bool) ([]PushVerd
 	c.int8s(n, func(i int) int64 { return segs[order[i]].Verified.in(life) })
 	c.int8s(n, func(i int) int64 { return segs[order[i]].DedupWindow.Microseconds() })
 	c.uuids(n, func(i int) uuid.UUID { return segs[order[i]].Tenant })
-	c.byteas(n, func(i int) []byte { return segs[order[i]].Blob })
 	c.byteas(n, func(i int) []byte { return segs[order[i]].Hashes })
 	c.bools(n, func(i int) bool { return segs[order[i]].Sealed })
+	c.byteas(n, func(i int) []byte { return segs[order[i]].Blob }) // last, or pgx copies them again to grow its buffer
 
 	answered := 0
 	claimed, err := pushAndClaim(ctx, conn.Conn(), segs, c, func(row [][]byte) {

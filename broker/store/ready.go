@@ -15,7 +15,7 @@ import (
 
 var claimReadyCall = hotStatement("claim ready", `SELECT candidate, uid, name, after, through, attempt, until, last_offset,
   base_offset, end_offset, created_at, blob
-FROM queen.claim_ready($1, $2, $3, $4, $5, $6, $7, $8, $9)`, true)
+FROM queen.claim_ready($1, $2, $3, $4, $5, $6, $7, $8, $9, $10)`, true)
 
 // Columns of queen.claim_ready.
 const (
@@ -33,8 +33,7 @@ const (
 	readyBlob
 )
 
-// claimReady takes, for the pops that want one partition of a queue that defers nothing, the first candidate. Pops that
-// got nothing stay as they were.
+// claimReady takes the readyCandidates of each pop. Pops that got nothing stay as they were.
 func (s *Store) claimReady(ctx context.Context, conn *pgx.Conn, b *claimBundle) error {
 	e, ok := b.ready(s.leaseAsync)
 	if !ok {
@@ -46,47 +45,38 @@ func (s *Store) claimReady(ctx context.Context, conn *pgx.Conn, b *claimBundle) 
 
 // ready builds the statement of claimReady, if any pop qualifies. The caller releases its call.
 func (b *claimBundle) ready(async bool) (execution, bool) {
-	pops := make([]int, 0, len(b.claims))
+	slots := make([]slot, 0, len(b.claims))
 	for i := range b.claims {
-		p := &b.claims[i]
-		if len(p.Candidates) == 0 || !b.open[i][0] || p.AutoAck || p.Conflate || p.MaxPartitions != 1 {
-			continue
+		for j := range b.readyCandidates(i) {
+			slots = append(slots, slot{i, j})
 		}
-		if g := p.gate(0); g.Delay > 0 || g.Window > 0 {
-			continue
-		}
-		key := claimKey{p.Candidates[0], p.Group}
-		if _, twice := b.keys[key]; twice {
-			continue
-		}
-		b.keys[key] = slot{i, 0}
-		pops = append(pops, i)
 	}
 	clear(b.keys)
-	if len(pops) == 0 {
+	if len(slots) == 0 {
 		return execution{}, false
 	}
 	c := newCall()
-	n, pop := len(pops), func(i int) *Claim { return &b.claims[pops[i]] }
+	n, pop := len(slots), func(i int) *Claim { return &b.claims[slots[i].claim] }
 	c.texts(n, func(i int) string { return pop(i).Group })
 	c.uuids(n, func(i int) uuid.UUID { return pop(i).Worker })
-	c.int8s(n, func(i int) int64 { return pop(i).gate(0).Lease.Milliseconds() })
+	c.int8s(n, func(i int) int64 { return pop(i).gate(slots[i].candidate).Lease.Milliseconds() })
 	c.int8s(n, func(i int) int64 { return int64(max(pop(i).Budget, 1)) })
 	c.int8s(n, func(i int) int64 { return min(pop(i).bytes(), cmp.Or(pop(i).Memory, math.MaxInt64)) })
-	c.int8s(n, func(i int) int64 { return pop(i).Candidates[0] })
+	c.int8s(n, func(i int) int64 { return pop(i).Candidates[slots[i].candidate] })
 	c.bool(async)
-	c.int8s(n, func(i int) int64 { return pop(i).gate(0).Of.Queue })
+	c.int8s(n, func(i int) int64 { return pop(i).gate(slots[i].candidate).Of.Queue })
 	c.int8s(n, func(i int) int64 {
-		if s := pop(i).Cached; s != nil && s.Life == b.life {
+		if s := pop(i).Cached; s != nil && s.Life == b.life && slots[i].candidate == 0 {
 			return s.Base
 		}
 		return -1
 	})
+	c.int4s(n, func(i int) int32 { return int32(slots[i].claim) })
 	return execution{claimReadyCall, c, func(r [][]byte) {
-		i := pops[asInt8(r[readyCandidate])-1]
-		out := &b.results[i][0]
+		at := slots[asInt8(r[readyCandidate])-1]
+		out := &b.results[at.claim][at.candidate]
 		if out.Status != ClaimTook {
-			b.took[i], b.open[i][0] = true, false
+			b.took[at.claim], b.open[at.claim][at.candidate] = true, false
 			*out = Claimed{
 				PartitionID: out.PartitionID, Status: ClaimTook, UID: uuid.UUID(r[readyUID]), Name: string(r[readyName]),
 				After: asInt8(r[readyAfter]), Through: asInt8(r[readyThrough]), LastOffset: asInt8(r[readyLast]),
@@ -97,6 +87,26 @@ func (b *claimBundle) ready(async bool) (execution, bool) {
 			Base: asInt8(r[readyBase]), End: asInt8(r[readyEnd]), CreatedAt: asTime(r[readyCreated]), Blob: bytes.Clone(r[readyBlob]), Life: b.life,
 		})
 	}}, true
+}
+
+// readyCandidates returns how many leading candidates of pop i go to queen.claim_ready, and notes them in keys.
+func (b *claimBundle) readyCandidates(i int) int {
+	p := &b.claims[i]
+	if p.AutoAck || p.Conflate || !p.Ready && p.MaxPartitions != 1 {
+		return 0
+	}
+	n := len(p.Candidates)
+	if p.MaxPartitions > 0 {
+		n = min(n, p.MaxPartitions)
+	}
+	for j, id := range p.Candidates[:n] {
+		key, g := claimKey{id, p.Group}, p.gate(j)
+		if _, twice := b.keys[key]; twice || !b.open[i][j] || g.Delay > 0 || g.Window > 0 {
+			return 0
+		}
+		b.keys[key] = slot{i, j}
+	}
+	return n
 }
 
 var ackCompletedCall = hotStatement("ack completed", `SELECT ordinal, outcome, partition_id, queue_id, queue, before, committed,

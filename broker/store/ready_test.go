@@ -2,7 +2,11 @@ package store
 
 import (
 	"fmt"
+	"math/rand/v2"
 	"testing"
+
+	"github.com/google/go-cmp/cmp"
+	"github.com/google/go-cmp/cmp/cmpopts"
 
 	"github.com/queengate/queengate/wire"
 )
@@ -84,6 +88,46 @@ func TestACachedSegmentOfAnotherIncarnationIsReadAgain(t *testing.T) {
 	}
 }
 
+func TestAReadyClaimTakesWhatTheGeneralOneTakes(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	random := rand.New(rand.NewPCG(1, 2))
+	lanes := []lane{w.lane("a"), w.lane("b"), w.lane("c"), w.lane("d"), w.lane("e"), w.lane("f")}
+	for _, l := range lanes {
+		w.push(l, 1, 3, 2, 4)
+	}
+	w.exec("UPDATE queen.log_partitions SET retained_bytes = 4") // a byte per segment
+	for round := range 60 {
+		groups := []string{fmt.Sprint("general", round), fmt.Sprint("ready", round)}
+		for _, l := range lanes {
+			if random.IntN(12) > 0 { // else the cursor is missing
+				w.exec("INSERT INTO queen.log_consumers (partition_id, consumer_group, committed) SELECT $1, unnest($2::text[]), $3", l.id, groups, random.IntN(11)-1)
+			}
+		}
+		random.Shuffle(len(lanes), func(i, j int) { lanes[i], lanes[j] = lanes[j], lanes[i] })
+		budget, partitions, memory, leased := 1+random.IntN(25), random.IntN(5), random.Int64N(16), random.IntN(6) == 0
+		var got [2][][]Claimed
+		for i, group := range groups {
+			if leased {
+				w.pop(w.claim(group, lanes[1]))
+			}
+			claims := []Claim{w.claim(group, lanes[:4]...), w.claim(group, lanes[4:]...)}
+			for k := range claims {
+				c := &claims[k]
+				c.Budget, c.MaxPartitions, c.Memory, c.Ready = budget, partitions, memory, i == 1
+			}
+			var err error
+			if got[i], err = w.store.ClaimBundle(w.ctx, claims); err != nil {
+				t.Fatal(err)
+			}
+		}
+		onlyTaken := cmpopts.IgnoreSliceElements(func(v Claimed) bool { return v.Status != ClaimTook && v.Status != ClaimTooLarge })
+		if d := cmp.Diff(got[0], got[1], onlyTaken, cmpopts.IgnoreFields(Claimed{}, "Expires")); d != "" {
+			t.Fatalf("round %d (-general +ready):\n%s", round, d)
+		}
+	}
+}
+
 // Versions made by an open transaction cannot be pruned, like those that a backup's snapshot keeps.
 func TestPushClaimAndAckDoNotReadOldRowVersions(t *testing.T) {
 	t.Parallel()
@@ -96,7 +140,7 @@ func TestPushClaimAndAckDoNotReadOldRowVersions(t *testing.T) {
 	pagesRead := func(from int) (n int) {
 		_, err := conn.Exec(w.ctx, fmt.Sprintf(`BEGIN; DO $$ BEGIN FOR i IN %d..%d LOOP
     PERFORM queen.push_bundle(false, '{%[3]d}', '{1}', '{1}', '{-1}', '{0}', '{%[4]s}', '{x}', '{x}');
-    PERFORM queen.claim_ready('{%[5]s}', '{%[6]s}', '{600000}', '{1}', '{1000}', '{%[3]d}', false, NULL, NULL);
+    PERFORM queen.claim_ready('{%[5]s}', '{%[6]s}', '{600000}', '{1}', '{1000}', '{%[3]d}', false, NULL, NULL, NULL);
     ASSERT (SELECT released FROM queen.ack_completed('{%[4]s}', '{%[7]s}', '{%[5]s}', '{%[6]s}', ARRAY[i], ARRAY[i]));
 END LOOP; END $$`, from, from+cycles-1, l.id, w.tenant, c.Group, c.Worker, l.uid))
 		if err == nil {

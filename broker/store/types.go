@@ -69,7 +69,7 @@ type Segment struct {
 	Sealed      bool          // every payload in it is encrypted
 
 	Queue string // of the partition, for whoever adds Claims; the store does not read it
-	// Claims are tried after the push, in its commit. Each has this partition as its only candidate, and MaxPartitions 1.
+	// Claims are tried after the push, in its commit. Each has this partition as its only candidate, and is Ready.
 	// Those with AutoAck, Conflate, a Delay or a Window are skipped.
 	Claims []Claim
 }
@@ -167,6 +167,7 @@ type Claim struct {
 	Conflate      bool           // lease all that is visible, deliver the newest message of it; not with AutoAck
 	Memory        int64          // bounds the payload bytes of the whole segments returned, see ClaimTooLarge; 0: no bound
 	Cached        *StoredSegment // a segment of the first candidate that the caller has; it may come back without its Blob
+	Ready         bool           // every candidate is probably free and needed, so a shorter statement is tried first
 }
 
 // Gate is what the queue of one candidate asks for.

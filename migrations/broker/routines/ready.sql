@@ -5,16 +5,19 @@
 -- `key BETWEEN x AND x ORDER BY key DESC LIMIT 1` reads the index backward, so it usually meets a row's newest version
 -- first, and the update then goes by ctid. `key = x` would visit every version that an old snapshot keeps alive.
 
--- claim_ready leases the next messages of many (partition, group) pairs, each for a pop that wants one partition and
--- whose queue defers nothing. A pair is taken if its cursor is free, messages wait behind it and retention has removed
+-- claim_ready leases the next messages of many (partition, group) pairs, for pops whose queue defers nothing.
+-- A pair is taken if its cursor is free, messages wait behind it and retention has removed
 -- none of them, nor are they too much: at most p_budget[i] messages from the cursor, of p_bytes[i] in whole segments.
 -- p_queue[i] is the queue that the partition is of, 0 whichever it is. A pair may appear only once in a call.
 -- The blob is NULL for the segment that begins at p_cached[i], which the caller has already.
 --
+-- Pairs with the same p_pop[i] belong to one pop and share its budget and bytes, in order. If one of them cannot be
+-- taken, none is. NULL makes each pair a pop of its own.
+--
 -- Cursors are locked with SKIP LOCKED. One that changed after the statement's snapshot is not taken.
 CREATE OR REPLACE FUNCTION queen.claim_ready(
     p_group text[], p_worker uuid[], p_lease_ms bigint[], p_budget bigint[], p_bytes bigint[], p_candidate bigint[],
-    p_relaxed boolean, p_queue bigint[], p_cached bigint[])
+    p_relaxed boolean, p_queue bigint[], p_cached bigint[], p_pop integer[])
 RETURNS TABLE (
     candidate bigint, uid uuid, name text, after bigint, through bigint, attempt integer, until timestamptz,
     last_offset bigint, base_offset bigint, end_offset bigint, created_at timestamptz, blob bytea)
@@ -24,6 +27,7 @@ SET enable_seqscan = off
 SET enable_bitmapscan = off
 SET enable_hashjoin = off
 SET enable_mergejoin = off
+SET enable_memoize = off
 SET jit = off
 AS $$
 #variable_conflict use_column
@@ -34,37 +38,50 @@ BEGIN
         PERFORM set_config('synchronous_commit', 'off', true);
     END IF;
     RETURN QUERY
-    WITH moved AS (
+    WITH locked AS (
+        SELECT c.pos, c.id, coalesce(p_pop[c.pos], c.pos) AS pop, p.uid, p.name, p.last_offset, l.ctid, l.committed
+          FROM unnest(p_candidate) WITH ORDINALITY AS c(id, pos)
+         CROSS JOIN LATERAL (
+                SELECT p.queue_id, p.uid, p.name, p.last_offset, p.log_start FROM queen.log_partitions p
+                 WHERE p.id BETWEEN c.id AND c.id ORDER BY p.id DESC LIMIT 1) p
+         CROSS JOIN LATERAL (
+                SELECT l.ctid, l.committed FROM queen.log_consumers l
+                 WHERE l.partition_id = c.id AND l.consumer_group BETWEEN p_group[c.pos] AND p_group[c.pos]
+                   AND p.last_offset > l.committed AND p.log_start <= l.committed + 1
+                   AND (l.lease_expires_at IS NULL OR l.lease_expires_at <= v_now)
+                 ORDER BY l.consumer_group DESC LIMIT 1
+                   FOR NO KEY UPDATE SKIP LOCKED) l
+         WHERE p.queue_id = coalesce(nullif(p_queue[c.pos], 0), p.queue_id)
+    ), cut AS (
+        SELECT l.*, l.last_offset - greatest(0,
+                    sum(l.last_offset - l.committed) OVER (PARTITION BY l.pop ORDER BY l.pos ROWS UNBOUNDED PRECEDING)::bigint
+                    - p_budget[l.pos]) AS through
+          FROM locked l
+    ), weighed AS (
+        SELECT c.*, h.base_offset, count(*) OVER pop AS ready,
+               sum(CASE WHEN h.end_offset >= c.through THEN h.raw_bytes ELSE (
+                    SELECT sum(g.raw_bytes) FROM queen.log_segments g
+                     WHERE g.partition_id = c.id AND g.base_offset BETWEEN h.base_offset AND c.through) END) OVER pop AS bytes
+          FROM cut c
+         CROSS JOIN LATERAL (
+                -- The segment that holds the first message.
+                SELECT h.base_offset, h.end_offset, h.raw_bytes FROM queen.log_segments h
+                 WHERE h.partition_id = c.id AND h.base_offset <= c.committed + 1
+                 ORDER BY h.base_offset DESC LIMIT 1) h
+        WINDOW pop AS (PARTITION BY c.pop)
+    ), moved AS (
         UPDATE queen.log_consumers k
-           SET batch_end = l.through,
+           SET batch_end = c.through,
                worker_id = p_worker[c.pos],
                lease_expires_at = v_now + p_lease_ms[c.pos] * interval '1 ms',
                lease_acquired_at = v_now,
                lease_conflated = false,
                attempt_offset = k.committed + 1,
                attempt_count = CASE WHEN k.attempt_offset = k.committed + 1 THEN k.attempt_count + 1 ELSE 1 END
-          FROM unnest(p_candidate) WITH ORDINALITY AS c(id, pos)
-         CROSS JOIN LATERAL (
-                SELECT p.queue_id, p.uid, p.name, p.last_offset, p.log_start, p.retained_bytes FROM queen.log_partitions p
-                 WHERE p.id BETWEEN c.id AND c.id ORDER BY p.id DESC LIMIT 1) p
-         CROSS JOIN LATERAL (
-                SELECT l.ctid, l.committed, least(p.last_offset, l.committed + p_budget[c.pos]) AS through
-                  FROM queen.log_consumers l
-                 WHERE l.partition_id = c.id AND l.consumer_group BETWEEN p_group[c.pos] AND p_group[c.pos]
-                   AND p.last_offset > l.committed AND p.log_start <= l.committed + 1
-                   AND (l.lease_expires_at IS NULL OR l.lease_expires_at <= v_now)
-                 ORDER BY l.consumer_group DESC LIMIT 1
-                   FOR NO KEY UPDATE SKIP LOCKED) l
-         CROSS JOIN LATERAL (
-                -- The segment that holds the first message.
-                SELECT h.base_offset, h.end_offset, h.raw_bytes FROM queen.log_segments h
-                 WHERE h.partition_id = c.id AND h.base_offset <= l.committed + 1
-                 ORDER BY h.base_offset DESC LIMIT 1) h
-         WHERE k.ctid = l.ctid AND p.queue_id = coalesce(nullif(p_queue[c.pos], 0), p.queue_id)
-           AND (p.retained_bytes <= p_bytes[c.pos] OR p_bytes[c.pos] >= CASE WHEN h.end_offset >= l.through THEN h.raw_bytes ELSE (
-                SELECT sum(g.raw_bytes) FROM queen.log_segments g
-                 WHERE g.partition_id = c.id AND g.base_offset BETWEEN h.base_offset AND l.through) END)
-        RETURNING c.pos, c.id, p.uid, p.name, p.last_offset, h.base_offset, k.committed, k.batch_end, k.attempt_count, k.lease_expires_at
+          FROM weighed c
+         WHERE k.ctid = c.ctid AND c.through > c.committed AND c.bytes <= p_bytes[c.pos]
+           AND c.ready = coalesce(cardinality(array_positions(p_pop, c.pop::integer)), 1)
+        RETURNING c.pos, c.id, c.uid, c.name, c.last_offset, c.base_offset, k.committed, k.batch_end, k.attempt_count, k.lease_expires_at
     )
     SELECT m.pos, m.uid, m.name, m.committed, m.batch_end, m.attempt_count, m.lease_expires_at, m.last_offset,
            g.base_offset, g.end_offset, g.created_at, CASE WHEN g.base_offset = p_cached[m.pos] THEN NULL ELSE g.blob END
@@ -75,7 +92,7 @@ BEGIN
              ORDER BY g.base_offset) g;
 END $$;
 
--- As the brokers of the release before call it: without p_cached.
+-- As the brokers of the release before call it: without p_cached and p_pop.
 CREATE OR REPLACE FUNCTION queen.claim_ready(
     p_group text[], p_worker uuid[], p_lease_ms bigint[], p_budget bigint[], p_bytes bigint[], p_candidate bigint[],
     p_relaxed boolean, p_queue bigint[])
@@ -84,7 +101,7 @@ RETURNS TABLE (
     last_offset bigint, base_offset bigint, end_offset bigint, created_at timestamptz, blob bytea)
 LANGUAGE sql
 AS $$
-    SELECT * FROM queen.claim_ready(p_group, p_worker, p_lease_ms, p_budget, p_bytes, p_candidate, p_relaxed, p_queue, NULL)
+    SELECT * FROM queen.claim_ready(p_group, p_worker, p_lease_ms, p_budget, p_bytes, p_candidate, p_relaxed, p_queue, NULL, NULL)
 $$;
 
 -- As older brokers call it: without p_queue.
@@ -116,6 +133,7 @@ SET enable_seqscan = off
 SET enable_bitmapscan = off
 SET enable_hashjoin = off
 SET enable_mergejoin = off
+SET enable_memoize = off
 SET jit = off
 AS $$
 #variable_conflict use_column
