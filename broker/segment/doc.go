@@ -28,7 +28,7 @@
 //	         …  16 message id (flag 16)
 //	         …     the payload with any headers (wire.PushItem.Content), up to the frame's end
 //
-// The table makes slicing free of walks. Bodies below 512 bytes, bodies that zstd cannot shrink by an eighth and those
+// The table makes slicing free of walks. Bodies below 1 KiB, bodies that zstd cannot shrink by an eighth and those
 // that are for the most part encrypted stay raw. Unknown versions, codecs and flags are refused, never guessed at.
 //
 // # Threats

@@ -15,7 +15,7 @@ import (
 )
 
 var pushBundle = hotStatement("push", `SELECT ordinal, status, frame, at_offset, last_offset, created_at
-FROM queen.push_bundle($1, $2, $3, $4, $5, $6, $7, $10, $8, $9)`, true)
+FROM queen.push_bundle($1, $2, $3, $4, $5, $6, $7, $8, $9, $10)`, true)
 
 // PushBundle stores many segments in one statement and one commit. Verdicts are in input order; each segment stands
 // for itself, so one that is busy, missing, plaintext or holds a duplicate leaves the others stored.
@@ -69,15 +69,8 @@ func (s *Store) push(ctx context.Context, segs []Segment, wait bool) ([]PushVerd
 	c := newCall()
 	defer c.release()
 	c.bool(wait)
-	c.int8s(n, func(i int) int64 { return segs[order[i]].PartitionID })
-	c.int4s(n, func(i int) int32 { return int32(segs[order[i]].Count) })
-	c.int8s(n, func(i int) int64 { return segs[order[i]].RawBytes })
-	c.int8s(n, func(i int) int64 { return segs[order[i]].Verified.in(life) })
-	c.int8s(n, func(i int) int64 { return segs[order[i]].DedupWindow.Microseconds() })
-	c.uuids(n, func(i int) uuid.UUID { return segs[order[i]].Tenant })
-	c.byteas(n, func(i int) []byte { return segs[order[i]].Hashes })
+	c.transactionSegments(segs, order, life)
 	c.bools(n, func(i int) bool { return segs[order[i]].Sealed })
-	c.byteas(n, func(i int) []byte { return segs[order[i]].Blob }) // last, or pgx copies them again to grow its buffer
 
 	answered := 0
 	claimed, err := pushAndClaim(ctx, conn.Conn(), segs, c, func(row [][]byte) {
@@ -122,6 +115,19 @@ func (s *Store) push(ctx context.Context, segs []Segment, wait bool) ([]PushVerd
 		}
 	}
 	return verdicts, nil
+}
+
+// transactionSegments writes the parameters from partitions to hashes, which pushes and transactions have in common.
+func (c *call) transactionSegments(segs []Segment, order []int, life pg.Life) {
+	n := len(order)
+	c.int8s(n, func(i int) int64 { return segs[order[i]].PartitionID })
+	c.int4s(n, func(i int) int32 { return int32(segs[order[i]].Count) })
+	c.int8s(n, func(i int) int64 { return segs[order[i]].RawBytes })
+	c.int8s(n, func(i int) int64 { return segs[order[i]].Verified.in(life) })
+	c.int8s(n, func(i int) int64 { return segs[order[i]].DedupWindow.Microseconds() })
+	c.uuids(n, func(i int) uuid.UUID { return segs[order[i]].Tenant })
+	c.byteas(n, func(i int) []byte { return segs[order[i]].Blob })
+	c.byteas(n, func(i int) []byte { return segs[order[i]].Hashes })
 }
 
 // errClaimFailed reports that a push was rolled back only because of the claims in its transaction.

@@ -375,19 +375,6 @@ func (x *transact) write(c *call, width int64) {
 	c.bools(n, func(i int) bool { return segs[order[i]].Sealed })
 }
 
-// transactionSegments writes the parameters t_partitions to t_hashes.
-func (c *call) transactionSegments(segs []Segment, order []int, life pg.Life) {
-	n := len(order)
-	c.int8s(n, func(i int) int64 { return segs[order[i]].PartitionID })
-	c.int4s(n, func(i int) int32 { return int32(segs[order[i]].Count) })
-	c.int8s(n, func(i int) int64 { return segs[order[i]].RawBytes })
-	c.int8s(n, func(i int) int64 { return segs[order[i]].Verified.in(life) })
-	c.int8s(n, func(i int) int64 { return segs[order[i]].DedupWindow.Microseconds() })
-	c.uuids(n, func(i int) uuid.UUID { return segs[order[i]].Tenant })
-	c.byteas(n, func(i int) []byte { return segs[order[i]].Blob })
-	c.byteas(n, func(i int) []byte { return segs[order[i]].Hashes })
-}
-
 // absorb takes one row. It reports whether the row says that the transaction was carried out.
 func (x *transact) absorb(r [][]byte) (applied bool) {
 	switch asInt4(r[transactKind]) {
