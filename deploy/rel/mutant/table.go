@@ -279,7 +279,7 @@ var All = append([]Mutant{
 	{
 		"a push that a broker refused keeps its places",
 		edit("proxy/forward.go", "	case status >= 500 && saysNone(a):\n		g.refund(ex)\n", "	case status >= 500 && saysNone(a):\n		ex.admission = nil\n"),
-		Kill{Run: gates("G3", "N4:refusals", "-load", "30s"), Rule: "C5"},
+		test("./proxy", "TestAPushThatStoresNothingHoldsNoName"),
 	},
 	{
 		"a deleted queue keeps its place",
