@@ -25,11 +25,11 @@ type group struct {
 }
 
 // groupNames are the names of groups, in order.
-var groupNames = []string{"push", "gateway", "neighbour", "refuse", "consume", "ephemeral", "kv", "flow", "latency", "history", "scale", "cell", "timers", "control", "proxies", "idle"}
+var groupNames = []string{"push", "gateway", "neighbour", "refuse", "consume", "ephemeral", "kv", "flow", "latency", "history", "scale", "cell", "timers", "control", "preview", "proxies", "idle"}
 
 // groups lists the topics in the order in which they run. Those that fill the database come last.
 func (w *world) groups() []group {
-	return []group{w.pushes(), w.gateways(), w.neighbours(), w.refusals(), w.consumption(), w.ephemeral(), w.keyValue(), w.flows(), w.latencies(), w.past(), w.scale(), w.cells(), w.timers(), w.control(), w.proxies(), w.idleness()}
+	return []group{w.pushes(), w.gateways(), w.neighbours(), w.refusals(), w.consumption(), w.ephemeral(), w.keyValue(), w.flows(), w.latencies(), w.past(), w.scale(), w.cells(), w.timers(), w.control(), w.preview(), w.proxies(), w.idleness()}
 }
 
 // kase is one thing that is measured.

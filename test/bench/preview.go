@@ -32,8 +32,15 @@ func (w *world) preview() group {
 	}
 	measure := func(ctx context.Context, _ time.Duration) (out sample, _ error) {
 		err := with(ctx, func(c launch.Credentials) error {
+			cold, err := timePreview(ctx, c)
+			if err != nil {
+				return err
+			}
 			took, err := timePreview(ctx, c)
-			out.figures = []figure{{"preview of two rates, a size and a count", "ms", ms(took), 5000, 5000}}
+			out.figures = []figure{
+				{"preview of two rates, a size and a count", "ms", ms(took), 5000, 5000},
+				{"the same, right after PostgreSQL starts", "ms", ms(cold), 0, 0},
+			}
 			return err
 		})
 		return out, err
