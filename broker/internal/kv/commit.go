@@ -13,17 +13,10 @@ import (
 
 // Commits are shared within a tenant only: a batch waits for key locks, and must not keep other tenants waiting.
 const (
-	maxSessions = 5       // batches in the database, of at least four tenants
+	maxSessions = 4       // tenants with a batch in the database
 	maxWaiting  = 1 << 14 // requests, shared by fair.Budget's rule
 	batchKeys   = 256     // a batch takes calls until it has this many keys
 	listKeys    = 32      // what a list adds to that, for its extra statement
-)
-
-// A tenant's second batch runs while its first waits for the disk. It starts only if it is large enough to be worth a
-// commit, and only on a broker so quiet that no other tenant has two.
-const (
-	secondBatchCalls = 24
-	quietWorkers     = 2
 )
 
 var errOverloaded = &wire.Error{Code: wire.KVUnavailable, Detail: "too many key-value requests are waiting; try again"}
@@ -31,24 +24,6 @@ var errOverloaded = &wire.Error{Code: wire.KVUnavailable, Detail: "too many key-
 type request struct {
 	call *store.KVCall
 	done chan struct{}
-}
-
-// tenantQueue is a tenant's waiting requests. It exists while the tenant has workers.
-type tenantQueue struct {
-	requests []*request
-	workers  int // goroutines in commitAll
-}
-
-// addWorkerLocked counts one more worker for q, if it needs and may have one.
-func (a *API) addWorkerLocked(q *tenantQueue) bool {
-	first := q.workers == 0 && len(q.requests) > 0
-	second := q.workers == 1 && len(q.requests) >= secondBatchCalls && a.workers <= quietWorkers
-	if !first && !second {
-		return false
-	}
-	q.workers++
-	a.workers++
-	return true
 }
 
 // run adds a call to its tenant's next batch and waits for the outcome.
@@ -59,15 +34,10 @@ func (a *API) run(tenant uuid.UUID, call *store.KVCall) error {
 		a.mu.Unlock()
 		return errOverloaded
 	}
-	q := a.waiting[tenant]
-	if q == nil {
-		q = &tenantQueue{}
-		a.waiting[tenant] = q
-	}
-	q.requests = append(q.requests, r)
-	start := a.addWorkerLocked(q)
+	queue, running := a.waiting[tenant]
+	a.waiting[tenant] = append(queue, r)
 	a.mu.Unlock()
-	if start {
+	if !running {
 		go a.commitAll(tenant)
 	}
 	<-r.done
@@ -87,20 +57,14 @@ func (a *API) commitAll(tenant uuid.UUID) {
 	}
 }
 
-// nextBatch returns a worker's next batch, or nil if the worker is no longer needed.
 func (a *API) nextBatch(tenant uuid.UUID) []*request {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	q := a.waiting[tenant]
-	q.workers--
-	a.workers--
-	if !a.addWorkerLocked(q) {
-		if q.workers == 0 {
-			delete(a.waiting, tenant)
-		}
+	queue, n := a.waiting[tenant], 0
+	if len(queue) == 0 {
+		delete(a.waiting, tenant)
 		return nil
 	}
-	queue, n := q.requests, 0
 	for keys := 0; n < len(queue) && keys < batchKeys; n++ {
 		for _, op := range queue[n].call.Ops {
 			if keys += op.KeyCount(); op.Kind.Lists() {
@@ -108,7 +72,7 @@ func (a *API) nextBatch(tenant uuid.UUID) []*request {
 			}
 		}
 	}
-	q.requests = queue[n:]
+	a.waiting[tenant] = queue[n:]
 	a.budget.Release(tenant, int64(n))
 	return queue[:n]
 }

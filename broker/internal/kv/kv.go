@@ -45,9 +45,8 @@ type API struct {
 	sessions *fair.Places[uuid.UUID]
 
 	mu      sync.Mutex
-	waiting map[uuid.UUID]*tenantQueue
-	workers int                     // of all tenants
-	budget  *fair.Budget[uuid.UUID] // of waiting requests
+	waiting map[uuid.UUID][]*request // a tenant has an entry while its goroutine runs
+	budget  *fair.Budget[uuid.UUID]  // of waiting requests
 }
 
 // New returns an API.
@@ -55,7 +54,7 @@ func New(deps Deps) *API {
 	return &API{
 		Deps:     deps,
 		sessions: fair.NewPlaces(maxSessions, 1, maxWaiting, deps.Weigh),
-		waiting:  map[uuid.UUID]*tenantQueue{},
+		waiting:  map[uuid.UUID][]*request{},
 		budget:   fair.NewBudget[uuid.UUID](maxWaiting),
 	}
 }
