@@ -197,9 +197,20 @@ func TestSimpleKVCallsFailAlone(t *testing.T) {
 func TestSimpleAndGeneralKVCallsExcludeEachOther(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
-	inSessions(40, func(i int) { w.runKV([]wire.KVOp{incrKey("x", 1), putKey("y")}[:1+i%2]...) })
+	inSessions(40, func(i int) {
+		calls := []*KVCall{{Ops: []wire.KVOp{incrKey("x", 1)}}}
+		switch i % 3 {
+		case 1: // the general path
+			calls[0].Ops = append(calls[0].Ops, putKey("0"))
+		case 2: // enough keys to try the tenant's lock
+			for k := range 20 {
+				calls = append(calls, &KVCall{Ops: []wire.KVOp{putKey(fmt.Sprint(k))}})
+			}
+		}
+		w.store.RunKV(w.ctx, w.tenant, calls)
+	})
 	if got := w.runKV(incrKey("x", 0)).Results[0].Value; string(got) != "40" {
 		t.Errorf("40 increments gave %s", got)
 	}
-	w.wantKVRows(2)
+	w.wantKVRows(21)
 }

@@ -93,7 +93,9 @@ RETURNS TABLE (ordinal bigint, counter bytea, version bigint, created_at timesta
 LANGUAGE plpgsql SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET enable_bitmapscan = off SET enable_memoize = off AS $$
 #variable_conflict use_column
 DECLARE
-    v_state record := queen.kv_lock(p_tenant, nullif(p_locks, '{}'), 0);
+    -- One lock is cheaper than many, if nobody else is using the tenant's keys.
+    v_alone boolean := CASE WHEN cardinality(p_locks) >= 16 THEN pg_try_advisory_xact_lock(queen.kv_tenant_lock(p_tenant)) END;
+    v_state record := queen.kv_lock(p_tenant, CASE WHEN v_alone THEN NULL ELSE nullif(p_locks, '{}') END, 0);
     v_now   timestamptz := v_state.locked_at;
     v_keys  bigint;
     v_bytes bigint;
