@@ -13,7 +13,7 @@
 // A lone push leaves at once. While a flush is in flight, everything that arrives gathers behind it, so the size of a
 // bundle tunes itself to round trip × arrival rate. One flush in flight per broker is best, because more of them cut
 // the same messages into smaller bundles; a second one leaves only when the first takes several times its usual time
-// and enough is waiting (pace.go).
+// and enough is waiting, or when the first is large (pace.go).
 //
 // Bundles are filled from the tenants in turn, and so are the places for reads and for calls that wait (package fair): a
 // turn is for some partitions with a little each, or for a part of what one partition has. A lone tenant fills its

@@ -91,6 +91,7 @@ type Fuser struct {
 	waiting  int                     // frames that no flush has taken yet
 	inFlight int                     // flushes in flight, at most maxFlushes
 	flights  [maxFlushes]time.Time   // since when
+	large    [maxFlushes]bool        // whether each carries largeFlush bytes
 	armed    bool                    // a flusher is watching the flush in flight
 	pace     pace
 	cache    cache

@@ -157,6 +157,26 @@ func TestBundlesAreBounded(t *testing.T) {
 	}
 }
 
+func TestALargeFlushDoesNotDelayOtherPartitions(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		db := newFake(t, 1, 2)
+		g := newGate(db)
+		w := start(t, db, fuse.Config{})
+		long := strings.Repeat("x", 50<<10)
+		large := w.begin(partition(1, 0), long+"a", long+"b", long+"c")
+		<-g.reached
+		began := time.Now()
+		behind := w.begin(partition(1, 0), "d")
+		w.push(partition(2, 0), "e")
+		want(t, "time on the fake clock", time.Since(began), time.Duration(0))
+		close(g.open)
+		want(t, "the large push", show(large()), "[0 1 2]")
+		want(t, "the next of its partition", show(behind()), "[3]")
+		w.stop()
+	})
+}
+
 func TestASecondFlushLeavesOnlyWhenTheFirstIsSlow(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -50,7 +50,7 @@ func (w *worker) take() (patience time.Duration, ok bool) {
 	}
 	if f.inFlight > 0 {
 		age := now.Sub(f.flights[1-w.index])
-		if patience = f.pace.patience(age, f.waiting); patience > 0 {
+		if patience = f.pace.patience(age, f.waiting); patience > 0 && !f.large[1-w.index] {
 			f.armed = true
 			return patience, false
 		}
@@ -70,7 +70,8 @@ func (w *worker) take() (patience time.Duration, ok bool) {
 // again. So several tenants share the bundle, and what one leaves of it is the others'.
 func (w *worker) fillLocked() {
 	f := w.f
-	for room := f.cfg.MaxBundleBytes; room > 0; {
+	room := f.cfg.MaxBundleBytes
+	for room > 0 {
 		l, credit, ok := f.ready.Next()
 		if !ok {
 			break
@@ -103,6 +104,7 @@ func (w *worker) fillLocked() {
 			f.ready.Spend(cost)
 		}
 	}
+	f.large[w.index] = f.cfg.MaxBundleBytes-room >= largeFlush
 	for _, bt := range w.batches {
 		l := bt.lane
 		if l.partial() {

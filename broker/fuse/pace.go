@@ -5,7 +5,7 @@ import "time"
 // pace knows how long a flush usually takes and how much it carries, and from that when one is slow.
 //
 // Measured with fixed flushers, 64 producers: 1, 2 and 4 gave 1 : 0.87 : 0.39, because they cut the same messages into
-// smaller bundles. So a second flush is for the case that the first hangs on a lock, an fsync or a dead connection.
+// smaller bundles. So a second flush is for when the first is large or hangs on a lock, an fsync or a dead connection.
 type pace struct {
 	typical time.Duration // moving average of round trips
 	frames  float64       // moving average of frames per flush
@@ -17,6 +17,8 @@ const (
 	slowFloor  = time.Millisecond // below it goroutine scheduling is all there is to measure
 	// A flush this many times slower than slow lets even a single waiting frame pass it.
 	stuckFactor = 4
+	// A flush of this many bytes gains little from growing, so the next may be compressed and sent meanwhile.
+	largeFlush = 128 << 10
 )
 
 func newPace() pace { return pace{typical: 2 * time.Millisecond} }
