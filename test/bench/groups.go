@@ -17,6 +17,7 @@ type group struct {
 	bounds  []bound
 	alone   bool // its cases start processes of their own
 
+	optional    bool // runs only when -group names it
 	comparisons []comparison
 	requests    bool          // its rates are of requests, and no database takes part
 	about       func() string // a line for the report; nil: none
@@ -25,11 +26,11 @@ type group struct {
 }
 
 // groupNames are the names of groups, in order.
-var groupNames = []string{"push", "gateway", "neighbour", "refuse", "consume", "ephemeral", "kv", "flow", "latency", "history", "scale", "cell", "timers", "control", "preview", "proxies", "idle"}
+var groupNames = []string{"push", "gateway", "neighbour", "refuse", "consume", "ephemeral", "kv", "flow", "latency", "history", "scale", "cell", "timers", "control", "preview", "proxies", "idle", "soak"}
 
 // groups lists the topics in the order in which they run. Those that fill the database come last.
 func (w *world) groups() []group {
-	return []group{w.pushes(), w.gateways(), w.neighbours(), w.refusals(), w.consumption(), w.ephemeral(), w.keyValue(), w.flows(), w.latencies(), w.past(), w.scale(), w.cells(), w.timers(), w.control(), w.preview(), w.proxies(), w.idleness()}
+	return []group{w.pushes(), w.gateways(), w.neighbours(), w.refusals(), w.consumption(), w.ephemeral(), w.keyValue(), w.flows(), w.latencies(), w.past(), w.scale(), w.cells(), w.timers(), w.control(), w.preview(), w.proxies(), w.idleness(), w.soak()}
 }
 
 // kase is one thing that is measured.

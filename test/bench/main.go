@@ -62,6 +62,7 @@ type settings struct {
 	groups  string
 	only    string
 	profile string
+	plot    string
 }
 
 func app(args []string) int {
@@ -70,9 +71,10 @@ func app(args []string) int {
 	fs.IntVar(&s.reps, "reps", 5, "repetitions of every case")
 	fs.DurationVar(&s.seconds, "time", 3*time.Second, "length of one measurement")
 	fs.StringVar(&s.out, "out", "", "file to write the report to (default: standard output)")
-	fs.StringVar(&s.groups, "group", "", "comma-separated groups of cases to run (default all): "+strings.Join(groupNames, ", "))
+	fs.StringVar(&s.groups, "group", "", "comma-separated groups of cases to run (default all but soak): "+strings.Join(groupNames, ", "))
 	fs.StringVar(&s.only, "only", "", "comma-separated prefixes of the cases to run")
 	fs.StringVar(&s.profile, "profile", "", "folder for a CPU profile of queengate per case, of the last repetition; in the group proxies of the gateway")
+	fs.StringVar(&s.plot, "plot", "", "file for the SVG plot of the soak group")
 	if err := fs.Parse(args); err != nil {
 		return 2
 	}
@@ -115,6 +117,7 @@ func run(ctx context.Context, s settings) error {
 		return err
 	}
 	defer w.close()
+	w.plotTo = s.plot
 
 	groups := w.groups()
 	for i := range groups {
@@ -137,7 +140,7 @@ func run(ctx context.Context, s settings) error {
 
 // runGroup runs all cases of a group in turn, again and again, and keeps the results in it.
 func (w *world) runGroup(ctx context.Context, s settings, g *group) error {
-	if !listed(g.name, s.groups) || !slices.ContainsFunc(g.cases, func(c kase) bool { return selected(c.name, s.only) }) {
+	if g.optional && s.groups == "" || !listed(g.name, s.groups) || !slices.ContainsFunc(g.cases, func(c kase) bool { return selected(c.name, s.only) }) {
 		return nil
 	}
 	if g.prepare != nil {

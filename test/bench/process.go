@@ -101,17 +101,20 @@ func (m memory) minus(o memory) memory {
 	return memory{m.resident - o.resident, m.heap - o.heap, m.stacks - o.stacks}
 }
 
-// memory reads the resident size as it is, and then has the garbage collected for the rest.
-func (b *lone) memory() (m memory, err error) {
-	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/statm", b.cmd.Process.Pid))
+func residentBytes(pid int) (float64, error) {
+	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/statm", pid))
 	if err != nil {
-		return m, err
+		return 0, err
 	}
 	pages, err := strconv.ParseFloat(strings.Fields(string(text))[1], 64)
-	if err != nil {
+	return pages * float64(os.Getpagesize()), err
+}
+
+// memory reads the resident size as it is, and then has the garbage collected for the rest.
+func (b *lone) memory() (m memory, err error) {
+	if m.resident, err = residentBytes(b.cmd.Process.Pid); err != nil {
 		return m, err
 	}
-	m.resident = pages * float64(os.Getpagesize())
 	if _, err = b.get("/debug/pprof/heap?gc=1"); err != nil {
 		return m, err
 	}

@@ -57,7 +57,11 @@ func newTemplate(request []byte) *template {
 
 // next gives the messages fresh transaction ids and payloads, stamped with the time.
 func (m *template) next(at time.Time) []byte {
-	id := messageSerial.Add(int64(len(m.serials))) - int64(len(m.serials))
+	return m.numbered(messageSerial.Add(int64(len(m.serials)))-int64(len(m.serials)), at)
+}
+
+// numbered is next with serial numbers that start at id.
+func (m *template) numbered(id int64, at time.Time) []byte {
 	for i, p := range m.serials {
 		digits(m.bytes[p:p+serialWidth], id+int64(i))
 	}
