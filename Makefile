@@ -113,8 +113,8 @@ fuzz: ## every fuzz target for FUZZTIME (10s)
 		done; \
 	done
 
-# What the group `proxies` measures the gateway beside, when it is asked for.
-RIVALS = $(if $(findstring -group,$(ARGS)),$(if $(findstring proxies,$(ARGS)),$(EVERY_RIVAL)),$(EVERY_RIVAL))
+# What the groups `proxies` and `peers` compare with, when they are asked for.
+RIVALS = $(if $(findstring -group,$(ARGS)),$(if $(findstring proxies,$(ARGS)),$(EVERY_RIVAL))$(if $(findstring peers,$(ARGS)), rabbitmq),$(EVERY_RIVAL) rabbitmq)
 EVERY_RIVAL := redis nginx haproxy caddy
 bench: ## the product beside PostgreSQL's own ceiling, in one run; ARGS passes flags
 	@scripts/need.sh postgres
@@ -126,6 +126,7 @@ lint: $(WEB)/node_modules/.all-packages ## vet, staticcheck, tsc, ESLint and Pre
 	go vet -tags compat ./...
 	$(TOOL) staticcheck -tags compat ./...
 	cd deploy/rel && go vet ./... && go tool -modfile=../../tools/go.mod staticcheck ./...
+	cd test/bench/peerload && go vet . && go tool -modfile=../../../tools/go.mod staticcheck .
 
 fmt: ## format the code
 	$(TOOL) gofumpt -w -extra $$(git ls-files --cached --others --exclude-standard '*.go')

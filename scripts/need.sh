@@ -14,6 +14,7 @@ has() {
 		return 1
 		;;
 	redis) command -v redis-server >/dev/null ;;
+	rabbitmq) [ -x /usr/lib/rabbitmq/bin/rabbitmq-server ] ;;
 	curl | jq) command -v "$1" >/dev/null ;; # the lines to paste, which the tests paste too
 	nginx | haproxy | caddy) PATH=$PATH:/usr/sbin command -v "$1" >/dev/null ;; # what the bench measures the gateway beside
 	knot) PATH=$PATH:/usr/sbin command -v knotd >/dev/null ;; # the name server of the ACME tests
@@ -31,6 +32,7 @@ packages() {
 	case $1 in
 	postgres) echo "postgresql" ;;
 	redis) echo "redis-server" ;;
+	rabbitmq) echo "rabbitmq-server" ;;
 	curl | jq) echo "$1" ;;
 	nginx | haproxy | caddy | pgbouncer) echo "$1" ;;
 	knot) echo "knot" ;;

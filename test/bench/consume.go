@@ -155,7 +155,12 @@ func (w *consumer) transact(i int) error {
 	ack := w.got.appendAck(nil, i, w.group)
 	body := append([]byte(`{"operations":[{"type":"ack",`), ack[1:]...)
 	body = append(append(body, `,{"type":"push","items":[`...), w.next.next(time.Now())...)
-	return w.post(200, "/api/v1/transaction", append(body, `]}]}`...))
+	w.out = w.t.postTo(w.out[:0], "/api/v1/transaction", append(body, `]}]}`...))
+	status, response, err := w.c.do(w.out)
+	if err == nil && (status != 200 || bytes.Contains(response, []byte(`"success":false`))) {
+		return fmt.Errorf("transaction: %d %s", status, response)
+	}
+	return err
 }
 
 func (w *consumer) post(status int, path string, body []byte) error {

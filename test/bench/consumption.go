@@ -55,14 +55,11 @@ func (w *world) flows() group {
 	return group{
 		name: "flow",
 		cases: []kase{
-			{"pg-insert", "pgbench, one-row INSERT, 64 clients", w.pgbench(insertScript(), producers)},
 			{"flow", "push of 1, pop of 100 and ack, 64 producers, 16 consumers", freshFlow(w.broker, saturated)},
 			{"flow-1000", "the same at 1,000 messages a second", freshFlow(w.broker, paced)},
 			{"fan-out", "the same as the first, to four groups with 4 consumers each; deliveries", freshFlow(w.broker, fan)},
 		},
 		ratios: []ratio{
-			// RabbitMQ's quorum queues moved 11,400 a second where the INSERT made 23,500; the target is 1.5 of that.
-			{"end to end / one-row INSERT", "flow", "pg-insert", 0.49, 0.73},
 			{"deliveries to four groups / to one", "fan-out", "flow", 0, 0},
 		},
 		bounds: []bound{

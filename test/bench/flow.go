@@ -18,6 +18,9 @@ type flow struct {
 	query     string
 	consumers int      // of each group
 	groups    []string // none: queue mode
+
+	randomLanes bool // by chance even with one partition per producer
+	untilAck    bool // latency includes the response to the ack
 }
 
 const (
@@ -147,7 +150,7 @@ func (r *flowing) produce(ctx context.Context) error {
 				return nil
 			}
 			lane := i
-			if r.lanes != r.producers {
+			if r.randomLanes || r.lanes != r.producers {
 				lane = rand.IntN(r.lanes)
 			}
 			m.lane(0, lane)
@@ -188,14 +191,17 @@ func (r *flowing) consume(ctx context.Context, group string) error {
 			return err
 		}
 		now := time.Now()
+		if err := w.ack(); err != nil {
+			return err
+		}
+		if r.untilAck {
+			now = time.Now()
+		}
 		for i := range w.got.messages {
 			sent := time.Unix(0, w.got.messages[i].sent)
 			if sent.After(r.from) && sent.Before(r.until) {
 				mine = append(mine, flight{sent, now.Sub(sent)})
 			}
-		}
-		if err := w.ack(); err != nil {
-			return err
 		}
 		r.acked.Add(int64(len(w.got.messages)))
 	}

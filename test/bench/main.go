@@ -3,8 +3,7 @@
 //
 // The cases stand in groups, each with the anchors that it is judged by. Every repetition runs all cases of a group in
 // turn, so that a machine that slows down slows all of them; a row is the median over the repetitions, and what counts
-// are the ratios. Absolute targets that name another product are restated as ratios to the one-row INSERT that was
-// measured beside that product.
+// are the ratios.
 package main
 
 import (
@@ -139,9 +138,12 @@ func run(ctx context.Context, s settings) error {
 }
 
 // runGroup runs all cases of a group in turn, again and again, and keeps the results in it.
-func (w *world) runGroup(ctx context.Context, s settings, g *group) error {
+func (w *world) runGroup(ctx context.Context, s settings, g *group) (err error) {
 	if g.optional && s.groups == "" || !listed(g.name, s.groups) || !slices.ContainsFunc(g.cases, func(c kase) bool { return selected(c.name, s.only) }) {
 		return nil
+	}
+	if g.finish != nil {
+		defer func() { err = errors.Join(err, g.finish()) }()
 	}
 	if g.prepare != nil {
 		fmt.Fprintf(os.Stderr, "%s: preparing\n", g.name)
@@ -152,7 +154,7 @@ func (w *world) runGroup(ctx context.Context, s settings, g *group) error {
 	g.results = map[string][]sample{}
 	for rep := range s.reps {
 		for _, c := range g.cases {
-			if !selected(c.name, s.only) {
+			if !selected(c.name, s.only) || slices.Contains(g.once, c.name) && rep < s.reps-1 {
 				continue
 			}
 			w.profileTo = ""

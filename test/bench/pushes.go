@@ -78,8 +78,6 @@ func (w *world) gateways() group {
 			{"push of 1, gateway over TLS / direct", "b1-gateway-tls", "b1-direct", 0.50, 0.65},
 			{"push of 100, gateway over TLS / direct", "b100-gateway-tls", "b100-direct", 0.70, 0.82},
 			{"end to end, gateway over TLS / direct", "flow-gateway-tls", "flow-direct", 0.60, 0.72},
-			// 8,000 a second where the INSERT makes 23,500.
-			{"end to end through the gateway / one-row INSERT", "flow-gateway", "pg-insert", 0.21, 0.34},
 			{"push of 1, gateway / direct", "b1-gateway", "b1-direct", 0, 0},
 			{"push of 100, gateway / direct", "b100-gateway", "b100-direct", 0, 0},
 			{"end to end, gateway / direct", "flow-gateway", "flow-direct", 0, 0},
