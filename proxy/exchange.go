@@ -66,6 +66,11 @@ type exchange struct {
 	slotted bool // it holds a slot
 	bytesIn int
 	cause   error // behind a 5xx or a degraded answer, for the log
+
+	refused      bool // even if the status does not say so
+	unconfirmed  bool // it may or may not have stored its messages
+	metered      bool
+	meteredBytes int // of the response
 }
 
 // beginExchange resets the connection's exchange for a new request.
@@ -85,7 +90,22 @@ func (ex *exchange) waits() bool { return ex.pops() && ex.pop.Wait }
 func (g *Gateway) settle(ex *exchange, o quota.Outcome) {
 	if a := ex.admission; a != nil {
 		ex.admission = nil
-		g.gate.Settle(a, o, time.Now())
+		u := g.gate.SettleUsage(a, o, time.Now())
+		if u.Stored+u.Delivered == 0 {
+			return
+		}
+		if ex.unconfirmed {
+			u.Stored, u.Unconfirmed = 0, u.Stored
+		}
+		g.meter(ex, u)
+	}
+}
+
+// settleUnknown ends an admission whose outcome is unknown. Limits count it as stored.
+func (g *Gateway) settleUnknown(ex *exchange, payloadBytes int64) {
+	if ex.admission != nil {
+		ex.unconfirmed = true
+		g.settle(ex, quota.Outcome{Stored: true, StoredBytes: payloadBytes})
 	}
 }
 
@@ -101,6 +121,7 @@ func (g *Gateway) refund(ex *exchange) {
 // answer is complete or, for a streamed one, when its last byte was passed on.
 func (g *Gateway) finish(ex *exchange, status int, code wire.Code, limit string, bytesOut int) {
 	now := time.Now()
+	g.meterResponse(ex, status, bytesOut, now)
 	a := httpkit.Access{
 		RequestID: ex.id, Status: status, Code: string(code), Limit: limit, At: now, Duration: now.Sub(ex.start),
 		BytesIn: ex.bytesIn, BytesOut: bytesOut, Principal: ex.subject, Client: ex.clientText, Err: ex.cause,
@@ -175,6 +196,7 @@ func (g *Gateway) answerRefusal(ctx *fasthttp.RequestCtx, c *clientConn, e *wire
 	if e.Close {
 		c.closeAfter()
 	}
+	ex.refused = true
 	g.recordGatewayRefusal(ex, e)
 	if ex.endsEmpty(e) {
 		g.noContent(ctx, c, e.Code)

@@ -234,8 +234,7 @@ func (g *Gateway) lost(ctx *fasthttp.RequestCtx, c *clientConn, err error, ask *
 		g.degrade(ctx, c, e)
 		return
 	}
-	// It may have been stored: until the brokers are asked again, it counts as if it were.
-	g.settle(ex, quota.Outcome{Stored: true, StoredBytes: ask.PayloadBytes})
+	g.settleUnknown(ex, ask.PayloadBytes)
 	e.Outcome = wire.OutcomeUnknown
 	g.refuse(ctx, c, e)
 }
@@ -269,7 +268,7 @@ func (g *Gateway) conclude(ctx *fasthttp.RequestCtx, c *clientConn, a *upstream.
 	case status >= 500 && saysNone(a):
 		g.refund(ex)
 	case status >= 500:
-		g.settle(ex, quota.Outcome{Stored: true, StoredBytes: ask.PayloadBytes})
+		g.settleUnknown(ex, ask.PayloadBytes)
 	case status >= 300:
 		g.settle(ex, quota.Outcome{})
 		if len(ask.Pairs) > 0 && (status == fasthttp.StatusForbidden || ask.Cost == wire.CostReplay) {

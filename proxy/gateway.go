@@ -23,6 +23,7 @@ import (
 	"github.com/queengate/queengate/proxy/auth"
 	"github.com/queengate/queengate/proxy/internal/upstream"
 	"github.com/queengate/queengate/quota"
+	"github.com/queengate/queengate/quota/meter"
 )
 
 // Book is where the gateway finds what it decides with. *plans.Book is one.
@@ -65,7 +66,8 @@ type Gateway struct {
 	metrics  *metrics
 	tracer   *tracing.Tracer // nil: off
 
-	refusals *refusals.Log // nil: refusals are not recorded
+	refusals *refusals.Log  // nil: refusals are not recorded
+	journal  *meter.Journal // nil: usage is not metered
 
 	headWalls   headWalls
 	walls       *connWalls

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/google/uuid"
-	"github.com/valyala/fasthttp"
 
 	"github.com/queengate/queengate/internal/demand"
 	"github.com/queengate/queengate/internal/refusals"
@@ -61,9 +60,9 @@ func (g *Gateway) recordGatewayRefusal(ex *exchange, e *wire.Error) {
 	g.recordRefusal(ex, e, e.Code.Status(), "gateway")
 }
 
-// recordBrokerResponse records and counts a broker's response if it is a refusal. A missing queue or key is not one.
+// recordBrokerResponse records and counts a broker's response if it is a refusal.
 func (g *Gateway) recordBrokerResponse(ex *exchange, status int, body []byte) {
-	if status < fasthttp.StatusBadRequest || status == fasthttp.StatusNotFound {
+	if !isRefusal(status) {
 		return
 	}
 	var parsed struct {

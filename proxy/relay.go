@@ -50,6 +50,7 @@ func (g *Gateway) relay(ctx *fasthttp.RequestCtx, c *clientConn, a *upstream.Res
 		a.Release()
 		g.finish(ex, status, codeOfStatus(status), "", 0)
 	case size > wholeAnswer || size < 0 && ctx.Request.Header.IsHTTP11():
+		g.meterResponse(ex, status, max(0, size), time.Now())
 		ctx.Response.SetBodyStream(&relayStream{gateway: g, conn: c, answer: a, status: status, size: size}, size)
 	default:
 		n, err := g.copyWhole(&ctx.Response, a, size)

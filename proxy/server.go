@@ -10,7 +10,6 @@ import (
 
 	"github.com/queengate/queengate/internal/httpkit"
 	"github.com/queengate/queengate/proxy/internal/upstream"
-	"github.com/queengate/queengate/quota"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -152,7 +151,7 @@ func (g *Gateway) serve(ctx *fasthttp.RequestCtx, c *clientConn) {
 		return
 	}
 	// Whatever breaks from here on: the request may have had its effect.
-	defer g.settle(ex, quota.Outcome{Stored: true, StoredBytes: ask.PayloadBytes})
+	defer g.settleUnknown(ex, ask.PayloadBytes)
 	if ask.Wait {
 		g.poll(ctx, c, &ask)
 		return

@@ -6,6 +6,7 @@ import (
 
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/quota/internal/limit"
+	"github.com/queengate/queengate/quota/meter"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -71,19 +72,28 @@ func (g *Gate) decide(l *ledger, d *decision, now time.Time) (*Admission, Report
 }
 
 // Settle ends an admission that reached a broker: its tokens are spent.
-func (g *Gate) Settle(a *Admission, o Outcome, now time.Time) {
+func (g *Gate) Settle(a *Admission, o Outcome, now time.Time) { g.SettleUsage(a, o, now) }
+
+// SettleUsage is Settle, and returns the messages that it counted, so that the bill and the monthly quota agree.
+// Stored messages belong to the time of their admission.
+func (g *Gate) SettleUsage(a *Admission, o Outcome, now time.Time) meter.Usage {
 	l := a.ledger
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if !g.end(a, now) {
-		return
+		return meter.Usage{}
 	}
 	acc := &l.acc
+	u := meter.Usage{Cluster: a.cluster.ID, At: now, Delivered: int64(o.Delivered)}
 	if !o.Stored {
 		acc.names.Release(a.names)
 	} else {
 		acc.names.Confirm(a.names)
-		g.count(l, a, max(a.counted-int64(o.Skipped), int64(o.Returned)))
+		u.Stored = int64(max(int(a.messages)-o.Skipped, o.Returned))
+		if u.Quota = max(a.counted-int64(o.Skipped), int64(o.Returned)); u.Quota > 0 {
+			u.At, u.Month = time.Unix(a.admitted, 0), a.month
+		}
+		g.count(l, a, u.Quota)
 		if acc.live[limitStorage] && !a.transient && (o.Skipped == 0 || int64(o.Skipped) < a.counted) {
 			acc.storage.Store(o.StoredBytes, now)
 			acc.storage.UnreportedAt = g.at(now)
@@ -93,13 +103,15 @@ func (g *Gate) Settle(a *Admission, o Outcome, now time.Time) {
 	if o.Delivered > 0 && acc.limits.Basis == plans.CountDeliveries {
 		acc.month.Roll(now, acc.limits.Zone)
 		a.month = acc.month.Month
-		g.count(l, a, int64(o.Delivered))
+		u.Quota, u.Month = u.Quota+u.Delivered, a.month
+		g.count(l, a, u.Delivered)
 	}
 	var delivered int64
 	if o.Delivered > 0 && !a.undelivered && !g.recoveries.cover(a.cluster.Cell, g.at(now)) && !acc.deferDebit(limit.Units(o.Delivered)) {
 		delivered = limit.Units(o.Delivered)
 	}
 	g.backend.settle(l, a, delivered, o, now)
+	return u
 }
 
 // Refund ends an admission that certainly did not reach a broker: tokens, pairs and the slot return.

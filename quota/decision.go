@@ -140,6 +140,9 @@ func (d *decision) commit(a *Admission) {
 		acc.names.Reserve(a.names)
 		d.names.Queues += d.names.NewQueues
 	}
+	if stores[ask.Cost] {
+		a.messages, a.admitted = int32(ask.Messages), d.now.Unix()
+	}
 	if a.transient = ask.Transient; a.transient || !stores[ask.Cost] {
 		return
 	}

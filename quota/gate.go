@@ -52,6 +52,8 @@ type Admission struct {
 	key         *keyAccount             // nil when the key has no limits of its own
 	counted     int64                   // messages reserved of the month
 	month       meter.Month
+	messages    int32 // that it may store, transient ones included
+	admitted    int64 // in Unix seconds, if it may store any
 	bytes       int64 // reserved of the retained bytes
 	deadline    int64 // of the slot, on the gate's clock
 	place       int32 // in slots; -1 when it holds none
@@ -116,6 +118,9 @@ func NewGate(log *slog.Logger, options ...Option) *Gate {
 	return g
 }
 
+// Name returns the number under which this gate saves monthly usage. It is new at each start.
+func (g *Gate) Name() string { return g.name }
+
 // ledger is the account of one cluster and its lock.
 type ledger struct {
 	mu        sync.Mutex // guards all below
@@ -138,14 +143,14 @@ func (g *Gate) at(now time.Time) int64 { return now.Sub(g.epoch).Nanoseconds() }
 // lock returns the cluster's ledger, locked.
 func (g *Gate) lock(id uuid.UUID) *ledger {
 	s := g.shard(id)
-	l := s.ledger(id, g.seed, nil)
+	l := s.ledger(id, g, nil)
 	for {
 		l.mu.Lock()
 		if !l.gone {
 			return l
 		}
 		l.mu.Unlock()
-		l = s.ledger(id, g.seed, l)
+		l = s.ledger(id, g, l)
 	}
 }
 

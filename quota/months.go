@@ -11,6 +11,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/queengate/queengate/plans"
+	"github.com/queengate/queengate/quota/internal/limit"
 	"github.com/queengate/queengate/quota/meter"
 )
 
@@ -26,7 +27,7 @@ type Months interface {
 func WithMonths(m Months) Option { return func(g *Gate) { g.months.store = m } }
 
 const (
-	// saveEvery is how often what was counted is saved: what a gateway counted for so long is lost when it is killed.
+	// saveEvery is how often what was counted is saved. The usage journal makes up for what a kill loses.
 	saveEvery = time.Second
 
 	saveBudget = 5 * time.Second // for one round of saving
@@ -51,7 +52,7 @@ type months struct {
 
 	mu        sync.Mutex // guards dirty and forgotten
 	dirty     map[uuid.UUID]*ledger
-	forgotten map[uuid.UUID]struct{} // clusters counted once whose ledgers were given up since
+	forgotten map[uuid.UUID][2]limit.MonthCount // the current and the previous month of swept ledgers
 
 	saving   sync.Mutex // held by who saves; guards all below
 	folded   time.Time
@@ -61,7 +62,7 @@ type months struct {
 }
 
 func (ms *months) init() {
-	ms.dirty, ms.forgotten = map[uuid.UUID]*ledger{}, map[uuid.UUID]struct{}{}
+	ms.dirty, ms.forgotten = map[uuid.UUID]*ledger{}, map[uuid.UUID][2]limit.MonthCount{}
 	ms.warned = prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "queengate_quota_month_warnings_total", Help: "Monthly quota warnings raised by this gateway, by percent used.",
 	}, []string{"percent"})
@@ -88,6 +89,23 @@ func (ms *months) note(id uuid.UUID, l *ledger) {
 	ms.mu.Lock()
 	defer ms.mu.Unlock()
 	ms.dirty[id] = l
+}
+
+// forget keeps the counts of a ledger that is swept. They cannot be read back from the database, which may by then
+// include the next ledger's usage from the journal.
+func (ms *months) forget(id uuid.UUID, m *limit.Month) {
+	ms.mu.Lock()
+	defer ms.mu.Unlock()
+	ms.forgotten[id] = [2]limit.MonthCount{m.MonthCount, m.Past}
+}
+
+// restore gives a new ledger the counts that forget has kept.
+func (ms *months) restore(id uuid.UUID, m *limit.Month) {
+	ms.mu.Lock()
+	defer ms.mu.Unlock()
+	kept := ms.forgotten[id]
+	m.MonthCount, m.Past, m.Anchor = kept[0], kept[1], kept[0].Own
+	delete(ms.forgotten, id)
 }
 
 // saveUntil saves at once, each second until ctx ends, and then once more.

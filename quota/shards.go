@@ -2,7 +2,6 @@ package quota
 
 import (
 	"context"
-	"hash/maphash"
 	"maps"
 	"sync"
 	"sync/atomic"
@@ -42,7 +41,7 @@ func (g *Gate) shard(id uuid.UUID) *shard { return &g.shards[id[15]] }
 
 // ledger returns the cluster's ledger, making a new one for a new cluster. given is a ledger that was found to be
 // given up, or nil: whoever gave it up holds the lock until the map is without it.
-func (s *shard) ledger(id uuid.UUID, seed maphash.Seed, given *ledger) *ledger {
+func (s *shard) ledger(id uuid.UUID, g *Gate, given *ledger) *ledger {
 	if l := s.all()[id]; l != nil && l != given {
 		return l
 	}
@@ -52,7 +51,8 @@ func (s *shard) ledger(id uuid.UUID, seed maphash.Seed, given *ledger) *ledger {
 	if l := now[id]; l != nil {
 		return l
 	}
-	l := &ledger{acc: newAccount(seed)}
+	l := &ledger{acc: newAccount(g.seed)}
+	g.months.restore(id, &l.acc.month)
 	l.decision.shard = s
 	next := make(map[uuid.UUID]*ledger, len(now)+1)
 	maps.Copy(next, now)
@@ -139,7 +139,7 @@ func (l *ledger) sweep(now time.Time, t int64, id uuid.UUID, ms *months) bool {
 	l.decision.scratch = nil
 	l.gone = l.acc.blank(now, ms.store != nil)
 	if m := &l.acc.month; l.gone && m.Own+m.Past.Own > 0 && ms.store != nil {
-		ms.forget(id)
+		ms.forget(id, m)
 	}
 	return l.gone
 }

@@ -6,8 +6,6 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/google/uuid"
-
 	"github.com/queengate/queengate/quota/meter"
 )
 
@@ -77,8 +75,7 @@ func (g *Gate) shelve(failed bool) error {
 	return nil
 }
 
-// owed is what this life has counted and not saved. Of a month of which it does not know what it goes on from it has
-// counted all there is of it, unless it has forgotten the cluster before: then nobody knows what to save as a whole.
+// owed is what this life has counted and not saved.
 func (g *Gate) owed() meter.Unsaved {
 	ms := &g.months
 	ms.mu.Lock()
@@ -87,28 +84,14 @@ func (g *Gate) owed() meter.Unsaved {
 	u := meter.Unsaved{Gateway: g.name}
 	for id, l := range due {
 		l.mu.Lock()
-		m, first := &l.acc.month, !ms.hasForgotten(id)
-		if (m.Known || first) && m.Own > m.Saved {
+		m := &l.acc.month
+		if m.Own > m.Saved {
 			u.Counts = append(u.Counts, meter.Count{Cluster: id, Month: m.Month, Messages: m.Own})
 		}
-		if (m.PastKnown || first) && m.Past.Own > m.Past.Saved {
+		if m.Past.Own > m.Past.Saved {
 			u.Counts = append(u.Counts, meter.Count{Cluster: id, Month: m.Past.Month, Messages: m.Past.Own})
 		}
 		l.mu.Unlock()
 	}
 	return u
-}
-
-// forget notes that the gate gives up the ledger of a cluster of which it has counted.
-func (ms *months) forget(id uuid.UUID) {
-	ms.mu.Lock()
-	defer ms.mu.Unlock()
-	ms.forgotten[id] = struct{}{}
-}
-
-func (ms *months) hasForgotten(id uuid.UUID) bool {
-	ms.mu.Lock()
-	defer ms.mu.Unlock()
-	_, ok := ms.forgotten[id]
-	return ok
 }

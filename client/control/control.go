@@ -83,6 +83,16 @@ func (e *Error) Error() string {
 // search for. "limit" sets the page size. Empty values are ignored.
 type Filter map[string]string
 
+func (f Filter) values() url.Values {
+	query := url.Values{}
+	for name, value := range f {
+		if value != "" {
+			query.Set(name, value)
+		}
+	}
+	return query
+}
+
 // Collect reads a whole list into a slice.
 func Collect[T any](list iter.Seq2[T, error]) ([]T, error) {
 	items := []T{}
@@ -98,12 +108,7 @@ func Collect[T any](list iter.Seq2[T, error]) ([]T, error) {
 // list fetches pages as the caller iterates. An error is the last element.
 func list[T any](ctx context.Context, c *Client, path string, filter Filter) iter.Seq2[T, error] {
 	return func(yield func(T, error) bool) {
-		query := url.Values{}
-		for name, value := range filter {
-			if value != "" {
-				query.Set(name, value)
-			}
-		}
+		query := filter.values()
 		for {
 			page, err := call[wire.List[T]](ctx, c, http.MethodGet, strings.TrimSuffix(path+"?"+query.Encode(), "?"), nil)
 			if err != nil {
@@ -203,6 +208,10 @@ func (c *Client) send(req *http.Request, out any) (etag string, err error) {
 		e := &Error{Status: resp.StatusCode, retryAfter: time.Duration(seconds) * time.Second}
 		_ = body.Decode(e) // a load balancer's error page leaves just the status
 		return "", e
+	}
+	if raw, ok := out.(*[]byte); ok {
+		*raw, err = io.ReadAll(http.MaxBytesReader(nil, resp.Body, maxResponseBytes))
+		return "", err
 	}
 	if err := body.Decode(out); err != nil {
 		return "", fmt.Errorf("%s %s: invalid response: %w", req.Method, req.URL.Path, err)

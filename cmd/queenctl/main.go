@@ -112,6 +112,7 @@ func (a *app) rootCommand() *cobra.Command {
 		a.cellsCommand(),
 		a.operatorKeysCommand(),
 		a.jobsCommand(),
+		a.usageCommand(),
 		a.refusalCommand(),
 		a.auditCommand(),
 	)

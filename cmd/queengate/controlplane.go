@@ -3,20 +3,24 @@ package main
 import (
 	"context"
 	"crypto/ed25519"
+	"fmt"
 	"log/slog"
 	"net"
 	"net/http"
 
+	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/queengate/queengate/dashboard"
 	"github.com/queengate/queengate/internal/conf"
+	"github.com/queengate/queengate/internal/datadir"
 	"github.com/queengate/queengate/internal/obs"
 	"github.com/queengate/queengate/internal/run"
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/proxy"
 	"github.com/queengate/queengate/proxy/control"
 	"github.com/queengate/queengate/proxy/login"
+	"github.com/queengate/queengate/quota/meter"
 	"github.com/queengate/queengate/tls"
 	"github.com/queengate/queengate/wire"
 )
@@ -34,11 +38,29 @@ type controlPlane struct {
 
 	reg          prometheus.Registerer
 	certificates *tls.Sources
+	dir          *datadir.Dir // nil without a data folder
 }
 
 func (c *config) declareAdmin(s *conf.Set) {
 	s.Section("admin", "Admin API.", "up", "gateway")
 	s.Addr(&c.Admin, "addr", "Private listen address, plain HTTP. When set, the admin API is served only here.", conf.Flag("admin"))
+}
+
+// openUsageJournal returns nil if metering is off.
+func (c *config) openUsageJournal(p controlPlane, pool *pgxpool.Pool) (*meter.Journal, error) {
+	if !c.Gateway.Metering {
+		return nil, nil
+	}
+	var dir string
+	if p.dir != nil {
+		dir = p.dir.Path("usage")
+	}
+	j, err := meter.OpenJournal(p.log.With("part", "usage"), meter.NewStore(pool), dir, p.gateway.Gate().Name(), p.reg)
+	if err != nil {
+		return nil, fmt.Errorf("data: open the usage journal: %w", err)
+	}
+	p.group.Add("usage", j)
+	return j, nil
 }
 
 // serveControlPlane mounts the handlers on the gateway and adds their background work to the group.
@@ -65,9 +87,13 @@ func (c *config) serveControlPlane(ctx context.Context, p controlPlane) error {
 	if err != nil {
 		return usageError{err}
 	}
+	usage, err := c.openUsageJournal(p, pool)
+	if err != nil {
+		return err
+	}
 	api := control.New(control.Options{
 		Log: p.log.With("part", "control"), Pool: pool, Book: p.book, Gateway: g, Version: obs.Version(), Secret: p.key.Seed(),
-		Login: logins, Webhooks: webhooks,
+		Login: logins, Webhooks: webhooks, Usage: usage,
 		Domains: c.Gateway.Domains, Resolvers: c.ACME.Resolvers,
 	})
 	if p.private != nil {

@@ -37,7 +37,7 @@ func runGateway(ctx context.Context, in *invocation) (ended error) {
 	}
 	var dir *datadir.Dir
 	if c.Data == "" {
-		log.Warn("no data folder: set data so that this gateway can start while the control database is unavailable")
+		log.Warn("no data folder: set data so that this gateway keeps unsaved usage through a crash and can start while the control database is unavailable")
 	} else if dir, err = datadir.Open(c.Data); err != nil {
 		return fmt.Errorf("data: %w", err)
 	} else {
@@ -104,7 +104,7 @@ func runGateway(ctx context.Context, in *invocation) (ended error) {
 	if err != nil {
 		return err
 	}
-	if err := c.serveControlPlane(ctx, controlPlane{log, g, book, key, group, admin, reg, certificate}); err != nil {
+	if err := c.serveControlPlane(ctx, controlPlane{log, g, book, key, group, admin, reg, certificate, dir}); err != nil {
 		return err
 	}
 	group.Add("gateway", g)

@@ -283,7 +283,7 @@ func (u *up) serve(ctx context.Context, began time.Time) (ended error) {
 	if err != nil {
 		return err
 	}
-	if err := c.serveControlPlane(ctx, controlPlane{u.log, g, book, key, u.group, u.listeners.admin, reg, certificates}); err != nil {
+	if err := c.serveControlPlane(ctx, controlPlane{u.log, g, book, key, u.group, u.listeners.admin, reg, certificates, u.dir}); err != nil {
 		return err
 	}
 	u.group.Add("gateway", g)

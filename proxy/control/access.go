@@ -1,9 +1,11 @@
 package control
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"errors"
 	"net/http"
+	"net/netip"
 	"slices"
 	"strings"
 	"time"
@@ -74,6 +76,8 @@ type caller struct {
 	scopes    scope     // an operator's session has all
 	role      role      // in the console
 	roleName  string    // in the console: the highest role on the cluster
+
+	clusterKey bool // instead of all that: an API key that may use this route
 }
 
 func (c caller) has(s scope) bool { return c.scopes&s == s }
@@ -96,7 +100,8 @@ const (
 var errUnauthenticated = wire.Errorf(wire.Unauthorized, "log in, or send a valid operator key (qa_...) as a bearer token")
 
 // authenticate reads credentials and rights from the database, not the cache, so revocation applies at once.
-func (c *call) authenticate() (err error) {
+// rt is nil if no route matches.
+func (c *call) authenticate(rt *route) (err error) {
 	scheme, token, _ := strings.Cut(c.r.Header.Get("Authorization"), " ")
 	if token = strings.TrimSpace(token); strings.EqualFold(scheme, "Bearer") {
 		hash := sha256.Sum256([]byte(token))
@@ -104,6 +109,9 @@ func (c *call) authenticate() (err error) {
 			return c.authenticateKey(hash[:])
 		}
 		if c.api.opts.Book.Snapshot().KeyByHash(hash) != nil {
+			if rt != nil && rt.apiKeys {
+				return c.authenticateClusterKey()
+			}
 			return wire.Errorf(wire.Forbidden, "a cluster's API key works only on queue routes; log in or use an operator key (qa_...)")
 		}
 	}
@@ -120,7 +128,7 @@ func (c *call) authenticate() (err error) {
 	case operator:
 		c.caller.scopes = scopeAll
 	case c.console:
-		return c.spendBudget()
+		return c.spendBudget(c.caller.user)
 	}
 	return nil
 }
@@ -140,12 +148,37 @@ func (c *call) authenticateKey(hash []byte) error {
 	return err
 }
 
-func (c *call) spendBudget() error {
+// authenticateClusterKey checks an API key as the queue routes do, and makes it a member of its own cluster.
+func (c *call) authenticateClusterKey() error {
+	gateway, snap := c.api.opts.Gateway, c.api.opts.Book.Snapshot()
+	client, _ := netip.ParseAddrPort(c.r.RemoteAddr) // an invalid address matches no CIDR
+	p, err := gateway.Verifier().Verify(snap, auth.Request{
+		Authorization: []byte(c.r.Header.Get("Authorization")), Remote: client.Addr(), Now: time.Now(),
+	})
+	if err != nil || p.Key == nil {
+		return cmp.Or[error](err, errUnauthenticated)
+	}
+	own := p.Key.Cluster
+	host, shared := gateway.HostCluster(c.r.Host)
+	switch ref := c.r.Header.Get(wire.HeaderActCluster); {
+	case !shared && (host == nil || host.ID != own.ID), ref != "" && ref != own.Slug && asID(ref) != own.ID:
+		return errNoRole
+	case own.Status == plans.Suspended || own.Status == plans.Deleting:
+		return &wire.Error{Code: wire.ClusterSuspended}
+	}
+	if err := auth.Allow(snap, &p, own, wire.ClassRead); err != nil {
+		return err
+	}
+	c.cluster, c.caller.clusterKey = own.ID, true
+	return c.spendBudget(own.ID)
+}
+
+func (c *call) spendBudget(id uuid.UUID) error {
 	cost := userWriteCost
 	if c.r.Method == http.MethodGet {
 		cost = 1
 	}
-	budget, _ := c.api.budgets.LoadOrStore(c.caller.user, rate.NewLimiter(userRate, userBurst))
+	budget, _ := c.api.budgets.LoadOrStore(id, rate.NewLimiter(userRate, userBurst))
 	if !budget.(*rate.Limiter).AllowN(time.Now(), cost) {
 		return wire.Errorf(wire.RateLimited, "too many console requests; retry in a second")
 	}
@@ -154,6 +187,8 @@ func (c *call) spendBudget() error {
 
 func (c *call) authorize() error {
 	switch {
+	case c.caller.clusterKey:
+		return nil
 	case c.console:
 		return c.authorizeConsole()
 	case c.caller.scopes == 0:

@@ -15,6 +15,7 @@ import (
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5/pgxpool"
 	"golang.org/x/sync/semaphore"
+	"golang.org/x/time/rate"
 
 	"github.com/queengate/queengate/internal/demand"
 	"github.com/queengate/queengate/internal/refusals"
@@ -22,6 +23,7 @@ import (
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/proxy"
 	"github.com/queengate/queengate/proxy/login"
+	"github.com/queengate/queengate/quota/meter"
 )
 
 // Options are the dependencies of an API.
@@ -40,6 +42,8 @@ type Options struct {
 	Resolvers []string
 	// Webhooks checks the URLs of webhooks and creates their secrets.
 	Webhooks *webhook.Service
+	// Usage is where the gateway counts usage. The caller runs it. Nil: this gateway counts none.
+	Usage *meter.Journal
 }
 
 // API is the admin API and the console API. It is safe for concurrent use.
@@ -54,17 +58,20 @@ type API struct {
 	// budgets maps the id of a console user to a *rate.Limiter.
 	budgets sync.Map
 
-	demand   *demand.Recorder
-	refusals *refusals.Log
+	demand       *demand.Recorder
+	refusals     *refusals.Log
+	usageFlushes *rate.Limiter
 }
 
-// New returns an API, and makes the gateway record refusals and demand for it. It does no I/O.
+// New returns an API, and makes the gateway record usage, refusals and demand for it. It does no I/O.
 func New(o Options) *API {
 	a := &API{opts: o, routes: allRoutes(), started: time.Now(), writer: semaphore.NewWeighted(1)}
 	a.schemas = newSchemas(a.routes)
 	a.openAPI = sync.OnceValues(a.buildOpenAPI)
 	a.demand, a.refusals = demand.NewRecorder(o.Pool), refusals.New(o.Pool)
 	o.Gateway.RecordTo(a.demand, a.refusals)
+	o.Gateway.MeterTo(o.Usage)
+	a.usageFlushes = rate.NewLimiter(1, 10)
 	return a
 }
 

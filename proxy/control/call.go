@@ -49,9 +49,13 @@ type response struct {
 	Body     jsontext.Value
 	ETag     string
 	replayed bool
+	text     bool // Body has the type route.text
 }
 
 func newResponse(out any) (*response, error) {
+	if res, ok := out.(*response); ok {
+		return res, nil
+	}
 	body, err := json.Marshal(out, json.Deterministic(true))
 	if err != nil {
 		return nil, err
@@ -69,6 +73,10 @@ func (a *API) serve(w http.ResponseWriter, r *http.Request, console bool, method
 		a.writeError(w, r, err)
 		return
 	}
+	if res.text {
+		write(w, http.StatusOK, c.route.text+"; charset=utf-8", res.Body)
+		return
+	}
 	w.Header().Set("ETag", res.ETag)
 	if res.replayed {
 		w.Header().Set("Idempotent-Replayed", "true")
@@ -77,7 +85,11 @@ func (a *API) serve(w http.ResponseWriter, r *http.Request, console bool, method
 }
 
 func writeJSON(w http.ResponseWriter, status int, body []byte) {
-	w.Header().Set("Content-Type", "application/json")
+	write(w, status, "application/json", body)
+}
+
+func write(w http.ResponseWriter, status int, contentType string, body []byte) {
+	w.Header().Set("Content-Type", contentType)
 	w.Header().Set("Cache-Control", "no-store")
 	w.Header().Set("X-Content-Type-Options", "nosniff")
 	w.WriteHeader(status)
@@ -85,7 +97,7 @@ func writeJSON(w http.ResponseWriter, status int, body []byte) {
 }
 
 func (c *call) handle(methods map[string]*route) (_ *response, err error) {
-	if err := c.authenticate(); err != nil {
+	if err := c.authenticate(methods[c.r.Method]); err != nil {
 		return nil, err
 	}
 	if c.route, err = pickRoute(methods, c.r.Method); err != nil {

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/go-json-experiment/json"
+	"github.com/go-json-experiment/json/jsontext"
 	"github.com/jackc/pgx/v5"
 
 	"github.com/queengate/queengate/internal/pg"
@@ -76,19 +77,24 @@ func (l *listing) filterOwner(c *call, kind string) {
 
 // seek skips the rows up to a cursor, which holds the key of the previous page's last row.
 func (l *listing) seek(cursor string) error {
-	var key []string
+	var key []jsontext.Value
 	raw, err := base64.RawURLEncoding.DecodeString(cursor)
 	if err != nil || json.Unmarshal(raw, &key) != nil || len(key) != strings.Count(l.key, ",")+1 {
 		return errBadCursor
 	}
+	args := make([]string, len(key))
 	for i, v := range key {
-		key[i] = l.arg(v)
+		text := string(v)
+		if v.Kind() != '0' && json.Unmarshal(v, &text) != nil { // a number or a string
+			return errBadCursor
+		}
+		args[i] = l.arg(text)
 	}
 	op := ">"
 	if l.desc {
 		op = "<"
 	}
-	l.conditions = append(l.conditions, fmt.Sprintf("(%s) %s (%s)", l.key, op, strings.Join(key, ", ")))
+	l.conditions = append(l.conditions, fmt.Sprintf("(%s) %s (%s)", l.key, op, strings.Join(args, ", ")))
 	return nil
 }
 
@@ -107,6 +113,10 @@ func list[T any](c *call, l listing) (page wire.List[T], err error) {
 	if err != nil || limit < 1 || limit > maxPageSize {
 		return page, badField("limit", "expected a whole number from 1 to %d", maxPageSize)
 	}
+	return listUpTo[T](c, l, limit)
+}
+
+func listUpTo[T any](c *call, l listing, limit int) (page wire.List[T], err error) {
 	if err := l.filter(c); err != nil {
 		return page, err
 	}

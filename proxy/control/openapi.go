@@ -3,6 +3,7 @@ package control
 import (
 	"cmp"
 	"encoding/json"
+	"maps"
 	"net/http"
 	"reflect"
 	"strconv"
@@ -35,6 +36,10 @@ var parameterDocs = map[string]string{
 	"actor":               "Kind of actor, id, email address or name of an operator key.",
 	"from":                "RFC 3339 time, inclusive.",
 	"to":                  "RFC 3339 time, exclusive.",
+	"group":               "minute, hour, day (default) or month.",
+	"by":                  "op, key or op,key.",
+	"format":              "json (default) or csv.",
+	"after_id":            "The highest id already read.",
 	"force":               "true forgets the tenant at once and leaves its messages in the cell. Use it only if the cell is lost.",
 	"If-Match":            "The resource's ETag. The request fails with 412 if the resource has changed.",
 	idempotencyHeader:     "For 24 hours, repeating the request with the same key returns the first response.",
@@ -55,6 +60,7 @@ func (a *API) buildOpenAPI() ([]byte, error) {
 		Info:    &huma.Info{Title: "Queengate admin and console API", Version: a.opts.Version},
 		Components: &huma.Components{Schemas: newSchemas(a.routes), SecuritySchemes: map[string]*huma.SecurityScheme{
 			"operatorKey": {Type: "http", Scheme: "bearer", BearerFormat: "qa_..."},
+			"apiKey":      {Type: "http", Scheme: "bearer", BearerFormat: "qk_..."},
 			"session":     {Type: "apiKey", In: "cookie", Name: "queen_session", Description: "Set by POST /auth/login; named __Host-queen_session on HTTPS."},
 		}},
 	}
@@ -111,6 +117,14 @@ func (a *API) operation(schemas huma.Registry, rt *route, console bool) *huma.Op
 	op := describe(schemas, login.Route{
 		Method: rt.method, Path: rt.path(console), Summary: rt.summary, Status: rt.status, Query: rt.query, In: rt.handler.in, Out: rt.handler.out,
 	})
+	if ok := op.Responses["200"]; rt.text != "" {
+		content := map[string]*huma.MediaType{rt.text: {Schema: &huma.Schema{Type: huma.TypeString}}}
+		maps.Copy(content, ok.Content)
+		ok.Content = content
+	}
+	if rt.apiKeys {
+		op.Security = append(op.Security, map[string][]string{"apiKey": {"read"}})
+	}
 	if rt.writes() {
 		addParameter(op, "header", idempotencyHeader)
 		if a.resourceRoute(rt, console) != nil {

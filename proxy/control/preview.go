@@ -139,11 +139,6 @@ func unpredictable(changes []demand.Change) (warnings []string) {
 				return before.Mode(name) != plans.Enforce && after.Mode(name) == plans.Enforce
 			})
 	}
-	warn("Monthly usage is saved only under a quota, so for clusters without one the preview has only this gateway's count.",
-		func(before, after *plans.Limits) bool {
-			return after.MonthlyMessages != nil && after.Mode(plans.LimitMonth) == plans.Enforce &&
-				(before.MonthlyMessages == nil || before.Mode(plans.LimitMonth) == plans.Off)
-		})
 	warn("Deliveries would count towards the monthly quota from now on. The preview uses the month as counted so far.",
 		func(before, after *plans.Limits) bool {
 			return after.MonthlyMessages != nil && after.Basis > before.Basis

@@ -14,6 +14,7 @@ import (
 
 const (
 	compactInterval  = 3 * time.Minute
+	storageInterval  = 5 * time.Second
 	lastFlushTimeout = time.Second
 )
 
@@ -24,6 +25,7 @@ func (a *API) saveRecordings(ctx context.Context) {
 	tasks.Go(func() { a.repeat(ctx, refusals.FlushInterval, a.refusals.Flush) })
 	tasks.Go(func() { a.repeat(ctx, demand.FlushInterval, flushDemand) })
 	tasks.Go(func() { a.repeat(ctx, compactInterval, a.compactRecordings) })
+	tasks.Go(func() { a.repeat(ctx, storageInterval, a.meterActiveStorage) })
 	tasks.Wait()
 
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), lastFlushTimeout)
@@ -45,13 +47,13 @@ func (a *API) repeat(ctx context.Context, interval time.Duration, task func(cont
 		err := task(limited)
 		cancel()
 		if err != nil && !failing && ctx.Err() == nil {
-			a.opts.Log.Warn("cannot update recorded refusals or demand; will retry", "err", err)
+			a.opts.Log.Warn("cannot update recorded refusals, demand or usage; will retry", "err", err)
 		}
 		failing = err != nil
 	}
 }
 
-// compactRecordings does nothing if another gateway has begun within the interval.
+// compactRecordings samples the storage of idle clusters too, and deletes old rows. It does nothing if another gateway has begun within the interval.
 func (a *API) compactRecordings(ctx context.Context) error {
 	var leased bool
 	err := a.opts.Pool.QueryRow(ctx, "SELECT queengate.take_lease('recordings', $1, $2) IS NOT NULL",
@@ -59,5 +61,11 @@ func (a *API) compactRecordings(ctx context.Context) error {
 	if !leased {
 		return err
 	}
-	return errors.Join(a.refusals.Sweep(ctx, time.Now()), a.demand.Compact(ctx, time.Now()))
+	a.opts.Gateway.MeterStorage(ctx, true)
+	return errors.Join(a.refusals.Sweep(ctx, time.Now()), a.demand.Compact(ctx, time.Now()), a.pruneUsage(ctx))
+}
+
+func (a *API) meterActiveStorage(ctx context.Context) error {
+	a.opts.Gateway.MeterStorage(ctx, false)
+	return nil
 }

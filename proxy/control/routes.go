@@ -18,6 +18,7 @@ func allRoutes() []route {
 		clusterRoutes(),
 		jobRoutes(),
 		limitRoutes(),
+		usageRoutes(),
 		keyRoutes(),
 		issuerRoutes(),
 		webhookRoutes(),
@@ -48,6 +49,10 @@ type route struct {
 	prepare func(*call) error
 	// readOnly marks a POST that changes nothing, and so runs without the write lock.
 	readOnly bool
+	// text is the media type that the handler may respond with instead of JSON, by returning a *response.
+	text string
+	// apiKeys opens a console route to the cluster's API keys that have the read scope.
+	apiKeys bool
 }
 
 func (rt *route) writes() bool { return rt.method != http.MethodGet && !rt.readOnly }

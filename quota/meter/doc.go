@@ -1,11 +1,8 @@
-// Package meter keeps what clusters have used, beyond the life of a gateway and of Redis.
+// Package meter records what clusters use, for billing and for the monthly quota. Package quota enforces the quota.
 //
-// A month is a calendar month in its tenant's time zone. Each gateway counts for itself, and what it has counted so far
-// stands in a row of its own: the rows of a month add up to its use, and a row only ever grows. Saving is therefore free of
-// order and of repeats: a batch that is written twice, or whose answer was lost, changes nothing.
+// A Journal counts requests, messages and bytes by minute and adds them to the control database. A Store holds each
+// gateway's total for a month, which is a calendar month in the tenant's time zone. That total only grows, so saving it twice
+// or late changes nothing. The Store also lists the running and the degraded gateways.
 //
-// Beside it stands who decides without Redis at the moment (alone.go), so that the others hear of it.
-//
-// The package decides nothing. What a month may use, and what becomes of a cluster that has used it, is package quota's.
-// Everything here is safe for concurrent use.
+// Both are safe for concurrent use.
 package meter

@@ -62,7 +62,7 @@ var mayImport = map[string][]string{
 	"proxy/login":              {"proxy/auth", "wire", "internal/pg"},
 	"proxy/auth":               {"plans", "wire", "internal/bearer", "internal/pg"},
 	"proxy/wipe":               {"plans", "wire", "internal/pg"},
-	"proxy/control":            {"proxy", "proxy/auth", "proxy/login", "plans", "quota", "wire", "internal/demand", "internal/refusals", "internal/webhook", "internal/dnsname", "internal/pg"},
+	"proxy/control":            {"proxy", "proxy/auth", "proxy/login", "plans", "quota", "quota/meter", "wire", "internal/demand", "internal/refusals", "internal/webhook", "internal/dnsname", "internal/pg"},
 	"broker":                   {"broker/...", "mesh", "wire", "internal/bearer", "internal/deadlines", "internal/fair", "internal/httpkit", "internal/obs", "internal/small", "internal/spool", "internal/tracing"},
 	"broker/store":             {"broker/segment", "wire", "internal/pg"},
 	"broker/fuse":              {"broker/store", "broker/segment", "wire", "internal/fair", "internal/pg", "internal/tracing"},

@@ -16,8 +16,10 @@ type scene struct {
 	proxy string // gateway or the name of a rival; "": none, the load goes straight to the upstream
 	plain bool   // no TLS
 	mode  string // of the gateway's quotas; "" is local
-	spent bool   // the tenant has no request left
-	procs int    // goroutines that the gateway runs at once; 0: as it likes
+
+	unmetered bool
+	spent     bool // the tenant has no request left
+	procs     int  // goroutines that the gateway runs at once; 0: as it likes
 
 	domains int // custom domains, each with its own certificate
 }
@@ -115,7 +117,8 @@ func (w *world) stageGateway(ctx context.Context, s scene, st *stage, u *upstrea
 	if mode == "" {
 		mode = "local"
 	}
-	variables := append(st.acmeVariables(), "QUEENGATE_QUOTA_MODE="+mode)
+	variables := append(st.acmeVariables(), "QUEENGATE_QUOTA_MODE="+mode, fmt.Sprint("QUEENGATE_GATEWAY_METERING=", !s.unmetered))
+	variables = append(variables, "QUEENGATE_DATA="+filepath.Join(filepath.Dir(w.data), "staged-gateway")) // so that the journal is on disk
 	if s.procs > 0 {
 		variables = append(variables, fmt.Sprint("GOMAXPROCS=", s.procs))
 	}

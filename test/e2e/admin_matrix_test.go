@@ -190,9 +190,10 @@ func (x *matrix) checkCoverage(t *testing.T, rows []accessRow) {
 // documented validates a response against the schema of its route and status.
 func (x *matrix) documented(row accessRow, r adminReply) error {
 	method, path := row.pattern()
-	schema, err := x.openAPI.Compile(fmt.Sprintf("urn:admin#/paths/%s/%s/responses/%d/content/application~1json/schema",
-		url.PathEscape(strings.ReplaceAll(path, "/", "~1")), method, r.status))
-	if err != nil {
+	mediaType := strings.TrimSuffix(r.header.Get("Content-Type"), "; charset=utf-8")
+	escape := func(s string) string { return url.PathEscape(strings.ReplaceAll(s, "/", "~1")) }
+	schema, err := x.openAPI.Compile(fmt.Sprintf("urn:admin#/paths/%s/%s/responses/%d/content/%s/schema", escape(path), method, r.status, escape(mediaType)))
+	if err != nil || mediaType != "application/json" {
 		return err
 	}
 	return schema.Validate(decode[any](r.t, r.body))

@@ -117,11 +117,8 @@ func startFleetApart(t *testing.T, cell, control string, spread int, env ...stri
 	if _, err := f.db.Exec(t.Context(), `SELECT queengate.set_limit_override($1::uuid, $2), queengate.set_cluster_spread($1::uuid, $3)`, f.cluster, unlimited, spread); err != nil {
 		t.Fatal(err)
 	}
-	for range 2 {
-		p := &part{addr: freeAddr(t), ops: freeAddr(t)}
-		p.args = []string{"gateway", "--http", p.addr, "--https", "off", "--data", t.TempDir()}
-		f.gateways = append(f.gateways, p)
-	}
+	f.addGateway()
+	f.addGateway()
 	var starting sync.WaitGroup
 	for _, p := range append(append([]*part(nil), f.brokers...), f.gateways...) {
 		starting.Go(func() { f.start(p) })
@@ -131,6 +128,14 @@ func startFleetApart(t *testing.T, cell, control string, spread int, env ...stri
 		t.FailNow()
 	}
 	return f
+}
+
+// addGateway returns a new gateway that is not started yet.
+func (f *fleet) addGateway() *part {
+	p := &part{addr: freeAddr(f.t), ops: freeAddr(f.t)}
+	p.args = []string{"gateway", "--http", p.addr, "--https", "off", "--data", f.t.TempDir()}
+	f.gateways = append(f.gateways, p)
+	return p
 }
 
 // once runs a command to its end.

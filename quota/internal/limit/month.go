@@ -73,7 +73,7 @@ func (m *Month) Used(parts int64) int64 {
 func (m *Month) SetTotals(all, ours int64) {
 	if !m.Known {
 		m.Known = true
-		m.Own += ours // counted by this gateway before it forgot the cluster
+		m.Own = max(m.Own, ours) // ours is an earlier value of the same count
 	}
 	m.Others = max(0, all-ours)
 	m.Anchor = ours

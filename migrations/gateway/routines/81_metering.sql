@@ -1,0 +1,87 @@
+-- add_usage adds a journal batch to all four periods and to the monthly quota. A gateway sends its batches in order, and one
+-- that was applied before changes nothing. Records of deleted clusters are skipped. So are those older than 60 days, because
+-- the mark that would reveal a repeat may have been pruned.
+-- Locks: the gateway's mark, then rows of usage and usage_months, each in key order.
+CREATE OR REPLACE FUNCTION queengate.add_usage(p_gateway text, p_sequence bigint, p_records json) RETURNS void
+LANGUAGE plpgsql
+SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+    INSERT INTO queengate.usage_batches AS b (gateway, sequence) VALUES (p_gateway, p_sequence)
+    ON CONFLICT (gateway) DO UPDATE SET sequence = excluded.sequence, at = now() WHERE b.sequence < excluded.sequence;
+    IF NOT FOUND THEN
+        RETURN;
+    END IF;
+
+    WITH records AS (
+        SELECT r.*, t.time_zone AS zone
+        FROM json_to_recordset(p_records) AS r (cluster uuid, key uuid, op text, minute timestamptz, month date, n bigint[])
+        JOIN queengate.clusters c ON c.id = r.cluster JOIN queengate.tenants t ON t.id = c.tenant_id
+        WHERE r.minute > now() - interval '60 days'
+    ), months AS (
+        INSERT INTO queengate.usage_months AS u (cluster_id, month, gateway, messages, journaled)
+        SELECT r.cluster, r.month, p_gateway, sum(n[6]), sum(n[6]) FROM records r WHERE n[6] > 0 AND r.month IS NOT NULL GROUP BY 1, 2 ORDER BY 1, 2
+        ON CONFLICT (cluster_id, month, gateway) DO UPDATE
+        SET journaled = u.journaled + excluded.journaled, messages = greatest(u.messages, u.journaled + excluded.journaled)
+    )
+    INSERT INTO queengate.usage AS u
+    SELECT r.cluster, p.period, p.start, r.key, r.op, 0,
+        sum(n[1]), sum(n[2]), sum(n[3]), sum(n[4]), sum(n[5]), sum(n[6]), sum(n[7]), sum(n[8]), max(n[9])
+    FROM records r, LATERAL (VALUES
+        ('minute', r.minute AT TIME ZONE 'UTC'),
+        ('hour', date_trunc('hour', r.minute, r.zone) AT TIME ZONE 'UTC'),
+        ('day', date_trunc('day', r.minute AT TIME ZONE r.zone)),
+        ('month', coalesce(r.month, date_trunc('month', r.minute AT TIME ZONE r.zone)))) AS p (period, start)
+    GROUP BY 1, 2, 3, 4, 5 ORDER BY 1, 2, 3, 4, 5
+    ON CONFLICT ON CONSTRAINT usage_pkey DO UPDATE SET
+        requests             = u.requests + excluded.requests,
+        refusals             = u.refusals + excluded.refusals,
+        messages_stored      = u.messages_stored + excluded.messages_stored,
+        messages_unconfirmed = u.messages_unconfirmed + excluded.messages_unconfirmed,
+        messages_delivered   = u.messages_delivered + excluded.messages_delivered,
+        quota_messages       = u.quota_messages + excluded.quota_messages,
+        bytes_in             = u.bytes_in + excluded.bytes_in,
+        bytes_out            = u.bytes_out + excluded.bytes_out,
+        retained_bytes       = greatest(u.retained_bytes, excluded.retained_bytes);
+END
+$$;
+
+-- number_usage gives export ids to at most 10,000 hourly rows and reports whether it found any. Callers take turns, so ids become
+-- visible in rising order. The current hour is included only once a minute, because each time splits its rows.
+CREATE OR REPLACE FUNCTION queengate.number_usage() RETURNS boolean
+LANGUAGE plpgsql
+SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+    v_before timestamp := (now() - interval '1 hour') AT TIME ZONE 'UTC';
+BEGIN
+    PERFORM pg_advisory_xact_lock('queengate.usage'::regclass::oid::bigint);
+    IF NOT EXISTS (SELECT FROM queengate.usage WHERE period = 'hour' AND export_id = 0) THEN
+        RETURN false;
+    END IF;
+    IF queengate.take_lease('usage_export', gen_random_uuid()::text, '1 minute') IS NOT NULL THEN
+        v_before := 'infinity';
+    END IF;
+    UPDATE queengate.usage SET export_id = nextval('queengate.usage_export_id') WHERE ctid = ANY (ARRAY(
+        SELECT ctid FROM queengate.usage WHERE period = 'hour' AND export_id = 0 AND start < v_before
+        ORDER BY start LIMIT 10000 FOR UPDATE SKIP LOCKED));
+    RETURN FOUND;
+END
+$$;
+
+-- prune_usage deletes at most 10,000 expired rows of usage and returns how many.
+CREATE OR REPLACE FUNCTION queengate.prune_usage() RETURNS bigint
+LANGUAGE sql
+SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$
+    DELETE FROM queengate.usage_batches WHERE at < now() - interval '90 days';
+    WITH gone AS (
+        DELETE FROM queengate.usage WHERE ctid = ANY (ARRAY(
+            SELECT u.ctid
+            FROM (VALUES ('minute', interval '7 days'), ('hour', '100 days'), ('day', '400 days'), ('month', '7 years')) AS k (period, kept),
+            LATERAL (SELECT ctid FROM queengate.usage WHERE period = k.period AND start < (now() - k.kept) AT TIME ZONE 'UTC'
+                ORDER BY start LIMIT 2500 FOR UPDATE SKIP LOCKED) u))
+        RETURNING 1)
+    SELECT count(*) FROM gone
+$$;
+REVOKE ALL ON ALL ROUTINES IN SCHEMA queengate FROM PUBLIC;

@@ -1,0 +1,114 @@
+package control
+
+import (
+	"bytes"
+	"encoding/csv"
+	"fmt"
+	"net/url"
+	"strconv"
+	"strings"
+	"time"
+	"unicode"
+
+	"github.com/queengate/queengate/wire"
+)
+
+const (
+	csvType        = "text/csv"
+	prometheusType = "text/plain; version=0.0.4"
+
+	maxTextRows = 50_000
+)
+
+// usageCounters names the results of countersOf.
+var usageCounters = [...]string{
+	"requests", "refusals", "messages_stored", "messages_unconfirmed", "messages_delivered", "quota_messages", "bytes_in", "bytes_out",
+}
+
+func countersOf(r *wire.UsageRow) [len(usageCounters)]int64 {
+	return [...]int64{r.Requests, r.Refusals, r.Stored, r.Unconfirmed, r.Delivered, r.QuotaMessages, r.BytesIn, r.BytesOut}
+}
+
+// wholeReport returns all rows of a report, or refuses if there are too many.
+func wholeReport(c *call, l listing) ([]wire.UsageRow, error) {
+	page, err := inTenantTime(listUpTo[wire.UsageRow](c, l, maxTextRows))
+	if page.Next != "" {
+		return nil, badField("from", "the report has more than %d rows; choose a shorter time or a longer period", maxTextRows)
+	}
+	return page.Items, err
+}
+
+func usageCSV(c *call, l listing) (any, error) {
+	if c.query.Has("limit") || c.query.Has("after") {
+		return nil, badField("format", "CSV is not paged; leave out limit and after")
+	}
+	rows, err := wholeReport(c, l)
+	if err != nil {
+		return nil, err
+	}
+	header := []string{"start", "tenant", "cluster", "key", "key_name", "op"}
+	lines := [][]string{append(append(header, usageCounters[:]...), "retained_bytes")}
+	for _, r := range rows {
+		line := []string{r.Start.Format(time.RFC3339), r.Tenant, r.Cluster, r.Key, spreadsheetText(r.KeyName), r.Op}
+		for _, n := range countersOf(&r) {
+			line = append(line, strconv.FormatInt(n, 10))
+		}
+		lines = append(lines, append(line, strconv.FormatInt(r.RetainedBytes, 10)))
+	}
+	var out bytes.Buffer
+	err = csv.NewWriter(&out).WriteAll(lines)
+	return &response{Body: out.Bytes(), text: true}, err
+}
+
+// spreadsheetText puts an apostrophe before anything that a spreadsheet could run as a formula. In some locales a
+// semicolon starts a new cell.
+func spreadsheetText(s string) string {
+	cells := strings.Split(s, ";")
+	for i, cell := range cells {
+		if strings.IndexAny(strings.TrimLeftFunc(cell, unicode.IsSpace), `=+-@"＝＋－＠`) == 0 {
+			cells[i] = "'" + cell
+		}
+	}
+	return strings.Join(cells, ";")
+}
+
+// getMetrics reports the current month. Its labels are slugs, public ids and operations, which need no escaping.
+func getMetrics(c *call) (any, error) {
+	u, err := readUsage(c)
+	if err != nil {
+		return nil, err
+	}
+	c.query = url.Values{"group": {"month"}, "by": {"key,op"}, "from": {u.month + "-01"}}
+	l, err := usageListing(c)
+	if err != nil {
+		return nil, err
+	}
+	l.where("op <> ?", "storage")
+	rows, err := wholeReport(c, l)
+	if err != nil {
+		return nil, err
+	}
+	var out bytes.Buffer
+	family := func(name, kind, help string) string {
+		fmt.Fprintf(&out, "# HELP queengate_cluster_%s %s\n# TYPE queengate_cluster_%[1]s %[3]s\n", name, help, kind)
+		return fmt.Sprintf("queengate_cluster_%s{cluster=%q", name, u.cluster.Slug)
+	}
+	for i, name := range usageCounters {
+		series := family(name+"_total", "counter", "Usage since the start of the month: "+name+".")
+		for _, r := range rows {
+			if r.Start.Format("2006-01") == u.month { // another gateway may be in the next month already
+				fmt.Fprintf(&out, "%s,key=%q,op=%q} %d\n", series, r.Key, r.Op, countersOf(&r)[i])
+			}
+		}
+	}
+	gauge := func(name, help string, value *int64) {
+		if value != nil {
+			fmt.Fprintf(&out, "%s} %d\n", family(name, "gauge", help), *value)
+		}
+	}
+	gauge("retained_bytes", "Bytes stored now.", u.retained)
+	gauge("retained_limit_bytes", "The storage limit.", u.cluster.Limits.MaxRetainedBytes)
+	gauge("month_messages", "Messages charged to this month's quota.", &u.levels.MonthMessages)
+	gauge("month_limit_messages", "The monthly quota.", u.cluster.Limits.MonthlyMessages)
+	return &response{Body: out.Bytes(), text: true}, nil
+}

@@ -1,0 +1,113 @@
+package proxy
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/google/uuid"
+	"github.com/valyala/fasthttp"
+
+	"github.com/queengate/queengate/internal/httpkit"
+	"github.com/queengate/queengate/plans"
+	"github.com/queengate/queengate/quota/meter"
+	"github.com/queengate/queengate/wire"
+)
+
+// MeterTo makes the gateway count usage in a journal. Call it before Run.
+func (g *Gateway) MeterTo(j *meter.Journal) { g.journal = j }
+
+var operationsByCost = [...]string{
+	wire.CostMessages: "push", wire.CostDelivery: "delivery", wire.CostSettle: "ack", wire.CostMixed: "txn",
+	wire.CostReplay: "replay", wire.CostConfigure: "configure",
+}
+
+// operation names the kind of a route in usage reports.
+func operation(r *wire.Route) string {
+	switch {
+	case r.Feature() != "":
+		return string(r.Feature())
+	case r.Op == wire.OpFetch:
+		return "delivery"
+	case r.Cost != wire.CostRequest:
+		return operationsByCost[r.Cost]
+	case r.Class == wire.ClassRead || r.Method == fasthttp.MethodGet:
+		return "read"
+	}
+	return "configure"
+}
+
+// meter charges u to the cluster, key and operation of an exchange. It runs before the response is written, so a client
+// never has a response that a kill of the gateway could leave uncounted.
+func (g *Gateway) meter(ex *exchange, u meter.Usage) {
+	if g.journal == nil || ex.cluster == nil || ex.route == nil || ex.dashboardRead() {
+		return
+	}
+	u.Cluster, u.Op = ex.cluster.ID, operation(ex.route)
+	if key := ex.principal.Key; key != nil {
+		u.Key = key.ID
+	}
+	g.journal.Add(&u)
+}
+
+// meterResponse counts a request. A streamed response calls it twice: with its announced size, and with what was sent.
+func (g *Gateway) meterResponse(ex *exchange, status, bytesOut int, now time.Time) {
+	u := meter.Usage{At: now, BytesOut: int64(max(0, bytesOut-ex.meteredBytes))}
+	if !ex.metered {
+		u.Requests, u.BytesIn = 1, int64(ex.bytesIn)
+		if ex.refused || isRefusal(status) {
+			u = meter.Usage{At: now, Refusals: 1}
+		}
+	}
+	ex.metered, ex.meteredBytes = true, bytesOut
+	g.meter(ex, u)
+}
+
+// isRefusal reports whether a status is an error other than a missing queue or key.
+func isRefusal(status int) bool {
+	return status >= fasthttp.StatusBadRequest && status != fasthttp.StatusNotFound && status != httpkit.StatusClientClosed
+}
+
+// storageSampleTimeout keeps a cell that hangs from delaying the next samples of the others.
+const storageSampleTimeout = 4 * time.Second
+
+// MeterStorage samples the retained bytes of all clusters, or of those that used this gateway in the last minute.
+// A cell that does not respond gives no sample.
+func (g *Gateway) MeterStorage(ctx context.Context, all bool) {
+	if g.journal == nil {
+		return
+	}
+	snap, now := g.book.Snapshot(), time.Now()
+	tenants, clusters := map[string][]uuid.UUID{}, map[uuid.UUID]uuid.UUID{}
+	add := func(c *plans.Cluster) {
+		if c != nil {
+			tenants[c.Cell], clusters[c.BrokerTenant] = append(tenants[c.Cell], c.BrokerTenant), c.ID
+		}
+	}
+	if all {
+		for _, c := range snap.Clusters() {
+			add(c)
+		}
+	} else {
+		for _, id := range g.loads.active(now.Add(-time.Minute), now) {
+			add(snap.ClusterByID(id))
+		}
+	}
+	ctx, cancel := context.WithTimeout(ctx, storageSampleTimeout)
+	defer cancel()
+	var cells sync.WaitGroup
+	for cell := range tenants {
+		cells.Go(func() {
+			samples, err := g.cells.usage(ctx, cell, tenants[cell])
+			if err != nil {
+				g.log.Debug("cannot sample retained bytes", "cell", cell, "err", err)
+			}
+			for _, s := range samples {
+				if s.RetainedBytes > 0 {
+					g.journal.Add(&meter.Usage{Cluster: clusters[s.Tenant], Op: "storage", At: now, Retained: s.RetainedBytes})
+				}
+			}
+		})
+	}
+	cells.Wait()
+}

@@ -1,0 +1,261 @@
+package meter
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/google/uuid"
+	"github.com/prometheus/client_golang/prometheus"
+	"golang.org/x/sync/semaphore"
+
+	"github.com/queengate/queengate/internal/datadir"
+	"github.com/queengate/queengate/internal/pg"
+)
+
+// Usage is what one request, or one storage sample, adds to a cluster's minute. No amount may be negative.
+type Usage struct {
+	Cluster, Key uuid.UUID
+	Op           string // at most 12 bytes of ASCII
+	At           time.Time
+	Month        Month // that Quota was charged to
+
+	Requests, Refusals  int64
+	Stored, Unconfirmed int64 // messages; unconfirmed ones have an unknown outcome
+	Delivered           int64
+	Quota               int64 // messages charged to the monthly quota
+	BytesIn, BytesOut   int64
+	Retained            int64 // a level, of which the highest is kept
+}
+
+const (
+	syncInterval  = 500 * time.Millisecond
+	flushInterval = 5 * time.Second
+	flushTimeout  = 30 * time.Second
+	stopTimeout   = 3 * time.Second
+
+	// Unsaved usage is limited to 1 GiB of files, or 64 MiB of memory if there are none.
+	maxFileBatches   = 4096
+	maxMemoryBatches = 256
+)
+
+// Journal counts usage in memory-mapped files, which survive a kill of the process, and adds each file to the control
+// database exactly once. A nil *Journal counts nothing. Its locks are declared in the order in which they are taken.
+type Journal struct {
+	log          *slog.Logger
+	store        *Store
+	dir, gateway string
+	dropped      prometheus.Counter
+
+	flushing *semaphore.Weighted
+	syncing  sync.Mutex // keeps a batch mapped while it is synced
+
+	mu      sync.Mutex
+	batches []*batch          // unsaved, oldest first
+	open    map[labels][]byte // the counters of the last batch; nil once that is closed to further usage
+
+	creating sync.Mutex
+	spare    *batch // created in advance, so that requests do not wait for the file system
+	sequence int64
+}
+
+// OpenJournal takes over the files that earlier runs left in dir, which no other process may use. With an empty dir,
+// unsaved usage is kept in memory. gateway is the number under which this run saves monthly usage.
+func OpenJournal(log *slog.Logger, store *Store, dir, gateway string, reg prometheus.Registerer) (*Journal, error) {
+	j := &Journal{log: log, store: store, dir: dir, gateway: gateway, flushing: semaphore.NewWeighted(1)}
+	j.dropped = prometheus.NewCounter(prometheus.CounterOpts{
+		Name: "queengate_usage_dropped_total", Help: "Usage records lost because the journal was full or damaged.",
+	})
+	reg.MustRegister(j.dropped, prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+		Name: "queengate_usage_unsaved_batches", Help: "Journal batches of 256 KiB that are not yet in the control database.",
+	}, func() float64 { return float64(j.unsaved()) }))
+	if dir == "" {
+		return j, nil
+	}
+	if err := errors.Join(os.MkdirAll(dir, 0o700), datadir.SyncDir(filepath.Dir(dir))); err != nil {
+		return nil, err
+	}
+	files, err := os.ReadDir(dir) // sorted by sequence
+	if err != nil {
+		return nil, err
+	}
+	for _, f := range files {
+		b := new(batch)
+		// A copy such as "….bak" must not pass for another gateway's batch.
+		if _, err := fmt.Sscanf(f.Name(), batchName, &b.sequence, &b.gateway); err != nil || !isNumber(b.gateway) {
+			log.Warn("ignoring an unknown file in the usage journal", "file", f.Name())
+			continue
+		}
+		if err := b.mapFile(filepath.Join(dir, f.Name())); err != nil {
+			return nil, err
+		}
+		b.dirty = true
+		j.batches = append(j.batches, b)
+	}
+	return j, nil
+}
+
+func isNumber(s string) bool { return strings.Trim(s, "0123456789") == "" }
+
+func (j *Journal) unsaved() int {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	return len(j.batches)
+}
+
+// Add counts u. It does I/O only if a batch fills up before the next one is prepared.
+func (j *Journal) Add(u *Usage) {
+	if j == nil {
+		return
+	}
+	l := u.labels()
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	counters := j.open[l]
+	if counters == nil {
+		if (j.open == nil || len(j.open) == batchRecords) && !j.openBatch() {
+			j.dropped.Inc()
+			return
+		}
+		counters = j.batches[len(j.batches)-1].start(len(j.open), &l)
+		j.open[l] = counters
+	}
+	u.addTo(counters)
+	j.batches[len(j.batches)-1].dirty = true
+}
+
+// openBatch starts a new batch unless the journal is full.
+func (j *Journal) openBatch() bool {
+	j.creating.Lock()
+	defer j.creating.Unlock()
+	j.prepareSpare()
+	if n := len(j.batches); n >= maxFileBatches || n >= maxMemoryBatches && j.spare.path == "" {
+		return false
+	}
+	j.batches, j.open, j.spare = append(j.batches, j.spare), map[labels][]byte{}, nil
+	return true
+}
+
+func (j *Journal) prepareSpare() {
+	if j.spare != nil {
+		return
+	}
+	j.sequence++
+	j.spare = &batch{gateway: j.gateway, sequence: j.sequence}
+	if j.dir != "" {
+		err := j.spare.createFile(j.dir)
+		if err == nil {
+			return
+		}
+		j.log.Error("cannot extend the usage journal; keeping usage in memory, where a crash loses it", "err", err)
+	}
+	j.spare.data = make([]byte, batchSize)
+}
+
+// sync makes all counted usage survive a power cut, and prepares the next batch.
+func (j *Journal) sync() (err error) {
+	j.syncing.Lock()
+	defer j.syncing.Unlock()
+	var dirty []*batch
+	j.mu.Lock()
+	for _, b := range j.batches {
+		if b.dirty && b.path != "" {
+			dirty, b.dirty = append(dirty, b), false
+		}
+	}
+	j.mu.Unlock()
+	for _, b := range dirty {
+		err = errors.Join(err, b.sync())
+	}
+	if len(dirty) > 0 {
+		err = errors.Join(err, datadir.SyncDir(j.dir))
+	}
+	j.creating.Lock()
+	defer j.creating.Unlock()
+	j.prepareSpare()
+	return err
+}
+
+// Flush saves everything counted so far. After an error the rest stays in the journal.
+func (j *Journal) Flush(ctx context.Context) error {
+	if j == nil {
+		return nil
+	}
+	if err := j.flushing.Acquire(ctx, 1); err != nil {
+		return err
+	}
+	defer j.flushing.Release(1)
+	for range j.unsaved() {
+		if err := j.saveOldest(ctx); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (j *Journal) saveOldest(ctx context.Context) error {
+	j.mu.Lock()
+	b := j.batches[0]
+	if len(j.batches) == 1 {
+		j.open = nil // a batch must not change once it may have been applied
+	}
+	j.mu.Unlock()
+
+	records, damaged := b.records()
+	if len(records) > 0 {
+		if _, err := j.store.pool.Exec(ctx, "SELECT queengate.add_usage($1, $2, $3)", b.gateway, b.sequence, records); err != nil {
+			return pg.Error("save usage", err)
+		}
+	}
+	if damaged > 0 {
+		j.dropped.Add(float64(damaged))
+		j.log.Error("skipped damaged records in the usage journal", "file", b.path, "records", damaged)
+	}
+	j.syncing.Lock()
+	defer j.syncing.Unlock()
+	j.mu.Lock()
+	j.batches = slices.Delete(j.batches, 0, 1)
+	j.mu.Unlock()
+	return b.remove()
+}
+
+// Run syncs and flushes the journal until ctx ends, and then once more.
+func (j *Journal) Run(ctx context.Context) error {
+	flush := func(ctx context.Context, timeout time.Duration) error {
+		ctx, cancel := context.WithTimeout(ctx, timeout)
+		defer cancel()
+		return j.Flush(ctx)
+	}
+	var loops sync.WaitGroup
+	loops.Go(func() {
+		j.repeat(ctx, syncInterval, "cannot sync the usage journal; a power cut would lose usage", j.sync)
+	})
+	j.repeat(ctx, flushInterval, "cannot save usage; will retry", func() error { return flush(ctx, flushTimeout) })
+	loops.Wait()
+	if err := errors.Join(j.sync(), flush(context.WithoutCancel(ctx), stopTimeout)); err != nil {
+		j.log.Warn("stopping with unsaved usage; only a start with the same data folder can save it", "err", err)
+	}
+	return nil
+}
+
+// repeat runs a task now and at an interval, and logs the first of consecutive failures.
+func (j *Journal) repeat(ctx context.Context, interval time.Duration, failure string, task func() error) {
+	for tick, failing := time.Tick(interval), false; ctx.Err() == nil; {
+		err := task()
+		if err != nil && !failing && ctx.Err() == nil {
+			j.log.Warn(failure, "err", err)
+		}
+		failing = err != nil
+		select {
+		case <-ctx.Done():
+		case <-tick:
+		}
+	}
+}

@@ -1,0 +1,155 @@
+package meter
+
+import (
+	"context"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/google/uuid"
+	"github.com/jackc/pgx/v5/pgxpool"
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/testutil"
+
+	"github.com/queengate/queengate/internal/testkit/pgtest"
+	"github.com/queengate/queengate/migrations"
+)
+
+type journalWorld struct {
+	*testing.T
+	pool    *pgxpool.Pool
+	cluster uuid.UUID
+}
+
+func newJournalWorld(t *testing.T) *journalWorld {
+	t.Parallel()
+	w := &journalWorld{T: t, pool: pgtest.New(t, migrations.Gateway)}
+	_, err := w.pool.Exec(t.Context(), "SELECT queengate.create_cell('c', 'http://h:1')")
+	w.must(err)
+	w.must(w.pool.QueryRow(t.Context(), "SELECT queengate.create_cluster(queengate.create_tenant('acme', 'Acme'), 'main', 'free', 'c')").Scan(&w.cluster))
+	return w
+}
+
+func (w *journalWorld) must(err error) {
+	w.Helper()
+	if err != nil {
+		w.Fatal(err)
+	}
+}
+
+func (w *journalWorld) open(dir, gateway string) *Journal {
+	j, err := OpenJournal(slog.New(slog.DiscardHandler), NewStore(w.pool), dir, gateway, prometheus.NewRegistry())
+	w.must(err)
+	return j
+}
+
+// add counts one request for each of n keys.
+func (w *journalWorld) add(j *Journal, n int) {
+	for i := range n {
+		j.Add(&Usage{Cluster: w.cluster, Key: uuid.UUID{byte(i), byte(i >> 8), byte(i >> 16)}, Op: "push", At: time.Now(), Requests: 1})
+	}
+}
+
+func (w *journalWorld) want(want int, sql string) {
+	w.Helper()
+	var got int
+	if w.must(w.pool.QueryRow(w.Context(), sql).Scan(&got)); got != want {
+		w.Errorf("%s: got %d, want %d", sql, got, want)
+	}
+}
+
+const monthlyRequests = "SELECT sum(requests) FROM queengate.usage WHERE period = 'month'"
+
+func TestJournalIsAppliedOnceAfterCrashes(t *testing.T) {
+	w, dir, backup := newJournalWorld(t), t.TempDir(), t.TempDir()
+	crashed := w.open(dir, "1")
+	w.add(crashed, batchRecords+5)
+	w.must(crashed.sync())
+	w.must(os.CopyFS(backup, os.DirFS(dir)))
+	w.must(crashed.saveOldest(t.Context()))
+
+	w.must(w.open(dir, "2").Flush(t.Context()))
+	w.want(batchRecords+5, monthlyRequests)
+	if left, _ := os.ReadDir(dir); len(left) > 0 {
+		t.Errorf("files are left: %v", left)
+	}
+	// A crash between commit and deletion brings the files back.
+	w.must(os.Link(filepath.Join(backup, "000000000001.1"), filepath.Join(backup, "000000000001.1.bak")))
+	w.must(w.open(backup, "3").Flush(t.Context()))
+	w.want(batchRecords+5, monthlyRequests)
+}
+
+func TestJournalSkipsOnlyDamagedRecords(t *testing.T) {
+	w, dir := newJournalWorld(t), t.TempDir()
+	crashed := w.open(dir, "1")
+	w.add(crashed, 5)
+	crashed.Add(&Usage{Cluster: uuid.New(), At: time.Now(), Requests: 1}) // a deleted cluster
+	b := crashed.batches[0]
+	b.data[20]++
+	b.data[recordSize+countersAt+7] = 0xff
+	w.must(os.Truncate(b.path, 6*recordSize))
+
+	j := w.open(dir, "2")
+	w.must(j.Flush(t.Context()))
+	w.want(3, monthlyRequests)
+	if n := testutil.ToFloat64(j.dropped); n != 2 {
+		t.Errorf("%v records reported as dropped, want 2", n)
+	}
+}
+
+func TestJournalWithoutDiskUsesBoundedMemory(t *testing.T) {
+	w, dir := newJournalWorld(t), filepath.Join(t.TempDir(), "usage")
+	j := w.open(dir, "1")
+	w.must(os.Remove(dir))
+	for range maxMemoryBatches + 1 {
+		w.add(j, 1)
+		j.open = nil // as if it were full
+	}
+	if n := testutil.ToFloat64(j.dropped); n != 1 {
+		t.Errorf("%v records reported as dropped, want 1", n)
+	}
+	w.must(j.Flush(t.Context()))
+	w.want(maxMemoryBatches, monthlyRequests)
+}
+
+func TestJournalIsSyncedAtStopIfItCannotBeSaved(t *testing.T) {
+	w := newJournalWorld(t)
+	j := w.open(t.TempDir(), "1")
+	w.pool.Close()
+	w.add(j, 1)
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	if w.must(j.Run(ctx)); len(j.batches) != 1 || j.batches[0].dirty {
+		t.Errorf("want one synced batch, got %d", len(j.batches))
+	}
+}
+
+func TestOldUsageIsPruned(t *testing.T) {
+	w := newJournalWorld(t)
+	j := w.open("", "1")
+	w.add(j, 1)
+	w.must(j.Flush(t.Context()))
+	for i, age := range []string{"6 days", "2 days", "93 days", "300 days", "6 years"} {
+		_, err := w.pool.Exec(t.Context(), "UPDATE queengate.usage SET start = start - interval '"+age+
+			"'; UPDATE queengate.usage_batches SET at = at - interval '"+age+"'; SELECT queengate.prune_usage()")
+		w.must(err)
+		w.want(4-i, "SELECT count(*) FROM queengate.usage")
+	}
+	w.want(0, "SELECT count(*) FROM queengate.usage_batches")
+}
+
+// BenchmarkJournalAdd counts pushes of 1,000 clusters: their messages, and then the request.
+func BenchmarkJournalAdd(b *testing.B) {
+	j, err := OpenJournal(slog.Default(), nil, b.TempDir(), "1", prometheus.NewRegistry())
+	if err != nil {
+		b.Fatal(err)
+	}
+	b.ReportAllocs()
+	for i, now := 0, time.Now(); b.Loop(); i = (i + 1) % 1000 {
+		cluster := uuid.UUID{byte(i), byte(i >> 8)}
+		j.Add(&Usage{Cluster: cluster, Op: "push", At: now, Month: 1, Stored: 1, Quota: 1})
+		j.Add(&Usage{Cluster: cluster, Op: "push", At: now, Requests: 1, BytesIn: 1000, BytesOut: 150})
+	}
+}

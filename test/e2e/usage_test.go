@@ -1,0 +1,259 @@
+package e2e
+
+import (
+	"bytes"
+	"encoding/csv"
+	"encoding/json"
+	"fmt"
+	"log/slog"
+	"maps"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/uuid"
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/testutil/promlint"
+
+	"github.com/queengate/queengate/client/control"
+	"github.com/queengate/queengate/internal/testkit/pgtest"
+	"github.com/queengate/queengate/plans"
+	"github.com/queengate/queengate/quota"
+	"github.com/queengate/queengate/quota/meter"
+	"github.com/queengate/queengate/wire"
+)
+
+// usageTotals is a client's own ledger.
+type usageTotals struct{ requests, refusals, stored, delivered, quota, bytesIn, bytesOut int64 }
+
+func sumUsage(rows []wire.UsageRow) (u usageTotals) {
+	for _, r := range rows {
+		u = usageTotals{
+			u.requests + r.Requests, u.refusals + r.Refusals, u.stored + r.Stored, u.delivered + r.Delivered,
+			u.quota + r.QuotaMessages, u.bytesIn + r.BytesIn, u.bytesOut + r.BytesOut,
+		}
+	}
+	return u
+}
+
+// traffic sends new, duplicate, large and invalid pushes and a pop through every gateway, and notes the responses.
+func (u *usageTotals) traffic(f *fleet) {
+	for n := range f.gateways {
+		send := func(method, path string, body any) []byte {
+			r, err := f.call(f.t.Context(), n, method, path, body)
+			if err != nil || r.status >= 500 {
+				f.t.Fatalf("%s: %v %d %s", path, err, r.status, r.body)
+			}
+			if r.status >= 400 {
+				u.refusals++
+				return nil
+			}
+			if text, _ := json.Marshal(body); body != nil {
+				u.bytesIn += int64(len(text))
+			}
+			u.requests, u.bytesOut = u.requests+1, u.bytesOut+int64(len(r.body))
+			return r.body
+		}
+		prefix := uuid.NewString()
+		for _, body := range []m{items("q", "p", prefix, 3), items("q", "p", prefix, 400), {"items": 7}} {
+			results := send("POST", "/api/v1/push", body)
+			u.stored += int64(bytes.Count(results, []byte(`"queued"`)) + bytes.Count(results, []byte(`"buffered"`)))
+		}
+		u.delivered += int64(bytes.Count(send("GET", "/api/v1/pop/queue/q?batch=390&autoAck=true&wait=true", nil), []byte(`"transactionId"`)))
+	}
+	u.quota = u.stored
+}
+
+func noError(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestUsageEqualsTheClientsLedgerThroughKillsAndAnOutage(t *testing.T) {
+	t.Parallel()
+	ctx, database := t.Context(), pgtest.NewServer(t, nil)
+	f := startFleetApart(t, migratedDSN(t), database.DSN(), 1)
+	f.start(f.addGateway())
+	operatorKey := "qa_" + uuid.NewString()
+	_, err := f.db.Exec(ctx, "SELECT queengate.issue_operator_key('billing', sha256($1), 'billing0', '{usage}')", []byte(operatorKey))
+	noError(t, err)
+	api, err := control.New(control.Options{URL: "http://" + f.gateways[0].addr, Key: operatorKey})
+	noError(t, err)
+	restart := func(gateways ...*part) {
+		for _, g := range gateways {
+			g.Kill()
+			f.start(g)
+		}
+	}
+	var want usageTotals
+	want.traffic(f)
+	restart(f.gateways[0])
+	exported, err := control.Collect(api.ExportUsage(ctx, nil))
+	noError(t, err)
+
+	// Kill all gateways while their flushes wait for a lock. Those statements may still commit, beside their repeats.
+	lock, err := f.db.Begin(ctx)
+	noError(t, err)
+	defer lock.Rollback(ctx)
+	_, err = lock.Exec(ctx, "LOCK queengate.usage")
+	noError(t, err)
+	want.traffic(f)
+	eventually(t, time.Minute, "a flush to block", func() bool {
+		return database.Ask("SELECT count(*)::text FROM pg_locks WHERE NOT granted AND relation = 'queengate.usage'::regclass") != "0"
+	})
+	for _, g := range f.gateways {
+		g.Kill()
+	}
+	noError(t, lock.Rollback(ctx))
+	restart(f.gateways...)
+
+	// A quota added in mid-month must not count earlier usage twice.
+	want.traffic(f)
+	_, err = f.db.Exec(ctx, `SELECT queengate.set_limit_override($1::uuid, $2::jsonb || '{"monthly_msgs_quota":1000000}')`, f.cluster, unlimited)
+	noError(t, err)
+	want.traffic(f)
+
+	database.Stop()
+	want.traffic(f)
+	restart(f.gateways[1])
+	want.traffic(f)
+	f.gateways[2].Kill()
+	database.Start()
+	f.start(f.gateways[2])
+
+	for _, g := range f.gateways { // a report makes its gateway flush
+		at, _ := control.New(control.Options{URL: "http://" + g.addr, Key: operatorKey})
+		_, _ = at.UsageCSV(ctx, nil)
+	}
+	for _, group := range []string{"minute", "hour", "day", "month"} {
+		var got usageTotals
+		eventually(t, time.Minute, "all requests to be reported", func() bool {
+			rows, _ := control.Collect(api.Usage(ctx, control.Filter{"group": group, "by": "key,op", "limit": "2"}))
+			got = sumUsage(rows)
+			return got.requests >= want.requests
+		})
+		if got != want {
+			t.Errorf("by %s: got %+v, want %+v", group, got, want)
+		}
+	}
+	if got := database.Ask("SELECT sum(messages)::text FROM queengate.usage_months"); got != fmt.Sprint(want.quota) {
+		t.Errorf("the monthly quota counts %s messages, the bill %d", got, want.quota)
+	}
+	var all []wire.UsageRow
+	eventually(t, time.Minute, "the export to add up", func() bool {
+		database.Exec("DELETE FROM queengate.leases WHERE task = 'usage_export'") // as if a minute had passed
+		all, _ = control.Collect(api.ExportUsage(ctx, control.Filter{"limit": "2"}))
+		return sumUsage(all) == want
+	})
+	rest, err := control.Collect(api.ExportUsage(ctx, control.Filter{"after_id": fmt.Sprint(all[0].ID), "cluster": "orders"}))
+	if noError(t, err); !slices.Equal(all[:len(exported)], exported) || rest[0] != all[1] {
+		t.Errorf("exported records changed: first %+v, then %+v, after the first id %+v", exported, all, rest)
+	}
+}
+
+// Three gates with their journals run on a simulated clock, across the end of the month in a zone with a 45-minute offset.
+func TestUsageAtTheEndOfAMonth(t *testing.T) {
+	t.Parallel()
+	ctx, c := t.Context(), shared(t).newCluster(t, "")
+	c.exec(t, "SELECT queengate.set_tenant_time_zone(tenant_id, 'Asia/Kathmandu') FROM queengate.clusters WHERE id = $1", c.id)
+	log, store := slog.New(slog.DiscardHandler), meter.NewStore(c.db)
+	book := plans.NewBook(log, c.db, 0)
+	noError(t, book.Load(ctx))
+	free := book.Snapshot().ClusterByID(uuid.MustParse(c.id))
+	limited := *free
+	limited.Limits.MonthlyMessages = new(int64(1000))
+	month, begin, end := meter.MonthOf(time.Now(), free.Limits.Zone.Location())
+
+	for range 3 {
+		now := end.Add(-time.Second)
+		gate := quota.NewGate(log, quota.WithMonths(store), quota.WithClock(func() time.Time { return now }))
+		journal, err := meter.OpenJournal(log, store, t.TempDir(), gate.Name(), prometheus.NewRegistry())
+		noError(t, err)
+		push := func(plan *plans.Cluster, messages int, takes time.Duration) {
+			noError(t, gate.EnsureSeeded(ctx, plan))
+			admission, _, refusal := gate.Admit(plan, &quota.Ask{Cost: wire.CostMessages, Messages: messages}, now)
+			if now = now.Add(takes); refusal != nil {
+				t.Fatal(refusal)
+			}
+			journal.Add(new(gate.SettleUsage(admission, quota.Outcome{Stored: true}, now)))
+			noError(t, journal.Flush(ctx))
+			noError(t, gate.SaveMonths(ctx))
+		}
+		push(free, 1, 0)
+		push(&limited, 10, 2*time.Second) // admitted in one month and stored in the next
+		push(&limited, 100, 0)
+	}
+
+	for group, first := range map[string]time.Time{"minute": end.Add(-time.Minute), "hour": end.Add(-time.Hour), "day": end.AddDate(0, 0, -1), "month": begin} {
+		report := func(from, to int) adminReply {
+			return c.asOperator(t).get(fmt.Sprintf("/usage?cluster=%s&group=%s&from=%s&to=%s",
+				c.slug, group, end.AddDate(0, 0, from).Format(time.DateOnly), end.AddDate(0, 0, to).Format(time.DateOnly)))
+		}
+		report(-1, 0).has(`{"items":[{"start":%q,"quota_messages":33}]}`, first.Format(time.RFC3339))
+		report(0, 1).has(`{"items":[{"start":%q,"quota_messages":300}]}`, end.Format(time.RFC3339))
+	}
+	for month, want := range map[meter.Month]int64{month: 11, month + 1: 100} {
+		counted, err := store.Load(ctx, free.ID, month)
+		if noError(t, err); !slices.Equal(slices.Collect(maps.Values(counted)), []int64{want, want, want}) {
+			t.Errorf("quota of %s: got %v, want %d from each gateway", month, counted, want)
+		}
+	}
+}
+
+func TestUsageReports(t *testing.T) {
+	t.Parallel()
+	c := shared(t).newCluster(t, `{"monthly_msgs_quota":100}`)
+	op, report := c.asOperator(t), "/usage?group=month&cluster="+c.slug
+	const formula = `=1+1;@SUM(A1),"x"`
+	created := op.want(201, "POST /clusters/"+c.slug+"/keys", m{"name": formula, "scopes": []string{"produce", "consume"}})
+	app := op.with(key(created.text("key")))
+	app.want(201, "POST /api/v1/push", items("q", "p", "a", 5))
+	app.want(200, "GET /api/v1/pop/queue/q?batch=2&wait=true", nil)
+	app.want(200, "POST /api/v1/transaction", `{"operations":[{"type":"push","items":[{"queue":"q","payload":1}]}]}`)
+	app.want(201, "POST /api/v1/ephemeral/push", `{"queue":"e","messages":[{"payload":1},{"payload":2}]}`)
+	app.want(403, "POST /api/v1/push", items("q", "p", "b", 100))
+	eventually(t, time.Minute, "storage to be sampled", func() bool {
+		rows := decode[wire.List[wire.UsageRow]](t, op.get(report).body).Items
+		return len(rows) == 1 && rows[0].RetainedBytes > 0 && rows[0].Refusals > 0
+	})
+	op.get(report + "&by=op&key=" + created.text("public_id")).has(`{"items":[
+		{"op":"delivery","requests":1,"messages_delivered":2,"messages_stored":0,"quota_messages":0},
+		{"op":"ephemeral","requests":1,"messages_stored":2,"quota_messages":0},
+		{"op":"push","requests":1,"refusals":1,"messages_stored":5,"quota_messages":5},
+		{"op":"txn","requests":1,"messages_stored":1,"quota_messages":1}]}`)
+
+	lines, err := csv.NewReader(bytes.NewReader(op.with(header("Accept", "text/csv")).get(report + "&by=key&op=push").body)).ReadAll()
+	if noError(t, err); len(lines) != 2 || lines[1][4] != `'=1+1;'@SUM(A1),"x"` || lines[1][slices.Index(lines[0], "messages_stored")] != "5" {
+		t.Errorf("CSV: %q", lines)
+	}
+	for query, field := range map[string]string{
+		"by=queue": "by", "op=pop": "op", "from=yesterday": "from", "from=2030-01-01&to=2030-01-01": "to", "format=csv&limit=1": "format", "after=x": "after",
+	} {
+		op.want(400, "GET "+report+"&"+query, nil).has(`{"field":%q}`, field)
+	}
+	op.want(404, "GET /usage?cluster=misspelt", nil)
+
+	// Six messages in at most two hours; without more history that is the rate.
+	forecast := decode[wire.UsageForecast](t, op.get("/clusters/"+c.slug+"/usage/forecast").body)
+	_, _, end := meter.MonthOf(time.Now(), nil)
+	if hours := int64(time.Until(end).Hours()); forecast.Used != 6 || forecast.Forecast < 6+3*hours || forecast.Forecast > 18+6*hours ||
+		(forecast.ExhaustedAt != nil) != (forecast.Forecast > *forecast.Allowance) {
+		t.Errorf("forecast with %d hours left: %+v", hours, forecast)
+	}
+
+	const metrics = "GET /api/console/metrics"
+	text := string(op.with(key(c.read)).want(200, metrics, nil).body)
+	problems, err := promlint.New(strings.NewReader(text)).Lint()
+	stored := fmt.Sprintf("queengate_cluster_messages_stored_total{cluster=%q,key=%q,op=\"push\"} 5\n", c.slug, created.text("public_id"))
+	if noError(t, err); len(problems) > 0 || !strings.Contains(text, stored) || strings.Count(text, "{cluster=") != strings.Count(text, c.slug) {
+		t.Errorf("metrics: %v\n%s", problems, text)
+	}
+	op.with(key(c.produce)).want(403, metrics, nil)
+	op.with(key(c.read), header(wire.HeaderActCluster, c.proc.Credentials.Cluster)).want(403, metrics, nil)
+	op.with(key(c.read), host(c.proc.Credentials.ClusterHost)).want(403, metrics, nil)
+	elsewhere := op.want(201, "POST /clusters/"+c.slug+"/keys", `{"name":"k","scopes":["read"],"allowed_cidrs":["192.0.2.0/24"]}`)
+	op.with(key(elsewhere.text("key"))).want(403, metrics, nil)
+}

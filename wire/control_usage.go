@@ -1,0 +1,40 @@
+package wire
+
+import (
+	"time"
+
+	"github.com/google/uuid"
+)
+
+// UsageRow is a cluster's usage in one period, optionally of one key or operation.
+type UsageRow struct {
+	ID        int64     `json:"id,omitzero" doc:"Only in the billing export. Ids rise, and the row of an id never changes."`
+	Start     time.Time `json:"start" doc:"Start of the period, with the offset of the tenant's time zone."`
+	TimeZone  string    `json:"time_zone"`
+	Tenant    string    `json:"tenant"`
+	Cluster   string    `json:"cluster"`
+	ClusterID uuid.UUID `json:"cluster_id"`
+	Key       string    `json:"key,omitzero" doc:"Public id of the API key. Absent for tokens and storage."`
+	KeyName   string    `json:"key_name,omitzero"`
+	Op        string    `json:"op,omitzero"`
+
+	Requests      int64 `json:"requests" doc:"Requests served, without refusals."`
+	Refusals      int64 `json:"refusals"`
+	Stored        int64 `json:"messages_stored"`
+	Unconfirmed   int64 `json:"messages_unconfirmed" doc:"Messages of writes whose outcome is unknown."`
+	Delivered     int64 `json:"messages_delivered"`
+	QuotaMessages int64 `json:"quota_messages" doc:"Messages charged to the monthly quota."`
+	BytesIn       int64 `json:"bytes_in"`
+	BytesOut      int64 `json:"bytes_out"`
+	RetainedBytes int64 `json:"retained_bytes" doc:"The highest sample in the period."`
+}
+
+// UsageForecast compares a cluster's current month with its monthly quota, in messages.
+type UsageForecast struct {
+	Month       string     `json:"month"`
+	TimeZone    string     `json:"time_zone"`
+	Used        int64      `json:"used"`
+	Allowance   *int64     `json:"allowance"`
+	Forecast    int64      `json:"forecast" doc:"Usage at the end of the month, at the average rate of the last seven days."`
+	ExhaustedAt *time.Time `json:"exhausted_at" doc:"When the allowance runs out at that rate, if within the month."`
+}
