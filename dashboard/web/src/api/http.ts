@@ -71,6 +71,7 @@ export async function send<T>(method: string, url: string, { body, headers, sign
     const advice = method === 'GET' ? '' : ' The change may have been made; check before you try again.';
     throw new ApiError({ error: `The server did not respond.${advice}` });
   }
+  if (response.ok && response.headers.get('Content-Type')?.startsWith('text/csv')) return text as T;
   const isJSON = response.headers.get('Content-Type')?.includes('json');
   if (!response.ok || (text && !isJSON))
     throw new ApiError(isJSON ? (JSON.parse(text) as Envelope) : {}, response.status);

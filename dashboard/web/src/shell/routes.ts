@@ -2,6 +2,7 @@ import {
   Activity,
   AlarmClock,
   Boxes,
+  ChartLine,
   Building2,
   Database,
   Gauge,
@@ -38,6 +39,7 @@ import { Members } from '../pages/cluster/members';
 import { Overview } from '../pages/cluster/overview';
 import { ClusterRefusals, OperatorRefusals } from '../pages/cluster/refusals';
 import { ClusterSettings } from '../pages/cluster/settings';
+import { ClusterUsage, OperatorUsage } from '../pages/cluster/usage';
 import { GettingStarted } from '../pages/cluster/start';
 import { OperatorWebhookDetail, OperatorWebhooks, WebhookDetail, Webhooks } from '../pages/cluster/webhooks';
 import { CellDetail, Cells } from '../pages/operator/cells';
@@ -89,6 +91,7 @@ export const routes: PageRoute[] = [
   { path: 'ephemeral', for: 'queues', page: EphemeralQueues, detail: EphemeralDetail, nav: ['Ephemeral queues', Zap] },
   { path: 'start', for: 'queues', page: GettingStarted, nav: ['Getting started', Rocket] },
   { path: 'limits', for: 'member', page: LimitsPage, nav: ['Limits', Gauge] },
+  { path: 'usage', for: 'member', page: ClusterUsage, nav: ['Usage', ChartLine] },
   { path: 'refusals', for: 'member', page: ClusterRefusals, nav: ['Refusals', ShieldX] },
   { path: 'keys', for: 'admin', page: Keys, nav: ['API keys', KeyRound] },
   { path: 'members', for: 'admin', page: Members, nav: ['Members', Users] },
@@ -100,6 +103,7 @@ export const routes: PageRoute[] = [
   { path: 'admin/tenants', for: 'operator', page: Tenants, detail: TenantDetail, nav: ['Tenants', Building2] },
   { path: 'admin/clusters', for: 'operator', page: Clusters, detail: ClusterDetail, nav: ['Clusters', Boxes] },
   { path: 'admin/plans', for: 'operator', page: Plans, detail: PlanEditor, nav: ['Plans', SlidersHorizontal] },
+  { path: 'admin/usage', for: 'operator', page: OperatorUsage, nav: ['Usage report', ChartLine] },
   { path: 'admin/refusals', for: 'operator', page: OperatorRefusals, nav: ['Refusal lookup', ShieldX] },
   { path: 'admin/cells', for: 'operator', page: Cells, detail: CellDetail, nav: ['Cells', Server] },
   { path: 'admin/users', for: 'operator', page: UserList, detail: UserDetail, nav: ['Users', UserCog] },

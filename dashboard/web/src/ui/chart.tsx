@@ -7,9 +7,17 @@ import { theme } from '../lib/theme';
 const height = 200;
 const colors = ['#7565f0', '#14a88a', '#e0922b'];
 
+/** Writes a time as precisely as steps of that many seconds need. A day may be 23 hours. */
+function clock(seconds: number, step: number) {
+  const date = new Date(seconds * 1000);
+  if (step >= 23 * 3600) return date.toLocaleDateString('en', { month: 'short', day: 'numeric' });
+  return date.toTimeString().slice(0, step < 60 ? 8 : 5);
+}
+
+const stepOf = ({ data: [times] }: uPlot) => (times[1] ?? 0) - (times[0] ?? 0);
+
 function options(labels: string[], width: number, dark: boolean): uPlot.Options {
   const axis = { stroke: dark ? '#9da1b4' : '#5e6173', font: '11px Inter, sans-serif', ticks: { show: false } };
-  const clock = (seconds: number, step: number) => new Date(seconds * 1000).toTimeString().slice(0, step < 60 ? 8 : 5);
   return {
     width,
     height,
@@ -40,7 +48,7 @@ function options(labels: string[], width: number, dark: boolean): uPlot.Options 
       },
     ],
     series: [
-      { value: (_, t: number | null) => (t === null ? '' : clock(t, 1)) },
+      { value: (plot, t: number | null) => (t === null ? '' : clock(t, stepOf(plot))) },
       ...labels.map((label, i): uPlot.Series => ({
         label,
         width: 2,

@@ -1,0 +1,20 @@
+import { readFileSync } from 'node:fs';
+import { expect, test } from './support/fixtures';
+
+test('see usage against the allowance, split it and export it', async ({ ui, tenant, server }) => {
+  await server.admin('POST', '/plans', { code: 'metered', limits: { monthly_msgs_quota: 1000 } });
+  await server.admin('PUT', `/clusters/${tenant.slug}/plan`, { plan: 'metered' });
+  await tenant.push('orders', 70);
+  await tenant.consume('orders', 'billing', 3);
+  await ui.open('usage');
+  await expect(ui.stat('Messages this month')).toHaveText('70');
+  await expect(ui.stat('Monthly allowance')).toHaveText('1,000');
+  await ui.follow('Months');
+  await expect(ui.main.getByRole('img', { name: 'Latest: Stored 70, Delivered 3' })).toBeVisible();
+  await ui.follow('By operation');
+  await expect(ui.row('push').locator('[data-label=Stored]')).toHaveText('70');
+
+  const download = ui.page.waitForEvent('download');
+  await ui.click('Export CSV');
+  expect(readFileSync(await (await download).path(), 'utf8')).toContain(`${tenant.slug},,,push,1,0,70,`);
+});
