@@ -323,6 +323,7 @@ func TestConsumeEndsWithWhatNoRepeatCures(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				b := &broker{pops: []answer{delivered(time.Minute, "a/1", "a/2"), refused(status, string(code), "none")}}
+				b.pops[1].after = time.Second // by then the other worker has begun its message
 				c, s := start(t, b.answer)
 				err := c.Consume(t.Context(), "orders", func(context.Context, *Message) error {
 					time.Sleep(3 * time.Second)

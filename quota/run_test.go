@@ -176,15 +176,19 @@ func TestRequestsOfOneRunAreDecidedOneByOne(t *testing.T) {
 			g.fleet.pipe.Client().AddHook(d)
 			rapid.Check(t, func(rt *rapid.T) {
 				offerTogether(t, rt, g)
+				if diff := cmp.Diff(contents(t, client, d.to), contents(t, client, d.from)); diff != "" {
+					t.Errorf("they leave behind (-by themselves +together):\n%s", diff)
+				}
+				// Keys expire in real time, which could happen between the two reads of a later comparison.
+				for _, key := range client.Keys(t.Context(), "*{????????-*").Val() {
+					client.Del(t.Context(), key)
+				}
 				if t.Failed() {
 					rt.FailNow()
 				}
 			})
 			if d.shared == 0 {
 				t.Error("no requests shared a run")
-			}
-			if diff := cmp.Diff(contents(t, client, d.to), contents(t, client, d.from)); diff != "" {
-				t.Errorf("they leave behind (-by themselves +together):\n%s", diff)
 			}
 		})
 	}

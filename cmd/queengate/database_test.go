@@ -79,18 +79,22 @@ func TestABrokerStartsWithoutItsDatabase(t *testing.T) {
 					t.Errorf("%s without a database: %d, want 503", url, got)
 				}
 			}
-			push := func(want string) {
+			push := func(want string) bool {
 				t.Helper()
-				resp, err := http.Post("http://"+addr+"/api/v1/push", "application/json", strings.NewReader(fmt.Sprintf(`{"items":[{"queue":"q","partition":%q,"payload":1}]}`, want)))
+				resp, err := http.Post("http://"+addr+"/api/v1/push", "application/json", strings.NewReader(fmt.Sprintf(`{"items":[{"queue":"q","partition":%q,"payload":1}]}`, time.Now().String())))
 				if err != nil {
 					t.Fatal(err)
 				}
 				defer resp.Body.Close()
-				if text, _ := io.ReadAll(resp.Body); resp.StatusCode != 201 || !strings.Contains(string(text), want) {
-					t.Errorf("a push: got %d %s, want it %s", resp.StatusCode, text, want)
+				text, _ := io.ReadAll(resp.Body)
+				if resp.StatusCode != 201 {
+					t.Fatalf("a push: got %d %s, want it %s", resp.StatusCode, text, want)
 				}
+				return strings.Contains(string(text), want)
 			}
-			push("buffered")
+			if !push("buffered") {
+				t.Error("a push without a database was not buffered")
+			}
 			server.Start()
 			until(t, "readiness", func() bool {
 				return answers(t, "http://"+addr+"/readyz") == 200 && answers(t, "http://"+ops+"/readyz") == 200
@@ -98,7 +102,8 @@ func TestABrokerStartsWithoutItsDatabase(t *testing.T) {
 			until(t, "what was buffered", func() bool {
 				return server.Ask("SELECT count(*)::text FROM queen.log_segments") == "1"
 			})
-			push("queued")
+			// The broker spools until it has seen its own commit of that message.
+			until(t, "a push to be queued", func() bool { return push("queued") })
 		})
 	}
 }
