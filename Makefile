@@ -73,14 +73,19 @@ browser-setup: $(WEB)/node_modules/.all-packages
 test/browser: browser-setup ## the dashboard in Chromium against the real server; ARGS passes flags to Playwright
 	QUEENGATE_BIN="$(CURDIR)/$(BIN)" $(NPM) test -- $(ARGS)
 
+# The race detector slows computation tenfold. It therefore leaves bcrypt uninstrumented, skips three long simulations, draws fewer
+# property cases, and simulates only fleets of three gateways. make test runs all of them.
+RACE := RAPID_CHECKS=15 GOFLAGS="$$(go env GOFLAGS) -gcflags=golang.org/x/crypto/blowfish=-race=false" $(TESTENV) $(GOTEST) -race \
+	-skip 'TestNoncesDoNotRepeat|TestRepeatedBodiesOfManySizes|TestAGatewayDies|./,_[18]_gateways|././,_[18]_gateways'
+
 test/race: ## the Go tests with the race detector, end-to-end ones included
 	@scripts/need.sh cc $(TEST_PROGRAMS)
-	$(TESTENV) $(GOTEST) -race $(ALL_TESTS)
+	$(RACE) $(ALL_TESTS)
 	cd deploy/rel && $(GOTEST) -race -timeout 5m ./...
 
 test/e2e: ## only the end-to-end tests, with the race detector: the real binary, PostgreSQL and sockets
 	@scripts/need.sh cc $(TEST_PROGRAMS)
-	$(TESTENV) $(GOTEST) -race -timeout 20m ./test/e2e
+	$(RACE) -timeout 20m ./test/e2e
 
 compat: ## check compatibility with the previous release
 	@scripts/need.sh postgres
