@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/rand"
 	"encoding/binary"
-	"errors"
 	"fmt"
 	"log/slog"
 	"strconv"
@@ -241,11 +240,12 @@ func (f *fleet) leave() error {
 	f.pipe.Wait()
 	ctx, cancel := context.WithTimeout(context.Background(), f.pipe.Budget)
 	defer cancel()
-	var err error
 	if f.connected() {
-		err = f.pipe.Client().ZRem(ctx, f.prefix+"{gateways}", f.name).Err()
+		if err := f.pipe.Client().ZRem(ctx, f.prefix+"{gateways}", f.name).Err(); err != nil {
+			f.log.Warn("cannot deregister from Redis; other gateways will notice the missing heartbeat", "err", err)
+		}
 	}
-	return errors.Join(err, f.pipe.Close())
+	return f.pipe.Close()
 }
 
 // Standing says in a few words who decides the limits, for operators.

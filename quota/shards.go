@@ -78,8 +78,8 @@ func (s *shard) drop(gone func(uuid.UUID, *ledger) bool) (dropped int) {
 	return dropped
 }
 
-// Run sweeps, and saves what months have used, until ctx ends. In a fleet it also keeps up with the others. Its error says
-// what the last saving met, or leaving the others.
+// Run sweeps, and saves what months have used, until ctx ends. In a fleet it also keeps up with the others. It fails only
+// if it cannot close its Redis client.
 func (g *Gate) Run(ctx context.Context) error {
 	group, ctx := errgroup.WithContext(ctx)
 	if g.fleet != nil {

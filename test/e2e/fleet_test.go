@@ -177,7 +177,7 @@ func (f *fleet) stop(p *launch.Process) {
 	ctx, cancel := launch.Deadline(30 * time.Second) // the brokers' drain: 2 s and 20 s; the gateways': 25 s
 	defer cancel()
 	if err := p.End(ctx, syscall.SIGTERM); err != nil {
-		f.t.Errorf("stop: %v", err)
+		f.t.Errorf("stop: %v\n%s", err, p.Output())
 	}
 	if out := p.Output(); strings.Contains(out, "DATA RACE") {
 		f.t.Error(out)
