@@ -132,9 +132,7 @@ func TestTheShelfIsClearedWhenTheDatabaseIsBack(t *testing.T) {
 	w.saved(20)
 }
 
-// A cluster that was forgotten has a row that nobody can add to without reading it: what comes later is not written down,
-// since it would be saved as a whole in its place, or lost behind it.
-func TestWhatAForgottenClusterCountsIsNotWrittenDown(t *testing.T) {
+func TestASweptClusterContinuesItsCountDuringAnOutage(t *testing.T) {
 	t.Parallel()
 	w := newShelfWorld(t)
 	g := w.life()
@@ -149,12 +147,12 @@ func TestWhatAForgottenClusterCountsIsNotWrittenDown(t *testing.T) {
 	w.away(true)
 	w.offer(g, 40, 1)
 	w.stop(g)
-	if w.file() {
-		t.Error("a count is written down of which nobody knows what it goes on from")
+	if !w.file() {
+		t.Error("the unsaved count was not written to the file")
 	}
 	w.away(false)
 	w.stop(w.life())
-	w.saved(30)
+	w.saved(70)
 }
 
 // A file that is damaged costs what was in it, and no more.

@@ -89,18 +89,18 @@ func TestALoneTenantFillsItsBundles(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		db := newFake(t, 1, 2, 3)
 		g := newGate(db)
-		w := start(t, db, fuse.Config{MaxBundleBytes: 32 * 8400})
+		w := start(t, db, fuse.Config{MaxBundleBytes: 14 * 8400}) // below the size at which two bundles run at once
 		first := w.begin(partition(3, 0), "first")
 		<-g.reached
 		waits := []func() []fuse.Result{first}
-		for n := range 64 {
-			waits = append(waits, w.begin(partition(int64(1+n/40), 0), heavy("a", n)))
+		for n := range 28 {
+			waits = append(waits, w.begin(partition(int64(1+n/18), 0), heavy("a", n)))
 		}
 		close(g.open)
 		for _, wait := range waits {
 			wait()
 		}
-		want(t, "messages per bundle", counts(db), []string{"[102:1]", "[97:32]", "[97:32]"})
+		want(t, "messages per bundle", counts(db), []string{"[102:1]", "[97:14]", "[97:14]"})
 		want(t, "turns", w.Stats().Turns, uint64(0))
 		w.stop()
 	})

@@ -102,7 +102,7 @@ func TestABrokerStartsWithoutItsDatabase(t *testing.T) {
 			until(t, "what was buffered", func() bool {
 				return server.Ask("SELECT count(*)::text FROM queen.log_segments") == "1"
 			})
-			// The broker spools until it has seen its own commit of that message.
+			// The broker spools until its change feed has recovered too.
 			until(t, "a push to be queued", func() bool { return push("queued") })
 		})
 	}
