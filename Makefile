@@ -5,7 +5,7 @@ SHELL := /bin/bash
 BIN := bin/queengate
 TOOL := go tool -modfile=tools/go.mod
 TESTENV := scripts/testenv.sh
-GOTEST := go test -shuffle=on -vet=off
+GOTEST := go test -shuffle=on -vet=off -toolexec="env GOGC=400"
 # Many tests wait for leases and outages, so more run at once than there are cores, and the longest packages start first.
 ALL_TESTS := -p 3 -parallel 4 -timeout 25m ./test/e2e ./quota ./...
 # Property tests draw the same cases on every run; RAPID_SEED=0 draws new ones.
