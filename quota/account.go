@@ -63,6 +63,9 @@ func (acc *account) apply(l *plans.Limits, now int64) {
 	if old != nil && old.Zone != l.Zone {
 		acc.month.ZoneChanged()
 	}
+	if old != nil && !same(old.MonthlyMessages, l.MonthlyMessages) {
+		acc.month.Warned = 0
+	}
 	if old == nil || !same(old.MaxRetainedBytes, l.MaxRetainedBytes) {
 		acc.storage.UpdateBlock(l.MaxRetainedBytes, true)
 	}

@@ -39,7 +39,7 @@ const (
 	foldBatch = 10_000
 )
 
-// warnings are the marks of an allowance that are told, in percent, each once a month.
+// warnings are the marks of an allowance that are told, in percent, each once per month and allowance.
 var warnings = [...]int{80, 90, 100}
 
 // months is what a gate has to save. Its mutex comes after those of ledgers.

@@ -25,7 +25,7 @@ var limitFixes = map[string]string{
 	plans.LimitBody:           "Split the request.",
 	plans.LimitStorage:        "Delete messages or shorten the retention.",
 	plans.LimitRetention:      "Configure the queue with a retention within the limit.",
-	plans.LimitMonth:          "Wait for the next calendar month.",
+	plans.LimitMonth:          "Send no more than the quota has left, or wait for the next calendar month.",
 	wire.LimitKVRows:          "Delete keys or let them expire.",
 	wire.LimitKVBytes:         "Delete keys or store smaller values.",
 	wire.LimitTimers:          "Cancel timers or wait until some have fired.",

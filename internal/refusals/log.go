@@ -132,7 +132,7 @@ func (l *Log) Find(ctx context.Context, id, cluster uuid.UUID, now time.Time) (r
 		err = read()
 	}
 	if errors.Is(err, pgx.ErrNoRows) {
-		return r, wire.Errorf(wire.NotFound, "refusal not found: the request was not refused, is over 24 hours old, or was left out by sampling. %s", samplingRule)
+		return r, wire.Errorf(wire.NotFound, "refusal not found: the request was not refused (a broker's 404 is no refusal), is over 24 hours old, or was left out by sampling. %s", samplingRule)
 	}
 	r.Fix, r.Sampling = fix(&r), samplingRule
 	return r, err

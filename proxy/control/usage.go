@@ -135,8 +135,9 @@ func filterUsageTime(c *call, l *listing, group string) error {
 		}
 		return at, l.arg(at) + "::timestamptz", nil
 	}
-	to, toSQL, toErr := bound("to", time.Now().Add(time.Minute))
-	from, fromSQL, err := bound("from", to.Add(-defaultSpans[group]))
+	now := time.Now()
+	to, toSQL, toErr := bound("to", now.AddDate(0, 0, 2)) // a tenant that has moved west may have usage dated tomorrow
+	from, fromSQL, err := bound("from", now.Add(min(0, to.Sub(now))).Add(-defaultSpans[group]))
 	if err := cmp.Or(toErr, err); err != nil {
 		return err
 	}

@@ -203,6 +203,20 @@ func TestUsageAtTheEndOfAMonth(t *testing.T) {
 	}
 }
 
+func TestARaisedMonthlyQuotaWarnsAgain(t *testing.T) {
+	t.Parallel()
+	c := shared(t).newCluster(t, "")
+	for _, allowance := range []int{10, 20} {
+		c.override(t, fmt.Sprintf(`{"monthly_msgs_quota":%d}`, allowance))
+		c.settle(t)
+		c.push(t, items("q", "p", fmt.Sprint(allowance), 10))
+		eventually(t, time.Minute, "three warnings", func() (warned bool) {
+			noError(t, c.db.QueryRow(t.Context(), "SELECT count(*) = 3 FROM queengate.usage_warnings WHERE cluster_id = $1 AND allowance = $2", c.id, allowance).Scan(&warned))
+			return warned
+		})
+	}
+}
+
 func TestUsageReports(t *testing.T) {
 	t.Parallel()
 	c := shared(t).newCluster(t, `{"monthly_msgs_quota":100}`)

@@ -28,7 +28,7 @@ END
 $$;
 
 -- warn_month notes that a month has passed a mark of its allowance, and tells the outbox. It answers true to the first
--- that says so.
+-- that says so. A raised allowance is reported again.
 CREATE OR REPLACE FUNCTION queengate.warn_month(
     p_cluster uuid, p_month date, p_percent integer, p_messages bigint, p_allowance bigint) RETURNS boolean
 LANGUAGE plpgsql
@@ -41,6 +41,8 @@ BEGIN
     IF NOT FOUND THEN
         RETURN false;
     END IF;
+    DELETE FROM queengate.usage_warnings
+    WHERE (cluster_id, month, percent) = (p_cluster, p_month, p_percent) AND allowance < p_allowance;
     INSERT INTO queengate.usage_warnings (cluster_id, month, percent, messages, allowance)
     VALUES (p_cluster, p_month, p_percent, p_messages, p_allowance)
     ON CONFLICT DO NOTHING;
