@@ -75,7 +75,7 @@ func (g *Gate) shelve(failed bool) error {
 	return nil
 }
 
-// owed is what this life has counted and not saved.
+// owed returns the unsaved monthly usage of this run.
 func (g *Gate) owed() meter.Unsaved {
 	ms := &g.months
 	ms.mu.Lock()

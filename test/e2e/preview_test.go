@@ -8,7 +8,6 @@ import (
 
 	"github.com/google/uuid"
 
-	"github.com/queengate/queengate/internal/testkit/pgtest"
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/wire"
 )
@@ -162,7 +161,7 @@ func TestPreviewRespectsOverridesAndModesAndSavesNothing(t *testing.T) {
 
 func TestAnotherGatewayFindsRefusalsAndDemand(t *testing.T) {
 	t.Parallel()
-	dsn, dir := pgtest.DSN(t), t.TempDir()
+	dsn, dir := migratedDSN(t), t.TempDir()
 	op := start(t, dir, "--postgres", dsn).asOperator(t)
 	plan := op.newPlan()
 	slug, queues := op.newTenantOn(plan)

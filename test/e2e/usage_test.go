@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
+	"net/http"
+	"net/http/httptest"
 	"slices"
 	"strings"
 	"testing"
@@ -203,6 +205,24 @@ func TestUsageAtTheEndOfAMonth(t *testing.T) {
 	}
 }
 
+func TestUsageSeparatesUnknownOutcomes(t *testing.T) {
+	t.Parallel()
+	broker := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/api/v1/push" {
+			http.Error(w, `{"code":"database_unavailable","outcome":"unknown"}`, http.StatusServiceUnavailable)
+		}
+	}))
+	t.Cleanup(broker.Close)
+	s, _ := startOnTestServer(t)
+	op := s.asOperator(t)
+	op.want(201, "POST /cells", m{"slug": "failing", "base_url": broker.URL})
+	app := op.with(key(op.want(200, "POST /bootstrap", m{"tenant_slug": "acme", "cell": "failing", "plan": op.newPlan()}).text("api_key")))
+	eventually(t, time.Minute, "a push to reach the broker", func() bool {
+		return app.do("POST /api/v1/push", items("q", "p", "a", 3)).text("outcome") == "unknown"
+	})
+	op.get("/usage?cluster=acme&group=month").has(`{"items":[{"requests":0,"messages_stored":0,"messages_unconfirmed":3,"quota_messages":3}]}`)
+}
+
 func TestARaisedMonthlyQuotaWarnsAgain(t *testing.T) {
 	t.Parallel()
 	c := shared(t).newCluster(t, "")
@@ -224,10 +244,11 @@ func TestUsageReports(t *testing.T) {
 	const formula = `=1+1;@SUM(A1),"x"`
 	created := op.want(201, "POST /clusters/"+c.slug+"/keys", m{"name": formula, "scopes": []string{"produce", "consume"}})
 	app := op.with(key(created.text("key")))
-	app.want(201, "POST /api/v1/push", items("q", "p", "a", 5))
+	app.want(201, "POST /api/v1/push", items("q", "p", "a", 4))
 	app.want(200, "GET /api/v1/pop/queue/q?batch=2&wait=true", nil)
 	app.want(200, "POST /api/v1/transaction", `{"operations":[{"type":"push","items":[{"queue":"q","payload":1}]}]}`)
 	app.want(201, "POST /api/v1/ephemeral/push", `{"queue":"e","messages":[{"payload":1},{"payload":2}]}`)
+	app.want(200, "POST "+timersPath, []m{timerIn(time.Hour, "q", "a")})
 	app.want(403, "POST /api/v1/push", items("q", "p", "b", 100))
 	eventually(t, time.Minute, "storage to be sampled", func() bool {
 		rows := decode[wire.List[wire.UsageRow]](t, op.get(report).body).Items
@@ -236,11 +257,12 @@ func TestUsageReports(t *testing.T) {
 	op.get(report + "&by=op&key=" + created.text("public_id")).has(`{"items":[
 		{"op":"delivery","requests":1,"messages_delivered":2,"messages_stored":0,"quota_messages":0},
 		{"op":"ephemeral","requests":1,"messages_stored":2,"quota_messages":0},
-		{"op":"push","requests":1,"refusals":1,"messages_stored":5,"quota_messages":5},
+		{"op":"push","requests":1,"refusals":1,"messages_stored":4,"quota_messages":4},
+		{"op":"timers","requests":1,"messages_stored":1,"quota_messages":1},
 		{"op":"txn","requests":1,"messages_stored":1,"quota_messages":1}]}`)
 
 	lines, err := csv.NewReader(bytes.NewReader(op.with(header("Accept", "text/csv")).get(report + "&by=key&op=push").body)).ReadAll()
-	if noError(t, err); len(lines) != 2 || lines[1][4] != `'=1+1;'@SUM(A1),"x"` || lines[1][slices.Index(lines[0], "messages_stored")] != "5" {
+	if noError(t, err); len(lines) != 2 || lines[1][4] != `'=1+1;'@SUM(A1),"x"` || lines[1][slices.Index(lines[0], "messages_stored")] != "4" {
 		t.Errorf("CSV: %q", lines)
 	}
 	for query, field := range map[string]string{
@@ -261,7 +283,7 @@ func TestUsageReports(t *testing.T) {
 	const metrics = "GET /api/console/metrics"
 	text := string(op.with(key(c.read)).want(200, metrics, nil).body)
 	problems, err := promlint.New(strings.NewReader(text)).Lint()
-	stored := fmt.Sprintf("queengate_cluster_messages_stored_total{cluster=%q,key=%q,op=\"push\"} 5\n", c.slug, created.text("public_id"))
+	stored := fmt.Sprintf("queengate_cluster_messages_stored_total{cluster=%q,key=%q,op=\"push\"} 4\n", c.slug, created.text("public_id"))
 	if noError(t, err); len(problems) > 0 || !strings.Contains(text, stored) || strings.Count(text, "{cluster=") != strings.Count(text, c.slug) {
 		t.Errorf("metrics: %v\n%s", problems, text)
 	}

@@ -12,8 +12,6 @@ import (
 	"time"
 
 	standardwebhooks "github.com/standard-webhooks/standard-webhooks/libraries/go"
-
-	"github.com/queengate/queengate/internal/testkit/pgtest"
 )
 
 // receiveWebhooks verifies requests with the reference library and passes on a summary of each event.
@@ -41,7 +39,7 @@ func receiveWebhooks(t *testing.T, secret string, events chan<- string) http.Han
 
 func TestWebhooksReportQuotasAndStatus(t *testing.T) {
 	t.Parallel()
-	s, err := startWith([]string{"QUEENGATE_WEBHOOKS_NETWORKS=127.0.0.1/32", "QUEENGATE_WEBHOOKS_CHECK_INTERVAL=200ms"}, t.TempDir(), "--postgres", pgtest.DSN(t))
+	s, err := startWith([]string{"QUEENGATE_WEBHOOKS_NETWORKS=127.0.0.1/32", "QUEENGATE_WEBHOOKS_CHECK_INTERVAL=200ms"}, t.TempDir(), "--postgres", migratedDSN(t))
 	if err != nil {
 		t.Fatal(err)
 	}
