@@ -106,6 +106,14 @@ groups:
           summary: 'Gateway {{ $labels.instance }} cannot write its last-known-good file.'
           description: 'It cannot restart during a control database outage. Check space and permissions in its data folder.'
           runbook: docs/operations/runbook.md#queengatebooknotkept
+      - alert: QueengateUsageNotSaved
+        expr: 'queengate_usage_unsaved_batches > 1 or increase(queengate_usage_dropped_total[15m]) > 0'
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: 'Gateway {{ $labels.instance }} cannot save usage, or has dropped some.'
+          description: 'Reports and bills are incomplete. Keep its data folder, and check the control database and its log.'
+          runbook: docs/operations/runbook.md#queengateusagenotsaved
       - alert: QueengateLimitsRefuseMost
         expr: 'sum(rate(queengate_proxy_requests_total{code="rate_limited"}[15m])) / sum(rate(queengate_proxy_requests_total[15m])) > 0.5'
         for: 30m
