@@ -7,6 +7,10 @@ import (
 	"github.com/queengate/queengate/deploy/rel/hist"
 )
 
+// liveSegments leaves out the segments that retention has trimmed. It deletes them in a later commit.
+const liveSegments = `(SELECT * FROM queen.log_segments g WHERE NOT EXISTS (SELECT FROM queen.log_trims t
+	WHERE t.partition_id = g.partition_id AND g.base_offset >= t.segments_from AND g.base_offset < t.segments_below))`
+
 // invariants are statements that count what contradicts itself in the tables of a system at rest, and show one example.
 // They judge nothing that a client can see: that is done on the history.
 var invariants = []struct{ name, query string }{
@@ -15,7 +19,7 @@ var invariants = []struct{ name, query string }{
 		`SELECT count(*), min(partition_id::text || ' at ' || base_offset) FROM (
 			SELECT s.partition_id, s.base_offset,
 				lead(s.base_offset, 1, p.last_offset + 1) OVER (PARTITION BY s.partition_id ORDER BY s.base_offset) AS next, s.end_offset
-			FROM queen.log_segments s JOIN queen.log_partitions p ON p.id = s.partition_id) x WHERE next <> end_offset + 1`,
+			FROM ` + liveSegments + ` s JOIN queen.log_partitions p ON p.id = s.partition_id) x WHERE next <> end_offset + 1`,
 	},
 	{
 		"creation times of a partition's segments do not go back",
@@ -28,7 +32,7 @@ var invariants = []struct{ name, query string }{
 		`SELECT count(*), min(id::text) FROM (
 			SELECT p.id, p.log_start, p.segments, p.retained_bytes, coalesce(min(s.base_offset), p.last_offset + 1) AS first,
 				count(s.partition_id) AS n, coalesce(sum(s.raw_bytes), 0) AS bytes
-			FROM queen.log_partitions p LEFT JOIN queen.log_segments s ON s.partition_id = p.id GROUP BY p.id) x
+			FROM queen.log_partitions p LEFT JOIN ` + liveSegments + ` s ON s.partition_id = p.id GROUP BY p.id) x
 		WHERE (log_start, segments, retained_bytes) <> (first, n, bytes)`,
 	},
 	{
