@@ -409,7 +409,8 @@ func (j *judge) order(l *lane) {
 	})
 	for len(spooled) > 0 {
 		n := 1
-		for n < len(spooled) && spooled[n].node == spooled[0].node && spooled[n].client == spooled[0].client {
+		for n < len(spooled) && spooled[n].node == spooled[0].node && spooled[n].client == spooled[0].client &&
+			(len(j.header.Topology.Gateways) == 0 || spooled[n].op == spooled[0].op) { // a gateway may switch brokers between requests
 			n++
 		}
 		inOrder(spooled[:n:n], B2, " by the same producer to the same broker, both through its spool")

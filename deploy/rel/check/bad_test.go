@@ -522,6 +522,7 @@ var badHistories = []bad{
 	{"health is well without a database", B1, plain, func(s *story) {
 		s.fault(1, hist.FaultBegins, outage)
 		s.fault(1, hist.FaultObserved, outage)
+		s.now += int64(healthCache)
 		s.begin(hist.Health, &hist.HealthArgs{}).ok(&hist.HealthAnswer{Status: "healthy"})
 		s.fault(1, hist.FaultRepairs, outage)
 		s.fault(1, hist.FaultEnds, outage)

@@ -278,7 +278,7 @@ func (j *judge) attempts(c *cursor, g *grant) {
 	}
 	exact := true
 	for _, r := range []reader{c.reader(), {c.lane.key.tenant, "", c.group}} {
-		if at, ok := j.hazy[r]; ok && at >= last.inv {
+		if at, ok := j.hazy[r]; ok && (at >= last.inv || j.faults.pausedThrough(at, last.inv)) {
 			exact = false
 		}
 	}

@@ -53,6 +53,11 @@ func (f *faults) quiet(from, to int64, except ...string) bool {
 	})
 }
 
+// pausedThrough reports whether one pause of a broker covers both times. Its pending requests run when it resumes.
+func (f *faults) pausedThrough(from, to int64) bool {
+	return slices.ContainsFunc(f.all, func(x *fault) bool { return x.Name == "N3" && x.began <= from && to <= x.ended })
+}
+
 // deadline is how long after its end every client must be served again.
 func (f *fault) deadline() time.Duration {
 	switch {
@@ -99,9 +104,15 @@ func (j *judge) fault(at int64, n *hist.Fault) {
 	}
 }
 
+// healthCache is how long a broker reuses the result of a health check.
+const healthCache = 250 * time.Millisecond
+
 // outage judges B1: an operation that lies inside an outage.
 func (j *judge) outage(o *operation, e *hist.Event) {
 	if o.outage == 0 || j.faults.outage(e.Node) != o.outage || !needsDatabase(e.F) {
+		return
+	}
+	if e.F == hist.Health && o.inv < j.faults.byID[o.outage].observed+int64(healthCache) {
 		return
 	}
 	j.rules[B1].checked++
