@@ -7,9 +7,11 @@ TOOL := go tool -modfile=tools/go.mod
 TESTENV := scripts/testenv.sh
 GOTEST := go test -shuffle=on -vet=off -toolexec="env GOGC=400"
 # Many tests wait for leases and outages, so more run at once than there are cores, and the longest packages start first.
-ALL_TESTS := -p 3 -parallel 4 -timeout 25m ./test/e2e ./quota ./...
+ALL_TESTS := -p 3 -parallel 4 -timeout 25m ./test/e2e ./quota ./test/e2e/contract ./proxy ./...
 # Property tests draw the same cases on every run; RAPID_SEED=0 draws new ones.
 export RAPID_SEED ?= 1
+# Cases per property. CI draws 100.
+export RAPID_CHECKS ?= 30
 # By default every process with the race detector sleeps for a second before it exits.
 export GORACE ?= atexit_sleep_ms=0
 TEST_PROGRAMS := curl jq postgres pgbouncer redis knot
@@ -59,7 +61,8 @@ cross: ## check that both programs compile for macOS and linux/arm64
 
 test: browser-setup ## all functional tests, with a temporary PostgreSQL and Redis and a real browser
 	@scripts/need.sh $(TEST_PROGRAMS)
-	@$(MAKE) --no-print-directory --jobs=2 --keep-going --assume-old=browser-setup test/go test/browser rel-test
+	@GOGC=400 QUEENGATE_TEST_BIN="$(CURDIR)/$(BIN)" $(TESTENV) \
+		$(MAKE) --no-print-directory --jobs=2 --keep-going --assume-old=browser-setup test/go test/browser rel-test
 
 test/go: ## the Go tests, end-to-end ones included; needs no Node
 	@scripts/need.sh $(TEST_PROGRAMS)

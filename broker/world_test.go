@@ -18,7 +18,6 @@ import (
 
 	"github.com/queengate/queengate/broker/store"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
-	"github.com/queengate/queengate/migrations"
 )
 
 // patience bounds a wait for something that must happen.
@@ -37,7 +36,7 @@ type world struct {
 
 func setup(t testing.TB, change func(*Config)) *world {
 	t.Helper()
-	return serve(t, pgtest.New(t, migrations.Broker), change)
+	return serve(t, pgtest.Reused(t), change)
 }
 
 // serve starts a broker on pool.

@@ -49,11 +49,17 @@ if [ -z "${QUEENGATE_TEST_POSTGRES:-}" ]; then
 	bin=$(newest_bin)
 	mkdir "$work/pg"
 	[ ${#as[@]} = 0 ] || chown "$user" "$work/pg"
-	# fsync is off: what a test loses in a power cut nobody misses.
-	(cd / && "${as[@]}" "$bin/initdb" -D "$work/pg/data" -U postgres -A trust -E UTF8 --locale=C --no-sync --no-instructions >"$work/initdb.log" 2>&1) ||
-		{ cat "$work/initdb.log" >&2; exit 1; }
+	initdb() {
+		(cd / && "${as[@]}" "$bin/initdb" "$@" -U postgres -A trust -E UTF8 --locale=C --no-sync --no-instructions >"$work/initdb.log" 2>&1) ||
+			{ cat "$work/initdb.log" >&2; exit 1; }
+	}
+	initdb -D "$work/pg/data"
+	# Tests that need a server of their own copy this cluster.
+	export QUEENGATE_TEST_CLUSTER=$work/pg/template
+	initdb -D "$QUEENGATE_TEST_CLUSTER" --data-checksums
+	# fsync is off: what a test loses in a power cut nobody misses. Small lock tables make pg_locks cheap to poll.
 	(cd / && exec "${as[@]}" "$bin/postgres" -D "$work/pg/data" -k "$work/pg" -c listen_addresses= -c fsync=off -c full_page_writes=off \
-		-c max_connections=800 -c shared_buffers=256MB -c jit=off -c autovacuum_naptime=10s) >"$work/postgres.log" 2>&1 &
+		-c max_connections=800 -c shared_buffers=256MB -c jit=off -c max_locks_per_transaction=16 -c max_pred_locks_per_transaction=10) >"$work/postgres.log" 2>&1 &
 	postgres_pid=$!
 	export QUEENGATE_TEST_POSTGRES="host=$work/pg user=postgres"
 fi

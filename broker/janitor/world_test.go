@@ -14,7 +14,6 @@ import (
 
 	"github.com/queengate/queengate/broker/store"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
-	"github.com/queengate/queengate/migrations"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -42,7 +41,7 @@ func newWorld(t testing.TB) *world {
 
 func newBareWorld(t testing.TB) *world {
 	t.Helper()
-	pool := pgtest.New(t, migrations.Broker)
+	pool := pgtest.Reused(t)
 	w := &world{Store: store.New(pool), t: t, pool: pool, tenant: uuid.New()}
 	w.j = w.janitor(w.Store, Config{})
 	return w

@@ -12,7 +12,6 @@ import (
 
 	"github.com/queengate/queengate/broker/segment"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
-	"github.com/queengate/queengate/migrations"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -35,7 +34,7 @@ type lane struct {
 
 func newWorld(t testing.TB, opts ...Option) *world {
 	t.Helper()
-	w := &world{t: t, ctx: context.Background(), pool: pgtest.New(t, migrations.Broker), tenant: uuid.New(), queue: "orders"}
+	w := &world{t: t, ctx: context.Background(), pool: pgtest.Reused(t), tenant: uuid.New(), queue: "orders"}
 	w.store = New(w.pool, opts...)
 	w.exec("INSERT INTO queen.tenants (tenant_id) VALUES ($1)", w.tenant)
 	w.id = w.newQueue(w.tenant, w.queue)

@@ -10,7 +10,6 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/queengate/queengate/internal/testkit/pgtest"
-	"github.com/queengate/queengate/migrations"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -23,7 +22,7 @@ type writer struct {
 
 func newWriter(t testing.TB) *writer {
 	t.Helper()
-	return &writer{Store: New(pgtest.New(t, migrations.Broker)), t: t, tenant: uuid.New()}
+	return &writer{Store: New(pgtest.Reused(t)), t: t, tenant: uuid.New()}
 }
 
 // partition provisions one partition without caps.

@@ -42,8 +42,12 @@ type Credentials struct {
 	OperatorKey     string `json:"operator_key"`
 }
 
-// Build compiles cmd/queengate into dir and returns the path of the binary. flags go to go build.
+// Build compiles cmd/queengate into dir and returns the path of the binary. flags go to go build. Under make test, which
+// has just built the binary, it returns that one.
 func Build(ctx context.Context, dir string, flags ...string) (string, error) {
+	if bin := os.Getenv("QUEENGATE_TEST_BIN"); bin != "" {
+		return bin, nil
+	}
 	bin := filepath.Join(dir, "queengate")
 	args := append(append([]string{"build", "-ldflags=-w"}, flags...), "-o", bin, "github.com/queengate/queengate/cmd/queengate")
 	out, err := exec.CommandContext(ctx, "go", args...).CombinedOutput()

@@ -3,6 +3,7 @@ package pgtest
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"strings"
@@ -26,10 +27,7 @@ var serial atomic.Int64
 // server the test fails.
 func New(t testing.TB, sets ...migrations.Set) *pgxpool.Pool {
 	t.Helper()
-	pool, err := pg.Open(context.Background(), pg.Config{DSN: DSN(t, sets...), MaxConn: 16})
-	if err != nil {
-		t.Fatal(err)
-	}
+	pool := open(t, DSN(t, sets...))
 	t.Cleanup(pool.Close)
 	return pool
 }
@@ -37,35 +35,66 @@ func New(t testing.TB, sets ...migrations.Set) *pgxpool.Pool {
 // DSN is New for tests that open their own connections.
 func DSN(t testing.TB, sets ...migrations.Set) string {
 	t.Helper()
-	admin := os.Getenv(Env)
-	if admin == "" {
+	name := create(t, sets...)
+	t.Cleanup(func() { drop(t, name) })
+	return dsnOf(t, name)
+}
+
+func open(t testing.TB, dsn string) *pgxpool.Pool {
+	t.Helper()
+	pool, err := pg.Open(context.Background(), pg.Config{DSN: dsn, MaxConn: 16})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return pool
+}
+
+func create(t testing.TB, sets ...migrations.Set) (name string) {
+	t.Helper()
+	if os.Getenv(Env) == "" {
 		t.Fatalf("%s is not set: run the tests with `make test`", Env)
 	}
-	ctx := context.Background()
-	conn, err := pgx.Connect(ctx, admin)
-	if err != nil {
-		t.Fatalf("test server: %v", err)
-	}
-	defer conn.Close(ctx)
-	template := ensureTemplate(t, ctx, conn, sets)
-	name := fmt.Sprintf("t_%d_%d_%d", os.Getpid(), time.Now().UnixNano()%1e9, serial.Add(1))
-	if err := exclusively(ctx, conn, func() error {
-		_, err := conn.Exec(ctx, fmt.Sprintf("CREATE DATABASE %s TEMPLATE %s STRATEGY FILE_COPY", name, template))
+	name = fmt.Sprintf("t_%d_%d_%d", os.Getpid(), time.Now().UnixNano()%1e9, serial.Add(1))
+	if err := asAdmin(func(ctx context.Context, conn *pgx.Conn) error {
+		_, err := conn.Exec(ctx, fmt.Sprintf("CREATE DATABASE %s TEMPLATE %s STRATEGY FILE_COPY", name, ensureTemplate(t, ctx, conn, sets)))
 		return err
 	}); err != nil {
-		t.Fatalf("clone template: %v", err)
+		t.Fatalf("create a test database: %v", err)
 	}
-	t.Cleanup(func() {
-		conn, err := pgx.Connect(ctx, admin)
-		if err != nil {
-			return // the server is gone, and the database with it
+	return name
+}
+
+func drop(t testing.TB, name string) {
+	if err := asAdmin(func(ctx context.Context, conn *pgx.Conn) error {
+		_, err := conn.Exec(ctx, "DROP DATABASE IF EXISTS "+name+" WITH (FORCE)")
+		return err
+	}); err != nil {
+		t.Logf("drop %s: %v", name, err)
+	}
+}
+
+// idleAdmins keeps sessions between tests, because opening one costs as much as cloning a database. A pgxpool would leave a
+// goroutine for the leak checks to find.
+var idleAdmins = make(chan *pgx.Conn, 8)
+
+func asAdmin(f func(context.Context, *pgx.Conn) error) (err error) {
+	ctx := context.Background()
+	var conn *pgx.Conn
+	select {
+	case conn = <-idleAdmins:
+	default:
+		if conn, err = pgx.Connect(ctx, os.Getenv(Env)); err != nil {
+			return err
 		}
-		defer conn.Close(ctx)
-		if _, err := conn.Exec(ctx, "DROP DATABASE IF EXISTS "+name+" WITH (FORCE)"); err != nil {
-			t.Logf("drop %s: %v", name, err)
+	}
+	if err = f(ctx, conn); err == nil {
+		select {
+		case idleAdmins <- conn:
+			return nil
+		default:
 		}
-	})
-	return withDatabase(t, admin, name)
+	}
+	return errors.Join(err, conn.Close(ctx))
 }
 
 // ensureTemplate makes the template of these sets once per server; its name carries their fingerprint.
@@ -85,7 +114,7 @@ func ensureTemplate(t testing.TB, ctx context.Context, conn *pgx.Conn, sets []mi
 				return err
 			}
 		}
-		cfg, err := pgx.ParseConfig(withDatabase(t, os.Getenv(Env), building))
+		cfg, err := pgx.ParseConfig(dsnOf(t, building))
 		if err != nil {
 			return err
 		}
@@ -103,7 +132,7 @@ func ensureTemplate(t testing.TB, ctx context.Context, conn *pgx.Conn, sets []mi
 	return name
 }
 
-// exclusively serialises template work over all test processes of the server: a template cannot be cloned twice at once.
+// exclusively keeps two test processes from building a template at once.
 func exclusively(ctx context.Context, conn *pgx.Conn, f func() error) error {
 	if _, err := conn.Exec(ctx, "SELECT pg_advisory_lock(1)"); err != nil {
 		return err
@@ -112,7 +141,8 @@ func exclusively(ctx context.Context, conn *pgx.Conn, f func() error) error {
 	return f()
 }
 
-func withDatabase(t testing.TB, dsn, name string) string {
+func dsnOf(t testing.TB, name string) string {
+	dsn := os.Getenv(Env)
 	if strings.HasPrefix(dsn, "postgres://") || strings.HasPrefix(dsn, "postgresql://") {
 		t.Fatalf("%s must be in key=value form", Env)
 	}

@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"syscall"
 	"testing"
@@ -43,8 +44,7 @@ type Server struct {
 func NewServer(t testing.TB, files map[string]string, settings ...string) *Server {
 	t.Helper()
 	s := newServer(t, settings)
-	s.run("initdb", "-D", s.dir, "-U", "postgres", "-A", "trust", "-E", "UTF8", "--locale=C", "--no-sync", "--no-instructions",
-		"--data-checksums") // Rewind needs them
+	s.initialize()
 	s.configure(common)
 	for name, text := range files {
 		path := filepath.Join(s.dir, name)
@@ -55,6 +55,23 @@ func NewServer(t testing.TB, files map[string]string, settings ...string) *Serve
 	}
 	s.Start()
 	return s
+}
+
+// clusterEnv names an unused cluster, made by scripts/testenv.sh. Copying it is much faster than initdb.
+const clusterEnv = "QUEENGATE_TEST_CLUSTER"
+
+// copiedBy holds the tests that have a copy. Copies share a system identifier, so a test's other servers need initdb.
+var copiedBy sync.Map
+
+func (s *Server) initialize() {
+	s.t.Helper()
+	template := os.Getenv(clusterEnv)
+	if _, second := copiedBy.LoadOrStore(s.t, true); second || template == "" {
+		s.run("initdb", "-D", s.dir, "-U", "postgres", "-A", "trust", "-E", "UTF8", "--locale=C", "--no-sync", "--no-instructions",
+			"--data-checksums") // Rewind needs them
+	} else if out, err := exec.Command("cp", "-Rp", template, s.dir).CombinedOutput(); err != nil {
+		s.t.Fatalf("copy %s: %v\n%s", template, err, out)
+	}
 }
 
 // common are the settings of all servers. They stand in the cluster's own file, since pg_rewind starts the server by

@@ -25,7 +25,6 @@ import (
 	"github.com/queengate/queengate/broker"
 	"github.com/queengate/queengate/broker/store"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
-	"github.com/queengate/queengate/migrations"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -46,7 +45,7 @@ const cell = "cell-1"
 // serve starts a broker and stops it at the end of the test.
 func serve(t testing.TB, change func(*broker.Config)) *service {
 	t.Helper()
-	pool := pgtest.New(t, migrations.Broker)
+	pool := pgtest.Reused(t)
 	return listen(t, broker.Deps{Store: store.New(pool), Timers: store.New(pool), Ping: pool.Ping}, change)
 }
 
