@@ -185,16 +185,18 @@ func New(log *slog.Logger, deps Deps, cfg Config) *Broker {
 			}
 		},
 		// What a claim costs goes with the partitions it looks at.
-		Cost:  func(c store.Claim) int64 { return int64(max(len(c.Candidates), 1)) },
-		Items: func(c store.Claim) int { return len(c.Candidates) },
-		Max:   maxClaimsPerBundle, Observe: b.metrics.bundle("pop"),
+		Cost:     func(c store.Claim) int64 { return int64(max(len(c.Candidates), 1)) },
+		Items:    func(c store.Claim) int { return len(c.Candidates) },
+		Messages: func(_ store.Claim, got []store.Claimed) int { return int(count(got)) },
+		Max:      maxClaimsPerBundle, Observe: b.metrics.bundle("pop"),
 	}, b.weights.Of)
 	b.acks = batch.NewCombiner(batch.Config[store.AckGroup, store.AckVerdict, ackKey]{
 		Name: "ack", Run: guarded(b, b.ackBatch),
-		Keys:  func(g store.AckGroup, each func(ackKey)) { each(ackKey{g.Tenant, g.Partition, g.Group}) },
-		Cost:  func(g store.AckGroup) int64 { return 1 + int64(len(g.Items))/ackItemsPerCost },
-		Items: func(g store.AckGroup) int { return len(g.Items) },
-		Max:   maxAcksPerBundle, Observe: b.metrics.bundle("ack"),
+		Keys:     func(g store.AckGroup, each func(ackKey)) { each(ackKey{g.Tenant, g.Partition, g.Group}) },
+		Cost:     func(g store.AckGroup) int64 { return 1 + int64(len(g.Items))/ackItemsPerCost },
+		Items:    func(g store.AckGroup) int { return len(g.Items) },
+		Messages: func(g store.AckGroup, _ store.AckVerdict) int { return len(g.Items) },
+		Max:      maxAcksPerBundle, Observe: b.metrics.bundle("ack"),
 	}, b.weights.Of)
 	b.ephemeral = b.newEphemeral()
 	b.bundles = b.newTransactionBundles()

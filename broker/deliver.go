@@ -155,7 +155,9 @@ func (c *claimed) leases(partition uuid.UUID) bool {
 
 func count(vs []store.Claimed) (n int64) {
 	for i := range vs {
-		n += vs[i].Through - vs[i].After
+		if vs[i].Status == store.ClaimTook {
+			n += vs[i].Through - vs[i].After
+		}
 	}
 	return n
 }

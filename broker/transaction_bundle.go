@@ -51,9 +51,10 @@ func (b *Broker) newTransactionBundles() *transactionBundles {
 				each(ackKey{g.Tenant, g.Partition, g.Group})
 			}
 		},
-		Cost:  func(t *transactionCall) int64 { return int64(max(1, t.rows()+t.bytes/bundledBytesPerCost)) },
-		Items: func(t *transactionCall) int { return len(t.req.Pushes) + len(t.req.Acks) },
-		Max:   maxTransactionsPerBundle, Observe: b.metrics.bundle("transaction"),
+		Cost:     func(t *transactionCall) int64 { return int64(max(1, t.rows()+t.bytes/bundledBytesPerCost)) },
+		Items:    func(t *transactionCall) int { return len(t.req.Pushes) + len(t.req.Acks) },
+		Messages: func(t *transactionCall, _ bundleOutcome) int { return len(t.req.Pushes) + len(t.req.Acks) },
+		Max:      maxTransactionsPerBundle, Observe: b.metrics.bundle("transaction"),
 	}, b.weights.Of)
 }
 

@@ -15,7 +15,8 @@ import (
 )
 
 // Combiner lets concurrent calls share one statement and one commit. Calls that arrive while a batch is running form
-// the next one, so batches grow with load and a single call runs at once on its caller's goroutine.
+// the next one, so batches grow with load and a single call runs at once on its caller's goroutine. Under sustained
+// load a small batch lingers for more calls.
 //
 // Batches are filled by weighted round-robin over tenants, and a tenant that exceeds its share of pending calls is
 // rejected. A second batch starts only when the first is slow, since more concurrency would make batches smaller.
@@ -23,26 +24,31 @@ import (
 type Combiner[In, Out any, K comparable] struct {
 	Config[In, Out, K]
 
-	mu       sync.Mutex // guards all below
-	budget   *fair.Budget[uuid.UUID]
-	ready    *fair.Queue[uuid.UUID, *Call[In, Out]] // calls for the next batch
-	blocked  int                                    // calls waiting behind another with the same key
-	last     map[K]*Call[In, Out]                   // the latest waiting call per key
-	inFlight int
-	started  time.Time     // of the latest batch
-	avgTime  time.Duration // moving average of batch duration
-	timer    *time.Timer   // starts a second batch when due; nil when not armed
+	mu         sync.Mutex // guards all below
+	budget     *fair.Budget[uuid.UUID]
+	ready      *fair.Queue[uuid.UUID, *Call[In, Out]] // calls for the next batch
+	blocked    int                                    // calls waiting behind another with the same key
+	last       map[K]*Call[In, Out]                   // the latest waiting call per key
+	leftBehind bool                                   // the latest batch did not empty the queue
+	inFlight   int
+	started    time.Time // of the latest batch
+	callers    int       // in Do
+	arrived    int       // callers since the latest batch started
+	load       load
+	linger     *time.Timer // starts the batch that waits for more callers; nil when none does
+	timer      *time.Timer // starts a second batch when due; nil when not armed
 }
 
 // Config describes the statement that a Combiner runs.
 type Config[In, Out any, K comparable] struct {
-	Name    string                    // of the round trip, in traces
-	Run     func([]In) ([]Out, error) // returns one output per input, in order
-	Keys    func(In, func(K))
-	Cost    func(In) int64                   // scheduling cost, at least 1; see callQuantum
-	Items   func(In) int                     // of a call, for traces
-	Max     int                              // calls per batch
-	Observe func(items int, d time.Duration) // called after each batch
+	Name     string                    // of the round trip, in traces
+	Run      func([]In) ([]Out, error) // returns one output per input, in order
+	Keys     func(In, func(K))
+	Cost     func(In) int64                   // scheduling cost, at least 1; see callQuantum
+	Items    func(In) int                     // of a call, for traces
+	Messages func(In, Out) int                // that a call moved; nil: batches never linger
+	Max      int                              // calls per batch
+	Observe  func(items int, d time.Duration) // called after each batch
 }
 
 // Call is one input with its result.
@@ -54,6 +60,7 @@ type Call[In, Out any] struct {
 	span tracing.Span // of the request that makes the call
 
 	tenant uuid.UUID
+	first  bool             // of its caller
 	waits  int              // number of earlier calls that block this one
 	next   []*Call[In, Out] // calls blocked by this one, once per key
 }
@@ -101,18 +108,22 @@ func (c *Combiner[In, Out, K]) Do(span tracing.Span, tenant uuid.UUID, ins ...In
 		}
 		return calls
 	}
+	calls[0].first = true
+	c.callers++
+	c.arrived++
+	c.load.peak = max(c.load.peak, float64(c.callers))
 	var mine []*Call[In, Out]
-	if c.inFlight == 0 && len(calls) == 1 { // the queue is empty whenever no batch is running
+	if c.inFlight == 0 && len(calls) == 1 && c.ready.Len() == 0 && !c.lingerLocked() {
 		c.startLocked()
 		mine = []*Call[In, Out]{&calls[0]}
 	} else {
 		for i := range calls {
 			c.enqueueLocked(&calls[i])
 		}
-		if c.inFlight == 0 {
-			mine = c.takeBatchLocked()
-		} else {
+		if c.inFlight > 0 {
 			c.scheduleLocked()
+		} else if !c.lingerLocked() {
+			mine = c.takeBatchLocked()
 		}
 	}
 	c.mu.Unlock()
@@ -184,20 +195,46 @@ func (c *Combiner[In, Out, K]) takeBatchLocked() []*Call[In, Out] {
 	for _, p := range batch {
 		c.unblockLocked(p)
 	}
+	c.leftBehind = c.ready.Len() > 0
 	return batch
 }
 
 func (c *Combiner[In, Out, K]) startLocked() {
 	c.inFlight++
-	c.started = time.Now()
+	c.started, c.arrived = time.Now(), 0
+	if c.linger != nil {
+		c.linger.Stop()
+		c.linger = nil
+	}
+}
+
+// lingerLocked reports whether the next batch should wait for more callers. If so, a timer will start it.
+func (c *Combiner[In, Out, K]) lingerLocked() bool {
+	wait := c.load.linger(c.arrived)
+	// Calls that an earlier batch left behind have waited already.
+	if wait == 0 || c.Messages == nil || c.inFlight > 0 || c.leftBehind || c.ready.Len() >= c.Max {
+		return false
+	}
+	if c.linger == nil {
+		var t *time.Timer
+		t = time.AfterFunc(wait, func() {
+			c.mu.Lock()
+			defer c.mu.Unlock()
+			if c.linger == t {
+				go c.runBatch(c.takeBatchLocked())
+			}
+		})
+		c.linger = t
+	}
+	return true
 }
 
 // scheduleLocked starts a second batch if the first is slow, or sets a timer to check again.
 func (c *Combiner[In, Out, K]) scheduleLocked() {
-	if c.ready.Len() == 0 || c.inFlight >= MaxInFlight {
+	if c.ready.Len() == 0 || c.inFlight >= MaxInFlight || c.linger != nil {
 		return
 	}
-	wait := time.Until(c.started.Add(max(slowBatch, 2*c.avgTime)))
+	wait := time.Until(c.started.Add(max(slowBatch, 2*c.load.duration)))
 	if wait <= 0 {
 		go c.runBatch(c.takeBatchLocked())
 		return
@@ -218,11 +255,19 @@ func (c *Combiner[In, Out, K]) runBatch(batch []*Call[In, Out]) {
 	took := time.Since(begin)
 	c.mu.Lock()
 	c.inFlight--
-	c.avgTime += (took - c.avgTime) / 8
+	callers, messages := 0, 0
 	for _, p := range batch {
 		c.budget.Release(p.tenant, 1)
+		if p.first {
+			callers++
+		}
+		if c.Messages != nil {
+			messages += c.Messages(p.In, p.Out)
+		}
 	}
-	if c.ready.Len() > 0 && c.inFlight < MaxInFlight {
+	c.callers -= callers
+	c.load.observe(took, callers, messages)
+	if c.ready.Len() > 0 && c.inFlight < MaxInFlight && !c.lingerLocked() {
 		go c.runBatch(c.takeBatchLocked())
 	}
 	c.mu.Unlock()
