@@ -40,7 +40,7 @@ func usageRoutes() []route {
 	}
 }
 
-const usageTables = `queengate.usage u JOIN queengate.clusters c ON c.id = u.cluster_id JOIN queengate.tenants t ON t.id = c.tenant_id
+const usageJoins = `JOIN queengate.clusters c ON c.id = u.cluster_id JOIN queengate.tenants t ON t.id = c.tenant_id
 	LEFT JOIN queengate.api_keys k ON k.id = u.key_id`
 
 // usageStart is the instant at which a row's period begins.
@@ -98,8 +98,8 @@ func usageListing(c *call) (l listing, err error) {
 			sum(requests) AS requests, sum(refusals) AS refusals, sum(messages_stored) AS messages_stored,
 			sum(messages_unconfirmed) AS messages_unconfirmed, sum(messages_delivered) AS messages_delivered, sum(quota_messages) AS quota_messages,
 			sum(bytes_in) AS bytes_in, sum(bytes_out) AS bytes_out, max(retained_bytes) AS retained_bytes
-		FROM %s WHERE %s GROUP BY 1, 2, 3, 4, 5, 6, 7, 8`,
-		usageStart, column("key", "k.public_id"), column("key", "k.name::text"), column("op", "u.op"), usageTables, strings.Join(l.conditions, " AND "))
+		FROM queengate.usage_all u %s WHERE %s GROUP BY 1, 2, 3, 4, 5, 6, 7, 8`,
+		usageStart, column("key", "k.public_id"), column("key", "k.name::text"), column("op", "u.op"), usageJoins, strings.Join(l.conditions, " AND "))
 	l.key, l.conditions = "cluster, start, key, op", nil
 	return l, err
 }
@@ -174,6 +174,9 @@ func exportUsage(c *call) (page wire.List[wire.UsageRow], err error) {
 		return page, err
 	}
 	c.flushUsage()
+	if err := meter.NewStore(c.api.opts.Pool).RollUp(c.ctx); err != nil {
+		return page, err
+	}
 	// A filtered page could otherwise end the export while the owner's rows still wait for an id.
 	for more := true; more; {
 		if more, err = value[bool](c, "", "SELECT queengate.number_usage()"); err != nil {
@@ -184,7 +187,7 @@ func exportUsage(c *call) (page wire.List[wire.UsageRow], err error) {
 	l.sql, l.conditions = `SELECT u.export_id AS id, `+usageStart+` AS start, t.time_zone, t.slug AS tenant, c.slug AS cluster, u.cluster_id,
 			k.public_id AS key, k.name AS key_name, op, requests, refusals, messages_stored, messages_unconfirmed, messages_delivered,
 			quota_messages, bytes_in, bytes_out, retained_bytes
-		FROM `+usageTables+` WHERE `+strings.Join(l.conditions, " AND "), nil
+		FROM queengate.usage u `+usageJoins+` WHERE `+strings.Join(l.conditions, " AND "), nil
 	return inTenantTime(list[wire.UsageRow](c, l))
 }
 
@@ -197,7 +200,7 @@ func getForecast(c *call) (wire.UsageForecast, error) {
 	// A new cluster is averaged over its own history, but over at least an hour.
 	perSecond, err := value[float64](c, "", `SELECT (coalesce(sum(quota_messages) FILTER (WHERE age < '7 days'), 0)
 			/ extract(epoch FROM least(greatest(max(age), '1 hour'), '7 days')))::float8
-		FROM (SELECT quota_messages, now() AT TIME ZONE 'UTC' - start AS age FROM queengate.usage WHERE cluster_id = $1 AND period = 'hour') u`, c.cluster)
+		FROM (SELECT quota_messages, now() AT TIME ZONE 'UTC' - start AS age FROM queengate.usage_all WHERE cluster_id = $1 AND period = 'hour') u`, c.cluster)
 	now, zone := time.Now(), u.cluster.Limits.Zone.Location()
 	_, _, end := meter.MonthOf(now, zone)
 	f := wire.UsageForecast{Month: u.month, TimeZone: zone.String(), Used: u.levels.MonthMessages, Allowance: u.cluster.Limits.MonthlyMessages}

@@ -36,14 +36,17 @@ type Usage struct {
 }
 
 const (
-	syncInterval  = 500 * time.Millisecond
-	flushInterval = 5 * time.Second
-	flushTimeout  = 30 * time.Second
-	stopTimeout   = 3 * time.Second
+	syncInterval   = 500 * time.Millisecond
+	flushInterval  = 5 * time.Second
+	rollUpInterval = time.Minute
+	flushTimeout   = 30 * time.Second
+	stopTimeout    = 3 * time.Second
 
 	// Unsaved usage is limited to 1 GiB of files, or 64 MiB of memory if there are none.
 	maxFileBatches   = 4096
 	maxMemoryBatches = 256
+	// Requests with the same labels share a record in any of so many batches. The index of 65,536 records takes about 12 MB.
+	maxOpenBatches = 32
 )
 
 // Journal counts usage in memory-mapped files, which survive a kill of the process, and adds each file to the control
@@ -58,12 +61,18 @@ type Journal struct {
 	syncing  sync.Mutex // keeps a batch mapped while it is synced
 
 	mu      sync.Mutex
-	batches []*batch          // unsaved, oldest first
-	open    map[labels][]byte // the counters of the last batch; nil once that is closed to further usage
+	batches []*batch              // unsaved, oldest first
+	open    map[labels]openRecord // the records of the last batches; nil once those are closed to further usage
 
 	creating sync.Mutex
 	spare    *batch // created in advance, so that requests do not wait for the file system
 	sequence int64
+}
+
+// openRecord is a record that still takes usage.
+type openRecord struct {
+	batch    *batch
+	counters []byte
 }
 
 // OpenJournal takes over the files that earlier runs left in dir, which no other process may use. With an empty dir,
@@ -74,8 +83,8 @@ func OpenJournal(log *slog.Logger, store *Store, dir, gateway string, reg promet
 		Name: "queengate_usage_dropped_total", Help: "Usage records lost because the journal was full or damaged.",
 	})
 	reg.MustRegister(j.dropped, prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-		Name: "queengate_usage_unsaved_batches", Help: "Journal batches of 256 KiB that are not yet in the control database.",
-	}, func() float64 { return float64(j.unsaved()) }))
+		Name: "queengate_usage_unsaved_batches", Help: "Journal batches of 256 KiB that are not yet in the control database. Those still being filled count as one.",
+	}, j.backlog))
 	if dir == "" {
 		return j, nil
 	}
@@ -110,6 +119,15 @@ func (j *Journal) unsaved() int {
 	return len(j.batches)
 }
 
+func (j *Journal) backlog() float64 {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	return float64(len(j.batches) - max(0, j.openBatches()-1))
+}
+
+// openBatches counts the last batches, whose records are in j.open.
+func (j *Journal) openBatches() int { return (len(j.open) + batchRecords - 1) / batchRecords }
+
 // Add counts u. It does I/O only if a batch fills up before the next one is prepared.
 func (j *Journal) Add(u *Usage) {
 	if j == nil {
@@ -118,17 +136,18 @@ func (j *Journal) Add(u *Usage) {
 	l := u.labels()
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	counters := j.open[l]
-	if counters == nil {
-		if (j.open == nil || len(j.open) == batchRecords) && !j.openBatch() {
+	r, ok := j.open[l]
+	if !ok {
+		if len(j.open)%batchRecords == 0 && !j.openBatch() {
 			j.dropped.Inc()
 			return
 		}
-		counters = j.batches[len(j.batches)-1].start(len(j.open), &l)
-		j.open[l] = counters
+		r.batch = j.batches[len(j.batches)-1]
+		r.counters = r.batch.start(len(j.open)%batchRecords, &l)
+		j.open[l] = r
 	}
-	u.addTo(counters)
-	j.batches[len(j.batches)-1].dirty = true
+	u.addTo(r.counters)
+	r.batch.dirty = true
 }
 
 // openBatch starts a new batch unless the journal is full.
@@ -139,7 +158,10 @@ func (j *Journal) openBatch() bool {
 	if n := len(j.batches); n >= maxFileBatches || n >= maxMemoryBatches && j.spare.path == "" {
 		return false
 	}
-	j.batches, j.open, j.spare = append(j.batches, j.spare), map[labels][]byte{}, nil
+	if j.open == nil || j.openBatches() == maxOpenBatches {
+		j.open = map[labels]openRecord{}
+	}
+	j.batches, j.spare = append(j.batches, j.spare), nil
 	return true
 }
 
@@ -203,7 +225,7 @@ func (j *Journal) Flush(ctx context.Context) error {
 func (j *Journal) saveOldest(ctx context.Context) error {
 	j.mu.Lock()
 	b := j.batches[0]
-	if len(j.batches) == 1 {
+	if len(j.batches) == j.openBatches() {
 		j.open = nil // a batch must not change once it may have been applied
 	}
 	j.mu.Unlock()
@@ -226,7 +248,7 @@ func (j *Journal) saveOldest(ctx context.Context) error {
 	return b.remove()
 }
 
-// Run syncs and flushes the journal until ctx ends, and then once more.
+// Run syncs and flushes the journal until ctx ends, and then once more. It also rolls up what was saved.
 func (j *Journal) Run(ctx context.Context) error {
 	flush := func(ctx context.Context, timeout time.Duration) error {
 		ctx, cancel := context.WithTimeout(ctx, timeout)
@@ -236,6 +258,9 @@ func (j *Journal) Run(ctx context.Context) error {
 	var loops sync.WaitGroup
 	loops.Go(func() {
 		j.repeat(ctx, syncInterval, "cannot sync the usage journal; a power cut would lose usage", j.sync)
+	})
+	loops.Go(func() {
+		j.repeat(ctx, rollUpInterval, "cannot roll up saved usage; will retry", func() error { return j.store.RollUp(ctx) })
 	})
 	j.repeat(ctx, flushInterval, "cannot save usage; will retry", func() error { return flush(ctx, flushTimeout) })
 	loops.Wait()

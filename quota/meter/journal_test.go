@@ -21,11 +21,12 @@ type journalWorld struct {
 	*testing.T
 	pool    *pgxpool.Pool
 	cluster uuid.UUID
+	now     time.Time
 }
 
 func newJournalWorld(t *testing.T) *journalWorld {
 	t.Parallel()
-	w := &journalWorld{T: t, pool: pgtest.New(t, migrations.Gateway)}
+	w := &journalWorld{T: t, now: time.Now(), pool: pgtest.New(t, migrations.Gateway)}
 	_, err := w.pool.Exec(t.Context(), "SELECT queengate.create_cell('c', 'http://h:1')")
 	w.must(err)
 	w.must(w.pool.QueryRow(t.Context(), "SELECT queengate.create_cluster(queengate.create_tenant('acme', 'Acme'), 'main', 'free', 'c')").Scan(&w.cluster))
@@ -48,7 +49,7 @@ func (w *journalWorld) open(dir, gateway string) *Journal {
 // add counts one request for each of n keys.
 func (w *journalWorld) add(j *Journal, n int) {
 	for i := range n {
-		j.Add(&Usage{Cluster: w.cluster, Key: uuid.UUID{byte(i), byte(i >> 8), byte(i >> 16)}, Op: "push", At: time.Now(), Requests: 1})
+		j.Add(&Usage{Cluster: w.cluster, Key: uuid.UUID{byte(i), byte(i >> 8), byte(i >> 16)}, Op: "push", At: w.now, Requests: 1})
 	}
 }
 
@@ -60,7 +61,7 @@ func (w *journalWorld) want(want int, sql string) {
 	}
 }
 
-const monthlyRequests = "SELECT sum(requests) FROM queengate.usage WHERE period = 'month'"
+const monthlyRequests = "SELECT sum(requests) FROM queengate.usage_all WHERE period = 'month'"
 
 func TestJournalIsAppliedOnceAfterCrashes(t *testing.T) {
 	w, dir, backup := newJournalWorld(t), t.TempDir(), t.TempDir()
@@ -79,6 +80,38 @@ func TestJournalIsAppliedOnceAfterCrashes(t *testing.T) {
 	w.must(os.Link(filepath.Join(backup, "000000000001.1"), filepath.Join(backup, "000000000001.1.bak")))
 	w.must(w.open(backup, "3").Flush(t.Context()))
 	w.want(batchRecords+5, monthlyRequests)
+}
+
+func TestManyActiveKeysTakeOneRecordEach(t *testing.T) {
+	w := newJournalWorld(t)
+	j := w.open(t.TempDir(), "1")
+	const keys = 2*batchRecords + 5
+	for range 3 {
+		w.add(j, keys)
+	}
+	if j.unsaved() != 3 || j.backlog() != 1 {
+		t.Errorf("got %d batches, reported as %v; want 3, reported as 1", j.unsaved(), j.backlog())
+	}
+	w.must(j.saveOldest(t.Context()))
+	w.add(j, keys) // must not go to the batch that is saved
+	w.must(j.Flush(t.Context()))
+	w.want(4*keys, monthlyRequests)
+}
+
+func TestRollingUpChangesNoReport(t *testing.T) {
+	w := newJournalWorld(t)
+	j := w.open("", "1")
+	const keys, flushes = 1000, rollUpRows/1000 + 1
+	const total = "SELECT sum(requests) FROM queengate.usage_all"
+	for range flushes {
+		w.add(j, keys)
+		w.must(j.Flush(t.Context()))
+	}
+	w.want(0, "SELECT count(*) FROM queengate.usage")
+	w.want(4*keys*flushes, total)
+	w.must(j.store.RollUp(t.Context()))
+	w.want(4*keys, "SELECT count(*) FROM queengate.usage_all")
+	w.want(4*keys*flushes, total)
 }
 
 func TestJournalSkipsOnlyDamagedRecords(t *testing.T) {
@@ -131,6 +164,7 @@ func TestOldUsageIsPruned(t *testing.T) {
 	j := w.open("", "1")
 	w.add(j, 1)
 	w.must(j.Flush(t.Context()))
+	w.must(j.store.RollUp(t.Context()))
 	for i, age := range []string{"6 days", "2 days", "93 days", "300 days", "6 years"} {
 		_, err := w.pool.Exec(t.Context(), "UPDATE queengate.usage SET start = start - interval '"+age+
 			"'; UPDATE queengate.usage_batches SET at = at - interval '"+age+"'; SELECT queengate.prune_usage()")

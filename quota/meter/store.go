@@ -97,3 +97,17 @@ func (s *Store) Fold(ctx context.Context, before Month, limit int) (folded int64
 	err = s.pool.QueryRow(ctx, sqlFold, before.first(), limit).Scan(&folded)
 	return folded, pg.Error("fold months", err)
 }
+
+// rollUpRows bounds one commit of RollUp.
+const rollUpRows = 10_000
+
+// RollUp adds the usage that all gateways have saved to the totals per period. Reports include it before that; the billing
+// export does not.
+func (s *Store) RollUp(ctx context.Context) error {
+	for more := true; more; {
+		if err := s.pool.QueryRow(ctx, "SELECT queengate.roll_up_usage($1)", rollUpRows).Scan(&more); err != nil {
+			return pg.Error("roll up usage", err)
+		}
+	}
+	return nil
+}

@@ -100,11 +100,11 @@ func TestUsageEqualsTheClientsLedgerThroughKillsAndAnOutage(t *testing.T) {
 	lock, err := f.db.Begin(ctx)
 	noError(t, err)
 	defer lock.Rollback(ctx)
-	_, err = lock.Exec(ctx, "LOCK queengate.usage")
+	_, err = lock.Exec(ctx, "LOCK queengate.usage_pending")
 	noError(t, err)
 	want.traffic(f)
 	eventually(t, time.Minute, "a flush to block", func() bool {
-		return database.Ask("SELECT count(*)::text FROM pg_locks WHERE NOT granted AND relation = 'queengate.usage'::regclass") != "0"
+		return database.Ask("SELECT count(*)::text FROM pg_locks WHERE NOT granted AND mode = 'RowExclusiveLock' AND relation = 'queengate.usage_pending'::regclass") != "0"
 	})
 	for _, g := range f.gateways {
 		g.Kill()

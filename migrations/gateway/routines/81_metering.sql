@@ -1,7 +1,7 @@
--- add_usage adds a journal batch to all four periods and to the monthly quota. A gateway sends its batches in order, and one
+-- add_usage adds a journal batch to the pending usage and to the monthly quota. A gateway sends its batches in order, and one
 -- that was applied before changes nothing. Records of deleted clusters are skipped. So are those older than 60 days, because
 -- the mark that would reveal a repeat may have been pruned.
--- Locks: the gateway's mark, then rows of usage and usage_months, each in key order.
+-- Locks: the gateway's mark, then rows of usage_months in key order.
 CREATE OR REPLACE FUNCTION queengate.add_usage(p_gateway text, p_sequence bigint, p_records json) RETURNS void
 LANGUAGE plpgsql
 SECURITY DEFINER SET search_path = pg_catalog, pg_temp
@@ -24,14 +24,38 @@ BEGIN
         ON CONFLICT (cluster_id, month, gateway) DO UPDATE
         SET journaled = u.journaled + excluded.journaled, messages = greatest(u.messages, u.journaled + excluded.journaled)
     )
+    INSERT INTO queengate.usage_pending (cluster_id, key_id, op, n, starts)
+    SELECT r.cluster, r.key, r.op, r.n, ARRAY[
+        r.minute AT TIME ZONE 'UTC',
+        date_trunc('hour', r.minute, r.zone) AT TIME ZONE 'UTC',
+        date_trunc('day', r.minute AT TIME ZONE r.zone),
+        coalesce(r.month, date_trunc('month', r.minute AT TIME ZONE r.zone))]
+    FROM records r;
+END
+$$;
+
+-- roll_up_usage moves at most p_limit pending rows into all four periods, and reports whether more may be left. No sum over
+-- usage_all changes.
+-- Locks: that of number_usage; then clusters, skipping those that are being deleted; then their usage.
+CREATE OR REPLACE FUNCTION queengate.roll_up_usage(p_limit integer) RETURNS boolean
+LANGUAGE plpgsql
+SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+SET enable_seqscan = off -- a scan would compare each row with each ctid
+SET jit = off
+AS $$
+DECLARE
+    v_rows tid[];
+BEGIN
+    PERFORM pg_advisory_xact_lock('queengate.usage'::regclass::oid::bigint);
+    v_rows := ARRAY(
+        SELECT r.ctid FROM queengate.usage_pending r JOIN queengate.clusters c ON c.id = r.cluster_id
+        ORDER BY r.cluster_id LIMIT p_limit FOR KEY SHARE OF c SKIP LOCKED);
+
+    WITH moved AS (DELETE FROM queengate.usage_pending WHERE ctid = ANY (v_rows) RETURNING *)
     INSERT INTO queengate.usage AS u
-    SELECT r.cluster, p.period, p.start, r.key, r.op, 0,
+    SELECT r.cluster_id, p.period, r.starts[p.i], r.key_id, r.op, 0,
         sum(n[1]), sum(n[2]), sum(n[3]), sum(n[4]), sum(n[5]), sum(n[6]), sum(n[7]), sum(n[8]), max(n[9])
-    FROM records r, LATERAL (VALUES
-        ('minute', r.minute AT TIME ZONE 'UTC'),
-        ('hour', date_trunc('hour', r.minute, r.zone) AT TIME ZONE 'UTC'),
-        ('day', date_trunc('day', r.minute AT TIME ZONE r.zone)),
-        ('month', coalesce(r.month, date_trunc('month', r.minute AT TIME ZONE r.zone)))) AS p (period, start)
+    FROM moved r, (VALUES (1, 'minute'), (2, 'hour'), (3, 'day'), (4, 'month')) AS p (i, period)
     GROUP BY 1, 2, 3, 4, 5 ORDER BY 1, 2, 3, 4, 5
     ON CONFLICT ON CONSTRAINT usage_pkey DO UPDATE SET
         requests             = u.requests + excluded.requests,
@@ -43,6 +67,7 @@ BEGIN
         bytes_in             = u.bytes_in + excluded.bytes_in,
         bytes_out            = u.bytes_out + excluded.bytes_out,
         retained_bytes       = greatest(u.retained_bytes, excluded.retained_bytes);
+    RETURN cardinality(v_rows) = p_limit;
 END
 $$;
 
