@@ -158,15 +158,17 @@ func (b *Broker) attended(round func()) {
 	}
 }
 
-// rounds are the times of the last good round of the feed and of the last wide one.
-type rounds struct{ heard, wide time.Time }
+// rounds are the times of the last good round of the feed and of the last wide one, and when usage may be folded again.
+type rounds struct{ heard, wide, nextFold time.Time }
 
 func (b *Broker) feedRound(ctx context.Context, r *rounds, now time.Time) {
-	if b.feed.dirty.Swap(false) {
+	if !now.Before(r.nextFold) && b.feed.dirty.Swap(false) {
+		began := time.Now()
 		if err := b.foldUsage(ctx); err != nil {
 			b.feed.dirty.Store(true)
 			b.log.Debug("cannot update retained byte totals; will retry", "err", err)
 		}
+		r.nextFold = now.Add(min(foldPause*time.Since(began), maxFoldPause))
 	}
 	if !b.feed.swept.Load() {
 		b.sweepDropped(ctx)
@@ -316,6 +318,13 @@ func (b *Broker) probe(ctx context.Context) error {
 	}
 	return nil
 }
+
+// A fold rewrites the row of every active tenant and changes no result, so it is followed by a pause of foldPause times its
+// duration.
+const (
+	foldPause    = 100
+	maxFoldPause = 30 * time.Second
+)
 
 func (b *Broker) foldUsage(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, httpapi.DBTimeout)

@@ -90,17 +90,34 @@ func New(log *slog.Logger, db Store, cfg Config, hooks Hooks) *Janitor {
 func (j *Janitor) Run(ctx context.Context) error {
 	tick := time.NewTicker(j.cfg.Interval)
 	defer tick.Stop()
+	var resume time.Time
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-tick.C:
+			began := time.Now()
+			if began.Before(resume) {
+				continue
+			}
 			if err := j.Turn(ctx); err != nil && ctx.Err() == nil {
 				j.count(func(s *Stats) { s.Errors++ })
 				j.log.Debug("the janitor cannot claim its tasks; will retry", "err", err)
+				continue
 			}
+			resume = began.Add(j.spacing(time.Since(began)))
 		}
 	}
+}
+
+// spacing is the least time from the start of a turn to the next. A turn costs about the same per partition whether it removes one
+// segment or many, so a janitor that keeps up works a twentieth of the time, skipping up to twelve turns. One that used its
+// whole budget is behind and skips none.
+func (j *Janitor) spacing(took time.Duration) time.Duration {
+	if took >= budget {
+		return 0
+	}
+	return min(20*took, 12*j.cfg.Interval, time.Minute)
 }
 
 // Turn claims the tasks that are due and free, and runs them to their end, one after the other: two of them want the same

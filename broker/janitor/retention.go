@@ -52,19 +52,7 @@ func (r *run) retention(ctx context.Context) error {
 			return err
 		}
 		complete := r.round == store.SoftPosition{}
-		t, err := r.trim(ctx, ids)
-		// A partition that gave a whole batch has more.
-		for err == nil && t.Segments >= int64(r.cfg.BatchSize) {
-			if more, err = r.more(ctx); more {
-				t, err = r.trim(ctx, t.Moved)
-			} else {
-				break
-			}
-		}
-		if err == nil {
-			err = r.sweep(ctx)
-		}
-		if err != nil || complete || len(t.Moved) == 0 {
+		if moved, err := r.trimFully(ctx, ids); err != nil || complete || !moved {
 			return err
 		}
 	}
@@ -73,7 +61,8 @@ func (r *run) retention(ctx context.Context) error {
 // sidecar removes the hash rows that are past their age.
 func (r *run) sidecar(ctx context.Context) error { return r.trimListed(ctx, r.db.SidecarDue) }
 
-// trimListed trims what a work list names until the list is empty, or nothing on it moves.
+// trimListed trims the pages of a work list until one is short, or nothing on it moves. Waiting for an empty list would
+// chase the messages that expire meanwhile, one update each.
 func (r *run) trimListed(ctx context.Context, list func(context.Context, int) ([]int64, error)) error {
 	for {
 		var ids []int64
@@ -84,11 +73,7 @@ func (r *run) trimListed(ctx context.Context, list func(context.Context, int) ([
 		if err != nil || len(ids) == 0 {
 			return err
 		}
-		t, err := r.trim(ctx, ids)
-		if err == nil {
-			err = r.sweep(ctx)
-		}
-		if err != nil || len(t.Moved) == 0 {
+		if moved, err := r.trimFully(ctx, ids); err != nil || len(ids) < r.cfg.page() || !moved {
 			return err
 		}
 		if more, err := r.more(ctx); !more {
@@ -97,10 +82,30 @@ func (r *run) trimListed(ctx context.Context, list func(context.Context, int) ([
 	}
 }
 
-// trim takes one step on each of the partitions, several steps side by side.
-func (r *run) trim(ctx context.Context, ids []int64) (all store.Trimmed, err error) {
+// trimFully trims the partitions and sweeps, and repeats that for the unfinished ones while any of them moves.
+func (r *run) trimFully(ctx context.Context, ids []int64) (moved bool, err error) {
+	for len(ids) > 0 {
+		var progress bool
+		if ids, progress, err = r.trim(ctx, ids); err != nil || !progress {
+			return moved, err
+		}
+		moved = true
+		if err := r.sweep(ctx); err != nil {
+			return moved, err
+		}
+		if more, err := r.more(ctx); !more {
+			return moved, err
+		}
+	}
+	return moved, nil
+}
+
+// trim takes one step on each of the partitions, several steps side by side. It returns those that were busy or may have
+// given a whole batch.
+func (r *run) trim(ctx context.Context, ids []int64) (unfinished []int64, moved bool, err error) {
 	slices.Sort(ids)
-	var mu sync.Mutex // guards all
+	var all store.Trimmed
+	var mu sync.Mutex // guards all and unfinished
 	steps, ctx := errgroup.WithContext(ctx)
 	steps.SetLimit(r.cfg.Parallelism)
 	take := func(ids []int64, wait bool) {
@@ -119,7 +124,9 @@ func (r *run) trim(ctx context.Context, ids []int64) (all store.Trimmed, err err
 			r.trimmed(&t)
 			mu.Lock()
 			defer mu.Unlock()
-			all.Segments += t.Segments
+			if t.Segments+t.Txns >= int64(r.cfg.BatchSize) {
+				unfinished = append(unfinished, t.Moved...)
+			}
 			all.Moved = append(all.Moved, t.Moved...)
 			all.Busy = append(all.Busy, t.Busy...)
 			return nil
@@ -135,7 +142,7 @@ func (r *run) trim(ctx context.Context, ids []int64) (all store.Trimmed, err err
 	}
 	err = steps.Wait()
 	r.busy.note(all.Moved, all.Busy)
-	return all, err
+	return append(unfinished, all.Busy...), len(all.Moved) > 0, err
 }
 
 // trimmed counts a step.

@@ -142,7 +142,7 @@ var All = append([]Mutant{
 	},
 	{
 		"retention of what is completed asks the fastest group",
-		edit(retention, "    SELECT min(g.committed)\n      FROM queen.log_partitions p", "    SELECT max(g.committed)\n      FROM queen.log_partitions p"),
+		edit(retention, "SELECT min(g.committed)", "SELECT max(g.committed)"),
 		test("./broker/janitor", "TestRulesOfAQueue"),
 	},
 	{

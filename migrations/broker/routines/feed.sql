@@ -50,13 +50,15 @@ AS $$
 DECLARE
     v_rows bigint;
 BEGIN
-    -- An estimate, kept by vacuum; below 0 before the first.
-    SELECT nullif(c.reltuples, -1)::bigint INTO v_rows FROM pg_class c WHERE c.oid = 'queen.log_partitions'::regclass;
+    -- An estimate, kept by vacuum; below 0 before the first. A scan also reads the old versions that a snapshot keeps, of which
+    -- at least 20 fit a page.
+    SELECT greatest(c.reltuples::bigint, pg_relation_size(c.oid) / 8192 * 20) INTO v_rows
+      FROM pg_class c WHERE c.oid = 'queen.log_partitions'::regclass AND c.reltuples >= 0;
     IF queen.logged_since(p_since, v_rows) THEN
         RETURN QUERY
         SELECT p.id, p.queue_id, p.last_offset
           FROM (SELECT DISTINCT i.id FROM queen.log_writes w CROSS JOIN LATERAL unnest(w.partitions) AS i (id) WHERE w.written_at >= p_since) w
-         CROSS JOIN LATERAL (SELECT p.id, p.queue_id, p.last_offset FROM queen.log_partitions p WHERE p.id = w.id LIMIT 1) p;
+         CROSS JOIN LATERAL queen.partition_row(w.id) p;
     ELSE
         RETURN QUERY
         SELECT p.id, p.queue_id, p.last_offset FROM queen.log_partitions p WHERE p.last_write_at >= p_since;

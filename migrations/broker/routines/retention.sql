@@ -205,12 +205,22 @@ BEGIN
      LIMIT p_limit;
 END $$;
 
+-- partition_row reads a partition without visiting its old versions, as ready.sql explains. The planner inlines it.
+CREATE OR REPLACE FUNCTION queen.partition_row(p_id bigint) RETURNS SETOF queen.log_partitions
+LANGUAGE sql STABLE AS $$
+    SELECT * FROM queen.log_partitions p WHERE p.id BETWEEN p_id AND p_id ORDER BY p.id DESC LIMIT 1
+$$;
+
 -- completed_upto is the last offset that every group is done with: those that have a cursor on the partition, and those
 -- that are registered on its queue and would get one at their first claim. NULL: no group at all.
 CREATE OR REPLACE FUNCTION queen.completed_upto(p_partition bigint) RETURNS bigint
-LANGUAGE sql STABLE AS $$
-    SELECT min(g.committed)
-      FROM queen.log_partitions p
+LANGUAGE plpgsql STABLE -- which, unlike sql, keeps the plan between statements
+SET plan_cache_mode = force_generic_plan
+SET enable_seqscan = off
+AS $$
+BEGIN
+    RETURN (SELECT min(g.committed)
+      FROM queen.partition_row(p_partition) p
       JOIN queen.queues q ON q.id = p.queue_id
      CROSS JOIN LATERAL (
             SELECT k.committed FROM queen.log_consumers k WHERE k.partition_id = p.id
@@ -227,9 +237,8 @@ LANGUAGE sql STABLE AS $$
                AND NOT EXISTS (SELECT FROM queen.log_consumers k
                                 WHERE k.partition_id = p.id AND k.consumer_group = r.consumer_group)
                AND NOT EXISTS (SELECT FROM queen.group_registrations g
-                                WHERE g.tenant_id = q.tenant_id AND g.queue = q.name AND g.consumer_group = r.consumer_group)) g
-     WHERE p.id = p_partition
-$$;
+                                WHERE g.tenant_id = q.tenant_id AND g.queue = q.name AND g.consumer_group = r.consumer_group)) g);
+END $$;
 
 -- trim_plan says how far the watermarks of the partitions may move: by the task that asks those of the segments or those
 -- of the sidecar, by at most p_batch rows each: whole segments from the first live one on. Ages are those of the database's clock, and stamps rise with
@@ -254,7 +263,7 @@ BEGIN
                CASE WHEN r.sink <> '' THEN coalesce((SELECT k.committed FROM queen.log_consumers k
                     WHERE k.partition_id = p.id AND k.consumer_group = r.sink), -1) END AS sunk, r.sink_max
           FROM unnest(p_partitions) AS w (id)
-          JOIN queen.log_partitions p ON p.id = w.id
+         CROSS JOIN LATERAL queen.partition_row(w.id) p
           JOIN queen.retention_rules r ON r.queue_id = p.queue_id
     ), judged AS (
         SELECT w.id, s.*
@@ -360,7 +369,7 @@ BEGIN
         SELECT t.partition_id, t.log_from, t.log_below, t.txns_from, t.txns_below, t.segments + t.txns FROM plan t
     ), owned AS (
         SELECT t.*, q.tenant_id, q.name FROM plan t
-          JOIN queen.log_partitions p ON p.id = t.partition_id
+         CROSS JOIN LATERAL queen.partition_row(t.partition_id) p
           JOIN queen.queues q ON q.id = p.queue_id
     ), freed AS (
         INSERT INTO queen.retained_ledger (tenant_id, bytes)

@@ -1,0 +1,72 @@
+package janitor
+
+import (
+	"context"
+	"log/slog"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/queengate/queengate/broker/store"
+)
+
+// afterTrim is a store that calls a function after each step of retention.
+type afterTrim struct {
+	Store
+	then func()
+}
+
+func (s afterTrim) Trim(ctx context.Context, l store.TaskLease, ids []int64, batch int, wait bool) (store.Trimmed, error) {
+	defer s.then()
+	return s.Store.Trim(ctx, l, ids, batch, wait)
+}
+
+func TestATurnLeavesWhatExpiresDuringIt(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.queue("q", `"retentionEnabled":true,"retentionSeconds":10`)
+	p, steps := w.partition("q", "p"), 0
+	w.push(p, time.Minute, 1)
+	w.j = w.janitor(afterTrim{w.Store, func() {
+		steps++
+		w.push(p, time.Minute, 1)
+	}}, Config{})
+	if w.turn(); steps != 1 {
+		t.Errorf("the turn took %d steps, want 1", steps)
+	}
+}
+
+// slowTurns is a store without work on which each turn takes a fixed time.
+type slowTurns struct {
+	Store
+	took   time.Duration
+	starts []time.Time
+}
+
+func (s *slowTurns) ClaimTasks(context.Context, string, time.Duration, []store.Task, time.Duration) ([]store.TaskLease, error) {
+	s.starts = append(s.starts, time.Now())
+	time.Sleep(s.took)
+	return nil, nil
+}
+
+func TestLongTurnsAreSpacedOutUnlessTheJanitorIsBehind(t *testing.T) {
+	t.Parallel()
+	for took, want := range map[time.Duration]time.Duration{
+		100 * time.Millisecond: 5 * time.Second,
+		time.Second:            20 * time.Second,
+		8 * time.Second:        time.Minute,
+		budget:                 budget,
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+			defer cancel()
+			db := &slowTurns{took: took}
+			if err := New(slog.New(slog.DiscardHandler), db, Config{}, Hooks{}).Run(ctx); err != nil {
+				t.Fatal(err)
+			}
+			if got := db.starts[1].Sub(db.starts[0]); got != want {
+				t.Errorf("turns of %v start %v apart, want %v", took, got, want)
+			}
+		})
+	}
+}
