@@ -25,7 +25,7 @@ type flow struct {
 
 const (
 	// warmUp is how long a flow runs before it counts: each new database session compiles its routines once, which is
-	// the cost of a start and not of a message. It also lets the sessions' counters reach pg_stat_database evenly.
+	// the cost of a start and not of a message.
 	warmUp = 2 * time.Second
 	// settling bounds the wait for what was pushed and has not been delivered when the pushes end.
 	settling = 20 * time.Second
@@ -58,7 +58,7 @@ func (t *target) run(queue string, f flow) func(context.Context, time.Duration) 
 		watch, stopWatch := context.WithCancel(ctx)
 		defer stopWatch()
 		var m *machine
-		if f.perSecond > 0 {
+		if f.perSecond > 0 && !f.untilAck { // the probe takes CPU, and RabbitMQ and NATS run without it
 			m = watchMachine(watch)
 		}
 		consuming, stopConsumers := context.WithCancel(ctx)
@@ -100,7 +100,7 @@ func (r *flowing) measure(ctx context.Context) (sample, error) {
 	if err := sleepUntil(ctx, r.from); err != nil {
 		return sample{}, err
 	}
-	commits, err := r.t.w.commits(ctx)
+	commits, err := r.t.w.writingCommits(ctx)
 	if err != nil {
 		return sample{}, err
 	}
@@ -111,7 +111,7 @@ func (r *flowing) measure(ctx context.Context) (sample, error) {
 	}
 	n := r.acked.Load() - acked
 	s := at.close(n)
-	after, err := r.t.w.commits(ctx)
+	after, err := r.t.w.writingCommits(ctx)
 	s.commits = float64(after-commits) / float64(max(1, n))
 	return s, err
 }

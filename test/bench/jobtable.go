@@ -45,7 +45,7 @@ func (w *world) jobTable(ctx context.Context, d time.Duration) (sample, error) {
 			return nil
 		})
 	}
-	if err := work(300 * time.Millisecond); err != nil { // opens the sessions and prepares their statements
+	if err := work(stepWarmUp); err != nil {
 		return sample{}, err
 	}
 	before, at := done.Load(), w.open()

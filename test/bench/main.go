@@ -71,9 +71,10 @@ func app(args []string) int {
 	fs.DurationVar(&s.seconds, "time", 3*time.Second, "length of one measurement")
 	fs.StringVar(&s.out, "out", "", "file to write the report to (default: standard output)")
 	fs.StringVar(&s.groups, "group", "", "comma-separated groups of cases to run (default all but soak): "+strings.Join(groupNames, ", "))
-	fs.StringVar(&s.only, "only", "", "comma-separated prefixes of the cases to run")
+	fs.StringVar(&s.only, "only", "", "comma-separated prefixes of the cases to run; a final dot selects that case alone")
 	fs.StringVar(&s.profile, "profile", "", "folder for a CPU profile of queengate per case, of the last repetition; in the group proxies of the gateway")
 	fs.StringVar(&s.plot, "plot", "", "file for the SVG plot of the soak group")
+	fs.BoolVar(&hexPayloads, "hex", false, "fill the 256-byte payloads with random hex instead of order events")
 	if err := fs.Parse(args); err != nil {
 		return 2
 	}
@@ -185,7 +186,7 @@ func listed(name, groups string) bool {
 }
 
 func selected(name, only string) bool {
-	return only == "" || slices.ContainsFunc(strings.Split(only, ","), func(p string) bool { return strings.HasPrefix(name, p) })
+	return only == "" || slices.ContainsFunc(strings.Split(only, ","), func(p string) bool { return strings.HasPrefix(name+".", p) })
 }
 
 // profile fetches a CPU profile of the queengate at an operators' address while a case runs, if one is wanted; the

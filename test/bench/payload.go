@@ -1,6 +1,8 @@
 package main
 
 import (
+	"fmt"
+	"math/rand/v2"
 	"sync"
 
 	"github.com/queengate/queengate/broker/segment"
@@ -9,12 +11,20 @@ import (
 
 const payloadBytes = 256
 
+// hexPayloads is the flag -hex.
+var hexPayloads bool
+
 // payloads are generated once, so that the load generator only copies. There are more of them than any case has in
 // flight, so no segment holds the same payload twice.
 var payloads = sync.OnceValue(func() [][]byte {
-	all := make([][]byte, 16384)
+	all, source := make([][]byte, 16384), rand.NewChaCha8([32]byte{})
 	for i := range all {
-		all[i] = benchdata.Order(i, payloadBytes)
+		if all[i] = benchdata.Order(i, payloadBytes); hexPayloads {
+			const format = `,"random":"%x"}`
+			random := make([]byte, (payloadBytes-stampEnd-len(format)+len("%x"))/2)
+			_, _ = source.Read(random) // never fails
+			all[i] = fmt.Appendf(all[i][:stampEnd], format, random)
+		}
 	}
 	return all
 })

@@ -16,6 +16,9 @@ import (
 // stepWorkers is how many workers pop one message and replace it in a transaction.
 const stepWorkers = 32
 
+// stepWarmUp opens the sessions and prepares their statements, for the broker and for the job table.
+const stepWarmUp = 300 * time.Millisecond
+
 // peers measures the broker beside RabbitMQ, NATS JetStream and a job table on its own PostgreSQL.
 func (w *world) peers() group {
 	servers := &peerServers{dir: filepath.Join(filepath.Dir(w.data), "peers"), addrs: map[string]string{}}
@@ -85,7 +88,12 @@ func (w *world) steps(ctx context.Context, d time.Duration) (sample, error) {
 		c.next.lane(0, rand.IntN(drainLanes))
 		return c.transact(0)
 	}
-	return w.broker.drain(fresh("in"), drainage{consumers: stepWorkers, query: "batch=1", lanes: drainLanes, messages: singles, settle: step})(ctx, d)
+	in, load := fresh("in"), drainage{consumers: stepWorkers, query: "batch=1", lanes: drainLanes, messages: singles, settle: step}
+	if _, err := w.broker.drain(in, load)(ctx, stepWarmUp); err != nil {
+		return sample{}, err
+	}
+	load.messages = singles * 3 / 4 // the warm-up took some
+	return w.broker.empty(ctx, in, load, d)
 }
 
 // heldSnapshot compares PostgreSQL's CPU per cycle before a snapshot is taken and after 10,000 cycles under it.

@@ -15,8 +15,12 @@ func report(groups []group, s settings) string {
 	fmt.Fprintf(&b, "# Benchmark of %s\n\n", time.Now().UTC().Format("2006-01-02"))
 	fmt.Fprintf(&b, "`make bench` (%d repetitions of %v each, medians, spread in brackets). %s, PostgreSQL %s, %d CPUs shared by client, gateway, broker and database; fsync and deduplication on.\n\n",
 		s.reps, s.seconds, runtime.Version(), postgresVersion(), runtime.NumCPU())
-	fmt.Fprintf(&b, "Payloads are varied JSON order events of %d bytes. Compression ratio in storage: %.1f to 1 in a batch of 100, %.1f to 1 for a single message.\n\n",
-		payloadBytes, compressionRatio(100), compressionRatio(1))
+	kind := "varied JSON order events"
+	if hexPayloads {
+		kind = "JSON objects with random hex"
+	}
+	fmt.Fprintf(&b, "Payloads are %s of %d bytes. Compression ratio in storage: %.1f to 1 in a batch of 100, %.1f to 1 for a single message.\n\n",
+		kind, payloadBytes, compressionRatio(100), compressionRatio(1))
 	b.WriteString("Absolute figures move with the neighbours of a shared machine; the ratios, taken in one run, are what counts.\n")
 	for i := range groups {
 		if g := &groups[i]; len(g.results) > 0 {

@@ -145,11 +145,12 @@ func (r *soakRun) withKey(key string) *target {
 	return &t
 }
 
-// measurePeak runs the load unpaced, twice: the first run opens connections and creates partitions.
+// measurePeak runs the load unpaced, twice: the first run opens connections, creates partitions and lasts until
+// retention begins. The second is long enough to include the work that is done once a minute.
 func (r *soakRun) measurePeak(ctx context.Context) error {
 	for range 2 {
 		before, window := r.verified.Load(), r.w.open()
-		if err := r.produce(ctx, window.began, min(r.length/3, 20*time.Second), 0); err != nil {
+		if err := r.produce(ctx, window.began, min(r.length/3, time.Minute), 0); err != nil {
 			return err
 		}
 		r.peak = window.close(r.verified.Load() - before).rate

@@ -175,6 +175,12 @@ func (w *world) commits(ctx context.Context) (n int64, err error) {
 	return n, err
 }
 
+// writingCommits counts the transactions that wrote or locked a row, without the delay of commits.
+func (w *world) writingCommits(ctx context.Context) (n int64, err error) {
+	err = w.db.QueryRow(ctx, "SELECT pg_snapshot_xmax(pg_current_snapshot())::text::bigint").Scan(&n)
+	return n, err
+}
+
 // cpu reads the CPU clocks of our process and of PostgreSQL with all its backends.
 func (w *world) cpu() (ours, postgres time.Duration) {
 	eachProcess(func(pid int, f []string) {
