@@ -7,7 +7,7 @@ TOOL := go tool -modfile=tools/go.mod
 TESTENV := scripts/testenv.sh
 GOTEST := go test -shuffle=on -vet=off -toolexec="env GOGC=400"
 # Many tests wait for leases and outages, so more run at once than there are cores, and the longest packages start first.
-ALL_TESTS := -p 3 -parallel 4 -timeout 25m ./test/e2e ./quota ./test/e2e/contract ./proxy ./...
+SCHEDULE := -p 3 -parallel 4 -timeout 25m ./test/e2e ./quota ./test/e2e/contract ./proxy
 # Property tests draw the same cases on every run; RAPID_SEED=0 draws new ones.
 export RAPID_SEED ?= 1
 # Cases per property. CI draws 100.
@@ -64,9 +64,11 @@ test: browser-setup ## all functional tests, with a temporary PostgreSQL and Red
 	@GOGC=400 QUEENGATE_TEST_BIN="$(CURDIR)/$(BIN)" $(TESTENV) \
 		$(MAKE) --no-print-directory --jobs=2 --keep-going --assume-old=browser-setup test/go test/browser rel-test
 
+# Go relinks a test binary on every run unless -o keeps it. That needs distinct names, and two packages are called control.
 test/go: ## the Go tests, end-to-end ones included; needs no Node
 	@scripts/need.sh $(TEST_PROGRAMS)
-	$(TESTENV) $(GOTEST) $(ALL_TESTS)
+	$(TESTENV) $(GOTEST) -o bin/tests/ -ldflags=-s $(SCHEDULE) $$(go list ./... | grep -v /client/control$$)
+	$(GOTEST) ./client/control
 
 browser-setup: $(WEB)/node_modules/.all-packages
 	@scripts/need.sh curl postgres chromium
@@ -83,7 +85,7 @@ RACE := RAPID_CHECKS=15 GOFLAGS="$$(go env GOFLAGS) -gcflags=golang.org/x/crypto
 
 test/race: ## the Go tests with the race detector, end-to-end ones included
 	@scripts/need.sh cc $(TEST_PROGRAMS)
-	$(RACE) $(ALL_TESTS)
+	$(RACE) $(SCHEDULE) ./...
 	cd deploy/rel && $(GOTEST) -race -timeout 5m ./...
 
 test/e2e: ## only the end-to-end tests, with the race detector: the real binary, PostgreSQL and sockets
