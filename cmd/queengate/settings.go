@@ -324,7 +324,7 @@ func (c *brokerConfig) declare(s *conf.Set) {
 	conf.Int(s, &c.ResponseBudgetMB, "response_budget_mb", "MiB of payload being read and sent to clients at once, shared fairly among tenants. Readers beyond it wait.", 1, 1<<20)
 
 	s.Section("broker", "Broker: retention. One broker of a cell at a time does it.", "up", "broker")
-	s.Duration(&c.RetentionInterval, "retention_interval", "Interval between retention runs.", janitor.MinInterval, janitor.MaxInterval, milliseconds("RETENTION_INTERVAL", janitor.MinInterval))
+	s.Duration(&c.RetentionInterval, "retention_interval", "Shortest interval between retention runs.", janitor.MinInterval, janitor.MaxInterval, milliseconds("RETENTION_INTERVAL", janitor.MinInterval))
 	conf.Int(s, &c.RetentionBatch, "retention_batch_size", "Rows removed per partition and step.", 1, janitor.MaxBatchSize, conf.Env("RETENTION_BATCH_SIZE"))
 	conf.Int(s, &c.RetentionParallelism, "retention_parallelism", "Steps at the same time; each uses a connection.", 1, janitor.MaxParallelism, conf.Env("RETENTION_PARALLELISM"))
 	s.Bool(&c.CleanupPartitions, "partition_cleanup", "Delete idle, empty partitions.", conf.Env("QUEEN_PARTITION_CLEANUP_ENABLED"))
