@@ -168,14 +168,7 @@ func (x *window) close(n int64) sample {
 	return sample{rate: float64(n) / took.Seconds(), ours: per(ours - x.ours), postgres: per(postgres - x.postgres)}
 }
 
-// commits returns the commits of the system's own database so far. A session reports them with a delay of about a
-// second while it is busy, so a difference is true only between two moments of an even load.
-func (w *world) commits(ctx context.Context) (n int64, err error) {
-	err = w.db.QueryRow(ctx, "SELECT xact_commit FROM pg_stat_database WHERE datname = current_database()").Scan(&n)
-	return n, err
-}
-
-// writingCommits counts the transactions that wrote or locked a row, without the delay of commits.
+// writingCommits counts the transactions that wrote or locked a row. Unlike pg_stat_database, it does not lag.
 func (w *world) writingCommits(ctx context.Context) (n int64, err error) {
 	err = w.db.QueryRow(ctx, "SELECT pg_snapshot_xmax(pg_current_snapshot())::text::bigint").Scan(&n)
 	return n, err
