@@ -124,7 +124,7 @@ func TestIdleQueuesWriteNothing(t *testing.T) {
 	if err := poll.Close(); err != nil {
 		t.Fatal(err)
 	}
-	w.until("no poll", func() bool { return w.b.park.Waiting() == 0 })
+	w.until("all 41 requests have ended", func() bool { return w.b.park.Waiting() == 0 && w.b.metrics.work.Requests.Load() == 41 })
 	w.minute() // the gauge is back at 0
 	if got := w.rows("queue_metrics"); got != before+2 {
 		t.Errorf("%d rows, want two more than %d", got, before)

@@ -74,6 +74,7 @@ func assemble(t testing.TB, pool *pgxpool.Pool, deps Deps, change func(*Config))
 	}
 	deps.Registry, deps.Listener = prometheus.NewRegistry(), ln
 	w.b = New(slog.New(slog.NewTextHandler(logSink{t}, &slog.HandlerOptions{Level: slog.LevelWarn})), deps, cfg)
+	w.b.history.Manual = true // the clock must not split a test's minute in two
 	if deps.Mesh != nil {
 		w.b.feed.every = time.Hour
 	}

@@ -24,10 +24,6 @@ func (w *world) begin() pgx.Tx {
 		w.t.Fatal(err)
 	}
 	w.t.Cleanup(func() { _ = tx.Rollback(context.Background()) }) // most tests have ended it
-	// Who waits for it must not be let through because the server has ended it.
-	if _, err := tx.Exec(context.Background(), "SET LOCAL idle_in_transaction_session_timeout = 0"); err != nil {
-		w.t.Fatal(err)
-	}
 	return tx
 }
 

@@ -18,7 +18,7 @@ func TestARefusedBundleWritesNothingAndNamesTheCause(t *testing.T) {
 			t.Fatal(err)
 		}
 		t.Cleanup(func() { _ = tx.Rollback(w.ctx) })
-		if _, err := tx.Exec(w.ctx, fmt.Sprintf("SET LOCAL idle_in_transaction_session_timeout = 0; SELECT FROM queen.%s = %d FOR UPDATE", rows, l.id)); err != nil {
+		if _, err := tx.Exec(w.ctx, fmt.Sprintf("SELECT FROM queen.%s = %d FOR UPDATE", rows, l.id)); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -46,6 +46,7 @@ type queueKey struct {
 type Recorder struct {
 	deps   Deps
 	Broker store.Broker // its port is guarded by mu
+	Manual bool         // for tests: Run flushes only when it ends
 
 	seed   maphash.Seed
 	shards [shardCount]shard
@@ -175,7 +176,9 @@ func (h *Recorder) Run(ctx context.Context, addr net.Addr) error {
 			h.Flush(last, time.Now())
 			return nil
 		case now := <-next.C:
-			h.Flush(ctx, now)
+			if !h.Manual {
+				h.Flush(ctx, now)
+			}
 		}
 	}
 }

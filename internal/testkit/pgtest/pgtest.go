@@ -42,6 +42,8 @@ func DSN(t testing.TB, sets ...migrations.Set) string {
 
 func open(t testing.TB, dsn string) *pgxpool.Pool {
 	t.Helper()
+	// Tests hold locks in open transactions, on a busy machine for longer than the product allows.
+	dsn += " idle_in_transaction_session_timeout=0"
 	pool, err := pg.Open(context.Background(), pg.Config{DSN: dsn, MaxConn: 16})
 	if err != nil {
 		t.Fatal(err)
