@@ -16,7 +16,7 @@ import (
 var lookup = statement(`SELECT w.ordinal::integer, p.id, p.uid, q.id, q.dedup_window_seconds, p.encrypted
 FROM unnest($2::text[], $3::text[]) WITH ORDINALITY AS w (queue, name, ordinal)
 JOIN queen.queues q ON q.tenant_id = $1 AND q.name = w.queue
-JOIN queen.log_partitions p ON p.queue_id = q.id AND p.name = w.name`)
+CROSS JOIN LATERAL (SELECT p.id, p.uid, p.encrypted FROM queen.log_partitions p WHERE p.queue_id = q.id AND p.name = w.name LIMIT 1) p`)
 
 var provision = statement(`SELECT refused, refused_queue, used, queues_created, partitions_created
 FROM queen.provision($1, $2, $3, $4, $5, $6, $7)`)

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/google/uuid"
+	"github.com/jackc/pgx/v5"
 
 	"github.com/queengate/queengate/wire"
 )
@@ -164,5 +165,32 @@ func TestCapsAreExactUnderConcurrency(t *testing.T) {
 	n := w.count("SELECT count(*) FROM queen.log_partitions p JOIN queen.queues q ON q.id = p.queue_id WHERE q.name = 'q00' AND p.name <> 'Default'")
 	if n != 6 || partitions.Load() != 6 || w.count("SELECT partition_count FROM queen.queues WHERE name = 'q00'") != 6 {
 		t.Errorf("partitions: %d, granted %d", n, partitions.Load())
+	}
+}
+
+// The statistics say that a queue has one partition, as they do until the next ANALYZE after a wide queue is created.
+func TestProvisionDoesNotReadAQueuesOtherPartitions(t *testing.T) {
+	t.Parallel()
+	w := newWriter(t)
+	for i := range 50 {
+		w.partition(fmt.Sprint("narrow", i), "p")
+	}
+	if _, err := w.pool.Exec(t.Context(), "ANALYZE"); err != nil {
+		t.Fatal(err)
+	}
+	const batch = 200
+	queues, names := slices.Repeat([]string{"wide"}, batch), make([]string, batch)
+	for round := range 8 {
+		for i := range names {
+			names[i] = fmt.Sprint(round, "-", i)
+		}
+		used := w.uses(func(tx pgx.Tx) {
+			if _, err := tx.Exec(t.Context(), provision, w.tenant, queues, names, nil, 10_000, nil, false); err != nil {
+				t.Fatal(err)
+			}
+		})["log_partitions"]
+		if used.scans+used.tuples > 0 {
+			t.Fatalf("round %d read existing partitions: %+v", round, used)
+		}
 	}
 }

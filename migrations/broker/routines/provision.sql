@@ -41,12 +41,13 @@ $$;
 -- A closed tenant is refused with SQLSTATE QG002: not in the row, which brokers of yesterday would take for a cap.
 --
 -- Locks: the tenant's row, then config_version if anything was created. Indexes: queues (tenant_id, name),
--- log_partitions (queue_id, name).
+-- log_partitions (queue_id, name). OFFSET 0 forces one lookup per name: with outdated statistics, a join would read all of a
+-- queue's partitions for each.
 CREATE OR REPLACE FUNCTION queen.provision(
     p_tenant uuid, p_queues text[], p_partitions text[], p_max_queues bigint, p_max_partitions bigint,
     p_retention_ceiling integer, p_refuse_unbounded boolean,
     OUT refused text, OUT refused_queue text, OUT used bigint, OUT queues_created bigint, OUT partitions_created bigint
-) LANGUAGE plpgsql AS $$
+) LANGUAGE plpgsql SET enable_seqscan = off SET jit = off AS $$
 BEGIN
     PERFORM queen.lock_tenant(p_tenant);
     IF EXISTS (SELECT FROM queen.closed_tenants c WHERE c.tenant = p_tenant) THEN
@@ -69,7 +70,7 @@ BEGIN
         SELECT 'partitions', w.queue, coalesce(q.partition_count, 0) INTO refused, refused_queue, used
         FROM (SELECT DISTINCT u.queue, u.name FROM unnest(p_queues, p_partitions) AS u (queue, name) WHERE u.name <> 'Default') w
         LEFT JOIN queen.queues q ON q.tenant_id = p_tenant AND q.name = w.queue
-        WHERE NOT EXISTS (SELECT 1 FROM queen.log_partitions p WHERE p.queue_id = q.id AND p.name = w.name)
+        WHERE NOT EXISTS (SELECT 1 FROM queen.log_partitions p WHERE p.queue_id = q.id AND p.name = w.name OFFSET 0)
         GROUP BY w.queue, q.partition_count
         HAVING coalesce(q.partition_count, 0) + count(*) > p_max_partitions
         ORDER BY w.queue LIMIT 1;
@@ -102,7 +103,7 @@ BEGIN
         SELECT q.id, w.name, queen.partition_uid(q.name), q.encryption_enabled, q.encryption_enabled
         FROM (SELECT DISTINCT u.queue, u.name FROM unnest(p_queues, p_partitions) AS u (queue, name)) w
         JOIN queen.queues q ON q.tenant_id = p_tenant AND q.name = w.queue
-        WHERE NOT EXISTS (SELECT 1 FROM queen.log_partitions p WHERE p.queue_id = q.id AND p.name = w.name)
+        WHERE NOT EXISTS (SELECT 1 FROM queen.log_partitions p WHERE p.queue_id = q.id AND p.name = w.name OFFSET 0)
         RETURNING queue_id, name
     ), counted AS (
         UPDATE queen.queues q SET partition_count = q.partition_count + c.born
