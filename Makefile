@@ -65,9 +65,10 @@ test: browser-setup ## all functional tests, with a temporary PostgreSQL and Red
 		$(MAKE) --no-print-directory --jobs=2 --keep-going --assume-old=browser-setup test/go test/browser rel-test
 
 # Go relinks a test binary on every run unless -o keeps it. That needs distinct names, and two packages are called control.
+# nice keeps the single browser from finishing last, with cores idle.
 test/go: ## the Go tests, end-to-end ones included; needs no Node
 	@scripts/need.sh $(TEST_PROGRAMS)
-	$(TESTENV) $(GOTEST) -o bin/tests/ -ldflags=-s $(SCHEDULE) $$(go list ./... | grep -v /client/control$$)
+	$(TESTENV) nice -n 3 $(GOTEST) -o bin/tests/ -ldflags=-s $(SCHEDULE) $$(go list ./... | grep -v /client/control$$)
 	$(GOTEST) ./client/control
 
 browser-setup: $(WEB)/node_modules/.all-packages

@@ -58,7 +58,7 @@ if [ -z "${QUEENGATE_TEST_POSTGRES:-}" ]; then
 	export QUEENGATE_TEST_CLUSTER=$work/pg/template
 	initdb -D "$QUEENGATE_TEST_CLUSTER" --data-checksums
 	# fsync is off: what a test loses in a power cut nobody misses. Small lock tables make pg_locks cheap to poll.
-	(cd / && exec "${as[@]}" "$bin/postgres" -D "$work/pg/data" -k "$work/pg" -c listen_addresses= -c fsync=off -c full_page_writes=off \
+	(cd / && exec "${as[@]}" "$bin/postgres" -D "$work/pg/data" -k "$work/pg" -c listen_addresses= -c fsync=off -c full_page_writes=off -c shared_preload_libraries=plpgsql \
 		-c max_connections=800 -c shared_buffers=256MB -c jit=off -c max_locks_per_transaction=16 -c max_pred_locks_per_transaction=10) >"$work/postgres.log" 2>&1 &
 	postgres_pid=$!
 	export QUEENGATE_TEST_POSTGRES="host=$work/pg user=postgres"
