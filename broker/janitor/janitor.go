@@ -100,35 +100,42 @@ func (j *Janitor) Run(ctx context.Context) error {
 			if began.Before(resume) {
 				continue
 			}
-			if err := j.Turn(ctx); err != nil && ctx.Err() == nil {
+			behind, err := j.turn(ctx)
+			if err != nil && ctx.Err() == nil {
 				j.count(func(s *Stats) { s.Errors++ })
 				j.log.Debug("the janitor cannot claim its tasks; will retry", "err", err)
 				continue
 			}
-			resume = began.Add(j.spacing(time.Since(began)))
+			if !behind {
+				resume = began.Add(j.spacing(time.Since(began)))
+			}
 		}
 	}
 }
 
 // spacing is the least time from the start of a turn to the next. A turn costs about the same per partition whether it removes one
-// segment or many, so a janitor that keeps up works a twentieth of the time, skipping up to twelve turns. One that used its
-// whole budget is behind and skips none.
+// segment or many, so a janitor that keeps up works a twentieth of the time, skipping up to twelve turns.
 func (j *Janitor) spacing(took time.Duration) time.Duration {
-	if took >= budget {
-		return 0
-	}
 	return min(20*took, 12*j.cfg.Interval, time.Minute)
 }
 
 // Turn claims the tasks that are due and free, and runs them to their end, one after the other: two of them want the same
 // rows. The error is that of the claim; how a run ended stands in the log, in Stats and in the row of its task.
 func (j *Janitor) Turn(ctx context.Context) error {
+	_, err := j.turn(ctx)
+	return err
+}
+
+// turn also reports whether a task used its whole budget, and so left work undone.
+func (j *Janitor) turn(ctx context.Context) (behind bool, err error) {
 	claimed := time.Now()
 	held, err := j.claim(ctx)
 	for _, l := range held {
+		began := time.Now()
 		j.run(ctx, l, claimed)
+		behind = behind || time.Since(began) >= budget
 	}
-	return err
+	return behind, err
 }
 
 func (j *Janitor) claim(ctx context.Context) ([]store.TaskLease, error) {

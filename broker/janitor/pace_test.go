@@ -36,7 +36,7 @@ func TestATurnLeavesWhatExpiresDuringIt(t *testing.T) {
 	}
 }
 
-// slowTurns is a store without work on which each turn takes a fixed time.
+// slowTurns is a store on which each turn has two tasks that take a fixed time.
 type slowTurns struct {
 	Store
 	took   time.Duration
@@ -45,17 +45,27 @@ type slowTurns struct {
 
 func (s *slowTurns) ClaimTasks(context.Context, string, time.Duration, []store.Task, time.Duration) ([]store.TaskLease, error) {
 	s.starts = append(s.starts, time.Now())
+	return []store.TaskLease{{Task: store.TaskWrites}, {Task: store.TaskWrites}}, nil
+}
+
+func (s *slowTurns) PurgeWrites(context.Context, store.TaskLease, int) (int64, error) {
 	time.Sleep(s.took)
-	return nil, nil
+	return 0, nil
+}
+
+func (*slowTurns) RenewTask(context.Context, store.TaskLease, time.Duration) error { return nil }
+
+func (*slowTurns) ReleaseTask(context.Context, store.TaskLease, time.Duration, map[string]int64, error) error {
+	return nil
 }
 
 func TestLongTurnsAreSpacedOutUnlessTheJanitorIsBehind(t *testing.T) {
 	t.Parallel()
 	for took, want := range map[time.Duration]time.Duration{
 		100 * time.Millisecond: 5 * time.Second,
-		time.Second:            20 * time.Second,
+		time.Second:            40 * time.Second,
 		8 * time.Second:        time.Minute,
-		budget:                 budget,
+		budget:                 2 * budget,
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
@@ -65,7 +75,7 @@ func TestLongTurnsAreSpacedOutUnlessTheJanitorIsBehind(t *testing.T) {
 				t.Fatal(err)
 			}
 			if got := db.starts[1].Sub(db.starts[0]); got != want {
-				t.Errorf("turns of %v start %v apart, want %v", took, got, want)
+				t.Errorf("turns with two tasks of %v start %v apart, want %v", took, got, want)
 			}
 		})
 	}

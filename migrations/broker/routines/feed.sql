@@ -50,8 +50,8 @@ AS $$
 DECLARE
     v_rows bigint;
 BEGIN
-    -- An estimate, kept by vacuum; below 0 before the first. A scan also reads the old versions that a snapshot keeps, of which
-    -- at least 20 fit a page.
+    -- An estimate, kept by vacuum; below 0 before the first. A scan also reads the old versions that a snapshot keeps, so
+    -- a page counts as 20 rows.
     SELECT greatest(c.reltuples::bigint, pg_relation_size(c.oid) / 8192 * 20) INTO v_rows
       FROM pg_class c WHERE c.oid = 'queen.log_partitions'::regclass AND c.reltuples >= 0;
     IF queen.logged_since(p_since, v_rows) THEN

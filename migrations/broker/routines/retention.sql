@@ -310,7 +310,7 @@ END $$;
 --
 -- It looks first and locks last. What the plan says stays true: segments never change, only retention moves the
 -- watermarks (a plan whose start has moved is dropped), and a cursor that is moved back meanwhile gets what a move after
--- the step would get. The partition rows are held for one update by key and no flush: nothing else is in this
+-- the step would get. The partition rows are held for one update and no flush: nothing else is in this
 -- transaction, and a later commit that is durable makes this one durable too, the deletion of the rows among them.
 --
 -- Locks: the task's row (shared), then partition rows ascending, skipping busy ones; with p_wait, for one partition that
@@ -321,6 +321,8 @@ CREATE OR REPLACE FUNCTION queen.trim_partitions(
     OUT by_age bigint, OUT by_completion bigint, OUT by_wait bigint, OUT moved bigint[], OUT busy bigint[])
 LANGUAGE plpgsql
 SET plan_cache_mode = force_generic_plan
+SET enable_seqscan = off
+SET enable_bitmapscan = off
 SET enable_hashjoin = off
 SET enable_mergejoin = off
 SET jit = off
@@ -328,6 +330,7 @@ AS $$
 #variable_conflict use_variable
 DECLARE
     v_plan queen.trim_step[];
+    v_rows tid[]; -- of moved
 BEGIN
     IF NOT queen.holds_task(p_task, p_holder, p_fence) THEN
         RETURN;
@@ -344,10 +347,12 @@ BEGIN
             NULL; -- busy again
         END;
     END IF;
-    SELECT coalesce(array_agg(l.id), '{}') INTO moved FROM (
-        SELECT p.id FROM unnest(v_plan) AS t
-          JOIN queen.log_partitions p ON p.id = t.partition_id AND p.log_start = t.log_from AND p.txns_start = t.txns_from
-         ORDER BY p.id FOR NO KEY UPDATE OF p SKIP LOCKED) l;
+    SELECT coalesce(array_agg(l.id), '{}'), array_agg(l.ctid) INTO moved, v_rows
+      FROM unnest(v_plan) AS t
+     CROSS JOIN LATERAL (
+            SELECT p.id, p.ctid FROM queen.log_partitions p
+             WHERE p.id BETWEEN t.partition_id AND t.partition_id AND p.log_start = t.log_from AND p.txns_start = t.txns_from
+             ORDER BY p.id DESC LIMIT 1 FOR NO KEY UPDATE SKIP LOCKED) l;
 
     WITH plan AS (
         SELECT t.* FROM unnest(v_plan) AS t WHERE t.partition_id = ANY (moved)
@@ -363,7 +368,7 @@ BEGIN
                oldest_txn_at = CASE WHEN t.txns = 0 THEN p.oldest_txn_at ELSE (
                    SELECT x.created_at FROM queen.log_txns x
                     WHERE x.partition_id = p.id AND x.base_offset >= t.txns_below ORDER BY x.base_offset LIMIT 1) END
-          FROM plan t WHERE p.id = t.partition_id
+          FROM plan t WHERE p.ctid = v_rows[array_position(moved, t.partition_id)]
     ), listed AS (
         INSERT INTO queen.log_trims (partition_id, segments_from, segments_below, txns_from, txns_below, log_rows)
         SELECT t.partition_id, t.log_from, t.log_below, t.txns_from, t.txns_below, t.segments + t.txns FROM plan t
