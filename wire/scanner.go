@@ -54,7 +54,7 @@ func tooMany(what string, limit int) *Error {
 }
 
 func (s *scanner) space() {
-	for s.i < len(s.b) {
+	for s.i < len(s.b) && s.b[s.i] <= ' ' {
 		switch s.b[s.i] {
 		case ' ', '\n', '\t', '\r':
 			s.i++
@@ -246,7 +246,9 @@ func (s *scanner) skip(depth int) ([]byte, error) {
 			}
 			continue
 		case '"':
-			if _, _, err := s.str(); err != nil {
+			if end := plainString(s.b, s.i); end > 0 {
+				s.i = end
+			} else if _, _, err := s.str(); err != nil {
 				return nil, err
 			}
 		case 't':
@@ -306,6 +308,10 @@ func (s *scanner) ignore(depth int) error {
 
 // key consumes a member name and its colon.
 func (s *scanner) key() error {
+	if end := plainString(s.b, s.i); end > 0 && end < len(s.b) && s.b[end] == ':' {
+		s.i = end + 1
+		return nil
+	}
 	s.space()
 	if _, _, err := s.str(); err != nil {
 		return err
@@ -374,6 +380,23 @@ func special(v uint64) uint64 {
 	quote := v ^ (lowBits * '"')
 	slash := v ^ (lowBits * '\\')
 	return ((v - lowBits*0x20) | (quote - lowBits) | (slash - lowBits) | v) & highBits
+}
+
+// plainString returns the index behind the string at b[i], if that is ASCII without escapes. It returns 0 for anything else,
+// and may for a string in the last eight bytes; str then decides.
+func plainString(b []byte, i int) int {
+	if i >= len(b) || b[i] != '"' {
+		return 0
+	}
+	for i++; i+8 <= len(b); i += 8 {
+		if v := special(binary.LittleEndian.Uint64(b[i : i+8])); v != 0 {
+			if i += bits.TrailingZeros64(v) / 8; b[i] == '"' {
+				return i + 1
+			}
+			break
+		}
+	}
+	return 0
 }
 
 // str consumes a string and returns what stands between its quotes, checked: valid UTF-8, no raw control characters,
