@@ -3,6 +3,7 @@ package store
 import (
 	"fmt"
 	"math/rand/v2"
+	"strings"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
@@ -155,5 +156,43 @@ END LOOP; END $$`, from, from+cycles-1, l.id, w.tenant, c.Group, c.Worker, l.uid
 	first := pagesRead(0)
 	if second := pagesRead(cycles) - first; first == 0 || second > first*5/4 {
 		t.Errorf("%d cycles read %d pages, and the next %[1]d read %[3]d", cycles, first, second)
+	}
+}
+
+// An update that is not HOT adds an index entry. When another row's entries fill the page, PostgreSQL would deduplicate them.
+func TestBackwardScansMeetTheNewestVersionFirstInAFullIndexPage(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	l, c := w.seededLane("a")
+	w.seededLane("b")
+	w.exec("CREATE INDEX ON queen.log_partitions (segments); CREATE INDEX ON queen.log_consumers (total_consumed)")
+	conn := w.connect()
+	_, err := conn.Exec(w.ctx, fmt.Sprintf(`BEGIN; SET LOCAL enable_seqscan = off; SET LOCAL enable_bitmapscan = off;
+DO $$ BEGIN FOR i IN 1..450 LOOP
+    UPDATE queen.log_partitions SET segments = i WHERE (id = %d) = (i <= 200);
+    UPDATE queen.log_consumers SET total_consumed = i WHERE (partition_id = %[1]d) = (i <= 200);
+END LOOP; END $$`, l.id))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, lookup := range []string{
+		fmt.Sprintf("log_partitions WHERE id BETWEEN %d AND %[1]d ORDER BY id", l.id),
+		fmt.Sprintf("log_partitions WHERE uid BETWEEN '%s' AND '%[1]s' ORDER BY uid", l.uid),
+		fmt.Sprintf("log_consumers WHERE partition_id = %d AND consumer_group BETWEEN '%s' AND '%[2]s' ORDER BY consumer_group", l.id, c.Group),
+	} {
+		pagesRead := func() (n int) {
+			table, _, _ := strings.Cut(lookup, " ")
+			if err := conn.QueryRow(w.ctx, "SELECT pg_stat_get_xact_blocks_fetched($1::text::regclass)", "queen."+table).Scan(&n); err != nil {
+				t.Fatal(err)
+			}
+			return n
+		}
+		before := pagesRead()
+		if _, err := conn.Exec(w.ctx, "SELECT ctid FROM queen."+lookup+" DESC LIMIT 1"); err != nil {
+			t.Fatal(err)
+		}
+		if pages := pagesRead() - before; pages != 1 {
+			t.Errorf("%s: read %d table pages", lookup, pages)
+		}
 	}
 }
