@@ -15,6 +15,9 @@ const depositsKept = 1024
 // next one.
 const depositSlot = 10 * time.Millisecond
 
+// measurementLag is how much older another gateway's measurement may be than this one's: the usage interval and a second.
+const measurementLag = 6 * time.Second
+
 func slotOf(t time.Time) int64 { return t.UnixNano() / int64(depositSlot) }
 
 // Deposit is the bytes stored in the slot that ends at until.
@@ -28,7 +31,8 @@ type Storage struct {
 	measured int64
 	Computed time.Time // of the measure; zero: none yet
 	Recent   []Deposit // oldest first
-	since    int64     // sum of recent
+	since    int64     // sum of Recent after the measurement
+	before   int64     // and of the rest, which reaches measurementLag further back
 	Reserved int64     // admitted, not yet ended
 	Blocked  bool
 
@@ -49,12 +53,13 @@ func (s *Storage) Settled() int64 {
 }
 
 // Total returns the estimate with requests in flight. In degraded mode it assumes that each of parts gateways adds as
-// much as this one.
+// much as this one. That includes what this one added just before its measurement: the others may still be using their share
+// of an older one.
 func (s *Storage) Total(parts int64) int64 {
 	if s.Mirrored {
 		return s.Settled() + s.Reserved
 	}
-	return s.measured + parts*(s.since+s.Reserved)
+	return s.measured + (parts-1)*s.before + parts*(s.since+s.Reserved)
 }
 
 // Full reports whether a push must be refused: by the estimate of this moment, or because a measure set the block.
@@ -65,7 +70,7 @@ func (s *Storage) Full(cap, parts int64) bool { return s.Blocked || s.Total(part
 func (s *Storage) Mirror(t int64) {
 	s.Least, s.PendingBlock = s.Settled(), s.Blocked
 	s.Unreported, s.UnreportedAt, s.Others = s.since, t, s.measured
-	s.Mirrored, s.Recent, s.since = true, nil, 0
+	s.Mirrored, s.Recent, s.since, s.before = true, nil, 0, 0
 }
 
 // Detach takes the estimate back from Redis: its last figure plus the unreported bytes.
@@ -133,12 +138,17 @@ func (s *Storage) Measure(retained int64, computed time.Time) bool {
 	}
 	s.measured, s.Computed = max(0, retained), computed
 	kept := s.Recent[:0]
-	s.since = 0
+	s.since, s.before = 0, 0
 	for _, d := range s.Recent {
-		if d.until > slotOf(computed) {
-			kept = append(kept, d)
+		switch {
+		case d.until > slotOf(computed):
 			s.since += d.bytes
+		case d.until > slotOf(computed.Add(-measurementLag)):
+			s.before += d.bytes
+		default:
+			continue
 		}
+		kept = append(kept, d)
 	}
 	s.Recent = kept
 	return true
