@@ -23,8 +23,9 @@ import (
 )
 
 const (
-	// soloTime is how long the victim of G6 is alone, and besideTime how long its neighbour makes noise.
-	soloTime, besideTime = 5 * time.Second, 5 * time.Second
+	// How long the victim is alone, and then beside its neighbour. A stall of the disk delays one push of each of its five
+	// threads, so the p99 of G6 needs over 600 samples not to be decided by a single stall.
+	neighboursPhase, turnsPhase = 12 * time.Second, 5 * time.Second
 	// noisyRate is what the plan of the noisy tenant has; it offers more than fifty times of it.
 	noisyRate, noisyOffer = 8, 560
 	// crowded is how many requests a tenant without a rate has under way all the time.
@@ -34,16 +35,16 @@ const (
 // Neighbours is G6: a victim well within its plan, first alone, then beside a tenant that offers fifty times its own and
 // comes with bad keys besides, from a process of its own.
 func Neighbours() Workload {
-	return neighbours("G6", hist.Limits{RequestRate: noisyRate, RequestBurst: noisyRate}, "-rate", strconv.Itoa(noisyOffer))
+	return neighbours("G6", neighboursPhase, hist.Limits{RequestRate: noisyRate, RequestBurst: noisyRate}, "-rate", strconv.Itoa(noisyOffer))
 }
 
 // Turns is G6 with a neighbour that no rate holds back: it has many requests under way all the time. In a cell whose brokers
 // are far away and take few requests at a time, nothing but its turns is left to the victim.
 func Turns() Workload {
-	return neighbours("G6-turns", hist.Limits{}, "-crowd", strconv.Itoa(crowded))
+	return neighbours("G6-turns", turnsPhase, hist.Limits{}, "-crowd", strconv.Itoa(crowded))
 }
 
-func neighbours(name string, limits hist.Limits, offer ...string) Workload {
+func neighbours(name string, phase time.Duration, limits hist.Limits, offer ...string) Workload {
 	victim, noisy := strings.ToLower(name)+"-victim", strings.ToLower(name)+"-noisy"
 	w := Workload{Name: name, Clusters: []hist.Cluster{
 		{Name: victim, Workload: name, Limits: hist.Limits{RequestRate: 100, RequestBurst: 200}},
@@ -64,11 +65,11 @@ func neighbours(name string, limits hist.Limits, offer ...string) Workload {
 	}
 	w.Threads = append(w.Threads, func(ctx context.Context, a *Actor) {
 		defer part.Store(nil)
-		if !a.rest(ctx, soloTime) {
+		if !a.rest(ctx, phase) {
 			return
 		}
 		part.Store(nil)
-		ended, err := a.noise(ctx, noisy, offer)
+		ended, err := a.noise(ctx, noisy, phase, offer)
 		if err != nil {
 			a.remark("the noisy tenant has no process: %v", err)
 			return
@@ -91,7 +92,7 @@ func neighbours(name string, limits hist.Limits, offer ...string) Workload {
 }
 
 // noise starts a process of this program that is the noisy tenant. ended waits for it and returns what it says.
-func (a *Actor) noise(ctx context.Context, cluster string, offer []string) (ended func() ([]byte, error), err error) {
+func (a *Actor) noise(ctx context.Context, cluster string, lasts time.Duration, offer []string) (ended func() ([]byte, error), err error) {
 	self, err := os.Executable()
 	if err != nil {
 		return nil, err
@@ -100,7 +101,7 @@ func (a *Actor) noise(ctx context.Context, cluster string, offer []string) (ende
 	for i, n := range a.stage.Nodes {
 		addrs[i] = n.Addr
 	}
-	cmd := exec.CommandContext(ctx, self, append([]string{"noise", "-gateways", strings.Join(addrs, ","), "-for", besideTime.String()}, offer...)...)
+	cmd := exec.CommandContext(ctx, self, append([]string{"noise", "-gateways", strings.Join(addrs, ","), "-for", lasts.String()}, offer...)...)
 	cmd.Env = append(os.Environ(), NoiseKey+"="+a.stage.Tenants[cluster].Key)
 	cmd.Stderr = os.Stderr
 	var out strings.Builder

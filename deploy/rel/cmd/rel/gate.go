@@ -26,13 +26,14 @@ var gateCommand = command{name: "gate", usage: gateUsage, run: gate}
 // lane is some cells that run one after the other, beside other lanes.
 type lane []cell
 
-// gateRounds are the runs of gateways: rounds of lanes. A latency is measured in the first, which has the machine for itself;
-// what comes after it waits most of the time. Each cell has quiet load first, in which what a fault forgives is not forgiven.
+// gateRounds are the runs of gateways: rounds of lanes. The first keeps the machine busy, and the second waits most of the time.
+// G6 comes last and alone, because it compares latencies, which any other workload would decide.
+// Each cell has quiet load first, in which what a fault forgives is not forgiven.
 func gateRounds() [][]lane {
 	floors := hist.Floors{Admitted: 300, Refused: 200}
 	return [][]lane{
 		{{{
-			Workloads: []string{"G1", "G2", "G3", "G4", "G5", "G6", "G8"}, Brokers: 2, Gateways: 3, Quota: "exact", Quiet: 13 * time.Second,
+			Workloads: []string{"G1", "G2", "G3", "G4", "G5", "G8"}, Brokers: 2, Gateways: 3, Quota: "exact", Quiet: 13 * time.Second,
 			Nemeses: []string{"N4:refusals", "N2:terminate", "N20:pause", "N23:cut", "N20:kill-9", "N23:slow", "N20:cut-off"}, Floors: floors,
 		}}},
 		{
@@ -49,6 +50,7 @@ func gateRounds() [][]lane {
 				turns,
 			},
 		},
+		{{{Workloads: []string{"G6"}, Brokers: 2, Gateways: 3, Quota: "exact", Load: 25 * time.Second, Floors: hist.Floors{Admitted: 300}}}},
 	}
 }
 
@@ -58,7 +60,7 @@ var turns = cell{
 	Settings: map[string]string{"QUEENGATE_GATEWAY_MAX_IN_FLIGHT": "8"}, Floors: hist.Floors{Admitted: 150},
 }
 
-// ciRounds are the part of them that fits into two minutes: fewer faults and no full gateway, none of the rules missing.
+// ciRounds are the part of them that fits into three minutes: fewer faults and no full gateway, none of the rules missing.
 func ciRounds() [][]lane {
 	rounds := gateRounds()
 	all, leased, pool, alone := &rounds[0][0][0], &rounds[1][0][0], &rounds[1][1][0], &rounds[1][2]
@@ -76,7 +78,7 @@ func gate(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 	flags := flag.NewFlagSet("rel gate", flag.ContinueOnError)
 	flags.SetOutput(stderr)
 	seed := flags.Uint64("seed", 0, "of generators and schedules; 0 draws one")
-	part := flags.String("part", "all", "all, or ci for two minutes")
+	part := flags.String("part", "all", "all, or ci for three minutes")
 	product := flags.String("product", ".", "the product's source, or a folder below it")
 	binary := flags.String("binary", "", "a built product instead of its source")
 	out := flags.String("out", defaultOut(), "where runs are kept")
