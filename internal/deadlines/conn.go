@@ -14,6 +14,8 @@ import (
 	"sync"
 	"syscall"
 	"time"
+
+	"github.com/queengate/queengate/internal/rawio"
 )
 
 // Listener accepts connections as New returns them. TLS goes on top of it.
@@ -55,11 +57,12 @@ func WriteBuffers(c net.Conn, bufs *net.Buffers) (int64, error) {
 
 type conn struct {
 	net.Conn
+	io            rawio.Conn
 	reads, writes side
 }
 
 func (c *conn) init(under net.Conn) {
-	c.Conn = under
+	c.Conn, c.io = under, rawio.New(under)
 	for _, s := range []*side{&c.reads, &c.writes} {
 		s.asked, s.armed = never, never
 	}
@@ -131,7 +134,7 @@ func (c *conn) SetWriteDeadline(t time.Time) error { return c.writes.set(t, c.Co
 // Read implements net.Conn.
 func (c *conn) Read(p []byte) (int, error) {
 	for {
-		n, err := c.Conn.Read(p)
+		n, err := c.io.Read(p)
 		if err == nil || n > 0 || !c.reads.goesOn(err, c.Conn.SetReadDeadline) {
 			return n, err
 		}
@@ -141,7 +144,7 @@ func (c *conn) Read(p []byte) (int, error) {
 // Write implements net.Conn.
 func (c *conn) Write(p []byte) (n int, err error) {
 	for {
-		m, err := c.Conn.Write(p[n:])
+		m, err := c.io.Write(p[n:])
 		if n += m; err == nil || !c.writes.goesOn(err, c.Conn.SetWriteDeadline) {
 			return n, err
 		}

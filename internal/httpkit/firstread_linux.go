@@ -5,6 +5,8 @@ import (
 	"net"
 	"sync"
 	"syscall"
+
+	"github.com/queengate/queengate/internal/rawio"
 )
 
 // FirstRead reads the beginning of a request. A server that gives an idle connection's reader back waits for one byte,
@@ -59,21 +61,12 @@ func (f *FirstRead) take(fd uintptr) bool {
 	if f.room == nil {
 		f.room = firstRooms.Get().(*firstRoom)
 	}
-	for {
-		n, err := syscall.Read(int(fd), f.room[:])
-		switch err {
-		case nil:
-			f.n = n
-			return true
-		case syscall.EINTR:
-		case syscall.EAGAIN:
-			f.Done() // the wait costs no memory
-			return false
-		default:
-			f.err = err
-			return true
-		}
+	f.n, f.err = rawio.Read(fd, f.room[:])
+	if f.err != syscall.EAGAIN {
+		return true
 	}
+	f.Done() // the wait costs no memory
+	return false
 }
 
 // Done gives the bytes of Wait back.

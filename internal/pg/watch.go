@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/queengate/queengate/internal/rawio"
 )
 
 // Watch looks at a database from beside the pool that is made with it (Config.Watch): it asks on a session of its own, which
@@ -106,6 +108,7 @@ func (w *Watch) Cut(asked time.Time, quiet time.Duration) (cut int, still bool) 
 // line is the connection of one session, as seen from here.
 type line struct {
 	net.Conn
+	io    rawio.Conn
 	fence *fence
 	since atomic.Int64 // when the read under way began; 0: none is. pgx reads only while it waits for an answer
 
@@ -122,13 +125,15 @@ func stamp(t time.Time) int64 { return max(int64(t.Sub(epoch)), 1) }
 
 func (l *line) Read(b []byte) (int, error) {
 	l.since.Store(stamp(time.Now()))
-	n, err := l.Conn.Read(b)
+	n, err := l.io.Read(b)
 	if n > 0 {
 		l.fence.heard.Store(stamp(time.Now()))
 	}
 	l.since.Store(0)
 	return n, err
 }
+
+func (l *line) Write(b []byte) (int, error) { return l.io.Write(b) }
 
 // SyscallConn makes the line as good as its socket to whoever looks at the options of that.
 func (l *line) SyscallConn() (syscall.RawConn, error) {
@@ -170,7 +175,7 @@ func (f *fence) lay(c *pgconn.Config) {
 		if l != nil && l.canceller(conn) {
 			return conn, nil
 		}
-		l = &line{Conn: conn, fence: f}
+		l = &line{Conn: conn, io: rawio.New(conn), fence: f}
 		return l, nil
 	}
 }

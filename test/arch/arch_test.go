@@ -122,9 +122,10 @@ var mayImport = map[string][]string{
 	"internal/datadir":           {},
 	"internal/embedpg":           {"internal/datadir"},
 	"internal/tracing":           {},
-	"internal/deadlines":         {},
-	"internal/httpkit":           {"wire", "internal/obs", "internal/tracing"},
-	"internal/pg":                {"wire", "internal/datadir"},
+	"internal/deadlines":         {"internal/rawio"},
+	"internal/rawio":             {},
+	"internal/httpkit":           {"wire", "internal/obs", "internal/rawio", "internal/tracing"},
+	"internal/pg":                {"wire", "internal/rawio", "internal/datadir"},
 	"internal/testkit/redistest": {"internal/testkit/pgtest"},
 	"internal/testkit/pgtest":    {"migrations", "internal/pg", "internal/embedpg"},
 	// It writes what a control plane would, so it stands on the same ground.
