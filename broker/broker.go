@@ -48,6 +48,7 @@ import (
 	"github.com/queengate/queengate/internal/deadlines"
 	"github.com/queengate/queengate/internal/fair"
 	"github.com/queengate/queengate/internal/httpkit"
+	"github.com/queengate/queengate/internal/multiplex"
 	"github.com/queengate/queengate/internal/tracing"
 )
 
@@ -108,6 +109,7 @@ type Broker struct {
 	conns    *conns                  // of server
 	headWall fasthttp.RequestHandler // nil without JWT
 
+	multiplexed  *multiplex.Listener // streams from gateways
 	ephemeral    *ephemeral.Service
 	transactions *fair.Places[uuid.UUID] // in the database
 	bundles      *transactionBundles
@@ -201,7 +203,7 @@ func New(log *slog.Logger, deps Deps, cfg Config) *Broker {
 	b.ephemeral = b.newEphemeral()
 	b.bundles = b.newTransactionBundles()
 	b.handlers = b.routes()
-	b.conns = newConns()
+	b.conns, b.multiplexed = newConns(), multiplex.NewListener()
 	b.server = &fasthttp.Server{
 		ConnState:    b.conns.note,
 		Handler:      httpkit.Barrier(log, b.metrics.panics, b.serve),
@@ -245,7 +247,7 @@ func (b *Broker) Run(ctx context.Context) error {
 			return fmt.Errorf("broker: %w", err)
 		}
 	}
-	listeners := []net.Listener{ln}
+	listeners := []net.Listener{ln, b.multiplexed}
 	if s := b.deps.Socket; s != nil {
 		listeners = append(listeners, s)
 	}
@@ -348,6 +350,7 @@ func (b *Broker) drain(ctx context.Context, listeners []net.Listener) error {
 	hurrying.Go(func() { b.conns.hurry(late, min(b.cfg.drainArrival, b.cfg.DrainTimeout/2)) })
 	err := b.server.ShutdownWithContext(ctx)
 	closeAll(listeners) // a server that had not begun to serve knows none to close
+	b.multiplexed.Shutdown(ctx)
 	if err != nil {
 		err = fmt.Errorf("broker: requests were still running after %v: %w", b.cfg.DrainTimeout, err)
 	}

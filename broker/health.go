@@ -123,6 +123,9 @@ func (b *Broker) Serving(context.Context) (fact string, err error) {
 
 // livez answers 200 as long as the process serves.
 func (b *Broker) livez(x *httpapi.Exchange) error {
+	if b.offerMultiplexing(x.Ctx) {
+		return nil
+	}
 	x.Reply(fasthttp.StatusOK, func(dst []byte) []byte { return append(dst, `{"status":"alive"}`...) })
 	return nil
 }

@@ -67,6 +67,9 @@ type Config struct {
 	// addresses of a name, or unix:/path for a socket of this machine.
 	Brokers map[string][]string
 
+	// Multiplex sends small pushes and acks over one connection per broker, which saves system calls at both ends.
+	Multiplex bool
+
 	// pollPause lies between two attempts of one poll that both ended before its time.
 	pollPause time.Duration
 }

@@ -46,7 +46,7 @@ func (g *Gateway) attempt(ex *exchange, tok *upstream.Token, b *upstream.Broker,
 }
 
 // depart sends the exchange's request to one broker. An error says that no byte was sent.
-func (g *Gateway) depart(ex *exchange, tok *upstream.Token, b *upstream.Broker, k *upstream.Call, body []byte, now time.Time, wait time.Duration, deadline time.Time) (*upstream.Request, error) {
+func (g *Gateway) depart(ex *exchange, tok *upstream.Token, b *upstream.Broker, k *upstream.Call, body []byte, now time.Time, wait time.Duration, deadline time.Time) (f *upstream.Request, err error) {
 	span := ex.span.Child("upstream", tracing.Client)
 	buf := heads.Get().(*[]byte)
 	defer heads.Put(buf)
@@ -54,7 +54,11 @@ func (g *Gateway) depart(ex *exchange, tok *upstream.Token, b *upstream.Broker, 
 	if len(body) <= smallBody {
 		*buf, body = append(*buf, body...), nil
 	}
-	f, err := b.Send(k, *buf, body, now, deadline)
+	if body == nil && multiplexable(ex.route.Op) {
+		f, err = b.SendSmall(*buf, now, deadline)
+	} else {
+		f, err = b.Send(k, *buf, body, now, deadline)
+	}
 	switch {
 	case err == nil:
 		f.Span = span
@@ -62,6 +66,11 @@ func (g *Gateway) depart(ex *exchange, tok *upstream.Token, b *upstream.Broker, 
 		endAttempt(span, b, nil, upstream.Unsent, err)
 	}
 	return f, err
+}
+
+// multiplexable reports whether a small request of this kind always has a short response.
+func multiplexable(op wire.Op) bool {
+	return op == wire.OpPush || op == wire.OpAck || op == wire.OpAckBatch
 }
 
 // awaitResponse waits for the response headers and ends the span of the attempt.

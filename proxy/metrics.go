@@ -179,6 +179,8 @@ var (
 		"Broker ejections caused by failed requests.", []string{"cell", "broker"}, nil)
 	brokerIdle = prometheus.NewDesc("queengate_proxy_broker_idle_connections",
 		"Pooled connections to a broker that no request is using.", []string{"cell", "broker"}, nil)
+	brokerIdleStreams = prometheus.NewDesc("queengate_proxy_broker_idle_streams",
+		"Pooled streams of the multiplexed connection to a broker that no request is using.", []string{"cell", "broker"}, nil)
 	brokerLosses = prometheus.NewDesc("queengate_proxy_broker_lost_answers_total",
 		"Broker requests that got no response.", []string{"cell", "broker"}, nil)
 )
@@ -188,6 +190,7 @@ func (s brokerStates) Describe(d chan<- *prometheus.Desc) {
 	d <- brokerUp
 	d <- brokerEjections
 	d <- brokerIdle
+	d <- brokerIdleStreams
 	d <- brokerLosses
 }
 
@@ -196,6 +199,7 @@ func (s brokerStates) Collect(out chan<- prometheus.Metric) {
 	for _, p := range s.cells.pools.All() {
 		for _, b := range p.Brokers() {
 			out <- prometheus.MustNewConstMetric(brokerIdle, prometheus.GaugeValue, float64(b.IdleConns()), p.Cell, b.Address)
+			out <- prometheus.MustNewConstMetric(brokerIdleStreams, prometheus.GaugeValue, float64(b.IdleStreams()), p.Cell, b.Address)
 			for probe, up := range map[string]bool{
 				"livez": b.Is(upstream.Live), "readyz": b.Is(upstream.Ready), "key": !b.RejectsKey(), "serving": b.Available(upstream.NeedLive),
 			} {

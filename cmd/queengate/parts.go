@@ -222,6 +222,7 @@ func newGateway(ctx context.Context, log *slog.Logger, all *config, key ed25519.
 	}
 	cfg := proxy.Config{
 		Domains: c.Domains, SharedHosts: c.SharedHosts, MaxBodyBytes: c.MaxBodyBytes, MaxConns: c.MaxConns, MaxInFlight: c.MaxInFlight,
+		Multiplex:   c.Multiplex,
 		LongPollMax: c.LongPollMax, PopTimeout: all.PopTimeout, DrainDelay: c.DrainDelay, DrainTime: c.DrainTime, CellKey: key, Brokers: brokers,
 	}
 	if err := c.Edge.apply(&cfg); err != nil {

@@ -71,6 +71,7 @@ type gatewayConfig struct {
 	LongPollMax  time.Duration
 	BookMaxAge   time.Duration
 	Metering     bool
+	Multiplex    bool
 	Brokers      []string
 	DrainDelay   time.Duration
 	DrainTime    time.Duration
@@ -146,7 +147,7 @@ func defaults() *config {
 		Gateway: gatewayConfig{
 			SharedHosts: []string{"localhost", "127.0.0.1", "::1"}, MaxBodyBytes: 16 << 20, MaxConns: 50_000, MaxInFlight: 1024,
 			LongPollMax: 90 * time.Second, DrainTime: 25 * time.Second, IssuerRefresh: 15 * time.Minute, IssuerMaxAge: 24 * time.Hour,
-			BookMaxAge: plans.DefaultMaxAge, WipeSettle: 3 * time.Minute, Edge: defaultEdge, Metering: true,
+			BookMaxAge: plans.DefaultMaxAge, WipeSettle: 3 * time.Minute, Edge: defaultEdge, Metering: true, Multiplex: true,
 		},
 		Broker: brokerConfig{
 			Addr: "127.0.0.1:6632", Cell: "local", Tenancy: true, MaxBodyBytes: 64 << 20, MaxParked: 50_000,
@@ -247,6 +248,7 @@ func (c *gatewayConfig) declare(s *conf.Set) {
 	conf.Int(s, &c.MaxInFlight, "max_in_flight", "Concurrent requests to brokers, excluding long polls. Beyond it acks go before pops and pops before pushes, and tenants are weighted by their plans' request rates.", 1, 1_000_000)
 	s.Duration(&c.LongPollMax, "long_poll_max", "Longest wait of a poll.", time.Second, 10*time.Minute, milliseconds("QUEEN_PROXY_LONGPOLL_MAX_MS", 0))
 	s.Bool(&c.Metering, "metering", "Count usage for reports and billing. Monthly quotas are enforced either way.")
+	s.Bool(&c.Multiplex, "multiplex", "Send small pushes and acks over one connection per broker. Turn it off if a broker's address is a TCP load balancer, which would send them all to one broker.")
 	s.Duration(&c.BookMaxAge, "book_max_age", "How long a gateway serves cached clusters, plans and keys while the control database is unavailable, also across restarts. Afterwards it refuses all requests.", time.Minute, plans.DefaultMaxAge)
 	s.Duration(&c.DrainDelay, "drain_delay", "How long readiness fails before shutdown begins, so that load balancers notice.", 0, 5*time.Minute)
 	s.Duration(&c.DrainTime, "drain_time", "Time for requests in flight to finish at shutdown.", time.Second, drainBudget, milliseconds("QUEEN_PROXY_SHUTDOWN_DRAIN_MS", 0))

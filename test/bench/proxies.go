@@ -33,6 +33,7 @@ func (w *world) proxies() group {
 			{"push-direct", "pushes of 1 KB on 64 connections over TLS, straight to the upstream", w.pushes1KB(scene{})},
 			{"push-gateway", "through the gateway", w.pushes1KB(scene{proxy: "gateway"})},
 			{"push-unmetered", "through the gateway with metering off", w.pushes1KB(scene{proxy: "gateway", unmetered: true})},
+			{"push-separate", "through the gateway without multiplexing", w.pushes1KB(scene{proxy: "gateway", separate: true})},
 			{"push-narrow", "through the gateway with no more goroutines at once than there are CPUs", w.pushes1KB(scene{proxy: "gateway", procs: runtime.NumCPU()})},
 			{"push-nginx", "through nginx with limit_req", w.pushes1KB(scene{proxy: "nginx"})},
 			{"push-haproxy", "through HAProxy with a stick table", w.pushes1KB(scene{proxy: "haproxy"})},
@@ -49,6 +50,7 @@ func (w *world) proxies() group {
 
 			{"even-direct", "1,000 pushes of 1 KB a second over TLS, straight to the upstream", w.evenly(scene{})},
 			{"even-gateway", "through the gateway", w.evenly(scene{proxy: "gateway"})},
+			{"even-separate", "through the gateway without multiplexing", w.evenly(scene{proxy: "gateway", separate: true})},
 			{"even-nginx", "through nginx with limit_req", w.evenly(scene{proxy: "nginx"})},
 			{"even-haproxy", "through HAProxy with a stick table", w.evenly(scene{proxy: "haproxy"})},
 
@@ -69,6 +71,7 @@ func (w *world) proxies() group {
 		ratios: []ratio{
 			{"pushes a second over TLS, gateway / nginx", "push-gateway", "push-nginx", 0.80, 1},
 			{"gateway / with metering off", "push-gateway", "push-unmetered", 0.97, 0.97},
+			{"gateway without multiplexing / nginx", "push-separate", "push-nginx", 0, 0},
 			{"gateway / Caddy", "push-gateway", "push-caddy", 2, 2.5},
 			{"gateway / with no more goroutines at once than CPUs", "push-gateway", "push-narrow", 0, 0},
 			{"fasthttp and nothing else / nginx", "push-bare", "push-nginx", 0, 0},

@@ -18,6 +18,7 @@ type scene struct {
 	mode  string // of the gateway's quotas; "" is local
 
 	unmetered bool
+	separate  bool // the gateway uses an upstream connection per request, as the other proxies do
 	spent     bool // the tenant has no request left
 	procs     int  // goroutines that the gateway runs at once; 0: as it likes
 
@@ -119,6 +120,7 @@ func (w *world) stageGateway(ctx context.Context, s scene, st *stage, u *upstrea
 	}
 	variables := append(st.acmeVariables(), "QUEENGATE_QUOTA_MODE="+mode, fmt.Sprint("QUEENGATE_GATEWAY_METERING=", !s.unmetered))
 	variables = append(variables, "QUEENGATE_DATA="+filepath.Join(filepath.Dir(w.data), "staged-gateway")) // so that the journal is on disk
+	variables = append(variables, fmt.Sprint("QUEENGATE_GATEWAY_MULTIPLEX=", !s.separate))
 	if s.procs > 0 {
 		variables = append(variables, fmt.Sprint("GOMAXPROCS=", s.procs))
 	}

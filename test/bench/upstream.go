@@ -17,6 +17,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/queengate/queengate/internal/multiplex"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -26,7 +27,8 @@ import (
 type upstream struct {
 	Cert, Key string // files; for its https address
 
-	held atomic.Int64 // polls
+	held    atomic.Int64 // polls
+	streams *multiplex.Listener
 }
 
 // upstreamVariable makes the bench such an upstream, told as JSON, on the listeners that it inherits.
@@ -77,7 +79,7 @@ func (u *upstream) serve() error {
 	if err != nil {
 		return err
 	}
-	var lns [2]net.Listener
+	lns := make([]net.Listener, 2)
 	for i := range lns {
 		f := os.NewFile(uintptr(3+i), "listener")
 		if lns[i], err = net.FileListener(f); err != nil {
@@ -86,6 +88,8 @@ func (u *upstream) serve() error {
 		syscall.CloseOnExec(int(f.Fd()))
 	}
 	lns[1] = tls.NewListener(lns[1], &tls.Config{Certificates: []tls.Certificate{certificate}, MinVersion: tls.VersionTLS13})
+	u.streams = multiplex.NewListener()
+	lns = append(lns, u.streams)
 	return workers(len(lns), func(i int) error {
 		for {
 			c, err := lns[i].Accept()
@@ -103,6 +107,9 @@ func (u *upstream) serve() error {
 // pushed answers a push.
 var pushed = answer(201, `[{"index":0}]`)
 
+// alive answers a probe. Like a broker, the upstream offers a multiplexed connection.
+var alive = []byte("HTTP/1.1 200 OK\r\nUpgrade: " + multiplex.Protocol + "\r\nContent-Length: 2\r\n\r\n{}")
+
 func answer(status int, body string) []byte {
 	return fmt.Appendf(nil, "HTTP/1.1 %d OK\r\nContent-Type: application/json\r\nContent-Length: %d\r\n\r\n%s", status, len(body), body)
 }
@@ -118,7 +125,7 @@ func (u *upstream) converse(c net.Conn) error {
 			return err
 		}
 		first = append(first[:0], line...)
-		size, err := restOfHead(br)
+		size, upgrade, err := restOfHead(br)
 		if err != nil {
 			return err
 		}
@@ -126,6 +133,13 @@ func (u *upstream) converse(c net.Conn) error {
 		switch {
 		case bytes.HasPrefix(first, []byte("POST /api/v1/push ")):
 			_, err = br.Discard(size)
+		case upgrade:
+			if _, err := io.WriteString(c, "HTTP/1.1 101 Switching Protocols\r\n\r\n"); err != nil {
+				return err
+			}
+			return u.streams.Serve(c)
+		case bytes.HasPrefix(first, []byte("GET /livez ")):
+			reply = alive
 		case bytes.Contains(first, []byte("wait=true")):
 			return u.hold(br)
 		default:
@@ -144,16 +158,17 @@ func (u *upstream) converse(c net.Conn) error {
 }
 
 // restOfHead reads the header lines of a request and returns the length of its body. Proxies write names as they like.
-func restOfHead(br *bufio.Reader) (size int, err error) {
+func restOfHead(br *bufio.Reader) (size int, upgrade bool, err error) {
 	for {
 		line, err := br.ReadSlice('\n')
 		if err != nil || len(line) <= len("\r\n") {
-			return size, err
+			return size, upgrade, err
 		}
+		upgrade = upgrade || bytes.HasPrefix(line, []byte("Upgrade:"))
 		const name = "content-length:"
 		if len(line) > len(name) && bytes.EqualFold(line[:len(name)], []byte(name)) {
 			if size, err = strconv.Atoi(string(bytes.TrimSpace(line[len(name):]))); err != nil {
-				return 0, err
+				return 0, false, err
 			}
 		}
 	}

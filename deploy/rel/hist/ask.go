@@ -116,6 +116,7 @@ type RestNote struct {
 	Files      int    `json:"files"` // open descriptors
 
 	Pooled      int    `json:"pooled,omitzero"`      // of Files: idle connections from gateways to brokers
+	Streams     int    `json:"streams,omitzero"`     // idle streams of multiplexed connections, which need no file
 	Descriptors string `json:"descriptors,omitzero"` // Files by kind
 }
 
@@ -128,7 +129,7 @@ func (n *RestNote) Within(before *RestNote) bool {
 	routines, routinesBefore := n.Goroutines, before.Goroutines
 	if n.Broker {
 		connections, workers = 64, 64
-		routines, routinesBefore = routines-n.Pooled, routinesBefore-before.Pooled // one serves each connection
+		routines, routinesBefore = routines-n.Pooled-n.Streams, routinesBefore-before.Pooled-before.Streams // one serves each
 	}
 	const part = 50
 	files, filesBefore := n.Files-n.Pooled, before.Files-before.Pooled

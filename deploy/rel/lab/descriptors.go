@@ -36,20 +36,23 @@ func (l *Lab) descriptors(pid int) (count int, list string) {
 	return count, strings.Join(parts, ", ")
 }
 
-// pooled counts the idle gateway-to-broker connections of which the named process holds one end. A metric that cannot be
-// read counts as none.
-func (l *Lab) pooled(ctx context.Context, process string) (sum int) {
+// pooled counts the idle gateway-to-broker connections and streams of which the named process holds one end. A metric that
+// cannot be read counts as none.
+func (l *Lab) pooled(ctx context.Context, process string) (connections, streams int) {
 	for _, g := range l.Gateways {
 		for _, b := range l.Brokers {
 			if process != g.Name && process != b.Name {
 				continue
 			}
 			text, _ := g.metrics(ctx)
-			n, _ := gauge(text, fmt.Sprintf("queengate_proxy_broker_idle_connections{broker=%q,cell=%q}", b.Gate.Addr(), cellName))
-			sum += int(n)
+			idle := func(kind string) int {
+				n, _ := gauge(text, fmt.Sprintf("queengate_proxy_broker_idle_%s{broker=%q,cell=%q}", kind, b.Gate.Addr(), cellName))
+				return int(n)
+			}
+			connections, streams = connections+idle("connections"), streams+idle("streams")
 		}
 	}
-	return sum
+	return connections, streams
 }
 
 // sockets describes TCP sockets by the text that their descriptors link to.

@@ -171,28 +171,42 @@ func (l *Link) serve(near *net.TCPConn) {
 	}
 	defer l.forget(far)
 	var both sync.WaitGroup
-	var doomed atomic.Bool // its next answer is lost
-	both.Go(func() { l.pump(far, near, Forth, &doomed) })
-	both.Go(func() { l.pump(near, far, Back, &doomed) })
+	var state connState
+	both.Go(func() { l.pump(far, near, Forth, &state) })
+	both.Go(func() { l.pump(near, far, Back, &state) })
 	both.Wait()
 	_ = near.Close()
 	_ = far.Close()
 }
 
+// connState is what the two directions of a connection share.
+type connState struct {
+	doomed      atomic.Bool // its next answer is lost
+	multiplexed atomic.Bool // it has been upgraded, and carries frames
+}
+
 // pump carries one way until the end of the stream, which it hands on, or an error, which ends both ways.
-func (l *Link) pump(to, from *net.TCPConn, way Way, doomed *atomic.Bool) {
+func (l *Link) pump(to, from *net.TCPConn, way Way, state *connState) {
 	buf := make([]byte, pieceBytes)
 	for {
 		n, err := from.Read(buf)
-		piece := buf[:n]
+		piece, framed := buf[:n], state.multiplexed.Load()
+		if framed && err == nil {
+			piece, err = completeFrames(piece, from)
+		}
 		switch {
-		case n == 0:
-		case way == Back && doomed.Load():
+		case len(piece) == 0:
+		case way == Back && state.doomed.Load():
 			abort(from)
 			abort(to)
 			return
 		case way == Back:
-			piece = l.mute(piece)
+			state.multiplexed.Store(framed || bytes.HasPrefix(piece, []byte("HTTP/1.1 101 ")))
+			if !framed {
+				piece = l.mute(piece)
+			}
+		case framed:
+			piece = l.disturbFrames(piece, from, state)
 		default:
 			answer, lost := l.befalls(piece)
 			if answer != "" {
@@ -202,7 +216,7 @@ func (l *Link) pump(to, from *net.TCPConn, way Way, doomed *atomic.Bool) {
 				return
 			}
 			if lost {
-				doomed.Store(true)
+				state.doomed.Store(true)
 			}
 		}
 		if len(piece) > 0 && l.pass(way) {

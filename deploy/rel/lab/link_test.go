@@ -2,6 +2,7 @@ package lab
 
 import (
 	"bufio"
+	"bytes"
 	"errors"
 	"io"
 	"net"
@@ -220,6 +221,27 @@ func TestSomeOfWhatIsSaidIsAnsweredByTheLink(t *testing.T) {
 	}
 	if refused == 0 || refused == tries || int64(refused) != l.Hits() {
 		t.Errorf("%d of %d are answered, and it was felt %d times", refused, tries, l.Hits())
+	}
+}
+
+func TestFaultsFindRequestsInsideFrames(t *testing.T) {
+	t.Parallel()
+	one, two := []byte("\x00\x00\x00\x00\x00\x00\x00\x01"), []byte("\x00\x00\x00\x00\x00\x00\x00\x02")
+	sent := append(newFrame(one, "ack"), newFrame(two, "push")...)
+	for cut := len(newFrame(one, "ack")) + 1; cut <= len(sent); cut++ {
+		if got, err := completeFrames(sent[:cut:cut], bytes.NewReader(sent[cut:])); err != nil || !bytes.Equal(got, sent) {
+			t.Fatalf("cut at %d: %q, %v", cut, got, err)
+		}
+	}
+	var back bytes.Buffer
+	var state connState
+	passed := (&Link{weather: Weather{On: "push", Answer: "no"}}).disturbFrames(sent, &back, &state)
+	if !bytes.Equal(passed, append(newFrame(one, "ack"), newFrame(two, "")...)) || !bytes.Equal(back.Bytes(), newFrame(two, "no")) || state.doomed.Load() {
+		t.Errorf("the broker got %q and the gateway %q", passed, back.Bytes())
+	}
+	passed = (&Link{weather: Weather{On: "push", Lost: true}}).disturbFrames(sent, &back, &state)
+	if !bytes.Equal(passed, sent) || !state.doomed.Load() {
+		t.Errorf("the broker got %q, or its response is not lost", passed)
 	}
 }
 

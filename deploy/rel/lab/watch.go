@@ -120,7 +120,7 @@ func (l *Lab) AtRest(ctx context.Context, after bool) {
 		for {
 			n := hist.RestNote{Process: name, PID: pid, Broker: broker, After: after}
 			n.Files, n.Descriptors = l.descriptors(pid)
-			n.Pooled = l.pooled(context.WithoutCancel(ctx), name)
+			n.Pooled, n.Streams = l.pooled(context.WithoutCancel(ctx), name)
 			if text, err := metrics(context.WithoutCancel(ctx)); err == nil {
 				v, _ := gauge(text, routineSeries)
 				n.Goroutines = int(v)

@@ -8,6 +8,8 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 	"github.com/valyala/fasthttp"
+
+	"github.com/queengate/queengate/internal/multiplex"
 )
 
 // Health thresholds; see docs/design/gateway.md.
@@ -71,6 +73,10 @@ type Broker struct {
 	conns      connPool
 	probeConns connPool
 
+	session          atomic.Pointer[multiplex.Session] // nil without a multiplexed connection
+	streams          connPool
+	multiplexOffered chan struct{} // signaled by probes; capacity 1
+
 	flags       atomic.Uint32 // Health
 	recoveredAt atomic.Int64  // start of slow start in Unix nanoseconds; 0 once it is over
 	losses      atomic.Int32  // consecutive lost responses
@@ -94,6 +100,7 @@ type Broker struct {
 // newBroker returns a broker that starts healthy, so the gateway can serve before the first probe.
 func newBroker(p *Pool, address string) *Broker {
 	b := &Broker{Pool: p, Address: address, Host: hostOf(address), seed: xxhash.Sum64String(address), stopProbes: func() {}}
+	b.multiplexOffered = make(chan struct{}, 1)
 	b.probeConns.max = int(probes) + 1
 	for i := range b.probeNow {
 		b.probeNow[i] = make(chan struct{}, 1)
@@ -245,6 +252,7 @@ func (b *Broker) recordProbe(which probe, v probeResult, seen int, now time.Time
 	// A broker that responds at all may still finish its requests, so abort them only if it does not.
 	if which == livez && v.unresponsive && !s.up {
 		b.conns.abortBusy()
+		b.streams.abortBusy()
 	}
 	return s.up && s.count == 0
 }
@@ -274,6 +282,7 @@ func (b *Broker) publishLocked(now time.Time) {
 	}
 	if !next.inService() {
 		b.conns.closeIdle() // the broker could close them at any time
+		b.streams.closeIdle()
 	}
 	b.Pool.log.Info("broker health changed", "cell", b.Pool.Cell, "broker", b.Address, "live", next&Live != 0, "ready", next&Ready != 0,
 		"draining", next&Draining != 0, "ejected", next&Ejected != 0)
@@ -283,6 +292,7 @@ func (b *Broker) publishLocked(now time.Time) {
 // closeConns closes a removed broker's connections. Busy ones close when their requests finish.
 func (b *Broker) closeConns() {
 	b.conns.closeAll()
+	b.streams.closeAll()
 	b.probeConns.closeAll()
 }
 

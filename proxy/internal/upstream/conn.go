@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/queengate/queengate/internal/deadlines"
+	"github.com/queengate/queengate/internal/multiplex"
 )
 
 // dialer sends requests over HTTP/1.1 keep-alive connections. Unlike fasthttp's client, it reports whether any byte was
@@ -23,8 +24,9 @@ type dialer struct {
 type conn struct {
 	net.Conn
 	pool      *connPool
-	br        *bufio.Reader   // nil while the connection is parked
-	raw       syscall.RawConn // nil when the system offers none
+	br        *bufio.Reader     // nil while the connection is parked
+	raw       syscall.RawConn   // nil when the system offers none
+	stream    *multiplex.Stream // nil for a socket
 	idleSince time.Time
 
 	peek  func(fd uintptr) bool // c.peekSocket, bound once to avoid an allocation
@@ -71,6 +73,17 @@ func (cp *connPool) take(call *Call) *conn {
 	cp.idle = cp.idle[:n-1]
 	cp.markBusyLocked(c, call)
 	return c
+}
+
+// takeReusable is take, but closes the connections that have gone stale.
+func (cp *connPool) takeReusable(call *Call, now time.Time) *conn {
+	for {
+		c := cp.take(call)
+		if c == nil || c.reusable(now) {
+			return c
+		}
+		_ = c.Close()
+	}
 }
 
 // add registers a new connection as busy.
@@ -199,6 +212,9 @@ func (c *conn) reusable(now time.Time) bool {
 	if idle > idleTimeout || c.br.Buffered() > 0 {
 		return false
 	}
+	if c.stream != nil {
+		return c.stream.Reusable(now)
+	}
 	if idle < skipCheckWithin || c.raw == nil {
 		return true
 	}
@@ -215,11 +231,8 @@ func (c *conn) peekSocket(fd uintptr) bool {
 
 // conn returns an idle connection that is still good, or a new one.
 func (d *dialer) conn(conns *connPool, address string, call *Call, now, deadline time.Time) (*conn, error) {
-	for c := conns.take(call); c != nil; c = conns.take(call) {
-		if c.reusable(now) {
-			return c, nil
-		}
-		_ = c.Close()
+	if c := conns.takeReusable(call, now); c != nil {
+		return c, nil
 	}
 	nc, err := d.dial(address, now.Add(min(d.connectTimeout, deadline.Sub(now))))
 	if err != nil {

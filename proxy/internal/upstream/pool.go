@@ -120,6 +120,7 @@ type Config struct {
 	MaxIdleConns   int // per broker
 	ProbeInterval  time.Duration
 	SlowStart      time.Duration // ramp-up time of a recovered broker; disabled unless positive
+	Multiplex      bool          // share one connection per broker among small requests
 }
 
 // Pools holds one Pool per cell and probes their brokers. Set its exported fields before first use; it is then safe for
@@ -131,6 +132,7 @@ type Pools struct {
 	override      map[string]string
 	interval      time.Duration
 	slowStart     time.Duration
+	multiplex     bool
 	ProbeTimeouts [probes]time.Duration // for /livez and /readyz
 	probe         prober
 	checkKey      func(*Broker)
@@ -150,7 +152,7 @@ type Pools struct {
 func NewPools(log *slog.Logger, c Config, t *Tokens) *Pools {
 	d := &dialer{connectTimeout: c.ConnectTimeout, maxIdle: c.MaxIdleConns}
 	ps := &Pools{
-		log: log, dialer: d, tokens: t, override: map[string]string{}, interval: c.ProbeInterval, slowStart: max(c.SlowStart, 0),
+		log: log, dialer: d, tokens: t, override: map[string]string{}, interval: c.ProbeInterval, slowStart: max(c.SlowStart, 0), multiplex: c.Multiplex,
 		lookup: net.DefaultResolver.LookupHost, OnBrokerLost: func(string) {}, byCell: map[string]*Pool{},
 	}
 	ps.ProbeTimeouts = [probes]time.Duration{livez: livezTimeout, readyz: readyzTimeout}
@@ -230,7 +232,7 @@ func (ps *Pools) configure(cell, source string) (*Pool, error) {
 
 // startLocked sets up a new broker and starts its probes.
 func (ps *Pools) startLocked(b *Broker) {
-	b.dialer, b.conns.max = ps.dialer, ps.dialer.maxIdle
+	b.dialer, b.conns.max, b.streams.max = ps.dialer, ps.dialer.maxIdle, ps.dialer.maxIdle
 	if ps.closed {
 		return
 	}
@@ -244,6 +246,9 @@ func (ps *Pools) startLocked(b *Broker) {
 		running.Wait()
 		b.closeConns()
 	})
+	if ps.multiplex {
+		ps.probers.Go(func() { ps.keepMultiplexed(ctx, b) })
+	}
 	b.stopProbes = stop
 }
 

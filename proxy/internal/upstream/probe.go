@@ -6,7 +6,10 @@ import (
 	"math/rand/v2"
 	"time"
 
+	"github.com/valyala/fasthttp"
+
 	"github.com/queengate/queengate/internal/httpkit"
+	"github.com/queengate/queengate/internal/multiplex"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -48,6 +51,7 @@ func (ps *Pools) watch(ctx context.Context, b *Broker, which probe) {
 		v := ps.probe(b, which)
 		last = time.Now()
 		b.conns.expire(last)
+		b.streams.expire(last)
 		next := ps.interval
 		if !b.recordProbe(which, v, seen, last) {
 			next /= 4
@@ -106,6 +110,12 @@ func (ps *Pools) probeHTTP(b *Broker, which probe) probeResult {
 		return probeResult{unresponsive: unreachable(err) || closedByPeer(err)}
 	}
 	v := probeResult{responded: true, ok: resp.Status() >= 200 && resp.Status() < 300, draining: resp.draining()}
+	if string(resp.HTTP.Header.Peek(fasthttp.HeaderUpgrade)) == multiplex.Protocol {
+		select {
+		case b.multiplexOffered <- struct{}{}:
+		default: // an offer is pending already
+		}
+	}
 	resp.Discard()
 	return v
 }

@@ -82,8 +82,13 @@ func (d *dialer) send(conns *connPool, b *Broker, call *Call, head, body []byte,
 	if err != nil {
 		return nil, err
 	}
+	return c.request(b, call, head, body, now, deadline)
+}
+
+// request writes a request on a busy connection. An error means that nothing was written and the connection is given up.
+func (c *conn) request(b *Broker, call *Call, head, body []byte, now, deadline time.Time) (_ *Request, err error) {
 	if !call.attach(c.Conn) {
-		conns.put(c, now)
+		c.pool.put(c, now)
 		return nil, call.detach()
 	}
 	req := &Request{Broker: b, call: call, conn: c, deadline: deadline}

@@ -1,0 +1,159 @@
+package multiplex
+
+import (
+	"bytes"
+	"errors"
+	"io"
+	"net"
+	"os"
+	"slices"
+	"sync"
+	"time"
+)
+
+// maxKeptBuffer is the largest read buffer that an idle stream keeps.
+const maxKeptBuffer = 8 << 10
+
+var errOverflow = errors.New("multiplex: too much unread data on a stream")
+
+// Stream is a net.Conn within a Session. It has no write deadline of its own: a write waits only while the whole session
+// is backed up, and that ends the session after writeTimeout.
+type Stream struct {
+	session *Session
+
+	// Guarded by session.mu.
+	id       uint64 // 0 until the client's first write, so that ids rise on the wire
+	unread   bytes.Buffer
+	err      error // why it ended
+	readable sync.Cond
+	deadline time.Time
+	timer    *time.Timer // wakes a Read at the deadline
+}
+
+// Reusable reports whether an idle stream is open, has nothing to read and belongs to a usable session.
+func (st *Stream) Reusable(now time.Time) bool {
+	s := st.session
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return st.err == nil && st.unread.Len() == 0 && s.usableLocked(now)
+}
+
+// Read implements net.Conn.
+func (st *Stream) Read(p []byte) (int, error) {
+	st.session.mu.Lock()
+	defer st.session.mu.Unlock()
+	for st.unread.Len() == 0 {
+		if st.err != nil {
+			return 0, st.err
+		}
+		if !st.deadline.IsZero() && time.Until(st.deadline) <= 0 {
+			return 0, os.ErrDeadlineExceeded
+		}
+		st.readable.Wait()
+	}
+	n, err := st.unread.Read(p)
+	if st.unread.Len() == 0 && st.unread.Cap() > maxKeptBuffer {
+		st.unread = bytes.Buffer{}
+	}
+	return n, err
+}
+
+// Write implements net.Conn. As with a socket, success means that the data is queued; a count of 0 means that the peer gets
+// none of it.
+func (st *Stream) Write(p []byte) (n int, err error) {
+	s := st.session
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for data := range slices.Chunk(p, maxFrame) {
+		for len(s.unsent) > maxUnsent && s.err == nil && st.err == nil {
+			s.room.Wait()
+		}
+		if s.err != nil || st.err != nil {
+			return n, io.ErrClosedPipe
+		}
+		if st.id == 0 {
+			s.lastID++
+			st.id, s.streams[s.lastID] = s.lastID, st
+		}
+		if s.accept == nil && s.awaiting.IsZero() {
+			s.awaiting = time.Now()
+		}
+		s.sendLocked(st.id, data)
+		n += len(data)
+	}
+	return n, nil
+}
+
+// Close implements net.Conn. The peer can still read what was written.
+func (st *Stream) Close() error {
+	st.session.mu.Lock()
+	defer st.session.mu.Unlock()
+	st.resetLocked(net.ErrClosed)
+	return nil
+}
+
+// resetLocked drops unread data, ends the stream and tells the peer.
+func (st *Stream) resetLocked(cause error) {
+	if st.err == nil && st.id != 0 {
+		st.session.sendLocked(st.id, nil)
+	}
+	st.unread = bytes.Buffer{}
+	st.endLocked(cause)
+}
+
+func (st *Stream) endLocked(cause error) {
+	if st.err != nil {
+		return
+	}
+	s := st.session
+	st.err = cause
+	if st.timer != nil {
+		st.timer.Stop()
+	}
+	delete(s.streams, st.id)
+	s.open--
+	st.readable.Broadcast()
+	s.room.Broadcast()
+	s.pending.Signal()
+}
+
+// SetReadDeadline implements net.Conn.
+func (st *Stream) SetReadDeadline(t time.Time) error {
+	mu := &st.session.mu
+	mu.Lock()
+	defer mu.Unlock()
+	st.deadline = t
+	switch {
+	case t.IsZero() || st.err != nil: // a timer that still fires does no harm
+	case st.timer != nil:
+		st.timer.Reset(time.Until(t))
+	default:
+		st.timer = time.AfterFunc(time.Until(t), func() {
+			mu.Lock()
+			defer mu.Unlock()
+			st.readable.Broadcast()
+		})
+	}
+	return nil
+}
+
+// SetDeadline is SetReadDeadline.
+func (st *Stream) SetDeadline(t time.Time) error { return st.SetReadDeadline(t) }
+
+// SetWriteDeadline does nothing; see Stream.
+func (st *Stream) SetWriteDeadline(time.Time) error { return nil }
+
+// LocalAddr implements net.Conn.
+func (st *Stream) LocalAddr() net.Addr { return st.session.conn.LocalAddr() }
+
+// RemoteAddr implements net.Conn.
+func (st *Stream) RemoteAddr() net.Addr { return st.session.conn.RemoteAddr() }
+
+// IsStream reports whether c is a Stream, looking through wrappers that have a NetConn method.
+func IsStream(c net.Conn) bool {
+	if wrapper, ok := c.(interface{ NetConn() net.Conn }); ok {
+		return IsStream(wrapper.NetConn())
+	}
+	_, ok := c.(*Stream)
+	return ok
+}
