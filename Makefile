@@ -100,11 +100,11 @@ compat: ## check compatibility with the previous release
 rel-test: ## the self-tests of the reliability harness (deploy/rel, a separate module)
 	cd deploy/rel && $(GOTEST) -timeout 5m ./...
 
-rel: ## the reliability run: all workloads under all faults, judged (two minutes); ARGS="-seed 7" repeats one
+rel: ## the reliability run: all workloads under injected faults (two minutes); ARGS="-seed 7" repeats one
 	@scripts/need.sh postgres
 	cd deploy/rel && go run ./cmd/rel run $(ARGS)
 
-rel-gateway: ## the same for gateways: limits, slots, walls and pools of fleets (four minutes); ARGS="-part ci" takes some
+rel-gateway: ## the same for gateways: limits, tenant isolation and broker pools (four minutes); ARGS="-part ci" runs a subset
 	@scripts/need.sh postgres redis
 	cd deploy/rel && go run ./cmd/rel gate $(ARGS)
 
@@ -112,7 +112,7 @@ rel-nightly: ## the full reliability matrix (over an hour, resumable); ARGS="-pa
 	@scripts/need.sh postgres
 	cd deploy/rel && go run ./cmd/rel run -nightly $(ARGS)
 
-rel-mutants: ## breaks the product on purpose, and sees who notices; ARGS="-only PATTERN" takes some
+rel-mutants: ## check that the tests catch deliberate bugs; ARGS="-only PATTERN" selects some
 	@scripts/need.sh postgres redis
 	cd deploy/rel && go run ./cmd/rel mutants $(ARGS)
 
@@ -127,7 +127,7 @@ fuzz: ## every fuzz target for FUZZTIME (10s)
 # What the groups `proxies` and `peers` compare with, when they are asked for.
 RIVALS = $(if $(findstring -group,$(ARGS)),$(if $(findstring proxies,$(ARGS)),$(EVERY_RIVAL))$(if $(findstring peers,$(ARGS)), rabbitmq),$(EVERY_RIVAL) rabbitmq)
 EVERY_RIVAL := redis nginx haproxy caddy
-bench: ## the product beside PostgreSQL's own ceiling, in one run; ARGS passes flags
+bench: ## benchmarks against PostgreSQL, other queues and other proxies; ARGS passes flags
 	@scripts/need.sh postgres
 	@[ -z "$(RIVALS)" ] || scripts/need.sh $(RIVALS) || echo "the bench goes on without the rows of what is missing" >&2
 	go run ./test/bench $(ARGS)

@@ -77,7 +77,7 @@ func (e *AckError) Is(target error) bool {
 	return false
 }
 
-// leaseLost reads a text of the contract (spec of the ack: "invalid or expired lease"); there is no code beside it.
+// leaseLost matches the text "invalid or expired lease", because ack results carry no error code.
 func leaseLost(text string) bool {
 	return strings.Contains(text, "invalid_lease") || strings.Contains(strings.ToLower(text), "invalid or expired lease")
 }

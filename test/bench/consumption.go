@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// Sizes of the loads that consume, those of the targets.
+// Sizes of the loads that consume.
 const (
 	consumers     = 16
 	drainLanes    = 64
@@ -15,10 +15,10 @@ const (
 	singles = 60_000
 )
 
-// saturated is the end to end load of the targets.
+// saturated is the standard end-to-end load.
 var saturated = flow{producers: producers, lanes: producers, consumers: consumers, query: "batch=100&partitions=8&wait=true&timeout=1000"}
 
-// consumption is the rows of group c of the targets that begin with a backlog.
+// consumption measures consumers that begin with a backlog.
 func (w *world) consumption() group {
 	drain := func(t *target, r drainage) func(context.Context, time.Duration) (sample, error) {
 		return onFresh("drain", func(q string) func(context.Context, time.Duration) (sample, error) { return t.drain(q, r) })
@@ -42,7 +42,7 @@ func (w *world) consumption() group {
 	}
 }
 
-// flows is the rows of group c of the targets that run from end to end.
+// flows measures producers and consumers together.
 func (w *world) flows() group {
 	const groups = 4
 	fan := saturated
@@ -69,7 +69,7 @@ func (w *world) flows() group {
 	}
 }
 
-// latencies is row c3 of the targets.
+// latencies measures the time from push to delivery at an even rate.
 func (w *world) latencies() group {
 	paced := flow{producers: 32, lanes: 16, perSecond: 500, consumers: consumers, query: "batch=100&wait=true&timeout=1000"}
 	calm50, calm99 := func(s sample) float64 { return ms(s.calm50) }, func(s sample) float64 { return ms(s.calm99) }

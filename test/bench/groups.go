@@ -92,20 +92,20 @@ func (s sample) String() string {
 func ms(d time.Duration) float64 { return float64(d) / float64(time.Millisecond) }
 func us(d time.Duration) float64 { return float64(d) / float64(time.Microsecond) }
 
-// ratio is a row of the comparison: one case over another of the same group, beside what the targets ask of it.
+// ratio is a row of the comparison: one case over another of the same group, with its floor and target.
 type ratio struct {
 	name, over, under string
 	floor, target     float64 // at least; 0: the row is for information
 }
 
-// bound is a figure of one case that should not exceed what the targets ask.
+// bound is a figure of one case that should not exceed its target.
 type bound struct {
 	name, kase    string
 	of            func(sample) float64
 	floor, target float64 // at most
 }
 
-// comparison is a figure of several cases of the same repetition that should not exceed what the targets ask.
+// comparison is a figure of several cases of the same repetition that should not exceed its target.
 type comparison struct {
 	name          string
 	cases         []string

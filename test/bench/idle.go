@@ -19,7 +19,7 @@ import (
 	"github.com/queengate/queengate/migrations"
 )
 
-// Sizes of the cases about what nothing costs, those of the targets.
+// Sizes of the cases that measure idle cost.
 const (
 	idleQueues  = 10_000
 	idlePolls   = 10_000

@@ -43,7 +43,7 @@ type noise struct {
 // noiseVariable makes the bench such a sender.
 const noiseVariable = "QUEENGATE_BENCH_NOISE"
 
-// neighbours is invariant I2 of the reliability targets: the victim's 99th percentile is at most twice what it is alone,
+// neighbours measures tenant isolation: the victim's 99th percentile is at most twice what it is alone,
 // or 50 ms more, whichever is larger.
 func (w *world) neighbours() group {
 	return group{

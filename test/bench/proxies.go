@@ -14,7 +14,7 @@ import (
 	"github.com/queengate/queengate/internal/testkit/benchdata"
 )
 
-// Sizes of the cases about proxies, those of the targets.
+// Sizes of the cases about proxies.
 const (
 	proxyConns     = 64
 	proxyBody      = 1 << 10
@@ -23,7 +23,7 @@ const (
 	handshakeConns = 16
 )
 
-// proxies is rows a1 to a5, a9 and d2 of the targets: a gateway beside proxies of others, all before the same upstream.
+// proxies measures a gateway beside other proxies, all in front of the same upstream.
 // The gateway knows tenants, counts items and keeps every limit of a plan; nginx and HAProxy keep a rate per credential,
 // and Caddy keeps none.
 func (w *world) proxies() group {

@@ -5,10 +5,10 @@ import (
 	"time"
 )
 
-// producers is how many push at once where a case does not say otherwise: that of the targets.
+// producers is how many push at once where a case does not say otherwise.
 const producers = 64
 
-// pushes is group b of the targets: durable pushes with deduplication, to the broker.
+// pushes measures durable pushes with deduplication, to the broker.
 func (w *world) pushes() group {
 	push := func(p production) func(context.Context, time.Duration) (sample, error) { return freshPush(w.broker, p) }
 	return group{
@@ -57,7 +57,7 @@ func (w *world) pushes() group {
 	}
 }
 
-// gateways is rows a6 to a7' of the targets: the same loads directly and through the gateway.
+// gateways measures the same loads directly and through the gateway.
 func (w *world) gateways() group {
 	one, hundred := production{producers: producers, batch: 1}, production{producers: producers, batch: 100}
 	return group{

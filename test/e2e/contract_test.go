@@ -190,7 +190,7 @@ func TestConfigureListAndDelete(t *testing.T) {
 	}
 }
 
-// badInputs is section 7 of the contract: each is refused with a JSON body and stores nothing.
+// badInputs are each refused with a JSON body and store nothing.
 var badInputs = map[string]struct {
 	method, path, body string
 	status             int
