@@ -36,7 +36,8 @@ func TestATurnLeavesWhatExpiresDuringIt(t *testing.T) {
 	}
 }
 
-// slowTurns is a store on which each turn has two tasks that take a fixed time.
+// slowTurns is a store on which each turn has two tasks that take a fixed time per step. As on a busy cell, every step
+// finds a row that has just expired.
 type slowTurns struct {
 	Store
 	took   time.Duration
@@ -50,7 +51,7 @@ func (s *slowTurns) ClaimTasks(context.Context, string, time.Duration, []store.T
 
 func (s *slowTurns) PurgeWrites(context.Context, store.TaskLease, int) (int64, error) {
 	time.Sleep(s.took)
-	return 0, nil
+	return 1, nil
 }
 
 func (*slowTurns) RenewTask(context.Context, store.TaskLease, time.Duration) error { return nil }

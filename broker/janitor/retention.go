@@ -218,10 +218,16 @@ func (r *run) history(ctx context.Context) error {
 	return err
 }
 
-// writes deletes the log of writes behind the feeds.
+// writes deletes the log of writes behind the feeds. It stops after a partial step: on a busy cell more rows expire during
+// every step, so none would find nothing.
 func (r *run) writes(ctx context.Context) error {
-	return r.drain(ctx, "writes", func(ctx context.Context) (int64, error) {
-		return r.db.PurgeWrites(ctx, r.TaskLease, writesStep)
+	done := false
+	return r.drain(ctx, "writes", func(ctx context.Context) (n int64, err error) {
+		if !done {
+			n, err = r.db.PurgeWrites(ctx, r.TaskLease, writesStep)
+			done = err == nil && n < writesStep
+		}
+		return n, err
 	})
 }
 
