@@ -18,10 +18,10 @@ func (b *Broker) offerMultiplexing(ctx *fasthttp.RequestCtx) (upgraded bool) {
 		return false
 	}
 	ctx.Response.Header.Set(fasthttp.HeaderUpgrade, multiplex.Protocol)
+	ctx.Response.Header.Set(fasthttp.HeaderConnection, "Upgrade")
 	if string(ctx.Request.Header.Peek(fasthttp.HeaderUpgrade)) != multiplex.Protocol {
 		return false
 	}
-	ctx.Response.Header.Set(fasthttp.HeaderConnection, "Upgrade")
 	ctx.SetStatusCode(fasthttp.StatusSwitchingProtocols)
 	ctx.Hijack(func(net.Conn) {
 		// The gateway sends nothing before it has the response, so the server has buffered nothing.

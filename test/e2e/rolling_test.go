@@ -227,6 +227,9 @@ func TestRollingRestartAndADeathUnderLoad(t *testing.T) {
 			t.Errorf("a cluster that is spread over many shares pushes nothing to %s", b.addr)
 		}
 	}
+	eventually(t, 20*time.Second, "multiplexed requests", func() bool {
+		return metric(t, "http://"+f.gateways[0].ops+"/metrics", "queengate_proxy_broker_idle_streams") > 0
+	})
 
 	for _, b := range f.brokers {
 		f.stop(b.Process)
