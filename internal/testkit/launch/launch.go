@@ -168,12 +168,15 @@ func begin(bin string, env, args []string) (p *Process, ready chan struct{}, err
 		return nil, nil, err
 	}
 	ready = make(chan struct{})
+	collected := make(chan struct{})
 	go func() {
 		p.err = cmd.Wait()
 		w.Close() // the reader below ends with it
+		<-collected
 		close(p.exited)
 	}()
 	go func() {
+		defer close(collected)
 		sc := bufio.NewScanner(r)
 		sc.Buffer(nil, 1<<20)
 		seen := false
@@ -225,7 +228,7 @@ func (p *Process) PID() int { return p.cmd.Process.Pid }
 // Output is what the process has printed so far.
 func (p *Process) Output() string { return p.output.String() }
 
-// Exited is closed when the process has ended.
+// Exited is closed when the process has ended and Output is complete.
 func (p *Process) Exited() <-chan struct{} { return p.exited }
 
 // Stop sends an interrupt and waits for the end; an exit status other than 0 is an error.
