@@ -330,7 +330,7 @@ var All = append([]Mutant{
 	},
 	{
 		"what is under way at a broker that hangs is left there",
-		edit("proxy/internal/upstream/broker.go", "		b.conns.abortBusy()", "		_ = b.conns.abortBusy"),
+		edit("proxy/internal/upstream/broker.go", "		b.conns.abortBusy()\n		b.streams.abortBusy()", "		_ = b.conns.abortBusy"),
 		Kill{Run: []string{"-workloads", "G11", "-nemeses", "N4:deaf-back", "-brokers", "3", "-gateways", "2", "-quiet", "3s"}, Rule: "P2"},
 	},
 	{
