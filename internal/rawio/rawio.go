@@ -2,7 +2,6 @@
 //
 // The net package's sockets never block, but it announces every call as one that might. That wakes the runtime's monitor
 // thread, and a write that has to wake its receiver takes long enough for the processor to be handed to another thread.
-// Small messages are about 5% faster without this.
 package rawio
 
 import (
