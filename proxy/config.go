@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/queengate/queengate/internal/parse"
 	"github.com/queengate/queengate/proxy/internal/upstream"
 	"github.com/queengate/queengate/wire"
 )
@@ -156,6 +157,16 @@ func (c Config) Validate() error {
 		"proxy.connect_time": c.ConnectTime, "proxy.slot_wait": c.SlotWait, "proxy.probe_interval": c.ProbeInterval, "proxy.usage_interval": c.UsageInterval,
 	} {
 		bound(d > 0, key, d, "more than 0")
+	}
+	for _, host := range c.SharedHosts {
+		if _, err := parse.Host(host); err != nil {
+			errs = append(errs, fmt.Errorf("proxy.shared_hosts: %q: %w", host, err))
+		}
+	}
+	for _, domain := range c.Domains {
+		if _, err := parse.HostSuffix(domain); err != nil {
+			errs = append(errs, fmt.Errorf("proxy.domains: %q: %w", domain, err))
+		}
 	}
 	for cell, urls := range c.Brokers {
 		if _, err := upstream.ParseEndpoints(strings.Join(urls, ",")); err != nil {

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -17,6 +16,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/queengate/queengate/internal/deadlines"
+	"github.com/queengate/queengate/internal/parse"
 	"github.com/queengate/queengate/internal/refusals"
 	"github.com/queengate/queengate/internal/tracing"
 	"github.com/queengate/queengate/plans"
@@ -112,11 +112,13 @@ func New(o Options) (*Gateway, error) {
 		sharedHosts: map[string]struct{}{}, domains: map[string]struct{}{}, draining: make(chan struct{}),
 		authFailures: newAuthFailures(cfg.MaxAuthFailures), hsts: fmt.Appendf(nil, "max-age=%d", cfg.HSTS/time.Second),
 	}
-	for _, h := range cfg.SharedHosts {
-		g.sharedHosts[strings.ToLower(strings.Trim(h, "[]."))] = struct{}{}
+	for _, text := range cfg.SharedHosts {
+		host, _ := parse.Host(text) // Validate has checked both lists
+		g.sharedHosts[host] = struct{}{}
 	}
-	for _, d := range cfg.Domains {
-		g.domains[strings.ToLower(strings.Trim(d, "."))] = struct{}{}
+	for _, text := range cfg.Domains {
+		domain, _ := parse.HostSuffix(text)
+		g.domains[domain] = struct{}{}
 	}
 	g.metrics = newMetrics(o.Metrics, g)
 	limits := []quota.Option{quota.WithSeeder(cells), quota.WithMeasurer(cells), quota.WithRegisterer(o.Metrics)}

@@ -129,7 +129,7 @@ func (a *app) showLimits(ctx context.Context, c *control.Client, args []string) 
 		} else if l.Field == "" {
 			value, source = "", "each key"
 		}
-		if s, _ := limitScale(l.Field); l.Used != nil && s == &sizes {
+		if l.Used != nil && strings.HasSuffix(l.Field, "_bytes") {
 			used = roundedSize(int64(*l.Used))
 		} else if l.Used != nil {
 			used = fmt.Sprintf("%.0f", *l.Used)

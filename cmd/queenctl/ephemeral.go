@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/queengate/queengate/client"
+	"github.com/queengate/queengate/internal/parse"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -110,12 +111,12 @@ func (a *app) ephemeralConfigureCommand() *cobra.Command {
 	})
 	f := cmd.Flags()
 	f.Var(parsed(&o.MaxLength, parsePositive), "max-length", "largest `number` of messages held")
-	f.Var(parsed(&o.MaxBytes, parsePositive), "max-bytes", "`bytes` of payload held at most")
+	f.Var(parsed(&o.MaxBytes, positive(parse.Bytes)), "max-bytes", "`size` of the payloads held at most, such as 16MiB")
 	f.StringVar(&o.Policy, "policy", "", "`action` when full: reject or dropOldest")
 	f.Var(parsed(&o.TTLSeconds, secondsAs[int]), "ttl", "`duration` after which a message is dropped")
 	f.Var(parsed(&o.LeaseSeconds, secondsAs[int]), "lease", "`duration` that a consumer has to acknowledge")
 	f.Var(parsed(&o.RetryLimit, parsePositive), "retry-limit", "`number` of deliveries, the first included")
-	f.Var(parsed(&o.Window.Millis, parsePositive), "window-ms", "`milliseconds` for which a waiting pop collects a batch")
+	f.Var(parsed(&o.Window.Millis, positive(parse.Milliseconds)), "window-ms", "`milliseconds` for which a waiting pop collects a batch")
 	f.Var(parsed(&o.Window.Count, parsePositive), "window-count", "`number` of messages that ends the window early")
 	return cmd
 }

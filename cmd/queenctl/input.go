@@ -12,6 +12,8 @@ import (
 	"go.yaml.in/yaml/v3"
 	"golang.org/x/text/encoding/unicode"
 	"golang.org/x/text/transform"
+
+	"github.com/queengate/queengate/internal/parse"
 )
 
 // maxDocumentBytes limits plan, context and credentials files, which are read whole.
@@ -38,7 +40,7 @@ func (a *app) readDocument(path string) ([]byte, error) {
 	defer f.Close()
 	text, err := io.ReadAll(io.LimitReader(asUTF8(f), maxDocumentBytes+1))
 	if len(text) > maxDocumentBytes {
-		return nil, fmt.Errorf("%s is larger than %s", path, sizes.format(maxDocumentBytes))
+		return nil, fmt.Errorf("%s is larger than %s", path, parse.FormatBytes(maxDocumentBytes))
 	}
 	return text, err
 }

@@ -14,6 +14,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/queengate/queengate/client"
+	"github.com/queengate/queengate/internal/parse"
 )
 
 const maxLineBytes = 32 << 20
@@ -55,7 +56,7 @@ func (f *messageFormat) lines(r io.Reader, first int) iter.Seq2[inputMessage, er
 			}
 		}
 		if err := scanner.Err(); errors.Is(err, bufio.ErrTooLong) {
-			yield(inputMessage{}, fmt.Errorf("line %d is longer than %s", line, sizes.format(maxLineBytes)))
+			yield(inputMessage{}, fmt.Errorf("line %d is longer than %s", line, parse.FormatBytes(maxLineBytes)))
 		} else if err != nil {
 			yield(inputMessage{}, err)
 		}

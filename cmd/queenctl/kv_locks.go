@@ -40,7 +40,7 @@ func (a *app) locksCommand() *cobra.Command {
 	}
 	for _, cmd := range []*cobra.Command{renew, release} {
 		cmd.Flags().Var(parsed(&held.Token, parseKVVersion), "token", "the holder's current fencing `token`")
-		cmd.Flags().IntVar(&held.Slot, "slot", 0, "the holder's slot")
+		cmd.Flags().Var(parsed(&held.Slot, parseInt), "slot", "`number` of the holder's slot")
 		must(cmd.MarkFlagRequired("token"))
 	}
 	return group("locks", "Take, inspect and release locks", show, acquire, renew, release)

@@ -3,12 +3,11 @@ package main
 import (
 	"fmt"
 	"maps"
-	"math"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 
+	"github.com/queengate/queengate/internal/parse"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -16,19 +15,19 @@ import (
 
 const maxLimit = 1e15 // exact in a float64
 
-var plainNumber = regexp.MustCompile(`^\d+(_\d+)*(\.\d+)?([eE][+-]?\d+)?$`)
-
-// limitScale returns the scale of a limit that has units, and how many of the scale's smallest unit make one of the limit's.
-func limitScale(name string) (*scale, int64) {
+// limitUnit returns the parser and the formatter of a limit that is a whole number; both are nil for a rate.
+func limitUnit(name string) (read func(string) (int64, error), write func(int64) string) {
 	switch {
+	case strings.HasSuffix(name, "_per_sec"), strings.HasSuffix(name, "_burst"):
+		return nil, nil
 	case strings.HasSuffix(name, "_bytes"):
-		return &sizes, 1
+		return parse.Bytes, parse.FormatBytes
 	case strings.HasSuffix(name, "_seconds"), strings.HasSuffix(name, "_s"):
-		return &milliseconds, 1000
+		return parse.Seconds, parse.FormatSeconds
 	case strings.HasSuffix(name, "_ms"):
-		return &milliseconds, 1
+		return parse.Milliseconds, parse.FormatMilliseconds
 	}
-	return nil, 1
+	return parse.Count, func(n int64) string { return strconv.FormatInt(n, 10) }
 }
 
 // unsetWord says what null means for a limit.
@@ -49,25 +48,19 @@ func parseLimit(name, text string) (*float64, error) {
 		return nil, nil
 	}
 	var value float64
-	switch s, per := limitScale(name); {
-	case dottedThousands.MatchString(text):
-		return nil, fmt.Errorf("%s: %s is ambiguous: write %s or %[2]s0", name, text, strings.Replace(text, ".", "", 1))
-	case plainNumber.MatchString(text):
-		value, _ = strconv.ParseFloat(strings.ReplaceAll(text, "_", ""), 64) // overflow gives +Inf, refused below
-	case s != nil:
-		n, err := s.parse(text)
-		if err != nil {
-			return nil, fmt.Errorf("%s: %w", name, err)
-		}
-		value = float64(n) / float64(per)
-	default:
-		return nil, fmt.Errorf("%s: %q is neither a number such as 5000 nor %q", name, text, unsetWord(name))
+	var err error
+	if read, _ := limitUnit(name); read != nil {
+		var n int64
+		n, err = read(text)
+		value = float64(n)
+	} else {
+		value, err = parse.Rate(text)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w; to unset the limit, write %q", name, err, unsetWord(name))
 	}
 	if value > maxLimit {
 		return nil, fmt.Errorf("%s: %s is too large", name, text)
-	}
-	if isRate := strings.HasSuffix(name, "_per_sec") || strings.HasSuffix(name, "_burst"); !isRate && value != math.Trunc(value) {
-		return nil, fmt.Errorf("%s: %s is not a whole number in the limit's unit", name, text)
 	}
 	return &value, nil
 }
@@ -77,14 +70,10 @@ func formatLimit(name string, value *float64) string {
 	if value == nil {
 		return unsetWord(name)
 	}
-	if s, per := limitScale(name); s != nil {
-		return s.format(int64(*value) * per)
+	if _, write := limitUnit(name); write != nil {
+		return write(int64(*value))
 	}
-	text := cell(*value)
-	if dottedThousands.MatchString(text) {
-		text += "0"
-	}
-	return text
+	return parse.FormatRate(*value)
 }
 
 // formatLimits returns sorted NAME=VALUE pairs.

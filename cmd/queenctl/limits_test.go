@@ -12,14 +12,14 @@ func TestParseLimit(t *testing.T) {
 		invalid []string
 	}{
 		"max_retained_bytes": {
-			map[string]float64{"20GiB": 20 << 30, "20 gb": 20e9, "1.5Mi": 3 << 19, "1.1kB": 1100, "4096": 4096, "0": 0},
-			[]string{"20G", "1,5GiB", "1.500MB", "0.1KiB", "-1", "7d", "GiB", "1GiB 1GiB", "99999999999TiB", ""},
+			map[string]float64{"20GiB": 20 << 30, "20 gb": 20e9, "1.5Mi": 3 << 19, "1.1kB": 1100, "4096": 4096, "0": 0, "1.1 GiB": 1181116006},
+			[]string{"20G", "1,5GiB", "1.500MB", "-1", "7d", "GiB", "1GiB 1GiB", "99999999999TiB", ""},
 		},
 		"max_retention_seconds": {
 			map[string]float64{"7d": 604800, "1h30m": 5400, "2 days": 172800, "0.5h": 1800, "60": 60},
 			[]string{"1M", "1h30", "1500ms", "1:30", "1y"},
 		},
-		"max_queues":      {map[string]float64{"1_000": 1000, "1e6": 1e6, "010": 10, "5.0": 5}, []string{"1.000", "1,000", "1 000", "1.5", "0x10", "off", "1e999"}},
+		"max_queues":      {map[string]float64{"1_000": 1000, "1e6": 1e6, "010": 10, "5.0": 5, "1,000": 1000, "10k": 1e4}, []string{"1.000", "1,5", "1.5", "0x10", "off", "1e999"}},
 		"max_req_per_sec": {map[string]float64{"0.125": 0.125}, []string{"NaN", "inf", "100/min"}},
 		"req_burst":       {nil, []string{"unlimited"}},
 	} {

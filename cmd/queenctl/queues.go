@@ -93,7 +93,7 @@ func (a *app) configureCommand() *cobra.Command {
 	f := cmd.Flags()
 	f.Var(ifGiven(&o.Namespace, verbatim), "namespace", "`name` of the namespace")
 	f.Var(ifGiven(&o.Task, verbatim), "task", "`name` of the task")
-	f.Var(ifGiven(&o.RetryLimit, strconv.Atoi), "retry-limit", "`number` of retries before a message becomes a dead letter")
+	f.Var(ifGiven(&o.RetryLimit, parseInt), "retry-limit", "`number` of retries before a message becomes a dead letter")
 	f.Var(ifGiven(&o.LeaseTime, parseSeconds), "lease", "`duration` of a lease")
 	f.Var(ifGiven(&o.DelayedProcessing, parseSeconds), "delay", "deliver a message only after this `duration`")
 	f.Var(ifGiven(&o.WindowBuffer, parseSeconds), "window-buffer", "deliver from a partition only after it was idle for this `duration`")

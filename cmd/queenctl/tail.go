@@ -54,7 +54,8 @@ func (a *app) tailCommand() *cobra.Command {
 	t := &tailer{app: a, next: map[string]int64{}}
 	cmd := command(a.data, "tail QUEUE", "Print a queue's newest messages without consuming them", t.run, a.queueNames())
 	f := cmd.Flags()
-	f.IntVarP(&t.lines, "lines", "n", 10, "number of `messages` to print")
+	t.lines = 10
+	f.VarP(parsed(&t.lines, parseInt), "lines", "n", "number of `messages` to print (default 10)")
 	f.BoolVar(&t.all, "all", false, "print every retained message")
 	f.BoolVarP(&t.follow, "follow", "f", false, "keep printing new messages")
 	f.StringVarP(&t.partition, "partition", "p", "", "read only the partition with this `name`")

@@ -2,101 +2,27 @@ package main
 
 import (
 	"fmt"
-	"math/big"
-	"regexp"
-	"slices"
 	"strconv"
-	"strings"
 	"time"
+
+	"github.com/queengate/queengate/internal/parse"
 )
-
-// A scale parses and formats whole quantities with units.
-type scale struct {
-	example string
-	units   []unit // largest first
-}
-
-// A unit is written with its first name and read by any, in any case.
-type unit struct {
-	factor int64
-	names  []string
-}
-
-func named(factor int64, names ...string) unit { return unit{factor, names} }
-
-var (
-	sizes = scale{"a size in whole bytes, such as 512KiB, 20GiB or 1.5GB", []unit{
-		named(1<<40, "TiB", "Ti"), named(1e12, "TB"), named(1<<30, "GiB", "Gi"), named(1e9, "GB"),
-		named(1<<20, "MiB", "Mi"), named(1e6, "MB"), named(1<<10, "KiB", "Ki"), named(1e3, "kB"), named(1, "B", "bytes"),
-	}}
-	milliseconds = scale{"a duration such as 250ms, 90s, 1h30m or 7d", []unit{
-		named(86400e3, "d", "day", "days"), named(3600e3, "h", "hour", "hours"), named(60e3, "m", "min", "minute", "minutes"),
-		named(1e3, "s", "sec", "second", "seconds"), named(1, "ms"),
-	}}
-
-	quantityTerm = regexp.MustCompile(`^(\d+(?:_\d+)*(?:\.\d+)?)\s*([A-Za-z]*)\s*`)
-	// 1.500 is fifteen hundred in much of the world.
-	dottedThousands = regexp.MustCompile(`^[1-9]\d{0,2}\.\d{3}$`)
-)
-
-// parse reads a quantity such as "20GiB" or "1h30m". The result is exact: nothing is rounded.
-func (s scale) parse(text string) (int64, error) {
-	rest := strings.TrimSpace(text)
-	if rest == "0" {
-		return 0, nil
-	}
-	invalid := fmt.Errorf("%q is not %s", text, s.example)
-	sum, allowed := new(big.Rat), s.units
-	for {
-		term := quantityTerm.FindStringSubmatch(rest)
-		if term == nil || dottedThousands.MatchString(term[1]) || term[2] == "M" { // M could mean months or millions
-			return 0, invalid
-		}
-		i := slices.IndexFunc(allowed, func(u unit) bool {
-			return slices.ContainsFunc(u.names, func(name string) bool { return strings.EqualFold(name, term[2]) })
-		})
-		n, ok := new(big.Rat).SetString(strings.ReplaceAll(term[1], "_", ""))
-		if i < 0 || !ok {
-			return 0, invalid
-		}
-		sum.Add(sum, n.Mul(n, big.NewRat(allowed[i].factor, 1)))
-		if rest, allowed = rest[len(term[0]):], allowed[i+1:]; rest == "" {
-			break
-		}
-	}
-	if !sum.IsInt() {
-		return 0, invalid
-	}
-	if !sum.Num().IsInt64() {
-		return 0, fmt.Errorf("%q is too large", text)
-	}
-	return sum.Num().Int64(), nil
-}
-
-// format writes n exactly, in the largest unit that divides it.
-func (s scale) format(n int64) string {
-	if n == 0 {
-		return "0"
-	}
-	u := s.units[slices.IndexFunc(s.units, func(u unit) bool { return n%u.factor == 0 })]
-	return strconv.FormatInt(n/u.factor, 10) + u.names[0]
-}
 
 // roundedSize formats a measured size for a table.
 func roundedSize(n int64) string {
-	for _, u := range sizes.units {
-		if n >= u.factor && strings.HasSuffix(u.names[0], "iB") {
-			return fmt.Sprintf("%.1f%s", float64(n)/float64(u.factor), u.names[0])
+	for i, name := range []string{"TiB", "GiB", "MiB", "KiB"} {
+		if size := int64(1) << (40 - 10*i); n >= size {
+			return fmt.Sprintf("%.1f%s", float64(n)/float64(size), name)
 		}
 	}
-	return sizes.format(n)
+	return parse.FormatBytes(n)
 }
 
+// parseDuration reads a duration for the server, which counts milliseconds.
 func parseDuration(text string) (time.Duration, error) {
-	ms, err := milliseconds.parse(text)
-	d := time.Duration(ms) * time.Millisecond
-	if d.Milliseconds() != ms {
-		return 0, fmt.Errorf("%q is too long", text)
+	d, err := parse.Duration(text)
+	if d%time.Millisecond != 0 {
+		return 0, fmt.Errorf("%q is not a whole number of milliseconds", text)
 	}
 	return d, err
 }
@@ -110,12 +36,26 @@ func parseSeconds(text string) (time.Duration, error) {
 	return d, err
 }
 
-func parsePositive(text string) (int, error) {
-	n, err := strconv.Atoi(text)
-	if err != nil || n < 1 {
-		return 0, fmt.Errorf("%q is not a whole number above 0", text)
+// parseInt reads a count or a negative number. The command or the server checks the range.
+func parseInt(text string) (int, error) {
+	if n, err := strconv.Atoi(text); err == nil {
+		return n, nil
 	}
-	return n, nil
+	n, err := parse.Count(text)
+	return int(n), err
+}
+
+func parsePositive(text string) (int, error) { return positive(parse.Count)(text) }
+
+// positive returns a parser that also refuses 0, which requests use for "not given".
+func positive(read func(string) (int64, error)) func(string) (int, error) {
+	return func(text string) (int, error) {
+		n, err := read(text)
+		if err == nil && n == 0 {
+			err = fmt.Errorf("%q is not above 0", text)
+		}
+		return int(n), err
+	}
 }
 
 // parsePast reads a time, or a duration before now.

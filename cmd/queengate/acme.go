@@ -18,6 +18,7 @@ import (
 
 	"github.com/queengate/queengate/internal/conf"
 	"github.com/queengate/queengate/internal/dnsname"
+	"github.com/queengate/queengate/internal/parse"
 	"github.com/queengate/queengate/internal/rfc2136"
 	"github.com/queengate/queengate/tls"
 )
@@ -121,7 +122,7 @@ func (c *config) acme() (tls.ACMEConfig, error) {
 	require(slices.Contains(a.Challenges, challengeALPN) || slices.Contains(a.Challenges, challengeHTTP) && c.HTTP != "",
 		"acme.challenges: want tls-alpn-01, or http-01 with an http address")
 	for _, host := range a.Hosts {
-		_, err := dnsname.Parse(host)
+		_, err := parse.Domain(host)
 		require(err == nil, "acme.hosts: %q: %v", host, err)
 	}
 	domains, hosts := c.acmeNames()
@@ -160,7 +161,7 @@ func (a *acmeConfig) dnsProvider() (certmagic.DNSProvider, error) {
 func (c *config) acmeNames() (domains, hosts []string) {
 	filter := func(texts []string, allowInternal bool) (names []string) {
 		for _, text := range texts {
-			name, err := dnsname.Parse(strings.TrimPrefix(text, "."))
+			name, err := parse.Domain(strings.TrimPrefix(text, "."))
 			if err == nil && (allowInternal || !certmagic.SubjectIsInternal(name) && !dnsname.Within(name, "svc")) {
 				names = append(names, name)
 			}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/queengate/queengate/internal/conf"
 	"github.com/queengate/queengate/internal/datadir"
 	"github.com/queengate/queengate/internal/textfile"
 	"github.com/queengate/queengate/wire"
@@ -22,13 +23,16 @@ const maxOperatorTTL = 12 * time.Hour
 // runOperatorToken prints the headers with which an operator asks a broker in tenancy mode, for `curl -H @-`.
 func runOperatorToken(_ context.Context, in *invocation) error {
 	var keyFile, cell, tenant, access string
-	var ttl time.Duration
+	ttl := 10 * time.Minute
 	c, err := in.load(func(fs *flag.FlagSet) {
 		fs.StringVar(&keyFile, "cell-key", "", "`file` with the cell's private key; without one, that of the data folder of `up`")
 		fs.StringVar(&cell, "cell", demoCell, "`slug` of the cell")
 		fs.StringVar(&tenant, "tenant", "", "`id` of the tenant to act as (broker_tenant of bootstrap); omit for cell-wide routes")
 		fs.StringVar(&access, "access", wire.AccessAdmin.String(), "`level`: admin, or internal for the routes that gateways use")
-		fs.DurationVar(&ttl, "ttl", 10*time.Minute, "token lifetime")
+		fs.Func("ttl", "`duration` for which the token is valid (default 10m)", func(text string) (err error) {
+			ttl, err = conf.ParseDuration(text)
+			return err
+		})
 	})
 	if err != nil {
 		return err

@@ -14,6 +14,7 @@ import (
 	"github.com/queengate/queengate/broker/seal"
 	"github.com/queengate/queengate/internal/conf"
 	"github.com/queengate/queengate/internal/memory"
+	"github.com/queengate/queengate/internal/parse"
 	"github.com/queengate/queengate/internal/pg"
 	"github.com/queengate/queengate/plans"
 )
@@ -241,8 +242,8 @@ func settings(c *config) *conf.Set {
 
 func (c *gatewayConfig) declare(s *conf.Set) {
 	s.Section("gateway", "Gateway.", "up", "gateway")
-	s.List(&c.Domains, "domains", "Suffixes under which the first label of a host names a cluster; without one, any suffix.")
-	s.List(&c.SharedHosts, "shared_hosts", "Hosts on which the credential, not the host name, selects the cluster.", conf.Env("QUEEN_PROXY_SHARED_HOSTS"))
+	s.ListOf(&c.Domains, "domains", "Suffixes under which the first label of a host names a cluster; without one, any suffix.", parse.HostSuffix)
+	s.ListOf(&c.SharedHosts, "shared_hosts", "Hosts on which the credential, not the host name, selects the cluster: names or IP addresses, without a scheme or port.", parse.Host, conf.Env("QUEEN_PROXY_SHARED_HOSTS"))
 	conf.Int(s, &c.MaxBodyBytes, "max_body_bytes", "Largest request body, whatever the plan says.", 1<<10, 1<<30, conf.Env("QUEEN_PROXY_MAX_BODY_BYTES"))
 	conf.Int(s, &c.MaxConns, "max_conns", "Open client connections.", 16, 1_000_000, conf.Env("QUEEN_EDGE_MAX_CONNS"))
 	conf.Int(s, &c.MaxInFlight, "max_in_flight", "Concurrent requests to brokers, excluding long polls. Beyond it acks go before pops and pops before pushes, and tenants are weighted by their plans' request rates.", 1, 1_000_000)

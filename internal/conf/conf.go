@@ -15,6 +15,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/queengate/queengate/internal/parse"
 )
 
 // Prefix of our environment variables: the setting broker.pool_size is QUEENGATE_BROKER_POOL_SIZE.
@@ -177,12 +179,23 @@ func ParseBool(v string) (bool, error) {
 	return false, errors.New("want true or false")
 }
 
-// Int declares a whole number from low to high.
+// Int declares a whole number from low to high. If its key ends in _bytes or _mb, it may be written as a size with a unit.
 func Int[N ~int | ~int32 | ~int64](s *Set, p *N, key, doc string, low, high N, opts ...Option) {
-	bound := fmt.Sprintf("%d..%d", low, high)
+	bound, read := fmt.Sprintf("%d..%d", low, high), parse.Count
+	switch {
+	case strings.HasSuffix(key, "_bytes"):
+		bound, read = parse.FormatBytes(int64(low))+".."+parse.FormatBytes(int64(high)), parse.Bytes
+	case strings.HasSuffix(key, "_mb"):
+		read = parse.Mebibytes
+	}
 	s.add(key, doc, bound, func(v string) error {
-		n, err := strconv.ParseInt(strings.TrimSpace(v), 10, 64)
-		if err != nil || n < int64(low) || n > int64(high) {
+		n, err := strconv.ParseInt(strings.TrimSpace(v), 10, 64) // only settings can be negative
+		if err != nil {
+			if n, err = read(v); err != nil {
+				return err
+			}
+		}
+		if n < int64(low) || n > int64(high) {
 			return errors.New("want " + bound)
 		}
 		*p = N(n)
@@ -203,13 +216,24 @@ func (s *Set) Float(p *float64, key, doc string, low, high float64, opts ...Opti
 	}, func() string { return strconv.FormatFloat(*p, 'g', -1, 64) }, opts)
 }
 
-// Duration declares a time span from low to high, written like 90s or 1m30s.
+// ParseDuration is parse.Duration, and also takes the rest of Go's syntax, such as 1.500s, which settings files may hold.
+func ParseDuration(v string) (time.Duration, error) {
+	if d, err := time.ParseDuration(strings.TrimSpace(v)); err == nil {
+		return d, nil
+	}
+	return parse.Duration(v)
+}
+
+// Duration declares a time span from low to high, written like 90s, 1m30s or 7d.
 func (s *Set) Duration(p *time.Duration, key, doc string, low, high time.Duration, opts ...Option) {
-	bound := fmt.Sprintf("%s..%s", low, high)
+	bound := parse.FormatDuration(low) + ".." + parse.FormatDuration(high)
 	s.add(key, doc, bound, func(v string) error {
-		d, err := time.ParseDuration(strings.TrimSpace(v))
-		if err != nil || d < low || d > high {
-			return errors.New("want " + bound + ", with its unit")
+		d, err := ParseDuration(v)
+		if err != nil {
+			return err
+		}
+		if d < low || d > high {
+			return errors.New("want " + bound)
 		}
 		*p = d
 		return nil
@@ -218,12 +242,22 @@ func (s *Set) Duration(p *time.Duration, key, doc string, low, high time.Duratio
 
 // List declares texts, separated by commas or written as a YAML list.
 func (s *Set) List(p *[]string, key, doc string, opts ...Option) {
+	s.ListOf(p, key, doc, func(item string) (string, error) { return item, nil }, opts...)
+}
+
+// ListOf is List for entries that read checks and normalizes.
+func (s *Set) ListOf(p *[]string, key, doc string, read func(string) (string, error), opts ...Option) {
 	s.add(key, doc, "a list", func(v string) error {
 		*p = nil
 		for item := range strings.SplitSeq(v, ",") {
-			if item = strings.TrimSpace(item); item != "" {
-				*p = append(*p, item)
+			if item = strings.TrimSpace(item); item == "" {
+				continue
 			}
+			value, err := read(item)
+			if err != nil {
+				return fmt.Errorf("%q: %w", item, err)
+			}
+			*p = append(*p, value)
 		}
 		return nil
 	}, func() string { return strings.Join(*p, ",") }, opts)

@@ -130,7 +130,7 @@ func TestEveryProblemIsReportedWithKeyValueBoundAndOrigin(t *testing.T) {
 		"environment QUEENGATE_QUOTA_SLOT: no such setting",
 		"list.a: no such setting (c.yaml line 7)",
 		"quota.addr = nowhere: want host:port, or off (flag --addr)",
-		"quota.grace = 1h: want 0s..1m0s, with its unit (environment QUEENGATE_QUOTA_GRACE)",
+		"quota.grace = 1h: want 0..1m (environment QUEENGATE_QUOTA_GRACE)",
 		"quota.grace: set twice (c.yaml line 6)",
 		"quota.mode = maybe: want one of enforce, off (c.yaml line 4)",
 		"quota.password: open /nonexistent: no such file or directory (environment QUEENGATE_QUOTA_PASSWORD_FILE)",

@@ -1,30 +1,12 @@
-// Package dnsname validates the host names that certificates are ordered for, and looks up their ownership records.
+// Package dnsname compares host names and looks up their DNS records.
 package dnsname
 
 import (
 	"context"
-	"errors"
 	"net"
-	"regexp"
 	"strings"
 	"sync/atomic"
-
-	"golang.org/x/net/idna"
 )
-
-// The last label starts with a letter, which rules out IP addresses.
-var hostName = regexp.MustCompile(`^([a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?\.)+[a-z]([a-z0-9-]{0,61}[a-z0-9])?$`)
-
-// Parse returns a host name in lower-case ASCII (Punycode), without a trailing dot.
-func Parse(text string) (string, error) {
-	if len(text) <= 1024 { // bounds the work of the conversion
-		name, err := idna.Lookup.ToASCII(text)
-		if name = strings.TrimSuffix(name, "."); err == nil && len(name) <= 253 && hostName.MatchString(name) {
-			return name, nil
-		}
-	}
-	return "", errors.New("want a host name such as queue.example.com, not a URL, port, wildcard or IP address")
-}
 
 // Within reports whether name is domain or lies below it.
 func Within(name, domain string) bool { return name == domain || strings.HasSuffix(name, "."+domain) }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/queengate/queengate/internal/dnsname"
+	"github.com/queengate/queengate/internal/parse"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -47,7 +48,7 @@ func listDomains(c *call) (wire.List[wire.Domain], error) {
 }
 
 func getDomain(c *call) (wire.Domain, error) {
-	name, err := dnsname.Parse(c.r.PathValue("domain"))
+	name, err := parse.Domain(c.r.PathValue("domain"))
 	if err != nil {
 		return wire.Domain{}, notFound("domain")
 	}
@@ -59,7 +60,7 @@ func readDomain(c *call, name string) (wire.Domain, error) {
 }
 
 func addDomain(c *call, in wire.DomainCreate) (wire.Domain, error) {
-	name, err := dnsname.Parse(in.Name)
+	name, err := parse.Domain(in.Name)
 	switch {
 	case err != nil:
 		return wire.Domain{}, badField("name", "%v", err)

@@ -57,12 +57,12 @@ var mayImport = map[string][]string{
 	"quota/internal/limit":     {"plans", "quota/meter", "wire"},
 	"quota/internal/redispipe": {},
 	"quota/meter":              {"internal/datadir", "internal/pg", "internal/spool"}, // what is not saved is in the data folder
-	"proxy":                    {"proxy/...", "plans", "quota/...", "wire", "internal/deadlines", "internal/demand", "internal/refusals", "internal/fair", "internal/httpkit", "internal/obs", "internal/tracing"},
+	"proxy":                    {"proxy/...", "plans", "quota/...", "wire", "internal/deadlines", "internal/demand", "internal/refusals", "internal/fair", "internal/httpkit", "internal/obs", "internal/parse", "internal/tracing"},
 	"proxy/internal/upstream":  {"plans", "wire", "internal/deadlines", "internal/httpkit", "internal/multiplex", "internal/tracing"},
 	"proxy/login":              {"proxy/auth", "wire", "internal/pg"},
 	"proxy/auth":               {"plans", "wire", "internal/bearer", "internal/pg"},
 	"proxy/wipe":               {"plans", "wire", "internal/pg"},
-	"proxy/control":            {"proxy", "proxy/auth", "proxy/login", "plans", "quota", "quota/meter", "wire", "internal/demand", "internal/refusals", "internal/webhook", "internal/dnsname", "internal/pg"},
+	"proxy/control":            {"proxy", "proxy/auth", "proxy/login", "plans", "quota", "quota/meter", "wire", "internal/demand", "internal/refusals", "internal/webhook", "internal/dnsname", "internal/parse", "internal/pg"},
 	"broker":                   {"broker/...", "mesh", "wire", "internal/bearer", "internal/deadlines", "internal/fair", "internal/httpkit", "internal/multiplex", "internal/obs", "internal/small", "internal/spool", "internal/tracing"},
 	"broker/store":             {"broker/segment", "wire", "internal/pg"},
 	"broker/fuse":              {"broker/store", "broker/segment", "wire", "internal/fair", "internal/pg", "internal/tracing"},
@@ -94,7 +94,7 @@ var mayImport = map[string][]string{
 	"cmd/queengate":           {"..."},
 	"engine":                  {"broker", "client", "internal/cell", "internal/pg"},
 	"internal/cell":           {"broker", "broker/store", "internal/pg", "internal/spool", "migrations"},
-	"cmd/queenctl":            {"client/...", "wire", "internal/datadir", "internal/obs"},
+	"cmd/queenctl":            {"client/...", "wire", "internal/datadir", "internal/obs", "internal/parse"},
 	"client/control":          {"wire"},
 	// Tests only: they hold the files for operators against the program.
 	"deploy": {"..."},
@@ -103,7 +103,8 @@ var mayImport = map[string][]string{
 	"internal/bearer": {},
 	// Both sides share what is scarce among tenants.
 	"internal/fair":              {},
-	"internal/conf":              {"internal/textfile"},
+	"internal/conf":              {"internal/parse", "internal/textfile"},
+	"internal/parse":             {},
 	"internal/demand":            {"plans", "quota", "wire"},
 	"internal/refusals":          {"plans", "wire"},
 	"internal/textfile":          {},

@@ -1,0 +1,22 @@
+import { expect, test } from '@playwright/test';
+import { readFileSync } from 'node:fs';
+import { parseBytes, parseCount, parseDomain, parseMilliseconds, parseRate, parseSeconds } from '../src/lib/parse';
+
+/** Each name has a table in internal/parse/testdata, which the Go parser passes too. */
+const parsers: Record<string, (text: string) => unknown> = {
+  count: parseCount,
+  rate: parseRate,
+  seconds: parseSeconds,
+  milliseconds: parseMilliseconds,
+  bytes: parseBytes,
+  domain: parseDomain,
+};
+
+for (const [name, parse] of Object.entries(parsers)) {
+  test(`${name} is read as the server reads it`, () => {
+    const file = new URL(`../../../internal/parse/testdata/${name}.json`, import.meta.url);
+    const table = JSON.parse(readFileSync(file, 'utf8')) as { valid: object; invalid: Record<string, string> };
+    for (const [text, value] of Object.entries(table.valid)) expect(parse(text), text).toBe(value);
+    for (const [text, error] of Object.entries(table.invalid)) expect(() => parse(text), text).toThrow(error);
+  });
+}
