@@ -22,9 +22,16 @@ type UsageAnswer struct {
 // TenantUsage is what a tenant occupies, as of ComputedAt on the database's clock.
 type TenantUsage struct {
 	Tenant        uuid.UUID `json:"tenant"`
-	RetainedBytes int64     `json:"retained_bytes"` // raw payload bytes
+	RetainedBytes int64     `json:"retained_bytes"` // what the storage limit counts
 	Queues        int64     `json:"queues"`
 	ComputedAt    time.Time `json:"computed_at"`
+	KVBytes       int64     `json:"kv_bytes,omitzero"` // only with MeterQuestion.Meter
+}
+
+// MeterQuestion extends UsageQuestion by what only billing needs. Older brokers ignore the extension.
+type MeterQuestion struct {
+	Tenants []uuid.UUID `json:"tenants"`
+	Meter   bool        `json:"meter"`
 }
 
 // NamesPage answers GET /internal/v1/tenants/:tenant/names?limit=&after_queue=&after_partition=: the tenant's queues

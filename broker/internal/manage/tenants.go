@@ -21,8 +21,8 @@ const maxUsageTenants = 10_000
 // tenantUsage returns the storage and queue count of each requested tenant, in order.
 func (api *API) tenantUsage(x *httpapi.Exchange) error {
 	var req struct {
-		Tenants []uuid.UUID `json:"tenants"`
-		Levels  bool        `json:"levels"`
+		wire.MeterQuestion
+		Levels bool `json:"levels"`
 	}
 	if err := json.Unmarshal(x.Ctx.PostBody(), &req); err != nil || len(req.Tenants) > maxUsageTenants {
 		return wire.Errorf(wire.InvalidRequest, `bad body: want {"tenants":[…]} with at most %d UUIDs`, maxUsageTenants)
@@ -38,6 +38,9 @@ func (api *API) tenantUsage(x *httpapi.Exchange) error {
 	used, err := api.DB.Usage(ctx, req.Tenants)
 	if err != nil {
 		return err
+	}
+	if db, ok := api.DB.(meterStore); ok && req.Meter {
+		return meterTenants(ctx, x, db, &req.MeterQuestion, used)
 	}
 	x.Reply(fasthttp.StatusOK, func(dst []byte) []byte {
 		dst = append(dst, `{"tenants":[`...)

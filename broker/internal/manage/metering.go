@@ -1,0 +1,31 @@
+package manage
+
+import (
+	"context"
+
+	"github.com/google/uuid"
+
+	"github.com/queengate/queengate/broker/internal/httpapi"
+	"github.com/queengate/queengate/broker/store"
+	"github.com/queengate/queengate/wire"
+)
+
+// meterStore is optional, because Store is part of an exported interface.
+type meterStore interface {
+	KVBytes(ctx context.Context, tenants []uuid.UUID) (map[uuid.UUID]int64, error)
+}
+
+// meterTenants responds with the tenants' usage and with what only billing needs.
+func meterTenants(ctx context.Context, x *httpapi.Exchange, db meterStore, req *wire.MeterQuestion, used []store.Usage) error {
+	kv, err := db.KVBytes(ctx, req.Tenants)
+	if err != nil {
+		return err
+	}
+	answer := wire.UsageAnswer{Tenants: make([]wire.TenantUsage, len(used))}
+	for i, u := range used {
+		answer.Tenants[i] = wire.TenantUsage{
+			Tenant: u.Tenant, RetainedBytes: u.RetainedBytes, Queues: u.Queues, ComputedAt: u.ComputedAt, KVBytes: kv[u.Tenant],
+		}
+	}
+	return x.JSON(answer)
+}
