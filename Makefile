@@ -93,8 +93,8 @@ test/e2e: ## only the end-to-end tests, with the race detector: the real binary,
 	@scripts/need.sh cc $(TEST_PROGRAMS)
 	$(RACE) -timeout 20m ./test/e2e
 
-compat: ## check compatibility with the previous release
-	@scripts/need.sh postgres
+compat: ## check compatibility with every release
+	@scripts/need.sh postgres redis knot
 	scripts/compat.sh
 
 rel-test: ## the self-tests of the reliability harness (deploy/rel, a separate module)
@@ -148,7 +148,7 @@ generate: ## regenerate the tables in docs/reference
 	go test ./plans -run '^TestDashboardLimitsAreUpToDate$$' -update
 
 baseline: ## with a release: record its schema and statements, which the next one must not break
-	$(TESTENV) go test ./broker/store -run '^TestTheBaselineIsRecorded$$' -baseline
+	$(TESTENV) go test ./broker/store -run '^TestTheBaselineIsRecorded$$' -baseline $$(git rev-parse --short=7 HEAD)
 
 verify: ## fail when formatting or something generated is stale
 	@out=$$($(TOOL) gofumpt -l -extra $$(git ls-files --cached --others --exclude-standard '*.go')); \

@@ -1,22 +1,29 @@
 #!/usr/bin/env bash
-# Checks this tree against the last release: the exported Go API, then routes, settings, metrics and stored data.
+# Checks this tree against every release: the exported Go API, then routes, settings, metrics and stored data.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-release=02adfe1
-git cat-file -e "$release^{commit}" || { echo "commit $release is missing: run git fetch --unshallow" >&2; exit 1; }
-old=$(mktemp -d)
-trap 'rm -rf "$old"' EXIT
-git archive "$release" | tar -x -C "$old"
-
+# Oldest first: a release's position is the version of its stored formats.
+releases=(02adfe1 528cc83)
+work=$(mktemp -d)
+trap 'rm -rf "$work"' EXIT
 apidiff=$(go tool -modfile=tools/go.mod -n apidiff)
-for dir in . deploy/rel; do
-	module=$(go -C "$dir" list -m)
-	(cd "$old/$dir" && "$apidiff" -m -w "$old/api" "$module")
-	# apidiff exits with 0 whatever it finds.
-	broken=$(cd "$dir" && "$apidiff" -m -incompatible "$old/api" "$module" 2> >(grep -v '^Ignoring internal' >&2))
-	[ -z "$broken" ] || { printf 'incompatible changes to %s since %s:\n%s\n' "$module" "$release" "$broken" >&2; exit 1; }
+trees=()
+
+for release in "${releases[@]}"; do
+	git cat-file -e "$release^{commit}" || { echo "commit $release is missing: run git fetch --unshallow" >&2; exit 1; }
+	old=$work/$release
+	mkdir "$old"
+	git archive "$release" | tar -x -C "$old"
+	for dir in . deploy/rel; do
+		module=$(go -C "$dir" list -m)
+		(cd "$old/$dir" && "$apidiff" -m -w "$old/api" "$module")
+		# apidiff exits with 0 whatever it finds.
+		broken=$(cd "$dir" && "$apidiff" -m -incompatible "$old/api" "$module" 2> >(grep -v '^Ignoring internal' >&2))
+		[ -z "$broken" ] || { printf 'incompatible changes to %s since %s:\n%s\n' "$module" "$release" "$broken" >&2; exit 1; }
+	done
+	go -C "$old" build -o . ./cmd/...
+	trees+=("$old")
 done
 
-go -C "$old" build -o queengate ./cmd/queengate
-QUEENGATE_TEST_RELEASE=$old go test -tags compat -run '^TestRelease' ./test/e2e
+QUEENGATE_TEST_RELEASES=$(IFS=:; echo "${trees[*]}") scripts/testenv.sh go test -tags compat -run '^TestRelease' ./test/e2e

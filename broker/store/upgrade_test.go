@@ -27,14 +27,30 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// The baseline is the release before this one: its database with a little of everything in it, and the statements of its
-// brokers. `make baseline` records both anew; that is done once, with a release (docs/adr/0007-old-and-new-side-by-side.md).
-var record = flag.Bool("baseline", false, "record the schema and the statements as those of the release before")
+// A baseline records a release: its database with a little of everything in it, and the statements of its brokers.
+// `make baseline` adds one when releasing (docs/adr/0007-old-and-new-side-by-side.md).
+var record = flag.String("baseline", "", "record the schema and the statements as those of this release")
 
-const (
-	baselineSchema     = "../../migrations/testdata/broker.sql"
-	baselineStatements = "testdata/statements.json"
-)
+func baselineSchema(release string) string {
+	return "../../migrations/testdata/broker-" + release + ".sql"
+}
+func baselineStatements(release string) string { return "testdata/statements-" + release + ".json" }
+
+// forBaselines runs a test with each recorded release.
+func forBaselines(t *testing.T, test func(t *testing.T, release string)) {
+	t.Parallel()
+	files, err := filepath.Glob(baselineStatements("*"))
+	if err != nil || len(files) == 0 {
+		t.Fatalf("no baseline is recorded: %v", err)
+	}
+	for _, file := range files {
+		_, release, _ := strings.Cut(strings.TrimSuffix(file, ".json"), "-")
+		t.Run(release, func(t *testing.T) {
+			t.Parallel()
+			test(t, release)
+		})
+	}
+}
 
 // oldStatement is a statement of the release before: its text, and the types that its broker sends and expects.
 type oldStatement struct {
@@ -44,7 +60,7 @@ type oldStatement struct {
 }
 
 func TestTheBaselineIsRecorded(t *testing.T) {
-	if !*record {
+	if *record == "" {
 		t.Skip("make baseline does it")
 	}
 	w := newWorld(t)
@@ -53,7 +69,8 @@ func TestTheBaselineIsRecorded(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	dump := exec.Command(filepath.Join(bins.Dir, "pg_dump"), "--no-owner", "--no-privileges", "--inserts", "--rows-per-insert=50", "-d", w.pool.Config().ConnString())
+	dsn, _, _ := strings.Cut(w.pool.Config().ConnString(), " idle_in_transaction") // a session setting, which libpq refuses
+	dump := exec.Command(filepath.Join(bins.Dir, "pg_dump"), "--no-owner", "--no-privileges", "--inserts", "--rows-per-insert=50", "-d", dsn)
 	text, err := dump.Output()
 	if err != nil {
 		t.Fatal(err)
@@ -74,7 +91,7 @@ func TestTheBaselineIsRecorded(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for path, text := range map[string]string{baselineSchema: schema.String(), baselineStatements: string(golden) + "\n"} {
+	for path, text := range map[string]string{baselineSchema(*record): schema.String(), baselineStatements(*record): string(golden) + "\n"} {
 		if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 			t.Fatal(err)
 		}
@@ -163,9 +180,9 @@ func describeOn(ctx context.Context, conn *pgx.Conn, sql string) (d oldStatement
 }
 
 // before returns a database as the release before left it.
-func before(t *testing.T) *pgx.Conn {
+func before(t *testing.T, release string) *pgx.Conn {
 	t.Helper()
-	schema, err := os.ReadFile(baselineSchema)
+	schema, err := os.ReadFile(baselineSchema(release))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -183,9 +200,9 @@ func before(t *testing.T) *pgx.Conn {
 	return conn
 }
 
-func oldStatements(t *testing.T) (all []oldStatement) {
+func oldStatements(t *testing.T, release string) (all []oldStatement) {
 	t.Helper()
-	text, err := os.ReadFile(baselineStatements)
+	text, err := os.ReadFile(baselineStatements(release))
 	if err == nil {
 		err = json.Unmarshal(text, &all)
 	}
@@ -201,13 +218,16 @@ func oldStatements(t *testing.T) (all []oldStatement) {
 // While a cell is upgraded its brokers are of two releases on one schema, the newer one. What the older ones say must
 // mean there what it meant before: same types, same columns, same effects as far as arguments of nothing show them.
 func TestBrokersOfTheReleaseBeforeWorkOnThisSchema(t *testing.T) {
-	t.Parallel()
+	forBaselines(t, statementsStillWork)
+}
+
+func statementsStillWork(t *testing.T, release string) {
 	ctx := t.Context()
-	old, upgraded := before(t), before(t)
+	old, upgraded := before(t, release), before(t, release)
 	if err := migrations.Apply(ctx, upgraded.Config(), migrations.Broker); err != nil {
 		t.Fatal(err)
 	}
-	for _, s := range oldStatements(t) {
+	for _, s := range oldStatements(t, release) {
 		now, err := describeOn(ctx, upgraded, s.SQL)
 		if err != nil {
 			t.Errorf("a statement of the release before does not go any more: %v\n%s", err, s.SQL)
@@ -279,9 +299,10 @@ func nothing(t *testing.T, of string) string {
 }
 
 // What the release before stored is still there, and this release reads it.
-func TestTheDataOfTheReleaseBeforeIsKept(t *testing.T) {
-	t.Parallel()
-	conn := before(t)
+func TestTheDataOfTheReleaseBeforeIsKept(t *testing.T) { forBaselines(t, dataIsKept) }
+
+func dataIsKept(t *testing.T, release string) {
+	conn := before(t, release)
 	counts := func() map[string]int64 {
 		out := map[string]int64{}
 		rows, err := conn.Query(t.Context(), "SELECT relname FROM pg_class WHERE relnamespace = 'queen'::regnamespace AND relkind = 'r'")

@@ -93,11 +93,8 @@ func startACME(t *testing.T, dsn, challenge string, env ...string) *acmeFleet {
 	f := &acmeFleet{fleet: &fleet{t: t}, dns: dnstest.New(t), secure: three(), ops: three()}
 	plain := three()
 	f.port80, f.port443 = newBalancer(t, plain...), newBalancer(t, f.secure...)
-	rootFile := f.startPebble()
-	f.env = append(env, "QUEENGATE_POSTGRES_DSN="+dsn, "QUEENGATE_POSTGRES_CONTROL_POOL=3", "QUEENGATE_POSTGRES_BROKER_POOL=4",
-		"QUEENGATE_GATEWAY_DOMAINS=queues.example", "QUEENGATE_ACME_EMAIL=ops@queues.example",
-		"QUEENGATE_ACME_CA=https://"+f.ca.Addr().String()+"/dir", "QUEENGATE_ACME_CA_ROOT_FILE="+rootFile,
-		"QUEENGATE_ACME_RESOLVERS="+f.dns.Server, "QUEENGATE_ACME_EAB_KEY_ID=test", "QUEENGATE_ACME_EAB_HMAC_KEY="+eabKey)
+	f.env = append(env, "QUEENGATE_POSTGRES_DSN="+dsn, "QUEENGATE_POSTGRES_CONTROL_POOL=3", "QUEENGATE_POSTGRES_BROKER_POOL=4")
+	f.env = append(f.env, f.acmeSettings(f.startPebble())...)
 	if challenge == "dns-01" {
 		f.env = append(f.env, "QUEENGATE_ACME_DNS_PROVIDER=rfc2136", "QUEENGATE_ACME_RFC2136_SERVER="+f.dns.Server,
 			"QUEENGATE_ACME_RFC2136_KEY_NAME="+f.dns.KeyName, "QUEENGATE_ACME_RFC2136_SECRET="+f.dns.Secret)
@@ -133,6 +130,15 @@ func startACME(t *testing.T, dsn, challenge string, env ...string) *acmeFleet {
 	})
 	f.up.exec(t, `UPDATE queengate.acme_locks SET expires_at = now()`) // as a crashed holder leaves them
 	return f
+}
+
+// acmeSettings point a gateway at Pebble and Knot.
+func (f *acmeFleet) acmeSettings(rootFile string) []string {
+	return []string{
+		"QUEENGATE_GATEWAY_DOMAINS=queues.example", "QUEENGATE_ACME_EMAIL=ops@queues.example",
+		"QUEENGATE_ACME_CA=https://" + f.ca.Addr().String() + "/dir", "QUEENGATE_ACME_CA_ROOT_FILE=" + rootFile,
+		"QUEENGATE_ACME_RESOLVERS=" + f.dns.Server, "QUEENGATE_ACME_EAB_KEY_ID=test", "QUEENGATE_ACME_EAB_HMAC_KEY=" + eabKey,
+	}
 }
 
 // startPebble returns the file with the root of Pebble's own HTTPS certificate.

@@ -23,18 +23,31 @@ import (
 	"github.com/queengate/queengate/internal/testkit/launch"
 )
 
-// released returns a path in the source tree of the last release, where scripts/compat.sh has built its binary.
-func released(t *testing.T, name string) string {
-	dir := os.Getenv("QUEENGATE_TEST_RELEASE")
-	if dir == "" {
-		t.Fatal("QUEENGATE_TEST_RELEASE is not set: run make compat")
+// release is the source tree of a release, in which scripts/compat.sh has built its programs.
+type release string
+
+func (r release) server() string { return filepath.Join(string(r), "queengate") }
+
+// forReleases runs a test with each release whose stored formats have at least this version.
+func forReleases(t *testing.T, format int, test func(*testing.T, release)) {
+	t.Parallel()
+	trees := filepath.SplitList(os.Getenv("QUEENGATE_TEST_RELEASES"))
+	if len(trees) < format {
+		t.Fatal("QUEENGATE_TEST_RELEASES names too few releases: run make compat")
 	}
-	return filepath.Join(dir, name)
+	for _, tree := range trees[format-1:] {
+		t.Run(filepath.Base(tree), func(t *testing.T) {
+			t.Parallel()
+			test(t, release(tree))
+		})
+	}
 }
+
+const releaseEncryptionKey = "QUEENGATE_BROKER_ENCRYPTION_KEY=0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef"
 
 func startRelease(t *testing.T, binary, dir string) *system {
 	t.Helper()
-	s, err := startBinary(binary, []string{"QUEENGATE_BROKER_ENCRYPTION_KEY=" + strings.Repeat("0123456789abcdef", 4)}, dir)
+	s, err := startBinary(binary, []string{releaseEncryptionKey}, dir)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -67,7 +80,7 @@ func commandOutput(t *testing.T, name string, args ...string) string {
 }
 
 // publicNames lists, by kind, the names that users of a release can depend on.
-func publicNames(t *testing.T, binary, source, settingsPage string) map[string][]string {
+func publicNames(t *testing.T, binary, source string) map[string][]string {
 	names := map[string][]string{}
 	add := func(kind, pattern, text string) {
 		names[kind] = append(names[kind], regexp.MustCompile(pattern).FindAllString(text, -1)...)
@@ -92,7 +105,7 @@ func publicNames(t *testing.T, binary, source, settingsPage string) map[string][
 	for _, command := range []string{"up", "gateway", "broker", "migrate", "bootstrap", "operator-token"} {
 		add("flag of "+command, `(?m)^ +--?[a-z-]+`, commandOutput(t, binary, command, "--help"))
 	}
-	add("setting", "(?m)^\\| `[a-z_.]+`|`[A-Z][A-Z_0-9]+`", commandOutput(t, "cat", filepath.Join(source, settingsPage)))
+	add("setting", "(?m)^\\| `[a-z_.]+`|`[A-Z][A-Z_0-9]+`", commandOutput(t, "find", filepath.Join(source, "docs"), "-name", "config.md", "-exec", "cat", "{}", "+"))
 	rows, _ := s.db.Query(t.Context(), `SELECT oid::regprocedure || ' ' || coalesce(pg_get_function_result(oid), '')
 		FROM pg_proc WHERE pronamespace::regnamespace::text IN ('queen', 'queengate')`)
 	var err error
@@ -102,10 +115,11 @@ func publicNames(t *testing.T, binary, source, settingsPage string) map[string][
 	return names
 }
 
-func TestReleasedNamesStillExist(t *testing.T) {
-	t.Parallel()
-	today := publicNames(t, bin, "../..", "docs/reference/config.md")
-	for kind, names := range publicNames(t, released(t, "queengate"), released(t, "."), "docs/config.md") {
+func TestReleasedNamesStillExist(t *testing.T) { forReleases(t, 1, releasedNamesStillExist) }
+
+func releasedNamesStillExist(t *testing.T, rel release) {
+	today := publicNames(t, bin, "../..")
+	for kind, names := range publicNames(t, rel.server(), string(rel)) {
 		if len(names) == 0 {
 			t.Errorf("found no %s in the release", kind)
 		}
@@ -117,10 +131,11 @@ func TestReleasedNamesStillExist(t *testing.T) {
 	}
 }
 
-func TestReleasedDataOpens(t *testing.T) {
-	t.Parallel()
+func TestReleasedDataOpens(t *testing.T) { forReleases(t, 1, releasedDataOpens) }
+
+func releasedDataOpens(t *testing.T, rel release) {
 	dir := dataDir(t)
-	old := startRelease(t, released(t, "queengate"), dir)
+	old := startRelease(t, rel.server(), dir)
 	c := old.newCluster(t, `{}`)
 	maintenance := func(on bool) {
 		_, token, _ := strings.Cut(commandOutput(t, bin, "operator-token", "--data", dir), ":")
@@ -180,10 +195,11 @@ func TestReleasedDataOpens(t *testing.T) {
 	}
 }
 
-func TestReleasedGatewaySnapshotOpens(t *testing.T) {
-	t.Parallel()
+func TestReleasedGatewaySnapshotOpens(t *testing.T) { forReleases(t, 1, releasedGatewaySnapshotOpens) }
+
+func releasedGatewaySnapshotOpens(t *testing.T, rel release) {
 	dir, gatewayDir := dataDir(t), t.TempDir()
-	s := startRelease(t, released(t, "queengate"), dir)
+	s := startRelease(t, rel.server(), dir)
 	c := s.newCluster(t, `{"max_batch_items":1}`)
 	gateway := func(binary string) (*launch.Process, string) {
 		ctx, cancel := launch.Deadline(time.Minute)
@@ -197,7 +213,7 @@ func TestReleasedGatewaySnapshotOpens(t *testing.T) {
 		t.Cleanup(p.Kill)
 		return p, "http://" + addr
 	}
-	old, _ := gateway(released(t, "queengate"))
+	old, _ := gateway(rel.server())
 	eventually(t, time.Minute, "the snapshot file is written", func() bool {
 		_, err := os.Stat(filepath.Join(gatewayDir, "control.book"))
 		return err == nil
@@ -216,8 +232,9 @@ func TestReleasedGatewaySnapshotOpens(t *testing.T) {
 }
 
 // During a rolling upgrade, and after a rollback, the release reads segments, dead letters and spool records written today.
-func TestReleaseReadsTodaysMessages(t *testing.T) {
-	t.Parallel()
+func TestReleaseReadsTodaysMessages(t *testing.T) { forReleases(t, 1, releaseReadsTodaysMessages) }
+
+func releaseReadsTodaysMessages(t *testing.T, rel release) {
 	dir := dataDir(t)
 	c := startRelease(t, bin, dir).newCluster(t, `{}`)
 	c.call(t, "POST", "/api/v1/configure", m{"queue": "secret", "options": m{"encryptionEnabled": true}}).shows(t, 200)
@@ -237,7 +254,7 @@ func TestReleaseReadsTodaysMessages(t *testing.T) {
 	}
 	c.stop(t)
 
-	c.system = startRelease(t, released(t, "queengate"), dir)
+	c.system = startRelease(t, rel.server(), dir)
 	for q, want := range stored {
 		r := c.call(t, "GET", "/api/v1/pop/queue/"+q+"?"+fromStart+"release", nil)
 		r.shows(t, 200, headers)
@@ -253,9 +270,12 @@ func TestReleaseReadsTodaysMessages(t *testing.T) {
 }
 
 func TestReleaseWritesTheSamePlainSegments(t *testing.T) {
-	t.Parallel()
+	forReleases(t, 1, releaseWritesTheSamePlainSegments)
+}
+
+func releaseWritesTheSamePlainSegments(t *testing.T, rel release) {
 	dir := dataDir(t)
-	c := startRelease(t, released(t, "queengate"), dir).newCluster(t, `{}`)
+	c := startRelease(t, rel.server(), dir).newCluster(t, `{}`)
 	c.push(t, items("release", "p", "id", 3))
 	c.stop(t)
 	c.system = startRelease(t, bin, dir)
