@@ -4,6 +4,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/queengate/queengate/broker/internal/batch"
+	"github.com/queengate/queengate/internal/fair"
 )
 
 // backlogs are the families of what waits, by class. None has a tenant as a label: how many wait is a number, who they
@@ -32,17 +33,20 @@ func newBacklogs(b *Broker) *backlogs {
 					Refused: s.Refused + shared.Refused, Turns: s.Turns + shared.Turns,
 				}
 			},
-			"response": func() batch.Backlog {
-				s := b.responses.Stats()
-				return batch.Backlog{Pending: s.Waiting, Tenants: s.Owners, Refused: s.Refused, Turns: s.Turns}
-			},
-			"provision": func() batch.Backlog { return b.provisions.Backlog() },
+			"request":    func() batch.Backlog { return backlogOf(b.resources.Requests.Stats()) },
+			"connection": func() batch.Backlog { return backlogOf(b.connections.Stats()) },
+			"response":   func() batch.Backlog { return backlogOf(b.responses.Stats()) },
+			"provision":  func() batch.Backlog { return b.provisions.Backlog() },
 		},
 		pending: desc("pending_calls", "Calls that wait for the database's answer; of transactions, for a place; of new partitions, for their turn; of responses, for memory."),
 		tenants: desc("pending_tenants", "Tenants they are from."),
 		refused: desc("overloads_total", "Calls refused because their tenant's backlog was full."),
 		turns:   desc("turns_total", "Round-robin switches between tenants."),
 	}
+}
+
+func backlogOf(s fair.PlacesStats) batch.Backlog {
+	return batch.Backlog{Pending: s.Waiting, Tenants: s.Owners, Refused: s.Refused, Turns: s.Turns}
 }
 
 // Describe implements prometheus.Collector.

@@ -33,6 +33,7 @@ import (
 	"github.com/queengate/queengate/broker/internal/authn"
 	"github.com/queengate/queengate/broker/internal/batch"
 	"github.com/queengate/queengate/broker/internal/cache"
+	"github.com/queengate/queengate/broker/internal/dbwork"
 	"github.com/queengate/queengate/broker/internal/dlq"
 	"github.com/queengate/queengate/broker/internal/ephemeral"
 	"github.com/queengate/queengate/broker/internal/hint"
@@ -114,6 +115,8 @@ type Broker struct {
 	transactions *fair.Places[uuid.UUID] // in the database
 	bundles      *transactionBundles
 	responses    *httpapi.ResponseBudget // memory of responses with payloads
+	connections  *dbwork.Connections
+	resources    *httpapi.Resources
 	deadLetters  *dlq.API
 	provisions   *batch.Provisioner
 	weights      *fair.Weights[uuid.UUID] // of tenants, as the gateways' tokens state them
@@ -157,6 +160,7 @@ func New(log *slog.Logger, deps Deps, cfg Config) *Broker {
 	b.cfg.Fuse.Weigh = b.weights.Of
 	b.transactions = fair.NewPlaces(maxTransactions, 1, maxVisitors, b.weights.Of)
 	b.responses = &httpapi.ResponseBudget{Bytes: fair.NewBytes[uuid.UUID](b.cfg.ResponseBudgetBytes), Wait: b.cfg.responseWait}
+	b.initScheduling()
 	b.provisions = batch.NewProvisioner(maxVisitors, httpapi.DBTimeout, b.weights.Of, b.provision)
 	b.park = park.New(b.cfg.MaxParked)
 	b.scopes = newScopes()
@@ -256,7 +260,7 @@ func (b *Broker) Run(ctx context.Context) error {
 		return fmt.Errorf("broker: %w", err)
 	}
 	// The loops outlive the requests: those in flight still push, claim and wait.
-	loops, stopLoops := context.WithCancel(context.WithoutCancel(ctx))
+	loops, stopLoops := context.WithCancel(b.connections.Attach(context.WithoutCancel(ctx)))
 	var wg sync.WaitGroup
 	fail := make(chan error, 8)
 	start := func(name string, f func(context.Context) error) {
@@ -267,9 +271,9 @@ func (b *Broker) Run(ctx context.Context) error {
 		})
 	}
 	b.ephemeral.Advertise(ln.Addr())
-	start("ephemeral", b.ephemeral.Run)
+	start("ephemeral", cellWide(b.ephemeral.Run))
 	start("fuser", b.fuser.Run)
-	start("feed", b.runFeed)
+	start("feed", cellWide(b.runFeed))
 	start("sweep", b.runSweep)
 	if m := b.deps.Mesh; m != nil {
 		start("mesh", func(ctx context.Context) error { return m.Run(ctx, b.hear) })
@@ -278,11 +282,11 @@ func (b *Broker) Run(ctx context.Context) error {
 	if b.deps.Spool != nil {
 		start("spool", b.runDrain)
 	}
-	start("kv", b.kv.Run)
-	start("redrives", b.deadLetters.RunRedrives)
-	start("timers", b.timers.Run)
-	start("janitor", b.janitor.Run)
-	start("history", func(ctx context.Context) error { return b.history.Run(ctx, ln.Addr()) })
+	start("kv", cellWide(b.kv.Run))
+	start("redrives", cellWide(b.deadLetters.RunRedrives))
+	start("timers", cellWide(b.timers.Run))
+	start("janitor", cellWide(b.janitor.Run))
+	start("history", cellWide(func(ctx context.Context) error { return b.history.Run(ctx, ln.Addr()) }))
 	if j := b.cfg.JWT; j != nil && j.Keys != nil {
 		start("keys of tokens", j.Keys.Run)
 	}

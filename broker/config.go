@@ -67,6 +67,7 @@ type Config struct {
 	LeaseCacheBytes   int64          // 64 MiB of what was delivered under which lease; negative: nothing is
 
 	ResponseBudgetBytes int64         // 128 MiB of payload being read and sent at once, shared among tenants
+	cores               int           // that fair scheduling assumes; those of this process
 	responseWait        time.Duration // 15 s for a share of it: half of what a gateway waits for a response
 
 	// ResultsInRequestOrder lists the results of a transaction as its operations were sent, instead of pushes first.
@@ -105,6 +106,7 @@ func (c Config) withDefaults() Config {
 	}
 	set(&c.ResponseBudgetBytes, 128<<20)
 	set(&c.responseWait, 15*time.Second)
+	set(&c.cores, usableCores())
 	set(&c.redrivePause, time.Second)
 	set(&c.SegmentCacheBytes, 64<<20)
 	set(&c.LeaseCacheBytes, 64<<20)

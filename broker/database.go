@@ -10,7 +10,6 @@ import (
 	"github.com/queengate/queengate/broker/internal/browse"
 	"github.com/queengate/queengate/broker/internal/dlq"
 	"github.com/queengate/queengate/broker/internal/history"
-	"github.com/queengate/queengate/broker/internal/httpapi"
 	"github.com/queengate/queengate/broker/internal/manage"
 	"github.com/queengate/queengate/broker/internal/stats"
 	"github.com/queengate/queengate/broker/janitor"
@@ -55,13 +54,13 @@ type Store interface {
 	PendingOf(ctx context.Context, partitions []int64, groups []string, delay []time.Duration) ([]store.Pending, error)
 }
 
-// guarded wraps a statement so that it has the usual timeout and fails at once while the database hangs.
+// guarded wraps a shared commit so that it has the usual timeout and fails at once while the database hangs.
 func guarded[In, Out any](b *Broker, run func(context.Context, In) (Out, error)) func(In) (Out, error) {
 	return func(in In) (none Out, err error) {
 		if err := b.unanswered(); err != nil {
 			return none, err
 		}
-		ctx, cancel := httpapi.DBContext()
+		ctx, cancel := sharedDBContext()
 		defer cancel()
 		return run(ctx, in)
 	}
@@ -69,9 +68,12 @@ func guarded[In, Out any](b *Broker, run func(context.Context, In) (Out, error))
 
 // provision finds partitions and creates the missing ones.
 func (b *Broker) provision(tenant uuid.UUID, pairs []store.Pair, caps store.Caps) ([]store.Partition, error) {
-	return guarded(b, func(ctx context.Context, pairs []store.Pair) ([]store.Partition, error) {
-		return b.db.Provision(ctx, tenant, pairs, caps)
-	})(pairs)
+	if err := b.unanswered(); err != nil {
+		return nil, err
+	}
+	ctx, cancel := b.resources.DBContext(tenant)
+	defer cancel()
+	return b.db.Provision(ctx, tenant, pairs, caps)
 }
 
 func (b *Broker) claimBatch(ctx context.Context, claims []store.Claim) ([][]store.Claimed, error) {
@@ -85,7 +87,7 @@ func (b *Broker) ackBatch(ctx context.Context, groups []store.AckGroup) ([]store
 // queue returns a queue from the cache or the database, or nil if it does not exist.
 func (b *Broker) queue(tenant uuid.UUID, name string) (*store.Queue, error) {
 	return b.names.Queue(tenant, name, func() (*store.Queue, error) {
-		ctx, cancel := httpapi.DBContext()
+		ctx, cancel := b.resources.DBContext(tenant)
 		defer cancel()
 		return b.db.LookupQueue(ctx, tenant, name)
 	})

@@ -62,7 +62,7 @@ func (b *Broker) expect(ctx *fasthttp.RequestCtx) (status int) {
 
 // refuseOnHead answers a request that is refused for its credential, and does nothing to any other.
 func (b *Broker) refuseOnHead(ctx *fasthttp.RequestCtx) {
-	x := httpapi.NewExchange(ctx, b.responses)
+	x := httpapi.NewExchange(ctx, b.resources)
 	var denied error
 	if x.Route, denied = b.judge(&ctx.Request.Header, ctx.URI().PathOriginal(), x.Begin); denied == nil {
 		return

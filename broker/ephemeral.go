@@ -9,6 +9,7 @@ type EphemeralConfig = ephemeral.Config
 func (b *Broker) newEphemeral() *ephemeral.Service {
 	db, _ := b.db.(ephemeral.Store)
 	return ephemeral.New(ephemeral.Deps{
-		DB: db, Log: b.log, Registry: b.deps.Registry, Paused: b.paused, MaxWaiting: b.cfg.MaxParked, PopTimeout: b.cfg.PopTimeout,
+		DB: db, DBContext: b.resources.DBContext, Log: b.log, Registry: b.deps.Registry, Paused: b.paused,
+		MaxWaiting: b.cfg.MaxParked, PopTimeout: b.cfg.PopTimeout,
 	}, b.cfg.Ephemeral)
 }

@@ -244,6 +244,7 @@ func (b *Broker) readFeed(ctx context.Context, window time.Duration, now time.Ti
 		b.lookAgain(m.Tenant, m.Queue, m.Group)
 	}
 	for _, c := range b.feed.news(changes, now) {
+		b.seen(c.Tenant, now) // it may use another broker, but the database is the same
 		b.park.Mark(c.Tenant, c.Queue, c.PartitionID, c.LastOffset, 0)
 	}
 	return nil

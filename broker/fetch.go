@@ -70,10 +70,17 @@ func (f *fetching) read() (err error) {
 	if len(f.req.Entries) == 0 {
 		return nil
 	}
-	ctx, cancel := httpapi.DBContext()
+	ctx, cancel := f.x.DBContext()
 	defer cancel()
 	f.ranges, err = f.b.db.FetchRanges(ctx, f.x.Caller.Tenant, f.req.Entries, maxFetchRecords, maxFetchTotal)
 	return err
+}
+
+func (f *fetching) readInTurn() error {
+	if err := f.x.TakeTurn(); err != nil {
+		return err
+	}
+	return f.read()
 }
 
 // enough reports whether the wait is over: the bytes asked for are there, or an entry is in error.
@@ -109,9 +116,10 @@ func (f *fetching) wait(until time.Time) error {
 	gone := f.gone()
 	for {
 		// What landed before the watch began is found here, what lands from here on is heard.
-		if err := f.read(); err != nil || f.enough() {
+		if err := f.readInTurn(); err != nil || f.enough() {
 			return err
 		}
+		f.x.EndTurn()
 		switch w.Wait(until, gone) {
 		case park.Ready:
 		case park.Full:
@@ -123,7 +131,7 @@ func (f *fetching) wait(until time.Time) error {
 			httpkit.WriteNoContent(f.x.Ctx)
 			return nil
 		default:
-			return f.read()
+			return f.readInTurn()
 		}
 		if f.req.MinBytes > 1 {
 			pause := time.NewTimer(fetchPause)
@@ -166,7 +174,7 @@ func (f *fetching) answer() error {
 	if err := f.x.ReserveResponse(f.memory()); err != nil {
 		return err
 	}
-	opened, err := f.b.openAll(f.ranges)
+	opened, err := f.b.openAll(f.x, f.ranges)
 	if err != nil {
 		return err
 	}
@@ -227,7 +235,7 @@ func (b *Broker) cutRecords(tenant uuid.UUID, e *wire.FetchEntry, r *store.Range
 
 // openAll opens the segments of all ranges, which are of one life of the database: those that are not in the cache after one statement that reads their bytes.
 // A segment that retention has removed meanwhile is missing.
-func (b *Broker) openAll(ranges []store.Range) (map[cache.SegmentKey]*segment.Reader, error) {
+func (b *Broker) openAll(x *httpapi.Exchange, ranges []store.Range) (map[cache.SegmentKey]*segment.Reader, error) {
 	opened := map[cache.SegmentKey]*segment.Reader{}
 	asked := map[cache.SegmentKey]struct{}{}
 	var missing []store.SegmentKey
@@ -248,7 +256,7 @@ func (b *Broker) openAll(ranges []store.Range) (map[cache.SegmentKey]*segment.Re
 	if len(missing) == 0 {
 		return opened, nil
 	}
-	ctx, cancel := httpapi.DBContext()
+	ctx, cancel := x.DBContext()
 	defer cancel()
 	blobs, err := b.db.Blobs(ctx, ranges[0].Life, missing)
 	if err != nil {
@@ -278,7 +286,7 @@ func (b *Broker) partitionsChanged(x *httpapi.Exchange) error {
 	if err != nil {
 		return err
 	}
-	ctx, cancel := httpapi.DBContext()
+	ctx, cancel := x.DBContext()
 	defer cancel()
 	answer := wire.ChangedAnswer{Entries: make([]wire.ChangedResult, len(entries))}
 	if answer.SafeTime, answer.Degraded, err = b.db.SafeTime(ctx); err != nil {

@@ -132,7 +132,7 @@ func (s *gauges) cellTotals() (store.Totals, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if time.Since(s.asked) >= totalsShared {
-		ctx, cancel := context.WithTimeout(context.Background(), totalsLimit)
+		ctx, cancel := context.WithTimeout(sharedWork, totalsLimit)
 		defer cancel()
 		s.cell, s.err = s.b.db.CellTotals(ctx)
 		s.asked = time.Now()

@@ -17,7 +17,7 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// routes returns a handler for every Op of wire.Routes.
+// routes returns a handler for every Op of wire.Routes, each under fair scheduling.
 func (b *Broker) routes() httpapi.Routes {
 	management := &manage.API{
 		DB: b.db, Log: b.log, Keys: b.cfg.Encryption, ConfigureMode: b.cfg.ConfigureMode, DefaultTenant: DefaultTenant,
@@ -38,7 +38,7 @@ func (b *Broker) routes() httpapi.Routes {
 	} {
 		maps.Copy(all, group)
 	}
-	return all
+	return b.scheduled(all)
 }
 
 // coreRoutes returns the handlers of the data path and of this process's own state.
@@ -81,7 +81,7 @@ func (b *Broker) serve(ctx *fasthttp.RequestCtx) {
 		httpkit.SetRequestID(&ctx.Response.Header, x.RequestID)
 	} else {
 		b.metrics.inFlight.Add(1)
-		x = httpapi.NewExchange(ctx, b.responses)
+		x = httpapi.NewExchange(ctx, b.resources)
 	}
 	defer func() {
 		if !x.Parked {

@@ -91,7 +91,7 @@ func (b *Broker) openScope(s *scope) error {
 	if s.generation.Load() != 0 {
 		return nil
 	}
-	ctx, cancel := httpapi.DBContext()
+	ctx, cancel := b.resources.DBContext(s.Tenant)
 	defer cancel()
 	found, err := b.db.ScopeQueues(ctx, []store.Scope{s.Scope})
 	if err != nil {
@@ -174,7 +174,7 @@ func (b *Broker) scanScope(s *scope, ring *park.Ring, group string, seed store.S
 			ids = append(ids, id)
 		}
 	}
-	ctx, cancel := httpapi.DBContext()
+	ctx, cancel := b.resources.DBContext(s.Tenant)
 	defer cancel()
 	conflates, err := b.db.RegisterScope(ctx, s.Scope, group, seed)
 	if err != nil {

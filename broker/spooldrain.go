@@ -12,7 +12,6 @@ import (
 
 	"github.com/queengate/queengate/broker/fuse"
 	"github.com/queengate/queengate/broker/internal/authn"
-	"github.com/queengate/queengate/broker/internal/httpapi"
 	"github.com/queengate/queengate/broker/segment"
 	"github.com/queengate/queengate/broker/store"
 	"github.com/queengate/queengate/internal/spool"
@@ -85,7 +84,7 @@ func (b *Broker) runDrain(ctx context.Context) error {
 // the outcome of a whole batch unknown.
 func (b *Broker) drainReady() (bool, error) {
 	if b.spooled.away.Load() {
-		ctx, cancel := httpapi.DBContext()
+		ctx, cancel := sharedDBContext()
 		defer cancel()
 		if _, err := b.db.Switches(ctx); err != nil {
 			return false, err
@@ -248,7 +247,7 @@ func (d *drained) settled() error {
 	if !slices.ContainsFunc(d.all, func(r *drainedRecord) bool { return !r.since.IsZero() }) {
 		return nil
 	}
-	ctx, cancel := httpapi.DBContext()
+	ctx, cancel := sharedDBContext()
 	defer cancel()
 	n, err := d.b.db.Lingering(ctx)
 	if err == nil && n > 0 {

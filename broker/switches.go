@@ -5,7 +5,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/queengate/queengate/broker/internal/httpapi"
 	"github.com/queengate/queengate/broker/park"
 	"github.com/queengate/queengate/broker/store"
 	"github.com/queengate/queengate/wire"
@@ -70,7 +69,7 @@ func (b *Broker) look(now time.Time) {
 	if fresh() {
 		return // somebody else has just looked
 	}
-	ctx, cancel := httpapi.DBContext()
+	ctx, cancel := sharedDBContext()
 	defer cancel()
 	asked := time.Now()
 	found, err := b.db.Switches(ctx)
@@ -89,7 +88,7 @@ func (b *Broker) drainOpen() (bool, error) {
 	if s.known.Load() && (!closed || time.Now().UnixNano()-s.seen.Load() < int64(switchesAge)) {
 		return !closed, nil
 	}
-	ctx, cancel := httpapi.DBContext()
+	ctx, cancel := sharedDBContext()
 	defer cancel()
 	asked := time.Now()
 	found, err := b.db.Switches(ctx)

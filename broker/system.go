@@ -25,7 +25,7 @@ func (b *Broker) sharedState(x *httpapi.Exchange) error {
 
 // readSwitches asks the database, past what this broker believes, and obeys what it hears.
 func (b *Broker) readSwitches() (store.Switches, error) {
-	ctx, cancel := httpapi.DBContext()
+	ctx, cancel := sharedDBContext()
 	defer cancel()
 	asked := time.Now()
 	now, err := b.db.Switches(ctx)
@@ -37,7 +37,7 @@ func (b *Broker) readSwitches() (store.Switches, error) {
 
 // setSwitch sets a switch in the database and obeys it here at once; other brokers follow when they hear of it, within two seconds at the latest.
 func (b *Broker) setSwitch(key string, on bool) error {
-	ctx, cancel := httpapi.DBContext()
+	ctx, cancel := sharedDBContext()
 	defer cancel()
 	if err := b.db.SetSwitch(ctx, key, on); err != nil {
 		return err

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/queengate/queengate/broker/internal/dbwork"
 	"github.com/queengate/queengate/broker/segment"
 	"github.com/queengate/queengate/broker/store"
 	"github.com/queengate/queengate/internal/tracing"
@@ -92,11 +93,14 @@ func (w *worker) attempt() {
 	}
 }
 
+// sharedCommit is the context of a flush, which the fuser has filled fairly itself.
+var sharedCommit = dbwork.Shared(context.Background())
+
 // offer pushes parts in one call and applies what comes of it.
 func (w *worker) offer(parts []part) {
 	// No deadline: a committing statement is bounded by the session's statement_timeout and lock_timeout, since a
 	// cancel from our side would make the outcome unknown.
-	ctx := context.Background()
+	ctx := sharedCommit
 	call := w.f.db.PushBundle
 	if w.index < 0 {
 		call = w.f.db.PushBundleWait

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/queengate/queengate/broker/internal/dbwork"
 	"github.com/queengate/queengate/broker/store"
 )
 
@@ -57,7 +58,7 @@ func (f *Fuser) read(ctx context.Context, l *lane, part store.Partition) {
 	if fresh {
 		e.reset(part.DedupWindow)
 	}
-	err := f.fill(ctx, e)
+	err := f.fill(dbwork.ForTenant(ctx, part.Tenant), e)
 	now := time.Now()
 
 	f.mu.Lock()

@@ -304,7 +304,7 @@ FROM queen.cell_totals t`)
 
 // CellTotals reads the totals of the cell: one row.
 func (s *Store) CellTotals(ctx context.Context) (t Totals, err error) {
-	err = s.pool.QueryRow(ctx, cellTotals).Scan(append(t.fields(), &t.DBErrors)...)
+	err = s.queryRow(ctx, "read cell totals", cellTotals).Scan(append(t.fields(), &t.DBErrors)...)
 	if errors.Is(err, pgx.ErrNoRows) {
 		err = nil
 	}

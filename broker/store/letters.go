@@ -216,7 +216,7 @@ func (s *Store) LetterAt(ctx context.Context, tenant, partition uuid.UUID, trans
 
 func (s *Store) letter(ctx context.Context, sql string, args ...any) (*Letter, error) {
 	l, created := new(Letter), (*time.Time)(nil)
-	err := s.pool.QueryRow(ctx, sql, args...).Scan(l.fields(&created)...)
+	err := s.queryRow(ctx, "read dead letter", sql, args...).Scan(l.fields(&created)...)
 	if errors.Is(err, pgx.ErrNoRows) {
 		return nil, nil
 	}

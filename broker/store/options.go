@@ -4,8 +4,9 @@ package store
 type Option func(*options)
 
 type options struct {
-	leaseAsync bool
-	wide       chan struct{} // a slot per wide scan that may run at once
+	leaseAsync        bool
+	requireScheduling bool
+	wide              chan struct{} // a slot per wide scan that may run at once
 }
 
 // maxWideScans bounds the acknowledgements that read far more of the hash sidecar than their batch: they are answered,
@@ -15,6 +16,10 @@ const maxWideScans = 2
 func defaultOptions() options {
 	return options{wide: make(chan struct{}, maxWideScans)}
 }
+
+// RequireScheduling is for the store of a broker. It refuses every call whose context does not come from that broker's
+// fair scheduling, so that new code cannot go around it unnoticed.
+func RequireScheduling() Option { return func(o *options) { o.requireScheduling = true } }
 
 // LeaseAsyncCommit lets a bundle that only grants leases commit without waiting for the disk
 // (QUEENGATE_LEASE_ASYNC_COMMIT). A crash of the database may then forget a lease it granted, and two

@@ -154,7 +154,7 @@ func (s *Store) CountLetters(ctx context.Context, tenant uuid.UUID, f LetterFilt
 func (s *Store) StartRedrive(ctx context.Context, r *Redrive) (*Redrive, error) {
 	f := r.Filter
 	var now time.Time
-	if err := s.pool.QueryRow(ctx, databaseTime).Scan(&now); err != nil {
+	if err := s.queryRow(ctx, "start redrive", databaseTime).Scan(&now); err != nil {
 		return nil, pg.Error("start redrive", err)
 	}
 	if f.Before.IsZero() || f.Before.After(now) {
@@ -167,7 +167,7 @@ func (s *Store) StartRedrive(ctx context.Context, r *Redrive) (*Redrive, error) 
 	}
 	ctx = context.WithoutCancel(ctx) // it commits
 	var started *Redrive
-	err = pg.Tx(ctx, s.pool, func(tx pgx.Tx) error {
+	err = s.inTx(ctx, "start redrive", func(tx pgx.Tx) error {
 		if _, err := tx.Exec(ctx, lockTenant, r.Tenant); err != nil {
 			return err
 		}
@@ -221,7 +221,7 @@ func (s *Store) Redrives(ctx context.Context, tenant uuid.UUID, queue string, st
 
 // Redrive returns a redrive of the tenant, nil when there is none.
 func (s *Store) Redrive(ctx context.Context, tenant, id uuid.UUID) (*Redrive, error) {
-	r, err := scanRedrive(s.pool.QueryRow(ctx, redriveByID, tenant, id))
+	r, err := scanRedrive(s.queryRow(ctx, "read redrive", redriveByID, tenant, id))
 	return orNone(r, "read redrive", err)
 }
 
@@ -277,7 +277,7 @@ func (s *Store) RedrivePage(ctx context.Context, r *Redrive, limit int) ([]Redri
 	if r.Limit > 0 {
 		// Only the holder moves the counters, so they stand still until the page is worked off.
 		var left int
-		if err := s.pool.QueryRow(ctx, redriveLeft, r.ID).Scan(&left); err != nil {
+		if err := s.queryRow(ctx, "read redrive", redriveLeft, r.ID).Scan(&left); err != nil {
 			return nil, pg.Error("read redrive", err)
 		}
 		if limit = min(limit, left); limit <= 0 {

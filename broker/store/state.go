@@ -68,7 +68,7 @@ func (s *Switches) Set(key string, on bool) {
 // Switches reads the operator's switches. The change feed brings them too.
 func (s *Store) Switches(ctx context.Context) (now Switches, err error) {
 	var on []string
-	err = s.pool.QueryRow(ctx, switchesNow).Scan(&on)
+	err = s.queryRow(ctx, "read switches", switchesNow).Scan(&on)
 	return switchesOf(on), pg.Error("read switches", err)
 }
 
@@ -81,7 +81,7 @@ func (s *Store) SetSwitch(ctx context.Context, key string, on bool) error {
 // one.
 func (s *Store) State(ctx context.Context, key string, v any) (bool, error) {
 	var raw json.RawMessage
-	err := s.pool.QueryRow(ctx, stateOf, key).Scan(&raw)
+	err := s.queryRow(ctx, "read state", stateOf, key).Scan(&raw)
 	if errors.Is(err, pgx.ErrNoRows) {
 		return false, nil
 	}

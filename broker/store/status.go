@@ -47,7 +47,7 @@ FROM (SELECT left(d.error, 500) AS error, count(*) AS n FROM queen.log_dlq d WHE
 func (s *Store) DeadLetters(ctx context.Context, tenant uuid.UUID) (d DeadLetterSummary, err error) {
 	var texts []string
 	var counts []int64
-	if err := s.pool.QueryRow(ctx, deadLetterSummary, tenant).Scan(&d.Total, &d.Partitions, &texts, &counts); err != nil {
+	if err := s.queryRow(ctx, "summarize dead letters", deadLetterSummary, tenant).Scan(&d.Total, &d.Partitions, &texts, &counts); err != nil {
 		return d, pg.Error("dead letter summary", err)
 	}
 	for i := range texts {
@@ -159,7 +159,7 @@ FROM queen.queues`)
 
 // CellCounts reads the sizes of the cell.
 func (s *Store) CellCounts(ctx context.Context) (c CellCounts, err error) {
-	err = s.pool.QueryRow(ctx, cellCounts).Scan(&c.Tenants, &c.Queues, &c.Partitions, &c.RetainedBytes)
+	err = s.queryRow(ctx, "count cell", cellCounts).Scan(&c.Tenants, &c.Queues, &c.Partitions, &c.RetainedBytes)
 	return c, pg.Error("cell counts", err)
 }
 
@@ -209,7 +209,7 @@ FROM pg_stat_user_tables t WHERE t.schemaname = 'queen' ORDER BY 2 DESC, 1`)
 // Postgres reads what the database says about itself and about our tables.
 func (s *Store) Postgres(ctx context.Context) (p Postgres, err error) {
 	var reset *time.Time
-	err = s.pool.QueryRow(ctx, postgresStats).Scan(&p.Version, &p.Database, &p.Bytes, &p.Connections, &p.Max, &p.ActiveConnections,
+	err = s.queryRow(ctx, "read postgres statistics", postgresStats).Scan(&p.Version, &p.Database, &p.Bytes, &p.Connections, &p.Max, &p.ActiveConnections,
 		&p.WaitingOnLocks, &p.IdleInTransaction, &p.CacheHitRatio, &p.Commits, &p.Rolls, &p.Deadlocks, &p.TempBytes, &reset, &p.Started)
 	if err != nil {
 		return p, pg.Error("database statistics", err)
@@ -232,16 +232,4 @@ func (s *Store) Postgres(ctx context.Context) (p Postgres, err error) {
 		return err
 	})
 	return p, err
-}
-
-// PoolStats are the sessions of this process.
-type PoolStats struct{ Size, Idle, Active, Max int }
-
-// Pool returns the state of the pool; it asks nobody.
-func (s *Store) Pool() PoolStats {
-	if s.pool == nil {
-		return PoolStats{}
-	}
-	st := s.pool.Stat()
-	return PoolStats{Size: int(st.TotalConns()), Idle: int(st.IdleConns()), Active: int(st.AcquiredConns()), Max: int(st.MaxConns())}
 }

@@ -17,7 +17,6 @@ package store
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"time"
 
@@ -30,7 +29,7 @@ import (
 
 // Store runs every SQL statement on messages, cursors and leases. Safe for concurrent use.
 type Store struct {
-	pool   *pgxpool.Pool
+	pool   *pgxpool.Pool // used in pool.go only
 	strays strays
 	options
 }
@@ -51,19 +50,6 @@ var statements []string
 func statement(sql string) string {
 	statements = append(statements, sql)
 	return sql
-}
-
-// acquire takes a connection, waiting as long as ctx lives. Whatever goes wrong here, nothing was asked yet.
-func (s *Store) acquire(ctx context.Context, op string) (*pgxpool.Conn, error) {
-	conn, err := s.pool.Acquire(ctx)
-	if err == nil {
-		return conn, nil
-	}
-	err = pg.Error(op, err)
-	if we, ok := errors.AsType[*wire.Error](err); ok {
-		we.Outcome = wire.OutcomeNone
-	}
-	return nil, err
 }
 
 // commit runs one committing statement and scans its only row into dest. ctx bounds the wait for a connection.
@@ -102,7 +88,7 @@ func (s *Store) queryIn(ctx context.Context, known Life, op, sql string, args []
 	if known != 0 && known != life {
 		return life, errOtherLife(op)
 	}
-	return life, queryOn(ctx, conn, op, sql, args, each)
+	return life, queryOn(ctx, conn.Conn(), op, sql, args, each)
 }
 
 // queryer is a pool, or a session of one.

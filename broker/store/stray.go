@@ -6,7 +6,6 @@ import (
 	"sync"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/queengate/queengate/internal/pg"
 )
@@ -28,7 +27,7 @@ type stray struct {
 const maxStrays = 1024
 
 // note remembers the session of conn if it is broken. One that has answered, whatever it was, has ended its statement.
-func (s *strays) note(conn *pgxpool.Conn) {
+func (s *strays) note(conn session) {
 	if c := conn.Conn(); c.IsClosed() {
 		s.mu.Lock()
 		defer s.mu.Unlock()

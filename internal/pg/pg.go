@@ -168,9 +168,14 @@ func Tx(ctx context.Context, pool *pgxpool.Pool, f func(pgx.Tx) error) error {
 		return err
 	}
 	defer conn.Release()
+	return TxOn(ctx, conn.Conn(), f)
+}
+
+// TxOn is Tx on a connection that the caller holds.
+func TxOn(ctx context.Context, conn *pgx.Conn, f func(pgx.Tx) error) (err error) {
 	const attempts = 5
 	for range attempts {
-		err = Confirmed(conn.Conn(), pgx.BeginFunc(ctx, conn, f))
+		err = Confirmed(conn, pgx.BeginFunc(ctx, conn, f))
 		if !Retryable(err) {
 			return err
 		}

@@ -71,7 +71,7 @@ func (api *API) listMessages(x *httpapi.Exchange) error {
 		f.Before = after.created.Add(time.Microsecond)
 	}
 	pg := &pager{api: api, tenant: x.Caller.Tenant, withhold: x.Caller.WithholdPayloads, status: status, after: after, skip: skip, limit: limit}
-	ctx, cancel := httpapi.DBContext()
+	ctx, cancel := x.DBContext()
 	defer cancel()
 	if err := pg.run(ctx, f); err != nil {
 		return err
@@ -79,7 +79,7 @@ func (api *API) listMessages(x *httpapi.Exchange) error {
 	if err := x.ReserveResponse(pg.memory()); err != nil {
 		return err
 	}
-	ctx, cancel = httpapi.DBContext() // restart the timeout after waiting for memory
+	ctx, cancel = x.DBContext() // restart the timeout after waiting for memory
 	defer cancel()
 	if err := pg.open(ctx); err != nil {
 		return err

@@ -22,7 +22,7 @@ func (api *API) getMessage(x *httpapi.Exchange) error {
 	if err := x.ReserveResponse(dlq.MaxPageBytes); err != nil {
 		return err
 	}
-	ctx, cancel := httpapi.DBContext()
+	ctx, cancel := x.DBContext()
 	defer cancel()
 	lane, err := api.DB.Lane(ctx, x.Caller.Tenant, at.Partition)
 	if err != nil {
@@ -118,7 +118,7 @@ func (api *API) listDeadMessages(x *httpapi.Exchange, f *store.BrowseFilter, cur
 	if err := x.ReserveResponse(2 * dlq.MaxPageBytes); err != nil {
 		return err
 	}
-	ctx, cancel := httpapi.DBContext()
+	ctx, cancel := x.DBContext()
 	defer cancel()
 	page, more, err := api.DB.Letters(ctx, x.Caller.Tenant, store.LetterFilter{
 		Queue: f.Queue, Partition: f.Partition, From: f.From, Before: f.Before,

@@ -40,7 +40,7 @@ func (api *API) listDeadLetters(x *httpapi.Exchange) error {
 	if err := x.ReserveResponse(MaxPageBytes); err != nil {
 		return err
 	}
-	ctx, cancel := httpapi.DBContext()
+	ctx, cancel := x.DBContext()
 	defer cancel()
 	page, more, err := api.DB.Letters(ctx, x.Caller.Tenant, f, after, limit, skip, MaxPageBytes)
 	if err != nil {
@@ -150,7 +150,7 @@ func (api *API) purgeDeadLetters(x *httpapi.Exchange) error {
 	var deleted int64
 	more := true
 	for more && time.Since(x.Begin) < purgeTime {
-		ctx, cancel := httpapi.DBContext()
+		ctx, cancel := x.DBContext()
 		n, err := api.DB.PurgeLetters(ctx, x.Caller.Tenant, f, int(min(purgeStep, limit-deleted)))
 		cancel()
 		if err != nil {
@@ -184,7 +184,7 @@ func (api *API) deleteMessage(x *httpapi.Exchange) error {
 	if err != nil {
 		return err
 	}
-	ctx, cancel := httpapi.DBContext()
+	ctx, cancel := x.DBContext()
 	defer cancel()
 	n, err := api.DB.DeleteLettersAt(ctx, x.Caller.Tenant, at.Partition, at.TransactionID, group)
 	if err != nil {
@@ -218,7 +218,7 @@ func (api *API) deadLetterMessage(x *httpapi.Exchange) error {
 	if err != nil {
 		return err
 	}
-	ctx, cancel := httpapi.DBContext()
+	ctx, cancel := x.DBContext()
 	defer cancel()
 	lane, err := api.DB.Lane(ctx, x.Caller.Tenant, at.Partition)
 	if err != nil {

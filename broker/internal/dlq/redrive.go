@@ -32,7 +32,7 @@ func (api *API) startRedrive(x *httpapi.Exchange) error {
 	if req.Group == wire.TimerGroup {
 		return wire.Errorf(wire.InvalidRequest, "dead letters of timers cannot be replayed")
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), countWait)
+	ctx, cancel := context.WithTimeout(x.TenantContext(), countWait)
 	defer cancel()
 	if req.DryRun {
 		n, err := api.DB.CountLetters(ctx, x.Caller.Tenant, r.Filter, r.Limit)
@@ -79,7 +79,7 @@ func (api *API) listRedrives(x *httpapi.Exchange) error {
 	if err := q.Err(); err != nil {
 		return err
 	}
-	ctx, cancel := httpapi.DBContext()
+	ctx, cancel := x.DBContext()
 	defer cancel()
 	all, err := api.DB.Redrives(ctx, x.Caller.Tenant, queue, store.RedriveState(state), limit)
 	if err != nil {
@@ -105,7 +105,7 @@ func (api *API) serveRedrive(x *httpapi.Exchange, load func(context.Context, uui
 	if err != nil || len(x.Params[0]) != 36 {
 		return wire.Errorf(wire.NotFound, "Redrive not found")
 	}
-	ctx, cancel := httpapi.DBContext()
+	ctx, cancel := x.DBContext()
 	defer cancel()
 	r, err := load(ctx, x.Caller.Tenant, id)
 	if err != nil {

@@ -32,7 +32,7 @@ func (api *API) replayDeadLetter(x *httpapi.Exchange) error {
 	if err != nil {
 		return err
 	}
-	ctx, cancel := httpapi.DBContext()
+	ctx, cancel := x.DBContext()
 	defer cancel()
 	l, err := api.DB.Letter(ctx, x.Caller.Tenant, id)
 	if err != nil {
@@ -57,7 +57,7 @@ func (api *API) retryMessage(x *httpapi.Exchange) error {
 	if err != nil {
 		return err
 	}
-	ctx, cancel := httpapi.DBContext()
+	ctx, cancel := x.DBContext()
 	defer cancel()
 	l, err := api.DB.LetterAt(ctx, x.Caller.Tenant, at.Partition, at.TransactionID, "")
 	if err != nil {
@@ -93,10 +93,10 @@ func (api *API) replay(x *httpapi.Exchange, l *store.Letter, to store.Pair) erro
 		if err != nil {
 			return replayFailed(x, l.ID, err)
 		}
-		if m.Verified, _, err = api.scanDuplicates(part, m.Letters); err != nil {
+		if m.Verified, _, err = api.scanDuplicates(x.TenantContext(), part, m.Letters); err != nil {
 			return replayFailed(x, l.ID, err)
 		}
-		v, err := api.move(m)
+		v, err := api.move(x.TenantContext(), m)
 		if err != nil {
 			return replayFailed(x, l.ID, err)
 		}
@@ -117,7 +117,7 @@ func (api *API) replay(x *httpapi.Exchange, l *store.Letter, to store.Pair) erro
 // the one it came from, which has ID 0 when it is gone.
 func (api *API) destination(x *httpapi.Exchange, l *store.Letter, to store.Pair) (store.Partition, error) {
 	version := api.Names.Version.Load()
-	ctx, cancel := httpapi.DBContext()
+	ctx, cancel := x.DBContext()
 	defer cancel()
 	var found []store.Partition
 	var err error
@@ -164,7 +164,7 @@ func (api *API) newMove(tenant uuid.UUID, to store.Partition, producer string, l
 
 // scanDuplicates reads the partition's recent transaction ids without a lock, so that the check under the lock covers
 // only newer ones. It returns how far it read and which dead letters are already in the log.
-func (api *API) scanDuplicates(to store.Partition, letters []uuid.UUID) (verified store.Watermark, seen map[uuid.UUID]bool, err error) {
+func (api *API) scanDuplicates(ctx context.Context, to store.Partition, letters []uuid.UUID) (verified store.Watermark, seen map[uuid.UUID]bool, err error) {
 	if to.DedupWindow == 0 {
 		return store.Watermark{}, nil, nil
 	}
@@ -172,7 +172,7 @@ func (api *API) scanDuplicates(to store.Partition, letters []uuid.UUID) (verifie
 	for _, id := range letters {
 		wanted[segment.HashID(store.LetterPrefix+id.String())] = id
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), dedupScanTimeout)
+	ctx, cancel := context.WithTimeout(ctx, dedupScanTimeout)
 	defer cancel()
 	verified, err = api.DB.Sidecar(ctx, to.ID, to.DedupWindow, -1, func(row store.SidecarRow) {
 		for h := row.Hashes; len(h) >= 16; h = h[16:] {
@@ -194,8 +194,8 @@ func (api *API) scanDuplicates(to store.Partition, letters []uuid.UUID) (verifie
 const dedupScanTimeout = 20 * time.Second
 
 // move runs one move and announces the committed messages.
-func (api *API) move(m *store.Move) (store.MoveVerdict, error) {
-	ctx, cancel := httpapi.DBContext()
+func (api *API) move(ctx context.Context, m *store.Move) (store.MoveVerdict, error) {
+	ctx, cancel := context.WithTimeout(ctx, httpapi.DBTimeout)
 	defer cancel()
 	v, err := api.DB.MoveLetters(ctx, m)
 	if err == nil && v.Outcome == store.MoveDone {

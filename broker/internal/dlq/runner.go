@@ -8,6 +8,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/queengate/queengate/broker/internal/dbwork"
 	"github.com/queengate/queengate/broker/internal/httpapi"
 	"github.com/queengate/queengate/broker/seal"
 	"github.com/queengate/queengate/broker/store"
@@ -88,7 +89,7 @@ func (api *API) RunRedrives(ctx context.Context) error {
 			}
 			api.Redrives.add(1)
 			wg.Go(func() {
-				api.redrive(ctx, r)
+				api.redrive(dbwork.ForTenant(ctx, r.Tenant), r)
 				api.Redrives.add(-1)
 				api.Redrives.Wake() // another redrive may be waiting for the slot
 			})
@@ -109,7 +110,7 @@ var errLost = errors.New("redrive claim lost")
 func (api *API) redrive(ctx context.Context, r *store.Redrive) {
 	run := &redriveRun{api: api, r: r, next: time.Now(), renewed: time.Now()}
 	reason, err := run.runWithRetries(ctx)
-	end, cancel := httpapi.DBContext()
+	end, cancel := context.WithTimeout(context.WithoutCancel(ctx), httpapi.DBTimeout)
 	defer cancel()
 	switch {
 	case errors.Is(err, errLost):
@@ -264,7 +265,7 @@ func (run *redriveRun) moveBatch(ctx context.Context, l *partitionBatch) (reason
 	for i := range l.items {
 		ids[i] = l.items[i].ID
 	}
-	verified, seen, err := run.api.scanDuplicates(found[0], ids)
+	verified, seen, err := run.api.scanDuplicates(ctx, found[0], ids)
 	if err != nil {
 		return "", err
 	}
@@ -342,7 +343,7 @@ func (run *redriveRun) move(ctx context.Context, to store.Partition, items []sto
 		return run.moveEach(ctx, to, items)
 	}
 	m.Verified, m.Redrive = verified, run.r
-	v, err := run.api.move(m)
+	v, err := run.api.move(ctx, m)
 	switch {
 	case err != nil:
 		return "", err

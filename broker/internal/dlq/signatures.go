@@ -41,7 +41,7 @@ func (api *API) deadLetterSignatures(x *httpapi.Exchange) error {
 	if queue == "" {
 		return wire.Errorf(wire.InvalidRequest, "queue required")
 	}
-	ctx, cancel := httpapi.DBContext()
+	ctx, cancel := x.DBContext()
 	defer cancel()
 	raw, err := api.DB.LetterSignatures(ctx, x.Caller.Tenant, queue, analysedLetters)
 	if err != nil {

@@ -8,7 +8,6 @@ import (
 
 	"github.com/google/uuid"
 
-	"github.com/queengate/queengate/broker/internal/httpapi"
 	"github.com/queengate/queengate/broker/store"
 	"github.com/queengate/queengate/wire"
 )
@@ -48,7 +47,7 @@ func (s *Service) ownerOf(id uuid.UUID, refresh bool) (owner, error) {
 }
 
 func (s *Service) claim(id uuid.UUID) (o owner, err error) {
-	ctx, cancel := httpapi.DBContext()
+	ctx, cancel := s.deps.DBContext(id)
 	defer cancel()
 	hostname, _ := os.Hostname() // without it the address alone identifies the broker
 	self := store.EphemeralOwner{Epoch: s.epoch, Hostname: hostname, Addr: s.cfg.AdvertiseAddr}

@@ -104,7 +104,7 @@ func (s *Service) configure(x *httpapi.Exchange) error {
 	}
 	c.Options = withDefaults(c.Options, s.cfg.Defaults)
 	return s.atOwner(x, nil, func(t *tenant) error {
-		ctx, cancel := httpapi.DBContext()
+		ctx, cancel := x.DBContext()
 		defer cancel()
 		t.declaring.Lock()
 		defer t.declaring.Unlock()
@@ -141,7 +141,7 @@ func (s *Service) reset(x *httpapi.Exchange) error {
 func (s *Service) delete(x *httpapi.Exchange) error {
 	name := x.Params[0]
 	return s.atOwner(x, nil, func(t *tenant) error {
-		ctx, cancel := httpapi.DBContext()
+		ctx, cancel := x.DBContext()
 		defer cancel()
 		t.declaring.Lock()
 		defer t.declaring.Unlock()

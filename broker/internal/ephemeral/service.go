@@ -45,6 +45,7 @@ type Config struct {
 // Deps is what the service takes from its broker.
 type Deps struct {
 	DB         Store // nil disables the routes
+	DBContext  func(tenant uuid.UUID) (context.Context, context.CancelFunc)
 	Log        *slog.Logger
 	Registry   prometheus.Registerer
 	Paused     func() store.Paused

@@ -32,19 +32,28 @@ const (
 // ErrResponseBudget rejects a request that timed out waiting for response memory.
 var ErrResponseBudget = &wire.Error{Code: wire.BrokerOverloaded, Detail: "too many large responses are being sent; try again", RetryAfter: time.Second}
 
-// ReserveResponse waits for size bytes of the response budget. A request calls it once.
+// ReserveResponse waits for size bytes of the response budget, without holding a turn. A request calls it once.
 func (x *Exchange) ReserveResponse(size int64) error {
-	if size > 0 && !x.budget.Acquire(x.Caller.Tenant, size, x.budget.Wait, nil) {
+	budget := x.resources.Responses
+	if size <= 0 || budget.TryAcquire(x.Caller.Tenant, size) {
+		x.Reserved = size
+		return nil
+	}
+	hadTurn := x.EndTurn()
+	if !budget.Acquire(x.Caller.Tenant, size, budget.Wait, nil) {
 		return ErrResponseBudget
 	}
 	x.Reserved = size
+	if hadTurn {
+		return x.TakeTurn()
+	}
 	return nil
 }
 
 // ReleaseResponse returns the request's reservation, if it has one.
 func (x *Exchange) ReleaseResponse() {
 	if x.Reserved > 0 {
-		x.budget.Resize(x.Caller.Tenant, x.Reserved, 0)
+		x.resources.Responses.Resize(x.Caller.Tenant, x.Reserved, 0)
 		x.Reserved = 0
 	}
 }
@@ -59,7 +68,7 @@ func (x *Exchange) HoldUntilSent() {
 		x.ReleaseResponse()
 		return
 	}
-	x.budget.Resize(x.Caller.Tenant, x.Reserved, size)
+	x.resources.Responses.Resize(x.Caller.Tenant, x.Reserved, size)
 	x.Reserved = size
 	x.Ctx.SetUserValue("response budget", sending{x})
 }

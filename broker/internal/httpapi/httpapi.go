@@ -1,5 +1,5 @@
 // Package httpapi is what the broker's route handlers share: the request state, JSON responses, the response memory
-// budget and the database timeout.
+// budget and fair scheduling.
 package httpapi
 
 import (
@@ -7,9 +7,11 @@ import (
 	"errors"
 	"time"
 
+	"github.com/google/uuid"
 	"github.com/valyala/fasthttp"
 
 	"github.com/queengate/queengate/broker/internal/authn"
+	"github.com/queengate/queengate/internal/fair"
 	"github.com/queengate/queengate/internal/httpkit"
 	"github.com/queengate/queengate/internal/tracing"
 	"github.com/queengate/queengate/wire"
@@ -21,10 +23,7 @@ type Handler func(*Exchange) error
 // Routes holds the handlers of a group of routes.
 type Routes = map[wire.Op]Handler
 
-// DBTimeout limits how long a statement waits for a connection, and the total time of a read.
-const DBTimeout = 5 * time.Second
-
-// DBContext returns the context for one statement. Writes observe it only until they have a connection.
+// DBContext returns a context outside fair scheduling. New code uses Exchange.DBContext or Resources.DBContext.
 func DBContext() (context.Context, context.CancelFunc) {
 	return context.WithTimeout(context.Background(), DBTimeout)
 }
@@ -45,14 +44,15 @@ type Exchange struct {
 	Span        tracing.Span
 	Gone        bool // the client disconnected
 	Parked      bool // detached from its goroutine; the broker resumes it later
-	budget      *ResponseBudget
-	Reserved    int64  // bytes held of the response budget
-	ErrorPrefix []byte // JSON members, each with a trailing comma, that start an error body
+	resources   *Resources
+	turn        *fair.Turn[uuid.UUID] // nil: the request holds none
+	Reserved    int64                 // bytes held of the response budget
+	ErrorPrefix []byte                // JSON members, each with a trailing comma, that start an error body
 }
 
 // NewExchange starts a request and sets its id on the response.
-func NewExchange(ctx *fasthttp.RequestCtx, budget *ResponseBudget) *Exchange {
-	x := &Exchange{Ctx: ctx, budget: budget, Begin: time.Now(), RequestID: httpkit.TakeRequestID(ctx.Request.Header.Peek(wire.HeaderRequestID))}
+func NewExchange(ctx *fasthttp.RequestCtx, resources *Resources) *Exchange {
+	x := &Exchange{Ctx: ctx, resources: resources, Begin: time.Now(), RequestID: httpkit.TakeRequestID(ctx.Request.Header.Peek(wire.HeaderRequestID))}
 	httpkit.SetRequestID(&ctx.Response.Header, x.RequestID)
 	return x
 }
@@ -80,4 +80,10 @@ func (x *Exchange) Reply(status int, fill func(dst []byte) []byte) {
 func DBUnavailable(err error) bool {
 	var e *wire.Error
 	return errors.As(err, &e) && e.Code == wire.DatabaseUnavailable
+}
+
+// Overloaded reports whether err means that the work got no turn and was not done.
+func Overloaded(err error) bool {
+	var e *wire.Error
+	return errors.As(err, &e) && e.Code == wire.BrokerOverloaded
 }

@@ -6,17 +6,15 @@ import (
 
 	"github.com/google/uuid"
 
-	"github.com/queengate/queengate/broker/internal/httpapi"
 	"github.com/queengate/queengate/broker/store"
 	"github.com/queengate/queengate/wire"
 )
 
 // Commits are shared within a tenant only: a batch waits for key locks, and must not keep other tenants waiting.
 const (
-	maxSessions = 4       // tenants with a batch in the database
-	maxWaiting  = 1 << 14 // requests, shared by fair.Budget's rule
-	batchKeys   = 256     // a batch takes calls until it has this many keys
-	listKeys    = 32      // what a list adds to that, for its extra statement
+	maxWaiting = 1 << 14 // requests, shared by fair.Budget's rule
+	batchKeys  = 256     // a batch takes calls until it has this many keys
+	listKeys   = 32      // what a list adds to that, for its extra statement
 )
 
 var errOverloaded = &wire.Error{Code: wire.KVUnavailable, Detail: "too many key-value requests are waiting; try again"}
@@ -83,10 +81,6 @@ func (a *API) commit(tenant uuid.UUID, batch []*request) (err error) {
 			err = fmt.Errorf("panic in a key-value batch: %v", p)
 		}
 	}()
-	if !a.sessions.Enter(tenant, 0, httpapi.DBTimeout, nil) {
-		return errOverloaded
-	}
-	defer a.sessions.Leave()
 	if err := a.Available(); err != nil {
 		return err
 	}
@@ -94,7 +88,7 @@ func (a *API) commit(tenant uuid.UUID, batch []*request) (err error) {
 	for i, r := range batch {
 		calls[i] = r.call
 	}
-	ctx, cancel := httpapi.DBContext()
+	ctx, cancel := a.DBContext(tenant)
 	defer cancel()
 	began := time.Now()
 	a.DB.RunKV(ctx, tenant, calls)

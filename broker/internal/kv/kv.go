@@ -10,6 +10,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/queengate/queengate/broker/internal/dbwork"
 	"github.com/queengate/queengate/broker/internal/httpapi"
 	"github.com/queengate/queengate/broker/store"
 	"github.com/queengate/queengate/internal/fair"
@@ -35,14 +36,13 @@ type Deps struct {
 	Log       *slog.Logger
 	Paused    func() store.Paused
 	Available func() error // fails while the database is known to be down
-	Weigh     func(uuid.UUID) fair.Weight
+	DBContext func(tenant uuid.UUID) (context.Context, context.CancelFunc)
 	Observe   func(calls int, d time.Duration) // called for each commit
 }
 
 // API serves the routes. It is safe for concurrent use.
 type API struct {
 	Deps
-	sessions *fair.Places[uuid.UUID]
 
 	mu      sync.Mutex
 	waiting map[uuid.UUID][]*request // a tenant has an entry while its goroutine runs
@@ -52,10 +52,9 @@ type API struct {
 // New returns an API.
 func New(deps Deps) *API {
 	return &API{
-		Deps:     deps,
-		sessions: fair.NewPlaces(maxSessions, 1, maxWaiting, deps.Weigh),
-		waiting:  map[uuid.UUID][]*request{},
-		budget:   fair.NewBudget[uuid.UUID](maxWaiting),
+		Deps:    deps,
+		waiting: map[uuid.UUID][]*request{},
+		budget:  fair.NewBudget[uuid.UUID](maxWaiting),
 	}
 }
 
@@ -138,9 +137,9 @@ func eachRow(results []wire.KVResult, visit func(*wire.KVRow)) {
 	}
 }
 
-// familyError gives a database outage the code that SDKs expect on these routes.
+// familyError gives a database outage or overload the code that SDKs expect on these routes.
 func familyError(err error) error {
-	if !httpapi.DBUnavailable(err) {
+	if !httpapi.DBUnavailable(err) && !httpapi.Overloaded(err) {
 		return err
 	}
 	e := *wire.AsError(err)
@@ -157,7 +156,7 @@ func (a *API) namespaces(x *httpapi.Exchange) error {
 	if err := a.enabled(); err != nil {
 		return err
 	}
-	ctx, cancel := httpapi.DBContext()
+	ctx, cancel := x.DBContext()
 	defer cancel()
 	all, err := a.DB.KVNamespaces(ctx, x.Caller.Tenant, after, namespacesPerPage+1)
 	if err != nil {
@@ -191,8 +190,11 @@ func (a *API) Sweep(ctx context.Context) error {
 	tenants, err := a.DB.TenantsWithExpiredKV(ctx)
 	for ; err == nil && len(tenants) > 0; tenants = tenants[1:] {
 		var removed int64
-		if removed, err = a.DB.SweepKV(ctx, tenants[0]); removed == store.KVSweepStep {
+		switch removed, err = a.DB.SweepKV(dbwork.ForTenant(ctx, tenants[0]), tenants[0]); {
+		case removed == store.KVSweepStep:
 			tenants = append(tenants, tenants[0])
+		case httpapi.Overloaded(err):
+			err = nil // this tenant waits for the next sweep; the others need not
 		}
 	}
 	return err

@@ -17,7 +17,7 @@ const groupLagging = 300
 // listGroups returns an array with one entry per group and queue. Some fields repeat under the names that Queen's CLI
 // reads.
 func (api *API) listGroups(x *httpapi.Exchange) error {
-	ctx, cancel := httpapi.DBContext()
+	ctx, cancel := x.DBContext()
 	defer cancel()
 	groups, err := api.DB.Groups(ctx, x.Caller.Tenant)
 	if err != nil {
@@ -77,7 +77,7 @@ func (api *API) laggingGroups(x *httpapi.Exchange) error {
 	if err := args.Err(); err != nil {
 		return err
 	}
-	ctx, cancel := httpapi.DBContext()
+	ctx, cancel := x.DBContext()
 	defer cancel()
 	behind, err := api.DB.LaggingLanes(ctx, x.Caller.Tenant, time.Duration(least)*time.Second)
 	if err != nil {
@@ -116,7 +116,7 @@ func worker(l *store.Lane) *uuid.UUID {
 
 // groupDetail returns the partitions of a group by queue; an unknown group has none.
 func (api *API) groupDetail(x *httpapi.Exchange) error {
-	ctx, cancel := httpapi.DBContext()
+	ctx, cancel := x.DBContext()
 	defer cancel()
 	lanes, err := api.DB.GroupLanes(ctx, x.Caller.Tenant, x.Params[0])
 	if err != nil {
@@ -158,7 +158,7 @@ func (api *API) setSubscription(x *httpapi.Exchange) error {
 	if err != nil {
 		return err
 	}
-	ctx, cancel := httpapi.DBContext()
+	ctx, cancel := x.DBContext()
 	defer cancel()
 	n, err := api.DB.SetSubscription(ctx, x.Caller.Tenant, x.Params[0], from)
 	if err != nil {
@@ -180,7 +180,7 @@ func (api *API) seek(x *httpapi.Exchange) error {
 	if err != nil {
 		return err
 	}
-	ctx, cancel := httpapi.DBContext()
+	ctx, cancel := x.DBContext()
 	defer cancel()
 	n, err := api.DB.Seek(ctx, x.Caller.Tenant, group, queue, partition, to)
 	if err != nil {
@@ -223,7 +223,7 @@ func (api *API) deleteGroup(x *httpapi.Exchange) error {
 	if err := args.Err(); err != nil {
 		return err
 	}
-	ctx, cancel := httpapi.DBContext()
+	ctx, cancel := x.DBContext()
 	defer cancel()
 	gone, err := api.DB.DeleteGroup(ctx, x.Caller.Tenant, group, queue, registrations)
 	if err != nil {

@@ -17,7 +17,7 @@ func (api *API) configure(x *httpapi.Exchange) error {
 	if err != nil {
 		return err
 	}
-	ctx, cancel := httpapi.DBContext()
+	ctx, cancel := x.DBContext()
 	defer cancel()
 	if err := api.checkEncryptionKey(ctx, x.Caller.Tenant, &req); err != nil {
 		return err
@@ -45,7 +45,7 @@ func (api *API) configure(x *httpapi.Exchange) error {
 // deleteQueue removes a queue with all it holds: 200 whether or not it was there.
 func (api *API) deleteQueue(x *httpapi.Exchange) error {
 	name := x.Params[0]
-	ctx, cancel := httpapi.DBContext()
+	ctx, cancel := x.DBContext()
 	defer cancel()
 	existed, partitions, err := api.DB.DeleteQueue(ctx, x.Caller.Tenant, name)
 	if err != nil {
@@ -70,7 +70,7 @@ func (api *API) listQueues(x *httpapi.Exchange) error {
 	if err != nil {
 		return err
 	}
-	ctx, cancel := httpapi.DBContext()
+	ctx, cancel := x.DBContext()
 	defer cancel()
 	queues, err := api.DB.Queues(ctx, x.Caller.Tenant, f)
 	if err != nil {
@@ -125,7 +125,7 @@ func QueueInPath(ctx context.Context, db QueueReader, x *httpapi.Exchange) (*sto
 
 // queueDetail returns one queue, its options and its partitions, or 404.
 func (api *API) queueDetail(x *httpapi.Exchange) error {
-	ctx, cancel := httpapi.DBContext()
+	ctx, cancel := x.DBContext()
 	defer cancel()
 	q, parts, err := QueueInPath(ctx, api.DB, x)
 	if err != nil {

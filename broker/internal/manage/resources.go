@@ -36,7 +36,7 @@ func parseFilter(x *httpapi.Exchange, def int) (store.ResourceFilter, error) {
 
 // overview returns the totals of the tenant.
 func (api *API) overview(x *httpapi.Exchange) error {
-	ctx, cancel := httpapi.DBContext()
+	ctx, cancel := x.DBContext()
 	defer cancel()
 	o, err := api.DB.Overview(ctx, x.Caller.Tenant)
 	if err != nil {
@@ -107,7 +107,7 @@ func scopeEntries(scopes []store.ScopeSummary, finish func(*scopeEntry, *int64))
 
 // namespaces returns the namespaces of the tenant's queues.
 func (api *API) namespaces(x *httpapi.Exchange) error {
-	ctx, cancel := httpapi.DBContext()
+	ctx, cancel := x.DBContext()
 	defer cancel()
 	all, err := api.DB.Namespaces(ctx, x.Caller.Tenant)
 	if err != nil {
@@ -120,7 +120,7 @@ func (api *API) namespaces(x *httpapi.Exchange) error {
 
 // tasks returns the tasks of the tenant's queues.
 func (api *API) tasks(x *httpapi.Exchange) error {
-	ctx, cancel := httpapi.DBContext()
+	ctx, cancel := x.DBContext()
 	defer cancel()
 	all, err := api.DB.Tasks(ctx, x.Caller.Tenant)
 	if err != nil {
@@ -156,7 +156,7 @@ func (api *API) listPartitions(x *httpapi.Exchange) error {
 	if err != nil {
 		return err
 	}
-	ctx, cancel := httpapi.DBContext()
+	ctx, cancel := x.DBContext()
 	defer cancel()
 	page, total, err := api.DB.Partitions(ctx, x.Caller.Tenant, f)
 	if err != nil {
@@ -192,7 +192,7 @@ func (api *API) queueDepth(x *httpapi.Exchange) error {
 	if err := args.Err(); err != nil {
 		return err
 	}
-	ctx, cancel := httpapi.DBContext()
+	ctx, cancel := x.DBContext()
 	defer cancel()
 	q, err := api.DB.LookupQueue(ctx, x.Caller.Tenant, x.Params[0])
 	if err != nil {
@@ -254,7 +254,7 @@ func (api *API) clearQueue(x *httpapi.Exchange) error {
 	if err := args.Err(); err != nil {
 		return err
 	}
-	ctx, cancel := httpapi.DBContext()
+	ctx, cancel := x.DBContext()
 	defer cancel()
 	gone, err := api.DB.ClearQueue(ctx, x.Caller.Tenant, queue, partition)
 	if err != nil {

@@ -29,7 +29,7 @@ func (api *API) wipeTenant(x *httpapi.Exchange) error {
 		return wire.Errorf(wire.Forbidden, "the default tenant cannot be deleted")
 	}
 	within := func(do func(context.Context) error) error {
-		ctx, cancel := httpapi.DBContext()
+		ctx, cancel := x.DBContext()
 		defer cancel()
 		return do(ctx)
 	}

@@ -14,7 +14,7 @@ func (api *API) partitionLiveness(x *httpapi.Exchange) error {
 	if err := args.Err(); err != nil {
 		return err
 	}
-	ctx, cancel := httpapi.DBContext()
+	ctx, cancel := x.DBContext()
 	defer cancel()
 	l, err := api.DB.Liveness(ctx, x.Caller.Tenant, queue, limit)
 	if err != nil {

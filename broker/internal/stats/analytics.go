@@ -19,7 +19,7 @@ func (api *API) queueLag(x *httpapi.Exchange) error {
 	if err != nil {
 		return err
 	}
-	ctx, cancel := httpapi.DBContext()
+	ctx, cancel := x.DBContext()
 	defer cancel()
 	points, err := api.DB.QueueHistory(ctx, x.Caller.Tenant, queue, span)
 	if err != nil {
@@ -76,7 +76,7 @@ func (api *API) queueOps(x *httpapi.Exchange) error {
 	if err != nil {
 		return err
 	}
-	ctx, cancel := httpapi.DBContext()
+	ctx, cancel := x.DBContext()
 	defer cancel()
 	points, err := api.DB.QueueHistory(ctx, x.Caller.Tenant, queue, span)
 	if err != nil {
@@ -86,7 +86,7 @@ func (api *API) queueOps(x *httpapi.Exchange) error {
 	if err != nil {
 		return err
 	}
-	parked, err := api.parkedSteps(x.Caller.Tenant, queue, span)
+	parked, err := api.parkedSteps(x, queue, span)
 	if err != nil {
 		return err
 	}
@@ -145,10 +145,10 @@ func growthOf(all []store.Growth) (created map[growthKey]int64, count func(queue
 }
 
 // parkedSteps returns the changes of the number of waiting polls, with the end of every broker that ended.
-func (api *API) parkedSteps(tenant uuid.UUID, queue string, span store.Span) ([]store.ParkedChange, error) {
-	ctx, cancel := httpapi.DBContext()
+func (api *API) parkedSteps(x *httpapi.Exchange, queue string, span store.Span) ([]store.ParkedChange, error) {
+	ctx, cancel := x.DBContext()
 	defer cancel()
-	steps, err := api.DB.Parked(ctx, tenant, queue, span)
+	steps, err := api.DB.Parked(ctx, x.Caller.Tenant, queue, span)
 	if err != nil || len(steps) == 0 {
 		return steps, err
 	}
@@ -222,11 +222,11 @@ func (api *API) parkedReplicas(x *httpapi.Exchange) error {
 	if err != nil {
 		return err
 	}
-	steps, err := api.parkedSteps(x.Caller.Tenant, queue, span)
+	steps, err := api.parkedSteps(x, queue, span)
 	if err != nil {
 		return err
 	}
-	ctx, cancel := httpapi.DBContext()
+	ctx, cancel := x.DBContext()
 	defer cancel()
 	brokers, err := api.DB.Brokers(ctx, span.From)
 	if err != nil {
@@ -313,7 +313,7 @@ func (api *API) workload(x *httpapi.Exchange) error {
 	if err != nil {
 		return err
 	}
-	ctx, cancel := httpapi.DBContext()
+	ctx, cancel := x.DBContext()
 	defer cancel()
 	loads, err := api.DB.Workload(ctx, x.Caller.Tenant, span, limit)
 	if err != nil {

@@ -43,7 +43,7 @@ func (api *API) systemMetrics(x *httpapi.Exchange) error {
 	if err != nil {
 		return err
 	}
-	ctx, cancel := httpapi.DBContext()
+	ctx, cancel := x.DBContext()
 	defer cancel()
 	brokers, err := api.DB.Brokers(ctx, span.From)
 	if err != nil {
@@ -96,7 +96,7 @@ func (api *API) workerMetrics(x *httpapi.Exchange) error {
 	if err != nil {
 		return err
 	}
-	ctx, cancel := httpapi.DBContext()
+	ctx, cancel := x.DBContext()
 	defer cancel()
 	points, err := api.DB.CellHistory(ctx, span)
 	if err != nil {
@@ -151,7 +151,7 @@ func (api *API) workerMetrics(x *httpapi.Exchange) error {
 
 // postgresStats returns PostgreSQL's own statistics.
 func (api *API) postgresStats(x *httpapi.Exchange) error {
-	ctx, cancel := httpapi.DBContext()
+	ctx, cancel := x.DBContext()
 	defer cancel()
 	p, err := api.DB.Postgres(ctx)
 	if err != nil {
@@ -218,7 +218,7 @@ type poolStats struct {
 
 // refreshStats returns the cell's totals. They are computed on demand, so there is nothing to refresh.
 func (api *API) refreshStats(x *httpapi.Exchange) error {
-	ctx, cancel := httpapi.DBContext()
+	ctx, cancel := x.DBContext()
 	defer cancel()
 	c, err := api.DB.CellCounts(ctx)
 	if err != nil {

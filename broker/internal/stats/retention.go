@@ -39,7 +39,7 @@ func (api *API) retentionHistory(x *httpapi.Exchange) error {
 	if err != nil {
 		return err
 	}
-	ctx, cancel := httpapi.DBContext()
+	ctx, cancel := x.DBContext()
 	defer cancel()
 	points, err := api.DB.RetentionHistory(ctx, x.Caller.Tenant, queue, span, groupBy != "")
 	if err != nil {

@@ -51,14 +51,14 @@ func (c *statusCounts) add(o statusCounts) {
 }
 
 // summaries returns the queues that match f, with dead-letter counts.
-func (api *API) summaries(tenant uuid.UUID, f store.ResourceFilter) ([]store.Summary, error) {
-	ctx, cancel := httpapi.DBContext()
+func (api *API) summaries(x *httpapi.Exchange, f store.ResourceFilter) ([]store.Summary, error) {
+	ctx, cancel := x.DBContext()
 	defer cancel()
-	queues, err := api.DB.Queues(ctx, tenant, f)
+	queues, err := api.DB.Queues(ctx, x.Caller.Tenant, f)
 	if err != nil {
 		return nil, err
 	}
-	dead, err := api.DB.DeadLetterCounts(ctx, tenant)
+	dead, err := api.DB.DeadLetterCounts(ctx, x.Caller.Tenant)
 	if err != nil {
 		return nil, err
 	}
@@ -75,7 +75,7 @@ func (api *API) statusQueues(x *httpapi.Exchange) error {
 	if err := args.Err(); err != nil {
 		return err
 	}
-	queues, err := api.summaries(x.Caller.Tenant, filter)
+	queues, err := api.summaries(x, filter)
 	if err != nil {
 		return err
 	}
@@ -120,7 +120,7 @@ type statusPartition struct {
 
 // statusQueue returns one queue and its partitions, or 404.
 func (api *API) statusQueue(x *httpapi.Exchange) error {
-	ctx, cancel := httpapi.DBContext()
+	ctx, cancel := x.DBContext()
 	defer cancel()
 	q, parts, err := manage.QueueInPath(ctx, api.DB, x)
 	if err != nil {
@@ -190,7 +190,7 @@ func (api *API) status(x *httpapi.Exchange) error {
 	if err != nil {
 		return err
 	}
-	p, err := api.report(x.Caller.Tenant, span, now)
+	p, err := api.report(x, span, now)
 	if err != nil {
 		return err
 	}
@@ -256,12 +256,13 @@ type errorCount struct {
 	Count int64  `json:"count"`
 }
 
-func (api *API) report(tenant uuid.UUID, span store.Span, now time.Time) (*statusReport, error) {
-	queues, err := api.summaries(tenant, store.ResourceFilter{})
+func (api *API) report(x *httpapi.Exchange, span store.Span, now time.Time) (*statusReport, error) {
+	tenant := x.Caller.Tenant
+	queues, err := api.summaries(x, store.ResourceFilter{})
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := httpapi.DBContext()
+	ctx, cancel := x.DBContext()
 	defer cancel()
 	points, err := api.DB.TenantHistory(ctx, tenant, span)
 	if err != nil {
@@ -332,7 +333,7 @@ func (api *API) statusAnalytics(x *httpapi.Exchange) error {
 	if span.To.Sub(span.From) > maxIntervals*span.Width {
 		return wire.Errorf(wire.InvalidRequest, "the range has more than %d intervals", maxIntervals)
 	}
-	ctx, cancel := httpapi.DBContext()
+	ctx, cancel := x.DBContext()
 	defer cancel()
 	points, err := api.DB.TenantHistory(ctx, x.Caller.Tenant, span)
 	if err != nil {

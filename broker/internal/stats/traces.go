@@ -27,7 +27,7 @@ func (api *API) addTrace(x *httpapi.Exchange) error {
 		ID: httpkit.NewUUID(), Partition: partition, TransactionID: req.TransactionID, Hash: segment.HashID(req.TransactionID),
 		Group: req.Group, Event: req.EventType, Worker: api.BrokerID.String(), Data: req.Data, Names: req.Names,
 	}
-	ctx, cancel := httpapi.DBContext()
+	ctx, cancel := x.DBContext()
 	defer cancel()
 	if err := api.DB.AddTrace(ctx, x.Caller.Tenant, &t); err != nil {
 		return err
@@ -77,7 +77,7 @@ func (api *API) tracesOfMessage(x *httpapi.Exchange) error {
 		if err := x.ReserveResponse(maxTracePage * wire.MaxTraceDataBytes); err != nil {
 			return err
 		}
-		ctx, cancel := httpapi.DBContext()
+		ctx, cancel := x.DBContext()
 		defer cancel()
 		found, err := api.DB.TracesOfMessage(ctx, x.Caller.Tenant, partition, segment.HashID(x.Params[1]))
 		if err != nil {
@@ -104,7 +104,7 @@ func (api *API) tracesByName(x *httpapi.Exchange) error {
 	if err := x.ReserveResponse(int64(page.Limit) * wire.MaxTraceDataBytes); err != nil {
 		return err
 	}
-	ctx, cancel := httpapi.DBContext()
+	ctx, cancel := x.DBContext()
 	defer cancel()
 	found, total, err := api.DB.TracesByName(ctx, x.Caller.Tenant, x.Params[0], page)
 	if err != nil {
@@ -129,7 +129,7 @@ func (api *API) traceNames(x *httpapi.Exchange) error {
 	if err := args.Err(); err != nil {
 		return err
 	}
-	ctx, cancel := httpapi.DBContext()
+	ctx, cancel := x.DBContext()
 	defer cancel()
 	found, total, err := api.DB.TraceNames(ctx, x.Caller.Tenant, page)
 	if err != nil {

@@ -52,7 +52,7 @@ func (a *API) readWithinBudget(x *httpapi.Exchange, r *wire.StateRequest) ([]wir
 		if err := x.ReserveResponse(budget); err != nil {
 			return nil, 0, err
 		}
-		ctx, cancel := httpapi.DBContext()
+		ctx, cancel := x.DBContext()
 		rows, size, err := a.DB.StreamState(ctx, x.Caller.Tenant, r, budget)
 		cancel()
 		if err != nil || size <= budget {

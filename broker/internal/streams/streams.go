@@ -71,7 +71,7 @@ func (a *API) write(next httpapi.Handler) httpapi.Handler {
 
 // respond replies with the result of one database call.
 func respond(x *httpapi.Exchange, call func(context.Context) (any, error)) error {
-	ctx, cancel := httpapi.DBContext()
+	ctx, cancel := x.DBContext()
 	defer cancel()
 	result, err := call(ctx)
 	if err != nil {
@@ -128,7 +128,7 @@ func (a *API) claim(x *httpapi.Exchange) error {
 }
 
 func (a *API) source(x *httpapi.Exchange, query, partition uuid.UUID) (store.Partition, error) {
-	ctx, cancel := httpapi.DBContext()
+	ctx, cancel := x.DBContext()
 	defer cancel()
 	return a.DB.StreamSource(ctx, x.Caller.Tenant, query, partition)
 }

@@ -72,7 +72,7 @@ func (s *Service) get(x *httpapi.Exchange) (any, error) {
 	if err := x.ReserveResponse(2 * wire.MaxTimerPayloadBytes); err != nil {
 		return nil, err
 	}
-	ctx, cancel := httpapi.DBContext()
+	ctx, cancel := x.DBContext()
 	defer cancel()
 	queue, key := x.Params[0], x.Params[1]
 	t, partition, err := s.deps.DB.Timer(ctx, x.Caller.Tenant, queue, key)
@@ -104,7 +104,7 @@ func (s *Service) list(x *httpapi.Exchange) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := httpapi.DBContext()
+	ctx, cancel := x.DBContext()
 	defer cancel()
 	if q.Count {
 		n, err := s.deps.DB.CountTimers(ctx, x.Caller.Tenant, x.Params[0], q.Prefix)

@@ -1,0 +1,70 @@
+package httpapi
+
+import (
+	"context"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/queengate/queengate/broker/internal/dbwork"
+	"github.com/queengate/queengate/internal/fair"
+	"github.com/queengate/queengate/wire"
+)
+
+// Resources are what the requests of one broker compete for.
+type Resources struct {
+	Responses *ResponseBudget
+	Requests  *fair.Scheduler[uuid.UUID] // handlers that run at once
+	Database  context.Context            // from dbwork.Connections.Attach
+}
+
+// DBTimeout limits how long a statement waits for a connection, and the total time of a read.
+const DBTimeout = 5 * time.Second
+
+// turnWait limits the wait for a request's turn, to a third of what a gateway waits for a response.
+const turnWait = 10 * time.Second
+
+// NoTurn returns the error for work that waited too long behind other work.
+func NoTurn() error {
+	return &wire.Error{
+		Code: wire.BrokerOverloaded, Detail: "too many of the tenant's requests are waiting for their turn; send fewer at once",
+		RetryAfter: time.Second, Outcome: wire.OutcomeNone,
+	}
+}
+
+// DBContext returns the context for one statement of a tenant. Writes observe it only until they have a connection.
+func (r *Resources) DBContext(tenant uuid.UUID) (context.Context, context.CancelFunc) {
+	return context.WithTimeout(dbwork.ForTenant(r.Database, tenant), DBTimeout)
+}
+
+// DBContext returns the context for one statement of the caller.
+func (x *Exchange) DBContext() (context.Context, context.CancelFunc) {
+	return x.resources.DBContext(x.Caller.Tenant)
+}
+
+// TenantContext is DBContext without a timeout.
+func (x *Exchange) TenantContext() context.Context {
+	return dbwork.ForTenant(x.resources.Database, x.Caller.Tenant)
+}
+
+// TakeTurn waits until the request may run beside the others. The broker calls it before most handlers; a handler
+// that calls it first must also end the turn.
+func (x *Exchange) TakeTurn() error {
+	if x.turn == nil {
+		if x.turn = x.resources.Requests.Begin(x.Caller.Tenant, x.Route.Name(), turnWait, nil); x.turn == nil {
+			return NoTurn()
+		}
+	}
+	return nil
+}
+
+// EndTurn gives back the request's turn and reports whether it had one. A handler calls it before it waits for
+// anything but the database, and TakeTurn afterwards.
+func (x *Exchange) EndTurn() bool {
+	if x.turn == nil {
+		return false
+	}
+	x.turn.End()
+	x.turn = nil
+	return true
+}
