@@ -57,12 +57,12 @@ var mayImport = map[string][]string{
 	"quota/internal/limit":     {"plans", "quota/meter", "wire"},
 	"quota/internal/redispipe": {},
 	"quota/meter":              {"internal/datadir", "internal/pg", "internal/spool"}, // what is not saved is in the data folder
-	"proxy":                    {"proxy/...", "plans", "quota/...", "wire", "internal/deadlines", "internal/demand", "internal/refusals", "internal/fair", "internal/httpkit", "internal/obs", "internal/parse", "internal/tracing"},
+	"proxy":                    {"proxy/...", "plans", "quota/...", "wire", "internal/audit", "internal/deadlines", "internal/demand", "internal/refusals", "internal/fair", "internal/httpkit", "internal/obs", "internal/parse", "internal/tracing"},
 	"proxy/internal/upstream":  {"plans", "wire", "internal/deadlines", "internal/httpkit", "internal/multiplex", "internal/tracing"},
-	"proxy/login":              {"proxy/auth", "wire", "internal/pg"},
+	"proxy/login":              {"proxy/auth", "wire", "internal/keyring", "internal/parse", "internal/pg"},
 	"proxy/auth":               {"plans", "wire", "internal/bearer", "internal/pg"},
 	"proxy/wipe":               {"plans", "wire", "internal/pg"},
-	"proxy/control":            {"proxy", "proxy/auth", "proxy/login", "plans", "quota", "quota/meter", "wire", "internal/demand", "internal/refusals", "internal/webhook", "internal/dnsname", "internal/parse", "internal/pg"},
+	"proxy/control":            {"proxy", "proxy/auth", "proxy/login", "plans", "quota", "quota/meter", "wire", "internal/audit", "internal/demand", "internal/refusals", "internal/webhook", "internal/dnsname", "internal/parse", "internal/pg"},
 	"broker":                   {"broker/...", "mesh", "wire", "internal/bearer", "internal/deadlines", "internal/fair", "internal/httpkit", "internal/multiplex", "internal/obs", "internal/small", "internal/spool", "internal/tracing"},
 	"broker/store":             {"broker/segment", "wire", "internal/pg"},
 	"broker/fuse":              {"broker/store", "broker/segment", "wire", "internal/fair", "internal/pg", "internal/tracing"},
@@ -106,6 +106,7 @@ var mayImport = map[string][]string{
 	"internal/conf":              {"internal/parse", "internal/textfile"},
 	"internal/parse":             {},
 	"internal/demand":            {"plans", "quota", "wire"},
+	"internal/audit":             {"internal/datadir"},
 	"internal/refusals":          {"plans", "wire"},
 	"internal/textfile":          {},
 	"internal/run":               {},
@@ -131,7 +132,7 @@ var mayImport = map[string][]string{
 	"internal/testkit/redistest": {"internal/testkit/pgtest"},
 	"internal/testkit/pgtest":    {"migrations", "internal/pg", "internal/embedpg"},
 	// It writes what a control plane would, so it stands on the same ground.
-	"internal/bootstrap": {"plans", "proxy/auth", "internal/conf", "internal/pg"},
+	"internal/bootstrap": {"plans", "proxy/auth", "internal/conf", "internal/parse", "internal/pg"},
 	// These start and measure the whole system; no other package may import them.
 	"internal/testkit/launch": {},
 	"test/bench":              {"..."},
