@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"context"
 	"crypto/sha256"
 	"encoding/json"
@@ -79,7 +80,11 @@ func (c *credentials) write(dir *datadir.Dir) error {
 	if err != nil {
 		return err
 	}
-	return dir.WriteFile(credentialsFile, append(text, '\n'))
+	text = append(text, '\n')
+	if old, err := os.ReadFile(dir.Path(credentialsFile)); err == nil && bytes.Equal(old, text) {
+		return nil // a restart needs no free disk space
+	}
+	return dir.WriteFile(credentialsFile, text)
 }
 
 // ensureDemo makes the demo tenant at the brokers of baseURL and completes c with its keys. Keys of an earlier start are

@@ -54,14 +54,17 @@ func Open(path string) (*Dir, error) {
 		return nil, fmt.Errorf("lock %s: %w", d.name, err)
 	}
 	d.lock = f
-	if err := f.Truncate(0); err != nil {
-		return nil, errors.Join(err, d.Close())
+	if err = f.Truncate(0); err == nil {
+		_, err = f.WriteAt([]byte(strconv.Itoa(os.Getpid())+"\n"), 0)
 	}
-	if _, err := f.WriteAt([]byte(strconv.Itoa(os.Getpid())+"\n"), 0); err != nil {
+	if err != nil && !IsFull(err) { // the process id only improves the message of ErrBusy
 		return nil, errors.Join(err, d.Close())
 	}
 	return d, nil
 }
+
+// IsFull reports whether err means that the disk, or the user's quota on it, is full.
+func IsFull(err error) bool { return errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT) }
 
 // Close gives the folder back. The lock file stays: removing it would let two processes lock two files of one name.
 func (d *Dir) Close() error { return d.lock.Close() }

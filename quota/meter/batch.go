@@ -8,6 +8,7 @@ import (
 	"hash/crc32"
 	"os"
 	"path/filepath"
+	"runtime/debug"
 	"slices"
 	"time"
 
@@ -39,7 +40,7 @@ type batch struct {
 	dirty    bool // changed since the last sync; guarded by Journal.mu
 }
 
-// createFile writes the whole file first, so that a full disk is an error here and not a fault on a later store.
+// createFile writes the whole file first, so that a full disk is usually an error here and not a fault on a later store.
 func (b *batch) createFile(dir string) error {
 	path := filepath.Join(dir, fmt.Sprintf(batchName, b.sequence, b.gateway))
 	err := os.WriteFile(path, make([]byte, batchSize), 0o600)
@@ -52,20 +53,37 @@ func (b *batch) createFile(dir string) error {
 	return err
 }
 
+// mapFile writes nothing, so it works on a full disk. If a crash left the file short, reading past its end faults.
 func (b *batch) mapFile(path string) error {
 	f, err := os.OpenFile(path, os.O_RDWR, 0)
 	if err != nil {
 		return err
 	}
 	defer f.Close()
-	if err := f.Truncate(batchSize); err != nil { // a crash may have left it short
-		return err
-	}
 	if b.data, err = unix.Mmap(int(f.Fd()), 0, batchSize, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED); err != nil {
 		return fmt.Errorf("map %s: %w", path, err)
 	}
 	b.path = path
 	return nil
+}
+
+// tryAccess runs access, which reads or writes a mapping, and reports whether it finished without a fault. The kernel
+// raises SIGBUS when it cannot provide a page: on an I/O error, past the end of a file, or when a full copy-on-write file
+// system has no block for a store.
+func tryAccess(access func()) (ok bool) {
+	previous := debug.SetPanicOnFault(true)
+	defer func() {
+		debug.SetPanicOnFault(previous)
+		if ok {
+			return
+		}
+		cause := recover()
+		if _, fault := cause.(interface{ Addr() uintptr }); !fault {
+			panic(cause)
+		}
+	}()
+	access()
+	return true
 }
 
 func (b *batch) sync() error { return unix.Msync(b.data, unix.MS_SYNC) }
@@ -97,13 +115,21 @@ func (b *batch) start(i int, l *labels) []byte {
 	return r[countersAt:]
 }
 
-// addTo updates a record's counters, which are in the order of the columns of queengate.usage.
-func (u *Usage) addTo(counters []byte) {
-	for _, n := range [...]int64{u.Requests, u.Refusals, u.Stored, u.Unconfirmed, u.Delivered, u.Quota, u.BytesIn, u.BytesOut} {
-		binary.LittleEndian.PutUint64(counters, binary.LittleEndian.Uint64(counters)+uint64(n))
-		counters = counters[8:]
+// amounts are what is still to be added to a record's counters, in the order of the columns of queengate.usage.
+type amounts [9]int64
+
+func (u *Usage) amounts() amounts {
+	return amounts{u.Requests, u.Refusals, u.Stored, u.Unconfirmed, u.Delivered, u.Quota, u.BytesIn, u.BytesOut, u.Retained}
+}
+
+// moveTo clears each amount once it is stored, so that a retry after a fault counts nothing twice.
+func (a *amounts) moveTo(counters []byte) {
+	const retained = len(a) - 1
+	for i := range retained {
+		binary.LittleEndian.PutUint64(counters, binary.LittleEndian.Uint64(counters)+uint64(a[i]))
+		a[i], counters = 0, counters[8:]
 	}
-	binary.LittleEndian.PutUint64(counters, max(binary.LittleEndian.Uint64(counters), uint64(u.Retained)))
+	binary.LittleEndian.PutUint64(counters, max(binary.LittleEndian.Uint64(counters), uint64(a[retained])))
 }
 
 // record is the form that queengate.add_usage takes.
@@ -119,8 +145,15 @@ type record struct {
 // maxCounter is more than a minute can hold. A damaged counter above it could overflow a sum and block the journal.
 const maxCounter = 1 << 50
 
-func (b *batch) records() (all []record, damaged int) {
-	for raw := range slices.Chunk(b.data, recordSize) {
+// records returns the batch's usage, and counts the records that are damaged and the pages that cannot be read.
+func (b *batch) records() (all []record, damaged, unreadable int) {
+	data, page := make([]byte, batchSize), min(os.Getpagesize(), batchSize)
+	for at := 0; at < batchSize; at += page {
+		if !tryAccess(func() { copy(data[at:at+page], b.data[at:]) }) {
+			unreadable++
+		}
+	}
+	for raw := range slices.Chunk(data, recordSize) {
 		var r record
 		for i := range r.Counters {
 			r.Counters[i] = binary.LittleEndian.Uint64(raw[countersAt+8*i:])
@@ -139,5 +172,5 @@ func (b *batch) records() (all []record, damaged int) {
 		}
 		all = append(all, r)
 	}
-	return all, damaged
+	return all, damaged, unreadable
 }

@@ -42,7 +42,7 @@ const (
 	flushTimeout   = 30 * time.Second
 	stopTimeout    = 3 * time.Second
 
-	// Unsaved usage is limited to 1 GiB of files, or 64 MiB of memory if there are none.
+	// Unsaved usage is limited to 1 GiB of files, and 64 MiB of memory while files cannot be written.
 	maxFileBatches   = 4096
 	maxMemoryBatches = 256
 	// Requests with the same labels share a record in any of so many batches. The index of 65,536 records takes about 12 MB.
@@ -60,9 +60,10 @@ type Journal struct {
 	flushing *semaphore.Weighted
 	syncing  sync.Mutex // keeps a batch mapped while it is synced
 
-	mu      sync.Mutex
-	batches []*batch              // unsaved, oldest first
-	open    map[labels]openRecord // the records of the last batches; nil once those are closed to further usage
+	mu       sync.Mutex
+	batches  []*batch              // unsaved, oldest first
+	inMemory int                   // how many of them have no file
+	open     map[labels]openRecord // the records of the last batches; nil once those are closed to further usage
 
 	creating sync.Mutex
 	spare    *batch // created in advance, so that requests do not wait for the file system
@@ -88,7 +89,14 @@ func OpenJournal(log *slog.Logger, store *Store, dir, gateway string, reg promet
 	if dir == "" {
 		return j, nil
 	}
-	if err := errors.Join(os.MkdirAll(dir, 0o700), datadir.SyncDir(filepath.Dir(dir))); err != nil {
+	if err := os.MkdirAll(dir, 0o700); datadir.IsFull(err) {
+		log.Error("cannot create the usage journal; keeping usage in memory until the next start", "err", err)
+		j.dir = ""
+		return j, nil
+	} else if err != nil {
+		return nil, err
+	}
+	if err := datadir.SyncDir(filepath.Dir(dir)); err != nil && !datadir.IsFull(err) {
 		return nil, err
 	}
 	files, err := os.ReadDir(dir) // sorted by sequence
@@ -133,45 +141,61 @@ func (j *Journal) Add(u *Usage) {
 	if j == nil {
 		return
 	}
-	l := u.labels()
+	l, a := u.labels(), u.amounts()
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	r, ok := j.open[l]
+	if !tryAccess(func() { j.add(&l, &a, false) }) {
+		j.open = nil // the files keep what they have counted
+		j.log.Error("cannot write to the usage journal; the disk may be full; keeping usage in memory, where a crash loses it")
+		j.add(&l, &a, true)
+	}
+}
+
+// add counts in the open record of l, or in a new one. With inMemory, a batch that it has to start gets no file.
+func (j *Journal) add(l *labels, a *amounts, inMemory bool) {
+	r, ok := j.open[*l]
 	if !ok {
-		if len(j.open)%batchRecords == 0 && !j.openBatch() {
+		if len(j.open)%batchRecords == 0 && !j.openBatch(inMemory) {
 			j.dropped.Inc()
 			return
 		}
 		r.batch = j.batches[len(j.batches)-1]
-		r.counters = r.batch.start(len(j.open)%batchRecords, &l)
-		j.open[l] = r
+		r.counters = r.batch.start(len(j.open)%batchRecords, l)
+		j.open[*l] = r
 	}
-	u.addTo(r.counters)
 	r.batch.dirty = true
+	a.moveTo(r.counters)
 }
 
 // openBatch starts a new batch unless the journal is full.
-func (j *Journal) openBatch() bool {
-	j.creating.Lock()
-	defer j.creating.Unlock()
-	j.prepareSpare()
-	if n := len(j.batches); n >= maxFileBatches || n >= maxMemoryBatches && j.spare.path == "" {
+func (j *Journal) openBatch(inMemory bool) bool {
+	if len(j.batches)-j.inMemory >= maxFileBatches || j.inMemory >= maxMemoryBatches {
 		return false
 	}
+	j.creating.Lock()
+	defer j.creating.Unlock()
+	if inMemory && j.spare != nil {
+		_ = j.spare.remove() // it holds no usage
+		j.spare = nil
+	}
+	j.prepareSpare(inMemory)
 	if j.open == nil || j.openBatches() == maxOpenBatches {
 		j.open = map[labels]openRecord{}
+	}
+	if j.spare.path == "" {
+		j.inMemory++
 	}
 	j.batches, j.spare = append(j.batches, j.spare), nil
 	return true
 }
 
-func (j *Journal) prepareSpare() {
+func (j *Journal) prepareSpare(inMemory bool) {
 	if j.spare != nil {
 		return
 	}
 	j.sequence++
 	j.spare = &batch{gateway: j.gateway, sequence: j.sequence}
-	if j.dir != "" {
+	if j.dir != "" && !inMemory {
 		err := j.spare.createFile(j.dir)
 		if err == nil {
 			return
@@ -201,7 +225,7 @@ func (j *Journal) sync() (err error) {
 	}
 	j.creating.Lock()
 	defer j.creating.Unlock()
-	j.prepareSpare()
+	j.prepareSpare(false)
 	return err
 }
 
@@ -230,20 +254,23 @@ func (j *Journal) saveOldest(ctx context.Context) error {
 	}
 	j.mu.Unlock()
 
-	records, damaged := b.records()
+	records, damaged, unreadable := b.records()
 	if len(records) > 0 {
 		if _, err := j.store.pool.Exec(ctx, "SELECT queengate.add_usage($1, $2, $3)", b.gateway, b.sequence, records); err != nil {
 			return pg.Error("save usage", err)
 		}
 	}
-	if damaged > 0 {
+	if damaged > 0 || unreadable > 0 {
 		j.dropped.Add(float64(damaged))
-		j.log.Error("skipped damaged records in the usage journal", "file", b.path, "records", damaged)
+		j.log.Error("skipped damaged records in the usage journal", "file", b.path, "records", damaged, "unreadable_pages", unreadable)
 	}
 	j.syncing.Lock()
 	defer j.syncing.Unlock()
 	j.mu.Lock()
 	j.batches = slices.Delete(j.batches, 0, 1)
+	if b.path == "" {
+		j.inMemory--
+	}
 	j.mu.Unlock()
 	return b.remove()
 }

@@ -2,6 +2,7 @@ package meter
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -145,6 +146,45 @@ func TestJournalWithoutDiskUsesBoundedMemory(t *testing.T) {
 	}
 	w.must(j.Flush(t.Context()))
 	w.want(maxMemoryBatches, monthlyRequests)
+}
+
+// A mapped page past the end of its file raises SIGBUS, as a store on a full copy-on-write file system does.
+func TestJournalMovesToMemoryAfterAFault(t *testing.T) {
+	perPage := os.Getpagesize() / recordSize
+	for name, c := range map[string]struct{ keys, pagesLeft, kept int }{
+		"new record":      {keys: perPage, pagesLeft: 1, kept: perPage},
+		"existing record": {keys: 5, pagesLeft: 0, kept: 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w, dir := newJournalWorld(t), t.TempDir()
+			j := w.open(dir, "1")
+			w.add(j, c.keys)
+			w.must(j.sync())
+			w.must(os.Truncate(j.batches[0].path, int64(c.pagesLeft*os.Getpagesize())))
+			w.must(os.Truncate(j.spare.path, 0))
+			w.add(j, perPage+1)
+			if j.inMemory != 1 || j.unsaved() != 2 {
+				t.Fatalf("got %d batches, %d in memory; want 2 and 1", j.unsaved(), j.inMemory)
+			}
+			w.must(j.Flush(t.Context())) // reads the missing pages
+			w.want(c.kept+perPage+1, monthlyRequests)
+
+			w.add(j, 1)
+			w.must(w.open(dir, "2").Flush(t.Context())) // files are used again, so this survives a crash
+			w.want(c.kept+perPage+2, monthlyRequests)
+		})
+	}
+}
+
+func TestAmountsAreNotAddedTwiceAfterAFault(t *testing.T) {
+	b, page := new(batch), os.Getpagesize()
+	if err := errors.Join(b.createFile(t.TempDir()), os.Truncate(b.path, int64(page))); err != nil {
+		t.Fatal(err)
+	}
+	a := amounts{1, 2, 3, 4, 5, 6, 7, 8, 9}
+	if ok := tryAccess(func() { a.moveTo(b.data[page-16:]) }); ok || a != (amounts{0, 0, 3, 4, 5, 6, 7, 8, 9}) {
+		t.Errorf("after a fault on the third counter: finished %t, left %v", ok, a)
+	}
 }
 
 func TestJournalIsSyncedAtStopIfItCannotBeSaved(t *testing.T) {
