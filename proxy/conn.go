@@ -46,6 +46,8 @@ type clientConn struct {
 	addr     netip.Addr
 	addrText string
 	private  bool
+	trusted  bool         // addr is a trusted proxy
+	https    bool         // addr connected with TLS, to the gateway or to a TCP load balancer
 	load     *clusterLoad // of the first cluster that was served here, which the connection counts for
 
 	ex exchange

@@ -94,20 +94,72 @@ func TestForwardedHeaders(t *testing.T) {
 	direct.ask(direct.push(aPush, "X-Forwarded-For: 192.0.2.1")).want(t, 403)
 }
 
+func proxyHeader(t *testing.T, version byte, client string, fields ...proxyproto.TLV) string {
+	a := &net.TCPAddr{IP: net.ParseIP(client), Port: 9}
+	h := proxyproto.HeaderProxyFromAddrs(version, a, a)
+	err := h.SetTLVs(fields)
+	b, formatErr := h.Format()
+	if err != nil || formatErr != nil {
+		t.Fatal(err, formatErr)
+	}
+	return string(b)
+}
+
+func TestNamedClientsDoNotInheritTrust(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		networks, named, want string // named: by a PROXY protocol header, if any
+		warns                 bool
+	}{
+		"every address":         {"0.0.0.0/0", "192.0.2.1", "http 192.0.2.1:0", true},
+		"the other family":      {"0.0.0.0/0 ::/0", "2001:db8::1", "http [2001:db8::1]:0", true},
+		"both halves":           {"0.0.0.0/1 128.0.0.0/1", "192.0.2.1", "http 192.0.2.1:0", true},
+		"the sender's network":  {"127.0.0.0/8", "127.0.0.9", "http 127.0.0.9:0", false},
+		"a CDN in front":        {"127.0.0.0/8 192.0.2.0/24", "192.0.2.1", "https 203.0.113.9:0", false},
+		"an HTTP load balancer": {"0.0.0.0/0", "", "https 203.0.113.9:0", true},
+	} {
+		log := &logBook{}
+		w := setup(t, options{mounts: []Mount{echoMount}, log: log, config: func(cfg *Config) {
+			cfg.ProxyProtocol = c.named != ""
+			for network := range strings.FieldsSeq(c.networks) {
+				cfg.TrustedProxies = append(cfg.TrustedProxies, netip.MustParsePrefix(network))
+			}
+		}})
+		request := w.head("GET", "/echo", "X-Forwarded-For: 198.51.100.1, 203.0.113.9", "X-Forwarded-Proto: https")
+		if c.named != "" {
+			request = proxyHeader(t, 2, c.named) + request
+		}
+		if got := w.ask(request).body; got != c.want {
+			t.Errorf("%s: got %q, want %q", name, got, c.want)
+		}
+		log.mu.Lock()
+		if warned := strings.Contains(log.text.String(), "trusts the whole internet"); warned != c.warns {
+			t.Errorf("%s: warned %t", name, warned)
+		}
+		log.mu.Unlock()
+	}
+}
+
+func TestTLSThatEndsAtATCPLoadBalancer(t *testing.T) {
+	t.Parallel()
+	w := setup(t, options{config: func(c *Config) {
+		c.TrustedProxies, c.ProxyProtocol, c.HSTS, c.RedirectPort = loopback, true, time.Hour, 443
+	}})
+	push := func(flags ...byte) reply {
+		return w.ask(proxyHeader(t, 2, "192.0.2.1", proxyproto.TLV{Type: proxyproto.PP2_TYPE_SSL, Value: flags}) + w.push(aPush))
+	}
+	push(1, 0, 0, 0, 0).want(t, 201, "Strict-Transport-Security", "max-age=3600")
+	push(0, 0, 0, 0, 1).want(t, 308) // HAProxy sends the field for plain connections too
+	push().want(t, 308)
+}
+
 func TestProxyProtocol(t *testing.T) {
 	t.Parallel()
 	address, parked, ended := parking(t)
 	w := setup(t, options{address: address, mounts: []Mount{echoMount}, config: func(c *Config) {
 		c.TrustedProxies, c.ProxyProtocol, c.MaxAddressConns, c.HeadTime = loopback, true, 1, time.Hour
 	}})
-	header := func(version byte, client string) string {
-		a := &net.TCPAddr{IP: net.ParseIP(client), Port: 9}
-		b, err := proxyproto.HeaderProxyFromAddrs(version, a, a).Format()
-		if err != nil {
-			t.Fatal(err)
-		}
-		return string(b)
-	}
+	header := func(version byte, client string) string { return proxyHeader(t, version, client) }
 	w.dial() // a silent connection must not block the others
 	request := w.head("GET", "/echo", "X-Forwarded-For: 203.0.113.9")
 	if got := w.dial().roundTrip(header(1, "2001:db8::1") + request).body; got != "http [2001:db8::1]:0" {

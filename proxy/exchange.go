@@ -1,7 +1,6 @@
 package proxy
 
 import (
-	"crypto/tls"
 	"net/netip"
 	"strconv"
 	"time"
@@ -47,6 +46,7 @@ type exchange struct {
 	client     netip.Addr // behind any trusted proxies
 	clientText string     // client, for the log
 	https      bool       // the client uses TLS, to the gateway or to a trusted proxy
+	fromProxy  bool       // the connection comes from a trusted proxy
 	private    bool       // it came through a private listener
 	mount      *Mount     // serves the request instead of a route
 	method     string     // of a request to a mount
@@ -76,8 +76,7 @@ type exchange struct {
 // beginExchange resets the connection's exchange for a new request.
 func (c *clientConn) beginExchange() {
 	now := time.Now()
-	_, https := c.Conn.(*tls.Conn)
-	c.ex = exchange{start: now, id: httpkit.RequestIDAt(now), client: c.addr, clientText: c.addrText, https: https, private: c.private}
+	c.ex = exchange{start: now, id: httpkit.RequestIDAt(now), client: c.addr, clientText: c.addrText, https: c.https, fromProxy: c.trusted, private: c.private}
 }
 
 // pops reports whether the request is a pop.

@@ -2,6 +2,9 @@ package proxy
 
 import (
 	"bytes"
+	"crypto/tls"
+	"log/slog"
+	"net"
 	"net/netip"
 	"slices"
 	"strings"
@@ -18,12 +21,41 @@ func (t trustedProxies) contains(a netip.Addr) bool {
 	return slices.ContainsFunc(t, func(p netip.Prefix) bool { return p.Contains(a.WithZone("")) })
 }
 
-// applyForwarded replaces the peer's address and scheme with the client's when the peer is a trusted proxy.
+// coversInternet reports whether a network is too large to be a list of proxies: 0.0.0.0/0, its halves, or 2000::/3.
+func coversInternet(p netip.Prefix) bool { return p.Bits() <= 3 }
+
+// containsHop reports whether an address that a header names is a further proxy. A network that covers the internet trusts
+// only the direct peer, or every client would pass for a proxy. For a PROXY protocol header, sender is the load balancer:
+// its clients do not inherit its trust by sharing its network.
+func (t trustedProxies) containsHop(a, sender netip.Addr) bool {
+	return slices.ContainsFunc(t, func(p netip.Prefix) bool {
+		return p.Contains(a) && !coversInternet(p) && !p.Contains(sender.WithZone(""))
+	})
+}
+
+func (t trustedProxies) warnIfUnrestricted(log *slog.Logger) {
+	if i := slices.IndexFunc(t, coversInternet); i >= 0 {
+		log.Warn("gateway.trusted_proxies trusts the whole internet: a client that reaches the gateway directly can forge its address; list only the load balancers",
+			"network", t[i].String())
+	}
+}
+
+// inspect reports whether the peer of c is a trusted proxy and whether it connected with TLS. After a PROXY protocol
+// header, the peer is the client that the header names.
+func (t trustedProxies) inspect(c net.Conn) (trusted, https bool) {
+	_, https = c.(*tls.Conn)
+	if p := findProxied(c); p != nil && p.client != nil {
+		return t.containsHop(addressOf(c), addressOf(p.Conn)), https || p.https
+	}
+	return t.contains(addressOf(c)), https
+}
+
+// applyForwarded replaces the address and scheme of a trusted proxy with the client's.
 //
 // Each proxy appends its own peer to X-Forwarded-For, so the client is the last entry that is not a trusted proxy.
 // Entries before that one came from the client and are never parsed.
 func (t trustedProxies) applyForwarded(h *fasthttp.RequestHeader, ex *exchange) *wire.Error {
-	if !t.contains(ex.client) {
+	if !ex.fromProxy {
 		return nil
 	}
 	if schemes := listHeader(h, fasthttp.HeaderXForwardedProto); len(schemes) > 0 {
@@ -40,7 +72,7 @@ func (t trustedProxies) applyForwarded(h *fasthttp.RequestHeader, ex *exchange) 
 		}
 		ex.client = addr.Unmap().WithZone("")
 		ex.clientText = ex.client.String()
-		if !t.contains(ex.client) {
+		if !t.containsHop(ex.client, netip.Addr{}) {
 			break
 		}
 	}

@@ -45,14 +45,15 @@ func (l *clientListener) Accept() (net.Conn, error) {
 			continue
 		}
 		pause = 5 * time.Millisecond
-		addr := addressOf(c)
-		if !l.gateway.walls.enter(addr) {
+		cc := &clientConn{Conn: c, gateway: l.gateway, private: l.private, addr: addressOf(c)}
+		cc.trusted, cc.https = trustedProxies(l.gateway.cfg.TrustedProxies).inspect(c)
+		if !l.gateway.walls.enter(cc.limitedAddr()) {
 			l.gateway.metrics.connsRefused.Inc()
 			// The client sees the close; there is nobody else to tell.
 			_ = c.Close()
 			continue
 		}
-		cc := &clientConn{Conn: c, gateway: l.gateway, private: l.private, addr: addr, addrText: addr.String(), first: httpkit.NewFirstRead(c)}
+		cc.addrText, cc.first = cc.addr.String(), httpkit.NewFirstRead(c)
 		l.gateway.walls.keep(cc)
 		return &httpkit.HoldbackConn{Conn: cc}, nil
 	}
@@ -75,7 +76,6 @@ func addressOf(c net.Conn) netip.Addr {
 // connWalls counts open connections, in all and per address. Safe for concurrent use.
 type connWalls struct {
 	max, maxAddress int
-	proxies         trustedProxies // exempt: their connections carry many clients
 	open            atomic.Int64
 
 	// mu guards perAddress and conns.
@@ -86,7 +86,7 @@ type connWalls struct {
 
 func newConnWalls(c *Config) *connWalls {
 	return &connWalls{
-		max: c.MaxConns, maxAddress: c.MaxAddressConns, proxies: c.TrustedProxies,
+		max: c.MaxConns, maxAddress: c.MaxAddressConns,
 		perAddress: map[netip.Addr]int{}, conns: map[*clientConn]struct{}{},
 	}
 }
@@ -104,7 +104,15 @@ func wallKey(a netip.Addr) netip.Addr {
 }
 
 func (w *connWalls) counted(a netip.Addr) bool {
-	return w.maxAddress >= 0 && a.IsValid() && !a.IsLoopback() && !w.proxies.contains(a)
+	return w.maxAddress >= 0 && a.IsValid() && !a.IsLoopback()
+}
+
+// limitedAddr is the address whose connection limit applies. A trusted proxy has none: it carries many clients.
+func (c *clientConn) limitedAddr() netip.Addr {
+	if c.trusted {
+		return netip.Addr{}
+	}
+	return c.addr
 }
 
 // enter counts a new connection, or reports that a wall is reached.
@@ -152,7 +160,7 @@ func (w *connWalls) leave(c *clientConn) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	delete(w.conns, c)
-	if !w.counted(c.addr) {
+	if !w.counted(c.limitedAddr()) {
 		return
 	}
 	key := wallKey(c.addr)

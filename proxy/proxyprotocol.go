@@ -3,9 +3,11 @@ package proxy
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"net"
+	"slices"
 	"sync"
 	"time"
 
@@ -100,18 +102,39 @@ func readProxyHeader(ctx context.Context, c net.Conn, timeout time.Duration) (ne
 		return nil, err
 	}
 	rest, err := r.Peek(r.Buffered())
-	p := &proxiedConn{Conn: c, client: c.RemoteAddr(), unread: bytes.Clone(rest)}
+	p := &proxiedConn{Conn: c, unread: bytes.Clone(rest)}
 	if source, _, ok := header.TCPAddrs(); ok && header.Command.IsProxy() { // a health check names no client
-		p.client = source
+		p.client, p.https = source, reportsTLS(header)
 	}
 	return p, err
+}
+
+// reportsTLS reports whether the client connected to the load balancer with TLS. Only version 2 can say so, in the
+// lowest bit of the first byte of its PP2_TYPE_SSL field.
+func reportsTLS(header *proxyproto.Header) bool {
+	fields, _ := header.TLVs() // malformed fields report nothing
+	return slices.ContainsFunc(fields, func(f proxyproto.TLV) bool {
+		return f.Type == proxyproto.PP2_TYPE_SSL && len(f.Value) > 0 && f.Value[0]&1 != 0
+	})
+}
+
+// findProxied looks through TLS and other wrappers. It returns nil for a connection without a PROXY protocol header.
+func findProxied(c net.Conn) *proxiedConn {
+	switch c := c.(type) {
+	case *proxiedConn:
+		return c
+	case interface{ NetConn() net.Conn }:
+		return findProxied(c.NetConn())
+	}
+	return nil
 }
 
 // proxiedConn is a connection after its PROXY protocol header.
 type proxiedConn struct {
 	net.Conn
-	client net.Addr
-	unread []byte // arrived together with the header
+	client net.Addr // nil if the header names none
+	https  bool     // the load balancer terminated TLS
+	unread []byte   // arrived together with the header
 }
 
 func (c *proxiedConn) Read(p []byte) (int, error) {
@@ -124,7 +147,7 @@ func (c *proxiedConn) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-func (c *proxiedConn) RemoteAddr() net.Addr { return c.client }
+func (c *proxiedConn) RemoteAddr() net.Addr { return cmp.Or(c.client, c.Conn.RemoteAddr()) }
 
 // NetConn exposes the socket, so that a parked poll notices a hang-up.
 func (c *proxiedConn) NetConn() net.Conn { return c.Conn }

@@ -35,6 +35,7 @@ const answerBuffer = 16 << 10
 //     under the deadline that headerReceived sets.
 //   - What it lets pass on framing is refused by scanHead, and what it refuses itself goes through unreadable.
 func (g *Gateway) newServer() *fasthttp.Server {
+	trustedProxies(g.cfg.TrustedProxies).warnIfUnrestricted(g.log)
 	return &fasthttp.Server{
 		Handler:                      g.handle,
 		ErrorHandler:                 g.unreadable,

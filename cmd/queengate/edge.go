@@ -3,8 +3,12 @@ package main
 import (
 	"errors"
 	"fmt"
+	"net"
 	"net/netip"
+	"slices"
 	"time"
+
+	"github.com/pires/go-proxyproto"
 
 	"github.com/queengate/queengate/internal/conf"
 	"github.com/queengate/queengate/proxy"
@@ -46,15 +50,9 @@ func (c *edgeConfig) apply(to *proxy.Config) error {
 	if c.ProxyProtocol && len(c.TrustedProxies) == 0 {
 		return errors.New("gateway.proxy_protocol is on: list the load balancers in gateway.trusted_proxies")
 	}
-	for _, text := range c.TrustedProxies {
-		network, err := netip.ParsePrefix(text)
-		if addr, addrErr := netip.ParseAddr(text); addrErr == nil {
-			network, err = addr.Prefix(addr.BitLen())
-		}
-		if err != nil || network.Addr().Is4In6() {
-			return fmt.Errorf("gateway.trusted_proxies = %q: want an IP address or a network such as 10.0.0.0/8", text)
-		}
-		to.TrustedProxies = append(to.TrustedProxies, network)
+	var err error
+	if to.TrustedProxies, err = c.trustedNetworks(); err != nil {
+		return err
 	}
 	to.ProxyProtocol, to.MaxAuthFailures, to.HSTS = c.ProxyProtocol, c.MaxAuthFailures, c.HSTS
 	to.MaxAddressConns, to.MaxClusterConns, to.MaxHeadBytes = c.MaxAddressConns, c.MaxClusterConns, c.MaxHeadBytes
@@ -62,4 +60,34 @@ func (c *edgeConfig) apply(to *proxy.Config) error {
 		to.RedirectPort = c.RedirectPort
 	}
 	return nil
+}
+
+func (c *edgeConfig) trustedNetworks() (networks []netip.Prefix, err error) {
+	for _, text := range c.TrustedProxies {
+		network, err := netip.ParsePrefix(text)
+		if addr, addrErr := netip.ParseAddr(text); addrErr == nil {
+			network, err = addr.Prefix(addr.BitLen())
+		}
+		if err != nil || network.Addr().Is4In6() {
+			return nil, fmt.Errorf("gateway.trusted_proxies = %q: want an IP address or a network such as 10.0.0.0/8", text)
+		}
+		networks = append(networks, network)
+	}
+	return networks, nil
+}
+
+// opsListener lets trusted proxies begin a connection with a PROXY protocol header, as some do for health checks. It is
+// optional, because metrics scrapers in the same network send none.
+func (c *edgeConfig) opsListener(ln net.Listener) net.Listener {
+	networks, _ := c.trustedNetworks() // validated when the settings were loaded
+	if len(networks) == 0 {
+		return ln
+	}
+	return &proxyproto.Listener{Listener: ln, ConnPolicy: func(o proxyproto.ConnPolicyOptions) (proxyproto.Policy, error) {
+		peer, _ := netip.ParseAddrPort(o.Upstream.String()) // no network contains the zero value
+		if slices.ContainsFunc(networks, func(n netip.Prefix) bool { return n.Contains(peer.Addr().Unmap().WithZone("")) }) {
+			return proxyproto.USE, nil
+		}
+		return proxyproto.SKIP, nil
+	}}
 }

@@ -38,7 +38,9 @@ func runGateway(ctx context.Context, in *invocation) (ended error) {
 	var dir *datadir.Dir
 	if c.Data == "" {
 		log.Warn("no data folder: set data so that this gateway keeps unsaved usage through a crash and can start while the control database is unavailable")
-	} else if dir, err = datadir.Open(c.Data); err != nil {
+	} else if dir, err = datadir.Open(c.Data); datadir.IsFull(err) {
+		log.Error("cannot create the data folder: the disk is full; running without one until the next start", "err", err)
+	} else if err != nil {
 		return fmt.Errorf("data: %w", err)
 	} else {
 		defer func() { ended = errors.Join(ended, dir.Close()) }()
@@ -87,7 +89,7 @@ func runGateway(ctx context.Context, in *invocation) (ended error) {
 		return err
 	}
 	if ops != nil {
-		group.Add("ops", obs.NewOps(log, ops, reg, health))
+		group.Add("ops", obs.NewOps(log, c.Gateway.Edge.opsListener(ops), reg, health))
 	}
 	group.Add("memory", memory.New(reg))
 	group.Add("tracing", tracer)

@@ -269,7 +269,7 @@ func (u *up) serve(ctx context.Context, began time.Time) (ended error) {
 	health := g.Health()
 	maps.Copy(health, map[string]obs.Health{"database": pinged(queues), "redis": fleetHealth(g.Gate()), "control": book.Health})
 	if u.listeners.ops != nil {
-		u.group.Add("ops", obs.NewOps(u.log.With("part", "ops"), u.listeners.ops, reg, health))
+		u.group.Add("ops", obs.NewOps(u.log.With("part", "ops"), c.Gateway.Edge.opsListener(u.listeners.ops), reg, health))
 	}
 	u.group.Add("memory", memory.New(reg))
 	u.group.Add("memory limit", c.Broker.memoryLimit)
