@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/redis/go-redis/v9"
+
+	"github.com/queengate/queengate/quota/internal/redispipe"
 )
 
 // evictionCheckEvery is how often the eviction policy of Redis is read.
@@ -54,7 +56,7 @@ func (g *Gate) FleetStatus() FleetStatus {
 // misconfigured reports whether err is a failure that waiting will not cure.
 func misconfigured(err error) bool {
 	_, untrusted := errors.AsType[*tls.CertificateVerificationError](err)
-	return untrusted || redis.IsAuthError(err) || redis.IsPermissionError(err)
+	return untrusted || errors.Is(err, redispipe.ErrUnsupported) || redis.IsAuthError(err) || redis.IsPermissionError(err)
 }
 
 func describeFailure(err error) string {
@@ -74,7 +76,7 @@ func (f *fleet) connect() bool {
 		return true
 	}
 	if misconfigured(err) && !misconfigured(f.pipe.Failure()) {
-		f.log.Error("Redis is misconfigured; check the credentials and certificate of redis.url", "err", err)
+		f.log.Error("Redis is misconfigured; check redis.url and the server", "err", err)
 	}
 	f.pipe.Fail(err)
 	return false

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -16,6 +17,12 @@ import (
 // readyConnections is how many connections to each primary are opened ahead of need: the lanes, the heartbeat, and a few
 // for background reads. Clients use them in rotation, so that none is closed for being idle.
 const readyConnections = LaneCount + 4
+
+// ErrUnsupported means that the server cannot be used as it is configured, so retrying will not help.
+var ErrUnsupported = errors.New("unsupported server")
+
+// errTooOld names the first version with ZADD GT and exclusive stream ranges, which the scripts use.
+var errTooOld = fmt.Errorf("%w: Redis 6.2 or newer is required", ErrUnsupported)
 
 // No client retries a command: a decision that was sent may have been made.
 
@@ -108,14 +115,24 @@ func (c *connection) Connect(ctx context.Context) error {
 	})
 }
 
-// loadScripts gives a server the scripts, so that calls run in the order in which they are sent.
+// loadScripts gives a server the scripts, so that calls run in the order in which they are sent. It refuses a server
+// that is too old to run them.
 func loadScripts(ctx context.Context, node *redis.Client) error {
 	pipeline := node.Pipeline()
 	for _, text := range sources {
 		pipeline.ScriptLoad(ctx, text)
 	}
-	if _, err := pipeline.Exec(ctx); err != nil {
+	info := redis.NewInfoCmd(ctx, "info", "server")
+	_ = pipeline.Process(ctx, info) // only queues it
+	commands, err := pipeline.Exec(ctx)
+	// INFO may be forbidden, so only the scripts have to succeed.
+	if err != nil && (len(commands) == 0 || slices.ContainsFunc(commands[:len(sources)], func(c redis.Cmder) bool { return c.Err() != nil })) {
 		return fmt.Errorf("load scripts: %w", err)
+	}
+	var major, minor int
+	version := info.Item("Server", "redis_version")
+	if _, err := fmt.Sscanf(version, "%d.%d", &major, &minor); err == nil && (major < 6 || major == 6 && minor < 2) {
+		return fmt.Errorf("%w, found %s", errTooOld, version)
 	}
 	return nil
 }
@@ -126,23 +143,35 @@ func (c *connection) detect(ctx context.Context) error {
 	if o == nil {
 		return nil
 	}
+	probe := c.client
+	if o.DB != 0 { // Sentinels and cluster nodes refuse SELECT
+		withoutDB := *o
+		withoutDB.DB = 0
+		probe = newSingleClient(withoutDB)
+		defer probe.Close()
+	}
 	hello := redis.NewMapStringInterfaceCmd(ctx, "hello")
-	if err := c.client.Process(ctx, hello); err != nil && !redis.HasErrorPrefix(err, "unknown command") {
+	if err := probe.Process(ctx, hello); redis.HasErrorPrefix(err, "wrong number of arguments") { // before 6.2
+		return errTooOld
+	} else if err != nil && !redis.HasErrorPrefix(err, "unknown command") {
 		return err
 	}
 	var client redis.UniversalClient
 	switch hello.Val()["mode"] {
 	case "cluster":
+		if o.DB != 0 {
+			return fmt.Errorf("%w: Redis Cluster has only database 0; remove /%d from redis.url", ErrUnsupported, o.DB)
+		}
 		client = newClusterClient(redis.ClusterOptions{
 			Addrs: []string{o.Addr}, Username: o.Username, Password: o.Password, TLSConfig: o.TLSConfig,
 		})
 	case "sentinel":
 		masters := redis.NewMapStringStringSliceCmd(ctx, "sentinel", "masters")
-		if err := c.client.Process(ctx, masters); err != nil || len(masters.Val()) != 1 {
-			return cmp.Or(err, fmt.Errorf("the address is a Sentinel of %d masters: add ?master_name=", len(masters.Val())))
+		if err := probe.Process(ctx, masters); err != nil || len(masters.Val()) != 1 {
+			return cmp.Or(err, fmt.Errorf("%w: the address is a Sentinel of %d masters: add ?master_name=", ErrUnsupported, len(masters.Val())))
 		}
 		client = newSentinelClient(redis.FailoverOptions{
-			MasterName: masters.Val()[0]["name"], SentinelAddrs: []string{o.Addr}, TLSConfig: o.TLSConfig,
+			MasterName: masters.Val()[0]["name"], SentinelAddrs: []string{o.Addr}, DB: o.DB, TLSConfig: o.TLSConfig,
 			SentinelUsername: o.Username, SentinelPassword: o.Password, Username: o.Username, Password: o.Password,
 		})
 	}
