@@ -14,6 +14,16 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
+// ackCodes has the code for each of the store's texts of a refused ack.
+var ackCodes = map[string]wire.Code{
+	store.AckNotOwned:     wire.PartitionNotFound,
+	store.AckNoConsumer:   wire.ConsumerNotFound,
+	store.AckStaleLease:   wire.InvalidLease,
+	store.AckPassed:       wire.AlreadyCommitted,
+	store.AckUnresolvable: wire.AckUnresolvable,
+	store.AckUndecided:    wire.DatabaseUnavailable,
+}
+
 // ack serves both ack routes: 200 with one result per item in request order, whatever became of them. Only when no
 // item at all could be decided does the request fail as a whole.
 func (b *Broker) ack(x *httpapi.Exchange) error {
@@ -34,7 +44,7 @@ func (b *Broker) ack(x *httpapi.Exchange) error {
 				refusal = e
 			}
 			for _, at := range places[i] {
-				results[at].Error, results[at].Outcome = store.AckUndecided, cmp.Or(e.Outcome, wire.OutcomeNone)
+				results[at].Error, results[at].Code, results[at].Outcome = store.AckUndecided, e.Code, cmp.Or(e.Outcome, wire.OutcomeNone)
 			}
 			continue
 		}
@@ -43,6 +53,9 @@ func (b *Broker) ack(x *httpapi.Exchange) error {
 			v := c.Out.Items[k]
 			r := &results[at]
 			r.Success, r.Error, r.DLQ, r.Noop = v.Success, v.Error, v.DLQ, v.Noop
+			if !v.Success {
+				r.Code = ackCodes[v.Error]
+			}
 			if v.Error == store.AckUndecided {
 				r.Outcome = wire.OutcomeNone
 			}
@@ -86,7 +99,7 @@ func (b *Broker) ackGroups(tenant uuid.UUID, req *wire.AckRequest, results []wir
 					results[i].Error = "partitionId is not a UUID"
 				}
 				if results[i].Error != "" {
-					last = -1
+					results[i].Code, last = wire.InvalidRequest, -1
 					continue
 				}
 				if index == nil {
@@ -101,11 +114,12 @@ func (b *Broker) ackGroups(tenant uuid.UUID, req *wire.AckRequest, results []wir
 			}
 		}
 		if item.TransactionID == "" {
-			results[i].Error = "transactionId is missing"
+			results[i].Error, results[i].Code = "transactionId is missing", wire.InvalidRequest
 			continue
 		}
 		groups[last].Items = append(groups[last].Items, store.AckItem{
 			Hash: segment.HashID(item.TransactionID), Status: item.Status, Reason: item.Error, Offset: -1,
+			Delay: item.Delay, DelayGiven: item.DelayGiven,
 		})
 		places[last] = append(places[last], i)
 	}

@@ -21,7 +21,7 @@ import (
 // open turns claimed segments into the answer of a pop, and into what the lease registry remembers of it.
 //
 // Of a partition with a message that cannot be decrypted only what comes before it is delivered: the verdict then ends
-// there. The rest stays leased until the lease ends, so that the other partitions of the queue have their turn before it
+// there. The rest waits until the lease ends, so that the other partitions of the queue have their turn before it
 // is tried again, and nothing of it is passed over. The error is about such a message when nothing else is left.
 func (b *Broker) open(got *claimed, key park.Key, autoAck bool) (*wire.PopAnswer, []cache.Delivered, error) {
 	a := &wire.PopAnswer{Group: key.Group, Queue: got.queue, Messages: make([]wire.Message, 0, count(got.verdicts))}
@@ -88,7 +88,7 @@ func (b *Broker) openBatch(a *wire.PopAnswer, d *cache.Delivered, got *claimed, 
 			a.Messages = append(a.Messages, wire.Message{
 				ID: f.MessageID(s.CreatedAt, offset, v.PartitionID), TransactionID: f.TransactionID, TraceID: f.TraceID,
 				Data: data, ProducerSub: f.ProducerSub, CreatedAt: s.CreatedAt, PartitionID: v.UID, Partition: v.Name,
-				Queue: at.Queue, Offset: offset, DeliveryAttempt: v.Attempt,
+				Queue: at.Queue, Offset: offset, DeliveryAttempt: v.AttemptAt(offset),
 			})
 			if d != nil {
 				d.Add(offset, segment.HashID(f.TransactionID))
@@ -170,6 +170,7 @@ func (p *popping) deliver(got *claimed) error {
 		return p.end(park.Gone)
 	}
 	answer, delivered, err := p.b.open(got, p.key, p.q.AutoAck)
+	p.releaseUnreadable(got)
 	if err != nil {
 		return p.unread(got, err)
 	}
@@ -223,18 +224,36 @@ func firstDeliveries(a *wire.PopAnswer) (n int) {
 	return n
 }
 
-// release ends the leases of a claim that nobody will work on. A failure costs the lease time and no message.
+// release ends the leases of a claim that no client has received, and does not count them as delivery attempts. A failure
+// costs the lease time and no message.
 func (p *popping) release(got *claimed) {
-	groups := make([]store.AckGroup, 0, len(got.verdicts))
+	p.releaseWhere(got, func(*store.Claimed) (time.Duration, bool) { return 0, true })
+}
+
+// releaseUnreadable releases the partitions of which open could decrypt nothing, until their leases would have ended. Had
+// those expired instead, a missing key would use up maxDeliveries.
+func (p *popping) releaseUnreadable(got *claimed) {
+	p.releaseWhere(got, func(v *store.Claimed) (time.Duration, bool) {
+		if v.Through > v.After {
+			return 0, false
+		}
+		return min(max(time.Until(p.b.clock.local(v.Expires)), 0), wire.MaxRetryDelay), true
+	})
+}
+
+// releaseWhere releases the leased partitions that pick selects, each with its delay.
+func (p *popping) releaseWhere(got *claimed, pick func(*store.Claimed) (delay time.Duration, ok bool)) {
+	var groups []store.AckGroup
 	for i := range got.verdicts {
 		v := &got.verdicts[i]
-		if v.Expires.IsZero() {
-			continue
+		if delay, ok := pick(v); ok && !v.Expires.IsZero() {
+			g := p.ackFirst(got, v, store.AckItem{Status: wire.AckRetry, Delay: delay, DelayGiven: true})
+			g.Undelivered = true
+			groups = append(groups, g)
 		}
-		groups = append(groups, store.AckGroup{
-			Tenant: p.key.Tenant, Partition: v.UID, Group: p.key.Group, Lease: got.worker.String(),
-			Items: []store.AckItem{{Hash: p.b.firstHash(got, v), Status: wire.AckRetry, Offset: v.After + 1}},
-		})
+	}
+	if len(groups) == 0 {
+		return
 	}
 	for _, c := range p.b.acks.Do(p.x.Span, p.key.Tenant, groups...) {
 		if c.Err != nil {
@@ -243,6 +262,26 @@ func (p *popping) release(got *claimed) {
 		}
 		p.b.settled(&c.In, &c.Out)
 	}
+}
+
+// deadLetterExhausted dead-letters the only message of a claim, which has used up the queue's maxDeliveries. If that fails,
+// the lease expires and the next claim finds the message exhausted again.
+func (p *popping) deadLetterExhausted(got *claimed) error {
+	const reason = "maxDeliveries exceeded: the message's lease kept expiring without an ack"
+	g := p.ackFirst(got, &got.verdicts[0], store.AckItem{Status: wire.AckDLQ, Reason: reason})
+	c := &p.b.acks.Do(p.x.Span, p.key.Tenant, g)[0]
+	if err := cmp.Or(c.Err, c.Out.Err); err != nil {
+		return err
+	}
+	p.b.settled(&c.In, &c.Out)
+	p.b.history.Acked(&c.In, &c.Out)
+	return nil
+}
+
+// ackFirst addresses item to the first message that a claim took from a partition.
+func (p *popping) ackFirst(got *claimed, v *store.Claimed, item store.AckItem) store.AckGroup {
+	item.Hash, item.Offset = p.b.firstHash(got, v), v.After+1
+	return store.AckGroup{Tenant: p.key.Tenant, Partition: v.UID, Group: p.key.Group, Lease: got.worker.String(), Items: []store.AckItem{item}}
 }
 
 // firstHash returns the identity of the first message a claim delivered, zero when its segment cannot be read.

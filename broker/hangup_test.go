@@ -126,7 +126,7 @@ func TestKeepAliveAfterAWaitingPop(t *testing.T) {
 	}
 }
 
-// TestAClaimForAClientThatHasGoneIsReleased pins that the release charges nothing and redelivers at once.
+// TestAClaimForAClientThatHasGoneIsReleased pins that the release counts as no attempt and redelivers at once.
 func TestAClaimForAClientThatHasGoneIsReleased(t *testing.T) {
 	t.Parallel()
 	w := setup(t, nil)
@@ -148,7 +148,7 @@ func TestAClaimForAClientThatHasGoneIsReleased(t *testing.T) {
 	p := popping{b: w.b, x: &httpapi.Exchange{}, key: park.Key{Tenant: DefaultTenant, Queue: "q", Group: "__QUEUE_MODE__"}}
 	p.release(&claimed{worker: uuid.MustParse(first.LeaseID), verdicts: []store.Claimed{v}})
 	again := w.pop("q")
-	if len(again.Messages) != 2 || again.Messages[0].DeliveryAttempt != 2 {
+	if len(again.Messages) != 2 || again.Messages[0].DeliveryAttempt != 1 {
 		t.Fatalf("after the release: %+v", again)
 	}
 	var charged int

@@ -407,6 +407,7 @@ func (p *popping) gate(queue *store.Queue) store.Gate {
 	if queue != nil {
 		g.Of = store.Origin{Queue: queue.ID, Life: queue.Life}
 		g.Delay, g.Window = seconds(queue.Options.DelayedProcessing), seconds(queue.Options.WindowBuffer)
+		g.MaxDeliveries = queue.Options.MaxDeliveries
 		if queue.Options.LeaseTime > 0 {
 			g.Lease = seconds(queue.Options.LeaseTime)
 		}
@@ -437,6 +438,9 @@ func (p *popping) claim(ids []int64, queues []string, gates []store.Gate) (*clai
 	got := p.collect(&c, queues, gates, verdicts)
 	if got != nil {
 		got.cached = cached
+		if got.verdicts[0].Exhausted {
+			return nil, true, p.deadLetterExhausted(got)
+		}
 	}
 	return got, true, nil
 }
@@ -445,7 +449,7 @@ func (p *popping) claim(ids []int64, queues []string, gates []store.Gate) (*clai
 func (p *popping) newClaim(ids []int64, g store.Gate) store.Claim {
 	return store.Claim{
 		Candidates: ids, Group: p.key.Group, Worker: p.share().Stamp(httpkit.NewUUID()),
-		Of: g.Of, Lease: g.Lease, Delay: g.Delay, Window: g.Window, WindowFull: p.b.cfg.WindowFull,
+		Of: g.Of, Lease: g.Lease, Delay: g.Delay, Window: g.Window, WindowFull: p.b.cfg.WindowFull, MaxDeliveries: g.MaxDeliveries,
 		Budget: p.budget, Bytes: maxPopBytes, MaxPartitions: p.partitions, AutoAck: p.q.AutoAck, Conflate: p.conflate,
 		Ready: len(ids) == 1 || p.scope == nil && !p.missed,
 	}

@@ -388,7 +388,7 @@ func (p *pushBatch) results() ([]wire.PushResult, *wire.Error) {
 				refusal = e
 			}
 			r.Status, r.Offset, r.Error, r.Outcome = wire.Failed, -1, e.Text(), cmp.Or(e.Outcome, wire.OutcomeNone)
-			r.MessageID = uuid.Nil
+			r.MessageID, r.Code = uuid.Nil, e.Code
 		default:
 			stored = true
 			r.Status, r.Offset = wire.Queued, v.Offset

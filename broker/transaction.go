@@ -55,7 +55,11 @@ func (b *Broker) transaction(x *httpapi.Exchange) error {
 			if kv := t.in.KV; t.rejected.reason == wire.ReasonKVPrecondition {
 				return wire.AppendPreconditionFailure(dst, id, &req, kv.Failed, &kv.Results[kv.Failed])
 			}
-			return order.mark(wire.AppendTransactionFailure(dst, id, t.rejected.reason, t.rejected.text, order.index(t.rejected.index)))
+			dst = wire.AppendTransactionFailure(dst, id, t.rejected.reason, t.rejected.text, order.index(t.rejected.index))
+			if t.rejected.code != "" {
+				dst = append(wire.AppendString(append(dst[:len(dst)-1], `,"code":`...), string(t.rejected.code)), '}')
+			}
+			return order.mark(dst)
 		})
 		return nil
 	}
@@ -77,6 +81,7 @@ type rejection struct {
 	reason wire.Reason
 	text   string
 	index  int
+	code   wire.Code // "" if the reason has none
 }
 
 // transactionCall is one transaction on its way.
@@ -160,6 +165,7 @@ func (t *transactionCall) groupAcks(name func(lease string)) {
 		t.places = append(t.places, ackPlace{g, len(group.Items)})
 		group.Items = append(group.Items, store.AckItem{
 			Hash: segment.HashID(a.TransactionID), Status: a.Status, Reason: a.Error, Offset: -1, TransactionID: a.TransactionID,
+			Delay: a.Delay, DelayGiven: a.DelayGiven,
 		})
 	}
 	t.b.locate(t.in.Acks)
@@ -167,7 +173,7 @@ func (t *transactionCall) groupAcks(name func(lease string)) {
 
 // reject notes that the ack i is why the transaction cannot be carried out.
 func (t *transactionCall) reject(i int, why string) {
-	t.rejected = &rejection{wire.ReasonAckRejected, wire.RejectedText(t.req.Acks[i].TransactionID, why), len(t.req.Pushes) + i}
+	t.rejected = &rejection{wire.ReasonAckRejected, wire.RejectedText(t.req.Acks[i].TransactionID, why), len(t.req.Pushes) + i, ackCodes[why]}
 }
 
 // run carries the transaction out, or notes why it was rolled back.
@@ -318,13 +324,13 @@ func (t *transactionCall) judge() {
 		for i, at := range t.batch.items {
 			if _, ok := seen[frame{at.group, at.frame}]; ok {
 				txn := at.group.frames[at.frame].TransactionID
-				t.rejected = &rejection{wire.ReasonDuplicate, wire.DuplicateText(txn, at.group.pair.Queue), i}
+				t.rejected = &rejection{wire.ReasonDuplicate, wire.DuplicateText(txn, at.group.pair.Queue), i, ""}
 				return
 			}
 		}
 	case store.TransactionRejected:
 		if v.StaleLease >= 0 {
-			t.rejected = &rejection{wire.ReasonAckRejected, wire.LeaseText(t.in.Leases[v.StaleLease], store.AckStaleLease), -1}
+			t.rejected = &rejection{wire.ReasonAckRejected, wire.LeaseText(t.in.Leases[v.StaleLease], store.AckStaleLease), -1, wire.InvalidLease}
 			return
 		}
 		for i, at := range t.places {

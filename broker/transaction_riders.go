@@ -24,7 +24,7 @@ func (t *transactionCall) prepareTimers() (err error) {
 	}
 	t.in.Timers, err = t.b.timers.Prepare(t.who, t.req.Timers)
 	if e := wire.AsError(err); e != nil && e.Code == wire.TimerHorizonExceeded {
-		t.rejected = &rejection{wire.ReasonTimerHorizon, e.Text(), -1}
+		t.rejected = &rejection{wire.ReasonTimerHorizon, e.Text(), -1, e.Code}
 		return nil
 	}
 	return err

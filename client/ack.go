@@ -27,6 +27,10 @@ type Settlement struct {
 	Message *Message
 	Status  Status // "" means Completed
 	Reason  string // kept with a dead letter; of no use with Completed
+
+	// Delay makes the group wait before it reads the message's partition again, up to [wire.MaxRetryDelay]. It needs Failed
+	// or Released, and replaces the queue's backoff. Zero sets none.
+	Delay time.Duration
 }
 
 // AckResult is the answer to one [Settlement].
@@ -37,6 +41,9 @@ type AckResult struct {
 	LeaseReleased bool   `json:"leaseReleased"` // the call ended the lease of the message's partition
 	DLQ           bool   `json:"dlq"`           // the message is a dead letter now
 	Noop          bool   `json:"noop"`          // the cursor had passed it before
+
+	// Code names the reason of a refusal, such as [wire.InvalidLease]. Older servers send none.
+	Code wire.Code `json:"code"`
 
 	// Outcome is set when the item could not be decided: unknown when it may have been carried out all the same.
 	Outcome wire.Outcome `json:"outcome"`
@@ -77,7 +84,7 @@ func (e *AckError) Is(target error) bool {
 	return false
 }
 
-// leaseLost matches the text "invalid or expired lease", because ack results carry no error code.
+// leaseLost matches the text "invalid or expired lease", which also works with servers that send no code.
 func leaseLost(text string) bool {
 	return strings.Contains(text, "invalid_lease") || strings.Contains(strings.ToLower(text), "invalid or expired lease")
 }
@@ -101,7 +108,7 @@ func (c *Client) Release(ctx context.Context, messages ...Message) error {
 func (c *Client) settleAll(ctx context.Context, status Status, reason string, messages []Message) error {
 	list := make([]Settlement, len(messages))
 	for i := range messages {
-		list[i] = Settlement{&messages[i], status, reason}
+		list[i] = Settlement{Message: &messages[i], Status: status, Reason: reason}
 	}
 	_, err := c.Settle(ctx, list...)
 	return err
@@ -115,14 +122,23 @@ type ack struct {
 	Status        Status `json:"status"`
 	Error         string `json:"error,omitempty"`
 	LeaseID       string `json:"leaseId,omitempty"`
+	DelayMs       int64  `json:"delayMs,omitempty"`
 	Group         string `json:"consumerGroup,omitempty"` // in a transaction
 }
 
 func (s *Settlement) encode() ack {
 	return ack{
 		TransactionID: s.Message.TransactionID, PartitionID: s.Message.PartitionID, Status: cmp.Or(s.Status, Completed), Error: s.Reason,
-		LeaseID: s.Message.LeaseID,
+		LeaseID: s.Message.LeaseID, DelayMs: millisUp(s.Delay),
 	}
+}
+
+// millisUp rounds d up to milliseconds, so that a short delay is not sent as none.
+func millisUp(d time.Duration) int64 {
+	if d%time.Millisecond > 0 {
+		return d.Milliseconds() + 1
+	}
+	return d.Milliseconds()
 }
 
 // repeatable reports that settling twice does no harm: under a lease the second time is refused, and a completion moves

@@ -137,7 +137,7 @@ func TestTransaction(t *testing.T) {
 	t.Parallel()
 	in := Message{TransactionID: "in", PartitionID: "p", LeaseID: "l", Group: "g"}
 	build := func(c *Client, id string) *Transaction {
-		return c.Transaction().Push(Item{Queue: "q", TransactionID: id, Payload: 1}).Ack(in).Settle(Settlement{&in, Rejected, "bad"})
+		return c.Transaction().Push(Item{Queue: "q", TransactionID: id, Payload: 1}).Ack(in).Settle(Settlement{Message: &in, Status: Rejected, Reason: "bad"})
 	}
 	t.Run("committed", func(t *testing.T) {
 		t.Parallel()
@@ -198,7 +198,7 @@ func TestTransaction(t *testing.T) {
 				})
 				tx := build(c, tt.id)
 				if tt.bare {
-					tx.Settle(Settlement{&Message{TransactionID: "x"}, Failed, ""})
+					tx.Settle(Settlement{Message: &Message{TransactionID: "x"}, Status: Failed})
 				}
 				r, err := tx.Commit(t.Context())
 				var e *TransactionError

@@ -14,6 +14,9 @@ type QueueOptions struct {
 	Namespace, Task    *string
 	LeaseTime          *time.Duration // whole seconds, at least 1
 	RetryLimit         *int           // failures of a message before it becomes a dead letter
+	RetryBackoff       *time.Duration // milliseconds: delay after a message's first failure, doubled for each further one; 0: none
+	RetryBackoffMax    *time.Duration // milliseconds: upper limit of that delay; 0: one day
+	MaxDeliveries      *int           // expired leases after which a message becomes a dead letter; 0: no limit
 	DeadLetterQueue    *bool          // keep what is given up; off, it is dropped
 	DelayedProcessing  *time.Duration // whole seconds: a message is not delivered before it is that old
 	WindowBuffer       *time.Duration // whole seconds: a partition is not read before it was quiet for so long
@@ -48,8 +51,15 @@ func (o *QueueOptions) encode() map[string]any {
 	if v := o.DeadLetterQueue; v != nil {
 		m["deadLetterQueue"], m["dlqAfterMaxRetries"] = *v, *v // either of them switches it on
 	}
-	if o.RetryLimit != nil {
-		m["retryLimit"] = *o.RetryLimit
+	for name, v := range map[string]*time.Duration{"retryBackoffMs": o.RetryBackoff, "retryBackoffMaxMs": o.RetryBackoffMax} {
+		if v != nil {
+			m[name] = millisUp(*v)
+		}
+	}
+	for name, v := range map[string]*int{"retryLimit": o.RetryLimit, "maxDeliveries": o.MaxDeliveries} {
+		if v != nil {
+			m[name] = *v
+		}
 	}
 	for name, v := range map[string]*string{"namespace": o.Namespace, "task": o.Task} {
 		if v != nil {

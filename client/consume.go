@@ -215,7 +215,7 @@ func (b *batch) each(h Handler) {
 		}
 		status, reason := b.call(ctx, b.messages[i:i+1], func() error { return h(ctx, m) })
 		b.skip[m.PartitionID] = status != Completed
-		b.settling = append(b.settling, Settlement{m, status, reason})
+		b.settling = append(b.settling, Settlement{Message: m, Status: status, Reason: reason})
 	}
 	b.lost = b.lost || errors.Is(context.Cause(ctx), ErrLeaseLost)
 	stopRenewal()
@@ -227,7 +227,7 @@ func (b *batch) giveBack(i int) {
 	for ; i < len(b.messages); i++ {
 		if m := &b.messages[i]; !b.skip[m.PartitionID] {
 			b.skip[m.PartitionID] = true
-			b.settling = append(b.settling, Settlement{m, Released, ""})
+			b.settling = append(b.settling, Settlement{Message: m, Status: Released})
 		}
 	}
 }
@@ -241,7 +241,7 @@ func (b *batch) whole(h BatchHandler) {
 	} else {
 		status, reason := b.call(ctx, b.messages, func() error { return h(ctx, b.messages) })
 		for i := range b.messages {
-			b.settling = append(b.settling, Settlement{&b.messages[i], status, reason})
+			b.settling = append(b.settling, Settlement{Message: &b.messages[i], Status: status, Reason: reason})
 		}
 	}
 	b.lost = errors.Is(context.Cause(ctx), ErrLeaseLost)

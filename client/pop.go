@@ -26,7 +26,7 @@ type Message struct {
 	LeaseID         string          `json:"leaseId"` // one for all messages of a pop; "" under AutoAck
 	LeaseExpiresAt  time.Time       `json:"leaseExpiresAt"`
 	Group           string          `json:"consumerGroup"`
-	DeliveryAttempt int             `json:"deliveryAttempt"` // from 1; how often the run it stands first in was delivered
+	DeliveryAttempt int             `json:"deliveryAttempt"` // from 1; how often this message was delivered to the group
 	Headers         Headers         `json:"headers,omitempty"`
 }
 

@@ -182,7 +182,7 @@ func (c *Cycle) Commit(ctx context.Context) (result wire.CycleResult, err error)
 	}
 	r, err := c.c.ask(ctx, &call{method: "POST", path: "/streams/v1/cycle", body: c.body, repeatable: true}, &result)
 	if err == nil && !result.Success {
-		err = &TransactionError{Reason: "cycle_rejected", Message: result.Error, Index: -1, Unsure: r.unsure}
+		err = &TransactionError{Reason: "cycle_rejected", Code: result.Code, Message: result.Error, Index: -1, Unsure: r.unsure}
 	}
 	return result, err
 }

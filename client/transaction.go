@@ -106,9 +106,10 @@ type OperationResult struct {
 
 // TransactionError says that a transaction was undone: nothing of it is stored.
 type TransactionError struct {
-	Reason  string // a word of the contract, such as duplicate or ack_rejected
-	Message string // for people
-	Index   int    // of the operation that failed, counting Results and then KV; -1 when it is none of them
+	Reason  string    // a word of the contract, such as duplicate or ack_rejected
+	Code    wire.Code // why an ack or lease was refused, such as [wire.InvalidLease]; else usually empty
+	Message string    // for people
+	Index   int       // of the operation that failed, counting Results and then KV; -1 when it is none of them
 
 	// Unsure says that an earlier request of the same call went without an answer: it may have been carried out, and
 	// this refusal be its consequence.
@@ -149,6 +150,7 @@ func (t *Transaction) Commit(ctx context.Context) (TransactionResult, error) {
 		Success bool              `json:"success"`
 		Results []OperationResult `json:"results"`
 		Reason  string            `json:"reason"`
+		Code    wire.Code         `json:"code"`
 		Error   string            `json:"error"`
 		Index   *int              `json:"failedIndex"`
 		Order   string            `json:"resultOrder"`
@@ -163,7 +165,7 @@ func (t *Transaction) Commit(ctx context.Context) (TransactionResult, error) {
 	if answer.Success {
 		return t.withRiders(r, TransactionResult{ID: answer.ID, Results: answer.Results})
 	}
-	e := &TransactionError{Reason: answer.Reason, Message: answer.Error, Index: -1, Unsure: r.unsure}
+	e := &TransactionError{Reason: answer.Reason, Code: answer.Code, Message: answer.Error, Index: -1, Unsure: r.unsure}
 	if answer.Index != nil {
 		e.Index = *answer.Index
 	}

@@ -1,5 +1,7 @@
 package wire
 
+import "time"
+
 // AckStatus is the outcome a consumer reports for a message, after the wire's spellings have been folded.
 type AckStatus uint8
 
@@ -17,6 +19,8 @@ type AckItem struct {
 	LeaseID       string // "" when absent: no ownership check
 	Status        AckStatus
 	Error         string
+	Delay         time.Duration // delayMs: how long the redelivery waits
+	DelayGiven    bool          // the ack has a delayMs, which replaces the queue's backoff even if it is 0
 }
 
 // AckRequest is a scanned ack body. Group is QueueModeGroup when absent or null.
@@ -31,6 +35,7 @@ type AckResult struct {
 	TransactionID string
 	Success       bool    // the instruction was carried out
 	Error         string  // "" is rendered as null
+	Code          Code    // of a refused item; "" is not rendered
 	LeaseReleased bool    // this call ended the lease of the item's partition
 	DLQ           bool    // this very message went to the dead letters
 	Noop          bool    // the cursor had passed it already

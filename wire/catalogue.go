@@ -68,6 +68,15 @@ const (
 	ExportOnly           Code = "export_only"
 )
 
+// Codes of refused acks. They appear in the results of a 200 response, never as its status.
+const (
+	InvalidLease      Code = "invalid_lease"
+	AlreadyCommitted  Code = "already_committed"
+	AckUnresolvable   Code = "ack_unresolvable"
+	ConsumerNotFound  Code = "consumer_not_found"
+	PartitionNotFound Code = "partition_not_found"
+)
+
 // Retry says what a caller may hope for from repeating a request as it is.
 type Retry uint8
 
@@ -139,6 +148,12 @@ var catalogue = map[Code]spec{
 	MessageCorrupt:       {500, Backoff, "the stored message is corrupt"},
 	QueueChanging:        {503, RetryAfter, "the queue is being deleted or configured"},
 	ExportOnly:           {403, Never, "the cluster is open for export only: nothing is written to it"},
+
+	InvalidLease:      {409, Never, "the lease has expired, has ended or is unknown"},
+	AlreadyCommitted:  {409, Never, "the group's cursor has already passed the message"},
+	AckUnresolvable:   {404, Never, "the message is not in the leased batch"},
+	ConsumerNotFound:  {404, Never, "the group has not read this partition; check consumerGroup"},
+	PartitionNotFound: {404, Never, "the partition does not exist"},
 
 	EphemeralBadRequest:    {400, Never, "the request to an ephemeral queue is malformed"},
 	EphemeralQuotaExceeded: {403, Never, "a limit on the cluster's ephemeral queues is reached"},

@@ -23,6 +23,9 @@ type QueueOptions struct {
 	DedupWindowSeconds          int // 0: no deduplication
 	RetentionSinkHold           string
 	RetentionSinkHoldMaxSeconds int
+	RetryBackoffMs              int // delay after a message's first failure, doubled for each further one; 0: none
+	RetryBackoffMaxMs           int // upper limit of that delay; 0: MaxRetryDelay
+	MaxDeliveries               int // expired leases after which a message is dead-lettered; 0: no limit
 }
 
 // DefaultOptions returns what an omitted option means to configure.
@@ -69,7 +72,7 @@ type option struct {
 	pattern  func(string) bool
 }
 
-const optionCount = 21
+const optionCount = 24
 
 // options lists the queue options. Values out of range are refused, but for the one that the protocol
 // clamps; its answer echoes what became of it.
@@ -95,6 +98,9 @@ var options = [optionCount]option{
 	{name: "dedupWindowSeconds", num: func(o *QueueOptions) *int { return &o.DedupWindowSeconds }},
 	{name: "retentionSinkHold", str: func(o *QueueOptions) *string { return &o.RetentionSinkHold }, pattern: sinkName},
 	{name: "retentionSinkHoldMaxSeconds", num: func(o *QueueOptions) *int { return &o.RetentionSinkHoldMaxSeconds }, min: 60, max: 31536000},
+	{name: "retryBackoffMs", num: func(o *QueueOptions) *int { return &o.RetryBackoffMs }, max: maxRetryDelayMs},
+	{name: "retryBackoffMaxMs", num: func(o *QueueOptions) *int { return &o.RetryBackoffMaxMs }, max: maxRetryDelayMs},
+	{name: "maxDeliveries", num: func(o *QueueOptions) *int { return &o.MaxDeliveries }},
 }
 
 const maxOption = 1<<31 - 1

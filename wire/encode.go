@@ -117,9 +117,17 @@ func AppendPushResults(dst []byte, rs []PushResult) []byte {
 			dst = append(dst, `,"error":`...)
 			dst = AppendString(dst, r.Error)
 		}
-		dst = append(appendOutcome(dst, r.Outcome), '}')
+		dst = append(appendOutcome(appendCode(dst, r.Code), r.Outcome), '}')
 	}
 	return append(dst, ']')
+}
+
+// appendCode appends the code of an item that failed.
+func appendCode(dst []byte, c Code) []byte {
+	if c == "" {
+		return dst
+	}
+	return AppendString(append(dst, `,"code":`...), string(c))
 }
 
 // appendOutcome appends what may have become of an item that failed.
@@ -268,7 +276,7 @@ func AppendAckResults(dst []byte, rs []AckResult) []byte {
 			dst = append(dst, `,"conflated":`...)
 			dst = strconv.AppendInt(dst, r.Conflated, 10)
 		}
-		dst = append(appendOutcome(dst, r.Outcome), '}')
+		dst = append(appendOutcome(appendCode(dst, r.Code), r.Outcome), '}')
 	}
 	return append(dst, ']')
 }
@@ -285,6 +293,9 @@ func AppendExtendResult(dst []byte, r ExtendResult) []byte {
 	for _, key := range [...]string{`,"newExpiresAt":`, `,"expiresAt":`, `,"lease_expires_at":`} {
 		dst = append(dst, key...)
 		dst = appendNullable(dst, r.ExpiresAt)
+	}
+	if r.Renewed == 0 {
+		dst = appendCode(dst, InvalidLease)
 	}
 	return append(dst, '}')
 }

@@ -9,7 +9,7 @@ var (
 	ephemeralPushKeys    = keysOf("queue", "messages", "partition")
 	ephemeralMessageKeys = keysOf("payload", "queue", "partition", "headers", "transactionId")
 	ephemeralAcksKeys    = keysOf("queue", "acks", "group", "consumerGroup")
-	ephemeralAckKeys     = lenientKeys("id", "status", "queue", "group", "consumerGroup")
+	ephemeralAckKeys     = lenientKeys("id", "status", "queue", "group", "consumerGroup", "delayMs")
 	ephemeralConfigKeys  = closedKeysWithVariants("the request", "queue", "options")
 	ephemeralOptionKeys  = closedKeysWithVariants("options", "maxBytes", "maxLength", "policy", "ttlSeconds", "leaseSeconds", "retryLimit", "windowBuffer")
 	ephemeralWindowKeys  = closedKeysWithVariants("windowBuffer", "ms", "count")
@@ -145,6 +145,13 @@ func ScanEphemeralAcks(body []byte) (EphemeralAcks, error) {
 
 func (s *scanner) ephemeralAck() (ack EphemeralAck, err error) {
 	err = s.ephemeralObject(ephemeralAckKeys, 1, 3, func(key string) error {
+		if key == "delayMs" {
+			delay, _, err := s.retryDelay()
+			if err == nil && delay > 0 {
+				return bad("ephemeral queues do not support delayMs")
+			}
+			return err
+		}
 		text, _, err := s.optionalText(key)
 		switch {
 		case err != nil:

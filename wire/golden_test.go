@@ -48,10 +48,10 @@ func TestGolden(t *testing.T) {
 	lease := "0198f000-0000-7000-8000-0000000000aa"
 	files := map[string][]byte{
 		"push_results.json": AppendPushResults(nil, []PushResult{
-			{0, id, "ord-1", "orders", Queued, 41, "", ""},
-			{1, id, "ord-1", "orders", Duplicate, 41, "", ""},
-			{2, uuid.Nil, "ord-2", "orders", Failed, -1, "the database is unavailable", OutcomeUnknown},
-			{3, id, "ord-3", "orders", Buffered, -1, "", ""},
+			{0, id, "ord-1", "orders", Queued, 41, "", "", ""},
+			{1, id, "ord-1", "orders", Duplicate, 41, "", "", ""},
+			{2, uuid.Nil, "ord-2", "orders", Failed, -1, "the database is unavailable", DatabaseUnavailable, OutcomeUnknown},
+			{3, id, "ord-3", "orders", Buffered, -1, "", "", ""},
 		}),
 		"push_empty.json": AppendPushResults(nil, nil),
 		"pop_leased.json": AppendPopAnswer(nil, &PopAnswer{Queue: "orders", Partition: "c-17", PartitionID: id, LeaseID: lease, LeaseExpiresAt: at.Add(time.Minute), Group: "billing", PartitionsClaimed: 1, Messages: []Message{
@@ -65,7 +65,7 @@ func TestGolden(t *testing.T) {
 		"pop_conflated_empty.json": AppendEmptyPop(nil, "g", false, true),
 		"ack_results.json": AppendAckResults(nil, []AckResult{
 			{Index: 0, TransactionID: "a", Success: true, LeaseReleased: true},
-			{Index: 1, TransactionID: "b", Error: "invalid or expired lease (invalid_lease)"},
+			{Index: 1, TransactionID: "b", Error: "invalid or expired lease (invalid_lease)", Code: InvalidLease},
 			{Index: 2, TransactionID: "c", Success: true, DLQ: true},
 			{Index: 3, TransactionID: "d", Success: true, Noop: true},
 			{Index: 4, TransactionID: "e", Success: true, LeaseReleased: true, Conflated: 7},

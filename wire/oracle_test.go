@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/go-json-experiment/json/jsontext"
 	"github.com/google/go-cmp/cmp"
@@ -236,6 +237,9 @@ func oracleAck(body []byte, batch bool) (AckRequest, error) {
 	}
 	list := []node{root}
 	if batch {
+		if _, found, _ := root.get("delayMs"); found {
+			return req, errOracle
+		}
 		v, found, err := root.get("acknowledgments")
 		if err != nil || !found || v.kind != '[' {
 			return req, errOracle
@@ -275,6 +279,18 @@ func oracleAck(body []byte, batch bool) (AckRequest, error) {
 		default:
 			it.Status = AckFailed
 		}
+		delay, found, err := n.get("delayMs")
+		if err != nil {
+			return req, err
+		}
+		if found && delay.kind != 'n' {
+			ms, err := strconv.ParseFloat(string(delay.raw), 64)
+			if delay.kind != '0' || err != nil || ms != float64(int64(ms)) || ms < 0 || ms > 86_400_000 ||
+				ms > 0 && (it.Status == AckCompleted || it.Status == AckDLQ) {
+				return req, errOracle
+			}
+			it.Delay, it.DelayGiven = time.Duration(ms)*time.Millisecond, true
+		}
 		req.Items = append(req.Items, it)
 	}
 	return req, nil
@@ -284,6 +300,9 @@ func FuzzScanAck(f *testing.F) {
 	for _, s := range []string{
 		`{"transactionId":"t","partitionId":"p"}`, `{"acknowledgments":[{"transactionId":"t","partitionId":"p","status":"failed","error":"e"}],"consumerGroup":"g"}`,
 		`{"acknowledgments":[]}`, `{"acknowledgments":[{}],"consumerGroup":null}`, `{"status":"ok","status":"dlq"}`, `{"consumerGroup":1}`,
+		`{"status":"retry","delayMs":86400000}`, `{"status":"failed","delay_ms":1e3}`, `{"status":"failed","delayMs":86400001}`, `{"delayMs":0}`,
+		`{"status":"failed","delayMs":-1}`, `{"status":"failed","delayMs":0.5}`, `{"status":"failed","delayMs":"5"}`, `{"status":"dlq","delayMs":5}`,
+		`{"delayMs":5}`, `{"delayMs":null}`, `{"acknowledgments":[],"delayMs":5}`, `{"acknowledgments":[{"delayMs":5,"status":"failed"},{}]}`,
 	} {
 		f.Add([]byte(s), strings.Contains(s, "ack"))
 	}

@@ -34,5 +34,6 @@ type PushResult struct {
 	Status        Verdict
 	Offset        int64   // -1 when there is none (buffered, failed)
 	Error         string  // only for Failed
+	Code          Code    // only for Failed
 	Outcome       Outcome // only for Failed: unknown when it may have been stored all the same
 }

@@ -23,9 +23,9 @@ func (s *seen) add(bit uint, key string) error {
 var (
 	pushKeys     = keysOf("items")
 	pushItemKeys = keysOf("queue", "partition", "transactionId", "payload", "headers")
-	ackKeys      = lenientKeys("transactionId", "partitionId", "leaseId", "status", "error", "consumerGroup")
-	ackBatchKeys = keysOf("acknowledgments", "consumerGroup")
-	ackItemKeys  = lenientKeys("transactionId", "partitionId", "leaseId", "status", "error")
+	ackKeys      = lenientKeys("transactionId", "partitionId", "leaseId", "status", "error", "consumerGroup", "delayMs")
+	ackBatchKeys = keysOf("acknowledgments", "consumerGroup", "delayMs")
+	ackItemKeys  = lenientKeys("transactionId", "partitionId", "leaseId", "status", "error", "delayMs")
 	extendKeys   = keysOf("seconds")
 )
 
@@ -260,6 +260,8 @@ func (s *scanner) ackBatch(req *AckRequest) error {
 				return err
 			}
 			return s.group(&req.Group)
+		case "delayMs":
+			return bad("delayMs belongs in each acknowledgment, not beside the list")
 		}
 		return errUnknownKey
 	})
@@ -328,6 +330,12 @@ func (s *scanner) ackItemAfter(last *AckItem, index, depth int, group *string) (
 			}
 			it.Error, _, err = s.errorText()
 			return err
+		case "delayMs":
+			if err := keys.add(6, "delayMs"); err != nil {
+				return err
+			}
+			it.Delay, it.DelayGiven, err = s.retryDelay()
+			return err
 		case "consumerGroup":
 			if group != nil {
 				if err := keys.add(5, "consumerGroup"); err != nil {
@@ -344,7 +352,7 @@ func (s *scanner) ackItemAfter(last *AckItem, index, depth int, group *string) (
 	if len(it.TransactionID) > MaxTransactionIDBytes {
 		return it, bad("transactionId of acknowledgment %d is longer than %d bytes", index, MaxTransactionIDBytes)
 	}
-	return it, nil
+	return it, checkRetryDelay(it.Status, it.Delay)
 }
 
 // foldStatus is case-sensitive; what it does not know is a failure, so that a typo never completes a message.

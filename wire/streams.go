@@ -185,13 +185,15 @@ type StateOp struct {
 type CycleAck struct {
 	LeaseID   string
 	Completed bool
-	Count     int // messages to pass when the lease is kept
+	Count     int           // messages to pass when the lease is kept
+	Delay     time.Duration // delayMs of an ack that does not complete: how long the redelivery waits
 }
 
 // CycleResult is the result of a cycle. Without Success nothing was written, and Error says why.
 type CycleResult struct {
 	Success      bool            `json:"success"`
 	Error        string          `json:"error,omitempty"`
+	Code         Code            `json:"code,omitempty"`
 	QueryID      uuid.UUID       `json:"query_id"`
 	PartitionID  uuid.UUID       `json:"partition_id"`
 	Queue        *string         `json:"queueName"` // of the source partition

@@ -17,7 +17,7 @@ var (
 	streamClaimKeys     = keysOf("query_id", "partition_ids", "consumer_group", "lease_seconds")
 	cycleKeys           = keysOf("query_id", "partition_id", "consumer_group", "state_ops", "push_items", "ack", "release_lease")
 	stateOpKeys         = keysOf("key", "type", "value")
-	cycleAckKeys        = lenientKeys("leaseId", "status", "count")
+	cycleAckKeys        = lenientKeys("leaseId", "status", "count", "delayMs")
 )
 
 // ScanStreamRegistration reads the body of POST /streams/v1/queries.
@@ -85,9 +85,13 @@ func ScanCycle(body []byte) (Cycle, error) {
 	ack := func() error {
 		c.Ack = new(CycleAck)
 		status := "completed"
-		err := s.fields("ack", cycleAckKeys, 2, 0, &c.Ack.LeaseID, &status, &c.Ack.Count)
+		delay := func() (err error) {
+			c.Ack.Delay, _, err = s.retryDelay()
+			return err
+		}
+		err := s.fields("ack", cycleAckKeys, 2, 0, &c.Ack.LeaseID, &status, &c.Ack.Count, delay)
 		c.Ack.Completed = foldStatus(status) == AckCompleted
-		return err
+		return cmp.Or(err, checkRetryDelay(foldStatus(status), c.Ack.Delay))
 	}
 	err := s.body(cycleKeys, 2, &c.QueryID, &c.PartitionID, &c.Group, state, streamList{MaxPushItems, sinks.sinkItem}, ack, &c.ReleaseLease)
 	c.Pushes, c.Group = sinks.out.Pushes, cmp.Or(c.Group, QueueModeGroup)

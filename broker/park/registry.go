@@ -112,9 +112,20 @@ func (reg *Registry) Mark(tenant uuid.UUID, queue string, partition, last, count
 // Release tells a ring that the group's lease on a partition has ended, by an ack or a nack, with the cursor at
 // committed and the partition's end at last.
 func (reg *Registry) Release(k Key, partition, committed, last int64) {
+	reg.ReleaseAfter(k, partition, committed, last, 0)
+}
+
+// ReleaseAfter is Release for a partition that the group must not read again before wait has passed. If the ring does
+// not know the partition as leased, it may know something newer, so it lets the next claim decide.
+func (reg *Registry) ReleaseAfter(k Key, partition, committed, last int64, wait time.Duration) {
 	reg.withRings(k, func(r *Ring) {
 		e, _ := r.entryLocked(k.Queue, partition)
 		e.base = committed
+		if wait > 0 && e.state == leased {
+			e.last = max(e.last, last)
+			r.untilLocked(e, delayed, time.Now().Add(wait))
+			return
+		}
 		if e.state == taken || e.state == ready {
 			e.last, e.marked = max(e.last, last), true
 			return

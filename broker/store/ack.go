@@ -35,8 +35,9 @@ const (
 )
 
 var ackCall = hotStatement("ack", `SELECT ordinal, outcome, partition_id, queue_id, queue, before, committed, last_offset,
-  act, signal, released, offsets, skipped
-FROM queen.ack_bundle($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18, $19, $20, $21, $22, $23)`, true)
+  act, signal, released, offsets, skipped, wait_ms
+FROM queen.ack_bundle($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18, $19, $20, $21, $22, $23,
+  $24, $25)`, true)
 
 // Columns, outcomes and acts of queen.ack_bundle.
 const (
@@ -53,6 +54,7 @@ const (
 	ackReleased
 	ackOffsets
 	ackSkipped
+	ackWait // absent from the rows of queen.ack_completed
 )
 
 const (
@@ -164,6 +166,7 @@ func (s *Store) ackRound(ctx context.Context, b *ackBundle, jobs []*ackJob, alon
 	c := newCall()
 	defer c.release()
 	b.write(c, jobs, width)
+	c.bools(len(jobs), func(i int) bool { return b.groups[jobs[i].members[0]].Undelivered })
 	answered := 0
 	err := s.run(ctx, ackCall, c, func(r [][]byte) {
 		answered++

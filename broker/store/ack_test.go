@@ -21,6 +21,8 @@ type ackCase struct {
 	out       int    // 0: nothing is out, but the group has a cursor
 	at        int64  // the cursor before the call is at-1
 	retries   int    // charged before the call
+	failing   int64  // the message that they were charged to; 0: whichever fails now
+	backoff   int    // retryBackoffMs and retryBackoffMaxMs
 	limit     int    // retryLimit; 0 means the default of 3, -1 means 0
 	flagsOff  bool   // neither DLQ flag is set
 	expired   bool   // the lease has run out
@@ -29,13 +31,14 @@ type ackCase struct {
 	byHash    bool   // a caller that knows the offset gets another answer
 	retention int64  // segments below this offset are gone, and so are sidecar rows
 
-	say string // status letter and offset: c completed, r retry, f failed, d dlq; offset 99 was never pushed
+	say string // status letter and offset: c completed, r retry, f failed, d dlq; offset 99 was never pushed; +n is a delay of n seconds
 
 	want      string // per item: ok, dlq, noop, or the first word of the error
 	committed int64
 	held      bool   // the batch is still out
 	ended     bool   // leaseReleased
 	charged   int    // retries after the call
+	wait      int    // seconds until the redelivery
 	attempts  string // "kept", "moved" to the first uncommitted message, or "" for reset
 	filed     int64  // offset of the dead letter; 0 for none (no row files offset 0 and expects it here)
 }
@@ -47,7 +50,7 @@ func ackTable() []ackCase {
 		{name: "completing the last message completes all before it", out: 4, say: "c3", want: "ok", committed: 3, ended: true},
 		{name: "a partial ack keeps the lease and moves the attempt", out: 4, say: "c1", want: "ok", committed: 1, held: true, attempts: "moved"},
 		{name: "a complete batch resets the retries", out: 4, retries: 2, say: "c3", want: "ok", committed: 3, ended: true},
-		{name: "partial progress does not reset the retries", out: 4, retries: 2, say: "c1", want: "ok", committed: 1, held: true, charged: 2, attempts: "moved"},
+		{name: "partial progress resets the retries", out: 4, retries: 2, say: "c1", want: "ok", committed: 1, held: true, attempts: "moved"},
 		{name: "order inside a call does not matter", out: 4, say: "c3 c0", want: "ok ok", committed: 3, ended: true},
 
 		// Retry.
@@ -66,8 +69,24 @@ func ackTable() []ackCase {
 		// Failed, spent.
 		{name: "the fourth failure is filed under a limit of three", out: 4, retries: 3, say: "f1", want: "dlq", committed: 1, ended: true, filed: 1},
 		{name: "a limit of zero files at once", out: 4, limit: -1, say: "f1", want: "dlq", committed: 1, ended: true, filed: 1},
-		{name: "filing takes exactly one message", out: 4, retries: 3, say: "c0 f1 f2", want: "ok dlq ok", committed: 1, ended: true, filed: 1},
+		{name: "filing takes exactly one message", out: 4, at: 1, retries: 3, say: "f1 f2", want: "dlq ok", committed: 1, ended: true, filed: 1},
 		{name: "both flags off drops the message", out: 4, retries: 3, flagsOff: true, say: "f1", want: "ok", committed: 1, ended: true},
+
+		// The count is one message's.
+		{name: "a failure behind a completion is the first of its message", out: 4, retries: 3, say: "c0 f1", want: "ok ok", committed: 0, ended: true, charged: 1, attempts: "kept"},
+		{name: "a failure of another message is its first", out: 4, retries: 3, failing: 2, say: "f1", want: "ok", committed: -1, ended: true, charged: 1, attempts: "kept"},
+		{name: "a failure of the same message counts on", out: 4, retries: 3, failing: 1, say: "f1", want: "dlq", committed: 1, ended: true, filed: 1},
+
+		// Delays.
+		{name: "failed waits for its delay", out: 4, say: "c0 f1+60", want: "ok ok", committed: 0, ended: true, charged: 1, wait: 60, attempts: "kept"},
+		{name: "retry waits for its delay", out: 4, say: "r0+86400", want: "ok", committed: -1, ended: true, wait: 86400, attempts: "kept"},
+		{name: "the longest delay counts", out: 4, say: "f0+5 r1+60 f2", want: "ok ok ok", committed: -1, ended: true, charged: 1, wait: 60, attempts: "kept"},
+		{name: "failed waits for the backoff", out: 4, backoff: 30000, say: "f0", want: "ok", committed: -1, ended: true, charged: 1, wait: 30, attempts: "kept"},
+		{name: "retry does not wait for the backoff", out: 4, backoff: 30000, say: "r0", want: "ok", committed: -1, ended: true, attempts: "kept"},
+		{name: "a delay replaces the backoff", out: 4, backoff: 30000, say: "f0+5", want: "ok", committed: -1, ended: true, charged: 1, wait: 5, attempts: "kept"},
+		{name: "a delay of zero replaces the backoff", out: 4, backoff: 30000, say: "f0+0", want: "ok", committed: -1, ended: true, charged: 1, attempts: "kept"},
+		{name: "nothing waits behind a dead letter", out: 4, retries: 3, backoff: 30000, say: "f1+60", want: "dlq", committed: 1, ended: true, filed: 1},
+		{name: "a delay without a batch does nothing", lease: "none", say: "f2+60", want: "ok", committed: -1, attempts: "unchanged"},
 
 		// Dead letter now.
 		{name: "dlq bypasses the retries", out: 4, say: "d1", want: "dlq", committed: 1, ended: true, filed: 1},
@@ -137,6 +156,7 @@ func (w *world) stage(c ackCase) (queue int64, l lane, lease string) {
 	queue = w.newQueue(w.tenant, uuid.NewString())
 	limit := map[int]int{0: 3, -1: 0}[c.limit]
 	w.exec("UPDATE queen.queues SET retry_limit = $2, dead_letter_queue = $3, dlq_after_max_retries = $3 WHERE id = $1", queue, limit, !c.flagsOff)
+	w.exec("UPDATE queen.queues SET retry_backoff_ms = $2, retry_backoff_max_ms = $2 WHERE id = $1", queue, c.backoff)
 	l = w.laneOf(queue, "Default")
 	w.push(l, 5, 5)
 	holder := uuid.Nil
@@ -144,7 +164,7 @@ func (w *world) stage(c ackCase) (queue int64, l lane, lease string) {
 		if err := w.store.seedCursors(w.ctx, []int64{l.id}, []string{wire.QueueModeGroup}); err != nil {
 			t.Fatal(err)
 		}
-		w.exec("UPDATE queen.log_consumers SET committed = $2 - 1, batch_retry_count = $3 WHERE partition_id = $1", l.id, c.at, c.retries)
+		w.exec("UPDATE queen.log_consumers SET committed = $2 - 1, batch_retry_count = $3, retry_offset = nullif($4, 0) WHERE partition_id = $1", l.id, c.at, c.retries, c.failing)
 	}
 	if c.out > 0 {
 		lease, _ := w.lease(l, c.out)
@@ -185,6 +205,9 @@ func (w *world) run(c ackCase, item func(int64, wire.AckStatus) AckItem) {
 	if v.LeaseReleased != c.ended {
 		t.Errorf("lease released %v, want %v", v.LeaseReleased, c.ended)
 	}
+	if v.Wait != time.Duration(c.wait)*time.Second {
+		t.Errorf("wait %s, want %d s", v.Wait, c.wait)
+	}
 	w.checkLetters(l, c)
 	if c.unseeded {
 		return
@@ -199,12 +222,12 @@ func (w *world) run(c ackCase, item func(int64, wire.AckStatus) AckItem) {
 	if (after.BatchEnd != nil) != c.held || (after.Worker != nil) != c.held || (after.Expires != nil) != c.held {
 		t.Errorf("batch out %v, want %v: %v", after.BatchEnd != nil, c.held, after)
 	}
-	want := cursor{Committed: after.Committed, BatchEnd: after.BatchEnd, Worker: after.Worker, Expires: after.Expires, Consumed: after.Consumed, Retries: c.charged}
+	want := cursor{Committed: after.Committed, BatchEnd: after.BatchEnd, Worker: after.Worker, Expires: after.Expires, Consumed: after.Consumed, Retries: c.charged, Waiting: c.wait > 0}
 	switch c.attempts {
 	case "kept", "unchanged":
-		want.AttemptOffset, want.Attempts = before.AttemptOffset, before.Attempts
+		want.AttemptOffset = before.AttemptOffset
 	case "moved":
-		want.AttemptOffset, want.Attempts = ptr(after.Committed+1), before.Attempts
+		want.AttemptOffset = ptr(after.Committed + 1)
 	}
 	if diff := cmp.Diff(want, after); diff != "" {
 		t.Errorf("cursor row (-want +got):\n%s", diff)
@@ -254,10 +277,13 @@ func parseSay(text string, item func(int64, wire.AckStatus) AckItem) (items []Ac
 	statuses := map[byte]wire.AckStatus{'c': wire.AckCompleted, 'r': wire.AckRetry, 'f': wire.AckFailed, 'd': wire.AckDLQ}
 	for f := range strings.FieldsSeq(text) {
 		var at int64
-		if _, err := fmt.Sscan(f[1:], &at); err != nil {
+		var seconds time.Duration
+		n, err := fmt.Sscanf(f[1:], "%d+%d", &at, &seconds)
+		if n == 0 {
 			panic(err)
 		}
 		it := item(at, statuses[f[0]])
+		it.Delay, it.DelayGiven = seconds*time.Second, n == 2
 		if at == 99 {
 			it.Offset = -1 // no lease ever held it
 		}

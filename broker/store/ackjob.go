@@ -22,6 +22,7 @@ type ackJob struct {
 	wants   bool    // the message at sig must be read before it can be filed
 	offsets []int64 // of the items, as resolved by hash; -1 for what the span does not hold
 	frame   *frame
+	delay   time.Duration // the longest that a signal asks for; negative: none does
 
 	low, high       int64 // of the offsets named
 	top, sig        int64 // highest completed, lowest signal; -1 for none
@@ -73,7 +74,7 @@ func newAckBundle(groups []AckGroup) *ackBundle {
 			b.failGroup(i, AckNoConsumer) // no cursor can have that name
 			continue
 		}
-		j := ackJob{named: g.Lease != "", low: math.MaxInt64, high: -1, top: -1, sig: -1}
+		j := ackJob{named: g.Lease != "", low: math.MaxInt64, high: -1, top: -1, sig: -1, delay: -1}
 		j.lease, j.readable = parseLease(g.Lease)
 		j.hashed = !j.named
 		j.add(i, g)
@@ -98,6 +99,9 @@ func (j *ackJob) add(i int, g *AckGroup) {
 	j.members = append(j.members, i)
 	for k := range g.Items {
 		it := &g.Items[k]
+		if it.DelayGiven && it.Status != wire.AckCompleted {
+			j.delay = max(j.delay, it.Delay)
+		}
 		if it.Offset < 0 {
 			j.hashed = true
 			continue
@@ -217,6 +221,7 @@ func (b *ackBundle) write(c *call, jobs []*ackJob, width int64) {
 	c.nullableBytes(pgtype.ByteaOID, m, func(i int) ([]byte, bool) { return frames[i].payload, frames[i].flaw == "" })
 	c.texts(m, func(i int) string { return frames[i].reason })
 	c.nullableTimes(m, func(i int) (time.Time, bool) { return frames[i].createdAt, !frames[i].createdAt.IsZero() })
+	c.nullableInt4s(n, func(i int) (int32, bool) { return int32(jobs[i].delay.Milliseconds()), jobs[i].delay >= 0 })
 }
 
 // absorb takes the routine's answer about one job.
@@ -282,6 +287,9 @@ func (b *ackBundle) decide(j *ackJob, r [][]byte) {
 		b.verdicts[j.members[0]].Conflated = asInt8(r[ackSkipped])
 	}
 	b.verdicts[ender].LeaseReleased = asBool(r[ackReleased])
+	if len(r) > ackWait && r[ackWait] != nil {
+		b.verdicts[ender].Wait = time.Duration(asInt4(r[ackWait])) * time.Millisecond
+	}
 }
 
 // wanting returns the jobs whose message must be read before they can be asked again.

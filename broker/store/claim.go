@@ -12,8 +12,8 @@ import (
 )
 
 var claimBundleCall = hotStatement("claim", `SELECT candidate, state, uid, name, after, through, attempt, until, visible_at,
-  last_offset, base_offset, end_offset, created_at, blob, skipped
-FROM queen.claim_bundle($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16)`, true)
+  last_offset, base_offset, end_offset, created_at, blob, skipped, history, exhausted
+FROM queen.claim_bundle($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17)`, true)
 
 // Columns and states of queen.claim_bundle.
 const (
@@ -32,6 +32,8 @@ const (
 	claimCreated
 	claimBlob
 	claimSkipped
+	claimHistory
+	claimExhausted
 )
 
 const (
@@ -222,6 +224,7 @@ func (b *claimBundle) write(c *call, leaseAsync bool) {
 	c.bool(leaseAsync && !slices.ContainsFunc(b.pops, func(i int) bool { return b.claims[i].AutoAck }))
 	c.int8s(m, func(i int) int64 { return gate(i).Of.Queue })
 	c.int8s(n, func(i int) int64 { return pop(i).Memory })
+	c.int4s(m, func(i int) int32 { return int32(gate(i).MaxDeliveries) })
 }
 
 // absorb takes one row of a round.
@@ -236,6 +239,7 @@ func (b *claimBundle) absorb(r [][]byte) {
 				PartitionID: out.PartitionID, Status: ClaimTook, UID: uuid.UUID(r[claimUID]), Name: string(r[claimName]),
 				After: asInt8(r[claimAfter]), Through: asInt8(r[claimThrough]), LastOffset: asInt8(r[claimLast]),
 				Attempt: int(asInt4(r[claimAttempt])), Expires: asTimeOrZero(r[claimUntil]), Skipped: asInt8(r[claimSkipped]),
+				Exhausted: asBool(r[claimExhausted]), History: asInt8s(r[claimHistory]),
 			}
 		}
 		out.Segments = append(out.Segments, StoredSegment{

@@ -148,34 +148,59 @@ func TestALiveLeaseKeepsOthersOutAndExpiryRedelivers(t *testing.T) {
 	}
 }
 
-func TestAttemptsCountDeliveriesFromTheSameHead(t *testing.T) {
+func TestAttemptsCountTheDeliveriesOfEachMessage(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	l := w.lane("a")
 	w.push(l, 6)
-	next := func(want int) string {
+	next := func(budget int, want string) string {
 		t.Helper()
-		lease, got := w.lease(l, 4)
-		if got.Attempt != want {
-			t.Fatalf("attempt %d, want %d", got.Attempt, want)
+		lease, got := w.lease(l, budget)
+		if got := fmt.Sprint(attemptsOf(&got)); got != want {
+			t.Fatalf("attempts %s, want %s", got, want)
 		}
 		return lease
 	}
-	lease := next(1)
-	w.ack(w.group(l, lease, known(0, wire.AckFailed)))
-	lease = next(2)
-	w.ack(w.group(l, lease, known(0, wire.AckRetry)))
-	next(3)
+	w.ack(w.group(l, next(1, "[1]"), known(0, wire.AckFailed)))
+	w.ack(w.group(l, next(4, "[2 1 1 1]"), known(0, wire.AckRetry)))
+	next(2, "[3 2]")
 	w.expire()
-	lease = next(4)
-	w.ack(w.group(l, lease, known(1, wire.AckCompleted))) // partial: the head moves, the lease stays
+	w.ack(w.group(l, next(5, "[4 3 2 2 1]"), known(1, wire.AckCompleted))) // partial: the lease stays
 	w.expire()
-	lease = next(5)
-	w.ack(w.group(l, lease, known(2, wire.AckCompleted), known(3, wire.AckFailed)))
-	lease = next(1)
-	w.ack(w.group(l, lease, known(5, wire.AckCompleted)))
+	w.ack(w.group(l, next(1, "[3]"), known(2, wire.AckDLQ)))
+	w.ack(w.group(l, next(1, "[3]"), known(3, wire.AckCompleted)))
+	w.ack(w.group(l, next(4, "[2 1]"), known(5, wire.AckCompleted)))
 	w.push(l, 1)
-	next(1)
+	next(4, "[1]")
+}
+
+func attemptsOf(c *Claimed) (attempts []int) {
+	for offset := c.After + 1; offset <= c.Through; offset++ {
+		attempts = append(attempts, c.AttemptAt(offset))
+	}
+	return attempts
+}
+
+// A batch that grows with every redelivery must not grow its cursor's row without limit.
+func TestTheDeliveryHistoryIsBounded(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	l := w.lane("a")
+	const rounds = 70
+	w.push(l, rounds)
+	var got Claimed
+	for budget := 1; budget <= rounds; budget++ {
+		_, got = w.lease(l, budget)
+		w.expire()
+	}
+	if len(got.History) != 3*64 || got.Attempt != rounds {
+		t.Errorf("%d numbers in the history, first attempt %d", len(got.History), got.Attempt)
+	}
+	for i, attempt := range attemptsOf(&got) {
+		if want := rounds - i; attempt > want || attempt < min(want, 64) {
+			t.Errorf("message %d is in attempt %d, want %d", i, attempt, want)
+		}
+	}
 }
 
 func TestAutoAckCommitsWithTheClaim(t *testing.T) {
@@ -188,11 +213,11 @@ func TestAutoAckCommitsWithTheClaim(t *testing.T) {
 	c := w.claim(wire.QueueModeGroup, l)
 	c.AutoAck, c.Budget = true, 3
 	got := w.pop(c)[0]
-	if say([]Claimed{got}) != "took 3" || got.Attempt != 1 || !got.Expires.IsZero() {
+	if say([]Claimed{got}) != "took 3" || fmt.Sprint(attemptsOf(&got)) != "[2 2 1]" || !got.Expires.IsZero() {
 		t.Errorf("claimed %+v", got)
 	}
 	row := w.cursor(l, wire.QueueModeGroup)
-	if row.Committed != 2 || row.BatchEnd != nil || row.Worker != nil || row.Expires != nil || row.Consumed != 3 || row.Attempts != 0 {
+	if row.Committed != 2 || row.BatchEnd != nil || row.Worker != nil || row.Expires != nil || row.Consumed != 3 {
 		t.Errorf("cursor %v", row)
 	}
 	if got := w.pop(c)[0]; got.After != 2 || got.Through != 4 {
@@ -481,7 +506,7 @@ func TestOnlyABundleOfLeasesCommitsAsynchronously(t *testing.T) {
 		b.next()
 		cl := newCall()
 		b.write(cl, w.store.leaseAsync)
-		if got := cl.buf[cl.ends[len(cl.ends)-3]-1] == 1; got == auto { // p_relaxed, the third parameter from the end
+		if got := cl.buf[cl.ends[len(cl.ends)-4]-1] == 1; got == auto { // p_relaxed, the fourth parameter from the end
 			t.Errorf("auto ack %v: relaxed %v", auto, got)
 		}
 		cl.release()

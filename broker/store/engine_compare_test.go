@@ -38,7 +38,7 @@ SELECT format('%s: %s..%s from %s, hashes from %s, %s segments, %s bytes', p.nam
 
 func (e *engine) compareCursors() {
 	rows, err := e.pool.Query(e.ctx, `SELECT p.name, k.consumer_group, k.committed, coalesce(k.batch_end, -1), coalesce(k.worker_id, $2::uuid),
-  coalesce(k.lease_expires_at <= clock_timestamp(), false), k.batch_retry_count, coalesce(k.attempt_offset, -1), k.attempt_count, k.total_consumed,
+  coalesce(k.lease_expires_at <= clock_timestamp(), false), k.batch_retry_count, coalesce(k.attempt_offset, -1), coalesce(k.retry_at > clock_timestamp(), false), k.total_consumed,
   (k.batch_end IS NULL) = (k.lease_expires_at IS NULL AND k.lease_acquired_at IS NULL AND k.worker_id IS NULL)
    AND k.committed <= p.last_offset AND coalesce(k.batch_end, -1) <= p.last_offset
 FROM queen.queues q JOIN queen.log_partitions p ON p.queue_id = q.id JOIN queen.log_consumers k ON k.partition_id = p.id
@@ -50,19 +50,25 @@ WHERE q.tenant_id = $1`, e.tenant, uuid.Nil)
 		var name, group string
 		var k modelCursor
 		var sound bool
-		e.must(rows.Scan(&name, &group, &k.committed, &k.batchEnd, &k.worker, &k.expired, &k.retries, &k.attemptOffset, &k.attempts, &k.consumed, &sound))
+		e.must(rows.Scan(&name, &group, &k.committed, &k.batchEnd, &k.worker, &k.expired, &k.retries, &k.attemptOffset, &k.waiting, &k.consumed, &sound))
 		if !sound {
-			e.rt.Fatalf("the cursor of %s in %s says two things at once: %+v", group, name, k)
+			e.rt.Fatalf("the cursor of %s in %s says two things at once: %s", group, name, &k)
 		}
-		got[name+" "+group] = fmt.Sprintf("%+v", k)
+		got[name+" "+group] = k.String()
 	}
 	e.must(rows.Err())
 	for _, l := range e.m.lanes {
 		for group, k := range l.cursors {
-			want[l.name+" "+group] = fmt.Sprintf("%+v", *k)
+			want[l.name+" "+group] = k.String()
 		}
 	}
 	e.check("the cursors", got, want)
+}
+
+// String returns what the row has columns for.
+func (k *modelCursor) String() string {
+	return fmt.Sprintf("committed %d, leased %d..%d to %s, expired %v, retries %d, waiting %v, consumed %d",
+		k.committed, k.attemptOffset, k.batchEnd, k.worker, k.expired, k.retries, k.waiting, k.consumed)
 }
 
 func (e *engine) compareLetters() {

@@ -54,6 +54,8 @@ var engineSteps = map[string]func(*engine){
 	"ack still":    (*engine).ackSome,
 	"register":     (*engine).register,
 	"expire":       (*engine).expireOne,
+	"expire more":  (*engine).expireOne,
+	"wait out":     (*engine).waitOut,
 	"extend":       (*engine).extend,
 	"seek":         (*engine).seek,
 	"transact":     (*engine).transactSome,
@@ -77,6 +79,8 @@ func newEngine(w *world, rt *rapid.T) *engine {
 	own.tenant, own.queue = uuid.New(), engineQueue
 	e := &engine{world: &own, rt: rt, m: &model{lanes: map[string]*modelLane{}}, task: map[string]TaskLease{}}
 	e.m.limit = rapid.IntRange(0, 2).Draw(rt, "retry limit")
+	e.m.maxDeliveries = rapid.IntRange(0, 3).Draw(rt, "max deliveries")
+	e.m.backoff = rapid.Bool().Draw(rt, "backoff")
 	e.m.files = rapid.Bool().Draw(rt, "dead letters")
 	e.m.window = rapid.SampledFrom([]int{0, 90}).Draw(rt, "dedup window")
 	e.m.keepAll = rapid.SampledFrom([]int{0, 90}).Draw(rt, "retention")
@@ -129,6 +133,7 @@ func (e *engine) provision(name string) *modelLane {
 		e.exec(`UPDATE queen.queues SET retry_limit = $2, dead_letter_queue = $3, dlq_after_max_retries = false, dedup_window_seconds = $4,
 retention_enabled = $5, retention_seconds = $6, completed_retention_seconds = $7, max_wait_time_seconds = $8 WHERE id = $1`,
 			ps[0].QueueID, e.m.limit, e.m.files, 60*e.m.window, e.m.keepAll+e.m.keepDone > 0, 60*e.m.keepAll, 60*e.m.keepDone, 60*e.m.keepWaiting)
+		e.exec("UPDATE queen.queues SET retry_backoff_ms = 3600000 WHERE id = $1 AND $2", ps[0].QueueID, e.m.backoff)
 	}
 	e.id = ps[0].QueueID
 	if known == nil {
@@ -199,7 +204,7 @@ func (e *engine) popSome() {
 	lanes = rapid.Permutation(lanes).Draw(e.rt, "order")[:1+e.draw("candidates", len(lanes))]
 	c := Claim{
 		Group: e.group(), Worker: uuid.New(), Lease: time.Hour, Budget: 1 + e.draw("budget", 8),
-		MaxPartitions: e.draw("partitions", 3), AutoAck: e.draw("auto ack", 4) == 0,
+		MaxPartitions: e.draw("partitions", 3), AutoAck: e.draw("auto ack", 4) == 0, MaxDeliveries: e.m.maxDeliveries,
 	}
 	if !e.m.knows(c.Group) && lanes[0].cursors[c.Group] != nil {
 		return // a group whose registration alone is gone
@@ -221,7 +226,7 @@ func (e *engine) popSome() {
 	for i, r := range rs[0] {
 		switch r.Status {
 		case ClaimTook:
-			got = append(got, fmt.Sprintf("took %d..%d attempt %d", r.After+1, r.Through, r.Attempt))
+			got = append(got, fmt.Sprintf("took %d..%d attempts %v exhausted %v", r.After+1, r.Through, attemptsOf(&r), r.Exhausted))
 			e.delivered(lanes[i], r)
 		case ClaimUnregistered:
 			got = append(got, "unregistered")
@@ -284,9 +289,13 @@ func (e *engine) ackSome() {
 	if len(items) == 0 {
 		return
 	}
+	delay := [...]time.Duration{-1, -1, 0, time.Hour}[e.draw("delay", 4)]
+	for i := range items {
+		items[i].Delay, items[i].DelayGiven = delay, delay >= 0
+	}
 	vs, err := e.store.AckBundle(e.ctx, []AckGroup{{Tenant: e.tenant, Partition: l.uid, Group: group, Lease: lease, Items: items}})
 	e.must(err)
-	want, released := e.m.ack(l, group, lease, at, status)
+	want, released := e.m.ack(l, group, lease, at, status, delay)
 	e.check(fmt.Sprintf("ack %v %v", at, status), describe(vs[0].Items), strings.Join(want, " "))
 	e.check("ack: lease released", vs[0].LeaseReleased, released)
 }
@@ -299,6 +308,16 @@ func (e *engine) expireOne() {
 	e.exec("UPDATE queen.log_consumers SET lease_expires_at = clock_timestamp() - interval '1 s' WHERE partition_id = $1 AND consumer_group = $2 AND worker_id IS NOT NULL", l.id, group)
 	if k := l.cursors[group]; k != nil && k.batchEnd >= 0 {
 		k.expired = true
+	}
+}
+
+// waitOut lets every retry delay pass.
+func (e *engine) waitOut() {
+	for _, l := range e.m.lanes {
+		e.exec("UPDATE queen.log_consumers SET retry_at = clock_timestamp() - interval '1 s' WHERE partition_id = $1 AND retry_at IS NOT NULL", l.id)
+		for _, k := range l.cursors {
+			k.waiting = false
+		}
 	}
 }
 
@@ -374,7 +393,7 @@ func (e *engine) transactSome() {
 	default:
 		e.check("transaction", v.Status, TransactionCommitted)
 		e.pushed("transaction", into, names, s.RawBytes, nil, v.Pushes[0])
-		e.m.ack(from, group, lease, []int64{k.batchEnd}, []wire.AckStatus{wire.AckCompleted})
+		e.m.ack(from, group, lease, []int64{k.batchEnd}, []wire.AckStatus{wire.AckCompleted}, -1)
 	}
 }
 

@@ -38,7 +38,7 @@ func TestAPartitionOfAnotherQueueIsMissing(t *testing.T) {
 			{"leased", func(*Claim) {}},
 			{"leased in the short way", func(c *Claim) { c.MaxPartitions = 1 }},
 			{"at most once", func(c *Claim) { c.AutoAck = true }},
-			{"with gates", func(c *Claim) { c.Gates = []Gate{{c.Of, c.Lease, 0, 0}}; c.Of = Origin{} }},
+			{"with gates", func(c *Claim) { c.Gates = []Gate{{Of: c.Of, Lease: c.Lease}}; c.Of = Origin{} }},
 		} {
 			c := w.claim(rule+how.name, mine)
 			c.Of = tc.of

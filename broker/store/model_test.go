@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/google/uuid"
 
@@ -19,7 +20,8 @@ type model struct {
 	letters    []*modelLetter
 
 	limit                                  int // retries
-	files                                  bool
+	maxDeliveries                          int
+	files, backoff                         bool
 	window, keepAll, keepDone, keepWaiting int // minutes; 0: off
 }
 
@@ -44,9 +46,19 @@ type modelCursor struct {
 	expired             bool
 	retries             int
 	attemptOffset       int64 // -1: none
-	attempts            int
 	consumed            int64
+	waiting             bool // for a retry
+	modelHistory
 }
+
+// modelHistory is what a cursor remembers of single messages. The row stores it in another form.
+type modelHistory struct {
+	deliveries, expiries [modelOffsets]uint8 // by offset
+	failing              int64               // the message that retries counts
+	alone                bool                // the last pop returned one message in total
+}
+
+const modelOffsets = 1024 // more than a program pushes
 
 type modelLetter struct {
 	lane    *modelLane
@@ -130,10 +142,17 @@ func (m *model) pop(c Claim, lanes []*modelLane) (want []string) {
 		}
 		return want
 	}
-	left, parts, ready := int64(c.Budget), 0, false
+	left, parts := int64(c.Budget), 0
+	var ready, full bool
+	var taken []*modelCursor
 	for i, l := range lanes {
 		k := l.cursors[c.Group]
 		start := max(k.committed+1, l.start)
+		expiries := int(k.expiries[start])
+		if k.expired && start <= k.batchEnd {
+			expiries++
+		}
+		isolated := m.maxDeliveries > 0 && !c.AutoAck && expiries >= max(1, min(2, m.maxDeliveries-1))
 		switch {
 		case ready:
 			want = append(want, "skipped") // the first one was enough: no other was looked at
@@ -145,36 +164,53 @@ func (m *model) pop(c Claim, lanes []*modelLane) (want []string) {
 			want = append(want, "empty")
 			continue
 		case start > l.last: // retention has emptied it: the cursor goes to the end
-			*k = modelCursor{committed: l.last, batchEnd: -1, attemptOffset: -1, consumed: k.consumed}
+			*k = modelCursor{committed: l.last, batchEnd: -1, attemptOffset: -1, consumed: k.consumed, waiting: k.waiting}
 			want = append(want, "empty")
 			continue
-		case left == 0 || (c.MaxPartitions > 0 && parts == c.MaxPartitions):
+		case k.waiting:
+			want = append(want, "empty")
+			continue
+		case full || left == 0 || (c.MaxPartitions > 0 && parts == c.MaxPartitions) || isolated && parts > 0:
+			full = true
 			want = append(want, "skipped")
 			continue
 		}
-		ready = i == 0 && c.MaxPartitions == 1 && !c.AutoAck && start == k.committed+1
+		ready = i == 0 && c.MaxPartitions == 1 && !c.AutoAck && start == k.committed+1 && k.deliveries[start] == 0
 		through := min(l.last, start+left-1)
+		if isolated {
+			through, full = start, true
+		}
+		exhausted := isolated && expiries >= m.maxDeliveries && k.alone && k.batchEnd == start
 		left -= through - start + 1
 		parts++
-		attempt := 1
-		if c.AutoAck {
-			*k = modelCursor{committed: through, batchEnd: -1, attemptOffset: -1, consumed: k.consumed + through - k.committed}
-		} else {
-			if k.attemptOffset == start {
-				attempt = k.attempts + 1
-			}
-			k.batchEnd, k.worker, k.expired, k.attemptOffset, k.attempts = through, c.Worker, false, start, attempt
+		for o := start; o <= k.batchEnd; o++ {
+			k.expiries[o]++
 		}
-		want = append(want, fmt.Sprintf("took %d..%d attempt %d", start, through, attempt))
+		var attempts []int
+		for o := start; o <= through; o++ {
+			k.deliveries[o]++
+			attempts = append(attempts, int(k.deliveries[o]))
+		}
+		if c.AutoAck {
+			k.release()
+			k.committed, k.consumed, k.retries, k.attemptOffset = through, k.consumed+through-k.committed, 0, -1
+		} else {
+			k.batchEnd, k.worker, k.expired, k.attemptOffset = through, c.Worker, false, start
+		}
+		taken = append(taken, k)
+		want = append(want, fmt.Sprintf("took %d..%d attempts %v exhausted %v", start, through, attempts, exhausted))
+	}
+	for _, k := range taken {
+		k.alone = int64(c.Budget)-left == 1
 	}
 	return want
 }
 
 func (k *modelCursor) release() { k.batchEnd, k.worker, k.expired = -1, uuid.Nil, false }
-func (k *modelCursor) reset()   { k.retries, k.attemptOffset, k.attempts = 0, -1, 0 }
+func (k *modelCursor) reset()   { k.retries, k.attemptOffset = 0, -1 }
 
-// ack decides a call, one verdict word per item.
-func (m *model) ack(l *modelLane, group, lease string, at []int64, status []wire.AckStatus) (want []string, released bool) {
+// ack decides a call, one verdict word per item. delay is that of its signals, negative if they have none.
+func (m *model) ack(l *modelLane, group, lease string, at []int64, status []wire.AckStatus, delay time.Duration) (want []string, released bool) {
 	k := l.cursors[group]
 	if lease != "" && (k.batchEnd < 0 || k.expired || k.worker.String() != lease) {
 		for range at {
@@ -204,6 +240,13 @@ func (m *model) ack(l *modelLane, group, lease string, at []int64, status []wire
 		prefix = min(prefix, sig-1)
 	}
 	to := max(k.committed, prefix)
+	failures := k.retries
+	if to > k.committed {
+		k.retries, k.waiting = 0, false
+	}
+	if to > k.committed || k.failing != sig {
+		failures = 0
+	}
 	switch {
 	case sig < 0 || before.batchEnd < 0:
 		if before.batchEnd >= 0 {
@@ -217,16 +260,17 @@ func (m *model) ack(l *modelLane, group, lease string, at []int64, status []wire
 		}
 	case kind == wire.AckRetry:
 		k.release()
-	case kind == wire.AckFailed && before.retries < m.limit:
+		k.waiting = delay > 0
+	case kind == wire.AckFailed && failures < m.limit:
 		k.release()
-		k.retries++
+		k.retries, k.failing, k.waiting = failures+1, sig, delay > 0 || delay < 0 && m.backoff
 	default:
 		to = sig
 		k.release()
 		k.reset()
 		if kind == wire.AckDLQ || m.files {
 			filed = sig
-			m.letters = append(m.letters, &modelLetter{l, sig, group, before.retries, sig >= l.start})
+			m.letters = append(m.letters, &modelLetter{l, sig, group, failures, sig >= l.start})
 		}
 	}
 	if sig >= 0 && before.batchEnd >= 0 {

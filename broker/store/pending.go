@@ -13,7 +13,7 @@ import (
 const sqlPendingColumns = `
 SELECT p.id, p.last_offset, coalesce(k.committed, -1),
        CASE WHEN k.lease_expires_at > clock_timestamp() THEN k.lease_expires_at END,
-       CASE WHEN h.created_at + d.delay > clock_timestamp() THEN h.created_at + d.delay END,
+       CASE WHEN greatest(h.created_at + d.delay, k.retry_at) > clock_timestamp() THEN greatest(h.created_at + d.delay, k.retry_at) END,
        d.consumer_group`
 
 const sqlPendingJoins = `

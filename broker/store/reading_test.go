@@ -78,12 +78,12 @@ func TestAConflatingPopTakesTheNewest(t *testing.T) {
 	if !ack.LeaseReleased || ack.Committed != -1 || ack.Conflated != 0 {
 		t.Errorf("refused: %+v", ack)
 	}
-	// A budget of one message is one partition; a redelivery counts as one.
+	// A budget of one message is one partition; a newer message starts at its first attempt.
 	w.push(b, 2)
 	c = w.claim("g", b, a)
 	c.Conflate, c.Budget = true, 1
 	got = w.pop(c)
-	if got[0].Status != ClaimTook || got[0].Through != 2 || got[0].Skipped != 2 || got[0].Attempt != 2 || got[1].Status != ClaimSkipped {
+	if got[0].Status != ClaimTook || got[0].Through != 2 || got[0].Skipped != 2 || got[0].Attempt != 1 || got[1].Status != ClaimSkipped {
 		t.Errorf("the second delivery: %+v", got)
 	}
 	// The same lease in the common form is not conflated any more.

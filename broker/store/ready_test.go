@@ -54,10 +54,10 @@ func TestAPushAndItsClaimShareOneDurableCommit(t *testing.T) {
 func TestAPushIsStoredWhateverBecomesOfItsClaim(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
-	w.exec("ALTER TABLE queen.log_consumers ADD CHECK (attempt_count < 2)")
+	w.exec("ALTER TABLE queen.log_consumers ADD CHECK (total_consumed = 0 OR worker_id IS NULL)")
 	other := w.connect()
 	for name, sql := range map[string]string{
-		"fails":     "UPDATE queen.log_consumers SET attempt_offset = 0, attempt_count = 1 WHERE partition_id = %d",
+		"fails":     "UPDATE queen.log_consumers SET total_consumed = 1 WHERE partition_id = %d",
 		"no cursor": "DELETE FROM queen.log_consumers WHERE partition_id = %d",
 		"locked":    "BEGIN; SELECT FROM queen.log_consumers WHERE partition_id = %d FOR UPDATE",
 	} {
@@ -82,6 +82,7 @@ func TestACachedSegmentOfAnotherIncarnationIsReadAgain(t *testing.T) {
 	c.Cached = &w.pop(c)[0].Segments[0]
 	for _, omitted := range []bool{true, false} {
 		w.expire()
+		w.exec("UPDATE queen.log_consumers SET delivered_to = NULL") // only first deliveries use the cache
 		if got := w.pop(c)[0].Segments; len(got) != 2 || (got[0].Blob == nil) != omitted || got[1].Blob == nil {
 			t.Errorf("want the first blob omitted: %v, got %+v", omitted, got)
 		}

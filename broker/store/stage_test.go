@@ -277,8 +277,8 @@ SELECT format('stored %s/%s %s..%s', q.name, p.name, s.base_offset, s.end_offset
   FROM queen.queues q JOIN queen.log_partitions p ON p.queue_id = q.id JOIN queen.log_segments s ON s.partition_id = p.id
  WHERE q.tenant_id = $1 AND s.base_offset >= p.log_start
 UNION ALL
-SELECT format('cursor %s/%s %s: %s to %s by %s, retries %s, attempt %s at %s, consumed %s', q.name, p.name, k.consumer_group, k.committed, k.batch_end,
-    left(k.worker_id::text, 2), k.batch_retry_count, k.attempt_count, k.attempt_offset, k.total_consumed)
+SELECT format('cursor %s/%s %s: %s to %s by %s, retries %s, delivered %s to %s at %s, consumed %s', q.name, p.name, k.consumer_group, k.committed, k.batch_end,
+    left(k.worker_id::text, 2), k.batch_retry_count, k.earlier_deliveries, k.delivered_to, k.attempt_offset, k.total_consumed)
   FROM queen.queues q JOIN queen.log_partitions p ON p.queue_id = q.id JOIN queen.log_consumers k ON k.partition_id = p.id WHERE q.tenant_id = $1
 UNION ALL
 SELECT format('letter %s/%s %s: %s', d.queue, d.partition_name, d.consumer_group, d.offset_) FROM queen.log_dlq d WHERE d.tenant_id = $1

@@ -55,7 +55,7 @@ type CycleVerdict struct {
 
 var streamCycle = statement(`SELECT outcome, coalesce(segment, 0), coalesce(status, 0), coalesce(frame, 0), coalesce(at_offset, -1),
     coalesce(end_offset, -1), coalesce(created_at, now()), coalesce(acked, 0)
-FROM queen.stream_cycle($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18, $19, $20, $21, $22, $23)`)
+FROM queen.stream_cycle($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18, $19, $20, $21, $22, $23, $24)`)
 
 // CommitCycle applies c in one statement and one commit, or not at all. ctx bounds the wait for a connection.
 func (s *Store) CommitCycle(ctx context.Context, c *Cycle) (CycleVerdict, error) {
@@ -126,6 +126,7 @@ func (c *Cycle) args(order []int, life Life) []any {
 		arrayOf(order, func(i int) []byte { return c.Pushes[i].Blob }),
 		arrayOf(order, func(i int) []byte { return c.Pushes[i].Hashes }),
 		arrayOf(order, func(i int) bool { return c.Pushes[i].Sealed }),
+		ack.Delay.Milliseconds(),
 	}
 }
 

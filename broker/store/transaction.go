@@ -48,9 +48,9 @@ type TransactionVerdict struct {
 }
 
 var transactCall = hotStatement("transaction", `SELECT kind, segment, status, frame, at_offset, end_offset, created_at,
-  ordinal, outcome, partition_id, queue_id, queue, before, committed, last_offset, act, signal, released, offsets, skipped
+  ordinal, outcome, partition_id, queue_id, queue, before, committed, last_offset, act, signal, released, offsets, skipped, wait_ms
 FROM queen.transact($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18, $19, $20, $21, $22,
-  $23, $24, $25, $26, $27, $28, $29, $30, $31, $32, $33, $34, $35, $36)`, true)
+  $23, $24, $25, $26, $27, $28, $29, $30, $31, $32, $33, $34, $35, $36, $37)`, true)
 
 // Columns and kinds of queen.transact; the columns of queen.ack_bundle begin at transactAck.
 const (

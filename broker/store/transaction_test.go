@@ -287,7 +287,7 @@ func (w *world) outline(l lane) string {
 		return "no cursor"
 	}
 	c := w.cursor(l, wire.QueueModeGroup)
-	return fmt.Sprint(c.Committed, c.BatchEnd != nil, c.Worker != nil, c.Retries, c.AttemptOffset != nil, c.Attempts, c.Consumed, " ", w.letters(l))
+	return fmt.Sprint(c.Committed, c.BatchEnd != nil, c.Worker != nil, c.Retries, c.AttemptOffset != nil, c.Waiting, c.Consumed, " ", w.letters(l))
 }
 
 func (w *world) letters(l lane) (all string) {

@@ -159,7 +159,8 @@ type Claim struct {
 	Delay         time.Duration  // delayedProcessing: only messages at least this old
 	Window        time.Duration  // windowBuffer: nothing before the oldest message that waits is so old
 	WindowFull    int            // but when so many messages wait the window is over; 0: it never is before its time
-	Gates         []Gate         // by candidate, instead of Of, Lease, Delay and Window; nil: those hold for all
+	MaxDeliveries int            // the queue's option, see Claimed.Exhausted; 0: no limit
+	Gates         []Gate         // by candidate, instead of Of, Lease, Delay, Window and MaxDeliveries; nil: those hold for all
 	Budget        int            // messages, at least 1
 	Bytes         int64          // of payload; the first message is delivered whatever its size; 0: no bound
 	MaxPartitions int            // 0: no cap
@@ -174,6 +175,7 @@ type Claim struct {
 type Gate struct {
 	Of                   Origin
 	Lease, Delay, Window time.Duration
+	MaxDeliveries        int
 }
 
 // Origin is the queue that a partition is believed to be of. What believes it hears of partitions from others, who may
@@ -195,7 +197,7 @@ func (c *Claim) gate(candidate int) Gate {
 	if c.Gates != nil {
 		return c.Gates[candidate]
 	}
-	return Gate{c.Of, c.Lease, c.Delay, c.Window}
+	return Gate{c.Of, c.Lease, c.Delay, c.Window, c.MaxDeliveries}
 }
 
 // StoredSegment is a segment as delivered by a claim.
@@ -216,12 +218,28 @@ type Claimed struct {
 	Through     int64
 	Skipped     int64           // positions before After that are leased with it and stay untold: a conflating claim
 	Segments    []StoredSegment // cover the span; the first and last may reach beyond it
-	Attempt     int             // deliveries of a batch that starts here, from 1
+	Attempt     int             // delivery attempt of the first message, from 1; AttemptAt has the others
+	Exhausted   bool            // the only message has used up MaxDeliveries: dead-letter it under the lease instead of delivering it
 	Expires     time.Time       // of our lease, database clock; zero under AutoAck when the cursor has moved
 	Until       time.Time       // ClaimLeased: when the foreign lease ends
-	VisibleAt   time.Time       // ClaimEmpty: when delayed messages become visible; zero when none are pending
+	VisibleAt   time.Time       // ClaimEmpty: when delayed messages or a retry become visible; zero when none are pending
 	LastOffset  int64           // ClaimTook, ClaimEmpty: the partition's last offset: Through == LastOffset means drained
 	Memory      int64           // ClaimTooLarge: what the whole pop needs
+
+	// History has the earlier leases as triples (last offset, leases, expired leases), highest offset first; nil: none.
+	History []int64
+}
+
+// AttemptAt returns the delivery attempt of the claimed message at offset, from 1.
+func (c *Claimed) AttemptAt(offset int64) int {
+	if c.History == nil {
+		return c.Attempt
+	}
+	attempt := 1
+	for i := 0; i < len(c.History) && c.History[i] >= offset; i += 3 {
+		attempt += int(c.History[i+1])
+	}
+	return attempt
 }
 
 // AckItem is one acknowledgement of a group.
@@ -234,6 +252,10 @@ type AckItem struct {
 	Offset int64
 	// TransactionID is the id as sent; a dead letter whose segment retention removed is filed under it. Optional.
 	TransactionID string
+	// Delay postpones the redelivery after a failure or retry, if DelayGiven. The longest one of a group replaces the
+	// queue's backoff.
+	Delay      time.Duration
+	DelayGiven bool
 }
 
 // AckGroup is all acknowledgements of one request for one (partition, lease): evaluated together, one decision.
@@ -243,6 +265,9 @@ type AckGroup struct {
 	Group     string
 	Lease     string // as sent; "" skips the ownership check
 	Items     []AckItem
+	// Undelivered says that no client received the batch that a retry releases, so it counts as no delivery attempt.
+	// Only AckBundle reads it.
+	Undelivered bool
 }
 
 // AckItemVerdict answers one item of a group, in input order.
@@ -265,6 +290,8 @@ type AckVerdict struct {
 	LastOffset    int64 // of the partition: Committed < LastOffset means more is pending
 	Advanced      int64 // messages crossed
 	Conflated     int64 // of them, what a conflated lease had left out
+
+	Wait time.Duration // until the released partition may be delivered again
 }
 
 // Pending is a partition with messages behind a group's cursor.

@@ -197,7 +197,7 @@ type cursor struct {
 	Expires       *time.Time
 	Retries       int
 	AttemptOffset *int64
-	Attempts      int
+	Waiting       bool
 	Consumed      int64
 }
 
@@ -211,9 +211,9 @@ func (c cursor) String() string {
 
 func (w *world) cursor(l lane, group string) (c cursor) {
 	w.t.Helper()
-	w.scan(`SELECT committed, batch_end, worker_id, lease_expires_at, batch_retry_count, attempt_offset, attempt_count, total_consumed
+	w.scan(`SELECT committed, batch_end, worker_id, lease_expires_at, batch_retry_count, attempt_offset, retry_at IS NOT NULL, total_consumed
 FROM queen.log_consumers WHERE partition_id = $1 AND consumer_group = $2`, []any{l.id, group},
-		&c.Committed, &c.BatchEnd, &c.Worker, &c.Expires, &c.Retries, &c.AttemptOffset, &c.Attempts, &c.Consumed)
+		&c.Committed, &c.BatchEnd, &c.Worker, &c.Expires, &c.Retries, &c.AttemptOffset, &c.Waiting, &c.Consumed)
 	return c
 }
 

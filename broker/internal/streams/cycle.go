@@ -4,17 +4,16 @@ import (
 	"crypto/sha256"
 	"encoding/binary"
 	"errors"
-	"fmt"
 
 	"github.com/queengate/queengate/broker/internal/httpapi"
 	"github.com/queengate/queengate/broker/store"
 	"github.com/queengate/queengate/wire"
 )
 
-var rejections = map[store.CycleOutcome]string{
-	store.CycleUnknown:   "query or partition not found",
-	store.CycleLeaseLost: store.AckStaleLease,
-	store.CycleRepeated:  "this cycle is already committed under this lease",
+var rejections = map[store.CycleOutcome]*wire.Error{
+	store.CycleUnknown:   {Code: wire.NotFound, Detail: "query or partition not found"},
+	store.CycleLeaseLost: {Code: wire.InvalidLease, Detail: store.AckStaleLease},
+	store.CycleRepeated:  {Code: wire.AlreadyCommitted, Detail: "this cycle is already committed under this lease"},
 }
 
 // cycle responds with 200 whether the cycle is committed or rejected; success says which.
@@ -24,14 +23,14 @@ func (a *API) cycle(x *httpapi.Exchange) error {
 		return err
 	}
 	result := wire.CycleResult{QueryID: req.QueryID, PartitionID: req.PartitionID, Pushes: []wire.SinkResult{}}
-	reject := func(why string) error {
+	reject := func(why *wire.Error) error {
 		x.Ctx.Response.Header.Set(wire.HeaderStored, "0")
-		result.Error = why
+		result.Error, result.Code = why.Detail, why.Code
 		return x.JSON(result)
 	}
 	for i, op := range req.State {
 		if op.Type != wire.StateUpsert && op.Type != wire.StateDelete {
-			return reject(fmt.Sprintf("unknown type of state operation %d: use upsert or delete", i))
+			return reject(wire.Errorf(wire.InvalidRequest, "unknown type of state operation %d: use upsert or delete", i))
 		}
 	}
 	c, err := a.prepare(x, &req)
@@ -44,7 +43,7 @@ func (a *API) cycle(x *httpapi.Exchange) error {
 	switch {
 	case err != nil:
 		return err
-	case rejections[v.Outcome] != "":
+	case rejections[v.Outcome] != nil:
 		return reject(rejections[v.Outcome])
 	case v.Outcome != store.CycleCommitted:
 		return &wire.Error{Code: wire.QueueChanging}

@@ -13,16 +13,20 @@
 -- Acts of a decided group: 0 none, 1 retry, 2 failed, 3 filed, 4 dropped.
 --
 -- A conflated lease has one message out, the last of its span; skipped is how many positions its ack passed over.
+--
+-- p_delay_ms[i] is how long the partition waits after act 1 or 2. NULL means the queue's backoff after act 2 and no wait
+-- after act 1; wait_ms returns the wait that was set. p_undelivered[i] says that no client received the released batch,
+-- so it does not count as a delivery.
 CREATE OR REPLACE FUNCTION queen.ack_bundle(
     p_tenant uuid[], p_partition uuid[], p_group text[], p_named boolean[], p_lease uuid[],
     p_low bigint[], p_high bigint[], p_done bigint[], p_sig bigint[], p_kind integer[],
     p_first integer[], p_last integer[], p_hash bytea[], p_status integer[], p_width bigint,
     p_frame integer[], f_offset bigint[], f_id uuid[], f_message uuid[], f_txn text[], f_payload bytea[],
-    f_error text[], f_created timestamptz[])
+    f_error text[], f_created timestamptz[], p_delay_ms integer[], p_undelivered boolean[])
 RETURNS TABLE (
     ordinal bigint, outcome integer, partition_id bigint, queue_id bigint, queue text,
     before bigint, committed bigint, last_offset bigint, act integer, signal bigint, released boolean, offsets bigint[],
-    skipped bigint)
+    skipped bigint, wait_ms integer)
 LANGUAGE plpgsql
 SET plan_cache_mode = force_generic_plan
 SET enable_seqscan = off
@@ -51,7 +55,8 @@ BEGIN
     WITH asked AS (
         -- The rows cannot change any more: this statement's snapshot is later than the locks.
         SELECT g.*, p.id, p.name AS partition, p.last_offset, p.txns_start, p.queue_id, p.queue, p.retry_limit, p.files,
-               k.committed, k.batch_end, k.batch_retry_count, k.live, k.conflated,
+               p.retry_backoff_ms, p.retry_backoff_max_ms,
+               k.committed, k.batch_end, k.batch_retry_count, k.retry_offset, k.waiting, k.live, k.conflated,
                CASE WHEN p.id IS NULL THEN 1
                     WHEN k.committed IS NULL THEN 2
                     WHEN g.named AND (k.live AND k.worker_id = g.lease) IS NOT TRUE THEN 3
@@ -65,12 +70,13 @@ BEGIN
                WITH ORDINALITY AS g(tenant, uid, grp, named, lease, low, high, done, sig, kind, first, last, frame, n)
           LEFT JOIN LATERAL (
                 SELECT p.id, p.name, p.last_offset, p.txns_start, p.queue_id, q.name AS queue, q.retry_limit,
-                       q.dead_letter_queue OR q.dlq_after_max_retries AS files
+                       q.dead_letter_queue OR q.dlq_after_max_retries AS files, q.retry_backoff_ms, q.retry_backoff_max_ms
                   FROM queen.log_partitions p
                   JOIN queen.queues q ON q.id = p.queue_id
                  WHERE p.uid = g.uid AND q.tenant_id = g.tenant LIMIT 1) p ON true
           LEFT JOIN LATERAL (
                 SELECT k.committed, k.batch_end, k.batch_retry_count, k.worker_id, k.lease_expires_at > v_now AS live,
+                       k.retry_offset, k.retry_at > v_now AS waiting,
                        k.lease_conflated AND k.batch_end IS NOT NULL AS conflated
                   FROM queen.log_consumers k
                  WHERE k.partition_id = p.id AND k.consumer_group = g.grp LIMIT 1) k ON true
@@ -86,22 +92,28 @@ BEGIN
                        min(i.at * 4 + 3 - i.status) FILTER (WHERE i.status > 0) AS signal
                   FROM unnest(v_offset[r.first:r.last], p_status[r.first:r.last]) AS i(at, status)
                  WHERE r.low IS NULL AND r.outcome = 0 AND i.at >= 0) i ON true
+    ), counted AS (
+        -- The failure count belongs to one message: it restarts when the cursor moves or another message fails.
+        SELECT h.*, CASE WHEN h.prefix > h.committed OR h.retry_offset <> h.at THEN 0 ELSE h.batch_retry_count END AS failures
+          FROM (SELECT h.*, greatest(h.committed, CASE WHEN h.top >= h.at THEN h.at - 1 ELSE h.top END) AS prefix
+                  FROM heard h) h
     ), judged AS (
         -- A signal acts only on a batch that is out; the clamp below it holds always.
         SELECT h.*,
-               greatest(h.committed, CASE WHEN h.top >= h.at THEN h.at - 1 ELSE h.top END) AS prefix,
                CASE WHEN h.outcome <> 0 OR h.at IS NULL OR h.batch_end IS NULL THEN 0
                     WHEN h.how = 1 THEN 1
-                    WHEN h.how = 2 AND h.batch_retry_count < h.retry_limit THEN 2
+                    WHEN h.how = 2 AND h.failures < h.retry_limit THEN 2
                     WHEN h.how = 2 AND NOT h.files THEN 4
                     ELSE 3 END AS act
-          FROM heard h
+          FROM counted h
     ), decided AS MATERIALIZED (
         SELECT j.*,
                CASE WHEN j.act = 3 AND (j.frame > 0 AND f_offset[j.frame] = j.at) IS NOT TRUE THEN 6 ELSE j.outcome END AS verdict,
                CASE WHEN j.act >= 3 THEN j.at ELSE j.prefix END AS target,
                j.act > 0 OR (j.batch_end IS NOT NULL AND j.prefix >= j.batch_end) AS ends,
-               j.act >= 3 OR (j.act = 0 AND j.batch_end IS NOT NULL AND j.prefix >= j.batch_end) AS resets
+               j.act >= 3 OR (j.act = 0 AND j.batch_end IS NOT NULL AND j.prefix >= j.batch_end) AS resets,
+               CASE WHEN j.act IN (1, 2) THEN nullif(coalesce(p_delay_ms[j.n], CASE WHEN j.act = 2 AND j.retry_backoff_ms > 0
+                    THEN queen.retry_backoff_ms(j.retry_backoff_ms, j.retry_backoff_max_ms, j.failures) END), 0) END AS wait_ms
           FROM judged j
     ), moved AS (
         UPDATE queen.log_consumers k
@@ -110,14 +122,15 @@ BEGIN
                worker_id = CASE WHEN NOT d.ends THEN k.worker_id END,
                lease_expires_at = CASE WHEN NOT d.ends THEN k.lease_expires_at END,
                lease_acquired_at = CASE WHEN NOT d.ends THEN k.lease_acquired_at END,
-               batch_retry_count = CASE WHEN d.resets THEN 0 WHEN d.act = 2 THEN k.batch_retry_count + 1
+               batch_retry_count = CASE WHEN d.act = 2 THEN d.failures + 1 WHEN d.target > d.committed THEN 0
                                         ELSE k.batch_retry_count END,
-               -- A release keeps the attempt, so that the next delivery counts as one more. What is left of a batch
-               -- that stays out begins at its first uncommitted message.
+               retry_offset = CASE WHEN d.act = 2 THEN d.at ELSE k.retry_offset END,
+               retry_at = v_now + d.wait_ms * interval '1 ms',
+               delivered_to = CASE WHEN d.act = 1 AND p_undelivered[d.n] THEN NULL ELSE k.delivered_to END,
+               -- What is left of a batch that stays out begins at its first uncommitted message.
                attempt_offset = CASE WHEN d.resets THEN NULL
                                      WHEN NOT d.ends AND k.batch_end IS NOT NULL THEN d.target + 1
                                      ELSE k.attempt_offset END,
-               attempt_count = CASE WHEN d.resets THEN 0 ELSE k.attempt_count END,
                total_consumed = k.total_consumed + d.target - d.committed
           FROM decided d
          WHERE d.verdict = 0 AND (d.ends OR d.target > d.committed)
@@ -126,7 +139,7 @@ BEGIN
         INSERT INTO queen.log_dlq (id, tenant_id, queue, partition_id, partition_name, consumer_group, offset_,
                                    message_id, transaction_id, payload, error, retry_count, created_at, failed_at)
         SELECT f_id[d.frame], d.tenant, d.queue, d.id, d.partition, d.grp, d.at,
-               f_message[d.frame], f_txn[d.frame], f_payload[d.frame], f_error[d.frame], d.batch_retry_count,
+               f_message[d.frame], f_txn[d.frame], f_payload[d.frame], f_error[d.frame], d.failures,
                f_created[d.frame], v_now
           FROM decided d
          WHERE d.verdict = 0 AND d.act = 3
@@ -136,10 +149,32 @@ BEGIN
            d.last_offset, d.act, d.at,
            d.verdict = 0 AND d.ends AND d.live IS TRUE,
            CASE WHEN d.low IS NULL AND d.outcome = 0 THEN v_offset[d.first:d.last] END,
-           CASE WHEN d.conflated AND d.verdict = 0 AND d.target > d.committed THEN d.target - d.committed - 1 END
+           CASE WHEN d.conflated AND d.verdict = 0 AND d.target > d.committed THEN d.target - d.committed - 1 END,
+           CASE WHEN d.verdict = 0 THEN d.wait_ms END
       FROM decided d
+      -- A completion without a lease ends a wait early, which brokers learn from the change feed.
+      LEFT JOIN LATERAL (
+            SELECT queen.mark_move(d.tenant, d.queue, d.grp) WHERE d.waiting AND d.verdict = 0 AND d.target > d.committed) m ON true
      ORDER BY d.n;
 END $$;
+
+-- As brokers of the previous release call it: without delays.
+CREATE OR REPLACE FUNCTION queen.ack_bundle(
+    p_tenant uuid[], p_partition uuid[], p_group text[], p_named boolean[], p_lease uuid[],
+    p_low bigint[], p_high bigint[], p_done bigint[], p_sig bigint[], p_kind integer[],
+    p_first integer[], p_last integer[], p_hash bytea[], p_status integer[], p_width bigint,
+    p_frame integer[], f_offset bigint[], f_id uuid[], f_message uuid[], f_txn text[], f_payload bytea[],
+    f_error text[], f_created timestamptz[])
+RETURNS TABLE (
+    ordinal bigint, outcome integer, partition_id bigint, queue_id bigint, queue text,
+    before bigint, committed bigint, last_offset bigint, act integer, signal bigint, released boolean, offsets bigint[],
+    skipped bigint)
+LANGUAGE sql
+AS $$
+    SELECT ordinal, outcome, partition_id, queue_id, queue, before, committed, last_offset, act, signal, released, offsets, skipped
+      FROM queen.ack_bundle(p_tenant, p_partition, p_group, p_named, p_lease, p_low, p_high, p_done, p_sig, p_kind, p_first,
+        p_last, p_hash, p_status, p_width, p_frame, f_offset, f_id, f_message, f_txn, f_payload, f_error, f_created, NULL, NULL)
+$$;
 
 -- resolve_hashes finds the messages of hashed groups: for each item the lowest offset in the group's span, -1 when the
 -- span does not hold it. The span is what is out, (committed, batch_end], of a conflated lease its last message alone,

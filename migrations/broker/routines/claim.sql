@@ -14,6 +14,13 @@
 -- takes nothing and is told its need in skipped. Nor does a pop take anything while it has room for a candidate without
 -- a cursor: the caller seeds the cursor and asks again.
 --
+-- history is the delivery history before this claim (queen.past_deliveries), and attempt is that of the first message.
+-- A partition that waits for a retry has nothing until visible_at.
+--
+-- p_max_deliveries[i] is the queue's option, 0 or NULL for none. A message whose leases keep expiring is isolated: a pop
+-- takes it alone or stops before its partition. It is exhausted when that many of its leases have expired and it was alone
+-- in the last. It is still leased then, so that the caller can dead-letter it with an ordinary ack.
+--
 -- It decides on what the snapshot shows and only then locks, and only the rows it takes: a lock writes, and a candidate
 -- that is not needed must not look busy to another broker. SKIP LOCKED never waits, so claims join no lock cycle. A row
 -- that moved between the snapshot and the lock fails the re-check of `locked` and is left alone; the caller asks again.
@@ -30,11 +37,12 @@ CREATE OR REPLACE FUNCTION queen.claim_bundle(
     p_group text[], p_worker uuid[], p_budget bigint[], p_bytes bigint[], p_partitions bigint[], p_auto boolean[],
     p_conflate boolean[],
     p_wish integer[], p_candidate bigint[], p_lease_ms bigint[], p_delay_ms bigint[], p_window_ms bigint[],
-    p_window_full bigint[], p_relaxed boolean, p_queue bigint[], p_memory bigint[])
+    p_window_full bigint[], p_relaxed boolean, p_queue bigint[], p_memory bigint[], p_max_deliveries integer[])
 RETURNS TABLE (
     candidate bigint, state integer, uid uuid, name text, after bigint, through bigint, attempt integer,
     until timestamptz, visible_at timestamptz, last_offset bigint,
-    base_offset bigint, end_offset bigint, created_at timestamptz, blob bytea, skipped bigint)
+    base_offset bigint, end_offset bigint, created_at timestamptz, blob bytea, skipped bigint,
+    history bigint[], exhausted boolean)
 LANGUAGE plpgsql
 SET plan_cache_mode = force_generic_plan
 SET enable_seqscan = off
@@ -55,6 +63,7 @@ BEGIN
         -- What the snapshot shows of each candidate. want is the first offset that can exist behind the cursor.
         SELECT c.pos, c.wish, c.id, p_group[c.wish] AS grp, p_budget[c.wish] AS budget,
                p_conflate[c.wish] AS conflate, p.uid, p.name, p.last_offset, p.retained_bytes, p.sealed, k.committed, k.lease_expires_at,
+               k.version, k.retry_at, k.history, k.expired, k.alone_at,
                greatest(k.committed + 1, p.log_start) AS want,
                CASE WHEN p_window_ms[c.pos] > 0
                      AND (p_window_full[c.pos] <= 0
@@ -72,9 +81,18 @@ BEGIN
                   FROM queen.log_partitions p
                  WHERE p.id = c.id AND p.queue_id = coalesce(nullif(p_queue[c.pos], 0), p.queue_id) LIMIT 1) p ON true
           LEFT JOIN LATERAL (
-                SELECT k.committed, k.lease_expires_at
-                  FROM queen.log_consumers k
-                 WHERE k.partition_id = c.id AND k.consumer_group = p_group[c.wish] LIMIT 1) k ON true
+                SELECT k.*, CASE WHEN p_max_deliveries[c.pos] > 0 AND NOT p_auto[c.wish] THEN queen.count_deliveries(k.history,
+                            CASE WHEN p_conflate[c.wish] THEN p.last_offset ELSE greatest(k.committed + 1, p.log_start) END,
+                            true) END AS expired
+                  FROM (SELECT k.committed, k.lease_expires_at, k.xmin AS version, k.retry_at,
+                               CASE WHEN k.lease_alone THEN k.batch_end END AS alone_at,
+                               CASE WHEN greatest(k.delivered_to, k.earlier_deliveries[1]) > k.committed
+                                     AND (k.lease_expires_at > v_now) IS NOT TRUE
+                                    THEN queen.past_deliveries(k.earlier_deliveries, k.delivered_to, k.batch_end IS NOT NULL, k.committed)
+                               END AS history
+                          FROM queen.log_consumers k
+                         WHERE k.partition_id = c.id AND k.consumer_group = p_group[c.wish] LIMIT 1) k
+                 LIMIT 1) k ON true
     ), headed AS (
         -- The segment to begin with: the greatest base at or below want if it reaches want, else the next one, which
         -- steps over what retention removed. The test of its reach stays outside the LIMIT: inside, a miss would walk
@@ -102,20 +120,24 @@ BEGIN
         -- is written without pause would never deliver. One in which enough has gathered has none.
         SELECT h.*, h.state = 6 AND h.head IS NULL AS hollow,
                h.state = 6 AND h.head IS NOT NULL AND (h.delay IS NULL OR h.head_at + h.delay <= v_now)
-                   AND (h.gather IS NULL OR h.head_at + h.gather <= v_now) AS open,
-               h.head_at + greatest(h.delay, h.gather) AS ripe_at
+                   AND (h.gather IS NULL OR h.head_at + h.gather <= v_now) AND (h.retry_at > v_now) IS NOT TRUE AS open,
+               greatest(h.head_at + greatest(h.delay, h.gather), h.retry_at) AS ripe_at,
+               -- One expiry may be a restart. Isolation begins after two, or sooner if the limit leaves no more room.
+               (h.expired >= CASE WHEN p_max_deliveries[h.pos] > 2 THEN 2 ELSE 1 END) IS TRUE AS isolated
           FROM headed h
     ), ranked AS (
         SELECT g.*,
                coalesce(sum(CASE WHEN NOT g.open THEN NULL WHEN g.conflate THEN 1
                                  ELSE CASE WHEN g.delay IS NULL THEN g.last_offset ELSE g.head_end END - g.start + 1 END)
                    OVER earlier, 0) AS sure_before,
-               count(*) FILTER (WHERE g.open) OVER earlier AS open_before
+               count(*) FILTER (WHERE g.open) OVER earlier AS open_before,
+               count(*) FILTER (WHERE g.open AND g.isolated) OVER earlier AS isolated_before
           FROM gated g
         WINDOW earlier AS (PARTITION BY g.wish ORDER BY g.pos ROWS BETWEEN UNBOUNDED PRECEDING AND 1 PRECEDING)
     ), ranged AS (
         -- How far a chosen candidate reaches. With a delay only the segments say; they are read up to the budget.
-        SELECT r.*, CASE WHEN r.delay IS NULL THEN r.last_offset
+        SELECT r.*, CASE WHEN r.isolated AND NOT r.conflate THEN r.start
+                         WHEN r.delay IS NULL THEN r.last_offset
                          WHEN NOT r.conflate THEN d.ripe_end
                          WHEN r.open AND r.sure_before < r.budget
                              THEN queen.offset_before(r.id, v_now - r.delay + interval '1 microsecond') END AS tail
@@ -128,7 +150,7 @@ BEGIN
                    AND g.created_at + r.delay <= v_now) d ON true
     ), cut AS (
         SELECT c.*, CASE WHEN c.conflate THEN c.tail ELSE least(c.tail, c.start + c.budget - c.taken_before - 1)::bigint END AS through,
-               c.open AND c.taken_before < c.budget
+               c.open AND c.taken_before < c.budget AND c.isolated_before = 0 AND (c.open_before = 0 OR NOT c.isolated)
                    AND (p_partitions[c.wish] <= 0 OR c.open_before < p_partitions[c.wish]) AS chosen
           FROM (SELECT r.*, coalesce(sum(CASE WHEN NOT r.open THEN NULL WHEN r.conflate THEN 1 ELSE r.tail - r.start + 1 END)
                                    OVER earlier, 0) AS taken_before
@@ -168,6 +190,7 @@ BEGIN
         -- What is too heavy ends with the last message that fits; the very first message of a pop always does.
         SELECT r.pos, r.wish, r.id, r.grp, r.conflate, r.uid, r.name, r.last_offset, r.committed, r.lease_expires_at, r.state,
                r.hollow, r.open, r.ripe_at, r.start, r.first, r.first_base, p_auto[r.wish] AND NOT r.sealed AS auto, r.may_overflow,
+               r.version, r.history, r.expired, r.alone_at,
                CASE WHEN r.bytes > r.room AND NOT r.conflate THEN f.reach ELSE r.through END AS through,
                r.chosen AND NOT r.seed_first
                    AND (NOT r.heavy OR r.bytes <= r.room OR r.foremost OR (f.reach IS NOT NULL AND NOT r.conflate)) AS wanted
@@ -194,15 +217,17 @@ BEGIN
           FROM (SELECT t.*, sum(CASE WHEN t.wanted AND t.may_overflow THEN (
                             SELECT sum(g.raw_bytes) FROM queen.log_segments g
                              WHERE g.partition_id = t.id AND g.base_offset >= t.first_base AND g.base_offset <= t.through) END)
-                            OVER (PARTITION BY t.wish)::bigint AS memory
+                            OVER (PARTITION BY t.wish)::bigint AS memory,
+                       count(*) FILTER (WHERE t.wanted) OVER (PARTITION BY t.wish) AS partitions
                   FROM trimmed t) t
     ), locked AS MATERIALIZED (
         SELECT c.pos, c.wish, c.id, c.grp, c.conflate, c.auto, c.uid, c.name, c.hollow, c.last_offset, c.start,
                CASE WHEN c.conflate THEN c.through ELSE c.start END AS first, c.first_base,
-               c.through, k.attempt_offset, k.attempt_count
+               c.through, c.history, c.partitions,
+               (c.expired >= p_max_deliveries[c.pos] AND c.alone_at = c.through) IS TRUE AS exhausted
           FROM fitted c
           JOIN queen.log_consumers k ON k.partition_id = c.id AND k.consumer_group = c.grp
-         WHERE (c.chosen OR c.hollow)
+         WHERE (c.chosen OR c.hollow) AND k.xmin = c.version
            AND k.committed = c.committed AND (k.lease_expires_at IS NULL OR k.lease_expires_at <= v_now)
          ORDER BY k.partition_id, k.consumer_group
            FOR NO KEY UPDATE OF k SKIP LOCKED
@@ -219,13 +244,14 @@ BEGIN
                lease_conflated = l.conflate AND NOT l.hollow,
                batch_retry_count = CASE WHEN l.hollow OR l.auto THEN 0 ELSE k.batch_retry_count END,
                attempt_offset = CASE WHEN l.hollow OR l.auto THEN NULL ELSE l.start END,
-               attempt_count = CASE WHEN l.hollow OR l.auto THEN 0
-                                    WHEN k.attempt_offset = l.start THEN k.attempt_count + 1 ELSE 1 END,
+               delivered_to = CASE WHEN NOT l.hollow THEN l.through END,
+               earlier_deliveries = l.history,
+               lease_alone = NOT l.hollow AND l.partitions = 1 AND l.first = l.through,
                total_consumed = k.total_consumed
                               + CASE WHEN NOT l.hollow AND l.auto THEN l.through - k.committed ELSE 0 END
           FROM locked l
          WHERE k.partition_id = l.id AND k.consumer_group = l.grp
-        RETURNING l.*, greatest(k.attempt_count, 1) AS attempt, k.lease_expires_at
+        RETURNING l.*, 1 + coalesce(queen.count_deliveries(l.history, l.first, false), 0)::integer AS attempt, k.lease_expires_at
     )
     SELECT c.pos, CASE WHEN c.chosen THEN 6
                        WHEN c.wanted THEN 7
@@ -235,11 +261,11 @@ BEGIN
            c.uid, NULL::text, c.committed, NULL::bigint, NULL::integer,
            CASE WHEN c.state = 2 THEN c.lease_expires_at WHEN c.chosen THEN v_now + interval '250 ms' END,
            CASE WHEN c.state = 6 AND NOT c.open AND NOT c.hollow THEN c.ripe_at END,
-           c.last_offset, NULL::bigint, NULL::bigint, NULL::timestamptz, NULL::bytea, c.memory
+           c.last_offset, NULL::bigint, NULL::bigint, NULL::timestamptz, NULL::bytea, c.memory, NULL::bigint[], false
       FROM fitted c
     UNION ALL
     SELECT m.pos, 0, m.uid, m.name, m.first - 1, m.through, m.attempt, m.lease_expires_at, NULL::timestamptz, m.last_offset,
-           g.base_offset, g.end_offset, g.created_at, g.blob, m.first - m.start
+           g.base_offset, g.end_offset, g.created_at, g.blob, m.first - m.start, m.history, m.exhausted
       FROM moved m
       CROSS JOIN LATERAL (
             SELECT g.base_offset, g.end_offset, g.created_at, g.blob FROM queen.log_segments g
@@ -248,7 +274,25 @@ BEGIN
      WHERE NOT m.hollow;
 END $$;
 
--- As the brokers of the release before call it: without p_memory.
+-- As brokers of the previous release call it: without p_max_deliveries.
+CREATE OR REPLACE FUNCTION queen.claim_bundle(
+    p_group text[], p_worker uuid[], p_budget bigint[], p_bytes bigint[], p_partitions bigint[], p_auto boolean[],
+    p_conflate boolean[],
+    p_wish integer[], p_candidate bigint[], p_lease_ms bigint[], p_delay_ms bigint[], p_window_ms bigint[],
+    p_window_full bigint[], p_relaxed boolean, p_queue bigint[], p_memory bigint[])
+RETURNS TABLE (
+    candidate bigint, state integer, uid uuid, name text, after bigint, through bigint, attempt integer,
+    until timestamptz, visible_at timestamptz, last_offset bigint,
+    base_offset bigint, end_offset bigint, created_at timestamptz, blob bytea, skipped bigint)
+LANGUAGE sql
+AS $$
+    SELECT candidate, state, uid, name, after, through, attempt, until, visible_at, last_offset, base_offset, end_offset,
+           created_at, blob, skipped
+      FROM queen.claim_bundle(p_group, p_worker, p_budget, p_bytes, p_partitions, p_auto, p_conflate, p_wish,
+        p_candidate, p_lease_ms, p_delay_ms, p_window_ms, p_window_full, p_relaxed, p_queue, p_memory, NULL)
+$$;
+
+-- As older brokers call it: without p_memory.
 CREATE OR REPLACE FUNCTION queen.claim_bundle(
     p_group text[], p_worker uuid[], p_budget bigint[], p_bytes bigint[], p_partitions bigint[], p_auto boolean[],
     p_conflate boolean[],

@@ -16,7 +16,7 @@ $$;
 
 -- queen.seek_group moves the cursors of a group on the partitions of a queue, or on one of them, to the end (p_at NULL)
 -- or to just before the first segment stamped at or after p_at: at the latest to the end, at the earliest to the oldest
--- retained message. Missing cursors are made. Leases end, and counts of retries and attempts begin anew.
+-- retained message. Missing cursors are made. Leases and retry delays end, and counts of retries and attempts begin anew.
 -- It returns the number of cursors, 0 when nothing matched.
 CREATE OR REPLACE FUNCTION queen.seek_group(
     p_tenant uuid, p_group text, p_queue text, p_partition text, p_at timestamptz) RETURNS bigint
@@ -49,7 +49,9 @@ BEGIN
         lease_conflated   = false,
         batch_retry_count = 0,
         attempt_offset    = NULL,
-        attempt_count     = 0
+        retry_at          = NULL,
+        delivered_to      = NULL,
+        earlier_deliveries = NULL
     FROM queen.log_partitions p
     WHERE p.id = ANY (v_ids) AND k.partition_id = p.id AND k.consumer_group = p_group;
     PERFORM queen.mark_move(p_tenant, p_queue, p_group);

@@ -115,7 +115,7 @@ BEGIN
     queue := p.queue;
     last_offset := p.last_offset;
 
-    SELECT k.committed, k.batch_retry_count, k.lease_expires_at INTO k
+    SELECT k.committed, k.batch_retry_count, k.retry_offset, k.retry_at, k.lease_expires_at INTO k
       FROM queen.log_consumers k WHERE k.partition_id = p.id AND k.consumer_group = p_group FOR NO KEY UPDATE;
     IF NOT FOUND THEN
         outcome := 2;
@@ -136,11 +136,14 @@ BEGIN
         INSERT INTO queen.log_dlq (id, tenant_id, queue, partition_id, partition_name, consumer_group, offset_,
                                    message_id, transaction_id, payload, error, retry_count, created_at)
         VALUES (p_id, p_tenant, p.queue, p.id, p.name, p_group, p_offset, p_message, p_txn, p_payload, p_error,
-                k.batch_retry_count, p_created);
+                CASE WHEN k.retry_offset <> p_offset THEN 0 ELSE k.batch_retry_count END, p_created);
         UPDATE queen.log_consumers c
            SET committed = p_offset, batch_end = NULL, worker_id = NULL, lease_expires_at = NULL, lease_acquired_at = NULL,
-               batch_retry_count = 0, attempt_offset = NULL, attempt_count = 0, total_consumed = c.total_consumed + 1
+               batch_retry_count = 0, attempt_offset = NULL, retry_at = NULL, total_consumed = c.total_consumed + 1
          WHERE c.partition_id = p.id AND c.consumer_group = p_group;
+        IF k.retry_at > clock_timestamp() THEN
+            PERFORM queen.mark_move(p_tenant, p.queue, p_group); -- brokers would otherwise wait until retry_at
+        END IF;
     END IF;
 END
 $$;

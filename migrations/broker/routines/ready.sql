@@ -6,7 +6,7 @@
 -- first, and the update then goes by ctid. `key = x` would visit every version that an old snapshot keeps alive.
 
 -- claim_ready leases the next messages of many (partition, group) pairs, for pops whose queue defers nothing.
--- A pair is taken if its cursor is free, messages wait behind it and retention has removed
+-- A pair is taken if its cursor is free, messages wait behind it, none was delivered before and retention has removed
 -- none of them, nor are they too much: at most p_budget[i] messages from the cursor, of p_bytes[i] in whole segments.
 -- p_queue[i] is the queue that the partition is of, 0 whichever it is. A pair may appear only once in a call.
 -- The blob is NULL for the segment that begins at p_cached[i], which the caller has already.
@@ -49,6 +49,7 @@ BEGIN
                  WHERE l.partition_id = c.id AND l.consumer_group BETWEEN p_group[c.pos] AND p_group[c.pos]
                    AND p.last_offset > l.committed AND p.log_start <= l.committed + 1
                    AND (l.lease_expires_at IS NULL OR l.lease_expires_at <= v_now)
+                   AND (greatest(l.delivered_to, l.earlier_deliveries[1]) > l.committed OR l.retry_at > v_now) IS NOT TRUE
                  ORDER BY l.consumer_group DESC LIMIT 1
                    FOR NO KEY UPDATE SKIP LOCKED) l
          WHERE p.queue_id = coalesce(nullif(p_queue[c.pos], 0), p.queue_id)
@@ -77,13 +78,15 @@ BEGIN
                lease_acquired_at = v_now,
                lease_conflated = false,
                attempt_offset = k.committed + 1,
-               attempt_count = CASE WHEN k.attempt_offset = k.committed + 1 THEN k.attempt_count + 1 ELSE 1 END
+               delivered_to = c.through,
+               earlier_deliveries = NULL,
+               lease_alone = c.through = k.committed + 1 AND (c.ready = 1 OR p_budget[c.pos] = 1)
           FROM weighed c
          WHERE k.ctid = c.ctid AND c.through > c.committed AND c.bytes <= p_bytes[c.pos]
            AND c.ready = coalesce(cardinality(array_positions(p_pop, c.pop::integer)), 1)
-        RETURNING c.pos, c.id, c.uid, c.name, c.last_offset, c.base_offset, k.committed, k.batch_end, k.attempt_count, k.lease_expires_at
+        RETURNING c.pos, c.id, c.uid, c.name, c.last_offset, c.base_offset, k.committed, k.batch_end, k.lease_expires_at
     )
-    SELECT m.pos, m.uid, m.name, m.committed, m.batch_end, m.attempt_count, m.lease_expires_at, m.last_offset,
+    SELECT m.pos, m.uid, m.name, m.committed, m.batch_end, 1, m.lease_expires_at, m.last_offset,
            g.base_offset, g.end_offset, g.created_at, CASE WHEN g.base_offset = p_cached[m.pos] THEN NULL ELSE g.blob END
       FROM moved m
      CROSS JOIN LATERAL (
@@ -145,10 +148,9 @@ BEGIN
            worker_id = CASE WHEN k.batch_end > g.done THEN k.worker_id END,
            lease_expires_at = CASE WHEN k.batch_end > g.done THEN k.lease_expires_at END,
            lease_acquired_at = CASE WHEN k.batch_end > g.done THEN k.lease_acquired_at END,
-           batch_retry_count = CASE WHEN k.batch_end > g.done THEN k.batch_retry_count ELSE 0 END,
+           batch_retry_count = 0,
            -- What is left of a batch that stays out begins at its first uncommitted message.
            attempt_offset = CASE WHEN k.batch_end > g.done THEN g.done + 1 END,
-           attempt_count = CASE WHEN k.batch_end > g.done THEN k.attempt_count ELSE 0 END,
            total_consumed = k.total_consumed + g.done - k.committed
       FROM (SELECT g.n, p_done[g.n] AS done, l.ctid, l.committed AS before, p.queue_id, q.name AS queue, p.last_offset
               FROM unnest(p_partition) WITH ORDINALITY AS g(uid, n)

@@ -143,7 +143,7 @@ CREATE OR REPLACE FUNCTION queen.stream_cycle(
     a_group text, a_lease uuid, a_completed boolean, a_release boolean, a_count bigint, a_digest bigint,
     s_keys bytea[], s_values bytea[], s_bytes integer[], s_ends float8[],
     t_partitions bigint[], t_counts integer[], t_raw_bytes bigint[], t_verified bigint[], t_windows bigint[],
-    t_blobs bytea[], t_hashes bytea[], t_sealed boolean[])
+    t_blobs bytea[], t_hashes bytea[], t_sealed boolean[], a_delay_ms integer)
 RETURNS TABLE (outcome text, segment integer, status smallint, frame integer, at_offset bigint, end_offset bigint,
                created_at timestamptz, acked bigint)
 LANGUAGE plpgsql SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET jit = off AS $$
@@ -183,7 +183,7 @@ BEGIN
                        array_fill(p_tenant, ARRAY[cardinality(t_partitions)]), t_blobs, t_hashes,
                        -- No acknowledgements.
                        NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL,
-                       NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, t_sealed) t
+                       NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, t_sealed) t
              WHERE t.kind = 0
         LOOP
             RETURN NEXT;
@@ -212,11 +212,27 @@ BEGIN
                lease_expires_at = CASE WHEN v_keep THEN k.lease_expires_at END,
                lease_acquired_at = CASE WHEN v_keep THEN k.lease_acquired_at END,
                cycle_digest = CASE WHEN v_keep THEN a_digest END,
-               batch_retry_count = CASE WHEN a_completed AND at_offset = k.batch_end THEN 0 ELSE k.batch_retry_count END,
-               attempt_count = CASE WHEN a_completed AND at_offset = k.batch_end THEN 0 ELSE k.attempt_count END,
+               batch_retry_count = CASE WHEN at_offset > k.committed THEN 0 ELSE k.batch_retry_count END,
+               retry_at = CASE WHEN a_delay_ms > 0 AND NOT a_completed AND k.batch_end > k.committed
+                               THEN clock_timestamp() + a_delay_ms * interval '1 ms' END,
                attempt_offset = CASE WHEN v_done THEN NULL WHEN acked > 0 THEN at_offset + 1 ELSE k.attempt_offset END
          WHERE k.partition_id = p_partition AND k.consumer_group = a_group;
     END IF;
     SELECT 'committed', p.last_offset INTO outcome, end_offset FROM queen.log_partitions p WHERE p.id = p_partition;
     RETURN NEXT;
 END $$;
+
+-- As brokers of the previous release call it: without a_delay_ms.
+CREATE OR REPLACE FUNCTION queen.stream_cycle(
+    p_tenant uuid, p_query uuid, p_partition bigint, p_uid uuid, p_sealed boolean,
+    a_group text, a_lease uuid, a_completed boolean, a_release boolean, a_count bigint, a_digest bigint,
+    s_keys bytea[], s_values bytea[], s_bytes integer[], s_ends float8[],
+    t_partitions bigint[], t_counts integer[], t_raw_bytes bigint[], t_verified bigint[], t_windows bigint[],
+    t_blobs bytea[], t_hashes bytea[], t_sealed boolean[])
+RETURNS TABLE (outcome text, segment integer, status smallint, frame integer, at_offset bigint, end_offset bigint,
+               created_at timestamptz, acked bigint)
+LANGUAGE sql AS $$
+    SELECT * FROM queen.stream_cycle(p_tenant, p_query, p_partition, p_uid, p_sealed, a_group, a_lease, a_completed, a_release,
+        a_count, a_digest, s_keys, s_values, s_bytes, s_ends, t_partitions, t_counts, t_raw_bytes, t_verified, t_windows,
+        t_blobs, t_hashes, t_sealed, 0)
+$$;

@@ -27,13 +27,13 @@ CREATE OR REPLACE FUNCTION queen.transact(
     p_low bigint[], p_high bigint[], p_done bigint[], p_sig bigint[], p_kind integer[],
     p_first integer[], p_last integer[], p_hash bytea[], p_status integer[], p_width bigint,
     p_frame integer[], f_offset bigint[], f_id uuid[], f_message uuid[], f_txn text[], f_payload bytea[],
-    f_error text[], f_created timestamptz[], t_sealed boolean[] DEFAULT NULL)
+    f_error text[], f_created timestamptz[], p_delay_ms integer[], t_sealed boolean[])
 RETURNS TABLE (
     kind integer,
     segment integer, status smallint, frame integer, at_offset bigint, end_offset bigint, created_at timestamptz,
     ordinal bigint, outcome integer, partition_id bigint, queue_id bigint, queue text,
     before bigint, committed bigint, last_offset bigint, act integer, signal bigint, released boolean, offsets bigint[],
-    skipped bigint)
+    skipped bigint, wait_ms integer)
 LANGUAGE plpgsql SET plan_cache_mode = force_generic_plan AS $$
 #variable_conflict use_column
 DECLARE
@@ -76,7 +76,7 @@ BEGIN
             RETURN QUERY
             SELECT 0, d.ordinal, 1::smallint, d.frame, d.at_offset, v_lasts[d.ordinal], d.created_at,
                    NULL::bigint, NULL::integer, NULL::bigint, NULL::bigint, NULL::text, NULL::bigint, NULL::bigint,
-                   NULL::bigint, NULL::integer, NULL::bigint, NULL::boolean, NULL::bigint[], NULL::bigint
+                   NULL::bigint, NULL::integer, NULL::bigint, NULL::boolean, NULL::bigint[], NULL::bigint, NULL::integer
             FROM queen.push_probe(t_partitions, t_counts, t_verified, t_windows, t_hashes, v_probe, clock_timestamp()) d
             ORDER BY d.ordinal, d.frame;
             IF FOUND THEN
@@ -115,7 +115,7 @@ BEGIN
                 SELECT a.*, i.missing
                 FROM queen.ack_bundle(p_tenant, p_partition, p_group, v_named, v_lease, p_low, p_high, p_done, p_sig, p_kind,
                     p_first, p_last, p_hash, p_status, p_width, p_frame, f_offset, f_id, f_message, f_txn, f_payload,
-                    f_error, f_created) a
+                    f_error, f_created, p_delay_ms, NULL) a
                 CROSS JOIN LATERAL (
                     SELECT coalesce(bool_or(o.at < 0 AND NOT o.passed), false) AS missing
                     FROM unnest(a.offsets, t_passed[p_first[a.ordinal]:p_last[a.ordinal]]) AS o (at, passed)) i
@@ -124,7 +124,7 @@ BEGIN
                 ordinal := v_row.ordinal; outcome := v_row.outcome; partition_id := v_row.partition_id;
                 queue_id := v_row.queue_id; queue := v_row.queue; before := v_row.before; committed := v_row.committed;
                 last_offset := v_row.last_offset; act := v_row.act; signal := v_row.signal;
-                released := v_row.released; offsets := v_row.offsets; skipped := v_row.skipped;
+                released := v_row.released; offsets := v_row.offsets; skipped := v_row.skipped; wait_ms := v_row.wait_ms;
                 RETURN NEXT;
                 IF v_row.outcome <> 0 OR v_row.missing THEN
                     v_found := v_found + 1;
@@ -141,7 +141,7 @@ BEGIN
             RETURN QUERY
             SELECT 2, NULL::integer, NULL::smallint, NULL::integer, NULL::bigint, NULL::bigint, NULL::timestamptz,
                    l.n, NULL::integer, NULL::bigint, NULL::bigint, NULL::text, NULL::bigint, NULL::bigint,
-                   NULL::bigint, NULL::integer, NULL::bigint, NULL::boolean, NULL::bigint[], NULL::bigint
+                   NULL::bigint, NULL::integer, NULL::bigint, NULL::boolean, NULL::bigint[], NULL::bigint, NULL::integer
             FROM unnest(t_leases) WITH ORDINALITY AS l (lease, n)
             WHERE l.lease <> ALL (v_fences) AND NOT EXISTS (
                 SELECT FROM queen.queues q
@@ -175,6 +175,31 @@ BEGIN
     kind := 3;
     RETURN NEXT;
 END
+$$;
+
+-- As brokers of the previous release call it: without p_delay_ms.
+CREATE OR REPLACE FUNCTION queen.transact(
+    t_tenant uuid, t_fenced boolean, t_leases uuid[],
+    t_partitions bigint[], t_counts integer[], t_raw_bytes bigint[], t_verified bigint[], t_windows bigint[],
+    t_tenants uuid[], t_blobs bytea[], t_hashes bytea[], t_passed boolean[],
+    p_tenant uuid[], p_partition uuid[], p_group text[], p_named boolean[], p_lease uuid[],
+    p_low bigint[], p_high bigint[], p_done bigint[], p_sig bigint[], p_kind integer[],
+    p_first integer[], p_last integer[], p_hash bytea[], p_status integer[], p_width bigint,
+    p_frame integer[], f_offset bigint[], f_id uuid[], f_message uuid[], f_txn text[], f_payload bytea[],
+    f_error text[], f_created timestamptz[], t_sealed boolean[] DEFAULT NULL)
+RETURNS TABLE (
+    kind integer,
+    segment integer, status smallint, frame integer, at_offset bigint, end_offset bigint, created_at timestamptz,
+    ordinal bigint, outcome integer, partition_id bigint, queue_id bigint, queue text,
+    before bigint, committed bigint, last_offset bigint, act integer, signal bigint, released boolean, offsets bigint[],
+    skipped bigint)
+LANGUAGE sql AS $$
+    SELECT kind, segment, status, frame, at_offset, end_offset, created_at, ordinal, outcome, partition_id, queue_id, queue,
+           before, committed, last_offset, act, signal, released, offsets, skipped
+      FROM queen.transact(t_tenant, t_fenced, t_leases, t_partitions, t_counts, t_raw_bytes, t_verified, t_windows, t_tenants,
+        t_blobs, t_hashes, t_passed, p_tenant, p_partition, p_group, p_named, p_lease, p_low, p_high, p_done, p_sig, p_kind,
+        p_first, p_last, p_hash, p_status, p_width, p_frame, f_offset, f_id, f_message, f_txn, f_payload, f_error, f_created,
+        NULL, t_sealed)
 $$;
 
 -- transact_bundle is queen.ack_completed (p_*) and queen.push_bundle (t_*) in one commit, all or nothing, for the merged
