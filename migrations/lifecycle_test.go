@@ -170,7 +170,11 @@ func TestAWipeEndsWhenItIsConfirmed(t *testing.T) {
 // keepers are tables that name a tenant or a cluster and outlive it. A new table that names one either goes with it, by its
 // reference, or is added here with the reason.
 var keepers = map[string]string{
-	"operations": "the audit",
+	"operations":       "the audit",
+	"usage":            "the bill; prune_usage deletes it by age",
+	"usage_pending":    "the bill, before it is rolled up",
+	"deleted_clusters": "labels of the bill, pruned after it",
+	"deleted_keys":     "labels of the bill, pruned after it",
 }
 
 // byHand are the tables whose rows delete_cluster and delete_tenant delete themselves.

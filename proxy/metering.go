@@ -2,6 +2,8 @@ package proxy
 
 import (
 	"context"
+	"encoding/json"
+	"slices"
 	"sync"
 	"time"
 
@@ -71,7 +73,7 @@ func isRefusal(status int) bool {
 // storageSampleTimeout keeps a cell that hangs from delaying the next samples of the others.
 const storageSampleTimeout = 4 * time.Second
 
-// MeterStorage samples the retained bytes of all clusters, or of those that used this gateway in the last minute.
+// MeterStorage samples the retained bytes and KV bytes of all clusters, or of those that used this gateway in the last minute.
 // A cell that does not respond gives no sample.
 func (g *Gateway) MeterStorage(ctx context.Context, all bool) {
 	if g.journal == nil {
@@ -98,7 +100,7 @@ func (g *Gateway) MeterStorage(ctx context.Context, all bool) {
 	var cells sync.WaitGroup
 	for cell := range tenants {
 		cells.Go(func() {
-			samples, err := g.cells.usage(ctx, cell, tenants[cell])
+			samples, err := g.cells.meter(ctx, cell, tenants[cell])
 			if err != nil {
 				g.log.Debug("cannot sample retained bytes", "cell", cell, "err", err)
 			}
@@ -106,8 +108,31 @@ func (g *Gateway) MeterStorage(ctx context.Context, all bool) {
 				if s.RetainedBytes > 0 {
 					g.journal.Add(&meter.Usage{Cluster: clusters[s.Tenant], Op: "storage", At: now, Retained: s.RetainedBytes})
 				}
+				if s.KVBytes > 0 {
+					g.journal.Add(&meter.Usage{Cluster: clusters[s.Tenant], Op: "kv_storage", At: now, Retained: s.KVBytes})
+				}
 			}
 		})
 	}
 	cells.Wait()
+}
+
+// meter asks a cell what some tenants are to be billed for.
+func (cs *Cells) meter(ctx context.Context, cell string, tenants []uuid.UUID) (all []wire.TenantUsage, err error) {
+	p, err := cs.pools.Get(cs.book.Snapshot(), cell)
+	if err != nil {
+		return nil, err
+	}
+	for some := range slices.Chunk(tenants, wire.MaxUsageTenants) {
+		body, err := json.Marshal(wire.MeterQuestion{Tenants: some, Meter: true})
+		if err != nil {
+			return nil, err
+		}
+		var answer wire.UsageAnswer
+		if err := cs.ask(ctx, p, &p.Self, "POST", "/internal/v1/tenants/usage", body, &answer); err != nil {
+			return nil, err
+		}
+		all = append(all, answer.Tenants...)
+	}
+	return all, nil
 }

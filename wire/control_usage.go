@@ -27,6 +27,7 @@ type UsageRow struct {
 	BytesIn       int64 `json:"bytes_in"`
 	BytesOut      int64 `json:"bytes_out"`
 	RetainedBytes int64 `json:"retained_bytes" doc:"The highest sample in the period."`
+	KVBytes       int64 `json:"kv_bytes" doc:"The highest sample of KV storage in the period. It is not part of retained_bytes."`
 }
 
 // UsageForecast compares a cluster's current month with its monthly quota, in messages.

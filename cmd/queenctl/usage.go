@@ -36,10 +36,10 @@ func (a *app) usageReportCommand() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		return printList(a, rows, "CLUSTER START KEY OP REQUESTS REFUSALS STORED DELIVERED QUOTA BYTES-IN BYTES-OUT RETAINED", func(r wire.UsageRow) row {
+		return printList(a, rows, "CLUSTER START KEY OP REQUESTS REFUSALS STORED DELIVERED QUOTA BYTES-IN BYTES-OUT RETAINED KV", func(r wire.UsageRow) row {
 			return row{
 				r.Cluster, r.Start.Format("2006-01-02 15:04Z07:00"), r.Key, r.Op,
-				r.Requests, r.Refusals, r.Stored, r.Delivered, r.QuotaMessages, r.BytesIn, r.BytesOut, r.RetainedBytes,
+				r.Requests, r.Refusals, r.Stored, r.Delivered, r.QuotaMessages, r.BytesIn, r.BytesOut, r.RetainedBytes, r.KVBytes,
 			}
 		})
 	})

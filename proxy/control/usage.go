@@ -3,12 +3,16 @@ package control
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"reflect"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/google/uuid"
+	"github.com/jackc/pgx/v5"
 
 	"github.com/queengate/queengate/quota/meter"
 	"github.com/queengate/queengate/wire"
@@ -40,8 +44,9 @@ func usageRoutes() []route {
 	}
 }
 
-const usageJoins = `JOIN queengate.clusters c ON c.id = u.cluster_id JOIN queengate.tenants t ON t.id = c.tenant_id
-	LEFT JOIN queengate.api_keys k ON k.id = u.key_id`
+// usageJoins labels usage, also that of deleted tenants, clusters and keys.
+const usageJoins = `JOIN queengate.billed_clusters c ON c.id = u.cluster_id JOIN queengate.billed_tenants t ON t.id = c.tenant_id
+	LEFT JOIN queengate.billed_keys k ON k.id = u.key_id`
 
 // usageStart is the instant at which a row's period begins.
 const usageStart = `u.start AT TIME ZONE CASE WHEN u.period IN ('day', 'month') THEN t.time_zone::text ELSE 'UTC' END`
@@ -97,21 +102,27 @@ func usageListing(c *call) (l listing, err error) {
 	l.sql = fmt.Sprintf(`SELECT %s AS start, t.time_zone, t.slug AS tenant, c.slug AS cluster, u.cluster_id, %s AS key, %s AS key_name, %s AS op,
 			sum(requests) AS requests, sum(refusals) AS refusals, sum(messages_stored) AS messages_stored,
 			sum(messages_unconfirmed) AS messages_unconfirmed, sum(messages_delivered) AS messages_delivered, sum(quota_messages) AS quota_messages,
-			sum(bytes_in) AS bytes_in, sum(bytes_out) AS bytes_out, max(retained_bytes) AS retained_bytes
+			sum(bytes_in) AS bytes_in, sum(bytes_out) AS bytes_out, max(retained_bytes) AS retained_bytes, max(kv_bytes) AS kv_bytes
 		FROM queengate.usage_all u %s WHERE %s GROUP BY 1, 2, 3, 4, 5, 6, 7, 8`,
 		usageStart, column("key", "k.public_id"), column("key", "k.name::text"), column("op", "u.op"), usageJoins, strings.Join(l.conditions, " AND "))
-	l.key, l.conditions = "cluster, start, key, op", nil
+	l.key, l.conditions = "cluster, cluster_id, start, key, op", nil
 	return l, err
 }
 
-// filterUsageOwner refuses an unknown tenant or cluster, since an empty report would read as a bill of zero.
+// filterUsageOwner refuses an unknown tenant or cluster, since an empty report would read as a bill of zero. A slug
+// names the tenant or cluster that has it now, or else the last one that had it.
 func filterUsageOwner(c *call, l *listing) error {
 	if c.console {
 		l.where("u.cluster_id = ?", c.cluster)
 	}
 	for kind, column := range map[string]string{"tenant": "c.tenant_id", "cluster": "u.cluster_id"} {
 		if c.query.Has(kind) {
-			id, err := c.find(kind, c.query.Get(kind))
+			ref := c.query.Get(kind)
+			id, err := value[uuid.UUID](c, "", "SELECT id FROM queengate.billed_"+kind+
+				"s WHERE id = $1 OR slug = $2 ORDER BY id = $1 DESC, deleted_at DESC NULLS FIRST LIMIT 1", asID(ref), strings.ToLower(ref))
+			if errors.Is(err, pgx.ErrNoRows) {
+				return notFound(kind)
+			}
 			if err != nil {
 				return err
 			}
@@ -186,7 +197,7 @@ func exportUsage(c *call) (page wire.List[wire.UsageRow], err error) {
 	}
 	l.sql, l.conditions = `SELECT u.export_id AS id, `+usageStart+` AS start, t.time_zone, t.slug AS tenant, c.slug AS cluster, u.cluster_id,
 			k.public_id AS key, k.name AS key_name, op, requests, refusals, messages_stored, messages_unconfirmed, messages_delivered,
-			quota_messages, bytes_in, bytes_out, retained_bytes
+			quota_messages, bytes_in, bytes_out, retained_bytes, kv_bytes
 		FROM queengate.usage u `+usageJoins+` WHERE `+strings.Join(l.conditions, " AND "), nil
 	return inTenantTime(list[wire.UsageRow](c, l))
 }

@@ -47,13 +47,13 @@ func usageCSV(c *call, l listing) (any, error) {
 		return nil, err
 	}
 	header := []string{"start", "tenant", "cluster", "key", "key_name", "op"}
-	lines := [][]string{append(append(header, usageCounters[:]...), "retained_bytes")}
+	lines := [][]string{append(append(header, usageCounters[:]...), "retained_bytes", "kv_bytes")}
 	for _, r := range rows {
 		line := []string{r.Start.Format(time.RFC3339), r.Tenant, r.Cluster, r.Key, spreadsheetText(r.KeyName), r.Op}
 		for _, n := range countersOf(&r) {
 			line = append(line, strconv.FormatInt(n, 10))
 		}
-		lines = append(lines, append(line, strconv.FormatInt(r.RetainedBytes, 10)))
+		lines = append(lines, append(line, strconv.FormatInt(r.RetainedBytes, 10), strconv.FormatInt(r.KVBytes, 10)))
 	}
 	var out bytes.Buffer
 	err = csv.NewWriter(&out).WriteAll(lines)

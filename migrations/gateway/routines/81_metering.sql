@@ -1,6 +1,6 @@
 -- add_usage adds a journal batch to the pending usage and to the monthly quota. A gateway sends its batches in order, and one
--- that was applied before changes nothing. Records of deleted clusters are skipped. So are those older than 60 days, because
--- the mark that would reveal a repeat may have been pruned.
+-- that was applied before changes nothing. Records older than 60 days are skipped, because the mark that would reveal a
+-- repeat may have been pruned. A journal record has room for one level, so samples of KV come as the operation kv_storage.
 -- Locks: the gateway's mark, then rows of usage_months in key order.
 CREATE OR REPLACE FUNCTION queengate.add_usage(p_gateway text, p_sequence bigint, p_records json) RETURNS void
 LANGUAGE plpgsql
@@ -14,18 +14,20 @@ BEGIN
     END IF;
 
     WITH records AS (
-        SELECT r.*, t.time_zone AS zone
+        SELECT r.*, t.time_zone AS zone, c.deleted_at
         FROM json_to_recordset(p_records) AS r (cluster uuid, key uuid, op text, minute timestamptz, month date, n bigint[])
-        JOIN queengate.clusters c ON c.id = r.cluster JOIN queengate.tenants t ON t.id = c.tenant_id
+        JOIN queengate.billed_clusters c ON c.id = r.cluster JOIN queengate.billed_tenants t ON t.id = c.tenant_id
         WHERE r.minute > now() - interval '60 days'
     ), months AS (
         INSERT INTO queengate.usage_months AS u (cluster_id, month, gateway, messages, journaled)
-        SELECT r.cluster, r.month, p_gateway, sum(n[6]), sum(n[6]) FROM records r WHERE n[6] > 0 AND r.month IS NOT NULL GROUP BY 1, 2 ORDER BY 1, 2
+        SELECT r.cluster, r.month, p_gateway, sum(n[6]), sum(n[6]) FROM records r
+        WHERE n[6] > 0 AND r.month IS NOT NULL AND r.deleted_at IS NULL GROUP BY 1, 2 ORDER BY 1, 2
         ON CONFLICT (cluster_id, month, gateway) DO UPDATE
         SET journaled = u.journaled + excluded.journaled, messages = greatest(u.messages, u.journaled + excluded.journaled)
     )
     INSERT INTO queengate.usage_pending (cluster_id, key_id, op, n, starts)
-    SELECT r.cluster, r.key, r.op, r.n, ARRAY[
+    SELECT r.cluster, r.key, CASE r.op WHEN 'kv_storage' THEN 'storage' ELSE r.op END,
+        CASE r.op WHEN 'kv_storage' THEN r.n[:8] || ARRAY[0, r.n[9]] ELSE r.n END, ARRAY[
         r.minute AT TIME ZONE 'UTC',
         date_trunc('hour', r.minute, r.zone) AT TIME ZONE 'UTC',
         date_trunc('day', r.minute AT TIME ZONE r.zone),
@@ -36,7 +38,7 @@ $$;
 
 -- roll_up_usage moves at most p_limit pending rows into all four periods, and reports whether more may be left. No sum over
 -- usage_all changes.
--- Locks: that of number_usage; then clusters, skipping those that are being deleted; then their usage.
+-- Locks: that of number_usage, then rows of usage.
 CREATE OR REPLACE FUNCTION queengate.roll_up_usage(p_limit integer) RETURNS boolean
 LANGUAGE plpgsql
 SECURITY DEFINER SET search_path = pg_catalog, pg_temp
@@ -47,14 +49,12 @@ DECLARE
     v_rows tid[];
 BEGIN
     PERFORM pg_advisory_xact_lock('queengate.usage'::regclass::oid::bigint);
-    v_rows := ARRAY(
-        SELECT r.ctid FROM queengate.usage_pending r JOIN queengate.clusters c ON c.id = r.cluster_id
-        ORDER BY r.cluster_id LIMIT p_limit FOR KEY SHARE OF c SKIP LOCKED);
+    v_rows := ARRAY(SELECT r.ctid FROM queengate.usage_pending r ORDER BY r.cluster_id LIMIT p_limit);
 
     WITH moved AS (DELETE FROM queengate.usage_pending WHERE ctid = ANY (v_rows) RETURNING *)
     INSERT INTO queengate.usage AS u
     SELECT r.cluster_id, p.period, r.starts[p.i], r.key_id, r.op, 0,
-        sum(n[1]), sum(n[2]), sum(n[3]), sum(n[4]), sum(n[5]), sum(n[6]), sum(n[7]), sum(n[8]), max(n[9])
+        sum(n[1]), sum(n[2]), sum(n[3]), sum(n[4]), sum(n[5]), sum(n[6]), sum(n[7]), sum(n[8]), max(n[9]), coalesce(max(n[10]), 0)
     FROM moved r, (VALUES (1, 'minute'), (2, 'hour'), (3, 'day'), (4, 'month')) AS p (i, period)
     GROUP BY 1, 2, 3, 4, 5 ORDER BY 1, 2, 3, 4, 5
     ON CONFLICT ON CONSTRAINT usage_pkey DO UPDATE SET
@@ -66,7 +66,8 @@ BEGIN
         quota_messages       = u.quota_messages + excluded.quota_messages,
         bytes_in             = u.bytes_in + excluded.bytes_in,
         bytes_out            = u.bytes_out + excluded.bytes_out,
-        retained_bytes       = greatest(u.retained_bytes, excluded.retained_bytes);
+        retained_bytes       = greatest(u.retained_bytes, excluded.retained_bytes),
+        kv_bytes             = greatest(u.kv_bytes, excluded.kv_bytes);
     RETURN cardinality(v_rows) = p_limit;
 END
 $$;
@@ -94,12 +95,17 @@ BEGIN
 END
 $$;
 
--- prune_usage deletes at most 10,000 expired rows of usage and returns how many.
+-- prune_usage deletes at most 10,000 expired rows of usage and returns how many. The labels of a deleted cluster follow
+-- its last row, once add_usage accepts no more records of it.
 CREATE OR REPLACE FUNCTION queengate.prune_usage() RETURNS bigint
 LANGUAGE sql
 SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS $$
     DELETE FROM queengate.usage_batches WHERE at < now() - interval '90 days';
+    DELETE FROM queengate.deleted_clusters c WHERE c.deleted_at < now() - interval '61 days'
+        AND NOT EXISTS (SELECT FROM queengate.usage_all u WHERE u.cluster_id = c.id);
+    DELETE FROM queengate.deleted_keys k WHERE NOT EXISTS (SELECT FROM queengate.billed_clusters c WHERE c.id = k.cluster_id);
+    DELETE FROM queengate.deleted_tenants t WHERE NOT EXISTS (SELECT FROM queengate.deleted_clusters c WHERE c.tenant_id = t.id);
     WITH gone AS (
         DELETE FROM queengate.usage WHERE ctid = ANY (ARRAY(
             SELECT u.ctid

@@ -20,7 +20,8 @@ type Amount =
   | 'quota_messages'
   | 'bytes_in'
   | 'bytes_out'
-  | 'retained_bytes';
+  | 'retained_bytes'
+  | 'kv_bytes';
 
 interface Row extends Record<Amount, number> {
   /** RFC 3339 in the tenant's time zone. */
@@ -89,6 +90,7 @@ const columnsOf = (period: Period, ...labels: Column<Row>[]): Column<Row>[] => [
   numeric('Received', (r) => r.bytes_in, bytes),
   numeric('Sent', (r) => r.bytes_out, bytes),
   numeric('Peak storage', (r) => r.retained_bytes, bytes),
+  numeric('Peak KV', (r) => r.kv_bytes, bytes),
 ];
 
 async function download(url: string) {
