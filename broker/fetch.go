@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
-	"time"
 	"unicode/utf8"
 
 	"github.com/google/uuid"
@@ -13,7 +12,6 @@ import (
 
 	"github.com/queengate/queengate/broker/internal/cache"
 	"github.com/queengate/queengate/broker/internal/httpapi"
-	"github.com/queengate/queengate/broker/park"
 	"github.com/queengate/queengate/broker/seal"
 	"github.com/queengate/queengate/broker/segment"
 	"github.com/queengate/queengate/broker/store"
@@ -27,12 +25,10 @@ const (
 	maxFetchTotal   = 64 << 20
 	// recordBytes estimates the JSON around the payload of one record.
 	recordBytes = 128
-	// fetchPause spaces the looks of a fetch that waits for more than there is, while somebody writes without pause.
-	fetchPause = 20 * time.Millisecond
 )
 
 // fetch reads messages by offset, without a cursor and without a lease: 200 with one answer per entry. It may wait for
-// minBytes; an entry that is in error ends the wait. A parked fetch asks the database nothing.
+// minBytes; an entry that is in error ends the wait. A parked fetch holds no turn and asks the database nothing.
 func (b *Broker) fetch(x *httpapi.Exchange) error {
 	req, err := wire.ScanFetch(x.Ctx.PostBody())
 	if err != nil {
@@ -40,13 +36,13 @@ func (b *Broker) fetch(x *httpapi.Exchange) error {
 	}
 	f := fetching{b: b, x: x, req: &req}
 	defer f.close()
-	if err := f.read(); err != nil {
-		return err
+	if req.Waits() {
+		err = f.wait(x.Begin.Add(req.MaxWait))
+	} else {
+		err = f.read()
 	}
-	if req.Waits() && !f.enough() {
-		if err := f.wait(x.Begin.Add(req.MaxWait)); err != nil || x.Gone {
-			return err
-		}
+	if err != nil || x.Gone {
+		return err
 	}
 	return f.answer()
 }
@@ -58,6 +54,7 @@ type fetching struct {
 	req    *wire.FetchRequest
 	ranges []store.Range
 	hangup *httpkit.Watch
+	others map[int64]struct{} // changed partitions that no entry named when it was last read
 }
 
 func (f *fetching) close() {
@@ -66,21 +63,23 @@ func (f *fetching) close() {
 	}
 }
 
+// read finds the ranges of all entries.
 func (f *fetching) read() (err error) {
-	if len(f.req.Entries) == 0 {
-		return nil
-	}
-	ctx, cancel := f.x.DBContext()
-	defer cancel()
-	f.ranges, err = f.b.db.FetchRanges(ctx, f.x.Caller.Tenant, f.req.Entries, maxFetchRecords, maxFetchTotal)
+	f.others = nil
+	f.ranges, err = f.find(f.req.Entries)
 	return err
 }
 
-func (f *fetching) readInTurn() error {
-	if err := f.x.TakeTurn(); err != nil {
-		return err
+func (f *fetching) find(entries []wire.FetchEntry) ([]store.Range, error) {
+	if len(entries) == 0 {
+		return nil, nil
 	}
-	return f.read()
+	if err := f.x.TakeTurn(); err != nil {
+		return nil, err
+	}
+	ctx, cancel := f.x.DBContext()
+	defer cancel()
+	return f.b.db.FetchRanges(ctx, f.x.Caller.Tenant, entries, maxFetchRecords, maxFetchTotal)
 }
 
 // enough reports whether the wait is over: the bytes asked for are there, or an entry is in error.
@@ -104,53 +103,6 @@ func fault(e *wire.FetchEntry, r *store.Range) string {
 		return wire.OffsetOutOfRange
 	}
 	return ""
-}
-
-func (f *fetching) wait(until time.Time) error {
-	interests := make([]park.Interest, len(f.ranges))
-	for i := range f.ranges {
-		interests[i] = park.Interest{Queue: f.req.Entries[i].Queue, Partition: f.ranges[i].PartitionID}
-	}
-	w := f.b.park.Watch(f.x.Caller.Tenant, interests)
-	defer w.Leave()
-	gone := f.gone()
-	for {
-		// What landed before the watch began is found here, what lands from here on is heard.
-		if err := f.readInTurn(); err != nil || f.enough() {
-			return err
-		}
-		f.x.EndTurn()
-		switch w.Wait(until, gone) {
-		case park.Ready:
-		case park.Full:
-			return &wire.Error{Code: wire.BrokerOverloaded, Detail: "too many polls are waiting", RetryAfter: time.Second}
-		case park.Gone:
-			f.b.metrics.hangups.Inc()
-			f.x.Gone = true
-			f.x.Ctx.SetConnectionClose()
-			httpkit.WriteNoContent(f.x.Ctx)
-			return nil
-		default:
-			return f.readInTurn()
-		}
-		if f.req.MinBytes > 1 {
-			pause := time.NewTimer(fetchPause)
-			select {
-			case <-pause.C:
-			case <-gone:
-			}
-			pause.Stop()
-		}
-	}
-}
-
-func (f *fetching) gone() <-chan struct{} {
-	c, ok := httpkit.Holdback(f.x.Ctx.Conn())
-	if !ok {
-		return nil
-	}
-	f.hangup = c.Watch()
-	return f.hangup.Gone()
 }
 
 // memory estimates what the response needs: whole segments, also where an entry starts inside one, and the JSON around

@@ -1,7 +1,7 @@
 package park
 
 import (
-	"slices"
+	"sync"
 	"time"
 
 	"github.com/google/uuid"
@@ -13,7 +13,14 @@ type Watch struct {
 	reg  *Registry
 	at   []watched
 	news chan struct{} // capacity 1
+
+	mu      sync.Mutex // guards the fields below; taken under a board's mutex
+	changed map[int64]struct{}
+	all     bool // any partition may have changed
 }
+
+// maxChanged bounds the partitions that a watch remembers. Beyond it, all count as changed.
+const maxChanged = 4096
 
 // Interest is a partition of a queue; Partition 0 means any, for one that does not exist yet.
 type Interest struct {
@@ -37,8 +44,7 @@ func (reg *Registry) Watch(tenant uuid.UUID, interests []Interest) *Watch {
 				b.mu.Unlock()
 				continue
 			}
-			at := watched{b, in.Partition}
-			if !slices.Contains(w.at, at) {
+			if _, has := b.watched[in.Partition][w]; !has {
 				if b.watched == nil {
 					b.watched = map[int64]map[*Watch]struct{}{}
 				}
@@ -46,7 +52,7 @@ func (reg *Registry) Watch(tenant uuid.UUID, interests []Interest) *Watch {
 					b.watched[in.Partition] = map[*Watch]struct{}{}
 				}
 				b.watched[in.Partition][w] = struct{}{}
-				w.at = append(w.at, at)
+				w.at = append(w.at, watched{b, in.Partition})
 			}
 			b.mu.Unlock()
 			break
@@ -80,6 +86,33 @@ func (w *Watch) Wait(until time.Time, gone <-chan struct{}) Wake {
 	}
 }
 
+// Changed returns the partitions that were marked since the last call, or reports that any may have changed.
+func (w *Watch) Changed() (partitions map[int64]struct{}, all bool) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	partitions, all = w.changed, w.all
+	w.changed, w.all = nil, false
+	return partitions, all
+}
+
+// notify records that a partition has changed, or with 0 that any may have, and ends the next Wait.
+func (w *Watch) notify(partition int64) {
+	w.mu.Lock()
+	switch {
+	case partition == 0 || len(w.changed) == maxChanged:
+		w.all = true
+	case w.changed == nil:
+		w.changed = map[int64]struct{}{partition: {}}
+	default:
+		w.changed[partition] = struct{}{}
+	}
+	w.mu.Unlock()
+	select {
+	case w.news <- struct{}{}:
+	default: // it has not looked at the last news yet
+	}
+}
+
 // Leave ends the watch.
 func (w *Watch) Leave() {
 	for _, at := range w.at {
@@ -101,10 +134,7 @@ func (b *board) wakeWatchesLocked(partition int64) {
 	}
 	wake := func(set map[*Watch]struct{}) {
 		for w := range set {
-			select {
-			case w.news <- struct{}{}:
-			default: // it has not looked at the last news yet
-			}
+			w.notify(partition)
 		}
 	}
 	if partition == 0 {

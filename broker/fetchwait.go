@@ -1,0 +1,120 @@
+package broker
+
+import (
+	"maps"
+	"time"
+
+	"github.com/queengate/queengate/broker/park"
+	"github.com/queengate/queengate/internal/httpkit"
+	"github.com/queengate/queengate/wire"
+)
+
+const (
+	// fetchPause spaces the rereads of a fetch that waits for more than there is, while somebody writes without pause.
+	fetchPause = 20 * time.Millisecond
+	// maxOtherPartitions bounds fetching.others.
+	maxOtherPartitions = 4096
+)
+
+// wait reads until there is enough or the time is over. Each wake-up rereads only the partitions that have changed.
+func (f *fetching) wait(until time.Time) error {
+	w, err := f.readAndWatch()
+	if w == nil {
+		return err
+	}
+	defer w.Leave()
+	gone := f.gone()
+	for err == nil && !f.enough() {
+		f.x.EndTurn()
+		switch w.Wait(until, gone) {
+		case park.Ready:
+		case park.Full:
+			return &wire.Error{Code: wire.BrokerOverloaded, Detail: "too many polls are waiting", RetryAfter: time.Second}
+		case park.Gone:
+			f.b.metrics.hangups.Inc()
+			f.x.Gone = true
+			f.x.Ctx.SetConnectionClose()
+			httpkit.WriteNoContent(f.x.Ctx)
+			return nil
+		default:
+			return f.read() // pushes to other brokers may not have been announced yet
+		}
+		if f.req.MinBytes > 1 {
+			select {
+			case <-time.After(fetchPause):
+			case <-gone:
+			}
+		}
+		err = f.reread(w.Changed())
+	}
+	return err
+}
+
+// readAndWatch reads all entries and, unless that is enough, returns a watch on their partitions. The partitions' ids
+// come from the read, so the whole queues are watched meanwhile.
+func (f *fetching) readAndWatch() (*park.Watch, error) {
+	interests := make([]park.Interest, len(f.req.Entries))
+	for i := range interests {
+		interests[i].Queue = f.req.Entries[i].Queue
+	}
+	queues := f.b.park.Watch(f.x.Caller.Tenant, interests)
+	defer queues.Leave()
+	if err := f.read(); err != nil || f.enough() {
+		return nil, err
+	}
+	for i := range interests {
+		interests[i].Partition = f.ranges[i].PartitionID
+	}
+	w := f.b.park.Watch(f.x.Caller.Tenant, interests)
+	if err := f.reread(queues.Changed()); err != nil {
+		w.Leave()
+		return nil, err
+	}
+	return w, nil
+}
+
+// reread updates the ranges of the changed partitions. An id that the fetch has not met before may belong to an entry
+// whose partition did not exist, so those entries are read too, once per new id.
+func (f *fetching) reread(changed map[int64]struct{}, all bool) error {
+	if all {
+		return f.read()
+	}
+	unknown := maps.Clone(changed)
+	for i := range f.ranges {
+		delete(unknown, f.ranges[i].PartitionID)
+	}
+	maps.DeleteFunc(unknown, func(id int64, _ struct{}) bool { _, met := f.others[id]; return met })
+	var places []int
+	var entries []wire.FetchEntry
+	for i := range f.ranges {
+		id := f.ranges[i].PartitionID
+		if _, marked := changed[id]; marked || id == 0 && len(unknown) > 0 {
+			places, entries = append(places, i), append(entries, f.req.Entries[i])
+		}
+	}
+	found, err := f.find(entries)
+	if err != nil {
+		return err
+	}
+	for n, i := range places {
+		if found[n].Life != f.ranges[i].Life {
+			return f.read() // the database has restarted or failed over, so all ids are void
+		}
+		f.ranges[i] = found[n]
+	}
+	if f.others == nil || len(f.others) > maxOtherPartitions {
+		f.others = unknown
+	} else {
+		maps.Copy(f.others, unknown)
+	}
+	return nil
+}
+
+func (f *fetching) gone() <-chan struct{} {
+	c, ok := httpkit.Holdback(f.x.Ctx.Conn())
+	if !ok {
+		return nil
+	}
+	f.hangup = c.Watch()
+	return f.hangup.Gone()
+}
