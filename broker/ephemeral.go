@@ -10,6 +10,6 @@ func (b *Broker) newEphemeral() *ephemeral.Service {
 	db, _ := b.db.(ephemeral.Store)
 	return ephemeral.New(ephemeral.Deps{
 		DB: db, DBContext: b.resources.DBContext, Log: b.log, Registry: b.deps.Registry, Paused: b.paused,
-		MaxWaiting: b.cfg.MaxParked, PopTimeout: b.cfg.PopTimeout,
+		Tenancy: b.cfg.Tenancy, MaxWaiting: b.cfg.MaxParked, PopTimeout: b.cfg.PopTimeout,
 	}, b.cfg.Ephemeral)
 }

@@ -35,7 +35,8 @@ func (s size) usage() usage {
 	return usage{s.bytes, queueOverhead + partitions*partitionOverhead + messages*messageOverhead + int64(max(s.groups, 1))*perGroup}
 }
 
-// reserve charges the queue for the size it is about to have, unless that exceeds the tenant's limit or the broker's.
+// reserve charges the queue for the size it is about to have, unless that exceeds the tenant's limit, its share of
+// the broker's memory, or that memory.
 func (q *queue) reserve(after size, limit *int64) error {
 	t, before, u := q.tenant, q.charged, after.usage()
 	if limit != nil {
@@ -46,9 +47,18 @@ func (q *queue) reserve(after size, limit *int64) error {
 			return overQuota(wire.LimitEphemeralBytes, *limit, t.used.overhead, "bytes")
 		}
 	}
-	if q.charge(u) > t.service.cfg.MaxBytes && u.total() > before.total() {
+	more := u.total() - before.total()
+	free := t.service.cfg.MaxBytes - q.charge(u)
+	switch {
+	case more <= 0:
+		return nil
+	case free < 0:
 		q.charge(before)
 		return &wire.Error{Code: wire.EphemeralUnavailable}
+	case t.service.deps.Tenancy && t.used.total() > free+more:
+		// The rule of fair.Budget: a tenant may hold as much as was free, so some memory is left for the next one.
+		q.charge(before)
+		return wire.Errorf(wire.EphemeralUnavailable, "the cluster has used its share of the broker's memory for ephemeral queues")
 	}
 	return nil
 }

@@ -49,6 +49,7 @@ type Deps struct {
 	Log        *slog.Logger
 	Registry   prometheus.Registerer
 	Paused     func() store.Paused
+	Tenancy    bool          // memory is shared among tenants
 	MaxWaiting int           // pops
 	PopTimeout time.Duration // of a waiting pop that names none
 }
