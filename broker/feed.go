@@ -130,6 +130,7 @@ func (f *feed) fold() { f.dirty.Store(true) }
 // runFeed asks once a second what has changed, probes doubtful leases and folds the ledger, until ctx ends. While
 // nobody reads here, nothing is remembered and nothing has landed, it asks nothing.
 func (b *Broker) runFeed(ctx context.Context) error {
+	defer b.scopes.followers.Wait()
 	tick := time.NewTicker(b.feed.every)
 	defer tick.Stop()
 	r := rounds{heard: time.Now()}

@@ -20,6 +20,8 @@ import (
 type scopes struct {
 	version atomic.Int64 // of the configuration by which all scopes were last looked up; -1 none
 
+	followers sync.WaitGroup // goroutines of followScope
+
 	mu    sync.Mutex // guards known
 	known map[store.Scope]*scope
 }
@@ -30,6 +32,9 @@ type scope struct {
 	generation atomic.Int64 // grows when queues join or leave; 0: never looked up
 	pops       atomic.Int64 // that read it now
 	used       atomic.Int64 // when the last one ended, Unix nanoseconds
+
+	following atomic.Bool  // followScope is running
+	caughtUp  atomic.Int64 // the generation that followScope has given to all rings
 
 	loading sync.Mutex // held while the queues are looked up for the first time
 
@@ -144,13 +149,27 @@ func (b *Broker) followScopes(ctx context.Context) error {
 		b.scopes.version.Store(version)
 	}
 	for _, s := range all {
-		for group, ring := range b.park.Rings(s.Tenant, s.name) {
-			if err := b.growScope(s, ring, group, store.Seed{}); err != nil {
-				return err
-			}
+		if s.caughtUp.Load() != s.generation.Load() && !s.following.Swap(true) {
+			b.scopes.followers.Go(func() { b.followScope(s) })
 		}
 	}
 	return nil
+}
+
+// followScope brings the rings of a scope up to date. It waits for its tenant's turn, so the feed must not wait for it.
+func (b *Broker) followScope(s *scope) {
+	defer s.following.Store(false)
+	generation := s.generation.Load()
+	for group, ring := range b.park.Rings(s.Tenant, s.name) {
+		if b.draining.Load() {
+			return
+		}
+		if err := b.growScope(s, ring, group, store.Seed{}); err != nil {
+			b.log.Warn("cannot read the new queues of a namespace or task; will retry", "tenant", s.Tenant, "err", err)
+			return
+		}
+	}
+	s.caughtUp.Store(generation)
 }
 
 // growScope brings a ring up to the scope's generation. seed counts only for a group that is not registered.
