@@ -9,6 +9,7 @@ import (
 
 	"github.com/queengate/queengate/broker/internal/dbwork"
 	"github.com/queengate/queengate/broker/internal/httpapi"
+	"github.com/queengate/queengate/broker/internal/statcache"
 	"github.com/queengate/queengate/internal/fair"
 	"github.com/queengate/queengate/wire"
 )
@@ -71,17 +72,27 @@ func (b *Broker) seen(tenant uuid.UUID, now time.Time) {
 	b.resources.Requests.Seen(tenant, now)
 }
 
-// scheduled wraps the handlers of all tenant routes in their request turns.
+// scheduled puts the handlers of all tenant routes under fair scheduling.
 func (b *Broker) scheduled(all httpapi.Routes) httpapi.Routes {
+	var statistics *statcache.Cache
+	if db, ok := b.db.(statcache.Store); ok {
+		statistics = statcache.New(db)
+	}
 	for op, handle := range all {
 		_, concurrent := concurrentRoutes[op]
+		reusable := statistics != nil && statcache.Routes[op]
 		all[op] = func(x *httpapi.Exchange) error {
 			if !x.Route.Tenant {
 				return handle(x)
 			}
 			b.seen(x.Caller.Tenant, x.Begin)
-			if concurrent {
+			switch {
+			case concurrent:
 				return handle(x)
+			case reusable:
+				return statistics.Serve(x, handle)
+			case statistics != nil && x.Route.Class == wire.ClassQueueAdmin:
+				defer statistics.Forget(x.Caller.Tenant)
 			}
 			if err := x.TakeTurn(); err != nil {
 				return err

@@ -23,7 +23,7 @@ const wholeAnswer = 64 << 10
 var relayedHeaders = [][]byte{
 	[]byte(fasthttp.HeaderContentType), []byte(fasthttp.HeaderContentEncoding), []byte(fasthttp.HeaderRetryAfter),
 	[]byte(fasthttp.HeaderAllow), []byte(fasthttp.HeaderCacheControl), []byte("Etag"), []byte(fasthttp.HeaderLastModified),
-	[]byte(fasthttp.HeaderVary), []byte(wire.HeaderTimersHint),
+	[]byte(fasthttp.HeaderVary), []byte(fasthttp.HeaderAge), []byte(wire.HeaderTimersHint),
 }
 
 // relay passes a broker's answer to the client: status and body as they are, headers from the allow-list, ours added.

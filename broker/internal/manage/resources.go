@@ -66,7 +66,7 @@ func (api *API) overview(x *httpapi.Exchange) error {
 			Processed float64 `json:"processedPerSecond"`
 		} `json:"throughput"`
 		At       httpapi.Millis `json:"timestamp"`
-		StatsAge int            `json:"statsAge"` // always fresh
+		StatsAge int            `json:"statsAge"` // must come last: statcache sets it in a reused response
 	}
 	a.Queues, a.Partitions, a.Namespaces, a.Tasks = o.Queues, o.Partitions, o.Namespaces, o.Tasks
 	a.Messages = countsFrom(&o.Counts)

@@ -30,7 +30,7 @@ func (api *API) tenantUsage(x *httpapi.Exchange) error {
 	if req.Tenants == nil {
 		req.Tenants = []uuid.UUID{} // nil would select all tenants
 	}
-	ctx, cancel := httpapi.DBContext()
+	ctx, cancel := x.DBContext()
 	defer cancel()
 	if db, ok := api.DB.(levelStore); ok && req.Levels {
 		return api.tenantLevels(ctx, x, db, req.Tenants)
@@ -99,7 +99,7 @@ func (api *API) tenantNames(x *httpapi.Exchange) error {
 		}
 	}
 	after := store.Pair{Queue: string(args.Peek("after_queue")), Partition: string(args.Peek("after_partition"))}
-	ctx, cancel := httpapi.DBContext()
+	ctx, cancel := x.DBContext()
 	defer cancel()
 	page, err := api.DB.Names(ctx, tenant, after, limit)
 	if err != nil {

@@ -1,0 +1,178 @@
+// Package statcache reuses the responses of statistics routes whose cost grows with a tenant's partitions and cursors.
+// Only slow responses of large tenants are kept, so everybody else reads their own writes.
+package statcache
+
+import (
+	"bytes"
+	"context"
+	"slices"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/google/uuid"
+	"github.com/valyala/fasthttp"
+
+	"github.com/queengate/queengate/broker/internal/httpapi"
+	"github.com/queengate/queengate/internal/fair"
+	"github.com/queengate/queengate/internal/httpkit"
+	"github.com/queengate/queengate/wire"
+)
+
+const (
+	// largeTenant is the number of rows from which a tenant's responses may be reused. Time alone would not do: on a
+	// busy machine, small tenants are slow too.
+	largeTenant = 5000
+	// slowResponse is the computing time from which a response is kept: 3% of a core if it is polled every second.
+	slowResponse = 30 * time.Millisecond
+	// reuseFactor times its computing time is how long a response is used, so a poller costs at most 1/16 of a core.
+	reuseFactor = 15
+	maxReuse    = time.Minute
+	// maxBytes bounds all kept responses. fair.Budget divides it among tenants.
+	maxBytes = 64 << 20
+)
+
+// Routes are those that read every partition or cursor of a queue or a tenant.
+var Routes = map[wire.Op]bool{
+	wire.OpOverview: true, wire.OpNamespaces: true, wire.OpTasks: true, wire.OpListPartitions: true,
+	wire.OpListQueues: true, wire.OpGetQueue: true, wire.OpQueueDepth: true,
+	wire.OpListGroups: true, wire.OpLaggingGroups: true, wire.OpGetGroup: true,
+	wire.OpStatusQueues: true, wire.OpStatusQueue: true, wire.OpPartitionLiveness: true,
+}
+
+// Store is the part of *store.Store that tells large tenants from small ones.
+type Store interface {
+	TenantHasRows(ctx context.Context, tenant uuid.UUID, n int64) (bool, error)
+}
+
+// Cache holds the responses of one broker. It is safe for concurrent use.
+type Cache struct {
+	db Store
+
+	mu      sync.Mutex // guards all below, and the entries
+	tenants map[uuid.UUID]map[string]*entry
+	budget  *fair.Budget[uuid.UUID]
+}
+
+// entry is the response for one request URI.
+type entry struct {
+	body    []byte
+	at      time.Time // when its computation began
+	refresh time.Time // from when a request computes it again
+	expiry  *time.Timer
+}
+
+// New returns an empty cache.
+func New(db Store) *Cache {
+	return &Cache{db: db, tenants: map[uuid.UUID]map[string]*entry{}, budget: fair.NewBudget[uuid.UUID](maxBytes)}
+}
+
+// Serve responds with a kept response, or else runs handle in the request's turn and keeps what it responds.
+func (c *Cache) Serve(x *httpapi.Exchange, handle httpapi.Handler) error {
+	tenant, uri := x.Caller.Tenant, string(x.Ctx.RequestURI())
+	old, use := c.lookup(tenant, uri, nil)
+	if !use {
+		if err := x.TakeTurn(); err != nil {
+			return err
+		}
+		defer x.EndTurn()
+		old, use = c.lookup(tenant, uri, old) // an equal request may have run meanwhile
+	}
+	if use {
+		reply(x, old)
+		return nil
+	}
+	begin := time.Now()
+	err := handle(x)
+	took := time.Since(begin)
+	if err != nil || took < slowResponse || x.Ctx.Response.StatusCode() != fasthttp.StatusOK || !c.large(x) {
+		c.remove(tenant, uri, old)
+		return err
+	}
+	reuse := min(took*reuseFactor, maxReuse)
+	c.put(tenant, uri, &entry{body: bytes.Clone(x.Ctx.Response.Body()), at: begin, refresh: time.Now().Add(reuse)}, 2*reuse)
+	return nil
+}
+
+// Forget drops a tenant's responses, after a change that its administrator expects to see.
+func (c *Cache) Forget(tenant uuid.UUID) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for uri := range c.tenants[tenant] {
+		c.removeLocked(tenant, uri)
+	}
+}
+
+func (c *Cache) large(x *httpapi.Exchange) bool {
+	ctx, cancel := x.DBContext()
+	defer cancel()
+	has, err := c.db.TenantHasRows(ctx, x.Caller.Tenant, largeTenant)
+	return has && err == nil // the response is good in any case
+}
+
+// lookup returns the entry for a request and whether to use it. The first request that finds it due must replace it, and
+// passes it as mine when it looks again; the others use it meanwhile.
+func (c *Cache) lookup(tenant uuid.UUID, uri string, mine *entry) (e *entry, use bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if e = c.tenants[tenant][uri]; e == nil || e == mine {
+		return e, false
+	}
+	if now := time.Now(); now.After(e.refresh) {
+		e.refresh = now.Add(maxReuse)
+		return e, false
+	}
+	return e, true
+}
+
+func (c *Cache) put(tenant uuid.UUID, uri string, e *entry, keep time.Duration) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.removeLocked(tenant, uri)
+	if size := e.size(uri); size > maxBytes || !c.budget.Hold(tenant, size) {
+		return
+	}
+	if c.tenants[tenant] == nil {
+		c.tenants[tenant] = map[string]*entry{}
+	}
+	c.tenants[tenant][uri] = e
+	e.expiry = time.AfterFunc(keep, func() { c.remove(tenant, uri, e) })
+}
+
+// remove drops e, unless it has been replaced.
+func (c *Cache) remove(tenant uuid.UUID, uri string, e *entry) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.tenants[tenant][uri] == e {
+		c.removeLocked(tenant, uri)
+	}
+}
+
+func (c *Cache) removeLocked(tenant uuid.UUID, uri string) {
+	e := c.tenants[tenant][uri]
+	if e == nil {
+		return
+	}
+	e.expiry.Stop()
+	c.budget.Release(tenant, e.size(uri))
+	if delete(c.tenants[tenant], uri); len(c.tenants[tenant]) == 0 {
+		delete(c.tenants, tenant)
+	}
+}
+
+func (e *entry) size(uri string) int64 { return int64(len(uri) + len(e.body)) }
+
+// freshEnd ends the responses that also state their age in the body.
+const freshEnd = `"statsAge":0}`
+
+// reply sends a kept response with its age in seconds, rounded up.
+func reply(x *httpapi.Exchange, e *entry) {
+	age := strconv.Itoa(int(time.Since(e.at)/time.Second) + 1)
+	body := e.body
+	if front, ok := bytes.CutSuffix(body, []byte(freshEnd)); ok {
+		body = slices.Concat(front, []byte(`"statsAge":`+age+`}`))
+	}
+	x.Ctx.Response.Header.SetContentType(httpkit.ContentTypeJSON)
+	x.Ctx.Response.Header.Set(fasthttp.HeaderAge, age)
+	x.Ctx.Response.SetBodyRaw(body)
+}

@@ -1,0 +1,27 @@
+package store
+
+import (
+	"context"
+
+	"github.com/google/uuid"
+
+	"github.com/queengate/queengate/internal/pg"
+)
+
+// No lock. It stops at the limit. Indexes: queues (tenant_id, name), log_partitions (queue_id, name),
+// log_consumers_pkey, log_dlq_tenant.
+var tenantHasRows = statement(`SELECT count(*) = $2 FROM (
+    SELECT FROM queen.queues q JOIN queen.log_partitions p ON p.queue_id = q.id
+      LEFT JOIN LATERAL (SELECT FROM queen.log_consumers k WHERE k.partition_id = p.id LIMIT $2) k ON true
+     WHERE q.tenant_id = $1
+    UNION ALL
+    SELECT FROM queen.log_dlq d WHERE d.tenant_id = $1
+    LIMIT $2) r`)
+
+// TenantHasRows reports whether the tenant's statistics cover at least n rows: cursors, partitions without a cursor, and
+// dead letters. It reads no more than n.
+func (s *Store) TenantHasRows(ctx context.Context, tenant uuid.UUID, n int64) (has bool, err error) {
+	const op = "count tenant rows"
+	err = s.queryRow(ctx, op, tenantHasRows, tenant, n).Scan(&has)
+	return has, pg.Error(op, err)
+}

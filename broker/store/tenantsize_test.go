@@ -1,0 +1,3 @@
+package store
+
+func init() { readers = append(readers, "TenantHasRows") }
