@@ -291,7 +291,7 @@ func (b *Broker) segment(g *pushGroup, tenant uuid.UUID) (store.Segment, error) 
 	var raw, size int64
 	for i := range frames {
 		f := &frames[i]
-		raw += int64(f.SentBytes())
+		raw += int64(f.StoredBytes())
 		size += int64(len(f.Payload) + len(f.TransactionID) + len(f.ProducerSub) + len(f.TraceID))
 	}
 	if size > segment.MaxBody/2 {

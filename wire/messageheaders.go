@@ -24,13 +24,19 @@ func (it *PushItem) Content() []byte {
 	return slices.Concat(it.Payload, []byte(headersMember), it.Headers)
 }
 
-// Size returns the length of Content, which is what payload and storage limits count.
+// Size returns the length of Content, which is what the payload limit counts.
 func (it *PushItem) Size() int {
 	if it.Headers == nil {
 		return len(it.Payload)
 	}
 	return len(it.Payload) + len(headersMember) + len(it.Headers)
 }
+
+// freeIDBytes is how much of a transaction id belongs to the fixed overhead of a message. A UUID or a SHA-256 in hex fits.
+const freeIDBytes = 64
+
+// StoredSize returns what the storage limit counts: Size, and the transaction id beyond its first 64 bytes.
+func (it *PushItem) StoredSize() int { return it.Size() + max(0, len(it.TransactionID)-freeIDBytes) }
 
 // SplitContent is the inverse of PushItem.Content. headers is nil if there are none.
 func SplitContent(content []byte) (payload, headers []byte) {

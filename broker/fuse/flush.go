@@ -160,7 +160,7 @@ func (w *worker) encode(parts []part) []store.Segment {
 			frame := &it.push.frames[it.frame]
 			w.builder.Add(frame)
 			w.hashes = append(w.hashes, it.hash()[:]...)
-			raw += int64(frame.SentBytes())
+			raw += int64(frame.StoredBytes())
 			sealed = sealed && frame.Encrypted
 		}
 		w.cuts = append(w.cuts, len(w.blob), len(w.hashes)-16*len(p.live))

@@ -28,6 +28,11 @@ type Frame struct {
 // SentBytes returns the length of the payload as its sender wrote it, where the frame was made.
 func (f *Frame) SentBytes() int { return len(f.Payload) - int(f.Added) }
 
+// StoredBytes returns what the frame counts against its tenant's storage. It must agree with wire.PushItem.StoredSize.
+func (f *Frame) StoredBytes() int { return f.SentBytes() + max(0, len(f.TransactionID)-freeIDBytes) }
+
+const freeIDBytes = 64
+
 const (
 	// MaxText bounds the texts of a frame in bytes: their lengths are stored in 16 bits.
 	MaxText = math.MaxUint16
