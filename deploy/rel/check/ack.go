@@ -2,6 +2,7 @@ package check
 
 import (
 	"slices"
+	"time"
 
 	"github.com/queengate/queengate/deploy/rel/hist"
 )
@@ -94,6 +95,7 @@ type bundle struct {
 type bundled struct {
 	offset int64
 	signal signal
+	delay  time.Duration
 	verdict
 }
 
@@ -133,7 +135,7 @@ func (j *judge) collect(o *operation, e *hist.Event, bundles []*bundle, it *hist
 		bundles = append(bundles, &bundle{cursor: c, lease: it.LeaseID, grant: j.grant(c, it.LeaseID)})
 	}
 	b := bundles[i]
-	b.items = append(b.items, bundled{it.Offset, signalOf(it.Status), r})
+	b.items = append(b.items, bundled{it.Offset, signalOf(it.Status), time.Duration(it.DelayMs) * time.Millisecond, r})
 	return bundles
 }
 
@@ -216,6 +218,9 @@ func (j *judge) effect(o *operation, e *hist.Event, b *bundle) {
 			possibly = low.offset
 		}
 		j.mixed(e, b, low, surely, possibly)
+		if low.delay > 0 && b.grant != nil && !low.dlq && (low.signal == retry || c.lane.queue != nil && c.lane.queue.DeadLetters) {
+			c.delay = &delay{after: b.grant, until: o.inv + int64(low.delay), op: e.Op}
+		}
 	}
 	acted := slices.ContainsFunc(b.items, func(it bundled) bool { return it.success && !it.noop })
 	c.settled = max(c.settled, possibly)
@@ -231,11 +236,8 @@ func (j *judge) effect(o *operation, e *hist.Event, b *bundle) {
 	if released {
 		c.release(b.grant, o.inv)
 	}
-	switch {
-	case b.grant == nil:
-		c.budget.low = 0 // whether a batch was under way is not known
-	case !negative && surely >= b.grant.last:
-		c.budget = budget{}
+	if b.grant == nil || !negative {
+		c.budget.low = 0 // whether a batch was under way is not known, or the cursor has moved
 	}
 	first := surely
 	if b.grant != nil {
@@ -278,7 +280,11 @@ func (j *judge) perhaps(o *operation, e *hist.Event, b *bundle) {
 		if b.grant == nil {
 			first = most
 		}
-		c.budget.high++
+	}
+	for _, it := range b.items {
+		if it.signal == failure {
+			c.budget.mayHaveFailed(it.offset)
+		}
 	}
 	for at := max(first, 0); at <= most; at++ {
 		c.maybe.set(at)
@@ -316,29 +322,34 @@ func (j *judge) mixed(e *hist.Event, b *bundle, low bundled, surely, possibly in
 	if low.signal >= failure {
 		c.failed.set(low.offset)
 	}
+	if b.grant == nil || low.offset != b.grant.first || c.lane.deletes() || low.signal == failure && low.offset != c.budget.offset {
+		c.budget.low = 0 // the cursor may have moved, or another message has failed
+	}
 	switch {
 	case low.signal == deadLetter:
 		if letters && !low.dlq {
 			j.bad(A4, ops, "%s: offset %d was sent to the dead letters, and the answer does not say so", c.name(), low.offset)
 		}
-		c.budget = budget{}
+		c.budget.low = 0
 	case low.signal == failure:
+		c.budget.offset = low.offset
 		c.budget.low++
-		c.budget.high++
+		c.budget.mayHaveFailed(low.offset)
+		high := c.budget.high[low.offset]
 		limit := never
 		if c.lane.queue != nil {
 			limit = int64(c.lane.queue.RetryLimit)
 		}
 		if alone && letters {
-			if low.dlq && int64(c.budget.high) <= limit {
-				j.bad(A4, ops, "%s: offset %d is dead after %d failures at most, and %d are allowed", c.name(), low.offset, c.budget.high, limit)
+			if low.dlq && int64(high) <= limit {
+				j.bad(A4, ops, "%s: offset %d is dead after %d failures at most, and %d are allowed", c.name(), low.offset, high, limit)
 			}
 			if !low.dlq && int64(c.budget.low) > limit {
 				j.bad(A4, ops, "%s: offset %d lives after %d failures at least, and %d are allowed", c.name(), low.offset, c.budget.low, limit)
 			}
 		}
 		if low.dlq || !letters {
-			c.budget = budget{}
+			c.budget.low = 0
 		}
 	}
 	if !alone {
@@ -404,7 +415,7 @@ func (j *judge) seekInvoked(o *operation, a *hist.SeekArgs) {
 		c := j.cursor(l, a.Group)
 		c.certain, c.next, c.settled = nil, nil, never-1
 		c.release(nil, o.inv)
-		c.budget.low = 0
+		c.budget.low, c.delay, c.attempts, c.unseenTo = 0, nil, nil, never
 		c.events = append(c.events, cursorEvent{kind: sought})
 	}
 }

@@ -320,6 +320,26 @@ var badHistories = []bad{
 		s.letters(letterOf("l1", 1, 0))
 		s.end()
 	}, "is dead after 1 failures"},
+	{"a message dies of its neighbour's failures", A4, letterQueue, func(s *story) {
+		s.push("q", 1, 2)
+		for range 2 {
+			s.begin(hist.Ack, s.pop("q", "g", 2).acks("failed")).ok(done(1))
+		}
+		v := done(2)
+		(*v)[1].DLQ = true
+		s.begin(hist.Ack, s.pop("q", "g", 2).acks("", "failed")).ok(v)
+		s.phase(hist.Final)
+		s.letters(letterOf("l1", 2, 1))
+		s.end()
+	}, "offset 1 is dead after 1 failures"},
+	{"a delayed retry comes early", A4, []hist.Queue{queue("W2")}, func(s *story) {
+		s.push("q", 1)
+		a := s.pop("q", "g", 1).acks("retry")
+		a.Items[0].DelayMs = 60_000
+		s.begin(hist.Ack, a).ok(done(1))
+		s.ack(s.pop("q", "g", 1))
+		s.end()
+	}, "before its delay ends"},
 	{"a message lives too long", A4, letterQueue, func(s *story) {
 		s.push("q", 1)
 		for range 3 {

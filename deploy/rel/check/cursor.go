@@ -1,6 +1,8 @@
 package check
 
 import (
+	"cmp"
+	"maps"
 	"slices"
 	"sort"
 	"time"
@@ -23,8 +25,14 @@ type cursor struct {
 	twice   int64           // deliveries of an offset that had been delivered before
 	next    *expectation    // where the next delivery must begin, after a mixed ack
 	budget  budget
-	acks    int           // acks outside of transactions that did or may have done something
-	events  []cursorEvent // for LIN and T3
+	delay   *delay // of the last ack that asked for one
+
+	// For A6.
+	attempts map[int64]int // offset -> its last delivery attempt, from the start of the last delivery on
+	unseenTo int64         // offsets below may have been in a delivery that nobody saw
+
+	acks   int           // acks outside of transactions that did or may have done something
+	events []cursorEvent // for LIN and T3
 
 	// For dead letters: what acks said about an offset.
 	completed, maybe, failed bitset
@@ -54,8 +62,25 @@ type lease struct {
 // expectation is where the delivery after a mixed ack must begin.
 type expectation struct{ low, high, since, op int64 }
 
-// budget is how many failures a partition and group was charged since it last began anew.
-type budget struct{ low, high int }
+// budget bounds the failures that the broker has counted for each message of a partition and group.
+type budget struct {
+	offset int64         // the message that failed last
+	low    int           // how many of its failures surely count: the cursor has not moved since the first
+	high   map[int64]int // offset -> all failures that may have been reported
+}
+
+func (b *budget) mayHaveFailed(offset int64) {
+	if b.high == nil {
+		b.high = map[int64]int{}
+	}
+	b.high[offset]++
+}
+
+// delay is the time before which nothing may be delivered after a grant.
+type delay struct {
+	after     *grant
+	until, op int64
+}
 
 func (j *judge) cursor(l *lane, group string) *cursor {
 	c := l.groups[group]
@@ -141,6 +166,7 @@ func (j *judge) popped(o *operation, e *hist.Event, a *hist.PopArgs, v *hist.Pop
 	// so only if that costs a lease; gateways end every pop like this, also one with autoAck whose answer was lost.
 	gateway := slices.Contains(j.header.Topology.Gateways, e.Node)
 	parked := e.Kind == hist.OK && (a.Wait || gateway) && (v == nil || len(v.Messages) == 0) && !j.faults.quiet(o.inv, int64(e.T))
+	j.widest = max(j.widest, batchOf(a))
 	if e.Kind == hist.Info || parked && a.AutoAck && gateway {
 		j.lost[r] = int64(e.T)
 	}
@@ -218,7 +244,8 @@ func (j *judge) delivered(o *operation, e *hist.Event, a *hist.PopArgs, c *curso
 		attempt: ms[0].DeliveryAttempt,
 	}
 	if !moved {
-		j.attempts(c, g)
+		j.attempts(c, g, ms)
+		j.waited(c, g)
 	}
 	held.grants = append(held.grants, g)
 	c.grants = append(c.grants, g)
@@ -259,22 +286,19 @@ func (j *judge) begins(o *operation, e *hist.Event, c *cursor, first int64, auto
 	}
 }
 
-// attempts judges A6: a delivery that begins where the last one did counts one more, one that begins inside of it, behind
-// what was acknowledged of it, may count one more, any other begins at 1. After a lost answer it may be more.
-func (j *judge) attempts(c *cursor, g *grant) {
-	if g.attempt == 0 || len(c.grants) == 0 {
+// batchOf returns the most messages that a pop can be given.
+func batchOf(a *hist.PopArgs) int64 { return int64(cmp.Or(a.Batch, 200)) }
+
+// attempts judges A6: each message says one attempt more than at its last delivery, or 1 at its first. It may say more
+// if it can have been in a delivery that nobody saw.
+func (j *judge) attempts(c *cursor, g *grant, ms []hist.Message) {
+	last := &grant{last: -1}
+	if len(c.grants) > 0 {
+		last = c.grants[len(c.grants)-1]
+	}
+	if g.attempt == 0 || last.ret > g.inv {
+		c.attempts, c.unseenTo = nil, max(c.unseenTo, g.last+1, last.last+1) // overlapping deliveries have no known order
 		return
-	}
-	last := c.grants[len(c.grants)-1]
-	if last.ret > g.inv || last.attempt == 0 {
-		return // they overlap: their order is not known
-	}
-	least, most := 1, 1
-	switch {
-	case last.first == g.first:
-		least, most = last.attempt+1, last.attempt+1
-	case last.first < g.first && g.first <= last.last:
-		most = last.attempt + 1
 	}
 	exact := true
 	for _, r := range []reader{c.reader(), {c.lane.key.tenant, "", c.group}} {
@@ -285,14 +309,41 @@ func (j *judge) attempts(c *cursor, g *grant) {
 	for _, o := range j.under {
 		p, ok := o.event.A.(*hist.PopArgs)
 		if ok && p.Group == c.group && o.event.Tenant == c.lane.key.tenant &&
-			(o.inv < last.until && last.until < g.ret || !j.faults.quiet(o.inv, g.ret)) {
-			exact = false // its answer may have been lost, and its lease have run out
-			break
+			(o.inv < last.until && last.until < g.ret || len(c.grants) == 0 || !j.faults.quiet(o.inv, g.ret)) {
+			exact, j.widest = false, max(j.widest, batchOf(p)) // its answer may have been lost, and its lease have run out
 		}
 	}
+	if !exact {
+		c.unseenTo = max(c.unseenTo, g.first+j.widest)
+	}
+	if c.attempts == nil {
+		c.attempts = map[int64]int{}
+	}
+	maps.DeleteFunc(c.attempts, func(offset int64, _ int) bool { return offset < g.first })
 	j.rules[A6].checked++
-	if g.attempt < least || exact && g.attempt > most {
-		j.bad(A6, []int64{last.op, g.op}, "%s: the delivery from %d says attempt %d, want %d", c.name(), g.first, g.attempt, least)
+	reported := false
+	for i := range ms {
+		m := &ms[i]
+		before, seen := c.attempts[m.Offset]
+		known := exact && (m.Offset >= c.unseenTo || seen && m.Offset <= last.last)
+		if !reported && (m.DeliveryAttempt <= before || known && m.DeliveryAttempt > before+1) {
+			j.bad(A6, []int64{cmp.Or(last.op, g.op), g.op}, "%s: offset %d says attempt %d, want %d", c.name(), m.Offset, m.DeliveryAttempt, before+1)
+			reported = true
+		}
+		c.attempts[m.Offset] = m.DeliveryAttempt
+	}
+}
+
+// waited judges A4 for a delayed retry: the next delivery does not come before the delay has passed.
+func (j *judge) waited(c *cursor, g *grant) {
+	d := c.delay
+	if d == nil || g.first < d.after.first || g.first == d.after.first && g.attempt <= d.after.attempt {
+		return // an older delivery whose answer came late
+	}
+	c.delay = nil
+	j.rules[A4].checked++
+	if g.ret < d.until {
+		j.bad(A4, []int64{d.op, g.op}, "%s: offset %d is delivered %s before its delay ends", c.name(), g.first, time.Duration(d.until-g.ret))
 	}
 }
 

@@ -61,7 +61,7 @@ var goodHistories = []struct {
 		s.consume("q", "g", 3)
 		s.begin(hist.Seek, &hist.SeekArgs{Queue: "q", Group: "g"}).ok(nil)
 		s.at["q/g"] = 1
-		s.tries["q/g/1"] = 0
+		clear(s.tries)
 		s.consume("q", "g", 1)
 	}, nil},
 	{"W2: autoAck with a lost answer", one(queue("W2"), func(q *hist.Queue) {

@@ -51,6 +51,7 @@ type judge struct {
 	leases map[string]*lease
 	lost   map[reader]int64 // when the last pop of unknown outcome was given up
 	hazy   map[reader]int64 // likewise, and pops that ended in a 5xx: they may have claimed
+	widest int64            // the largest batch that a pop has asked for
 	sought map[reader]seek
 	txns   []*transaction
 	dead   letters

@@ -32,8 +32,7 @@ type simLane struct {
 	committed        int64 // of the group g
 	lease            string
 	end, expires     int64
-	first            int64
-	attempt          int
+	attempts         map[int64]int // by offset
 }
 
 // plan is something that happens at a time.
@@ -96,7 +95,7 @@ func (s *sim) request(client int, f hist.Func, args any, effect func() (hist.Kin
 func (s *sim) lane(q, p string) *simLane {
 	l := s.lanes[q+"/"+p]
 	if l == nil {
-		l = &simLane{queue: q, partition: p, ids: map[string]int64{}, committed: -1, first: -1}
+		l = &simLane{queue: q, partition: p, ids: map[string]int64{}, committed: -1}
 		s.lanes[q+"/"+p] = l
 	}
 	return l
@@ -180,21 +179,20 @@ func (s *sim) claim(l *simLane, batch int) *hist.PopAnswer {
 	}
 	s.leases++
 	from := l.committed + 1
-	if l.first == from {
-		l.attempt++
-	} else {
-		l.first, l.attempt = from, 1
-	}
-	if s.mutant == "attempts stay" {
-		l.attempt = 1
+	if l.attempts == nil || s.mutant == "attempts stay" {
+		l.attempts = map[int64]int{}
 	}
 	to := min(from+int64(batch), int64(len(l.log)))
 	l.lease, l.end, l.expires = "lease"+strconv.Itoa(s.leases), to-1, s.now+3*second
 	v.LeaseID = l.lease
 	for _, r := range l.log[from:to] {
+		l.attempts[r.Offset]++
+		if s.mutant == "one attempt per batch" {
+			l.attempts[r.Offset] = l.attempts[from]
+		}
 		v.Messages = append(v.Messages, hist.Message{
 			ID: "m" + strconv.FormatInt(r.Offset, 10), TransactionID: r.TransactionID, Data: r.Payload, CreatedAt: r.TS, Queue: l.queue,
-			Partition: l.partition, Offset: r.Offset, DeliveryAttempt: l.attempt,
+			Partition: l.partition, Offset: r.Offset, DeliveryAttempt: l.attempts[r.Offset],
 		})
 	}
 	return v
@@ -359,6 +357,7 @@ func TestAMutantIsFound(t *testing.T) {
 		"answers shuffled":      O4,
 		"two leases":            L1,
 		"attempts stay":         A6,
+		"one attempt per batch": A6,
 		"lease ignored":         L2,
 		"clamps at the highest": A4,
 		"half transactions":     T1,

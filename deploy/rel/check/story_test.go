@@ -29,7 +29,7 @@ type story struct {
 	lease  int
 	logs   map[string][]hist.Record
 	at     map[string]int64 // queue/group -> cursor
-	tries  map[string]int   // queue/group/offset -> deliveries from there
+	tries  map[string]int   // queue/group/offset -> its deliveries
 }
 
 func tell(t *testing.T, queues ...hist.Queue) *story {
@@ -151,9 +151,9 @@ func (s *story) answer(q, group string, from int64, n int, leased bool) *given {
 		s.lease++
 		g.v.LeaseID = "lease" + strconv.Itoa(s.lease)
 	}
-	k := q + "/" + group + "/" + strconv.FormatInt(from, 10)
-	s.tries[k]++
 	for _, r := range s.logs[q+"/p0"][from:min(from+int64(n), int64(len(s.logs[q+"/p0"])))] {
+		k := q + "/" + group + "/" + strconv.FormatInt(r.Offset, 10)
+		s.tries[k]++
 		g.v.Messages = append(g.v.Messages, hist.Message{
 			ID: "m" + strconv.FormatInt(r.Offset, 10), TransactionID: r.TransactionID, Data: r.Payload, CreatedAt: r.TS, Queue: q,
 			Partition: "p0", Offset: r.Offset, DeliveryAttempt: s.tries[k],

@@ -74,6 +74,7 @@ type AckItem struct {
 	LeaseID       string `json:"leaseId,omitzero"`
 	Status        string `json:"status,omitzero"` // "", completed, retry, failed, dlq
 	Error         string `json:"error,omitzero"`
+	DelayMs       int64  `json:"delayMs,omitzero"`
 
 	Queue     string `json:"q"`
 	Partition string `json:"p"`

@@ -9,7 +9,7 @@ import (
 )
 
 // Letters is W7: what becomes of a message depends on its number, so that half of them end among the dead letters or are
-// delivered again first, and one thread sends dead letters again.
+// delivered again first, some after a delay, and one thread sends dead letters again.
 func Letters() Workload {
 	w := Workload{Name: "W7", Queues: []hist.Queue{{
 		Name: "w7", Workload: "W7", Partitions: partitions(4), LeaseMs: 2000, DedupMs: 3_600_000, RetryLimit: 2, DeadLetters: true,
@@ -57,6 +57,9 @@ func (w *Workload) judge(ctx context.Context, a *Actor) {
 		items := acks(got.LeaseID, "", got.Messages...)
 		for i := range items {
 			items[i].Status, items[i].Error = fate(&got.Messages[i])
+			if s := items[i].Status; (s == "failed" || s == "retry") && a.chance(25) {
+				items[i].DelayMs = 50
+			}
 		}
 		a.Ack(ctx, a.anyone(), "g", items...)
 		return true
