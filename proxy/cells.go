@@ -78,7 +78,13 @@ func (cs *Cells) askBroker(ctx context.Context, b *upstream.Broker, as *plans.Cl
 		head = append(head, "Content-Type: application/json\r\n"...)
 	}
 	head = append(head, "\r\n"...)
-	a, _, err := b.Do(head, body, deadline)
+	call := upstream.NewCall()
+	defer context.AfterFunc(ctx, func() { call.Cancel(context.Cause(ctx)) })()
+	var a *upstream.Response
+	req, err := b.Send(call, head, body, time.Now(), deadline)
+	if err == nil {
+		a, _, err = req.Wait()
+	}
 	if err != nil {
 		return fmt.Errorf("ask %s of broker %s: %w", path, b.Address, err)
 	}
@@ -91,6 +97,9 @@ func (cs *Cells) askBroker(ctx context.Context, b *upstream.Broker, as *plans.Cl
 		}
 	}
 	a.Release()
+	if why := b.Rejection(); status == 401 && why != nil {
+		return why
+	}
 	if status != 200 {
 		return fmt.Errorf("ask %s of broker %s: status %d", path, b.Address, status)
 	}

@@ -87,6 +87,7 @@ type Gateway struct {
 	newKeys      atomic.Int64 // requests whose key may be newer than the snapshot
 	asleep       atomic.Int64 // polls without a handler
 	serving      atomic.Bool
+	stopping     atomic.Bool   // set for the drain delay too
 	draining     chan struct{} // closed when the drain begins
 	drainOnce    sync.Once
 
@@ -106,8 +107,8 @@ func New(o Options) (*Gateway, error) {
 	cells := newCells(o.Log, &cfg, o.Book)
 	g := &Gateway{
 		log: o.Log, cfg: cfg, book: o.Book, verifier: o.Verifier, cells: cells, pools: cells.pools, tokens: cells.tokens,
-		tracer: o.Tracer, headWalls: headWalls{maxHeaders: cfg.MaxHeaders}, walls: newConnWalls(&cfg), loads: newLoads(),
-		slots:  newSlots(&cfg, o.Book),
+		tracer: o.Tracer, headWalls: headWalls{maxHeaders: cfg.MaxHeaders}, walls: newConnWalls(&cfg), loads: newLoads(&cfg, o.Book),
+		slots:  &slots{wait: cfg.SlotWait},
 		budget: newByteBudget(&cfg), parked: parkedPolls{polls: map[*parkedPoll]struct{}{}},
 		sharedHosts: map[string]struct{}{}, domains: map[string]struct{}{}, draining: make(chan struct{}),
 		authFailures: newAuthFailures(cfg.MaxAuthFailures), hsts: fmt.Appendf(nil, "max-age=%d", cfg.HSTS/time.Second),
@@ -161,9 +162,10 @@ func (g *Gateway) listen(ln net.Listener) {
 	g.listeners = append(g.listeners, &clientListener{Listener: ln, gateway: g})
 }
 
-// Run serves all listeners until ctx ends, then drains: readiness goes red, load balancers get DrainDelay to notice,
-// waiting polls end, nothing new is accepted, and requests under way have DrainTime. It returns when everything it
-// started has ended; requests that outlast DrainTime are cut off and make an error.
+// Run serves all listeners until ctx ends, then drains: readiness goes red, load balancers get DrainDelay to notice
+// while responses tell clients to reconnect, waiting polls end, nothing new is accepted, and requests under way have
+// DrainTime. It returns when everything it started has ended;
+// requests that outlast DrainTime are cut off and make an error.
 func (g *Gateway) Run(ctx context.Context) error {
 	group, ctx := errgroup.WithContext(ctx)
 	for _, ln := range g.listeners {
@@ -188,6 +190,7 @@ func (g *Gateway) Run(ctx context.Context) error {
 
 // drain ends the service in order; see Run.
 func (g *Gateway) drain() error {
+	g.stopping.Store(true)
 	g.serving.Store(false)
 	if g.cfg.DrainDelay > 0 {
 		// Nothing ends this wait early: the process was told to stop, and load balancers need the time.

@@ -1,22 +1,21 @@
 package proxy
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"maps"
-	"slices"
 	"strings"
+	"sync"
+	"time"
 
 	"github.com/queengate/queengate/internal/obs"
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/proxy/internal/upstream"
 )
 
-// Health returns what readiness of the gateway consists of, by name: that it serves and does not drain, that it has a
-// snapshot to decide with, and that each cell with clusters has a live broker and one that accepts the gateway's key. A
-// cell whose brokers are alive but not ready does not make a gateway unready: pushes are buffered there and polls are
-// held.
+// Health returns the gateway's readiness checks by name: it is not draining, it has a snapshot, and it serves at least
+// one cell. A lost cell does not fail them while another is served, or load balancers would drop all tenants with it.
 func (g *Gateway) Health() map[string]obs.Health {
 	return map[string]obs.Health{"gateway": g.healthy, "snapshot": g.hasSnapshot, "brokers": g.hasBrokers}
 }
@@ -45,50 +44,83 @@ func (g *Gateway) hasBrokers(context.Context) (string, error) {
 	if s == nil {
 		return "", nil
 	}
-	var errs []error
+	var lost []error
 	var facts []string
-	for _, cell := range slices.Sorted(maps.Keys(cellsInUse(s))) {
-		p, err := g.pools.Get(s, cell)
-		if err == nil {
-			var fact string
-			fact, err = poolHealth(p)
-			facts = append(facts, fact)
+	cells := upstream.WatchedCells(s)
+	for _, cell := range cells {
+		fact, err := g.cells.health(s, cell)
+		if err != nil {
+			lost, fact = append(lost, err), err.Error()+" ("+fact+")"
 		}
-		errs = append(errs, err)
+		facts = append(facts, fact)
 	}
-	return strings.Join(facts, "; "), errors.Join(errs...)
+	if len(lost) < len(cells) || len(s.Clusters()) == 0 {
+		lost = nil
+	}
+	return strings.Join(facts, "; "), errors.Join(lost...)
 }
 
-// poolHealth shows the brokers of the pool and returns what keeps it from serving. Some brokers may refuse the gateway's
-// key: were that a failure, one wrong broker would take every gateway out of service.
-func poolHealth(p *upstream.Pool) (fact string, _ error) {
-	live, refusing := 0, 0
+// health describes a cell's brokers, and fails unless a live one accepts the gateway's token. A cell whose database is
+// down counts as served: it spools pushes and holds polls.
+func (cs *Cells) health(s *plans.Snapshot, cell string) (fact string, _ error) {
+	p, err := cs.pools.Get(s, cell)
+	if err != nil {
+		return cell + ": no brokers", err
+	}
+	served := false
 	var each []string
+	err = fmt.Errorf("cell %s has no live broker", cell)
 	for _, b := range p.Brokers() {
 		word := b.State()
 		if b.Is(upstream.Live) {
-			live++
-			if b.RejectsKey() {
-				refusing++
-				word += ", refuses this gateway's key"
+			if why := b.Rejection(); why != nil {
+				word, err = word+", refuses this gateway's token", fmt.Errorf("cell %s: %w", cell, why)
+			} else {
+				served = true
 			}
 		}
 		each = append(each, b.Address+" "+word)
 	}
-	fact = p.Cell + ": " + strings.Join(each, ", ")
-	switch {
-	case live == 0:
-		return fact, fmt.Errorf("cell %s has no live broker", p.Cell)
-	case refusing == live:
-		return fact, fmt.Errorf("cell %s: its brokers refuse this gateway's key (401): they must know its public key", p.Cell)
+	if served {
+		err = nil
 	}
-	return fact, nil
+	return cell + ": " + strings.Join(each, ", "), err
 }
 
-func cellsInUse(s *plans.Snapshot) map[string]struct{} {
-	cells := map[string]struct{}{}
-	for _, c := range s.Clusters() {
-		cells[c.Cell] = struct{}{}
+// downBrokerTimeout is how long CheckReady waits for a broker that probes report as down. It may just have started.
+const downBrokerTimeout = 250 * time.Millisecond
+
+// CheckReady fails, with the cause, unless a broker of the cell accepts the gateway's token and reaches its database. It
+// asks the brokers, because probes lag behind a cell that was just added, started or lost. ctx needs a deadline.
+func (cs *Cells) CheckReady(ctx context.Context, cell string) error {
+	p, err := cs.pools.Get(cs.book.Snapshot(), cell)
+	if err != nil {
+		return err
 	}
-	return cells
+	var asking sync.WaitGroup
+	defer asking.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	brokers := p.Brokers()
+	results := make(chan error, len(brokers))
+	for _, b := range brokers {
+		asking.Go(func() {
+			ctx := ctx
+			if !b.Is(upstream.Ready) {
+				var cancel context.CancelFunc
+				ctx, cancel = context.WithTimeout(ctx, downBrokerTimeout)
+				defer cancel()
+			}
+			results <- cs.askBroker(ctx, b, &p.Self, "GET", upstream.KeyCheckPath, nil, &struct{}{})
+		})
+	}
+	for range brokers {
+		if err = <-results; err == nil {
+			return nil
+		}
+	}
+	for _, b := range brokers {
+		err = cmp.Or(b.Rejection(), err)
+	}
+	return fmt.Errorf("cell %s has no ready broker: %w", cell, err)
 }

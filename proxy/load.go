@@ -13,6 +13,7 @@ import (
 // clusterLoad is what a cluster occupies of this gateway right now. Safe for concurrent use.
 type clusterLoad struct {
 	id        uuid.UUID
+	cell      *cellLoad // nil for mounts
 	conns     atomic.Int64
 	bodyBytes atomic.Int64
 	lastUsed  atomic.Int64 // Unix seconds
@@ -30,13 +31,16 @@ func (l *clusterLoad) touch(now time.Time) {
 // loads finds the clusterLoad of a cluster. Safe for concurrent use.
 type loads struct {
 	demand *demand.Recorder // nil: demand is not recorded
+	cells  *cellLoads
 
 	// mu guards byID.
 	mu   sync.RWMutex
 	byID map[uuid.UUID]*clusterLoad
 }
 
-func newLoads() *loads { return &loads{byID: map[uuid.UUID]*clusterLoad{}} }
+func newLoads(c *Config, book Book) *loads {
+	return &loads{cells: newCellLoads(c, book), byID: map[uuid.UUID]*clusterLoad{}}
+}
 
 func (ls *loads) of(id uuid.UUID) *clusterLoad {
 	ls.mu.RLock()
@@ -48,7 +52,7 @@ func (ls *loads) of(id uuid.UUID) *clusterLoad {
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
 	if l = ls.byID[id]; l == nil {
-		l = &clusterLoad{id: id, demand: ls.demand.Track(id)}
+		l = &clusterLoad{id: id, cell: ls.cells.of(id), demand: ls.demand.Track(id)}
 		ls.byID[id] = l
 	}
 	return l
@@ -74,14 +78,16 @@ func (ls *loads) active(since, now time.Time) []uuid.UUID {
 	return used
 }
 
-// byteBudget bounds the bytes of all buffered bodies, with a share per cluster. Safe for concurrent use.
+// byteBudget bounds the bytes of all buffered bodies, with a share per cluster and, if there are several, per cell.
+// Safe for concurrent use.
 type byteBudget struct {
-	total, share int64
-	used         atomic.Int64
+	total, share, cellShare int64
+	used                    atomic.Int64
 }
 
 func newByteBudget(c *Config) *byteBudget {
-	return &byteBudget{total: c.BodyBudgetBytes, share: max(c.BodyBudgetBytes/4, c.MaxBodyBytes)}
+	total := c.BodyBudgetBytes
+	return &byteBudget{total: total, share: max(total/4, c.MaxBodyBytes), cellShare: max(total/2, c.MaxBodyBytes)}
 }
 
 // take reserves n bytes for a cluster, or nothing.
@@ -90,7 +96,8 @@ func (b *byteBudget) take(l *clusterLoad, n int64) bool {
 		b.used.Add(-n)
 		return false
 	}
-	if l.bodyBytes.Add(n) > b.share {
+	cellFull := l.cell != nil && l.cell.bodyBytes.Add(n) > b.cellShare && l.cell.hasNeighbours()
+	if l.bodyBytes.Add(n) > b.share || cellFull {
 		b.give(l, n)
 		return false
 	}
@@ -99,6 +106,9 @@ func (b *byteBudget) take(l *clusterLoad, n int64) bool {
 
 // give returns what take reserved.
 func (b *byteBudget) give(l *clusterLoad, n int64) {
+	if l.cell != nil {
+		l.cell.bodyBytes.Add(-n)
+	}
 	l.bodyBytes.Add(-n)
 	b.used.Add(-n)
 }

@@ -132,14 +132,14 @@ func newMetrics(reg prometheus.Registerer, g *Gateway) *metrics {
 		gauge("queengate_proxy_body_bytes", "Memory taken by request bodies.", func() float64 { return float64(g.budget.used.Load()) }),
 		gauge("queengate_proxy_held_refusals", "Refusals being delayed.", func() float64 { return float64(g.heldRefusals.Load()) }),
 		gauge("queengate_proxy_in_flight", "Requests in flight at brokers, excluding long polls.",
-			func() float64 { return float64(g.cfg.MaxInFlight - g.slots.places.Stats().Free) }),
+			func() float64 { n, _ := g.loads.cells.slotStats(); return float64(n) }),
 		gauge("queengate_proxy_waiting_requests", "Requests queued at gateway.max_in_flight.",
-			func() float64 { return float64(g.slots.places.Stats().Waiting) }),
+			func() float64 { _, s := g.loads.cells.slotStats(); return float64(s.Waiting) }),
 		gauge("queengate_proxy_waiting_clusters", "Clusters whose requests wait for a slot.",
-			func() float64 { return float64(g.slots.places.Stats().Owners) }),
+			func() float64 { _, s := g.loads.cells.slotStats(); return float64(s.Owners) }),
 		prometheus.NewCounterFunc(prometheus.CounterOpts{
 			Name: "queengate_proxy_turns_total", Help: "Round-robin switches between waiting clusters.",
-		}, func() float64 { return float64(g.slots.places.Stats().Turns) }),
+		}, func() float64 { _, s := g.loads.cells.slotStats(); return float64(s.Turns) }),
 		gauge("queengate_proxy_sleeping_polls", "Parked polls detached from their goroutine.", func() float64 { return float64(g.asleep.Load()) }),
 		brokerStates{g.cells},
 	)
@@ -172,6 +172,8 @@ func (m *metrics) observe(r *wire.Route, status int, code wire.Code, d time.Dura
 type brokerStates struct{ cells *Cells }
 
 var (
+	cellUp = prometheus.NewDesc("queengate_proxy_cell_up",
+		"Whether a cell that is active or holds clusters has a live broker that accepts the gateway's token.", []string{"cell"}, nil)
 	brokerUp = prometheus.NewDesc("queengate_proxy_broker_up",
 		"Whether a broker answers the probe; key: whether it accepts the gateway's signature; serving: whether it gets new requests.",
 		[]string{"cell", "broker", "probe"}, nil)
@@ -187,6 +189,7 @@ var (
 
 // Describe implements prometheus.Collector.
 func (s brokerStates) Describe(d chan<- *prometheus.Desc) {
+	d <- cellUp
 	d <- brokerUp
 	d <- brokerEjections
 	d <- brokerIdle
@@ -196,6 +199,15 @@ func (s brokerStates) Describe(d chan<- *prometheus.Desc) {
 
 // Collect implements prometheus.Collector.
 func (s brokerStates) Collect(out chan<- prometheus.Metric) {
+	if snap := s.cells.book.Snapshot(); snap != nil {
+		for _, cell := range upstream.WatchedCells(snap) {
+			up := 0.0
+			if _, err := s.cells.health(snap, cell); err == nil {
+				up = 1
+			}
+			out <- prometheus.MustNewConstMetric(cellUp, prometheus.GaugeValue, up, cell)
+		}
+	}
 	for _, p := range s.cells.pools.All() {
 		for _, b := range p.Brokers() {
 			out <- prometheus.MustNewConstMetric(brokerIdle, prometheus.GaugeValue, float64(b.IdleConns()), p.Cell, b.Address)

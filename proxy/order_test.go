@@ -424,8 +424,8 @@ func TestHealthKnowsARefusedKeyBeforeTheFirstRequest(t *testing.T) {
 		w.facts.Cells = append(w.facts.Cells, &plans.Cell{Slug: "c2", BaseURL: "http://" + b.address, Status: "active"})
 	}})
 	until(t, "the verdict", func() bool {
-		_, err := w.gateway.Health()["brokers"](context.Background())
-		return err != nil && strings.Contains(err.Error(), "cell c2") && !strings.Contains(err.Error(), "cell c1")
+		fact, _ := w.gateway.Health()["brokers"](context.Background())
+		return strings.Contains(fact, "cell c2") && !strings.Contains(fact, "cell c1")
 	})
 }
 

@@ -212,7 +212,7 @@ func (p *poll) depart() bool {
 
 // enter waits for a slot in which the poll is sent: waiting at a broker it occupies none.
 func (p *poll) enter() bool {
-	if p.gateway.slots.full() {
+	if p.gateway.slots.full(&p.conn.ex) {
 		p.watch()
 	}
 	return p.gateway.slots.enter(&p.conn.ex, time.Until(p.end), p.Done())

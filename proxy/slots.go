@@ -10,12 +10,11 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// slots bounds the requests that brokers have from this gateway at a time. When all slots are taken, those who wait go on
+// slots bounds the requests that each cell has from this gateway at a time. When all are taken, those who wait go on
 // by kind, and within a kind the clusters take turns that are worth the request rates of their plans. What waits for
 // messages gives its slot on as soon as it has been sent: see docs/design/fairness.md. Safe for concurrent use.
 type slots struct {
-	places *fair.Places[uuid.UUID]
-	wait   time.Duration
+	wait time.Duration
 }
 
 // Kinds of requests, in the order in which they go on: what frees a broker of work before what takes work from it, and
@@ -27,12 +26,11 @@ const (
 	kinds
 )
 
-// maxWaiting bounds those of a kind that wait for a slot, shared by fair.Budget's rule.
-const maxWaiting = 1 << 14
-
-func newSlots(c *Config, book Book) *slots {
+// newPlaces returns the slots of one cell. Its waiting requests, of all kinds together, hold at most half of the gateway's
+// connections.
+func newPlaces(c *Config, book Book) *fair.Places[uuid.UUID] {
 	weigh := func(id uuid.UUID) fair.Weight { return weightOf(book.Snapshot().ClusterByID(id)) }
-	return &slots{fair.NewPlaces(c.MaxInFlight, kinds, maxWaiting, weigh), c.SlotWait}
+	return fair.NewPlaces(c.MaxInFlight, kinds, int64(c.MaxConns/2/kinds), weigh)
 }
 
 // weightOf is what the turns of a cluster are worth: the request rate of its plan, whatever the mode of that limit. One
@@ -65,7 +63,7 @@ func errFull() *wire.Error {
 // enter waits for a slot, for at most d and the patience of slots, or until quit is closed, and reports whether the
 // exchange has one now. leave ends it.
 func (s *slots) enter(ex *exchange, d time.Duration, quit <-chan struct{}) bool {
-	ex.slotted = s.places.Enter(ex.cluster.ID, kindOf(ex), min(d, s.wait), quit)
+	ex.slotted = ex.load.cell.slots.Enter(ex.cluster.ID, kindOf(ex), min(d, s.wait), quit)
 	return ex.slotted
 }
 
@@ -73,9 +71,9 @@ func (s *slots) enter(ex *exchange, d time.Duration, quit <-chan struct{}) bool 
 func (s *slots) leave(ex *exchange) {
 	if ex.slotted {
 		ex.slotted = false
-		s.places.Leave()
+		ex.load.cell.slots.Leave()
 	}
 }
 
-// full reports whether there is no slot now.
-func (s *slots) full() bool { return s.places.Stats().Free == 0 }
+// full reports whether the exchange's cell has no free slot.
+func (s *slots) full(ex *exchange) bool { return ex.load.cell.slots.Stats().Free == 0 }

@@ -50,13 +50,13 @@ func setupOne(t *testing.T, o options) *oneAtATime {
 // waiting waits until n requests wait for a slot.
 func (w *oneAtATime) waiting(n int) {
 	w.t.Helper()
-	until(w.t, fmt.Sprintf("%d requests that wait for a slot", n), func() bool { return w.gateway.slots.places.Stats().Waiting == n })
+	until(w.t, fmt.Sprintf("%d requests that wait for a slot", n), func() bool { return w.gateway.loads.of(w.cluster.ID).cell.slots.Stats().Waiting == n })
 }
 
 // begin sends requests, one after the other, each when the one before waits, and returns their connections.
 func (w *oneAtATime) begin(requests ...string) (conns []*wireConn) {
 	w.t.Helper()
-	before := w.gateway.slots.places.Stats().Waiting
+	before := w.gateway.loads.of(w.cluster.ID).cell.slots.Stats().Waiting
 	for i, r := range requests {
 		c := w.dial()
 		c.send(r)
@@ -104,7 +104,7 @@ func TestAFullGatewayLetsAcksGoFirstThenPops(t *testing.T) {
 			t.Errorf("got %d %q", r.StatusCode, r.body)
 		}
 	}
-	if s := w.gateway.slots.places.Stats(); s.Free != 1 || s.Waiting != 0 {
+	if s := w.gateway.loads.of(w.cluster.ID).cell.slots.Stats(); s.Free != 1 || s.Waiting != 0 {
 		t.Errorf("at rest: %+v", s)
 	}
 }
@@ -215,7 +215,7 @@ func TestAClientThatHangsUpWaitingForASlotIsGone(t *testing.T) {
 	until(t, "the parking slot", func() bool { return w.slots() == 0 })
 	w.release <- struct{}{}
 	push.read()
-	if s := w.gateway.slots.places.Stats(); s.Free != 1 {
+	if s := w.gateway.loads.of(w.cluster.ID).cell.slots.Stats(); s.Free != 1 {
 		t.Errorf("at rest: %+v", s)
 	}
 }

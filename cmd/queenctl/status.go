@@ -5,7 +5,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
+	"sync"
 
 	"github.com/spf13/cobra"
 
@@ -89,14 +91,20 @@ func (r *statusReport) readService(ctx context.Context, a *app) error {
 	if service.Redis.State == "degraded" {
 		r.problemf("gateways cannot share their limits through Redis")
 	}
-	for cell, err := range c.Cells(ctx, largePages()) {
-		if err != nil {
-			return err
-		}
-		if cell.Status == "dead" {
-			continue
-		}
-		brokers, err := control.Collect(c.Brokers(ctx, cell.Slug))
+	cells, err := control.Collect(c.Cells(ctx, largePages()))
+	if err != nil {
+		return err
+	}
+	cells = slices.DeleteFunc(cells, func(cell wire.Cell) bool { return cell.Status == "dead" })
+	// Cells are asked concurrently, so that hung ones do not use up the time of the others.
+	found, errs := make([][]wire.BrokerHealth, len(cells)), make([]error, len(cells))
+	var asking sync.WaitGroup
+	for i, cell := range cells {
+		asking.Go(func() { found[i], errs[i] = control.Collect(c.Brokers(ctx, cell.Slug)) })
+	}
+	asking.Wait()
+	for i, cell := range cells {
+		brokers, err := found[i], errs[i]
 		if err != nil {
 			r.problemf("cell %s: %v", cell.Slug, err)
 		} else if len(brokers) == 0 {

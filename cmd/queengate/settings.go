@@ -246,7 +246,7 @@ func (c *gatewayConfig) declare(s *conf.Set) {
 	s.ListOf(&c.SharedHosts, "shared_hosts", "Hosts on which the credential, not the host name, selects the cluster: names or IP addresses, without a scheme or port.", parse.Host, conf.Env("QUEEN_PROXY_SHARED_HOSTS"))
 	conf.Int(s, &c.MaxBodyBytes, "max_body_bytes", "Largest request body, whatever the plan says.", 1<<10, 1<<30, conf.Env("QUEEN_PROXY_MAX_BODY_BYTES"))
 	conf.Int(s, &c.MaxConns, "max_conns", "Open client connections.", 16, 1_000_000, conf.Env("QUEEN_EDGE_MAX_CONNS"))
-	conf.Int(s, &c.MaxInFlight, "max_in_flight", "Concurrent requests to brokers, excluding long polls. Beyond it acks go before pops and pops before pushes, and tenants are weighted by their plans' request rates.", 1, 1_000_000)
+	conf.Int(s, &c.MaxInFlight, "max_in_flight", "Concurrent requests to each cell's brokers, excluding long polls. Beyond it acks go before pops and pops before pushes, and tenants are weighted by their plans' request rates.", 1, 1_000_000)
 	s.Duration(&c.LongPollMax, "long_poll_max", "Longest wait of a poll.", time.Second, 10*time.Minute, milliseconds("QUEEN_PROXY_LONGPOLL_MAX_MS", 0))
 	s.Bool(&c.Metering, "metering", "Count usage for reports and billing. Monthly quotas are enforced either way.")
 	s.Bool(&c.Multiplex, "multiplex", "Send small pushes and acks over one connection per broker. Turn it off if a broker's address is a TCP load balancer, which would send them all to one broker.")

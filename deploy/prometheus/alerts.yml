@@ -67,6 +67,14 @@ groups:
           summary: 'Certificates of custom domains cannot be ordered or are about to expire.'
           description: 'Usually the domain no longer points at the gateways.'
           runbook: docs/operations/runbook.md#queengatecustomdomainfails
+      - alert: QueengateCellDown
+        expr: 'min by (cell) (queengate_proxy_cell_up) == 0'
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: 'A gateway has no usable broker in cell {{ $labels.cell }}.'
+          description: 'Requests for its clusters fail; other cells are served. /healthz on the gateway names the cause.'
+          runbook: docs/operations/runbook.md#queengatecelldown
       - alert: QueengateBrokerUnreachable
         expr: 'min by (cell, broker) (queengate_proxy_broker_up{probe="livez"}) == 0'
         for: 1m
@@ -89,7 +97,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: 'Broker {{ $labels.broker }} of cell {{ $labels.cell }} refuses the key of a gateway.'
-          description: 'broker.cell_keys there lacks the public key of that gateway.'
+          description: 'broker.cell differs from the slug of the cell, or broker.cell_keys lacks the public key of that gateway.'
           runbook: docs/operations/runbook.md#queengatekeyrefused
       - alert: QueengateControlDatabaseAway
         expr: 'max(queengate_control_database_away) == 1'

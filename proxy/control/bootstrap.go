@@ -9,6 +9,9 @@ import (
 
 func prepareBootstrap(c *call) (err error) {
 	in := c.input.(wire.Bootstrap)
+	if in.Cell == "" {
+		checkCells(c)
+	}
 	switch {
 	case in.AdminEmail == "" && in.Password != "":
 		return badField("admin_email", "required with password")

@@ -34,6 +34,8 @@ type call struct {
 	input    any // the decoded body
 	prepared any // the result of route.prepare
 
+	readyCells, cellProblems []string // see checkCells
+
 	// tenant and cluster come from the path or, in the console, from the host or X-Queen-Act-Cluster.
 	tenant, cluster uuid.UUID
 
@@ -141,7 +143,11 @@ func (c *call) write() (*response, error) {
 	}
 	var out any
 	var replay *response
-	err = c.transact(func() (err error) {
+	within := c.transact
+	if c.route.callsCells {
+		within = func(f func() error) error { return f() }
+	}
+	err = within(func() (err error) {
 		if replay, err = key.load(c); err != nil || replay != nil {
 			return err
 		}

@@ -27,7 +27,7 @@ func cellRoutes() []route {
 		{method: "POST", admin: brokers, scope: scopeCells, summary: "Add a broker", handler: withBody(addBroker)},
 		{method: "DELETE", admin: brokers, scope: scopeCells, summary: "Remove a broker", query: []string{"url"}, handler: noBody(removeBroker)},
 		{method: "GET", admin: maintenance, scope: scopeCells, summary: "Get the maintenance switches", handler: noBody(getMaintenance)},
-		{method: "PUT", admin: maintenance, scope: scopeCells, summary: "Set maintenance switches", handler: withBody(setMaintenance)},
+		{method: "PUT", admin: maintenance, scope: scopeCells, summary: "Set maintenance switches", callsCells: true, handler: withBody(setMaintenance)},
 	}
 }
 
@@ -135,5 +135,7 @@ func setMaintenance(c *call, in wire.CellMaintenance) (wire.CellMaintenance, err
 	if err != nil || in == (wire.CellMaintenance{}) {
 		return now, err
 	}
-	return now, c.exec("", "SELECT queengate.audit(NULL, NULL, 'cell_maintenance_set', $1, $2)", c.r.PathValue("cell"), in)
+	return now, c.transact(func() error {
+		return c.exec("", "SELECT queengate.audit(NULL, NULL, 'cell_maintenance_set', $1, $2)", c.r.PathValue("cell"), in)
+	})
 }

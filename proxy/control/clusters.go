@@ -19,7 +19,10 @@ func clusterRoutes() []route {
 			method: "GET", admin: "/clusters", scope: scopeClusters,
 			summary: "List clusters", query: paged("q", "tenant", "plan", "cell", "status"), handler: noBody(listClusters),
 		},
-		{method: "POST", admin: "/clusters", scope: scopeClusters, summary: "Create a cluster", status: http.StatusCreated, handler: withBody(createCluster)},
+		{
+			method: "POST", admin: "/clusters", scope: scopeClusters, summary: "Create a cluster", status: http.StatusCreated,
+			prepare: prepareCluster, handler: withBody(createCluster),
+		},
 		{method: "GET", admin: cluster, scope: scopeClusters, summary: "Get a cluster", handler: noBody(getCluster)},
 		{method: "PATCH", admin: cluster, scope: scopeClusters, summary: "Change a cluster", handler: withBody(patchCluster)},
 		{method: "PUT", admin: cluster + "/plan", scope: scopeClusters, summary: "Assign a plan", handler: withBody(setClusterPlan)},
@@ -62,14 +65,6 @@ func createCluster(c *call, in wire.ClusterCreate) (out wire.Cluster, err error)
 		return out, err
 	}
 	return patchCluster(c, in.ClusterPatch)
-}
-
-// placeCluster returns the cell for a new cluster: the named one, or else the least loaded.
-func placeCluster(c *call, plan, cell string) (string, error) {
-	if err := c.exec("plan", "SELECT queengate.check_assignable($1)", plan); err != nil || cell != "" {
-		return cell, err
-	}
-	return value[string](c, "cell", "SELECT queengate.least_loaded_cell($1)", plan)
 }
 
 func patchCluster(c *call, in wire.ClusterPatch) (wire.Cluster, error) {

@@ -47,6 +47,9 @@ type route struct {
 	handler handler
 	// prepare does the slow part of a write, such as hashing, before the transaction takes the global write lock.
 	prepare func(*call) error
+	// callsCells marks a write whose handler waits for brokers. It runs without the write lock, which a hung cell would
+	// keep from all other writes, and calls transact for its own statements.
+	callsCells bool
 	// readOnly marks a POST that changes nothing, and so runs without the write lock.
 	readOnly bool
 	// text is the media type that the handler may respond with instead of JSON, by returning a *response.

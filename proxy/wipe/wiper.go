@@ -3,6 +3,7 @@ package wipe
 import (
 	"context"
 	"log/slog"
+	"sync"
 	"time"
 
 	"github.com/google/uuid"
@@ -59,9 +60,13 @@ type Wiper struct {
 	metrics *metrics
 	wakeC   chan struct{}
 
-	// What follows belongs to Run.
+	mu   sync.Mutex // guards turn
+	turn turn
 
-	turn  turn
+	// Each cell has its own worker, so that a hung cell delays only its own clusters.
+	workers sync.WaitGroup
+	busy    sync.Map // set of the cells that have one
+
 	quiet bool // the control database could not be read, and that was said
 }
 
@@ -107,6 +112,7 @@ func (w *Wiper) Run(ctx context.Context) error {
 	for {
 		select {
 		case <-ctx.Done():
+			w.workers.Wait()
 			_ = w.step(context.WithoutCancel(ctx), w.giveBack) // else it ends by itself
 			return nil
 		case <-timer.C:
@@ -125,6 +131,8 @@ func (w *Wiper) step(ctx context.Context, f func(context.Context) error) error {
 
 // giveBack ends the lease.
 func (w *Wiper) giveBack(ctx context.Context) error {
+	w.mu.Lock()
+	defer w.mu.Unlock()
 	if !w.turn.asked {
 		return nil
 	}
@@ -132,9 +140,12 @@ func (w *Wiper) giveBack(ctx context.Context) error {
 	return w.db.release(ctx)
 }
 
-// round takes one step for everything that is to be removed and returns when to come again. Each cluster gets its step in
-// turn, so a small one does not wait for a large one.
+// round starts a worker for each idle cell with steps to take, deletes emptied tenants, and returns when to come again.
 func (w *Wiper) round(ctx context.Context) (pause time.Duration) {
+	busy := map[any]bool{} // read before the list, which is stale for a cell whose worker ends in between
+	for cell := range w.busy.Range {
+		busy[cell] = true
+	}
 	var clusters []dying
 	var tenants []plans.Cluster
 	err := w.step(ctx, func(ctx context.Context) (err error) {
@@ -155,14 +166,27 @@ func (w *Wiper) round(ctx context.Context) (pause time.Duration) {
 		return idlePause
 	}
 	pause = idlePause
-	for i := range clusters {
-		if !w.mayWork(ctx) {
-			return leaseTime / 2
+	if w.fence(ctx) == 0 {
+		return leaseTime / 2
+	}
+	due := map[string][]dying{}
+	for _, d := range clusters {
+		if d.wait > 0 {
+			pause = min(pause, d.wait)
+		} else if !busy[d.cluster.Cell] {
+			due[d.cluster.Cell] = append(due[d.cluster.Cell], d)
 		}
-		pause = min(pause, w.advance(ctx, &clusters[i]))
+	}
+	for cell, clusters := range due {
+		w.busy.Store(cell, nil)
+		w.workers.Go(func() {
+			w.work(ctx, clusters)
+			w.busy.Delete(cell)
+			w.wake()
+		})
 	}
 	for i := range tenants {
-		if !w.mayWork(ctx) {
+		if w.fence(ctx) == 0 {
 			return leaseTime / 2
 		}
 		t := &tenants[i]
@@ -176,13 +200,31 @@ func (w *Wiper) round(ctx context.Context) (pause time.Duration) {
 	return pause
 }
 
-// mayWork takes the lease, or renews it in good time, and reports whether it is this process's.
-func (w *Wiper) mayWork(ctx context.Context) bool {
+// work takes one step for each cluster of a cell, so that a small one does not wait for a large one, and then pauses.
+func (w *Wiper) work(ctx context.Context, clusters []dying) {
+	pause := faultPause
+	for i := range clusters {
+		fence := w.fence(ctx)
+		if fence == 0 {
+			return
+		}
+		pause = min(pause, w.advance(ctx, fence, &clusters[i]))
+	}
+	select {
+	case <-time.After(pause):
+	case <-ctx.Done():
+	}
+}
+
+// fence takes the lease, or renews it in good time, and returns its fence: 0 unless this process holds it.
+func (w *Wiper) fence(ctx context.Context) int64 {
+	w.mu.Lock()
+	defer w.mu.Unlock()
 	switch {
 	case ctx.Err() != nil:
-		return false
+		return 0
 	case w.turn.fence != 0 && time.Since(w.turn.taken) < renewAfter:
-		return true
+		return w.turn.fence
 	}
 	taken := time.Now() // before the database's clock is read, so that it is never thought longer than it is
 	var fence int64
@@ -197,20 +239,17 @@ func (w *Wiper) mayWork(ctx context.Context) bool {
 		}
 	}
 	w.turn = turn{asked: true, fence: fence, taken: taken}
-	return fence != 0
+	return fence
 }
 
-// advance takes the next step of one cluster and returns when the one after it is due.
-func (w *Wiper) advance(ctx context.Context, d *dying) time.Duration {
-	switch {
-	case d.confirmed:
-		return w.forget(ctx, d)
-	case d.wait > 0:
-		return d.wait
+// advance takes the next step of one cluster and returns how long to leave its cell alone.
+func (w *Wiper) advance(ctx context.Context, fence int64, d *dying) time.Duration {
+	if d.confirmed {
+		return w.forget(ctx, fence, d)
 	}
 	c := &d.cluster
 	if !d.begun {
-		if err := w.begin(ctx, c); err != nil {
+		if err := w.begin(ctx, fence, c); err != nil {
 			w.fault(ctx, "a wipe cannot begin", c, err)
 			return faultPause
 		}
@@ -221,13 +260,13 @@ func (w *Wiper) advance(ctx context.Context, d *dying) time.Duration {
 	if err != nil {
 		w.fault(ctx, "a deletion step failed; will retry", c, err)
 		// Should this fail too, the next attempt says what there is to say.
-		_ = w.step(ctx, func(ctx context.Context) error { return w.db.fail(ctx, w.turn.fence, c.ID, err) })
+		_ = w.step(ctx, func(ctx context.Context) error { return w.db.fail(ctx, fence, c.ID, err) })
 		return faultPause
 	}
 	w.metrics.rows.Add(float64(answer.Rows))
 	var ended bool
 	err = w.step(ctx, func(ctx context.Context) (err error) {
-		ended, err = w.db.note(ctx, w.turn.fence, c.ID, &answer, w.settle)
+		ended, err = w.db.note(ctx, fence, c.ID, &answer, w.settle)
 		return err
 	})
 	switch {
@@ -235,24 +274,24 @@ func (w *Wiper) advance(ctx context.Context, d *dying) time.Duration {
 		w.fault(ctx, "cannot save deletion progress", c, err)
 		return faultPause
 	case ended:
-		return w.forget(ctx, d)
+		return w.forget(ctx, fence, d)
 	case answer.Done:
 		w.log.Info("cluster data is deleted; the cell will be checked once more", "tenant", c.Tenant, "cluster", c.Slug, "cell", c.Cell, "after", w.settle)
-		return w.settle
+		return 0 // the next round reads how long it must settle
 	}
 	w.log.Debug("a wipe goes on", "cluster", c.Slug, "rows", answer.Rows, "at", answer.What, "bytes_left", answer.RetainedBytes)
 	return stepPause
 }
 
 // begin notes the beginning with what there is. A cell that cannot be asked for it does not hold it up.
-func (w *Wiper) begin(ctx context.Context, c *plans.Cluster) error {
+func (w *Wiper) begin(ctx context.Context, fence int64, c *plans.Cluster) error {
 	asking, cancel := context.WithTimeout(ctx, stepTime)
 	defer cancel()
 	var known *int64
 	if bytes, err := w.cells.Retained(asking, c); err == nil {
 		known = &bytes
 	}
-	err := w.step(ctx, func(ctx context.Context) error { return w.db.begin(ctx, w.turn.fence, c.ID, known) })
+	err := w.step(ctx, func(ctx context.Context) error { return w.db.begin(ctx, fence, c.ID, known) })
 	if err == nil {
 		w.log.Info("a cluster is being removed", "tenant", c.Tenant, "cluster", c.Slug, "cell", c.Cell)
 	}
@@ -261,13 +300,13 @@ func (w *Wiper) begin(ctx context.Context, c *plans.Cluster) error {
 
 // forget removes a cluster whose cell is certainly empty from everywhere else. The control database comes last: it is what
 // brings a Wiper back here.
-func (w *Wiper) forget(ctx context.Context, d *dying) time.Duration {
+func (w *Wiper) forget(ctx context.Context, fence int64, d *dying) time.Duration {
 	c := &d.cluster
 	if err := w.step(ctx, func(ctx context.Context) error { return w.erase(ctx, c.ID) }); err != nil {
 		w.fault(ctx, "cannot delete a cluster's limit state; will retry", c, err)
 		return faultPause
 	}
-	if err := w.step(ctx, func(ctx context.Context) error { return w.db.deleteCluster(ctx, w.turn.fence, c.ID) }); err != nil {
+	if err := w.step(ctx, func(ctx context.Context) error { return w.db.deleteCluster(ctx, fence, c.ID) }); err != nil {
 		w.fault(ctx, "cannot delete a cluster record; will retry", c, err)
 		return faultPause
 	}
@@ -278,7 +317,9 @@ func (w *Wiper) forget(ctx context.Context, d *dying) time.Duration {
 
 // fault counts and logs what did not work, unless the process is ending. Whose turn it is is asked anew: it may be that.
 func (w *Wiper) fault(ctx context.Context, what string, c *plans.Cluster, err error) {
+	w.mu.Lock()
 	w.turn.taken = time.Time{}
+	w.mu.Unlock()
 	if ctx.Err() != nil {
 		return
 	}

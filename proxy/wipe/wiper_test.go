@@ -38,8 +38,8 @@ type cells struct {
 	late   map[uuid.UUID]int64 // what brokers write down after the tenant is empty for the first time
 	where  map[uuid.UUID]string
 	calls  int
-	inside int
-	beside int                    // calls that met another one
+	inside map[string]int         // calls in progress, by cell
+	beside int                    // calls that met another one in their cell
 	before func(call int) error   // of each step, before anything is removed
 	after  func(c *plans.Cluster) // of each step
 }
@@ -53,7 +53,7 @@ func (cs *cells) Retained(_ context.Context, c *plans.Cluster) (int64, error) {
 func (cs *cells) Wipe(_ context.Context, c *plans.Cluster) (wire.WipeAnswer, error) {
 	cs.mu.Lock()
 	cs.calls++
-	if cs.inside++; cs.inside > 1 {
+	if cs.inside[c.Cell]++; cs.inside[c.Cell] > 1 {
 		cs.beside++
 	}
 	call, before, after := cs.calls, cs.before, cs.after
@@ -62,7 +62,7 @@ func (cs *cells) Wipe(_ context.Context, c *plans.Cluster) (wire.WipeAnswer, err
 		if err := before(call); err != nil {
 			cs.mu.Lock()
 			defer cs.mu.Unlock()
-			cs.inside--
+			cs.inside[c.Cell]--
 			return wire.WipeAnswer{}, err
 		}
 	}
@@ -76,7 +76,7 @@ func (cs *cells) Wipe(_ context.Context, c *plans.Cluster) (wire.WipeAnswer, err
 		cs.rows[c.BrokerTenant] = cs.late[c.BrokerTenant]
 		delete(cs.late, c.BrokerTenant)
 	}
-	cs.inside--
+	cs.inside[c.Cell]--
 	cs.mu.Unlock()
 	if after != nil {
 		after(c)
@@ -109,7 +109,7 @@ func setup(t *testing.T) *world {
 	t.Helper()
 	w := &world{
 		t: t, pool: pgtest.New(t, migrations.Gateway), clusters: map[string]uuid.UUID{}, tenants: map[string]uuid.UUID{},
-		cells:  &cells{rows: map[uuid.UUID]int64{}, late: map[uuid.UUID]int64{}, where: map[uuid.UUID]string{}},
+		cells:  &cells{rows: map[uuid.UUID]int64{}, late: map[uuid.UUID]int64{}, where: map[uuid.UUID]string{}, inside: map[string]int{}},
 		erased: map[uuid.UUID]bool{},
 	}
 	for _, cell := range []string{"c1", "c2"} {
@@ -345,7 +345,7 @@ func TestOneGatewayOfAFleetWorks(t *testing.T) {
 	w.exec("SELECT queengate.set_tenant_status($1, 'deleting')", w.acme)
 	held := make(chan struct{})
 	w.cells.before = func(call int) error {
-		if call == 2 {
+		if call >= 2 {
 			<-held
 		}
 		return nil
@@ -362,7 +362,7 @@ func TestOneGatewayOfAFleetWorks(t *testing.T) {
 		}
 		return nil
 	}
-	w.until("the second step", func() bool { _, n := w.cells.of(uuid.Nil); return n == 2 })
+	w.until("the second step", func() bool { _, n := w.cells.of(uuid.Nil); return n >= 2 })
 	first := working()
 	if first == nil {
 		t.Fatal("steps are taken and nobody has the lease")
@@ -436,6 +436,19 @@ func TestAFailingCellHoldsUpNobodyElse(t *testing.T) {
 	broken = false
 	mu.Unlock()
 	w.until("the end of acme", func() bool { wiper.wake(); return !w.exists("tenants", w.acme) })
+}
+
+func TestAHungCellDelaysNoOtherCellsWipe(t *testing.T) {
+	t.Parallel()
+	w := setup(t)
+	w.exec("SELECT queengate.set_tenant_status($1, 'deleting')", w.acme)
+	ctx, cancel := context.WithCancel(t.Context())
+	wiper := w.wiper(0)
+	wiper.cells = &failingCell{cells: w.cells, cell: "c1", broken: func() bool { <-ctx.Done(); return true }}
+	ended := make(chan error, 1)
+	go func() { ended <- wiper.Run(ctx) }()
+	defer func() { cancel(); <-ended }()
+	w.until("the end of acme-two", func() bool { return !w.exists("clusters", w.clusters["acme-two"]) })
 }
 
 // failingCell is cells of which one is away while broken says so.

@@ -1,8 +1,11 @@
 package e2e
 
 import (
+	"net/http"
+	"net/http/httptest"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -203,8 +206,22 @@ func TestAdminPlacementAndBrokers(t *testing.T) {
 		return op.want(status, "POST /clusters", m{"tenant": slug, "slug": uniqueSlug(), "plan": "dedicated-s"})
 	}
 	place(409).has(`{"field":"cell"}`)
+	op.want(201, "POST /cells", m{"slug": "0-misnamed", "base_url": s.proc.Credentials.BrokerURL, "class": "dedicated"})
+	if text := place(503).text("error"); !strings.Contains(text, `broker.cell is "local"`) {
+		t.Errorf("the error does not name the mismatch: %s", text)
+	}
+	op.want(201, "POST /cells", m{"slug": "0-dead", "base_url": unused, "class": "dedicated"})
+	hung := make(chan struct{})
+	ready := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/api/v1/system/maintenance" {
+			hung <- struct{}{}
+			<-hung
+		}
+		_, _ = w.Write([]byte("{}"))
+	}))
+	defer ready.Close()
 	for cell, capacity := range map[string]int{"a": 1000, "b": 2500} {
-		op.want(201, "POST /cells", m{"slug": cell, "base_url": unused, "class": "dedicated", "capacity_msgs_per_sec": capacity})
+		op.want(201, "POST /cells", m{"slug": cell, "base_url": ready.URL, "class": "dedicated", "capacity_msgs_per_sec": capacity})
 	}
 	for _, cell := range []string{"a", "b", "b", "b", "a"} {
 		place(201).has(`{"cell":%q}`, cell)
@@ -212,12 +229,22 @@ func TestAdminPlacementAndBrokers(t *testing.T) {
 	op.want(200, "PATCH /cells/b", `{"status":"draining","region":"eu"}`).has(`{"clusters":3,"committed_msgs_per_sec":1800,"region":"eu"}`)
 	place(201).has(`{"cell":"a"}`)
 
+	// A write that waits for a cell does not hold the write lock.
+	var pausing sync.WaitGroup
+	pausing.Go(func() { op.want(503, "PUT /cells/a/maintenance", `{"push":true}`) })
+	<-hung
+	if _, err := s.db.Exec(t.Context(), "SET LOCAL lock_timeout = '1s'; SELECT queengate.lock_changes()"); err != nil {
+		t.Errorf("the write lock: %v", err)
+	}
+	pausing.Wait()
+	close(hung)
+
 	other := "http://" + freeAddr(t)
-	op.want(200, "POST /cells/a/brokers", m{"url": other}).has(`{"base_url":%q}`, unused+","+other)
-	op.want(200, "DELETE /cells/a/brokers?url="+unused, nil).has(`{"base_url":%q}`, other)
+	op.want(200, "POST /cells/a/brokers", m{"url": other}).has(`{"base_url":%q}`, ready.URL+","+other)
+	op.want(200, "DELETE /cells/a/brokers?url="+ready.URL, nil).has(`{"base_url":%q}`, other)
 	op.want(409, "DELETE /cells/a/brokers?url="+other, nil)
-	op.get("/cells/b/brokers").has(`{"items":[{"state":"down","spool_pending":null}]}`)
-	op.want(503, "GET /cells/b/maintenance", nil)
+	op.get("/cells/0-dead/brokers").has(`{"items":[{"state":"down","spool_pending":null}]}`)
+	op.want(503, "GET /cells/0-dead/maintenance", nil)
 
 	queues.awaitPush(201)
 	op.want(200, "PUT /cells/local/maintenance", `{"push":true}`).has(`{"push":true,"pop":false}`)
@@ -225,7 +252,7 @@ func TestAdminPlacementAndBrokers(t *testing.T) {
 	op.get("/cells/local/brokers").has(`{"items":[{"state":"ready","spool_pending":1}]}`)
 	op.want(200, "PUT /cells/local/maintenance", `{"push":false,"pop":true}`).has(`{"push":false,"pop":true}`)
 	op.get("/audit?limit=1").has(`{"items":[{"action":"cell_maintenance_set","meta":{"pop":true}}]}`)
-	op.get("/status").has(`{"cells":3,"redis":{"state":"not_configured"}}`)
+	op.get("/status").has(`{"cells":5,"redis":{"state":"not_configured"}}`)
 }
 
 func TestAdminDeletionJobs(t *testing.T) {

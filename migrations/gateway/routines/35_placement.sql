@@ -8,27 +8,34 @@ CREATE OR REPLACE VIEW queengate.cell_load AS
     FROM queengate.clusters c JOIN queengate.plans p ON p.code = c.plan_code
     GROUP BY c.cell;
 
--- least_loaded_cell returns the active cell of a plan's class that has committed the smallest share of its capacity.
-CREATE OR REPLACE FUNCTION queengate.least_loaded_cell(p_plan text) RETURNS text
+-- least_loaded_ready_cell returns the active cell of a plan's class that has committed the smallest share of its capacity,
+-- among those in p_ready. It returns NULL if the class has active cells but none of them is ready.
+CREATE OR REPLACE FUNCTION queengate.least_loaded_ready_cell(p_plan text, p_ready text[]) RETURNS text
 LANGUAGE plpgsql
 SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
     v_class text;
-    v_cell  text;
 BEGIN
     PERFORM queengate.lock_changes();
     PERFORM queengate.check_assignable(p_plan);
     SELECT cell_class INTO v_class FROM queengate.plans WHERE code = p_plan;
-    SELECT c.slug INTO v_cell FROM queengate.cells c LEFT JOIN queengate.cell_load l ON l.cell = c.slug
-        WHERE c.status = 'active' AND c.class = v_class
-        ORDER BY l.committed_msgs_per_sec / c.capacity_msgs_per_sec NULLS FIRST, l.clusters, c.slug LIMIT 1;
-    IF NOT FOUND THEN
+    IF NOT EXISTS (SELECT FROM queengate.cells WHERE status = 'active' AND class = v_class) THEN
         RAISE EXCEPTION 'plan % needs an active % cell and there is none: add one, or name another cell', p_plan, v_class
             USING ERRCODE = 'object_not_in_prerequisite_state';
     END IF;
-    RETURN v_cell;
+    RETURN (SELECT c.slug FROM queengate.cells c LEFT JOIN queengate.cell_load l ON l.cell = c.slug
+        WHERE c.status = 'active' AND c.class = v_class AND c.slug = ANY (p_ready)
+        ORDER BY l.committed_msgs_per_sec / c.capacity_msgs_per_sec NULLS FIRST, l.clusters, c.slug LIMIT 1);
 END
+$$;
+
+-- least_loaded_cell is least_loaded_ready_cell for callers that cannot ask brokers: it takes every cell to be ready.
+CREATE OR REPLACE FUNCTION queengate.least_loaded_cell(p_plan text) RETURNS text
+LANGUAGE sql
+SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$
+    SELECT queengate.least_loaded_ready_cell(p_plan, ARRAY(SELECT slug::text FROM queengate.cells))
 $$;
 
 -- set_plan_cell_class sets where a plan's new clusters go. Existing clusters stay.

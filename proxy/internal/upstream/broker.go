@@ -1,7 +1,10 @@
 package upstream
 
 import (
+	"encoding/json"
+	"fmt"
 	"math"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -77,10 +80,11 @@ type Broker struct {
 	streams          connPool
 	multiplexOffered chan struct{} // signaled by probes; capacity 1
 
-	flags       atomic.Uint32 // Health
-	recoveredAt atomic.Int64  // start of slow start in Unix nanoseconds; 0 once it is over
-	losses      atomic.Int32  // consecutive lost responses
-	rejectsKey  atomic.Bool   // see RejectsKey
+	flags       atomic.Uint32         // Health
+	recoveredAt atomic.Int64          // start of slow start in Unix nanoseconds; 0 once it is over
+	losses      atomic.Int32          // consecutive lost responses
+	rejection   atomic.Pointer[error] // see Rejection
+	spoolOption atomic.Bool           // its last liveness probe said that it honours spool=false
 
 	ejectionsTotal atomic.Int64
 	lossesTotal    atomic.Int64
@@ -141,15 +145,24 @@ func (b *Broker) recordResponse(resp *Response) {
 	if resp.draining() && !b.Is(Draining) {
 		b.markDraining()
 	}
-	refuses := resp.Status() == fasthttp.StatusUnauthorized
-	if b.rejectsKey.Load() == refuses || b.rejectsKey.Swap(refuses) == refuses {
-		return
+	switch {
+	case resp.Status() == fasthttp.StatusUnauthorized:
+		why := fmt.Errorf("broker %s refuses this gateway's token: %s", b.Address, b.rejectionCause(resp))
+		if b.rejection.Swap(&why) == nil {
+			b.Pool.log.Warn("broker rejects the gateway's key", "cell", b.Pool.Cell, "broker", b.Address, "err", why)
+		}
+	case b.rejection.Load() != nil && b.rejection.Swap(nil) != nil:
+		b.Pool.log.Info("broker accepts the gateway's key", "cell", b.Pool.Cell, "broker", b.Address)
 	}
-	if refuses {
-		b.Pool.log.Warn("broker rejects the gateway's key", "cell", b.Pool.Cell, "broker", b.Address)
-		return
+}
+
+// rejectionCause explains a 401. A broker names a mismatch of broker.cell itself, unless it is of an older release.
+func (b *Broker) rejectionCause(resp *Response) string {
+	var body struct{ Error string }
+	if json.Unmarshal(resp.Peek(), &body) == nil && strings.Contains(body.Error, "broker.cell") {
+		return body.Error
 	}
-	b.Pool.log.Info("broker accepts the gateway's key", "cell", b.Pool.Cell, "broker", b.Address)
+	return fmt.Sprintf("check that broker.cell_keys has the gateway's public key, that broker.cell is %q, and that the clocks agree", b.Pool.Cell)
 }
 
 // markDraining records that the broker is shutting down.
@@ -324,7 +337,15 @@ func (b *Broker) recordError(progress Progress, err error) {
 }
 
 // RejectsKey reports whether the broker's last response to a signed request was 401.
-func (b *Broker) RejectsKey() bool { return b.rejectsKey.Load() }
+func (b *Broker) RejectsKey() bool { return b.rejection.Load() != nil }
+
+// Rejection returns the cause of that 401, or nil.
+func (b *Broker) Rejection() error {
+	if why := b.rejection.Load(); why != nil {
+		return *why
+	}
+	return nil
+}
 
 // Ejections returns how often failed requests took the broker out of service.
 func (b *Broker) Ejections() int64 { return b.ejectionsTotal.Load() }

@@ -192,13 +192,38 @@ func (ps *Pools) Get(snap *plans.Snapshot, cell string) (*Pool, error) {
 	return ps.configure(cell, source)
 }
 
-// Update applies a new snapshot's broker addresses to the existing pools.
+// WatchedCells returns the cells that hold clusters or may get new ones, sorted.
+func WatchedCells(snap *plans.Snapshot) []string {
+	cells := map[string]struct{}{}
+	for _, c := range snap.Clusters() {
+		cells[c.Cell] = struct{}{}
+	}
+	for _, c := range snap.Cells() {
+		if c.Status == "active" {
+			cells[c.Slug] = struct{}{}
+		}
+	}
+	return slices.Sorted(maps.Keys(cells))
+}
+
+// Update applies a new snapshot's broker addresses to the existing pools, and removes the pools of deleted cells.
 func (ps *Pools) Update(_, snap *plans.Snapshot) {
 	for _, p := range ps.All() {
-		if _, err := ps.Get(snap, p.Cell); err != nil {
+		if _, err := ps.source(snap, p.Cell); err != nil {
+			ps.remove(p)
+		} else if _, err := ps.Get(snap, p.Cell); err != nil {
 			ps.log.Warn("cannot update broker pool", "cell", p.Cell, "err", err)
 		}
 	}
+}
+
+// remove stops a pool's probes. Its requests in flight finish.
+func (ps *Pools) remove(p *Pool) {
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	delete(ps.byCell, p.Cell)
+	p.endpoints = nil
+	p.setBrokers(nil, nil)
 }
 
 // configure creates a cell's pool or updates its addresses.
@@ -266,6 +291,9 @@ func (ps *Pools) resolve(p *Pool) {
 		ps.mu.RLock()
 		endpoints, known := p.endpoints, p.known
 		ps.mu.RUnlock()
+		if endpoints == nil {
+			return // the pool was removed
+		}
 		next, err := known.resolve(ps.probing, endpoints, ps.lookup)
 		if err != nil && ps.probing.Err() == nil {
 			ps.log.Warn("cannot resolve broker addresses; keeping the previous ones", "cell", p.Cell, "err", err)

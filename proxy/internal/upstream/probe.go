@@ -67,7 +67,7 @@ func (ps *Pools) watchKey(ctx context.Context, b *Broker) {
 	defer tick.Stop()
 	var asked time.Time
 	for {
-		if now := time.Now(); b.Available(NeedReady) && (b.rejectsKey.Load() || now.Sub(asked) >= keyInterval) {
+		if now := time.Now(); b.Available(NeedReady) && (b.RejectsKey() || now.Sub(asked) >= keyInterval) {
 			asked = now
 			ps.checkKey(b)
 		}
@@ -79,7 +79,10 @@ func (ps *Pools) watchKey(ctx context.Context, b *Broker) {
 	}
 }
 
-// checkKeyHTTP sends a signed request that lists the names of the nil tenant.
+// KeyCheckPath lists the names of the nil tenant: a cheap request that needs a valid token and the database.
+const KeyCheckPath = "/internal/v1/tenants/00000000-0000-0000-0000-000000000000/names?limit=2"
+
+// checkKeyHTTP sends a signed request for KeyCheckPath.
 func (ps *Pools) checkKeyHTTP(b *Broker) {
 	now := time.Now()
 	self := &b.Pool.Self
@@ -88,14 +91,37 @@ func (ps *Pools) checkKeyHTTP(b *Broker) {
 		ps.log.Error("cannot sign cell token; skipping key check", "cell", b.Pool.Cell, "err", err)
 		return
 	}
-	req := fmt.Appendf(nil, "GET /internal/v1/tenants/%s/names?limit=2 HTTP/1.1\r\nHost: %s\r\n%s%s: %s\r\n\r\n",
-		self.BrokerTenant, b.Host, tok.Headers, wire.HeaderRequestID, httpkit.NewRequestID())
+	req := fmt.Appendf(nil, "GET %s HTTP/1.1\r\nHost: %s\r\n%s%s: %s\r\n\r\n",
+		KeyCheckPath, b.Host, tok.Headers, wire.HeaderRequestID, httpkit.NewRequestID())
 	resp, _, err := ps.dialer.sendProbe(b, req, now.Add(readyzTimeout))
 	if err != nil {
 		return // the health probes report connection failures
 	}
 	b.recordResponse(resp)
 	resp.Discard()
+}
+
+// noteSpoolOption records a response to /livez. Without one (nil) the broker may come back as another release.
+func (b *Broker) noteSpoolOption(resp *Response) bool {
+	honours := resp != nil && len(resp.HTTP.Header.Peek(wire.HeaderSpoolOption)) > 0
+	b.spoolOption.Store(honours)
+	return honours
+}
+
+// CheckSpoolOption fails unless the broker honours spool=false. It asks the broker unless the last probe has said so.
+func (b *Broker) CheckSpoolOption() error {
+	if b.spoolOption.Load() {
+		return nil
+	}
+	resp, _, err := b.dialer.sendProbe(b, []byte("GET /livez HTTP/1.1\r\nHost: broker\r\n\r\n"), time.Now().Add(readyzTimeout))
+	if err != nil {
+		return err
+	}
+	defer resp.Discard()
+	if !b.noteSpoolOption(resp) {
+		return ErrAlwaysSpools
+	}
+	return nil
 }
 
 // probeHTTP is the default prober.
@@ -106,6 +132,9 @@ func (ps *Pools) probeHTTP(b *Broker, which probe) probeResult {
 	}
 	req := fmt.Appendf(nil, "GET %s HTTP/1.1\r\nHost: broker\r\n\r\n", path)
 	resp, _, err := ps.dialer.sendProbe(b, req, time.Now().Add(ps.ProbeTimeouts[which]))
+	if which == livez {
+		b.noteSpoolOption(resp)
+	}
 	if err != nil {
 		return probeResult{unresponsive: unreachable(err) || closedByPeer(err)}
 	}

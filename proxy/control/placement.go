@@ -1,0 +1,55 @@
+package control
+
+import (
+	"context"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/queengate/queengate/wire"
+)
+
+// checkCells asks all active cells at once whether they are ready. It must run before the write lock is taken.
+func checkCells(c *call) {
+	c.catchUp() // another gateway may just have added a cell
+	ctx, cancel := context.WithTimeout(c.ctx, brokerTimeout)
+	defer cancel()
+	cells := c.api.opts.Book.Snapshot().Cells()
+	errs := make([]error, len(cells))
+	var asking sync.WaitGroup
+	for i, cell := range cells {
+		if cell.Status == "active" {
+			asking.Go(func() { errs[i] = c.api.opts.Gateway.Cells().CheckReady(ctx, cell.Slug) })
+		}
+	}
+	asking.Wait()
+	for i, cell := range cells {
+		if errs[i] != nil {
+			c.cellProblems = append(c.cellProblems, errs[i].Error())
+		} else if cell.Status == "active" {
+			c.readyCells = append(c.readyCells, cell.Slug)
+		}
+	}
+}
+
+func prepareCluster(c *call) error {
+	if c.input.(wire.ClusterCreate).Cell == "" {
+		checkCells(c)
+	}
+	return nil
+}
+
+// placeCluster returns the cell for a new cluster: the named one, or else the least loaded of those that checkCells found
+// ready.
+func placeCluster(c *call, plan, cell string) (string, error) {
+	if err := c.exec("plan", "SELECT queengate.check_assignable($1)", plan); err != nil || cell != "" {
+		return cell, err
+	}
+	cell, err := value[string](c, "cell", "SELECT coalesce(queengate.least_loaded_ready_cell($1, $2), '')", plan, c.readyCells)
+	if err != nil || cell != "" {
+		return cell, err
+	}
+	e := fieldError(wire.BrokerUnavailable, "cell", "no active cell of the plan's class is ready: "+strings.Join(c.cellProblems, "; "))
+	e.RetryAfter, e.Outcome = time.Second, wire.OutcomeNone
+	return "", e
+}
