@@ -49,6 +49,13 @@ func (g *Gateway) classify(rh *fasthttp.RequestHeader, ex *exchange) *wire.Error
 		ex.pop.Timeout = min(ex.pop.Timeout, g.cfg.LongPollMax)
 		return nil
 	}
+	if route.Op == wire.OpPush {
+		spools, err := wire.SpoolAllowed(query)
+		if !spools {
+			ex.query = noSpoolQuery
+		}
+		return wire.AsError(err)
+	}
 	if !usesBody(route.Op) || route.Destructive() || route.Feature() == wire.FeatureKV { // other routes with a body ignore their query
 		if _, ok := appendQuery(nil, query); !ok {
 			return &wire.Error{Code: wire.InvalidRequest, Detail: "the query has an invalid escape"}
@@ -57,6 +64,9 @@ func (g *Gateway) classify(rh *fasthttp.RequestHeader, ex *exchange) *wire.Error
 	}
 	return nil
 }
+
+// noSpoolQuery is the only query that a push is forwarded with.
+var noSpoolQuery = []byte("spool=false")
 
 // served reports whether some of the methods that the protocol has for a path are for clients.
 func served(allow string, path []byte) bool {

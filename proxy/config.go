@@ -56,7 +56,7 @@ type Config struct {
 	ProbeInterval    time.Duration // default 1 s, a quarter of it while a broker is out
 	SlowStart        time.Duration // in which a broker that came back gets its tenants again. Default 10 s, negative: at once
 	UsageInterval    time.Duration // default 5 s
-	MaxInFlight      int           // requests at brokers at a time, but for those that wait for messages. Default 1 024
+	MaxInFlight      int           // requests at one cell at a time, but for those that wait for messages. Default 1 024
 	SlotWait         time.Duration // of a request for its turn when there are so many. Default 5 s
 	MaxIdleUpstreams int           // idle connections kept per broker. Default 1 024
 	DrainDelay       time.Duration // between a red readiness and the end of service, for load balancers. Default 0
@@ -73,6 +73,8 @@ type Config struct {
 
 	// pollPause lies between two attempts of one poll that both ended before its time.
 	pollPause time.Duration
+	// abandonGrace is how long a poll that will not be delivered waits for a response that its broker has already sent.
+	abandonGrace time.Duration
 }
 
 // Defaults that are part of the product's description.
@@ -118,6 +120,7 @@ func (c Config) withDefaults() Config {
 	orDefault(&c.PopTimeout, wire.DefaultTimeout)
 	orDefault(&c.LongPollGrace, 3*time.Second)
 	orDefault(&c.pollPause, 250*time.Millisecond)
+	orDefault(&c.abandonGrace, 250*time.Millisecond)
 	orDefault(&c.RefusalHold, time.Second)
 	orDefault(&c.MaxHeldRefusals, 2_000)
 	orDefault(&c.UpstreamTime, 30*time.Second)

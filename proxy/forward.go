@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"sync"
 	"time"
@@ -154,7 +155,7 @@ func (g *Gateway) forward(ctx *fasthttp.RequestCtx, c *clientConn, body []byte, 
 	}
 	if !g.slots.enter(ex, g.cfg.SlotWait, quit) {
 		if k != nil && k.Err() != nil {
-			g.giveUp(ctx, c, k)
+			g.giveUp(ctx, c, k, body, ask)
 			return
 		}
 		fail(errFull())
@@ -176,6 +177,13 @@ func (g *Gateway) forward(ctx *fasthttp.RequestCtx, c *clientConn, body []byte, 
 		if b == nil {
 			break
 		}
+		if err := checkSpoolOption(ex, b); err != nil {
+			if slices.Contains(not, b) {
+				break
+			}
+			not, cause = append(not, b), err
+			continue
+		}
 		if len(not) > 0 {
 			g.metrics.repeats.WithLabelValues(why).Inc()
 		}
@@ -185,7 +193,7 @@ func (g *Gateway) forward(ctx *fasthttp.RequestCtx, c *clientConn, body []byte, 
 			return
 		}
 		if k != nil && k.Err() != nil {
-			g.giveUp(ctx, c, k)
+			g.giveUp(ctx, c, k, body, ask)
 			return
 		}
 		if far != upstream.Unsent && !read {
@@ -206,6 +214,9 @@ func (g *Gateway) forward(ctx *fasthttp.RequestCtx, c *clientConn, body []byte, 
 	if !reached {
 		e = wire.Wrap(wire.BrokerUnavailable, cause)
 		e.RetryAfter = unavailableRetry
+		if cause == upstream.ErrAlwaysSpools {
+			e.Detail = cause.Error()
+		}
 	}
 	if ex.pops() {
 		g.degrade(ctx, c, e)
@@ -214,9 +225,20 @@ func (g *Gateway) forward(ctx *fasthttp.RequestCtx, c *clientConn, body []byte, 
 	fail(e)
 }
 
+// checkSpoolOption keeps a push with spool=false from a broker that would ignore the parameter.
+func checkSpoolOption(ex *exchange, b *upstream.Broker) error {
+	if ex.route.Op != wire.OpPush || len(ex.query) == 0 {
+		return nil
+	}
+	return b.CheckSpoolOption()
+}
+
 // giveUp ends a held request whose client has gone, that would be refused now, or that a draining gateway cannot wait
 // for.
-func (g *Gateway) giveUp(ctx *fasthttp.RequestCtx, c *clientConn, k *upstream.Call) {
+func (g *Gateway) giveUp(ctx *fasthttp.RequestCtx, c *clientConn, k *upstream.Call, body []byte, ask *quota.Ask) {
+	if g.fetchAtOnce(ctx, c, k, body, ask) {
+		return
+	}
 	ex := &c.ex
 	g.settle(ex, quota.Outcome{})
 	if verdict, ok := errors.AsType[*wire.Error](k.Err()); ok {

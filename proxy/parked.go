@@ -18,6 +18,9 @@ type parkedPoll struct {
 	conn *clientConn
 	last time.Time // when it ends at the latest
 
+	pops    bool // it is a pop
+	delayed bool // it waits for a rate limit, not at a broker
+
 	// What follows is guarded by parkedPolls.mu.
 
 	cluster   *plans.Cluster // as of the last judgement, and so is
@@ -40,16 +43,17 @@ func (pp *parkedPolls) drain() {
 	pp.polls, pp.drained = map[*parkedPoll]struct{}{}, true
 	pp.mu.Unlock()
 	for p := range polls {
-		p.Cancel(errDraining)
+		p.drain()
 	}
 }
 
 // park registers the poll that a connection serves, until the end of it. From then on it is given up, with the refusal
 // as its cause, when its request would be refused: because of a change of the snapshot or of the time. A gateway that
-// drains gives it up at once.
+// drains gives it up too.
 func (g *Gateway) park(c *clientConn, end time.Time) *parkedPoll {
 	p := &parkedPoll{
 		Call: upstream.NewCall(), conn: c, last: end.Add(g.cfg.LongPollGrace), cluster: c.ex.cluster, principal: c.ex.principal,
+		pops: c.ex.pops(), delayed: c.ex.report.Delay != nil,
 	}
 	pp := &g.parked
 	pp.mu.Lock()
@@ -66,7 +70,7 @@ func (g *Gateway) park(c *clientConn, end time.Time) *parkedPoll {
 	pp.mu.Unlock()
 	switch {
 	case drained:
-		p.Cancel(errDraining)
+		p.drain()
 	case e != nil:
 		p.Cancel(e)
 	}

@@ -130,6 +130,8 @@ func (p *poll) awaitAnswer(ctx *fasthttp.RequestCtx) (a *upstream.Response, asle
 		switch {
 		case err != nil && p.Err() != nil:
 			return nil, false
+		case err == nil && p.Err() != nil:
+			return p.lastResponse(f.Broker, a), false
 		case err != nil:
 			g.metrics.upstreamErrors.WithLabelValues(faultKind(far, err)).Inc()
 			p.amiss = unanswered(err)

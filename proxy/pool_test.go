@@ -165,13 +165,13 @@ func TestABrokerThatStopsIsLeftAtItsFirstWord(t *testing.T) {
 	if w.standingOf(brokers[0].address).IdleConns() != 0 {
 		t.Error("connections to a broker that stops are kept")
 	}
-	// Nobody else is there: pushes still go where they may be taken, and the rest is told to wait.
+	// Nobody else is there: they serve until their drain delay is over.
 	brokers[1].handler.Store(&stopping)
 	w.ask(w.push(aPush))
 	if r := w.ask(w.push(aPush)); r.StatusCode != 201 {
 		t.Errorf("a push without a broker that stays: got %d %q", r.StatusCode, r.body)
 	}
-	if r := w.ask(w.head("GET", "/api/v1/resources/queues")); r.StatusCode != 503 || r.outcome() != "none" {
+	if r := w.ask(w.head("GET", "/api/v1/resources/queues")); r.StatusCode != 201 {
 		t.Errorf("a read without a broker that stays: got %d %q", r.StatusCode, r.body)
 	}
 }

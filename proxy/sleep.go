@@ -111,7 +111,9 @@ func (s *sleep) end() {
 	}
 	// The server has no place for it and has closed the connection.
 	p.Cancel(errClientGone)
-	_, _, _ = awaitResponse(p.flight) // there is none
+	if a, _, err := awaitResponse(p.flight); err == nil && p.lastResponse(p.flight.Broker, a) != nil {
+		a.Abort()
+	}
 	p.close()
 	p.gateway.settle(p.rise(), quota.Outcome{})
 }

@@ -253,7 +253,7 @@ var All = append([]Mutant{
 	},
 	{
 		"a hang-up is noticed at the end of its poll",
-		edit("proxy/internal/upstream/call.go", "		_ = call.conn.Close() // the reader reports the error\n", ""),
+		edit("proxy/internal/upstream/call.go", "		call.hangUpLocked(grace)\n", ""),
 		Kill{Run: gates("G2", "none", "-load", "24s"), Rule: "C4"},
 	},
 	{

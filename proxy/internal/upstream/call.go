@@ -8,10 +8,11 @@ import (
 
 // Call lets another goroutine cancel a waiting request. Safe for concurrent use.
 type Call struct {
-	// mu guards conn, cause and wake.
+	// mu guards conn, cause, grace and wake.
 	mu    sync.Mutex
 	conn  net.Conn
 	cause error
+	grace *time.Timer   // closes a half-closed connection
 	wake  func()        // see OnAbort
 	done  chan struct{} // closed by Cancel
 }
@@ -20,7 +21,11 @@ type Call struct {
 func NewCall() *Call { return &Call{done: make(chan struct{})} }
 
 // Cancel closes the call's connection, which also ends the wait at the broker. Only the first cause is kept.
-func (call *Call) Cancel(cause error) {
+func (call *Call) Cancel(cause error) { call.Interrupt(cause, 0) }
+
+// Interrupt is Cancel, but closes only the sending side for now. The broker takes that for a hang-up and responds at once,
+// and Request.Wait returns a response that arrives within grace.
+func (call *Call) Interrupt(cause error, grace time.Duration) {
 	call.mu.Lock()
 	defer call.mu.Unlock()
 	if call.cause != nil {
@@ -29,9 +34,19 @@ func (call *Call) Cancel(cause error) {
 	call.cause = cause
 	close(call.done)
 	if call.conn != nil {
-		_ = call.conn.Close() // the reader reports the error
+		call.hangUpLocked(grace)
 	}
 	call.notifyLocked()
+}
+
+func (call *Call) hangUpLocked(grace time.Duration) {
+	conn := call.conn
+	abort := func() { _ = conn.Close() } // the reader reports the error
+	if half, ok := conn.(interface{ CloseWrite() error }); ok && grace > 0 && half.CloseWrite() == nil {
+		call.grace = time.AfterFunc(grace, abort)
+		return
+	}
+	abort()
 }
 
 // notify runs the OnAbort callback, if any.
@@ -72,15 +87,15 @@ func (call *Call) attach(c net.Conn) bool {
 	return true
 }
 
-// detach undoes attach and returns the cancellation cause, if any.
-func (call *Call) detach() error {
+// detach undoes attach and returns the cancellation cause, if any. readable reports that the connection is only half-closed.
+func (call *Call) detach() (readable bool, cause error) {
 	if call == nil {
-		return nil
+		return false, nil
 	}
 	call.mu.Lock()
 	defer call.mu.Unlock()
 	call.conn = nil
-	return call.cause
+	return call.grace != nil && call.grace.Stop(), call.cause
 }
 
 // Done returns a channel that Cancel closes.

@@ -1,6 +1,7 @@
 package upstream
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -24,7 +25,7 @@ func HashKey(tenant uuid.UUID, share uint64) uint64 {
 }
 
 // Pick chooses an available, non-excluded broker by rendezvous hashing, or returns nil. When a broker fails, only its
-// keys move; they return gradually during slow start.
+// keys move; they return gradually during slow start. A draining broker is the last resort.
 func (p *Pool) Pick(key uint64, n Need, exclude []*Broker) *Broker {
 	var best, warming *Broker
 	var bestScore, warmingScore uint64
@@ -49,8 +50,15 @@ func (p *Pool) Pick(key uint64, n Need, exclude []*Broker) *Broker {
 			best, bestScore = b, s
 		}
 	}
-	if best == nil {
-		return warming // only brokers in slow start are available
+	if best = cmp.Or(best, warming); best != nil {
+		return best
+	}
+	// A stopping broker serves for its drain delay. In a rolling restart that covers the time until probes have found the
+	// broker that was restarted before it.
+	for _, b := range p.Brokers() {
+		if s := mix(key ^ b.seed); b.Is(Live|Draining) && !slices.Contains(exclude, b) && (best == nil || s > bestScore) {
+			best, bestScore = b, s
+		}
 	}
 	return best
 }

@@ -89,7 +89,7 @@ func (d *dialer) send(conns *connPool, b *Broker, call *Call, head, body []byte,
 func (c *conn) request(b *Broker, call *Call, head, body []byte, now, deadline time.Time) (_ *Request, err error) {
 	if !call.attach(c.Conn) {
 		c.pool.put(c, now)
-		return nil, call.detach()
+		return nil, call.Err()
 	}
 	req := &Request{Broker: b, call: call, conn: c, deadline: deadline}
 	wrote := false
@@ -145,10 +145,13 @@ func (req *Request) readResponse() (*Response, Progress, error) {
 	return req.finish(nil, progress, err)
 }
 
-// finish detaches the call. If it was canceled, the response is dropped and the cause returned.
+// finish detaches the call. If it was canceled, the response is dropped and the cause returned; see Call.Interrupt for
+// the exception.
 func (req *Request) finish(resp *Response, progress Progress, err error) (*Response, Progress, error) {
-	cause := req.call.detach()
+	readable, cause := req.call.detach()
 	switch {
+	case readable && resp != nil:
+		resp.HTTP.SetConnectionClose()
 	case cause != nil:
 		if resp != nil {
 			resp.Abort()

@@ -1,0 +1,89 @@
+package proxy
+
+import (
+	"io"
+	"net"
+	"net/http"
+	"strings"
+	"testing"
+
+	"github.com/queengate/queengate/wire"
+)
+
+const lateLease = `{"leaseId":"L","messages":[{"transactionId":"a1","partitionId":"A"},{"transactionId":"a2","partitionId":"A"},` +
+	`{"transactionId":"b1","partitionId":"B"}]}`
+
+// leasingLate is a broker that grants a lease just as the gateway hangs up. It reports each request's body.
+func leasingLate(t *testing.T) (address string, bodies chan string) {
+	bodies = make(chan string, 4)
+	return rawBroker(t, func(c net.Conn, r *http.Request, body string) bool {
+		bodies <- body
+		if r.Method == http.MethodPost && !strings.Contains(body, "maxWaitMs") {
+			answerJSON(c, "200 OK", "[]")
+			return true
+		}
+		_, _ = io.Copy(io.Discard, c)
+		answerJSON(c, "200 OK", lateLease)
+		return false
+	}), bodies
+}
+
+func TestADrainDeliversALeaseThatIsOnItsWay(t *testing.T) {
+	t.Parallel()
+	address, bodies := leasingLate(t)
+	w := setup(t, options{address: address})
+	c := w.dial()
+	c.send(w.head("GET", waiting))
+	await(t, bodies)
+	w.sleeping(1)
+	w.stop()
+	if r := c.read(); r.body != lateLease || !r.Close {
+		t.Errorf("got %d %q, close %t", r.StatusCode, r.body, r.Close)
+	}
+}
+
+func TestALeaseForAClientThatHungUpIsReleased(t *testing.T) {
+	t.Parallel()
+	address, bodies := leasingLate(t)
+	w := setup(t, options{address: address, config: func(c *Config) { c.abandonGrace = patience }})
+	c := w.dial()
+	c.send(w.head("GET", waiting+"&consumerGroup=g"))
+	await(t, bodies)
+	c.Close()
+	const want = `{"consumerGroup":"g","acknowledgments":[{"transactionId":"a1","partitionId":"A","leaseId":"L","status":"retry"},` +
+		`{"transactionId":"b1","partitionId":"B","leaseId":"L","status":"retry"}]}`
+	got := await(t, bodies)
+	if acks, err := wire.ScanAck([]byte(got), true); got != want || err != nil || acks.Items[0].Status != wire.AckRetry {
+		t.Errorf("the broker got %s (%v)", got, err)
+	}
+}
+
+func TestADrainEndsAWaitingFetchWithWhatThereIs(t *testing.T) {
+	t.Parallel()
+	address, bodies := leasingLate(t)
+	w := setup(t, options{address: address})
+	const entries = `{"entries":[{"queue":"q","offset":0}]`
+	c := w.dial()
+	c.send(w.post("/api/v1/fetch", entries+`,"maxWaitMs":30000}`))
+	await(t, bodies)
+	w.stop()
+	if r := c.read(); r.StatusCode != 200 || await(t, bodies) != entries+"}" {
+		t.Errorf("got %d %q", r.StatusCode, r.body)
+	}
+}
+
+func TestSpoolFalseIsNotSentToAnOlderBroker(t *testing.T) {
+	t.Parallel()
+	w := setup(t, options{}) // its broker does not announce the option
+	for query, status := range map[string]int{"spool=false": 503, "spool=no": 400} {
+		if r := w.ask(w.post("/api/v1/push?"+query, aPush)); r.StatusCode != status || r.outcome() != "none" || !strings.Contains(r.body, "spool") {
+			t.Errorf("%s: got %d %s", query, r.StatusCode, r.body)
+		}
+	}
+	if n := len(w.broker.seen); n != 0 {
+		t.Errorf("%d pushes were forwarded", n)
+	}
+	if r := w.ask(w.post("/api/v1/push?spool=true", aPush)); r.StatusCode != 201 {
+		t.Errorf("spool=true: got %d %s", r.StatusCode, r.body)
+	}
+}
