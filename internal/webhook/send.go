@@ -25,6 +25,8 @@ const (
 	// stopGrace lets running attempts finish at shutdown, so that a restart rarely repeats one.
 	stopGrace     = 2 * time.Second
 	maxRetryAfter = 8 * time.Hour
+	// maxPause bounds a pause without Retry-After, so that one event that always fails cannot hold up the rest for hours.
+	maxPause = 5 * time.Minute
 )
 
 // retryDelays follow the first failed attempt, the second and so on. They add up to a little over a day.
@@ -115,7 +117,24 @@ func (s *Service) deliver(ctx context.Context, d *delivery) error {
 		retryIn += rand.N(retryIn / 10)
 	}
 	s.attempts.WithLabelValues(status).Inc()
+	if pause := pauseAfter(code, header, d.Failures); pause > 0 {
+		if err := s.exec(ctx, "SELECT queengate.pause_webhook($1, $2, $3)", d.Webhook, d.URL, pause); err != nil {
+			return err
+		}
+	}
 	return s.exec(ctx, "SELECT queengate.record_webhook_attempt($1, $2, $3, $4, $5, $6)", d.ID, d.Webhook, d.LeasedUntil, attempt, status, retryIn)
+}
+
+// pauseAfter returns how long a response holds back the whole webhook. It is not positive unless the receiver is overloaded.
+func pauseAfter(code int, header http.Header, failures int) time.Duration {
+	asked := min(retryAfter(header), maxRetryAfter)
+	switch code {
+	case http.StatusTooManyRequests, http.StatusBadGateway, http.StatusGatewayTimeout:
+		return max(asked, min(retryDelays[min(failures, len(retryDelays)-1)], maxPause))
+	case http.StatusServiceUnavailable:
+		return asked
+	}
+	return 0
 }
 
 func (s *Service) post(ctx context.Context, d *delivery) (int, http.Header, error) {

@@ -214,6 +214,43 @@ func TestResponsesThatChangeTheSchedule(t *testing.T) {
 	}
 }
 
+func TestAnOverloadedReceiverPausesItsWholeWebhook(t *testing.T) {
+	w := newWorld(t)
+	for _, tt := range []struct {
+		status, failures int
+		retryAfter, want string // want: seconds of pause
+	}{
+		{429, 0, "120", "120"},
+		{429, len(retryDelays), "99999", "28800"}, // the delivery's last attempt
+		{502, 3, "", "300"},
+		{504, 7, "junk", "300"},
+		{503, 0, "600", "600"},
+		{503, 0, "", ""},
+		{500, 0, "600", ""},
+	} {
+		h := w.hook(w.acme, tt.status, "Retry-After", tt.retryAfter)
+		h.queue(12)
+		w.query("UPDATE queengate.webhook_deliveries SET failures = $1", tt.failures)
+		h.attempt()
+		// The pause begins after the webhook is created and before its lease ends.
+		got := w.query(`SELECT (paused_until - $1::int * interval '1 s' BETWEEN created_at AND leased_until)::text FROM queengate.webhooks`, "0"+tt.want)
+		if paused := tt.want != ""; (w.claim() == nil) != paused || paused && got[0] != "true" {
+			t.Errorf("%+v: paused until %v", tt, w.query("SELECT (paused_until - now())::text FROM queengate.webhooks"))
+		}
+		if tt.want != "" {
+			other := w.hook(w.acme, 204)
+			other.queue(1)
+			other.attempt()
+			other.want("status", "delivered")
+			w.query("SELECT queengate.update_webhook($1, NULL, NULL, true)", h.id)
+			if w.claim() == nil {
+				t.Errorf("%+v: an update did not end the pause", tt)
+			}
+		}
+		w.query("SELECT queengate.delete_webhook(id) FROM queengate.webhooks")
+	}
+}
+
 func TestDeliveryOfAStalledGatewayIsTakenOver(t *testing.T) {
 	h := newWorld(t).hook(nil, 200)
 	h.queue(1)

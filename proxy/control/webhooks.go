@@ -43,7 +43,10 @@ const (
 		(SELECT status FROM queengate.webhook_deliveries WHERE webhook_id = w.id ORDER BY created_at DESC LIMIT 1) AS last_status
 	FROM queengate.webhooks w WHERE (cluster_id = $1 OR cluster_id IS NULL AND $1 IS NULL)`
 
-	selectDeliveries = "SELECT * FROM queengate.webhook_deliveries WHERE webhook_id = $1"
+	selectDeliveries = `SELECT id, type, data, status, attempts, created_at,
+		CASE WHEN status = 'pending' THEN greatest(next_attempt_at, (SELECT w.paused_until FROM queengate.webhooks w WHERE w.id = $1)) END
+			AS next_attempt_at
+	FROM queengate.webhook_deliveries WHERE webhook_id = $1`
 )
 
 // webhookOwner returns the cluster of the request, or nil for the operator's webhooks.

@@ -25,12 +25,13 @@ BEGIN
 END
 $$;
 
--- update_webhook keeps the fields whose argument is NULL.
+-- update_webhook keeps the fields whose argument is NULL. It ends a pause, since the receiver may have been fixed.
 CREATE OR REPLACE FUNCTION queengate.update_webhook(p_id uuid, p_url text, p_events text[], p_active boolean) RETURNS void
 LANGUAGE sql
 SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS $$
-    UPDATE queengate.webhooks SET url = coalesce(p_url, url), events = coalesce(p_events, events), active = coalesce(p_active, active)
+    UPDATE queengate.webhooks SET url = coalesce(p_url, url), events = coalesce(p_events, events), active = coalesce(p_active, active),
+        paused_until = DEFAULT
     WHERE id = p_id;
     SELECT queengate.audit_webhook(p_id, 'webhook_updated');
 $$;
@@ -84,7 +85,7 @@ DECLARE
     v_webhook uuid;
 BEGIN
     SELECT w.id INTO v_webhook FROM queengate.webhooks w
-    WHERE w.active AND w.leased_until <= now()
+    WHERE w.active AND w.leased_until <= now() AND w.paused_until <= now()
         AND w.id IN (SELECT d.webhook_id FROM queengate.webhook_deliveries d WHERE d.next_attempt_at <= now())
     ORDER BY w.leased_until LIMIT 1 FOR NO KEY UPDATE SKIP LOCKED;
     IF NOT FOUND THEN
@@ -98,6 +99,15 @@ BEGIN
     RETURNING d.id, w.id, w.leased_until, w.url, w.cluster_id IS NULL, w.secret,
         CASE WHEN w.previous_until > now() THEN w.previous_secret END, d.failures, d.type, d.created_at, d.data;
 END
+$$;
+
+-- pause_webhook holds back all deliveries of a webhook. Call it before record_webhook_attempt ends the lease. It does
+-- nothing if the URL has changed since the claim.
+CREATE OR REPLACE FUNCTION queengate.pause_webhook(p_webhook uuid, p_url text, p_for interval) RETURNS void
+LANGUAGE sql
+SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$
+    UPDATE queengate.webhooks SET paused_until = greatest(paused_until, now() + p_for) WHERE id = p_webhook AND url = p_url;
 $$;
 
 -- record_webhook_attempt stores the outcome of a claim and ends its lease. It does nothing if another gateway has taken
