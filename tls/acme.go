@@ -114,6 +114,7 @@ func OpenACME(ctx context.Context, log *slog.Logger, pool *pgxpool.Pool, cfg ACM
 // Run follows the database and places the orders that are due, until ctx ends.
 func (a *ACME) Run(ctx context.Context) error {
 	defer a.client.cache.Stop()
+	defer a.client.transport.CloseIdleConnections()
 	var workers sync.WaitGroup
 	defer workers.Wait()
 	workers.Go(func() { a.followRenewalInfo(ctx) })

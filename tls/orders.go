@@ -23,6 +23,9 @@ const (
 	newNameDelay = 3 * time.Second
 
 	firstRetry, maxRetry = time.Minute, 6 * time.Hour
+	// validationRetry is the least delay once half of a name's failed validations are used, which leaves the rest for a
+	// manual retry after the cause is fixed.
+	validationRetry = 20 * time.Minute
 
 	renewalInfoAge  = 6 * time.Hour
 	renewalInfoPoll = 5 * time.Second
@@ -37,6 +40,9 @@ func (a *ACME) due(m *managed, now time.Time) bool {
 	}
 	return !now.Before(m.DueAt)
 }
+
+// renews reports whether the next order replaces a certificate of the same CA.
+func (m *managed) renews(ca string) bool { return m.cert != nil && m.CA == ca }
 
 // priority decides who gets scarce rate-limit tokens; lowest first.
 func (m *managed) priority() int {
@@ -85,7 +91,8 @@ func (a *ACME) startDue(ctx context.Context, start func(*managed)) error {
 	return nil
 }
 
-// claim locks a name and charges the rate limits. It returns nil if another gateway is ordering it or has just done so.
+// claim locks a name and charges the rate limits. It returns nil if another gateway is ordering it or has just done so,
+// or if the CA's limits postpone it.
 func (a *ACME) claim(ctx context.Context, m managed) (claimed *managed, err error) {
 	if locked, err := a.store.TryLock(ctx, m.Name); !locked {
 		return nil, err
@@ -97,6 +104,15 @@ func (a *ACME) claim(ctx context.Context, m managed) (claimed *managed, err erro
 	}()
 	if m.Schedule, err = a.store.Schedule(ctx, m.Name); err != nil || !a.due(&m, time.Now()) {
 		return nil, err
+	}
+	limit, err := a.store.CALimit(ctx, a.cfg.CA, m.Name, m.renews(a.cfg.CA))
+	if err != nil {
+		return nil, err
+	}
+	if limit.Wait > 0 {
+		a.limited.Add(1)
+		a.log.Warn("certificate order delayed by the CA's rate limits", "name", m.Name, "retry_in", limit.Wait.Round(time.Second).String())
+		return nil, a.store.Postpone(ctx, m.Name, m.Cluster, a.cfg.CA, limit.Wait)
 	}
 	if err := a.store.AllowOrder(ctx, m.Tenant, a.cfg.OrdersPerHour, a.cfg.TenantOrdersPerHour); err != nil {
 		return nil, err
@@ -117,12 +133,10 @@ func (a *ACME) unlock(ctx context.Context, name string) {
 func (a *ACME) order(ctx context.Context, m *managed) {
 	defer a.orders.Release(1)
 	defer a.unlock(ctx, m.Name)
-	cert, text, err := a.client.obtain(ctx, m.Subject)
+	cert, text, err := a.client.obtain(ctx, m)
 	if err != nil {
 		if ctx.Err() == nil { // after a shutdown the name stays due for another gateway
-			a.failed.Add(1)
-			err = errors.Join(err, a.store.SaveFailure(ctx, m.Name, publicReason(err), m.retryDelay()))
-			a.log.Warn("certificate order failed; will retry", "name", m.Name, "retry_in", m.retryDelay().String(), "err", err)
+			a.saveFailure(ctx, m, err)
 		}
 		return
 	}
@@ -141,6 +155,19 @@ func (a *ACME) order(ctx context.Context, m *managed) {
 			return
 		}
 	}
+}
+
+// saveFailure schedules the retry of a failed order.
+func (a *ACME) saveFailure(ctx context.Context, m *managed, cause error) {
+	a.failed.Add(1)
+	delay := m.retryDelay()
+	limit, err := a.store.CALimit(ctx, a.cfg.CA, m.Name, m.renews(a.cfg.CA)) // after an error, claim checks it again
+	if limit.FailedValidations >= certstore.MaxFailedValidations/2 {
+		delay = max(delay, validationRetry)
+	}
+	delay = max(delay, limit.Wait)
+	err = errors.Join(cause, err, a.store.SaveFailure(ctx, m.Name, publicReason(cause), delay))
+	a.log.Warn("certificate order failed; will retry", "name", m.Name, "retry_in", delay.Round(time.Second).String(), "err", err)
 }
 
 // retryDelay triples with every failure, but leaves a short-lived certificate several attempts before it expires.

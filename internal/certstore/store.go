@@ -76,10 +76,11 @@ func (s *Store) Reencrypt(ctx context.Context) error {
 	return nil
 }
 
-// Prune deletes what crashed gateways left behind, and expired certificates that no gateway tries to renew.
+// Prune deletes what crashed gateways left behind, CA limits that have run out, and expired certificates that no gateway tries to renew.
 func (s *Store) Prune(ctx context.Context) error {
 	return s.exec(ctx, `
 		WITH locks AS (DELETE FROM queengate.acme_locks WHERE expires_at < now()),
+		limits AS (DELETE FROM queengate.acme_limits WHERE retry_at < now() AND now() - interval '1 hour' > ALL (validations)),
 		challenges AS (
 			DELETE FROM queengate.acme_storage WHERE key LIKE '%/challenge_tokens/%' AND modified_at < now() - interval '1 hour')
 		DELETE FROM queengate.certificates WHERE greatest(not_after, attempted_at) < now() - interval '7 days'`)

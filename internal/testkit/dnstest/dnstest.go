@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/libdns/libdns"
+	"github.com/miekg/dns"
 
 	"github.com/queengate/queengate/internal/dnsname"
 	"github.com/queengate/queengate/internal/rfc2136"
@@ -102,5 +103,24 @@ func (s *Server) AddTXT(t testing.TB, name, value string) {
 	t.Helper()
 	if _, err := s.AppendRecords(t.Context(), "example.", []libdns.Record{libdns.TXT{Name: name + ".", Text: value}}); err != nil {
 		t.Fatal(err)
+	}
+}
+
+// Set replaces all records of each record's name. Records are lines of a zone file, such as "a.example. 300 CNAME b.example.".
+func (s *Server) Set(t testing.TB, records ...string) {
+	t.Helper()
+	update := new(dns.Msg).SetUpdate("example.")
+	for _, text := range records {
+		record, err := dns.NewRR(text)
+		if err != nil {
+			t.Fatal(err)
+		}
+		update.RemoveName([]dns.RR{record})
+		update.Insert([]dns.RR{record})
+	}
+	update.SetTsig("test.", dns.HmacSHA256, 300, time.Now().Unix())
+	client := dns.Client{Net: "tcp", Timeout: time.Minute, TsigSecret: map[string]string{"test.": s.Secret}}
+	if response, _, err := client.Exchange(update, s.Server); err != nil || response.Rcode != dns.RcodeSuccess {
+		t.Fatal(response, err)
 	}
 }
