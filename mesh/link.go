@@ -25,6 +25,7 @@ type link struct {
 	addr   string
 	queue  chan outgoing
 	up     atomic.Bool // connected; frames offered otherwise are dropped, for they would be stale when it is
+	self   atomic.Bool // the address is this node's own, so it needs no frames
 	cancel context.CancelFunc
 }
 
@@ -41,7 +42,9 @@ func (l *link) offer(f outgoing) {
 		default:
 		}
 	}
-	l.m.dropped.Add(1)
+	if !l.self.Load() {
+		l.m.dropped.Add(1)
+	}
 }
 
 // run keeps the link up until ctx ends.
@@ -54,6 +57,7 @@ func (l *link) run(ctx context.Context) {
 		if ctx.Err() != nil {
 			return
 		}
+		l.self.Store(errors.Is(err, errSelf))
 		switch {
 		case errors.Is(err, errSelf):
 			if !rest(ctx, selfRest) {
@@ -100,6 +104,7 @@ func (l *link) serve(ctx context.Context) (peer string, err error) {
 	}
 	l.m.log.Info("mesh peer connected", "peer", peer, "addr", l.addr)
 	defer l.drain()
+	l.self.Store(false)
 	l.up.Store(true) // before it is counted: whoever sees the count may rely on it
 	defer l.up.Store(false)
 	l.m.connectedOut.Add(1)

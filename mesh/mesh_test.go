@@ -45,6 +45,18 @@ func TestEveryNodeHearsEveryOtherOnce(t *testing.T) {
 	}
 }
 
+func TestANodeListedAmongItsPeersCountsNoDrops(t *testing.T) {
+	t.Parallel()
+	ln := listen(t)
+	n := start(t, "n", ln, Config{Secrets: []string{secret}, Peers: []string{ln.Addr().String()}})
+	until(t, "a link to its own address", func() bool { n.mu.Lock(); defer n.mu.Unlock(); return len(n.links) == 1 })
+	until(t, "a broadcast without a drop", func() bool {
+		before := n.Stats().Dropped
+		n.Broadcast(FirstKind, nil)
+		return n.Stats().Dropped == before
+	})
+}
+
 func TestFramesOfOneSenderArriveInOrder(t *testing.T) {
 	t.Parallel()
 	ln := listen(t)
