@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 
-	"github.com/queengate/queengate/internal/datadir"
 	"github.com/queengate/queengate/internal/memory"
 	"github.com/queengate/queengate/internal/obs"
 	"github.com/queengate/queengate/internal/run"
@@ -21,7 +20,7 @@ func runBroker(ctx context.Context, in *invocation) (ended error) {
 		return err
 	}
 	defer flush()
-	keys, err := readPublicKeys(c.Broker.CellKeys, datadir.ParseCellPublicKey)
+	keys, err := c.Broker.cellKeys()
 	if err != nil {
 		return usageError{err}
 	}

@@ -68,7 +68,7 @@ func (c *config) checkKeys(command string) error {
 		_, err = c.certificate(log)
 		errs = append(errs, err)
 	case "broker":
-		_, err := readPublicKeys(c.Broker.CellKeys, datadir.ParseCellPublicKey)
+		_, err := c.Broker.cellKeys()
 		errs = append(errs, err)
 		if cfg := c.Mesh.mesh(); cfg.Enabled() {
 			_, err := mesh.New(log, cfg, command, nil)

@@ -4,6 +4,7 @@ import (
 	"crypto/ed25519"
 	"crypto/x509"
 	"encoding/pem"
+	"errors"
 	"io"
 	"math/big"
 	"os"
@@ -32,6 +33,13 @@ func TestCheckConfigReadsKeys(t *testing.T) {
 	public := save("PUBLIC KEY")(x509.MarshalPKIXPublicKey(key.Public()))
 	cert := save("CERTIFICATE")(x509.CreateCertificate(nil, template, template, key.Public(), key))
 	junk := save("JUNK")(nil, nil)
+	twice := func(name string) string {
+		text, err := os.ReadFile(name)
+		if err = errors.Join(err, os.WriteFile(name+"2", append(text, text[len("\ufeff"):]...), 0o600)); err != nil {
+			t.Fatal(err)
+		}
+		return name + "2"
+	}
 	good := []string{
 		"GATEWAY_CELL_KEY_FILE=" + private, "GATEWAY_JWT_ISSUER=us", "GATEWAY_JWT_KEYS=a=" + public, "BROKER_CELL_KEYS=" + public,
 		"MESH_PEERS=127.0.0.1", "MESH_CERT_FILE=" + cert, "MESH_KEY_FILE=" + private, "MESH_CA_FILE=" + cert,
@@ -43,6 +51,8 @@ func TestCheckConfigReadsKeys(t *testing.T) {
 		{"gateway", "TLS_CERT=" + junk + " TLS_KEY=" + junk, "tls.cert"},
 		{"up", "GATEWAY_JWT_KEYS=a=" + junk, "gateway.jwt_keys"},
 		{"broker", "BROKER_CELL_KEYS=" + junk, "broker.cell_keys"},
+		{"gateway", "GATEWAY_CELL_KEY_FILE=" + twice(private), "several private keys"},
+		{"gateway", "GATEWAY_JWT_KEYS=a=" + twice(public), "one public key"},
 		{"broker", "MESH_CA_FILE=" + junk, "mesh.ca_file"},
 	} {
 		var env []string

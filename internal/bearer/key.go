@@ -52,6 +52,9 @@ func PublicKey(text string) (Key, error) {
 	if block == nil {
 		return Key{}, errors.New("want the PEM of a public key")
 	}
+	if strings.Count(text, "-----BEGIN PUBLIC KEY-----")+strings.Count(text, "-----BEGIN RSA PUBLIC KEY-----") > 1 {
+		return Key{}, errors.New("want the PEM of one public key, not of several")
+	}
 	var pub any
 	var err error
 	switch block.Type {

@@ -1,6 +1,7 @@
 package datadir
 
 import (
+	"bytes"
 	"crypto/ed25519"
 	"crypto/x509"
 	"encoding/pem"
@@ -57,6 +58,9 @@ func ParseCellKey(text []byte) (ed25519.PrivateKey, error) {
 	if block == nil {
 		return nil, errors.New("no PEM block with a private key")
 	}
+	if bytes.Count(text, []byte("-----BEGIN PRIVATE KEY-----")) > 1 {
+		return nil, errors.New("several private keys: want only the one that signs")
+	}
 	parsed, err := x509.ParsePKCS8PrivateKey(block.Bytes)
 	if err != nil {
 		return nil, errors.New("not a PKCS #8 private key") // the parser's error may quote the key
@@ -66,6 +70,25 @@ func ParseCellKey(text []byte) (ed25519.PrivateKey, error) {
 		return nil, fmt.Errorf("a %T, want Ed25519", parsed)
 	}
 	return key, nil
+}
+
+// ParseCellPublicKeys reads every PEM block of a text as ParseCellPublicKey does. A damaged block is an error.
+func ParseCellPublicKeys(text []byte) (keys []ed25519.PublicKey, err error) {
+	// pem.Decode skips a block that it cannot read, so it gets them one by one.
+	const begin = "-----BEGIN "
+	blocks := bytes.Split(text, []byte(begin))[1:]
+	if len(blocks) == 0 {
+		return nil, errors.New("no PEM block with a public key")
+	}
+	for i, block := range blocks {
+		block = bytes.TrimSuffix(block, []byte("\ufeff")) // the byte order mark of an appended file
+		key, err := ParseCellPublicKey(append([]byte(begin), block...))
+		if err != nil {
+			return nil, fmt.Errorf("key %d: %w", i+1, err)
+		}
+		keys = append(keys, key)
+	}
+	return keys, nil
 }
 
 // ParseCellPublicKey reads an Ed25519 public key from PEM (PKIX), as `openssl pkey -pubout` writes it.
