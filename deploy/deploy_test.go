@@ -155,6 +155,9 @@ func (s *settings) checkInvocation(line []string) error {
 	if len(line) == 0 {
 		return errors.New("queengate: no command")
 	}
+	if line[0] == "exec" && len(line) > 2 {
+		line = line[2:]
+	}
 	flags, ok := s.flags[line[0]]
 	if !ok {
 		return fmt.Errorf("queengate has no command %q", line[0])

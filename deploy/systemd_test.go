@@ -69,8 +69,8 @@ func readEnv(t *testing.T, name string) map[string]string {
 
 // parts are the units that serve, with the example files of their environment and the drop-ins they may have.
 var parts = map[string]struct{ examples, dropIns []string }{
-	"broker":  {[]string{"broker.env", "broker-1.env"}, []string{"broker-encryption.conf"}},
-	"gateway": {[]string{"gateway.env", "gateway-acme.env"}, []string{"gateway-redis.conf", "gateway-tls.conf", "gateway-acme.conf"}},
+	"broker":  {[]string{"broker.env", "broker-1.env"}, nil},
+	"gateway": {[]string{"gateway.env", "gateway-acme.env"}, []string{"gateway-tls.conf", "gateway-acme.conf"}},
 }
 
 func TestUnitsRunTheProgramAsItWants(t *testing.T) {
@@ -123,6 +123,9 @@ func checkCredentials(t *testing.T, name string, loads []string, env map[string]
 	var loaded, used []string
 	for _, l := range loads {
 		id, file, _ := strings.Cut(l, ":")
+		if id == "setting" { // the program finds these files by their names
+			continue
+		}
 		if file != "/etc/queengate/keys/"+id {
 			t.Errorf("%s: the credential %s comes from %s", name, id, file)
 		}
@@ -164,7 +167,7 @@ func TestSystemdTakesTheUnits(t *testing.T) {
 	dir := t.TempDir()
 	for _, name := range names {
 		// It wants the program to be there, and an instance to look at.
-		text := strings.ReplaceAll(read(t, name), "/usr/local/bin/queengate", bin)
+		text := strings.ReplaceAll(read(t, name), "ExecStart=queengate", "ExecStart="+bin)
 		copied := filepath.Join(dir, strings.Replace(filepath.Base(name), "@.", "@1.", 1))
 		if err := os.WriteFile(copied, []byte(text), 0o600); err != nil {
 			t.Fatal(err)

@@ -28,6 +28,7 @@ func commands() []command {
 		{"operator-token", "print authorization headers for calling a broker directly", runOperatorToken},
 		{"quarantine", "list or replay the messages that a broker's spool has quarantined", runQuarantine},
 		{"check-config", "check the settings of a command and print them", runCheckConfig},
+		{"exec", "run a command with the settings and secrets of a systemd unit", runExec},
 	}
 }
 
@@ -71,6 +72,9 @@ func status(err error, stderr io.Writer) int {
 	switch {
 	case err == nil, errors.Is(err, errDone), errors.Is(err, flag.ErrHelp):
 		return 0
+	}
+	if code, ok := errors.AsType[exitStatus](err); ok {
+		return int(code)
 	}
 	fmt.Fprintf(stderr, "queengate: %v\n", err)
 	var usage usageError

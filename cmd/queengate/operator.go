@@ -25,7 +25,7 @@ func runOperatorToken(_ context.Context, in *invocation) error {
 	var keyFile, cell, tenant, access string
 	ttl := 10 * time.Minute
 	c, err := in.load(func(fs *flag.FlagSet) {
-		fs.StringVar(&keyFile, "cell-key", "", "`file` with the cell's private key; without one, that of the data folder of `up`")
+		fs.StringVar(&keyFile, "cell-key", "", "`file` with the cell's private key; by default that in the data folder of `up`, or gateway.cell_key")
 		fs.StringVar(&cell, "cell", demoCell, "`slug` of the cell")
 		fs.StringVar(&tenant, "tenant", "", "`id` of the tenant to act as (broker_tenant of bootstrap); omit for cell-wide routes")
 		fs.StringVar(&access, "access", wire.AccessAdmin.String(), "`level`: admin, or internal for the routes that gateways use")
@@ -51,6 +51,9 @@ func runOperatorToken(_ context.Context, in *invocation) error {
 		}
 	}
 	key, err := datadir.CellKey(c.dataDir())
+	if errors.Is(err, os.ErrNotExist) && c.Gateway.CellKey != "" {
+		key, err = datadir.ParseCellKey([]byte(c.Gateway.CellKey.Reveal()))
+	}
 	if keyFile != "" {
 		var text []byte
 		if text, err = textfile.Read(keyFile); err == nil {
@@ -58,7 +61,7 @@ func runOperatorToken(_ context.Context, in *invocation) error {
 		}
 	}
 	if errors.Is(err, os.ErrNotExist) {
-		return usageError{fmt.Errorf("cannot find the cell key: pass --cell-key, or --data with the folder of `up`: %w", err)}
+		return usageError{fmt.Errorf("cannot find the cell key: run this with a gateway's settings, or pass --cell-key, or --data with the folder of `up`: %w", err)}
 	}
 	if err != nil {
 		return usageError{err}

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"os"
 	"slices"
 	"strings"
 
@@ -61,6 +62,7 @@ func (s *Set) Load(command string, args, environ []string, usage io.Writer, extr
 		problems = append(problems, s.fromFile(*file)...)
 	}
 	problems = append(problems, s.fromEnv(env)...)
+	problems = append(problems, s.fromCredentials(env[credentialsVariable])...)
 	for t := range s.of(command) {
 		if v, ok := given[t]; ok {
 			problems = append(problems, t.take(v, "flag --"+t.flag))
@@ -70,6 +72,9 @@ func (s *Set) Load(command string, args, environ []string, usage io.Writer, extr
 		}
 	}
 	if err := errors.Join(problems...); err != nil {
+		if env[credentialsVariable] != "" && errors.Is(err, os.ErrPermission) {
+			err = fmt.Errorf("%w\n%s", err, credentialsHint)
+		}
 		return req, err
 	}
 	for _, c := range s.checks {
