@@ -14,12 +14,12 @@ export RAPID_SEED ?= 1
 export RAPID_CHECKS ?= 30
 # By default every process with the race detector sleeps for a second before it exits.
 export GORACE ?= atexit_sleep_ms=0
-TEST_PROGRAMS := curl jq postgres pgbouncer redis knot
+TEST_PROGRAMS := curl jq postgres pgbouncer redis knot promtool
 WEB := dashboard/web
 NPM := npm --prefix $(WEB) --no-audit --no-fund --no-update-notifier
 ARGS ?=
 
-.PHONY: help build dashboard run install dist cross test test/go test/browser test/race test/e2e compat fuzz bench
+.PHONY: help build dashboard run install dist cross test test/go test/browser test/race test/e2e test/deploy compat fuzz bench
 .PHONY: lint fmt generate baseline verify check rel rel-gateway rel-nightly rel-mutants rel-test need-node browser-setup
 
 help: ## print this help
@@ -53,7 +53,7 @@ run: ## build, then run everything on this machine; ARGS="--http 127.0.0.1:8081"
 install: dashboard ## install queengate and queenctl into GOBIN (default ~/go/bin)
 	go install ./cmd/...
 
-dist: dashboard ## write archives and checksums to dist/; PLATFORMS="linux/amd64 linux/arm64" (default: this machine's)
+dist: dashboard ## write archives, Debian packages and checksums to dist/; PLATFORMS="linux/amd64 linux/arm64" (default: this machine's)
 	scripts/dist.sh $(PLATFORMS)
 
 cross: ## check that both programs compile for macOS and linux/arm64
@@ -92,6 +92,9 @@ test/race: ## the Go tests with the race detector, end-to-end ones included
 test/e2e: ## only the end-to-end tests, with the race detector: the real binary, PostgreSQL and sockets
 	@scripts/need.sh cc $(TEST_PROGRAMS)
 	$(RACE) -timeout 20m ./test/e2e
+
+test/deploy: dist ## the manual's commands on Debian under systemd-nspawn, and the chart with Helm; needs root and micromamba
+	scripts/deploytest.sh $(ARGS)
 
 compat: ## check compatibility with every release
 	@scripts/need.sh postgres redis knot
@@ -134,8 +137,8 @@ bench: ## benchmarks against PostgreSQL, other queues and other proxies; ARGS pa
 
 lint: $(WEB)/node_modules/.all-packages ## vet, staticcheck, tsc, ESLint and Prettier
 	$(NPM) run check
-	go vet -tags compat ./...
-	$(TOOL) staticcheck -tags compat ./...
+	go vet -tags compat,deploy ./...
+	$(TOOL) staticcheck -tags compat,deploy ./...
 	cd deploy/rel && go vet ./... && go tool -modfile=../../tools/go.mod staticcheck ./...
 	cd test/bench/peerload && go vet . && go tool -modfile=../../../tools/go.mod staticcheck .
 

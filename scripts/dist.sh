@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Replaces dist/ with one archive per platform and SHA256SUMS: dist.sh [OS/ARCH...]
+# Replaces dist/ with one archive per platform, a Debian package for each Linux one, and SHA256SUMS: dist.sh [OS/ARCH...]
 # Run it through `make dist`, which builds the dashboard first.
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -14,10 +14,11 @@ for platform in "$@"; do
 	cp -R LICENSE README.md CHANGELOG.md docs "dist/$name/"
 	cp -R deploy/{systemd,helm,prometheus,grafana,patroni} "dist/$name/deploy/"
 	tar -C dist -czf "dist/$name.tar.gz" "$name"
+	[ "${platform%/*}" != linux ] || scripts/deb.sh "dist/$name" "$version" "${platform#*/}" dist
 	rm -r "dist/$name"
 done
 
 cd dist
 checksum=(sha256sum)
 command -v sha256sum >/dev/null || checksum=(shasum -a 256)
-"${checksum[@]}" queengate-*.tar.gz | tee SHA256SUMS
+"${checksum[@]}" queengate* | tee SHA256SUMS

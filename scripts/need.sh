@@ -24,6 +24,8 @@ has() {
 		;;
 	chromium) command -v "${CHROMIUM_BIN:-chromium-headless-shell}" chromium chromium-browser google-chrome >/dev/null ;;
 	pgbouncer) PATH=$PATH:/usr/sbin command -v pgbouncer >/dev/null ;;
+	promtool) command -v promtool >/dev/null ;; # evaluates the alert rules
+	nspawn) for p in systemd-nspawn debootstrap apt-ftparchive ip; do command -v $p >/dev/null || return 1; done ;; # make test/deploy
 	cc) command -v "${CC:-gcc}" >/dev/null ;; # the race detector needs cgo
 	esac
 }
@@ -38,6 +40,8 @@ packages() {
 	knot) echo "knot" ;;
 	node) echo "nodejs npm" ;;
 	chromium) echo "chromium-headless-shell" ;;
+	promtool) echo "prometheus" ;;
+	nspawn) echo "systemd-container debootstrap apt-utils iproute2" ;;
 	cc) echo "gcc libc6-dev" ;;
 	*) echo "need.sh: unknown program $1" >&2 && return 2 ;;
 	esac

@@ -1,0 +1,58 @@
+#!/usr/bin/env bash
+# Prepares what test/deploy needs and runs it; arguments go to `go test`. Run it through `make test/deploy`, which builds dist/ first.
+# It needs root on Debian 12, and micromamba. Downloads are cached in $QUEENGATE_TEST_CACHE; remove that folder to refresh them.
+set -euo pipefail
+cd "$(dirname "$0")/.."
+cache=${QUEENGATE_TEST_CACHE:-/var/cache/queengate-test}
+previous=528cc83
+
+fail() { echo "$1" >&2 && exit 1; }
+[ "$(id -u)" = 0 ] && grep -qx VERSION_CODENAME=bookworm /etc/os-release || fail "The deployment tests need root on Debian 12."
+command -v micromamba >/dev/null || fail "The deployment tests need micromamba, to install Helm, Kubernetes, Compose and PostgreSQL 17 from conda-forge."
+scripts/need.sh nspawn
+mkdir -p "$cache"
+
+# cached NAME COMMAND... runs the command with a new folder as its last argument, unless an earlier run completed it.
+cached() {
+	[ ! -e "$cache/$1.done" ] || return 0
+	echo "preparing $cache/$1" >&2
+	rm -rf --one-file-system "${cache:?}/$1"
+	"${@:2}" "$cache/$1"
+	touch "$cache/$1.done"
+}
+
+debian() {
+	apt-get update -qq
+	# shellcheck disable=SC2016 # apt expands it
+	debootstrap --variant=minbase --include=systemd,dbus,ca-certificates bookworm "$1" \
+		"$(apt-get indextargets --format '$(REPO_URI)' 'Label: Debian' 'Codename: bookworm' | sed -n 1p)" >/dev/null
+	echo 'deb [trusted=yes] file:/opt/test/mirror ./' >"$1/etc/apt/sources.list"
+}
+
+# The test machines have no network, so apt finds the manual's packages in a folder.
+mirror() {
+	mkdir -p "$1/partial"
+	apt-get update -qq
+	apt-get install -y -qq --download-only --no-install-recommends -o Dir::State::status="$cache/debian/var/lib/dpkg/status" \
+		-o Dir::State::extended_states=/dev/null -o Dir::Cache::archives="$1" postgresql curl jq
+	(cd "$1" && apt-ftparchive packages . >Packages)
+}
+
+conda() { micromamba create -y -q -c conda-forge "${@:1:$#-1}" -p "${!#}"; }
+
+release() {
+	mkdir "$1"
+	git archive $previous | tar -x -C "$1"
+	VERSION=$previous "$1/scripts/dist.sh"
+}
+
+cached debian debian
+cached mirror mirror
+cached kubernetes conda kubernetes-helm kubernetes-server kubernetes-client etcd docker-compose
+cached postgresql-17 conda postgresql=17
+cached $previous release
+CGO_ENABLED=0 go -C tools build -trimpath -o "$cache/" github.com/letsencrypt/pebble/v2/cmd/pebble
+
+export QUEENGATE_TEST_CACHE=$cache QUEENGATE_TEST_PREVIOUS=$cache/$previous PATH=$PATH:$cache/kubernetes/bin
+go test -tags deploy -count=1 -timeout 40m -parallel 2 -v ./test/deploy "$@"
+[ $# -gt 0 ] || go test -count=1 -run '^TestHelmRendersTheSame$' ./deploy

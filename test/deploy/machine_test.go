@@ -1,0 +1,92 @@
+//go:build deploy
+
+package deploy
+
+import (
+	"bytes"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+)
+
+var (
+	cache    = os.Getenv("QUEENGATE_TEST_CACHE")
+	previous = os.Getenv("QUEENGATE_TEST_PREVIOUS") // the previous release's source tree, with its dist/
+)
+
+// machine is an empty Debian 12 with its own systemd. Its network has only a loopback interface.
+type machine struct {
+	root string
+	init string // process id of its systemd
+}
+
+// boot starts a machine that has the package in root's home folder, and Pebble in the place of Let's Encrypt.
+func boot(t *testing.T) *machine {
+	t.Helper()
+	if cache == "" {
+		t.Fatal("run make test/deploy")
+	}
+	root, err := os.MkdirTemp(cache, "machine-")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { os.RemoveAll(root) })
+	onHost(t, `cp -a --reflink=auto $CACHE/debian/. $ROOT
+		cp dist/queengate_*_$(dpkg --print-architecture).deb $ROOT/root/
+		cp test/deploy/testdata/*.sh $ROOT/opt/`, "CACHE="+cache, "ROOT="+root)
+
+	nspawn := exec.Command("systemd-nspawn", "--quiet", "--boot", "--private-network", "--register=no", "--keep-unit", "--console=pipe",
+		"--link-journal=no", "--directory="+root, "--bind-ro="+cache+":/opt/test", "--bind-ro="+cache+"/postgresql-17")
+	var console bytes.Buffer
+	nspawn.Stdout, nspawn.Stderr, nspawn.SysProcAttr = &console, &console, &syscall.SysProcAttr{Pdeathsig: syscall.SIGTERM}
+	if err := nspawn.Start(); err != nil {
+		t.Fatal(err)
+	}
+	m := &machine{root: root}
+	t.Cleanup(func() {
+		if t.Failed() && m.init != "" {
+			journal, _ := m.command("journalctl", "--no-pager", "-n", "80", "-o", "cat").CombinedOutput()
+			t.Logf("journal:\n%s", journal)
+		}
+		nspawn.Process.Signal(syscall.SIGTERM)
+		if err := nspawn.Wait(); t.Failed() {
+			t.Logf("systemd-nspawn: %v\n%s", err, &console)
+		}
+	})
+	eventually(t, "systemd to start", func() bool {
+		children, _ := os.ReadFile(fmt.Sprintf("/proc/%d/task/%[1]d/children", nspawn.Process.Pid))
+		m.init = strings.TrimSpace(string(children))
+		if name, _ := os.ReadFile(filepath.Join("/proc", m.init, "comm")); string(name) != "systemd\n" {
+			return false
+		}
+		return m.command("systemctl", "is-system-running", "--wait").Run() == nil
+	})
+	m.run(t, "bash -e /opt/pebble.sh")
+	return m
+}
+
+func (m *machine) command(args ...string) *exec.Cmd {
+	cmd := exec.Command("nsenter", append([]string{"--all", "--target=" + m.init, "--wdns=/root"}, args...)...)
+	cmd.Env = []string{"HOME=/root", "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "DEBIAN_FRONTEND=noninteractive"}
+	return cmd
+}
+
+// run runs the scripts in one shell of root, with the functions of testdata/checks.sh.
+func (m *machine) run(t *testing.T, scripts ...string) string {
+	t.Helper()
+	return runScript(t, m.command("bash"), ". /opt/checks.sh\n"+strings.Join(scripts, "\n"))
+}
+
+func eventually(t *testing.T, what string, done func() bool) {
+	t.Helper()
+	for deadline := time.Now().Add(3 * time.Minute); !done(); time.Sleep(200 * time.Millisecond) {
+		if time.Now().After(deadline) {
+			t.Fatalf("timed out waiting for %s", what)
+		}
+	}
+}

@@ -1,0 +1,23 @@
+# What the tests check between the manual's commands. ~/key holds the key of the cluster acme.
+
+# api PATH ARGUMENTS... calls the cluster once the gateway is ready. It does not retry, so that a refusal fails the test.
+api() {
+	curl -fs --retry 60 --retry-delay 1 --retry-all-errors -o /dev/null http://127.0.0.1:9090/readyz
+	curl -sS --fail-with-body "https://acme.mq.example.com/api/v1/$1" -H "Authorization: Bearer $(<~/key)" "${@:2}"
+}
+
+# push TEXT stores a message in the queue checks.
+push() { api push --json '{"items": [{"queue": "checks", "payload": "'"$1"'"}]}' | grep '"queued"'; }
+
+# messages TEXT... checks that the queue holds exactly these messages.
+messages() {
+	local got
+	got=$(api "pop/queue/checks?consumerGroup=g$RANDOM$RANDOM&subscriptionMode=all&batch=100&wait=true&timeout=20000" | jq -r '[.messages[].data] | join(" ")')
+	[ "$got" = "$*" ] || { echo "the queue holds '$got', want '$*'" && return 1; }
+}
+
+# settings prints a checksum of every key and setting.
+settings() { find /etc/queengate /etc/systemd/system/queengate-* -type f -exec sha256sum {} + | sort; }
+
+# must_fail COMMAND... is "! COMMAND" that set -e notices.
+must_fail() { if "$@"; then echo "succeeded: $*" && return 1; fi; }
