@@ -67,6 +67,11 @@ func (g *Gateway) judgeHead(rh *fasthttp.RequestHeader, c *clientConn) *wire.Err
 	if e = entitle(snap, &ex.principal, cluster, ex.route); e != nil {
 		return e
 	}
+	if ex.head.conditional {
+		if e = ex.route.CheckConditionHeaders(); e != nil {
+			return e
+		}
+	}
 	if ex.dashboardRead() {
 		return ex.load.dashboard.take(ex.principal.User, ex.start)
 	}

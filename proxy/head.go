@@ -18,6 +18,7 @@ type head struct {
 	gzip          bool // Content-Encoding
 	badEncoding   bool // any other Content-Encoding, or gzip twice
 	hasAct        bool
+	conditional   bool // If-Match, If-None-Match or If-Unmodified-Since
 	framed        bool // declares a body: Content-Length above 0, or chunked
 }
 
@@ -71,6 +72,9 @@ func (w headWalls) scanHead(raw []byte, http11 bool) (head, *wire.Error) {
 		name, value := line[:colon], trimBlanks(line[colon+1:])
 		if bytes.IndexByte(value, '\r') >= 0 || bytes.IndexByte(value, 0) >= 0 {
 			return h, malformed("a header value is malformed")
+		}
+		if name[0]|0x20 == 'i' && (isName(name, "if-match") || isName(name, "if-none-match") || isName(name, "if-unmodified-since")) {
+			h.conditional = true
 		}
 		switch len(name) {
 		case len("Host"):

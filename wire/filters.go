@@ -27,6 +27,9 @@ func (r *Route) CheckFilters(query, body []byte) error {
 	if kvPathKind(r.Op) != "" {
 		return checkKVFilters(r.Op, query, body)
 	}
+	if r.Op == OpKV || r.Op == OpLocks {
+		return checkKVQuery(query)
+	}
 	if !r.Destructive() {
 		return nil
 	}

@@ -62,6 +62,8 @@ func asKVError(err error) error {
 type kvFields struct {
 	raw [kvFieldCount][]byte
 	err *Error
+
+	unknown, unknownCondition bool // see noteUnknown
 }
 
 // scan consumes an object. Values may nest as deep as the payload of a push, wherever the object stands.
@@ -71,6 +73,7 @@ func (f *kvFields) scan(s *scanner) error {
 		i := slices.Index(kvKeys.names, string(key))
 		switch {
 		case i < 0:
+			f.noteUnknown(s, key)
 			return errUnknownKey
 		case f.raw[i] != nil:
 			return bad("duplicate key %q", key)

@@ -46,6 +46,9 @@ func (s *scanner) kvRequest(limits kvLimits, read func(*kvFields) KVOp) (ops []K
 	var keys seen
 	err = s.object(kvRequestKeys, 1, func(key []byte) (err error) {
 		if string(key) != "operations" {
+			if conditionLike.Match(key) {
+				return errStrayCondition()
+			}
 			return errUnknownKey
 		}
 		if err = keys.add(0, "operations"); err == nil {
@@ -248,6 +251,7 @@ func (f *kvFields) keyOperation(kind KVKind, ns, key string) KVOp {
 			f.fail("kv_bad_ttl", "check writes nothing and takes no expiry")
 		}
 	}
+	f.refuseUnreadConditions(kind)
 	return op
 }
 
@@ -257,6 +261,7 @@ func (f *kvFields) lockOperation() KVOp {
 	case KVGet:
 		op.Kind, op.Limit = LockHolders, MaxLockPermits
 	case LockAcquire:
+		f.refuseUnreadConditions(op.Kind)
 		if f.has(kvLimit) {
 			op.Limit = int(f.integer(kvLimit, "kv_bad_body", 1, MaxLockPermits))
 		}

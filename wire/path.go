@@ -99,7 +99,7 @@ func Match(method string, path []byte) (*Route, Params, error) {
 		}
 		for _, r := range p.routes {
 			if r.Method == method {
-				params, err := p.params(segs[:n])
+				params, err := p.params(segs[:n], kvPathKind(r.Op) != "")
 				if err != nil && kvPathKind(r.Op) != "" {
 					err = kvInvalid("kv_bad_key", "%s", AsError(err).Detail)
 				}
@@ -175,7 +175,8 @@ func (p *pattern) matches(segs [][]byte) bool {
 	return true
 }
 
-func (p *pattern) params(segs [][]byte) (Params, error) {
+// params decodes the parameters of a path. The key of a KV route may hold any text, as it may in a body.
+func (p *pattern) params(segs [][]byte, kv bool) (Params, error) {
 	var out Params
 	k := 0
 	for i, want := range p.segments {
@@ -189,7 +190,7 @@ func (p *pattern) params(segs [][]byte) (Params, error) {
 		if len(v) > p.limits[k] {
 			return out, Errorf(InvalidRequest, "a name in the path is longer than %d bytes", p.limits[k])
 		}
-		if hasControl(v) {
+		if hasControl(v) && !kv {
 			return out, Errorf(InvalidRequest, "control characters are not allowed in a name")
 		}
 		out[k] = v
