@@ -39,6 +39,10 @@ type Options struct {
 	Timeout time.Duration
 
 	Retry Retry
+
+	// WaitOut, if set, is called instead of sleeping when Retry allows another attempt after a 429. It waits for pause and
+	// returns true, or returns false to end the call with the refusal. Concurrent calls of the client call it concurrently.
+	WaitOut func(ctx context.Context, refusal *Error, pause time.Duration) bool
 }
 
 // Client talks to one cluster with one key. It is safe for concurrent use.
@@ -49,6 +53,7 @@ type Client struct {
 	host      string
 	timeout   time.Duration
 	retry     Retry
+	waitOut   func(context.Context, *Error, time.Duration) bool
 }
 
 // New returns a client. It sends nothing yet; the error names the option that is wrong.
@@ -56,7 +61,7 @@ func New(o Options) (*Client, error) {
 	if len(o.URLs) == 0 {
 		return nil, errors.New("client: URLs is empty")
 	}
-	c := &Client{key: o.Key, host: o.Host, timeout: o.Timeout, retry: o.Retry.withDefaults()}
+	c := &Client{key: o.Key, host: o.Host, timeout: o.Timeout, retry: o.Retry.withDefaults(), waitOut: o.WaitOut}
 	if c.timeout <= 0 {
 		c.timeout = 30 * time.Second
 	}
@@ -149,6 +154,12 @@ func (c *Client) do(ctx context.Context, k *call) (*reply, error) {
 			}
 			if pause = spread(e.RetryAfter); e.RetryAfter == 0 {
 				pause = c.retry.pause(refusals)
+			}
+			if c.waitOut != nil {
+				if !c.waitOut(ctx, e, pause) {
+					return nil, e
+				}
+				continue
 			}
 		case e.Temporary():
 			other := c.endpoints.failed(at)

@@ -53,11 +53,15 @@ func TestInvalidPlanFileChangesNothing(t *testing.T) {
 		"{code: b, limits: {max_queues: [1]}}":              "line 3: max_queues",
 		"{code: b, limits: {max_queues: 1, max_queues: 2}}": "already defined",
 		"{code: b, limits: {max_retained_bytes: 20G}}":      `line 3: max_retained_bytes: "20G"`,
-		"{code: B}":                       "lower-case",
-		"{code: b, cell_class: Shared}":   "not one of shared, dedicated",
-		"{code: b, modes: {msgs: shadw}}": "modes.msgs",
-		"{name: b}":                       "has no code",
-		"{code: " + c.cluster + "}":       "defined twice",
+		"{code: b, features: {kv: }}":                       "line 3: kv has no value",
+		"{code: b, active: }":                               "line 3: active has no value",
+		"{code: b, cell_class: ''}":                         "line 3: cell_class has no value",
+		"{code: b, limits: }":                               "line 3: limits has no value",
+		"{code: B}":                                         "lower-case",
+		"{code: b, cell_class: Shared}":                     "not one of shared, dedicated",
+		"{code: b, modes: {msgs: shadw}}":                   "modes.msgs",
+		"{name: b}":                                         "has no code",
+		"{code: " + c.cluster + "}":                         "defined twice",
 	} {
 		c.with("plans:\n- code: "+c.cluster+"\n- "+plan).fails(want, "plans", "apply", "-f", "-")
 	}

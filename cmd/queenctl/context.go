@@ -4,74 +4,12 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
-	"maps"
 	"os"
 	"path/filepath"
-	"slices"
-	"strings"
 
 	"github.com/spf13/cobra"
-
-	"github.com/queengate/queengate/internal/datadir"
 )
-
-// config is the file of saved contexts.
-type config struct {
-	Current  string            `yaml:"current,omitempty"`
-	Contexts map[string]target `yaml:"contexts"`
-
-	path string
-}
-
-func (a *app) loadConfig() (*config, error) {
-	path := cmp.Or(a.configFile, a.getenv("QUEENCTL_CONFIG"))
-	if path == "" {
-		dir, err := os.UserConfigDir()
-		if err != nil {
-			return nil, fmt.Errorf("cannot locate saved contexts, set QUEENCTL_CONFIG: %w", err)
-		}
-		path = filepath.Join(dir, "queenctl", "config.yaml")
-	}
-	text, err := a.readDocument(path)
-	if err != nil && !errors.Is(err, os.ErrNotExist) {
-		return nil, err
-	}
-	documents, err := decodeYAML[config](text)
-	if err != nil {
-		return nil, fmt.Errorf("%s: %w", path, err)
-	}
-	if len(documents) > 1 {
-		return nil, fmt.Errorf("%s: want one YAML document, found %d", path, len(documents))
-	}
-	cfg := &config{Contexts: map[string]target{}, path: path}
-	for _, saved := range documents {
-		cfg.Current = saved.Current
-		maps.Copy(cfg.Contexts, saved.Contexts)
-	}
-	return cfg, nil
-}
-
-func (c *config) save() error {
-	text, err := encodeYAML(c)
-	if err != nil {
-		return err
-	}
-	if err := os.MkdirAll(filepath.Dir(c.path), 0o700); err != nil {
-		return err
-	}
-	return datadir.WriteFile(c.path, text, 0o600)
-}
-
-func (c *config) names() []string { return slices.Sorted(maps.Keys(c.Contexts)) }
-
-func (c *config) require(name string) error {
-	if _, ok := c.Contexts[name]; !ok {
-		return fmt.Errorf("%s has no context %q; it has: %s", c.path, name, cmp.Or(strings.Join(c.names(), ", "), "none"))
-	}
-	return nil
-}
 
 // contextSummary is a context without its secrets.
 type contextSummary struct {
@@ -96,14 +34,15 @@ func (a *app) contextNames(context.Context) ([]string, error) {
 }
 
 func (a *app) contextCommand() *cobra.Command {
-	importCmd := command(a.loadConfig, "import FILE [NAME]", "Create a context from the credentials.json of 'queengate up' and use it", a.importContext)
+	self := func() (*app, error) { return a, nil }
+	importCmd := command(self, "import FILE [NAME]", "Create a context from the credentials.json of 'queengate up' and use it", importContext)
 	importCmd.ValidArgsFunction = nil // complete file names
 	cmd := group("context", "Save addresses and keys under a name",
 		importCmd,
 		command(a.loadConfig, "list", "List the contexts", a.listContexts),
-		command(a.loadConfig, "set NAME", "Save --url, --key, --operator-key, --admin-url and --ca-file in a context", a.setContext, a.contextNames),
-		command(a.loadConfig, "use NAME", "Make a context the current one", a.useContext, a.contextNames),
-		command(a.loadConfig, "delete NAME", "Delete a context", a.deleteContext, a.contextNames),
+		command(self, "set NAME", "Save --url, --key, --operator-key, --admin-url and --ca-file in a context", setContext, a.contextNames),
+		command(self, "use NAME", "Make a context the current one", useContext, a.contextNames),
+		command(self, "delete NAME", "Delete a context", deleteContext, a.contextNames),
 	)
 	cmd.Aliases = []string{"contexts"}
 	return cmd
@@ -122,7 +61,7 @@ func (a *app) listContexts(_ context.Context, cfg *config, _ []string) error {
 	})
 }
 
-func (a *app) importContext(_ context.Context, cfg *config, args []string) error {
+func importContext(_ context.Context, a *app, args []string) error {
 	path := args[0]
 	if info, err := os.Stat(path); err == nil && info.IsDir() {
 		path = filepath.Join(path, "credentials.json")
@@ -148,48 +87,82 @@ func (a *app) importContext(_ context.Context, cfg *config, args []string) error
 	if t.URL == "" || t.Key == "" {
 		return fmt.Errorf("%s lacks gateway_url or api_key: use the credentials.json that 'queengate up' writes", path)
 	}
-	cfg.Current = cmp.Or(optional(args, 1), "local")
-	return a.saveContext(cfg, cfg.Current, a.override(t))
-}
-
-func (a *app) setContext(_ context.Context, cfg *config, args []string) error {
-	cfg.Current = cmp.Or(cfg.Current, args[0])
-	return a.saveContext(cfg, args[0], a.override(cfg.Contexts[args[0]]))
-}
-
-func (a *app) useContext(_ context.Context, cfg *config, args []string) error {
-	if err := cfg.require(args[0]); err != nil {
-		return err
-	}
-	cfg.Current = args[0]
-	return a.saveContext(cfg, args[0], cfg.Contexts[args[0]])
-}
-
-func (a *app) saveContext(cfg *config, name string, t target) error {
-	err := t.validate()
-	if err == nil && t.CAFile != "" {
-		t.CAFile, err = filepath.Abs(t.CAFile)
-	}
+	t, name := t.with(a.overrides), cmp.Or(optional(args, 1), "local")
+	cfg, err := a.loadConfig()
 	if err != nil {
 		return err
 	}
-	cfg.Contexts[name] = t
-	if err := cfg.save(); err != nil {
+	if old, exists := cfg.Contexts[name]; exists && old.contradicts(t) {
+		if err := a.confirm(fmt.Sprintf("replace the context %s, which holds the keys of %s", name, cfg.summary(name).URL), name); err != nil {
+			return err
+		}
+	}
+	return a.saveContext(name, func(cfg *config) error {
+		cfg.Current = name
+		return cfg.put(name, t)
+	})
+}
+
+// setContext saves the flags. Variables may have been exported for another purpose, so they count only for a new context,
+// or when no flag says what to change.
+func setContext(_ context.Context, a *app, args []string) error {
+	name, env, hasFlags := args[0], a.fromEnvironment(), a.overrides != target{}
+	return a.saveContext(name, func(cfg *config) error {
+		cfg.Current = cmp.Or(cfg.Current, name)
+		t, exists := cfg.Contexts[name]
+		t = t.with(a.overrides)
+		switch contradiction := t.contradicts(env); {
+		case contradiction && !hasFlags:
+			return fmt.Errorf("the context %s is for another server than %s: say what to change with flags", name, env.variables())
+		case !contradiction && (!exists || !hasFlags):
+			t = t.with(env).with(a.overrides)
+		case env != target{}:
+			a.notef("Only the flags were saved, not %s.", env.variables())
+		}
+		return cfg.put(name, t)
+	})
+}
+
+func useContext(_ context.Context, a *app, args []string) error {
+	return a.saveContext(args[0], func(cfg *config) error {
+		cfg.Current = args[0]
+		return cfg.require(args[0])
+	})
+}
+
+func (c *config) put(name string, t target) error {
+	err := t.validate()
+	if err == nil && t.CAFile != c.Contexts[name].CAFile && t.CAFile != "" {
+		t.CAFile, err = filepath.Abs(t.CAFile)
+	}
+	c.Contexts[name] = t
+	return err
+}
+
+func (a *app) saveContext(name string, change func(*config) error) error {
+	cfg, err := a.editConfig(change)
+	if err != nil {
 		return err
+	}
+	if env := a.fromEnvironment(); cfg.Contexts[cfg.Current].contradicts(env) {
+		a.notef("Commands without --context still use %s.", env.variables())
+	} else if other := a.getenv("QUEENCTL_CONTEXT"); other != "" && other != cfg.Current {
+		a.notef("Commands without --context still use %s, which QUEENCTL_CONTEXT names.", other)
 	}
 	return a.printf(cfg.summary(name), "Saved %s. The current context is %s.", cfg.path, cfg.Current)
 }
 
-func (a *app) deleteContext(_ context.Context, cfg *config, args []string) error {
+func deleteContext(_ context.Context, a *app, args []string) error {
 	name := args[0]
-	if err := cfg.require(name); err != nil {
+	_, err := a.editConfig(func(cfg *config) error {
+		err := cfg.require(name)
+		delete(cfg.Contexts, name)
+		if cfg.Current == name {
+			cfg.Current = ""
+		}
 		return err
-	}
-	delete(cfg.Contexts, name)
-	if cfg.Current == name {
-		cfg.Current = ""
-	}
-	if err := cfg.save(); err != nil {
+	})
+	if err != nil {
 		return err
 	}
 	return a.printDeleted("context", name)

@@ -10,11 +10,13 @@ import (
 	"io"
 	"iter"
 	"maps"
+	"regexp"
 	"strings"
 	"unicode/utf8"
 
 	"github.com/queengate/queengate/client"
 	"github.com/queengate/queengate/internal/parse"
+	"github.com/queengate/queengate/wire"
 )
 
 const maxLineBytes = 32 << 20
@@ -96,7 +98,35 @@ func (f *messageFormat) parse(text []byte) (item client.Item, err error) {
 	if f.idField != "" && err == nil {
 		item.TransactionID, err = fieldText(payload, f.idField)
 	}
-	return item, err
+	if err != nil {
+		return item, err
+	}
+	return item, checkItem(item, payload)
+}
+
+// bytePosition counts from the start of a request, which means nothing in a line.
+var bytePosition = regexp.MustCompile(` at position \d+| of item 0|items\[0\]:? ?`)
+
+// checkItem applies the server's own rules for a pushed message, except those of the plan.
+func checkItem(item client.Item, payload json.RawMessage) error {
+	fields := map[string]any{"queue": item.Queue, "payload": payload}
+	if item.Partition != "" {
+		fields["partition"] = item.Partition
+	}
+	if item.TransactionID != "" {
+		fields["transactionId"] = item.TransactionID
+	}
+	if item.Headers != nil && len(*item.Headers) > 0 {
+		fields["headers"] = *item.Headers
+	}
+	body, err := json.Marshal(map[string]any{"items": []any{fields}})
+	if err != nil {
+		return err
+	}
+	if err := wire.ScanPush(body, func(int, wire.PushItem) error { return nil }); err != nil {
+		return errors.New(bytePosition.ReplaceAllString(wire.AsError(err).Detail, ""))
+	}
+	return nil
 }
 
 // fieldText returns the string or number at a dotted path.

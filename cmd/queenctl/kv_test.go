@@ -26,6 +26,11 @@ func TestKVCommands(t *testing.T) {
 	c.fails("not found", "kv", "get", "app", "a/b")
 }
 
+func TestANegativeArgumentIsExplained(t *testing.T) {
+	t.Parallel()
+	offlineCLI(t).fails("-5 was read as a flag", "kv", "put", "n", "k", "-5", "--forever")
+}
+
 func TestLockCommands(t *testing.T) {
 	t.Parallel()
 	c := newCLI(t)

@@ -9,7 +9,9 @@ import (
 	"io"
 	"os"
 	"os/signal"
+	"regexp"
 	"slices"
+	"sync"
 	"syscall"
 
 	"github.com/spf13/cobra"
@@ -42,6 +44,9 @@ type app struct {
 	contextName string
 	overrides   target
 	json, yes   bool
+
+	targetNote  sync.Once
+	stopWaiting <-chan struct{} // if set, closing it ends the waits for rate limits
 }
 
 // run executes a command line and returns the exit status.
@@ -79,6 +84,7 @@ func (a *app) rootCommand() *cobra.Command {
 		SilenceErrors: true,
 		SilenceUsage:  true,
 	}
+	root.SetFlagErrorFunc(explainNegativeArgument)
 	root.SetOut(a.stdout)
 	root.SetErr(a.stderr)
 	f := root.PersistentFlags()
@@ -118,6 +124,15 @@ func (a *app) rootCommand() *cobra.Command {
 	)
 	root.AddCommand(a.contextCommand(), a.statusCommand())
 	return root
+}
+
+var negativeArgument = regexp.MustCompile(`^unknown shorthand flag: '[\d.]' in (\S+)`)
+
+func explainNegativeArgument(_ *cobra.Command, err error) error {
+	if m := negativeArgument.FindStringSubmatch(err.Error()); m != nil {
+		return fmt.Errorf("%s was read as a flag: to pass it as an argument, write the flags first, then --, then the arguments", m[1])
+	}
+	return err
 }
 
 // clearable are the flags for which an empty value means "remove the setting".

@@ -64,6 +64,12 @@ func TestPushChecksAFileBeforeSendingAnything(t *testing.T) {
 	} {
 		c.fails("line 151: "+want, "push", "orders", "--id-field", "n", "-f", c.file("\ufeff"+numbered(150)+line))
 	}
+	for line, want := range map[string]string{`{"n":1,"text":"cut \ud83d"}`: "surrogate", `{"n":"a\nb"}`: "control characters", `{"n":".."}`: "must not be"} {
+		_, stderr, _ := c.run("push", "orders", "--partition-field", "n", "-f", c.file(numbered(150)+line))
+		if !strings.Contains(stderr, "line 151: ") || !strings.Contains(stderr, want) || strings.Contains(stderr, "position") {
+			t.Errorf("%s: got %s", line, stderr)
+		}
+	}
 	c.with(numbered(2)).fails("--id-field", "push", "orders", "--id", "same")
 	c.with(`{"payload":1,"partiton":"a"}`).fails("partiton", "push", "orders", "--envelope")
 	c.prints("[]", "queues", "list", "--json")

@@ -76,6 +76,13 @@ func parsePlans(text []byte) ([]planSpec, error) {
 	if err != nil {
 		return nil, err
 	}
+	nodes, err := decodeYAML[yaml.Node](text)
+	for i := 0; err == nil && i < len(nodes); i++ {
+		err = rejectEmptyValues(&nodes[i], "")
+	}
+	if err != nil {
+		return nil, err
+	}
 	var specs []planSpec
 	for _, document := range documents {
 		for _, s := range document.Plans {
@@ -100,6 +107,30 @@ func parsePlans(text []byte) ([]planSpec, error) {
 		return nil, errors.New("no plans found: want a list under 'plans:', as 'queenctl plans export' writes")
 	}
 	return specs, nil
+}
+
+// rejectEmptyValues refuses a setting without a value, which would silently get its default. key is the one that holds n.
+func rejectEmptyValues(n *yaml.Node, key string) error {
+	for i, child := range n.Content {
+		name := key
+		if n.Kind == yaml.MappingNode {
+			if i%2 == 0 {
+				continue
+			}
+			name = n.Content[i-1].Value
+		}
+		value := cmp.Or(child.Alias, child)
+		switch {
+		case value.Kind == yaml.ScalarNode && (value.Tag == "!!null" || strings.TrimSpace(value.Value) == ""):
+			return fmt.Errorf("line %d: %s has no value: give it one, or remove the line to get the default", child.Line, name)
+		case name == "limits": // parseLimit has checked them, and null means "not set"
+		default:
+			if err := rejectEmptyValues(child, name); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
 }
 
 // checkKeywords applies the rules that package wire declares, so that diff finds a typo and apply does not stop halfway.

@@ -104,6 +104,7 @@ func (p *pusher) pushFile(ctx context.Context, path string) error {
 	defer bar.stop()
 	ctx, stop := interruptible(ctx)
 	defer stop()
+	p.app.stopWaiting = ctx.Done()
 	if err := p.stream(ctx, p.format.lines(input, p.nextLine), bar); err != nil {
 		return fmt.Errorf("%w; %s pushed, continue with --from-line %d", err, count(p.totals.sum(), "message"), p.nextLine)
 	}
@@ -183,7 +184,8 @@ func (p *pusher) nextBatch(ctx context.Context, messages <-chan inputMessage) (b
 }
 
 // send pushes messages. It halves the batch size when the server rejects a whole batch as too large or invalid, which
-// either fits the plan or isolates the offending line.
+// either fits the plan or isolates the offending line. When ctx ends, the request in flight still finishes, so that
+// nextLine is exact.
 func (p *pusher) send(ctx context.Context, messages []inputMessage) error {
 	for len(messages) > 0 {
 		items := make([]client.Item, min(len(messages), p.batchSize))
@@ -191,8 +193,14 @@ func (p *pusher) send(ctx context.Context, messages []inputMessage) error {
 			items[i] = messages[i].Item
 		}
 		p.nextLine = messages[0].line
-		results, err := p.client.Push(ctx, items...)
+		if ctx.Err() != nil {
+			return context.Cause(ctx)
+		}
+		results, err := p.client.Push(context.WithoutCancel(ctx), items...)
 		if refusal, ok := errors.AsType[*client.Error](err); ok && refusal.Outcome == wire.OutcomeNone {
+			if ctx.Err() != nil {
+				return context.Cause(ctx)
+			}
 			if len(items) == 1 || refusal.Status != http.StatusRequestEntityTooLarge && refusal.Status != http.StatusBadRequest {
 				return err
 			}

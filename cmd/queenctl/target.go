@@ -46,13 +46,43 @@ func (t *target) settings() []setting {
 	}
 }
 
-// override returns t with the global flags and the environment applied.
-func (a *app) override(t target) target {
-	flags := a.overrides.settings()
+// with returns t with the fields that are set in overrides replaced.
+func (t target) with(overrides target) target {
+	given := overrides.settings()
 	for i, s := range t.settings() {
-		*s.value = strings.TrimSpace(cmp.Or(*flags[i].value, a.getenv(s.variable()), *s.value))
+		*s.value = strings.TrimSpace(cmp.Or(*given[i].value, *s.value))
 	}
 	return t
+}
+
+func (a *app) fromEnvironment() (t target) {
+	for _, s := range t.settings() {
+		*s.value = strings.TrimSpace(a.getenv(s.variable()))
+	}
+	return t
+}
+
+// variables lists the environment variables of the fields that are set.
+func (t target) variables() string {
+	var names []string
+	for _, s := range t.settings() {
+		if *s.value != "" {
+			names = append(names, s.variable())
+		}
+	}
+	return strings.Join(names, ", ")
+}
+
+func (t target) hasAddress() bool { return t.URL != "" || t.AdminURL != "" }
+
+// contradicts reports whether both targets have addresses, and these do not show that they mean the same service.
+func (t target) contradicts(other target) bool {
+	same := func(a, b string) bool {
+		return a != "" && strings.EqualFold(strings.TrimSuffix(a, "/"), strings.TrimSuffix(b, "/"))
+	}
+	differ := func(a, b string) bool { return a != "" && b != "" && !same(a, b) }
+	shared := same(t.URL, other.URL) || same(cmp.Or(t.AdminURL, t.URL), cmp.Or(other.AdminURL, other.URL))
+	return t.hasAddress() && other.hasAddress() && (!shared || differ(t.URL, other.URL) || differ(t.AdminURL, other.AdminURL))
 }
 
 func (t *target) validate() error {
@@ -71,23 +101,43 @@ func (t *target) validate() error {
 	return nil
 }
 
-// target resolves flags, environment and context, in that order of precedence.
+// target resolves flags, environment and context, in that order of precedence. But a variable never sends a command to
+// another server than the one that the command line names.
 func (a *app) target() (target, error) {
-	t, name := a.override(target{}), cmp.Or(a.contextName, a.getenv("QUEENCTL_CONTEXT"))
+	flags, env := a.overrides, a.fromEnvironment()
+	name := cmp.Or(a.contextName, a.getenv("QUEENCTL_CONTEXT"))
+	var saved target
 	// An explicit address bypasses the current context, whose keys must not be sent to another server by accident.
-	if name != "" || t.URL == "" && t.AdminURL == "" {
+	if name != "" || !env.with(flags).hasAddress() {
 		cfg, err := a.loadConfig()
 		if err != nil {
-			return t, err
+			return target{}, err
 		}
 		if name = cmp.Or(name, cfg.Current); name != "" {
 			if err := cfg.require(name); err != nil {
-				return t, err
+				return target{}, err
 			}
-			t = a.override(cfg.Contexts[name])
+			saved = cfg.Contexts[name]
 		}
 	}
+	if saved.with(flags).contradicts(env) && a.contextName != "" {
+		a.noteOnce("Ignoring %s, set for another server than --context %s.", env.variables(), name)
+		env = target{}
+	} else if saved.contradicts(env) && !flags.hasAddress() {
+		return target{}, fmt.Errorf("QUEENCTL_CONTEXT names another server than %s: unset one of them, or pass --context", env.variables())
+	}
+	t := saved.with(env)
+	if a.contextName == "" && flags.AdminURL == "" && t.AdminURL != "" && t.contradicts(flags) {
+		a.noteOnce("Ignoring the admin API at %s (QUEENCTL_ADMIN_URL or QUEENCTL_CONTEXT), because --url names another server.", t.AdminURL)
+		t.AdminURL = ""
+	}
+	t = t.with(flags)
 	return t, t.validate()
+}
+
+// noteOnce is notef for target, which a command may call several times.
+func (a *app) noteOnce(format string, args ...any) {
+	a.targetNote.Do(func() { a.notef(format, args...) })
 }
 
 // newTransport returns a transport that, like curl and browsers, treats <cluster>.localhost as localhost (RFC 6761).
@@ -132,8 +182,7 @@ func (a *app) data() (*client.Client, error) {
 	if t.URL == "" || t.Key == "" && t.OperatorKey != "" {
 		return nil, errors.New("this command needs --url and a cluster's API key (--key); 'queenctl keys create' makes one")
 	}
-	// Rate limits are waited out for as long as they last, so that a large push runs at the speed of the plan.
-	return client.New(client.Options{URLs: []string{t.URL}, Key: t.Key, HTTPClient: h, Retry: client.Retry{Refusals: -1}})
+	return client.New(client.Options{URLs: []string{t.URL}, Key: t.Key, HTTPClient: h, Retry: client.Retry{Refusals: -1}, WaitOut: a.waitOut()})
 }
 
 // admin returns the client for the admin API.
