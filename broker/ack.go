@@ -176,7 +176,7 @@ func (b *Broker) extend(x *httpapi.Exchange) error {
 	key, parts := b.leases.Get(id, x.Caller.Tenant)
 	var renewed int
 	var expires time.Time
-	ctx, cancel := httpapi.DBContext()
+	ctx, cancel := x.DBContext()
 	defer cancel()
 	span := x.Span.Child("extend", tracing.Client)
 	if parts != nil {

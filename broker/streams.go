@@ -31,11 +31,6 @@ func (b *Broker) commitCycle(x *httpapi.Exchange, c *store.Cycle, items []wire.T
 			return v, nil, err
 		}
 	}
-	if !b.transactions.Enter(x.Caller.Tenant, 0, httpapi.DBTimeout, nil) {
-		return v, nil, wire.Errorf(wire.BrokerOverloaded, "too many transactions and stream cycles are waiting")
-	}
-	defer b.transactions.Leave()
-
 	sinks := newTransaction(b, x, &wire.Transaction{Pushes: items}).batch
 	all := slices.Clone(sinks.groups)
 	offsets := make(map[*pushGroup]int64, len(all))
@@ -77,7 +72,7 @@ func (b *Broker) tryCycle(c *store.Cycle, sinks *pushBatch) (v store.CycleVerdic
 		return v, err
 	}
 	err = sinks.commitWith(func(segments []store.Segment) ([]store.PushVerdict, error) {
-		ctx, cancel := httpapi.DBContext()
+		ctx, cancel := b.resources.DBContext(c.Source.Tenant)
 		defer cancel()
 		c.Pushes = segments
 		span := sinks.span.Child("stream cycle", tracing.Client)

@@ -86,7 +86,7 @@ func (s *Store) Configure(ctx context.Context, tenant uuid.UUID, req *wire.Confi
 	counts.Unbounded = Unbounded{} // judged below, with the options that the request gives
 	// The transaction commits, so it is not cancelled half-way.
 	ctx = context.WithoutCancel(ctx)
-	err := pg.Tx(ctx, s.pool, func(tx pgx.Tx) error {
+	err := s.inTx(ctx, "configure", func(tx pgx.Tx) error {
 		created, err := provisionOn(ctx, tx, tenant, []Pair{{req.Queue, wire.DefaultPartition}}, counts)
 		if err != nil {
 			return err

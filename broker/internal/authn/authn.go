@@ -3,11 +3,8 @@ package authn
 
 import (
 	"crypto/ed25519"
-	"errors"
-	"fmt"
 	"time"
 
-	"github.com/golang-jwt/jwt/v5"
 	"github.com/google/uuid"
 	"github.com/valyala/fasthttp"
 
@@ -143,12 +140,7 @@ func (v *Verifier) token(h *fasthttp.RequestHeader, now time.Time) (wire.CellCla
 	token := string(credential)
 	c, err := wire.VerifyCell(v.cfg.Keys, v.cfg.Cell, token, now)
 	if err != nil {
-		e := wire.Wrap(wire.Unauthorized, err)
-		// Claims are checked after the signature, so only a holder of a gateway's key learns the cell's name.
-		if errors.Is(err, jwt.ErrTokenInvalidAudience) {
-			e.Detail = fmt.Sprintf("the token is for another cell: broker.cell is %q; set it to the slug under which the cell is registered", v.cfg.Cell)
-		}
-		return wire.CellClaims{}, e
+		return wire.CellClaims{}, wire.Wrap(wire.Unauthorized, err)
 	}
 	v.cache.Put(token, c.Expires, c)
 	v.weights.Set(c.Tenant, weightOf(&c))
