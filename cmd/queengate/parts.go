@@ -350,23 +350,3 @@ func (c *config) warn(log *slog.Logger) {
 		log.Warn("ignoring a Queen variable that has no effect here", "variable", v.Name, "instead", v.Instead)
 	}
 }
-
-// readPublicKeys reads the files with the gateways' public keys, by key id.
-func readPublicKeys(files []string, parse func([]byte) (ed25519.PublicKey, error)) (map[string]ed25519.PublicKey, error) {
-	keys := map[string]ed25519.PublicKey{}
-	var errs []error
-	for _, name := range files {
-		text, err := textfile.Read(name)
-		if err != nil {
-			errs = append(errs, fmt.Errorf("broker.cell_keys: %w", err))
-			continue
-		}
-		key, err := parse(text)
-		if err != nil {
-			errs = append(errs, fmt.Errorf("broker.cell_keys: %s: %w", name, err))
-			continue
-		}
-		keys[wire.KeyID(key)] = key
-	}
-	return keys, errors.Join(errs...)
-}
