@@ -123,6 +123,7 @@ func (b *Broker) Serving(context.Context) (fact string, err error) {
 
 // livez answers 200 as long as the process serves.
 func (b *Broker) livez(x *httpapi.Exchange) error {
+	x.Ctx.Response.Header.Set(wire.HeaderSpoolOption, "true")
 	if b.offerMultiplexing(x.Ctx) {
 		return nil
 	}

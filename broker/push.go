@@ -49,9 +49,7 @@ func (p *pushBatch) run(x *httpapi.Exchange) error {
 			return err
 		}
 	}
-	if p.diverts(x.Begin) {
-		p.spool(x.Begin)
-	} else if err := p.store(x.Begin); err != nil {
+	if err := p.storeOrSpool(x); err != nil {
 		return err
 	}
 	results, refusal := p.results()
@@ -67,14 +65,14 @@ func (p *pushBatch) run(x *httpapi.Exchange) error {
 	return nil
 }
 
-// store offers the batch to the database, and to the spool what the database could not take.
-func (p *pushBatch) store(now time.Time) error {
+// store offers the batch to the database, and to the spool what the database could not take, if that is allowed.
+func (p *pushBatch) store(now time.Time, spools bool) error {
 	err := p.resolve(p.groups)
 	if err == nil {
 		p.submit(p.groups)
 		p.repeat()
 	}
-	if p.b.spooled.disk == nil {
+	if p.b.spooled.disk == nil || !spools {
 		return err
 	}
 	away := spoolable(err)

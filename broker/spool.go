@@ -9,6 +9,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/queengate/queengate/broker/fuse"
+	"github.com/queengate/queengate/broker/internal/httpapi"
 	"github.com/queengate/queengate/broker/internal/payload"
 	"github.com/queengate/queengate/broker/seal"
 	"github.com/queengate/queengate/broker/store"
@@ -127,6 +128,28 @@ func (b *Broker) giveBack() {
 	if b.spooled.disk != nil {
 		b.fuser.GiveBack(errUnanswered)
 	}
+}
+
+// storeOrSpool gives every item a verdict. With spool=false it refuses what it would otherwise write to the spool.
+func (p *pushBatch) storeOrSpool(x *httpapi.Exchange) error {
+	spools, err := wire.SpoolAllowed(x.Ctx.URI().QueryString())
+	switch {
+	case err != nil:
+		return err
+	case !p.diverts(x.Begin):
+		return p.store(x.Begin, spools)
+	case spools:
+		p.spool(x.Begin)
+		return nil
+	}
+	if err := p.b.pushesOpen(x.Begin); err != nil {
+		return err
+	}
+	e := &wire.Error{Code: wire.DatabaseUnavailable, RetryAfter: time.Second, Outcome: wire.OutcomeNone}
+	if !p.b.databaseLost() {
+		e.Detail = "earlier messages of a partition are still in the spool, and spool=false forbids queueing behind them"
+	}
+	return e
 }
 
 // diverts reports that a push goes to the spool without asking the database: the operator has stopped pushes, the

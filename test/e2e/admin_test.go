@@ -249,6 +249,7 @@ func TestAdminPlacementAndBrokers(t *testing.T) {
 	queues.awaitPush(201)
 	op.want(200, "PUT /cells/local/maintenance", `{"push":true}`).has(`{"push":true,"pop":false}`)
 	queues.pushOne(201).has(`[{"status":"buffered"}]`)
+	queues.want(503, "POST /api/v1/push?spool=false", `{"items":[{"queue":"q","payload":1}]}`).has(`{"code":"maintenance","outcome":"none"}`)
 	op.get("/cells/local/brokers").has(`{"items":[{"state":"ready","spool_pending":1}]}`)
 	op.want(200, "PUT /cells/local/maintenance", `{"push":false,"pop":true}`).has(`{"push":false,"pop":true}`)
 	op.get("/audit?limit=1").has(`{"items":[{"action":"cell_maintenance_set","meta":{"pop":true}}]}`)

@@ -1,0 +1,67 @@
+package broker
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/queengate/queengate/broker/store"
+	"github.com/queengate/queengate/internal/spool"
+	"github.com/queengate/queengate/internal/testkit/pgtest"
+	"github.com/queengate/queengate/migrations"
+)
+
+const pushUnspooled = "/api/v1/push?spool=false"
+
+// refusedUnspooled expects a 503 whose body has all of the texts.
+func (w *world) refusedUnspooled(txn string, texts ...string) {
+	w.t.Helper()
+	a := w.do("POST", pushUnspooled, items(item("q", "a", txn)))
+	for _, text := range texts {
+		if a.status != 503 || !strings.Contains(string(a.body), text) {
+			w.t.Errorf("%s: got %d %s, want 503 with %s", txn, a.status, a.body, text)
+		}
+	}
+}
+
+func TestSpoolFalseRefusesWhatWouldBeBuffered(t *testing.T) {
+	t.Parallel()
+	w, cable, _ := spooling(t, nil)
+	const none = `"outcome":"none"`
+	w.do("POST", pushUnspooled, items(item("q", "a", "1"))).want(t, 201)
+	for _, query := range []string{"spool=0", "spool=", "spool", "spool=false&spool=true"} {
+		w.do("POST", "/api/v1/push?"+query, items(item("q", "a", query))).want(t, 400)
+	}
+	hold(t, w.b.spooled, func() { w.refusedUnspooled("behind the spool", none, "still in the spool") })
+
+	w.do("POST", "/api/v1/system/maintenance", `{"enabled":true}`).want(t, 200)
+	w.refusedUnspooled("maintenance", none, `"maintenance"`)
+	w.do("POST", "/api/v1/system/maintenance", `{"enabled":false}`).want(t, 200)
+
+	cable.pull()
+	w.refusedUnspooled("start of the outage", "database_unavailable")
+	w.until("the outage to be noticed", w.b.databaseLost)
+	w.refusedUnspooled("outage", none, "database_unavailable")
+	if n := w.b.spooled.messages(); n != 0 {
+		t.Errorf("%d messages are in the spool", n)
+	}
+	cable.plugIn()
+	w.until("direct pushes", func() bool { return w.do("POST", pushUnspooled, items(item("q", "a", "2"))).status == 201 })
+	if d := cmp.Diff([]string{"1", "2"}, w.all("q", "a")); d != "" {
+		t.Error(d)
+	}
+}
+
+func TestSpoolFalseReportsAnUnknownOutcome(t *testing.T) {
+	t.Parallel()
+	pool := pgtest.New(t, migrations.Broker)
+	db := &forgetful{Store: store.New(pool)}
+	w := serveWith(t, pool, Deps{Store: db, Spool: openSpool(t, spool.Config{Dir: t.TempDir()})}, nil)
+	db.lost.Store(1)
+	w.refusedUnspooled("1", `"outcome":"unknown"`)
+	w.do("POST", pushUnspooled, items(item("q", "a", "1"), item("q", "a", "2"))).want(t, 201)
+	if d := cmp.Diff([]string{"1", "2"}, w.all("q", "a")); d != "" {
+		t.Error(d)
+	}
+}
