@@ -250,6 +250,50 @@ func TestOnlyExpiredLeasesCountTowardsMaxDeliveries(t *testing.T) {
 	}
 }
 
+func TestAConflatingGroupCountsEachNewestMessageAnew(t *testing.T) {
+	t.Parallel()
+	w := setup(t, nil)
+	w.do("POST", "/api/v1/configure", `{"queue":"q","options":{"retryLimit":1,"maxDeliveries":2}}`).want(t, 200)
+	const path = "q?consumerGroup=g&subscriptionMode=all&conflation=true"
+	next := func(id string, attempt int) message {
+		t.Helper()
+		m := only(t, w.pop(path))
+		if m.TransactionID != id || m.DeliveryAttempt != attempt {
+			t.Fatalf("got %s in attempt %d, want %s in attempt %d", m.TransactionID, m.DeliveryAttempt, id, attempt)
+		}
+		return m
+	}
+	w.one("q", "old")
+	w.ack("failed", "g", next("old", 1))
+	next("old", 2)
+	w.expireLeases()
+	w.one("q", "new")
+	w.ack("failed", "g", next("new", 1))
+	for attempt := 2; attempt <= 3; attempt++ {
+		next("new", attempt)
+		w.expireLeases()
+	}
+	if got, dead := w.pop(path), w.deadLetterIDs(); len(got.Messages) != 0 || !slices.Equal(dead, []string{"new"}) {
+		t.Errorf("got %v, dead letters %v", txns(got), dead)
+	}
+}
+
+func TestAMissingKeyIsNeitherAnAttemptNorACrash(t *testing.T) {
+	t.Parallel()
+	w := setup(t, with(testKey(t, 1)))
+	w.do("POST", "/api/v1/configure", `{"queue":"q","options":{"maxDeliveries":1,"encryptionEnabled":true}}`).want(t, 200)
+	w.one("q", "m")
+	keyless := serve(t, w.pool, nil)
+	keyless.do("GET", "/api/v1/pop/queue/q?leaseSeconds=1", "").refused(t, wire.EncryptionKeyMissing)
+	if m := only(t, w.pop("q?wait=true&timeout=25000")); m.DeliveryAttempt != 1 {
+		t.Errorf("attempt %d, want 1", m.DeliveryAttempt)
+	}
+	a := keyless.do("POST", "/api/v1/push", `{"items":[{"queue":"q","payload":1},{"queue":"open","payload":2}]}`).want(t, 201)
+	if items := decode[[]struct{ Code wire.Code }](t, a); items[0].Code != wire.EncryptionKeyMissing || items[1].Code != "" {
+		t.Errorf("codes of a partly failed push: %s", a.body)
+	}
+}
+
 func TestRefusalsHaveACode(t *testing.T) {
 	t.Parallel()
 	w := setup(t, nil)

@@ -99,6 +99,36 @@ func TestEngineServesEveryFeature(t *testing.T) {
 	}
 }
 
+func TestEngineDelaysRetriesAndReportsCodes(t *testing.T) {
+	dsn := pgtest.DSN(t, migrations.Broker)
+	checkLeaks(t)
+	ctx, c := t.Context(), start(t, engine.Config{DSN: dsn, SkipMigrations: true}).Client()
+	const delay = 200 * time.Millisecond
+	options := client.QueueOptions{RetryBackoff: new(time.Hour), RetryBackoffMax: new(2 * time.Hour), MaxDeliveries: new(5)}
+	if o := must(c.Configure(ctx, "q", options, wire.ConfigureMerge)); o.RetryBackoffMs != 3_600_000 || o.RetryBackoffMaxMs != 7_200_000 || o.MaxDeliveries != 5 {
+		t.Errorf("options %+v", o)
+	}
+	must(c.Push(ctx, client.Item{Queue: "q", Payload: 1}))
+	first, begin := must(c.Pop(ctx, "q", waiting)), time.Now()
+	nack := client.Settlement{Message: &first[0], Status: client.Failed, Delay: delay}
+	must(c.Settle(ctx, nack))
+	second := must(c.Pop(ctx, "q", waiting))
+	if len(second) != 1 || second[0].DeliveryAttempt != 2 || time.Since(begin) < delay {
+		t.Fatalf("got %+v after %s", second, time.Since(begin))
+	}
+	if results, _ := c.Settle(ctx, nack); results[0].Code != wire.InvalidLease {
+		t.Errorf("an ack under the old lease: %+v", results)
+	}
+	_, err := c.Transaction().Settle(nack).Commit(ctx)
+	if e, ok := errors.AsType[*client.TransactionError](err); !ok || e.Code != wire.InvalidLease {
+		t.Errorf("a transaction under the old lease: %v", err)
+	}
+	must(0, c.Nack(ctx, "down", second...))
+	if got := must(c.Pop(ctx, "q", client.PopOptions{})); len(got) != 0 {
+		t.Error("the message came back during its backoff")
+	}
+}
+
 func TestCloseEndsWaitingPopsAndFreesTheSpool(t *testing.T) {
 	cfg := engine.Config{DSN: pgtest.DSN(t, migrations.Broker), SpoolDir: t.TempDir(), Listener: listen()}
 	checkLeaks(t)
