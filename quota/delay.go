@@ -1,6 +1,7 @@
 package quota
 
 import (
+	"math/rand/v2"
 	"slices"
 	"time"
 
@@ -32,16 +33,17 @@ func (d *decision) delay(l *ledger, t ticket, refusing limitID) *Delay {
 		return nil
 	}
 	left := d.ask.DelayUntil.Sub(d.now)
-	t.Rank, t.Copy, t.From, t.To = rankDelayed, false, d.t, d.t+int64(left)
+	t.Rank, t.Repeated, t.From, t.To, t.Last = rankDelayed, false, d.t, d.t+int64(left), d.t
 	if delay == nil {
-		if _, queued := d.turn(&t); queued > left || len(w.delays) >= maxDelayed {
+		if _, queued, _ := d.turn(&t); queued > left || len(w.delays) >= maxDelayed {
 			return nil
 		}
-		delay = &Delay{ledger: l, cluster: d.c.ID, done: make(chan struct{})}
+		d.releaseTicket()
+		delay = &Delay{ledger: l, cluster: d.c.ID, ticket: ticket{ID: rand.Uint64() | 1}, done: make(chan struct{})}
 		w.delays = append(w.delays, delay)
 		d.ask.Delay = delay
 	}
-	if t.Rates != delay.ticket.Rates {
+	if t.ID = delay.ticket.ID; t.Rates != delay.ticket.Rates {
 		delay.ticket = t
 		w.put(t)
 	}

@@ -94,6 +94,7 @@ func (w *waitlist) takeUpdate(now int64) []byte {
 	for i := range w.unsent {
 		w.unsent[i].From -= now
 		w.unsent[i].To -= now
+		w.unsent[i].Last -= now
 	}
 	update, _ := binary.Append(nil, binary.LittleEndian, w.unsentUsage) // fixed-size values cannot fail
 	update, _ = binary.Append(update, binary.LittleEndian, w.unsent)
@@ -114,6 +115,7 @@ func (w *waitlist) applyUpdate(update []byte, sent, now int64) {
 		if n, err = binary.Decode(update, binary.LittleEndian, &t); err == nil {
 			t.From += sent
 			t.To += sent
+			t.Last += sent
 			w.apply(t)
 		}
 	}

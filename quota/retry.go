@@ -1,8 +1,6 @@
 package quota
 
 import (
-	"cmp"
-	"math/rand/v2"
 	"slices"
 	"time"
 
@@ -21,6 +19,10 @@ const (
 	// lateAllowance is extra time, as a share of its cost, for an earlier request that is too large to share the bucket
 	// with the next: the bucket starts to fill for the next only when that one has come.
 	lateAllowance = 0.3
+
+	// unprovenWait bounds how long a request waits behind clients that were refused once and may never come back. It is just
+	// under a whole second because Retry-After rounds up.
+	unprovenWait = 2900 * time.Millisecond
 
 	// retryHorizon bounds how long other tickets make a returning client wait; promiseSeconds does for a first refusal.
 	retryHorizon = 5 * time.Minute
@@ -85,19 +87,15 @@ func (g *Gate) enlist(c *plans.Cluster, a *Ask, head bool, report *Report, err *
 	}
 }
 
-func newTicketID() uint64 { return rand.Uint64() | 1 }
-
 // nextTicket returns the ticket of the current request after one more refusal, without its times.
 func (d *decision) nextTicket(refusing limitID) ticket {
 	t := d.position.ticket
-	t.ID, t.Copy = cmp.Or(t.ID, newTicketID()), d.position.hasCopies()
-	if t.Rank != rankDelayed {
-		t.Arrived = d.now.UnixNano()
+	if t.Rank == rankDelayed {
+		t = ticket{Arrived: t.Arrived, Amounts: t.Amounts}
 	} else {
-		t.Rank = rankNew
+		t.Arrived = d.now.UnixNano()
 	}
-	t.Rank = min(t.Rank+1, rankLast)
-	t.Request, t.Key = d.ask.Fingerprint, d.keyTag()
+	t.ID, t.Key, t.Rank = d.ask.Fingerprint, d.keyTag(), min(t.Rank+1, rankLast)
 	for i := range limitRates {
 		t.Amounts[i] = max(t.Amounts[i], limit.Units(d.ask.amount(i)))
 	}
@@ -111,8 +109,9 @@ func (d *decision) nextTicket(refusing limitID) ticket {
 	return t
 }
 
-// turn returns how long the buckets need for the current request alone, and after all tickets of at least its rank.
-func (d *decision) turn(own *ticket) (alone, queued time.Duration) {
+// turn returns how long the buckets need for the current request alone, and after all tickets of at least its rank,
+// and how long they take to refill what it costs.
+func (d *decision) turn(own *ticket) (alone, queued, refill time.Duration) {
 	w := d.acc.waitlist
 	for i := range limitRates {
 		b, need := d.enforced(i)
@@ -121,55 +120,67 @@ func (d *decision) turn(own *ticket) (alone, queued time.Duration) {
 		}
 		b.Refill(d.t)
 		need -= d.position.reserved[i]
-		var ahead float64
-		if own.Copy && own.Rank >= rankReturned {
-			ahead = float64(b.Capacity-need) / 2 // a margin, since other retries may take its tokens
-		}
+		var ahead, unproven float64
 		for j := range w.tickets {
-			// A first refusal that is due may be this very request, retried with another body.
 			t := &w.tickets[j]
-			if !d.competes(t, i) || t.Rank < own.Rank && !own.Copy || t.Rank == rankRefused && !t.Copy && d.t >= t.From {
+			if !d.competes(t, i) || t.Rank < own.Rank {
+				continue
+			}
+			if t.Rank == rankRefused {
+				unproven += d.cost(t, i)
 				continue
 			}
 			ahead += d.cost(t, i)
-			if own.Rank == rankLast && !own.Copy && int64(d.cost(t, i))+need > b.Capacity {
+			if own.Rank == rankLast && int64(d.cost(t, i))+need > b.Capacity {
 				ahead += lateAllowance * d.cost(t, i)
 			}
 		}
+		ahead += min(unproven, float64(b.Rate)*unprovenWait.Seconds())
 		missing := need - b.Level
 		alone = max(alone, b.UntilGrown(missing))
 		if own.Rates&d.rateBit(i) != 0 {
 			queued = max(queued, b.UntilGrown(missing+int64(min(ahead, maxShared))))
+			refill = max(refill, b.UntilGrown(int64(min(d.cost(own, i), maxShared))))
 		}
 	}
-	return alone, max(alone, queued)
+	return alone, max(alone, queued), refill
 }
 
 // scheduleRetry stores t and returns when its request should be retried; listed is false when the waitlist is full.
 // share is the part of their rates at which the buckets refill.
 func (d *decision) scheduleRetry(t ticket, share float64) (wait time.Duration, listed bool) {
 	w := d.acc.waitlist
-	if d.ask.Delay != nil {
-		t.ID = newTicketID() // EndDelay removes the old one
-	}
-	if t.Rank == rankRefused && (len(w.tickets)-len(w.delays) >= maxRetryTickets || d.position.copies >= 2*floodCopies) {
+	held := d.position.ticket
+	if held.ID != t.ID && w.full() {
 		return 0, false
 	}
-	alone, queued := d.turn(&t)
+	early := held.ID == t.ID && d.t < held.From
+	if early {
+		t = held // it keeps its place, and gains no rank
+		t.Repeated = true
+	}
+	alone, queued, refill := d.turn(&t)
 	horizon := retryHorizon
-	if t.Rank == rankRefused || t.Copy {
+	if t.Rank == rankRefused {
 		horizon = limit.PromiseSeconds * time.Second
 	}
 	if t.Rank >= rankUrgent {
 		share *= 1 - retryJitter // it has no attempts to spare for coming early
 	}
 	wait = scale(alone+(queued-alone)%horizon, 1/share)
-	wait = (max(wait, time.Millisecond) + time.Microsecond - 1).Truncate(time.Microsecond)
-	header := (wait + time.Second - 1).Truncate(time.Second)
-	t.From, t.To = d.t+int64(scale(wait, 1-retryJitter)), d.t+int64(scale(header, 1+retryJitter)+retryTransit)
+	wait = roundUp(max(wait, time.Millisecond), time.Microsecond)
+	if !early {
+		t.From, t.To = d.t+int64(scale(wait, 1-retryJitter)), d.t+int64(scale(roundUp(wait, time.Second), 1+retryJitter)+retryTransit)
+	}
+	if behind := time.Duration(t.Last-d.t) + refill; t.Repeated && behind > wait {
+		wait = roundUp(wait+(behind-wait)%(limit.PromiseSeconds*time.Second), time.Microsecond)
+	}
+	t.Last = d.t + int64(wait)
 	w.put(t)
 	return wait, true
 }
+
+func roundUp(d, unit time.Duration) time.Duration { return (d + unit - 1).Truncate(unit) }
 
 // scale multiplies a duration, saturating far below an overflow.
 func scale(d time.Duration, by float64) time.Duration {
@@ -178,12 +189,16 @@ func scale(d time.Duration, by float64) time.Duration {
 
 // redeem takes an admitted request off the waitlist.
 func (d *decision) redeem(a *Admission) {
-	w, t := d.acc.waitlist, d.position.ticket
-	w.use(messageUsage{Pushed: float64(a.taken[limitMessages])}, d.t)
-	switch {
-	case d.position.hasCopies() && d.t >= w.floodsUntil:
-		// The client's next request will look like a retry of one of the copies, and must not take that one's ticket.
-		w.put(ticket{ID: cmp.Or(t.ID, newTicketID()), Request: d.ask.Fingerprint, Rank: rankNew, From: d.t, To: d.t + int64(retryTransit)})
+	d.acc.waitlist.use(messageUsage{Pushed: float64(a.taken[limitMessages])}, d.t)
+	d.releaseTicket()
+}
+
+// releaseTicket gives up the place of the current request.
+func (d *decision) releaseTicket() {
+	switch w, t := d.acc.waitlist, d.position.ticket; {
+	case t.Repeated: // identical requests may still be waiting
+		t.Rank, t.From, t.To = rankNew, d.t, d.t+int64(retryTransit)
+		w.put(t)
 	case t.ID != 0:
 		w.put(ticket{ID: t.ID, Rank: rankRemoved})
 	}

@@ -17,9 +17,6 @@ const (
 	maxRetryTickets = 1024   // per cluster; further refusals get a Retry-After but no priority
 	maxDelayed      = 10_000 // per cluster; further requests are refused
 
-	// floodCopies is how many tickets for identical requests mark a client that does not wait as told.
-	floodCopies = 64
-
 	// waitlistLinger is how long a ticket stays valid after it was due, and how long an empty waitlist is kept.
 	waitlistLinger = 5 * limit.Second
 
@@ -28,10 +25,10 @@ const (
 	maxFanOut   = 8
 )
 
-// Ranks of tickets. Up to rankUrgent, the rank is the number of times that the request was refused.
+// Ranks of tickets. Up to rankUrgent, the rank counts refusals; an attempt that comes too early does not count.
 const (
-	rankNew      = 0 // stands for the next request of a client whose requests are identical: that one is no retry
-	rankRefused  = 1
+	rankNew      = 0 // no priority
+	rankRefused  = 1 // the client may never come back, so no tokens are reserved for it
 	rankReturned = 2 // the client has shown that it retries, so tokens are reserved for it
 	rankUrgent   = 3
 	rankLast     = 4
@@ -39,17 +36,18 @@ const (
 	rankRemoved  = 6 // only in updates for other gateways
 )
 
-// ticket is the place of one request. Its fields are exported for encoding/binary, by which gateways exchange it.
+// ticket is the place of one request. Identical requests share it, so sending more often gains nothing. Its fields are
+// exported for encoding/binary, by which gateways exchange it.
 type ticket struct {
-	ID       uint64
-	Request  uint64            // Ask.Fingerprint
+	ID       uint64            // Ask.Fingerprint; random for a delayed request
 	Key      uint64            // of the API key, if that has limits of its own
 	Arrived  int64             // Unix nanoseconds; only orders tickets, the same way on every gateway
 	From, To int64             // when the request is expected back, on the gate's clock
+	Last     int64             // when the last of the identical requests was told to come back
 	Amounts  [limitRates]int64 // needed of each rate, in millionths
 	Rates    rateSet
 	Rank     uint8
-	Copy     bool // other tickets have the same Request, so a retry may be matched with the wrong one
+	Repeated bool // identical requests come from several clients, or from one that does not wait
 }
 
 // rateSet has a bit for each rate that a request waits for. Acks have bits of their own, since they may go into debt
@@ -63,20 +61,16 @@ func (d *decision) rateBit(i limitID) rateSet {
 	return 1 << i
 }
 
-// before reports whether t has priority over other.
+// before reports whether t arrived before other.
 func (t *ticket) before(other *ticket) bool {
-	if t.Rank != other.Rank {
-		return t.Rank > other.Rank
-	}
 	return t.Arrived < other.Arrived || t.Arrived == other.Arrived && t.ID < other.ID
 }
 
 // waitlist is guarded by its ledger's mutex.
 type waitlist struct {
-	tickets     []ticket // sorted by From
-	delays      []*Delay // of this gateway, in arrival order
-	keepUntil   int64
-	floodsUntil int64 // tickets for identical requests are ignored until then
+	tickets   []ticket // sorted by From
+	delays    []*Delay // of this gateway, in arrival order
+	keepUntil int64
 
 	recent   messageUsage // decays with usageMemory
 	recentAt int64
@@ -93,7 +87,7 @@ type messageUsage struct{ Pushed, Delivered float64 }
 // openWaitlist returns the account's waitlist, creating it if needed.
 func (acc *account) openWaitlist(now int64) *waitlist {
 	if acc.waitlist == nil {
-		acc.waitlist = &waitlist{keepUntil: now, floodsUntil: now, recentAt: now}
+		acc.waitlist = &waitlist{keepUntil: now, recentAt: now}
 	}
 	acc.waitlist.keepUntil = max(acc.waitlist.keepUntil, now+waitlistLinger)
 	return acc.waitlist
@@ -105,8 +99,12 @@ func (acc *account) pruneWaitlist(now int64) {
 	if w == nil {
 		return
 	}
+	linger := waitlistLinger
+	if w.full() {
+		linger = 0
+	}
 	for i := len(w.tickets) - 1; i >= 0; i-- {
-		if t := &w.tickets[i]; now > t.To+waitlistLinger || now > t.To && t.Rank == rankNew {
+		if t := &w.tickets[i]; now > max(t.To, t.Last)+linger {
 			w.tickets = slices.Delete(w.tickets, i, i+1)
 		}
 	}
@@ -114,6 +112,8 @@ func (acc *account) pruneWaitlist(now int64) {
 		acc.waitlist = nil
 	}
 }
+
+func (w *waitlist) full() bool { return len(w.tickets)-len(w.delays) >= maxRetryTickets }
 
 // put adds, replaces or removes a ticket, here and on the other gateways.
 func (w *waitlist) put(t ticket) {
@@ -156,47 +156,29 @@ func (w *waitlist) fanOut(b *limit.Bucket) float64 {
 // position is where a request stands in the waitlist.
 type position struct {
 	ticket   ticket            // ID 0: it has none yet
-	copies   int               // tickets with its fingerprint
+	rank     uint8             // the ticket's, or rankNew before it is due
 	reserved [limitRates]int64 // tokens that it must leave in each bucket
 }
-
-// hasCopies reports whether other tickets have the request's fingerprint.
-func (p *position) hasCopies() bool { return p.copies > 1 || p.copies == 1 && p.ticket.ID == 0 }
 
 // locate finds the ticket of the current request, and the tokens reserved for requests with priority over it.
 func (d *decision) locate() {
 	if d.acc.pruneWaitlist(d.t); d.acc.waitlist == nil {
 		return
 	}
+	w, p := d.acc.waitlist, &d.position
 	if delay := d.ask.Delay; delay != nil {
-		d.position.ticket = delay.ticket
-	} else {
-		d.position.ticket, d.position.copies = d.acc.waitlist.match(d.ask.Fingerprint, d.t)
+		p.ticket = delay.ticket
+	} else if i := slices.IndexFunc(w.tickets, func(t ticket) bool { return t.ID == d.ask.Fingerprint }); i >= 0 {
+		p.ticket = w.tickets[i]
+	}
+	if d.t >= p.ticket.From {
+		p.rank = p.ticket.Rank
 	}
 	for i := range limitRates {
 		if b, need := d.enforced(i); b != nil {
 			d.position.reserved[i] = d.reserved(i, b, b.Capacity-need)
 		}
 	}
-}
-
-// match returns the ticket that a request is a retry of, and how many tickets have its fingerprint.
-func (w *waitlist) match(fingerprint uint64, now int64) (found ticket, copies int) {
-	for i := range w.tickets {
-		t := &w.tickets[i]
-		if t.Request != fingerprint || t.Rank == rankDelayed {
-			continue
-		}
-		copies++
-		if now >= t.From && (found.ID == 0 || t.Rank == rankNew || found.Rank != rankNew && t.To < found.To) {
-			found = *t
-		}
-	}
-	if copies > floodCopies {
-		w.floodsUntil = now + waitlistLinger
-		found = ticket{}
-	}
-	return found, copies
 }
 
 // keyTag identifies the request's key in tickets.
@@ -233,17 +215,21 @@ func (d *decision) reserved(i limitID, b *limit.Bucket, spare int64) int64 {
 	}
 	// A full bucket wastes its refill, so tickets that may never be redeemed leave room for a second of it.
 	most := spare - b.Rate
-	// Where clients repeat push bodies, any apparent retry may be a new request whose sender will not come back.
-	repeats := i == limitMessages && slices.ContainsFunc(w.tickets, func(t ticket) bool { return t.Copy && t.Rates&d.rateBit(i) != 0 })
+	// Where clients repeat push bodies, an apparent retry may be a coincidence, so small requests keep using the rate.
+	repeats := i == limitMessages && slices.ContainsFunc(w.tickets, func(t ticket) bool { return t.Repeated && t.Rates&d.rateBit(i) != 0 })
+	if own.Repeated && own.Rank == rankNew && d.t <= own.To {
+		// An identical request has just been admitted. This is its client's next one, and the others were here first.
+		reserved = float64(b.Rate) * float64(own.Last+limit.Second-d.t) / float64(limit.Second)
+	}
 	for j := range w.tickets {
 		t := &w.tickets[j]
-		if !d.competes(t, i) || !w.reserves(t, own, d.t) {
+		if !d.competes(t, i) || !d.position.yieldsTo(t) {
 			continue
 		}
 		total += d.cost(t, i)
 		due := total - float64(b.Rate)*float64(max(0, t.From-d.t))/float64(limit.Second)
 		reserved = max(reserved, due)
-		if due > 0 && !t.Copy && !repeats {
+		if due > 0 && !t.Repeated && (!repeats || t.Amounts[i] <= limit.Units(d.ask.Messages)) {
 			most = max(most, spare)
 			if t.Rank == rankLast {
 				most = spare + 1
@@ -253,13 +239,7 @@ func (d *decision) reserved(i limitID, b *limit.Bucket, spare int64) int64 {
 	return int64(max(0, min(reserved, float64(most))))
 }
 
-// reserves reports whether the holder of own must leave tokens for t.
-func (w *waitlist) reserves(t, own *ticket, now int64) bool {
-	switch {
-	case t.Copy: // ranks of identical requests get mixed up, so all their retries go before all new requests
-		return now >= w.floodsUntil && own.Rank == rankNew
-	case t.Rank >= rankLast:
-		return t.before(own)
-	}
-	return t.Rank >= rankReturned && t.Rank > own.Rank
+// yieldsTo reports whether the request must leave tokens for t.
+func (p *position) yieldsTo(t *ticket) bool {
+	return t.Rank > max(p.rank, rankRefused) || t.Rank == p.rank && t.Rank >= rankLast && t.before(&p.ticket)
 }
