@@ -53,6 +53,7 @@ type Client struct {
 	host      string
 	timeout   time.Duration
 	retry     Retry
+	noSpool   bool // see WithoutSpool
 	waitOut   func(context.Context, *Error, time.Duration) bool
 }
 

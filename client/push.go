@@ -98,7 +98,7 @@ func (e *PushError) Error() string {
 }
 
 // Push stores items and returns a result for each, in their order. Within a partition the order of items, and of calls
-// that follow each other, is the order of delivery.
+// that follow each other, is the order of delivery, unless messages are buffered: see [Client.WithoutSpool].
 //
 // Items of one partition are stored together or not at all; those of different partitions are not. When some were not
 // stored, the results come with a [*PushError]. Any other error is an [*Error] of the whole call, or that of a payload
@@ -115,6 +115,15 @@ func (c *Client) Push(ctx context.Context, items ...Item) ([]PushResult, error) 
 	return c.push(ctx, encoded)
 }
 
+// WithoutSpool returns a client that shares c's connections, and whose pushes, also those of a [Batcher], are never
+// buffered. During a database outage or maintenance they are retried under [Options.Retry] and then fail with status 503.
+// Use it where order matters more than availability: buffered messages keep their order only within one broker.
+func (c *Client) WithoutSpool() *Client {
+	direct := *c
+	direct.noSpool = true
+	return &direct
+}
+
 func (c *Client) push(ctx context.Context, items []item) ([]PushResult, error) {
 	if len(items) == 0 {
 		return []PushResult{}, nil
@@ -126,7 +135,11 @@ func (c *Client) push(ctx context.Context, items []item) ([]PushResult, error) {
 	for i := range results {
 		results[i].Offset = -1
 	}
-	r, err := c.do(ctx, &call{method: "POST", path: "/api/v1/push", body: body, repeatable: true})
+	path := "/api/v1/push"
+	if c.noSpool {
+		path += "?spool=false"
+	}
+	r, err := c.do(ctx, &call{method: "POST", path: path, body: body, repeatable: true})
 	if err != nil {
 		return nil, err
 	}

@@ -30,6 +30,7 @@ type pusher struct {
 	format    messageFormat
 	file      string
 	batchSize int
+	noSpool   bool
 	nextLine  int // every message before this line is stored
 	totals    pushTotals
 }
@@ -54,6 +55,7 @@ func (a *app) pushCommand() *cobra.Command {
 	f.StringVar(&p.format.partitionField, "partition-field", "", "take the partition from this payload `field`")
 	f.StringVar(&p.format.idField, "id-field", "", "take the transaction id from this payload `field`, which makes a rerun safe")
 	f.BoolVar(&p.format.envelope, "envelope", false, "read objects with payload, headers, partition and transactionId, as 'tail --json' prints")
+	f.BoolVar(&p.noSpool, "no-spool", false, "fail during a database outage instead of buffering, which can change the order")
 	f.Var(parsed(&p.batchSize, parsePositive), "batch", "most `messages` per request (default 100)")
 	f.Var(parsed(&p.nextLine, parsePositive), "from-line", "start at this `line`")
 	cmd.MarkFlagsMutuallyExclusive("partition", "partition-field")
@@ -62,6 +64,9 @@ func (a *app) pushCommand() *cobra.Command {
 }
 
 func (p *pusher) run(ctx context.Context, c *client.Client, args []string) (err error) {
+	if p.noSpool {
+		c = c.WithoutSpool()
+	}
 	p.client, p.format.defaults.Queue = c, args[0]
 	switch payload := optional(args, 1); {
 	case payload != "" && p.file != "":
