@@ -136,6 +136,11 @@ func (b *Broker) dispatch(x *httpapi.Exchange) error {
 	if err := x.Route.CheckFilters(x.Ctx.URI().QueryString(), x.Ctx.PostBody()); err != nil {
 		return err
 	}
+	if h.Peek(fasthttp.HeaderIfMatch) != nil || h.Peek(fasthttp.HeaderIfNoneMatch) != nil || h.Peek(fasthttp.HeaderIfUnmodifiedSince) != nil {
+		if e := x.Route.CheckConditionHeaders(); e != nil {
+			return e
+		}
+	}
 	if b.tracer != nil && x.Route.Tenant {
 		// With tenancy the caller has just proved that it is a gateway of the cell.
 		x.Span = b.tracer.Serve(x.Route.Name(), x.Begin, h.Peek("Traceparent"), b.cfg.Tenancy)

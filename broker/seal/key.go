@@ -7,6 +7,7 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"log/slog"
 
 	"golang.org/x/crypto/chacha20poly1305"
 )
@@ -21,6 +22,9 @@ type KeyID [keyIDLen]byte
 
 // String returns the id as 16 hexadecimal digits: what logs and metrics show.
 func (id KeyID) String() string { return hex.EncodeToString(id[:]) }
+
+// LogValue makes every log format show the id as String does.
+func (id KeyID) LogValue() slog.Value { return slog.StringValue(id.String()) }
 
 // Key is a key ready for use. Printing it shows its id and never its bytes. Safe for concurrent use.
 type Key struct {

@@ -5,6 +5,7 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"log/slog"
 	"strings"
 	"testing"
 
@@ -307,5 +308,14 @@ func BenchmarkOpen(b *testing.B) {
 		if _, err := ring.Open(dst, &home, "t", sealed); err != nil {
 			b.Fatal(err)
 		}
+	}
+}
+
+func TestKeyIDsAreLoggedInHexadecimal(t *testing.T) {
+	t.Parallel()
+	var line strings.Builder
+	slog.New(slog.NewJSONHandler(&line, nil)).Info("", "key", KeyID{0x48, 0xea})
+	if !strings.Contains(line.String(), `"key":"48ea000000000000"`) {
+		t.Errorf("got %s", &line)
 	}
 }

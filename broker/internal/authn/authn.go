@@ -3,8 +3,11 @@ package authn
 
 import (
 	"crypto/ed25519"
+	"errors"
+	"fmt"
 	"time"
 
+	"github.com/golang-jwt/jwt/v5"
 	"github.com/google/uuid"
 	"github.com/valyala/fasthttp"
 
@@ -140,7 +143,12 @@ func (v *Verifier) token(h *fasthttp.RequestHeader, now time.Time) (wire.CellCla
 	token := string(credential)
 	c, err := wire.VerifyCell(v.cfg.Keys, v.cfg.Cell, token, now)
 	if err != nil {
-		return wire.CellClaims{}, wire.Wrap(wire.Unauthorized, err)
+		e := wire.Wrap(wire.Unauthorized, err)
+		// Claims are checked after the signature, so only a holder of a gateway's key learns the cell's name.
+		if errors.Is(err, jwt.ErrTokenInvalidAudience) {
+			e.Detail = fmt.Sprintf("the token is for another cell: broker.cell is %q; set it to the slug under which the cell is registered", v.cfg.Cell)
+		}
+		return wire.CellClaims{}, e
 	}
 	v.cache.Put(token, c.Expires, c)
 	v.weights.Set(c.Tenant, weightOf(&c))

@@ -69,6 +69,10 @@ func (q *queue) push(name string, payloads [][]byte, limit *int64, now time.Time
 	for _, payload := range payloads {
 		added += int64(len(payload))
 	}
+	if o := &q.options; len(payloads) > o.MaxLength || added > min(int64(o.MaxBytes), q.tenant.service.cfg.MaxBytes) {
+		return wire.Errorf(wire.PayloadTooLarge, "the push would not fit even into the empty queue, which holds %d messages and %d bytes",
+			o.MaxLength, min(int64(o.MaxBytes), q.tenant.service.cfg.MaxBytes))
+	}
 	after := q.size()
 	after.messages, after.bytes = after.messages+len(payloads), after.bytes+added
 	service := q.tenant.service

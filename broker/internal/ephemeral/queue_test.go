@@ -104,7 +104,7 @@ func TestDropOldestEvictsFromThePushedPartitionOnly(t *testing.T) {
 		f.push("p", "a b c")
 		f.want(f.pop("g", 1), "a")
 		f.want(f.push("other", "x"), "queue_full")
-		f.want(f.push("p", "w x y z"), "queue_full")
+		f.want(f.push("p", "w x y z"), "payload_too_large")
 		f.want(f.push("p", "d e"), "")
 		f.want(f.settle("g", "a", false), "unknown")
 		f.want(f.queues["q"].depth("").Groups, "[{g 3 1}]")
@@ -136,7 +136,7 @@ func TestTTLAndIdleCollection(t *testing.T) {
 
 func TestLimitsRefuseWholePushesAndLeaveQueuesReadable(t *testing.T) {
 	withFixture(t, wire.EphemeralOptions{MaxBytes: 4}, func(f *fixture) {
-		f.want(f.push("p", "aa bbb"), "queue_full")
+		f.want(f.push("p", "aa bbb"), "payload_too_large")
 		f.want(len(f.queues), "0")
 		f.grants.EphemeralBytes = new(int64(3))
 		f.want(f.push("p", "aa"), "")
