@@ -21,6 +21,7 @@ var routeTable = slices.Concat(
 	pauseRoutes,
 	kvRoutes,
 	timerRoutes,
+	retentionPreviewRoutes,
 )
 
 // Routes lists every route, for the gateway's classifier and the broker's router. Any other path is 404 on both.

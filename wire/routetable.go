@@ -116,6 +116,8 @@ const (
 	OpKVNamespaces
 	OpKVList
 	OpLocks
+
+	OpPreviewRetention
 )
 
 // queueRoutes are the routes of durable queues and of the broker itself.

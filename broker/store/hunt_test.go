@@ -23,6 +23,7 @@ var readers = strings.Fields(`
 	Blobs Brokers BrowseLanes CellCounts CellHistory CellTotals Changed Changes CountLetters DeadLetterCounts DeadLetters
 	DeadOffsets FetchRanges GroupLanes Groups LaggingLanes Lane Leases Letter LetterAt LetterSignatures Letters LettersByID
 	EphemeralQueues
+	PreviewRetention
 	KVNamespaces TenantsWithExpiredKV
 	Levels Lingering Liveness Lookup LookupQueue Message Names Namespaces Overview Parked PartitionGrowth Partitions Pending PendingIn
 	PendingOf Pool Postgres ProcessHistory QueueActivity QueueDepth QueueHistory QueuePartitions Queues Redrive RedrivePage Redrives

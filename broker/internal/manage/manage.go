@@ -75,6 +75,7 @@ func (api *API) Routes() httpapi.Routes {
 		wire.OpTasks:            api.tasks,
 		wire.OpListPartitions:   api.listPartitions,
 		wire.OpQueueDepth:       api.queueDepth,
+		wire.OpPreviewRetention: api.previewRetention,
 		wire.OpClearQueue:       api.clearQueue,
 		wire.OpListGroups:       api.listGroups,
 		wire.OpLaggingGroups:    api.laggingGroups,

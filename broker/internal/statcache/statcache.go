@@ -35,7 +35,7 @@ const (
 // Routes are those that read every partition or cursor of a queue or a tenant.
 var Routes = map[wire.Op]bool{
 	wire.OpOverview: true, wire.OpNamespaces: true, wire.OpTasks: true, wire.OpListPartitions: true,
-	wire.OpListQueues: true, wire.OpGetQueue: true, wire.OpQueueDepth: true,
+	wire.OpListQueues: true, wire.OpGetQueue: true, wire.OpQueueDepth: true, wire.OpPreviewRetention: true,
 	wire.OpListGroups: true, wire.OpLaggingGroups: true, wire.OpGetGroup: true,
 	wire.OpStatusQueues: true, wire.OpStatusQueue: true, wire.OpPartitionLiveness: true,
 }

@@ -1,0 +1,51 @@
+package manage
+
+import (
+	"context"
+	"math"
+
+	"github.com/queengate/queengate/broker/internal/httpapi"
+	"github.com/queengate/queengate/broker/store"
+	"github.com/queengate/queengate/wire"
+)
+
+// retentionPreviewer is separate from Store, which is part of the exported broker.Store and cannot grow.
+type retentionPreviewer interface {
+	PreviewRetention(ctx context.Context, q *store.Queue, o wire.QueueOptions) (wire.RetentionPreview, error)
+}
+
+func (api *API) previewRetention(x *httpapi.Exchange) error {
+	db, ok := api.DB.(retentionPreviewer)
+	if !ok {
+		return wire.Errorf(wire.FeatureGated, "this broker's store cannot preview retention")
+	}
+	ctx, cancel := x.DBContext()
+	defer cancel()
+	q, err := api.DB.LookupQueue(ctx, x.Caller.Tenant, x.Params[0])
+	if err != nil {
+		return err
+	}
+	if q == nil {
+		return wire.Errorf(wire.NotFound, "Queue not found")
+	}
+	// A misspelt option must not yield a reassuring count.
+	args := wire.ParseExactArgs(x.Ctx.URI().QueryString(),
+		"retentionEnabled", "retentionSeconds", "completedRetentionSeconds", "maxWaitTimeSeconds", "retentionSinkHold", "retentionSinkHoldMaxSeconds")
+	o := q.Options
+	o.RetentionEnabled = args.Bool("retentionEnabled", o.RetentionEnabled)
+	o.RetentionSeconds = args.Int("retentionSeconds", o.RetentionSeconds, 0, math.MaxInt32)
+	o.CompletedRetentionSeconds = args.Int("completedRetentionSeconds", o.CompletedRetentionSeconds, 0, math.MaxInt32)
+	o.MaxWaitTimeSeconds = args.Int("maxWaitTimeSeconds", o.MaxWaitTimeSeconds, 0, math.MaxInt32)
+	o.RetentionSinkHoldMaxSeconds = args.Int("retentionSinkHoldMaxSeconds", o.RetentionSinkHoldMaxSeconds, 0, math.MaxInt32)
+	if x.Ctx.QueryArgs().Has("retentionSinkHold") { // an empty value removes the hold
+		o.RetentionSinkHold = args.Name("retentionSinkHold")
+	}
+	if err := args.Err(); err != nil {
+		return err
+	}
+	preview, err := db.PreviewRetention(ctx, q, o)
+	if err != nil {
+		return err
+	}
+	return x.JSON(preview)
+}
