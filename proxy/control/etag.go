@@ -46,6 +46,11 @@ func (a *API) resourceRoute(rt *route, console bool) *route {
 }
 
 func (c *call) checkIfMatch() error {
+	for _, name := range []string{"If-None-Match", "If-Unmodified-Since"} {
+		if c.route.writes() && c.r.Header.Get(name) != "" {
+			return badField(name, "not supported on writes; use If-Match")
+		}
+	}
 	header := c.r.Header.Values("If-Match")
 	if header == nil {
 		return nil

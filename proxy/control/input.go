@@ -103,7 +103,7 @@ func (c *call) readBody() error {
 		return err
 	}
 	for _, target := range []any{in.Interface(), &generic} {
-		if err := json.Unmarshal(body, target, json.RejectUnknownMembers(true)); err != nil {
+		if err := json.Unmarshal(body, target, json.RejectUnknownMembers(true), wholeNumbers); err != nil {
 			return decodeError(err)
 		}
 	}
@@ -121,6 +121,21 @@ func (c *call) readBody() error {
 		return badField(joinField(detail.Location, missing), "required")
 	}
 	return badField(detail.Location, "%s", detail.Message)
+}
+
+// wholeNumbers reads 86400.0 and 8.64e4 into integer fields, since Python and others write whole numbers that way.
+var wholeNumbers = json.WithUnmarshalers(json.JoinUnmarshalers(json.UnmarshalFunc(readWhole[int]), json.UnmarshalFunc(readWhole[int64])))
+
+func readWhole[N int | int64](text []byte, into *N) error {
+	if string(text) == "null" {
+		return nil
+	}
+	n := wire.ParseDecimal(text)
+	if n == nil || !n.IsInt() || !n.Num().IsInt64() {
+		return strconv.ErrSyntax // decodeError describes it
+	}
+	*into = N(n.Num().Int64())
+	return nil
 }
 
 // checkTokens refuses valid JSON that decoding would misread or that the database cannot store. A null field decodes
@@ -158,6 +173,8 @@ func decodeError(err error) error {
 
 func describeType(t reflect.Type) string {
 	switch {
+	case t != nil && t.Kind() == reflect.Pointer:
+		return describeType(t.Elem())
 	case t == reflect.TypeFor[time.Time]():
 		return timeRule
 	case t == reflect.TypeFor[uuid.UUID]():

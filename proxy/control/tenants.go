@@ -16,6 +16,7 @@ func tenantRoutes() []route {
 		{method: "GET", admin: tenant, scope: scopeTenants, summary: "Get a tenant", handler: noBody(getTenant)},
 		{method: "PATCH", admin: tenant, scope: scopeTenants, summary: "Change a tenant", handler: withBody(patchTenant)},
 		{method: "PUT", admin: tenant + "/status", scope: scopeTenants, summary: "Set a tenant's state", handler: withBody(setTenantStatus)},
+		{method: "GET", admin: "/time-zones", scope: scopeTenants, summary: "List the time zones that a tenant can have", query: paged("q"), handler: noBody(listTimeZones)},
 		{
 			method: "POST", admin: "/bootstrap", scope: scopeTenants | scopeClusters,
 			summary: "Create a tenant, cluster, admin and key, as far as they are missing", prepare: prepareBootstrap, handler: withBody(bootstrap),

@@ -85,11 +85,8 @@ func usageListing(c *call) (l listing, err error) {
 	err = cmp.Or(
 		c.checkChoice("group", "minute", "hour", "day", "month"), c.checkChoice("by", "op", "key", "op,key", "key,op"),
 		c.checkChoice("op", "push", "delivery", "ack", "txn", "replay", "configure", "read", "kv", "timers", "streams", "ephemeral", "traces", "storage"),
-		filterUsageOwner(c, &l), filterUsageTime(c, &l, group),
+		filterUsageOwner(c, &l), filterUsageKey(c, &l), filterUsageTime(c, &l, group),
 	)
-	if key := c.query.Get("key"); key != "" {
-		l.where("? IN (k.public_id, k.id::text)", key)
-	}
 	if op := c.query.Get("op"); op != "" {
 		l.where("u.op = ?", op)
 	}
@@ -130,6 +127,26 @@ func filterUsageOwner(c *call, l *listing) error {
 		}
 	}
 	return nil
+}
+
+// filterUsageKey selects the keys that have an id, public id or name, and refuses a filter that matches no key. Several
+// keys can share a name, as after a rotation.
+func filterUsageKey(c *call, l *listing) error {
+	if !c.query.Has("key") {
+		return nil
+	}
+	var keys listing
+	keys.where("lower(?) IN (u.id::text, lower(u.public_id), lower(u.name))", c.query.Get("key"))
+	if err := filterUsageOwner(c, &keys); err != nil {
+		return err
+	}
+	ids, err := value[[]uuid.UUID](c, "key", `SELECT ARRAY(SELECT u.id FROM queengate.billed_keys u
+		JOIN queengate.billed_clusters c ON c.id = u.cluster_id WHERE `+strings.Join(keys.conditions, " AND ")+")", keys.args...)
+	if err == nil && len(ids) == 0 {
+		return notFound("key")
+	}
+	l.where("u.key_id = ANY (?)", ids)
+	return err
 }
 
 // filterUsageTime selects the periods that overlap the time between from and to.

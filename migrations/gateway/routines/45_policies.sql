@@ -44,6 +44,17 @@ BEGIN
 END
 $$;
 
+-- time_zones returns the zones that a tenant can have. AT TIME ZONE reads a name that is also an abbreviation as a fixed
+-- offset, while gateways apply its summer time, so such a name counts only if it has none.
+CREATE OR REPLACE FUNCTION queengate.time_zones() RETURNS SETOF text
+LANGUAGE sql STABLE
+SET search_path = pg_catalog, pg_temp
+AS $$
+    SELECT name FROM pg_timezone_names
+    WHERE name ~ '^[A-Z]' AND name <> 'Factory' -- the others are files of the machine, such as localtime
+      AND (name IN ('UTC', 'UCT', 'GMT', 'Zulu', 'EST', 'MST', 'HST') OR upper(name) NOT IN (SELECT abbrev FROM pg_timezone_abbrevs))
+$$;
+
 -- set_tenant_time_zone moves where the tenant's months begin and end, the one under way included: what it has used stays.
 CREATE OR REPLACE FUNCTION queengate.set_tenant_time_zone(p_tenant uuid, p_time_zone text) RETURNS void
 LANGUAGE plpgsql
@@ -51,18 +62,19 @@ SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
     v_old text;
+    v_new text := (SELECT min(z) FROM queengate.time_zones() AS z WHERE lower(z COLLATE "C") = lower(btrim(p_time_zone) COLLATE "C"));
 BEGIN
     PERFORM queengate.lock_changes();
     SELECT time_zone INTO v_old FROM queengate.tenants WHERE id = p_tenant;
     IF NOT FOUND THEN
         RAISE EXCEPTION 'unknown tenant %', p_tenant USING ERRCODE = 'no_data_found';
     END IF;
-    IF NOT EXISTS (SELECT FROM pg_timezone_names WHERE name = p_time_zone) THEN
-        RAISE EXCEPTION 'time zone % is unknown: want a name of the IANA database, such as Europe/Berlin', p_time_zone
+    IF v_new IS NULL THEN
+        RAISE EXCEPTION 'time zone % is unknown or an abbreviation: want a region and city of the IANA database, such as Europe/Berlin', p_time_zone
             USING ERRCODE = 'invalid_parameter_value';
     END IF;
-    UPDATE queengate.tenants SET time_zone = p_time_zone WHERE id = p_tenant;
-    PERFORM queengate.audit(p_tenant, NULL, 'tenant_time_zone_set', p_time_zone, jsonb_build_object('from', v_old));
+    UPDATE queengate.tenants SET time_zone = v_new WHERE id = p_tenant;
+    PERFORM queengate.audit(p_tenant, NULL, 'tenant_time_zone_set', v_new, jsonb_build_object('from', v_old));
 END
 $$;
 REVOKE ALL ON ALL ROUTINES IN SCHEMA queengate FROM PUBLIC;
