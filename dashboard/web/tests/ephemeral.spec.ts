@@ -8,7 +8,7 @@ test('declare, configure, inspect, reset and delete an ephemeral queue', async (
   await tenant.api('POST', '/ephemeral/push', { queue, messages: [{ payload: 1 }, { payload: 2 }, { payload: 3 }] });
   await tenant.api('GET', `/ephemeral/pop?queue=${encodeURIComponent(queue)}&group=screens`);
   await ui.click('Configure', ui.row(queue));
-  await ui.save('Save', { 'Time to live (s)': '600' });
+  await ui.save('Save', { 'Time to live': '10 min' });
   expect(await tenant.api('GET', '/ephemeral/queues')).toMatchObject({
     queues: [{ options: { maxLength: 50, ttlSeconds: 600 } }],
   });

@@ -5,8 +5,8 @@ import { freeAddress, withServer } from './support/server';
 test('edit, duplicate and delete a plan', async ({ operator: ui, server }) => {
   await server.admin('POST', '/plans', { code: 'gold', limits: { max_queues: 5, max_payload_bytes: 1_000_001 } });
   await ui.open('admin/plans/detail', { id: 'gold' });
-  await ui.submit('Review changes', { Storage: '20 GB' });
-  await ui.expectError('Storage: enter a size');
+  await ui.submit('Review changes', { Storage: '20 G' });
+  await ui.expectError('Storage: "20 G" is not a size');
   await ui.submit('Review changes', { Storage: '20GiB' });
   await server.admin('PATCH', '/plans/gold', { limits: { max_queues: 6 } });
   await ui.click('Save plan');
@@ -64,7 +64,7 @@ test('edit a tenant, add and switch clusters, and delete both', async ({ operato
   await tenant.push('orders');
   await ui.open('admin/tenants/detail', { id: tenant.slug, cluster: tenant.slug });
   await ui.click('Edit');
-  await ui.save('Save', { Name: 'Renamed', 'Time zone': 'Europe/Rome' });
+  await ui.save('Save', { Name: 'Renamed', 'Time zone': ['Europe/Rome'] });
   await ui.click('Change status');
   await ui.save('Change status', { Status: ['grace'] });
   await expect(ui.main).toContainText(/Renamed.*Grace.*Europe\/Rome/);

@@ -9,11 +9,11 @@ test('create, configure, push to, clear and delete a queue', async ({ ui, tenant
   await ui.save('Create queue', { Name: 'jobs' });
 
   await ui.follow('Options');
-  await ui.submit('Review changes', { 'Lease time (s)': '45', 'Keep dead letters': false });
+  await ui.submit('Review changes', { 'Lease time': '45', 'Keep dead letters': false });
   await expect(ui.dialog.getByRole('cell')).toHaveText([
-    'Lease time (s)',
-    '300',
-    '45',
+    'Lease time',
+    '5 minutes',
+    '45 seconds',
     'Keep dead letters',
     'On',
     'Off',

@@ -8,7 +8,7 @@ test('schedule, inspect, cancel and fire timers with headers', async ({ ui, tena
   await ui.save('Schedule', {
     Queue: 'reminders',
     Key: key,
-    'Delay (s)': '3600',
+    Delay: '1h',
     Payload: '["żółw",12345678901234567890]',
     Headers: '{"kind":"<i>x</i>"}',
   });
@@ -26,7 +26,7 @@ test('schedule, inspect, cancel and fire timers with headers', async ({ ui, tena
   await expect(ui.main).toContainText('No pending timers');
 
   await ui.click('New timer');
-  await ui.save('Schedule', { Key: 'now', 'Delay (s)': '0', Headers: '{"data":"kept"}' });
+  await ui.save('Schedule', { Key: 'now', Delay: '0', Headers: '{"data":"kept"}' });
   await tenant.consume('reminders', 'g', 1);
   await ui.open('messages');
   await ui.main.getByRole('link', { name: /^now@/ }).click();

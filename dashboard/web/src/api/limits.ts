@@ -1,22 +1,20 @@
 // Names, units and notation of plan limits.
-import { bytes, byteUnits, duration, exactAmount, parseAmount, timeUnits, type Units } from '../lib/format';
+import type { AmountKind } from '../lib/amounts';
+import { bytes, duration } from '../lib/format';
 import type { Level } from './control';
-import { invalid } from './http';
 import definitions from './limits.generated.json';
 
 interface Kind {
   format: (n: number) => string;
-  example: string;
-  units?: Units;
-  fractions?: boolean;
+  typed: AmountKind;
 }
 
 const number = (n: number) => n.toLocaleString('en', { maximumSignificantDigits: 16 });
-const amount: Kind = { format: number, example: 'a whole number' };
-const rate: Kind = { format: (n) => `${number(n)}/s`, example: 'a number', fractions: true };
+const amount: Kind = { format: number, typed: 'count' };
+const rate: Kind = { format: (n) => `${number(n)}/s`, typed: 'rate' };
 const burst: Kind = { ...rate, format: number };
-const size: Kind = { format: bytes, units: byteUnits, example: 'a size such as 512 KiB or 20 GiB' };
-const time: Kind = { format: duration, units: timeUnits, example: 'a time such as 90 min or 7 d' };
+const size: Kind = { format: bytes, typed: 'bytes' };
+const time: Kind = { format: duration, typed: 'seconds' };
 
 export interface Limit {
   field: string;
@@ -31,7 +29,11 @@ export interface Limit {
   feature?: string;
 }
 
-const kinds: Partial<Record<string, Kind>> = { bytes: size, seconds: time };
+const kinds: Partial<Record<string, Kind>> = {
+  bytes: size,
+  seconds: time,
+  milliseconds: { format: (n) => `${number(n)} ms`, typed: 'milliseconds' },
+};
 
 /** The server's table of limits, with a row of its own for each burst. */
 export const allLimits = definitions.flatMap((d): Limit[] => {
@@ -55,22 +57,13 @@ export function showLimit(limit: Limit, value: number | null | undefined): strin
   return value === 0 && limit.name ? 'Blocked' : limit.kind.format(value);
 }
 
-/** The inverse of parseLimit. */
-export function limitText(limit: Limit, value: number | null | undefined): string {
-  if (value === undefined) return '';
-  return value === null ? 'unlimited' : exactAmount(value, limit.kind.units);
-}
-
-/** Reads a form field: undefined if it is empty, null for "unlimited". Throws on anything it cannot read exactly. */
-export function parseLimit({ field, label, kind }: Limit, input: string): number | null | undefined {
-  const text = input.trim();
-  if (!text) return undefined;
-  if (text.toLowerCase() === 'unlimited') return null;
-  const value =
-    kind.fractions && /^\d{1,15}(\.\d+)?(e-\d+)?$/.test(text) ? Number(text) : parseAmount(text, kind.units);
-  if (value === undefined) throw invalid(field, `${label}: enter ${kind.example}, or "unlimited".`);
-  return value;
-}
+/** The properties of a limit's AmountInput. The words are those of queenctl. */
+export const limitField = ({ field, label, kind, unset }: Limit) => ({
+  name: field,
+  label,
+  kind: kind.typed,
+  words: unset ? ['unlimited', unset === 'Off' ? 'off' : 'default'] : ['unlimited'],
+});
 
 /** The part of a limit in use, from 0 to 1, if it has a level. */
 export function usedShare({ used, limit, burst }: Level): number | undefined {

@@ -1,8 +1,9 @@
 // The parts of the /api/v1 responses that the dashboard reads.
+import { showName } from '../lib/names';
 
 /** The group of consumers that name no group. */
 export const defaultGroup = '__QUEUE_MODE__';
-export const groupLabel = (name: string) => (name === defaultGroup ? '(default group)' : name);
+export const groupLabel = (name: string) => (name === defaultGroup ? '(default group)' : showName(name));
 
 export interface Counts {
   total: number;

@@ -11,8 +11,8 @@ export const sentence = (name: string) => name.charAt(0).toUpperCase() + name.sl
 
 /** Unit names with their sizes, from small to large. */
 export type Units = Record<string, number>;
-export const byteUnits: Units = { B: 1, KiB: 2 ** 10, MiB: 2 ** 20, GiB: 2 ** 30, TiB: 2 ** 40 };
-export const timeUnits: Units = { s: 1, min: 60, h: 3600, d: 86400 };
+const byteUnits: Units = { B: 1, KiB: 2 ** 10, MiB: 2 ** 20, GiB: 2 ** 30, TiB: 2 ** 40 };
+const timeUnits: Units = { s: 1, min: 60, h: 3600, d: 86400 };
 
 function scaled(n: number, units: Units) {
   const [name, size] = Object.entries(units).findLast(([, size]) => size <= Math.max(n, 1)) ?? ['', 1];
@@ -22,18 +22,12 @@ function scaled(n: number, units: Units) {
 export const bytes = (n: number) => scaled(n, byteUnits);
 export const duration = (seconds: number) => scaled(seconds, timeUnits);
 
-/** Writes an amount without rounding, in a form that parseAmount reads back. */
-export function exactAmount(n: number, units: Units = {}): string {
-  const unit = Object.entries(units).findLast(([, size]) => n >= size && n % size === 0);
-  return unit ? `${n / unit[1]} ${unit[0]}` : String(n);
-}
-
-/** Reads "500", "20 GiB" or "1.5h". Returns undefined unless the text is exactly a whole, non-negative amount. */
-export function parseAmount(text: string, units: Units = {}): number | undefined {
-  const [, digits, unit] = /^(\d+(?:\.\d+)?)\s*([a-z]*)$/i.exec(text.trim()) ?? [];
-  const n = Number(digits) * (unit ? (units[unit] ?? NaN) : 1);
-  return Number.isSafeInteger(n) ? n : undefined;
-}
-
 /** Converts a local time to RFC 3339. Invalid text is passed on, so that the server reports it. */
 export const utc = (local?: string) => (local && Date.parse(local) ? new Date(local).toISOString() : local);
+
+/** The inverse of utc, in the form of a datetime-local field. */
+export function localTime(instant: string) {
+  const at = new Date(instant);
+  if (isNaN(at.getTime())) return '';
+  return new Date(at.getTime() - at.getTimezoneOffset() * 60_000).toISOString().slice(0, 19).replace(/:00$/, '');
+}

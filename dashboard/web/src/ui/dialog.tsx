@@ -2,6 +2,7 @@ import { Plus, X } from 'lucide-preact';
 import { Fragment, type RenderableProps, type VNode } from 'preact';
 import { useId, useLayoutEffect, useRef, useState } from 'preact/hooks';
 import { refresh } from '../api/query';
+import { showName } from '../lib/names';
 import { route } from '../lib/router';
 import { Store, useStore } from '../lib/store';
 import { toast } from './feedback';
@@ -102,7 +103,7 @@ export function ConfirmDialog({
   children,
 }: RenderableProps<Pick<FormDialogProps, 'title' | 'onSubmit'> & { name: string }>) {
   const [typed, setTyped] = useState('');
-  const expected = name.replace(/\s+/g, ' ').trim() || 'delete'; // as the label displays it
+  const expected = showName(name) || 'delete';
   return (
     <FormDialog title={title} submit={title} danger disabled={typed.trim() !== expected} onSubmit={onSubmit}>
       <p>{children}</p>

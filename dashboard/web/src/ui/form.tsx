@@ -3,11 +3,44 @@ import { createContext, type ComponentChildren, type InputHTMLAttributes, type R
 import { useContext, useEffect, useId, useRef, useState } from 'preact/hooks';
 import { invalid, toApiError, type ApiError } from '../api/http';
 import { refresh } from '../api/query';
+import { amounts, type AmountKind } from '../lib/amounts';
+import { localTime, utc } from '../lib/format';
+import { readName, showName } from '../lib/names';
 import { setParams, useParams } from '../lib/router';
 import { Failure } from './feedback';
 
-/** Typed access to a submitted form. Optional readers return undefined for an empty field. */
+interface AmountRules {
+  kind: AmountKind;
+  /** Words that stand for "not set", such as "unlimited". */
+  words?: string[];
+  min?: number;
+}
+
+/** Returns null for one of the words, and throws if the text is not understood. */
+function readAmount(text: string, { kind, words, min = -Infinity }: AmountRules): number | null {
+  if (words?.includes(text.toLowerCase())) return null;
+  const n = amounts[kind].parse(text);
+  if (n < min) throw new Error(`must be at least ${amounts[kind].text(min)}`);
+  return n;
+}
+
+const amountFields = new WeakMap<object, AmountRules & { label: string }>();
+
+/**
+ * Typed access to a submitted form. Optional readers return undefined for an empty field.
+ * Text fields are read with readName, and local times become instants. Passwords and text areas stay as typed.
+ */
 export class Values extends FormData {
+  constructor(private readonly form: HTMLFormElement) {
+    super(form);
+    for (const { name, type, value, defaultValue, dataset } of form.querySelectorAll('input')) {
+      if (!this.has(name)) continue;
+      if (type === 'text') this.set(name, readName(value));
+      // An unchanged time keeps its instant, since the hour before summer time ends occurs twice.
+      if (type === 'datetime-local') this.set(name, utc(value === defaultValue ? dataset.instant : value) ?? '');
+    }
+  }
+
   text(name: string): string {
     return this.checked(name)[0] ?? '';
   }
@@ -16,12 +49,18 @@ export class Values extends FormData {
     return this.text(name) || undefined;
   }
 
-  number(name: string) {
-    return this.text(name) ? Number(this.text(name)) : undefined;
+  /** Reads an AmountInput by its kind, and any other field as a count. Null stands for one of its words. */
+  amount(name: string) {
+    const field = amountFields.get(this.form.elements.namedItem(name) ?? {}) ?? { kind: 'count', label: name };
+    try {
+      return this.text(name) ? readAmount(this.text(name), field) : undefined;
+    } catch (error) {
+      throw invalid(name, `${field.label}: ${toApiError(error).message}.`);
+    }
   }
 
-  time(name: string) {
-    return this.text(name) ? new Date(this.text(name)).toISOString() : undefined;
+  number(name: string) {
+    return this.amount(name) ?? undefined;
   }
 
   /** The values of a group of checkboxes. */
@@ -129,12 +168,59 @@ function useField({ name, label, hint, hideLabel, required }: FieldProps) {
 }
 
 type InputProps = FieldProps &
-  Pick<InputHTMLAttributes, 'type' | 'placeholder' | 'min' | 'max' | 'step' | 'minLength' | 'autocomplete' | 'onInput'>;
+  Pick<InputHTMLAttributes, 'placeholder' | 'step' | 'minLength' | 'autocomplete' | 'onInput'> & {
+    /** Not "number": browsers drop the letters of "7 d" from such a field. Use AmountInput. */
+    type?: 'email' | 'password' | 'url' | 'date' | 'datetime-local';
+  };
 
+/** The `initial` of a datetime-local field is an instant. */
 export function Input({ label, hint, hideLabel, initial, ...input }: InputProps) {
   const [attributes, labelled] = useField({ label, hint, hideLabel, ...input });
+  const text = String(initial ?? '');
+  const value =
+    input.type === 'datetime-local'
+      ? { defaultValue: localTime(text), 'data-instant': text }
+      : { defaultValue: showName(text) };
+  return labelled(<input autocomplete="off" spellcheck={false} {...value} {...input} {...attributes} />);
+}
+
+/** A field for a count, size or duration, which shows what it understood. Read it with Values.number. */
+export function AmountInput({
+  kind,
+  words,
+  min,
+  placeholder,
+  ...field
+}: FieldProps & AmountRules & { placeholder?: string }) {
+  const [attributes, labelled] = useField(field);
+  const initial = typeof field.initial === 'number' ? amounts[kind].text(field.initial) : (field.initial ?? '');
+  const [typed, setTyped] = useState<string>();
+  const text = readName(typed ?? initial);
+  let understood = '';
+  let problem: string | undefined;
+  try {
+    const n = text ? readAmount(text, { kind, words, min }) : null;
+    if (n !== null && amounts[kind].describe(n) !== text) understood = amounts[kind].describe(n);
+  } catch (error) {
+    problem = toApiError(error).message;
+  }
+  const echo = `${attributes.id}-echo`;
   return labelled(
-    <input autocomplete="off" spellcheck={false} defaultValue={String(initial ?? '')} {...input} {...attributes} />,
+    <>
+      <input
+        ref={(input) => void (input && amountFields.set(input, { kind, words, min, label: field.label }))}
+        autocomplete="off"
+        spellcheck={false}
+        placeholder={placeholder}
+        defaultValue={initial}
+        onInput={(event) => setTyped(event.currentTarget.value)}
+        {...attributes}
+        aria-describedby={`${echo} ${attributes['aria-describedby'] ?? ''}`.trim()}
+      />
+      <small id={echo} class={problem ? 'echo problem' : 'echo'} aria-live="polite">
+        {problem ?? (understood && `= ${understood}`)}
+      </small>
+    </>,
   );
 }
 

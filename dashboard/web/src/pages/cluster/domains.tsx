@@ -1,6 +1,8 @@
 import { Globe } from 'lucide-preact';
 import { api } from '../../api/client';
+import { invalid, toApiError } from '../../api/http';
 import { sentence } from '../../lib/format';
+import { parseDomain } from '../../lib/parse';
 import { Action, ConfirmDialog, FormDialog, Opens } from '../../ui/dialog';
 import { Empty } from '../../ui/feedback';
 import { Input, type Values } from '../../ui/form';
@@ -83,7 +85,15 @@ function RowActions({ of: domain }: { of: Domain }) {
 }
 
 function AddButton() {
-  const add = async (values: Values) => <Records of={await api.post(url, { name: values.text('name') })} />;
+  async function add(values: Values) {
+    let name: string;
+    try {
+      name = parseDomain(values.text('name'));
+    } catch (error) {
+      throw invalid('name', `Host name: ${toApiError(error).message}.`);
+    }
+    return <Records of={await api.post(url, { name })} />;
+  }
   return (
     <Opens label="New domain" kind="create">
       <FormDialog title="New domain" submit="Add domain" onSubmit={add}>

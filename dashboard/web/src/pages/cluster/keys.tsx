@@ -1,10 +1,10 @@
 import { KeyRound } from 'lucide-preact';
 import { api } from '../../api/client';
 import type { ApiKey, Key, Limits } from '../../api/control';
-import { keyLimits, limitText, parseLimit, showLimit } from '../../api/limits';
+import { keyLimits, limitField, showLimit } from '../../api/limits';
 import { ConfirmDialog, Dialog, FormDialog, Opens } from '../../ui/dialog';
 import { Empty, Notice } from '../../ui/feedback';
-import { Choices, Fieldset, Input, Select, type Values } from '../../ui/form';
+import { AmountInput, Choices, Fieldset, Input, Select, type Values } from '../../ui/form';
 import { Card, Page } from '../../ui/layout';
 import { SearchList } from '../../ui/list';
 import { actions, type Column } from '../../ui/table';
@@ -123,13 +123,12 @@ function LimitFields({ limits }: { limits: Limits }) {
   return (
     <Fieldset legend="Limits of this key, within the plan">
       {keyLimits.map((l) => (
-        <Input
+        <AmountInput
           key={l.field}
-          name={l.field}
-          label={l.label}
+          {...limitField(l)}
           hint={l.about}
           placeholder={showLimit(l, null)}
-          initial={limitText(l, limits[l.field] ?? undefined)}
+          initial={limits[l.field]}
         />
       ))}
     </Fieldset>
@@ -137,7 +136,7 @@ function LimitFields({ limits }: { limits: Limits }) {
 }
 
 const readLimits = (values: Values) =>
-  Object.fromEntries(keyLimits.map((l) => [l.field, parseLimit(l, values.text(l.field)) ?? null]));
+  Object.fromEntries(keyLimits.map((l) => [l.field, values.amount(l.field) ?? null]));
 
 export function NewKeyButton() {
   async function create(values: Values) {
@@ -145,7 +144,7 @@ export function NewKeyButton() {
       await api.post(url, {
         name: values.text('name'),
         scopes: values.checked('scopes'),
-        expires_at: values.time('expires_at'),
+        expires_at: values.optional('expires_at'),
         allowed_cidrs: values.list('allowed_cidrs'),
         limits: readLimits(values),
       }),

@@ -5,6 +5,7 @@ import { live, useQuery, useSizedQuery, type Query } from '../../api/query';
 import { groupLabel, type Group, type QueueSummary, type Totals } from '../../api/queues';
 import { standalone } from '../../api/session';
 import { bytes, count, duration, plural } from '../../lib/format';
+import { showName } from '../../lib/names';
 import { href, useParams } from '../../lib/router';
 import { Empty, Loaded, type Tone } from '../../ui/feedback';
 import { Card, Page, Stat } from '../../ui/layout';
@@ -85,7 +86,7 @@ function* findings(limits?: EffectiveLimits, totals?: Totals, groups: Group[] = 
   for (const g of lagging.slice(0, rowsShown)) {
     yield [
       'warn',
-      `${groupLabel(g.name)} is ${duration(g.lagSeconds)} behind on ${g.queue}`,
+      `${groupLabel(g.name)} is ${duration(g.lagSeconds)} behind on ${showName(g.queue)}`,
       href('groups/detail', { group: g.name, queue: g.queue }),
     ];
   }

@@ -55,7 +55,7 @@ function Lookup({ title, url }: { title: string; url: string }) {
 function limitFacts(limit: NonNullable<Refusal['limit']>) {
   const { label, kind } = limitOf(limit);
   // A batch above the burst has the name of a rate, but is a plain count.
-  const format = kind.fractions && !limit.unit.endsWith('_per_second') ? String : kind.format;
+  const format = kind.typed === 'rate' && !limit.unit.endsWith('_per_second') ? String : kind.format;
   return { Limit: `${label}: ${format(limit.limit)}`, Usage: format(limit.used) };
 }
 

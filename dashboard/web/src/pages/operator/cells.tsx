@@ -5,7 +5,7 @@ import { count, sentence, sum } from '../../lib/format';
 import { useParams } from '../../lib/router';
 import { Action, FormDialog, Opens } from '../../ui/dialog';
 import { Loaded } from '../../ui/feedback';
-import { Input, Select, TextArea, type Values } from '../../ui/form';
+import { AmountInput, Input, Select, TextArea, type Values } from '../../ui/form';
 import { Card, Facts, Page } from '../../ui/layout';
 import { SearchList } from '../../ui/list';
 import { actions, numeric, Table } from '../../ui/table';
@@ -121,12 +121,11 @@ function EditCell({ cell }: { cell?: Cell }) {
           options={{ active: 'Active', draining: 'Draining', dead: 'Dead' }}
           initial={cell?.status}
         />
-        <Input
+        <AmountInput
           name="capacity_msgs_per_sec"
           label="Capacity (messages/s)"
-          type="number"
+          kind="rate"
           min={1}
-          step="any"
           hint="Weighs the cell in placement."
           placeholder="10000"
           initial={cell?.capacity_msgs_per_sec}

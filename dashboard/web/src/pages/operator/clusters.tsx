@@ -6,7 +6,7 @@ import { plural } from '../../lib/format';
 import { href, navigate, useParams, withQuery, type Params } from '../../lib/router';
 import { FormDialog, openDialog, Opens } from '../../ui/dialog';
 import { Loaded } from '../../ui/feedback';
-import { Form, Input, type Values } from '../../ui/form';
+import { AmountInput, Form, Input, type Values } from '../../ui/form';
 import { Card, Facts, Page, Segmented } from '../../ui/layout';
 import { SearchList } from '../../ui/list';
 import { actions, Changes } from '../../ui/table';
@@ -128,14 +128,13 @@ export function ClusterDetail() {
             <Opens label="Change plan">
               <FormDialog title="Change plan" submit="Save" onSubmit={save}>
                 <PlanSelect current={cluster.plan} />
-                <Input
+                <AmountInput
                   name="spread"
                   label="Spread"
-                  type="number"
+                  kind="count"
                   min={1}
-                  max={256}
                   required
-                  hint="How many of the cell's brokers serve this cluster."
+                  hint="How many of the cell's brokers serve this cluster, at most 256."
                   initial={cluster.spread}
                 />
               </FormDialog>

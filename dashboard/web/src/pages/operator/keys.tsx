@@ -23,7 +23,7 @@ async function create(values: Values) {
   const { key = '', scopes } = await api.post<Key>(url, {
     name: values.text('name'),
     scopes: values.checked('scopes'),
-    expires_at: values.time('expires_at'),
+    expires_at: values.optional('expires_at'),
   });
   const example = admin`/${scopes.find((scope) => scope !== 'usage') ?? 'status'}`;
   return <Secret secret={key} command={`curl -sS -H "Authorization: Bearer ${key}" '${location.origin}${example}'`} />;

@@ -1,8 +1,9 @@
 // The form fields that plans and cluster overrides share.
 import type { Limits, Policies } from '../../api/control';
-import { allLimits, limitText, parseLimit, planLimits, showLimit } from '../../api/limits';
+import { allLimits, limitField, planLimits, showLimit } from '../../api/limits';
+import { amounts } from '../../lib/amounts';
 import { sentence } from '../../lib/format';
-import { Input, Select, type Values } from '../../ui/form';
+import { AmountInput, Select, type Values } from '../../ui/form';
 import { Card } from '../../ui/layout';
 import { Table, type Change } from '../../ui/table';
 
@@ -50,12 +51,11 @@ export function LimitEditor({ current, plan }: { current: Settings; plan?: Setti
               title: 'Value',
               cell: (l) =>
                 l.field ? (
-                  <Input
-                    name={l.field}
-                    label={l.label}
+                  <AmountInput
+                    {...limitField(l)}
                     hideLabel
                     placeholder={plan ? `Plan: ${showLimit(l, plan.limits[l.field])}` : showLimit(l, null)}
-                    initial={!plan && current.limits[l.field] === null ? '' : limitText(l, current.limits[l.field])}
+                    initial={plan && current.limits[l.field] === null ? 'unlimited' : current.limits[l.field]}
                   />
                 ) : (
                   <span class="muted">{l.unset}</span>
@@ -101,7 +101,7 @@ export function readSettings(values: Values, current: Settings, target: Target):
   const limits = { ...current.limits };
   const modes = { ...current.modes };
   for (const limit of planLimits) {
-    const value = parseLimit(limit, values.text(limit.field));
+    const value = values.amount(limit.field);
     limits[limit.field] = target === 'plan' ? (value ?? null) : value;
   }
   for (const { name } of allLimits) {
@@ -122,7 +122,9 @@ export function describeSettings(settings: Settings, target: Target): Record<str
   for (const limit of allLimits) {
     const value = settings.limits[limit.field];
     if (value === undefined && target === 'overrides') text[limit.label] = inherited;
-    else text[limit.label] = value && limit.kind.units ? limitText(limit, value) : showLimit(limit, value);
+    else if (value && ['bytes', 'seconds'].includes(limit.kind.typed))
+      text[limit.label] = amounts[limit.kind.typed].text(value); // showLimit rounds these
+    else text[limit.label] = showLimit(limit, value);
     if (limit.name)
       text[`${limit.label} mode`] = sentence(settings.modes[limit.name] ?? (target === 'plan' ? 'enforce' : inherited));
   }

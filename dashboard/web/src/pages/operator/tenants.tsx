@@ -1,13 +1,13 @@
 import { Building2 } from 'lucide-preact';
 import { useRef } from 'preact/hooks';
 import { api } from '../../api/client';
-import { admin, type Tenant } from '../../api/control';
+import { admin, listAll, type Tenant } from '../../api/control';
 import { invalid, toApiError } from '../../api/http';
 import { useQuery } from '../../api/query';
 import { href, navigate, useParams } from '../../lib/router';
 import { Action, FormDialog, Opens } from '../../ui/dialog';
 import { Empty, Loaded } from '../../ui/feedback';
-import { Input, type Values } from '../../ui/form';
+import { Input, Select, type Values } from '../../ui/form';
 import { Card, Facts, Page } from '../../ui/layout';
 import { SearchList } from '../../ui/list';
 import { numeric } from '../../ui/table';
@@ -76,6 +76,22 @@ function NewTenant() {
   );
 }
 
+function TimeZoneSelect({ current }: { current: string }) {
+  return (
+    <Loaded query={useQuery(admin`/time-zones`, undefined, listAll<{ name: string }>)}>
+      {(zones) => (
+        <Select
+          name="time_zone"
+          label="Time zone"
+          hint="Monthly quotas reset at midnight in this zone."
+          initial={current}
+          options={Object.fromEntries([current, ...zones.map((z) => z.name)].sort().map((name) => [name, name]))}
+        />
+      )}
+    </Loaded>
+  );
+}
+
 export function TenantDetail() {
   const { id = '' } = useParams();
   const url = admin`/tenants/${id}`;
@@ -97,13 +113,7 @@ export function TenantDetail() {
                 onSubmit={(values) => api.patch(url, Object.fromEntries(values), tenant).then(() => 'Tenant saved')}
               >
                 <Input name="name" label="Name" required initial={tenant.name} />
-                <Input
-                  name="time_zone"
-                  label="Time zone"
-                  required
-                  hint="Monthly quotas reset in this zone, such as Europe/Rome."
-                  initial={tenant.time_zone}
-                />
+                <TimeZoneSelect current={tenant.time_zone} />
               </FormDialog>
             </Opens>
             <Opens label="Change status">

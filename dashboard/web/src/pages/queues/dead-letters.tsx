@@ -5,6 +5,7 @@ import { useQuery } from '../../api/query';
 import { groupLabel, type DeadLetter, type ErrorSignature, type MessagePage } from '../../api/queues';
 import { can } from '../../api/session';
 import { plural } from '../../lib/format';
+import { showName } from '../../lib/names';
 import { here, useParams, withQuery } from '../../lib/router';
 import { ConfirmDialog, Dialog, FormDialog, Opens } from '../../ui/dialog';
 import { Empty, Loaded, Notice } from '../../ui/feedback';
@@ -68,8 +69,8 @@ export function DeadLetters() {
                   title: 'Queue',
                   cell: (d) => (
                     <>
-                      <a href={here({ queue: d.queue })}>{d.queue}</a>
-                      <small>{d.partition}</small>
+                      <a href={here({ queue: d.queue })}>{showName(d.queue)}</a>
+                      <small>{showName(d.partition)}</small>
                     </>
                   ),
                 },
@@ -129,8 +130,8 @@ function Inspect({ letter }: { letter: DeadLetter }) {
       {letter.errorMessage && <Notice tone="warn">{letter.errorMessage}</Notice>}
       <Facts
         of={{
-          Queue: letter.queue,
-          Partition: letter.partition,
+          Queue: showName(letter.queue),
+          Partition: showName(letter.partition),
           Group: groupLabel(letter.consumerGroup),
           'Transaction ID': letter.transactionId,
           Retries: letter.retryCount,

@@ -4,6 +4,7 @@ import { useSizedQuery } from '../../api/query';
 import type { Counts, Partition, QueueDetail } from '../../api/queues';
 import { can } from '../../api/session';
 import { bytes, count, plural } from '../../lib/format';
+import { showName } from '../../lib/names';
 import { href, navigate, useParams, withQuery } from '../../lib/router';
 import { ConfirmDialog, Opens } from '../../ui/dialog';
 import { Empty, Loaded } from '../../ui/feedback';
@@ -35,7 +36,7 @@ export function Queue() {
   }
   return (
     <Page
-      title={queue}
+      title={showName(queue)}
       parent={['Queues', 'queues']}
       actions={
         query.data && (
@@ -100,7 +101,7 @@ function Partitions({ detail: { name: queue, partitions } }: { detail: QueueDeta
           {
             title: 'Partition',
             value: (p) => p.name,
-            cell: (p) => <a href={href('messages', { queue, partition: p.name })}>{p.name}</a>,
+            cell: (p) => <a href={href('messages', { queue, partition: p.name })}>{showName(p.name)}</a>,
           },
           numeric('Pending', (p) => p.stats.pending),
           numeric('In flight', (p) => p.stats.processing),

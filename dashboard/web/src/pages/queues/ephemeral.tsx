@@ -4,20 +4,21 @@ import { useSizedQuery } from '../../api/query';
 import { groupLabel } from '../../api/queues';
 import { can } from '../../api/session';
 import { bytes, count, plural, sentence } from '../../lib/format';
+import { showName } from '../../lib/names';
 import { href, navigate, useParams } from '../../lib/router';
 import { ConfirmDialog, FormDialog, Opens } from '../../ui/dialog';
 import { Empty, Loaded } from '../../ui/feedback';
-import { Input, Select, type Values } from '../../ui/form';
+import { AmountInput, Input, Select, type Values } from '../../ui/form';
 import { Card, Page, Stat } from '../../ui/layout';
 import { actions, numeric, SearchTable } from '../../ui/table';
 import { Badge } from '../../ui/values';
 
 const numericOptions = [
-  ['maxLength', 'Maximum messages'],
-  ['maxBytes', 'Maximum bytes'],
-  ['ttlSeconds', 'Time to live (s)'],
-  ['leaseSeconds', 'Lease time (s)'],
-  ['retryLimit', 'Maximum deliveries'],
+  ['maxLength', 'Maximum messages', 'count'],
+  ['maxBytes', 'Maximum size', 'bytes'],
+  ['ttlSeconds', 'Time to live', 'seconds'],
+  ['leaseSeconds', 'Lease time', 'seconds'],
+  ['retryLimit', 'Maximum deliveries', 'count'],
 ] as const;
 
 interface Queue {
@@ -63,7 +64,7 @@ export function EphemeralQueues() {
                 {
                   title: 'Queue',
                   value: (q) => q.queue,
-                  cell: (q) => <a href={href('ephemeral/detail', { queue: q.queue })}>{q.queue}</a>,
+                  cell: (q) => <a href={href('ephemeral/detail', { queue: q.queue })}>{showName(q.queue)}</a>,
                 },
                 { title: 'Tier', value: (q) => q.tier, cell: (q) => <Badge>{sentence(q.tier)}</Badge> },
                 numeric('Messages', (q) => q.depth),
@@ -99,7 +100,11 @@ function Configure({ existing }: { existing?: Queue }) {
     return 'Options saved';
   }
   return (
-    <FormDialog title={existing ? `Configure ${existing.queue}` : 'Declare queue'} submit="Save" onSubmit={save}>
+    <FormDialog
+      title={existing ? `Configure ${showName(existing.queue)}` : 'Declare queue'}
+      submit="Save"
+      onSubmit={save}
+    >
       {!existing && <Input name="queue" label="Name" required />}
       <Select
         name="policy"
@@ -107,12 +112,12 @@ function Configure({ existing }: { existing?: Queue }) {
         initial={existing?.options.policy}
         options={{ reject: 'Reject pushes', dropOldest: 'Drop the oldest messages' }}
       />
-      {numericOptions.map(([name, label]) => (
-        <Input
+      {numericOptions.map(([name, label, kind]) => (
+        <AmountInput
           key={name}
           name={name}
           label={label}
-          type="number"
+          kind={kind}
           placeholder="Default"
           initial={existing?.options[name]}
         />
@@ -148,7 +153,7 @@ export function EphemeralDetail() {
     </>
   );
   return (
-    <Page title={queue} parent={['Ephemeral queues', 'ephemeral']} actions={can('admin') && buttons}>
+    <Page title={showName(queue)} parent={['Ephemeral queues', 'ephemeral']} actions={can('admin') && buttons}>
       <Loaded query={query}>{(depth) => <Backlog depth={depth} />}</Loaded>
     </Page>
   );
@@ -181,7 +186,7 @@ function Backlog({ depth }: { depth: Depth }) {
           text={(p) => p.partition}
           empty={<Empty title="The queue is empty" />}
           columns={[
-            { title: 'Partition', value: (p) => p.partition, cell: (p) => p.partition },
+            { title: 'Partition', value: (p) => p.partition, cell: (p) => showName(p.partition) },
             numeric('Pending', (p) => p.pending),
             numeric('Size', (p) => p.bytes, bytes),
           ]}

@@ -2,9 +2,10 @@ import { useState } from 'preact/hooks';
 import { api } from '../../api/client';
 import { path } from '../../api/http';
 import { useSizedQuery } from '../../api/query';
-import { groupLabel, type Cursor, type Group } from '../../api/queues';
+import { defaultGroup, groupLabel, type Cursor, type Group } from '../../api/queues';
 import { can } from '../../api/session';
 import { count, duration, plural, sum } from '../../lib/format';
+import { showName } from '../../lib/names';
 import { href, navigate, useParams } from '../../lib/router';
 import { ConfirmDialog, FormDialog, Opens } from '../../ui/dialog';
 import { Empty, Loaded, Notice } from '../../ui/feedback';
@@ -36,7 +37,7 @@ export function Groups() {
                     <a href={href('groups/detail', { group: g.name, queue: g.queue })}>{groupLabel(g.name)}</a>
                   ),
                 },
-                { title: 'Queue', value: (g) => g.queue, cell: (g) => g.queue },
+                { title: 'Queue', value: (g) => g.queue, cell: (g) => showName(g.queue) },
                 { title: 'State', value: (g) => g.state, cell: (g) => <Status of={g.state} /> },
                 numeric('Partitions', (g) => g.partitions),
                 numeric('Leases', (g) => g.members),
@@ -79,7 +80,11 @@ export function GroupDetail() {
         can('admin') && (
           <>
             <Opens label="Delete" kind="danger">
-              <ConfirmDialog title="Delete group" name={groupLabel(group)} onSubmit={remove}>
+              <ConfirmDialog
+                title="Delete group"
+                name={group === defaultGroup ? groupLabel(group) : group}
+                onSubmit={remove}
+              >
                 This deletes the group's positions in this queue. If its consumers poll again, they start as a new
                 group.
               </ConfirmDialog>
@@ -124,7 +129,7 @@ function Cursors({ url, cursors }: { url: string; cursors: Cursor[] }) {
           rows={cursors}
           text={(c) => c.partition}
           columns={[
-            { title: 'Partition', value: (c) => c.partition, cell: (c) => c.partition },
+            { title: 'Partition', value: (c) => c.partition, cell: (c) => showName(c.partition) },
             { title: 'State', cell: (c) => <Status of={c.leaseActive ? 'processing' : 'idle'} /> },
             numeric('Consumed', (c) => c.totalConsumed),
             numeric('Lag', (c) => c.offsetLag),
@@ -133,7 +138,7 @@ function Cursors({ url, cursors }: { url: string; cursors: Cursor[] }) {
               (c) =>
                 can('admin') && (
                   <Opens label="Seek">
-                    <Seek url={url + path`/partitions/${c.partition}`} title={`Seek ${c.partition}`} />
+                    <Seek url={url + path`/partitions/${c.partition}`} title={`Seek ${showName(c.partition)}`} />
                   </Opens>
                 ),
             ),
@@ -153,7 +158,8 @@ const effects: Record<string, string> = {
 function Seek({ url, title }: { url: string; title: string }) {
   const [target, setTarget] = useState('time');
   async function seek(values: Values) {
-    const body = target === 'end' ? { toEnd: true } : { timestamp: values.time('timestamp') ?? '2000-01-01T00:00:00Z' };
+    const body =
+      target === 'end' ? { toEnd: true } : { timestamp: values.optional('timestamp') ?? '2000-01-01T00:00:00Z' };
     const result = await api.post<{ partitionsUpdated?: number; updated?: boolean }>(`${url}/seek`, body);
     return `Position moved in ${plural(result.partitionsUpdated ?? Number(result.updated), 'partition')}`;
   }

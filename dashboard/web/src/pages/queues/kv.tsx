@@ -1,14 +1,14 @@
 import { Database } from 'lucide-preact';
-import { invalid } from '../../api/http';
 import { fetchEntry, fetchKeys, run, type Entry, type KeyPage, type Namespace } from '../../api/kv';
 import { useQuery } from '../../api/query';
 import { can } from '../../api/session';
-import { bytes, parseAmount, timeUnits } from '../../lib/format';
+import { bytes } from '../../lib/format';
 import { indent } from '../../lib/json';
+import { showName } from '../../lib/names';
 import { href, useParams, withQuery } from '../../lib/router';
 import { ConfirmDialog, Dialog, FormDialog, Opens } from '../../ui/dialog';
 import { Empty, Loaded } from '../../ui/feedback';
-import { Filters, Input, TextArea, type Values } from '../../ui/form';
+import { AmountInput, Filters, Input, TextArea, type Values } from '../../ui/form';
 import { Card, Page } from '../../ui/layout';
 import { actions, CursorPages, NoMatches, numeric, Table } from '../../ui/table';
 import { Code, Time } from '../../ui/values';
@@ -75,7 +75,7 @@ const Keys = ({ ns, prefix }: { ns: string; prefix?: string }) => (
           rows={page.rows}
           empty={<NoMatches />}
           columns={[
-            { title: 'Key', cell: (e) => <code>{e.key}</code> },
+            { title: 'Key', cell: (e) => <code>{showName(e.key)}</code> },
             { title: 'Version', cell: (e) => e.version },
             { title: 'Updated', cell: (e) => <Time at={e.updatedAt} /> },
             { title: 'Expires', cell: (e) => <Time at={e.expiresAt} absent="Never" /> },
@@ -97,7 +97,7 @@ const Keys = ({ ns, prefix }: { ns: string; prefix?: string }) => (
 function Inspect({ ns, name }: { ns: string; name: string }) {
   const query = useQuery(withQuery('entry', { ns, key: name }), undefined, fetchEntry);
   return (
-    <Dialog title={name} wide>
+    <Dialog title={showName(name)} wide>
       <Loaded query={query}>
         {(entry) =>
           entry.value === undefined ? (
@@ -121,11 +121,8 @@ function Inspect({ ns, name }: { ns: string; name: string }) {
 }
 
 function readExpiry(values: Values) {
-  const text = values.text('ttl').trim();
-  if (text === 'never') return { forever: true };
-  const ttlSeconds = parseAmount(text, timeUnits);
-  if (!ttlSeconds) throw invalid('ttl', 'Enter a duration such as 30 min, or "never".');
-  return { ttlSeconds };
+  const ttlSeconds = values.amount('ttl');
+  return ttlSeconds === null ? { forever: true } : { ttlSeconds };
 }
 
 function EditKey({ ns, entry }: { ns?: string; entry?: Entry }) {
@@ -138,7 +135,7 @@ function EditKey({ ns, entry }: { ns?: string; entry?: Entry }) {
     return 'Key saved';
   }
   return (
-    <FormDialog title={entry ? `Edit ${entry.key}` : 'New key'} submit="Save key" onSubmit={save}>
+    <FormDialog title={entry ? `Edit ${showName(entry.key)}` : 'New key'} submit="Save key" onSubmit={save}>
       {!entry && (
         <div class="fields">
           <Input name="ns" label="Namespace" required initial={ns} />
@@ -146,8 +143,11 @@ function EditKey({ ns, entry }: { ns?: string; entry?: Entry }) {
         </div>
       )}
       <TextArea name="value" label="Value" required hint="Any JSON value, up to 64 KiB." initial={entry?.value} />
-      <Input
+      <AmountInput
         name="ttl"
+        kind="seconds"
+        words={['never']}
+        min={1}
         label="Expires in"
         required
         hint='For example 30 min, 7 d or "never".'

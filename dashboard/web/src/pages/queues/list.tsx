@@ -4,6 +4,7 @@ import { useSizedQuery } from '../../api/query';
 import type { QueueSummary } from '../../api/queues';
 import { can } from '../../api/session';
 import { bytes } from '../../lib/format';
+import { showName } from '../../lib/names';
 import { href, navigate } from '../../lib/router';
 import { FormDialog, Opens } from '../../ui/dialog';
 import { Empty, Loaded } from '../../ui/feedback';
@@ -12,8 +13,8 @@ import { Card, Page } from '../../ui/layout';
 import { numeric, SearchTable } from '../../ui/table';
 
 export const QueueLink = ({ queue }: { queue: string }) => (
-  <a href={href('queues/detail', { queue })} title={queue}>
-    {queue}
+  <a href={href('queues/detail', { queue })} title={showName(queue)}>
+    {showName(queue)}
   </a>
 );
 
@@ -51,7 +52,7 @@ export function Queues() {
               empty={<NoQueues />}
               columns={[
                 { title: 'Queue', value: (q) => q.name, cell: (q) => <QueueLink queue={q.name} /> },
-                { title: 'Namespace', value: (q) => q.namespace, cell: (q) => q.namespace || '–' },
+                { title: 'Namespace', value: (q) => q.namespace, cell: (q) => showName(q.namespace) || '–' },
                 numeric('Partitions', (q) => q.partitions),
                 numeric('Pending', (q) => q.messages.pending),
                 numeric('In flight', (q) => q.messages.processing),

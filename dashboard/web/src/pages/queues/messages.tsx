@@ -5,6 +5,7 @@ import { groupLabel, type Message, type MessagePage, type Payload, type TraceEve
 import { can } from '../../api/session';
 import { utc } from '../../lib/format';
 import { indent, unescapeStrings } from '../../lib/json';
+import { showName } from '../../lib/names';
 import { href, useParams, withQuery } from '../../lib/router';
 import { FormDialog, Opens } from '../../ui/dialog';
 import { Empty, Loaded, Notice } from '../../ui/feedback';
@@ -91,8 +92,8 @@ export function Messages() {
                     title: 'Queue',
                     cell: (m) => (
                       <>
-                        {m.queue}
-                        <small>{m.partition}</small>
+                        {showName(m.queue)}
+                        <small>{showName(m.partition)}</small>
                       </>
                     ),
                   },
@@ -142,9 +143,9 @@ export function MessageDetail() {
                 of={{
                   Status: <Status of={m.status} />,
                   Queue: <QueueLink queue={m.queue} />,
-                  Partition: m.partition,
+                  Partition: showName(m.partition),
                   Pushed: <Time at={m.createdAt} />,
-                  'Transaction ID': <code>{m.transactionId}</code>,
+                  'Transaction ID': <code>{showName(m.transactionId)}</code>,
                   'Message ID': <code>{m.id}</code>,
                   Producer: m.producerSub,
                   Retries: m.retryCount,

@@ -1,71 +1,80 @@
 import { api } from '../../api/client';
 import type { QueueOptions } from '../../api/queues';
 import { can } from '../../api/session';
+import { amounts, type AmountKind } from '../../lib/amounts';
+import { showName } from '../../lib/names';
+import { route } from '../../lib/router';
 import { FormDialog, openDialog } from '../../ui/dialog';
-import { Notice } from '../../ui/feedback';
-import { Checkbox, Fieldset, Form, Input, type Values } from '../../ui/form';
+import { AmountInput, Checkbox, Fieldset, Form, Input, type Values } from '../../ui/form';
 import { Card } from '../../ui/layout';
 import { Changes } from '../../ui/table';
+import { previewRetention } from './retention-preview';
 
-type Option = [name: string, label: string, hint?: string];
+/** A number is a count unless it has a kind. */
+type Option = [name: string, label: string, more?: { kind?: AmountKind; hint?: string }];
+
+const seconds = (hint?: string) => ({ kind: 'seconds' as const, hint });
 
 const retention: Option[] = [
-  ['retentionEnabled', 'Delete old messages', 'Turns on the two retention times.'],
-  ['retentionSeconds', 'Retention (s)', 'Deletes older messages, read or not. 0 is off.'],
+  ['retentionEnabled', 'Delete old messages', { hint: 'Turns on the two retention times.' }],
+  ['retentionSeconds', 'Retention', seconds('Deletes older messages, read or not. 0 is off.')],
   [
     'completedRetentionSeconds',
-    'Completed retention (s)',
-    'Deletes older messages that every group has finished. 0 is off.',
+    'Completed retention',
+    seconds('Deletes older messages that every group has finished. 0 is off.'),
   ],
-  ['maxWaitTimeSeconds', 'Maximum wait (s)', 'Deletes older messages even with retention off. 0 is off.'],
-  ['retentionSinkHold', 'Hold for group', 'A consumer group that retention waits for.'],
-  ['retentionSinkHoldMaxSeconds', 'Longest hold (s)'],
+  ['maxWaitTimeSeconds', 'Maximum wait', seconds('Deletes older messages even with retention off. 0 is off.')],
+  ['retentionSinkHold', 'Hold for group', { hint: 'A consumer group that retention waits for.' }],
+  ['retentionSinkHoldMaxSeconds', 'Longest hold', seconds()],
 ];
 
 const sections: Record<string, Option[]> = {
   Delivery: [
-    ['leaseTime', 'Lease time (s)', 'Time a consumer has to acknowledge.'],
-    ['delayedProcessing', 'Delivery delay (s)', 'Age at which a message becomes visible.'],
-    ['windowBuffer', 'Quiet window (s)', 'Delivers once a partition has had no push for this long.'],
-    ['minPopWaitTime', 'Batch wait (ms)', 'Time a poll waits to fill its batch.'],
+    ['leaseTime', 'Lease time', seconds('Time a consumer has to acknowledge.')],
+    ['delayedProcessing', 'Delivery delay', seconds('Age at which a message becomes visible.')],
+    ['windowBuffer', 'Quiet window', seconds('Delivers once a partition has had no push for this long.')],
+    ['minPopWaitTime', 'Batch wait', { kind: 'milliseconds', hint: 'Time a poll waits to fill its batch.' }],
   ],
   Failures: [
-    ['retryLimit', 'Retry limit', 'Retries after the first failed delivery.'],
+    ['retryLimit', 'Retry limit', { hint: 'Retries after the first failed delivery.' }],
     ['deadLetterQueue', 'Keep dead letters'],
     ['dlqAfterMaxRetries', 'Dead-letter after the last retry'],
   ],
   Retention: retention,
   'Storage and discovery': [
-    ['dedupWindowSeconds', 'Deduplication window (s)', '0 turns deduplication off.'],
+    ['dedupWindowSeconds', 'Deduplication window', seconds('0 turns deduplication off.')],
     ['namespace', 'Namespace'],
     ['task', 'Task'],
-    ['encryptionEnabled', 'Encrypt new payloads', 'Needs an encryption key on the broker.'],
+    ['encryptionEnabled', 'Encrypt new payloads', { hint: 'Needs an encryption key on the broker.' }],
   ],
   'Stored for Queen compatibility, not enforced': [
-    ['priority', 'Priority'],
-    ['retryDelay', 'Retry delay (ms)'],
+    ['priority', 'Priority', { kind: 'signed' }],
+    ['retryDelay', 'Retry delay', { kind: 'milliseconds' }],
     ['maxSize', 'Maximum size'],
-    ['ttl', 'TTL (s)'],
+    ['ttl', 'TTL', seconds()],
   ],
 };
 
 type Value = QueueOptions[string] | undefined;
 
-function show(value: Value) {
+function show(value: Value, kind: AmountKind = 'count') {
+  if (typeof value === 'number') return amounts[kind].describe(value);
   if (typeof value === 'boolean') return value ? 'On' : 'Off';
-  return String(value ?? '') || 'None';
+  return showName(value ?? '') || 'None';
 }
 
 function read(values: Values, name: string, current: Value): Value {
   if (typeof current === 'boolean') return values.has(name);
-  return typeof current === 'number' ? values.number(name) : values.text(name);
+  if (typeof current !== 'number') return values.text(name);
+  return values.text(name) === String(current) ? current : values.number(name); // the API stores negative values too
 }
 
 export function Options({ queue, options }: { queue: string; options: QueueOptions }) {
-  function review(values: Values) {
+  async function review(values: Values) {
+    const page = route.get();
     const changes = Object.values(sections)
       .flat()
-      .map(([name, label]) => ({ name, label, value: read(values, name, options[name]) }))
+      .map(([name, label, more]) => ({ name, label, kind: more?.kind, value: read(values, name, options[name]) }))
       .filter(({ name, value }) => value !== (options[name] ?? ''));
     if (!changes.length) throw new Error('Nothing has changed.');
     async function save() {
@@ -76,32 +85,34 @@ export function Options({ queue, options }: { queue: string; options: QueueOptio
         options: Object.fromEntries(changes.map((c) => [c.name, c.value])),
       });
       const adjusted = changes.filter((c) => saved.options[c.name] !== c.value);
-      return ['Options saved', ...adjusted.map((c) => `${c.label} was limited to ${show(saved.options[c.name])}`)].join(
-        '. ',
-      );
+      return [
+        'Options saved',
+        ...adjusted.map((c) => `${c.label} was limited to ${show(saved.options[c.name], c.kind)}`),
+      ].join('. ');
     }
+    const ofRetention = changes.filter((c) => retention.some(([name]) => name === c.name));
+    const warning = ofRetention.length > 0 && (await previewRetention(queue, ofRetention));
+    if (route.get() !== page) return; // the user has left while the messages were counted
     openDialog(
       <FormDialog title="Review changes" submit="Save options" onSubmit={save}>
-        <Changes of={changes.map((c) => ({ name: c.label, before: show(options[c.name]), after: show(c.value) }))} />
-        {changes.some((c) => retention.some(([name]) => name === c.name)) && (
-          <Notice tone="warn">Retention also applies to messages already stored, and deletes them permanently.</Notice>
-        )}
+        <Changes
+          of={changes.map((c) => ({
+            name: c.label,
+            before: show(options[c.name], c.kind),
+            after: show(c.value, c.kind),
+          }))}
+        />
+        {warning}
       </FormDialog>,
     );
   }
-  function field([name, label, hint]: Option) {
+  function field([name, label, { kind = 'count', hint } = {}]: Option) {
     const value = options[name];
     const props = { name, label, hint };
     const key = `${name}=${show(value)}`; // resets the field when the stored value changes
     if (typeof value === 'boolean') return <Checkbox key={key} {...props} initial={value} />;
-    return (
-      <Input
-        key={key}
-        {...props}
-        initial={value}
-        {...(typeof value === 'number' && { type: 'number', required: true })}
-      />
-    );
+    if (typeof value === 'number') return <AmountInput key={key} {...props} kind={kind} required initial={value} />;
+    return <Input key={key} {...props} initial={value} />;
   }
   return (
     <Card>

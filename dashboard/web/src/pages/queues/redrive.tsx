@@ -5,10 +5,11 @@ import { live, refresh, useQuery } from '../../api/query';
 import type { Redrive } from '../../api/queues';
 import { can } from '../../api/session';
 import { count, plural } from '../../lib/format';
+import { showName } from '../../lib/names';
 import { withQuery } from '../../lib/router';
 import { Action, FormDialog } from '../../ui/dialog';
 import { Loaded } from '../../ui/feedback';
-import { Input, type Values } from '../../ui/form';
+import { AmountInput, Input, type Values } from '../../ui/form';
 import { Card } from '../../ui/layout';
 import { actions, numeric, Table } from '../../ui/table';
 import { Meter, Status, Time } from '../../ui/values';
@@ -50,8 +51,8 @@ async function preview(values: Values) {
       onSubmit={() => api.post(url, request).then(() => 'Redrive started')}
     >
       <p>
-        They move to <strong>{destination?.queue ?? request.queue}</strong>, where every consumer group receives them.
-        You can stop a redrive, but not undo it.
+        They move to <strong>{showName(destination?.queue ?? request.queue)}</strong>, where every consumer group
+        receives them. You can stop a redrive, but not undo it.
       </p>
     </FormDialog>
   );
@@ -66,8 +67,8 @@ export function StartRedrive(initial: { queue?: string; consumerGroup?: string; 
         <Input name="partition" label="Partition" placeholder="All" initial={initial.partition} />
         <Input name="error" label="Error contains" placeholder="Anything" />
 
-        <Input name="rate" label="Messages per second" type="number" min={1} placeholder="Default" />
-        <Input name="limit" label="At most" type="number" min={1} placeholder="All" />
+        <AmountInput name="rate" label="Messages per second" kind="count" min={1} placeholder="Default" />
+        <AmountInput name="limit" label="At most" kind="count" min={1} placeholder="All" />
       </div>
       <DestinationFields />
     </FormDialog>
@@ -97,7 +98,7 @@ export function Redrives({ queue }: { queue?: string }) {
             label="Redrives"
             rows={redrives.filter((r, i) => i < recentShown || r.state === 'running')}
             columns={[
-              { title: 'Queue', cell: (r) => r.queue },
+              { title: 'Queue', cell: (r) => showName(r.queue) },
               {
                 title: 'State',
                 kind: 'wrap',

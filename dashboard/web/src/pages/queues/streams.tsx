@@ -3,6 +3,7 @@ import { path } from '../../api/http';
 import { live, slow, useQuery } from '../../api/query';
 import { can } from '../../api/session';
 import { bytes, count } from '../../lib/format';
+import { showName } from '../../lib/names';
 import { here, href, navigate, useParams, withQuery } from '../../lib/router';
 import { ConfirmDialog, Opens } from '../../ui/dialog';
 import { Empty, Loaded } from '../../ui/feedback';
@@ -66,7 +67,7 @@ export function Streams() {
                 {
                   title: 'Query',
                   value: (q) => q.name,
-                  cell: (q) => <a href={href('streams/detail', { name: q.name })}>{q.name}</a>,
+                  cell: (q) => <a href={href('streams/detail', { name: q.name })}>{showName(q.name)}</a>,
                 },
                 { title: 'Source', cell: (q) => q.source_queue },
                 { title: 'Sink', cell: (q) => q.sink_queue || '–' },
@@ -151,7 +152,7 @@ function Partitions({ url }: { url: string }) {
               title: 'Partition',
               cell: ({ partition_id, partition }) => <a href={here({ partition_id, partition })}>{partition}</a>,
             },
-            { title: 'Queue', cell: (p) => p.queue },
+            { title: 'Queue', cell: (p) => showName(p.queue) },
           ]}
         />
       )}

@@ -5,10 +5,11 @@ import { live, useQuery } from '../../api/query';
 import type { Payload, QueueSummary } from '../../api/queues';
 import { can } from '../../api/session';
 import { plural } from '../../lib/format';
+import { showName } from '../../lib/names';
 import { setParams, useParams, withQuery } from '../../lib/router';
 import { Action, Dialog, FormDialog, Opens } from '../../ui/dialog';
 import { Empty, Loaded, Notice } from '../../ui/feedback';
-import { Filters, Input, TextArea, type Values } from '../../ui/form';
+import { AmountInput, Filters, Input, TextArea, type Values } from '../../ui/form';
 import { Card, Facts, Page } from '../../ui/layout';
 import { actions, CursorPages, Table } from '../../ui/table';
 import { Time } from '../../ui/values';
@@ -90,8 +91,8 @@ function Pending({ queue, prefix }: { queue: string; prefix?: string }) {
             rows={page.rows}
             empty={<NoTimers />}
             columns={[
-              { title: 'Key', cell: (t) => <code>{t.timerKey}</code> },
-              { title: 'Partition', cell: (t) => t.partition },
+              { title: 'Key', cell: (t) => <code>{showName(t.timerKey)}</code> },
+              { title: 'Partition', cell: (t) => showName(t.partition) },
               { title: 'Due', cell: (t) => <Time at={t.deliverAt} /> },
               actions((t) => (
                 <>
@@ -100,7 +101,7 @@ function Pending({ queue, prefix }: { queue: string; prefix?: string }) {
                   </Opens>
                   {can('producer') && (
                     <Action label="Cancel timer" run={() => cancel(t)} done="Timer cancelled">
-                      The message of <code>{t.timerKey}</code> will not be pushed.
+                      The message of <code>{showName(t.timerKey)}</code> will not be pushed.
                     </Action>
                   )}
                 </>
@@ -123,7 +124,7 @@ function Inspect({ timer }: { timer: Timer }) {
             <>
               <Facts
                 of={{
-                  Key: <code>{t.timerKey}</code>,
+                  Key: <code>{showName(t.timerKey)}</code>,
                   Scheduled: <Time at={t.updatedAt} />,
                   Due: <Time at={t.deliverAt} />,
                   'Transaction ID': <code>{t.txn}</code>,
@@ -148,7 +149,7 @@ async function schedule(values: Values) {
     queue: values.text('queue'),
     timerKey: values.text('timerKey'),
     partition: values.optional('partition'),
-    delayMs: 1000 * Number(values.text('delay')),
+    delayMs: 1000 * (values.number('delay') ?? 0),
     txn: `${values.text('timerKey')}@${Date.now()}`,
     payload: toBase64(values.text('payload')),
     headers: readHeaders(values),
@@ -164,7 +165,7 @@ const Schedule = ({ queue }: { queue?: string }) => (
       <Input name="queue" label="Queue" required initial={queue} />
       <Input name="partition" label="Partition" placeholder="Default" />
       <Input name="timerKey" label="Key" required hint="Replaces a pending timer with this key." />
-      <Input name="delay" label="Delay (s)" type="number" required initial="60" />
+      <AmountInput name="delay" label="Delay" kind="seconds" required initial={60} />
     </div>
     <TextArea name="payload" label="Payload" required initial="{}" />
     <HeadersField />

@@ -3,6 +3,7 @@ import { path } from '../../api/http';
 import { useQuery } from '../../api/query';
 import { groupLabel, type TraceEvent, type TraceName } from '../../api/queues';
 import { indent, unescapeStrings } from '../../lib/json';
+import { showName } from '../../lib/names';
 import { href, useParams, withQuery } from '../../lib/router';
 import { Empty, Loaded } from '../../ui/feedback';
 import { Filters, Input } from '../../ui/form';
@@ -12,7 +13,7 @@ import { Code, Time } from '../../ui/values';
 
 export const MessageLink = ({ partition, id }: { partition: string; id: string }) => (
   <a href={href('messages/detail', { partition, id })}>
-    <code>{id}</code>
+    <code>{showName(id)}</code>
   </a>
 );
 
