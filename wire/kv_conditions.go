@@ -29,19 +29,24 @@ func (f *kvFields) noteUnknown(s *scanner, key []byte) {
 func (f *kvFields) refuseUnreadConditions(kind KVKind) {
 	switch {
 	case f.err != nil:
-	case f.unknownCondition, f.has(kvToken), kind == LockAcquire && f.has(kvExpect):
+	case f.unknownCondition, kind != LockAcquire && f.nonZero(kvToken), kind == LockAcquire && f.has(kvExpect):
 		f.err = errStrayCondition()
 	case kind != KVIncr && (f.has(kvMin) || f.has(kvMax)):
 		f.fail("kv_bad_body", "only incr takes min and max")
 	case kind == KVDelete:
-		stray := f.unknown
+		stray := f.unknown || f.has(kvValue)
 		for i := range kvFieldCount {
-			stray = stray || f.has(i) && string(f.raw[i]) != "false" && !slices.Contains(deleteKeys, i.String())
+			stray = stray || f.nonZero(i) && !slices.Contains(deleteKeys, i.String())
 		}
 		if stray {
 			f.fail("kv_bad_body", "a delete takes only ns, key, expect and required")
 		}
 	}
+}
+
+// nonZero is has, except for the zero values that typed clients send for members they do not use.
+func (f *kvFields) nonZero(i kvField) bool {
+	return f.has(i) && !slices.Contains([]string{"false", "0", `""`, "[]"}, string(f.raw[i]))
 }
 
 // checkKVQuery refuses a condition in the query of a list of operations.

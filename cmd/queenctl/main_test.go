@@ -19,10 +19,10 @@ func TestUsageErrors(t *testing.T) {
 		"argument 2 is empty":         {"groups", "delete", "billing", "", "--yes"},
 		"--group is empty":            {"dlq", "purge", "orders", "--group", "", "--yes"},
 		"--cidr is empty":             {"keys", "create", "acme", "ci", "--cidr", ""},
-		`"30" is not a duration`:      {"queues", "configure", "orders", "--retention", "30"},
+		`"30" has no unit`:            {"queues", "configure", "orders", "--retention", "30"},
 		`"0" is not a time`:           {"groups", "seek", "billing", "orders", "--to", "0"},
 		`"01/02/2026" is not a time`:  {"audit", "--since", "01/02/2026"},
-		`"0" is not a whole number`:   {"dlq", "redrive", "orders", "--limit", "0"},
+		`"0" is not above 0`:          {"dlq", "redrive", "orders", "--limit", "0"},
 		`required flag(s) "file" not`: {"plans", "apply"},
 	} {
 		if _, stderr, status := c.run(args...); status != exitUsage || !strings.Contains(stderr, want) {

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"cmp"
 	"errors"
 	"fmt"
@@ -76,12 +77,10 @@ func parsePlans(text []byte) ([]planSpec, error) {
 	if err != nil {
 		return nil, err
 	}
-	nodes, err := decodeYAML[yaml.Node](text)
-	for i := 0; err == nil && i < len(nodes); i++ {
-		err = rejectEmptyValues(&nodes[i], "")
-	}
-	if err != nil {
-		return nil, err
+	for dec, n := yaml.NewDecoder(bytes.NewReader(text)), new(yaml.Node); dec.Decode(n) == nil; { // decodeYAML has checked the syntax
+		if err := rejectEmptyValues(n.Content[0], ""); err != nil {
+			return nil, err
+		}
 	}
 	var specs []planSpec
 	for _, document := range documents {
