@@ -161,6 +161,9 @@ func TestQueues(t *testing.T) {
 			t.Errorf("%s = %v, want %v", option, options[option], want)
 		}
 	}
+	c.ok("push", name, "1")
+	c.eventually("Would delete 1 message, 1 not yet consumed", "queues", "preview-retention", name, "--retention", "1s")
+	c.prints("Would delete 0 messages", "queues", "preview-retention", name, "--retention", "30 days")
 	c.fails("--yes", "queues", "delete", name)
 	c.prints(name, "__complete", "queues", "delete", "")
 	c.ok("queues", "delete", name, "--yes")

@@ -10,7 +10,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -27,6 +26,7 @@ func (a *app) queuesCommand() *cobra.Command {
 		command(a.data, "list", "List the queues", a.listQueues),
 		command(a.data, "get QUEUE", "Show a queue's options and partitions", a.getQueue, a.queueNames()),
 		a.configureCommand(),
+		a.previewRetentionCommand(),
 		command(a.data, "delete QUEUE", "Delete a queue with its messages, timers and dead letters", a.deleteQueue, a.queueNames()),
 	)
 }
@@ -76,13 +76,7 @@ func (a *app) configureCommand() *cobra.Command {
 	var o client.QueueOptions
 	cmd := command(a.data, "configure QUEUE", "Create a queue or change the given options",
 		func(ctx context.Context, c *client.Client, args []string) error {
-			// The server ignores a retention period unless retention is also enabled.
-			for _, period := range []*time.Duration{o.Retention, o.CompletedRetention} {
-				if period != nil && *period > 0 && o.RetentionEnabled == nil {
-					o.RetentionEnabled = new(true)
-				}
-			}
-			effective, err := c.Configure(ctx, args[0], o, wire.ConfigureMerge)
+			effective, err := c.Configure(ctx, args[0], withImpliedRetention(o), wire.ConfigureMerge)
 			if err != nil {
 				return err
 			}
@@ -100,9 +94,7 @@ func (a *app) configureCommand() *cobra.Command {
 	f.Var(ifGiven(&o.LeaseTime, parseSeconds), "lease", "`duration` of a lease")
 	f.Var(ifGiven(&o.DelayedProcessing, parseSeconds), "delay", "deliver a message only after this `duration`")
 	f.Var(ifGiven(&o.WindowBuffer, parseSeconds), "window-buffer", "deliver from a partition only after it was idle for this `duration`")
-	f.Var(ifGiven(&o.Retention, parseSeconds), "retention", "delete messages after this `duration`")
-	f.Var(ifGiven(&o.CompletedRetention, parseSeconds), "completed-retention", "delete messages that every group has read after this `duration`")
-	f.Var(ifGiven(&o.MaxWaitTime, parseSeconds), "max-wait", "delete unread messages after this `duration`")
+	retentionFlags(f, &o)
 	f.Var(ifGiven(&o.MinPopWaitTime, parseDuration), "min-pop-wait", "`duration` for which a pop waits for a full batch")
 	f.Var(ifGiven(&o.DedupWindow, parseSeconds), "dedup-window", "remember transaction ids for this `duration`")
 	toggle := func(p **bool, name, help string) {
@@ -110,7 +102,6 @@ func (a *app) configureCommand() *cobra.Command {
 	}
 	toggle(&o.DeadLetterQueue, "dlq", "keep messages that exhaust their retries")
 	toggle(&o.EncryptionEnabled, "encryption", "encrypt new payloads at rest")
-	toggle(&o.RetentionEnabled, "retention-enabled", "apply the retention periods; implied by setting one")
 	return cmd
 }
 
