@@ -107,8 +107,8 @@ rel: ## the reliability run: all workloads under injected faults (two minutes); 
 	@scripts/need.sh postgres
 	cd deploy/rel && go run ./cmd/rel run $(ARGS)
 
-rel-gateway: ## the same for gateways: limits, tenant isolation and broker pools (four minutes); ARGS="-part ci" runs a subset
-	@scripts/need.sh postgres redis
+rel-gateway: ## the same for gateways: limits, tenant isolation and broker pools (five minutes); ARGS="-part ci" runs a subset
+	@scripts/need.sh postgres redis haproxy
 	cd deploy/rel && go run ./cmd/rel gate $(ARGS)
 
 rel-nightly: ## the full reliability matrix (over an hour, resumable); ARGS="-parallel 4" runs cells side by side
@@ -116,7 +116,7 @@ rel-nightly: ## the full reliability matrix (over an hour, resumable); ARGS="-pa
 	cd deploy/rel && go run ./cmd/rel run -nightly $(ARGS)
 
 rel-mutants: ## check that the tests catch deliberate bugs; ARGS="-only PATTERN" selects some
-	@scripts/need.sh postgres redis
+	@scripts/need.sh postgres redis haproxy
 	cd deploy/rel && go run ./cmd/rel mutants $(ARGS)
 
 FUZZTIME ?= 10s

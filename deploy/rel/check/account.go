@@ -11,7 +11,7 @@ import (
 func (j *judge) pushed(o *operation, e *hist.Event, a *hist.PushArgs, v *hist.PushAnswer) {
 	for i := range a.Items {
 		in := &a.Items[i]
-		it := item{label: hist.ItemOutcome(e.Kind, "", ""), offset: -1}
+		it := item{label: hist.ItemOutcome(e.Kind, "", ""), offset: -1, noSpool: a.NoSpool}
 		if e.Kind == hist.OK {
 			r := &(*v)[i]
 			it.label, it.message = hist.ItemOutcome(e.Kind, r.Status, r.Outcome), j.hashString(r.MessageID)
@@ -20,6 +20,9 @@ func (j *judge) pushed(o *operation, e *hist.Event, a *hist.PushArgs, v *hist.Pu
 			}
 			if it.label == hist.ItemBuffered {
 				it.message = 0 // the drain may mint another
+				if a.NoSpool {
+					j.bad(B2, []int64{e.Op}, "%s was buffered although it was pushed with spool=false", in.TransactionID)
+				}
 			}
 		}
 		j.attempt(o, e, in, i, it)
@@ -354,7 +357,7 @@ func (j *judge) original(l *lane, it *item) {
 		l.key, j.names[it.tx], stamp(youngest.created), l.queue.Dedup())
 }
 
-// order judges O4, and B2 for what came through a spool.
+// order judges O4, and B2 for what came through a spool or was pushed with spool=false.
 func (j *judge) order(l *lane) {
 	type sent struct {
 		*item
@@ -403,17 +406,28 @@ func (j *judge) order(l *lane) {
 			}
 		}
 	}
-	inOrder(queued, O4, "")
-	slices.SortStableFunc(spooled, func(a, b sent) int {
-		return cmp.Or(cmp.Compare(a.node, b.node), cmp.Compare(a.client, b.client))
-	})
-	for len(spooled) > 0 {
-		n := 1
-		for n < len(spooled) && spooled[n].node == spooled[0].node && spooled[n].client == spooled[0].client &&
-			(len(j.header.Topology.Gateways) == 0 || spooled[n].op == spooled[0].op) { // a gateway may switch brokers between requests
-			n++
+	// eachRun checks every run of messages that belong together.
+	eachRun := func(list []sent, order func(a, b sent) int, why string) {
+		slices.SortStableFunc(list, order)
+		for len(list) > 0 {
+			n := 1
+			for n < len(list) && order(list[0], list[n]) == 0 {
+				n++
+			}
+			inOrder(list[:n:n], B2, why)
+			list = list[n:]
 		}
-		inOrder(spooled[:n:n], B2, " by the same producer to the same broker, both through its spool")
-		spooled = spooled[n:]
 	}
+	sameProducer := func(a, b sent) int { return cmp.Compare(a.client, b.client) }
+	eachRun(slices.DeleteFunc(slices.Clone(queued), func(s sent) bool { return !s.noSpool }), sameProducer, " by the same producer with spool=false")
+	inOrder(queued, O4, "")
+	eachRun(spooled, func(a, b sent) int {
+		switch t := &j.header.Topology; {
+		case len(t.Brokers) == 1:
+			return sameProducer(a, b)
+		case len(t.Gateways) > 0:
+			return compare(a.op, b.op) // a gateway may switch brokers between requests
+		}
+		return cmp.Or(cmp.Compare(a.node, b.node), sameProducer(a, b))
+	}, " by the same producer to the same broker, both through its spool")
 }

@@ -564,6 +564,20 @@ var badHistories = []bad{
 		s.store(message("q", 1))
 		s.end()
 	}, "through its spool"},
+	{"the only broker's spool is drained newest first behind a gateway", B2, plain, func(s *story) {
+		s.h.Topology.Gateways = []string{"gw1"}
+		s.verdictOf("q", 1, "buffered", false)
+		s.verdictOf("q", 2, "buffered", true)
+		s.store(message("q", 1))
+		s.end()
+	}, "through its spool"},
+	{"a push with spool=false is buffered", B2, plain, func(s *story) {
+		args := messages("q", 1)
+		args.NoSpool = true
+		s.begin(hist.Push, args).ok(&hist.PushAnswer{result("buffered", -1)})
+		s.store(message("q", 1))
+		s.end()
+	}, "spool=false"},
 	{"a client waits too long behind a fault", V1, plain, func(s *story) {
 		tooLate(s)
 		s.end()

@@ -46,6 +46,7 @@ type item struct {
 	tx       txid
 	label    hist.Item
 	bundle   bool // part of a transaction
+	noSpool  bool // pushed with spool=false
 	timer    bool // scheduled, not pushed
 	index    uint16
 	node     uint16

@@ -373,6 +373,16 @@ var badGates = []bad{
 		}
 		s.fault(1, hist.FaultEnds, f)
 	}, "sends to 1 of 3 brokers"},
+	{"a push fails beside a lost cell", U1, plain, func(s *story) {
+		s.workload = "G12"
+		s.begin(hist.Push, messages("q", 1)).fail()
+	}, "ended in"},
+	{"a restart strands a lease", U2, plain, func(s *story) {
+		s.verdictOf("q", 1, "queued", true)
+		s.h.Began, s.workload = s.logs["q/p0"][0].TS, "G13"
+		s.now += 3 * second
+		s.begin(hist.Pop, &hist.PopArgs{Queue: "q", Group: "g"}).ok(s.answer("q", "g", 0, 1, true).v)
+	}, "after its push"},
 	{"a pop fails for its broker", P1, pooled, func(s *story) {
 		s.begin(hist.Pop, &hist.PopArgs{Queue: "q", Group: "g", Wait: true}).back(hist.Fail, 503, nil)
 	}, "ended in 503"},
@@ -638,7 +648,7 @@ var explained = []string{
 	"a key outlives its revocation", "a key comes back to life", "a lost notification is not made up for",
 	"a gateway that starts without its control database serves nobody",
 	"a broker that failed is waited for until it is back", "a broker that failed is asked", "a broker that failed is waited for",
-	"what is under way at a broker that failed waits for it",
+	"what is under way at a broker that failed waits for it", "a push fails beside a lost cell",
 }
 
 func TestWhatABusyMachineExplainsOfGateways(t *testing.T) {

@@ -150,6 +150,7 @@ func (j *judge) event(e hist.Event) error {
 		j.live.completed(j, o, &e)
 		j.outage(o, &e)
 		j.pool(o, &e)
+		j.undisturbed(o, &e)
 		return j.completed(o, &e)
 	case hist.Nemesis:
 		f, ok := e.A.(*hist.Fault)

@@ -55,6 +55,8 @@ const (
 	Y2              // ours: without the control database
 	P1              // ours: a pop never fails for its broker
 	P2              // ours: a broker that fails is found out
+	U1              // a lost cell or a rolling restart fails no other request
+	U2              // and strands no lease
 	F1              // ours: nothing is left open
 	EXT             // no process ended on its own
 	LOG             // no panic, data race or unexplained error in a log
@@ -108,7 +110,7 @@ var promises = [ruleCount]struct{ name, text string }{
 	R2:  {"R2", "deletions are whole prefixes"},
 	R3:  {"R3", "consumers go on without an error when messages are evicted"},
 	B1:  {"B1", "without the database pushes are buffered or refused, and nothing else succeeds"},
-	B2:  {"B2", "a spool is drained in the order of each producer"},
+	B2:  {"B2", "each producer keeps its order through one spool, and everywhere with spool=false"},
 	V1:  {"V1", "every client is served again soon after a fault"},
 	V2:  {"V2", "with the mesh, a waiting pop is woken by another broker within 50 ms (median)"},
 	C1:  {"C1", "over the fleet, no window admits more than burst + rate x time, and what is said of faults"},
@@ -124,6 +126,8 @@ var promises = [ruleCount]struct{ name, text string }{
 	Y2:  {"Y2", "without the control database, what is known is served, by a gateway that starts then as well"},
 	P1:  {"P1", "no pop ends in a 5xx for its broker"},
 	P2:  {"P2", "2.5 s after a broker has failed, pushes go elsewhere, and half of a pool is always asked"},
+	U1:  {"U1", "no request fails or waits because another cell is lost, or because of a rolling restart"},
+	U2:  {"U2", "no message waits for a lease that no consumer holds"},
 	F1:  {"F1", "after a storm of clients a process holds no more goroutines and files than before"},
 	EXT: {"EXT", "no process ended that nobody stopped"},
 	LOG: {"LOG", "no panic, data race or unexplained error in the logs"},
@@ -179,4 +183,6 @@ var mustSee = map[string][]Rule{
 
 	"G8":  {Y1},
 	"G11": {P1, P2, D1},
+	"G12": {U1, D1},
+	"G13": {U1, U2, D1, A3},
 }

@@ -30,10 +30,12 @@ type story struct {
 	logs   map[string][]hist.Record
 	at     map[string]int64 // queue/group -> cursor
 	tries  map[string]int   // queue/group/offset -> its deliveries
+
+	workload string // of the operations that begin
 }
 
 func tell(t *testing.T, queues ...hist.Queue) *story {
-	s := &story{t: t, logs: map[string][]hist.Record{}, at: map[string]int64{}, tries: map[string]int{}}
+	s := &story{t: t, workload: "w", logs: map[string][]hist.Record{}, at: map[string]int64{}, tries: map[string]int{}}
 	s.h = hist.Header{Run: "story", Topology: hist.Topology{Brokers: []string{"br1"}, Mesh: true}}
 	for _, q := range queues {
 		if q.Partitions == nil {
@@ -66,7 +68,7 @@ type open struct {
 
 func (s *story) as(client int, node string, f hist.Func, args any) *open {
 	s.op++
-	e := hist.Event{Kind: hist.Invoked, Op: s.op, W: "w", Client: client, Node: node, F: f, A: args}
+	e := hist.Event{Kind: hist.Invoked, Op: s.op, W: s.workload, Client: client, Node: node, F: f, A: args}
 	s.put(e)
 	return &open{s, e}
 }

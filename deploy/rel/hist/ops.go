@@ -16,7 +16,8 @@ type PushItem struct {
 
 // PushArgs is POST /api/v1/push.
 type PushArgs struct {
-	Items []PushItem `json:"items"`
+	Items   []PushItem `json:"items"`
+	NoSpool bool       `json:"noSpool,omitzero"` // sent with spool=false
 }
 
 // PushResult is the verdict on one item.

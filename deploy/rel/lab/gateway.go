@@ -47,7 +47,7 @@ type cell struct {
 	api             string // the tenant's key
 }
 
-// cellName and plan are those of the lab's only cell and cluster. The plan is large enough not to be felt.
+// cellName and plan are those of the lab's main cell and cluster. The plan is large enough not to be felt.
 const (
 	cellName = "rel"
 	plan     = "dedicated-s"
@@ -105,6 +105,11 @@ func (l *Lab) gateways(ctx context.Context) error {
 	}
 	if err := l.bootstrap(ctx); err != nil {
 		return err
+	}
+	if l.Second != nil {
+		if err := l.Second.register(ctx); err != nil {
+			return err
+		}
 	}
 	if l.cfg.Quota != "local" {
 		if err := l.placeRedis(ctx); err != nil {
@@ -168,6 +173,9 @@ func (g *Gateway) environment() []string {
 		fmt.Sprintf("QUEENGATE_QUOTA_FLEET_SIZE=%d", g.lab.cfg.Gateways),
 		"QUEENGATE_GATEWAY_JWT_ISSUER=" + sessionIssuer, "QUEENGATE_GATEWAY_JWT_SECRET=" + sessionSecret,
 		"QUEENGATE_GATEWAY_MAX_AUTH_FAILURES=0", // delayed refusals would weaken the floods
+	}
+	if g.lab.cfg.Rolling() {
+		env = append(env, "QUEENGATE_GATEWAY_DRAIN_DELAY="+balancerDrainDelay)
 	}
 	if g.lab.cfg.Quota != "" {
 		env = append(env, "QUEENGATE_QUOTA_MODE="+g.lab.cfg.Quota)

@@ -40,6 +40,9 @@ type Config struct {
 	Postgres map[string]string // more settings of PostgreSQL
 	Settings map[string]string // more settings of gateways, by the names of their variables
 	Far      time.Duration     // how far away gateways are from brokers, each way
+
+	Balancer   bool // HAProxy is in front of the gateways
+	SecondCell bool
 }
 
 // Lab is a system that runs. Its methods are for one goroutine, the links and processes in it for any.
@@ -48,7 +51,9 @@ type Lab struct {
 	Standby  *Postgres // nil without one
 	Brokers  []*Broker
 	Gateways []*Gateway
-	Redis    *Redis // nil when gateways have none
+	Redis    *Redis    // nil when gateways have none
+	Balancer *Balancer // nil unless configured, and so is
+	Second   *SecondCell
 
 	cfg   Config
 	dir   string
@@ -92,10 +97,18 @@ func (l *Lab) up(ctx context.Context) (err error) {
 			return err
 		}
 	}
+	if l.cfg.SecondCell {
+		if err := l.startSecondCell(ctx); err != nil {
+			return err
+		}
+	}
 	if err := l.brokers(ctx); err != nil {
 		return err
 	}
-	return l.gateways(ctx)
+	if err := l.gateways(ctx); err != nil || !l.cfg.Balancer {
+		return err
+	}
+	return l.startBalancer(ctx)
 }
 
 // postgres starts the primary and, if wanted, its standby.
@@ -219,6 +232,12 @@ func (l *Lab) Down() error {
 	var err error
 	for e := range errs {
 		err = errors.Join(err, e)
+	}
+	if l.Balancer != nil {
+		err = errors.Join(err, l.Balancer.stop(syscall.SIGTERM, 5*time.Second))
+	}
+	if l.Second != nil {
+		err = errors.Join(err, l.Second.stop(syscall.SIGKILL, 5*time.Second))
 	}
 	if l.Redis != nil {
 		err = errors.Join(err, l.Redis.stop(syscall.SIGTERM, 5*time.Second))

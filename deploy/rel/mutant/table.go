@@ -358,6 +358,16 @@ var All = append([]Mutant{
 		edit("proxy/internal/upstream/pool.go", "	return 2*others >= len(all)", "	return others < len(all)"),
 		Kill{Run: pooled("N4:lost"), Rule: "P2"},
 	},
+	{
+		"one lost cell makes gateways unready",
+		edit("proxy/health.go", "if len(lost) < len(cells) ||", "if len(lost) == 0 ||"),
+		Kill{Run: []string{"-workloads", "G12", "-nemeses", "N24:kill-9", "-brokers", "1", "-gateways", "2"}, Rule: "U1"},
+	},
+	{
+		"a stopping gateway keeps its clients' connections",
+		edit("proxy/gateway.go", "	g.stopping.Store(true)\n", ""),
+		Kill{Run: []string{"-workloads", "G13", "-nemeses", "N25:gateways", "-brokers", "2", "-gateways", "2"}, Rule: "U1"},
+	},
 }, stateMutants...)
 
 func (k Kill) String() string {

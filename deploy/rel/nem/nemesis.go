@@ -148,6 +148,10 @@ func (n *Nemesis) fault(p Plan) (*fault, error) {
 		n.redis(f, g)
 	case "N23":
 		n.control(f, g)
+	case "N24":
+		n.loseCell(f)
+	case "N25":
+		n.roll(f)
 	default:
 		return nil, fmt.Errorf("there is no nemesis %s", p.Name)
 	}

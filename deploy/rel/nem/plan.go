@@ -63,6 +63,14 @@ var kinds = map[string]kind{
 		},
 	},
 	"N23": {actions: []string{"cut", "deaf-back", "slow", "mute", "reboot"}, on: "control", from: 3 * time.Second, to: 4 * time.Second, needs: gateways},
+	"N24": { // longer than HAProxy takes to drop an unready gateway
+		actions: []string{"kill-9", "pause", "wrong-key"}, on: "second", from: 3500 * time.Millisecond, to: 4 * time.Second,
+		needs: func(c *lab.Config) string { return unless(c.SecondCell, "only G12 has a second cell") },
+	},
+	"N25": {
+		actions: []string{"brokers", "gateways"}, on: "fleet", from: 0, to: 100 * time.Millisecond,
+		needs: func(c *lab.Config) string { return unless(c.Rolling(), "only G13 is set up for rolling restarts") },
+	},
 }
 
 func gateways(c *lab.Config) string { return unless(c.Gateways > 0, "there are no gateways") }
@@ -145,6 +153,9 @@ func Schedule(seed uint64, names []string, s Shape) []Plan {
 		}
 		plan = append(plan, p)
 		at += p.For + settle
+		if name == "N24" {
+			at -= settle / 2 // its repair waits until the cell is served again
+		}
 	}
 	return plan
 }

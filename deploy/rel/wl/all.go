@@ -30,6 +30,8 @@ var all = map[string]func() Workload{
 	"G6-turns": Turns,
 
 	"G11": Pool,
+	"G12": twoCells,
+	"G13": rolling,
 }
 
 // Named makes the workload of a name.

@@ -27,6 +27,18 @@ type Node struct {
 	Secure string // where it listens for TLS, "" when it does not
 	TLS    bool   // it is asked there
 	Keep   bool   // the client says nothing of closing the connection after its answer
+
+	reuse *net.Conn // holds a connection between requests until a response closes it; see keepAlive
+}
+
+// keepAlive returns the node as an HTTP library would use it, for one goroutine. Call done at the end.
+func (n Node) keepAlive() (_ Node, done func()) {
+	n.Keep, n.reuse = true, new(net.Conn)
+	return n, func() {
+		if c := *n.reuse; c != nil {
+			_ = c.Close()
+		}
+	}
 }
 
 // patience is how long a client waits for an answer, beyond what it has asked to wait.
@@ -37,6 +49,8 @@ type Client struct {
 	rec    *hist.Writer
 	w      string
 	thread int
+
+	noSpool bool // it pushes with spool=false
 }
 
 // seen is an answer, or what there was instead.
@@ -46,12 +60,15 @@ type seen struct {
 	header http.Header
 	err    error
 	code   string // of a refusal
+	closes bool   // the response ends its connection
 }
 
-// do sends one request on a connection of its own, and reads the whole answer.
+// do sends one request on a connection of its own unless the node keeps one, and reads the whole answer.
 func do(ctx context.Context, at Node, method, path string, body []byte, wait time.Duration) seen {
 	c, s := exchange(ctx, at, method, path, body, wait)
-	if c != nil {
+	if at.reuse != nil && s.Status != 0 && !s.closes {
+		*at.reuse = c
+	} else if c != nil {
 		_ = c.Close()
 	}
 	return s
@@ -65,8 +82,9 @@ func exchange(ctx context.Context, at Node, method, path string, body []byte, wa
 	if at.TLS {
 		addr = at.Secure
 	}
-	conn, s.err = (&net.Dialer{Timeout: 2 * time.Second}).DialContext(ctx, "tcp", addr)
-	if s.err != nil {
+	if at.reuse != nil && *at.reuse != nil {
+		conn, *at.reuse = *at.reuse, nil
+	} else if conn, s.err = (&net.Dialer{Timeout: 2 * time.Second}).DialContext(ctx, "tcp", addr); s.err != nil {
 		return nil, s
 	}
 	c := conn
@@ -103,7 +121,10 @@ func exchange(ctx context.Context, at Node, method, path string, body []byte, wa
 		s.err = fmt.Errorf("status %d, and then: %w", res.StatusCode, err)
 		return conn, s
 	}
-	s.Status, s.header = res.StatusCode, res.Header
+	s.Status, s.header, s.closes = res.StatusCode, res.Header, res.Close
+	if s.header.Get("X-Queen-Degraded") != "" {
+		s.err = errors.New("degraded")
+	}
 	if s.Status > 299 {
 		var refusal struct {
 			Outcome string `json:"outcome"`
@@ -143,9 +164,13 @@ func (c *Client) call(ctx context.Context, at Node, f hist.Func, args any, metho
 
 // Push is POST /api/v1/push. Without an answer the results are nil.
 func (c *Client) Push(ctx context.Context, at Node, items ...hist.PushItem) (hist.PushAnswer, hist.Kind) {
-	args := hist.PushArgs{Items: items}
+	path := "/api/v1/push"
+	if c.noSpool {
+		path += "?spool=false"
+	}
+	args := hist.PushArgs{Items: items, NoSpool: c.noSpool}
 	var answer hist.PushAnswer
-	kind := c.call(ctx, at, hist.Push, &args, http.MethodPost, "/api/v1/push", encode(&args), 0, &answer, nil)
+	kind := c.call(ctx, at, hist.Push, &args, http.MethodPost, path, encode(&hist.PushArgs{Items: items}), 0, &answer, nil)
 	return answer, kind
 }
 

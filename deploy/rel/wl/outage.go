@@ -8,8 +8,8 @@ import (
 )
 
 // Outage is W13: producers that keep to one broker each push while PostgreSQL comes and goes, some with transaction ids
-// of their own and some with ids that others use, a consumer and transactions find out what an outage lets through, and
-// one thread asks each broker for its health.
+// of their own and some with ids that others use, and two that roam with spool=false. A consumer and transactions find
+// out what an outage lets through, and one thread asks each broker for its health.
 func Outage() Workload {
 	w := Workload{Name: "W13", Queues: []hist.Queue{
 		{
@@ -22,7 +22,7 @@ func Outage() Workload {
 	for range 3 {
 		w.Threads = append(w.Threads, w.keep)
 	}
-	w.Threads = append(w.Threads, w.shuffle, w.attend, w.health)
+	w.Threads = append(w.Threads, w.shuffle, w.attend, w.health, w.strict, w.strict)
 	return w
 }
 
@@ -36,6 +36,15 @@ func (w *Workload) keep(ctx context.Context, a *Actor) {
 			items[i] = a.item(q.Name, one(a, q.Partitions))
 		}
 		a.Push(ctx, at, items...)
+	})
+}
+
+// strict pushes to any node with spool=false, into the partitions that others have spooled messages for.
+func (w *Workload) strict(ctx context.Context, a *Actor) {
+	a.noSpool = true
+	a.produce(ctx, 150*time.Millisecond, func() {
+		q := one(a, w.Queues[:2])
+		a.Push(ctx, a.anyone(), a.item(q.Name, one(a, q.Partitions)))
 	})
 }
 

@@ -51,6 +51,9 @@ type Workload struct {
 	Prepare  func(context.Context, *Stage) error // what the system needs before, nil for nothing
 	Threads  []func(context.Context, *Actor)
 
+	Balancer   bool // all clients of the run go through HAProxy
+	SecondCell bool // the lab needs one
+
 	final func(context.Context, *Actor, Node) // reads the state outside queues from a broker; may be nil
 }
 

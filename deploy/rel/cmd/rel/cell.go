@@ -128,6 +128,12 @@ func (b *bench) run(ctx context.Context, c cell) (report *check.Report, dir stri
 		Dir: dir, Binary: b.binary, Brokers: c.Brokers, Gateways: c.Gateways, Quota: c.Quota, Standby: c.Standby, Mesh: true,
 		Spool: b.spool, Postgres: c.Postgres, Settings: c.Settings, Far: c.Far, Volume: b.spool && lab.CanMount() == nil,
 	}
+	for _, w := range workloads {
+		cfg.Balancer, cfg.SecondCell = cfg.Balancer || w.Balancer, cfg.SecondCell || w.SecondCell
+		if w.Balancer && c.Gateways == 0 {
+			return nil, dir, fmt.Errorf("%s needs gateways", w.Name)
+		}
+	}
 	for _, n := range c.Nemeses {
 		name, _, _ := strings.Cut(n, ":")
 		if ok, why := nem.Known(name, &cfg); !ok || why != "" {
@@ -253,6 +259,9 @@ func (b *bench) play(ctx context.Context, rec *hist.Writer, c *cell, cfg lab.Con
 	}
 	for _, g := range l.Gateways {
 		nodes = append(nodes, wl.Node{Name: g.Name, Addr: g.Addr, Secure: g.Secure, Header: l.GatewayHeader()})
+	}
+	if l.Balancer != nil {
+		nodes = []wl.Node{{Name: "haproxy", Addr: l.Balancer.Addr, Header: l.GatewayHeader()}}
 	}
 	if len(nodes) == 0 {
 		nodes = brokers

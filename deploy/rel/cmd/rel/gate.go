@@ -26,7 +26,7 @@ var gateCommand = command{name: "gate", usage: gateUsage, run: gate}
 // lane is some cells that run one after the other, beside other lanes.
 type lane []cell
 
-// gateRounds are the runs of gateways: rounds of lanes. The first keeps the machine busy, and the second waits most of the time.
+// gateRounds are the runs of gateways: rounds of lanes. The first keeps the machine busy, and the next two wait most of the time.
 // G6 comes last and alone, because it compares latencies, which any other workload would decide.
 // Each cell has quiet load first, in which what a fault forgives is not forgiven.
 func gateRounds() [][]lane {
@@ -50,6 +50,16 @@ func gateRounds() [][]lane {
 				turns,
 			},
 		},
+		{
+			{{
+				Workloads: []string{"G12"}, Brokers: 1, Gateways: 2, Quiet: time.Second, Nemeses: []string{"N24:kill-9", "N24:pause", "N24:wrong-key"},
+				Settings: map[string]string{"QUEENGATE_GATEWAY_MAX_IN_FLIGHT": "8"}, Floors: hist.Floors{Pushes: 300, Admitted: 100},
+			}},
+			{{
+				Workloads: []string{"G13"}, Brokers: 2, Gateways: 2, Quiet: time.Second, Floors: hist.Floors{Pushes: 300},
+				Nemeses: []string{"N25:brokers", "N25:gateways", "N25:brokers", "N25:gateways"},
+			}},
+		},
 		{{{Workloads: []string{"G6"}, Brokers: 2, Gateways: 3, Quota: "exact", Load: 25 * time.Second, Floors: hist.Floors{Admitted: 300}}}},
 	}
 }
@@ -60,7 +70,7 @@ var turns = cell{
 	Settings: map[string]string{"QUEENGATE_GATEWAY_MAX_IN_FLIGHT": "8"}, Floors: hist.Floors{Admitted: 150},
 }
 
-// ciRounds are the part of them that fits into three minutes: fewer faults and no full gateway, none of the rules missing.
+// ciRounds are the part of them that fits into four minutes: fewer faults and no full gateway, none of the rules missing.
 func ciRounds() [][]lane {
 	rounds := gateRounds()
 	all, leased, pool, alone := &rounds[0][0][0], &rounds[1][0][0], &rounds[1][1][0], &rounds[1][2]
@@ -68,6 +78,8 @@ func ciRounds() [][]lane {
 	leased.Workloads, leased.Nemeses = []string{"G1", "G2"}, []string{"N20:kill-9"}
 	pool.Nemeses = []string{"N1:kill-9", "N4:slow"}
 	*alone = (*alone)[:1]
+	rolls := &rounds[2][1][0]
+	rolls.Nemeses = rolls.Nemeses[:2]
 	return rounds
 }
 
@@ -78,7 +90,7 @@ func gate(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 	flags := flag.NewFlagSet("rel gate", flag.ContinueOnError)
 	flags.SetOutput(stderr)
 	seed := flags.Uint64("seed", 0, "of generators and schedules; 0 draws one")
-	part := flags.String("part", "all", "all, or ci for three minutes")
+	part := flags.String("part", "all", "all, or ci for four minutes")
 	product := flags.String("product", ".", "the product's source, or a folder below it")
 	binary := flags.String("binary", "", "a built product instead of its source")
 	out := flags.String("out", defaultOut(), "where runs are kept")
