@@ -3,17 +3,21 @@ package login
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
 	"fmt"
 	"net"
 	netmail "net/mail"
+	"net/netip"
+	"net/url"
 	"strconv"
 	"time"
 
 	"github.com/wneessen/go-mail"
 
+	"github.com/queengate/queengate/internal/parse"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -46,7 +50,7 @@ func (c SMTP) validate() error {
 	return err
 }
 
-func (c SMTP) client() (*mail.Client, error) {
+func (c SMTP) client(options ...mail.Option) (*mail.Client, error) {
 	host, portText, _ := net.SplitHostPort(c.Addr) // both are empty on failure
 	port, err := strconv.ParseUint(portText, 10, 16)
 	if err != nil || host == "" || port == 0 {
@@ -58,34 +62,55 @@ func (c SMTP) client() (*mail.Client, error) {
 			return nil, errors.New("smtp.ca: want PEM certificates")
 		}
 	}
-	options := []mail.Option{mail.WithPort(int(port)), mail.WithTimeout(mailTimeout), mail.WithTLSConfig(secure)}
-	method := mail.SMTPAuthAutoDiscover
+	options = append(options, mail.WithPort(int(port)), mail.WithTimeout(mailTimeout), mail.WithTLSConfig(secure))
+	// Servers often advertise challenge mechanisms that their password store cannot check, so those come last.
+	methods := []mail.SMTPAuthType{mail.SMTPAuthPlain, mail.SMTPAuthLogin}
 	switch cmp.Or(c.TLS, "starttls") {
 	case "starttls":
 		options = append(options, mail.WithTLSPolicy(mail.TLSMandatory))
 	case "implicit":
 		options = append(options, mail.WithSSL())
 	case "off":
-		options, method = append(options, mail.WithTLSPolicy(mail.NoTLS)), mail.SMTPAuthPlainNoEnc
+		options = append(options, mail.WithTLSPolicy(mail.NoTLS))
+		methods = []mail.SMTPAuthType{mail.SMTPAuthPlainNoEnc, mail.SMTPAuthLoginNoEnc}
 	default:
 		return nil, fmt.Errorf("smtp.tls = %q: want starttls, implicit or off", c.TLS)
 	}
 	if c.Username != "" {
-		options = append(options, mail.WithSMTPAuth(method), mail.WithUsername(c.Username), mail.WithPassword(c.Password))
+		options = append(options, mail.WithOpportunisticSMTPAuth(methods...), mail.WithUsername(c.Username), mail.WithPassword(c.Password))
 	}
 	return mail.NewClient(host, options...)
 }
 
-func (c SMTP) send(ctx context.Context, to, subject, body string) error {
+// mailHost returns the name for the SMTP greeting and for Message-ID. Servers refuse a container's bare host name.
+func mailHost(publicURL string) (string, error) {
+	u, err := url.Parse(publicURL)
+	if err != nil {
+		return "", err
+	}
+	if ip, err := netip.ParseAddr(u.Hostname()); err != nil {
+		return parse.Host(u.Hostname())
+	} else if ip.Is6() {
+		return "[IPv6:" + ip.String() + "]", nil
+	}
+	return "[" + u.Hostname() + "]", nil
+}
+
+func (s *Service) sendMail(ctx context.Context, to, subject, body string) error {
 	// An account named "x<y@example.com>" must not be mailed at y@example.com.
 	if parsed, err := netmail.ParseAddress(to); err != nil || parsed.Address != to {
 		return errors.New("the recipient is not a plain email address")
 	}
-	m := mail.NewMsg(mail.WithNoDefaultUserAgent(), mail.WithEncoding(mail.NoEncoding))
+	host, err := mailHost(s.opts.PublicURL)
+	if err != nil {
+		return fmt.Errorf("login.public_url: %w", err)
+	}
+	m := mail.NewMsg(mail.WithNoDefaultUserAgent(), mail.WithEncoding(mail.EncodingQP)) // needs no 8BITMIME
+	m.SetMessageIDWithValue(rand.Text() + "@" + host)
 	m.Subject(subject)
 	m.SetBodyString(mail.TypeTextPlain, body)
-	client, err := c.client()
-	if err := errors.Join(err, m.From(c.From), m.To(to)); err != nil {
+	client, err := s.opts.SMTP.client(mail.WithHELO(host))
+	if err := errors.Join(err, m.From(s.opts.SMTP.From), m.To(to)); err != nil {
 		return err
 	}
 	return client.DialAndSendWithContext(ctx, m)
@@ -100,7 +125,7 @@ func (s *Service) mailLink(ctx context.Context, token Token, info wire.LinkInfo)
 	}
 	body := fmt.Sprintf("%s\n\n%s\n\nThe link works once, until %s.\nIf you did not expect this email, ignore it.\n",
 		intro, s.opts.PublicURL+token.path(info.Kind), info.ExpiresAt.UTC().Format("2 January 2006 15:04 MST"))
-	if err := s.opts.SMTP.send(ctx, info.Email, subject, body); err != nil {
+	if err := s.sendMail(ctx, info.Email, subject, body); err != nil {
 		s.opts.Log.Warn("cannot send email", "kind", info.Kind, "err", err)
 		return false
 	}

@@ -5,8 +5,10 @@ import (
 	"encoding/pem"
 	"errors"
 	"io"
+	"mime/quotedprintable"
 	"net"
 	"net/http/httptest"
+	"net/mail"
 	"regexp"
 	"strings"
 	"testing"
@@ -18,6 +20,7 @@ import (
 
 // mailSession is a connection to a mail server that requires a password.
 type mailSession struct {
+	conn     *smtp.Conn
 	inbox    chan string
 	to       string
 	loggedIn bool
@@ -26,9 +29,16 @@ type mailSession struct {
 func (*mailSession) Reset()                               {}
 func (*mailSession) Logout() error                        { return nil }
 func (*mailSession) Mail(string, *smtp.MailOptions) error { return nil }
-func (*mailSession) AuthMechanisms() []string             { return []string{sasl.Plain} }
 
-func (s *mailSession) Auth(string) (sasl.Server, error) {
+// AuthMechanisms offers more than Auth can check, as Postfix does with saslauthd.
+func (*mailSession) AuthMechanisms() []string {
+	return []string{"SCRAM-SHA-256", "CRAM-MD5", sasl.Plain}
+}
+
+func (s *mailSession) Auth(mechanism string) (sasl.Server, error) {
+	if mechanism != sasl.Plain {
+		return nil, smtp.ErrAuthFailed
+	}
 	return sasl.NewPlainServer(func(_, user, password string) error {
 		s.loggedIn = user == "queengate" && password == "secret"
 		return nil
@@ -36,14 +46,21 @@ func (s *mailSession) Auth(string) (sasl.Server, error) {
 }
 
 func (s *mailSession) Rcpt(to string, _ *smtp.RcptOptions) error {
-	if s.to = to; !s.loggedIn || strings.HasPrefix(to, "bounce@") {
+	if s.to = to; !s.loggedIn || s.conn.Hostname() != "queues.example" || strings.HasPrefix(to, "bounce@") {
 		return errors.New("refused")
 	}
 	return nil
 }
 
 func (s *mailSession) Data(r io.Reader) error {
-	text, err := io.ReadAll(r)
+	message, err := mail.ReadMessage(r)
+	if err != nil {
+		return err
+	}
+	if h := message.Header; h.Get("Content-Transfer-Encoding") != "quoted-printable" || !strings.HasSuffix(h.Get("Message-ID"), "@queues.example>") {
+		return errors.New("want a 7-bit message with an id under the public host")
+	}
+	text, err := io.ReadAll(quotedprintable.NewReader(message.Body))
 	s.inbox <- s.to + "\n" + string(text)
 	return err
 }
@@ -51,7 +68,7 @@ func (s *mailSession) Data(r io.Reader) error {
 // startMail starts a mail server and a system that uses it.
 func startMail(t *testing.T, mode string) (adminClient, chan string) {
 	inbox := make(chan string, 16)
-	server := smtp.NewServer(smtp.BackendFunc(func(*smtp.Conn) (smtp.Session, error) { return &mailSession{inbox: inbox}, nil }))
+	server := smtp.NewServer(smtp.BackendFunc(func(c *smtp.Conn) (smtp.Session, error) { return &mailSession{conn: c, inbox: inbox}, nil }))
 	certified := httptest.NewTLSServer(nil) // for its certificate
 	certified.Close()
 	server.TLSConfig, server.AllowInsecureAuth = certified.TLS, mode == "off"
