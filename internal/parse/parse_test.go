@@ -52,6 +52,7 @@ func TestSharedTables(t *testing.T) {
 	checkSharedTable(t, "milliseconds", Milliseconds)
 	checkSharedTable(t, "bytes", Bytes)
 	checkSharedTable(t, "domain", Domain)
+	checkSharedTable(t, "emails", Email)
 }
 
 func TestDuration(t *testing.T) {

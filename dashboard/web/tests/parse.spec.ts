@@ -1,5 +1,6 @@
 import { expect, test } from '@playwright/test';
 import { readFileSync } from 'node:fs';
+import { parseEmail } from '../src/lib/email';
 import { parseBytes, parseCount, parseDomain, parseMilliseconds, parseRate, parseSeconds } from '../src/lib/parse';
 
 /** Each name has a table in internal/parse/testdata, which the Go parser passes too. */
@@ -10,6 +11,7 @@ const parsers: Record<string, (text: string) => unknown> = {
   milliseconds: parseMilliseconds,
   bytes: parseBytes,
   domain: parseDomain,
+  emails: parseEmail,
 };
 
 for (const [name, parse] of Object.entries(parsers)) {
