@@ -101,6 +101,8 @@ type Bootstrap struct {
 	AdminEmail  string `json:"admin_email,omitzero" format:"email" maxLength:"254"`
 	Password    string `json:"password,omitzero" doc:"Applies only if the account is new."`
 	KeyName     string `json:"key_name,omitzero" format:"label" doc:"Default: default."`
+
+	ReclaimEmail bool `json:"reclaim_email,omitzero" doc:"First delete an account with admin_email if only a tenant admin vouches for the address."`
 }
 
 // Bootstrapped is the response to Bootstrap.
@@ -148,9 +150,9 @@ type AuditEntry struct {
 	Tenant    string         `json:"tenant,omitzero"`
 	ClusterID uuid.UUID      `json:"cluster_id,omitzero"`
 	Cluster   string         `json:"cluster,omitzero"`
-	Actor     string         `json:"actor" enum:"user,api_key,control_plane,system"`
+	Actor     string         `json:"actor" enum:"user,api_key,token,control_plane,system"`
 	ActorID   string         `json:"actor_id,omitzero"`
-	ActorName string         `json:"actor_name,omitzero" doc:"Email address of the user, or name of the operator key."`
+	ActorName string         `json:"actor_name,omitzero" doc:"Email address of the user, name of the key, or issuer:subject of the token."`
 	Action    string         `json:"action"`
 	Target    string         `json:"target,omitzero"`
 	Meta      map[string]any `json:"meta"`

@@ -26,6 +26,7 @@ type Me struct {
 	IsOperator       bool        `json:"is_operator"`
 	HasLocalPassword bool        `json:"has_local_password"`
 	TOTPEnabled      bool        `json:"totp_enabled"`
+	TOTPRemovedAt    time.Time   `json:"totp_removed_at,omitzero"` // when single sign-on turned TOTP off, if it still is
 	ExpiresAt        time.Time   `json:"expires_at"`
 	Clusters         []MeCluster `json:"clusters"` // the first 1,000 by slug; an operator is admin of every cluster
 	MoreClusters     bool        `json:"more_clusters"`

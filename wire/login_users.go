@@ -33,6 +33,8 @@ type UserCreate struct {
 	Tenant     string `json:"tenant,omitempty"`
 	Password   string `json:"password,omitempty" minLength:"1"`
 	IsOperator bool   `json:"is_operator,omitempty"`
+
+	ReclaimEmail bool `json:"reclaim_email,omitzero" doc:"First delete an account with this address if only a tenant admin vouches for the address."`
 }
 
 // UserPatch changes the fields that are set.

@@ -59,6 +59,7 @@ func (a *app) createUserCommand() *cobra.Command {
 	cmd.Flags().StringVar(&in.Name, "name", "", "display `name`")
 	cmd.Flags().StringVar(&in.Tenant, "tenant", "", "`tenant` that the user belongs to")
 	cmd.Flags().BoolVar(&in.IsOperator, "operator", false, "let the user administer the whole service")
+	cmd.Flags().BoolVar(&in.ReclaimEmail, "reclaim-email", false, "first delete an account with this address if only a tenant admin vouches for the address")
 	cmd.MarkFlagsOneRequired("tenant", "operator")
 	return cmd
 }

@@ -75,15 +75,19 @@ func (c *config) serveControlPlane(ctx context.Context, p controlPlane) error {
 		pool.Close()
 		return nil
 	}))
-	g := p.gateway
+	acme, err := c.acme()
+	if err != nil {
+		return usageError{err}
+	}
+	g, storageKeys := p.gateway, append(acme.Secrets, p.key.Seed())
 	logins, err := login.New(login.Options{
 		Config: c.loginConfig(), Log: p.log.With("part", "login"), Pool: pool, Verifier: g.Verifier(),
-		Secret: p.key.Seed(), CatchUp: p.book.CatchUp,
+		Secret: p.key.Seed(), StorageKeys: storageKeys, CatchUp: p.book.CatchUp,
 	})
 	if err != nil {
 		return usageError{err}
 	}
-	webhooks, err := c.newWebhooks(p, pool)
+	webhooks, err := c.newWebhooks(p, pool, storageKeys)
 	if err != nil {
 		return usageError{err}
 	}

@@ -28,6 +28,7 @@ func (c *config) declareLogin(s *conf.Set) {
 	s.String(&l.OIDC.ClientID, "client_id", "Client id at the provider.")
 	s.Secret(&l.ClientSecret, "client_secret", "Client secret; none for a public client.")
 	s.String(&l.OIDC.Name, "name", "Name of the provider on the login page.")
+	s.Bool(&l.OIDC.TrustEmail, "trust_email", "Accept email addresses that the provider does not mark as verified. Only for a provider at which users cannot choose their address.")
 
 	s.Section("smtp", "Email. Without it, invitation and reset links are shown to the admin who creates them.", "up", "gateway")
 	s.String(&l.SMTP.Addr, "addr", "Mail server as host:port.")

@@ -9,12 +9,12 @@ import (
 	"flag"
 	"fmt"
 	"io"
-	"net/mail"
 	"os"
 	"strings"
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/queengate/queengate/internal/parse"
 	"github.com/queengate/queengate/internal/pg"
 	"github.com/queengate/queengate/internal/textfile"
 	"github.com/queengate/queengate/proxy/control"
@@ -43,8 +43,8 @@ func runOperator(ctx context.Context, in *invocation) error {
 	if err != nil {
 		return err
 	}
-	if parsed, err := mail.ParseAddress(out.Email); err != nil || parsed.Address != out.Email {
-		return usageError{fmt.Errorf("--email = %q: want an email address", out.Email)}
+	if _, err := parse.Email(out.Email); err != nil {
+		return usageError{fmt.Errorf("--email = %q: %w", out.Email, err)}
 	}
 	password := rand.Text()
 	if passwordFile != "" {
@@ -89,7 +89,8 @@ func readPassword(name string) (_ string, err error) {
 }
 
 func recoverOperator(ctx context.Context, pool *pgxpool.Pool, email, password string, ifMissing bool) (changed bool, err error) {
-	err = pool.QueryRow(ctx, "SELECT queengate.recover_operator($1, $2, $3)", email, login.Hash(password), ifMissing).Scan(&changed)
+	err = pool.QueryRow(ctx, "SELECT queengate.recover_operator(queengate.stored_email($1, $2), $3, $4)",
+		email, parse.OptionalEmail(email), login.Hash(password), ifMissing).Scan(&changed)
 	if state := pg.State(err); state == "3F000" || state == "42883" { // no such schema or routine
 		return false, errors.New("the control database is not up to date: run `queengate migrate` first")
 	} else if err != nil {
@@ -108,7 +109,8 @@ func ensureOperator(ctx context.Context, pool *pgxpool.Pool, c *credentials) err
 		return err
 	}
 	var hash string
-	err = pool.QueryRow(ctx, "SELECT coalesce(min(password_hash), '') FROM queengate.users WHERE email = $1", c.AdminEmail).Scan(&hash)
+	err = pool.QueryRow(ctx, "SELECT coalesce(min(password_hash), '') FROM queengate.users WHERE email = queengate.stored_email($1, $2)",
+		c.AdminEmail, parse.OptionalEmail(c.AdminEmail)).Scan(&hash)
 	if err != nil {
 		return fmt.Errorf("read operator %s: %w", c.AdminEmail, err)
 	}

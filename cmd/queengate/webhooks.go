@@ -29,17 +29,13 @@ func (w *webhooksConfig) options() (webhook.Options, error) {
 	return webhook.Options{Networks: networks, OperatorNetworks: operator, CheckInterval: w.CheckInterval}, errors.Join(err, operatorErr)
 }
 
-func (c *config) newWebhooks(p controlPlane, pool *pgxpool.Pool) (*webhook.Service, error) {
+func (c *config) newWebhooks(p controlPlane, pool *pgxpool.Pool, storageKeys [][]byte) (*webhook.Service, error) {
 	o, err := c.Webhooks.options()
 	if err != nil {
 		return nil, err
 	}
-	acme, err := c.acme()
-	if err != nil {
-		return nil, err
-	}
 	o.Log, o.Pool, o.Metrics = p.log.With("part", "webhooks"), pool, p.reg
-	o.StorageKeys = append(acme.Secrets, p.key.Seed())
+	o.StorageKeys = storageKeys
 	o.Snapshot, o.Retained, o.FileCertificates = p.book.Snapshot, p.gateway.Cells().RetainedByTenant, p.certificates.FileCertificates
 	return webhook.New(o)
 }

@@ -19,6 +19,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/queengate/queengate/internal/conf"
+	"github.com/queengate/queengate/internal/parse"
 	"github.com/queengate/queengate/internal/pg"
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/proxy/auth"
@@ -33,6 +34,7 @@ type Request struct {
 	Cell         string // slug; the cell is made when it is missing
 	BaseURL      string // of the cell's brokers, [dns+]http://host:port, several with commas; "" keeps those of a cell that exists
 	Email        string // of the first administrator; "" makes none
+	ReclaimEmail bool   // first delete an account with that address if only a tenant admin vouches for the address
 	PasswordHash string // bcrypt; "" leaves an account that cannot log in yet
 	Env          string // environment in the keys' text; "" means live
 	Keys         []KeySpec
@@ -103,6 +105,9 @@ func (r *Request) complete() error {
 			}
 		}
 	}
+	if _, err := parse.Email(r.Email); r.Email != "" && err != nil {
+		errs = append(errs, fmt.Errorf("email %q: %w", r.Email, err))
+	}
 	if !auth.ValidEnv(r.Env) {
 		errs = append(errs, fmt.Errorf("environment %q: want 1 to 16 of [a-z0-9]", r.Env))
 	}
@@ -161,9 +166,15 @@ func ensureCell(ctx context.Context, tx pgx.Tx, slug, baseURL string) error {
 }
 
 func ensureTenant(ctx context.Context, tx pgx.Tx, r *Request, result *Result) error {
+	parsed := parse.OptionalEmail(r.Email)
+	if r.ReclaimEmail {
+		if _, err := tx.Exec(ctx, "SELECT queengate.reclaim_email(queengate.stored_email($1, $2))", r.Email, parsed); err != nil {
+			return err
+		}
+	}
 	var raw []byte
-	err := tx.QueryRow(ctx, "SELECT queengate.bootstrap_tenant($1, $2, $3, $4, $5, nullif($6, ''), nullif($7, ''))",
-		r.Tenant, r.TenantName, r.Cluster, r.Plan, r.Cell, r.Email, r.PasswordHash).Scan(&raw)
+	err := tx.QueryRow(ctx, "SELECT queengate.bootstrap_tenant($1, $2, $3, $4, $5, queengate.stored_email(nullif($6, ''), $7), nullif($8, ''))",
+		r.Tenant, r.TenantName, r.Cluster, r.Plan, r.Cell, r.Email, parsed, r.PasswordHash).Scan(&raw)
 	if err != nil {
 		return err
 	}

@@ -2,7 +2,6 @@ package control
 
 import (
 	"cmp"
-	"strings"
 
 	"github.com/queengate/queengate/wire"
 )
@@ -37,9 +36,10 @@ func bootstrap(c *call, in wire.Bootstrap) (out wire.Bootstrapped, err error) {
 		return out, err
 	}
 	if in.AdminEmail != "" {
-		// The cast has the database check the address.
-		known, err := value[bool](c, "admin_email",
-			"SELECT EXISTS (SELECT FROM queengate.users WHERE email = $1::queengate.email)", strings.ToLower(in.AdminEmail))
+		if in.AdminEmail, err = claimEmail(c, "admin_email", in.AdminEmail, in.ReclaimEmail); err != nil {
+			return out, err
+		}
+		known, err := value[bool](c, "admin_email", "SELECT EXISTS (SELECT FROM queengate.users WHERE email = $1)", in.AdminEmail)
 		if err != nil {
 			return out, err
 		} else if known {

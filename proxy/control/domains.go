@@ -35,7 +35,7 @@ func domainRoutes() []route {
 
 // The join on the cluster keeps a pending claim from showing another tenant's certificate.
 const selectDomains = `SELECT d.name, '` + ownershipPrefix + `' || d.name AS txt_name, d.token AS txt_value,
-		k.slug || '.' || trim(lower(($2::text[])[1]), '.') AS target, d.created_at, d.verified_at,
+		k.slug || '.' || trim(lower(($2::text[])[1] COLLATE "C"), '.') AS target, d.created_at, d.verified_at,
 		c.not_after AS expires_at, c.last_error AS error,
 		CASE WHEN d.verified_at IS NULL THEN 'pending' WHEN c.not_after <= now() THEN 'expired' WHEN c.failures > 0 THEN 'failing'
 			WHEN c.not_after IS NULL THEN 'verified' ELSE 'active' END AS status

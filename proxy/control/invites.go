@@ -8,6 +8,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/queengate/queengate/internal/parse"
 	"github.com/queengate/queengate/proxy/login"
 	"github.com/queengate/queengate/wire"
 )
@@ -46,24 +47,26 @@ func createInvite(c *call, in wire.InviteCreate) (wire.Invite, error) {
 		return wire.Invite{}, fieldError(wire.Conflict, "email", "this address has an account outside the tenant")
 	}
 	// A tenant's admin gets the same response for an outside account as for a new address. accept_invite refuses that link.
-	return issueInvite(c, in.Email, in.Role, ttl)
+	email, err := parse.Email(in.Email)
+	if err != nil {
+		return wire.Invite{}, badField("email", "%v", err)
+	}
+	return issueInvite(c, email, in.Role, ttl)
 }
 
 // inviteTenantUser gives the role to an existing user of the tenant, with a link if the user cannot log in yet.
 func inviteTenantUser(c *call, user wire.User, role string, ttl time.Duration) (out wire.Invite, err error) {
+	// If someone else may know the password, the user must also show this invitation's link.
+	if safe, err := value[bool](c, "", "SELECT queengate.grant_is_safe($1, $2, $3)", user.ID, c.cluster, role); err != nil {
+		return out, err
+	} else if !safe {
+		return issueInvite(c, user.Email, role, ttl)
+	}
 	canLogIn := user.HasLocalPassword || user.SSOLinked
 	if _, err := findMember(c, user.ID); err == nil && canLogIn {
 		return out, fieldError(wire.Conflict, "email", "already a member of this cluster")
 	} else if err != nil && !isNotFound(err) {
 		return out, err
-	}
-	// If another cluster's admin may have chosen the password, the user must also show this invitation's link.
-	trusted, err := value[bool](c, "",
-		"SELECT password_exposed_to IS NULL OR queengate.administers(password_exposed_to, $2) FROM queengate.account($1)", user.ID, c.cluster)
-	if err != nil {
-		return out, err
-	} else if !trusted {
-		return issueInvite(c, user.Email, role, ttl)
 	}
 	out = wire.Invite{Email: user.Email, Role: role, Status: "added"}
 	if _, err := setMemberRoles(c, user.ID, []string{role}); err != nil || canLogIn {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
+	"unicode/utf8"
 
 	"github.com/go-json-experiment/json"
 	"github.com/go-json-experiment/json/jsontext"
@@ -18,6 +19,7 @@ import (
 const (
 	defaultPageSize = "100"
 	maxPageSize     = 1000
+	maxSearchLength = 500 // characters; the cost of a search grows with it
 )
 
 var errBadCursor = badField("after", "invalid cursor: use the next value of the previous page")
@@ -51,8 +53,10 @@ func (l *listing) where(condition string, v any) {
 
 // filter applies the request's search and filter parameters.
 func (l *listing) filter(c *call) error {
-	if q := c.query.Get("q"); q != "" {
-		l.where("strpos(lower("+l.search+"), lower(?)) > 0", q)
+	if q := c.query.Get("q"); utf8.RuneCountInString(q) > maxSearchLength {
+		return badField("q", "expected at most %d characters", maxSearchLength)
+	} else if q != "" {
+		l.whereContains(l.search, q)
 	}
 	for name, choices := range l.choices {
 		if err := c.checkChoice(name, choices...); err != nil {

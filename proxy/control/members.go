@@ -1,6 +1,7 @@
 package control
 
 import (
+	"github.com/queengate/queengate/internal/parse"
 	"github.com/queengate/queengate/proxy/login"
 	"github.com/queengate/queengate/wire"
 )
@@ -32,7 +33,8 @@ func listMembers(c *call) (wire.List[wire.Member], error) {
 
 // findMember resolves an id or an email address among the cluster's members.
 func findMember(c *call, ref string) (wire.Member, error) {
-	return one[wire.Member](c, "member", selectMembers+" WHERE u.id = $2 OR u.email = lower(btrim($3))", c.cluster, asID(ref), ref)
+	return one[wire.Member](c, "member", selectMembers+" WHERE u.id = $2 OR u.email = queengate.stored_email($3, $4)",
+		c.cluster, asID(ref), ref, parse.OptionalEmail(ref))
 }
 
 func (c *call) inTenant(user wire.User) bool {

@@ -5,6 +5,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/queengate/queengate/internal/parse"
 	"github.com/queengate/queengate/proxy/login"
 	"github.com/queengate/queengate/wire"
 )
@@ -51,7 +52,26 @@ func listUsers(c *call) (wire.List[wire.User], error) {
 
 // findUser resolves an id or an email address.
 func findUser(c *call, ref string) (wire.User, error) {
-	return one[wire.User](c, "user", selectUsers+" WHERE u.id = $1 OR u.email = lower(btrim($2))", asID(ref), ref)
+	return one[wire.User](c, "user", selectUsers+" WHERE u.id = $1 OR u.email = queengate.stored_email($2, $3)", asID(ref), ref, parse.OptionalEmail(ref))
+}
+
+// claimEmail returns the stored form of an address that may get a new account. Only an existing account can have one that
+// the parser refuses. With reclaim, an account that a tenant admin may have registered without the owner is deleted first.
+func claimEmail(c *call, field, text string, reclaim bool) (string, error) {
+	user, err := findUser(c, text)
+	if err == nil && reclaim {
+		if _, err = c.act("SELECT queengate.reclaim_email($1)", user.Email); err == nil {
+			user, err = findUser(c, text)
+		}
+	}
+	if !isNotFound(err) {
+		return user.Email, err
+	}
+	email, err := parse.Email(text)
+	if err != nil {
+		return "", badField(field, "%v", err)
+	}
+	return email, nil
 }
 
 func getUser(c *call) (wire.User, error) { return findUser(c, c.r.PathValue("user")) }
@@ -94,6 +114,9 @@ func createUser(c *call, in wire.UserCreate) (user wire.User, err error) {
 		if c.tenant, err = c.findTenant(in.Tenant); isNotFound(err) {
 			err = badField("tenant", "no such tenant")
 		}
+	}
+	if err == nil {
+		in.Email, err = claimEmail(c, "email", in.Email, in.ReclaimEmail)
 	}
 	e, inTenant := edit{c, err}, c.tenant != uuid.Nil
 	e.set(!inTenant, "email", "SELECT queengate.create_operator($1, $2, nullif($3, ''))", in.Email, c.prepared, in.Name)

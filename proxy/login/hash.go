@@ -7,6 +7,7 @@ import (
 	"encoding/base64"
 	"fmt"
 	"runtime"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"unicode/utf8"
@@ -14,6 +15,7 @@ import (
 	"golang.org/x/crypto/argon2"
 	"golang.org/x/crypto/bcrypt"
 	"golang.org/x/sync/semaphore"
+	"golang.org/x/text/unicode/norm"
 
 	"github.com/queengate/queengate/wire"
 )
@@ -44,13 +46,18 @@ func (p argonParams) hash(password string, salt []byte, size int) string {
 	return p.prefix() + base64.RawStdEncoding.EncodeToString(salt) + "$" + base64.RawStdEncoding.EncodeToString(key)
 }
 
-// Hash returns the argon2id hash of a password. It uses 19 MiB and checks no rules; servers call Service.HashPassword.
-func Hash(password string) string { return currentParams.hash(password, []byte(rand.Text()), 32) }
+// Hash returns the argon2id hash of a password in Unicode form NFC. It uses 19 MiB and checks no rules; servers call
+// Service.HashPassword.
+func Hash(password string) string {
+	return currentParams.hash(norm.NFC.String(password), []byte(rand.Text()), 32)
+}
 
-// PasswordMatches checks a password against an argon2id or bcrypt hash. A failure always computes one hash of each kind,
+// PasswordMatches checks a password against an argon2id or bcrypt hash. A failure always computes hashes of both kinds,
 // so its duration reveals neither whether the account exists nor which kind it has.
 func PasswordMatches(hash, password string) bool {
-	return argonMatches(hash, password) || bcryptMatches(hash, password)
+	// Earlier releases hashed the password as it was typed.
+	forms := slices.Compact([]string{norm.NFC.String(password), password, norm.NFD.String(password)})
+	return slices.ContainsFunc(forms, func(form string) bool { return argonMatches(hash, form) || bcryptMatches(hash, form) })
 }
 
 func argonMatches(hash, password string) bool {
@@ -81,7 +88,7 @@ func CheckPassword(field, password string) error {
 	switch {
 	case !utf8.ValidString(password) || strings.ContainsAny(password, "\r\n"):
 		return badField(field, "must be one line of UTF-8 text")
-	case utf8.RuneCountInString(password) < minPasswordLength:
+	case utf8.RuneCountInString(norm.NFC.String(password)) < minPasswordLength:
 		return badField(field, "must have at least %d characters", minPasswordLength)
 	case len(password) > maxPasswordBytes:
 		return badField(field, "must have at most %d bytes", maxPasswordBytes)

@@ -79,3 +79,18 @@ func BenchmarkWrongPassword(b *testing.B) {
 		})
 	}
 }
+
+func TestPasswordsMatchInAnyUnicodeForm(t *testing.T) {
+	t.Parallel()
+	const composed, decomposed, mixed = "été", "e\u0301te\u0301", "éte\u0301"
+	asTyped := func(password string) string { // as earlier releases hashed it
+		return argonParams{memory: 8, passes: 1, threads: 1}.hash(password, []byte("saltsalt"), 32)
+	}
+	for _, c := range [][2]string{
+		{Hash(decomposed), composed}, {asTyped(composed), decomposed}, {asTyped(decomposed), composed}, {asTyped(mixed), mixed},
+	} {
+		if !PasswordMatches(c[0], c[1]) {
+			t.Errorf("%+q does not match %s", c[1], c[0])
+		}
+	}
+}

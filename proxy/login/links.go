@@ -15,6 +15,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/queengate/queengate/internal/parse"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -175,8 +176,8 @@ func (s *Service) mailResets(ctx context.Context) {
 		case email := <-s.resets:
 			token := NewToken()
 			info, err := value[wire.LinkInfo](ctx, s.db, `SELECT to_jsonb(queengate.issue_reset(id, $2, $3, NULL, NULL))
-				FROM queengate.users u WHERE email = lower(btrim($1)) AND (password_hash IS NOT NULL OR NOT queengate.can_log_in(u))`,
-				email, token.Hash(), ResetTTL)
+				FROM queengate.users u WHERE email = queengate.stored_email($1, $4) AND (password_hash IS NOT NULL OR NOT queengate.can_log_in(u))`,
+				email, token.Hash(), ResetTTL, parse.OptionalEmail(email))
 			if err == nil {
 				info.Kind = kindReset
 				s.mailLink(ctx, token, info)

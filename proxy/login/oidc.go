@@ -23,6 +23,7 @@ type OIDC struct {
 	ClientID     string
 	ClientSecret string `json:"-"` // empty for a public client
 	Name         string // shown on the login button
+	TrustEmail   bool   // accept addresses that the provider does not mark as verified
 }
 
 func (c OIDC) validate() error {
@@ -75,7 +76,7 @@ func (p *provider) discover(ctx context.Context) (*oidc.Provider, *oauth2.Config
 
 type identity struct {
 	subject string
-	email   string // empty unless the provider has verified it
+	email   string // empty unless it is verified or trusted
 }
 
 // identify redeems an authorization code.
@@ -97,38 +98,46 @@ func (p *provider) identify(ctx context.Context, code, verifier, nonce string) (
 	if idToken.Nonce != nonce || idToken.Subject == "" {
 		return identity{}, errors.New("the ID token has the wrong nonce or no subject")
 	}
-	email, err := verifiedEmail(ctx, op, token, idToken)
-	return identity{idToken.Subject, lowerASCII(email)}, err
+	email, err := p.verifiedEmail(ctx, op, token, idToken)
+	return identity{idToken.Subject, email}, err
+}
+
+// emailClaims are the claims about an address, from one source: the ID token or UserInfo.
+type emailClaims struct {
+	Email          string `json:"email"`
+	Verified       any    `json:"email_verified"`
+	DomainVerified any    `json:"xms_edov"` // Microsoft Entra's substitute for email_verified
+}
+
+// verified also reports whether the claims say anything about it. Some providers send booleans as strings.
+func (c emailClaims) verified() (verified, stated bool) {
+	claim := c.Verified
+	if claim == nil {
+		claim = c.DomainVerified
+	}
+	text := fmt.Sprint(claim)
+	return strings.EqualFold(text, "true") || text == "1", claim != nil
 }
 
 // verifiedEmail reads the address from the ID token or, if it is not stated there, from the UserInfo endpoint.
-func verifiedEmail(ctx context.Context, op *oidc.Provider, token *oauth2.Token, idToken *oidc.IDToken) (string, error) {
-	var claims struct {
-		Email    string `json:"email"`
-		Verified any    `json:"email_verified"` // some providers send a string
-	}
+func (p *provider) verifiedEmail(ctx context.Context, op *oidc.Provider, token *oauth2.Token, idToken *oidc.IDToken) (string, error) {
+	var claims emailClaims
 	if err := idToken.Claims(&claims); err != nil {
 		return "", fmt.Errorf("read the ID token: %w", err)
 	}
-	if (claims.Email == "" || claims.Verified == nil) && op.UserInfoEndpoint() != "" {
+	verified, stated := claims.verified()
+	if (claims.Email == "" || !stated && !p.TrustEmail) && op.UserInfoEndpoint() != "" {
 		info, err := op.UserInfo(ctx, oauth2.StaticTokenSource(token))
 		if err != nil {
 			return "", fmt.Errorf("fetch UserInfo: %w", err)
 		}
-		claims.Email, claims.Verified = info.Email, info.EmailVerified && info.Subject == idToken.Subject
+		if info.Subject != idToken.Subject {
+			return "", nil
+		}
+		claims.Email, verified = info.Email, info.EmailVerified
 	}
-	if claims.Verified != true && claims.Verified != "true" {
+	if !verified && !p.TrustEmail {
 		return "", nil
 	}
 	return claims.Email, nil
-}
-
-// lowerASCII avoids Unicode case mapping, which turns the Kelvin sign into "k" and so one person's address into another's.
-func lowerASCII(s string) string {
-	return strings.Map(func(r rune) rune {
-		if 'A' <= r && r <= 'Z' {
-			return r + 'a' - 'A'
-		}
-		return r
-	}, s)
 }

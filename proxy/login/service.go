@@ -22,6 +22,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/queengate/queengate/internal/keyring"
 	"github.com/queengate/queengate/proxy/auth"
 )
 
@@ -59,19 +60,22 @@ type Options struct {
 	Pool     *pgxpool.Pool  // the control database
 	Verifier *auth.Verifier // receives the keys of bearer tokens
 	Secret   []byte         // at least 32 bytes that survive a restart; gateways may have different ones
+	// StorageKeys encrypt TOTP secrets: the first encrypts and all decrypt. All gateways need the same ones. Default: Secret.
+	StorageKeys [][]byte
 	// CatchUp, if set, waits until this gateway enforces the changes committed before an instant.
 	CatchUp func(context.Context, time.Time) bool
 }
 
 // Service is the HTTP handler of /auth. It is safe for concurrent use.
 type Service struct {
-	opts   Options
-	db     *store
-	key    ed25519.PrivateKey
-	hasher *hasher
-	sso    *provider
-	resets chan string // email addresses that asked for a reset link
-	mux    *http.ServeMux
+	opts     Options
+	db       *store
+	key      ed25519.PrivateKey
+	totpKeys keyring.Ring
+	hasher   *hasher
+	sso      *provider
+	resets   chan string // email addresses that asked for a reset link
+	mux      *http.ServeMux
 }
 
 // New returns a Service. It does no I/O.
@@ -86,10 +90,17 @@ func New(opts Options) (*Service, error) {
 	if err != nil {
 		return nil, fmt.Errorf("derive the token key: %w", err)
 	}
+	if len(opts.StorageKeys) == 0 {
+		opts.StorageKeys = [][]byte{opts.Secret}
+	}
+	totpKeys, err := keyring.New("queengate TOTP secrets", opts.StorageKeys...)
+	if err != nil {
+		return nil, fmt.Errorf("derive the TOTP keys: %w", err)
+	}
 	opts.PublicURL = strings.TrimSuffix(opts.PublicURL, "/")
 	opts.SessionTTL = cmp.Or(opts.SessionTTL, DefaultSessionTTL)
 	s := &Service{
-		opts: opts, db: newStore(opts.Pool), key: ed25519.NewKeyFromSeed(seed), hasher: newHasher(),
+		opts: opts, db: newStore(opts.Pool), key: ed25519.NewKeyFromSeed(seed), totpKeys: totpKeys, hasher: newHasher(),
 		sso: newProvider(opts.OIDC, opts.PublicURL+callbackPath), resets: make(chan string, maxQueuedResets),
 	}
 	s.mux = s.newMux()
@@ -99,11 +110,15 @@ func New(opts Options) (*Service, error) {
 
 func (s *Service) publicKey() ed25519.PublicKey { return s.key.Public().(ed25519.PublicKey) }
 
-// Run mails requested reset links, exchanges token keys with other gateways and deletes expired rows, until ctx ends.
+// Run mails requested reset links, exchanges token keys with other gateways, converts accounts that are stored in an older
+// form and deletes expired rows, until ctx ends.
 func (s *Service) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	wg.Go(func() { s.mailResets(ctx) })
 	wg.Go(func() { s.repeat(ctx, 5*time.Second, "load dashboard token keys", s.loadKeys) })
+	wg.Go(func() {
+		s.repeat(ctx, time.Minute, "convert stored TOTP secrets and email addresses", (&converter{Service: s}).convert)
+	})
 	s.repeat(ctx, time.Minute, "publish the dashboard token key and delete expired logins", s.maintain)
 	wg.Wait()
 	return nil

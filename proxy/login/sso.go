@@ -13,6 +13,7 @@ import (
 	"github.com/coreos/go-oidc/v3/oidc"
 	"golang.org/x/oauth2"
 
+	"github.com/queengate/queengate/internal/parse"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -23,7 +24,10 @@ const (
 	maxNextBytes = 1000 // so that it fits in a cookie
 )
 
-var errNoSSO = wire.Errorf(wire.Conflict, "single sign-on is not configured")
+var (
+	errNoSSO           = wire.Errorf(wire.Conflict, "single sign-on is not configured")
+	errEmailUnverified = errors.New("the provider sent no email claim with email_verified or xms_edov true; add the claims or set oidc.trust_email")
+)
 
 // safeNext returns next if it is a dashboard page, and the start page otherwise.
 func safeNext(next string) string {
@@ -105,14 +109,16 @@ func (c *call) loginIdentity(who identity, invite Token, next string) string {
 	if invite != "" {
 		inviteHash = invite.Hash()
 	}
-	a, err := value[account](c.ctx, c.db, `SELECT to_jsonb(queengate.account(queengate.sso_user($1, $2, nullif($3, ''), $4)))`,
-		c.sso.id(), who.subject, who.email, inviteHash)
+	// An address that the parser refuses must match exactly: Unicode case mapping could turn it into someone else's.
+	a, err := value[account](c.ctx, c.db, `SELECT to_jsonb(queengate.account(queengate.sso_user($1, $2,
+		CASE WHEN $4::text IS NULL THEN lower(nullif($3, '') COLLATE "C") COLLATE "default" ELSE queengate.stored_email($3, $4) END, $5)))`,
+		c.sso.id(), who.subject, who.email, parse.OptionalEmail(who.email), inviteHash)
 	switch {
 	case err == nil:
 	case wire.AsError(err).Code.Status() >= 500:
 		return c.loginPage("sso_unavailable", err)
 	case who.email == "":
-		return c.loginPage("email_unverified", err)
+		return c.loginPage("email_unverified", errEmailUnverified)
 	default:
 		return c.loginPage("not_provisioned", err)
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 	"golang.org/x/sync/semaphore"
 
+	"github.com/queengate/queengate/internal/parse"
 	"github.com/queengate/queengate/internal/pg"
 	"github.com/queengate/queengate/wire"
 )
@@ -65,16 +66,18 @@ func value[T any](ctx context.Context, db *store, sql string, args ...any) (v T,
 
 // account holds a user's credentials as they were when it was read.
 type account struct {
-	ID           uuid.UUID `json:"id"`
-	Email        string    `json:"email"`
-	PasswordHash string    `json:"password_hash"`
-	TOTPSecret   string    `json:"totp_secret"`
-	TOTPEnabled  bool      `json:"totp_enabled"`
+	ID            uuid.UUID `json:"id"`
+	Email         string    `json:"email"`
+	PasswordHash  string    `json:"password_hash"`
+	TOTPSecret    string    `json:"totp_secret"` // plain text, while gateways of the previous release run
+	TOTPEncrypted string    `json:"totp_encrypted"`
+	TOTPEnabled   bool      `json:"totp_enabled"`
 }
 
 // account returns the account of an email address. For an unknown address it returns one that no credential matches.
 func (db *store) account(ctx context.Context, email string) (account, error) {
-	a, err := value[account](ctx, db, `SELECT to_jsonb(u) FROM queengate.users u WHERE email = lower(btrim($1))`, email)
+	a, err := value[account](ctx, db, `SELECT to_jsonb(u) FROM queengate.users u WHERE email = queengate.stored_email($1, $2)`,
+		email, parse.OptionalEmail(email))
 	if errors.Is(err, pgx.ErrNoRows) {
 		return account{Email: email}, nil
 	}

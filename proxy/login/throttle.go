@@ -5,6 +5,7 @@ import (
 	"net/netip"
 	"time"
 
+	"github.com/queengate/queengate/internal/parse"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -23,8 +24,16 @@ func (c *call) client() string {
 	return addr.String()
 }
 
+// throttleName gives all spellings of an address one counter.
+func throttleName(email string) string {
+	if parsed, err := parse.Email(email); err == nil {
+		return parsed
+	}
+	return email
+}
+
 func (c *call) throttle(sql, action, email string) error {
-	delay, err := value[time.Duration](c.ctx, c.db, sql, action, c.client(), email)
+	delay, err := value[time.Duration](c.ctx, c.db, sql, action, c.client(), throttleName(email))
 	if err != nil || delay == 0 {
 		return err
 	}
@@ -50,6 +59,6 @@ func (c *call) attempt(email string, check func() (complete bool, err error)) er
 		if err != nil {
 			return err
 		}
-		return c.db.exec(c.ctx, `SELECT queengate.refund_attempt($1, $2, $3)`, c.client(), email, complete)
+		return c.db.exec(c.ctx, `SELECT queengate.refund_attempt($1, $2, $3)`, c.client(), throttleName(email), complete)
 	})
 }

@@ -3,11 +3,13 @@ package login
 import (
 	"bytes"
 	"encoding/base64"
+	"errors"
 	"fmt"
 	"image/png"
 	"strings"
 	"time"
 
+	"github.com/google/uuid"
 	"github.com/pquerna/otp/hotp"
 	"github.com/pquerna/otp/totp"
 
@@ -24,11 +26,43 @@ var (
 	errWrongCodeField = badField("code", "is wrong or was already used")
 )
 
+// encryptTOTP returns a user's secret as it is stored.
+func (s *Service) encryptTOTP(user uuid.UUID, secret string) string {
+	return base64.StdEncoding.EncodeToString(s.totpKeys.Encrypt(user.String(), []byte(secret)))
+}
+
+// decryptTOTP also returns the index of the storage key that matched.
+func (s *Service) decryptTOTP(a account) (secret string, key int, err error) {
+	stored, err := base64.StdEncoding.DecodeString(a.TOTPEncrypted)
+	if err != nil {
+		return "", 0, fmt.Errorf("%s: %w", a.ID, err)
+	}
+	plain, key, err := s.totpKeys.Decrypt(a.ID.String(), stored)
+	return string(plain), key, err
+}
+
+// totpSecret returns "" for an account without one.
+func (s *Service) totpSecret(a account) (string, error) {
+	if a.TOTPEncrypted == "" {
+		return a.TOTPSecret, nil
+	}
+	secret, _, err := s.decryptTOTP(a)
+	if err != nil {
+		return "", wire.Errorf(wire.EncryptionKeyMissing,
+			"cannot decrypt your two-factor secret; ask an operator to restore the storage key or to reset your TOTP").Because(err)
+	}
+	return secret, nil
+}
+
 // useCode accepts a code of the current or an adjacent time step, once. Otherwise it returns wrong.
 func (c *call) useCode(a account, code string, wrong error) error {
+	secret, err := c.totpSecret(a)
+	if err != nil {
+		return err
+	}
 	now := time.Now().Unix() / totpPeriod
-	for step := now + 1; step >= now-1 && a.TOTPSecret != ""; step-- {
-		if !hotp.Validate(strings.ReplaceAll(code, " ", ""), uint64(step), a.TOTPSecret) {
+	for step := now + 1; step >= now-1 && secret != ""; step-- {
+		if !hotp.Validate(strings.ReplaceAll(code, " ", ""), uint64(step), secret) {
 			continue
 		}
 		if unused, err := value[bool](c.ctx, c.db, `SELECT queengate.use_totp_step($1, $2)`, a.ID, step); err != nil || unused {
@@ -61,12 +95,17 @@ func (c *call) setupTOTP(in wire.TOTPSetup) (out wire.TOTPSecret, err error) {
 		return out, fmt.Errorf("draw a QR code: %w", err)
 	}
 	out = wire.TOTPSecret{Secret: key.Secret(), URI: key.URL(), QRCode: "data:image/png;base64," + base64.StdEncoding.EncodeToString(qr.Bytes())}
-	return out, c.db.execAs(c.ctx, a, `SELECT queengate.begin_totp($1, $2)`, a.ID, key.Secret())
+	if err := c.requireCurrentGateways(c.ctx); errors.Is(err, errOldGateways) {
+		return out, c.db.execAs(c.ctx, a, `SELECT queengate.begin_totp($1, $2, NULL)`, a.ID, key.Secret())
+	} else if err != nil {
+		return out, err
+	}
+	return out, c.db.execAs(c.ctx, a, `SELECT queengate.begin_totp($1, NULL, $2)`, a.ID, c.encryptTOTP(a.ID, key.Secret()))
 }
 
 func (c *call) enableTOTP(in wire.TOTPCode) (wire.OK, error) {
 	a := c.session.Account
-	if a.TOTPSecret == "" {
+	if a.TOTPSecret == "" && a.TOTPEncrypted == "" {
 		return done, wire.Errorf(wire.Conflict, "create a secret with /auth/totp/setup first")
 	}
 	if err := c.confirmCode(a, in.Code, errWrongCodeField); err != nil {

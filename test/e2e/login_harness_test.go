@@ -73,6 +73,13 @@ func (a adminClient) invite(email string) string {
 	return a.want(201, "POST /api/console/invites", m{"email": email, "role": "viewer"}).linkToken()
 }
 
+// register invites an address to the admin's cluster, accepts the shown link with memberPassword and logs in.
+func (a adminClient) register(email string) adminClient {
+	a.t.Helper()
+	a.anonymous().want(200, "POST /auth/invite", m{"token": a.invite(email), "password": memberPassword})
+	return a.loggedIn(email, memberPassword)
+}
+
 func (r adminReply) linkToken() string {
 	r.t.Helper()
 	body := decode[struct {
@@ -96,8 +103,9 @@ func (a adminClient) useLink(status int, kind, token string) adminReply {
 func (a adminClient) enableTOTP() func() string {
 	a.t.Helper()
 	secret := a.want(200, "POST /auth/totp/setup", m{"password": memberPassword}).text("secret")
+	user := a.get("/auth/me").text("user_id")
 	code := func() string {
-		a.exec(a.t, "UPDATE queengate.users SET totp_step = 0 WHERE totp_secret = $1", secret)
+		a.exec(a.t, "UPDATE queengate.users SET totp_step = 0 WHERE id = $1", user)
 		code, err := totp.GenerateCode(secret, time.Now())
 		if err != nil {
 			a.t.Fatal(err)

@@ -130,11 +130,25 @@ func TestLoginSSOLinksAccounts(t *testing.T) {
 	}
 	s.signOn("2|"+email, refused) // the provider gave the address to someone else
 
-	s.useLink(200, "invite", admin.invite("kim@example.com"))
-	squatter := s.loggedIn("kim@example.com", otherPassword)
+	squatter := admin.register("kim@example.com")
+	squatter.enableTOTP()
 	s.signOn("1|\u212aim@example.com", refused)
-	s.signOn("1|kim@example.com", "queues").get("/auth/me").has(`{"has_local_password":false}`)
+	me := s.signOn("1|kim@example.com", "queues").get("/auth/me").has(`{"has_local_password":false,"totp_enabled":false}`)
+	if me.text("totp_removed_at") == "" {
+		t.Errorf("the user is not told that TOTP is off: %s", me.body)
+	}
 	squatter.want(401, "GET /auth/me", nil)
+
+	// A password that the admin sets later does not open a role that the owner accepts by single sign-on.
+	s.useLink(200, "reset", admin.want(200, "POST /api/console/members/kim@example.com/reset", nil).linkToken())
+	s.want(201, "POST /clusters", m{"tenant": slug, "slug": "prod"})
+	owner := s.browser()
+	toProd := m{"token": s.want(201, "POST /clusters/prod/invites", m{"email": "kim@example.com", "role": "admin"}).linkToken()}
+	owner.landsOn("", owner.authorize(owner.post("/auth/oidc/invite", toProd).text("url"), "1|kim@example.com"))
+	s.tryLogin(401, "kim@example.com", otherPassword)
+
+	s.want(201, "POST /users", m{"email": "zoë@bücher.example", "tenant": slug})
+	s.signOn("1|ZOË@Bücher.example", "queues")
 
 	invite, b := m{"token": admin.invite("lee@example.com")}, s.browser()
 	b.landsOn(refused, b.authorize(b.post("/auth/oidc/invite", invite).text("url"), "1|kim@example.com"))

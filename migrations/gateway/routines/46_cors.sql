@@ -16,7 +16,7 @@ BEGIN
             USING ERRCODE = 'invalid_parameter_value', COLUMN = 'cors_origins';
     END IF;
     FOREACH v_origin IN ARRAY coalesce(p_origins, '{}') LOOP
-        v_origin := regexp_replace(rtrim(lower(v_origin), '/'), '^(https://.*):443$|^(http://.*):80$', '\1\2');
+        v_origin := regexp_replace(rtrim(lower(v_origin COLLATE "C"), '/'), '^(https://.*):443$|^(http://.*):80$', '\1\2');
         IF v_origin IS NULL OR v_origin !~ '^([*]|[a-z][a-z0-9+.-]{0,31}://([a-z0-9._-]{1,253}|\[[0-9a-f:]{2,39}\])(:[0-9]{1,5})?)$' THEN
             RAISE EXCEPTION 'cors_origins: "%" is not an origin; use * or the form https://app.example.com', left(v_origin, 300)
                 USING ERRCODE = 'invalid_parameter_value', COLUMN = 'cors_origins';

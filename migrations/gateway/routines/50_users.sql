@@ -7,16 +7,19 @@ SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
     v_id    uuid;
-    v_email text := lower(btrim(p_email));
+    v_email text;
 BEGIN
     PERFORM queengate.lock_changes();
+    v_email := queengate.stored_email(p_email);
     IF NOT EXISTS (SELECT FROM queengate.tenants WHERE id = p_tenant) THEN
         RAISE EXCEPTION 'unknown tenant %', p_tenant USING ERRCODE = 'no_data_found';
     END IF;
     IF EXISTS (SELECT FROM queengate.users WHERE email = v_email) THEN
-        RAISE EXCEPTION 'user % exists', v_email USING ERRCODE = 'unique_violation';
+        RAISE EXCEPTION 'user % exists%', v_email, queengate.reclaim_hint(v_email) USING ERRCODE = 'unique_violation';
     END IF;
-    INSERT INTO queengate.users (tenant_id, email, password_hash, name) VALUES (p_tenant, v_email, p_password_hash, p_name)
+    INSERT INTO queengate.users (tenant_id, email, password_hash, name, password_exposed_to)
+        VALUES (p_tenant, v_email, p_password_hash, p_name, (SELECT queengate.limited_key(id) FROM queengate.operator_keys
+            WHERE id::text = current_setting('queengate.actor_id', true) AND p_password_hash IS NOT NULL))
         RETURNING id INTO v_id;
     PERFORM queengate.audit(p_tenant, NULL, 'user_created', v_id::text,
         jsonb_build_object('password', p_password_hash IS NOT NULL));
@@ -41,7 +44,7 @@ BEGIN
 END
 $$;
 
--- set_operator grants or removes operator rights.
+-- set_operator grants or removes operator rights. 55_grants.sql checks the grant.
 CREATE OR REPLACE FUNCTION queengate.set_operator(p_email text, p_operator boolean) RETURNS void
 LANGUAGE plpgsql
 SECURITY DEFINER SET search_path = pg_catalog, pg_temp
@@ -50,7 +53,7 @@ DECLARE
     v_user queengate.users;
 BEGIN
     PERFORM queengate.lock_changes();
-    SELECT * INTO v_user FROM queengate.users WHERE email = lower(btrim(p_email));
+    SELECT * INTO v_user FROM queengate.users WHERE email = queengate.stored_email(p_email);
     IF NOT FOUND THEN
         RAISE EXCEPTION 'unknown user %', p_email USING ERRCODE = 'no_data_found';
     END IF;
@@ -63,7 +66,7 @@ END
 $$;
 
 -- grant_cluster_role adds a role; a role that is held already is left alone. User and cluster must be of one tenant:
--- this is a security boundary, and the table's references hold it too.
+-- this is a security boundary, and the table's references hold it too. 55_grants.sql checks the grant.
 CREATE OR REPLACE FUNCTION queengate.grant_cluster_role(p_cluster uuid, p_email text, p_role text) RETURNS void
 LANGUAGE plpgsql
 SECURITY DEFINER SET search_path = pg_catalog, pg_temp
@@ -74,7 +77,7 @@ DECLARE
 BEGIN
     PERFORM queengate.lock_changes();
     v_cluster := queengate.cluster(p_cluster);
-    SELECT * INTO v_user FROM queengate.users WHERE email = lower(btrim(p_email));
+    SELECT * INTO v_user FROM queengate.users WHERE email = queengate.stored_email(p_email);
     IF NOT FOUND THEN
         RAISE EXCEPTION 'unknown user %', p_email USING ERRCODE = 'no_data_found';
     END IF;
@@ -104,7 +107,7 @@ DECLARE
 BEGIN
     PERFORM queengate.lock_changes();
     v_cluster := queengate.cluster(p_cluster);
-    SELECT id INTO v_user FROM queengate.users WHERE email = lower(btrim(p_email));
+    SELECT id INTO v_user FROM queengate.users WHERE email = queengate.stored_email(p_email);
     WITH gone AS (
         DELETE FROM queengate.cluster_roles
         WHERE user_id = v_user AND cluster_id = p_cluster AND role = coalesce(p_role, role) RETURNING role)

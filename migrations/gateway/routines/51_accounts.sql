@@ -38,6 +38,57 @@ AS $$
     SELECT p_user.password_hash IS NOT NULL OR EXISTS (SELECT FROM queengate.identities WHERE user_id = p_user.id)
 $$;
 
+-- key_manages_users reports whether an operator key is valid now and has the users scope.
+CREATE OR REPLACE FUNCTION queengate.key_manages_users(p_key uuid) RETURNS boolean
+LANGUAGE sql STABLE
+SET search_path = pg_catalog, pg_temp
+AS $$
+    SELECT EXISTS (SELECT FROM queengate.operator_keys
+        WHERE id = p_key AND revoked_at IS NULL AND coalesce(expires_at > now(), true) AND 'users' = ANY (scopes))
+$$;
+
+-- limited_key returns p_key if that operator key lacks a scope. A key with all scopes equals an operator.
+CREATE OR REPLACE FUNCTION queengate.limited_key(p_key uuid) RETURNS uuid
+LANGUAGE sql STABLE
+SET search_path = pg_catalog, pg_temp
+AS $$
+    SELECT id FROM queengate.operator_keys WHERE id = p_key AND NOT scopes @> '{plans,tenants,clusters,cells,users,audit,usage}'
+$$;
+
+-- password_holders returns the tenant admins and limited operator keys that may know the account's password.
+CREATE OR REPLACE FUNCTION queengate.password_holders(p_user queengate.users) RETURNS uuid[]
+LANGUAGE sql IMMUTABLE
+SET search_path = pg_catalog, pg_temp
+AS $$
+    SELECT array_remove(p_user.password_exposed_to || p_user.password_also_exposed_to, NULL)
+$$;
+
+-- exposed_to_admin reports whether the link that set the password was shown to a tenant admin.
+CREATE OR REPLACE FUNCTION queengate.exposed_to_admin(p_user queengate.users) RETURNS boolean
+LANGUAGE sql STABLE
+SET search_path = pg_catalog, pg_temp
+AS $$
+    SELECT p_user.password_exposed_to IS NOT NULL AND queengate.limited_key(p_user.password_exposed_to) IS NULL
+$$;
+
+-- email_unconfirmed reports whether only a tenant admin vouches for the account's address.
+CREATE OR REPLACE FUNCTION queengate.email_unconfirmed(p_user queengate.users) RETURNS boolean
+LANGUAGE sql STABLE
+SET search_path = pg_catalog, pg_temp
+AS $$
+    SELECT queengate.exposed_to_admin(p_user) AND NOT p_user.is_operator
+        AND NOT EXISTS (SELECT FROM queengate.identities WHERE user_id = p_user.id)
+$$;
+
+-- reclaim_hint continues an error about an address that is taken. It is empty unless reclaim_email would help.
+CREATE OR REPLACE FUNCTION queengate.reclaim_hint(p_email text) RETURNS text
+LANGUAGE sql STABLE
+SET search_path = pg_catalog, pg_temp
+AS $$
+    SELECT coalesce((SELECT ', but a tenant admin may have registered the address without its owner; set reclaim_email to delete that account'
+        FROM queengate.users u WHERE email = p_email AND queengate.email_unconfirmed(u)), '')
+$$;
+
 -- require_other_operator raises if removing the user, or all users of the tenant, would remove the last operator.
 CREATE OR REPLACE FUNCTION queengate.require_other_operator(p_user uuid, p_tenant uuid DEFAULT NULL) RETURNS void
 LANGUAGE plpgsql
@@ -88,7 +139,7 @@ DECLARE
     v_id uuid;
 BEGIN
     PERFORM queengate.lock_changes();
-    INSERT INTO queengate.users (email, password_hash, name, is_operator) VALUES (lower(btrim(p_email)), p_password_hash, p_name, true)
+    INSERT INTO queengate.users (email, password_hash, name, is_operator) VALUES (queengate.stored_email(p_email), p_password_hash, p_name, true)
         ON CONFLICT (email) DO NOTHING RETURNING id INTO v_id;
     IF NOT FOUND THEN
         RAISE EXCEPTION 'user % exists', p_email USING ERRCODE = 'unique_violation';
@@ -112,7 +163,7 @@ BEGIN
     IF p_if_missing AND EXISTS (SELECT FROM queengate.users u WHERE is_operator AND queengate.can_log_in(u)) THEN
         RETURN false;
     END IF;
-    SELECT id INTO v_id FROM queengate.users WHERE email = lower(btrim(p_email));
+    SELECT id INTO v_id FROM queengate.users WHERE email = queengate.stored_email(p_email);
     IF NOT FOUND THEN
         PERFORM queengate.create_operator(p_email, p_password_hash);
         RETURN true;
@@ -141,9 +192,6 @@ BEGIN
     IF p_operator <> v_user.is_operator THEN
         IF NOT p_operator THEN
             PERFORM queengate.require_other_operator(p_user);
-        ELSIF v_user.password_exposed_to IS NOT NULL THEN
-            RAISE EXCEPTION 'a tenant admin saw the link that set this password; have the user reset it with a link from you first'
-                USING ERRCODE = 'object_not_in_prerequisite_state';
         END IF;
         PERFORM queengate.set_operator(v_user.email, p_operator);
     END IF;

@@ -35,7 +35,8 @@ BEGIN
 END
 $$;
 
--- set_password also ends the user's reset links, login throttling and sessions other than p_session.
+-- set_password also ends the user's reset links, login throttling and sessions other than p_session. With
+-- p_session the user has changed the password, which does not prove who owns the account.
 CREATE OR REPLACE FUNCTION queengate.set_password(p_user uuid, p_hash text, p_exposed_to uuid, p_session uuid DEFAULT NULL) RETURNS void
 LANGUAGE plpgsql
 SECURITY DEFINER SET search_path = pg_catalog, pg_temp
@@ -45,7 +46,15 @@ DECLARE
 BEGIN
     PERFORM queengate.lock_changes();
     v_user := queengate.account(p_user);
-    UPDATE queengate.users SET password_hash = p_hash, password_exposed_to = p_exposed_to WHERE id = p_user;
+    IF p_session IS NULL AND v_user.password_exposed_to IS NOT NULL THEN
+        -- The account may change hands now. Its former holders saw every link that it was shown.
+        DELETE FROM queengate.login_links WHERE issued_by = p_user AND NOT mailed;
+        UPDATE queengate.users u
+            SET password_also_exposed_to = ARRAY(SELECT DISTINCT unnest(password_also_exposed_to || queengate.password_holders(v_user)))
+            WHERE tenant_id = v_user.tenant_id AND p_user = ANY (queengate.password_holders(u));
+    END IF;
+    UPDATE queengate.users SET password_hash = p_hash, password_exposed_to = p_exposed_to,
+        password_also_exposed_to = CASE WHEN p_session IS NULL THEN '{}' ELSE password_also_exposed_to END WHERE id = p_user;
     DELETE FROM queengate.login_links WHERE user_id = p_user;
     DELETE FROM queengate.login_attempts WHERE key = queengate.attempt_key('login account', v_user.email);
     PERFORM queengate.end_sessions(p_user, p_except => p_session);
@@ -62,18 +71,35 @@ AS $$
     UPDATE queengate.users SET password_hash = p_new WHERE id = p_user AND password_hash = p_old
 $$;
 
--- begin_totp stores a secret that takes effect with enable_totp.
-CREATE OR REPLACE FUNCTION queengate.begin_totp(p_user uuid, p_secret text) RETURNS void
+-- begin_totp stores a secret that takes effect with enable_totp. Exactly one of p_secret and p_encrypted is set.
+CREATE OR REPLACE FUNCTION queengate.begin_totp(p_user uuid, p_secret text, p_encrypted text) RETURNS void
 LANGUAGE plpgsql
 SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
     PERFORM queengate.lock_changes();
-    UPDATE queengate.users SET totp_secret = p_secret, totp_step = 0 WHERE id = p_user AND NOT totp_enabled;
+    UPDATE queengate.users SET totp_secret = p_secret, totp_encrypted = p_encrypted, totp_step = 0 WHERE id = p_user AND NOT totp_enabled;
     IF NOT FOUND THEN
         RAISE EXCEPTION 'two-factor authentication is already on' USING ERRCODE = 'object_not_in_prerequisite_state';
     END IF;
 END
+$$;
+
+-- For gateways of the previous release.
+CREATE OR REPLACE FUNCTION queengate.begin_totp(p_user uuid, p_secret text) RETURNS void
+LANGUAGE sql
+SET search_path = pg_catalog, pg_temp
+AS $$
+    SELECT queengate.begin_totp(p_user, p_secret, NULL)
+$$;
+
+-- encrypt_totp replaces a secret, plain or encrypted, by p_new, unless it is no longer p_old.
+CREATE OR REPLACE FUNCTION queengate.encrypt_totp(p_user uuid, p_old text, p_new text) RETURNS void
+LANGUAGE sql
+SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$
+    SELECT queengate.lock_changes();
+    UPDATE queengate.users SET totp_secret = NULL, totp_encrypted = p_new WHERE id = p_user AND coalesce(totp_secret, totp_encrypted) = p_old
 $$;
 
 -- use_totp_step reports whether the code of a time step is unused, and marks it and all earlier ones as used.
@@ -94,7 +120,8 @@ SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
     PERFORM queengate.lock_changes();
-    UPDATE queengate.users SET totp_enabled = true WHERE id = p_user AND totp_secret IS NOT NULL AND NOT totp_enabled;
+    UPDATE queengate.users SET totp_enabled = true, totp_removed_at = NULL
+        WHERE id = p_user AND coalesce(totp_secret, totp_encrypted) IS NOT NULL AND NOT totp_enabled;
     IF FOUND THEN
         PERFORM queengate.end_sessions(p_user, p_except => p_session);
         PERFORM queengate.audit((queengate.account(p_user)).tenant_id, NULL, 'totp_enabled', p_user::text);
@@ -108,7 +135,8 @@ SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
     PERFORM queengate.lock_changes();
-    UPDATE queengate.users SET totp_enabled = false, totp_secret = NULL WHERE id = p_user AND totp_secret IS NOT NULL;
+    UPDATE queengate.users SET totp_enabled = false, totp_secret = NULL, totp_encrypted = NULL
+        WHERE id = p_user AND coalesce(totp_secret, totp_encrypted) IS NOT NULL;
     IF FOUND THEN
         PERFORM queengate.audit((queengate.account(p_user)).tenant_id, NULL, 'totp_disabled', p_user::text);
     END IF;
@@ -123,14 +151,21 @@ SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
     v_id   uuid;
+    v_link queengate.login_links;
     v_user queengate.users;
 BEGIN
     PERFORM queengate.lock_changes();
     IF p_invite IS NOT NULL THEN
-        IF (queengate.valid_link(p_invite)).email IS DISTINCT FROM p_email THEN
+        v_link := queengate.valid_link(p_invite);
+        IF v_link.email IS DISTINCT FROM p_email THEN
             RAISE EXCEPTION 'the invitation is for another email address' USING ERRCODE = 'no_data_found';
         END IF;
-        PERFORM queengate.accept_invite(p_invite, (SELECT id FROM queengate.users WHERE email = p_email), NULL, NULL);
+        SELECT * INTO v_user FROM queengate.users WHERE email = p_email;
+        -- The invited person has not shown the password, so it may be someone else's. It must not open the new role.
+        IF NOT queengate.grant_is_safe(v_user.id, v_link.cluster_id, v_link.role) THEN
+            PERFORM queengate.remove_exposed_credentials(v_user);
+        END IF;
+        PERFORM queengate.accept_invite(p_invite, v_user.id, NULL, NULL);
     END IF;
     SELECT user_id INTO v_id FROM queengate.identities WHERE provider = p_provider AND provider_id = p_subject;
     IF FOUND THEN
@@ -144,14 +179,25 @@ BEGIN
     END IF;
     PERFORM queengate.act_as('user', v_user.id::text);
     -- Someone else may have registered the address. Its verified owner must not share the account with them.
-    IF v_user.password_exposed_to IS NOT NULL THEN
-        PERFORM queengate.set_password(v_user.id, NULL, NULL);
-        PERFORM queengate.disable_totp(v_user.id);
+    IF queengate.exposed_to_admin(v_user) THEN
+        PERFORM queengate.remove_exposed_credentials(v_user);
     END IF;
     DELETE FROM queengate.login_links WHERE user_id = v_user.id;
     PERFORM queengate.link_identity(v_user.id, p_provider, p_subject);
     RETURN v_user.id;
 END
+$$;
+
+-- remove_exposed_credentials removes a password that someone else may know, and the TOTP secret that they could have set
+-- up with it. totp_removed_at makes the dashboard tell the user.
+CREATE OR REPLACE FUNCTION queengate.remove_exposed_credentials(p_user queengate.users) RETURNS void
+LANGUAGE sql
+SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$
+    SELECT queengate.lock_changes(), queengate.act_as('user', p_user.id::text);
+    SELECT queengate.set_password(p_user.id, NULL, NULL);
+    UPDATE queengate.users SET totp_removed_at = now() WHERE id = p_user.id AND totp_enabled;
+    SELECT queengate.disable_totp(p_user.id);
 $$;
 
 -- publish_session_key keeps a gateway's key trusted for longer than the tokens it signs can live.

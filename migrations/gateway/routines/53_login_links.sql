@@ -14,8 +14,8 @@ LANGUAGE sql STABLE
 SET search_path = pg_catalog, pg_temp
 AS $$
     SELECT p_link.expires_at > now() AND CASE
-        WHEN p_link.issued_by_key IS NOT NULL THEN EXISTS (SELECT FROM queengate.operator_keys
-            WHERE id = p_link.issued_by_key AND revoked_at IS NULL)
+        WHEN p_link.issued_by_key IS NOT NULL THEN queengate.key_manages_users(p_link.issued_by_key)
+            AND NOT (queengate.is_operator(p_link.user_id) AND queengate.limited_key(p_link.issued_by_key) IS NOT NULL)
         WHEN p_link.issued_by IS NULL THEN true
         WHEN p_link.user_id IS NULL THEN queengate.administers(p_link.issued_by, p_link.cluster_id)
         ELSE queengate.may_reset(p_link.issued_by, p_link.user_id) END
@@ -23,12 +23,13 @@ AS $$
             WHERE c.id = p_link.cluster_id AND 'deleting' IN (c.status, t.status))
 $$;
 
--- link_exposed_to returns the tenant admin who was shown the link, if any.
+-- link_exposed_to returns the tenant admin or limited operator key that was shown the link, if any.
 CREATE OR REPLACE FUNCTION queengate.link_exposed_to(p_link queengate.login_links) RETURNS uuid
 LANGUAGE sql STABLE
 SET search_path = pg_catalog, pg_temp
 AS $$
-    SELECT p_link.issued_by WHERE NOT p_link.mailed AND NOT queengate.is_operator(p_link.issued_by)
+    SELECT coalesce(p_link.issued_by, queengate.limited_key(p_link.issued_by_key))
+    WHERE NOT p_link.mailed AND NOT queengate.is_operator(p_link.issued_by)
 $$;
 
 -- valid_link returns a usable link, or raises. p_kind is 'invite', 'reset', or NULL for either.
@@ -76,9 +77,9 @@ BEGIN
     PERFORM queengate.lock_changes();
     v_tenant := (queengate.cluster(p_cluster)).tenant_id;
     PERFORM queengate.limit_links(v_tenant, p_issuer);
-    DELETE FROM queengate.login_links WHERE cluster_id = p_cluster AND email = lower(btrim(p_email));
+    DELETE FROM queengate.login_links WHERE cluster_id = p_cluster AND email = queengate.stored_email(p_email);
     INSERT INTO queengate.login_links (token_hash, email, cluster_id, role, issued_by, issued_by_key, expires_at)
-        VALUES (p_token_hash, lower(btrim(p_email)), p_cluster, p_role, p_issuer, p_issuer_key, now() + p_ttl) RETURNING * INTO v_link;
+        VALUES (p_token_hash, queengate.stored_email(p_email), p_cluster, p_role, p_issuer, p_issuer_key, now() + p_ttl) RETURNING * INTO v_link;
     IF NOT queengate.link_usable(v_link) THEN
         RAISE EXCEPTION 'the cluster is being deleted, or you no longer administer it'
             USING ERRCODE = 'object_not_in_prerequisite_state';
@@ -131,7 +132,9 @@ BEGIN
     END IF;
     DELETE FROM queengate.login_links WHERE id = v_link.id;
     PERFORM queengate.audit(v_tenant, v_link.cluster_id, 'invite_accepted', v_link.id::text);
+    PERFORM set_config('queengate.invited', concat(v_id, v_link.cluster_id, v_link.role), true); -- for check_grant
     PERFORM queengate.grant_cluster_role(v_link.cluster_id, v_link.email, v_link.role);
+    PERFORM set_config('queengate.invited', '', true);
     RETURN v_id;
 END
 $$;

@@ -6,7 +6,7 @@ CREATE OR REPLACE FUNCTION queengate.attempt_key(p_kind text, p_name text) RETUR
 LANGUAGE sql STABLE
 SET search_path = pg_catalog, pg_temp
 AS $$
-    SELECT sha256(convert_to(p_kind || ':' || lower(btrim(p_name)), 'UTF8'))
+    SELECT sha256(convert_to(p_kind || ':' || queengate.lower_email(p_name), 'UTF8'))
 $$;
 
 -- attempt_delay returns how long the caller must wait, or zero. Each p_action has separate counters.

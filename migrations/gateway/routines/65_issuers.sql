@@ -126,7 +126,7 @@ DECLARE
     v_user queengate.users;
 BEGIN
     PERFORM queengate.lock_changes();
-    SELECT * INTO v_user FROM queengate.users WHERE email = lower(btrim(p_email));
+    SELECT * INTO v_user FROM queengate.users WHERE email = queengate.stored_email(p_email);
     IF NOT FOUND THEN
         RAISE EXCEPTION 'unknown user %', p_email USING ERRCODE = 'no_data_found';
     END IF;

@@ -32,13 +32,14 @@ BEGIN
     END IF;
 
     IF nullif(btrim(p_email), '') IS NOT NULL THEN
-        SELECT * INTO v_user FROM queengate.users WHERE email = lower(btrim(p_email));
+        SELECT * INTO v_user FROM queengate.users WHERE email = queengate.stored_email(p_email);
         IF NOT FOUND THEN
             v_user.id := queengate.create_user(v_tenant, p_email, p_password_hash);
             v_user.password_hash := p_password_hash;
             v_created := true;
         ELSIF v_user.tenant_id IS DISTINCT FROM v_tenant THEN
-            RAISE EXCEPTION 'user % belongs to another tenant', p_email USING ERRCODE = 'insufficient_privilege', COLUMN = 'admin_email';
+            RAISE EXCEPTION 'user % belongs to another tenant%', p_email, queengate.reclaim_hint(v_user.email)
+                USING ERRCODE = 'insufficient_privilege', COLUMN = 'admin_email';
         END IF;
         PERFORM queengate.grant_cluster_role(v_cluster.id, p_email, 'admin');
     END IF;
@@ -50,7 +51,7 @@ BEGIN
     IF v_created THEN
         PERFORM queengate.audit(v_tenant, v_cluster.id, 'tenant_bootstrapped', p_tenant_slug, v_result);
         PERFORM queengate.emit_outbox('tenant_bootstrapped',
-            v_result || jsonb_strip_nulls(jsonb_build_object('admin_email', lower(nullif(btrim(p_email), '')))));
+            v_result || jsonb_strip_nulls(jsonb_build_object('admin_email', queengate.stored_email(nullif(btrim(p_email), '')))));
     END IF;
     RETURN v_result;
 END

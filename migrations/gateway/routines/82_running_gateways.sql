@@ -1,11 +1,11 @@
 -- announce_gateway records that a gateway is running and returns the others. Gateways of the previous release show up
 -- only while they cannot reach Redis. Rows of crashed gateways are deleted after an hour.
-CREATE OR REPLACE FUNCTION queengate.announce_gateway(p_gateway text, p_redis text)
+CREATE OR REPLACE FUNCTION queengate.announce_gateway(p_gateway text, p_redis text, p_data_format integer)
 RETURNS TABLE (redis text, overlapping boolean)
 LANGUAGE sql
 SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS $$
-    INSERT INTO queengate.running_gateways (gateway, redis) VALUES (p_gateway, p_redis)
+    INSERT INTO queengate.running_gateways (gateway, redis, data_format) VALUES (p_gateway, p_redis, p_data_format)
     ON CONFLICT (gateway) DO UPDATE SET redis = excluded.redis, seen_at = now();
     DELETE FROM queengate.running_gateways WHERE gateway IN (
         SELECT g.gateway FROM queengate.running_gateways g WHERE g.seen_at < now() - interval '1 hour' FOR UPDATE SKIP LOCKED);
@@ -16,6 +16,23 @@ AS $$
         SELECT a.gateway, 'unavailable', a.said_at FROM queengate.gateways_alone a
         WHERE a.gateway NOT IN (SELECT g.gateway FROM queengate.running_gateways g)) other
     WHERE own.gateway = p_gateway AND other.gateway <> p_gateway AND other.seen_at > now() - interval '5 s';
+$$;
+
+-- For gateways of the previous release.
+CREATE OR REPLACE FUNCTION queengate.announce_gateway(p_gateway text, p_redis text)
+RETURNS TABLE (redis text, overlapping boolean)
+LANGUAGE sql
+SET search_path = pg_catalog, pg_temp
+AS $$
+    SELECT * FROM queengate.announce_gateway(p_gateway, p_redis, 0)
+$$;
+
+-- gateways_read reports whether every running gateway reads a data format, so that stored data may be converted to it.
+CREATE OR REPLACE FUNCTION queengate.gateways_read(p_data_format integer) RETURNS boolean
+LANGUAGE sql STABLE
+SET search_path = pg_catalog, pg_temp
+AS $$
+    SELECT NOT EXISTS (SELECT FROM queengate.running_gateways WHERE data_format < p_data_format AND seen_at > now() - interval '30 s')
 $$;
 
 CREATE OR REPLACE FUNCTION queengate.retire_gateway(p_gateway text) RETURNS void

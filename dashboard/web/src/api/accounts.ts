@@ -23,6 +23,7 @@ export interface Me extends Account {
   user_id: string;
   is_operator: boolean;
   has_local_password: boolean;
+  totp_removed_at?: string;
   clusters: MeCluster[];
   more_clusters: boolean;
   acting_cluster?: MeCluster;

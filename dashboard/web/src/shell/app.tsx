@@ -8,6 +8,7 @@ import { useQuery, type Query } from '../api/query';
 import { currentCluster, session, standalone } from '../api/session';
 import { href, navigate, route, setParams, useParams } from '../lib/router';
 import { useStore } from '../lib/store';
+import { TOTPRemovedNotice } from '../pages/account/account';
 import { ForgotPassword, SetPassword } from '../pages/account/links';
 import { Login } from '../pages/account/login';
 import { DialogHost } from '../ui/dialog';
@@ -90,6 +91,7 @@ function Shell({ user }: { user: Query<unknown> }) {
         <Sidebar />
       </header>
       <main ref={main} tabIndex={-1}>
+        <TOTPRemovedNotice />
         <Content key={key} user={user} />
       </main>
       <DialogHost />

@@ -1,3 +1,4 @@
+import { useState } from 'preact/hooks';
 import type { LoginSession } from '../../api/accounts';
 import { api } from '../../api/client';
 import { path } from '../../api/http';
@@ -27,6 +28,24 @@ export const sessionColumns: Column<LoginSession>[] = [
   { title: 'Started', cell: (s) => <Time at={s.created_at} /> },
   { title: 'Expires', cell: (s) => <Time at={s.expires_at} /> },
 ];
+
+/** Tells a user, until dismissed in this browser, that single sign-on has turned TOTP off. */
+export function TOTPRemovedNotice() {
+  const removedAt = useStore(session).me?.totp_removed_at;
+  const [dismissed, setDismissed] = useState(localStorage.getItem('totp-notice'));
+  if (!removedAt || removedAt === dismissed) return null;
+  const dismiss = () => {
+    localStorage.setItem('totp-notice', removedAt);
+    setDismissed(removedAt);
+  };
+  return (
+    <Notice tone="warn" action={<button onClick={dismiss}>Dismiss</button>}>
+      Single sign-on removed your password and turned off two-factor authentication, because someone else saw the link
+      that set the password. Use your identity provider's second factor, or ask an operator for a password reset link
+      and then turn it on again.
+    </Notice>
+  );
+}
 
 export function Account() {
   const { me } = useStore(session);

@@ -10,6 +10,7 @@ import { Loaded, Notice, toast } from '../../ui/feedback';
 import { Form, Input, type Values } from '../../ui/form';
 import { Entrance } from '../../ui/layout';
 import { Code, Time } from '../../ui/values';
+import { EmailInput } from './email';
 import { CodeInput, CurrentPassword, useAuthenticate, useLoginOptions } from './login';
 
 /** The result of a FormDialog that created a link: a confirmation if it was mailed, or else the link to pass on. */
@@ -139,7 +140,7 @@ export function ForgotPassword() {
           submit="Send link"
           onSubmit={(values) => api.post('/auth/forgot', { email: values.text('email') }).then(() => setSent(true))}
         >
-          <Input name="email" label="Email" type="email" autocomplete="username" required />
+          <EmailInput autocomplete="username" />
         </Form>
       )}
       <BackToLogin />

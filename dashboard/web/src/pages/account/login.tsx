@@ -8,6 +8,7 @@ import { href, navigate, route, useParams, withQuery } from '../../lib/router';
 import { Notice } from '../../ui/feedback';
 import { Form, Input, type Values } from '../../ui/form';
 import { Entrance } from '../../ui/layout';
+import { EmailInput } from './email';
 
 const ssoErrors = new Map([
   ['sso_unavailable', 'The identity provider is unavailable. Try again later.'],
@@ -77,7 +78,7 @@ export function Login() {
       <Form submit="Log in" onSubmit={logIn}>
         {!afterSSO && (
           <>
-            <Input name="email" label="Email" type="email" autocomplete="username" required />
+            <EmailInput autocomplete="username" />
             <Input name="password" label="Password" type="password" autocomplete="current-password" required />
           </>
         )}

@@ -1,11 +1,12 @@
 import type { Invite, Member } from '../../api/accounts';
 import { api } from '../../api/client';
 import { Action, ConfirmDialog, FormDialog, Opens } from '../../ui/dialog';
-import { Choices, Input, Select, type Values } from '../../ui/form';
+import { Choices, Select, type Values } from '../../ui/form';
 import { Card, Page } from '../../ui/layout';
 import { ListTable, SearchList } from '../../ui/list';
 import { actions } from '../../ui/table';
 import { Badge, Badges, Time } from '../../ui/values';
+import { EmailInput, readNewEmail } from '../account/email';
 import { linkResult, ResetPassword } from '../account/links';
 
 const base = '/api/console';
@@ -20,12 +21,13 @@ const roles = {
 /** `cluster` is the console API, or a cluster in the admin API. */
 export function InviteDialog({ cluster, role }: { cluster: string; role: string }) {
   async function invite(values: Values) {
-    const { email, link } = await api.post<Invite>(`${cluster}/invites`, Object.fromEntries(values));
+    const body = { email: readNewEmail(values), role: values.text('role') };
+    const { email, link } = await api.post<Invite>(`${cluster}/invites`, body);
     return link ? linkResult(email, link) : `${email} already has an account and was added`;
   }
   return (
     <FormDialog title="Invite a member" submit="Invite" onSubmit={invite}>
-      <Input name="email" label="Email" type="email" required />
+      <EmailInput />
       <Select
         name="role"
         label="Role"

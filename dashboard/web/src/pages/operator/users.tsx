@@ -11,6 +11,7 @@ import { ListTable, SearchList } from '../../ui/list';
 import { Table } from '../../ui/table';
 import { Badge, Time } from '../../ui/values';
 import { sessionColumns } from '../account/account';
+import { EmailInput, readNewEmail } from '../account/email';
 import { linkResult, ResetPassword } from '../account/links';
 import { DeleteResource, ResourceLink } from './resource';
 
@@ -52,7 +53,8 @@ export function UserList() {
 function EditUser({ user }: { user?: User }) {
   async function save(values: Values) {
     const body = {
-      email: values.optional('email'),
+      email: user ? undefined : readNewEmail(values),
+      reclaim_email: values.has('reclaim_email') || undefined,
       tenant: values.optional('tenant'),
       name: values.optional('name'),
       is_operator: values.has('is_operator'),
@@ -64,7 +66,7 @@ function EditUser({ user }: { user?: User }) {
   }
   return (
     <FormDialog title={user ? 'Edit user' : 'New user'} submit="Save" onSubmit={save}>
-      {!user && <Input name="email" label="Email" type="email" required />}
+      {!user && <EmailInput />}
       <Input name="name" label="Name" required={!!user?.name} initial={user?.name} />
       {!user && <Input name="tenant" label="Tenant" hint="The tenant's slug. An operator needs none." />}
       <Checkbox
@@ -73,6 +75,13 @@ function EditUser({ user }: { user?: User }) {
         hint="Has full access to every tenant, including payloads."
         initial={user?.is_operator}
       />
+      {!user && (
+        <Checkbox
+          name="reclaim_email"
+          label="Reclaim the address"
+          hint="Deletes an account that a tenant admin may have registered without the owner of the address."
+        />
+      )}
     </FormDialog>
   );
 }

@@ -1,0 +1,86 @@
+package login
+
+import (
+	"errors"
+	"slices"
+	"testing"
+
+	"github.com/queengate/queengate/internal/keyring"
+	"github.com/queengate/queengate/internal/testkit/pgtest"
+	"github.com/queengate/queengate/migrations"
+	"github.com/queengate/queengate/wire"
+)
+
+func TestTOTPSecretsAreEncryptedOnceOldGatewaysAreGone(t *testing.T) {
+	t.Parallel()
+	const secret = "JBSWY3DPEHPK3PXP"
+	pool, ctx := pgtest.New(t, migrations.Gateway), t.Context()
+	// start converts as a gateway with these storage keys does, and returns what it then reads.
+	start := func(keys ...string) (stored account, read string, err error) {
+		s := newService(t, pool)
+		var secrets [][]byte
+		for _, key := range keys {
+			secrets = append(secrets, []byte(key))
+		}
+		s.totpKeys, err = keyring.New("test", secrets...)
+		must(t, err)
+		if err := (&converter{Service: s}).convert(ctx); !errors.Is(err, errOldGateways) {
+			must(t, err)
+		}
+		stored, err = s.db.account(ctx, "a@example.com")
+		must(t, err)
+		read, err = s.totpSecret(stored)
+		return stored, read, err
+	}
+	db := newStore(pool)
+	must(t, db.exec(ctx, `SELECT queengate.begin_totp(queengate.create_operator('a@example.com'), $1) FROM queengate.announce_gateway('old', 'none') FULL JOIN (SELECT) one ON true`, secret))
+	if stored, read, _ := start("first"); stored.TOTPSecret != secret || read != secret {
+		t.Fatalf("beside an old gateway: stored %+v, read %q", stored, read)
+	}
+	must(t, db.exec(ctx, `SELECT queengate.retire_gateway('old'), count(*) FROM queengate.announce_gateway('new', 'none', $1)`, accountFormat))
+	for _, keys := range [][]string{{"first"}, {"first", "second"}, {"second", "first"}, {"second"}} {
+		if stored, read, err := start(keys...); stored.TOTPSecret != "" || read != secret {
+			t.Fatalf("keys %v: stored %+v, read %q, %v", keys, stored, read, err)
+		}
+	}
+	if _, read, err := start("first"); read != "" || wire.AsError(err).Code != wire.EncryptionKeyMissing {
+		t.Errorf("without the key: read %q, %v", read, err)
+	}
+	if _, read, err := start("second"); read != secret {
+		t.Errorf("with the key restored: read %q, %v", read, err)
+	}
+}
+
+func TestStoredAddressesKeepWorking(t *testing.T) {
+	t.Parallel()
+	s, ctx := newService(t, pgtest.New(t, migrations.Gateway)), t.Context()
+	// The stored address after conversion, and the spellings that must find it. The first is how it is stored before.
+	accounts := map[string][]string{
+		"kim@xn--bcher-kva.example": {"kim@bücher.example", "kim@xn--bcher-kva.example"},
+		"émile@example.com":         {"Émile@example.com", "ÉMILE@example.com", "émile@example.com"},
+		"Élodie@example.com":        {"Élodie@example.com"}, // would merge with the next
+		"élodie@example.com":        {"élodie@example.com"},
+		"a..b@example.com":          {"a..b@example.com", "A..B@example.com"}, // the parser refuses it
+	}
+	for _, spellings := range accounts {
+		must(t, s.db.exec(ctx, `INSERT INTO queengate.users (email, is_operator) VALUES ($1, true)`, spellings[0]))
+		if a, err := s.db.account(ctx, spellings[0]); err != nil || a.ID == (account{}).ID {
+			t.Errorf("%s before conversion: %+v, %v", spellings[0], a, err)
+		}
+	}
+	for range 2 {
+		must(t, (&converter{Service: s}).convert(ctx))
+	}
+	for stored, spellings := range accounts {
+		for _, typed := range spellings {
+			if a, err := s.db.account(ctx, typed); err != nil || a.ID == (account{}).ID || a.Email != stored {
+				t.Errorf("%s finds %+v, %v; want %s", typed, a, err, stored)
+			}
+		}
+	}
+	reported, err := value[[]string](ctx, s.db, `SELECT array_agg(email::text ORDER BY email COLLATE "C")
+		FROM queengate.operations o JOIN queengate.users u ON strpos(target, u.id::text) > 0 WHERE action = 'email_conflict_found'`)
+	if want := []string{"Élodie@example.com", "élodie@example.com"}; err != nil || !slices.Equal(reported, want) {
+		t.Errorf("reported %v, %v; want %v once", reported, err, want)
+	}
+}
