@@ -95,9 +95,13 @@ func (c *config) serveControlPlane(ctx context.Context, p controlPlane) error {
 	if err != nil {
 		return err
 	}
+	var auditFile string
+	if p.dir != nil {
+		auditFile = p.dir.Path("audit.json")
+	}
 	api := control.New(control.Options{
 		Log: p.log.With("part", "control"), Pool: pool, Book: p.book, Gateway: g, Version: obs.Version(), Secret: p.key.Seed(),
-		Login: logins, Webhooks: webhooks, Usage: usage,
+		Login: logins, Webhooks: webhooks, Usage: usage, AuditFile: auditFile,
 		Domains: c.Gateway.Domains, Resolvers: c.ACME.Resolvers,
 	})
 	if p.private != nil {

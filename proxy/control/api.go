@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sync/semaphore"
 	"golang.org/x/time/rate"
 
+	"github.com/queengate/queengate/internal/audit"
 	"github.com/queengate/queengate/internal/demand"
 	"github.com/queengate/queengate/internal/refusals"
 	"github.com/queengate/queengate/internal/webhook"
@@ -44,6 +45,8 @@ type Options struct {
 	Webhooks *webhook.Service
 	// Usage is where the gateway counts usage. The caller runs it. Nil: this gateway counts none.
 	Usage *meter.Journal
+	// AuditFile keeps audit entries that the control database has not accepted yet. Empty: they stay in memory.
+	AuditFile string
 }
 
 // API is the admin API and the console API. It is safe for concurrent use.
@@ -58,18 +61,20 @@ type API struct {
 	// budgets maps the id of a console user to a *rate.Limiter.
 	budgets sync.Map
 
+	audit        *audit.Log
 	demand       *demand.Recorder
 	refusals     *refusals.Log
 	usageFlushes *rate.Limiter
 }
 
-// New returns an API, and makes the gateway record usage, refusals and demand for it. It does no I/O.
+// New returns an API, and makes the gateway record usage, refusals, demand and audit entries for it. It does no I/O.
 func New(o Options) *API {
 	a := &API{opts: o, routes: allRoutes(), started: time.Now(), writer: semaphore.NewWeighted(1)}
 	a.schemas = newSchemas(a.routes)
 	a.openAPI = sync.OnceValues(a.buildOpenAPI)
 	a.demand, a.refusals = demand.NewRecorder(o.Pool), refusals.New(o.Pool)
 	o.Gateway.RecordTo(a.demand, a.refusals)
+	a.audit = audit.New(o.Log, o.Pool, o.AuditFile)
 	o.Gateway.MeterTo(o.Usage)
 	a.usageFlushes = rate.NewLimiter(1, 10)
 	return a
@@ -86,11 +91,12 @@ const (
 	sweepInterval  = 10 * time.Minute
 )
 
-// Run saves refusals, demand and the last use of API keys, and deletes expired rows, until ctx ends.
+// Run saves audit entries, refusals, demand and the last use of API keys, and deletes expired rows, until ctx ends.
 func (a *API) Run(ctx context.Context) error {
 	var recording sync.WaitGroup
 	defer recording.Wait()
 	recording.Go(func() { a.saveRecordings(ctx) })
+	recording.Go(func() { a.audit.Run(ctx) })
 	keyUse, sweep := time.Tick(keyUseInterval), time.Tick(sweepInterval)
 	for {
 		var err error
@@ -121,6 +127,6 @@ func (a *API) sweep(ctx context.Context) error {
 	a.budgets.Clear()
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
-	_, err := a.opts.Pool.Exec(ctx, "SELECT queengate.sweep_admin_api(), queengate.sweep_revoked_tokens(), queengate.prune_inval_log()")
+	_, err := a.opts.Pool.Exec(ctx, "SELECT queengate.sweep_admin_api(), queengate.sweep_revoked_tokens(), queengate.prune_inval_log(), queengate.sweep_data_operations()")
 	return err
 }

@@ -1,8 +1,10 @@
 package control
 
 import (
+	"context"
 	"time"
 
+	"github.com/queengate/queengate/internal/parse"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -19,17 +21,26 @@ func auditRoutes() []route {
 	}
 }
 
-// selectAudit names the actors. Unless $1 is true, actors from outside the row's tenant appear only as "operator".
-const selectAudit = `SELECT o.*,
+// selectAudit joins the entries of the control plane and of queue operations, and names the actors. Unless $1 is true,
+// actors from outside the row's tenant appear only as "operator".
+const selectAudit = `SELECT o.id, o.at, o.tenant_id, o.cluster_id, o.actor, o.actor_id, o.action, o.target, o.meta, o.stored_name,
 		(SELECT slug FROM queengate.tenants WHERE id = o.tenant_id) AS tenant,
 		(SELECT slug FROM queengate.clusters WHERE id = o.cluster_id) AS cluster,
-		(SELECT CASE WHEN $1 OR a.tenant_id = o.tenant_id THEN a.name ELSE 'operator' END FROM ` + actors + `
-			WHERE a.id = CASE WHEN o.actor_id ~ '^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$' THEN o.actor_id::uuid END) AS actor_name
-	FROM queengate.operations o`
+		coalesce(o.stored_name, (SELECT CASE WHEN $1 OR a.tenant_id = o.tenant_id THEN a.name ELSE 'operator' END FROM ` + actors + `
+			WHERE a.id = CASE WHEN o.actor_id ~ '^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$' THEN o.actor_id::uuid END)) AS actor_name
+	FROM (SELECT id, at, tenant_id, cluster_id, actor, actor_id, action, target, meta, NULL::text AS stored_name FROM queengate.operations
+		UNION ALL
+		SELECT id, at, tenant_id, cluster_id, actor, actor_id, action, target, meta, actor_name FROM queengate.data_operations) o`
+
+// auditFlushWait bounds how long a listing waits for this gateway's newest entries.
+const auditFlushWait = 2 * time.Second
 
 const actors = `(SELECT id, email::text AS name, tenant_id FROM queengate.users UNION ALL SELECT id, name, NULL FROM queengate.operator_keys) a`
 
 func listAudit(c *call) (page wire.List[wire.AuditEntry], err error) {
+	ctx, cancel := context.WithTimeout(c.ctx, auditFlushWait)
+	defer cancel()
+	_ = c.api.audit.Flush(ctx) // after a failure, the entries appear later
 	operator := c.caller.has(scopeAudit)
 	l := listing{
 		sql: selectAudit, args: []any{operator}, key: "at, id", desc: true, search: "concat_ws(' ', action, target)", filters: []string{"action"},
@@ -46,15 +57,16 @@ func listAudit(c *call) (page wire.List[wire.AuditEntry], err error) {
 	}
 	switch actor := c.query.Get("actor"); actor {
 	case "":
-	case "user", "api_key", "control_plane", "system":
+	case "user", "api_key", "token", "control_plane", "system":
 		l.where("actor = ?", actor)
 	default:
 		ids, err := value[[]string](c, "actor",
-			"SELECT ARRAY(SELECT id::text FROM "+actors+" WHERE name IN ($1, lower($1)) AND ($2 OR tenant_id = $3))", actor, operator, c.tenant)
+			"SELECT ARRAY(SELECT id::text FROM "+actors+" WHERE name IN ($1, queengate.stored_email($1, $4)) AND ($2 OR tenant_id = $3))",
+			actor, operator, c.tenant, parse.OptionalEmail(actor))
 		if err != nil {
 			return page, err
 		}
-		l.where("actor_id = ANY (?)", append(ids, actor))
+		l.where("actor_id = ANY (?) OR stored_name = "+l.arg(actor), append(ids, actor))
 	}
 	for name, condition := range map[string]string{"from": "at >= ?", "to": "at < ?"} {
 		if text := c.query.Get(name); text != "" {

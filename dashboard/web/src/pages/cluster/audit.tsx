@@ -9,18 +9,30 @@ import { actions, type Column } from '../../ui/table';
 import { Code, Time } from '../../ui/values';
 
 export const ClusterAudit = () => (
-  <Page title="Audit log" about="Who changed keys, members and settings, newest first.">
+  <Page title="Audit log" about="Who deleted or moved data, or changed queues, keys, members and settings, newest first.">
     <AuditLog />
   </Page>
 );
 
 export const OperatorAudit = () => (
-  <Page title="Global audit log" about="Administrative changes across all tenants, newest first.">
+  <Page title="Global audit log" about="Administrative changes and destructive actions across all tenants, newest first.">
     <AuditLog global />
   </Page>
 );
 
 const actorOf = (entry: AuditEntry) => entry.actor_name ?? entry.actor_id ?? sentence(entry.actor);
+
+function credentialOf({ actor, meta }: AuditEntry) {
+  if (actor === 'token') return 'Token';
+  // Only entries of queue operations, which API keys cause, have a route or are summaries.
+  return actor === 'api_key' && ('route' in meta || 'summary' in meta ? 'API key' : 'Operator key');
+}
+
+function subjectOf({ meta, target }: AuditEntry) {
+  if ('summary' in meta) return `${String(meta.count)} requests, too many to list`;
+  const name = [meta.email, meta.name, target].find((text) => typeof text === 'string');
+  return meta.outcome === 'unknown' ? `${name ?? ''} (outcome unknown)` : name;
+}
 
 const scope: Column<AuditEntry> = {
   title: 'Tenant / cluster',
@@ -55,7 +67,7 @@ function AuditLog({ global }: { global?: boolean }) {
             cell: (e) => (
               <>
                 <code>{e.action}</code>
-                <small>{[e.meta.email, e.meta.name, e.target].find((name) => typeof name === 'string')}</small>
+                <small>{subjectOf(e)}</small>
               </>
             ),
           },
@@ -64,7 +76,7 @@ function AuditLog({ global }: { global?: boolean }) {
             cell: (e) => (
               <>
                 {actorOf(e)}
-                {e.actor === 'api_key' && <small>Operator key</small>}
+                <small>{credentialOf(e)}</small>
               </>
             ),
           },
