@@ -363,7 +363,7 @@ func seconds(n int) time.Duration { return time.Duration(n) * time.Second }
 // query or the configuration says.
 func (p *popping) seed() store.Seed {
 	mode, from := p.q.Start(p.b.cfg.SubscriptionMode)
-	return store.Seed{Mode: mode, From: from, Conflation: p.q.Conflation}
+	return store.Seed{Mode: mode, From: from, Conflation: p.q.Conflation, MaxGroups: p.x.Caller.Caps.Grants.Groups}
 }
 
 // findPartition looks up the partition of a pinned pop; 0 when there is none.

@@ -141,7 +141,7 @@ func TestLoadedSnapshot(t *testing.T) {
 			KVReadsPerSecond: new(100.0), KVReadsBurst: new(1024.0), KVWritesPerSecond: new(40.0), KVWritesBurst: new(256.0),
 			MaxKVRows: new(int64(100_000)), MaxKVBytes: new(int64(64 << 20)), MaxStreamQueries: new(int64(5)),
 			MaxTimers: new(int64(10_000)), TimerHorizonSeconds: new(int64(7 * 86400)),
-			MaxEphemeralBytes: new(int64(8 << 20)), MaxEphemeralQueues: new(int64(20)),
+			MaxEphemeralBytes: new(int64(8 << 20)), MaxEphemeralQueues: new(int64(20)), MaxConsumerGroups: new(int64(25)),
 		},
 		Features: map[string]bool{"kv": true, "timers": true, "ephemeral": true},
 	}

@@ -54,7 +54,7 @@ type Limits struct {
 	MaxPayloadBytes       *int64 // raw JSON text of one payload
 	MaxBatchItems         *int64
 	MaxBodyBytes          *int64
-	MaxRetainedBytes      *int64 // raw payload bytes
+	MaxRetainedBytes      *int64 // docs/reference/limits.md lists what counts
 	MaxRetentionSeconds   *int64
 	MonthlyMessages       *int64
 	MaxDelayMillis        *int64          // how long a request may wait at the gateway for a rate; nil or zero: not at all
@@ -74,6 +74,7 @@ type Limits struct {
 	MaxStreamQueries    *int64
 	MaxEphemeralBytes   *int64
 	MaxEphemeralQueues  *int64
+	MaxConsumerGroups   *int64 // distinct names
 }
 
 // Mode returns the mode of a limit.
@@ -158,7 +159,7 @@ var definitions = []Definition{
 	},
 	{
 		Name: LimitStorage, Column: "max_retained_bytes", Unit: "bytes",
-		Label: "Storage", About: "Size of all stored payloads",
+		Label: "Storage", About: "Messages, dead letters, timers, stream state and trace events",
 		amount: func(l *Limits) **int64 { return &l.MaxRetainedBytes },
 	},
 	{
@@ -220,6 +221,11 @@ var definitions = []Definition{
 		Name: wire.LimitEphemeralQueues, Column: "eph_max_queues", Unit: "queues",
 		Label: "Ephemeral queues", About: "Existing at once", Feature: wire.FeatureEphemeral,
 		amount: func(l *Limits) **int64 { return &l.MaxEphemeralQueues },
+	},
+	{
+		Name: wire.LimitGroups, Column: "max_consumer_groups", Unit: "groups",
+		Label: "Consumer groups", About: "Distinct names in the cluster",
+		amount: func(l *Limits) **int64 { return &l.MaxConsumerGroups },
 	},
 }
 

@@ -223,6 +223,7 @@ func measure(ex *exchange, body []byte) (quota.Ask, *wire.Error) {
 		}
 		ask.Cost = wire.CostDelivery // what it reads is debited like what a pop delivers; it takes no slot
 	case wire.OpPop, wire.OpPopPartition, wire.OpPopDiscover, wire.OpEphemeralPop:
+		ask.Transient = ex.route.Op == wire.OpEphemeralPop
 		if ex.pop.Wait {
 			ask.Wait, ask.Deadline = true, ex.start.Add(ex.pop.Timeout)
 		}
@@ -288,7 +289,7 @@ func askReturn(ask *quota.Ask, to wire.Destination) {
 func count(ask *quota.Ask, pairs *pairSet, i int, item *wire.PushItem) {
 	n := int64(item.Size())
 	ask.Messages++
-	ask.PayloadBytes += n
+	ask.PayloadBytes += int64(item.StoredSize())
 	if n > ask.LargestItem {
 		ask.LargestItem, ask.LargestIndex = n, i
 	}

@@ -104,7 +104,6 @@ var checks = map[wire.Op]func(ex *exchange, body []byte) error{
 	wire.OpAck:               func(ex *exchange, b []byte) error { return checkAck(ex, b, false) },
 	wire.OpAckBatch:          func(ex *exchange, b []byte) error { return checkAck(ex, b, true) },
 	wire.OpPartitionsChanged: checkChanged,
-	wire.OpAddTrace:          only(wire.ScanTrace),
 	wire.OpSeekQueue:         only(wire.ScanSeek),
 	wire.OpSeekPartition:     only(wire.ScanSeek),
 	wire.OpSetSubscription:   only(wire.ScanSubscription),

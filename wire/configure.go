@@ -1,5 +1,7 @@
 package wire
 
+import "slices"
+
 // QueueOptions are the options of a queue with the units of the wire.
 type QueueOptions struct {
 	Namespace                   string
@@ -112,6 +114,11 @@ const (
 	optCompletedRetention = 14
 )
 
+var optDedupWindow = slices.IndexFunc(options[:], func(o option) bool { return o.name == "dedupWindowSeconds" })
+
+// freeDedupWindow is the longest deduplication window, in seconds, that every plan allows.
+const freeDedupWindow = 86400
+
 func sinkName(s string) bool {
 	if len(s) > 64 {
 		return false
@@ -180,10 +187,15 @@ func (r *ConfigureRequest) Apply(stored, defaults QueueOptions, absent Configure
 	return out
 }
 
-// Retention returns the longest retention the request asks for in seconds: the larger of retentionSeconds and
-// completedRetentionSeconds. 0 means that it states none.
+// Retention returns the longest retention the request asks for in seconds: the largest of retentionSeconds,
+// completedRetentionSeconds and a dedupWindowSeconds above one day. 0 means that it states none.
 func (r *ConfigureRequest) Retention() int64 {
-	return int64(max(r.set[optRetention].num, r.set[optCompletedRetention].num, 0))
+	longest := max(r.set[optRetention].num, r.set[optCompletedRetention].num, 0)
+	// The hashes of transaction ids stay for the whole window, without counting as storage.
+	if window := r.set[optDedupWindow].num; window > freeDedupWindow {
+		longest = max(longest, window)
+	}
+	return int64(longest)
 }
 
 // ScanConfigure reads a configure body. Options stand in "options" or, as old clients send them, at the top level;

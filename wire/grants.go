@@ -22,6 +22,7 @@ const (
 	LimitStreamQueries   = "stream_queries"
 	LimitEphemeralBytes  = "eph_bytes"
 	LimitEphemeralQueues = "eph_queues"
+	LimitGroups          = "groups"
 )
 
 // Grants holds the plan features and limits that a broker enforces. It travels in the gateway's token. A nil limit is
@@ -39,6 +40,7 @@ type Grants struct {
 	StreamQueries       *int64 `json:"stq,omitzero"`
 	EphemeralBytes      *int64 `json:"epb,omitzero"`
 	EphemeralQueues     *int64 `json:"epq,omitzero"`
+	Groups              *int64 `json:"grp,omitzero"`
 
 	Shadow string `json:"shd,omitzero"` // names of the set limits that are in shadow mode, separated by spaces
 }
@@ -70,6 +72,8 @@ func (g *Grants) Field(name string) **int64 {
 		return &g.EphemeralBytes
 	case LimitEphemeralQueues:
 		return &g.EphemeralQueues
+	case LimitGroups:
+		return &g.Groups
 	}
 	return nil
 }

@@ -12,6 +12,15 @@ type TraceRequest struct {
 	Names         []string
 }
 
+// StoredSize returns what the storage limit counts of the event.
+func (t *TraceRequest) StoredSize() int {
+	n := len(t.Data) + len(t.TransactionID) + len(t.Group) + len(t.EventType)
+	for _, name := range t.Names {
+		n += len(name)
+	}
+	return n
+}
+
 // Bounds of one trace event. An event is a note beside a message, not a second payload.
 const (
 	MaxTraceDataBytes = 64 << 10

@@ -10,7 +10,6 @@ import (
 )
 
 var (
-	seekGroup       = statement(`SELECT queen.seek_group($1, $2, $3, $4, $5)`)
 	deleteGroup     = statement(`SELECT cursors, registrations, queues FROM queen.delete_group($1, $2, $3, $4)`)
 	setSubscription = statement(`SELECT queen.set_subscription($1, $2, $3)`)
 	clearQueue      = statement(`SELECT existed, partitions, messages FROM queen.clear_queue($1, $2, $3)`)
@@ -22,12 +21,7 @@ var (
 // Leases on the cursors end: their acknowledgements are refused from then on. Counts of retries and attempts begin
 // anew, and missing cursors are made. All in one commit, which other brokers hear of through Changes.
 func (s *Store) Seek(ctx context.Context, tenant uuid.UUID, group, queue, partition string, to wire.Seek) (moved int64, err error) {
-	from := &to.At
-	if to.ToEnd {
-		from = nil
-	}
-	err = s.commit(ctx, "seek", seekGroup, []any{tenant, group, queue, orNull(partition), from}, []any{&moved})
-	return moved, err
+	return s.SeekWithin(ctx, tenant, group, queue, partition, to, nil)
 }
 
 // DeletedGroup is what DeleteGroup removed.

@@ -294,7 +294,7 @@ func TestSeekAgainstPopAndAck(t *testing.T) {
 			t.Fatal(err)
 		}
 		var n int64
-		if err := tx.QueryRow(w.ctx, seekGroup, w.tenant, wire.QueueModeGroup, w.queue, fmt.Sprint(lanes), nil).Scan(&n); err != nil || n != 1 {
+		if err := tx.QueryRow(w.ctx, seekGroup, nil, w.tenant, wire.QueueModeGroup, w.queue, fmt.Sprint(lanes), nil).Scan(nil, &n); err != nil || n != 1 {
 			t.Fatal(n, err)
 		}
 		return l, lease, func() {

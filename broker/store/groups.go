@@ -16,7 +16,8 @@ import (
 const maxAbsentRegistrations = 10_000
 
 var (
-	sqlRegister = statement(`SELECT outcome, coalesce(conflating, false) FROM queen.register_group($1, $2, $3, $4, $5, $6, $7, $8)`)
+	sqlRegister = statement(`SELECT existing, coalesce(outcome, ''), coalesce(conflating, false)
+FROM queen.register_group_within($1, $2, $3, $4, $5, $6, $7, $8, $9)`)
 	sqlSeed     = statement(`SELECT queen.seed_cursors($1, $2)`)
 	sqlSeedNext = statement(`SELECT queen.seed_registered($1, $2, $3, $4)`)
 )
@@ -34,16 +35,21 @@ const seedWhole = 5_000
 //
 // It answers whether the group conflates, which its first registration has decided whatever seed says now.
 //
-// Errors: wire.QuotaExceeded when the queue does not exist and the tenant has 10,000 such registrations already.
+// Errors: wire.QuotaExceeded when a new group would exceed seed.MaxGroups, or the queue does not exist and the tenant has
+// 10,000 such registrations already.
 func (s *Store) Register(ctx context.Context, tenant uuid.UUID, group, queue string, seed Seed) (conflates bool, err error) {
 	if group == wire.QueueModeGroup {
 		return false, nil
 	}
 	mode, from := seed.columns()
 	var outcome string
+	var existing *int64
 	if err := s.commit(ctx, "register group", sqlRegister,
-		[]any{tenant, group, queue, mode, from, seed.Conflation, maxAbsentRegistrations, seedWhole}, []any{&outcome, &conflates}); err != nil {
+		[]any{seed.MaxGroups, tenant, group, queue, mode, from, seed.Conflation, maxAbsentRegistrations, seedWhole}, []any{&existing, &outcome, &conflates}); err != nil {
 		return false, err
+	}
+	if existing != nil {
+		return false, tooManyGroups(*seed.MaxGroups, *existing)
 	}
 	if outcome == "full" {
 		e := wire.Errorf(wire.QuotaExceeded, "%d consumer groups are registered on queues that do not exist; create the queues first", maxAbsentRegistrations)

@@ -13,6 +13,7 @@ var tenantLevels = statement(`SELECT w.id, json_strip_nulls(json_build_object(
     'queues', q.queues, 'partitions', q.partitions, 'retention', q.retention, 'unbounded_retention', q.unbounded,
     'kv_rows', coalesce(kv.keys, 0), 'kv_bytes', coalesce(kv.bytes, 0),
     'timers', (SELECT coalesce(sum(timers), 0) FROM queen.timer_counts WHERE tenant_id = w.id),
+    'groups', queen.count_groups(w.id),
     'stream_queries', (SELECT count(*) FROM queen.stream_queries WHERE tenant_id = w.id),
     'eph_queues', (SELECT count(*) FROM queen.ephemeral_queues WHERE tenant_id = w.id)))
 FROM unnest($1::uuid[]) AS w (id)

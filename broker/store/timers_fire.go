@@ -112,7 +112,7 @@ func fireArgs(batches []*TimerBatch, wait bool) []any {
 		blobs[i], hashes[i] = segment.Encode(nil, b.Frames), segment.AppendHashes(nil, b.Frames)
 		rows = append(rows, b.rows...)
 		for _, f := range b.Frames {
-			sizes[i] += int64(f.SentBytes())
+			sizes[i] += int64(f.StoredBytes())
 			sealed[i] = sealed[i] && f.Encrypted
 			ordinals, ids = append(ordinals, int32(i+1)), append(ids, f.ID)
 		}

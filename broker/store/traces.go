@@ -26,13 +26,15 @@ type Trace struct {
 	Created       time.Time // read
 }
 
-// One statement: the event is stored with the names of its partition, if the tenant has such a partition.
+// One statement: the event is stored with the names of its partition, if the tenant has such a partition. The lock
+// keeps an event from outliving a queue that is being deleted.
 var addTrace = statement(`WITH stored AS (
     INSERT INTO queen.message_traces (id, tenant_id, partition_id, transaction_hash, transaction_id, queue, partition_name,
         consumer_group, event_type, worker, data, names)
     SELECT $1, $2, $3, $4, $5, q.name, p.name, $6, $7, $8, $9, $10
       FROM queen.log_partitions p JOIN queen.queues q ON q.id = p.queue_id
      WHERE p.uid = $3 AND q.tenant_id = $2
+       FOR KEY SHARE OF q
     RETURNING id, tenant_id, partition_id, transaction_hash, names, created_at
 ), named AS (
     INSERT INTO queen.message_trace_names (tenant_id, name, created_at, trace_id, partition_id, transaction_hash)

@@ -61,7 +61,7 @@ type Segment struct {
 	Known       pg.Life   // the life in which PartitionID was looked up; in another one the partition is missing; 0: just now
 	Tenant      uuid.UUID // whose retained bytes grow
 	Count       int
-	RawBytes    int64         // payload bytes as sent
+	RawBytes    int64         // what the storage limit counts
 	Verified    Watermark     // the cache vouches for every sidecar row up to it; the zero value: probe the whole window
 	DedupWindow time.Duration // 0: no probe
 	Blob        []byte        // package segment
@@ -133,6 +133,7 @@ type Seed struct {
 	Mode       wire.SeedMode
 	From       time.Time // for SeedTimestamp
 	Conflation bool      // the group is given the newest message of a partition only
+	MaxGroups  *int64    // of the tenant, if this registration creates a group; nil: no limit
 }
 
 // Candidate verdicts of a claim.
@@ -343,7 +344,7 @@ type Shared struct {
 // Usage is what a tenant occupies.
 type Usage struct {
 	Tenant        uuid.UUID
-	RetainedBytes int64 // raw payload bytes as sent
+	RetainedBytes int64 // what the storage limit counts
 	Queues        int64
 	ComputedAt    time.Time
 }

@@ -330,6 +330,20 @@ func dataIsKept(t *testing.T, release string) {
 		t.Fatal(err)
 	}
 	is := counts()
+	// The ledger gains rows for what no limit counted before, and then agrees with the tables.
+	delete(was, "retained_ledger")
+	var missing int64
+	err := conn.QueryRow(t.Context(), `SELECT sum(bytes) FROM (
+    SELECT retained_bytes AS bytes FROM queen.log_partitions
+    UNION ALL SELECT raw_bytes + queen.id_bytes(txn) FROM queen.timers
+    UNION ALL SELECT bytes FROM queen.stream_state
+    UNION ALL SELECT queen.dead_letter_bytes(payload, transaction_id, error, queue || partition_name || consumer_group) FROM queen.log_dlq
+    UNION ALL SELECT queen.trace_bytes(data, transaction_id, consumer_group, event_type, names) FROM queen.message_traces
+    UNION ALL SELECT -retained_bytes FROM queen.tenants
+    UNION ALL SELECT -bytes FROM queen.retained_ledger) b`).Scan(&missing)
+	if err != nil || missing != 0 {
+		t.Errorf("the ledger lacks %d stored bytes, error %v", missing, err)
+	}
 	for name, n := range was {
 		// A migration may add to what the cell keeps for itself, as a task of upkeep.
 		if is[name] != n && (is[name] < n || cellTables[name] == "") {

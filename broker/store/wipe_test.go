@@ -105,6 +105,8 @@ func (w *world) fill(name string) tenancy {
 	}
 	_, err = w.store.Seek(w.ctx, of.id, "g", "sales.orders", "", wire.Seek{ToEnd: true})
 	must(err)
+	_, err = w.store.Seek(w.ctx, of.id, "never-popped", "sales.orders", "a", wire.Seek{ToEnd: true})
+	must(err)
 	must(cycleOn(w.ctx, w.store, &Cycle{Source: ps[0]}))
 	_, err = w.store.StartRedrive(w.ctx, &Redrive{Tenant: of.id, Filter: LetterFilter{Queue: "sales.orders"}, Rate: 1})
 	must(err)

@@ -76,6 +76,7 @@ func TestPreviewAndRefusalOfEachLimit(t *testing.T) {
 		{"timers", "max_timers", 1, `POST /api/v1/transaction {"operations":[],"timers":` + schedule, 1, `"peak":2`},
 		{"timer_horizon", "timer_horizon_s", 1000, `POST /api/v1/timers {"operations":` + schedule, 1, `"refused":1,"peak":2000`},
 		{"stream_queries", "stream_queries", 1, `POST /streams/v1/queries {"name":"s#","source_queue":"q","config_hash":"h"}`, 1, `"peak":2`},
+		{"groups", "max_consumer_groups", 1, "GET /api/v1/pop/queue/q?consumerGroup=g# ", 1, `"peak":2`},
 		{"eph_queues", "eph_max_queues", 1, ephemeral, 1, `"peak":2`},
 		{"eph_bytes", "eph_max_bytes", 7, ephemeral, 1, `"peak":8`},
 	} {

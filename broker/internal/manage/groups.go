@@ -182,7 +182,7 @@ func (api *API) seek(x *httpapi.Exchange) error {
 	}
 	ctx, cancel := x.DBContext()
 	defer cancel()
-	n, err := api.DB.Seek(ctx, x.Caller.Tenant, group, queue, partition, to)
+	n, err := api.seekWithinPlan(ctx, x, to)
 	if err != nil {
 		return err
 	}

@@ -45,12 +45,15 @@ var invariants = []struct{ name, query string }{
 		`SELECT count(*), min(id::text) FROM queen.log_partitions WHERE oldest_live_at IS NULL AND idle_since > last_write_at`,
 	},
 	{
-		"a tenant's retained bytes are those of its partitions, pending timers and stream state",
+		"a tenant's retained bytes are those of its partitions, pending timers, stream state, dead letters and trace events",
 		`SELECT count(*), min(tenant_id::text) FROM (
 			SELECT t.tenant_id, t.retained_bytes + coalesce((SELECT sum(l.bytes) FROM queen.retained_ledger l WHERE l.tenant_id = t.tenant_id), 0) AS said,
 				coalesce((SELECT sum(p.retained_bytes) FROM queen.log_partitions p JOIN queen.queues q ON q.id = p.queue_id WHERE q.tenant_id = t.tenant_id), 0)
-				+ coalesce((SELECT sum(m.raw_bytes) FROM queen.timers m WHERE m.tenant_id = t.tenant_id), 0)
-				+ coalesce((SELECT sum(s.bytes) FROM queen.stream_state s WHERE s.tenant_id = t.tenant_id), 0) AS counted
+				+ coalesce((SELECT sum(m.raw_bytes + greatest(octet_length(m.txn) - 64, 0)) FROM queen.timers m WHERE m.tenant_id = t.tenant_id), 0)
+				+ coalesce((SELECT sum(s.bytes) FROM queen.stream_state s WHERE s.tenant_id = t.tenant_id), 0)
+				+ coalesce((SELECT sum(` + deadLetterBytes + `) FROM queen.log_dlq WHERE tenant_id = t.tenant_id), 0)
+				+ coalesce((SELECT sum(queen.trace_bytes(data, transaction_id, consumer_group, event_type, names))
+					FROM queen.message_traces WHERE tenant_id = t.tenant_id), 0) AS counted
 			FROM queen.tenants t) x WHERE said <> counted`,
 	},
 	{
@@ -104,3 +107,6 @@ func (l *Lab) CheckTables(ctx context.Context, pg *Postgres) error {
 	}
 	return nil
 }
+
+// deadLetterBytes is what a row of queen.log_dlq counts against the storage limit.
+const deadLetterBytes = `queen.dead_letter_bytes(payload, transaction_id, error, queue || partition_name || consumer_group)`

@@ -23,7 +23,8 @@ const truth = `SELECT
 	(SELECT count(*) FROM queen.queues WHERE tenant_id = $1),
 	coalesce((SELECT max(n) FROM (SELECT count(*) FILTER (WHERE p.name <> 'Default') AS n FROM queen.queues q
 		JOIN queen.log_partitions p ON p.queue_id = q.id WHERE q.tenant_id = $1 GROUP BY q.id) x), 0),
-	coalesce((SELECT sum(p.retained_bytes) FROM queen.queues q JOIN queen.log_partitions p ON p.queue_id = q.id WHERE q.tenant_id = $1), 0)::bigint`
+	(coalesce((SELECT sum(p.retained_bytes) FROM queen.queues q JOIN queen.log_partitions p ON p.queue_id = q.id WHERE q.tenant_id = $1), 0)
+		+ coalesce((SELECT sum(` + deadLetterBytes + `) FROM queen.log_dlq WHERE tenant_id = $1), 0))::bigint`
 
 // Watch notes, every so often until ctx ends, what the database holds of tenants. What cannot be read now is left out.
 func (l *Lab) Watch(ctx context.Context, every time.Duration, tenants []*Tenant) {

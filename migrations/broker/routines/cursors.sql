@@ -35,6 +35,11 @@ BEGIN
     INSERT INTO queen.log_consumers (partition_id, consumer_group)
     SELECT w.id, p_group FROM unnest(v_ids) AS w (id) ORDER BY w.id
     ON CONFLICT DO NOTHING;
+    INSERT INTO queen.unregistered_groups (tenant_id, consumer_group, queue_id)
+    SELECT p_tenant, p_group, q.id FROM queen.queues q
+    WHERE q.tenant_id = p_tenant AND q.name = p_queue AND p_group <> '__QUEUE_MODE__' AND NOT EXISTS (
+        SELECT FROM queen.group_registrations r WHERE r.tenant_id = p_tenant AND r.queue = p_queue AND r.consumer_group = p_group)
+    ON CONFLICT DO NOTHING;
     PERFORM 1 FROM queen.log_consumers k
     WHERE k.partition_id = ANY (v_ids) AND k.consumer_group = p_group
     ORDER BY k.partition_id FOR NO KEY UPDATE;
@@ -81,6 +86,7 @@ BEGIN
     ) k;
     DELETE FROM queen.log_consumers k WHERE k.partition_id = ANY (v_ids) AND k.consumer_group = p_group;
     GET DIAGNOSTICS cursors = ROW_COUNT;
+    PERFORM queen.forget_unregistered_groups(p_tenant, p_group);
 
     registrations := 0;
     IF p_registrations THEN
@@ -119,8 +125,8 @@ BEGIN
 END
 $$;
 
--- queen.clear_queue removes all partitions of a queue, or one, with messages, cursors, dead letters and dedup keys; the
--- queue, its options and the registrations of its groups stay, so that running consumers go on with what comes next.
+-- queen.clear_queue removes all partitions of a queue, or one, with messages, cursors, dead letters, trace events and dedup
+-- keys; the queue, its options and the registrations of its groups stay, so that running consumers go on with what comes next.
 -- messages counts what was retained. Locks: as delete_partitions.
 CREATE OR REPLACE FUNCTION queen.clear_queue(
     p_tenant uuid, p_queue text, p_partition text, OUT existed bool, OUT partitions bigint[], OUT messages bigint)
@@ -131,6 +137,8 @@ BEGIN
     PERFORM queen.lock_tenant(p_tenant);
     SELECT q.id INTO v_queue FROM queen.queues q WHERE q.tenant_id = p_tenant AND q.name = p_queue;
     existed := FOUND;
+    PERFORM queen.delete_traces(ARRAY(SELECT t.id FROM queen.message_traces t
+        WHERE t.tenant_id = p_tenant AND t.queue = p_queue AND (p_partition IS NULL OR t.partition_name = p_partition)));
     -- No push can land between the count and the deletion: the rows are locked as delete_partitions locks them.
     PERFORM queen.lock_timers(p_tenant);
     SELECT coalesce(array_agg(l.id), '{}'), coalesce(sum(l.retained), 0) INTO partitions, messages

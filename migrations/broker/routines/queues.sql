@@ -30,6 +30,7 @@ BEGIN
     PERFORM queen.delete_timers(p_tenant, ARRAY(SELECT t.ctid FROM queen.timers t WHERE t.partition_id = ANY (v_ids)));
     PERFORM 1 FROM queen.log_consumers c WHERE c.partition_id = ANY (v_ids) ORDER BY c.partition_id, c.consumer_group FOR UPDATE;
     DELETE FROM queen.log_consumers c WHERE c.partition_id = ANY (v_ids);
+    PERFORM queen.forget_unregistered_groups(p_tenant, NULL);
     DELETE FROM queen.log_dlq d WHERE d.partition_id = ANY (v_ids);
     WITH gone AS (
         DELETE FROM queen.stream_state s
@@ -53,8 +54,8 @@ BEGIN
 END
 $$;
 
--- queen.delete_queue deletes a queue with its partitions and the registrations of its groups. existed says whether
--- there was one. Locks: as delete_partitions.
+-- queen.delete_queue deletes a queue with its partitions, its trace events and the registrations of its groups. existed
+-- says whether there was one. Locks: as delete_partitions, then the queue's row, which a new trace event holds.
 CREATE OR REPLACE FUNCTION queen.delete_queue(p_tenant uuid, p_queue text, OUT existed bool, OUT partitions bigint[])
 LANGUAGE plpgsql AS $$
 DECLARE
@@ -72,6 +73,7 @@ BEGIN
     PERFORM queen.mark_move(p_tenant, p_queue, NULL); -- who waits on the queue registers anew
     partitions := queen.delete_partitions(p_tenant, ARRAY(SELECT p.id FROM queen.log_partitions p WHERE p.queue_id = v_queue));
     DELETE FROM queen.queues q WHERE q.id = v_queue;
+    PERFORM queen.delete_traces(ARRAY(SELECT t.id FROM queen.message_traces t WHERE t.tenant_id = p_tenant AND t.queue = p_queue));
     UPDATE queen.tenants t SET queue_count = t.queue_count - 1 WHERE t.tenant_id = p_tenant;
     IF cardinality(partitions) = 0 THEN
         PERFORM queen.bump_config(); -- delete_partitions had nothing to announce

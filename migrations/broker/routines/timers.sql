@@ -145,6 +145,7 @@ LANGUAGE plpgsql
 SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET lock_timeout = '100ms' SET jit = off AS $$
 DECLARE
     v_zeros  bigint[] := array_fill(0, ARRAY[cardinality(p_partitions)]);
+    v_fired  record;
     v_stored boolean[] := array_fill(false, ARRAY[cardinality(p_partitions)]);
 BEGIN
     IF p_wait THEN
@@ -166,11 +167,15 @@ BEGIN
         RETURN NEXT;
     END LOOP;
 
-    DELETE FROM queen.timers t WHERE t.ctid = ANY (ARRAY(
-        SELECT w.address FROM unnest(t_segments, t_rows) AS w (segment, address) WHERE v_stored[w.segment]));
-    PERFORM queen.account_timers(f.tenant, true, -f.timers, -f.bytes)
-       FROM (SELECT s.tenant, sum(s.timers) AS timers, sum(s.bytes)::bigint AS bytes
-               FROM unnest(p_tenants, p_counts, p_raw_bytes, v_stored) AS s (tenant, timers, bytes, stored)
-              WHERE s.stored GROUP BY s.tenant ORDER BY s.tenant) f;
+    -- A timer's own raw_bytes are credited here, and its id by a trigger.
+    FOR v_fired IN
+        WITH gone AS (
+            DELETE FROM queen.timers t WHERE t.ctid = ANY (ARRAY(
+                SELECT w.address FROM unnest(t_segments, t_rows) AS w (segment, address) WHERE v_stored[w.segment]))
+            RETURNING t.tenant_id, t.raw_bytes)
+        SELECT g.tenant_id, count(*) AS timers, sum(g.raw_bytes) AS bytes FROM gone g GROUP BY 1 ORDER BY 1
+    LOOP
+        PERFORM queen.account_timers(v_fired.tenant_id, true, -v_fired.timers, -v_fired.bytes);
+    END LOOP;
 END
 $$;
