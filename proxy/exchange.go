@@ -30,7 +30,8 @@ type exchange struct {
 
 	ephemeral wire.EphemeralTarget // of an ephemeral pop
 
-	acks bool // of a transaction: it acknowledges
+	acks    bool          // of a transaction: it acknowledges
+	redrive *redriveStart // nil unless it starts a redrive that is billed for its progress
 
 	requirements []requirement // of the operations in the body
 	timerDelay   time.Duration // the longest in the body

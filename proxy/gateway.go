@@ -68,6 +68,7 @@ type Gateway struct {
 
 	refusals *refusals.Log  // nil: refusals are not recorded
 	journal  *meter.Journal // nil: usage is not metered
+	redrives followedRedrives
 
 	headWalls   headWalls
 	walls       *connWalls
@@ -177,6 +178,7 @@ func (g *Gateway) Run(ctx context.Context) error {
 		})
 	}
 	group.Go(func() error { return g.followUsage(ctx) })
+	group.Go(func() error { return g.followRedrives(ctx) })
 	group.Go(func() error { return g.verifier.Run(ctx) })
 	group.Go(func() error {
 		<-ctx.Done()

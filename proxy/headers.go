@@ -45,6 +45,9 @@ func appendHead(dst []byte, ex *exchange, tok *upstream.Token, span tracing.Span
 		dst = append(dst, "\r\ntraceparent: "...)
 		dst = span.AppendTraceparent(dst)
 	}
+	if ex.redrive != nil {
+		dst = ex.appendRedriveHeader(dst)
+	}
 	if bodyLen > 0 {
 		dst = append(dst, "\r\nContent-Type: application/json"...)
 	}

@@ -74,16 +74,16 @@ func isRefusal(status int) bool {
 const storageSampleTimeout = 4 * time.Second
 
 // MeterStorage samples the retained bytes and KV bytes of all clusters, or of those that used this gateway in the last minute.
-// A cell that does not respond gives no sample.
+// It also bills their redrives. A cell that does not respond gives no sample.
 func (g *Gateway) MeterStorage(ctx context.Context, all bool) {
 	if g.journal == nil {
 		return
 	}
 	snap, now := g.book.Snapshot(), time.Now()
-	tenants, clusters := map[string][]uuid.UUID{}, map[uuid.UUID]uuid.UUID{}
+	byCell, clusters := map[string][]*plans.Cluster{}, map[uuid.UUID]uuid.UUID{}
 	add := func(c *plans.Cluster) {
 		if c != nil {
-			tenants[c.Cell], clusters[c.BrokerTenant] = append(tenants[c.Cell], c.BrokerTenant), c.ID
+			byCell[c.Cell], clusters[c.BrokerTenant] = append(byCell[c.Cell], c), c.ID
 		}
 	}
 	if all {
@@ -95,21 +95,17 @@ func (g *Gateway) MeterStorage(ctx context.Context, all bool) {
 			add(snap.ClusterByID(id))
 		}
 	}
-	ctx, cancel := context.WithTimeout(ctx, storageSampleTimeout)
-	defer cancel()
 	var cells sync.WaitGroup
-	for cell := range tenants {
+	for cell := range byCell {
 		cells.Go(func() {
-			samples, err := g.cells.meter(ctx, cell, tenants[cell])
-			if err != nil {
-				g.log.Debug("cannot sample retained bytes", "cell", cell, "err", err)
-			}
-			for _, s := range samples {
-				if s.RetainedBytes > 0 {
-					g.journal.Add(&meter.Usage{Cluster: clusters[s.Tenant], Op: "storage", At: now, Retained: s.RetainedBytes})
-				}
-				if s.KVBytes > 0 {
-					g.journal.Add(&meter.Usage{Cluster: clusters[s.Tenant], Op: "kv_storage", At: now, Retained: s.KVBytes})
+			for some := range slices.Chunk(byCell[cell], wire.MaxUsageTenants) {
+				for _, s := range g.meterCell(ctx, cell, some) {
+					if s.RetainedBytes > 0 {
+						g.journal.Add(&meter.Usage{Cluster: clusters[s.Tenant], Op: "storage", At: now, Retained: s.RetainedBytes})
+					}
+					if s.KVBytes > 0 {
+						g.journal.Add(&meter.Usage{Cluster: clusters[s.Tenant], Op: "kv_storage", At: now, Retained: s.KVBytes})
+					}
 				}
 			}
 		})
@@ -117,22 +113,16 @@ func (g *Gateway) MeterStorage(ctx context.Context, all bool) {
 	cells.Wait()
 }
 
-// meter asks a cell what some tenants are to be billed for.
-func (cs *Cells) meter(ctx context.Context, cell string, tenants []uuid.UUID) (all []wire.TenantUsage, err error) {
+// meter confirms what is billed, and asks a cell what some tenants are to be billed for.
+func (cs *Cells) meter(ctx context.Context, cell string, tenants []uuid.UUID, billed []wire.RedriveUsage) (answer wire.UsageAnswer, err error) {
 	p, err := cs.pools.Get(cs.book.Snapshot(), cell)
 	if err != nil {
-		return nil, err
+		return answer, err
 	}
-	for some := range slices.Chunk(tenants, wire.MaxUsageTenants) {
-		body, err := json.Marshal(wire.MeterQuestion{Tenants: some, Meter: true})
-		if err != nil {
-			return nil, err
-		}
-		var answer wire.UsageAnswer
-		if err := cs.ask(ctx, p, &p.Self, "POST", "/internal/v1/tenants/usage", body, &answer); err != nil {
-			return nil, err
-		}
-		all = append(all, answer.Tenants...)
+	body, err := json.Marshal(wire.MeterQuestion{Tenants: tenants, Meter: true, Billed: billed})
+	if err != nil {
+		return answer, err
 	}
-	return all, nil
+	err = cs.ask(ctx, p, &p.Self, "POST", "/internal/v1/tenants/usage", body, &answer)
+	return answer, err
 }

@@ -157,6 +157,10 @@ func (g *Gateway) serve(ctx *fasthttp.RequestCtx, c *clientConn) {
 		g.poll(ctx, c, &ask)
 		return
 	}
+	if op := ex.route.Op; g.journal != nil && (op == wire.OpCancelRedrive || op == wire.OpRedrive && ask.Cost == wire.CostReplay) {
+		g.forwardRedrive(ctx, c, text, &ask)
+		return
+	}
 	g.forward(ctx, c, text, &ask)
 }
 

@@ -3,6 +3,7 @@ package proxy
 import (
 	"strconv"
 
+	"github.com/google/uuid"
 	"github.com/valyala/fasthttp"
 
 	"github.com/queengate/queengate/proxy/auth"
@@ -75,6 +76,9 @@ func skipped(a *upstream.Response, ask *quota.Ask) int {
 // what it names all the same.
 func (g *Gateway) concludeStored(ex *exchange, a *upstream.Response, ask *quota.Ask) {
 	o := quota.Outcome{Stored: true, StoredBytes: ask.PayloadBytes, Skipped: skipped(a, ask)} // by a broker that does not say
+	if ex.redrive != nil {
+		ex.redrive.id, _ = uuid.ParseBytes(a.HTTP.Header.Peek(wire.HeaderRedrive)) // an older broker sends HeaderStored instead
+	}
 	if n, err := strconv.Atoi(string(a.HTTP.Header.Peek(wire.HeaderStored))); err == nil {
 		o.Stored = n > 0
 		if ask.Cost == wire.CostReplay {

@@ -100,7 +100,7 @@ func (g *Gate) SettleUsage(a *Admission, o Outcome, now time.Time) meter.Usage {
 			g.updateStorageBlock(l, acc.limits.MaxRetainedBytes, a.cluster.Slug)
 		}
 	}
-	if o.Delivered > 0 && acc.limits.Basis == plans.CountDeliveries {
+	if o.Delivered > 0 && !a.transient && acc.limits.Basis == plans.CountDeliveries {
 		acc.month.Roll(now, acc.limits.Zone)
 		a.month = acc.month.Month
 		u.Quota, u.Month = u.Quota+u.Delivered, a.month

@@ -10,9 +10,13 @@ const (
 	HeaderDelivered  = "X-Queen-Delivered" // broker to gateway, on a pop: how many messages are delivered for the first time
 
 	// HeaderStored is from broker to gateway, on a transaction or a replay: how many messages it stored, 0 when it was
-	// rolled back or the message was there; on a redrive, how many letters it found and will return. On a push
+	// rolled back or the message was there; on a redrive without HeaderRedrive, how many letters it found. On a push
 	// it is sent only when some items were duplicates or failed.
 	HeaderStored = "X-Queen-Stored"
+
+	// HeaderRedrive says that a redrive is billed for its progress. The gateway sends the id of the API key to bill and, after
+	// a space, how many messages may be moved (0: any number). The broker responds with the id of the redrive.
+	HeaderRedrive = "X-Queen-Redrive"
 
 	// HeaderShadowed is from broker to gateway: the limits in shadow mode that the request exceeded, separated by spaces.
 	HeaderShadowed = "X-Queen-Shadowed"

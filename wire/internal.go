@@ -17,6 +17,9 @@ type UsageQuestion struct {
 // UsageAnswer answers it; tenants the broker knows nothing of may be left out.
 type UsageAnswer struct {
 	Tenants []TenantUsage `json:"tenants"`
+
+	Metered  bool           `json:"metered,omitzero"`  // the broker has answered MeterQuestion.Meter
+	Redrives []RedriveUsage `json:"redrives,omitzero"` // those that run or are not fully billed
 }
 
 // TenantUsage is what a tenant occupies, as of ComputedAt on the database's clock.
@@ -32,6 +35,19 @@ type TenantUsage struct {
 type MeterQuestion struct {
 	Tenants []uuid.UUID `json:"tenants"`
 	Meter   bool        `json:"meter"`
+
+	Billed []RedriveUsage `json:"billed,omitzero"` // confirms that Moved is in the control database
+}
+
+// RedriveUsage is the progress of a redrive that is billed for it, in messages.
+type RedriveUsage struct {
+	ID        uuid.UUID `json:"id"`
+	Tenant    uuid.UUID `json:"tenant"`
+	Key       uuid.UUID `json:"key"` // the nil UUID for a token
+	Moved     int64     `json:"moved"`
+	Billed    int64     `json:"billed"`
+	Remaining int64     `json:"remaining"`     // 0 once it has ended
+	Stop      bool      `json:"stop,omitzero"` // from the gateway: the monthly quota is used up
 }
 
 // NamesPage answers GET /internal/v1/tenants/:tenant/names?limit=&after_queue=&after_partition=: the tenant's queues
@@ -54,5 +70,5 @@ type WipeAnswer struct {
 	What          string `json:"what"`           // where it stands: redrives, dead letters, partitions, queues, log, …
 	Done          bool   `json:"done"`           // nothing of the tenant is left
 	Queues        int64  `json:"queues"`         // that are left
-	RetainedBytes int64  `json:"retained_bytes"` // raw payload bytes that are left
+	RetainedBytes int64  `json:"retained_bytes"` // that are left
 }

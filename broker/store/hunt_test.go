@@ -26,6 +26,7 @@ var readers = strings.Fields(`
 	PreviewRetention
 	KVNamespaces TenantsWithExpiredKV
 	Levels Lingering Liveness Lookup LookupQueue Message Names Namespaces Overview Parked PartitionGrowth Partitions Pending PendingIn
+	KVBytes UnbilledRedrives
 	PendingOf Pool Postgres ProcessHistory QueueActivity QueueDepth QueueHistory QueuePartitions Queues Redrive RedrivePage Redrives
 	RetentionFirm RetentionHistory RetentionSoft SafeTime ScopeQueues SegmentHeads Segments Sidecar SidecarDue State
 	Switches Tasks TenantHistory TraceNames TracesByName TracesOfMessage Usage Workload`)
@@ -329,6 +330,14 @@ var writers = map[string]func(h *hunter) error{
 	"SetSwitch": func(h *hunter) error { return h.db.SetSwitch(h.ctx, StateMaintenance, false) },
 	"SetSubscription": func(h *hunter) error {
 		return only(h.db.SetSubscription(h.ctx, h.tenant, h.group(), time.Now()))
+	},
+	"SeekWithin": func(h *hunter) error {
+		return only(h.db.SeekWithin(h.ctx, h.tenant, h.group(), "sales.q", "", wire.Seek{ToEnd: true}, new(int64(100))))
+	},
+	"ConfirmRedrive": func(h *hunter) error {
+		return h.redrive(func(r *Redrive) error {
+			return h.db.ConfirmRedrive(h.ctx, &wire.RedriveUsage{ID: r.ID, Tenant: r.Tenant, Stop: true})
+		})
 	},
 	"SettleRedrive": func(h *hunter) error {
 		return h.redrive(func(r *Redrive) error {

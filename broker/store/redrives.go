@@ -34,6 +34,8 @@ type Redrive struct {
 	Destination Pair         // zero: back to where each letter came from
 	Rate        int          // messages per second
 	Producer    string       // who asked
+	BillingKey  *uuid.UUID   // see UnbilledRedrives; nil: not billed for its progress. Write only
+	Allowance   int          // becomes the Limit if more letters match; 0: any number. Write only
 
 	State     RedriveState
 	Matched   int64 // letters when it began
@@ -55,6 +57,8 @@ const (
 	maxRedrives = 4
 	// redriveMemory is how long a finished redrive can be asked about.
 	redriveMemory = 7 * 24 * time.Hour
+	// keptRedrives is how many of a tenant's latest redrives are kept that long.
+	keptRedrives = 1000
 )
 
 const (
@@ -82,10 +86,11 @@ var (
 	runningOf = statement(`SELECT count(*), coalesce(min((r.matched - r.moved - r.duplicate - r.failed)::float8 / r.rate), 0)
 FROM queen.redrives r WHERE r.tenant_id = $1 AND r.state = 'running'`)
 	forgetRedrives = statement(`DELETE FROM queen.redrives
-WHERE tenant_id = $1 AND state <> 'running' AND finished_at < clock_timestamp() - $2::bigint * interval '1 ms'`)
+WHERE tenant_id = $1 AND state <> 'running' AND billing_key IS NULL AND (finished_at < clock_timestamp() - $2::bigint * interval '1 ms'
+    OR created_at <= (SELECT r.created_at FROM queen.redrives r WHERE r.tenant_id = $1 ORDER BY r.created_at DESC OFFSET $3 LIMIT 1))`)
 	insertRedrive = statement(`INSERT INTO queen.redrives AS r (id, tenant_id, queue, consumer_group, partition_name, error_part,
-    failed_from, failed_before, transaction_ids, to_queue, to_partition, rate, producer, matched, max_letters)
-VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15) RETURNING ` + redriveColumns)
+    failed_from, failed_before, transaction_ids, to_queue, to_partition, rate, producer, matched, max_letters, billing_key)
+VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16) RETURNING ` + redriveColumns)
 	// Index: redrives_tenant, backwards.
 	listRedrives = statement(`SELECT ` + redriveBrief + ` FROM queen.redrives r
 WHERE r.tenant_id = $1 AND ($2::text IS NULL OR r.queue = $2) AND ($3::text IS NULL OR r.state = $3)
@@ -149,8 +154,9 @@ func (s *Store) CountLetters(ctx context.Context, tenant uuid.UUID, f LetterFilt
 }
 
 // StartRedrive records a redrive and returns it with its id and what it will find. Letters that fail from now on are
-// none of its business, so that one which fails again does not come round for ever. Redrives that ended a week ago are
-// forgotten. Error: wire.RateLimited when the tenant has 4 running, with the time until one of them ends at its rate.
+// none of its business, so that one which fails again does not come round for ever. Ended redrives are forgotten
+// after a week or 1,000 later ones, once billed.
+// Error: wire.RateLimited when the tenant has 4 running, with the time until one of them ends at its rate.
 func (s *Store) StartRedrive(ctx context.Context, r *Redrive) (*Redrive, error) {
 	f := r.Filter
 	var now time.Time
@@ -164,6 +170,10 @@ func (s *Store) StartRedrive(ctx context.Context, r *Redrive) (*Redrive, error) 
 	matched, err := s.CountLetters(ctx, r.Tenant, f, r.Limit)
 	if err != nil {
 		return nil, err
+	}
+	limit := r.Limit
+	if r.Allowance > 0 && matched > int64(r.Allowance) {
+		limit, matched = r.Allowance, int64(r.Allowance)
 	}
 	ctx = context.WithoutCancel(ctx) // it commits
 	var started *Redrive
@@ -179,13 +189,13 @@ func (s *Store) StartRedrive(ctx context.Context, r *Redrive) (*Redrive, error) 
 		if running >= maxRedrives {
 			return tooManyRedrives(running, seconds)
 		}
-		if _, err := tx.Exec(ctx, forgetRedrives, r.Tenant, redriveMemory.Milliseconds()); err != nil {
+		if _, err := tx.Exec(ctx, forgetRedrives, r.Tenant, redriveMemory.Milliseconds(), keptRedrives-1); err != nil {
 			return err
 		}
 		var err error
 		started, err = scanRedrive(tx.QueryRow(ctx, insertRedrive, uuid.Must(uuid.NewV7()), r.Tenant, f.Queue, optional(f.Group),
 			optional(f.Partition), optional(f.ErrorPart), optional(f.From), f.Before, f.TransactionIDs,
-			optional(r.Destination.Queue), optional(r.Destination.Partition), r.Rate, r.Producer, matched, optional(r.Limit)))
+			optional(r.Destination.Queue), optional(r.Destination.Partition), r.Rate, r.Producer, matched, optional(limit), r.BillingKey))
 		return err
 	})
 	if err != nil {

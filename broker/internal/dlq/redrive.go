@@ -3,6 +3,7 @@ package dlq
 import (
 	"context"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/google/uuid"
@@ -55,13 +56,29 @@ func (api *API) startRedrive(x *httpapi.Exchange) error {
 			return err
 		}
 	}
+	r.BillingKey, r.Allowance = billingOf(x)
 	started, err := api.DB.StartRedrive(ctx, r)
 	if err != nil {
 		return err
 	}
 	api.Redrives.Wake()
-	x.Ctx.Response.Header.Set(wire.HeaderStored, strconv.FormatInt(started.Matched, 10))
+	if r.BillingKey != nil {
+		x.Ctx.Response.Header.Set(wire.HeaderRedrive, started.ID.String())
+	} else {
+		x.Ctx.Response.Header.Set(wire.HeaderStored, strconv.FormatInt(started.Matched, 10))
+	}
 	return replyRedrive(x, fasthttp.StatusAccepted, started)
+}
+
+// billingOf reads wire.HeaderRedrive. Gateways of the previous release send none, and bill a redrive at its start.
+func billingOf(x *httpapi.Exchange) (key *uuid.UUID, allowance int) {
+	text, number, _ := strings.Cut(string(x.Ctx.Request.Header.Peek(wire.HeaderRedrive)), " ")
+	id, idErr := uuid.Parse(text)
+	allowance, err := strconv.Atoi(number)
+	if idErr != nil || err != nil {
+		return nil, 0
+	}
+	return &id, allowance
 }
 
 // Bounds of a list of redrives.

@@ -13,15 +13,26 @@ import (
 // meterStore is optional, because Store is part of an exported interface.
 type meterStore interface {
 	KVBytes(ctx context.Context, tenants []uuid.UUID) (map[uuid.UUID]int64, error)
+	UnbilledRedrives(ctx context.Context, tenants []uuid.UUID) ([]wire.RedriveUsage, error)
+	ConfirmRedrive(ctx context.Context, r *wire.RedriveUsage) error
 }
 
-// meterTenants responds with the tenants' usage and with what only billing needs.
+// meterTenants records what the gateway has billed, and responds with the tenants' usage and with what only billing needs.
 func meterTenants(ctx context.Context, x *httpapi.Exchange, db meterStore, req *wire.MeterQuestion, used []store.Usage) error {
+	for i := range req.Billed {
+		if err := db.ConfirmRedrive(ctx, &req.Billed[i]); err != nil {
+			return err
+		}
+	}
+	redrives, err := db.UnbilledRedrives(ctx, req.Tenants)
+	if err != nil {
+		return err
+	}
 	kv, err := db.KVBytes(ctx, req.Tenants)
 	if err != nil {
 		return err
 	}
-	answer := wire.UsageAnswer{Tenants: make([]wire.TenantUsage, len(used))}
+	answer := wire.UsageAnswer{Tenants: make([]wire.TenantUsage, len(used)), Metered: true, Redrives: redrives}
 	for i, u := range used {
 		answer.Tenants[i] = wire.TenantUsage{
 			Tenant: u.Tenant, RetainedBytes: u.RetainedBytes, Queues: u.Queues, ComputedAt: u.ComputedAt, KVBytes: kv[u.Tenant],

@@ -9,10 +9,40 @@ AS $$
 BEGIN
     INSERT INTO queengate.usage_batches AS b (gateway, sequence) VALUES (p_gateway, p_sequence)
     ON CONFLICT (gateway) DO UPDATE SET sequence = excluded.sequence, at = now() WHERE b.sequence < excluded.sequence;
-    IF NOT FOUND THEN
-        RETURN;
+    IF FOUND THEN
+        PERFORM queengate.record_usage(p_gateway, p_records);
     END IF;
+END
+$$;
 
+-- add_redrive_usage brings the usage of a redrive up to p_moved messages, of which the cell knows p_billed to be counted. It
+-- returns how many it added, and the total of the month. Locks: the redrive's row, then as add_usage.
+CREATE OR REPLACE FUNCTION queengate.add_redrive_usage(
+    p_gateway text, p_redrive uuid, p_billed bigint, p_moved bigint, p_cluster uuid, p_key uuid, p_minute timestamptz, p_month date,
+    OUT added bigint, OUT month_total bigint)
+LANGUAGE plpgsql
+SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+    INSERT INTO queengate.usage_redrives AS r (id, billed) VALUES (p_redrive, p_billed)
+    ON CONFLICT (id) DO UPDATE SET at = now()
+    RETURNING greatest(p_moved - r.billed, 0) INTO added;
+    IF added > 0 THEN
+        UPDATE queengate.usage_redrives SET billed = p_moved WHERE id = p_redrive;
+        PERFORM queengate.record_usage(p_gateway, json_build_array(json_build_object(
+            'cluster', p_cluster, 'key', p_key, 'op', 'replay', 'minute', p_minute, 'month', p_month,
+            'n', ARRAY[0, 0, added, 0, 0, added, 0, 0, 0])));
+    END IF;
+    SELECT coalesce(sum(u.messages), 0) INTO month_total FROM queengate.usage_months u WHERE u.cluster_id = p_cluster AND u.month = p_month;
+END
+$$;
+
+-- record_usage is the part of add_usage that follows the check for a repeat.
+CREATE OR REPLACE FUNCTION queengate.record_usage(p_gateway text, p_records json) RETURNS void
+LANGUAGE plpgsql
+SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
     WITH records AS (
         SELECT r.*, t.time_zone AS zone, c.deleted_at
         FROM json_to_recordset(p_records) AS r (cluster uuid, key uuid, op text, minute timestamptz, month date, n bigint[])
@@ -102,6 +132,7 @@ LANGUAGE sql
 SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS $$
     DELETE FROM queengate.usage_batches WHERE at < now() - interval '90 days';
+    DELETE FROM queengate.usage_redrives WHERE at < now() - interval '90 days';
     DELETE FROM queengate.deleted_clusters c WHERE c.deleted_at < now() - interval '61 days'
         AND NOT EXISTS (SELECT FROM queengate.usage_all u WHERE u.cluster_id = c.id);
     DELETE FROM queengate.deleted_keys k WHERE NOT EXISTS (SELECT FROM queengate.billed_clusters c WHERE c.id = k.cluster_id);

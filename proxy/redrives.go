@@ -1,0 +1,254 @@
+package proxy
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"maps"
+	"slices"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/google/uuid"
+	"github.com/valyala/fasthttp"
+
+	"github.com/queengate/queengate/plans"
+	"github.com/queengate/queengate/quota"
+	"github.com/queengate/queengate/quota/meter"
+	"github.com/queengate/queengate/wire"
+)
+
+// A redrive is billed for the messages that it moves. The cell counts them in the transactions that move them, and reports
+// the count until a gateway confirms that it is in the control database. The gateway that starts a redrive also reserves its
+// messages of the monthly quota. See docs/adr/0026-billing-redrives.md.
+
+const (
+	redriveInterval     = time.Second
+	redriveCountTimeout = 30 * time.Second // a broker counts for up to 25 seconds
+)
+
+// redriveStart is the state of a request that starts a redrive.
+type redriveStart struct {
+	allowance int64     // messages that it may move; 0: any number
+	id        uuid.UUID // from the broker's response
+}
+
+// appendRedriveHeader asks the broker to leave the billing of a redrive to the gateways.
+func (ex *exchange) appendRedriveHeader(dst []byte) []byte {
+	var key uuid.UUID
+	if ex.principal.Key != nil {
+		key = ex.principal.Key.ID
+	}
+	dst = append(dst, "\r\n"+wire.HeaderRedrive+": "+key.String()+" "...)
+	return strconv.AppendInt(dst, ex.redrive.allowance, 10)
+}
+
+// followedRedrives holds the redrives whose progress this gateway bills every second.
+type followedRedrives struct {
+	mu  sync.Mutex
+	all map[uuid.UUID]followedRedrive
+}
+
+type followedRedrive struct {
+	cluster *plans.Cluster
+	hold    *quota.Hold // nil if another gateway started it
+}
+
+func (f *followedRedrives) add(id uuid.UUID, r followedRedrive) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.all == nil {
+		f.all = map[uuid.UUID]followedRedrive{}
+	}
+	if f.all[id].hold == nil {
+		f.all[id] = r
+	}
+}
+
+// update shrinks the hold of a redrive to the messages that it has yet to move, and forgets one that has none.
+func (f *followedRedrives) update(id uuid.UUID, remaining int64) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.all[id].hold.Shrink(remaining, time.Now())
+	if remaining == 0 {
+		delete(f.all, id)
+	}
+}
+
+func (f *followedRedrives) snapshot() map[uuid.UUID]followedRedrive {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return maps.Clone(f.all)
+}
+
+// forwardRedrive is forward for an admitted request that starts or cancels a redrive.
+func (g *Gateway) forwardRedrive(ctx *fasthttp.RequestCtx, c *clientConn, body []byte, ask *quota.Ask) {
+	ex := &c.ex
+	if ex.route.Op == wire.OpCancelRedrive {
+		g.forward(ctx, c, body, ask)
+		if ctx.Response.StatusCode() == fasthttp.StatusOK { // the next request may need the quota that is free now
+			g.meterCell(context.Background(), ex.cluster.Cell, []*plans.Cluster{ex.cluster})
+		}
+		return
+	}
+	ex.redrive = new(redriveStart)
+	if e := g.admitWholeRedrive(ex, ask, body); e != nil {
+		g.refuse(ctx, c, e)
+		return
+	}
+	hold := g.gate.Hold(ex.admission)
+	defer func() {
+		if id := ex.redrive.id; id != uuid.Nil {
+			g.redrives.add(id, followedRedrive{ex.cluster, hold})
+		} else {
+			hold.Shrink(0, time.Now())
+		}
+	}()
+	g.forward(ctx, c, body, ask)
+}
+
+// admitWholeRedrive replaces the admission of one message by one of all the redrive's dead letters, if the plan has a
+// monthly quota. Counting them takes a broker, so it comes after the other limits. A refusal ends the admission.
+func (g *Gateway) admitWholeRedrive(ex *exchange, ask *quota.Ask, body []byte) *wire.Error {
+	limits := &ex.cluster.Limits
+	if limits.MonthlyMessages == nil || limits.Mode(plans.LimitMonth) == plans.Off {
+		return nil
+	}
+	matched, err := g.cells.countRedrive(ex.cluster, body)
+	if err != nil {
+		g.settle(ex, quota.Outcome{})
+		e := wire.Wrap(wire.BrokerUnavailable, err)
+		e.RetryAfter, e.Outcome = unavailableRetry, wire.OutcomeNone
+		return e
+	}
+	if limits.Mode(plans.LimitMonth) == plans.Enforce {
+		ex.redrive.allowance = max(matched, 1) // more may fail before the redrive starts
+	}
+	if matched <= 1 {
+		return nil
+	}
+	g.refund(ex)
+	whole := quota.Ask{Cost: ask.Cost, Key: ask.Key, Pairs: ask.Pairs, Messages: int(matched)}
+	var e *wire.Error
+	if ex.admission, ex.report, e = g.admit(ex, &whole); e != nil {
+		// The count was work for the cell, so it costs a request.
+		ex.admission, _, _ = g.admit(ex, &quota.Ask{Cost: wire.CostRequest, Key: ask.Key})
+		g.settle(ex, quota.Outcome{})
+	}
+	return e
+}
+
+// countRedrive returns the result of a dry run of a redrive request.
+func (cs *Cells) countRedrive(c *plans.Cluster, body []byte) (int64, error) {
+	if r, err := wire.ScanRedrive(body); err != nil || r.Group == wire.TimerGroup {
+		return 0, err // the broker refuses that group in its own words
+	}
+	p, err := cs.pools.Get(cs.book.Snapshot(), c.Cell)
+	if err != nil {
+		return 0, err
+	}
+	var fields map[string]json.RawMessage
+	if err := json.Unmarshal(body, &fields); err != nil {
+		return 0, err
+	}
+	fields["dryRun"] = json.RawMessage("true")
+	if body, err = json.Marshal(fields); err != nil {
+		return 0, err
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), redriveCountTimeout)
+	defer cancel()
+	var answer struct{ Progress struct{ Matched int64 } }
+	err = cs.ask(ctx, p, c, "POST", "/api/v1/dlq/redrive", body, &answer)
+	return answer.Progress.Matched, err
+}
+
+// followRedrives bills the followed redrives every second until ctx ends.
+func (g *Gateway) followRedrives(ctx context.Context) error {
+	for tick := time.Tick(redriveInterval); ; {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-tick:
+		}
+		snap, byCell := g.book.Snapshot(), map[string][]*plans.Cluster{}
+		for id, r := range g.redrives.snapshot() {
+			if c := snap.ClusterByID(r.cluster.ID); c == nil {
+				g.redrives.update(id, 0)
+			} else if !slices.Contains(byCell[c.Cell], c) {
+				byCell[c.Cell] = append(byCell[c.Cell], c)
+			}
+		}
+		var cells sync.WaitGroup
+		for cell, clusters := range byCell {
+			cells.Go(func() { g.meterCell(ctx, cell, clusters) })
+		}
+		cells.Wait()
+	}
+}
+
+// meterCell adds the progress of some clusters' redrives to their usage, and returns their storage. After a
+// failure the cell reports the same progress again.
+func (g *Gateway) meterCell(ctx context.Context, cell string, clusters []*plans.Cluster) []wire.TenantUsage {
+	ctx, cancel := context.WithTimeout(ctx, storageSampleTimeout)
+	defer cancel()
+	byTenant := make(map[uuid.UUID]*plans.Cluster, len(clusters))
+	for _, c := range clusters {
+		byTenant[c.BrokerTenant] = c
+	}
+	ended := g.redrives.snapshot() // before the question, which cannot know of later ones
+	answer, err := g.cells.meter(ctx, cell, slices.Collect(maps.Keys(byTenant)), nil)
+	if err != nil {
+		g.log.Debug("cannot read usage from the cell; will retry", "cell", cell, "err", err)
+		return nil
+	}
+	var confirmed []wire.RedriveUsage
+	for _, r := range answer.Redrives {
+		delete(ended, r.ID)
+		c := byTenant[r.Tenant]
+		if c == nil || err != nil {
+			continue
+		}
+		g.redrives.add(r.ID, followedRedrive{cluster: c})
+		if err = g.billRedrive(ctx, c, &r); err == nil {
+			g.redrives.update(r.ID, r.Remaining)
+			if r.Moved > r.Billed || r.Remaining == 0 {
+				confirmed = append(confirmed, r)
+			}
+		}
+	}
+	for id, r := range ended {
+		if byTenant[r.cluster.BrokerTenant] != nil && answer.Metered {
+			g.redrives.update(id, 0)
+		}
+	}
+	if len(confirmed) > 0 {
+		_, confirmErr := g.cells.meter(ctx, cell, nil, confirmed)
+		err = errors.Join(err, confirmErr)
+	}
+	if err != nil {
+		g.log.Debug("cannot bill redrives; will retry", "cell", cell, "err", err)
+	}
+	return answer.Tenants
+}
+
+// billRedrive counts what a redrive has moved since it was last billed, and sets r.Stop if the monthly quota is used up. That
+// happens if the quota was lowered, deliveries took it, or the reservation was lost with its gateway.
+func (g *Gateway) billRedrive(ctx context.Context, c *plans.Cluster, r *wire.RedriveUsage) error {
+	if r.Moved == r.Billed {
+		return nil
+	}
+	if err := g.gate.EnsureSeeded(ctx, c); err != nil {
+		return err
+	}
+	now := time.Now()
+	month, _, _ := meter.MonthOf(now, c.Limits.Zone.Location())
+	added, total, err := g.journal.AddRedrive(ctx, r.ID, r.Billed, &meter.Usage{Cluster: c.ID, Key: r.Key, At: now, Month: month, Stored: r.Moved})
+	if err != nil {
+		return err
+	}
+	g.gate.CountStored(c, month, added, now)
+	limit := c.Limits.MonthlyMessages
+	r.Stop = r.Remaining > 0 && limit != nil && total >= *limit && c.Limits.Mode(plans.LimitMonth) == plans.Enforce
+	return nil
+}

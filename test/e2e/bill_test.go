@@ -1,0 +1,246 @@
+package e2e
+
+import (
+	"fmt"
+	"maps"
+	"testing"
+	"time"
+
+	"github.com/queengate/queengate/client/control"
+	"github.com/queengate/queengate/internal/testkit/redistest"
+	"github.com/queengate/queengate/wire"
+)
+
+// billedMessages is what a bill says of one operation.
+type billedMessages struct{ stored, delivered, quota int64 }
+
+// awaitBill waits until a cluster's report by operation equals want, and checks that the quota agrees with it.
+func (a adminClient) awaitBill(cluster string, want map[string]billedMessages) {
+	a.t.Helper()
+	var got map[string]billedMessages
+	var quota int64
+	defer func() {
+		if a.t.Failed() {
+			a.t.Logf("the bill is %+v, want %+v", got, want)
+		}
+	}()
+	eventually(a.t, time.Minute, "the bill to equal the client's ledger", func() bool {
+		got, quota = map[string]billedMessages{}, 0
+		for _, r := range decode[wire.List[wire.UsageRow]](a.t, a.get("/usage?group=month&by=op&cluster="+cluster).body).Items {
+			if b := (billedMessages{r.Stored, r.Delivered, r.QuotaMessages}); b != (billedMessages{}) {
+				got[r.Op], quota = b, quota+b.quota
+			}
+		}
+		return maps.Equal(got, want)
+	})
+	eventually(a.t, time.Minute, fmt.Sprint("the monthly quota to count ", quota), func() bool {
+		return decode[wire.UsageForecast](a.t, a.get("/clusters/"+cluster+"/usage/forecast").body).Used == quota
+	})
+}
+
+// failMessages pushes n messages to the queue and moves them to its dead letters.
+func (a adminClient) failMessages(queue string, n int) {
+	a.t.Helper()
+	a.want(201, "POST /api/v1/push", items(queue, "p", "dead", n))
+	for range n {
+		msg := decode[popAnswer](a.t, a.want(200, "GET /api/v1/pop/queue/"+queue+"?batch=1&wait=true", nil).body).Messages[0]
+		a.want(200, "POST /api/v1/ack", ackOf(msg, "dlq"))
+	}
+}
+
+type redriveState struct {
+	ID, State string
+	Progress  struct{ Moved int64 }
+}
+
+func (a adminClient) redrive(queue string, rate int) string {
+	a.t.Helper()
+	return a.want(202, "POST /api/v1/dlq/redrive", m{"queue": queue, "rate": rate}).text("id")
+}
+
+func (a adminClient) awaitRedrive(id string, ok func(redriveState) bool) (r redriveState) {
+	a.t.Helper()
+	eventually(a.t, time.Minute, "the redrive to advance", func() bool {
+		reply := a.do("GET /api/v1/dlq/redrive/"+id, nil)
+		r = decode[redriveState](a.t, reply.body)
+		return reply.status == 200 && ok(r)
+	})
+	return r
+}
+
+func redriveBegun(r redriveState) bool { return r.Progress.Moved > 0 }
+func redriveEnded(r redriveState) bool { return r.State != "running" }
+
+func TestTheBillEqualsTheClientsLedgerWithEveryFeature(t *testing.T) {
+	t.Parallel()
+	q := shared(t).newStreamQuery(t, `{"monthly_msgs_quota":100000}`) // it has pushed and popped one message
+	c, op := q.cluster, shared(t).asOperator(t)
+	plan := op.newPlan()
+	op.want(200, "PATCH /plans/"+plan, m{"monthly_basis": "push+delivery", "features": m{"kv": true, "timers": true, "streams": true, "ephemeral": true, "traces": true}})
+	op.awaitBill(c.slug, map[string]billedMessages{"push": {1, 0, 1}, "delivery": {0, 1, 0}})
+	c.exec(t, "SELECT queengate.assign_plan($1, $2)", c.id, plan)
+	c.settle(t)
+
+	ledger := map[string]billedMessages{"push": {1, 0, 1}, "delivery": {0, 1, 0}}
+	note := func(op string, stored, delivered int) {
+		b := ledger[op]
+		b.stored, b.delivered = b.stored+int64(stored), b.delivered+int64(delivered)
+		if op != "ephemeral" {
+			b.quota += int64(stored + delivered)
+		}
+		ledger[op] = b
+	}
+	push := func(body m) {
+		for _, r := range c.push(t, body) {
+			if r.Status == "queued" {
+				note("push", 1, 0)
+			}
+		}
+	}
+	seen := map[string]bool{}
+	pop := func(queue, group string, batch int) []message {
+		query := fmt.Sprintf("wait=true&batch=%d&subscriptionMode=all&consumerGroup=%s", batch, group)
+		got := c.pop(t, queue, query).Messages
+		for _, msg := range got {
+			if !seen[group+msg.ID] {
+				note("delivery", 0, 1)
+			}
+			seen[group+msg.ID] = true
+		}
+		return got
+	}
+
+	// Duplicates, nacks and a second group.
+	push(items("orders", "p", "a", 40))
+	push(items("orders", "p", "a", 100))
+	c.ack(t, []m{ackOf(pop("orders", "g", 1)[0], "failed")}, "g")
+	batch := pop("orders", "g", 60)
+	c.ack(t, []m{ackOf(batch[9], "completed"), ackOf(batch[10], "failed")}, "g")
+	batch = pop("orders", "g", 100)
+	pop("orders", "h", 30)
+
+	// A transaction with everything, and its repeat.
+	ack := ackOf(batch[len(batch)-1], "completed")
+	ack["type"], ack["consumerGroup"] = "ack", "g"
+	tx := m{
+		"operations": []m{ack, {"type": "push", "items": items("out", "p", "t", 3)["items"]}},
+		"kv":         []m{{"op": "incr", "ns": "n", "key": "k", "delta": 1, "forever": true}}, "timers": []m{timerIn(time.Hour, "later", "a")},
+	}
+	q.want(200, "POST /api/v1/transaction", tx).has(`{"success":true}`)
+	note("txn", 4, 0)
+	q.want(200, "POST /api/v1/transaction", tx).has(`{"success":false}`)
+
+	q.want(200, "POST "+timersPath, []m{timerIn(0, "fired", "a")})
+	note("timers", 1, 0)
+	pop("fired", "g", 1)
+	q.want(200, "PUT /api/v1/kv/n/x", `{"value":1,"forever":true}`)
+	q.want(201, "POST /api/v1/traces", m{"transactionId": "a-0", "partitionId": batch[0].PartitionID, "data": 1})
+	q.post(200, "cycle", sinkItems(5))
+	note("streams", 5, 0)
+	q.post(200, "cycle", sinkItems(5))
+	q.post(200, "cycle", setState("v"))
+	q.want(200, "POST /api/v1/fetch", `{"entries":[{"queue":"orders","partition":"p","offset":93}]}`)
+	note("delivery", 0, 7)
+	c.ephemeral(t, "POST push", ephemeralPush("e", 5, 5, 5), 201, "")
+	c.ephemeral(t, "GET pop?queue=e&batch=10", nil, 200, "xxx")
+	note("ephemeral", 3, 3)
+
+	// A redrive that is cancelled and started again moves each dead letter once.
+	q.failMessages("failing", 12)
+	note("push", 12, 0)
+	note("delivery", 0, 12)
+	id := q.redrive("failing", 1)
+	q.awaitRedrive(id, redriveBegun)
+	moved := decode[redriveState](t, q.want(200, "DELETE /api/v1/dlq/redrive/"+id, nil).body).Progress.Moved
+	note("replay", int(moved), 0)
+	op.awaitBill(c.slug, ledger)
+	note("replay", int(q.awaitRedrive(q.redrive("failing", 1000), redriveEnded).Progress.Moved), 0)
+	if got := len(pop("failing", "g", 100)); got != 24 {
+		t.Errorf("the queue has %d messages, want 24", got)
+	}
+	op.awaitBill(c.slug, ledger)
+}
+
+func TestARedriveReservesItsMonthlyQuota(t *testing.T) {
+	t.Parallel()
+	c := shared(t).newCluster(t, `{"monthly_msgs_quota":59}`)
+	app, op := c.asTenant(t), c.asOperator(t)
+	app.failMessages("q", 30)
+	app.want(403, "POST /api/v1/dlq/redrive", m{"queue": "q"}).has(`{"limit":{"name":"month","limit":59,"used":30}}`)
+	c.override(t, `{"monthly_msgs_quota":60}`)
+	c.settle(t)
+
+	id := app.redrive("q", 1)
+	app.want(403, "POST /api/v1/push", items("other", "p", "a", 1)).has(`{"limit":{"name":"month"}}`)
+	app.awaitRedrive(id, redriveBegun)
+	app.want(200, "DELETE /api/v1/dlq/redrive/"+id, nil)
+
+	// The cancel has freed exactly what the rest needs. A lower quota then stops the redrive.
+	id = app.redrive("q", 1)
+	c.override(t, `{"monthly_msgs_quota":31}`)
+	if r := app.awaitRedrive(id, redriveEnded); r.State != "failed" {
+		t.Fatalf("over its quota the redrive is %s", r.State)
+	}
+	c.override(t, `{"monthly_msgs_quota":60}`)
+	c.settle(t)
+	if r := app.awaitRedrive(app.redrive("q", 1000), redriveEnded); r.State != "done" {
+		t.Fatalf("within its quota the redrive is %s", r.State)
+	}
+	op.awaitBill(c.slug, map[string]billedMessages{"push": {30, 0, 30}, "delivery": {0, 30, 0}, "replay": {30, 0, 30}})
+}
+
+func TestARedriveIsBilledOnceThroughKills(t *testing.T) {
+	t.Parallel()
+	f := startFleetOn(t, migratedDSN(t), 1, "QUEENGATE_REDIS_URL=unix://"+redistest.New(t).Options().Addr)
+	ctx, operatorKey := t.Context(), "qa_"+uniqueSlug()+"-billing-0123456789abcdef0123456789"
+	_, err := f.db.Exec(ctx, "SELECT queengate.issue_operator_key('billing', sha256($1), 'billing0', '{usage}')", []byte(operatorKey))
+	noError(t, err)
+	_, err = f.db.Exec(ctx, `SELECT queengate.set_limit_override($1::uuid, $2::jsonb || '{"monthly_msgs_quota":80}')`, f.cluster, unlimited)
+	noError(t, err)
+	call := func(gateway, status int, method, path string, body any) []byte {
+		t.Helper()
+		r, err := f.call(ctx, gateway, method, path, body)
+		if err != nil || r.status != status {
+			t.Fatalf("%s %s: %d %s, error %v", method, path, r.status, r.body, err)
+		}
+		return r.body
+	}
+	for gateway := range f.gateways {
+		eventually(t, time.Minute, "the quota to apply", func() bool {
+			r, _ := f.call(ctx, gateway, "POST", "/api/v1/push", items("q", "p", "a", 81))
+			return r.status == 403
+		})
+	}
+	call(0, 201, "POST", "/api/v1/push", items("q", "p", "a", 40))
+	for range 40 {
+		call(0, 200, "POST", "/api/v1/ack", ackOf(decode[popAnswer](t, call(0, 200, "GET", "/api/v1/pop/queue/q?batch=1&wait=true", nil)).Messages[0], "dlq"))
+	}
+	id := decode[redriveState](t, call(0, 202, "POST", "/api/v1/dlq/redrive", m{"queue": "q", "rate": 8})).ID
+	call(1, 403, "POST", "/api/v1/push", items("other", "p", "a", 1)) // the other gateway knows the reservation
+
+	count := func(sql string) (n int) {
+		noError(t, f.db.QueryRow(ctx, sql).Scan(&n))
+		return n
+	}
+	eventually(t, time.Minute, "a part to be billed", func() bool { return count("SELECT billed FROM queen.redrives") > 0 })
+	for _, p := range append(f.brokers[:len(f.brokers):len(f.brokers)], f.gateways[0]) {
+		p.Kill()
+	}
+	// As if the claim had expired and the last confirmation had been lost.
+	_, err = f.db.Exec(ctx, "UPDATE queen.redrives SET lease_until = NULL, billed = 0")
+	noError(t, err)
+	for _, p := range append(f.brokers[:len(f.brokers):len(f.brokers)], f.gateways[0]) {
+		f.start(p)
+	}
+	eventually(t, time.Minute, "the redrive to end and be billed", func() bool {
+		_, _ = f.call(ctx, 0, "GET", "/api/v1/dlq/redrive/"+id, nil)
+		return count("SELECT count(*) FROM queen.redrives WHERE state = 'done' AND billing_key IS NULL") == 1
+	})
+	api, err := control.New(control.Options{URL: "http://" + f.gateways[0].addr, Key: operatorKey})
+	noError(t, err)
+	rows, err := control.Collect(api.Usage(ctx, control.Filter{"group": "month", "op": "replay", "by": "key"}))
+	if noError(t, err); len(rows) != 1 || rows[0].Key == "" || rows[0].Stored != 40 || rows[0].QuotaMessages != 40 {
+		t.Errorf("the bill is %+v, want 40 messages for the key", rows)
+	}
+	eventually(t, time.Minute, "the month to count 80", func() bool { return count("SELECT sum(messages) FROM queengate.usage_months") == 80 })
+}
