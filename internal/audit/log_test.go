@@ -129,11 +129,11 @@ func TestFloodsLeaveRoomInTheBuffer(t *testing.T) {
 func TestAFloodPushesOutOnlyItsOwnEntries(t *testing.T) {
 	t.Parallel()
 	pool, cluster := newCluster(t)
-	query[string](t, pool, `SELECT queengate.record_data_operations(jsonb_agg(e))::text FROM (
+	query[any](t, pool, `SELECT queengate.record_data_operations(jsonb_agg(e)) FROM (
 		SELECT gen_random_uuid() AS id, now() - i * interval '1 s' - CASE i WHEN 1 THEN interval '30 days' WHEN 2 THEN '13 months' ELSE '0' END AS at,
 			$1::uuid AS cluster_id, 'token' AS actor, CASE WHEN i <= 2 THEN 'evidence' ELSE 'ci:' || i END AS actor_id, 'queue_deleted' AS action
 		FROM generate_series(1, 10500) i) e`, cluster)
-	query[string](t, pool, `SELECT queengate.sweep_data_operations()::text`)
+	query[any](t, pool, `SELECT queengate.sweep_data_operations()`)
 	l := New(quiet, pool, "")
 	record(l, cluster, "other", 1)
 	if err := l.Flush(t.Context()); err != nil {

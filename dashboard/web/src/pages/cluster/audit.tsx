@@ -9,13 +9,19 @@ import { actions, type Column } from '../../ui/table';
 import { Code, Time } from '../../ui/values';
 
 export const ClusterAudit = () => (
-  <Page title="Audit log" about="Who deleted or moved data, or changed queues, keys, members and settings, newest first.">
+  <Page
+    title="Audit log"
+    about="Who deleted or moved data, or changed queues, keys, members and settings, newest first."
+  >
     <AuditLog />
   </Page>
 );
 
 export const OperatorAudit = () => (
-  <Page title="Global audit log" about="Administrative changes and destructive actions across all tenants, newest first.">
+  <Page
+    title="Global audit log"
+    about="Administrative changes and destructive actions across all tenants, newest first."
+  >
     <AuditLog global />
   </Page>
 );
