@@ -48,6 +48,7 @@ func (b *Broker) initScheduling() {
 	}
 	limits := fair.LimitsFor(size/2, b.cfg.cores)
 	b.connections = &dbwork.Connections{Scheduler: fair.NewScheduler(limits, b.weights.Of), Refusal: b.noConnectionTurn}
+	b.cfg.Fuse.Contended = b.connections.Contended
 	b.resources = &httpapi.Resources{
 		Responses: b.responses,
 		Requests:  fair.NewScheduler(limits, b.weights.Of),

@@ -29,7 +29,20 @@ func measureClaim(ex *exchange, ask quota.Ask, body []byte) (quota.Ask, error) {
 	return ask, err
 }
 
-// measureCycle charges sink messages as a push and state as storage. A cycle that stores neither is charged as an ack.
+// withinBurst returns what n operations take from a rate: at most its burst, and nothing from a rate of zero. A cycle
+// cannot be split, so one that could never be admitted would block its partition for good.
+func withinBurst(n int, rate, burst *float64) int {
+	switch {
+	case rate == nil:
+		return n
+	case *rate <= 0:
+		return 0
+	}
+	return int(min(float64(n), *burst))
+}
+
+// measureCycle charges sink messages as a push, state as storage and state operations as KV writes. A cycle that stores
+// nothing is otherwise charged as an ack.
 func measureCycle(ex *exchange, ask quota.Ask, body []byte) (quota.Ask, error) {
 	c, err := wire.ScanCycle(body)
 	if err != nil {
@@ -52,6 +65,8 @@ func measureCycle(ex *exchange, ask quota.Ask, body []byte) (quota.Ask, error) {
 			ask.PayloadBytes += int64(len(op.Key) + len(op.Value))
 		}
 	}
+	limits := &ex.cluster.Limits
+	ask.KVWrites = withinBurst(len(c.State), limits.KVWritesPerSecond, limits.KVWritesBurst)
 	if ask.Cost = wire.CostSettle; ask.PayloadBytes > 0 {
 		ask.Cost = wire.CostMessages
 	}

@@ -292,7 +292,10 @@ func (w *worker) finish(began time.Time) {
 	}
 	if w.index >= 0 {
 		f.inFlight--
-		f.flights[w.index] = time.Time{}
+		if f.bytes[w.index] >= bulkFlush {
+			f.wake() // the other flusher may have passed over large pushes
+		}
+		f.flights[w.index], f.bytes[w.index] = time.Time{}, 0
 		f.pace.observe(now.Sub(began), frames)
 	}
 	f.stats.add(&w.stats)

@@ -32,6 +32,7 @@ type Config struct {
 	MaxBundleBytes      int64                              // 8 MiB of payload
 	MaxPendingBytes     int64                              // 256 MiB of payload waiting, shared by fair.Budget's rule: beyond it Push answers wire.BrokerOverloaded
 	Weigh               func(tenant uuid.UUID) fair.Weight // of a tenant's turns; all weigh the same
+	Contended           func() bool                        // reports that several tenants are active; nil: never
 	DedupCacheBytes     int64                              // 512 MiB; negative: no cache, every probe covers the whole window
 }
 
@@ -91,7 +92,7 @@ type Fuser struct {
 	waiting  int                     // frames that no flush has taken yet
 	inFlight int                     // flushes in flight, at most maxFlushes
 	flights  [maxFlushes]time.Time   // since when
-	large    [maxFlushes]bool        // whether each carries largeFlush bytes
+	bytes    [maxFlushes]int64       // that each carries; 0 when it has ended
 	armed    bool                    // a flusher is watching the flush in flight
 	pace     pace
 	cache    cache
@@ -144,7 +145,12 @@ const (
 	laneCost = 4 << 10
 	// quantum is what a tenant of the usual weight may spend per turn: seven partitions with a little each. A full bundle of such partitions
 	// has 36 turns.
-	quantum  = 32 << 10
+	quantum = 32 << 10
+	// Among several tenants, the flush beside one of bulkFlush bytes carries at most expressFlush. Otherwise one tenant's
+	// large messages would keep both flushes busy, and a small push would wait for one and then share the next.
+	bulkFlush    = 1 << 20
+	expressFlush = 256 << 10
+
 	maxSpare = 1024
 )
 

@@ -3,6 +3,8 @@ package fuse
 import (
 	"runtime"
 	"time"
+
+	"github.com/queengate/queengate/internal/fair"
 )
 
 // flushLoop takes bundles and flushes them until stopC closes.
@@ -50,7 +52,7 @@ func (w *worker) take() (patience time.Duration, ok bool) {
 	}
 	if f.inFlight > 0 {
 		age := now.Sub(f.flights[1-w.index])
-		if patience = f.pace.patience(age, f.waiting); patience > 0 && !f.large[1-w.index] {
+		if patience = f.pace.patience(age, f.waiting); patience > 0 && f.bytes[1-w.index] < largeFlush {
 			f.armed = true
 			return patience, false
 		}
@@ -70,9 +72,13 @@ func (w *worker) take() (patience time.Duration, ok bool) {
 // again. So several tenants share the bundle, and what one leaves of it is the others'.
 func (w *worker) fillLocked() {
 	f := w.f
-	room := f.cfg.MaxBundleBytes
+	size, largest := f.cfg.MaxBundleBytes, fair.NoLimit
+	if f.bytes[1-w.index] >= bulkFlush && f.cfg.Contended != nil && f.cfg.Contended() {
+		size, largest = min(size, expressFlush), expressFlush
+	}
+	room := size
 	for room > 0 {
-		l, credit, ok := f.ready.Next()
+		l, credit, ok := f.ready.NextUpTo(largest)
 		if !ok {
 			break
 		}
@@ -104,7 +110,7 @@ func (w *worker) fillLocked() {
 			f.ready.Spend(cost)
 		}
 	}
-	f.large[w.index] = f.cfg.MaxBundleBytes-room >= largeFlush
+	f.bytes[w.index] = size - room
 	for _, bt := range w.batches {
 		l := bt.lane
 		if l.partial() {

@@ -180,3 +180,32 @@ func TestPartitionsAreReadFromTheTenantsInTurn(t *testing.T) {
 		w.stop()
 	})
 }
+
+func TestASmallPushPassesAnotherTenantsLargeOnes(t *testing.T) {
+	t.Parallel()
+	for contended, flushes := range map[bool]int{true: 1, false: 3} {
+		synctest.Test(t, func(t *testing.T) {
+			db := newFake(t, 1, 2, 3, 4)
+			g := newGate(db)
+			w := start(t, db, fuse.Config{Contended: func() bool { return contended }})
+			var large []func() []fuse.Result
+			for p := range int64(3) {
+				ids := make([]string, 12)
+				for i := range ids {
+					ids[i] = fmt.Sprint("a", i, strings.Repeat(".", 50<<10))
+				}
+				large = append(large, w.begin(partition(1+p, 0), ids...))
+				<-g.reached
+				synctest.Wait()
+			}
+			want(t, "large flushes", len(counts(db)), flushes)
+			w.push(of(neighbour, partition(4, 0)), "b")
+			want(t, "the small push's flush", counts(db)[flushes], "[98:1]")
+			close(g.open)
+			for _, results := range large {
+				want(t, "a large push", show(results()[:2]), "[0 1]")
+			}
+			w.stop()
+		})
+	}
+}

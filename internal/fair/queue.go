@@ -68,20 +68,28 @@ func (q *Queue[K, T]) Push(k K, item T) {
 // Next returns the first item of the owner whose turn it is, and how much may be spent on it: NoLimit while the owner is
 // alone. It reports false when nothing waits. Until Spend or Take it returns the same.
 func (q *Queue[K, T]) Next() (item T, credit int64, ok bool) {
-	if q.turn == nil {
-		return item, 0, false
-	}
-	for {
+	return q.NextUpTo(NoLimit)
+}
+
+// NextUpTo is Next among the owners whose first item needs at most limit. The others lose their turns, and keep no more
+// credit than that item needs.
+func (q *Queue[K, T]) NextUpTo(limit int64) (item T, credit int64, ok bool) {
+	for skipped := 0; skipped < len(q.owners); q.pass() {
 		o := q.turn
 		item = o.items.front()
-		if o.alone() {
+		switch need := q.need(item); {
+		case need > limit:
+			skipped++
+			o.credit = min(o.credit, need*int64(Usual))
+		case o.alone():
 			return item, NoLimit, true
-		}
-		if q.need(item)*int64(Usual) <= o.credit {
+		case need*int64(Usual) <= o.credit:
 			return item, o.credit / int64(Usual), true
+		default:
+			skipped = 0
 		}
-		q.pass()
 	}
+	return item, 0, false
 }
 
 // Spend charges the owner whose turn it is, by at most its credit, for a part of its first item, which stays.

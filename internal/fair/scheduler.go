@@ -124,6 +124,13 @@ func (s *Scheduler[K]) Seen(owner K, now time.Time) {
 	}
 }
 
+// Contended reports whether owners are competing.
+func (s *Scheduler[K]) Contended() bool { return s.contendedAt(time.Now()) }
+
+func (s *Scheduler[K]) contendedAt(now time.Time) bool {
+	return int64(now.Sub(s.epoch)) < s.contendedUntil.Load()
+}
+
 // Begin waits for a turn, for at most patience or until quit is closed. It returns nil if there was none, at once if
 // too many callers of the owner wait already. Kinds must come from a fixed set.
 func (s *Scheduler[K]) Begin(owner K, kindName string, patience time.Duration, quit <-chan struct{}) *Turn[K] {
@@ -223,7 +230,7 @@ func (s *Scheduler[K]) fitsLocked(a *account[K], k *kind, now time.Time) bool {
 	switch {
 	case s.running[quick]+s.running[slow] >= s.limits.Total, a.running[quick]+a.running[slow] >= s.limits.Alone:
 		return false
-	case int64(now.Sub(s.epoch)) >= s.contendedUntil.Load():
+	case !s.contendedAt(now):
 		return true
 	case k.class() == slow:
 		return a.running[slow] < s.limits.Slow && s.running[slow] < s.limits.AllSlow

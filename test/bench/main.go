@@ -30,6 +30,10 @@ func main() {
 		var n noise
 		os.Exit(part("noise", text, &n, n.send))
 	}
+	if text := os.Getenv(costlyVariable); text != "" {
+		var s costlySender
+		os.Exit(part("costly requests", text, &s, s.send))
+	}
 	if config := os.Getenv(bareVariable); config != "" {
 		if err := serveBare(config); err != nil {
 			fmt.Fprintln(os.Stderr, "bench: bare:", err)

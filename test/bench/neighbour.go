@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"slices"
@@ -43,10 +44,10 @@ type noise struct {
 // noiseVariable makes the bench such a sender.
 const noiseVariable = "QUEENGATE_BENCH_NOISE"
 
-// neighbours measures tenant isolation: the victim's 99th percentile is at most twice what it is alone,
-// or 50 ms more, whichever is larger.
+// neighbours measures tenant isolation. Beside a flood of pushes, the victim's 99th percentile is at most twice what it is
+// alone, or 50 ms more, whichever is larger. addCostlyCases adds a case for each family of routes.
 func (w *world) neighbours() group {
-	return group{
+	g := group{
 		name: "neighbour", alone: true, prepare: w.moveIn,
 		cases: []kase{
 			{"gateway", "beside a tenant that offers 50 times its plan, both through the gateway over TLS", func(ctx context.Context, d time.Duration) (sample, error) {
@@ -60,59 +61,68 @@ func (w *world) neighbours() group {
 			}},
 		},
 	}
+	w.addCostlyCases(&g)
+	return g
 }
 
 // neighbour is a second tenant with a plan of its own.
 type neighbour struct{ broker, gateway, gatewayTLS *target }
 
 // moveIn makes the second tenant, once.
-func (w *world) moveIn(ctx context.Context) error {
-	if w.neighbour != nil {
-		return nil
+func (w *world) moveIn(ctx context.Context) (err error) {
+	if w.neighbour == nil {
+		w.neighbour, err = w.addTenant(ctx, "noisy", neighbourRate, fmt.Sprintf(
+			`{"max_req_per_sec":%d,"req_burst":%[1]d,"max_msgs_per_sec":null,"msgs_burst":null,"max_retained_bytes":null}`, neighbourRate,
+		))
 	}
-	made, err := bootstrap.Bootstrap(ctx, w.db, bootstrap.Request{Tenant: "noisy", Cluster: "noisy", Plan: "pro", Cell: "local", Keys: bootstrap.DefaultKeys()})
+	return err
+}
+
+// addTenant makes a tenant on the plan pro with an override of its limits. Its token for the broker has no limits, and
+// the weight of requestsPerSecond.
+func (w *world) addTenant(ctx context.Context, slug string, requestsPerSecond int, override string) (*neighbour, error) {
+	made, err := bootstrap.Bootstrap(ctx, w.db, bootstrap.Request{Tenant: slug, Cluster: slug, Plan: "pro", Cell: "local", Keys: bootstrap.DefaultKeys()})
 	if err != nil {
-		return err
+		return nil, err
 	}
-	_, err = w.db.Exec(ctx, `SELECT queengate.set_limit_override($1, $2)`, made.ClusterID,
-		fmt.Sprintf(`{"max_req_per_sec":%d,"req_burst":%d,"max_msgs_per_sec":null,"msgs_burst":null,"max_retained_bytes":null}`, neighbourRate, neighbourRate))
+	_, err = w.db.Exec(ctx, `SELECT queengate.set_limit_override($1, $2)`, made.ClusterID, override)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	key, err := datadir.CellKey(w.data)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	now, rate := time.Now(), float64(neighbourRate)
+	now, rate := time.Now(), float64(requestsPerSecond)
 	token, err := wire.SignCell(key, "local", wire.CellClaims{
-		Subject: "bench", Tenant: made.BrokerTenant, Cluster: "noisy", Access: wire.AccessReadWrite, Expires: now.Add(2 * time.Hour),
+		Subject: "bench", Tenant: made.BrokerTenant, Cluster: slug, Access: wire.AccessAdmin, Expires: now.Add(2 * time.Hour),
 		RequestsPerSecond: &rate,
 	}, now)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	full := slices.IndexFunc(made.Keys, func(k bootstrap.Key) bool { return k.Name == "full" })
 	byKey := "Authorization: Bearer " + string(made.Keys[full].Plaintext) + "\r\n"
 	host := func(t *target) string { return "Host: " + t.addr + "\r\n" }
-	w.neighbour = &neighbour{
+	n := &neighbour{
 		broker: &target{w: w, addr: w.broker.addr, head: host(w.broker) + "Authorization: Bearer " + token + "\r\n" +
 			wire.HeaderTenant + ": " + made.BrokerTenant.String() + "\r\n"},
 		gateway:    &target{w: w, addr: w.gateway.addr, head: host(w.gateway) + byKey},
 		gatewayTLS: &target{w: w, addr: w.gatewayTLS.addr, tls: w.gatewayTLS.tls, head: host(w.gatewayTLS) + byKey},
 	}
-	c, err := w.neighbour.gateway.dial()
+	c, err := n.gateway.dial()
 	if err != nil {
-		return err
+		return nil, err
 	}
 	defer c.Close()
 	for ctx.Err() == nil { // the gateway hears of it within two seconds
-		status, _, err := c.do(w.neighbour.gateway.get("/api/v1/pop/queue/none"))
+		status, _, err := c.do(n.gateway.get("/api/v1/pop/queue/none"))
 		if err != nil || status == 204 {
-			return err
+			return n, err
 		}
 		time.Sleep(20 * time.Millisecond)
 	}
-	return ctx.Err()
+	return nil, ctx.Err()
 }
 
 // disturb measures the victim alone and beside the noise.
@@ -185,13 +195,18 @@ func (w *world) makeNoise(t *target, n noise) (stop func() error, err error) {
 	if err != nil {
 		return nil, err
 	}
+	return startSender(noiseVariable, text, nil)
+}
+
+// startSender starts the bench again with text in an environment variable, and with its standard output going to out.
+func startSender(variable string, text []byte, out io.Writer) (stop func() error, err error) {
 	self, err := os.Executable()
 	if err != nil {
 		return nil, err
 	}
 	cmd := exec.Command(self)
-	cmd.Env = append(os.Environ(), noiseVariable+"="+string(text))
-	cmd.Stderr = os.Stderr
+	cmd.Env = append(os.Environ(), variable+"="+string(text))
+	cmd.Stdout, cmd.Stderr = out, os.Stderr
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	if err := cmd.Start(); err != nil {
 		return nil, err
