@@ -132,7 +132,7 @@ func (w *world) disturb(ctx context.Context, d time.Duration, victim, noisy *tar
 	if err := victim.fill(queue, victimConns, victimConns); err != nil {
 		return s, err
 	}
-	alone, err := victim.steady(ctx, queue, d)
+	alone, err := victim.steady(ctx, queue, victimRate, d)
 	if err != nil {
 		return s, err
 	}
@@ -140,7 +140,7 @@ func (w *world) disturb(ctx context.Context, d time.Duration, victim, noisy *tar
 	if err != nil {
 		return s, err
 	}
-	beside, err := victim.steady(ctx, queue, d)
+	beside, err := victim.steady(ctx, queue, victimRate, d)
 	if err = errors.Join(err, stop()); err != nil {
 		return s, err
 	}
@@ -156,8 +156,8 @@ func (w *world) disturb(ctx context.Context, d time.Duration, victim, noisy *tar
 	return s, nil
 }
 
-// steady pushes at the victim's rate, whatever the answers take, and returns how long each took since it was due.
-func (t *target) steady(ctx context.Context, queue string, d time.Duration) ([]time.Duration, error) {
+// steady pushes rate times a second, whatever the answers take, and returns how long each took since it was due.
+func (t *target) steady(ctx context.Context, queue string, rate int, d time.Duration) ([]time.Duration, error) {
 	conns, hangUp, err := t.connect(victimConns)
 	if err != nil {
 		return nil, err
@@ -169,7 +169,7 @@ func (t *target) steady(ctx context.Context, queue string, d time.Duration) ([]t
 		m := t.pushRequest(queue, 1)
 		m.lane(0, i)
 		for n := i; ; n += victimConns {
-			due := begin.Add(time.Duration(n) * time.Second / victimRate)
+			due := begin.Add(time.Duration(n) * time.Second / time.Duration(rate))
 			if due.Sub(begin) > d {
 				return nil
 			}
