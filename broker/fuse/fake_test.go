@@ -137,7 +137,7 @@ func (db *fakeDB) check(s store.Segment) offered {
 	for i := range r.Len() {
 		f := r.Frame(i)
 		sealed = sealed && f.Encrypted
-		raw += int64(len(f.Payload))
+		raw += int64(f.StoredBytes())
 		if store.Hash(s.Hashes[16*i:]) != segment.HashID(f.TransactionID) {
 			db.t.Errorf("hash %d of partition %d is not that of %q", i, s.PartitionID, f.TransactionID)
 		}
