@@ -14,6 +14,7 @@ import (
 var exposedHeaders = strings.Join([]string{
 	wire.HeaderRequestID, wire.HeaderRetryAfter, wire.HeaderRateLimit, wire.HeaderRateLimitPolicy, wire.HeaderDegraded,
 	wire.HeaderLimitName, wire.HeaderLimitLimit, wire.HeaderLimitRemaining, wire.HeaderLimitReset, wire.HeaderLimitMode,
+	fasthttp.HeaderAge,
 }, ", ")
 
 // originIndex holds the CORS origins of all clusters of one snapshot.

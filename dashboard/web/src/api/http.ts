@@ -54,6 +54,11 @@ const etags = new WeakMap<object, string | null>();
 /** The version of a resource that `send` returned. */
 export const etagOf = (resource: object) => etags.get(resource);
 
+const ages = new WeakMap<object, number>();
+
+/** How many seconds old a result of `send` was when it arrived. The server reuses the statistics of large clusters. */
+export const ageOf = (result: unknown) => (result instanceof Object && ages.get(result)) || 0;
+
 export async function send<T>(method: string, url: string, { body, headers, signal }: Options = {}): Promise<T> {
   // Browsers resolve dot segments, even escaped ones, which would address a different resource.
   if (/^[^?]*\/\.\.?(?:[/?]|$)/.test(url))
@@ -77,6 +82,9 @@ export async function send<T>(method: string, url: string, { body, headers, sign
     throw new ApiError(isJSON ? (JSON.parse(text) as Envelope) : {}, response.status);
   if (url === '/api/v1/kv' || url === '/streams/v1/state/get') return parseKeepingPayloads(text, 'value') as T;
   const result = (url.startsWith('/api/v1/') ? parseKeepingPayloads(text) : JSON.parse(text || 'null')) as T;
-  if (result instanceof Object) etags.set(result, response.headers.get('ETag'));
+  if (result instanceof Object) {
+    etags.set(result, response.headers.get('ETag'));
+    ages.set(result, Number(response.headers.get('Age')));
+  }
   return result;
 }

@@ -1,7 +1,7 @@
 import { CircleAlert, CircleCheck, Inbox, Info, TriangleAlert, type LucideIcon } from 'lucide-preact';
 import type { ComponentChildren, RenderableProps } from 'preact';
 import { useEffect } from 'preact/hooks';
-import type { ApiError } from '../api/http';
+import { ageOf, type ApiError } from '../api/http';
 import { refresh, type Query } from '../api/query';
 import { sentence } from '../lib/format';
 import { Store, useStore } from '../lib/store';
@@ -69,6 +69,7 @@ export function Loaded<T>({
   query: Query<T>;
   children: (data: T) => ComponentChildren;
 }) {
+  const computedAt = at && ageOf(data) && new Date(at - 1000 * ageOf(data));
   return (
     <>
       {error && (
@@ -77,6 +78,7 @@ export function Loaded<T>({
         </Failure>
       )}
       {data === undefined ? !error && <Skeleton /> : children(data)}
+      {computedAt instanceof Date && <p class="muted">Figures as of {computedAt.toLocaleTimeString()}.</p>}
     </>
   );
 }
