@@ -298,6 +298,9 @@ func (b *Broker) Run(ctx context.Context) error {
 	if id, ok := b.cfg.Encryption.Active(); ok {
 		b.log.Info("payload encryption is enabled", "key", id, "keys", len(b.cfg.Encryption.IDs()))
 	}
+	for _, id := range b.cfg.Encryption.IDs() {
+		b.log.Info("payload decryption key loaded", "key", id)
+	}
 
 	var errs []error
 	select {

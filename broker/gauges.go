@@ -22,6 +22,8 @@ type gauges struct {
 
 	rss, cpu, sched, healthy, maintenance, popMaintenance, itemsPer, lost, fired, items *prometheus.Desc
 
+	info, retentionOverdue *prometheus.Desc
+
 	pool, buffer, totals map[string]*prometheus.Desc
 
 	mu    sync.Mutex // guards below; held during the statement, so scrapes wait for it
@@ -64,6 +66,8 @@ func newGauges(b *Broker) *gauges {
 		lost:           desc("queengate_broker_history_lost_total", "Per-minute history rows dropped because the buffer was full."),
 		pool:           map[string]*prometheus.Desc{}, buffer: map[string]*prometheus.Desc{}, totals: map[string]*prometheus.Desc{},
 	}
+	s.info = desc("queengate_broker_info", "Always 1; the label gives the broker's cell.", "cell")
+	s.retentionOverdue = desc("queengate_janitor_retention_overdue_seconds", "Time since the cell's next retention run became due; 0 while it is on schedule.")
 	for _, state := range []string{"size", "idle", "active"} {
 		s.pool[state] = desc("queen_db_pool_"+state, "Database sessions of the broker: "+state+".")
 	}
@@ -92,6 +96,7 @@ func (s *gauges) Collect(out chan<- prometheus.Metric) {
 		out <- prometheus.MustNewConstMetric(d, kind, v, labels...)
 	}
 	gauge := func(d *prometheus.Desc, v float64, labels ...string) { send(d, prometheus.GaugeValue, v, labels...) }
+	gauge(s.info, 1, b.cfg.Cell)
 	gauge(s.rss, float64(history.ResidentBytes()))
 	user, system := history.CPUTime()
 	send(s.cpu, prometheus.CounterValue, user.Seconds(), "user")
@@ -124,6 +129,7 @@ func (s *gauges) Collect(out chan<- prometheus.Metric) {
 	} {
 		send(s.totals[name], prometheus.CounterValue, float64(n))
 	}
+	gauge(s.retentionOverdue, t.RetentionOverdue.Seconds())
 	send(s.totals["ack"], prometheus.CounterValue, float64(t.AckSuccess), "success")
 	send(s.totals["ack"], prometheus.CounterValue, float64(t.AckFailed), "failed")
 }

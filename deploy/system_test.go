@@ -26,10 +26,10 @@ import (
 // part is a running broker or gateway.
 type part struct{ addr, ops string }
 
-// cell is two brokers with a mesh behind a gateway, as the files here would run them, after some traffic.
-type cell struct {
-	brokers [2]part
-	gateway part
+// fleet is cells of two brokers each behind gateways, as the files here would run them.
+type fleet struct {
+	brokers, gateways []part
+	keys              []string // of one cluster in each cell
 }
 
 // start runs a command of the program until the test ends and returns once it is ready.
@@ -89,47 +89,68 @@ func freeAddrs(t *testing.T, n int) []string {
 	return addrs
 }
 
-// newCell goes the way of docs/operations: migrate, bootstrap with both brokers, the parts.
-func newCell(t *testing.T) *cell {
+// newFleet follows docs/operations: it migrates, registers the cells and starts the processes. env is for the gateways.
+func newFleet(t *testing.T, cells, gateways int, env ...string) *fleet {
 	t.Helper()
-	dsn, dir := pgtest.DSN(t), samples(t)
-	a := freeAddrs(t, 8)
-	c := &cell{brokers: [2]part{{a[0], a[1]}, {a[2], a[3]}}, gateway: part{a[4], a[5]}}
-	database := []string{"QUEENGATE_POSTGRES_DSN=" + dsn}
-	if _, err := run(database, "migrate"); err != nil {
-		t.Fatal(err)
+	f, dir, control := new(fleet), samples(t), pgtest.DSN(t)
+	for i := range cells {
+		cell, dsn := fmt.Sprint("cell-", i), control
+		if i > 0 {
+			dsn = pgtest.DSN(t)
+		}
+		databases := []string{"QUEENGATE_POSTGRES_DSN=" + dsn, "QUEENGATE_POSTGRES_CONTROL_DSN=" + control}
+		if _, err := run(databases, "migrate"); err != nil {
+			t.Fatal(err)
+		}
+		addrs, ops, mesh := freeAddrs(t, 2), freeAddrs(t, 2), freeAddrs(t, 2)
+		out, err := run(databases, "bootstrap", "--cell="+cell, "--base-url=http://"+addrs[0]+",http://"+addrs[1], "--tenant="+cell, "--cluster="+cell, "--plan=dedicated-s")
+		if err != nil {
+			t.Fatal(err)
+		}
+		var made struct{ Keys []struct{ Name, Key string } }
+		if err := json.Unmarshal([]byte(out), &made); err != nil || len(made.Keys) == 0 {
+			t.Fatalf("bootstrap printed %s: %v", out, err)
+		}
+		f.keys = append(f.keys, made.Keys[len(made.Keys)-1].Key)
+		for j, addr := range addrs {
+			start(t, append([]string{
+				"QUEENGATE_BROKER_CELL=" + cell, "QUEENGATE_BROKER_ADDR=" + addr, "QUEENGATE_BROKER_DRAIN_DELAY=0s", "QUEENGATE_POSTGRES_BROKER_POOL=4",
+				"QUEENGATE_BROKER_CELL_KEYS=" + filepath.Join(dir, "QUEENGATE_BROKER_CELL_KEYS"),
+				"QUEENGATE_BROKER_ENCRYPTION_KEY_FILE=" + filepath.Join(dir, "QUEENGATE_BROKER_ENCRYPTION_KEY_FILE"),
+				"QUEENGATE_MESH_ADDR=" + mesh[j], "QUEENGATE_MESH_PEERS=" + strings.Join(mesh, ","),
+				"QUEENGATE_MESH_SECRET_FILE=" + filepath.Join(dir, "QUEENGATE_MESH_SECRET_FILE"),
+				"QUEENGATE_BROKER_SPOOL_DIR=" + t.TempDir(),
+			}, databases...), "broker", ops[j])
+			f.brokers = append(f.brokers, part{addr, ops[j]})
+		}
 	}
-	out, err := run(database, "bootstrap", "--cell=local", "--base-url=http://"+a[0]+",http://"+a[2], "--tenant=demo", "--cluster=demo", "--plan=pro")
-	if err != nil {
-		t.Fatal(err)
+	for range gateways {
+		a := freeAddrs(t, 2)
+		start(t, append([]string{
+			"QUEENGATE_HTTP=" + a[0], "QUEENGATE_HTTPS=off", "QUEENGATE_POSTGRES_CONTROL_DSN=" + control,
+			"QUEENGATE_GATEWAY_CELL_KEY_FILE=" + filepath.Join(dir, "QUEENGATE_GATEWAY_CELL_KEY_FILE"), "QUEENGATE_DATA=" + t.TempDir(),
+		}, env...), "gateway", a[1])
+		f.gateways = append(f.gateways, part{a[0], a[1]})
 	}
-	var made struct{ Keys []struct{ Name, Key string } }
-	if err := json.Unmarshal([]byte(out), &made); err != nil || len(made.Keys) == 0 {
-		t.Fatalf("bootstrap printed %s: %v", out, err)
-	}
-	for i, b := range c.brokers {
-		env := append([]string{
-			"QUEENGATE_BROKER_ADDR=" + b.addr, "QUEENGATE_BROKER_CELL_KEYS=" + filepath.Join(dir, "QUEENGATE_BROKER_CELL_KEYS"),
-			"QUEENGATE_MESH_ADDR=" + a[6+i], "QUEENGATE_MESH_PEERS=" + a[6] + "," + a[7],
-			"QUEENGATE_MESH_SECRET_FILE=" + filepath.Join(dir, "QUEENGATE_MESH_SECRET_FILE"),
-			"QUEENGATE_BROKER_SPOOL_DIR=" + filepath.Join(dir, fmt.Sprintf("spool-%d", i)),
-		}, database...)
-		start(t, env, "broker", b.ops)
-	}
-	start(t, []string{
-		"QUEENGATE_HTTP=" + c.gateway.addr, "QUEENGATE_HTTPS=off", "QUEENGATE_POSTGRES_CONTROL_DSN=" + dsn,
-		"QUEENGATE_GATEWAY_CELL_KEY_FILE=" + filepath.Join(dir, "QUEENGATE_GATEWAY_CELL_KEY_FILE"), "QUEENGATE_DATA=" + filepath.Join(dir, "gateway"),
-	}, "gateway", c.gateway.ops)
-	c.talk(t, made.Keys[len(made.Keys)-1].Key)
-	return c
+	return f
 }
 
-// talk pushes a message, claims and acknowledges it, and asks once without a key.
-func (c *cell) talk(t *testing.T, key string) {
+// work sends ordinary traffic through every gateway to every cell.
+func (f *fleet) work(t *testing.T) {
+	t.Helper()
+	for _, gateway := range f.gateways {
+		for _, key := range f.keys {
+			gateway.talk(t, key)
+		}
+	}
+}
+
+// talk pushes an encrypted message, claims and acknowledges it, waits for a timer, and asks once without a key.
+func (p part) talk(t *testing.T, key string) {
 	t.Helper()
 	ask := func(want int, method, path, key, body string) string {
 		t.Helper()
-		r, err := http.NewRequest(method, "http://"+c.gateway.addr+path, strings.NewReader(body))
+		r, err := http.NewRequest(method, "http://"+p.addr+path, strings.NewReader(body))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -145,6 +166,7 @@ func (c *cell) talk(t *testing.T, key string) {
 		}
 		return string(text)
 	}
+	ask(http.StatusOK, "POST", "/api/v1/configure", key, `{"queue":"q","options":{"encryptionEnabled":true}}`)
 	ask(http.StatusCreated, "POST", "/api/v1/push", key, `{"items":[{"queue":"q","payload":1}]}`)
 	popped := ask(http.StatusOK, "GET", "/api/v1/pop/queue/q?consumerGroup=g&subscriptionMode=all&wait=true&timeout=5000", key, "")
 	var answer struct {
@@ -156,6 +178,9 @@ func (c *cell) talk(t *testing.T, key string) {
 	m := answer.Messages[0]
 	ask(http.StatusOK, "POST", "/api/v1/ack", key, fmt.Sprintf(`{"transactionId":%q,"partitionId":%q,"leaseId":%q,"consumerGroup":"g"}`,
 		m.TransactionID, m.PartitionID, m.LeaseID))
+	ask(http.StatusOK, "POST", "/api/v1/timers", key,
+		fmt.Sprintf(`{"operations":[{"op":"schedule","queue":"later","timerKey":"k","delayMs":1,"txn":%q,"payload":"MQ=="}]}`, m.TransactionID))
+	ask(http.StatusOK, "GET", "/api/v1/pop/queue/later?wait=true&timeout=20000&autoAck=true", key, "")
 	ask(http.StatusUnauthorized, "GET", "/api/v1/resources/queues", "nobody", "")
 }
 
@@ -178,17 +203,18 @@ var (
 func observed(t *testing.T) *observation {
 	t.Helper()
 	once.Do(func() {
-		c := newCell(t)
+		c := newFleet(t, 1, 1)
+		c.work(t)
 		o := &observation{families: families{}, serves: map[string]bool{}}
 		for port, addr := range map[string]string{
-			"broker http": c.brokers[0].addr, "broker ops": c.brokers[0].ops, "gateway http": c.gateway.addr, "gateway ops": c.gateway.ops,
+			"broker http": c.brokers[0].addr, "broker ops": c.brokers[0].ops, "gateway http": c.gateways[0].addr, "gateway ops": c.gateways[0].ops,
 		} {
 			for _, path := range probed {
 				status, _ := get("http://" + addr + path)
 				o.serves[port+" "+path] = status == http.StatusOK
 			}
 		}
-		for _, p := range []part{c.brokers[0], c.brokers[1], c.gateway} {
+		for _, p := range append(c.brokers, c.gateways...) {
 			status, text := get("http://" + p.ops + "/metrics")
 			if status != http.StatusOK {
 				t.Fatalf("/metrics: status %d", status)

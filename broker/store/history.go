@@ -296,17 +296,22 @@ func (s *Store) ProcessHistory(ctx context.Context, span Span) (all []ProcessPoi
 type Totals struct {
 	Activity
 	DBErrors int64
+	// RetentionOverdue is how long ago a broker should have checked for expired messages; 0 while retention is on schedule.
+	RetentionOverdue time.Duration
 }
+
+var retentionOverdue = statement(`SELECT greatest(clock_timestamp() - min(l.next_due_at), interval '0')
+FROM queen.maintenance_leases l WHERE l.task = 'retention'`)
 
 var cellTotals = statement(`SELECT t.push_requests, t.push_messages, t.pop_requests, t.pop_messages, t.pop_empty, t.ack_requests,
     t.ack_success, t.ack_failed, t.dead_letters, t.transactions, 0::bigint, 0::bigint, t.db_errors
 FROM queen.cell_totals t`)
 
-// CellTotals reads the totals of the cell: one row.
+// CellTotals reads the totals of the cell.
 func (s *Store) CellTotals(ctx context.Context) (t Totals, err error) {
 	err = s.queryRow(ctx, "read cell totals", cellTotals).Scan(append(t.fields(), &t.DBErrors)...)
-	if errors.Is(err, pgx.ErrNoRows) {
-		err = nil
+	if err == nil || errors.Is(err, pgx.ErrNoRows) {
+		err = s.queryRow(ctx, "read retention schedule", retentionOverdue).Scan(&t.RetentionOverdue)
 	}
 	return t, pg.Error("cell totals", err)
 }

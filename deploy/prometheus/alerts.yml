@@ -237,11 +237,11 @@ groups:
           description: 'Turn maintenance off if it is no longer needed.'
           runbook: docs/operations/runbook.md#queengatemaintenanceforgotten
       - alert: QueengateMeshIncomplete
-        expr: 'queengate_mesh_peers < scalar(count(up{job="queengate-broker"} == 1)) - 1'
+        expr: 'queengate_mesh_peers * on (instance) group_left (cell) queengate_broker_info < on (cell) group_left () count by (cell) (queengate_broker_info) - 1'
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: 'Broker {{ $labels.instance }} sends hints to {{ $value }} of the others.'
+          summary: 'Broker {{ $labels.instance }} reaches only {{ $value }} of the other brokers of cell {{ $labels.cell }}.'
           description: 'Polls wake up to a second late. Check mesh.peers, mesh.secret and the network.'
           runbook: docs/operations/runbook.md#queengatemeshincomplete
       - alert: QueengateMeshUnauthenticated
@@ -297,26 +297,49 @@ groups:
           description: 'Expired messages stay and tables grow. The broker log has the cause.'
           runbook: docs/operations/runbook.md#queengatejanitorerrors
       - alert: QueengateJanitorIdle
-        expr: 'sum(increase(queengate_janitor_runs_total{task="retention"}[30m])) == 0'
+        expr: 'max by (cell) (queengate_janitor_retention_overdue_seconds * on (instance) group_left (cell) queengate_broker_info) > 1800'
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: 'No broker does retention.'
+          summary: 'No broker of cell {{ $labels.cell }} runs retention.'
           description: 'queen.maintenance_leases shows who holds the task and whether somebody has switched it off.'
           runbook: docs/operations/runbook.md#queengatejanitoridle
+      - alert: QueengateDecryptionFails
+        expr: 'increase(queengate_broker_unopened_total[15m]) > 0'
+        labels: {severity: critical}
+        annotations:
+          summary: 'Broker {{ $labels.instance }} cannot decrypt payloads: {{ $labels.reason }}.'
+          description: 'The affected partitions deliver nothing more. Restore the missing key, or look for damaged data.'
+          runbook: docs/operations/runbook.md#queengatedecryptionfails
+      - alert: QueengateTimersLate
+        expr: 'histogram_quantile(0.99, sum by (instance, le) (rate(queengate_broker_timer_lateness_seconds_bucket[5m]))) > 10'
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: 'Timers fire {{ $value | humanizeDuration }} or more late on {{ $labels.instance }}.'
+          description: 'More timers are due than the database can store, or it is slow.'
+          runbook: docs/operations/runbook.md#queengatetimerslate
+      - alert: QueengateTimersPostponed
+        expr: 'rate(queengate_broker_timer_postponements_total[5m]) > 0.2'
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} keeps postponing due timers.'
+          description: 'Their partition is locked, or the broker lacks an encryption key.'
+          runbook: docs/operations/runbook.md#queengatetimerspostponed
       - alert: QueengateDeadLetters
-        expr: 'max(increase(queen_cluster_dlq_total[15m])) > 100'
+        expr: 'max by (cell) (increase(queen_cluster_dlq_total[15m]) * on (instance) group_left (cell) queengate_broker_info) > 100'
         labels: {severity: info}
         annotations:
-          summary: '{{ $value }} messages became dead letters in a quarter of an hour.'
+          summary: '{{ $value }} messages of cell {{ $labels.cell }} became dead letters in a quarter of an hour.'
           description: 'A consumer keeps failing. Tenants see the errors in /api/v1/dlq.'
           runbook: docs/operations/runbook.md#queengatedeadletters
       - alert: QueengateAcksFail
-        expr: 'max(rate(queen_cluster_ack_total{result="failed"}[15m])) / max(rate(queen_cluster_ack_messages_total[15m])) > 0.2'
+        expr: 'max by (cell) (rate(queen_cluster_ack_total{result="failed"}[15m]) / on (instance) rate(queen_cluster_ack_messages_total[15m]) * on (instance) group_left (cell) queengate_broker_info) > 0.2'
         for: 15m
         labels: {severity: info}
         annotations:
-          summary: '{{ $value | humanizePercentage }} of the acknowledgements say that the work failed.'
+          summary: '{{ $value | humanizePercentage }} of the acknowledgements in cell {{ $labels.cell }} report a failure.'
           description: 'Consumers are rejecting messages. The access log names the tenant.'
           runbook: docs/operations/runbook.md#queengateacksfail
       - alert: QueengateProcessorWait
