@@ -17,8 +17,10 @@ services:
     environment:
       <<: *https
       QUEENGATE_GATEWAY_HTTPS_REDIRECT: "true"
-    ports: ["80:8080", "443:8443"]
+    # !override drops 127.0.0.1:8080, which would redirect to a name that has no certificate.
+    ports: !override ["80:8080", "443:8443"]
 
-  # Stays private, and keeps serving plain HTTP on 127.0.0.1:8081.
+  # Stays private, and keeps serving plain HTTP on 127.0.0.1:8080 and :8081.
   gateway-2:
     environment: *https
+    ports: ["127.0.0.1:8080:8080"]
