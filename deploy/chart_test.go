@@ -116,8 +116,9 @@ func forms(t *testing.T, check func(t *testing.T, objects map[string]object)) {
 func TestTheChartHasItsObjects(t *testing.T) {
 	t.Parallel()
 	want := []string{
-		"Deployment cell-gateway", "Job cell-migration", "NetworkPolicy cell-broker", "NetworkPolicy cell-gateway",
-		"PodDisruptionBudget cell-broker", "PodDisruptionBudget cell-gateway", "Service cell-broker", "Service cell-gateway", "StatefulSet cell-broker",
+		"Job cell-migration", "NetworkPolicy cell-broker", "NetworkPolicy cell-gateway",
+		"PodDisruptionBudget cell-broker", "PodDisruptionBudget cell-gateway", "Service cell-broker", "Service cell-gateway",
+		"StatefulSet cell-broker", "StatefulSet cell-gateway",
 	}
 	if got := slices.Sorted(maps.Keys(rendered(t, ""))); !slices.Equal(got, want) {
 		t.Errorf("got %v, want %v", got, want)
@@ -282,7 +283,7 @@ func TestSelectorsFindTheirPods(t *testing.T) {
 			}
 			return matches
 		}
-		want := map[string]string{"broker": "StatefulSet cell-broker", "gateway": "Deployment cell-gateway"}
+		want := map[string]string{"broker": "StatefulSet cell-broker", "gateway": "StatefulSet cell-gateway"}
 		for name, o := range objects {
 			_, component, _ := strings.Cut(nameOf(o), "-")
 			selector := at[map[string]any](o, "spec", "selector", "matchLabels")
@@ -306,7 +307,7 @@ func TestSelectorsFindTheirPods(t *testing.T) {
 func checkPolicies(t *testing.T, objects map[string]object, found func(string, map[string]any) []string) {
 	t.Helper()
 	for name, want := range map[string]map[string]string{
-		"NetworkPolicy cell-broker":  {"http": "Deployment cell-gateway,StatefulSet cell-broker", "mesh": "StatefulSet cell-broker", "ops": "monitoring"},
+		"NetworkPolicy cell-broker":  {"http": "StatefulSet cell-gateway,StatefulSet cell-broker", "mesh": "StatefulSet cell-broker", "ops": "monitoring"},
 		"NetworkPolicy cell-gateway": {"http": "", "ops": "monitoring"},
 	} {
 		got := map[string]string{}

@@ -1,11 +1,13 @@
 package deploy
 
 import (
+	"encoding/json"
 	"maps"
 	"net/http"
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -23,7 +25,7 @@ func (p pod) env() map[string]string {
 
 func chartGateway(t *testing.T, values string) pod {
 	t.Helper()
-	return workloads(t, rendered(t, values))["Deployment cell-gateway"]
+	return workloads(t, rendered(t, values))["StatefulSet cell-gateway"]
 }
 
 func TestChartEnforcesAPlanOnceOrWarns(t *testing.T) {
@@ -39,7 +41,7 @@ func TestChartEnforcesAPlanOnceOrWarns(t *testing.T) {
 		"gateway: {env: {QUEENGATE_REDIS_URL: 'redis://r', QUEENGATE_QUOTA_FLEET_SIZE: 9}}": {2, "9", false},
 		"gateway: {replicas: 3}": {3, "3", true},
 	} {
-		replicas := at[int](rendered(t, values)["Deployment cell-gateway"], "spec", "replicas")
+		replicas := at[int](rendered(t, values)["StatefulSet cell-gateway"], "spec", "replicas")
 		fleetSize := chartGateway(t, values).env()["QUEENGATE_QUOTA_FLEET_SIZE"]
 		warns := strings.Contains(renderNotes(t, values), "WARNING")
 		if replicas != want.replicas || fleetSize != want.fleetSize || warns != want.warns {
@@ -57,6 +59,61 @@ func TestChartWritesNumbersAsDigits(t *testing.T) {
 				t.Errorf("%s: %s = %q, want %s", name, variable, got, want)
 			}
 		}
+	}
+}
+
+func TestEnvValuesOverrideEveryVariableOfTheChart(t *testing.T) {
+	t.Parallel()
+	for name, p := range workloads(t, rendered(t, everything)) {
+		own := map[string]any{}
+		for variable := range p.env() {
+			own[variable] = 0 // a merge must not take it for "unset"
+		}
+		component := strings.TrimPrefix(strings.Fields(name)[1], "cell-")
+		values, err := json.Marshal(map[string]any{component: map[string]any{"env": own}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		got := workloads(t, rendered(t, everything+"\n---\n"+string(values)))[name].Spec.Containers[0].Env
+		if len(got) != len(own) || slices.ContainsFunc(got, func(v struct{ Name, Value string }) bool { return v.Value != "0" }) {
+			t.Errorf("%s: got %v, want each of %d variables once, with the value 0", name, got, len(own))
+		}
+	}
+}
+
+func TestGatewaysKeepUnsavedUsageUnlessToldOtherwise(t *testing.T) {
+	t.Parallel()
+	claims := at[[]any](rendered(t, "")["StatefulSet cell-gateway"], "spec", "volumeClaimTemplates")
+	if len(claims) != 1 || at[string](claims[0], "metadata", "name") != "data" {
+		t.Errorf("got the claims %v, want one for the data folder", claims)
+	}
+	objects := rendered(t, "gateway: {persistence: {enabled: false}}")
+	p, ok := workloads(t, objects)["Deployment cell-gateway"]
+	if !ok || objects["StatefulSet cell-gateway"] != nil {
+		t.Fatalf("got %v, want a Deployment", slices.Collect(maps.Keys(objects)))
+	}
+	checkMounts(t, "gateway", objects["Deployment cell-gateway"], p, p.env())
+}
+
+func TestAFurtherCellHasOnlyBrokers(t *testing.T) {
+	t.Parallel()
+	const values = "{cell: b, gateway: {replicas: 0}, podMonitor: {enabled: true}}"
+	objects := rendered(t, values)
+	for name := range objects {
+		if strings.Contains(name, "gateway") {
+			t.Errorf("it has %s", name)
+		}
+	}
+	if args := workloads(t, objects)["Job cell-migration"].Spec.Containers[0].Args; !slices.Equal(args, []string{"migrate", "--set=broker"}) {
+		t.Errorf("the migration runs %v", args)
+	}
+	peers := at[[]any](at[[]any](objects["NetworkPolicy cell-broker"], "spec", "ingress")[0], "from")
+	want := map[string]any{"app.kubernetes.io/name": "queengate", "app.kubernetes.io/component": "gateway"}
+	if got := at[map[string]any](peers[0], "podSelector", "matchLabels"); !maps.Equal(got, want) {
+		t.Errorf("brokers admit %v, want the gateways of any release", got)
+	}
+	if notes := renderNotes(t, values); !strings.Contains(notes, "queenctl cells create b --brokers http://cell-broker-0.") {
+		t.Errorf("the notes do not register the cell:\n%s", notes)
 	}
 }
 

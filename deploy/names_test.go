@@ -34,7 +34,7 @@ func TestEveryKeyOfTheSettingsFileIsOneOfTheProgram(t *testing.T) {
 	for _, m := range regexp.MustCompile("(?m)^\\| `([a-z_.]+)` \\|").FindAllStringSubmatch(read(t, "../docs/reference/config.md"), -1) {
 		keys[m[1]] = true
 	}
-	key := regexp.MustCompile(`\b(?:gateway|broker|mesh|postgres|redis|tls|log)\.[a-z][a-z_]*[a-z]\b`)
+	key := regexp.MustCompile(`\b(?:secrets\.)?(?:gateway|broker|mesh|postgres|redis|tls|log)\.[a-z][a-z_]*[a-z]\b`)
 	endings := []string{".yaml", ".yml", ".json", ".md", ".sh", ".dsn", ".secret", ".password", ".pub", ".key", ".url", ".env", ".crt", ".tpl", ".conf"}
 	for path, text := range files(t) {
 		for _, k := range key.FindAllString(text, -1) {

@@ -163,6 +163,8 @@ func helmFunctions(root *template.Template) template.FuncMap {
 			merge(into, from)
 			return into
 		},
+		// As in helm template, there is no cluster. test/deploy has one.
+		"lookup":  func(_, _, _, _ string) map[string]any { return nil },
 		"kindIs":  func(kind string, v any) bool { return reflect.ValueOf(v).Kind().String() == kind },
 		"trim":    strings.TrimSpace,
 		"nindent": func(n int, s string) string { return "\n" + indent(n, s) },

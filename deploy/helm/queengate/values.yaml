@@ -42,11 +42,12 @@ acme:
 # The DNS suffix of the Kubernetes cluster.
 clusterDomain: cluster.local
 
+# The name of this release's cell. Each cell needs its own, and its own database.
 cell: local
 
 broker:
   replicas: 3
-  # For what the values below do not cover: variables of docs/reference/config.md, as {name: value}.
+  # Variables of docs/reference/config.md, as {name: value}. They override those that the chart sets.
   env: {}
   resources:
     requests: {cpu: "1", memory: 1Gi}
@@ -69,8 +70,14 @@ broker:
   podAnnotations: {}
 
 gateway:
-  # A number, or auto: 2 with Redis and 1 without, since each gateway would then admit a whole plan.
+  # A number, or auto: 2 with Redis and 1 without, since each gateway would then admit a whole plan. 0 installs a further cell.
   replicas: auto
+  # A volume for each gateway. It holds usage that is not yet in the control database, up to 1 GiB. Without volumes the gateways
+  # are a Deployment, and a lost pod loses that usage.
+  persistence:
+    enabled: true
+    size: 2Gi
+    storageClass: ""
   env: {}
   resources:
     requests: {cpu: "1", memory: 512Mi}
@@ -103,11 +110,13 @@ migration:
     requests: {cpu: 100m, memory: 128Mi}
     limits: {memory: 256Mi}
 
-# Who may reach what: gateways and brokers of the release the brokers, brokers the mesh, monitoring the operators' ports.
+# Opens brokers only to gateways and to each other, and the operators' ports only to monitoring.
 networkPolicy:
   enabled: true
   # Peers that may reach the gateways' client ports; empty means everybody.
   clients: []
+  # Further peers that may reach the brokers. The release's gateways always may; if it has none, all gateways of the namespace.
+  gateways: []
   # Peers that may reach the operators' ports, which have no credentials; empty means nobody.
   monitoring:
     - namespaceSelector:

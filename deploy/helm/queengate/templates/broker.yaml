@@ -72,34 +72,7 @@ spec:
           securityContext:
             {{- include "queengate.containerSecurity" . | nindent 12 }}
           env:
-            {{- if .Values.secrets.postgresCA.name }}
-            - {name: PGSSLROOTCERT, value: /etc/queengate/postgres-ca/ca.crt}
-            {{- end }}
-            - {name: GOMEMLIMIT, value: {{ $v.goMemLimit | quote }}}
-            - {name: QUEENGATE_LOG_LEVEL, value: {{ .Values.logLevel }}}
-            - {name: QUEENGATE_POSTGRES_DSN_FILE, value: /etc/queengate/postgres/dsn}
-            - {name: QUEENGATE_POSTGRES_BROKER_POOL, value: {{ $v.postgresPool | quote }}}
-            - {name: QUEENGATE_BROKER_ADDR, value: ":6632"}
-            - {name: QUEENGATE_BROKER_CELL, value: {{ .Values.cell | quote }}}
-            - name: QUEENGATE_BROKER_CELL_KEYS
-              value: {{ range $i, $key := .Values.secrets.cellPublicKeys.keys }}{{ if $i }},{{ end }}/etc/queengate/cell/{{ $key }}{{ end }}
-            # The process keeps readiness red by itself, so no preStop hook has to sleep, and the image has no shell.
-            - {name: QUEENGATE_BROKER_DRAIN_DELAY, value: {{ $v.drainDelaySeconds }}s}
-            - {name: QUEENGATE_BROKER_DRAIN_TIME, value: {{ $v.drainTimeSeconds }}s}
-            - {name: QUEENGATE_BROKER_SPOOL_DIR, value: /var/lib/queengate/spool}
-            - {name: QUEENGATE_BROKER_SPOOL_MAX_BYTES, value: {{ int64 $v.spool.maxBytes | quote }}}
-            - {name: QUEENGATE_MESH_ADDR, value: ":6633"}
-            # One name that stands for all of them, this one too.
-            - {name: QUEENGATE_MESH_PEERS, value: {{ $name }}-broker}
-            - {name: QUEENGATE_MESH_SECRET_FILE, value: /etc/queengate/mesh/secret}
-            {{- if $encryption.name }}
-            - {name: QUEENGATE_BROKER_ENCRYPTION_KEY_FILE, value: /etc/queengate/encryption/key}
-            {{- if $encryption.readKeys }}
-            - {name: QUEENGATE_BROKER_ENCRYPTION_READ_KEYS_FILE, value: /etc/queengate/encryption/read-keys}
-            {{- end }}
-            {{- end }}
-            - {name: QUEENGATE_OPS, value: ":9090"}
-            {{- include "queengate.env" $v.env | trim | nindent 12 }}
+            {{- include "queengate.env" (list (include "queengate.brokerDefaults" .) $v.env) | trim | nindent 12 }}
           ports:
             - {name: http, containerPort: 6632}
             - {name: mesh, containerPort: 6633}
@@ -162,15 +135,7 @@ spec:
               {{- end }}
         {{- end }}
   volumeClaimTemplates:
-    - metadata:
-        name: spool
-      spec:
-        accessModes: [ReadWriteOnce]
-        {{- with $v.spool.storageClass }}
-        storageClassName: {{ quote . }}
-        {{- end }}
-        resources:
-          requests: {storage: {{ $v.spool.size }}}
+    {{- include "queengate.claimTemplate" (dict "root" . "set" (printf "%s-broker" $name) "name" "spool" "volume" $v.spool) | nindent 4 }}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget

@@ -1,6 +1,8 @@
+{{- if ne (include "queengate.gatewayReplicas" .) "0" -}}
 {{- $name := include "queengate.name" . -}}
 {{- $gateway := dict "root" . "component" "gateway" -}}
 {{- $v := .Values.gateway -}}
+{{- $volume := include "queengate.gatewayVolume" . | fromYaml -}}
 {{- $https := or .Values.secrets.tls.name .Values.acme.email -}}
 {{- $control := .Values.secrets.control -}}
 {{- if not $control.name -}}
@@ -28,6 +30,7 @@ spec:
     {{- if $https }}
     - {name: https, port: 443, targetPort: https}
     {{- end }}
+{{- with include "queengate.outgoingGateways" . }}
 ---
 apiVersion: apps/v1
 kind: Deployment
@@ -36,9 +39,27 @@ metadata:
   labels:
     {{- include "queengate.labels" $gateway | nindent 4 }}
 spec:
+  {{- nindent 2 . }}
+{{- end }}
+---
+apiVersion: apps/v1
+kind: {{ if $volume.enabled }}StatefulSet{{ else }}Deployment{{ end }}
+metadata:
+  name: {{ $name }}-gateway
+  labels:
+    {{- include "queengate.labels" $gateway | nindent 4 }}
+spec:
   replicas: {{ include "queengate.gatewayReplicas" . }}
+  {{- if $volume.enabled }}
+  serviceName: {{ $name }}-gateway
+  podManagementPolicy: Parallel
+  updateStrategy: {type: RollingUpdate}
+  volumeClaimTemplates:
+    {{- include "queengate.claimTemplate" (dict "root" . "set" (printf "%s-gateway" $name) "name" "data" "volume" $volume) | nindent 4 }}
+  {{- else }}
   strategy:
     rollingUpdate: {maxSurge: 1, maxUnavailable: 0}
+  {{- end }}
   selector:
     matchLabels:
       {{- include "queengate.selector" $gateway | nindent 6 }}
@@ -79,33 +100,7 @@ spec:
           securityContext:
             {{- include "queengate.containerSecurity" . | nindent 12 }}
           env:
-            {{- if .Values.secrets.postgresCA.name }}
-            - {name: PGSSLROOTCERT, value: /etc/queengate/postgres-ca/ca.crt}
-            {{- end }}
-            - {name: GOMEMLIMIT, value: {{ $v.goMemLimit | quote }}}
-            - {name: QUEENGATE_LOG_LEVEL, value: {{ .Values.logLevel }}}
-            - {name: QUEENGATE_POSTGRES_CONTROL_DSN_FILE, value: /etc/queengate/control/dsn}
-            - {name: QUEENGATE_POSTGRES_CONTROL_POOL, value: {{ $v.postgresPool | quote }}}
-            - {name: QUEENGATE_GATEWAY_CELL_KEY_FILE, value: /etc/queengate/cell/key}
-            - {name: QUEENGATE_DATA, value: /var/lib/queengate/gateway}
-            {{- with $v.domains }}
-            - {name: QUEENGATE_GATEWAY_DOMAINS, value: {{ join "," . | quote }}}
-            {{- end }}
-            - {name: QUEENGATE_GATEWAY_DRAIN_DELAY, value: {{ $v.drainDelaySeconds }}s}
-            - {name: QUEENGATE_GATEWAY_DRAIN_TIME, value: {{ $v.drainTimeSeconds }}s}
-            - {name: QUEENGATE_HTTP, value: ":8080"}
-            {{- if $https }}
-            - {name: QUEENGATE_HTTPS, value: ":8443"}
-            {{- end }}
-            {{- if .Values.secrets.tls.name }}
-            - {name: QUEENGATE_TLS_CERT, value: /etc/queengate/tls/tls.crt}
-            - {name: QUEENGATE_TLS_KEY, value: /etc/queengate/tls/tls.key}
-            {{- end }}
-            {{- if .Values.secrets.redis.name }}
-            - {name: QUEENGATE_REDIS_URL_FILE, value: /etc/queengate/redis/url}
-            {{- end }}
-            - {name: QUEENGATE_OPS, value: ":9090"}
-            {{- include "queengate.env" (mergeOverwrite (include "queengate.gatewayDefaults" . | fromYaml) $v.env) | trim | nindent 12 }}
+            {{- include "queengate.env" (list (include "queengate.gatewayDefaults" .) $v.env) | trim | nindent 12 }}
           ports:
             - {name: http, containerPort: 8080}
             {{- if $https }}
@@ -157,9 +152,10 @@ spec:
           secret:
             secretName: {{ quote .Values.secrets.gateway.name }}
         {{- end }}
-        # What a container that starts again in its pod goes on with while the control database is away.
+        {{- if not $volume.enabled }}
         - name: data
           emptyDir: {}
+        {{- end }}
         - name: control
           secret:
             secretName: {{ quote $control.name }}
@@ -192,3 +188,4 @@ spec:
   selector:
     matchLabels:
       {{- include "queengate.selector" $gateway | nindent 6 }}
+{{- end }}

@@ -33,18 +33,15 @@ spec:
         - name: migrate
           image: {{ include "queengate.image" . }}
           imagePullPolicy: {{ .Values.image.pullPolicy }}
+          {{- if or $control.name (ne (include "queengate.gatewayReplicas" .) "0") }}
           args: [migrate]
+          {{- else }}
+          args: [migrate, --set=broker] # the control database belongs to the release with the gateways
+          {{- end }}
           securityContext:
             {{- include "queengate.containerSecurity" . | nindent 12 }}
           env:
-            {{- if .Values.secrets.postgresCA.name }}
-            - {name: PGSSLROOTCERT, value: /etc/queengate/postgres-ca/ca.crt}
-            {{- end }}
-            - {name: QUEENGATE_POSTGRES_DSN_FILE, value: /etc/queengate/postgres/dsn}
-            {{- if $control.name }}
-            - {name: QUEENGATE_POSTGRES_CONTROL_DSN_FILE, value: /etc/queengate/control/dsn}
-            {{- end }}
-            {{- include "queengate.env" .Values.migration.env | trim | nindent 12 }}
+            {{- include "queengate.env" (list (include "queengate.migrationDefaults" .) .Values.migration.env) | trim | nindent 12 }}
           resources:
             {{- toYaml .Values.migration.resources | nindent 12 }}
           volumeMounts:

@@ -2,6 +2,7 @@
 {{- $name := include "queengate.name" . -}}
 {{- $broker := dict "root" . "component" "broker" -}}
 {{- $gateway := dict "root" . "component" "gateway" -}}
+{{- $hasGateways := ne (include "queengate.gatewayReplicas" .) "0" -}}
 # The probes of a node are let through by every implementation, whatever stands here.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
@@ -18,7 +19,15 @@ spec:
     - from:
         - podSelector:
             matchLabels:
+              {{- if $hasGateways }}
               {{- include "queengate.selector" $gateway | nindent 14 }}
+              {{- else }}
+              app.kubernetes.io/name: queengate
+              app.kubernetes.io/component: gateway
+              {{- end }}
+        {{- with .Values.networkPolicy.gateways }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
         - podSelector: # brokers forward to the owner of an ephemeral queue
             matchLabels:
               {{- include "queengate.selector" $broker | nindent 14 }}
@@ -36,6 +45,7 @@ spec:
       ports:
         - {port: ops, protocol: TCP}
     {{- end }}
+{{- if $hasGateways }}
 ---
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
@@ -64,4 +74,5 @@ spec:
       ports:
         - {port: ops, protocol: TCP}
     {{- end }}
+{{- end }}
 {{- end }}

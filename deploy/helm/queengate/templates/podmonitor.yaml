@@ -2,6 +2,7 @@
 {{- $root := . -}}
 # Pods and not services: the operators' port has no credentials and belongs to no service of the gateways.
 {{- range $component := list "broker" "gateway" }}
+{{- if or (eq $component "broker") (ne (include "queengate.gatewayReplicas" $root) "0") }}
 {{- $labels := dict "root" $root "component" $component }}
 ---
 apiVersion: monitoring.coreos.com/v1
@@ -24,5 +25,6 @@ spec:
       # The names that the dashboards and alerts of deploy/ know.
       relabelings:
         - {targetLabel: job, replacement: queengate-{{ $component }}}
+{{- end }}
 {{- end }}
 {{- end }}
