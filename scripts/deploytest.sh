@@ -9,7 +9,7 @@ previous=528cc83
 fail() { echo "$1" >&2 && exit 1; }
 [ "$(id -u)" = 0 ] && grep -qx VERSION_CODENAME=bookworm /etc/os-release || fail "The deployment tests need root on Debian 12."
 command -v micromamba >/dev/null || fail "The deployment tests need micromamba, to install Helm, Kubernetes, Compose and PostgreSQL 17 from conda-forge."
-scripts/need.sh nspawn
+scripts/need.sh nspawn jq
 mkdir -p "$cache"
 
 # cached NAME COMMAND... runs the command with a new folder as its last argument, unless an earlier run completed it.
@@ -24,9 +24,11 @@ cached() {
 debian() {
 	apt-get update -qq
 	# shellcheck disable=SC2016 # apt expands it
-	debootstrap --variant=minbase --include=systemd,dbus,ca-certificates bookworm "$1" \
+	debootstrap --variant=minbase --include=systemd-sysv,dbus,ca-certificates bookworm "$1" \
 		"$(apt-get indextargets --format '$(REPO_URI)' 'Label: Debian' 'Codename: bookworm' | sed -n 1p)" >/dev/null
 	echo 'deb [trusted=yes] file:/opt/test/mirror ./' >"$1/etc/apt/sources.list"
+	echo force-unsafe-io >"$1/etc/dpkg/dpkg.cfg.d/test"
+	rm "$1"/var/cache/apt/archives/*.deb
 }
 
 # The test machines have no network, so apt finds the manual's packages in a folder.

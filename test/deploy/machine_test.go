@@ -31,17 +31,19 @@ func boot(t *testing.T) *machine {
 	if cache == "" {
 		t.Fatal("run make test/deploy")
 	}
-	root, err := os.MkdirTemp(cache, "machine-")
+	root, err := os.MkdirTemp(cache, "queengate-test-")
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { os.RemoveAll(root) })
+	t.Cleanup(func() {
+		os.RemoveAll(root)
+		exec.Command("find", "/sys/fs/cgroup", "-depth", "-type", "d", "-path", "*/"+filepath.Base(root)+"*", "-delete").Run()
+	})
 	onHost(t, `cp -a --reflink=auto $CACHE/debian/. $ROOT
 		cp dist/queengate_*_$(dpkg --print-architecture).deb $ROOT/root/
-		cp test/deploy/testdata/*.sh $ROOT/opt/`, "CACHE="+cache, "ROOT="+root)
+		cp test/deploy/testdata/{checks,pebble}.sh $ROOT/opt/`, "CACHE="+cache, "ROOT="+root)
 
-	nspawn := exec.Command("systemd-nspawn", "--quiet", "--boot", "--private-network", "--register=no", "--keep-unit", "--console=pipe",
-		"--link-journal=no", "--directory="+root, "--bind-ro="+cache+":/opt/test", "--bind-ro="+cache+"/postgresql-17")
+	nspawn := exec.Command("bash", "testdata/nspawn.sh", root, "--bind-ro="+cache+":/opt/test", "--bind-ro="+cache+"/postgresql-17")
 	var console bytes.Buffer
 	nspawn.Stdout, nspawn.Stderr, nspawn.SysProcAttr = &console, &console, &syscall.SysProcAttr{Pdeathsig: syscall.SIGTERM}
 	if err := nspawn.Start(); err != nil {
@@ -50,7 +52,7 @@ func boot(t *testing.T) *machine {
 	m := &machine{root: root}
 	t.Cleanup(func() {
 		if t.Failed() && m.init != "" {
-			journal, _ := m.command("journalctl", "--no-pager", "-n", "80", "-o", "cat").CombinedOutput()
+			journal, _ := m.command("journalctl", "--no-pager", "-n", "40", "-o", "cat").CombinedOutput()
 			t.Logf("journal:\n%s", journal)
 		}
 		nspawn.Process.Signal(syscall.SIGTERM)

@@ -71,7 +71,7 @@ func runScript(t *testing.T, shell *exec.Cmd, script string) string {
 	shell.Args = append(shell.Args, "-c", prelude+script)
 	out, err := shell.CombinedOutput()
 	if err != nil {
-		t.Fatalf("%v\n--- script\n%s\n--- output\n%s", err, script, out)
+		t.Fatalf("%v\n--- script\n%s\n--- output\n%s", err, script, out[max(0, len(out)-4000):])
 	}
 	rest := string(out)
 	for _, want := range expectedOutput.FindAllStringSubmatch(script, -1) {
