@@ -158,6 +158,10 @@ func (g *Gateway) admit(ex *exchange, ask *quota.Ask) (*quota.Admission, quota.R
 		}
 	}
 	a, report, e := g.gate.Admit(ex.cluster, ask, time.Now())
+	if ex.hold > 0 && e != nil && e.Limit != nil && e.Limit.Name == plans.LimitParked {
+		ex.hold, ask.Wait = 0, false // a fetch without a slot returns what there is
+		a, report, e = g.gate.Admit(ex.cluster, ask, time.Now())
+	}
 	if counts && e != nil && e.Limit != nil && (e.Limit.Name == plans.LimitQueues || e.Limit.Name == plans.LimitPartitions) &&
 		e.Limit.Limit > 0 && g.gate.Recount(ctx, ex.cluster) {
 		a, report, e = g.gate.Admit(ex.cluster, ask, time.Now())
@@ -219,9 +223,9 @@ func measure(ex *exchange, body []byte) (quota.Ask, *wire.Error) {
 			ex.aimAtQueue(r.Entries[0].Queue)
 		}
 		if r.Waits() {
-			ex.hold = r.MaxWait
+			ex.hold, ask.Wait, ask.Deadline = r.MaxWait, true, ex.start.Add(r.MaxWait)
 		}
-		ask.Cost = wire.CostDelivery // what it reads is debited like what a pop delivers; it takes no slot
+		ask.Cost = wire.CostDelivery // what it reads is debited like what a pop delivers
 	case wire.OpPop, wire.OpPopPartition, wire.OpPopDiscover, wire.OpEphemeralPop:
 		ask.Transient = ex.route.Op == wire.OpEphemeralPop
 		if ex.pop.Wait {

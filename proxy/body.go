@@ -184,7 +184,8 @@ func overloaded(detail string) *wire.Error {
 var errBodyBudget = overloaded("the gateway's memory for request bodies is used up")
 
 // readBody reads the body of an accepted head, under the byte caps, the shared budget and the pace. Its faults leave
-// the rest unread and close the connection. The caller releases the buffer, which is nil for a request without a body.
+// the rest unread and close the connection. The caller inflates and releases the buffer, which is nil for a
+// request without a body.
 func (g *Gateway) readBody(ctx *fasthttp.RequestCtx, c *clientConn) (*bodyBuffer, *wire.Error) {
 	ex := &c.ex
 	stream := ctx.RequestBodyStream()
@@ -223,9 +224,6 @@ func (g *Gateway) readBody(ctx *fasthttp.RequestCtx, c *clientConn) (*bodyBuffer
 				return fail(malformed("trailers are not accepted"))
 			}
 			ex.bytesIn = len(buf.b)
-			if ex.head.gzip {
-				return g.inflate(ex, buf, limit)
-			}
 			return buf, nil
 		case httpkit.FramingError(ctx.Conn()) != nil:
 			return fail(httpkit.FramingError(ctx.Conn()))

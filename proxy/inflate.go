@@ -13,8 +13,10 @@ import (
 var gzipReaders = sync.Pool{New: func() any { return new(gzip.Reader) }}
 
 // inflate decompresses a gzip body under the size limit and memory budget of a plain one, and releases compressed.
-func (g *Gateway) inflate(ex *exchange, compressed *bodyBuffer, limit bodyLimit) (*bodyBuffer, *wire.Error) {
+// The request is billed for the inflated size.
+func (g *Gateway) inflate(ex *exchange, compressed *bodyBuffer) (*bodyBuffer, *wire.Error) {
 	defer compressed.release()
+	limit := g.bodyLimit(ex.route, ex.cluster)
 	buf := newBodyBuffer(g.budget, ex.load, smallestBody)
 	if buf == nil {
 		return nil, errBodyBudget
@@ -39,5 +41,6 @@ func (g *Gateway) inflate(ex *exchange, compressed *bodyBuffer, limit bodyLimit)
 		buf.release()
 		return nil, wire.Errorf(wire.InvalidRequest, "the request body is not valid gzip: %v", err)
 	}
+	ex.bytesIn = max(ex.bytesIn, len(buf.b))
 	return buf, nil
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/queengate/queengate/internal/demand"
+	"github.com/queengate/queengate/internal/fair"
 )
 
 // clusterLoad is what a cluster occupies of this gateway right now. Safe for concurrent use.
@@ -30,8 +31,9 @@ func (l *clusterLoad) touch(now time.Time) {
 
 // loads finds the clusterLoad of a cluster. Safe for concurrent use.
 type loads struct {
-	demand *demand.Recorder // nil: demand is not recorded
-	cells  *cellLoads
+	demand    *demand.Recorder // nil: demand is not recorded
+	cells     *cellLoads
+	bodyTurns *fair.Scheduler[uuid.UUID]
 
 	// mu guards byID.
 	mu   sync.RWMutex
@@ -39,7 +41,7 @@ type loads struct {
 }
 
 func newLoads(c *Config, book Book) *loads {
-	return &loads{cells: newCellLoads(c, book), byID: map[uuid.UUID]*clusterLoad{}}
+	return &loads{cells: newCellLoads(c, book), bodyTurns: newBodyTurns(book), byID: map[uuid.UUID]*clusterLoad{}}
 }
 
 func (ls *loads) of(id uuid.UUID) *clusterLoad {

@@ -69,6 +69,9 @@ func (g *Gateway) mountServesHost(m *Mount, host []byte) bool {
 func (g *Gateway) serveMount(ctx *fasthttp.RequestCtx, c *clientConn) {
 	ex := &c.ex
 	body, e := g.readBody(ctx, c)
+	if body != nil && ex.head.gzip {
+		body, e = g.inflate(ex, body)
+	}
 	if e != nil {
 		g.refuse(ctx, c, e)
 		return

@@ -123,22 +123,12 @@ func (g *Gateway) serve(ctx *fasthttp.RequestCtx, c *clientConn) {
 		ex.local(g, ctx, c)
 		return
 	}
-	body, e := g.readBody(ctx, c)
-	if e != nil {
-		g.gate.BodyRefused(ex.cluster, time.Now())
-		g.refuse(ctx, c, e)
-		return
-	}
+	body, ask, e := g.readAndMeasure(ctx, c)
 	defer body.release()
 	var text []byte
-	if body != nil {
+	if body != nil && usesBody(ex.route.Op) {
 		text = body.b
-	}
-	ask, e := measure(ex, text)
-	if usesBody(ex.route.Op) {
 		ask.BodyBytes = int64(len(text))
-	} else {
-		text = nil
 	}
 	if e == nil {
 		e = g.allowBody(ex)
@@ -148,13 +138,18 @@ func (g *Gateway) serve(ctx *fasthttp.RequestCtx, c *clientConn) {
 		g.refuse(ctx, c, e)
 		return
 	}
+	held := ex.hold > 0
 	if !g.throttle(ctx, c, &ask, text) {
 		return
 	}
 	// Whatever breaks from here on: the request may have had its effect.
 	defer g.settleUnknown(ex, ask.PayloadBytes)
-	if ask.Wait {
+	if ex.waits() {
 		g.poll(ctx, c, &ask)
+		return
+	}
+	if held {
+		g.forwardWaitingFetch(ctx, c, text, &ask)
 		return
 	}
 	if op := ex.route.Op; g.journal != nil && (op == wire.OpCancelRedrive || op == wire.OpRedrive && ask.Cost == wire.CostReplay) {

@@ -78,7 +78,7 @@ func (g *Gateway) throttle(ctx *fasthttp.RequestCtx, c *clientConn, ask *quota.A
 		ctx.SetConnectionClose()
 		ctx.SetStatusCode(fasthttp.StatusNoContent) // there is nobody to read it
 		g.finish(ex, httpkit.StatusClientClosed, "", "", 0)
-	case interrupted == errDraining && ask.Wait:
+	case interrupted == errDraining && ex.waits():
 		ctx.SetConnectionClose()
 		g.noContent(ctx, c, "")
 	case interrupted == errDraining:
