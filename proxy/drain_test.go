@@ -72,6 +72,19 @@ func TestADrainEndsAWaitingFetchWithWhatThereIs(t *testing.T) {
 	}
 }
 
+func TestResponsesCloseTheirConnectionDuringTheDrainDelay(t *testing.T) {
+	t.Parallel()
+	w := setup(t, options{})
+	c := w.dial()
+	for _, stopping := range []bool{false, true} {
+		w.gateway.stopping.Store(stopping)
+		c.send(w.push(aPush))
+		if r := c.read(); r.StatusCode != 201 || r.Close != stopping {
+			t.Errorf("stopping %t: got %d, close %t", stopping, r.StatusCode, r.Close)
+		}
+	}
+}
+
 func TestSpoolFalseIsNotSentToAnOlderBroker(t *testing.T) {
 	t.Parallel()
 	w := setup(t, options{}) // its broker does not announce the option

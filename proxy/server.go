@@ -99,6 +99,7 @@ func (g *Gateway) expect(ctx *fasthttp.RequestCtx) (status int) {
 func (g *Gateway) handle(ctx *fasthttp.RequestCtx) {
 	c := clientOf(ctx)
 	defer g.setBrowserHeaders(ctx, c)
+	defer g.closeWhileStopping(ctx)
 	defer g.barrier(ctx, c, nil)
 	if p, ok := httpkit.Resumed(ctx).(*poll); ok {
 		p.resume(ctx)
@@ -109,6 +110,14 @@ func (g *Gateway) handle(ctx *fasthttp.RequestCtx) {
 	}
 	g.serve(ctx, c)
 	c.ex.judged = false
+}
+
+// closeWhileStopping makes the client reconnect, so that a load balancer moves it before this gateway closes its idle
+// connections. A poll that was detached gets the header when it is resumed.
+func (g *Gateway) closeWhileStopping(ctx *fasthttp.RequestCtx) {
+	if g.stopping.Load() && !ctx.Hijacked() {
+		ctx.SetConnectionClose()
+	}
 }
 
 func (g *Gateway) serve(ctx *fasthttp.RequestCtx, c *clientConn) {
