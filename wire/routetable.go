@@ -117,6 +117,8 @@ const (
 	OpKVList
 	OpLocks
 
+	OpTenantInventory // internal: the tenants of a cell, for queengate reconcile
+
 	OpPreviewRetention
 )
 
@@ -428,6 +430,10 @@ var queueRoutes = []routeSpec{
 	{
 		Route: Route{"GET", "/metrics/prometheus", OpMetrics, ClassBlocked, CostRequest, AccessPublic, false, ByTenant, "metrics of the process"},
 		id:    "metrics", tag: "system", responses: returns("Text"),
+	},
+	{
+		Route: Route{"GET", "/internal/v1/tenants", OpTenantInventory, ClassBlocked, CostRequest, AccessInternal, false, ByTenant, "tenants that have data in the cell or were deleted from it"},
+		id:    "tenantInventory", tag: "gateways", responses: returns("TenantInventory"), query: []queryParam{{name: "after", kind: "string"}},
 	},
 	{
 		Route: Route{"POST", "/internal/v1/tenants/usage", OpTenantUsage, ClassBlocked, CostRequest, AccessInternal, false, ByTenant, "usage of tenants, for gateways"},

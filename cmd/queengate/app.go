@@ -26,6 +26,7 @@ func commands() []command {
 		{"bootstrap", "create a cell, a tenant, its cluster and its first keys", runBootstrap},
 		{"operator", "create an operator's login, or recover it", runOperator},
 		{"operator-token", "print authorization headers for calling a broker directly", runOperatorToken},
+		{"reconcile", "compare the control database with the cells after a restore, and repair them", runReconcile},
 		{"quarantine", "list or replay the messages that a broker's spool has quarantined", runQuarantine},
 		{"check-config", "check the settings of a command and print them", runCheckConfig},
 		{"exec", "run a command with the settings and secrets of a systemd unit", runExec},

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"crypto/ed25519"
 	"errors"
 	"flag"
 	"fmt"
@@ -50,19 +51,7 @@ func runOperatorToken(_ context.Context, in *invocation) error {
 			return usageError{fmt.Errorf("--tenant = %q: want a UUID", tenant)}
 		}
 	}
-	key, err := datadir.CellKey(c.dataDir())
-	if errors.Is(err, os.ErrNotExist) && c.Gateway.CellKey != "" {
-		key, err = datadir.ParseCellKey([]byte(c.Gateway.CellKey.Reveal()))
-	}
-	if keyFile != "" {
-		var text []byte
-		if text, err = textfile.Read(keyFile); err == nil {
-			key, err = datadir.ParseCellKey(text)
-		}
-	}
-	if errors.Is(err, os.ErrNotExist) {
-		return usageError{fmt.Errorf("cannot find the cell key: run this with a gateway's settings, or pass --cell-key, or --data with the folder of `up`: %w", err)}
-	}
+	key, err := c.findCellKey(keyFile)
 	if err != nil {
 		return usageError{err}
 	}
@@ -71,6 +60,24 @@ func runOperatorToken(_ context.Context, in *invocation) error {
 		return err
 	}
 	return printHeaders(in.stdout, token, claims.Tenant)
+}
+
+// findCellKey reads the cell's private key from file if one is named, else from the data folder or the settings.
+func (c *config) findCellKey(file string) (ed25519.PrivateKey, error) {
+	key, err := datadir.CellKey(c.dataDir())
+	if errors.Is(err, os.ErrNotExist) && c.Gateway.CellKey != "" {
+		key, err = datadir.ParseCellKey([]byte(c.Gateway.CellKey.Reveal()))
+	}
+	if file != "" {
+		var text []byte
+		if text, err = textfile.Read(file); err == nil {
+			key, err = datadir.ParseCellKey(text)
+		}
+	}
+	if errors.Is(err, os.ErrNotExist) {
+		err = fmt.Errorf("cannot find the cell key: run this with a gateway's settings, or pass --cell-key, or --data with the folder of `up`: %w", err)
+	}
+	return key, err
 }
 
 func printHeaders(w io.Writer, token string, tenant uuid.UUID) error {

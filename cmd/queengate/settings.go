@@ -183,7 +183,7 @@ func (c *config) dataDir() string {
 func settings(c *config) *conf.Set {
 	s := &conf.Set{}
 
-	s.Section("", "State.", "up", "gateway", "operator-token")
+	s.Section("", "State.", "up", "gateway", "operator-token", "reconcile")
 	s.String(&c.Data, "data", "Data folder. `up` defaults to ./data, or /var/lib/queengate for root. `gateway` has no default; it caches there what it needs to start without the control database or Redis. One folder per process.", conf.Flag("data"))
 
 	s.Section("", "Client addresses.", "up", "gateway")
@@ -198,7 +198,7 @@ func settings(c *config) *conf.Set {
 		[]string{"debug", "info", "warn", "error"}, conf.EnvFunc(logLevel, "LOG_LEVEL"))
 	s.Enum(&c.LogFormat, "format", "Form of the lines.", []string{"json", "text"}, conf.EnvFunc(logFormat, "QUEEN_LOG_JSON"))
 
-	s.Section("postgres", "Databases.", "up", "gateway", "broker", "migrate", "bootstrap", "operator")
+	s.Section("postgres", "Databases.", "up", "gateway", "broker", "migrate", "bootstrap", "operator", "reconcile")
 	s.Secret(&c.Postgres.DSN, "dsn", "Address of PostgreSQL, as a URL or key=value text; several hosts are tried in order, and only a primary is taken. `up` starts a private one without it.", conf.Flag("postgres"), existingBroker.address())
 	tlsModes := []string{tlsAddressed, string(pg.TLSOff), string(pg.TLSInsecure), string(pg.TLSVerify)}
 	const tlsMeaning = "TLS to PostgreSQL: follow the address's sslmode, turn it off, accept any certificate, or verify certificate and host name. Must not contradict the address."

@@ -134,6 +134,7 @@ var mayImport = map[string][]string{
 	"internal/pg":                {"wire", "internal/rawio", "internal/datadir"},
 	"internal/testkit/redistest": {"internal/testkit/pgtest"},
 	"internal/testkit/pgtest":    {"migrations", "internal/pg", "internal/embedpg"},
+	"internal/reconcile":         {"wire"},
 	// It writes what a control plane would, so it stands on the same ground.
 	"internal/bootstrap": {"plans", "proxy/auth", "internal/conf", "internal/parse", "internal/pg"},
 	// These start and measure the whole system; no other package may import them.
@@ -223,7 +224,7 @@ func TestOnlyStoresSpeakToPostgres(t *testing.T) {
 	may := []string{
 		"internal/pg", "internal/cell", "internal/testkit/pgtest", "internal/embedpg", "internal/bootstrap", "test/bench", "test/e2e", "migrations",
 		"broker/store", "plans", "tls", "internal/certstore", "internal/webhook", "quota/meter", "proxy/auth", "proxy/control", "proxy/login", "proxy/wipe", "cmd/queengate",
-		"internal/demand", "internal/refusals",
+		"internal/demand", "internal/refusals", "internal/reconcile",
 	}
 	for _, p := range list(t) {
 		for _, imp := range p.Imports {

@@ -118,6 +118,9 @@ BEGIN
     IF queengate.take_lease('usage_export', gen_random_uuid()::text, '1 minute') IS NOT NULL THEN
         v_before := 'infinity';
     END IF;
+    -- A restore rolls the sequence back but not the clock. 100,000 ids a second stay within the 15 digits of a spreadsheet.
+    PERFORM setval('queengate.usage_export_id', greatest(nextval('queengate.usage_export_id'),
+        (extract(epoch FROM clock_timestamp() - '2026-01-01Z') * 100000)::bigint));
     UPDATE queengate.usage SET export_id = nextval('queengate.usage_export_id') WHERE ctid = ANY (ARRAY(
         SELECT ctid FROM queengate.usage WHERE period = 'hour' AND export_id = 0 AND start < v_before
         ORDER BY start LIMIT 10000 FOR UPDATE SKIP LOCKED));

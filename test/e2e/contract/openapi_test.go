@@ -335,7 +335,7 @@ func (d *document) talk(tenant uuid.UUID) {
 		"/api/v1/analytics/retention", "/api/v1/analytics/workload?limit=5", "/api/v1/analytics/partition-liveness?queue=orders&limit=5",
 		"/status", "/api/v1/status?from=2026-01-01T00:00:00Z", "/api/v1/status/buffers", "/api/v1/analytics/system-metrics", "/api/v1/analytics/worker-metrics", "/api/v1/analytics/postgres-stats",
 		"/api/v1/system/maintenance", "/api/v1/system/maintenance/pop", "/api/v1/system/shared-state", "/metrics", "/metrics/prometheus", "/openapi.json", "/health", "/livez", "/readyz",
-		"/internal/v1/tenants/"+tenant.String()+"/names?limit=2")
+		"/internal/v1/tenants/"+tenant.String()+"/names?limit=2", "/internal/v1/tenants")
 	ask("GET", "/api/v1/resources/queues/none", nil, 404)
 	ask("GET", "/api/v1/analytics/retention?groupBy=mood", nil, 400)
 	ask("POST", "/api/v1/stats/refresh", nil, 200)
