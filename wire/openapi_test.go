@@ -200,7 +200,7 @@ func (v *validator) content(at string, c any) {
 // schemaMembers are the keywords the schemas use, with those of them that hold schemas again.
 var schemaMembers = []string{
 	"$ref", "type", "format", "description", "enum", "default", "minimum", "maximum", "minLength", "maxLength", "pattern", "maxItems", "required",
-	"properties", "items", "additionalProperties", "allOf", "oneOf",
+	"properties", "items", "additionalProperties", "allOf", "oneOf", "x-go-name",
 }
 
 func (v *validator) schema(at string, s any) {
