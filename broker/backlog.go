@@ -24,19 +24,13 @@ func newBacklogs(b *Broker) *backlogs {
 				s := b.fuser.Stats()
 				return batch.Backlog{Pending: s.Pending, Tenants: s.PendingTenants, Refused: s.Refused, Turns: s.Turns}
 			},
-			"pop": func() batch.Backlog { return b.claims.Backlog() },
-			"ack": func() batch.Backlog { return b.acks.Backlog() },
-			"transaction": func() batch.Backlog {
-				s, shared := b.transactions.Stats(), b.bundles.Backlog()
-				return batch.Backlog{
-					Pending: s.Waiting + shared.Pending, Tenants: max(s.Owners, shared.Tenants),
-					Refused: s.Refused + shared.Refused, Turns: s.Turns + shared.Turns,
-				}
-			},
-			"request":    func() batch.Backlog { return backlogOf(b.resources.Requests.Stats()) },
-			"connection": func() batch.Backlog { return backlogOf(b.connections.Stats()) },
-			"response":   func() batch.Backlog { return backlogOf(b.responses.Stats()) },
-			"provision":  func() batch.Backlog { return b.provisions.Backlog() },
+			"pop":         func() batch.Backlog { return b.claims.Backlog() },
+			"ack":         func() batch.Backlog { return b.acks.Backlog() },
+			"transaction": func() batch.Backlog { return b.bundles.Backlog() },
+			"request":     func() batch.Backlog { return backlogOf(b.resources.Requests.Stats()) },
+			"connection":  func() batch.Backlog { return backlogOf(b.connections.Stats()) },
+			"response":    func() batch.Backlog { return backlogOf(b.responses.Stats()) },
+			"provision":   func() batch.Backlog { return b.provisions.Backlog() },
 		},
 		pending: desc("pending_calls", "Calls that wait for the database's answer; of transactions, for a place; of new partitions, for their turn; of responses, for memory."),
 		tenants: desc("pending_tenants", "Tenants they are from."),

@@ -110,16 +110,15 @@ type Broker struct {
 	conns    *conns                  // of server
 	headWall fasthttp.RequestHandler // nil without JWT
 
-	multiplexed  *multiplex.Listener // streams from gateways
-	ephemeral    *ephemeral.Service
-	transactions *fair.Places[uuid.UUID] // in the database
-	bundles      *transactionBundles
-	responses    *httpapi.ResponseBudget // memory of responses with payloads
-	connections  *dbwork.Connections
-	resources    *httpapi.Resources
-	deadLetters  *dlq.API
-	provisions   *batch.Provisioner
-	weights      *fair.Weights[uuid.UUID] // of tenants, as the gateways' tokens state them
+	multiplexed *multiplex.Listener // streams from gateways
+	ephemeral   *ephemeral.Service
+	bundles     *transactionBundles
+	responses   *httpapi.ResponseBudget // memory of responses with payloads
+	connections *dbwork.Connections
+	resources   *httpapi.Resources
+	deadLetters *dlq.API
+	provisions  *batch.Provisioner
+	weights     *fair.Weights[uuid.UUID] // of tenants, as the gateways' tokens state them
 
 	draining atomic.Bool
 	detached atomic.Int64 // pops that no handler serves
@@ -158,10 +157,9 @@ func New(log *slog.Logger, deps Deps, cfg Config) *Broker {
 	b.names = cache.NewNames()
 	b.weights = &fair.Weights[uuid.UUID]{}
 	b.cfg.Fuse.Weigh = b.weights.Of
-	b.transactions = fair.NewPlaces(maxTransactions, 1, maxVisitors, b.weights.Of)
 	b.responses = &httpapi.ResponseBudget{Bytes: fair.NewBytes[uuid.UUID](b.cfg.ResponseBudgetBytes), Wait: b.cfg.responseWait}
 	b.initScheduling()
-	b.provisions = batch.NewProvisioner(maxVisitors, httpapi.DBTimeout, b.weights.Of, b.provision)
+	b.provisions = batch.NewProvisioner(b.provision)
 	b.park = park.New(b.cfg.MaxParked)
 	b.scopes = newScopes()
 	b.hints = hint.NewSender(deps.Mesh)

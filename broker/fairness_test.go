@@ -234,7 +234,7 @@ func TestATenantThatMakesPartitionsLeavesTheSessionsToOthers(t *testing.T) {
 		wg.Go(func() { failed[i] = push(maker, 1+i) })
 	}
 	w.until("they wait", func() bool { return w.b.provisions.Backlog().Pending == many-1 })
-	if n := pool.Stat().AcquiredConns(); n > 1+batch.MaxProvisions {
+	if n := pool.Stat().AcquiredConns(); n > 5 {
 		t.Errorf("%d sessions are taken", n)
 	}
 	for i := range 3 { // two that are there and one that is new

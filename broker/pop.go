@@ -328,7 +328,7 @@ func (p *popping) prepare(queue *store.Queue) error {
 			// The queue was deleted with its registrations. Whatever it holds now is newer than this poll.
 			seed.Mode = wire.SeedAll
 		}
-		ctx, cancel := httpapi.DBContext()
+		ctx, cancel := p.x.DBContext()
 		defer cancel()
 		conflates, err := b.db.Register(ctx, p.key.Tenant, p.key.Group, p.key.Queue, seed)
 		if err != nil {
@@ -373,7 +373,7 @@ func (p *popping) findPartition() (int64, error) {
 		return known.ID, nil
 	}
 	version := p.b.names.Version.Load()
-	ctx, cancel := httpapi.DBContext()
+	ctx, cancel := p.x.DBContext()
 	defer cancel()
 	found, err := p.b.db.Lookup(ctx, p.key.Tenant, []store.Pair{{Queue: p.key.Queue, Partition: name}})
 	if err != nil {

@@ -3,7 +3,6 @@ package broker
 import (
 	"errors"
 	"strconv"
-	"time"
 
 	"github.com/google/uuid"
 	"github.com/valyala/fasthttp"
@@ -17,16 +16,9 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-const (
-	// maxTransactions bounds those that run alone at a time: each holds row locks, and beyond a few more of them only
-	// wait for each other. It leaves sessions to pushes, pops and acks.
-	maxTransactions = 8
-	// maxVisitors bounds those that wait for their turn, shared by fair.Budget's rule.
-	maxVisitors = 1 << 14
-	// transactionRepeats is how often a transaction is offered again whose partition was deleted, or its queue's
-	// encryption switched on, before the write.
-	transactionRepeats = 3
-)
+// transactionRepeats is how often a transaction is offered again whose partition was deleted, or its queue's
+// encryption switched on, before the write.
+const transactionRepeats = 3
 
 // transaction answers 200 whether it was committed or rolled back: the body says which, and why. What could not be
 // read is 400 in the same envelope; a refusal over a cap or a database that is away are errors like any other.
@@ -87,6 +79,7 @@ type rejection struct {
 // transactionCall is one transaction on its way.
 type transactionCall struct {
 	b       *Broker
+	x       *httpapi.Exchange
 	who     *authn.Identity
 	req     *wire.Transaction
 	batch   *pushBatch
@@ -107,7 +100,7 @@ type ackPlace struct{ group, item int }
 
 func newTransaction(b *Broker, x *httpapi.Exchange, req *wire.Transaction) *transactionCall {
 	who := &x.Caller
-	t := &transactionCall{b: b, who: who, req: req, batch: &pushBatch{b: b, who: who, span: x.Span}, bytes: len(x.Ctx.PostBody())}
+	t := &transactionCall{b: b, x: x, who: who, req: req, batch: &pushBatch{b: b, who: who, span: x.Span}, bytes: len(x.Ctx.PostBody())}
 	for i := range req.Pushes {
 		p := &req.Pushes[i]
 		t.batch.add(p.PushItem)
@@ -192,20 +185,12 @@ func (t *transactionCall) run(x *httpapi.Exchange) error {
 	return nil
 }
 
-// enter takes a place in Broker.transactions.
-func (t *transactionCall) enter() error {
-	if !t.b.transactions.Enter(t.who.Tenant, 0, httpapi.DBTimeout, nil) {
-		return &wire.Error{Code: wire.BrokerOverloaded, Detail: "too many transactions are waiting", RetryAfter: time.Second, Outcome: wire.OutcomeNone}
-	}
-	return nil
-}
-
 // runAlone gives the transaction a statement of its own, which may wait for locks and says why it refuses.
 func (t *transactionCall) runAlone() error {
-	if err := t.enter(); err != nil {
+	if err := t.x.TakeTurn(); err != nil {
 		return err
 	}
-	defer t.b.transactions.Leave()
+	defer t.x.EndTurn()
 	for range 1 + transactionRepeats {
 		if err := t.batch.resolve(t.batch.groups); err != nil {
 			return err
@@ -238,7 +223,7 @@ func (t *transactionCall) attempt() error {
 	groups := t.batch.groups
 	err := t.batch.commitWith(func(segments []store.Segment) (_ []store.PushVerdict, err error) {
 		t.in.Pushes = segments
-		ctx, cancel := httpapi.DBContext()
+		ctx, cancel := t.x.DBContext()
 		defer cancel()
 		span := t.batch.span.Child("transaction", tracing.Client)
 		t.verdict, err = t.b.db.Transact(ctx, &t.in)

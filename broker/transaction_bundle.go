@@ -78,11 +78,11 @@ func (t *transactionCall) runBundled() (committed bool, err error) {
 			return call.Out == bundleCommitted, call.Err
 		}
 		// Wait outside the bundle. Running alone instead would keep a popular partition busy for every later bundle.
-		if err := t.enter(); err != nil {
+		if err := t.x.TakeTurn(); err != nil {
 			return false, err
 		}
 		t.b.fuser.Hold(pushedPartitions(t)).Release()
-		t.b.transactions.Leave()
+		t.x.EndTurn()
 	}
 	return false, nil
 }

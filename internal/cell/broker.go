@@ -17,7 +17,7 @@ func NewBroker(log *slog.Logger, pool *pgxpool.Pool, watch *pg.Watch, deps broke
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
-	db := store.New(pool, opts...)
+	db := store.New(pool, append([]store.Option{store.RequireScheduling()}, opts...)...)
 	deps.Store, deps.Timers, deps.Ping, deps.Cut = db, db, watch.Ping, watch.Cut
 	return broker.New(log, deps, cfg), nil
 }

@@ -13,19 +13,17 @@ import (
 )
 
 const (
-	// MaxProvisions limits concurrent provisioning statements.
-	MaxProvisions = 4
+	// maxWaitingProvisions limits queued calls. fair.Budget divides it among tenants.
+	maxWaitingProvisions = 1 << 14
 	// maxProvisionPairs limits the partitions in a merged statement, and so how long it locks the tenant's row.
 	maxProvisionPairs = 512
 )
 
 // Provisioner finds partitions and creates missing ones. Creating one locks the tenant's row, so concurrent statements
-// of a tenant would only tie up pool connections. Each tenant therefore runs one statement at a time, calls that
-// arrive meanwhile share the next, and tenants share MaxProvisions slots fairly. It is safe for concurrent use.
+// of a tenant would only tie up pool connections. Each tenant therefore runs one statement at a time, and calls that
+// arrive meanwhile share the next. It is safe for concurrent use.
 type Provisioner struct {
-	run   func(tenant uuid.UUID, pairs []store.Pair, caps store.Caps) ([]store.Partition, error)
-	slots *fair.Places[uuid.UUID]
-	wait  time.Duration // for a slot
+	run func(tenant uuid.UUID, pairs []store.Pair, caps store.Caps) ([]store.Partition, error)
 
 	mu      sync.Mutex // guards all below
 	budget  *fair.Budget[uuid.UUID]
@@ -41,16 +39,9 @@ type provisionCall struct {
 	done  chan struct{}
 }
 
-// NewProvisioner returns a provisioner that calls run. Up to maxWaiters calls may queue, and a statement waits at most
-// wait for a slot.
-func NewProvisioner(maxWaiters int64, wait time.Duration, weigh func(uuid.UUID) fair.Weight, run func(uuid.UUID, []store.Pair, store.Caps) ([]store.Partition, error)) *Provisioner {
-	return &Provisioner{
-		run:     run,
-		wait:    wait,
-		slots:   fair.NewPlaces(MaxProvisions, 1, maxWaiters, weigh),
-		budget:  fair.NewBudget[uuid.UUID](maxWaiters),
-		waiting: map[uuid.UUID][]*provisionCall{},
-	}
+// NewProvisioner returns a provisioner that calls run, which waits for the tenant's turn on a connection.
+func NewProvisioner(run func(uuid.UUID, []store.Pair, store.Caps) ([]store.Partition, error)) *Provisioner {
+	return &Provisioner{run: run, budget: fair.NewBudget[uuid.UUID](maxWaitingProvisions), waiting: map[uuid.UUID][]*provisionCall{}}
 }
 
 // Do works like store.Store.Provision, after waiting for the tenant's running statement.
@@ -88,13 +79,6 @@ func (p *Provisioner) serve(tenant uuid.UUID, calls []*provisionCall) {
 			go p.serve(tenant, next)
 		}
 	}()
-	if !p.slots.Enter(tenant, 0, p.wait, nil) {
-		for _, c := range calls {
-			c.err = errTooManyProvisions
-		}
-		return
-	}
-	defer p.slots.Leave()
 	if !p.runMerged(tenant, calls) {
 		for _, c := range calls {
 			c.found, c.err = p.run(tenant, c.pairs, c.caps)
@@ -135,7 +119,7 @@ func (p *Provisioner) runMerged(tenant uuid.UUID, calls []*provisionCall) bool {
 		pairs = append(pairs, c.pairs...)
 	}
 	found, err := p.run(tenant, pairs, calls[0].caps)
-	if err != nil && !dbUnavailable(err) {
+	if err != nil && !dbUnavailable(err) && wire.AsError(err).Code != wire.BrokerOverloaded {
 		return false
 	}
 	for _, c := range calls {
@@ -171,10 +155,9 @@ func sameCaps(a, b store.Caps) bool {
 	return a.Unbounded == b.Unbounded && same(a.MaxQueues, b.MaxQueues) && same(a.MaxPartitions, b.MaxPartitions)
 }
 
-// Backlog counts queued calls and statements waiting for a slot.
+// Backlog counts queued calls.
 func (p *Provisioner) Backlog() Backlog {
-	s := p.slots.Stats()
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return Backlog{int(p.budget.Used()) + s.Waiting, max(p.budget.Owners(), s.Owners), p.budget.Refused() + s.Refused, s.Turns}
+	return Backlog{Pending: int(p.budget.Used()), Tenants: p.budget.Owners(), Refused: p.budget.Refused()}
 }

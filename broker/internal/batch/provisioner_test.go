@@ -4,12 +4,10 @@ import (
 	"fmt"
 	"testing"
 	"testing/synctest"
-	"time"
 
 	"github.com/google/uuid"
 
 	"github.com/queengate/queengate/broker/store"
-	"github.com/queengate/queengate/internal/fair"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -22,7 +20,7 @@ type maker struct {
 
 func newMaker() *maker {
 	m := &maker{began: make(chan []store.Pair), end: make(chan error)}
-	m.Provisioner = NewProvisioner(1<<14, 5*time.Second, func(uuid.UUID) fair.Weight { return fair.Usual }, func(tenant uuid.UUID, pairs []store.Pair, _ store.Caps) ([]store.Partition, error) {
+	m.Provisioner = NewProvisioner(func(tenant uuid.UUID, pairs []store.Pair, _ store.Caps) ([]store.Partition, error) {
 		m.began <- pairs
 		if err := <-m.end; err != nil {
 			return nil, err
@@ -140,13 +138,13 @@ func TestNobodyWaitsForADatabaseThatIsAway(t *testing.T) {
 	})
 }
 
-func TestATenantHasOneStatementAndAllHaveFew(t *testing.T) {
+func TestEachTenantHasOneStatementAtATime(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		m := newMaker()
 		var tenants []uuid.UUID
 		var answers []func() error
-		for range MaxProvisions + 2 {
+		for range 6 {
 			tenants = append(tenants, uuid.New())
 		}
 		for _, tenant := range tenants {
@@ -168,7 +166,7 @@ func TestATenantHasOneStatementAndAllHaveFew(t *testing.T) {
 			m.mu.Lock()
 			left := len(m.waiting)
 			m.mu.Unlock()
-			if n != min(MaxProvisions, left) {
+			if n != left {
 				t.Errorf("%d statements at a time, of %d tenants that have calls left", n, left)
 			}
 			under += n

@@ -3,7 +3,6 @@
 package httpapi
 
 import (
-	"context"
 	"errors"
 	"time"
 
@@ -22,11 +21,6 @@ type Handler func(*Exchange) error
 
 // Routes holds the handlers of a group of routes.
 type Routes = map[wire.Op]Handler
-
-// DBContext returns a context outside fair scheduling. New code uses Exchange.DBContext or Resources.DBContext.
-func DBContext() (context.Context, context.CancelFunc) {
-	return context.WithTimeout(context.Background(), DBTimeout)
-}
 
 // Args parses the query of a request.
 func (x *Exchange) Args(known ...string) *wire.Args {
