@@ -96,7 +96,7 @@ var mayImport = map[string][]string{
 	"cmd/queengate":             {"..."},
 	"engine":                    {"broker", "client", "internal/cell", "internal/pg"},
 	"internal/cell":             {"broker", "broker/store", "internal/pg", "internal/spool", "migrations"},
-	"cmd/queenctl":              {"client/...", "wire", "internal/datadir", "internal/obs", "internal/parse"},
+	"cmd/queenctl":              {"client/...", "wire", "internal/datadir", "internal/obs", "internal/parse", "internal/textfile"},
 	"client/control":            {"wire"},
 	// Tests only: they hold the files for operators against the program.
 	"deploy": {"..."},
