@@ -38,7 +38,7 @@ func TestServer(t *testing.T) {
 func firstServer(t *testing.T, m *machine) {
 	m.run(t, commands(t, "first-server.md", "Your first server"), saveKey, `
 		queenctl keys create acme tests --scopes produce,consume,read,admin > ~/key
-		until api configure --json '{"queue": "checks", "options": {"encryptionEnabled": true}}'; do ((++tries < 20)); sleep 1; done
+		retry api configure --json '{"queue": "checks", "options": {"encryptionEnabled": true}}'
 		push one
 		stat -c %U /proc/$(systemctl show -P MainPID queengate-gateway@1)/.   # prints: queengate-gateway
 		test -z "$(find /etc/queengate/keys -perm /077)"`)
@@ -174,7 +174,7 @@ func TestUpgradeFromThePreviousRelease(t *testing.T) {
 	t.Run("PostgreSQL major upgrade under up", func(t *testing.T) {
 		const up = `systemd-run --unit=up queengate up
 			curl -fs --retry 120 --retry-delay 1 --retry-all-errors http://127.0.0.1:9090/readyz
-			until queenctl context import /var/lib/queengate/credentials.json; do ((++tries < 60)); sleep 1; done`
+			retry queenctl context import /var/lib/queengate/credentials.json`
 		steps := blocks(t, "upgrading.md", "Under `queengate up`")
 		m.run(t, `systemctl stop 'queengate-*@*'`, up, `
 			queenctl push orders '"kept"'

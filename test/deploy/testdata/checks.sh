@@ -21,3 +21,6 @@ settings() { find /etc/queengate /etc/systemd/system/queengate-* -type f -exec s
 
 # must_fail COMMAND... is "! COMMAND" that set -e notices.
 must_fail() { if "$@"; then echo "succeeded: $*" && return 1; fi; }
+
+# retry COMMAND... repeats a command for up to two minutes.
+retry() { for _ in $(seq 120); do "$@" && return; sleep 1; done; return 1; }
