@@ -114,6 +114,9 @@ const maxOffers = 3
 // in an empty answer that says so.
 func (g *Gateway) forward(ctx *fasthttp.RequestCtx, c *clientConn, body []byte, ask *quota.Ask) {
 	ex := &c.ex
+	if ex.route.AuditAction() != "" && g.audit != nil {
+		defer g.recordAudit(&ctx.Response, ex, body)
+	}
 	reached := false // a broker, by a read
 	fail := func(e *wire.Error) {
 		if reached {

@@ -15,6 +15,7 @@ import (
 	"github.com/valyala/fasthttp"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/queengate/queengate/internal/audit"
 	"github.com/queengate/queengate/internal/deadlines"
 	"github.com/queengate/queengate/internal/parse"
 	"github.com/queengate/queengate/internal/refusals"
@@ -67,6 +68,7 @@ type Gateway struct {
 	tracer   *tracing.Tracer // nil: off
 
 	refusals *refusals.Log  // nil: refusals are not recorded
+	audit    *audit.Log     // nil: destructive requests are not recorded
 	journal  *meter.Journal // nil: usage is not metered
 	redrives followedRedrives
 

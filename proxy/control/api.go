@@ -75,6 +75,7 @@ func New(o Options) *API {
 	a.demand, a.refusals = demand.NewRecorder(o.Pool), refusals.New(o.Pool)
 	o.Gateway.RecordTo(a.demand, a.refusals)
 	a.audit = audit.New(o.Log, o.Pool, o.AuditFile)
+	o.Gateway.AuditTo(a.audit)
 	o.Gateway.MeterTo(o.Usage)
 	a.usageFlushes = rate.NewLimiter(1, 10)
 	return a

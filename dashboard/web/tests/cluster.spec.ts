@@ -40,6 +40,15 @@ test('create, limit, rotate and revoke a key, and find it in the audit log', asy
   await expect(ui.dialog).toContainText(tenant.email);
 });
 
+test('the audit log says who deleted a queue', async ({ ui, tenant }) => {
+  await tenant.push('orders');
+  await tenant.api('DELETE', '/resources/queues/orders');
+  await ui.open('');
+  await ui.go('Audit log');
+  await ui.submit('Apply', { Search: 'ORDERS', Actor: 'default' });
+  await expect(ui.row('orders')).toHaveText([/orders.*default.*API key/]);
+});
+
 test('invite, promote, reset and remove a member', async ({ operator, visitor: member, tenant }) => {
   const Email = `member@${tenant.slug}.test`;
   async function invite() {

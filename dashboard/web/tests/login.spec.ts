@@ -141,3 +141,43 @@ test('an existing account accepts an invitation with its current password', asyn
   await ui.submit('Accept invitation', { 'Current password': password });
   await ui.expectTitle('Getting started');
 });
+
+test('an address in any alphabet logs in, and is told when single sign-on removes TOTP', async ({ visitor: ui }) => {
+  const email = 'zoë@bücher.test';
+  const address = await freeAddress();
+  const provider = await startIdentityProvider(`http://${address}`, email);
+  const settings = {
+    QUEENGATE_LOGIN_PUBLIC_URL: `http://${address}`,
+    QUEENGATE_OIDC_ISSUER: provider.issuer,
+    QUEENGATE_OIDC_CLIENT_ID: 'queengate',
+    QUEENGATE_OIDC_CLIENT_SECRET: 'secret',
+  };
+  await withServer(
+    settings,
+    async (server) => {
+      await server.admin('POST', '/bootstrap', { tenant_slug: 'acme', admin_email: 'admin@acme.test', password });
+      await ui.page.goto(server.dashboard_url);
+      await ui.logIn('admin@acme.test', password);
+      await ui.go('Members');
+      await ui.click('Invite member');
+      await ui.submit('Invite', { Email: `Zoë <${email}>` });
+      await ui.expectError('before the @');
+      await ui.submit('Invite', { Email: email });
+      const link = await ui.field('Link').innerText();
+      await ui.page.goto(link);
+      await ui.submit('Accept invitation', { 'New password': password });
+      await ui.logOut();
+
+      await ui.logIn(email.toUpperCase(), password);
+      await ui.page.getByTitle('Your account').click();
+      await enrol(ui);
+      await ui.logOut();
+      await ui.follow('Continue with single sign-on');
+      await expect(ui.main).toContainText('turned off two-factor authentication');
+      await ui.click('Dismiss');
+      await expect(ui.main).not.toContainText('turned off two-factor authentication');
+      await ui.page.close();
+    },
+    address,
+  ).finally(() => provider.stop());
+});
