@@ -340,12 +340,12 @@ func testRowDeliveryAttempt(t *testing.T, s *service) {
 	got := s.some("r23").Messages
 	s.settle(nil, ackBody(got[0], "completed"), ackBody(got[1], "failed"))
 	again := s.some("r23").Messages
-	if got[0].DeliveryAttempt != 1 || again[0].TransactionID != "b" || again[0].DeliveryAttempt != 1 {
-		t.Errorf("the head has moved, so counting begins anew: %+v", again)
+	if got[0].DeliveryAttempt != 1 || again[0].TransactionID != "b" || again[0].DeliveryAttempt != 2 {
+		t.Errorf("the second delivery of b: %+v", again)
 	}
 	s.ack("failed", again[0])
-	if third := s.some("r23").Messages; third[0].DeliveryAttempt != 2 {
-		t.Errorf("the same head again: %+v", third)
+	if third := s.some("r23").Messages; third[0].DeliveryAttempt != 3 {
+		t.Errorf("the third delivery of b: %+v", third)
 	}
 }
 

@@ -30,7 +30,7 @@ func testAckShape(t *testing.T, s *service) {
 		t.Fatalf("%d results", len(results))
 	}
 	for i, want := range []bool{true, true, false, false, true} {
-		if r := results[i]; !slices.Equal(keys(r), ackKeys) || r["index"] != float64(i) || r["success"] != want || (r["error"] == nil) != want {
+		if r := results[i]; !slices.Equal(keysBesideCode(t, r), ackKeys) || r["index"] != float64(i) || r["success"] != want || (r["error"] == nil) != want {
 			t.Errorf("item %d: %v", i, r)
 		}
 	}
@@ -146,10 +146,19 @@ func testNullGroup(t *testing.T, s *service) {
 
 var extendKeys = []string{"expiresAt", "leaseId", "lease_expires_at", "newExpiresAt", "renewed", "success"}
 
+// keysBesideCode returns the keys that Queen's result has too. Exactly the refused results add a code.
+func keysBesideCode(t *testing.T, result m) []string {
+	t.Helper()
+	if _, has := result["code"]; has != (result["success"] == false) {
+		t.Errorf("want a code if and only if success is false: %v", result)
+	}
+	return slices.DeleteFunc(keys(result), func(key string) bool { return key == "code" })
+}
+
 func testExtend(t *testing.T, s *service) {
 	extend := func(lease, body string) m {
 		o := decode[m](t, s.do("POST", "/api/v1/lease/"+lease+"/extend", body).want(t, 200))
-		if !slices.Equal(keys(o), extendKeys) || o["leaseId"] != lease || o["newExpiresAt"] != o["expiresAt"] || o["expiresAt"] != o["lease_expires_at"] {
+		if !slices.Equal(keysBesideCode(t, o), extendKeys) || o["leaseId"] != lease || o["newExpiresAt"] != o["expiresAt"] || o["expiresAt"] != o["lease_expires_at"] {
 			t.Errorf("%v", o)
 		}
 		return o
