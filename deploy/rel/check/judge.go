@@ -253,7 +253,7 @@ func (j *judge) completed(o *operation, e *hist.Event) error {
 		}
 	case *hist.ReplayArgs:
 		v, _ := e.V.(*hist.ReplayAnswer)
-		j.dead.replayed(j, e, a, v)
+		j.dead.replayed(j, o, e, a, v)
 	case *hist.KVArgs:
 		return j.kvCompleted(o, e, a)
 	case *hist.TimerOp:

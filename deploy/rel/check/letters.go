@@ -56,13 +56,13 @@ func (d *letters) init() {
 }
 
 // replayed takes a replay of a letter that came back, or never did.
-func (d *letters) replayed(j *judge, e *hist.Event, a *hist.ReplayArgs, v *hist.ReplayAnswer) {
+func (d *letters) replayed(j *judge, o *operation, e *hist.Event, a *hist.ReplayArgs, v *hist.ReplayAnswer) {
 	d.init()
 	if e.Kind == hist.Fail {
 		return
 	}
 	l := j.lane(e.Tenant, a.Queue, a.Partition)
-	it := item{tx: j.tx(replayPrefix + a.ID), offset: -1, inv: int64(e.T), ret: int64(e.T), op: e.Op, client: int32(e.Client), node: j.node(e.Node)}
+	it := item{tx: j.tx(replayPrefix + a.ID), offset: -1, inv: o.inv, ret: int64(e.T), op: e.Op, client: int32(e.Client), node: j.node(e.Node)}
 	if at := d.byID[a.ID]; at != nil {
 		it.hash = at.hash
 	}
