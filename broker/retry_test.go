@@ -153,6 +153,10 @@ func TestOnlyThePartitionOfOneGroupWaitsForARetry(t *testing.T) {
 	if got := w.pop("q?partitions=100&consumerGroup=other&subscriptionMode=all"); len(got.Messages) != waiting+2 {
 		t.Errorf("another group got %v", txns(got))
 	}
+	detail := w.do("GET", "/api/v1/consumer-groups/"+wire.QueueModeGroup, "").want(t, 200).body
+	if n := strings.Count(detail, `"retryAt":"`); n != waiting {
+		t.Errorf("%d partitions show a retry time, want %d: %s", n, waiting, detail)
+	}
 	restarted := serve(t, w.pool, nil)
 	for _, path := range []string{"/queue/q", "/queue/q?autoAck=true&partitions=100", "/queue/q/partition/Default", "?namespace=n"} {
 		for _, w := range []*world{w, restarted} {

@@ -29,6 +29,7 @@ const laneRows = `WITH pair AS (
            p.uid, p.name AS partition, k.committed IS NOT NULL AS has_cursor, coalesce(k.total_consumed, 0) AS consumed,
            CASE WHEN k.lease_expires_at > now() THEN k.worker_id END AS worker,
            CASE WHEN k.lease_expires_at > now() THEN k.lease_acquired_at END AS acquired_at,
+           CASE WHEN k.retry_at > now() THEN k.retry_at END AS retry_at,
            coalesce(n.pending, 0) AS pending,
            CASE WHEN n.pending > 0 THEN queen.pending_since(p.id, p.last_offset - n.pending) END AS since
       FROM pair g
@@ -56,7 +57,7 @@ WHERE l.uid IS NOT NULL ORDER BY l.queue, l.partition`)
 )
 
 const groupLaneColumns = `l.queue, l.consumer_group, l.conflation, l.uid, l.partition, l.has_cursor, l.consumed, l.worker, l.acquired_at,
-l.pending, l.since, l.lag_seconds`
+l.pending, l.since, l.lag_seconds, l.retry_at`
 
 // Group is a consumer group on one queue.
 type Group struct {
@@ -86,6 +87,7 @@ type Lane struct {
 	Pending      int64
 	Since        time.Time // created_at of the oldest pending message, or zero
 	LagSeconds   int64     // its age
+	RetryAt      time.Time // end of the wait for a retry, or zero
 }
 
 // Groups returns the consumer groups of the tenant, one entry per (group, queue), by group and queue. One read, no
@@ -118,13 +120,13 @@ func (s *Store) lanes(ctx context.Context, op, sql string, args ...any) ([]Lane,
 	err := s.query(ctx, op, sql, args, func(rows pgx.Rows) error {
 		var l Lane
 		var worker *uuid.UUID
-		var acquired, since *time.Time
+		var acquired, since, retry *time.Time
 		err := rows.Scan(&l.Queue, &l.Group, &l.Conflation, &l.PartitionID, &l.Partition, &l.HasCursor, &l.Consumed,
-			&worker, &acquired, &l.Pending, &since, &l.LagSeconds)
+			&worker, &acquired, &l.Pending, &since, &l.LagSeconds, &retry)
 		if worker != nil {
 			l.Worker = *worker
 		}
-		l.Acquired, l.Since = orZero(acquired), orZero(since)
+		l.Acquired, l.Since, l.RetryAt = orZero(acquired), orZero(since), orZero(retry)
 		all = append(all, l)
 		return err
 	})

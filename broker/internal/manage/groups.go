@@ -131,6 +131,7 @@ func (api *API) groupDetail(x *httpapi.Exchange) error {
 		OffsetLag    int64          `json:"offsetLag"`
 		TimeLag      int64          `json:"timeLagSeconds"`
 		LeaseActive  bool           `json:"leaseActive"`
+		RetryAt      httpapi.Millis `json:"retryAt"` // null unless the partition waits for a retry
 	}
 	type queue struct {
 		Conflation bool        `json:"conflation"`
@@ -147,6 +148,7 @@ func (api *API) groupDetail(x *httpapi.Exchange) error {
 		q.Partitions = append(q.Partitions, partition{
 			Partition: l.Partition, PartitionID: l.PartitionID, Worker: worker(l), LastConsumed: httpapi.Millis(l.Acquired),
 			Consumed: l.Consumed, OffsetLag: l.Pending, TimeLag: l.LagSeconds, LeaseActive: l.Worker != uuid.Nil,
+			RetryAt: httpapi.Millis(l.RetryAt),
 		})
 	}
 	return x.JSON(queues)

@@ -106,6 +106,31 @@ test('seek and delete a consumer group', async ({ ui, tenant }) => {
   await expect(ui.main).toContainText('No consumer groups yet');
 });
 
+test('set a retry backoff and see the partition wait', async ({ ui, tenant }) => {
+  await tenant.push('orders', 1);
+  await ui.open('queues');
+  await ui.follow('orders');
+  await ui.follow('Options');
+  await ui.submit('Review changes', {
+    'First retry backoff': '1h',
+    'Longest retry backoff': '2h',
+    'Maximum deliveries': '5',
+  });
+  await ui.save('Save options');
+  expect(await tenant.api('GET', '/resources/queues/orders')).toMatchObject({
+    options: { retryBackoffMs: 3_600_000, retryBackoffMaxMs: 7_200_000, maxDeliveries: 5 },
+  });
+
+  const { messages } = await tenant.api<{ messages: object[] }>(
+    'GET',
+    '/pop/queue/orders?consumerGroup=billing&subscriptionMode=all&wait=true',
+  );
+  await tenant.api('POST', '/ack', { ...messages[0], status: 'failed' });
+  await ui.open('groups');
+  await ui.follow('billing');
+  await expect(ui.row('p0')).toContainText('Retries at');
+});
+
 test('page, replay, delete, redrive and purge dead letters', async ({ ui, tenant }) => {
   await tenant.push('orders', 90);
   await tenant.consume('orders', 'billing', 90, 'card declined');

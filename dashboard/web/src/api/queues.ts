@@ -117,6 +117,7 @@ export interface Cursor {
   offsetLag: number;
   timeLagSeconds: number;
   leaseActive: boolean;
+  retryAt?: string | null;
 }
 
 export interface TraceName {

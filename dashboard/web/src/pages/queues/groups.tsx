@@ -12,7 +12,7 @@ import { Empty, Loaded, Notice } from '../../ui/feedback';
 import { Input, Select, type Values } from '../../ui/form';
 import { Card, Page, Stat } from '../../ui/layout';
 import { actions, numeric, SearchTable } from '../../ui/table';
-import { Status } from '../../ui/values';
+import { Badge, Status, Time } from '../../ui/values';
 import { QueueLink } from './list';
 
 export const useGroups = () =>
@@ -130,7 +130,17 @@ function Cursors({ url, cursors }: { url: string; cursors: Cursor[] }) {
           text={(c) => c.partition}
           columns={[
             { title: 'Partition', value: (c) => c.partition, cell: (c) => showName(c.partition) },
-            { title: 'State', cell: (c) => <Status of={c.leaseActive ? 'processing' : 'idle'} /> },
+            {
+              title: 'State',
+              cell: (c) =>
+                c.retryAt ? (
+                  <Badge tone="warn">
+                    Retries at <Time at={c.retryAt} />
+                  </Badge>
+                ) : (
+                  <Status of={c.leaseActive ? 'processing' : 'idle'} />
+                ),
+            },
             numeric('Consumed', (c) => c.totalConsumed),
             numeric('Lag', (c) => c.offsetLag),
             numeric('Oldest unread', (c) => c.timeLagSeconds, duration),

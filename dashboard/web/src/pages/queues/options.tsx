@@ -37,6 +37,13 @@ const sections: Record<string, Option[]> = {
   ],
   Failures: [
     ['retryLimit', 'Retry limit', { hint: 'Retries after the first failed delivery.' }],
+    [
+      'retryBackoffMs',
+      'First retry backoff',
+      { kind: 'milliseconds', hint: 'Wait after a failure, doubled for each further one. 0 retries at once.' },
+    ],
+    ['retryBackoffMaxMs', 'Longest retry backoff', { kind: 'milliseconds', hint: '0 means one day.' }],
+    ['maxDeliveries', 'Maximum deliveries', { hint: 'Expired leases before a message is dead-lettered. 0 is off.' }],
     ['deadLetterQueue', 'Keep dead letters'],
     ['dlqAfterMaxRetries', 'Dead-letter after the last retry'],
   ],
