@@ -66,13 +66,17 @@ func (f *followedRedrives) add(id uuid.UUID, r followedRedrive) {
 	}
 }
 
-// update shrinks the hold of a redrive to the messages that it has yet to move, and forgets one that has none.
-func (f *followedRedrives) update(id uuid.UUID, remaining int64) {
+// update shrinks the hold of a redrive to the messages that it will still move, and forgets one that has ended.
+func (f *followedRedrives) update(r *wire.RedriveUsage) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.all[id].hold.Shrink(remaining, time.Now())
-	if remaining == 0 {
-		delete(f.all, id)
+	held := r.Remaining
+	if r.Stop {
+		held = 0
+	}
+	f.all[r.ID].hold.Shrink(held, time.Now())
+	if r.Remaining == 0 {
+		delete(f.all, r.ID)
 	}
 }
 
@@ -174,7 +178,7 @@ func (g *Gateway) followRedrives(ctx context.Context) error {
 		snap, byCell := g.book.Snapshot(), map[string][]*plans.Cluster{}
 		for id, r := range g.redrives.snapshot() {
 			if c := snap.ClusterByID(r.cluster.ID); c == nil {
-				g.redrives.update(id, 0)
+				g.redrives.update(&wire.RedriveUsage{ID: id})
 			} else if !slices.Contains(byCell[c.Cell], c) {
 				byCell[c.Cell] = append(byCell[c.Cell], c)
 			}
@@ -211,7 +215,7 @@ func (g *Gateway) meterCell(ctx context.Context, cell string, clusters []*plans.
 		}
 		g.redrives.add(r.ID, followedRedrive{cluster: c})
 		if err = g.billRedrive(ctx, c, &r); err == nil {
-			g.redrives.update(r.ID, r.Remaining)
+			g.redrives.update(&r)
 			if r.Moved > r.Billed || r.Remaining == 0 {
 				confirmed = append(confirmed, r)
 			}
@@ -219,7 +223,7 @@ func (g *Gateway) meterCell(ctx context.Context, cell string, clusters []*plans.
 	}
 	for id, r := range ended {
 		if byTenant[r.cluster.BrokerTenant] != nil && answer.Metered {
-			g.redrives.update(id, 0)
+			g.redrives.update(&wire.RedriveUsage{ID: id})
 		}
 	}
 	if len(confirmed) > 0 {

@@ -79,7 +79,7 @@ func AskLife(s plans.Status, f wire.Flow) *wire.Error {
 
 // checkLife is asked of what stores messages, which is what a mixed body turned out to do if it comes here.
 func checkLife(d *decision) (checkResult, float64) {
-	if sentenceOf(d.c.Status, wire.FlowMixed).refusal != nil {
+	if !d.ask.Trace && sentenceOf(d.c.Status, wire.FlowMixed).refusal != nil {
 		return over, 0
 	}
 	return untouched, 0

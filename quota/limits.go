@@ -83,6 +83,7 @@ type Ask struct {
 
 	KVReads, KVWrites int  // taken from the KV rates, whatever the Cost
 	Transient         bool // the messages stay in memory: they count against rates and sizes, not storage or the month
+	Trace             bool // PayloadBytes are of a trace event, which states that block pushes let through
 
 	// Fingerprint is the same for a request and its retries, and should differ between requests. With it, a retry has
 	// priority over newer requests. Zero keeps the request out of the waitlist: no priority, no delay.

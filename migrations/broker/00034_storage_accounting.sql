@@ -4,6 +4,9 @@
 -- that long. Back out: drop the triggers and functions, and in the same transaction subtract the sums below from the ledger.
 -- +goose Up
 
+-- Several tables are locked. Below deadlock_timeout, a conflict ends in a timeout, after which the migration is retried.
+SET LOCAL lock_timeout = '900ms';
+
 -- These take columns and not rows, because a row as an argument would fetch its TOASTed values.
 CREATE FUNCTION queen.dead_letter_bytes(p_payload bytea, p_id text, p_error text, p_names text) RETURNS bigint
 LANGUAGE sql IMMUTABLE AS $$

@@ -4,6 +4,9 @@
 -- while it is rewritten. Back out: wait until no redrive has a billing_key, apply the previous routines, and drop all this.
 -- +goose Up
 
+-- Several tables are locked. Below deadlock_timeout, a conflict ends in a timeout, after which the migration is retried.
+SET LOCAL lock_timeout = '900ms';
+
 -- Groups that got their cursors on a queue from a seek, which does not register them. Written under the tenant's row lock.
 CREATE TABLE queen.unregistered_groups (
     tenant_id      uuid NOT NULL,

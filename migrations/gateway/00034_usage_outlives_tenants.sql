@@ -4,6 +4,9 @@
 -- Back out: delete the usage of deleted clusters, add the two foreign keys again, and drop the triggers, views and tables.
 -- +goose Up
 
+-- Several tables are locked. Below deadlock_timeout, a conflict ends in a timeout, after which the migration is retried.
+SET LOCAL lock_timeout = '900ms';
+
 ALTER TABLE queengate.usage_pending DROP CONSTRAINT usage_pending_cluster_id_fkey;
 ALTER TABLE queengate.usage DROP CONSTRAINT usage_cluster_id_fkey,
     ADD COLUMN kv_bytes bigint NOT NULL DEFAULT 0; -- the highest sample

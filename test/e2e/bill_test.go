@@ -195,7 +195,7 @@ func TestARedriveIsBilledOnceThroughKills(t *testing.T) {
 	ctx, operatorKey := t.Context(), "qa_"+uniqueSlug()+"-billing-0123456789abcdef0123456789"
 	_, err := f.db.Exec(ctx, "SELECT queengate.issue_operator_key('billing', sha256($1), 'billing0', '{usage}')", []byte(operatorKey))
 	noError(t, err)
-	_, err = f.db.Exec(ctx, `SELECT queengate.set_limit_override($1::uuid, $2::jsonb || '{"monthly_msgs_quota":80}')`, f.cluster, unlimited)
+	_, err = f.db.Exec(ctx, `SELECT queengate.set_limit_override($1::uuid, $2::jsonb || '{"monthly_msgs_quota":80,"max_payload_bytes":50}')`, f.cluster, unlimited)
 	noError(t, err)
 	call := func(gateway, status int, method, path string, body any) []byte {
 		t.Helper()
@@ -206,9 +206,9 @@ func TestARedriveIsBilledOnceThroughKills(t *testing.T) {
 		return r.body
 	}
 	for gateway := range f.gateways {
-		eventually(t, time.Minute, "the quota to apply", func() bool {
-			r, _ := f.call(ctx, gateway, "POST", "/api/v1/push", items("q", "p", "a", 81))
-			return r.status == 403
+		eventually(t, time.Minute, "the limits to apply", func() bool {
+			r, _ := f.call(ctx, gateway, "POST", "/api/v1/ephemeral/push", ephemeralPush("e", 51))
+			return r.status == 413
 		})
 	}
 	call(0, 201, "POST", "/api/v1/push", items("q", "p", "a", 40))

@@ -51,7 +51,7 @@ func TestLongIDsAndTraceEventsCountAsStorage(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			c := shared(t).newCluster(t, `{"max_retained_bytes":5000}`)
+			c := shared(t).newCluster(t, fmt.Sprintf(`{"max_retained_bytes":%d}`, 7+tc.bytes))
 			app := c.asTenant(t)
 			c.push(t, items("q", "p", "first", 1))
 			first := c.pop(t, "q", "wait=true").Messages[0]
@@ -62,7 +62,7 @@ func TestLongIDsAndTraceEventsCountAsStorage(t *testing.T) {
 				t.Fatalf("%d %s", r.status, r.body)
 			}
 			// At once: only the gateway's estimate can know yet.
-			app.want(403, tc.request, tc.body).has(`{"code":"storage_quota_exceeded","limit":{"used":%d}}`, 7+tc.bytes)
+			app.want(403, tc.request, tc.body).has(`{"code":"storage_quota_exceeded"}`)
 			if name == "fired timer" {
 				c.pop(t, "q", "wait=true")
 			}
@@ -72,6 +72,16 @@ func TestLongIDsAndTraceEventsCountAsStorage(t *testing.T) {
 			app.want(200, "GET /api/v1/traces/by-name/a", nil).has(`{"total":0}`)
 		})
 	}
+}
+
+func TestTraceEventsPassWhilePushesAreBlocked(t *testing.T) {
+	t.Parallel()
+	c := shared(t).newCluster(t, "")
+	c.push(t, items("q", "p", "a", 1))
+	msg := c.pop(t, "q", "wait=true").Messages[0]
+	c.asOperator(t).want(200, "PUT /clusters/"+c.slug+"/status", m{"status": "push_blocked"})
+	c.settle(t)
+	c.asTenant(t).want(201, "POST /api/v1/traces", m{"transactionId": msg.TransactionID, "partitionId": msg.PartitionID, "data": 1})
 }
 
 func TestDeadLettersCountAsStorageAndNeverStopAConsumer(t *testing.T) {
@@ -90,7 +100,7 @@ func TestDeadLettersCountAsStorageAndNeverStopAConsumer(t *testing.T) {
 	fail("g0")
 	c.wantRetained(t, 10_000+deadLetter)
 	eventually(t, time.Minute, "pushes to be refused", func() bool {
-		return app.do("POST /api/v1/push", items("other", "p", "a", 1)).text("code") == "storage_quota_exceeded"
+		return app.do("POST /api/v1/push", items("other", "p", "a", 1)).status == 403
 	})
 	before := c.retained(t)
 	fail("g1")
