@@ -2,6 +2,8 @@ package e2e
 
 import (
 	"cmp"
+	"encoding/json"
+	"net/http"
 	"path"
 	"regexp"
 	"strings"
@@ -73,9 +75,14 @@ func TestOpenAPINamesDoNotCollideInGo(t *testing.T) {
 	t.Parallel()
 	c := shared(t).proc.Credentials
 	for _, url := range []string{c.GatewayURL, c.BrokerURL, c.GatewayURL + "/api/admin/v1"} {
-		n := goNames{t, decode[namedDocument](t, plainRequest(t, "GET", url+"/openapi.json", "", "").body), map[string]string{}}
-		if len(n.doc.Paths) == 0 {
-			t.Fatalf("%s serves no document", url)
+		resp, err := http.Get(url + "/openapi.json")
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer resp.Body.Close()
+		n := goNames{T: t, taken: map[string]string{}}
+		if err := json.NewDecoder(resp.Body).Decode(&n.doc); err != nil || len(n.doc.Paths) == 0 {
+			t.Fatalf("%s serves no document: %v", url, err)
 		}
 		for name := range strings.FieldsSeq("Client ClientOption ClientInterface ClientWithResponses RequestEditorFn") {
 			n.take(name, "the generator's own type")
