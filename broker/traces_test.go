@@ -78,9 +78,9 @@ func TestTraces(t *testing.T) {
 	if names.Total != 2 || len(names.Names) != 2 || names.Names[0].Name != "checkout" || names.Names[0].Traces != 3 || names.Names[0].Messages != 2 || names.Names[1].Traces != 1 {
 		t.Errorf("%+v", names)
 	}
-	// Events outlive the queue; a partition that is gone takes no more of them.
+	// Events go with their queue; a partition that is gone takes no more of them.
 	w.do("DELETE", "/api/v1/resources/queues/orders", "").want(t, 200)
-	if got := decode[page](t, w.do("GET", "/api/v1/traces/by-name/checkout", "").want(t, 200)); got.Total != 3 {
+	if got := decode[page](t, w.do("GET", "/api/v1/traces/by-name/checkout", "").want(t, 200)); got.Total != 0 {
 		t.Errorf("%d events are left", got.Total)
 	}
 	w.do("POST", "/api/v1/traces", fmt.Sprintf(`{"transactionId":"t","partitionId":%q,"data":1}`, m.PartitionID)).want(t, 404)
