@@ -224,7 +224,7 @@ func TestOnlyStoresSpeakToPostgres(t *testing.T) {
 	may := []string{
 		"internal/pg", "internal/cell", "internal/testkit/pgtest", "internal/embedpg", "internal/bootstrap", "test/bench", "test/e2e", "migrations",
 		"broker/store", "plans", "tls", "internal/certstore", "internal/webhook", "quota/meter", "proxy/auth", "proxy/control", "proxy/login", "proxy/wipe", "cmd/queengate",
-		"internal/demand", "internal/refusals", "internal/reconcile",
+		"internal/audit", "internal/demand", "internal/refusals", "internal/reconcile",
 	}
 	for _, p := range list(t) {
 		for _, imp := range p.Imports {
