@@ -64,7 +64,7 @@ func (a *app) ephemeralPushCommand() *cobra.Command {
 		for i, text := range args[1:] {
 			var payload json.RawMessage
 			if err := json.Unmarshal([]byte(text), &payload); err != nil {
-				return fmt.Errorf("message %d is not JSON: %w", i+1, explainSyntax(err, []byte(text)))
+				return fmt.Errorf("message %d is not JSON: %w", i+1, err)
 			}
 			payloads = append(payloads, payload)
 		}

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/text/transform"
 
 	"github.com/queengate/queengate/internal/parse"
+	"github.com/queengate/queengate/internal/textfile"
 )
 
 // maxDocumentBytes limits plan, context and credentials files, which are read whole.
@@ -68,30 +69,12 @@ func decodeYAML[T any](text []byte) ([]T, error) {
 			return nil, errors.New(strings.ReplaceAll(message, "\n", "; "))
 		}
 		if err != nil {
-			return nil, explainSyntax(err, text)
+			return nil, textfile.ExplainYAML(err, text)
 		}
 		if document != nil {
 			documents = append(documents, *document)
 		}
 	}
-}
-
-// explainSyntax adds the likely cause to a syntax error in text that was pasted from a web page or indented with tabs.
-func explainSyntax(err error, text []byte) error {
-	if !strings.HasPrefix(err.Error(), "yaml:") {
-		return err
-	}
-	for i, line := range strings.Split(string(text), "\n") {
-		switch line = strings.TrimLeft(line, " "); {
-		case strings.HasPrefix(line, "\t"):
-			return fmt.Errorf("%w (line %d is indented with a tab; use spaces)", err, i+1)
-		case strings.HasPrefix(line, "```"):
-			return fmt.Errorf("%w (line %d is a Markdown fence; remove it)", err, i+1)
-		case strings.Contains(line, "\u00a0"):
-			return fmt.Errorf("%w (line %d contains a no-break space)", err, i+1)
-		}
-	}
-	return err
 }
 
 func encodeYAML(v any) ([]byte, error) {

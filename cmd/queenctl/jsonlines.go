@@ -46,8 +46,8 @@ func (f *messageFormat) lines(r io.Reader, first int) iter.Seq2[inputMessage, er
 				continue
 			}
 			item, err := f.parse(text)
-			if _, ok := errors.AsType[*json.SyntaxError](err); ok {
-				err = fmt.Errorf("%w (want one JSON value per line, as 'jq -c' writes)", err)
+			if syntax, ok := errors.AsType[*json.SyntaxError](err); ok {
+				err = fmt.Errorf("%w (%s)", err, likelyCause(text, int(syntax.Offset)))
 			}
 			if err != nil {
 				yield(inputMessage{}, fmt.Errorf("line %d: %w", line, err))
@@ -63,6 +63,27 @@ func (f *messageFormat) lines(r io.Reader, first int) iter.Seq2[inputMessage, er
 			yield(inputMessage{}, err)
 		}
 	}
+}
+
+// likelyCause explains a line whose JSON is invalid from the given byte on, counted from 1.
+func likelyCause(line []byte, offset int) string {
+	at := min(max(offset-1, 0), len(line))
+	before, rest := string(bytes.TrimRight(line[:at], " ")), string(line[at:])
+	switch {
+	case strings.HasSuffix(before, "\r"):
+		return "the lines end in a lone carriage return; convert them to LF or CRLF"
+	case strings.HasPrefix(rest, "NaN"), strings.HasPrefix(rest, "Infinity"):
+		return "JSON has no NaN or Infinity; write null or a string"
+	case strings.HasPrefix(rest, "```"):
+		return "this is a Markdown fence; remove it"
+	case strings.HasPrefix(rest, "/"), strings.HasPrefix(rest, "#"):
+		return "JSON has no comments"
+	case strings.HasSuffix(before, ",") && strings.IndexAny(rest, "}]") == 0:
+		return "remove the comma before the closing bracket"
+	case string(line) == "[":
+		return "the file is one array; convert it with jq -c '.[]'"
+	}
+	return "want one JSON value per line, as 'jq -c' writes"
 }
 
 // parse keeps the payload as raw JSON, so that numbers and key order reach the queue unchanged.

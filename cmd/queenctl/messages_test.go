@@ -75,6 +75,17 @@ func TestPushChecksAFileBeforeSendingAnything(t *testing.T) {
 	c.prints("[]", "queues", "list", "--json")
 }
 
+func TestAnInvalidLineNamesItsLikelyCause(t *testing.T) {
+	t.Parallel()
+	c := offlineCLI(t)
+	for text, want := range map[string]string{
+		"{}\r{}\r": "carriage return", `{"n": NaN}`: "no NaN", `{"n": -Infinity}`: "no NaN", "```json\n{}": "Markdown", "// orders\n{}": "no comments",
+		`{"n": 1, }`: "remove the comma", "[\n{}\n]": "one array", `{"n"`: "one JSON value per line",
+	} {
+		c.fails(want, "push", "orders", "-f", c.file(text), "--url", "http://127.0.0.1:1") // nothing is sent
+	}
+}
+
 func TestPushSaysWhereToResume(t *testing.T) {
 	t.Parallel()
 	c := newCLI(t, "--limit", "max_payload_bytes=1KiB")

@@ -261,10 +261,8 @@ func document(text []byte) (root *yaml.Node, err error) {
 		switch err := dec.Decode(&doc); {
 		case errors.Is(err, io.EOF):
 			return root, nil
-		case err != nil && bytes.Contains(text, []byte("\n\t")):
-			return nil, fmt.Errorf("%w; indent with spaces, not tabs", err)
 		case err != nil:
-			return nil, err
+			return nil, textfile.ExplainYAML(err, text)
 		case len(doc.Content) == 0 || isNull(doc.Content[0]):
 		case root != nil:
 			return nil, fmt.Errorf("line %d begins a second document: want all settings in one, without --- between them", doc.Line)
