@@ -2,6 +2,7 @@ package control
 
 import (
 	"context"
+	"strings"
 	"time"
 
 	"github.com/queengate/queengate/internal/parse"
@@ -61,12 +62,12 @@ func listAudit(c *call) (page wire.List[wire.AuditEntry], err error) {
 		l.where("actor = ?", actor)
 	default:
 		ids, err := value[[]string](c, "actor",
-			"SELECT ARRAY(SELECT id::text FROM "+actors+" WHERE name IN ($1, queengate.stored_email($1, $4)) AND ($2 OR tenant_id = $3))",
+			"SELECT ARRAY(SELECT id::text FROM "+actors+" WHERE (lower(name) = lower($1) OR name = queengate.stored_email($1, $4)) AND ($2 OR tenant_id = $3))",
 			actor, operator, c.tenant, parse.OptionalEmail(actor))
 		if err != nil {
 			return page, err
 		}
-		l.where("actor_id = ANY (?) OR stored_name = "+l.arg(actor), append(ids, actor))
+		l.where("actor_id = ANY (?) OR stored_name = "+l.arg(actor), append(ids, actor, strings.ToLower(actor)))
 	}
 	for name, condition := range map[string]string{"from": "at >= ?", "to": "at < ?"} {
 		if text := c.query.Get(name); text != "" {

@@ -34,7 +34,7 @@ type listing struct {
 	key     string // the columns that order the rows uniquely, separated by commas
 	desc    bool
 	search  string              // the expression in which parameter q is searched
-	filters []string            // columns that must equal the parameter of the same name
+	filters []string            // lower-case columns that must equal the parameter of the same name
 	choices map[string][]string // likewise, for columns with a fixed set of values
 
 	conditions []string
@@ -66,7 +66,7 @@ func (l *listing) filter(c *call) error {
 	}
 	for _, name := range l.filters {
 		if v := c.query.Get(name); v != "" {
-			l.where(name+"::text = ?", v)
+			l.where(name+"::text = ?", strings.ToLower(v))
 		}
 	}
 	return nil
@@ -75,7 +75,7 @@ func (l *listing) filter(c *call) error {
 // filterOwner applies the parameter tenant or cluster, which is a slug or an id. The id may be of a deleted one.
 func (l *listing) filterOwner(c *call, kind string) {
 	if ref := c.query.Get(kind); ref != "" {
-		l.where(fmt.Sprintf("%s_id = coalesce((SELECT id FROM queengate.%[1]ss WHERE slug = ?), %s)", kind, l.arg(asID(ref))), ref)
+		l.where(fmt.Sprintf("%s_id = coalesce((SELECT id FROM queengate.%[1]ss WHERE slug = ?), %s)", kind, l.arg(asID(ref))), strings.ToLower(ref))
 	}
 }
 
