@@ -64,12 +64,23 @@ func TestRulesOfAQueue(t *testing.T) {
 			if c.groups != nil {
 				c.groups(w, p)
 			}
+			q, err := w.LookupQueue(t.Context(), w.tenant, "orders")
+			if err != nil {
+				t.Fatal(err)
+			}
+			preview, err := w.PreviewRetention(t.Context(), q, q.Options)
+			if err != nil {
+				t.Fatal(err)
+			}
 			w.turn()
 			w.wantLog(p, c.want)
 			if n := w.number("SELECT count(*) FROM queen.log_trims"); n != 0 {
 				t.Errorf("%d ranges are left to be deleted", n)
 			}
 			start := w.number("SELECT log_start FROM queen.log_partitions WHERE id = $1", p.ID)
+			if preview.Messages != start || preview.Partial {
+				t.Errorf("the preview was %+v, and %d messages were deleted", preview, start)
+			}
 			if n := w.number("SELECT coalesce(min(base_offset), 0) FROM queen.log_segments WHERE partition_id = $1", p.ID); n != start {
 				t.Errorf("the first row is %d, the log starts at %d", n, start)
 			}

@@ -184,7 +184,7 @@ export function Input({ label, hint, hideLabel, initial, ...input }: InputProps)
   return labelled(<input autocomplete="off" spellcheck={false} {...value} {...input} {...attributes} />);
 }
 
-/** A field for a count, size or duration, which shows what it understood. Read it with Values.number. */
+/** A field for a count, size or duration, which shows how it understood what is typed. Read it with Values.number. */
 export function AmountInput({
   kind,
   words,
@@ -194,8 +194,8 @@ export function AmountInput({
 }: FieldProps & AmountRules & { placeholder?: string }) {
   const [attributes, labelled] = useField(field);
   const initial = typeof field.initial === 'number' ? amounts[kind].text(field.initial) : (field.initial ?? '');
-  const [typed, setTyped] = useState<string>();
-  const text = readName(typed ?? initial);
+  const [typed, setTyped] = useState('');
+  const text = readName(typed);
   let understood = '';
   let problem: string | undefined;
   try {
