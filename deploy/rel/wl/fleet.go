@@ -56,6 +56,14 @@ func (a *Actor) ackAll(ctx context.Context, queue string) {
 // rolling is G13: steady traffic through rolling restarts.
 func rolling() Workload {
 	w := steady("G13")
+	for range 6 { // their connections are idle nearly all the time, so only the drain delay moves them safely
+		w.Threads = append(w.Threads, func(ctx context.Context, a *Actor) {
+			at, done := a.anyone().keepAlive()
+			defer done()
+			q := w.Queues[0]
+			a.produce(ctx, time.Second, func() { a.Push(ctx, at, a.item(q.Name, one(a, q.Partitions))) })
+		})
+	}
 	w.Threads = append(w.Threads, func(ctx context.Context, a *Actor) {
 		at, done := a.anyone().keepAlive()
 		defer done()

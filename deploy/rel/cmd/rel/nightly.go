@@ -81,7 +81,7 @@ func matrix(seed uint64) []cell {
 		{Workloads: []string{"G8"}, Nemeses: []string{"N23"}, Brokers: 1, Gateways: 3, Quota: "exact"},
 		{Workloads: []string{"G11"}, Nemeses: []string{"N4", "N1", "N3"}, Brokers: 3, Gateways: 2},
 		{Workloads: []string{"W13"}, Nemeses: []string{"N5", "N1"}, Brokers: 1, Gateways: 2},
-		{Workloads: []string{"W13"}, Nemeses: []string{"N5", "N3"}, Brokers: 2, Gateways: 2},
+		{Workloads: []string{"W13"}, Nemeses: []string{"N8:immediate", "N5", "N3"}, Brokers: 2, Gateways: 2},
 	} {
 		c.Load, c.Quiet, c.Polls, c.Seed = nightLoad, gateQuiet, 3, seed+uint64(len(cells))
 		cells = append(cells, c)
