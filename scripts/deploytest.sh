@@ -8,7 +8,7 @@ previous=528cc83
 
 fail() { echo "$1" >&2 && exit 1; }
 [ "$(id -u)" = 0 ] && grep -qx VERSION_CODENAME=bookworm /etc/os-release || fail "The deployment tests need root on Debian 12."
-command -v micromamba >/dev/null || fail "The deployment tests need micromamba, to install Helm, Kubernetes, Compose and PostgreSQL 17 from conda-forge."
+command -v micromamba >/dev/null || fail "The deployment tests need micromamba, to install Helm, Kubernetes, Compose and PostgreSQL from conda-forge."
 scripts/need.sh nspawn jq
 mkdir -p "$cache"
 
@@ -51,7 +51,9 @@ release() {
 cached debian debian
 cached mirror mirror
 cached kubernetes conda kubernetes-helm kubernetes-server kubernetes-client etcd docker-compose
-cached postgresql-17 conda postgresql=17
+# pg_upgrade needs a new version that is no older than the old one, which Debian's security updates do not guarantee.
+cached postgresql-15 conda postgresql=15.18
+cached postgresql-17 conda postgresql=17.10
 cached $previous release
 CGO_ENABLED=0 go -C tools build -trimpath -o "$cache/" github.com/letsencrypt/pebble/v2/cmd/pebble
 

@@ -43,7 +43,8 @@ func boot(t *testing.T) *machine {
 		cp dist/queengate_*_$(dpkg --print-architecture).deb $ROOT/root/
 		cp test/deploy/testdata/{checks,pebble}.sh $ROOT/opt/`, "CACHE="+cache, "ROOT="+root)
 
-	nspawn := exec.Command("bash", "testdata/nspawn.sh", root, "--bind-ro="+cache+":/opt/test:norbind", "--bind-ro="+cache+"/postgresql-17")
+	// The cache also appears under its own path, because conda's programs are tied to theirs.
+	nspawn := exec.Command("bash", "testdata/nspawn.sh", root, "--bind-ro="+cache+":/opt/test:norbind", fmt.Sprintf("--bind-ro=%s:%[1]s:norbind", cache))
 	var console bytes.Buffer
 	nspawn.Stdout, nspawn.Stderr, nspawn.SysProcAttr = &console, &console, &syscall.SysProcAttr{Pdeathsig: syscall.SIGTERM}
 	if err := nspawn.Start(); err != nil {

@@ -106,6 +106,7 @@ func recoverToAPointInTime(t *testing.T, m *machine) {
 		blocks(t, "backup.md", "1. Stop Queengate")[0],
 		commands(t, "backup.md", "2a. Restore to a point in time"),
 		commands(t, "backup.md", "3. Start Queengate"),
+		commands(t, "backup.md", "4. Reconcile"),
 		"push four; messages one two three four")
 }
 
@@ -130,7 +131,7 @@ func addACell(t *testing.T, m *machine) {
 		nsenter -n -t %[2]s sh -c 'ip addr add 10.0.1.11/24 dev eth0 && ip link set eth0 up'
 		cp %[3]s/etc/queengate/keys/cell.pub %[4]s/root/
 		echo postgres://b:secret@10.0.1.10:5433/b > %[4]s/root/postgres.dsn`, m.init, second.init, m.root, second.root))
-	m.run(t, `cd /; pg_createcluster -p 5433 -o listen_addresses=10.0.1.10 15 b
+	m.run(t, `cd /; pg_createcluster -p 5433 -o 'listen_addresses=*' 15 b
 		echo 'host b b 10.0.1.11/32 scram-sha-256' >> /etc/postgresql/15/b/pg_hba.conf
 		pg_ctlcluster 15 b start
 		runuser -u postgres -- psql -p 5433 -c "CREATE ROLE b LOGIN PASSWORD 'secret'" -c 'CREATE DATABASE b OWNER b ENCODING UTF8 TEMPLATE template0'`)
@@ -170,18 +171,21 @@ func TestUpgradeFromThePreviousRelease(t *testing.T) {
 		for unit in broker gateway; do test "$(readlink /proc/$(systemctl show -P MainPID queengate-$unit@1)/exe)" = /usr/bin/queengate; done
 		test -z "$(find /etc/systemd/system -xtype l -name 'queengate*')"
 		push two; messages one two`)
+}
 
-	t.Run("PostgreSQL major upgrade under up", func(t *testing.T) {
-		const up = `systemd-run --unit=up queengate up
-			curl -fs --retry 120 --retry-delay 1 --retry-all-errors http://127.0.0.1:9090/readyz
-			retry queenctl context import /var/lib/queengate/credentials.json`
-		steps := blocks(t, "upgrading.md", "Under `queengate up`")
-		m.run(t, `systemctl stop 'queengate-*@*'`, up, `
-			queenctl push orders '"kept"'
-			systemctl stop up
-			ln -s `+cache+`/postgresql-17 /usr/lib/postgresql/17`,
-			steps[0], up, steps[1], `
-			psql "$(jq -r .postgres_dsn /var/lib/queengate/credentials.json)" -Atc 'SHOW server_version'   # prints: 17.
-			queenctl tail orders   # prints: kept`)
-	})
+func TestPostgreSQLMajorUpgradeUnderUp(t *testing.T) {
+	t.Parallel()
+	const up = `systemd-run --unit=up -p KillMode=mixed queengate up
+		retry curl -fs -o /dev/null http://127.0.0.1:9090/readyz
+		retry queenctl context import /var/lib/queengate/credentials.json`
+	install := func(major string) string {
+		return "ln -s " + cache + "/postgresql-" + major + " /usr/lib/postgresql/" + major
+	}
+	steps := blocks(t, "upgrading.md", "Under `queengate up`")
+	boot(t).run(t, `apt-get update && apt-get install -y ./queengate_*.deb
+		useradd --system postgres && mkdir /usr/lib/postgresql`, install("15"), up, `
+		queenctl push orders '"kept"'
+		systemctl stop up`, install("17"), steps[0], up, steps[1], `
+		$NEW/psql "$(jq -r .postgres_dsn $DATA/credentials.json)" -Atc "SELECT 'version ' || current_setting('server_version')"   # prints: version 17.
+		queenctl tail orders   # prints: kept`)
 }
