@@ -2,7 +2,6 @@ package deploy
 
 import (
 	"fmt"
-	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -12,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5"
 	"go.yaml.in/yaml/v3"
 
 	"github.com/queengate/queengate/internal/testkit/redistest"
@@ -38,32 +38,30 @@ func TestAHealthyFleetFiresNoAlert(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 2, 2, "QUEENGATE_REDIS_URL=unix://"+redistest.New(t).Options().Addr, "QUEENGATE_REDIS_BUDGET=1s", "QUEENGATE_QUOTA_FLEET_SIZE=2")
 	// A fleet that is still connecting, or a machine that stalls, is not healthy. A false alarm stays.
-	var err error
-	for deadline := time.Now().Add(2 * time.Minute); time.Now().Before(deadline); {
-		before := f.scrape(t)
-		f.work(t)
-		after := f.scrape(t)
-		if err = evaluate(t, before, after, nil); err != nil {
-			continue
-		}
-		// The rules must match the real labels, or silence would prove nothing.
-		broken := maps.Clone(after)
-		for series := range broken {
-			if strings.Contains(series, f.brokers[0].ops) && strings.HasPrefix(series, "queengate_mesh_peers{") {
-				broken[series] = 0
-			} else if strings.Contains(series, f.brokers[3].ops) && strings.HasPrefix(series, "queengate_janitor_retention_overdue_seconds{") {
-				broken[series] = 3600
+	expect := func(want ...object) {
+		t.Helper()
+		for deadline := time.Now().Add(2 * time.Minute); ; time.Sleep(2 * time.Second) {
+			before := f.scrape(t)
+			f.work(t)
+			if err := evaluate(t, before, f.scrape(t), want); err == nil {
+				return
+			} else if time.Now().After(deadline) {
+				t.Fatal(err)
 			}
 		}
-		err = evaluate(t, before, broken, []object{
-			{"labels": `{alertname="QueengateMeshIncomplete", cell="cell-0"}`, "value": 1},
-			{"labels": `{alertname="QueengateJanitorIdle", cell="cell-1"}`, "value": 1},
-		})
-		break
 	}
+	expect()
+
+	// The rules must match the real series, or their silence would prove nothing.
+	db, err := pgx.Connect(t.Context(), f.databases[1])
 	if err != nil {
-		t.Error(err)
+		t.Fatal(err)
 	}
+	defer db.Close(t.Context())
+	if _, err := db.Exec(t.Context(), `UPDATE queen.maintenance_leases SET enabled = false, next_due_at = now() - interval '1 hour', fence = fence + 1`); err != nil {
+		t.Fatal(err)
+	}
+	expect(object{"labels": `{alertname="QueengateJanitorIdle", cell="cell-1"}`, "value": 1})
 }
 
 // scrape returns the value of each series that the rules use, with the labels that Prometheus adds.

@@ -199,6 +199,15 @@ func TestTheChartsNotesWork(t *testing.T) {
 	}
 }
 
+func TestOperatorTokenWorksWithAGatewaysSettings(t *testing.T) {
+	t.Parallel()
+	key := filepath.Join(samples(t), "QUEENGATE_GATEWAY_CELL_KEY_FILE")
+	out, err := run([]string{"QUEENGATE_DATA=" + t.TempDir(), "QUEENGATE_GATEWAY_CELL_KEY_FILE=" + key}, "operator-token")
+	if err != nil || !strings.HasPrefix(out, "Authorization: Bearer ") {
+		t.Errorf("got %q, %v", out, err)
+	}
+}
+
 func TestComposeGatewaysWithHTTPS(t *testing.T) {
 	t.Parallel()
 	text := os.Expand(read(t, "compose/compose.https.yaml"), func(reference string) string {

@@ -29,7 +29,7 @@ type part struct{ addr, ops string }
 // fleet is cells of two brokers each behind gateways, as the files here would run them.
 type fleet struct {
 	brokers, gateways []part
-	keys              []string // of one cluster in each cell
+	keys, databases   []string // for each cell: the key of one cluster, and the database address
 }
 
 // start runs a command of the program until the test ends and returns once it is ready.
@@ -111,7 +111,7 @@ func newFleet(t *testing.T, cells, gateways int, env ...string) *fleet {
 		if err := json.Unmarshal([]byte(out), &made); err != nil || len(made.Keys) == 0 {
 			t.Fatalf("bootstrap printed %s: %v", out, err)
 		}
-		f.keys = append(f.keys, made.Keys[len(made.Keys)-1].Key)
+		f.keys, f.databases = append(f.keys, made.Keys[len(made.Keys)-1].Key), append(f.databases, dsn)
 		for j, addr := range addrs {
 			start(t, append([]string{
 				"QUEENGATE_BROKER_CELL=" + cell, "QUEENGATE_BROKER_ADDR=" + addr, "QUEENGATE_BROKER_DRAIN_DELAY=0s", "QUEENGATE_POSTGRES_BROKER_POOL=4",
