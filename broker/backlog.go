@@ -32,8 +32,8 @@ func newBacklogs(b *Broker) *backlogs {
 			"response":    func() batch.Backlog { return backlogOf(b.responses.Stats()) },
 			"provision":   func() batch.Backlog { return b.provisions.Backlog() },
 		},
-		pending: desc("pending_calls", "Calls that wait for the database's answer; of transactions, for a place; of new partitions, for their turn; of responses, for memory."),
-		tenants: desc("pending_tenants", "Tenants they are from."),
+		pending: desc("pending_calls", "Calls waiting for a shared commit (push, pop, ack, transaction), for their tenant's turn (request, connection, provision) or for memory (response)."),
+		tenants: desc("pending_tenants", "Tenants that have calls waiting."),
 		refused: desc("overloads_total", "Calls refused because their tenant's backlog was full."),
 		turns:   desc("turns_total", "Round-robin switches between tenants."),
 	}

@@ -148,8 +148,9 @@ func (api *API) purgeDeadLetters(x *httpapi.Exchange) error {
 		return wire.Errorf(wire.InvalidRequest, "queue is required")
 	}
 	var deleted int64
+	x.EndTurn() // each step takes a connection turn, so the tenant's other slow requests can run between two
 	more := true
-	for more && time.Since(x.Begin) < purgeTime {
+	for begin := time.Now(); more && time.Since(begin) < purgeTime; {
 		ctx, cancel := x.DBContext()
 		n, err := api.DB.PurgeLetters(ctx, x.Caller.Tenant, f, int(min(purgeStep, limit-deleted)))
 		cancel()
