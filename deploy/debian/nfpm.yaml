@@ -24,7 +24,7 @@ contents:
   - {src: deploy/prometheus/alerts.yml, dst: /usr/share/queengate/alerts.yml}
   - {src: deploy/grafana/dashboards/*, dst: /usr/share/queengate/dashboards/}
   - {src: docs, dst: /usr/share/doc/queengate/docs, type: tree}
-  - {src: CHANGELOG.md, dst: /usr/share/doc/queengate/CHANGELOG.md}
+  - {src: CHANGELOG.md, dst: /usr/share/doc/queengate/}
   - {src: LICENSE, dst: /usr/share/doc/queengate/copyright}
 scripts:
   postinstall: deploy/debian/postinst
