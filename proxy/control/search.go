@@ -11,8 +11,7 @@ import (
 	"github.com/queengate/queengate/internal/parse"
 )
 
-// whereContains requires that an SQL expression contains q, ignoring letter case and Unicode composition. PostgreSQL's
-// case mapping depends on the locale, so the statement lists the other cases of q's letters.
+// whereContains requires that an SQL expression contains q, ignoring letter case and Unicode composition.
 func (l *listing) whereContains(expression, q string) {
 	terms := []string{q}
 	// Email addresses are stored with their domains in Punycode.
@@ -22,19 +21,35 @@ func (l *listing) whereContains(expression, q string) {
 	}
 	var matches []string
 	for _, term := range terms {
-		term = norm.NFC.String(term)
-		var from, to []rune
-		for _, r := range term {
-			if slices.Contains(from, r) {
-				continue
-			}
+		folded, fold := l.foldCase(term)
+		matches = append(matches, fmt.Sprintf("strpos(%s, %s) > 0", fold(expression), folded))
+	}
+	l.conditions = append(l.conditions, "("+strings.Join(matches, " OR ")+")")
+}
+
+// whereEqualFold requires that one of the SQL expressions equals text, ignoring letter case and Unicode composition.
+func (l *listing) whereEqualFold(text string, expressions ...string) {
+	folded, fold := l.foldCase(text)
+	var choices []string
+	for _, expression := range expressions {
+		choices = append(choices, fold(expression))
+	}
+	l.conditions = append(l.conditions, folded+" IN ("+strings.Join(choices, ", ")+")")
+}
+
+// foldCase returns SQL for text with each letter in one case, and a function that treats an expression alike. PostgreSQL's
+// own case mapping depends on the locale, so the statement lists the other cases of the letters of text.
+func (l *listing) foldCase(text string) (folded string, fold func(expression string) string) {
+	var from, to []rune
+	for _, r := range norm.NFC.String(text) {
+		if !slices.Contains(from, r) {
 			cases := letterCases(r)
 			from, to = append(from, cases...), append(to, slices.Repeat(cases[:1], len(cases))...)
 		}
-		matches = append(matches, fmt.Sprintf("strpos(translate(normalize(%s), %s, %s), translate(%s, %[2]s, %[3]s)) > 0",
-			expression, l.arg(string(from)), l.arg(string(to)), l.arg(term)))
 	}
-	l.conditions = append(l.conditions, "("+strings.Join(matches, " OR ")+")")
+	mapping := l.arg(string(from)) + ", " + l.arg(string(to))
+	fold = func(expression string) string { return "translate(normalize(" + expression + "), " + mapping + ")" }
+	return fold(l.arg(text)), fold
 }
 
 // letterCases returns r in all its cases. Turkish pairs the four forms of i differently from English, so all match.

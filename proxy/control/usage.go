@@ -136,7 +136,7 @@ func filterUsageKey(c *call, l *listing) error {
 		return nil
 	}
 	var keys listing
-	keys.where("lower(?) IN (u.id::text, lower(u.public_id), lower(u.name))", c.query.Get("key"))
+	keys.whereEqualFold(c.query.Get("key"), "u.id::text", "u.public_id", "u.name")
 	if err := filterUsageOwner(c, &keys); err != nil {
 		return err
 	}

@@ -52,7 +52,7 @@ SET search_path = pg_catalog, pg_temp
 AS $$
     SELECT name FROM pg_timezone_names
     WHERE name ~ '^[A-Z]' AND name <> 'Factory' -- the others are files of the machine, such as localtime
-      AND (name IN ('UTC', 'UCT', 'GMT', 'Zulu', 'EST', 'MST', 'HST') OR upper(name) NOT IN (SELECT abbrev FROM pg_timezone_abbrevs))
+      AND (name IN ('UTC', 'UCT', 'GMT', 'Zulu', 'EST', 'MST', 'HST') OR upper(name COLLATE "C") NOT IN (SELECT abbrev FROM pg_timezone_abbrevs))
 $$;
 
 -- set_tenant_time_zone moves where the tenant's months begin and end, the one under way included: what it has used stays.
