@@ -28,6 +28,7 @@ import (
 	dto "github.com/prometheus/client_model/go"
 	"github.com/valyala/fasthttp"
 
+	"github.com/queengate/queengate/internal/audit"
 	"github.com/queengate/queengate/internal/tracing"
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/proxy/auth"
@@ -87,6 +88,7 @@ type options struct {
 	fleet   *quota.FleetOptions
 	tracer  *tracing.Tracer
 	mounts  []Mount
+	audit   *audit.Log
 	log     io.Writer // instead of the test's
 }
 
@@ -149,6 +151,7 @@ func setup(t testing.TB, o options) *world {
 	var server *tls.Config
 	server, w.clientTLS = selfSigned(t)
 	w.plain, w.secure = plain.Addr().String(), secure.Addr().String()
+	w.gateway.AuditTo(o.audit)
 	for _, m := range o.mounts {
 		w.gateway.Mount(m)
 	}

@@ -412,6 +412,12 @@ func TestTheControlDatabaseStops(t *testing.T) {
 	away(1)
 	serves("from memory")
 
+	for n := range f.gateways {
+		if r, err := f.call(t.Context(), n, "DELETE", "/api/v1/dlq?queue=q", nil); err != nil || r.status != http.StatusOK {
+			t.Errorf("a purge without the control database: %v %d %s", err, r.status, r.body)
+		}
+	}
+	written("audit.json")
 	written("months.unsaved")
 	began := time.Now()
 	for _, g := range f.gateways {
@@ -468,6 +474,11 @@ func TestTheControlDatabaseStops(t *testing.T) {
 			t.Fatalf("%d messages were saved, and %d were pushed", saved, pushed)
 		}
 		return saved == pushed
+	})
+	eventually(t, 20*time.Second, "the purges to be audited", func() bool {
+		var saved int
+		err := f.db.QueryRow(t.Context(), "SELECT count(*) FROM queengate.data_operations WHERE action = 'dead_letters_purged'").Scan(&saved)
+		return err == nil && saved == len(f.gateways)
 	})
 	if _, err := f.db.Exec(t.Context(), "SELECT queengate.revoke_api_key(cluster_id, id) FROM queengate.api_keys"); err != nil {
 		t.Fatal(err)

@@ -98,7 +98,12 @@ func releasedLoginsWork(t *testing.T, rel release) {
 	admin.bearer(slug).awaitStatus(200, listQueues)
 	op.operatorSession().get("/tenants")
 	op.useLink(200, "invite", invitation)
-	for _, email := range addresses {
+	eventually(t, time.Minute, "encrypted TOTP secrets and normalized addresses", func() bool {
+		var left int
+		noError(t, op.db.QueryRow(t.Context(), `SELECT count(*) FROM queengate.users u WHERE strpos(u::text, $1) > 0 OR email ~ 'ü|É'`, seed).Scan(&left))
+		return left == 0
+	})
+	for _, email := range append(addresses, "kim@xn--bcher-kva.example", "élodie@example.com") {
 		op.loggedIn(email, decomposed)
 	}
 	op.tryLogin(401, email, memberPassword).has(`{"code":"totp_required"}`)
