@@ -4,6 +4,7 @@ import (
 	"context"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	"github.com/queengate/queengate/internal/parse"
 	"github.com/queengate/queengate/wire"
@@ -61,13 +62,18 @@ func listAudit(c *call) (page wire.List[wire.AuditEntry], err error) {
 	case "user", "api_key", "token", "control_plane", "system":
 		l.where("actor = ?", actor)
 	default:
-		ids, err := value[[]string](c, "actor",
-			"SELECT ARRAY(SELECT id::text FROM "+actors+" WHERE (lower(name) = lower($1) OR name = queengate.stored_email($1, $4)) AND ($2 OR tenant_id = $3))",
-			actor, operator, c.tenant, parse.OptionalEmail(actor))
+		if utf8.RuneCountInString(actor) > maxSearchLength {
+			return page, badField("actor", "expected at most %d characters", maxSearchLength)
+		}
+		named := listing{args: []any{actor, operator, c.tenant, parse.OptionalEmail(actor)}}
+		folded, fold := named.foldCase(actor)
+		ids, err := value[[]string](c, "actor", "SELECT ARRAY(SELECT id::text FROM "+actors+" WHERE ("+fold("name")+" = "+folded+
+			" OR name = queengate.stored_email($1, $4)) AND ($2 OR tenant_id = $3))", named.args...)
 		if err != nil {
 			return page, err
 		}
-		l.where("actor_id = ANY (?) OR stored_name = "+l.arg(actor), append(ids, actor, strings.ToLower(actor)))
+		folded, fold = l.foldCase(actor)
+		l.where("actor_id = ANY (?) OR "+fold("stored_name")+" = "+folded, append(ids, actor, strings.ToLower(actor)))
 	}
 	for name, condition := range map[string]string{"from": "at >= ?", "to": "at < ?"} {
 		if text := c.query.Get(name); text != "" {
