@@ -25,7 +25,7 @@ const (
 	// refusedPause is how long a client waits after 429 or 503.
 	refusedPause = 100 * time.Millisecond
 	// pollTime is how long statistics are polled.
-	pollTime = 20 * time.Second
+	pollTime = 30 * time.Second
 )
 
 // costlyTenant stays within the plan pro, apart from having 100,000 partitions in a queue.

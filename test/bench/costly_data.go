@@ -124,8 +124,9 @@ func (t *costlyTenant) loadDeadLetters(ctx context.Context) error {
 	}
 	// An ack dead-letters one message, so copies are much faster.
 	_, err := t.w.db.Exec(ctx, `INSERT INTO queen.log_dlq
-		SELECT (jsonb_populate_record(d, jsonb_build_object('id', gen_random_uuid(), 'offset_', n))).*
-		FROM queen.log_dlq d, generate_series(1, $2::int) n WHERE d.transaction_id = $1`, m.TransactionID, deadLetters-1)
+		SELECT c.* FROM queen.log_dlq d, generate_series(1, $2::int) n,
+			jsonb_populate_record(d, jsonb_build_object('id', gen_random_uuid(), 'offset_', n)) c
+		WHERE d.transaction_id = $1`, m.TransactionID, deadLetters-1)
 	return err
 }
 

@@ -38,6 +38,7 @@ type Exchange struct {
 	Span        tracing.Span
 	Gone        bool // the client disconnected
 	Parked      bool // detached from its goroutine; the broker resumes it later
+	SlowReads   bool // its statements get slowReadTimeout
 	resources   *Resources
 	turn        *fair.Turn[uuid.UUID] // nil: the request holds none
 	Reserved    int64                 // bytes held of the response budget

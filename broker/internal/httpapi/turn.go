@@ -21,6 +21,9 @@ type Resources struct {
 // DBTimeout limits how long a statement waits for a connection, and the total time of a read.
 const DBTimeout = 5 * time.Second
 
+// slowReadTimeout replaces DBTimeout where a result is reused. A read that timed out would be repeated by every poll.
+const slowReadTimeout = 15 * time.Second
+
 // turnWait limits the wait for a request's turn, to a third of what a gateway waits for a response.
 const turnWait = 10 * time.Second
 
@@ -39,6 +42,9 @@ func (r *Resources) DBContext(tenant uuid.UUID) (context.Context, context.Cancel
 
 // DBContext returns the context for one statement of the caller.
 func (x *Exchange) DBContext() (context.Context, context.CancelFunc) {
+	if x.SlowReads {
+		return context.WithTimeout(x.TenantContext(), slowReadTimeout)
+	}
 	return x.resources.DBContext(x.Caller.Tenant)
 }
 

@@ -25,8 +25,8 @@ const (
 	largeTenant = 5000
 	// slowResponse is the computing time from which a response is kept: 3% of a core if it is polled every second.
 	slowResponse = 30 * time.Millisecond
-	// reuseFactor times its computing time is how long a response is used, so a poller costs at most 1/16 of a core.
-	reuseFactor = 15
+	// reuseFactor times its computing time is how long a response is used, so a poller costs about 5% of a core.
+	reuseFactor = 20
 	maxReuse    = time.Minute
 	// maxBytes bounds all kept responses. fair.Budget divides it among tenants.
 	maxBytes = 64 << 20
@@ -82,6 +82,7 @@ func (c *Cache) Serve(x *httpapi.Exchange, handle httpapi.Handler) error {
 		reply(x, old)
 		return nil
 	}
+	x.SlowReads = true
 	begin := time.Now()
 	err := handle(x)
 	took := time.Since(begin)
