@@ -24,6 +24,19 @@ func TestExpiredKeysAreListedUntilTheSweep(t *testing.T) {
 	}
 }
 
+func TestAWriteWithAConditionHeaderIsRefused(t *testing.T) {
+	t.Parallel()
+	w := setup(t, nil)
+	for _, name := range []string{"If-Match", "if-none-match"} {
+		if got := w.do("PUT", "/api/v1/kv/n/k", `{"value":1,"forever":true}`, name, "*").want(t, 400).body; !strings.Contains(got, "expect") {
+			t.Errorf("%s: %s", name, got)
+		}
+	}
+	if got := w.do("GET", "/api/v1/kv/n/k", "", "If-None-Match", "*").want(t, 200).body; !strings.Contains(got, `"found":false`) {
+		t.Errorf("the key was written: %s", got)
+	}
+}
+
 func TestKVIncrementsOnTwoBrokersAreDistinct(t *testing.T) {
 	t.Parallel()
 	first := setup(t, nil)

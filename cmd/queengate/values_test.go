@@ -2,6 +2,8 @@ package main
 
 import (
 	"io"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -24,6 +26,19 @@ func TestSettingsReadUnitsAndHostNames(t *testing.T) {
 		c.Broker.MemoryMB != 2048 || !slices.Equal(g.Domains, []string{"w.example"}) ||
 		!slices.Equal(g.SharedHosts, []string{"xn--bcher-kva.example", "app_gateway", "::1"}) {
 		t.Errorf("got session TTL %v, memory %d, gateway %+v", c.loginConfig().SessionTTL, c.Broker.MemoryMB, g)
+	}
+}
+
+func TestAPastedSettingsFileNamesItsFault(t *testing.T) {
+	t.Parallel()
+	for text, want := range map[string]string{"```yaml\nhttp: off\n```\n": "Markdown fence", "http: off\nhttps:\u00a0off\nops: off\n": "line 2 contains a no-break space"} {
+		file := filepath.Join(t.TempDir(), "settings.yaml")
+		if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := settings(defaults()).Load("up", []string{"--config", file}, nil, io.Discard, nil); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%q: got %v, want an error with %q", text, err, want)
+		}
 	}
 }
 
