@@ -5,15 +5,14 @@ import "fmt"
 // Rule is one promise.
 type Rule uint8
 
-// The rules, by the names that the programme gives them. Those marked ours are not in its table of guarantees but in
-// the notes to its workloads, or follow from it.
+// The rules, by the codes that reports use. deploy/rel/rules.md explains each.
 const (
 	O1  Rule = iota // no gaps
 	O2              // one value per offset
 	O3              // times do not go back
 	O4              // order of commits
-	O5              // ours: nothing is read that was not pushed
-	O6              // ours: the high watermark covers what was acknowledged, and does not go back
+	O5              // nothing is read that was not pushed
+	O6              // the high watermark covers what was acknowledged, and does not go back
 	D1              // nothing acknowledged is lost
 	D2              // a failure is a failure
 	D3              // unknown at most once
@@ -29,19 +28,19 @@ const (
 	A3              // at least once
 	A4              // mixed acks and the retry budget
 	A5              // autoAck at most once
-	A6              // ours: delivery attempts are counted
-	LIN             // ours: cursor and lease of a partition and group are linearizable
+	A6              // delivery attempts are counted
+	LIN             // cursor and lease of a partition and group are linearizable
 	T1              // transactions are atomic
 	T2              // one committed output per input
-	T3              // ours: transactions are strictly serializable (the programme's K2, over logs and cursors)
+	T3              // transactions are strictly serializable (K2, over logs and cursors)
 	Q7              // dead letters
 	R1              // retention removes nothing too early
 	R2              // retention removes whole prefixes
 	R3              // eviction does not disturb consumers
 	B1              // behaviour in an outage
-	B2              // ours: a spool keeps the order of a producer
+	B2              // a spool keeps the order of a producer
 	V1              // liveness
-	V2              // ours: with the mesh, a waiting pop is woken at once
+	V2              // with the mesh, a waiting pop is woken at once
 	C1              // rates are exact
 	C2              // and used
 	C3              // Retry-After is true
@@ -52,12 +51,12 @@ const (
 	I1              // isolation
 	I2              // noisy neighbours
 	Y1              // revocation
-	Y2              // ours: without the control database
-	P1              // ours: a pop never fails for its broker
-	P2              // ours: a broker that fails is found out
+	Y2              // without the control database
+	P1              // a pop never fails for its broker
+	P2              // a broker that fails is found out
 	U1              // a lost cell or a rolling restart fails no other request
 	U2              // and strands no lease
-	F1              // ours: nothing is left open
+	F1              // nothing is left open
 	EXT             // no process ended on its own
 	LOG             // no panic, data race or unexplained error in a log
 	SQL             // the database agrees with itself
@@ -67,7 +66,7 @@ const (
 	K4              // counters
 	K5              // key versions
 	K6              // key expiry
-	T4              // ours: T2 for counters in transactions
+	T4              // T2 for counters in transactions
 	S9              // streams
 	M1              // timers fire once
 	M2              // cancels are final
