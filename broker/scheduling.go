@@ -17,6 +17,10 @@ import (
 // defaultPoolSize is assumed for a store that does not report the size of its pool.
 const defaultPoolSize = 32
 
+// largeBody is the size from which a request gains nothing by overlapping with others, and takes a turn on any route but
+// push, whose large commits the fuser limits.
+const largeBody = 256 << 10
+
 // concurrentRoutes run without a request turn, because their requests must overlap: they share commits or wait in
 // memory. Every other tenant route gets one, so a new route is scheduled unless it is added here. Whatever these
 // routes ask of the database on their own still takes a connection turn.
@@ -88,7 +92,7 @@ func (b *Broker) scheduled(all httpapi.Routes) httpapi.Routes {
 			}
 			b.seen(x.Caller.Tenant, x.Begin)
 			switch {
-			case concurrent:
+			case concurrent && (op == wire.OpPush || len(x.Ctx.PostBody()) < largeBody):
 				return handle(x)
 			case reusable:
 				return statistics.Serve(x, handle)

@@ -103,12 +103,16 @@ func TestEveryTenantRouteWaitsForItsTurn(t *testing.T) {
 	var wg sync.WaitGroup
 	waiting := 0
 	for _, r := range wire.Routes {
-		if _, concurrent := concurrentRoutes[r.Op]; concurrent || !r.Tenant {
+		_, concurrent := concurrentRoutes[r.Op]
+		if !r.Tenant || r.Op == wire.OpPush || concurrent && r.Method != "POST" {
 			continue
 		}
 		body := ""
 		if r.Method == "POST" {
 			body = "{}"
+		}
+		if concurrent {
+			body += strings.Repeat(" ", largeBody)
 		}
 		wg.Go(func() {
 			if _, err := w.try(r.Method, strings.ReplaceAll(r.Pattern, ":", ""), body, noisy...); err != nil {
