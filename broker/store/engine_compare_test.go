@@ -161,9 +161,12 @@ func (e *engine) compareStatistics() {
 	all.DeadLetter = int64(len(e.m.letters))
 	e.check("overview", []any{o.Queues, o.Partitions, o.Counts}, []any{queues, int64(len(e.m.lanes)), all})
 
+	var letterBytes int64 // compareLetters has checked the rows against the model
+	e.scan(`SELECT coalesce(sum(coalesce(length(payload), 0) + octet_length(concat(transaction_id, error, queue, partition_name, consumer_group))), 0)
+FROM queen.log_dlq WHERE tenant_id = $1`, []any{e.tenant}, &letterBytes)
 	used, err := e.store.Usage(e.ctx, []uuid.UUID{e.tenant})
 	e.must(err)
-	e.check("usage", []int64{used[0].RetainedBytes, used[0].Queues}, []int64{bytes, queues})
+	e.check("usage", []int64{used[0].RetainedBytes, used[0].Queues}, []int64{bytes + letterBytes, queues})
 
 	groups, err := e.store.Groups(e.ctx, e.tenant)
 	e.must(err)

@@ -22,7 +22,7 @@ import (
 var readers = strings.Fields(`
 	Blobs Brokers BrowseLanes CellCounts CellHistory CellTotals Changed Changes CountLetters DeadLetterCounts DeadLetters
 	DeadOffsets FetchRanges GroupLanes Groups LaggingLanes Lane Leases Letter LetterAt LetterSignatures Letters LettersByID
-	EphemeralQueues
+	EphemeralQueues Inventory
 	PreviewRetention
 	KVNamespaces TenantsWithExpiredKV
 	Levels Lingering Liveness Lookup LookupQueue Message Names Namespaces Overview Parked PartitionGrowth Partitions Pending PendingIn
