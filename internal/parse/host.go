@@ -21,7 +21,7 @@ var (
 
 // Domain reads a public host name and returns it in lower-case ASCII (Punycode), without a trailing dot.
 func Domain(text string) (string, error) {
-	if len(text) <= 1024 { // bounds the work of the conversion
+	if len(text) <= 1024 && !strings.ContainsAny(text, "\r\n") { // the length bounds the work of the conversion
 		name, err := idna.Lookup.ToASCII(strings.TrimSpace(text))
 		if name = strings.TrimSuffix(name, "."); err == nil && len(name) <= maxHostName && domainPattern.MatchString(name) {
 			return name, nil

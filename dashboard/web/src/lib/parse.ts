@@ -151,7 +151,8 @@ export function parseDomain(text: string): string {
   let name = '';
   try {
     // URL converts to Punycode, but would also strip a port or a path.
-    if (!/[\s:/\\?#@%]/.test(text.trim())) name = new URL(`http://${text.trim()}`).hostname.replace(/\.$/, '');
+    const plain = !/[\r\n]/.test(text) && !/[\s:/\\?#@%]/.test(text.trim());
+    if (plain) name = new URL(`http://${text.trim()}`).hostname.replace(/\.$/, '');
   } catch {
     // refused below
   }
