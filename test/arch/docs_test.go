@@ -53,3 +53,19 @@ func TestTestsNamedInDocsExist(t *testing.T) {
 		t.Errorf("only %d names of tests were found in the texts", named)
 	}
 }
+
+func TestEveryReliabilityRuleIsExplained(t *testing.T) {
+	t.Parallel()
+	codes := func(pattern, file string) (found []string) {
+		for _, m := range regexp.MustCompile(pattern).FindAllStringSubmatch(readFile(t, file), -1) {
+			found = append(found, m[1])
+		}
+		slices.Sort(found)
+		return found
+	}
+	defined := codes(`(?m)^\t\w+: +\{"([A-Z0-9]+)", "`, "deploy/rel/check/rule.go")
+	explained := codes(`(?m)^\| ([A-Z0-9]+) \|`, "deploy/rel/rules.md")
+	if len(defined) == 0 || !slices.Equal(explained, defined) {
+		t.Errorf("rules.md explains %v, want %v", explained, defined)
+	}
+}

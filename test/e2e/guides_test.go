@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"encoding/json"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -12,6 +13,11 @@ import (
 var (
 	shellBlock     = regexp.MustCompile("(?s)```sh\n(.*?)```")
 	expectedOutput = regexp.MustCompile(`(?m)# prints: (.+)$`)
+	// shownResponse is a json block that directly follows another block, as its output.
+	shownResponse = regexp.MustCompile("(?s)```\n\n```json\n(.*?)```")
+	memberName    = regexp.MustCompile(`"(\w+)":`)
+	// goProgram is a go block that is a whole command. Its first comment names it.
+	goProgram = regexp.MustCompile("(?s)```go\n(// Command (\\w+) .*?)```")
 )
 
 // guidePrelude ends a script at the first failed command or HTTP error, and names the command.
@@ -30,40 +36,83 @@ func TestGuides(t *testing.T) {
 	if out, err := exec.CommandContext(t.Context(), "go", "build", "-o", tools, "../../cmd/queenctl").CombinedOutput(); err != nil {
 		t.Fatalf("build queenctl: %v\n%s", err, out)
 	}
-	for _, page := range append(pages, "../../docs/operations/encryption.md", "../../docs/operations/edge.md") {
+	for _, page := range []string{"concepts.md", "tutorial.md", "operations/encryption.md", "operations/edge.md"} {
+		pages = append(pages, "../../docs/"+page)
+	}
+	for _, page := range pages {
 		script := guideScript(t, page)
 		if script == "" {
 			continue
 		}
 		t.Run(filepath.Base(page), func(t *testing.T) {
 			t.Parallel()
-			runGuide(t, script, "PATH="+tools+":"+os.Getenv("PATH"))
+			text := readPage(t, page)
+			_, out := runGuide(t, script, "PATH="+buildPrograms(t, text)+":"+tools+":"+os.Getenv("PATH"))
+			checkShownResponses(t, text, out)
 		})
 	}
 }
 
 func TestAdminGuideRuns(t *testing.T) {
 	t.Parallel()
-	s := runGuide(t, guideScript(t, "../../docs/operations/tenants-and-plans.md"))
+	s, _ := runGuide(t, guideScript(t, "../../docs/operations/tenants-and-plans.md"))
 	s.asOperator(t).get("/tenants/acme").has(`{"status":"deleting"}`)
 }
 
-// guideScript joins the sh blocks of a page.
-func guideScript(t *testing.T, page string) string {
+func readPage(t *testing.T, page string) string {
 	t.Helper()
 	text, err := os.ReadFile(page)
 	if err != nil {
 		t.Fatal(err)
 	}
+	return string(text)
+}
+
+// guideScript joins the sh blocks of a page.
+func guideScript(t *testing.T, page string) string {
+	t.Helper()
 	var script strings.Builder
-	for _, block := range shellBlock.FindAllSubmatch(text, -1) {
-		script.Write(block[1])
+	for _, block := range shellBlock.FindAllStringSubmatch(readPage(t, page), -1) {
+		script.WriteString(block[1])
 	}
 	return script.String()
 }
 
-// runGuide runs a script against a fresh `up`. The texts of its "# prints:" comments must appear in the output, in order.
-func runGuide(t *testing.T, script string, env ...string) *system {
+// buildPrograms compiles the Go commands that a page lists, and returns the folder that holds them.
+func buildPrograms(t *testing.T, text string) string {
+	t.Helper()
+	dir := t.TempDir()
+	for _, m := range goProgram.FindAllStringSubmatch(text, -1) {
+		program := filepath.Join(dir, m[2])
+		if err := os.WriteFile(program+".go", []byte(m[1]), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		if out, err := exec.CommandContext(t.Context(), "go", "build", "-o", program, program+".go").CombinedOutput(); err != nil {
+			t.Fatalf("build %s: %v\n%s", m[2], err, out)
+		}
+	}
+	return dir
+}
+
+// checkShownResponses requires that the responses that a page shows are JSON, and that the real output has all their members.
+// Values are not compared, because ids and times differ in every run.
+func checkShownResponses(t *testing.T, text, out string) {
+	t.Helper()
+	for _, shown := range shownResponse.FindAllStringSubmatch(text, -1) {
+		if !json.Valid([]byte(shown[1])) {
+			t.Errorf("the page shows invalid JSON:\n%s", shown[1])
+		}
+		for _, name := range memberName.FindAllString(shown[1], -1) {
+			if !strings.Contains(out, name) {
+				t.Errorf("the page shows the member %s, which no response has:\n%s", name, out)
+			}
+		}
+	}
+}
+
+// runGuide runs a script against a fresh `up` and returns its output, in which the texts of its "# prints:" comments must
+// appear in order.
+func runGuide(t *testing.T, script string, env ...string) (*system, string) {
 	t.Helper()
 	s, _ := startOnTestServer(t)
 	c := s.proc.Credentials
@@ -85,5 +134,5 @@ func runGuide(t *testing.T, script string, env ...string) *system {
 		}
 		rest = after
 	}
-	return s
+	return s, string(out)
 }
