@@ -91,6 +91,7 @@ func (s *Server) Start() {
 	s.proc = exec.Command("redis-server", config, "--bind", "127.0.0.1", "--port", s.port, "--unixsocket", s.socket, "--save", "", "--appendonly", "no",
 		"--dir", filepath.Dir(s.socket))
 	s.proc.Args = append(s.proc.Args, s.flags...)
+	s.proc.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL} // a test binary that panics runs no cleanup
 	if err := s.proc.Start(); err != nil {
 		s.t.Fatal(err)
 	}
