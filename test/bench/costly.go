@@ -24,8 +24,8 @@ const (
 	serialMark = "@@@@@@"
 	// refusedPause is how long a client waits after 429 or 503.
 	refusedPause = 100 * time.Millisecond
-	// pollTime is how long statistics are polled.
-	pollTime = 30 * time.Second
+	// pollTime is how long statistics are polled: the longest that a broker reuses a response, so one whole cycle.
+	pollTime = time.Minute
 )
 
 // costlyTenant stays within the plan pro, apart from having 100,000 partitions in a queue.
