@@ -84,8 +84,8 @@ func ciRounds() [][]lane {
 }
 
 // gate runs the cells of gateways, one round after the other. Exit codes are those of run, the worst of all cells; one that
-// could not be judged is run once more, and one that failed never is. What a busy machine kept from being judged is said at
-// the end, and no failure: who waits for the outcome can do nothing about it.
+// could not be judged is run once more, and one that failed never is. What a busy machine kept from being judged is listed at
+// the end. It fails the full run, but not the part for CI, whose machine is often shared.
 func gate(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 	flags := flag.NewFlagSet("rel gate", flag.ContinueOnError)
 	flags.SetOutput(stderr)
@@ -146,6 +146,9 @@ func gate(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 	}
 	if len(unjudged) > 0 {
 		b.say("%s: the %d checks above neither passed nor failed; run again on a quiet machine", check.NotJudged, len(unjudged))
+		if *part == "all" && worst == exitPass {
+			return exitUnknown
+		}
 	}
 	return worst
 }
