@@ -145,10 +145,11 @@ lint: $(WEB)/node_modules/.all-packages ## vet, staticcheck, tsc, ESLint and Pre
 fmt: ## format the code
 	$(TOOL) gofumpt -w -extra $$(git ls-files --cached --others --exclude-standard '*.go')
 
-generate: ## regenerate the tables in docs/reference
+generate: ## regenerate the tables in docs/reference and the schema in migrations/schema
 	go test ./test/arch -run '^TestReferenceTablesAreUpToDate$$' -update
 	go test ./cmd/queengate -run '^TestTheReferenceOfSettingsIsUpToDate$$' -update
 	go test ./plans -run '^TestDashboardLimitsAreUpToDate$$' -update
+	$(TESTENV) go test ./migrations -run '^TestReadableSchemaIsUpToDate$$' -update
 
 baseline: ## with a release: record its schema and statements, which the next one must not break
 	$(TESTENV) go test ./broker/store -run '^TestTheBaselineIsRecorded$$' -baseline $$(git rev-parse --short=7 HEAD)
