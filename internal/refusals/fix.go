@@ -8,36 +8,12 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// limitFixes says what a tenant can do about each limit.
+// limitFixes holds the advice for limits that are in no plan. The others have plans.Definition.Advice.
 var limitFixes = map[string]string{
-	plans.LimitRequests:       "Retry after Retry-After, and send fewer requests by batching and long polling.",
-	plans.LimitMessages:       "Retry after Retry-After, and push more slowly. Deliveries count too, unless the plan has a delivery rate.",
-	plans.LimitDelivery:       "Retry after Retry-After, and consume more slowly or with fewer groups.",
-	plans.LimitKeyRequests:    "Retry after Retry-After, and send fewer requests with this key.",
-	plans.LimitKeyMessages:    "Retry after Retry-After, and push more slowly with this key.",
-	plans.LimitKVReads:        "Retry after Retry-After, and read keys less often.",
-	plans.LimitKVWrites:       "Retry after Retry-After, and write keys less often.",
-	plans.LimitQueues:         "Delete unused queues.",
-	plans.LimitPartitions:     "Reuse existing partitions.",
-	plans.LimitParked:         "Run fewer waiting consumers.",
-	plans.LimitPayload:        "Shrink the payload, or store it elsewhere and send a reference.",
-	plans.LimitBatch:          "Split the batch.",
-	plans.LimitBody:           "Split the request.",
-	plans.LimitStorage:        "Delete messages, dead letters or queues, or shorten the retention.",
-	plans.LimitRetention:      "Configure the queue with a retention within the limit.",
-	plans.LimitMonth:          "Send no more than the quota has left, or wait for the next calendar month.",
-	wire.LimitKVRows:          "Delete keys or let them expire.",
-	wire.LimitKVBytes:         "Delete keys or store smaller values.",
-	wire.LimitTimers:          "Cancel timers or wait until some have fired.",
-	wire.LimitTimerHorizon:    "Use a shorter delay.",
-	wire.LimitStreamQueries:   "Delete unused stream queries.",
-	wire.LimitEphemeralBytes:  "Consume or reset ephemeral queues.",
-	wire.LimitEphemeralQueues: "Delete unused ephemeral queues.",
-	wire.LimitGroups:          "Delete unused consumer groups, and let the processes of a service share one group.",
-	"refusals":                "Fix the client that sends malformed or oversized bodies, or that retries without waiting.",
-	"redrives":                "Wait for a redrive to finish, or cancel one.",
-	"registrations":           "Create the queues first, or delete unused consumer groups.",
-	"dashboard":               "Close some dashboard tabs.",
+	"refusals":      "Fix the client that sends malformed or oversized bodies, or that retries without waiting.",
+	"redrives":      "Wait for a redrive to finish, or cancel one.",
+	"registrations": "Create the queues first, or delete unused consumer groups.",
+	"dashboard":     "Close some dashboard tabs.",
 }
 
 var codeFixes = map[wire.Code]string{
@@ -67,8 +43,8 @@ func fix(r *wire.Refusal) string {
 	if r.Limit == nil {
 		return general
 	}
-	advice := cmp.Or(limitFixes[r.Limit.Name], general)
 	d, inPlan := plans.Define(r.Limit.Name)
+	advice := cmp.Or(d.Advice, limitFixes[r.Limit.Name], general)
 	field := d.Column
 	switch {
 	case !inPlan:

@@ -109,8 +109,8 @@ func TestRefusalsSurviveAnOutageInBoundedMemory(t *testing.T) {
 func TestEveryLimitHasAFix(t *testing.T) {
 	t.Parallel()
 	for _, d := range plans.Definitions() {
-		if d.Name != "" && limitFixes[d.Name] == "" {
-			t.Errorf("add %s to limitFixes", d.Name)
+		if d.Name != "" && d.Advice == "" {
+			t.Errorf("limit %s has no Advice in plans/limits.go", d.Name)
 		}
 	}
 }
