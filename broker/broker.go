@@ -46,10 +46,10 @@ import (
 	"github.com/queengate/queengate/broker/park"
 	"github.com/queengate/queengate/broker/store"
 	"github.com/queengate/queengate/internal/bearer"
-	"github.com/queengate/queengate/internal/deadlines"
 	"github.com/queengate/queengate/internal/fair"
 	"github.com/queengate/queengate/internal/httpkit"
 	"github.com/queengate/queengate/internal/multiplex"
+	"github.com/queengate/queengate/internal/netconn"
 	"github.com/queengate/queengate/internal/tracing"
 )
 
@@ -290,7 +290,9 @@ func (b *Broker) Run(ctx context.Context) error {
 	}
 	served := make(chan error, len(listeners))
 	for _, ln := range listeners {
-		go func() { served <- b.server.Serve(httpkit.HoldbackListener{Listener: deadlines.Listener{Listener: ln}}) }()
+		go func() {
+			served <- b.server.Serve(netconn.HoldbackListener{Listener: netconn.DeadlineListener{Listener: ln}})
+		}()
 	}
 	b.log.Info("broker is serving", "addr", ln.Addr().String(), "tenancy", b.cfg.Tenancy, "jwt", b.cfg.JWT != nil)
 	if id, ok := b.cfg.Encryption.Active(); ok {

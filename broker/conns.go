@@ -8,24 +8,24 @@ import (
 
 	"github.com/valyala/fasthttp"
 
-	"github.com/queengate/queengate/internal/httpkit"
+	"github.com/queengate/queengate/internal/netconn"
 )
 
 // conns are the connections a server reads requests from, so that a drain can end those on which none arrives. Parked
 // polls are not among them: they have been detached.
 type conns struct {
 	mu   sync.Mutex // guards open
-	open map[*httpkit.HoldbackConn]struct{}
+	open map[*netconn.HoldbackConn]struct{}
 }
 
-func newConns() *conns { return &conns{open: map[*httpkit.HoldbackConn]struct{}{}} }
+func newConns() *conns { return &conns{open: map[*netconn.HoldbackConn]struct{}{}} }
 
 // note is the ConnState of a fasthttp.Server.
 func (s *conns) note(c net.Conn, state fasthttp.ConnState) {
 	if state == fasthttp.StateActive || state == fasthttp.StateIdle {
 		return // with every request, and nothing that matters here
 	}
-	h, ok := httpkit.Holdback(c)
+	h, ok := netconn.Holdback(c)
 	if !ok {
 		return
 	}

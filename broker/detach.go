@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/queengate/queengate/broker/park"
-	"github.com/queengate/queengate/internal/httpkit"
+	"github.com/queengate/queengate/internal/netconn"
 )
 
 // A pop that has to wait lets go of its goroutine, its buffers and its request: what is left is a popping, its ticket and
@@ -19,7 +19,7 @@ func (p *popping) detach() bool {
 	b := p.b
 	// A drain that began before this is seen below; one that begins afterwards waits for the pop.
 	b.detached.Add(1)
-	if p.inPlace || b.draining.Load() || !httpkit.Detach(p.x.Ctx, p.parkDetached) {
+	if p.inPlace || b.draining.Load() || !netconn.Detach(p.x.Ctx, p.parkDetached) {
 		b.detached.Add(-1)
 		return false
 	}
@@ -32,7 +32,7 @@ func (p *popping) detach() bool {
 }
 
 // parkDetached parks the pop when the server has let go of its connection.
-func (p *popping) parkDetached(conn *httpkit.Detached) {
+func (p *popping) parkDetached(conn *netconn.Detached) {
 	p.conn = conn
 	if p.sentry == nil {
 		s, ok := conn.Stand(false, p.hangUp)

@@ -15,7 +15,7 @@ import (
 	"github.com/queengate/queengate/broker/seal"
 	"github.com/queengate/queengate/broker/segment"
 	"github.com/queengate/queengate/broker/store"
-	"github.com/queengate/queengate/internal/httpkit"
+	"github.com/queengate/queengate/internal/netconn"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -53,7 +53,7 @@ type fetching struct {
 	x      *httpapi.Exchange
 	req    *wire.FetchRequest
 	ranges []store.Range
-	hangup *httpkit.Watch
+	hangup *netconn.Watch
 	others map[int64]struct{} // changed partitions that no entry named when it was last read
 }
 

@@ -6,6 +6,7 @@ import (
 
 	"github.com/queengate/queengate/broker/park"
 	"github.com/queengate/queengate/internal/httpkit"
+	"github.com/queengate/queengate/internal/netconn"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -111,7 +112,7 @@ func (f *fetching) reread(changed map[int64]struct{}, all bool) error {
 }
 
 func (f *fetching) gone() <-chan struct{} {
-	c, ok := httpkit.Holdback(f.x.Ctx.Conn())
+	c, ok := netconn.Holdback(f.x.Ctx.Conn())
 	if !ok {
 		return nil
 	}

@@ -6,14 +6,14 @@ import (
 
 	"github.com/valyala/fasthttp"
 
-	"github.com/queengate/queengate/internal/httpkit"
 	"github.com/queengate/queengate/internal/multiplex"
+	"github.com/queengate/queengate/internal/netconn"
 )
 
 // offerMultiplexing tells a gateway that it can upgrade, or upgrades the connection if the request asks for it and reports
 // true. Streams are served like any other connection, so each of their requests is authenticated.
 func (b *Broker) offerMultiplexing(ctx *fasthttp.RequestCtx) (upgraded bool) {
-	c, ok := httpkit.Holdback(ctx.Conn())
+	c, ok := netconn.Holdback(ctx.Conn())
 	if !ok || !b.cfg.Tenancy || b.draining.Load() || multiplex.IsStream(c) {
 		return false
 	}

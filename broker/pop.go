@@ -14,6 +14,7 @@ import (
 	"github.com/queengate/queengate/broker/segment"
 	"github.com/queengate/queengate/broker/store"
 	"github.com/queengate/queengate/internal/httpkit"
+	"github.com/queengate/queengate/internal/netconn"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -92,11 +93,11 @@ type popping struct {
 	unsure     bool           // a claim that acknowledges by itself ended without an answer
 	over       bool           // ended while it held what it had
 	wake       park.Wake      // how
-	watch      *httpkit.Watch // nil before the first wait in the handler's goroutine
+	watch      *netconn.Watch // nil before the first wait in the handler's goroutine
 
 	// Of a pop that waits without a goroutine, or has: see detach.
-	conn     *httpkit.Detached // while it waits
-	sentry   *httpkit.Sentry   // from the first such wait on
+	conn     *netconn.Detached // while it waits
+	sentry   *netconn.Sentry   // from the first such wait on
 	vanished atomic.Bool       // the sentry has seen the client go
 	woken    park.Wake         // what ended the wait
 	inPlace  bool              // it must not wait so
@@ -189,7 +190,7 @@ func (p *popping) gone() <-chan struct{} {
 		p.sentry = nil
 	}
 	if p.watch == nil {
-		c, ok := httpkit.Holdback(p.x.Ctx.Conn())
+		c, ok := netconn.Holdback(p.x.Ctx.Conn())
 		if !ok {
 			return nil
 		}

@@ -14,6 +14,7 @@ import (
 	"github.com/queengate/queengate/broker/internal/manage"
 	"github.com/queengate/queengate/broker/internal/stats"
 	"github.com/queengate/queengate/internal/httpkit"
+	"github.com/queengate/queengate/internal/netconn"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -72,7 +73,7 @@ func (b *Broker) coreRoutes() httpapi.Routes {
 // serve answers one request: route, identity, use case, and one place for errors, metrics and the log line. A pop that has
 // to wait it leaves unanswered, detached; it is called again when the wait is over.
 func (b *Broker) serve(ctx *fasthttp.RequestCtx) {
-	p, resumed := httpkit.Resumed(ctx).(*popping)
+	p, resumed := netconn.Resumed(ctx).(*popping)
 	var x *httpapi.Exchange
 	if resumed {
 		b.detached.Add(-1)
@@ -113,7 +114,7 @@ func (b *Broker) serve(ctx *fasthttp.RequestCtx) {
 
 func (b *Broker) dispatch(x *httpapi.Exchange) error {
 	h := &x.Ctx.Request.Header
-	if e := httpkit.CheckVersion(h); e != nil {
+	if e := netconn.CheckVersion(h); e != nil {
 		return e
 	}
 	if len(h.Peek(fasthttp.HeaderTrailer)) > 0 || len(h.PeekTrailerKeys()) > 0 {
@@ -193,7 +194,7 @@ func (b *Broker) conclude(x *httpapi.Exchange, e *wire.Error) {
 // refuseHead answers what could not be read as a request.
 func (b *Broker) refuseHead(ctx *fasthttp.RequestCtx, err error) {
 	x := &httpapi.Exchange{Ctx: ctx, Begin: time.Now(), RequestID: httpkit.NewRequestID()}
-	e := httpkit.FramingError(ctx.Conn())
+	e := netconn.FramingError(ctx.Conn())
 	if e == nil {
 		e = httpkit.HeadError(err)
 	}

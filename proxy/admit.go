@@ -7,7 +7,7 @@ import (
 
 	"github.com/valyala/fasthttp"
 
-	"github.com/queengate/queengate/internal/httpkit"
+	"github.com/queengate/queengate/internal/netconn"
 	"github.com/queengate/queengate/internal/tracing"
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/proxy/auth"
@@ -84,7 +84,7 @@ func (g *Gateway) judgeHead(rh *fasthttp.RequestHeader, c *clientConn) *wire.Err
 
 // readHead validates the request line and headers, and records who the client is.
 func (g *Gateway) readHead(rh *fasthttp.RequestHeader, ex *exchange) (e *wire.Error) {
-	if e = httpkit.CheckVersion(rh); e != nil {
+	if e = netconn.CheckVersion(rh); e != nil {
 		return e
 	}
 	if ex.head, e = g.headWalls.scanHead(rh.RawHeaders(), rh.IsHTTP11()); e != nil {

@@ -8,7 +8,7 @@ import (
 
 	"github.com/valyala/fasthttp"
 
-	"github.com/queengate/queengate/internal/httpkit"
+	"github.com/queengate/queengate/internal/netconn"
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/proxy/internal/upstream"
 	"github.com/queengate/queengate/wire"
@@ -225,8 +225,8 @@ func (g *Gateway) readBody(ctx *fasthttp.RequestCtx, c *clientConn) (*bodyBuffer
 			}
 			ex.bytesIn = len(buf.b)
 			return buf, nil
-		case httpkit.FramingError(ctx.Conn()) != nil:
-			return fail(httpkit.FramingError(ctx.Conn()))
+		case netconn.FramingError(ctx.Conn()) != nil:
+			return fail(netconn.FramingError(ctx.Conn()))
 		case upstream.IsTimeout(err):
 			return fail(&wire.Error{Code: wire.SlowBody, Close: true})
 		case isHangUp(err):

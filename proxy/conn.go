@@ -12,7 +12,7 @@ import (
 
 	"github.com/valyala/fasthttp"
 
-	"github.com/queengate/queengate/internal/httpkit"
+	"github.com/queengate/queengate/internal/netconn"
 	"github.com/queengate/queengate/proxy/internal/upstream"
 )
 
@@ -52,7 +52,7 @@ type clientConn struct {
 
 	ex exchange
 
-	first   *httpkit.FirstRead
+	first   *netconn.FirstRead
 	held    []byte    // what the watch or first has read, for the next Reads
 	failed  error     // what the watch met, for the next Read
 	arrival time.Time // while set: the request is refused, and its body may arrive until then
@@ -63,7 +63,7 @@ type clientConn struct {
 
 // clientOf returns the connection of a request.
 func clientOf(ctx *fasthttp.RequestCtx) *clientConn {
-	return ctx.Conn().(*httpkit.HoldbackConn).NetConn().(*clientConn)
+	return ctx.Conn().(*netconn.HoldbackConn).NetConn().(*clientConn)
 }
 
 // Read implements net.Conn.
@@ -179,7 +179,7 @@ func (c *clientConn) watch(gone func()) (stop func()) {
 	go func() {
 		defer close(done)
 		err := c.readAhead()
-		if err == nil && httpkit.AwaitHangUp(c.Conn, stopped) {
+		if err == nil && netconn.AwaitHangUp(c.Conn, stopped) {
 			err = io.EOF
 		}
 		if err == nil {

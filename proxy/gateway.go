@@ -16,7 +16,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/queengate/queengate/internal/audit"
-	"github.com/queengate/queengate/internal/deadlines"
+	"github.com/queengate/queengate/internal/netconn"
 	"github.com/queengate/queengate/internal/parse"
 	"github.com/queengate/queengate/internal/refusals"
 	"github.com/queengate/queengate/internal/tracing"
@@ -153,12 +153,12 @@ func (g *Gateway) Cells() *Cells { return g.cells }
 
 // Listen adds a listener, which the gateway owns from now on. Before Run only, not concurrently.
 func (g *Gateway) Listen(ln net.Listener) {
-	g.listen(deadlines.Listener{Listener: g.withProxyProtocol(ln)})
+	g.listen(netconn.DeadlineListener{Listener: g.withProxyProtocol(ln)})
 }
 
 // ListenTLS is Listen for clients that speak TLS.
 func (g *Gateway) ListenTLS(ln net.Listener, c *tls.Config) {
-	g.listen(tls.NewListener(deadlines.Listener{Listener: g.withProxyProtocol(ln)}, c))
+	g.listen(tls.NewListener(netconn.DeadlineListener{Listener: g.withProxyProtocol(ln)}, c))
 }
 
 func (g *Gateway) listen(ln net.Listener) {

@@ -11,7 +11,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/queengate/queengate/internal/httpkit"
+	"github.com/queengate/queengate/internal/netconn"
 )
 
 // clientListener hands fasthttp connections that have passed the walls, wrapped as clientConn.
@@ -53,9 +53,9 @@ func (l *clientListener) Accept() (net.Conn, error) {
 			_ = c.Close()
 			continue
 		}
-		cc.addrText, cc.first = cc.addr.String(), httpkit.NewFirstRead(c)
+		cc.addrText, cc.first = cc.addr.String(), netconn.NewFirstRead(c)
 		l.gateway.walls.keep(cc)
-		return &httpkit.HoldbackConn{Conn: cc}, nil
+		return &netconn.HoldbackConn{Conn: cc}, nil
 	}
 }
 

@@ -9,7 +9,7 @@ import (
 
 	"github.com/google/uuid"
 
-	"github.com/queengate/queengate/internal/deadlines"
+	"github.com/queengate/queengate/internal/netconn"
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/proxy/internal/upstream"
 	"github.com/queengate/queengate/wire"
@@ -20,7 +20,7 @@ import (
 // ListenPrivate is Listen for the operators' network. The listener also serves PrivateOnly mounts, and uses neither the
 // PROXY protocol nor the redirect to HTTPS.
 func (g *Gateway) ListenPrivate(ln net.Listener) {
-	g.listeners = append(g.listeners, &clientListener{Listener: deadlines.Listener{Listener: ln}, gateway: g, private: true})
+	g.listeners = append(g.listeners, &clientListener{Listener: netconn.DeadlineListener{Listener: ln}, gateway: g, private: true})
 }
 
 // HostCluster returns the cluster that a Host header names, or nil, and whether the host is a shared one.

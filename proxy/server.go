@@ -9,6 +9,7 @@ import (
 	"github.com/valyala/fasthttp"
 
 	"github.com/queengate/queengate/internal/httpkit"
+	"github.com/queengate/queengate/internal/netconn"
 	"github.com/queengate/queengate/proxy/internal/upstream"
 	"github.com/queengate/queengate/wire"
 )
@@ -101,7 +102,7 @@ func (g *Gateway) handle(ctx *fasthttp.RequestCtx) {
 	defer g.setBrowserHeaders(ctx, c)
 	defer g.closeWhileStopping(ctx)
 	defer g.barrier(ctx, c, nil)
-	if p, ok := httpkit.Resumed(ctx).(*poll); ok {
+	if p, ok := netconn.Resumed(ctx).(*poll); ok {
 		p.resume(ctx)
 		return
 	}

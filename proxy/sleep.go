@@ -9,7 +9,7 @@ import (
 
 	"github.com/valyala/fasthttp"
 
-	"github.com/queengate/queengate/internal/httpkit"
+	"github.com/queengate/queengate/internal/netconn"
 	"github.com/queengate/queengate/quota"
 )
 
@@ -18,11 +18,11 @@ import (
 // in a handler of the server, on the same connection. See docs/design/delivery.md.
 type sleep struct {
 	poll   *poll
-	conn   *httpkit.Detached
+	conn   *netconn.Detached
 	state  atomic.Uint32 // of the states below
 	stirs  atomic.Bool   // it was the client that woke it
-	client *httpkit.Sentry
-	broker *httpkit.Sentry
+	client *netconn.Sentry
+	broker *netconn.Sentry
 	late   *time.Timer
 }
 
@@ -40,7 +40,7 @@ func (p *poll) fallAsleep(ctx *fasthttp.RequestCtx) bool {
 	g, ex := p.gateway, &p.conn.ex
 	// A drain that began before this is seen below; one that begins afterwards waits for the poll.
 	g.asleep.Add(1)
-	if p.inPlace || g.drains() || !httpkit.Detach(ctx, p.lieDown) {
+	if p.inPlace || g.drains() || !netconn.Detach(ctx, p.lieDown) {
 		g.asleep.Add(-1)
 		return false
 	}
@@ -53,7 +53,7 @@ func (p *poll) fallAsleep(ctx *fasthttp.RequestCtx) bool {
 }
 
 // lieDown begins the sleep when the server has let go of the connection.
-func (p *poll) lieDown(conn *httpkit.Detached) {
+func (p *poll) lieDown(conn *netconn.Detached) {
 	s := &sleep{poll: p, conn: conn}
 	p.OnAbort(s.wake) // before the sentries: one on a connection that is closed behind it says nothing
 	brokerConn := p.flight.Park()
@@ -63,7 +63,7 @@ func (p *poll) lieDown(conn *httpkit.Detached) {
 	if s.client, stand[0] = conn.Stand(secure, s.stir); !stand[0] {
 		s.client = nil
 	}
-	if s.broker, stand[1] = httpkit.Stand(brokerConn, true, s.wake); !stand[1] {
+	if s.broker, stand[1] = netconn.Stand(brokerConn, true, s.wake); !stand[1] {
 		s.broker = nil
 	}
 	s.late = time.AfterFunc(time.Until(p.deadline), s.wake)
@@ -93,13 +93,13 @@ func (s *sleep) end() {
 	p := s.poll
 	p.OnAbort(nil)
 	s.late.Stop()
-	for _, sentry := range []*httpkit.Sentry{s.client, s.broker} {
+	for _, sentry := range []*netconn.Sentry{s.client, s.broker} {
 		if sentry != nil {
 			sentry.Stop()
 		}
 	}
 	if s.stirs.Load() {
-		if httpkit.HungUp(p.conn) {
+		if netconn.HungUp(p.conn) {
 			p.Cancel(errClientGone)
 		} else {
 			p.inPlace = true // it must be read to know what it wants

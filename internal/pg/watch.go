@@ -11,7 +11,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"github.com/queengate/queengate/internal/rawio"
+	"github.com/queengate/queengate/internal/netconn/rawio"
 )
 
 // Watch looks at a database from beside the pool that is made with it (Config.Watch): it asks on a session of its own, which

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/queengate/queengate/broker/internal/httpapi"
-	"github.com/queengate/queengate/internal/httpkit"
+	"github.com/queengate/queengate/internal/netconn"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -32,7 +32,7 @@ type poll struct {
 	ended atomic.Bool // its queue was removed
 
 	counted bool // in Service.waiting
-	watch   *httpkit.Watch
+	watch   *netconn.Watch
 	gone    <-chan struct{} // closed when the client hangs up
 }
 
@@ -151,7 +151,7 @@ func (p *poll) beginWait() error {
 	if p.service.waiting.Add(1) > int64(p.service.deps.MaxWaiting) {
 		return wire.Errorf(wire.BrokerOverloaded, "too many polls are waiting")
 	}
-	if conn, ok := httpkit.Holdback(p.x.Ctx.Conn()); ok {
+	if conn, ok := netconn.Holdback(p.x.Ctx.Conn()); ok {
 		p.watch = conn.Watch()
 		p.gone = p.watch.Gone()
 	}

@@ -9,8 +9,8 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/queengate/queengate/internal/deadlines"
 	"github.com/queengate/queengate/internal/multiplex"
+	"github.com/queengate/queengate/internal/netconn"
 )
 
 // dialer sends requests over HTTP/1.1 keep-alive connections. Unlike fasthttp's client, it reports whether any byte was
@@ -238,7 +238,7 @@ func (d *dialer) conn(conns *connPool, address string, call *Call, now, deadline
 	if err != nil {
 		return nil, err
 	}
-	nc = deadlines.New(nc)
+	nc = netconn.WithLazyDeadlines(nc)
 	c := &conn{Conn: nc, pool: conns, index: -1}
 	c.peek = c.peekSocket
 	c.acquireReader()
@@ -296,6 +296,6 @@ func (c *conn) send(head, body []byte) (wrote bool, err error) {
 		n, err := c.Conn.Write(head)
 		return n > 0, err
 	}
-	n, err := deadlines.WriteBuffers(c.Conn, &net.Buffers{head, body})
+	n, err := netconn.WriteBuffers(c.Conn, &net.Buffers{head, body})
 	return n > 0, err
 }

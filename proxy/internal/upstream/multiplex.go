@@ -11,8 +11,8 @@ import (
 
 	"github.com/valyala/fasthttp"
 
-	"github.com/queengate/queengate/internal/deadlines"
 	"github.com/queengate/queengate/internal/multiplex"
+	"github.com/queengate/queengate/internal/netconn"
 )
 
 // SendSmall is Send for a whole request that does not wait and has a short response. It uses a stream of the multiplexed
@@ -42,7 +42,7 @@ func (b *Broker) stream(now time.Time) *conn {
 	if stream == nil {
 		return nil
 	}
-	c := &conn{Conn: deadlines.New(stream), stream: stream, pool: &b.streams, index: -1}
+	c := &conn{Conn: netconn.WithLazyDeadlines(stream), stream: stream, pool: &b.streams, index: -1}
 	c.acquireReader()
 	b.streams.add(c, nil)
 	return c
@@ -114,5 +114,5 @@ func (d *dialer) upgrade(b *Broker) (_ net.Conn, err error) {
 	if h.StatusCode() != fasthttp.StatusSwitchingProtocols || br.Buffered() > 0 {
 		return nil, fmt.Errorf("the broker declined the upgrade (status %d)", h.StatusCode())
 	}
-	return deadlines.New(c), c.SetDeadline(time.Time{})
+	return netconn.WithLazyDeadlines(c), c.SetDeadline(time.Time{})
 }

@@ -1,6 +1,6 @@
 //go:build !linux
 
-package httpkit
+package netconn
 
 // sentriesStand says that Stand has something to stand on.
 const sentriesStand = false

@@ -1,4 +1,4 @@
-package httpkit
+package netconn
 
 import (
 	"io"
@@ -6,7 +6,7 @@ import (
 	"sync"
 	"syscall"
 
-	"github.com/queengate/queengate/internal/rawio"
+	"github.com/queengate/queengate/internal/netconn/rawio"
 )
 
 // FirstRead reads the beginning of a request. A server that gives an idle connection's reader back waits for one byte,

@@ -1,4 +1,4 @@
-package deadlines
+package netconn
 
 import (
 	"errors"
@@ -32,7 +32,7 @@ func pipe(t *testing.T) (c net.Conn, under *told, peer net.Conn) {
 	t.Helper()
 	near, peer := net.Pipe()
 	under = &told{Conn: near}
-	c = New(under)
+	c = WithLazyDeadlines(under)
 	t.Cleanup(func() { _ = errors.Join(c.Close(), peer.Close()) })
 	return c, under, peer
 }
@@ -186,7 +186,7 @@ func sockets(t testing.TB) (c, peer net.Conn) {
 	}
 	defer ln.Close()
 	if peer, err = net.Dial("tcp", ln.Addr().String()); err == nil {
-		c, err = Listener{ln}.Accept()
+		c, err = DeadlineListener{ln}.Accept()
 	}
 	if err != nil {
 		t.Fatal(err)

@@ -1,11 +1,4 @@
-// Package deadlines makes the deadlines of connections cheap to move.
-//
-// A server moves deadlines all the time: one for the head of a request, one for its body, one for the write, two while it
-// asks somebody else, one for the idle time. The runtime keeps a timer for each, and nearly all are moved on before they
-// are due. Here the runtime hears only of a deadline that is earlier than the one it knows. When that is due, and the one that
-// was asked for is not, the timer is set anew and what waited goes on: a deadline is kept to the instant, and a connection
-// that is always busy sets a timer once in a while.
-package deadlines
+package netconn
 
 import (
 	"errors"
@@ -15,26 +8,26 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/queengate/queengate/internal/rawio"
+	"github.com/queengate/queengate/internal/netconn/rawio"
 )
 
-// Listener accepts connections as New returns them. TLS goes on top of it.
-type Listener struct{ net.Listener }
+// DeadlineListener accepts connections as WithLazyDeadlines returns them. TLS goes on top of it.
+type DeadlineListener struct{ net.Listener }
 
 // Accept implements net.Listener.
-func (l Listener) Accept() (net.Conn, error) {
+func (l DeadlineListener) Accept() (net.Conn, error) {
 	c, err := l.Listener.Accept()
 	if err != nil {
 		return nil, err
 	}
-	return New(c), nil
+	return WithLazyDeadlines(c), nil
 }
 
-// New returns c with deadlines that cost next to nothing as long as they move forwards; they must not be set in another way
+// WithLazyDeadlines returns c with deadlines that cost next to nothing as long as they move forwards; they must not be set in another way
 // from then on. What it returns is as safe for concurrent use as c: a deadline that is moved ends or prolongs a Read or
 // Write that waits. It is a syscall.Conn when c is one. To set a deadline on a connection that is closed need not fail: the
 // next Read or Write says so.
-func New(c net.Conn) net.Conn {
+func WithLazyDeadlines(c net.Conn) net.Conn {
 	if sc, ok := c.(syscall.Conn); ok {
 		s := &socket{sc: sc}
 		s.init(c)
@@ -45,7 +38,7 @@ func New(c net.Conn) net.Conn {
 	return d
 }
 
-// WriteBuffers writes what is in bufs to c and takes it out, with as few system calls as c can when it is of New.
+// WriteBuffers writes what is in bufs to c and takes it out, with as few system calls as c can when it is of WithLazyDeadlines.
 func WriteBuffers(c net.Conn, bufs *net.Buffers) (int64, error) {
 	if d, ok := c.(interface {
 		writeBuffers(bufs *net.Buffers) (int64, error)

@@ -1,6 +1,6 @@
 //go:build !linux
 
-package httpkit
+package netconn
 
 import "net"
 

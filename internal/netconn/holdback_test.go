@@ -1,4 +1,4 @@
-package httpkit
+package netconn
 
 import (
 	"bufio"
@@ -9,10 +9,10 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"crypto/x509/pkix"
+	"errors"
 	"fmt"
 	"io"
 	"log"
-	"log/slog"
 	"math/big"
 	"net"
 	"net/http"
@@ -20,11 +20,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
-	"github.com/prometheus/client_golang/prometheus/testutil"
 	"github.com/valyala/fasthttp"
-
-	"github.com/queengate/queengate/wire"
 )
 
 // patience bounds a wait for something that must happen; it is long only so that a loaded machine does not lie.
@@ -45,7 +41,14 @@ func setup(t *testing.T, tr transport) *world {
 	w := &world{transport: tr, parked: make(chan struct{}, 64), left: make(chan string, 64), release: make(chan struct{})}
 	s := &fasthttp.Server{
 		NoDefaultServerHeader: true, Logger: log.New(io.Discard, "", 0), ReadTimeout: time.Hour, IdleTimeout: time.Hour, ReduceMemoryUsage: true, MaxRequestBodySize: 1 << 20,
-		ErrorHandler: func(ctx *fasthttp.RequestCtx, err error) { WriteError(ctx, HeadError(err), "r") },
+		ErrorHandler: func(ctx *fasthttp.RequestCtx, err error) {
+			if errors.Is(err, fasthttp.ErrBodyTooLarge) {
+				ctx.Error(`{"code":"payload_too_large"}`, fasthttp.StatusRequestEntityTooLarge)
+			}
+			if c, ok := Holdback(ctx.Conn()); ok {
+				c.Linger()
+			}
+		},
 		Handler: func(ctx *fasthttp.RequestCtx) {
 			if string(ctx.Path()) != "/park" {
 				ctx.SetBodyString("plain")
@@ -362,22 +365,5 @@ func TestAStoppedWatchKeepsTheErrorForTheNextRead(t *testing.T) {
 	w.Stop()
 	if _, err := h.Read(make([]byte, 1)); err != io.EOF {
 		t.Errorf("read after the hang-up: %v, want EOF", err)
-	}
-}
-
-func TestBarrierCountsAndAnswers(t *testing.T) {
-	t.Parallel()
-	n := prometheus.NewCounter(prometheus.CounterOpts{Name: "panics"})
-	var ctx fasthttp.RequestCtx
-	Barrier(slog.New(slog.DiscardHandler), n, func(ctx *fasthttp.RequestCtx) {
-		ctx.Response.Header.Set(wire.HeaderRequestID, "abc")
-		panic("broken invariant")
-	})(&ctx)
-	if got := testutil.ToFloat64(n); got != 1 {
-		t.Errorf("counted %v panics, want 1", got)
-	}
-	b := string(ctx.Response.Body())
-	if ctx.Response.StatusCode() != 500 || !strings.Contains(b, `"request_id":"abc"`) || !strings.Contains(b, `"outcome":"unknown"`) || strings.Contains(b, "broken") {
-		t.Errorf("got %d %s", ctx.Response.StatusCode(), b)
 	}
 }
