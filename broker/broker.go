@@ -291,7 +291,7 @@ func (b *Broker) Run(ctx context.Context) error {
 	served := make(chan error, len(listeners))
 	for _, ln := range listeners {
 		go func() {
-			served <- b.server.Serve(netconn.HoldbackListener{Listener: netconn.DeadlineListener{Listener: ln}})
+			served <- b.server.Serve(netconn.Listener{Listener: netconn.DeadlineListener{Listener: ln}})
 		}()
 	}
 	b.log.Info("broker is serving", "addr", ln.Addr().String(), "tenancy", b.cfg.Tenancy, "jwt", b.cfg.JWT != nil)

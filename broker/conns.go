@@ -15,17 +15,17 @@ import (
 // polls are not among them: they have been detached.
 type conns struct {
 	mu   sync.Mutex // guards open
-	open map[*netconn.HoldbackConn]struct{}
+	open map[*netconn.Conn]struct{}
 }
 
-func newConns() *conns { return &conns{open: map[*netconn.HoldbackConn]struct{}{}} }
+func newConns() *conns { return &conns{open: map[*netconn.Conn]struct{}{}} }
 
 // note is the ConnState of a fasthttp.Server.
 func (s *conns) note(c net.Conn, state fasthttp.ConnState) {
 	if state == fasthttp.StateActive || state == fasthttp.StateIdle {
 		return // with every request, and nothing that matters here
 	}
-	h, ok := netconn.Holdback(c)
+	h, ok := netconn.From(c)
 	if !ok {
 		return
 	}
@@ -53,7 +53,7 @@ func (s *conns) hurry(ctx context.Context, grace time.Duration) {
 		}
 		s.mu.Lock()
 		for c := range s.open {
-			c.Hurry()
+			c.InterruptRead()
 		}
 		s.mu.Unlock()
 	}

@@ -53,7 +53,7 @@ type fetching struct {
 	x      *httpapi.Exchange
 	req    *wire.FetchRequest
 	ranges []store.Range
-	hangup *netconn.Watch
+	hangup *netconn.HangUpWatch
 	others map[int64]struct{} // changed partitions that no entry named when it was last read
 }
 

@@ -112,7 +112,7 @@ func (f *fetching) reread(changed map[int64]struct{}, all bool) error {
 }
 
 func (f *fetching) gone() <-chan struct{} {
-	c, ok := netconn.Holdback(f.x.Ctx.Conn())
+	c, ok := netconn.From(f.x.Ctx.Conn())
 	if !ok {
 		return nil
 	}

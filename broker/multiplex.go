@@ -13,7 +13,7 @@ import (
 // offerMultiplexing tells a gateway that it can upgrade, or upgrades the connection if the request asks for it and reports
 // true. Streams are served like any other connection, so each of their requests is authenticated.
 func (b *Broker) offerMultiplexing(ctx *fasthttp.RequestCtx) (upgraded bool) {
-	c, ok := netconn.Holdback(ctx.Conn())
+	c, ok := netconn.From(ctx.Conn())
 	if !ok || !b.cfg.Tenancy || b.draining.Load() || multiplex.IsStream(c) {
 		return false
 	}

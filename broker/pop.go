@@ -87,17 +87,17 @@ type popping struct {
 	deadline   time.Time
 	holdUntil  time.Time // end of minPopWaitTime, counted from the first partition in hand
 	ticket     *park.Ticket
-	queueID    int64          // of the first queue that the pop found under its name; 0: none yet
-	missed     bool           // its last claim took nothing
-	handoff    *handoff       // its claim in a push that is under way, or nil
-	unsure     bool           // a claim that acknowledges by itself ended without an answer
-	over       bool           // ended while it held what it had
-	wake       park.Wake      // how
-	watch      *netconn.Watch // nil before the first wait in the handler's goroutine
+	queueID    int64                // of the first queue that the pop found under its name; 0: none yet
+	missed     bool                 // its last claim took nothing
+	handoff    *handoff             // its claim in a push that is under way, or nil
+	unsure     bool                 // a claim that acknowledges by itself ended without an answer
+	over       bool                 // ended while it held what it had
+	wake       park.Wake            // how
+	watch      *netconn.HangUpWatch // nil before the first wait in the handler's goroutine
 
 	// Of a pop that waits without a goroutine, or has: see detach.
 	conn     *netconn.Detached // while it waits
-	sentry   *netconn.Sentry   // from the first such wait on
+	sentry   *netconn.Watcher  // from the first such wait on
 	vanished atomic.Bool       // the sentry has seen the client go
 	woken    park.Wake         // what ended the wait
 	inPlace  bool              // it must not wait so
@@ -190,7 +190,7 @@ func (p *popping) gone() <-chan struct{} {
 		p.sentry = nil
 	}
 	if p.watch == nil {
-		c, ok := netconn.Holdback(p.x.Ctx.Conn())
+		c, ok := netconn.From(p.x.Ctx.Conn())
 		if !ok {
 			return nil
 		}

@@ -34,7 +34,7 @@ const (
 	lingerBytes = 64 << 20
 )
 
-// clientConn is a client's connection as fasthttp sees it, through a HoldbackConn that is made anew for a poll that goes
+// clientConn is a client's connection as fasthttp sees it, through a netconn.Conn that is made anew for a poll that goes
 // on. It sits outside TLS, so that a closing TLS client is seen when it says so, and adds what fasthttp lacks: a watch for
 // the client's hang-up, a refusal that does not wait for the body, the removal of unasked interim answers, a lingering
 // close, and a write deadline that progress renews.
@@ -63,7 +63,7 @@ type clientConn struct {
 
 // clientOf returns the connection of a request.
 func clientOf(ctx *fasthttp.RequestCtx) *clientConn {
-	return ctx.Conn().(*netconn.HoldbackConn).NetConn().(*clientConn)
+	return ctx.Conn().(*netconn.Conn).NetConn().(*clientConn)
 }
 
 // Read implements net.Conn.
@@ -77,7 +77,7 @@ func (c *clientConn) Read(p []byte) (int, error) {
 	if c.failed != nil {
 		return 0, c.failed
 	}
-	if len(p) == 1 && c.arrival.IsZero() && c.first.Able() {
+	if len(p) == 1 && c.arrival.IsZero() && c.first.Supported() {
 		// The server waits for a request.
 		var err error
 		if c.held, err = c.first.Wait(); err != nil {

@@ -55,7 +55,7 @@ func (l *clientListener) Accept() (net.Conn, error) {
 		}
 		cc.addrText, cc.first = cc.addr.String(), netconn.NewFirstRead(c)
 		l.gateway.walls.keep(cc)
-		return &netconn.HoldbackConn{Conn: cc}, nil
+		return &netconn.Conn{Conn: cc}, nil
 	}
 }
 

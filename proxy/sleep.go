@@ -21,8 +21,8 @@ type sleep struct {
 	conn   *netconn.Detached
 	state  atomic.Uint32 // of the states below
 	stirs  atomic.Bool   // it was the client that woke it
-	client *netconn.Sentry
-	broker *netconn.Sentry
+	client *netconn.Watcher
+	broker *netconn.Watcher
 	late   *time.Timer
 }
 
@@ -60,10 +60,10 @@ func (p *poll) lieDown(conn *netconn.Detached) {
 	// A TLS client says that it closes before it does, so whatever it sends is looked at.
 	_, secure := p.conn.Conn.(*tls.Conn)
 	var stand [2]bool
-	if s.client, stand[0] = conn.Stand(secure, s.stir); !stand[0] {
+	if s.client, stand[0] = conn.Watch(secure, s.stir); !stand[0] {
 		s.client = nil
 	}
-	if s.broker, stand[1] = netconn.Stand(brokerConn, true, s.wake); !stand[1] {
+	if s.broker, stand[1] = netconn.WatchSocket(brokerConn, true, s.wake); !stand[1] {
 		s.broker = nil
 	}
 	s.late = time.AfterFunc(time.Until(p.deadline), s.wake)
@@ -93,7 +93,7 @@ func (s *sleep) end() {
 	p := s.poll
 	p.OnAbort(nil)
 	s.late.Stop()
-	for _, sentry := range []*netconn.Sentry{s.client, s.broker} {
+	for _, sentry := range []*netconn.Watcher{s.client, s.broker} {
 		if sentry != nil {
 			sentry.Stop()
 		}

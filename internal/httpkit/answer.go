@@ -51,7 +51,7 @@ func WriteError(ctx *fasthttp.RequestCtx, e *wire.Error, requestID string) {
 // CloseAfter ends the connection after this answer, lingering until the client has read it.
 func CloseAfter(ctx *fasthttp.RequestCtx) {
 	ctx.SetConnectionClose()
-	if c, ok := netconn.Holdback(ctx.Conn()); ok {
+	if c, ok := netconn.From(ctx.Conn()); ok {
 		c.Linger()
 	}
 }

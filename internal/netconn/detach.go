@@ -15,7 +15,7 @@ import (
 // server calls its handler again on this connection, which finds with Resumed what was handed over. To the client
 // nothing has happened: bytes that it pipelined, keep-alive and the drain of the server are as with a handler that waited.
 type Detached struct {
-	c *HoldbackConn
+	c *Conn
 }
 
 // errDetached ends the reading of what the server had read ahead.
@@ -26,14 +26,14 @@ var nextRequest = []byte("GET / HTTP/1.1\r\nHost: resumed\r\n\r\n")
 
 // Detach lets go of the connection of a request and reports whether it can. Then the handler must return without an
 // answer, and then is called, once, in a goroutine of its own, when the server has let go too: also when the connection
-// has been closed meanwhile, which Serve and Stand will say.
+// has been closed meanwhile, which Serve and WatchSocket will say.
 //
 // The server must not have KeepHijackedConns set, since it would lose a read buffer each time; the closing that it does
-// without is not passed on. Its connections must be HoldbackConns: TLS may be under one, not above
+// without is not passed on. Its connections must be Conns: TLS may be under one, not above
 // it. What is not HTTP/1.1 that is kept alive cannot be detached, nor can a request with a body, nor anything where
 // sentries do not stand, since a hang-up would go unseen.
 func Detach(ctx *fasthttp.RequestCtx, then func(*Detached)) bool {
-	c, plain := ctx.Conn().(*HoldbackConn)
+	c, plain := ctx.Conn().(*Conn)
 	h := &ctx.Request.Header
 	if !plain || !sentriesStand || socketOf(c.Conn) == nil || c.pending != nil || c.framing.err != nil ||
 		!h.IsHTTP11() || h.ConnectionClose() || len(ctx.Request.Body()) > 0 {
@@ -66,7 +66,7 @@ func readAll(r io.Reader) (all []byte) {
 
 // Resumed returns what Serve has handed over to the handler that is called with ctx, once; nil for a request that is new.
 func Resumed(ctx *fasthttp.RequestCtx) any {
-	c, ok := ctx.Conn().(*HoldbackConn)
+	c, ok := ctx.Conn().(*Conn)
 	if !ok {
 		return nil
 	}
@@ -75,10 +75,10 @@ func Resumed(ctx *fasthttp.RequestCtx) any {
 	return state
 }
 
-// Stand has a sentry look out for the client's hang-up, and with input for whatever it sends, as the function of this
+// WatchSocket has a sentry look out for the client's hang-up, and with input for whatever it sends, as the function of this
 // name does.
-func (d *Detached) Stand(input bool, alarm func()) (s *Sentry, ok bool) {
-	return Stand(d.c.Conn, input, alarm)
+func (d *Detached) Watch(input bool, alarm func()) (s *Watcher, ok bool) {
+	return WatchSocket(d.c.Conn, input, alarm)
 }
 
 // Serve has s call its handler with state, and then serve the connection until its end or until it is detached again. A
@@ -88,7 +88,7 @@ func (d *Detached) Stand(input bool, alarm func()) (s *Sentry, ok bool) {
 // nobody will.
 func (d *Detached) Serve(s *fasthttp.Server, state any) (taken bool) {
 	// A connection of its own for the server, which may not be done with its books on the one before.
-	c := &HoldbackConn{Conn: d.c.Conn, first: d.c.first, held: nextRequest, state: state}
+	c := &Conn{Conn: d.c.Conn, first: d.c.first, held: nextRequest, state: state}
 	if len(d.c.held) > 0 {
 		c.held = slices.Concat(nextRequest, d.c.held)
 	}

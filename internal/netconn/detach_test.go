@@ -49,7 +49,7 @@ func setupDetach(t *testing.T, concurrency int) *detachWorld {
 	}
 	w.addr = ln.Addr().String()
 	served := make(chan error, 1)
-	go func() { served <- w.server.Serve(HoldbackListener{ln}) }()
+	go func() { served <- w.server.Serve(Listener{ln}) }()
 	t.Cleanup(func() {
 		ctx, cancel := context.WithTimeout(context.Background(), patience)
 		defer cancel()
@@ -148,7 +148,7 @@ func TestAHangUpIsSeenWhileDetached(t *testing.T) {
 			send(t, c, request("/wait"))
 			d := await(t, w.waiting)
 			gone := make(chan struct{})
-			s, ok := d.Stand(false, func() { close(gone) })
+			s, ok := d.Watch(false, func() { close(gone) })
 			if !ok {
 				t.Skip("no sentries on this system")
 			}

@@ -6,7 +6,7 @@
 // was asked for is not, the timer is set anew and what waited goes on: a deadline is kept to the instant, and a connection
 // that is always busy sets a timer once in a while.
 //
-// HoldbackConn closes three gaps of fasthttp: a handler is never told that its client has gone (Watch, Sentry), one that
+// Conn closes three gaps of fasthttp: a handler is never told that its client has gone (Watch, Watcher), one that
 // waits for long pins a goroutine, a request and buffers (Detach), and a connection closed with unread input may destroy
 // the answer on its way, since a reset overtakes it (Linger). It sits directly on the socket, under TLS, and costs nothing
 // until a handler asks for it. The mechanism is described in docs/design/delivery.md.

@@ -36,8 +36,8 @@ func NewFirstRead(c net.Conn) *FirstRead {
 	return f
 }
 
-// Able reports whether Wait can be called.
-func (f *FirstRead) Able() bool { return f != nil && f.raw != nil }
+// Supported reports whether Wait can be called.
+func (f *FirstRead) Supported() bool { return f != nil && f.raw != nil }
 
 // Wait blocks until something comes and returns it, at most 4 KiB. The bytes are the caller's until Done.
 func (f *FirstRead) Wait() ([]byte, error) {

@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// served returns both ends of a connection as HoldbackListener accepts it.
-func served(t *testing.T) (server *HoldbackConn, client net.Conn) {
+// served returns both ends of a connection as Listener accepts it.
+func served(t *testing.T) (server *Conn, client net.Conn) {
 	t.Helper()
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -20,12 +20,12 @@ func served(t *testing.T) (server *HoldbackConn, client net.Conn) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { client.Close() })
-	c, err := HoldbackListener{ln}.Accept()
+	c, err := Listener{ln}.Accept()
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { c.Close() })
-	return c.(*HoldbackConn), client
+	return c.(*Conn), client
 }
 
 func TestTheWaitForAByteTakesAllThatCame(t *testing.T) {
@@ -82,19 +82,19 @@ func TestAWatchAppendsToWhatWasReadAhead(t *testing.T) {
 func TestAWaitForAByteEnds(t *testing.T) {
 	t.Parallel()
 	for name, tc := range map[string]struct {
-		end  func(server *HoldbackConn, client net.Conn) error
+		end  func(server *Conn, client net.Conn) error
 		want func(error) bool
 	}{
 		"with the connection": {
-			func(_ *HoldbackConn, client net.Conn) error { return client.Close() },
+			func(_ *Conn, client net.Conn) error { return client.Close() },
 			func(err error) bool { return err == io.EOF },
 		},
 		"with its deadline": {
-			func(server *HoldbackConn, _ net.Conn) error { return server.SetReadDeadline(time.Unix(1, 0)) },
+			func(server *Conn, _ net.Conn) error { return server.SetReadDeadline(time.Unix(1, 0)) },
 			func(err error) bool { ne, ok := err.(net.Error); return ok && ne.Timeout() },
 		},
 		"when it is closed here": {
-			func(server *HoldbackConn, _ net.Conn) error { return server.Close() },
+			func(server *Conn, _ net.Conn) error { return server.Close() },
 			func(err error) bool { return err != nil },
 		},
 	} {

@@ -49,7 +49,7 @@ func CheckVersion(h *fasthttp.RequestHeader) *wire.Error {
 
 // FramingError returns the invalid chunk framing that ended reading from c, or nil. fasthttp does not pass it on.
 func FramingError(c net.Conn) *wire.Error {
-	if h, ok := Holdback(c); ok {
+	if h, ok := From(c); ok {
 		return h.framing.err
 	}
 	return nil

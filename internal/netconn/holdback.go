@@ -7,45 +7,45 @@ import (
 	"time"
 )
 
-// HoldbackListener wraps what it accepts in a HoldbackConn. TLS goes on top: tls.NewListener(HoldbackListener{ln}, …).
-type HoldbackListener struct{ net.Listener }
+// Listener wraps what it accepts in a Conn. TLS goes on top: tls.NewListener(Listener{ln}, …).
+type Listener struct{ net.Listener }
 
 // Accept implements net.Listener.
-func (l HoldbackListener) Accept() (net.Conn, error) {
+func (l Listener) Accept() (net.Conn, error) {
 	c, err := l.Listener.Accept()
 	if err != nil {
 		return nil, err
 	}
-	return &HoldbackConn{Conn: c, first: NewFirstRead(c)}, nil
+	return &Conn{Conn: c, first: NewFirstRead(c)}, nil
 }
 
-// HoldbackConn is a connection whose reading side can be watched while nobody reads. Where the system cannot tell of a
+// Conn is a connection whose reading side can be watched while nobody reads. Where the system cannot tell of a
 // hang-up the watch reads ahead and holds back what comes for the next Read, so keep-alive, pipelining and TLS above it
 // notice nothing.
 //
-// Read, SetReadDeadline and Watch belong to the goroutine that serves the connection; Close, Linger and Hurry may be
+// Read, SetReadDeadline and Watch belong to the goroutine that serves the connection; Close, Linger and InterruptRead may be
 // called from any.
-type HoldbackConn struct {
+type Conn struct {
 	net.Conn
 	first   *FirstRead
 	framing framing
-	held    []byte                // what a watch or first read ahead
-	pending error                 // what it met after that, for the Read that follows
-	watch   atomic.Pointer[Watch] // the one that has a sentry, while it looks out
+	held    []byte                      // what a watch or first read ahead
+	pending error                       // what it met after that, for the Read that follows
+	watch   atomic.Pointer[HangUpWatch] // the one that has a sentry, while it looks out
 	linger  atomic.Bool
 	reading atomic.Bool // its server waits for input
 	closed  atomic.Bool
-	handed  atomic.Bool // to the HoldbackConn of the next handler, or of whoever holds it until then
+	handed  atomic.Bool // to the Conn of the next handler, or of whoever holds it until then
 
 	detaching bool // its handler has let go of it: see Detach
 	state     any  // what was handed over to the next handler
 }
 
-// Holdback finds the HoldbackConn of a served connection, looking through TLS and other wrappers with NetConn.
-func Holdback(c net.Conn) (*HoldbackConn, bool) {
+// From finds the Conn of a served connection, looking through TLS and other wrappers with NetConn.
+func From(c net.Conn) (*Conn, bool) {
 	for c != nil {
 		switch w := c.(type) {
-		case *HoldbackConn:
+		case *Conn:
 			return w, true
 		case interface{ NetConn() net.Conn }:
 			c = w.NetConn()
@@ -57,10 +57,10 @@ func Holdback(c net.Conn) (*HoldbackConn, bool) {
 }
 
 // NetConn returns the connection underneath.
-func (c *HoldbackConn) NetConn() net.Conn { return c.Conn }
+func (c *Conn) NetConn() net.Conn { return c.Conn }
 
 // Read implements net.Conn: first what a watch held back, then the connection. Invalid chunk framing ends the input.
-func (c *HoldbackConn) Read(p []byte) (int, error) {
+func (c *Conn) Read(p []byte) (int, error) {
 	if len(p) == 0 {
 		return 0, nil
 	}
@@ -77,7 +77,7 @@ func (c *HoldbackConn) Read(p []byte) (int, error) {
 	return n, err
 }
 
-func (c *HoldbackConn) read(p []byte) (int, error) {
+func (c *Conn) read(p []byte) (int, error) {
 	if len(c.held) > 0 {
 		return c.takeHeld(p), nil
 	}
@@ -87,7 +87,7 @@ func (c *HoldbackConn) read(p []byte) (int, error) {
 	}
 	c.reading.Store(true)
 	defer c.reading.Store(false)
-	if len(p) > 1 || !c.first.Able() {
+	if len(p) > 1 || !c.first.Supported() {
 		return c.Conn.Read(p)
 	}
 	// The server waits for a request.
@@ -98,17 +98,17 @@ func (c *HoldbackConn) read(p []byte) (int, error) {
 	return c.takeHeld(p), nil
 }
 
-// Hurry ends a Read that waits for input, as its deadline would: for a server that stops while a client is still sending.
+// InterruptRead ends a Read that waits for input, as its deadline would: for a server that stops while a client is still sending.
 // A connection whose request is being served is left alone. It may be called from any goroutine, and once more when the
 // server may have set a new deadline in between.
-func (c *HoldbackConn) Hurry() {
+func (c *Conn) InterruptRead() {
 	if c.reading.Load() {
 		// It fails on a connection that is closed, and there is nothing left to end.
 		_ = c.Conn.SetReadDeadline(time.Unix(1, 0))
 	}
 }
 
-func (c *HoldbackConn) takeHeld(p []byte) int {
+func (c *Conn) takeHeld(p []byte) int {
 	n := copy(p, c.held)
 	if c.held = c.held[n:]; len(c.held) == 0 {
 		c.held = nil
@@ -118,17 +118,17 @@ func (c *HoldbackConn) takeHeld(p []byte) int {
 }
 
 // SetDeadline implements net.Conn.
-func (c *HoldbackConn) SetDeadline(t time.Time) error {
+func (c *Conn) SetDeadline(t time.Time) error {
 	return c.unlessDetaching(c.Conn.SetDeadline(t))
 }
 
 // SetWriteDeadline implements net.Conn.
-func (c *HoldbackConn) SetWriteDeadline(t time.Time) error {
+func (c *Conn) SetWriteDeadline(t time.Time) error {
 	return c.unlessDetaching(c.Conn.SetWriteDeadline(t))
 }
 
 // unlessDetaching hides from the server that the connection is closed already: it must get as far as to let go of it.
-func (c *HoldbackConn) unlessDetaching(err error) error {
+func (c *Conn) unlessDetaching(err error) error {
 	if c.detaching {
 		return nil
 	}
@@ -147,21 +147,21 @@ var lingering atomic.Int32
 
 // Linger makes Close wait until the client has had time to read the answer: the writing side is shut, and up to 1 MiB
 // or one second of input is thrown away. A close with unread input would send a reset, which may overtake the answer.
-func (c *HoldbackConn) Linger() { c.linger.Store(true) }
+func (c *Conn) Linger() { c.linger.Store(true) }
 
 // Close implements net.Conn. It may take a second after Linger. A connection that was detached is another one's to close.
-func (c *HoldbackConn) Close() error {
+func (c *Conn) Close() error {
 	if c.handed.Load() {
 		return nil
 	}
 	err := c.close()
 	if w := c.watch.Load(); w != nil {
-		w.sentry.Sound()
+		w.sentry.Fire()
 	}
 	return err
 }
 
-func (c *HoldbackConn) close() error {
+func (c *Conn) close() error {
 	if c.closed.Swap(true) || !c.linger.Load() {
 		return c.Conn.Close()
 	}

@@ -45,7 +45,7 @@ func setup(t *testing.T, tr transport) *world {
 			if errors.Is(err, fasthttp.ErrBodyTooLarge) {
 				ctx.Error(`{"code":"payload_too_large"}`, fasthttp.StatusRequestEntityTooLarge)
 			}
-			if c, ok := Holdback(ctx.Conn()); ok {
+			if c, ok := From(ctx.Conn()); ok {
 				c.Linger()
 			}
 		},
@@ -54,7 +54,7 @@ func setup(t *testing.T, tr transport) *world {
 				ctx.SetBodyString("plain")
 				return
 			}
-			c, ok := Holdback(ctx.Conn())
+			c, ok := From(ctx.Conn())
 			if !ok {
 				t.Error("the served connection is not wrapped")
 				return
@@ -79,7 +79,7 @@ func setup(t *testing.T, tr transport) *world {
 	if tr.hidden {
 		ln = hidingListener{tcp}
 	}
-	ln = HoldbackListener{ln}
+	ln = Listener{ln}
 	w.dial = func() net.Conn {
 		c, err := net.Dial("tcp", tcp.Addr().String())
 		if err != nil {
@@ -260,7 +260,7 @@ func TestAQuietOrTalkingPeerHasNotHungUp(t *testing.T) {
 		t.Error("a quiet peer")
 	}
 	send(t, client, "bytes")
-	if HungUp(&HoldbackConn{Conn: served}) {
+	if HungUp(&Conn{Conn: served}) {
 		t.Error("a talking peer")
 	}
 	if err := client.(*net.TCPConn).CloseWrite(); err != nil {
@@ -344,11 +344,11 @@ func TestHoldbackLooksThroughWrappers(t *testing.T) {
 	a, b := net.Pipe()
 	defer a.Close()
 	defer b.Close()
-	h := &HoldbackConn{Conn: a}
-	if got, ok := Holdback(tls.Server(h, &tls.Config{})); !ok || got != h {
+	h := &Conn{Conn: a}
+	if got, ok := From(tls.Server(h, &tls.Config{})); !ok || got != h {
 		t.Error("not found under TLS")
 	}
-	if _, ok := Holdback(b); ok {
+	if _, ok := From(b); ok {
 		t.Error("found on a connection that has none")
 	}
 }
@@ -356,7 +356,7 @@ func TestHoldbackLooksThroughWrappers(t *testing.T) {
 func TestAStoppedWatchKeepsTheErrorForTheNextRead(t *testing.T) {
 	t.Parallel()
 	a, b := net.Pipe()
-	h := &HoldbackConn{Conn: a}
+	h := &Conn{Conn: a}
 	w := h.Watch()
 	if err := b.Close(); err != nil {
 		t.Fatal(err)

@@ -10,7 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// sentriesStand says that Stand has something to stand on.
+// sentriesStand says that WatchSocket has something to stand on.
 const sentriesStand = true
 
 // lookout is an epoll descriptor with the connections that sentries stand on, and the one goroutine that serves it. The
@@ -22,7 +22,7 @@ type lookout struct {
 	raw syscall.RawConn // of the epoll descriptor
 
 	mu    sync.Mutex // guards all below and the alarms of the sentries; held while an alarm is called
-	posts map[uint64]*Sentry
+	posts map[uint64]*Watcher
 	last  uint64
 }
 
@@ -43,7 +43,7 @@ var openLookout = sync.OnceValue(func() *lookout {
 	if err != nil {
 		return nil
 	}
-	l := &lookout{raw: raw, posts: map[uint64]*Sentry{}}
+	l := &lookout{raw: raw, posts: map[uint64]*Watcher{}}
 	go l.run()
 	return l
 })
@@ -79,14 +79,14 @@ func (l *lookout) report(events []unix.EpollEvent) {
 }
 
 // soundLocked calls the alarm, once.
-func (s *Sentry) soundLocked() {
+func (s *Watcher) soundLocked() {
 	if alarm := s.alarm; alarm != nil {
 		s.alarm = nil
 		alarm()
 	}
 }
 
-func (s *Sentry) enlist(input bool) bool {
+func (s *Watcher) enlist(input bool) bool {
 	l := openLookout()
 	if l == nil {
 		return false
@@ -109,7 +109,7 @@ func (s *Sentry) enlist(input bool) bool {
 	closed := l.control(raw, unix.EPOLL_CTL_ADD, &e, &refused)
 	switch {
 	case closed != nil:
-		s.Sound() // nothing will happen to it any more
+		s.Fire() // nothing will happen to it any more
 	case refused != nil:
 		l.discharge(s)
 		return false
@@ -128,16 +128,16 @@ func (l *lookout) control(raw syscall.RawConn, op int, e *unix.EpollEvent, refus
 	})
 }
 
-func (l *lookout) discharge(s *Sentry) {
+func (l *lookout) discharge(s *Watcher) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	delete(l.posts, s.post)
 	s.alarm = nil
 }
 
-// Sound calls the alarm as if something had happened. Whoever closes a connection with a sentry on it must: the system
+// Fire calls the alarm as if something had happened. Whoever closes a connection with a sentry on it must: the system
 // does not tell.
-func (s *Sentry) Sound() {
+func (s *Watcher) Fire() {
 	l := openLookout()
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -145,7 +145,7 @@ func (s *Sentry) Sound() {
 }
 
 // Stop ends the look-out. An alarm that is being called is waited for; afterwards none is.
-func (s *Sentry) Stop() {
+func (s *Watcher) Stop() {
 	l := openLookout()
 	l.discharge(s)
 	raw, err := s.conn.SyscallConn()

@@ -2,14 +2,14 @@
 
 package netconn
 
-// sentriesStand says that Stand has something to stand on.
+// sentriesStand says that WatchSocket has something to stand on.
 const sentriesStand = false
 
-// enlist refuses: see Stand.
-func (*Sentry) enlist(bool) bool { return false }
+// enlist refuses: see WatchSocket.
+func (*Watcher) enlist(bool) bool { return false }
 
-// Sound is never called, since no sentry stands.
-func (*Sentry) Sound() {}
+// Fire is never called, since no sentry stands.
+func (*Watcher) Fire() {}
 
 // Stop is never called, since no sentry stands.
-func (*Sentry) Stop() {}
+func (*Watcher) Stop() {}

@@ -24,10 +24,10 @@ func pair(t *testing.T) (client, served net.Conn) {
 	return client, served
 }
 
-func stand(t *testing.T, c net.Conn, input bool) (*Sentry, <-chan struct{}) {
+func stand(t *testing.T, c net.Conn, input bool) (*Watcher, <-chan struct{}) {
 	t.Helper()
 	alarm := make(chan struct{})
-	s, ok := Stand(c, input, func() { close(alarm) })
+	s, ok := WatchSocket(c, input, func() { close(alarm) })
 	if !ok {
 		t.Skip("no sentries on this system")
 	}
@@ -75,7 +75,7 @@ func TestAStoppedSentryIsSilent(t *testing.T) {
 	for range 200 {
 		client, served := pair(t)
 		var stopped, late atomic.Bool
-		s, ok := Stand(served, false, func() { late.Store(stopped.Load()) })
+		s, ok := WatchSocket(served, false, func() { late.Store(stopped.Load()) })
 		if !ok {
 			t.Skip("no sentries on this system")
 		}
@@ -99,15 +99,15 @@ func TestASentryOnWhatIsClosedHereSoundsOnce(t *testing.T) {
 	t.Parallel()
 	_, served := pair(t)
 	var alarms atomic.Int32
-	s, ok := Stand(served, false, func() { alarms.Add(1) })
+	s, ok := WatchSocket(served, false, func() { alarms.Add(1) })
 	if !ok {
 		t.Skip("no sentries on this system")
 	}
 	if err := served.Close(); err != nil {
 		t.Fatal(err)
 	}
-	s.Sound()
-	s.Sound()
+	s.Fire()
+	s.Fire()
 	if n := alarms.Load(); n != 1 {
 		t.Errorf("%d alarms, want 1", n)
 	}
@@ -120,7 +120,7 @@ func TestASentryOnWhatIsClosedHereSoundsOnce(t *testing.T) {
 func TestClosingAWatchedConnectionIsAHangUp(t *testing.T) {
 	t.Parallel()
 	_, served := pair(t)
-	h := &HoldbackConn{Conn: served}
+	h := &Conn{Conn: served}
 	w := h.Watch()
 	if err := h.Close(); err != nil {
 		t.Fatal(err)
@@ -134,7 +134,7 @@ func TestWhatIsNoSocketHasNoSentry(t *testing.T) {
 	a, b := net.Pipe()
 	defer a.Close()
 	defer b.Close()
-	if _, ok := Stand(a, false, func() {}); ok {
+	if _, ok := WatchSocket(a, false, func() {}); ok {
 		t.Error("a sentry on a pipe")
 	}
 }

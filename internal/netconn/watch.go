@@ -6,20 +6,20 @@ import (
 	"time"
 )
 
-// Watch is one look-out for the client's hang-up.
-type Watch struct {
-	c      *HoldbackConn
+// HangUpWatch is one look-out for the client's hang-up.
+type HangUpWatch struct {
+	c      *Conn
 	gone   chan struct{} // closed when the client has hung up
-	sentry *Sentry       // nil when the watch reads ahead
+	sentry *Watcher      // nil when the watch reads ahead
 	ahead  *readAhead    // nil when a sentry does it
 }
 
 // Watch begins to look out. Stop must be called before the connection is read again, hence before the handler returns.
 //
-// It leaves the looking to a Sentry, which reads nothing. Where there is none it reads ahead in a goroutine of its own:
+// It leaves the looking to a Watcher, which reads nothing. Where there is none it reads ahead in a goroutine of its own:
 // 4 KiB of what a client pipelines; the rest stays where it is, and it goes on by asking for the hang-up every HangUpLook.
-func (c *HoldbackConn) Watch() *Watch {
-	w := &Watch{c: c, gone: make(chan struct{})}
+func (c *Conn) Watch() *HangUpWatch {
+	w := &HangUpWatch{c: c, gone: make(chan struct{})}
 	if c.pending != nil {
 		close(w.gone)
 		return w
@@ -35,24 +35,24 @@ func (c *HoldbackConn) Watch() *Watch {
 }
 
 // standSentry leaves the look-out to a sentry, if it can.
-func (c *HoldbackConn) standSentry(w *Watch) bool {
-	s, ok := Stand(c.Conn, false, func() { close(w.gone) })
+func (c *Conn) standSentry(w *HangUpWatch) bool {
+	s, ok := WatchSocket(c.Conn, false, func() { close(w.gone) })
 	if !ok {
 		return false
 	}
 	w.sentry = s
 	c.watch.Store(w)
 	if c.closed.Load() {
-		s.Sound() // Close may have looked for the watch too early
+		s.Fire() // Close may have looked for the watch too early
 	}
 	return true
 }
 
 // Gone is closed when the client hangs up.
-func (w *Watch) Gone() <-chan struct{} { return w.gone }
+func (w *HangUpWatch) Gone() <-chan struct{} { return w.gone }
 
 // Stop ends the look-out, once.
-func (w *Watch) Stop() {
+func (w *HangUpWatch) Stop() {
 	switch {
 	case w.sentry != nil:
 		w.c.watch.Store(nil)
@@ -74,7 +74,7 @@ const maxHeld = 4096
 // aLongTimeAgo is a read deadline that ends a read at once.
 var aLongTimeAgo = time.Unix(1, 0)
 
-func (w *Watch) read() {
+func (w *HangUpWatch) read() {
 	defer close(w.ahead.done)
 	c := w.c
 	var b [64]byte
@@ -99,7 +99,7 @@ func (w *Watch) read() {
 
 // stopReading ends the background read and waits for its end. The read deadline is cleared: the server sets its own
 // before it reads on.
-func (w *Watch) stopReading() {
+func (w *HangUpWatch) stopReading() {
 	select {
 	case <-w.ahead.done:
 		return

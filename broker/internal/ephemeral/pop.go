@@ -32,7 +32,7 @@ type poll struct {
 	ended atomic.Bool // its queue was removed
 
 	counted bool // in Service.waiting
-	watch   *netconn.Watch
+	watch   *netconn.HangUpWatch
 	gone    <-chan struct{} // closed when the client hangs up
 }
 
@@ -151,7 +151,7 @@ func (p *poll) beginWait() error {
 	if p.service.waiting.Add(1) > int64(p.service.deps.MaxWaiting) {
 		return wire.Errorf(wire.BrokerOverloaded, "too many polls are waiting")
 	}
-	if conn, ok := netconn.Holdback(p.x.Ctx.Conn()); ok {
+	if conn, ok := netconn.From(p.x.Ctx.Conn()); ok {
 		p.watch = conn.Watch()
 		p.gone = p.watch.Gone()
 	}
