@@ -46,10 +46,10 @@ func (acc *account) apply(l *plans.Limits, now int64) {
 	}
 	acc.limits = l
 	for i := range acc.modes {
-		acc.modes[i] = l.Mode(limitNames[i])
-		acc.live[i] = acc.modes[i] != plans.Off && definitions[i].IsSet(l)
+		acc.modes[i] = l.Mode(specs[i].name)
+		acc.live[i] = acc.modes[i] != plans.Off && specs[i].plan.IsSet(l)
 	}
-	acc.modes[limitLife], acc.live[limitLife] = plans.Enforce, true
+	acc.modes[limitLifecycle], acc.live[limitLifecycle] = plans.Enforce, true
 	acc.modes[limitRefusals], acc.live[limitRefusals] = plans.Enforce, true
 
 	acc.updateKeyRates()
@@ -75,7 +75,7 @@ func (acc *account) apply(l *plans.Limits, now int64) {
 func (acc *account) configure(now int64) {
 	for _, i := range clusterRates {
 		if acc.live[i] {
-			perSecond, burst := definitions[i].Rate(acc.limits)
+			perSecond, burst := specs[i].plan.Rate(acc.limits)
 			acc.configureBucket(i, &acc.buckets[i], perSecond, burst, now)
 		}
 	}
@@ -90,7 +90,7 @@ func (acc *account) configureBucket(i limitID, b *limit.Bucket, perSecond, burst
 
 // lowestLevel bounds the debt of a rate's bucket.
 func lowestLevel(i limitID, b *limit.Bucket) int64 {
-	if i.ofRequests() {
+	if i.countsRequests() {
 		return -b.Burst
 	}
 	return b.DebtFloor()
@@ -98,7 +98,7 @@ func lowestLevel(i limitID, b *limit.Bucket) int64 {
 
 // bucket returns the bucket of a rate, or nil for a per-key rate that k does not have. k may be nil.
 func (acc *account) bucket(i limitID, k *keyAccount) *limit.Bucket {
-	if i.ofKey() {
+	if i.perKey() {
 		return k.bucket(i)
 	}
 	return &acc.buckets[i]

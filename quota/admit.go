@@ -48,7 +48,7 @@ func (g *Gate) Admit(c *plans.Cluster, a *Ask, now time.Time) (*Admission, Repor
 
 // decide runs the rules over a locked ledger's current request, commits it if they pass, and clears d.
 func (g *Gate) decide(l *ledger, d *decision, now time.Time) (*Admission, Report, *wire.Error) {
-	err := d.run(order)
+	err := d.run(0, limitCount)
 	if err != nil {
 		if readsBody(d.ask.Cost) && !d.enlists(err) && err.Code.Status() != http.StatusForbidden { // see ForbiddenPause
 			l.acc.bodies.spend(now)

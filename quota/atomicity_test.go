@@ -141,7 +141,7 @@ func TestARefusalLeavesEverythingAsItWas(t *testing.T) {
 			l.MaxRetainedBytes = optional("storage", 500)
 			l.MonthlyMessages = optional("month", 200)
 			l.Modes = map[string]plans.Mode{}
-			for _, name := range limitNames[:limitLife] {
+			for _, name := range countedNames[:limitLifecycle] {
 				if name == plans.LimitQueues || name == plans.LimitPartitions {
 					continue // the reference has no opinion on shadowed counts
 				}

@@ -29,7 +29,7 @@ type backend interface {
 // localBackend serves a gateway without Redis, whose accounts hold the only balances.
 type localBackend struct{ gate *Gate }
 
-func (localBackend) askHead(_ *ledger, d *decision) *wire.Error { return d.run(order[:headRules]) }
+func (localBackend) askHead(_ *ledger, d *decision) *wire.Error { return d.run(0, limitsInHead) }
 
 func (b localBackend) admit(c *plans.Cluster, a Ask, now time.Time) (*Admission, Report, *wire.Error) {
 	t := b.gate.at(now)

@@ -293,7 +293,7 @@ func provoke(t *testing.T, g ledgerUnderTest, names *fakeSeeder, cost wire.Cost,
 	names.set(Pair{"q0", "p0"})
 	c := clusterWith(nil)
 	var together []func(*plans.Limits)
-	var ofKey []func(*plans.KeyLimits)
+	var perKey []func(*plans.KeyLimits)
 	key, ask := keyWith(), probe(cost)
 	for _, f := range faults {
 		if f.limits != nil {
@@ -301,7 +301,7 @@ func provoke(t *testing.T, g ledgerUnderTest, names *fakeSeeder, cost wire.Cost,
 		}
 		one := key
 		if f.key != nil {
-			ofKey = append(ofKey, f.key)
+			perKey = append(perKey, f.key)
 			one = editedKey(key, f.key)
 		}
 		if f.prepare != nil {
@@ -315,7 +315,7 @@ func provoke(t *testing.T, g ledgerUnderTest, names *fakeSeeder, cost wire.Cost,
 			f.ask(ask)
 		}
 	}
-	ask.Key = editedKey(key, ofKey...)
+	ask.Key = editedKey(key, perKey...)
 	c = edited(c, limits(together...))
 	for _, f := range faults {
 		if f.cluster != nil {

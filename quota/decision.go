@@ -23,7 +23,7 @@ type decision struct {
 
 	verdict   *redisVerdict // nil unless Redis has checked the request
 	previewed bool
-	nearest   *rule                   // the rule with the least share left
+	nearest   limitID                 // the limit with the least share left; limitCount if there is none
 	share     float64                 // of nearest; below zero when it would have refused, in shadow mode
 	overs     [limitCount]bool        // the limits exceeded in shadow mode
 	scratch   []limit.NameReservation // reused by countChange
@@ -38,7 +38,7 @@ func (d *decision) begin(acc *account, c *plans.Cluster, ask Ask, head bool, now
 	d.acc, d.c, d.ask, d.head, d.now, d.t = acc, c, ask, head, now, t
 	d.key = acc.key(ask.Key, t)
 	d.names, d.previewed, d.verdict = limit.CountChange{}, false, nil
-	d.nearest, d.share = nil, 2
+	d.nearest, d.share = limitCount, 2
 	d.overs = [limitCount]bool{}
 	if d.position = (position{}); acc.waitlist != nil && ask.Fingerprint != 0 {
 		d.locate()
@@ -54,40 +54,43 @@ func (d *decision) clear() {
 	d.names = limit.CountChange{}
 }
 
-// run returns the first refusal of the rules, or nil. It changes no balance, only the backlog of a refusing bucket.
-func (d *decision) run(rules []rule) *wire.Error {
-	for i := range rules {
-		r := &rules[i]
-		if !r.costs[d.ask.Cost] || !d.acc.live[r.limit] {
+// run evaluates the limits in [from, to) and returns the first refusal, or nil. It changes no balance, only the backlog
+// of a refusing bucket.
+func (d *decision) run(from, to limitID) *wire.Error {
+	for i := from; i < to; i++ {
+		if !d.applies(i) {
 			continue
 		}
-		s, share := r.check(d)
-		s = d.verdict.correct(r.limit, s)
-		if s == untouched {
+		result, share := specs[i].rule.check(d)
+		result = d.verdict.correct(i, result)
+		if result == untouched {
 			continue
 		}
-		mode := d.acc.modes[r.limit]
-		if s == over && mode == plans.Enforce {
-			d.nearest = r
-			err := r.refuse(d)
+		mode := d.acc.modes[i]
+		if result == over && mode == plans.Enforce {
+			d.nearest = i
+			err := specs[i].rule.refuse(d)
 			if !d.enlists(err) {
-				d.count(r.limit, mode, over)
+				d.count(i, mode, over)
 			}
 			return err
 		}
-		if s == over {
+		if result == over {
 			share = -1
-			d.overs[r.limit] = true
+			d.overs[i] = true
 		}
-		if !d.head && (d.ask.Delay == nil || r.limit >= d.ask.Delay.counted) {
-			d.count(r.limit, mode, s) // once per request
+		if !d.head && (d.ask.Delay == nil || i >= d.ask.Delay.counted) {
+			d.count(i, mode, result) // once per request
 		}
 		if share < d.share {
-			d.nearest, d.share = r, share
+			d.nearest, d.share = i, share
 		}
 	}
 	return nil
 }
+
+// applies reports whether a limit is in force and covers the request's route.
+func (d *decision) applies(i limitID) bool { return d.acc.live[i] && specs[i].costs[d.ask.Cost] }
 
 // count records how the request stands with one limit.
 func (d *decision) count(l limitID, mode plans.Mode, s checkResult) {
@@ -99,13 +102,13 @@ func (d *decision) count(l limitID, mode plans.Mode, s checkResult) {
 
 // report describes the nearest limit as it is now; the zero Report when the request touched none.
 func (d *decision) report(refused *wire.Error) Report {
-	if d.nearest == nil {
+	if d.nearest == limitCount {
 		return Report{}
 	}
-	rep := d.nearest.report(d)
-	rep.Name = limitNames[d.nearest.limit]
-	rep.Mode = d.acc.modes[d.nearest.limit]
-	rep.Shadowed = d.overs[d.nearest.limit]
+	rep := specs[d.nearest].rule.report(d)
+	rep.Name = specs[d.nearest].name
+	rep.Mode = d.acc.modes[d.nearest]
+	rep.Shadowed = d.overs[d.nearest]
 	rep.Remaining = max(0, rep.Remaining)
 	if refused != nil && refused.RetryAfter > 0 {
 		rep.Reset = refused.RetryAfter

@@ -77,14 +77,14 @@ func AskLife(s plans.Status, f wire.Flow) *wire.Error {
 	return nil
 }
 
-// checkLife is asked of what stores messages, which is what a mixed body turned out to do if it comes here.
-func checkLife(d *decision) (checkResult, float64) {
+// checkLifecycle is asked of what stores messages, which is what a mixed body turned out to do if it comes here.
+func checkLifecycle(d *decision) (checkResult, float64) {
 	if !d.ask.Trace && sentenceOf(d.c.Status, wire.FlowMixed).refusal != nil {
 		return over, 0
 	}
 	return untouched, 0
 }
 
-func refuseLife(d *decision) *wire.Error { return sentenceOf(d.c.Status, wire.FlowMixed).refusal }
+func refuseLifecycle(d *decision) *wire.Error { return sentenceOf(d.c.Status, wire.FlowMixed).refusal }
 
-func reportLife(*decision) Report { return Report{} }
+func reportLifecycle(*decision) Report { return Report{} }

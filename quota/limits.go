@@ -7,9 +7,12 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// limitID indexes the tables of limits. Rates come first, in the order of evaluation.
+// This file is the table of limits. A new limit needs a constant and a row, and a field of Ask if requests state an amount.
+
+// limitID indexes specs. Limits are evaluated in the order of their IDs, and a request gets its first refusal.
 type limitID uint8
 
+// Rates. A key's rate precedes its cluster's, so that a key over its own rate does not delay the cluster's other keys.
 const (
 	limitKeyRequests limitID = iota
 	limitRequests
@@ -18,20 +21,30 @@ const (
 	limitDelivery
 	limitKVReads
 	limitKVWrites
-	limitQueues
+
+	limitRates                       // the number of rates
+	limitsInHead = limitRequests + 1 // the number of rates that are checked before the body is read
+)
+
+// waitlistKey names a cluster's waitlist stream in Redis. Its entries hold one amount per rate, so change it whenever
+// the rates change: gateways of two releases must not decode each other's entries.
+const waitlistKey = "w2"
+
+// Other limits.
+const (
+	limitQueues = limitRates + iota
 	limitPartitions
-	limitBody
+	limitBody // enforced while the body is read, so Admit sees it exceeded only in shadow mode
 	limitPayload
 	limitBatch
 	limitRetention
 	limitParked
 	limitStorage
 	limitMonth
-	limitLife     // the cluster's lifecycle state; in no plan
-	limitRefusals // the budget for refusals after a body was read; in no plan
-	limitCount
+	limitLifecycle // the cluster's lifecycle state; in no plan
+	limitRefusals  // the budget for refusals after a body was read; in no plan
 
-	limitRates = limitQueues // the number of rates
+	limitCount
 )
 
 // Names of the limits that are in no plan.
@@ -40,32 +53,100 @@ const (
 	nameRefusals = "refusals"
 )
 
-var limitNames = [limitCount]string{
-	plans.LimitKeyRequests, plans.LimitRequests, plans.LimitKeyMessages, plans.LimitMessages, plans.LimitDelivery,
-	plans.LimitKVReads, plans.LimitKVWrites,
-	plans.LimitQueues, plans.LimitPartitions, plans.LimitBody, plans.LimitPayload,
-	plans.LimitBatch, plans.LimitRetention, plans.LimitParked, plans.LimitStorage, plans.LimitMonth,
-	nameBilling, nameRefusals,
+// limitSpec is a row of the table of limits.
+type limitSpec struct {
+	name     string
+	costs    costSet // the routes that it applies to
+	redisBit uint16  // identifies it to decide.lua; 0 if Redis does not decide it. A new rate takes any free bit
+	rule     rule    // all rates share rateRule
+
+	// Rates only.
+	amount       func(*Ask) int // tokens that a request needs; nil means one
+	noun, plural string         // for errors
+	redisKey     string         // last part of the bucket's key
+	leasable     bool           // a gateway may take tokens from Redis in advance
+	onDemand     bool           // most requests do not use it, so only calls that do carry it to Redis; excludes leasable
+
+	plan plans.Definition // looked up by name; zero for a limit that is in no plan
 }
 
-// rateSpec describes a limit that is a token bucket.
-type rateSpec struct {
-	costs        costSet // the routes that it applies to
-	noun, plural string  // for errors
-	redisKey     string  // last part of the bucket's key
-	leasable     bool    // a gateway may take tokens from Redis in advance
-	onDemand     bool    // most requests do not use it, so only calls that do carry it to Redis; excludes leasable
+// The table and its subsets. They are filled by init, because the rules refer back to the table.
+var (
+	specs                       [limitCount]limitSpec
+	clusterRates, leasableRates []limitID
+	countedNames                []string // the names in specs, then those of the limits that only brokers enforce
+)
+
+func init() {
+	messages := func(a *Ask) int { return a.Messages }
+	specs = [limitCount]limitSpec{
+		limitKeyRequests: {
+			name: plans.LimitKeyRequests, costs: all, redisBit: 64, redisKey: "req",
+			noun: "request", plural: "requests",
+		},
+		limitRequests: {
+			name: plans.LimitRequests, costs: all, redisBit: 1, redisKey: "req", leasable: true,
+			noun: "request", plural: "requests",
+		},
+		limitKeyMessages: {
+			name: plans.LimitKeyMessages, costs: pushes, redisBit: 128, redisKey: "msgs",
+			noun: "message", plural: "messages", amount: messages,
+		},
+		limitMessages: {
+			name: plans.LimitMessages, costs: pushes, redisBit: 2, redisKey: "msgs", leasable: true,
+			noun: "message", plural: "messages", amount: messages,
+		},
+		limitDelivery: {
+			name: plans.LimitDelivery, costs: pops, redisBit: 32, redisKey: "dlv",
+			noun: "delivery", plural: "deliveries",
+		},
+		limitKVReads: {
+			name: plans.LimitKVReads, costs: all, redisBit: 1024, redisKey: "kvr", onDemand: true,
+			noun: "KV read", plural: "KV reads", amount: func(a *Ask) int { return a.KVReads },
+		},
+		limitKVWrites: {
+			name: plans.LimitKVWrites, costs: all, redisBit: 2048, redisKey: "kvw", onDemand: true,
+			noun: "KV write", plural: "KV writes", amount: func(a *Ask) int { return a.KVWrites },
+		},
+
+		limitQueues:     {name: plans.LimitQueues, costs: creates, redisBit: 4, rule: rule{checkQueues, refuseQueues, reportQueues}},
+		limitPartitions: {name: plans.LimitPartitions, costs: stores, redisBit: 8, rule: rule{checkPartitions, refusePartitions, reportPartitions}},
+		limitBody:       {name: plans.LimitBody, costs: all, rule: rule{checkBodySize, refuseBodySize, reportBodySize}},
+		limitPayload:    {name: plans.LimitPayload, costs: pushes, rule: rule{checkPayload, refusePayload, reportPayload}},
+		limitBatch:      {name: plans.LimitBatch, costs: pushes, rule: rule{checkBatch, refuseBatch, reportBatch}},
+		limitRetention:  {name: plans.LimitRetention, costs: configures, rule: rule{checkRetention, refuseRetention, reportRetention}},
+		limitParked:     {name: plans.LimitParked, costs: pops, redisBit: 16, rule: rule{checkParked, refuseParked, reportParked}},
+		limitStorage:    {name: plans.LimitStorage, costs: stores, redisBit: 256, rule: rule{checkStorage, refuseStorage, reportStorage}},
+		limitMonth:      {name: plans.LimitMonth, costs: stores, redisBit: 512, rule: rule{checkMonth, refuseMonth, reportMonth}},
+		limitLifecycle:  {name: nameBilling, costs: stores, rule: rule{checkLifecycle, refuseLifecycle, reportLifecycle}},
+		limitRefusals:   {name: nameRefusals}, // applies to no route in Admit; AskHead checks it
+	}
+	for i := range limitCount {
+		spec := &specs[i]
+		spec.plan, _ = plans.Define(spec.name)
+		countedNames = append(countedNames, spec.name)
+		if i < limitRates {
+			spec.rule = rateRule(i)
+		}
+		if i < limitRates && !i.perKey() {
+			clusterRates = append(clusterRates, i)
+		}
+		if spec.leasable {
+			leasableRates = append(leasableRates, i)
+		}
+	}
+	for _, d := range plans.Definitions() {
+		if d.AtBroker() {
+			countedNames = append(countedNames, d.Name)
+		}
+	}
 }
 
-var rateSpecs = [limitRates]rateSpec{
-	limitKeyRequests: {costs: all, noun: "request", plural: "requests", redisKey: "req"},
-	limitRequests:    {costs: all, noun: "request", plural: "requests", redisKey: "req", leasable: true},
-	limitKeyMessages: {costs: pushes, noun: "message", plural: "messages", redisKey: "msgs"},
-	limitMessages:    {costs: pushes, noun: "message", plural: "messages", redisKey: "msgs", leasable: true},
-	limitDelivery:    {costs: pops, noun: "delivery", plural: "deliveries", redisKey: "dlv"},
-	limitKVReads:     {costs: all, noun: "KV read", plural: "KV reads", redisKey: "kvr", onDemand: true},
-	limitKVWrites:    {costs: all, noun: "KV write", plural: "KV writes", redisKey: "kvw", onDemand: true},
-}
+// perKey reports whether each API key has its own bucket for the rate.
+func (l limitID) perKey() bool { return l == limitKeyRequests || l == limitKeyMessages }
+
+// countsRequests reports whether the rate counts requests.
+func (l limitID) countsRequests() bool { return l == limitKeyRequests || l == limitRequests }
 
 // Ask is everything a request costs, known after its body was read. The gate keeps nothing of it.
 type Ask struct {
@@ -100,49 +181,32 @@ func (a *Ask) retains() bool { return a.durable() || a.PayloadBytes > 0 && !a.Tr
 
 // amount returns how many tokens a request needs of a rate that applies to it.
 func (a *Ask) amount(i limitID) int {
-	switch i {
-	case limitKeyMessages, limitMessages:
-		return a.Messages
-	case limitKVReads:
-		return a.KVReads
-	case limitKVWrites:
-		return a.KVWrites
+	if amount := specs[i].amount; amount != nil {
+		return amount(a)
 	}
 	return 1
 }
 
-// redisBits identifies, in calls of decide.lua, the limits that Redis decides. A new rate takes any free bit.
-var redisBits = [limitCount]uint16{
-	limitRequests: 1, limitMessages: 2, limitQueues: 4, limitPartitions: 8, limitParked: 16,
-	limitDelivery: 32, limitKeyRequests: 64, limitKeyMessages: 128, limitStorage: 256, limitMonth: 512,
-	limitKVReads: 1024, limitKVWrites: 2048,
+// costSet is a set of routes, by wire.Cost.
+type costSet [wire.CostConfigure + 1]bool
+
+// The sets that rules use.
+var (
+	all = costs(wire.CostRequest, wire.CostMessages, wire.CostDelivery, wire.CostSettle, wire.CostMixed, wire.CostReplay,
+		wire.CostConfigure)
+	pushes     = costs(wire.CostMessages)
+	stores     = costs(wire.CostMessages, wire.CostReplay)
+	pops       = costs(wire.CostDelivery)
+	configures = costs(wire.CostConfigure)
+	creates    = costs(wire.CostMessages, wire.CostReplay, wire.CostConfigure)
+)
+
+func costs(cs ...wire.Cost) (set costSet) {
+	for _, c := range cs {
+		set[c] = true
+	}
+	return set
 }
 
-// definitions holds each limit's row of the table in package plans; the zero value for a limit that is in no plan.
-var definitions = func() (of [limitCount]plans.Definition) {
-	for i, name := range limitNames {
-		of[i], _ = plans.Define(name)
-	}
-	return of
-}()
-
-// clusterRates and leasableRates are the subsets of rates that loops need.
-var clusterRates, leasableRates = func() (cluster, leasable []limitID) {
-	for i := range limitRates {
-		if !i.ofKey() {
-			cluster = append(cluster, i)
-		}
-		if i.leasable() {
-			leasable = append(leasable, i)
-		}
-	}
-	return cluster, leasable
-}()
-
-// ofKey reports whether each API key has its own bucket for the rate.
-func (l limitID) ofKey() bool { return l == limitKeyRequests || l == limitKeyMessages }
-
-// ofRequests reports whether the rate counts requests.
-func (l limitID) ofRequests() bool { return l == limitKeyRequests || l == limitRequests }
-
-func (l limitID) leasable() bool { return rateSpecs[l].leasable }
+// readsBody reports whether a refusal of the route may come after its body was read.
+func readsBody(c wire.Cost) bool { return creates[c] || c == wire.CostMixed }

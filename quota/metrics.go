@@ -64,11 +64,11 @@ func (g *Gate) Collect(ch chan<- prometheus.Metric) {
 				for i := range g.shards {
 					sum += g.shards[i].tally[l][m][v].Load()
 				}
-				if l >= limitLife && m != int(plans.Enforce) {
+				if l >= limitLifecycle && m != int(plans.Enforce) {
 					continue // no plan can shadow these
 				}
 				ch <- prometheus.MustNewConstMetric(decisionsDesc, prometheus.CounterValue, float64(sum),
-					limitNames[l], mode, verdict)
+					specs[l].name, mode, verdict)
 			}
 		}
 	}

@@ -11,8 +11,8 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// Rules for rates. A key's bucket is checked before its cluster's, so that a key over its own rate does not delay the
-// cluster's other keys.
+// rateRule returns the rule of a token bucket.
+func rateRule(i limitID) rule { return rule{checkRate(i), refuseRate(i), reportRate(i)} }
 
 // settles reports whether a route may go into debt for its request: acks, nacks and extensions, and what could turn out
 // to be one.
@@ -24,7 +24,7 @@ func (d *decision) bucket(i limitID) *limit.Bucket { return d.acc.bucket(i, d.ke
 // asks returns what the request wants of a rate, and the level at which it passes; a nil bucket when it wants nothing.
 // What a pop will deliver is not known before: it passes while the bucket holds a message, and is debited afterwards.
 func (d *decision) asks(i limitID) (b *limit.Bucket, n, need int64) {
-	if n = limit.Units(d.ask.amount(i)); n == 0 || !rateSpecs[i].costs[d.ask.Cost] {
+	if n = limit.Units(d.ask.amount(i)); n == 0 || !specs[i].costs[d.ask.Cost] {
 		return nil, 0, 0
 	}
 	if b = d.bucket(i); b == nil {
@@ -32,7 +32,7 @@ func (d *decision) asks(i limitID) (b *limit.Bucket, n, need int64) {
 	}
 	b.MakeRoom(n, d.t)
 	need = n + d.position.reserved[i]
-	if i.ofRequests() && settles(d.ask.Cost) {
+	if i.countsRequests() && settles(d.ask.Cost) {
 		need -= b.Burst
 	}
 	return b, n, need
@@ -40,7 +40,7 @@ func (d *decision) asks(i limitID) (b *limit.Bucket, n, need int64) {
 
 // ownerText picks the wording for a key's rate or a cluster's.
 func (l limitID) ownerText(key, cluster string) string {
-	if l.ofKey() {
+	if l.perKey() {
 		return key
 	}
 	return cluster
@@ -68,7 +68,7 @@ func refuseRate(i limitID) func(*decision) *wire.Error {
 		b, n, _ := d.asks(i)
 		switch {
 		case b.Blocked():
-			return blocked(limitNames[i], definitions[i].Unit, i.ownerText("the key is allowed no ", "the plan allows no ")+rateSpecs[i].plural)
+			return blocked(specs[i].name, specs[i].plan.Unit, i.ownerText("the key is allowed no ", "the plan allows no ")+specs[i].plural)
 		case n > b.Largest:
 			return d.exceedsBurst(i, b)
 		}
@@ -76,7 +76,7 @@ func refuseRate(i limitID) func(*decision) *wire.Error {
 		// The wait covers all the request's buckets, or its retry would hit the next one. A key over its own rate does not join
 		// its cluster's backlogs.
 		for j := i + 1; j < limitRates && !d.head; j++ {
-			if i.ofKey() && !j.ofKey() {
+			if i.perKey() && !j.perKey() {
 				wait = max(wait, d.lacks(j))
 			} else {
 				wait = max(wait, d.promise(j))
@@ -141,11 +141,11 @@ func reportBucket(b *limit.Bucket) Report {
 func (d *decision) limited(i limitID, b *limit.Bucket, wait time.Duration) *wire.Error {
 	perSecond := d.perSecond(i)
 	e := wire.Errorf(wire.RateLimited, "the %s's %s rate of %s per second (burst %s) is used up",
-		i.ownerText("key", "cluster"), rateSpecs[i].noun, decimal(perSecond), decimal(limit.Tokens(b.Capacity)))
+		i.ownerText("key", "cluster"), specs[i].noun, decimal(perSecond), decimal(limit.Tokens(b.Capacity)))
 	e.RetryAfter = wait
 	used := perSecond * float64(b.Capacity-b.Level) / float64(b.Capacity)
 	e.Limit = &wire.Limit{
-		Name: limitNames[i], Limit: perSecond, Used: math.Round(used*1000) / 1000, Unit: definitions[i].Unit,
+		Name: specs[i].name, Limit: perSecond, Used: math.Round(used*1000) / 1000, Unit: specs[i].plan.Unit,
 		ResetSeconds: wait.Seconds(),
 	}
 	return e
@@ -155,9 +155,9 @@ func (d *decision) limited(i limitID, b *limit.Bucket, wait time.Duration) *wire
 func (d *decision) exceedsBurst(i limitID, b *limit.Bucket) *wire.Error {
 	n, most := d.ask.amount(i), b.Largest/limit.Token
 	e := wire.Errorf(wire.BatchExceedsBurst,
-		"a batch of %d %s can never fit: the %s's burst admits at most %d at once", n, rateSpecs[i].plural, i.ownerText("key", "plan"), most)
+		"a batch of %d %s can never fit: the %s's burst admits at most %d at once", n, specs[i].plural, i.ownerText("key", "plan"), most)
 	e.Limit = &wire.Limit{
-		Name: limitNames[i], Limit: float64(most), Used: float64(n), Unit: strings.TrimSuffix(definitions[i].Unit, "_per_second"),
+		Name: specs[i].name, Limit: float64(most), Used: float64(n), Unit: strings.TrimSuffix(specs[i].plan.Unit, "_per_second"),
 	}
 	return e
 }
@@ -170,7 +170,7 @@ func (d *decision) perSecond(i limitID) float64 {
 	case limitKeyMessages:
 		return *d.key.limits.MessagesPerSecond
 	}
-	perSecond, _ := definitions[i].Rate(d.acc.limits)
+	perSecond, _ := specs[i].plan.Rate(d.acc.limits)
 	return *perSecond
 }
 

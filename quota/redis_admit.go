@@ -256,11 +256,11 @@ func wholeMicroseconds(err *wire.Error) {
 // lease has a token; the refusal joins the backlog in Redis with the next call. Otherwise admit decides.
 func (f *fleet) askHead(l *ledger, d *decision) *wire.Error {
 	s := f.syncMode(l, d.c.ID, d.t)
-	for i, to := range [headRules]*bucketUpdate{limitRequests: &s.rates[limitRequests], limitKeyRequests: d.key.update(limitKeyRequests)} {
+	for i, to := range [limitsInHead]*bucketUpdate{limitRequests: &s.rates[limitRequests], limitKeyRequests: d.key.update(limitKeyRequests)} {
 		if s.mirrors && !s.mayRefuse(d, limitID(i)) {
 			continue
 		}
-		err := d.run(order[i : i+1])
+		err := d.run(limitID(i), limitID(i)+1)
 		if err == nil {
 			continue
 		}

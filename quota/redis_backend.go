@@ -171,10 +171,10 @@ func (f *fleet) keysOf(id uuid.UUID) keys {
 	stem := f.prefix + "{" + id.String() + "}:"
 	k := keys{
 		key: stem + "b:", slots: stem + "p", ours: stem + "p:" + f.name, names: stem + "n", queues: stem + "q", partition: stem + "q:",
-		storage: stem + "s", months: stem + "m:", refusals: stem + "r", waitlist: stem + "w2", lane: id[14],
+		storage: stem + "s", months: stem + "m:", refusals: stem + "r", waitlist: stem + waitlistKey, lane: id[14],
 	}
 	for _, i := range clusterRates {
-		k.buckets[i] = k.key + rateSpecs[i].redisKey
+		k.buckets[i] = k.key + specs[i].redisKey
 	}
 	return k
 }

@@ -99,16 +99,16 @@ func (f *fleet) newSyncCall(l *ledger, s *syncState, limits *plans.Limits, key *
 	}
 	for i := range limitRates {
 		switch to := &s.rates[i]; {
-		case i.ofKey():
+		case i.perKey():
 			e.addKeyBucket(acc, &s.keys, key, i)
-		case !rateSpecs[i].onDemand || wanted[i] || to.due() || to.hinted:
-			perSecond, burst := definitions[i].Rate(limits)
+		case !specs[i].onDemand || wanted[i] || to.due() || to.hinted:
+			perSecond, burst := specs[i].plan.Rate(limits)
 			e.addBucket(acc, i, s.keys.buckets[i], &acc.buckets[i], to, perSecond, burst)
 		}
 	}
 	for i := range e.rates {
 		b := &e.rates[i]
-		if !e.leasing || !b.limit.leasable() {
+		if !e.leasing || !specs[b.limit].leasable {
 			continue
 		}
 		b.seq, b.held = s.number, b.update.Left
@@ -126,7 +126,7 @@ func (e *scriptCall) addKeyBucket(acc *account, names *keys, k *keyAccount, i li
 		return
 	}
 	e.key = k
-	name, l := names.key+k.id.String()+":"+rateSpecs[i].redisKey, k.limits
+	name, l := names.key+k.id.String()+":"+specs[i].redisKey, k.limits
 	if i == limitKeyRequests {
 		e.addBucket(acc, i, name, &k.requests, &k.requestsUpdate, l.RequestsPerSecond, l.RequestsBurst)
 	} else {
@@ -167,7 +167,7 @@ func (e *scriptCall) addRequest(d *decision, q *redisChecks) {
 		if n > b.burst {
 			b.never = 1
 		}
-		e.asked |= redisBits[b.limit]
+		e.asked |= specs[b.limit].redisBit
 	}
 	over := func(p *reservationArgs, i limitID, asked bool, n int64) {
 		if asked && p.limited {
@@ -177,7 +177,7 @@ func (e *scriptCall) addRequest(d *decision, q *redisChecks) {
 	over(&e.storage, limitStorage, q.storage, max(0, d.ask.PayloadBytes))
 	over(&e.month, limitMonth, q.month, int64(d.ask.Messages))
 	if q.slot {
-		e.asked |= redisBits[limitParked]
+		e.asked |= specs[limitParked].redisBit
 		e.slotMode = modeArg(d.acc.modes[limitParked])
 	}
 }
@@ -188,10 +188,10 @@ func (e *scriptCall) addNames(acc *account, cost wire.Cost, groups []group) {
 	if len(groups) == 0 {
 		return
 	}
-	if acc.live[limitQueues] && rulesOf[limitQueues].costs[cost] {
+	if acc.live[limitQueues] && specs[limitQueues].costs[cost] {
 		e.mostQueues, e.queueMode = *acc.limits.MaxQueues, modeArg(acc.modes[limitQueues])
 	}
-	if acc.live[limitPartitions] && rulesOf[limitPartitions].costs[cost] {
+	if acc.live[limitPartitions] && specs[limitPartitions].costs[cost] {
 		e.mostPartitions, e.partitionMode = *acc.limits.MaxPartitionsPerQueue, modeArg(acc.modes[limitPartitions])
 	}
 }
@@ -207,7 +207,7 @@ func (e *scriptCall) encode(x *redispipe.Call, f *fleet, s *syncState) {
 	for i := range e.rates {
 		b := &e.rates[i]
 		x.Keys = append(x.Keys, b.name)
-		p.Add(int64(redisBits[b.limit]), flag(b.limit.ofKey()), b.rate, b.burst, b.floor, b.need, b.fit,
+		p.Add(int64(specs[b.limit].redisBit), flag(b.limit.perKey()), b.rate, b.burst, b.floor, b.need, b.fit,
 			flag(b.limit != limitDelivery), int64(b.mode), int64(b.line), int64(b.never))
 		hasUpdate := b.hinted || b.give|b.debit|b.owe|b.seq != 0
 		if p.Add(flag(hasUpdate)); hasUpdate {
@@ -308,18 +308,18 @@ func (e *scriptCall) verdict(r *reply, prior *redisVerdict) *redisVerdict {
 	}
 	if r.known {
 		if e.queueMode > 0 {
-			t.mask |= redisBits[limitQueues]
+			t.mask |= specs[limitQueues].redisBit
 		}
 		if e.partitionMode > 0 {
-			t.mask |= redisBits[limitPartitions]
+			t.mask |= specs[limitPartitions].redisBit
 		}
 	}
 	// Incomplete usage is enough to refuse a request, but not to admit it.
-	if e.storage.mode > 0 && (r.storage.known || r.bits&redisBits[limitStorage] != 0) {
-		t.mask |= redisBits[limitStorage]
+	if e.storage.mode > 0 && (r.storage.known || r.bits&specs[limitStorage].redisBit != 0) {
+		t.mask |= specs[limitStorage].redisBit
 	}
-	if e.month.mode > 0 && (r.month.known || r.bits&redisBits[limitMonth] != 0) {
-		t.mask |= redisBits[limitMonth]
+	if e.month.mode > 0 && (r.month.known || r.bits&specs[limitMonth].redisBit != 0) {
+		t.mask |= specs[limitMonth].redisBit
 	}
 	if prior != nil {
 		t.mask, t.over = t.mask|prior.mask, t.over|prior.over
@@ -382,7 +382,7 @@ func (e *scriptCall) failed(l *ledger) {
 // returnLeases makes the call return all leases and reservations.
 func (e *scriptCall) returnLeases(s *syncState) {
 	for i := range e.rates {
-		if b := &e.rates[i]; b.limit.leasable() {
+		if b := &e.rates[i]; specs[b.limit].leasable {
 			b.back, b.held, b.slice, b.update.Left = b.held, 0, 0, 0
 		}
 	}

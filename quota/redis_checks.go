@@ -22,30 +22,21 @@ func (q *redisChecks) empty() bool {
 // checksFor selects the limits that are set and not zero, and the names that are not known to exist.
 func (f *fleet) checksFor(d *decision) (q redisChecks) {
 	acc := d.acc
-	asked := func(i limitID) bool { return acc.live[i] && rulesOf[i].costs[d.ask.Cost] }
 	for i := range limitRates {
-		if !asked(i) {
+		if !d.applies(i) {
 			continue
 		}
 		b, n, _ := d.asks(i)
 		q.rates[i], q.amounts[i] = b != nil && !b.Blocked(), n
 	}
-	q.slot = asked(limitParked) && d.ask.Wait && (*acc.limits.MaxParkedPops > 0 || acc.modes[limitParked] != plans.Enforce)
-	q.storage = asked(limitStorage) && d.ask.retains()
-	q.month = asked(limitMonth) && d.ask.durable()
-	if asked(limitQueues) || asked(limitPartitions) {
+	q.slot = d.applies(limitParked) && d.ask.Wait && (*acc.limits.MaxParkedPops > 0 || acc.modes[limitParked] != plans.Enforce)
+	q.storage = d.applies(limitStorage) && d.ask.retains()
+	q.month = d.applies(limitMonth) && d.ask.durable()
+	if d.applies(limitQueues) || d.applies(limitPartitions) {
 		q.pairs = limit.Unknown(&acc.names, d.ask.Pairs, acc.live[limitPartitions])
 	}
 	return q
 }
-
-// rulesOf finds a rule by its limit.
-var rulesOf = func() (of [limitCount]*rule) {
-	for i := range order {
-		of[order[i].limit] = &order[i]
-	}
-	return of
-}()
 
 // refusedBesides reports whether a limit outside q refuses the request.
 func (d *decision) refusedBesides(q *redisChecks) bool {
@@ -54,12 +45,11 @@ func (d *decision) refusedBesides(q *redisChecks) bool {
 		limitStorage: q.storage, limitMonth: q.month,
 	}
 	copy(asked[:], q.rates[:])
-	for i := range order {
-		r := &order[i]
-		if !r.costs[d.ask.Cost] || !d.acc.live[r.limit] || d.acc.modes[r.limit] != plans.Enforce || asked[r.limit] {
+	for i := range limitCount {
+		if !d.applies(i) || d.acc.modes[i] != plans.Enforce || asked[i] {
 			continue
 		}
-		if s, _ := r.check(d); s == over {
+		if s, _ := specs[i].rule.check(d); s == over {
 			return true
 		}
 	}

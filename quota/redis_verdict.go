@@ -9,7 +9,7 @@ import (
 // redisVerdict is Redis's decision on a request. It overrides the account, which knows only this gateway's slots and
 // names.
 type redisVerdict struct {
-	mask, over uint16 // limits checked and exceeded; see redisBits
+	mask, over uint16 // limits checked and exceeded; see limitSpec.redisBit
 
 	parked     int64 // slots taken in the fleet
 	untilSlot  time.Duration
@@ -20,14 +20,14 @@ type redisVerdict struct {
 }
 
 // asked reports whether Redis has decided the limit.
-func (t *redisVerdict) asked(l limitID) bool { return t != nil && t.mask&redisBits[l] != 0 }
+func (t *redisVerdict) asked(l limitID) bool { return t != nil && t.mask&specs[l].redisBit != 0 }
 
 // correct replaces a local result with Redis's, if Redis checked the limit.
 func (t *redisVerdict) correct(l limitID, s checkResult) checkResult {
 	switch {
 	case !t.asked(l):
 		return s
-	case t.over&redisBits[l] != 0:
+	case t.over&specs[l].redisBit != 0:
 		return over
 	case s == over:
 		return fits

@@ -18,17 +18,6 @@ const refusalRetention = 24 * time.Hour
 // behind them.
 const refusalFlushes = 4
 
-// countedNames extends limitNames with the limits that only brokers enforce.
-var countedNames = func() []string {
-	names := slices.Clone(limitNames[:])
-	for _, d := range plans.Definitions() {
-		if d.AtBroker() {
-			names = append(names, d.Name)
-		}
-	}
-	return names
-}()
-
 // maxCounted is the room for countedNames.
 const maxCounted = limitCount + 12
 

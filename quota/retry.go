@@ -33,7 +33,7 @@ func refusingRate(err *wire.Error) (limitID, bool) {
 	if err == nil || err.Code != wire.RateLimited || err.Limit == nil {
 		return 0, false
 	}
-	i := slices.Index(limitNames[:limitRates], err.Limit.Name)
+	i := slices.Index(countedNames[:limitRates], err.Limit.Name)
 	return limitID(i), i >= 0
 }
 
@@ -102,7 +102,7 @@ func (d *decision) nextTicket(refusing limitID) ticket {
 	t.Rates = d.rateBit(refusing)
 	for i := refusing + 1; i < limitRates; i++ {
 		// A key that is over its own rate gets no place in its cluster's buckets.
-		if (i.ofKey() || !refusing.ofKey()) && d.lacks(i) > 0 {
+		if (i.perKey() || !refusing.perKey()) && d.lacks(i) > 0 {
 			t.Rates |= d.rateBit(i)
 		}
 	}

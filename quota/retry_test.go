@@ -48,7 +48,7 @@ type producers struct {
 	groups          int           // consumer groups, each of which is delivered every message
 	poll            time.Duration // between their pops
 	rate, burst     float64
-	ofRequests      bool // the rate limits requests; otherwise messages, beside three times as many requests
+	countsRequests  bool // the rate limits requests; otherwise messages, beside three times as many requests
 	identical       bool // all pushes have the same body
 }
 
@@ -56,7 +56,7 @@ type producers struct {
 func (p producers) run(t *testing.T, gates []*Gate, seed uint64) (attempts int, used float64) {
 	dice := rand.New(rand.NewPCG(seed, 0))
 	c := clusterWith(limits(requestRate(3*p.rate, 6*p.rate), messageRate(p.rate, p.burst)))
-	if p.ofRequests {
+	if p.countsRequests {
 		c = clusterWith(requestRate(p.rate, p.burst))
 	}
 	latency := func() time.Duration { return time.Duration(2+dice.IntN(20)) * time.Millisecond }
@@ -123,7 +123,7 @@ func TestObeyingRetryAfterTakesAtMostFiveAttempts(t *testing.T) {
 		"200 producers of 5":      free(200, 4, 1, 5),
 		"mixed batch sizes":       free(16, 14, 1, 1, 5, 20, 50),
 		"a larger plan":           {clients: 32, pushes: 10, groups: 1, batches: []int{100}, rate: 200, burst: 800},
-		"the request rate limits": {clients: 40, pushes: 14, batches: []int{1}, rate: 10, burst: 20, ofRequests: true},
+		"the request rate limits": {clients: 40, pushes: 14, batches: []int{1}, rate: 10, burst: 20, countsRequests: true},
 	} {
 		for gateways, seeds := range map[int]uint64{1: 10, 3: 1} {
 			t.Run(fmt.Sprintf("%s/%d gateways", name, gateways), func(t *testing.T) {

@@ -10,6 +10,27 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
+// rule checks one limit. Rules take nothing; commit does, after all have passed.
+type rule struct {
+	// check returns the result and the share of the limit that would be left, which selects the limit for the headers.
+	check func(d *decision) (checkResult, float64)
+
+	// refuse builds the error for a request that is over. A rate also adds the request to its backlog.
+	refuse func(d *decision) *wire.Error
+
+	// report describes the limit as it is now, for headers.
+	report func(d *decision) Report
+}
+
+// checkResult is the result of checking one limit.
+type checkResult uint8
+
+const (
+	untouched checkResult = iota // the request does not use it
+	fits
+	over
+)
+
 // blocked is 403 for a limit of zero.
 func blocked(name, unit, text string) *wire.Error {
 	e := wire.Errorf(wire.QuotaExceeded, "%s", text)

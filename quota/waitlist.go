@@ -191,7 +191,7 @@ func (d *decision) keyTag() uint64 {
 
 // competes reports whether t is another request that waits for the same bucket as the current one.
 func (d *decision) competes(t *ticket, i limitID) bool {
-	return t.Rates&d.rateBit(i) != 0 && t.ID != d.position.ticket.ID && d.t <= t.To && (!i.ofKey() || t.Key == d.keyTag())
+	return t.Rates&d.rateBit(i) != 0 && t.ID != d.position.ticket.ID && d.t <= t.To && (!i.perKey() || t.Key == d.keyTag())
 }
 
 // cost is what admitting t will take from a rate, including the deliveries that its messages will cause.

@@ -8,8 +8,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"time"
-
-	"github.com/queengate/queengate/plans"
 )
 
 // Window is how far back demand is kept and replayed.
@@ -19,24 +17,6 @@ const (
 	hourSeconds = 3600
 	secondParts = 8 // bits of sample.parts
 )
-
-// seriesID names a limit whose demand is kept per second.
-type seriesID int
-
-const (
-	seriesRequests seriesID = iota // the amount is the acks, which are not counted in requests
-	seriesMessages
-	seriesDelivery
-	seriesKVReads
-	seriesKVWrites
-	seriesParked // the amount is the most polls that waited at once
-	seriesCount
-)
-
-// seriesNames are the names of the limits, and of their columns.
-var seriesNames = [seriesCount]string{
-	plans.LimitRequests, plans.LimitMessages, plans.LimitDelivery, plans.LimitKVReads, plans.LimitKVWrites, plans.LimitParked,
-}
 
 // sample is one second of a series, in one word for speed: 32 bits of amount, 24 of requests and 8 of parts.
 type sample uint64

@@ -4,34 +4,7 @@ import (
 	"encoding/binary"
 	"math/bits"
 	"slices"
-
-	"github.com/queengate/queengate/plans"
-	"github.com/queengate/queengate/wire"
 )
-
-// sizeID names a property of requests that is kept as a histogram per hour. The values are stored: only append.
-type sizeID int
-
-const (
-	sizePayload sizeID = iota
-	sizeBatch
-	sizeBody
-	sizeRetention
-	sizeTimerDelay
-	sizeKVReads
-	sizeKVWrites
-	sizeStores   // 1 for a request that stores messages
-	sizeFeatures // and those after it: 1 for a request that needs features[id-sizeFeatures]
-)
-
-var features = wire.PlanFeatures()
-
-// sizeOfLimit maps a limit to the size that it bounds. For a rate, it is the burst that bounds it.
-var sizeOfLimit = map[string]sizeID{
-	plans.LimitPayload: sizePayload, plans.LimitBatch: sizeBatch, plans.LimitBody: sizeBody, plans.LimitRetention: sizeRetention,
-	wire.LimitTimerHorizon: sizeTimerDelay,
-	plans.LimitMessages:    sizeBatch, plans.LimitKVReads: sizeKVReads, plans.LimitKVWrites: sizeKVWrites,
-}
 
 // binBits is the precision of a bin: sizes up to 64 are exact, larger ones share a bin with those within about 3 %.
 const binBits = 6

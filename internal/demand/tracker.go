@@ -8,8 +8,6 @@ import (
 
 	"github.com/google/uuid"
 
-	"github.com/queengate/queengate/plans"
-	"github.com/queengate/queengate/quota"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -58,53 +56,6 @@ func (t *Tracker) at(unix int64) (*[seriesCount]sample, *histograms) {
 }
 
 func partOf(now time.Time) uint8 { return 1 << (uint(now.Nanosecond()) / (1e9 / secondParts)) }
-
-// Request records a request that was admitted or, unless refusedBy is "", refused by that limit.
-func (t *Tracker) Request(a *quota.Ask, refusedBy string, now time.Time) {
-	if t == nil {
-		return
-	}
-	unix, part := now.Unix(), partOf(now)
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	second, sizes := t.at(unix)
-	rate := func(id seriesID, requests, amount int) {
-		if refusedBy == "" || refusedBy == seriesNames[id] {
-			second[id].add(uint64(requests), uint64(amount), part)
-		}
-	}
-	size := func(id sizeID, limit string, n int64) {
-		if n > 0 && (refusedBy == "" || refusedBy == limit) {
-			sizes.add(id, n, 1, unix)
-		}
-	}
-	if a.Cost == wire.CostSettle || a.Cost == wire.CostMixed {
-		rate(seriesRequests, 0, 1)
-	} else {
-		rate(seriesRequests, 1, 0)
-	}
-	switch {
-	case a.Cost == wire.CostDelivery:
-		rate(seriesDelivery, 1, 0)
-	case a.Cost == wire.CostMessages && a.Messages > 0:
-		rate(seriesMessages, 1, a.Messages)
-		size(sizeBatch, plans.LimitBatch, int64(a.Messages))
-		size(sizePayload, plans.LimitPayload, a.LargestItem)
-	}
-	if a.Messages > 0 && !a.Transient {
-		size(sizeStores, "", 1)
-	}
-	if a.KVReads > 0 {
-		rate(seriesKVReads, 1, a.KVReads)
-		size(sizeKVReads, plans.LimitKVReads, int64(a.KVReads))
-	}
-	if a.KVWrites > 0 {
-		rate(seriesKVWrites, 1, a.KVWrites)
-		size(sizeKVWrites, plans.LimitKVWrites, int64(a.KVWrites))
-	}
-	size(sizeBody, plans.LimitBody, a.BodyBytes)
-	size(sizeRetention, plans.LimitRetention, a.Retention)
-}
 
 // Delivered records n first deliveries.
 func (t *Tracker) Delivered(n int, now time.Time) {

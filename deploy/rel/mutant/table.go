@@ -235,15 +235,7 @@ var All = append([]Mutant{
 	},
 	{
 		"the size of a payload is judged before the plan's counts",
-		edit("quota/order.go", `	{limitQueues, creates, checkQueues, refuseQueues, reportQueues},
-	{limitPartitions, stores, checkPartitions, refusePartitions, reportPartitions},
-	{limitBody, all, checkBodySize, refuseBodySize, reportBodySize},
-	{limitPayload, pushes, checkPayload, refusePayload, reportPayload},
-`, `	{limitPayload, pushes, checkPayload, refusePayload, reportPayload},
-	{limitQueues, creates, checkQueues, refuseQueues, reportQueues},
-	{limitPartitions, stores, checkPartitions, refusePartitions, reportPartitions},
-	{limitBody, all, checkBodySize, refuseBodySize, reportBodySize},
-`),
+		edit("quota/decision.go", "	for i := from; i < to; i++ {\n", "	for i := from; i < to; i++ {\n		i := i\n		switch i {\n		case limitQueues:\n			i = limitPayload\n		case limitPartitions, limitBody, limitPayload:\n			i--\n		}\n"),
 		Kill{Run: gates("G4", "none"), Rule: "C7"},
 	},
 	{
