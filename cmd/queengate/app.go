@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 
+	"github.com/queengate/queengate/cmd/queengate/internal/config"
 	"github.com/queengate/queengate/internal/conf"
 	"github.com/queengate/queengate/internal/obs"
 )
@@ -96,9 +97,8 @@ func printUsage(w io.Writer) {
 
 // load reads the settings of the command. It answers --print-config and --check-config itself, with errDone. extra
 // declares flags that are no settings and may be nil; only a command with extra takes further arguments.
-func (in *invocation) load(extra func(*flag.FlagSet)) (*config, error) {
-	c := defaults()
-	set := settings(c)
+func (in *invocation) load(extra func(*flag.FlagSet)) (*config.Config, error) {
+	c, set := config.New()
 	req, err := set.Load(in.command, in.args, in.environ, in.stderr, extra)
 	if errors.Is(err, flag.ErrHelp) {
 		return nil, err
@@ -109,7 +109,7 @@ func (in *invocation) load(extra func(*flag.FlagSet)) (*config, error) {
 	if len(req.Args) > 0 {
 		return nil, usageError{fmt.Errorf("unexpected argument %q", req.Args[0])}
 	}
-	c.inert = req.Inert
+	c.Inert = req.Inert
 	if req.Check {
 		if err := in.checkFlag(c); err != nil {
 			return nil, err

@@ -59,7 +59,7 @@ func runBootstrap(ctx context.Context, in *invocation) error {
 		}
 		r.PasswordHash = login.Hash(password)
 	}
-	pool, err := openPool(ctx, "postgres.control_dsn", c.control().conn(), 2, "queengate-bootstrap")
+	pool, err := openPool(ctx, "postgres.control_dsn", c.ControlDatabase().Conn(), 2, "queengate-bootstrap")
 	if err != nil {
 		return err
 	}

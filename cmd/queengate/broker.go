@@ -3,10 +3,16 @@ package main
 import (
 	"context"
 	"errors"
+	"log/slog"
+	"net"
+	"os"
 
+	"github.com/queengate/queengate/broker"
+	"github.com/queengate/queengate/cmd/queengate/internal/config"
 	"github.com/queengate/queengate/internal/memory"
 	"github.com/queengate/queengate/internal/obs"
 	"github.com/queengate/queengate/internal/run"
+	"github.com/queengate/queengate/mesh"
 )
 
 // runBroker runs a broker until ctx ends. It needs no database to start, only to become ready.
@@ -20,7 +26,7 @@ func runBroker(ctx context.Context, in *invocation) (ended error) {
 		return err
 	}
 	defer flush()
-	keys, err := c.Broker.cellKeys()
+	keys, err := c.Broker.ReadCellKeys()
 	if err != nil {
 		return usageError{err}
 	}
@@ -42,7 +48,7 @@ func runBroker(ctx context.Context, in *invocation) (ended error) {
 		return err
 	}
 	reg := obs.NewRegistry()
-	tracer, err := c.Otel.tracer(log, "broker", reg)
+	tracer, err := newTracer(&c.Otel, log, "broker", reg)
 	if err != nil {
 		return err
 	}
@@ -55,7 +61,7 @@ func runBroker(ctx context.Context, in *invocation) (ended error) {
 	if err != nil {
 		return err
 	}
-	group := run.New(log, stopBudget)
+	group := run.New(log, config.StopBudget)
 	ops, err := listen(ctx, "ops", c.Ops)
 	if err != nil {
 		return err
@@ -64,9 +70,40 @@ func runBroker(ctx context.Context, in *invocation) (ended error) {
 		group.Add("ops", obs.NewOps(log, ops, reg, map[string]obs.Health{"database": pinged(database.Pool), "broker": b.Serving}))
 	}
 	group.Add("memory", memory.New(reg))
-	group.Add("memory limit", c.Broker.memoryLimit)
+	group.Add("memory limit", c.Broker.MemoryLimit)
 	group.Add("tracing", tracer)
 	group.Add("database", database)
 	group.Add("broker", b)
 	return group.Run(ctx)
+}
+
+// newMesh opens the mesh's port, or returns nil when there are no peers.
+func newMesh(ctx context.Context, log *slog.Logger, c *config.Mesh) (broker.Mesh, error) {
+	cfg := c.Options()
+	if !cfg.Enabled() {
+		if len(cfg.Secrets) > 0 || cfg.CertFile != "" {
+			log.Warn("the mesh is off, although it has a secret or certificates: set mesh.peers")
+		}
+		return nil, nil
+	}
+	ln, err := listen(ctx, "mesh.addr", cfg.Addr)
+	if err != nil {
+		return nil, err
+	}
+	name, err := os.Hostname()
+	if err != nil {
+		name = cfg.Addr
+	}
+	m, err := mesh.New(log.With("part", "mesh"), cfg, name, ln)
+	if err != nil {
+		return nil, usageError{errors.Join(err, closed(ln))}
+	}
+	return m, nil
+}
+
+func closed(ln net.Listener) error {
+	if ln == nil {
+		return nil
+	}
+	return ln.Close()
 }

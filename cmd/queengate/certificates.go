@@ -8,12 +8,12 @@ import (
 	"log/slog"
 	"net"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/queengate/queengate/cmd/queengate/internal/config"
 	"github.com/queengate/queengate/internal/certstore"
 	"github.com/queengate/queengate/internal/datadir"
 	"github.com/queengate/queengate/internal/run"
@@ -21,30 +21,6 @@ import (
 	"github.com/queengate/queengate/proxy"
 	"github.com/queengate/queengate/tls"
 )
-
-// certificate reads the configured files: tls.cert with tls.key, then tls.pairs.
-func (c *config) certificate(log *slog.Logger) (*tls.Sources, error) {
-	var files []*tls.Files
-	var errs []error
-	open := func(setting, cert, key string) {
-		if f, err := tls.OpenFiles(log, cert, key, time.Now); err != nil {
-			errs = append(errs, fmt.Errorf("%s: %w", setting, err))
-		} else {
-			files = append(files, f)
-		}
-	}
-	if c.TLSCert != "" {
-		open("tls.cert, tls.key", c.TLSCert, c.TLSKey)
-	}
-	for _, pair := range c.TLSPairs {
-		if cert, key, _ := strings.Cut(pair, "="); cert == "" || key == "" {
-			errs = append(errs, fmt.Errorf("tls.pairs: %q: want CERT_FILE=KEY_FILE", pair))
-		} else {
-			open("tls.pairs", cert, key)
-		}
-	}
-	return &tls.Sources{Files: files}, errors.Join(errs...)
-}
 
 // httpsParts is what serveHTTPS connects.
 type httpsParts struct {
@@ -60,10 +36,10 @@ type httpsParts struct {
 }
 
 // serveHTTPS adds ACME to the sources if it is configured, and gives the gateway its HTTPS listener.
-func (c *config) serveHTTPS(ctx context.Context, sources *tls.Sources, p httpsParts) error {
+func serveHTTPS(ctx context.Context, c *config.Config, sources *tls.Sources, p httpsParts) error {
 	if c.ACME.Email != "" {
 		var err error
-		if sources.ACME, err = c.openACME(ctx, sources, p); err != nil {
+		if sources.ACME, err = openACME(ctx, c, sources, p); err != nil {
 			return err
 		}
 		p.gateway.Mount(proxy.Mount{Prefix: tls.ChallengePath, Handler: sources.ACME, CustomDomains: true})
@@ -75,8 +51,8 @@ func (c *config) serveHTTPS(ctx context.Context, sources *tls.Sources, p httpsPa
 	return p.reg.Register(sources)
 }
 
-func (c *config) openACME(ctx context.Context, sources *tls.Sources, p httpsParts) (*tls.ACME, error) {
-	cfg, err := c.acme()
+func openACME(ctx context.Context, c *config.Config, sources *tls.Sources, p httpsParts) (*tls.ACME, error) {
+	cfg, err := c.ACMEOptions()
 	if err != nil {
 		return nil, usageError{err}
 	}
@@ -86,7 +62,7 @@ func (c *config) openACME(ctx context.Context, sources *tls.Sources, p httpsPart
 		}
 		return ln.Addr().(*net.TCPAddr).Port
 	}
-	cfg.HTTPPort, cfg.TLSPort = port(challengeHTTP, p.plain), port(challengeALPN, p.secure)
+	cfg.HTTPPort, cfg.TLSPort = port(config.ChallengeHTTP, p.plain), port(config.ChallengeALPN, p.secure)
 	cfg.Secrets = append(cfg.Secrets, p.key.Seed())
 	if p.dir != nil {
 		cfg.CacheFile = p.dir.Path("certificates.json")
@@ -99,7 +75,7 @@ func (c *config) openACME(ctx context.Context, sources *tls.Sources, p httpsPart
 	cfg.Subjects = func() []tls.Subject {
 		// Also once a minute, because a reloaded file may cover other names.
 		if snap := p.book.Snapshot(); snap != seen || time.Since(listedAt) > time.Minute {
-			seen, listedAt, subjects = snap, time.Now(), c.acmeSubjects(snap, sources.HasFile)
+			seen, listedAt, subjects = snap, time.Now(), c.ACMESubjects(snap, sources.HasFile)
 		}
 		return subjects
 	}
@@ -108,37 +84,4 @@ func (c *config) openACME(ctx context.Context, sources *tls.Sources, p httpsPart
 		return nil, fmt.Errorf("acme.storage_keys: %w: restore the previous storage key or cell key (docs/operations/certificates.md)", err)
 	}
 	return a, err
-}
-
-// acmeSubjects lists the names that need a certificate and are covered by neither a file nor a wildcard.
-func (c *config) acmeSubjects(snap *plans.Snapshot, hasFile func(name string) bool) (subjects []tls.Subject) {
-	listed := map[string]bool{}
-	add := func(name string, cluster *plans.Cluster, custom bool) {
-		if _, parent, _ := strings.Cut(name, "."); listed[name] || listed["*."+parent] || hasFile(name) {
-			return
-		}
-		s := tls.Subject{Name: name, Custom: custom}
-		if cluster != nil {
-			s.Tenant, s.Cluster = cluster.TenantID, cluster.ID
-		}
-		listed[name], subjects = true, append(subjects, s)
-	}
-	domains, hosts := c.acmeNames()
-	if c.ACME.DNSProvider != noDNSProvider {
-		for _, domain := range domains {
-			add("*."+domain, nil, false)
-		}
-	}
-	for _, host := range hosts {
-		add(host, nil, false)
-	}
-	for _, domain := range domains {
-		for _, cluster := range snap.Clusters() {
-			add(cluster.Slug+"."+domain, cluster, false)
-		}
-	}
-	for name, cluster := range snap.Domains() {
-		add(name, cluster, true)
-	}
-	return subjects
 }

@@ -9,6 +9,7 @@ import (
 	"os"
 	"slices"
 
+	"github.com/queengate/queengate/cmd/queengate/internal/config"
 	"github.com/queengate/queengate/internal/datadir"
 	"github.com/queengate/queengate/mesh"
 	"github.com/queengate/queengate/proxy/auth"
@@ -24,33 +25,32 @@ func runCheckConfig(_ context.Context, in *invocation) error {
 		return usageError{errors.New("usage: queengate check-config COMMAND [flags of the command]")}
 	}
 	target := in.args[0]
-	c := defaults()
-	set := settings(c)
+	c, set := config.New()
 	if _, err := set.Load(target, in.args[1:], in.environ, in.stderr, nil); err != nil {
 		if errors.Is(err, flag.ErrHelp) {
 			return err
 		}
 		return usageError{err}
 	}
-	if err := c.checkKeys(target); err != nil {
+	if err := checkKeys(c, target); err != nil {
 		return err
 	}
 	return set.Print(in.stdout, target)
 }
 
 // checkFlag is checkKeys for --check-config, which also checks a deployment's settings on a machine without its certificate.
-func (in *invocation) checkFlag(c *config) error {
+func (in *invocation) checkFlag(c *config.Config) error {
 	if _, err := os.Stat(c.TLSCert); c.TLSCert != "" && errors.Is(err, os.ErrNotExist) {
 		fmt.Fprintf(in.stderr, "warning: tls.cert and tls.key were not checked: %v\n", err)
 		without := *c
 		without.TLSCert, without.TLSKey = "", ""
 		c = &without
 	}
-	return c.checkKeys(in.command)
+	return checkKeys(c, in.command)
 }
 
 // checkKeys reads the keys and certificates that the command reads when it starts. It opens no connection.
-func (c *config) checkKeys(command string) error {
+func checkKeys(c *config.Config, command string) error {
 	log := slog.New(slog.DiscardHandler)
 	var errs []error
 	if command == "gateway" {
@@ -60,17 +60,17 @@ func (c *config) checkKeys(command string) error {
 	}
 	switch command {
 	case "gateway", "up":
-		keys, err := c.Gateway.verifier()
+		keys, err := c.Gateway.SessionTokens()
 		if err == nil {
 			_, err = auth.New(keys)
 		}
 		errs = append(errs, err)
-		_, err = c.certificate(log)
+		_, err = c.ReadCertificates(log)
 		errs = append(errs, err)
 	case "broker":
-		_, err := c.Broker.cellKeys()
+		_, err := c.Broker.ReadCellKeys()
 		errs = append(errs, err)
-		if cfg := c.Mesh.mesh(); cfg.Enabled() {
+		if cfg := c.Mesh.Options(); cfg.Enabled() {
 			_, err := mesh.New(log, cfg, command, nil)
 			errs = append(errs, err)
 		}

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"crypto/ed25519"
 	"crypto/x509"
 	"encoding/pem"
@@ -65,5 +66,16 @@ func TestCheckConfigReadsKeys(t *testing.T) {
 				t.Errorf("%v with %s: status %d, %q, want %q", args, c.change, status, &errs, c.problem)
 			}
 		}
+	}
+}
+
+func TestCheckConfigNamesIgnoredVariables(t *testing.T) {
+	t.Parallel()
+	var out, errs strings.Builder
+	if got := app(context.Background(), []string{"up", "--check-config"}, []string{"STATS_INTERVAL_MS=1"}, &out, &errs); got != 0 {
+		t.Fatalf("status %d: %s", got, errs.String())
+	}
+	if want := "STATS_INTERVAL_MS has no effect: statistics are computed when they are asked for\n"; !strings.Contains(out.String(), want) {
+		t.Errorf("check-config: got %q, want %q in it", out.String(), want)
 	}
 }

@@ -11,11 +11,12 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/queengate/queengate/cmd/queengate/internal/config"
 	"github.com/queengate/queengate/dashboard"
-	"github.com/queengate/queengate/internal/conf"
 	"github.com/queengate/queengate/internal/datadir"
 	"github.com/queengate/queengate/internal/obs"
 	"github.com/queengate/queengate/internal/run"
+	"github.com/queengate/queengate/internal/webhook"
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/proxy"
 	"github.com/queengate/queengate/proxy/control"
@@ -41,13 +42,8 @@ type controlPlane struct {
 	dir          *datadir.Dir // nil without a data folder
 }
 
-func (c *config) declareAdmin(s *conf.Set) {
-	s.Section("admin", "Admin API.", "up", "gateway")
-	s.Addr(&c.Admin, "addr", "Private listen address, plain HTTP. When set, the admin API is served only here.", conf.Flag("admin"))
-}
-
 // openUsageJournal returns nil if metering is off.
-func (c *config) openUsageJournal(p controlPlane, pool *pgxpool.Pool) (*meter.Journal, error) {
+func openUsageJournal(c *config.Config, p controlPlane, pool *pgxpool.Pool) (*meter.Journal, error) {
 	if !c.Gateway.Metering {
 		return nil, nil
 	}
@@ -64,9 +60,9 @@ func (c *config) openUsageJournal(p controlPlane, pool *pgxpool.Pool) (*meter.Jo
 }
 
 // serveControlPlane mounts the handlers on the gateway and adds their background work to the group.
-func (c *config) serveControlPlane(ctx context.Context, p controlPlane) error {
+func serveControlPlane(ctx context.Context, c *config.Config, p controlPlane) error {
 	// A pool of its own keeps a flood of logins from delaying plan changes and revocations.
-	pool, err := newPool(ctx, "postgres.control_dsn", c.control().conn(), controlPlanePool, "queengate-admin")
+	pool, err := newPool(ctx, "postgres.control_dsn", c.ControlDatabase().Conn(), controlPlanePool, "queengate-admin")
 	if err != nil {
 		return err
 	}
@@ -75,23 +71,23 @@ func (c *config) serveControlPlane(ctx context.Context, p controlPlane) error {
 		pool.Close()
 		return nil
 	}))
-	acme, err := c.acme()
+	acme, err := c.ACMEOptions()
 	if err != nil {
 		return usageError{err}
 	}
 	g, storageKeys := p.gateway, append(acme.Secrets, p.key.Seed())
 	logins, err := login.New(login.Options{
-		Config: c.loginConfig(), Log: p.log.With("part", "login"), Pool: pool, Verifier: g.Verifier(),
+		Config: c.LoginOptions(), Log: p.log.With("part", "login"), Pool: pool, Verifier: g.Verifier(),
 		Secret: p.key.Seed(), StorageKeys: storageKeys, CatchUp: p.book.CatchUp,
 	})
 	if err != nil {
 		return usageError{err}
 	}
-	webhooks, err := c.newWebhooks(p, pool, storageKeys)
+	webhooks, err := newWebhooks(c, p, pool, storageKeys)
 	if err != nil {
 		return usageError{err}
 	}
-	usage, err := c.openUsageJournal(p, pool)
+	usage, err := openUsageJournal(c, p, pool)
 	if err != nil {
 		return err
 	}
@@ -116,4 +112,15 @@ func (c *config) serveControlPlane(ctx context.Context, p controlPlane) error {
 	p.group.Add("login", logins)
 	p.group.Add("control", api)
 	return nil
+}
+
+func newWebhooks(c *config.Config, p controlPlane, pool *pgxpool.Pool, storageKeys [][]byte) (*webhook.Service, error) {
+	o, err := c.Webhooks.Options()
+	if err != nil {
+		return nil, err
+	}
+	o.Log, o.Pool, o.Metrics = p.log.With("part", "webhooks"), pool, p.reg
+	o.StorageKeys = storageKeys
+	o.Snapshot, o.Retained, o.FileCertificates = p.book.Snapshot, p.gateway.Cells().RetainedByTenant, p.certificates.FileCertificates
+	return webhook.New(o)
 }

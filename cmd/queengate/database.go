@@ -9,6 +9,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/queengate/queengate/cmd/queengate/internal/config"
 	"github.com/queengate/queengate/internal/cell"
 	"github.com/queengate/queengate/internal/obs"
 	"github.com/queengate/queengate/internal/pg"
@@ -61,12 +62,12 @@ type queueDatabase struct {
 }
 
 // openQueues opens the database of a broker.
-func openQueues(ctx context.Context, log *slog.Logger, c *config) (*queueDatabase, error) {
-	at := c.queues()
+func openQueues(ctx context.Context, log *slog.Logger, c *config.Config) (*queueDatabase, error) {
+	at := c.QueueDatabase()
 	if at.DSN == "" {
 		return nil, usageError{errors.New("postgres.dsn is missing: want the address of a PostgreSQL")}
 	}
-	at.TimelineFile, at.Log, at.MaxConn, at.AppName = c.Broker.timelines(), log, c.BrokerPool, "queengate-broker"
+	at.TimelineFile, at.Log, at.MaxConn, at.AppName = c.Broker.TimelinePath(), log, c.BrokerPool, "queengate-broker"
 	d, err := cell.OpenDatabase(ctx, at, c.Broker.Migrate)
 	if err != nil {
 		return nil, fmt.Errorf("postgres.dsn: %w", err)

@@ -144,3 +144,19 @@ func outdated(t *testing.T) string {
 	}
 	return pool.Config().ConnString()
 }
+
+func TestABrokerBringsTheSchemaUpToDateWhenAskedTo(t *testing.T) {
+	t.Parallel()
+	addr := freeAddr(t)
+	part(t, []string{
+		"QUEENGATE_POSTGRES_DSN=" + pgtest.DSN(t), "QUEEN_APPLY_SCHEMA=true", "QUEENGATE_BROKER_TENANCY=off", "QUEEN_STMT_TIMEOUT_MS=20000",
+	}, "broker", "--broker", addr)
+	resp, err := http.Post("http://"+addr+"/api/v1/push", "application/json", strings.NewReader(`{"items":[{"queue":"q","payload":1}]}`))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer resp.Body.Close()
+	if text, err := io.ReadAll(resp.Body); resp.StatusCode != 201 || !strings.Contains(string(text), `"queued"`) {
+		t.Errorf("got %d %s, %v, want a message queued", resp.StatusCode, text, err)
+	}
+}

@@ -7,6 +7,8 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"testing"
+
+	"github.com/queengate/queengate/cmd/queengate/internal/config"
 )
 
 func TestOpsPortTakesAnOptionalProxyHeader(t *testing.T) {
@@ -26,7 +28,7 @@ func TestOpsPortTakesAnOptionalProxyHeader(t *testing.T) {
 		{"10.0.0.0/8", version1, 400},
 	} {
 		server := httptest.NewUnstartedServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
-		server.Listener = (&edgeConfig{TrustedProxies: []string{c.trusted}}).opsListener(server.Listener)
+		server.Listener = opsListener(&config.Edge{TrustedProxies: []string{c.trusted}}, server.Listener)
 		server.Start()
 		t.Cleanup(server.Close)
 		var conns [2]net.Conn // the first stays silent and must not block the second

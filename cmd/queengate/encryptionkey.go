@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/queengate/queengate/broker/seal"
+	"github.com/queengate/queengate/cmd/queengate/internal/config"
 	"github.com/queengate/queengate/internal/conf"
 	"github.com/queengate/queengate/internal/datadir"
 )
@@ -17,7 +18,7 @@ const encryptionKeyFile = "keys/encryption.key"
 
 // ensureEncryptionKey gives the broker of `up` the data folder's encryption key, creating one if none is configured.
 // Beside a configured key, the folder's key only decrypts, so earlier messages stay readable.
-func ensureEncryptionKey(dir *datadir.Dir, c *brokerConfig) error {
+func ensureEncryptionKey(dir *datadir.Dir, c *config.Broker) error {
 	path := dir.Path(encryptionKeyFile)
 	raw, err := os.ReadFile(path)
 	if errors.Is(err, os.ErrNotExist) {

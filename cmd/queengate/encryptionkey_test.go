@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/queengate/queengate/cmd/queengate/internal/config"
 	"github.com/queengate/queengate/internal/conf"
 	"github.com/queengate/queengate/internal/datadir"
 )
@@ -16,7 +17,7 @@ func TestGeneratedEncryptionKeySurvivesRestartsAndAConfiguredKey(t *testing.T) {
 	}
 	defer dir.Close()
 	own := conf.Secret(strings.Repeat("0123", 16))
-	starts := []brokerConfig{{}, {}, {EncryptionKey: own}}
+	starts := []config.Broker{{}, {}, {EncryptionKey: own}}
 	for i := range starts {
 		if err := ensureEncryptionKey(dir, &starts[i]); err != nil {
 			t.Fatal(err)
@@ -25,7 +26,7 @@ func TestGeneratedEncryptionKeySurvivesRestartsAndAConfiguredKey(t *testing.T) {
 	if starts[0].EncryptionKey == "" || starts[0].EncryptionKey != starts[1].EncryptionKey {
 		t.Error("the generated key was not kept")
 	}
-	if ring, err := starts[2].encryption(); err != nil || len(ring.IDs()) != 2 || starts[2].EncryptionKey != own {
+	if ring, err := starts[2].Keyring(); err != nil || len(ring.IDs()) != 2 || starts[2].EncryptionKey != own {
 		t.Errorf("with a configured key: %v, %v", ring.IDs(), err)
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/queengate/queengate/cmd/queengate/internal/config"
 	"github.com/queengate/queengate/internal/datadir"
 	"github.com/queengate/queengate/quota"
 )
@@ -50,7 +51,7 @@ func TestTheFleetIsRememberedInTheDataFolder(t *testing.T) {
 				}
 				var again quota.FleetOptions
 				rememberFleet(&again, dir, slog.New(slog.DiscardHandler))
-				if again.Known != min(n, maxFleet) {
+				if again.Known != min(n, config.MaxFleet) {
 					t.Fatalf("remembered %d of %d", again.Known, n)
 				}
 			}

@@ -7,7 +7,12 @@ import (
 	"log/slog"
 	"maps"
 	"net"
+	"net/netip"
+	"slices"
 
+	"github.com/pires/go-proxyproto"
+
+	"github.com/queengate/queengate/cmd/queengate/internal/config"
 	"github.com/queengate/queengate/internal/datadir"
 	"github.com/queengate/queengate/internal/memory"
 	"github.com/queengate/queengate/internal/obs"
@@ -31,7 +36,7 @@ func runGateway(ctx context.Context, in *invocation) (ended error) {
 	if err != nil {
 		return usageError{fmt.Errorf("gateway.cell_key = redacted: %w", err)}
 	}
-	certificate, err := c.certificate(log)
+	certificate, err := c.ReadCertificates(log)
 	if err != nil {
 		return err
 	}
@@ -45,7 +50,7 @@ func runGateway(ctx context.Context, in *invocation) (ended error) {
 	} else {
 		defer func() { ended = errors.Join(ended, dir.Close()) }()
 	}
-	at := c.control().conn()
+	at := c.ControlDatabase().Conn()
 	at.Log = log
 	pool, err := newPool(ctx, "postgres.control_dsn", at, c.ControlPool, "queengate-gateway")
 	if err != nil {
@@ -54,7 +59,7 @@ func runGateway(ctx context.Context, in *invocation) (ended error) {
 	defer pool.Close()
 
 	reg := obs.NewRegistry()
-	tracer, err := c.Otel.tracer(log, "gateway", reg)
+	tracer, err := newTracer(&c.Otel, log, "gateway", reg)
 	if err != nil {
 		return err
 	}
@@ -83,20 +88,20 @@ func runGateway(ctx context.Context, in *invocation) (ended error) {
 
 	health := g.Health()
 	maps.Copy(health, map[string]obs.Health{"redis": fleetHealth(g.Gate()), "control": book.Health})
-	group := run.New(log, stopBudget)
+	group := run.New(log, config.StopBudget)
 	ops, err := listen(ctx, "ops", c.Ops)
 	if err != nil {
 		return err
 	}
 	if ops != nil {
-		group.Add("ops", obs.NewOps(log, c.Gateway.Edge.opsListener(ops), reg, health))
+		group.Add("ops", obs.NewOps(log, opsListener(&c.Gateway.Edge, ops), reg, health))
 	}
 	group.Add("memory", memory.New(reg))
 	group.Add("tracing", tracer)
 	group.Add("book", book)
 	group.Add("quota", g.Gate())
 	group.Add("wipe", newWiper(log, &c.Gateway, pool, g, book, reg))
-	err = c.serveHTTPS(ctx, certificate, httpsParts{
+	err = serveHTTPS(ctx, c, certificate, httpsParts{
 		log: log, gateway: g, book: book, pool: pool, key: key, dir: dir, reg: reg, group: group, plain: plain, secure: secure,
 	})
 	if err != nil {
@@ -106,17 +111,25 @@ func runGateway(ctx context.Context, in *invocation) (ended error) {
 	if err != nil {
 		return err
 	}
-	if err := c.serveControlPlane(ctx, controlPlane{log, g, book, key, group, admin, reg, certificate, dir}); err != nil {
+	if err := serveControlPlane(ctx, c, controlPlane{log, g, book, key, group, admin, reg, certificate, dir}); err != nil {
 		return err
 	}
 	group.Add("gateway", g)
 	return group.Run(ctx)
 }
 
-// control returns the address of the control database.
-func (c *config) control() databaseConfig {
-	if c.Control.DSN != "" {
-		return c.Control
+// opsListener lets trusted proxies begin a connection with a PROXY protocol header, as some do for health checks. It is
+// optional, because metrics scrapers in the same network send none.
+func opsListener(c *config.Edge, ln net.Listener) net.Listener {
+	networks, _ := c.TrustedNetworks() // validated when the settings were loaded
+	if len(networks) == 0 {
+		return ln
 	}
-	return c.Postgres
+	return &proxyproto.Listener{Listener: ln, ConnPolicy: func(o proxyproto.ConnPolicyOptions) (proxyproto.Policy, error) {
+		peer, _ := netip.ParseAddrPort(o.Upstream.String()) // no network contains the zero value
+		if slices.ContainsFunc(networks, func(n netip.Prefix) bool { return n.Contains(peer.Addr().Unmap().WithZone("")) }) {
+			return proxyproto.USE, nil
+		}
+		return proxyproto.SKIP, nil
+	}}
 }

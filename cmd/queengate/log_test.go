@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/queengate/queengate/cmd/queengate/internal/config"
 	"github.com/queengate/queengate/internal/httpkit"
 	"github.com/queengate/queengate/internal/obs"
 )
@@ -16,7 +17,7 @@ func TestOnlyTheFileHasTheLinesOfRequests(t *testing.T) {
 	for _, format := range []string{"json", "text"} {
 		var file, terminal bytes.Buffer
 		lines := obs.NewBuffer(&file)
-		log, err := newUpLogger(lines, &terminal, &config{LogFormat: format, LogLevel: "info"})
+		log, err := newUpLogger(lines, &terminal, &config.Config{LogFormat: format, LogLevel: "info"})
 		if err != nil {
 			t.Fatal(err)
 		}

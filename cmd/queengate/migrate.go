@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/queengate/queengate/cmd/queengate/internal/config"
 	"github.com/queengate/queengate/internal/cell"
 	"github.com/queengate/queengate/internal/pg"
 	"github.com/queengate/queengate/migrations"
@@ -25,7 +26,7 @@ func runMigrate(ctx context.Context, in *invocation) error {
 	if !slices.Contains([]string{"all", string(migrations.Broker), string(migrations.Gateway)}, set) {
 		return usageError{fmt.Errorf("--set = %s: want broker, gateway or all", set)}
 	}
-	for _, s := range c.schemas() {
+	for _, s := range schemas(c) {
 		if set != "all" && set != string(s.set) {
 			continue
 		}
@@ -47,8 +48,8 @@ type schema struct {
 	at  pg.Config
 }
 
-func (c *config) schemas() []schema {
-	return []schema{{migrations.Broker, c.Postgres.conn()}, {migrations.Gateway, c.control().conn()}}
+func schemas(c *config.Config) []schema {
+	return []schema{{migrations.Broker, c.Postgres.Conn()}, {migrations.Gateway, c.ControlDatabase().Conn()}}
 }
 
 func (s schema) apply(ctx context.Context) error { return cell.Migrate(ctx, s.at, s.set) }

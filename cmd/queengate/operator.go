@@ -12,6 +12,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/queengate/queengate/cmd/queengate/internal/config"
 	"github.com/queengate/queengate/internal/conf"
 	"github.com/queengate/queengate/internal/datadir"
 	"github.com/queengate/queengate/internal/textfile"
@@ -51,7 +52,7 @@ func runOperatorToken(_ context.Context, in *invocation) error {
 			return usageError{fmt.Errorf("--tenant = %q: want a UUID", tenant)}
 		}
 	}
-	key, err := c.findCellKey(keyFile)
+	key, err := findCellKey(c, keyFile)
 	if err != nil {
 		return usageError{err}
 	}
@@ -63,8 +64,8 @@ func runOperatorToken(_ context.Context, in *invocation) error {
 }
 
 // findCellKey reads the cell's private key from file if one is named, else from the data folder or the settings.
-func (c *config) findCellKey(file string) (ed25519.PrivateKey, error) {
-	key, err := datadir.CellKey(c.dataDir())
+func findCellKey(c *config.Config, file string) (ed25519.PrivateKey, error) {
+	key, err := datadir.CellKey(c.DataDir())
 	if errors.Is(err, os.ErrNotExist) && c.Gateway.CellKey != "" {
 		key, err = datadir.ParseCellKey([]byte(c.Gateway.CellKey.Reveal()))
 	}

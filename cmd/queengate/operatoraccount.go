@@ -55,7 +55,7 @@ func runOperator(ctx context.Context, in *invocation) error {
 	if err := login.CheckPassword("the password", password); err != nil {
 		return usageError{err}
 	}
-	pool, err := openPool(ctx, "postgres.control_dsn", c.control().conn(), 2, "queengate-operator")
+	pool, err := openPool(ctx, "postgres.control_dsn", c.ControlDatabase().Conn(), 2, "queengate-operator")
 	if err != nil {
 		return err
 	}

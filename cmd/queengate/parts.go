@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
-	"net/netip"
 	"os"
 	"slices"
 	"strconv"
@@ -22,13 +21,12 @@ import (
 	"github.com/queengate/queengate/broker/fuse"
 	"github.com/queengate/queengate/broker/janitor"
 	"github.com/queengate/queengate/broker/store"
+	"github.com/queengate/queengate/cmd/queengate/internal/config"
 	"github.com/queengate/queengate/dashboard"
-	"github.com/queengate/queengate/internal/bearer"
 	"github.com/queengate/queengate/internal/cell"
 	"github.com/queengate/queengate/internal/datadir"
 	"github.com/queengate/queengate/internal/obs"
 	"github.com/queengate/queengate/internal/pg"
-	"github.com/queengate/queengate/internal/textfile"
 	"github.com/queengate/queengate/internal/tracing"
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/proxy"
@@ -37,20 +35,6 @@ import (
 	"github.com/queengate/queengate/quota/meter"
 	"github.com/queengate/queengate/wire"
 )
-
-// stopBudget is for everything together: the longest drains, the checkpoint of a private PostgreSQL, and some.
-const stopBudget = 90 * time.Second
-
-// drainBudget is what a drain may take of it.
-const drainBudget = stopBudget - 10*time.Second
-
-// drains reports a drain that the end of the process would cut short; part is the section of the settings.
-func drains(part string, delay, drain time.Duration) error {
-	if delay+drain > drainBudget {
-		return fmt.Errorf("%s.drain_delay + %[1]s.drain_time = %v: want at most %v, the process ends soon after", part, delay+drain, drainBudget)
-	}
-	return nil
-}
 
 // listen opens a port, or nothing for an empty address.
 func listen(ctx context.Context, key, addr string) (net.Listener, error) {
@@ -122,13 +106,13 @@ type brokerParts struct {
 }
 
 // newBroker assembles a broker; pops is the wait of a pop that names none.
-func newBroker(c *brokerConfig, pops time.Duration, with brokerParts) (*broker.Broker, error) {
+func newBroker(c *config.Broker, pops time.Duration, with brokerParts) (*broker.Broker, error) {
 	log := with.log
-	clients, err := c.JWT.build(log)
+	clients, err := c.JWT.Options(log)
 	if err != nil {
 		return nil, usageError{err}
 	}
-	keyring, err := c.encryption()
+	keyring, err := c.Keyring()
 	if err != nil {
 		return nil, usageError{err}
 	}
@@ -160,7 +144,7 @@ func newBroker(c *brokerConfig, pops time.Duration, with brokerParts) (*broker.B
 }
 
 // openSpool opens the broker's spool, or nothing without a folder. close is never nil.
-func openSpool(log *slog.Logger, c *brokerConfig) (s broker.Spool, close func() error, err error) {
+func openSpool(log *slog.Logger, c *config.Broker) (s broker.Spool, close func() error, err error) {
 	if c.SpoolDir == "" {
 		log.Warn("broker.spool_dir is not set: pushes are refused while the database is unavailable")
 	}
@@ -181,17 +165,17 @@ func mebibytes(n int) int64 {
 // newGateway assembles a gateway and the book it decides with, which is loaded: from the control database or, while that
 // is away, from its file in the data folder dir, which may be nil. The size of the fleet is kept there too, and what could
 // not be saved of months.
-func newGateway(ctx context.Context, log *slog.Logger, all *config, key ed25519.PrivateKey, dir *datadir.Dir, pool *pgxpool.Pool, reg *prometheus.Registry, tracer *tracing.Tracer) (*proxy.Gateway, *plans.Book, error) {
+func newGateway(ctx context.Context, log *slog.Logger, all *config.Config, key ed25519.PrivateKey, dir *datadir.Dir, pool *pgxpool.Pool, reg *prometheus.Registry, tracer *tracing.Tracer) (*proxy.Gateway, *plans.Book, error) {
 	c := &all.Gateway
-	keys, err := c.verifier()
+	keys, err := c.SessionTokens()
 	if err != nil {
 		return nil, nil, usageError{err}
 	}
-	fleet, err := all.fleet()
+	fleet, err := all.FleetOptions()
 	if err != nil {
 		return nil, nil, usageError{err}
 	}
-	if keys.Foreign, err = c.foreign(); err != nil {
+	if keys.Foreign, err = c.TenantIssuers(); err != nil {
 		return nil, nil, usageError{err}
 	}
 	keys.Foreign.Log, keys.Foreign.Metrics = log.With("part", "auth"), reg
@@ -202,7 +186,7 @@ func newGateway(ctx context.Context, log *slog.Logger, all *config, key ed25519.
 	if err != nil {
 		return nil, nil, usageError{err}
 	}
-	brokers, err := c.brokers()
+	brokers, err := c.BrokersByCell()
 	if err != nil {
 		return nil, nil, usageError{err}
 	}
@@ -225,7 +209,7 @@ func newGateway(ctx context.Context, log *slog.Logger, all *config, key ed25519.
 		Multiplex:   c.Multiplex,
 		LongPollMax: c.LongPollMax, PopTimeout: all.PopTimeout, DrainDelay: c.DrainDelay, DrainTime: c.DrainTime, CellKey: key, Brokers: brokers,
 	}
-	if err := c.Edge.apply(&cfg); err != nil {
+	if err := c.Edge.Apply(&cfg); err != nil {
 		return nil, nil, usageError{err}
 	}
 	g, err := proxy.New(proxy.Options{
@@ -261,92 +245,33 @@ func origin(pool *pgxpool.Pool) string {
 	return strings.Join(slices.Compact(hosts), ",") + "/" + at.Database
 }
 
-// brokers returns the configured addresses of brokers by their cell.
-func (c *gatewayConfig) brokers() (map[string][]string, error) {
-	byCell := map[string][]string{}
-	var errs []error
-	for _, entry := range c.Brokers {
-		cell, url, ok := strings.Cut(entry, "=")
-		if !ok || cell == "" || url == "" {
-			errs = append(errs, fmt.Errorf("gateway.brokers: %q: want CELL=http://host:port", entry))
-			continue
-		}
-		byCell[cell] = append(byCell[cell], url)
-	}
-	return byCell, errors.Join(errs...)
-}
-
-// verifier returns the session tokens that are believed: those of the configured issuer's keys.
-func (c *gatewayConfig) verifier() (auth.Config, error) {
-	a := auth.Config{Issuer: c.JWTIssuer, Audience: c.JWTAudience}
-	if c.JWTSecret != "" {
-		a.Keys = append(a.Keys, auth.KeyConfig{Alg: "HS256", Secret: c.JWTSecret.Reveal()})
-	}
-	var errs []error
-	public := func(setting, kid, text string) {
-		k, err := auth.PublicKey(kid, text)
-		if err != nil {
-			errs = append(errs, fmt.Errorf("gateway.%s: %w", setting, err))
-		}
-		a.Keys = append(a.Keys, k)
-	}
-	if c.JWTPublicKey != "" {
-		public("jwt_public_key", "", c.JWTPublicKey)
-	}
-	for _, entry := range c.JWTKeys {
-		kid, file, ok := strings.Cut(entry, "=")
-		if !ok || kid == "" {
-			errs = append(errs, fmt.Errorf("gateway.jwt_keys: %q: want KID=FILE", entry))
-			continue
-		}
-		text, err := textfile.Read(file)
-		if err != nil {
-			errs = append(errs, fmt.Errorf("gateway.jwt_keys: %w", err))
-			continue
-		}
-		public("jwt_keys", kid, string(text))
-	}
-	return a, errors.Join(errs...)
-}
-
-func parseNetworks(setting string, texts []string) (networks []netip.Prefix, errs error) {
-	for _, text := range texts {
-		network, err := netip.ParsePrefix(text)
-		if err != nil || network != network.Masked() {
-			errs = errors.Join(errs, fmt.Errorf("%s: %q: want a network such as 10.0.0.0/8 or fd00::/8", setting, text))
-			continue
-		}
-		networks = append(networks, network)
-	}
-	return networks, errs
-}
-
-// foreign returns how the keys of tenants' issuers are fetched.
-func (c *gatewayConfig) foreign() (*auth.ForeignConfig, error) {
-	networks, err := parseNetworks("gateway.issuer_networks", c.IssuerNetworks)
-	errs := []error{err}
-	if c.IssuerMaxAge < c.IssuerRefresh {
-		errs = append(errs, fmt.Errorf("gateway.issuer_max_age = %v: want at least gateway.issuer_refresh = %v", c.IssuerMaxAge, c.IssuerRefresh))
-	}
-	return &auth.ForeignConfig{
-		Fetcher: bearer.NewFetcher(bearer.FetcherConfig{Networks: networks}), Refresh: c.IssuerRefresh, MaxAge: c.IssuerMaxAge,
-	}, errors.Join(errs...)
-}
-
 // stderrLogger is the log of a part that runs by itself; flush writes out its last lines.
-func (in *invocation) stderrLogger(c *config) (log *slog.Logger, flush func(), err error) {
+func (in *invocation) stderrLogger(c *config.Config) (log *slog.Logger, flush func(), err error) {
 	lines := obs.NewBuffer(in.stderr)
 	if log, err = obs.NewLogger(lines, c.LogFormat, c.LogLevel); err != nil {
 		return nil, nil, usageError{err}
 	}
-	c.warn(log)
+	warn(c, log)
 	// An error of the last write has nobody left to be told.
 	return log, func() { _ = lines.Flush() }, nil
 }
 
 // warn names the variables of the existing system that are set for nothing.
-func (c *config) warn(log *slog.Logger) {
-	for _, v := range c.inert {
+func warn(c *config.Config, log *slog.Logger) {
+	for _, v := range c.Inert {
 		log.Warn("ignoring a Queen variable that has no effect here", "variable", v.Name, "instead", v.Instead)
 	}
+}
+
+// tracer returns the tracer of a part, nil when there are no traces.
+func newTracer(c *config.Otel, log *slog.Logger, part string, reg prometheus.Registerer) (*tracing.Tracer, error) {
+	cfg, err := c.Options(part)
+	if err != nil {
+		return nil, usageError{err}
+	}
+	t, err := tracing.New(log.With("part", "tracing"), cfg, prometheus.WrapRegistererWith(prometheus.Labels{"part": part}, reg))
+	if err != nil {
+		return nil, usageError{err}
+	}
+	return t, nil
 }

@@ -52,7 +52,7 @@ func runQuarantine(_ context.Context, in *invocation) error {
 		return err
 	}
 	c.Data = cmp.Or(data, c.Data)
-	dir = cmp.Or(dir, c.Broker.SpoolDir, filepath.Join(c.dataDir(), "spool"))
+	dir = cmp.Or(dir, c.Broker.SpoolDir, filepath.Join(c.DataDir(), "spool"))
 	switch {
 	case action == "list" && asJSON:
 		out := json.NewEncoder(in.stdout)

@@ -43,13 +43,13 @@ func runReconcile(ctx context.Context, in *invocation) error {
 		return usageError{err}
 	}
 	r := &reconcile.Reconciler{}
-	if r.Key, err = c.findCellKey(keyFile); err != nil {
+	if r.Key, err = findCellKey(c, keyFile); err != nil {
 		return usageError{err}
 	}
-	if r.Brokers, err = c.Gateway.brokers(); err != nil {
+	if r.Brokers, err = c.Gateway.BrokersByCell(); err != nil {
 		return usageError{err}
 	}
-	if r.Control, err = openPool(ctx, "postgres.control_dsn", c.control().conn(), 2, "queengate-reconcile"); err != nil {
+	if r.Control, err = openPool(ctx, "postgres.control_dsn", c.ControlDatabase().Conn(), 2, "queengate-reconcile"); err != nil {
 		return err
 	}
 	defer r.Control.Close()

@@ -4,13 +4,13 @@ import (
 	"bytes"
 	"context"
 	"flag"
-	"io"
 	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 
-	"github.com/queengate/queengate/broker/seal"
+	"github.com/queengate/queengate/cmd/queengate/internal/config"
+	"github.com/queengate/queengate/internal/conf"
+	"github.com/queengate/queengate/proxy/login"
 )
 
 var update = flag.Bool("update", false, "write docs/reference/config.md")
@@ -27,7 +27,8 @@ from a file, append ` + "`_file`" + ` to its key or ` + "`_FILE`" + ` to its var
 values stop the start. ` + "`queengate COMMAND --print-config`" + ` shows each value and its source.
 Durations, sizes and counts may have [units](./values.md), such as 7d, 32MiB or 10k.
 `)
-	if err := settings(defaults()).Markdown(&want); err != nil {
+	_, set := config.New()
+	if err := set.Markdown(&want); err != nil {
 		t.Fatal(err)
 	}
 	if *update {
@@ -38,67 +39,6 @@ Durations, sizes and counts may have [units](./values.md), such as 7d, 32MiB or 
 	got, err := os.ReadFile(reference)
 	if err != nil || !bytes.Equal(got, want.Bytes()) {
 		t.Errorf("docs/reference/config.md is stale (%v): run make generate", err)
-	}
-}
-
-func TestVariablesOfTheExistingSystemBecomeAddresses(t *testing.T) {
-	t.Parallel()
-	c := defaults()
-	_, err := settings(c).Load("broker", nil, []string{
-		"PORT=7000", "PG_HOST=db.example", "PG_USER=queen", "PG_PASSWORD=p@ss/word", "PG_DB=mq", "PG_USE_SSL=true", "DB_POOL_SIZE=50",
-		"PXDB_HOST=control.example", "DEFAULT_SUBSCRIPTION_MODE=all", "QUEENGATE_CONFIGURE_MODE=merge", "QUEENGATE_BROKER_CELL_KEYS=key.pem",
-		"QUEEN_PROXY_SHUTDOWN_DRAIN_MS=1500",
-	}, io.Discard, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	for name, is := range map[string][2]string{
-		"broker.addr":              {c.Broker.Addr, "0.0.0.0:7000"},
-		"postgres.dsn":             {c.Postgres.DSN.Reveal(), "postgres://queen:p%40ss%2Fword@db.example:5432/mq"},
-		"postgres.control_dsn":     {c.control().DSN.Reveal(), "postgres://postgres:@control.example:5432/queen_proxy?sslmode=disable"},
-		"broker.subscription_mode": {c.Broker.SubscriptionMode, "all"},
-		"broker.configure_mode":    {c.Broker.ConfigureMode, "merge"},
-		"gateway.drain_time":       {c.Gateway.DrainTime.String(), "1.5s"},
-	} {
-		if is[0] != is[1] {
-			t.Errorf("%s: got %s, want %s", name, is[0], is[1])
-		}
-	}
-	if c.BrokerPool != 50 {
-		t.Errorf("postgres.broker_pool: got %d, want 50", c.BrokerPool)
-	}
-}
-
-func TestEncryptionKeysComeFromEveryPlaceTheyMayStandIn(t *testing.T) {
-	t.Parallel()
-	one, two, three := strings.Repeat("01", 31)+"ff", strings.Repeat("02", 31)+"ff", strings.Repeat("03", 31)+"ff"
-	file := filepath.Join(t.TempDir(), "keys")
-	if err := os.WriteFile(file, []byte(two+"\n"+three+"\n"), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	c := defaults()
-	_, err := settings(c).Load("broker", nil, []string{
-		"QUEENGATE_BROKER_CELL_KEYS=k", "QUEEN_ENCRYPTION_KEY=" + one, "QUEENGATE_BROKER_ENCRYPTION_READ_KEYS_FILE=" + file,
-	}, io.Discard, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	ring, err := c.Broker.encryption()
-	if err != nil {
-		t.Fatal(err)
-	}
-	first, err := seal.ParseKey(one)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if id, ok := ring.Active(); !ok || id != first.ID() {
-		t.Errorf("the active key is %v %v, want %v", id, ok, first)
-	}
-	if n := len(ring.IDs()); n != 3 {
-		t.Errorf("%d keys, want 3", n)
-	}
-	if ring, err := defaults().Broker.encryption(); ring != nil || err != nil {
-		t.Errorf("without a key: %v %v", ring, err)
 	}
 }
 
@@ -163,3 +103,18 @@ func TestTheFormsOfAskingChangeNothing(t *testing.T) {
 		})
 	}
 }
+
+// testSettings pairs the default settings with the set that loads into them.
+type testSettings struct {
+	*config.Config
+	set *conf.Set
+}
+
+func defaults() testSettings {
+	c, set := config.New()
+	return testSettings{c, set}
+}
+
+func settings(s testSettings) *conf.Set { return s.set }
+
+func (s testSettings) loginConfig() login.Config { return s.LoginOptions() }

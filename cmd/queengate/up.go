@@ -19,6 +19,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/queengate/queengate/cmd/queengate/internal/config"
 	"github.com/queengate/queengate/dashboard"
 	"github.com/queengate/queengate/internal/conf"
 	"github.com/queengate/queengate/internal/datadir"
@@ -44,7 +45,7 @@ const readyBudget = 30 * time.Second
 // up is the whole system in one process.
 type up struct {
 	in    *invocation
-	c     *config
+	c     *config.Config
 	dir   *datadir.Dir
 	log   *slog.Logger
 	group *run.Group
@@ -64,7 +65,7 @@ func runUp(ctx context.Context, in *invocation) (err error) {
 		return err
 	}
 	u := &up{in: in, c: c}
-	if u.dir, err = datadir.Open(c.dataDir()); err != nil {
+	if u.dir, err = datadir.Open(c.DataDir()); err != nil {
 		return err
 	}
 	defer u.dir.Close()
@@ -73,7 +74,7 @@ func runUp(ctx context.Context, in *invocation) (err error) {
 		return err
 	}
 	defer closeLog()
-	c.warn(u.log)
+	warn(c, u.log)
 	checkDescriptors(u.log, slog.LevelInfo, "gateway.max_conns", c.Gateway.MaxConns) // a machine to try things on
 	if u.creds, err = readCredentials(u.dir); err != nil {
 		return err
@@ -82,14 +83,14 @@ func runUp(ctx context.Context, in *invocation) (err error) {
 	if err := u.listen(ctx); err != nil {
 		return err
 	}
-	u.group = run.New(u.log, stopBudget)
+	u.group = run.New(u.log, config.StopBudget)
 	stopPostgres, err := u.startPostgres(ctx)
 	if err != nil {
 		return err
 	}
 	// After a run it has been stopped in its turn, and this does nothing.
 	defer func() { err = errors.Join(err, stopPostgres()) }()
-	for _, s := range c.schemas() {
+	for _, s := range schemas(c) {
 		if err := s.apply(ctx); err != nil {
 			return err
 		}
@@ -205,12 +206,12 @@ func (u *up) serve(ctx context.Context, began time.Time) (ended error) {
 	if err != nil {
 		return err
 	}
-	control, err := openPool(ctx, "postgres.control_dsn", c.control().conn(), c.ControlPool, "queengate-gateway")
+	control, err := openPool(ctx, "postgres.control_dsn", c.ControlDatabase().Conn(), c.ControlPool, "queengate-gateway")
 	if err != nil {
 		return err
 	}
 	defer control.Close()
-	watch, at := new(pg.Watch), c.queues()
+	watch, at := new(pg.Watch), c.QueueDatabase()
 	at.Watch, at.Log = watch, u.log
 	queues, err := openPool(ctx, "postgres.dsn", at, c.BrokerPool, "queengate-broker")
 	if err != nil {
@@ -238,11 +239,11 @@ func (u *up) serve(ctx context.Context, began time.Time) (ended error) {
 	}
 	public := key.Public().(ed25519.PublicKey)
 	reg := obs.NewRegistry()
-	brokerTracer, err := c.Otel.tracer(u.log, "broker", reg)
+	brokerTracer, err := newTracer(&c.Otel, u.log, "broker", reg)
 	if err != nil {
 		return err
 	}
-	gatewayTracer, err := c.Otel.tracer(u.log, "gateway", reg)
+	gatewayTracer, err := newTracer(&c.Otel, u.log, "gateway", reg)
 	if err != nil {
 		return err
 	}
@@ -269,10 +270,10 @@ func (u *up) serve(ctx context.Context, began time.Time) (ended error) {
 	health := g.Health()
 	maps.Copy(health, map[string]obs.Health{"database": pinged(queues), "redis": fleetHealth(g.Gate()), "control": book.Health})
 	if u.listeners.ops != nil {
-		u.group.Add("ops", obs.NewOps(u.log.With("part", "ops"), c.Gateway.Edge.opsListener(u.listeners.ops), reg, health))
+		u.group.Add("ops", obs.NewOps(u.log.With("part", "ops"), opsListener(&c.Gateway.Edge, u.listeners.ops), reg, health))
 	}
 	u.group.Add("memory", memory.New(reg))
-	u.group.Add("memory limit", c.Broker.memoryLimit)
+	u.group.Add("memory limit", c.Broker.MemoryLimit)
 	u.group.Add("traces of the broker", brokerTracer)
 	u.group.Add("traces of the gateway", gatewayTracer)
 	u.group.Add("book", book)
@@ -283,7 +284,7 @@ func (u *up) serve(ctx context.Context, began time.Time) (ended error) {
 	if err != nil {
 		return err
 	}
-	if err := c.serveControlPlane(ctx, controlPlane{u.log, g, book, key, u.group, u.listeners.admin, reg, certificates, u.dir}); err != nil {
+	if err := serveControlPlane(ctx, c, controlPlane{u.log, g, book, key, u.group, u.listeners.admin, reg, certificates, u.dir}); err != nil {
 		return err
 	}
 	u.group.Add("gateway", g)
@@ -310,7 +311,7 @@ func (u *up) secure(ctx context.Context, p httpsParts) (*tls.Sources, error) {
 	if u.listeners.https == nil {
 		return new(tls.Sources), nil
 	}
-	certificate, err := u.c.certificate(u.log)
+	certificate, err := u.c.ReadCertificates(u.log)
 	if err != nil {
 		return nil, err
 	}
@@ -326,7 +327,7 @@ func (u *up) secure(ctx context.Context, p httpsParts) (*tls.Sources, error) {
 		u.creds.CAFile, certificate.Local = local.CAFile(), local
 	}
 	p.log, p.group, p.plain, p.secure = u.log, u.group, u.listeners.http, u.listeners.https
-	return certificate, u.c.serveHTTPS(ctx, certificate, p)
+	return certificate, serveHTTPS(ctx, u.c, certificate, p)
 }
 
 // describe completes the credentials with addresses. They use 127.0.0.1: *.localhost does not resolve everywhere.
@@ -404,7 +405,7 @@ func (u *up) openLog() (closeLog func(), err error) {
 	return func() { _ = errors.Join(lines.Flush(), f.Close()) }, nil
 }
 
-func newUpLogger(file, terminal io.Writer, c *config) (*slog.Logger, error) {
+func newUpLogger(file, terminal io.Writer, c *config.Config) (*slog.Logger, error) {
 	all, err := obs.NewLogger(file, c.LogFormat, c.LogLevel)
 	if err != nil {
 		return nil, usageError{err}

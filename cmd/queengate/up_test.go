@@ -23,6 +23,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/queengate/queengate/cmd/queengate/internal/config"
 	"github.com/queengate/queengate/internal/bootstrap"
 	"github.com/queengate/queengate/internal/conf"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
@@ -348,17 +349,17 @@ func TestRedisIsShownAsItIs(t *testing.T) {
 	}
 	free.Close()
 	for rule, tc := range map[string]struct{ address, mode, want string }{
-		"none":            {"", modeAuto, "limits are kept in memory"},
-		"not wanted":      {os.Getenv("QUEENGATE_TEST_REDIS"), modeLocal, "limits are kept in memory"},
-		"leases":          {os.Getenv("QUEENGATE_TEST_REDIS"), modeAuto, "gateways lease their limits"},
-		"exact":           {os.Getenv("QUEENGATE_TEST_REDIS"), modeExact, "answers; it decides for"},
-		"nobody is there": {"redis://" + free.Addr().String(), modeLeased, "Redis is unavailable; this gateway enforces 1/"},
+		"none":            {"", config.ModeAuto, "limits are kept in memory"},
+		"not wanted":      {os.Getenv("QUEENGATE_TEST_REDIS"), config.ModeLocal, "limits are kept in memory"},
+		"leases":          {os.Getenv("QUEENGATE_TEST_REDIS"), config.ModeAuto, "gateways lease their limits"},
+		"exact":           {os.Getenv("QUEENGATE_TEST_REDIS"), config.ModeExact, "answers; it decides for"},
+		"nobody is there": {"redis://" + free.Addr().String(), config.ModeLeased, "Redis is unavailable; this gateway enforces 1/"},
 	} {
 		t.Run(rule, func(t *testing.T) {
 			t.Parallel()
-			c := defaults()
+			c, _ := config.New()
 			c.Redis, c.Quota.Mode, c.Quota.Budget = conf.Secret(tc.address), tc.mode, time.Second
-			o, err := c.fleet()
+			o, err := c.FleetOptions()
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -1,4 +1,4 @@
-package main
+package config
 
 import (
 	"crypto/x509"
@@ -20,16 +20,17 @@ import (
 	"github.com/queengate/queengate/internal/dnsname"
 	"github.com/queengate/queengate/internal/parse"
 	"github.com/queengate/queengate/internal/rfc2136"
+	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/tls"
 )
 
 const (
-	challengeHTTP = "http-01"
-	challengeALPN = "tls-alpn-01"
+	ChallengeHTTP = "http-01"
+	ChallengeALPN = "tls-alpn-01"
 	noDNSProvider = "none"
 )
 
-type acmeConfig struct {
+type ACME struct {
 	Email, CA, CARoot string
 	EABKeyID          string
 	EABHMACKey        conf.Secret
@@ -45,14 +46,14 @@ type acmeConfig struct {
 	RFC2136Secret   conf.Secret
 }
 
-func defaultACME() acmeConfig {
-	return acmeConfig{
-		CA: certmagic.LetsEncryptProductionCA, Challenges: []string{challengeHTTP, challengeALPN},
+func defaultACME() ACME {
+	return ACME{
+		CA: certmagic.LetsEncryptProductionCA, Challenges: []string{ChallengeHTTP, ChallengeALPN},
 		OrdersPerHour: 60, TenantOrdersPerHour: 10, DNSProvider: noDNSProvider, RFC2136: rfc2136.Provider{Algorithm: "hmac-sha256"},
 	}
 }
 
-func (c *config) declareACME(s *conf.Set) {
+func (c *Config) declareACME(s *conf.Set) {
 	a := &c.ACME
 	s.Section("acme", "Automatic certificates. They cover the clusters under gateway.domains, the shared hosts and verified custom domains; see docs/operations/certificates.md.", "up", "gateway")
 	s.String(&a.Email, "email", "Contact address of the ACME account. Setting it turns automatic certificates on and accepts the CA's terms of service.")
@@ -72,11 +73,11 @@ func (c *config) declareACME(s *conf.Set) {
 	s.String(&a.RFC2136.KeyName, "rfc2136_key_name", "Name of the TSIG key.")
 	s.Enum(&a.RFC2136.Algorithm, "rfc2136_algorithm", "Algorithm of the TSIG key.", []string{"hmac-sha256", "hmac-sha384", "hmac-sha512"})
 	s.Secret(&a.RFC2136Secret, "rfc2136_secret", "Secret of the TSIG key, in base64.")
-	s.Check(func() error { _, err := c.acme(); return err })
+	s.Check(func() error { _, err := c.ACMEOptions(); return err })
 }
 
-// acme validates the settings and converts them, without any I/O. Errors never quote a secret.
-func (c *config) acme() (tls.ACMEConfig, error) {
+// ACMEOptions validates the settings and converts them, without any I/O. Errors never quote a secret.
+func (c *Config) ACMEOptions() (tls.ACMEConfig, error) {
 	a := &c.ACME
 	cfg := tls.ACMEConfig{
 		CA: a.CA, Email: a.Email, Resolvers: a.Resolvers, OrdersPerHour: a.OrdersPerHour, TenantOrdersPerHour: a.TenantOrdersPerHour,
@@ -116,10 +117,10 @@ func (c *config) acme() (tls.ACMEConfig, error) {
 
 	require(c.HTTPS != "", "https = off: want an address while acme.email is set")
 	for _, challenge := range a.Challenges {
-		require(challenge == challengeHTTP || challenge == challengeALPN,
+		require(challenge == ChallengeHTTP || challenge == ChallengeALPN,
 			"acme.challenges: %q: want http-01 or tls-alpn-01; acme.dns_provider turns DNS-01 on", challenge)
 	}
-	require(slices.Contains(a.Challenges, challengeALPN) || slices.Contains(a.Challenges, challengeHTTP) && c.HTTP != "",
+	require(slices.Contains(a.Challenges, ChallengeALPN) || slices.Contains(a.Challenges, ChallengeHTTP) && c.HTTP != "",
 		"acme.challenges: want tls-alpn-01, or http-01 with an http address")
 	for _, host := range a.Hosts {
 		_, err := parse.Domain(host)
@@ -132,7 +133,7 @@ func (c *config) acme() (tls.ACMEConfig, error) {
 	return cfg, errors.Join(append(errs, err)...)
 }
 
-func (a *acmeConfig) dnsProvider() (certmagic.DNSProvider, error) {
+func (a *ACME) dnsProvider() (certmagic.DNSProvider, error) {
 	switch a.DNSProvider {
 	case "cloudflare":
 		if a.CloudflareToken == "" {
@@ -158,7 +159,7 @@ func (a *acmeConfig) dnsProvider() (certmagic.DNSProvider, error) {
 }
 
 // acmeNames returns the cluster domains and the other hosts that the CA can certify.
-func (c *config) acmeNames() (domains, hosts []string) {
+func (c *Config) acmeNames() (domains, hosts []string) {
 	filter := func(texts []string, allowInternal bool) (names []string) {
 		for _, text := range texts {
 			name, err := parse.Domain(strings.TrimPrefix(text, "."))
@@ -179,4 +180,37 @@ func isHostPort(text string) bool {
 	host, port, err := net.SplitHostPort(text)
 	number, portErr := strconv.ParseUint(port, 10, 16)
 	return err == nil && portErr == nil && host != "" && number > 0
+}
+
+// ACMESubjects lists the names that need a certificate and are covered by neither a file nor a wildcard.
+func (c *Config) ACMESubjects(snap *plans.Snapshot, hasFile func(name string) bool) (subjects []tls.Subject) {
+	listed := map[string]bool{}
+	add := func(name string, cluster *plans.Cluster, custom bool) {
+		if _, parent, _ := strings.Cut(name, "."); listed[name] || listed["*."+parent] || hasFile(name) {
+			return
+		}
+		s := tls.Subject{Name: name, Custom: custom}
+		if cluster != nil {
+			s.Tenant, s.Cluster = cluster.TenantID, cluster.ID
+		}
+		listed[name], subjects = true, append(subjects, s)
+	}
+	domains, hosts := c.acmeNames()
+	if c.ACME.DNSProvider != noDNSProvider {
+		for _, domain := range domains {
+			add("*."+domain, nil, false)
+		}
+	}
+	for _, host := range hosts {
+		add(host, nil, false)
+	}
+	for _, domain := range domains {
+		for _, cluster := range snap.Clusters() {
+			add(cluster.Slug+"."+domain, cluster, false)
+		}
+	}
+	for name, cluster := range snap.Domains() {
+		add(name, cluster, true)
+	}
+	return subjects
 }

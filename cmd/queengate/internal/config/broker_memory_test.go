@@ -1,4 +1,4 @@
-package main
+package config
 
 import "testing"
 
@@ -12,7 +12,7 @@ func TestOneSettingSizesTheCachesAndTheMemoryLimit(t *testing.T) {
 	} {
 		c, _, _, err := loadBroker(env, "PG_HOST=h")
 		b := &c.Broker
-		if got := [4]int{int(b.memoryLimit >> 20), b.DedupCacheMB, b.LeaseCacheMB, b.SegmentCacheMB}; err != nil || got != want {
+		if got := [4]int{int(b.MemoryLimit >> 20), b.DedupCacheMB, b.LeaseCacheMB, b.SegmentCacheMB}; err != nil || got != want {
 			t.Errorf("%s: limit and caches %v, %v; want %v", env, got, err, want)
 		}
 	}

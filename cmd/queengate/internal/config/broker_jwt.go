@@ -1,4 +1,4 @@
-package main
+package config
 
 import (
 	"errors"
@@ -14,8 +14,8 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// jwtConfig are the settings of clients that use a broker by themselves, with tokens.
-type jwtConfig struct {
+// JWT are the settings of clients that use a broker by themselves, with tokens.
+type JWT struct {
 	Enabled       bool
 	Algorithm     string
 	Secret        conf.Secret
@@ -36,8 +36,8 @@ type jwtConfig struct {
 	SkipPaths     []string
 }
 
-func defaultJWT() jwtConfig {
-	return jwtConfig{
+func defaultJWT() JWT {
+	return JWT{
 		Algorithm: "HS256", JWKSRefresh: time.Hour, JWKSTimeout: 5 * time.Second, ClockSkew: bearer.DefaultLeeway,
 		RoleClaim: "role", RolesClaim: "roles",
 		Admin: "admin", ReadWrite: "read-write", ReadOnly: "read-only", WriteOnly: "write-only",
@@ -45,7 +45,7 @@ func defaultJWT() jwtConfig {
 	}
 }
 
-func (c *jwtConfig) declare(s *conf.Set) {
+func (c *JWT) declare(s *conf.Set) {
 	s.Section("broker", "Broker: direct clients. They authenticate with JWTs instead of using a gateway; broker.tenancy must be off.", "broker")
 	s.Bool(&c.Enabled, "jwt_enabled", "Require a token on every request.", conf.Env("JWT_ENABLED"))
 	s.Enum(&c.Algorithm, "jwt_algorithm", "Accepted algorithm. RS256 includes its family; auto accepts HS256, HS384, HS512, RS256, RS384, RS512 and EdDSA where a key is configured.",
@@ -69,14 +69,14 @@ func (c *jwtConfig) declare(s *conf.Set) {
 	s.List(&c.SkipPaths, "jwt_skip_paths", "Paths served without authentication. A trailing slash includes everything below, except for / itself. An empty variable clears the list.",
 		conf.Env("JWT_SKIP_PATHS"), conf.EmptyCounts())
 	s.Check(func() error {
-		_, err := c.build(nil)
+		_, err := c.Options(nil)
 		return err
 	})
 }
 
-// build returns what a broker needs to judge tokens, nil when they are not taken, or everything that is unusable. A log
+// Options returns what a broker needs to judge tokens, nil when they are not taken, or everything that is unusable. A log
 // of nil says nothing.
-func (c *jwtConfig) build(log *slog.Logger) (*broker.JWT, error) {
+func (c *JWT) Options(log *slog.Logger) (*broker.JWT, error) {
 	if !c.Enabled {
 		return nil, nil
 	}
@@ -104,7 +104,7 @@ func (c *jwtConfig) build(log *slog.Logger) (*broker.JWT, error) {
 }
 
 // keys gathers the material, and of the algorithms those that it serves: a token of another is refused as such.
-func (c *jwtConfig) keys(log *slog.Logger, algs []string, j *broker.JWT) (keys bearer.Split, accepted []string, err error) {
+func (c *JWT) keys(log *slog.Logger, algs []string, j *broker.JWT) (keys bearer.Split, accepted []string, err error) {
 	var errs []error
 	if slices.ContainsFunc(algs, bearer.Shared) && c.Secret != "" {
 		secret, err := bearer.Secret(c.Secret.Reveal())

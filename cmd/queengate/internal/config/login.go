@@ -1,4 +1,4 @@
-package main
+package config
 
 import (
 	"time"
@@ -7,17 +7,17 @@ import (
 	"github.com/queengate/queengate/proxy/login"
 )
 
-// loginSettings are the settings of dashboard logins.
-type loginSettings struct {
+// Login are the settings of dashboard logins.
+type Login struct {
 	login.Config
 	ClientSecret, SMTPPassword conf.Secret
 }
 
-func defaultLogin() loginSettings {
-	return loginSettings{Config: login.Config{SessionTTL: login.DefaultSessionTTL, SMTP: login.SMTP{TLS: "starttls"}}}
+func defaultLogin() Login {
+	return Login{Config: login.Config{SessionTTL: login.DefaultSessionTTL, SMTP: login.SMTP{TLS: "starttls"}}}
 }
 
-func (c *config) declareLogin(s *conf.Set) {
+func (c *Config) declareLogin(s *conf.Set) {
 	l := &c.Login
 	s.Section("login", "Logins. See docs/operations/logins.md.", "up", "gateway")
 	s.String(&l.PublicURL, "public_url", "Address at which browsers reach the gateway, such as https://queues.example.com. Links point to it. Required for single sign-on and email.")
@@ -37,10 +37,10 @@ func (c *config) declareLogin(s *conf.Set) {
 	s.Secret(&l.SMTPPassword, "password", "Password for smtp.username.")
 	s.Enum(&l.SMTP.TLS, "tls", "Encryption: required STARTTLS (port 587), TLS from the start (port 465), or none, even for the password.", []string{"starttls", "implicit", "off"})
 	s.Text(&l.SMTP.CA, "ca", "CA certificates to trust for the mail server instead of the system's, as PEM text.")
-	s.Check(func() error { return c.loginConfig().Validate() })
+	s.Check(func() error { return c.LoginOptions().Validate() })
 }
 
-func (c *config) loginConfig() login.Config {
+func (c *Config) LoginOptions() login.Config {
 	l := c.Login.Config
 	l.SharedHosts, l.OIDC.ClientSecret, l.SMTP.Password = c.Gateway.SharedHosts, c.Login.ClientSecret.Reveal(), c.Login.SMTPPassword.Reveal()
 	return l

@@ -1,4 +1,4 @@
-package main
+package config
 
 import (
 	"fmt"
@@ -17,7 +17,7 @@ import (
 )
 
 // loadACME loads a domain, an email address and further variables. Nothing is started.
-func loadACME(variables string) (*config, error) {
+func loadACME(variables string) (*Config, error) {
 	var environ []string
 	for _, v := range strings.Fields("GATEWAY_DOMAINS=Queues.Example. ACME_EMAIL=ops@queues.example " + variables) {
 		environ = append(environ, "QUEENGATE_"+v)
@@ -64,7 +64,7 @@ func TestACMEOrdersOnlyNamesThatNothingElseCovers(t *testing.T) {
 			t.Fatal(err)
 		}
 		var names []string
-		for _, s := range c.acmeSubjects(snap, func(name string) bool { return name == "file.queues.example" }) {
+		for _, s := range c.ACMESubjects(snap, func(name string) bool { return name == "file.queues.example" }) {
 			names = append(names, s.Name)
 		}
 		if fmt.Sprint(names) != want {
@@ -96,7 +96,7 @@ func (api *cloudflareAPI) Do(r *http.Request) (*http.Response, error) {
 
 func TestACMECloudflareProviderAddsAndRemovesTheRecord(t *testing.T) {
 	t.Parallel()
-	provider, err := (&acmeConfig{DNSProvider: "cloudflare", CloudflareToken: "token"}).dnsProvider()
+	provider, err := (&ACME{DNSProvider: "cloudflare", CloudflareToken: "token"}).dnsProvider()
 	if err != nil {
 		t.Fatal(err)
 	}

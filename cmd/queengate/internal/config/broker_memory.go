@@ -1,4 +1,4 @@
-package main
+package config
 
 import (
 	"github.com/queengate/queengate/internal/conf"
@@ -8,7 +8,7 @@ import (
 // shareOfMemory is the size of a cache that takes its share of broker.memory_mb.
 const shareOfMemory = -1
 
-func declareMemory(s *conf.Set, c *brokerConfig) {
+func declareMemory(s *conf.Set, c *Broker) {
 	conf.Int(s, &c.MemoryMB, "memory_mb", "Resident memory of the process in MiB. It sizes the caches and limits garbage; only data in use, such as large requests and ephemeral queues, can exceed it.", 128, 1<<21)
 	conf.Int(s, &c.DedupCacheMB, "dedup_cache_mb", "Deduplication cache in MiB; 0 turns it off, -1 is half of memory_mb.", shareOfMemory, 1<<20, bounded("QUEEN_DEDUP_CACHE", "QUEEN_DEDUP_CACHE_MB"))
 	conf.Int(s, &c.LeaseCacheMB, "lease_cache_mb", "Cache of leased messages in MiB, which speeds up acks; 0 turns it off, -1 is 1/24 of memory_mb.", shareOfMemory, 1<<20, bounded("QUEEN_ACK_REGISTRY", "QUEEN_ACK_REGISTRY_MB"))
@@ -18,7 +18,7 @@ func declareMemory(s *conf.Set, c *brokerConfig) {
 
 // shareMemory sizes the caches that have no size of their own. One that is set above its share raises the limit by the
 // difference.
-func (c *brokerConfig) shareMemory() {
+func (c *Broker) shareMemory() {
 	total := c.MemoryMB
 	for size, share := range map[*int]int{&c.DedupCacheMB: total / 2, &c.LeaseCacheMB: total / 24, &c.SegmentCacheMB: total / 16} {
 		if *size == shareOfMemory {
@@ -26,5 +26,5 @@ func (c *brokerConfig) shareMemory() {
 		}
 		total += max(0, *size-share)
 	}
-	c.memoryLimit = memory.Limit(total) << 20
+	c.MemoryLimit = memory.Limit(total) << 20
 }

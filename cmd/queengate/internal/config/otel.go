@@ -1,22 +1,19 @@
-package main
+package config
 
 import (
 	"errors"
 	"fmt"
-	"log/slog"
 	"net/url"
 	"strings"
 	"time"
-
-	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/queengate/queengate/internal/conf"
 	"github.com/queengate/queengate/internal/obs"
 	"github.com/queengate/queengate/internal/tracing"
 )
 
-// otelConfig says where traces go.
-type otelConfig struct {
+// Otel says where traces go.
+type Otel struct {
 	Endpoint   string
 	Headers    conf.Secret
 	CA         string
@@ -27,11 +24,11 @@ type otelConfig struct {
 	Attributes string
 }
 
-func defaultOtel() otelConfig {
-	return otelConfig{Timeout: 10 * time.Second, Ratio: 1, Clients: string(tracing.Link)}
+func defaultOtel() Otel {
+	return Otel{Timeout: 10 * time.Second, Ratio: 1, Clients: string(tracing.Link)}
 }
 
-func (c *otelConfig) declare(s *conf.Set) {
+func (c *Otel) declare(s *conf.Set) {
 	s.Section("otel", "Traces. OpenTelemetry spans over OTLP/HTTP; without an endpoint there are none. The standard's own variables count too.", "up", "gateway", "broker")
 	s.String(&c.Endpoint, "endpoint", "URL of the collector that traces are posted to; one without a path gets /v1/traces.",
 		conf.EnvFunc(otelEndpoint, "OTEL_EXPORTER_OTLP_TRACES_ENDPOINT", "OTEL_EXPORTER_OTLP_ENDPOINT", "OTEL_EXPORTER_OTLP_TRACES_PROTOCOL",
@@ -48,13 +45,13 @@ func (c *otelConfig) declare(s *conf.Set) {
 	s.String(&c.Service, "service", "service.name of the spans; without one queengate-gateway or queengate-broker.", conf.Env("OTEL_SERVICE_NAME"))
 	s.String(&c.Attributes, "attributes", "Further attributes of the resource: name=value, separated by commas, values percent-encoded.", conf.Env("OTEL_RESOURCE_ATTRIBUTES"))
 	s.Check(func() error {
-		cfg, err := c.config("")
+		cfg, err := c.Options("")
 		return errors.Join(err, cfg.Validate())
 	})
 }
 
-// config returns the configuration of a part's tracer.
-func (c *otelConfig) config(part string) (tracing.Config, error) {
+// Options returns the configuration of a part's tracer.
+func (c *Otel) Options(part string) (tracing.Config, error) {
 	cfg := tracing.Config{
 		Endpoint: c.Endpoint, CA: c.CA, Timeout: c.Timeout, Ratio: c.Ratio, Remote: tracing.Remote(c.Clients),
 		Service: or(c.Service, "queengate-"+part), Version: obs.Version(),
@@ -63,19 +60,6 @@ func (c *otelConfig) config(part string) (tracing.Config, error) {
 	cfg.Headers, err1 = pairs("otel.headers", c.Headers.Reveal())
 	cfg.Attributes, err2 = pairs("otel.attributes", c.Attributes)
 	return cfg, errors.Join(err1, err2)
-}
-
-// tracer returns the tracer of a part, nil when there are no traces.
-func (c *otelConfig) tracer(log *slog.Logger, part string, reg prometheus.Registerer) (*tracing.Tracer, error) {
-	cfg, err := c.config(part)
-	if err != nil {
-		return nil, usageError{err}
-	}
-	t, err := tracing.New(log.With("part", "tracing"), cfg, prometheus.WrapRegistererWith(prometheus.Labels{"part": part}, reg))
-	if err != nil {
-		return nil, usageError{err}
-	}
-	return t, nil
 }
 
 // pairs reads name=value, separated by commas, with percent-encoded values. Errors quote no value: it may be secret.

@@ -1,17 +1,14 @@
-package main
+package config
 
 import (
 	"bytes"
-	"context"
 	"fmt"
 	"io"
-	"net/http"
 	"slices"
 	"strings"
 	"testing"
 
 	"github.com/queengate/queengate/internal/conf"
-	"github.com/queengate/queengate/internal/testkit/pgtest"
 )
 
 // existingVariables are the names that the existing broker reads, and those of the proxy's database.
@@ -54,7 +51,7 @@ QUEEN_KAFKA_EMBEDDED QUEEN_SQS_EMBEDDED QUEEN_S3_EMBEDDED
 QUEEN_SEG_PUSH_MAX QUEEN_SEG_POP_X QUEEN_VEGAS_ALPHA QUEEN_KV_ENABLED QUEEN_TIMERS_ENABLED`
 
 // loadBroker loads the settings of a broker with the variables.
-func loadBroker(env ...string) (*config, *conf.Set, conf.Request, error) {
+func loadBroker(env ...string) (*Config, *conf.Set, conf.Request, error) {
 	c := defaults()
 	set := settings(c)
 	req, err := set.Load("broker", nil, append(env, "QUEENGATE_BROKER_CELL_KEYS=key.pem"), io.Discard, nil)
@@ -83,14 +80,14 @@ func TestNoVariableOfTheExistingBrokerIsIgnoredInSilence(t *testing.T) {
 
 func TestSwitchesOfTheExistingBroker(t *testing.T) {
 	t.Parallel()
-	for name, shown := range map[string]func(c *config) bool{
-		"PG_USE_SSL":                      func(c *config) bool { return c.Postgres.TLS == "verify" },
-		"QUEEN_APPLY_SCHEMA":              func(c *config) bool { return c.Broker.Migrate },
-		"QUEEN_DEDUP_CACHE":               func(c *config) bool { return c.Broker.DedupCacheMB > 0 },
-		"QUEEN_ACK_REGISTRY":              func(c *config) bool { return c.Broker.LeaseCacheMB > 0 },
-		"QUEEN_PARTITION_CLEANUP_ENABLED": func(c *config) bool { return c.Broker.CleanupPartitions },
-		"QUEEN_LOG_JSON":                  func(c *config) bool { return c.LogFormat == "json" },
-		"QUEEN_POP_AUTOPILOT":             func(c *config) bool { return c.Broker.Autopilot == "on" },
+	for name, shown := range map[string]func(c *Config) bool{
+		"PG_USE_SSL":                      func(c *Config) bool { return c.Postgres.TLS == "verify" },
+		"QUEEN_APPLY_SCHEMA":              func(c *Config) bool { return c.Broker.Migrate },
+		"QUEEN_DEDUP_CACHE":               func(c *Config) bool { return c.Broker.DedupCacheMB > 0 },
+		"QUEEN_ACK_REGISTRY":              func(c *Config) bool { return c.Broker.LeaseCacheMB > 0 },
+		"QUEEN_PARTITION_CLEANUP_ENABLED": func(c *Config) bool { return c.Broker.CleanupPartitions },
+		"QUEEN_LOG_JSON":                  func(c *Config) bool { return c.LogFormat == "json" },
+		"QUEEN_POP_AUTOPILOT":             func(c *Config) bool { return c.Broker.Autopilot == "on" },
 	} {
 		for text, want := range map[string]bool{
 			"true": true, "TRUE": true, " 1 ": true, "Yes": true, "on": true, "false": false, "0": false, "no": false, "OFF": false,
@@ -123,51 +120,51 @@ func TestVariablesOfTheExistingBrokerMeanWhatTheyMeant(t *testing.T) {
 	t.Parallel()
 	for rule, tc := range map[string]struct {
 		env  string // several, separated by spaces
-		got  func(c *config) any
+		got  func(c *Config) any
 		want any
 	}{
-		"a port":                                 {"PORT=7000", func(c *config) any { return c.Broker.Addr }, "0.0.0.0:7000"},
-		"a host alone":                           {"QUEEN_BIND_ADDR=10.0.0.1", func(c *config) any { return c.Broker.Addr }, "10.0.0.1:6632"},
-		"an IPv6 host":                           {"QUEEN_BIND_ADDR=::1 PORT=7", func(c *config) any { return c.Broker.Addr }, "[::1]:7"},
-		"an IPv6 host in brackets":               {"QUEEN_BIND_ADDR=[::1] PORT=7", func(c *config) any { return c.Broker.Addr }, "[::1]:7"},
-		"DEFAULT_TIMEOUT before its other name":  {"DEFAULT_TIMEOUT=1000 POP_DEFAULT_TIMEOUT_MS=2000", func(c *config) any { return c.PopTimeout.String() }, "1s"},
-		"its other name":                         {"POP_DEFAULT_TIMEOUT_MS=2000", func(c *config) any { return c.PopTimeout.String() }, "2s"},
-		"the sweep, down to 200 ms":              {"RETENTION_INTERVAL=200", func(c *config) any { return c.Broker.RetentionInterval.String() }, "200ms"},
-		"the sweep, not below":                   {"RETENTION_INTERVAL=1", func(c *config) any { return c.Broker.RetentionInterval.String() }, "200ms"},
-		"the history, at least two days":         {"METRICS_RETENTION_DAYS=1", func(c *config) any { return c.Broker.HistoryDays }, 2},
-		"a bound of a statement":                 {"QUEEN_STMT_TIMEOUT_MS=1500", func(c *config) any { return c.queues().StatementTimeout.String() }, "1.5s"},
-		"a name":                                 {"QUEEN_SERVER_ID=b7", func(c *config) any { return c.Broker.Name }, "b7"},
-		"a cache":                                {"QUEEN_DEDUP_CACHE_MB=7", func(c *config) any { return c.Broker.DedupCacheMB }, 7},
-		"a cache that is off, whatever its size": {"QUEEN_DEDUP_CACHE=off QUEEN_DEDUP_CACHE_MB=7", func(c *config) any { return c.Broker.DedupCacheMB }, 0},
-		"the autopilot in shadow":                {"QUEEN_POP_AUTOPILOT=Shadow QUEEN_POP_AUTOPILOT_BATCH=9", func(c *config) any { return fmt.Sprint(c.Broker.Autopilot, c.Broker.AutopilotBatch) }, "shadow9"},
-		"a level in capitals":                    {"LOG_LEVEL=WARNING", func(c *config) any { return c.LogLevel }, "warn"},
-		"a level we do not have":                 {"LOG_LEVEL=trace", func(c *config) any { return c.LogLevel }, "debug"},
-		"the other word for new":                 {"DEFAULT_SUBSCRIPTION_MODE=new-only", func(c *config) any { return c.Broker.SubscriptionMode }, "new"},
+		"a port":                                 {"PORT=7000", func(c *Config) any { return c.Broker.Addr }, "0.0.0.0:7000"},
+		"a host alone":                           {"QUEEN_BIND_ADDR=10.0.0.1", func(c *Config) any { return c.Broker.Addr }, "10.0.0.1:6632"},
+		"an IPv6 host":                           {"QUEEN_BIND_ADDR=::1 PORT=7", func(c *Config) any { return c.Broker.Addr }, "[::1]:7"},
+		"an IPv6 host in brackets":               {"QUEEN_BIND_ADDR=[::1] PORT=7", func(c *Config) any { return c.Broker.Addr }, "[::1]:7"},
+		"DEFAULT_TIMEOUT before its other name":  {"DEFAULT_TIMEOUT=1000 POP_DEFAULT_TIMEOUT_MS=2000", func(c *Config) any { return c.PopTimeout.String() }, "1s"},
+		"its other name":                         {"POP_DEFAULT_TIMEOUT_MS=2000", func(c *Config) any { return c.PopTimeout.String() }, "2s"},
+		"the sweep, down to 200 ms":              {"RETENTION_INTERVAL=200", func(c *Config) any { return c.Broker.RetentionInterval.String() }, "200ms"},
+		"the sweep, not below":                   {"RETENTION_INTERVAL=1", func(c *Config) any { return c.Broker.RetentionInterval.String() }, "200ms"},
+		"the history, at least two days":         {"METRICS_RETENTION_DAYS=1", func(c *Config) any { return c.Broker.HistoryDays }, 2},
+		"a bound of a statement":                 {"QUEEN_STMT_TIMEOUT_MS=1500", func(c *Config) any { return c.QueueDatabase().StatementTimeout.String() }, "1.5s"},
+		"a name":                                 {"QUEEN_SERVER_ID=b7", func(c *Config) any { return c.Broker.Name }, "b7"},
+		"a cache":                                {"QUEEN_DEDUP_CACHE_MB=7", func(c *Config) any { return c.Broker.DedupCacheMB }, 7},
+		"a cache that is off, whatever its size": {"QUEEN_DEDUP_CACHE=off QUEEN_DEDUP_CACHE_MB=7", func(c *Config) any { return c.Broker.DedupCacheMB }, 0},
+		"the autopilot in shadow":                {"QUEEN_POP_AUTOPILOT=Shadow QUEEN_POP_AUTOPILOT_BATCH=9", func(c *Config) any { return fmt.Sprint(c.Broker.Autopilot, c.Broker.AutopilotBatch) }, "shadow9"},
+		"a level in capitals":                    {"LOG_LEVEL=WARNING", func(c *Config) any { return c.LogLevel }, "warn"},
+		"a level we do not have":                 {"LOG_LEVEL=trace", func(c *Config) any { return c.LogLevel }, "debug"},
+		"the other word for new":                 {"DEFAULT_SUBSCRIPTION_MODE=new-only", func(c *Config) any { return c.Broker.SubscriptionMode }, "new"},
 		"a database, all by default": {
-			"PG_USER=u", func(c *config) any { return c.Postgres.DSN.Reveal() },
+			"PG_USER=u", func(c *Config) any { return c.Postgres.DSN.Reveal() },
 			"postgres://u:postgres@localhost:5432/postgres?sslmode=disable",
 		},
 		"the first name of a database": {
-			"PG_HOST=h PG_DB=b PG_DATABASE=a", func(c *config) any { return c.Postgres.DSN.Reveal() },
+			"PG_HOST=h PG_DB=b PG_DATABASE=a", func(c *Config) any { return c.Postgres.DSN.Reveal() },
 			"postgres://postgres:postgres@h:5432/a?sslmode=disable",
 		},
 		"several hosts": {
-			"PG_HOST=a,b PG_PORT=6000", func(c *config) any { return c.Postgres.DSN.Reveal() },
+			"PG_HOST=a,b PG_PORT=6000", func(c *Config) any { return c.Postgres.DSN.Reveal() },
 			"postgres://postgres:postgres@a:6000,b:6000/postgres?sslmode=disable",
 		},
 		"a socket": {
-			"PG_HOST=/run/pg", func(c *config) any { return c.Postgres.DSN.Reveal() },
+			"PG_HOST=/run/pg", func(c *Config) any { return c.Postgres.DSN.Reveal() },
 			"postgres://postgres:postgres@/postgres?host=%2Frun%2Fpg&port=5432&sslmode=disable",
 		},
-		"a mesh that is switched off": {"QUEEN_SYNC_ENABLED=no QUEEN_MESH_PEERS=a,b QUEEN_SYNC_SECRET=0123456789abcdef", func(c *config) any { return len(c.Mesh.Peers) }, 0},
-		"a mesh":                      {"QUEEN_UDP_PEERS=a,b QUEEN_SYNC_SECRET=0123456789abcdef", func(c *config) any { return len(c.Mesh.Peers) }, 2},
-		"the mesh's older port":       {"QUEEN_UDP_NOTIFY_PORT=7 QUEEN_MESH_BIND_ADDR=::1", func(c *config) any { return c.Mesh.Addr }, "[::1]:7"},
-		"TLS":                         {"PG_HOST=h PG_USE_SSL=true", func(c *config) any { return c.Postgres.TLS }, "verify"},
-		"TLS with whoever":            {"PG_HOST=h PG_USE_SSL=1 PG_SSL_REJECT_UNAUTHORIZED=no", func(c *config) any { return c.Postgres.TLS }, "insecure"},
-		"no TLS":                      {"PG_HOST=h PG_USE_SSL=0 PG_SSL_REJECT_UNAUTHORIZED=yes", func(c *config) any { return c.Postgres.TLS }, "off"},
-		"TLS of the control database": {"PXDB_HOST=h PXDB_USE_SSL=1", func(c *config) any { return c.Control.TLS }, "verify"},
-		"TLS beside an address of ours": {"QUEENGATE_POSTGRES_DSN=postgres://u@h/d PG_USE_SSL=1", func(c *config) any {
-			return c.queues().TLS
+		"a mesh that is switched off": {"QUEEN_SYNC_ENABLED=no QUEEN_MESH_PEERS=a,b QUEEN_SYNC_SECRET=0123456789abcdef", func(c *Config) any { return len(c.Mesh.Peers) }, 0},
+		"a mesh":                      {"QUEEN_UDP_PEERS=a,b QUEEN_SYNC_SECRET=0123456789abcdef", func(c *Config) any { return len(c.Mesh.Peers) }, 2},
+		"the mesh's older port":       {"QUEEN_UDP_NOTIFY_PORT=7 QUEEN_MESH_BIND_ADDR=::1", func(c *Config) any { return c.Mesh.Addr }, "[::1]:7"},
+		"TLS":                         {"PG_HOST=h PG_USE_SSL=true", func(c *Config) any { return c.Postgres.TLS }, "verify"},
+		"TLS with whoever":            {"PG_HOST=h PG_USE_SSL=1 PG_SSL_REJECT_UNAUTHORIZED=no", func(c *Config) any { return c.Postgres.TLS }, "insecure"},
+		"no TLS":                      {"PG_HOST=h PG_USE_SSL=0 PG_SSL_REJECT_UNAUTHORIZED=yes", func(c *Config) any { return c.Postgres.TLS }, "off"},
+		"TLS of the control database": {"PXDB_HOST=h PXDB_USE_SSL=1", func(c *Config) any { return c.Control.TLS }, "verify"},
+		"TLS beside an address of ours": {"QUEENGATE_POSTGRES_DSN=postgres://u@h/d PG_USE_SSL=1", func(c *Config) any {
+			return c.QueueDatabase().TLS
 		}, "verify"},
 	} {
 		t.Run(rule, func(t *testing.T) {
@@ -229,13 +226,6 @@ func TestAStartWarnsOfVariablesWithoutEffect(t *testing.T) {
 			t.Errorf("%s: got %v, want warnings: %v", command, req.Inert, want)
 		}
 	}
-	var out, errs strings.Builder
-	if got := app(context.Background(), []string{"up", "--check-config"}, []string{"STATS_INTERVAL_MS=1"}, &out, &errs); got != 0 {
-		t.Fatalf("status %d: %s", got, errs.String())
-	}
-	if want := "STATS_INTERVAL_MS has no effect: statistics are computed when they are asked for\n"; !strings.Contains(out.String(), want) {
-		t.Errorf("check-config: got %q, want %q in it", out.String(), want)
-	}
 }
 
 // testCA is a certificate of an authority that signs nothing.
@@ -251,18 +241,30 @@ w+0X0ENWlwIhAM2KFcHnh+LRvcXA+Zeug8krnSOksy/7gqBfUCpF11g0
 -----END CERTIFICATE-----
 `
 
-func TestABrokerBringsTheSchemaUpToDateWhenAskedTo(t *testing.T) {
+func TestVariablesOfTheExistingSystemBecomeAddresses(t *testing.T) {
 	t.Parallel()
-	addr := freeAddr(t)
-	part(t, []string{
-		"QUEENGATE_POSTGRES_DSN=" + pgtest.DSN(t), "QUEEN_APPLY_SCHEMA=true", "QUEENGATE_BROKER_TENANCY=off", "QUEEN_STMT_TIMEOUT_MS=20000",
-	}, "broker", "--broker", addr)
-	resp, err := http.Post("http://"+addr+"/api/v1/push", "application/json", strings.NewReader(`{"items":[{"queue":"q","payload":1}]}`))
+	c := defaults()
+	_, err := settings(c).Load("broker", nil, []string{
+		"PORT=7000", "PG_HOST=db.example", "PG_USER=queen", "PG_PASSWORD=p@ss/word", "PG_DB=mq", "PG_USE_SSL=true", "DB_POOL_SIZE=50",
+		"PXDB_HOST=control.example", "DEFAULT_SUBSCRIPTION_MODE=all", "QUEENGATE_CONFIGURE_MODE=merge", "QUEENGATE_BROKER_CELL_KEYS=key.pem",
+		"QUEEN_PROXY_SHUTDOWN_DRAIN_MS=1500",
+	}, io.Discard, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer resp.Body.Close()
-	if text, err := io.ReadAll(resp.Body); resp.StatusCode != 201 || !strings.Contains(string(text), `"queued"`) {
-		t.Errorf("got %d %s, %v, want a message queued", resp.StatusCode, text, err)
+	for name, is := range map[string][2]string{
+		"broker.addr":              {c.Broker.Addr, "0.0.0.0:7000"},
+		"postgres.dsn":             {c.Postgres.DSN.Reveal(), "postgres://queen:p%40ss%2Fword@db.example:5432/mq"},
+		"postgres.control_dsn":     {c.ControlDatabase().DSN.Reveal(), "postgres://postgres:@control.example:5432/queen_proxy?sslmode=disable"},
+		"broker.subscription_mode": {c.Broker.SubscriptionMode, "all"},
+		"broker.configure_mode":    {c.Broker.ConfigureMode, "merge"},
+		"gateway.drain_time":       {c.Gateway.DrainTime.String(), "1.5s"},
+	} {
+		if is[0] != is[1] {
+			t.Errorf("%s: got %s, want %s", name, is[0], is[1])
+		}
+	}
+	if c.BrokerPool != 50 {
+		t.Errorf("postgres.broker_pool: got %d, want 50", c.BrokerPool)
 	}
 }

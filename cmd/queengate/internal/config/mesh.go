@@ -1,21 +1,15 @@
-package main
+package config
 
 import (
-	"context"
-	"errors"
-	"log/slog"
-	"net"
-	"os"
 	"strings"
 	"time"
 
-	"github.com/queengate/queengate/broker"
 	"github.com/queengate/queengate/internal/conf"
 	"github.com/queengate/queengate/mesh"
 )
 
-// meshConfig says how a broker talks to the others of its cell.
-type meshConfig struct {
+// Mesh says how a broker talks to the others of its cell.
+type Mesh struct {
 	Addr                      string
 	Peers                     []string
 	Secret                    conf.Secret
@@ -23,7 +17,7 @@ type meshConfig struct {
 	Heartbeat, Dead           time.Duration
 }
 
-func (c *meshConfig) declare(s *conf.Set) {
+func (c *Mesh) declare(s *conf.Set) {
 	s.Section("mesh", "Mesh. Brokers of a cell notify each other of pushes, so that polls wake at once instead of within a second. Setting peers turns it on.", "broker")
 	s.Addr(&c.Addr, "addr", "Listen address; beyond loopback it needs a secret or certificates.", address("QUEEN_MESH_PORT", "QUEEN_MESH_BIND_ADDR", "6633", "QUEEN_UDP_NOTIFY_PORT"))
 	s.List(&c.Peers, "peers", "The cell's brokers as host[:port], optionally including this one. Every address of a name is a peer.",
@@ -36,14 +30,14 @@ func (c *meshConfig) declare(s *conf.Set) {
 	s.Duration(&c.Heartbeat, "heartbeat", "Heartbeat interval.", 10*time.Millisecond, time.Minute, milliseconds("QUEEN_SYNC_HEARTBEAT_MS", 10*time.Millisecond))
 	s.Duration(&c.Dead, "dead", "Close a connection after this long without a heartbeat.", 100*time.Millisecond, 10*time.Minute, milliseconds("QUEEN_SYNC_DEAD_THRESHOLD_MS", 100*time.Millisecond))
 	s.Check(func() error {
-		if cfg := c.mesh(); cfg.Enabled() {
+		if cfg := c.Options(); cfg.Enabled() {
 			return cfg.Validate()
 		}
 		return nil
 	})
 }
 
-func (c *meshConfig) mesh() mesh.Config {
+func (c *Mesh) Options() mesh.Config {
 	cfg := mesh.Config{
 		Addr: c.Addr, Peers: c.Peers, CertFile: c.CertFile, KeyFile: c.KeyFile, CAFile: c.CAFile,
 		Heartbeat: c.Heartbeat, Dead: c.Dead,
@@ -54,35 +48,4 @@ func (c *meshConfig) mesh() mesh.Config {
 		}
 	}
 	return cfg
-}
-
-// newMesh opens the mesh's port, or returns nil when there are no peers.
-func newMesh(ctx context.Context, log *slog.Logger, c *meshConfig) (broker.Mesh, error) {
-	cfg := c.mesh()
-	if !cfg.Enabled() {
-		if len(cfg.Secrets) > 0 || cfg.CertFile != "" {
-			log.Warn("the mesh is off, although it has a secret or certificates: set mesh.peers")
-		}
-		return nil, nil
-	}
-	ln, err := listen(ctx, "mesh.addr", cfg.Addr)
-	if err != nil {
-		return nil, err
-	}
-	name, err := os.Hostname()
-	if err != nil {
-		name = cfg.Addr
-	}
-	m, err := mesh.New(log.With("part", "mesh"), cfg, name, ln)
-	if err != nil {
-		return nil, usageError{errors.Join(err, closed(ln))}
-	}
-	return m, nil
-}
-
-func closed(ln net.Listener) error {
-	if ln == nil {
-		return nil
-	}
-	return ln.Close()
 }

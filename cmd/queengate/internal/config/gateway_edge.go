@@ -1,21 +1,17 @@
-package main
+package config
 
 import (
 	"errors"
 	"fmt"
-	"net"
 	"net/netip"
-	"slices"
 	"time"
-
-	"github.com/pires/go-proxyproto"
 
 	"github.com/queengate/queengate/internal/conf"
 	"github.com/queengate/queengate/proxy"
 )
 
-// edgeConfig holds the settings of a gateway that faces the internet.
-type edgeConfig struct {
+// Edge holds the settings of a gateway that faces the internet.
+type Edge struct {
 	TrustedProxies  []string
 	ProxyProtocol   bool
 	MaxHeadBytes    int
@@ -29,9 +25,9 @@ type edgeConfig struct {
 
 const year = 365 * 24 * time.Hour
 
-var defaultEdge = edgeConfig{MaxHeadBytes: 16 << 10, MaxAddressConns: 2000, MaxClusterConns: 5000, MaxAuthFailures: 120, HSTS: year, RedirectPort: 443}
+var defaultEdge = Edge{MaxHeadBytes: 16 << 10, MaxAddressConns: 2000, MaxClusterConns: 5000, MaxAuthFailures: 120, HSTS: year, RedirectPort: 443}
 
-func (c *edgeConfig) declare(s *conf.Set) {
+func (c *Edge) declare(s *conf.Set) {
 	s.Section("gateway", "Gateway: public edge. See docs/operations/edge.md.", "up", "gateway")
 	s.List(&c.TrustedProxies, "trusted_proxies", "Addresses or CIDR networks of load balancers that may report the client's address, by X-Forwarded-For or the PROXY protocol.")
 	s.Bool(&c.ProxyProtocol, "proxy_protocol", "Require a PROXY protocol header, version 1 or 2, on connections from gateway.trusted_proxies.")
@@ -42,16 +38,16 @@ func (c *edgeConfig) declare(s *conf.Set) {
 	s.Duration(&c.HSTS, "hsts", "max-age of the Strict-Transport-Security header on HTTPS responses; 0 omits the header.", 0, 2*year)
 	s.Bool(&c.Redirect, "https_redirect", "Redirect plain HTTP requests to HTTPS, except ACME challenges.")
 	conf.Int(s, &c.RedirectPort, "https_redirect_port", "Public HTTPS port that the redirect points to.", 1, 65535)
-	s.Check(func() error { return c.apply(new(proxy.Config)) })
+	s.Check(func() error { return c.Apply(new(proxy.Config)) })
 }
 
-// apply validates the settings and copies them to a gateway's configuration.
-func (c *edgeConfig) apply(to *proxy.Config) error {
+// Apply validates the settings and copies them to a gateway's configuration.
+func (c *Edge) Apply(to *proxy.Config) error {
 	if c.ProxyProtocol && len(c.TrustedProxies) == 0 {
 		return errors.New("gateway.proxy_protocol is on: list the load balancers in gateway.trusted_proxies")
 	}
 	var err error
-	if to.TrustedProxies, err = c.trustedNetworks(); err != nil {
+	if to.TrustedProxies, err = c.TrustedNetworks(); err != nil {
 		return err
 	}
 	to.ProxyProtocol, to.MaxAuthFailures, to.HSTS = c.ProxyProtocol, c.MaxAuthFailures, c.HSTS
@@ -62,7 +58,7 @@ func (c *edgeConfig) apply(to *proxy.Config) error {
 	return nil
 }
 
-func (c *edgeConfig) trustedNetworks() (networks []netip.Prefix, err error) {
+func (c *Edge) TrustedNetworks() (networks []netip.Prefix, err error) {
 	for _, text := range c.TrustedProxies {
 		network, err := netip.ParsePrefix(text)
 		if addr, addrErr := netip.ParseAddr(text); addrErr == nil {
@@ -74,20 +70,4 @@ func (c *edgeConfig) trustedNetworks() (networks []netip.Prefix, err error) {
 		networks = append(networks, network)
 	}
 	return networks, nil
-}
-
-// opsListener lets trusted proxies begin a connection with a PROXY protocol header, as some do for health checks. It is
-// optional, because metrics scrapers in the same network send none.
-func (c *edgeConfig) opsListener(ln net.Listener) net.Listener {
-	networks, _ := c.trustedNetworks() // validated when the settings were loaded
-	if len(networks) == 0 {
-		return ln
-	}
-	return &proxyproto.Listener{Listener: ln, ConnPolicy: func(o proxyproto.ConnPolicyOptions) (proxyproto.Policy, error) {
-		peer, _ := netip.ParseAddrPort(o.Upstream.String()) // no network contains the zero value
-		if slices.ContainsFunc(networks, func(n netip.Prefix) bool { return n.Contains(peer.Addr().Unmap().WithZone("")) }) {
-			return proxyproto.USE, nil
-		}
-		return proxyproto.SKIP, nil
-	}}
 }

@@ -1,4 +1,4 @@
-package main
+package config
 
 import (
 	"fmt"
@@ -74,12 +74,12 @@ func TestEachPartHasItsServiceName(t *testing.T) {
 	t.Parallel()
 	c := defaultOtel()
 	c.Attributes = "deployment.environment=a%20b, region=eu"
-	cfg, err := c.config("broker")
+	cfg, err := c.Options("broker")
 	if err != nil || cfg.Service != "queengate-broker" || cfg.Attributes["deployment.environment"] != "a b" || cfg.Attributes["region"] != "eu" {
 		t.Errorf("%+v, %v", cfg, err)
 	}
 	c.Service = "mq"
-	if cfg, err = c.config("broker"); err != nil || cfg.Service != "mq" {
+	if cfg, err = c.Options("broker"); err != nil || cfg.Service != "mq" {
 		t.Errorf("%+v, %v", cfg, err)
 	}
 }

@@ -1,41 +1,28 @@
-package main
+package config
 
 import (
 	"errors"
 	"time"
 
-	"github.com/jackc/pgx/v5/pgxpool"
-
 	"github.com/queengate/queengate/internal/conf"
 	"github.com/queengate/queengate/internal/webhook"
 )
 
-type webhooksConfig struct {
+type Webhooks struct {
 	Networks, OperatorNetworks []string
 	CheckInterval              time.Duration
 }
 
-func (w *webhooksConfig) declare(s *conf.Set) {
+func (w *Webhooks) declare(s *conf.Set) {
 	s.Section("webhooks", "Webhooks; see docs/guides/webhooks.md.", "up", "gateway")
 	s.List(&w.Networks, "networks", "Private networks (CIDR) that webhooks may reach, also over http. Any cluster admin can make the gateway call them.")
 	s.List(&w.OperatorNetworks, "operator_networks", "Private networks (CIDR) that only the operator's webhooks may reach, also over http.")
 	s.Duration(&w.CheckInterval, "check_interval", "Time between checks of storage quotas and of the expiry of keys and certificates.", 100*time.Millisecond, time.Hour)
-	s.Check(func() error { _, err := w.options(); return err })
+	s.Check(func() error { _, err := w.Options(); return err })
 }
 
-func (w *webhooksConfig) options() (webhook.Options, error) {
+func (w *Webhooks) Options() (webhook.Options, error) {
 	networks, err := parseNetworks("webhooks.networks", w.Networks)
 	operator, operatorErr := parseNetworks("webhooks.operator_networks", w.OperatorNetworks)
 	return webhook.Options{Networks: networks, OperatorNetworks: operator, CheckInterval: w.CheckInterval}, errors.Join(err, operatorErr)
-}
-
-func (c *config) newWebhooks(p controlPlane, pool *pgxpool.Pool, storageKeys [][]byte) (*webhook.Service, error) {
-	o, err := c.Webhooks.options()
-	if err != nil {
-		return nil, err
-	}
-	o.Log, o.Pool, o.Metrics = p.log.With("part", "webhooks"), pool, p.reg
-	o.StorageKeys = storageKeys
-	o.Snapshot, o.Retained, o.FileCertificates = p.book.Snapshot, p.gateway.Cells().RetainedByTenant, p.certificates.FileCertificates
-	return webhook.New(o)
 }

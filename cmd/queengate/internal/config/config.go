@@ -1,0 +1,145 @@
+// Package config declares the settings of the queengate command, one file per section. Each file holds the section's
+// type, help texts and validation, and converts the values to the options of the package that uses them. It opens no
+// connection. docs/reference/config.md is generated from the help texts (make generate).
+package config
+
+import (
+	"fmt"
+	"os"
+	"time"
+
+	"github.com/queengate/queengate/broker"
+	"github.com/queengate/queengate/internal/conf"
+	"github.com/queengate/queengate/plans"
+)
+
+// Options is every setting of the program. A command reads the sections that name it.
+type Config struct {
+	Data string
+
+	HTTP, HTTPS, Ops string
+
+	LogLevel, LogFormat string
+
+	Postgres         Database
+	Control          Database
+	BrokerPool       int32
+	ControlPool      int32
+	StatementTimeout time.Duration
+	PopTimeout       time.Duration
+	Redis            conf.Secret
+	Quota            Quota
+
+	TLSCert, TLSKey string
+	TLSPairs        []string
+	ACME            ACME
+	Webhooks        Webhooks
+
+	Gateway Gateway
+	Broker  Broker
+	Mesh    Mesh
+	Otel    Otel
+	Admin   string
+	Login   Login
+
+	Inert []conf.Inert // variables that are set for nothing
+}
+
+// defaults are the values in force when no source names another.
+func defaults() *Config {
+	return &Config{
+		HTTP: "127.0.0.1:8080", HTTPS: "127.0.0.1:8443", Ops: "127.0.0.1:9090",
+		LogLevel: "info", LogFormat: "json", BrokerPool: 32, ControlPool: 8,
+		Postgres: Database{TLS: tlsAddressed}, Control: Database{TLS: tlsAddressed},
+		StatementTimeout: 30 * time.Second, PopTimeout: 30 * time.Second,
+		Quota: Quota{Mode: ModeAuto, Budget: 25 * time.Millisecond, Fleet: 1},
+		Gateway: Gateway{
+			SharedHosts: []string{"localhost", "127.0.0.1", "::1"}, MaxBodyBytes: 16 << 20, MaxConns: 50_000, MaxInFlight: 1024,
+			LongPollMax: 90 * time.Second, DrainTime: 25 * time.Second, IssuerRefresh: 15 * time.Minute, IssuerMaxAge: 24 * time.Hour,
+			BookMaxAge: plans.DefaultMaxAge, WipeSettle: 3 * time.Minute, Edge: defaultEdge, Metering: true, Multiplex: true,
+		},
+		Broker: Broker{
+			Addr: "127.0.0.1:6632", Cell: "local", Tenancy: true, MaxBodyBytes: 64 << 20, MaxParked: 50_000,
+			MaxPendingBytes: 256 << 20, WindowBatch: 100,
+			ConfigureMode: "replace", SubscriptionMode: "new", DrainDelay: 2 * time.Second, DrainTime: 20 * time.Second,
+			Autopilot: "on", AutopilotBatch: 100, AutopilotDwellPops: 16,
+			SpoolMaxBytes: 1 << 30, BundlePartitions: 256,
+			MemoryMB: 380, DedupCacheMB: shareOfMemory, LeaseCacheMB: shareOfMemory, SegmentCacheMB: shareOfMemory,
+			ResponseBudgetMB: 128, ResultOrder: "pushes_first", Ephemeral: broker.EphemeralConfig{}.WithDefaults(),
+			RetentionInterval: 5 * time.Second, RetentionBatch: 1000, RetentionParallelism: 1, CleanupDays: 30, CleanupPartitions: true, HistoryDays: 90, TraceDays: 90,
+			JWT: defaultJWT(),
+		},
+		ACME:     defaultACME(),
+		Webhooks: Webhooks{CheckInterval: 15 * time.Second},
+		Otel:     defaultOtel(), Login: defaultLogin(),
+		Mesh: Mesh{Addr: "127.0.0.1:6633", Heartbeat: time.Second, Dead: 5 * time.Second},
+	}
+}
+
+// DataDir returns the data folder: named, or root's in the place for it, or one beside where the command was called.
+func (c *Config) DataDir() string {
+	switch {
+	case c.Data != "":
+		return c.Data
+	case os.Geteuid() == 0:
+		return "/var/lib/queengate"
+	}
+	return "data"
+}
+
+// settings declares every setting over c.
+func settings(c *Config) *conf.Set {
+	s := &conf.Set{}
+
+	s.Section("", "State.", "up", "gateway", "operator-token", "reconcile")
+	s.String(&c.Data, "data", "Data folder. `up` defaults to ./data, or /var/lib/queengate for root. `gateway` has no default; it caches there what it needs to start without the control database or Redis. One folder per process.", conf.Flag("data"))
+
+	s.Section("", "Client addresses.", "up", "gateway")
+	s.Addr(&c.HTTP, "http", "Listen address for plain HTTP.", conf.Flag("http"), address("QUEEN_PROXY_PORT", "QUEEN_PROXY_BIND_ADDR", "6711"))
+	s.Addr(&c.HTTPS, "https", "Listen address for HTTPS; `gateway` uses it once it has a certificate.", conf.Flag("https"))
+
+	s.Section("", "Operators' port. It serves /metrics, /livez, /readyz and /healthz without credentials: for a private network only.", "up", "gateway", "broker")
+	s.Addr(&c.Ops, "ops", "Listen address of the operators' port.", conf.Flag("ops"))
+
+	s.Section("log", "Log.", "up", "gateway", "broker")
+	s.Enum(&c.LogLevel, "level", "Minimum level; info logs every request. `up` writes log/queengate.log in the data folder and also prints warnings. Lines below warn are buffered for up to 50 ms.",
+		[]string{"debug", "info", "warn", "error"}, conf.EnvFunc(logLevel, "LOG_LEVEL"))
+	s.Enum(&c.LogFormat, "format", "Form of the lines.", []string{"json", "text"}, conf.EnvFunc(logFormat, "QUEEN_LOG_JSON"))
+
+	c.declarePostgres(s)
+
+	s.Section("pop", "Polls.", "up", "gateway", "broker")
+	s.Duration(&c.PopTimeout, "timeout", "Wait of a long poll that gives no timeout.", time.Millisecond, 10*time.Minute, milliseconds("POP_DEFAULT_TIMEOUT_MS", time.Millisecond), milliseconds("DEFAULT_TIMEOUT", time.Millisecond))
+
+	c.declareQuota(s)
+	c.declareTLS(s)
+	c.declareACME(s)
+	c.Gateway.declare(s)
+	c.declareAdmin(s)
+	c.Webhooks.declare(s)
+	c.declareLogin(s)
+	c.Broker.declare(s)
+	c.Mesh.declare(s)
+	c.Otel.declare(s)
+	return s
+}
+
+// StopBudget is for everything together: the longest drains, the checkpoint of a private PostgreSQL, and some.
+const StopBudget = 90 * time.Second
+
+// drainBudget is what a drain may take of it.
+const drainBudget = StopBudget - 10*time.Second
+
+// drains reports a drain that the end of the process would cut short; part is the section of the settings.
+func drains(part string, delay, drain time.Duration) error {
+	if delay+drain > drainBudget {
+		return fmt.Errorf("%s.drain_delay + %[1]s.drain_time = %v: want at most %v, the process ends soon after", part, delay+drain, drainBudget)
+	}
+	return nil
+}
+
+// New returns the default settings, and the set that loads other values into them and describes them.
+func New() (*Config, *conf.Set) {
+	c := defaults()
+	return c, settings(c)
+}

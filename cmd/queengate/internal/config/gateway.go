@@ -1,0 +1,169 @@
+package config
+
+import (
+	"errors"
+	"fmt"
+	"net/netip"
+	"strings"
+	"time"
+
+	"github.com/queengate/queengate/internal/bearer"
+	"github.com/queengate/queengate/internal/conf"
+	"github.com/queengate/queengate/internal/parse"
+	"github.com/queengate/queengate/internal/textfile"
+	"github.com/queengate/queengate/plans"
+	"github.com/queengate/queengate/proxy/auth"
+)
+
+type Gateway struct {
+	Edge         Edge
+	CellKey      conf.Secret
+	Domains      []string
+	SharedHosts  []string
+	MaxBodyBytes int64
+	MaxConns     int
+	MaxInFlight  int
+	LongPollMax  time.Duration
+	BookMaxAge   time.Duration
+	Metering     bool
+	Multiplex    bool
+	Brokers      []string
+	DrainDelay   time.Duration
+	DrainTime    time.Duration
+	WipeSettle   time.Duration
+	JWTIssuer    string
+	JWTAudience  string
+	JWTSecret    conf.Secret
+	JWTPublicKey string
+	JWTKeys      []string
+
+	IssuerNetworks []string
+	IssuerRefresh  time.Duration
+	IssuerMaxAge   time.Duration
+}
+
+func (c *Gateway) declare(s *conf.Set) {
+	s.Section("gateway", "Gateway.", "up", "gateway")
+	s.ListOf(&c.Domains, "domains", "Suffixes under which the first label of a host names a cluster; without one, any suffix.", parse.HostSuffix)
+	s.ListOf(&c.SharedHosts, "shared_hosts", "Hosts on which the credential, not the host name, selects the cluster: names or IP addresses, without a scheme or port.", parse.Host, conf.Env("QUEEN_PROXY_SHARED_HOSTS"))
+	conf.Int(s, &c.MaxBodyBytes, "max_body_bytes", "Largest request body, whatever the plan says.", 1<<10, 1<<30, conf.Env("QUEEN_PROXY_MAX_BODY_BYTES"))
+	conf.Int(s, &c.MaxConns, "max_conns", "Open client connections.", 16, 1_000_000, conf.Env("QUEEN_EDGE_MAX_CONNS"))
+	conf.Int(s, &c.MaxInFlight, "max_in_flight", "Concurrent requests to each cell's brokers, excluding long polls. Beyond it acks go before pops and pops before pushes, and tenants are weighted by their plans' request rates.", 1, 1_000_000)
+	s.Duration(&c.LongPollMax, "long_poll_max", "Longest wait of a poll.", time.Second, 10*time.Minute, milliseconds("QUEEN_PROXY_LONGPOLL_MAX_MS", 0))
+	s.Bool(&c.Metering, "metering", "Count usage for reports and billing. Monthly quotas are enforced either way.")
+	s.Bool(&c.Multiplex, "multiplex", "Send small pushes and acks over one connection per broker. Turn it off if a broker's address is a TCP load balancer, which would send them all to one broker.")
+	s.Duration(&c.BookMaxAge, "book_max_age", "How long a gateway serves cached clusters, plans and keys while the control database is unavailable, also across restarts. Afterwards it refuses all requests.", time.Minute, plans.DefaultMaxAge)
+	s.Duration(&c.DrainDelay, "drain_delay", "How long readiness fails before shutdown begins, so that load balancers notice.", 0, 5*time.Minute)
+	s.Duration(&c.DrainTime, "drain_time", "Time for requests in flight to finish at shutdown.", time.Second, drainBudget, milliseconds("QUEEN_PROXY_SHUTDOWN_DRAIN_MS", 0))
+	s.Check(func() error { return drains("gateway", c.DrainDelay, c.DrainTime) })
+	s.Duration(&c.WipeSettle, "wipe_settle", "Delay before a deleted cluster's cell is checked once more; brokers flush buffered data within two minutes.", 0, 24*time.Hour)
+	s.String(&c.JWTIssuer, "jwt_issuer", "Issuer of session tokens; needed with a key.", conf.Env("QUEEN_PROXY_JWT_ISS"))
+	s.String(&c.JWTAudience, "jwt_audience", "Audience that session tokens must name; without one, any.", conf.Env("QUEEN_PROXY_JWT_AUD"))
+	s.Secret(&c.JWTSecret, "jwt_secret", "HS256 secret of session tokens, at least 32 bytes.", conf.Env("QUEEN_PROXY_JWT_SECRET"))
+	s.String(&c.JWTPublicKey, "jwt_public_key", "Public key of session tokens without a key id, as PEM text: Ed25519 (EdDSA) or RSA (RS256).", conf.Env("QUEEN_PROXY_JWT_ED25519_PUB_PEM"))
+	s.List(&c.JWTKeys, "jwt_keys", "Public keys of session tokens by their key id, as KID=FILE: PEM of Ed25519 (EdDSA) or RSA (RS256); two during a rotation.")
+
+	c.Edge.declare(s)
+
+	s.Section("gateway", "Gateway: issuers of tenants. Their keys are fetched from public addresses by https.", "up", "gateway")
+	s.List(&c.IssuerNetworks, "issuer_networks", "Private networks (CIDR) in which issuers are allowed, also over http. Anyone who can configure an issuer can make the gateway call them.")
+	s.Duration(&c.IssuerRefresh, "issuer_refresh", "How often the keys of an issuer in use are fetched.", time.Minute, 24*time.Hour)
+	s.Duration(&c.IssuerMaxAge, "issuer_max_age", "How long keys are used while they cannot be fetched.", time.Minute, 30*24*time.Hour)
+	s.Check(func() error {
+		_, err := c.TenantIssuers()
+		return err
+	})
+
+	s.Section("gateway", "Gateway: upstream. The control database says where the brokers of a cell are (`bootstrap --base-url`).", "gateway")
+	s.List(&c.Brokers, "brokers", "Override a cell's broker addresses for this gateway: CELL=http://host:port per broker, CELL=dns+http://host:port for all addresses of a name, or CELL=unix:PATH.")
+	s.Check(func() error {
+		_, err := c.BrokersByCell()
+		return err
+	})
+
+	s.Section("gateway", "Gateway: trust. The gateway signs the tenant of each request for the broker; `up` creates the key.", "gateway")
+	s.Secret(&c.CellKey, "cell_key", "Ed25519 private key as PEM text (openssl genpkey -algorithm ed25519); signs the tokens sent to brokers.")
+	s.Check(func() error {
+		if c.CellKey == "" {
+			return errors.New("gateway.cell_key is missing: want an Ed25519 private key as PEM text, or gateway.cell_key_file")
+		}
+		return nil
+	})
+}
+
+func (c *Config) declareAdmin(s *conf.Set) {
+	s.Section("admin", "Admin API.", "up", "gateway")
+	s.Addr(&c.Admin, "addr", "Private listen address, plain HTTP. When set, the admin API is served only here.", conf.Flag("admin"))
+}
+
+// BrokersByCell returns the configured addresses of brokers by their cell.
+func (c *Gateway) BrokersByCell() (map[string][]string, error) {
+	byCell := map[string][]string{}
+	var errs []error
+	for _, entry := range c.Brokers {
+		cell, url, ok := strings.Cut(entry, "=")
+		if !ok || cell == "" || url == "" {
+			errs = append(errs, fmt.Errorf("gateway.brokers: %q: want CELL=http://host:port", entry))
+			continue
+		}
+		byCell[cell] = append(byCell[cell], url)
+	}
+	return byCell, errors.Join(errs...)
+}
+
+// SessionTokens returns the session tokens that are believed: those of the configured issuer's keys.
+func (c *Gateway) SessionTokens() (auth.Config, error) {
+	a := auth.Config{Issuer: c.JWTIssuer, Audience: c.JWTAudience}
+	if c.JWTSecret != "" {
+		a.Keys = append(a.Keys, auth.KeyConfig{Alg: "HS256", Secret: c.JWTSecret.Reveal()})
+	}
+	var errs []error
+	public := func(setting, kid, text string) {
+		k, err := auth.PublicKey(kid, text)
+		if err != nil {
+			errs = append(errs, fmt.Errorf("gateway.%s: %w", setting, err))
+		}
+		a.Keys = append(a.Keys, k)
+	}
+	if c.JWTPublicKey != "" {
+		public("jwt_public_key", "", c.JWTPublicKey)
+	}
+	for _, entry := range c.JWTKeys {
+		kid, file, ok := strings.Cut(entry, "=")
+		if !ok || kid == "" {
+			errs = append(errs, fmt.Errorf("gateway.jwt_keys: %q: want KID=FILE", entry))
+			continue
+		}
+		text, err := textfile.Read(file)
+		if err != nil {
+			errs = append(errs, fmt.Errorf("gateway.jwt_keys: %w", err))
+			continue
+		}
+		public("jwt_keys", kid, string(text))
+	}
+	return a, errors.Join(errs...)
+}
+
+// TenantIssuers returns how the keys of tenants' issuers are fetched.
+func (c *Gateway) TenantIssuers() (*auth.ForeignConfig, error) {
+	networks, err := parseNetworks("gateway.issuer_networks", c.IssuerNetworks)
+	errs := []error{err}
+	if c.IssuerMaxAge < c.IssuerRefresh {
+		errs = append(errs, fmt.Errorf("gateway.issuer_max_age = %v: want at least gateway.issuer_refresh = %v", c.IssuerMaxAge, c.IssuerRefresh))
+	}
+	return &auth.ForeignConfig{
+		Fetcher: bearer.NewFetcher(bearer.FetcherConfig{Networks: networks}), Refresh: c.IssuerRefresh, MaxAge: c.IssuerMaxAge,
+	}, errors.Join(errs...)
+}
+
+func parseNetworks(setting string, texts []string) (networks []netip.Prefix, errs error) {
+	for _, text := range texts {
+		network, err := netip.ParsePrefix(text)
+		if err != nil || network != network.Masked() {
+			errs = errors.Join(errs, fmt.Errorf("%s: %q: want a network such as 10.0.0.0/8 or fd00::/8", setting, text))
+			continue
+		}
+		networks = append(networks, network)
+	}
+	return networks, errs
+}

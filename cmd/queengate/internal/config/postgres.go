@@ -1,0 +1,78 @@
+package config
+
+import (
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/queengate/queengate/internal/conf"
+	"github.com/queengate/queengate/internal/pg"
+)
+
+// Database is how to reach a PostgreSQL.
+type Database struct {
+	DSN conf.Secret
+	TLS string // a pg.TLSMode, or tlsAddressed
+	CA  string
+}
+
+// tlsAddressed leaves TLS to the sslmode of the address.
+const tlsAddressed = "address"
+
+func (c *Config) declarePostgres(s *conf.Set) {
+	s.Section("postgres", "Databases.", "up", "gateway", "broker", "migrate", "bootstrap", "operator", "reconcile")
+	s.Secret(&c.Postgres.DSN, "dsn", "Address of PostgreSQL, as a URL or key=value text; several hosts are tried in order, and only a primary is taken. `up` starts a private one without it.", conf.Flag("postgres"), existingBroker.address())
+	tlsModes := []string{tlsAddressed, string(pg.TLSOff), string(pg.TLSInsecure), string(pg.TLSVerify)}
+	const tlsMeaning = "TLS to PostgreSQL: follow the address's sslmode, turn it off, accept any certificate, or verify certificate and host name. Must not contradict the address."
+	s.Enum(&c.Postgres.TLS, "tls", tlsMeaning, tlsModes, existingBroker.tls())
+	s.Text(&c.Postgres.CA, "tls_ca", "CA certificates to trust instead of the system's, as PEM text; implies tls = verify.", conf.Env("PG_SSL_ROOT_CERT"))
+	s.Secret(&c.Control.DSN, "control_dsn", "Address of the control database (tenants, plans, keys), if it differs from postgres.dsn.", existingControl.address())
+	s.Enum(&c.Control.TLS, "control_tls", "postgres.tls for a separate control database.", tlsModes, existingControl.tls())
+	s.Text(&c.Control.CA, "control_tls_ca", "postgres.tls_ca for a separate control database.", conf.Env("PXDB_SSL_ROOT_CERT"))
+	s.Duration(&c.StatementTimeout, "statement_timeout", "Statement timeout of a broker; statement_timeout in the address takes precedence.", time.Second, 10*time.Minute, milliseconds("QUEEN_STMT_TIMEOUT_MS", time.Second))
+	conf.Int(s, &c.BrokerPool, "broker_pool", "Connections per broker, plus one for health checks.", 4, 1000, conf.Env("DB_POOL_SIZE"))
+	conf.Int(s, &c.ControlPool, "control_pool", "Connections of a gateway to the control database.", 2, 1000, conf.Env("PXDB_POOL_SIZE"))
+	s.Check(func() error { return c.Postgres.check("") })
+	s.Check(func() error { return c.Control.check("control_") })
+}
+
+// ControlDatabase returns the address of the control database.
+func (c *Config) ControlDatabase() Database {
+	if c.Control.DSN != "" {
+		return c.Control
+	}
+	return c.Postgres
+}
+
+// QueueDatabase describes the pool of a broker.
+func (c *Config) QueueDatabase() pg.Config {
+	at := c.Postgres.Conn()
+	at.StatementTimeout = c.StatementTimeout
+	return at
+}
+
+// Conn describes a database with its TLS.
+func (a Database) Conn() pg.Config {
+	c := pg.Config{DSN: a.DSN.Reveal(), CA: a.CA}
+	if a.TLS != tlsAddressed {
+		c.TLS = pg.TLSMode(a.TLS)
+	}
+	return c
+}
+
+// check reports what is wrong with a database whose settings begin with key, without quoting its address.
+func (a Database) check(key string) error {
+	if a.DSN == "" {
+		if a.TLS != tlsAddressed || a.CA != "" {
+			return fmt.Errorf("postgres.%stls and postgres.%[1]stls_ca say how to reach a database: want postgres.%[1]sdsn too", key)
+		}
+		return nil
+	}
+	switch _, err := pg.Parse(a.Conn()); {
+	case errors.Is(err, pg.ErrAddress):
+		return fmt.Errorf("postgres.%sdsn = redacted: want postgres://user:password@host:port/database or key=value text", key)
+	case err != nil:
+		return fmt.Errorf("postgres.%sdsn, postgres.%[1]stls: %w", key, err)
+	}
+	return nil
+}
