@@ -253,9 +253,9 @@ func drain(t *testing.T, command string, env map[string]string) time.Duration {
 // stopBudget reads what a process gives itself to stop, in all.
 func stopBudget(t *testing.T) time.Duration {
 	t.Helper()
-	m := regexp.MustCompile(`const stopBudget = (\d+) \* time\.Second`).FindStringSubmatch(read(t, "../cmd/queengate/parts.go"))
+	m := regexp.MustCompile(`const StopBudget = (\d+) \* time\.Second`).FindStringSubmatch(read(t, "../cmd/queengate/internal/config/config.go"))
 	if m == nil {
-		t.Fatal("cmd/queengate/parts.go has no stopBudget in seconds any more")
+		t.Fatal("cmd/queengate/internal/config/config.go has no StopBudget in seconds any more")
 	}
 	d, err := time.ParseDuration(m[1] + "s")
 	if err != nil {

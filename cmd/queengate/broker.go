@@ -2,16 +2,18 @@ package main
 
 import (
 	"context"
+	"crypto/ed25519"
 	"errors"
+	"fmt"
 	"log/slog"
 	"net"
 	"os"
 
 	"github.com/queengate/queengate/broker"
+	"github.com/queengate/queengate/broker/store"
 	"github.com/queengate/queengate/cmd/queengate/internal/config"
-	"github.com/queengate/queengate/internal/memory"
-	"github.com/queengate/queengate/internal/obs"
-	"github.com/queengate/queengate/internal/run"
+	"github.com/queengate/queengate/dashboard"
+	"github.com/queengate/queengate/internal/cell"
 	"github.com/queengate/queengate/mesh"
 )
 
@@ -26,55 +28,77 @@ func runBroker(ctx context.Context, in *invocation) (ended error) {
 		return err
 	}
 	defer flush()
-	keys, err := c.Broker.ReadCellKeys()
+	p := newProcess(log, c)
+	defer func() { ended = errors.Join(ended, p.close()) }()
+
+	o := brokerOptions{log: log}
+	if o.keys, err = c.Broker.ReadCellKeys(); err != nil {
+		return usageError{err}
+	}
+	if o.database, err = p.openQueueDatabase(ctx); err != nil {
+		return err
+	}
+	if err := o.database.Prepare(ctx); transient(err) {
+		log.Warn("the database is unavailable; the broker starts but is not ready", "err", err)
+	} else if err != nil {
+		return fmt.Errorf("postgres.dsn: %w", err)
+	}
+	if o.socket, err = listenSocket(ctx, "broker.socket", c.Broker.Socket); err != nil {
+		return err
+	}
+	if o.mesh, err = newMesh(ctx, log, &c.Mesh); err != nil {
+		return err
+	}
+	if err := p.addBroker(ctx, o); err != nil {
+		return err
+	}
+	return p.run(ctx)
+}
+
+// brokerOptions is what `broker` and `up` provide in different ways.
+type brokerOptions struct {
+	log      *slog.Logger
+	keys     map[string]ed25519.PublicKey // of the gateways, by key id
+	database *queueDatabase
+	socket   net.Listener // optional
+	mesh     broker.Mesh  // optional
+}
+
+// addBroker adds a broker and its supporting components to the process.
+func (p *process) addBroker(ctx context.Context, o brokerOptions) error {
+	c := &p.config.Broker
+	cfg, err := p.config.BrokerOptions(o.log)
 	if err != nil {
 		return usageError{err}
 	}
-	database, err := openQueues(ctx, log, c)
+	cfg.Keys = o.keys
+	ln, err := p.listen(ctx, "broker.addr", c.Addr)
 	if err != nil {
 		return err
 	}
-	defer database.Close()
-	ln, err := listen(ctx, "broker.addr", c.Broker.Addr)
+	tracer, err := p.addTracer("broker")
 	if err != nil {
 		return err
 	}
-	local, err := listenSocket(ctx, "broker.socket", c.Broker.Socket)
+	if c.SpoolDir == "" {
+		p.log.Warn("broker.spool_dir is not set: pushes are refused while the database is unavailable")
+	}
+	spool, closeSpool, err := cell.OpenSpool(p.log, c.SpoolDir, c.SpoolMaxBytes)
 	if err != nil {
-		return err
+		return fmt.Errorf("broker.spool_dir: %w", err)
 	}
-	m, err := newMesh(ctx, log, &c.Mesh)
+	p.onClose(closeSpool)
+	b, err := cell.NewBroker(o.log, o.database.Pool, o.database.Watch, broker.Deps{
+		Registry: p.metrics, Listener: ln, Socket: o.socket, Mesh: o.mesh, Spool: spool, Tracer: tracer, Dashboard: dashboard.BrokerHandler(),
+	}, cfg, store.LeaseAsyncCommit(c.LeaseAsync))
 	if err != nil {
-		return err
+		return usageError{err}
 	}
-	reg := obs.NewRegistry()
-	tracer, err := newTracer(&c.Otel, log, "broker", reg)
-	if err != nil {
-		return err
-	}
-	disk, closeSpool, err := openSpool(log, &c.Broker)
-	if err != nil {
-		return err
-	}
-	defer func() { ended = errors.Join(ended, closeSpool()) }()
-	b, err := newBroker(&c.Broker, c.PopTimeout, brokerParts{log: log, keys: keys, pool: database.Pool, watch: database.Watch, reg: reg, ln: ln, local: local, mesh: m, spool: disk, tracer: tracer})
-	if err != nil {
-		return err
-	}
-	group := run.New(log, config.StopBudget)
-	ops, err := listen(ctx, "ops", c.Ops)
-	if err != nil {
-		return err
-	}
-	if ops != nil {
-		group.Add("ops", obs.NewOps(log, ops, reg, map[string]obs.Health{"database": pinged(database.Pool), "broker": b.Serving}))
-	}
-	group.Add("memory", memory.New(reg))
-	group.Add("memory limit", c.Broker.MemoryLimit)
-	group.Add("tracing", tracer)
-	group.Add("database", database)
-	group.Add("broker", b)
-	return group.Run(ctx)
+	p.health["database"], p.health["broker"] = o.database.health, b.Serving
+	p.group.Add("memory limit", c.MemoryLimit)
+	p.group.Add("database", o.database)
+	p.group.Add("broker", b)
+	return nil
 }
 
 // newMesh opens the mesh's port, or returns nil when there are no peers.

@@ -9,15 +9,13 @@ import (
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/queengate/queengate/cmd/queengate/internal/config"
 	"github.com/queengate/queengate/internal/cell"
-	"github.com/queengate/queengate/internal/obs"
 	"github.com/queengate/queengate/internal/pg"
 	"github.com/queengate/queengate/migrations"
 )
 
-// databaseLook is how long a start waits for an answer of the database.
-const databaseLook = 10 * time.Second
+// databaseTimeout is how long a start waits for the database to respond.
+const databaseTimeout = 10 * time.Second
 
 // openPool opens a pool and checks that the database answers, so that a wrong address fails the start and not the
 // first request.
@@ -26,7 +24,7 @@ func openPool(ctx context.Context, key string, at pg.Config, size int32, app str
 	if err != nil {
 		return nil, err
 	}
-	if err := look(ctx, key, pool); err != nil {
+	if err := ping(ctx, key, pool); err != nil {
 		pool.Close()
 		return nil, err
 	}
@@ -45,8 +43,8 @@ func newPool(ctx context.Context, key string, at pg.Config, size int32, app stri
 	return pool, nil
 }
 
-func look(ctx context.Context, key string, pool *pgxpool.Pool) error {
-	ctx, cancel := context.WithTimeout(ctx, databaseLook)
+func ping(ctx context.Context, key string, pool *pgxpool.Pool) error {
+	ctx, cancel := context.WithTimeout(ctx, databaseTimeout)
 	defer cancel()
 	if err := pool.Ping(ctx); err != nil {
 		return fmt.Errorf("%s: %w", key, err)
@@ -54,47 +52,52 @@ func look(ctx context.Context, key string, pool *pgxpool.Pool) error {
 	return nil
 }
 
-// queueDatabase is the database of a broker, which starts without it: what is away comes back, and meanwhile a broker can
-// say so. What no waiting cures fails the start.
+// openControlDatabase returns the gateway's pool without waiting for the server.
+func (p *process) openControlDatabase(ctx context.Context) (*pgxpool.Pool, error) {
+	at := p.config.ControlDatabase().Conn()
+	at.Log = p.log
+	pool, err := newPool(ctx, "postgres.control_dsn", at, p.config.ControlPool, "queengate-gateway")
+	if err != nil {
+		return nil, err
+	}
+	p.onClose(func() error { pool.Close(); return nil })
+	return pool, nil
+}
+
+// queueDatabase is a broker's database. It refuses an outdated schema and a primary that was replaced.
 type queueDatabase struct {
 	*cell.Database
 	log *slog.Logger
 }
 
-// openQueues opens the database of a broker.
-func openQueues(ctx context.Context, log *slog.Logger, c *config.Config) (*queueDatabase, error) {
+// openQueueDatabase returns the broker's database without waiting for the server.
+func (p *process) openQueueDatabase(ctx context.Context) (*queueDatabase, error) {
+	c := p.config
 	at := c.QueueDatabase()
 	if at.DSN == "" {
 		return nil, usageError{errors.New("postgres.dsn is missing: want the address of a PostgreSQL")}
 	}
-	at.TimelineFile, at.Log, at.MaxConn, at.AppName = c.Broker.TimelinePath(), log, c.BrokerPool, "queengate-broker"
+	at.TimelineFile, at.Log, at.MaxConn, at.AppName = c.Broker.TimelinePath(), p.log, c.BrokerPool, "queengate-broker"
 	d, err := cell.OpenDatabase(ctx, at, c.Broker.Migrate)
 	if err != nil {
 		return nil, fmt.Errorf("postgres.dsn: %w", err)
 	}
-	switch err := d.Prepare(ctx); {
-	case err == nil:
-	case passing(err):
-		log.Warn("the database is unavailable; the broker starts but is not ready", "err", err)
-	default:
-		d.Close()
-		return nil, fmt.Errorf("postgres.dsn: %w", err)
-	}
-	return &queueDatabase{d, log}, nil
+	p.onClose(func() error { d.Close(); return nil })
+	return &queueDatabase{d, p.log}, nil
 }
 
-// passing reports that err may be over in a while by itself.
-func passing(err error) bool {
-	return pg.Away(err) && !errors.Is(err, migrations.ErrOutdated)
+// transient reports whether err is an outage, which may end without an operator's help.
+func transient(err error) bool {
+	return err != nil && pg.Away(err) && !errors.Is(err, migrations.ErrOutdated)
 }
 
-// databaseAgain is the pause between two looks for a database that was away at the start.
-const databaseAgain = 2 * time.Second
+// databaseRetry is the pause between attempts to reach a database that was unavailable at the start.
+const databaseRetry = 2 * time.Second
 
-// Run says when a database that was away at the start is there, having migrated it if that was asked for. A schema that
-// is too old then does not end the broker: it stays not ready, and says why, until somebody migrates.
+// Run waits for a database that was unavailable at the start, and migrates it if broker.migrate is set. If the schema then
+// turns out to be outdated, the broker logs that and stays not ready until the database is migrated.
 func (d *queueDatabase) Run(ctx context.Context) error {
-	tick := time.NewTicker(databaseAgain)
+	tick := time.NewTicker(databaseRetry)
 	defer tick.Stop()
 	last := ""
 	for {
@@ -119,9 +122,6 @@ func (d *queueDatabase) Run(ctx context.Context) error {
 	return nil
 }
 
-// pinged is a Health of a database.
-func pinged(pool *pgxpool.Pool) obs.Health {
-	return func(ctx context.Context) (string, error) {
-		return fmt.Sprintf("%d connections", pool.Stat().TotalConns()), pool.Ping(ctx)
-	}
+func (d *queueDatabase) health(ctx context.Context) (string, error) {
+	return fmt.Sprintf("%d connections", d.Pool.Stat().TotalConns()), d.Pool.Ping(ctx)
 }

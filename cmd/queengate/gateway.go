@@ -2,21 +2,26 @@ package main
 
 import (
 	"context"
+	"crypto/ed25519"
 	"errors"
 	"fmt"
 	"log/slog"
 	"maps"
 	"net"
-	"net/netip"
 	"slices"
+	"strconv"
+	"strings"
 
-	"github.com/pires/go-proxyproto"
+	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/queengate/queengate/cmd/queengate/internal/config"
 	"github.com/queengate/queengate/internal/datadir"
-	"github.com/queengate/queengate/internal/memory"
-	"github.com/queengate/queengate/internal/obs"
-	"github.com/queengate/queengate/internal/run"
+	"github.com/queengate/queengate/plans"
+	"github.com/queengate/queengate/proxy"
+	"github.com/queengate/queengate/proxy/auth"
+	"github.com/queengate/queengate/proxy/wipe"
+	"github.com/queengate/queengate/quota"
+	"github.com/queengate/queengate/quota/meter"
+	"github.com/queengate/queengate/tls"
 )
 
 // runGateway runs a gateway until ctx ends.
@@ -32,104 +37,190 @@ func runGateway(ctx context.Context, in *invocation) (ended error) {
 	defer flush()
 	addProcessors()
 	checkDescriptors(log, slog.LevelWarn, "gateway.max_conns", c.Gateway.MaxConns)
-	key, err := datadir.ParseCellKey([]byte(c.Gateway.CellKey.Reveal()))
-	if err != nil {
+	p := newProcess(log, c)
+	defer func() { ended = errors.Join(ended, p.close()) }()
+
+	o := gatewayOptions{log: log}
+	if o.key, err = datadir.ParseCellKey([]byte(c.Gateway.CellKey.Reveal())); err != nil {
 		return usageError{fmt.Errorf("gateway.cell_key = redacted: %w", err)}
 	}
-	certificate, err := c.ReadCertificates(log)
-	if err != nil {
+	if o.certificates, err = c.ReadCertificates(log); err != nil {
 		return err
 	}
-	var dir *datadir.Dir
 	if c.Data == "" {
 		log.Warn("no data folder: set data so that this gateway keeps unsaved usage through a crash and can start while the control database is unavailable")
-	} else if dir, err = datadir.Open(c.Data); datadir.IsFull(err) {
+	} else if dir, err := datadir.Open(c.Data); datadir.IsFull(err) {
 		log.Error("cannot create the data folder: the disk is full; running without one until the next start", "err", err)
 	} else if err != nil {
 		return fmt.Errorf("data: %w", err)
 	} else {
-		defer func() { ended = errors.Join(ended, dir.Close()) }()
+		p.onClose(dir.Close)
+		o.dir, o.cacheControlData = dir, true
 	}
-	at := c.ControlDatabase().Conn()
-	at.Log = log
-	pool, err := newPool(ctx, "postgres.control_dsn", at, c.ControlPool, "queengate-gateway")
-	if err != nil {
+	if o.pool, err = p.openControlDatabase(ctx); err != nil {
 		return err
 	}
-	defer pool.Close()
+	if err := p.addGateway(ctx, o); err != nil {
+		return err
+	}
+	return p.run(ctx)
+}
 
-	reg := obs.NewRegistry()
-	tracer, err := newTracer(&c.Otel, log, "gateway", reg)
+// gatewayOptions is what `gateway` and `up` provide in different ways.
+type gatewayOptions struct {
+	log          *slog.Logger
+	key          ed25519.PrivateKey // the cell key
+	certificates *tls.Sources
+	pool         *pgxpool.Pool // of the control database
+	dir          *datadir.Dir  // keeps unsaved usage and audit events, and the number of gateways; optional
+
+	// cacheControlData also keeps plans, keys and certificates in dir, for a start without the control database.
+	// `up` cannot start without it anyway.
+	cacheControlData bool
+}
+
+// gateway is a gateway being assembled.
+type gateway struct {
+	*process
+	options gatewayOptions
+	book    *plans.Book // the cache of the control database
+	proxy   *proxy.Gateway
+}
+
+// addGateway adds a gateway and its supporting components to the process. The gateway comes last, so it drains before
+// anything that its requests use stops.
+func (p *process) addGateway(ctx context.Context, o gatewayOptions) error {
+	g := &gateway{process: p, options: o}
+	if err := g.newProxy(); err != nil {
+		return err
+	}
+	loadCtx, cancel := context.WithTimeout(ctx, databaseTimeout)
+	defer cancel()
+	if err := g.book.Load(loadCtx); err != nil {
+		return fmt.Errorf("postgres.control_dsn: %w", err)
+	}
+	gate := g.proxy.Gate()
+	maps.Copy(p.health, g.proxy.Health())
+	p.health["redis"], p.health["control"] = fleetHealth(gate), g.book.Health
+	p.group.Add("book", g.book)
+	p.group.Add("quota", gate)
+
+	// The wiper erases usage through the gate, so it must stop before the gate does.
+	wiper := wipe.New(wipe.Options{
+		Log: p.log.With("part", "wipe"), Pool: o.pool, Cells: g.proxy.Cells(), Erase: gate.Erase, Settle: p.config.Gateway.WipeSettle, Metrics: p.metrics,
+	})
+	g.book.OnChange(wiper.Follow)
+	p.group.Add("wipe", wiper)
+
+	if err := g.listenForClients(ctx); err != nil {
+		return err
+	}
+	if err := g.addControlPlane(ctx); err != nil {
+		return err
+	}
+	p.group.Add("gateway", g.proxy)
+	return nil
+}
+
+// newProxy creates g.book, not yet loaded, and g.proxy.
+func (g *gateway) newProxy() error {
+	c, o := g.config, g.options
+	cfg, cfgErr := c.ProxyOptions()
+	fleet, fleetErr := c.FleetOptions()
+	verifier, verifierErr := g.newVerifier()
+	if err := errors.Join(cfgErr, fleetErr, verifierErr); err != nil {
+		return usageError{err}
+	}
+	cfg.CellKey, g.trustedProxies = o.key, cfg.TrustedProxies
+	tracer, err := g.addTracer("gateway")
 	if err != nil {
 		return err
 	}
-	g, book, err := newGateway(ctx, log, c, key, dir, pool, reg, tracer)
-	if err != nil {
-		return err
+
+	bookOptions := []plans.Option{plans.WithMaxAge(c.Gateway.BookMaxAge)}
+	if o.cacheControlData {
+		bookOptions = append(bookOptions, plans.WithFile(plans.File{Path: o.dir.Path("control.book"), Secret: o.key.Seed(), Origin: origin(o.pool)}))
 	}
-	plain, err := listen(ctx, "http", c.HTTP)
+	g.book = plans.NewBook(o.log.With("part", "book"), o.pool, 0, bookOptions...)
+	g.metrics.MustRegister(g.book)
+
+	store := meter.NewStore(o.pool)
+	var unsavedUsage quota.Shelf
+	if o.dir != nil {
+		unsavedUsage = meter.NewFile(o.dir.Path("months.unsaved"))
+	}
+	if fleet != nil {
+		fleet.Absences = store
+		if o.dir != nil {
+			rememberFleet(fleet, o.dir, o.log)
+		}
+	}
+	g.proxy, err = proxy.New(proxy.Options{
+		Config: cfg, Log: o.log, Book: g.book, Verifier: verifier, Metrics: g.metrics, Tracer: tracer,
+		Fleet: fleet, Peers: store, Months: store, Shelf: unsavedUsage,
+	})
+	if err != nil {
+		return usageError{err}
+	}
+	g.book.OnChange(func(old, new *plans.Snapshot) {
+		for _, cluster := range old.Clusters() {
+			if new.ClusterByID(cluster.ID) == nil {
+				g.proxy.Gate().Forget(cluster.ID)
+			}
+		}
+	})
+	return nil
+}
+
+func (g *gateway) newVerifier() (*auth.Verifier, error) {
+	cfg, err := g.config.Gateway.SessionTokens()
+	if err != nil {
+		return nil, err
+	}
+	if cfg.Foreign, err = g.config.Gateway.TenantIssuers(); err != nil {
+		return nil, err
+	}
+	cfg.Foreign.Log, cfg.Foreign.Metrics = g.options.log.With("part", "auth"), g.metrics
+	return auth.New(cfg)
+}
+
+// listenForClients opens the HTTP port, and the HTTPS port if there is a source of certificates.
+func (g *gateway) listenForClients(ctx context.Context) error {
+	c, sources := g.config, g.options.certificates
+	plain, err := g.listen(ctx, "http", c.HTTP)
 	if err != nil {
 		return err
 	}
 	if plain != nil {
-		g.Listen(plain)
+		g.proxy.Listen(plain)
 	}
-	var secure net.Listener
 	switch {
-	case c.HTTPS != "" && (len(certificate.Files) > 0 || c.ACME.Email != ""):
-		if secure, err = listen(ctx, "https", c.HTTPS); err != nil {
+	case c.HTTPS != "" && (len(sources.Files) > 0 || sources.Local != nil || c.ACME.Email != ""):
+		secure, err := g.listen(ctx, "https", c.HTTPS)
+		if err != nil {
 			return err
 		}
+		if c.ACME.Email != "" {
+			if err := g.addACME(ctx, plain, secure); err != nil {
+				return err
+			}
+		}
+		g.proxy.ListenTLS(secure, sources.Config())
 	case plain == nil:
 		return usageError{errors.New("http and https are both off: want an address for one, and acme.email or tls.cert with tls.key for https")}
 	default:
-		log.Info("https is off: it has no certificate or no address")
+		g.log.Info("https is off: it has no certificate or no address")
 	}
-
-	health := g.Health()
-	maps.Copy(health, map[string]obs.Health{"redis": fleetHealth(g.Gate()), "control": book.Health})
-	group := run.New(log, config.StopBudget)
-	ops, err := listen(ctx, "ops", c.Ops)
-	if err != nil {
-		return err
-	}
-	if ops != nil {
-		group.Add("ops", obs.NewOps(log, opsListener(&c.Gateway.Edge, ops), reg, health))
-	}
-	group.Add("memory", memory.New(reg))
-	group.Add("tracing", tracer)
-	group.Add("book", book)
-	group.Add("quota", g.Gate())
-	group.Add("wipe", newWiper(log, &c.Gateway, pool, g, book, reg))
-	err = serveHTTPS(ctx, c, certificate, httpsParts{
-		log: log, gateway: g, book: book, pool: pool, key: key, dir: dir, reg: reg, group: group, plain: plain, secure: secure,
-	})
-	if err != nil {
-		return err
-	}
-	admin, err := listen(ctx, "admin.addr", c.Admin)
-	if err != nil {
-		return err
-	}
-	if err := serveControlPlane(ctx, c, controlPlane{log, g, book, key, group, admin, reg, certificate, dir}); err != nil {
-		return err
-	}
-	group.Add("gateway", g)
-	return group.Run(ctx)
+	return g.metrics.Register(sources)
 }
 
-// opsListener lets trusted proxies begin a connection with a PROXY protocol header, as some do for health checks. It is
-// optional, because metrics scrapers in the same network send none.
-func opsListener(c *config.Edge, ln net.Listener) net.Listener {
-	networks, _ := c.TrustedNetworks() // validated when the settings were loaded
-	if len(networks) == 0 {
-		return ln
+// origin identifies the database of a pool by its hosts and name, without credentials.
+func origin(pool *pgxpool.Pool) string {
+	at := pool.Config().ConnConfig
+	hosts := []string{net.JoinHostPort(at.Host, strconv.Itoa(int(at.Port)))}
+	for _, other := range at.Fallbacks {
+		hosts = append(hosts, net.JoinHostPort(other.Host, strconv.Itoa(int(other.Port))))
 	}
-	return &proxyproto.Listener{Listener: ln, ConnPolicy: func(o proxyproto.ConnPolicyOptions) (proxyproto.Policy, error) {
-		peer, _ := netip.ParseAddrPort(o.Upstream.String()) // no network contains the zero value
-		if slices.ContainsFunc(networks, func(n netip.Prefix) bool { return n.Contains(peer.Addr().Unmap().WithZone("")) }) {
-			return proxyproto.USE, nil
-		}
-		return proxyproto.SKIP, nil
-	}}
+	slices.Sort(hosts)
+	return strings.Join(slices.Compact(hosts), ",") + "/" + at.Database
 }

@@ -9,8 +9,6 @@ import (
 	"testing"
 
 	"github.com/queengate/queengate/cmd/queengate/internal/config"
-	"github.com/queengate/queengate/internal/conf"
-	"github.com/queengate/queengate/proxy/login"
 )
 
 var update = flag.Bool("update", false, "write docs/reference/config.md")
@@ -103,18 +101,3 @@ func TestTheFormsOfAskingChangeNothing(t *testing.T) {
 		})
 	}
 }
-
-// testSettings pairs the default settings with the set that loads into them.
-type testSettings struct {
-	*config.Config
-	set *conf.Set
-}
-
-func defaults() testSettings {
-	c, set := config.New()
-	return testSettings{c, set}
-}
-
-func settings(s testSettings) *conf.Set { return s.set }
-
-func (s testSettings) loginConfig() login.Config { return s.LoginOptions() }

@@ -404,6 +404,36 @@ func TestUpLeavesACellOfOthersAlone(t *testing.T) {
 	}
 }
 
+func TestUpRefusesAReplacedPrimaryAfterARestart(t *testing.T) {
+	t.Parallel()
+	replaced := pgtest.NewServer(t, nil)
+	promoted := replaced.Standby()
+	promoted.Promote()
+	data := dataFolder(t, "data")
+	start(t, data, "--postgres", promoted.DSN()).interrupt(t)
+
+	// If it starts, the banner ends it.
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	out := &watch{want: "Queengate is ready", seen: make(chan struct{})}
+	go func() {
+		select {
+		case <-out.seen:
+			cancel()
+		case <-ctx.Done():
+		}
+	}()
+	status := app(ctx, upCommand(t, data, "--postgres", replaced.DSN()).Args[1:], nil, out, out)
+	for _, want := range []string{"was replaced by one on timeline 2", filepath.Join(data, "spool", "timelines")} {
+		if status != 1 || !strings.Contains(out.String(), want) {
+			t.Errorf("got status %d, %s, want 1 and %q", status, out, want)
+		}
+	}
+	if n := replaced.Ask("SELECT count(*)::text FROM pg_namespace WHERE nspname LIKE 'queen%'"); n != "0" {
+		t.Errorf("%s schemas were created on the replaced primary", n)
+	}
+}
+
 func TestKeysOfABootstrap(t *testing.T) {
 	t.Parallel()
 	if spec, err := parseKey("auditor=read:payload,produce"); err != nil || spec.Name != "auditor" || spec.Scopes != plans.ScopeReadPayload|plans.ScopeProduce {

@@ -4,17 +4,20 @@ import (
 	"crypto/ed25519"
 	"errors"
 	"fmt"
+	"log/slog"
 	"path/filepath"
 	"strings"
 	"time"
 	"unicode"
 
 	"github.com/queengate/queengate/broker"
+	"github.com/queengate/queengate/broker/fuse"
 	"github.com/queengate/queengate/broker/janitor"
 	"github.com/queengate/queengate/broker/seal"
 	"github.com/queengate/queengate/internal/conf"
 	"github.com/queengate/queengate/internal/datadir"
 	"github.com/queengate/queengate/internal/memory"
+	"github.com/queengate/queengate/internal/obs"
 	"github.com/queengate/queengate/internal/textfile"
 	"github.com/queengate/queengate/wire"
 )
@@ -81,6 +84,7 @@ func (c *Broker) declare(s *conf.Set) {
 	s.Enum(&c.SubscriptionMode, "subscription_mode", "Default start of a new consumer group: new messages only, or all retained ones.", []string{"new", "all"}, conf.EnvFunc(subscriptionMode, "DEFAULT_SUBSCRIPTION_MODE"))
 	s.Bool(&c.LeaseAsync, "lease_async_commit", "Grant leases without waiting for the disk: faster, but a crash of the database may let two workers overlap on a batch.", conf.Env("QUEENGATE_LEASE_ASYNC_COMMIT"))
 	s.String(&c.Name, "name", "Name of this broker in the metrics history; defaults to the host name.", conf.Env("QUEEN_SERVER_ID"))
+	s.String(&c.TimelineFile, "timeline_file", "File that records the highest PostgreSQL timeline seen, so that a restarted broker refuses a replaced primary. Defaults to timelines in the spool folder; without a spool it is kept in memory.")
 	s.Bool(&c.Migrate, "migrate", "Bring the schema of the database up to date at the start; `up` always does.", conf.Env("QUEEN_APPLY_SCHEMA"))
 	s.Duration(&c.DrainTime, "drain_time", "Time for requests in flight to finish at shutdown.", time.Second, drainBudget)
 	s.Check(func() error { return drains("broker", c.DrainDelay, c.DrainTime) })
@@ -123,7 +127,6 @@ func (c *Broker) declare(s *conf.Set) {
 	s.Bool(&c.Tenancy, "tenancy", "Take the tenant of a request from the gateway's signed token. Off, there is one tenant, and no credential unless broker.jwt_enabled: for a private network only.")
 	s.String(&c.Cell, "cell", "Slug of the broker's cell.")
 	s.List(&c.CellKeys, "cell_keys", "PEM files with the Ed25519 public keys of the gateways (openssl pkey -pubout); two during a rotation.")
-	s.String(&c.TimelineFile, "timeline_file", "File that records the highest PostgreSQL timeline seen, so that a restarted broker refuses a replaced primary. Defaults to timelines in the spool folder; without a spool it is kept in memory.")
 	s.Check(func() error {
 		if c.Tenancy && len(c.CellKeys) == 0 {
 			return errors.New("broker.cell_keys is empty: want at least one file with a public key while broker.tenancy is on")
@@ -194,4 +197,28 @@ func (c *Broker) ReadCellKeys() (map[string]ed25519.PublicKey, error) {
 		}
 	}
 	return byID, errors.Join(errs...)
+}
+
+// BrokerOptions converts the settings of a broker. The caller adds the gateways' keys.
+func (c *Config) BrokerOptions(log *slog.Logger) (broker.Config, error) {
+	b := &c.Broker
+	clients, jwtErr := b.JWT.Options(log)
+	keyring, keyErr := b.Keyring()
+	return broker.Config{
+		Version: obs.Version(), Tenancy: b.Tenancy, Cell: b.Cell, JWT: clients,
+		MaxBodyBytes: b.MaxBodyBytes, MaxParked: b.MaxParked, DrainDelay: b.DrainDelay, DrainTimeout: b.DrainTime,
+		ConfigureMode: wire.ConfigureMode(b.ConfigureMode), SubscriptionMode: b.SubscriptionMode,
+		WindowFull: b.WindowBatch, PopTimeout: c.PopTimeout, Hostname: b.Name,
+		Autopilot: b.Autopilot, AutopilotBatch: b.AutopilotBatch, AutopilotDwellPops: b.AutopilotDwellPops,
+		Fuse:            fuse.Config{MaxPendingBytes: b.MaxPendingBytes, MaxBundlePartitions: b.BundlePartitions, DedupCacheBytes: mebibytes(b.DedupCacheMB)},
+		LeaseCacheBytes: mebibytes(b.LeaseCacheMB), SegmentCacheBytes: mebibytes(b.SegmentCacheMB),
+		HistoryKeep: time.Duration(b.HistoryDays) * 24 * time.Hour, TraceKeep: time.Duration(b.TraceDays) * 24 * time.Hour,
+		Encryption: keyring, Ephemeral: b.Ephemeral,
+
+		ResponseBudgetBytes: mebibytes(b.ResponseBudgetMB), ResultsInRequestOrder: b.ResultOrder == "request", GatewayURL: b.GatewayURL,
+		Janitor: janitor.Config{
+			Interval: b.RetentionInterval, BatchSize: b.RetentionBatch, Parallelism: b.RetentionParallelism,
+			CleanupDays: b.CleanupDays, KeepPartitions: !b.CleanupPartitions,
+		},
+	}, errors.Join(jwtErr, keyErr)
 }

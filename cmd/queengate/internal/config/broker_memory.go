@@ -28,3 +28,11 @@ func (c *Broker) shareMemory() {
 	}
 	c.MemoryLimit = memory.Limit(total) << 20
 }
+
+// mebibytes converts the size of a cache to bytes. 0 becomes -1, which turns the cache off.
+func mebibytes(n int) int64 {
+	if n == 0 {
+		return -1
+	}
+	return int64(n) << 20
+}

@@ -12,6 +12,7 @@ import (
 	"github.com/queengate/queengate/internal/parse"
 	"github.com/queengate/queengate/internal/textfile"
 	"github.com/queengate/queengate/plans"
+	"github.com/queengate/queengate/proxy"
 	"github.com/queengate/queengate/proxy/auth"
 )
 
@@ -166,4 +167,17 @@ func parseNetworks(setting string, texts []string) (networks []netip.Prefix, err
 		networks = append(networks, network)
 	}
 	return networks, errs
+}
+
+// ProxyOptions converts the settings of a gateway. The caller adds the cell key.
+func (c *Config) ProxyOptions() (proxy.Config, error) {
+	g := &c.Gateway
+	brokers, brokersErr := g.BrokersByCell()
+	cfg := proxy.Config{
+		Domains: g.Domains, SharedHosts: g.SharedHosts, Brokers: brokers, Multiplex: g.Multiplex,
+		MaxBodyBytes: g.MaxBodyBytes, MaxConns: g.MaxConns, MaxInFlight: g.MaxInFlight,
+		LongPollMax: g.LongPollMax, PopTimeout: c.PopTimeout, DrainDelay: g.DrainDelay, DrainTime: g.DrainTime,
+	}
+	edgeErr := g.Edge.apply(&cfg)
+	return cfg, errors.Join(brokersErr, edgeErr)
 }

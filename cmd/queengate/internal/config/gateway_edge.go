@@ -38,11 +38,11 @@ func (c *Edge) declare(s *conf.Set) {
 	s.Duration(&c.HSTS, "hsts", "max-age of the Strict-Transport-Security header on HTTPS responses; 0 omits the header.", 0, 2*year)
 	s.Bool(&c.Redirect, "https_redirect", "Redirect plain HTTP requests to HTTPS, except ACME challenges.")
 	conf.Int(s, &c.RedirectPort, "https_redirect_port", "Public HTTPS port that the redirect points to.", 1, 65535)
-	s.Check(func() error { return c.Apply(new(proxy.Config)) })
+	s.Check(func() error { return c.apply(new(proxy.Config)) })
 }
 
-// Apply validates the settings and copies them to a gateway's configuration.
-func (c *Edge) Apply(to *proxy.Config) error {
+// apply validates the settings and copies them to a gateway's configuration.
+func (c *Edge) apply(to *proxy.Config) error {
 	if c.ProxyProtocol && len(c.TrustedProxies) == 0 {
 		return errors.New("gateway.proxy_protocol is on: list the load balancers in gateway.trusted_proxies")
 	}

@@ -1,4 +1,4 @@
-package main
+package config
 
 import (
 	"io"
@@ -22,10 +22,10 @@ func TestSettingsReadUnitsAndHostNames(t *testing.T) {
 		t.Fatal(err)
 	}
 	g := c.Gateway
-	if c.loginConfig().SessionTTL != 7*24*time.Hour || g.DrainTime != 1500*time.Millisecond || g.MaxBodyBytes != 32<<20 || g.MaxConns != 10_000 ||
+	if c.LoginOptions().SessionTTL != 7*24*time.Hour || g.DrainTime != 1500*time.Millisecond || g.MaxBodyBytes != 32<<20 || g.MaxConns != 10_000 ||
 		c.Broker.MemoryMB != 2048 || !slices.Equal(g.Domains, []string{"w.example"}) ||
 		!slices.Equal(g.SharedHosts, []string{"xn--bcher-kva.example", "app_gateway", "::1"}) {
-		t.Errorf("got session TTL %v, memory %d, gateway %+v", c.loginConfig().SessionTTL, c.Broker.MemoryMB, g)
+		t.Errorf("got session TTL %v, memory %d, gateway %+v", c.LoginOptions().SessionTTL, c.Broker.MemoryMB, g)
 	}
 }
 
