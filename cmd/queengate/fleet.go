@@ -16,11 +16,11 @@ import (
 	"github.com/queengate/queengate/quota"
 )
 
-// fleetFile is where a gateway keeps, in its data folder, how many gateways it has heard of.
+// fleetFile is the file in the data folder that holds the last known number of gateways.
 const fleetFile = "fleet.size"
 
-// rememberFleet makes the number of gateways outlive this process: one that starts while Redis is away counts on those
-// of its last life. What the file says is bounded like the setting; a file that says something else is not believed.
+// rememberFleet loads and saves the number of gateways, so that a gateway that starts while Redis is unavailable knows
+// its share of each plan. A file with an invalid number is ignored.
 func rememberFleet(o *quota.FleetOptions, dir *datadir.Dir, log *slog.Logger) {
 	text, err := os.ReadFile(dir.Path(fleetFile))
 	if err == nil {

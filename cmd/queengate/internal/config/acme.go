@@ -24,12 +24,14 @@ import (
 	"github.com/queengate/queengate/tls"
 )
 
+// Values of acme.challenges and acme.dns_provider.
 const (
 	ChallengeHTTP = "http-01"
 	ChallengeALPN = "tls-alpn-01"
 	noDNSProvider = "none"
 )
 
+// ACME holds the settings of automatic certificates.
 type ACME struct {
 	Email, CA, CARoot string
 	EABKeyID          string
@@ -65,8 +67,8 @@ func (c *Config) declareACME(s *conf.Set) {
 	s.List(&a.Challenges, "challenges", "Challenge types for names that the DNS provider does not handle: http-01 needs public port 80, tls-alpn-01 port 443.")
 	s.List(&a.Resolvers, "resolvers", "DNS servers (host:port) that check DNS-01 records and the ownership of custom domains; by default the system's.")
 	s.Secret(&a.StorageKeys, "storage_keys", "Keys that encrypt stored private keys, webhook secrets and TOTP secrets, 64 hexadecimal digits each (openssl rand -hex 32), separated by commas. The first encrypts and all decrypt. By default a key is derived from the cell key.")
-	conf.Int(s, &a.OrdersPerHour, "orders_per_hour", "Orders per hour across all gateways, renewals and retries included; also the burst.", 1, 100_000)
-	conf.Int(s, &a.TenantOrdersPerHour, "tenant_orders_per_hour", "The same limit for each tenant.", 1, 100_000)
+	conf.Int(s, &a.OrdersPerHour, "orders_per_hour", "Certificate orders per hour across all gateways, renewals and retries included; also the burst.", 1, 100_000)
+	conf.Int(s, &a.TenantOrdersPerHour, "tenant_orders_per_hour", "Certificate orders per hour for each tenant, across all gateways.", 1, 100_000)
 	s.Enum(&a.DNSProvider, "dns_provider", "Provider for DNS-01. With one, a wildcard certificate covers all clusters; without, each cluster gets its own.", []string{noDNSProvider, "rfc2136", "cloudflare"})
 	s.Secret(&a.CloudflareToken, "cloudflare_token", "Cloudflare API token that may read the zone and edit its DNS records.")
 	s.String(&a.RFC2136.Server, "rfc2136_server", "Primary name server (host:port) that accepts dynamic updates over TCP.")

@@ -22,6 +22,7 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
+// Broker holds the broker section.
 type Broker struct {
 	Addr             string
 	Socket           string
@@ -73,12 +74,12 @@ type Broker struct {
 
 func (c *Broker) declare(s *conf.Set) {
 	s.Section("broker", "Broker.", "up", "broker")
-	s.Addr(&c.Addr, "addr", "Listen address.", conf.Flag("broker"), address("PORT", "QUEEN_BIND_ADDR", "6632"))
+	s.Addr(&c.Addr, "addr", "Listen address of the broker.", conf.Flag("broker"), address("PORT", "QUEEN_BIND_ADDR", "6632"))
 	s.String(&c.Socket, "socket", "Additional Unix socket, which gateways on the same machine reach as unix:PATH. `up` uses broker.sock in the data folder.")
-	conf.Int(s, &c.MaxBodyBytes, "max_body_bytes", "Largest request body.", 1<<10, 1<<30, conf.Env("QUEEN_MAX_BODY_BYTES"))
-	conf.Int(s, &c.MaxParked, "max_parked", "Waiting polls.", 1, 10_000_000)
-	conf.Int(s, &c.MaxPendingBytes, "max_pending_bytes", "Bytes of pushes waiting for the database. One tenant may use half, two a third each, and so on.", 1<<20, 1<<40)
-	conf.Int(s, &c.WindowBatch, "window_batch", "Messages in a partition that end its queue's windowBuffer early.", 1, 1_000_000, conf.Env("QUEEN_HOTLIST_WINDOW_BATCH"))
+	conf.Int(s, &c.MaxBodyBytes, "max_body_bytes", "Largest request body that the broker accepts.", 1<<10, 1<<30, conf.Env("QUEEN_MAX_BODY_BYTES"))
+	conf.Int(s, &c.MaxParked, "max_parked", "Maximum number of waiting long polls; further ones get 503 broker_overloaded.", 1, 10_000_000)
+	conf.Int(s, &c.MaxPendingBytes, "max_pending_bytes", "Maximum bytes of pushes waiting for the database. One tenant may use half, two a third each, and so on.", 1<<20, 1<<40)
+	conf.Int(s, &c.WindowBatch, "window_batch", "A queue's windowBuffer delay ends early once a partition has this many messages waiting.", 1, 1_000_000, conf.Env("QUEEN_HOTLIST_WINDOW_BATCH"))
 	s.Enum(&c.ResultOrder, "transaction_result_order", "Order of the results of a transaction: pushes before acks, or request order as in Queen.", []string{"pushes_first", "request"})
 	s.Enum(&c.ConfigureMode, "configure_mode", "What a configure call without a mode does to the options it omits.", []string{"replace", "merge"}, conf.Env("QUEENGATE_CONFIGURE_MODE"))
 	s.Enum(&c.SubscriptionMode, "subscription_mode", "Default start of a new consumer group: new messages only, or all retained ones.", []string{"new", "all"}, conf.EnvFunc(subscriptionMode, "DEFAULT_SUBSCRIPTION_MODE"))
@@ -87,44 +88,44 @@ func (c *Broker) declare(s *conf.Set) {
 	s.String(&c.TimelineFile, "timeline_file", "File that records the highest PostgreSQL timeline seen, so that a restarted broker refuses a replaced primary. Defaults to timelines in the spool folder; without a spool it is kept in memory.")
 	s.Bool(&c.Migrate, "migrate", "Bring the schema of the database up to date at the start; `up` always does.", conf.Env("QUEEN_APPLY_SCHEMA"))
 	s.Duration(&c.DrainTime, "drain_time", "Time for requests in flight to finish at shutdown.", time.Second, drainBudget)
-	s.Check(func() error { return drains("broker", c.DrainDelay, c.DrainTime) })
+	s.Check(func() error { return checkDrain("broker", c.DrainDelay, c.DrainTime) })
 
 	s.Section("broker", "Broker: encryption at rest. Queues with `encryptionEnabled` store their payloads encrypted; without a key, the option and pushes to such queues are refused. `up` creates a key in its data folder.", "up", "broker")
-	s.Secret(&c.EncryptionKey, "encryption_key", "Key that encrypts, 64 hexadecimal digits (openssl rand -hex 32). It decrypts too.", conf.Env("QUEEN_ENCRYPTION_KEY"))
+	s.Secret(&c.EncryptionKey, "encryption_key", "Key that encrypts and decrypts payloads, 64 hexadecimal digits (openssl rand -hex 32).", conf.Env("QUEEN_ENCRYPTION_KEY"))
 	s.Secret(&c.ReadKeys, "encryption_read_keys", "Additional keys that only decrypt, separated by commas or white space; for rotation.")
 	s.Check(func() error { _, err := c.Keyring(); return err })
 
 	s.Section("broker", "Broker: pop autopilot.", "up", "broker")
 	s.Enum(&c.Autopilot, "autopilot", "Whether the broker chooses batch and partitions for a pop that asks it to; shadow only counts what it would choose.", []string{"on", "shadow", "off"}, conf.EnvFunc(autopilot, "QUEEN_POP_AUTOPILOT"))
-	conf.Int(s, &c.AutopilotBatch, "autopilot_batch", "The batch it chooses.", 1, 10_000, conf.Env("QUEEN_POP_AUTOPILOT_BATCH"))
+	conf.Int(s, &c.AutopilotBatch, "autopilot_batch", "Batch size that the autopilot chooses for a pop.", 1, 10_000, conf.Env("QUEEN_POP_AUTOPILOT_BATCH"))
 	conf.Int(s, &c.AutopilotDwellPops, "autopilot_dwell_pops", "Claims observed per group before the autopilot chooses more than one partition.", 1, 1_000_000, conf.Env("QUEEN_POP_AUTOPILOT_DWELL_POPS"))
 
 	s.Section("broker", "Broker: spool. It buffers pushes on disk during a database outage or maintenance.", "up", "broker")
 	s.String(&c.SpoolDir, "spool_dir", "Spool folder, one per broker, on a persistent disk. Without it pushes are refused while the database is unavailable. `up` uses spool in the data folder.", conf.Env("FILE_BUFFER_DIR"))
-	conf.Int(s, &c.SpoolMaxBytes, "spool_max_bytes", "Size of the spool; pushes beyond it fail.", 1<<20, 1<<50)
+	conf.Int(s, &c.SpoolMaxBytes, "spool_max_bytes", "Maximum size of the spool; pushes beyond it fail.", 1<<20, 1<<50)
 
 	s.Section("broker", "Broker: memory.", "up", "broker")
-	conf.Int(s, &c.BundlePartitions, "bundle_partitions", "Partitions that share one statement of pushes.", 1, 4096, conf.Env("QUEEN_V2_BUNDLE_MAX"))
+	conf.Int(s, &c.BundlePartitions, "bundle_partitions", "Maximum number of partitions that one push statement writes.", 1, 4096, conf.Env("QUEEN_V2_BUNDLE_MAX"))
 	declareMemory(s, c)
 	declareEphemeral(s, &c.Ephemeral)
 	conf.Int(s, &c.ResponseBudgetMB, "response_budget_mb", "MiB of payload being read and sent to clients at once, shared fairly among tenants. Readers beyond it wait.", 1, 1<<20)
 
-	s.Section("broker", "Broker: retention. One broker of a cell at a time does it.", "up", "broker")
+	s.Section("broker", "Broker: retention. It runs on one broker of a cell at a time.", "up", "broker")
 	s.Duration(&c.RetentionInterval, "retention_interval", "Shortest interval between retention runs.", janitor.MinInterval, janitor.MaxInterval, milliseconds("RETENTION_INTERVAL", janitor.MinInterval))
-	conf.Int(s, &c.RetentionBatch, "retention_batch_size", "Rows removed per partition and step.", 1, janitor.MaxBatchSize, conf.Env("RETENTION_BATCH_SIZE"))
-	conf.Int(s, &c.RetentionParallelism, "retention_parallelism", "Steps at the same time; each uses a connection.", 1, janitor.MaxParallelism, conf.Env("RETENTION_PARALLELISM"))
-	s.Bool(&c.CleanupPartitions, "partition_cleanup", "Delete idle, empty partitions.", conf.Env("QUEEN_PARTITION_CLEANUP_ENABLED"))
-	conf.Int(s, &c.CleanupDays, "partition_cleanup_days", "After so many days.", 1, janitor.MaxDays, conf.Env("PARTITION_CLEANUP_DAYS"))
+	conf.Int(s, &c.RetentionBatch, "retention_batch_size", "Rows that one retention step removes from a partition.", 1, janitor.MaxBatchSize, conf.Env("RETENTION_BATCH_SIZE"))
+	conf.Int(s, &c.RetentionParallelism, "retention_parallelism", "Concurrent retention steps; each uses a database connection.", 1, janitor.MaxParallelism, conf.Env("RETENTION_PARALLELISM"))
+	s.Bool(&c.CleanupPartitions, "partition_cleanup", "Delete empty partitions that have been idle for broker.partition_cleanup_days.", conf.Env("QUEEN_PARTITION_CLEANUP_ENABLED"))
+	conf.Int(s, &c.CleanupDays, "partition_cleanup_days", "Days that an empty partition must be idle before broker.partition_cleanup deletes it.", 1, janitor.MaxDays, conf.Env("PARTITION_CLEANUP_DAYS"))
 	conf.Int(s, &c.HistoryDays, "history_days", "Days of throughput and retention history to keep.", 2, janitor.MaxDays, atLeast("METRICS_RETENTION_DAYS", 2))
 	conf.Int(s, &c.TraceDays, "trace_days", "Days of message trace events to keep.", 1, janitor.MaxDays)
 
 	declareInert(s)
 
-	s.Section("broker", "Broker: one of several.", "broker")
+	s.Section("broker", "Broker: rolling restarts.", "broker")
 	s.Duration(&c.DrainDelay, "drain_delay", "How long readiness fails before shutdown begins; gateways switch brokers within 1.5 s.", 0, 5*time.Minute)
 
 	s.Section("broker", "Broker: trust. `up` configures it automatically.", "broker")
-	s.Bool(&c.Tenancy, "tenancy", "Take the tenant of a request from the gateway's signed token. Off, there is one tenant, and no credential unless broker.jwt_enabled: for a private network only.")
+	s.Bool(&c.Tenancy, "tenancy", "Take the tenant of a request from the gateway's signed token. When off, the broker serves one tenant and needs no credentials unless broker.jwt_enabled is set; use that only on a private network.")
 	s.String(&c.Cell, "cell", "Slug of the broker's cell.")
 	s.List(&c.CellKeys, "cell_keys", "PEM files with the Ed25519 public keys of the gateways (openssl pkey -pubout); two during a rotation.")
 	s.Check(func() error {
@@ -143,7 +144,7 @@ func (c *Broker) declare(s *conf.Set) {
 	})
 }
 
-// TimelinePath returns the file of timelines; "" is none.
+// TimelinePath returns the file that records the highest PostgreSQL timeline seen, or "" if there is none.
 func (c *Broker) TimelinePath() string {
 	if c.TimelineFile == "" && c.SpoolDir != "" {
 		return filepath.Join(c.SpoolDir, "timelines")

@@ -14,7 +14,7 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// JWT are the settings of clients that use a broker by themselves, with tokens.
+// JWT holds the settings for clients that call a broker directly, with tokens.
 type JWT struct {
 	Enabled       bool
 	Algorithm     string
@@ -48,20 +48,20 @@ func defaultJWT() JWT {
 func (c *JWT) declare(s *conf.Set) {
 	s.Section("broker", "Broker: direct clients. They authenticate with JWTs instead of using a gateway; broker.tenancy must be off.", "broker")
 	s.Bool(&c.Enabled, "jwt_enabled", "Require a token on every request.", conf.Env("JWT_ENABLED"))
-	s.Enum(&c.Algorithm, "jwt_algorithm", "Accepted algorithm. RS256 includes its family; auto accepts HS256, HS384, HS512, RS256, RS384, RS512 and EdDSA where a key is configured.",
+	s.Enum(&c.Algorithm, "jwt_algorithm", "Accepted signature algorithm of tokens. RS256 includes its family; auto accepts HS256, HS384, HS512, RS256, RS384, RS512 and EdDSA where a key is configured.",
 		bearer.AlgorithmSets(), conf.Env("JWT_ALGORITHM"))
 	s.Secret(&c.Secret, "jwt_secret", "Shared secret of the HS algorithms, at least 32 bytes.", conf.Env("JWT_SECRET"))
 	s.String(&c.PublicKey, "jwt_public_key", "Public key as PEM text, for all key ids; takes precedence over the JWKS.", conf.Env("JWT_PUBLIC_KEY"))
 	s.String(&c.JWKSURL, "jwt_jwks_url", "Address of the issuer's set of public keys (JWKS).", conf.Env("JWT_JWKS_URL"))
 	s.Duration(&c.JWKSRefresh, "jwt_jwks_refresh", "JWKS refresh interval. An unknown key id triggers a fetch, at most every five seconds.",
 		time.Second, 7*24*time.Hour, seconds("JWT_JWKS_REFRESH_INTERVAL", time.Second))
-	s.Duration(&c.JWKSTimeout, "jwt_jwks_timeout", "For one fetch.", 10*time.Millisecond, time.Minute, milliseconds("JWT_JWKS_TIMEOUT_MS", 10*time.Millisecond))
+	s.Duration(&c.JWKSTimeout, "jwt_jwks_timeout", "Timeout of one JWKS fetch.", 10*time.Millisecond, time.Minute, milliseconds("JWT_JWKS_TIMEOUT_MS", 10*time.Millisecond))
 	s.String(&c.Issuer, "jwt_issuer", "Issuer that tokens must have; without one, any.", conf.Env("JWT_ISSUER"))
 	s.String(&c.Audience, "jwt_audience", "Audience that tokens must name; without one, any. For access tokens of Amazon Cognito, the app client id.", conf.Env("JWT_AUDIENCE"))
 	s.Duration(&c.ClockSkew, "jwt_clock_skew", "Clock skew allowed for exp, nbf and iat.", 0, bearer.MaxLeeway, seconds("JWT_CLOCK_SKEW", 0))
 	s.Bool(&c.RequireExpiry, "jwt_require_expiry", "Refuse tokens without exp.")
-	s.String(&c.RoleClaim, "jwt_roles_claim", "Claim with one role, a text.", conf.Env("JWT_ROLES_CLAIM"))
-	s.String(&c.RolesClaim, "jwt_roles_array_claim", "Claim with a list of roles; a token has those of both claims. Either may be a path with dots, such as realm_access.roles.", conf.Env("JWT_ROLES_ARRAY_CLAIM"))
+	s.String(&c.RoleClaim, "jwt_roles_claim", "Claim that holds a single role as a string.", conf.Env("JWT_ROLES_CLAIM"))
+	s.String(&c.RolesClaim, "jwt_roles_array_claim", "Claim that holds a list of roles, in addition to the one in broker.jwt_roles_claim. Either claim may be a path with dots, such as realm_access.roles.", conf.Env("JWT_ROLES_ARRAY_CLAIM"))
 	s.String(&c.Admin, "jwt_role_admin", "Role with full access.", conf.Env("JWT_ROLE_ADMIN"))
 	s.String(&c.ReadWrite, "jwt_role_read_write", "Role that may push, pop, acknowledge, configure and read.", conf.Env("JWT_ROLE_READ_WRITE"))
 	s.String(&c.ReadOnly, "jwt_role_read_only", "Role that may only read.", conf.Env("JWT_ROLE_READ_ONLY"))
@@ -74,8 +74,8 @@ func (c *JWT) declare(s *conf.Set) {
 	})
 }
 
-// Options returns what a broker needs to judge tokens, nil when they are not taken, or everything that is unusable. A log
-// of nil says nothing.
+// Options returns what a broker needs to verify tokens, or nil if they are off. It reports all invalid settings at
+// once. log may be nil.
 func (c *JWT) Options(log *slog.Logger) (*broker.JWT, error) {
 	if !c.Enabled {
 		return nil, nil
@@ -103,7 +103,7 @@ func (c *JWT) Options(log *slog.Logger) (*broker.JWT, error) {
 	return j, errors.Join(err, (&broker.Config{JWT: j}).Validate())
 }
 
-// keys gathers the material, and of the algorithms those that it serves: a token of another is refused as such.
+// keys returns the configured keys and the subset of algs that they can verify.
 func (c *JWT) keys(log *slog.Logger, algs []string, j *broker.JWT) (keys bearer.Split, accepted []string, err error) {
 	var errs []error
 	if slices.ContainsFunc(algs, bearer.Shared) && c.Secret != "" {

@@ -9,14 +9,14 @@ import (
 const shareOfMemory = -1
 
 func declareMemory(s *conf.Set, c *Broker) {
-	conf.Int(s, &c.MemoryMB, "memory_mb", "Resident memory of the process in MiB. It sizes the caches and limits garbage; only data in use, such as large requests and ephemeral queues, can exceed it.", 128, 1<<21)
-	conf.Int(s, &c.DedupCacheMB, "dedup_cache_mb", "Deduplication cache in MiB; 0 turns it off, -1 is half of memory_mb.", shareOfMemory, 1<<20, bounded("QUEEN_DEDUP_CACHE", "QUEEN_DEDUP_CACHE_MB"))
-	conf.Int(s, &c.LeaseCacheMB, "lease_cache_mb", "Cache of leased messages in MiB, which speeds up acks; 0 turns it off, -1 is 1/24 of memory_mb.", shareOfMemory, 1<<20, bounded("QUEEN_ACK_REGISTRY", "QUEEN_ACK_REGISTRY_MB"))
-	conf.Int(s, &c.SegmentCacheMB, "segment_cache_mb", "Cache of decompressed segments in MiB; 0 turns it off, -1 is 1/16 of memory_mb.", shareOfMemory, 1<<20)
+	conf.Int(s, &c.MemoryMB, "memory_mb", "Target for the resident memory of the process, in MiB. It sizes the caches and paces garbage collection, but refuses no work: pending pushes, responses, waiting polls and ephemeral queues have their own limits and can exceed it. See docs/operations/sizing.md.", 128, 1<<21)
+	conf.Int(s, &c.DedupCacheMB, "dedup_cache_mb", "Deduplication cache in MiB; 0 turns it off, -1 is half of broker.memory_mb.", shareOfMemory, 1<<20, cacheSize("QUEEN_DEDUP_CACHE", "QUEEN_DEDUP_CACHE_MB"))
+	conf.Int(s, &c.LeaseCacheMB, "lease_cache_mb", "Cache of leased messages in MiB, which speeds up acks; 0 turns it off, -1 is 1/24 of broker.memory_mb.", shareOfMemory, 1<<20, cacheSize("QUEEN_ACK_REGISTRY", "QUEEN_ACK_REGISTRY_MB"))
+	conf.Int(s, &c.SegmentCacheMB, "segment_cache_mb", "Cache of decompressed segments in MiB; 0 turns it off, -1 is 1/16 of broker.memory_mb.", shareOfMemory, 1<<20)
 	s.Check(func() error { c.shareMemory(); return nil })
 }
 
-// shareMemory sizes the caches that have no size of their own. One that is set above its share raises the limit by the
+// shareMemory sizes the caches that have no size of their own. One that is set above its share raises the target by the
 // difference.
 func (c *Broker) shareMemory() {
 	total := c.MemoryMB

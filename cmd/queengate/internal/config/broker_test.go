@@ -12,7 +12,7 @@ import (
 	"github.com/queengate/queengate/broker/seal"
 )
 
-func TestEncryptionKeysComeFromEveryPlaceTheyMayStandIn(t *testing.T) {
+func TestEncryptionKeysComeFromVariablesAndFiles(t *testing.T) {
 	t.Parallel()
 	one, two, three := strings.Repeat("01", 31)+"ff", strings.Repeat("02", 31)+"ff", strings.Repeat("03", 31)+"ff"
 	file := filepath.Join(t.TempDir(), "keys")
@@ -45,7 +45,7 @@ func TestEncryptionKeysComeFromEveryPlaceTheyMayStandIn(t *testing.T) {
 	}
 }
 
-func TestVariablesOfTheExistingSystemForTokens(t *testing.T) {
+func TestQueenJWTVariables(t *testing.T) {
 	t.Parallel()
 	const hunter = "hunter2-hunter2-hunter2-hunter2-hunter2"
 	c := defaults()

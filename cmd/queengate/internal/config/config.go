@@ -42,10 +42,10 @@ type Config struct {
 	Admin   string
 	Login   Login
 
-	Inert []conf.Inert // variables that are set for nothing
+	Inert []conf.Inert // Queen variables that are set but have no effect
 }
 
-// defaults are the values in force when no source names another.
+// defaults returns the values that apply when no flag, variable or file sets another.
 func defaults() *Config {
 	return &Config{
 		HTTP: "127.0.0.1:8080", HTTPS: "127.0.0.1:8443", Ops: "127.0.0.1:9090",
@@ -76,7 +76,7 @@ func defaults() *Config {
 	}
 }
 
-// DataDir returns the data folder: named, or root's in the place for it, or one beside where the command was called.
+// DataDir returns the data folder: the configured one, else /var/lib/queengate for root and ./data for other users.
 func (c *Config) DataDir() string {
 	switch {
 	case c.Data != "":
@@ -87,7 +87,7 @@ func (c *Config) DataDir() string {
 	return "data"
 }
 
-// settings declares every setting over c.
+// settings binds every setting to its field of c. The order of the sections is that of the reference page.
 func settings(c *Config) *conf.Set {
 	s := &conf.Set{}
 
@@ -102,14 +102,14 @@ func settings(c *Config) *conf.Set {
 	s.Addr(&c.Ops, "ops", "Listen address of the operators' port.", conf.Flag("ops"))
 
 	s.Section("log", "Log.", "up", "gateway", "broker")
-	s.Enum(&c.LogLevel, "level", "Minimum level; info logs every request. `up` writes log/queengate.log in the data folder and also prints warnings. Lines below warn are buffered for up to 50 ms.",
+	s.Enum(&c.LogLevel, "level", "Minimum log level; info logs every request. `up` writes log/queengate.log in the data folder and also prints warnings. Lines below warn are buffered for up to 50 ms.",
 		[]string{"debug", "info", "warn", "error"}, conf.EnvFunc(logLevel, "LOG_LEVEL"))
-	s.Enum(&c.LogFormat, "format", "Form of the lines.", []string{"json", "text"}, conf.EnvFunc(logFormat, "QUEEN_LOG_JSON"))
+	s.Enum(&c.LogFormat, "format", "Format of log lines.", []string{"json", "text"}, conf.EnvFunc(logFormat, "QUEEN_LOG_JSON"))
 
 	c.declarePostgres(s)
 
 	s.Section("pop", "Polls.", "up", "gateway", "broker")
-	s.Duration(&c.PopTimeout, "timeout", "Wait of a long poll that gives no timeout.", time.Millisecond, 10*time.Minute, milliseconds("POP_DEFAULT_TIMEOUT_MS", time.Millisecond), milliseconds("DEFAULT_TIMEOUT", time.Millisecond))
+	s.Duration(&c.PopTimeout, "timeout", "How long a long poll waits if the request has no timeout parameter.", time.Millisecond, 10*time.Minute, milliseconds("POP_DEFAULT_TIMEOUT_MS", time.Millisecond), milliseconds("DEFAULT_TIMEOUT", time.Millisecond))
 
 	c.declareQuota(s)
 	c.declareTLS(s)
@@ -124,14 +124,14 @@ func settings(c *Config) *conf.Set {
 	return s
 }
 
-// StopBudget is for everything together: the longest drains, the checkpoint of a private PostgreSQL, and some.
+// StopBudget limits the whole shutdown: the longest drains, the checkpoint of a private PostgreSQL, and a margin.
 const StopBudget = 90 * time.Second
 
-// drainBudget is what a drain may take of it.
+// drainBudget is the part of StopBudget that draining requests may take.
 const drainBudget = StopBudget - 10*time.Second
 
-// drains reports a drain that the end of the process would cut short; part is the section of the settings.
-func drains(part string, delay, drain time.Duration) error {
+// checkDrain refuses a drain that StopBudget would cut short. part is the section of the settings.
+func checkDrain(part string, delay, drain time.Duration) error {
 	if delay+drain > drainBudget {
 		return fmt.Errorf("%s.drain_delay + %[1]s.drain_time = %v: want at most %v, the process ends soon after", part, delay+drain, drainBudget)
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/queengate/queengate/proxy/auth"
 )
 
+// Gateway holds the gateway section.
 type Gateway struct {
 	Edge         Edge
 	CellKey      conf.Secret
@@ -48,17 +49,17 @@ func (c *Gateway) declare(s *conf.Set) {
 	s.ListOf(&c.Domains, "domains", "Suffixes under which the first label of a host names a cluster; without one, any suffix.", parse.HostSuffix)
 	s.ListOf(&c.SharedHosts, "shared_hosts", "Hosts on which the credential, not the host name, selects the cluster: names or IP addresses, without a scheme or port.", parse.Host, conf.Env("QUEEN_PROXY_SHARED_HOSTS"))
 	conf.Int(s, &c.MaxBodyBytes, "max_body_bytes", "Largest request body, whatever the plan says.", 1<<10, 1<<30, conf.Env("QUEEN_PROXY_MAX_BODY_BYTES"))
-	conf.Int(s, &c.MaxConns, "max_conns", "Open client connections.", 16, 1_000_000, conf.Env("QUEEN_EDGE_MAX_CONNS"))
-	conf.Int(s, &c.MaxInFlight, "max_in_flight", "Concurrent requests to each cell's brokers, excluding long polls. Beyond it acks go before pops and pops before pushes, and tenants are weighted by their plans' request rates.", 1, 1_000_000)
-	s.Duration(&c.LongPollMax, "long_poll_max", "Longest wait of a poll.", time.Second, 10*time.Minute, milliseconds("QUEEN_PROXY_LONGPOLL_MAX_MS", 0))
+	conf.Int(s, &c.MaxConns, "max_conns", "Maximum number of open client connections.", 16, 1_000_000, conf.Env("QUEEN_EDGE_MAX_CONNS"))
+	conf.Int(s, &c.MaxInFlight, "max_in_flight", "Maximum concurrent requests to each cell's brokers, excluding long polls. Beyond it acks go before pops and pops before pushes, and tenants are weighted by their plans' request rates.", 1, 1_000_000)
+	s.Duration(&c.LongPollMax, "long_poll_max", "Longest time that a long poll may wait.", time.Second, 10*time.Minute, milliseconds("QUEEN_PROXY_LONGPOLL_MAX_MS", 0))
 	s.Bool(&c.Metering, "metering", "Count usage for reports and billing. Monthly quotas are enforced either way.")
 	s.Bool(&c.Multiplex, "multiplex", "Send small pushes and acks over one connection per broker. Turn it off if a broker's address is a TCP load balancer, which would send them all to one broker.")
 	s.Duration(&c.BookMaxAge, "book_max_age", "How long a gateway serves cached clusters, plans and keys while the control database is unavailable, also across restarts. Afterwards it refuses all requests.", time.Minute, plans.DefaultMaxAge)
 	s.Duration(&c.DrainDelay, "drain_delay", "How long readiness fails before shutdown begins, so that load balancers notice.", 0, 5*time.Minute)
 	s.Duration(&c.DrainTime, "drain_time", "Time for requests in flight to finish at shutdown.", time.Second, drainBudget, milliseconds("QUEEN_PROXY_SHUTDOWN_DRAIN_MS", 0))
-	s.Check(func() error { return drains("gateway", c.DrainDelay, c.DrainTime) })
+	s.Check(func() error { return checkDrain("gateway", c.DrainDelay, c.DrainTime) })
 	s.Duration(&c.WipeSettle, "wipe_settle", "Delay before a deleted cluster's cell is checked once more; brokers flush buffered data within two minutes.", 0, 24*time.Hour)
-	s.String(&c.JWTIssuer, "jwt_issuer", "Issuer of session tokens; needed with a key.", conf.Env("QUEEN_PROXY_JWT_ISS"))
+	s.String(&c.JWTIssuer, "jwt_issuer", "Issuer that session tokens must name. Required with gateway.jwt_secret, gateway.jwt_public_key or gateway.jwt_keys.", conf.Env("QUEEN_PROXY_JWT_ISS"))
 	s.String(&c.JWTAudience, "jwt_audience", "Audience that session tokens must name; without one, any.", conf.Env("QUEEN_PROXY_JWT_AUD"))
 	s.Secret(&c.JWTSecret, "jwt_secret", "HS256 secret of session tokens, at least 32 bytes.", conf.Env("QUEEN_PROXY_JWT_SECRET"))
 	s.String(&c.JWTPublicKey, "jwt_public_key", "Public key of session tokens without a key id, as PEM text: Ed25519 (EdDSA) or RSA (RS256).", conf.Env("QUEEN_PROXY_JWT_ED25519_PUB_PEM"))
@@ -67,9 +68,9 @@ func (c *Gateway) declare(s *conf.Set) {
 	c.Edge.declare(s)
 
 	s.Section("gateway", "Gateway: issuers of tenants. Their keys are fetched from public addresses by https.", "up", "gateway")
-	s.List(&c.IssuerNetworks, "issuer_networks", "Private networks (CIDR) in which issuers are allowed, also over http. Anyone who can configure an issuer can make the gateway call them.")
-	s.Duration(&c.IssuerRefresh, "issuer_refresh", "How often the keys of an issuer in use are fetched.", time.Minute, 24*time.Hour)
-	s.Duration(&c.IssuerMaxAge, "issuer_max_age", "How long keys are used while they cannot be fetched.", time.Minute, 30*24*time.Hour)
+	s.List(&c.IssuerNetworks, "issuer_networks", "Private networks (CIDR) in which tenants' token issuers are allowed, also over http. Anyone who can configure an issuer can make the gateway call them.")
+	s.Duration(&c.IssuerRefresh, "issuer_refresh", "How often the keys of a tenant's token issuer are fetched while it is in use.", time.Minute, 24*time.Hour)
+	s.Duration(&c.IssuerMaxAge, "issuer_max_age", "How long the cached keys of a tenant's token issuer stay valid while they cannot be fetched.", time.Minute, 30*24*time.Hour)
 	s.Check(func() error {
 		_, err := c.TenantIssuers()
 		return err
@@ -94,7 +95,7 @@ func (c *Gateway) declare(s *conf.Set) {
 
 func (c *Config) declareAdmin(s *conf.Set) {
 	s.Section("admin", "Admin API.", "up", "gateway")
-	s.Addr(&c.Admin, "addr", "Private listen address, plain HTTP. When set, the admin API is served only here.", conf.Flag("admin"))
+	s.Addr(&c.Admin, "addr", "Private listen address of the admin API, plain HTTP. When set, the admin API is served only here.", conf.Flag("admin"))
 }
 
 // BrokersByCell returns the configured addresses of brokers by their cell.
@@ -112,7 +113,7 @@ func (c *Gateway) BrokersByCell() (map[string][]string, error) {
 	return byCell, errors.Join(errs...)
 }
 
-// SessionTokens returns the session tokens that are believed: those of the configured issuer's keys.
+// SessionTokens reads the keys that verify session tokens.
 func (c *Gateway) SessionTokens() (auth.Config, error) {
 	a := auth.Config{Issuer: c.JWTIssuer, Audience: c.JWTAudience}
 	if c.JWTSecret != "" {

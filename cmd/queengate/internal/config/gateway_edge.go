@@ -32,12 +32,12 @@ func (c *Edge) declare(s *conf.Set) {
 	s.List(&c.TrustedProxies, "trusted_proxies", "Addresses or CIDR networks of load balancers that may report the client's address, by X-Forwarded-For or the PROXY protocol.")
 	s.Bool(&c.ProxyProtocol, "proxy_protocol", "Require a PROXY protocol header, version 1 or 2, on connections from gateway.trusted_proxies.")
 	conf.Int(s, &c.MaxHeadBytes, "max_head_bytes", "Largest request line and headers together; also the read buffer of each connection.", 8<<10, 1<<20)
-	conf.Int(s, &c.MaxAddressConns, "max_address_conns", "Open connections per client address (IPv6: per /64). Loopback and trusted proxies are exempt.", 1, 1_000_000)
-	conf.Int(s, &c.MaxClusterConns, "max_cluster_conns", "Open connections per cluster.", 1, 1_000_000)
+	conf.Int(s, &c.MaxAddressConns, "max_address_conns", "Maximum open connections per client address (IPv6: per /64). Loopback and trusted proxies are exempt.", 1, 1_000_000)
+	conf.Int(s, &c.MaxClusterConns, "max_cluster_conns", "Maximum open connections per cluster.", 1, 1_000_000)
 	conf.Int(s, &c.MaxAuthFailures, "max_auth_failures", "Invalid credentials per minute and client address before further ones are delayed and, for keys, answered with 429; 0 turns this off. Valid credentials always pass.", 0, 1_000_000)
 	s.Duration(&c.HSTS, "hsts", "max-age of the Strict-Transport-Security header on HTTPS responses; 0 omits the header.", 0, 2*year)
 	s.Bool(&c.Redirect, "https_redirect", "Redirect plain HTTP requests to HTTPS, except ACME challenges.")
-	conf.Int(s, &c.RedirectPort, "https_redirect_port", "Public HTTPS port that the redirect points to.", 1, 65535)
+	conf.Int(s, &c.RedirectPort, "https_redirect_port", "Public HTTPS port that gateway.https_redirect points to.", 1, 65535)
 	s.Check(func() error { return c.apply(new(proxy.Config)) })
 }
 
@@ -58,6 +58,7 @@ func (c *Edge) apply(to *proxy.Config) error {
 	return nil
 }
 
+// TrustedNetworks parses gateway.trusted_proxies.
 func (c *Edge) TrustedNetworks() (networks []netip.Prefix, err error) {
 	for _, text := range c.TrustedProxies {
 		network, err := netip.ParsePrefix(text)

@@ -7,7 +7,7 @@ import (
 	"github.com/queengate/queengate/proxy/login"
 )
 
-// Login are the settings of dashboard logins.
+// Login holds the login, oidc and smtp sections.
 type Login struct {
 	login.Config
 	ClientSecret, SMTPPassword conf.Secret
@@ -25,21 +25,22 @@ func (c *Config) declareLogin(s *conf.Set) {
 
 	s.Section("oidc", "Single sign-on. Register login.public_url + /auth/oidc/callback as the redirect URI.", "up", "gateway")
 	s.String(&l.OIDC.Issuer, "issuer", "Issuer URL of the OpenID Connect provider; without one, single sign-on is off.")
-	s.String(&l.OIDC.ClientID, "client_id", "Client id at the provider.")
-	s.Secret(&l.ClientSecret, "client_secret", "Client secret; none for a public client.")
+	s.String(&l.OIDC.ClientID, "client_id", "Client id at the OpenID Connect provider.")
+	s.Secret(&l.ClientSecret, "client_secret", "Client secret at the OpenID Connect provider; none for a public client.")
 	s.String(&l.OIDC.Name, "name", "Name of the provider on the login page.")
 	s.Bool(&l.OIDC.TrustEmail, "trust_email", "Accept email addresses that the provider does not mark as verified. Only for a provider at which users cannot choose their address.")
 
 	s.Section("smtp", "Email. Without it, invitation and reset links are shown to the admin who creates them.", "up", "gateway")
 	s.String(&l.SMTP.Addr, "addr", "Mail server as host:port.")
-	s.String(&l.SMTP.From, "from", "Sender address.")
-	s.String(&l.SMTP.Username, "username", "User name, if the server requires authentication.")
+	s.String(&l.SMTP.From, "from", "Sender address of emails.")
+	s.String(&l.SMTP.Username, "username", "User name, if the mail server requires authentication.")
 	s.Secret(&l.SMTPPassword, "password", "Password for smtp.username.")
 	s.Enum(&l.SMTP.TLS, "tls", "Encryption: required STARTTLS (port 587), TLS from the start (port 465), or none, even for the password.", []string{"starttls", "implicit", "off"})
 	s.Text(&l.SMTP.CA, "ca", "CA certificates to trust for the mail server instead of the system's, as PEM text.")
 	s.Check(func() error { return c.LoginOptions().Validate() })
 }
 
+// LoginOptions returns the settings of dashboard logins, with their secrets revealed.
 func (c *Config) LoginOptions() login.Config {
 	l := c.Login.Config
 	l.SharedHosts, l.OIDC.ClientSecret, l.SMTP.Password = c.Gateway.SharedHosts, c.Login.ClientSecret.Reveal(), c.Login.SMTPPassword.Reveal()

@@ -1,6 +1,7 @@
 package config
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net/url"
@@ -12,7 +13,7 @@ import (
 	"github.com/queengate/queengate/internal/tracing"
 )
 
-// Otel says where traces go.
+// Otel holds the settings of OpenTelemetry tracing.
 type Otel struct {
 	Endpoint   string
 	Headers    conf.Secret
@@ -29,7 +30,7 @@ func defaultOtel() Otel {
 }
 
 func (c *Otel) declare(s *conf.Set) {
-	s.Section("otel", "Traces. OpenTelemetry spans over OTLP/HTTP; without an endpoint there are none. The standard's own variables count too.", "up", "gateway", "broker")
+	s.Section("otel", "Traces. OpenTelemetry spans over OTLP/HTTP; without an endpoint there are none. The standard OTEL_ variables are read too.", "up", "gateway", "broker")
 	s.String(&c.Endpoint, "endpoint", "URL of the collector that traces are posted to; one without a path gets /v1/traces.",
 		conf.EnvFunc(otelEndpoint, "OTEL_EXPORTER_OTLP_TRACES_ENDPOINT", "OTEL_EXPORTER_OTLP_ENDPOINT", "OTEL_EXPORTER_OTLP_TRACES_PROTOCOL",
 			"OTEL_EXPORTER_OTLP_PROTOCOL", "OTEL_TRACES_EXPORTER", "OTEL_SDK_DISABLED"))
@@ -54,7 +55,7 @@ func (c *Otel) declare(s *conf.Set) {
 func (c *Otel) Options(part string) (tracing.Config, error) {
 	cfg := tracing.Config{
 		Endpoint: c.Endpoint, CA: c.CA, Timeout: c.Timeout, Ratio: c.Ratio, Remote: tracing.Remote(c.Clients),
-		Service: or(c.Service, "queengate-"+part), Version: obs.Version(),
+		Service: cmp.Or(c.Service, "queengate-"+part), Version: obs.Version(),
 	}
 	var err1, err2 error
 	cfg.Headers, err1 = pairs("otel.headers", c.Headers.Reveal())
@@ -80,10 +81,10 @@ func pairs(setting, text string) (map[string]string, error) {
 	return all, nil
 }
 
-// otelEndpoint reads the standard's variables: the endpoint of traces as it is, or that of all signals, to which the path
-// is added.
+// otelEndpoint reads the standard variables: the traces endpoint as it is, or the general endpoint with /v1/traces
+// appended.
 func otelEndpoint(get func(string) string) (string, error) {
-	disabled, err := yes(get, "OTEL_SDK_DISABLED", false)
+	disabled, err := boolean(get, "OTEL_SDK_DISABLED", false)
 	if err != nil || disabled {
 		return "", err
 	}
@@ -101,14 +102,14 @@ func otelEndpoint(get func(string) string) (string, error) {
 	if endpoint == "" {
 		return "", nil
 	}
-	protocol := or(get("OTEL_EXPORTER_OTLP_TRACES_PROTOCOL"), get("OTEL_EXPORTER_OTLP_PROTOCOL"))
+	protocol := cmp.Or(get("OTEL_EXPORTER_OTLP_TRACES_PROTOCOL"), get("OTEL_EXPORTER_OTLP_PROTOCOL"))
 	if protocol != "" && protocol != "http/protobuf" {
 		return "", fmt.Errorf("OTEL_EXPORTER_OTLP_PROTOCOL = %s: want http/protobuf", protocol)
 	}
 	return endpoint, nil
 }
 
-// otelRatio reads the standard's sampler. Whether a parent counts is otel.clients.
+// otelRatio reads the standard sampler variables. otel.clients decides whether a parent's sampling applies.
 func otelRatio(get func(string) string) (string, error) {
 	switch v := get("OTEL_TRACES_SAMPLER"); v {
 	case "always_on", "parentbased_always_on":
@@ -116,9 +117,9 @@ func otelRatio(get func(string) string) (string, error) {
 	case "always_off", "parentbased_always_off":
 		return "0", nil
 	case "traceidratio", "parentbased_traceidratio":
-		return or(get("OTEL_TRACES_SAMPLER_ARG"), "1"), nil
+		return cmp.Or(get("OTEL_TRACES_SAMPLER_ARG"), "1"), nil
 	case "":
-		return "", nil // an argument of no sampler says nothing
+		return "", nil // the argument is ignored without a sampler
 	default:
 		return "", fmt.Errorf("OTEL_TRACES_SAMPLER = %s: want always_on, always_off, traceidratio or one of them with parentbased_", v)
 	}

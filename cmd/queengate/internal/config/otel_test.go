@@ -9,7 +9,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-func TestTheStandardsVariablesSayWhereTracesGo(t *testing.T) {
+func TestOpenTelemetryVariables(t *testing.T) {
 	t.Parallel()
 	type want struct {
 		endpoint, headers, timeout string

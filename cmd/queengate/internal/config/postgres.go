@@ -9,7 +9,7 @@ import (
 	"github.com/queengate/queengate/internal/pg"
 )
 
-// Database is how to reach a PostgreSQL.
+// Database holds the address and TLS settings of a PostgreSQL server.
 type Database struct {
 	DSN conf.Secret
 	TLS string // a pg.TLSMode, or tlsAddressed
@@ -21,14 +21,14 @@ const tlsAddressed = "address"
 
 func (c *Config) declarePostgres(s *conf.Set) {
 	s.Section("postgres", "Databases.", "up", "gateway", "broker", "migrate", "bootstrap", "operator", "reconcile")
-	s.Secret(&c.Postgres.DSN, "dsn", "Address of PostgreSQL, as a URL or key=value text; several hosts are tried in order, and only a primary is taken. `up` starts a private one without it.", conf.Flag("postgres"), existingBroker.address())
+	s.Secret(&c.Postgres.DSN, "dsn", "Address of PostgreSQL, as a URL or key=value text; several hosts are tried in order, and only a primary is taken. `up` starts a private one without it.", conf.Flag("postgres"), queenBrokerDatabase.address())
 	tlsModes := []string{tlsAddressed, string(pg.TLSOff), string(pg.TLSInsecure), string(pg.TLSVerify)}
 	const tlsMeaning = "TLS to PostgreSQL: follow the address's sslmode, turn it off, accept any certificate, or verify certificate and host name. Must not contradict the address."
-	s.Enum(&c.Postgres.TLS, "tls", tlsMeaning, tlsModes, existingBroker.tls())
+	s.Enum(&c.Postgres.TLS, "tls", tlsMeaning, tlsModes, queenBrokerDatabase.tls())
 	s.Text(&c.Postgres.CA, "tls_ca", "CA certificates to trust instead of the system's, as PEM text; implies tls = verify.", conf.Env("PG_SSL_ROOT_CERT"))
-	s.Secret(&c.Control.DSN, "control_dsn", "Address of the control database (tenants, plans, keys), if it differs from postgres.dsn.", existingControl.address())
-	s.Enum(&c.Control.TLS, "control_tls", "postgres.tls for a separate control database.", tlsModes, existingControl.tls())
-	s.Text(&c.Control.CA, "control_tls_ca", "postgres.tls_ca for a separate control database.", conf.Env("PXDB_SSL_ROOT_CERT"))
+	s.Secret(&c.Control.DSN, "control_dsn", "Address of the control database (tenants, plans, keys), if it differs from postgres.dsn.", queenProxyDatabase.address())
+	s.Enum(&c.Control.TLS, "control_tls", "TLS to a separate control database; the values mean the same as in postgres.tls.", tlsModes, queenProxyDatabase.tls())
+	s.Text(&c.Control.CA, "control_tls_ca", "CA certificates to trust for a separate control database instead of the system's, as PEM text.", conf.Env("PXDB_SSL_ROOT_CERT"))
 	s.Duration(&c.StatementTimeout, "statement_timeout", "Statement timeout of a broker; statement_timeout in the address takes precedence.", time.Second, 10*time.Minute, milliseconds("QUEEN_STMT_TIMEOUT_MS", time.Second))
 	conf.Int(s, &c.BrokerPool, "broker_pool", "Connections per broker, plus one for health checks.", 4, 1000, conf.Env("DB_POOL_SIZE"))
 	conf.Int(s, &c.ControlPool, "control_pool", "Connections of a gateway to the control database.", 2, 1000, conf.Env("PXDB_POOL_SIZE"))
@@ -44,14 +44,14 @@ func (c *Config) ControlDatabase() Database {
 	return c.Postgres
 }
 
-// QueueDatabase describes the pool of a broker.
+// QueueDatabase returns the connection options of a broker's database.
 func (c *Config) QueueDatabase() pg.Config {
 	at := c.Postgres.Conn()
 	at.StatementTimeout = c.StatementTimeout
 	return at
 }
 
-// Conn describes a database with its TLS.
+// Conn returns the connection options.
 func (a Database) Conn() pg.Config {
 	c := pg.Config{DSN: a.DSN.Reveal(), CA: a.CA}
 	if a.TLS != tlsAddressed {
@@ -60,7 +60,7 @@ func (a Database) Conn() pg.Config {
 	return c
 }
 
-// check reports what is wrong with a database whose settings begin with key, without quoting its address.
+// check validates the settings whose names begin with key. Errors never quote the address.
 func (a Database) check(key string) error {
 	if a.DSN == "" {
 		if a.TLS != tlsAddressed || a.CA != "" {

@@ -1,6 +1,7 @@
 package config
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net"
@@ -12,12 +13,12 @@ import (
 	"github.com/queengate/queengate/internal/conf"
 )
 
-// Variables of the existing broker and proxy that our settings are made of. What they say wrong is an error: the
-// existing system took its default for a number that it could not read.
+// This file maps the environment variables of Queen's broker and proxy to settings. An invalid value is an error here,
+// whereas Queen falls back to its default.
 
-// address reads a pair of a port and an optional host, which must not bring a port of its own. older is an older name of
-// the port's.
-func address(port, host, usual string, older ...string) conf.Option {
+// address reads a port variable and an optional host variable, which must not contain a port. older lists former names
+// of the port variable.
+func address(port, host, fallback string, older ...string) conf.Option {
 	return conf.EnvFunc(func(get func(string) string) (string, error) {
 		h := strings.TrimSuffix(strings.TrimPrefix(strings.TrimSpace(get(host)), "["), "]")
 		if strings.Contains(h, ":") && net.ParseIP(h) == nil {
@@ -25,38 +26,38 @@ func address(port, host, usual string, older ...string) conf.Option {
 		}
 		p := get(port)
 		for _, name := range older {
-			p = or(p, get(name))
+			p = cmp.Or(p, get(name))
 		}
-		return net.JoinHostPort(or(h, "0.0.0.0"), or(strings.TrimSpace(p), usual)), nil
+		return net.JoinHostPort(cmp.Or(h, "0.0.0.0"), cmp.Or(strings.TrimSpace(p), fallback)), nil
 	}, append([]string{port, host}, older...)...)
 }
 
-// milliseconds reads a variable that counts milliseconds; less than least counts as least, as it always did.
+// milliseconds reads a variable that counts milliseconds; smaller values are raised to least, as in Queen.
 func milliseconds(name string, least time.Duration) conf.Option {
-	return counted(name, "ms", least/time.Millisecond)
+	return durationIn(name, "ms", least/time.Millisecond)
 }
 
-// seconds reads a variable that counts seconds; less than least counts as least, as it always did.
+// seconds reads a variable that counts seconds; smaller values are raised to least, as in Queen.
 func seconds(name string, least time.Duration) conf.Option {
-	return counted(name, "s", least/time.Second)
+	return durationIn(name, "s", least/time.Second)
 }
 
-func counted(name, unit string, least time.Duration) conf.Option {
+func durationIn(name, unit string, least time.Duration) conf.Option {
 	return conf.EnvFunc(func(get func(string) string) (string, error) {
-		n, err := whole(get, name)
+		n, err := wholeNumber(get, name)
 		return strconv.FormatInt(max(n, int64(least)), 10) + unit, err
 	}, name)
 }
 
-// atLeast reads a whole number; less than least counts as least, as it always did.
+// atLeast reads a whole number; smaller values are raised to least, as in Queen.
 func atLeast(name string, least int64) conf.Option {
 	return conf.EnvFunc(func(get func(string) string) (string, error) {
-		n, err := whole(get, name)
+		n, err := wholeNumber(get, name)
 		return strconv.FormatInt(max(n, least), 10), err
 	}, name)
 }
 
-func whole(get func(string) string, name string) (int64, error) {
+func wholeNumber(get func(string) string, name string) (int64, error) {
 	n, err := strconv.ParseInt(strings.TrimSpace(get(name)), 10, 64)
 	if err != nil {
 		return 0, fmt.Errorf("%s = %s: want a whole number", name, get(name))
@@ -64,10 +65,10 @@ func whole(get func(string) string, name string) (int64, error) {
 	return n, nil
 }
 
-// bounded reads a size in MiB with a switch before it: off is 0.
-func bounded(on, size string) conf.Option {
+// cacheSize reads a size in MiB and the variable that turns the cache on. Off is 0.
+func cacheSize(on, size string) conf.Option {
 	return conf.EnvFunc(func(get func(string) string) (string, error) {
-		enabled, err := yes(get, on, true)
+		enabled, err := boolean(get, on, true)
 		if err != nil || enabled {
 			return strings.TrimSpace(get(size)), err
 		}
@@ -75,19 +76,19 @@ func bounded(on, size string) conf.Option {
 	}, on, size)
 }
 
-// yes reads a switch.
-func yes(get func(string) string, name string, usual bool) (bool, error) {
+// boolean reads a boolean variable.
+func boolean(get func(string) string, name string, fallback bool) (bool, error) {
 	if get(name) == "" {
-		return usual, nil
+		return fallback, nil
 	}
 	v, err := conf.ParseBool(get(name))
 	if err != nil {
-		return usual, fmt.Errorf("%s = %s: %w", name, get(name), err)
+		return fallback, fmt.Errorf("%s = %s: %w", name, get(name), err)
 	}
 	return v, nil
 }
 
-// logLevel reads LOG_LEVEL, which knew one level more and any case.
+// logLevel reads LOG_LEVEL, which also allows trace, warning and upper case.
 func logLevel(get func(string) string) (string, error) {
 	level := strings.ToLower(strings.TrimSpace(get("LOG_LEVEL")))
 	switch level {
@@ -99,7 +100,7 @@ func logLevel(get func(string) string) (string, error) {
 	return level, nil
 }
 
-// subscriptionMode reads DEFAULT_SUBSCRIPTION_MODE, which knew two words for the same.
+// subscriptionMode reads DEFAULT_SUBSCRIPTION_MODE, in which new-only means new.
 func subscriptionMode(get func(string) string) (string, error) {
 	mode := strings.ToLower(strings.TrimSpace(get("DEFAULT_SUBSCRIPTION_MODE")))
 	if mode == "new-only" {
@@ -109,7 +110,7 @@ func subscriptionMode(get func(string) string) (string, error) {
 }
 
 func logFormat(get func(string) string) (string, error) {
-	asJSON, err := yes(get, "QUEEN_LOG_JSON", true)
+	asJSON, err := boolean(get, "QUEEN_LOG_JSON", true)
 	if asJSON {
 		return "json", err
 	}
@@ -124,44 +125,44 @@ func autopilot(get func(string) string) (string, error) {
 	return mode, nil
 }
 
-// meshPeers reads the peers, which a switch could make of no account.
+// meshPeers reads the peers, unless QUEEN_SYNC_ENABLED is off.
 func meshPeers(get func(string) string) (string, error) {
-	enabled, err := yes(get, "QUEEN_SYNC_ENABLED", true)
+	enabled, err := boolean(get, "QUEEN_SYNC_ENABLED", true)
 	if err != nil || !enabled {
 		return "", err
 	}
-	return or(get("QUEEN_MESH_PEERS"), get("QUEEN_UDP_PEERS")), nil
+	return cmp.Or(get("QUEEN_MESH_PEERS"), get("QUEEN_UDP_PEERS")), nil
 }
 
-// database is a set of variables that describe a PostgreSQL, and the settings they become.
-type database struct {
+// queenDatabase describes the variables with which Queen names a PostgreSQL database.
+type queenDatabase struct {
 	prefix               string
-	host, password, name string   // where a variable is not set
-	names                []string // of the database, the first set one counting
-	ownTLS, ownCA        string   // our variables that say what prefix_USE_SSL would
+	host, password, name string   // defaults
+	names                []string // variables that name the database; the first one set wins
+	ownTLS, ownCA        string   // Queengate's own TLS variables
 }
 
 var (
-	existingBroker = database{
+	queenBrokerDatabase = queenDatabase{
 		prefix: "PG_", host: "localhost", password: "postgres", name: "postgres", names: []string{"PG_DATABASE", "PG_DB"},
 		ownTLS: "QUEENGATE_POSTGRES_TLS", ownCA: "QUEENGATE_POSTGRES_TLS_CA",
 	}
-	existingControl = database{
+	queenProxyDatabase = queenDatabase{
 		prefix: "PXDB_", name: "queen_proxy", names: []string{"PXDB_DB"},
 		ownTLS: "QUEENGATE_POSTGRES_CONTROL_TLS", ownCA: "QUEENGATE_POSTGRES_CONTROL_TLS_CA",
 	}
 )
 
-func (d database) variable(name string) string { return d.prefix + name }
+func (d queenDatabase) variable(name string) string { return d.prefix + name }
 
-func (d database) address() conf.Option {
+func (d queenDatabase) address() conf.Option {
 	names := []string{d.variable("HOST"), d.variable("PORT"), d.variable("USER"), d.variable("PASSWORD")}
 	return conf.EnvFunc(d.dsn, append(names, d.names...)...)
 }
 
-// dsn makes an address of the variables. Without a word about TLS it is in the clear, as it always was.
-func (d database) dsn(get func(string) string) (string, error) {
-	host, port := or(strings.TrimSpace(get(d.variable("HOST"))), d.host), or(strings.TrimSpace(get(d.variable("PORT"))), "5432")
+// dsn builds an address from the variables. If none of them mentions TLS, it is off, as in Queen.
+func (d queenDatabase) dsn(get func(string) string) (string, error) {
+	host, port := cmp.Or(strings.TrimSpace(get(d.variable("HOST"))), d.host), cmp.Or(strings.TrimSpace(get(d.variable("PORT"))), "5432")
 	if host == "" {
 		return "", fmt.Errorf("%s is missing: want the host of the database beside its other variables", d.variable("HOST"))
 	}
@@ -177,7 +178,7 @@ func (d database) dsn(get func(string) string) (string, error) {
 	}
 	u := url.URL{
 		Scheme: "postgres", Path: "/" + name,
-		User: url.UserPassword(or(get(d.variable("USER")), "postgres"), or(get(d.variable("PASSWORD")), d.password)),
+		User: url.UserPassword(cmp.Or(get(d.variable("USER")), "postgres"), cmp.Or(get(d.variable("PASSWORD")), d.password)),
 	}
 	more := url.Values{}
 	if strings.HasPrefix(host, "/") { // the folder of a socket
@@ -197,10 +198,10 @@ func (d database) dsn(get func(string) string) (string, error) {
 	return u.String(), nil
 }
 
-func (d database) tls() conf.Option {
+func (d queenDatabase) tls() conf.Option {
 	return conf.EnvFunc(func(get func(string) string) (string, error) {
-		use, err1 := yes(get, d.variable("USE_SSL"), false)
-		verify, err2 := yes(get, d.variable("SSL_REJECT_UNAUTHORIZED"), true)
+		use, err1 := boolean(get, d.variable("USE_SSL"), false)
+		verify, err2 := boolean(get, d.variable("SSL_REJECT_UNAUTHORIZED"), true)
 		switch err := errors.Join(err1, err2); {
 		case err != nil:
 			return "", err
@@ -210,22 +211,15 @@ func (d database) tls() conf.Option {
 			return "", nil
 		case !use:
 			return "off", nil
-		case verify || get(d.variable("SSL_ROOT_CERT")) != "": // an authority counts, whatever else is said
+		case verify || get(d.variable("SSL_ROOT_CERT")) != "": // a CA certificate implies verification
 			return "verify", nil
 		}
 		return "insecure", nil
 	}, d.variable("USE_SSL"), d.variable("SSL_REJECT_UNAUTHORIZED"), d.variable("SSL_ROOT_CERT"))
 }
 
-func or(v, fallback string) string {
-	if v == "" {
-		return fallback
-	}
-	return v
-}
-
-// inertVariables are the variables of the existing broker that have no effect here, and what is there instead. A name is
-// the prefix and one of the endings; a lone dash ends nothing.
+// inertVariables lists the Queen variables that have no effect here, and what replaces them. A name is the prefix plus one
+// of the endings; a lone dash stands for the prefix alone.
 var inertVariables = []struct{ instead, prefix, endings string }{
 	{"the tenant comes from the gateway's signed token: broker.tenancy, broker.cell_keys", "QUEEN_", "TENANCY_HEADER KV_TRUSTED_PROXY"},
 	{"the level is log.level, also by LOG_LEVEL", "RUST_LOG", "-"},
@@ -235,8 +229,8 @@ var inertVariables = []struct{ instead, prefix, endings string }{
 
 	{"parked polls are woken by events", "POP_WAIT_", "INITIAL_INTERVAL_MS BACKOFF_THRESHOLD BACKOFF_MULTIPLIER MAX_INTERVAL_MS"},
 	{"claims start with partitions known to be ready", "QUEEN_", "POP_PENDING_GATE"},
-	{"concurrent pops always share statements, without added delay", "QUEEN_POP_FUSION", "- _SHARDS _HOLD_MS _MAX_JOBS _CONCURRENCY"},
-	{"concurrent acks always share statements, without added delay", "QUEEN_ACK_FUSION", "- _SHARDS _HOLD_MS"},
+	{"concurrent pops always share statements; on a busy broker a pop waits up to 5 ms for others", "QUEEN_POP_FUSION", "- _SHARDS _HOLD_MS _MAX_JOBS _CONCURRENCY"},
+	{"concurrent acks always share statements; on a busy broker an ack waits up to 5 ms for others", "QUEEN_ACK_FUSION", "- _SHARDS _HOLD_MS"},
 	{"the autopilot follows claim results and waiting consumers", "QUEEN_POP_AUTOPILOT_", "TARGET_AGE_MS DWELL_MS MAX_LANES BURST_CAP"},
 
 	{"push batches size themselves, up to broker.bundle_partitions", "QUEEN_V2_FUSION_", "SHARDS HOLD_MS FRAMES MAX_INFLIGHT MIN_FRAMES MIN_WAIT_MS"},

@@ -11,8 +11,8 @@ import (
 	"github.com/queengate/queengate/internal/conf"
 )
 
-// existingVariables are the names that the existing broker reads, and those of the proxy's database.
-const existingVariables = `
+// queenVariables are the names that Queen's broker reads, and those of the proxy's database.
+const queenVariables = `
 PORT QUEEN_BIND_ADDR QUEEN_MAX_BODY_BYTES QUEEN_SERVER_ID QUEEN_APPLY_SCHEMA QUEEN_TENANCY_HEADER QUEEN_KV_TRUSTED_PROXY QUEEN_ENCRYPTION_KEY
 PG_HOST PG_PORT PG_USER PG_PASSWORD PG_DATABASE PG_DB DB_POOL_SIZE PG_USE_SSL PG_SSL_REJECT_UNAUTHORIZED PG_SSL_ROOT_CERT QUEEN_STMT_TIMEOUT_MS
 PXDB_HOST PXDB_PORT PXDB_USER PXDB_PASSWORD PXDB_DB PXDB_POOL_SIZE PXDB_USE_SSL PXDB_SSL_REJECT_UNAUTHORIZED PXDB_SSL_ROOT_CERT
@@ -58,9 +58,9 @@ func loadBroker(env ...string) (*Config, *conf.Set, conf.Request, error) {
 	return c, set, req, err
 }
 
-func TestNoVariableOfTheExistingBrokerIsIgnoredInSilence(t *testing.T) {
+func TestNoQueenVariableIsSilentlyIgnored(t *testing.T) {
 	t.Parallel()
-	for name := range strings.FieldsSeq(existingVariables) {
+	for name := range strings.FieldsSeq(queenVariables) {
 		_, set, req, err := loadBroker(name + "=no value of anything")
 		var printed bytes.Buffer
 		if err := set.Print(&printed, ""); err != nil {
@@ -78,7 +78,7 @@ func TestNoVariableOfTheExistingBrokerIsIgnoredInSilence(t *testing.T) {
 	}
 }
 
-func TestSwitchesOfTheExistingBroker(t *testing.T) {
+func TestQueenBooleanVariables(t *testing.T) {
 	t.Parallel()
 	for name, shown := range map[string]func(c *Config) bool{
 		"PG_USE_SSL":                      func(c *Config) bool { return c.Postgres.TLS == "verify" },
@@ -102,7 +102,7 @@ func TestSwitchesOfTheExistingBroker(t *testing.T) {
 	}
 }
 
-func TestNumbersOfTheExistingBrokerMustBeNumbers(t *testing.T) {
+func TestQueenNumericVariablesRefuseOtherText(t *testing.T) {
 	t.Parallel()
 	for name := range strings.FieldsSeq(`PORT QUEEN_MAX_BODY_BYTES PG_PORT PXDB_PORT DB_POOL_SIZE PXDB_POOL_SIZE QUEEN_STMT_TIMEOUT_MS DEFAULT_TIMEOUT
 		POP_DEFAULT_TIMEOUT_MS QUEEN_POP_AUTOPILOT_BATCH QUEEN_POP_AUTOPILOT_DWELL_POPS QUEEN_V2_BUNDLE_MAX QUEEN_HOTLIST_WINDOW_BATCH QUEEN_ACK_REGISTRY_MB QUEEN_DEDUP_CACHE_MB
@@ -116,7 +116,7 @@ func TestNumbersOfTheExistingBrokerMustBeNumbers(t *testing.T) {
 	}
 }
 
-func TestVariablesOfTheExistingBrokerMeanWhatTheyMeant(t *testing.T) {
+func TestQueenVariablesKeepTheirMeaning(t *testing.T) {
 	t.Parallel()
 	for rule, tc := range map[string]struct {
 		env  string // several, separated by spaces
@@ -180,7 +180,7 @@ func TestVariablesOfTheExistingBrokerMeanWhatTheyMeant(t *testing.T) {
 	}
 }
 
-func TestContradictionsOfTheExistingVariablesStopTheStart(t *testing.T) {
+func TestContradictoryQueenVariablesAreRefused(t *testing.T) {
 	t.Parallel()
 	for rule, tc := range map[string]struct {
 		env  []string
@@ -241,7 +241,7 @@ w+0X0ENWlwIhAM2KFcHnh+LRvcXA+Zeug8krnSOksy/7gqBfUCpF11g0
 -----END CERTIFICATE-----
 `
 
-func TestVariablesOfTheExistingSystemBecomeAddresses(t *testing.T) {
+func TestQueenVariablesBecomeAddresses(t *testing.T) {
 	t.Parallel()
 	c := defaults()
 	_, err := settings(c).Load("broker", nil, []string{

@@ -22,10 +22,10 @@ const (
 	ModeLeased = "leased"
 )
 
-// MaxFleet bounds how many gateways are counted on.
+// MaxFleet is the largest number of gateways among which plans are divided.
 const MaxFleet = 1000
 
-// Quota says where limits are kept.
+// Quota holds the settings that choose where limits are checked.
 type Quota struct {
 	Mode   string
 	Budget time.Duration
@@ -34,7 +34,7 @@ type Quota struct {
 
 func (c *Config) declareQuota(s *conf.Set) {
 	s.Section("redis", "Redis. It shares limits between gateways; a single gateway does not need it.", "up", "gateway")
-	s.Secret(&c.Redis, "url", "Address, redis://[user:password@]host:port/db, rediss:// for TLS, or unix:///path. A Redis Cluster is detected. For Sentinel add ?master_name=NAME. addr=host:port adds further nodes or Sentinels. See docs/operations/redis.md.", conf.Flag("redis"))
+	s.Secret(&c.Redis, "url", "Address of Redis: redis://[user:password@]host:port/db, rediss:// for TLS, or unix:///path. A Redis Cluster is detected. For Sentinel add ?master_name=NAME. addr=host:port adds further nodes or Sentinels. See docs/operations/redis.md.", conf.Flag("redis"))
 	s.Duration(&c.Quota.Budget, "budget", "How long a request may wait for Redis. After one timeout, each gateway enforces its 1/N share of every plan until Redis responds again.", time.Millisecond, time.Second)
 	s.Check(func() error {
 		if c.Redis == "" {
@@ -56,7 +56,7 @@ func (c *Config) declareQuota(s *conf.Set) {
 	})
 }
 
-// FleetOptions returns how the gateway shares its limits; nil when it does not.
+// FleetOptions returns how the gateway shares limits through Redis, or nil if it keeps them in memory.
 func (c *Config) FleetOptions() (*quota.FleetOptions, error) {
 	if c.Redis == "" || c.Quota.Mode == ModeLocal {
 		return nil, nil
@@ -65,7 +65,7 @@ func (c *Config) FleetOptions() (*quota.FleetOptions, error) {
 	if err != nil {
 		return nil, err
 	}
-	redis.SetLogger(unsaid{}) // the gate says what there is to say, and nothing may bypass the log
+	redis.SetLogger(discardLog{}) // the gate logs Redis failures; the client would write to standard error
 	o.Leases, o.Budget, o.Size = c.Quota.Mode != ModeExact, c.Quota.Budget, c.Quota.Fleet
 	return o, nil
 }
@@ -74,7 +74,7 @@ func (c *Config) FleetOptions() (*quota.FleetOptions, error) {
 var errRedisURL = errors.New("redis.url = redacted: want redis://host:port, rediss:// or unix://, " +
 	"with ?master_name=NAME for Sentinel and addr=host:port for each further Sentinel or Redis Cluster node")
 
-// parseRedisURL returns options that say only where Redis is.
+// parseRedisURL returns options in which only the address of Redis is set.
 func parseRedisURL(address string) (*quota.FleetOptions, error) {
 	address = strings.TrimSpace(address)
 	u, err := url.Parse(address)
@@ -107,7 +107,7 @@ func parseRedisURL(address string) (*quota.FleetOptions, error) {
 	return &o, nil
 }
 
-// unsaid is the log of the Redis client.
-type unsaid struct{}
+// discardLog discards the log of the Redis client.
+type discardLog struct{}
 
-func (unsaid) Printf(context.Context, string, ...any) {}
+func (discardLog) Printf(context.Context, string, ...any) {}

@@ -14,7 +14,7 @@ import (
 func (c *Config) declareTLS(s *conf.Set) {
 	s.Section("tls", "Certificate. Its files are reloaded when they change; without them `up` creates a local CA.", "up", "gateway")
 	s.String(&c.TLSCert, "cert", "PEM file with the certificate and its chain.", conf.Env("QUEEN_PROXY_TLS_CERT"))
-	s.String(&c.TLSKey, "key", "PEM file with the private key.", conf.Env("QUEEN_PROXY_TLS_KEY"))
+	s.String(&c.TLSKey, "key", "PEM file with the private key of tls.cert.", conf.Env("QUEEN_PROXY_TLS_KEY"))
 	s.List(&c.TLSPairs, "pairs", "Further certificates as CERT_FILE=KEY_FILE, selected by server name (SNI).")
 	s.Check(func() error {
 		if (c.TLSCert == "") != (c.TLSKey == "") {

@@ -8,6 +8,7 @@ import (
 	"github.com/queengate/queengate/internal/webhook"
 )
 
+// Webhooks holds the webhooks section.
 type Webhooks struct {
 	Networks, OperatorNetworks []string
 	CheckInterval              time.Duration
@@ -21,6 +22,7 @@ func (w *Webhooks) declare(s *conf.Set) {
 	s.Check(func() error { _, err := w.Options(); return err })
 }
 
+// Options validates the settings and converts them.
 func (w *Webhooks) Options() (webhook.Options, error) {
 	networks, err := parseNetworks("webhooks.networks", w.Networks)
 	operator, operatorErr := parseNetworks("webhooks.operator_networks", w.OperatorNetworks)
