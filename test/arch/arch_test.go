@@ -101,6 +101,8 @@ var mayImport = map[string][]string{
 	// Tests only: they hold the files for operators against the program.
 	"deploy": {"..."},
 
+	"cmd/queengate/internal/config": {"..."},
+
 	// Both sides verify signed tokens; what a token allows is each side's own business.
 	"internal/bearer": {},
 	// Both sides share what is scarce among tenants.
