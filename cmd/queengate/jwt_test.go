@@ -78,7 +78,7 @@ func TestUnusableMaterialStopsTheStart(t *testing.T) {
 		"an address":                      {[]string{off, "JWT_JWKS_URL=https://login.example/keys", "JWT_ALGORITHM=RS256"}, ""},
 		"an address of no kind":           {[]string{off, "JWT_JWKS_URL=login.example", "JWT_ALGORITHM=RS256"}, "broker.jwt_jwks_url: want an address that begins with https://"},
 		"an address with a password":      {[]string{off, "JWT_JWKS_URL=https://a:hunter2@login.example", "JWT_ALGORITHM=RS256"}, "broker.jwt_jwks_url: want an address without user and password"},
-		"too large a skew":                {[]string{off, secret, "JWT_CLOCK_SKEW=3600"}, "broker.jwt_clock_skew = 3600s: want 0s..5m0s"},
+		"too large a skew":                {[]string{off, secret, "JWT_CLOCK_SKEW=3600"}, "broker.jwt_clock_skew = 3600s: want 0..5m"},
 		"a switch that is none":           {[]string{off, secret, "JWT_ENABLED=perhaps"}, "broker.jwt_enabled = perhaps: want true or false"},
 		"a relative path":                 {[]string{off, secret, "JWT_SKIP_PATHS=health"}, "want a path that begins with a slash"},
 		"two faults are both told":        {[]string{off, "JWT_SECRET=hunter2", "JWT_PUBLIC_KEY=x", "JWT_ALGORITHM=auto"}, "broker.jwt_public_key: want the PEM"},
