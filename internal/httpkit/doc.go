@@ -1,5 +1,5 @@
-// Package httpkit is the ground on which the gateway's and the broker's fasthttp servers stand: request ids, the one
-// rendering of an error, the panic barrier and the access log line.
+// Package httpkit holds what the fasthttp servers of the gateway and the broker share: request ids, error responses,
+// panic recovery and the access log. Their socket wrappers are in package netconn.
 //
 // Everything that leaves as an error leaves through WriteError, so both processes answer the same JSON for the same
 // code. Nothing here knows routes, tenants or plans.

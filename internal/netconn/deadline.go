@@ -11,7 +11,7 @@ import (
 	"github.com/queengate/queengate/internal/netconn/rawio"
 )
 
-// DeadlineListener accepts connections as WithLazyDeadlines returns them. TLS goes on top of it.
+// DeadlineListener applies WithLazyDeadlines to each accepted connection. TLS goes on top of it.
 type DeadlineListener struct{ net.Listener }
 
 // Accept implements net.Listener.
@@ -23,10 +23,12 @@ func (l DeadlineListener) Accept() (net.Conn, error) {
 	return WithLazyDeadlines(c), nil
 }
 
-// WithLazyDeadlines returns c with deadlines that cost next to nothing as long as they move forwards; they must not be set in another way
-// from then on. What it returns is as safe for concurrent use as c: a deadline that is moved ends or prolongs a Read or
-// Write that waits. It is a syscall.Conn when c is one. To set a deadline on a connection that is closed need not fail: the
-// next Read or Write says so.
+// WithLazyDeadlines wraps c so that extending a deadline does not reset a runtime timer. The runtime is given only
+// deadlines earlier than the one it has. When that one expires before the requested deadline, the timer is set again and
+// the operation continues, so deadlines stay exact. Small reads and writes use package rawio.
+//
+// Set deadlines only through the result. It is as safe for concurrent use as c, and is a syscall.Conn if c is. Setting a
+// deadline on a closed connection may succeed; the next Read or Write fails.
 func WithLazyDeadlines(c net.Conn) net.Conn {
 	if sc, ok := c.(syscall.Conn); ok {
 		s := &socket{sc: sc}
@@ -38,7 +40,7 @@ func WithLazyDeadlines(c net.Conn) net.Conn {
 	return d
 }
 
-// WriteBuffers writes what is in bufs to c and takes it out, with as few system calls as c can when it is of WithLazyDeadlines.
+// WriteBuffers is bufs.WriteTo(c), but keeps the single writev call when c comes from WithLazyDeadlines.
 func WriteBuffers(c net.Conn, bufs *net.Buffers) (int64, error) {
 	if d, ok := c.(interface {
 		writeBuffers(bufs *net.Buffers) (int64, error)
@@ -51,32 +53,31 @@ func WriteBuffers(c net.Conn, bufs *net.Buffers) (int64, error) {
 type conn struct {
 	net.Conn
 	io            rawio.Conn
-	reads, writes side
+	reads, writes deadline
 }
 
 func (c *conn) init(under net.Conn) {
 	c.Conn, c.io = under, rawio.New(under)
-	for _, s := range []*side{&c.reads, &c.writes} {
+	for _, s := range []*deadline{&c.reads, &c.writes} {
 		s.asked, s.armed = never, never
 	}
 }
 
-// side is one direction of a connection. Its times are read against epoch.
-type side struct {
-	// mu is held while the runtime is told, so that what it knows is what stands here.
+// deadline is the read or write deadline of a connection, as an offset from epoch.
+type deadline struct {
+	// mu is held while the runtime's timer is set, so that armed always matches it.
 	mu    sync.Mutex
 	asked time.Duration // the deadline, or never
-	armed time.Duration // what the runtime knows: never later than asked
+	armed time.Duration // the runtime's deadline; never later than asked
 }
 
-// epoch is what deadlines are compared by: a difference of two times is half as large as a time and keeps the monotonic
-// clock.
+// epoch is the origin of deadlines. An offset is smaller than a time.Time and uses the monotonic clock.
 var epoch = time.Now()
 
 const never = time.Duration(1<<63 - 1)
 
 // set moves the deadline to t.
-func (s *side) set(t time.Time, arm func(time.Time) error) error {
+func (s *deadline) set(t time.Time, arm func(time.Time) error) error {
 	at := never
 	if !t.IsZero() {
 		at = t.Sub(epoch)
@@ -90,8 +91,8 @@ func (s *side) set(t time.Time, arm func(time.Time) error) error {
 	return s.armLocked(arm)
 }
 
-// armLocked tells the runtime of the deadline.
-func (s *side) armLocked(arm func(time.Time) error) error {
+// armLocked sets the runtime's timer to the requested deadline.
+func (s *deadline) armLocked(arm func(time.Time) error) error {
 	var t time.Time
 	if s.asked != never {
 		t = epoch.Add(s.asked)
@@ -103,8 +104,9 @@ func (s *side) armLocked(arm func(time.Time) error) error {
 	return err
 }
 
-// goesOn reports whether an operation that ended with err goes on, since its deadline has been moved and is not due.
-func (s *side) goesOn(err error, arm func(time.Time) error) bool {
+// extended reports whether err is a timeout of a deadline that has since been extended. If so, it sets the timer again and
+// the caller retries.
+func (s *deadline) extended(err error, arm func(time.Time) error) bool {
 	if !errors.Is(err, os.ErrDeadlineExceeded) {
 		return false
 	}
@@ -128,7 +130,7 @@ func (c *conn) SetWriteDeadline(t time.Time) error { return c.writes.set(t, c.Co
 func (c *conn) Read(p []byte) (int, error) {
 	for {
 		n, err := c.io.Read(p)
-		if err == nil || n > 0 || !c.reads.goesOn(err, c.Conn.SetReadDeadline) {
+		if err == nil || n > 0 || !c.reads.extended(err, c.Conn.SetReadDeadline) {
 			return n, err
 		}
 	}
@@ -138,7 +140,7 @@ func (c *conn) Read(p []byte) (int, error) {
 func (c *conn) Write(p []byte) (n int, err error) {
 	for {
 		m, err := c.io.Write(p[n:])
-		if n += m; err == nil || !c.writes.goesOn(err, c.Conn.SetWriteDeadline) {
+		if n += m; err == nil || !c.writes.extended(err, c.Conn.SetWriteDeadline) {
 			return n, err
 		}
 	}
@@ -147,7 +149,7 @@ func (c *conn) Write(p []byte) (n int, err error) {
 func (c *conn) writeBuffers(bufs *net.Buffers) (n int64, err error) {
 	for {
 		m, err := bufs.WriteTo(c.Conn)
-		if n += m; err == nil || !c.writes.goesOn(err, c.Conn.SetWriteDeadline) {
+		if n += m; err == nil || !c.writes.extended(err, c.Conn.SetWriteDeadline) {
 			return n, err
 		}
 	}
@@ -188,7 +190,7 @@ type rawConn struct {
 // Read implements syscall.RawConn.
 func (r rawConn) Read(f func(fd uintptr) (done bool)) error {
 	for {
-		if err := r.RawConn.Read(f); err == nil || !r.c.reads.goesOn(err, r.c.Conn.SetReadDeadline) {
+		if err := r.RawConn.Read(f); err == nil || !r.c.reads.extended(err, r.c.Conn.SetReadDeadline) {
 			return err
 		}
 	}
@@ -197,7 +199,7 @@ func (r rawConn) Read(f func(fd uintptr) (done bool)) error {
 // Write implements syscall.RawConn.
 func (r rawConn) Write(f func(fd uintptr) (done bool)) error {
 	for {
-		if err := r.RawConn.Write(f); err == nil || !r.c.writes.goesOn(err, r.c.Conn.SetWriteDeadline) {
+		if err := r.RawConn.Write(f); err == nil || !r.c.writes.extended(err, r.c.Conn.SetWriteDeadline) {
 			return err
 		}
 	}

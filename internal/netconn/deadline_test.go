@@ -63,7 +63,7 @@ func ends(do func() error) (after time.Duration, timeout bool) {
 	return time.Since(begin), errors.Is(err, os.ErrDeadlineExceeded)
 }
 
-func TestADeadlineIsKeptToTheInstant(t *testing.T) {
+func TestDeadlinesAreExact(t *testing.T) {
 	t.Parallel()
 	for name, moves := range map[string][]time.Duration{
 		"set once":            {time.Second},
@@ -93,7 +93,7 @@ func TestADeadlineIsKeptToTheInstant(t *testing.T) {
 	}
 }
 
-func TestADeadlineThatMovesOnIsToldOnce(t *testing.T) {
+func TestExtendingADeadlineSetsOneTimer(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c, under, peer := pipe(t)
@@ -117,7 +117,7 @@ func TestADeadlineThatMovesOnIsToldOnce(t *testing.T) {
 	})
 }
 
-func TestAWaitIsProlongedAndCutShort(t *testing.T) {
+func TestMovingADeadlineAffectsABlockedCall(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct{ then, ends time.Duration }{
 		"prolonged": {5 * time.Second, 6 * time.Second},
@@ -138,7 +138,7 @@ func TestAWaitIsProlongedAndCutShort(t *testing.T) {
 	}
 }
 
-func TestWhatWasWrittenIsNotWrittenAgain(t *testing.T) {
+func TestARetriedWriteRepeatsNoBytes(t *testing.T) {
 	t.Parallel()
 	for name, write := range map[string]func(c net.Conn) (int64, error){
 		"Write": func(c net.Conn) (int64, error) {
@@ -196,7 +196,7 @@ func sockets(t testing.TB) (c, peer net.Conn) {
 }
 
 // The deadline that the runtime knows is over, and the one that was asked for is not.
-func TestASocketGoesOnBehindAnEarlierDeadline(t *testing.T) {
+func TestASocketOutlivesAnEarlierDeadline(t *testing.T) {
 	t.Parallel()
 	read := func(c net.Conn, b []byte) (int, error) { return io.ReadFull(c, b) }
 	raw := func(c net.Conn, b []byte) (n int, err error) {
@@ -233,7 +233,7 @@ func TestASocketGoesOnBehindAnEarlierDeadline(t *testing.T) {
 	}
 }
 
-func TestAClosedSocketSaysSo(t *testing.T) {
+func TestAClosedSocketReturnsAnError(t *testing.T) {
 	t.Parallel()
 	c, peer := sockets(t)
 	must(t, c.SetDeadline, -time.Second)
@@ -260,7 +260,7 @@ func BenchmarkDeadlines(b *testing.B) {
 	for _, of := range []struct {
 		name string
 		conn net.Conn
-	}{{"of the runtime", c.(*socket).Conn}, {"of New", c}} {
+	}{{"runtime", c.(*socket).Conn}, {"lazy", c}} {
 		b.Run(of.name, func(b *testing.B) {
 			b.ReportAllocs()
 			for b.Loop() {

@@ -9,50 +9,49 @@ import (
 	"github.com/valyala/fasthttp"
 )
 
-// Detached is a connection with a request that nobody has answered and no goroutine serves: all that it costs is itself.
+// Detached is a connection with an unanswered request and no goroutine, request context or buffer.
 //
-// A handler that must wait for long lets go with Detach and returns. Whoever has the answer goes on with Serve: the
-// server calls its handler again on this connection, which finds with Resumed what was handed over. To the client
-// nothing has happened: bytes that it pipelined, keep-alive and the drain of the server are as with a handler that waited.
+// A handler that has to wait calls Detach and returns. When the response is ready, Serve makes the server call the handler
+// again on this connection, and Resumed gives it the saved state. The client notices nothing: pipelining, keep-alive and
+// draining work as if the handler had waited.
 type Detached struct {
 	c *Conn
 }
 
-// errDetached ends the reading of what the server had read ahead.
+// errDetached ends the reading of the server's buffer during Detach.
 var errDetached = errors.New("the connection is detached")
 
-// nextRequest is what a resumed handler seems to be asked. It looks at what was handed over and not at this.
+// nextRequest is a placeholder request that makes the server call the handler of a resumed connection.
 var nextRequest = []byte("GET / HTTP/1.1\r\nHost: resumed\r\n\r\n")
 
-// Detach lets go of the connection of a request and reports whether it can. Then the handler must return without an
-// answer, and then is called, once, in a goroutine of its own, when the server has let go too: also when the connection
-// has been closed meanwhile, which Serve and WatchSocket will say.
+// Detach takes the request's connection from the server, and reports whether that is possible. If so, the handler must
+// return without a response. then is called once, in a new goroutine, after the server has released the connection, even
+// if it has been closed meanwhile.
 //
-// The server must not have KeepHijackedConns set, since it would lose a read buffer each time; the closing that it does
-// without is not passed on. Its connections must be Conns: TLS may be under one, not above
-// it. What is not HTTP/1.1 that is kept alive cannot be detached, nor can a request with a body, nor anything where
-// sentries do not stand, since a hang-up would go unseen.
+// The served connection must be a Conn, with any TLS below it. The server must not set KeepHijackedConns, which would leak
+// a read buffer each time; Conn ignores the Close that the server calls instead. Detach refuses requests that have a body
+// or are not keep-alive HTTP/1.1, and systems without a Watcher, where a hang-up would go unnoticed.
 func Detach(ctx *fasthttp.RequestCtx, then func(*Detached)) bool {
 	c, plain := ctx.Conn().(*Conn)
 	h := &ctx.Request.Header
-	if !plain || !sentriesStand || socketOf(c.Conn) == nil || c.pending != nil || c.framing.err != nil ||
+	if !plain || !watchersSupported || socketOf(c.Conn) == nil || c.pending != nil || c.framing.err != nil ||
 		!h.IsHTTP11() || h.ConnectionClose() || len(ctx.Request.Body()) > 0 {
 		return false
 	}
 	c.detaching = true
 	ctx.HijackSetNoResponse(true)
 	ctx.Hijack(func(served net.Conn) {
-		// What the server has read of requests that follow comes back before the connection is read again.
+		// Keep the pipelined requests that the server has already buffered.
 		c.held = slices.Concat(readAll(served), c.held)
 		c.first.Done()
 		c.handed.Store(true)
-		// Not here: the server takes its reader back when this returns.
+		// A new goroutine, because the server releases its reader only when this function returns.
 		go then(&Detached{c})
 	})
 	return true
 }
 
-// readAll returns what r has until it ends, in an error that does not matter, nil when that is nothing.
+// readAll reads until any error. Unlike io.ReadAll it returns nil if there is nothing to read.
 func readAll(r io.Reader) (all []byte) {
 	var b [512]byte
 	for {
@@ -64,7 +63,7 @@ func readAll(r io.Reader) (all []byte) {
 	}
 }
 
-// Resumed returns what Serve has handed over to the handler that is called with ctx, once; nil for a request that is new.
+// Resumed returns the state that was passed to Serve, once. It returns nil for a new request.
 func Resumed(ctx *fasthttp.RequestCtx) any {
 	c, ok := ctx.Conn().(*Conn)
 	if !ok {
@@ -75,24 +74,22 @@ func Resumed(ctx *fasthttp.RequestCtx) any {
 	return state
 }
 
-// WatchSocket has a sentry look out for the client's hang-up, and with input for whatever it sends, as the function of this
-// name does.
-func (d *Detached) Watch(input bool, alarm func()) (s *Watcher, ok bool) {
-	return WatchSocket(d.c.Conn, input, alarm)
+// Watch calls WatchSocket on the connection.
+func (d *Detached) Watch(input bool, notify func()) (s *Watcher, ok bool) {
+	return WatchSocket(d.c.Conn, input, notify)
 }
 
-// Serve has s call its handler with state, and then serve the connection until its end or until it is detached again. A
-// connection that is closed by now is served all the same, in vain. state must not be nil.
+// Serve makes s call its handler with state, which must not be nil, and serves the connection until it ends or is detached
+// again. The handler is called even if the connection is already closed.
 //
-// taken says that a handler has got state. If not, which takes a server that is full, the connection is closed and
-// nobody will.
+// taken reports whether a handler received state. It is false if the server is full, and the connection is then closed.
 func (d *Detached) Serve(s *fasthttp.Server, state any) (taken bool) {
-	// A connection of its own for the server, which may not be done with its books on the one before.
+	// A new Conn, because the server may still be cleaning up after the old one.
 	c := &Conn{Conn: d.c.Conn, first: d.c.first, held: nextRequest, state: state}
 	if len(d.c.held) > 0 {
 		c.held = slices.Concat(nextRequest, d.c.held)
 	}
-	// How the connection ends is of no more interest than with a connection that never was detached.
+	// As with any served connection, the cause of its end does not matter.
 	_ = s.ServeConn(c)
 	return c.state == nil
 }

@@ -14,17 +14,17 @@ import (
 	"github.com/valyala/fasthttp"
 )
 
-// detachWorld is a server whose handler lets go of "/wait", where it can; the test has it go on.
-type detachWorld struct {
+// detachServer is a server whose handler lets go of "/wait", where it can; the test has it go on.
+type detachServer struct {
 	server  *fasthttp.Server
 	addr    string
 	waiting chan *Detached // what was let go of
 	inPlace chan string    // requests that could not be
 }
 
-func setupDetach(t *testing.T, concurrency int) *detachWorld {
+func setupDetach(t *testing.T, concurrency int) *detachServer {
 	t.Helper()
-	w := &detachWorld{waiting: make(chan *Detached, 64), inPlace: make(chan string, 64)}
+	w := &detachServer{waiting: make(chan *Detached, 64), inPlace: make(chan string, 64)}
 	w.server = &fasthttp.Server{
 		NoDefaultServerHeader: true, Logger: log.New(io.Discard, "", 0), ReadTimeout: patience, WriteTimeout: patience, IdleTimeout: patience,
 		ReduceMemoryUsage: true, Concurrency: concurrency,
@@ -63,7 +63,7 @@ func setupDetach(t *testing.T, concurrency int) *detachWorld {
 	return w
 }
 
-func (w *detachWorld) dial(t *testing.T) net.Conn {
+func (w *detachServer) dial(t *testing.T) net.Conn {
 	t.Helper()
 	c, err := net.Dial("tcp", w.addr)
 	if err != nil {
@@ -73,21 +73,21 @@ func (w *detachWorld) dial(t *testing.T) net.Conn {
 	return c
 }
 
-// goOn serves a connection that was let go of, in the background.
-func (w *detachWorld) goOn(d *Detached, answer string) <-chan bool {
+// resume serves a connection that was let go of, in the background.
+func (w *detachServer) resume(d *Detached, answer string) <-chan bool {
 	taken := make(chan bool, 1)
 	go func() { taken <- d.Serve(w.server, answer) }()
 	return taken
 }
 
-func TestADetachedRequestIsAnsweredAndItsConnectionGoesOn(t *testing.T) {
+func TestADetachedRequestIsAnsweredAndKeptAlive(t *testing.T) {
 	t.Parallel()
 	w := setupDetach(t, 0)
 	c := w.dial(t)
 	br := bufio.NewReader(c)
 	for range 10 {
 		send(t, c, request("/wait"))
-		w.goOn(await(t, w.waiting), "later")
+		w.resume(await(t, w.waiting), "later")
 		if b := body(t, br); b != "later" {
 			t.Fatalf("got %q, want later", b)
 		}
@@ -118,7 +118,7 @@ func TestDetachingLosesNoPipelinedByte(t *testing.T) {
 			send(t, c, request("/wait")+parts[0])
 			d := await(t, w.waiting)
 			send(t, c, parts[1])
-			w.goOn(d, "later")
+			w.resume(d, "later")
 			want := []string{"later", "/a", "/"}
 			if strings.Contains(parts[0], "/b") {
 				want = []string{"later", "/a", "/b"}
@@ -129,7 +129,7 @@ func TestDetachingLosesNoPipelinedByte(t *testing.T) {
 				}
 			}
 			if strings.Contains(parts[0], "/b") {
-				w.goOn(await(t, w.waiting), "again")
+				w.resume(await(t, w.waiting), "again")
 				if b := body(t, br); b != "again" {
 					t.Fatalf("got %q, want again", b)
 				}
@@ -150,7 +150,7 @@ func TestAHangUpIsSeenWhileDetached(t *testing.T) {
 			gone := make(chan struct{})
 			s, ok := d.Watch(false, func() { close(gone) })
 			if !ok {
-				t.Skip("no sentries on this system")
+				t.Skip("no watchers on this system")
 			}
 			send(t, c, before)
 			select {
@@ -163,15 +163,15 @@ func TestAHangUpIsSeenWhileDetached(t *testing.T) {
 			}
 			await(t, gone)
 			s.Stop()
-			if !await(t, w.goOn(d, "to nobody")) {
+			if !await(t, w.resume(d, "to nobody")) {
 				t.Error("the handler has not got its state back")
 			}
 		})
 	}
 }
 
-// TestAClientThatIsGoneIsHandedOverAllTheSame fails when the server gives up on a closed connection before it lets go.
-func TestAClientThatIsGoneIsHandedOverAllTheSame(t *testing.T) {
+// TestAClosedConnectionIsStillDetached fails when the server gives up on a closed connection before it lets go.
+func TestAClosedConnectionIsStillDetached(t *testing.T) {
 	t.Parallel()
 	w := setupDetach(t, 0)
 	for range 20 {
@@ -184,13 +184,13 @@ func TestAClientThatIsGoneIsHandedOverAllTheSame(t *testing.T) {
 			t.Fatal(err)
 		}
 		d := await(t, w.waiting)
-		if !await(t, w.goOn(d, "to nobody")) {
+		if !await(t, w.resume(d, "to nobody")) {
 			t.Fatal("the handler has not got its state back")
 		}
 	}
 }
 
-func TestAFullServerSaysThatItHasNotTakenAConnectionBack(t *testing.T) {
+func TestServeReportsAFullServer(t *testing.T) {
 	t.Parallel()
 	w := setupDetach(t, 1)
 	first := w.dial(t)
@@ -206,7 +206,7 @@ func TestAFullServerSaysThatItHasNotTakenAConnectionBack(t *testing.T) {
 		send(t, other, request("/plain"))
 		b = body(t, bufio.NewReader(other))
 	}
-	if await(t, w.goOn(d, "later")) {
+	if await(t, w.resume(d, "later")) {
 		t.Error("a full server has taken it")
 	}
 	if _, err := io.ReadAll(first); err != nil && !errors.Is(err, io.EOF) {
@@ -214,7 +214,7 @@ func TestAFullServerSaysThatItHasNotTakenAConnectionBack(t *testing.T) {
 	}
 }
 
-func TestWhatCannotBeDetachedIsServedInPlace(t *testing.T) {
+func TestDetachRefusesUnsuitableRequests(t *testing.T) {
 	t.Parallel()
 	w := setupDetach(t, 0)
 	for name, text := range map[string]string{

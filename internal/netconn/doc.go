@@ -1,13 +1,22 @@
-// Package netconn makes the deadlines of connections cheap to move.
+// Package netconn holds the socket wrappers below the fasthttp servers of the gateway and the broker. Each closes a gap
+// in fasthttp or avoids a cost in the Go runtime. From the socket upwards:
 //
-// A server moves deadlines all the time: one for the head of a request, one for its body, one for the write, two while it
-// asks somebody else, one for the idle time. The runtime keeps a timer for each, and nearly all are moved on before they
-// are due. Here the runtime hears only of a deadline that is earlier than the one it knows. When that is due, and the one that
-// was asked for is not, the timer is set anew and what waited goes on: a deadline is kept to the instant, and a connection
-// that is always busy sets a timer once in a while.
+//  1. Package rawio makes small reads and writes as raw system calls. The net package announces each call to the
+//     scheduler, which wakes its monitor thread and can move the processor to another thread. A one-off comparison,
+//     which no benchmark repeats, gave 5% lower median latency and a 5% higher rate through the gateway.
+//  2. [WithLazyDeadlines] makes deadlines cheap to extend. fasthttp moves them several times per request, and each move
+//     would reset a runtime timer. BenchmarkDeadlines measures it. The gateway also uses it towards brokers.
+//  3. In the gateway, TLS and its own connection type come next.
+//  4. [Conn] is what fasthttp serves.
 //
-// Conn closes three gaps of fasthttp: a handler is never told that its client has gone (Watch, Watcher), one that
-// waits for long pins a goroutine, a request and buffers (Detach), and a connection closed with unread input may destroy
-// the answer on its way, since a reset overtakes it (Linger). It sits directly on the socket, under TLS, and costs nothing
-// until a handler asks for it. The mechanism is described in docs/design/delivery.md.
+// Conn adds the following:
+//
+//   - [FirstRead]: fasthttp reads one byte of an idle connection and then the rest. One system call does both.
+//   - Chunk validation ([FramingError]): fasthttp skips chunk extensions of any size, which escapes the body limit.
+//   - [Conn.Watch]: fasthttp never tells a handler that its client has hung up. A [Watcher] does, through epoll.
+//   - [Detach]: a waiting handler holds a goroutine, a request context and buffers. A detached connection holds none;
+//     docs/reference/performance.md gives the memory per parked poll, and docs/design/delivery.md the design.
+//   - [Conn.Linger]: closing a socket with unread input sends a reset, which can destroy the response.
+//
+// Watch, Detach and Linger cost nothing until a handler calls them.
 package netconn

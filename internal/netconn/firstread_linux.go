@@ -9,24 +9,24 @@ import (
 	"github.com/queengate/queengate/internal/netconn/rawio"
 )
 
-// FirstRead reads the beginning of a request. A server that gives an idle connection's reader back waits for one byte,
-// gets a reader and then reads the rest: two system calls for what came in one packet. FirstRead waits as well without
-// a buffer and takes one from a pool only when there is something to put into it, and then reads all of it.
+// FirstRead reads the start of a request in one system call. To keep no buffer on an idle connection, fasthttp waits for
+// one byte and then reads the rest: two system calls for one packet. FirstRead also waits without a buffer, takes one from
+// a pool when data arrives, and reads all of it.
 //
-// The zero value reads byte by byte. It belongs to the goroutine that reads the connection.
+// It belongs to the goroutine that reads the connection. A nil FirstRead is not Supported.
 type FirstRead struct {
 	raw  syscall.RawConn
-	room *firstRoom // whose bytes Wait returned last
+	buf  *firstBuffer // holds the bytes that Wait returned
 	n    int
 	err  error
 	look func(fd uintptr) bool // f.take, bound once
 }
 
-type firstRoom [4 << 10]byte
+type firstBuffer [4 << 10]byte
 
-var firstRooms = sync.Pool{New: func() any { return new(firstRoom) }}
+var firstBuffers = sync.Pool{New: func() any { return new(firstBuffer) }}
 
-// NewFirstRead returns the reader of c, which is of use when c is a socket.
+// NewFirstRead returns a FirstRead for c. It is Supported if c is a socket.
 func NewFirstRead(c net.Conn) *FirstRead {
 	f := &FirstRead{}
 	if sc, ok := c.(syscall.Conn); ok {
@@ -39,7 +39,7 @@ func NewFirstRead(c net.Conn) *FirstRead {
 // Supported reports whether Wait can be called.
 func (f *FirstRead) Supported() bool { return f != nil && f.raw != nil }
 
-// Wait blocks until something comes and returns it, at most 4 KiB. The bytes are the caller's until Done.
+// Wait blocks until data arrives and returns up to 4 KiB. The bytes are valid until Done.
 func (f *FirstRead) Wait() ([]byte, error) {
 	f.n, f.err = 0, nil
 	if err := f.raw.Read(f.look); err != nil {
@@ -53,26 +53,26 @@ func (f *FirstRead) Wait() ([]byte, error) {
 		f.Done()
 		return nil, io.EOF
 	}
-	return f.room[:f.n], nil
+	return f.buf[:f.n], nil
 }
 
-// take reads what is there. It reports false when that is nothing, and is called again when there is something.
+// take reads the available bytes. If there are none it returns false, and the runtime calls it again when there are.
 func (f *FirstRead) take(fd uintptr) bool {
-	if f.room == nil {
-		f.room = firstRooms.Get().(*firstRoom)
+	if f.buf == nil {
+		f.buf = firstBuffers.Get().(*firstBuffer)
 	}
-	f.n, f.err = rawio.Read(fd, f.room[:])
+	f.n, f.err = rawio.Read(fd, f.buf[:])
 	if f.err != syscall.EAGAIN {
 		return true
 	}
-	f.Done() // the wait costs no memory
+	f.Done() // hold no buffer while waiting
 	return false
 }
 
-// Done gives the bytes of Wait back.
+// Done releases the bytes that Wait returned.
 func (f *FirstRead) Done() {
-	if f != nil && f.room != nil {
-		firstRooms.Put(f.room)
-		f.room = nil
+	if f != nil && f.buf != nil {
+		firstBuffers.Put(f.buf)
+		f.buf = nil
 	}
 }

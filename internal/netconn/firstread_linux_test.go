@@ -28,7 +28,7 @@ func served(t *testing.T) (server *Conn, client net.Conn) {
 	return c.(*Conn), client
 }
 
-func TestTheWaitForAByteTakesAllThatCame(t *testing.T) {
+func TestFirstReadTakesAllAvailableBytes(t *testing.T) {
 	t.Parallel()
 	server, client := served(t)
 	waiting := make(chan error, 1)
@@ -51,12 +51,12 @@ func TestTheWaitForAByteTakesAllThatCame(t *testing.T) {
 	if _, err := io.ReadFull(server, rest); err != nil || string(rest) != sent[1:] {
 		t.Errorf("the rest came as %d bytes: %v", len(rest), err)
 	}
-	if server.first.room != nil {
+	if server.first.buf != nil {
 		t.Error("a connection that was read to the end still has a buffer")
 	}
 }
 
-func TestAWatchAppendsToWhatWasReadAhead(t *testing.T) {
+func TestAWatchKeepsBytesReadAhead(t *testing.T) {
 	t.Parallel()
 	server, client := served(t)
 	if _, err := io.WriteString(client, "abc"); err != nil {
@@ -79,7 +79,7 @@ func TestAWatchAppendsToWhatWasReadAhead(t *testing.T) {
 	}
 }
 
-func TestAWaitForAByteEnds(t *testing.T) {
+func TestFirstReadEnds(t *testing.T) {
 	t.Parallel()
 	for name, tc := range map[string]struct {
 		end  func(server *Conn, client net.Conn) error

@@ -4,7 +4,7 @@ package netconn
 
 import "net"
 
-// FirstRead is of no use here: see its form on Linux.
+// FirstRead is implemented only on Linux.
 type FirstRead struct{}
 
 // NewFirstRead returns a reader that is not Supported.

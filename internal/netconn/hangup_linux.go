@@ -6,12 +6,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// HungUp reports whether the peer of a TCP connection has closed it or at least its writing side, also when bytes came
-// before and are not read yet. It looks through TLS and other wrappers with NetConn, reads nothing and does not block.
-// What is no socket never hangs up.
+// HungUp reports whether the peer has closed the connection or its writing side, even if unread bytes precede the close.
+// It unwraps TLS and other wrappers, reads nothing and does not block. It returns false if c is not a socket.
 //
-// The end of a stream stands behind its bytes: it cannot be seen while the peer still has more to send than the
-// system's receive buffer takes.
+// A close cannot be seen while the peer has more left to send than the receive buffer holds.
 func HungUp(c net.Conn) bool {
 	sc := socketOf(c)
 	if sc == nil {

@@ -4,5 +4,5 @@ package netconn
 
 import "net"
 
-// HungUp reports nothing here: the system cannot tell the end of a stream before the bytes in front of it are read.
+// HungUp returns false: these systems report a close only after the bytes before it have been read.
 func HungUp(net.Conn) bool { return false }

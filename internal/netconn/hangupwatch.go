@@ -6,44 +6,44 @@ import (
 	"time"
 )
 
-// HangUpWatch is one look-out for the client's hang-up.
+// HangUpWatch tells a waiting handler that its client has hung up.
 type HangUpWatch struct {
-	c      *Conn
-	gone   chan struct{} // closed when the client has hung up
-	sentry *Watcher      // nil when the watch reads ahead
-	ahead  *readAhead    // nil when a sentry does it
+	c       *Conn
+	gone    chan struct{} // closed when the client has hung up
+	watcher *Watcher      // nil when the watch reads ahead
+	ahead   *readAhead    // nil when a Watcher is used
 }
 
-// Watch begins to look out. Stop must be called before the connection is read again, hence before the handler returns.
+// Watch starts watching for a hang-up. Call Stop before the handler returns.
 //
-// It leaves the looking to a Watcher, which reads nothing. Where there is none it reads ahead in a goroutine of its own:
-// 4 KiB of what a client pipelines; the rest stays where it is, and it goes on by asking for the hang-up every HangUpLook.
+// It uses a Watcher where possible. Otherwise a goroutine reads ahead up to 4 KiB of pipelined input, and after that polls
+// HungUp every HangUpInterval.
 func (c *Conn) Watch() *HangUpWatch {
 	w := &HangUpWatch{c: c, gone: make(chan struct{})}
 	if c.pending != nil {
 		close(w.gone)
 		return w
 	}
-	if c.standSentry(w) {
+	if c.startWatcher(w) {
 		return w
 	}
 	w.ahead = &readAhead{stopped: make(chan struct{}), done: make(chan struct{})}
-	// The deadline of reading the request is still set. A connection that refuses one is closed: the read says so.
+	// Clear the request's read deadline. If the connection is closed, the read reports that.
 	_ = c.Conn.SetReadDeadline(time.Time{})
 	go w.read()
 	return w
 }
 
-// standSentry leaves the look-out to a sentry, if it can.
-func (c *Conn) standSentry(w *HangUpWatch) bool {
+// startWatcher reports whether it could give w a Watcher.
+func (c *Conn) startWatcher(w *HangUpWatch) bool {
 	s, ok := WatchSocket(c.Conn, false, func() { close(w.gone) })
 	if !ok {
 		return false
 	}
-	w.sentry = s
+	w.watcher = s
 	c.watch.Store(w)
 	if c.closed.Load() {
-		s.Fire() // Close may have looked for the watch too early
+		s.Fire() // Close may have run before the watch was stored
 	}
 	return true
 }
@@ -51,18 +51,18 @@ func (c *Conn) standSentry(w *HangUpWatch) bool {
 // Gone is closed when the client hangs up.
 func (w *HangUpWatch) Gone() <-chan struct{} { return w.gone }
 
-// Stop ends the look-out, once.
+// Stop ends the watch. Call it once.
 func (w *HangUpWatch) Stop() {
 	switch {
-	case w.sentry != nil:
+	case w.watcher != nil:
 		w.c.watch.Store(nil)
-		w.sentry.Stop()
+		w.watcher.Stop()
 	case w.ahead != nil:
 		w.stopReading()
 	}
 }
 
-// readAhead is the background read of a watch without a sentry.
+// readAhead is the background read of a watch without a watcher.
 type readAhead struct {
 	stopped chan struct{} // closed by Stop
 	done    chan struct{} // closed when the read has ended
@@ -112,13 +112,13 @@ func (w *HangUpWatch) stopReading() {
 	_ = w.c.Conn.SetReadDeadline(time.Time{})
 }
 
-// HangUpLook is how often a connection whose input nobody reads any more is asked for its hang-up.
-const HangUpLook = 250 * time.Millisecond
+// HangUpInterval is how often AwaitHangUp polls.
+const HangUpInterval = 250 * time.Millisecond
 
-// AwaitHangUp waits until the peer of c hangs up, and reports true, or until stopped is closed. It reads nothing: the
-// look-out of those who have read ahead as much as they care to hold. See HungUp for what it can see.
+// AwaitHangUp polls HungUp until the peer hangs up, and returns true, or until stopped is closed. It is for callers that
+// cannot read any further ahead.
 func AwaitHangUp(c net.Conn, stopped <-chan struct{}) bool {
-	tick := time.NewTicker(HangUpLook)
+	tick := time.NewTicker(HangUpInterval)
 	defer tick.Stop()
 	for !HungUp(c) {
 		select {

@@ -24,34 +24,34 @@ func pair(t *testing.T) (client, served net.Conn) {
 	return client, served
 }
 
-func stand(t *testing.T, c net.Conn, input bool) (*Watcher, <-chan struct{}) {
+func watchSocket(t *testing.T, c net.Conn, input bool) (*Watcher, <-chan struct{}) {
 	t.Helper()
-	alarm := make(chan struct{})
-	s, ok := WatchSocket(c, input, func() { close(alarm) })
+	notify := make(chan struct{})
+	s, ok := WatchSocket(c, input, func() { close(notify) })
 	if !ok {
-		t.Skip("no sentries on this system")
+		t.Skip("no watchers on this system")
 	}
-	return s, alarm
+	return s, notify
 }
 
-func TestASentryTellsOfAHalfCloseAndOfOneThatHasHappened(t *testing.T) {
+func TestWatcherReportsAHalfClose(t *testing.T) {
 	t.Parallel()
 	client, served := pair(t)
-	s, alarm := stand(t, served, false)
+	s, notify := watchSocket(t, served, false)
 	if err := client.(*net.TCPConn).CloseWrite(); err != nil {
 		t.Fatal(err)
 	}
-	await(t, alarm)
+	await(t, notify)
 	s.Stop()
-	s, alarm = stand(t, served, false)
-	await(t, alarm)
+	s, notify = watchSocket(t, served, false)
+	await(t, notify)
 	s.Stop()
 }
 
-func TestASentryForInputTellsOfInputAndReadsNone(t *testing.T) {
+func TestWatcherReportsInputWithoutReading(t *testing.T) {
 	t.Parallel()
 	client, served := pair(t)
-	hangUp, gone := stand(t, served, false)
+	hangUp, gone := watchSocket(t, served, false)
 	send(t, client, "a")
 	hangUp.Stop()
 	select {
@@ -59,8 +59,8 @@ func TestASentryForInputTellsOfInputAndReadsNone(t *testing.T) {
 		t.Error("a byte is taken for a hang-up")
 	default:
 	}
-	s, alarm := stand(t, served, true)
-	await(t, alarm)
+	s, notify := watchSocket(t, served, true)
+	await(t, notify)
 	s.Stop()
 	b := make([]byte, 1)
 	if _, err := served.Read(b); err != nil || b[0] != 'a' {
@@ -68,16 +68,16 @@ func TestASentryForInputTellsOfInputAndReadsNone(t *testing.T) {
 	}
 }
 
-// TestAStoppedSentryIsSilent stops sentries while their clients go, and looks that no alarm comes after Stop has returned:
+// TestAStoppedWatcherNeverFires stops watchers while their clients go, and looks that no notify comes after Stop has returned:
 // the next connection has the same descriptor.
-func TestAStoppedSentryIsSilent(t *testing.T) {
+func TestAStoppedWatcherNeverFires(t *testing.T) {
 	t.Parallel()
 	for range 200 {
 		client, served := pair(t)
 		var stopped, late atomic.Bool
 		s, ok := WatchSocket(served, false, func() { late.Store(stopped.Load()) })
 		if !ok {
-			t.Skip("no sentries on this system")
+			t.Skip("no watchers on this system")
 		}
 		closed := make(chan error, 1)
 		go func() { closed <- client.Close() }()
@@ -90,18 +90,18 @@ func TestAStoppedSentryIsSilent(t *testing.T) {
 			t.Fatal(err)
 		}
 		if late.Load() {
-			t.Fatal("an alarm after Stop")
+			t.Fatal("an notify after Stop")
 		}
 	}
 }
 
-func TestASentryOnWhatIsClosedHereSoundsOnce(t *testing.T) {
+func TestWatcherOnAClosedSocketFiresOnce(t *testing.T) {
 	t.Parallel()
 	_, served := pair(t)
 	var alarms atomic.Int32
 	s, ok := WatchSocket(served, false, func() { alarms.Add(1) })
 	if !ok {
-		t.Skip("no sentries on this system")
+		t.Skip("no watchers on this system")
 	}
 	if err := served.Close(); err != nil {
 		t.Fatal(err)
@@ -112,8 +112,8 @@ func TestASentryOnWhatIsClosedHereSoundsOnce(t *testing.T) {
 		t.Errorf("%d alarms, want 1", n)
 	}
 	s.Stop()
-	late, alarm := stand(t, served, false)
-	await(t, alarm)
+	late, notify := watchSocket(t, served, false)
+	await(t, notify)
 	late.Stop()
 }
 
@@ -129,12 +129,12 @@ func TestClosingAWatchedConnectionIsAHangUp(t *testing.T) {
 	w.Stop()
 }
 
-func TestWhatIsNoSocketHasNoSentry(t *testing.T) {
+func TestWatchSocketNeedsASocket(t *testing.T) {
 	t.Parallel()
 	a, b := net.Pipe()
 	defer a.Close()
 	defer b.Close()
 	if _, ok := WatchSocket(a, false, func() {}); ok {
-		t.Error("a sentry on a pipe")
+		t.Error("a watcher on a pipe")
 	}
 }

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// Listener wraps what it accepts in a Conn. TLS goes on top: tls.NewListener(Listener{ln}, …).
+// Listener wraps each accepted connection in a Conn.
 type Listener struct{ net.Listener }
 
 // Accept implements net.Listener.
@@ -19,29 +19,29 @@ func (l Listener) Accept() (net.Conn, error) {
 	return &Conn{Conn: c, first: NewFirstRead(c)}, nil
 }
 
-// Conn is a connection whose reading side can be watched while nobody reads. Where the system cannot tell of a
-// hang-up the watch reads ahead and holds back what comes for the next Read, so keep-alive, pipelining and TLS above it
-// notice nothing.
+// Conn is a connection as fasthttp serves it. It validates chunk framing, and lets a handler watch for a hang-up (Watch),
+// detach from the server (Detach) and close gracefully (Linger). Bytes that it reads ahead are returned by the next Read,
+// so keep-alive and pipelining are not affected.
 //
-// Read, SetReadDeadline and Watch belong to the goroutine that serves the connection; Close, Linger and InterruptRead may be
-// called from any.
+// Read, SetReadDeadline and Watch belong to the goroutine that serves the connection. Close, Linger and InterruptRead may
+// be called from any goroutine.
 type Conn struct {
 	net.Conn
 	first   *FirstRead
 	framing framing
-	held    []byte                      // what a watch or first read ahead
-	pending error                       // what it met after that, for the Read that follows
-	watch   atomic.Pointer[HangUpWatch] // the one that has a sentry, while it looks out
+	held    []byte                      // bytes read ahead by a watch or by first
+	pending error                       // the error that ended the read-ahead, for the next Read
+	watch   atomic.Pointer[HangUpWatch] // the active watch, if it uses a Watcher
 	linger  atomic.Bool
-	reading atomic.Bool // its server waits for input
+	reading atomic.Bool // the server is blocked in Read
 	closed  atomic.Bool
-	handed  atomic.Bool // to the Conn of the next handler, or of whoever holds it until then
+	handed  atomic.Bool // the socket now belongs to a Detached, or to the Conn that resumed it
 
-	detaching bool // its handler has let go of it: see Detach
-	state     any  // what was handed over to the next handler
+	detaching bool // the handler has called Detach
+	state     any  // passed to Detached.Serve, until Resumed takes it
 }
 
-// From finds the Conn of a served connection, looking through TLS and other wrappers with NetConn.
+// From returns the Conn of a served connection, unwrapping TLS and other wrappers that have a NetConn method.
 func From(c net.Conn) (*Conn, bool) {
 	for c != nil {
 		switch w := c.(type) {
@@ -59,7 +59,7 @@ func From(c net.Conn) (*Conn, bool) {
 // NetConn returns the connection underneath.
 func (c *Conn) NetConn() net.Conn { return c.Conn }
 
-// Read implements net.Conn: first what a watch held back, then the connection. Invalid chunk framing ends the input.
+// Read implements net.Conn. It returns bytes that were read ahead first. Invalid chunk framing ends the input.
 func (c *Conn) Read(p []byte) (int, error) {
 	if len(p) == 0 {
 		return 0, nil
@@ -90,7 +90,7 @@ func (c *Conn) read(p []byte) (int, error) {
 	if len(p) > 1 || !c.first.Supported() {
 		return c.Conn.Read(p)
 	}
-	// The server waits for a request.
+	// A one-byte read means that the server is waiting for a request.
 	var err error
 	if c.held, err = c.first.Wait(); err != nil {
 		return 0, err
@@ -98,12 +98,11 @@ func (c *Conn) read(p []byte) (int, error) {
 	return c.takeHeld(p), nil
 }
 
-// InterruptRead ends a Read that waits for input, as its deadline would: for a server that stops while a client is still sending.
-// A connection whose request is being served is left alone. It may be called from any goroutine, and once more when the
-// server may have set a new deadline in between.
+// InterruptRead makes a blocked Read time out, so that a server can stop while a client is still sending. It has no effect
+// while a handler runs. Call it again if the server may have set a new deadline meanwhile.
 func (c *Conn) InterruptRead() {
 	if c.reading.Load() {
-		// It fails on a connection that is closed, and there is nothing left to end.
+		// This fails only on a closed connection, whose Read has ended anyway.
 		_ = c.Conn.SetReadDeadline(time.Unix(1, 0))
 	}
 }
@@ -127,7 +126,7 @@ func (c *Conn) SetWriteDeadline(t time.Time) error {
 	return c.unlessDetaching(c.Conn.SetWriteDeadline(t))
 }
 
-// unlessDetaching hides from the server that the connection is closed already: it must get as far as to let go of it.
+// unlessDetaching hides errors during Detach: fasthttp skips the hijack handler if it cannot clear the deadlines.
 func (c *Conn) unlessDetaching(err error) error {
 	if c.detaching {
 		return nil
@@ -135,8 +134,8 @@ func (c *Conn) unlessDetaching(err error) error {
 	return err
 }
 
-// Bounds of a lingering close. Beyond maxLingering connections the rest close hard: a crowd of refused uploads must
-// not pin the server's workers.
+// Limits of a lingering close. Beyond maxLingering, connections close at once, so that many refused uploads cannot occupy
+// the server's workers.
 const (
 	lingerTime   = time.Second
 	lingerBytes  = 1 << 20
@@ -145,18 +144,18 @@ const (
 
 var lingering atomic.Int32
 
-// Linger makes Close wait until the client has had time to read the answer: the writing side is shut, and up to 1 MiB
-// or one second of input is thrown away. A close with unread input would send a reset, which may overtake the answer.
+// Linger makes Close give the client time to read the response: it shuts down the writing side, and discards input for up
+// to one second or 1 MiB. Closing with unread input sends a TCP reset, which can destroy the response.
 func (c *Conn) Linger() { c.linger.Store(true) }
 
-// Close implements net.Conn. It may take a second after Linger. A connection that was detached is another one's to close.
+// Close implements net.Conn. It may take a second after Linger, and does nothing after Detach.
 func (c *Conn) Close() error {
 	if c.handed.Load() {
 		return nil
 	}
 	err := c.close()
 	if w := c.watch.Load(); w != nil {
-		w.sentry.Fire()
+		w.watcher.Fire()
 	}
 	return err
 }

@@ -26,9 +26,9 @@ import (
 // patience bounds a wait for something that must happen; it is long only so that a loaded machine does not lie.
 const patience = 20 * time.Second
 
-// world is a fasthttp server whose handler parks on "/park" until the client goes or release is closed: no other end is
+// testServer is a fasthttp server whose handler parks on "/park" until the client goes or release is closed: no other end is
 // in sight.
-type world struct {
+type testServer struct {
 	transport
 	dial    func() net.Conn
 	parked  chan struct{} // one value per handler that has begun to wait
@@ -36,9 +36,9 @@ type world struct {
 	release chan struct{}
 }
 
-func setup(t *testing.T, tr transport) *world {
+func setup(t *testing.T, tr transport) *testServer {
 	t.Helper()
-	w := &world{transport: tr, parked: make(chan struct{}, 64), left: make(chan string, 64), release: make(chan struct{})}
+	w := &testServer{transport: tr, parked: make(chan struct{}, 64), left: make(chan string, 64), release: make(chan struct{})}
 	s := &fasthttp.Server{
 		NoDefaultServerHeader: true, Logger: log.New(io.Discard, "", 0), ReadTimeout: time.Hour, IdleTimeout: time.Hour, ReduceMemoryUsage: true, MaxRequestBodySize: 1 << 20,
 		ErrorHandler: func(ctx *fasthttp.RequestCtx, err error) {
@@ -166,10 +166,10 @@ func await[T any](t *testing.T, c <-chan T) T {
 	}
 }
 
-// transport is what a world's connections are like. A hidden socket looks like none: watches have to read ahead.
+// transport is what a testServer's connections are like. A hidden socket looks like none: watches have to read ahead.
 type transport struct{ secure, hidden bool }
 
-func eachTransport(t *testing.T, f func(t *testing.T, w *world)) {
+func eachTransport(t *testing.T, f func(t *testing.T, w *testServer)) {
 	for name, tr := range map[string]transport{
 		"plain": {}, "tls": {secure: true}, "plain, read ahead": {hidden: true}, "tls, read ahead": {secure: true, hidden: true},
 	} {
@@ -200,7 +200,7 @@ func (c hiddenConn) CloseWrite() error { return c.half.CloseWrite() }
 
 func TestHangUpIsNoticedWhileTheHandlerWaits(t *testing.T) {
 	t.Parallel()
-	eachTransport(t, func(t *testing.T, w *world) {
+	eachTransport(t, func(t *testing.T, w *testServer) {
 		c := w.dial()
 		send(t, c, request("/park"))
 		await(t, w.parked)
@@ -213,13 +213,13 @@ func TestHangUpIsNoticedWhileTheHandlerWaits(t *testing.T) {
 	})
 }
 
-// TestHangUpIsNoticedBehindFurtherBytes fails when the look-out ends with what it can hold.
+// TestHangUpIsNoticedBehindFurtherBytes fails when the watch ends with what it can hold.
 func TestHangUpIsNoticedBehindFurtherBytes(t *testing.T) {
 	t.Parallel()
 	for _, size := range []int{1, 100, maxHeld, 20 * maxHeld} {
 		t.Run(fmt.Sprint(size), func(t *testing.T) {
 			t.Parallel()
-			eachTransport(t, func(t *testing.T, w *world) {
+			eachTransport(t, func(t *testing.T, w *testServer) {
 				size := size
 				if w.hidden { // only a descriptor tells of an end that stands behind more than is read ahead
 					size = min(size, 100)
@@ -278,7 +278,7 @@ func TestAQuietOrTalkingPeerHasNotHungUp(t *testing.T) {
 
 func TestKeepAliveSurvivesAWatch(t *testing.T) {
 	t.Parallel()
-	eachTransport(t, func(t *testing.T, w *world) {
+	eachTransport(t, func(t *testing.T, w *testServer) {
 		c := w.dial()
 		defer c.Close()
 		br := bufio.NewReader(c)
@@ -298,7 +298,7 @@ func TestKeepAliveSurvivesAWatch(t *testing.T) {
 
 func TestARequestPipelinedDuringAWatchLosesNoByte(t *testing.T) {
 	t.Parallel()
-	eachTransport(t, func(t *testing.T, w *world) {
+	eachTransport(t, func(t *testing.T, w *testServer) {
 		c := w.dial()
 		defer c.Close()
 		br := bufio.NewReader(c)
@@ -318,7 +318,7 @@ func TestARequestPipelinedDuringAWatchLosesNoByte(t *testing.T) {
 // TestRefusalArrivesWhileTheBodyIsStillComing fails without the lingering close: the reset overtakes the answer.
 func TestRefusalArrivesWhileTheBodyIsStillComing(t *testing.T) {
 	t.Parallel()
-	eachTransport(t, func(t *testing.T, w *world) {
+	eachTransport(t, func(t *testing.T, w *testServer) {
 		for range 10 {
 			c := w.dial()
 			size := 3 << 20
@@ -339,7 +339,7 @@ func TestRefusalArrivesWhileTheBodyIsStillComing(t *testing.T) {
 	})
 }
 
-func TestHoldbackLooksThroughWrappers(t *testing.T) {
+func TestFromUnwrapsConnections(t *testing.T) {
 	t.Parallel()
 	a, b := net.Pipe()
 	defer a.Close()
