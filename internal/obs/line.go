@@ -20,9 +20,12 @@ type Beginner interface {
 	Begin(at time.Time, level slog.Level, msg string) *Line
 }
 
-// Begin begins a line that reads like one of log/slog and costs a quarter: for what is told of every request. It is nil if
-// log's handler is no Beginner, or has none for this; then log/slog is to be used. A logger of NewLogger has lines if it
-// writes JSON to a *Buffer, has no group and was given no attributes but texts.
+// Begin starts a line on the fast path, which writes the same JSON as log/slog through zerolog. It exists for the access
+// log: log/slog takes four times the CPU and two allocations per line, which would add about 5% to the gateway's CPU per
+// request (httpkit.BenchmarkAccessLine).
+//
+// It returns nil if the logger has no fast path, and the caller then uses log/slog. A logger from NewLogger has one if it
+// writes JSON to a *Buffer, has no group, and has only string attributes.
 func Begin(log *slog.Logger, at time.Time, level slog.Level, msg string) *Line {
 	if b, ok := log.Handler().(Beginner); ok {
 		return b.Begin(at, level, msg)
