@@ -86,3 +86,32 @@ func TestExtendRenewsEveryLiveLeaseOfTheID(t *testing.T) {
 		t.Errorf("after the end of the batch %d were renewed", n)
 	}
 }
+
+// Acks with known offsets take a fast path with its own check of the lease, so both forms of item are tried.
+func TestAnEndedLeaseCannotAcknowledge(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	for form, item := range map[string]func(int64, wire.AckStatus) AckItem{"by offset": known, "by id": said} {
+		l := w.lane(form)
+		w.push(l, 2)
+		ended, _ := w.lease(l, 2)
+		wantRefused := func(when string) {
+			t.Helper()
+			before := w.cursor(l, wire.QueueModeGroup).String()
+			got := w.ack(w.group(l, ended, item(1, wire.AckCompleted)))[0].Items[0]
+			if got.Success || got.Error != AckStaleLease {
+				t.Errorf("ack %s, %s: %+v, want %q", form, when, got, AckStaleLease)
+			}
+			if after := w.cursor(l, wire.QueueModeGroup).String(); after != before {
+				t.Fatalf("ack %s, %s: the cursor changed from %s to %s", form, when, before, after)
+			}
+		}
+		w.expire()
+		wantRefused("after expiry")
+		current, _ := w.lease(l, 2)
+		wantRefused("after redelivery")
+		if v := w.ack(w.group(l, current, item(1, wire.AckCompleted)))[0]; !v.Items[0].Success || v.Committed != 1 {
+			t.Errorf("ack %s with the current lease: %+v", form, v)
+		}
+	}
+}
