@@ -68,7 +68,7 @@ type Deps struct {
 	// Dashboard serves /dashboard/ while tenancy and JWT are both off; nil: no dashboard.
 	Dashboard http.Handler
 
-	// Streams stores stream queries and state; nil: Store does, if it implements StreamStore.
+	// Streams stores stream queries and state; nil: it is found from Store, like the other features (see Store).
 	Streams StreamStore
 
 	// Cut ends the statements in flight of a database that stands still: that has said nothing for quiet, although it was
@@ -83,6 +83,7 @@ type Broker struct {
 	deps Deps
 	cfg  Config
 
+	features featureStores
 	names    *cache.Names
 	park     *park.Registry
 	scopes   *scopes
@@ -154,6 +155,7 @@ func New(log *slog.Logger, deps Deps, cfg Config) *Broker {
 		deps.Registry = prometheus.NewRegistry()
 	}
 	b := &Broker{log: log, db: deps.Store, deps: deps, cfg: cfg.withDefaults(), tracer: deps.Tracer}
+	b.features = findFeatureStores(deps)
 	b.names = cache.NewNames()
 	b.weights = &fair.Weights[uuid.UUID]{}
 	b.cfg.Fuse.Weigh = b.weights.Of
@@ -295,6 +297,9 @@ func (b *Broker) Run(ctx context.Context) error {
 		}()
 	}
 	b.log.Info("broker is serving", "addr", ln.Addr().String(), "tenancy", b.cfg.Tenancy, "jwt", b.cfg.JWT != nil)
+	if missing := b.features.missing; len(missing) > 0 {
+		b.log.Warn("features are off because the store lacks their methods; a wrapper must embed broker.Store", "features", missing)
+	}
 	if id, ok := b.cfg.Encryption.Active(); ok {
 		b.log.Info("payload encryption is enabled", "key", id, "keys", len(b.cfg.Encryption.IDs()))
 	}

@@ -2,6 +2,7 @@ package broker
 
 import (
 	"context"
+	"reflect"
 	"time"
 
 	"github.com/google/uuid"
@@ -9,16 +10,28 @@ import (
 	"github.com/queengate/queengate/broker/fuse"
 	"github.com/queengate/queengate/broker/internal/browse"
 	"github.com/queengate/queengate/broker/internal/dlq"
+	"github.com/queengate/queengate/broker/internal/ephemeral"
 	"github.com/queengate/queengate/broker/internal/history"
+	"github.com/queengate/queengate/broker/internal/kv"
 	"github.com/queengate/queengate/broker/internal/manage"
+	"github.com/queengate/queengate/broker/internal/statcache"
 	"github.com/queengate/queengate/broker/internal/stats"
 	"github.com/queengate/queengate/broker/janitor"
 	"github.com/queengate/queengate/broker/store"
 	"github.com/queengate/queengate/wire"
 )
 
-// Store is the database side of a broker; *store.Store implements it. Its method set is fixed, because other modules
-// may implement it too: a new feature gets its own field in Deps.
+// Store is the database side of a broker; *store.Store implements it. To observe or change calls, embed it in a wrapper:
+//
+//	type logged struct{ broker.Store }
+//
+// The method set is fixed, because other modules may implement it too, so newer features such as the key-value store
+// use methods of *store.Store that are not listed here. The broker looks for a feature's methods on Deps.Store, then on
+// the Store that it embeds, and so on through any number of wrappers. Run logs a warning that names the features for
+// which it found none.
+//
+// The exception is TransactBundle, which commits several transactions at once in place of Transact. It is used only if
+// Deps.Store itself has it, so that a wrapper's Transact is not bypassed. A wrapper that embeds *store.Store has it.
 type Store interface {
 	fuse.Pusher
 	janitor.Store
@@ -52,6 +65,67 @@ type Store interface {
 	PurgeHistory(ctx context.Context, keep time.Duration) (removed int64, err error)
 	PurgeTraces(ctx context.Context, keep time.Duration) (removed int64, err error)
 	PendingOf(ctx context.Context, partitions []int64, groups []string, delay []time.Duration) ([]store.Pending, error)
+}
+
+// featureStores holds the store of each feature whose methods are not in Store. A nil field turns its feature off.
+type featureStores struct {
+	kv         kv.Store
+	ephemeral  ephemeral.Store
+	streams    StreamStore
+	statistics statcache.Store
+	manage     manage.FeatureStores
+	bundles    bundleStore
+
+	missing []string // the features that are off, for the log
+}
+
+// findFeatureStores applies the rule that Store documents. No other code may assert the type of a store.
+func findFeatureStores(deps Deps) (s featureStores) {
+	s.kv = findStore[kv.Store](deps.Store, "key-value store", &s.missing)
+	s.ephemeral = findStore[ephemeral.Store](deps.Store, "ephemeral queues", &s.missing)
+	if s.streams = deps.Streams; s.streams == nil {
+		s.streams = findStore[StreamStore](deps.Store, "streams", &s.missing)
+	}
+	s.statistics = findStore[statcache.Store](deps.Store, "statistics cache", &s.missing)
+	s.manage = manage.FeatureStores{
+		Levels:    findStore[manage.LevelStore](deps.Store, "usage of plan limits", &s.missing),
+		Meter:     findStore[manage.MeterStore](deps.Store, "metering", &s.missing),
+		Retention: findStore[manage.RetentionPreviewer](deps.Store, "retention preview", &s.missing),
+		Seeker:    findStore[manage.LimitedSeeker](deps.Store, "consumer group limit on seeks", &s.missing),
+	}
+	s.bundles, _ = deps.Store.(bundleStore)
+	return s
+}
+
+// findStore returns the outermost of db and the stores it wraps that implements T. If none does, it adds feature to
+// missing.
+func findStore[T any](db Store, feature string, missing *[]string) (none T) {
+	for ; db != nil; db = embeddedStore(db) {
+		if found, ok := db.(T); ok {
+			return found
+		}
+	}
+	*missing = append(*missing, feature)
+	return none
+}
+
+// embeddedStore returns the field Store of a wrapper, or nil. It uses reflection because an Unwrap method cannot be
+// added to Store, and a wrapper that forgot an optional one would lose features.
+func embeddedStore(wrapper Store) Store {
+	v := reflect.Indirect(reflect.ValueOf(wrapper))
+	if v.Kind() != reflect.Struct {
+		return nil
+	}
+	field, ok := v.Type().FieldByName("Store")
+	if !ok {
+		return nil
+	}
+	v, err := v.FieldByIndexErr(field.Index)
+	if err != nil {
+		return nil
+	}
+	inner, _ := v.Interface().(Store)
+	return inner
 }
 
 // guarded wraps a shared commit so that it has the usual timeout and fails at once while the database hangs.

@@ -7,9 +7,8 @@ type EphemeralConfig = ephemeral.Config
 
 // newEphemeral serves ephemeral queues if the store has their methods, as *store.Store does.
 func (b *Broker) newEphemeral() *ephemeral.Service {
-	db, _ := b.db.(ephemeral.Store)
 	return ephemeral.New(ephemeral.Deps{
-		DB: db, DBContext: b.resources.DBContext, Log: b.log, Registry: b.deps.Registry, Paused: b.paused,
+		DB: b.features.ephemeral, DBContext: b.resources.DBContext, Log: b.log, Registry: b.deps.Registry, Paused: b.paused,
 		Tenancy: b.cfg.Tenancy, MaxWaiting: b.cfg.MaxParked, PopTimeout: b.cfg.PopTimeout,
 	}, b.cfg.Ephemeral)
 }

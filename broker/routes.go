@@ -21,7 +21,7 @@ import (
 // routes returns a handler for every Op of wire.Routes, each under fair scheduling.
 func (b *Broker) routes() httpapi.Routes {
 	management := &manage.API{
-		DB: b.db, Log: b.log, Keys: b.cfg.Encryption, ConfigureMode: b.cfg.ConfigureMode, DefaultTenant: DefaultTenant,
+		DB: b.db, Features: b.features.manage, Log: b.log, Keys: b.cfg.Encryption, ConfigureMode: b.cfg.ConfigureMode, DefaultTenant: DefaultTenant,
 		Draining: b.draining.Load, OnConfigured: b.configured, OnCursorsMoved: b.moved, OnDeleted: b.vanished,
 		AddMemoryLevels: b.ephemeral.AddLevels,
 	}

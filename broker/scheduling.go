@@ -80,7 +80,7 @@ func (b *Broker) seen(tenant uuid.UUID, now time.Time) {
 // scheduled puts the handlers of all tenant routes under fair scheduling.
 func (b *Broker) scheduled(all httpapi.Routes) httpapi.Routes {
 	var statistics *statcache.Cache
-	if db, ok := b.db.(statcache.Store); ok {
+	if db := b.features.statistics; db != nil {
 		statistics = statcache.New(db)
 	}
 	for op, handle := range all {

@@ -14,10 +14,7 @@ import (
 )
 
 func (b *Broker) streamRoutes() httpapi.Routes {
-	if b.deps.Streams == nil {
-		b.deps.Streams, _ = b.db.(StreamStore)
-	}
-	return (&streams.API{DB: b.deps.Streams, Payloads: b.payloads, Paused: b.paused, Commit: b.commitCycle}).Routes()
+	return (&streams.API{DB: b.features.streams, Payloads: b.payloads, Paused: b.paused, Commit: b.commitCycle}).Routes()
 }
 
 // StreamStore is the part of *store.Store that the stream routes use.
@@ -76,7 +73,7 @@ func (b *Broker) tryCycle(c *store.Cycle, sinks *pushBatch) (v store.CycleVerdic
 		defer cancel()
 		c.Pushes = segments
 		span := sinks.span.Child("stream cycle", tracing.Client)
-		v, err = b.deps.Streams.CommitCycle(ctx, c)
+		v, err = b.features.streams.CommitCycle(ctx, c)
 		endTrip(span, tracing.Cargo{Requests: 1, Items: len(sinks.items) + len(c.State), Lanes: len(segments)}, err)
 		if v.Outcome != store.CycleCommitted {
 			return nil, err

@@ -62,8 +62,7 @@ func (t *transactionCall) rows() int { return len(t.batch.groups) + len(t.in.Ack
 
 // runBundled tries to commit the transaction together with others. Without a commit or an error, nothing was written.
 func (t *transactionCall) runBundled() (committed bool, err error) {
-	_, supported := t.b.db.(bundleStore)
-	if !supported || t.in.KV != nil || t.in.Timers != nil || t.bytes > maxBundledBytes || t.rows() > maxBundledRows || !t.resolveLeases() {
+	if t.b.features.bundles == nil || t.in.KV != nil || t.in.Timers != nil || t.bytes > maxBundledBytes || t.rows() > maxBundledRows || !t.resolveLeases() {
 		return false, nil
 	}
 	if err := t.batch.resolve(t.batch.groups); err != nil {
@@ -141,7 +140,7 @@ func (b *Broker) commitBundle(ctx context.Context, calls []*transactionCall) ([]
 		if err := u.merge(); err != nil {
 			return nil, err
 		}
-		verdict, err := b.db.(bundleStore).TransactBundle(ctx, u.segments, u.acks)
+		verdict, err := b.features.bundles.TransactBundle(ctx, u.segments, u.acks)
 		if err != nil {
 			return nil, err
 		}

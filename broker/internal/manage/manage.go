@@ -45,9 +45,18 @@ type Store interface {
 	SetSubscription(ctx context.Context, tenant uuid.UUID, group string, from time.Time) (registrations int64, err error)
 }
 
+// FeatureStores holds the methods that cannot be in Store, which is part of the exported broker.Store. Any may be nil.
+type FeatureStores struct {
+	Levels    LevelStore
+	Meter     MeterStore
+	Retention RetentionPreviewer
+	Seeker    LimitedSeeker
+}
+
 // API serves the routes of this package.
 type API struct {
 	DB            Store
+	Features      FeatureStores
 	Log           *slog.Logger
 	Keys          *seal.Ring         // nil: no encryption keys
 	ConfigureMode wire.ConfigureMode // for requests that name none

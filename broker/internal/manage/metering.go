@@ -10,15 +10,15 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// meterStore is optional, because Store is part of an exported interface.
-type meterStore interface {
+// MeterStore reads and confirms the usage that only billing needs.
+type MeterStore interface {
 	KVBytes(ctx context.Context, tenants []uuid.UUID) (map[uuid.UUID]int64, error)
 	UnbilledRedrives(ctx context.Context, tenants []uuid.UUID) ([]wire.RedriveUsage, error)
 	ConfirmRedrive(ctx context.Context, r *wire.RedriveUsage) error
 }
 
 // meterTenants records what the gateway has billed, and responds with the tenants' usage and with what only billing needs.
-func meterTenants(ctx context.Context, x *httpapi.Exchange, db meterStore, req *wire.MeterQuestion, used []store.Usage) error {
+func meterTenants(ctx context.Context, x *httpapi.Exchange, db MeterStore, req *wire.MeterQuestion, used []store.Usage) error {
 	for i := range req.Billed {
 		if err := db.ConfirmRedrive(ctx, &req.Billed[i]); err != nil {
 			return err

@@ -9,14 +9,14 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// retentionPreviewer is separate from Store, which is part of the exported broker.Store and cannot grow.
-type retentionPreviewer interface {
+// RetentionPreviewer counts the messages that retention options would remove.
+type RetentionPreviewer interface {
 	PreviewRetention(ctx context.Context, q *store.Queue, o wire.QueueOptions) (wire.RetentionPreview, error)
 }
 
 func (api *API) previewRetention(x *httpapi.Exchange) error {
-	db, ok := api.DB.(retentionPreviewer)
-	if !ok {
+	db := api.Features.Retention
+	if db == nil {
 		return wire.Errorf(wire.FeatureGated, "this broker's store cannot preview retention")
 	}
 	ctx, cancel := x.DBContext()

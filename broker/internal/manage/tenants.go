@@ -32,14 +32,14 @@ func (api *API) tenantUsage(x *httpapi.Exchange) error {
 	}
 	ctx, cancel := x.DBContext()
 	defer cancel()
-	if db, ok := api.DB.(levelStore); ok && req.Levels {
+	if db := api.Features.Levels; db != nil && req.Levels {
 		return api.tenantLevels(ctx, x, db, req.Tenants)
 	}
 	used, err := api.DB.Usage(ctx, req.Tenants)
 	if err != nil {
 		return err
 	}
-	if db, ok := api.DB.(meterStore); ok && req.Meter {
+	if db := api.Features.Meter; db != nil && req.Meter {
 		return meterTenants(ctx, x, db, &req.MeterQuestion, used)
 	}
 	x.Reply(fasthttp.StatusOK, func(dst []byte) []byte {
@@ -62,13 +62,13 @@ func (api *API) tenantUsage(x *httpapi.Exchange) error {
 	return nil
 }
 
-// levelStore is optional, because Store is part of an exported interface.
-type levelStore interface {
+// LevelStore reads the counts and sizes that plans limit.
+type LevelStore interface {
 	Levels(ctx context.Context, tenants []uuid.UUID) (map[uuid.UUID]map[string]int64, error)
 }
 
 // tenantLevels returns every count and size that a plan can limit.
-func (api *API) tenantLevels(ctx context.Context, x *httpapi.Exchange, db levelStore, tenants []uuid.UUID) error {
+func (api *API) tenantLevels(ctx context.Context, x *httpapi.Exchange, db LevelStore, tenants []uuid.UUID) error {
 	all, err := db.Levels(ctx, tenants)
 	if err != nil {
 		return err
