@@ -33,6 +33,7 @@ import (
 	"github.com/queengate/queengate/broker/internal/authn"
 	"github.com/queengate/queengate/broker/internal/batch"
 	"github.com/queengate/queengate/broker/internal/cache"
+	"github.com/queengate/queengate/broker/internal/dbhealth"
 	"github.com/queengate/queengate/broker/internal/dbwork"
 	"github.com/queengate/queengate/broker/internal/dlq"
 	"github.com/queengate/queengate/broker/internal/ephemeral"
@@ -71,8 +72,8 @@ type Deps struct {
 	// Streams stores stream queries and state; nil: it is found from Store, like the other features (see Store).
 	Streams StreamStore
 
-	// Cut ends the statements in flight of a database that stands still: that has said nothing for quiet, although it was
-	// asked something at asked or before. nil: they wait for it.
+	// Cut aborts the statements in flight if the database is hung, and reports that as still. Hung means silent for
+	// quiet, although something was sent at asked or earlier. nil: the statements keep waiting.
 	Cut func(asked time.Time, quiet time.Duration) (sessions int, still bool)
 }
 
@@ -95,7 +96,7 @@ type Broker struct {
 	verifier *authn.Verifier
 	metrics  *metrics
 	tracer   *tracing.Tracer // nil: off
-	pinger   *pinger
+	dbHealth *dbhealth.Monitor
 	clock    clock
 	feed     feed
 	hints    *hint.Sender
@@ -156,6 +157,7 @@ func New(log *slog.Logger, deps Deps, cfg Config) *Broker {
 	}
 	b := &Broker{log: log, db: deps.Store, deps: deps, cfg: cfg.withDefaults(), tracer: deps.Tracer}
 	b.features = findFeatureStores(deps)
+	b.dbHealth = dbhealth.New(deps.Ping, b.onPingFailure)
 	b.names = cache.NewNames()
 	b.weights = &fair.Weights[uuid.UUID]{}
 	b.cfg.Fuse.Weigh = b.weights.Of
@@ -181,7 +183,6 @@ func New(log *slog.Logger, deps Deps, cfg Config) *Broker {
 		PushesOpen: b.pushesOpen, OnPushed: b.landed, OnCreated: b.named, OnReleased: b.released,
 	}
 	b.timers = b.newTimers()
-	b.pinger = &pinger{ping: deps.Ping, onLost: b.lost}
 	b.kv = b.newKV()
 	b.claims = batch.NewCombiner(batch.Config[store.Claim, []store.Claimed, claimKey]{
 		Name: "claim", Run: guarded(b, b.claimBatch),

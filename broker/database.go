@@ -131,7 +131,7 @@ func embeddedStore(wrapper Store) Store {
 // guarded wraps a shared commit so that it has the usual timeout and fails at once while the database hangs.
 func guarded[In, Out any](b *Broker, run func(context.Context, In) (Out, error)) func(In) (Out, error) {
 	return func(in In) (none Out, err error) {
-		if err := b.unanswered(); err != nil {
+		if err := b.dbHealth.RefuseIfHung(); err != nil {
 			return none, err
 		}
 		ctx, cancel := sharedDBContext()
@@ -142,7 +142,7 @@ func guarded[In, Out any](b *Broker, run func(context.Context, In) (Out, error))
 
 // provision finds partitions and creates the missing ones.
 func (b *Broker) provision(tenant uuid.UUID, pairs []store.Pair, caps store.Caps) ([]store.Partition, error) {
-	if err := b.unanswered(); err != nil {
+	if err := b.dbHealth.RefuseIfHung(); err != nil {
 		return nil, err
 	}
 	ctx, cancel := b.resources.DBContext(tenant)

@@ -141,21 +141,7 @@ func (b *Broker) runFeed(ctx context.Context) error {
 		case <-tick.C:
 		case <-b.feed.due:
 		}
-		b.attended(func() { b.feedRound(ctx, &r, time.Now()) })
-	}
-}
-
-// attended runs a round of questions and sees to it that somebody wonders when it takes long: while the database stands still
-// a statement that commits ends with it, and not before.
-func (b *Broker) attended(round func()) {
-	done := make(chan struct{})
-	timer := time.AfterFunc(readyShared, func() {
-		defer close(done)
-		_ = b.pinger.check(pingShared) // what it finds out it tells itself
-	})
-	round()
-	if !timer.Stop() {
-		<-done
+		b.dbHealth.Watch(func() { b.feedRound(ctx, &r, time.Now()) })
 	}
 }
 
@@ -174,7 +160,7 @@ func (b *Broker) feedRound(ctx context.Context, r *rounds, now time.Time) {
 	if !b.feed.swept.Load() {
 		b.sweepDropped(ctx)
 	}
-	if b.park.Boards() == 0 && b.names.Empty() && !b.feed.away.Load() && !b.pinger.lost.Load() {
+	if b.park.Boards() == 0 && b.names.Empty() && !b.feed.away.Load() && b.dbHealth.Available() {
 		// A ring made from now on asks the database itself; what it cannot know is what came before this round.
 		r.heard = now
 		return
@@ -231,7 +217,7 @@ func (b *Broker) readFeed(ctx context.Context, window time.Duration, now time.Ti
 	if err != nil {
 		return err
 	}
-	b.pinger.answered()
+	b.dbHealth.RecordSuccess()
 	if b.feed.life != 0 && b.feed.life != shared.Life && !b.feed.away.Load() {
 		// A failover may fit between two rounds.
 		b.log.Info("the database restarted, failed over or was restored")

@@ -1,8 +1,10 @@
 package broker
 
-import "github.com/queengate/queengate/broker/internal/kv"
+import (
+	"github.com/queengate/queengate/broker/internal/kv"
+)
 
 // newKV serves keys from the message store, if that can hold them: transactions need both in one database.
 func (b *Broker) newKV() *kv.API {
-	return kv.New(kv.Deps{DB: b.features.kv, Log: b.log, Paused: b.paused, Available: b.unanswered, DBContext: b.resources.DBContext, Observe: b.metrics.bundle("kv")})
+	return kv.New(kv.Deps{DB: b.features.kv, Log: b.log, Paused: b.paused, Available: b.dbHealth.RefuseIfHung, DBContext: b.resources.DBContext, Observe: b.metrics.bundle("kv")})
 }

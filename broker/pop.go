@@ -176,7 +176,7 @@ func (p *popping) rest() park.Wake {
 		if w != park.Deadline || !time.Now().Before(p.deadline) {
 			return w
 		}
-		if !p.b.feed.away.Load() && !p.b.pinger.still.Load() {
+		if !p.b.feed.away.Load() && !p.b.dbHealth.Hung() {
 			return park.Ready
 		}
 	}
@@ -248,7 +248,7 @@ type claimed struct {
 // attempt claims once from what is ready. looked says that there was something to look at, although nothing may have
 // come of it.
 func (p *popping) attempt() (got *claimed, looked bool, err error) {
-	if err := p.b.unanswered(); err != nil {
+	if err := p.b.dbHealth.RefuseIfHung(); err != nil {
 		return nil, false, err
 	}
 	if p.scope != nil {

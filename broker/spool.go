@@ -9,6 +9,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/queengate/queengate/broker/fuse"
+	"github.com/queengate/queengate/broker/internal/dbhealth"
 	"github.com/queengate/queengate/broker/internal/httpapi"
 	"github.com/queengate/queengate/broker/internal/payload"
 	"github.com/queengate/queengate/broker/seal"
@@ -120,13 +121,13 @@ func (l *spooled) signal() {
 // databaseLost reports that the database did not answer when it was last asked, by whomever. One that stands still answers a
 // push only when its statement has run out of time, so pushes do not find out by themselves.
 func (b *Broker) databaseLost() bool {
-	return b.spooled.away.Load() || b.feed.away.Load() || b.pinger.lost.Load()
+	return b.spooled.away.Load() || b.feed.away.Load() || !b.dbHealth.Available()
 }
 
 // giveBack lets pushes that wait for the database go to the spool. Without one they wait on: what else could become of them?
 func (b *Broker) giveBack() {
 	if b.spooled.disk != nil {
-		b.fuser.GiveBack(errUnanswered)
+		b.fuser.GiveBack(dbhealth.ErrUnavailable)
 	}
 }
 

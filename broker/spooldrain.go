@@ -55,7 +55,7 @@ func (b *Broker) runDrain(ctx context.Context) error {
 		case <-timer.C:
 		}
 		// What is offered and has no answer may be stored, and is in doubt from then on.
-		for ctx.Err() == nil && !l.disk.Empty() && !b.pinger.lost.Load() {
+		for ctx.Err() == nil && !l.disk.Empty() && b.dbHealth.Available() {
 			open, err := b.drainReady()
 			if open {
 				err = b.drainOnce()
@@ -375,7 +375,7 @@ func (d *drained) push(round [][]*drainedRecord) error {
 				wait = errors.New("a partition has changed")
 			case v.Err == nil:
 				r.state = recordStored
-				d.b.pinger.answered()
+				d.b.dbHealth.RecordSuccess()
 			case !messageFault(v.Err):
 				r.err, wait = v.Err, v.Err
 			case len(run) == 1: // otherwise isolate finds the one at fault

@@ -3,6 +3,7 @@ package broker
 import (
 	"time"
 
+	"github.com/queengate/queengate/broker/internal/dbhealth"
 	"github.com/queengate/queengate/broker/internal/history"
 	"github.com/queengate/queengate/broker/internal/httpapi"
 	"github.com/queengate/queengate/broker/store"
@@ -180,7 +181,7 @@ func (b *Broker) metricsJSON(x *httpapi.Exchange) error {
 
 // statusBuffers answers for the outage spool of this broker.
 func (b *Broker) statusBuffers(x *httpapi.Exchange) error {
-	healthy := b.pinger.check(pingShared) == nil
+	healthy := b.dbHealth.Check(dbhealth.HealthMaxAge) == nil
 	return x.JSON(struct {
 		Pending   int  `json:"pending"`
 		Failed    int  `json:"failed"`

@@ -1,0 +1,61 @@
+package dbhealth
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+var errDown = errors.New("down")
+
+func TestCheckReusesRecentResults(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		pings := 0
+		m := New(func(context.Context) error { pings++; return errDown }, func(time.Time) bool { return false })
+		m.RecordSuccess()
+		if err := m.Check(ReadyMaxAge); err != nil || pings != 0 {
+			t.Errorf("just after a success: %v, %d pings", err, pings)
+		}
+		time.Sleep(ReadyMaxAge)
+		for range 3 {
+			if err := m.Check(ReadyMaxAge); !errors.Is(err, errDown) || pings != 1 {
+				t.Errorf("long after a success: %v, %d pings", err, pings)
+			}
+		}
+		time.Sleep(HealthMaxAge)
+		if err := m.Check(HealthMaxAge); !errors.Is(err, errDown) || pings != 2 {
+			t.Errorf("with a shorter maximum age: %v, %d pings", err, pings)
+		}
+	})
+}
+
+func TestStateTransitions(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		result, silent := errDown, false
+		m := New(func(context.Context) error { return result }, func(time.Time) bool { return silent })
+		slowWork := func() { m.Watch(func() { time.Sleep(2 * ReadyMaxAge) }) }
+		want := func(after string, available, hung bool) {
+			t.Helper()
+			if m.Available() != available || m.Hung() != hung || (m.RefuseIfHung() != nil) != hung {
+				t.Errorf("after %s: available %t, hung %t; want %t, %t", after, m.Available(), m.Hung(), available, hung)
+			}
+		}
+		m.Watch(func() {})
+		want("fast work", true, false)
+		slowWork()
+		want("a failed ping", false, false)
+		silent = true
+		slowWork()
+		want("a failed ping with silent sessions", false, true)
+		m.RecordSuccess()
+		want("another statement", true, false)
+		slowWork()
+		result = nil
+		slowWork()
+		want("a successful ping", true, false)
+	})
+}
