@@ -41,6 +41,7 @@ import (
 	"github.com/queengate/queengate/broker/internal/history"
 	"github.com/queengate/queengate/broker/internal/httpapi"
 	"github.com/queengate/queengate/broker/internal/kv"
+	"github.com/queengate/queengate/broker/internal/maintenance"
 	"github.com/queengate/queengate/broker/internal/payload"
 	"github.com/queengate/queengate/broker/internal/timers"
 	"github.com/queengate/queengate/broker/janitor"
@@ -103,7 +104,7 @@ type Broker struct {
 	spooled  *spooled
 	payloads *payload.Cipher
 	handlers httpapi.Routes
-	switches switches
+	switches *maintenance.Switches
 	history  *history.Recorder
 	timers   *timers.Service
 	kv       *kv.API
@@ -168,6 +169,14 @@ func New(log *slog.Logger, deps Deps, cfg Config) *Broker {
 	b.scopes = newScopes()
 	b.hints = hint.NewSender(deps.Mesh)
 	b.spooled = newSpooled(deps.Spool)
+	b.switches = maintenance.New(maintenance.Deps{
+		DB: b.db, DBContext: sharedDBContext, DBDown: b.databaseLost,
+		OnPushesResumed: b.spooled.signal, OnPopsResumed: b.park.WakeResting,
+		OnSet: func() {
+			b.hints.Changed()
+			b.spooled.signal()
+		},
+	})
 	b.feed.due, b.feed.every = make(chan struct{}, 1), feedEvery
 	b.fuser = fuse.New(log, handoffPusher{deps.Store, b}, b.cfg.Fuse, b.landed)
 	b.segments = cache.NewSegments(b.cfg.SegmentCacheBytes)
@@ -180,7 +189,7 @@ func New(log *slog.Logger, deps Deps, cfg Config) *Broker {
 	b.deadLetters = &dlq.API{
 		DB: b.db, Log: log, Names: b.names, Provisions: b.provisions, Payloads: b.payloads,
 		Redrives: dlq.NewRuns(), RetryPause: b.cfg.redrivePause,
-		PushesOpen: b.pushesOpen, OnPushed: b.landed, OnCreated: b.named, OnReleased: b.released,
+		PushesOpen: b.switches.CheckPush, OnPushed: b.landed, OnCreated: b.named, OnReleased: b.released,
 	}
 	b.timers = b.newTimers()
 	b.kv = b.newKV()

@@ -226,7 +226,7 @@ func (b *Broker) readFeed(ctx context.Context, window time.Duration, now time.Ti
 	b.feed.life = shared.Life
 	b.feed.shown.Store(&shownLife{shared.Life, shared.Timeline})
 	b.names.Version.Store(shared.ConfigVersion)
-	b.obey(shared.Switches, now)
+	b.switches.Apply(shared.Switches, now)
 	for _, m := range b.feed.newMoves(shared.Moves, now) {
 		b.lookAgain(m.Tenant, m.Queue, m.Group)
 	}

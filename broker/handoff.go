@@ -54,7 +54,7 @@ func (h handoffPusher) PushBundle(ctx context.Context, segs []store.Segment) ([]
 
 // addClaims wakes the polls that wait for the partitions of segs and adds their claims to the segments.
 func (b *Broker) addClaims(segs []store.Segment) (all []*handoff) {
-	if b.park.Waiting() == 0 || !quick(segs) || b.switches.pop.Load() {
+	if b.park.Waiting() == 0 || !quick(segs) || b.switches.PopsStopped() {
 		return nil
 	}
 	for i := range segs {

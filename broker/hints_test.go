@@ -123,7 +123,7 @@ func TestASwitchIsObeyedByTheOtherBroker(t *testing.T) {
 	a.one("q", "m1")
 	b.one("q", "m2") // b's feed listens from now on
 	a.do("POST", "/api/v1/system/maintenance", `{"enabled":true}`).want(t, 200)
-	b.until("closed pushes", func() bool { return b.b.switches.push.Load() })
+	b.until("closed pushes", func() bool { return b.b.switches.PushesStopped() })
 	a.do("POST", "/api/v1/system/maintenance", `{"enabled":false}`).want(t, 200)
-	b.until("open pushes", func() bool { return !b.b.switches.push.Load() })
+	b.until("open pushes", func() bool { return !b.b.switches.PushesStopped() })
 }

@@ -28,7 +28,7 @@ func TestEachPauseSwitchPausesOnlyItsFeature(t *testing.T) {
 		}
 		w.do("POST", "/api/v1/system/maintenance/pop", `{"enabled":false}`).want(t, 200)
 		_, feed, err := w.b.db.Changes(t.Context(), time.Second) // what other brokers read
-		if got := w.b.paused(); err != nil || got != c.want || feed.Paused != c.want {
+		if got := w.b.switches.Paused(); err != nil || got != c.want || feed.Paused != c.want {
 			t.Errorf("%s: paused %+v, in the feed %+v, %v", c.reported, got, feed.Paused, err)
 		}
 		if got := decode[map[string]any](t, w.do("GET", path, "").want(t, 200)); got[c.reported] != false {

@@ -126,8 +126,8 @@ func (p *popping) run() error {
 		return p.deliver(got)
 	}
 	for idle := 1; ; idle++ {
-		if !p.b.popsOpen() {
-			if w := p.closed(); w != park.Ready {
+		if !p.b.switches.PopsAllowed() {
+			if w := p.waitOutMaintenance(); w != park.Ready {
 				return p.end(w)
 			}
 			continue
@@ -166,6 +166,23 @@ func (p *popping) run() error {
 			return p.end(w)
 		}
 	}
+}
+
+// maintenanceRecheck is how long a poll waits before it checks the pop switch again: the switch may have been released
+// between the last check and the start of the wait.
+const maintenanceRecheck = 10 * time.Second
+
+// waitOutMaintenance holds a long poll while pops are stopped, and ends any other pop. Ready means: check again.
+func (p *popping) waitOutMaintenance() park.Wake {
+	if !p.q.Wait {
+		return park.Deadline
+	}
+	p.ticket.Return(0)
+	w := p.ticket.Rest(maintenanceRecheck, p.deadline, p.gone())
+	if w == park.Deadline && time.Now().Before(p.deadline) {
+		return park.Ready
+	}
+	return w
 }
 
 // rest waits while the database is away, without asking it: the feed finds out when it is back.
@@ -227,7 +244,7 @@ func (p *popping) end(w park.Wake) error {
 		p.b.history.Add(p.key.Tenant, p.key.Queue, store.Activity{PopEmpty: 1})
 	}
 	if p.q.Conflation {
-		paused := !p.b.popsOpen()
+		paused := !p.b.switches.PopsAllowed()
 		p.x.Reply(200, func(dst []byte) []byte { return wire.AppendEmptyPop(dst, p.key.Group, p.conflict, paused) })
 		return nil
 	}

@@ -45,7 +45,7 @@ func (p *pushBatch) run(x *httpapi.Exchange) error {
 		return err
 	}
 	if p.b.spooled.disk == nil {
-		if err := p.b.pushesOpen(x.Begin); err != nil {
+		if err := p.b.switches.CheckPush(x.Begin); err != nil {
 			return err
 		}
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/queengate/queengate/broker/internal/browse"
 	"github.com/queengate/queengate/broker/internal/httpapi"
+	"github.com/queengate/queengate/broker/internal/maintenance"
 	"github.com/queengate/queengate/broker/internal/manage"
 	"github.com/queengate/queengate/broker/internal/stats"
 	"github.com/queengate/queengate/internal/httpkit"
@@ -25,10 +26,14 @@ func (b *Broker) routes() httpapi.Routes {
 		Draining: b.draining.Load, OnConfigured: b.configured, OnCursorsMoved: b.moved, OnDeleted: b.vanished,
 		AddMemoryLevels: b.ephemeral.AddLevels,
 	}
+	switches := &maintenance.API{
+		Switches: b.switches, Tenancy: b.cfg.Tenancy, HasSpool: b.deps.Spool != nil, EphemeralUsage: b.ephemeral.Usage,
+		SpoolUsage: func() (int, int) { return b.spooled.messages(), int(b.spooled.stats().Quarantined) },
+	}
 	all := b.coreRoutes()
 	for _, group := range []httpapi.Routes{
 		b.ephemeral.Routes(),
-		b.pauseRoutes(),
+		switches.Routes(),
 		management.Routes(),
 		b.streamRoutes(),
 		b.timers.Routes(),
@@ -60,11 +65,6 @@ func (b *Broker) coreRoutes() httpapi.Routes {
 		wire.OpMetrics:           b.serveMetrics,
 		wire.OpTransaction:       b.transaction,
 		wire.OpStatusBuffers:     b.statusBuffers,
-		wire.OpMaintenance:       b.maintenance,
-		wire.OpSetMaintenance:    b.setMaintenance,
-		wire.OpPopMaintenance:    b.popMaintenance,
-		wire.OpSetPopMaintenance: b.popMaintenance,
-		wire.OpSharedState:       b.sharedState,
 		wire.OpMetricsJSON:       b.metricsJSON,
 		wire.OpOpenAPI:           b.openAPI,
 	}

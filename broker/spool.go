@@ -143,7 +143,7 @@ func (p *pushBatch) storeOrSpool(x *httpapi.Exchange) error {
 		p.spool(x.Begin)
 		return nil
 	}
-	if err := p.b.pushesOpen(x.Begin); err != nil {
+	if err := p.b.switches.CheckPush(x.Begin); err != nil {
 		return err
 	}
 	e := &wire.Error{Code: wire.DatabaseUnavailable, RetryAfter: time.Second, Outcome: wire.OutcomeNone}
@@ -160,8 +160,8 @@ func (p *pushBatch) diverts(now time.Time) bool {
 	if l.disk == nil {
 		return false
 	}
-	p.b.look(now)
-	return p.b.switches.push.Load() || p.b.databaseLost() || l.before(p.who.Tenant, p.groups)
+	p.b.switches.Refresh(now)
+	return p.b.switches.PushesStopped() || p.b.databaseLost() || l.before(p.who.Tenant, p.groups)
 }
 
 // spoolable reports an error of which the spool is the cure: the database is away, or did not say what it did.

@@ -173,7 +173,7 @@ func TestTheEndOfMaintenanceReachesAnIdleSpool(t *testing.T) {
 		t.Fatal(err)
 	}
 	w = serveWith(t, pool, Deps{Store: store.New(pool), Spool: openSpool(t, spool.Config{Dir: dir})}, nil)
-	w.until("the switch to be known", w.b.switches.known.Load)
+	w.until("the switch to be known", w.b.switches.Loaded)
 	other.do("POST", "/api/v1/system/maintenance", `{"enabled":false}`).want(t, 200)
 	w.drained()
 	if d := cmp.Diff([]string{"1"}, other.all("q", "a")); d != "" {

@@ -80,7 +80,7 @@ func (b *Broker) runDrain(ctx context.Context) error {
 	}
 }
 
-// drainReady is drainOpen, after a read if the database has just failed: a write on a dead pooled connection would leave
+// drainReady is DrainAllowed, after a read if the database has just failed: a write on a dead pooled connection would leave
 // the outcome of a whole batch unknown.
 func (b *Broker) drainReady() (bool, error) {
 	if b.spooled.away.Load() {
@@ -90,7 +90,7 @@ func (b *Broker) drainReady() (bool, error) {
 			return false, err
 		}
 	}
-	return b.drainOpen()
+	return b.switches.DrainAllowed()
 }
 
 // drainOnce offers the oldest messages. Those that are stored, dropped or quarantined leave the spool; the error says why

@@ -14,7 +14,7 @@ import (
 )
 
 func (b *Broker) streamRoutes() httpapi.Routes {
-	return (&streams.API{DB: b.features.streams, Payloads: b.payloads, Paused: b.paused, Commit: b.commitCycle}).Routes()
+	return (&streams.API{DB: b.features.streams, Payloads: b.payloads, Paused: b.switches.Paused, Commit: b.commitCycle}).Routes()
 }
 
 // StreamStore is the part of *store.Store that the stream routes use.
@@ -24,7 +24,7 @@ type StreamStore = streams.Store
 // commits the rest: a refusal would return with every redelivery and block the source partition.
 func (b *Broker) commitCycle(x *httpapi.Exchange, c *store.Cycle, items []wire.TransactionPush) (v store.CycleVerdict, _ []wire.SinkResult, err error) {
 	if len(items) > 0 {
-		if err := b.pushesOpen(x.Begin); err != nil {
+		if err := b.switches.CheckPush(x.Begin); err != nil {
 			return v, nil, err
 		}
 	}

@@ -105,8 +105,8 @@ func TestAnOldReadingDoesNotUndoASwitch(t *testing.T) {
 	w := setup(t, nil)
 	asked := time.Now()
 	w.do("POST", "/api/v1/system/maintenance", `{"enabled":true}`).want(t, 200)
-	w.b.obey(store.Switches{}, asked)
-	if !w.b.switches.push.Load() {
+	w.b.switches.Apply(store.Switches{}, asked)
+	if !w.b.switches.PushesStopped() {
 		t.Error("a reading from before the switch was set has released it")
 	}
 }

@@ -13,7 +13,7 @@ type TimerStore = timers.Store
 func (b *Broker) newTimers() *timers.Service {
 	deps := timers.Deps{
 		DB: b.deps.Timers, Log: b.log, Registry: b.deps.Registry, Payloads: b.payloads, Weights: b.weights,
-		Paused: b.paused, PushesOpen: b.pushesOpen, Resolve: b.resolvePartitions, ForgetQueue: b.names.Forget,
+		Paused: b.switches.Paused, PushesOpen: b.switches.CheckPush, Resolve: b.resolvePartitions, ForgetQueue: b.names.Forget,
 		UsageChanged: b.feed.fold, Fired: b.timersFired,
 	}
 	if deps.DB != nil {

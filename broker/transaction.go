@@ -30,7 +30,7 @@ func (b *Broker) transaction(x *httpapi.Exchange) error {
 		return err
 	}
 	if len(req.Pushes) > 0 {
-		if err := b.pushesOpen(x.Begin); err != nil {
+		if err := b.switches.CheckPush(x.Begin); err != nil {
 			return err
 		}
 	}
