@@ -17,11 +17,11 @@ import (
 func (b *Broker) landed(all []fuse.Landed) {
 	for i := range all {
 		l := &all[i]
-		b.feed.saw(l.Partition, l.LastOffset)
+		b.feed.MarkSeen(l.Partition, l.LastOffset)
 		b.park.Mark(l.Tenant, l.Queue, l.Partition, l.LastOffset, int64(l.Count))
 	}
 	b.hints.Pushed(all)
-	b.feed.fold()
+	b.cleanup.usageChanged()
 }
 
 // named announces a partition that has just come to be, to those who wait for it by its name.
@@ -75,8 +75,7 @@ func (b *Broker) configured(tenant uuid.UUID, queue string) {
 func (b *Broker) vanished(tenant uuid.UUID, queue string, partitions []int64) {
 	b.fuser.Forget(partitions)
 	b.moved(tenant, queue, "")
-	b.feed.fold()
-	b.feed.swept.Store(false)
+	b.cleanup.queueDeleted()
 }
 
 // Mesh carries hints to the other brokers of the cell; *mesh.Mesh is the real one.
@@ -103,7 +102,7 @@ func (b *Broker) hear(_ string, kind mesh.Kind, payload []byte) {
 			b.park.Named(n.Tenant, n.Queue, n.Name, n.Partition)
 		})
 	case hint.KindChanged:
-		b.feed.nudge()
+		b.feed.RequestPoll()
 	}
 	if err != nil {
 		b.metrics.badHints.Inc()

@@ -33,6 +33,7 @@ import (
 	"github.com/queengate/queengate/broker/internal/authn"
 	"github.com/queengate/queengate/broker/internal/batch"
 	"github.com/queengate/queengate/broker/internal/cache"
+	"github.com/queengate/queengate/broker/internal/changefeed"
 	"github.com/queengate/queengate/broker/internal/dbhealth"
 	"github.com/queengate/queengate/broker/internal/dbwork"
 	"github.com/queengate/queengate/broker/internal/dlq"
@@ -99,7 +100,8 @@ type Broker struct {
 	tracer   *tracing.Tracer // nil: off
 	dbHealth *dbhealth.Monitor
 	clock    clock
-	feed     feed
+	feed     *changefeed.Feed
+	cleanup  cleanup
 	hints    *hint.Sender
 	spooled  *spooled
 	payloads *payload.Cipher
@@ -177,7 +179,8 @@ func New(log *slog.Logger, deps Deps, cfg Config) *Broker {
 			b.spooled.signal()
 		},
 	})
-	b.feed.due, b.feed.every = make(chan struct{}, 1), feedEvery
+	b.feed = b.newFeed()
+	b.cleanup = cleanup{db: b.db, log: log}
 	b.fuser = fuse.New(log, handoffPusher{deps.Store, b}, b.cfg.Fuse, b.landed)
 	b.segments = cache.NewSegments(b.cfg.SegmentCacheBytes)
 	b.leases = cache.NewLeases(b.cfg.LeaseCacheBytes)

@@ -16,6 +16,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/queengate/queengate/broker/internal/changefeed"
 	"github.com/queengate/queengate/broker/internal/dlq"
 	"github.com/queengate/queengate/broker/internal/history"
 	"github.com/queengate/queengate/broker/store"
@@ -197,8 +198,8 @@ func TestWhatAnIdleBrokerAsksDoesNotGrow(t *testing.T) {
 	}
 	w.until("parked", func() bool { return w.b.park.Waiting() == queues })
 
-	ctx, r := t.Context(), &rounds{heard: time.Now()}
-	w.b.feedRound(ctx, r, time.Now()) // folds the ledger and sweeps for once
+	ctx := t.Context()
+	w.b.feedRound(ctx, time.Now()) // folds the ledger and sweeps for once
 	if err := w.b.janitor.Turn(ctx); err != nil {
 		t.Fatal(err)
 	}
@@ -209,7 +210,7 @@ func TestWhatAnIdleBrokerAsksDoesNotGrow(t *testing.T) {
 		every time.Duration
 		turn  func()
 	}{
-		{"feed", feedEvery, func() { w.b.feedRound(ctx, r, time.Now()) }},
+		{"feed", changefeed.Interval, func() { w.b.feedRound(ctx, time.Now()) }},
 		{"readiness, while the feed runs", time.Second, func() { w.do("GET", "/readyz", "").want(t, 200) }},
 		{"janitor, as it is set by default", 5 * time.Second, func() {
 			if err := w.b.janitor.Turn(ctx); err != nil {

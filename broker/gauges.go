@@ -109,7 +109,7 @@ func (s *gauges) Collect(out chan<- prometheus.Metric) {
 	}
 	gauge(s.buffer["pending"], float64(b.spooled.messages()))
 	gauge(s.buffer["failed"], float64(b.spooled.stats().Quarantined))
-	gauge(s.healthy, number(!b.feed.away.Load()))
+	gauge(s.healthy, number(!b.feed.Failing()))
 	gauge(s.maintenance, number(b.switches.PushesStopped()))
 	gauge(s.popMaintenance, number(b.switches.PopsStopped()))
 	st := b.fuser.Stats()

@@ -11,6 +11,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/queengate/queengate/broker/internal/changefeed"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
 	"github.com/queengate/queengate/migrations"
 )
@@ -359,11 +360,13 @@ func TestAGroupBeginsAtOnceOnALargeQueue(t *testing.T) {
 	}
 	// A broker that learned of the push only after the group began would check those partitions, which creates cursors.
 	there := serve(t, pool, noSeeding)
-	changes, _, err := there.b.db.Changes(t.Context(), feedGap)
+	changes, _, err := there.b.db.Changes(t.Context(), changefeed.MaxWindow)
 	if err != nil {
 		t.Fatal(err)
 	}
-	there.b.feed.news(changes, time.Now())
+	for _, c := range changes {
+		there.b.feed.MarkSeen(c.PartitionID, c.LastOffset)
+	}
 	for _, w := range []*world{here, there} {
 		if got := w.pop("orders?consumerGroup=g&subscriptionMode=new"); len(got.Messages) != 0 {
 			t.Errorf("what was there before: %v", txns(got))

@@ -123,7 +123,7 @@ func newMetrics(reg *prometheus.Registry, b *Broker) *metrics {
 	gauge("queen_parked_long_polls", "Parked polls.", func() float64 { return float64(b.park.Waiting()) })
 	gauge("queengate_broker_read_queues", "Queues with recent consumers.", func() float64 { return float64(b.park.Boards()) })
 	gauge("queengate_broker_database_away", "1 while the change feed cannot query the database.", func() float64 {
-		if b.feed.away.Load() {
+		if b.feed.Failing() {
 			return 1
 		}
 		return 0
@@ -142,14 +142,8 @@ func newMetrics(reg *prometheus.Registry, b *Broker) *metrics {
 	stats("queengate_broker_fuse_segments_total", "Segments offered in them.", func() uint64 { return b.fuser.Stats().Segments })
 	stats("queengate_broker_fuse_stored_total", "Messages committed.", func() uint64 { return b.fuser.Stats().Stored })
 	stats("queengate_broker_fuse_duplicates_total", "Duplicate messages.", func() uint64 { return b.fuser.Stats().Duplicates })
-	shown := func() shownLife {
-		if s := b.feed.shown.Load(); s != nil {
-			return *s
-		}
-		return shownLife{}
-	}
-	gauge("queengate_broker_database_timeline", "Last observed PostgreSQL timeline; 0 before the first.", func() float64 { return float64(shown().timeline) })
-	gauge("queengate_broker_database_lives", "Database incarnations seen; rises with each failover or restart.", func() float64 { return float64(shown().life) })
+	gauge("queengate_broker_database_timeline", "Last observed PostgreSQL timeline; 0 before the first.", func() float64 { return float64(b.feed.Incarnation().Timeline) })
+	gauge("queengate_broker_database_lives", "Database incarnations seen; rises with each failover or restart.", func() float64 { return float64(b.feed.Incarnation().Life) })
 	gauge("queengate_broker_fuse_pending_bytes", "Payload bytes that wait for a commit.", func() float64 { return float64(b.fuser.Stats().PendingBytes) })
 	gauge("queengate_broker_dedup_cache_bytes", "Bytes of the deduplication cache.", func() float64 { return float64(b.fuser.Stats().CacheBytes) })
 	registerJanitor(reg, b)

@@ -193,7 +193,7 @@ func (p *popping) rest() park.Wake {
 		if w != park.Deadline || !time.Now().Before(p.deadline) {
 			return w
 		}
-		if !p.b.feed.away.Load() && !p.b.dbHealth.Hung() {
+		if !p.b.feed.Failing() && !p.b.dbHealth.Hung() {
 			return park.Ready
 		}
 	}

@@ -121,7 +121,7 @@ func (l *spooled) signal() {
 // databaseLost reports that the database did not answer when it was last asked, by whomever. One that stands still answers a
 // push only when its statement has run out of time, so pushes do not find out by themselves.
 func (b *Broker) databaseLost() bool {
-	return b.spooled.away.Load() || b.feed.away.Load() || !b.dbHealth.Available()
+	return b.spooled.away.Load() || b.feed.Failing() || !b.dbHealth.Available()
 }
 
 // giveBack lets pushes that wait for the database go to the spool. Without one they wait on: what else could become of them?

@@ -458,7 +458,7 @@ func TestPushesDoNotWaitForADatabaseThatStandsStill(t *testing.T) {
 		t.Errorf("the push in flight: %s, want queued", r.Status)
 	}
 	w.drained()
-	w.until("the feed is read again", func() bool { return !w.b.feed.away.Load() })
+	w.until("the feed is read again", func() bool { return !w.b.feed.Failing() })
 	if got := w.all("q", "Default"); len(got) != 4 || got[0] != "first" || got[1] != "flying" {
 		t.Errorf("stored %v", got)
 	}

@@ -14,7 +14,7 @@ func (b *Broker) newTimers() *timers.Service {
 	deps := timers.Deps{
 		DB: b.deps.Timers, Log: b.log, Registry: b.deps.Registry, Payloads: b.payloads, Weights: b.weights,
 		Paused: b.switches.Paused, PushesOpen: b.switches.CheckPush, Resolve: b.resolvePartitions, ForgetQueue: b.names.Forget,
-		UsageChanged: b.feed.fold, Fired: b.timersFired,
+		UsageChanged: b.cleanup.usageChanged, Fired: b.timersFired,
 	}
 	if deps.DB != nil {
 		deps.Commit = guarded(b, deps.DB.ApplyTimers)

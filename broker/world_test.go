@@ -76,7 +76,7 @@ func assemble(t testing.TB, pool *pgxpool.Pool, deps Deps, change func(*Config))
 	w.b = New(slog.New(slog.NewTextHandler(logSink{t}, &slog.HandlerOptions{Level: slog.LevelWarn})), deps, cfg)
 	w.b.history.Manual = true // the clock must not split a test's minute in two
 	if deps.Mesh != nil {
-		w.b.feed.every = time.Hour
+		w.b.feed.Interval = time.Hour
 	}
 	return w
 }

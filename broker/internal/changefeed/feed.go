@@ -1,0 +1,164 @@
+// Package changefeed polls the database's log of recent writes, from which a broker learns what other brokers did.
+//
+// Each poll reads a window of the log. Windows overlap, so the feed remembers what it has reported and reports each
+// change once. It owns no cache: the broker invalidates its caches in the callbacks of Deps.
+package changefeed
+
+import (
+	"context"
+	"log/slog"
+	"sync/atomic"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/queengate/queengate/broker/internal/httpapi"
+	"github.com/queengate/queengate/broker/store"
+)
+
+// A write is logged at most once a second per partition, with a timestamp from before its commit. The narrow window
+// therefore covers the usual push, and the wide one the slowest.
+const (
+	// Interval is the default time between two polls.
+	Interval = time.Second
+	// MaxWindow is the longest window. The log is kept longer (queen.writes_keep).
+	MaxWindow = 10 * time.Minute
+
+	narrowWindow = 3 * time.Second
+	wideWindow   = time.Minute
+	wideInterval = 20 * time.Second
+	dedupAge     = 2 * wideWindow // no window returns an entry this old
+)
+
+// Store is the part of the message store that this package uses.
+type Store interface {
+	Changes(ctx context.Context, window time.Duration) ([]store.Change, store.Shared, error)
+}
+
+// Deps connects a feed to a broker. Poll calls the callbacks on its own goroutine.
+type Deps struct {
+	DB  Store
+	Log *slog.Logger
+
+	Idle      func() bool // true skips the poll, unless the last one failed
+	OnFailure func()
+	OnSuccess func() // called first after a successful read
+	// OnReset means that everything cached from the database may be wrong: it may have been replaced by one with less
+	// data, or an outage may have hidden a write.
+	OnReset      func()
+	OnShared     func(shared store.Shared, polled time.Time)
+	OnCursorMove func(tenant uuid.UUID, queue, group string)
+	OnWrite      func(c store.Change, polled time.Time)
+}
+
+// Incarnation identifies a database from one restart, failover or restore to the next.
+type Incarnation struct {
+	Life     store.Life
+	Timeline uint32
+}
+
+// Feed is one broker's reader of the log. Run and Poll belong to one goroutine; the rest is safe for concurrent use.
+type Feed struct {
+	Dedup
+	Interval time.Duration // may be changed before Run
+
+	deps        Deps
+	requested   chan struct{}
+	failing     atomic.Bool
+	incarnation atomic.Pointer[Incarnation]
+
+	lastPoll, lastWidePoll time.Time // that succeeded
+}
+
+// New returns a feed that has not polled yet.
+func New(deps Deps) *Feed {
+	f := &Feed{Interval: Interval, deps: deps, requested: make(chan struct{}, 1), lastPoll: time.Now()}
+	f.incarnation.Store(&Incarnation{})
+	return f
+}
+
+// Failing reports whether the last poll failed.
+func (f *Feed) Failing() bool { return f.failing.Load() }
+
+// Incarnation returns the database of the last successful poll; zero before the first.
+func (f *Feed) Incarnation() Incarnation { return *f.incarnation.Load() }
+
+// RequestPoll makes Run start a round without waiting for the interval. It does not block.
+func (f *Feed) RequestPoll() {
+	select {
+	case f.requested <- struct{}{}:
+	default: // already requested
+	}
+}
+
+// Run calls round at every interval and after RequestPoll, until ctx ends. round calls Poll.
+func (f *Feed) Run(ctx context.Context, round func()) {
+	tick := time.NewTicker(f.Interval)
+	defer tick.Stop()
+	f.lastPoll = time.Now()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-tick.C:
+		case <-f.requested:
+		}
+		round()
+	}
+}
+
+// Poll passes the changes since the last poll to the callbacks. It returns false if it was skipped or failed.
+func (f *Feed) Poll(ctx context.Context, now time.Time) bool {
+	if f.deps.Idle() && !f.Failing() {
+		// A consumer that arrives later reads the earlier state from the database itself.
+		f.lastPoll = now
+		return false
+	}
+	window := narrowWindow
+	if now.Sub(f.lastWidePoll) >= wideInterval {
+		window = wideWindow
+	}
+	window = max(window, now.Sub(f.lastPoll)+narrowWindow)
+	if err := f.read(ctx, window, now); err != nil {
+		if ctx.Err() == nil && !f.failing.Swap(true) {
+			f.deps.Log.Warn("the database is unavailable", "err", err)
+		}
+		f.deps.OnFailure()
+		return false
+	}
+	if window >= wideWindow {
+		f.lastWidePoll = now
+		f.Forget(now.Add(-dedupAge))
+	}
+	if f.Failing() {
+		f.deps.Log.Info("the database is available again", "away_ms", now.Sub(f.lastPoll).Milliseconds())
+		f.deps.OnReset()
+		f.failing.Store(false)
+	}
+	f.lastPoll = now
+	return true
+}
+
+func (f *Feed) read(ctx context.Context, window time.Duration, now time.Time) error {
+	ctx, cancel := context.WithTimeout(ctx, httpapi.DBTimeout)
+	defer cancel()
+	changes, shared, err := f.deps.DB.Changes(ctx, min(window, MaxWindow))
+	if err != nil {
+		return err
+	}
+	f.deps.OnSuccess()
+	if last := f.Incarnation().Life; last != 0 && last != shared.Life && !f.Failing() {
+		// A failover may fit between two polls.
+		f.deps.Log.Info("the database restarted, failed over or was restored")
+		f.deps.OnReset()
+	}
+	f.incarnation.Store(&Incarnation{shared.Life, shared.Timeline})
+	f.deps.OnShared(shared, now)
+	for _, m := range f.newMoves(shared.Moves, now) {
+		f.deps.OnCursorMove(m.Tenant, m.Queue, m.Group)
+	}
+	for _, c := range f.newWrites(changes, now) {
+		f.deps.OnWrite(c, now)
+	}
+	return nil
+}

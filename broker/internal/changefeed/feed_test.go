@@ -1,0 +1,70 @@
+package changefeed
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/queengate/queengate/broker/store"
+)
+
+// scriptedLog returns the same entries for every window.
+type scriptedLog struct {
+	changes []store.Change
+	shared  store.Shared
+	err     error
+}
+
+func (l *scriptedLog) Changes(context.Context, time.Duration) ([]store.Change, store.Shared, error) {
+	shared := l.shared
+	shared.Moves = slices.Clone(shared.Moves)
+	return slices.Clone(l.changes), shared, l.err
+}
+
+func TestPollReportsEachEventOnce(t *testing.T) {
+	t.Parallel()
+	db := &scriptedLog{
+		changes: []store.Change{{PartitionID: 1, LastOffset: 5}, {PartitionID: 2, LastOffset: 7}},
+		shared:  store.Shared{Life: 1, Moves: []store.CursorMove{{ID: 1}}},
+	}
+	var events []string
+	record := func(event string) { events = append(events, event) }
+	idle := false
+	f := New(Deps{
+		DB: db, Log: slog.New(slog.DiscardHandler), Idle: func() bool { return idle },
+		OnFailure:    func() { record("failure") },
+		OnSuccess:    func() {},
+		OnReset:      func() { record("reset") },
+		OnShared:     func(store.Shared, time.Time) {},
+		OnCursorMove: func(uuid.UUID, string, string) { record("move") },
+		OnWrite:      func(c store.Change, _ time.Time) { record(fmt.Sprintf("write %d", c.LastOffset)) },
+	})
+	for _, step := range []struct {
+		name   string
+		change func()
+		read   bool
+		want   string
+	}{
+		{"first poll", func() { f.MarkSeen(2, 7) }, true, "move, write 5"},
+		{"same entries", func() {}, true, ""},
+		{"new offset", func() { db.changes[1].LastOffset = 8 }, true, "write 8"},
+		{"failover between polls", func() { db.shared.Life = 2 }, true, "reset"},
+		{"outage", func() { db.err = errors.New("down") }, false, "failure"},
+		{"recovery of an idle broker", func() { db.err, db.shared.Life, idle = nil, 3, true }, true, "reset"},
+		{"idle", func() { db.changes[1].LastOffset = 9 }, false, ""},
+	} {
+		events = nil
+		step.change()
+		read := f.Poll(t.Context(), time.Now())
+		if got := strings.Join(events, ", "); read != step.read || got != step.want {
+			t.Errorf("%s: read %t with %q, want %t with %q", step.name, read, got, step.read, step.want)
+		}
+	}
+}
