@@ -48,9 +48,7 @@ import (
 	"github.com/queengate/queengate/broker/janitor"
 	"github.com/queengate/queengate/broker/park"
 	"github.com/queengate/queengate/broker/store"
-	"github.com/queengate/queengate/internal/bearer"
 	"github.com/queengate/queengate/internal/fair"
-	"github.com/queengate/queengate/internal/httpkit"
 	"github.com/queengate/queengate/internal/multiplex"
 	"github.com/queengate/queengate/internal/netconn"
 	"github.com/queengate/queengate/internal/tracing"
@@ -130,29 +128,6 @@ type Broker struct {
 	running  atomic.Bool
 }
 
-type claimKey struct {
-	partition int64
-	group     string
-}
-
-// ackKey names the tenant too: who acknowledges what is not its own must not stand in the owner's way.
-type ackKey struct {
-	tenant, partition uuid.UUID
-	group             string
-}
-
-// Calls per shared statement: beyond it a statement holds its row locks for longer than it saves.
-const (
-	maxClaimsPerBundle = 128
-	maxAcksPerBundle   = 256
-)
-
-// ackItemsPerCost is how many items of an acknowledgement weigh as much as a partition more.
-const ackItemsPerCost = 64
-
-// maxHeadBytes bounds a request's head, above it 431: what a gateway takes from a client, escaped anew, and its token.
-const maxHeadBytes = 32 << 10
-
 // New returns a broker. cfg must have passed Validate.
 func New(log *slog.Logger, deps Deps, cfg Config) *Broker {
 	if deps.Registry == nil {
@@ -171,14 +146,7 @@ func New(log *slog.Logger, deps Deps, cfg Config) *Broker {
 	b.scopes = newScopes()
 	b.hints = hint.NewSender(deps.Mesh)
 	b.spooled = newSpooled(deps.Spool)
-	b.switches = maintenance.New(maintenance.Deps{
-		DB: b.db, DBContext: sharedDBContext, DBDown: b.databaseLost,
-		OnPushesResumed: b.spooled.signal, OnPopsResumed: b.park.WakeResting,
-		OnSet: func() {
-			b.hints.Changed()
-			b.spooled.signal()
-		},
-	})
+	b.switches = b.newSwitches()
 	b.feed = b.newFeed()
 	b.cleanup = cleanup{db: b.db, log: log}
 	b.fuser = fuse.New(log, handoffPusher{deps.Store, b}, b.cfg.Fuse, b.landed)
@@ -196,57 +164,12 @@ func New(log *slog.Logger, deps Deps, cfg Config) *Broker {
 	}
 	b.timers = b.newTimers()
 	b.kv = b.newKV()
-	b.claims = batch.NewCombiner(batch.Config[store.Claim, []store.Claimed, claimKey]{
-		Name: "claim", Run: guarded(b, b.claimBatch),
-		Keys: func(c store.Claim, each func(claimKey)) {
-			for _, id := range c.Candidates {
-				each(claimKey{id, c.Group})
-			}
-		},
-		// What a claim costs goes with the partitions it looks at.
-		Cost:     func(c store.Claim) int64 { return int64(max(len(c.Candidates), 1)) },
-		Items:    func(c store.Claim) int { return len(c.Candidates) },
-		Messages: func(_ store.Claim, got []store.Claimed) int { return int(count(got)) },
-		Max:      maxClaimsPerBundle, Observe: b.metrics.bundle("pop"),
-	}, b.weights.Of)
-	b.acks = batch.NewCombiner(batch.Config[store.AckGroup, store.AckVerdict, ackKey]{
-		Name: "ack", Run: guarded(b, b.ackBatch),
-		Keys:     func(g store.AckGroup, each func(ackKey)) { each(ackKey{g.Tenant, g.Partition, g.Group}) },
-		Cost:     func(g store.AckGroup) int64 { return 1 + int64(len(g.Items))/ackItemsPerCost },
-		Items:    func(g store.AckGroup) int { return len(g.Items) },
-		Messages: func(g store.AckGroup, _ store.AckVerdict) int { return len(g.Items) },
-		Max:      maxAcksPerBundle, Observe: b.metrics.bundle("ack"),
-	}, b.weights.Of)
+	b.claims, b.acks = b.newClaims(), b.newAcks()
 	b.ephemeral = b.newEphemeral()
 	b.bundles = b.newTransactionBundles()
 	b.handlers = b.routes()
 	b.conns, b.multiplexed = newConns(), multiplex.NewListener()
-	b.server = &fasthttp.Server{
-		ConnState:    b.conns.note,
-		Handler:      httpkit.Barrier(log, b.metrics.panics, b.serve),
-		ErrorHandler: b.refuseHead,
-		Logger:       httpkit.ServerLog{Log: log},
-
-		MaxRequestBodySize: b.cfg.MaxBodyBytes,
-		ReadBufferSize:     maxHeadBytes,
-		ReadTimeout:        b.cfg.ReadTimeout,
-		WriteTimeout:       b.cfg.WriteTimeout,
-		IdleTimeout:        b.cfg.IdleTimeout,
-
-		NoDefaultServerHeader:        true,
-		NoDefaultDate:                true,
-		NoDefaultContentType:         true,
-		SecureErrorLogMessage:        true, // an error text must not quote a request
-		DisablePreParseMultipartForm: true,
-		ReduceMemoryUsage:            true, // who waits gives its reader back
-		MaxIdleWorkerDuration:        b.cfg.WorkerIdleTime,
-		CloseOnShutdown:              true,
-	}
-	if b.cfg.JWT != nil {
-		b.headWall = httpkit.Barrier(log, b.metrics.panics, b.refuseOnHead)
-		b.server.HeaderReceived, b.server.ExpectHandler = b.headerReceived, b.expect
-		b.server.ReadBufferSize = bearer.MaxTokenBytes + 4<<10 // the longest head: a token, and what there was room for before
-	}
+	b.initServer()
 	return b
 }
 

@@ -8,6 +8,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/queengate/queengate/broker/fuse"
+	"github.com/queengate/queengate/broker/internal/batch"
 	"github.com/queengate/queengate/broker/internal/browse"
 	"github.com/queengate/queengate/broker/internal/dlq"
 	"github.com/queengate/queengate/broker/internal/ephemeral"
@@ -18,6 +19,7 @@ import (
 	"github.com/queengate/queengate/broker/internal/stats"
 	"github.com/queengate/queengate/broker/janitor"
 	"github.com/queengate/queengate/broker/store"
+	"github.com/queengate/queengate/internal/tracing"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -165,4 +167,9 @@ func (b *Broker) queue(tenant uuid.UUID, name string) (*store.Queue, error) {
 		defer cancel()
 		return b.db.LookupQueue(ctx, tenant, name)
 	})
+}
+
+// endTrip ends the span of a round trip that serves one request. The combiner and the fuser trace the shared ones.
+func endTrip(s tracing.Span, c tracing.Cargo, err error) {
+	s.EndTrip(c, batch.TraceCode(err))
 }

@@ -4,10 +4,12 @@ import (
 	"context"
 	"log/slog"
 	"maps"
+	"strings"
 	"time"
 
 	"github.com/google/uuid"
 	"github.com/valyala/fasthttp"
+	"github.com/valyala/fasthttp/fasthttpadaptor"
 
 	"github.com/queengate/queengate/broker/internal/browse"
 	"github.com/queengate/queengate/broker/internal/httpapi"
@@ -147,7 +149,7 @@ func (b *Broker) dispatch(x *httpapi.Exchange) error {
 		x.Span = b.tracer.Serve(x.Route.Name(), x.Begin, h.Peek("Traceparent"), b.cfg.Tenancy)
 	}
 	if x.Caller.Caps.Grants.Shadow != "" {
-		return handleWithShadowLimits(x, b.handlers[x.Route.Op])
+		return httpapi.HandleWithShadowLimits(x, b.handlers[x.Route.Op])
 	}
 	return b.handlers[x.Route.Op](x)
 }
@@ -203,4 +205,17 @@ func (b *Broker) refuseHead(ctx *fasthttp.RequestCtx, err error) {
 	}
 	httpkit.WriteError(ctx, e, x.RequestID)
 	b.conclude(x, e)
+}
+
+// serveDashboard responds to a request for the dashboard and reports whether it did. A broker has no logins, so it serves
+// the dashboard only with authentication off.
+func (b *Broker) serveDashboard(ctx *fasthttp.RequestCtx) bool {
+	if b.deps.Dashboard == nil || b.cfg.Tenancy || b.cfg.JWT != nil {
+		return false
+	}
+	if path := string(ctx.URI().PathOriginal()); path != "/" && !strings.HasPrefix(path+"/", "/dashboard/") {
+		return false
+	}
+	fasthttpadaptor.NewFastHTTPHandler(b.deps.Dashboard)(ctx)
+	return true
 }

@@ -1,11 +1,13 @@
 package broker
 
 import (
+	"sync"
 	"time"
 
 	"github.com/queengate/queengate/broker/internal/dbhealth"
 	"github.com/queengate/queengate/broker/internal/history"
 	"github.com/queengate/queengate/broker/internal/httpapi"
+	"github.com/queengate/queengate/wire"
 )
 
 // metricsJSON answers with a small picture of the process for clients that do not read Prometheus.
@@ -59,4 +61,15 @@ func (b *Broker) statusBuffers(x *httpapi.Exchange) error {
 		DBHealthy bool `json:"dbHealthy"`
 		Worker    int  `json:"worker"`
 	}{b.spooled.messages(), int(b.spooled.stats().Quarantined), healthy, 0})
+}
+
+// openAPIDocument is built once: it depends on the program alone.
+var openAPIDocument = sync.OnceValue(func() []byte {
+	return wire.OpenAPI(wire.OpenAPIInfo{Title: "Queengate broker", Version: "1", Serves: func(*wire.Route) bool { return true }})
+})
+
+// openAPI responds with the description of the broker's own routes.
+func (b *Broker) openAPI(x *httpapi.Exchange) error {
+	x.Reply(200, func(dst []byte) []byte { return append(dst, openAPIDocument()...) })
+	return nil
 }

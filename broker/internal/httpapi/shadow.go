@@ -1,14 +1,13 @@
-package broker
+package httpapi
 
 import (
-	"github.com/queengate/queengate/broker/internal/httpapi"
 	"github.com/queengate/queengate/wire"
 )
 
-// handleWithShadowLimits serves a request whose plan has limits in shadow mode. They are checked like enforced ones, so
+// HandleWithShadowLimits serves a request whose plan has limits in shadow mode. They are checked like enforced ones, so
 // shadow mode reports exactly what enforcement would refuse. A refusal writes nothing, and the request then runs again
 // without that limit.
-func handleWithShadowLimits(x *httpapi.Exchange, handle httpapi.Handler) error {
+func HandleWithShadowLimits(x *Exchange, handle Handler) error {
 	grants := &x.Caller.Caps.Grants
 	for {
 		err := handle(x)

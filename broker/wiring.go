@@ -1,0 +1,182 @@
+package broker
+
+import (
+	"context"
+
+	"github.com/google/uuid"
+	"github.com/valyala/fasthttp"
+
+	"github.com/queengate/queengate/broker/fuse"
+	"github.com/queengate/queengate/broker/internal/authn"
+	"github.com/queengate/queengate/broker/internal/batch"
+	"github.com/queengate/queengate/broker/internal/ephemeral"
+	"github.com/queengate/queengate/broker/internal/kv"
+	"github.com/queengate/queengate/broker/internal/maintenance"
+	"github.com/queengate/queengate/broker/internal/timers"
+	"github.com/queengate/queengate/broker/janitor"
+	"github.com/queengate/queengate/broker/store"
+	"github.com/queengate/queengate/internal/bearer"
+	"github.com/queengate/queengate/internal/httpkit"
+)
+
+// This file connects the components in other packages to the broker. New calls these constructors.
+
+// EphemeralConfig holds the settings of in-memory queues. Zero values take defaults.
+type EphemeralConfig = ephemeral.Config
+
+func (b *Broker) newEphemeral() *ephemeral.Service {
+	return ephemeral.New(ephemeral.Deps{
+		DB: b.features.ephemeral, DBContext: b.resources.DBContext, Log: b.log, Registry: b.deps.Registry, Paused: b.switches.Paused,
+		Tenancy: b.cfg.Tenancy, MaxWaiting: b.cfg.MaxParked, PopTimeout: b.cfg.PopTimeout,
+	}, b.cfg.Ephemeral)
+}
+
+// newKV keeps keys in the message store, because a transaction needs both in one database.
+func (b *Broker) newKV() *kv.API {
+	return kv.New(kv.Deps{
+		DB: b.features.kv, Log: b.log, Paused: b.switches.Paused, Available: b.dbHealth.RefuseIfHung,
+		DBContext: b.resources.DBContext, Observe: b.metrics.bundle("kv"),
+	})
+}
+
+// TimerStore is the database side of timers; *store.Store implements it.
+type TimerStore = timers.Store
+
+func (b *Broker) newTimers() *timers.Service {
+	deps := timers.Deps{
+		DB: b.deps.Timers, Log: b.log, Registry: b.deps.Registry, Payloads: b.payloads, Weights: b.weights,
+		Paused: b.switches.Paused, PushesOpen: b.switches.CheckPush, Resolve: b.resolvePartitions, ForgetQueue: b.names.Forget,
+		UsageChanged: b.cleanup.usageChanged, Fired: b.timersFired,
+	}
+	if deps.DB != nil {
+		deps.Commit = guarded(b, deps.DB.ApplyTimers)
+	}
+	return timers.New(deps)
+}
+
+// resolvePartitions finds or creates the partition of each pair, as a push does.
+func (b *Broker) resolvePartitions(caller *authn.Identity, pairs []store.Pair) ([]store.Partition, error) {
+	p := pushBatch{b: b, who: caller}
+	for _, pair := range pairs {
+		p.group(pair)
+	}
+	if err := p.resolve(p.groups); err != nil {
+		return nil, err
+	}
+	partitions := make([]store.Partition, len(pairs))
+	for i, pair := range pairs {
+		partitions[i] = p.group(pair).partition
+	}
+	return partitions, nil
+}
+
+func (b *Broker) timersFired(fired []fuse.Landed) {
+	for _, l := range fired {
+		b.history.Pushed(l.Tenant, l.Queue, l.Count)
+	}
+	b.landed(fired)
+}
+
+// newJanitor needs no cache invalidation. Segments are immutable and partition ids are never reused, so the segment cache
+// stays correct, and the deduplication cache expires by the queue's window, before the janitor removes the hash rows.
+func (b *Broker) newJanitor() *janitor.Janitor {
+	cfg := b.cfg.Janitor
+	cfg.HistoryKeep = b.cfg.HistoryKeep
+	return janitor.New(b.log, b.db, cfg, janitor.Hooks{
+		Freed: b.cleanup.usageChanged,
+		Purges: []func(context.Context) (int64, error){
+			func(ctx context.Context) (int64, error) { return b.db.PurgeHistory(ctx, b.cfg.HistoryKeep) },
+			func(ctx context.Context) (int64, error) { return b.db.PurgeTraces(ctx, b.cfg.TraceKeep) },
+		},
+	})
+}
+
+func (b *Broker) newSwitches() *maintenance.Switches {
+	return maintenance.New(maintenance.Deps{
+		DB: b.db, DBContext: sharedDBContext, DBDown: b.databaseLost,
+		OnPushesResumed: b.spooled.signal, OnPopsResumed: b.park.WakeResting,
+		OnSet: func() {
+			b.hints.Changed()
+			b.spooled.signal()
+		},
+	})
+}
+
+type claimKey struct {
+	partition int64
+	group     string
+}
+
+// ackKey includes the tenant, so that an ack for another tenant's partition cannot delay its owner.
+type ackKey struct {
+	tenant, partition uuid.UUID
+	group             string
+}
+
+// Calls per shared statement: beyond it a statement holds its row locks for longer than it saves.
+const (
+	maxClaimsPerBundle = 128
+	maxAcksPerBundle   = 256
+)
+
+// ackItemsPerCost is how many items of an acknowledgement cost as much as one more partition.
+const ackItemsPerCost = 64
+
+func (b *Broker) newClaims() *batch.Combiner[store.Claim, []store.Claimed, claimKey] {
+	return batch.NewCombiner(batch.Config[store.Claim, []store.Claimed, claimKey]{
+		Name: "claim", Run: guarded(b, b.claimBatch),
+		Keys: func(c store.Claim, each func(claimKey)) {
+			for _, id := range c.Candidates {
+				each(claimKey{id, c.Group})
+			}
+		},
+		// The cost of a claim grows with its candidate partitions.
+		Cost:     func(c store.Claim) int64 { return int64(max(len(c.Candidates), 1)) },
+		Items:    func(c store.Claim) int { return len(c.Candidates) },
+		Messages: func(_ store.Claim, got []store.Claimed) int { return int(count(got)) },
+		Max:      maxClaimsPerBundle, Observe: b.metrics.bundle("pop"),
+	}, b.weights.Of)
+}
+
+func (b *Broker) newAcks() *batch.Combiner[store.AckGroup, store.AckVerdict, ackKey] {
+	return batch.NewCombiner(batch.Config[store.AckGroup, store.AckVerdict, ackKey]{
+		Name: "ack", Run: guarded(b, b.ackBatch),
+		Keys:     func(g store.AckGroup, each func(ackKey)) { each(ackKey{g.Tenant, g.Partition, g.Group}) },
+		Cost:     func(g store.AckGroup) int64 { return 1 + int64(len(g.Items))/ackItemsPerCost },
+		Items:    func(g store.AckGroup) int { return len(g.Items) },
+		Messages: func(g store.AckGroup, _ store.AckVerdict) int { return len(g.Items) },
+		Max:      maxAcksPerBundle, Observe: b.metrics.bundle("ack"),
+	}, b.weights.Of)
+}
+
+// maxHeadBytes limits the request headers (431 above it). It fits what a gateway accepts, re-escaped, plus its token.
+const maxHeadBytes = 32 << 10
+
+func (b *Broker) initServer() {
+	b.server = &fasthttp.Server{
+		ConnState:    b.conns.note,
+		Handler:      httpkit.Barrier(b.log, b.metrics.panics, b.serve),
+		ErrorHandler: b.refuseHead,
+		Logger:       httpkit.ServerLog{Log: b.log},
+
+		MaxRequestBodySize: b.cfg.MaxBodyBytes,
+		ReadBufferSize:     maxHeadBytes,
+		ReadTimeout:        b.cfg.ReadTimeout,
+		WriteTimeout:       b.cfg.WriteTimeout,
+		IdleTimeout:        b.cfg.IdleTimeout,
+
+		NoDefaultServerHeader:        true,
+		NoDefaultDate:                true,
+		NoDefaultContentType:         true,
+		SecureErrorLogMessage:        true, // an error text must not quote a request
+		DisablePreParseMultipartForm: true,
+		ReduceMemoryUsage:            true, // a waiting connection releases its read buffer
+		MaxIdleWorkerDuration:        b.cfg.WorkerIdleTime,
+		CloseOnShutdown:              true,
+	}
+	if b.cfg.JWT != nil {
+		b.headWall = httpkit.Barrier(b.log, b.metrics.panics, b.refuseOnHead)
+		b.server.HeaderReceived, b.server.ExpectHandler = b.headerReceived, b.expect
+		b.server.ReadBufferSize = bearer.MaxTokenBytes + 4<<10 // the longest token, plus the other headers
+	}
+}
