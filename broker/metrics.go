@@ -151,15 +151,6 @@ func newMetrics(reg *prometheus.Registry, b *Broker) *metrics {
 	return m
 }
 
-// registerGauge and registerCounter add a family that is read when it is asked for.
-func registerGauge(reg *prometheus.Registry, name, help string, f func() float64) {
-	reg.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help}, f))
-}
-
-func registerCounter(reg *prometheus.Registry, name, help string, f func() float64) {
-	reg.MustRegister(prometheus.NewCounterFunc(prometheus.CounterOpts{Name: name, Help: help}, f))
-}
-
 // registerJWT adds what there is to say about clients' tokens, when they are taken.
 func (m *metrics) registerJWT(j *JWT) {
 	if j == nil {

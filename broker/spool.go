@@ -274,3 +274,11 @@ func (b *Broker) openRecord(r *spoolRecord) error {
 func (r *spoolRecord) place() seal.Place {
 	return seal.Place{Tenant: r.tenant, Queue: r.pair.Queue + "\x1f" + r.pair.Partition}
 }
+
+// stats returns the statistics of the spool; zero without one.
+func (l *spooled) stats() spool.Stats {
+	if l.disk == nil {
+		return spool.Stats{}
+	}
+	return l.disk.Stats()
+}
