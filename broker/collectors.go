@@ -18,13 +18,12 @@ import (
 
 // This file has the metrics that are read from other components during a scrape. metrics.go has those that requests update.
 
-// gauges are the families of a scrape that are read when they are asked for: the process, the pool, the switches, and
-// the totals of the cell, the only ones that cost a statement. The route is open to everybody, so scrapes share that
-// statement; while the database is away those families are absent.
+// stateCollector reports the process, the pool, the switches and the cell's totals. Only the totals cost a statement. The
+// route needs no credentials, so scrapes share that statement; while the database is down, the totals are absent.
 //
-// No family has a tenant or a queue as a label: that belongs to the routes a tenant reads. There is no admission
-// arbiter here, so queen_admission_* is absent.
-type gauges struct {
+// No metric has a tenant or queue label; tenants read their figures from their own routes. Queen's queen_admission_*
+// metrics are absent, because the broker has no admission arbiter.
+type stateCollector struct {
 	b *Broker
 
 	rss, cpu, sched, healthy, maintenance, popMaintenance, itemsPer, lost, fired, items *prometheus.Desc
@@ -33,13 +32,13 @@ type gauges struct {
 
 	pool, buffer, totals map[string]*prometheus.Desc
 
-	mu    sync.Mutex // guards below; held during the statement, so scrapes wait for it
-	asked time.Time
-	cell  store.Totals
-	err   error
+	mu     sync.Mutex // guards below; held during the statement, so scrapes wait for it
+	readAt time.Time
+	cell   store.Totals
+	err    error
 }
 
-// The families of shared statements, of which pops and acks count their own and pushes are the fuser's.
+// Metrics of shared statements. The fuser counts those of pushes, and metrics.bundle the others.
 const (
 	batchesFired = "queen_batches_fired_total"
 	batchesHelp  = "Statements shared by concurrent requests."
@@ -48,18 +47,18 @@ const (
 )
 
 const (
-	totalsShared = 5 * time.Second
-	totalsLimit  = 2 * time.Second
+	totalsMaxAge  = 5 * time.Second
+	totalsTimeout = 2 * time.Second
 )
 
-func newGauges(b *Broker) *gauges {
+func newStateCollector(b *Broker) *stateCollector {
 	desc := func(name, help string, labels ...string) *prometheus.Desc {
 		return prometheus.NewDesc(name, help, labels, nil)
 	}
 	cell := func(name, help string) *prometheus.Desc {
 		return prometheus.NewDesc(name, help+" in the whole cell, up to a minute old.", nil, prometheus.Labels{"scope": "cluster"})
 	}
-	s := &gauges{
+	s := &stateCollector{
 		b:              b,
 		rss:            desc("queen_process_resident_memory_bytes", "Memory of the process in RAM."),
 		cpu:            desc("queengate_broker_cpu_seconds_total", "Processor time of the process.", "mode"),
@@ -94,10 +93,10 @@ func newGauges(b *Broker) *gauges {
 }
 
 // Describe sends nothing: which families a scrape has depends on the database, so the collector is unchecked.
-func (s *gauges) Describe(chan<- *prometheus.Desc) {}
+func (s *stateCollector) Describe(chan<- *prometheus.Desc) {}
 
 // Collect implements prometheus.Collector.
-func (s *gauges) Collect(out chan<- prometheus.Metric) {
+func (s *stateCollector) Collect(out chan<- prometheus.Metric) {
 	b := s.b
 	send := func(d *prometheus.Desc, kind prometheus.ValueType, v float64, labels ...string) {
 		out <- prometheus.MustNewConstMetric(d, kind, v, labels...)
@@ -116,9 +115,9 @@ func (s *gauges) Collect(out chan<- prometheus.Metric) {
 	}
 	gauge(s.buffer["pending"], float64(b.spooled.messages()))
 	gauge(s.buffer["failed"], float64(b.spooled.stats().Quarantined))
-	gauge(s.healthy, number(!b.feed.Failing()))
-	gauge(s.maintenance, number(b.switches.PushesStopped()))
-	gauge(s.popMaintenance, number(b.switches.PopsStopped()))
+	gauge(s.healthy, boolValue(!b.feed.Failing()))
+	gauge(s.maintenance, boolValue(b.switches.PushesStopped()))
+	gauge(s.popMaintenance, boolValue(b.switches.PopsStopped()))
 	st := b.fuser.Stats()
 	send(s.fired, prometheus.CounterValue, float64(st.Flushes), "push")
 	send(s.items, prometheus.CounterValue, float64(st.Segments), "push")
@@ -141,37 +140,36 @@ func (s *gauges) Collect(out chan<- prometheus.Metric) {
 	send(s.totals["ack"], prometheus.CounterValue, float64(t.AckFailed), "failed")
 }
 
-func (s *gauges) cellTotals() (store.Totals, error) {
+func (s *stateCollector) cellTotals() (store.Totals, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if time.Since(s.asked) >= totalsShared {
-		ctx, cancel := context.WithTimeout(sharedWork, totalsLimit)
+	if time.Since(s.readAt) >= totalsMaxAge {
+		ctx, cancel := context.WithTimeout(sharedWork, totalsTimeout)
 		defer cancel()
 		s.cell, s.err = s.b.db.CellTotals(ctx)
-		s.asked = time.Now()
+		s.readAt = time.Now()
 	}
 	return s.cell, s.err
 }
 
-func number(on bool) float64 {
+func boolValue(on bool) float64 {
 	if on {
 		return 1
 	}
 	return 0
 }
 
-// backlogs are the families of what waits, by class. None has a tenant as a label: how many wait is a number, who they
-// are is for the log of requests.
-type backlogs struct {
+// backlogCollector reports waiting calls by class. It has no tenant label; the access log names the tenants.
+type backlogCollector struct {
 	classes                          map[string]func() batch.Backlog
 	pending, tenants, refused, turns *prometheus.Desc
 }
 
-func newBacklogs(b *Broker) *backlogs {
+func newBacklogCollector(b *Broker) *backlogCollector {
 	desc := func(name, help string) *prometheus.Desc {
 		return prometheus.NewDesc("queengate_broker_"+name, help, []string{"class"}, nil)
 	}
-	return &backlogs{
+	return &backlogCollector{
 		classes: map[string]func() batch.Backlog{
 			"push": func() batch.Backlog {
 				s := b.fuser.Stats()
@@ -197,14 +195,14 @@ func backlogOf(s fair.PlacesStats) batch.Backlog {
 }
 
 // Describe implements prometheus.Collector.
-func (s *backlogs) Describe(out chan<- *prometheus.Desc) {
+func (s *backlogCollector) Describe(out chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{s.pending, s.tenants, s.refused, s.turns} {
 		out <- d
 	}
 }
 
 // Collect implements prometheus.Collector.
-func (s *backlogs) Collect(out chan<- prometheus.Metric) {
+func (s *backlogCollector) Collect(out chan<- prometheus.Metric) {
 	for class, read := range s.classes {
 		l := read()
 		out <- prometheus.MustNewConstMetric(s.pending, prometheus.GaugeValue, float64(l.Pending), class)
@@ -214,19 +212,19 @@ func (s *backlogs) Collect(out chan<- prometheus.Metric) {
 	}
 }
 
-// registerMesh shows the counters of the mesh.
+// registerMesh registers the metrics of the mesh.
 func registerMesh(reg *prometheus.Registry, m Mesh) {
 	count := func(name, help string, f func(mesh.Stats) int64) {
 		registerCounter(reg, "queengate_mesh_"+name, help, func() float64 { return float64(f(m.Stats())) })
 	}
 	count("frames_sent_total", "Hints sent, counted per peer.", func(s mesh.Stats) int64 { return s.Sent })
-	count("frames_received_total", "Hints of other brokers.", func(s mesh.Stats) int64 { return s.Received })
+	count("frames_received_total", "Hints received from other brokers.", func(s mesh.Stats) int64 { return s.Received })
 	count("frames_dropped_total", "Hints dropped; each adds up to a second of latency.", func(s mesh.Stats) int64 { return s.Dropped })
 	count("unauthenticated_total", "Mesh connections that failed authentication.", func(s mesh.Stats) int64 { return s.Refused })
 	registerGauge(reg, "queengate_mesh_peers", "Brokers this one sends hints to.", func() float64 { return float64(m.Stats().Out) })
 }
 
-// registerSpool shows the counters of the spool.
+// registerSpool registers the metrics of the spool.
 func registerSpool(reg *prometheus.Registry, l *spooled) {
 	gauge := func(name, help string, f func(spool.Stats) float64) {
 		registerGauge(reg, "queengate_spool_"+name, help, func() float64 { return f(l.stats()) })
@@ -246,12 +244,12 @@ func registerSpool(reg *prometheus.Registry, l *spooled) {
 	registerCounter(reg, "queengate_spool_dropped_total", "Messages of the spool that were dropped because their tenant was removed.",
 		func() float64 { return float64(l.dropped.Load()) })
 	count("appended_total", "Messages that were put into the spool since start.", func(s spool.Stats) int64 { return s.Appended })
-	count("settled_total", "Messages that left the spool, for the database or for quarantine.", func(s spool.Stats) int64 { return s.Settled })
-	count("refused_total", "Messages that found no room in the spool or whose write failed.", func(s spool.Stats) int64 { return s.Refused })
+	count("settled_total", "Spooled messages stored in the database or quarantined.", func(s spool.Stats) int64 { return s.Settled })
+	count("refused_total", "Messages refused because the spool was full or its write failed.", func(s spool.Stats) int64 { return s.Refused })
 	count("quarantined_total", "Messages and damaged file regions moved to quarantine.", func(s spool.Stats) int64 { return s.Quarantined })
 }
 
-// registerJanitor puts the counters of the janitor on the registry.
+// registerJanitor registers the metrics of the janitor.
 func registerJanitor(reg *prometheus.Registry, b *Broker) {
 	add := func(name, help string, labels prometheus.Labels, f func(janitor.Stats) float64) {
 		reg.MustRegister(prometheus.NewCounterFunc(prometheus.CounterOpts{
@@ -270,8 +268,8 @@ func registerJanitor(reg *prometheus.Registry, b *Broker) {
 	add("messages_total", removed, prometheus.Labels{"rule": "completed_retention"}, func(s janitor.Stats) float64 { return float64(s.ByCompletion) })
 	add("messages_total", removed, prometheus.Labels{"rule": "eviction"}, func(s janitor.Stats) float64 { return float64(s.ByWait) })
 	add("run_seconds_total", "Time spent in janitor tasks.", nil, func(s janitor.Stats) float64 { return s.Busy.Seconds() })
-	count("segments_total", "Segments removed.", func(s janitor.Stats) uint64 { return s.Segments })
-	count("sidecar_rows_total", "Hash rows removed.", func(s janitor.Stats) uint64 { return s.Txns })
+	count("segments_total", "Segments removed by retention.", func(s janitor.Stats) uint64 { return s.Segments })
+	count("sidecar_rows_total", "Deduplication hash rows removed by the janitor.", func(s janitor.Stats) uint64 { return s.Txns })
 	count("freed_bytes_total", "Payload bytes freed by retention.", func(s janitor.Stats) uint64 { return s.Bytes })
 	count("deleted_rows_total", "Log rows deleted by retention.", func(s janitor.Stats) uint64 { return s.Rows })
 	count("partitions_total", "Idle, empty partitions deleted.", func(s janitor.Stats) uint64 { return s.Partitions })
@@ -280,7 +278,7 @@ func registerJanitor(reg *prometheus.Registry, b *Broker) {
 	count("fenced_total", "Tasks that another broker took over before they were done.", func(s janitor.Stats) uint64 { return s.Fenced })
 }
 
-// registerGauge and registerCounter add a family that is read when it is asked for.
+// registerGauge and registerCounter register a metric whose value is read during a scrape.
 func registerGauge(reg *prometheus.Registry, name, help string, f func() float64) {
 	reg.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help}, f))
 }

@@ -17,8 +17,8 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// metrics are the counters of the broker's own work. The queen_* families are those of the existing broker, under
-// which its dashboards look for them.
+// metrics are the counters of the broker's own work. The queen_* metrics have Queen's names, so that its dashboards
+// keep working.
 type metrics struct {
 	registry *prometheus.Registry
 	panics   prometheus.Counter
@@ -29,8 +29,8 @@ type metrics struct {
 
 	requests map[string]*[6]prometheus.Counter // by route, then by the first digit of the status
 	seconds  map[string]prometheus.Observer    // by route
-	calls    map[string]tally                  // push, pop, ack
-	flights  map[string]flights                // pop, ack, kv
+	calls    map[string]callCounters           // push, pop, ack
+	batches  map[string]batchMetrics           // pop, ack, kv
 	pops     map[bool]prometheus.Counter       // by whether the pop names its partition
 	fills    prometheus.Counter
 	fillTime prometheus.Counter                   // microseconds
@@ -39,9 +39,9 @@ type metrics struct {
 	chosen   prometheus.Counter                   // partitions
 }
 
-type tally struct{ requests, messages prometheus.Counter }
+type callCounters struct{ requests, messages prometheus.Counter }
 
-type flights struct {
+type batchMetrics struct {
 	fired, items prometheus.Counter
 	seconds      prometheus.Observer
 	rtt          prometheus.Observer
@@ -50,7 +50,7 @@ type flights struct {
 func newMetrics(reg *prometheus.Registry, b *Broker) *metrics {
 	m := &metrics{
 		registry: reg, requests: map[string]*[6]prometheus.Counter{}, seconds: map[string]prometheus.Observer{},
-		calls: map[string]tally{}, flights: map[string]flights{},
+		calls: map[string]callCounters{}, batches: map[string]batchMetrics{},
 	}
 	counter := func(name, help string) prometheus.Counter {
 		c := prometheus.NewCounter(prometheus.CounterOpts{Name: name, Help: help})
@@ -86,14 +86,14 @@ func newMetrics(reg *prometheus.Registry, b *Broker) *metrics {
 	}
 
 	for _, op := range []string{"push", "pop", "ack"} {
-		m.calls[op] = tally{
+		m.calls[op] = callCounters{
 			requests: counter("queen_process_"+op+"_requests_total", "Answered "+op+" requests since start."),
 			messages: counter("queen_process_"+op+"_messages_total", "Messages of answered "+op+" requests since start."),
 		}
 	}
 	fired := prometheus.NewCounterVec(prometheus.CounterOpts{Name: batchesFired, Help: batchesHelp}, []string{"op"})
 	items := prometheus.NewCounterVec(prometheus.CounterOpts{Name: batchItems, Help: itemsHelp}, []string{"op"})
-	flight := prometheus.NewHistogramVec(prometheus.HistogramOpts{
+	batchSeconds := prometheus.NewHistogramVec(prometheus.HistogramOpts{
 		Name: "queengate_broker_bundle_seconds", Help: "Duration of a statement shared by concurrent requests.",
 		Buckets: []float64{.0005, .001, .002, .005, .01, .02, .05, .1, .5, 5},
 	}, []string{"op"})
@@ -101,9 +101,9 @@ func newMetrics(reg *prometheus.Registry, b *Broker) *metrics {
 		Name: "queen_batch_rtt_milliseconds", Help: "Duration of a statement shared by concurrent requests, in the last ten minutes.",
 		Objectives: map[float64]float64{.5: .05, .95: .01, .99: .001},
 	}, []string{"op"})
-	reg.MustRegister(fired, items, flight, rtt)
+	reg.MustRegister(fired, items, batchSeconds, rtt)
 	for _, op := range []string{"pop", "ack", "kv", "transaction"} {
-		m.flights[op] = flights{fired.WithLabelValues(op), items.WithLabelValues(op), flight.WithLabelValues(op), rtt.WithLabelValues(op)}
+		m.batches[op] = batchMetrics{fired.WithLabelValues(op), items.WithLabelValues(op), batchSeconds.WithLabelValues(op), rtt.WithLabelValues(op)}
 	}
 
 	gauge := func(name, help string, f func() float64) { registerGauge(reg, name, help, f) }
@@ -112,22 +112,17 @@ func newMetrics(reg *prometheus.Registry, b *Broker) *metrics {
 		false: counter("queen_pop_wildcard_total", "Pops that take any partition."),
 		true:  counter("queen_pop_targeted_total", "Pops of one partition by its name."),
 	}
-	m.choices = counter("queengate_broker_autopilot_choices_total", "Pops for which the autopilot chose, or in shadow mode would have chosen.")
-	m.chosen = counter("queengate_broker_autopilot_partitions_total", "Partitions it chose.")
-	m.fills = counter("queen_pop_fill_wait_total", "Pops that held what they had until more came (minPopWaitTime).")
-	m.fillTime = counter("queen_pop_fill_wait_microseconds_total", "Time they held it.")
-	reg.MustRegister(newGauges(b), newBacklogs(b))
+	m.choices = counter("queengate_broker_autopilot_choices_total", "Pops whose size the autopilot chose, or in shadow mode would have chosen.")
+	m.chosen = counter("queengate_broker_autopilot_partitions_total", "Partitions that the pop autopilot chose.")
+	m.fills = counter("queen_pop_fill_wait_total", "Pops that waited to fill their batch (minPopWaitTime).")
+	m.fillTime = counter("queen_pop_fill_wait_microseconds_total", "Time that pops waited to fill their batch (minPopWaitTime).")
+	reg.MustRegister(newStateCollector(b), newBacklogCollector(b))
 	gauge("queen_uptime_seconds", "Broker uptime in seconds.", func() float64 { return time.Since(since).Seconds() })
 	gauge("queengate_broker_requests_in_flight", "Requests that are being served, waiting ones included.", func() float64 { return float64(m.inFlight.Load()) })
-	gauge("queengate_broker_parked_polls", "Pops that wait.", func() float64 { return float64(b.park.Waiting()) })
-	gauge("queen_parked_long_polls", "Parked polls.", func() float64 { return float64(b.park.Waiting()) })
+	gauge("queengate_broker_parked_polls", "Long polls waiting for messages.", func() float64 { return float64(b.park.Waiting()) })
+	gauge("queen_parked_long_polls", "Long polls waiting for messages.", func() float64 { return float64(b.park.Waiting()) })
 	gauge("queengate_broker_read_queues", "Queues with recent consumers.", func() float64 { return float64(b.park.Boards()) })
-	gauge("queengate_broker_database_away", "1 while the change feed cannot query the database.", func() float64 {
-		if b.feed.Failing() {
-			return 1
-		}
-		return 0
-	})
+	gauge("queengate_broker_database_away", "1 while the change feed cannot query the database.", func() float64 { return boolValue(b.feed.Failing()) })
 	registerCounter(reg, "queengate_broker_wakes_total", "Waiting pops that were handed a partition.", func() float64 { return float64(b.park.Wakes()) })
 	if b.spooled.disk != nil {
 		registerSpool(reg, b.spooled)
@@ -138,10 +133,10 @@ func newMetrics(reg *prometheus.Registry, b *Broker) *metrics {
 	stats := func(name, help string, f func() uint64) {
 		registerCounter(reg, name, help, func() float64 { return float64(f()) })
 	}
-	stats("queengate_broker_fuse_flushes_total", "Push bundles offered to the database.", func() uint64 { return b.fuser.Stats().Flushes })
-	stats("queengate_broker_fuse_segments_total", "Segments offered in them.", func() uint64 { return b.fuser.Stats().Segments })
-	stats("queengate_broker_fuse_stored_total", "Messages committed.", func() uint64 { return b.fuser.Stats().Stored })
-	stats("queengate_broker_fuse_duplicates_total", "Duplicate messages.", func() uint64 { return b.fuser.Stats().Duplicates })
+	stats("queengate_broker_fuse_flushes_total", "Push batches sent to the database.", func() uint64 { return b.fuser.Stats().Flushes })
+	stats("queengate_broker_fuse_segments_total", "Segments sent to the database in push batches.", func() uint64 { return b.fuser.Stats().Segments })
+	stats("queengate_broker_fuse_stored_total", "Pushed messages committed.", func() uint64 { return b.fuser.Stats().Stored })
+	stats("queengate_broker_fuse_duplicates_total", "Pushed messages that were duplicates.", func() uint64 { return b.fuser.Stats().Duplicates })
 	gauge("queengate_broker_database_timeline", "Last observed PostgreSQL timeline; 0 before the first.", func() float64 { return float64(b.feed.Incarnation().Timeline) })
 	gauge("queengate_broker_database_lives", "Database incarnations seen; rises with each failover or restart.", func() float64 { return float64(b.feed.Incarnation().Life) })
 	gauge("queengate_broker_fuse_pending_bytes", "Payload bytes that wait for a commit.", func() float64 { return float64(b.fuser.Stats().PendingBytes) })
@@ -151,7 +146,7 @@ func newMetrics(reg *prometheus.Registry, b *Broker) *metrics {
 	return m
 }
 
-// registerJWT adds what there is to say about clients' tokens, when they are taken.
+// registerJWT registers the metrics of client tokens, if the broker accepts them.
 func (m *metrics) registerJWT(j *JWT) {
 	if j == nil {
 		return
@@ -167,20 +162,12 @@ func (m *metrics) registerJWT(j *JWT) {
 	if j.Keys == nil {
 		return
 	}
-	m.registry.MustRegister(
-		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-			Name: "queengate_broker_jwks_keys", Help: "JWKS keys in use.",
-		}, func() float64 { return float64(j.Keys.Stats().Keys) }),
-		prometheus.NewCounterFunc(prometheus.CounterOpts{
-			Name: "queengate_broker_jwks_fetches_total", Help: "JWKS fetches.",
-		}, func() float64 { return float64(j.Keys.Stats().Fetches) }),
-		prometheus.NewCounterFunc(prometheus.CounterOpts{
-			Name: "queengate_broker_jwks_failures_total", Help: "Failed JWKS fetches.",
-		}, func() float64 { return float64(j.Keys.Stats().Failures) }),
-	)
+	registerGauge(m.registry, "queengate_broker_jwks_keys", "JWKS keys in use.", func() float64 { return float64(j.Keys.Stats().Keys) })
+	registerCounter(m.registry, "queengate_broker_jwks_fetches_total", "JWKS fetches.", func() float64 { return float64(j.Keys.Stats().Fetches) })
+	registerCounter(m.registry, "queengate_broker_jwks_failures_total", "Failed JWKS fetches.", func() float64 { return float64(j.Keys.Stats().Failures) })
 }
 
-// refusal counts a token that was not believed, if e is about one.
+// refusal counts a rejected token, if e reports one.
 func (m *metrics) refusal(e *wire.Error) {
 	var r *bearer.Refusal
 	if errors.As(e, &r) && m.refused != nil {
@@ -207,15 +194,15 @@ func (m *metrics) pushed(messages int) { m.count("push", messages) }
 func (m *metrics) popped(messages int) { m.count("pop", messages) }
 func (m *metrics) acked(messages int)  { m.count("ack", messages) }
 
-// held counts a pop that held what it had until more came.
-func (m *metrics) held(d time.Duration) {
+// fillWaited counts a pop that waited to fill its batch.
+func (m *metrics) fillWaited(d time.Duration) {
 	m.fills.Inc()
 	m.fillTime.Add(float64(d.Microseconds()))
 }
 
 // bundle returns the observer of a combiner.
 func (m *metrics) bundle(op string) func(items int, d time.Duration) {
-	f := m.flights[op]
+	f := m.batches[op]
 	return func(items int, d time.Duration) {
 		f.fired.Inc()
 		f.items.Add(float64(items))
@@ -224,7 +211,7 @@ func (m *metrics) bundle(op string) func(items int, d time.Duration) {
 	}
 }
 
-// serveMetrics answers with everything on the registry in the Prometheus text format.
+// serveMetrics responds with all registered metrics in the Prometheus text format.
 func (b *Broker) serveMetrics(x *httpapi.Exchange) error {
 	families, err := b.metrics.registry.Gather()
 	if err != nil {

@@ -415,7 +415,7 @@ func (p *popping) hold(queue *store.Queue) park.Wake {
 	}
 	begin := time.Now()
 	w := p.ticket.Hold(p.budget, p.width, p.holdUntil, p.gone())
-	p.b.metrics.held(time.Since(begin))
+	p.b.metrics.fillWaited(time.Since(begin))
 	return w
 }
 
