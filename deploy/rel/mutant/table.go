@@ -128,7 +128,7 @@ var All = append([]Mutant{
 			{claimReady, "k.worker_id = p_lease[g.n] AND k.lease_expires_at > clock_timestamp()", "true"},
 			{ack, "WHEN g.named AND (k.live AND k.worker_id = g.lease) IS NOT TRUE THEN 3", ""},
 		},
-		Kill{Run: []string{"-workloads", "W2", "-nemeses", "N3", "-brokers", "2"}, Rule: "L2"},
+		test("./broker/store", "TestAnEndedLeaseCannotAcknowledge"),
 	},
 	{
 		"of mixed acks the highest signal counts",
