@@ -23,7 +23,7 @@ func (g *Gate) AskHead(c *plans.Cluster, key *plans.Key, cost wire.Cost, now tim
 	d := &l.decision
 	d.begin(&l.acc, c, Ask{Cost: cost, Key: key}, true, now, t)
 	err := g.backend.askHead(l, d)
-	report := l.markDegraded(d.report(err))
+	report := g.report(l, err)
 	if err == nil && readsBody(cost) {
 		if err = d.refuseBody(); err != nil {
 			report = reportBodies(err.RetryAfter)
@@ -53,7 +53,7 @@ func (g *Gate) decide(l *ledger, d *decision, now time.Time) (*Admission, Report
 		if readsBody(d.ask.Cost) && !d.enlists(err) && err.Code.Status() != http.StatusForbidden { // see ForbiddenPause
 			l.acc.bodies.spend(now)
 		}
-		report := l.markDegraded(d.report(err))
+		report := g.report(l, err)
 		d.clear()
 		return nil, report, err
 	}
@@ -61,14 +61,21 @@ func (g *Gate) decide(l *ledger, d *decision, now time.Time) (*Admission, Report
 	d.commit(adm)
 	if l.acc.waitlist != nil {
 		d.redeem(adm)
-		g.fleet.writeWaitlist(l, now)
+		g.backend.writeWaitlist(l, now)
 	}
 	if adm.place >= 0 {
 		g.parked.Add(1)
 	}
-	report := l.markDegraded(d.report(nil))
+	report := g.report(l, nil)
 	d.clear()
 	return adm, report, nil
+}
+
+// report returns the Report of a locked ledger's current request.
+func (g *Gate) report(l *ledger, refused *wire.Error) Report {
+	r := l.decision.report(refused)
+	r.Alone = r.Name != "" && g.backend.syncStatus(l).degraded
+	return r
 }
 
 // Settle ends an admission that reached a broker: its tokens are spent.

@@ -64,7 +64,7 @@ func TestAGatewayThatIsAloneKeepsItsShare(t *testing.T) {
 					r.run(time.Second)
 					link.Cut()
 					r.run(10 * time.Second)
-					others := r.gates[0].fleet
+					others := r.gates[0].fleet()
 					if missing, dead := others.missing.Load(), others.dead.Load(); missing != 1 || dead != 0 {
 						t.Fatalf("%d missing, %d dead while it says that it is alone, want 1 and 0", missing, dead)
 					}
@@ -75,7 +75,7 @@ func TestAGatewayThatIsAloneKeepsItsShare(t *testing.T) {
 					}
 					if link.Heal(); !test.dead {
 						r.run(2 * time.Second)
-						if !r.gates[2].fleet.connected() || others.missing.Load()+others.dead.Load() != 0 {
+						if !r.gates[2].fleet().connected() || others.missing.Load()+others.dead.Load() != 0 {
 							t.Fatal("the gateway has not come back")
 						}
 					}
@@ -121,7 +121,7 @@ func TestARunningGatewaySaysThatItIsAlone(t *testing.T) {
 	if err := db.QueryRow(t.Context(), `SELECT gateway FROM queengate.gateways_alone`).Scan(&noted); err != nil {
 		t.Fatal(err)
 	}
-	if noted != name || name != g.fleet.name {
-		t.Fatalf("%s said that it is alone, %s is noted, want %s", name, noted, g.fleet.name)
+	if noted != name || name != g.fleet().name {
+		t.Fatalf("%s said that it is alone, %s is noted, want %s", name, noted, g.fleet().name)
 	}
 }

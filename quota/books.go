@@ -15,19 +15,18 @@ import (
 // wanted says what of a locked ledger's use over time has to be read before it can be judged, and whether what the gate
 // goes on with meanwhile is a last value: then nobody else waits for the reading.
 func (g *Gate) wanted(l *ledger, limits *plans.Limits) (month, bytes, stale bool) {
-	acc, s := &l.acc, l.shared
-	lost := s != nil && s.mirrors
+	acc, status := &l.acc, g.backend.syncStatus(l)
 	if g.months.store != nil && limits.MonthlyMessages != nil && limits.Mode(plans.LimitMonth) != plans.Off {
 		m := &acc.month
 		m.Roll(g.clock(), limits.Zone)
-		deaf := s != nil && !s.mirrors && g.clock().Unix() > m.LoadedAt // it hears of the others by the database alone
-		month = !m.Known || lost && s.month.lost || deaf
+		deaf := status.degraded && g.clock().Unix() > m.LoadedAt // it hears of the others by the database alone
+		month = !m.Known || status.monthLost || deaf
 		stale = month && m.Known
 	}
 	if g.measurer != nil && measures(limits) {
 		switch {
-		case lost:
-			bytes = s.storage.lost
+		case status.mirrored:
+			bytes = status.storageLost
 		case acc.storage.Mirrored:
 		default:
 			bytes = acc.storage.Computed.IsZero()
@@ -95,7 +94,8 @@ func (g *Gate) readBooks(ctx context.Context, c *plans.Cluster, l *ledger, under
 		if err != nil {
 			pause = failurePause
 		}
-		if l.read.err = err; err != nil || l.shared != nil {
+		l.read.err = err
+		if status := g.backend.syncStatus(l); err != nil || status.mirrored || status.degraded {
 			l.read.notBefore = g.clock().Add(pause)
 		}
 		l.reading, under.err = nil, err
@@ -162,7 +162,7 @@ func (g *Gate) Remeasure(ctx context.Context, c *plans.Cluster) bool {
 
 // measure asks for one cluster.
 func (g *Gate) measure(ctx context.Context, c *plans.Cluster) (Usage, error) {
-	since := g.fleet.time(ctx)
+	since := g.backend.sharedTime(ctx)
 	u, err := g.measurer.Measure(ctx, c)
 	u.Since = since
 	return u, err
@@ -184,16 +184,11 @@ func (g *Gate) loadMonth(ctx context.Context, cluster uuid.UUID, l *ledger, id m
 	if m.Month != id {
 		return nil // it turned meanwhile, and the next is asked for
 	}
-	if s := l.shared; !m.Known || s == nil || !s.mirrors {
+	if !m.Known || !g.backend.syncStatus(l).mirrored {
 		m.SetTotals(all, counted[g.name])
 		m.Saved = max(m.Saved, counted[g.name])
 		m.LoadedAt = g.clock().Unix()
 	}
-	if g.fleet != nil {
-		g.fleet.seedMonth(l, cluster, id, counted)
-		if s := l.shared; s.mirrors && s.hasUnreported(&l.acc) {
-			g.fleet.markBusy(cluster, l)
-		}
-	}
+	g.backend.monthLoaded(l, cluster, id, counted)
 	return nil
 }

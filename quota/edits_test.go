@@ -18,7 +18,7 @@ func TestARaisedRateCountsFromTheEdit(t *testing.T) {
 			c = edited(c, messageRate(rate, 100))
 			key = &plans.Key{ID: keyID, LimitedAs: keyID, Cluster: c, Limits: &plans.KeyLimits{MessagesPerSecond: &rate, MessagesBurst: new(100.0)}}
 			g.(*Gate).ApplyLimits(plans.Compose(plans.Facts{Clusters: []*plans.Cluster{c}, Keys: []*plans.Key{key}}), start)
-			if f := g.(*Gate).fleet; f != nil {
+			if f := g.(*Gate).fleet(); f != nil {
 				f.pipe.Wait()
 			}
 		}

@@ -57,7 +57,7 @@ func TestEraseTakesOneClusterAndNoOther(t *testing.T) {
 			}
 			g.Settle(a, Outcome{Stored: true}, start)
 		}
-		if err := client.Set(t.Context(), g.fleet.keysOf(c.ID).buckets[limitRequests]+":of another part", "x", time.Hour).Err(); err != nil {
+		if err := client.Set(t.Context(), g.fleet().keysOf(c.ID).buckets[limitRequests]+":of another part", "x", time.Hour).Err(); err != nil {
 			t.Fatal(err)
 		}
 	}

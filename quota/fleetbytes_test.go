@@ -20,7 +20,7 @@ func (o *overtime) measure(bytes int64) {
 	o.t.Helper()
 	g := o.gates[0]
 	g.Measured(o.cluster, Usage{RetainedBytes: bytes, ComputedAt: o.now.Add(-time.Hour), Since: o.now})
-	if g.fleet != nil {
+	if g.fleet() != nil {
 		heard(g)
 	}
 }
@@ -218,7 +218,7 @@ func TestWhatHappenedWithoutRedisCountsWhenItIsBack(t *testing.T) {
 				o.pass(time.Second)
 				setBudget(testBudget, o.gates...)
 				o.server.Resume()
-				for !o.gates[0].fleet.connected() {
+				for !o.gates[0].fleet().connected() {
 					o.pass(100 * time.Millisecond)
 				}
 				o.pass(time.Second)
@@ -296,7 +296,7 @@ func TestOneGatewayAsksForAll(t *testing.T) {
 	if len(ids) != 1 || ids[0] != clusters[2] {
 		t.Errorf("after two minutes %v are asked for, want only what is in use", ids)
 	}
-	gates[0].fleet.pipe.Fail(redispipe.ErrUnavailable)
+	gates[0].fleet().pipe.Fail(redispipe.ErrUnavailable)
 	ids, since := gates[0].UsageDuty(context.Background(), "c1", clusters[:1], interval)
 	if len(ids) != 1 || !since.IsZero() {
 		t.Errorf("without Redis a gateway asks for %v as of %v, want its own", ids, since)

@@ -24,7 +24,7 @@ func pairOfGates(t *testing.T, pairs ...Pair) (a, b *Gate, names *fakeSeeder) {
 }
 
 // heard waits until Redis has heard what a gateway says without waiting.
-func heard(g *Gate) { g.fleet.pipe.Wait() }
+func heard(g *Gate) { g.fleet().pipe.Wait() }
 
 func TestSlotsAreTheFleets(t *testing.T) {
 	t.Parallel()
@@ -52,7 +52,7 @@ func TestSlotsOfADeadGatewayExpire(t *testing.T) {
 	now := start
 	for range 5 {
 		now = now.Add(3 * time.Second)
-		b.fleet.tend(now)
+		b.fleet().tend(now)
 		heard(b)
 	}
 	if !now.Equal(start.Add(15 * time.Second)) {
@@ -85,25 +85,25 @@ func TestSlotsAreComparedAndRepaired(t *testing.T) {
 		admit(t, a, c, waitingPop(start.Add(time.Hour)), start)
 	}
 	server.Do("FLUSHALL")
-	a.fleet.tend(start.Add(slotBeat))
+	a.fleet().tend(start.Add(slotBeat))
 	heard(a)
-	if got := value(t, a.fleet.stats.drift); got != -300 {
+	if got := value(t, a.fleet().stats.drift); got != -300 {
 		t.Fatalf("drift %v, want -300", got)
 	}
 	refused(t, b, c, waitingPop(start.Add(time.Hour)), start.Add(slotBeat), wire.RateLimited, plans.LimitParked)
 
 	l := a.lock(c.ID)
-	stray := a.fleet.slotsCall(l.shared, "add", start)
+	stray := a.fleet().slotsCall(l.shared, "add", start)
 	l.mu.Unlock()
 	stray.Args = append(stray.Args, 3_600_000_000, "stray")
 	stray.Done = make(chan struct{})
-	a.fleet.pipe.Send(0, stray)
-	a.fleet.pipe.Await(0, stray)
+	a.fleet().pipe.Send(0, stray)
+	a.fleet().pipe.Await(0, stray)
 	for i := range 3 {
-		a.fleet.tend(start.Add(time.Duration(i+2) * slotBeat))
+		a.fleet().tend(start.Add(time.Duration(i+2) * slotBeat))
 		heard(a)
 	}
-	if got := value(t, a.fleet.stats.drift); got != 0 {
+	if got := value(t, a.fleet().stats.drift); got != 0 {
 		t.Fatalf("drift %v after a repair, want none", got)
 	}
 }
@@ -113,10 +113,10 @@ func TestPollsOfAnAbsenceCountAfterwards(t *testing.T) {
 	t.Parallel()
 	a, b, _ := pairOfGates(t)
 	c := clusterWith(func(l *plans.Limits) { l.MaxParkedPops = new(int64(2)) })
-	a.fleet.pipe.Fail(redispipe.ErrUnavailable)
+	a.fleet().pipe.Fail(redispipe.ErrUnavailable)
 	poll := admit(t, a, c, waitingPop(start.Add(time.Hour)), start)
-	a.fleet.beat(start)
-	a.fleet.tend(start)
+	a.fleet().beat(start)
+	a.fleet().tend(start)
 	heard(a)
 	admit(t, b, c, waitingPop(start.Add(time.Hour)), start)
 	refused(t, b, c, waitingPop(start.Add(time.Hour)), start, wire.RateLimited, plans.LimitParked)

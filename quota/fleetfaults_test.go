@@ -63,10 +63,10 @@ func TestAFleetStandsWhenRedisDoesNot(t *testing.T) {
 				fault.end(r.server)
 				r.run(2 * time.Second)
 				for i, g := range r.gates {
-					if !g.fleet.connected() {
+					if !g.fleet().connected() {
 						t.Errorf("gateway %d has not come back", i)
 					}
-					if failed := value(t, g.fleet.stats.trips.WithLabelValues("failed")); failed > redispipe.LaneCount {
+					if failed := value(t, g.fleet().stats.trips.WithLabelValues("failed")); failed > redispipe.LaneCount {
 						t.Errorf("%v round trips were waited for in vain, want at most one per lane", failed)
 					}
 				}
@@ -106,14 +106,14 @@ func TestAGatewayIsCutOff(t *testing.T) {
 					setBudget(faultBudget, r.gates[2])
 					fault(link)
 					r.run(cut.lasts)
-					missing, dead := r.gates[0].fleet.missing.Load() == 1, r.gates[0].fleet.dead.Load() == 1
-					if r.gates[2].fleet.connected() || missing == cut.dead || dead != cut.dead {
-						t.Fatalf("cut off: %v, missing: %v, dead: %v", !r.gates[2].fleet.connected(), missing, dead)
+					missing, dead := r.gates[0].fleet().missing.Load() == 1, r.gates[0].fleet().dead.Load() == 1
+					if r.gates[2].fleet().connected() || missing == cut.dead || dead != cut.dead {
+						t.Fatalf("cut off: %v, missing: %v, dead: %v", !r.gates[2].fleet().connected(), missing, dead)
 					}
 					setBudget(testBudget, r.gates[2])
 					link.Heal()
 					r.run(2 * time.Second)
-					if f := r.gates[0].fleet; !r.gates[2].fleet.connected() || f.missing.Load()+f.dead.Load() != 0 {
+					if f := r.gates[0].fleet(); !r.gates[2].fleet().connected() || f.missing.Load()+f.dead.Load() != 0 {
 						t.Fatal("the gateway has not come back")
 					}
 					r.judge(cut.over, 0.9)
@@ -130,7 +130,7 @@ func TestABatchAboveThePartIsSavedUpFor(t *testing.T) {
 	w := newFleetWorld(t, redistest.Options(t), false)
 	w.size = 4
 	g := w.gate(nil)
-	g.fleet.pipe.Fail(redispipe.ErrUnavailable)
+	g.fleet().pipe.Fail(redispipe.ErrUnavailable)
 	c := clusterWith(messageRate(40, 80)) // a part is 10 a second, 20 at once
 	refused(t, g, c, push(81), start, wire.BatchExceedsBurst, plans.LimitMessages)
 	now := start
@@ -162,7 +162,7 @@ func TestWhatIsSavedUpEndsWithTheAbsence(t *testing.T) {
 	w := newFleetWorld(t, redistest.Options(t), false)
 	w.size = 4
 	g := w.gate(nil)
-	g.fleet.pipe.Fail(redispipe.ErrUnavailable)
+	g.fleet().pipe.Fail(redispipe.ErrUnavailable)
 	c := clusterWith(messageRate(40, 80))
 	limit := func(n int, now time.Time) float64 {
 		t.Helper()
@@ -178,12 +178,12 @@ func TestWhatIsSavedUpEndsWithTheAbsence(t *testing.T) {
 	if got := limit(50, now); got != 50 {
 		t.Fatalf("the part holds %v, want 50", got)
 	}
-	g.fleet.beat(now)
+	g.fleet().beat(now)
 	if got := limit(1, now); got != 80 {
 		t.Fatalf("the bucket holds %v, want 80", got)
 	}
 	heard(g)
-	g.fleet.pipe.Fail(redispipe.ErrUnavailable)
+	g.fleet().pipe.Fail(redispipe.ErrUnavailable)
 	now = now.Add(time.Minute)
 	if got := limit(1, now); got != 20 {
 		t.Fatalf("the next absence begins with a part of %v, want 20", got)

@@ -86,7 +86,7 @@ func newLinkedRun(t *testing.T, w *fleetWorld, link *redistest.Link) *fleetRun {
 func (r *fleetRun) meet() {
 	for range 2 {
 		for _, g := range r.gates {
-			g.fleet.beat(start)
+			g.fleet().beat(start)
 		}
 	}
 }
@@ -116,11 +116,11 @@ func (r *fleetRun) run(d time.Duration) {
 			if r.dead[i] {
 				continue
 			}
-			g.fleet.tend(r.now)
+			g.fleet().tend(r.now)
 			if whole {
-				g.fleet.beat(r.now)
-				if g.fleet.absences != nil {
-					g.fleet.exchangeDegraded(r.t.Context())
+				g.fleet().beat(r.now)
+				if g.fleet().absences != nil {
+					g.fleet().exchangeDegraded(r.t.Context())
 				}
 			}
 		}
@@ -211,7 +211,7 @@ func TestAFleetAdmitsThePlanAndAllOfIt(t *testing.T) {
 		r.plan(400, 400)
 		r.run(6 * time.Second)
 		least := 0.99
-		if r.gates[0].fleet.leases {
+		if r.gates[0].fleet().leases {
 			least = 0.95
 		}
 		r.judge(0, least)
@@ -229,7 +229,7 @@ func TestABurstAfterQuietHoldsTheLeasesToo(t *testing.T) {
 			r.run(300 * time.Millisecond)
 		}
 		r.judge(0, 0.4)
-		if f := r.gates[0].fleet; f.leases != (value(t, f.stats.leased) > 0.1*value(t, f.stats.redis)) {
+		if f := r.gates[0].fleet(); f.leases != (value(t, f.stats.leased) > 0.1*value(t, f.stats.redis)) {
 			t.Errorf("%v requests decided by leases, %v in Redis", value(t, f.stats.leased), value(t, f.stats.redis))
 		}
 	})
@@ -284,15 +284,15 @@ func TestAGatewayDies(t *testing.T) {
 			r.dead[1] = true
 		}
 		r.run(5 * time.Second)
-		if want := int64(len(r.dead)); r.gates[0].fleet.missing.Load() != want {
-			t.Fatalf("%d gateways are missing, want %d", r.gates[0].fleet.missing.Load(), want)
+		if want := int64(len(r.dead)); r.gates[0].fleet().missing.Load() != want {
+			t.Fatalf("%d gateways are missing, want %d", r.gates[0].fleet().missing.Load(), want)
 		}
 		r.run(45 * time.Second)
-		if r.gates[0].fleet.missing.Load() != 0 {
+		if r.gates[0].fleet().missing.Load() != 0 {
 			t.Fatal("a dead gateway is missed after three quarters of a minute")
 		}
 		least := 0.99
-		if r.gates[0].fleet.leases {
+		if r.gates[0].fleet().leases {
 			least = 0.95
 		}
 		r.judge(0, least)
@@ -344,7 +344,7 @@ func TestDebtIsNotForgivenByIdling(t *testing.T) {
 		c := clusterWith(messageRate(10, 20))
 		first, last := r.gates[0], r.gates[len(r.gates)-1]
 		first.Settle(admit(t, first, c, pop(), start), Outcome{Delivered: 120}, start)
-		first.fleet.pipe.Wait()
+		first.fleet().pipe.Wait()
 		err := refused(t, last, c, push(1), start, wire.RateLimited, plans.LimitMessages)
 		if want := 10100 * time.Millisecond; err.RetryAfter != want {
 			t.Fatalf("wait %v, want %v", err.RetryAfter, want)
@@ -391,6 +391,6 @@ const faultBudget = 250 * time.Millisecond
 func setBudget(d time.Duration, gates ...*Gate) {
 	for _, g := range gates {
 		heard(g)
-		g.fleet.pipe.Budget = d
+		g.fleet().pipe.Budget = d
 	}
 }

@@ -27,7 +27,7 @@ func TestAGatewayThatStartsAloneCountsOnTheOthers(t *testing.T) {
 			w := newFleetWorld(t, redistest.Options(t), true)
 			w.size, w.known = test.size, test.known
 			g := w.gate(nil)
-			g.fleet.pipe.Fail(redispipe.ErrUnavailable)
+			g.fleet().pipe.Fail(redispipe.ErrUnavailable)
 			c := clusterWith(requestRate(16, 16))
 			for range 16 / test.part {
 				admit(t, g, c, pop(), start)
@@ -50,11 +50,11 @@ func TestTheNumberOfGatewaysIsRemembered(t *testing.T) {
 	}
 	g := w.gate(nil)
 	w.known, w.remember = 0, nil
-	g.fleet.beats.seenAt = start
+	g.fleet().beats.seenAt = start
 	beat := func(after time.Duration, gates ...*Gate) {
 		for range 2 {
 			for _, other := range gates {
-				other.fleet.beat(start.Add(after))
+				other.fleet().beat(start.Add(after))
 			}
 		}
 	}

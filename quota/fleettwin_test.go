@@ -51,7 +51,7 @@ func TestTheScriptCountsAsTheBucketDoes(t *testing.T) {
 		now := start
 		for range rapid.IntRange(1, 50).Draw(t, "steps") {
 			now = now.Add(time.Duration(rapid.Int64Range(0, 3e6).Draw(t, "dt")) * time.Microsecond)
-			shared.fleet.tend(now)
+			shared.fleet().tend(now)
 			switch rapid.SampledFrom([]string{"ask", "ask", "ask", "end", "edit"}).Draw(t, "step") {
 			case "ask":
 				ask := &Ask{Cost: rapid.SampledFrom([]wire.Cost{

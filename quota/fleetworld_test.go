@@ -52,7 +52,7 @@ func (w *fleetWorld) gate(s Seeder, options ...Option) *Gate {
 	}
 	g := NewGate(slog.New(slog.DiscardHandler), options...)
 	g.epoch = start.Add(-time.Hour)
-	g.fleet.scriptTime = func(now time.Time) any {
+	g.fleet().scriptTime = func(now time.Time) any {
 		if w.now != nil {
 			now = w.now()
 		}
@@ -63,14 +63,14 @@ func (w *fleetWorld) gate(s Seeder, options ...Option) *Gate {
 		}
 		return (now.UnixNano() + 999) / 1000
 	}
-	g.fleet.listingTime = func() time.Time {
+	g.fleet().listingTime = func() time.Time {
 		w.mu.Lock()
 		defer w.mu.Unlock()
 		return w.latest
 	}
-	g.fleet.clock = func(context.Context) (time.Time, error) { return g.fleet.listingTime(), nil }
+	g.fleet().clock = func(context.Context) (time.Time, error) { return g.fleet().listingTime(), nil }
 	w.t.Cleanup(func() {
-		if err := g.fleet.pipe.Close(); err != nil {
+		if err := g.fleet().pipe.Close(); err != nil {
 			w.t.Error(err)
 		}
 	})

@@ -1,8 +1,11 @@
 package quota
 
 import (
+	"crypto/rand"
+	"encoding/binary"
 	"hash/maphash"
 	"log/slog"
+	"strconv"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -80,7 +83,6 @@ type Gate struct {
 	registerer prometheus.Registerer
 	recoveries recoveries
 	backend    backend
-	fleet      *fleet // the Redis backend; nil without Redis
 	name       string // of this gateway, a number: unique among all, new at each start
 	months     months
 	measurer   Measurer
@@ -109,8 +111,8 @@ func NewGate(log *slog.Logger, options ...Option) *Gate {
 	for _, o := range options {
 		o(g)
 	}
-	if g.fleet != nil && g.seeder != nil {
-		g.seeder = sharedSeeder{g.fleet, g.seeder}
+	if g.seeder != nil {
+		g.seeder = g.backend.wrapSeeder(g.seeder)
 	}
 	if g.registerer != nil {
 		g.registerer.MustRegister(g)
@@ -128,7 +130,7 @@ type ledger struct {
 	cluster   string     // slug, for the log
 	acc       account
 	decision  decision
-	shared    *syncState // in a fleet
+	shared    *syncState // belongs to the Redis backend
 	listing   *listing   // under way, nil otherwise
 	listed    pace
 	reading   *listing // of what was used, under way, nil otherwise
@@ -189,7 +191,12 @@ func (g *Gate) QueueDeleted(c *plans.Cluster, queue string) {
 	l := g.lock(c.ID)
 	defer l.mu.Unlock()
 	l.acc.names.DeleteQueue(queue)
-	if g.fleet != nil {
-		g.fleet.queueDeleted(l, c, queue, g.clock())
-	}
+	g.backend.queueDeleted(l, c, queue, g.clock())
+}
+
+// newName returns a number that no other gateway has, small enough to be exact as a double.
+func newName() string {
+	var b [8]byte
+	_, _ = rand.Read(b[:]) // never fails
+	return strconv.FormatUint(binary.BigEndian.Uint64(b[:])>>13|1<<50, 10)
 }

@@ -118,7 +118,7 @@ func TestARefundReturnsWhatTheKeyGave(t *testing.T) {
 			refused(t, g, c, by(key, push(3)), start, wire.RateLimited, plans.LimitKeyRequests)
 			g.Refund(a, start)
 			g.Refund(a, start)
-			if gate := g.(*Gate); gate.fleet != nil {
+			if gate := g.(*Gate); gate.fleet() != nil {
 				heard(gate)
 			}
 		}
@@ -302,8 +302,8 @@ func TestAGreedyKeyLeavesItsSiblingsTheRest(t *testing.T) {
 			r.now = r.now.Add(stepOfRun)
 			whole := r.now.Sub(start)%beatEvery == 0
 			for _, g := range r.gates {
-				if g.fleet.tend(r.now); whole {
-					g.fleet.beat(r.now)
+				if g.fleet().tend(r.now); whole {
+					g.fleet().beat(r.now)
 				}
 			}
 			for i := range 12 { // 6 of each: ten times what the key may, and twice what the cluster may
@@ -349,13 +349,13 @@ func TestAKeyHasItsPartWhileRedisIsAway(t *testing.T) {
 		c := clusterWith(requestRate(4000, 8000))
 		key := keyWith(keyRequests(4, 8))
 		admit(t, g, c, by(key, pop()), start) // seven are left: a part of one and three quarters
-		g.fleet.pipe.Fail(redispipe.ErrUnavailable)
+		g.fleet().pipe.Fail(redispipe.ErrUnavailable)
 		admit(t, g, c, by(key, pop()), start)
 		err := refused(t, g, c, by(key, pop()), start, wire.RateLimited, plans.LimitKeyRequests)
 		if err.RetryAfter != 250*time.Millisecond {
 			t.Fatalf("wait %v, want a quarter of a token at 1 a second", err.RetryAfter)
 		}
-		g.fleet.beat(start)
+		g.fleet().beat(start)
 		admit(t, g, c, by(key, pop()), start) // Redis hears that a quarter of three are left
 		for range 2 {
 			admit(t, other, c, by(key, pop()), start)

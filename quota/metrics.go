@@ -32,6 +32,8 @@ var (
 	parkedDesc   = prometheus.NewDesc("queengate_quota_parked_polls", "Long polls that hold a slot.", nil, nil)
 	delayedDesc  = prometheus.NewDesc("queengate_quota_delayed_requests", "Requests that wait at this gateway for a rate.", nil, nil)
 	unsharedDesc = prometheus.NewDesc("queengate_quota_unshared_gateways", "Other gateways that share no Redis with this one.", nil, nil)
+	awayDesc     = prometheus.NewDesc("queengate_quota_redis_away", "1 while this gateway decides without Redis.", nil, nil)
+	evictsDesc   = prometheus.NewDesc("queengate_quota_redis_evicts", "1 while the maxmemory-policy of Redis may evict keys.", nil, nil)
 	ledgersDesc  = prometheus.NewDesc("queengate_quota_clusters", "Clusters with a ledger in memory.", nil, nil)
 )
 
@@ -42,13 +44,9 @@ func (g *Gate) Describe(ch chan<- *prometheus.Desc) {
 	ch <- ledgersDesc
 	ch <- delayedDesc
 	ch <- unsharedDesc
-	ch <- awayDesc
-	ch <- evictsDesc
 	g.months.warned.Describe(ch)
 	g.months.saves.Describe(ch)
-	if g.fleet != nil {
-		g.fleet.describe(ch)
-	}
+	g.backend.Describe(ch)
 }
 
 // Collect implements prometheus.Collector.
@@ -76,11 +74,18 @@ func (g *Gate) Collect(ch chan<- prometheus.Metric) {
 	ch <- prometheus.MustNewConstMetric(ledgersDesc, prometheus.GaugeValue, float64(ledgers))
 	ch <- prometheus.MustNewConstMetric(delayedDesc, prometheus.GaugeValue, float64(g.delayed.Load()))
 	ch <- prometheus.MustNewConstMetric(unsharedDesc, prometheus.GaugeValue, float64(g.peers.unshared.Load()))
-	ch <- prometheus.MustNewConstMetric(awayDesc, prometheus.GaugeValue, float64(flag(g.fleet != nil && !g.fleet.connected())))
-	ch <- prometheus.MustNewConstMetric(evictsDesc, prometheus.GaugeValue, float64(flag(g.fleet != nil && g.fleet.evicts() != "")))
 	g.months.warned.Collect(ch)
 	g.months.saves.Collect(ch)
-	if g.fleet != nil {
-		g.fleet.collect(ch)
-	}
+	g.backend.Collect(ch)
+}
+
+// describeRedisHealth and collectRedisHealth serve both backends, so that alerts find these gauges on every gateway.
+func describeRedisHealth(ch chan<- *prometheus.Desc) {
+	ch <- awayDesc
+	ch <- evictsDesc
+}
+
+func collectRedisHealth(ch chan<- prometheus.Metric, unavailable, evicts bool) {
+	ch <- prometheus.MustNewConstMetric(awayDesc, prometheus.GaugeValue, float64(flag(unavailable)))
+	ch <- prometheus.MustNewConstMetric(evictsDesc, prometheus.GaugeValue, float64(flag(evicts)))
 }

@@ -271,12 +271,10 @@ func (u *unsaved) saved(g *Gate, total int64) (warned int) {
 		return 100
 	}
 	m.Saved = max(m.Saved, u.Messages)
-	switch s := l.shared; {
-	case s == nil || !s.mirrors: // it hears of the others by the database alone
+	if !g.backend.syncStatus(l).mirrored { // only the database has the other gateways' usage
 		m.Others, m.Anchor, m.LoadedAt = max(0, total-u.Messages), u.Messages, g.clock().Unix()
-	case total > m.Others+m.Own: // Redis has lost something
-		s.month.lost = true
 	}
+	g.backend.monthSaved(l, total)
 	warned = m.Warned
 	if u.most > 0 {
 		m.Warned = max(warned, mark(total, u.most))

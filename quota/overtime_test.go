@@ -88,8 +88,8 @@ func eachOvertime(t *testing.T, private bool, plan func(*plans.Limits), test fun
 
 func (o *overtime) beat() {
 	for _, g := range o.gates {
-		if g.fleet != nil {
-			g.fleet.beat(o.now)
+		if g.fleet() != nil {
+			g.fleet().beat(o.now)
 		}
 	}
 }
@@ -104,8 +104,8 @@ func (o *overtime) pass(d time.Duration) {
 			o.beat()
 		}
 		for _, g := range o.gates {
-			if g.fleet != nil {
-				g.fleet.tend(o.now)
+			if g.fleet() != nil {
+				g.fleet().tend(o.now)
 				heard(g)
 			}
 			if whole {
@@ -239,7 +239,7 @@ func TestAnIdleGatewaysMonthOutlivesRedis(t *testing.T) {
 	}
 	older := func(o *overtime) {
 		restart(o)
-		o.server.Do("SET", o.world.prefix+":"+layout+":{gateways}:state", o.gates[0].fleet.state)
+		o.server.Do("SET", o.world.prefix+":"+layout+":{gateways}:state", o.gates[0].fleet().state)
 	}
 	for name, test := range map[string]struct {
 		fault func(*overtime)
@@ -306,7 +306,7 @@ func TestACrowdAwaitsTheMonthThatRedisLost(t *testing.T) {
 		var crowd sync.WaitGroup
 		var letIn atomic.Int64
 		const size = 8
-		decided := func() float64 { return value(t, g.fleet.stats.redis) }
+		decided := func() float64 { return value(t, g.fleet().stats.redis) }
 		before := decided()
 		for range size {
 			crowd.Go(func() {
@@ -535,7 +535,7 @@ func TestAKilledGatewayLosesASecond(t *testing.T) {
 		o.pass(time.Second)
 		o.offer(dead, 20, 10)
 		o.now = o.now.Add(reportEvery)
-		dead.fleet.tend(o.now)
+		dead.fleet().tend(o.now)
 		heard(dead)
 		o.gates = o.gates[1:]
 		o.pass(2 * time.Minute) // what it held is nobody's

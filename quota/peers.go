@@ -2,7 +2,8 @@ package quota
 
 import (
 	"context"
-	"strconv"
+	"fmt"
+	"strings"
 	"sync/atomic"
 
 	"github.com/queengate/queengate/quota/meter"
@@ -37,18 +38,6 @@ type peers struct {
 	failing    bool
 }
 
-// redisIdentity is what this gateway announces as meter.Peer.Redis.
-func (g *Gate) redisIdentity() string {
-	f := g.fleet
-	if f == nil {
-		return meter.NoRedis
-	}
-	if state := f.identity.Load(); state != 0 && f.connected() {
-		return strconv.FormatInt(state, 10)
-	}
-	return meter.RedisUnavailable
-}
-
 func (g *Gate) watchPeers(ctx context.Context) {
 	repeat(ctx, beatEvery, g.countPeers)
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), absencesBudget)
@@ -59,7 +48,7 @@ func (g *Gate) watchPeers(ctx context.Context) {
 func (g *Gate) countPeers(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), absencesBudget)
 	defer cancel()
-	p, own := &g.peers, g.redisIdentity()
+	p, own := &g.peers, g.backend.redisIdentity()
 	others, err := p.store.Announce(ctx, g.name, own)
 	if err != nil && !p.failing {
 		g.log.Warn("cannot count gateways in the control database; using the last count", "err", err)
@@ -91,3 +80,27 @@ func (g *Gate) countPeers(ctx context.Context) {
 			"gateways", len(others)+1, "unshared", unshared)
 	}
 }
+
+// FleetStatus says how this gateway shares limits with others.
+type FleetStatus struct {
+	Mode     string // "local", "exact" or "leased"
+	Redis    string // "none", "ok" or "unavailable"
+	Gateways int    // running, this one included
+	Problem  string // why limits are not shared as they should be, for operators; empty when they are
+}
+
+// FleetStatus does no I/O.
+func (g *Gate) FleetStatus() FleetStatus {
+	s, registered := g.backend.status(), 1+int(g.peers.others.Load())
+	s.Gateways = max(s.Gateways, registered)
+	if n := g.peers.unshared.Load(); n > 0 {
+		s.Problem = strings.TrimSuffix(fmt.Sprintf(
+			"plans are enforced more than once: this gateway shares no Redis with %d of the %d gateways; give all the same redis.url; %s",
+			n, registered, s.Problem,
+		), "; ")
+	}
+	return s
+}
+
+// Standing is a one-line health summary for operators: where limits are decided, and for how many gateways.
+func (g *Gate) Standing() string { return g.backend.summary() }

@@ -2,11 +2,8 @@ package quota
 
 import (
 	"context"
-	"crypto/rand"
-	"encoding/binary"
 	"fmt"
 	"log/slog"
-	"strconv"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -54,10 +51,7 @@ const defaultBudget = 25 * time.Millisecond
 
 // WithFleet makes the gate one of a fleet.
 func WithFleet(o FleetOptions) Option {
-	return func(g *Gate) {
-		g.fleet = newFleet(g, o)
-		g.backend = g.fleet
-	}
+	return func(g *Gate) { g.backend = newFleet(g, o) }
 }
 
 // layout is the version of the keys and values in Redis. Gateways of two versions do not share.
@@ -135,19 +129,6 @@ func newFleet(g *Gate, o FleetOptions) *fleet {
 	f.seen.Store(max(1, f.remembered))
 	f.live.Store(1)
 	return f
-}
-
-// newName returns a number that no other gateway has, small enough to be exact as a double.
-func newName() string {
-	var b [8]byte
-	_, _ = rand.Read(b[:]) // never fails
-	return strconv.FormatUint(binary.BigEndian.Uint64(b[:])>>13|1<<50, 10)
-}
-
-// onOutage records the start of degraded mode.
-func (f *fleet) onOutage(err error) {
-	f.stats.losses.Inc()
-	f.log.Warn("Redis is unavailable; this gateway enforces its share of each plan", "gateways", f.gateways(), "err", err)
 }
 
 // gateways returns the number of gateways that share each plan.
@@ -246,24 +227,4 @@ func (f *fleet) leave() error {
 		}
 	}
 	return f.pipe.Close()
-}
-
-// Standing says in a few words who decides the limits, for operators.
-func (g *Gate) Standing() string {
-	f := g.fleet
-	switch {
-	case f == nil:
-		return "limits are kept in memory"
-	case !f.connected():
-		return fmt.Sprintf("Redis is unavailable; this gateway enforces 1/%d of each plan", f.gateways())
-	case f.leases:
-		return fmt.Sprintf("answers; %d gateways lease their limits", f.seen.Load())
-	}
-	return fmt.Sprintf("answers; it decides for %d gateways", f.seen.Load())
-}
-
-// markDegraded flags a report made in degraded mode.
-func (l *ledger) markDegraded(r Report) Report {
-	r.Alone = r.Name != "" && l.shared != nil && !l.shared.mirrors
-	return r
 }

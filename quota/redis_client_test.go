@@ -85,7 +85,7 @@ func TestOnePlanIsEnforcedThroughAFailover(t *testing.T) {
 				for range 20 { // enough to reach every node
 					var degraded int
 					if c, degraded = wantOneBurst(t, a, b); degraded > 0 {
-						t.Fatalf("%d requests decided without Redis: %v, %v", degraded, a.fleet.pipe.Failure(), b.fleet.pipe.Failure())
+						t.Fatalf("%d requests decided without Redis: %v, %v", degraded, a.fleet().pipe.Failure(), b.fleet().pipe.Failure())
 					}
 				}
 				return c
@@ -96,14 +96,14 @@ func TestOnePlanIsEnforcedThroughAFailover(t *testing.T) {
 				for _, g := range []*Gate{a, b} {
 					admit(t, g, clusterWith(requestRate(1, 2)), pop(), time.Now()) // requests are served meanwhile
 				}
-				return a.fleet.pipe.Failure() != nil && b.fleet.pipe.Failure() != nil
+				return a.fleet().pipe.Failure() != nil && b.fleet().pipe.Failure() != nil
 			}, a)
 			c := shared()
 
 			if err := b.Erase(context.Background(), c.ID); err != nil {
 				t.Fatal(err)
 			}
-			if n, err := a.fleet.pipe.Client().Exists(t.Context(), a.fleet.keysOf(c.ID).buckets[limitRequests]).Result(); n != 0 || err != nil {
+			if n, err := a.fleet().pipe.Client().Exists(t.Context(), a.fleet().keysOf(c.ID).buckets[limitRequests]).Result(); n != 0 || err != nil {
 				t.Errorf("the bucket of an erased cluster: %d keys, %v", n, err)
 			}
 		})
@@ -115,9 +115,9 @@ func TestConnectingIsNotLimitedByTheBudget(t *testing.T) {
 	link := redistest.NewLink(t, redistest.New(t).Options())
 	link.Slow(time.Second) // one round trip fits the budget; a handshake before it does not
 	g := runningGate(t, WithFleet(FleetOptions{Redis: link.Options(), Budget: 2 * time.Second}))
-	awaitStatus(t, func(FleetStatus) bool { return g.fleet.identity.Load() != 0 }, g)
+	awaitStatus(t, func(FleetStatus) bool { return g.fleet().identity.Load() != 0 }, g)
 	if _, report, err := g.Admit(clusterWith(requestRate(1, 1)), pop(), time.Now()); err != nil || report.Alone {
-		t.Fatalf("%+v, %v: %v", report, err, g.fleet.pipe.Failure())
+		t.Fatalf("%+v, %v: %v", report, err, g.fleet().pipe.Failure())
 	}
 	link.Heal()
 }
@@ -132,7 +132,7 @@ func TestAnEvictionPolicyIsReported(t *testing.T) {
 	}{{"0", "volatile-lru", false}, {"64mb", "volatile-lru", true}, {"64mb", "noeviction", false}} {
 		server.Do("config", "set", "maxmemory", test.memory, "maxmemory-policy", test.policy)
 		awaitStatus(t, func(FleetStatus) bool {
-			g.fleet.checkEviction(t.Context())
+			g.fleet().checkEviction(t.Context())
 			return reports("may evict")(g.FleetStatus()) == test.reported
 		}, g)
 	}
@@ -165,7 +165,7 @@ func TestGatewaysCountEachOtherInTheDatabase(t *testing.T) {
 		},
 		"a gateway that never reached Redis keeps its share": func(t *testing.T, s *redistest.Server) {
 			g := pair(t, s.Options(), wrongPassword(s.Options()))[0]
-			awaitStatus(t, func(FleetStatus) bool { return g.fleet.refillShare() == 0.5 }, g)
+			awaitStatus(t, func(FleetStatus) bool { return g.fleet().refillShare() == 0.5 }, g)
 		},
 		"no Redis":          func(t *testing.T, _ *redistest.Server) { awaitStatus(t, multiplied, pair(t, nil, nil)...) },
 		"one without Redis": func(t *testing.T, s *redistest.Server) { awaitStatus(t, multiplied, pair(t, s.Options(), nil)...) },
@@ -190,7 +190,7 @@ func TestSharingOrCrashedGatewaysAreNoProblem(t *testing.T) {
 	gates := []*Gate{w.gate(nil, peers), w.gate(nil, peers)}
 	for i := range 4 * mismatchRounds {
 		g := gates[i%2]
-		g.fleet.beat(start)
+		g.fleet().beat(start)
 		if g.countPeers(t.Context()); g.FleetStatus().Problem != "" {
 			t.Fatal(g.FleetStatus().Problem)
 		}

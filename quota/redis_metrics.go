@@ -57,25 +57,23 @@ func (s *fleetStats) observe(calls int, d time.Duration, err error) {
 	s.calls.Observe(float64(calls))
 }
 
-var (
-	awayDesc     = prometheus.NewDesc("queengate_quota_redis_away", "1 while this gateway decides without Redis.", nil, nil)
-	evictsDesc   = prometheus.NewDesc("queengate_quota_redis_evicts", "1 while the maxmemory-policy of Redis may evict keys.", nil, nil)
-	gatewaysDesc = prometheus.NewDesc("queengate_quota_gateways", "Gateways of the fleet, by state.", []string{"state"}, nil)
-)
+var gatewaysDesc = prometheus.NewDesc("queengate_quota_gateways", "Gateways of the fleet, by state.", []string{"state"}, nil)
 
 func (f *fleet) collectors() []prometheus.Collector {
 	s := &f.stats
 	return []prometheus.Collector{s.decided, s.trips, s.seconds, s.calls, s.losses, s.drift, s.repairs}
 }
 
-func (f *fleet) describe(ch chan<- *prometheus.Desc) {
+func (f *fleet) Describe(ch chan<- *prometheus.Desc) {
+	describeRedisHealth(ch)
 	for _, c := range f.collectors() {
 		c.Describe(ch)
 	}
 	ch <- gatewaysDesc
 }
 
-func (f *fleet) collect(ch chan<- prometheus.Metric) {
+func (f *fleet) Collect(ch chan<- prometheus.Metric) {
+	collectRedisHealth(ch, !f.connected(), f.evicts() != "")
 	for _, c := range f.collectors() {
 		c.Collect(ch)
 	}

@@ -176,6 +176,8 @@ type sharedSeeder struct {
 	inner Seeder
 }
 
+func (f *fleet) wrapSeeder(s Seeder) Seeder { return sharedSeeder{f, s} }
+
 // Seed implements Seeder. A Redis failure does not fail the listing.
 func (s sharedSeeder) Seed(ctx context.Context, c *plans.Cluster, each func(Pair) error) error {
 	up := upload{fleet: s.fleet, keys: s.fleet.keysOf(c.ID)}

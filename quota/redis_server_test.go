@@ -45,7 +45,7 @@ func TestAnOldRedisIsReportedAsMisconfigured(t *testing.T) {
 	t.Parallel()
 	server := redistest.New(t)
 	for _, old := range []oldServer{{strictHello: true}, {}} {
-		hooked := func(g *Gate) { g.fleet.pipe.Client().AddHook(old) }
+		hooked := func(g *Gate) { g.fleet().pipe.Client().AddHook(old) }
 		g := runningGate(t, WithFleet(FleetOptions{Redis: server.Options(), Budget: testBudget}), hooked)
 		awaitStatus(t, reports("misconfigured: unsupported server: Redis 6.2 or newer is required"), g)
 	}

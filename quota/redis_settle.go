@@ -103,3 +103,15 @@ func (f *fleet) freeSlot(s *syncState, slot int64) {
 	})
 	f.pipe.Flush(s.keys.lane)
 }
+
+func (f *fleet) ratesChanged(l *ledger, cluster uuid.UUID, k *keyAccount, now time.Time) {
+	s := f.syncMode(l, cluster, f.gate.at(now))
+	if k == nil {
+		for _, i := range clusterRates {
+			s.rates[i].edited = true
+		}
+		f.flush(l, s, cluster, now)
+	} else if s.mirrors {
+		f.flushKey(l, s, k, now)
+	}
+}

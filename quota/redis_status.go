@@ -12,14 +12,8 @@ import (
 	"github.com/queengate/queengate/quota/internal/redispipe"
 )
 
-// fleetView holds the figures in Redis that an account does not mirror.
-type fleetView struct {
-	parked, queues, partitions int64
-	refusals                   refusalCounts
-}
-
-// look fills view and brings the cluster's account up to date with Redis. It reports whether Redis answered.
-func (f *fleet) look(ctx context.Context, c *plans.Cluster, view *fleetView, now time.Time) (ok bool) {
+// readTotals fills view and brings the cluster's account up to date with Redis. It reports whether Redis answered.
+func (f *fleet) readTotals(ctx context.Context, c *plans.Cluster, view *fleetView, now time.Time) (ok bool) {
 	if view.parked, ok = f.refresh(c, now); !ok {
 		return false
 	}

@@ -196,3 +196,11 @@ func (f *fleet) queue(l *ledger, s *syncState, id uuid.UUID, now time.Time, back
 	})
 	f.pipe.Flush(s.keys.lane)
 }
+
+func (*fleet) syncStatus(l *ledger) syncStatus {
+	s := l.shared
+	if s == nil {
+		return syncStatus{}
+	}
+	return syncStatus{mirrored: s.mirrors, degraded: !s.mirrors, monthLost: s.mirrors && s.month.lost, storageLost: s.mirrors && s.storage.lost}
+}

@@ -18,6 +18,15 @@ import (
 // dutyChunk bounds the clusters of one call.
 const dutyChunk = 1000
 
+func (f *fleet) usageDuty(ctx context.Context, cell string, served []uuid.UUID, interval time.Duration) ([]uuid.UUID, time.Time) {
+	if f.connected() {
+		if clusters, since, err := f.duty(ctx, cell, served, interval); err == nil {
+			return clusters, since
+		}
+	}
+	return served, time.Time{}
+}
+
 // duty reports the clusters of a cell that this gateway has served. If this gateway is the one that measures the cell,
 // it returns the clusters served by any gateway.
 func (f *fleet) duty(ctx context.Context, cell string, served []uuid.UUID, interval time.Duration) ([]uuid.UUID, time.Time, error) {
@@ -73,16 +82,15 @@ const dutyBudget = time.Second
 
 var errShortAnswer = errors.New("incomplete reply from duty.lua")
 
-// UsageFailed reports that a cell's brokers did not respond, so that another gateway takes over measuring them.
-func (g *Gate) UsageFailed(ctx context.Context, cell string) {
-	if f := g.fleet; f != nil && f.connected() {
+func (f *fleet) usageFailed(ctx context.Context, cell string) {
+	if f.connected() {
 		_, _ = f.askDuty(ctx, cell, 0, nil) // otherwise it is taken over a little later
 	}
 }
 
-// time is the clock of the fleet's Redis; the zero time without one.
-func (f *fleet) time(ctx context.Context) time.Time {
-	if f == nil || !f.connected() {
+// sharedTime reads Redis's clock.
+func (f *fleet) sharedTime(ctx context.Context) time.Time {
+	if !f.connected() {
 		return time.Time{}
 	}
 	ctx, cancel := context.WithTimeout(ctx, dutyBudget)
@@ -94,8 +102,8 @@ func (f *fleet) time(ctx context.Context) time.Time {
 	return now
 }
 
-// measured sends a measurement to Redis. It returns false in degraded mode, when the caller must keep it.
-func (f *fleet) measured(l *ledger, c *plans.Cluster, u Usage) bool {
+// storageMeasured sends a measurement to Redis. It returns false in degraded mode, when the caller must keep it.
+func (f *fleet) storageMeasured(l *ledger, c *plans.Cluster, u Usage) bool {
 	s := f.syncMode(l, c.ID, l.acc.touched)
 	if !s.mirrors {
 		return false
@@ -112,8 +120,8 @@ func (f *fleet) measured(l *ledger, c *plans.Cluster, u Usage) bool {
 	return true
 }
 
-// seedMonth sends Redis a month's counts from the control database.
-func (f *fleet) seedMonth(l *ledger, id uuid.UUID, m meter.Month, counted map[string]int64) {
+// monthLoaded sends Redis a month's counts from the control database.
+func (f *fleet) monthLoaded(l *ledger, id uuid.UUID, m meter.Month, counted map[string]int64) {
 	s := f.syncMode(l, id, l.acc.touched)
 	if !s.mirrors {
 		return
@@ -124,4 +132,14 @@ func (f *fleet) seedMonth(l *ledger, id uuid.UUID, m meter.Month, counted map[st
 	}
 	f.pipe.Send(s.keys.lane, x)
 	f.pipe.Flush(s.keys.lane)
+	if s.hasUnreported(&l.acc) {
+		f.markBusy(id, l)
+	}
+}
+
+// monthSaved detects that Redis has lost monthly usage: the control database then has more than the account mirrors.
+func (*fleet) monthSaved(l *ledger, total int64) {
+	if s, m := l.shared, &l.acc.month; s != nil && s.mirrors && total > m.Others+m.Own {
+		s.month.lost = true
+	}
 }

@@ -25,11 +25,8 @@ type waitlistSync struct {
 	throttled bool // a bucket in Redis has shown that some gateway refuses requests
 }
 
-// readWaitlist brings the waitlist of a locked ledger up to date, releasing the lock while it waits. f may be nil.
+// readWaitlist brings the waitlist of a locked ledger up to date, releasing the lock while it waits.
 func (f *fleet) readWaitlist(l *ledger, c *plans.Cluster, now time.Time) {
-	if f == nil {
-		return
-	}
 	t := f.gate.at(now)
 	s := f.syncMode(l, c.ID, t)
 	if s.waitlist.throttled {
@@ -39,7 +36,7 @@ func (f *fleet) readWaitlist(l *ledger, c *plans.Cluster, now time.Time) {
 	if l.acc.waitlist == nil {
 		return
 	}
-	l.acc.waitlist.shared = s.mirrors
+	l.acc.waitlist.replicated = s.mirrors
 	if !s.mirrors || s.waitlist.cursor != "" && t-s.waitlist.at < waitlistMaxAge {
 		return
 	}
@@ -50,9 +47,9 @@ func (f *fleet) readWaitlist(l *ledger, c *plans.Cluster, now time.Time) {
 	l.acc.apply(&c.Limits, t)
 }
 
-// writeWaitlist sends the changes to the waitlist of a locked ledger, without waiting. f may be nil.
+// writeWaitlist sends the changes to the waitlist of a locked ledger, without waiting.
 func (f *fleet) writeWaitlist(l *ledger, now time.Time) {
-	if w := l.acc.waitlist; f != nil && w != nil && (len(w.unsent) > 0 || w.unsentUsage.Delivered > 0) {
+	if w := l.acc.waitlist; w != nil && (len(w.unsent) > 0 || w.unsentUsage.Delivered > 0) {
 		f.exchangeWaitlist(l, now)
 		f.pipe.Flush(l.shared.keys.lane)
 	}
@@ -122,9 +119,9 @@ func (w *waitlist) applyUpdate(update []byte, sent, now int64) {
 }
 
 // refillShare is the part of their rates at which Redis refills buckets: less than all while gateways are cut off from
-// it. f may be nil.
+// it.
 func (f *fleet) refillShare() float64 {
-	if f == nil || !f.connected() {
+	if !f.connected() {
 		return 1
 	}
 	all := f.gateways()

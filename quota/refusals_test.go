@@ -13,7 +13,7 @@ func TestBrokerRefusalsAreCountedAcrossTheFleet(t *testing.T) {
 	for _, d := range plans.Definitions() {
 		a.BrokerRefused(c, d.Name)
 	}
-	a.fleet.flushRefusals()
+	a.fleet().flushRefusals()
 	heard(a)
 	counts := map[string]int64{}
 	for _, s := range b.Status(t.Context(), c, start).Limits {

@@ -59,8 +59,8 @@ func (g *Gate) enlist(c *plans.Cluster, a *Ask, head bool, report *Report, err *
 	l := g.open(c, t)
 	defer l.mu.Unlock()
 	l.acc.openWaitlist(t)
-	g.fleet.readWaitlist(l, c, now)
-	defer g.fleet.writeWaitlist(l, now)
+	g.backend.readWaitlist(l, c, now)
+	defer g.backend.writeWaitlist(l, now)
 	l.acc.openWaitlist(t) // the lock was released
 	d := &l.decision
 	d.begin(&l.acc, c, *a, head, now, t)
@@ -73,7 +73,7 @@ func (g *Gate) enlist(c *plans.Cluster, a *Ask, head bool, report *Report, err *
 		}
 		return
 	}
-	wait, listed := d.scheduleRetry(next, g.fleet.refillShare())
+	wait, listed := d.scheduleRetry(next, g.backend.refillShare())
 	if listed {
 		err.RetryAfter, err.Limit.ResetSeconds, report.Reset = wait, wait.Seconds(), wait
 	}

@@ -26,7 +26,7 @@ func gatewaysOf(t *testing.T, n int) []*Gate {
 
 // send asks for a request as the gateway does, and settles it with o if it is admitted.
 func send(g *Gate, c *plans.Cluster, ask *Ask, o Outcome, now time.Time) (Report, *wire.Error) {
-	if g.fleet != nil {
+	if g.fleet() != nil {
 		defer heard(g)
 	}
 	report, err := g.AskHead(c, ask.Key, ask.Cost, now)

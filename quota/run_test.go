@@ -20,8 +20,8 @@ import (
 
 // together makes the requests wait for one round trip, in their order, and returns what was admitted. Meanwhile others end.
 func together(g *Gate, c *plans.Cluster, asks []*Ask, now time.Time, end func()) []*Admission {
-	p := &g.fleet.pipe
-	lane := g.fleet.keysOf(c.ID).lane
+	p := &g.fleet().pipe
+	lane := g.fleet().keysOf(c.ID).lane
 	busy, release := make(chan struct{}), make(chan struct{})
 	p.Send(lane, &redispipe.Call{Prepare: func(*redispipe.Call) bool { // stands for a slow round trip
 		close(busy)
@@ -173,7 +173,7 @@ func TestRequestsOfOneRunAreDecidedOneByOne(t *testing.T) {
 			client := redis.NewClient(server.Options())
 			t.Cleanup(func() { _ = client.Close() })
 			d := &double{t: t, client: client, from: w.prefix, to: "double:" + w.prefix}
-			g.fleet.pipe.Client().AddHook(d)
+			g.fleet().pipe.Client().AddHook(d)
 			rapid.Check(t, func(rt *rapid.T) {
 				offerTogether(t, rt, g)
 				if diff := cmp.Diff(contents(t, client, d.to), contents(t, client, d.from)); diff != "" {

@@ -3,12 +3,15 @@ package quota
 import (
 	"context"
 	"maps"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/google/uuid"
 	"golang.org/x/sync/errgroup"
+
+	"github.com/queengate/queengate/plans"
 )
 
 const (
@@ -82,9 +85,7 @@ func (s *shard) drop(gone func(uuid.UUID, *ledger) bool) (dropped int) {
 // if it cannot close its Redis client.
 func (g *Gate) Run(ctx context.Context) error {
 	group, ctx := errgroup.WithContext(ctx)
-	if g.fleet != nil {
-		group.Go(func() error { return g.fleet.run(ctx) })
-	}
+	group.Go(func() error { return g.backend.run(ctx) })
 	if g.peers.store != nil {
 		group.Go(func() error {
 			g.watchPeers(ctx)
@@ -146,9 +147,7 @@ func (l *ledger) sweep(now time.Time, t int64, id uuid.UUID, ms *months) bool {
 
 // Forget drops the ledger of a cluster that was deleted. Open admissions may still be ended.
 func (g *Gate) Forget(id uuid.UUID) {
-	if g.fleet != nil {
-		g.fleet.forget(id)
-	}
+	g.backend.forget(id)
 	g.shard(id).refusals.forget(id)
 	g.shard(id).drop(func(other uuid.UUID, l *ledger) bool {
 		if other != id {
@@ -165,8 +164,52 @@ func (g *Gate) Forget(id uuid.UUID) {
 // Redis, and it may be called again. What a gateway still writes of the cluster afterwards ends by itself, within a day.
 func (g *Gate) Erase(ctx context.Context, id uuid.UUID) error {
 	g.Forget(id)
-	if g.fleet == nil {
-		return nil
+	return g.backend.erase(ctx, id)
+}
+
+// ApplyLimits makes the rates of a new snapshot count from now. Without it a bucket adopts a rate at its next request,
+// which would be refused however long the client had waited since the limit was raised. It does not wait for Redis.
+func (g *Gate) ApplyLimits(snap *plans.Snapshot, now time.Time) {
+	for i := range g.shards {
+		for id, l := range g.shards[i].all() {
+			if c := snap.ClusterByID(id); c != nil {
+				g.applyLimits(l, c, snap, now)
+			}
+		}
 	}
-	return g.fleet.erase(ctx, id)
+}
+
+func (g *Gate) applyLimits(l *ledger, c *plans.Cluster, snap *plans.Snapshot, now time.Time) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	acc, t := &l.acc, g.at(now)
+	if l.gone || acc.limits == nil {
+		return
+	}
+	if acc.limits != &c.Limits {
+		// Skipping full buckets keeps an edit of a popular plan from flooding Redis.
+		acc.refill(t)
+		if slices.ContainsFunc(clusterRates, func(i limitID) bool { return !acc.buckets[i].Full() }) {
+			acc.apply(&c.Limits, t)
+			g.backend.ratesChanged(l, c.ID, nil, now)
+		}
+	}
+	for _, k := range acc.keys {
+		if key := snap.KeyByID(k.lastKey); key != nil && key.Limits != nil && key.Limits != k.limits && !k.idle(t) {
+			g.backend.ratesChanged(l, c.ID, acc.key(key, t), now)
+		}
+	}
+}
+
+// repeat calls do at once and then at every interval, until ctx ends.
+func repeat(ctx context.Context, every time.Duration, do func(context.Context)) {
+	tick := time.NewTicker(every)
+	defer tick.Stop()
+	for ctx.Err() == nil {
+		do(ctx)
+		select {
+		case <-ctx.Done():
+		case <-tick.C:
+		}
+	}
 }

@@ -35,13 +35,19 @@ type LimitStatus struct {
 	Shadowed Refusals // passed in shadow mode, and would have been refused
 }
 
+// fleetView holds the figures in Redis that an account does not mirror.
+type fleetView struct {
+	parked, queues, partitions int64
+	refusals                   refusalCounts
+}
+
 // Status returns the levels and refusal counts of a cluster, for the whole fleet when Redis answers. It uses up none of
 // the plan. It may wait for Redis and, like EnsureSeeded, for the brokers and the control database.
 func (g *Gate) Status(ctx context.Context, c *plans.Cluster, now time.Time) Status {
 	unseeded := g.EnsureSeeded(ctx, c) != nil
 	view := fleetView{refusals: g.shard(c.ID).refusals.of(c.ID)}
 	status := Status{Limits: make([]LimitStatus, len(countedNames)), Partial: g.peers.unshared.Load() > 0}
-	if g.fleet != nil && !g.fleet.look(ctx, c, &view, now) {
+	if !g.backend.readTotals(ctx, c, &view, now) {
 		status.Partial = true
 	}
 	of := status.Limits

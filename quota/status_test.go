@@ -22,8 +22,8 @@ func TestStatusCoversTheFleet(t *testing.T) {
 		later := start.Add(time.Second)
 		refused(t, serving, c, push(5), start, wire.RateLimited, plans.LimitMessages)
 		refused(t, serving, c, push(5), later, wire.RateLimited, plans.LimitMessages)
-		if serving.fleet != nil {
-			serving.fleet.flushRefusals()
+		if serving.fleet() != nil {
+			serving.fleet().flushRefusals()
 			heard(serving)
 		}
 		for _, g := range []*Gate{asked, serving, asked} { // reading changes nothing

@@ -40,13 +40,11 @@ func measures(l *plans.Limits) bool {
 // cluster, the others get none, and a gateway that stops asking is followed by another after two intervals. since goes
 // into Usage.Since. While Redis is away each asks for itself. It may wait for Redis.
 func (g *Gate) UsageDuty(ctx context.Context, cell string, served []uuid.UUID, interval time.Duration) (ask []uuid.UUID, since time.Time) {
-	if f := g.fleet; f != nil && f.connected() {
-		if ask, since, err := f.duty(ctx, cell, served, interval); err == nil {
-			return ask, since
-		}
-	}
-	return served, time.Time{}
+	return g.backend.usageDuty(ctx, cell, served, interval)
 }
+
+// UsageFailed reports that a cell's brokers did not respond, so that another gateway takes over measuring them.
+func (g *Gate) UsageFailed(ctx context.Context, cell string) { g.backend.usageFailed(ctx, cell) }
 
 // Measured takes what a broker measured for the cluster. Older measures than the last are ignored.
 func (g *Gate) Measured(c *plans.Cluster, u Usage) {
@@ -55,7 +53,7 @@ func (g *Gate) Measured(c *plans.Cluster, u Usage) {
 	}
 	l := g.lock(c.ID)
 	defer l.mu.Unlock()
-	if g.fleet != nil && g.fleet.measured(l, c, u) {
+	if g.backend.storageMeasured(l, c, u) {
 		return
 	}
 	if l.acc.storage.Measure(u.RetainedBytes, u.ComputedAt) {

@@ -76,7 +76,7 @@ type waitlist struct {
 	recentAt int64
 
 	// In a fleet: not yet sent to the other gateways.
-	shared      bool
+	replicated  bool
 	unsent      []ticket
 	unsentUsage messageUsage
 }
@@ -117,7 +117,7 @@ func (w *waitlist) full() bool { return len(w.tickets)-len(w.delays) >= maxRetry
 
 // put adds, replaces or removes a ticket, here and on the other gateways.
 func (w *waitlist) put(t ticket) {
-	if w.apply(t); w.shared {
+	if w.apply(t); w.replicated {
 		w.unsent = append(w.unsent, t)
 	}
 }
@@ -135,7 +135,7 @@ func (w *waitlist) use(u messageUsage, now int64) {
 	if w == nil {
 		return
 	}
-	if w.addUsage(u, now); w.shared {
+	if w.addUsage(u, now); w.replicated {
 		w.unsentUsage.Pushed += u.Pushed
 		w.unsentUsage.Delivered += u.Delivered
 	}

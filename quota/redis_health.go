@@ -5,12 +5,14 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"strconv"
 	"strings"
 	"time"
 
 	"github.com/redis/go-redis/v9"
 
 	"github.com/queengate/queengate/quota/internal/redispipe"
+	"github.com/queengate/queengate/quota/meter"
 )
 
 // evictionCheckEvery is how often the eviction policy of Redis is read.
@@ -19,38 +21,38 @@ const evictionCheckEvery = 10 * time.Second
 // connectRoundTrips is how many round trips a new connection may need, with TLS and a look-up of the primary.
 const connectRoundTrips = 8
 
-// FleetStatus says how this gateway shares limits with others.
-type FleetStatus struct {
-	Mode     string // "local", "exact" or "leased"
-	Redis    string // "none", "ok" or "unavailable"
-	Gateways int    // running, this one included
-	Problem  string // why limits are not shared as they should be, for operators; empty when they are
-}
-
-// FleetStatus does no I/O.
-func (g *Gate) FleetStatus() FleetStatus {
-	s := FleetStatus{Mode: "local", Redis: "none", Gateways: 1 + int(g.peers.others.Load())}
-	var problems []string
-	if n := g.peers.unshared.Load(); n > 0 {
-		problems = append(problems, fmt.Sprintf(
-			"plans are enforced more than once: this gateway shares no Redis with %d of the %d gateways; give all the same redis.url", n, s.Gateways,
-		))
+func (f *fleet) status() FleetStatus {
+	s := FleetStatus{Mode: "exact", Redis: "ok", Gateways: int(f.live.Load())}
+	if f.leases {
+		s.Mode = "leased"
 	}
-	if f := g.fleet; f != nil {
-		s.Mode, s.Redis, s.Gateways = "exact", "ok", max(s.Gateways, int(f.live.Load()))
-		if f.leases {
-			s.Mode = "leased"
-		}
-		if !f.connected() {
-			s.Redis = "unavailable"
-			problems = append(problems, describeFailure(f.pipe.Failure()))
-		}
-		if policy := f.evicts(); policy != "" {
-			problems = append(problems, "Redis may evict keys, which refills rate limits: change maxmemory-policy from "+policy+" to noeviction")
-		}
+	var problems []string
+	if !f.connected() {
+		s.Redis = "unavailable"
+		problems = append(problems, describeFailure(f.pipe.Failure()))
+	}
+	if policy := f.evicts(); policy != "" {
+		problems = append(problems, "Redis may evict keys, which refills rate limits: change maxmemory-policy from "+policy+" to noeviction")
 	}
 	s.Problem = strings.Join(problems, "; ")
 	return s
+}
+
+func (f *fleet) summary() string {
+	switch {
+	case !f.connected():
+		return fmt.Sprintf("Redis is unavailable; this gateway enforces 1/%d of each plan", f.gateways())
+	case f.leases:
+		return fmt.Sprintf("answers; %d gateways lease their limits", f.seen.Load())
+	}
+	return fmt.Sprintf("answers; it decides for %d gateways", f.seen.Load())
+}
+
+func (f *fleet) redisIdentity() string {
+	if state := f.identity.Load(); state != 0 && f.connected() {
+		return strconv.FormatInt(state, 10)
+	}
+	return meter.RedisUnavailable
 }
 
 // misconfigured reports whether err is a failure that waiting will not cure.
@@ -98,15 +100,8 @@ func (f *fleet) checkEviction(ctx context.Context) {
 	}
 }
 
-// repeat calls do at once and then at every interval, until ctx ends.
-func repeat(ctx context.Context, every time.Duration, do func(context.Context)) {
-	tick := time.NewTicker(every)
-	defer tick.Stop()
-	for ctx.Err() == nil {
-		do(ctx)
-		select {
-		case <-ctx.Done():
-		case <-tick.C:
-		}
-	}
+// onOutage records the start of degraded mode.
+func (f *fleet) onOutage(err error) {
+	f.stats.losses.Inc()
+	f.log.Warn("Redis is unavailable; this gateway enforces its share of each plan", "gateways", f.gateways(), "err", err)
 }

@@ -1,0 +1,36 @@
+package quota
+
+import (
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+)
+
+// fleet returns the Redis backend, or nil if the gate has none.
+func (g *Gate) fleet() *fleet {
+	f, _ := g.backend.(*fleet)
+	return f
+}
+
+func TestOnlyTheRedisBackendUsesRedisState(t *testing.T) {
+	t.Parallel()
+	bypass := regexp.MustCompile(`\*fleet\b|\.shared\b|\bredis(pipe)?\.[A-Z]`)
+	files, err := filepath.Glob("*.go")
+	if err != nil || len(files) == 0 {
+		t.Fatalf("found no source files: %v", err)
+	}
+	for _, name := range files {
+		if strings.HasPrefix(name, "redis_") || strings.HasSuffix(name, "_test.go") {
+			continue
+		}
+		text, err := os.ReadFile(name)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if use := bypass.Find(text); use != nil {
+			t.Errorf("%s uses %s: add a method to backend instead", name, use)
+		}
+	}
+}
