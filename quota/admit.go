@@ -100,7 +100,7 @@ func (g *Gate) SettleUsage(a *Admission, o Outcome, now time.Time) meter.Usage {
 		if u.Quota = max(a.counted-int64(o.Skipped), int64(o.Returned)); u.Quota > 0 {
 			u.At, u.Month = time.Unix(a.admitted, 0), a.month
 		}
-		g.count(l, a, u.Quota)
+		g.countMonth(l, a, u.Quota)
 		if acc.live[limitStorage] && !a.transient && (o.Skipped == 0 || int64(o.Skipped) < a.counted) {
 			acc.storage.Store(o.StoredBytes, now)
 			acc.storage.UnreportedAt = g.at(now)
@@ -111,7 +111,7 @@ func (g *Gate) SettleUsage(a *Admission, o Outcome, now time.Time) meter.Usage {
 		acc.month.Roll(now, acc.limits.Zone)
 		a.month = acc.month.Month
 		u.Quota, u.Month = u.Quota+u.Delivered, a.month
-		g.count(l, a, u.Delivered)
+		g.countMonth(l, a, u.Delivered)
 	}
 	var delivered int64
 	if o.Delivered > 0 && !a.undelivered && !g.recoveries.cover(a.cluster.Cell, g.at(now)) && !acc.deferDebit(limit.Units(o.Delivered)) {

@@ -15,6 +15,7 @@ import (
 
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/quota/internal/limit"
+	"github.com/queengate/queengate/quota/internal/monthly"
 	"github.com/queengate/queengate/quota/meter"
 )
 
@@ -84,7 +85,7 @@ type Gate struct {
 	recoveries recoveries
 	backend    backend
 	name       string // of this gateway, a number: unique among all, new at each start
-	months     months
+	months     *monthly.Saver
 	measurer   Measurer
 	peers      peers
 	delayed    atomic.Int64 // requests that wait for a rate
@@ -107,7 +108,7 @@ func WithRegisterer(r prometheus.Registerer) Option { return func(g *Gate) { g.r
 func NewGate(log *slog.Logger, options ...Option) *Gate {
 	g := &Gate{log: log, clock: time.Now, epoch: time.Now(), seed: maphash.MakeSeed(), name: newName()}
 	g.backend = localBackend{g}
-	g.months.init()
+	g.months = monthly.NewSaver(log, g.name, func() time.Time { return g.clock() })
 	for _, o := range options {
 		o(g)
 	}
@@ -123,20 +124,20 @@ func NewGate(log *slog.Logger, options ...Option) *Gate {
 // Name returns the number under which this gate saves monthly usage. It is new at each start.
 func (g *Gate) Name() string { return g.name }
 
-// ledger is the account of one cluster and its lock.
+// ledger is the account of one cluster, its lock, and the work in progress on it.
 type ledger struct {
-	mu        sync.Mutex // guards all below
-	gone      bool       // swept: look the cluster up again
-	cluster   string     // slug, for the log
-	acc       account
-	decision  decision
-	shared    *syncState // belongs to the Redis backend
-	listing   *listing   // under way, nil otherwise
-	listed    pace
-	reading   *listing // of what was used, under way, nil otherwise
-	read      pace
-	remeasure time.Time // not before: see Remeasure
-	unsaved   bool      // queued for saving its monthly usage
+	mu       sync.Mutex // guards all below
+	gone     bool       // evicted: look the cluster up again
+	cluster  string     // slug, for the log
+	acc      account
+	decision decision
+	counter  monthCounter
+	shared   *syncState // belongs to the Redis backend
+
+	nameLoader     loader
+	usageLoader    loader    // of storage and monthly usage
+	namesStale     bool      // the known counts of queues and partitions may be wrong
+	remeasureAfter time.Time // see Remeasure
 }
 
 // at is now on the gate's clock.

@@ -44,8 +44,7 @@ func (g *Gate) Describe(ch chan<- *prometheus.Desc) {
 	ch <- ledgersDesc
 	ch <- delayedDesc
 	ch <- unsharedDesc
-	g.months.warned.Describe(ch)
-	g.months.saves.Describe(ch)
+	g.months.Describe(ch)
 	g.backend.Describe(ch)
 }
 
@@ -74,8 +73,7 @@ func (g *Gate) Collect(ch chan<- prometheus.Metric) {
 	ch <- prometheus.MustNewConstMetric(ledgersDesc, prometheus.GaugeValue, float64(ledgers))
 	ch <- prometheus.MustNewConstMetric(delayedDesc, prometheus.GaugeValue, float64(g.delayed.Load()))
 	ch <- prometheus.MustNewConstMetric(unsharedDesc, prometheus.GaugeValue, float64(g.peers.unshared.Load()))
-	g.months.warned.Collect(ch)
-	g.months.saves.Collect(ch)
+	g.months.Collect(ch)
 	g.backend.Collect(ch)
 }
 

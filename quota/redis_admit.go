@@ -144,7 +144,7 @@ func (f *fleet) decideInRedis(l *ledger, s *syncState, c *plans.Cluster, a *Ask,
 	}
 	d.verdict = e.verdict(&r, prior)
 	granted := e.act == actDecide && !r.denied
-	reload := q.reload && granted && g.rereads(l, e.month.lacks(&r.month), e.storage.lacks(&r.storage))
+	reload := q.reload && granted && g.shouldReload(l, e.month.lacks(&r.month), e.storage.lacks(&r.storage))
 	if !reload {
 		adm, report, err = g.decide(l, d, now)
 		wholeMicroseconds(err)
@@ -178,7 +178,7 @@ func (f *fleet) decideInRedis(l *ledger, s *syncState, c *plans.Cluster, a *Ask,
 	d.clear()
 	l.mu.Unlock()
 	defer l.mu.Lock()                                // for the deferred Unlock, even if a store panics
-	_ = g.ensureBooks(context.Background(), c, true) // on failure the last known usage applies
+	_ = g.ensureUsage(context.Background(), c, true) // on failure the last known usage applies
 	return f.admitOnce(c, a, now, false)
 }
 

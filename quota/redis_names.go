@@ -86,7 +86,7 @@ func (f *fleet) namesCall(k *keys, what string, stamp int64, groups []group, now
 // the next listing corrects the counts.
 func (f *fleet) endNames(l *ledger, s *syncState, held []group, what string, now time.Time) {
 	if !s.mirrors {
-		l.listed.wanted = l.listed.wanted || what == "confirm"
+		l.namesStale = l.namesStale || what == "confirm"
 		return
 	}
 	chunks(held, func(part []group) { f.pipe.Send(s.keys.lane, f.namesCall(&s.keys, what, 0, part, now)) })
@@ -96,7 +96,7 @@ func (f *fleet) endNames(l *ledger, s *syncState, held []group, what string, now
 // applyNameState requests a listing if Redis has none, and drops the local names if another gateway has deleted a queue.
 func (f *fleet) applyNameState(l *ledger, s *syncState, r *reply) {
 	if !r.known {
-		l.listed.wanted = true
+		l.namesStale = true
 	}
 	if s.generation >= 0 && r.generation != s.generation {
 		l.acc.names.Forget()

@@ -155,7 +155,7 @@ func (e *scriptCall) loadReservations(f *fleet, l *ledger, s *syncState, r *repl
 		}
 		if s.storage.lost = !r.storage.known; r.storage.known {
 			st.Others, st.Blocked = r.storage.others, r.storage.blocked
-			f.gate.blockChanged(st, was, l.cluster)
+			f.gate.logStorageBlock(st, was, l.cluster)
 		}
 	}
 	if e.month.limited && e.monthOf == acc.month.Month {

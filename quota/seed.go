@@ -10,145 +10,222 @@ import (
 	"github.com/queengate/queengate/quota/internal/limit"
 )
 
-// Seeder lists what a cluster has: each queue (as a Pair without partition, or by its partitions) and each named
-// partition, in any order, repeats allowed. It stops at an error of each and returns it.
+// Before a cluster's first push, the gate loads what the cluster already uses: the names of its queues and partitions
+// and its retained bytes from the brokers, and its monthly usage from the control database.
+
+// Seeder lists a cluster's queues (each as a Pair without partition, or by its partitions) and named partitions, in any
+// order, repeats allowed. It stops at an error of each and returns it.
 type Seeder interface {
 	Seed(ctx context.Context, c *plans.Cluster, each func(Pair) error) error
 }
 
 const (
-	listingBudget = 2 * time.Second // for one listing; a request waits for it
-	listingPause  = time.Second     // between two listings of a cluster
-	failurePause  = 5 * time.Second // after a listing that failed
-	tooManyPause  = 5 * time.Minute // after one that found more names than we count
+	loadTimeout  = 2 * time.Second // of one load; requests wait for it
+	listingPause = time.Second     // between two loads for a cluster
+	failurePause = 5 * time.Second // after a load that failed
+	tooManyPause = 5 * time.Minute // after a listing with more names than a gateway counts
 )
 
-// pace says when a cluster's names may be listed again.
-type pace struct {
-	wanted    bool // known counts are in doubt
+// loader lets a cluster's requests share one load at a time, and spaces the loads. The ledger's mutex guards it.
+type loader struct {
+	running   *load // nil between loads
 	notBefore time.Time
-	err       error // of the last listing
+	err       error // of the last load
 }
 
-// listing is one listing under way; err is set before done is closed.
-type listing struct {
+// load is one run of a loader. err is set before done is closed.
+type load struct {
 	done chan struct{}
 	err  error
 }
 
-// caps returns which names the plan counts.
-func caps(l *plans.Limits) (queues, partitions bool) {
-	return l.MaxQueues != nil && l.Mode(plans.LimitQueues) != plans.Off,
-		l.MaxPartitionsPerQueue != nil && l.Mode(plans.LimitPartitions) != plans.Off
+var errLoadAborted = errors.New("the load panicked")
+
+// start begins a load. Its context outlives the request that began it, since other requests wait for it too.
+func (l *loader) start(ctx context.Context) (context.Context, context.CancelFunc) {
+	l.running = &load{done: make(chan struct{})}
+	return context.WithTimeout(context.WithoutCancel(ctx), loadTimeout)
 }
 
-// EnsureSeeded makes the counts of c known before its first push or configure is admitted. It returns at once when
-// they are, or when the plan caps neither queues nor partitions. Otherwise it lists the names through the Seeder;
-// callers of the same cluster share one listing, of at most two seconds. On an error, which is for the log, the
-// request shall go on: unknown counts refuse nothing, and the broker refuses exactly. After a failure it answers the
-// same error for some seconds without asking again.
+// finish wakes the waiting requests. Defer it, so that a panic does not leave them waiting.
+func (l *loader) finish(err error) {
+	l.running.err, l.err = err, err
+	close(l.running.done)
+	l.running = nil
+}
+
+func (l *load) wait(ctx context.Context, c *plans.Cluster) error {
+	select {
+	case <-l.done:
+		return l.err
+	case <-ctx.Done():
+		return fmt.Errorf("wait for the names or usage of cluster %s: %w", c.Slug, context.Cause(ctx))
+	}
+}
+
+// EnsureSeeded loads the counts of queues and partitions, the retained bytes and the monthly usage of c, as far as its
+// plan limits them and they are not yet known. Call it before admitting a push or a configure. Concurrent callers share
+// one load of the names and one of the usage, each of at most two seconds. While known values are refreshed (see
+// Resync), only the caller that began the load waits.
 //
-// While known counts are listed anew (Resync) only the caller that began waits; the others use the old ones.
-//
-// It also makes known what the cluster has used over time, where the plan limits it: the month and the retained bytes.
+// Log an error and let the request continue: an unknown count refuses nothing, and the broker enforces it exactly. For
+// five seconds after a failure it returns the same error without trying again.
 func (g *Gate) EnsureSeeded(ctx context.Context, c *plans.Cluster) error {
-	return errors.Join(g.ensureBooks(ctx, c, false), g.ensure(ctx, c, false))
+	return errors.Join(g.ensureUsage(ctx, c, false), g.ensureNames(ctx, c, false))
 }
 
-// ensure is EnsureSeeded; with anew it lists, or awaits a listing under way, even when the counts are known.
-func (g *Gate) ensure(ctx context.Context, c *plans.Cluster, anew bool) error {
-	queues, partitions := caps(&c.Limits)
+// ensureNames lists a cluster's names if needed. With force it lists them, or waits for a listing, even if they are known.
+func (g *Gate) ensureNames(ctx context.Context, c *plans.Cluster, force bool) error {
+	queues := c.Limits.MaxQueues != nil && c.Limits.Mode(plans.LimitQueues) != plans.Off
+	partitions := c.Limits.MaxPartitionsPerQueue != nil && c.Limits.Mode(plans.LimitPartitions) != plans.Off
 	if !queues && !partitions || g.seeder == nil {
 		return nil
 	}
 	l := g.lock(c.ID)
-	names := &l.acc.names
-	known := names.QueuesKnown && (names.PartitionsKnown || !partitions)
+	names, last := &l.acc.names, l.nameLoader
+	usable := !force && names.QueuesKnown && (names.PartitionsKnown || !partitions)
 	switch {
-	case known && !l.listed.wanted && !anew:
+	case usable && (!l.namesStale || last.running != nil):
 		l.mu.Unlock()
 		return nil
-	case l.listing != nil:
-		under := l.listing
+	case last.running != nil:
 		l.mu.Unlock()
-		if known && !anew {
-			return nil
-		}
-		select {
-		case <-under.done:
-			return under.err
-		case <-ctx.Done():
-			return fmt.Errorf("await names of cluster %s: %w", c.Slug, context.Cause(ctx))
-		}
-	case g.clock().Before(l.listed.notBefore):
-		err := l.listed.err
+		return last.running.wait(ctx, c)
+	case g.clock().Before(last.notBefore):
 		l.mu.Unlock()
-		return err
+		return last.err
 	}
-	under := &listing{done: make(chan struct{})}
-	l.listing = under
-	l.listed.wanted = false
-	into := names.Begin()
-	l.mu.Unlock()
-	return g.list(ctx, c, l, under, into, partitions)
+	return g.loadNames(ctx, c, l, partitions)
 }
 
-// list runs one listing and ends it whatever happens: the ledger must not wait for ever for a seeder that panicked.
-func (g *Gate) list(ctx context.Context, c *plans.Cluster, l *ledger, under *listing, into *limit.Registry, partitions bool,
-) (err error) {
-	err = errors.New("listing of names did not end")
+// loadNames runs one listing. It takes the ledger locked and unlocks it.
+func (g *Gate) loadNames(ctx context.Context, c *plans.Cluster, l *ledger, partitions bool) (err error) {
+	ctx, cancel := l.nameLoader.start(ctx)
+	defer cancel()
+	l.namesStale = false
+	listed := l.acc.names.Begin()
+	l.mu.Unlock()
+	err = errLoadAborted
 	defer func() {
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		pause := listingPause
 		if err == nil {
-			err = l.acc.names.Adopt(into, partitions)
+			err = l.acc.names.Adopt(listed, partitions)
 		} else {
 			l.acc.names.Abandon()
 		}
+		pause := listingPause
 		if err != nil {
-			err = fmt.Errorf("list names of cluster %s: %w", c.Slug, err)
+			err, pause = fmt.Errorf("list names of cluster %s: %w", c.Slug, err), failurePause
 		}
-		switch {
-		case errors.Is(err, limit.ErrTooManyNames):
+		if errors.Is(err, limit.ErrTooManyNames) {
 			pause = tooManyPause
-		case err != nil:
-			pause = failurePause
 		}
-		l.listed.notBefore, l.listed.err = g.clock().Add(pause), err
-		l.listing = nil
-		under.err = err
-		close(under.done)
+		l.nameLoader.notBefore = g.clock().Add(pause)
+		l.nameLoader.finish(err)
 	}()
-	// The listing serves every request that waits for it, so it outlives the one that began it.
-	budget, cancel := context.WithTimeout(context.WithoutCancel(ctx), listingBudget)
-	defer cancel()
-	err = g.seeder.Seed(budget, c, func(p Pair) error {
-		if !into.Add(p, partitions) {
+	return g.seeder.Seed(ctx, c, func(p Pair) error {
+		if !listed.Add(p, partitions) {
 			return limit.ErrTooManyNames
 		}
 		return nil
 	})
-	return err
 }
 
-// Resync says that the broker counts differently (it refused a name that was admitted here): the next EnsureSeeded
-// lists the names anew, at most once a second.
+// Resync reports that a broker refused a name that was admitted here. The next EnsureSeeded lists the names again, at
+// most once a second.
 func (g *Gate) Resync(c *plans.Cluster) {
 	l := g.lock(c.ID)
 	defer l.mu.Unlock()
-	l.listed.wanted = true
+	l.namesStale = true
 }
 
-// Recount lists the names anew after Admit refused a request because of queues or partitions: other gateways, and the
-// broker's own clean-up, delete names without telling this one. It reports whether the names are now fresh, so that
-// asking Admit once more is worthwhile; false within a second of the last listing.
+// Recount lists the names again after Admit refused a request for queues or partitions, since other gateways and the
+// broker's clean-up delete names without notice. It reports whether the names are now fresh, so that calling Admit
+// again is worthwhile. Within a second of the last listing it returns false.
 func (g *Gate) Recount(ctx context.Context, c *plans.Cluster) bool {
 	if g.seeder == nil {
 		return false
 	}
 	l := g.lock(c.ID)
-	early := l.listing == nil && g.clock().Before(l.listed.notBefore)
+	early := l.nameLoader.running == nil && g.clock().Before(l.nameLoader.notBefore)
 	l.mu.Unlock()
-	return !early && g.ensure(ctx, c, true) == nil
+	return !early && g.ensureNames(ctx, c, true) == nil
+}
+
+// ensureUsage loads a cluster's monthly usage and retained bytes if needed. After an error, requests use the last known
+// values or this gateway's own counts. With force it waits for a running load even if earlier values are usable, and
+// ignores the pause after a successful one.
+func (g *Gate) ensureUsage(ctx context.Context, c *plans.Cluster, force bool) error {
+	if g.months.Store == nil && g.measurer == nil || c.Limits.MonthlyMessages == nil && c.Limits.MaxRetainedBytes == nil {
+		return nil
+	}
+	l := g.lock(c.ID)
+	month, storage, usable := g.missingUsage(l, &c.Limits)
+	switch last := l.usageLoader; {
+	case !month && !storage, last.running != nil && usable && !force:
+		l.mu.Unlock()
+		return nil
+	case last.running != nil:
+		l.mu.Unlock()
+		return last.running.wait(ctx, c)
+	case g.clock().Before(last.notBefore) && (!force || last.err != nil):
+		l.mu.Unlock()
+		return last.err
+	}
+	return g.loadUsage(ctx, c, l, month, storage)
+}
+
+// missingUsage reports which usage of a locked ledger must be loaded, and whether other requests may use the earlier
+// values meanwhile.
+func (g *Gate) missingUsage(l *ledger, limits *plans.Limits) (month, storage, usable bool) {
+	acc, status := &l.acc, g.backend.syncStatus(l)
+	if g.months.Store != nil && limits.MonthlyMessages != nil && limits.Mode(plans.LimitMonth) != plans.Off {
+		m := &acc.month
+		m.Roll(g.clock(), limits.Zone)
+		outdated := status.degraded && g.clock().Unix() > m.LoadedAt // only the database has the other gateways' usage
+		month = !m.Known || status.monthLost || outdated
+		usable = month && m.Known
+	}
+	if g.measurer != nil && limitsStorage(limits) {
+		storage = status.storageLost || !status.mirrored && !acc.storage.Mirrored && acc.storage.Computed.IsZero()
+		usable = storage && !month
+	}
+	return month, storage, usable
+}
+
+// shouldReload reports whether to reload usage that Redis has lost before admitting a request: not during the pause
+// after a failed load. The ledger is locked.
+func (g *Gate) shouldReload(l *ledger, month, storage bool) bool {
+	last := &l.usageLoader
+	return (month && g.months.Store != nil || storage && g.measurer != nil) &&
+		(last.running != nil || last.err == nil || !g.clock().Before(last.notBefore))
+}
+
+// loadUsage runs one load. It takes the ledger locked and unlocks it.
+func (g *Gate) loadUsage(ctx context.Context, c *plans.Cluster, l *ledger, month, storage bool) (err error) {
+	ctx, cancel := l.usageLoader.start(ctx)
+	defer cancel()
+	current := l.acc.month.Month
+	l.mu.Unlock()
+	err = errLoadAborted
+	defer func() {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		if status := g.backend.syncStatus(l); err != nil {
+			err = fmt.Errorf("load usage of cluster %s: %w", c.Slug, err)
+			l.usageLoader.notBefore = g.clock().Add(failurePause)
+		} else if status.mirrored || status.degraded {
+			l.usageLoader.notBefore = g.clock().Add(listingPause)
+		}
+		l.usageLoader.finish(err)
+	}()
+	var monthErr, storageErr error
+	if month {
+		monthErr = l.counter.load(ctx, current)
+	}
+	if storage {
+		storageErr = g.measure(ctx, c)
+	}
+	return errors.Join(monthErr, storageErr)
 }

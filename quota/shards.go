@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/queengate/queengate/plans"
+	"github.com/queengate/queengate/quota/internal/monthly"
 )
 
 const (
@@ -55,7 +56,8 @@ func (s *shard) ledger(id uuid.UUID, g *Gate, given *ledger) *ledger {
 		return l
 	}
 	l := &ledger{acc: newAccount(g.seed)}
-	g.months.restore(id, &l.acc.month)
+	l.counter = monthCounter{gate: g, ledger: l, cluster: id}
+	g.months.Restore(id, &l.acc.month)
 	l.decision.shard = s
 	next := make(map[uuid.UUID]*ledger, len(now)+1)
 	maps.Copy(next, now)
@@ -92,8 +94,11 @@ func (g *Gate) Run(ctx context.Context) error {
 			return nil
 		})
 	}
-	if g.months.store != nil {
-		group.Go(func() error { return g.saveUntil(ctx) })
+	if g.months.Store != nil {
+		group.Go(func() error {
+			g.months.Run(ctx)
+			return nil
+		})
 	}
 	group.Go(func() error {
 		g.sweepUntil(ctx)
@@ -122,25 +127,25 @@ func (g *Gate) Sweep(now time.Time) (dropped int) {
 	t := g.at(now)
 	for i := range g.shards {
 		g.shards[i].refusals.sweep(now)
-		dropped += g.shards[i].drop(func(id uuid.UUID, l *ledger) bool { return l.sweep(now, t, id, &g.months) })
+		dropped += g.shards[i].drop(func(id uuid.UUID, l *ledger) bool { return l.sweep(now, t, id, g.months) })
 	}
 	return dropped
 }
 
 // sweep reports whether the ledger was given up.
-func (l *ledger) sweep(now time.Time, t int64, id uuid.UUID, ms *months) bool {
+func (l *ledger) sweep(now time.Time, t int64, id uuid.UUID, months *monthly.Saver) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.acc.forgetKeys(t)
 	l.acc.pruneWaitlist(t)
-	if t-l.acc.touched < idleAfter.Nanoseconds() || l.listing != nil || !l.acc.idle(now, t) {
+	if t-l.acc.touched < idleAfter.Nanoseconds() || l.nameLoader.running != nil || !l.acc.idle(now, t) {
 		return false
 	}
 	l.acc.names.Forget()
 	l.decision.scratch = nil
-	l.gone = l.acc.blank(now, ms.store != nil)
-	if m := &l.acc.month; l.gone && m.Own+m.Past.Own > 0 && ms.store != nil {
-		ms.forget(id, m)
+	l.gone = l.acc.blank(now, months.Store != nil)
+	if m := &l.acc.month; l.gone && m.Own+m.Past.Own > 0 && months.Store != nil {
+		months.Evict(id, m)
 	}
 	return l.gone
 }

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/queengate/queengate/quota/internal/monthly"
 	"github.com/queengate/queengate/quota/meter"
 )
 
@@ -36,9 +37,7 @@ func (w *shelfWorld) stop(g *Gate) {
 	w.t.Helper()
 	ctx, cancel := context.WithCancel(w.t.Context())
 	cancel()
-	if err := g.saveUntil(ctx); err != nil {
-		w.t.Fatal(err)
-	}
+	g.months.Run(ctx)
 }
 
 func (w *shelfWorld) away(is bool) { w.months.set(func(f *fakeMonths) { f.away = is }) }
@@ -213,7 +212,7 @@ func TestAMonthThatMayHaveBeenFoldedIsGivenUp(t *testing.T) {
 	w.stop(g)
 	w.away(false)
 	counted := w.now
-	w.now = w.now.AddDate(0, foldAfter, 0)
+	w.now = w.now.AddDate(0, monthly.FoldAfter, 0)
 	w.stop(w.life())
 	if got := w.months.total(w.cluster.ID, monthOf(counted)); got != 0 || w.file() {
 		t.Errorf("%d messages of %v were saved in %v; with a file: %v", got, monthOf(counted), monthOf(w.now), w.file())
