@@ -55,7 +55,9 @@ var mayImport = map[string][]string{
 	"plans":                    {"wire", "internal/datadir", "internal/pg"}, // the last-known-good file is in the data folder
 	"quota":                    {"quota/...", "plans", "wire"},
 	"quota/internal/limit":     {"plans", "quota/meter", "wire"},
+	"quota/internal/monthly":   {"quota/internal/limit", "quota/meter"},
 	"quota/internal/redispipe": {},
+	"quota/internal/waitlist":  {"quota/internal/limit"},
 	"quota/meter":              {"internal/datadir", "internal/pg", "internal/spool"}, // what is not saved is in the data folder
 	"proxy":                    {"proxy/...", "plans", "quota/...", "wire", "internal/audit", "internal/netconn", "internal/demand", "internal/refusals", "internal/fair", "internal/httpkit", "internal/obs", "internal/parse", "internal/tracing"},
 	"proxy/internal/upstream":  {"plans", "wire", "internal/netconn", "internal/httpkit", "internal/multiplex", "internal/tracing"},
