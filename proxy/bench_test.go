@@ -159,29 +159,27 @@ func BenchmarkPush(b *testing.B) {
 	})
 }
 
-// BenchmarkJudge is the policy on a head: walls, route, credential, cluster, request bucket.
-func BenchmarkJudge(b *testing.B) {
+// BenchmarkHeaderSteps measures the steps before the body: headers, route, credential, cluster, request rate.
+func BenchmarkHeaderSteps(b *testing.B) {
 	w := setup(b, options{address: minimalBroker(b), facts: func(w *world) {
 		w.cluster.Limits.RequestsPerSecond, w.cluster.Limits.RequestsBurst = one(1e9), one(1e9)
 	}})
 	silence(w)
-	var h fasthttp.RequestHeader
-	if err := h.Read(bufio.NewReader(strings.NewReader(w.push(aPush, "Content-Type: application/json", "Accept: */*", "User-Agent: bench")))); err != nil {
+	var ctx fasthttp.RequestCtx
+	if err := ctx.Request.Header.Read(bufio.NewReader(strings.NewReader(w.push(aPush, "Content-Type: application/json", "Accept: */*", "User-Agent: bench")))); err != nil {
 		b.Fatal(err)
 	}
-	var ctx fasthttp.RequestCtx
-	h.CopyTo(&ctx.Request.Header)
 	c := &clientConn{gateway: w.gateway}
 	b.ReportAllocs()
 	for b.Loop() {
-		c.ex = exchange{judged: true, id: "r"}
-		if e := w.gateway.judgeHead(&h, c); e != nil {
+		c.ex.begun = false
+		if e := w.gateway.evaluate(&ctx, c, headersOnly); e != nil {
 			b.Fatal(e)
 		}
 	}
 }
 
-// BenchmarkPolicy is everything that a push costs because there are tenants: walls, route, credential, cluster, the scan of
+// BenchmarkPolicy is everything that a push costs because there are tenants: headers, route, credential, cluster, the scan of
 // its items, all limits of a plan and the settlement; neither reading nor forwarding. Messages have 1 KB; a token has been
 // seen before, as a client's has.
 func BenchmarkPolicy(b *testing.B) {
@@ -212,23 +210,23 @@ func BenchmarkPolicy(b *testing.B) {
 			b.Run(fmt.Sprintf("%s/%dKB", credential.name, messages), func(b *testing.B) {
 				text := fmt.Sprintf("POST /api/v1/push HTTP/1.1\r\nHost: acme.example.com\r\nAuthorization: Bearer %s\r\n"+
 					"Content-Type: application/json\r\nAccept: */*\r\nUser-Agent: bench\r\nContent-Length: %d\r\n\r\n", credential.text, len(body))
-				var h fasthttp.RequestHeader
-				if err := h.Read(bufio.NewReader(strings.NewReader(text))); err != nil {
+				var ctx fasthttp.RequestCtx
+				if err := ctx.Request.Header.Read(bufio.NewReader(strings.NewReader(text))); err != nil {
 					b.Fatal(err)
 				}
 				c := &clientConn{gateway: w.gateway}
 				b.ReportAllocs()
 				b.SetBytes(int64(len(body)))
 				for b.Loop() {
-					c.ex = exchange{judged: true, start: time.Now(), id: "r"}
-					if e := w.gateway.judgeHead(&h, c); e != nil {
+					c.ex.begun = false
+					if e := w.gateway.evaluate(&ctx, c, headersOnly); e != nil {
 						b.Fatal(e)
 					}
 					ask, e := measure(&c.ex, body)
 					if e != nil {
 						b.Fatal(e)
 					}
-					if c.ex.admission, _, e = w.gateway.admit(&c.ex, &ask); e != nil {
+					if c.ex.admission, _, e = w.gateway.tryAdmit(&c.ex, &ask); e != nil {
 						b.Fatal(e)
 					}
 					w.gateway.settle(&c.ex, quota.Outcome{Stored: true, StoredBytes: ask.PayloadBytes})

@@ -88,49 +88,6 @@ func (b *bodyBuffer) release() {
 	b.b, b.room = nil, nil
 }
 
-// usesBody reports whether a broker reads the body of an operation. Any other is read and dropped.
-func usesBody(op wire.Op) bool {
-	switch op {
-	case wire.OpPush, wire.OpConfigure, wire.OpExtend, wire.OpTransaction, wire.OpFetch, wire.OpRetryMessage, wire.OpReplayDeadLetter,
-		wire.OpRedrive:
-		return true
-	}
-	return checks[op] != nil || measurers[op] != nil
-}
-
-// checks has the scanners of bodies that cost nothing beyond their request: a gateway only makes sure that the broker
-// will understand them as it does.
-var checks = map[wire.Op]func(ex *exchange, body []byte) error{
-	wire.OpAck:               func(ex *exchange, b []byte) error { return checkAck(ex, b, false) },
-	wire.OpAckBatch:          func(ex *exchange, b []byte) error { return checkAck(ex, b, true) },
-	wire.OpPartitionsChanged: checkChanged,
-	wire.OpSeekQueue:         only(wire.ScanSeek),
-	wire.OpSeekPartition:     only(wire.ScanSeek),
-	wire.OpSetSubscription:   only(wire.ScanSubscription),
-	wire.OpDeadLetterMessage: only(wire.ScanDeadLetter),
-}
-
-// only is the check of a body that says nothing a gateway needs.
-func only[T any](scan func([]byte) (T, error)) func(*exchange, []byte) error {
-	return func(_ *exchange, b []byte) error { _, err := scan(b); return err }
-}
-
-func checkAck(ex *exchange, body []byte, batch bool) error {
-	r, err := wire.ScanAck(body, batch)
-	if err == nil && len(r.Items) > 0 {
-		ex.aimAtAck(&r.Items[0])
-	}
-	return err
-}
-
-func checkChanged(ex *exchange, body []byte) error {
-	entries, err := wire.ScanChanged(body)
-	if err == nil && len(entries) > 0 {
-		ex.aimAtQueue(entries[0].Queue)
-	}
-	return err
-}
-
 // bodyLimit is the cap of a body.
 type bodyLimit struct {
 	bytes   int64
@@ -167,6 +124,21 @@ func (l bodyLimit) refuse(size int64) *wire.Error {
 		e.Limit = &wire.Limit{Name: plans.LimitBody, Limit: float64(l.bytes), Used: float64(size), Unit: "bytes"}
 	}
 	return e
+}
+
+// checkDeclaredBody refuses a body by its Content-Encoding and Content-Length, before it is read.
+func (g *Gateway) checkDeclaredBody(rh *fasthttp.RequestHeader, ex *exchange) *wire.Error {
+	if !ex.head.framed {
+		return nil
+	}
+	if ex.head.badEncoding {
+		return &wire.Error{Code: wire.UnsupportedEncoding}
+	}
+	size := int64(rh.ContentLength()) // negative: chunked
+	if limit := g.bodyLimit(ex.route, ex.cluster); size > limit.bytes || limit.blocks() {
+		return g.refuseBody(ex, limit, max(size, 0))
+	}
+	return nil
 }
 
 // refuseBody refuses and counts a body of which size bytes are announced or read.

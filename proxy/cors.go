@@ -27,13 +27,13 @@ type originIndex struct {
 // until the credential is verified, and a preflight has none: until then any cluster's origin is allowed.
 func (g *Gateway) allowsOrigin(ex *exchange) bool {
 	cluster := ex.cluster
-	if cluster == nil && !ex.place.shared {
-		cluster = ex.place.cluster
+	if cluster == nil && !ex.target.shared {
+		cluster = ex.target.cluster
 	}
 	if cluster != nil {
 		return slices.Contains(cluster.CORSOrigins, ex.head.origin) || slices.Contains(cluster.CORSOrigins, "*")
 	}
-	if !ex.place.shared {
+	if !ex.target.shared {
 		return false
 	}
 	index := g.origins.Load()

@@ -8,7 +8,6 @@ import (
 	"github.com/google/uuid"
 	"golang.org/x/time/rate"
 
-	"github.com/queengate/queengate/proxy/auth"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -18,9 +17,6 @@ const (
 	dashboardClusterRate  = 50 // all users of a cluster
 	dashboardBurstSeconds = 5
 )
-
-// Verifier returns the verifier that checks the gateway's credentials.
-func (g *Gateway) Verifier() *auth.Verifier { return g.verifier }
 
 // dashboardRead reports whether the request is charged to the dashboard's budget instead of the plan.
 func (ex *exchange) dashboardRead() bool {

@@ -110,6 +110,6 @@ func (g *Gateway) fetchAtOnce(ctx *fasthttp.RequestCtx, c *clientConn, k *upstre
 	}
 	g.slots.leave(&c.ex)
 	c.ex.hold = 0
-	g.forward(ctx, c, body, ask)
+	g.callBroker(ctx, c, body, ask)
 	return true
 }

@@ -2,27 +2,8 @@ package proxy
 
 import (
 	"github.com/queengate/queengate/proxy/internal/upstream"
-	"github.com/queengate/queengate/quota"
 	"github.com/queengate/queengate/wire"
 )
-
-func init() {
-	measurers[wire.OpEphemeralPush] = measureEphemeralPush
-	checks[wire.OpEphemeralAck] = only(wire.ScanEphemeralAcks)
-	checks[wire.OpEphemeralConfigure] = only(wire.ScanEphemeralConfig)
-	checks[wire.OpEphemeralReset] = only(wire.ScanEphemeralReset)
-}
-
-func measureEphemeralPush(_ *exchange, ask quota.Ask, body []byte) (quota.Ask, error) {
-	push, err := wire.ScanEphemeralPush(body)
-	ask.Transient, ask.Messages = true, len(push.Payloads)
-	for i, payload := range push.Payloads {
-		if n := int64(len(payload)); n > ask.LargestItem {
-			ask.LargestItem, ask.LargestIndex = n, i
-		}
-	}
-	return ask, err
-}
 
 // Durable and ephemeral pops share the long-poll code. They differ in their query and in their empty response.
 

@@ -18,7 +18,7 @@ import (
 // exchange is what is known about the request a connection is serving. It lives in its clientConn and is overwritten by
 // the next request.
 type exchange struct {
-	judged bool
+	begun  bool
 	start  time.Time
 	id     string // request id
 	head   head
@@ -36,7 +36,7 @@ type exchange struct {
 	requirements []requirement // of the operations in the body
 	timerDelay   time.Duration // the longest in the body
 
-	place   place          // by the head alone
+	target  target         // by the head alone
 	share   wire.Share     // of a cluster that is spread over several brokers
 	shared  bool           // share is known
 	cluster *plans.Cluster // nil before the credential and the host are settled

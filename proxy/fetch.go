@@ -21,7 +21,7 @@ func (g *Gateway) forwardWaitingFetch(ctx *fasthttp.RequestCtx, c *clientConn, b
 		r, _ := wire.ScanFetch(body) // measure has accepted it
 		body = appendFetch(make([]byte, 0, len(body)), r.Entries)
 	}
-	g.forward(ctx, c, body, ask)
+	g.callBroker(ctx, c, body, ask)
 }
 
 // appendFetch appends the body of a fetch that does not wait.

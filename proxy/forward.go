@@ -9,15 +9,33 @@ import (
 	"sync"
 	"time"
 
+	"github.com/google/uuid"
 	"github.com/valyala/fasthttp"
 
 	"github.com/queengate/queengate/internal/httpkit"
 	"github.com/queengate/queengate/internal/tracing"
+	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/proxy/auth"
 	"github.com/queengate/queengate/proxy/internal/upstream"
 	"github.com/queengate/queengate/quota"
 	"github.com/queengate/queengate/wire"
 )
+
+// forward sends an admitted request to a broker of its cell, and responds.
+func (g *Gateway) forward(ctx *fasthttp.RequestCtx, c *clientConn, body []byte, ask *quota.Ask, fetchWaits bool) {
+	ex, op := &c.ex, c.ex.route.Op
+	defer g.settleUnknown(ex, ask.PayloadBytes) // after a panic, the request may have taken effect
+	switch {
+	case ex.waits():
+		g.poll(ctx, c, ask)
+	case fetchWaits:
+		g.forwardWaitingFetch(ctx, c, body, ask)
+	case g.journal != nil && (op == wire.OpCancelRedrive || op == wire.OpRedrive && ask.Cost == wire.CostReplay):
+		g.forwardRedrive(ctx, c, body, ask)
+	default:
+		g.callBroker(ctx, c, body, ask)
+	}
+}
 
 // unavailableRetry is what a client is told while no broker can take its request: probes run four times a second.
 const unavailableRetry = time.Second
@@ -109,10 +127,10 @@ func (g *Gateway) route(ex *exchange) (*upstream.Pool, *upstream.Token, *wire.Er
 // maxOffers bounds the brokers that one request is offered to.
 const maxOffers = 3
 
-// forward sends anything but a waiting poll and answers what came of it. It goes to another broker when no byte of it
+// callBroker sends anything but a waiting poll and answers what came of it. It goes to another broker when no byte of it
 // was sent; a read goes to another one once, when no byte of an answer has come. A pop that its cell cannot serve ends
 // in an empty answer that says so.
-func (g *Gateway) forward(ctx *fasthttp.RequestCtx, c *clientConn, body []byte, ask *quota.Ask) {
+func (g *Gateway) callBroker(ctx *fasthttp.RequestCtx, c *clientConn, body []byte, ask *quota.Ask) {
 	ex := &c.ex
 	if ex.route.AuditAction() != "" && g.audit != nil {
 		defer g.recordAudit(&ctx.Response, ex, body)
@@ -388,4 +406,42 @@ func (g *Gateway) noContent(ctx *fasthttp.RequestCtx, c *clientConn, code wire.C
 	ctx.Response.ResetBody()
 	ctx.Response.SetStatusCode(fasthttp.StatusNoContent)
 	g.finish(&c.ex, fasthttp.StatusNoContent, code, "", 0)
+}
+
+// skipped is how many pushed messages the broker says that it did not store: duplicates and failed items.
+func skipped(a *upstream.Response, ask *quota.Ask) int {
+	stored, err := fasthttp.ParseUint(a.HTTP.Header.Peek(wire.HeaderStored))
+	if err != nil {
+		return 0
+	}
+	return max(0, ask.Messages-stored)
+}
+
+// concludeStored settles a transaction, replay or redrive that was answered with success, whether or not it had an
+// effect: the broker says in a header how many messages it stored or will return. One that stored none may have created
+// what it names all the same.
+func (g *Gateway) concludeStored(ex *exchange, a *upstream.Response, ask *quota.Ask) {
+	o := quota.Outcome{Stored: true, StoredBytes: ask.PayloadBytes, Skipped: skipped(a, ask)} // by a broker that does not say
+	if ex.redrive != nil {
+		ex.redrive.id, _ = uuid.ParseBytes(a.HTTP.Header.Peek(wire.HeaderRedrive)) // an older broker sends HeaderStored instead
+	}
+	if n, err := strconv.Atoi(string(a.HTTP.Header.Peek(wire.HeaderStored))); err == nil {
+		o.Stored = n > 0
+		if ask.Cost == wire.CostReplay {
+			o.Returned = n
+		}
+	}
+	if o.Stored {
+		g.settle(ex, o)
+		return
+	}
+	g.settle(ex, quota.Outcome{})
+	if len(ask.Pairs) > 0 {
+		g.gate.Resync(ex.cluster)
+	}
+}
+
+// seesKVValues reports a KV request by a producer. Producers may not read messages, but compare-and-set needs values.
+func (ex *exchange) seesKVValues(snap *plans.Snapshot) bool {
+	return ex.route.Feature() == wire.FeatureKV && auth.Allow(snap, &ex.principal, ex.cluster, wire.ClassProduce) == nil
 }

@@ -17,7 +17,6 @@ import (
 
 	"github.com/queengate/queengate/internal/audit"
 	"github.com/queengate/queengate/internal/netconn"
-	"github.com/queengate/queengate/internal/parse"
 	"github.com/queengate/queengate/internal/refusals"
 	"github.com/queengate/queengate/internal/tracing"
 	"github.com/queengate/queengate/plans"
@@ -72,22 +71,19 @@ type Gateway struct {
 	journal  *meter.Journal // nil: usage is not metered
 	redrives followedRedrives
 
-	headWalls   headWalls
-	walls       *connWalls
-	loads       *loads
-	slots       *slots
-	budget      *byteBudget
-	parked      parkedPolls
-	sharedHosts map[string]struct{}
-	domains     map[string]struct{}
+	headWalls headWalls
+	walls     *connWalls
+	loads     *loads
+	slots     *slots
+	budget    *byteBudget
+	parked    parkedPolls
+	hosts     *hostTable
 
-	authFailures *authFailures
-	hsts         []byte // value of the header
-	origins      atomic.Pointer[originIndex]
+	authenticator *authenticator
+	hsts          []byte // value of the header
+	origins       atomic.Pointer[originIndex]
 
-	usedKeys     sync.Map // set of the ids of API keys, since FlushUsedKeys
 	heldRefusals atomic.Int64
-	newKeys      atomic.Int64 // requests whose key may be newer than the snapshot
 	asleep       atomic.Int64 // polls without a handler
 	serving      atomic.Bool
 	stopping     atomic.Bool   // set for the drain delay too
@@ -113,17 +109,10 @@ func New(o Options) (*Gateway, error) {
 		tracer: o.Tracer, headWalls: headWalls{maxHeaders: cfg.MaxHeaders}, walls: newConnWalls(&cfg), loads: newLoads(&cfg, o.Book),
 		slots:  &slots{wait: cfg.SlotWait},
 		budget: newByteBudget(&cfg), parked: parkedPolls{polls: map[*parkedPoll]struct{}{}},
-		sharedHosts: map[string]struct{}{}, domains: map[string]struct{}{}, draining: make(chan struct{}),
-		authFailures: newAuthFailures(cfg.MaxAuthFailures), hsts: fmt.Appendf(nil, "max-age=%d", cfg.HSTS/time.Second),
+		hosts: newHostTable(&cfg), draining: make(chan struct{}),
+		hsts: fmt.Appendf(nil, "max-age=%d", cfg.HSTS/time.Second),
 	}
-	for _, text := range cfg.SharedHosts {
-		host, _ := parse.Host(text) // Validate has checked both lists
-		g.sharedHosts[host] = struct{}{}
-	}
-	for _, text := range cfg.Domains {
-		domain, _ := parse.HostSuffix(text)
-		g.domains[domain] = struct{}{}
-	}
+	g.authenticator = &authenticator{book: o.Book, verifier: o.Verifier, hosts: g.hosts, failures: newAuthFailures(cfg.MaxAuthFailures)}
 	g.metrics = newMetrics(o.Metrics, g)
 	limits := []quota.Option{quota.WithSeeder(cells), quota.WithMeasurer(cells), quota.WithRegisterer(o.Metrics)}
 	if o.Months != nil {

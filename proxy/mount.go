@@ -60,7 +60,7 @@ func (g *Gateway) findMount(ex *exchange, path []byte) *Mount {
 }
 
 func (g *Gateway) mountServesHost(m *Mount, host []byte) bool {
-	if g.isShared(host) {
+	if g.hosts.isShared(host) {
 		return true
 	}
 	return !m.SharedHostsOnly && (m.CustomDomains || g.book.Snapshot().ClusterByDomain(host) == nil)

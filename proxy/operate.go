@@ -7,8 +7,6 @@ import (
 	"strconv"
 	"sync"
 
-	"github.com/google/uuid"
-
 	"github.com/queengate/queengate/internal/netconn"
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/proxy/internal/upstream"
@@ -27,35 +25,8 @@ func (g *Gateway) ListenPrivate(ln net.Listener) {
 func (g *Gateway) HostCluster(host string) (_ *plans.Cluster, shared bool) {
 	var ex exchange
 	ex.head.host = []byte(host)
-	at := g.locate(&ex, g.book.Snapshot())
+	at := g.hosts.locate(&ex, g.book.Snapshot())
 	return at.cluster, at.shared
-}
-
-func (g *Gateway) noteKeyUse(key *plans.Key) {
-	if key == nil {
-		return
-	}
-	if _, noted := g.usedKeys.Load(key.ID); !noted { // Load neither locks nor allocates
-		g.usedKeys.Store(key.ID, nil)
-	}
-}
-
-// FlushUsedKeys passes save the API keys, if any, that have authenticated a request since the last successful flush.
-func (g *Gateway) FlushUsedKeys(save func([]uuid.UUID) error) error {
-	var ids []uuid.UUID
-	for id := range g.usedKeys.Range {
-		ids = append(ids, id.(uuid.UUID))
-	}
-	if ids == nil {
-		return nil
-	}
-	if err := save(ids); err != nil {
-		return err
-	}
-	for _, id := range ids {
-		g.usedKeys.Delete(id)
-	}
-	return nil
 }
 
 // CheckBrokerAddresses reports why a gateway could not use a cell's base URL, or nil.

@@ -104,26 +104,26 @@ func (g *Gateway) rejudge(_, snap *plans.Snapshot) {
 	}
 }
 
-// judgeParked decides whether a poll's request would be let in now, as judgeHead would, but for what counts requests.
+// judgeParked decides whether a poll's request would be let in now, as evaluate would, but for what counts requests.
 // The lock of the parked polls is held.
 func (g *Gateway) judgeParked(p *parkedPoll, snap *plans.Snapshot, now time.Time) *wire.Error {
 	ex := &p.conn.ex
 	if snap.ClusterByID(p.cluster.ID) == p.cluster && g.verifier.Stands(snap, &p.principal, p.cluster.TenantID, now) &&
-		entitle(snap, &p.principal, p.cluster, ex.route) == nil {
+		authorize(snap, &p.principal, p.cluster, ex.route) == nil {
 		return nil
 	}
-	again := exchange{start: now, head: ex.head, route: ex.route}
-	if e := g.authenticate(p.conn, &again, snap, true); e != nil {
+	again := exchange{start: now, head: ex.head, client: ex.client, route: ex.route}
+	if e := g.authenticator.verify(&again, snap, true); e != nil {
 		return e
 	}
-	cluster, e := g.resolve(&again, snap)
+	cluster, e := resolveCluster(&again, snap)
 	if e != nil {
 		return e
 	}
 	if cluster.ID != p.cluster.ID {
 		return &wire.Error{Code: wire.ClusterUnknown} // its name belongs to another one now
 	}
-	if e := entitle(snap, &again.principal, cluster, ex.route); e != nil {
+	if e := authorize(snap, &again.principal, cluster, ex.route); e != nil {
 		return e
 	}
 	p.cluster, p.principal = cluster, again.principal

@@ -86,11 +86,11 @@ func (f *followedRedrives) snapshot() map[uuid.UUID]followedRedrive {
 	return maps.Clone(f.all)
 }
 
-// forwardRedrive is forward for an admitted request that starts or cancels a redrive.
+// forwardRedrive is callBroker for an admitted request that starts or cancels a redrive.
 func (g *Gateway) forwardRedrive(ctx *fasthttp.RequestCtx, c *clientConn, body []byte, ask *quota.Ask) {
 	ex := &c.ex
 	if ex.route.Op == wire.OpCancelRedrive {
-		g.forward(ctx, c, body, ask)
+		g.callBroker(ctx, c, body, ask)
 		if ctx.Response.StatusCode() == fasthttp.StatusOK { // the next request may need the quota that is free now
 			g.meterCell(context.Background(), ex.cluster.Cell, []*plans.Cluster{ex.cluster})
 		}
@@ -109,7 +109,7 @@ func (g *Gateway) forwardRedrive(ctx *fasthttp.RequestCtx, c *clientConn, body [
 			hold.Shrink(0, time.Now())
 		}
 	}()
-	g.forward(ctx, c, body, ask)
+	g.callBroker(ctx, c, body, ask)
 }
 
 // admitWholeRedrive replaces the admission of one message by one of all the redrive's dead letters, if the plan has a
@@ -135,9 +135,9 @@ func (g *Gateway) admitWholeRedrive(ex *exchange, ask *quota.Ask, body []byte) *
 	g.refund(ex)
 	whole := quota.Ask{Cost: ask.Cost, Key: ask.Key, Pairs: ask.Pairs, Messages: int(matched)}
 	var e *wire.Error
-	if ex.admission, ex.report, e = g.admit(ex, &whole); e != nil {
+	if ex.admission, ex.report, e = g.tryAdmit(ex, &whole); e != nil {
 		// The count was work for the cell, so it costs a request.
-		ex.admission, _, _ = g.admit(ex, &quota.Ask{Cost: wire.CostRequest, Key: ask.Key})
+		ex.admission, _, _ = g.tryAdmit(ex, &quota.Ask{Cost: wire.CostRequest, Key: ask.Key})
 		g.settle(ex, quota.Outcome{})
 	}
 	return e

@@ -2,105 +2,66 @@ package proxy
 
 import (
 	"bytes"
-	"context"
-	"time"
 
 	"github.com/google/uuid"
 
+	"github.com/queengate/queengate/internal/parse"
 	"github.com/queengate/queengate/plans"
-	"github.com/queengate/queengate/proxy/auth"
 	"github.com/queengate/queengate/wire"
 )
 
-// place is where a request wants to go by its head, before anybody believes it.
-type place struct {
+// hostTable maps Host headers to clusters. It is immutable.
+type hostTable struct {
+	shared  map[string]struct{} // Config.SharedHosts
+	domains map[string]struct{} // Config.Domains
+}
+
+func newHostTable(c *Config) *hostTable {
+	h := &hostTable{shared: map[string]struct{}{}, domains: map[string]struct{}{}}
+	for _, text := range c.SharedHosts {
+		host, _ := parse.Host(text) // Validate has checked both lists
+		h.shared[host] = struct{}{}
+	}
+	for _, text := range c.Domains {
+		domain, _ := parse.HostSuffix(text)
+		h.domains[domain] = struct{}{}
+	}
+	return h
+}
+
+// target is where a request wants to go by its head, before anybody believes it.
+type target struct {
 	shared  bool           // the host names no cluster: the credential does
 	cluster *plans.Cluster // of a host of its own; on a shared host the one named to act on; nil: none that exists
 }
 
 // locate reads the place of a request. What it finds is told to nobody before the credential is good.
-func (g *Gateway) locate(ex *exchange, snap *plans.Snapshot) place {
+func (h *hostTable) locate(ex *exchange, snap *plans.Snapshot) target {
 	var room [256]byte
 	host, ok := appendHost(room[:0], ex.head.host)
 	switch {
 	case !ok:
-		return place{}
-	case !g.isShared(host):
-		return place{cluster: g.clusterOfHost(host, snap)}
+		return target{}
+	case !h.isShared(host):
+		return target{cluster: h.clusterOfHost(host, snap)}
 	case ex.head.hasAct:
-		return place{shared: true, cluster: clusterRef(ex.head.act, snap)}
+		return target{shared: true, cluster: clusterRef(ex.head.act, snap)}
 	}
-	return place{shared: true}
+	return target{shared: true}
 }
 
-// Bounds of the wait for a key that the gateway does not know: whoever made it may have heard of that sooner.
-const (
-	newKeyTime = 250 * time.Millisecond
-	maxNewKeys = 256 // beyond it unknown keys are refused at once
-)
-
-// recognise authenticates by the current snapshot and returns that by which the credential was judged. A key that is
-// not in it is looked for in the control database before it is refused.
-func (g *Gateway) recognise(c *clientConn, ex *exchange) (*plans.Snapshot, *wire.Error) {
-	snap := g.book.Snapshot()
-	e := g.authenticate(c, ex, snap, false)
-	if e != nil && e.Code == wire.Unauthorized && len(ex.head.authorization) > 0 {
-		if throttled := g.authFailures.record(ex.client, ex.start); throttled != nil {
-			ex.throttled = true
-			if bytes.ContainsRune(ex.head.authorization, '.') {
-				return snap, e // a token keeps its 401, which is what makes a client renew it
-			}
-			return snap, throttled
-		}
-	}
-	if !auth.KeyUnknown(e) || !g.catchUp(ex.start) {
-		return snap, e
-	}
-	snap = g.book.Snapshot()
-	return snap, g.authenticate(c, ex, snap, false)
-}
-
-// catchUp waits until the snapshot is one of the instant at or later, and reports whether it is.
-func (g *Gateway) catchUp(at time.Time) bool {
-	defer g.newKeys.Add(-1)
-	if g.newKeys.Add(1) > maxNewKeys {
-		return false
-	}
-	ctx, cancel := context.WithTimeout(context.Background(), newKeyTime)
-	defer cancel()
-	return g.book.CatchUp(ctx, at)
-}
-
-// authenticate turns the credential into the exchange's principal. Every failure is the verifier's. Tokens of issuers
-// count at the place of their tenant alone, and a place that does not exist is nobody's: no refusal tells the two apart.
-// prompt: it must not wait.
-func (g *Gateway) authenticate(c *clientConn, ex *exchange, snap *plans.Snapshot, prompt bool) *wire.Error {
-	ex.place = g.locate(ex, snap)
-	r := auth.Request{Authorization: ex.head.authorization, Remote: c.ex.client, Now: ex.start, Prompt: prompt}
-	if at := ex.place.cluster; at != nil {
-		r.Tenant = at.TenantID
-	}
-	p, err := g.verifier.Verify(snap, r)
-	if err != nil {
-		return wire.AsError(err)
-	}
-	ex.principal, ex.subject = p, p.Subject()
-	g.noteKeyUse(p.Key)
-	return nil
-}
-
-// resolve finds the cluster a live credential may act on here. A host of its own names it, and the credential must
+// resolveCluster finds the cluster a live credential may act on here. A host of its own names it, and the credential must
 // agree; on a shared host the credential does: a key is bound to one cluster for life, a token states it or names it
 // with X-Queen-Act-Cluster. What a token names in vain is answered like what it has no role on.
-func (g *Gateway) resolve(ex *exchange, snap *plans.Snapshot) (*plans.Cluster, *wire.Error) {
+func resolveCluster(ex *exchange, snap *plans.Snapshot) (*plans.Cluster, *wire.Error) {
 	p := &ex.principal
 	if p.Key != nil && ex.head.hasAct {
 		return nil, wire.Errorf(wire.Forbidden, "a key acts on its own cluster only")
 	}
-	if ex.place.shared {
-		return g.named(ex, snap)
+	if ex.target.shared {
+		return credentialCluster(ex, snap)
 	}
-	own := ex.place.cluster
+	own := ex.target.cluster
 	if own == nil {
 		return nil, &wire.Error{Code: wire.ClusterUnknown}
 	}
@@ -117,8 +78,8 @@ func (g *Gateway) resolve(ex *exchange, snap *plans.Snapshot) (*plans.Cluster, *
 	return own, nil
 }
 
-// named returns the cluster the credential itself names.
-func (g *Gateway) named(ex *exchange, snap *plans.Snapshot) (*plans.Cluster, *wire.Error) {
+// credentialCluster returns the cluster the credential itself names.
+func credentialCluster(ex *exchange, snap *plans.Snapshot) (*plans.Cluster, *wire.Error) {
 	p := &ex.principal
 	if p.Key != nil {
 		return p.Key.Cluster, nil
@@ -133,7 +94,7 @@ func (g *Gateway) named(ex *exchange, snap *plans.Snapshot) (*plans.Cluster, *wi
 		}
 		return claimed, nil
 	}
-	act := ex.place.cluster
+	act := ex.target.cluster
 	if act == nil {
 		return nil, &wire.Error{Code: wire.Forbidden}
 	}
@@ -143,17 +104,17 @@ func (g *Gateway) named(ex *exchange, snap *plans.Snapshot) (*plans.Cluster, *wi
 	return act, nil
 }
 
-func (g *Gateway) isShared(host []byte) bool {
-	_, shared := g.sharedHosts[string(host)]
+func (h *hostTable) isShared(host []byte) bool {
+	_, shared := h.shared[string(host)]
 	return shared
 }
 
 // clusterOfHost takes the first label of a canonical host for a slug, under the configured domains if there are any.
 // Outside those domains a verified custom domain comes first.
-func (g *Gateway) clusterOfHost(host []byte, snap *plans.Snapshot) *plans.Cluster {
+func (h *hostTable) clusterOfHost(host []byte, snap *plans.Snapshot) *plans.Cluster {
 	label, rest, _ := bytes.Cut(host, []byte{'.'})
-	if _, ours := g.domains[string(rest)]; !ours {
-		if cluster := snap.ClusterByDomain(host); cluster != nil || len(g.domains) > 0 {
+	if _, ours := h.domains[string(rest)]; !ours {
+		if cluster := snap.ClusterByDomain(host); cluster != nil || len(h.domains) > 0 {
 			return cluster
 		}
 	}

@@ -62,3 +62,19 @@ func (ex *exchange) aimAtAck(it *wire.AckItem) {
 	ex.aimAtID(it.LeaseID)
 	ex.aimAtID(it.PartitionID)
 }
+
+// aimTransaction follows what a transaction acknowledges before what it pushes: a lease lives in one broker's memory.
+func aimTransaction(ex *exchange, tx *wire.Transaction) {
+	if !ex.spread() {
+		return
+	}
+	for _, lease := range tx.Leases {
+		ex.aimAtID(lease)
+	}
+	if len(tx.Acks) > 0 {
+		ex.aimAtAck(&tx.Acks[0].AckItem)
+	}
+	if len(tx.Pushes) > 0 {
+		ex.aimAtQueue(tx.Pushes[0].Queue)
+	}
+}

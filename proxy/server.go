@@ -79,7 +79,7 @@ func (g *Gateway) headerReceived(h *fasthttp.RequestHeader) fasthttp.RequestConf
 func (g *Gateway) expect(ctx *fasthttp.RequestCtx) (status int) {
 	c := clientOf(ctx)
 	defer g.barrier(ctx, c, func() { status = fasthttp.StatusInternalServerError })
-	g.judge(ctx, c)
+	c.ex.refusal = g.evaluate(ctx, c, headersOnly)
 	asked := string(ctx.Request.Header.Peek(fasthttp.HeaderExpect)) == expectedByClient
 	if e := c.ex.refusal; e != nil {
 		size := ctx.Request.Header.ContentLength()
@@ -87,7 +87,7 @@ func (g *Gateway) expect(ctx *fasthttp.RequestCtx) (status int) {
 			c.closeAfter()
 			g.refuse(ctx, c, closing(e))
 			g.setBrowserHeaders(ctx, c)
-			c.ex.judged = false
+			c.ex.begun = false
 			return ctx.Response.StatusCode()
 		}
 		c.arrival = time.Now().Add(bodyArrival)
@@ -106,11 +106,19 @@ func (g *Gateway) handle(ctx *fasthttp.RequestCtx) {
 		p.resume(ctx)
 		return
 	}
-	if !c.ex.judged {
-		g.judge(ctx, c)
+	ex := &c.ex
+	if decided := ex.begun && (ex.refusal != nil || ex.local != nil); !decided {
+		ex.refusal = g.evaluate(ctx, c, wholeRequest)
 	}
-	g.serve(ctx, c)
-	c.ex.judged = false
+	switch {
+	case ex.refusal != nil:
+		e := g.drainRefused(ctx, ex)
+		c.arrival = time.Time{}
+		g.refuse(ctx, c, e)
+	case ex.local != nil:
+		ex.local(g, ctx, c)
+	}
+	ex.begun = false
 }
 
 // closeWhileStopping makes the client reconnect, so that a load balancer moves it before this gateway closes its idle
@@ -119,54 +127,6 @@ func (g *Gateway) closeWhileStopping(ctx *fasthttp.RequestCtx) {
 	if g.stopping.Load() && !ctx.Hijacked() {
 		ctx.SetConnectionClose()
 	}
-}
-
-func (g *Gateway) serve(ctx *fasthttp.RequestCtx, c *clientConn) {
-	ex := &c.ex
-	if ex.refusal != nil {
-		e := g.drainRefused(ctx, ex)
-		c.arrival = time.Time{}
-		g.refuse(ctx, c, e)
-		return
-	}
-	if ex.local != nil {
-		ex.local(g, ctx, c)
-		return
-	}
-	body, ask, e := g.readAndMeasure(ctx, c)
-	defer body.release()
-	var text []byte
-	if body != nil && usesBody(ex.route.Op) {
-		text = body.b
-		ask.BodyBytes = int64(len(text))
-	}
-	if e == nil {
-		e = g.allowBody(ex)
-	}
-	if e != nil {
-		g.gate.BodyRefused(ex.cluster, time.Now())
-		g.refuse(ctx, c, e)
-		return
-	}
-	held := ex.hold > 0
-	if !g.throttle(ctx, c, &ask, text) {
-		return
-	}
-	// Whatever breaks from here on: the request may have had its effect.
-	defer g.settleUnknown(ex, ask.PayloadBytes)
-	if ex.waits() {
-		g.poll(ctx, c, &ask)
-		return
-	}
-	if held {
-		g.forwardWaitingFetch(ctx, c, text, &ask)
-		return
-	}
-	if op := ex.route.Op; g.journal != nil && (op == wire.OpCancelRedrive || op == wire.OpRedrive && ask.Cost == wire.CostReplay) {
-		g.forwardRedrive(ctx, c, text, &ask)
-		return
-	}
-	g.forward(ctx, c, text, &ask)
 }
 
 // barrier ends a panic: it is counted and logged with its stack, and the client gets a 500 with an unknown outcome.
@@ -181,7 +141,7 @@ func (g *Gateway) barrier(ctx *fasthttp.RequestCtx, c *clientConn, then func()) 
 	ctx.Response.Reset()
 	c.closeAfter()
 	g.refuse(ctx, c, &wire.Error{Code: wire.Internal, Outcome: wire.OutcomeUnknown, Close: true})
-	c.ex.judged = false
+	c.ex.begun = false
 	if then != nil {
 		then()
 	}
@@ -193,13 +153,13 @@ func (g *Gateway) unreadable(ctx *fasthttp.RequestCtx, err error) {
 	c := clientOf(ctx)
 	defer g.setBrowserHeaders(ctx, c)
 	defer g.barrier(ctx, c, nil)
-	if c.ex.judged && c.ex.refusal != nil {
+	if c.ex.begun && c.ex.refusal != nil {
 		g.refuse(ctx, c, closing(c.ex.refusal))
-		c.ex.judged = false
+		c.ex.begun = false
 		return
 	}
 	e := httpkit.HeadError(err)
-	if !c.ex.judged {
+	if !c.ex.begun {
 		c.beginExchange()
 		if upstream.IsTimeout(err) {
 			e.Detail = "the request headers arrive too slowly"
@@ -213,5 +173,5 @@ func (g *Gateway) unreadable(ctx *fasthttp.RequestCtx, err error) {
 	}
 	c.closeAfter()
 	g.refuse(ctx, c, e)
-	c.ex.judged = false
+	c.ex.begun = false
 }

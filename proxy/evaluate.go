@@ -1,0 +1,185 @@
+package proxy
+
+import (
+	"time"
+
+	"github.com/valyala/fasthttp"
+
+	"github.com/queengate/queengate/internal/netconn"
+	"github.com/queengate/queengate/internal/tracing"
+	"github.com/queengate/queengate/plans"
+	"github.com/queengate/queengate/proxy/auth"
+	"github.com/queengate/queengate/quota"
+	"github.com/queengate/queengate/wire"
+)
+
+// An extent says how far evaluate may go.
+type extent uint8
+
+const (
+	headersOnly extent = iota // the server has not read the body yet
+	wholeRequest
+)
+
+// evaluate is the order of evaluation: the first step that refuses a request decides its response.
+//
+// The server calls it twice for a request with a body: with headersOnly before it reads the body, so that a refused
+// client need not send one, and then with wholeRequest, which continues where the first call stopped.
+//
+// It returns the refusal of a header step, which the caller sends; the caller also runs ex.local, if a step has set it.
+// The later steps write the response themselves.
+func (g *Gateway) evaluate(ctx *fasthttp.RequestCtx, c *clientConn, upTo extent) *wire.Error {
+	ex := &c.ex
+	if !ex.begun {
+		c.beginExchange()
+		ex.begun = true
+		if e := g.checkHeaders(&ctx.Request.Header, ex); e != nil || ex.local != nil {
+			return e
+		}
+		snap, e := g.authenticator.authenticate(ex)
+		if e != nil {
+			return e
+		}
+		if ex.cluster, e = resolveCluster(ex, snap); e != nil {
+			return e
+		}
+		if e = g.countConnection(c); e != nil {
+			return e
+		}
+		if e = authorize(snap, &ex.principal, ex.cluster, ex.route); e != nil {
+			return e
+		}
+		if e = g.precheck(&ctx.Request.Header, ex); e != nil {
+			return e
+		}
+	}
+	if upTo == headersOnly {
+		return nil
+	}
+
+	buffer, ask, e := g.readAndMeasure(ctx, c)
+	defer buffer.release()
+	if e == nil {
+		e = authorizeBody(g.book, ex)
+	}
+	if e != nil {
+		g.gate.BodyRefused(ex.cluster, time.Now())
+		g.refuse(ctx, c, e)
+		return nil
+	}
+	var body []byte
+	if buffer != nil && usesBody(ex.route.Op) {
+		body = buffer.b
+		ask.BodyBytes = int64(len(body))
+	}
+	fetchWaits := ex.hold > 0 // admit may take the wait away
+	if g.admit(ctx, c, &ask, body) {
+		g.forward(ctx, c, body, &ask, fetchWaits)
+	}
+	return nil
+}
+
+// checkHeaders validates the request line and headers, identifies the client and matches the route. It sets ex.local
+// for a request that needs no credential and no broker.
+func (g *Gateway) checkHeaders(rh *fasthttp.RequestHeader, ex *exchange) (e *wire.Error) {
+	if e = netconn.CheckVersion(rh); e != nil {
+		return e
+	}
+	if ex.head, e = g.headWalls.scanHead(rh.RawHeaders(), rh.IsHTTP11()); e != nil {
+		return e
+	}
+	if ex.head.origin != "" {
+		ex.target = g.hosts.locate(ex, g.book.Snapshot()) // refusals before authentication need CORS headers too
+	}
+	e = trustedProxies(g.cfg.TrustedProxies).applyForwarded(rh, ex)
+	ex.hsts = g.wantsHSTS(ex)
+	if e != nil {
+		return e
+	}
+	if g.needsRedirect(rh, ex) {
+		ex.local = (*Gateway).serveRedirect
+		return nil
+	}
+	e = g.classify(rh, ex)
+	switch {
+	case ex.mount != nil:
+		ex.local, ex.method, ex.load = (*Gateway).serveMount, string(rh.Method()), &g.mountLoad
+		return g.checkDeclaredBody(rh, ex)
+	case isPreflight(rh, ex):
+		ex.local = (*Gateway).servePreflight
+		return nil
+	}
+	if g.tracer != nil {
+		ex.span = g.tracer.Serve(ex.route.Name(), ex.start, ex.head.traceparent, false)
+	}
+	if e == nil && answersItself(ex.route) {
+		ex.local = (*Gateway).openAPI
+	}
+	return e
+}
+
+// countConnection sets ex.load, and counts the connection against the limit of the first cluster served on it.
+func (g *Gateway) countConnection(c *clientConn) *wire.Error {
+	ex := &c.ex
+	if c.load != nil && c.load.id == ex.cluster.ID {
+		ex.load = c.load
+	} else {
+		ex.load = g.loads.of(ex.cluster.ID)
+	}
+	ex.load.touch(ex.start)
+	if c.load == nil {
+		c.load = ex.load
+		if n := ex.load.conns.Add(1); g.cfg.MaxClusterConns >= 0 && n > int64(g.cfg.MaxClusterConns) {
+			return overloaded("the cluster has too many clients on this gateway")
+		}
+	}
+	return nil
+}
+
+// authorize checks a route against the cluster's state, its plan's features and the principal's role.
+func authorize(snap *plans.Snapshot, p *auth.Principal, cluster *plans.Cluster, route *wire.Route) *wire.Error {
+	if e := quota.AskLife(cluster.Status, route.Flow()); e != nil {
+		return e
+	}
+	if f := route.Gate(); f != "" && !cluster.Features[string(f)] {
+		return wire.Errorf(wire.FeatureGated, "the plan does not include %s", f)
+	}
+	return wire.AsError(auth.Allow(snap, p, cluster, route.Class))
+}
+
+// precheck refuses what would fail whatever the body holds: unsupported conditional headers, an exhausted request rate,
+// or a declared body that is too large. It takes nothing from the plan's limits.
+func (g *Gateway) precheck(rh *fasthttp.RequestHeader, ex *exchange) (e *wire.Error) {
+	if ex.head.conditional {
+		if e = ex.route.CheckConditionHeaders(); e != nil {
+			return e
+		}
+	}
+	if ex.dashboardRead() {
+		return ex.load.dashboard.take(ex.principal.User, ex.start)
+	}
+	if ex.report, e = g.gate.AskHead(ex.cluster, ex.principal.Key, ex.route.Cost, ex.start); e != nil {
+		endAdmission(ex.span.Child(spanAdmission, tracing.Internal), &ex.report, e)
+		return e
+	}
+	return g.checkDeclaredBody(rh, ex)
+}
+
+// authorizeBody is authorize for the operations that the scanner found in the body.
+func authorizeBody(book Book, ex *exchange) *wire.Error {
+	for _, r := range ex.requirements {
+		if e := quota.AskLife(ex.cluster.Status, r.flow); e != nil {
+			return e
+		}
+		if r.feature != "" && r.flow.In() && !ex.cluster.Features[string(r.feature)] {
+			return wire.Errorf(wire.FeatureGated, "the plan does not include %s", r.feature)
+		}
+		if err := auth.Allow(book.Snapshot(), &ex.principal, ex.cluster, r.class); err != nil {
+			return wire.AsError(err)
+		}
+	}
+	if ex.acks {
+		return wire.AsError(auth.Allow(book.Snapshot(), &ex.principal, ex.cluster, wire.ClassConsume))
+	}
+	return nil
+}

@@ -1,0 +1,101 @@
+package proxy
+
+import (
+	"math"
+	"slices"
+
+	"github.com/queengate/queengate/quota"
+	"github.com/queengate/queengate/wire"
+)
+
+// A scanner validates a request body and returns ask with the body's cost added. It may also record in the exchange what
+// the body says about routing and permissions. The Ask is passed by value so that it stays on the stack.
+type scanner func(ex *exchange, ask quota.Ask, body []byte) (quota.Ask, error)
+
+// scanners says how each route's body is measured. The body of a route without a row is read and discarded, so every
+// route with a request schema needs one.
+var scanners = [math.MaxUint8 + 1]scanner{
+	wire.OpPush:              measurePush,
+	wire.OpTransaction:       measureTransaction,
+	wire.OpAck:               measureAck,
+	wire.OpAckBatch:          measureAck,
+	wire.OpExtend:            passThrough,
+	wire.OpFetch:             measureFetch,
+	wire.OpPartitionsChanged: measurePartitionsChanged,
+	wire.OpConfigure:         measureConfigure,
+	wire.OpSeekQueue:         validate(wire.ScanSeek),
+	wire.OpSeekPartition:     validate(wire.ScanSeek),
+	wire.OpSetSubscription:   validate(wire.ScanSubscription),
+
+	wire.OpDeadLetterMessage: validate(wire.ScanDeadLetter),
+	wire.OpRetryMessage:      measureReplay,
+	wire.OpReplayDeadLetter:  measureReplay,
+	wire.OpRedrive:           measureRedrive,
+
+	wire.OpTimers:   measureTimers,
+	wire.OpAddTrace: measureTrace,
+
+	wire.OpKV:       measureKV,
+	wire.OpKVGet:    measureKV,
+	wire.OpKVPut:    measureKV,
+	wire.OpKVDelete: measureKV,
+	wire.OpKVList:   measureKV,
+	wire.OpLocks:    measureKV,
+
+	wire.OpStreamCycle:      measureCycle,
+	wire.OpStreamClaim:      measureClaim,
+	wire.OpRegisterStream:   validate(wire.ScanStreamRegistration),
+	wire.OpStreamState:      validate(wire.ScanStateRequest),
+	wire.OpStreamPartitions: validate(wire.ScanStatePartitions),
+
+	wire.OpEphemeralPush:      measureEphemeralPush,
+	wire.OpEphemeralAck:       validate(wire.ScanEphemeralAcks),
+	wire.OpEphemeralConfigure: validate(wire.ScanEphemeralConfig),
+	wire.OpEphemeralReset:     validate(wire.ScanEphemeralReset),
+}
+
+// usesBody reports whether a route's body is forwarded to the broker.
+func usesBody(op wire.Op) bool { return scanners[op] != nil }
+
+// measure returns what a request costs. It scans the body once; a body that cannot be parsed is refused, not forwarded.
+func measure(ex *exchange, body []byte) (quota.Ask, *wire.Error) {
+	ask := quota.Ask{Cost: ex.route.Cost, Key: ex.principal.Key}
+	if err := ex.route.CheckFilters(ex.query, body); err != nil {
+		return ask, wire.AsError(err)
+	}
+	ex.aimByHead()
+	if scan := scanners[ex.route.Op]; scan != nil {
+		ask, err := scan(ex, ask, body)
+		return ask, wire.AsError(err)
+	}
+	ask.Transient = ex.route.Op == wire.OpEphemeralPop
+	if ex.waits() {
+		ask.Wait, ask.Deadline = true, ex.start.Add(ex.pop.Timeout)
+	}
+	return ask, nil
+}
+
+// validate returns the scanner of a body that costs nothing beyond its request.
+func validate[T any](scan func([]byte) (T, error)) scanner {
+	return func(_ *exchange, ask quota.Ask, body []byte) (quota.Ask, error) {
+		_, err := scan(body)
+		return ask, err
+	}
+}
+
+// passThrough is the scanner of a body that costs nothing and that the broker alone validates.
+func passThrough(_ *exchange, ask quota.Ask, _ []byte) (quota.Ask, error) { return ask, nil }
+
+// requirement is what an operation in a body needs beyond what its route does.
+type requirement struct {
+	feature wire.Feature // "" for none
+	flow    wire.Flow
+	class   wire.Class
+}
+
+// require records a kind of operation found in the body, for allowBody to check.
+func (ex *exchange) require(feature wire.Feature, flow wire.Flow, class wire.Class) {
+	if r := (requirement{feature, flow, class}); !slices.Contains(ex.requirements, r) {
+		ex.requirements = append(ex.requirements, r)
+	}
+}
