@@ -40,9 +40,9 @@ func (g *Gateway) drainRefused(ctx *fasthttp.RequestCtx, ex *exchange) *wire.Err
 	}
 	var body []byte
 	enlist := e.Code == wire.RateLimited && ex.cluster != nil
-	if ex.head.framed && stream != nil {
+	if ex.headers.HasBody && stream != nil {
 		size := int64(ctx.Request.Header.ContentLength())
-		if enlist && size > 0 && size <= maxIgnoredBody && usesBody(ex.route.Op) && !ex.head.gzip {
+		if enlist && size > 0 && size <= maxIgnoredBody && usesBody(ex.route.Op) && !ex.headers.Gzip {
 			if buf := newBodyBuffer(g.budget, ex.load, size); buf != nil {
 				defer buf.release()
 				body = buf.b[:size]
@@ -142,7 +142,7 @@ func (g *Gateway) delay(c *clientConn, ask *quota.Ask) (refusal *wire.Error, int
 	defer func() { g.gate.EndDelay(ask.Delay, time.Now()) }()
 	parked := g.park(c, ask.DelayUntil)
 	defer g.unpark(parked)
-	defer c.watch(func() { parked.Cancel(errClientGone) })()
+	defer c.WatchHangUp(func() { parked.Cancel(errClientGone) })()
 	for ex.report.Delay != nil {
 		select {
 		case <-ask.Delay.Turn:

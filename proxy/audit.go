@@ -33,7 +33,7 @@ func (g *Gateway) recordAudit(res *fasthttp.Response, ex *exchange, body []byte)
 		e.Target = audit.Text(auditTarget(ex, body))
 		e.Meta["route"], e.Meta["request_id"] = ex.route.Name(), ex.id
 		if !g.book.Snapshot().Operator(ex.principal.User) { // tenants read the log
-			e.Meta["client"] = ex.clientText
+			e.Meta["client"] = ex.client.Text
 		}
 		if p := &ex.principal; p.Key != nil {
 			e.Meta["key"] = p.Key.PublicID

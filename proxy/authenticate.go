@@ -11,6 +11,7 @@ import (
 
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/proxy/auth"
+	"github.com/queengate/queengate/proxy/internal/edge"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -25,7 +26,7 @@ type authenticator struct {
 	book     Book
 	verifier *auth.Verifier
 	hosts    *hostTable
-	failures *authFailures
+	failures *edge.AuthFailures
 	newKeys  atomic.Int64 // requests that wait for a newer snapshot
 	usedKeys sync.Map     // set of the ids of API keys used since FlushUsedKeys
 }
@@ -34,10 +35,10 @@ type authenticator struct {
 func (a *authenticator) authenticate(ex *exchange) (*plans.Snapshot, *wire.Error) {
 	snap := a.book.Snapshot()
 	e := a.verify(ex, snap, false)
-	if e != nil && e.Code == wire.Unauthorized && len(ex.head.authorization) > 0 {
-		if throttled := a.failures.record(ex.client, ex.start); throttled != nil {
+	if e != nil && e.Code == wire.Unauthorized && len(ex.headers.Authorization) > 0 {
+		if throttled := a.failures.Record(ex.client.Addr, ex.start); throttled != nil {
 			ex.throttled = true
-			if bytes.ContainsRune(ex.head.authorization, '.') {
+			if bytes.ContainsRune(ex.headers.Authorization, '.') {
 				return snap, e // a token keeps its 401, which is what makes a client renew it
 			}
 			return snap, throttled
@@ -65,7 +66,7 @@ func (a *authenticator) catchUp(at time.Time) bool {
 // only for its own tenant's clusters. Another tenant's cluster and an unknown one get the same refusal.
 func (a *authenticator) verify(ex *exchange, snap *plans.Snapshot, noWait bool) *wire.Error {
 	ex.target = a.hosts.locate(ex, snap)
-	r := auth.Request{Authorization: ex.head.authorization, Remote: ex.client, Now: ex.start, Prompt: noWait}
+	r := auth.Request{Authorization: ex.headers.Authorization, Remote: ex.client.Addr, Now: ex.start, Prompt: noWait}
 	if at := ex.target.cluster; at != nil {
 		r.Tenant = at.TenantID
 	}

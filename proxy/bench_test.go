@@ -18,6 +18,7 @@ import (
 
 	"github.com/queengate/queengate/internal/testkit/benchdata"
 	"github.com/queengate/queengate/plans"
+	"github.com/queengate/queengate/proxy/internal/edge"
 	"github.com/queengate/queengate/quota"
 	"github.com/queengate/queengate/wire"
 )
@@ -169,7 +170,7 @@ func BenchmarkHeaderSteps(b *testing.B) {
 	if err := ctx.Request.Header.Read(bufio.NewReader(strings.NewReader(w.push(aPush, "Content-Type: application/json", "Accept: */*", "User-Agent: bench")))); err != nil {
 		b.Fatal(err)
 	}
-	c := &clientConn{gateway: w.gateway}
+	c := &clientConn{Conn: new(edge.Conn), gateway: w.gateway}
 	b.ReportAllocs()
 	for b.Loop() {
 		c.ex.begun = false
@@ -214,7 +215,7 @@ func BenchmarkPolicy(b *testing.B) {
 				if err := ctx.Request.Header.Read(bufio.NewReader(strings.NewReader(text))); err != nil {
 					b.Fatal(err)
 				}
-				c := &clientConn{gateway: w.gateway}
+				c := &clientConn{Conn: new(edge.Conn), gateway: w.gateway}
 				b.ReportAllocs()
 				b.SetBytes(int64(len(body)))
 				for b.Loop() {

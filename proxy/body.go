@@ -1,8 +1,10 @@
 package proxy
 
 import (
+	"errors"
 	"io"
 	"math/bits"
+	"net"
 	"sync"
 	"time"
 
@@ -10,6 +12,7 @@ import (
 
 	"github.com/queengate/queengate/internal/netconn"
 	"github.com/queengate/queengate/plans"
+	"github.com/queengate/queengate/proxy/internal/edge"
 	"github.com/queengate/queengate/proxy/internal/upstream"
 	"github.com/queengate/queengate/wire"
 )
@@ -128,10 +131,10 @@ func (l bodyLimit) refuse(size int64) *wire.Error {
 
 // checkDeclaredBody refuses a body by its Content-Encoding and Content-Length, before it is read.
 func (g *Gateway) checkDeclaredBody(rh *fasthttp.RequestHeader, ex *exchange) *wire.Error {
-	if !ex.head.framed {
+	if !ex.headers.HasBody {
 		return nil
 	}
-	if ex.head.badEncoding {
+	if ex.headers.BadEncoding {
 		return &wire.Error{Code: wire.UnsupportedEncoding}
 	}
 	size := int64(rh.ContentLength()) // negative: chunked
@@ -180,8 +183,8 @@ func (g *Gateway) readBody(ctx *fasthttp.RequestCtx, c *clientConn) (*bodyBuffer
 			return fail(errBodyBudget)
 		}
 		if declared < 0 || declared > prefetched {
-			if c.Conn.SetReadDeadline(g.bodyDeadline(ex.start, max(declared, int64(len(buf.b))), int64(len(buf.b)))) != nil {
-				return fail(malformed("the request body is incomplete"))
+			if c.SetReadDeadline(g.bodyDeadline(ex.start, max(declared, int64(len(buf.b))), int64(len(buf.b)))) != nil {
+				return fail(edge.Malformed("the request body is incomplete"))
 			}
 		}
 		n, err := stream.Read(buf.b[len(buf.b):cap(buf.b)])
@@ -193,7 +196,7 @@ func (g *Gateway) readBody(ctx *fasthttp.RequestCtx, c *clientConn) (*bodyBuffer
 		case err == nil:
 		case err == io.EOF && (declared < 0 || int64(len(buf.b)) == declared):
 			if len(ctx.Request.Header.PeekTrailerKeys()) > 0 {
-				return fail(malformed("trailers are not accepted"))
+				return fail(edge.Malformed("trailers are not accepted"))
 			}
 			ex.bytesIn = len(buf.b)
 			return buf, nil
@@ -202,9 +205,9 @@ func (g *Gateway) readBody(ctx *fasthttp.RequestCtx, c *clientConn) (*bodyBuffer
 		case upstream.IsTimeout(err):
 			return fail(&wire.Error{Code: wire.SlowBody, Close: true})
 		case isHangUp(err):
-			return fail(malformed("the request body is incomplete"))
+			return fail(edge.Malformed("the request body is incomplete"))
 		default:
-			return fail(malformed("the request body is malformed"))
+			return fail(edge.Malformed("the request body is malformed"))
 		}
 	}
 }
@@ -225,4 +228,16 @@ func drainBody(stream io.Reader) bool {
 	}
 	n, err := io.Copy(io.Discard, io.LimitReader(stream, maxIgnoredBody+1))
 	return err == nil && n <= maxIgnoredBody
+}
+
+// isHangUp reports whether reading from a client ended because the client went away.
+func isHangUp(err error) bool {
+	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, net.ErrClosed)
+}
+
+func earliest(a, b time.Time) time.Time {
+	if a.Before(b) {
+		return a
+	}
+	return b
 }

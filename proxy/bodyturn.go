@@ -33,7 +33,7 @@ func (g *Gateway) readAndMeasure(ctx *fasthttp.RequestCtx, c *clientConn) (body 
 		ask, e = measure(ex, nil)
 		return nil, ask, e
 	}
-	if ex.head.gzip || len(body.b) >= largeBody {
+	if ex.headers.Gzip || len(body.b) >= largeBody {
 		turn := g.loads.bodyTurns.Begin(ex.cluster.ID, ex.route.Name(), g.cfg.SlotWait, nil)
 		if turn == nil {
 			e = overloaded("too many of the cluster's large or compressed bodies are waiting; send fewer at once")
@@ -42,7 +42,7 @@ func (g *Gateway) readAndMeasure(ctx *fasthttp.RequestCtx, c *clientConn) (body 
 		}
 		defer endBodyTurn(turn, time.Now())
 	}
-	if ex.head.gzip {
+	if ex.headers.Gzip {
 		if body, e = g.inflate(ex, body); e != nil {
 			return nil, ask, e
 		}

@@ -1,12 +1,11 @@
 package proxy
 
 import (
-	"bytes"
 	"strings"
-	"unicode/utf8"
 
 	"github.com/valyala/fasthttp"
 
+	"github.com/queengate/queengate/proxy/internal/edge"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -17,7 +16,7 @@ func (g *Gateway) classify(rh *fasthttp.RequestHeader, ex *exchange) *wire.Error
 	if len(target) > g.cfg.MaxTargetBytes {
 		return &wire.Error{Code: wire.TargetTooLong, Close: true}
 	}
-	path, query, e := splitTarget(target, ex.head.host)
+	path, query, e := edge.SplitTarget(target, ex.headers.Host)
 	if e != nil {
 		return e
 	}
@@ -36,8 +35,8 @@ func (g *Gateway) classify(rh *fasthttp.RequestHeader, ex *exchange) *wire.Error
 		return &wire.Error{Code: wire.RouteBlocked}
 	}
 	ex.route, ex.params = route, params
-	if ex.head.framed && route.Method == fasthttp.MethodGet {
-		return malformed("a GET has no body")
+	if ex.headers.HasBody && route.Method == fasthttp.MethodGet {
+		return edge.Malformed("a GET has no body")
 	}
 	if route.Cost == wire.CostDelivery {
 		if err = ex.parsePop(query); err != nil {
@@ -57,7 +56,7 @@ func (g *Gateway) classify(rh *fasthttp.RequestHeader, ex *exchange) *wire.Error
 		return wire.AsError(err)
 	}
 	if !usesBody(route.Op) || route.Destructive() || route.Feature() == wire.FeatureKV { // other routes with a body ignore their query
-		if _, ok := appendQuery(nil, query); !ok {
+		if _, ok := edge.AppendQuery(nil, query); !ok {
 			return &wire.Error{Code: wire.InvalidRequest, Detail: "the query has an invalid escape"}
 		}
 		ex.query = query
@@ -76,75 +75,4 @@ func served(allow string, path []byte) bool {
 		}
 	}
 	return false
-}
-
-// appendQuery appends the canonical form of a raw query: every pair decoded once and escaped again, empty pairs
-// dropped. ok is false for a bad escape, invalid UTF-8 or a control character.
-func appendQuery(dst, query []byte) (_ []byte, ok bool) {
-	first := true
-	for len(query) > 0 {
-		var pair []byte
-		pair, query, _ = bytes.Cut(query, []byte{'&'})
-		if len(pair) == 0 {
-			continue
-		}
-		if !first {
-			dst = append(dst, '&')
-		}
-		first = false
-		key, value, hasValue := bytes.Cut(pair, []byte{'='})
-		if dst, ok = appendReescaped(dst, key); !ok {
-			return dst, false
-		}
-		if hasValue {
-			dst = append(dst, '=')
-			if dst, ok = appendReescaped(dst, value); !ok {
-				return dst, false
-			}
-		}
-	}
-	return dst, true
-}
-
-func appendReescaped(dst, raw []byte) (_ []byte, ok bool) {
-	const upperHex = "0123456789ABCDEF"
-	decoded := make([]byte, 0, 64)
-	for i := 0; i < len(raw); i++ {
-		c := raw[i]
-		switch {
-		case c == '+':
-			c = ' '
-		case c == '%':
-			if i+2 >= len(raw) || !isHex(raw[i+1]) || !isHex(raw[i+2]) {
-				return dst, false
-			}
-			c = unhex(raw[i+1])<<4 | unhex(raw[i+2])
-			i += 2
-		}
-		if c < ' ' || c == 0x7f {
-			return dst, false
-		}
-		decoded = append(decoded, c)
-	}
-	if !utf8.Valid(decoded) {
-		return dst, false
-	}
-	for _, c := range decoded {
-		switch {
-		case c >= 'a' && c <= 'z', c >= 'A' && c <= 'Z', isDigit(c), c == '-', c == '_', c == '~', c == '.':
-			dst = append(dst, c)
-		default:
-			dst = append(dst, '%', upperHex[c>>4], upperHex[c&15])
-		}
-	}
-	return dst, true
-}
-
-func isHex(c byte) bool { return isDigit(c) || lower(c) >= 'a' && lower(c) <= 'f' }
-
-func unhex(c byte) byte {
-	if isDigit(c) {
-		return c - '0'
-	}
-	return lower(c) - 'a' + 10
 }

@@ -31,7 +31,7 @@ func (g *Gateway) allowsOrigin(ex *exchange) bool {
 		cluster = ex.target.cluster
 	}
 	if cluster != nil {
-		return slices.Contains(cluster.CORSOrigins, ex.head.origin) || slices.Contains(cluster.CORSOrigins, "*")
+		return slices.Contains(cluster.CORSOrigins, ex.headers.Origin) || slices.Contains(cluster.CORSOrigins, "*")
 	}
 	if !ex.target.shared {
 		return false
@@ -46,11 +46,11 @@ func (g *Gateway) allowsOrigin(ex *exchange) bool {
 		}
 		g.origins.Store(index)
 	}
-	return index.origins[ex.head.origin] || index.origins["*"]
+	return index.origins[ex.headers.Origin] || index.origins["*"]
 }
 
 func isPreflight(h *fasthttp.RequestHeader, ex *exchange) bool {
-	return ex.head.origin != "" && h.IsOptions() && len(h.Peek(fasthttp.HeaderAccessControlRequestMethod)) > 0
+	return ex.headers.Origin != "" && h.IsOptions() && len(h.Peek(fasthttp.HeaderAccessControlRequestMethod)) > 0
 }
 
 // servePreflight answers a CORS preflight. An unknown cluster looks like one that does not allow the origin.
@@ -69,12 +69,12 @@ func (g *Gateway) servePreflight(ctx *fasthttp.RequestCtx, c *clientConn) {
 
 // setCORSHeaders lets an allowed origin read the response. Cookies are never allowed.
 func (g *Gateway) setCORSHeaders(h *fasthttp.ResponseHeader, ex *exchange) {
-	if ex.head.origin == "" || ex.mount != nil {
+	if ex.headers.Origin == "" || ex.mount != nil {
 		return
 	}
 	h.Set(fasthttp.HeaderVary, fasthttp.HeaderOrigin)
 	if g.allowsOrigin(ex) {
-		h.Set(fasthttp.HeaderAccessControlAllowOrigin, ex.head.origin)
+		h.Set(fasthttp.HeaderAccessControlAllowOrigin, ex.headers.Origin)
 		h.Set(fasthttp.HeaderAccessControlExposeHeaders, exposedHeaders)
 	}
 }

@@ -20,7 +20,7 @@ const (
 
 // dashboardRead reports whether the request is charged to the dashboard's budget instead of the plan.
 func (ex *exchange) dashboardRead() bool {
-	return ex.principal.Dashboard && ex.route.Class == wire.ClassRead && !ex.head.framed
+	return ex.principal.Dashboard && ex.route.Class == wire.ClassRead && !ex.headers.HasBody
 }
 
 // dashboardBudget limits the dashboard's reads of one cluster. The zero value is ready and safe for concurrent use.

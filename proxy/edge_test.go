@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"github.com/pires/go-proxyproto"
+
+	"github.com/queengate/queengate/proxy/internal/edge"
 )
 
 var loopback = []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}
@@ -204,11 +206,11 @@ func TestBadCredentialsAreThrottledAndValidOnesPass(t *testing.T) {
 	c.roundTrip(strings.Replace(bad, "qk_wrong", "an.expired.token", 1)).want(t, 401)
 	c.roundTrip(w.push(aPush)).want(t, 201)
 
-	f, now := newAuthFailures(1), time.Now()
+	f, now := edge.NewAuthFailures(1), time.Now()
 	a, sameNetwork := netip.MustParseAddr("2001:db8::1"), netip.MustParseAddr("2001:db8::2")
-	f.record(a, now)
-	e := f.record(sameNetwork, now)
-	if e == nil || e.RetryAfterSeconds() != 60 || f.record(a, now.Add(time.Minute)) != nil {
+	f.Record(a, now)
+	e := f.Record(sameNetwork, now)
+	if e == nil || e.RetryAfterSeconds() != 60 || f.Record(a, now.Add(time.Minute)) != nil {
 		t.Errorf("want the /64 throttled for one minute, got %+v", e)
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/queengate/queengate/internal/tracing"
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/proxy/auth"
+	"github.com/queengate/queengate/proxy/internal/edge"
 	"github.com/queengate/queengate/quota"
 	"github.com/queengate/queengate/wire"
 )
@@ -85,13 +86,13 @@ func (g *Gateway) checkHeaders(rh *fasthttp.RequestHeader, ex *exchange) (e *wir
 	if e = netconn.CheckVersion(rh); e != nil {
 		return e
 	}
-	if ex.head, e = g.headWalls.scanHead(rh.RawHeaders(), rh.IsHTTP11()); e != nil {
+	if ex.headers, e = edge.ParseHeaders(rh.RawHeaders(), rh.IsHTTP11(), g.cfg.MaxHeaders); e != nil {
 		return e
 	}
-	if ex.head.origin != "" {
+	if ex.headers.Origin != "" {
 		ex.target = g.hosts.locate(ex, g.book.Snapshot()) // refusals before authentication need CORS headers too
 	}
-	e = trustedProxies(g.cfg.TrustedProxies).applyForwarded(rh, ex)
+	e = g.acceptor.ApplyForwarded(rh, &ex.client)
 	ex.hsts = g.wantsHSTS(ex)
 	if e != nil {
 		return e
@@ -110,7 +111,7 @@ func (g *Gateway) checkHeaders(rh *fasthttp.RequestHeader, ex *exchange) (e *wir
 		return nil
 	}
 	if g.tracer != nil {
-		ex.span = g.tracer.Serve(ex.route.Name(), ex.start, ex.head.traceparent, false)
+		ex.span = g.tracer.Serve(ex.route.Name(), ex.start, ex.headers.Traceparent, false)
 	}
 	if e == nil && answersItself(ex.route) {
 		ex.local = (*Gateway).openAPI
@@ -129,7 +130,7 @@ func (g *Gateway) countConnection(c *clientConn) *wire.Error {
 	ex.load.touch(ex.start)
 	if c.load == nil {
 		c.load = ex.load
-		if n := ex.load.conns.Add(1); g.cfg.MaxClusterConns >= 0 && n > int64(g.cfg.MaxClusterConns) {
+		if n := c.CountIn(&ex.load.conns); g.cfg.MaxClusterConns >= 0 && n > int64(g.cfg.MaxClusterConns) {
 			return overloaded("the cluster has too many clients on this gateway")
 		}
 	}
@@ -150,7 +151,7 @@ func authorize(snap *plans.Snapshot, p *auth.Principal, cluster *plans.Cluster, 
 // precheck refuses what would fail whatever the body holds: unsupported conditional headers, an exhausted request rate,
 // or a declared body that is too large. It takes nothing from the plan's limits.
 func (g *Gateway) precheck(rh *fasthttp.RequestHeader, ex *exchange) (e *wire.Error) {
-	if ex.head.conditional {
+	if ex.headers.Conditional {
 		if e = ex.route.CheckConditionHeaders(); e != nil {
 			return e
 		}

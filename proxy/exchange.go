@@ -1,32 +1,46 @@
 package proxy
 
 import (
-	"net/netip"
 	"strconv"
 	"time"
 
 	"github.com/valyala/fasthttp"
 
 	"github.com/queengate/queengate/internal/httpkit"
+	"github.com/queengate/queengate/internal/netconn"
 	"github.com/queengate/queengate/internal/tracing"
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/proxy/auth"
+	"github.com/queengate/queengate/proxy/internal/edge"
 	"github.com/queengate/queengate/quota"
 	"github.com/queengate/queengate/wire"
 )
 
+// clientConn is a client connection with the request that it is serving.
+type clientConn struct {
+	*edge.Conn
+	gateway *Gateway
+	load    *clusterLoad // of the first cluster served here, against whose limit the connection counts
+	ex      exchange
+}
+
+// clientOf returns the connection of a request.
+func clientOf(ctx *fasthttp.RequestCtx) *clientConn {
+	return ctx.Conn().(*netconn.Conn).NetConn().(*clientConn)
+}
+
 // exchange is what is known about the request a connection is serving. It lives in its clientConn and is overwritten by
 // the next request.
 type exchange struct {
-	begun  bool
-	start  time.Time
-	id     string // request id
-	head   head
-	route  *wire.Route // nil when none matched
-	params wire.Params
-	query  []byte // raw, of a route other than a pop
-	pop    wire.PopQuery
-	hold   time.Duration // for how long a broker may hold the request, other than a pop; 0: not at all
+	begun   bool
+	start   time.Time
+	id      string // request id
+	headers edge.Headers
+	route   *wire.Route // nil when none matched
+	params  wire.Params
+	query   []byte // raw, of a route other than a pop
+	pop     wire.PopQuery
+	hold    time.Duration // for how long a broker may hold the request, other than a pop; 0: not at all
 
 	ephemeral wire.EphemeralTarget // of an ephemeral pop
 
@@ -44,15 +58,11 @@ type exchange struct {
 	subject string // of the principal
 	span    tracing.Span
 
-	client     netip.Addr // behind any trusted proxies
-	clientText string     // client, for the log
-	https      bool       // the client uses TLS, to the gateway or to a trusted proxy
-	fromProxy  bool       // the connection comes from a trusted proxy
-	private    bool       // it came through a private listener
-	mount      *Mount     // serves the request instead of a route
-	method     string     // of a request to a mount
-	throttled  bool       // its address has sent too many invalid credentials
-	hsts       bool       // the response carries Strict-Transport-Security
+	client    edge.Client // behind any trusted proxies
+	mount     *Mount      // serves the request instead of a route
+	method    string      // of a request to a mount
+	throttled bool        // its address has sent too many invalid credentials
+	hsts      bool        // the response carries Strict-Transport-Security
 
 	// local answers a request that needs no credential and no broker; nil for all others.
 	local func(*Gateway, *fasthttp.RequestCtx, *clientConn)
@@ -77,7 +87,7 @@ type exchange struct {
 // beginExchange resets the connection's exchange for a new request.
 func (c *clientConn) beginExchange() {
 	now := time.Now()
-	c.ex = exchange{start: now, id: httpkit.RequestIDAt(now), client: c.addr, clientText: c.addrText, https: c.https, fromProxy: c.trusted, private: c.private}
+	c.ex = exchange{start: now, id: httpkit.RequestIDAt(now), client: c.Client}
 }
 
 // pops reports whether the request is a pop.
@@ -124,7 +134,7 @@ func (g *Gateway) finish(ex *exchange, status int, code wire.Code, limit string,
 	g.meterResponse(ex, status, bytesOut, now)
 	a := httpkit.Access{
 		RequestID: ex.id, Status: status, Code: string(code), Limit: limit, At: now, Duration: now.Sub(ex.start),
-		BytesIn: ex.bytesIn, BytesOut: bytesOut, Principal: ex.subject, Client: ex.clientText, Err: ex.cause,
+		BytesIn: ex.bytesIn, BytesOut: bytesOut, Principal: ex.subject, Client: ex.client.Text, Err: ex.cause,
 	}
 	if ex.mount != nil {
 		a.Method, a.Route = ex.method, ex.mount.Prefix
@@ -158,8 +168,8 @@ func (g *Gateway) refuse(ctx *fasthttp.RequestCtx, c *clientConn, e *wire.Error)
 
 // respondEmpty answers with a status and no body. If the request has a body, it stays unread and the connection closes.
 func (g *Gateway) respondEmpty(ctx *fasthttp.RequestCtx, c *clientConn, status int) {
-	if c.ex.head.framed {
-		c.closeAfter()
+	if c.ex.headers.HasBody {
+		c.LingerOnClose()
 		ctx.SetConnectionClose()
 	}
 	httpkit.SetRequestID(&ctx.Response.Header, c.ex.id)
@@ -194,7 +204,7 @@ func (g *Gateway) answerRefusal(ctx *fasthttp.RequestCtx, c *clientConn, e *wire
 		}
 	}
 	if e.Close {
-		c.closeAfter()
+		c.LingerOnClose()
 	}
 	ex.refused = true
 	g.recordGatewayRefusal(ex, e)
@@ -240,7 +250,7 @@ func (g *Gateway) holdRefusal(c *clientConn) {
 	}
 	defer g.heldRefusals.Add(-1)
 	gone := make(chan struct{})
-	stop := c.watch(func() { close(gone) })
+	stop := c.WatchHangUp(func() { close(gone) })
 	defer stop()
 	pause := time.NewTimer(g.cfg.RefusalHold)
 	defer pause.Stop()

@@ -168,7 +168,7 @@ func (g *Gateway) callBroker(ctx *fasthttp.RequestCtx, c *clientConn, body []byt
 		k = parked.Call
 		g.metrics.parked.Inc()
 		defer g.metrics.parked.Dec()
-		defer c.watch(func() { k.Cancel(errClientGone) })()
+		defer c.WatchHangUp(func() { k.Cancel(errClientGone) })()
 	}
 	var quit <-chan struct{}
 	if k != nil {

@@ -16,11 +16,11 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/queengate/queengate/internal/audit"
-	"github.com/queengate/queengate/internal/netconn"
 	"github.com/queengate/queengate/internal/refusals"
 	"github.com/queengate/queengate/internal/tracing"
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/proxy/auth"
+	"github.com/queengate/queengate/proxy/internal/edge"
 	"github.com/queengate/queengate/proxy/internal/upstream"
 	"github.com/queengate/queengate/quota"
 	"github.com/queengate/queengate/quota/meter"
@@ -71,13 +71,12 @@ type Gateway struct {
 	journal  *meter.Journal // nil: usage is not metered
 	redrives followedRedrives
 
-	headWalls headWalls
-	walls     *connWalls
-	loads     *loads
-	slots     *slots
-	budget    *byteBudget
-	parked    parkedPolls
-	hosts     *hostTable
+	acceptor *edge.Acceptor
+	loads    *loads
+	slots    *slots
+	budget   *byteBudget
+	parked   parkedPolls
+	hosts    *hostTable
 
 	authenticator *authenticator
 	hsts          []byte // value of the header
@@ -90,9 +89,9 @@ type Gateway struct {
 	draining     chan struct{} // closed when the drain begins
 	drainOnce    sync.Once
 
-	listeners []*clientListener // before Run
-	mounts    []Mount           // before Run
-	mountLoad clusterLoad       // all mounts together get one cluster's share of the body budget
+	listeners []net.Listener // before Run
+	mounts    []Mount        // before Run
+	mountLoad clusterLoad    // all mounts together get one cluster's share of the body budget
 }
 
 // New returns a Gateway that listens nowhere yet. It does no I/O and starts nothing, and registers
@@ -106,13 +105,19 @@ func New(o Options) (*Gateway, error) {
 	cells := newCells(o.Log, &cfg, o.Book)
 	g := &Gateway{
 		log: o.Log, cfg: cfg, book: o.Book, verifier: o.Verifier, cells: cells, pools: cells.pools, tokens: cells.tokens,
-		tracer: o.Tracer, headWalls: headWalls{maxHeaders: cfg.MaxHeaders}, walls: newConnWalls(&cfg), loads: newLoads(&cfg, o.Book),
+		tracer: o.Tracer, loads: newLoads(&cfg, o.Book),
 		slots:  &slots{wait: cfg.SlotWait},
 		budget: newByteBudget(&cfg), parked: parkedPolls{polls: map[*parkedPoll]struct{}{}},
 		hosts: newHostTable(&cfg), draining: make(chan struct{}),
 		hsts: fmt.Appendf(nil, "max-age=%d", cfg.HSTS/time.Second),
 	}
-	g.authenticator = &authenticator{book: o.Book, verifier: o.Verifier, hosts: g.hosts, failures: newAuthFailures(cfg.MaxAuthFailures)}
+	g.authenticator = &authenticator{book: o.Book, verifier: o.Verifier, hosts: g.hosts, failures: edge.NewAuthFailures(cfg.MaxAuthFailures)}
+	g.acceptor = edge.NewAcceptor(o.Log, edge.Config{
+		MaxConns: cfg.MaxConns, MaxAddressConns: cfg.MaxAddressConns, MaxHeadBytes: cfg.MaxHeadBytes,
+		HeadTime: cfg.HeadTime, WriteTime: cfg.WriteTime, TrustedProxies: cfg.TrustedProxies, ProxyProtocol: cfg.ProxyProtocol,
+		Wrap:      func(c *edge.Conn) net.Conn { return &clientConn{Conn: c, gateway: g} },
+		OnRefused: func() { g.metrics.connsRefused.Inc() },
+	})
 	g.metrics = newMetrics(o.Metrics, g)
 	limits := []quota.Option{quota.WithSeeder(cells), quota.WithMeasurer(cells), quota.WithRegisterer(o.Metrics)}
 	if o.Months != nil {
@@ -142,16 +147,18 @@ func (g *Gateway) Cells() *Cells { return g.cells }
 
 // Listen adds a listener, which the gateway owns from now on. Before Run only, not concurrently.
 func (g *Gateway) Listen(ln net.Listener) {
-	g.listen(netconn.DeadlineListener{Listener: g.withProxyProtocol(ln)})
+	g.listeners = append(g.listeners, g.acceptor.Listen(ln))
 }
 
 // ListenTLS is Listen for clients that speak TLS.
 func (g *Gateway) ListenTLS(ln net.Listener, c *tls.Config) {
-	g.listen(tls.NewListener(netconn.DeadlineListener{Listener: g.withProxyProtocol(ln)}, c))
+	g.listeners = append(g.listeners, g.acceptor.ListenTLS(ln, c))
 }
 
-func (g *Gateway) listen(ln net.Listener) {
-	g.listeners = append(g.listeners, &clientListener{Listener: ln, gateway: g})
+// ListenPrivate is Listen for the operators' network. The listener also serves PrivateOnly mounts, and uses neither the
+// PROXY protocol nor the redirect to HTTPS.
+func (g *Gateway) ListenPrivate(ln net.Listener) {
+	g.listeners = append(g.listeners, g.acceptor.ListenPrivate(ln))
 }
 
 // Run serves all listeners until ctx ends, then drains: readiness goes red, load balancers get DrainDelay to notice
@@ -200,7 +207,7 @@ func (g *Gateway) drain() error {
 	waited := g.awaitSleepers(ctx)
 	err := errors.Join(waited, g.server.ShutdownWithContext(ctx))
 	if errors.Is(err, context.DeadlineExceeded) {
-		n := g.walls.cut()
+		n := g.acceptor.CloseAll()
 		// The handlers see their connections closed; their upstream deadlines end the rest.
 		err = fmt.Errorf("%d connections were cut off after %s of draining", n, g.cfg.DrainTime)
 	}

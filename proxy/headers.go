@@ -10,6 +10,7 @@ import (
 
 	"github.com/queengate/queengate/internal/tracing"
 	"github.com/queengate/queengate/plans"
+	"github.com/queengate/queengate/proxy/internal/edge"
 	"github.com/queengate/queengate/proxy/internal/upstream"
 	"github.com/queengate/queengate/quota"
 	"github.com/queengate/queengate/wire"
@@ -33,7 +34,7 @@ func appendHead(dst []byte, ex *exchange, tok *upstream.Token, span tracing.Span
 		dst = ex.appendPopQuery(dst, q)
 	case len(ex.query) > 0:
 		dst = append(dst, '?')
-		dst, _ = appendQuery(dst, ex.query) // classify has seen that it is well-formed
+		dst, _ = edge.AppendQuery(dst, ex.query) // classify has seen that it is well-formed
 	}
 	dst = append(dst, " HTTP/1.1\r\nHost: "...)
 	dst = append(dst, host...)

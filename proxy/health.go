@@ -24,7 +24,7 @@ func (g *Gateway) healthy(context.Context) (string, error) {
 	if !g.serving.Load() {
 		return "", errors.New("not serving")
 	}
-	return fmt.Sprintf("%d connections", g.walls.open.Load()), nil
+	return fmt.Sprintf("%d connections", g.acceptor.Open()), nil
 }
 
 func (g *Gateway) hasSnapshot(context.Context) (string, error) {

@@ -7,6 +7,8 @@ import (
 	"strings"
 
 	"github.com/valyala/fasthttp"
+
+	"github.com/queengate/queengate/proxy/internal/edge"
 )
 
 // acmeChallengePath must stay reachable over plain HTTP: the host may have no certificate yet.
@@ -30,23 +32,23 @@ func (g *Gateway) setBrowserHeaders(ctx *fasthttp.RequestCtx, c *clientConn) {
 // wantsHSTS reports whether the response carries HSTS. Browsers apply it to all ports of a name, so on localhost it
 // would break a developer's other servers.
 func (g *Gateway) wantsHSTS(ex *exchange) bool {
-	if !ex.https || g.cfg.HSTS <= 0 {
+	if !ex.client.HTTPS || g.cfg.HSTS <= 0 {
 		return false
 	}
-	name, _, _ := bytes.Cut(ex.head.host, []byte{':'})
-	return !isName(name[bytes.LastIndexByte(name, '.')+1:], "localhost")
+	name, _, _ := bytes.Cut(ex.headers.Host, []byte{':'})
+	return !edge.EqualLower(name[bytes.LastIndexByte(name, '.')+1:], "localhost")
 }
 
 func (g *Gateway) needsRedirect(h *fasthttp.RequestHeader, ex *exchange) bool {
-	return g.cfg.RedirectPort != 0 && !ex.https && !ex.private && !bytes.HasPrefix(h.RequestURI(), []byte(acmeChallengePath))
+	return g.cfg.RedirectPort != 0 && !ex.client.HTTPS && !ex.client.Private && !bytes.HasPrefix(h.RequestURI(), []byte(acmeChallengePath))
 }
 
 // serveRedirect sends the client to the same URL over HTTPS. Status 308 preserves the method and the body.
 func (g *Gateway) serveRedirect(ctx *fasthttp.RequestCtx, c *clientConn) {
-	path, query, e := splitTarget(ctx.Request.Header.RequestURI(), c.ex.head.host)
-	host, ok := appendHost(nil, c.ex.head.host)
+	path, query, e := edge.SplitTarget(ctx.Request.Header.RequestURI(), c.ex.headers.Host)
+	host, ok := edge.AppendHost(nil, c.ex.headers.Host)
 	if !ok {
-		e = malformed("the Host header is not a host name")
+		e = edge.Malformed("the Host header is not a host name")
 	}
 	if e != nil {
 		g.refuse(ctx, c, e)

@@ -128,7 +128,7 @@ func newMetrics(reg prometheus.Registerer, g *Gateway) *metrics {
 		return prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help}, f)
 	}
 	reg.MustRegister(seconds, upstreamTime, m.requests, m.parked, m.hangUps, m.panics, m.connsRefused, m.retryAfter, m.repeats, m.upstreamErrors,
-		gauge("queengate_proxy_connections", "Open client connections.", func() float64 { return float64(g.walls.open.Load()) }),
+		gauge("queengate_proxy_connections", "Open client connections.", func() float64 { return float64(g.acceptor.Open()) }),
 		gauge("queengate_proxy_body_bytes", "Memory taken by request bodies.", func() float64 { return float64(g.budget.used.Load()) }),
 		gauge("queengate_proxy_held_refusals", "Refusals being delayed.", func() float64 { return float64(g.heldRefusals.Load()) }),
 		gauge("queengate_proxy_in_flight", "Requests in flight at brokers, excluding long polls.",

@@ -12,6 +12,7 @@ import (
 	"github.com/valyala/fasthttp"
 
 	"github.com/queengate/queengate/internal/httpkit"
+	"github.com/queengate/queengate/proxy/internal/edge"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -49,10 +50,10 @@ func (m *Mount) matches(path []byte) bool {
 func (g *Gateway) findMount(ex *exchange, path []byte) *Mount {
 	for i := range g.mounts {
 		m := &g.mounts[i]
-		if !m.matches(path) || m.PrivateOnly && !ex.private {
+		if !m.matches(path) || m.PrivateOnly && !ex.client.Private {
 			continue
 		}
-		if name, ok := appendHost(nil, ex.head.host); ok && g.mountServesHost(m, name) {
+		if name, ok := edge.AppendHost(nil, ex.headers.Host); ok && g.mountServesHost(m, name) {
 			return m
 		}
 	}
@@ -69,7 +70,7 @@ func (g *Gateway) mountServesHost(m *Mount, host []byte) bool {
 func (g *Gateway) serveMount(ctx *fasthttp.RequestCtx, c *clientConn) {
 	ex := &c.ex
 	body, e := g.readBody(ctx, c)
-	if body != nil && ex.head.gzip {
+	if body != nil && ex.headers.Gzip {
 		body, e = g.inflate(ex, body)
 	}
 	if e != nil {
@@ -94,16 +95,16 @@ func (g *Gateway) serveMount(ctx *fasthttp.RequestCtx, c *clientConn) {
 // standardRequest converts a request for net/http. Unlike fasthttpadaptor it copies every string, so handlers may keep them.
 func standardRequest(h *fasthttp.RequestHeader, ex *exchange, body *bodyBuffer) (*http.Request, *wire.Error) {
 	r := &http.Request{
-		Method: ex.method, RequestURI: string(h.RequestURI()), Proto: string(h.Protocol()), Host: string(ex.head.host),
-		Header: http.Header{}, Body: http.NoBody, RemoteAddr: netip.AddrPortFrom(ex.client, 0).String(),
+		Method: ex.method, RequestURI: string(h.RequestURI()), Proto: string(h.Protocol()), Host: string(ex.headers.Host),
+		Header: http.Header{}, Body: http.NoBody, RemoteAddr: netip.AddrPortFrom(ex.client.Addr, 0).String(),
 	}
 	r.ProtoMajor, r.ProtoMinor, _ = http.ParseHTTPVersion(r.Proto)
 	var err error
 	if r.URL, err = url.ParseRequestURI(r.RequestURI); err != nil {
-		return nil, malformed("the request target is malformed")
+		return nil, edge.Malformed("the request target is malformed")
 	}
 	r.URL.Scheme = "http"
-	if ex.https {
+	if ex.client.HTTPS {
 		r.URL.Scheme = "https"
 	}
 	for key, value := range h.All() {

@@ -3,11 +3,9 @@ package proxy
 import (
 	"context"
 	"fmt"
-	"net"
 	"strconv"
 	"sync"
 
-	"github.com/queengate/queengate/internal/netconn"
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/proxy/internal/upstream"
 	"github.com/queengate/queengate/wire"
@@ -15,16 +13,10 @@ import (
 
 // This file is the gateway's interface to the admin API.
 
-// ListenPrivate is Listen for the operators' network. The listener also serves PrivateOnly mounts, and uses neither the
-// PROXY protocol nor the redirect to HTTPS.
-func (g *Gateway) ListenPrivate(ln net.Listener) {
-	g.listeners = append(g.listeners, &clientListener{Listener: netconn.DeadlineListener{Listener: ln}, gateway: g, private: true})
-}
-
 // HostCluster returns the cluster that a Host header names, or nil, and whether the host is a shared one.
 func (g *Gateway) HostCluster(host string) (_ *plans.Cluster, shared bool) {
 	var ex exchange
-	ex.head.host = []byte(host)
+	ex.headers.Host = []byte(host)
 	at := g.hosts.locate(&ex, g.book.Snapshot())
 	return at.cluster, at.shared
 }

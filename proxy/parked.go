@@ -112,7 +112,7 @@ func (g *Gateway) judgeParked(p *parkedPoll, snap *plans.Snapshot, now time.Time
 		authorize(snap, &p.principal, p.cluster, ex.route) == nil {
 		return nil
 	}
-	again := exchange{start: now, head: ex.head, client: ex.client, route: ex.route}
+	again := exchange{start: now, headers: ex.headers, client: ex.client, route: ex.route}
 	if e := g.authenticator.verify(&again, snap, true); e != nil {
 		return e
 	}

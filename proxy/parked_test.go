@@ -11,6 +11,7 @@ import (
 
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/proxy/auth"
+	"github.com/queengate/queengate/proxy/internal/edge"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -189,9 +190,9 @@ func (w *world) parkable(i int) *clientConn {
 		w.t.Fatal(err)
 	}
 	k := w.facts.Keys[i]
-	return &clientConn{gateway: w.gateway, ex: exchange{
+	return &clientConn{Conn: new(edge.Conn), gateway: w.gateway, ex: exchange{
 		cluster: k.Cluster, principal: auth.Principal{Key: k}, route: route,
-		head: head{host: []byte(k.Cluster.Slug + ".example.com"), authorization: []byte(w.key)},
+		headers: edge.Headers{Host: []byte(k.Cluster.Slug + ".example.com"), Authorization: []byte(w.key)},
 	}}
 }
 

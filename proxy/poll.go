@@ -44,7 +44,7 @@ type poll struct {
 // poll serves a waiting pop.
 func (g *Gateway) poll(ctx *fasthttp.RequestCtx, c *clientConn, ask *quota.Ask) {
 	ex := &c.ex
-	ex.head = ex.head.clone() // the poll may outlive the request that the server has read
+	ex.headers = ex.headers.Clone() // the poll may outlive the request that the server has read
 	end := ex.start.Add(ex.pop.Timeout)
 	p := &poll{gateway: g, ask: *ask, end: end, parkedPoll: g.park(c, end)}
 	g.metrics.parked.Inc()
@@ -223,7 +223,7 @@ func (p *poll) enter() bool {
 // watch looks out for the client's hang-up for as long as a handler has the poll.
 func (p *poll) watch() {
 	if p.unwatch == nil {
-		p.unwatch = p.conn.watch(func() { p.Cancel(errClientGone) })
+		p.unwatch = p.conn.WatchHangUp(func() { p.Cancel(errClientGone) })
 	}
 }
 

@@ -85,7 +85,7 @@ func (g *Gateway) recordRefusal(ex *exchange, e *wire.Error, status int, source 
 	}
 	cluster, key := ex.cluster, ex.principal.Key
 	if cluster == nil && key == nil {
-		key = auth.KeyOf(g.book.Snapshot(), ex.head.authorization) // an expired key still has an owner
+		key = auth.KeyOf(g.book.Snapshot(), ex.headers.Authorization) // an expired key still has an owner
 	}
 	if cluster == nil && key != nil {
 		cluster = key.Cluster

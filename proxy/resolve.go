@@ -7,6 +7,7 @@ import (
 
 	"github.com/queengate/queengate/internal/parse"
 	"github.com/queengate/queengate/plans"
+	"github.com/queengate/queengate/proxy/internal/edge"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -38,14 +39,14 @@ type target struct {
 // locate reads the place of a request. What it finds is told to nobody before the credential is good.
 func (h *hostTable) locate(ex *exchange, snap *plans.Snapshot) target {
 	var room [256]byte
-	host, ok := appendHost(room[:0], ex.head.host)
+	host, ok := edge.AppendHost(room[:0], ex.headers.Host)
 	switch {
 	case !ok:
 		return target{}
 	case !h.isShared(host):
 		return target{cluster: h.clusterOfHost(host, snap)}
-	case ex.head.hasAct:
-		return target{shared: true, cluster: clusterRef(ex.head.act, snap)}
+	case ex.headers.HasActCluster:
+		return target{shared: true, cluster: clusterRef(ex.headers.ActCluster, snap)}
 	}
 	return target{shared: true}
 }
@@ -55,7 +56,7 @@ func (h *hostTable) locate(ex *exchange, snap *plans.Snapshot) target {
 // with X-Queen-Act-Cluster. What a token names in vain is answered like what it has no role on.
 func resolveCluster(ex *exchange, snap *plans.Snapshot) (*plans.Cluster, *wire.Error) {
 	p := &ex.principal
-	if p.Key != nil && ex.head.hasAct {
+	if p.Key != nil && ex.headers.HasActCluster {
 		return nil, wire.Errorf(wire.Forbidden, "a key acts on its own cluster only")
 	}
 	if ex.target.shared {
@@ -70,8 +71,8 @@ func resolveCluster(ex *exchange, snap *plans.Snapshot) (*plans.Cluster, *wire.E
 		return nil, wire.Errorf(wire.Forbidden, "the key belongs to another cluster")
 	case p.Key == nil && p.Cluster != uuid.Nil && p.Cluster != own.ID:
 		return nil, wire.Errorf(wire.Forbidden, "the token is not valid for this cluster")
-	case ex.head.hasAct:
-		if act := clusterRef(ex.head.act, snap); act == nil || act.ID != own.ID {
+	case ex.headers.HasActCluster:
+		if act := clusterRef(ex.headers.ActCluster, snap); act == nil || act.ID != own.ID {
 			return nil, &wire.Error{Code: wire.Forbidden}
 		}
 	}
@@ -85,7 +86,7 @@ func credentialCluster(ex *exchange, snap *plans.Snapshot) (*plans.Cluster, *wir
 		return p.Key.Cluster, nil
 	}
 	claimed := snap.ClusterByID(p.Cluster)
-	if !ex.head.hasAct {
+	if !ex.headers.HasActCluster {
 		if p.Cluster == uuid.Nil {
 			return nil, wire.Errorf(wire.Forbidden, "name the cluster to act on with %s", wire.HeaderActCluster)
 		}

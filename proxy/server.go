@@ -10,6 +10,7 @@ import (
 
 	"github.com/queengate/queengate/internal/httpkit"
 	"github.com/queengate/queengate/internal/netconn"
+	"github.com/queengate/queengate/proxy/internal/edge"
 	"github.com/queengate/queengate/proxy/internal/upstream"
 	"github.com/queengate/queengate/wire"
 )
@@ -34,9 +35,8 @@ const answerBuffer = 16 << 10
 //     buffers out of parked connections.
 //   - StreamRequestBody lets the handler read a body under caps, budget and pace; the first 8 KiB are read by fasthttp
 //     under the deadline that headerReceived sets.
-//   - What it lets pass on framing is refused by scanHead, and what it refuses itself goes through unreadable.
+//   - What it lets pass on framing is refused by edge.ParseHeaders, and what it refuses itself goes through unreadable.
 func (g *Gateway) newServer() *fasthttp.Server {
-	trustedProxies(g.cfg.TrustedProxies).warnIfUnrestricted(g.log)
 	return &fasthttp.Server{
 		Handler:                      g.handle,
 		ErrorHandler:                 g.unreadable,
@@ -65,7 +65,7 @@ func (g *Gateway) headerReceived(h *fasthttp.RequestHeader) fasthttp.RequestConf
 	if n := h.ContentLength(); n == 0 || n < -1 {
 		return fasthttp.RequestConfig{}
 	}
-	if isName(h.Peek(fasthttp.HeaderExpect), expectedByClient) {
+	if edge.EqualLower(h.Peek(fasthttp.HeaderExpect), expectedByClient) {
 		h.Set(fasthttp.HeaderExpect, expectedByClient)
 	} else {
 		h.Set(fasthttp.HeaderExpect, expectedByUs)
@@ -84,15 +84,15 @@ func (g *Gateway) expect(ctx *fasthttp.RequestCtx) (status int) {
 	if e := c.ex.refusal; e != nil {
 		size := ctx.Request.Header.ContentLength()
 		if asked || e.Close || size < 0 || size > maxIgnoredBody {
-			c.closeAfter()
+			c.LingerOnClose()
 			g.refuse(ctx, c, closing(e))
 			g.setBrowserHeaders(ctx, c)
 			c.ex.begun = false
 			return ctx.Response.StatusCode()
 		}
-		c.arrival = time.Now().Add(bodyArrival)
+		c.BeginDiscard()
 	}
-	c.interim = !asked
+	c.DropContinue(!asked)
 	return fasthttp.StatusContinue
 }
 
@@ -113,7 +113,7 @@ func (g *Gateway) handle(ctx *fasthttp.RequestCtx) {
 	switch {
 	case ex.refusal != nil:
 		e := g.drainRefused(ctx, ex)
-		c.arrival = time.Time{}
+		c.EndDiscard()
 		g.refuse(ctx, c, e)
 	case ex.local != nil:
 		ex.local(g, ctx, c)
@@ -139,7 +139,7 @@ func (g *Gateway) barrier(ctx *fasthttp.RequestCtx, c *clientConn, then func()) 
 	g.metrics.panics.Inc()
 	g.log.Error("panic in a request", "request_id", c.ex.id, "panic", fmt.Sprint(p), "stack", string(debug.Stack()))
 	ctx.Response.Reset()
-	c.closeAfter()
+	c.LingerOnClose()
 	g.refuse(ctx, c, &wire.Error{Code: wire.Internal, Outcome: wire.OutcomeUnknown, Close: true})
 	c.ex.begun = false
 	if then != nil {
@@ -171,7 +171,7 @@ func (g *Gateway) unreadable(ctx *fasthttp.RequestCtx, err error) {
 	if c.ex.cluster != nil {
 		g.gate.BodyRefused(c.ex.cluster, time.Now())
 	}
-	c.closeAfter()
+	c.LingerOnClose()
 	g.refuse(ctx, c, e)
 	c.ex.begun = false
 }

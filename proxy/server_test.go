@@ -20,8 +20,8 @@ func TestMain(m *testing.M) {
 		// from its sleep only every ten seconds.
 		goleak.IgnoreAnyFunction("github.com/valyala/fasthttp.updateServerDate.func1"),
 		goleak.IgnoreAnyFunction("github.com/valyala/fasthttp.(*workerPool).Start.func2"),
-		// One goroutine for all sentries of a process, for its life.
-		goleak.IgnoreAnyFunction("github.com/queengate/queengate/internal/httpkit.(*lookout).run"),
+		// One goroutine serves all socket watchers, for the life of the process.
+		goleak.IgnoreAnyFunction("github.com/queengate/queengate/internal/netconn.(*lookout).run"),
 	)
 }
 
@@ -104,7 +104,7 @@ func TestASlowReaderDoesNotHoldMemory(t *testing.T) {
 		if n := await(t, sent); n >= size {
 			t.Errorf("%s: all of %d bytes went somewhere", target, n)
 		}
-		until(t, "the end of the client's connection", func() bool { return w.gateway.walls.open.Load() == 0 })
+		until(t, "the end of the client's connection", func() bool { return w.gateway.acceptor.Open() == 0 })
 		c = w.dial()
 	}
 }

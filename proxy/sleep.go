@@ -58,7 +58,7 @@ func (p *poll) lieDown(conn *netconn.Detached) {
 	p.OnAbort(s.wake) // before the sentries: one on a connection that is closed behind it says nothing
 	brokerConn := p.flight.Park()
 	// A TLS client says that it closes before it does, so whatever it sends is looked at.
-	_, secure := p.conn.Conn.(*tls.Conn)
+	_, secure := p.conn.NetConn().(*tls.Conn)
 	var stand [2]bool
 	if s.client, stand[0] = conn.Watch(secure, s.stir); !stand[0] {
 		s.client = nil

@@ -1,4 +1,4 @@
-package proxy
+package edge
 
 import (
 	"bytes"
@@ -13,6 +13,15 @@ import (
 
 	"github.com/queengate/queengate/wire"
 )
+
+// Client identifies the sender of a connection or a request.
+type Client struct {
+	Addr    netip.Addr
+	Text    string // Addr, for the log
+	HTTPS   bool   // it uses TLS, to the gateway or to a trusted proxy
+	Private bool   // it came through a private listener
+	trusted bool   // the connection's peer is a trusted proxy
+}
 
 // trustedProxies are the networks of load balancers that may report a client's address.
 type trustedProxies []netip.Prefix
@@ -50,29 +59,29 @@ func (t trustedProxies) inspect(c net.Conn) (trusted, https bool) {
 	return t.contains(addressOf(c)), https
 }
 
-// applyForwarded replaces the address and scheme of a trusted proxy with the client's.
+// ApplyForwarded replaces the address and scheme of a trusted proxy with the client's.
 //
 // Each proxy appends its own peer to X-Forwarded-For, so the client is the last entry that is not a trusted proxy.
 // Entries before that one came from the client and are never parsed.
-func (t trustedProxies) applyForwarded(h *fasthttp.RequestHeader, ex *exchange) *wire.Error {
-	if !ex.fromProxy {
+func (a *Acceptor) ApplyForwarded(h *fasthttp.RequestHeader, c *Client) *wire.Error {
+	if !c.trusted {
 		return nil
 	}
 	if schemes := listHeader(h, fasthttp.HeaderXForwardedProto); len(schemes) > 0 {
-		ex.https = strings.EqualFold(schemes[0], "https") // of the outermost proxy
+		c.HTTPS = strings.EqualFold(schemes[0], "https") // of the outermost proxy
 	}
 	for _, entry := range slices.Backward(listHeader(h, fasthttp.HeaderXForwardedFor)) {
 		addr, err := netip.ParseAddr(strings.Trim(entry, "[]"))
 		if err != nil {
 			withPort, err := netip.ParseAddrPort(entry)
 			if err != nil {
-				return malformed("X-Forwarded-For: the entry added by a trusted proxy is not an IP address")
+				return Malformed("X-Forwarded-For: the entry added by a trusted proxy is not an IP address")
 			}
 			addr = withPort.Addr()
 		}
-		ex.client = addr.Unmap().WithZone("")
-		ex.clientText = ex.client.String()
-		if !t.containsHop(ex.client, netip.Addr{}) {
+		c.Addr = addr.Unmap().WithZone("")
+		c.Text = c.Addr.String()
+		if !a.proxies.containsHop(c.Addr, netip.Addr{}) {
 			break
 		}
 	}

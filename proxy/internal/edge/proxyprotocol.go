@@ -1,4 +1,4 @@
-package proxy
+package edge
 
 import (
 	"bufio"
@@ -19,11 +19,11 @@ import (
 // with the library's listener one silent peer would block all others.
 type proxyProtocolListener struct {
 	net.Listener
-	gateway *Gateway
-	start   func()
-	stop    context.CancelFunc
-	done    <-chan struct{}
-	ready   chan acceptResult
+	acceptor *Acceptor
+	start    func()
+	stop     context.CancelFunc
+	done     <-chan struct{}
+	ready    chan acceptResult
 }
 
 type acceptResult struct {
@@ -32,12 +32,12 @@ type acceptResult struct {
 }
 
 // withProxyProtocol wraps ln if the PROXY protocol is on.
-func (g *Gateway) withProxyProtocol(ln net.Listener) net.Listener {
-	if !g.cfg.ProxyProtocol {
+func (a *Acceptor) withProxyProtocol(ln net.Listener) net.Listener {
+	if !a.cfg.ProxyProtocol {
 		return ln
 	}
 	ctx, stop := context.WithCancel(context.Background())
-	l := &proxyProtocolListener{Listener: ln, gateway: g, stop: stop, done: ctx.Done(), ready: make(chan acceptResult)}
+	l := &proxyProtocolListener{Listener: ln, acceptor: a, stop: stop, done: ctx.Done(), ready: make(chan acceptResult)}
 	l.start = sync.OnceFunc(func() { go l.run(ctx) })
 	return l
 }
@@ -58,21 +58,21 @@ func (l *proxyProtocolListener) Close() error {
 }
 
 func (l *proxyProtocolListener) run(ctx context.Context) {
-	g := l.gateway
-	pending := make(chan struct{}, g.cfg.MaxConns)
+	a := l.acceptor
+	pending := make(chan struct{}, a.cfg.MaxConns)
 	for ctx.Err() == nil {
 		c, err := l.Listener.Accept()
-		if err != nil || !trustedProxies(g.cfg.TrustedProxies).contains(addressOf(c)) {
+		if err != nil || !a.proxies.contains(addressOf(c)) {
 			l.deliver(acceptResult{c, err})
 			continue
 		}
 		pending <- struct{}{}
 		go func() {
 			defer func() { <-pending }()
-			proxied, err := readProxyHeader(ctx, c, g.cfg.HeadTime)
+			proxied, err := readProxyHeader(ctx, c, a.cfg.HeadTime)
 			if err != nil {
-				g.log.Debug("no valid PROXY protocol header; closing the connection", "peer", c.RemoteAddr(), "err", err)
-				g.metrics.connsRefused.Inc()
+				a.log.Debug("no valid PROXY protocol header; closing the connection", "peer", c.RemoteAddr(), "err", err)
+				a.cfg.OnRefused()
 				c.Close()
 				return
 			}

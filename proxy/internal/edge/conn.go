@@ -1,19 +1,15 @@
-package proxy
+package edge
 
 import (
 	"bytes"
 	"errors"
 	"io"
 	"net"
-	"net/netip"
 	"slices"
 	"sync/atomic"
 	"time"
 
-	"github.com/valyala/fasthttp"
-
 	"github.com/queengate/queengate/internal/netconn"
-	"github.com/queengate/queengate/proxy/internal/upstream"
 )
 
 // errRefused ends the reading of a body whose request is already refused.
@@ -34,23 +30,18 @@ const (
 	lingerBytes = 64 << 20
 )
 
-// clientConn is a client's connection as fasthttp sees it, through a netconn.Conn that is made anew for a poll that goes
+// Conn is a client's connection as fasthttp sees it, through a netconn.Conn that is made anew for a poll that goes
 // on. It sits outside TLS, so that a closing TLS client is seen when it says so, and adds what fasthttp lacks: a watch for
 // the client's hang-up, a refusal that does not wait for the body, the removal of unasked interim answers, a lingering
 // close, and a write deadline that progress renews.
 //
 // Close may be called by any goroutine, everything else belongs to the one that serves the connection.
-type clientConn struct {
+type Conn struct {
 	net.Conn
-	gateway  *Gateway
-	addr     netip.Addr
-	addrText string
-	private  bool
-	trusted  bool         // addr is a trusted proxy
-	https    bool         // addr connected with TLS, to the gateway or to a TCP load balancer
-	load     *clusterLoad // of the first cluster that was served here, which the connection counts for
+	Client Client // the peer, or the client that its PROXY protocol header names
 
-	ex exchange
+	acceptor *Acceptor
+	counter  atomic.Pointer[atomic.Int64] // see CountIn
 
 	first   *netconn.FirstRead
 	held    []byte    // what the watch or first has read, for the next Reads
@@ -61,13 +52,8 @@ type clientConn struct {
 	closed  atomic.Bool
 }
 
-// clientOf returns the connection of a request.
-func clientOf(ctx *fasthttp.RequestCtx) *clientConn {
-	return ctx.Conn().(*netconn.Conn).NetConn().(*clientConn)
-}
-
 // Read implements net.Conn.
-func (c *clientConn) Read(p []byte) (int, error) {
+func (c *Conn) Read(p []byte) (int, error) {
 	if len(p) == 0 {
 		return 0, nil
 	}
@@ -99,7 +85,7 @@ func (c *clientConn) Read(p []byte) (int, error) {
 	return n, err
 }
 
-func (c *clientConn) takeHeld(p []byte) int {
+func (c *Conn) takeHeld(p []byte) int {
 	n := copy(p, c.held)
 	if c.held = c.held[n:]; len(c.held) == 0 {
 		c.held = nil
@@ -110,7 +96,7 @@ func (c *clientConn) takeHeld(p []byte) int {
 
 // Write implements net.Conn. Every write has the whole write time again: a slow reader of a long answer is served as
 // long as it reads.
-func (c *clientConn) Write(p []byte) (int, error) {
+func (c *Conn) Write(p []byte) (int, error) {
 	if c.interim {
 		c.interim = false
 		// fasthttp flushes the interim answer alone: with ReduceMemoryUsage nothing older waits in its writer.
@@ -118,24 +104,24 @@ func (c *clientConn) Write(p []byte) (int, error) {
 			return len(p), nil
 		}
 	}
-	if err := c.Conn.SetWriteDeadline(time.Now().Add(c.gateway.cfg.WriteTime)); err != nil {
+	if err := c.Conn.SetWriteDeadline(time.Now().Add(c.acceptor.cfg.WriteTime)); err != nil {
 		return 0, err
 	}
 	return c.Conn.Write(p)
 }
 
 // NetConn returns the connection underneath.
-func (c *clientConn) NetConn() net.Conn { return c.Conn }
+func (c *Conn) NetConn() net.Conn { return c.Conn }
 
 // Close implements net.Conn. After linger it first lets the client read its answer: a close with unread input sends a
 // reset, which can overtake the answer.
-func (c *clientConn) Close() error {
+func (c *Conn) Close() error {
 	if c.closed.Swap(true) {
 		return net.ErrClosed
 	}
-	c.gateway.walls.leave(c)
-	if c.load != nil {
-		c.load.conns.Add(-1)
+	c.acceptor.limits.leave(c)
+	if n := c.counter.Load(); n != nil {
+		n.Add(-1)
 	}
 	if c.lingers.Load() {
 		c.drain()
@@ -143,7 +129,7 @@ func (c *clientConn) Close() error {
 	return c.Conn.Close()
 }
 
-func (c *clientConn) drain() {
+func (c *Conn) drain() {
 	if half, ok := c.Conn.(interface{ CloseWrite() error }); ok && half.CloseWrite() != nil {
 		return
 	}
@@ -151,7 +137,7 @@ func (c *clientConn) drain() {
 	buf := make([]byte, 16<<10)
 	for left := lingerBytes; left > 0; {
 		now := time.Now()
-		if !now.Before(end) || c.Conn.SetReadDeadline(earliest(now.Add(lingerQuiet), end)) != nil {
+		if !now.Before(end) || c.Conn.SetReadDeadline(now.Add(min(lingerQuiet, end.Sub(now)))) != nil {
 			return
 		}
 		n, err := c.Conn.Read(buf)
@@ -165,10 +151,10 @@ func (c *clientConn) drain() {
 // aLongTimeAgo is a read deadline that ends a read at once.
 var aLongTimeAgo = time.Unix(1, 0)
 
-// watch looks out for the client's hang-up, in the background, until stop is called, and calls gone when it happens.
+// WatchHangUp looks out for the client's hang-up, in the background, until stop is called, and calls gone when it happens.
 // stop must be called before the connection is read again. What comes in is held back for the next Read, as much as the
 // reader of requests has room for; beyond that the connection is only asked whether it has ended.
-func (c *clientConn) watch(gone func()) (stop func()) {
+func (c *Conn) WatchHangUp(gone func()) (stop func()) {
 	if c.failed != nil {
 		gone()
 		return func() {}
@@ -187,7 +173,7 @@ func (c *clientConn) watch(gone func()) (stop func()) {
 		}
 		select {
 		case <-stopped:
-			if upstream.IsTimeout(err) {
+			if isTimeout(err) {
 				return
 			}
 		default:
@@ -205,9 +191,9 @@ func (c *clientConn) watch(gone func()) (stop func()) {
 }
 
 // readAhead reads into held until it is full, which is no error, or the reading fails.
-func (c *clientConn) readAhead() error {
+func (c *Conn) readAhead() error {
 	var first [1]byte // most parked clients send nothing, and nothing is what they cost
-	for limit := c.gateway.cfg.MaxHeadBytes; len(c.held) < limit; {
+	for limit := c.acceptor.cfg.MaxHeadBytes; len(c.held) < limit; {
 		if len(c.held) == 0 {
 			n, err := c.Conn.Read(first[:])
 			c.held = append(c.held, first[:n]...)
@@ -228,17 +214,25 @@ func (c *clientConn) readAhead() error {
 	return nil
 }
 
-func earliest(a, b time.Time) time.Time {
-	if a.Before(b) {
-		return a
-	}
-	return b
+// LingerOnClose ends the connection after the current answer, lingering.
+func (c *Conn) LingerOnClose() { c.lingers.Store(true) }
+
+func isTimeout(err error) bool {
+	var t interface{ Timeout() bool }
+	return errors.As(err, &t) && t.Timeout()
 }
 
-// isHangUp reports whether reading from a client ended because the client went away.
-func isHangUp(err error) bool {
-	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, net.ErrClosed)
+// CountIn increments counter until the connection closes, and returns its new value. Call it at most once.
+func (c *Conn) CountIn(counter *atomic.Int64) int64 {
+	c.counter.Store(counter)
+	return counter.Add(1)
 }
 
-// closeAfter ends the connection after the current answer, lingering.
-func (c *clientConn) closeAfter() { c.lingers.Store(true) }
+// DropContinue says whether to discard the next write if it is a "100 Continue" response.
+func (c *Conn) DropContinue(drop bool) { c.interim = drop }
+
+// BeginDiscard gives the body of a refused request a moment to arrive. Until EndDiscard, later reads fail.
+func (c *Conn) BeginDiscard() { c.arrival = time.Now().Add(bodyArrival) }
+
+// EndDiscard restores normal reads after BeginDiscard.
+func (c *Conn) EndDiscard() { c.arrival = time.Time{} }

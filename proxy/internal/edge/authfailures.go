@@ -1,4 +1,4 @@
-package proxy
+package edge
 
 import (
 	"hash/maphash"
@@ -10,34 +10,34 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// authFailureBuckets bounds the memory of authFailures at about 1.5 MB.
+// authFailureBuckets bounds the memory of AuthFailures at about 1.5 MB.
 const authFailureBuckets = 1 << 14
 
-// authFailures throttles addresses that keep sending invalid credentials. It is asked only after a credential has
+// AuthFailures throttles addresses that keep sending invalid credentials. It is asked only after a credential has
 // failed, so valid ones always pass, and two addresses that hash to one bucket cannot lock each other out.
-// A nil *authFailures throttles nothing. Safe for concurrent use.
-type authFailures struct {
+// A nil *AuthFailures throttles nothing. Safe for concurrent use.
+type AuthFailures struct {
 	seed    maphash.Seed
 	buckets [authFailureBuckets]*rate.Limiter
 }
 
-func newAuthFailures(perMinute int) *authFailures {
+func NewAuthFailures(perMinute int) *AuthFailures {
 	if perMinute <= 0 {
 		return nil
 	}
-	f := &authFailures{seed: maphash.MakeSeed()}
+	f := &AuthFailures{seed: maphash.MakeSeed()}
 	for i := range f.buckets {
 		f.buckets[i] = rate.NewLimiter(rate.Limit(perMinute)/60, perMinute)
 	}
 	return f
 }
 
-// record counts a failure and returns a refusal if the address has had too many.
-func (f *authFailures) record(addr netip.Addr, now time.Time) *wire.Error {
+// Record counts a failure and returns a refusal if the address has had too many.
+func (f *AuthFailures) Record(addr netip.Addr, now time.Time) *wire.Error {
 	if f == nil {
 		return nil
 	}
-	bucket := f.buckets[maphash.Comparable(f.seed, wallKey(addr))%authFailureBuckets]
+	bucket := f.buckets[maphash.Comparable(f.seed, limitKey(addr))%authFailureBuckets]
 	if bucket.AllowN(now, 1) {
 		return nil
 	}

@@ -1,0 +1,122 @@
+package edge
+
+import (
+	"crypto/tls"
+	"errors"
+	"log/slog"
+	"net"
+	"net/netip"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/queengate/queengate/internal/netconn"
+)
+
+// Config holds the limits of client connections. proxy.Config describes its fields.
+type Config struct {
+	MaxConns, MaxAddressConns, MaxHeadBytes int
+	HeadTime, WriteTime                     time.Duration
+	TrustedProxies                          []netip.Prefix
+	ProxyProtocol                           bool
+
+	// Wrap returns the connection that the HTTP server gets. Its Close must call that of the Conn.
+	Wrap func(*Conn) net.Conn
+	// OnRefused is called for each connection that is closed instead of served.
+	OnRefused func()
+}
+
+// Acceptor applies one set of connection limits to any number of listeners. Safe for concurrent use.
+type Acceptor struct {
+	log     *slog.Logger
+	cfg     Config
+	proxies trustedProxies
+	limits  *connLimits
+}
+
+// NewAcceptor returns an Acceptor without listeners.
+func NewAcceptor(log *slog.Logger, c Config) *Acceptor {
+	a := &Acceptor{log: log, cfg: c, proxies: c.TrustedProxies, limits: newConnLimits(&c)}
+	a.proxies.warnIfUnrestricted(log)
+	return a
+}
+
+// Listen wraps a public listener.
+func (a *Acceptor) Listen(ln net.Listener) net.Listener {
+	return &listener{Listener: netconn.DeadlineListener{Listener: a.withProxyProtocol(ln)}, acceptor: a}
+}
+
+// ListenTLS is Listen for clients that speak TLS.
+func (a *Acceptor) ListenTLS(ln net.Listener, c *tls.Config) net.Listener {
+	return &listener{Listener: tls.NewListener(netconn.DeadlineListener{Listener: a.withProxyProtocol(ln)}, c), acceptor: a}
+}
+
+// ListenPrivate wraps a listener on the operators' network. It never expects the PROXY protocol.
+func (a *Acceptor) ListenPrivate(ln net.Listener) net.Listener {
+	return &listener{Listener: netconn.DeadlineListener{Listener: ln}, acceptor: a, private: true}
+}
+
+// Open returns the number of open connections.
+func (a *Acceptor) Open() int64 { return a.limits.open.Load() }
+
+// CloseAll closes all connections without lingering, and returns how many there were.
+func (a *Acceptor) CloseAll() int { return a.limits.cut() }
+
+// listener hands fasthttp connections that have passed the walls, wrapped as Conn.
+type listener struct {
+	net.Listener
+	acceptor *Acceptor
+	private  bool
+	closing  sync.Once
+	closed   error
+}
+
+// Close implements net.Listener. fasthttp and the drain may both close.
+func (l *listener) Close() error {
+	l.closing.Do(func() { l.closed = l.Listener.Close() })
+	return l.closed
+}
+
+// Accept implements net.Listener. Connections beyond a wall are closed at once; a lack of file descriptors is waited
+// out, since fasthttp would end the server on it.
+func (l *listener) Accept() (net.Conn, error) {
+	a, pause := l.acceptor, 5*time.Millisecond
+	for {
+		c, err := l.Listener.Accept()
+		if err != nil {
+			if !isTemporary(err) {
+				return nil, err
+			}
+			a.log.Warn("accept a connection", "err", err, "pause_ms", pause.Milliseconds())
+			time.Sleep(pause)
+			pause = min(2*pause, time.Second)
+			continue
+		}
+		pause = 5 * time.Millisecond
+		cc := &Conn{Conn: c, acceptor: a, Client: Client{Addr: addressOf(c), Private: l.private}}
+		cc.Client.trusted, cc.Client.HTTPS = a.proxies.inspect(c)
+		if !a.limits.enter(cc.limitedAddr()) {
+			a.cfg.OnRefused()
+			// The client sees the close; there is nobody else to tell.
+			_ = c.Close()
+			continue
+		}
+		cc.Client.Text, cc.first = cc.Client.Addr.String(), netconn.NewFirstRead(c)
+		a.limits.keep(cc)
+		return &netconn.Conn{Conn: a.cfg.Wrap(cc)}, nil
+	}
+}
+
+// isTemporary reports whether an accept error heals by itself.
+func isTemporary(err error) bool {
+	return errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE) || errors.Is(err, syscall.ECONNABORTED) ||
+		errors.Is(err, syscall.ENOBUFS) || errors.Is(err, syscall.ENOMEM)
+}
+
+// addressOf returns the client's address, the zero value for a connection without one.
+func addressOf(c net.Conn) netip.Addr {
+	if a, ok := c.RemoteAddr().(*net.TCPAddr); ok {
+		return a.AddrPort().Addr().Unmap()
+	}
+	return netip.Addr{}
+}
