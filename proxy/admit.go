@@ -11,6 +11,7 @@ import (
 	"github.com/queengate/queengate/internal/httpkit"
 	"github.com/queengate/queengate/internal/tracing"
 	"github.com/queengate/queengate/plans"
+	"github.com/queengate/queengate/proxy/internal/longpoll"
 	"github.com/queengate/queengate/quota"
 	"github.com/queengate/queengate/wire"
 )
@@ -76,15 +77,15 @@ func (g *Gateway) admit(ctx *fasthttp.RequestCtx, c *clientConn, ask *quota.Ask,
 	}
 	ex.recordDemand(ask, e)
 	switch {
-	case interrupted == errClientGone:
+	case interrupted == longpoll.ErrClientGone:
 		g.metrics.hangUps.Inc()
 		ctx.SetConnectionClose()
 		ctx.SetStatusCode(fasthttp.StatusNoContent) // there is nobody to read it
 		g.finish(ex, httpkit.StatusClientClosed, "", "", 0)
-	case interrupted == errDraining && ex.waits():
+	case interrupted == longpoll.ErrDraining && ex.waits():
 		ctx.SetConnectionClose()
 		g.noContent(ctx, c, "")
-	case interrupted == errDraining:
+	case interrupted == longpoll.ErrDraining:
 		g.refuse(ctx, c, &wire.Error{Code: wire.Draining, RetryAfter: unavailableRetry, Outcome: wire.OutcomeNone, Close: true})
 	case e == nil:
 		return true
@@ -141,8 +142,8 @@ func (g *Gateway) delay(c *clientConn, ask *quota.Ask) (refusal *wire.Error, int
 	ask.Delay = ex.report.Delay
 	defer func() { g.gate.EndDelay(ask.Delay, time.Now()) }()
 	parked := g.park(c, ask.DelayUntil)
-	defer g.unpark(parked)
-	defer c.WatchHangUp(func() { parked.Cancel(errClientGone) })()
+	defer g.parked.Remove(parked)
+	defer c.WatchHangUp(func() { parked.Cancel(longpoll.ErrClientGone) })()
 	for ex.report.Delay != nil {
 		select {
 		case <-ask.Delay.Turn:
@@ -151,7 +152,7 @@ func (g *Gateway) delay(c *clientConn, ask *quota.Ask) (refusal *wire.Error, int
 		}
 		if interrupted = parked.Err(); interrupted != nil {
 			ex.report = quota.Report{}
-			return parked.verdict(), interrupted
+			return parked.Refusal(), interrupted
 		}
 		if current := g.book.Snapshot().ClusterByID(ex.cluster.ID); current != nil {
 			ex.cluster = current // its plan may have changed

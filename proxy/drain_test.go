@@ -35,7 +35,7 @@ func TestADrainDeliversALeaseThatIsOnItsWay(t *testing.T) {
 	c := w.dial()
 	c.send(w.head("GET", waiting))
 	await(t, bodies)
-	w.sleeping(1)
+	w.awaitDetached(1)
 	w.stop()
 	if r := c.read(); r.body != lateLease || !r.Close {
 		t.Errorf("got %d %q, close %t", r.StatusCode, r.body, r.Close)

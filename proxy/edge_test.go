@@ -185,7 +185,7 @@ func TestProxyProtocol(t *testing.T) {
 	poll := w.dial()
 	poll.send(header(2, "192.0.2.3") + w.head("GET", "/api/v1/pop/queue/q?wait=true&timeout=80000"))
 	await(t, parked)
-	w.sleeping(1)
+	w.awaitDetached(1)
 	poll.Close()
 	await(t, ended)
 

@@ -257,6 +257,6 @@ func (g *Gateway) holdRefusal(c *clientConn) {
 	select {
 	case <-pause.C:
 	case <-gone:
-	case <-g.draining:
+	case <-g.parked.Draining():
 	}
 }

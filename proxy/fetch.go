@@ -1,11 +1,16 @@
 package proxy
 
 import (
+	"encoding/json"
+	"maps"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/valyala/fasthttp"
 
+	"github.com/queengate/queengate/proxy/internal/longpoll"
+	"github.com/queengate/queengate/proxy/internal/upstream"
 	"github.com/queengate/queengate/quota"
 	"github.com/queengate/queengate/wire"
 )
@@ -38,4 +43,21 @@ func appendFetch(dst []byte, entries []wire.FetchEntry) []byte {
 		dst = append(dst, '}')
 	}
 	return append(dst, "]}"...)
+}
+
+// fetchAtOnce repeats a waiting fetch that the drain has interrupted, without the wait. It reports false for other requests.
+func (g *Gateway) fetchAtOnce(ctx *fasthttp.RequestCtx, c *clientConn, k *upstream.Call, body []byte, ask *quota.Ask) bool {
+	var fields map[string]json.RawMessage
+	if k.Err() != longpoll.ErrDraining || c.ex.route.Op != wire.OpFetch || json.Unmarshal(body, &fields) != nil {
+		return false
+	}
+	maps.DeleteFunc(fields, func(key string, _ json.RawMessage) bool { return strings.Contains(strings.ToLower(key), "wait") })
+	body, err := json.Marshal(fields)
+	if err != nil {
+		return false
+	}
+	g.slots.leave(&c.ex)
+	c.ex.hold = 0
+	g.callBroker(ctx, c, body, ask)
+	return true
 }

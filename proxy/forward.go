@@ -16,6 +16,7 @@ import (
 	"github.com/queengate/queengate/internal/tracing"
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/proxy/auth"
+	"github.com/queengate/queengate/proxy/internal/longpoll"
 	"github.com/queengate/queengate/proxy/internal/upstream"
 	"github.com/queengate/queengate/quota"
 	"github.com/queengate/queengate/wire"
@@ -164,11 +165,11 @@ func (g *Gateway) callBroker(ctx *fasthttp.RequestCtx, c *clientConn, body []byt
 		end := time.Now().Add(ex.hold)
 		deadline = end.Add(max(g.cfg.UpstreamTime, g.cfg.LongPollGrace))
 		parked := g.park(c, end)
-		defer g.unpark(parked)
+		defer g.parked.Remove(parked)
 		k = parked.Call
 		g.metrics.parked.Inc()
 		defer g.metrics.parked.Dec()
-		defer c.WatchHangUp(func() { k.Cancel(errClientGone) })()
+		defer c.WatchHangUp(func() { k.Cancel(longpoll.ErrClientGone) })()
 	}
 	var quit <-chan struct{}
 	if k != nil {
@@ -268,7 +269,7 @@ func (g *Gateway) giveUp(ctx *fasthttp.RequestCtx, c *clientConn, k *upstream.Ca
 		return
 	}
 	ctx.SetConnectionClose()
-	if k.Err() == errClientGone {
+	if k.Err() == longpoll.ErrClientGone {
 		g.metrics.hangUps.Inc()
 		ctx.SetStatusCode(fasthttp.StatusNoContent) // there is nobody to read it
 		g.finish(ex, httpkit.StatusClientClosed, "", "", 0)

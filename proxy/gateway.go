@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -21,6 +20,7 @@ import (
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/proxy/auth"
 	"github.com/queengate/queengate/proxy/internal/edge"
+	"github.com/queengate/queengate/proxy/internal/longpoll"
 	"github.com/queengate/queengate/proxy/internal/upstream"
 	"github.com/queengate/queengate/quota"
 	"github.com/queengate/queengate/quota/meter"
@@ -75,7 +75,7 @@ type Gateway struct {
 	loads    *loads
 	slots    *slots
 	budget   *byteBudget
-	parked   parkedPolls
+	parked   *longpoll.Registry
 	hosts    *hostTable
 
 	authenticator *authenticator
@@ -83,11 +83,8 @@ type Gateway struct {
 	origins       atomic.Pointer[originIndex]
 
 	heldRefusals atomic.Int64
-	asleep       atomic.Int64 // polls without a handler
 	serving      atomic.Bool
-	stopping     atomic.Bool   // set for the drain delay too
-	draining     chan struct{} // closed when the drain begins
-	drainOnce    sync.Once
+	stopping     atomic.Bool // set for the drain delay too
 
 	listeners []net.Listener // before Run
 	mounts    []Mount        // before Run
@@ -107,9 +104,9 @@ func New(o Options) (*Gateway, error) {
 		log: o.Log, cfg: cfg, book: o.Book, verifier: o.Verifier, cells: cells, pools: cells.pools, tokens: cells.tokens,
 		tracer: o.Tracer, loads: newLoads(&cfg, o.Book),
 		slots:  &slots{wait: cfg.SlotWait},
-		budget: newByteBudget(&cfg), parked: parkedPolls{polls: map[*parkedPoll]struct{}{}},
-		hosts: newHostTable(&cfg), draining: make(chan struct{}),
-		hsts: fmt.Appendf(nil, "max-age=%d", cfg.HSTS/time.Second),
+		budget: newByteBudget(&cfg),
+		hosts:  newHostTable(&cfg),
+		hsts:   fmt.Appendf(nil, "max-age=%d", cfg.HSTS/time.Second),
 	}
 	g.authenticator = &authenticator{book: o.Book, verifier: o.Verifier, hosts: g.hosts, failures: edge.NewAuthFailures(cfg.MaxAuthFailures)}
 	g.acceptor = edge.NewAcceptor(o.Log, edge.Config{
@@ -132,10 +129,13 @@ func New(o Options) (*Gateway, error) {
 	g.gate = quota.NewGate(o.Log, append(limits, quota.WithPeers(o.Peers))...)
 	cells.pools.OnBrokerLost = func(cell string) { g.gate.BrokerLost(cell, time.Now()) }
 	g.server = g.newServer()
+	g.parked = longpoll.NewRegistry(longpoll.Config{
+		Server: g.server, Snapshot: o.Book.Snapshot, DrainGrace: cfg.DrainTime / 2, AbandonGrace: cfg.abandonGrace,
+	})
 	o.Book.OnChange(g.pools.Update)
-	o.Book.OnChange(g.rejudge)
+	o.Book.OnChange(func(_, next *plans.Snapshot) { g.parked.Recheck(next) })
 	o.Book.OnChange(func(_, next *plans.Snapshot) { g.gate.ApplyLimits(next, time.Now()) })
-	o.Verifier.OnKeysChanged(func() { g.rejudge(nil, g.book.Snapshot()) })
+	o.Verifier.OnKeysChanged(func() { g.parked.Recheck(g.book.Snapshot()) })
 	return g, nil
 }
 
@@ -196,15 +196,17 @@ func (g *Gateway) drain() error {
 		// Nothing ends this wait early: the process was told to stop, and load balancers need the time.
 		time.Sleep(g.cfg.DrainDelay)
 	}
-	g.drainOnce.Do(func() { close(g.draining) })
-	g.parked.drain()
+	g.parked.Drain()
 	for _, ln := range g.listeners {
 		// Shutdown closes them too, but only those whose Serve has come that far; it reports the error.
 		_ = ln.Close()
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), g.cfg.DrainTime)
 	defer cancel()
-	waited := g.awaitSleepers(ctx)
+	var waited error
+	if n := g.parked.AwaitResumed(ctx); n > 0 {
+		waited = fmt.Errorf("%d polls were still waiting after %s of draining", n, g.cfg.DrainTime)
+	}
 	err := errors.Join(waited, g.server.ShutdownWithContext(ctx))
 	if errors.Is(err, context.DeadlineExceeded) {
 		n := g.acceptor.CloseAll()

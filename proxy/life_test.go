@@ -194,9 +194,9 @@ func TestAParkedPollFollowsTheState(t *testing.T) {
 			t.Parallel()
 			w := setup(t, options{})
 			p := w.gateway.park(w.parkable(0), time.Now().Add(time.Hour))
-			defer w.gateway.unpark(p)
+			defer w.gateway.parked.Remove(p)
 			w.change(func(c *plans.Cluster, _ *plans.Key) { c.Status = s })
-			if got, want := codeOf(p.verdict()), codeOf(quota.AskLife(s, wire.FlowOut)); got != want {
+			if got, want := codeOf(p.Refusal()), codeOf(quota.AskLife(s, wire.FlowOut)); got != want {
 				t.Errorf("given up with %q, want %q", got, want)
 			}
 		})

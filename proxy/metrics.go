@@ -140,7 +140,7 @@ func newMetrics(reg prometheus.Registerer, g *Gateway) *metrics {
 		prometheus.NewCounterFunc(prometheus.CounterOpts{
 			Name: "queengate_proxy_turns_total", Help: "Round-robin switches between waiting clusters.",
 		}, func() float64 { _, s := g.loads.cells.slotStats(); return float64(s.Turns) }),
-		gauge("queengate_proxy_sleeping_polls", "Parked polls detached from their goroutine.", func() float64 { return float64(g.asleep.Load()) }),
+		gauge("queengate_proxy_sleeping_polls", "Parked polls detached from their goroutine.", func() float64 { return float64(g.parked.Detached()) }),
 		brokerStates{g.cells},
 	)
 	for _, why := range []string{repeatUnsent, repeatRead, repeatDrained, repeatLost} {

@@ -169,16 +169,16 @@ func TestOtherChangesLeaveAPollAlone(t *testing.T) {
 	}
 }
 
-// TestAPollIsJudgedByTheSnapshotOfItsParking stands for a swap between the judgement of a head and the parking.
-func TestAPollIsJudgedByTheSnapshotOfItsParking(t *testing.T) {
+// TestParkingRechecksTheLatestSnapshot covers a snapshot that arrives between authorization and parking.
+func TestParkingRechecksTheLatestSnapshot(t *testing.T) {
 	t.Parallel()
 	w := setup(t, options{})
 	c := w.parkable(0)
 	w.facts.Keys = nil
 	w.publish()
 	p := w.gateway.park(c, time.Now().Add(time.Minute))
-	defer w.gateway.unpark(p)
-	if e := p.verdict(); e == nil || e.Code != wire.Unauthorized {
+	defer w.gateway.parked.Remove(p)
+	if e := p.Refusal(); e == nil || e.Code != wire.Unauthorized {
 		t.Errorf("got %v", e)
 	}
 }
@@ -196,8 +196,8 @@ func (w *world) parkable(i int) *clientConn {
 	}}
 }
 
-// BenchmarkRejudge measures a swap of the snapshot with many parked polls.
-func BenchmarkRejudge(b *testing.B) {
+// BenchmarkRecheck measures a swap of the snapshot with many parked polls.
+func BenchmarkRecheck(b *testing.B) {
 	const polls = 10_000
 	w := setup(b, options{facts: func(w *world) {
 		for i := range 100 {
@@ -213,11 +213,11 @@ func BenchmarkRejudge(b *testing.B) {
 	b.Run("another cluster", func(b *testing.B) {
 		snap := w.book.Snapshot()
 		for b.Loop() {
-			w.gateway.rejudge(nil, snap)
+			w.gateway.parked.Recheck(snap)
 		}
 	})
-	if n := len(w.gateway.parked.polls); n != polls {
+	if n := w.gateway.parked.Len(); n != polls {
 		b.Fatalf("%d polls are parked", n)
 	}
-	w.gateway.parked.drain()
+	w.gateway.parked.Drain()
 }

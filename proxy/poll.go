@@ -1,44 +1,42 @@
 package proxy
 
 import (
+	"context"
+	"encoding/json"
 	"time"
 
 	"github.com/valyala/fasthttp"
 
 	"github.com/queengate/queengate/internal/httpkit"
+	"github.com/queengate/queengate/proxy/internal/longpoll"
 	"github.com/queengate/queengate/proxy/internal/upstream"
 	"github.com/queengate/queengate/quota"
 	"github.com/queengate/queengate/wire"
 )
 
-// lossPause is how long a poll is held after an attempt whose outcome is unknown. Clients poll again at once after an
-// empty answer, so whatever goes wrong early is slept out here and not in a busy loop over the network.
+// lossPause is how long a poll is held after an attempt whose outcome is unknown. Clients poll again right after an empty
+// response, so without it an early failure would cause a busy loop.
 const lossPause = time.Second
 
-// pollSlack is how much before the end of a poll an empty answer counts as its regular end: brokers answer a little
-// early, so that the answer is there in time, and the way back takes some of it too.
+// pollSlack is how early an empty response may arrive and still count as the poll's normal end. Brokers respond a little
+// early, so that the response reaches the client in time.
 func pollSlack(timeout time.Duration) time.Duration { return 2 * wire.PollMargin(timeout) }
 
-// poll is a waiting pop on its way: one broker after the other, until one answers or its time is over. It holds the
-// parking slot of its admission. While the cell has no ready broker the poll is held; it ends in 204, whatever happens
-// to brokers. It ends at once when the client hangs up, when the gateway drains, and, in the refusal its request would
-// get now, when a change takes away what it was let in for.
-//
-// It belongs to the handler that serves it. While a broker has it there need not be one: see sleep.
+// poll is an admitted pop that waits. It tries one broker after another until one responds or its time is over, and
+// waits while the cell has no ready broker. Broker failures end it with an empty response, never a 5xx. Package longpoll
+// decides whether a goroutine waits with it.
 type poll struct {
-	*parkedPoll
+	longpoll.Poll
 	gateway *Gateway
+	conn    *clientConn
 	ask     quota.Ask
 	end     time.Time
 
-	flight    *upstream.Request // at a broker; nil: at none
-	deadline  time.Time
-	changes   <-chan struct{}  // of the pool, since before the broker of the flight was chosen
-	amiss     *wire.Error      // the last thing that went wrong
-	unwatch   func()           // ends the look-out for a hang-up; nil: nobody looks out
-	inPlace   bool             // it waits in its handler
-	woken     bool             // the flight is over, or the poll is to be looked at for another reason
-	admission *quota.Admission // while no handler has the poll
+	sent      *upstream.Request // nil while no broker has the poll
+	deadline  time.Time         // for the response to sent
+	changes   <-chan struct{}   // of the pool, since before the broker was chosen
+	failure   *wire.Error       // the most recent one
+	admission *quota.Admission  // kept here while the poll is detached
 }
 
 // poll serves a waiting pop.
@@ -46,85 +44,100 @@ func (g *Gateway) poll(ctx *fasthttp.RequestCtx, c *clientConn, ask *quota.Ask) 
 	ex := &c.ex
 	ex.headers = ex.headers.Clone() // the poll may outlive the request that the server has read
 	end := ex.start.Add(ex.pop.Timeout)
-	p := &poll{gateway: g, ask: *ask, end: end, parkedPoll: g.park(c, end)}
+	p := &poll{gateway: g, conn: c, ask: *ask, end: end}
+	p.Poll = longpoll.Poll{Request: g.park(c, end), Client: c.Conn, Owner: p}
 	g.metrics.parked.Inc()
 	ex.load.demand.Park(time.Now())
 	p.serve(ctx)
 }
 
-// close ends the poll's part in the gateway, once.
+// close releases what the poll holds in the gateway. It is called once.
 func (p *poll) close() {
-	if p.unwatch != nil {
-		p.unwatch()
-	}
+	p.StopWatching()
 	p.gateway.metrics.parked.Dec()
 	p.conn.ex.load.demand.Unpark(time.Now())
-	p.gateway.unpark(p.parkedPoll)
+	p.gateway.parked.Remove(p.Request)
 }
 
-// serve waits for the end of the poll and answers it, unless the poll goes to sleep.
+// resume continues a detached poll in a new handler.
+func (p *poll) resume(ctx *fasthttp.RequestCtx) {
+	defer p.gateway.settle(p.restoreAdmission(), quota.Outcome{Stored: true})
+	p.serve(ctx)
+}
+
+// Abandon implements longpoll.Owner.
+func (p *poll) Abandon() {
+	if a, _, err := awaitResponse(p.sent); err == nil && p.lastResponse(p.sent.Broker, a) != nil {
+		a.Abort()
+	}
+	p.close()
+	p.gateway.settle(p.restoreAdmission(), quota.Outcome{})
+}
+
+// restoreAdmission ends the detached state, and returns the exchange with its admission.
+func (p *poll) restoreAdmission() *exchange {
+	ex := &p.conn.ex
+	ex.admission, p.admission = p.admission, nil
+	p.Resume()
+	return ex
+}
+
+// serve waits for the poll to end and responds, unless the poll is detached first.
 func (p *poll) serve(ctx *fasthttp.RequestCtx) {
-	asleep := false
+	detached := false
 	defer func() {
-		if !asleep {
+		if !detached {
 			p.close()
 		}
 	}()
 	var a *upstream.Response
-	if a, asleep = p.awaitAnswer(ctx); asleep {
+	if a, detached = p.awaitBroker(ctx); detached {
 		return
 	}
 	g, c, ex := p.gateway, p.conn, &p.conn.ex
-	verdict := p.verdict()
+	refusal := p.Refusal()
 	switch {
 	case a != nil:
 		g.conclude(ctx, c, a, &p.ask)
 		return
-	case verdict != nil:
+	case refusal != nil:
 		g.settle(ex, quota.Outcome{})
-		ex.report = quota.Report{} // of the request that was let in
-		g.answerRefusal(ctx, c, verdict)
+		ex.report = quota.Report{} // it described the admission, not this refusal
+		g.answerRefusal(ctx, c, refusal)
 		return
-	case p.Err() == errClientGone:
+	case p.Err() == longpoll.ErrClientGone:
 		g.settle(ex, quota.Outcome{})
 		g.metrics.hangUps.Inc()
 		ctx.SetConnectionClose()
 		ctx.SetStatusCode(fasthttp.StatusNoContent) // there is nobody to read it
 		g.finish(ex, httpkit.StatusClientClosed, "", "", 0)
 		return
-	case p.Err() == errDraining:
+	case p.Err() == longpoll.ErrDraining:
 		g.settle(ex, quota.Outcome{})
-		ctx.SetConnectionClose() // the client finds a gateway that stays
+		ctx.SetConnectionClose() // the client reconnects to another gateway
 		g.noContent(ctx, c, "")
 		return
 	}
-	if p.amiss == nil {
-		p.amiss = &wire.Error{Code: wire.BrokerUnavailable}
+	if p.failure == nil {
+		p.failure = &wire.Error{Code: wire.BrokerUnavailable}
 	}
-	g.degrade(ctx, c, p.amiss)
+	g.degrade(ctx, c, p.failure)
 }
 
-// dozeAfter is how long a poll waits for its answer in the handler before it goes to sleep. Consumers of a busy queue have
-// theirs by then: to fall asleep and to wake up would cost more than the whole rest of their poll.
-const dozeAfter = 20 * time.Millisecond
-
-// awaitAnswer returns the answer that ends a poll, nil when its time is over or it was given up, or says that the poll
-// sleeps. Which ends of an attempt let the poll go on elsewhere: docs/design/gateway.md.
-func (p *poll) awaitAnswer(ctx *fasthttp.RequestCtx) (a *upstream.Response, asleep bool) {
+// awaitBroker returns the response that ends the poll, or nil if it timed out, was canceled or is detached. See
+// docs/design/gateway.md for the failures after which it tries another broker.
+func (p *poll) awaitBroker(ctx *fasthttp.RequestCtx) (a *upstream.Response, detached bool) {
 	g, ex := p.gateway, &p.conn.ex
 	for {
-		if p.flight == nil && !p.depart() {
+		if p.sent == nil && !p.send() {
 			return nil, false
 		}
-		if woken := p.woken && !p.inPlace; !woken {
-			p.watch()
-			if !p.flight.ReadyWithin(dozeAfter) && p.fallAsleep(ctx) {
-				return nil, true
-			}
+		if p.TryDetach(ctx, p.sent, p.deadline) {
+			p.admission, ex.admission = ex.admission, nil // or the returning handler would settle it
+			return nil, true
 		}
-		p.woken = false
-		f := p.flight
-		p.flight = nil
+		f := p.sent
+		p.sent = nil
 		a, far, err := awaitResponse(f)
 		why, pause := "", g.cfg.pollPause
 		switch {
@@ -134,25 +147,25 @@ func (p *poll) awaitAnswer(ctx *fasthttp.RequestCtx) (a *upstream.Response, asle
 			return p.lastResponse(f.Broker, a), false
 		case err != nil:
 			g.metrics.upstreamErrors.WithLabelValues(faultKind(far, err)).Inc()
-			p.amiss = unanswered(err)
+			p.failure = unanswered(err)
 			if far == upstream.Sent && !ex.pop.AutoAck {
 				why = repeatLost
 			}
 		case failed(a):
-			p.amiss = failure(a)
+			p.failure = failure(a)
 			if a.Status() == fasthttp.StatusUnauthorized || saysNone(a) {
 				why, pause = repeatUnsent, lossPause
 			}
 			a.Discard()
 		case a.Status() == fasthttp.StatusNoContent && time.Until(p.end) > pollSlack(ex.pop.Timeout):
 			a.Discard()
-			p.amiss = &wire.Error{Code: wire.Draining}
+			p.failure = &wire.Error{Code: wire.Draining}
 			why = repeatDrained
 		default:
 			return a, false
 		}
 		if why == "" {
-			// Messages may have gone where nobody is: the client is told, by an early end.
+			// Messages may have been leased or consumed without reaching the client, so the poll ends early.
 			p.pause(lossPause, nil)
 			return nil, false
 		}
@@ -163,21 +176,21 @@ func (p *poll) awaitAnswer(ctx *fasthttp.RequestCtx) (a *upstream.Response, asle
 	}
 }
 
-// depart sends the poll to a broker, as soon as there is one that takes it. It reports false when the poll is over.
-func (p *poll) depart() bool {
+// send sends the poll to a broker as soon as one is ready. It reports false if the poll ends first.
+func (p *poll) send() bool {
 	g, ex := p.gateway, &p.conn.ex
 	for key := ex.home(); ; {
 		pool, tok, e := g.route(ex)
 		if e != nil {
-			p.amiss = e
+			p.failure = e
 			// The cell's addresses may come with the next snapshot.
 			if !p.pause(g.cfg.pollPause, nil) {
 				return false
 			}
 			continue
 		}
-		if !p.enter() {
-			p.amiss = errFull()
+		if !p.enterSlot() {
+			p.failure = errFull()
 			if !p.pause(g.cfg.pollPause, nil) {
 				return false
 			}
@@ -197,13 +210,13 @@ func (p *poll) depart() bool {
 		f, err := g.depart(ex, tok, b, p.Call, nil, now, max(p.end.Sub(now), time.Millisecond), p.deadline)
 		g.slots.leave(ex)
 		if err == nil {
-			p.flight = f
+			p.sent = f
 			return true
 		}
 		if p.Err() != nil {
 			return false
 		}
-		p.amiss = wire.Wrap(wire.BrokerUnavailable, err)
+		p.failure = wire.Wrap(wire.BrokerUnavailable, err)
 		g.metrics.upstreamErrors.WithLabelValues(faultConnect).Inc()
 		if !p.pause(g.cfg.pollPause, p.changes) {
 			return false
@@ -212,23 +225,73 @@ func (p *poll) depart() bool {
 	}
 }
 
-// enter waits for a slot in which the poll is sent: waiting at a broker it occupies none.
-func (p *poll) enter() bool {
+// enterSlot waits for an in-flight slot. The poll holds it only while it is being sent.
+func (p *poll) enterSlot() bool {
 	if p.gateway.slots.full(&p.conn.ex) {
-		p.watch()
+		p.WatchClient()
 	}
 	return p.gateway.slots.enter(&p.conn.ex, time.Until(p.end), p.Done())
 }
 
-// watch looks out for the client's hang-up for as long as a handler has the poll.
-func (p *poll) watch() {
-	if p.unwatch == nil {
-		p.unwatch = p.conn.WatchHangUp(func() { p.Cancel(errClientGone) })
-	}
-}
-
 // pause waits for d, a change, or the end of the poll. It reports whether the poll goes on.
 func (p *poll) pause(d time.Duration, changes <-chan struct{}) bool {
-	p.watch()
+	p.WatchClient()
 	return p.Sleep(d, p.end, changes)
+}
+
+// lastResponse handles the response to a canceled poll. It returns the response if the client should still get it.
+func (p *poll) lastResponse(from *upstream.Broker, a *upstream.Response) *upstream.Response {
+	ex := &p.conn.ex
+	switch ok := a.Status() == fasthttp.StatusOK; {
+	case ok && p.Err() == longpoll.ErrDraining:
+		return a
+	case ok && ex.route.Op != wire.OpEphemeralPop:
+		if err := p.gateway.releaseLease(ex, from, a); err != nil {
+			p.gateway.log.Warn("cannot release an undelivered lease; it will expire", "request_id", ex.id, "err", err)
+		}
+	}
+	a.Abort()
+	return nil
+}
+
+// releaseTimeout bounds the release of an undelivered lease.
+const releaseTimeout = 2 * time.Second
+
+// releaseLease gives back the messages of a pop response that no client will see, without using up their retries.
+func (g *Gateway) releaseLease(ex *exchange, from *upstream.Broker, a *upstream.Response) error {
+	type ack struct {
+		TransactionID string `json:"transactionId"`
+		PartitionID   string `json:"partitionId"`
+		LeaseID       string `json:"leaseId"`
+		Status        string `json:"status"`
+	}
+	var popped struct {
+		LeaseID  string `json:"leaseId"`
+		Messages []ack  `json:"messages"`
+	}
+	if a.Size() == 0 {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), releaseTimeout)
+	defer cancel()
+	if err := a.SetReadDeadline(time.Now().Add(releaseTimeout)); err != nil {
+		return err
+	}
+	if err := json.NewDecoder(a.HTTP.BodyStream()).Decode(&popped); err != nil || popped.LeaseID == "" {
+		return err
+	}
+	var firsts []ack // a retry of a partition's first message releases the rest
+	for _, m := range popped.Messages {
+		if n := len(firsts); n == 0 || firsts[n-1].PartitionID != m.PartitionID {
+			firsts = append(firsts, ack{m.TransactionID, m.PartitionID, popped.LeaseID, "retry"})
+		}
+	}
+	body, err := json.Marshal(struct {
+		Group string `json:"consumerGroup,omitempty"`
+		Acks  []ack  `json:"acknowledgments"`
+	}{ex.pop.Group, firsts})
+	if err != nil {
+		return err
+	}
+	return g.cells.askBroker(ctx, from, ex.cluster, fasthttp.MethodPost, "/api/v1/ack/batch", body, new(any))
 }

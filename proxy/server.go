@@ -96,7 +96,7 @@ func (g *Gateway) expect(ctx *fasthttp.RequestCtx) (status int) {
 	return fasthttp.StatusContinue
 }
 
-// handle serves a request whose head has been read, and the first bytes of its body, or a poll that was asleep.
+// handle serves a request whose head has been read, and the first bytes of its body, or a poll that was detached.
 func (g *Gateway) handle(ctx *fasthttp.RequestCtx) {
 	c := clientOf(ctx)
 	defer g.setBrowserHeaders(ctx, c)

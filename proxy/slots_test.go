@@ -177,7 +177,7 @@ func TestAPollThatWaitsHoldsNoSlot(t *testing.T) {
 	poll := w.dial()
 	poll.send(w.head("GET", waiting))
 	await(t, w.asked)
-	w.sleeping(1)
+	w.awaitDetached(1)
 	push := w.dial()
 	push.send(w.push(aPush))
 	await(t, w.asked) // the broker has both

@@ -58,7 +58,7 @@ func TestABrokerIsReachedByItsSocket(t *testing.T) {
 	}
 }
 
-func TestAPollOnASocketSleepsAndIsGivenUp(t *testing.T) {
+func TestAPollOnASocketIsDetachedAndCanceled(t *testing.T) {
 	t.Parallel()
 	arrived, release := make(chan struct{}, 2), make(chan struct{})
 	w, _ := behindSocket(t, func(ctx *fasthttp.RequestCtx) {
@@ -71,11 +71,11 @@ func TestAPollOnASocketSleepsAndIsGivenUp(t *testing.T) {
 		c.send(w.head("GET", waiting))
 		await(t, arrived)
 	}
-	w.sleeping(2)
+	w.awaitDetached(2)
 	if err := goes.Close(); err != nil {
 		t.Fatal(err)
 	}
-	w.sleeping(1)
+	w.awaitDetached(1)
 	close(release)
 	if r := stays.read(); r.StatusCode != 200 {
 		t.Errorf("got %d %q", r.StatusCode, r.body)

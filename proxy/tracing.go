@@ -7,6 +7,7 @@ import (
 	"go.opentelemetry.io/otel/attribute"
 
 	"github.com/queengate/queengate/internal/tracing"
+	"github.com/queengate/queengate/proxy/internal/longpoll"
 	"github.com/queengate/queengate/proxy/internal/upstream"
 	"github.com/queengate/queengate/quota"
 	"github.com/queengate/queengate/wire"
@@ -58,9 +59,9 @@ func endAttempt(s tracing.Span, b *upstream.Broker, a *upstream.Response, far up
 		if a.Status() >= 500 {
 			s.Fail("the broker failed")
 		}
-	case errors.Is(err, errClientGone):
+	case errors.Is(err, longpoll.ErrClientGone):
 		s.Set(attribute.String("error.type", "client_gone"))
-	case errors.Is(err, errDraining):
+	case errors.Is(err, longpoll.ErrDraining):
 		s.Set(attribute.String("error.type", "draining"))
 	default:
 		kind := faultKind(far, err)

@@ -31,10 +31,10 @@ func releasing(t *testing.T) (address string, parked, release chan struct{}) {
 	return address, parked, release
 }
 
-// sleeping waits until n polls are without a handler.
-func (w *world) sleeping(n int64) {
+// awaitDetached waits until n polls are without a handler.
+func (w *world) awaitDetached(n int64) {
 	w.t.Helper()
-	until(w.t, "polls that sleep", func() bool { return w.gateway.asleep.Load() == n })
+	until(w.t, "detached polls", func() bool { return w.gateway.parked.Detached() == n })
 }
 
 // TestAPollThatWaitsHasNoGoroutine parks many polls: the server serves none of their connections meanwhile, and they are
@@ -58,7 +58,7 @@ func TestAPollThatWaitsHasNoGoroutine(t *testing.T) {
 				await(t, parked)
 				conns = append(conns, c)
 			}
-			w.sleeping(polls)
+			w.awaitDetached(polls)
 			until(t, "the server to let go", func() bool { return w.gateway.server.GetCurrentConcurrency() == 0 })
 			if n := w.slots(); n != polls {
 				t.Errorf("%v slots are taken, want %d", n, polls)
@@ -77,7 +77,7 @@ func TestAPollThatWaitsHasNoGoroutine(t *testing.T) {
 					c.send(w.head("GET", waiting))
 					await(t, parked)
 				}
-				w.sleeping(polls)
+				w.awaitDetached(polls)
 			}
 			for range polls {
 				release <- struct{}{}
@@ -89,8 +89,8 @@ func TestAPollThatWaitsHasNoGoroutine(t *testing.T) {
 	}
 }
 
-// TestWhatCannotSleepWaitsInItsHandler: a client that closes after the answer, and one of old HTTP.
-func TestWhatCannotSleepWaitsInItsHandler(t *testing.T) {
+// TestAPollThatCannotDetachWaitsInItsHandler: a client that closes after the answer, and one of old HTTP.
+func TestAPollThatCannotDetachWaitsInItsHandler(t *testing.T) {
 	t.Parallel()
 	address, parked, release := releasing(t)
 	w := setup(t, options{address: address})
@@ -101,7 +101,7 @@ func TestWhatCannotSleepWaitsInItsHandler(t *testing.T) {
 		c := w.dial()
 		c.send(request)
 		await(t, parked)
-		if n := w.gateway.asleep.Load(); n != 0 {
+		if n := w.gateway.parked.Detached(); n != 0 {
 			t.Errorf("%s: %d polls sleep", name, n)
 		}
 		release <- struct{}{}
@@ -119,7 +119,7 @@ func TestATLSClientThatSaysItClosesGivesItsPollUp(t *testing.T) {
 	c := w.dialTLS()
 	c.send(w.head("GET", waiting))
 	await(t, parked)
-	w.sleeping(1)
+	w.awaitDetached(1)
 	if err := c.Conn.(*tls.Conn).CloseWrite(); err != nil {
 		t.Fatal(err)
 	}
@@ -135,10 +135,10 @@ func TestATLSClientThatSendsMoreWakesItsPollOnly(t *testing.T) {
 	c := w.dialTLS()
 	c.send(w.head("GET", waiting))
 	await(t, parked)
-	w.sleeping(1)
+	w.awaitDetached(1)
 	next := w.head("GET", waiting)
 	c.send(next[:20])
-	w.sleeping(0)
+	w.awaitDetached(0)
 	if n := w.slots(); n != 1 {
 		t.Errorf("%v slots are taken, want 1", n)
 	}
@@ -154,8 +154,8 @@ func TestATLSClientThatSendsMoreWakesItsPollOnly(t *testing.T) {
 	}
 }
 
-// TestASleepingPollGoesToAnotherBroker: it wakes when its broker goes away, and sleeps again at the next.
-func TestASleepingPollGoesToAnotherBroker(t *testing.T) {
+// TestADetachedPollGoesToAnotherBroker: it wakes when its broker goes away, and sleeps again at the next.
+func TestADetachedPollGoesToAnotherBroker(t *testing.T) {
 	t.Parallel()
 	asked := make(chan net.Conn, 8)
 	release := make(chan struct{})
@@ -172,12 +172,12 @@ func TestASleepingPollGoesToAnotherBroker(t *testing.T) {
 	c := w.dial()
 	c.send(w.head("GET", waiting))
 	first := await(t, asked)
-	w.sleeping(1)
+	w.awaitDetached(1)
 	if err := first.Close(); err != nil {
 		t.Fatal(err)
 	}
 	await(t, asked)
-	w.sleeping(1)
+	w.awaitDetached(1)
 	close(release)
 	if r := c.read(); r.StatusCode != 200 {
 		t.Errorf("got %d %q", r.StatusCode, r.body)
@@ -197,7 +197,7 @@ func BenchmarkPoll(b *testing.B) {
 	b.ReportAllocs()
 	for b.Loop() {
 		c.send(request)
-		for w.gateway.asleep.Load() == 0 {
+		for w.gateway.parked.Detached() == 0 {
 			runtime.Gosched()
 		}
 		release <- struct{}{}
@@ -205,9 +205,9 @@ func BenchmarkPoll(b *testing.B) {
 	}
 }
 
-// TestAPollThatIsAnsweredAtOnceDoesNotSleep looks at who serves it: a poll that has slept goes on in a goroutine that
-// its sleep has begun. On a busy machine at once may be too late, so one of many is enough.
-func TestAPollThatIsAnsweredAtOnceDoesNotSleep(t *testing.T) {
+// TestAPollThatIsAnsweredAtOnceIsNotDetached reads the stack that responds: a resumed poll runs under reattach. On a busy
+// machine a poll may detach anyway, so one of many is enough.
+func TestAPollThatIsAnsweredAtOnceIsNotDetached(t *testing.T) {
 	t.Parallel()
 	w := setup(t, options{broker: func(ctx *fasthttp.RequestCtx) { ctx.SetBodyString(`{"messages":[]}`) }})
 	served := make(chan string, 1)
@@ -220,7 +220,7 @@ func TestAPollThatIsAnsweredAtOnceDoesNotSleep(t *testing.T) {
 		if r := w.ask(w.head("GET", waiting)); r.StatusCode != 200 {
 			t.Fatalf("got %d %q", r.StatusCode, r.body)
 		}
-		if by = await(t, served); strings.Contains(by, "(*poll).serve") && !strings.Contains(by, "(*sleep).end") {
+		if by = await(t, served); strings.Contains(by, "(*poll).serve") && !strings.Contains(by, "(*wakeUp).reattach") {
 			return
 		}
 	}
