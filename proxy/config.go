@@ -35,8 +35,8 @@ type Config struct {
 	MaxHeaders      int // default 100
 	MaxTargetBytes  int // path and query. Default 6 KiB
 	MaxConns        int // default 50 000
-	MaxAddressConns int // per address (IPv6: per /64), loopback exempt. Default 2 000, negative: no wall
-	MaxClusterConns int // default 5 000, negative: no wall
+	MaxAddressConns int // per address (IPv6: per /64), loopback exempt. Default 2 000, negative: no limit
+	MaxClusterConns int // default 5 000, negative: no limit
 
 	MaxBodyBytes     int64         // whatever the plan says. Default 16 MiB
 	BodyBudgetBytes  int64         // of all buffered bodies together. Default: a quarter of the memory limit

@@ -21,6 +21,7 @@ type AuthFailures struct {
 	buckets [authFailureBuckets]*rate.Limiter
 }
 
+// NewAuthFailures allows each address perMinute failures. It returns nil if perMinute is not positive.
 func NewAuthFailures(perMinute int) *AuthFailures {
 	if perMinute <= 0 {
 		return nil

@@ -12,30 +12,29 @@ import (
 	"github.com/queengate/queengate/internal/netconn"
 )
 
-// errRefused ends the reading of a body whose request is already refused.
+// errRefused ends the read of a body whose request is already refused.
 var errRefused = errors.New("the request is refused")
 
-// interimContinue is what fasthttp sends before it reads a body that a client announced with Expect. The gateway makes
-// fasthttp treat every body so, in order to judge a request on its head, and takes the unasked answer out again.
-var interimContinue = []byte("HTTP/1.1 100 Continue\r\n\r\n")
+// continueResponse is what fasthttp sends before it reads a body announced with Expect. The gateway marks every body as
+// expected, so that it can check the headers first, and drops this response for clients that did not ask for it.
+var continueResponse = []byte("HTTP/1.1 100 Continue\r\n\r\n")
 
-// bodyArrival is how long a refusal waits for a small body that is probably on its way already: clients send head and
-// body in two packets, and a connection whose body has been read can go on living.
-const bodyArrival = 20 * time.Millisecond
+// discardWait is how long a refusal waits for a small body. Clients send headers and body in separate packets, and a
+// connection can be reused only if the body has been read.
+const discardWait = 20 * time.Millisecond
 
-// Bounds of a lingering close: long enough for a client that sends its whole body before it reads the answer.
+// Bounds of a lingering close: long enough for a client that sends its whole body before it reads the response.
 const (
 	lingerTime  = 5 * time.Second
 	lingerQuiet = time.Second // without input
 	lingerBytes = 64 << 20
 )
 
-// Conn is a client's connection as fasthttp sees it, through a netconn.Conn that is made anew for a poll that goes
-// on. It sits outside TLS, so that a closing TLS client is seen when it says so, and adds what fasthttp lacks: a watch for
-// the client's hang-up, a refusal that does not wait for the body, the removal of unasked interim answers, a lingering
-// close, and a write deadline that progress renews.
+// Conn is a client connection. It wraps TLS, so that it sees a TLS client's close notification, and adds what fasthttp
+// lacks: hang-up detection, refusals that do not wait for the body, a lingering close, and a write deadline that
+// progress renews.
 //
-// Close may be called by any goroutine, everything else belongs to the one that serves the connection.
+// Any goroutine may call Close. The other methods are for the goroutine that serves the connection.
 type Conn struct {
 	net.Conn
 	Client Client // the peer, or the client that its PROXY protocol header names
@@ -43,13 +42,13 @@ type Conn struct {
 	acceptor *Acceptor
 	counter  atomic.Pointer[atomic.Int64] // see CountIn
 
-	first   *netconn.FirstRead
-	held    []byte    // what the watch or first has read, for the next Reads
-	failed  error     // what the watch met, for the next Read
-	arrival time.Time // while set: the request is refused, and its body may arrive until then
-	interim bool      // the next write is an interim answer nobody asked for
-	lingers atomic.Bool
-	closed  atomic.Bool
+	first        *netconn.FirstRead
+	buffered     []byte    // input read ahead, for the next Reads
+	readErr      error     // error seen by WatchHangUp, for the next Read
+	discardUntil time.Time // see BeginDiscard
+	dropContinue bool      // see DropContinue
+	lingers      atomic.Bool
+	closed       atomic.Bool
 }
 
 // Read implements net.Conn.
@@ -57,24 +56,24 @@ func (c *Conn) Read(p []byte) (int, error) {
 	if len(p) == 0 {
 		return 0, nil
 	}
-	if len(c.held) > 0 {
-		return c.takeHeld(p), nil
+	if len(c.buffered) > 0 {
+		return c.readBuffered(p), nil
 	}
-	if c.failed != nil {
-		return 0, c.failed
+	if c.readErr != nil {
+		return 0, c.readErr
 	}
-	if len(p) == 1 && c.arrival.IsZero() && c.first.Supported() {
+	if len(p) == 1 && c.discardUntil.IsZero() && c.first.Supported() {
 		// The server waits for a request.
 		var err error
-		if c.held, err = c.first.Wait(); err != nil {
+		if c.buffered, err = c.first.Wait(); err != nil {
 			return 0, err
 		}
-		return c.takeHeld(p), nil
+		return c.readBuffered(p), nil
 	}
-	if c.arrival.IsZero() {
+	if c.discardUntil.IsZero() {
 		return c.Conn.Read(p)
 	}
-	if err := c.Conn.SetReadDeadline(c.arrival); err != nil {
+	if err := c.Conn.SetReadDeadline(c.discardUntil); err != nil {
 		return 0, err
 	}
 	n, err := c.Conn.Read(p)
@@ -85,22 +84,21 @@ func (c *Conn) Read(p []byte) (int, error) {
 	return n, err
 }
 
-func (c *Conn) takeHeld(p []byte) int {
-	n := copy(p, c.held)
-	if c.held = c.held[n:]; len(c.held) == 0 {
-		c.held = nil
+func (c *Conn) readBuffered(p []byte) int {
+	n := copy(p, c.buffered)
+	if c.buffered = c.buffered[n:]; len(c.buffered) == 0 {
+		c.buffered = nil
 		c.first.Done()
 	}
 	return n
 }
 
-// Write implements net.Conn. Every write has the whole write time again: a slow reader of a long answer is served as
-// long as it reads.
+// Write implements net.Conn. Each write renews the deadline, so a slow client is served for as long as it reads.
 func (c *Conn) Write(p []byte) (int, error) {
-	if c.interim {
-		c.interim = false
-		// fasthttp flushes the interim answer alone: with ReduceMemoryUsage nothing older waits in its writer.
-		if bytes.Equal(p, interimContinue) {
+	if c.dropContinue {
+		c.dropContinue = false
+		// fasthttp writes this response by itself: with ReduceMemoryUsage its buffer holds no earlier output.
+		if bytes.Equal(p, continueResponse) {
 			return len(p), nil
 		}
 	}
@@ -113,23 +111,23 @@ func (c *Conn) Write(p []byte) (int, error) {
 // NetConn returns the connection underneath.
 func (c *Conn) NetConn() net.Conn { return c.Conn }
 
-// Close implements net.Conn. After linger it first lets the client read its answer: a close with unread input sends a
-// reset, which can overtake the answer.
+// Close implements net.Conn. After LingerOnClose it first discards the client's remaining input: closing with unread input
+// sends a TCP reset, which can destroy the response.
 func (c *Conn) Close() error {
 	if c.closed.Swap(true) {
 		return net.ErrClosed
 	}
-	c.acceptor.limits.leave(c)
+	c.acceptor.limits.release(c)
 	if n := c.counter.Load(); n != nil {
 		n.Add(-1)
 	}
 	if c.lingers.Load() {
-		c.drain()
+		c.linger()
 	}
 	return c.Conn.Close()
 }
 
-func (c *Conn) drain() {
+func (c *Conn) linger() {
 	if half, ok := c.Conn.(interface{ CloseWrite() error }); ok && half.CloseWrite() != nil {
 		return
 	}
@@ -148,18 +146,17 @@ func (c *Conn) drain() {
 	}
 }
 
-// aLongTimeAgo is a read deadline that ends a read at once.
+// aLongTimeAgo is a read deadline that interrupts a read immediately.
 var aLongTimeAgo = time.Unix(1, 0)
 
-// WatchHangUp looks out for the client's hang-up, in the background, until stop is called, and calls gone when it happens.
-// stop must be called before the connection is read again. What comes in is held back for the next Read, as much as the
-// reader of requests has room for; beyond that the connection is only asked whether it has ended.
+// WatchHangUp calls gone, from another goroutine, if the client hangs up before stop is called. stop must be called before
+// the next Read. Pipelined input is buffered up to MaxHeadBytes; beyond that, only the socket's state is watched.
 func (c *Conn) WatchHangUp(gone func()) (stop func()) {
-	if c.failed != nil {
+	if c.readErr != nil {
 		gone()
 		return func() {}
 	}
-	// The deadline of reading the request is still set. A connection that refuses a new one is closed; the read says so.
+	// Clear the request's read deadline. This fails only on a closed connection, which the read reports.
 	_ = c.Conn.SetReadDeadline(time.Time{})
 	stopped, done := make(chan struct{}), make(chan struct{})
 	go func() {
@@ -178,7 +175,7 @@ func (c *Conn) WatchHangUp(gone func()) (stop func()) {
 			}
 		default:
 		}
-		c.failed = err
+		c.readErr = err
 		gone()
 	}()
 	return func() {
@@ -190,23 +187,23 @@ func (c *Conn) WatchHangUp(gone func()) (stop func()) {
 	}
 }
 
-// readAhead reads into held until it is full, which is no error, or the reading fails.
+// readAhead fills the buffer. It returns nil when the buffer is full.
 func (c *Conn) readAhead() error {
-	var first [1]byte // most parked clients send nothing, and nothing is what they cost
-	for limit := c.acceptor.cfg.MaxHeadBytes; len(c.held) < limit; {
-		if len(c.held) == 0 {
+	var first [1]byte // most parked clients send nothing, so they get no buffer
+	for limit := c.acceptor.cfg.MaxHeadBytes; len(c.buffered) < limit; {
+		if len(c.buffered) == 0 {
 			n, err := c.Conn.Read(first[:])
-			c.held = append(c.held, first[:n]...)
+			c.buffered = append(c.buffered, first[:n]...)
 			if err != nil {
 				return err
 			}
 			continue
 		}
-		if len(c.held) == cap(c.held) {
-			c.held = slices.Grow(c.held, 64) // at least doubles
+		if len(c.buffered) == cap(c.buffered) {
+			c.buffered = slices.Grow(c.buffered, 64) // at least doubles
 		}
-		n, err := c.Conn.Read(c.held[len(c.held):min(cap(c.held), limit)])
-		c.held = c.held[:len(c.held)+n]
+		n, err := c.Conn.Read(c.buffered[len(c.buffered):min(cap(c.buffered), limit)])
+		c.buffered = c.buffered[:len(c.buffered)+n]
 		if err != nil {
 			return err
 		}
@@ -214,7 +211,7 @@ func (c *Conn) readAhead() error {
 	return nil
 }
 
-// LingerOnClose ends the connection after the current answer, lingering.
+// LingerOnClose makes Close wait for the client to read its response.
 func (c *Conn) LingerOnClose() { c.lingers.Store(true) }
 
 func isTimeout(err error) bool {
@@ -229,10 +226,10 @@ func (c *Conn) CountIn(counter *atomic.Int64) int64 {
 }
 
 // DropContinue says whether to discard the next write if it is a "100 Continue" response.
-func (c *Conn) DropContinue(drop bool) { c.interim = drop }
+func (c *Conn) DropContinue(drop bool) { c.dropContinue = drop }
 
-// BeginDiscard gives the body of a refused request a moment to arrive. Until EndDiscard, later reads fail.
-func (c *Conn) BeginDiscard() { c.arrival = time.Now().Add(bodyArrival) }
+// BeginDiscard gives the body of a refused request a moment to arrive. After that moment, reads fail until EndDiscard.
+func (c *Conn) BeginDiscard() { c.discardUntil = time.Now().Add(discardWait) }
 
 // EndDiscard restores normal reads after BeginDiscard.
-func (c *Conn) EndDiscard() { c.arrival = time.Time{} }
+func (c *Conn) EndDiscard() { c.discardUntil = time.Time{} }

@@ -7,8 +7,8 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// Headers is what the gateway reads from a request's headers. Slices alias the raw header block and are valid as long as
-// the request is.
+// Headers holds the request headers that the gateway uses. Its slices point into the request and are valid as long as it
+// is.
 type Headers struct {
 	Host          []byte
 	Authorization []byte
@@ -22,7 +22,7 @@ type Headers struct {
 	HasBody       bool // declares a body: Content-Length above 0, or chunked
 }
 
-// Clone returns a head that does not alias the request.
+// Clone returns a copy that stays valid after the request ends.
 func (h Headers) Clone() Headers {
 	all := slices.Concat(h.Host, h.Authorization, h.ActCluster, h.Traceparent)
 	next := func(b []byte) (c []byte) {
@@ -33,14 +33,14 @@ func (h Headers) Clone() Headers {
 	return h
 }
 
+// Malformed returns a 400 that also closes the connection.
 func Malformed(detail string) *wire.Error {
 	return &wire.Error{Code: wire.InvalidRequest, Detail: detail, Close: true}
 }
 
-// ParseHeaders reads the raw header block once, more strictly than fasthttp does: two readers of the same bytes must not
-// be able to see two requests. Line ends are CRLF, names are tokens directly followed by a colon, nothing is folded;
-// Host, Content-Length, Transfer-Encoding and Authorization stand at most once, and never both of the middle two;
-// trailers are not announced. A fault closes the connection, since its framing cannot be trusted.
+// ParseHeaders parses a raw header block strictly, to prevent request smuggling. Lines end in CRLF and are not folded.
+// Host, Content-Length, Transfer-Encoding and Authorization appear at most once, and Content-Length excludes
+// Transfer-Encoding. Trailers are refused. Every error closes the connection, whose framing can no longer be trusted.
 func ParseHeaders(raw []byte, http11 bool, maxHeaders int) (Headers, *wire.Error) {
 	var h Headers
 	var hosts, lengths, encodings, credentials, acts, count int
@@ -157,7 +157,7 @@ func lower(c byte) byte {
 	return c
 }
 
-// EqualLower compares a header name, or a keyword, with its lower-case spelling.
+// EqualLower reports whether b equals the lower-case name, ignoring ASCII case.
 func EqualLower(b []byte, name string) bool {
 	if len(b) != len(name) {
 		return false

@@ -8,7 +8,7 @@ import (
 	"sync/atomic"
 )
 
-// connLimits counts open connections, in all and per address. Safe for concurrent use.
+// connLimits counts open connections, in total and per address. Safe for concurrent use.
 type connLimits struct {
 	max, maxAddress int
 	open            atomic.Int64
@@ -26,7 +26,7 @@ func newConnLimits(c *Config) *connLimits {
 	}
 }
 
-// limitKey is what connections are counted under: an IPv6 customer owns a whole /64.
+// limitKey returns the key under which an address is limited. An IPv6 customer owns a whole /64.
 func limitKey(a netip.Addr) netip.Addr {
 	if a.Is6() {
 		p, err := a.Prefix(64)
@@ -38,7 +38,7 @@ func limitKey(a netip.Addr) netip.Addr {
 	return a
 }
 
-func (l *connLimits) counted(a netip.Addr) bool {
+func (l *connLimits) isLimited(a netip.Addr) bool {
 	return l.maxAddress >= 0 && a.IsValid() && !a.IsLoopback()
 }
 
@@ -50,13 +50,13 @@ func (c *Conn) limitedAddr() netip.Addr {
 	return c.Client.Addr
 }
 
-// enter counts a new connection, or reports that a wall is reached.
-func (l *connLimits) enter(a netip.Addr) bool {
+// acquire counts a new connection, or reports false if a limit is reached.
+func (l *connLimits) acquire(a netip.Addr) bool {
 	if l.open.Add(1) > int64(l.max) {
 		l.open.Add(-1)
 		return false
 	}
-	if !l.counted(a) {
+	if !l.isLimited(a) {
 		return true
 	}
 	key := limitKey(a)
@@ -70,15 +70,15 @@ func (l *connLimits) enter(a netip.Addr) bool {
 	return true
 }
 
-// keep remembers an open connection, so that it can be cut.
-func (l *connLimits) keep(c *Conn) {
+// track registers an open connection for closeAll.
+func (l *connLimits) track(c *Conn) {
 	l.mu.Lock()
 	l.conns[c] = struct{}{}
 	l.mu.Unlock()
 }
 
-// cut closes all open connections and returns how many there were.
-func (l *connLimits) cut() int {
+// closeAll closes all open connections and returns how many there were.
+func (l *connLimits) closeAll() int {
 	l.mu.Lock()
 	conns := slices.Collect(maps.Keys(l.conns))
 	l.mu.Unlock()
@@ -89,13 +89,13 @@ func (l *connLimits) cut() int {
 	return len(conns)
 }
 
-// leave is the counterpart of a granted enter.
-func (l *connLimits) leave(c *Conn) {
+// release undoes acquire and track.
+func (l *connLimits) release(c *Conn) {
 	l.open.Add(-1)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	delete(l.conns, c)
-	if !l.counted(c.limitedAddr()) {
+	if !l.isLimited(c.limitedAddr()) {
 		return
 	}
 	key := limitKey(c.Client.Addr)

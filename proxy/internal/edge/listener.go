@@ -60,9 +60,9 @@ func (a *Acceptor) ListenPrivate(ln net.Listener) net.Listener {
 func (a *Acceptor) Open() int64 { return a.limits.open.Load() }
 
 // CloseAll closes all connections without lingering, and returns how many there were.
-func (a *Acceptor) CloseAll() int { return a.limits.cut() }
+func (a *Acceptor) CloseAll() int { return a.limits.closeAll() }
 
-// listener hands fasthttp connections that have passed the walls, wrapped as Conn.
+// listener returns the connections that are within the limits.
 type listener struct {
 	net.Listener
 	acceptor *Acceptor
@@ -77,8 +77,8 @@ func (l *listener) Close() error {
 	return l.closed
 }
 
-// Accept implements net.Listener. Connections beyond a wall are closed at once; a lack of file descriptors is waited
-// out, since fasthttp would end the server on it.
+// Accept implements net.Listener. It closes connections beyond a limit. It retries temporary errors, such as a lack of
+// file descriptors, on which fasthttp would stop serving.
 func (l *listener) Accept() (net.Conn, error) {
 	a, pause := l.acceptor, 5*time.Millisecond
 	for {
@@ -95,19 +95,18 @@ func (l *listener) Accept() (net.Conn, error) {
 		pause = 5 * time.Millisecond
 		cc := &Conn{Conn: c, acceptor: a, Client: Client{Addr: addressOf(c), Private: l.private}}
 		cc.Client.trusted, cc.Client.HTTPS = a.proxies.inspect(c)
-		if !a.limits.enter(cc.limitedAddr()) {
+		if !a.limits.acquire(cc.limitedAddr()) {
 			a.cfg.OnRefused()
-			// The client sees the close; there is nobody else to tell.
 			_ = c.Close()
 			continue
 		}
 		cc.Client.Text, cc.first = cc.Client.Addr.String(), netconn.NewFirstRead(c)
-		a.limits.keep(cc)
+		a.limits.track(cc)
 		return &netconn.Conn{Conn: a.cfg.Wrap(cc)}, nil
 	}
 }
 
-// isTemporary reports whether an accept error heals by itself.
+// isTemporary reports whether an accept error is worth a retry.
 func isTemporary(err error) bool {
 	return errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE) || errors.Is(err, syscall.ECONNABORTED) ||
 		errors.Is(err, syscall.ENOBUFS) || errors.Is(err, syscall.ENOMEM)

@@ -7,8 +7,8 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// SplitTarget splits a request target into raw path and raw query. The absolute form is accepted when it names the
-// same host as the Host header: a proxy's spelling of the same request, never a second opinion on it.
+// SplitTarget splits a request target into its raw path and query. The absolute form must name the same host as the Host
+// header.
 func SplitTarget(target, host []byte) (path, query []byte, e *wire.Error) {
 	if len(target) > 0 && target[0] != '/' {
 		rest, ok := cutScheme(target)
@@ -45,8 +45,8 @@ func cutScheme(target []byte) ([]byte, bool) {
 	return nil, false
 }
 
-// AppendHost appends the canonical form of a Host header: lower case, no port, no trailing dot, no brackets. ok is
-// false for what cannot be a host.
+// AppendHost appends the canonical form of a Host header: lower case, without port, trailing dot or brackets. ok is false
+// if it is not a valid host.
 func AppendHost(dst, host []byte) (_ []byte, ok bool) {
 	if len(host) == 0 || len(host) > 255+len(":65535") {
 		return dst, false
