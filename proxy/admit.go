@@ -11,6 +11,7 @@ import (
 	"github.com/queengate/queengate/internal/httpkit"
 	"github.com/queengate/queengate/internal/tracing"
 	"github.com/queengate/queengate/plans"
+	"github.com/queengate/queengate/proxy/internal/capacity"
 	"github.com/queengate/queengate/proxy/internal/longpoll"
 	"github.com/queengate/queengate/quota"
 	"github.com/queengate/queengate/wire"
@@ -44,9 +45,9 @@ func (g *Gateway) drainRefused(ctx *fasthttp.RequestCtx, ex *exchange) *wire.Err
 	if ex.headers.HasBody && stream != nil {
 		size := int64(ctx.Request.Header.ContentLength())
 		if enlist && size > 0 && size <= maxIgnoredBody && usesBody(ex.route.Op) && !ex.headers.Gzip {
-			if buf := newBodyBuffer(g.budget, ex.load, size); buf != nil {
-				defer buf.release()
-				body = buf.b[:size]
+			if buf := capacity.NewBuffer(g.budget, ex.load, size); buf != nil {
+				defer buf.Release()
+				body = buf.Bytes[:size]
 			}
 		}
 		if _, err := io.ReadFull(stream, body); err != nil || !drainBody(stream) {
@@ -65,7 +66,7 @@ func (g *Gateway) drainRefused(ctx *fasthttp.RequestCtx, ex *exchange) *wire.Err
 func (g *Gateway) admit(ctx *fasthttp.RequestCtx, c *clientConn, ask *quota.Ask, body []byte) bool {
 	ex := &c.ex
 	ask.Fingerprint = fingerprint(ctx, ex, body)
-	if most := ex.cluster.Limits.MaxDelay(); most > 0 && (len(body) == 0 || g.budget.mayDelay(ex.load)) {
+	if most := ex.cluster.Limits.MaxDelay(); most > 0 && (len(body) == 0 || g.budget.MayDelay(ex.load)) {
 		if ask.DelayUntil = ex.start.Add(most); ask.Wait {
 			ask.DelayUntil = earliest(ask.DelayUntil, ask.Deadline)
 		}
@@ -96,12 +97,6 @@ func (g *Gateway) admit(ctx *fasthttp.RequestCtx, c *clientConn, ask *quota.Ask,
 		g.refuse(ctx, c, e)
 	}
 	return false
-}
-
-// mayDelay reports whether a body that is in memory may stay there while its request is delayed. A quarter of the budget,
-// and of the cluster's share, is left to requests that need not wait, such as acks.
-func (b *byteBudget) mayDelay(l *clusterLoad) bool {
-	return b.used.Load() <= b.total/4*3 && l.bodyBytes.Load() <= b.share/4*3
 }
 
 // tryAdmit asks the plan for the whole request at once. What may create first makes the counts of the cluster known;

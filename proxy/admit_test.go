@@ -76,8 +76,8 @@ func TestDelaysLeaveRoomInTheByteBudget(t *testing.T) {
 	c.Close()
 	w.awaitDelayed(0)
 	budget := w.gateway.budget
-	budget.take(w.gateway.loads.of(w.cluster.ID), budget.share/4*3)
-	defer budget.give(w.gateway.loads.of(w.cluster.ID), budget.share/4*3)
+	budget.Take(w.gateway.loads.Cluster(w.cluster.ID), budget.Share()/4*3)
+	defer budget.Release(w.gateway.loads.Cluster(w.cluster.ID), budget.Share()/4*3)
 	w.wantStatus(w.ask(w.push(aPush)), 429)
 }
 

@@ -16,10 +16,10 @@ import (
 )
 
 // AuditTo makes the gateway record destructive requests. Call it before Run.
-func (g *Gateway) AuditTo(l *audit.Log) { g.audit = l }
+func (g *Gateway) AuditTo(l *audit.Log) { g.recorder.audit = l }
 
 // recordAudit records a forwarded request on an audited route, if it took effect or may have.
-func (g *Gateway) recordAudit(res *fasthttp.Response, ex *exchange, body []byte) {
+func (rec *recorder) recordAudit(res *fasthttp.Response, ex *exchange, body []byte) {
 	var result []byte
 	if !res.IsBodyStream() {
 		result = res.Body()
@@ -29,10 +29,10 @@ func (g *Gateway) recordAudit(res *fasthttp.Response, ex *exchange, body []byte)
 		return
 	}
 	source := audit.Source{Cluster: ex.cluster.ID, Actor: actorOf(&ex.principal), Action: ex.route.AuditAction()}
-	g.audit.Record(source, time.Now(), func(e *audit.Entry) {
+	rec.audit.Record(source, time.Now(), func(e *audit.Entry) {
 		e.Target = audit.Text(auditTarget(ex, body))
 		e.Meta["route"], e.Meta["request_id"] = ex.route.Name(), ex.id
-		if !g.book.Snapshot().Operator(ex.principal.User) { // tenants read the log
+		if !rec.book.Snapshot().Operator(ex.principal.User) { // tenants read the log
 			e.Meta["client"] = ex.client.Text
 		}
 		if p := &ex.principal; p.Key != nil {

@@ -1,24 +1,28 @@
 package proxy
 
 import (
+	"bytes"
 	"errors"
 	"io"
-	"math/bits"
 	"net"
 	"sync"
 	"time"
 
+	"github.com/google/uuid"
+	"github.com/klauspost/compress/gzip"
 	"github.com/valyala/fasthttp"
 
+	"github.com/queengate/queengate/internal/fair"
 	"github.com/queengate/queengate/internal/netconn"
 	"github.com/queengate/queengate/plans"
+	"github.com/queengate/queengate/proxy/internal/capacity"
 	"github.com/queengate/queengate/proxy/internal/edge"
 	"github.com/queengate/queengate/proxy/internal/upstream"
+	"github.com/queengate/queengate/quota"
 	"github.com/queengate/queengate/wire"
 )
 
 const (
-	smallestBody = 4 << 10
 	// firstRead is how much is reserved for a long body before its bytes come: what a client merely announces must
 	// not fill the budget.
 	firstRead = 256 << 10
@@ -28,67 +32,12 @@ const (
 	maxIgnoredBody = 64 << 10
 )
 
-// bodies pools buffers of smallestBody << class bytes, by what points to them: a slice would be copied to the heap each time.
-var bodies [24]sync.Pool
-
-// bodyBuffer is a request body in memory, charged to the byte budget by the size of its buffer.
-type bodyBuffer struct {
-	b      []byte // what was read
-	room   *[]byte
-	class  int
-	budget *byteBudget
-	load   *clusterLoad
-}
-
-func classOf(n int64) int {
-	if n <= smallestBody {
-		return 0
-	}
-	return bits.Len64(uint64(n-1) / smallestBody)
-}
-
-func takeBody(class int) *[]byte {
-	if room, ok := bodies[class].Get().(*[]byte); ok {
-		return room
-	}
-	room := make([]byte, smallestBody<<class)
-	return &room
-}
-
-func putBody(class int, room *[]byte) { bodies[class].Put(room) }
-
-// newBodyBuffer returns nil when the budget is used up.
-func newBodyBuffer(budget *byteBudget, load *clusterLoad, size int64) *bodyBuffer {
-	class := classOf(size)
-	if !budget.take(load, smallestBody<<class) {
-		return nil
-	}
-	room := takeBody(class)
-	return &bodyBuffer{b: (*room)[:0], room: room, class: class, budget: budget, load: load}
-}
-
-// grow doubles the buffer, or reports that the budget is used up.
-func (b *bodyBuffer) grow() bool {
-	if b.class+1 >= len(bodies) || !b.budget.take(b.load, smallestBody<<(b.class+1)) {
-		return false
-	}
-	bigger := takeBody(b.class + 1)
-	b.b = append((*bigger)[:0], b.b...)
-	putBody(b.class, b.room)
-	b.budget.give(b.load, smallestBody<<b.class)
-	b.room = bigger
-	b.class++
-	return true
-}
-
-// release returns the buffer and its bytes of the budget. The body must not be used afterwards. nil is allowed.
-func (b *bodyBuffer) release() {
-	if b == nil {
-		return
-	}
-	putBody(b.class, b.room)
-	b.budget.give(b.load, smallestBody<<b.class)
-	b.b, b.room = nil, nil
+// bodyReader reads request bodies within their size limits, the memory budget and the minimum transfer rate.
+type bodyReader struct {
+	cfg    *Config
+	gate   *quota.Gate
+	budget *capacity.Budget
+	turns  *fair.Scheduler[uuid.UUID]
 }
 
 // bodyLimit is the cap of a body.
@@ -98,7 +47,7 @@ type bodyLimit struct {
 }
 
 // bodyLimit returns the cap of the body of a route for a cluster. Without a route it is that of a mount.
-func (g *Gateway) bodyLimit(route *wire.Route, cluster *plans.Cluster) bodyLimit {
+func (r *bodyReader) bodyLimit(route *wire.Route, cluster *plans.Cluster) bodyLimit {
 	if route == nil {
 		return bodyLimit{bytes: maxMountBody}
 	}
@@ -106,10 +55,10 @@ func (g *Gateway) bodyLimit(route *wire.Route, cluster *plans.Cluster) bodyLimit
 		return bodyLimit{bytes: maxIgnoredBody}
 	}
 	l := &cluster.Limits
-	if l.MaxBodyBytes != nil && l.Mode(plans.LimitBody) == plans.Enforce && *l.MaxBodyBytes < g.cfg.MaxBodyBytes {
+	if l.MaxBodyBytes != nil && l.Mode(plans.LimitBody) == plans.Enforce && *l.MaxBodyBytes < r.cfg.MaxBodyBytes {
 		return bodyLimit{bytes: *l.MaxBodyBytes, planned: true}
 	}
-	return bodyLimit{bytes: g.cfg.MaxBodyBytes}
+	return bodyLimit{bytes: r.cfg.MaxBodyBytes}
 }
 
 // blocks reports whether the plan allows no body at all.
@@ -130,7 +79,7 @@ func (l bodyLimit) refuse(size int64) *wire.Error {
 }
 
 // checkDeclaredBody refuses a body by its Content-Encoding and Content-Length, before it is read.
-func (g *Gateway) checkDeclaredBody(rh *fasthttp.RequestHeader, ex *exchange) *wire.Error {
+func (r *bodyReader) checkDeclaredBody(rh *fasthttp.RequestHeader, ex *exchange) *wire.Error {
 	if !ex.headers.HasBody {
 		return nil
 	}
@@ -138,16 +87,16 @@ func (g *Gateway) checkDeclaredBody(rh *fasthttp.RequestHeader, ex *exchange) *w
 		return &wire.Error{Code: wire.UnsupportedEncoding}
 	}
 	size := int64(rh.ContentLength()) // negative: chunked
-	if limit := g.bodyLimit(ex.route, ex.cluster); size > limit.bytes || limit.blocks() {
-		return g.refuseBody(ex, limit, max(size, 0))
+	if limit := r.bodyLimit(ex.route, ex.cluster); size > limit.bytes || limit.blocks() {
+		return r.refuseBody(ex, limit, max(size, 0))
 	}
 	return nil
 }
 
 // refuseBody refuses and counts a body of which size bytes are announced or read.
-func (g *Gateway) refuseBody(ex *exchange, limit bodyLimit, size int64) *wire.Error {
+func (r *bodyReader) refuseBody(ex *exchange, limit bodyLimit, size int64) *wire.Error {
 	if limit.planned {
-		g.gate.BodyOver(ex.cluster)
+		r.gate.BodyOver(ex.cluster)
 	}
 	return limit.refuse(size)
 }
@@ -158,47 +107,90 @@ func overloaded(detail string) *wire.Error {
 
 var errBodyBudget = overloaded("the gateway's memory for request bodies is used up")
 
+// largeBody is the size from which scanning a plain body takes a turn. A compressed body always takes one, because its
+// size says nothing about its cost.
+const largeBody = 256 << 10
+
+// readAndMeasure reads, inflates and scans the body. The caller releases it, also after an error.
+func (r *bodyReader) readAndMeasure(ctx *fasthttp.RequestCtx, c *clientConn) (body *capacity.Buffer, ask quota.Ask, e *wire.Error) {
+	ex := &c.ex
+	r.turns.Seen(ex.cluster.ID, ex.start)
+	if body, e = r.readBody(ctx, c); e != nil {
+		return nil, ask, e
+	}
+	if body == nil {
+		ask, e = measure(ex, nil)
+		return nil, ask, e
+	}
+	if ex.headers.Gzip || len(body.Bytes) >= largeBody {
+		turn := r.turns.Begin(ex.cluster.ID, ex.route.Name(), r.cfg.SlotWait, nil)
+		if turn == nil {
+			e = overloaded("too many of the cluster's large or compressed bodies are waiting; send fewer at once")
+			e.Outcome = wire.OutcomeNone
+			return body, ask, e
+		}
+		defer endBodyTurn(turn, time.Now())
+	}
+	if ex.headers.Gzip {
+		if body, e = r.inflate(ex, body); e != nil {
+			return nil, ask, e
+		}
+	}
+	ask, e = measure(ex, body.Bytes)
+	return body, ask, e
+}
+
+// endBodyTurn ends a turn. A slow one lasts as long again while its request goes on, to pay for the broker's scan of the
+// same bytes, which takes no turn on routes with shared commits.
+func endBodyTurn(turn *fair.Turn[uuid.UUID], began time.Time) {
+	if took := time.Since(began); took >= fair.SlowAfter {
+		time.AfterFunc(took, turn.End)
+		return
+	}
+	turn.End()
+}
+
 // readBody reads the body of an accepted head, under the byte caps, the shared budget and the pace. Its faults leave
 // the rest unread and close the connection. The caller inflates and releases the buffer, which is nil for a
 // request without a body.
-func (g *Gateway) readBody(ctx *fasthttp.RequestCtx, c *clientConn) (*bodyBuffer, *wire.Error) {
+func (r *bodyReader) readBody(ctx *fasthttp.RequestCtx, c *clientConn) (*capacity.Buffer, *wire.Error) {
 	ex := &c.ex
 	stream := ctx.RequestBodyStream()
 	if stream == nil {
 		return nil, nil
 	}
-	limit := g.bodyLimit(ex.route, ex.cluster)
+	limit := r.bodyLimit(ex.route, ex.cluster)
 	declared := int64(ctx.Request.Header.ContentLength()) // -1: chunked
-	buf := newBodyBuffer(g.budget, ex.load, min(max(declared, smallestBody), firstRead))
+	buf := capacity.NewBuffer(r.budget, ex.load, min(max(declared, capacity.MinBuffer), firstRead))
 	if buf == nil {
 		return nil, errBodyBudget
 	}
-	fail := func(e *wire.Error) (*bodyBuffer, *wire.Error) {
-		ex.bytesIn = len(buf.b)
-		buf.release()
+	fail := func(e *wire.Error) (*capacity.Buffer, *wire.Error) {
+		ex.bytesIn = len(buf.Bytes)
+		buf.Release()
 		return nil, e
 	}
 	for {
-		if len(buf.b) == cap(buf.b) && !buf.grow() {
+		if len(buf.Bytes) == cap(buf.Bytes) && !buf.Grow() {
 			return fail(errBodyBudget)
 		}
 		if declared < 0 || declared > prefetched {
-			if c.SetReadDeadline(g.bodyDeadline(ex.start, max(declared, int64(len(buf.b))), int64(len(buf.b)))) != nil {
+			if c.SetReadDeadline(r.bodyDeadline(ex.start, max(declared, int64(len(buf.Bytes))), int64(len(buf.Bytes)))) != nil {
 				return fail(edge.Malformed("the request body is incomplete"))
 			}
 		}
-		n, err := stream.Read(buf.b[len(buf.b):cap(buf.b)])
-		buf.b = buf.b[:len(buf.b)+n]
-		if size := int64(len(buf.b)); size > limit.bytes {
-			return fail(g.refuseBody(ex, limit, size))
+		n, err := stream.Read(buf.Bytes[len(buf.Bytes):cap(buf.Bytes)])
+		buf.Bytes = buf.Bytes[:len(buf.Bytes)+n]
+		if size := int64(len(buf.Bytes)); size > limit.bytes {
+			return fail(r.refuseBody(ex, limit, size))
 		}
 		switch {
 		case err == nil:
-		case err == io.EOF && (declared < 0 || int64(len(buf.b)) == declared):
+		case err == io.EOF && (declared < 0 || int64(len(buf.Bytes)) == declared):
 			if len(ctx.Request.Header.PeekTrailerKeys()) > 0 {
 				return fail(edge.Malformed("trailers are not accepted"))
 			}
-			ex.bytesIn = len(buf.b)
+			ex.bytesIn = len(buf.Bytes)
 			return buf, nil
 		case netconn.FramingError(ctx.Conn()) != nil:
 			return fail(netconn.FramingError(ctx.Conn()))
@@ -212,11 +204,46 @@ func (g *Gateway) readBody(ctx *fasthttp.RequestCtx, c *clientConn) (*bodyBuffer
 	}
 }
 
+var gzipReaders = sync.Pool{New: func() any { return new(gzip.Reader) }}
+
+// inflate decompresses a gzip body under the size limit and memory budget of a plain one, and releases compressed.
+// The request is billed for the inflated size.
+func (r *bodyReader) inflate(ex *exchange, compressed *capacity.Buffer) (*capacity.Buffer, *wire.Error) {
+	defer compressed.Release()
+	limit := r.bodyLimit(ex.route, ex.cluster)
+	buf := capacity.NewBuffer(r.budget, ex.load, capacity.MinBuffer)
+	if buf == nil {
+		return nil, errBodyBudget
+	}
+	z := gzipReaders.Get().(*gzip.Reader)
+	defer gzipReaders.Put(z)
+	err := z.Reset(bytes.NewReader(compressed.Bytes))
+	for err == nil {
+		if len(buf.Bytes) == cap(buf.Bytes) && !buf.Grow() {
+			buf.Release()
+			return nil, errBodyBudget
+		}
+		var n int
+		n, err = z.Read(buf.Bytes[len(buf.Bytes):cap(buf.Bytes)])
+		buf.Bytes = buf.Bytes[:len(buf.Bytes)+n]
+		if size := int64(len(buf.Bytes)); size > limit.bytes {
+			buf.Release()
+			return nil, r.refuseBody(ex, limit, size)
+		}
+	}
+	if err != io.EOF {
+		buf.Release()
+		return nil, wire.Errorf(wire.InvalidRequest, "the request body is not valid gzip: %v", err)
+	}
+	ex.bytesIn = max(ex.bytesIn, len(buf.Bytes))
+	return buf, nil
+}
+
 // bodyDeadline is until when the next bytes of a body must have come: the whole has its time, and once the grace is
 // over the average may not fall under the pace.
-func (g *Gateway) bodyDeadline(start time.Time, size, read int64) time.Time {
-	whole := start.Add(g.cfg.BodyTime + time.Duration(size>>20)*time.Second)
-	pace := start.Add(g.cfg.BodyGrace + time.Duration(float64(read)/float64(g.cfg.BodyPace)*float64(time.Second)))
+func (r *bodyReader) bodyDeadline(start time.Time, size, read int64) time.Time {
+	whole := start.Add(r.cfg.BodyTime + time.Duration(size>>20)*time.Second)
+	pace := start.Add(r.cfg.BodyGrace + time.Duration(float64(read)/float64(r.cfg.BodyPace)*float64(time.Second)))
 	return earliest(whole, pace)
 }
 

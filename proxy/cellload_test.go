@@ -10,6 +10,7 @@ import (
 
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/proxy/auth"
+	"github.com/queengate/queengate/proxy/internal/capacity"
 	"github.com/queengate/queengate/proxy/internal/upstream"
 )
 
@@ -87,9 +88,9 @@ func TestAHungCellHoldsNoSlotsOfAnother(t *testing.T) {
 func TestOneOfSeveralCellsHoldsHalfOfTheBodyBudget(t *testing.T) {
 	t.Parallel()
 	w := setupTwoCells(t, nil, nil)
-	budget, hung := w.gateway.budget, w.gateway.loads.of(w.other.ID).cell
+	budget, hung := w.gateway.budget, w.gateway.loads.Cluster(w.other.ID).Cell
 	for i, want := range []bool{true, true, false, false} {
-		if got := budget.take(&clusterLoad{cell: hung}, budget.share); got != want {
+		if got := budget.Take(&capacity.Cluster{Cell: hung}, budget.Share()); got != want {
 			t.Errorf("cluster %d of the hung cell gets its share: %t", i, got)
 		}
 	}

@@ -11,10 +11,10 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/google/uuid"
-	"golang.org/x/sync/errgroup"
 
 	"github.com/queengate/queengate/internal/httpkit"
 	"github.com/queengate/queengate/plans"
@@ -205,72 +205,43 @@ func (cs *Cells) Wipe(ctx context.Context, c *plans.Cluster) (answer wire.WipeAn
 	return answer, err
 }
 
-// followUsage asks every cell, once per UsageInterval, what the clusters that were in use lately retain, and hands the
-// measures to the ledger. In a fleet one gateway asks for all; which, the ledger says. Cells are asked side by side: a dead
-// one delays no other.
-func (g *Gateway) followUsage(ctx context.Context) error {
-	tick := time.NewTicker(g.cfg.UsageInterval)
-	defer tick.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case now := <-tick.C:
-			g.measureUsage(ctx, now)
-		}
-	}
-}
-
-// recently is how long after its last request a cluster's usage is still followed: deletions and retention go on.
-const recently = time.Minute
-
-// measureUsage asks once. Only clusters with a cap on retained bytes are asked for.
-func (g *Gateway) measureUsage(ctx context.Context, now time.Time) {
-	snap := g.book.Snapshot()
-	byCell := map[string][]uuid.UUID{}
-	for _, id := range g.loads.active(now.Add(-recently), now) {
-		if c := snap.ClusterByID(id); c != nil && c.Limits.MaxRetainedBytes != nil {
-			byCell[c.Cell] = append(byCell[c.Cell], id)
-		}
-	}
-	ctx, cancel := context.WithTimeout(ctx, g.cfg.UsageInterval)
-	defer cancel()
-	var asking errgroup.Group
-	for cell, served := range byCell {
-		asking.Go(func() error {
-			ids, since := g.gate.UsageDuty(ctx, cell, served, g.cfg.UsageInterval)
-			if err := g.measureCell(ctx, snap, cell, ids, since); err != nil {
-				g.log.Warn("cannot load usage from the cell", "cell", cell, "err", err)
-				g.gate.UsageFailed(ctx, cell)
-			}
-			return nil // the last measure stays in force
-		})
-	}
-	// No member fails.
-	_ = asking.Wait()
-}
-
-// measureCell asks a cell what some clusters retain, and tells the ledger.
-func (g *Gateway) measureCell(ctx context.Context, snap *plans.Snapshot, cell string, ids []uuid.UUID, since time.Time) error {
-	clusters := make(map[uuid.UUID]*plans.Cluster, len(ids))
-	tenants := make([]uuid.UUID, 0, len(ids))
-	for _, id := range ids {
-		if c := snap.ClusterByID(id); c != nil && c.Cell == cell {
-			clusters[c.BrokerTenant] = c
-			tenants = append(tenants, c.BrokerTenant)
-		}
-	}
-	if len(tenants) == 0 {
-		return nil
-	}
-	found, err := g.cells.usage(ctx, cell, tenants)
+// Levels calls each, one call at a time, with the counts and sizes that a cell's brokers report for the given broker
+// tenants. It asks every broker, because ephemeral queues are in the memory of one. After an error, the brokers that did
+// respond have been reported. ctx needs a deadline.
+func (cs *Cells) Levels(ctx context.Context, cell string, tenants []uuid.UUID, each func(tenant uuid.UUID, limit string, level int64)) error {
+	p, err := cs.pools.Get(cs.book.Snapshot(), cell)
 	if err != nil {
 		return err
 	}
-	for _, u := range found {
-		if c := clusters[u.Tenant]; c != nil {
-			g.gate.Measured(c, quota.Usage{RetainedBytes: u.RetainedBytes, ComputedAt: u.ComputedAt, Since: since})
+	brokers := p.Brokers()
+	if len(brokers) == 0 {
+		return fmt.Errorf("cell %s has no broker", cell)
+	}
+	var failures []error
+	for some := range slices.Chunk(tenants, wire.MaxUsageTenants) {
+		body, err := json.Marshal(map[string]any{"tenants": some, "levels": true})
+		if err != nil {
+			return err
+		}
+		answers, errs := make([]wire.LevelsAnswer, len(brokers)), make([]error, len(brokers))
+		var asking sync.WaitGroup
+		for i, b := range brokers {
+			asking.Go(func() {
+				errs[i] = cs.askBroker(ctx, b, &p.Self, "POST", "/internal/v1/tenants/usage", body, &answers[i])
+				if errs[i] == nil && answers[i].Levels == nil {
+					errs[i] = fmt.Errorf("broker %s is too old to report levels", b.Address)
+				}
+			})
+		}
+		asking.Wait()
+		failures = append(failures, errs...)
+		for _, answer := range answers {
+			for _, tenant := range some {
+				for limit, level := range answer.Levels[tenant] {
+					each(tenant, limit, level)
+				}
+			}
 		}
 	}
-	return nil
+	return errors.Join(failures...)
 }

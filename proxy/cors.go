@@ -3,6 +3,7 @@ package proxy
 import (
 	"slices"
 	"strings"
+	"sync/atomic"
 
 	"github.com/valyala/fasthttp"
 
@@ -17,6 +18,12 @@ var exposedHeaders = strings.Join([]string{
 	fasthttp.HeaderAge,
 }, ", ")
 
+// corsPolicy decides which browser origins may read responses. Safe for concurrent use.
+type corsPolicy struct {
+	book    Book
+	origins atomic.Pointer[originIndex]
+}
+
 // originIndex holds the CORS origins of all clusters of one snapshot.
 type originIndex struct {
 	snapshot *plans.Snapshot
@@ -25,7 +32,7 @@ type originIndex struct {
 
 // allowsOrigin reports whether the request's origin may read the response. On a shared host the cluster is unknown
 // until the credential is verified, and a preflight has none: until then any cluster's origin is allowed.
-func (g *Gateway) allowsOrigin(ex *exchange) bool {
+func (p *corsPolicy) allowsOrigin(ex *exchange) bool {
 	cluster := ex.cluster
 	if cluster == nil && !ex.target.shared {
 		cluster = ex.target.cluster
@@ -36,15 +43,15 @@ func (g *Gateway) allowsOrigin(ex *exchange) bool {
 	if !ex.target.shared {
 		return false
 	}
-	index := g.origins.Load()
-	if snap := g.book.Snapshot(); index == nil || index.snapshot != snap {
+	index := p.origins.Load()
+	if snap := p.book.Snapshot(); index == nil || index.snapshot != snap {
 		index = &originIndex{snapshot: snap, origins: map[string]bool{}}
 		for _, c := range snap.Clusters() {
 			for _, origin := range c.CORSOrigins {
 				index.origins[origin] = true
 			}
 		}
-		g.origins.Store(index)
+		p.origins.Store(index)
 	}
 	return index.origins[ex.headers.Origin] || index.origins["*"]
 }
@@ -55,7 +62,7 @@ func isPreflight(h *fasthttp.RequestHeader, ex *exchange) bool {
 
 // servePreflight answers a CORS preflight. An unknown cluster looks like one that does not allow the origin.
 func (g *Gateway) servePreflight(ctx *fasthttp.RequestCtx, c *clientConn) {
-	if !g.allowsOrigin(&c.ex) {
+	if !g.cors.allowsOrigin(&c.ex) {
 		g.refuse(ctx, c, wire.Errorf(wire.Forbidden, "the origin is not allowed: add it to the cluster's cors_origins"))
 		return
 	}
@@ -68,12 +75,12 @@ func (g *Gateway) servePreflight(ctx *fasthttp.RequestCtx, c *clientConn) {
 }
 
 // setCORSHeaders lets an allowed origin read the response. Cookies are never allowed.
-func (g *Gateway) setCORSHeaders(h *fasthttp.ResponseHeader, ex *exchange) {
+func (p *corsPolicy) setCORSHeaders(h *fasthttp.ResponseHeader, ex *exchange) {
 	if ex.headers.Origin == "" || ex.mount != nil {
 		return
 	}
 	h.Set(fasthttp.HeaderVary, fasthttp.HeaderOrigin)
-	if g.allowsOrigin(ex) {
+	if p.allowsOrigin(ex) {
 		h.Set(fasthttp.HeaderAccessControlAllowOrigin, ex.headers.Origin)
 		h.Set(fasthttp.HeaderAccessControlExposeHeaders, exposedHeaders)
 	}

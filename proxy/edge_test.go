@@ -278,7 +278,7 @@ func TestGzipBodies(t *testing.T) {
 	for _, other := range []string{"br", "gzip, gzip", "gzip\r\n" + encoding} {
 		w.ask(w.push(valid, "Content-Encoding: "+other)).want(t, 415)
 	}
-	until(t, "the body budget is released", func() bool { return w.gateway.budget.used.Load() == 0 })
+	until(t, "the body budget is released", func() bool { return w.gateway.budget.Used() == 0 })
 }
 
 func TestChunkExtensionsAndVersions(t *testing.T) {

@@ -58,8 +58,8 @@ func (g *Gateway) evaluate(ctx *fasthttp.RequestCtx, c *clientConn, upTo extent)
 		return nil
 	}
 
-	buffer, ask, e := g.readAndMeasure(ctx, c)
-	defer buffer.release()
+	buffer, ask, e := g.bodies.readAndMeasure(ctx, c)
+	defer buffer.Release()
 	if e == nil {
 		e = authorizeBody(g.book, ex)
 	}
@@ -70,7 +70,7 @@ func (g *Gateway) evaluate(ctx *fasthttp.RequestCtx, c *clientConn, upTo extent)
 	}
 	var body []byte
 	if buffer != nil && usesBody(ex.route.Op) {
-		body = buffer.b
+		body = buffer.Bytes
 		ask.BodyBytes = int64(len(body))
 	}
 	fetchWaits := ex.hold > 0 // admit may take the wait away
@@ -105,7 +105,7 @@ func (g *Gateway) checkHeaders(rh *fasthttp.RequestHeader, ex *exchange) (e *wir
 	switch {
 	case ex.mount != nil:
 		ex.local, ex.method, ex.load = (*Gateway).serveMount, string(rh.Method()), &g.mountLoad
-		return g.checkDeclaredBody(rh, ex)
+		return g.bodies.checkDeclaredBody(rh, ex)
 	case isPreflight(rh, ex):
 		ex.local = (*Gateway).servePreflight
 		return nil
@@ -122,15 +122,15 @@ func (g *Gateway) checkHeaders(rh *fasthttp.RequestHeader, ex *exchange) (e *wir
 // countConnection sets ex.load, and counts the connection against the limit of the first cluster served on it.
 func (g *Gateway) countConnection(c *clientConn) *wire.Error {
 	ex := &c.ex
-	if c.load != nil && c.load.id == ex.cluster.ID {
+	if c.load != nil && c.load.ID == ex.cluster.ID {
 		ex.load = c.load
 	} else {
-		ex.load = g.loads.of(ex.cluster.ID)
+		ex.load = g.loads.Cluster(ex.cluster.ID)
 	}
-	ex.load.touch(ex.start)
+	ex.load.Touch(ex.start)
 	if c.load == nil {
 		c.load = ex.load
-		if n := c.CountIn(&ex.load.conns); g.cfg.MaxClusterConns >= 0 && n > int64(g.cfg.MaxClusterConns) {
+		if n := c.CountIn(&ex.load.Conns); g.cfg.MaxClusterConns >= 0 && n > int64(g.cfg.MaxClusterConns) {
 			return overloaded("the cluster has too many clients on this gateway")
 		}
 	}
@@ -157,13 +157,13 @@ func (g *Gateway) precheck(rh *fasthttp.RequestHeader, ex *exchange) (e *wire.Er
 		}
 	}
 	if ex.dashboardRead() {
-		return ex.load.dashboard.take(ex.principal.User, ex.start)
+		return ex.load.Dashboard.Take(ex.principal.User, ex.start)
 	}
 	if ex.report, e = g.gate.AskHead(ex.cluster, ex.principal.Key, ex.route.Cost, ex.start); e != nil {
 		endAdmission(ex.span.Child(spanAdmission, tracing.Internal), &ex.report, e)
 		return e
 	}
-	return g.checkDeclaredBody(rh, ex)
+	return g.bodies.checkDeclaredBody(rh, ex)
 }
 
 // authorizeBody is authorize for the operations that the scanner found in the body.

@@ -11,6 +11,7 @@ import (
 	"github.com/queengate/queengate/internal/tracing"
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/proxy/auth"
+	"github.com/queengate/queengate/proxy/internal/capacity"
 	"github.com/queengate/queengate/proxy/internal/edge"
 	"github.com/queengate/queengate/quota"
 	"github.com/queengate/queengate/wire"
@@ -20,7 +21,7 @@ import (
 type clientConn struct {
 	*edge.Conn
 	gateway *Gateway
-	load    *clusterLoad // of the first cluster served here, against whose limit the connection counts
+	load    *capacity.Cluster // of the first cluster served here, against whose limit the connection counts
 	ex      exchange
 }
 
@@ -54,7 +55,7 @@ type exchange struct {
 	share   wire.Share     // of a cluster that is spread over several brokers
 	shared  bool           // share is known
 	cluster *plans.Cluster // nil before the credential and the host are settled
-	load    *clusterLoad
+	load    *capacity.Cluster
 	subject string // of the principal
 	span    tracing.Span
 
@@ -107,7 +108,7 @@ func (g *Gateway) settle(ex *exchange, o quota.Outcome) {
 		if ex.unconfirmed {
 			u.Stored, u.Unconfirmed = 0, u.Stored
 		}
-		g.meter(ex, u)
+		g.biller.meter(ex, u)
 	}
 }
 
@@ -131,7 +132,7 @@ func (g *Gateway) refund(ex *exchange) {
 // answer is complete or, for a streamed one, when its last byte was passed on.
 func (g *Gateway) finish(ex *exchange, status int, code wire.Code, limit string, bytesOut int) {
 	now := time.Now()
-	g.meterResponse(ex, status, bytesOut, now)
+	g.biller.meterResponse(ex, status, bytesOut, now)
 	a := httpkit.Access{
 		RequestID: ex.id, Status: status, Code: string(code), Limit: limit, At: now, Duration: now.Sub(ex.start),
 		BytesIn: ex.bytesIn, BytesOut: bytesOut, Principal: ex.subject, Client: ex.client.Text, Err: ex.cause,
@@ -207,7 +208,7 @@ func (g *Gateway) answerRefusal(ctx *fasthttp.RequestCtx, c *clientConn, e *wire
 		c.LingerOnClose()
 	}
 	ex.refused = true
-	g.recordGatewayRefusal(ex, e)
+	g.recorder.recordGatewayRefusal(ex, e)
 	if ex.endsEmpty(e) {
 		g.noContent(ctx, c, e.Code)
 		return
@@ -259,4 +260,9 @@ func (g *Gateway) holdRefusal(c *clientConn) {
 	case <-gone:
 	case <-g.parked.Draining():
 	}
+}
+
+// dashboardRead reports whether the request is charged to the dashboard's budget instead of the plan.
+func (ex *exchange) dashboardRead() bool {
+	return ex.principal.Dashboard && ex.route.Class == wire.ClassRead && !ex.headers.HasBody
 }

@@ -58,7 +58,7 @@ func TestAFetchBeyondTheParkedLimitReturnsWithoutWaiting(t *testing.T) {
 func TestOnlyCompressedAndLargeBodiesWaitForATurn(t *testing.T) {
 	t.Parallel()
 	w := setup(t, options{})
-	turns := w.gateway.loads.bodyTurns
+	turns := w.gateway.loads.BodyTurns
 	var held []*fair.Turn[uuid.UUID]
 	for turn := turns.Begin(w.cluster.ID, "held", 0, nil); turn != nil; turn = turns.Begin(w.cluster.ID, "held", 0, nil) {
 		held = append(held, turn)

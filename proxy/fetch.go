@@ -19,7 +19,7 @@ import (
 // entries without the wait.
 func (g *Gateway) forwardWaitingFetch(ctx *fasthttp.RequestCtx, c *clientConn, body []byte, ask *quota.Ask) {
 	if ask.Wait {
-		demand := c.ex.load.demand
+		demand := c.ex.load.Demand
 		demand.Park(time.Now())
 		defer func() { demand.Unpark(time.Now()) }()
 	} else {
@@ -56,7 +56,7 @@ func (g *Gateway) fetchAtOnce(ctx *fasthttp.RequestCtx, c *clientConn, k *upstre
 	if err != nil {
 		return false
 	}
-	g.slots.leave(&c.ex)
+	c.ex.leaveSlot()
 	c.ex.hold = 0
 	g.callBroker(ctx, c, body, ask)
 	return true

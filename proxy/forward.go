@@ -16,6 +16,7 @@ import (
 	"github.com/queengate/queengate/internal/tracing"
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/proxy/auth"
+	"github.com/queengate/queengate/proxy/internal/capacity"
 	"github.com/queengate/queengate/proxy/internal/longpoll"
 	"github.com/queengate/queengate/proxy/internal/upstream"
 	"github.com/queengate/queengate/quota"
@@ -31,7 +32,7 @@ func (g *Gateway) forward(ctx *fasthttp.RequestCtx, c *clientConn, body []byte, 
 		g.poll(ctx, c, ask)
 	case fetchWaits:
 		g.forwardWaitingFetch(ctx, c, body, ask)
-	case g.journal != nil && (op == wire.OpCancelRedrive || op == wire.OpRedrive && ask.Cost == wire.CostReplay):
+	case g.biller.journal != nil && (op == wire.OpCancelRedrive || op == wire.OpRedrive && ask.Cost == wire.CostReplay):
 		g.forwardRedrive(ctx, c, body, ask)
 	default:
 		g.callBroker(ctx, c, body, ask)
@@ -56,7 +57,7 @@ func (g *Gateway) attempt(ex *exchange, tok *upstream.Token, b *upstream.Broker,
 		return nil, upstream.Unsent, err
 	}
 	if wait > 0 {
-		g.slots.leave(ex)
+		ex.leaveSlot()
 	}
 	a, far, err := awaitResponse(f)
 	if err == nil && wait == 0 {
@@ -133,8 +134,8 @@ const maxOffers = 3
 // in an empty answer that says so.
 func (g *Gateway) callBroker(ctx *fasthttp.RequestCtx, c *clientConn, body []byte, ask *quota.Ask) {
 	ex := &c.ex
-	if ex.route.AuditAction() != "" && g.audit != nil {
-		defer g.recordAudit(&ctx.Response, ex, body)
+	if ex.route.AuditAction() != "" && g.recorder.audit != nil {
+		defer g.recorder.recordAudit(&ctx.Response, ex, body)
 	}
 	reached := false // a broker, by a read
 	fail := func(e *wire.Error) {
@@ -175,7 +176,7 @@ func (g *Gateway) callBroker(ctx *fasthttp.RequestCtx, c *clientConn, body []byt
 	if k != nil {
 		quit = k.Done()
 	}
-	if !g.slots.enter(ex, g.cfg.SlotWait, quit) {
+	if !ex.enterSlot(g.cfg.SlotWait, quit) {
 		if k != nil && k.Err() != nil {
 			g.giveUp(ctx, c, k, body, ask)
 			return
@@ -183,7 +184,7 @@ func (g *Gateway) callBroker(ctx *fasthttp.RequestCtx, c *clientConn, body []byt
 		fail(errFull())
 		return
 	}
-	defer g.slots.leave(ex)
+	defer ex.leaveSlot()
 	var not []*upstream.Broker
 	var cause error
 	why := repeatUnsent
@@ -332,7 +333,7 @@ func (g *Gateway) conclude(ctx *fasthttp.RequestCtx, c *clientConn, a *upstream.
 	default:
 		g.settle(ex, quota.Outcome{Stored: true, StoredBytes: ask.PayloadBytes, Skipped: skipped(a, ask), Delivered: delivered(a)})
 		if n := delivered(a); n > 0 {
-			ex.load.demand.Delivered(n, a.Received)
+			ex.load.Demand.Delivered(n, a.Received)
 		}
 		switch ex.route.Op {
 		case wire.OpDeleteQueue:
@@ -445,4 +446,33 @@ func (g *Gateway) concludeStored(ex *exchange, a *upstream.Response, ask *quota.
 // seesKVValues reports a KV request by a producer. Producers may not read messages, but compare-and-set needs values.
 func (ex *exchange) seesKVValues(snap *plans.Snapshot) bool {
 	return ex.route.Feature() == wire.FeatureKV && auth.Allow(snap, &ex.principal, ex.cluster, wire.ClassProduce) == nil
+}
+
+// errFull is what a request is told for which there was no slot in time. Nothing of it was sent.
+func errFull() *wire.Error {
+	return &wire.Error{
+		Code: wire.GatewayOverloaded, Detail: "too many requests are waiting for a broker; retry later", RetryAfter: time.Second, Outcome: wire.OutcomeNone,
+	}
+}
+
+// enterSlot waits for one of the cell's in-flight slots, for at most d or until quit is closed. A request that waits for
+// messages leaves its slot as soon as it has been sent.
+func (ex *exchange) enterSlot(d time.Duration, quit <-chan struct{}) bool {
+	priority := capacity.PriorityPush
+	switch {
+	case ex.route.Cost == wire.CostSettle || ex.route.Cost == wire.CostMixed && ex.acks:
+		priority = capacity.PriorityAck
+	case ex.route.Cost == wire.CostDelivery || ex.route.Op == wire.OpFetch:
+		priority = capacity.PriorityPop
+	}
+	ex.slotted = ex.load.EnterSlot(priority, d, quit)
+	return ex.slotted
+}
+
+// leaveSlot returns the exchange's slot, if it has one.
+func (ex *exchange) leaveSlot() {
+	if ex.slotted {
+		ex.slotted = false
+		ex.load.LeaveSlot()
+	}
 }

@@ -419,7 +419,7 @@ func TestMemoryForBodiesIsBounded(t *testing.T) {
 	if r := c.read(); r.StatusCode != 201 {
 		t.Errorf("got %d %q", r.StatusCode, r.body)
 	}
-	until(t, "the memory", func() bool { return w.gateway.budget.used.Load() == 0 })
+	until(t, "the memory", func() bool { return w.gateway.budget.Used() == 0 })
 	if r := w.ask(w.push(big)); r.StatusCode != 201 {
 		t.Errorf("afterwards: got %d %q", r.StatusCode, r.body)
 	}

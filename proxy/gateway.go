@@ -14,16 +14,14 @@ import (
 	"github.com/valyala/fasthttp"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/queengate/queengate/internal/audit"
-	"github.com/queengate/queengate/internal/refusals"
 	"github.com/queengate/queengate/internal/tracing"
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/proxy/auth"
+	"github.com/queengate/queengate/proxy/internal/capacity"
 	"github.com/queengate/queengate/proxy/internal/edge"
 	"github.com/queengate/queengate/proxy/internal/longpoll"
 	"github.com/queengate/queengate/proxy/internal/upstream"
 	"github.com/queengate/queengate/quota"
-	"github.com/queengate/queengate/quota/meter"
 )
 
 // Book is where the gateway finds what it decides with. *plans.Book is one.
@@ -54,41 +52,44 @@ type Options struct {
 // Gateway serves the data path on any number of listeners. Its methods are safe for concurrent use unless they say
 // otherwise.
 type Gateway struct {
-	log      *slog.Logger
-	cfg      Config
-	book     Book
-	verifier *auth.Verifier
-	gate     *quota.Gate
-	cells    *Cells
-	pools    *upstream.Pools
-	tokens   *upstream.Tokens
-	server   *fasthttp.Server
-	metrics  *metrics
-	tracer   *tracing.Tracer // nil: off
+	log     *slog.Logger
+	cfg     Config
+	book    Book
+	metrics *metrics
+	tracer  *tracing.Tracer // nil: off
 
-	refusals *refusals.Log  // nil: refusals are not recorded
-	audit    *audit.Log     // nil: destructive requests are not recorded
-	journal  *meter.Journal // nil: usage is not metered
-	redrives followedRedrives
+	// Connections.
+	acceptor  *edge.Acceptor
+	server    *fasthttp.Server
+	listeners []net.Listener   // set before Run
+	mounts    []Mount          // set before Run
+	mountLoad capacity.Cluster // all mounts together get one cluster's share of the body budget
+	cors      corsPolicy
+	hsts      []byte // value of the header
 
-	acceptor *edge.Acceptor
-	loads    *loads
-	slots    *slots
-	budget   *byteBudget
-	parked   *longpoll.Registry
-	hosts    *hostTable
-
+	// The steps of evaluate.
+	verifier      *auth.Verifier
 	authenticator *authenticator
-	hsts          []byte // value of the header
-	origins       atomic.Pointer[originIndex]
+	hosts         *hostTable
+	loads         *capacity.Tracker
+	budget        *capacity.Budget
+	bodies        *bodyReader
+	gate          *quota.Gate
+	parked        *longpoll.Registry
+	heldRefusals  atomic.Int64
 
-	heldRefusals atomic.Int64
-	serving      atomic.Bool
-	stopping     atomic.Bool // set for the drain delay too
+	// Brokers.
+	cells   *Cells
+	pools   *upstream.Pools
+	tokens  *upstream.Tokens
+	storage *storageMonitor
 
-	listeners []net.Listener // before Run
-	mounts    []Mount        // before Run
-	mountLoad clusterLoad    // all mounts together get one cluster's share of the body budget
+	// Records of requests.
+	biller   *biller
+	recorder *recorder
+
+	serving  atomic.Bool
+	stopping atomic.Bool // set for the drain delay too
 }
 
 // New returns a Gateway that listens nowhere yet. It does no I/O and starts nothing, and registers
@@ -101,11 +102,10 @@ func New(o Options) (*Gateway, error) {
 	cfg := o.Config.withDefaults()
 	cells := newCells(o.Log, &cfg, o.Book)
 	g := &Gateway{
-		log: o.Log, cfg: cfg, book: o.Book, verifier: o.Verifier, cells: cells, pools: cells.pools, tokens: cells.tokens,
-		tracer: o.Tracer, loads: newLoads(&cfg, o.Book),
-		slots:  &slots{wait: cfg.SlotWait},
-		budget: newByteBudget(&cfg),
-		hosts:  newHostTable(&cfg),
+		log: o.Log, cfg: cfg, book: o.Book, verifier: o.Verifier, tracer: o.Tracer,
+		cells: cells, pools: cells.pools, tokens: cells.tokens, hosts: newHostTable(&cfg),
+		loads:  capacity.NewTracker(capacity.Config{MaxConns: cfg.MaxConns, MaxInFlight: cfg.MaxInFlight, SlotWait: cfg.SlotWait}, o.Book),
+		budget: capacity.NewBudget(cfg.BodyBudgetBytes, cfg.MaxBodyBytes),
 		hsts:   fmt.Appendf(nil, "max-age=%d", cfg.HSTS/time.Second),
 	}
 	g.authenticator = &authenticator{book: o.Book, verifier: o.Verifier, hosts: g.hosts, failures: edge.NewAuthFailures(cfg.MaxAuthFailures)}
@@ -127,6 +127,11 @@ func New(o Options) (*Gateway, error) {
 		limits = append(limits, quota.WithFleet(*o.Fleet))
 	}
 	g.gate = quota.NewGate(o.Log, append(limits, quota.WithPeers(o.Peers))...)
+	g.biller = &biller{log: o.Log, book: o.Book, gate: g.gate, cells: cells}
+	g.storage = &storageMonitor{log: o.Log, book: o.Book, gate: g.gate, cells: cells, loads: g.loads, interval: cfg.UsageInterval}
+	g.bodies = &bodyReader{cfg: &g.cfg, gate: g.gate, budget: g.budget, turns: g.loads.BodyTurns}
+	g.recorder = &recorder{book: o.Book, gate: g.gate}
+	g.cors.book = o.Book
 	cells.pools.OnBrokerLost = func(cell string) { g.gate.BrokerLost(cell, time.Now()) }
 	g.server = g.newServer()
 	g.parked = longpoll.NewRegistry(longpoll.Config{
@@ -175,8 +180,8 @@ func (g *Gateway) Run(ctx context.Context) error {
 			return nil
 		})
 	}
-	group.Go(func() error { return g.followUsage(ctx) })
-	group.Go(func() error { return g.followRedrives(ctx) })
+	group.Go(func() error { return g.storage.run(ctx) })
+	group.Go(func() error { return g.biller.followRedrives(ctx) })
 	group.Go(func() error { return g.verifier.Run(ctx) })
 	group.Go(func() error {
 		<-ctx.Done()

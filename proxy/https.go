@@ -26,7 +26,7 @@ func (g *Gateway) setBrowserHeaders(ctx *fasthttp.RequestCtx, c *clientConn) {
 	if c.ex.hsts {
 		h.SetCanonical(hstsName, g.hsts)
 	}
-	g.setCORSHeaders(h, &c.ex)
+	g.cors.setCORSHeaders(h, &c.ex)
 }
 
 // wantsHSTS reports whether the response carries HSTS. Browsers apply it to all ports of a name, so on localhost it

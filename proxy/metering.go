@@ -3,6 +3,7 @@ package proxy
 import (
 	"context"
 	"encoding/json"
+	"log/slog"
 	"slices"
 	"sync"
 	"time"
@@ -12,12 +13,23 @@ import (
 
 	"github.com/queengate/queengate/internal/httpkit"
 	"github.com/queengate/queengate/plans"
+	"github.com/queengate/queengate/quota"
 	"github.com/queengate/queengate/quota/meter"
 	"github.com/queengate/queengate/wire"
 )
 
+// biller records billable usage: requests, messages and the progress of redrives. Safe for concurrent use.
+type biller struct {
+	log      *slog.Logger
+	book     Book
+	gate     *quota.Gate
+	cells    *Cells
+	journal  *meter.Journal // nil: usage is not metered
+	redrives followedRedrives
+}
+
 // MeterTo makes the gateway count usage in a journal. Call it before Run.
-func (g *Gateway) MeterTo(j *meter.Journal) { g.journal = j }
+func (g *Gateway) MeterTo(j *meter.Journal) { g.biller.journal = j }
 
 var operationsByCost = [...]string{
 	wire.CostMessages: "push", wire.CostDelivery: "delivery", wire.CostSettle: "ack", wire.CostMixed: "txn",
@@ -41,19 +53,19 @@ func operation(r *wire.Route) string {
 
 // meter charges u to the cluster, key and operation of an exchange. It runs before the response is written, so a client
 // never has a response that a kill of the gateway could leave uncounted.
-func (g *Gateway) meter(ex *exchange, u meter.Usage) {
-	if g.journal == nil || ex.cluster == nil || ex.route == nil || ex.dashboardRead() {
+func (b *biller) meter(ex *exchange, u meter.Usage) {
+	if b.journal == nil || ex.cluster == nil || ex.route == nil || ex.dashboardRead() {
 		return
 	}
 	u.Cluster, u.Op = ex.cluster.ID, operation(ex.route)
 	if key := ex.principal.Key; key != nil {
 		u.Key = key.ID
 	}
-	g.journal.Add(&u)
+	b.journal.Add(&u)
 }
 
 // meterResponse counts a request. A streamed response calls it twice: with its announced size, and with what was sent.
-func (g *Gateway) meterResponse(ex *exchange, status, bytesOut int, now time.Time) {
+func (b *biller) meterResponse(ex *exchange, status, bytesOut int, now time.Time) {
 	u := meter.Usage{At: now, BytesOut: int64(max(0, bytesOut-ex.meteredBytes))}
 	if !ex.metered {
 		u.Requests, u.BytesIn = 1, int64(ex.bytesIn)
@@ -62,7 +74,7 @@ func (g *Gateway) meterResponse(ex *exchange, status, bytesOut int, now time.Tim
 		}
 	}
 	ex.metered, ex.meteredBytes = true, bytesOut
-	g.meter(ex, u)
+	b.meter(ex, u)
 }
 
 // isRefusal reports whether a status is an error other than a missing queue or key.
@@ -76,7 +88,7 @@ const storageSampleTimeout = 4 * time.Second
 // MeterStorage samples the retained bytes and KV bytes of all clusters, or of those that used this gateway in the last minute.
 // It also bills their redrives. A cell that does not respond gives no sample.
 func (g *Gateway) MeterStorage(ctx context.Context, all bool) {
-	if g.journal == nil {
+	if g.biller.journal == nil {
 		return
 	}
 	snap, now := g.book.Snapshot(), time.Now()
@@ -91,7 +103,7 @@ func (g *Gateway) MeterStorage(ctx context.Context, all bool) {
 			add(c)
 		}
 	} else {
-		for _, id := range g.loads.active(now.Add(-time.Minute), now) {
+		for _, id := range g.loads.Active(now.Add(-time.Minute), now) {
 			add(snap.ClusterByID(id))
 		}
 	}
@@ -99,12 +111,12 @@ func (g *Gateway) MeterStorage(ctx context.Context, all bool) {
 	for cell := range byCell {
 		cells.Go(func() {
 			for some := range slices.Chunk(byCell[cell], wire.MaxUsageTenants) {
-				for _, s := range g.meterCell(ctx, cell, some) {
+				for _, s := range g.biller.meterCell(ctx, cell, some) {
 					if s.RetainedBytes > 0 {
-						g.journal.Add(&meter.Usage{Cluster: clusters[s.Tenant], Op: "storage", At: now, Retained: s.RetainedBytes})
+						g.biller.journal.Add(&meter.Usage{Cluster: clusters[s.Tenant], Op: "storage", At: now, Retained: s.RetainedBytes})
 					}
 					if s.KVBytes > 0 {
-						g.journal.Add(&meter.Usage{Cluster: clusters[s.Tenant], Op: "kv_storage", At: now, Retained: s.KVBytes})
+						g.biller.journal.Add(&meter.Usage{Cluster: clusters[s.Tenant], Op: "kv_storage", At: now, Retained: s.KVBytes})
 					}
 				}
 			}

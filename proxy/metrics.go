@@ -129,17 +129,17 @@ func newMetrics(reg prometheus.Registerer, g *Gateway) *metrics {
 	}
 	reg.MustRegister(seconds, upstreamTime, m.requests, m.parked, m.hangUps, m.panics, m.connsRefused, m.retryAfter, m.repeats, m.upstreamErrors,
 		gauge("queengate_proxy_connections", "Open client connections.", func() float64 { return float64(g.acceptor.Open()) }),
-		gauge("queengate_proxy_body_bytes", "Memory taken by request bodies.", func() float64 { return float64(g.budget.used.Load()) }),
+		gauge("queengate_proxy_body_bytes", "Memory taken by request bodies.", func() float64 { return float64(g.budget.Used()) }),
 		gauge("queengate_proxy_held_refusals", "Refusals being delayed.", func() float64 { return float64(g.heldRefusals.Load()) }),
 		gauge("queengate_proxy_in_flight", "Requests in flight at brokers, excluding long polls.",
-			func() float64 { n, _ := g.loads.cells.slotStats(); return float64(n) }),
+			func() float64 { n, _ := g.loads.SlotStats(); return float64(n) }),
 		gauge("queengate_proxy_waiting_requests", "Requests queued at gateway.max_in_flight.",
-			func() float64 { _, s := g.loads.cells.slotStats(); return float64(s.Waiting) }),
+			func() float64 { _, s := g.loads.SlotStats(); return float64(s.Waiting) }),
 		gauge("queengate_proxy_waiting_clusters", "Clusters whose requests wait for a slot.",
-			func() float64 { _, s := g.loads.cells.slotStats(); return float64(s.Owners) }),
+			func() float64 { _, s := g.loads.SlotStats(); return float64(s.Owners) }),
 		prometheus.NewCounterFunc(prometheus.CounterOpts{
 			Name: "queengate_proxy_turns_total", Help: "Round-robin switches between waiting clusters.",
-		}, func() float64 { _, s := g.loads.cells.slotStats(); return float64(s.Turns) }),
+		}, func() float64 { _, s := g.loads.SlotStats(); return float64(s.Turns) }),
 		gauge("queengate_proxy_sleeping_polls", "Parked polls detached from their goroutine.", func() float64 { return float64(g.parked.Detached()) }),
 		brokerStates{g.cells},
 	)

@@ -12,6 +12,7 @@ import (
 	"github.com/valyala/fasthttp"
 
 	"github.com/queengate/queengate/internal/httpkit"
+	"github.com/queengate/queengate/proxy/internal/capacity"
 	"github.com/queengate/queengate/proxy/internal/edge"
 	"github.com/queengate/queengate/wire"
 )
@@ -69,15 +70,15 @@ func (g *Gateway) mountServesHost(m *Mount, host []byte) bool {
 
 func (g *Gateway) serveMount(ctx *fasthttp.RequestCtx, c *clientConn) {
 	ex := &c.ex
-	body, e := g.readBody(ctx, c)
+	body, e := g.bodies.readBody(ctx, c)
 	if body != nil && ex.headers.Gzip {
-		body, e = g.inflate(ex, body)
+		body, e = g.bodies.inflate(ex, body)
 	}
 	if e != nil {
 		g.refuse(ctx, c, e)
 		return
 	}
-	defer body.release()
+	defer body.Release()
 	r, e := standardRequest(&ctx.Request.Header, ex, body)
 	if e != nil {
 		g.refuse(ctx, c, e)
@@ -93,7 +94,7 @@ func (g *Gateway) serveMount(ctx *fasthttp.RequestCtx, c *clientConn) {
 }
 
 // standardRequest converts a request for net/http. Unlike fasthttpadaptor it copies every string, so handlers may keep them.
-func standardRequest(h *fasthttp.RequestHeader, ex *exchange, body *bodyBuffer) (*http.Request, *wire.Error) {
+func standardRequest(h *fasthttp.RequestHeader, ex *exchange, body *capacity.Buffer) (*http.Request, *wire.Error) {
 	r := &http.Request{
 		Method: ex.method, RequestURI: string(h.RequestURI()), Proto: string(h.Protocol()), Host: string(ex.headers.Host),
 		Header: http.Header{}, Body: http.NoBody, RemoteAddr: netip.AddrPortFrom(ex.client.Addr, 0).String(),
@@ -115,8 +116,8 @@ func standardRequest(h *fasthttp.RequestHeader, ex *exchange, body *bodyBuffer) 
 		}
 	}
 	r.Header.Set(wire.HeaderRequestID, ex.id)
-	if body != nil && len(body.b) > 0 {
-		r.Body, r.ContentLength = io.NopCloser(bytes.NewReader(body.b)), int64(len(body.b))
+	if body != nil && len(body.Bytes) > 0 {
+		r.Body, r.ContentLength = io.NopCloser(bytes.NewReader(body.Bytes)), int64(len(body.Bytes))
 	}
 	return r, nil
 }

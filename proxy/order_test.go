@@ -283,7 +283,7 @@ func TestUsageIsFollowed(t *testing.T) {
 	asked()
 	await(t, w.broker.seen)
 	retained.Store(5000)
-	w.gateway.measureUsage(context.Background(), time.Now())
+	w.gateway.storage.measureUsage(context.Background(), time.Now())
 	asked()
 	if r := w.ask(w.push(aPush)); r.StatusCode != 403 || r.code() != "storage_quota_exceeded" {
 		t.Errorf("got %d %q", r.StatusCode, r.body)
@@ -308,12 +308,12 @@ func TestACellThatHangsDelaysNoOther(t *testing.T) {
 		b.handler.Store(&hangs)
 	}
 	for _, c := range w.facts.Clusters {
-		w.gateway.loads.of(c.ID).touch(time.Now())
+		w.gateway.loads.Cluster(c.ID).Touch(time.Now())
 	}
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
-		w.gateway.measureUsage(context.Background(), time.Now())
+		w.gateway.storage.measureUsage(context.Background(), time.Now())
 	}()
 	await(t, w.broker.seen)
 	await(t, second.seen)
@@ -345,7 +345,7 @@ func TestClustersWithoutACapAreNotMeasured(t *testing.T) {
 		t.Fatalf("got %d %q", r.StatusCode, r.body)
 	}
 	await(t, w.broker.seen)
-	w.gateway.measureUsage(context.Background(), time.Now())
+	w.gateway.storage.measureUsage(context.Background(), time.Now())
 	select {
 	case r := <-w.broker.seen:
 		t.Errorf("the broker was asked %+v", r)

@@ -10,50 +10,6 @@ import (
 	"github.com/queengate/queengate/quota"
 )
 
-func TestByteBudgetIsShared(t *testing.T) {
-	t.Parallel()
-	b := newByteBudget(&Config{BodyBudgetBytes: 100 << 10, MaxBodyBytes: 20 << 10})
-	l, m := &clusterLoad{}, &clusterLoad{}
-	if !b.take(l, 20<<10) || b.take(l, 10<<10) {
-		t.Error("a cluster has another share than a quarter")
-	}
-	for range 4 {
-		if !b.take(m, 16<<10) {
-			break
-		}
-		m = &clusterLoad{}
-	}
-	if b.take(&clusterLoad{}, 20<<10) {
-		t.Error("the whole is exceeded")
-	}
-	b.give(l, 20<<10)
-	if l.bodyBytes.Load() != 0 {
-		t.Error("a share is not given back")
-	}
-}
-
-func TestBodyBuffersGrowWithinTheirClass(t *testing.T) {
-	t.Parallel()
-	for size, class := range map[int64]int{0: 0, 1: 0, 4096: 0, 4097: 1, 8192: 1, 8193: 2, 16 << 20: 12} {
-		if got := classOf(size); got != class || int64(smallestBody)<<got < size {
-			t.Errorf("%d bytes: class %d, want %d", size, got, class)
-		}
-	}
-	budget, load := newByteBudget(&Config{BodyBudgetBytes: 16 << 10, MaxBodyBytes: 16 << 10}), &clusterLoad{}
-	b := newBodyBuffer(budget, load, 1)
-	b.b = append(b.b, "kept"...)
-	if !b.grow() || string(b.b) != "kept" || budget.used.Load() != 8<<10 {
-		t.Errorf("grown to %q with %d bytes", b.b, budget.used.Load())
-	}
-	if b.grow() {
-		t.Error("growing past the budget, both buffers being in memory")
-	}
-	b.release()
-	if budget.used.Load() != 0 {
-		t.Errorf("%d bytes are kept", budget.used.Load())
-	}
-}
-
 func TestPairsAreDistinct(t *testing.T) {
 	t.Parallel()
 	var s pairSet

@@ -47,7 +47,7 @@ func (g *Gateway) poll(ctx *fasthttp.RequestCtx, c *clientConn, ask *quota.Ask) 
 	p := &poll{gateway: g, conn: c, ask: *ask, end: end}
 	p.Poll = longpoll.Poll{Request: g.park(c, end), Client: c.Conn, Owner: p}
 	g.metrics.parked.Inc()
-	ex.load.demand.Park(time.Now())
+	ex.load.Demand.Park(time.Now())
 	p.serve(ctx)
 }
 
@@ -55,7 +55,7 @@ func (g *Gateway) poll(ctx *fasthttp.RequestCtx, c *clientConn, ask *quota.Ask) 
 func (p *poll) close() {
 	p.StopWatching()
 	p.gateway.metrics.parked.Dec()
-	p.conn.ex.load.demand.Unpark(time.Now())
+	p.conn.ex.load.Demand.Unpark(time.Now())
 	p.gateway.parked.Remove(p.Request)
 }
 
@@ -199,7 +199,7 @@ func (p *poll) send() bool {
 		p.changes = pool.Changes()
 		b := pool.Pick(key, upstream.NeedReady, nil)
 		if b == nil {
-			g.slots.leave(ex)
+			ex.leaveSlot()
 			if !p.pause(time.Until(p.end), p.changes) {
 				return false
 			}
@@ -208,7 +208,7 @@ func (p *poll) send() bool {
 		p.deadline = p.end.Add(g.cfg.LongPollGrace)
 		now := time.Now()
 		f, err := g.depart(ex, tok, b, p.Call, nil, now, max(p.end.Sub(now), time.Millisecond), p.deadline)
-		g.slots.leave(ex)
+		ex.leaveSlot()
 		if err == nil {
 			p.sent = f
 			return true
@@ -227,10 +227,10 @@ func (p *poll) send() bool {
 
 // enterSlot waits for an in-flight slot. The poll holds it only while it is being sent.
 func (p *poll) enterSlot() bool {
-	if p.gateway.slots.full(&p.conn.ex) {
+	if p.conn.ex.load.Cell.Slots.Stats().Free == 0 {
 		p.WatchClient()
 	}
-	return p.gateway.slots.enter(&p.conn.ex, time.Until(p.end), p.Done())
+	return p.conn.ex.enterSlot(time.Until(p.end), p.Done())
 }
 
 // pause waits for d, a change, or the end of the poll. It reports whether the poll goes on.

@@ -3,10 +3,12 @@ package proxy
 import (
 	"encoding/json"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/google/uuid"
 
+	"github.com/queengate/queengate/internal/audit"
 	"github.com/queengate/queengate/internal/demand"
 	"github.com/queengate/queengate/internal/refusals"
 	"github.com/queengate/queengate/plans"
@@ -15,8 +17,18 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
+// recorder keeps the records that tenants can look up: refusals and the audit log.
+type recorder struct {
+	book     Book
+	gate     *quota.Gate
+	refusals *refusals.Log // nil: refusals are not recorded
+	audit    *audit.Log    // nil: destructive requests are not recorded
+}
+
 // RecordTo makes the gateway record demand for plan previews, and refusals for lookups. Call it before Run.
-func (g *Gateway) RecordTo(d *demand.Recorder, r *refusals.Log) { g.loads.demand, g.refusals = d, r }
+func (g *Gateway) RecordTo(d *demand.Recorder, r *refusals.Log) {
+	g.loads.Demand, g.recorder.refusals = d, r
+}
 
 // beforeBody reports whether a limit can refuse a request whose body is unread. Those refusals are demand too, and
 // recordGatewayRefusal records them.
@@ -26,7 +38,7 @@ func beforeBody(l *wire.Limit) bool {
 
 // recordDemand records a request that the plan has admitted, or refused with e.
 func (ex *exchange) recordDemand(ask *quota.Ask, e *wire.Error) {
-	t := ex.load.demand
+	t := ex.load.Demand
 	if ex.admission == nil {
 		if e != nil && e.Limit != nil && !beforeBody(e.Limit) {
 			t.Request(ask, e.Limit.Name, ex.start)
@@ -50,18 +62,18 @@ func (ex *exchange) recordDemand(ask *quota.Ask, e *wire.Error) {
 	}
 }
 
-func (g *Gateway) recordGatewayRefusal(ex *exchange, e *wire.Error) {
+func (rec *recorder) recordGatewayRefusal(ex *exchange, e *wire.Error) {
 	if ex.mount != nil {
 		return
 	}
 	if l := e.Limit; l != nil && beforeBody(l) {
-		ex.load.demand.Request(&quota.Ask{Cost: ex.route.Cost, BodyBytes: int64(l.Used)}, l.Name, ex.start)
+		ex.load.Demand.Request(&quota.Ask{Cost: ex.route.Cost, BodyBytes: int64(l.Used)}, l.Name, ex.start)
 	}
-	g.recordRefusal(ex, e, e.Code.Status(), "gateway")
+	rec.recordRefusal(ex, e, e.Code.Status(), "gateway")
 }
 
 // recordBrokerResponse records and counts a broker's response if it is a refusal.
-func (g *Gateway) recordBrokerResponse(ex *exchange, status int, body []byte) {
+func (rec *recorder) recordBrokerResponse(ex *exchange, status int, body []byte) {
 	if !isRefusal(status) {
 		return
 	}
@@ -74,18 +86,18 @@ func (g *Gateway) recordBrokerResponse(ex *exchange, status int, body []byte) {
 		parsed.Code = codeOfAnswer(status, body)
 	}
 	if parsed.Limit != nil {
-		g.gate.BrokerRefused(ex.cluster, parsed.Limit.Name)
+		rec.gate.BrokerRefused(ex.cluster, parsed.Limit.Name)
 	}
-	g.recordRefusal(ex, &wire.Error{Code: parsed.Code, Detail: parsed.Error, Limit: (*wire.Limit)(parsed.Limit)}, status, "broker")
+	rec.recordRefusal(ex, &wire.Error{Code: parsed.Code, Detail: parsed.Error, Limit: (*wire.Limit)(parsed.Limit)}, status, "broker")
 }
 
-func (g *Gateway) recordRefusal(ex *exchange, e *wire.Error, status int, source string) {
-	if g.refusals == nil {
+func (rec *recorder) recordRefusal(ex *exchange, e *wire.Error, status int, source string) {
+	if rec.refusals == nil {
 		return
 	}
 	cluster, key := ex.cluster, ex.principal.Key
 	if cluster == nil && key == nil {
-		key = auth.KeyOf(g.book.Snapshot(), ex.headers.Authorization) // an expired key still has an owner
+		key = auth.KeyOf(rec.book.Snapshot(), ex.headers.Authorization) // an expired key still has an owner
 	}
 	if cluster == nil && key != nil {
 		cluster = key.Cluster
@@ -94,7 +106,7 @@ func (g *Gateway) recordRefusal(ex *exchange, e *wire.Error, status int, source 
 	if cluster != nil {
 		id = cluster.ID
 	}
-	g.refusals.Record(id, e, time.Now(), func() wire.Refusal {
+	rec.refusals.Record(id, e, time.Now(), func() wire.Refusal {
 		r := wire.Refusal{RequestID: ex.id, Status: status, Source: source, Route: ex.route.Name()}
 		if cluster != nil {
 			r.Tenant, r.Cluster, r.Plan, r.Subject = cluster.Tenant, cluster.Slug, cluster.PlanCode, ex.subject
@@ -104,4 +116,18 @@ func (g *Gateway) recordRefusal(ex *exchange, e *wire.Error, status int, source 
 		}
 		return r
 	})
+}
+
+var shadowedHeader = []byte(wire.HeaderShadowed)
+
+// countShadowed counts the limits that a broker names in wire.HeaderShadowed, and reports one of them in the limit headers
+// and the access log, as for the gateway's own limits.
+func (rec *recorder) countShadowed(ex *exchange, names string) {
+	for name := range strings.FieldsSeq(names) {
+		d, _ := plans.Define(name)
+		if limit := d.Amount(&ex.cluster.Limits); limit != nil {
+			rec.gate.BrokerShadowed(ex.cluster, name)
+			ex.report = quota.Report{Name: name, Limit: float64(*limit), Mode: plans.Shadow, Shadowed: true}
+		}
+	}
 }

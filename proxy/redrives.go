@@ -92,7 +92,7 @@ func (g *Gateway) forwardRedrive(ctx *fasthttp.RequestCtx, c *clientConn, body [
 	if ex.route.Op == wire.OpCancelRedrive {
 		g.callBroker(ctx, c, body, ask)
 		if ctx.Response.StatusCode() == fasthttp.StatusOK { // the next request may need the quota that is free now
-			g.meterCell(context.Background(), ex.cluster.Cell, []*plans.Cluster{ex.cluster})
+			g.biller.meterCell(context.Background(), ex.cluster.Cell, []*plans.Cluster{ex.cluster})
 		}
 		return
 	}
@@ -104,7 +104,7 @@ func (g *Gateway) forwardRedrive(ctx *fasthttp.RequestCtx, c *clientConn, body [
 	hold := g.gate.Hold(ex.admission)
 	defer func() {
 		if id := ex.redrive.id; id != uuid.Nil {
-			g.redrives.add(id, followedRedrive{ex.cluster, hold})
+			g.biller.redrives.add(id, followedRedrive{ex.cluster, hold})
 		} else {
 			hold.Shrink(0, time.Now())
 		}
@@ -168,24 +168,24 @@ func (cs *Cells) countRedrive(c *plans.Cluster, body []byte) (int64, error) {
 }
 
 // followRedrives bills the followed redrives every second until ctx ends.
-func (g *Gateway) followRedrives(ctx context.Context) error {
+func (b *biller) followRedrives(ctx context.Context) error {
 	for tick := time.Tick(redriveInterval); ; {
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-tick:
 		}
-		snap, byCell := g.book.Snapshot(), map[string][]*plans.Cluster{}
-		for id, r := range g.redrives.snapshot() {
+		snap, byCell := b.book.Snapshot(), map[string][]*plans.Cluster{}
+		for id, r := range b.redrives.snapshot() {
 			if c := snap.ClusterByID(r.cluster.ID); c == nil {
-				g.redrives.update(&wire.RedriveUsage{ID: id})
+				b.redrives.update(&wire.RedriveUsage{ID: id})
 			} else if !slices.Contains(byCell[c.Cell], c) {
 				byCell[c.Cell] = append(byCell[c.Cell], c)
 			}
 		}
 		var cells sync.WaitGroup
 		for cell, clusters := range byCell {
-			cells.Go(func() { g.meterCell(ctx, cell, clusters) })
+			cells.Go(func() { b.meterCell(ctx, cell, clusters) })
 		}
 		cells.Wait()
 	}
@@ -193,17 +193,17 @@ func (g *Gateway) followRedrives(ctx context.Context) error {
 
 // meterCell adds the progress of some clusters' redrives to their usage, and returns their storage. After a
 // failure the cell reports the same progress again.
-func (g *Gateway) meterCell(ctx context.Context, cell string, clusters []*plans.Cluster) []wire.TenantUsage {
+func (b *biller) meterCell(ctx context.Context, cell string, clusters []*plans.Cluster) []wire.TenantUsage {
 	ctx, cancel := context.WithTimeout(ctx, storageSampleTimeout)
 	defer cancel()
 	byTenant := make(map[uuid.UUID]*plans.Cluster, len(clusters))
 	for _, c := range clusters {
 		byTenant[c.BrokerTenant] = c
 	}
-	ended := g.redrives.snapshot() // before the question, which cannot know of later ones
-	answer, err := g.cells.meter(ctx, cell, slices.Collect(maps.Keys(byTenant)), nil)
+	ended := b.redrives.snapshot() // before the question, which cannot know of later ones
+	answer, err := b.cells.meter(ctx, cell, slices.Collect(maps.Keys(byTenant)), nil)
 	if err != nil {
-		g.log.Debug("cannot read usage from the cell; will retry", "cell", cell, "err", err)
+		b.log.Debug("cannot read usage from the cell; will retry", "cell", cell, "err", err)
 		return nil
 	}
 	var confirmed []wire.RedriveUsage
@@ -213,9 +213,9 @@ func (g *Gateway) meterCell(ctx context.Context, cell string, clusters []*plans.
 		if c == nil || err != nil {
 			continue
 		}
-		g.redrives.add(r.ID, followedRedrive{cluster: c})
-		if err = g.billRedrive(ctx, c, &r); err == nil {
-			g.redrives.update(&r)
+		b.redrives.add(r.ID, followedRedrive{cluster: c})
+		if err = b.billRedrive(ctx, c, &r); err == nil {
+			b.redrives.update(&r)
 			if r.Moved > r.Billed || r.Remaining == 0 {
 				confirmed = append(confirmed, r)
 			}
@@ -223,35 +223,35 @@ func (g *Gateway) meterCell(ctx context.Context, cell string, clusters []*plans.
 	}
 	for id, r := range ended {
 		if byTenant[r.cluster.BrokerTenant] != nil && answer.Metered {
-			g.redrives.update(&wire.RedriveUsage{ID: id})
+			b.redrives.update(&wire.RedriveUsage{ID: id})
 		}
 	}
 	if len(confirmed) > 0 {
-		_, confirmErr := g.cells.meter(ctx, cell, nil, confirmed)
+		_, confirmErr := b.cells.meter(ctx, cell, nil, confirmed)
 		err = errors.Join(err, confirmErr)
 	}
 	if err != nil {
-		g.log.Debug("cannot bill redrives; will retry", "cell", cell, "err", err)
+		b.log.Debug("cannot bill redrives; will retry", "cell", cell, "err", err)
 	}
 	return answer.Tenants
 }
 
 // billRedrive counts what a redrive has moved since it was last billed, and sets r.Stop if the monthly quota is used up. That
 // happens if the quota was lowered, deliveries took it, or the reservation was lost with its gateway.
-func (g *Gateway) billRedrive(ctx context.Context, c *plans.Cluster, r *wire.RedriveUsage) error {
+func (b *biller) billRedrive(ctx context.Context, c *plans.Cluster, r *wire.RedriveUsage) error {
 	if r.Moved == r.Billed {
 		return nil
 	}
-	if err := g.gate.EnsureSeeded(ctx, c); err != nil {
+	if err := b.gate.EnsureSeeded(ctx, c); err != nil {
 		return err
 	}
 	now := time.Now()
 	month, _, _ := meter.MonthOf(now, c.Limits.Zone.Location())
-	added, total, err := g.journal.AddRedrive(ctx, r.ID, r.Billed, &meter.Usage{Cluster: c.ID, Key: r.Key, At: now, Month: month, Stored: r.Moved})
+	added, total, err := b.journal.AddRedrive(ctx, r.ID, r.Billed, &meter.Usage{Cluster: c.ID, Key: r.Key, At: now, Month: month, Stored: r.Moved})
 	if err != nil {
 		return err
 	}
-	g.gate.CountStored(c, month, added, now)
+	b.gate.CountStored(c, month, added, now)
 	limit := c.Limits.MonthlyMessages
 	r.Stop = r.Remaining > 0 && limit != nil && total >= *limit && c.Limits.Mode(plans.LimitMonth) == plans.Enforce
 	return nil

@@ -10,6 +10,7 @@ import (
 	"github.com/valyala/fasthttp"
 
 	"github.com/queengate/queengate/internal/httpkit"
+	"github.com/queengate/queengate/proxy/internal/capacity"
 	"github.com/queengate/queengate/proxy/internal/upstream"
 	"github.com/queengate/queengate/wire"
 )
@@ -35,7 +36,7 @@ func (g *Gateway) relay(ctx *fasthttp.RequestCtx, c *clientConn, a *upstream.Res
 	httpkit.SetRequestID(h, ex.id)
 	ex.stateTrace(h)
 	if names := a.HTTP.Header.PeekCanonical(shadowedHeader); len(names) > 0 {
-		g.countShadowed(ex, string(names))
+		g.recorder.countShadowed(ex, string(names))
 	}
 	setLimitHeaders(h, &ex.report)
 	for _, name := range relayedHeaders {
@@ -50,7 +51,7 @@ func (g *Gateway) relay(ctx *fasthttp.RequestCtx, c *clientConn, a *upstream.Res
 		a.Release()
 		g.finish(ex, status, codeOfStatus(status), "", 0)
 	case size > wholeAnswer || size < 0 && ctx.Request.Header.IsHTTP11():
-		g.meterResponse(ex, status, max(0, size), time.Now())
+		g.biller.meterResponse(ex, status, max(0, size), time.Now())
 		ctx.Response.SetBodyStream(&relayStream{gateway: g, conn: c, answer: a, status: status, size: size}, size)
 	default:
 		n, err := g.copyWhole(&ctx.Response, a, size)
@@ -63,7 +64,7 @@ func (g *Gateway) relay(ctx *fasthttp.RequestCtx, c *clientConn, a *upstream.Res
 			return
 		}
 		a.Release()
-		g.recordBrokerResponse(ex, status, ctx.Response.Body())
+		g.recorder.recordBrokerResponse(ex, status, ctx.Response.Body())
 		g.finish(ex, status, codeOfAnswer(status, ctx.Response.Body()), "", n)
 	}
 }
@@ -81,9 +82,8 @@ func (g *Gateway) copyWhole(into *fasthttp.Response, a *upstream.Response, size 
 		into.SetBodyRaw(all)
 		return len(all), err
 	}
-	class := classOf(int64(size))
-	room := takeBody(class)
-	defer putBody(class, room)
+	room := capacity.Borrow(size)
+	defer capacity.Return(room)
 	body := (*room)[:size]
 	if _, err := io.ReadFull(a.HTTP.BodyStream(), body); err != nil {
 		return 0, err

@@ -11,7 +11,6 @@ import (
 
 	"github.com/google/uuid"
 
-	"github.com/queengate/queengate/internal/fair"
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/proxy/auth"
 	"github.com/queengate/queengate/wire"
@@ -50,13 +49,13 @@ func setupOne(t *testing.T, o options) *oneAtATime {
 // waiting waits until n requests wait for a slot.
 func (w *oneAtATime) waiting(n int) {
 	w.t.Helper()
-	until(w.t, fmt.Sprintf("%d requests that wait for a slot", n), func() bool { return w.gateway.loads.of(w.cluster.ID).cell.slots.Stats().Waiting == n })
+	until(w.t, fmt.Sprintf("%d requests that wait for a slot", n), func() bool { return w.gateway.loads.Cluster(w.cluster.ID).Cell.Slots.Stats().Waiting == n })
 }
 
 // begin sends requests, one after the other, each when the one before waits, and returns their connections.
 func (w *oneAtATime) begin(requests ...string) (conns []*wireConn) {
 	w.t.Helper()
-	before := w.gateway.loads.of(w.cluster.ID).cell.slots.Stats().Waiting
+	before := w.gateway.loads.Cluster(w.cluster.ID).Cell.Slots.Stats().Waiting
 	for i, r := range requests {
 		c := w.dial()
 		c.send(r)
@@ -104,7 +103,7 @@ func TestAFullGatewayLetsAcksGoFirstThenPops(t *testing.T) {
 			t.Errorf("got %d %q", r.StatusCode, r.body)
 		}
 	}
-	if s := w.gateway.loads.of(w.cluster.ID).cell.slots.Stats(); s.Free != 1 || s.Waiting != 0 {
+	if s := w.gateway.loads.Cluster(w.cluster.ID).Cell.Slots.Stats(); s.Free != 1 || s.Waiting != 0 {
 		t.Errorf("at rest: %+v", s)
 	}
 }
@@ -215,20 +214,7 @@ func TestAClientThatHangsUpWaitingForASlotIsGone(t *testing.T) {
 	until(t, "the parking slot", func() bool { return w.slots() == 0 })
 	w.release <- struct{}{}
 	push.read()
-	if s := w.gateway.loads.of(w.cluster.ID).cell.slots.Stats(); s.Free != 1 {
+	if s := w.gateway.loads.Cluster(w.cluster.ID).Cell.Slots.Stats(); s.Free != 1 {
 		t.Errorf("at rest: %+v", s)
-	}
-}
-
-func TestWhatAClusterWeighs(t *testing.T) {
-	t.Parallel()
-	rated := &plans.Cluster{Limits: plans.Limits{RequestsPerSecond: one(250.0)}}
-	for name, c := range map[string]struct {
-		cluster *plans.Cluster
-		want    fair.Weight
-	}{"a rate": {rated, fair.WeightOf(250)}, "no rate": {&plans.Cluster{}, fair.Usual}, "gone": {nil, fair.Usual}} {
-		if got := weightOf(c.cluster); got != c.want {
-			t.Errorf("%s: weighs %d, want %d", name, got, c.want)
-		}
 	}
 }

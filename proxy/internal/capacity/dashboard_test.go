@@ -1,4 +1,4 @@
-package proxy
+package capacity
 
 import (
 	"testing"
@@ -9,7 +9,7 @@ import (
 
 func TestDashboardBudgetLimitsUsersAndTheCluster(t *testing.T) {
 	t.Parallel()
-	var b dashboardBudget
+	var b DashboardBudget
 	start := time.Now()
 	for i, step := range []struct {
 		user          byte
@@ -17,7 +17,7 @@ func TestDashboardBudgetLimitsUsersAndTheCluster(t *testing.T) {
 	}{{1, 0, 100}, {2, 0, 100}, {3, 0, 50}, {1, 1, 20}, {3, 1, 30}, {4, 60, 100}} {
 		reads := 0
 		for range 300 {
-			if b.take(uuid.UUID{step.user}, start.Add(time.Duration(step.second)*time.Second)) == nil {
+			if b.Take(uuid.UUID{step.user}, start.Add(time.Duration(step.second)*time.Second)) == nil {
 				reads++
 			}
 		}

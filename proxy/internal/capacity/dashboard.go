@@ -1,4 +1,4 @@
-package proxy
+package capacity
 
 import (
 	"maps"
@@ -18,20 +18,15 @@ const (
 	dashboardBurstSeconds = 5
 )
 
-// dashboardRead reports whether the request is charged to the dashboard's budget instead of the plan.
-func (ex *exchange) dashboardRead() bool {
-	return ex.principal.Dashboard && ex.route.Class == wire.ClassRead && !ex.headers.HasBody
-}
-
-// dashboardBudget limits the dashboard's reads of one cluster. The zero value is ready and safe for concurrent use.
-type dashboardBudget struct {
+// DashboardBudget limits the dashboard's reads of one cluster. The zero value is ready and safe for concurrent use.
+type DashboardBudget struct {
 	mu      sync.Mutex
 	cluster *rate.Limiter
 	users   map[uuid.UUID]*rate.Limiter
 }
 
-// take charges one request, or nothing if it is refused.
-func (b *dashboardBudget) take(user uuid.UUID, now time.Time) *wire.Error {
+// Take charges one request, or nothing if it is refused.
+func (b *DashboardBudget) Take(user uuid.UUID, now time.Time) *wire.Error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.cluster == nil {

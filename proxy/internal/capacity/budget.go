@@ -1,0 +1,126 @@
+package capacity
+
+import (
+	"math/bits"
+	"sync"
+	"sync/atomic"
+)
+
+// Budget bounds the bytes of all buffered bodies, with a share per cluster and, if there are several, per cell.
+// Safe for concurrent use.
+type Budget struct {
+	total, share, cellShare int64
+	used                    atomic.Int64
+}
+
+// NewBudget returns a budget of total bytes. Every share has room for one body of maxBody bytes.
+func NewBudget(total, maxBody int64) *Budget {
+	return &Budget{total: total, share: max(total/4, maxBody), cellShare: max(total/2, maxBody)}
+}
+
+// Take reserves n bytes for a cluster, or reports false and reserves nothing.
+func (b *Budget) Take(l *Cluster, n int64) bool {
+	if b.used.Add(n) > b.total {
+		b.used.Add(-n)
+		return false
+	}
+	cellFull := l.Cell != nil && l.Cell.bodyBytes.Add(n) > b.cellShare && l.Cell.tracker.severalCells.Load()
+	if l.bodyBytes.Add(n) > b.share || cellFull {
+		b.Release(l, n)
+		return false
+	}
+	return true
+}
+
+// Release returns what Take reserved.
+func (b *Budget) Release(l *Cluster, n int64) {
+	if l.Cell != nil {
+		l.Cell.bodyBytes.Add(-n)
+	}
+	l.bodyBytes.Add(-n)
+	b.used.Add(-n)
+}
+
+// MayDelay reports whether a body that is in memory may stay there while its request is delayed. A quarter of the budget,
+// and of the cluster's share, is left to requests that need not wait, such as acks.
+func (b *Budget) MayDelay(l *Cluster) bool {
+	return b.used.Load() <= b.total/4*3 && l.bodyBytes.Load() <= b.share/4*3
+}
+
+// Used returns the bytes that are reserved.
+func (b *Budget) Used() int64 { return b.used.Load() }
+
+// Share returns the bytes that one cluster may reserve.
+func (b *Budget) Share() int64 { return b.share }
+
+// MinBuffer is the size of the smallest Buffer.
+const MinBuffer = 4 << 10
+
+// bodies pools buffers of MinBuffer << class bytes. It holds pointers, because storing a slice would allocate.
+var bodies [24]sync.Pool
+
+// Buffer is a request body in memory, charged to the byte budget by the size of its buffer.
+type Buffer struct {
+	Bytes  []byte // the body so far; read into its spare capacity
+	room   *[]byte
+	class  int
+	budget *Budget
+	load   *Cluster
+}
+
+func classOf(n int64) int {
+	if n <= MinBuffer {
+		return 0
+	}
+	return bits.Len64(uint64(n-1) / MinBuffer)
+}
+
+func takeBody(class int) *[]byte {
+	if room, ok := bodies[class].Get().(*[]byte); ok {
+		return room
+	}
+	room := make([]byte, MinBuffer<<class)
+	return &room
+}
+
+func putBody(class int, room *[]byte) { bodies[class].Put(room) }
+
+// NewBuffer returns an empty buffer with room for size bytes, or nil if the budget is used up.
+func NewBuffer(budget *Budget, load *Cluster, size int64) *Buffer {
+	class := classOf(size)
+	if !budget.Take(load, MinBuffer<<class) {
+		return nil
+	}
+	room := takeBody(class)
+	return &Buffer{Bytes: (*room)[:0], room: room, class: class, budget: budget, load: load}
+}
+
+// Grow doubles the buffer, or reports that the budget is used up.
+func (b *Buffer) Grow() bool {
+	if b.class+1 >= len(bodies) || !b.budget.Take(b.load, MinBuffer<<(b.class+1)) {
+		return false
+	}
+	bigger := takeBody(b.class + 1)
+	b.Bytes = append((*bigger)[:0], b.Bytes...)
+	putBody(b.class, b.room)
+	b.budget.Release(b.load, MinBuffer<<b.class)
+	b.room = bigger
+	b.class++
+	return true
+}
+
+// Release returns the buffer and its bytes of the budget. The body must not be used afterwards. nil is allowed.
+func (b *Buffer) Release() {
+	if b == nil {
+		return
+	}
+	putBody(b.class, b.room)
+	b.budget.Release(b.load, MinBuffer<<b.class)
+	b.Bytes, b.room = nil, nil
+}
+
+// Borrow returns a pooled slice of at least size bytes that is charged to no budget. Pass it to Return afterwards.
+func Borrow(size int) *[]byte { return takeBody(classOf(int64(size))) }
+
+// Return gives a slice from Borrow back to its pool.
+func Return(room *[]byte) { putBody(classOf(int64(len(*room))), room) }

@@ -1,0 +1,47 @@
+package capacity
+
+import "testing"
+
+func TestByteBudgetIsShared(t *testing.T) {
+	t.Parallel()
+	b := NewBudget(100<<10, 20<<10)
+	l, m := &Cluster{}, &Cluster{}
+	if !b.Take(l, 20<<10) || b.Take(l, 10<<10) {
+		t.Error("a cluster has another share than a quarter")
+	}
+	for range 4 {
+		if !b.Take(m, 16<<10) {
+			break
+		}
+		m = &Cluster{}
+	}
+	if b.Take(&Cluster{}, 20<<10) {
+		t.Error("the whole is exceeded")
+	}
+	b.Release(l, 20<<10)
+	if l.bodyBytes.Load() != 0 {
+		t.Error("a share is not given back")
+	}
+}
+
+func TestBodyBuffersGrowWithinTheirClass(t *testing.T) {
+	t.Parallel()
+	for size, class := range map[int64]int{0: 0, 1: 0, 4096: 0, 4097: 1, 8192: 1, 8193: 2, 16 << 20: 12} {
+		if got := classOf(size); got != class || int64(MinBuffer)<<got < size {
+			t.Errorf("%d bytes: class %d, want %d", size, got, class)
+		}
+	}
+	budget, load := NewBudget(16<<10, 16<<10), &Cluster{}
+	b := NewBuffer(budget, load, 1)
+	b.Bytes = append(b.Bytes, "kept"...)
+	if !b.Grow() || string(b.Bytes) != "kept" || budget.used.Load() != 8<<10 {
+		t.Errorf("grown to %q with %d bytes", b.Bytes, budget.used.Load())
+	}
+	if b.Grow() {
+		t.Error("growing past the budget, both buffers being in memory")
+	}
+	b.Release()
+	if budget.used.Load() != 0 {
+		t.Errorf("%d bytes are kept", budget.used.Load())
+	}
+}

@@ -1,0 +1,131 @@
+package capacity
+
+import (
+	"runtime"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/queengate/queengate/internal/demand"
+	"github.com/queengate/queengate/internal/fair"
+	"github.com/queengate/queengate/plans"
+)
+
+// Plans supplies the clusters' cells and request rates.
+type Plans interface {
+	Snapshot() *plans.Snapshot
+	OnChange(f func(old, new *plans.Snapshot))
+}
+
+// Cluster is what a cluster uses of this gateway. Safe for concurrent use. The zero value belongs to no cell and can only
+// be charged for bodies.
+type Cluster struct {
+	ID        uuid.UUID
+	Cell      *Cell
+	Conns     atomic.Int64 // open connections
+	Dashboard DashboardBudget
+	Demand    *demand.Tracker
+
+	bodyBytes atomic.Int64
+	lastUsed  atomic.Int64 // Unix seconds
+}
+
+// Touch notes that the cluster is in use.
+func (c *Cluster) Touch(now time.Time) {
+	if s := now.Unix(); c.lastUsed.Load() != s {
+		c.lastUsed.Store(s)
+	}
+}
+
+// Cell is what the requests for one cell use of this gateway. Requests pile up when a cell hangs, so everything that they
+// hold while they wait is bounded per cell. Safe for concurrent use.
+type Cell struct {
+	Slots *fair.Places[uuid.UUID] // a fair semaphore of requests in flight
+
+	tracker   *Tracker
+	bodyBytes atomic.Int64
+}
+
+// Config holds the limits of a Tracker. proxy.Config describes its fields.
+type Config struct {
+	MaxConns, MaxInFlight int
+	SlotWait              time.Duration
+}
+
+// Tracker holds a Cluster and a Cell for each one that has had a request. Safe for concurrent use.
+type Tracker struct {
+	Demand    *demand.Recorder           // set before use; nil: demand is not recorded
+	BodyTurns *fair.Scheduler[uuid.UUID] // shares the CPU time for large and compressed bodies
+
+	cfg          Config
+	plans        Plans
+	cells        sync.Map // slug -> *Cell
+	severalCells atomic.Bool
+
+	// mu guards clusters.
+	mu       sync.RWMutex
+	clusters map[uuid.UUID]*Cluster
+}
+
+// NewTracker returns an empty Tracker, and subscribes it to p.
+func NewTracker(c Config, p Plans) *Tracker {
+	t := &Tracker{cfg: c, plans: p, clusters: map[uuid.UUID]*Cluster{}}
+	cores := runtime.NumCPU()
+	t.BodyTurns = fair.NewScheduler(fair.LimitsFor(8*cores, cores), t.weight)
+	countCells := func(_, snap *plans.Snapshot) { t.severalCells.Store(snap != nil && len(snap.Cells()) > 1) }
+	countCells(nil, p.Snapshot())
+	p.OnChange(countCells)
+	return t
+}
+
+// Cluster returns the entry of a cluster, creating it if necessary.
+func (t *Tracker) Cluster(id uuid.UUID) *Cluster {
+	t.mu.RLock()
+	c := t.clusters[id]
+	t.mu.RUnlock()
+	if c != nil {
+		return c
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if c = t.clusters[id]; c == nil {
+		c = &Cluster{ID: id, Cell: t.cellOf(id), Demand: t.Demand.Track(id)}
+		t.clusters[id] = c
+	}
+	return c
+}
+
+// cellOf returns the entry of a cluster's cell. Clusters that have just been deleted share one.
+func (t *Tracker) cellOf(cluster uuid.UUID) *Cell {
+	slug := ""
+	if c := t.plans.Snapshot().ClusterByID(cluster); c != nil {
+		slug = c.Cell
+	}
+	cell, ok := t.cells.Load(slug)
+	if !ok {
+		cell, _ = t.cells.LoadOrStore(slug, &Cell{tracker: t, Slots: t.newSlots()})
+	}
+	return cell.(*Cell)
+}
+
+// idleTime is how long the entry of an unused cluster is kept.
+const idleTime = 10 * time.Minute
+
+// Active returns the clusters used since the given time, and forgets those that have long been idle.
+func (t *Tracker) Active(since, now time.Time) []uuid.UUID {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	var used []uuid.UUID
+	for id, c := range t.clusters {
+		last := c.lastUsed.Load()
+		if last >= since.Unix() {
+			used = append(used, id)
+		}
+		if last < now.Add(-idleTime).Unix() && c.Conns.Load() == 0 && c.bodyBytes.Load() == 0 {
+			delete(t.clusters, id)
+		}
+	}
+	return used
+}
