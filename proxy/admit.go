@@ -62,7 +62,7 @@ func (g *Gateway) drainRefused(ctx *fasthttp.RequestCtx, ex *exchange) *wire.Err
 	return e
 }
 
-// admit admits a request, after a delay if the plan has one, or answers it and reports false.
+// admit charges a request to its plan, after a delay if the plan has one. If it reports false, it has responded.
 func (g *Gateway) admit(ctx *fasthttp.RequestCtx, c *clientConn, ask *quota.Ask, body []byte) bool {
 	ex := &c.ex
 	ask.Fingerprint = fingerprint(ctx, ex, body)
@@ -99,9 +99,9 @@ func (g *Gateway) admit(ctx *fasthttp.RequestCtx, c *clientConn, ask *quota.Ask,
 	return false
 }
 
-// tryAdmit asks the plan for the whole request at once. What may create first makes the counts of the cluster known;
-// a refusal because of a count is looked at once more with fresh names, since other gateways delete too, and one because of
-// an estimate of retained bytes with a fresh measure.
+// tryAdmit asks the gate for the whole cost at once. A request that may create queues or partitions first loads the
+// cluster's counts. A refusal for a count or for storage is retried once with fresh figures, because other gateways delete
+// too and retained bytes are an estimate.
 func (g *Gateway) tryAdmit(ex *exchange, ask *quota.Ask) (*quota.Admission, quota.Report, *wire.Error) {
 	if ex.dashboardRead() {
 		return nil, quota.Report{}, nil

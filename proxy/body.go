@@ -150,9 +150,8 @@ func endBodyTurn(turn *fair.Turn[uuid.UUID], began time.Time) {
 	turn.End()
 }
 
-// readBody reads the body of an accepted head, under the byte caps, the shared budget and the pace. Its faults leave
-// the rest unread and close the connection. The caller inflates and releases the buffer, which is nil for a
-// request without a body.
+// readBody reads a body within its size limit, the memory budget and the minimum transfer rate. After an error the rest
+// stays unread and the connection closes. The caller inflates and releases the buffer, which is nil without a body.
 func (r *bodyReader) readBody(ctx *fasthttp.RequestCtx, c *clientConn) (*capacity.Buffer, *wire.Error) {
 	ex := &c.ex
 	stream := ctx.RequestBodyStream()
@@ -239,8 +238,8 @@ func (r *bodyReader) inflate(ex *exchange, compressed *capacity.Buffer) (*capaci
 	return buf, nil
 }
 
-// bodyDeadline is until when the next bytes of a body must have come: the whole has its time, and once the grace is
-// over the average may not fall under the pace.
+// bodyDeadline returns when the next bytes of a body must arrive. The whole body has a time limit, and after a grace
+// period its average rate must stay above BodyPace.
 func (r *bodyReader) bodyDeadline(start time.Time, size, read int64) time.Time {
 	whole := start.Add(r.cfg.BodyTime + time.Duration(size>>20)*time.Second)
 	pace := start.Add(r.cfg.BodyGrace + time.Duration(float64(read)/float64(r.cfg.BodyPace)*float64(time.Second)))

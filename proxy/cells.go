@@ -24,7 +24,7 @@ import (
 )
 
 // Cells is the gateway's own business with the brokers of all cells: where they are, how it proves itself to them, and
-// what it asks them about tenants. It is the Seeder and the Measurer of the gateway's ledger. Safe for concurrent use.
+// what it asks them about tenants. It is the Seeder and the Measurer of the gateway's quota.Gate. Safe for concurrent use.
 type Cells struct {
 	log    *slog.Logger
 	book   Book

@@ -113,7 +113,7 @@ func (g *Gateway) checkHeaders(rh *fasthttp.RequestHeader, ex *exchange) (e *wir
 	if g.tracer != nil {
 		ex.span = g.tracer.Serve(ex.route.Name(), ex.start, ex.headers.Traceparent, false)
 	}
-	if e == nil && answersItself(ex.route) {
+	if e == nil && isPublic(ex.route) {
 		ex.local = (*Gateway).openAPI
 	}
 	return e

@@ -30,10 +30,9 @@ func clientOf(ctx *fasthttp.RequestCtx) *clientConn {
 	return ctx.Conn().(*netconn.Conn).NetConn().(*clientConn)
 }
 
-// exchange is what is known about the request a connection is serving. It lives in its clientConn and is overwritten by
-// the next request.
+// exchange is the state of one request and its response. It lives in its clientConn, and the next request overwrites it.
 type exchange struct {
-	begun   bool
+	begun   bool // evaluate has run its header steps, or is running them
 	start   time.Time
 	id      string // request id
 	headers edge.Headers
@@ -51,7 +50,7 @@ type exchange struct {
 	requirements []requirement // of the operations in the body
 	timerDelay   time.Duration // the longest in the body
 
-	target  target         // by the head alone
+	target  target         // from the headers alone
 	share   wire.Share     // of a cluster that is spread over several brokers
 	shared  bool           // share is known
 	cluster *plans.Cluster // nil before the credential and the host are settled
@@ -65,19 +64,19 @@ type exchange struct {
 	throttled bool        // its address has sent too many invalid credentials
 	hsts      bool        // the response carries Strict-Transport-Security
 
-	// local answers a request that needs no credential and no broker; nil for all others.
+	// local serves a request that needs no credential and no broker; nil for all others.
 	local func(*Gateway, *fasthttp.RequestCtx, *clientConn)
 
 	principal auth.Principal
 	report    quota.Report
-	refusal   *wire.Error // what the head is refused with
+	refusal   *wire.Error // of a header step
 
 	// admission is ended by exactly one of settle and refund; nil before and afterwards.
 	admission *quota.Admission
 
 	slotted bool // it holds a slot
 	bytesIn int
-	cause   error // behind a 5xx or a degraded answer, for the log
+	cause   error // behind a 5xx or a degraded response, for the log
 
 	refused      bool // even if the status does not say so
 	unconfirmed  bool // it may or may not have stored its messages
@@ -128,8 +127,7 @@ func (g *Gateway) refund(ex *exchange) {
 	}
 }
 
-// finish counts and logs an exchange whose answer stands in the response. It is called once per request, when the
-// answer is complete or, for a streamed one, when its last byte was passed on.
+// finish counts and logs a request. It is called once, when the response is complete or its last byte has been streamed.
 func (g *Gateway) finish(ex *exchange, status int, code wire.Code, limit string, bytesOut int) {
 	now := time.Now()
 	g.biller.meterResponse(ex, status, bytesOut, now)
@@ -156,7 +154,7 @@ func (g *Gateway) finish(ex *exchange, status int, code wire.Code, limit string,
 	a.Log(g.log)
 }
 
-// refuse answers e and finishes the exchange. A waiting poll and a throttled address are answered a little later.
+// refuse responds with e and finishes the exchange. Long polls and throttled addresses get their response after a delay.
 func (g *Gateway) refuse(ctx *fasthttp.RequestCtx, c *clientConn, e *wire.Error) {
 	ex := &c.ex
 	if status := e.Code.Status(); ex.waits() && status >= 401 && status < 500 || ex.throttled {
@@ -164,7 +162,7 @@ func (g *Gateway) refuse(ctx *fasthttp.RequestCtx, c *clientConn, e *wire.Error)
 		g.holdRefusal(c)
 		e = later(e, &ex.report, time.Since(begin))
 	}
-	g.answerRefusal(ctx, c, e)
+	g.writeRefusal(ctx, c, e)
 }
 
 // respondEmpty answers with a status and no body. If the request has a body, it stays unread and the connection closes.
@@ -178,7 +176,7 @@ func (g *Gateway) respondEmpty(ctx *fasthttp.RequestCtx, c *clientConn, status i
 	g.finish(&c.ex, status, "", "", 0)
 }
 
-// later returns a refusal as it is true after a while: what a limit promised for then is nearer by now.
+// later returns a refusal whose retry and reset times are reduced by the time that has passed.
 func later(e *wire.Error, r *quota.Report, after time.Duration) *wire.Error {
 	r.Reset = max(0, r.Reset-after)
 	if e.Limit == nil {
@@ -195,8 +193,8 @@ func later(e *wire.Error, r *quota.Report, after time.Duration) *wire.Error {
 	return &moved
 }
 
-// answerRefusal answers e at once and finishes the exchange. Whatever limit e names stands in the headers too.
-func (g *Gateway) answerRefusal(ctx *fasthttp.RequestCtx, c *clientConn, e *wire.Error) {
+// writeRefusal responds with e immediately and finishes the exchange. The headers describe the limit that e names.
+func (g *Gateway) writeRefusal(ctx *fasthttp.RequestCtx, c *clientConn, e *wire.Error) {
 	ex := &c.ex
 	status := e.Code.Status()
 	if l := e.Limit; l != nil && ex.report.Name != l.Name {
@@ -217,7 +215,7 @@ func (g *Gateway) answerRefusal(ctx *fasthttp.RequestCtx, c *clientConn, e *wire
 		ex.cause = e.Unwrap()
 	}
 	setLimitHeaders(&ctx.Response.Header, &ex.report)
-	ex.stateTrace(&ctx.Response.Header)
+	ex.setTraceHeader(&ctx.Response.Header)
 	httpkit.WriteError(ctx, e, ex.id)
 	limit := ""
 	if e.Limit != nil {
@@ -229,7 +227,7 @@ func (g *Gateway) answerRefusal(ctx *fasthttp.RequestCtx, c *clientConn, e *wire
 	g.finish(ex, status, e.Code, limit, len(ctx.Response.Body()))
 }
 
-// closing returns e as an error whose answer ends the connection.
+// closing returns e as an error whose response closes the connection.
 func closing(e *wire.Error) *wire.Error {
 	if e.Close {
 		return e
@@ -239,9 +237,8 @@ func closing(e *wire.Error) *wire.Error {
 	return &c
 }
 
-// holdRefusal delays the answer to a refused waiting poll: published clients poll again at once on every 4xx, as fast
-// as they are refused. It holds no slot, ends when the client goes or the gateway drains,
-// and the number of held polls is bounded: beyond it refusals are answered at once.
+// holdRefusal delays a refusal, because Queen's clients poll again immediately after any 4xx. The delay holds no slot, and
+// ends when the client hangs up or the gateway drains. Beyond MaxHeldRefusals there is no delay.
 func (g *Gateway) holdRefusal(c *clientConn) {
 	if g.cfg.RefusalHold <= 0 || g.heldRefusals.Add(1) > int64(g.cfg.MaxHeldRefusals) {
 		if g.cfg.RefusalHold > 0 {

@@ -52,7 +52,7 @@ var heads = sync.Pool{New: func() any { return new([]byte) }}
 // attempt sends the exchange's request to one broker and awaits its answer. One that waits there leaves its slot.
 func (g *Gateway) attempt(ex *exchange, tok *upstream.Token, b *upstream.Broker, k *upstream.Call, body []byte, wait time.Duration, deadline time.Time) (*upstream.Response, upstream.Progress, error) {
 	begin := time.Now()
-	f, err := g.depart(ex, tok, b, k, body, begin, wait, deadline)
+	f, err := g.send(ex, tok, b, k, body, begin, wait, deadline)
 	if err != nil {
 		return nil, upstream.Unsent, err
 	}
@@ -66,8 +66,8 @@ func (g *Gateway) attempt(ex *exchange, tok *upstream.Token, b *upstream.Broker,
 	return a, far, err
 }
 
-// depart sends the exchange's request to one broker. An error says that no byte was sent.
-func (g *Gateway) depart(ex *exchange, tok *upstream.Token, b *upstream.Broker, k *upstream.Call, body []byte, now time.Time, wait time.Duration, deadline time.Time) (f *upstream.Request, err error) {
+// send sends the request to one broker. After an error, no byte was sent.
+func (g *Gateway) send(ex *exchange, tok *upstream.Token, b *upstream.Broker, k *upstream.Call, body []byte, now time.Time, wait time.Duration, deadline time.Time) (f *upstream.Request, err error) {
 	span := ex.span.Child("upstream", tracing.Client)
 	buf := heads.Get().(*[]byte)
 	defer heads.Put(buf)
@@ -111,8 +111,8 @@ func unanswered(err error) *wire.Error {
 	return wire.Wrap(wire.BadGateway, err)
 }
 
-// route finds what every forward needs; its failures are ours, and nothing was sent.
-func (g *Gateway) route(ex *exchange) (*upstream.Pool, *upstream.Token, *wire.Error) {
+// poolAndToken returns the cell's brokers and the token that identifies the tenant to them.
+func (g *Gateway) poolAndToken(ex *exchange) (*upstream.Pool, *upstream.Token, *wire.Error) {
 	snap := g.book.Snapshot()
 	p, err := g.pools.Get(snap, ex.cluster.Cell)
 	if err != nil {
@@ -126,12 +126,12 @@ func (g *Gateway) route(ex *exchange) (*upstream.Pool, *upstream.Token, *wire.Er
 	return p, tok, nil
 }
 
-// maxOffers bounds the brokers that one request is offered to.
-const maxOffers = 3
+// maxBrokerAttempts bounds the brokers that one request tries.
+const maxBrokerAttempts = 3
 
-// callBroker sends anything but a waiting poll and answers what came of it. It goes to another broker when no byte of it
-// was sent; a read goes to another one once, when no byte of an answer has come. A pop that its cell cannot serve ends
-// in an empty answer that says so.
+// callBroker sends anything but a long poll, and responds. It tries another broker if no byte was sent, and for a read
+// once more if no byte of the response arrived. A pop that its cell cannot serve gets an empty response marked as
+// degraded.
 func (g *Gateway) callBroker(ctx *fasthttp.RequestCtx, c *clientConn, body []byte, ask *quota.Ask) {
 	ex := &c.ex
 	if ex.route.AuditAction() != "" && g.recorder.audit != nil {
@@ -145,7 +145,7 @@ func (g *Gateway) callBroker(ctx *fasthttp.RequestCtx, c *clientConn, body []byt
 		g.refund(ex) // nothing, when it is settled
 		g.refuse(ctx, c, e)
 	}
-	p, tok, e := g.route(ex)
+	p, tok, e := g.poolAndToken(ex)
 	if e != nil {
 		if ex.pops() {
 			g.degrade(ctx, c, e)
@@ -178,7 +178,7 @@ func (g *Gateway) callBroker(ctx *fasthttp.RequestCtx, c *clientConn, body []byt
 	}
 	if !ex.enterSlot(g.cfg.SlotWait, quit) {
 		if k != nil && k.Err() != nil {
-			g.giveUp(ctx, c, k, body, ask)
+			g.endCanceled(ctx, c, k, body, ask)
 			return
 		}
 		fail(errFull())
@@ -188,7 +188,7 @@ func (g *Gateway) callBroker(ctx *fasthttp.RequestCtx, c *clientConn, body []byt
 	var not []*upstream.Broker
 	var cause error
 	why := repeatUnsent
-	for key := ex.home(); len(not) < maxOffers; {
+	for key := ex.brokerKey(); len(not) < maxBrokerAttempts; {
 		b := p.Pick(key, n, not)
 		switch {
 		case b != nil:
@@ -216,7 +216,7 @@ func (g *Gateway) callBroker(ctx *fasthttp.RequestCtx, c *clientConn, body []byt
 			return
 		}
 		if k != nil && k.Err() != nil {
-			g.giveUp(ctx, c, k, body, ask)
+			g.endCanceled(ctx, c, k, body, ask)
 			return
 		}
 		if far != upstream.Unsent && !read {
@@ -256,9 +256,8 @@ func checkSpoolOption(ex *exchange, b *upstream.Broker) error {
 	return b.CheckSpoolOption()
 }
 
-// giveUp ends a held request whose client has gone, that would be refused now, or that a draining gateway cannot wait
-// for.
-func (g *Gateway) giveUp(ctx *fasthttp.RequestCtx, c *clientConn, k *upstream.Call, body []byte, ask *quota.Ask) {
+// endCanceled responds to a waiting fetch whose client hung up, that lost its authorization, or that a drain interrupted.
+func (g *Gateway) endCanceled(ctx *fasthttp.RequestCtx, c *clientConn, k *upstream.Call, body []byte, ask *quota.Ask) {
 	if g.fetchAtOnce(ctx, c, k, body, ask) {
 		return
 	}
@@ -266,7 +265,7 @@ func (g *Gateway) giveUp(ctx *fasthttp.RequestCtx, c *clientConn, k *upstream.Ca
 	g.settle(ex, quota.Outcome{})
 	if verdict, ok := errors.AsType[*wire.Error](k.Err()); ok {
 		ex.report = quota.Report{} // of the request that was let in
-		g.answerRefusal(ctx, c, verdict)
+		g.writeRefusal(ctx, c, verdict)
 		return
 	}
 	ctx.SetConnectionClose()
@@ -279,7 +278,7 @@ func (g *Gateway) giveUp(ctx *fasthttp.RequestCtx, c *clientConn, k *upstream.Ca
 	g.refuse(ctx, c, &wire.Error{Code: wire.Draining, RetryAfter: unavailableRetry})
 }
 
-// lost answers for a request that was sent and brought no answer: what became of it is not known.
+// lost responds to a request that was sent but got no response, so its outcome is unknown.
 func (g *Gateway) lost(ctx *fasthttp.RequestCtx, c *clientConn, err error, ask *quota.Ask) {
 	ex := &c.ex
 	g.metrics.upstreamErrors.WithLabelValues(faultKind(upstream.Sent, err)).Inc()
@@ -305,7 +304,7 @@ func faultKind(far upstream.Progress, err error) string {
 	return faultLost
 }
 
-// conclude settles a broker's answer and relays it.
+// conclude settles the admission by the broker's response, and relays the response.
 func (g *Gateway) conclude(ctx *fasthttp.RequestCtx, c *clientConn, a *upstream.Response, ask *quota.Ask) {
 	ex, status := &c.ex, a.Status()
 	switch {
@@ -329,7 +328,7 @@ func (g *Gateway) conclude(ctx *fasthttp.RequestCtx, c *clientConn, a *upstream.
 			g.gate.Resync(ex.cluster) // the broker counts other names than this gateway, or made a destination in vain
 		}
 	case ex.route.Op == wire.OpTransaction, ask.Cost == wire.CostReplay:
-		g.concludeStored(ex, a, ask)
+		g.settleStored(ex, a, ask)
 	default:
 		g.settle(ex, quota.Outcome{Stored: true, StoredBytes: ask.PayloadBytes, Skipped: skipped(a, ask), Delivered: delivered(a)})
 		if n := delivered(a); n > 0 {
@@ -375,12 +374,12 @@ func failure(a *upstream.Response) *wire.Error {
 	if a.Status() == fasthttp.StatusUnauthorized {
 		return wire.Wrap(wire.BadGateway, errors.New("the broker refused the gateway's token"))
 	}
-	return wire.Wrap(codeOfAnswer(a.Status(), a.Peek()), fmt.Errorf("the broker answered %d", a.Status()))
+	return wire.Wrap(codeOfResponse(a.Status(), a.Peek()), fmt.Errorf("the broker answered %d", a.Status()))
 }
 
-// degrade ends a pop that its cell cannot serve: in an empty answer, since published consumers end for good after a few
-// 5xx. That it is no ordinary one stands in a header, in the log and in the counter of requests. It has used its
-// request: a client that comes back at once is slowed down by its rate alone.
+// degrade ends a pop that its cell cannot serve with an empty response, because Queen's consumers stop for good after a
+// few 5xx. A header, the log and the request counter mark it. It is charged as a request, so the request rate slows a
+// client that polls again at once.
 func (g *Gateway) degrade(ctx *fasthttp.RequestCtx, c *clientConn, e *wire.Error) {
 	ex := &c.ex
 	g.settle(ex, quota.Outcome{})
@@ -389,13 +388,13 @@ func (g *Gateway) degrade(ctx *fasthttp.RequestCtx, c *clientConn, e *wire.Error
 	g.noContent(ctx, c, e.Code)
 }
 
-// noContent answers a pop without messages: 204, no body, no Content-Length, no Content-Type. A pop that asked for
-// conflation gets its empty answer in full: its client stops when the word is not echoed. The code is that of what the
-// answer stands for, if for anything.
+// noContent responds to a pop without messages: 204 without Content-Length or Content-Type. A pop that asked for
+// conflation gets a full empty response, because its client stops unless the option is echoed. code is for the log and
+// metrics.
 func (g *Gateway) noContent(ctx *fasthttp.RequestCtx, c *clientConn, code wire.Code) {
 	h := &ctx.Response.Header
 	httpkit.SetRequestID(h, c.ex.id)
-	c.ex.stateTrace(h)
+	c.ex.setTraceHeader(h)
 	setLimitHeaders(h, &c.ex.report)
 	if body := c.ex.emptyPop(); body != nil {
 		h.SetContentType(httpkit.ContentTypeJSON)
@@ -419,10 +418,9 @@ func skipped(a *upstream.Response, ask *quota.Ask) int {
 	return max(0, ask.Messages-stored)
 }
 
-// concludeStored settles a transaction, replay or redrive that was answered with success, whether or not it had an
-// effect: the broker says in a header how many messages it stored or will return. One that stored none may have created
-// what it names all the same.
-func (g *Gateway) concludeStored(ex *exchange, a *upstream.Response, ask *quota.Ask) {
+// settleStored settles a successful transaction, replay or redrive by the header in which the broker reports how many
+// messages it stored. One that stored none may still have created queues or partitions.
+func (g *Gateway) settleStored(ex *exchange, a *upstream.Response, ask *quota.Ask) {
 	o := quota.Outcome{Stored: true, StoredBytes: ask.PayloadBytes, Skipped: skipped(a, ask)} // by a broker that does not say
 	if ex.redrive != nil {
 		ex.redrive.id, _ = uuid.ParseBytes(a.HTTP.Header.Peek(wire.HeaderRedrive)) // an older broker sends HeaderStored instead

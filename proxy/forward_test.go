@@ -366,11 +366,11 @@ func TestABrokersErrorIsLoggedUnderItsOwnCode(t *testing.T) {
 		"<html>":                                      "broker_503",
 		"":                                            "broker_503",
 	} {
-		if got := codeOfAnswer(503, []byte(body)); got != want {
+		if got := codeOfResponse(503, []byte(body)); got != want {
 			t.Errorf("%q: %q, want %q", body, got, want)
 		}
 	}
-	if got := codeOfAnswer(200, []byte(`{"code":"internal"}`)); got != "" {
+	if got := codeOfResponse(200, []byte(`{"code":"internal"}`)); got != "" {
 		t.Errorf("a success has the code %q", got)
 	}
 	w := setup(t, options{broker: func(ctx *fasthttp.RequestCtx) {

@@ -24,7 +24,7 @@ import (
 	"github.com/queengate/queengate/quota"
 )
 
-// Book is where the gateway finds what it decides with. *plans.Book is one.
+// Book is the control-plane cache: clusters, plans and keys. *plans.Book implements it.
 type Book interface {
 	// Snapshot returns the current snapshot; never nil.
 	Snapshot() *plans.Snapshot
@@ -144,7 +144,7 @@ func New(o Options) (*Gateway, error) {
 	return g, nil
 }
 
-// Gate returns the gateway's ledger, for those who show usage.
+// Gate returns the gateway's admission control, which also reports usage.
 func (g *Gateway) Gate() *quota.Gate { return g.gate }
 
 // Cells returns the gateway's way to ask the brokers of all cells.

@@ -10,40 +10,40 @@ import (
 // This file holds the scanners that scanners.go lists.
 
 func measurePush(ex *exchange, ask quota.Ask, body []byte) (quota.Ask, error) {
-	m := pushMeters.Get().(*pushMeter)
+	m := pushCounters.Get().(*pushCounter)
 	m.ex, m.ask = ex, ask
 	err := wire.ScanPush(body, m.each)
 	ask = m.ask
 	ask.Pairs = m.pairs.list
-	*m = pushMeter{each: m.each}
-	pushMeters.Put(m)
+	*m = pushCounter{each: m.each}
+	pushCounters.Put(m)
 	return ask, err
 }
 
-// pushMeter counts the messages of a push while they are scanned. Meters are used again: a function of its own for each
-// request would be a large part of what the scan of a small one costs.
-type pushMeter struct {
+// pushCounter counts the messages of a push during its scan. Counters are pooled, because a closure per request would be a
+// large part of the cost of a small push.
+type pushCounter struct {
 	ex    *exchange
 	ask   quota.Ask
 	pairs pairSet
 	each  func(int, wire.PushItem) error // take, bound once
 }
 
-var pushMeters = sync.Pool{New: func() any {
-	m := new(pushMeter)
+var pushCounters = sync.Pool{New: func() any {
+	m := new(pushCounter)
 	m.each = m.take
 	return m
 }}
 
-func (m *pushMeter) take(i int, item wire.PushItem) error {
+func (m *pushCounter) take(i int, item wire.PushItem) error {
 	if i == 0 {
-		m.ex.aimAtQueue(item.Queue)
+		m.ex.routeByQueue(item.Queue)
 	}
 	count(&m.ask, &m.pairs, i, &item)
 	return nil
 }
 
-// count adds a pushed message to what a request asks.
+// count adds a pushed message to ask.
 func count(ask *quota.Ask, pairs *pairSet, i int, item *wire.PushItem) {
 	n := int64(item.Size())
 	ask.Messages++
@@ -54,7 +54,7 @@ func count(ask *quota.Ask, pairs *pairSet, i int, item *wire.PushItem) {
 	pairs.add(quota.Pair{Queue: item.Queue, Partition: item.Partition})
 }
 
-// pairSet collects distinct pairs: pushes name one or a few partitions, in runs.
+// pairSet collects distinct queue and partition pairs. Most pushes name only a few, in runs.
 type pairSet struct {
 	list []quota.Pair
 	seen map[quota.Pair]struct{} // once list is long
@@ -94,7 +94,7 @@ func measureTransaction(ex *exchange, ask quota.Ask, body []byte) (quota.Ask, er
 		return ask, err
 	}
 	ex.acks = len(tx.Acks) > 0
-	aimTransaction(ex, &tx)
+	routeTransaction(ex, &tx)
 	switch {
 	case len(tx.Pushes) > 0:
 		ask.Cost = wire.CostMessages
@@ -116,7 +116,7 @@ func measureTransaction(ex *exchange, ask quota.Ask, body []byte) (quota.Ask, er
 func measureAck(ex *exchange, ask quota.Ask, body []byte) (quota.Ask, error) {
 	r, err := wire.ScanAck(body, ex.route.Op == wire.OpAckBatch)
 	if err == nil && len(r.Items) > 0 {
-		ex.aimAtAck(&r.Items[0])
+		ex.routeByAck(&r.Items[0])
 	}
 	return ask, err
 }
@@ -128,7 +128,7 @@ func measureFetch(ex *exchange, ask quota.Ask, body []byte) (quota.Ask, error) {
 		return ask, err
 	}
 	if len(r.Entries) > 0 {
-		ex.aimAtQueue(r.Entries[0].Queue)
+		ex.routeByQueue(r.Entries[0].Queue)
 	}
 	if r.Waits() {
 		ex.hold, ask.Wait, ask.Deadline = r.MaxWait, true, ex.start.Add(r.MaxWait)
@@ -140,7 +140,7 @@ func measureFetch(ex *exchange, ask quota.Ask, body []byte) (quota.Ask, error) {
 func measurePartitionsChanged(ex *exchange, ask quota.Ask, body []byte) (quota.Ask, error) {
 	entries, err := wire.ScanChanged(body)
 	if err == nil && len(entries) > 0 {
-		ex.aimAtQueue(entries[0].Queue)
+		ex.routeByQueue(entries[0].Queue)
 	}
 	return ask, err
 }
@@ -150,7 +150,7 @@ func measureConfigure(ex *exchange, ask quota.Ask, body []byte) (quota.Ask, erro
 	if err != nil {
 		return ask, err
 	}
-	ex.aimAtQueue(r.Queue)
+	ex.routeByQueue(r.Queue)
 	ask.Pairs, ask.Retention = []quota.Pair{{Queue: r.Queue}}, r.Retention()
 	return ask, nil
 }
@@ -184,7 +184,7 @@ func measureTimers(ex *exchange, ask quota.Ask, body []byte) (quota.Ask, error) 
 	if len(ops) == 0 {
 		return ask, err
 	}
-	ex.aimAtQueue(ops[0].Queue)
+	ex.routeByQueue(ops[0].Queue)
 	var pairs pairSet
 	countTimers(ex, &ask, &pairs, ops)
 	ask.Pairs = pairs.list
@@ -243,7 +243,7 @@ func measureCycle(ex *exchange, ask quota.Ask, body []byte) (quota.Ask, error) {
 	if ex.acks = c.Ack != nil; ex.acks {
 		source.LeaseID = c.Ack.LeaseID
 	}
-	ex.aimAtAck(&source)
+	ex.routeByAck(&source)
 	var pairs pairSet
 	for i := range c.Pushes {
 		count(&ask, &pairs, i, &c.Pushes[i].PushItem)
@@ -279,7 +279,7 @@ func withinBurst(n int, rate, burst *float64) int {
 func measureClaim(ex *exchange, ask quota.Ask, body []byte) (quota.Ask, error) {
 	c, err := wire.ScanStreamClaim(body)
 	if len(c.PartitionIDs) > 0 {
-		ex.aimAtAck(&wire.AckItem{PartitionID: c.PartitionIDs[0].String()})
+		ex.routeByAck(&wire.AckItem{PartitionID: c.PartitionIDs[0].String()})
 	}
 	return ask, err
 }

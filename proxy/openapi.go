@@ -17,9 +17,9 @@ var openAPIDocument = sync.OnceValue(func() []byte {
 	})
 })
 
-// answersItself reports whether the gateway answers a route from what it is, to anybody: nothing about a cluster is in
+// isPublic reports whether the gateway answers a route from what it is, to anybody: nothing about a cluster is in
 // the answer, so no credential is asked for and no plan is charged.
-func answersItself(r *wire.Route) bool { return r.Op == wire.OpOpenAPI }
+func isPublic(r *wire.Route) bool { return r.Op == wire.OpOpenAPI }
 
 // openAPI answers with the document.
 func (g *Gateway) openAPI(ctx *fasthttp.RequestCtx, c *clientConn) {

@@ -57,7 +57,7 @@ func TestConnectionsOfACloggedClusterAreRefused(t *testing.T) {
 		t.Errorf("got %d %q", r.StatusCode, r.body)
 	}
 	c.Close()
-	until(t, "the first one's end", func() bool { return w.gateway.acceptor.Open() == 0 })
+	until(t, "the first connection to close", func() bool { return w.gateway.acceptor.Open() == 0 })
 	if r := w.ask(w.push(aPush)); r.StatusCode != 201 {
 		t.Errorf("got %d %q", r.StatusCode, r.body)
 	}

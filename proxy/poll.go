@@ -103,7 +103,7 @@ func (p *poll) serve(ctx *fasthttp.RequestCtx) {
 	case refusal != nil:
 		g.settle(ex, quota.Outcome{})
 		ex.report = quota.Report{} // it described the admission, not this refusal
-		g.answerRefusal(ctx, c, refusal)
+		g.writeRefusal(ctx, c, refusal)
 		return
 	case p.Err() == longpoll.ErrClientGone:
 		g.settle(ex, quota.Outcome{})
@@ -179,8 +179,8 @@ func (p *poll) awaitBroker(ctx *fasthttp.RequestCtx) (a *upstream.Response, deta
 // send sends the poll to a broker as soon as one is ready. It reports false if the poll ends first.
 func (p *poll) send() bool {
 	g, ex := p.gateway, &p.conn.ex
-	for key := ex.home(); ; {
-		pool, tok, e := g.route(ex)
+	for key := ex.brokerKey(); ; {
+		pool, tok, e := g.poolAndToken(ex)
 		if e != nil {
 			p.failure = e
 			// The cell's addresses may come with the next snapshot.
@@ -207,7 +207,7 @@ func (p *poll) send() bool {
 		}
 		p.deadline = p.end.Add(g.cfg.LongPollGrace)
 		now := time.Now()
-		f, err := g.depart(ex, tok, b, p.Call, nil, now, max(p.end.Sub(now), time.Millisecond), p.deadline)
+		f, err := g.send(ex, tok, b, p.Call, nil, now, max(p.end.Sub(now), time.Millisecond), p.deadline)
 		ex.leaveSlot()
 		if err == nil {
 			p.sent = f

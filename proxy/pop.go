@@ -36,6 +36,6 @@ func (ex *exchange) emptyPop() []byte {
 
 // refusesEphemeral reports a 503 from a healthy broker whose ephemeral queues are paused or full. Clients must see it.
 func refusesEphemeral(a *upstream.Response) bool {
-	code := codeOfAnswer(a.Status(), a.Peek())
+	code := codeOfResponse(a.Status(), a.Peek())
 	return code == wire.EphemeralDisabled || code == wire.EphemeralUnavailable
 }

@@ -83,7 +83,7 @@ func (rec *recorder) recordBrokerResponse(ex *exchange, status int, body []byte)
 		Limit *wire.RefusedLimit
 	}
 	if json.Unmarshal(body, &parsed) != nil || parsed.Code.Text() == "" {
-		parsed.Code = codeOfAnswer(status, body)
+		parsed.Code = codeOfResponse(status, body)
 	}
 	if parsed.Limit != nil {
 		rec.gate.BrokerRefused(ex.cluster, parsed.Limit.Name)

@@ -15,9 +15,9 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// wholeAnswer is the size up to which an answer is read before it is passed on: the broker's connection is free again
+// maxBufferedResponse is the size up to which an answer is read before it is passed on: the broker's connection is free again
 // before a slow client has read a byte. Longer ones are streamed, as fast as the client reads.
-const wholeAnswer = 64 << 10
+const maxBufferedResponse = 64 << 10
 
 // relayedHeaders are the headers of a broker's answer that are the client's business. Everything else about the two
 // connections, and whatever a broker says to the gateway with X-Queen headers, stays here.
@@ -34,7 +34,7 @@ func (g *Gateway) relay(ctx *fasthttp.RequestCtx, c *clientConn, a *upstream.Res
 	status := a.Status()
 	ctx.Response.SetStatusCode(status)
 	httpkit.SetRequestID(h, ex.id)
-	ex.stateTrace(h)
+	ex.setTraceHeader(h)
 	if names := a.HTTP.Header.PeekCanonical(shadowedHeader); len(names) > 0 {
 		g.recorder.countShadowed(ex, string(names))
 	}
@@ -50,7 +50,7 @@ func (g *Gateway) relay(ctx *fasthttp.RequestCtx, c *clientConn, a *upstream.Res
 		h.SetNoDefaultContentType(true)
 		a.Release()
 		g.finish(ex, status, codeOfStatus(status), "", 0)
-	case size > wholeAnswer || size < 0 && ctx.Request.Header.IsHTTP11():
+	case size > maxBufferedResponse || size < 0 && ctx.Request.Header.IsHTTP11():
 		g.biller.meterResponse(ex, status, max(0, size), time.Now())
 		ctx.Response.SetBodyStream(&relayStream{gateway: g, conn: c, answer: a, status: status, size: size}, size)
 	default:
@@ -65,7 +65,7 @@ func (g *Gateway) relay(ctx *fasthttp.RequestCtx, c *clientConn, a *upstream.Res
 		}
 		a.Release()
 		g.recorder.recordBrokerResponse(ex, status, ctx.Response.Body())
-		g.finish(ex, status, codeOfAnswer(status, ctx.Response.Body()), "", n)
+		g.finish(ex, status, codeOfResponse(status, ctx.Response.Body()), "", n)
 	}
 }
 
@@ -153,9 +153,9 @@ func (s *relayStream) Close() error {
 	return nil
 }
 
-// codeOfAnswer names a broker's failure in metrics and logs as its body does. A body that is none of the protocol's, or
+// codeOfResponse names a broker's failure in metrics and logs as its body does. A body that is none of the protocol's, or
 // whose code the catalogue does not know, tells nothing but the status.
-func codeOfAnswer(status int, body []byte) wire.Code {
+func codeOfResponse(status int, body []byte) wire.Code {
 	if status < 400 {
 		return ""
 	}

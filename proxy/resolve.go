@@ -30,13 +30,13 @@ func newHostTable(c *Config) *hostTable {
 	return h
 }
 
-// target is where a request wants to go by its head, before anybody believes it.
+// target is the cluster that a request's headers name, before authentication.
 type target struct {
 	shared  bool           // the host names no cluster: the credential does
 	cluster *plans.Cluster // of a host of its own; on a shared host the one named to act on; nil: none that exists
 }
 
-// locate reads the place of a request. What it finds is told to nobody before the credential is good.
+// locate returns the target of a request. It must not be revealed before the credential is verified.
 func (h *hostTable) locate(ex *exchange, snap *plans.Snapshot) target {
 	var room [256]byte
 	host, ok := edge.AppendHost(room[:0], ex.headers.Host)
@@ -51,9 +51,9 @@ func (h *hostTable) locate(ex *exchange, snap *plans.Snapshot) target {
 	return target{shared: true}
 }
 
-// resolveCluster finds the cluster a live credential may act on here. A host of its own names it, and the credential must
-// agree; on a shared host the credential does: a key is bound to one cluster for life, a token states it or names it
-// with X-Queen-Act-Cluster. What a token names in vain is answered like what it has no role on.
+// resolveCluster returns the cluster on which an authenticated request acts. A cluster's own host names it, and the
+// credential must agree. On a shared host the credential names it: a key belongs to one cluster, and a token has a claim
+// or comes with X-Queen-Act-Cluster. An unknown cluster is refused like one on which the token has no role.
 func resolveCluster(ex *exchange, snap *plans.Snapshot) (*plans.Cluster, *wire.Error) {
 	p := &ex.principal
 	if p.Key != nil && ex.headers.HasActCluster {
@@ -110,8 +110,8 @@ func (h *hostTable) isShared(host []byte) bool {
 	return shared
 }
 
-// clusterOfHost takes the first label of a canonical host for a slug, under the configured domains if there are any.
-// Outside those domains a verified custom domain comes first.
+// clusterOfHost reads the first label of a canonical host as a cluster's slug, under the configured domains if there are
+// any. Outside those domains, a verified custom domain comes first.
 func (h *hostTable) clusterOfHost(host []byte, snap *plans.Snapshot) *plans.Cluster {
 	label, rest, _ := bytes.Cut(host, []byte{'.'})
 	if _, ours := h.domains[string(rest)]; !ours {

@@ -5,16 +5,16 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// home returns the key by which the exchange finds its broker (wire.Way).
-func (ex *exchange) home() uint64 {
+// brokerKey returns the hash key that chooses the request's broker (wire.Way).
+func (ex *exchange) brokerKey() uint64 {
 	if k := ex.cluster.Spread; k > 1 && ex.shared {
 		return upstream.HashKey(ex.cluster.BrokerTenant, uint64(ex.share)%uint64(k))
 	}
 	return upstream.HashKey(ex.cluster.BrokerTenant, 0)
 }
 
-// aim gives a request of a spread cluster its share, unless it has one: the first name decides.
-func (ex *exchange) aim(s wire.Share) {
+// setShare chooses the broker of a request to a spread cluster. The first call wins.
+func (ex *exchange) setShare(s wire.Share) {
 	if !ex.shared {
 		ex.share, ex.shared = s, true
 	}
@@ -22,59 +22,58 @@ func (ex *exchange) aim(s wire.Share) {
 
 func (ex *exchange) spread() bool { return ex.cluster.Spread > 1 }
 
-// aimByHead takes the share from the path and the query of a request, as far as they say it.
-func (ex *exchange) aimByHead() {
+// routeByURL takes the share from the request's path or query, if they name one.
+func (ex *exchange) routeByURL() {
 	if !ex.spread() {
 		return
 	}
 	r, p := ex.route, &ex.params
 	switch r.Way {
 	case wire.ByQueue:
-		ex.aimAtQueue(r.Param(p, "queue"))
+		ex.routeByQueue(r.Param(p, "queue"))
 	case wire.ByScope:
-		ex.aim(wire.ScopeShare(ex.pop.Namespace, ex.pop.Task))
+		ex.setShare(wire.ScopeShare(ex.pop.Namespace, ex.pop.Task))
 	case wire.ByPartition:
-		ex.aimAtID(r.Param(p, "partition"))
+		ex.routeByID(r.Param(p, "partition"))
 	case wire.ByLease:
-		ex.aimAtID(r.Param(p, "lease"))
+		ex.routeByID(r.Param(p, "lease"))
 	case wire.ByTenant, wire.BySettled:
 	}
 }
 
-func (ex *exchange) aimAtQueue(queue string) {
+func (ex *exchange) routeByQueue(queue string) {
 	if queue != "" && ex.spread() {
-		ex.aim(wire.QueueShare(queue))
+		ex.setShare(wire.QueueShare(queue))
 	}
 }
 
-func (ex *exchange) aimAtID(id string) {
+func (ex *exchange) routeByID(id string) {
 	if s, ok := wire.ShareOfID(id); ok {
-		ex.aim(s)
+		ex.setShare(s)
 	}
 }
 
-// aimAtAck follows an acknowledgement to the broker that granted its lease and remembers what it delivered, or to that
-// of its queue.
-func (ex *exchange) aimAtAck(it *wire.AckItem) {
+// routeByAck sends an acknowledgement to the broker that granted its lease, or else to that of its queue.
+func (ex *exchange) routeByAck(it *wire.AckItem) {
 	if !ex.spread() {
 		return
 	}
-	ex.aimAtID(it.LeaseID)
-	ex.aimAtID(it.PartitionID)
+	ex.routeByID(it.LeaseID)
+	ex.routeByID(it.PartitionID)
 }
 
-// aimTransaction follows what a transaction acknowledges before what it pushes: a lease lives in one broker's memory.
-func aimTransaction(ex *exchange, tx *wire.Transaction) {
+// routeTransaction prefers the broker of a transaction's acks to that of its pushes: a lease is cached by one broker.
+func routeTransaction(ex *exchange, tx *wire.Transaction) {
 	if !ex.spread() {
 		return
 	}
 	for _, lease := range tx.Leases {
-		ex.aimAtID(lease)
+		ex.routeByID(lease)
 	}
 	if len(tx.Acks) > 0 {
-		ex.aimAtAck(&tx.Acks[0].AckItem)
+		ex.routeByAck(&tx.Acks[0].AckItem)
 	}
 	if len(tx.Pushes) > 0 {
-		ex.aimAtQueue(tx.Pushes[0].Queue)
+		ex.routeByQueue(tx.Pushes[0].Queue)
 	}
 }

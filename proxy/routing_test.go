@@ -71,10 +71,10 @@ func TestRequestsOfASpreadClusterGoByTheirQueue(t *testing.T) {
 			if c.free {
 				want = 0
 			}
-			if ex.home() != upstream.HashKey(cluster.BrokerTenant, want) {
+			if ex.brokerKey() != upstream.HashKey(cluster.BrokerTenant, want) {
 				t.Error("the key is another one")
 			}
-			if ex := measured(&plain); ex.shared || ex.home() != upstream.HashKey(plain.BrokerTenant, 0) {
+			if ex := measured(&plain); ex.shared || ex.brokerKey() != upstream.HashKey(plain.BrokerTenant, 0) {
 				t.Error("a cluster that is not spread goes by more than its tenant")
 			}
 		})
@@ -92,7 +92,7 @@ func TestSharesLieEvenlyAndTheFirstStaysAtHome(t *testing.T) {
 			count[p.Pick(upstream.HashKey(tenant, i), upstream.NeedReady, nil)]++
 		}
 		ex := exchange{cluster: &plans.Cluster{BrokerTenant: tenant, Spread: spread}, shared: true, share: spread}
-		if ex.home() != upstream.HashKey(tenant, 0) {
+		if ex.brokerKey() != upstream.HashKey(tenant, 0) {
 			t.Fatal("the first share is not where the tenant was")
 		}
 	}

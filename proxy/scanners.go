@@ -63,7 +63,7 @@ func measure(ex *exchange, body []byte) (quota.Ask, *wire.Error) {
 	if err := ex.route.CheckFilters(ex.query, body); err != nil {
 		return ask, wire.AsError(err)
 	}
-	ex.aimByHead()
+	ex.routeByURL()
 	if scan := scanners[ex.route.Op]; scan != nil {
 		ask, err := scan(ex, ask, body)
 		return ask, wire.AsError(err)

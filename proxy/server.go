@@ -16,35 +16,34 @@ import (
 )
 
 // Values of the Expect header as the server leaves it. They differ in case, which fasthttp ignores, and tell who asked
-// for the interim answer.
+// for the "100 Continue".
 const (
 	expectedByClient = "100-continue"
 	expectedByUs     = "100-Continue"
 )
 
-// answerBuffer is what a TLS record holds: an answer that fits, head and body, is one record and one system call. With the
-// 4 KiB that fasthttp takes by itself every longer answer is two, of which the first wakes a client that can do nothing
-// with it yet.
-const answerBuffer = 16 << 10
+// responseBuffer is the size of a TLS record, so a response that fits takes one record and one system call. With
+// fasthttp's default of 4 KiB a longer one takes two, and the first wakes the client for nothing.
+const responseBuffer = 16 << 10
 
-// newServer returns the fasthttp server behind every listener. Its gaps are closed like this:
+// newServer returns the fasthttp server behind every listener. It is set up to check headers before reading a body:
 //
-//   - A request is judged on its head. headerReceived marks every declared body as expected, so fasthttp asks expect
-//     before it reads a byte of it; the connection swallows the interim answer nobody asked for.
-//   - ReduceMemoryUsage makes fasthttp flush every answer at once, which the swallowing relies on, and keeps write
+//   - headerReceived marks every declared body as expected, so fasthttp calls expect before it reads the body. The
+//     connection drops the "100 Continue" if the client did not ask for one.
+//   - ReduceMemoryUsage makes fasthttp flush every response at once, which that dropping relies on, and keeps write
 //     buffers out of parked connections.
-//   - StreamRequestBody lets the handler read a body under caps, budget and pace; the first 8 KiB are read by fasthttp
-//     under the deadline that headerReceived sets.
-//   - What it lets pass on framing is refused by edge.ParseHeaders, and what it refuses itself goes through unreadable.
+//   - StreamRequestBody lets bodyReader apply its limits. fasthttp reads the first 8 KiB itself, under the deadline that
+//     headerReceived sets.
+//   - edge.ParseHeaders refuses ambiguous framing that fasthttp accepts. What fasthttp refuses goes to handleReadError.
 func (g *Gateway) newServer() *fasthttp.Server {
 	return &fasthttp.Server{
 		Handler:                      g.handle,
-		ErrorHandler:                 g.unreadable,
+		ErrorHandler:                 g.handleReadError,
 		HeaderReceived:               g.headerReceived,
 		ExpectHandler:                g.expect,
-		Concurrency:                  g.cfg.MaxConns + 1, // the walls count; this must not come first
+		Concurrency:                  g.cfg.MaxConns + 1, // the acceptor enforces MaxConns; this limit must not be reached first
 		ReadBufferSize:               g.cfg.MaxHeadBytes,
-		WriteBufferSize:              answerBuffer,
+		WriteBufferSize:              responseBuffer,
 		ReadTimeout:                  g.cfg.HeadTime,
 		IdleTimeout:                  g.cfg.IdleTime,
 		MaxRequestBodySize:           math.MaxInt,
@@ -73,12 +72,12 @@ func (g *Gateway) headerReceived(h *fasthttp.RequestHeader) fasthttp.RequestConf
 	return fasthttp.RequestConfig{ReadTimeout: g.cfg.BodyGrace + prefetched*time.Second/time.Duration(g.cfg.BodyPace)}
 }
 
-// expect judges a request whose body has not been read. A refusal goes out at once, complete, and ends the connection.
-// Only a small body gets a moment to arrive first, unless the client waits for the interim answer: then the refusal
-// comes from handle and the connection lives on; when the body does not come, it comes from unreadable.
+// expect runs the header steps of evaluate before the body is read. A refusal is normally sent at once and closes the
+// connection. A small body first gets a moment to arrive, unless the client waits for "100 Continue". Then handle sends
+// the refusal and keeps the connection, or handleReadError sends it if the body does not come.
 func (g *Gateway) expect(ctx *fasthttp.RequestCtx) (status int) {
 	c := clientOf(ctx)
-	defer g.barrier(ctx, c, func() { status = fasthttp.StatusInternalServerError })
+	defer g.recoverPanic(ctx, c, func() { status = fasthttp.StatusInternalServerError })
 	c.ex.refusal = g.evaluate(ctx, c, headersOnly)
 	asked := string(ctx.Request.Header.Peek(fasthttp.HeaderExpect)) == expectedByClient
 	if e := c.ex.refusal; e != nil {
@@ -96,12 +95,12 @@ func (g *Gateway) expect(ctx *fasthttp.RequestCtx) (status int) {
 	return fasthttp.StatusContinue
 }
 
-// handle serves a request whose head has been read, and the first bytes of its body, or a poll that was detached.
+// handle serves a request, or continues a poll that was detached.
 func (g *Gateway) handle(ctx *fasthttp.RequestCtx) {
 	c := clientOf(ctx)
 	defer g.setBrowserHeaders(ctx, c)
 	defer g.closeWhileStopping(ctx)
-	defer g.barrier(ctx, c, nil)
+	defer g.recoverPanic(ctx, c, nil)
 	if p, ok := netconn.Resumed(ctx).(*poll); ok {
 		p.resume(ctx)
 		return
@@ -129,9 +128,8 @@ func (g *Gateway) closeWhileStopping(ctx *fasthttp.RequestCtx) {
 	}
 }
 
-// barrier ends a panic: it is counted and logged with its stack, and the client gets a 500 with an unknown outcome.
-// It must be deferred.
-func (g *Gateway) barrier(ctx *fasthttp.RequestCtx, c *clientConn, then func()) {
+// recoverPanic must be deferred. It counts and logs a panic, and responds with a 500 whose outcome is unknown.
+func (g *Gateway) recoverPanic(ctx *fasthttp.RequestCtx, c *clientConn, then func()) {
 	p := recover()
 	if p == nil {
 		return
@@ -147,12 +145,12 @@ func (g *Gateway) barrier(ctx *fasthttp.RequestCtx, c *clientConn, then func()) 
 	}
 }
 
-// unreadable answers what fasthttp could not read as a request, and refusals whose body did not arrive in time. The
-// connection ends.
-func (g *Gateway) unreadable(ctx *fasthttp.RequestCtx, err error) {
+// handleReadError responds to a request that fasthttp could not read, or to a refused one whose body did not arrive in
+// time. It closes the connection.
+func (g *Gateway) handleReadError(ctx *fasthttp.RequestCtx, err error) {
 	c := clientOf(ctx)
 	defer g.setBrowserHeaders(ctx, c)
-	defer g.barrier(ctx, c, nil)
+	defer g.recoverPanic(ctx, c, nil)
 	if c.ex.begun && c.ex.refusal != nil {
 		g.refuse(ctx, c, closing(c.ex.refusal))
 		c.ex.begun = false

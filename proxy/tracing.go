@@ -19,8 +19,8 @@ const spanAdmission = "admission"
 // traceresponse is the header that tells a client which trace its request is in (W3C Trace Context, level 2).
 var traceresponse = []byte("Traceresponse")
 
-// stateTrace names the trace of a request on its answer, when there will be one to look at.
-func (ex *exchange) stateTrace(h *fasthttp.ResponseHeader) {
+// setTraceHeader names the trace of a request on its answer, when there will be one to look at.
+func (ex *exchange) setTraceHeader(h *fasthttp.ResponseHeader) {
 	if !ex.span.Sampled() {
 		return
 	}
