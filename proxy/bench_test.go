@@ -173,7 +173,7 @@ func BenchmarkHeaderSteps(b *testing.B) {
 	c := &clientConn{Conn: new(edge.Conn), gateway: w.gateway}
 	b.ReportAllocs()
 	for b.Loop() {
-		c.ex.begun = false
+		c.ex = exchange{id: "r"}
 		if e := w.gateway.evaluate(&ctx, c, headersOnly); e != nil {
 			b.Fatal(e)
 		}
@@ -219,7 +219,7 @@ func BenchmarkPolicy(b *testing.B) {
 				b.ReportAllocs()
 				b.SetBytes(int64(len(body)))
 				for b.Loop() {
-					c.ex.begun = false
+					c.ex = exchange{start: time.Now(), id: "r"}
 					if e := w.gateway.evaluate(&ctx, c, headersOnly); e != nil {
 						b.Fatal(e)
 					}

@@ -32,7 +32,6 @@ const (
 func (g *Gateway) evaluate(ctx *fasthttp.RequestCtx, c *clientConn, upTo extent) *wire.Error {
 	ex := &c.ex
 	if !ex.begun {
-		c.beginExchange()
 		ex.begun = true
 		if e := g.checkHeaders(&ctx.Request.Header, ex); e != nil || ex.local != nil {
 			return e

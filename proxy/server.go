@@ -78,6 +78,7 @@ func (g *Gateway) headerReceived(h *fasthttp.RequestHeader) fasthttp.RequestConf
 func (g *Gateway) expect(ctx *fasthttp.RequestCtx) (status int) {
 	c := clientOf(ctx)
 	defer g.recoverPanic(ctx, c, func() { status = fasthttp.StatusInternalServerError })
+	c.beginExchange()
 	c.ex.refusal = g.evaluate(ctx, c, headersOnly)
 	asked := string(ctx.Request.Header.Peek(fasthttp.HeaderExpect)) == expectedByClient
 	if e := c.ex.refusal; e != nil {
@@ -106,7 +107,10 @@ func (g *Gateway) handle(ctx *fasthttp.RequestCtx) {
 		return
 	}
 	ex := &c.ex
-	if decided := ex.begun && (ex.refusal != nil || ex.local != nil); !decided {
+	if !ex.begun {
+		c.beginExchange()
+	}
+	if ex.refusal == nil && ex.local == nil {
 		ex.refusal = g.evaluate(ctx, c, wholeRequest)
 	}
 	switch {
