@@ -60,6 +60,9 @@ var mayImport = map[string][]string{
 	"quota/internal/waitlist":  {"quota/internal/limit"},
 	"quota/meter":              {"internal/datadir", "internal/pg", "internal/spool"}, // what is not saved is in the data folder
 	"proxy":                    {"proxy/...", "plans", "quota/...", "wire", "internal/audit", "internal/netconn", "internal/demand", "internal/refusals", "internal/fair", "internal/httpkit", "internal/obs", "internal/parse", "internal/tracing"},
+	"proxy/internal/capacity":  {"plans", "wire", "internal/demand", "internal/fair"},
+	"proxy/internal/edge":      {"wire", "internal/netconn"},
+	"proxy/internal/longpoll":  {"proxy/internal/edge", "proxy/internal/upstream", "plans", "wire", "internal/netconn"},
 	"proxy/internal/upstream":  {"plans", "wire", "internal/netconn", "internal/httpkit", "internal/multiplex", "internal/tracing"},
 	"proxy/login":              {"proxy/auth", "wire", "internal/keyring", "internal/parse", "internal/pg"},
 	"proxy/auth":               {"plans", "wire", "internal/bearer", "internal/pg"},

@@ -250,7 +250,7 @@ var All = append([]Mutant{
 	},
 	{
 		"a poll whose client hung up keeps its slot",
-		edit("proxy/poll.go", "	case p.Err() == errClientGone:\n		g.settle(ex, quota.Outcome{})\n", "	case p.Err() == errClientGone:\n		ex.admission = nil\n"),
+		edit("proxy/poll.go", "	case p.Err() == longpoll.ErrClientGone:\n		g.settle(ex, quota.Outcome{})\n", "	case p.Err() == longpoll.ErrClientGone:\n		ex.admission = nil\n"),
 		Kill{Run: gates("G2", "none", "-load", "24s"), Rule: "C4"},
 	},
 	{
@@ -265,7 +265,7 @@ var All = append([]Mutant{
 	},
 	{
 		"a poll whose client hung up is forgotten with all that it holds",
-		edit("proxy/sleep.go", "			p.Cancel(errClientGone)\n		} else {", "			return\n		} else {"),
+		edit("proxy/internal/longpoll/poll.go", "			p.Cancel(ErrClientGone)\n		} else {", "			return\n		} else {"),
 		Kill{Run: gates("G2", "none", "-load", "24s"), Rule: "F1"},
 	},
 	{
