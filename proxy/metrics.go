@@ -109,7 +109,7 @@ func newMetrics(reg prometheus.Registerer, g *Gateway) *metrics {
 			Name: "queengate_proxy_panics_total", Help: "Requests that ended in a panic.",
 		}),
 		connsRefused: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "queengate_proxy_connections_refused_total", Help: "Connections closed at a wall.",
+			Name: "queengate_proxy_connections_refused_total", Help: "Client connections closed at a connection limit or for an invalid PROXY protocol header.",
 		}),
 		retryAfter: prometheus.NewHistogram(prometheus.HistogramOpts{
 			Name: "queengate_proxy_retry_after_seconds", Help: "Retry-After values sent.",
