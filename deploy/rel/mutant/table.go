@@ -260,7 +260,7 @@ var All = append([]Mutant{
 	},
 	{
 		"a broker lets a poll wait whose client is gone",
-		edit("broker/detach.go", "conn.Stand(false, p.hangUp)", "conn.Stand(false, func() {})"),
+		edit("broker/detach.go", "conn.Watch(false, p.hangUp)", "conn.Watch(false, func() {})"),
 		Kill{Run: gates("G2", "none", "-load", "24s"), Rule: "C4"},
 	},
 	{
