@@ -140,11 +140,14 @@ func (r *bodyReader) readAndMeasure(ctx *fasthttp.RequestCtx, c *clientConn) (bo
 	return body, ask, e
 }
 
-// endBodyTurn ends a turn. A slow one lasts as long again while its request goes on, to pay for the broker's scan of the
-// same bytes, which takes no turn on routes with shared commits.
+// bodyPasses is what a body costs in all, as a multiple of its scan: the gateway also reads and forwards it, and the broker
+// reads, scans and copies it.
+const bodyPasses = 4
+
+// endBodyTurn ends a turn. That of a costly body goes on beside its request, to pay for the passes that take no turn.
 func endBodyTurn(turn *fair.Turn[uuid.UUID], began time.Time) {
-	if took := time.Since(began); took >= fair.SlowAfter {
-		time.AfterFunc(took, turn.End)
+	if took := time.Since(began); bodyPasses*took >= fair.SlowAfter {
+		time.AfterFunc((bodyPasses-1)*took, turn.End)
 		return
 	}
 	turn.End()
