@@ -94,6 +94,7 @@ func findFeatureStores(deps Deps) (s featureStores) {
 		Meter:     findStore[manage.MeterStore](deps.Store, "metering", &s.missing),
 		Retention: findStore[manage.RetentionPreviewer](deps.Store, "retention preview", &s.missing),
 		Seeker:    findStore[manage.LimitedSeeker](deps.Store, "consumer group limit on seeks", &s.missing),
+		Inventory: findStore[manage.InventoryStore](deps.Store, "reconcile", &s.missing),
 	}
 	s.bundles, _ = deps.Store.(bundleStore)
 	return s

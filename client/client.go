@@ -54,7 +54,8 @@ type Client struct {
 	timeout   time.Duration
 	retry     Retry
 	noSpool   bool // see WithoutSpool
-	waitOut   func(context.Context, *Error, time.Duration) bool
+
+	waitOut *func(context.Context, *Error, time.Duration) bool // a pointer keeps Client comparable, as released
 }
 
 // New returns a client. It sends nothing yet; the error names the option that is wrong.
@@ -62,7 +63,7 @@ func New(o Options) (*Client, error) {
 	if len(o.URLs) == 0 {
 		return nil, errors.New("client: URLs is empty")
 	}
-	c := &Client{key: o.Key, host: o.Host, timeout: o.Timeout, retry: o.Retry.withDefaults(), waitOut: o.WaitOut}
+	c := &Client{key: o.Key, host: o.Host, timeout: o.Timeout, retry: o.Retry.withDefaults(), waitOut: &o.WaitOut}
 	if c.timeout <= 0 {
 		c.timeout = 30 * time.Second
 	}
@@ -156,8 +157,8 @@ func (c *Client) do(ctx context.Context, k *call) (*reply, error) {
 			if pause = spread(e.RetryAfter); e.RetryAfter == 0 {
 				pause = c.retry.pause(refusals)
 			}
-			if c.waitOut != nil {
-				if !c.waitOut(ctx, e, pause) {
+			if waitOut := *c.waitOut; waitOut != nil {
+				if !waitOut(ctx, e, pause) {
 					return nil, e
 				}
 				continue

@@ -26,7 +26,6 @@ type Store interface {
 	Configure(ctx context.Context, tenant uuid.UUID, req *wire.ConfigureRequest, absent wire.ConfigureMode, caps store.Caps) (*store.Queue, error)
 	DeleteQueue(ctx context.Context, tenant uuid.UUID, queue string) (existed bool, partitions []int64, err error)
 	Usage(ctx context.Context, tenants []uuid.UUID) ([]store.Usage, error)
-	Inventory(ctx context.Context, after uuid.UUID, limit int) ([]wire.StoredTenant, error)
 	CloseTenant(ctx context.Context, tenant uuid.UUID) error
 	WipeTenant(ctx context.Context, tenant uuid.UUID) (store.Wiped, error)
 	Names(ctx context.Context, tenant uuid.UUID, after store.Pair, limit int) ([]store.Pair, error)
@@ -51,6 +50,7 @@ type FeatureStores struct {
 	Meter     MeterStore
 	Retention RetentionPreviewer
 	Seeker    LimitedSeeker
+	Inventory InventoryStore
 }
 
 // API serves the routes of this package.
