@@ -195,8 +195,10 @@ func TestWhatAnIdleBrokerAsksDoesNotGrow(t *testing.T) {
 	for i := range queues {
 		c := w.dialPoll(fmt.Sprintf("q%d?wait=true&timeout=300000&consumerGroup=g", i)) // from now on: it waits
 		t.Cleanup(func() { c.Close() })
+		if sent := i + 1; sent%100 == 0 { // on a slow machine, more registrations at once would time out
+			w.until("parked", func() bool { return w.b.park.Waiting() == sent })
+		}
 	}
-	w.until("parked", func() bool { return w.b.park.Waiting() == queues })
 
 	ctx := t.Context()
 	w.b.feedRound(ctx, time.Now()) // folds the ledger and sweeps for once
