@@ -8,6 +8,7 @@ import (
 
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/quota/internal/limit"
+	"github.com/queengate/queengate/quota/internal/waitlist"
 )
 
 // account is everything one cluster has used and may still use. Its owner holds the mutex of its ledger.
@@ -24,7 +25,7 @@ type account struct {
 	storage limit.Storage
 	month   limit.Month
 
-	waitlist *waitlist // nil unless a rate has refused lately
+	waitlist *waitlist.List // nil unless a rate has refused lately
 
 	open    int // admissions not yet ended
 	bodies  bodyBudget
@@ -161,7 +162,7 @@ func (acc *account) debit(n, now int64) (limitID, int64) {
 	b.Refill(now)
 	b.Debit(n, b.DebtFloor())
 	if i == limitMessages {
-		acc.waitlist.use(messageUsage{Delivered: float64(n)}, now)
+		acc.waitlist.Use(waitlist.Usage{Delivered: float64(n)}, now)
 	}
 	return i, n
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/quota/internal/limit"
+	"github.com/queengate/queengate/quota/internal/waitlist"
 	"github.com/queengate/queengate/quota/meter"
 	"github.com/queengate/queengate/wire"
 )
@@ -59,8 +60,9 @@ func (g *Gate) decide(l *ledger, d *decision, now time.Time) (*Admission, Report
 	}
 	adm := &Admission{ledger: l, cluster: d.c, place: -1}
 	d.commit(adm)
-	if l.acc.waitlist != nil {
-		d.redeem(adm)
+	if w := l.acc.waitlist; w != nil {
+		w.Use(waitlist.Usage{Pushed: float64(adm.taken[limitMessages])}, d.t)
+		w.Release(&d.position)
 		g.backend.writeWaitlist(l, now)
 	}
 	if adm.place >= 0 {

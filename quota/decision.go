@@ -5,6 +5,7 @@ import (
 
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/quota/internal/limit"
+	"github.com/queengate/queengate/quota/internal/waitlist"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -19,7 +20,8 @@ type decision struct {
 	t     int64 // now on the gate's clock
 	names limit.CountChange
 
-	position position // in the waitlist
+	position waitlist.Position
+	reserved [limitRates]int64 // tokens that the request must leave in each bucket for the waitlist
 
 	verdict   *redisVerdict // nil unless Redis has checked the request
 	previewed bool
@@ -40,7 +42,8 @@ func (d *decision) begin(acc *account, c *plans.Cluster, ask Ask, head bool, now
 	d.names, d.previewed, d.verdict = limit.CountChange{}, false, nil
 	d.nearest, d.share = limitCount, 2
 	d.overs = [limitCount]bool{}
-	if d.position = (position{}); acc.waitlist != nil && ask.Fingerprint != 0 {
+	d.position, d.reserved = waitlist.Position{}, [limitRates]int64{}
+	if acc.waitlist != nil && ask.Fingerprint != 0 {
 		d.locate()
 	}
 }
@@ -48,6 +51,7 @@ func (d *decision) begin(acc *account, c *plans.Cluster, ask Ask, head bool, now
 // clear drops what belongs to the caller.
 func (d *decision) clear() {
 	d.c, d.key, d.ask.Key, d.ask.Pairs, d.ask.Delay, d.verdict = nil, nil, nil, nil, nil, nil
+	d.position.Waiter = nil
 	if d.previewed && cap(d.names.Reservations) <= maxScratch {
 		d.scratch = d.names.Reservations[:0]
 	}

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/google/uuid"
+
+	"github.com/queengate/queengate/quota/internal/waitlist"
 )
 
 // delayRecheck bounds the sleep of the first delayed request, so that it notices a raised limit or refunded tokens.
@@ -20,57 +22,44 @@ type Delay struct {
 	// Guarded by the ledger's mutex.
 	ledger  *ledger
 	cluster uuid.UUID
-	ticket  ticket
-	done    chan struct{}
+	waiter  waitlist.Waiter
 	counted limitID // limits before this one have counted the request in their metrics
-	debit   int64   // deliveries to charge once this request has left
 }
 
 // delay lets the current request wait, if its tokens arrive before Ask.DelayUntil. It returns nil otherwise.
-func (d *decision) delay(l *ledger, t ticket, refusing limitID) *Delay {
+func (d *decision) delay(l *ledger, t waitlist.Ticket, refusing limitID) *Delay {
 	w, delay := d.acc.waitlist, d.ask.Delay
 	if !d.ask.DelayUntil.After(d.now) {
 		return nil
 	}
 	left := d.ask.DelayUntil.Sub(d.now)
-	t.Rank, t.Repeated, t.From, t.To, t.Last = rankDelayed, false, d.t, d.t+int64(left), d.t
+	t.Rank, t.Repeated, t.From, t.To, t.Last = waitlist.Delayed, false, d.t, d.t+int64(left), d.t
 	if delay == nil {
-		if _, queued, _ := d.turn(&t); queued > left || len(w.delays) >= maxDelayed {
+		rates := d.appendRates(make([]waitlist.Rate, 0, limitRates))
+		if _, queued, _ := w.Turn(&d.position, &t, rates); queued > left || len(w.Waiters) >= waitlist.MaxWaiters {
 			return nil
 		}
-		d.releaseTicket()
-		delay = &Delay{ledger: l, cluster: d.c.ID, ticket: ticket{ID: rand.Uint64() | 1}, done: make(chan struct{})}
-		w.delays = append(w.delays, delay)
-		d.ask.Delay = delay
+		w.Release(&d.position)
+		delay = &Delay{ledger: l, cluster: d.c.ID, waiter: waitlist.Waiter{Done: make(chan struct{})}}
+		delay.waiter.Ticket.ID = rand.Uint64() | 1
+		w.Waiters = append(w.Waiters, &delay.waiter)
+		d.ask.Delay, d.position.Waiter = delay, &delay.waiter
 	}
-	if t.ID = delay.ticket.ID; t.Rates != delay.ticket.Rates {
-		delay.ticket = t
-		w.put(t)
+	if t.ID = delay.waiter.Ticket.ID; t.Rates != delay.waiter.Ticket.Rates {
+		delay.waiter.Ticket = t
+		w.Put(t)
 	}
 	delay.counted = max(delay.counted, refusing)
 	delay.Turn, delay.Sleep = nil, time.Millisecond
 	for i := range limitRates {
-		wait := d.lacks(i)
-		if ahead := d.delayAhead(i); wait > 0 && ahead != nil {
-			delay.Turn, delay.Sleep = ahead.done, left
+		wait, r := d.lacks(i), d.rate(i)
+		if ahead := w.WaiterAhead(&d.position, &r); wait > 0 && ahead != nil {
+			delay.Turn, delay.Sleep = ahead.Done, left
 			break
 		}
 		delay.Sleep = max(delay.Sleep, min(wait, delayRecheck, left))
 	}
 	return delay
-}
-
-// delayAhead returns the last request that waits at this gateway for a rate before the current one, or nil.
-func (d *decision) delayAhead(i limitID) (last *Delay) {
-	for _, other := range d.acc.waitlist.delays {
-		if other == d.ask.Delay {
-			break
-		}
-		if d.competes(&other.ticket, i) {
-			last = other
-		}
-	}
-	return last
 }
 
 // deferDebit queues a debit for deliveries behind the pushes that are delayed now, which were accepted on the promise of
@@ -79,12 +68,12 @@ func (acc *account) deferDebit(n int64) bool {
 	if acc.waitlist == nil || acc.limits.DeliveryPerSecond != nil {
 		return false
 	}
-	for _, delay := range slices.Backward(acc.waitlist.delays) {
-		if delay.ticket.Rates&(1<<limitMessages) != 0 {
-			n = min(n, -acc.buckets[limitMessages].DebtFloor()-delay.debit)
-			delay.debit += n
-			delay.ticket.Amounts[limitMessages] += n
-			acc.waitlist.put(delay.ticket)
+	for _, w := range slices.Backward(acc.waitlist.Waiters) {
+		if w.Ticket.Rates&(1<<limitMessages) != 0 {
+			n = min(n, -acc.buckets[limitMessages].DebtFloor()-w.Debit)
+			w.Debit += n
+			w.Ticket.Amounts[limitMessages] += n
+			acc.waitlist.Put(w.Ticket)
 			return true
 		}
 	}
@@ -97,13 +86,13 @@ func (g *Gate) EndDelay(delay *Delay, now time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	w := l.acc.openWaitlist(g.at(now))
-	i := slices.Index(w.delays, delay)
+	i := slices.Index(w.Waiters, &delay.waiter)
 	if i < 0 {
 		return
 	}
-	w.delays = slices.Delete(w.delays, i, i+1)
-	w.put(ticket{ID: delay.ticket.ID, Rank: rankRemoved})
-	g.backend.chargeDeferred(l, delay.cluster, delay.debit, now)
+	w.Waiters = slices.Delete(w.Waiters, i, i+1)
+	w.Remove(delay.waiter.Ticket.ID)
+	g.backend.chargeDeferred(l, delay.cluster, delay.waiter.Debit, now)
 	g.delayed.Add(-1)
-	close(delay.done)
+	close(delay.waiter.Done)
 }

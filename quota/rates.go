@@ -31,7 +31,7 @@ func (d *decision) asks(i limitID) (b *limit.Bucket, n, need int64) {
 		return nil, 0, 0
 	}
 	b.MakeRoom(n, d.t)
-	need = n + d.position.reserved[i]
+	need = n + d.reserved[i]
 	if i.countsRequests() && settles(d.ask.Cost) {
 		need -= b.Burst
 	}

@@ -2,7 +2,6 @@ package quota
 
 import (
 	"cmp"
-	"encoding/binary"
 	"time"
 
 	"github.com/queengate/queengate/plans"
@@ -36,7 +35,7 @@ func (f *fleet) readWaitlist(l *ledger, c *plans.Cluster, now time.Time) {
 	if l.acc.waitlist == nil {
 		return
 	}
-	l.acc.waitlist.replicated = s.mirrors
+	l.acc.waitlist.Replicated = s.mirrors
 	if !s.mirrors || s.waitlist.cursor != "" && t-s.waitlist.at < waitlistMaxAge {
 		return
 	}
@@ -49,7 +48,7 @@ func (f *fleet) readWaitlist(l *ledger, c *plans.Cluster, now time.Time) {
 
 // writeWaitlist sends the changes to the waitlist of a locked ledger, without waiting.
 func (f *fleet) writeWaitlist(l *ledger, now time.Time) {
-	if w := l.acc.waitlist; w != nil && (len(w.unsent) > 0 || w.unsentUsage.Delivered > 0) {
+	if w := l.acc.waitlist; w != nil && w.HasUpdate() {
 		f.exchangeWaitlist(l, now)
 		f.pipe.Flush(l.shared.keys.lane)
 	}
@@ -64,7 +63,7 @@ func (f *fleet) exchangeWaitlist(l *ledger, now time.Time) *redispipe.Call {
 	}
 	state.pending = &redispipe.Call{
 		Script: redispipe.Waitlist, Keys: []string{s.keys.waitlist}, Done: make(chan struct{}),
-		Args: []any{f.scriptTime(now), f.name, cmp.Or(state.cursor, "0-0"), l.acc.waitlist.takeUpdate(t)},
+		Args: []any{f.scriptTime(now), f.name, cmp.Or(state.cursor, "0-0"), l.acc.waitlist.TakeUpdate(int(limitRates), t)},
 		Then: func(x *redispipe.Call) {
 			l.mu.Lock()
 			defer l.mu.Unlock()
@@ -74,48 +73,13 @@ func (f *fleet) exchangeWaitlist(l *ledger, now time.Time) *redispipe.Call {
 			state.cursor, state.at = x.Texts[0], t
 			for _, text := range x.Texts[1:] {
 				update := redispipe.Packed(text)
-				l.acc.openWaitlist(t).applyUpdate(update[8:], t-update.At(0)*int64(time.Microsecond), t)
+				l.acc.openWaitlist(t).ApplyUpdate(update[8:], int(limitRates), t-update.At(0)*int64(time.Microsecond), t)
 			}
 			f.writeWaitlist(l, state.latest)
 		},
 	}
 	f.pipe.Send(s.keys.lane, state.pending)
 	return state.pending
-}
-
-// takeUpdate encodes the unsent changes: a messageUsage, then tickets with times relative to now.
-func (w *waitlist) takeUpdate(now int64) []byte {
-	if len(w.unsent) == 0 && w.unsentUsage == (messageUsage{}) {
-		return nil
-	}
-	for i := range w.unsent {
-		w.unsent[i].From -= now
-		w.unsent[i].To -= now
-		w.unsent[i].Last -= now
-	}
-	update, _ := binary.Append(nil, binary.LittleEndian, w.unsentUsage) // fixed-size values cannot fail
-	update, _ = binary.Append(update, binary.LittleEndian, w.unsent)
-	w.unsent, w.unsentUsage = nil, messageUsage{}
-	return update
-}
-
-// applyUpdate applies what another gateway's takeUpdate returned at the time sent.
-func (w *waitlist) applyUpdate(update []byte, sent, now int64) {
-	var usage messageUsage
-	n, err := binary.Decode(update, binary.LittleEndian, &usage)
-	if now-sent < usageMemory {
-		w.addUsage(usage, sent)
-	}
-	for err == nil {
-		var t ticket
-		update = update[n:]
-		if n, err = binary.Decode(update, binary.LittleEndian, &t); err == nil {
-			t.From += sent
-			t.To += sent
-			t.Last += sent
-			w.apply(t)
-		}
-	}
 }
 
 // refillShare is the part of their rates at which Redis refills buckets: less than all while gateways are cut off from

@@ -1,32 +1,74 @@
 package quota
 
 import (
+	"encoding/binary"
 	"slices"
 	"time"
 
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/quota/internal/limit"
+	"github.com/queengate/queengate/quota/internal/waitlist"
 	"github.com/queengate/queengate/wire"
 )
 
-const (
-	// retryJitter is how much earlier or later than told Queen's SDKs retry.
-	retryJitter = 0.2
+// This file connects decisions to internal/waitlist: a request that a rate refuses gets a ticket for its retry.
 
-	// retryTransit allows for the time that a refusal and its retry spend in the network.
-	retryTransit = 250 * time.Millisecond
+// A ticket must have room for every rate.
+const _ = waitlist.MaxRates - limitRates
 
-	// lateAllowance is extra time, as a share of its cost, for an earlier request that is too large to share the bucket
-	// with the next: the bucket starts to fill for the next only when that one has come.
-	lateAllowance = 0.3
+// openWaitlist returns the account's waitlist, creating it if needed.
+func (acc *account) openWaitlist(now int64) *waitlist.List {
+	acc.waitlist = waitlist.Open(acc.waitlist, now)
+	return acc.waitlist
+}
 
-	// unprovenWait bounds how long a request waits behind clients that were refused once and may never come back. It is just
-	// under a whole second because Retry-After rounds up.
-	unprovenWait = 2900 * time.Millisecond
+// locate finds the ticket of the current request, and the tokens reserved for requests with priority over it.
+func (d *decision) locate() {
+	if d.acc.waitlist = waitlist.Prune(d.acc.waitlist, d.t); d.acc.waitlist == nil {
+		return
+	}
+	w, p := d.acc.waitlist, &d.position
+	p.Now, p.Messages = d.t, limit.Units(d.ask.Messages)
+	if d.key != nil {
+		p.Key = binary.LittleEndian.Uint64(d.key.id[8:])
+	}
+	if d.ask.Delay != nil {
+		p.Waiter = &d.ask.Delay.waiter
+	}
+	w.Locate(p, d.ask.Fingerprint)
+	for i := range limitRates {
+		if r := d.rate(i); r.Bucket != nil {
+			d.reserved[i] = w.Reserved(p, &r)
+		}
+	}
+}
 
-	// retryHorizon bounds how long other tickets make a returning client wait; promiseSeconds does for a first refusal.
-	retryHorizon = 5 * time.Minute
-)
+// rate describes a rate to the waitlist. Its Bucket is nil if the rate cannot make the current request wait.
+func (d *decision) rate(i limitID) waitlist.Rate {
+	b, need := d.enforced(i)
+	return waitlist.Rate{
+		Index: int(i), Bit: d.rateBit(i), PerKey: i.perKey(), Messages: i == limitMessages, Bucket: b, Need: need - d.reserved[i],
+	}
+}
+
+// appendRates appends the rates that can make the current request wait.
+func (d *decision) appendRates(rates []waitlist.Rate) []waitlist.Rate {
+	for i := range limitRates {
+		if r := d.rate(i); r.Bucket != nil {
+			rates = append(rates, r)
+		}
+	}
+	return rates
+}
+
+// rateBit returns the bit of a rate in tickets. Acks have bits of their own, since they may go into debt and must not
+// queue behind other requests.
+func (d *decision) rateBit(i limitID) waitlist.RateSet {
+	if settles(d.ask.Cost) {
+		return 1 << (i + limitRates)
+	}
+	return 1 << i
+}
 
 // refusingRate returns the rate that err is a 429 of.
 func refusingRate(err *wire.Error) (limitID, bool) {
@@ -73,7 +115,8 @@ func (g *Gate) enlist(c *plans.Cluster, a *Ask, head bool, report *Report, err *
 		}
 		return
 	}
-	wait, listed := d.scheduleRetry(next, g.backend.refillShare())
+	rates := d.appendRates(make([]waitlist.Rate, 0, limitRates))
+	wait, listed := l.acc.waitlist.ScheduleRetry(&d.position, next, rates, g.backend.refillShare())
 	if listed {
 		err.RetryAfter, err.Limit.ResetSeconds, report.Reset = wait, wait.Seconds(), wait
 	}
@@ -82,20 +125,20 @@ func (g *Gate) enlist(c *plans.Cluster, a *Ask, head bool, report *Report, err *
 	}
 	d.count(refusing, plans.Enforce, over)
 	// The size of the waitlist already bounds these refusals. Charging them would lock out clients that wait as told.
-	if free := listed && (a.BodyBytes <= smallBody || next.Rank >= rankReturned); !free && readsBody(a.Cost) {
+	if free := listed && (a.BodyBytes <= smallBody || next.Rank >= waitlist.Returned); !free && readsBody(a.Cost) {
 		l.acc.bodies.spend(now)
 	}
 }
 
 // nextTicket returns the ticket of the current request after one more refusal, without its times.
-func (d *decision) nextTicket(refusing limitID) ticket {
-	t := d.position.ticket
-	if t.Rank == rankDelayed {
-		t = ticket{Arrived: t.Arrived, Amounts: t.Amounts}
+func (d *decision) nextTicket(refusing limitID) waitlist.Ticket {
+	t := d.position.Ticket
+	if t.Rank == waitlist.Delayed {
+		t = waitlist.Ticket{Arrived: t.Arrived, Amounts: t.Amounts}
 	} else {
 		t.Arrived = d.now.UnixNano()
 	}
-	t.ID, t.Key, t.Rank = d.ask.Fingerprint, d.keyTag(), min(t.Rank+1, rankLast)
+	t.ID, t.Key, t.Rank = d.ask.Fingerprint, d.position.Key, min(t.Rank+1, waitlist.Last)
 	for i := range limitRates {
 		t.Amounts[i] = max(t.Amounts[i], limit.Units(d.ask.amount(i)))
 	}
@@ -107,99 +150,4 @@ func (d *decision) nextTicket(refusing limitID) ticket {
 		}
 	}
 	return t
-}
-
-// turn returns how long the buckets need for the current request alone, and after all tickets of at least its rank,
-// and how long they take to refill what it costs.
-func (d *decision) turn(own *ticket) (alone, queued, refill time.Duration) {
-	w := d.acc.waitlist
-	for i := range limitRates {
-		b, need := d.enforced(i)
-		if b == nil {
-			continue
-		}
-		b.Refill(d.t)
-		need -= d.position.reserved[i]
-		var ahead, unproven float64
-		for j := range w.tickets {
-			t := &w.tickets[j]
-			if !d.competes(t, i) || t.Rank < own.Rank {
-				continue
-			}
-			if t.Rank == rankRefused {
-				unproven += d.cost(t, i)
-				continue
-			}
-			ahead += d.cost(t, i)
-			if own.Rank == rankLast && int64(d.cost(t, i))+need > b.Capacity {
-				ahead += lateAllowance * d.cost(t, i)
-			}
-		}
-		ahead += min(unproven, float64(b.Rate)*unprovenWait.Seconds())
-		missing := need - b.Level
-		alone = max(alone, b.UntilGrown(missing))
-		if own.Rates&d.rateBit(i) != 0 {
-			queued = max(queued, b.UntilGrown(missing+int64(min(ahead, maxShared))))
-			refill = max(refill, b.UntilGrown(int64(min(d.cost(own, i), maxShared))))
-		}
-	}
-	return alone, max(alone, queued), refill
-}
-
-// scheduleRetry stores t and returns when its request should be retried; listed is false when the waitlist is full.
-// share is the part of their rates at which the buckets refill.
-func (d *decision) scheduleRetry(t ticket, share float64) (wait time.Duration, listed bool) {
-	w := d.acc.waitlist
-	held := d.position.ticket
-	if held.ID != t.ID && w.full() {
-		return 0, false
-	}
-	early := held.ID == t.ID && d.t < held.From
-	if early {
-		t = held // it keeps its place, and gains no rank
-		t.Repeated = true
-	}
-	alone, queued, refill := d.turn(&t)
-	horizon := retryHorizon
-	if t.Rank == rankRefused {
-		horizon = limit.PromiseSeconds * time.Second
-	}
-	if t.Rank >= rankUrgent {
-		share *= 1 - retryJitter // it has no attempts to spare for coming early
-	}
-	wait = scale(alone+(queued-alone)%horizon, 1/share)
-	wait = roundUp(max(wait, time.Millisecond), time.Microsecond)
-	if !early {
-		t.From, t.To = d.t+int64(scale(wait, 1-retryJitter)), d.t+int64(scale(roundUp(wait, time.Second), 1+retryJitter)+retryTransit)
-	}
-	if behind := time.Duration(t.Last-d.t) + refill; t.Repeated && behind > wait {
-		wait = roundUp(wait+(behind-wait)%(limit.PromiseSeconds*time.Second), time.Microsecond)
-	}
-	t.Last = d.t + int64(wait)
-	w.put(t)
-	return wait, true
-}
-
-func roundUp(d, unit time.Duration) time.Duration { return (d + unit - 1).Truncate(unit) }
-
-// scale multiplies a duration, saturating far below an overflow.
-func scale(d time.Duration, by float64) time.Duration {
-	return time.Duration(min(float64(d)*by, 1<<60))
-}
-
-// redeem takes an admitted request off the waitlist.
-func (d *decision) redeem(a *Admission) {
-	d.acc.waitlist.use(messageUsage{Pushed: float64(a.taken[limitMessages])}, d.t)
-	d.releaseTicket()
-}
-
-// releaseTicket gives up the place of the current request.
-func (d *decision) releaseTicket() {
-	switch w, t := d.acc.waitlist, d.position.ticket; {
-	case t.Repeated: // identical requests may still be waiting
-		t.Rank, t.From, t.To = rankNew, d.t, d.t+int64(retryTransit)
-		w.put(t)
-	case t.ID != 0:
-		w.put(ticket{ID: t.ID, Rank: rankRemoved})
-	}
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/queengate/queengate/internal/testkit/redistest"
 	"github.com/queengate/queengate/plans"
+	"github.com/queengate/queengate/quota/internal/waitlist"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -169,7 +170,7 @@ func TestClientsThatIgnoreRetryAfterStillGetTheRate(t *testing.T) {
 				t.Errorf("%+v, identical %v: %d of %v messages admitted", plan, identical, admitted, most)
 			}
 			acc := &g.shard(c.ID).all()[c.ID].acc
-			if n := len(acc.waitlist.tickets); n > maxRetryTickets {
+			if n := acc.waitlist.Len(); n > waitlist.MaxRetryTickets {
 				t.Errorf("%d tickets", n)
 			}
 			if g.Sweep(start.Add(time.Hour)); acc.waitlist != nil {

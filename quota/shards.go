@@ -13,6 +13,7 @@ import (
 
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/quota/internal/monthly"
+	"github.com/queengate/queengate/quota/internal/waitlist"
 )
 
 const (
@@ -137,7 +138,7 @@ func (l *ledger) sweep(now time.Time, t int64, id uuid.UUID, months *monthly.Sav
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.acc.forgetKeys(t)
-	l.acc.pruneWaitlist(t)
+	l.acc.waitlist = waitlist.Prune(l.acc.waitlist, t)
 	if t-l.acc.touched < idleAfter.Nanoseconds() || l.nameLoader.running != nil || !l.acc.idle(now, t) {
 		return false
 	}
