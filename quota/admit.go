@@ -5,11 +5,23 @@ import (
 	"time"
 
 	"github.com/queengate/queengate/plans"
-	"github.com/queengate/queengate/quota/internal/limit"
 	"github.com/queengate/queengate/quota/internal/waitlist"
-	"github.com/queengate/queengate/quota/meter"
 	"github.com/queengate/queengate/wire"
 )
+
+// Report is the state of the limit closest to refusing, for the X-Queen-Limit-* and RateLimit headers. On a refusal
+// it is the limit that refused. The zero Report (Name "") means that the plan limits nothing the request touches.
+type Report struct {
+	Name      string
+	Limit     float64       // of a rate: its burst; otherwise the plan's number
+	Remaining float64       // never below zero
+	Reset     time.Duration // refused: the wait; a rate: until it is full; month: until the next; otherwise 0
+	Window    time.Duration // of RateLimit-Policy: burst / rate; 0 for limits that are no rate
+	Mode      plans.Mode
+	Shadowed  bool   // in shadow mode: it would have refused
+	Alone     bool   // decided in degraded mode, with this gateway's share of the plan
+	Delay     *Delay // with a refusal: the request should wait and ask again instead
+}
 
 // AskHead checks the request rates of the cluster and of key, which may be nil, before the body is read. It takes
 // nothing.
@@ -78,81 +90,4 @@ func (g *Gate) report(l *ledger, refused *wire.Error) Report {
 	r := l.decision.report(refused)
 	r.Alone = r.Name != "" && g.backend.syncStatus(l).degraded
 	return r
-}
-
-// Settle ends an admission that reached a broker: its tokens are spent.
-func (g *Gate) Settle(a *Admission, o Outcome, now time.Time) { g.SettleUsage(a, o, now) }
-
-// SettleUsage is Settle, and returns the messages that it counted, so that the bill and the monthly quota agree.
-// Stored messages belong to the time of their admission.
-func (g *Gate) SettleUsage(a *Admission, o Outcome, now time.Time) meter.Usage {
-	l := a.ledger
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if !g.end(a, now) {
-		return meter.Usage{}
-	}
-	acc := &l.acc
-	u := meter.Usage{Cluster: a.cluster.ID, At: now, Delivered: int64(o.Delivered)}
-	if !o.Stored {
-		acc.names.Release(a.names)
-	} else {
-		acc.names.Confirm(a.names)
-		u.Stored = int64(max(int(a.messages)-o.Skipped, o.Returned))
-		if u.Quota = max(a.counted-int64(o.Skipped), int64(o.Returned)); u.Quota > 0 {
-			u.At, u.Month = time.Unix(a.admitted, 0), a.month
-		}
-		g.countMonth(l, a, u.Quota)
-		if acc.live[limitStorage] && !a.transient && (o.Skipped == 0 || int64(o.Skipped) < a.counted) {
-			acc.storage.Store(o.StoredBytes, now)
-			acc.storage.UnreportedAt = g.at(now)
-			g.updateStorageBlock(l, acc.limits.MaxRetainedBytes, a.cluster.Slug)
-		}
-	}
-	if o.Delivered > 0 && !a.transient && acc.limits.Basis == plans.CountDeliveries {
-		acc.month.Roll(now, acc.limits.Zone)
-		a.month = acc.month.Month
-		u.Quota, u.Month = u.Quota+u.Delivered, a.month
-		g.countMonth(l, a, u.Delivered)
-	}
-	var delivered int64
-	if o.Delivered > 0 && !a.undelivered && !g.recoveries.cover(a.cluster.Cell, g.at(now)) && !acc.deferDebit(limit.Units(o.Delivered)) {
-		delivered = limit.Units(o.Delivered)
-	}
-	g.backend.settle(l, a, delivered, o, now)
-	return u
-}
-
-// Refund ends an admission that certainly did not reach a broker: tokens, pairs and the slot return.
-func (g *Gate) Refund(a *Admission, now time.Time) {
-	l := a.ledger
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if !g.end(a, now) {
-		return
-	}
-	l.acc.names.Release(a.names)
-	g.backend.refund(l, a, now)
-}
-
-// end is the common part of Settle and Refund. It returns false if a has already ended.
-func (g *Gate) end(a *Admission, now time.Time) bool {
-	if a.ended {
-		return false
-	}
-	a.ended = true
-	acc := &a.ledger.acc
-	acc.touched = max(acc.touched, g.at(now))
-	acc.open--
-	if a.key != nil {
-		a.key.open--
-	}
-	acc.storage.Reserved -= a.bytes
-	if a.month == acc.month.Month {
-		acc.month.Reserved -= a.counted
-	}
-	if acc.parked.leave(a) {
-		g.parked.Add(-1)
-	}
-	return true
 }

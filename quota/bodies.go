@@ -113,3 +113,25 @@ func reportBodies(wait time.Duration) Report {
 		Name: nameRefusals, Limit: refusalsBurst, Reset: wait, Window: time.Second * refusalsBurst / refusalsPerSecond,
 	}
 }
+
+// BodyRefusalAllowed reports whether the budget for refusals after a body was read has room. AskHead asks it itself.
+func (g *Gate) BodyRefusalAllowed(c *plans.Cluster, now time.Time) bool {
+	l := g.open(c, g.at(now))
+	defer l.mu.Unlock()
+	return l.acc.bodies.wait(now) == 0
+}
+
+// BodyOver counts a refusal by the plan's cap on a body: whoever reads it enforces that.
+func (g *Gate) BodyOver(c *plans.Cluster) {
+	s := g.shard(c.ID)
+	s.tally.add(limitBody, plans.Enforce, over)
+	s.refusals.add(c.ID, limitBody, plans.Enforce, g.clock())
+}
+
+// BodyRefused charges the refusal budget for a refusal that the caller made while or after it read a body (too large,
+// too slow, unparseable). Refusals of Admit are charged by Admit.
+func (g *Gate) BodyRefused(c *plans.Cluster, now time.Time) {
+	l := g.open(c, g.at(now))
+	defer l.mu.Unlock()
+	l.acc.bodies.spend(now)
+}

@@ -14,62 +14,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/queengate/queengate/plans"
-	"github.com/queengate/queengate/quota/internal/limit"
 	"github.com/queengate/queengate/quota/internal/monthly"
-	"github.com/queengate/queengate/quota/meter"
 )
-
-// Pair names a partition that a request may create. Partition "" means only the queue (configure).
-type Pair struct{ Queue, Partition string }
-
-// Report is the state of the limit closest to refusing, for the X-Queen-Limit-* and RateLimit headers. On a refusal
-// it is the limit that refused. The zero Report (Name "") means that the plan limits nothing the request touches.
-type Report struct {
-	Name      string
-	Limit     float64       // of a rate: its burst; otherwise the plan's number
-	Remaining float64       // never below zero
-	Reset     time.Duration // refused: the wait; a rate: until it is full; month: until the next; otherwise 0
-	Window    time.Duration // of RateLimit-Policy: burst / rate; 0 for limits that are no rate
-	Mode      plans.Mode
-	Shadowed  bool   // in shadow mode: it would have refused
-	Alone     bool   // decided in degraded mode, with this gateway's share of the plan
-	Delay     *Delay // with a refusal: the request should wait and ask again instead
-}
-
-// Outcome is what became of an admitted request. Settle records it: accepted pairs are confirmed, the slot is freed,
-// delivered messages are debited.
-type Outcome struct {
-	Delivered   int  // messages of a pop that were first deliveries
-	Stored      bool // a push, replay or configure took effect (2xx)
-	Returned    int  // messages that a replay returns, when they are more than the one it was admitted with
-	StoredBytes int64
-	Skipped     int // messages of a Stored request that were not stored, such as duplicates
-}
-
-// Admission is a granted request; the caller must end it with exactly one of Settle and Refund. A second end does
-// nothing.
-type Admission struct {
-	ledger      *ledger
-	cluster     *plans.Cluster
-	names       []limit.NameReservation // names reserved
-	taken       [limitRates]int64       // from each bucket, in millionths of a token
-	key         *keyAccount             // nil when the key has no limits of its own
-	counted     int64                   // messages reserved of the month
-	month       meter.Month
-	messages    int32 // that it may store, transient ones included
-	admitted    int64 // in Unix seconds, if it may store any
-	bytes       int64 // reserved of the retained bytes
-	deadline    int64 // of the slot, on the gate's clock
-	place       int32 // in slots; -1 when it holds none
-	transient   bool  // see Ask.Transient
-	ended       bool
-	undelivered bool // what it delivers is not debited: in shadow mode it was over the delivery rate
-
-	// Granted by Redis.
-	inRedis  bool // the tokens
-	slot     int64
-	reserved []group
-}
 
 // Gate enforces the limits of all clusters, with one mutex per cluster. Safe for concurrent use. Callers pass the time;
 // only its monotonic part affects buckets.
@@ -163,28 +109,6 @@ func (g *Gate) open(c *plans.Cluster, t int64) *ledger {
 	l.cluster = c.Slug
 	l.acc.apply(&c.Limits, t)
 	return l
-}
-
-// BodyRefusalAllowed reports whether the budget for refusals after a body was read has room. AskHead asks it itself.
-func (g *Gate) BodyRefusalAllowed(c *plans.Cluster, now time.Time) bool {
-	l := g.open(c, g.at(now))
-	defer l.mu.Unlock()
-	return l.acc.bodies.wait(now) == 0
-}
-
-// BodyOver counts a refusal by the plan's cap on a body: whoever reads it enforces that.
-func (g *Gate) BodyOver(c *plans.Cluster) {
-	s := g.shard(c.ID)
-	s.tally.add(limitBody, plans.Enforce, over)
-	s.refusals.add(c.ID, limitBody, plans.Enforce, g.clock())
-}
-
-// BodyRefused charges the refusal budget for a refusal that the caller made while or after it read a body (too large,
-// too slow, unparseable). Refusals of Admit are charged by Admit.
-func (g *Gate) BodyRefused(c *plans.Cluster, now time.Time) {
-	l := g.open(c, g.at(now))
-	defer l.mu.Unlock()
-	l.acc.bodies.spend(now)
 }
 
 // QueueDeleted frees a queue and its partitions at once. Call it when a broker has deleted the queue.

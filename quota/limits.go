@@ -148,6 +148,9 @@ func (l limitID) perKey() bool { return l == limitKeyRequests || l == limitKeyMe
 // countsRequests reports whether the rate counts requests.
 func (l limitID) countsRequests() bool { return l == limitKeyRequests || l == limitRequests }
 
+// Pair names a partition that a request may create. Partition "" means only the queue (configure).
+type Pair struct{ Queue, Partition string }
+
 // Ask is everything a request costs, known after its body was read. The gate keeps nothing of it.
 type Ask struct {
 	Cost         wire.Cost

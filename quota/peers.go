@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 	"sync/atomic"
+	"time"
 
 	"github.com/queengate/queengate/quota/meter"
 )
@@ -40,13 +41,13 @@ type peers struct {
 
 func (g *Gate) watchPeers(ctx context.Context) {
 	repeat(ctx, beatEvery, g.countPeers)
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), absencesBudget)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), registryTimeout)
 	defer cancel()
 	_ = g.peers.store.Retire(ctx, g.name) // otherwise the row expires within seconds
 }
 
 func (g *Gate) countPeers(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), absencesBudget)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), registryTimeout)
 	defer cancel()
 	p, own := &g.peers, g.backend.redisIdentity()
 	others, err := p.store.Announce(ctx, g.name, own)
@@ -104,3 +105,6 @@ func (g *Gate) FleetStatus() FleetStatus {
 
 // Standing is a one-line health summary for operators: where limits are decided, and for how many gateways.
 func (g *Gate) Standing() string { return g.backend.summary() }
+
+// registryTimeout bounds a call to Peers or Absences, which must end before the next is due.
+const registryTimeout = time.Second

@@ -1,0 +1,188 @@
+package quota
+
+import (
+	"container/heap"
+	"sync"
+	"time"
+
+	"github.com/queengate/queengate/plans"
+	"github.com/queengate/queengate/quota/internal/limit"
+	"github.com/queengate/queengate/quota/meter"
+)
+
+// Admission is a granted request; the caller must end it with exactly one of Settle and Refund. A second end does
+// nothing.
+type Admission struct {
+	ledger      *ledger
+	cluster     *plans.Cluster
+	names       []limit.NameReservation // names reserved
+	taken       [limitRates]int64       // from each bucket, in millionths of a token
+	key         *keyAccount             // nil when the key has no limits of its own
+	counted     int64                   // messages reserved of the month
+	month       meter.Month
+	messages    int32 // that it may store, transient ones included
+	admitted    int64 // in Unix seconds, if it may store any
+	bytes       int64 // reserved of the retained bytes
+	deadline    int64 // of the slot, on the gate's clock
+	place       int32 // in slots; -1 when it holds none
+	transient   bool  // see Ask.Transient
+	ended       bool
+	undelivered bool // what it delivers is not debited: in shadow mode it was over the delivery rate
+
+	// Granted by Redis.
+	inRedis  bool // the tokens
+	slot     int64
+	reserved []group
+}
+
+// Outcome is what became of an admitted request. Settle records it: accepted pairs are confirmed, the slot is freed,
+// delivered messages are debited.
+type Outcome struct {
+	Delivered   int  // messages of a pop that were first deliveries
+	Stored      bool // a push, replay or configure took effect (2xx)
+	Returned    int  // messages that a replay returns, when they are more than the one it was admitted with
+	StoredBytes int64
+	Skipped     int // messages of a Stored request that were not stored, such as duplicates
+}
+
+// Settle ends an admission that reached a broker: its tokens are spent.
+func (g *Gate) Settle(a *Admission, o Outcome, now time.Time) { g.SettleUsage(a, o, now) }
+
+// SettleUsage is Settle, and returns the messages that it counted, so that the bill and the monthly quota agree.
+// Stored messages belong to the time of their admission.
+func (g *Gate) SettleUsage(a *Admission, o Outcome, now time.Time) meter.Usage {
+	l := a.ledger
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if !g.end(a, now) {
+		return meter.Usage{}
+	}
+	acc := &l.acc
+	u := meter.Usage{Cluster: a.cluster.ID, At: now, Delivered: int64(o.Delivered)}
+	if !o.Stored {
+		acc.names.Release(a.names)
+	} else {
+		acc.names.Confirm(a.names)
+		u.Stored = int64(max(int(a.messages)-o.Skipped, o.Returned))
+		if u.Quota = max(a.counted-int64(o.Skipped), int64(o.Returned)); u.Quota > 0 {
+			u.At, u.Month = time.Unix(a.admitted, 0), a.month
+		}
+		g.countMonth(l, a, u.Quota)
+		if acc.live[limitStorage] && !a.transient && (o.Skipped == 0 || int64(o.Skipped) < a.counted) {
+			acc.storage.Store(o.StoredBytes, now)
+			acc.storage.UnreportedAt = g.at(now)
+			g.updateStorageBlock(l, acc.limits.MaxRetainedBytes, a.cluster.Slug)
+		}
+	}
+	if o.Delivered > 0 && !a.transient && acc.limits.Basis == plans.CountDeliveries {
+		acc.month.Roll(now, acc.limits.Zone)
+		a.month = acc.month.Month
+		u.Quota, u.Month = u.Quota+u.Delivered, a.month
+		g.countMonth(l, a, u.Delivered)
+	}
+	var delivered int64
+	if o.Delivered > 0 && !a.undelivered && !g.recoveries.cover(a.cluster.Cell, g.at(now)) && !acc.deferDebit(limit.Units(o.Delivered)) {
+		delivered = limit.Units(o.Delivered)
+	}
+	g.backend.settle(l, a, delivered, o, now)
+	return u
+}
+
+// Refund ends an admission that certainly did not reach a broker: tokens, pairs and the slot return.
+func (g *Gate) Refund(a *Admission, now time.Time) {
+	l := a.ledger
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if !g.end(a, now) {
+		return
+	}
+	l.acc.names.Release(a.names)
+	g.backend.refund(l, a, now)
+}
+
+// end is the common part of Settle and Refund. It returns false if a has already ended.
+func (g *Gate) end(a *Admission, now time.Time) bool {
+	if a.ended {
+		return false
+	}
+	a.ended = true
+	acc := &a.ledger.acc
+	acc.touched = max(acc.touched, g.at(now))
+	acc.open--
+	if a.key != nil {
+		a.key.open--
+	}
+	acc.storage.Reserved -= a.bytes
+	if a.month == acc.month.Month {
+		acc.month.Reserved -= a.counted
+	}
+	if acc.parked.leave(a) {
+		g.parked.Add(-1)
+	}
+	return true
+}
+
+// slots are the parked polls of a cluster: a heap by deadline, so that a refusal can name the earliest one. Each
+// Admission remembers its place, so it leaves in O(log n) and exactly once. Not safe for concurrent use.
+type slots []*Admission
+
+// earliest returns the first deadline among the parked; ok is false when nobody parks.
+func (s slots) earliest() (deadline int64, ok bool) {
+	if len(s) == 0 {
+		return 0, false
+	}
+	return s[0].deadline, true
+}
+
+func (s *slots) park(a *Admission) { heap.Push(s, a) }
+
+// leave removes a and reports whether it was parked.
+func (s *slots) leave(a *Admission) bool {
+	if a.place < 0 {
+		return false
+	}
+	heap.Remove(s, int(a.place))
+	return true
+}
+
+func (s slots) Len() int           { return len(s) }
+func (s slots) Less(i, j int) bool { return s[i].deadline < s[j].deadline }
+
+func (s slots) Swap(i, j int) {
+	s[i], s[j] = s[j], s[i]
+	s[i].place, s[j].place = int32(i), int32(j)
+}
+
+func (s *slots) Push(x any) {
+	a := x.(*Admission)
+	a.place = int32(len(*s))
+	*s = append(*s, a)
+}
+
+func (s *slots) Pop() any {
+	last := len(*s) - 1
+	a := (*s)[last]
+	(*s)[last], a.place = nil, -1
+	*s = (*s)[:last]
+	return a
+}
+
+// recoveryTime is for how long after the loss of a broker deliveries of its cell are free: leases of the lost one end and
+// come back, and a cluster that paid for them would be throttled by the very fault that it suffers from.
+const recoveryTime = time.Minute
+
+// recoveries are the cells that lost a broker lately. The zero value knows none. Safe for concurrent use.
+type recoveries struct{ until sync.Map } // of a cell's slug: nanoseconds on the gate's clock
+
+// begin notes the loss of a broker at t.
+func (r *recoveries) begin(cell string, t int64) { r.until.Store(cell, t+recoveryTime.Nanoseconds()) }
+
+// cover reports whether a cell is recovering at t.
+func (r *recoveries) cover(cell string, t int64) bool {
+	until, ok := r.until.Load(cell)
+	return ok && t < until.(int64)
+}
+
+// BrokerLost says that a cell has lost a broker other than by its drain. For a minute deliveries of the cell's clusters
+// are not debited.
+func (g *Gate) BrokerLost(cell string, now time.Time) { g.recoveries.begin(cell, g.at(now)) }
