@@ -11,15 +11,15 @@ import (
 	"github.com/queengate/queengate/quota/internal/waitlist"
 )
 
-// account is everything one cluster has used and may still use. Its owner holds the mutex of its ledger.
+// account holds one cluster's balances: what it has used and may still use. Its ledger's mutex guards it.
 type account struct {
-	limits *plans.Limits // as applied last; its address tells a new plan
-	parts  int64         // gateways that split the plan in degraded mode; otherwise 1
-	modes  [limitCount]plans.Mode
-	live   [limitCount]bool // set and not off
+	limits   *plans.Limits // the plan in force; a new plan has a new address
+	gateways int64         // that split the plan in degraded mode; otherwise 1
+	modes    [limitCount]plans.Mode
+	active   [limitCount]bool // set and not off
 
 	buckets [limitRates]limit.Bucket  // of clusterRates
-	keys    map[uuid.UUID]*keyAccount // those with limits of their own, by id
+	keys    map[uuid.UUID]*keyAccount // API keys with limits of their own
 	parked  slots
 	names   limit.Registry
 	storage limit.Storage
@@ -29,14 +29,14 @@ type account struct {
 
 	open    int // admissions not yet ended
 	bodies  bodyBudget
-	touched int64
+	touched int64 // time of the last request, on the gate's clock
 }
 
 func newAccount(seed maphash.Seed) account {
-	return account{parts: 1, names: limit.Registry{Seed: seed}}
+	return account{gateways: 1, names: limit.Registry{Seed: seed}}
 }
 
-// apply makes l count from now on. Balances are kept.
+// apply puts a plan in force. Balances are kept.
 func (acc *account) apply(l *plans.Limits, now int64) {
 	old := acc.limits
 	if old == nil || acc.touched < now {
@@ -48,17 +48,17 @@ func (acc *account) apply(l *plans.Limits, now int64) {
 	acc.limits = l
 	for i := range acc.modes {
 		acc.modes[i] = l.Mode(specs[i].name)
-		acc.live[i] = acc.modes[i] != plans.Off && specs[i].plan.IsSet(l)
+		acc.active[i] = acc.modes[i] != plans.Off && specs[i].plan.IsSet(l)
 	}
-	acc.modes[limitLifecycle], acc.live[limitLifecycle] = plans.Enforce, true
-	acc.modes[limitRefusals], acc.live[limitRefusals] = plans.Enforce, true
+	acc.modes[limitLifecycle], acc.active[limitLifecycle] = plans.Enforce, true
+	acc.modes[limitRefusals], acc.active[limitRefusals] = plans.Enforce, true
 
 	acc.updateKeyRates()
 
 	acc.configure(now)
-	if !acc.live[limitQueues] && !acc.live[limitPartitions] {
-		acc.names.Forget() // what is not counted is not known when a cap comes back
-	} else if !acc.live[limitPartitions] {
+	if !acc.active[limitQueues] && !acc.active[limitPartitions] {
+		acc.names.Forget() // they would be outdated if a limit were set again
+	} else if !acc.active[limitPartitions] {
 		acc.names.PartitionsKnown = false
 	}
 	if old != nil && old.Zone != l.Zone {
@@ -72,10 +72,10 @@ func (acc *account) apply(l *plans.Limits, now int64) {
 	}
 }
 
-// configure gives the buckets the plan's rates, or this gateway's part of them.
+// configure gives the buckets the plan's rates, or this gateway's share of them.
 func (acc *account) configure(now int64) {
 	for _, i := range clusterRates {
-		if acc.live[i] {
+		if acc.active[i] {
 			perSecond, burst := specs[i].plan.Rate(acc.limits)
 			acc.configureBucket(i, &acc.buckets[i], perSecond, burst, now)
 		}
@@ -84,7 +84,7 @@ func (acc *account) configure(now int64) {
 
 func (acc *account) configureBucket(i limitID, b *limit.Bucket, perSecond, burst *float64, now int64) {
 	rate, whole := rateAndBurst(perSecond, burst)
-	b.Configure(acc.part(rate), acc.part(whole), now)
+	b.Configure(acc.share(rate), acc.share(whole), now)
 	b.Largest = max(b.Burst, whole)
 	b.Forgive(lowestLevel(i, b)) // debt from a larger plan must not outlast it
 }
@@ -115,35 +115,35 @@ func (acc *account) refund(a *Admission, now int64) {
 	}
 }
 
-// part returns this gateway's share of a rate or burst. It never rounds to zero, which would block.
-func (acc *account) part(whole int64) int64 {
+// share returns this gateway's share of a rate or burst. It never rounds to zero, which would block.
+func (acc *account) share(whole int64) int64 {
 	if whole == 0 {
 		return 0
 	}
-	return max(1, whole/acc.parts)
+	return max(1, whole/acc.gateways)
 }
 
-// split reduces rates and levels to a 1/parts share. Going back to 1 assumes that the other gateways have the same
+// split reduces rates and levels to a 1/n share. Going back to 1 assumes that the other gateways have the same
 // levels.
-func (acc *account) split(parts, now int64) {
-	if parts == acc.parts {
+func (acc *account) split(n, now int64) {
+	if n == acc.gateways {
 		return
 	}
-	was := acc.parts
-	acc.parts = parts
-	share := func(b *limit.Bucket) {
+	was := acc.gateways
+	acc.gateways = n
+	rescale := func(b *limit.Bucket) {
 		b.Refill(now)
-		b.Level = floorDiv(b.Level*was, parts)
+		b.Level = floorDiv(b.Level*was, n)
 	}
 	for _, i := range clusterRates {
-		share(&acc.buckets[i])
+		rescale(&acc.buckets[i])
 	}
 	if acc.limits != nil {
 		acc.configure(now)
 	}
 	for _, k := range acc.keys {
-		share(&k.requests)
-		share(&k.messages)
+		rescale(&k.requests)
+		rescale(&k.messages)
 		acc.configureKey(k, now)
 	}
 }
@@ -155,7 +155,7 @@ func (acc *account) debit(n, now int64) (limitID, int64) {
 	if acc.limits.DeliveryPerSecond == nil {
 		i = limitMessages
 	}
-	if n == 0 || !acc.live[i] {
+	if n == 0 || !acc.active[i] {
 		return i, 0
 	}
 	b := &acc.buckets[i]
@@ -187,7 +187,7 @@ func rateAndBurst(perSecond, burst *float64) (rate, whole int64) {
 func same(a, b *int64) bool { return a == b || a != nil && b != nil && *a == *b }
 
 // countsNames reports whether the plan has a cap on queues or partitions.
-func (acc *account) countsNames() bool { return acc.live[limitQueues] || acc.live[limitPartitions] }
+func (acc *account) countsNames() bool { return acc.active[limitQueues] || acc.active[limitPartitions] }
 
 // refill brings the cluster's buckets up to now.
 func (acc *account) refill(now int64) {
@@ -196,7 +196,7 @@ func (acc *account) refill(now int64) {
 	}
 }
 
-// idle reports that nothing but the names is worth keeping: buckets full, promises kept, nothing open or counted.
+// idle reports whether all buckets are full, no backlog remains and no admission is open.
 func (acc *account) idle(now time.Time, t int64) bool {
 	acc.refill(t)
 	for _, k := range acc.keys {
@@ -215,7 +215,7 @@ func (acc *account) idle(now time.Time, t int64) bool {
 // blank reports whether an idle account equals a new one. kept says that monthly usage is saved in the database.
 func (acc *account) blank(now time.Time, kept bool) bool {
 	counted := acc.month.Own > 0 && now.Unix() < acc.month.End || acc.month.Past.Own > acc.month.Past.Saved
-	if kept && acc.live[limitMonth] { // the control database has what was counted
+	if kept && acc.active[limitMonth] { // the control database has what was counted
 		counted = acc.month.Unsaved()
 	}
 	return !counted && (acc.storage.Mirrored && acc.storage.Unreported == 0 || acc.storage.Total(1) == 0)

@@ -10,24 +10,23 @@ import (
 	"github.com/queengate/queengate/quota/meter"
 )
 
-// Admission is a granted request; the caller must end it with exactly one of Settle and Refund. A second end does
-// nothing.
+// Admission is what an admitted request holds. The caller must end it with Settle or Refund; a second call does nothing.
 type Admission struct {
 	ledger      *ledger
 	cluster     *plans.Cluster
-	names       []limit.NameReservation // names reserved
+	names       []limit.NameReservation // of new queues and partitions
 	taken       [limitRates]int64       // from each bucket, in millionths of a token
 	key         *keyAccount             // nil when the key has no limits of its own
-	counted     int64                   // messages reserved of the month
+	counted     int64                   // messages reserved of the monthly quota
 	month       meter.Month
 	messages    int32 // that it may store, transient ones included
 	admitted    int64 // in Unix seconds, if it may store any
-	bytes       int64 // reserved of the retained bytes
-	deadline    int64 // of the slot, on the gate's clock
-	place       int32 // in slots; -1 when it holds none
+	bytes       int64 // reserved of the storage quota
+	deadline    int64 // of the poll slot, on the gate's clock
+	heapIndex   int32 // in slots; -1 unless it is a parked poll
 	transient   bool  // see Ask.Transient
 	ended       bool
-	undelivered bool // what it delivers is not debited: in shadow mode it was over the delivery rate
+	undelivered bool // its deliveries are free: in shadow mode it was over the delivery rate
 
 	// Granted by Redis.
 	inRedis  bool // the tokens
@@ -35,8 +34,7 @@ type Admission struct {
 	reserved []group
 }
 
-// Outcome is what became of an admitted request. Settle records it: accepted pairs are confirmed, the slot is freed,
-// delivered messages are debited.
+// Outcome is the result of an admitted request at its broker. Settle uses it to confirm names and to charge usage.
 type Outcome struct {
 	Delivered   int  // messages of a pop that were first deliveries
 	Stored      bool // a push, replay or configure took effect (2xx)
@@ -68,7 +66,7 @@ func (g *Gate) SettleUsage(a *Admission, o Outcome, now time.Time) meter.Usage {
 			u.At, u.Month = time.Unix(a.admitted, 0), a.month
 		}
 		g.countMonth(l, a, u.Quota)
-		if acc.live[limitStorage] && !a.transient && (o.Skipped == 0 || int64(o.Skipped) < a.counted) {
+		if acc.active[limitStorage] && !a.transient && (o.Skipped == 0 || int64(o.Skipped) < a.counted) {
 			acc.storage.Store(o.StoredBytes, now)
 			acc.storage.UnreportedAt = g.at(now)
 			g.updateStorageBlock(l, acc.limits.MaxRetainedBytes, a.cluster.Slug)
@@ -122,11 +120,11 @@ func (g *Gate) end(a *Admission, now time.Time) bool {
 	return true
 }
 
-// slots are the parked polls of a cluster: a heap by deadline, so that a refusal can name the earliest one. Each
-// Admission remembers its place, so it leaves in O(log n) and exactly once. Not safe for concurrent use.
+// slots holds a cluster's parked polls in a heap by deadline, so that a refusal can say when the first slot frees up.
+// Not safe for concurrent use.
 type slots []*Admission
 
-// earliest returns the first deadline among the parked; ok is false when nobody parks.
+// earliest returns the first deadline; ok is false if no poll is parked.
 func (s slots) earliest() (deadline int64, ok bool) {
 	if len(s) == 0 {
 		return 0, false
@@ -138,10 +136,10 @@ func (s *slots) park(a *Admission) { heap.Push(s, a) }
 
 // leave removes a and reports whether it was parked.
 func (s *slots) leave(a *Admission) bool {
-	if a.place < 0 {
+	if a.heapIndex < 0 {
 		return false
 	}
-	heap.Remove(s, int(a.place))
+	heap.Remove(s, int(a.heapIndex))
 	return true
 }
 
@@ -150,29 +148,29 @@ func (s slots) Less(i, j int) bool { return s[i].deadline < s[j].deadline }
 
 func (s slots) Swap(i, j int) {
 	s[i], s[j] = s[j], s[i]
-	s[i].place, s[j].place = int32(i), int32(j)
+	s[i].heapIndex, s[j].heapIndex = int32(i), int32(j)
 }
 
 func (s *slots) Push(x any) {
 	a := x.(*Admission)
-	a.place = int32(len(*s))
+	a.heapIndex = int32(len(*s))
 	*s = append(*s, a)
 }
 
 func (s *slots) Pop() any {
 	last := len(*s) - 1
 	a := (*s)[last]
-	(*s)[last], a.place = nil, -1
+	(*s)[last], a.heapIndex = nil, -1
 	*s = (*s)[:last]
 	return a
 }
 
-// recoveryTime is for how long after the loss of a broker deliveries of its cell are free: leases of the lost one end and
-// come back, and a cluster that paid for them would be throttled by the very fault that it suffers from.
+// recoveryTime is how long deliveries are free after their cell loses a broker. The lost broker's leases expire and their
+// messages are delivered again; charging for that would throttle clusters for the outage.
 const recoveryTime = time.Minute
 
-// recoveries are the cells that lost a broker lately. The zero value knows none. Safe for concurrent use.
-type recoveries struct{ until sync.Map } // of a cell's slug: nanoseconds on the gate's clock
+// recoveries holds the cells that have lost a broker lately. Safe for concurrent use.
+type recoveries struct{ until sync.Map } // cell slug → end of the recovery, on the gate's clock
 
 // begin notes the loss of a broker at t.
 func (r *recoveries) begin(cell string, t int64) { r.until.Store(cell, t+recoveryTime.Nanoseconds()) }
@@ -183,6 +181,5 @@ func (r *recoveries) cover(cell string, t int64) bool {
 	return ok && t < until.(int64)
 }
 
-// BrokerLost says that a cell has lost a broker other than by its drain. For a minute deliveries of the cell's clusters
-// are not debited.
+// BrokerLost reports that a cell has lost a broker without a drain. For a minute, deliveries in that cell are free.
 func (g *Gate) BrokerLost(cell string, now time.Time) { g.recoveries.begin(cell, g.at(now)) }

@@ -10,13 +10,13 @@ import (
 )
 
 // Report is the state of the limit closest to refusing, for the X-Queen-Limit-* and RateLimit headers. On a refusal
-// it is the limit that refused. The zero Report (Name "") means that the plan limits nothing the request touches.
+// it is the limit that refused. The zero Report (Name "") means that no limit applies to the request.
 type Report struct {
 	Name      string
-	Limit     float64       // of a rate: its burst; otherwise the plan's number
+	Limit     float64       // a rate's burst, or the plan's value of another limit
 	Remaining float64       // never below zero
-	Reset     time.Duration // refused: the wait; a rate: until it is full; month: until the next; otherwise 0
-	Window    time.Duration // of RateLimit-Policy: burst / rate; 0 for limits that are no rate
+	Reset     time.Duration // the wait of a refusal; otherwise until a bucket is full or the month ends; or 0
+	Window    time.Duration // of RateLimit-Policy: burst / rate; 0 unless the limit is a rate
 	Mode      plans.Mode
 	Shadowed  bool   // in shadow mode: it would have refused
 	Alone     bool   // decided in degraded mode, with this gateway's share of the plan
@@ -54,7 +54,7 @@ func (g *Gate) AskHead(c *plans.Cluster, key *plans.Key, cost wire.Cost, now tim
 func (g *Gate) Admit(c *plans.Cluster, a *Ask, now time.Time) (*Admission, Report, *wire.Error) {
 	adm, report, err := g.backend.admit(c, *a, now)
 	if err != nil {
-		g.enlist(c, a, false, &report, err, now)
+		g.completeRefusal(c, a, false, &report, err, now)
 	}
 	return adm, report, err
 }
@@ -63,21 +63,21 @@ func (g *Gate) Admit(c *plans.Cluster, a *Ask, now time.Time) (*Admission, Repor
 func (g *Gate) decide(l *ledger, d *decision, now time.Time) (*Admission, Report, *wire.Error) {
 	err := d.run(0, limitCount)
 	if err != nil {
-		if readsBody(d.ask.Cost) && !d.enlists(err) && err.Code.Status() != http.StatusForbidden { // see ForbiddenPause
+		if readsBody(d.ask.Cost) && !d.joinsWaitlist(err) && err.Code.Status() != http.StatusForbidden { // see ForbiddenPause
 			l.acc.bodies.spend(now)
 		}
 		report := g.report(l, err)
 		d.clear()
 		return nil, report, err
 	}
-	adm := &Admission{ledger: l, cluster: d.c, place: -1}
+	adm := &Admission{ledger: l, cluster: d.c, heapIndex: -1}
 	d.commit(adm)
 	if w := l.acc.waitlist; w != nil {
 		w.Use(waitlist.Usage{Pushed: float64(adm.taken[limitMessages])}, d.t)
 		w.Release(&d.position)
 		g.backend.writeWaitlist(l, now)
 	}
-	if adm.place >= 0 {
+	if adm.heapIndex >= 0 {
 		g.parked.Add(1)
 	}
 	report := g.report(l, nil)

@@ -10,13 +10,13 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// Refusals that come after a body was read cost us the body and the cluster nothing. Each cluster has a small budget
-// of them; while it is empty, heads that announce a body are refused with the body unread.
+// A refusal after the body was read costs the gateway the transfer and the cluster no tokens. Each cluster therefore has a
+// small budget of such refusals. While it is empty, requests with a body are refused before the body is read.
 const (
 	refusalsPerSecond = 20
 	refusalsBurst     = 40
 
-	// refusalHorizon bounds how far heads are spread over the budget's future.
+	// refusalHorizon bounds the Retry-After of requests that find the budget empty.
 	refusalHorizon = 10 * limit.Second
 
 	// smallBody is the size up to which a gateway reads even the body of a refused request, to keep the connection.
@@ -29,7 +29,7 @@ const (
 // bodyBudget is the budget of refused bodies. The zero value is full. Not safe for concurrent use.
 type bodyBudget struct {
 	limiter   *rate.Limiter // nil until the first refusal
-	tail      int64         // the time the last refused head was told
+	tail      int64         // the latest retry time given out
 	forbidden *rate.Limiter // paces 403s; nil until the first
 }
 
@@ -69,33 +69,33 @@ func (b *bodyBudget) wait(now time.Time) time.Duration {
 	return max(0, time.Duration((1-b.limiter.TokensAt(now))/refusalsPerSecond*float64(limit.Second)))
 }
 
-// promise spreads refused heads over the time to come: each is told one refusal's time after the one before.
-func (b *bodyBudget) promise(wait time.Duration, t int64) time.Duration {
-	told := max(t+wait.Nanoseconds(), b.tail+limit.Second/refusalsPerSecond)
-	if told > t+refusalHorizon {
-		told = t + wait.Nanoseconds()
+// spread staggers retries: each comes one refusal's refill time after the one before. It returns the wait.
+func (b *bodyBudget) spread(wait time.Duration, t int64) time.Duration {
+	retryAt := max(t+wait.Nanoseconds(), b.tail+limit.Second/refusalsPerSecond)
+	if retryAt > t+refusalHorizon {
+		retryAt = t + wait.Nanoseconds()
 	}
-	b.tail = told
-	return time.Duration(told - t)
+	b.tail = retryAt
+	return time.Duration(retryAt - t)
 }
 
-// full reports that nothing is worth remembering.
+// full reports whether the budget has refilled.
 func (b *bodyBudget) full(now time.Time) bool {
 	return b.limiter == nil || b.limiter.TokensAt(now) >= refusalsBurst
 }
 
-// refuseBody refuses a head while the budget is empty; nil means that the body may be read. The time it names is also
-// the message bucket's, whose refusals are what mostly empties the budget: at least one message is to come.
+// refuseBody refuses a request while the budget is empty; nil means that the body may be read. For a push, the wait also
+// covers one message, since refusals by the message rate are what usually empties the budget.
 func (d *decision) refuseBody() *wire.Error {
 	acc := d.acc
 	wait := acc.bodies.wait(d.now)
 	if wait == 0 {
 		return nil
 	}
-	wait = acc.bodies.promise(wait, d.t)
+	wait = acc.bodies.spread(wait, d.t)
 	if pushes[d.ask.Cost] {
 		d.ask.Messages = 1
-		wait = max(wait, d.promise(limitKeyMessages), d.promise(limitMessages))
+		wait = max(wait, d.joinBacklog(limitKeyMessages), d.joinBacklog(limitMessages))
 	}
 	d.count(limitRefusals, plans.Enforce, over)
 	e := wire.Errorf(wire.RateLimited, "too many requests of the cluster were refused after their body had been read")
@@ -114,14 +114,14 @@ func reportBodies(wait time.Duration) Report {
 	}
 }
 
-// BodyRefusalAllowed reports whether the budget for refusals after a body was read has room. AskHead asks it itself.
+// BodyRefusalAllowed reports whether the budget of refused bodies has room. AskHead checks this itself.
 func (g *Gate) BodyRefusalAllowed(c *plans.Cluster, now time.Time) bool {
 	l := g.open(c, g.at(now))
 	defer l.mu.Unlock()
 	return l.acc.bodies.wait(now) == 0
 }
 
-// BodyOver counts a refusal by the plan's cap on a body: whoever reads it enforces that.
+// BodyOver counts a refusal by the plan's body size limit, which the caller enforces while it reads the body.
 func (g *Gate) BodyOver(c *plans.Cluster) {
 	s := g.shard(c.ID)
 	s.tally.add(limitBody, plans.Enforce, over)

@@ -27,7 +27,7 @@ type decision struct {
 	previewed bool
 	nearest   limitID                 // the limit with the least share left; limitCount if there is none
 	share     float64                 // of nearest; below zero when it would have refused, in shadow mode
-	overs     [limitCount]bool        // the limits exceeded in shadow mode
+	shadowed  [limitCount]bool        // the limits exceeded in shadow mode
 	scratch   []limit.NameReservation // reused by countChange
 	shard     *shard                  // where decisions are counted
 }
@@ -41,7 +41,7 @@ func (d *decision) begin(acc *account, c *plans.Cluster, ask Ask, head bool, now
 	d.key = acc.key(ask.Key, t)
 	d.names, d.previewed, d.verdict = limit.CountChange{}, false, nil
 	d.nearest, d.share = limitCount, 2
-	d.overs = [limitCount]bool{}
+	d.shadowed = [limitCount]bool{}
 	d.position, d.reserved = waitlist.Position{}, [limitRates]int64{}
 	if acc.waitlist != nil && ask.Fingerprint != 0 {
 		d.locate()
@@ -74,14 +74,14 @@ func (d *decision) run(from, to limitID) *wire.Error {
 		if result == over && mode == plans.Enforce {
 			d.nearest = i
 			err := specs[i].rule.refuse(d)
-			if !d.enlists(err) {
+			if !d.joinsWaitlist(err) {
 				d.count(i, mode, over)
 			}
 			return err
 		}
 		if result == over {
 			share = -1
-			d.overs[i] = true
+			d.shadowed[i] = true
 		}
 		if !d.head && (d.ask.Delay == nil || i >= d.ask.Delay.counted) {
 			d.count(i, mode, result) // once per request
@@ -94,7 +94,7 @@ func (d *decision) run(from, to limitID) *wire.Error {
 }
 
 // applies reports whether a limit is in force and covers the request's route.
-func (d *decision) applies(i limitID) bool { return d.acc.live[i] && specs[i].costs[d.ask.Cost] }
+func (d *decision) applies(i limitID) bool { return d.acc.active[i] && specs[i].costs[d.ask.Cost] }
 
 // count records how the request stands with one limit.
 func (d *decision) count(l limitID, mode plans.Mode, s checkResult) {
@@ -112,7 +112,7 @@ func (d *decision) report(refused *wire.Error) Report {
 	rep := specs[d.nearest].rule.report(d)
 	rep.Name = specs[d.nearest].name
 	rep.Mode = d.acc.modes[d.nearest]
-	rep.Shadowed = d.overs[d.nearest]
+	rep.Shadowed = d.shadowed[d.nearest]
 	rep.Remaining = max(0, rep.Remaining)
 	if refused != nil && refused.RetryAfter > 0 {
 		rep.Reset = refused.RetryAfter
@@ -128,15 +128,15 @@ func (d *decision) commit(a *Admission) {
 		a.key.open++
 	}
 	for i := range limitRates {
-		if !acc.live[i] || d.overs[i] || i == limitDelivery { // deliveries are debited afterwards
+		if !acc.active[i] || d.shadowed[i] || i == limitDelivery { // deliveries are debited afterwards
 			continue
 		}
-		if b, n, _ := d.asks(i); b != nil {
+		if b, n, _ := d.demand(i); b != nil {
 			b.Take(n)
 			a.taken[i] = n
 		}
 	}
-	a.undelivered = d.overs[limitDelivery]
+	a.undelivered = d.shadowed[limitDelivery]
 	if ask.Cost == wire.CostDelivery && ask.Wait {
 		a.deadline = d.t + max(0, ask.Deadline.Sub(d.now).Nanoseconds())
 		acc.parked.park(a)

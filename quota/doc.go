@@ -10,15 +10,30 @@
 // measurements with Measured (see UsageDuty) and a deleted cluster with Forget. Run evicts idle clusters and saves
 // monthly usage.
 //
+// # Following a refusal
+//
+// A plan allows 10 messages per second with a burst of 20. The bucket holds 5 tokens, and a push of 15 messages arrives.
+//
+//  1. Gate.Admit (admit.go) hands the request to the backend, which locks the cluster's ledger: the mutex around its
+//     account of balances. The Redis backend first runs decide.lua and copies the reply into the account.
+//  2. Gate.decide calls decision.run (decision.go), which checks the limits in the order of the table in limits.go.
+//     Checks take nothing, so a refusal has nothing to undo.
+//  3. The request rate passes. The message rate lacks 10 tokens, so its rule (rates.go; the rules of other limits are in
+//     rules.go) builds a 429 with a wait of one second.
+//  4. Gate.completeRefusal (waitlist.go) stores a ticket for the retry, and extends the wait if other requests are ahead.
+//     If Ask.DelayUntil allows it, the caller gets a Delay instead, sleeps and calls Admit again.
+//
+// Had every limit passed, decision.commit, which cannot fail, would have taken the tokens and returned an Admission
+// (admission.go). A refusal changes only backlogs, the waitlist, the budget of refused bodies (bodies.go) and metrics.
+//
 // # Structure
 //
-// Start at admit.go.
-//
-//   - Arithmetic: internal/limit.
-//   - Decision: limits.go lists the limits and order.go their rules. decision.go runs the rules, which take nothing, and
-//     then commits, which cannot fail. A refusal changes only backlogs, the waitlist, the refusal budget and metrics.
-//   - Backend: balances are local (backend.go) or, WithFleet, in Redis (redis_*.go over internal/redispipe). The Redis
-//     backend copies each reply into the account and runs the same rules, so errors and waits are identical.
+//   - backend.go is the boundary between decisions and the place of the balances: this process or, WithFleet, Redis
+//     (redis_*.go over internal/redispipe). Both run the same rules, so errors and waits are identical. While Redis is
+//     unavailable, a gateway is in degraded mode and enforces its 1/N share of each plan.
+//   - seed.go loads what a cluster already uses; storage.go and months.go keep it current.
+//   - internal/limit has the arithmetic of buckets and counts, internal/waitlist that of retries, and internal/monthly
+//     saves monthly usage.
 //
 // # Rules
 //
@@ -33,7 +48,7 @@
 // A key with its own limits pays both its buckets and the cluster's, or neither.
 //
 // Retry times are spread so that refused clients do not return together. With Ask.Fingerprint a retry has priority over
-// newer requests, and with Ask.DelayUntil a request may wait instead (waitlist.go, retry.go, delay.go).
+// newer requests, and with Ask.DelayUntil a request may wait instead.
 //
 // A request passes a count that the gateway does not know, since the broker also counts, exactly.
 //

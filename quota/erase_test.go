@@ -88,7 +88,7 @@ func TestEraseTakesOneClusterAndNoOther(t *testing.T) {
 }
 
 // A gateway that is alone has nothing elsewhere.
-func TestEraseAloneForgets(t *testing.T) {
+func TestEraseWithoutRedisForgets(t *testing.T) {
 	t.Parallel()
 	g := testGate()
 	c := clusterWith(func(l *plans.Limits) { l.RequestsPerSecond, l.RequestsBurst = new(1.0), new(1.0) })

@@ -16,7 +16,7 @@ import (
 )
 
 // measure tells the fleet, by its first gateway, what a broker has measured now.
-func (o *overtime) measure(bytes int64) {
+func (o *usageTest) measure(bytes int64) {
 	o.t.Helper()
 	g := o.gates[0]
 	g.Measured(o.cluster, Usage{RetainedBytes: bytes, ComputedAt: o.now.Add(-time.Hour), Since: o.now})
@@ -29,7 +29,7 @@ func (o *overtime) measure(bytes int64) {
 // is in flight and however seldom brokers measure (Queen's proxy let 2.5 GB past a cap of 256 MiB).
 func TestRetainedBytesAreTheFleets(t *testing.T) {
 	const size = 10
-	eachOvertime(t, false, retained(30_000), func(t *testing.T, o *overtime) {
+	eachUsageTest(t, false, retained(30_000), func(t *testing.T, o *usageTest) {
 		o.measure(10_000)
 		o.storm(20, 7)
 		stored := 10_000 + o.stored*size
@@ -50,7 +50,7 @@ func TestRetainedBytesAreTheFleets(t *testing.T) {
 
 // What is in flight anywhere counts everywhere, and a request that fails leaves nothing.
 func TestBytesInFlightCountForTheFleet(t *testing.T) {
-	eachOvertime(t, false, retained(100), func(t *testing.T, o *overtime) {
+	eachUsageTest(t, false, retained(100), func(t *testing.T, o *usageTest) {
 		o.measure(0)
 		var open []*Admission
 		for _, g := range o.gates {
@@ -74,7 +74,7 @@ func TestBytesInFlightCountForTheFleet(t *testing.T) {
 
 // The block ends at 90 percent and not before, for every gateway at the same measure.
 func TestAFleetsBlockEndsAt90Percent(t *testing.T) {
-	eachOvertime(t, false, retained(1000), func(t *testing.T, o *overtime) {
+	eachUsageTest(t, false, retained(1000), func(t *testing.T, o *usageTest) {
 		for _, step := range []struct {
 			bytes int64
 			full  bool
@@ -100,7 +100,7 @@ func TestAFleetsBlockEndsAt90Percent(t *testing.T) {
 // A measure replaces what was stored before it was asked for, by whichever gateway and however late that is told, and
 // keeps what was stored since; that its figure is the same as the last one's changes nothing.
 func TestAMeasureKnowsWhatCameBefore(t *testing.T) {
-	eachOvertime(t, false, retained(1000), func(t *testing.T, o *overtime) {
+	eachUsageTest(t, false, retained(1000), func(t *testing.T, o *usageTest) {
 		o.measure(500)
 		g, last := o.gates[0], o.gates[len(o.gates)-1]
 		o.now = o.now.Add(time.Second)
@@ -130,7 +130,7 @@ func TestAMeasureKnowsWhatCameBefore(t *testing.T) {
 
 // An edit of the plan is judged afresh by every gateway.
 func TestAFleetsCapIsEdited(t *testing.T) {
-	eachOvertime(t, false, retained(1000), func(t *testing.T, o *overtime) {
+	eachUsageTest(t, false, retained(1000), func(t *testing.T, o *usageTest) {
 		o.measure(1000)
 		refused(t, o.gates[0], o.cluster, bytesOf(1), o.now, wire.StorageQuotaExceeded, plans.LimitStorage)
 		o.cluster = edited(o.cluster, retained(1050))
@@ -155,7 +155,7 @@ func TestAFullClusterStaysFullWithoutRedis(t *testing.T) {
 		"killed, emptied": {(*redistest.Server).Kill, (*redistest.Server).Start},
 	} {
 		t.Run(name, func(t *testing.T) {
-			eachOvertime(t, true, retained(10_000), func(t *testing.T, o *overtime) {
+			eachUsageTest(t, true, retained(10_000), func(t *testing.T, o *usageTest) {
 				o.measure(9000)
 				for o.offer(o.gates[o.random.IntN(len(o.gates))], 1, 10) {
 				}
@@ -194,20 +194,20 @@ func TestAFullClusterStaysFullWithoutRedis(t *testing.T) {
 
 // A Redis that stood still knows nothing of what happened meanwhile: what a broker measured, and what was stored.
 func TestWhatHappenedWithoutRedisCountsWhenItIsBack(t *testing.T) {
-	for rule, meanwhile := range map[string]func(*overtime){
-		"a gateway heard that the cluster is full": func(o *overtime) {
+	for rule, meanwhile := range map[string]func(*usageTest){
+		"a gateway heard that the cluster is full": func(o *usageTest) {
 			o.offer(o.gates[0], 1, 0) // by which it finds out that Redis is away
 			o.gates[0].Measured(o.cluster, Usage{RetainedBytes: 10_000, ComputedAt: o.now})
 		},
-		"a gateway stored what was left": func(o *overtime) { o.offer(o.gates[0], 1, 1000) },
-		"it was stored and measured": func(o *overtime) {
+		"a gateway stored what was left": func(o *usageTest) { o.offer(o.gates[0], 1, 1000) },
+		"it was stored and measured": func(o *usageTest) {
 			o.offer(o.gates[0], 1, 1000)
 			o.pass(time.Second)
 			o.gates[0].Measured(o.cluster, Usage{RetainedBytes: 10_000, ComputedAt: o.now})
 		},
 	} {
 		t.Run(rule, func(t *testing.T) {
-			eachOvertime(t, true, retained(10_000), func(t *testing.T, o *overtime) {
+			eachUsageTest(t, true, retained(10_000), func(t *testing.T, o *usageTest) {
 				o.measure(9000)
 				for _, g := range o.gates {
 					o.offer(g, 1, 0) // each has heard
@@ -234,7 +234,7 @@ func TestWhatHappenedWithoutRedisCountsWhenItIsBack(t *testing.T) {
 
 // While Redis is away each gateway counts what it adds for all of them, from the last measure on.
 func TestBytesAreSharedOutWithoutRedis(t *testing.T) {
-	eachOvertime(t, true, retained(10_000), func(t *testing.T, o *overtime) {
+	eachUsageTest(t, true, retained(10_000), func(t *testing.T, o *usageTest) {
 		o.measure(1000)
 		for _, g := range o.gates {
 			o.offer(g, 1, 0)
@@ -251,7 +251,7 @@ func TestBytesAreSharedOutWithoutRedis(t *testing.T) {
 }
 
 // Of a fleet one gateway asks a cell, for the clusters of all. When it stops, or its cell does not answer it, another does.
-func TestOneGatewayAsksForAll(t *testing.T) {
+func TestOneGatewayMeasuresForTheFleet(t *testing.T) {
 	t.Parallel()
 	w := newFleetWorld(t, redistest.Options(t), false)
 	now := start
@@ -323,7 +323,7 @@ func (s *scales) Measure(context.Context, *plans.Cluster) (Usage, error) {
 
 // The estimate does not see deletions: before a push is refused for good by it, brokers measure.
 func TestARefusalByTheEstimateIsWorthAMeasure(t *testing.T) {
-	eachOvertime(t, false, retained(10_000), func(t *testing.T, o *overtime) {
+	eachUsageTest(t, false, retained(10_000), func(t *testing.T, o *usageTest) {
 		broker := &scales{bytes: 9000}
 		for _, g := range o.gates {
 			g.measurer = broker
@@ -361,7 +361,7 @@ func TestARefusalByTheEstimateIsWorthAMeasure(t *testing.T) {
 // A gateway that hears by a push that Redis has lost what is retained has it measured before it lets the push in, also when it
 // heard long ago that there was room.
 func TestBytesThatRedisLostAreMeasuredFirst(t *testing.T) {
-	eachOvertime(t, true, retained(10_000), func(t *testing.T, o *overtime) {
+	eachUsageTest(t, true, retained(10_000), func(t *testing.T, o *usageTest) {
 		broker := &scales{}
 		for _, g := range o.gates {
 			g.measurer = broker
@@ -394,7 +394,7 @@ func TestBytesThatRedisLostAreMeasuredFirst(t *testing.T) {
 func TestABlockByTheEstimateEndsAt90Percent(t *testing.T) {
 	for name, broken := range map[string]bool{"measured": false, "no broker answers": true} {
 		t.Run(name, func(t *testing.T) {
-			eachOvertime(t, false, retained(10_000), func(t *testing.T, o *overtime) {
+			eachUsageTest(t, false, retained(10_000), func(t *testing.T, o *usageTest) {
 				broker := &scales{now: func() time.Time { return o.now }}
 				for _, g := range o.gates {
 					g.measurer = broker
@@ -440,7 +440,7 @@ func TestABlockByTheEstimateEndsAt90Percent(t *testing.T) {
 
 // An estimate that only what is in flight has brought to the cap blocks nobody for longer than it stands.
 func TestWhatIsInFlightSetsNoBlock(t *testing.T) {
-	eachOvertime(t, false, retained(10_000), func(t *testing.T, o *overtime) {
+	eachUsageTest(t, false, retained(10_000), func(t *testing.T, o *usageTest) {
 		g := o.gates[0]
 		g.measurer = &scales{broken: true}
 		o.measure(9500)

@@ -109,7 +109,7 @@ func TestSlotsAreComparedAndRepaired(t *testing.T) {
 }
 
 // Polls that a gateway let in while Redis was away count when it is back.
-func TestPollsOfAnAbsenceCountAfterwards(t *testing.T) {
+func TestPollsParkedDuringAnOutageCountAfterwards(t *testing.T) {
 	t.Parallel()
 	a, b, _ := pairOfGates(t)
 	c := clusterWith(func(l *plans.Limits) { l.MaxParkedPops = new(int64(2)) })
@@ -238,7 +238,7 @@ func TestABatchWithThousandsOfNewNames(t *testing.T) {
 }
 
 // A listing removes from Redis what brokers no longer have, and keeps what was confirmed while it ran.
-func TestAListingPutsRedisRight(t *testing.T) {
+func TestListingCorrectsNamesInRedis(t *testing.T) {
 	t.Parallel()
 	a, b, names := pairOfGates(t, Pair{"gone", "p"}, Pair{"q", "gone"}, Pair{"q", "here"})
 	c := clusterWith(limits(counted(2, 2), requestRate(100, 100)))

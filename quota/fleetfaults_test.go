@@ -26,7 +26,7 @@ func value(t *testing.T, m prometheus.Metric) float64 {
 
 // Whatever happens to Redis, no request is refused for it but by a limit, nobody waits for it once it is known to be
 // away, and what is admitted beyond the allowance is bounded: by the fleet's burst for each absence.
-func TestAFleetStandsWhenRedisDoesNot(t *testing.T) {
+func TestFleetKeepsAdmittingWithoutRedis(t *testing.T) {
 	faults := map[string]struct {
 		begin, end func(*redistest.Server)
 		over       float64
@@ -157,7 +157,7 @@ func TestABatchAboveThePartIsSavedUpFor(t *testing.T) {
 }
 
 // What was saved up for a batch ends with the absence.
-func TestWhatIsSavedUpEndsWithTheAbsence(t *testing.T) {
+func TestSavedUpTokensEndWithTheOutage(t *testing.T) {
 	t.Parallel()
 	w := newFleetWorld(t, redistest.Options(t), false)
 	w.size = 4

@@ -14,7 +14,7 @@ import (
 )
 
 // A gateway that starts while Redis is away takes the part that it had in its last life, and no whole plan.
-func TestAGatewayThatStartsAloneCountsOnTheOthers(t *testing.T) {
+func TestGatewayStartingDegradedUsesTheSavedFleetSize(t *testing.T) {
 	t.Parallel()
 	for name, test := range map[string]struct{ size, known, part int }{
 		"the setting, when it knows nothing": {4, 0, 4},

@@ -22,7 +22,7 @@ import (
 type Gate struct {
 	log        *slog.Logger
 	seeder     Seeder
-	clock      func() time.Time // of the I/O of listings only
+	clock      func() time.Time // for loads and saves; decisions use the time that callers pass
 	epoch      time.Time
 	seed       maphash.Seed
 	shards     [shardCount]shard
@@ -40,11 +40,10 @@ type Gate struct {
 // An Option configures a new gate.
 type Option func(*Gate)
 
-// WithSeeder names the source of the queues and partitions that exist. Without one, counts stay unknown and the
-// broker alone decides them.
+// WithSeeder sets the source of existing queues and partitions. Without one, only brokers enforce their limits.
 func WithSeeder(s Seeder) Option { return func(g *Gate) { g.seeder = s } }
 
-// WithClock replaces time.Now, which only paces listings of names.
+// WithClock replaces time.Now for loading and saving names and usage.
 func WithClock(now func() time.Time) Option { return func(g *Gate) { g.clock = now } }
 
 // WithRegisterer registers the gate's metrics (Gate is their Collector). It panics when they are registered already.
@@ -73,7 +72,7 @@ func (g *Gate) Name() string { return g.name }
 // ledger is the account of one cluster, its lock, and the work in progress on it.
 type ledger struct {
 	mu       sync.Mutex // guards all below
-	gone     bool       // evicted: look the cluster up again
+	evicted  bool       // look the cluster up again
 	cluster  string     // slug, for the log
 	acc      account
 	decision decision
@@ -95,7 +94,7 @@ func (g *Gate) lock(id uuid.UUID) *ledger {
 	l := s.ledger(id, g, nil)
 	for {
 		l.mu.Lock()
-		if !l.gone {
+		if !l.evicted {
 			return l
 		}
 		l.mu.Unlock()

@@ -47,7 +47,7 @@ func (k *keyAccount) update(i limitID) *bucketUpdate {
 	return &k.messagesUpdate
 }
 
-// key returns the account of a key and makes its limits count; nil when the key has none.
+// key returns the account of an API key, with its limits applied, or nil if the key has none.
 func (acc *account) key(key *plans.Key, now int64) *keyAccount {
 	if key == nil || key.Limits == nil {
 		return nil
@@ -72,11 +72,11 @@ func (acc *account) key(key *plans.Key, now int64) *keyAccount {
 // updateKeyRates enables the per-key rules while some key has limits.
 func (acc *account) updateKeyRates() {
 	for _, i := range [...]limitID{limitKeyRequests, limitKeyMessages} {
-		acc.live[i] = len(acc.keys) > 0 && acc.modes[i] != plans.Off
+		acc.active[i] = len(acc.keys) > 0 && acc.modes[i] != plans.Off
 	}
 }
 
-// configureKey gives a key's buckets its rates, or this gateway's part of them. Balances are kept.
+// configureKey gives a key's buckets its rates, or this gateway's share of them. Balances are kept.
 func (acc *account) configureKey(k *keyAccount, now int64) {
 	l := k.limits
 	if l.RequestsPerSecond != nil {
@@ -94,7 +94,7 @@ func (k *keyAccount) idle(now int64) bool {
 	return k.open == 0 && k.requests.Full() && k.messages.Full()
 }
 
-// forgetKeys drops the keys that have been silent for a while and would be the same if they came anew.
+// forgetKeys drops the accounts of keys that are idle and have not been used lately.
 func (acc *account) forgetKeys(now int64) {
 	for id, k := range acc.keys {
 		if now-k.touched >= idleAfter.Nanoseconds() && k.idle(now) {

@@ -75,7 +75,7 @@ func TestARefusedKeyNeverDrainsItsSiblings(t *testing.T) {
 }
 
 // A key and the twin it was rotated to have their limits together, not each.
-func TestARotatedKeyAndItsTwinShareTheirLimits(t *testing.T) {
+func TestRotatedKeySharesLimitsWithItsReplacement(t *testing.T) {
 	conform(t, func(t *testing.T, g ledgerUnderTest, _ *fakeSeeder) {
 		c := clusterWith(limits(requestRate(100, 200), messageRate(100, 200)))
 		old := keyWith(keyRequests(1, 4), keyMessages(1, 5))
@@ -340,7 +340,7 @@ func TestAGreedyKeyLeavesItsSiblingsTheRest(t *testing.T) {
 
 // While Redis is away a key has its part of its limits like the cluster; the part begins with what was left, and when
 // Redis is back nothing is forgiven.
-func TestAKeyHasItsPartWhileRedisIsAway(t *testing.T) {
+func TestKeyHasItsShareInDegradedMode(t *testing.T) {
 	t.Parallel()
 	for _, leases := range []bool{false, true} {
 		w := newFleetWorld(t, redistest.Options(t), leases)

@@ -7,84 +7,82 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// pausedRetryAfter is what a paused cluster is told: long enough to be quiet, short enough to heal by itself.
+// pausedRetryAfter is long enough to quiet a paused cluster's clients, and short enough for them to resume unaided.
 const pausedRetryAfter = 30 * time.Second
 
-// sentence is what a state of the life cycle means for a direction.
-type sentence struct {
-	refusal *wire.Error // nil: it passes
-	last    bool        // judged with the plan, as the last of its limits, and then only of what stores messages
+// access is what a cluster's lifecycle state allows for one kind of operation.
+type access struct {
+	refusal *wire.Error // nil: allowed
+	inAdmit bool        // checked by Admit, after the plan's limits, and only for requests that store messages
 }
 
-// Refusals are made once: they carry nothing of the request.
+// The errors are shared, since they contain nothing of the request.
 var (
-	passes     = sentence{}
-	held       = sentence{refusal: &wire.Error{Code: wire.PushBlocked}, last: true}
-	export     = sentence{refusal: &wire.Error{Code: wire.ExportOnly}}
-	exportHeld = sentence{refusal: export.refusal, last: true}
-	paused     = sentence{refusal: &wire.Error{Code: wire.RateLimited, Detail: "the cluster is paused", RetryAfter: pausedRetryAfter}}
-	shut       = sentence{refusal: &wire.Error{Code: wire.ClusterSuspended}}
+	allowed             = access{}
+	pushBlocked         = access{refusal: &wire.Error{Code: wire.PushBlocked}, inAdmit: true}
+	exportOnly          = access{refusal: &wire.Error{Code: wire.ExportOnly}}
+	exportOnlyIfStoring = access{refusal: exportOnly.refusal, inAdmit: true}
+	paused              = access{refusal: &wire.Error{Code: wire.RateLimited, Detail: "the cluster is paused", RetryAfter: pausedRetryAfter}}
+	suspended           = access{refusal: &wire.Error{Code: wire.ClusterSuspended}}
 )
 
-// life is what each state of a cluster lets through, by direction; docs/reference/limits.md shows the same table, and
-// says why. Every state refuses at least what the one before it refuses, so that of two states, the cluster's and its
-// tenant's, the later one is the worse.
-var life = [...]map[wire.Flow]sentence{
+// accessByState lists what each state allows; docs/reference/limits.md shows the same table. Each state refuses at least
+// what the one before it does, so the later of the cluster's and the tenant's state applies.
+var accessByState = [...]map[wire.Flow]access{
 	plans.Active: {
-		wire.FlowPush: passes, wire.FlowMixed: passes, wire.FlowWrite: passes,
-		wire.FlowOut: passes, wire.FlowRead: passes, wire.FlowRemove: passes,
+		wire.FlowPush: allowed, wire.FlowMixed: allowed, wire.FlowWrite: allowed,
+		wire.FlowOut: allowed, wire.FlowRead: allowed, wire.FlowRemove: allowed,
 	},
 	plans.PushBlocked: {
-		wire.FlowPush: held, wire.FlowMixed: held, wire.FlowWrite: passes,
-		wire.FlowOut: passes, wire.FlowRead: passes, wire.FlowRemove: passes,
+		wire.FlowPush: pushBlocked, wire.FlowMixed: pushBlocked, wire.FlowWrite: allowed,
+		wire.FlowOut: allowed, wire.FlowRead: allowed, wire.FlowRemove: allowed,
 	},
 	plans.ExportOnly: {
-		wire.FlowPush: export, wire.FlowMixed: exportHeld, wire.FlowWrite: export,
-		wire.FlowOut: passes, wire.FlowRead: passes, wire.FlowRemove: passes,
+		wire.FlowPush: exportOnly, wire.FlowMixed: exportOnlyIfStoring, wire.FlowWrite: exportOnly,
+		wire.FlowOut: allowed, wire.FlowRead: allowed, wire.FlowRemove: allowed,
 	},
 	plans.Paused: {
 		wire.FlowPush: paused, wire.FlowMixed: paused, wire.FlowWrite: paused,
 		wire.FlowOut: paused, wire.FlowRead: paused, wire.FlowRemove: paused,
 	},
 	plans.Suspended: {
-		wire.FlowPush: shut, wire.FlowMixed: shut, wire.FlowWrite: shut,
-		wire.FlowOut: shut, wire.FlowRead: shut, wire.FlowRemove: shut,
+		wire.FlowPush: suspended, wire.FlowMixed: suspended, wire.FlowWrite: suspended,
+		wire.FlowOut: suspended, wire.FlowRead: suspended, wire.FlowRemove: suspended,
 	},
 	plans.Deleting: {
-		wire.FlowPush: shut, wire.FlowMixed: shut, wire.FlowWrite: shut,
-		wire.FlowOut: shut, wire.FlowRead: shut, wire.FlowRemove: shut,
+		wire.FlowPush: suspended, wire.FlowMixed: suspended, wire.FlowWrite: suspended,
+		wire.FlowOut: suspended, wire.FlowRead: suspended, wire.FlowRemove: suspended,
 	},
 }
 
-// sentenceOf looks the table up; what is not in it is shut.
-func sentenceOf(s plans.Status, f wire.Flow) sentence {
-	if int(s) < len(life) {
-		if found, ok := life[s][f]; ok {
+// accessFor looks up the table. An unknown state or operation is refused.
+func accessFor(s plans.Status, f wire.Flow) access {
+	if int(s) < len(accessByState) {
+		if found, ok := accessByState[s][f]; ok {
 			return found
 		}
 	}
-	return shut
+	return suspended
 }
 
-// AskLife decides whether a cluster in that state lets a direction through, as far as a head tells: nil,
-// wire.ClusterSuspended, wire.ExportOnly, or wire.RateLimited while the cluster is paused. What blocks nothing but the
-// storing of messages is left to Admit, which knows the body, and its rank among the limits. Safe for concurrent use; it
-// does not allocate.
+// AskLife checks a cluster's lifecycle state against a kind of operation, before the body is read. It returns nil,
+// wire.ClusterSuspended, wire.ExportOnly, or wire.RateLimited while the cluster is paused. A state that blocks only the
+// storing of messages is left to Admit, which knows the body. Safe for concurrent use; it does not allocate.
 func AskLife(s plans.Status, f wire.Flow) *wire.Error {
-	if found := sentenceOf(s, f); !found.last {
+	if found := accessFor(s, f); !found.inAdmit {
 		return found.refusal
 	}
 	return nil
 }
 
-// checkLifecycle is asked of what stores messages, which is what a mixed body turned out to do if it comes here.
+// checkLifecycle applies only to requests that store messages, transactions included.
 func checkLifecycle(d *decision) (checkResult, float64) {
-	if !d.ask.Trace && sentenceOf(d.c.Status, wire.FlowMixed).refusal != nil {
+	if !d.ask.Trace && accessFor(d.c.Status, wire.FlowMixed).refusal != nil {
 		return over, 0
 	}
 	return untouched, 0
 }
 
-func refuseLifecycle(d *decision) *wire.Error { return sentenceOf(d.c.Status, wire.FlowMixed).refusal }
+func refuseLifecycle(d *decision) *wire.Error { return accessFor(d.c.Status, wire.FlowMixed).refusal }
 
 func reportLifecycle(*decision) Report { return Report{} }

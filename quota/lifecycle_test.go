@@ -46,7 +46,7 @@ func cellsOf(t *testing.T) map[plans.Status]map[wire.Flow]string {
 var statuses = []plans.Status{plans.Active, plans.PushBlocked, plans.ExportOnly, plans.Paused, plans.Suspended, plans.Deleting}
 
 // Every cell of the table, at the head and with the plan.
-func TestWhatAStateLetsThrough(t *testing.T) {
+func TestLifecycleStatesAllowOperations(t *testing.T) {
 	t.Parallel()
 	table := cellsOf(t)
 	for _, s := range statuses {
@@ -78,7 +78,7 @@ func TestWhatAStateLetsThrough(t *testing.T) {
 }
 
 // What stores messages is refused by the ledger in every state but the best, whatever the head let through.
-func TestAStateHoldsBackWhatStores(t *testing.T) {
+func TestLifecycleStatesBlockStoring(t *testing.T) {
 	t.Parallel()
 	table := cellsOf(t)
 	for _, s := range statuses {
@@ -107,7 +107,7 @@ func TestStatesAreOrderedByWhatTheyRefuse(t *testing.T) {
 	t.Parallel()
 	for i, better := range statuses[:len(statuses)-1] {
 		for _, f := range wire.Flows {
-			if sentenceOf(better, f).refusal != nil && sentenceOf(statuses[i+1], f).refusal == nil {
+			if accessFor(better, f).refusal != nil && accessFor(statuses[i+1], f).refusal == nil {
 				t.Errorf("%s refuses %s and %s does not", better, f, statuses[i+1])
 			}
 		}

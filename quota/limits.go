@@ -154,7 +154,7 @@ type Pair struct{ Queue, Partition string }
 // Ask is everything a request costs, known after its body was read. The gate keeps nothing of it.
 type Ask struct {
 	Cost         wire.Cost
-	Key          *plans.Key // whose limits count too; nil: nobody's
+	Key          *plans.Key // whose limits count too; may be nil
 	Messages     int        // items of a push; 1 for what returns stored messages
 	BodyBytes    int64      // of the body as it was sent
 	PayloadBytes int64      // sum of raw payloads

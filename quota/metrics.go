@@ -29,12 +29,12 @@ var (
 	decisionsDesc = prometheus.NewDesc("queengate_quota_decisions_total",
 		"Decisions by limit, mode and verdict. In shadow mode a denied request went through.",
 		[]string{"limit", "mode", "verdict"}, nil)
-	parkedDesc   = prometheus.NewDesc("queengate_quota_parked_polls", "Long polls that hold a slot.", nil, nil)
-	delayedDesc  = prometheus.NewDesc("queengate_quota_delayed_requests", "Requests that wait at this gateway for a rate.", nil, nil)
-	unsharedDesc = prometheus.NewDesc("queengate_quota_unshared_gateways", "Other gateways that share no Redis with this one.", nil, nil)
-	awayDesc     = prometheus.NewDesc("queengate_quota_redis_away", "1 while this gateway decides without Redis.", nil, nil)
-	evictsDesc   = prometheus.NewDesc("queengate_quota_redis_evicts", "1 while the maxmemory-policy of Redis may evict keys.", nil, nil)
-	ledgersDesc  = prometheus.NewDesc("queengate_quota_clusters", "Clusters with a ledger in memory.", nil, nil)
+	parkedDesc      = prometheus.NewDesc("queengate_quota_parked_polls", "Long polls that hold a slot.", nil, nil)
+	delayedDesc     = prometheus.NewDesc("queengate_quota_delayed_requests", "Requests that wait at this gateway for a rate.", nil, nil)
+	unsharedDesc    = prometheus.NewDesc("queengate_quota_unshared_gateways", "Other gateways that share no Redis with this one.", nil, nil)
+	unavailableDesc = prometheus.NewDesc("queengate_quota_redis_away", "1 while this gateway decides without Redis.", nil, nil)
+	evictsDesc      = prometheus.NewDesc("queengate_quota_redis_evicts", "1 while the maxmemory-policy of Redis may evict keys.", nil, nil)
+	ledgersDesc     = prometheus.NewDesc("queengate_quota_clusters", "Clusters with a ledger in memory.", nil, nil)
 )
 
 // Describe implements prometheus.Collector.
@@ -79,11 +79,11 @@ func (g *Gate) Collect(ch chan<- prometheus.Metric) {
 
 // describeRedisHealth and collectRedisHealth serve both backends, so that alerts find these gauges on every gateway.
 func describeRedisHealth(ch chan<- *prometheus.Desc) {
-	ch <- awayDesc
+	ch <- unavailableDesc
 	ch <- evictsDesc
 }
 
 func collectRedisHealth(ch chan<- prometheus.Metric, unavailable, evicts bool) {
-	ch <- prometheus.MustNewConstMetric(awayDesc, prometheus.GaugeValue, float64(flag(unavailable)))
+	ch <- prometheus.MustNewConstMetric(unavailableDesc, prometheus.GaugeValue, float64(flag(unavailable)))
 	ch <- prometheus.MustNewConstMetric(evictsDesc, prometheus.GaugeValue, float64(flag(evicts)))
 }

@@ -41,7 +41,7 @@ func (g *Gate) SaveMonths(ctx context.Context) error { return g.months.Save(ctx)
 // countMonth adds messages to the month of an admission. The ledger is locked.
 func (g *Gate) countMonth(l *ledger, a *Admission, messages int64) {
 	l.acc.month.Count(a.month, messages)
-	if g.months.Store != nil && l.acc.live[limitMonth] && messages > 0 {
+	if g.months.Store != nil && l.acc.active[limitMonth] && messages > 0 {
 		l.counter.queue()
 	}
 }
@@ -84,7 +84,7 @@ func (c *monthCounter) Take(ctx context.Context) (counts []monthly.Count, _ erro
 	defer l.mu.Unlock()
 	if m.Known && m.Own > m.Saved {
 		counts = append(counts, monthly.Count{Count: c.count(m.MonthCount)})
-		if l.acc.live[limitMonth] {
+		if l.acc.active[limitMonth] {
 			counts[0].Quota = *l.acc.limits.MonthlyMessages
 		}
 	}
@@ -175,7 +175,7 @@ func (g *Gate) Hold(a *Admission) *Hold {
 	l := a.ledger
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	h := &Hold{g, Admission{ledger: l, cluster: a.cluster, month: a.month, counted: a.counted, place: -1}}
+	h := &Hold{g, Admission{ledger: l, cluster: a.cluster, month: a.month, counted: a.counted, heapIndex: -1}}
 	if a.counted > 0 {
 		l.acc.open++
 	}
@@ -206,7 +206,7 @@ func (g *Gate) CountStored(c *plans.Cluster, month meter.Month, messages int64, 
 	defer l.mu.Unlock()
 	l.acc.month.Roll(now, l.acc.limits.Zone)
 	l.acc.touched = max(l.acc.touched, g.at(now))
-	a := &Admission{ledger: l, cluster: c, month: month, place: -1}
+	a := &Admission{ledger: l, cluster: c, month: month, heapIndex: -1}
 	g.countMonth(l, a, messages)
 	g.backend.settle(l, a, 0, Outcome{Stored: true}, now)
 }

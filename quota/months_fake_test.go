@@ -18,18 +18,18 @@ type monthKey struct {
 
 // fakeMonths is the control database: what meter.Store keeps there, in plain maps.
 type fakeMonths struct {
-	mu      sync.Mutex
-	rows    map[monthKey]map[string]int64
-	warned  map[monthKey]map[int]bool
-	told    []meter.Warning // those that were the first
-	loads   int
-	away    bool
-	unheard bool // what is written is written, and the answer lost
+	mu          sync.Mutex
+	rows        map[monthKey]map[string]int64
+	warned      map[monthKey]map[int]bool
+	told        []meter.Warning // those that were the first
+	loads       int
+	down        bool
+	loseReplies bool // saves commit, and then return an error
 
 	held chan struct{} // when there is one, loads wait until it is closed
 }
 
-var errDatabaseAway = errors.New("the database is away")
+var errDatabaseDown = errors.New("the database is unavailable")
 
 func newFakeMonths() *fakeMonths {
 	return &fakeMonths{rows: map[monthKey]map[string]int64{}, warned: map[monthKey]map[int]bool{}}
@@ -60,8 +60,8 @@ func (f *fakeMonths) Load(_ context.Context, cluster uuid.UUID, m meter.Month) (
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.away {
-		return nil, errDatabaseAway
+	if f.down {
+		return nil, errDatabaseDown
 	}
 	return maps.Clone(f.rows[monthKey{cluster, m}]), nil
 }
@@ -69,8 +69,8 @@ func (f *fakeMonths) Load(_ context.Context, cluster uuid.UUID, m meter.Month) (
 func (f *fakeMonths) Save(_ context.Context, gateway string, counts []meter.Count) (totals []int64, err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.away {
-		return nil, errDatabaseAway
+	if f.down {
+		return nil, errDatabaseDown
 	}
 	for _, c := range counts {
 		k := monthKey{c.Cluster, c.Month}
@@ -84,8 +84,8 @@ func (f *fakeMonths) Save(_ context.Context, gateway string, counts []meter.Coun
 		}
 		totals = append(totals, total)
 	}
-	if f.unheard {
-		return nil, errDatabaseAway
+	if f.loseReplies {
+		return nil, errDatabaseDown
 	}
 	return totals, nil
 }
@@ -93,8 +93,8 @@ func (f *fakeMonths) Save(_ context.Context, gateway string, counts []meter.Coun
 func (f *fakeMonths) Warn(_ context.Context, w meter.Warning) (bool, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.away {
-		return false, errDatabaseAway
+	if f.down {
+		return false, errDatabaseDown
 	}
 	k := monthKey{w.Cluster, w.Month}
 	if f.warned[k] == nil {

@@ -16,8 +16,8 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// overtime is gateways that push to one cluster for as long as its use over time allows.
-type overtime struct {
+// usageTest drives gateways that push to one cluster until its storage or monthly quota refuses.
+type usageTest struct {
 	t       *testing.T
 	server  *redistest.Server // nil: the shared one
 	world   *fleetWorld       // nil: one gateway, without a fleet
@@ -29,10 +29,10 @@ type overtime struct {
 	stored  int64 // messages that were let in and stored
 }
 
-func (o *overtime) clock() time.Time { return o.now }
+func (o *usageTest) clock() time.Time { return o.now }
 
 // join adds a gateway.
-func (o *overtime) join() *Gate {
+func (o *usageTest) join() *Gate {
 	o.t.Helper()
 	options := []Option{WithMonths(o.months), WithClock(o.clock)}
 	var g *Gate
@@ -46,12 +46,12 @@ func (o *overtime) join() *Gate {
 	return g
 }
 
-// eachOvertime runs a test alone, and over 1, 3 and 8 gateways or so many, for both ledgers of a fleet.
-func eachOvertime(t *testing.T, private bool, plan func(*plans.Limits), test func(*testing.T, *overtime), sizes ...int) {
+// eachUsageTest runs a test without Redis, and with exact and leased fleets of 1, 3 and 8 gateways, or of the given sizes.
+func eachUsageTest(t *testing.T, private bool, plan func(*plans.Limits), test func(*testing.T, *usageTest), sizes ...int) {
 	t.Helper()
 	t.Parallel()
-	fresh := func(t *testing.T) *overtime {
-		return &overtime{t: t, months: newFakeMonths(), cluster: clusterWith(plan), now: start, random: rand.New(rand.NewPCG(3, 9))}
+	fresh := func(t *testing.T) *usageTest {
+		return &usageTest{t: t, months: newFakeMonths(), cluster: clusterWith(plan), now: start, random: rand.New(rand.NewPCG(3, 9))}
 	}
 	if len(sizes) == 0 {
 		sizes = []int{1, 3, 8}
@@ -86,7 +86,7 @@ func eachOvertime(t *testing.T, private bool, plan func(*plans.Limits), test fun
 	}
 }
 
-func (o *overtime) beat() {
+func (o *usageTest) beat() {
 	for _, g := range o.gates {
 		if g.fleet() != nil {
 			g.fleet().beat(o.now)
@@ -94,8 +94,8 @@ func (o *overtime) beat() {
 	}
 }
 
-// pass lets time go by: gateways tend, beat and save as they do.
-func (o *overtime) pass(d time.Duration) {
+// pass advances the clock and runs the gateways' background work.
+func (o *usageTest) pass(d time.Duration) {
 	o.t.Helper()
 	for end := o.now.Add(d); o.now.Before(end); {
 		o.now = o.now.Add(100 * time.Millisecond)
@@ -115,8 +115,8 @@ func (o *overtime) pass(d time.Duration) {
 	}
 }
 
-// offer makes one gateway push n messages of size bytes each, and reports whether they were let in. They are stored.
-func (o *overtime) offer(g *Gate, n int, size int64) bool {
+// offer pushes n messages of size bytes each through one gateway, and reports whether they were admitted and stored.
+func (o *usageTest) offer(g *Gate, n int, size int64) bool {
 	o.t.Helper()
 	_ = g.EnsureSeeded(o.t.Context(), o.cluster) // a test of an outage goes on, as a gateway does
 	ask := &Ask{Cost: wire.CostMessages, Messages: n, PayloadBytes: int64(n) * size, LargestItem: size}
@@ -133,7 +133,7 @@ func (o *overtime) offer(g *Gate, n int, size int64) bool {
 }
 
 // storm pushes from random gateways, at about 500 pushes a second, until tries pushes in a row are refused.
-func (o *overtime) storm(tries, most int) {
+func (o *usageTest) storm(tries, most int) {
 	o.t.Helper()
 	for n, refused := 0, 0; refused < tries; n++ {
 		if n%50 == 49 {
@@ -151,7 +151,7 @@ func (o *overtime) storm(tries, most int) {
 }
 
 // drain uses up what is left, message by message, from every gateway.
-func (o *overtime) drain() {
+func (o *usageTest) drain() {
 	o.t.Helper()
 	o.pass(time.Second) // what others have taken ahead comes back
 	for _, g := range o.gates {
@@ -172,10 +172,9 @@ func monthOf(now time.Time) meter.Month {
 	return m
 }
 
-// The fleet stores exactly the month's allowance: no message more, and none that was left is refused (a block within
-// one request, not an hour).
-func TestAMonthIsTheFleets(t *testing.T) {
-	eachOvertime(t, false, allowance(3000), func(t *testing.T, o *overtime) {
+// The fleet stores exactly the monthly quota: no message more, and none fewer.
+func TestMonthlyQuotaIsSharedByTheFleet(t *testing.T) {
+	eachUsageTest(t, false, allowance(3000), func(t *testing.T, o *usageTest) {
 		o.storm(20, 7)
 		if o.stored > 3000 || o.stored < 2900 {
 			t.Fatalf("%d messages were stored in a storm, want 2900..3000", o.stored)
@@ -197,14 +196,14 @@ func TestAMonthIsTheFleets(t *testing.T) {
 	})
 }
 
-// Whatever Redis loses, a month that was used is not free again: the control database and the gateways know it.
-func TestAMonthOutlivesRedis(t *testing.T) {
+// Data loss in Redis does not reset the quota: the control database and the gateways restore the usage.
+func TestMonthlyUsageSurvivesRedisDataLoss(t *testing.T) {
 	for name, fault := range map[string][2]func(*redistest.Server){
 		"flushed":         {func(s *redistest.Server) { s.Do("FLUSHALL") }, func(*redistest.Server) {}},
 		"killed, emptied": {(*redistest.Server).Kill, (*redistest.Server).Start},
 	} {
 		t.Run(name, func(t *testing.T) {
-			eachOvertime(t, true, allowance(3000), func(t *testing.T, o *overtime) {
+			eachUsageTest(t, true, allowance(3000), func(t *testing.T, o *usageTest) {
 				for range 1500 {
 					o.offer(o.gates[o.random.IntN(len(o.gates))], 1, 10)
 				}
@@ -227,32 +226,31 @@ func TestAMonthOutlivesRedis(t *testing.T) {
 	}
 }
 
-// What an idle gateway has counted is known to a Redis that lost its state although it has no request to tell it by, and those
-// that do have requests, and heard of the month long ago, do not go on from there: with the database at once, without it
-// from the next heartbeat on.
-func TestAnIdleGatewaysMonthOutlivesRedis(t *testing.T) {
-	flush := func(o *overtime) { o.server.Do("FLUSHALL") }
-	restart := func(o *overtime) {
+// After data loss, Redis regains the usage of an idle gateway, so busy gateways do not continue from outdated totals:
+// at once from the database, or with the next heartbeat if that is unavailable.
+func TestIdleGatewaysUsageSurvivesRedisDataLoss(t *testing.T) {
+	flush := func(o *usageTest) { o.server.Do("FLUSHALL") }
+	restart := func(o *usageTest) {
 		o.server.Kill()
 		o.pass(2 * time.Second) // in which heartbeats find out
 		o.server.Start()
 	}
-	older := func(o *overtime) {
+	older := func(o *usageTest) {
 		restart(o)
 		o.server.Do("SET", o.world.prefix+":"+layout+":{gateways}:state", o.gates[0].fleet().state)
 	}
 	for name, test := range map[string]struct {
-		fault func(*overtime)
-		away  bool // the database, before the fault and after it
+		fault func(*usageTest)
+		down  bool // the database, before the fault and after it
 		beats time.Duration
 	}{
 		"flushed":                              {fault: flush},
 		"flushed, a heartbeat later":           {fault: flush, beats: 1200 * time.Millisecond},
-		"flushed without the database":         {fault: flush, away: true, beats: 1200 * time.Millisecond},
+		"flushed without the database":         {fault: flush, down: true, beats: 1200 * time.Millisecond},
 		"killed, emptied":                      {fault: restart, beats: 2 * time.Second},
-		"killed, emptied without the database": {fault: restart, away: true, beats: 2 * time.Second},
-		"killed, back from an older snapshot, without the database": {fault: older, away: true, beats: 2 * time.Second},
-		"flushed again within a second": {fault: func(o *overtime) {
+		"killed, emptied without the database": {fault: restart, down: true, beats: 2 * time.Second},
+		"killed, back from an older snapshot, without the database": {fault: older, down: true, beats: 2 * time.Second},
+		"flushed again within a second": {fault: func(o *usageTest) {
 			flush(o)
 			o.offer(o.gates[1], 1, 10) // it reads the month, which goes on
 			o.offer(o.gates[0], 30, 10)
@@ -261,7 +259,7 @@ func TestAnIdleGatewaysMonthOutlivesRedis(t *testing.T) {
 		}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			eachOvertime(t, true, allowance(3000), func(t *testing.T, o *overtime) {
+			eachUsageTest(t, true, allowance(3000), func(t *testing.T, o *usageTest) {
 				idle, others := o.gates[0], o.gates[1:]
 				for _, g := range others {
 					o.offer(g, 1, 10)
@@ -271,7 +269,7 @@ func TestAnIdleGatewaysMonthOutlivesRedis(t *testing.T) {
 					o.offer(idle, 1, 10)
 				}
 				o.pass(12 * time.Second) // it is idle, and all is told and saved
-				o.months.set(func(f *fakeMonths) { f.away = test.away })
+				o.months.set(func(f *fakeMonths) { f.down = test.down })
 				test.fault(o)
 				o.pass(test.beats)
 				for range 10 {
@@ -292,9 +290,9 @@ func TestAnIdleGatewaysMonthOutlivesRedis(t *testing.T) {
 	}
 }
 
-// While one request reads the month that Redis has lost, those that come meanwhile wait for it rather than go by what was heard.
-func TestACrowdAwaitsTheMonthThatRedisLost(t *testing.T) {
-	eachOvertime(t, true, allowance(3000), func(t *testing.T, o *overtime) {
+// While one request reloads monthly usage that Redis has lost, the others wait instead of using the last known total.
+func TestConcurrentPushesWaitForLostMonthlyUsage(t *testing.T) {
+	eachUsageTest(t, true, allowance(3000), func(t *testing.T, o *usageTest) {
 		g := o.gates[1]
 		o.offer(g, 1, 10)
 		o.pass(time.Second) // it has told all, and hears of nothing from now on
@@ -326,9 +324,9 @@ func TestACrowdAwaitsTheMonthThatRedisLost(t *testing.T) {
 	}, 3)
 }
 
-// A gateway that forgot everything, and one that is new, go on from what is known.
-func TestAMonthGoesOnAfterARestart(t *testing.T) {
-	eachOvertime(t, false, allowance(100), func(t *testing.T, o *overtime) {
+// A gateway that has evicted the cluster, and a new gateway, continue from the saved usage.
+func TestMonthlyUsageSurvivesARestart(t *testing.T) {
+	eachUsageTest(t, false, allowance(100), func(t *testing.T, o *usageTest) {
 		for range 60 {
 			o.offer(o.gates[0], 1, 10)
 		}
@@ -342,9 +340,9 @@ func TestAMonthGoesOnAfterARestart(t *testing.T) {
 	})
 }
 
-// What dead gateways counted is known when Redis has lost it too: the control database has it.
-func TestAMonthOutlivesItsGatewaysAndRedis(t *testing.T) {
-	eachOvertime(t, true, allowance(100), func(t *testing.T, o *overtime) {
+// The control database keeps the usage of dead gateways when Redis loses it too.
+func TestMonthlyUsageSurvivesLossOfGatewaysAndRedis(t *testing.T) {
+	eachUsageTest(t, true, allowance(100), func(t *testing.T, o *usageTest) {
 		for _, g := range o.gates {
 			o.offer(g, 20, 10)
 		}
@@ -360,21 +358,21 @@ func TestAMonthOutlivesItsGatewaysAndRedis(t *testing.T) {
 	}, 1, 3)
 }
 
-// Nobody is let in for free because the control database is away, and nothing that was counted meanwhile is lost or doubled.
-func TestAMonthIsCountedWhileTheDatabaseIsAway(t *testing.T) {
-	eachOvertime(t, false, allowance(300), func(t *testing.T, o *overtime) {
+// The quota holds during an outage of the control database, and usage is neither lost nor counted twice.
+func TestMonthlyUsageIsCountedDuringADatabaseOutage(t *testing.T) {
+	eachUsageTest(t, false, allowance(300), func(t *testing.T, o *usageTest) {
 		o.offer(o.gates[0], 50, 10)
 		o.pass(time.Second)
-		o.months.set(func(f *fakeMonths) { f.unheard = true })
+		o.months.set(func(f *fakeMonths) { f.loseReplies = true })
 		o.offer(o.gates[0], 50, 10)
 		o.pass(2 * time.Second)
-		o.months.set(func(f *fakeMonths) { f.away, f.unheard = true, false })
+		o.months.set(func(f *fakeMonths) { f.down, f.loseReplies = true, false })
 		o.join() // it cannot ask the database
 		for _, g := range o.gates {
 			o.offer(g, 10, 10)
 		}
 		o.pass(2 * time.Second)
-		o.months.set(func(f *fakeMonths) { f.away = false })
+		o.months.set(func(f *fakeMonths) { f.down = false })
 		o.pass(8 * time.Second)
 		if saved := o.months.total(o.cluster.ID, monthOf(o.now)); saved != o.stored {
 			t.Fatalf("%d messages were saved, want %d", saved, o.stored)
@@ -390,9 +388,9 @@ func TestAMonthIsCountedWhileTheDatabaseIsAway(t *testing.T) {
 	}, 1, 3)
 }
 
-// While Redis is away each gateway may use its part of what is left, as the database says from second to second.
-func TestAMonthIsSharedOutWithoutRedis(t *testing.T) {
-	eachOvertime(t, true, allowance(3000), func(t *testing.T, o *overtime) {
+// In degraded mode each gateway may use its share of the remaining quota, which it reads from the database every second.
+func TestMonthlyQuotaIsSplitInDegradedMode(t *testing.T) {
+	eachUsageTest(t, true, allowance(3000), func(t *testing.T, o *usageTest) {
 		for range 600 {
 			o.offer(o.gates[o.random.IntN(len(o.gates))], 1, 10)
 		}
@@ -425,10 +423,10 @@ func TestAMonthIsSharedOutWithoutRedis(t *testing.T) {
 	}, 1, 3)
 }
 
-// The month is the tenant's: it turns where the tenant is, everywhere at once, and what was admitted before counts before.
-func TestTheMonthTurnsWhereTheTenantIs(t *testing.T) {
+// The month ends in the tenant's time zone, on all gateways at once. A request counts in the month of its admission.
+func TestMonthFollowsTheTenantsTimeZone(t *testing.T) {
 	plan := func(l *plans.Limits) { l.MonthlyMessages, l.Zone = new(int64(10)), "America/New_York" }
-	eachOvertime(t, false, plan, func(t *testing.T, o *overtime) {
+	eachUsageTest(t, false, plan, func(t *testing.T, o *usageTest) {
 		g, last := o.gates[0], o.gates[len(o.gates)-1]
 		o.now = time.Date(2025, 4, 1, 3, 59, 30, 0, time.UTC) // April in UTC, March in New York, which has summer time by now
 		o.offer(g, 9, 10)
@@ -455,9 +453,9 @@ func TestTheMonthTurnsWhereTheTenantIs(t *testing.T) {
 	})
 }
 
-// A tenant that moves keeps what its month has used.
-func TestATenantMovesWithinItsMonth(t *testing.T) {
-	eachOvertime(t, false, allowance(10), func(t *testing.T, o *overtime) {
+// A change of time zone keeps the usage of the month.
+func TestTimeZoneChangesWithinAMonth(t *testing.T) {
+	eachUsageTest(t, false, allowance(10), func(t *testing.T, o *usageTest) {
 		o.offer(o.gates[0], 10, 10)
 		const zone = plans.Zone("Asia/Tokyo")
 		o.cluster = edited(o.cluster, func(l *plans.Limits) { l.MonthlyMessages, l.Zone = new(int64(10)), zone })
@@ -468,9 +466,9 @@ func TestATenantMovesWithinItsMonth(t *testing.T) {
 	}, 1, 3)
 }
 
-// Each mark is told once a month by the whole fleet, also when the database was away or one push passes several.
-func TestAMonthWarnsOnceForTheFleet(t *testing.T) {
-	eachOvertime(t, false, allowance(100), func(t *testing.T, o *overtime) {
+// The fleet raises each warning once a month, even after a database outage or when one push passes several thresholds.
+func TestMonthlyWarningIsRaisedOncePerFleet(t *testing.T) {
+	eachUsageTest(t, false, allowance(100), func(t *testing.T, o *usageTest) {
 		said := func() (percents []int) {
 			o.pass(time.Second)
 			o.months.set(func(f *fakeMonths) {
@@ -493,10 +491,10 @@ func TestAMonthWarnsOnceForTheFleet(t *testing.T) {
 		want("80 of 100", 80)
 		o.offer(g, 5, 10)
 		want("85 of 100", 80)
-		o.months.set(func(f *fakeMonths) { f.away = true })
+		o.months.set(func(f *fakeMonths) { f.down = true })
 		o.offer(g, 15, 10)
-		want("the database is away", 80)
-		o.months.set(func(f *fakeMonths) { f.away = false })
+		want("the database is down", 80)
+		o.months.set(func(f *fakeMonths) { f.down = false })
 		want("100 of 100", 80, 90, 100)
 		for _, g := range o.gates {
 			o.offer(g, 1, 10)
@@ -509,9 +507,9 @@ func TestAMonthWarnsOnceForTheFleet(t *testing.T) {
 }
 
 // With the basis push+delivery first deliveries count too. They are never refused.
-func TestAMonthMayCountDeliveries(t *testing.T) {
+func TestMonthlyQuotaMayCountDeliveries(t *testing.T) {
 	plan := func(l *plans.Limits) { l.MonthlyMessages, l.Basis = new(int64(10)), plans.CountDeliveries }
-	eachOvertime(t, false, plan, func(t *testing.T, o *overtime) {
+	eachUsageTest(t, false, plan, func(t *testing.T, o *usageTest) {
 		g, last := o.gates[0], o.gates[len(o.gates)-1]
 		o.offer(g, 4, 10)
 		last.Settle(admit(t, last, o.cluster, pop(), o.now), Outcome{Delivered: 4}, o.now)
@@ -529,7 +527,7 @@ func TestAMonthMayCountDeliveries(t *testing.T) {
 
 // A gateway that is killed loses for the database what it counted within the last second; for the fleet nothing that it told.
 func TestAKilledGatewayLosesASecond(t *testing.T) {
-	eachOvertime(t, false, allowance(100), func(t *testing.T, o *overtime) {
+	eachUsageTest(t, false, allowance(100), func(t *testing.T, o *usageTest) {
 		dead := o.gates[0]
 		o.offer(dead, 40, 10)
 		o.pass(time.Second)

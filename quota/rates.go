@@ -14,16 +14,15 @@ import (
 // rateRule returns the rule of a token bucket.
 func rateRule(i limitID) rule { return rule{checkRate(i), refuseRate(i), reportRate(i)} }
 
-// settles reports whether a route may go into debt for its request: acks, nacks and extensions, and what could turn out
-// to be one.
-func settles(c wire.Cost) bool { return c == wire.CostSettle || c == wire.CostMixed }
+// mayBorrow reports whether a route may take the request bucket into debt: acks, nacks, extensions and transactions.
+func mayBorrow(c wire.Cost) bool { return c == wire.CostSettle || c == wire.CostMixed }
 
 // bucket returns the bucket of a rate; nil when the request's key has none.
 func (d *decision) bucket(i limitID) *limit.Bucket { return d.acc.bucket(i, d.key) }
 
-// asks returns what the request wants of a rate, and the level at which it passes; a nil bucket when it wants nothing.
-// What a pop will deliver is not known before: it passes while the bucket holds a message, and is debited afterwards.
-func (d *decision) asks(i limitID) (b *limit.Bucket, n, need int64) {
+// demand returns the tokens that the request needs of a rate, and the level at which it passes; a nil bucket if it needs
+// none. A pop passes while the bucket holds one message, and its deliveries are debited afterwards.
+func (d *decision) demand(i limitID) (b *limit.Bucket, n, need int64) {
 	if n = limit.Units(d.ask.amount(i)); n == 0 || !specs[i].costs[d.ask.Cost] {
 		return nil, 0, 0
 	}
@@ -32,7 +31,7 @@ func (d *decision) asks(i limitID) (b *limit.Bucket, n, need int64) {
 	}
 	b.MakeRoom(n, d.t)
 	need = n + d.reserved[i]
-	if i.countsRequests() && settles(d.ask.Cost) {
+	if i.countsRequests() && mayBorrow(d.ask.Cost) {
 		need -= b.Burst
 	}
 	return b, n, need
@@ -48,7 +47,7 @@ func (l limitID) ownerText(key, cluster string) string {
 
 func checkRate(i limitID) func(*decision) (checkResult, float64) {
 	return func(d *decision) (checkResult, float64) {
-		b, n, need := d.asks(i)
+		b, n, need := d.demand(i)
 		if b == nil {
 			return untouched, 0
 		}
@@ -65,24 +64,24 @@ func checkRate(i limitID) func(*decision) (checkResult, float64) {
 
 func refuseRate(i limitID) func(*decision) *wire.Error {
 	return func(d *decision) *wire.Error {
-		b, n, _ := d.asks(i)
+		b, n, _ := d.demand(i)
 		switch {
 		case b.Blocked():
 			return blocked(specs[i].name, specs[i].plan.Unit, i.ownerText("the key is allowed no ", "the plan allows no ")+specs[i].plural)
 		case n > b.Largest:
 			return d.exceedsBurst(i, b)
 		}
-		wait := d.promise(i)
+		wait := d.joinBacklog(i)
 		// The wait covers all the request's buckets, or its retry would hit the next one. A key over its own rate does not join
 		// its cluster's backlogs.
 		for j := i + 1; j < limitRates && !d.head; j++ {
 			if i.perKey() && !j.perKey() {
-				wait = max(wait, d.lacks(j))
+				wait = max(wait, d.waitFor(j))
 			} else {
-				wait = max(wait, d.promise(j))
+				wait = max(wait, d.joinBacklog(j))
 			}
 		}
-		return d.limited(i, b, wait)
+		return d.rateLimited(i, b, wait)
 	}
 }
 
@@ -92,18 +91,18 @@ func reportRate(i limitID) func(*decision) Report {
 
 // enforced returns the bucket of a rate that can make the request wait, and the level at which it passes; otherwise nil.
 func (d *decision) enforced(i limitID) (b *limit.Bucket, need int64) {
-	if !d.acc.live[i] || d.acc.modes[i] != plans.Enforce {
+	if !d.acc.active[i] || d.acc.modes[i] != plans.Enforce {
 		return nil, 0
 	}
-	b, n, need := d.asks(i)
+	b, n, need := d.demand(i)
 	if b == nil || b.Blocked() || n > b.Largest {
 		return nil, 0
 	}
 	return b, need
 }
 
-// lacks returns the time until a rate admits the request: zero if it does now, never will, or is not enforced.
-func (d *decision) lacks(i limitID) time.Duration {
+// waitFor returns the time until a rate admits the request: zero if it does now, never will, or is not enforced.
+func (d *decision) waitFor(i limitID) time.Duration {
 	b, need := d.enforced(i)
 	if b == nil {
 		return 0
@@ -114,19 +113,19 @@ func (d *decision) lacks(i limitID) time.Duration {
 	return b.UntilGrown(need - b.Level)
 }
 
-// promise is like lacks, and adds the request to the rate's backlog.
-func (d *decision) promise(i limitID) time.Duration {
-	if d.lacks(i) == 0 {
+// joinBacklog is like waitFor, and adds the request to the rate's backlog.
+func (d *decision) joinBacklog(i limitID) time.Duration {
+	if d.waitFor(i) == 0 {
 		return 0
 	}
-	b, n, need := d.asks(i)
-	if settles(d.ask.Cost) {
+	b, n, need := d.demand(i)
+	if mayBorrow(d.ask.Cost) {
 		return b.Promise(&b.AckBacklog, n, need)
 	}
 	return b.Promise(&b.Backlog, n, need)
 }
 
-// reportBucket states a bucket as the headers do: a policy of room tokens in a window of room / rate.
+// reportBucket describes a bucket for the headers: its capacity, in a window of capacity / rate.
 func reportBucket(b *limit.Bucket) Report {
 	if b.Blocked() {
 		return Report{Limit: limit.Tokens(b.Burst)}
@@ -136,9 +135,9 @@ func reportBucket(b *limit.Bucket) Report {
 	}
 }
 
-// limited is 429. Used is the rate that the emptied share of the bucket stands for: the full rate when the bucket is
+// rateLimited builds the 429. Used is the rate times the emptied fraction of the bucket: the full rate when the bucket is
 // empty, more in debt.
-func (d *decision) limited(i limitID, b *limit.Bucket, wait time.Duration) *wire.Error {
+func (d *decision) rateLimited(i limitID, b *limit.Bucket, wait time.Duration) *wire.Error {
 	perSecond := d.perSecond(i)
 	e := wire.Errorf(wire.RateLimited, "the %s's %s rate of %s per second (burst %s) is used up",
 		i.ownerText("key", "cluster"), specs[i].noun, decimal(perSecond), decimal(limit.Tokens(b.Capacity)))

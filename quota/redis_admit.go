@@ -237,7 +237,7 @@ func (f *fleet) assignNames(l *ledger, s *syncState, adm *Admission, held []grou
 
 // trackSlot makes the heartbeat renew an admission's poll slot.
 func (f *fleet) trackSlot(l *ledger, adm *Admission) {
-	if adm != nil && adm.place >= 0 && l.acc.live[limitParked] {
+	if adm != nil && adm.heapIndex >= 0 && l.acc.active[limitParked] {
 		f.markBusy(adm.cluster.ID, l)
 	}
 }
@@ -264,7 +264,7 @@ func (f *fleet) askHead(l *ledger, d *decision) *wire.Error {
 		if err == nil {
 			continue
 		}
-		if wholeMicroseconds(err); s.mirrors && !settles(d.ask.Cost) {
+		if wholeMicroseconds(err); s.mirrors && !mayBorrow(d.ask.Cost) {
 			to.owe += limit.Token
 		}
 		return err

@@ -36,11 +36,11 @@ type FleetOptions struct {
 	// gateway that starts during an outage does not admit the whole plan.
 	Known int
 
-	// Remember, is called, if set, whenever the number of gateways changes. Errors are logged. Calls are serial and delay
+	// Remember is called, if set, whenever the number of gateways changes. Errors are logged. Calls are serial and delay
 	// only heartbeats.
 	Remember func(gateways int) error
 
-	// Absences, keeps, if set, the share of a degraded gateway reserved for it. Without it the others declare that gateway
+	// Absences, if set, keeps the share of a degraded gateway reserved for it. Without it the others declare that gateway
 	// dead after eight seconds.
 	Absences Absences
 

@@ -79,9 +79,9 @@ func modeArg(m plans.Mode) int {
 func (f *fleet) newCall(t int64, now time.Time) *scriptCall {
 	e := &scriptCall{t: t, at: now, now: f.scriptTime(now), share: 1, of: 1, mostQueues: -1, mostPartitions: -1, mostSlots: -1}
 	e.rates = e.two[:0]
-	if deaf := f.missing.Load(); deaf > 0 {
+	if missing := f.missing.Load(); missing > 0 {
 		e.of = f.gateways()
-		e.share = max(1, e.of-deaf)
+		e.share = max(1, e.of-missing)
 	}
 	e.died = flag(f.dead.Load() > 0)
 	return e
@@ -136,7 +136,7 @@ func (e *scriptCall) addKeyBucket(acc *account, names *keys, k *keyAccount, i li
 
 // addBucket adds a bucket and its pending update, unless the rate is unlimited or blocked.
 func (e *scriptCall) addBucket(acc *account, i limitID, name string, of *limit.Bucket, to *bucketUpdate, perSecond, burst *float64) {
-	if !acc.live[i] || !of.Configured || perSecond == nil || of.Blocked() {
+	if !acc.active[i] || !of.Configured || perSecond == nil || of.Blocked() {
 		*to = clearedUpdate(to)
 		return
 	}
@@ -158,10 +158,10 @@ func (e *scriptCall) addRequest(d *decision, q *redisChecks) {
 		if !q.rates[b.limit] {
 			continue
 		}
-		_, n, need := d.asks(b.limit)
+		_, n, need := d.demand(b.limit)
 		b.need, b.fit, b.mode = n, need, modeArg(d.acc.modes[b.limit])
 		b.use = min(b.held, n)
-		if settles(d.ask.Cost) {
+		if mayBorrow(d.ask.Cost) {
 			b.line = 2
 		}
 		if n > b.burst {
@@ -188,10 +188,10 @@ func (e *scriptCall) addNames(acc *account, cost wire.Cost, groups []group) {
 	if len(groups) == 0 {
 		return
 	}
-	if acc.live[limitQueues] && specs[limitQueues].costs[cost] {
+	if acc.active[limitQueues] && specs[limitQueues].costs[cost] {
 		e.mostQueues, e.queueMode = *acc.limits.MaxQueues, modeArg(acc.modes[limitQueues])
 	}
-	if acc.live[limitPartitions] && specs[limitPartitions].costs[cost] {
+	if acc.active[limitPartitions] && specs[limitPartitions].costs[cost] {
 		e.mostPartitions, e.partitionMode = *acc.limits.MaxPartitionsPerQueue, modeArg(acc.modes[limitPartitions])
 	}
 }
@@ -357,7 +357,7 @@ func (e *scriptCall) applyLeases(s *syncState, r *reply, granted bool) {
 func (e *scriptCall) restoreRates(l *ledger) {
 	for i := range e.rates {
 		if b := &e.rates[i]; b.bucket.Configured {
-			b.bucket.Rate = l.acc.part(b.rate)
+			b.bucket.Rate = l.acc.share(b.rate)
 		}
 	}
 }

@@ -28,14 +28,14 @@ func (f *fleet) checksFor(d *decision) (q redisChecks) {
 		if !d.applies(i) {
 			continue
 		}
-		b, n, _ := d.asks(i)
+		b, n, _ := d.demand(i)
 		q.rates[i], q.amounts[i] = b != nil && !b.Blocked(), n
 	}
 	q.slot = d.applies(limitParked) && d.ask.Wait && (*acc.limits.MaxParkedPops > 0 || acc.modes[limitParked] != plans.Enforce)
 	q.storage = d.applies(limitStorage) && d.ask.retains()
 	q.month = d.applies(limitMonth) && d.ask.durable()
 	if d.applies(limitQueues) || d.applies(limitPartitions) {
-		q.pairs = limit.Unknown(&acc.names, d.ask.Pairs, acc.live[limitPartitions])
+		q.pairs = limit.Unknown(&acc.names, d.ask.Pairs, acc.active[limitPartitions])
 	}
 	return q
 }

@@ -33,7 +33,7 @@ func (l lasting) SayAlone(ctx context.Context, gateway string) error {
 
 // A gateway that is cut off from Redis, and says so in the control database, keeps its share for as long as it does: what it
 // admits comes out of the plan, not on top. One that says nothing, or cannot, is taken for dead as before.
-func TestAGatewayThatIsAloneKeepsItsShare(t *testing.T) {
+func TestDegradedGatewayKeepsItsShare(t *testing.T) {
 	for _, test := range []struct {
 		name  string
 		after func(*fleetRun, *pgxpool.Pool) // ten seconds
@@ -102,7 +102,7 @@ func (s saidAlone) SayAlone(ctx context.Context, gateway string) error {
 }
 
 // A gateway that runs says by itself that it is alone, once Redis does not answer.
-func TestARunningGatewaySaysThatItIsAlone(t *testing.T) {
+func TestDegradedGatewayRegistersItself(t *testing.T) {
 	t.Parallel()
 	db := pgtest.New(t, migrations.Gateway)
 	link := redistest.NewLink(t, redistest.Options(t))

@@ -33,9 +33,9 @@ type beats struct {
 }
 
 // due reports whether to beat at now.
-func (b *beats) due(now time.Time, asking bool) bool {
+func (b *beats) due(now time.Time, connected bool) bool {
 	every := beatEvery
-	if !asking {
+	if !connected {
 		every = probeEvery
 	}
 	if now.Sub(b.last) < every {
@@ -48,8 +48,8 @@ func (b *beats) due(now time.Time, asking bool) bool {
 // beat sends a heartbeat and reads the fleet's size. It ends degraded mode once a write succeeds within the decision
 // timeout.
 func (f *fleet) beat(now time.Time) {
-	back := !f.connected()
-	if back {
+	recovered := !f.connected()
+	if recovered {
 		if _, err := f.callHeartbeat("probe", now); err != nil {
 			f.pipe.Fail(fmt.Errorf("write within redis.budget (%v): %w", f.pipe.Budget, err))
 			return
@@ -70,7 +70,7 @@ func (f *fleet) beat(now time.Time) {
 	f.missing.Store(counts[1])
 	f.dead.Store(counts[2])
 	f.rememberSize()
-	if state := counts[3]; back || state != f.state && f.state != 0 {
+	if state := counts[3]; recovered || state != f.state && f.state != 0 {
 		f.resendAllUsage()
 	}
 	f.state = counts[3]
@@ -91,15 +91,15 @@ type Absences interface {
 func (f *fleet) exchangeDegraded(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, registryTimeout)
 	defer cancel()
-	var alone []string
+	var degraded []string
 	var err error
 	switch {
 	case !f.connected():
 		err = f.absences.SayAlone(ctx, f.name)
 	case f.missing.Load()+f.dead.Load()+f.gate.peers.degraded.Load() > 0:
-		alone, err = f.absences.Alone(ctx)
+		degraded, err = f.absences.Alone(ctx)
 	}
-	f.degraded.Store(&alone)
+	f.degraded.Store(&degraded)
 	if err != nil && !f.absencesFailed {
 		f.log.Warn("cannot reach the list of degraded gateways; after eight seconds the others stop reserving their share", "err", err)
 	}
@@ -121,7 +121,7 @@ func (f *fleet) resendUsage() {
 	n := min(len(f.toResend), resendsPerRound)
 	for _, e := range f.toResend[:n] {
 		e.l.mu.Lock()
-		if s := e.l.shared; s != nil && !e.l.gone {
+		if s := e.l.shared; s != nil && !e.l.evicted {
 			s.month.reported = 0
 			f.markBusy(e.id, e.l)
 		}
@@ -147,13 +147,13 @@ func (f *fleet) rememberSize() {
 
 // callHeartbeat runs beat.lua. It returns the numbers of all, missing and recently dead gateways, and the identity of
 // Redis's data.
-func (f *fleet) callHeartbeat(what string, now time.Time) ([]int64, error) {
+func (f *fleet) callHeartbeat(op string, now time.Time) ([]int64, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), f.pipe.Budget)
 	defer cancel()
 	key := f.prefix + "{gateways}"
-	x := &redispipe.Call{Script: redispipe.Heartbeat, Keys: []string{key, key + ":probe", key + ":state"}, Args: []any{f.scriptTime(now), f.name, what, newName()}}
-	if alone := f.degraded.Load(); alone != nil {
-		for _, gateway := range *alone {
+	x := &redispipe.Call{Script: redispipe.Heartbeat, Keys: []string{key, key + ":probe", key + ":state"}, Args: []any{f.scriptTime(now), f.name, op, newName()}}
+	if degraded := f.degraded.Load(); degraded != nil {
+		for _, gateway := range *degraded {
 			x.Args = append(x.Args, gateway)
 		}
 	}
@@ -174,7 +174,7 @@ func (f *fleet) tend(now time.Time) {
 				held++
 			}
 		}
-		limited := l.acc.live[limitParked] && len(l.acc.parked) > 0
+		limited := l.acc.active[limitParked] && len(l.acc.parked) > 0
 		if s.mirrors && (limited || held > 0) && t-s.slotsReportedAt >= slotBeat.Nanoseconds() {
 			s.slotsReportedAt = t
 			f.beatSlots(l, s, id, held, now)
@@ -253,9 +253,9 @@ func (f *fleet) beatSlots(l *ledger, s *syncState, id uuid.UUID, held int64, now
 	f.pipe.Flush(s.keys.lane)
 }
 
-func (f *fleet) slotsCall(s *syncState, what string, now time.Time) *redispipe.Call {
+func (f *fleet) slotsCall(s *syncState, op string, now time.Time) *redispipe.Call {
 	return &redispipe.Call{
-		Script: redispipe.Slots, Keys: []string{s.keys.slots, s.keys.ours}, Args: []any{f.scriptTime(now), f.name, what},
+		Script: redispipe.Slots, Keys: []string{s.keys.slots, s.keys.ours}, Args: []any{f.scriptTime(now), f.name, op},
 	}
 }
 

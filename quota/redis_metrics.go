@@ -77,8 +77,8 @@ func (f *fleet) Collect(ch chan<- prometheus.Metric) {
 	for _, c := range f.collectors() {
 		c.Collect(ch)
 	}
-	deaf := f.missing.Load()
-	ch <- prometheus.MustNewConstMetric(gatewaysDesc, prometheus.GaugeValue, float64(f.live.Load()-deaf), "heard")
-	ch <- prometheus.MustNewConstMetric(gatewaysDesc, prometheus.GaugeValue, float64(deaf), "missing")
+	missing := f.missing.Load()
+	ch <- prometheus.MustNewConstMetric(gatewaysDesc, prometheus.GaugeValue, float64(f.live.Load()-missing), "heard")
+	ch <- prometheus.MustNewConstMetric(gatewaysDesc, prometheus.GaugeValue, float64(missing), "missing")
 	ch <- prometheus.MustNewConstMetric(gatewaysDesc, prometheus.GaugeValue, float64(f.dead.Load()), "dead")
 }

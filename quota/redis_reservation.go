@@ -92,8 +92,8 @@ func (s *syncState) hasLeases() bool {
 
 // hasUnreported reports whether Redis lacks some storage or monthly usage.
 func (s *syncState) hasUnreported(acc *account) bool {
-	return acc.live[limitStorage] && (s.storage.hold != 0 || acc.storage.Unreported > 0) ||
-		acc.live[limitMonth] && (s.month.hold != 0 || acc.month.Known && acc.month.Own > s.month.reported)
+	return acc.active[limitStorage] && (s.storage.hold != 0 || acc.storage.Unreported > 0) ||
+		acc.active[limitMonth] && (s.month.hold != 0 || acc.month.Known && acc.month.Own > s.month.reported)
 }
 
 // addReservations adds the storage and monthly quotas to a call, if the plan has them.
@@ -108,7 +108,7 @@ func (f *fleet) addReservations(e *scriptCall, l *ledger, s *syncState, now time
 	if e.leasing && s.decisions.PerSecond >= limit.LeaseFrom {
 		share = reservationShare * f.gateways()
 	}
-	if acc.live[limitStorage] {
+	if acc.active[limitStorage] {
 		st := &acc.storage
 		e.storage = reservationArgs{
 			limited: true, key: s.keys.storage, most: min(*acc.limits.MaxRetainedBytes, maxShared), share: share, left: s.storage.left,
@@ -119,7 +119,7 @@ func (f *fleet) addReservations(e *scriptCall, l *ledger, s *syncState, now time
 	} else {
 		s.storage = reservation{}
 	}
-	if acc.live[limitMonth] {
+	if acc.active[limitMonth] {
 		m := &acc.month
 		e.month = reservationArgs{
 			limited: true, key: s.keys.months + m.Month.String(), most: min(*acc.limits.MonthlyMessages, maxShared), share: share,

@@ -22,7 +22,7 @@ func (f *fleet) settle(l *ledger, a *Admission, delivered int64, o Outcome, now 
 	}
 }
 
-// debit charges deliveries to a locked ledger. Redis is told with the next call.
+// debit charges deliveries to a locked ledger. The next call reports them to Redis.
 func (f *fleet) debit(l *ledger, id uuid.UUID, delivered int64, now time.Time) *syncState {
 	s := f.syncMode(l, id, f.gate.at(now))
 	if i, n := l.acc.debit(delivered, f.gate.at(now)); s.mirrors {

@@ -63,11 +63,11 @@ func (f *fleet) syncMode(l *ledger, id uuid.UUID, t int64) *syncState {
 		l.shared = s
 		l.acc.storage.Mirror(t)
 	}
-	if asking := f.connected(); asking != s.mirrors {
+	if connected := f.connected(); connected != s.mirrors {
 		acc := &l.acc
 		s.slotsReportedAt = 0
-		s.mirrors, s.fresh = asking, false
-		if !asking {
+		s.mirrors, s.fresh = connected, false
+		if !connected {
 			f.degrade(s, acc, t)
 		} else {
 			acc.split(1, t)
@@ -138,10 +138,10 @@ func (s *syncState) due() bool {
 
 // refill renews leases and reservations in the background once half is used.
 func (f *fleet) refill(l *ledger, s *syncState, id uuid.UUID, now time.Time) {
-	lowReservation := func(p *reservation, i limitID) bool { return l.acc.live[i] && p.left < p.taken/2 }
+	lowReservation := func(p *reservation, i limitID) bool { return l.acc.active[i] && p.left < p.taken/2 }
 	low := func(i limitID) bool {
 		to, b := &s.rates[i], &l.acc.buckets[i]
-		return l.acc.live[i] && !b.Blocked() && to.Left < to.Slice(b.Rate, b.Burst, f.gateways())/2
+		return l.acc.active[i] && !b.Blocked() && to.Left < to.Slice(b.Rate, b.Burst, f.gateways())/2
 	}
 	if s.leasing || s.decisions.PerSecond < limit.LeaseFrom ||
 		!slices.ContainsFunc(leasableRates, low) && !lowReservation(&s.storage, limitStorage) && !lowReservation(&s.month, limitMonth) {

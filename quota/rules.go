@@ -31,20 +31,20 @@ const (
 	over
 )
 
-// blocked is 403 for a limit of zero.
+// blocked builds the 403 for a limit of zero.
 func blocked(name, unit, text string) *wire.Error {
 	e := wire.Errorf(wire.QuotaExceeded, "%s", text)
 	e.Limit = &wire.Limit{Name: name, Unit: unit}
 	return e
 }
 
-// (2) Counts. A count that is not known refuses nothing: the broker counts exactly.
+// Queues and partitions. An unknown count refuses nothing: the broker counts exactly.
 
 // countChange looks up the pairs once for both counts.
 func (d *decision) countChange() *limit.CountChange {
 	if !d.previewed {
 		d.previewed = true
-		d.names = limit.Preview(&d.acc.names, d.ask.Pairs, d.acc.live[limitPartitions], d.scratch)
+		d.names = limit.Preview(&d.acc.names, d.ask.Pairs, d.acc.active[limitPartitions], d.scratch)
 		d.verdict.count(&d.names)
 	}
 	return &d.names
@@ -67,7 +67,7 @@ func checkQueues(d *decision) (checkResult, float64) {
 
 func refuseQueues(d *decision) *wire.Error {
 	most, used := *d.acc.limits.MaxQueues, d.names.Queues
-	return quota(plans.LimitQueues, "queues", most, int64(used),
+	return quotaExceeded(plans.LimitQueues, "queues", most, int64(used),
 		"the plan allows %d queues and %d exist; the request needs %d more", most, used, d.names.NewQueues)
 }
 
@@ -94,7 +94,7 @@ func checkPartitions(d *decision) (checkResult, float64) {
 
 func refusePartitions(d *decision) *wire.Error {
 	most := *d.acc.limits.MaxPartitionsPerQueue
-	return quota(plans.LimitPartitions, "partitions", most, int64(d.names.GrowsTo),
+	return quotaExceeded(plans.LimitPartitions, "partitions", most, int64(d.names.GrowsTo),
 		"the plan allows %d partitions per queue beside %s; the request would make %d", most, wire.DefaultPartition,
 		d.names.GrowsTo)
 }
@@ -115,14 +115,14 @@ func reportCount(most, used int64) Report {
 	return Report{Limit: float64(most), Remaining: float64(most - used)}
 }
 
-// quota is 403 for a hard cap.
-func quota(name, unit string, most, used int64, text string, args ...any) *wire.Error {
+// quotaExceeded builds the 403 for a hard cap.
+func quotaExceeded(name, unit string, most, used int64, text string, args ...any) *wire.Error {
 	e := wire.Errorf(wire.QuotaExceeded, text, args...)
 	e.Limit = &wire.Limit{Name: name, Limit: float64(most), Used: float64(used), Unit: unit}
 	return e
 }
 
-// (3) Payload: body, item, batch, retention ceiling. A cap of zero allows none and is 403, any other is 413.
+// Sizes: body, payload, batch and retention. A cap of zero allows none and is 403, any other is 413.
 
 func checkBodySize(d *decision) (checkResult, float64) {
 	return checkSize(d.ask.BodyBytes, *d.acc.limits.MaxBodyBytes)
@@ -189,7 +189,7 @@ func checkRetention(d *decision) (checkResult, float64) {
 
 func refuseRetention(d *decision) *wire.Error {
 	most := *d.acc.limits.MaxRetentionSeconds
-	return quota(plans.LimitRetention, "seconds", most, d.ask.Retention,
+	return quotaExceeded(plans.LimitRetention, "seconds", most, d.ask.Retention,
 		"a retention of %d seconds is above the plan's ceiling of %d", d.ask.Retention, most)
 }
 
@@ -197,7 +197,7 @@ func reportRetention(d *decision) Report {
 	return reportCount(*d.acc.limits.MaxRetentionSeconds, d.ask.Retention)
 }
 
-// (4) Long-poll slots.
+// Long-poll slots.
 
 func checkParked(d *decision) (checkResult, float64) {
 	if !d.ask.Wait {
@@ -224,9 +224,9 @@ func refuseParked(d *decision) *wire.Error {
 	return e
 }
 
-// mostParked is the plan's number, or this gateway's part of it while Redis is away: at least one.
+// mostParked is the plan's number, or this gateway's share of it in degraded mode, rounded up.
 func (d *decision) mostParked() int64 {
-	return (*d.acc.limits.MaxParkedPops + d.acc.parts - 1) / d.acc.parts
+	return (*d.acc.limits.MaxParkedPops + d.acc.gateways - 1) / d.acc.gateways
 }
 
 // parked is how many slots are taken, in the fleet when Redis was asked.
@@ -237,7 +237,7 @@ func (d *decision) parked() int64 {
 	return int64(len(d.acc.parked))
 }
 
-// untilSlot is the time to the earliest deadline among the parked, at the latest.
+// untilSlot is the time until the first parked poll reaches its deadline.
 func (d *decision) untilSlot() time.Duration {
 	if d.verdict.asked(limitParked) {
 		return max(time.Millisecond, d.verdict.untilSlot)
@@ -254,21 +254,21 @@ func reportParked(d *decision) Report {
 	return r
 }
 
-// (5) Retained bytes, monthly allowance; the hold of the life cycle is in life.go. A push without items stores nothing and passes the first two.
+// Storage and monthly quotas. A push without items stores nothing and passes both.
 
 func checkStorage(d *decision) (checkResult, float64) {
 	if !d.ask.retains() {
 		return untouched, 0
 	}
 	most := *d.acc.limits.MaxRetainedBytes
-	if d.acc.storage.Full(most, d.acc.parts) {
+	if d.acc.storage.Full(most, d.acc.gateways) {
 		return over, 0
 	}
-	return fits, left(most, d.acc.storage.Total(d.acc.parts)+d.ask.PayloadBytes)
+	return fits, left(most, d.acc.storage.Total(d.acc.gateways)+d.ask.PayloadBytes)
 }
 
 func refuseStorage(d *decision) *wire.Error {
-	most, used := *d.acc.limits.MaxRetainedBytes, d.acc.storage.Total(d.acc.parts)
+	most, used := *d.acc.limits.MaxRetainedBytes, d.acc.storage.Total(d.acc.gateways)
 	e := wire.Errorf(wire.StorageQuotaExceeded, "the cluster retains %d of %d bytes", used, most)
 	switch {
 	case most == 0:
@@ -281,7 +281,7 @@ func refuseStorage(d *decision) *wire.Error {
 }
 
 func reportStorage(d *decision) Report {
-	return reportCount(*d.acc.limits.MaxRetainedBytes, d.acc.storage.Total(d.acc.parts))
+	return reportCount(*d.acc.limits.MaxRetainedBytes, d.acc.storage.Total(d.acc.gateways))
 }
 
 func checkMonth(d *decision) (checkResult, float64) {
@@ -290,7 +290,7 @@ func checkMonth(d *decision) (checkResult, float64) {
 	}
 	m, most := &d.acc.month, *d.acc.limits.MonthlyMessages
 	m.Roll(d.now, d.acc.limits.Zone)
-	used := m.Used(d.acc.parts) + int64(d.ask.Messages)
+	used := m.Used(d.acc.gateways) + int64(d.ask.Messages)
 	if used > most {
 		return over, 0
 	}
@@ -299,8 +299,8 @@ func checkMonth(d *decision) (checkResult, float64) {
 
 func refuseMonth(d *decision) *wire.Error {
 	m, most := &d.acc.month, *d.acc.limits.MonthlyMessages
-	used := m.Used(d.acc.parts)
-	e := quota(plans.LimitMonth, "messages", most, used,
+	used := m.Used(d.acc.gateways)
+	e := quotaExceeded(plans.LimitMonth, "messages", most, used,
 		"%d of the month's %d messages are used; the request has %d", used, most, d.ask.Messages)
 	if int64(d.ask.Messages) <= most {
 		e.Limit.ResetSeconds = m.Until(d.now).Seconds()
@@ -310,7 +310,7 @@ func refuseMonth(d *decision) *wire.Error {
 
 func reportMonth(d *decision) Report {
 	m := &d.acc.month
-	r := reportCount(*d.acc.limits.MonthlyMessages, m.Used(d.acc.parts))
+	r := reportCount(*d.acc.limits.MonthlyMessages, m.Used(d.acc.gateways))
 	r.Reset = m.Until(d.now)
 	return r
 }

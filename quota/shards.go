@@ -24,8 +24,8 @@ const (
 	sweepEvery = time.Minute
 )
 
-// shard is a part of the clusters. Its map is never changed, only replaced: requests find their ledger without a lock,
-// and a shard is small enough to be copied for a new cluster.
+// shard holds some of the clusters. Its map is copied on write: requests find their ledger without a lock, and a shard is
+// small enough to copy for a new cluster.
 type shard struct {
 	mu       sync.Mutex // held to replace ledgers
 	ledgers  atomic.Pointer[map[uuid.UUID]*ledger]
@@ -44,10 +44,10 @@ func (s *shard) all() map[uuid.UUID]*ledger {
 // shard returns the shard of a cluster; the last byte of a UUID is random in every version in use.
 func (g *Gate) shard(id uuid.UUID) *shard { return &g.shards[id[15]] }
 
-// ledger returns the cluster's ledger, making a new one for a new cluster. given is a ledger that was found to be
-// given up, or nil: whoever gave it up holds the lock until the map is without it.
-func (s *shard) ledger(id uuid.UUID, g *Gate, given *ledger) *ledger {
-	if l := s.all()[id]; l != nil && l != given {
+// ledger returns the cluster's ledger, creating it if needed. evicted is a ledger that the caller found evicted, or nil;
+// the evicting goroutine holds s.mu until it has left the map.
+func (s *shard) ledger(id uuid.UUID, g *Gate, evicted *ledger) *ledger {
+	if l := s.all()[id]; l != nil && l != evicted {
 		return l
 	}
 	s.mu.Lock()
@@ -67,13 +67,13 @@ func (s *shard) ledger(id uuid.UUID, g *Gate, given *ledger) *ledger {
 	return l
 }
 
-// drop removes the ledgers that gone names.
-func (s *shard) drop(gone func(uuid.UUID, *ledger) bool) (dropped int) {
+// drop removes the ledgers for which evict returns true.
+func (s *shard) drop(evict func(uuid.UUID, *ledger) bool) (dropped int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	next := maps.Clone(s.all())
 	for id, l := range next {
-		if gone(id, l) {
+		if evict(id, l) {
 			delete(next, id)
 			dropped++
 		}
@@ -84,8 +84,8 @@ func (s *shard) drop(gone func(uuid.UUID, *ledger) bool) (dropped int) {
 	return dropped
 }
 
-// Run sweeps, and saves what months have used, until ctx ends. In a fleet it also keeps up with the others. It fails only
-// if it cannot close its Redis client.
+// Run evicts idle clusters, saves monthly usage and, in a fleet, sends heartbeats, until ctx ends. It fails only if it
+// cannot close its Redis client.
 func (g *Gate) Run(ctx context.Context) error {
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error { return g.backend.run(ctx) })
@@ -121,9 +121,8 @@ func (g *Gate) sweepUntil(ctx context.Context) {
 	}
 }
 
-// Sweep drops the ledgers of clusters that have been silent for ten minutes and whose new ledger would be the same:
-// full buckets, no promise outstanding, nothing open, reserved or counted. Of the other silent ones it forgets the
-// names, which a listing brings back. It returns how many were dropped.
+// Sweep evicts the ledgers of clusters that have had no request for ten minutes and hold nothing that a new ledger would
+// lack. An idle cluster that must stay still drops its names, which can be listed again. It returns the number evicted.
 func (g *Gate) Sweep(now time.Time) (dropped int) {
 	t := g.at(now)
 	for i := range g.shards {
@@ -133,7 +132,7 @@ func (g *Gate) Sweep(now time.Time) (dropped int) {
 	return dropped
 }
 
-// sweep reports whether the ledger was given up.
+// sweep reports whether the ledger was evicted.
 func (l *ledger) sweep(now time.Time, t int64, id uuid.UUID, months *monthly.Saver) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -144,11 +143,11 @@ func (l *ledger) sweep(now time.Time, t int64, id uuid.UUID, months *monthly.Sav
 	}
 	l.acc.names.Forget()
 	l.decision.scratch = nil
-	l.gone = l.acc.blank(now, months.Store != nil)
-	if m := &l.acc.month; l.gone && m.Own+m.Past.Own > 0 && months.Store != nil {
+	l.evicted = l.acc.blank(now, months.Store != nil)
+	if m := &l.acc.month; l.evicted && m.Own+m.Past.Own > 0 && months.Store != nil {
 		months.Evict(id, m)
 	}
-	return l.gone
+	return l.evicted
 }
 
 // Forget drops the ledger of a cluster that was deleted. Open admissions may still be ended.
@@ -161,13 +160,13 @@ func (g *Gate) Forget(id uuid.UUID) {
 		}
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		l.gone = true
+		l.evicted = true
 		return true
 	})
 }
 
-// Erase is Forget for the whole fleet: it also removes what Redis keeps of the cluster, whoever wrote it. Errors are of
-// Redis, and it may be called again. What a gateway still writes of the cluster afterwards ends by itself, within a day.
+// Erase is Forget, and also removes the cluster's keys from Redis, whichever gateway wrote them. After an error it may be
+// called again. Keys that a gateway writes afterwards expire within a day.
 func (g *Gate) Erase(ctx context.Context, id uuid.UUID) error {
 	g.Forget(id)
 	return g.backend.erase(ctx, id)
@@ -189,7 +188,7 @@ func (g *Gate) applyLimits(l *ledger, c *plans.Cluster, snap *plans.Snapshot, no
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	acc, t := &l.acc, g.at(now)
-	if l.gone || acc.limits == nil {
+	if l.evicted || acc.limits == nil {
 		return
 	}
 	if acc.limits != &c.Limits {

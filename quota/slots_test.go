@@ -14,7 +14,7 @@ func TestSlotsKnowTheEarliestDeadline(t *testing.T) {
 		var parked []*Admission
 		for range rapid.IntRange(1, 100).Draw(t, "steps") {
 			if len(parked) == 0 || rapid.IntRange(0, 2).Draw(t, "op") > 0 {
-				a := &Admission{place: -1, deadline: rapid.Int64Range(0, 50).Draw(t, "deadline")}
+				a := &Admission{heapIndex: -1, deadline: rapid.Int64Range(0, 50).Draw(t, "deadline")}
 				s.park(a)
 				parked = append(parked, a)
 			} else {
@@ -29,8 +29,8 @@ func TestSlotsKnowTheEarliestDeadline(t *testing.T) {
 				t.Fatalf("%d slots, want %d", len(s), len(parked))
 			}
 			for i, a := range s {
-				if int(a.place) != i {
-					t.Fatalf("slot %d thinks it is %d", i, a.place)
+				if int(a.heapIndex) != i {
+					t.Fatalf("slot %d thinks it is %d", i, a.heapIndex)
 				}
 			}
 			got, ok := s.earliest()

@@ -122,10 +122,10 @@ func (g *Gate) Snapshot(c *plans.Cluster, now time.Time) Levels {
 	if !acc.storage.Computed.IsZero() {
 		s.MeasuredAt = new(acc.storage.Computed)
 	}
-	if acc.live[limitQueues] && acc.names.QueuesKnown {
+	if acc.active[limitQueues] && acc.names.QueuesKnown {
 		s.Queues = new(len(acc.names.Queues))
 	}
-	if acc.live[limitPartitions] && acc.names.PartitionsKnown {
+	if acc.active[limitPartitions] && acc.names.PartitionsKnown {
 		s.FullestQueue = new(int)
 		for _, names := range acc.names.Queues {
 			*s.FullestQueue = max(*s.FullestQueue, len(names.Partitions))
@@ -136,7 +136,7 @@ func (g *Gate) Snapshot(c *plans.Cluster, now time.Time) Levels {
 
 // level returns the state of a cluster's rate, or nil if it is unlimited or off.
 func (acc *account) level(i limitID) *BucketLevel {
-	if !acc.live[i] {
+	if !acc.active[i] {
 		return nil
 	}
 	b := &acc.buckets[i]

@@ -14,7 +14,8 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// This file connects decisions to internal/waitlist: a request that a rate refuses gets a ticket for its retry.
+// This file connects decisions to internal/waitlist: a request that a rate refuses is either delayed at the gateway or
+// given a ticket for its retry.
 
 // A ticket must have room for every rate.
 const _ = waitlist.MaxRates - limitRates
@@ -67,7 +68,7 @@ func (d *decision) appendRates(rates []waitlist.Rate) []waitlist.Rate {
 // rateBit returns the bit of a rate in tickets. Acks have bits of their own, since they may go into debt and must not
 // queue behind other requests.
 func (d *decision) rateBit(i limitID) waitlist.RateSet {
-	if settles(d.ask.Cost) {
+	if mayBorrow(d.ask.Cost) {
 		return 1 << (i + limitRates)
 	}
 	return 1 << i
@@ -82,8 +83,8 @@ func refusingRate(err *wire.Error) (limitID, bool) {
 	return limitID(i), i >= 0
 }
 
-// enlists reports whether err is left to enlist, which counts and charges it unless the request is delayed instead.
-func (d *decision) enlists(err *wire.Error) bool {
+// joinsWaitlist reports whether err is left to completeRefusal, which counts and charges it unless the request is delayed instead.
+func (d *decision) joinsWaitlist(err *wire.Error) bool {
 	_, ok := refusingRate(err)
 	return ok && d.ask.Fingerprint != 0
 }
@@ -91,11 +92,11 @@ func (d *decision) enlists(err *wire.Error) bool {
 // HeadRefused gives a request that AskHead refused for a rate its place in the waitlist, and corrects the wait in err and
 // report. It needs the Cost, Key and Fingerprint of a. Other refusals are left as they are. In a fleet it may wait for Redis.
 func (g *Gate) HeadRefused(c *plans.Cluster, a *Ask, report *Report, err *wire.Error, now time.Time) {
-	g.enlist(c, a, true, report, err, now)
+	g.completeRefusal(c, a, true, report, err, now)
 }
 
-// enlist completes the refusal of a request by a rate: the request is either delayed or given a ticket for its retry.
-func (g *Gate) enlist(c *plans.Cluster, a *Ask, head bool, report *Report, err *wire.Error, now time.Time) {
+// completeRefusal delays a request that a rate has refused, or gives it a ticket and sets its Retry-After.
+func (g *Gate) completeRefusal(c *plans.Cluster, a *Ask, head bool, report *Report, err *wire.Error, now time.Time) {
 	refusing, ok := refusingRate(err)
 	if !ok || a.Fingerprint == 0 {
 		return
@@ -148,7 +149,7 @@ func (d *decision) nextTicket(refusing limitID) waitlist.Ticket {
 	t.Rates = d.rateBit(refusing)
 	for i := refusing + 1; i < limitRates; i++ {
 		// A key that is over its own rate gets no place in its cluster's buckets.
-		if (i.perKey() || !refusing.perKey()) && d.lacks(i) > 0 {
+		if (i.perKey() || !refusing.perKey()) && d.waitFor(i) > 0 {
 			t.Rates |= d.rateBit(i)
 		}
 	}
@@ -197,7 +198,7 @@ func (d *decision) delay(l *ledger, t waitlist.Ticket, refusing limitID) *Delay 
 	delay.counted = max(delay.counted, refusing)
 	delay.Turn, delay.Sleep = nil, time.Millisecond
 	for i := range limitRates {
-		wait, r := d.lacks(i), d.rate(i)
+		wait, r := d.waitFor(i), d.rate(i)
 		if ahead := w.WaiterAhead(&d.position, &r); wait > 0 && ahead != nil {
 			delay.Turn, delay.Sleep = ahead.Done, left
 			break
