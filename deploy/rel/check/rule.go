@@ -54,8 +54,6 @@ const (
 	Y2              // without the control database
 	P1              // a pop never fails for its broker
 	P2              // a broker that fails is found out
-	U1              // a lost cell or a rolling restart fails no other request
-	U2              // and strands no lease
 	F1              // nothing is left open
 	EXT             // no process ended on its own
 	LOG             // no panic, data race or unexplained error in a log
@@ -73,6 +71,8 @@ const (
 	M3              // no timer is early
 	M4              // no timer is lost
 	M5              // no timer is late
+	U1              // a lost cell or a rolling restart fails no other request
+	U2              // and strands no lease
 	ruleCount
 )
 
