@@ -136,6 +136,8 @@ func TestATLSClientThatSendsMoreWakesItsPollOnly(t *testing.T) {
 	c.send(w.head("GET", waiting))
 	await(t, parked)
 	w.awaitDetached(1)
+	// The count rises just before the handler stops reading, and input that it has read wakes nothing.
+	until(t, "the server to let go", func() bool { return w.gateway.server.GetCurrentConcurrency() == 0 })
 	next := w.head("GET", waiting)
 	c.send(next[:20])
 	w.awaitDetached(0)

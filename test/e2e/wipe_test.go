@@ -96,9 +96,9 @@ func fill(f *fleet) *tenantOfFleet {
 	o.ask("POST", "/api/v1/traces", m{"transactionId": "a-1", "partitionId": popped.Messages[0].PartitionID, "data": m{"step": 1}, "traceNames": []string{"import"}}, 201)
 	o.ask("POST", "/api/v1/consumer-groups/g/queues/orders/partitions/b/seek", m{"toEnd": true}, 200)
 	o.ask("POST", "/api/v1/dlq/redrive", m{"queue": "orders", "filter": m{"transactionIds": []string{"a-0"}}, "destination": m{"queue": "orders", "partition": "back"}}, 202)
-	eventually(f.t, 30*time.Second, "the redrive to end", func() bool {
+	eventually(f.t, time.Minute, "the redrive to end and be billed", func() bool {
 		var open int
-		err := f.db.QueryRow(f.t.Context(), `SELECT count(*) FROM queen.redrives WHERE tenant_id = $1::uuid AND state IN ('pending', 'running')`, o.broker).Scan(&open)
+		err := f.db.QueryRow(f.t.Context(), `SELECT count(*) FROM queen.redrives WHERE tenant_id = $1::uuid AND (state IN ('pending', 'running') OR billing_key IS NOT NULL)`, o.broker).Scan(&open)
 		return err == nil && open == 0
 	})
 	return o
