@@ -4,6 +4,7 @@ import (
 	"errors"
 	"io"
 	"net"
+	"runtime"
 	"slices"
 
 	"github.com/valyala/fasthttp"
@@ -84,10 +85,22 @@ func (d *Detached) Watch(input bool, notify func()) (s *Watcher, ok bool) {
 //
 // taken reports whether a handler received state. It is false if the server is full, and the connection is then closed.
 func (d *Detached) Serve(s *fasthttp.Server, state any) (taken bool) {
+	growStack(false)
 	// A new Conn, because the server may still be cleaning up after the old one.
 	c := &Conn{Conn: d.c.Conn, input: d.c.input, state: state}
 	c.input.held = slices.Concat(nextRequest, c.input.held)
 	// As with any served connection, the cause of its end does not matter.
 	_ = s.ServeConn(c)
 	return c.state == nil
+}
+
+// growStack gives a new goroutine the 16 KiB of stack that a request needs. Left alone, the stack would double several times
+// deep inside the handler, and the runtime would adjust every frame each time. Callers pass false, so the frame is never used.
+//
+//go:noinline
+func growStack(use bool) {
+	if use {
+		var frame [10 << 10]byte
+		runtime.KeepAlive(&frame)
+	}
 }

@@ -106,7 +106,10 @@ func (s *Watcher) register(input bool) bool {
 		e.Events |= unix.EPOLLIN
 	}
 	var refused error
-	closed := l.control(raw, unix.EPOLL_CTL_ADD, &e, &refused)
+	closed := l.control(raw, unix.EPOLL_CTL_MOD, &e, &refused)
+	if closed == nil && refused == unix.ENOENT { // the socket's first watcher
+		closed = l.control(raw, unix.EPOLL_CTL_ADD, &e, &refused)
+	}
 	switch {
 	case closed != nil:
 		s.Fire() // a closed socket produces no event
@@ -144,15 +147,6 @@ func (s *Watcher) Fire() {
 	s.fireLocked()
 }
 
-// Stop ends the watch. It waits for a running notify, and none is called afterwards.
-func (s *Watcher) Stop() {
-	l := sharedPoller()
-	l.unregister(s)
-	raw, err := s.conn.SyscallConn()
-	if err != nil {
-		return
-	}
-	// This fails for a closed descriptor, which epoll has already dropped.
-	var refused error
-	_ = l.control(raw, unix.EPOLL_CTL_DEL, &unix.EpollEvent{}, &refused)
-}
+// Stop ends the watch. It waits for a running notify, and none is called afterwards. The socket stays in the epoll set until
+// it is closed, because rearming it for the next watcher costs much less than removing and adding it.
+func (s *Watcher) Stop() { sharedPoller().unregister(s) }
