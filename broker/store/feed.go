@@ -10,9 +10,8 @@ import (
 	"github.com/queengate/queengate/internal/pg"
 )
 
-// No lock. Indexes: those of queen.written_since, whose cost follows the partitions written in the window, and queues by key;
-// LIMIT 1 keeps the planner from reading that table whole. One snapshot for all: a change that the version does not count yet
-// is not among the rows either.
+// No lock. Indexes: those of queen.written_since, whose cost follows the partitions written in the window, and queues by key.
+// One snapshot for all: a change that the version does not count yet is not among the rows either.
 //
 // The switches travel along, so that every broker obeys them within a second and nobody asks for them alone, and so do
 // the markers of moved cursors. Index: cursor_moves (moved_at).
@@ -22,7 +21,7 @@ var changes = statement(`WITH v AS MATERIALIZED (
 SELECT v.version, v.switches, p.id, p.queue_id, q.tenant_id, q.name, p.last_offset, NULL::bigint AS move, NULL AS consumer_group
 FROM v
 LEFT JOIN (queen.written_since(now() - $1::bigint * interval '1 microsecond') p
-     CROSS JOIN LATERAL (SELECT q.tenant_id, q.name FROM queen.queues q WHERE q.id = p.queue_id LIMIT 1) q) ON true
+     CROSS JOIN LATERAL queen.queue_row(p.queue_id) q) ON true
 UNION ALL
 SELECT v.version, v.switches, NULL, NULL, m.tenant_id, m.queue, NULL, m.id, coalesce(m.consumer_group, '')
 FROM v

@@ -5,6 +5,13 @@
 -- `key BETWEEN x AND x ORDER BY key DESC LIMIT 1` reads the index backward, so it usually meets a row's newest version
 -- first, and the update then goes by ctid. `key = x` would visit every version that an old snapshot keeps alive.
 
+-- queue_row reads a queue in that way. Its row is rewritten every ten seconds while its default group is active. The planner
+-- inlines the function.
+CREATE OR REPLACE FUNCTION queen.queue_row(p_id bigint) RETURNS SETOF queen.queues
+LANGUAGE sql STABLE AS $$
+    SELECT * FROM queen.queues q WHERE q.id BETWEEN p_id AND p_id ORDER BY q.id DESC LIMIT 1
+$$;
+
 -- claim_ready leases the next messages of many (partition, group) pairs, for pops whose queue defers nothing.
 -- A pair is taken if its cursor is free, messages wait behind it, none was delivered before and retention has removed
 -- none of them, nor are they too much: at most p_budget[i] messages from the cursor, of p_bytes[i] in whole segments.
@@ -158,7 +165,7 @@ BEGIN
              CROSS JOIN LATERAL (
                     SELECT p.id, p.queue_id, p.last_offset FROM queen.log_partitions p
                      WHERE p.uid BETWEEN g.uid AND g.uid ORDER BY p.uid DESC LIMIT 1) p
-             CROSS JOIN LATERAL (SELECT q.tenant_id, q.name FROM queen.queues q WHERE q.id = p.queue_id LIMIT 1) q
+             CROSS JOIN LATERAL queen.queue_row(p.queue_id) q
              CROSS JOIN LATERAL (
                     SELECT l.ctid, l.consumer_group, l.committed FROM queen.log_consumers l
                      WHERE l.partition_id = p.id AND l.consumer_group BETWEEN p_group[g.n] AND p_group[g.n]

@@ -221,7 +221,7 @@ AS $$
 BEGIN
     RETURN (SELECT min(g.committed)
       FROM queen.partition_row(p_partition) p
-      JOIN queen.queues q ON q.id = p.queue_id
+     CROSS JOIN LATERAL queen.queue_row(p.queue_id) q
      CROSS JOIN LATERAL (
             SELECT k.committed FROM queen.log_consumers k WHERE k.partition_id = p.id
             UNION ALL
@@ -375,7 +375,7 @@ BEGIN
     ), owned AS (
         SELECT t.*, q.tenant_id, q.name FROM plan t
          CROSS JOIN LATERAL queen.partition_row(t.partition_id) p
-          JOIN queen.queues q ON q.id = p.queue_id
+         CROSS JOIN LATERAL queen.queue_row(p.queue_id) q
     ), freed AS (
         INSERT INTO queen.retained_ledger (tenant_id, bytes)
         SELECT o.tenant_id, -sum(o.raw_bytes) FROM owned o GROUP BY 1 HAVING sum(o.raw_bytes) <> 0
@@ -394,26 +394,32 @@ BEGIN
     busy := ARRAY(SELECT t.partition_id FROM unnest(v_plan) AS t WHERE t.partition_id <> ALL (moved));
 END $$;
 
--- sweep_trimmed deletes rows that lie below the watermarks of their partitions, oldest ranges first, about p_limit of
--- them, and returns how many; NULL when the claim is lost. No partition row is touched: nobody waits for it.
+-- sweep_trimmed deletes rows that lie below the watermarks of their partitions, about p_limit of them, and returns
+-- how many; NULL when the claim is lost. No partition row is touched: nobody waits for it.
+--
+-- It takes the newest ranges first, because a long snapshot keeps all that were swept earlier in the index.
 CREATE OR REPLACE FUNCTION queen.sweep_trimmed(p_task text, p_holder text, p_fence bigint, p_limit bigint) RETURNS bigint
 LANGUAGE plpgsql
+SET enable_seqscan = off
 SET enable_hashjoin = off
 SET enable_mergejoin = off
 SET jit = off
 AS $$
 DECLARE
-    v_ids bigint[];
+    v_ids bigint[] := '{}';
+    v_rows bigint := 0;
+    v_trim record;
     v_segments bigint;
     v_txns bigint;
 BEGIN
     IF NOT queen.holds_task(p_task, p_holder, p_fence) THEN
         RETURN NULL;
     END IF;
-    SELECT coalesce(array_agg(r.id), '{}') INTO v_ids FROM (
-        SELECT t.id, coalesce(sum(t.log_rows) OVER (ORDER BY t.id ROWS BETWEEN UNBOUNDED PRECEDING AND 1 PRECEDING), 0) AS before
-          FROM (SELECT t.id, t.log_rows FROM queen.log_trims t ORDER BY t.id LIMIT p_limit FOR UPDATE SKIP LOCKED) t) r
-     WHERE r.before < p_limit;
+    FOR v_trim IN SELECT t.id, t.log_rows FROM queen.log_trims t ORDER BY t.id DESC FOR UPDATE SKIP LOCKED LOOP
+        v_ids := v_ids || v_trim.id;
+        v_rows := v_rows + v_trim.log_rows;
+        EXIT WHEN v_rows >= p_limit;
+    END LOOP;
     DELETE FROM queen.log_segments s USING queen.log_trims t
      WHERE t.id = ANY (v_ids) AND s.partition_id = t.partition_id
        AND s.base_offset >= t.segments_from AND s.base_offset < t.segments_below;
