@@ -104,7 +104,6 @@ services:
       -c checkpoint_timeout=15min
       -c random_page_cost=1.1
       -c jit=off
-      -c autovacuum_naptime=15s
     shm_size: 256m
     # A fast shutdown: brokers reconnect, and a smart one would wait for them.
     stop_signal: SIGINT

@@ -80,7 +80,6 @@ bootstrap:
         maintenance_work_mem: 512MB
         random_page_cost: 1.1
         jit: "off"
-        autovacuum_naptime: 15s
         autovacuum_max_workers: 4
         log_lock_waits: "on"
         log_checkpoints: "on"

@@ -32,9 +32,8 @@ func (s *Server) arguments() []string {
 		{"max_wal_size", "2GB"},
 		{"min_wal_size", "256MB"},
 		{"checkpoint_timeout", "15min"},
-		{"random_page_cost", "1.1"},   // flash, as everywhere today
-		{"jit", "off"},                // statements are short
-		{"autovacuum_naptime", "15s"}, // cursors and partitions are updated in place, many times a second
+		{"random_page_cost", "1.1"}, // flash, as everywhere today
+		{"jit", "off"},              // statements are short
 		{"logging_collector", "off"},
 		{"log_destination", "stderr"},
 		{"log_line_prefix", "%m [%p] "},
