@@ -95,7 +95,7 @@ func (b *Broker) seen(tenant uuid.UUID, now time.Time) {
 // scheduled puts the handlers of all tenant routes under fair scheduling, and behind the fences of moving tenants.
 func (b *Broker) scheduled(all httpapi.Routes) httpapi.Routes {
 	if db := b.features.statistics; db != nil {
-		b.statistics = statcache.New(db)
+		b.statistics = statcache.New(db, b.log)
 	}
 	statistics := b.statistics
 	for op, handle := range all {

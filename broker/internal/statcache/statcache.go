@@ -5,6 +5,8 @@ package statcache
 import (
 	"bytes"
 	"context"
+	"fmt"
+	"log/slog"
 	"slices"
 	"strconv"
 	"sync"
@@ -50,6 +52,7 @@ type Store interface {
 // Cache holds the responses of one broker. It is safe for concurrent use.
 type Cache struct {
 	db        Store
+	log       *slog.Logger
 	refreshes sync.WaitGroup
 
 	mu      sync.Mutex      // guards all below, and the entries
@@ -68,8 +71,8 @@ type entry struct {
 }
 
 // New returns an empty cache.
-func New(db Store) *Cache {
-	return &Cache{db: db, tenants: map[uuid.UUID]map[string]*entry{}, budget: fair.NewBudget[uuid.UUID](maxBytes)}
+func New(db Store, log *slog.Logger) *Cache {
+	return &Cache{db: db, log: log, tenants: map[uuid.UUID]map[string]*entry{}, budget: fair.NewBudget[uuid.UUID](maxBytes)}
 }
 
 // Run lets the cache replace responses in the background until ctx ends. ctx must come from dbwork.Connections.Attach.
@@ -120,9 +123,13 @@ func (c *Cache) startRefresh(request *httpapi.Exchange, handle httpapi.Handler, 
 	if c.running == nil {
 		return false
 	}
-	x := request.CopyForBackground(c.running)
+	running := c.running
+	x := request.CopyForBackground(running)
 	c.refreshes.Go(func() {
-		e := c.computeQuietly(x, handle)
+		e, err := c.computeInBackground(x, handle)
+		if err != nil && running.Err() == nil {
+			c.log.Warn("cannot refresh statistics; the next request will compute them", "request_id", x.RequestID, "err", err)
+		}
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		if c.tenants[x.Caller.Tenant][uri] == old { // or else e may predate a Forget
@@ -132,15 +139,18 @@ func (c *Cache) startRefresh(request *httpapi.Exchange, handle httpapi.Handler, 
 	return true
 }
 
-// computeQuietly is compute without anyone to report to. After an error or a panic nothing is kept, so the next request runs
-// handle itself and reports it.
-func (c *Cache) computeQuietly(x *httpapi.Exchange, handle httpapi.Handler) (e *entry) {
-	defer func() { _ = recover() }()
-	if x.TakeTurn() == nil {
-		defer x.EndTurn()
-		e, _ = c.compute(x, handle)
+// computeInBackground is compute without a request that has a turn or recovers from a panic.
+func (c *Cache) computeInBackground(x *httpapi.Exchange, handle httpapi.Handler) (_ *entry, err error) {
+	defer func() {
+		if p := recover(); p != nil {
+			err = fmt.Errorf("panic: %v", p)
+		}
+	}()
+	if err := x.TakeTurn(); err != nil {
+		return nil, err
 	}
-	return e
+	defer x.EndTurn()
+	return c.compute(x, handle)
 }
 
 // compute runs handle and returns its response if that is worth keeping.

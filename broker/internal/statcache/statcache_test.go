@@ -3,6 +3,8 @@ package statcache
 import (
 	"context"
 	"fmt"
+	"log/slog"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -24,7 +26,8 @@ func TestAPollerDoesNotWaitForAnExpensiveResponseToBeReplaced(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const cost = 4 * time.Second
-		c := New(largeTenants{})
+		var log strings.Builder
+		c := New(largeTenants{}, slog.New(slog.NewTextHandler(&log, nil)))
 		go func() {
 			if err := c.Run(t.Context()); err != nil {
 				t.Error(err)
@@ -43,6 +46,9 @@ func TestAPollerDoesNotWaitForAnExpensiveResponseToBeReplaced(t *testing.T) {
 			err := c.Serve(x, func(x *httpapi.Exchange) error {
 				n := computed.Add(1)
 				time.Sleep(cost)
+				if n == 5 {
+					panic("a bug")
+				}
 				return x.JSON(n)
 			})
 			if got, want := fmt.Sprintln(string(x.Ctx.Response.Body()), time.Since(x.Begin), err), fmt.Sprintln(body, wait, nil); got != want {
@@ -58,5 +64,12 @@ func TestAPollerDoesNotWaitForAnExpensiveResponseToBeReplaced(t *testing.T) {
 		expect(maxReuse, "2", 0)
 		c.Forget(uuid.Nil)
 		expect(2*cost, "4", cost)
+
+		// A failed refresh is logged, and the next request waits for its own.
+		expect(maxReuse+time.Second, "4", 0)
+		expect(2*cost, "6", cost)
+		if !strings.Contains(log.String(), "panic: a bug") {
+			t.Errorf("the log is %q", log.String())
+		}
 	})
 }
