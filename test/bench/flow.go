@@ -55,6 +55,9 @@ func (t *target) run(queue string, f flow) func(context.Context, time.Duration) 
 		if len(f.groups) == 0 {
 			f.groups = []string{""}
 		}
+		if err := t.createQueues(queue, f.queues); err != nil {
+			return sample{}, err
+		}
 		began := time.Now()
 		r := &flowing{flow: f, t: t, queue: queue, from: began.Add(warmUp), until: began.Add(warmUp + d)}
 		watch, stopWatch := context.WithCancel(ctx)
@@ -96,6 +99,24 @@ func (t *target) run(queue string, f flow) func(context.Context, time.Duration) 
 		}
 		return s, nil
 	}
+}
+
+// createQueues passes a message through each of n queues. Creating hundreds of queues and cursors outlasts the warm-up.
+func (t *target) createQueues(prefix string, n int) error {
+	return workers(n, func(i int) error {
+		queue := fmt.Sprint(prefix, "-", i)
+		w, err := t.consumer(queue, "wait=true&timeout=20000", "")
+		if err != nil {
+			return err
+		}
+		defer w.c.Close()
+		push := t.pushRequest(queue, 1)
+		push.lane(0, 0)
+		if err := w.c.expect(201, "push", push.next(time.Now())); err != nil {
+			return err
+		}
+		return errors.Join(w.pop(), w.ack())
+	})
 }
 
 // queueName is the queue of consumer i.
