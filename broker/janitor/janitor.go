@@ -119,14 +119,12 @@ func (j *Janitor) Turn(ctx context.Context) error {
 	return err
 }
 
-// turn also reports whether a task used its whole budget, and so left work undone.
+// turn also reports whether a task ran out of its budget with work left.
 func (j *Janitor) turn(ctx context.Context) (behind bool, err error) {
 	claimed := time.Now()
 	held, err := j.claim(ctx)
 	for _, l := range held {
-		began := time.Now()
-		j.run(ctx, l, claimed)
-		behind = behind || time.Since(began) >= budget
+		behind = j.run(ctx, l, claimed) || behind
 	}
 	return behind, err
 }
@@ -137,8 +135,9 @@ func (j *Janitor) claim(ctx context.Context) ([]store.TaskLease, error) {
 	return j.db.ClaimTasks(ctx, j.holder, lease, j.cfg.tasks(), j.cfg.idle())
 }
 
-// run does one task under its claim and gives it back.
-func (j *Janitor) run(ctx context.Context, l store.TaskLease, claimed time.Time) {
+// run does one task under its claim and gives it back. It reports whether the budget cut the run short. A run that is slow but
+// complete does not count: while a snapshot makes every run slow, the janitor would never pause.
+func (j *Janitor) run(ctx context.Context, l store.TaskLease, claimed time.Time) (cutShort bool) {
 	r := &run{Janitor: j, TaskLease: l, begin: time.Now(), renewed: claimed, did: map[string]int64{}}
 	more, err := r.more(ctx) // earlier runs of the turn may have taken long
 	switch {
@@ -166,6 +165,7 @@ func (j *Janitor) run(ctx context.Context, l store.TaskLease, claimed time.Time)
 		}
 	}
 	j.conclude(ctx, l.Task, took, err, lost)
+	return r.cutShort
 }
 
 // conclude counts a run and tells the log when a task begins to fail, once.
@@ -201,8 +201,9 @@ func (j *Janitor) count(f func(*Stats)) {
 type run struct {
 	*Janitor
 	store.TaskLease
-	begin   time.Time
-	renewed time.Time
+	begin    time.Time
+	renewed  time.Time
+	cutShort bool // more has refused a round
 
 	mu  sync.Mutex // guards did: steps of a run go side by side
 	did map[string]int64
@@ -214,14 +215,20 @@ func (r *run) more(ctx context.Context) (bool, error) {
 		return false, err
 	}
 	if time.Since(r.begin) > budget {
+		r.cutShort = true
 		return false, nil
 	}
+	err := r.renew(ctx)
+	return err == nil, err
+}
+
+// renew extends the run's claim once a third of it has passed.
+func (r *run) renew(ctx context.Context) error {
 	if time.Since(r.renewed) < lease/3 {
-		return true, nil
+		return nil
 	}
 	r.renewed = time.Now()
-	err := r.step(ctx, func(ctx context.Context) error { return r.db.RenewTask(ctx, r.TaskLease, lease) })
-	return err == nil, err
+	return r.step(ctx, func(ctx context.Context) error { return r.db.RenewTask(ctx, r.TaskLease, lease) })
 }
 
 // step runs one statement.

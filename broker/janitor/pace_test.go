@@ -66,7 +66,7 @@ func TestLongTurnsAreSpacedOutUnlessTheJanitorIsBehind(t *testing.T) {
 		100 * time.Millisecond: 5 * time.Second,
 		time.Second:            40 * time.Second,
 		8 * time.Second:        time.Minute,
-		budget:                 2 * budget,
+		15 * time.Second:       30 * time.Second,
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
@@ -80,4 +80,42 @@ func TestLongTurnsAreSpacedOutUnlessTheJanitorIsBehind(t *testing.T) {
 			}
 		})
 	}
+}
+
+// slowRetention is a store on which each kind of rule lets one segment go per turn, and trimming it outlasts the budget.
+type slowRetention struct{ slowTurns }
+
+func (s *slowRetention) ClaimTasks(context.Context, string, time.Duration, []store.Task, time.Duration) ([]store.TaskLease, error) {
+	s.starts = append(s.starts, time.Now())
+	return []store.TaskLease{{Task: store.TaskRetention}}, nil
+}
+
+func (*slowRetention) RetentionFirm(context.Context, int) ([]int64, error) { return []int64{1}, nil }
+
+func (*slowRetention) RetentionSoft(context.Context, store.SoftPosition, int) ([]int64, store.SoftPosition, error) {
+	return []int64{2}, store.SoftPosition{}, nil
+}
+
+func (*slowRetention) Trim(_ context.Context, _ store.TaskLease, ids []int64, _ int, _ bool) (store.Trimmed, error) {
+	time.Sleep(budget + time.Second)
+	return store.Trimmed{Moved: ids, Segments: 1}, nil
+}
+
+func (*slowRetention) SweepTrimmed(context.Context, store.TaskLease, int) (int64, error) {
+	return 0, nil
+}
+
+func TestRetentionThatIsSlowButCompleteIsNotRepeatedAtOnce(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+		defer cancel()
+		db := &slowRetention{}
+		if err := New(slog.New(slog.DiscardHandler), db, Config{}, Hooks{}).Run(ctx); err != nil {
+			t.Fatal(err)
+		}
+		if got := db.starts[1].Sub(db.starts[0]); got != time.Minute {
+			t.Errorf("turns start %v apart, want a minute", got)
+		}
+	})
 }

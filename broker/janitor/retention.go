@@ -35,16 +35,18 @@ func (r *run) retention(ctx context.Context) error {
 	if err := r.sweep(ctx); err != nil {
 		return err
 	}
+	if more, err := r.more(ctx); !more {
+		return err
+	}
 	if err := r.trimListed(ctx, r.db.RetentionFirm); err != nil {
 		return err
 	}
+	if err := r.renew(ctx); err != nil || r.cutShort {
+		return err
+	}
 	for {
-		more, err := r.more(ctx)
-		if !more {
-			return err
-		}
 		var ids []int64
-		err = r.step(ctx, func(ctx context.Context) (err error) {
+		err := r.step(ctx, func(ctx context.Context) (err error) {
 			ids, r.round, err = r.db.RetentionSoft(ctx, r.round, r.cfg.page())
 			return err
 		})
@@ -53,6 +55,9 @@ func (r *run) retention(ctx context.Context) error {
 		}
 		complete := r.round == store.SoftPosition{}
 		if moved, err := r.trimFully(ctx, ids); err != nil || complete || !moved {
+			return err
+		}
+		if more, err := r.more(ctx); !more {
 			return err
 		}
 	}
@@ -90,7 +95,7 @@ func (r *run) trimFully(ctx context.Context, ids []int64) (moved bool, err error
 			return moved, err
 		}
 		moved = true
-		if err := r.sweep(ctx); err != nil {
+		if err := r.sweep(ctx); err != nil || len(ids) == 0 {
 			return moved, err
 		}
 		if more, err := r.more(ctx); !more {
