@@ -23,6 +23,10 @@ type BacklogStore interface {
 // per tenant.
 const sampleSpacing = 50
 
+// samplePause times the duration of a sample passes before the next tenant's, so that a round over many tenants does not slow their
+// requests. All pauses of a round take at most half an Interval.
+const samplePause = 8
+
 // BacklogSampler stores each tenant's backlog once a minute. Every broker runs one, and the first to reach a tenant samples it.
 type BacklogSampler struct {
 	DB  BacklogStore
@@ -52,8 +56,9 @@ func (s *BacklogSampler) Sample(ctx context.Context) error {
 	reading, cancel := context.WithTimeout(ctx, writeTimeout)
 	tenants, failure := s.DB.BacklogsDue(reading)
 	cancel()
+	var pause time.Duration
 	for _, tenant := range tenants {
-		if _, tooSoon := s.notBefore[tenant]; tooSoon || ctx.Err() != nil {
+		if _, tooSoon := s.notBefore[tenant]; tooSoon || !wait.Sleep(ctx, pause) {
 			continue
 		}
 		begin := time.Now()
@@ -62,7 +67,9 @@ func (s *BacklogSampler) Sample(ctx context.Context) error {
 			failure = err
 		}
 		cancel()
-		s.notBefore[tenant] = begin.Add(sampleSpacing * time.Since(begin))
+		took := time.Since(begin)
+		s.notBefore[tenant] = begin.Add(sampleSpacing * took)
+		pause = min(samplePause*took, Interval/2/time.Duration(len(tenants)))
 	}
 	return failure
 }
