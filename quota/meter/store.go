@@ -104,8 +104,8 @@ const rollUpRows = 10_000
 // RollUp adds the usage that all gateways have saved to the totals per period. Reports include it before that; the billing
 // export does not.
 func (s *Store) RollUp(ctx context.Context) error {
-	for more := true; more; {
-		if err := s.pool.QueryRow(ctx, "SELECT queengate.roll_up_usage($1)", rollUpRows).Scan(&more); err != nil {
+	for from := (uuid.NullUUID{Valid: true}); from.Valid; {
+		if err := s.pool.QueryRow(ctx, "SELECT queengate.roll_up_usage($1, $2)", rollUpRows, from.UUID).Scan(&from); err != nil {
 			return pg.Error("roll up usage", err)
 		}
 	}

@@ -69,20 +69,23 @@ BEGIN
 END
 $$;
 
--- roll_up_usage moves at most p_limit pending rows into all four periods and into billable_usage, and reports whether more may
--- be left. No sum over usage_all changes.
+-- roll_up_usage moves at most p_limit pending rows, of the clusters from p_from on, into all four periods and into billable_usage.
+-- It returns the cluster at which to continue, or NULL at the end. Starting over each time would pass all the deleted rows that
+-- a long snapshot keeps. No sum over usage_all changes.
 -- Locks: that of number_usage, then rows of usage and billable_usage.
-CREATE OR REPLACE FUNCTION queengate.roll_up_usage(p_limit integer) RETURNS boolean
+CREATE OR REPLACE FUNCTION queengate.roll_up_usage(p_limit integer, p_from uuid) RETURNS uuid
 LANGUAGE plpgsql
 SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 SET enable_seqscan = off -- a scan would compare each row with each ctid
 SET jit = off
 AS $$
 DECLARE
-    v_rows tid[];
+    v_rows     tid[];
+    v_clusters uuid[];
 BEGIN
     PERFORM pg_advisory_xact_lock('queengate.usage'::regclass::oid::bigint);
-    v_rows := ARRAY(SELECT r.ctid FROM queengate.usage_pending r ORDER BY r.cluster_id LIMIT p_limit);
+    SELECT array_agg(r.ctid), array_agg(r.cluster_id ORDER BY r.cluster_id) INTO v_rows, v_clusters
+    FROM (SELECT r.ctid, r.cluster_id FROM queengate.usage_pending r WHERE r.cluster_id >= p_from ORDER BY r.cluster_id LIMIT p_limit) r;
 
     WITH moved AS (DELETE FROM queengate.usage_pending WHERE ctid = ANY (v_rows) RETURNING *), billable AS (
         INSERT INTO queengate.billable_usage AS b
@@ -107,8 +110,16 @@ BEGIN
         bytes_out            = u.bytes_out + excluded.bytes_out,
         retained_bytes       = greatest(u.retained_bytes, excluded.retained_bytes),
         kv_bytes             = greatest(u.kv_bytes, excluded.kv_bytes);
-    RETURN cardinality(v_rows) = p_limit;
+    RETURN v_clusters[p_limit];
 END
+$$;
+
+-- As gateways of the previous release call it: from the first cluster. It reports whether more may be left.
+CREATE OR REPLACE FUNCTION queengate.roll_up_usage(p_limit integer) RETURNS boolean
+LANGUAGE sql
+SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$
+    SELECT queengate.roll_up_usage(p_limit, '00000000-0000-0000-0000-000000000000') IS NOT NULL
 $$;
 
 -- number_usage gives export ids to at most 10,000 hourly rows and reports whether it found any. Callers take turns, so ids become
