@@ -107,6 +107,20 @@ func TestARefusedAckGetsNoBatch(t *testing.T) {
 	}
 }
 
+func TestTheNextBatchMayComeFromANamespace(t *testing.T) {
+	t.Parallel()
+	for name, settle := range settleWays {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			w := setup(t, nil)
+			w.do("POST", "/api/v1/configure", `{"queue":"other","namespace":"shop"}`).want(t, 200)
+			w.one("q", "a")
+			w.one("other", "b")
+			w.next(settle(w, w.pop("q").Messages[0], "next=true&namespace=shop&wait=true&timeout=90000"), "b")
+		})
+	}
+}
+
 func TestAnAckWaitsForTheNextBatch(t *testing.T) {
 	t.Parallel()
 	w := setup(t, nil)

@@ -99,6 +99,19 @@ func TestConsumersWaitForTheRateOfDeliveries(t *testing.T) {
 	}
 }
 
+// runGate runs the gateway's background work with Redis until the test ends.
+func (w *world) runGate() {
+	ctx, stop := context.WithCancel(context.Background())
+	ended := make(chan error, 1)
+	go func() { ended <- w.gateway.Gate().Run(ctx) }()
+	w.t.Cleanup(func() {
+		stop()
+		if err := await(w.t, ended); err != nil {
+			w.t.Errorf("the gate: %v", err)
+		}
+	})
+}
+
 // The slots in Redis are the polls that clients hold open on all gateways: after some of them hung up, and, by the
 // audit, after Redis has lost them.
 func TestFleetSlotCountEqualsOpenPolls(t *testing.T) {
@@ -115,15 +128,7 @@ func TestFleetSlotCountEqualsOpenPolls(t *testing.T) {
 				w.cluster.Limits.MaxParkedPops = one(int64(100))
 			},
 		})
-		ctx, stop := context.WithCancel(context.Background())
-		ended := make(chan error, 1)
-		go func() { ended <- w.gateway.Gate().Run(ctx) }()
-		t.Cleanup(func() {
-			stop()
-			if err := await(t, ended); err != nil {
-				t.Errorf("the gate: %v", err)
-			}
-		})
+		w.runGate()
 		return w
 	}
 	gateways := []*world{newGateway(), newGateway()}

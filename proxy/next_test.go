@@ -3,11 +3,14 @@ package proxy
 import (
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/valyala/fasthttp"
 
+	"github.com/queengate/queengate/internal/testkit/redistest"
 	"github.com/queengate/queengate/plans"
+	"github.com/queengate/queengate/quota"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -85,6 +88,38 @@ func TestAnAcksResultOutlivesItsPop(t *testing.T) {
 	}
 }
 
+func TestAnAckAndItsPollWaitForAMove(t *testing.T) {
+	t.Parallel()
+	var requests atomic.Int64
+	serve := brokerWithNext(bothEmpty, responding(200, aBatch))
+	w := setup(t, options{broker: func(ctx *fasthttp.RequestCtx) {
+		if requests.Add(1)%2 == 1 {
+			responding(503, `{"code":"cluster_moving","outcome":"none"}`)(ctx)
+			return
+		}
+		serve(ctx)
+	}})
+	if r := w.ask(w.ackWithNext()); r.StatusCode != 200 || r.body != bothFilled || requests.Load() != 4 {
+		t.Errorf("got %d %s after %d requests, want the batch after two acks and two polls", r.StatusCode, r.body, requests.Load())
+	}
+}
+
+func TestALongResultIsNotKeptDuringAWait(t *testing.T) {
+	t.Parallel()
+	result := ackResult + strings.Repeat(" ", wire.MaxWaitingResult)
+	both := string(wire.AppendNextResponse(nil, []byte(result), nil))
+	w := setup(t, options{broker: func(ctx *fasthttp.RequestCtx) {
+		if ctx.IsGet() {
+			t.Error("the gateway polled")
+		}
+		ctx.Response.Header.Set(wire.HeaderResultLength, strconv.Itoa(len(result)))
+		ctx.SetBodyString(both)
+	}})
+	if r := w.ask(w.ackWithNext()); r.StatusCode != 200 || r.body != both {
+		t.Errorf("got %d with %d bytes, want %d", r.StatusCode, len(r.body), len(both))
+	}
+}
+
 func TestARefusedPopDoesNotReachTheBroker(t *testing.T) {
 	t.Parallel()
 	for name, change := range map[string]func(*world){
@@ -131,5 +166,22 @@ func TestAnAckWaitsAsAPoll(t *testing.T) {
 				t.Errorf("got %d %s with %v slots, want %s", r.StatusCode, r.body, w.slots(), tt.want)
 			}
 		})
+	}
+}
+
+func TestRedisChargesAnAckAndItsPopAsTwoRequests(t *testing.T) {
+	t.Parallel()
+	w := setup(t, options{
+		broker: brokerWithNext(bothFilled, nil),
+		fleet:  &quota.FleetOptions{Redis: redistest.New(t).Options(), Prefix: "next", Budget: patience},
+		facts: func(w *world) {
+			w.cluster.Limits.RequestsPerSecond, w.cluster.Limits.RequestsBurst = one(0.001), one(3.0)
+		},
+	})
+	w.runGate()
+	for _, want := range []string{bothFilled, ackResult} { // the second pop would be the fourth request
+		if r := w.ask(w.ackWithNext()); r.StatusCode != 200 || r.body != want {
+			t.Errorf("got %d %s, want %s", r.StatusCode, r.body, want)
+		}
 	}
 }
