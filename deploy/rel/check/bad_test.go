@@ -548,6 +548,16 @@ var badHistories = []bad{
 		s.fault(1, hist.FaultEnds, outage)
 		s.end()
 	}, "health succeeded"},
+	{"a gateway reports health while its only broker has no database", B1, plain, func(s *story) {
+		s.h.Topology.Gateways = []string{"gw1"}
+		cut := hist.Fault{Name: "N5", Action: "cut", Target: "br1", Outage: true, Effect: "503"}
+		s.fault(1, hist.FaultBegins, cut)
+		s.fault(1, hist.FaultObserved, cut)
+		s.now += int64(healthCache)
+		s.as(0, "gw1", hist.Health, &hist.HealthArgs{}).ok(&hist.HealthAnswer{Status: "healthy"})
+		s.fault(1, hist.FaultEnds, cut)
+		s.end()
+	}, "health succeeded"},
 	{"an ack succeeds without a database", B1, []hist.Queue{queue("W13")}, func(s *story) {
 		s.push("q", 1)
 		g := s.pop("q", "g", 1)

@@ -130,7 +130,7 @@ func (j *judge) event(e hist.Event) error {
 		if j.under[e.Op] != nil {
 			return fmt.Errorf("operation %d is invoked twice", e.Op)
 		}
-		o := &operation{event: e, inv: int64(e.T), outage: j.faults.outage(e.Node), final: j.phase == hist.Final}
+		o := &operation{event: e, inv: int64(e.T), outage: j.outageAt(e.Node), final: j.phase == hist.Final}
 		j.under[e.Op] = o
 		j.live.invoked(o)
 		return j.invoked(o)

@@ -107,9 +107,17 @@ func (j *judge) fault(at int64, n *hist.Fault) {
 // healthCache is how long a broker reuses the result of a health check.
 const healthCache = 250 * time.Millisecond
 
+// outageAt returns the outage that affects requests to a node. A gateway shares that of its only broker.
+func (j *judge) outageAt(node string) int {
+	if brokers := j.header.Topology.Brokers; len(brokers) == 1 {
+		node = brokers[0]
+	}
+	return j.faults.outage(node)
+}
+
 // outage judges B1: an operation that lies inside an outage.
 func (j *judge) outage(o *operation, e *hist.Event) {
-	if o.outage == 0 || j.faults.outage(e.Node) != o.outage || !needsDatabase(e.F) {
+	if o.outage == 0 || j.outageAt(e.Node) != o.outage || !needsDatabase(e.F) {
 		return
 	}
 	if e.F == hist.Health && o.inv < j.faults.byID[o.outage].observed+int64(healthCache) {
