@@ -326,7 +326,7 @@ var All = append([]Mutant{
 	{
 		"what is under way at a broker that hangs is left there",
 		edit("proxy/internal/upstream/broker.go", "		b.conns.abortBusy()\n		b.streams.abortBusy()", "		_ = b.conns.abortBusy"),
-		Kill{Run: []string{"-workloads", "G11", "-nemeses", "N4:deaf-back", "-brokers", "3", "-gateways", "2", "-quiet", "3s"}, Rule: "P2"},
+		Kill{Run: append(pooled("N4:deaf-back"), "-once=false", "-load", "50s"), Rule: "P2"}, // a single fault may be too short for P2
 	},
 	{
 		"a pop hands on what its broker says",
