@@ -53,6 +53,8 @@ bootstrap:
         wal_sender_timeout: 5s
         wal_receiver_timeout: 5s
         wal_receiver_status_interval: 1s
+        # A restarted primary commits nothing until its synchronous standby reconnects.
+        wal_retrieve_retry_interval: 500ms
         # A broker that vanished without a word holds a partition until its session ends. Brokers set these for their own
         # sessions; here they bind everybody else that comes near the tables.
         idle_in_transaction_session_timeout: 10s

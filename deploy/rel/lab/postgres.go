@@ -143,6 +143,9 @@ var settings = map[string]string{
 	"log_line_prefix":         "%m [%p] %a ",
 	"log_min_messages":        "warning",
 	"restart_after_crash":     "on",
+
+	// A restarted primary commits nothing until its synchronous standby reconnects, by default after up to five seconds.
+	"wal_retrieve_retry_interval": "500ms",
 }
 
 // Start starts the server and waits until it answers.
