@@ -4,6 +4,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5"
+
 	"github.com/queengate/queengate/broker/store"
 )
 
@@ -53,6 +55,56 @@ func BenchmarkStep(b *testing.B) {
 			b.Fatal(n, err)
 		}
 		b.StartTimer()
+	}
+}
+
+// BenchmarkRetentionUnderSnapshot is a turn that removes a minute's completed messages from 400 partitions, after ten
+// minutes at the soak test's rate per partition.
+func BenchmarkRetentionUnderSnapshot(b *testing.B) {
+	for name, begin := range map[string]string{"none": "SELECT", "held": "BEGIN ISOLATION LEVEL REPEATABLE READ; SET LOCAL idle_in_transaction_session_timeout = 0; SELECT"} {
+		b.Run(name, func(b *testing.B) {
+			w := newBareWorld(b)
+			w.fill(100, 4, "true")
+			w.exec("UPDATE queen.queues SET retention_seconds = 0, completed_retention_seconds = 1")
+			w.exec("INSERT INTO queen.group_registrations (tenant_id, queue, consumer_group, mode, seed_from) SELECT tenant_id, name, 'g', 'all', now() FROM queen.queues")
+			w.exec("INSERT INTO queen.log_consumers (partition_id, consumer_group) SELECT id, 'g' FROM queen.log_partitions")
+			w.exec("UPDATE queen.log_segments SET created_at = now() - interval '1 hour'; UPDATE queen.log_partitions SET oldest_live_at = now() - interval '1 hour'")
+			backup, err := pgx.ConnectConfig(b.Context(), w.pool.Config().ConnConfig)
+			if err != nil {
+				b.Fatal(err)
+			}
+			defer backup.Close(b.Context())
+			if _, err := backup.Exec(b.Context(), begin); err != nil {
+				b.Fatal(err)
+			}
+			for range 10 {
+				w.consumeForAMinute()
+				w.turn()
+			}
+			for b.Loop() {
+				b.StopTimer()
+				w.consumeForAMinute()
+				b.StartTimer()
+				w.turn()
+			}
+			if n := w.number("SELECT sum(segments)::bigint FROM queen.log_partitions"); n != 0 {
+				b.Fatalf("%d segments are left", n)
+			}
+		})
+	}
+}
+
+// consumeForAMinute makes the writes of 24 pushes, claims and acks per partition. The messages are an hour old.
+func (w *world) consumeForAMinute() {
+	for i := range 24 {
+		w.exec(`WITH p AS (UPDATE queen.log_partitions SET last_offset = last_offset + 1, segments = segments + 1,
+				oldest_live_at = coalesce(oldest_live_at, now() - interval '1 hour') RETURNING id, last_offset)
+			INSERT INTO queen.log_segments SELECT id, last_offset, last_offset, now() - interval '1 hour', 0, 'blob' FROM p`)
+		w.exec("UPDATE queen.log_consumers SET lease_acquired_at = now()")
+		w.exec("UPDATE queen.log_consumers k SET committed = p.last_offset FROM queen.log_partitions p WHERE p.id = k.partition_id")
+		if i%4 == 0 {
+			w.exec("UPDATE queen.queues SET default_poll_at = now()")
+		}
 	}
 }
 

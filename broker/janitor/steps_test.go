@@ -403,3 +403,34 @@ func TestClaimDoesNotOvertakeAStep(t *testing.T) {
 		t.Fatalf("not claimed behind it: %+v %v", held, err)
 	}
 }
+
+// Versions made by an open transaction cannot be pruned, like those that a backup's snapshot keeps.
+func TestCompletedUptoDoesNotReadOldCursorVersions(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.queue("q", "")
+	p := w.partition("q", "p")
+	for _, group := range []string{"a", "b", "c"} {
+		w.register(group, "q")
+		w.commit(p, group, 0)
+	}
+	tx, err := w.pool.Begin(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer tx.Rollback(t.Context())
+	const pagesRead = "SELECT pg_stat_get_xact_blocks_fetched('queen.log_consumers'::regclass)"
+	var before, upto, after int
+	batch := &pgx.Batch{}
+	batch.Queue(`DO $$ BEGIN FOR i IN 1..300 LOOP
+		UPDATE queen.log_consumers SET committed = i + (consumer_group <> 'b')::integer; END LOOP; END $$`)
+	batch.Queue(pagesRead).QueryRow(func(r pgx.Row) error { return r.Scan(&before) })
+	batch.Queue("SELECT queen.completed_upto($1)", p.ID).QueryRow(func(r pgx.Row) error { return r.Scan(&upto) })
+	batch.Queue(pagesRead).QueryRow(func(r pgx.Row) error { return r.Scan(&after) })
+	if err := tx.SendBatch(t.Context(), batch).Close(); err != nil {
+		t.Fatal(err)
+	}
+	if upto != 300 || after-before > 3 {
+		t.Errorf("got offset %d from %d pages, want 300 from one page per group", upto, after-before)
+	}
+}

@@ -144,6 +144,20 @@ BEGIN
      WHERE r.retained LIMIT p_limit;
 END $$;
 
+-- partition_cursors reads a partition's cursors one after the other, each without its old versions, as ready.sql explains.
+-- The planner inlines it.
+CREATE OR REPLACE FUNCTION queen.partition_cursors(p_id bigint) RETURNS TABLE (consumer_group text, committed bigint)
+LANGUAGE sql STABLE AS $$
+    WITH RECURSIVE found AS (
+        (SELECT k.consumer_group, k.committed FROM queen.log_consumers k
+          WHERE k.partition_id = p_id ORDER BY k.consumer_group DESC LIMIT 1)
+        UNION ALL
+        SELECT k.* FROM found f CROSS JOIN LATERAL (
+            SELECT k.consumer_group, k.committed FROM queen.log_consumers k
+             WHERE k.partition_id = p_id AND k.consumer_group < f.consumer_group ORDER BY k.consumer_group DESC LIMIT 1) k)
+    SELECT f.consumer_group, f.committed FROM found f
+$$;
+
 -- retention_soft looks at p_limit partitions whose oldest segment goes if the groups let it, in key order after the given
 -- one, and lists those of them where some group may. A partition whose groups do not move is due for ever: the caller
 -- goes round by asking on from the position returned, so the cost of a turn has a bound and nobody starves. seen is how
@@ -174,7 +188,7 @@ BEGIN
     )
     SELECT coalesce(array_agg(g.id) FILTER (WHERE
                (g.oldest_live_at < g.done_before AND g.log_start <= (
-                   SELECT min(k.committed) FROM queen.log_consumers k WHERE k.partition_id = g.id))
+                   SELECT min(k.committed) FROM queen.partition_cursors(g.id) k))
             OR (g.sink <> '' AND g.oldest_live_at < g.all_before AND g.log_start <= (
                    SELECT k.committed FROM queen.log_consumers k WHERE k.partition_id = g.id AND k.consumer_group = g.sink))), '{}'),
            count(*), (array_agg(g.queue_id ORDER BY g.queue_id DESC, g.oldest_live_at DESC, g.id DESC))[1],
@@ -219,23 +233,22 @@ SET plan_cache_mode = force_generic_plan
 SET enable_seqscan = off
 AS $$
 BEGIN
-    RETURN (SELECT min(g.committed)
+    RETURN (WITH cursors AS MATERIALIZED (SELECT * FROM queen.partition_cursors(p_partition))
+    SELECT min(g.committed)
       FROM queen.partition_row(p_partition) p
      CROSS JOIN LATERAL queen.queue_row(p.queue_id) q
      CROSS JOIN LATERAL (
-            SELECT k.committed FROM queen.log_consumers k WHERE k.partition_id = p.id
+            SELECT k.committed FROM cursors k
             UNION ALL
             SELECT queen.start_offset(r.mode, r.seed_from, r.last_partition, p)
               FROM queen.group_registrations r
              WHERE r.tenant_id = q.tenant_id AND r.queue = q.name
-               AND NOT EXISTS (SELECT FROM queen.log_consumers k
-                                WHERE k.partition_id = p.id AND k.consumer_group = r.consumer_group)
+               AND r.consumer_group NOT IN (SELECT k.consumer_group FROM cursors k)
             UNION ALL
             SELECT queen.start_offset(r.mode, r.seed_from, r.last_partition, p)
               FROM queen.scope_registrations r
              WHERE r.tenant_id = q.tenant_id AND r.namespace IN ('', q.namespace) AND r.task IN ('', q.task)
-               AND NOT EXISTS (SELECT FROM queen.log_consumers k
-                                WHERE k.partition_id = p.id AND k.consumer_group = r.consumer_group)
+               AND r.consumer_group NOT IN (SELECT k.consumer_group FROM cursors k)
                AND NOT EXISTS (SELECT FROM queen.group_registrations g
                                 WHERE g.tenant_id = q.tenant_id AND g.queue = q.name AND g.consumer_group = r.consumer_group)) g);
 END $$;
@@ -264,7 +277,8 @@ BEGIN
                     WHERE k.partition_id = p.id AND k.consumer_group = r.sink), -1) END AS sunk, r.sink_max
           FROM unnest(p_partitions) AS w (id)
          CROSS JOIN LATERAL queen.partition_row(w.id) p
-          JOIN queen.retention_rules r ON r.queue_id = p.queue_id
+         CROSS JOIN LATERAL (SELECT * FROM queen.retention_rules r -- as queue_row
+                              WHERE r.queue_id BETWEEN p.queue_id AND p.queue_id ORDER BY r.queue_id DESC LIMIT 1) r
     ), judged AS (
         SELECT w.id, s.*
           FROM wanted w
