@@ -227,3 +227,25 @@ func BenchmarkJournalAdd(b *testing.B) {
 		j.Add(&Usage{Cluster: cluster, Op: "push", At: now, Requests: 1, BytesIn: 1000, BytesOut: 150})
 	}
 }
+
+// BenchmarkRollUp adds up a minute of 1,000 clusters: twelve flushes of five operations each.
+func BenchmarkRollUp(b *testing.B) {
+	pool := pgtest.New(b, migrations.Gateway)
+	exec := func(sql string) {
+		if _, err := pool.Exec(b.Context(), sql); err != nil {
+			b.Fatal(err)
+		}
+	}
+	exec(`SELECT queengate.create_cell('c', 'http://h:1');
+		SELECT queengate.create_cluster(queengate.create_tenant('t' || n, 'T'), 'c' || n, 'free', 'c') FROM generate_series(1, 1000) n`)
+	for b.Loop() {
+		b.StopTimer()
+		exec(`SELECT queengate.record_usage('1', json_agg(json_build_object(
+				'cluster', c.id, 'key', c.id, 'op', op, 'minute', date_trunc('minute', now()), 'n', '{7,0,7,0,0,0,2000,900,0}'::bigint[])))
+			FROM queengate.clusters c, unnest('{push,pop,ack,delivery,storage}'::text[]) op, generate_series(1, 12) flush GROUP BY flush`)
+		b.StartTimer()
+		if err := NewStore(pool).RollUp(b.Context()); err != nil {
+			b.Fatal(err)
+		}
+	}
+}

@@ -87,7 +87,12 @@ BEGIN
     SELECT array_agg(r.ctid), array_agg(r.cluster_id ORDER BY r.cluster_id) INTO v_rows, v_clusters
     FROM (SELECT r.ctid, r.cluster_id FROM queengate.usage_pending r WHERE r.cluster_id >= p_from ORDER BY r.cluster_id LIMIT p_limit) r;
 
-    WITH moved AS (DELETE FROM queengate.usage_pending WHERE ctid = ANY (v_rows) RETURNING *), billable AS (
+    -- A minute has a dozen rows per key and operation. They are summed first, and not once for each period.
+    WITH deleted AS (DELETE FROM queengate.usage_pending WHERE ctid = ANY (v_rows) RETURNING *), moved AS (
+        SELECT cluster_id, key_id, op, starts, history_id,
+            ARRAY[sum(n[1]), sum(n[2]), sum(n[3]), sum(n[4]), sum(n[5]), sum(n[6]), sum(n[7]), sum(n[8]), max(n[9]), max(n[10])]::bigint[] AS n
+        FROM deleted GROUP BY 1, 2, 3, 4, 5
+    ), billable AS (
         INSERT INTO queengate.billable_usage AS b
         SELECT history_id, starts[2] AT TIME ZONE 'UTC', sum(n[6]), max(n[9]), coalesce(max(n[10]), 0)
         FROM moved WHERE history_id IS NOT NULL GROUP BY 1, 2 ORDER BY 1, 2
