@@ -240,6 +240,10 @@ func (r *soakRun) holdSnapshot(ctx context.Context, start time.Time) error {
 // observe records one point per interval.
 func (r *soakRun) observe(ctx context.Context, start time.Time) error {
 	n, last := min(soakIntervals, r.length/time.Second/3*3), start
+	lastTicks, err := readCPUTicks()
+	if err != nil {
+		return err
+	}
 	for i := range n {
 		p := soakPoint{at: r.length * (i + 1) / n}
 		if err := sleepUntil(ctx, start.Add(p.at)); err != nil {
@@ -255,8 +259,12 @@ func (r *soakRun) observe(ctx context.Context, start time.Time) error {
 		if err := r.w.db.QueryRow(ctx, "SELECT pg_database_size(current_database())::float8").Scan(&size); err != nil {
 			return err
 		}
-		p.values = [...]float64{float64(len(latencies)) / now.Sub(last).Seconds(), ms(p99), resident / 1e6, size / 1e6}
-		r.points, last = append(r.points, p), now
+		ticks, err := readCPUTicks()
+		if err != nil {
+			return err
+		}
+		p.values = [...]float64{float64(len(latencies)) / now.Sub(last).Seconds(), ms(p99), resident / 1e6, size / 1e6, 100 * ticks.stolenSince(lastTicks)}
+		r.points, last, lastTicks = append(r.points, p), now, ticks
 		fmt.Fprintln(os.Stderr, "soak:", p)
 	}
 	return nil

@@ -17,6 +17,7 @@ var soakSeries = [...]struct {
 	{"Push to ack, p99", "ms", true},
 	{"RSS of gateway and broker", "MB", false},
 	{"Database size", "MB", false},
+	{"Stolen CPU time", "%", false},
 }
 
 // soakPoint describes the interval that ends at an offset from the start of the run.
@@ -26,8 +27,8 @@ type soakPoint struct {
 }
 
 func (p soakPoint) String() string {
-	return fmt.Sprintf("%7v %6.0f/s  p99 %7.1f ms  RSS %4.0f MB  database %5.0f MB",
-		p.at.Round(time.Second), p.values[0], p.values[1], p.values[2], p.values[3])
+	return fmt.Sprintf("%7v %6.0f/s  p99 %7.1f ms  RSS %4.0f MB  database %5.0f MB  stolen %2.0f%%",
+		p.at.Round(time.Second), p.values[0], p.values[1], p.values[2], p.values[3], p.values[4])
 }
 
 func sortedSeries(points []soakPoint, series int) (values []float64) {

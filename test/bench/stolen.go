@@ -28,6 +28,11 @@ func readCPUTicks() (cpuTicks, error) {
 	return cpuTicks{steal, user + nice + system + idle + iowait + irq + softirq + steal}, nil
 }
 
+// stolenSince is the share of the CPU time since an earlier reading that went to other virtual machines.
+func (t cpuTicks) stolenSince(before cpuTicks) float64 {
+	return (t.stolen - before.stolen) / max(1, t.all-before.all)
+}
+
 // repeatIfStolen records the CPU time that was stolen during run, and runs it again if that was too much.
 func repeatIfStolen(read func() (cpuTicks, error), run func() (sample, error)) (sample, error) {
 	for repeats := 0; ; repeats++ {
@@ -40,7 +45,7 @@ func repeatIfStolen(read func() (cpuTicks, error), run func() (sample, error)) (
 		if err := errors.Join(runErr, err); err != nil {
 			return sample{}, err
 		}
-		s.stolen, s.repeats = (after.stolen-before.stolen)/max(1, after.all-before.all), repeats
+		s.stolen, s.repeats = after.stolenSince(before), repeats
 		if s.stolen <= maxStolen || repeats == maxRepeats {
 			return s, nil
 		}
