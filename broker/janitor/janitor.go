@@ -90,12 +90,14 @@ func New(log *slog.Logger, db Store, cfg Config, hooks Hooks) *Janitor {
 // Run takes a turn every interval until ctx ends. A run under way then ends after its current step.
 func (j *Janitor) Run(ctx context.Context) error {
 	var resume time.Time
+	var behind bool
 	for range wait.Every(ctx, j.cfg.Interval) {
 		began := time.Now()
 		if began.Before(resume) {
 			continue
 		}
-		switch behind, err := j.turn(ctx); {
+		var err error
+		switch behind, err = j.turn(ctx, !behind); {
 		case err != nil && ctx.Err() == nil:
 			j.count(func(s *Stats) { s.Errors++ })
 			j.log.Debug("the janitor cannot claim its tasks; will retry", "err", err)
@@ -107,26 +109,39 @@ func (j *Janitor) Run(ctx context.Context) error {
 }
 
 // spacing is the least time from the start of a turn to the next. A turn costs about the same per partition whether it removes one
-// segment or many, so a janitor that keeps up works a twentieth of the time, skipping up to twelve turns.
+// segment or many, so a janitor that keeps up works a twentieth of the time, skipping up to twelve turns. Half of took is pauses.
 func (j *Janitor) spacing(took time.Duration) time.Duration {
-	return min(20*took, 12*j.cfg.Interval, time.Minute)
+	return min(10*took, 12*j.cfg.Interval, time.Minute)
 }
 
 // Turn claims the tasks that are due and free, and runs them to their end, one after the other: two of them want the same
 // rows. The error is that of the claim; how a run ended stands in the log, in Stats and in the row of its task.
 func (j *Janitor) Turn(ctx context.Context) error {
-	_, err := j.turn(ctx)
+	_, err := j.turn(ctx, false)
 	return err
 }
 
-// turn also reports whether a task ran out of its budget with work left.
-func (j *Janitor) turn(ctx context.Context) (behind bool, err error) {
-	claimed := time.Now()
+// turn also reports whether a task ran out of its budget with work left. A paced turn pauses after each step.
+func (j *Janitor) turn(ctx context.Context, paced bool) (behind bool, err error) {
+	renewed := time.Now()
 	held, err := j.claim(ctx)
-	for _, l := range held {
-		behind = j.run(ctx, l, claimed) || behind
+	for i, l := range held {
+		if time.Since(renewed) >= lease/3 {
+			renewed = time.Now()
+			j.renewAll(ctx, held[i:])
+		}
+		behind = j.run(ctx, l, renewed, paced) || behind
 	}
 	return behind, err
+}
+
+// renewAll extends the claims of tasks that have waited for earlier runs of their turn.
+func (j *Janitor) renewAll(ctx context.Context, held []store.TaskLease) {
+	ctx, cancel := context.WithTimeout(ctx, sessionWait)
+	defer cancel()
+	for _, l := range held {
+		_ = j.db.RenewTask(ctx, l, lease) // the run's first write reports a lost claim
+	}
 }
 
 func (j *Janitor) claim(ctx context.Context) ([]store.TaskLease, error) {
@@ -137,11 +152,15 @@ func (j *Janitor) claim(ctx context.Context) ([]store.TaskLease, error) {
 
 // run does one task under its claim and gives it back. It reports whether the budget cut the run short. A run that is slow but
 // complete does not count: while a snapshot makes every run slow, the janitor would never pause.
-func (j *Janitor) run(ctx context.Context, l store.TaskLease, claimed time.Time) (cutShort bool) {
-	r := &run{Janitor: j, TaskLease: l, begin: time.Now(), renewed: claimed, did: map[string]int64{}}
-	more, err := r.more(ctx) // earlier runs of the turn may have taken long
+func (j *Janitor) run(ctx context.Context, l store.TaskLease, renewed time.Time, paced bool) (cutShort bool) {
+	begin := time.Now()
+	r := &run{Janitor: j, TaskLease: l, deadline: begin.Add(budget), renewed: renewed, did: map[string]int64{}}
+	if paced {
+		r.pacer, r.deadline = wait.NewPacer(), r.deadline.Add(wait.MaxPaceDelay)
+	}
+	err := ctx.Err()
 	switch {
-	case !more:
+	case err != nil:
 	case l.Task == store.TaskRetention:
 		err = r.retention(ctx)
 	case l.Task == store.TaskSidecar:
@@ -155,7 +174,7 @@ func (j *Janitor) run(ctx context.Context, l store.TaskLease, claimed time.Time)
 	case l.Task == store.TaskCursors:
 		err = r.cursors(ctx)
 	}
-	took := time.Since(r.begin)
+	took := time.Since(begin)
 	lost := errors.Is(err, store.ErrFenced)
 	if !lost {
 		end, cancel := context.WithTimeout(context.WithoutCancel(ctx), farewell)
@@ -201,7 +220,8 @@ func (j *Janitor) count(f func(*Stats)) {
 type run struct {
 	*Janitor
 	store.TaskLease
-	begin    time.Time
+	pacer    wait.Pacer
+	deadline time.Time // for starting another round
 	renewed  time.Time
 	cutShort bool // more has refused a round
 
@@ -214,7 +234,7 @@ func (r *run) more(ctx context.Context) (bool, error) {
 	if err := ctx.Err(); err != nil {
 		return false, err
 	}
-	if time.Since(r.begin) > budget {
+	if time.Now().After(r.deadline) {
 		r.cutShort = true
 		return false, nil
 	}
@@ -233,9 +253,11 @@ func (r *run) renew(ctx context.Context) error {
 
 // step runs one statement.
 func (r *run) step(ctx context.Context, f func(context.Context) error) error {
-	ctx, cancel := context.WithTimeout(ctx, sessionWait)
-	defer cancel()
-	return f(ctx)
+	return r.pacer.Step(ctx, func() error {
+		ctx, cancel := context.WithTimeout(ctx, sessionWait)
+		defer cancel()
+		return f(ctx)
+	})
 }
 
 // note adds to what the run did.

@@ -66,7 +66,7 @@ func TestLongTurnsAreSpacedOutUnlessTheJanitorIsBehind(t *testing.T) {
 		100 * time.Millisecond: 5 * time.Second,
 		time.Second:            40 * time.Second,
 		8 * time.Second:        time.Minute,
-		15 * time.Second:       30 * time.Second,
+		20 * time.Second:       40 * time.Second,
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
@@ -116,6 +116,84 @@ func TestRetentionThatIsSlowButCompleteIsNotRepeatedAtOnce(t *testing.T) {
 		}
 		if got := db.starts[1].Sub(db.starts[0]); got != time.Minute {
 			t.Errorf("turns start %v apart, want a minute", got)
+		}
+	})
+}
+
+// slowTasks is a store with four tasks per turn, whose claims expire.
+type slowTasks struct {
+	slowTurns
+	expires [4]time.Time // by fence
+}
+
+func (s *slowTasks) ClaimTasks(_ context.Context, _ string, lease time.Duration, _ []store.Task, _ time.Duration) (held []store.TaskLease, err error) {
+	for fence := range s.expires {
+		held = append(held, store.TaskLease{Task: store.TaskWrites, Fence: int64(fence)})
+		s.expires[fence] = time.Now().Add(lease)
+	}
+	return held, nil
+}
+
+func (s *slowTasks) RenewTask(_ context.Context, l store.TaskLease, lease time.Duration) error {
+	if time.Now().After(s.expires[l.Fence]) {
+		return store.ErrFenced
+	}
+	s.expires[l.Fence] = time.Now().Add(lease)
+	return nil
+}
+
+func (s *slowTasks) PurgeWrites(ctx context.Context, l store.TaskLease, limit int) (int64, error) {
+	if time.Now().After(s.expires[l.Fence]) {
+		return 0, store.ErrFenced
+	}
+	return s.slowTurns.PurgeWrites(ctx, l, limit)
+}
+
+func TestTheLastTaskOfALongTurnKeepsItsClaim(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		j := New(slog.New(slog.DiscardHandler), &slowTasks{slowTurns: slowTurns{took: 15 * time.Second}}, Config{}, Hooks{})
+		if err := j.Turn(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		if s := j.Stats(); s.Runs[store.TaskWrites] != 4 || s.Fenced != 0 {
+			t.Errorf("%d runs, of which %d had lost their claim; want 4 and 0", s.Runs[store.TaskWrites], s.Fenced)
+		}
+	})
+}
+
+// backlog is a store whose one task never ends. It records the time between its first two steps, for each turn.
+type backlog struct {
+	slowTurns
+	last time.Time
+	gaps []time.Duration
+}
+
+func (s *backlog) ClaimTasks(context.Context, string, time.Duration, []store.Task, time.Duration) ([]store.TaskLease, error) {
+	s.last, s.gaps = time.Time{}, append(s.gaps, 0)
+	return []store.TaskLease{{Task: store.TaskWrites}}, nil
+}
+
+func (s *backlog) PurgeWrites(context.Context, store.TaskLease, int) (int64, error) {
+	if gap := &s.gaps[len(s.gaps)-1]; *gap == 0 && !s.last.IsZero() {
+		*gap = time.Since(s.last)
+	}
+	s.last = time.Now()
+	time.Sleep(time.Second)
+	return writesStep, nil
+}
+
+func TestStepsArePacedUnlessTheJanitorIsBehind(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		db := &backlog{}
+		if err := New(slog.New(slog.DiscardHandler), db, Config{}, Hooks{}).Run(ctx); err != nil {
+			t.Fatal(err)
+		}
+		if db.gaps[0] != 2*time.Second || db.gaps[1] != time.Second {
+			t.Errorf("steps of a second start %v apart, want 2s in the first turn and 1s in the second", db.gaps)
 		}
 	})
 }

@@ -185,7 +185,7 @@ func (r *run) sweep(ctx context.Context) error {
 					n, err = r.db.SweepTrimmed(ctx, r.TaskLease, r.cfg.BatchSize)
 					return err
 				})
-				if err != nil || n == 0 || time.Since(r.begin) > budget {
+				if err != nil || n == 0 || time.Now().After(r.deadline) {
 					return err
 				}
 				r.count(func(s *Stats) { s.Rows += uint64(n) })

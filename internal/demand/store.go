@@ -10,6 +10,8 @@ import (
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgtype"
+
+	"github.com/queengate/queengate/internal/wait"
 )
 
 // The encoded columns are one per series, then the sizes.
@@ -126,9 +128,11 @@ func (r *Recorder) Compact(ctx context.Context, now time.Time) error {
 	if err != nil {
 		return fmt.Errorf("find demand to compact: %w", err)
 	}
-	sum := new(hourSum)
+	sum, pacer := new(hourSum), wait.NewPacer()
 	for _, h := range hours {
-		err := pgx.BeginFunc(ctx, r.pool, func(tx pgx.Tx) error { return h.compact(ctx, tx, sum) })
+		err := pacer.Step(ctx, func() error {
+			return pgx.BeginFunc(ctx, r.pool, func(tx pgx.Tx) error { return h.compact(ctx, tx, sum) })
+		})
 		if err != nil && !errors.Is(err, errCorrupt) { // previews report a corrupt hour until it expires
 			return fmt.Errorf("compact demand: %w", err)
 		}

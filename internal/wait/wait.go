@@ -40,3 +40,26 @@ func Sleep(ctx context.Context, d time.Duration) bool {
 		return ctx.Err() == nil
 	}
 }
+
+// pacedTime is how long a Pacer slows a job. A longer job continues at full speed, so pacing adds at most half of this to it.
+const pacedTime = 10 * time.Second
+
+// MaxPaceDelay is the most that a Pacer adds to a job.
+const MaxPaceDelay = pacedTime / 2
+
+// Pacer halves the speed of a periodic job, whose steps would otherwise take a whole core from requests for seconds.
+// The zero value never pauses. It is safe for concurrent use.
+type Pacer struct{ until time.Time }
+
+// NewPacer returns a Pacer for a job that begins now.
+func NewPacer() Pacer { return Pacer{time.Now().Add(pacedTime)} }
+
+// Step calls step and, if it succeeds, pauses for as long as it took or until ctx ends.
+func (p Pacer) Step(ctx context.Context, step func() error) error {
+	began := time.Now()
+	err := step()
+	if pause := min(time.Since(began), time.Until(p.until)); err == nil && pause > 0 {
+		Sleep(ctx, pause)
+	}
+	return err
+}

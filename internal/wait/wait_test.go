@@ -2,6 +2,8 @@ package wait
 
 import (
 	"context"
+	"errors"
+	"io"
 	"iter"
 	"slices"
 	"testing"
@@ -41,4 +43,30 @@ func TestSleepEndsWithTheContext(t *testing.T) {
 			t.Errorf("want one whole sleep and two cut short at 5ns; it is %v", time.Since(start))
 		}
 	})
+}
+
+func TestPacerHalvesTheSpeedOfAJobAtFirst(t *testing.T) {
+	for name, c := range map[string]struct {
+		pacer func() Pacer
+		steps int // of a second each
+		err   error
+		want  time.Duration
+	}{
+		"short job":    {NewPacer, 3, nil, 6 * time.Second},
+		"long job":     {NewPacer, 60, nil, time.Minute + MaxPaceDelay},
+		"failed steps": {NewPacer, 3, io.EOF, 3 * time.Second},
+		"zero value":   {func() Pacer { return Pacer{} }, 3, nil, 3 * time.Second},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			pacer, start := c.pacer(), time.Now()
+			for range c.steps {
+				if err := pacer.Step(t.Context(), func() error { time.Sleep(time.Second); return c.err }); !errors.Is(err, c.err) {
+					t.Errorf("%s: got %v, want %v", name, err, c.err)
+				}
+			}
+			if took := time.Since(start); took != c.want {
+				t.Errorf("%s took %v, want %v", name, took, c.want)
+			}
+		})
+	}
 }

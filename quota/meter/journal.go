@@ -288,7 +288,7 @@ func (j *Journal) Run(ctx context.Context) error {
 		j.repeat(ctx, syncInterval, "cannot sync the usage journal; a power cut would lose usage", j.sync)
 	})
 	loops.Go(func() {
-		j.repeat(ctx, rollUpInterval, "cannot roll up saved usage; will retry", func() error { return j.store.RollUp(ctx) })
+		j.repeat(ctx, rollUpInterval, "cannot roll up saved usage; will retry", func() error { return j.store.rollUp(ctx, wait.NewPacer()) })
 	})
 	j.repeat(ctx, flushInterval, "cannot save usage; will retry", func() error { return flush(ctx, flushTimeout) })
 	loops.Wait()

@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/queengate/queengate/internal/pg"
+	"github.com/queengate/queengate/internal/wait"
 )
 
 // Count is all that one gateway has counted of a cluster's month.
@@ -103,9 +104,14 @@ const rollUpRows = 10_000
 
 // RollUp adds the usage that all gateways have saved to the totals per period. Reports include it before that; the billing
 // export does not.
-func (s *Store) RollUp(ctx context.Context) error {
+func (s *Store) RollUp(ctx context.Context) error { return s.rollUp(ctx, wait.Pacer{}) }
+
+func (s *Store) rollUp(ctx context.Context, pacer wait.Pacer) error {
 	for from := (uuid.NullUUID{Valid: true}); from.Valid; {
-		if err := s.pool.QueryRow(ctx, "SELECT queengate.roll_up_usage($1, $2)", rollUpRows, from.UUID).Scan(&from); err != nil {
+		err := pacer.Step(ctx, func() error {
+			return s.pool.QueryRow(ctx, "SELECT queengate.roll_up_usage($1, $2)", rollUpRows, from.UUID).Scan(&from)
+		})
+		if err != nil {
 			return pg.Error("roll up usage", err)
 		}
 	}
