@@ -13,6 +13,7 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -53,14 +54,19 @@ func startLone(bin, dsn string, variables ...string) (*lone, error) {
 	return b, b.cmd.Start()
 }
 
-// freeAddress finds a port of the loopback that nobody listens on. Somebody else may be quicker; then the start fails.
-func freeAddress() (string, error) {
-	ln, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		return "", err
+// freeAddress finds an unused port on the loopback interface. It counts up below the ephemeral range, because the kernel may
+// hand out an ephemeral port again before the new process listens on it.
+func freeAddress() (_ string, err error) {
+	for range 1000 {
+		var ln net.Listener
+		if ln, err = net.Listen("tcp", fmt.Sprint("127.0.0.1:", 10_000+(portsTried.Add(1)+int64(os.Getpid())*37)%20_000)); err == nil {
+			return ln.Addr().String(), ln.Close()
+		}
 	}
-	return ln.Addr().String(), ln.Close()
+	return "", err
 }
+
+var portsTried atomic.Int64
 
 // stop interrupts the broker and waits for its end.
 func (b *lone) stop() error {
