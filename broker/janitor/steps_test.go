@@ -418,7 +418,7 @@ func TestCompletedUptoDoesNotReadOldCursorVersions(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer tx.Rollback(t.Context())
+	defer func() { _ = tx.Rollback(t.Context()) }()
 	const pagesRead = "SELECT pg_stat_get_xact_blocks_fetched('queen.log_consumers'::regclass)"
 	var before, upto, after int
 	batch := &pgx.Batch{}
