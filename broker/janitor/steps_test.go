@@ -414,11 +414,7 @@ func TestCompletedUptoDoesNotReadOldCursorVersions(t *testing.T) {
 		w.register(group, "q")
 		w.commit(p, group, 0)
 	}
-	tx, err := w.pool.Begin(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer func() { _ = tx.Rollback(t.Context()) }()
+	tx := w.begin()
 	const pagesRead = "SELECT pg_stat_get_xact_blocks_fetched('queen.log_consumers'::regclass)"
 	var before, upto, after int
 	batch := &pgx.Batch{}
