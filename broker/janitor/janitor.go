@@ -53,6 +53,7 @@ const (
 	// lease is how long a task of a broker that died stays undone.
 	lease = 30 * time.Second
 	// budget ends a run that has more to do than that; the rest is due one period later. It leaves other tasks their turn.
+	// A paced run gets wait.MaxPaceDelay more.
 	budget = 10 * time.Second
 	// sessionWait bounds how long a step waits for a free session.
 	sessionWait = 5 * time.Second
@@ -109,7 +110,8 @@ func (j *Janitor) Run(ctx context.Context) error {
 }
 
 // spacing is the least time from the start of a turn to the next. A turn costs about the same per partition whether it removes one
-// segment or many, so a janitor that keeps up works a twentieth of the time, skipping up to twelve turns. Half of took is pauses.
+// segment or many, so a janitor that keeps up works a twentieth of the time, skipping up to twelve turns. A paced turn
+// works for only half of its duration, hence the factor of ten.
 func (j *Janitor) spacing(took time.Duration) time.Duration {
 	return min(10*took, 12*j.cfg.Interval, time.Minute)
 }
