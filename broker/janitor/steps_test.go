@@ -13,6 +13,8 @@ import (
 
 	"github.com/queengate/queengate/broker/store"
 	"github.com/queengate/queengate/internal/testkit"
+	"github.com/queengate/queengate/internal/testkit/pgtest"
+	"github.com/queengate/queengate/migrations"
 )
 
 const trimSQL = `SELECT coalesce(segments, -1), moved, busy FROM queen.trim_partitions($1, $2, $3, $4, 1000, $5)`
@@ -407,7 +409,7 @@ func TestClaimDoesNotOvertakeAStep(t *testing.T) {
 // Versions made by an open transaction cannot be pruned, like those that a backup's snapshot keeps.
 func TestCompletedUptoDoesNotReadOldCursorVersions(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := worldOn(t, pgtest.New(t, migrations.Broker))
 	w.queue("q", "")
 	p := w.partition("q", "p")
 	for _, group := range []string{"a", "b", "c"} {

@@ -41,7 +41,10 @@ func newWorld(t testing.TB) *world {
 
 func newBareWorld(t testing.TB) *world {
 	t.Helper()
-	pool := pgtest.Reused(t)
+	return worldOn(t, pgtest.Reused(t))
+}
+
+func worldOn(t testing.TB, pool *pgxpool.Pool) *world {
 	w := &world{Store: store.New(pool), t: t, pool: pool, tenant: uuid.New()}
 	w.j = w.janitor(w.Store, Config{})
 	return w

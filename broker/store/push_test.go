@@ -12,6 +12,8 @@ import (
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
 
+	"github.com/queengate/queengate/internal/testkit/pgtest"
+	"github.com/queengate/queengate/migrations"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -321,7 +323,7 @@ func TestLastWriteMovesOncePerSecond(t *testing.T) {
 // Pushes in fresh seconds are HOT: they leave every index of the partition row alone, whatever the number of partitions.
 func TestAPushOfAFreshSecondIsHOT(t *testing.T) {
 	t.Parallel()
-	w := newWriter(t)
+	w := &writer{Store: New(pgtest.New(t, migrations.Broker)), t: t, tenant: uuid.New()}
 	segments := func(id string) (all []Segment) {
 		for n := range 8 { // their rows have room on their page
 			all = append(all, w.segment(w.partition("q", fmt.Sprint(n)), id))

@@ -9,6 +9,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/google/go-cmp/cmp/cmpopts"
 
+	"github.com/queengate/queengate/internal/testkit/pgtest"
+	"github.com/queengate/queengate/migrations"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -133,7 +135,7 @@ func TestAReadyClaimTakesWhatTheGeneralOneTakes(t *testing.T) {
 // Versions made by an open transaction cannot be pruned, like those that a backup's snapshot keeps.
 func TestPushClaimAndAckDoNotReadOldRowVersions(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := worldOn(t, pgtest.New(t, migrations.Broker))
 	l, c := w.seededLane("a")
 	// PostgreSQL checks this key again only when one transaction updates a row twice, as this test does.
 	w.exec("ALTER TABLE queen.log_consumers DROP CONSTRAINT log_consumers_partition_id_fkey")
@@ -164,7 +166,7 @@ END LOOP; END $$`, from, from+cycles-1, l.id, w.tenant, c.Group, c.Worker, l.uid
 // An update that is not HOT adds an index entry. When another row's entries fill the page, PostgreSQL would deduplicate them.
 func TestBackwardScansMeetTheNewestVersionFirstInAFullIndexPage(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := worldOn(t, pgtest.New(t, migrations.Broker))
 	l, c := w.seededLane("a")
 	w.seededLane("b")
 	w.exec("CREATE INDEX ON queen.log_partitions (segments); CREATE INDEX ON queen.log_consumers (total_consumed)")

@@ -34,7 +34,12 @@ type lane struct {
 
 func newWorld(t testing.TB, opts ...Option) *world {
 	t.Helper()
-	w := &world{t: t, ctx: context.Background(), pool: pgtest.Reused(t), tenant: uuid.New(), queue: "orders"}
+	return worldOn(t, pgtest.Reused(t), opts...)
+}
+
+func worldOn(t testing.TB, pool *pgxpool.Pool, opts ...Option) *world {
+	t.Helper()
+	w := &world{t: t, ctx: context.Background(), pool: pool, tenant: uuid.New(), queue: "orders"}
 	w.store = New(w.pool, opts...)
 	w.exec("INSERT INTO queen.tenants (tenant_id) VALUES ($1)", w.tenant)
 	w.id = w.newQueue(w.tenant, w.queue)

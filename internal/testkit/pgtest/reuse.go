@@ -14,7 +14,8 @@ import (
 // New sessions must compile every routine again, which costs more than most tests do.
 //
 // A database is dropped instead of reused if its test failed, closed the pool, left a session open, wrote many rows, or
-// changed the schema or its statistics. A test that changes session settings must use New.
+// changed the schema or its statistics. A test that changes session settings must use New. So must one that counts pages or
+// HOT updates, because the deleted rows of earlier tests are still in the tables and indexes.
 func Reused(t testing.TB) *pgxpool.Pool {
 	t.Helper()
 	var db *reusable
