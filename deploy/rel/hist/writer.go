@@ -67,7 +67,7 @@ func (w *Writer) Now() time.Duration { return time.Since(w.began) }
 // Call is who does an operation, and where.
 type Call struct {
 	W      string // workload
-	Client int    // thread; one operation at a time
+	Client int    // thread; one request at a time, which is two operations if it asks for the next batch
 	Node   string // the address that is asked
 	Tenant string // "" is the default tenant
 	F      Func

@@ -141,8 +141,16 @@ func exchange(ctx context.Context, at Node, method, path string, body []byte, wa
 
 // call does one recorded operation. into takes the answer of a 2xx with a body; refused looks into it.
 func (c *Client) call(ctx context.Context, at Node, f hist.Func, args any, method, path string, body []byte, wait time.Duration, into any, refused func() bool) hist.Kind {
-	op := c.rec.Invoke(hist.Call{W: c.w, Client: c.thread, Node: at.Name, F: f}, args)
-	s := do(ctx, at, method, path, body, wait)
+	op := c.invoke(at, f, args)
+	return complete(op, do(ctx, at, method, path, body, wait), into, refused)
+}
+
+func (c *Client) invoke(at Node, f hist.Func, args any) hist.Open {
+	return c.rec.Invoke(hist.Call{W: c.w, Client: c.thread, Node: at.Name, F: f}, args)
+}
+
+// complete records the response to an operation; see call.
+func complete(op hist.Open, s seen, into any, refused func() bool) hist.Kind {
 	var answer any
 	switch ok := s.Status >= 200 && s.Status <= 299; {
 	case ok && s.Status == http.StatusNoContent:
@@ -181,6 +189,14 @@ func (c *Client) Pop(ctx context.Context, at Node, a hist.PopArgs) (hist.PopAnsw
 		path += "/partition/" + a.Partition
 	}
 	q := newQuery(path)
+	wait := q.pop(&a)
+	var answer hist.PopAnswer
+	kind := c.call(ctx, at, hist.Pop, &a, http.MethodGet, q.String(), nil, wait, &answer, nil)
+	return answer, kind
+}
+
+// pop adds the options of a pop and returns how long it may wait.
+func (q *query) pop(a *hist.PopArgs) time.Duration {
 	q.text("consumerGroup", a.Group)
 	q.number("batch", a.Batch)
 	q.number("partitions", a.Partitions)
@@ -189,13 +205,10 @@ func (c *Client) Pop(ctx context.Context, at Node, a hist.PopArgs) (hist.PopAnsw
 	q.number("timeout", a.TimeoutMs)
 	q.number("leaseSeconds", a.LeaseSeconds)
 	q.text("subscriptionMode", a.Subscription)
-	wait := time.Duration(0)
-	if a.Wait {
-		wait = time.Duration(a.TimeoutMs) * time.Millisecond
+	if !a.Wait {
+		return 0
 	}
-	var answer hist.PopAnswer
-	kind := c.call(ctx, at, hist.Pop, &a, http.MethodGet, q.String(), nil, wait, &answer, nil)
-	return answer, kind
+	return time.Duration(a.TimeoutMs) * time.Millisecond
 }
 
 // Ack is POST /api/v1/ack/batch.
@@ -217,6 +230,13 @@ func (c *Client) Extend(ctx context.Context, at Node, lease string, seconds int)
 
 // Transact is POST /api/v1/transaction.
 func (c *Client) Transact(ctx context.Context, at Node, a hist.TransactionArgs) (hist.TransactionAnswer, hist.Kind) {
+	var answer hist.TransactionAnswer
+	kind := c.call(ctx, at, hist.Transaction, &a, http.MethodPost, "/api/v1/transaction", transactionBody(&a), 0, &answer,
+		func() bool { return !answer.Success })
+	return answer, kind
+}
+
+func transactionBody(a *hist.TransactionArgs) []byte {
 	type pushes struct {
 		Type  string          `json:"type"`
 		Items []hist.PushItem `json:"items"`
@@ -240,10 +260,7 @@ func (c *Client) Transact(ctx context.Context, at Node, a hist.TransactionArgs) 
 	for _, x := range a.Acks {
 		body.Operations = append(body.Operations, ack{"ack", x})
 	}
-	var answer hist.TransactionAnswer
-	kind := c.call(ctx, at, hist.Transaction, &a, http.MethodPost, "/api/v1/transaction", encode(&body), 0, &answer,
-		func() bool { return !answer.Success })
-	return answer, kind
+	return encode(&body)
 }
 
 // Fetch is POST /api/v1/fetch.

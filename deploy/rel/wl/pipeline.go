@@ -26,6 +26,7 @@ func Pipeline() Workload {
 
 func (w *Workload) transform(ctx context.Context, a *Actor) {
 	in, out := w.Queues[0], w.Queues[1]
+	var got hist.PopAnswer // kept between rounds if the transaction brought the next batch
 	a.consume(ctx, in.Lease(), func(draining bool) bool {
 		args := hist.PopArgs{Queue: in.Name, Group: "pipe", Batch: 1, Wait: true, TimeoutMs: wait(draining, 400), Subscription: "all"}
 		if a.chance(20) {
@@ -33,7 +34,9 @@ func (w *Workload) transform(ctx context.Context, a *Actor) {
 		} else if draining {
 			args.Batch = 5
 		}
-		got, _ := a.Pop(ctx, a.anyone(), args)
+		if len(got.Messages) == 0 {
+			got, _ = a.Pop(ctx, a.anyone(), args)
+		}
 		if len(got.Messages) == 0 {
 			return false
 		}
@@ -41,7 +44,12 @@ func (w *Workload) transform(ctx context.Context, a *Actor) {
 		if !draining && a.chance(6) {
 			a.pause(ctx, in.Lease()*2)
 		}
-		a.Transact(ctx, a.anyone(), t)
+		if a.chance(nextPercent) {
+			got = a.transactAndPop(ctx, a.anyone(), args, t)
+		} else {
+			got = hist.PopAnswer{}
+			a.Transact(ctx, a.anyone(), t)
+		}
 		return true
 	})
 }

@@ -60,6 +60,7 @@ func wait(draining bool, ms int) int {
 func (w *Workload) work(ctx context.Context, a *Actor, group string) {
 	q := w.Queues[0]
 	pinned := a.thread%2 == 0
+	var got hist.PopAnswer // kept between rounds if the ack brought the next batch
 	a.consume(ctx, q.Lease(), func(draining bool) bool {
 		args := hist.PopArgs{Queue: q.Name, Group: group, Batch: 1 + a.dice.IntN(12), Subscription: "all"}
 		if pinned && !draining {
@@ -70,26 +71,29 @@ func (w *Workload) work(ctx context.Context, a *Actor, group string) {
 		if args.Wait = draining || a.chance(60); args.Wait {
 			args.TimeoutMs = wait(draining, 400)
 		}
-		got, _ := a.Pop(ctx, a.anyone(), args)
+		if len(got.Messages) == 0 {
+			got, _ = a.Pop(ctx, a.anyone(), args)
+		}
 		if len(got.Messages) == 0 {
 			if !args.Wait {
 				a.pause(ctx, 50*time.Millisecond)
 			}
 			return false
 		}
-		a.settle(ctx, &q, group, &got, draining)
+		got = a.settle(ctx, &q, args, &got, draining)
 		return true
 	})
 }
 
 // settle does with a delivery what consumers do, for good and for bad. When the queue is drained, all of them behave.
-func (a *Actor) settle(ctx context.Context, q *hist.Queue, group string, got *hist.PopAnswer, draining bool) {
+// Some acks include the pop next, and settle returns its batch.
+func (a *Actor) settle(ctx context.Context, q *hist.Queue, next hist.PopArgs, got *hist.PopAnswer, draining bool) hist.PopAnswer {
 	done := acks(got.LeaseID, "", got.Messages...)
 	fate := a.dice.IntN(100)
 	switch {
 	case draining, fate >= 20:
 	case fate < 4: // gone, without a word
-		return
+		return hist.PopAnswer{}
 	case fate < 7: // late: somebody else may have it by now
 		a.pause(ctx, q.Lease()*3/2)
 	case fate < 12:
@@ -98,5 +102,9 @@ func (a *Actor) settle(ctx context.Context, q *hist.Queue, group string, got *hi
 	case fate < 20: // a part now, the rest comes back
 		done = done[:1+a.dice.IntN(len(done))]
 	}
-	a.Ack(ctx, a.anyone(), group, done...)
+	if a.chance(nextPercent) {
+		return a.ackAndPop(ctx, a.anyone(), next, done...)
+	}
+	a.Ack(ctx, a.anyone(), next.Group, done...)
+	return hist.PopAnswer{}
 }
