@@ -60,6 +60,7 @@ func TestListsOfPartitionsHavePagesAndWholeTotals(t *testing.T) {
 		for path, want := range map[string][2]string{
 			"resources/queues/q?limit=1&offset=1":                      {"p2", `"totals":{"total":3,`},
 			"resources/queues/q?offset=1":                              {"p2p3", `"partitionCount":3`},
+			"status/queues/q?limit=1&offset=1":                         {"p2", `"partitions":3,`},
 			"resources/queues/q/depth?group=g&limit=2":                 {"p1p2", `"partitionsPending":3`},
 			"resources/partitions?queue=q&limit=1&offset=2":            {"p3", `"total":3}`},
 			"consumer-groups/g?limit=2":                                {"p4p1", ""},

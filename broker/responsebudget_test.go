@@ -1,15 +1,21 @@
 package broker
 
 import (
+	"bufio"
 	"fmt"
+	"io"
 	"net"
+	"net/http"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/google/uuid"
 
+	"github.com/queengate/queengate/broker/store"
 	"github.com/queengate/queengate/internal/testkit"
+	"github.com/queengate/queengate/internal/testkit/pgtest"
+	"github.com/queengate/queengate/migrations"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -73,5 +79,66 @@ func TestStalledReaderHoldsItsBudgetUntilItHangsUp(t *testing.T) {
 		t.Errorf("%d bytes held for a payload of %d", held, size)
 	}
 	conn.Close()
+	testkit.Eventually(w.t, patience, "the budget is released", func() bool { return w.responseBytesHeld() == 0 })
+}
+
+func TestLongListsShareTheResponseBudget(t *testing.T) {
+	t.Parallel()
+	m := newMint(t)
+	pool := pgtest.New(t, migrations.Broker)
+	w := serveFrom(t, pool, store.New(pool), func(c *Config) { m.tenancy(c); c.responseWait = time.Millisecond })
+	tenant := uuid.New()
+	busy := m.headers(tenant, wire.AccessAdmin)
+	w.push(largePush(1), busy...)
+	w.pop("q?consumerGroup=g&subscriptionMode=all", busy...)
+	w.alter("INSERT INTO queen.log_partitions (queue_id, name) SELECT id, g FROM queen.queues, generate_series(1, 1000) g")
+	lists := []string{"resources/queues/q", "resources/queues/q/depth", "resources/partitions", "status/queues/q"}
+	for range 4 {
+		w.b.responses.Resize(tenant, 0, 32<<20)
+	}
+	for _, path := range lists {
+		w.do("GET", "/api/v1/"+path, "", busy...).want(t, 503)
+		w.do("GET", "/api/v1/"+path+"?limit=1", "", busy...).want(t, 200)
+	}
+	for range 4 {
+		w.b.responses.Resize(tenant, 32<<20, 0)
+	}
+	for _, path := range lists {
+		w.do("GET", "/api/v1/"+path, "", busy...).want(t, 200)
+	}
+	testkit.Eventually(w.t, patience, "the budget is released", func() bool { return w.responseBytesHeld() == 0 })
+}
+
+func TestLongListWaitsForMemoryAndHoldsItUntilItIsRead(t *testing.T) {
+	t.Parallel()
+	w := setup(t, nil)
+	w.one("q", "a")
+	w.alter("INSERT INTO queen.log_partitions (queue_id, name) SELECT id, lpad(g::text, 200, '0') FROM queen.queues, generate_series(1, 25000) g")
+	hog := uuid.New()
+	for range 4 {
+		w.b.responses.Resize(hog, 0, 32<<20)
+	}
+	conn, err := net.Dial("tcp", w.addr)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close()
+	fmt.Fprint(conn, "GET /api/v1/status/queues/q HTTP/1.1\r\nHost: broker\r\n\r\n")
+	testkit.Eventually(w.t, patience, "the list waits", func() bool { return w.b.responses.Stats().Waiting == 1 })
+	for range 4 {
+		w.b.responses.Resize(hog, 32<<20, 0)
+	}
+	res, err := http.ReadResponse(bufio.NewReader(conn), nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer res.Body.Close()
+	// The response is more than socket buffers hold.
+	if held := w.responseBytesHeld(); res.StatusCode != 200 || held != int(res.ContentLength) {
+		t.Errorf("status %d; %d bytes held for a response of %d", res.StatusCode, held, res.ContentLength)
+	}
+	if _, err := io.Copy(io.Discard, res.Body); err != nil {
+		t.Fatal(err)
+	}
 	testkit.Eventually(w.t, patience, "the budget is released", func() bool { return w.responseBytesHeld() == 0 })
 }

@@ -92,7 +92,8 @@ func (b *Broker) seen(tenant uuid.UUID, now time.Time) {
 	b.resources.Requests.Seen(tenant, now)
 }
 
-// scheduled puts the handlers of all tenant routes under fair scheduling, and behind the fences of moving tenants.
+// scheduled puts the handlers of all tenant routes under fair scheduling, and behind the fences of moving tenants. It also
+// charges reads to the response budget.
 func (b *Broker) scheduled(all httpapi.Routes) httpapi.Routes {
 	if db := b.features.statistics; db != nil {
 		b.statistics = statcache.New(db, b.log)
@@ -101,10 +102,7 @@ func (b *Broker) scheduled(all httpapi.Routes) httpapi.Routes {
 	for op, handle := range all {
 		_, concurrent := concurrentRoutes[op]
 		reusable := statistics != nil && statcache.Routes[op]
-		all[op] = func(x *httpapi.Exchange) (err error) {
-			if x.Route.Class == wire.ClassRead || op == wire.OpFetch || op == wire.OpPartitionsChanged {
-				defer func() { err = b.explainSlowRead(err) }()
-			}
+		inTurn := func(x *httpapi.Exchange) error {
 			if !x.Route.Tenant {
 				return handle(x)
 			}
@@ -123,7 +121,15 @@ func (b *Broker) scheduled(all httpapi.Routes) httpapi.Routes {
 			defer x.EndTurn()
 			return handle(x)
 		}
-		all[op] = b.fences.Guard(op, all[op])
+		all[op] = b.fences.Guard(op, func(x *httpapi.Exchange) error {
+			switch {
+			case x.Route.Class == wire.ClassRead || op == wire.OpPartitionsChanged:
+				return b.explainSlowRead(x.ReadWithinBudget(inTurn))
+			case op == wire.OpFetch:
+				return b.explainSlowRead(inTurn(x))
+			}
+			return inTurn(x)
+		})
 	}
 	return all
 }

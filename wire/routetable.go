@@ -339,7 +339,7 @@ var queueRoutes = []routeSpec{
 	},
 	{
 		Route: Route{"GET", "/api/v1/status/queues/:queue", OpStatusQueue, ClassRead, CostRequest, AccessReadOnly, true, ByQueue, "one queue with its state"},
-		flow:  FlowRead, id: "statusQueue", tag: "status", responses: returns("StatusQueue"),
+		flow:  FlowRead, id: "statusQueue", tag: "status", query: optionalPage, responses: returns("StatusQueue"),
 	},
 	{
 		Route: Route{"GET", "/api/v1/status/analytics", OpStatusAnalytics, ClassRead, CostRequest, AccessReadOnly, true, ByTenant, "throughput over time"},

@@ -11,7 +11,7 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// ResponseBudget limits the memory of responses that carry payloads.
+// ResponseBudget limits the memory of responses that carry payloads or long lists.
 type ResponseBudget struct {
 	*fair.Bytes[uuid.UUID]
 	Wait time.Duration // how long a request waits for memory
@@ -32,8 +32,9 @@ const (
 // ErrResponseBudget rejects a request that timed out waiting for response memory.
 var ErrResponseBudget = &wire.Error{Code: wire.BrokerOverloaded, Detail: "too many large responses are being sent; try again", RetryAfter: time.Second}
 
-// ReserveResponse waits for size bytes of the response budget, without holding a turn. A request calls it once.
+// ReserveResponse waits for size bytes of the response budget, without holding a turn. It replaces an earlier reservation.
 func (x *Exchange) ReserveResponse(size int64) error {
+	x.ReleaseResponse()
 	budget := x.resources.Responses
 	if size <= 0 || budget.TryAcquire(x.Caller.Tenant, size) {
 		x.Reserved = size
@@ -48,6 +49,28 @@ func (x *Exchange) ReserveResponse(size int64) error {
 		return x.TakeTurn()
 	}
 	return nil
+}
+
+// ReadWithinBudget runs read, which must have no side effects, and reserves the size of its response unless read has made
+// a reservation. A response that does not fit is discarded, and built again once there is room.
+func (x *Exchange) ReadWithinBudget(read Handler) error {
+	if err := read(x); err != nil || x.Reserved > 0 {
+		return err
+	}
+	size := int64(len(x.Ctx.Response.Body()))
+	if size <= smallResponse {
+		return nil
+	}
+	if x.resources.Responses.TryAcquire(x.Caller.Tenant, size) {
+		x.Reserved = size
+		return nil
+	}
+	x.Ctx.Response.ReleaseBody(0)
+	x.Ctx.Response.Header.Del(fasthttp.HeaderAge)
+	if err := x.ReserveResponse(size); err != nil {
+		return err
+	}
+	return read(x)
 }
 
 // ReleaseResponse returns the request's reservation, if it has one.

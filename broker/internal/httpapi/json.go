@@ -8,6 +8,7 @@ import (
 
 	"github.com/valyala/fasthttp"
 
+	"github.com/queengate/queengate/internal/httpkit"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -20,7 +21,13 @@ func (x *Exchange) JSONStatus(status int, v any) error {
 	if err != nil {
 		return fmt.Errorf("encode response of %s: %w", x.Route.Pattern, err)
 	}
-	x.Reply(status, func(dst []byte) []byte { return append(dst, raw...) })
+	if len(raw) <= maxPooledResponse {
+		x.Reply(status, func(dst []byte) []byte { return append(dst, raw...) })
+		return nil
+	}
+	x.Ctx.SetStatusCode(status)
+	x.Ctx.SetContentType(httpkit.ContentTypeJSON)
+	x.Ctx.Response.SetBodyRaw(raw)
 	return nil
 }
 

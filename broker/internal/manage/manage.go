@@ -15,15 +15,10 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// QueueReader looks up a queue and its partitions.
-type QueueReader interface {
-	LookupQueue(ctx context.Context, tenant uuid.UUID, queue string) (*store.Queue, error)
-	QueuePartitions(ctx context.Context, q *store.Queue) ([]store.PartitionDetail, error)
-}
-
 // Store is the part of the message store that this package uses.
 type Store interface {
-	QueueReader
+	LookupQueue(ctx context.Context, tenant uuid.UUID, queue string) (*store.Queue, error)
+	QueuePartitions(ctx context.Context, q *store.Queue) ([]store.PartitionDetail, error)
 	Configure(ctx context.Context, tenant uuid.UUID, req *wire.ConfigureRequest, absent wire.ConfigureMode, caps store.Caps) (*store.Queue, error)
 	DeleteQueue(ctx context.Context, tenant uuid.UUID, queue string) (existed bool, partitions []int64, err error)
 	Usage(ctx context.Context, tenants []uuid.UUID) ([]store.Usage, error)

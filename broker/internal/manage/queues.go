@@ -116,42 +116,42 @@ func (api *API) listQueues(x *httpapi.Exchange) error {
 }
 
 // findQueue returns the queue that the path names, or wire.NotFound.
-func findQueue(ctx context.Context, db QueueReader, x *httpapi.Exchange) (*store.Queue, error) {
-	q, err := db.LookupQueue(ctx, x.Caller.Tenant, x.Params[0])
+func (api *API) findQueue(ctx context.Context, x *httpapi.Exchange) (*store.Queue, error) {
+	q, err := api.DB.LookupQueue(ctx, x.Caller.Tenant, x.Params[0])
 	if err == nil && q == nil {
 		err = wire.Errorf(wire.NotFound, "Queue not found")
 	}
 	return q, err
 }
 
-// QueueInPath is findQueue with the queue's partitions.
-func QueueInPath(ctx context.Context, db QueueReader, x *httpapi.Exchange) (*store.Queue, []store.PartitionDetail, error) {
-	q, err := findQueue(ctx, db, x)
-	if err != nil {
-		return nil, nil, err
+// EachPartitionInPath returns the queue that the path names, and calls each for all its partitions. listed is true for those
+// on the page that the query asks for.
+func (api *API) EachPartitionInPath(ctx context.Context, x *httpapi.Exchange, each func(p *store.PartitionDetail, listed bool)) (*store.Queue, error) {
+	args := x.Args("limit", "offset")
+	page := parsePage(args)
+	if err := args.Err(); err != nil {
+		return nil, err
 	}
-	parts, err := db.QueuePartitions(ctx, q)
-	return q, parts, err
+	q, err := api.findQueue(ctx, x)
+	if err != nil {
+		return nil, err
+	}
+	n := 0
+	return q, api.pages().EachPartition(ctx, q, func(p *store.PartitionDetail) {
+		each(p, onPage(page, n))
+		n++
+	})
 }
 
 // queueDetail returns one queue, its options and a page of its partitions, or 404. The totals cover all partitions.
 func (api *API) queueDetail(x *httpapi.Exchange) error {
-	args := x.Args("limit", "offset")
-	page := parsePage(args)
-	if err := args.Err(); err != nil {
-		return err
-	}
 	ctx, cancel := x.DBContext()
 	defer cancel()
-	q, err := findQueue(ctx, api.DB, x)
-	if err != nil {
-		return err
-	}
 	rows, n := []partitionEntry{}, 0
 	var total store.Counts
 	var retained, segments int64
-	err = api.pages().EachPartition(ctx, q, func(p *store.PartitionDetail) {
-		if onPage(page, n) {
+	q, err := api.EachPartitionInPath(ctx, x, func(p *store.PartitionDetail, listed bool) {
+		if listed {
 			rows = append(rows, partitionOf(p))
 		}
 		n++

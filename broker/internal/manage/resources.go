@@ -194,7 +194,7 @@ func (api *API) queueDepth(x *httpapi.Exchange) error {
 	}
 	ctx, cancel := x.DBContext()
 	defer cancel()
-	q, err := findQueue(ctx, api.DB, x)
+	q, err := api.findQueue(ctx, x)
 	if err != nil {
 		return err
 	}

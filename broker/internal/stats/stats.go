@@ -15,7 +15,7 @@ import (
 
 // Store is the part of the message store that this package uses.
 type Store interface {
-	manage.QueueReader
+	LookupQueue(ctx context.Context, tenant uuid.UUID, queue string) (*store.Queue, error)
 	RetentionHistory(ctx context.Context, tenant uuid.UUID, queue string, span store.Span, byQueue bool) ([]store.RetentionPoint, error)
 	Liveness(ctx context.Context, tenant uuid.UUID, queue string, limit int) (store.Liveness, error)
 	Queues(ctx context.Context, tenant uuid.UUID, f store.ResourceFilter) ([]store.Summary, error)
@@ -43,6 +43,7 @@ type Store interface {
 // API serves the routes of this package.
 type API struct {
 	DB        Store
+	Queues    *manage.API
 	Diagnosis DiagnosisStore // nil: its routes are refused
 	BrokerID  uuid.UUID      // recorded with trace events
 }

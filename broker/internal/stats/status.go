@@ -6,7 +6,6 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/queengate/queengate/broker/internal/httpapi"
-	"github.com/queengate/queengate/broker/internal/manage"
 	"github.com/queengate/queengate/broker/store"
 	"github.com/queengate/queengate/wire"
 )
@@ -116,20 +115,21 @@ type statusPartition struct {
 	Completed     int64          `json:"completed"`
 	DLQ           int64          `json:"dlq"`
 	Total         int64          `json:"total"`
+
+	id int64 // in the database
 }
 
-// statusQueue returns one queue and its partitions, or 404.
+func statusPartitionOf(p *store.PartitionDetail) statusPartition {
+	c := countsOf(p.Counts)
+	return statusPartition{
+		id: p.ID, ID: p.UID, Name: p.Name, CreatedAt: httpapi.Millis(p.Created), Messages: c, Stats: c,
+		OldestMessage: httpapi.Millis(p.Oldest), NewestMessage: httpapi.Millis(p.Newest),
+		Pending: c.Pending, Processing: c.Processing, Completed: c.Completed, DLQ: c.DeadLetter, Total: c.Total,
+	}
+}
+
+// statusQueue returns one queue and a page of its partitions, or 404. The totals cover all partitions.
 func (api *API) statusQueue(x *httpapi.Exchange) error {
-	ctx, cancel := x.DBContext()
-	defer cancel()
-	q, parts, err := manage.QueueInPath(ctx, api.DB, x)
-	if err != nil {
-		return err
-	}
-	activity, err := api.DB.QueueActivity(ctx, q)
-	if err != nil {
-		return err
-	}
 	type config struct {
 		LeaseTime       int  `json:"leaseTime"`
 		RetryLimit      int  `json:"retryLimit"`
@@ -156,23 +156,36 @@ func (api *API) statusQueue(x *httpapi.Exchange) error {
 			Retained   int64        `json:"retainedBytes"`
 		} `json:"totals"`
 	}
-	o, a := &q.Options, &answer
+	a := &answer
+	a.Partitions = []statusPartition{}
+	ctx, cancel := x.DBContext()
+	defer cancel()
+	q, err := api.Queues.EachPartitionInPath(ctx, x, func(p *store.PartitionDetail, listed bool) {
+		if listed {
+			a.Partitions = append(a.Partitions, statusPartitionOf(p))
+		}
+		a.Totals.Partitions++
+		a.Totals.Messages.add(countsOf(p.Counts))
+		a.Totals.Retained += p.RetainedBytes
+	})
+	if err != nil {
+		return err
+	}
+	activity, err := api.DB.QueueActivity(ctx, q)
+	if err != nil {
+		return err
+	}
+	o := &q.Options
 	a.Queue.ID, a.Queue.Name, a.Queue.Namespace, a.Queue.Task = q.UID, q.Name, o.Namespace, o.Task
 	a.Queue.Priority, a.Queue.CreatedAt = o.Priority, httpapi.Millis(q.Created)
 	a.Queue.Config = config{o.LeaseTime, o.RetryLimit, o.RetryDelay, o.TTL, o.MaxSize, o.DeadLetterQueue}
-	a.Partitions = make([]statusPartition, len(parts))
-	for i := range parts {
-		p, to := &parts[i], &a.Partitions[i]
-		c, last := countsOf(p.Counts), activity[p.ID]
-		to.ID, to.Name, to.CreatedAt, to.Messages, to.Stats = p.UID, p.Name, httpapi.Millis(p.Created), c, c
-		to.Cursor.Consumed, to.LastActivity = last.Consumed, httpapi.Millis(last.LastWrite)
-		to.OldestMessage, to.NewestMessage = httpapi.Millis(p.Oldest), httpapi.Millis(p.Newest)
-		to.Pending, to.Processing, to.Completed, to.DLQ, to.Total = c.Pending, c.Processing, c.Completed, c.DeadLetter, c.Total
-		a.Totals.Messages.add(c)
-		a.Totals.Consumed += last.Consumed
-		a.Totals.Retained += p.RetainedBytes
+	for i := range a.Partitions {
+		p := &a.Partitions[i]
+		p.Cursor.Consumed, p.LastActivity = activity[p.id].Consumed, httpapi.Millis(activity[p.id].LastWrite)
 	}
-	a.Totals.Partitions = len(parts)
+	for _, last := range activity {
+		a.Totals.Consumed += last.Consumed
+	}
 	return x.JSON(answer)
 }
 
