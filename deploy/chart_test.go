@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/google/go-cmp/cmp"
 	"go.yaml.in/yaml/v3"
 )
 
@@ -372,5 +373,21 @@ func TestTheNotesNameEveryBroker(t *testing.T) {
 	}
 	if err := errors.Join(program(t).checkInvocation(lines[0]), program(t).checkInvocation(lines[1])); err != nil {
 		t.Error(err)
+	}
+}
+
+// helm upgrade --reuse-values replaces the chart's defaults with the installed values, which lack every key added since.
+func TestValuesOfThePreviousReleaseRenderLikeTheDefaults(t *testing.T) {
+	t.Parallel()
+	want, err := renderTexts(t, "cell", read(t, chart+"/values.yaml"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	got, err := renderTexts(t, "cell", read(t, "testdata/values-528cc83.yaml"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if diff := cmp.Diff(want, got); diff != "" {
+		t.Errorf("(-defaults +reused):\n%s", diff)
 	}
 }

@@ -40,7 +40,7 @@ func at[T any](v any, path ...string) T {
 // render renders the chart with values over its own, which are a YAML text, into its objects.
 func render(t *testing.T, release, values string) ([]object, error) {
 	t.Helper()
-	texts, err := renderTexts(t, release, values)
+	texts, err := renderTexts(t, release, read(t, chart+"/values.yaml"), values)
 	var objects []object
 	for name, text := range texts {
 		if filepath.Ext(name) == ".yaml" {
@@ -53,19 +53,19 @@ func render(t *testing.T, release, values string) ([]object, error) {
 // renderNotes renders what is shown after an installation.
 func renderNotes(t *testing.T, values string) string {
 	t.Helper()
-	texts, err := renderTexts(t, "cell", values)
+	texts, err := renderTexts(t, "cell", read(t, chart+"/values.yaml"), values)
 	if err != nil {
 		t.Fatal(err)
 	}
 	return texts["NOTES.txt"]
 }
 
-// renderTexts executes every template. It knows the few functions of Helm that they use, and the schema is not its
-// business: with Helm on the path both ways are compared.
-func renderTexts(t *testing.T, release, values string) (map[string]string, error) {
+// renderTexts executes every template with the merged values. It knows the few functions of Helm that they use, and the schema
+// is not its business: with Helm on the path both ways are compared.
+func renderTexts(t *testing.T, release string, values ...string) (map[string]string, error) {
 	t.Helper()
 	merged := map[string]any{}
-	for _, text := range []string{read(t, chart+"/values.yaml"), values} {
+	for _, text := range values {
 		for _, doc := range decode[map[string]any](t, "values", text) {
 			merge(merged, doc)
 		}

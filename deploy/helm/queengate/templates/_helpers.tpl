@@ -204,7 +204,7 @@ QUEENGATE_HTTP: ":8080"
 {{- if or .Values.secrets.tls.name .Values.acme.email }}
 QUEENGATE_HTTPS: ":8443"
 {{- end }}
-{{- if .Values.kafka.enabled }}
+{{- if (.Values.kafka).enabled }}
 {{- if not (or .Values.secrets.tls.name .Values.acme.email) }}{{ fail "kafka.enabled needs certificates: set acme.email or secrets.tls.name" }}{{ end }}
 QUEENGATE_KAFKA_ADDR: ":9093"
 {{- end }}

@@ -30,7 +30,7 @@ spec:
     {{- if $https }}
     - {name: https, port: 443, targetPort: https}
     {{- end }}
-    {{- if .Values.kafka.enabled }}
+    {{- if (.Values.kafka).enabled }}
     - {name: kafka, port: 9093, targetPort: kafka}
     {{- end }}
 {{- with include "queengate.outgoingGateways" . }}
@@ -109,7 +109,7 @@ spec:
             {{- if $https }}
             - {name: https, containerPort: 8443}
             {{- end }}
-            {{- if .Values.kafka.enabled }}
+            {{- if (.Values.kafka).enabled }}
             - {name: kafka, containerPort: 9093}
             {{- end }}
             - {name: ops, containerPort: 9090}

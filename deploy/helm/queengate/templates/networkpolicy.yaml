@@ -64,7 +64,7 @@ spec:
         {{- if or .Values.secrets.tls.name .Values.acme.email }}
         - {port: https, protocol: TCP}
         {{- end }}
-        {{- if .Values.kafka.enabled }}
+        {{- if (.Values.kafka).enabled }}
         - {port: kafka, protocol: TCP}
         {{- end }}
       {{- with .Values.networkPolicy.clients }}
