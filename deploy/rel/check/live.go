@@ -266,7 +266,8 @@ func (v *liveness) popped(j *judge, o *operation, e *hist.Event, a *hist.PopArgs
 	}
 	if q.MaxWaitMs > 0 && j.faults.active == 0 && v.watch == nil {
 		j.rules[R3].checked++
-		if e.Status >= 400 || e.Kind == hist.Info {
+		// Only a pop that was skipped because its ack was refused has an unknown outcome with status 200.
+		if e.Status >= 400 || e.Kind == hist.Info && e.Status != 200 {
 			j.bad(R3, []int64{e.Op}, "a pop of %s ended in %d %s, and no fault was under way", q.Name, e.Status, e.Err)
 		}
 	}

@@ -178,15 +178,16 @@ func TestAnAckWithNextIsRecordedAsAPopAndAnAck(t *testing.T) {
 	t.Parallel()
 	const acked = `[{"success":true}]`
 	for name, c := range map[string]struct {
-		response string
-		pop, ack hist.Kind
-		messages int
+		response            string
+		pop, ack            hist.Kind
+		popStatus, messages int
 	}{
-		"a batch":     {full("200 OK", `{"result":`+acked+`,"leaseId":"l","messages":[{"offset":3}]}`), hist.OK, hist.OK, 1},
-		"no messages": {full("200 OK", `{"result":`+acked+`,"messages":[]}`), hist.OK, hist.OK, 0},
-		"a plain ack": {full("200 OK", acked), hist.Info, hist.OK, 0},
-		"a refusal":   {full("429 Too Many Requests", "{}"), hist.Fail, hist.Fail, 0},
-		"no response": {"", hist.Info, hist.Info, 0},
+		"a batch":           {full("200 OK", `{"result":`+acked+`,"leaseId":"l","messages":[{"offset":3}]}`), hist.OK, hist.OK, 200, 1},
+		"no messages":       {full("200 OK", `{"result":`+acked+`,"messages":[]}`), hist.OK, hist.OK, 200, 0},
+		"a failed pop":      {full("200 OK", acked), hist.Info, hist.OK, 0, 0},
+		"a refused ack":     {full("200 OK", `[{"success":false}]`), hist.Info, hist.OK, 200, 0},
+		"a refused request": {full("429 Too Many Requests", "{}"), hist.Fail, hist.Fail, 429, 0},
+		"no response":       {"", hist.Info, hist.Info, 0, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -196,7 +197,7 @@ func TestAnAckWithNextIsRecordedAsAPopAndAnAck(t *testing.T) {
 			if sent := asked(); len(got.Messages) != c.messages || len(sent) != 1 || sent[0] != "POST /api/v1/ack/batch?next=true&queue=q&consumerGroup=g" {
 				t.Errorf("got %+v for %q", got, sent)
 			}
-			if all := events(); len(all) != 4 || all[2].F != hist.Pop || all[2].Kind != c.pop || all[3].F != hist.Ack || all[3].Kind != c.ack {
+			if all := events(); len(all) != 4 || all[2].F != hist.Pop || all[2].Kind != c.pop || all[2].Status != c.popStatus || all[3].Kind != c.ack {
 				t.Errorf("recorded %+v", all)
 			}
 		})

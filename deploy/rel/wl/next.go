@@ -1,6 +1,7 @@
 package wl
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"net/http"
@@ -42,16 +43,20 @@ func (c *Client) postAndPop(ctx context.Context, at Node, path string, body []by
 	wait := q.pop(&next)
 	op := c.invoke(at, hist.Pop, &next)
 	result = do(ctx, at, http.MethodPost, q.String(), body, wait)
-	pop := result
 	var combined struct {
 		Result jsontext.Value `json:"result"`
 	}
-	if json.Unmarshal(result.body, &combined) == nil && combined.Result != nil {
+	switch {
+	case result.Status != http.StatusOK:
+		complete(op, result, &got, nil)
+	case json.Unmarshal(result.body, &combined) == nil && combined.Result != nil:
+		complete(op, result, &got, nil)
 		result.body = combined.Result
-	} else if result.Status == http.StatusOK {
-		// The server hides the pop's error, so its claim may have committed.
-		pop.Status, pop.err = 0, errors.New("the response has no next batch")
+	case bytes.Contains(result.body, []byte(`"success":false`)):
+		// No pop follows a refusal. But a claim may have shared its commit, and keeps its lease if the release fails.
+		op.Complete(hist.Info, http.StatusOK, nil, nil)
+	default:
+		op.Complete(hist.Info, 0, nil, errors.New("the pop failed, and the server hid its error"))
 	}
-	complete(op, pop, &got, nil)
 	return got, result
 }
