@@ -12,7 +12,9 @@ import (
 
 // claimAfterAckCall is claimReadyCall for the transaction of an ack. It does not run after queen.transact_bundle has
 // refused, which turns synchronous_commit off: a crash could forget that lease.
-var claimAfterAckCall = hotStatement("claim after ack", claimReadyCall.sql+` WHERE current_setting('synchronous_commit') <> 'off'`, true)
+var claimAfterAckCall = hotStatement("claim after ack", selectReady+`
+FROM queen.claim_ready($1, $2, $3, $4, $5, queen.share_partitions($6), $7, $8, $9, $10)
+WHERE current_setting('synchronous_commit') <> 'off'`, true)
 
 // ackAndClaim runs a statement that decides jobs, and the Next claims of their groups in the same commit. took reports that
 // a lease was granted. After errClaimFailed, the caller starts over without the claims.

@@ -149,7 +149,7 @@ END
 $$;
 
 -- queen.force_dead_letter_head is dead_letter_head that first ends the lease on the message. The rest of that batch is
--- delivered again. Locks: the consumer's row.
+-- delivered again. Locks: the partition's key (see share_partitions), then the consumer's row.
 CREATE OR REPLACE FUNCTION queen.force_dead_letter_head(
     p_tenant uuid, p_partition uuid, p_group text, p_offset bigint,
     p_id uuid, p_message uuid, p_txn text, p_payload bytea, p_error text, p_created timestamptz,
@@ -160,6 +160,7 @@ CREATE OR REPLACE FUNCTION queen.force_dead_letter_head(
 DECLARE
     v_leased boolean;
 BEGIN
+    PERFORM FROM queen.log_partitions p WHERE p.uid = p_partition FOR KEY SHARE;
     UPDATE queen.log_consumers k SET lease_expires_at = '-infinity'
       FROM queen.log_partitions p JOIN queen.queues q ON q.id = p.queue_id
      WHERE p.uid = p_partition AND q.tenant_id = p_tenant AND k.partition_id = p.id AND k.consumer_group = p_group
