@@ -3,6 +3,7 @@ package broker
 import (
 	"encoding/base64"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"unicode/utf8"
@@ -138,12 +139,26 @@ func (f *fetching) memory() (total int64) {
 	return total
 }
 
-// results opens the segments that were found and returns the records that fit.
-func (f *fetching) results() ([]wire.FetchResult, error) {
+// open reserves the response's memory and opens the segments that were found.
+func (f *fetching) open() (map[cache.SegmentKey]*segment.Reader, error) {
 	if err := f.x.ReserveResponse(f.memory()); err != nil {
 		return nil, err
 	}
-	opened, err := f.b.openAll(f.x, f.ranges)
+	return f.b.openAll(f.x, f.ranges)
+}
+
+// results returns the records that fit. If retention has removed an entry's first segment since it was found, the entries
+// are read once more: the client would otherwise get neither records nor an error, as if it had caught up.
+func (f *fetching) results() ([]wire.FetchResult, error) {
+	opened, err := f.open()
+	trimmed := func(r store.Range) bool {
+		return len(r.Segments) > 0 && opened[cache.SegmentKey{Life: r.Life, Partition: r.PartitionID, Base: r.Segments[0].Base}] == nil
+	}
+	if err == nil && slices.ContainsFunc(f.ranges, trimmed) {
+		if err = f.read(); err == nil {
+			opened, err = f.open()
+		}
+	}
 	if err != nil {
 		return nil, err
 	}

@@ -9,7 +9,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/queengate/queengate/broker/store"
 	"github.com/queengate/queengate/internal/testkit"
+	"github.com/queengate/queengate/internal/testkit/pgtest"
 )
 
 type fetched struct {
@@ -127,6 +131,33 @@ func TestFetchSeesWhereTheLogBegins(t *testing.T) {
 	if got.ids(1) != "later" {
 		t.Errorf("%+v", got.Entries[1])
 	}
+}
+
+// trimsBeforeBlobs removes the first message between the two reads of a fetch, as retention may.
+type trimsBeforeBlobs struct {
+	Store
+	pool *pgxpool.Pool
+}
+
+func (s trimsBeforeBlobs) Blobs(ctx context.Context, life store.Life, keys []store.SegmentKey) ([]store.StoredSegment, error) {
+	if _, err := s.pool.Exec(ctx, "DELETE FROM queen.log_segments WHERE base_offset = 0; UPDATE queen.log_partitions SET log_start = 1"); err != nil {
+		return nil, err
+	}
+	return s.Store.Blobs(ctx, life, keys)
+}
+
+func TestFetchReportsMessagesThatRetentionRemovesWhileItReads(t *testing.T) {
+	t.Parallel()
+	pool := pgtest.Reused(t)
+	writer := serve(t, pool, nil)
+	writer.one("q", "a")
+	writer.one("q", "b")
+	reader := serveFrom(t, pool, trimsBeforeBlobs{store.New(pool), pool}, nil) // its segment cache is empty
+	got := reader.fetch(`{"entries":[{"queue":"q","offset":0},{"queue":"q","offset":1}]}`)
+	if e := got.Entries[0]; e.Error != "OFFSET_OUT_OF_RANGE" || e.LogStartOffset != 1 || got.ids(1) != "b" {
+		t.Errorf("got %+v, want offset 0 out of range, and message b at offset 1", got)
+	}
+	testkit.Eventually(t, patience, "the budget is released", func() bool { return reader.responseBytesHeld() == 0 })
 }
 
 func TestFetchWaits(t *testing.T) {
