@@ -12,9 +12,12 @@ import (
 
 // claimAfterAckCall is claimReadyCall for the transaction of an ack. It does not run after queen.transact_bundle has
 // refused, which turns synchronous_commit off: a crash could forget that lease.
-var claimAfterAckCall = hotStatement("claim after ack", selectReady+`
-FROM queen.claim_ready($1, $2, $3, $4, $5, queen.share_partitions($6), $7, $8, $9, $10)
-WHERE current_setting('synchronous_commit') <> 'off'`, true)
+//
+// When a transaction updates a cursor twice, PostgreSQL checks its foreign key again and locks the partition after the cursor.
+// A deletion locks them in the opposite order, so the claim fails rather than wait for one. Locking the partition beforehand
+// would add a lookup to every claim. The subquery makes set_config run once, before the routine.
+var claimAfterAckCall = hotStatement("claim after ack", claimReadyCall.sql+`
+WHERE current_setting('synchronous_commit') <> 'off' AND (SELECT set_config('lock_timeout', '5ms', true)) IS NOT NULL`, true)
 
 // ackAndClaim runs a statement that decides jobs, and the Next claims of their groups in the same commit. took reports that
 // a lease was granted. After errClaimFailed, the caller starts over without the claims.

@@ -13,11 +13,9 @@ import (
 // The common claim and the common acknowledgement have short routines of their own (routines/ready.sql). What those
 // leave undecided goes on to the general ones, so that only one place says what is wrong with a call.
 
-var claimReadyCall = hotStatement("claim ready", selectReady+`
+var claimReadyCall = hotStatement("claim ready", `SELECT candidate, uid, name, after, through, attempt, until, last_offset,
+  base_offset, end_offset, created_at, blob
 FROM queen.claim_ready($1, $2, $3, $4, $5, $6, $7, $8, $9, $10)`, true)
-
-const selectReady = `SELECT candidate, uid, name, after, through, attempt, until, last_offset,
-  base_offset, end_offset, created_at, blob`
 
 // Columns of queen.claim_ready.
 const (

@@ -149,7 +149,7 @@ END
 $$;
 
 -- queen.force_dead_letter_head is dead_letter_head that first ends the lease on the message. The rest of that batch is
--- delivered again. Locks: the partition's key (see share_partitions), then the consumer's row.
+-- delivered again. Locks: the partition's key, which updating the cursor twice would lock too late; then the consumer's row.
 CREATE OR REPLACE FUNCTION queen.force_dead_letter_head(
     p_tenant uuid, p_partition uuid, p_group text, p_offset bigint,
     p_id uuid, p_message uuid, p_txn text, p_payload bytea, p_error text, p_created timestamptz,

@@ -126,23 +126,6 @@ AS $$
     SELECT * FROM queen.claim_ready(p_group, p_worker, p_lease_ms, p_budget, p_bytes, p_candidate, p_relaxed, NULL)
 $$;
 
--- share_partitions locks the keys of partitions without waiting. It returns their ids, with NULL for those being deleted.
---
--- When a transaction updates a cursor twice, as an ack and a claim do, PostgreSQL checks the foreign key again and locks
--- the partition's key after the cursor. A deletion locks them in the opposite order, so that check must never wait.
-CREATE OR REPLACE FUNCTION queen.share_partitions(p_ids bigint[]) RETURNS bigint[]
-LANGUAGE plpgsql
-SET plan_cache_mode = force_generic_plan
-SET enable_seqscan = off
-SET enable_bitmapscan = off
-AS $$
-BEGIN
-    RETURN ARRAY(
-        SELECT (SELECT p.id FROM queen.log_partitions p WHERE p.id BETWEEN c.id AND c.id
-                 ORDER BY p.id DESC LIMIT 1 FOR KEY SHARE SKIP LOCKED)
-          FROM unnest(p_ids) AS c (id));
-END $$;
-
 -- ack_completed moves many cursors to the highest completed message of each, p_done[i], for groups that report nothing
 -- but completions, name their lease and know their offsets. A group is decided if the lease is live and holds all it
 -- names; the columns are those of ack_bundle. A (partition, group) may appear only once in a call.
