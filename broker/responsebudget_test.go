@@ -100,6 +100,7 @@ func TestLongListsShareTheResponseBudget(t *testing.T) {
 		w.do("GET", "/api/v1/"+path, "", busy...).want(t, 503)
 		w.do("GET", "/api/v1/"+path+"?limit=1", "", busy...).want(t, 200)
 	}
+	w.do("GET", "/openapi.json", "").want(t, 200) // public, so it must not spend the budget
 	for range 4 {
 		w.b.responses.Resize(tenant, 32<<20, 0)
 	}

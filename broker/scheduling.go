@@ -93,7 +93,7 @@ func (b *Broker) seen(tenant uuid.UUID, now time.Time) {
 }
 
 // scheduled puts the handlers of all tenant routes under fair scheduling, and behind the fences of moving tenants. It also
-// charges reads to the response budget.
+// charges their reads to the response budget.
 func (b *Broker) scheduled(all httpapi.Routes) httpapi.Routes {
 	if db := b.features.statistics; db != nil {
 		b.statistics = statcache.New(db, b.log)
@@ -122,10 +122,10 @@ func (b *Broker) scheduled(all httpapi.Routes) httpapi.Routes {
 			return handle(x)
 		}
 		all[op] = b.fences.Guard(op, func(x *httpapi.Exchange) error {
-			switch {
-			case x.Route.Class == wire.ClassRead || op == wire.OpPartitionsChanged:
+			switch read := x.Route.Class == wire.ClassRead || op == wire.OpPartitionsChanged; {
+			case read && x.Route.Tenant:
 				return b.explainSlowRead(x.ReadWithinBudget(inTurn))
-			case op == wire.OpFetch:
+			case read || op == wire.OpFetch:
 				return b.explainSlowRead(inTurn(x))
 			}
 			return inTurn(x)

@@ -7,6 +7,7 @@ import (
 	"github.com/queengate/queengate/broker/internal/dbhealth"
 	"github.com/queengate/queengate/broker/internal/history"
 	"github.com/queengate/queengate/broker/internal/httpapi"
+	"github.com/queengate/queengate/internal/httpkit"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -70,6 +71,7 @@ var openAPIDocument = sync.OnceValue(func() []byte {
 
 // openAPI responds with the description of the broker's own routes.
 func (b *Broker) openAPI(x *httpapi.Exchange) error {
-	x.Reply(200, func(dst []byte) []byte { return append(dst, openAPIDocument()...) })
+	x.Ctx.SetContentType(httpkit.ContentTypeJSON)
+	x.Ctx.Response.SetBodyRaw(openAPIDocument())
 	return nil
 }
