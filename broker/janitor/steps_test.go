@@ -410,6 +410,7 @@ func TestClaimDoesNotOvertakeAStep(t *testing.T) {
 func TestCompletedUptoDoesNotReadOldCursorVersions(t *testing.T) {
 	t.Parallel()
 	w := worldOn(t, pgtest.New(t, migrations.Broker))
+	t.Cleanup(w.exact)
 	w.queue("q", "")
 	p := w.partition("q", "p")
 	for _, group := range []string{"a", "b", "c"} {

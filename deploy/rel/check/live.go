@@ -266,7 +266,7 @@ func (v *liveness) popped(j *judge, o *operation, e *hist.Event, a *hist.PopArgs
 	}
 	if q.MaxWaitMs > 0 && j.faults.active == 0 && v.watch == nil {
 		j.rules[R3].checked++
-		// Only a pop that was skipped because its ack was refused has an unknown outcome with status 200.
+		// An unknown outcome with status 200 is no error: the pop was skipped because its ack was refused.
 		if e.Status >= 400 || e.Kind == hist.Info && e.Status != 200 {
 			j.bad(R3, []int64{e.Op}, "a pop of %s ended in %d %s, and no fault was under way", q.Name, e.Status, e.Err)
 		}

@@ -86,7 +86,7 @@ func (w *Workload) work(ctx context.Context, a *Actor, group string) {
 }
 
 // settle does with a delivery what consumers do, for good and for bad. When the queue is drained, all of them behave.
-// Some acks include the pop next, and settle returns its batch.
+// Some acks ask for the next batch, with the arguments in next. It returns that batch, if any.
 func (a *Actor) settle(ctx context.Context, q *hist.Queue, next hist.PopArgs, got *hist.PopAnswer, draining bool) hist.PopAnswer {
 	done := acks(got.LeaseID, "", got.Messages...)
 	fate := a.dice.IntN(100)
