@@ -3,7 +3,6 @@ package broker
 import (
 	"encoding/base64"
 	"fmt"
-	"slices"
 	"strconv"
 	"strings"
 	"unicode/utf8"
@@ -147,16 +146,26 @@ func (f *fetching) open() (map[cache.SegmentKey]*segment.Reader, error) {
 	return f.b.openAll(f.x, f.ranges)
 }
 
-// results returns the records that fit. If retention has removed an entry's first segment since it was found, the entries
-// are read once more: the client would otherwise get neither records nor an error, as if it had caught up.
+// dropTrimmed moves the start of each log past the leading segments that retention removed after they were found, and
+// reports whether there were any. Such an entry is out of range; without records or an error it would look caught up.
+func (f *fetching) dropTrimmed(opened map[cache.SegmentKey]*segment.Reader) (trimmed bool) {
+	for i := range f.ranges {
+		r := &f.ranges[i]
+		for len(r.Segments) > 0 && opened[cache.SegmentKey{Life: r.Life, Partition: r.PartitionID, Base: r.Segments[0].Base}] == nil {
+			r.LogStart, r.Segments, trimmed = r.Segments[0].End+1, r.Segments[1:], true
+		}
+	}
+	return trimmed
+}
+
+// results returns the records that fit. If segments have disappeared, the entries are read once more, to report the exact
+// start of the log or that the queue was deleted.
 func (f *fetching) results() ([]wire.FetchResult, error) {
 	opened, err := f.open()
-	trimmed := func(r store.Range) bool {
-		return len(r.Segments) > 0 && opened[cache.SegmentKey{Life: r.Life, Partition: r.PartitionID, Base: r.Segments[0].Base}] == nil
-	}
-	if err == nil && slices.ContainsFunc(f.ranges, trimmed) {
+	if err == nil && f.dropTrimmed(opened) {
 		if err = f.read(); err == nil {
 			opened, err = f.open()
+			f.dropTrimmed(opened)
 		}
 	}
 	if err != nil {

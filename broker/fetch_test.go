@@ -160,6 +160,30 @@ func TestFetchReportsMessagesThatRetentionRemovesWhileItReads(t *testing.T) {
 	testkit.Eventually(t, patience, "the budget is released", func() bool { return reader.responseBytesHeld() == 0 })
 }
 
+// trimsOnEveryRead reports the first requested segment as removed, each time segments are read.
+type trimsOnEveryRead struct{ Store }
+
+func (s trimsOnEveryRead) Blobs(ctx context.Context, life store.Life, keys []store.SegmentKey) ([]store.StoredSegment, error) {
+	blobs, err := s.Store.Blobs(ctx, life, keys)
+	if err == nil {
+		blobs[0] = store.StoredSegment{}
+	}
+	return blobs, err
+}
+
+func TestFetchThatRacesRetentionTwiceIsOutOfRange(t *testing.T) {
+	t.Parallel()
+	pool := pgtest.Reused(t)
+	writer := serve(t, pool, nil)
+	writer.one("q", "a")
+	writer.one("q", "b")
+	reader := serveFrom(t, pool, trimsOnEveryRead{store.New(pool)}, nil)
+	got := reader.fetch(`{"entries":[{"queue":"q","offset":0},{"queue":"q","offset":1}]}`)
+	if e := got.Entries[0]; e.Error != "OFFSET_OUT_OF_RANGE" || e.LogStartOffset != 1 || got.ids(1) != "b" {
+		t.Errorf("got %+v, want offset 0 out of range, and message b at offset 1", got)
+	}
+}
+
 func TestFetchWaits(t *testing.T) {
 	t.Parallel()
 	w := setup(t, nil)
