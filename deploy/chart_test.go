@@ -383,11 +383,13 @@ func TestValuesOfThePreviousReleaseRenderLikeTheDefaults(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	got, err := renderTexts(t, "cell", read(t, "testdata/values-528cc83.yaml"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	if diff := cmp.Diff(want, got); diff != "" {
-		t.Errorf("(-defaults +reused):\n%s", diff)
+	for _, release := range []string{"528cc83", "97016f5"} {
+		got, err := renderTexts(t, "cell", read(t, "testdata/values-"+release+".yaml"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if diff := cmp.Diff(want, got); diff != "" {
+			t.Errorf("%s (-defaults +reused):\n%s", release, diff)
+		}
 	}
 }

@@ -4,7 +4,9 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 cache=${QUEENGATE_TEST_CACHE:-/var/cache/queengate-test}
-previous=528cc83
+previous=97016f5
+# The last release without a Debian package, whose chart runs gateways as a Deployment.
+unpackaged=528cc83
 
 fail() { echo "$1" >&2 && exit 1; }
 [ "$(id -u)" = 0 ] && grep -qx VERSION_CODENAME=bookworm /etc/os-release || fail "The deployment tests need root on Debian 12."
@@ -43,9 +45,10 @@ mirror() {
 conda() { micromamba create -y -q -c conda-forge "${@:1:$#-1}" -p "${!#}"; }
 
 release() {
-	mkdir "$1"
-	git archive $previous | tar -x -C "$1"
-	VERSION=$previous "$1/scripts/dist.sh"
+	# A clone, because the package's version comes from the commit.
+	git clone -q --no-checkout . "$2"
+	git -C "$2" checkout -q "$1"
+	make -C "$2" dist
 }
 
 cached debian debian
@@ -54,9 +57,11 @@ cached kubernetes conda kubernetes-helm kubernetes-server kubernetes-client etcd
 # pg_upgrade needs a new version that is no older than the old one, which Debian's security updates do not guarantee.
 cached postgresql-15 conda postgresql=15.18
 cached postgresql-17 conda postgresql=17.10
-cached $previous release
+cached $previous release $previous
+cached $unpackaged release $unpackaged
 CGO_ENABLED=0 go -C tools build -trimpath -o "$cache/" github.com/letsencrypt/pebble/v2/cmd/pebble
 
-export QUEENGATE_TEST_CACHE=$cache QUEENGATE_TEST_PREVIOUS=$cache/$previous PATH=$PATH:$cache/kubernetes/bin
+export QUEENGATE_TEST_CACHE=$cache QUEENGATE_TEST_PREVIOUS=$cache/$previous QUEENGATE_TEST_UNPACKAGED=$cache/$unpackaged
+export PATH=$PATH:$cache/kubernetes/bin
 go test -tags deploy -count=1 -timeout 40m -parallel 2 -v ./test/deploy "$@"
 [ $# -gt 0 ] || go test -count=1 -run '^TestHelmRendersTheSame$' ./deploy

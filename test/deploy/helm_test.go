@@ -105,14 +105,18 @@ func TestHelm(t *testing.T) {
 		test -z "$(kubectl get statefulsets,deployments,services,networkpolicies -l app.kubernetes.io/instance=cell-b -o name | grep gateway)"`)
 
 	for release, flag := range map[string]string{"reset": "--reset-values", "reused": "--reuse-values"} {
-		run("upgrade from the previous release with "+flag, fmt.Sprintf(`release=%s
+		run("upgrade from the previous release with "+flag, fmt.Sprintf(`release=previous-%s
+			helm install $release %s/$chart
+			helm upgrade $release $chart %s   # prints: REVISION: 2
+			kubectl get statefulset $release-gateway $release-broker`, release, previous, flag))
+		run("replace the gateways' Deployment with "+flag, fmt.Sprintf(`release=%s
 			helm install $release %s/$chart
 			upgrade() { helm upgrade $release $chart %s; }
 			upgrade   # prints: the old gateways keep serving
 			kubectl get deployment $release-gateway -o jsonpath='generation {.metadata.generation}.'   # prints: generation 1.
 			kubectl patch statefulset $release-gateway --subresource=status -p '{"status": {"replicas": 1, "readyReplicas": 1}}'
 			upgrade
-			test -z "$(kubectl get deployment $release-gateway --ignore-not-found)"`, release, previous, flag))
+			test -z "$(kubectl get deployment $release-gateway --ignore-not-found)"`, release, unpackaged, flag))
 	}
 }
 

@@ -19,6 +19,8 @@ import (
 var (
 	cache    = os.Getenv("QUEENGATE_TEST_CACHE")
 	previous = os.Getenv("QUEENGATE_TEST_PREVIOUS") // the previous release's source tree, with its dist/
+	// unpackaged is the same for the last release without a Debian package, whose chart runs gateways as a Deployment.
+	unpackaged = os.Getenv("QUEENGATE_TEST_UNPACKAGED")
 )
 
 // machine is an empty Debian 12 with its own systemd. Its network has only a loopback interface.

@@ -159,12 +159,25 @@ func addASecret(t *testing.T, m *machine) {
 		"curl -fs --retry 60 --retry-delay 1 --retry-all-errors http://127.0.0.1:9090/readyz")
 }
 
-// TestUpgradeFromThePreviousRelease sets a server up from the previous release's archive and manual.
+// TestUpgradeFromThePreviousRelease sets a server up from the previous release's package and manual.
 func TestUpgradeFromThePreviousRelease(t *testing.T) {
 	t.Parallel()
 	m := boot(t)
-	onHost(t, fmt.Sprintf("cp %s/dist/*.tar.gz %s/root/", previous, m.root))
-	m.run(t, append(blocksOf(t, read(t, previous+"/docs/operations/first-server.md"), "Your first server", "shell"), saveKey, "push one")...)
+	onHost(t, fmt.Sprintf("mkdir %[2]s/root/previous && cp %[1]s/dist/*.deb %[2]s/root/previous/", previous, m.root))
+	setup := blocksOf(t, read(t, previous+"/docs/operations/first-server.md"), "Your first server", "sh")
+	m.run(t, "cd previous", strings.Join(setup, "\n"), saveKey, "push one")
+	m.run(t, "before=$(settings)", commands(t, "upgrading.md", "With the Debian package"), `
+		test "$before" = "$(settings)"
+		for unit in broker gateway; do test "$(readlink /proc/$(systemctl show -P MainPID queengate-$unit@1)/exe)" = /usr/bin/queengate; done
+		push two; messages one two`)
+}
+
+// TestSwitchToThePackage starts from a server that was set up from an archive.
+func TestSwitchToThePackage(t *testing.T) {
+	t.Parallel()
+	m := boot(t)
+	onHost(t, fmt.Sprintf("cp %s/dist/*.tar.gz %s/root/", unpackaged, m.root))
+	m.run(t, append(blocksOf(t, read(t, unpackaged+"/docs/operations/first-server.md"), "Your first server", "shell"), saveKey, "push one")...)
 	m.run(t, `before=$(settings | grep -v 'service$')`,
 		commands(t, "installing.md", "Switch to the package"), commands(t, "upgrading.md", "With the Debian package"), `
 		test "$before" = "$(settings)"
