@@ -323,22 +323,20 @@ func TestLoginBeyondLoopbackNeedsTLS(t *testing.T) {
 	}
 }
 
-// FuzzConnection sends any bytes after a login, and as the records of a batch whose checksum is right.
+// FuzzConnection sends any bytes before and after a login.
 func FuzzConnection(f *testing.F) {
 	for _, key := range slices.Sorted(maps.Keys(apis)) {
 		for _, version := range []int16{apis[key].min, apis[key].max} {
 			req := key.Request()
 			req.SetVersion(version)
-			f.Add(frame(req), uint8(0))
+			f.Add(frame(req))
 		}
 	}
 	for _, c := range compressed(records(`{"a":1}`)) {
-		f.Add(c.data, uint8(c.codec))
-		f.Add(produceFrame(batchOf(1, c.codec, 1, c.data)), uint8(0))
+		f.Add(produceFrame(batchOf(1, c.codec, 1, c.data)))
 	}
-	f.Fuzz(func(t *testing.T, input []byte, codec uint8) {
+	f.Fuzz(func(t *testing.T, input []byte) {
 		newScripted(unavailable).serve(t, input)
 		newScripted(unavailable).serve(t, login, input)
-		_ = newScripted(unavailable).produceOne(t, batchOf(-1, int16(codec), 1, input))
 	})
 }

@@ -2,6 +2,8 @@ package kafka
 
 import (
 	"bytes"
+	"encoding/binary"
+	"errors"
 	"io"
 	"sync"
 
@@ -51,6 +53,9 @@ func inflate(dst *capacity.Buffer, codec int16, data []byte, limit int) *wire.Er
 		defer gzipReaders.Put(z)
 		from, err = z, z.Reset(input)
 	case codecLZ4:
+		if err := checkLZ4Frames(data); err != nil {
+			return cannotInflate(err)
+		}
 		z := lz4Readers.Get().(*lz4.Reader)
 		defer lz4Readers.Put(z)
 		z.Reset(input)
@@ -80,6 +85,46 @@ func cannotInflate(err error) *wire.Error {
 	return wire.Errorf(wire.InvalidRequest, "cannot decompress the record batch: %v", err)
 }
 
+// The standard LZ4 frame: its magic number, the bits of the flag byte that follows, and the length in a block's header.
+const (
+	lz4Magic           = "\x04\x22\x4d\x18"
+	lz4ContentChecksum = 0x04
+	lz4ContentSize     = 0x08
+	lz4BlockChecksum   = 0x10
+	lz4BlockLength     = 1<<31 - 1
+)
+
+// checkLZ4Frames refuses everything but whole standard frames, the only kind that Kafka uses. The decoder also accepts legacy
+// frames, and recurses once for each: enough of them overflow the stack, which ends the process.
+func checkLZ4Frames(data []byte) error {
+	r := kbin.Reader{Src: data}
+	skipIf := func(present bool, n int) {
+		if present {
+			r.Span(n)
+		}
+	}
+	for len(r.Src) > 0 {
+		if string(r.Span(len(lz4Magic))) != lz4Magic {
+			return errors.New("only the standard lz4 frame format is supported")
+		}
+		flags := r.Int8()
+		r.Span(2) // the block size and the header's checksum; the decoder refuses a dictionary id
+		skipIf(flags&lz4ContentSize != 0, 8)
+		for header := r.Span(4); r.Ok() && binary.LittleEndian.Uint32(header) != 0; header = r.Span(4) {
+			r.Span(int(binary.LittleEndian.Uint32(header) & lz4BlockLength))
+			skipIf(flags&lz4BlockChecksum != 0, 4)
+		}
+		skipIf(flags&lz4ContentChecksum != 0, 4)
+	}
+	if !r.Ok() {
+		return io.ErrUnexpectedEOF
+	}
+	return nil
+}
+
+// maxSnappyRatio is above what snappy can reach: a copy of 3 bytes yields at most 64.
+const maxSnappyRatio = 22
+
 // Java's snappy library writes a header of 16 bytes, and then blocks that each follow their length.
 const xerialMagic, xerialHeaderBytes = "\x82SNAPPY\x00", 16
 
@@ -99,6 +144,9 @@ func inflateSnappyBlock(dst *capacity.Buffer, block []byte, limit int) *wire.Err
 	size, err := snappy.DecodedLen(block)
 	if err != nil {
 		return cannotInflate(err)
+	}
+	if size <= limit && size > maxSnappyRatio*len(block) {
+		return cannotInflate(snappy.ErrCorrupt) // before a few bytes reserve the whole limit
 	}
 	if err := makeRoom(dst, size, limit); err != nil {
 		return err
