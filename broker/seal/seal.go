@@ -25,6 +25,8 @@ const (
 
 	// partitionMask keeps the bits of a partition's id that stay the same when its tenant moves to another cell.
 	partitionMask = 1<<34 - 1
+	// searchedBlocks bounds the work that Open spends on a corrupt envelope in a renumbered partition.
+	searchedBlocks = 64
 )
 
 // What errors.Is finds in an error of Seal or Open.
@@ -68,7 +70,7 @@ func (r *Ring) Seal(dst []byte, at *Place, transactionID string, payload []byte)
 	}
 	bound := bounds.Get().(*[]byte)
 	defer bounds.Put(bound)
-	*bound = at.bind((*bound)[:0], dst[start:start+headLen], transactionID)
+	*bound = at.bind((*bound)[:0], dst[start:start+headLen], transactionID, 0)
 	return r.active.aead.Seal(dst, nonce, payload, *bound), nil
 }
 
@@ -88,8 +90,18 @@ func (r *Ring) Open(dst []byte, at *Place, transactionID string, envelope []byte
 	}
 	bound := bounds.Get().(*[]byte)
 	defer bounds.Put(bound)
-	*bound = at.bind((*bound)[:0], envelope[:headLen], transactionID)
-	out, err := k.aead.Open(dst, envelope[headLen:openLen], envelope[openLen:], *bound)
+	open := func(block int64) ([]byte, error) {
+		*bound = at.bind((*bound)[:0], envelope[:headLen], transactionID, block)
+		return k.aead.Open(dst, envelope[headLen:openLen], envelope[openLen:], *bound)
+	}
+	out, err := open(0)
+	// Brokers of 528cc83 bind the whole id, with the block that the partition was in then: this one, or any before a later move.
+	if block := at.Partition >> 34; err != nil && block > 0 {
+		out, err = open(block)
+		for block = 1; err != nil && block <= searchedBlocks; block++ {
+			out, err = open(block)
+		}
+	}
 	if err != nil {
 		return dst, ErrBroken
 	}
@@ -100,15 +112,15 @@ func (r *Ring) Open(dst []byte, at *Place, transactionID string, envelope []byte
 var bounds = sync.Pool{New: func() any { return new(make([]byte, 0, 256)) }}
 
 // bind appends the associated data. The name of the queue is the only part of unknown length before the last, so no two
-// places and ids give the same bytes.
-func (at *Place) bind(dst, head []byte, transactionID string) []byte {
+// places and ids give the same bytes. block replaces the high bits of the partition's id.
+func (at *Place) bind(dst, head []byte, transactionID string, block int64) []byte {
 	if len(at.Queue) > math.MaxUint16 {
 		panic("seal: the name of a queue is longer than 65535 bytes")
 	}
 	dst = append(dst, domain...)
 	dst = append(dst, head...)
 	dst = append(dst, at.Tenant[:]...)
-	dst = binary.BigEndian.AppendUint64(dst, uint64(at.Partition)&partitionMask)
+	dst = binary.BigEndian.AppendUint64(dst, uint64(block<<34|at.Partition&partitionMask))
 	dst = binary.BigEndian.AppendUint16(dst, uint16(len(at.Queue)))
 	dst = append(dst, at.Queue...)
 	return append(dst, transactionID...)

@@ -319,3 +319,21 @@ func TestKeyIDsAreLoggedInHexadecimal(t *testing.T) {
 		t.Errorf("got %s", &line)
 	}
 }
+
+func TestEnvelopesThatBindTheWholeIDStayReadable(t *testing.T) {
+	t.Parallel()
+	k := key(t, 1)
+	for _, c := range []struct{ sealedIn, nowIn int64 }{{2, 2}, {5000, 5000}, {2, 1}, {searchedBlocks, 901}} {
+		at := home
+		at.Partition |= c.nowIn << 34
+		envelope := append(append([]byte{version}, k.id[:]...), make([]byte, openLen-headLen)...)
+		envelope = append(envelope, k.aead.Seal(nil, envelope[headLen:], []byte("1"), at.bind(nil, envelope[:headLen], "txn", c.sealedIn))...)
+		if got, err := NewRing(k).Open(nil, &at, "txn", envelope); err != nil || string(got) != "1" {
+			t.Errorf("%+v: got %q, %v", c, got, err)
+		}
+		at.Partition++
+		if _, err := NewRing(k).Open(nil, &at, "txn", envelope); !errors.Is(err, ErrBroken) {
+			t.Errorf("%+v: in another partition, got %v", c, err)
+		}
+	}
+}
