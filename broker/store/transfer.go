@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"time"
 
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
@@ -48,9 +49,13 @@ func (s *Store) Strand(ctx context.Context, tenant uuid.UUID, records [][]byte) 
 // clearStep is how many rows of a table one commit deletes from a cell that a tenant has left.
 const clearStep = 2000
 
+// longestStep bounds a statement of a transfer. Parking and restoring rows takes as long as the pause, which the mover limits.
+const longestStep = 150 * time.Second
+
+const selectCopies = `SELECT f.tenant, f.attempt, f.state, f.arrived, EXISTS (SELECT FROM queen.parked_rows p WHERE p.tenant = f.tenant) FROM queen.fences f`
+
 var (
-	// Parking and restoring rows takes as long as the pause, which the mover limits.
-	allowLongStep = statement(`SELECT set_config('statement_timeout', '150s', true)`)
+	setStepTimeout = statement(`SELECT set_config('statement_timeout', $1::bigint::text, true)`)
 
 	beginTransfer   = statement(`SELECT queen.begin_transfer($1, $2)`)
 	nextRound       = statement(`SELECT queen.next_round($1, $2, $3)`)
@@ -63,19 +68,37 @@ var (
 	receiveTenant   = statement(`SELECT queen.receive_tenant($1, $2)`)
 	finishTransfer  = statement(`SELECT queen.finish_transfer($1, $2, $3, $4, $5, $6, $7, $7::timestamptz IS NULL)`)
 	activateTenant  = statement(`SELECT queen.activate_tenant($1, $2)`)
+	reopenTenant    = statement(`SELECT queen.reopen_tenant($1, $2, $3, $4)`)
 
-	strandedTenants = statement(`SELECT ARRAY(SELECT DISTINCT tenant FROM queen.stranded_messages)`)
+	lastPause = statement(`SELECT coalesce(max(extract(epoch FROM changed_at - paused_at) * 1000), 0)::bigint
+FROM queen.fences WHERE tenant = $1 AND attempt = $2 AND state = 'active'`)
+	readCopy   = statement(selectCopies + ` WHERE f.tenant = $1`)
+	listCopies = statement(selectCopies + ` WHERE f.tenant > $1 ORDER BY f.tenant LIMIT 1000`)
+
+	// An envelope holds its key's id in the clear. A compressed segment (byte 3) hides it, so it counts for every key.
+	findKeys = statement(`SELECT ARRAY(SELECT k FROM unnest($2::text[]) k, decode(k, 'hex') key_id
+WHERE EXISTS (SELECT FROM queen.timers t WHERE t.tenant_id = $1 AND position(key_id IN t.payload) > 0)
+   OR EXISTS (SELECT FROM queen.log_dlq d WHERE d.tenant_id = $1 AND position(key_id IN d.payload) > 0)
+   OR EXISTS (SELECT FROM queen.stream_queries q JOIN queen.stream_state s ON s.query_id = q.id
+               WHERE q.tenant_id = $1 AND position(key_id IN s.value) > 0)
+   OR EXISTS (SELECT FROM queen.queues q JOIN queen.log_partitions p ON p.queue_id = q.id
+               WHERE q.tenant_id = $1 AND p.sealed AND EXISTS (SELECT FROM queen.log_segments s
+                   WHERE s.partition_id = p.id AND s.end_offset >= p.log_start AND (get_byte(s.blob, 3) <> 0 OR position(key_id IN s.blob) > 0) OFFSET 0)))`)
+
+	strandedTenants = statement(`SELECT coalesce(array_agg(DISTINCT tenant), '{}'), count(*) FROM queen.stranded_messages`)
 	deleteStranded  = statement(`DELETE FROM queen.stranded_messages WHERE tenant = $1 AND id = ANY ($2)`)
 	readStranded    = statement(`SELECT array_agg(id ORDER BY id), array_agg(record ORDER BY id) FROM (
     SELECT *, sum(octet_length(record)) OVER (ORDER BY id) - octet_length(record) AS before
     FROM (SELECT id, record FROM queen.stranded_messages WHERE tenant = $1 ORDER BY id LIMIT 1000) s) s
 WHERE before < 262144`)
 
-	databaseClock = statement(`SELECT clock_timestamp()`)
-	transferSize  = statement(`SELECT (coalesce((SELECT retained_bytes FROM queen.tenants WHERE tenant_id = $1), 0)
+	describeDatabase = statement(`SELECT clock_timestamp(), concat_ws('/', pg_postmaster_start_time(), current_database())`)
+	transferSize     = statement(`SELECT (coalesce((SELECT retained_bytes FROM queen.tenants WHERE tenant_id = $1), 0)
         + (SELECT coalesce(sum(bytes), 0) FROM queen.retained_ledger WHERE tenant_id = $1)
         + (SELECT coalesce(sum(bytes), 0) FROM queen.kv_usage WHERE tenant_id = $1))::bigint,
-    n.live, n.live > 0 OR EXISTS (SELECT FROM queen.fences WHERE tenant = $1 AND state IN ('copying', 'paused', 'frozen'))
+    n.live, n.live > 0 OR EXISTS (SELECT FROM queen.fences WHERE tenant = $1 AND state IN ('copying', 'paused', 'frozen')),
+    NOT EXISTS (SELECT FROM queen.queues q WHERE q.tenant_id = $1
+        AND (q.encryption_enabled OR EXISTS (SELECT FROM queen.log_partitions p WHERE p.queue_id = q.id AND p.sealed)))
 FROM queen.count_rows($1, '{live}', 5000000) AS n (live)`)
 )
 
@@ -83,9 +106,14 @@ FROM queen.count_rows($1, '{live}', 5000000) AS n (live)`)
 // wire.PreconditionFailed means that the attempt cannot continue, and wire.Conflict that no attempt can succeed.
 func (s *Store) Transfer(ctx context.Context, tenant uuid.UUID, in *movewire.Message) (out *movewire.Message, err error) {
 	const op = "transfer"
+	began := time.Now()
 	err = s.inTx(ctx, op, func(tx pgx.Tx) error {
 		out = new(movewire.Message)
-		if _, err := tx.Exec(ctx, allowLongStep); err != nil {
+		timeoutMS := longestStep.Milliseconds()
+		if in.TimeoutMS > 0 {
+			timeoutMS = min(timeoutMS, max(in.TimeoutMS-time.Since(began).Milliseconds(), 1))
+		}
+		if _, err := tx.Exec(ctx, setStepTimeout, timeoutMS); err != nil {
 			return err
 		}
 		return (&transferStep{tx: tx, tenant: tenant, in: in, out: out}).run(ctx)
@@ -96,6 +124,8 @@ func (s *Store) Transfer(ctx context.Context, tenant uuid.UUID, in *movewire.Mes
 			return nil, wire.Errorf(wire.PreconditionFailed, "%s", pe.Message)
 		case pe.Code == "QG005", strings.HasPrefix(pe.Code, "22"), strings.HasPrefix(pe.Code, "23"), strings.HasPrefix(pe.Code, "42"):
 			return nil, wire.Errorf(wire.Conflict, "%s", pe.Message)
+		case pe.Code == "57014":
+			return nil, &wire.Error{Code: wire.BrokerOverloaded, Detail: "the step was cancelled at its time limit"}
 		case pe.Code == "55P03":
 			return nil, &wire.Error{Code: wire.BrokerOverloaded, Detail: "the step gave way to the cluster's other transactions"}
 		}
@@ -131,7 +161,12 @@ func (t *transferStep) run(ctx context.Context) error {
 		out.Manifest = m
 		return call(freezeTenant, in.Number).Scan(&m.LastID, &m.KVVersion, &m.RetainedBytes, &m.Encrypted, &m.PausedAt)
 	case movewire.Release:
-		return call(releaseTenant).Scan(nil)
+		if err := call(releaseTenant).Scan(nil); err != nil {
+			return err
+		}
+		return call(lastPause).Scan(&out.Number)
+	case movewire.FindKeys:
+		return t.tx.QueryRow(ctx, findKeys, t.tenant, in.Keys).Scan(&out.Keys)
 	case movewire.Leave:
 		return call(leaveCell).Scan(nil)
 	case movewire.Discard:
@@ -151,8 +186,14 @@ func (t *transferStep) run(ctx context.Context) error {
 		return call(finishTransfer, in.Number, m.LastID, m.KVVersion, m.RetainedBytes, m.PausedAt).Scan(nil)
 	case movewire.Activate:
 		return call(activateTenant).Scan(&out.Number)
+	case movewire.ListCopies:
+		var err error
+		out.Copies, err = t.copies(ctx, listCopies, in.After)
+		return err
+	case movewire.Reopen:
+		return call(reopenTenant, in.Number, clearStep).Scan(&out.Done)
 	case movewire.ListStranded:
-		return t.tx.QueryRow(ctx, strandedTenants).Scan(&out.Tenants)
+		return t.tx.QueryRow(ctx, strandedTenants).Scan(&out.Tenants, &out.Number)
 	case movewire.ReadStranded:
 		return t.tx.QueryRow(ctx, readStranded, t.tenant).Scan(&out.IDs, &out.Records)
 	case movewire.DeleteStranded:
@@ -174,12 +215,24 @@ func (t *transferStep) describe(ctx context.Context) error {
 	t.out.Broker = &movewire.Broker{Schema: fmt.Sprintf("%.8x", digest.Sum(nil))}
 	if t.in.Number == 1 {
 		size := new(movewire.Size)
-		if err := t.tx.QueryRow(ctx, transferSize, t.tenant).Scan(&size.Bytes, &size.LiveRows, &size.Served); err != nil {
+		if err := t.tx.QueryRow(ctx, transferSize, t.tenant).Scan(&size.Bytes, &size.LiveRows, &size.Served, &size.Plain); err != nil {
 			return err
 		}
 		t.out.Size = size
 	}
-	return t.tx.QueryRow(ctx, databaseClock).Scan(&t.out.Broker.Clock)
+	found, err := t.copies(ctx, readCopy, t.tenant)
+	if err != nil {
+		return err
+	}
+	if t.out.Copy = new(movewire.Copy); len(found) > 0 {
+		t.out.Copy = &found[0]
+	}
+	return t.tx.QueryRow(ctx, describeDatabase).Scan(&t.out.Broker.Clock, &t.out.Broker.Database)
+}
+
+func (t *transferStep) copies(ctx context.Context, sql string, tenant uuid.UUID) ([]movewire.Copy, error) {
+	rows, _ := t.tx.Query(ctx, sql, tenant) // CollectRows reports the error
+	return pgx.CollectRows(rows, pgx.RowToStructByPos[movewire.Copy])
 }
 
 // movingTable is a table whose rows are copied: see queen.transfer_tables.

@@ -208,3 +208,47 @@ func TestTransferRefusesIncompleteAndOutdatedAttempts(t *testing.T) {
 		t.Error("a cell gave up a tenant that it serves")
 	}
 }
+
+func TestOnlyACompleteCopyChangesTheTargetsIDs(t *testing.T) {
+	t.Parallel()
+	source, target := newTransfer(t)
+	const block = "SELECT last_value >> 34 FROM queen.log_partitions_id_seq"
+	source.begin(target, 1)
+	other := &transferCell{t: t, pool: target.pool, tenant: uuid.New()}
+	(&transferCell{t: t, pool: source.pool, tenant: other.tenant}).begin(other, 1)
+	if got := target.number(block); got != 0 {
+		t.Errorf("attempts that may still be cancelled moved the sequences to block %d", got)
+	}
+	if got := target.number("SELECT 10 * min(block) + max(block) FROM queen.fences"); got != 13 {
+		t.Errorf("the attempts reserved the blocks %d, want 1 and 3", got)
+	}
+	manifest := source.freeze(1)
+	source.copyTo(target)
+	target.do(movewire.Finish, movewire.Message{Number: target.chunks, Manifest: manifest})
+	if got := target.number(block); got != 2 {
+		t.Errorf("the sequences continue in block %d, want 2", got)
+	}
+}
+
+func TestAStepIsCancelledAtItsTimeLimit(t *testing.T) {
+	t.Parallel()
+	source, target := newTransfer(t)
+	source.begin(target, 1)
+	if _, err := source.pool.Exec(t.Context(), `CREATE FUNCTION hang() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM pg_sleep(3600); END';
+		CREATE TRIGGER hang AFTER INSERT ON queen.parked_rows EXECUTE FUNCTION hang()`); err != nil {
+		t.Fatal(err)
+	}
+	source.do(movewire.Pause, movewire.Message{})
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	_, err := New(source.pool).Transfer(ctx, source.tenant, &movewire.Message{Step: movewire.Freeze, Attempt: 1, Number: 1, TimeoutMS: 50})
+	if err == nil || wire.AsError(err).Code != wire.BrokerOverloaded {
+		t.Fatalf("got %v, want the step to be cancelled", err)
+	}
+	if pause := source.do(movewire.Release, movewire.Message{}).Number; pause < 40 {
+		t.Errorf("the reported pause is %d ms, although the freeze alone ran for 50", pause)
+	}
+	if source.attempt++; source.do(movewire.Release, movewire.Message{}).Number != 0 {
+		t.Error("a later attempt reports the earlier one's pause")
+	}
+}

@@ -22,7 +22,7 @@ type Step string
 
 // Steps at either cell.
 const (
-	Describe Step = "describe" // returns Broker, and Size if Number is 1
+	Describe Step = "describe" // returns Broker and Copy, and Size if Number is 1
 	Clear    Step = "clear"    // deletes some rows that the cell has given up; returns Done
 )
 
@@ -35,8 +35,10 @@ const (
 	Quiesce Step = "quiesce" // returns when this broker has no request or spooled message of the tenant
 	Resume  Step = "resume"  // undoes Pause
 	Freeze  Step = "freeze"  // opens the last round, Number, and stops all writes; returns Manifest
-	Release Step = "release" // ends the attempt; the source serves the tenant again
+	Release Step = "release" // ends the attempt; the source serves the tenant again; returns the pause as Activate does
 	Leave   Step = "leave"   // gives up the source's copy
+
+	FindKeys Step = "find_keys" // returns those of Keys with which the tenant's data may be encrypted
 )
 
 // Steps at the target.
@@ -48,9 +50,15 @@ const (
 	Activate Step = "activate" // serves the tenant; returns the pause in milliseconds as Number
 )
 
+// Steps that repair a cell after a restore.
+const (
+	ListCopies Step = "list_copies" // returns the next Copies after the tenant After, by tenant; none at the end
+	Reopen     Step = "reopen"      // see queen.reopen_tenant; Number is the new arrival, or 0; returns Done
+)
+
 // Steps that forward spooled messages of a tenant that has left a cell.
 const (
-	ListStranded   Step = "list_stranded"   // returns Tenants
+	ListStranded   Step = "list_stranded"   // returns Tenants, and the Number of their messages
 	ReadStranded   Step = "read_stranded"   // returns the tenant's oldest Records and their IDs
 	StoreStranded  Step = "store_stranded"  // pushes Records
 	DeleteStranded Step = "delete_stranded" // deletes IDs
@@ -70,7 +78,38 @@ type Message struct {
 	Tenants  []uuid.UUID `json:"tenants,omitzero"`
 	Records  [][]byte    `json:"records,omitzero"`
 	IDs      []int64     `json:"ids,omitzero"`
+	Keys     []string    `json:"keys,omitzero"`
+	After    uuid.UUID   `json:"after,omitzero"`
+	Copy     *Copy       `json:"copy,omitzero"` // nil from brokers of 97016f5
+	Copies   []Copy      `json:"copies,omitzero"`
+	// TimeoutMS makes the database cancel the step, which would otherwise run on and keep its locks after the caller has left.
+	TimeoutMS int64 `json:"timeout_ms,omitzero"`
 }
+
+// Copy is what a cell records of a tenant's transfers. It is zero for a tenant that has taken part in none.
+type Copy struct {
+	Tenant  uuid.UUID `json:"tenant"`
+	Attempt int64     `json:"attempt"`
+	State   string    `json:"state"`
+	Arrived int64     `json:"arrived"` // the attempt that brought the data; 0 if the tenant was created in the cell
+	Parked  bool      `json:"parked"`  // the tenant has rows in queen.parked_rows
+}
+
+// Version orders a tenant's complete copies: the one that arrived last is the newest.
+func (c Copy) Version() int64 {
+	if c.State == "ready" {
+		return c.Attempt
+	}
+	return c.Arrived
+}
+
+// Incomplete reports that the cell has nothing of the tenant that it could serve: the data has left or has not all arrived.
+func (c Copy) Incomplete() bool {
+	return c.State == "incoming" || c.State == "clearing" || c.State == "gone"
+}
+
+// Settled reports that the cell serves the tenant and that no attempt is open.
+func (c Copy) Settled() bool { return c.State == "" || c.State == "active" }
 
 // Broker describes a broker and its database.
 type Broker struct {
@@ -78,6 +117,8 @@ type Broker struct {
 	Clock        time.Time `json:"clock"`  // of the database
 	Keys         []string  `json:"keys"`   // ids of its encryption keys
 	Encrypts     bool      `json:"encrypts"`
+	ActiveKey    string    `json:"active_key"` // id of the key that it encrypts with
+	Database     string    `json:"database"`   // equal for two brokers only if they use one database; a restart changes it
 	MaxBodyBytes int       `json:"max_body_bytes"`
 	Spooled      int       `json:"spooled"` // messages of the tenant
 }
@@ -87,6 +128,7 @@ type Size struct {
 	Bytes    int64 `json:"bytes"`     // as the storage and KV limits count them
 	LiveRows int64 `json:"live_rows"` // the rows that are copied during the pause
 	Served   bool  `json:"served"`    // the cell has data of the tenant that no transfer is bringing or deleting
+	Plain    bool  `json:"plain"`     // no queue is encrypted or has encrypted data
 }
 
 // Cursor is a position in the current round.

@@ -113,6 +113,7 @@ CREATE TABLE queen.fences (
     paused_at timestamp with time zone,
     retained_bytes bigint,
     changed_at timestamp with time zone NOT NULL DEFAULT clock_timestamp(),
+    arrived bigint NOT NULL DEFAULT 0,
     PRIMARY KEY (tenant),
     CHECK (state = ANY (ARRAY['active'::text, 'copying'::text, 'paused'::text, 'frozen'::text, 'incoming'::text, 'ready'::text, 'clearing'::text, 'gone'::text]))
 );

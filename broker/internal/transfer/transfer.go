@@ -83,6 +83,9 @@ func (api *API) run(ctx context.Context, tenant uuid.UUID, in *movewire.Message)
 		for _, id := range api.Keys.IDs() {
 			b.Keys = append(b.Keys, id.String())
 		}
+		if id, ok := api.Keys.Active(); ok {
+			b.ActiveKey = id.String()
+		}
 	}
 	return out, nil
 }

@@ -195,7 +195,7 @@ CREATE OR REPLACE FUNCTION queen.set_fence(p_tenant uuid, p_attempt bigint, p_st
 LANGUAGE plpgsql AS $$
 BEGIN
     UPDATE queen.fences SET attempt = p_attempt, state = p_state, changed_at = clock_timestamp(),
-           paused_at = CASE p_state WHEN 'paused' THEN clock_timestamp() ELSE paused_at END,
+           paused_at = CASE p_state WHEN 'paused' THEN clock_timestamp() WHEN 'copying' THEN NULL ELSE paused_at END,
            retained_bytes = CASE WHEN p_state <> 'active' THEN retained_bytes END
      WHERE tenant = p_tenant;
     PERFORM queen.bump_config();
@@ -285,6 +285,8 @@ DECLARE
 BEGIN
     IF f.state = 'frozen' THEN
         PERFORM queen.unpark_rows(p_tenant, NULL, f.paused_at);
+    ELSIF f.state = 'active' AND f.attempt < p_attempt THEN
+        UPDATE queen.fences SET paused_at = NULL WHERE tenant = p_tenant; -- it belongs to an earlier job
     END IF;
     IF f.state IN ('active', 'copying', 'paused', 'frozen') THEN
         PERFORM queen.forget_transfer(p_tenant);
@@ -467,12 +469,16 @@ BEGIN
     PERFORM setval('queen.queues_id_seq', queen.renumber(p_low, block)), setval('queen.log_partitions_id_seq', queen.renumber(p_low, block));
 END $$;
 
--- receive_tenant starts an attempt at the target. It reserves a block of ids, and the sequences continue in the next one.
+-- receive_tenant starts an attempt at the target. It reserves a block of ids and the next one, in which the sequences
+-- continue once the copy is complete. An attempt that ends earlier therefore does not change the ids of other tenants.
 CREATE OR REPLACE FUNCTION queen.receive_tenant(p_tenant uuid, p_attempt bigint) RETURNS void
 LANGUAGE plpgsql AS $$
+DECLARE
+    v_block bigint;
 BEGIN
     IF (queen.enter_transfer(p_tenant, p_attempt, 'gone', 'incoming')).state = 'gone' THEN
-        UPDATE queen.fences SET step = 0, block = queen.advance_ids(2, 0) - 1 WHERE tenant = p_tenant;
+        v_block := queen.advance_ids(0, 0); -- its locks serialize the reservations
+        UPDATE queen.fences SET step = 0, block = greatest(v_block, (SELECT max(block) + 1 FROM queen.fences)) + 1 WHERE tenant = p_tenant;
         PERFORM queen.set_fence(p_tenant, p_attempt, 'incoming');
     END IF;
 END $$;
@@ -517,7 +523,7 @@ BEGIN
         ALTER SEQUENCE queen.kv_version CACHE 1;
         PERFORM setval('queen.kv_version', greatest(last_value, p_kv_version)) FROM queen.kv_version;
     END IF;
-    PERFORM queen.advance_ids(0, p_last_id);
+    PERFORM queen.advance_ids(greatest(f.block + 1 - queen.advance_ids(0, 0), 0), p_last_id);
     UPDATE queen.fences SET paused_at = p_paused_at, retained_bytes = p_retained_bytes WHERE tenant = p_tenant;
     PERFORM queen.set_fence(p_tenant, p_attempt, 'ready');
 END $$;
@@ -544,7 +550,34 @@ BEGIN
                greatest(p.log_start, p.txns_start) - 1, 10000) AS o
          WHERE q.tenant_id = p_tenant AND greatest(p.log_start, p.txns_start) > 0;
         PERFORM queen.forget_transfer(p_tenant);
+        UPDATE queen.fences SET arrived = p_attempt WHERE tenant = p_tenant;
         PERFORM queen.set_fence(p_tenant, p_attempt, 'active');
     END IF;
     RETURN (SELECT coalesce(greatest(extract(epoch FROM changed_at - paused_at) * 1000, 0), 0) FROM queen.fences WHERE tenant = p_tenant);
+END $$;
+
+-- reopen_tenant ends an attempt that a restore has left without a job, and makes the cell serve the tenant: with its copy
+-- if that is complete, and otherwise empty. It deletes an incomplete copy in steps of about p_limit rows, and reports
+-- whether it has finished. A p_arrived above 0 declares the result to be the tenant's current data.
+CREATE OR REPLACE FUNCTION queen.reopen_tenant(p_tenant uuid, p_attempt bigint, p_arrived bigint, p_limit integer) RETURNS boolean
+LANGUAGE plpgsql AS $$
+DECLARE
+    f queen.fences := queen.take_fence(p_tenant, p_attempt);
+BEGIN
+    IF f.state IN ('incoming', 'clearing') THEN
+        PERFORM queen.discard_transfer(p_tenant, p_attempt);
+        IF NOT queen.clear_tenant(p_tenant, p_attempt, p_limit) THEN
+            RETURN false;
+        END IF;
+    ELSIF f.state = 'ready' THEN
+        PERFORM queen.activate_tenant(p_tenant, f.attempt);
+    ELSE
+        PERFORM queen.release_tenant(p_tenant, p_attempt);
+    END IF;
+    IF p_arrived > 0 THEN
+        DELETE FROM queen.closed_tenants WHERE tenant = p_tenant;
+        UPDATE queen.fences SET arrived = p_arrived WHERE tenant = p_tenant;
+    END IF;
+    PERFORM queen.set_fence(p_tenant, p_attempt, 'active');
+    RETURN true;
 END $$;
