@@ -2,6 +2,7 @@ package browse
 
 import (
 	"bytes"
+	"slices"
 	"strconv"
 	"strings"
 	"unicode"
@@ -15,10 +16,18 @@ const (
 	excerptLead  = 60
 )
 
-// textMatcher finds text in JSON payloads, whatever its letter case and however the producer escaped it.
+// punctuation separates JSON tokens. appendCompact replaces each with a byte from firstMark on, which UTF-8 never uses, so
+// that it does not match the same character inside a string.
+const (
+	punctuation = "{}[]:,"
+	firstMark   = 0xF8
+)
+
+// textMatcher finds text in JSON payloads, whatever its letter case and however the producer escaped and indented it.
 type textMatcher struct {
-	needles       [][]byte // the text as typed and, if it differs, with its own escapes decoded
-	plain, folded []byte   // of the last payload
+	needles                [][]byte // the text as typed and, if it differs, with its own escapes decoded
+	compactNeedles         [][]byte // the text read as a fragment of JSON, if it spans tokens
+	compact, plain, folded []byte   // of the last payload
 }
 
 func newTextMatcher(text string) *textMatcher {
@@ -27,22 +36,73 @@ func newTextMatcher(text string) *textMatcher {
 	if plain := appendUnescaped(nil, typed); !bytes.Equal(plain, typed) {
 		m.needles = append(m.needles, appendFolded(nil, plain))
 	}
+	for _, startsInString := range []bool{false, true} {
+		if compact := appendCompact(nil, typed, startsInString); slices.ContainsFunc(compact, isMark) {
+			m.compactNeedles = append(m.compactNeedles, appendFolded(nil, appendUnescaped(nil, compact)))
+		}
+	}
 	return m
 }
 
 // find returns the part of the payload around the first match.
 func (m *textMatcher) find(payload []byte) (excerpt string, found bool) {
+	if text, at := m.index(payload, m.needles); at >= 0 {
+		return excerptAt(text, at), true
+	}
+	if len(m.compactNeedles) == 0 {
+		return "", false
+	}
+	m.compact = appendCompact(m.compact[:0], payload, false)
+	text, at := m.index(m.compact, m.compactNeedles)
+	if at < 0 {
+		return "", false
+	}
+	for i, c := range text {
+		if isMark(c) {
+			text[i] = punctuation[c-firstMark]
+		}
+	}
+	return excerptAt(text, at), true
+}
+
+// index returns the payload with its escapes decoded, and the position of a needle in it or -1.
+func (m *textMatcher) index(payload []byte, needles [][]byte) (text []byte, at int) {
 	if bytes.IndexByte(payload, '\\') >= 0 {
 		m.plain = appendUnescaped(m.plain[:0], payload)
 		payload = m.plain
 	}
 	m.folded = appendFolded(m.folded[:0], payload)
-	for _, needle := range m.needles {
+	for _, needle := range needles {
 		if at := bytes.Index(m.folded, needle); at >= 0 {
-			return excerptAt(payload, at), true
+			return payload, at
 		}
 	}
-	return "", false
+	return nil, -1
+}
+
+func isMark(c byte) bool { return c >= firstMark && int(c-firstMark) < len(punctuation) }
+
+// appendCompact appends a fragment of JSON without the white space between its tokens, and with marks for its punctuation.
+func appendCompact(dst, text []byte, inString bool) []byte {
+	escaped := false
+	for _, c := range text {
+		switch {
+		case escaped:
+			escaped = false
+		case c == '"':
+			inString = !inString
+		case inString:
+			escaped = c == '\\'
+		case c == ' ' || c == '\t' || c == '\n' || c == '\r':
+			continue
+		default:
+			if i := strings.IndexByte(punctuation, c); i >= 0 {
+				c = firstMark + byte(i)
+			}
+		}
+		dst = append(dst, c)
+	}
+	return dst
 }
 
 func excerptAt(text []byte, at int) string {

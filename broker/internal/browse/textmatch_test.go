@@ -18,6 +18,14 @@ func TestTextMatcher(t *testing.T) {
 		{`x\`, `"\ud83dx\\"`, "\"\uFFFDx\\\""},
 		{"123", `"İ` + long + "123" + long + `"`, "…" + long[:60] + "123" + long[:136] + "…"},
 		{"u00fc", `"M\u00fcller"`, ""},
+		{`"order": 123`, `{"order":123}`, `{"order":123}`},
+		{`order": 123`, `{"order":123}`, `{"order":123}`},
+		{`"order":123`, "{\n\t\"order\" : 123\n}", `{"order":123}`},
+		{`  "to": [ "Müller, Jo", 1 ]`, `{"a":"\"","to":["M\u00fcller, Jo",1]}`, `{"a":""","to":["Müller, Jo",1]}`},
+		{`"to": "a b"`, `{"to":"ab"}`, ""},
+		{"Smith, Jo", `{"to":"Smith,Jo"}`, ""},
+		{"Smith,Jo", `{"to":"Smith, Jo"}`, ""},
+		{"1 2", `[12]`, ""},
 		{"124", `{"order":123}`, ""},
 	} {
 		if got, found := newTextMatcher(c.text).find([]byte(c.payload)); got != c.excerpt || found != (c.excerpt != "") {
