@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"net/url"
+	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -51,6 +53,30 @@ func (w *world) work(queue string) {
 	w.do("GET", "/api/v1/pop/queue/absent", "").want(w.t, 204) // leaves no trace
 }
 
+func TestThroughputCountsEveryCompletedMessage(t *testing.T) {
+	t.Parallel()
+	w := setup(t, nil)
+	w.do("POST", "/api/v1/configure", `{"queue":"dropped","options":{"retryLimit":0,"deadLetterQueue":false,"dlqAfterMaxRetries":false}}`).want(t, 200)
+	for queue, status := range map[string]string{"last": "completed", "dead": "dlq", "dropped": "failed"} {
+		w.many(queue, "p", 100)
+		messages := w.pop(queue + "?batch=100").Messages
+		w.ack("completed", "", messages[98])
+		w.ack(status, "", messages[99])
+	}
+	w.many("auto", "p", 100)
+	w.pop("auto?batch=100&autoAck=true")
+	w.minute()
+	type row struct {
+		QueueName                          string
+		PopMessages, AckSuccess, AckFailed int
+	}
+	got := fetchJSON[struct{ Series []row }](w, "/analytics/queue-ops").Series
+	slices.SortFunc(got, func(a, b row) int { return strings.Compare(a.QueueName, b.QueueName) })
+	if want := []row{{"auto", 100, 100, 0}, {"dead", 100, 99, 1}, {"dropped", 100, 99, 1}, {"last", 100, 100, 0}}; !slices.Equal(got, want) {
+		t.Errorf("got %v, want %v", got, want)
+	}
+}
+
 func TestAMinuteSaysWhatHappened(t *testing.T) {
 	t.Parallel()
 	w := setup(t, nil)
@@ -68,7 +94,7 @@ func TestAMinuteSaysWhatHappened(t *testing.T) {
 		t.Fatalf("%+v", ops)
 	}
 	r := ops.Series[0]
-	if r.PushRequests != 6 || r.PushMessages != 5 || r.PopMessages != 4 || r.AckRequests != 2 || r.AckSuccess != 1 || r.AckFailed != 1 {
+	if r.PushRequests != 6 || r.PushMessages != 5 || r.PopMessages != 4 || r.AckRequests != 2 || r.AckSuccess != 2 || r.AckFailed != 1 {
 		t.Errorf("%+v", r)
 	}
 	if r.PartitionsCreated != 1 || r.PartitionCount != 1 || r.PartitionsDeleted != nil || r.PushPerSecond <= 0 || r.PushPerSecond > 5 {
@@ -94,7 +120,7 @@ func TestAMinuteSaysWhatHappened(t *testing.T) {
 		DataPoints []struct{ Messages, PopMessages, AckMessages int }
 		Interval   string
 	}](t, w.do("GET", "/api/v1/status/analytics?interval=day", "").want(t, 200))
-	if len(points.DataPoints) != 1 || points.DataPoints[0].Messages != 5 || points.DataPoints[0].PopMessages != 4 || points.DataPoints[0].AckMessages != 2 || points.Interval != "day" {
+	if len(points.DataPoints) != 1 || points.DataPoints[0].Messages != 5 || points.DataPoints[0].PopMessages != 4 || points.DataPoints[0].AckMessages != 3 || points.Interval != "day" {
 		t.Errorf("analytics %+v", points)
 	}
 	totals, err := w.b.db.CellTotals(t.Context())

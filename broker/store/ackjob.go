@@ -311,6 +311,9 @@ func (b *ackBundle) decide(j *ackJob, r [][]byte) {
 		b.verdicts[group].Items[item] = AckItemVerdict{Success: true, DLQ: at == filed}
 	})
 	b.verdicts[j.members[0]].Advanced = asInt8(r[ackCommitted]) - before
+	if asInt4(r[ackAct]) >= actFiled { // filed or dropped
+		b.verdicts[j.members[0]].Failed = 1
+	}
 	if r[ackSkipped] != nil {
 		b.verdicts[j.members[0]].Conflated = asInt8(r[ackSkipped])
 	}

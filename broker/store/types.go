@@ -294,6 +294,7 @@ type AckVerdict struct {
 	LastOffset    int64 // of the partition: Committed < LastOffset means more is pending
 	Advanced      int64 // messages crossed
 	Conflated     int64 // of them, what a conflated lease had left out
+	Failed        int64 // of them, what was dead-lettered or dropped
 
 	Wait time.Duration // until the released partition may be delivered again
 

@@ -136,24 +136,37 @@ func (h *Recorder) Popped(tenant uuid.UUID, a *wire.PopAnswer, now time.Time) {
 			d.LagMaxMs = max(d.LagMaxMs, lag)
 			rest = rest[1:]
 		}
+		if a.LeaseID == "" { // autoAck
+			d.AckSuccess = d.PopMessages
+		}
 		h.Add(tenant, queue, d)
 	}
 }
 
-// Acked counts what was decided on a group of acknowledgements.
+// Fetched counts the records that a Kafka consumer received from one partition.
+func (h *Recorder) Fetched(tenant uuid.UUID, r *wire.FetchResult, now time.Time) {
+	d := store.Activity{PopRequests: 1, PopMessages: int64(len(r.Records))}
+	for i := range r.Records {
+		lag := max(0, now.Sub(r.Records[i].At).Milliseconds())
+		d.LagMs += lag
+		d.LagMaxMs = max(d.LagMaxMs, lag)
+	}
+	h.Add(tenant, r.Queue, d)
+}
+
+// Acked counts what was decided on a group of acknowledgements. An ack also completes the messages before the one that it
+// names, so successes are counted by how far the cursor moved.
 func (h *Recorder) Acked(g *store.AckGroup, v *store.AckVerdict) {
 	if v.Queue == "" {
 		return
 	}
-	a := store.Activity{AckRequests: 1}
+	a := store.Activity{AckRequests: 1, AckSuccess: v.Advanced - v.Conflated - v.Failed}
 	for i := range v.Items {
 		switch {
 		case v.Items[i].DLQ:
 			a.DeadLetters++
 			a.AckFailed++
-		case v.Items[i].Success && g.Items[i].Status == wire.AckCompleted:
-			a.AckSuccess++
-		default:
+		case !v.Items[i].Success || g.Items[i].Status != wire.AckCompleted:
 			a.AckFailed++
 		}
 	}
