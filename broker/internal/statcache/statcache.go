@@ -179,7 +179,10 @@ func (c *Cache) large(x *httpapi.Exchange) bool {
 	ctx, cancel := x.DBContext()
 	defer cancel()
 	has, err := c.db.TenantHasRows(ctx, x.Caller.Tenant, largeTenant)
-	return has && err == nil // the response is good in any case
+	if err != nil { // the response is good in any case
+		c.log.Warn("cannot measure the tenant's size; its statistics are not cached", "request_id", x.RequestID, "err", err)
+	}
+	return has && err == nil
 }
 
 // lookup returns the entry for a request and whether to use it. The first request that finds it due must replace it, and
