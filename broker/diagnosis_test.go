@@ -80,6 +80,28 @@ func TestAStoppedGroupIsToldFromWorkingOnes(t *testing.T) {
 	}
 }
 
+func TestAQueueWithoutAConsumerSaysForHowLong(t *testing.T) {
+	t.Parallel()
+	w := setup(t, nil)
+	w.do("POST", "/api/v1/configure", `{"queue":"delayed","options":{"delayedProcessing":3600}}`).want(t, 200)
+	w.do("POST", "/api/v1/configure", `{"queue":"empty"}`).want(t, 200)
+	for _, queue := range []string{"unread", "delayed", "default", "named"} {
+		w.many(queue, "p", 2)
+	}
+	w.pop("default?batch=1")
+	w.pop("named/partition/absent?consumerGroup=g&subscriptionMode=all")
+	w.alter(`UPDATE queen.log_partitions SET oldest_live_at = oldest_live_at - interval '16 minutes'`)
+	type queue struct {
+		Name              string
+		NoConsumerSeconds int
+	}
+	queues := fetchJSON[struct{ Queues []queue }](w, "/resources/queues").Queues
+	queues = slices.DeleteFunc(queues, func(q queue) bool { return q.NoConsumerSeconds == 0 })
+	if len(queues) != 1 || queues[0].Name != "unread" || queues[0].NoConsumerSeconds < 16*60 {
+		t.Errorf("queues without a consumer: %+v", queues)
+	}
+}
+
 func TestABlockingMessageIsFoundAndDeadLetteredWhileLeased(t *testing.T) {
 	t.Parallel()
 	w := setup(t, nil)

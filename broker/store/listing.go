@@ -29,6 +29,8 @@ type Summary struct {
 	RetainedBytes int64
 	Segments      int64
 	Counts
+	// NoConsumerSeconds is how long a message has been available in a queue that has no consumer group, or 0.
+	NoConsumerSeconds int64
 }
 
 // PartitionDetail is one partition of a queue.
@@ -58,15 +60,18 @@ CROSS JOIN LATERAL (
 ) n
 CROSS JOIN LATERAL (SELECT n.total, n.pending, least(k.leased, n.pending)::bigint AS processing) c`
 
-// No lock. Indexes: queues (tenant_id, name), log_partitions (queue_id, name), log_consumers_pkey.
-var listQueues = statement(`SELECT ` + queueColumns + `, s.*
+// No lock. Indexes: queues (tenant_id, name), log_partitions (queue_id, name), log_consumers_pkey, group_registrations_pkey.
+var listQueues = statement(`SELECT ` + queueColumns + `, s.partitions, s.bytes, s.segments, s.total, s.pending, s.processing,
+    CASE WHEN s.has_cursors OR (SELECT true FROM queen.group_registrations r WHERE r.tenant_id = $1 AND r.queue = q.name LIMIT 1) THEN 0
+         ELSE greatest(` + secondsSince("s.oldest") + ` - q.delayed_processing - q.window_buffer, 0) END
 FROM queen.queues q
 CROSS JOIN LATERAL (
     SELECT count(*), coalesce(sum(p.retained_bytes), 0)::bigint, coalesce(sum(p.segments), 0)::bigint,
-           coalesce(sum(c.total), 0)::bigint, coalesce(sum(c.pending), 0)::bigint, coalesce(sum(c.processing), 0)::bigint
+           coalesce(sum(c.total), 0)::bigint, coalesce(sum(c.pending), 0)::bigint, coalesce(sum(c.processing), 0)::bigint,
+           bool_or(k.any_group IS NOT NULL), min(p.oldest_live_at) FILTER (WHERE c.pending > 0)
       FROM queen.log_partitions p` + partitionCounts + `
      WHERE p.queue_id = q.id
-) s
+) s (partitions, bytes, segments, total, pending, processing, has_cursors, oldest)
 WHERE q.tenant_id = $1 AND ` + inScope + ` ORDER BY q.name LIMIT $4 OFFSET $5`)
 
 // No lock. Indexes: log_partitions (queue_id, name), log_consumers_pkey, log_dlq_partition.
@@ -94,7 +99,7 @@ func (s *Store) Queues(ctx context.Context, tenant uuid.UUID, f ResourceFilter) 
 	args := []any{tenant, orNull(f.Namespace), orNull(f.Task), limitOf(f.Page), f.Offset}
 	err := s.query(ctx, "list queues", listQueues, args, func(rows pgx.Rows) error {
 		var q Summary
-		err := rows.Scan(append(q.fields(), &q.Partitions, &q.RetainedBytes, &q.Segments, &q.Total, &q.Pending, &q.Processing)...)
+		err := rows.Scan(append(q.fields(), &q.Partitions, &q.RetainedBytes, &q.Segments, &q.Total, &q.Pending, &q.Processing, &q.NoConsumerSeconds)...)
 		all = append(all, q)
 		return err
 	})

@@ -102,6 +102,7 @@ func (api *API) listQueues(x *httpapi.Exchange) error {
 		RetryLimit     int      `json:"retryLimit"`
 		MaxSize        int      `json:"maxSize"`
 		Encrypted      bool     `json:"encryptionEnabled"`
+		NoConsumer     int64    `json:"noConsumerSeconds"`
 	}
 	entries := make([]entry, len(queues))
 	for i := range queues {
@@ -110,6 +111,7 @@ func (api *API) listQueues(x *httpapi.Exchange) error {
 			queueHeader: headerOf(&q.Queue), Partitions: q.Partitions, PartitionCount: q.Partitions, RetainedBytes: q.RetainedBytes,
 			Segments: segments{q.Segments, q.Total}, Messages: messages{q.Total, q.Pending, q.Processing, dead[q.Name]},
 			Priority: o.Priority, LeaseTime: o.LeaseTime, RetryLimit: o.RetryLimit, MaxSize: o.MaxSize, Encrypted: o.EncryptionEnabled,
+			NoConsumer: q.NoConsumerSeconds,
 		}
 	}
 	return x.JSON(map[string][]entry{"queues": entries})

@@ -32,6 +32,15 @@ func TestBucketsFollowTheSpan(t *testing.T) {
 	}
 }
 
+func TestARequestInTransitKeepsItsBucketWidth(t *testing.T) {
+	t.Parallel()
+	args := wire.ParseArgs([]byte("from=2026-09-01T00:00:00Z"), "from", "to")
+	span, err := parseTimeRange(args, time.Date(2026, 9, 2, 0, 0, 1, 0, time.UTC), time.Hour)
+	if err != nil || span.Width != 15*time.Minute {
+		t.Errorf("the last 24 hours, received a second later: %+v, %v", span, err)
+	}
+}
+
 func TestParkedGaugePlaysBack(t *testing.T) {
 	t.Parallel()
 	a, b, start := uuid.New(), uuid.New(), time.Unix(1_000_000, 0)

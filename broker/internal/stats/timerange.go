@@ -44,7 +44,8 @@ func parseTimeRange(args *wire.Args, now time.Time, last time.Duration) (store.S
 	if d > maxSpan {
 		return s, wire.Errorf(wire.InvalidRequest, "from and to must be at most %d days apart", int(maxSpan.Hours()/24))
 	}
-	s.Width = bucketWidth(d)
+	// A client that asks for the last hour computes from a moment before this broker reads its own clock.
+	s.Width = bucketWidth(d.Truncate(time.Minute))
 	s.From = s.From.Truncate(time.Minute)
 	return s, nil
 }

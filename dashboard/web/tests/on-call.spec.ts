@@ -1,4 +1,5 @@
 // Incidents that a tenant must be able to resolve from the overview, with at most four clicks and one search.
+import { execFileSync } from 'node:child_process';
 import type { Dashboard } from './support/dashboard';
 import { expect, test, type Tenant } from './support/fixtures';
 
@@ -79,6 +80,23 @@ test('one of two groups has stopped: name it, and say since when', async ({ ui, 
   });
 });
 
+test('nothing reads a queue: name it, and show its backlog over the chosen range', async ({ ui, tenant, server }) => {
+  await tenant.push('never-read', 3);
+  execFileSync('psql', [
+    server.postgres_dsn,
+    '-c',
+    `UPDATE queen.log_partitions SET oldest_live_at = now() - interval '16 minutes'
+      WHERE queue_id IN (SELECT id FROM queen.queues WHERE name = 'never-read')`,
+  ]);
+  await journey(ui, async () => {
+    await finding(ui, /^never-read has no consumer group, with 3 messages waiting for up to \d+ min/).click();
+    await ui.expectTitle('never-read');
+    await ui.main.getByText('24 h').first().click();
+    for (const name of [/^Backlog/, /^Throughput/])
+      await expect(ui.main.getByRole('img', { name }).locator('.uplot')).toHaveAttribute('data-minutes', '1440');
+  });
+});
+
 test('a message blocks its partition: see its attempts and last error, and dead-letter it', async ({ ui, tenant }) => {
   await tenant.api('POST', '/configure', { queue: 'orders', options: { retryLimit: 100 } });
   await pushOrders(tenant, 0, 5);
@@ -149,6 +167,13 @@ test('redrive only the dead letters with one error', async ({ ui, tenant }) => {
     await expect(ui.row('Done')).toContainText('6 of 6 moved');
     await expect(ui.row('billing')).toHaveText([/declined/, /declined/, /declined/]);
   });
+});
+
+test('find a message by the indented text that its page shows', async ({ ui, tenant }) => {
+  await tenant.api('POST', '/push', { items: [{ queue: 'orders', payload: { order: 123 } }] });
+  await ui.open('messages');
+  await search(ui, '"order": 123');
+  await expect(ui.main).toContainText('Search complete · 1 found');
 });
 
 test('select dead letters, and filter them by a part of a name', async ({ ui, tenant }) => {

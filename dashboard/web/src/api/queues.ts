@@ -27,6 +27,9 @@ export interface QueueSummary {
   partitions: number;
   retainedBytes: number;
   messages: Omit<Counts, 'completed'>;
+  createdAt: string;
+  /** Absent on brokers of the previous release. */
+  noConsumerSeconds?: number;
 }
 
 /** The queues that have dead letters, the most first. */
@@ -47,6 +50,7 @@ export const listedPartitions = 50_000;
 
 export interface QueueDetail {
   name: string;
+  createdAt: string;
   options: QueueOptions;
   partitions: Partition[];
   /** Absent on brokers of the previous release, which list every partition. */

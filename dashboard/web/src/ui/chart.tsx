@@ -27,7 +27,14 @@ function clock(seconds: number, step: number) {
 
 const stepOf = ({ data: [times] }: uPlot) => (times[1] ?? 0) - (times[0] ?? 0);
 
-function options(labels: string[], width: number, dark: boolean, bars?: boolean): uPlot.Options {
+interface Look {
+  width: number;
+  dark: boolean;
+  bars?: boolean;
+  minutes?: number;
+}
+
+function options(labels: string[], { width, dark, bars, minutes }: Look): uPlot.Options {
   const axis = { stroke: dark ? '#9da1b4' : '#5e6173', font: '11px Inter, sans-serif', ticks: { show: false } };
   return {
     width,
@@ -38,11 +45,21 @@ function options(labels: string[], width: number, dark: boolean, bars?: boolean)
       x: {
         range: (plot, _, max) => {
           const last = plot.data[0].at(-1) ?? max;
+          if (minutes) {
+            const end = Math.max(Date.now() / 1000, plot.data[0].at(-1) ?? 0);
+            return [end - minutes * 60, end];
+          }
           const margin = bars ? stepOf(plot) / 2 : 0;
           return [Math.min(plot.data[0][0] ?? last, last - 60) - margin, last + margin];
         },
       },
       y: { range: (_plot, _min, max) => [0, Math.max(1, max * 1.15)] },
+    },
+    hooks: {
+      // The axis is drawn on a canvas, where tests cannot read it.
+      draw: [
+        ({ root, scales: { x } }) => (root.dataset.minutes = String(Math.round(((x?.max ?? 0) - (x?.min ?? 0)) / 60))),
+      ],
     },
     axes: [
       {
@@ -77,17 +94,22 @@ function options(labels: string[], width: number, dark: boolean, bars?: boolean)
 /** A time in Unix seconds and a value per series. A missing value is drawn as a gap. */
 export type Sample = [time: number, ...values: number[]];
 
-/** `series` must keep its identity between renders. `bars` suits totals per period; lines suit rates and levels. */
+/**
+ * `series` must keep its identity between renders. `bars` suits totals per period; lines suit rates and levels. With `minutes`,
+ * the axis spans that long up to now, whatever the samples cover.
+ */
 export function Chart({
   label,
   series,
   samples,
   bars,
+  minutes,
 }: {
   label: string;
   series: string[];
   samples: Sample[];
   bars?: boolean;
+  minutes?: number;
 }) {
   const box = useRef<HTMLDivElement>(null);
   const plot = useRef<uPlot>();
@@ -95,14 +117,15 @@ export function Chart({
   useLayoutEffect(() => {
     const element = box.current;
     if (!element) return;
-    const chart = (plot.current = new uPlot(options(series, element.clientWidth, dark, bars), [[]], element));
+    const look = { width: element.clientWidth, dark, bars, minutes };
+    const chart = (plot.current = new uPlot(options(series, look), [[]], element));
     const observer = new ResizeObserver(() => chart.setSize({ width: element.clientWidth, height }));
     observer.observe(element);
     return () => {
       observer.disconnect();
       chart.destroy();
     };
-  }, [series, dark, bars]);
+  }, [series, dark, bars, minutes]);
   useLayoutEffect(() => {
     plot.current?.setData([samples.map((s) => s[0]), ...series.map((_, i) => samples.map((s) => s[i + 1] ?? null))]);
   });

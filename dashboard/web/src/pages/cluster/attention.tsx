@@ -46,7 +46,7 @@ export function Attention({ queues }: { queues: Query<{ queues: QueueSummary[] }
         ...limitFindings(limits.data),
         ...queueFindings(groups.data, blocked.data?.partitions, queues.data?.queues),
       ]}
-      allClear="No refused requests, stopped or lagging groups, or dead letters."
+      allClear="No refused requests, stopped or lagging groups, unread queues, or dead letters."
     />
   );
 }

@@ -28,7 +28,7 @@ export function Overview() {
             <Tiles totals={t} />
             <div class="columns">
               <Throughput />
-              <Backlog counts={t.messages} />
+              <Backlog counts={t.messages} createdAt={queueList.data?.queues.map((q) => q.createdAt).sort()[0]} />
             </div>
           </>
         )}

@@ -1,4 +1,5 @@
 import { useCallback, useEffect, useState } from 'preact/hooks';
+import { backlogSamples, type BacklogHistory } from '../../api/backlog';
 import { api } from '../../api/client';
 import { slow, useQuery } from '../../api/query';
 import type { Counts } from '../../api/queues';
@@ -30,25 +31,23 @@ export function Throughput({ queue }: { queue?: string }) {
   return (
     <Card
       title="Throughput"
-      about="Messages per second, by minute"
+      about="Messages per second"
       actions={<Segmented param="minutes" value={minutes} options={ranges} />}
     >
       <Loaded query={query}>
-        {(samples) => <Chart label="Throughput" series={throughputSeries} samples={samples} />}
+        {(samples) => (
+          <Chart label="Throughput" series={throughputSeries} samples={samples} minutes={Number(minutes)} />
+        )}
       </Loaded>
     </Card>
   );
-}
-
-interface BacklogHistory {
-  series: { bucket: string; pending: number; processing: number }[];
 }
 
 /**
  * Plots the stored history, and after it each value of `counts` since the page was opened. Times without one (a failed call,
  * a hidden tab) are left as gaps.
  */
-export function Backlog({ queue, counts }: { queue?: string; counts: Counts }) {
+export function Backlog({ queue, counts, createdAt }: { queue?: string; counts: Counts; createdAt?: string }) {
   const { minutes = '15' } = useParams();
   const load = useCallback(
     (url: string, signal: AbortSignal) =>
@@ -71,10 +70,11 @@ export function Backlog({ queue, counts }: { queue?: string; counts: Counts }) {
       actions={<Segmented param="minutes" value={minutes} options={ranges} />}
     >
       <Loaded query={history}>
-        {({ series }) => {
-          const stored = series.map((p): Sample => [Date.parse(p.bucket) / 1000, p.pending, p.processing]);
-          const before = stored.filter(([time]) => time < (samples[0]?.[0] ?? Infinity));
-          return <Chart label="Backlog" series={backlogSeries} samples={[...before, ...samples]} />;
+        {(stored) => {
+          const before = backlogSamples(stored, createdAt).filter(([time]) => time < (samples[0]?.[0] ?? Infinity));
+          return (
+            <Chart label="Backlog" series={backlogSeries} samples={[...before, ...samples]} minutes={Number(minutes)} />
+          );
         }}
       </Loaded>
     </Card>

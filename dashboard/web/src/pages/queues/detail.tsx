@@ -81,7 +81,7 @@ export function Queue() {
                 <BlockedPartitions queue={queue} />
                 <div class="columns">
                   <Throughput queue={queue} />
-                  <Backlog queue={queue} counts={detail.totals} />
+                  <Backlog queue={queue} counts={detail.totals} createdAt={detail.createdAt} />
                 </div>
                 <Partitions detail={detail} />
               </>

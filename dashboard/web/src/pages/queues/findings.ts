@@ -18,6 +18,14 @@ function some<T>(rows: T[], finding: (row: T) => Finding, noun: string, page: st
 /** A retry or two is normal. */
 const persistent = (b: BlockedPartition) => b.deliveries >= 3 || b.lagSeconds >= 30;
 
+/** As long as a group may be behind before it counts as lagging. */
+const noConsumerAfterSeconds = 300;
+
+const withoutConsumer = (queues: QueueSummary[]) =>
+  queues
+    .filter((q) => (q.noConsumerSeconds ?? 0) > noConsumerAfterSeconds)
+    .sort((a, b) => b.messages.pending - a.messages.pending);
+
 export function queueFindings(groups: Group[] = [], blocked: BlockedPartition[] = [], queues: QueueSummary[] = []) {
   const worstFirst = groups.toSorted((a, b) => b.lagSeconds - a.lagSeconds);
   return [
@@ -48,6 +56,16 @@ export function queueFindings(groups: Group[] = [], blocked: BlockedPartition[] 
       ],
       'lagging group',
       'groups',
+    ),
+    ...some(
+      withoutConsumer(queues),
+      (q) => [
+        'warn',
+        `${showName(q.name)} has no consumer group, with ${plural(q.messages.pending, 'message')} waiting for up to ${duration(Math.floor((q.noConsumerSeconds ?? 0) / 60) * 60)}`,
+        href('queues/detail', { queue: q.name }),
+      ],
+      'unread queue',
+      'queues',
     ),
     ...some(
       withDeadLetters(queues),
