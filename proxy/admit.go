@@ -61,16 +61,12 @@ func (g *Gateway) drainRefused(ctx *fasthttp.RequestCtx, ex *exchange) *wire.Err
 	return e
 }
 
-// admit charges a request to its plan, after a delay if the plan has one. If it reports false, it has responded.
-func (g *Gateway) admit(ctx *fasthttp.RequestCtx, c *clientConn, ask *quota.Ask, body []byte) bool {
+// admit charges a request to its plan, waiting up to maxDelay for a rate limit. If it reports false, it has responded.
+func (g *Gateway) admit(ctx *fasthttp.RequestCtx, c *clientConn, ask *quota.Ask, body []byte, maxDelay time.Duration) bool {
 	ex := &c.ex
 	ask.Fingerprint = fingerprint(ctx, ex, body)
-	most := ex.cluster.Limits.MaxDelay()
-	if ex.kafka != nil {
-		most = ex.kafka.MaxDelay
-	}
-	if most > 0 && (len(body) == 0 || g.budget.MayDelay(ex.load)) {
-		if ask.DelayUntil = ex.start.Add(most); ask.Wait {
+	if maxDelay > 0 && (len(body) == 0 || g.budget.MayDelay(ex.load)) {
+		if ask.DelayUntil = ex.start.Add(maxDelay); ask.Wait {
 			ask.DelayUntil = earliest(ask.DelayUntil, ask.Deadline)
 		}
 	}

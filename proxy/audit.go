@@ -68,8 +68,8 @@ func actorOf(p *auth.Principal) audit.Actor {
 
 // destroys is false for the harmless requests of an audited route. Every body has passed its scanner before.
 func destroys(ex *exchange, body, result []byte) bool {
-	if ex.kafka != nil {
-		return !ex.kafka.DryRun
+	if ex.dryRun {
+		return false
 	}
 	switch ex.route.Op {
 	case wire.OpKV:
@@ -98,8 +98,8 @@ func cancelledTimers(body []byte) (names []string) {
 
 // auditTarget returns the names in a request's path, joined by slashes, or else what its body or query names.
 func auditTarget(ex *exchange, body []byte) string {
-	if ex.kafka != nil {
-		return ex.kafka.Target
+	if ex.auditTarget != "" {
+		return ex.auditTarget
 	}
 	if ex.params[0] != "" {
 		return strings.Join(ex.params[:strings.Count(ex.route.Pattern, ":")], "/")

@@ -36,20 +36,10 @@ func (g *Gateway) evaluate(ctx *fasthttp.RequestCtx, c *clientConn, upTo extent)
 		if e := g.checkHeaders(&ctx.Request.Header, ex); e != nil || ex.local != nil {
 			return e
 		}
-		snap, e := g.authenticator.authenticate(ex)
-		if e != nil {
+		if e := g.checkAccess(c); e != nil {
 			return e
 		}
-		if ex.cluster, e = resolveCluster(ex, snap); e != nil {
-			return e
-		}
-		if e = g.countConnection(c); e != nil {
-			return e
-		}
-		if e = authorize(snap, &ex.principal, ex.cluster, ex.route); e != nil {
-			return e
-		}
-		if e = g.precheck(&ctx.Request.Header, ex); e != nil {
+		if e := g.precheck(&ctx.Request.Header, ex); e != nil {
 			return e
 		}
 	}
@@ -72,13 +62,12 @@ func (g *Gateway) evaluate(ctx *fasthttp.RequestCtx, c *clientConn, upTo extent)
 		body = buffer.Bytes
 		ask.BodyBytes = int64(len(body))
 	}
-	fetchWaits := ex.hold > 0 // admit may take the wait away
-	if !g.admit(ctx, c, &ask, body) {
+	if !g.admit(ctx, c, &ask, body, ex.cluster.Limits.MaxDelay()) {
 		return nil
 	}
 	next := g.admitNext(ex)
 	defer g.refundNext(next)
-	g.forward(ctx, c, body, &ask, fetchWaits)
+	g.forward(ctx, c, body, &ask)
 	if ex.result != nil {
 		buffer.Release()
 		buffer = nil
@@ -87,12 +76,26 @@ func (g *Gateway) evaluate(ctx *fasthttp.RequestCtx, c *clientConn, upTo extent)
 	return nil
 }
 
+// checkAccess finds out who is calling and for which cluster, and whether they may use the route. HTTP requests and Kafka
+// calls share it.
+func (g *Gateway) checkAccess(c *clientConn) *wire.Error {
+	ex := &c.ex
+	snap, e := g.authenticator.authenticate(ex)
+	if e != nil {
+		return e
+	}
+	if ex.cluster, e = resolveCluster(ex, snap); e != nil {
+		return e
+	}
+	if e = g.countConnection(c); e != nil {
+		return e
+	}
+	return authorize(snap, &ex.principal, ex.cluster, ex.route)
+}
+
 // checkHeaders validates the request line and headers, identifies the client and matches the route. It sets ex.local
 // for a request that needs no credential and no broker.
 func (g *Gateway) checkHeaders(rh *fasthttp.RequestHeader, ex *exchange) (e *wire.Error) {
-	if ex.kafka != nil {
-		return nil // its session has set the headers and the route
-	}
 	if e = netconn.CheckVersion(rh); e != nil {
 		return e
 	}
@@ -161,9 +164,6 @@ func authorize(snap *plans.Snapshot, p *auth.Principal, cluster *plans.Cluster, 
 // precheck refuses what would fail whatever the body holds: unsupported conditional headers, an exhausted request rate,
 // or a declared body that is too large. It takes nothing from the plan's limits.
 func (g *Gateway) precheck(rh *fasthttp.RequestHeader, ex *exchange) (e *wire.Error) {
-	if ex.kafka != nil {
-		return nil // its body has been read already, and it waits for a rate instead of being refused
-	}
 	if ex.headers.Conditional {
 		if e = ex.route.CheckConditionHeaders(); e != nil {
 			return e

@@ -13,7 +13,6 @@ import (
 	"github.com/queengate/queengate/proxy/auth"
 	"github.com/queengate/queengate/proxy/internal/capacity"
 	"github.com/queengate/queengate/proxy/internal/edge"
-	"github.com/queengate/queengate/proxy/internal/kafka"
 	"github.com/queengate/queengate/quota"
 	"github.com/queengate/queengate/wire"
 )
@@ -41,10 +40,17 @@ type exchange struct {
 	params  wire.Params
 	query   []byte // raw, of a route other than a pop
 	pop     wire.PopQuery
-	hold    time.Duration // how long a fetch may wait at its broker
+
+	hold time.Duration // how long a fetch may wait at its broker
+	// withoutWait rewrites the body of a fetch that asked to wait. It is nil for all other requests, including Kafka's
+	// JoinGroup and SyncGroup, which have no form that does not wait.
+	withoutWait func(body []byte) []byte
+
+	// Set by a Kafka session. For an HTTP request, the audit log derives both from the URL and the body.
+	auditTarget string
+	dryRun      bool
 
 	ephemeral wire.EphemeralTarget // of an ephemeral pop
-	kafka     *kafka.Call          // nil for an HTTP request
 
 	acks    bool          // of a transaction: it acknowledges
 	redrive *redriveStart // nil unless it starts a redrive that is billed for its progress

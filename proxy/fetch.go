@@ -7,6 +7,7 @@ import (
 	"github.com/valyala/fasthttp"
 
 	"github.com/queengate/queengate/proxy/internal/longpoll"
+	"github.com/queengate/queengate/proxy/internal/upstream"
 	"github.com/queengate/queengate/quota"
 	"github.com/queengate/queengate/wire"
 )
@@ -24,14 +25,50 @@ func (g *Gateway) forwardWaitingFetch(ctx *fasthttp.RequestCtx, c *clientConn, b
 	g.callBroker(ctx, c, body, ask)
 }
 
-// withoutWait returns the body of a fetch that reads the same entries and does not wait.
-func (ex *exchange) withoutWait(body []byte) []byte {
-	switch {
-	case ex.kafka != nil && ex.kafka.WithoutHold != nil:
-		return ex.kafka.WithoutHold()
-	case ex.kafka != nil:
-		return body // a JoinGroup or SyncGroup has no such form
+// parkedFetch is a request that waits at its broker: a fetch, or a Kafka JoinGroup or SyncGroup. It is canceled when its
+// client hangs up, its credential is revoked or the gateway drains. The zero value is a request that does not wait.
+type parkedFetch struct {
+	request      *longpoll.Request
+	upstream     *upstream.Call
+	canceled     <-chan struct{}
+	stopWatching func()
+}
+
+// parkFetch registers a request that waits for ex.hold, and returns the deadline for its response. The caller must call
+// unparkFetch.
+func (g *Gateway) parkFetch(c *clientConn) (_ parkedFetch, deadline time.Time) {
+	end := time.Now().Add(c.ex.hold)
+	r := g.park(c, end)
+	g.metrics.parked.Inc()
+	stop := c.WatchHangUp(func() { r.Call.Cancel(longpoll.ErrClientGone) })
+	return parkedFetch{r, r.Call, r.Done(), stop}, end.Add(max(g.cfg.UpstreamTime, g.cfg.LongPollGrace))
+}
+
+func (g *Gateway) unparkFetch(f parkedFetch) {
+	f.stopWatching()
+	g.metrics.parked.Dec()
+	g.parked.Remove(f.request)
+}
+
+// err returns why the fetch was canceled, or nil.
+func (f parkedFetch) err() error {
+	if f.upstream == nil {
+		return nil
 	}
+	return f.upstream.Err()
+}
+
+// dropWait turns the request into one that does not wait, and returns its new body.
+func (ex *exchange) dropWait(body []byte) []byte {
+	ex.hold = 0
+	if ex.withoutWait == nil {
+		return body
+	}
+	return ex.withoutWait(body)
+}
+
+// fetchWithoutWait returns the body of an HTTP fetch that reads the same entries and does not wait.
+func fetchWithoutWait(body []byte) []byte {
 	r, _ := wire.ScanFetch(body) // measure has accepted it
 	dst := append(make([]byte, 0, len(body)), `{"entries":[`...)
 	for i, e := range r.Entries {
@@ -53,11 +90,10 @@ func (g *Gateway) endInterruptedFetch(ctx *fasthttp.RequestCtx, c *clientConn, c
 		g.endCanceled(ctx, c, cause)
 		return
 	}
-	if k := c.ex.kafka; k != nil && k.WithoutHold == nil {
+	if c.ex.withoutWait == nil {
 		g.endCanceled(ctx, c, &wire.Error{Code: wire.Draining})
 		return
 	}
 	c.ex.leaveSlot()
-	c.ex.hold = 0
-	g.callBroker(ctx, c, c.ex.withoutWait(body), ask)
+	g.callBroker(ctx, c, c.ex.dropWait(body), ask)
 }

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
-	"slices"
 	"strconv"
 	"sync"
 	"time"
@@ -17,20 +16,19 @@ import (
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/proxy/auth"
 	"github.com/queengate/queengate/proxy/internal/capacity"
-	"github.com/queengate/queengate/proxy/internal/longpoll"
 	"github.com/queengate/queengate/proxy/internal/upstream"
 	"github.com/queengate/queengate/quota"
 	"github.com/queengate/queengate/wire"
 )
 
 // forward sends an admitted request to a broker of its cell, and responds.
-func (g *Gateway) forward(ctx *fasthttp.RequestCtx, c *clientConn, body []byte, ask *quota.Ask, fetchWaits bool) {
+func (g *Gateway) forward(ctx *fasthttp.RequestCtx, c *clientConn, body []byte, ask *quota.Ask) {
 	ex, op := &c.ex, c.ex.route.Op
 	defer g.settleUnknown(ex, ask.PayloadBytes) // after a panic, the request may have taken effect
 	switch {
 	case ex.waits():
 		g.poll(ctx, c, ask)
-	case fetchWaits:
+	case ex.withoutWait != nil:
 		g.forwardWaitingFetch(ctx, c, body, ask)
 	case g.biller.journal != nil && (op == wire.OpCancelRedrive || op == wire.OpRedrive && ask.Cost == wire.CostReplay):
 		g.forwardRedrive(ctx, c, body, ask)
@@ -123,191 +121,6 @@ func (g *Gateway) poolAndToken(ex *exchange) (*upstream.Pool, *upstream.Token, *
 		return nil, nil, wire.Wrap(wire.Internal, err)
 	}
 	return p, tok, nil
-}
-
-// maxBrokerAttempts bounds the brokers that one request tries.
-const maxBrokerAttempts = 3
-
-// callBroker sends anything but a long poll, and responds. It tries another broker if no byte was sent, and for a read
-// once more if no byte of the response arrived. A pop that its cell cannot serve gets an empty response marked as
-// degraded.
-func (g *Gateway) callBroker(ctx *fasthttp.RequestCtx, c *clientConn, body []byte, ask *quota.Ask) {
-	ex := &c.ex
-	if ex.route.AuditAction() != "" && g.recorder.audit != nil {
-		defer g.recorder.recordAudit(&ctx.Response, ex, body)
-	}
-	reached := false // a read was sent to a broker
-	fail := func(e *wire.Error) {
-		if ex.pops() {
-			g.degrade(ctx, c, e)
-			return
-		}
-		if reached {
-			g.settle(ex, quota.Outcome{})
-		}
-		g.refund(ex) // does nothing after settle
-		g.refuse(ctx, c, e)
-	}
-	p, tok, e := g.poolAndToken(ex)
-	if e != nil {
-		fail(e)
-		return
-	}
-	need := upstream.NeedReady
-	if ex.route.Op == wire.OpPush {
-		need = upstream.NeedLive
-	}
-	read := ex.route.Method == fasthttp.MethodGet && !ex.pops() ||
-		ex.route.Op == wire.OpFetch || ex.route.Op == wire.OpPartitionsChanged
-	deadline := time.Now().Add(g.cfg.UpstreamTime)
-	var call *upstream.Call // nil unless the request is a waiting fetch
-	var quit <-chan struct{}
-	if ex.hold > 0 {
-		end := time.Now().Add(ex.hold)
-		deadline = end.Add(max(g.cfg.UpstreamTime, g.cfg.LongPollGrace))
-		parked := g.park(c, end)
-		defer g.parked.Remove(parked)
-		call, quit = parked.Call, parked.Done()
-		g.metrics.parked.Inc()
-		defer g.metrics.parked.Dec()
-		defer c.WatchHangUp(func() { call.Cancel(longpoll.ErrClientGone) })()
-	}
-	if !ex.enterSlot(g.cfg.SlotWait, quit) {
-		if call != nil && call.Err() != nil {
-			g.endInterruptedFetch(ctx, c, call.Err(), body, ask)
-			return
-		}
-		g.refund(ex)
-		g.refuse(ctx, c, errFull())
-		return
-	}
-	defer ex.leaveSlot()
-	var tried []*upstream.Broker
-	var cause error
-	var pausedAt time.Time
-	why := repeatUnsent
-	for key := ex.brokerKey(); len(tried) < maxBrokerAttempts; {
-		b := p.Pick(key, need, tried)
-		switch {
-		case b != nil:
-		case len(tried) == 1 && tried[0].Available(need):
-			b = tried[0] // only the connection failed, not the broker
-		case len(tried) == 0 && need == upstream.NeedLive:
-			b = p.Fallback(key)
-		}
-		if b == nil {
-			break
-		}
-		if err := checkSpoolOption(ex, b); err != nil {
-			if slices.Contains(tried, b) {
-				break
-			}
-			tried, cause = append(tried, b), err
-			continue
-		}
-		if len(tried) > 0 {
-			g.metrics.repeats.WithLabelValues(why).Inc()
-		}
-		a, progress, err := g.attempt(ex, tok, b, call, body, ex.hold, deadline)
-		if err == nil && g.awaitMove(ex, a, &pausedAt, quit) {
-			if p, tok, e = g.poolAndToken(ex); e == nil && !ex.enterSlot(g.cfg.SlotWait, quit) {
-				e = errFull()
-			}
-			if e != nil {
-				fail(e)
-				return
-			}
-			if ex.hold > 0 { // a second full wait could outlast the client
-				ex.hold, body = 0, ex.withoutWait(body)
-			}
-			tried, deadline = nil, time.Now().Add(g.cfg.UpstreamTime)
-			continue
-		}
-		if err == nil {
-			g.conclude(ctx, c, a, ask)
-			return
-		}
-		if call != nil && call.Err() != nil {
-			g.endInterruptedFetch(ctx, c, call.Err(), body, ask)
-			return
-		}
-		if progress != upstream.Unsent && !read {
-			g.lost(ctx, c, err, ask)
-			return
-		}
-		g.metrics.upstreamErrors.WithLabelValues(faultKind(progress, err)).Inc()
-		tried, cause = append(tried, b), err
-		if progress == upstream.Partial || progress == upstream.Sent && reached {
-			reached = true
-			break
-		}
-		if why = repeatUnsent; progress == upstream.Sent {
-			why, reached = repeatRead, true
-		}
-	}
-	e = unanswered(cause)
-	if !reached {
-		e = wire.Wrap(wire.BrokerUnavailable, cause)
-		e.RetryAfter = unavailableRetry
-		if cause == upstream.ErrAlwaysSpools {
-			e.Detail = cause.Error()
-		}
-	}
-	fail(e)
-}
-
-// maxMoveWait is how long a request waits while its cluster is paused for a move. It covers a gateway's takeover of the
-// move, and stays below the 30 seconds after which many clients give up.
-const maxMoveWait = 25 * time.Second
-
-// refusedForMove reports a response by which a broker refuses a cluster that is paused or has left its cell.
-func refusedForMove(a *upstream.Response) bool {
-	return a.Status() == fasthttp.StatusServiceUnavailable && codeOfResponse(a.Status(), a.Peek()) == wire.ClusterMoving
-}
-
-// movePause returns how long to wait before such a request is sent again.
-func (ex *exchange) movePause() time.Duration {
-	return min(max(time.Since(ex.start)/8, 20*time.Millisecond), 250*time.Millisecond)
-}
-
-// followMove makes the request go to the cluster's current cell.
-func (g *Gateway) followMove(ex *exchange) {
-	if now := g.book.Snapshot().ClusterByID(ex.cluster.ID); now != nil && now.Cell != ex.cluster.Cell {
-		ex.cluster = now
-	}
-}
-
-// awaitMove reports whether to send a request again because its cluster is moving. If so, it has discarded the response,
-// left the slot and waited. It sets pausedAt at the request's first refusal.
-func (g *Gateway) awaitMove(ex *exchange, a *upstream.Response, pausedAt *time.Time, quit <-chan struct{}) bool {
-	switch {
-	case !refusedForMove(a):
-		return false
-	case pausedAt.IsZero():
-		*pausedAt = time.Now()
-	case time.Since(*pausedAt) > maxMoveWait:
-		return false
-	}
-	select {
-	case <-quit:
-		return false
-	case <-g.parked.Draining():
-		return false
-	default:
-	}
-	a.Discard()
-	ex.leaveSlot()
-	time.Sleep(ex.movePause())
-	g.followMove(ex)
-	return true
-}
-
-// checkSpoolOption keeps a push with spool=false from a broker that would ignore the parameter.
-func checkSpoolOption(ex *exchange, b *upstream.Broker) error {
-	if ex.route.Op != wire.OpPush || len(ex.query) == 0 {
-		return nil
-	}
-	return b.CheckSpoolOption()
 }
 
 // endCanceled responds to a waiting request that lost its authorization, or whose client hung up.

@@ -75,16 +75,18 @@ func (s *kafkaSession) Peer() edge.Client { return s.Client }
 // Finish implements kafka.Session. It also closes a streamed body, which ends its exchange.
 func (s *kafkaSession) Finish() { s.ctx.Response.Reset() }
 
-// authorize starts the exchange of a call, and runs the steps of evaluate that precede the body.
+// authorize starts the exchange of a call and checks its access. Unlike an HTTP request, a call needs no precheck: its body
+// has been read already, and it waits for a rate limit instead of being refused.
 func (s *kafkaSession) authorize(call *kafka.Call) *wire.Error {
 	s.Finish()
 	s.beginExchange()
 	g, ex := s.gateway, &s.ex
-	ex.kafka, ex.headers, ex.route, ex.params[0] = call, s.headers, call.Route, call.Target
+	ex.headers, ex.route, ex.params[0] = s.headers, call.Route, call.Target
+	ex.auditTarget, ex.dryRun = call.Target, call.DryRun
 	if g.tracer != nil {
 		ex.span = g.tracer.Serve(ex.route.Name(), ex.start, nil, false)
 	}
-	return g.evaluate(&s.ctx, s.clientConn, headersOnly)
+	return g.checkAccess(s.clientConn)
 }
 
 // Login implements kafka.Session. Like the check of an HTTP credential, it takes nothing from the plan.
@@ -121,9 +123,9 @@ func (s *kafkaSession) Do(call *kafka.Call) (_ *fasthttp.Response, debt time.Dur
 		ask.Cost = ex.route.Cost
 	}
 	ask.Key, ask.BodyBytes = ex.principal.Key, int64(len(call.Body))
-	ex.hold, ex.bytesIn = call.Hold, len(call.Body)
+	ex.hold, ex.withoutWait, ex.bytesIn = call.Hold, call.WithoutHold, len(call.Body)
 	ex.routeByQueue(call.Target)
-	if !g.admit(ctx, s.clientConn, &ask, call.Body) {
+	if !g.admit(ctx, s.clientConn, &ask, call.Body, call.MaxDelay) {
 		return &ctx.Response, 0
 	}
 	if ex.report.Window > 0 && ex.report.Mode == plans.Enforce {
@@ -133,7 +135,7 @@ func (s *kafkaSession) Do(call *kafka.Call) (_ *fasthttp.Response, debt time.Dur
 		g.settle(ex, quota.Outcome{})
 		g.finish(ex, fasthttp.StatusOK, "", "", 0)
 	} else {
-		g.forward(ctx, s.clientConn, call.Body, &ask, call.WithoutHold != nil)
+		g.forward(ctx, s.clientConn, call.Body, &ask)
 	}
 	return &ctx.Response, debt
 }

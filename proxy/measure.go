@@ -132,6 +132,7 @@ func measureFetch(ex *exchange, ask quota.Ask, body []byte) (quota.Ask, error) {
 	}
 	if r.Waits() {
 		ex.hold, ask.Wait, ask.Deadline = r.MaxWait, true, ex.start.Add(r.MaxWait)
+		ex.withoutWait = fetchWithoutWait
 	}
 	ask.Cost = wire.CostDelivery
 	return ask, nil

@@ -119,7 +119,7 @@ func (n *nextPop) handOver(ex *exchange) {
 func (g *Gateway) pollNext(ctx *fasthttp.RequestCtx, c *clientConn, n *nextPop) {
 	ctx.Request.ResetBody() // a request with a body cannot be detached
 	n.handOver(&c.ex)
-	g.forward(ctx, c, nil, &n.ask, false)
+	g.forward(ctx, c, nil, &n.ask)
 }
 
 // addResult puts ex.result into the response of the poll that has followed it. If the poll has failed, the result is the

@@ -345,7 +345,7 @@ var All = append([]Mutant{
 	},
 	{
 		"a push goes to another broker when its answer was lost",
-		edit("proxy/forward.go", "		if progress != upstream.Unsent && !read {", "		if progress == upstream.Partial && !read {"),
+		edit("proxy/call.go", "	case !read:\n", "	case !read && progress == upstream.Partial:\n"),
 		Kill{Run: pooled("N4:lost"), Rule: "D2"},
 	},
 	{

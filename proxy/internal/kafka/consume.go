@@ -25,7 +25,7 @@ func (c *conn) fetch(req *kmsg.FetchRequest) kmsg.Response {
 	unparked := false
 	if wait > 0 && req.MinBytes > 0 {
 		call.Hold, call.Cost.Wait, call.Cost.Deadline = wait, true, c.start.Add(wait)
-		call.WithoutHold = func() []byte {
+		call.WithoutHold = func([]byte) []byte {
 			unparked, req.MaxWaitMillis = true, 0
 			return kafkawire.AppendRequest(nil, kafkawire.Client{}, req)
 		}

@@ -56,7 +56,7 @@ type Call struct {
 	// Prepare, if set, runs once the call is authorized, and sets Body and Cost. It returns ErrTooLarge rather than exceed limit.
 	Prepare func(limit int) *wire.Error
 	// WithoutHold returns the body for a fetch that gets no slot to wait in.
-	WithoutHold func() []byte
+	WithoutHold func(body []byte) []byte
 }
 
 // ErrTooLarge reports that a body exceeds the cluster's limit.

@@ -1,0 +1,212 @@
+package proxy
+
+import (
+	"slices"
+	"time"
+
+	"github.com/valyala/fasthttp"
+
+	"github.com/queengate/queengate/proxy/internal/upstream"
+	"github.com/queengate/queengate/quota"
+	"github.com/queengate/queengate/wire"
+)
+
+// maxBrokerAttempts bounds the brokers that one request tries.
+const maxBrokerAttempts = 3
+
+// brokerCall is the state of a request across its attempts. Long polls use poll instead.
+type brokerCall struct {
+	gateway  *Gateway
+	conn     *clientConn
+	body     []byte
+	deadline time.Time   // for the response
+	fetch    parkedFetch // zero unless the request waits at its broker
+
+	pool  *upstream.Pool
+	token *upstream.Token
+
+	tried    []*upstream.Broker // in the current cell
+	lastErr  error              // of the last broker in tried
+	readSent bool               // the request is a read, and a broker may have received it
+	pausedAt time.Time          // when a broker first refused it because the cluster is moving
+}
+
+// callBroker sends anything but a long poll to a broker, and responds.
+func (g *Gateway) callBroker(ctx *fasthttp.RequestCtx, c *clientConn, body []byte, ask *quota.Ask) {
+	ex := &c.ex
+	if ex.route.AuditAction() != "" && g.recorder.audit != nil {
+		defer g.recorder.recordAudit(&ctx.Response, ex, body)
+	}
+	call := brokerCall{gateway: g, conn: c, body: body, deadline: time.Now().Add(g.cfg.UpstreamTime)}
+	var e *wire.Error
+	if call.pool, call.token, e = g.poolAndToken(ex); e != nil {
+		call.fail(ctx, e)
+		return
+	}
+	if ex.hold > 0 {
+		call.fetch, call.deadline = g.parkFetch(c)
+		defer g.unparkFetch(call.fetch)
+	}
+	switch {
+	case ex.enterSlot(g.cfg.SlotWait, call.fetch.canceled):
+		defer ex.leaveSlot()
+		call.tryBrokers(ctx, ask)
+	case call.fetch.err() != nil:
+		g.endInterruptedFetch(ctx, c, call.fetch.err(), body, ask)
+	default:
+		g.refund(ex)
+		g.refuse(ctx, c, errFull())
+	}
+}
+
+// tryBrokers sends the request until a broker responds or decideRetry forbids another attempt, and then responds.
+func (call *brokerCall) tryBrokers(ctx *fasthttp.RequestCtx, ask *quota.Ask) {
+	g, c, ex := call.gateway, call.conn, &call.conn.ex
+	key, reason := ex.brokerKey(), repeatUnsent
+	for b := call.nextBroker(key); b != nil; b = call.nextBroker(key) {
+		if len(call.tried) > 0 {
+			g.metrics.repeats.WithLabelValues(reason).Inc()
+		}
+		a, progress, err := g.attempt(ex, call.token, b, call.fetch.upstream, call.body, ex.hold, call.deadline)
+		switch {
+		case err == nil && call.shouldWaitForMove(a):
+			a.Discard()
+			if e := call.waitForMove(); e != nil {
+				call.fail(ctx, e)
+				return
+			}
+			continue
+		case err == nil:
+			g.conclude(ctx, c, a, ask)
+			return
+		case call.fetch.err() != nil:
+			g.endInterruptedFetch(ctx, c, call.fetch.err(), call.body, ask)
+			return
+		}
+
+		switch decideRetry(ex.onlyReads(), progress, call.readSent) {
+		case retryUnsent:
+			call.recordFailure(b, progress, err)
+			reason = repeatUnsent
+		case retryRead:
+			call.recordFailure(b, progress, err)
+			reason = repeatRead
+		case failRead:
+			call.recordFailure(b, progress, err)
+			call.fail(ctx, unanswered(err))
+			return
+		case failUnknown:
+			g.lost(ctx, c, err, ask)
+			return
+		}
+	}
+	call.fail(ctx, call.errNoBrokerLeft())
+}
+
+// A retryDecision says what follows an attempt that got no complete response.
+type retryDecision uint8
+
+const (
+	retryUnsent retryDecision = iota // try another broker: this one received nothing
+	retryRead                        // try another broker: repeating a read is harmless
+	failRead                         // respond with 502 or 504
+	failUnknown                      // the request may have taken effect: a write gets "outcome": "unknown", a pop a degraded 204
+)
+
+// decideRetry is the table in docs/design/gateway.md#retries, except for waiting pops, which poll.awaitBroker handles.
+func decideRetry(read bool, progress upstream.Progress, sentBefore bool) retryDecision {
+	switch {
+	case progress == upstream.Unsent:
+		return retryUnsent
+	case !read:
+		return failUnknown
+	case progress == upstream.Sent && !sentBefore:
+		return retryRead
+	}
+	return failRead
+}
+
+// onlyReads reports whether the request changes nothing at the broker. A pop is a GET, but takes a lease.
+func (ex *exchange) onlyReads() bool {
+	return ex.route.Method == fasthttp.MethodGet && !ex.pops() || ex.route.Op == wire.OpFetch || ex.route.Op == wire.OpPartitionsChanged
+}
+
+// nextBroker returns the broker for the next attempt, or nil if there is none. It skips a broker that would ignore a
+// push's spool=false, which uses up an attempt.
+func (call *brokerCall) nextBroker(key uint64) *upstream.Broker {
+	for len(call.tried) < maxBrokerAttempts {
+		b := call.pickBroker(key)
+		if b == nil {
+			return nil
+		}
+		err := checkSpoolOption(&call.conn.ex, b)
+		if err == nil {
+			return b
+		}
+		if slices.Contains(call.tried, b) {
+			return nil
+		}
+		call.tried, call.lastErr = append(call.tried, b), err
+	}
+	return nil
+}
+
+// pickBroker prefers a healthy broker that has not been tried.
+func (call *brokerCall) pickBroker(key uint64) *upstream.Broker {
+	need := upstream.NeedReady
+	if call.conn.ex.route.Op == wire.OpPush {
+		need = upstream.NeedLive // a broker without its database spools pushes
+	}
+	switch b := call.pool.Pick(key, need, call.tried); {
+	case b != nil:
+		return b
+	case len(call.tried) == 1 && call.tried[0].Available(need):
+		return call.tried[0] // only the connection failed, not the broker
+	case len(call.tried) == 0 && need == upstream.NeedLive:
+		return call.pool.Fallback(key)
+	}
+	return nil
+}
+
+// checkSpoolOption keeps a push with spool=false from a broker that would ignore the parameter.
+func checkSpoolOption(ex *exchange, b *upstream.Broker) error {
+	if ex.route.Op != wire.OpPush || len(ex.query) == 0 {
+		return nil
+	}
+	return b.CheckSpoolOption()
+}
+
+// recordFailure records a failed attempt that had no effect: nothing was sent, or the request is a read.
+func (call *brokerCall) recordFailure(b *upstream.Broker, progress upstream.Progress, err error) {
+	call.gateway.metrics.upstreamErrors.WithLabelValues(faultKind(progress, err)).Inc()
+	call.tried, call.lastErr = append(call.tried, b), err
+	call.readSent = call.readSent || progress != upstream.Unsent
+}
+
+// errNoBrokerLeft returns the error for a request that has run out of brokers or attempts.
+func (call *brokerCall) errNoBrokerLeft() *wire.Error {
+	if call.readSent {
+		return unanswered(call.lastErr)
+	}
+	e := wire.Wrap(wire.BrokerUnavailable, call.lastErr)
+	e.RetryAfter = unavailableRetry
+	if call.lastErr == upstream.ErrAlwaysSpools {
+		e.Detail = call.lastErr.Error()
+	}
+	return e
+}
+
+// fail responds to a request that had no effect. A pop gets an empty response marked as degraded.
+func (call *brokerCall) fail(ctx *fasthttp.RequestCtx, e *wire.Error) {
+	g, c := call.gateway, call.conn
+	switch {
+	case c.ex.pops():
+		g.degrade(ctx, c, e)
+		return
+	case call.readSent:
+		g.settle(&c.ex, quota.Outcome{})
+	default:
+		g.refund(&c.ex)
+	}
+	g.refuse(ctx, c, e)
+}
