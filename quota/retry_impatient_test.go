@@ -121,3 +121,55 @@ func TestARaisedRateDropsTheTicketsOfTheOldOne(t *testing.T) {
 		}
 	}
 }
+
+// A client that has stopped repeating a refused request finds every token that the plan has added since.
+func TestRepeatedRefusalsCostNoTokens(t *testing.T) {
+	t.Parallel()
+	const ms = time.Millisecond
+	for _, n := range []int{1, 3} {
+		gates := gatewaysOf(t, n)
+		for _, tc := range []struct {
+			every, until time.Duration // of the repeats
+			resume       time.Duration
+			want         int
+		}{
+			{20 * ms, 700 * ms, 2200 * ms, 2},
+			{20 * ms, 800 * ms, 2200 * ms, 2},
+			{20 * ms, 980 * ms, 2200 * ms, 2},
+			{100 * ms, 900 * ms, 2200 * ms, 2},
+			{400 * ms, 800 * ms, 2200 * ms, 2},
+			{20 * ms, 800 * ms, 3200 * ms, 3},
+			{30 * ms, 1020 * ms, 3200 * ms, 2}, // until it is admitted
+			{30 * ms, 2900 * ms, 4200 * ms, 2},
+		} {
+			for _, sameBody := range []bool{true, false} {
+				c, sent := clusterWith(requestRate(1, 3)), 0
+				admitted := func(body uint64, at time.Duration) bool {
+					sent++
+					_, err := send(gates[sent%n], c, &Ask{Fingerprint: body}, Outcome{}, start.Add(at))
+					return err == nil
+				}
+				for range 3 {
+					admitted(1, 0)
+				}
+				for at := time.Duration(0); at <= tc.until; at += tc.every {
+					admitted(1, at)
+				}
+				got := 0
+				for i := range uint64(4) {
+					body := 2 + i
+					if sameBody {
+						body = 1
+					}
+					if admitted(body, tc.resume+time.Duration(i)*ms) {
+						got++
+					}
+				}
+				if got != tc.want {
+					t.Errorf("%d gateways, repeats every %v until %v, same body %v: %d requests pass at %v, want %d",
+						n, tc.every, tc.until, sameBody, got, tc.resume, tc.want)
+				}
+			}
+		}
+	}
+}

@@ -23,6 +23,10 @@ const (
 	// linger is how long a ticket stays valid after it was due, and how long an empty list is kept.
 	linger = 5 * limit.Second
 
+	// impatientAfter is the number of early attempts from which a ticket that nobody redeems on time is taken for that of one
+	// client that ignored Retry-After. Single early attempts are common among obedient clients that share a ticket.
+	impatientAfter = 2
+
 	// usageMemory is the time constant of the measured ratio of deliveries to pushes.
 	usageMemory = 20 * limit.Second
 	maxFanOut   = 8
@@ -52,7 +56,8 @@ type Ticket struct {
 	Amounts  [MaxRates]int64 // needed of each rate
 	Rates    RateSet
 	Rank     Rank
-	Repeated bool // identical requests come from several clients, or from one that does not wait
+	Repeated bool  // identical requests come from several clients, or from one that does not wait
+	Early    uint8 // attempts that came before From, since the last one that did not; at most impatientAfter
 }
 
 // RateSet has a bit for each rate that a request waits for; see Rate.Bit.

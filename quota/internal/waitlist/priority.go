@@ -43,6 +43,9 @@ func (w *List) Locate(p *Position, fingerprint uint64) {
 // Release gives up the request's place.
 func (w *List) Release(p *Position) {
 	switch t := p.Ticket; {
+	case t.Early >= impatientAfter && p.Now > t.To: // nobody is waiting; with To in the past, the ticket reserves nothing
+		t.Rank = New
+		w.Put(t)
 	case t.Repeated: // identical requests may still be waiting
 		t.Rank, t.From, t.To = New, p.Now, p.Now+int64(retryTransit)
 		w.Put(t)

@@ -70,9 +70,15 @@ func (w *List) ScheduleRetry(p *Position, t Ticket, rates []Rate, share float64)
 	early := held.ID == t.ID && p.Now < held.From
 	if early {
 		t = held // it keeps its place, and gains no rank
-		t.Repeated = true
+		t.Repeated, t.Early = true, min(t.Early+1, impatientAfter)
+	} else {
+		t.Early = 0
 	}
 	alone, queued, refill := w.Turn(p, &t, rates)
+	if t.Early == 1 {
+		// Without the allowance for jitter, a client that keeps repeating is admitted before it can gain a rank.
+		t.From = min(max(t.From, p.Now+int64(alone)), t.To)
+	}
 	horizon := retryHorizon
 	if t.Rank == Refused {
 		horizon = limit.PromiseSeconds * time.Second

@@ -7,6 +7,7 @@ import (
 
 // An update carries one gateway's changes to the others. It is a Usage followed by tickets, each field little-endian and
 // in the order of its declaration. A ticket has one amount per rate, and its times are relative to the update's.
+// Repeated and Early share the last byte, in which release 0.3.0 reads any value but zero as Repeated.
 
 // HasUpdate reports whether there are changes that other gateways need soon.
 func (w *List) HasUpdate() bool { return len(w.unsent) > 0 || w.unsentUsage.Delivered > 0 }
@@ -28,7 +29,7 @@ func (w *List) TakeUpdate(rates int, now int64) []byte {
 			b = le.AppendUint64(b, uint64(n))
 		}
 		if b = append(le.AppendUint32(b, uint32(t.Rates)), byte(t.Rank), 0); t.Repeated {
-			b[len(b)-1] = 1
+			b[len(b)-1] = 1 + t.Early
 		}
 	}
 	w.unsent, w.unsentUsage = nil, Usage{}
@@ -59,7 +60,8 @@ func (w *List) ApplyUpdate(b []byte, rates int, sent, now int64) {
 		for i := range rates {
 			t.Amounts[i] = int64(next())
 		}
-		t.Rates, t.Rank, t.Repeated, b = RateSet(binary.LittleEndian.Uint32(b)), Rank(b[4]), b[5] != 0, b[6:]
+		t.Rates, t.Rank = RateSet(binary.LittleEndian.Uint32(b)), Rank(b[4])
+		t.Repeated, t.Early, b = b[5] != 0, max(b[5], 1)-1, b[6:]
 		w.apply(t)
 	}
 }

@@ -45,3 +45,15 @@ func TestUpdatesKeepTheirEncoding(t *testing.T) {
 		t.Errorf("got %+v and %+v, want %+v", other.tickets, other.recent, ticket)
 	}
 }
+
+func TestEarlyAttemptsShareTheByteOfRepeated(t *testing.T) {
+	t.Parallel()
+	ticket := Ticket{ID: 1, Rank: Refused, Repeated: true, Early: impatientAfter}
+	w, other := Open(nil, 0), Open(nil, 0)
+	w.Replicated = true
+	w.Put(ticket)
+	update := w.TakeUpdate(1, 0)
+	if other.ApplyUpdate(update, 1, 0, 0); !slices.Equal(other.tickets, []Ticket{ticket}) || update[len(update)-1] == 0 {
+		t.Errorf("%x decodes to %+v, want %+v and a last byte that is not zero", update, other.tickets, ticket)
+	}
+}
