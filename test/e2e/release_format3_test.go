@@ -120,10 +120,12 @@ func writeFormat3(c *movable) (check func(*movable)) {
 
 	c.api.want(200, "POST /api/v1/configure", m{"queue": "secret", "options": m{"encryptionEnabled": true}})
 	c.push(t, items("secret", "p", "s", 3))
-	leased := c.pop(t, "secret", "consumerGroup=g&subscriptionMode=all&batch=2&wait=true").Messages
-	delayed := ackOf(leased[1], "retry")
-	delayed["delayMs"] = 3_600_000
-	c.ack(t, []m{ackOf(leased[0], "dlq"), delayed}, "g")
+	const next = "consumerGroup=g&subscriptionMode=all&batch=1&wait=true"
+	c.ack(t, []m{ackOf(c.pop(t, "secret", next).Messages[0], "dlq")}, "g")
+	delayed := c.pop(t, "secret", next).Messages[0]
+	retry := ackOf(delayed, "retry")
+	retry["delayMs"] = 3_600_000
+	c.ack(t, []m{retry}, "g")
 	c.api.want(200, "PUT /api/v1/kv/carts/ann", m{"value": m{"items": 2}, "forever": true})
 	c.api.want(200, "POST "+timersPath, []m{timerIn(24*time.Hour, "secret", "reminder")})
 
@@ -132,7 +134,7 @@ func writeFormat3(c *movable) (check func(*movable)) {
 		c.api.awaitStatus(200, "GET /api/v1/kv/carts/ann")
 		c.api.get("/api/v1/kv/carts/ann").has(`{"value":{"items":2}}`)
 		c.api.get(timersPath+"/secret/reminder").shows(t, 200, `"txn":"reminder"`)
-		c.api.get("/api/v1/messages/"+leased[0].PartitionID+"/s-1").has(`{"id":%q,"payload":{"n":1}}`, leased[1].ID)
+		c.api.get("/api/v1/messages/"+delayed.PartitionID+"/s-1").has(`{"id":%q,"payload":{"n":1}}`, delayed.ID)
 		c.api.get("/api/v1/dlq?queue=secret").shows(t, 200, `"transactionId":"s-0"`, `{"n":0}`)
 		if got := c.pop(t, "secret", "consumerGroup=g").Messages; len(got) > 0 {
 			t.Errorf("delivered during the retry delay: %+v", got)
