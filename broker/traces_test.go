@@ -121,7 +121,8 @@ func TestOldTracesGoWithTheHistory(t *testing.T) {
 	for _, sql := range []string{
 		"UPDATE queen.message_trace_names SET created_at = created_at - interval '49 hours' WHERE name = 'old'",
 		"UPDATE queen.message_traces SET created_at = created_at - interval '49 hours' WHERE names = '{old}'",
-		"UPDATE queen.maintenance_leases SET next_due_at = clock_timestamp() WHERE task = 'history'",
+		// The broker's first run of the task may be under way. Unless it is fenced, its end postpones the next one by an hour.
+		"UPDATE queen.maintenance_leases SET next_due_at = clock_timestamp(), lease_until = NULL, fence = fence + 1 WHERE task = 'history'",
 	} {
 		if _, err := w.pool.Exec(t.Context(), sql); err != nil {
 			t.Fatal(err)

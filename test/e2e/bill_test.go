@@ -192,7 +192,7 @@ func TestARedriveReservesItsMonthlyQuota(t *testing.T) {
 
 func TestARedriveIsBilledOnceThroughKills(t *testing.T) {
 	t.Parallel()
-	f := startFleetOn(t, migratedDSN(t), 1, "QUEENGATE_REDIS_URL=unix://"+redistest.New(t).Options().Addr)
+	f := startFleetOn(t, migratedDSN(t), 1, redisSettings(redistest.New(t))...)
 	ctx, operatorKey := t.Context(), "qa_"+uniqueSlug()+"-billing-0123456789abcdef0123456789"
 	_, err := f.db.Exec(ctx, "SELECT queengate.issue_operator_key('billing', sha256($1), 'billing0', '{usage}')", []byte(operatorKey))
 	noError(t, err)
@@ -217,7 +217,7 @@ func TestARedriveIsBilledOnceThroughKills(t *testing.T) {
 		call(0, 200, "POST", "/api/v1/ack", ackOf(decode[popAnswer](t, call(0, 200, "GET", "/api/v1/pop/queue/q?batch=1&wait=true", nil)).Messages[0], "dlq"))
 	}
 	id := decode[redriveState](t, call(0, 202, "POST", "/api/v1/dlq/redrive", m{"queue": "q", "rate": 8})).ID
-	call(1, 403, "POST", "/api/v1/push", items("other", "p", "a", 1)) // the other gateway knows the reservation
+	call(1, 403, "POST", "/api/v1/push", items("other", "p", "a", 1)) // the other gateway finds the reservation in Redis
 
 	count := func(sql string) (n int) {
 		noError(t, f.db.QueryRow(ctx, sql).Scan(&n))

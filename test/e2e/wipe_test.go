@@ -195,7 +195,7 @@ func (f *fleet) maintenance(cellKey string, on bool) {
 func TestATenantIsWipedThroughAKillOfEverything(t *testing.T) {
 	t.Parallel()
 	server := redistest.New(t)
-	f := startFleetOn(t, migratedDSN(t), 1, "QUEENGATE_GATEWAY_WIPE_SETTLE=0s", "QUEENGATE_REDIS_URL=unix://"+server.Options().Addr)
+	f := startFleetOn(t, migratedDSN(t), 1, append(redisSettings(server), "QUEENGATE_GATEWAY_WIPE_SETTLE=0s")...)
 	var cellKey string
 	for _, e := range f.env {
 		if v, ok := strings.CutPrefix(e, "QUEENGATE_GATEWAY_CELL_KEY_FILE="); ok {
