@@ -1,5 +1,7 @@
 // Package client is the Go SDK of Queengate: pushing, popping and consuming messages of a cluster over HTTP.
 //
+// Applications should use this package. It depends on no server code.
+//
 // A [Client] belongs to one cluster and one API key, and is safe for concurrent use. Messages are pushed with
 // [Client.Push] or, many small ones, through a [Batcher]. They are read with [Client.Pop] and settled with [Client.Ack]
 // and its like, or by [Client.Consume], a loop that pops, calls a handler, renews the lease meanwhile and settles.

@@ -1,5 +1,7 @@
 // Package dashboard serves the web dashboard from files embedded in the binary.
 //
+// Applications should not use this package; it is part of the gateway.
+//
 // The source is in web/; "make dashboard" compiles it into static/dist. The package also builds without that step, and
 // then serves a page that says how to add the dashboard. The files are public: all data comes from the HTTP APIs.
 package dashboard

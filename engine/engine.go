@@ -1,5 +1,7 @@
 // Package engine runs a Queengate broker inside a Go program, on the program's PostgreSQL.
 //
+// Applications should use this package to embed a broker, instead of importing package broker.
+//
 // An engine serves queues, transactions, KV, timers, streams and ephemeral queues through the usual [client.Client],
 // over in-memory connections. It has one tenant, no credentials and no plan limits. A process may run several, on the
 // same database or on different ones.

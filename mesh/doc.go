@@ -1,6 +1,8 @@
 // Package mesh carries hints between the brokers of one cell: short frames that say where to look, never what is so.
 // Losing, repeating or reordering them costs latency and nothing else, so a frame is sent once and a full queue drops.
 //
+// Applications should not use this package; it is part of the broker.
+//
 // Every node dials every peer and sends on the connections it dialled; on those it accepted it receives, and answers
 // heartbeats only. A connection is TLS 1.3 with certificates on both sides and nothing resumed: both sides contribute
 // fresh randomness to the handshake and every record has its own counter, so neither a recorded handshake nor a

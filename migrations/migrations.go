@@ -1,5 +1,7 @@
 // Package migrations holds the schema of the two databases and brings a database to it.
 //
+// Applications should not use this package; `queengate migrate` and package engine apply the schema.
+//
 // A set is a folder: NNNNN_subject.sql files that goose applies once, in order and forward only, and routines/*.sql,
 // which are applied again whenever their text changes, so that a review shows a diff of a function and not a copy.
 // Both happen under one advisory lock, so any number of processes may start at once.

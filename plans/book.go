@@ -18,134 +18,129 @@ import (
 	"github.com/queengate/queengate/internal/wait"
 )
 
-// Channel is the one on which the database announces changes. A notification is a reason to look, nothing more.
+// Channel is the NOTIFY channel for changes. A notification only triggers a refresh; its payload is ignored.
 const Channel = "queengate_inval"
 
 const (
-	// defaultPoll keeps a revocation whose notification was lost within a second: half of it passes until the next look, at
-	// most, and the look itself takes milliseconds. A look without news is one look-up by primary key, whatever a gateway
-	// follows.
+	// defaultPoll applies a revocation within a second even if its notification was lost. A poll that finds no change is one
+	// lookup by primary key.
 	defaultPoll = 500 * time.Millisecond
-	// maxChanges is how many rows of the change log are followed one by one; beyond it a whole reload is cheaper.
+	// maxChanges is the most change log rows that are applied incrementally. Beyond it, a full reload is cheaper.
 	maxChanges = 2000
-	// refreshTimeout bounds one look at the database. The reads can be cancelled at will.
+	// refreshTimeout bounds one refresh. Its reads are safe to cancel.
 	refreshTimeout = 20 * time.Second
 
 	minBackoff = 100 * time.Millisecond
 	maxBackoff = 5 * time.Second
-	// askPause lies between two looks that CatchUp asks for: whoever sends keys that nobody knows costs the database ten
-	// look-ups a second, and no more.
-	askPause = 100 * time.Millisecond
-	// patience is how long a start with a good file waits for the database.
-	patience = 500 * time.Millisecond
+	// catchUpInterval is the least time between refreshes that CatchUp triggers, so that requests with unknown keys cost the
+	// database at most ten lookups a second.
+	catchUpInterval = 100 * time.Millisecond
+	// startupWait is how long a start with a valid snapshot file waits for the database.
+	startupWait = 500 * time.Millisecond
 
-	pingInterval = 15 * time.Second // finds a listening connection whose other end vanished silently
+	pingInterval = 15 * time.Second // detects a LISTEN connection whose peer has vanished
 )
 
-// Book keeps the current Snapshot: loaded at Load, then following NOTIFY, with the change sequence polled so that a
-// lost notification is repaired.
+// Book is the control-plane cache. Load reads the first Snapshot, and Run keeps it current: it refreshes on NOTIFY, and
+// polls the change log in case a notification is lost.
 //
-// A change costs the rows it names and a copy of the maps it touches. At 10,000 clusters with 20,000 keys a key costs 3
-// ms, a cluster 10 ms, an edit of the plan they all have 65 ms, a whole load 210 ms, a look without news 0.1 ms
-// (BenchmarkBook, 2 shared cores, 2026-11). Changes that come while one is followed are followed together.
+// A change costs reading its rows and copying the affected maps. With 10,000 clusters and 20,000 keys, a key takes 3 ms, a
+// cluster 10 ms, an edit of their common plan 65 ms, a full load 210 ms and an empty poll 0.1 ms (BenchmarkBook, 2 shared
+// cores). Changes that arrive during a refresh are applied together by the next.
 //
-// What it knows is in force for so long after the database was last heard of, and no longer (WithMaxAge), and with a
-// file it survives the process (WithFile).
+// The cache expires some time after the last successful refresh (WithMaxAge), and can be saved across restarts (WithFile).
 type Book struct {
-	log     *slog.Logger
-	pool    *pgxpool.Pool
-	poll    time.Duration
-	maxAge  time.Duration
-	keeper  *keeper // nil: there is no file
-	hooks   []func(old, new *Snapshot)
-	current atomic.Pointer[Snapshot]
-	synced  atomic.Int64  // Unix nanoseconds of the last successful look
-	away    atomic.Bool   // the last look failed, and that was said
-	askC    chan struct{} // capacity 1: somebody waits for a look
+	log         *slog.Logger
+	pool        *pgxpool.Pool
+	poll        time.Duration
+	maxAge      time.Duration
+	file        *fileWriter // nil without a snapshot file
+	hooks       []func(old, new *Snapshot)
+	current     atomic.Pointer[Snapshot]
+	synced      atomic.Int64  // Unix nanoseconds of the last successful refresh
+	unavailable atomic.Bool   // the last refresh failed, which has been logged
+	catchUpC    chan struct{} // capacity 1: CatchUp wants a refresh
 
-	lookedMu sync.Mutex    // guards looked
-	looked   chan struct{} // closed after the next look, and replaced
+	refreshedMu sync.Mutex    // guards refreshed
+	refreshed   chan struct{} // closed and replaced after each refresh
 
-	mu     sync.Mutex // one look at a time; guards what follows
-	rows   *catalogue // what current was composed of; nil when current is empty
-	anchor anchor     // zero: what is known is not from the log
+	mu     sync.Mutex // serializes refreshes; guards the fields below
+	rows   *catalogue // the source of current; nil when current is empty
+	anchor anchor     // zero if the rows came from the file
 }
 
-// anchor is the row of the change log that was seen last. If the log no longer holds exactly this row, it was pruned or
-// the database was restored or lost its last commits in a failover: then nothing may be concluded from numbers, and
-// everything is read again.
+// anchor is the last change log row that was applied. If the log no longer has exactly this row, it was pruned, or the
+// database was restored or lost commits in a failover. Sequence numbers then prove nothing, and everything is reloaded.
 type anchor struct {
 	seq int64
 	at  time.Time
 }
 
-// DefaultMaxAge is how long a Book is in force after the database was last heard of, unless it is told otherwise.
+// DefaultMaxAge is the default for WithMaxAge.
 const DefaultMaxAge = 24 * time.Hour
 
-// Option is a part of a Book that not every one has.
+// Option configures a Book.
 type Option func(*Book)
 
-// WithMaxAge sets how long after the database was last heard of the book is in force, from memory or from its file;
-// more than 0.
+// WithMaxAge sets how long the cache and its file stay valid after the last successful refresh. d must be positive.
 func WithMaxAge(d time.Duration) Option { return func(b *Book) { b.maxAge = d } }
 
-// WithFile has the book keep what it knows in a file, and start from that while the database is away.
-func WithFile(f File) Option { return func(b *Book) { b.keeper = newKeeper(b.log, f) } }
+// WithFile saves the cache to a file, from which Load can start while the database is unavailable.
+func WithFile(f File) Option { return func(b *Book) { b.file = newFileWriter(b.log, f) } }
 
 // NewBook returns a Book on pool; it does no I/O. poll is the interval of the sequence poll (default 0.5 s).
-func NewBook(log *slog.Logger, pool *pgxpool.Pool, poll time.Duration, with ...Option) *Book {
+func NewBook(log *slog.Logger, pool *pgxpool.Pool, poll time.Duration, options ...Option) *Book {
 	if poll <= 0 {
 		poll = defaultPoll
 	}
 	b := &Book{
-		log: log, pool: pool, poll: poll, maxAge: DefaultMaxAge, askC: make(chan struct{}, 1), looked: make(chan struct{}),
+		log: log, pool: pool, poll: poll, maxAge: DefaultMaxAge, catchUpC: make(chan struct{}, 1), refreshed: make(chan struct{}),
 	}
-	for _, o := range with {
+	for _, o := range options {
 		o(b)
 	}
 	return b
 }
 
-// Load reads the first snapshot: from the database or, when that does not answer within half a second and there is a
-// file that is good, from the file; then Run replaces it as soon as the database answers. Errors are database faults,
-// with what is wrong with the file; it may be called again. What waiting does not cure, such as a wrong password, is an
-// error whatever the file says.
+// Load reads the first snapshot from the database. If that does not respond within half a second and the snapshot file is
+// valid, Load uses the file, and Run refreshes once the database is back. A configuration error, such as a wrong password,
+// fails Load even with a valid file. The error also says why the file was unusable. Load may be called again after an error.
 func (b *Book) Load(ctx context.Context) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.keeper == nil {
+	if b.file == nil {
 		return b.reload(ctx)
 	}
-	kept, rows, unusable := b.keeper.open(b.maxAge, time.Now())
-	if kept != nil {
+	saved, rows, unusable := b.file.open(b.maxAge, time.Now())
+	if saved != nil {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, patience)
+		ctx, cancel = context.WithTimeout(ctx, startupWait)
 		defer cancel()
 	}
 	err := b.reload(ctx)
 	switch {
 	case err == nil && unusable != nil && !errors.Is(unusable, os.ErrNotExist):
-		b.log.Warn("replacing an unusable last-known-good file", "file", b.keeper.Path, "reason", unusable)
+		b.log.Warn("replacing an unusable last-known-good file", "file", b.file.Path, "reason", unusable)
 		return nil
 	case err == nil:
 		return nil
 	case unusable != nil:
-		return fmt.Errorf("%w; nor can %s be used instead: %w", err, b.keeper.Path, unusable)
+		return fmt.Errorf("%w; nor can %s be used instead: %w", err, b.file.Path, unusable)
 	case !pg.Away(err):
 		return err
 	}
-	b.away.Store(true)
+	b.unavailable.Store(true)
 	b.rows = rows
-	b.publish(&changes{all: true}, kept.Seq, kept.Synced)
-	b.log.Warn("control database cannot be read; starting from the last-known-good file", "file", b.keeper.Path,
-		"age_s", int64(time.Since(kept.Synced).Seconds()), "clusters", len(b.Snapshot().Clusters()), "err", err)
+	b.publish(&changes{all: true}, saved.Seq, saved.Synced)
+	b.log.Warn("control database cannot be read; starting from the last-known-good file", "file", b.file.Path,
+		"age_s", int64(time.Since(saved.Synced).Seconds()), "clusters", len(b.Snapshot().Clusters()), "err", err)
 	return nil
 }
 
 // Snapshot returns the current snapshot; never nil after Load.
 func (b *Book) Snapshot() *Snapshot { return b.current.Load() }
 
-// Synced returns when the snapshot was last known to be the database's state; zero before Load.
+// Synced returns when the snapshot was last known to be current; zero before Load.
 func (b *Book) Synced() time.Time {
 	if ns := b.synced.Load(); ns != 0 {
 		return time.Unix(0, ns)
@@ -153,38 +148,38 @@ func (b *Book) Synced() time.Time {
 	return time.Time{}
 }
 
-// CatchUp waits until the snapshot is the database's state as of at, or a later one, and reports whether it is. It asks
-// for a look instead of waiting for news; those who wait share it. While the database is away it fails at once; ctx
-// bounds the wait for it. The Book must run. Safe for concurrent use.
+// CatchUp waits until the snapshot includes every change committed before at, and reports whether it does. It triggers a
+// refresh, which concurrent callers share. It fails at once while the database is unavailable, and when ctx ends. Run must
+// be running. Safe for concurrent use.
 func (b *Book) CatchUp(ctx context.Context, at time.Time) bool {
 	for {
-		b.lookedMu.Lock()
-		looked := b.looked
-		b.lookedMu.Unlock()
+		b.refreshedMu.Lock()
+		refreshed := b.refreshed
+		b.refreshedMu.Unlock()
 		switch {
 		case !b.Synced().Before(at):
 			return true
-		case b.away.Load():
+		case b.unavailable.Load():
 			return false
 		}
 		select {
-		case b.askC <- struct{}{}:
-		default: // a look is asked for already
+		case b.catchUpC <- struct{}{}:
+		default: // a refresh is already requested
 		}
 		select {
-		case <-looked:
+		case <-refreshed:
 		case <-ctx.Done():
 			return false
 		}
 	}
 }
 
-// OnChange registers f to be called after each swap with the old and the new snapshot; the old one is empty at Load. Calls
-// are serial and hold up the next look at the database, nothing else. Before Run only.
+// OnChange registers f to be called with the old and the new snapshot after each change; at Load the old one is empty. Calls
+// are serial, and block only the next refresh. Call it before Run.
 func (b *Book) OnChange(f func(old, new *Snapshot)) { b.hooks = append(b.hooks, f) }
 
-// Run follows the database until ctx ends. A database that is away leaves the last snapshot in force until that is too
-// old; then the snapshot is empty, until the database is back.
+// Run keeps the cache current until ctx ends. While the database is unavailable, the last snapshot is served until it
+// expires, and then an empty one.
 func (b *Book) Run(ctx context.Context) error {
 	wakeC := make(chan struct{}, 1)
 	var others sync.WaitGroup
@@ -192,20 +187,20 @@ func (b *Book) Run(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	others.Go(func() { b.listen(ctx, wakeC) })
-	if b.keeper != nil {
-		others.Go(func() { b.keep(ctx) })
+	if b.file != nil {
+		others.Go(func() { b.runFileWriter(ctx) })
 	}
 
 	tick := time.NewTicker(b.poll)
 	defer tick.Stop()
-	askC := b.askC // nil: it is too early for another look that was asked for
-	var calm <-chan time.Time
+	catchUpC := b.catchUpC // nil during catchUpInterval
+	var cooldown <-chan time.Time
 	for {
-		b.look(ctx)
-		b.lookedMu.Lock()
-		close(b.looked)
-		b.looked = make(chan struct{})
-		b.lookedMu.Unlock()
+		b.syncOnce(ctx)
+		b.refreshedMu.Lock()
+		close(b.refreshed)
+		b.refreshed = make(chan struct{})
+		b.refreshedMu.Unlock()
 		for due := false; !due; {
 			due = true
 			select {
@@ -214,34 +209,34 @@ func (b *Book) Run(ctx context.Context) error {
 			case <-wakeC:
 			case <-tick.C:
 			case <-b.expiry():
-			case <-askC:
-				askC, calm = nil, time.After(askPause)
-			case <-calm:
-				askC, calm, due = b.askC, nil, false
+			case <-catchUpC:
+				catchUpC, cooldown = nil, time.After(catchUpInterval)
+			case <-cooldown:
+				catchUpC, cooldown, due = b.catchUpC, nil, false
 			}
 		}
 	}
 }
 
-// left is how long the book is still in force if the database says nothing more.
-func (b *Book) left() time.Duration { return b.maxAge - time.Since(b.Synced()) }
+// timeLeft returns the time until the cache expires, unless it is refreshed.
+func (b *Book) timeLeft() time.Duration { return b.maxAge - time.Since(b.Synced()) }
 
-// expiry fires when a book without a database comes to its end.
+// expiry fires when the cache expires during an outage.
 func (b *Book) expiry() <-chan time.Time {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if !b.away.Load() || b.rows == nil {
+	if !b.unavailable.Load() || b.rows == nil {
 		return nil
 	}
-	return time.After(b.left())
+	return time.After(b.timeLeft())
 }
 
-// look brings the snapshot up to date, and says once when that becomes impossible and when it is possible again.
-func (b *Book) look(ctx context.Context) {
+// syncOnce refreshes the snapshot, expires it if it is too old, and logs the start and end of an outage.
+func (b *Book) syncOnce(ctx context.Context) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	limit := refreshTimeout
-	if left := b.left(); b.rows != nil && left < limit {
+	if left := b.timeLeft(); b.rows != nil && left < limit {
 		limit = left
 	}
 	bounded, cancel := context.WithTimeout(ctx, limit)
@@ -250,42 +245,42 @@ func (b *Book) look(ctx context.Context) {
 	switch {
 	case ctx.Err() != nil:
 		return
-	case err != nil && b.away.CompareAndSwap(false, true):
-		b.log.Warn("control database cannot be read; serving cached plans and keys", "for_s", int64(b.left().Seconds()), "err", err)
-	case err == nil && b.away.CompareAndSwap(true, false):
+	case err != nil && b.unavailable.CompareAndSwap(false, true):
+		b.log.Warn("control database cannot be read; serving cached plans and keys", "for_s", int64(b.timeLeft().Seconds()), "err", err)
+	case err == nil && b.unavailable.CompareAndSwap(true, false):
 		b.log.Info("control database is available again", "seq", b.anchor.seq)
 	}
-	if err != nil && b.rows != nil && b.left() <= 0 {
+	if err != nil && b.rows != nil && b.timeLeft() <= 0 {
 		b.rows, b.anchor = nil, anchor{}
 		b.log.Error("control database unavailable too long; cached plans and keys expired", "max_age", b.maxAge.String(), "err", err)
-		b.exchange(&Snapshot{})
+		b.setSnapshot(&Snapshot{})
 	}
 }
 
-// refresh follows the change log from the anchor. The usual answer is the anchor alone: one round trip, no change.
+// refresh applies the change log from the anchor. Usually there is no change, which takes one round trip.
 func (b *Book) refresh(ctx context.Context) error {
 	if b.rows == nil || b.anchor == (anchor{}) {
 		return b.reload(ctx)
 	}
 	began := time.Now()
-	news, err := readChanges(ctx, b.pool, b.anchor, 2)
+	tail, err := readChanges(ctx, b.pool, b.anchor, 2)
 	if err != nil {
 		return err
 	}
-	if news.intact && news.count == 0 {
+	if tail.intact && tail.count == 0 {
 		b.synced.Store(began.UnixNano())
 		return nil
 	}
-	if !news.intact {
+	if !tail.intact {
 		return b.reload(ctx)
 	}
 	var found *catalogue
 	err = b.inSnapshot(ctx, func(tx pgx.Tx) error {
-		if news, err = readChanges(ctx, tx, b.anchor, maxChanges+2); err != nil {
+		if tail, err = readChanges(ctx, tx, b.anchor, maxChanges+2); err != nil {
 			return err
 		}
-		if news.intact && news.count <= maxChanges && !news.changes.all {
-			found, err = fetch(ctx, tx, &news.changes, b.keeper != nil)
+		if tail.intact && tail.count <= maxChanges && !tail.changes.all {
+			found, err = fetch(ctx, tx, &tail.changes, b.file != nil)
 		}
 		return err
 	})
@@ -295,7 +290,7 @@ func (b *Book) refresh(ctx context.Context) error {
 	if found == nil {
 		return b.reload(ctx)
 	}
-	b.swap(&news.changes, found, news.newest, began)
+	b.applyRows(&tail.changes, found, tail.newest, began)
 	return nil
 }
 
@@ -310,13 +305,13 @@ func (b *Book) reload(ctx context.Context) error {
 		if err != nil {
 			return fmt.Errorf("read change log: %w", err)
 		}
-		found, err = fetch(ctx, tx, all, b.keeper != nil)
+		found, err = fetch(ctx, tx, all, b.file != nil)
 		return err
 	})
 	if err != nil {
 		return err
 	}
-	b.swap(all, found, newest, began)
+	b.applyRows(all, found, newest, began)
 	return nil
 }
 
@@ -325,11 +320,11 @@ func (b *Book) inSnapshot(ctx context.Context, f func(pgx.Tx) error) error {
 	return pgx.BeginTxFunc(ctx, b.pool, pgx.TxOptions{IsoLevel: pgx.RepeatableRead, AccessMode: pgx.ReadOnly}, f)
 }
 
-// swap publishes what was found by a look that began then. Nothing of the book has changed before it, so a failed look
-// leaves no trace. mu is held.
-func (b *Book) swap(ch *changes, found *catalogue, newest anchor, began time.Time) {
-	if b.keeper != nil {
-		b.keeper.note(ch, found.raw)
+// applyRows publishes the rows of a refresh that started at began. It is the first step that modifies the cache, so a failed
+// refresh changes nothing. mu is held.
+func (b *Book) applyRows(ch *changes, found *catalogue, newest anchor, began time.Time) {
+	if b.file != nil {
+		b.file.update(ch, found.raw)
 		found.raw = nil
 	}
 	if b.rows == nil {
@@ -340,7 +335,7 @@ func (b *Book) swap(ch *changes, found *catalogue, newest anchor, began time.Tim
 	b.publish(ch, newest.seq, began)
 }
 
-// publish makes the snapshot of the rows the current one, as of the instant at which they were the database's. mu is held.
+// publish builds and installs the snapshot of the rows, which were current at synced. mu is held.
 func (b *Book) publish(ch *changes, seq int64, synced time.Time) {
 	old := b.current.Load()
 	if old == nil {
@@ -348,14 +343,14 @@ func (b *Book) publish(ch *changes, seq int64, synced time.Time) {
 	}
 	next, composed := b.rows.snapshot(old, ch, seq, time.Now())
 	b.synced.Store(synced.UnixNano())
-	b.exchange(next)
+	b.setSnapshot(next)
 	for id := range composed {
-		b.judge(next.byID[id])
+		b.warnIfInconsistent(next.byID[id])
 	}
 }
 
-// exchange makes next the current snapshot and tells the hooks. mu is held.
-func (b *Book) exchange(next *Snapshot) {
+// setSnapshot installs next and calls the hooks. mu is held.
+func (b *Book) setSnapshot(next *Snapshot) {
 	old := b.current.Swap(next)
 	if old == nil {
 		old = &Snapshot{}
@@ -365,9 +360,9 @@ func (b *Book) exchange(next *Snapshot) {
 	}
 }
 
-// judge warns of a cluster whose overrides contradict its plan, such as a batch that fits no burst. The database allows
-// it, since an operator may mean it for a while. Plans without overrides were judged when they were written.
-func (b *Book) judge(c *Cluster) {
+// warnIfInconsistent logs a cluster whose overrides contradict its plan, such as a batch size above the burst. The database
+// allows that, because an operator may want it temporarily. Plans themselves are validated when they are written.
+func (b *Book) warnIfInconsistent(c *Cluster) {
 	if c == nil || len(b.rows.clusters[c.ID].overrides) == 0 {
 		return
 	}
@@ -410,7 +405,7 @@ func readChanges(ctx context.Context, q querier, from anchor, limit int) (logTai
 		}
 		n.count++
 		n.newest = row
-		n.changes.note(kind, id)
+		n.changes.add(kind, id)
 	}
 	rows.Close()
 	if err := rows.Err(); err != nil {
@@ -419,8 +414,8 @@ func readChanges(ctx context.Context, q querier, from anchor, limit int) (logTai
 	return n, nil
 }
 
-// listen wakes the book at every notification, and after every (re)connect, since what was announced meanwhile is lost.
-// It uses a connection of its own: one of the pool would lose its subscription.
+// listen triggers a refresh on every notification, and after every reconnect, because notifications are lost in between. It
+// uses its own connection: a pooled one would lose its subscription.
 func (b *Book) listen(ctx context.Context, wakeC chan<- struct{}) {
 	backoff := minBackoff
 	for ctx.Err() == nil {
@@ -445,12 +440,12 @@ func (b *Book) listenOnce(ctx context.Context, wakeC chan<- struct{}) (healthy b
 	if err != nil {
 		return false, fmt.Errorf("connect: %w", err)
 	}
-	// The end of ctx must not cut the farewell short, nor may a dead server hold it up.
+	// Close cleanly even after ctx has ended, but do not wait long for a dead server.
 	defer func() {
-		farewell, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
+		closeCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
 		defer cancel()
-		// The connection is given up whatever this says.
-		_ = conn.Close(farewell)
+		// The connection is discarded either way.
+		_ = conn.Close(closeCtx)
 	}()
 	if _, err := conn.Exec(ctx, "LISTEN "+Channel); err != nil {
 		return false, fmt.Errorf("listen: %w", err)
@@ -458,7 +453,7 @@ func (b *Book) listenOnce(ctx context.Context, wakeC chan<- struct{}) (healthy b
 	for {
 		select {
 		case wakeC <- struct{}{}:
-		default: // a look is due already
+		default: // a refresh is already due
 		}
 		if err := b.awaitNotification(ctx, conn); err != nil {
 			return true, err
@@ -479,8 +474,8 @@ func (b *Book) awaitNotification(ctx context.Context, conn *pgx.Conn) error {
 		if ctx.Err() != nil || !timedOut || conn.IsClosed() {
 			return fmt.Errorf("wait for notification: %w", err)
 		}
-		answer, cancel := context.WithTimeout(ctx, pingInterval)
-		err = conn.Ping(answer)
+		pingCtx, cancel := context.WithTimeout(ctx, pingInterval)
+		err = conn.Ping(pingCtx)
 		cancel()
 		if err != nil {
 			return fmt.Errorf("ping: %w", err)

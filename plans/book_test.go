@@ -29,7 +29,7 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
-// longest bounds a wait for something that must happen; what else would bring it about is an hour away.
+// longest bounds the wait for an expected event. Any other trigger of that event is an hour away.
 const longest = 30 * time.Second
 
 var noon = time.Date(2026, 11, 29, 12, 0, 0, 0, time.UTC)
@@ -435,9 +435,9 @@ type step struct {
 	want func(*Snapshot) bool
 }
 
-// TestNotificationsAreFollowed: with the poll out of the way, every kind of change arrives by NOTIFY alone, and the
+// TestNotificationsApplyChanges: with the poll out of the way, every kind of change arrives by NOTIFY alone, and the
 // incremental snapshot equals the one a fresh load gives.
-func TestNotificationsAreFollowed(t *testing.T) {
+func TestNotificationsApplyChanges(t *testing.T) {
 	t.Parallel()
 	f := setup(t, time.Hour)
 	f.listening()
@@ -462,8 +462,7 @@ func TestLostNotificationsAreRepaired(t *testing.T) {
 	}
 }
 
-// TestCatchUpFindsWhatNobodyTold: with notifications and the poll out of the way, who asks is told.
-func TestCatchUpFindsWhatNobodyTold(t *testing.T) {
+func TestCatchUpWorksWithoutNotifications(t *testing.T) {
 	t.Parallel()
 	f := setup(t, time.Hour)
 	f.listening()
@@ -487,7 +486,7 @@ func TestCatchUpFindsWhatNobodyTold(t *testing.T) {
 		}
 		asking.Wait()
 	}
-	if d := time.Since(began); d < (times-1)*askPause {
+	if d := time.Since(began); d < (times-1)*catchUpInterval {
 		t.Errorf("the database was asked %d times in %v", times, d)
 	}
 	cancel()
@@ -510,20 +509,20 @@ func (f *fixture) matchesFreshLoad(after string) {
 	}
 }
 
-func TestKilledListenerComesBack(t *testing.T) {
+func TestKilledListenerReconnects(t *testing.T) {
 	t.Parallel()
 	f := setup(t, time.Hour)
 	f.listening()
 	f.exec(`SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = current_database() AND application_name = 'queengate listen'`)
-	// Nobody listens now; the subscription that comes back looks for what it missed.
+	// Nothing is listening now; the refresh after the reconnect finds the change.
 	f.exec("SELECT queengate.set_limit_override($1, '{\"max_queues\": 99}')", f.cluster)
 	f.await("a change made while nobody listened", func(s *Snapshot) bool {
 		return is(s.ClusterByID(f.cluster).Limits.MaxQueues, 99)
 	})
 }
 
-// TestUntrustedLogIsReadAgain: when the row last seen is gone or is another one, numbers prove nothing.
-func TestUntrustedLogIsReadAgain(t *testing.T) {
+// If the last applied row is gone or different, sequence numbers prove nothing.
+func TestMissingAnchorForcesAReload(t *testing.T) {
 	t.Parallel()
 	for what, spoil := range map[string]string{
 		"a pruned log":                          "SELECT queengate.prune_inval_log('0')",
@@ -560,7 +559,7 @@ func TestUnchangedThingsKeepTheirPointers(t *testing.T) {
 	}
 }
 
-func TestDatabaseAwayLeavesTheLastSnapshot(t *testing.T) {
+func TestLastSnapshotIsServedDuringAnOutage(t *testing.T) {
 	t.Parallel()
 	f := setup(t, 10*time.Millisecond)
 	name := scan[string](f, "SELECT current_database()")
@@ -592,10 +591,10 @@ func TestDatabaseAwayLeavesTheLastSnapshot(t *testing.T) {
 }
 
 func (f *fixture) isAway() bool {
-	return f.book.away.Load()
+	return f.book.unavailable.Load()
 }
 
-func TestContradictionsAreWarnedOf(t *testing.T) {
+func TestInconsistentLimitsAreLogged(t *testing.T) {
 	t.Parallel()
 	pool := pgtest.New(t, migrations.Gateway)
 	if _, err := pool.Exec(t.Context(), `SELECT queengate.create_cell('eu1', 'http://h:1');
@@ -694,7 +693,7 @@ func BenchmarkBook(b *testing.B) {
 	})
 	b.Run("write the file", func(b *testing.B) {
 		for b.Loop() {
-			kept.keeper.stored.Store(0)
+			kept.file.stored.Store(0)
 			if err := kept.store(); err != nil {
 				b.Fatal(err)
 			}
@@ -702,7 +701,7 @@ func BenchmarkBook(b *testing.B) {
 	})
 	b.Run("read the file", func(b *testing.B) {
 		for b.Loop() {
-			if _, _, err := kept.keeper.open(time.Hour, time.Now()); err != nil {
+			if _, _, err := kept.file.open(time.Hour, time.Now()); err != nil {
 				b.Fatal(err)
 			}
 		}

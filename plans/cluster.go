@@ -8,25 +8,25 @@ import (
 	"github.com/google/uuid"
 )
 
-// Status is a state of the life cycle, of a cluster or of its tenant, the better ones first: what counts is the worse of
-// the two. What each lets through: docs/reference/limits.md.
+// Status is the lifecycle state of a cluster or tenant, ordered from least to most restrictive. The stricter of the two
+// applies. docs/reference/limits.md lists what each allows.
 type Status uint8
 
 const (
 	Active      Status = iota
-	PushBlocked        // grace: no message is stored
-	ExportOnly         // nothing is put in; what is there is read, taken out and deleted
-	Paused             // nothing passes, and the answer (429) heals by itself
-	Suspended          // nothing passes; also every state that this program does not know
-	Deleting           // nothing passes, and what is there is being removed
+	PushBlocked        // no message is stored; a tenant's "grace"
+	ExportOnly         // no writes; reading, consuming and deleting work
+	Paused             // every request gets 429, which clients retry
+	Suspended          // every request is refused; also any unknown state
+	Deleting           // every request is refused, and the data is being deleted
 )
 
 var statusNames = [...]string{"active", "push_blocked", "export_only", "paused", "suspended", "deleting"}
 
-// String returns the status as it stands in the database.
+// String returns the status as stored in the database.
 func (s Status) String() string { return statusNames[s] }
 
-// ParseStatus reads a status of a cluster or a tenant; what it does not know is Suspended.
+// ParseStatus reads a status of a cluster or a tenant; an unknown one is Suspended.
 func ParseStatus(s string) Status {
 	if s == "grace" {
 		return PushBlocked
@@ -47,7 +47,7 @@ type Cluster struct {
 	Tenant       string // slug
 	BrokerTenant uuid.UUID
 	Cell         string // slug
-	Spread       int    // over how many shares its queues are spread; 0 and 1: it has one broker
+	Spread       int    // number of shares for spreading its queues over brokers; 0 and 1 mean one broker
 	PlanCode     string
 	Status       Status
 	Limits       Limits
@@ -63,7 +63,7 @@ const (
 	ScopeConsume
 	ScopeAdmin
 	ScopeRead
-	ScopeReadPayload // ScopeRead, and payloads beside it; who may consume sees them anyway
+	ScopeReadPayload // ScopeRead plus payloads, which ScopeConsume also shows
 )
 
 var scopeNames = [...]string{"produce", "consume", "admin", "read", "read:payload"}
@@ -81,7 +81,7 @@ func ParseScopes(names []string) Scope {
 	return set
 }
 
-// Names returns the scopes of the set as they stand in the database, in a fixed order.
+// Names returns the scopes of the set as stored in the database, in a fixed order.
 func (s Scope) Names() []string {
 	var names []string
 	for i, name := range scopeNames {
@@ -95,7 +95,7 @@ func (s Scope) Names() []string {
 // Has reports whether the set and want have a scope in common.
 func (s Scope) Has(want Scope) bool { return s&want != 0 }
 
-// Key is one API key, bound to one cluster for life. Immutable.
+// Key is an API key. Its cluster never changes. Immutable.
 type Key struct {
 	ID        uuid.UUID
 	Hash      [sha256.Size]byte // of the plaintext, which is never stored
@@ -106,28 +106,28 @@ type Key struct {
 	NotBefore time.Time // zero: none
 	ExpiresAt time.Time // zero: never
 	CIDRs     []netip.Prefix
-	Limits    *KeyLimits // nil: only its cluster's count
-	LimitedAs uuid.UUID  // by which id they are counted: that of the first key it was rotated from, or its own
+	Limits    *KeyLimits // nil if only the cluster's limits apply
+	LimitedAs uuid.UUID  // the id that usage is counted under: the first key of its rotation chain
 }
 
-// KeyLimits are what one key, together with the twins it was rotated to, may use of its cluster's plan: they come under the
-// plan's, never instead of them. nil is no limit of the key's own, zero is blocked. Bursts are never nil when their rate is
-// set. Their modes are those of the cluster, by the names LimitKeyRequests and LimitKeyMessages. Immutable.
+// KeyLimits are the rates of one key, shared with the keys that replace it by rotation. They apply in addition to the plan.
+// nil is unlimited and zero is blocked; a burst is never nil when its rate is set. Their modes are the cluster's modes for
+// LimitKeyRequests and LimitKeyMessages. Immutable.
 type KeyLimits struct {
 	RequestsPerSecond *float64
 	RequestsBurst     *float64
-	MessagesPerSecond *float64 // of pushes; what the key's holder is delivered counts for the cluster alone
+	MessagesPerSecond *float64 // of pushes; deliveries count only for the cluster
 	MessagesBurst     *float64
 }
 
-// newKeyLimits returns the limits of a key as the database has them, with every burst; nil when there are none.
+// newKeyLimits returns a key's limits with default bursts filled in, or nil if it has none.
 func newKeyLimits(requests, requestsBurst, messages, messagesBurst *float64) *KeyLimits {
 	if requests == nil && messages == nil {
 		return nil
 	}
 	return &KeyLimits{
-		RequestsPerSecond: requests, RequestsBurst: settledBurst(requests, requestsBurst),
-		MessagesPerSecond: messages, MessagesBurst: settledBurst(messages, messagesBurst),
+		RequestsPerSecond: requests, RequestsBurst: effectiveBurst(requests, requestsBurst),
+		MessagesPerSecond: messages, MessagesBurst: effectiveBurst(messages, messagesBurst),
 	}
 }
 
@@ -144,10 +144,10 @@ const (
 
 var roleNames = [...]string{"", "viewer", "consumer", "producer", "admin"}
 
-// String returns the role as it stands in the database.
+// String returns the role as stored in the database.
 func (r Role) String() string { return roleNames[r] }
 
-// ParseRole returns the named role; what it does not know is RoleNone.
+// ParseRole returns the named role; an unknown one is RoleNone.
 func ParseRole(s string) Role {
 	for i, name := range roleNames {
 		if s == name {

@@ -10,7 +10,7 @@ import (
 	"github.com/google/uuid"
 )
 
-// apply replaces in c what ch names by what was found of it; what was not found is gone.
+// apply replaces the rows that ch names with those in found, and deletes the ones missing there.
 func (c *catalogue) apply(ch *changes, found *catalogue) {
 	if ch.all {
 		*c = *found
@@ -39,11 +39,11 @@ func replace[K comparable, V any](all, found map[K]V, ids []K) {
 	}
 }
 
-// revokedGrace is how long a revoked token is remembered beyond its end: more than any verifier's leeway.
+// revokedGrace is how long a revoked token is remembered after it expires. It exceeds every verifier's leeway.
 const revokedGrace = time.Hour
 
-// snapshot builds the snapshot that follows prev. What ch does not touch, it shares with prev: maps as a whole, and
-// clusters and keys by pointer. composed are the ids of the clusters that were looked at again.
+// snapshot builds the successor of prev, sharing the maps, clusters and keys that ch does not affect. composed holds the ids
+// of the clusters that were rebuilt.
 func (c *catalogue) snapshot(prev *Snapshot, ch *changes, seq int64, now time.Time) (_ *Snapshot, composed map[uuid.UUID]bool) {
 	next := *prev
 	next.seq = seq
@@ -145,8 +145,8 @@ func (c *catalogue) composeClusters(next, prev *Snapshot, ch *changes, changed m
 	sortClusters(next.ordered)
 }
 
-// cluster composes one cluster, or nil when there is none. References cannot dangle in one database snapshot; should
-// one all the same, nobody is let in through it.
+// cluster builds one cluster, or returns nil if it does not exist. References cannot dangle within a database snapshot; if
+// one does anyway, the cluster is left out, which fails closed.
 func (c *catalogue) cluster(id uuid.UUID) *Cluster {
 	row, ok := c.clusters[id]
 	if !ok {
@@ -158,7 +158,7 @@ func (c *catalogue) cluster(id uuid.UUID) *Cluster {
 		return nil
 	}
 	limits := Merge(plan.Limits, row.overrides, row.modes)
-	row.policies.settle(&limits, tenant.zone)
+	row.policies.applyTo(&limits, tenant.zone)
 	return &Cluster{
 		ID: id, Slug: row.slug, TenantID: row.tenant, Tenant: tenant.slug, BrokerTenant: row.brokerTenant,
 		Cell: row.cell, Spread: row.spread, PlanCode: row.plan, Status: max(row.status, tenant.status),
@@ -190,8 +190,8 @@ func (c *catalogue) composeKeys(next, prev *Snapshot, ch *changes, changed map[u
 	}
 }
 
-// composeIssuers groups the issuers by tenant. One that is as it was stays the same value, also when all was read again:
-// what is remembered of its tokens and its keys hangs on it.
+// composeIssuers groups the issuers by tenant. An unchanged issuer keeps its pointer even across a full reload, because the
+// caches of its tokens and keys depend on it.
 func (c *catalogue) composeIssuers(prev *Snapshot) map[uuid.UUID][]*Issuer {
 	known := map[uuid.UUID]*Issuer{}
 	for _, is := range prev.issuers {

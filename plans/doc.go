@@ -1,15 +1,15 @@
-// Package plans answers what a cluster may do: catalogue plans, overrides, effective limits, keys, roles and
-// life-cycle status, as one immutable Snapshot that a Book keeps in step with the control database.
+// Package plans is the gateway's cache of the control database: plans, overrides, effective limits, keys, roles and
+// lifecycle states. Book is the cache, and publishes its contents as an immutable Snapshot. Applications should not use this
+// package; they manage plans with client/control.
 //
-// Vocabulary: a Plan is a row of the catalogue; Overrides are one cluster's differences from it; Limits are what
-// counts. nil is unlimited and zero is blocked, everywhere.
+// A Plan is a row of the plan catalogue, Overrides are one cluster's differences from it, and Limits are the result.
+// Everywhere, nil means unlimited and zero means blocked.
 //
-// Promises: a Snapshot never changes, and holds the database as of one instant, so its parts agree with each other. A
-// change is followed within milliseconds through NOTIFY, and within the poll interval when the notification was lost.
-// A cluster or key that did not change keeps its pointer from one snapshot to the next. A database that is away leaves
-// the last snapshot in force for a bounded time, also for a process that starts meanwhile and finds the file of one before
-// it (docs/design/gateway.md). What a row says that this program does not understand fails closed: an unknown status
-// is suspended, an unknown mode enforces, an unknown scope or role is none.
+// A Snapshot is a consistent view of the database at one instant. Changes arrive within milliseconds through NOTIFY, or
+// within the poll interval if the notification is lost. An unchanged cluster or key keeps its pointer across snapshots.
+// While the database is unavailable, the last snapshot stays valid for a bounded time, also across a restart if it was saved
+// to a file (docs/design/gateway.md). Unknown values fail closed: an unknown status is suspended, an unknown mode enforces,
+// and an unknown scope or role grants nothing.
 //
-// Nothing here writes: the functions of schema queengate do (migrations/gateway/routines).
+// This package only reads. Writes go through the SQL functions in migrations/gateway/routines.
 package plans

@@ -9,34 +9,34 @@ import (
 	"github.com/google/uuid"
 )
 
-// Issuer is an identity provider whose tokens count on the clusters of one tenant (docs/design/gateway.md). Immutable.
+// Issuer is an identity provider whose tokens are accepted on one tenant's clusters (docs/design/gateway.md). Immutable.
 type Issuer struct {
 	ID         uuid.UUID
 	Tenant     uuid.UUID
-	Name       string   // a slug, the tenant's own word for it
+	Name       string   // a slug that the tenant chooses
 	URL        string   // "iss" of its tokens, exactly
-	KeysURL    string   // of its key set; "": where its discovery document says
+	KeysURL    string   // of its key set; "" uses OIDC discovery
 	Audience   string   // that its tokens must name; never ""
 	Algorithms []string // some of RS256, ES256, EdDSA
 	Rules      []ClaimRule
 }
 
-// ClaimRule gives roles and scopes to the bearers of tokens with a claim of that value. What is absent gives nothing.
+// ClaimRule grants roles and scopes to tokens in which a claim has a given value.
 type ClaimRule struct {
-	Claim    []string // name of the claim; several lead into objects
-	Value    string   // of a text, or one member of a list of texts; exactly
+	Claim    []string // path to the claim through nested objects
+	Value    string   // matches a string claim, or one element of a list, exactly
 	Roles    []Role
 	Scopes   Scope
-	Clusters []string // slugs of the tenant's; none: all of them
+	Clusters []string // slugs; empty means all of the tenant's clusters
 }
 
-// Covers reports whether the rule counts on the cluster, which must be its tenant's.
+// Covers reports whether the rule applies to the cluster, which must belong to the issuer's tenant.
 func (r *ClaimRule) Covers(c *Cluster) bool {
 	return len(r.Clusters) == 0 || slices.Contains(r.Clusters, c.Slug)
 }
 
-// ParseClaimRules reads the column rules of an issuer. Unknown roles and scopes grant nothing, and a rule with a member that
-// is not known here is left out: it may be a condition, and rules only ever add. Only what is no list of objects is an error.
+// ParseClaimRules parses an issuer's rules column. Unknown roles and scopes grant nothing. A rule with an unknown member is
+// dropped, because that member may be a condition. The only error is input that is not a list of objects.
 func ParseClaimRules(text []byte) ([]ClaimRule, error) {
 	var rows []map[string]json.RawMessage
 	if err := json.Unmarshal(text, &rows); err != nil {
@@ -86,9 +86,9 @@ func (i *Issuer) equal(o *Issuer) bool {
 		})
 }
 
-// Cutoff is an instant before which tokens do not count, by when they say they were issued. Of is a tenant (every token on
-// its clusters), a user (tokens of ours) or an issuer (its tokens; with Subject only that subject's); with User it is a
-// cluster, and only the roles that the user's tokens state of it end.
+// Cutoff revokes the tokens issued before an instant. Of is a tenant (all tokens on its clusters), a user (tokens that we
+// issued) or an issuer (its tokens, or only those of Subject). If User is set, Of is a cluster, and only the roles that the
+// user's tokens claim on it are revoked.
 type Cutoff struct {
 	Of      uuid.UUID
 	Subject string

@@ -31,9 +31,8 @@ func TestClaimRules(t *testing.T) {
 	}
 }
 
-// TestAnIssuerThatIsAsItWasStaysTheSame: keys and remembered tokens hang on it, so a load of everything must not have a
-// fleet ask every issuer at once.
-func TestAnIssuerThatIsAsItWasStaysTheSame(t *testing.T) {
+// Cached keys and tokens depend on the pointer, so a full reload must not make every gateway fetch every issuer's keys.
+func TestUnchangedIssuerKeepsItsPointer(t *testing.T) {
 	t.Parallel()
 	f := setup(t, time.Hour)
 	f.listening()
@@ -58,8 +57,7 @@ func TestAnIssuerThatIsAsItWasStaysTheSame(t *testing.T) {
 	}
 }
 
-// TestThePollKeepsARevocationWithinASecond: half of it at most until the next look.
-func TestThePollKeepsARevocationWithinASecond(t *testing.T) {
+func TestPollAppliesARevocationWithinASecond(t *testing.T) {
 	t.Parallel()
 	if b := NewBook(nil, nil, 0); b.poll > time.Second/2 {
 		t.Errorf("the poll's interval is %v", b.poll)

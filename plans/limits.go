@@ -15,10 +15,10 @@ type Mode uint8
 const (
 	Enforce Mode = iota // refuse
 	Shadow              // let through, count and log what would have been refused
-	Off                 // do not look
+	Off                 // do not check
 )
 
-// Names of limits, as they stand in plans, errors, headers and metrics.
+// Names of limits, as used in plans, errors, headers and metrics.
 const (
 	LimitRequests   = "req"
 	LimitMessages   = "msgs"
@@ -39,7 +39,7 @@ const (
 	LimitKeyMessages = "key_msgs"
 )
 
-// Limits is what counts for a cluster now: its plan plus its overrides. nil means unlimited, zero means blocked.
+// Limits are a cluster's effective limits: its plan plus its overrides. nil means unlimited, zero means blocked.
 // Bursts are never nil when their rate is set: an absent burst is twice the rate.
 type Limits struct {
 	RequestsPerSecond     *float64
@@ -91,7 +91,7 @@ func (l *Limits) MaxDelay() time.Duration {
 	return time.Duration(min(*l.MaxDelayMillis, maxDelayMillis)) * time.Millisecond
 }
 
-// String returns the mode as it stands in the database, headers and metrics.
+// String returns the mode as used in the database, headers and metrics.
 func (m Mode) String() string {
 	switch m {
 	case Shadow:
@@ -274,8 +274,8 @@ const (
 	maxAmount = 1e15 // exact in a float64
 )
 
-// Validate returns everything in the limits that contradicts itself, joined, or nil. The database refuses such plans;
-// overrides may lead here, and then a request that the contradiction concerns is refused for good (413), not delayed.
+// Validate returns all contradictions among the limits, joined. The database refuses such plans, but overrides can still
+// produce them; an affected request is then refused permanently (413) instead of being delayed.
 func (l *Limits) Validate() error {
 	var errs []error
 	for name, field := range rateFields {
@@ -309,18 +309,18 @@ func (l *Limits) Validate() error {
 func positive(v *float64) bool             { return v != nil && *v > 0 }
 func below(v *float64, bound float64) bool { return v != nil && *v < bound }
 
-// settleBursts gives every rate its burst: twice the rate when none is set, at least one token, since a smaller bucket
-// lets nothing through; none for an unlimited rate; zero for a blocked one, or a full bucket would pass before it.
-func (l *Limits) settleBursts() {
+// fillBursts sets every rate's burst. The default is twice the rate and at least one token, since a smaller bucket admits
+// nothing. An unlimited rate has no burst, and a blocked one has zero, or its full bucket would still admit requests.
+func (l *Limits) fillBursts() {
 	for _, d := range definitions {
 		if d.rate != nil {
 			rate, burst := d.rate(l)
-			*burst = settledBurst(*rate, *burst)
+			*burst = effectiveBurst(*rate, *burst)
 		}
 	}
 }
 
-func settledBurst(rate, burst *float64) *float64 {
+func effectiveBurst(rate, burst *float64) *float64 {
 	switch {
 	case rate == nil:
 		return nil

@@ -10,7 +10,7 @@ import (
 )
 
 var (
-	descAway = prometheus.NewDesc("queengate_control_database_away",
+	descUnavailable = prometheus.NewDesc("queengate_control_database_away",
 		"1 while the control database is unavailable and cached data is served.", nil, nil)
 	descBookAge = prometheus.NewDesc("queengate_control_book_age_seconds",
 		"Time since the last sync with the control database.", nil, nil)
@@ -22,9 +22,9 @@ var (
 
 // Describe implements prometheus.Collector.
 func (b *Book) Describe(d chan<- *prometheus.Desc) {
-	d <- descAway
+	d <- descUnavailable
 	d <- descBookAge
-	if b.keeper != nil {
+	if b.file != nil {
 		d <- descFileAge
 		d <- descFileErrors
 	}
@@ -33,31 +33,31 @@ func (b *Book) Describe(d chan<- *prometheus.Desc) {
 // Collect implements prometheus.Collector.
 func (b *Book) Collect(out chan<- prometheus.Metric) {
 	gauge := func(d *prometheus.Desc, v float64) { out <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, v) }
-	away := 0.0
-	if b.away.Load() {
-		away = 1
+	outage := 0.0
+	if b.unavailable.Load() {
+		outage = 1
 	}
-	gauge(descAway, away)
+	gauge(descUnavailable, outage)
 	if synced := b.Synced(); !synced.IsZero() {
 		gauge(descBookAge, time.Since(synced).Seconds())
 	}
-	if b.keeper == nil {
+	if b.file == nil {
 		return
 	}
-	if stored := b.keeper.stored.Load(); stored != 0 {
+	if stored := b.file.stored.Load(); stored != 0 {
 		gauge(descFileAge, time.Since(time.Unix(0, stored)).Seconds())
 	}
-	out <- prometheus.MustNewConstMetric(descFileErrors, prometheus.CounterValue, float64(b.keeper.failed.Load()))
+	out <- prometheus.MustNewConstMetric(descFileErrors, prometheus.CounterValue, float64(b.file.failed.Load()))
 }
 
-// Health says whether the control database is read and, while it is not, for how long the book is still in force. That it
-// is away is no failure: known clusters are served. A book that came to its end is one. Never blocks.
+// Health describes the connection to the control database and, during an outage, the time until the cache expires. An outage
+// is not an error, because known clusters are still served; an expired cache is. It never blocks.
 func (b *Book) Health(context.Context) (fact string, err error) {
 	synced := b.Synced()
-	switch left := b.left(); {
+	switch left := b.timeLeft(); {
 	case synced.IsZero():
 		return "", errors.New("the control database has not been read")
-	case !b.away.Load():
+	case !b.unavailable.Load():
 		return "read", nil
 	case left <= 0:
 		return "", fmt.Errorf("control database unavailable since %s: cached plans and keys expired", synced.UTC().Format(time.RFC3339))

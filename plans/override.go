@@ -7,12 +7,12 @@ import (
 	"math"
 )
 
-// Overrides are one cluster's differences from its plan, by the names of the database: nil is unlimited, a number is
-// that number, an absent name follows the plan.
+// Overrides are one cluster's differences from its plan, by column name. nil is unlimited, and an absent name follows the
+// plan.
 type Overrides map[string]*float64
 
-// ParseOverrides reads overrides as the database holds them. Names this program does not know and values of another
-// type or out of range are left out, so that the plan's value stands; only what is no JSON object is an error.
+// ParseOverrides parses overrides as stored in the database. Unknown names and invalid values are dropped, so the plan's
+// value applies. The only error is input that is not a JSON object.
 func ParseOverrides(raw []byte) (Overrides, error) {
 	var doc map[string]any
 	if err := json.Unmarshal(raw, &doc); err != nil {
@@ -72,7 +72,7 @@ func ParseModes(raw []byte) (map[string]Mode, error) {
 	return modes, nil
 }
 
-// Merge returns what counts for a cluster: the plan with the overrides on top, every rate with its burst, and the
+// Merge returns a cluster's effective limits: the plan with the overrides on top, every rate with its burst, and the
 // cluster's modes over the plan's. The result may share pointers and maps with its arguments; none is changed.
 func Merge(plan Limits, o Overrides, modes map[string]Mode) Limits {
 	l := plan
@@ -87,7 +87,7 @@ func Merge(plan Limits, o Overrides, modes map[string]Mode) Limits {
 			}
 		}
 	}
-	l.settleBursts()
+	l.fillBursts()
 	if len(modes) > 0 {
 		if len(plan.Modes) == 0 {
 			l.Modes = modes

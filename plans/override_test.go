@@ -177,8 +177,7 @@ func TestValidate(t *testing.T) {
 	}
 }
 
-// TestWords: what is written is read back, and what is unknown fails closed.
-func TestWords(t *testing.T) {
+func TestEnumsRoundTripAndFailClosed(t *testing.T) {
 	t.Parallel()
 	for s := Active; s <= Deleting; s++ {
 		if got := ParseStatus(s.String()); got != s {
@@ -205,10 +204,9 @@ func TestWords(t *testing.T) {
 	}
 }
 
-// TestTheWorseStateCounts: of the cluster's state and its tenant's the worse is in force, whichever it is.
-func TestTheWorseStateCounts(t *testing.T) {
+func TestTheStricterStateApplies(t *testing.T) {
 	t.Parallel()
-	order := []Status{Active, PushBlocked, ExportOnly, Paused, Suspended, Deleting} // the better ones first
+	order := []Status{Active, PushBlocked, ExportOnly, Paused, Suspended, Deleting} // least restrictive first
 	id, tenant := uuid.New(), uuid.New()
 	for i, own := range order {
 		for j, its := range order {

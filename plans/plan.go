@@ -6,6 +6,6 @@ type Plan struct {
 	Name      string
 	CellClass string // shared or dedicated: where its clusters are meant to live
 	Active    bool   // may be assigned to a cluster
-	Limits    Limits // as the catalogue says: a burst may be absent; Merge gives the effective limits
+	Limits    Limits // as stored, so a burst may be absent; Merge gives the effective limits
 	Features  map[string]bool
 }

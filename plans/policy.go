@@ -3,21 +3,20 @@ package plans
 import (
 	"sync"
 	"time"
-	_ "time/tzdata" // a machine without zones must not count other months than its neighbour
+	_ "time/tzdata" // all gateways must agree on months, even those without zone files
 )
 
-// Unbounded says what becomes of a queue that would keep its messages without end, under a plan with a ceiling on
-// retention.
+// Unbounded is the policy for a queue without retention, under a plan that limits retention.
 type Unbounded uint8
 
-// What the database calls allow, ceiling and refuse.
+// The database's values allow, ceiling and refuse.
 const (
-	AllowUnbounded  Unbounded = iota // it may
-	GiveCeiling                      // it is given the ceiling, as its options then show
-	RefuseUnbounded                  // it is refused: 403, with both numbers
+	AllowUnbounded  Unbounded = iota // keep messages forever
+	GiveCeiling                      // set the queue's retention to the plan's limit
+	RefuseUnbounded                  // refuse with 403
 )
 
-// ParseUnbounded reads the policy as it stands in the database; what it does not know allows.
+// ParseUnbounded parses the database's value; an unknown one is AllowUnbounded.
 func ParseUnbounded(s string) Unbounded {
 	switch s {
 	case "ceiling":
@@ -31,13 +30,13 @@ func ParseUnbounded(s string) Unbounded {
 // Basis says what the monthly allowance counts.
 type Basis uint8
 
-// What the database calls push and push+delivery.
+// The database's values push and push+delivery.
 const (
 	CountPushes     Basis = iota // messages stored
 	CountDeliveries              // and messages delivered for the first time
 )
 
-// ParseBasis reads the basis as it stands in the database; what it does not know counts pushes.
+// ParseBasis parses the database's value; an unknown one is CountPushes.
 func ParseBasis(s string) Basis {
 	if s == "push+delivery" {
 		return CountDeliveries
@@ -45,7 +44,7 @@ func ParseBasis(s string) Basis {
 	return CountPushes
 }
 
-// policies are a cluster's differences from its plan besides numbers; nil follows the plan.
+// policies are a cluster's non-numeric overrides; nil follows the plan.
 type policies struct {
 	unbounded *Unbounded
 	basis     *Basis
@@ -62,8 +61,8 @@ func parsePolicies(unbounded, basis *string) (p policies) {
 	return p
 }
 
-// settle puts the policies and the tenant's zone into effective limits.
-func (p policies) settle(l *Limits, zone Zone) {
+// applyTo sets the policies and the tenant's zone in the effective limits.
+func (p policies) applyTo(l *Limits, zone Zone) {
 	if p.unbounded != nil {
 		l.Unbounded = *p.unbounded
 	}
@@ -76,10 +75,10 @@ func (p policies) settle(l *Limits, zone Zone) {
 // Zone names a time zone as the IANA database does. The zero value is UTC.
 type Zone string
 
-// zones are the locations that were found, by their names.
+// zones caches locations by name.
 var zones sync.Map
 
-// Location returns the zone's rules; those of UTC for a name that this program does not know, which a newer PostgreSQL may.
+// Location returns the zone's location, or UTC for an unknown name, which a newer PostgreSQL may accept.
 func (z Zone) Location() *time.Location {
 	if found, ok := zones.Load(z); ok {
 		return found.(*time.Location)

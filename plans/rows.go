@@ -13,14 +13,13 @@ import (
 	"github.com/jackc/pgx/v5/pgtype"
 )
 
-// rawRows are rows of the catalogue as the database sent them: by the statement that reads them whole, and by the key
-// by which the change log names them. The last-known-good file holds them, and a start reads them by the same
-// functions as those of the database: what fails closed there fails closed here. See upgrade for how a statement
-// may change between releases.
+// rawRows holds unparsed rows, by statement and then by the key that the change log uses. The snapshot file stores them, and
+// they are parsed by the same functions as rows from the database, so both fail closed alike. See upgrade for how a
+// statement may change between releases.
 type rawRows map[string]map[string][]byte
 
-// reading is what one look at the catalogue asks for, in order.
-type reading []query
+// queryList holds the queries of one refresh, in order.
+type queryList []query
 
 // query reads a table of the catalogue: whole, or the rows of some keys.
 type query struct {
@@ -31,8 +30,8 @@ type query struct {
 	scan func(pgx.Rows) error
 }
 
-// queue adds the statement to the reading: whole, for the changed ids, or not at all.
-func queue[T any](r *reading, ch *changes, sql, key string, ids []T, scan func(pgx.Rows) error) {
+// queue adds the statement to the list: whole, for the changed ids, or not at all.
+func queue[T any](r *queryList, ch *changes, sql, key string, ids []T, scan func(pgx.Rows) error) {
 	q := query{sql: sql, key: key, scan: scan}
 	switch {
 	case ch.all:
@@ -47,8 +46,8 @@ func queue[T any](r *reading, ch *changes, sql, key string, ids []T, scan func(p
 	*r = append(*r, q)
 }
 
-// send adds the query to a batch. The rows that come are scanned and, unless raw is nil, kept there as they are; a key
-// that was asked for and has none stands there without.
+// send adds the query to a batch. Its rows are scanned and, unless raw is nil, also saved there unparsed. A requested key
+// without rows gets an empty entry.
 func (q query) send(b *pgx.Batch, raw rawRows) {
 	sql, args := q.sql, []any(nil)
 	if q.some != nil {
@@ -63,7 +62,7 @@ func (q query) send(b *pgx.Batch, raw rawRows) {
 		}
 	}
 	b.Queue(sql, args...).Query(func(rows pgx.Rows) error {
-		var fields []pgconn.FieldDescription // there are none before the first row, and no asking for them after a failure
+		var fields []pgconn.FieldDescription // available only after the first row, and not after an error
 		at := -1
 		for rows.Next() {
 			if err := q.scan(rows); err != nil {
@@ -87,7 +86,7 @@ func (q query) send(b *pgx.Batch, raw rawRows) {
 	})
 }
 
-// keyText returns a key, which is a text or a UUID, as text. A text has one form only, and so has the text of a UUID.
+// keyText returns a text or UUID key in its canonical text form.
 func keyText(f pgconn.FieldDescription, value []byte) string {
 	if f.DataTypeOID == pgtype.UUIDOID && f.Format == pgx.BinaryFormatCode && len(value) == len(uuid.UUID{}) {
 		return uuid.UUID(value).String()
@@ -95,13 +94,13 @@ func keyText(f pgconn.FieldDescription, value []byte) string {
 	return string(value)
 }
 
-// replay scans the rows that were kept of the query.
+// replay scans the query's saved rows.
 func (q query) replay(raw rawRows) error {
 	kept, ok := raw[q.sql]
 	if !ok {
 		return errOtherVersion
 	}
-	row := keptRow{types: pgtype.NewMap()}
+	row := savedRow{types: pgtype.NewMap()}
 	for _, rows := range kept {
 		for len(rows) > 0 {
 			var err error
@@ -116,16 +115,16 @@ func (q query) replay(raw rawRows) error {
 	return nil
 }
 
-// grants are the statements whose rows can only allow: a new one takes nothing away from anybody. Of every other one,
-// as of revocations, it is taken to.
+// grants lists the statements whose new rows can only add rights. A new row of any other statement, such as a revocation, is
+// assumed to remove some.
 var grants = map[string]bool{
 	sqlTenants: true, sqlCells: true, sqlPlans: true, sqlClusters: true, sqlOperators: true, sqlRoles: true, sqlKeys: true,
 	sqlDomains: true,
 }
 
-// apply replaces what was asked for by what was found of it; all says that it was everything. It reports whether
-// anything differs, and whether something may have been taken away from somebody.
-func (r rawRows) apply(all bool, found rawRows) (differs, takes bool) {
+// apply replaces the requested keys' rows with those in found, or all rows if all is set. It reports whether anything
+// differs, and whether a right may have been removed.
+func (r rawRows) apply(all bool, found rawRows) (differs, revokes bool) {
 	for sql, rows := range found {
 		known := r[sql]
 		if known == nil {
@@ -137,10 +136,10 @@ func (r rawRows) apply(all bool, found rawRows) (differs, takes bool) {
 			switch {
 			case bytes.Equal(was, row):
 			case row == nil:
-				differs, takes = true, true
+				differs, revokes = true, true
 				delete(known, key)
 			default:
-				differs, takes = true, takes || had || !grants[sql]
+				differs, revokes = true, revokes || had || !grants[sql]
 				known[key] = row
 			}
 		}
@@ -149,16 +148,16 @@ func (r rawRows) apply(all bool, found rawRows) (differs, takes bool) {
 		}
 		for key := range known {
 			if _, still := rows[key]; !still {
-				differs, takes = true, true
+				differs, revokes = true, true
 				delete(known, key)
 			}
 		}
 	}
-	return differs, takes
+	return differs, revokes
 }
 
-// A kept row is the number of its columns and, of each, type, format, and length and bytes of the value; a length of
-// zero is NULL and every other one is by one too large.
+// A saved row is its column count followed by each column's type, format, length and value. The length is stored plus one;
+// zero means NULL.
 
 func appendRow(to []byte, fields []pgconn.FieldDescription, values [][]byte) []byte {
 	to = binary.AppendUvarint(to, uint64(len(values)))
@@ -175,17 +174,17 @@ func appendRow(to []byte, fields []pgconn.FieldDescription, values [][]byte) []b
 	return to
 }
 
-// keptRow is a row that was kept, as far as those who scan rows of the database look at one.
-type keptRow struct {
-	pgx.Rows // none: it has no connection
+// savedRow implements the part of pgx.Rows that the scan functions use, for a saved row.
+type savedRow struct {
+	pgx.Rows // nil: there is no connection
 
 	types   *pgtype.Map
 	columns []column
-	plans   []plan
+	plans   []scanPlan
 }
 
-// plan is how a column is scanned; to find out takes as long as to do it a few times.
-type plan struct {
+// scanPlan caches how a column is scanned, because planning costs several scans.
+type scanPlan struct {
 	pgtype.ScanPlan
 	oid    uint32
 	format int16
@@ -199,8 +198,8 @@ type column struct {
 
 var errTornRow = errors.New("a saved row is truncated")
 
-// read takes the first row of some and returns the rest.
-func (k *keptRow) read(rows []byte) (rest []byte, err error) {
+// read decodes the first of the rows and returns the rest.
+func (k *savedRow) read(rows []byte) (rest []byte, err error) {
 	number := func() uint64 {
 		n, size := binary.Uvarint(rows)
 		if size <= 0 {
@@ -223,13 +222,13 @@ func (k *keptRow) read(rows []byte) (rest []byte, err error) {
 	return rows, err
 }
 
-// Scan implements what is asked of pgx.Rows. All rows of a keptRow are scanned into the same types.
-func (k *keptRow) Scan(dest ...any) error {
+// Scan implements pgx.Rows. All rows of a savedRow must be scanned into the same types.
+func (k *savedRow) Scan(dest ...any) error {
 	if len(dest) != len(k.columns) {
 		return errOtherVersion
 	}
 	if k.plans == nil {
-		k.plans = make([]plan, len(dest))
+		k.plans = make([]scanPlan, len(dest))
 	}
 	for i, c := range k.columns {
 		if c.oid == absentColumn {
@@ -237,7 +236,7 @@ func (k *keptRow) Scan(dest ...any) error {
 		}
 		p := &k.plans[i]
 		if p.ScanPlan == nil || p.oid != c.oid || p.format != c.format {
-			*p = plan{k.types.PlanScan(c.oid, c.format, dest[i]), c.oid, c.format}
+			*p = scanPlan{k.types.PlanScan(c.oid, c.format, dest[i]), c.oid, c.format}
 		}
 		if err := p.Scan(c.value, dest[i]); err != nil {
 			return err

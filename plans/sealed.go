@@ -17,10 +17,9 @@ import (
 //
 //	"queengate book 1\n" | 32 random bytes, the salt | AES-256-GCM of a document in gob, with its tag of 16 bytes
 //
-// The key is HKDF-SHA256 of the gateway's secret with the salt, so it is used once and the nonce is zero; beginning and
-// salt are authenticated with the rest. Who has the file and not the secret learns how large the book is and nothing else,
-// and cannot change one bit of it. Who can put files into the folder can put an older one there: it is good for as long
-// as its age allows.
+// The key is HKDF-SHA256 of the gateway's secret and the salt, so it is used once and the nonce can be zero. The magic line
+// and the salt are authenticated too. Without the secret, the file reveals only its size and cannot be modified. Anyone who
+// can write to the folder can substitute an older file, which is accepted until it expires.
 const (
 	sealedMagic = "queengate book 1\n"
 	saltSize    = 32
@@ -29,13 +28,13 @@ const (
 
 // document is what the file holds.
 type document struct {
-	Origin string    // which control database it is of
-	Synced time.Time // when it was last known to be that database's state
+	Origin string    // identifies the control database
+	Synced time.Time // when the rows were last known to be current
 	Seq    int64     // of the last change in it
 	Rows   rawRows
 }
 
-// Why a file is not used.
+// Reasons why a file is unusable.
 var (
 	errNotSealed    = errors.New("it is truncated or not a snapshot file")
 	errForeignSeal  = errors.New("it was not sealed with this gateway's secret, or something changed it since")
@@ -44,39 +43,39 @@ var (
 	errFuture       = errors.New("it is from the future: the clock is wrong")
 )
 
-// seal returns the file with the document.
+// seal returns the encrypted file contents.
 func (d *document) seal(secret []byte) ([]byte, error) {
 	var plain bytes.Buffer
 	if err := gob.NewEncoder(&plain).Encode(d); err != nil {
 		return nil, fmt.Errorf("encode the book: %w", err)
 	}
-	head := make([]byte, len(sealedMagic)+saltSize, len(sealedMagic)+saltSize+plain.Len()+sha256.Size)
-	copy(head, sealedMagic)
-	rand.Read(head[len(sealedMagic):]) // it never fails
-	aead, err := sealer(secret, head[len(sealedMagic):])
+	header := make([]byte, len(sealedMagic)+saltSize, len(sealedMagic)+saltSize+plain.Len()+sha256.Size)
+	copy(header, sealedMagic)
+	rand.Read(header[len(sealedMagic):]) // it never fails
+	aead, err := sealer(secret, header[len(sealedMagic):])
 	if err != nil {
 		return nil, err
 	}
-	return aead.Seal(head, make([]byte, aead.NonceSize()), plain.Bytes(), bytes.Clone(head)), nil
+	return aead.Seal(header, make([]byte, aead.NonceSize()), plain.Bytes(), bytes.Clone(header)), nil
 }
 
-// unseal returns the document of a file. The errors say why there is none.
+// unseal decrypts a file, or says why it is unusable.
 func unseal(file, secret []byte) (*document, error) {
 	if len(file) < len(sealedMagic)+saltSize || !bytes.HasPrefix(file, []byte(sealedMagic)) {
 		return nil, errNotSealed
 	}
-	head, sealed := file[:len(sealedMagic)+saltSize], file[len(sealedMagic)+saltSize:]
-	aead, err := sealer(secret, head[len(sealedMagic):])
+	header, sealed := file[:len(sealedMagic)+saltSize], file[len(sealedMagic)+saltSize:]
+	aead, err := sealer(secret, header[len(sealedMagic):])
 	if err != nil {
 		return nil, err
 	}
-	plain, err := aead.Open(nil, make([]byte, aead.NonceSize()), sealed, head)
+	plain, err := aead.Open(nil, make([]byte, aead.NonceSize()), sealed, header)
 	if err != nil {
 		return nil, errForeignSeal
 	}
 	d := &document{}
 	if err := gob.NewDecoder(bytes.NewReader(plain)).Decode(d); err != nil {
-		return nil, errOtherVersion // it is as somebody with the secret wrote it
+		return nil, errOtherVersion // it is authentic, so only the format can differ
 	}
 	return d, nil
 }
@@ -93,7 +92,7 @@ func sealer(secret, salt []byte) (cipher.AEAD, error) {
 	return cipher.NewGCM(block)
 }
 
-// check reports why the document may not be used now by a gateway of that control database.
+// check returns an error if the document is from another control database, expired or dated in the future.
 func (d *document) check(origin string, maxAge time.Duration, now time.Time) error {
 	switch age := now.Sub(d.Synced); {
 	case d.Origin != origin:

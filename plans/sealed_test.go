@@ -15,7 +15,7 @@ import (
 	"github.com/queengate/queengate/internal/datadir"
 )
 
-func TestAFileThatIsNoGoodIsRefused(t *testing.T) {
+func TestInvalidFileIsRefused(t *testing.T) {
 	t.Parallel()
 	f := setup(t, time.Hour)
 	file := testFile(t)
@@ -107,12 +107,12 @@ func TestAFileThatIsNoGoodIsRefused(t *testing.T) {
 	}
 }
 
-// writerFile has this test binary write the file named by it without end, and say each time which one is in its place.
+// writerFile makes this test binary rewrite the named file in a loop, and print each version that it has written.
 const writerFile = "QUEENGATE_PLANS_TEST_WRITER"
 
 func writeWithoutEnd(path string) {
 	f := File{Path: path, Secret: []byte("s"), Origin: "o"}
-	k := newKeeper(quiet, f)
+	k := newFileWriter(quiet, f)
 	rows := rawRows{sqlTenants: {"x": make([]byte, 1<<20)}}
 	for n := int64(1); ; n++ {
 		d := &document{Origin: f.Origin, Synced: time.Now(), Seq: n, Rows: rows}
@@ -120,7 +120,7 @@ func writeWithoutEnd(path string) {
 		if err == nil {
 			var draft *datadir.Draft
 			if draft, err = datadir.NewDraft(path, sealed, 0o600); err == nil {
-				err = k.place(draft, 0, d.Synced)
+				err = k.replaceFile(draft, 0, d.Synced)
 			}
 		}
 		if err != nil {

@@ -11,8 +11,8 @@ import (
 	"github.com/google/uuid"
 )
 
-// Snapshot is everything a gateway needs to decide, as of one instant. Immutable; safe for concurrent use. What it
-// returns belongs to it and must not be changed. The zero Snapshot is empty: it knows nobody.
+// Snapshot is a consistent view of the control database. Immutable; safe for concurrent use. Callers must not modify what
+// its methods return. The zero Snapshot is empty.
 type Snapshot struct {
 	seq       int64
 	byID      map[uuid.UUID]*Cluster
@@ -22,7 +22,7 @@ type Snapshot struct {
 	byHash    map[[sha256.Size]byte]*Key
 	roles     map[uuid.UUID]map[uuid.UUID][]Role // user, cluster; inner maps are never changed
 	operators map[uuid.UUID]bool
-	revoked   map[string]time.Time    // token id, when the token ends anyway
+	revoked   map[string]time.Time    // token id to its expiry
 	issuers   map[uuid.UUID][]*Issuer // by tenant, a few each
 	cutoffs   map[cutoffKey]time.Time
 	cells     map[string]*Cell
@@ -39,7 +39,7 @@ func (s *Snapshot) ClusterByID(id uuid.UUID) *Cluster { return s.byID[id] }
 // KeyByHash returns the live (not revoked) key with that SHA-256, or nil. Expiry is the caller's to check.
 func (s *Snapshot) KeyByHash(hash [sha256.Size]byte) *Key {
 	k := s.byHash[hash]
-	// A map compares as it likes; the last word is of constant time.
+	// A map lookup is not constant-time, so the deciding comparison is made here.
 	if k == nil || subtle.ConstantTimeCompare(k.Hash[:], hash[:]) != 1 {
 		return nil
 	}
@@ -61,7 +61,7 @@ func (s *Snapshot) Revoked(jti string) bool {
 	return revoked
 }
 
-// Issuer returns the tenant's active issuer of that "iss", exactly, or nil. Another tenant's is never found.
+// Issuer returns the tenant's active issuer whose "iss" matches exactly, or nil.
 func (s *Snapshot) Issuer(tenant uuid.UUID, iss string) *Issuer {
 	for _, i := range s.issuers[tenant] {
 		if i.URL == iss {
@@ -71,8 +71,8 @@ func (s *Snapshot) Issuer(tenant uuid.UUID, iss string) *Issuer {
 	return nil
 }
 
-// TokensSince returns the instant before which tokens of a tenant, a user or an issuer do not count, or an issuer's of one
-// subject; zero when there is none.
+// TokensSince returns the time before which issued tokens are revoked, for a tenant, a user, an issuer or one subject of an
+// issuer; zero if there is none.
 func (s *Snapshot) TokensSince(of uuid.UUID, subject string) time.Time {
 	if len(s.cutoffs) == 0 {
 		return time.Time{}
@@ -80,8 +80,8 @@ func (s *Snapshot) TokensSince(of uuid.UUID, subject string) time.Time {
 	return s.cutoffs[cutoffKey{of: of, subject: subject}]
 }
 
-// RolesSince returns the instant before which the roles that tokens of the user state of the cluster do not count; zero
-// when there is none.
+// RolesSince returns the time before which the user's tokens lose the roles that they claim on the cluster; zero if there is
+// none.
 func (s *Snapshot) RolesSince(user, cluster uuid.UUID) time.Time {
 	if len(s.cutoffs) == 0 {
 		return time.Time{}
@@ -92,7 +92,7 @@ func (s *Snapshot) RolesSince(user, cluster uuid.UUID) time.Time {
 // Cell returns the cell, or nil.
 func (s *Snapshot) Cell(slug string) *Cell { return s.cells[slug] }
 
-// Cells returns all cells in slug order, in a slice of the caller's.
+// Cells returns a new slice of all cells in slug order.
 func (s *Snapshot) Cells() []*Cell {
 	return slices.SortedFunc(maps.Values(s.cells), func(a, b *Cell) int { return cmp.Compare(a.Slug, b.Slug) })
 }
@@ -112,7 +112,7 @@ type Grant struct {
 	Roles         []Role
 }
 
-// Facts are the contents of a snapshot that is composed by hand, without a database.
+// Facts are the contents of a snapshot that is built without a database, as in tests.
 type Facts struct {
 	Seq       int64
 	Clusters  []*Cluster // with their effective limits

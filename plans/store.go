@@ -13,7 +13,7 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-// catalogue is the control database as rows, as far as a gateway reads it.
+// catalogue holds the rows of the control database that a gateway reads.
 type catalogue struct {
 	tenants   map[uuid.UUID]tenantRow
 	cells     map[string]*Cell
@@ -27,7 +27,7 @@ type catalogue struct {
 	cutoffs   map[uuid.UUID]Cutoff
 	domains   map[string]uuid.UUID // verified custom domains and their clusters
 
-	raw rawRows // what was found, as it came; nil unless that is kept
+	raw rawRows // the unparsed rows; nil without a snapshot file
 }
 
 type tenantRow struct {
@@ -55,7 +55,7 @@ type keyRow struct {
 	cluster uuid.UUID
 }
 
-// changes says what to read again, by kind of the change log.
+// changes lists the rows to read again, by kind.
 type changes struct {
 	all                                   bool
 	tenants, clusters, users, roles, keys []uuid.UUID
@@ -63,8 +63,8 @@ type changes struct {
 	cells, plans, sessions, domains       []string
 }
 
-// note adds a row of the change log. An id that is none means that this program is older than the row: all is read.
-func (c *changes) note(kind, id string) {
+// add records a change log row. An id that cannot be parsed comes from a newer release, and forces a full reload.
+func (c *changes) add(kind, id string) {
 	var ids *[]uuid.UUID
 	switch kind {
 	case "cell":
@@ -130,15 +130,15 @@ const sqlChanges = `SELECT seq, at, kind, id FROM queengate.inval_log WHERE seq 
 
 const sqlNewest = `SELECT seq, at FROM queengate.inval_log ORDER BY seq DESC LIMIT 1`
 
-// newReading returns an empty catalogue and what fills it with all that ch names.
-func newReading(ch *changes) (*catalogue, reading) {
+// newQueries returns an empty catalogue, and the queries that fill it with the rows that ch names.
+func newQueries(ch *changes) (*catalogue, queryList) {
 	c := &catalogue{
 		tenants: map[uuid.UUID]tenantRow{}, cells: map[string]*Cell{}, plans: map[string]*Plan{},
 		clusters: map[uuid.UUID]clusterRow{}, operators: map[uuid.UUID]bool{},
 		roles: map[uuid.UUID]map[uuid.UUID][]Role{}, keys: map[uuid.UUID]keyRow{}, revoked: map[string]time.Time{},
 		issuers: map[uuid.UUID]*Issuer{}, cutoffs: map[uuid.UUID]Cutoff{}, domains: map[string]uuid.UUID{},
 	}
-	var b reading
+	var b queryList
 	queue(&b, ch, sqlTenants, "id", ch.tenants, c.scanTenant)
 	queue(&b, ch, sqlCells, "slug", ch.cells, c.scanCell)
 	queue(&b, ch, sqlPlans, "code", ch.plans, c.scanPlan)
@@ -153,10 +153,10 @@ func newReading(ch *changes) (*catalogue, reading) {
 	return c, b
 }
 
-// fetch reads what ch names in one round trip (two for a statement's first use on a connection); keep has the rows kept
-// too.
+// fetch reads the rows that ch names in one round trip, or two on a statement's first use on a connection. With keep, it
+// also saves them unparsed.
 func fetch(ctx context.Context, tx pgx.Tx, ch *changes, keep bool) (*catalogue, error) {
-	c, asked := newReading(ch)
+	c, asked := newQueries(ch)
 	if len(asked) == 0 {
 		return c, nil
 	}
@@ -173,9 +173,9 @@ func fetch(ctx context.Context, tx pgx.Tx, ch *changes, keep bool) (*catalogue, 
 	return c, nil
 }
 
-// restore reads the whole catalogue from rows that were kept.
+// restore builds the whole catalogue from saved rows.
 func restore(raw rawRows) (*catalogue, error) {
-	c, asked := newReading(&changes{all: true})
+	c, asked := newQueries(&changes{all: true})
 	for _, q := range asked {
 		if err := q.replay(raw); err != nil {
 			return nil, err

@@ -13,7 +13,7 @@ const absentColumn = 0
 // starts while the control database is down. A statement may gain plain columns at the end of its select list, and a
 // statement listed in grants may be new. Any other difference is left for restore to reject.
 func (r rawRows) upgrade() error {
-	_, queries := newReading(&changes{all: true})
+	_, queries := newQueries(&changes{all: true})
 	for _, q := range queries {
 		if _, ok := r[q.sql]; ok {
 			continue
@@ -56,7 +56,7 @@ func compareStatements(old, current string) (sameTable bool, added int) {
 
 // padRows appends absent columns to every row.
 func padRows(table map[string][]byte, added int) (err error) {
-	var row keptRow
+	var row savedRow
 	for key, rows := range table {
 		var padded []byte
 		for len(rows) > 0 {

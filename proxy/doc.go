@@ -1,9 +1,12 @@
 // Package proxy is the gateway's data path. It checks each client request in one fixed order, forwards it to a broker of
 // the cluster's cell, and relays the response.
 //
+// Applications should not use this package; it is part of the gateway.
+//
 // # The order of evaluation
 //
-// Start with Gateway.evaluate in evaluate.go. The first step that refuses a request decides its status:
+// Start with Gateway.evaluate in evaluate.go; its checkAccess runs the second to fourth step. The first step that refuses a
+// request decides its status:
 //
 //	checkHeaders    header limits, framing, route, query of a pop            400 404 405 414 431
 //	authenticate    nothing about a cluster is revealed before it            401

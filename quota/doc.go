@@ -1,6 +1,8 @@
 // Package quota enforces a cluster's plan at the gateway: rates, counts of queues and partitions, sizes, parked polls,
 // retained bytes and the monthly quota.
 //
+// Applications should not use this package; it is part of the gateway.
+//
 // # A request
 //
 //	AskHead → read the body → EnsureSeeded (push, configure) → Admit → forward → Settle, or Refund if it was never sent

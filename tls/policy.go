@@ -1,6 +1,8 @@
 // Package tls makes the server side of TLS: one policy and three sources of certificates. Files reloads a PEM pair, ACME
 // obtains and renews certificates, and Local is a certificate authority for development. Sources combines them.
 //
+// Applications should not use this package; it is part of the gateway.
+//
 // Policy: TLS 1.2 at least, forward-secret AEAD suites, the runtime's curves, and http/1.1 as the only application
 // protocol, since the gateway's server speaks no HTTP/2. Certificates are looked up per handshake, so a renewed one
 // serves the next handshake and no restart is needed. Everything here is safe for concurrent use.

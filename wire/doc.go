@@ -2,6 +2,9 @@
 // shapes, the one body scanner, the one route table, header names, the error catalogue and the token with which a
 // gateway states a tenant to a broker.
 //
+// Applications use only the types and error codes that packages client and client/control expose. The rest is for the
+// server.
+//
 // Gateway and broker both import it and meet nowhere else, so they can never disagree on what a body, a path or a
 // query means. Nothing here does I/O, keeps state or starts a goroutine; every function is safe for concurrent use.
 //

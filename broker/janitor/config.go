@@ -9,17 +9,17 @@ import (
 	"github.com/queengate/queengate/broker/store"
 )
 
-// Config holds the values a janitor runs with. Zero values take the defaults named.
+// Config configures a janitor. A zero field takes the default in its comment.
 type Config struct {
-	Interval       time.Duration // 5 s between turns; 200 ms at least
-	BatchSize      int           // 1,000 rows of the log that a step removes of one partition
-	Parallelism    int           // 1 step at a time; 16 at most
-	CleanupDays    int           // 30 days after which an empty partition that nobody comes to is deleted
-	KeepPartitions bool          // never delete one
+	Interval       time.Duration // 5 s between turns; at least 200 ms
+	BatchSize      int           // 1,000 log rows removed per partition and step
+	Parallelism    int           // 1 concurrent step; at most 16
+	CleanupDays    int           // 30 days until an empty, unused partition is deleted
+	KeepPartitions bool          // never delete partitions
 	HistoryKeep    time.Duration // 90 days for history
 }
 
-// Least and largest values.
+// Bounds of Config's fields.
 const (
 	MinInterval    = 200 * time.Millisecond
 	MaxInterval    = time.Hour
@@ -37,7 +37,7 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// Validate reports every problem of the values, joined.
+// Validate reports all invalid fields, joined.
 func (c Config) Validate() error {
 	c = c.withDefaults()
 	var errs []error
@@ -48,22 +48,22 @@ func (c Config) Validate() error {
 		errs = append(errs, fmt.Errorf("janitor.history_keep = %v: want at least %v", c.HistoryKeep, foldAfter))
 	}
 	for _, f := range []struct {
-		name    string
-		n, most int
+		name     string
+		n, limit int
 	}{
 		{"batch_size", c.BatchSize, MaxBatchSize},
 		{"parallelism", c.Parallelism, MaxParallelism},
 		{"cleanup_days", c.CleanupDays, MaxDays},
 	} {
-		if f.n < 1 || f.n > f.most {
-			errs = append(errs, fmt.Errorf("janitor.%s = %d: want 1..%d", f.name, f.n, f.most))
+		if f.n < 1 || f.n > f.limit {
+			errs = append(errs, fmt.Errorf("janitor.%s = %d: want 1..%d", f.name, f.n, f.limit))
 		}
 	}
 	return errors.Join(errs...)
 }
 
-// tasks are what the janitor does, and how often the cell needs it. The sidecar keeps rows for a quarter of an hour at
-// least, so looking for them a dozen times less often than for segments costs nothing.
+// tasks lists the janitor's tasks with their periods. Deduplication hashes (the sidecar) are kept for at least 15 minutes,
+// so they can be purged a dozen times less often than segments.
 func (c Config) tasks() []store.Task {
 	tasks := []store.Task{
 		{Name: store.TaskRetention, Period: c.Interval},

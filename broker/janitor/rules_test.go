@@ -11,7 +11,7 @@ import (
 )
 
 // Three segments 0..9, 10..19 and 20..29 are an hour, ten minutes and no time old.
-func TestRulesOfAQueue(t *testing.T) {
+func TestRetentionRules(t *testing.T) {
 	t.Parallel()
 	for rule, c := range map[string]struct {
 		options string
@@ -91,7 +91,7 @@ func TestRulesOfAQueue(t *testing.T) {
 	}
 }
 
-// at puts cursors where groups have come to.
+// at sets the groups' cursors.
 func at(cursors map[string]int64) func(*world, store.Partition) {
 	return func(w *world, p store.Partition) {
 		for group, committed := range cursors {
@@ -129,7 +129,7 @@ func TestHistoryNamesTheRule(t *testing.T) {
 	}
 }
 
-// A batch is out when its messages are evicted: the consumer sees no error and goes on behind the gap.
+// Leased messages are evicted: the consumer sees no error and continues after the gap.
 func TestEvictionUnderALease(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
@@ -196,7 +196,7 @@ func TestEmptiedPartitionIsSealed(t *testing.T) {
 	}
 }
 
-func TestSidecarKeepsForTheLongestOfItsReasons(t *testing.T) {
+func TestDedupHashesAreKeptForTheLongestWindow(t *testing.T) {
 	t.Parallel()
 	for rule, c := range map[string]struct {
 		options string
@@ -247,7 +247,7 @@ func TestDeduplicationOutlivesTheMessage(t *testing.T) {
 	}
 }
 
-// More than a batch is due: a turn goes on until nothing is.
+// More than a batch is due: the turn continues until nothing is left.
 func TestTurnTakesAllThatIsDue(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
@@ -273,8 +273,8 @@ func TestTurnTakesAllThatIsDue(t *testing.T) {
 	}
 }
 
-// Partitions whose groups do not move are due for ever. They cost a page per turn, and others get theirs.
-func TestBlockedPartitionsStarveNobody(t *testing.T) {
+// Partitions whose groups make no progress stay due. They cost one page per turn, and other partitions are still trimmed.
+func TestBlockedPartitionsDoNotStarveOthers(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	w.queue("blocked", `"retentionEnabled":true,"completedRetentionSeconds":60`)
@@ -294,8 +294,8 @@ func TestBlockedPartitionsStarveNobody(t *testing.T) {
 	w.wantLog(free, "1..1")
 }
 
-// A group whose cursors are owed still holds what it is to read, and lets go what it is not.
-func TestCompletionCountsGroupsWhoseCursorsAreOwed(t *testing.T) {
+// A group whose cursors are not created yet retains the messages that it will read, and no others.
+func TestCompletionCountsGroupsWithPendingCursors(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		mode wire.SeedMode

@@ -40,7 +40,7 @@ func (w *world) trimIn(tx pgx.Tx, l store.TaskLease, p store.Partition) (segment
 	return segments, len(held) > 0
 }
 
-// pushNow must be stored while what is under way is held open: a push that waits for it does so in vain.
+// pushNow pushes while another transaction is held open, and fails if the push has to wait for it.
 func (w *world) pushNow(p store.Partition) {
 	w.t.Helper()
 	ctx, cancel := context.WithTimeout(w.t.Context(), 30*time.Second)
@@ -51,9 +51,8 @@ func (w *world) pushNow(p store.Partition) {
 	}
 }
 
-// The deletion of the rows, which is all the work there is, is under way and held open: pushes, claims and further steps
-// on the same partition go on.
-func TestPushDoesNotWaitForADeletionUnderWay(t *testing.T) {
+// While a sweep's transaction is open, pushes, claims and further steps on the same partition proceed.
+func TestPushDoesNotWaitForARunningSweep(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	w.queue("orders", `"retentionEnabled":true,"retentionSeconds":60`)
@@ -88,10 +87,10 @@ func TestPushDoesNotWaitForADeletionUnderWay(t *testing.T) {
 	}
 }
 
-// A step looks first and locks last: while its plan is being made, pushes land, and what it has planned stays right.
+// A step plans first and locks last. Pushes that commit in between leave its plan valid.
 func TestStepsOfPushAndRetentionInEveryOrder(t *testing.T) {
 	t.Parallel()
-	// Each session does its statement and then commits; an order is who comes when.
+	// Each session runs its statement and then commits. The test tries every interleaving.
 	for _, order := range []string{"prPR", "prRP", "rpPR", "rpRP", "pPrR", "rRpP"} {
 		t.Run(order, func(t *testing.T) {
 			t.Parallel()
@@ -123,7 +122,7 @@ func TestStepsOfPushAndRetentionInEveryOrder(t *testing.T) {
 					}
 				}
 			}
-			// Whoever comes second while the first holds the row passes by and waits for nobody.
+			// The second session skips a row that the first has locked, without waiting.
 			overlap := order != "pPrR" && order != "rRpP"
 			if (status == 2) != (overlap && order[0] == 'r') || busy != (overlap && order[0] == 'p') {
 				t.Fatalf("push status %d, retention busy %v", status, busy)
@@ -160,7 +159,7 @@ func TestBusyPartitionIsWaitedFor(t *testing.T) {
 	}
 	c := &counted{Store: w.Store}
 	w.j = w.janitor(c, Config{})
-	for i := range maxSkips + 1 { // the last one waits in vain
+	for i := range maxSkips + 1 { // the last wait times out
 		if w.turn(); c.waits != max(0, i+1-maxSkips) {
 			t.Fatalf("turn %d: %d steps waited", i, c.waits)
 		}
@@ -184,7 +183,7 @@ func TestBusyPartitionIsWaitedFor(t *testing.T) {
 }
 
 // A crash between a step and the deletion of the rows: readers see nothing of them, and the next turn deletes them.
-func TestCrashBehindAStep(t *testing.T) {
+func TestCrashBetweenTrimAndSweep(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	w.queue("orders", `"retentionEnabled":true,"retentionSeconds":60`)
@@ -278,7 +277,7 @@ func TestRetentionUnderTraffic(t *testing.T) {
 	}
 }
 
-// One janitor works at a time, the fence rises with every claim, and whoever was overtaken writes nothing more.
+// One janitor works at a time, the fencing token rises with every claim, and a janitor that lost its lease cannot write.
 func TestTaskIsFenced(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
@@ -303,7 +302,7 @@ func TestTaskIsFenced(t *testing.T) {
 	if held := claim(two, "two"); len(held) != 0 {
 		t.Fatalf("two brokers hold one task: %+v", held)
 	}
-	w.exec("UPDATE queen.maintenance_leases SET lease_until = clock_timestamp()") // its time is over
+	w.exec("UPDATE queen.maintenance_leases SET lease_until = clock_timestamp()") // the lease expires
 	second := claim(two, "two")
 	if len(second) != 1 || second[0].Fence <= first[0].Fence {
 		t.Fatalf("the fence does not rise: %+v after %+v", second, first)
@@ -332,7 +331,7 @@ func TestTaskIsFenced(t *testing.T) {
 		t.Fatal(err)
 	}
 	w.wantLog(p, "2..2")
-	// The same broker's earlier claim is as dead as another's.
+	// The same broker's earlier lease is fenced too.
 	w.exec("UPDATE queen.maintenance_leases SET next_due_at = clock_timestamp(), lease_until = clock_timestamp()")
 	if third := claim(two, "two"); len(third) != 1 || third[0].Fence <= second[0].Fence {
 		t.Fatalf("%+v", third)
@@ -343,7 +342,7 @@ func TestTaskIsFenced(t *testing.T) {
 }
 
 // Two steps on one partition: the later one, which had made its plan before the first committed, does nothing.
-func TestPlanThatWasOvertakenIsDropped(t *testing.T) {
+func TestStaleTrimPlanIsDropped(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	w.queue("orders", `"retentionEnabled":true,"retentionSeconds":60`)
@@ -375,8 +374,8 @@ func TestPlanThatWasOvertakenIsDropped(t *testing.T) {
 	w.wantLog(p, "5..5")
 }
 
-// A step under way keeps the task: nobody can claim it between the check and the commit, and nobody waits.
-func TestClaimDoesNotOvertakeAStep(t *testing.T) {
+// A running step keeps its task: no other janitor can claim it between the check and the commit, and none waits.
+func TestTaskCannotBeClaimedDuringAStep(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	w.queue("orders", `"retentionEnabled":true,"retentionSeconds":60`)

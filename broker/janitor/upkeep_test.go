@@ -13,7 +13,7 @@ import (
 	"github.com/queengate/queengate/broker/store"
 )
 
-// grow makes a partition and all it has older.
+// grow ages a partition and its data.
 func (w *world) grow(p store.Partition, age time.Duration) {
 	w.t.Helper()
 	w.exec(`UPDATE queen.log_partitions SET created_at = created_at - $2::interval, last_write_at = last_write_at - $2::interval,
@@ -21,7 +21,7 @@ func (w *world) grow(p store.Partition, age time.Duration) {
 	w.exec("UPDATE queen.log_consumers SET created_at = created_at - $2::interval WHERE partition_id = $1", p.ID, age)
 }
 
-func TestPartitionThatNobodyComesToIsDeleted(t *testing.T) {
+func TestUnusedPartitionIsDeleted(t *testing.T) {
 	t.Parallel()
 	const old, young = 31 * 24 * time.Hour, 29 * 24 * time.Hour
 	for veto, c := range map[string]struct {
@@ -86,7 +86,7 @@ func TestPartitionThatNobodyComesToIsDeleted(t *testing.T) {
 			if n := w.number("SELECT partition_count FROM queen.queues WHERE name = 'orders'"); n != 0 {
 				t.Errorf("the queue counts %d partitions", n)
 			}
-			// A push that still knows the id is told so, and makes the partition anew, from offset 0.
+			// A push with the deleted partition's id is refused, and then recreates the partition from offset 0.
 			vs, err := w.PushBundle(t.Context(), []store.Segment{w.segment(p, 1)})
 			if err != nil || vs[0].Status != store.PushMissing {
 				t.Fatalf("%+v %v", vs, err)
@@ -98,8 +98,8 @@ func TestPartitionThatNobodyComesToIsDeleted(t *testing.T) {
 	}
 }
 
-// withoutVeto takes a part out of the condition, in the list and under the lock: now the partition must go, so it was that
-// part and no other that kept it.
+// withoutVeto removes one clause from the deletion condition. The partition must then be deleted, which proves that this
+// clause kept it.
 func (w *world) withoutVeto(part string, p store.Partition) {
 	w.t.Helper()
 	for _, routine := range []string{"idle_partitions", "reclaim_partitions"} {
@@ -140,7 +140,7 @@ func (w *world) letter(p store.Partition) {
 		VALUES (gen_random_uuid(), $1, 'orders', $2, 'p', 'g', 0, 'no', 0)`, w.tenant, p.ID)
 }
 
-// The veto of a push that has the row: the partition is in use.
+// A push that has locked the row keeps the partition.
 func TestPartitionInUseIsNotDeleted(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
@@ -157,7 +157,7 @@ func TestPartitionInUseIsNotDeleted(t *testing.T) {
 	}
 }
 
-func TestPartitionsAreKeptWhenTheOperatorSaysSo(t *testing.T) {
+func TestKeepPartitionsDisablesDeletion(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	w.queue("orders", ``)
@@ -170,8 +170,7 @@ func TestPartitionsAreKeptWhenTheOperatorSaysSo(t *testing.T) {
 	}
 }
 
-// A task that an operator switched off is not done.
-func TestDisabledTaskRests(t *testing.T) {
+func TestDisabledTaskDoesNotRun(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	w.queue("orders", `"retentionEnabled":true,"retentionSeconds":60`)
@@ -185,7 +184,7 @@ func TestDisabledTaskRests(t *testing.T) {
 	w.wantLog(p, "1..1")
 }
 
-func TestHistoryIsFoldedAndForgotten(t *testing.T) {
+func TestHistoryIsAggregatedAndExpires(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	old := time.Now().Add(-48 * time.Hour).Truncate(time.Hour).Add(time.Minute)
@@ -215,8 +214,8 @@ func TestHistoryIsFoldedAndForgotten(t *testing.T) {
 	}
 }
 
-// What no feed looks back to any more goes, in steps, and nothing that one might.
-func TestTheLogOfWritesIsPurgedBehindTheFeeds(t *testing.T) {
+// Rows that no feed can still read are deleted in steps, and all others stay.
+func TestWriteLogIsPurged(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	w.queue("orders", ``)
@@ -291,7 +290,7 @@ func TestIdleTurnIsOneStatement(t *testing.T) {
 	}
 }
 
-func TestReleasedTaskSaysWhatItDid(t *testing.T) {
+func TestReleasedTaskRecordsItsResult(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	w.queue("orders", `"retentionEnabled":true,"retentionSeconds":60`)
@@ -379,8 +378,8 @@ func TestConfigBounds(t *testing.T) {
 	}
 }
 
-// What a registration on a large queue owes is made by whichever janitor comes next, in one run.
-func TestOwedCursorsAreMade(t *testing.T) {
+// Any janitor creates the pending cursors of a registration on a large queue, in one run.
+func TestPendingCursorsAreCreated(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	w.queue("orders", "")

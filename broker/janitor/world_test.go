@@ -31,7 +31,7 @@ type world struct {
 	pushes int
 }
 
-// newWorld also checks, when the test ends, that every counter and watermark is what the log says.
+// newWorld also checks, when the test ends, that every counter and watermark agrees with the log.
 func newWorld(t testing.TB) *world {
 	t.Helper()
 	w := newBareWorld(t)
@@ -158,7 +158,7 @@ func (w *world) lease(task string) store.TaskLease {
 	return held[0]
 }
 
-// log is the live log of a partition as offsets of the first and behind the last message.
+// log returns the half-open range of offsets that a partition still stores.
 func (w *world) log(p store.Partition) string {
 	w.t.Helper()
 	return fmt.Sprintf("%d..%d",
@@ -187,7 +187,7 @@ func (w *world) commit(p store.Partition, group string, offset int64) {
 		ON CONFLICT (partition_id, consumer_group) DO UPDATE SET committed = excluded.committed`, p.ID, group, offset)
 }
 
-// exact compares what is counted with what is there.
+// exact compares the counters with the stored rows.
 func (w *world) exact() {
 	w.t.Helper()
 	const wrong = `
@@ -203,12 +203,12 @@ SELECT count(*) FROM queen.log_partitions p
 	if n := w.number(wrong); n != 0 {
 		w.t.Errorf("%d partitions have counters or watermarks that are not those of their log", n)
 	}
-	// What leads to an idle partition never hides one.
+	// The index of idle partitions never misses one.
 	const hidden = `SELECT count(*) FROM queen.log_partitions WHERE oldest_live_at IS NULL AND idle_since > last_write_at`
 	if n := w.number(hidden); n != 0 {
 		w.t.Errorf("%d empty partitions are idle since later than their last write", n)
 	}
-	// What lies below a watermark is on the list of what is to be deleted.
+	// Rows below a watermark are queued for the sweep.
 	const stray = `
 SELECT count(*) FROM queen.log_segments s LEFT JOIN queen.log_partitions p ON p.id = s.partition_id
  WHERE (p.id IS NULL AND NOT EXISTS (SELECT FROM queen.dropped_partitions d WHERE d.partition_id = s.partition_id))

@@ -1,5 +1,7 @@
 // Package seal encrypts payloads for the time they are stored, and opens them again. It is pure: no I/O, no clock.
 //
+// Applications should not use this package; it is part of the broker.
+//
 // The unit is one payload. Its envelope says under which key it was sealed, so that several keys can be in use while one
 // takes over from another, and is bound to where the message stands (Place) and to its transaction id: an envelope that
 // was moved to another message, partition, queue or tenant does not open.

@@ -1,5 +1,7 @@
 // Package segment turns messages into the bytes of one stored segment and back. It is pure: no I/O, no clock.
 //
+// Applications should not use this package; it is part of the broker.
+//
 // A segment is the unit of storage: the messages that one flush put into one partition, immutable once written. A
 // message inside it is a frame, addressed by position: the message at offset O of a segment with base B is frame O-B.
 // What all frames share (partition, base, created_at) stands in the segment's row, so no frame repeats it, and message

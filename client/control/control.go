@@ -2,6 +2,8 @@
 // log. Request and response bodies are the types of package wire. Tenants and clusters are named by slug or id, users by
 // email address or id, and keys by public id or id.
 //
+// Applications should use this package to administer the service, and package client to use queues.
+//
 // A call that gets no response, a 429 or a 502 to 504 is tried up to three times. Writes carry an Idempotency-Key, so
 // a retry never applies a change twice.
 package control

@@ -1,26 +1,25 @@
 package fair
 
-// Budget bounds what is waiting, of all owners together and of each. Use NewBudget. Not safe for concurrent use.
+// Budget bounds queued work, in total and per owner. Use NewBudget. Not safe for concurrent use.
 //
-// The rule is that an owner may hold as much as is free: alone half of the limit, two at most a third each, n the
-// (n+1)th part. So whoever fills its share is refused while the others are not, and the shares shrink by themselves as
-// more owners come. What an owner held before it keeps until it is done; it is only not given more. A newcomer finds the
-// (n+1)th part free: it may take that at once, or half of it bit by bit, until the others are down to their new share.
-// (The dynamic thresholds of Choudhury and Hahne, 1998, with a factor of one.)
+// An owner may hold as much as remains free: half of the limit when alone, and 1/(n+1) of it each when n owners compete. So
+// an owner that fills its share is refused while the others are not, and shares shrink as owners arrive. Nothing is taken
+// back from an owner above its share; it only gets no more. A new owner finds 1/(n+1) free, and may take all of that in one
+// request or half of it in small ones. These are the dynamic thresholds of Choudhury and Hahne (1998), with a factor of one.
 type Budget[K comparable] struct {
 	limit   int64
 	used    int64
-	held    map[K]int64 // by owners that hold something
+	held    map[K]int64 // only owners that hold something
 	refused uint64
 }
 
-// NewBudget returns a budget of limit in all.
+// NewBudget returns a budget with the given total limit.
 func NewBudget[K comparable](limit int64) *Budget[K] {
 	return &Budget[K]{limit: limit, held: map[K]int64{}}
 }
 
-// Hold gives the owner cost of the budget until Release, or refuses. While nobody holds anything it refuses nothing: what
-// is larger than its share passes alone rather than never.
+// Hold reserves cost for the owner until Release, and reports whether it could. An empty budget accepts any cost, so that an
+// oversized item runs alone instead of never.
 func (b *Budget[K]) Hold(k K, cost int64) bool {
 	if own := b.held[k]; b.used > 0 && own+cost > b.limit-b.used {
 		b.refused++
@@ -31,7 +30,7 @@ func (b *Budget[K]) Hold(k K, cost int64) bool {
 	return true
 }
 
-// Release gives back what Hold gave.
+// Release returns a reservation made by Hold.
 func (b *Budget[K]) Release(k K, cost int64) {
 	b.used -= cost
 	if left := b.held[k] - cost; left > 0 {
@@ -41,7 +40,7 @@ func (b *Budget[K]) Release(k K, cost int64) {
 	}
 }
 
-// Used returns what all owners hold together.
+// Used returns the total of all reservations.
 func (b *Budget[K]) Used() int64 { return b.used }
 
 // Owners returns the number of owners that hold something.

@@ -8,7 +8,7 @@ import (
 	"github.com/queengate/queengate/internal/fair"
 )
 
-func TestWhoeverFloodsFillsItsShareOnly(t *testing.T) {
+func TestFloodingOwnerFillsOnlyItsShare(t *testing.T) {
 	t.Parallel()
 	for owners, share := range map[int]int64{1: 500, 2: 333, 3: 250, 9: 100} {
 		b := fair.NewBudget[int](1000)

@@ -1,26 +1,24 @@
-// Package fair shares what is scarce among owners who do not know of each other: a queue that serves them by deficit
-// round robin (Shreedhar and Varghese, 1995), and a budget that bounds what each may have waiting.
+// Package fair divides scarce resources among tenants. Queue serves them by deficit round robin (Shreedhar and Varghese,
+// 1995), and Budget bounds what each may have queued. Places is a fair semaphore, Bytes a weighted one, and Scheduler shares
+// a resource whose cost is known only afterwards.
 //
-// # Vocabulary
+// # Terms
 //
-// An owner is whoever work is done for: a tenant. An item is a piece of its work. The cost of an item is in the unit of
-// what is shared: bytes of a push, partitions of a claim. The quantum is what an owner may spend per turn, times its
-// weight: what it has bought over what is usual. Its credit is what it has left of its turns: it carries over while the
-// owner waits for enough to pay for its next item, and is forgotten when the owner has nothing waiting. So idling earns
-// nothing, and leaves nothing behind.
+// An owner is the tenant that work is done for, and an item is a piece of that work. An item's cost is in the unit of the
+// shared resource, such as bytes of a push or partitions of a claim. On each turn an owner earns credit (the deficit
+// counter): the quantum times its weight. Credit accumulates until it pays for the owner's next item, and is discarded when
+// the owner has nothing queued, so idle time earns nothing.
 //
-// # Promises
+// # Guarantees of Queue
 //
-// Items of one owner leave in the order they came. While anything waits, Next returns something: no share is kept free
-// for somebody absent. Take two owners that both have work waiting throughout a stretch of time, of whatever number of
-// others. What they are served in it differs by at most one quantum and two maximal items, one at either end; by at most
-// one quantum and one maximal item when the stretch begins with their arrival. Owners of different weights are served in
-// proportion to them, with the same bound on each one's part: its own quantum and maximal item. An owner that comes waits
-// for at most one turn of each other owner per quantum that its first item costs.
+// Each owner's items are served in FIFO order. The queue is work-conserving: Next returns an item whenever any is queued.
+// Over any period in which two owners both have items queued, the costs served to them differ by at most one quantum plus
+// two maximal items, or plus one if the period starts with their arrival. Owners are served in proportion to their weights,
+// and the bound then uses each one's own quantum and maximal item. A new owner waits for at most one turn of every other
+// owner per quantum that its first item costs.
 //
-// Every operation is O(1); an item that costs more than a quantum passes one turn per quantum of its cost. In a steady
-// state nothing is allocated.
+// Every operation is O(1), except that an item larger than a quantum takes one turn per quantum. In a steady state nothing
+// is allocated.
 //
-// Queue and Budget do not lock: they stand under the mutex of whoever uses them. Places, which is made of both, and
-// Weights do.
+// Queue and Budget need the caller's lock. The other types are safe for concurrent use.
 package fair

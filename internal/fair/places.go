@@ -5,49 +5,49 @@ import (
 	"time"
 )
 
-// Places bounds how much of something is under way at a time. When all places are taken, those who wait are let in by
-// class, and within a class from the owners in turn, a place at a time. Use NewPlaces. Safe for concurrent use.
+// Places is a fair semaphore. When all its slots are taken, waiters are admitted by priority class, and within a class
+// round-robin by owner. Use NewPlaces. Safe for concurrent use.
 type Places[K comparable] struct {
 	mu      sync.Mutex // guards all below
 	free    int
-	classes []waiting[K]
+	classes []waitQueue[K]
 }
 
-// waiting is those of a class who wait for a place.
-type waiting[K comparable] struct {
-	queue  *Queue[K, *visitor[K]]
+// waitQueue holds the waiters of one class.
+type waitQueue[K comparable] struct {
+	queue  *Queue[K, *waiter[K]]
 	budget *Budget[K]
 }
 
-// visitor is somebody who waits for a place, or has given up and is passed over when its turn comes.
-type visitor[K comparable] struct {
-	owner K
-	in    chan struct{} // closed when the place is the visitor's
-	gone  bool
+// waiter is a caller of Enter. A canceled waiter stays queued, and is skipped when its turn comes.
+type waiter[K comparable] struct {
+	owner    K
+	granted  chan struct{} // closed when the waiter gets a slot
+	canceled bool
 }
 
-// PlacesStats is how Places stand. Who has given up counts as waiting until its turn comes.
+// PlacesStats describes a semaphore. A canceled waiter counts as waiting until it is skipped.
 type PlacesStats struct {
 	Free            int
-	Waiting, Owners int    // visitors, and whose they are
-	Refused, Turns  uint64 // since the start; turns: how often the turn passed from one owner to another
+	Waiting, Owners int    // waiters, and their distinct owners
+	Refused, Turns  uint64 // totals; Turns counts switches from one owner to another
 }
 
-// NewPlaces returns n places for visitors of so many classes; class 0 goes first, and a class waits while one before it
-// does. In each class at most so many may wait, shared among the owners by Budget's rule. weigh is that of New.
-func NewPlaces[K comparable](n, classes int, atMost int64, weigh func(K) Weight) *Places[K] {
+// NewPlaces returns a semaphore of n slots with strict priority classes, of which class 0 is the highest. Each class holds
+// up to maxWaiters, shared among the owners by Budget's rule. For weigh, see New.
+func NewPlaces[K comparable](n, classes int, maxWaiters int64, weigh func(K) Weight) *Places[K] {
 	p := &Places[K]{free: n}
 	for range classes {
-		p.classes = append(p.classes, waiting[K]{New(1, func(*visitor[K]) int64 { return 1 }, weigh), NewBudget[K](atMost)})
+		p.classes = append(p.classes, waitQueue[K]{New(1, func(*waiter[K]) int64 { return 1 }, weigh), NewBudget[K](maxWaiters)})
 	}
 	return p
 }
 
-// Enter waits for a place, for at most patience or until quit is closed; nil never is. It reports false when there was
-// none, at once when too many of the owner wait already. Whoever has entered must leave.
-func (p *Places[K]) Enter(owner K, class int, patience time.Duration, quit <-chan struct{}) bool {
+// Enter acquires a slot, waiting for at most timeout or until quit, which may be nil, is closed. It fails at once if the
+// owner has too many waiters. If it reports true, the caller must call Leave.
+func (p *Places[K]) Enter(owner K, class int, timeout time.Duration, quit <-chan struct{}) bool {
 	p.mu.Lock()
-	if p.free > 0 { // then nobody waits
+	if p.free > 0 { // a free slot implies that there are no waiters
 		p.free--
 		p.mu.Unlock()
 		return true
@@ -57,14 +57,14 @@ func (p *Places[K]) Enter(owner K, class int, patience time.Duration, quit <-cha
 		p.mu.Unlock()
 		return false
 	}
-	v := &visitor[K]{owner: owner, in: make(chan struct{})}
+	v := &waiter[K]{owner: owner, granted: make(chan struct{})}
 	c.queue.Push(owner, v)
 	p.mu.Unlock()
 
-	timer := time.NewTimer(patience)
+	timer := time.NewTimer(timeout)
 	defer timer.Stop()
 	select {
-	case <-v.in:
+	case <-v.granted:
 		return true
 	case <-timer.C:
 	case <-quit:
@@ -72,15 +72,15 @@ func (p *Places[K]) Enter(owner K, class int, patience time.Duration, quit <-cha
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	select {
-	case <-v.in: // at the last moment
+	case <-v.granted: // granted at the last moment
 		return true
 	default:
-		v.gone = true
+		v.canceled = true
 		return false
 	}
 }
 
-// Leave hands the place on.
+// Leave releases a slot to the next waiter.
 func (p *Places[K]) Leave() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -92,21 +92,21 @@ func (p *Places[K]) Leave() {
 	p.free++
 }
 
-// admit lets in the visitor whose turn it is. It reports false when nobody of the class waits.
-func (c *waiting[K]) admit() bool {
+// admit grants a slot to the next waiter. It reports false if the class has none.
+func (c *waitQueue[K]) admit() bool {
 	for {
 		v, _, ok := c.queue.Next()
 		if !ok {
 			return false
 		}
 		cost := int64(1)
-		if v.gone {
+		if v.canceled {
 			cost = 0
 		}
 		c.queue.Take(cost)
 		c.budget.Release(v.owner, 1)
-		if !v.gone {
-			close(v.in)
+		if !v.canceled {
+			close(v.granted)
 			return true
 		}
 	}

@@ -10,7 +10,7 @@ import (
 	"github.com/queengate/queengate/internal/fair"
 )
 
-func TestPlacesAreTakenByTheOwnersInTurn(t *testing.T) {
+func TestSemaphoreServesOwnersRoundRobin(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		p := fair.NewPlaces[string](1, 1, 100, nil)
@@ -46,7 +46,7 @@ func TestPlacesAreTakenByTheOwnersInTurn(t *testing.T) {
 	})
 }
 
-func TestWhoGivesUpWaitingForAPlaceIsPassedOver(t *testing.T) {
+func TestTimedOutWaiterIsSkipped(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		p := fair.NewPlaces[string](1, 1, 100, nil)
@@ -68,7 +68,7 @@ func TestWhoGivesUpWaitingForAPlaceIsPassedOver(t *testing.T) {
 	})
 }
 
-func TestWhoQuitsIsPassedOver(t *testing.T) {
+func TestCanceledWaiterIsSkipped(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		p := fair.NewPlaces[string](1, 1, 100, nil)
@@ -89,8 +89,8 @@ func TestWhoQuitsIsPassedOver(t *testing.T) {
 	})
 }
 
-// TestClassesGoInTheirOrder: a later class waits while one before it does, whoever comes.
-func TestClassesGoInTheirOrder(t *testing.T) {
+// A lower class waits while a higher one has waiters, whatever the order of arrival.
+func TestClassesHaveStrictPriority(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		p := fair.NewPlaces[string](1, 3, 100, nil)
@@ -116,8 +116,7 @@ func TestClassesGoInTheirOrder(t *testing.T) {
 	})
 }
 
-// TestAFloodOfAClassLeavesRoomInTheOthers: what an owner has waiting in one class takes nothing from it in another.
-func TestAFloodOfAClassLeavesRoomInTheOthers(t *testing.T) {
+func TestEachClassHasItsOwnWaiterLimit(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		p := fair.NewPlaces[string](1, 2, 10, nil)

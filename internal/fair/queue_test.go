@@ -19,8 +19,8 @@ type job struct {
 
 func (j *job) need() int64 { return min(j.part, j.cost) }
 
-// TestQueue runs owners who come, wait and leave against what the package promises: order within an owner, an answer
-// while anything waits, nobody passed over, and a bound on what two owners that both wait get apart.
+// TestQueue checks the package's guarantees with owners that arrive and leave at random: FIFO order per owner, work
+// conservation, no starvation, and the fairness bound.
 func TestQueue(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
@@ -62,7 +62,7 @@ func TestQueue(t *testing.T) {
 	})
 }
 
-// model is what a queue must do.
+// model is the reference for a queue's behaviour.
 type model struct {
 	t       *rapid.T
 	quantum int64
@@ -74,10 +74,10 @@ type model struct {
 	since   map[[2]int]stretch // by pair of owners that both wait
 }
 
-// stretch is a time in which two owners both wait: the range of the difference of what they were served.
+// stretch is a period in which two owners both have items queued. It tracks the range of the difference in cost served.
 type stretch struct {
 	first, low, high int64
-	fresh            bool // it began with the arrival of both at a queue that owed neither
+	fresh            bool // it began when both arrived, without credit
 }
 
 func (m *model) push(k int, cost, part int64) {
@@ -93,7 +93,7 @@ func (m *model) push(k int, cost, part int64) {
 			continue
 		}
 		d := m.apart(pair(k, other))
-		// Whoever was alone owes nothing and is owed nothing.
+		// An owner that was alone has no credit.
 		m.since[pair(k, other)] = stretch{first: d, low: d, high: d, fresh: m.queue.Owners() == 2}
 	}
 }
@@ -169,8 +169,8 @@ func (m *model) apart(p [2]int) int64 { return m.served[p[0]] - m.served[p[1]] }
 
 func pair(a, b int) [2]int { return [2]int{min(a, b), max(a, b)} }
 
-// TestAnArrivalWaitsOneTurnOfEachPerQuantum is the bound on how long a newcomer waits, in cost served to others.
-func TestAnArrivalWaitsOneTurnOfEachPerQuantum(t *testing.T) {
+// The wait is measured in cost served to other owners.
+func TestNewOwnerWaitsOneRoundPerQuantum(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
 		quantum := rapid.Int64Range(1, 20).Draw(t, "quantum")
@@ -207,8 +207,7 @@ func TestAnArrivalWaitsOneTurnOfEachPerQuantum(t *testing.T) {
 	})
 }
 
-// TestIdlingLeavesNothing: who goes idle keeps no credit, and the queue no memory of it.
-func TestIdlingLeavesNothing(t *testing.T) {
+func TestIdleOwnerKeepsNoCredit(t *testing.T) {
 	t.Parallel()
 	q := fair.New[int](10, (*job).need, nil)
 	take := func() int {
@@ -223,7 +222,7 @@ func TestIdlingLeavesNothing(t *testing.T) {
 	}
 	push(0, 50)
 	q.Push(1, &job{owner: 1, cost: 1000, part: 1000})
-	for range 40 { // owner 1 saves up for what it will never be given
+	for range 40 { // owner 1 accumulates credit that it never spends
 		if take() != 0 {
 			t.Fatal("an item is served that its owner cannot pay for")
 		}
@@ -242,8 +241,8 @@ func TestIdlingLeavesNothing(t *testing.T) {
 	}
 }
 
-// TestAFloodSharesWithALoneCall: fifty items of one and one of the other, for a reader who must see the behaviour.
-func TestAFloodSharesWithALoneCall(t *testing.T) {
+// A concrete example: one owner has fifty items, and the other has one.
+func TestSingleItemIsNotStuckBehindAFlood(t *testing.T) {
 	t.Parallel()
 	q := fair.New[string](3, func(string) int64 { return 1 }, nil)
 	for range 50 {

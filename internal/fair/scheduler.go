@@ -131,9 +131,9 @@ func (s *Scheduler[K]) contendedAt(now time.Time) bool {
 	return int64(now.Sub(s.epoch)) < s.contendedUntil.Load()
 }
 
-// Begin waits for a turn, for at most patience or until quit is closed. It returns nil if there was none, at once if
+// Begin waits for a turn, for at most timeout or until quit is closed. It returns nil if there was none, at once if
 // too many callers of the owner wait already. Kinds must come from a fixed set.
-func (s *Scheduler[K]) Begin(owner K, kindName string, patience time.Duration, quit <-chan struct{}) *Turn[K] {
+func (s *Scheduler[K]) Begin(owner K, kindName string, timeout time.Duration, quit <-chan struct{}) *Turn[K] {
 	now := time.Now()
 	s.mu.Lock()
 	t := s.newTurnLocked(owner, kindName, now)
@@ -147,10 +147,10 @@ func (s *Scheduler[K]) Begin(owner K, kindName string, patience time.Duration, q
 		s.mu.Unlock()
 		return nil
 	}
-	place := s.enqueueLocked(t)
+	element := s.enqueueLocked(t)
 	s.mu.Unlock()
 
-	timer := time.NewTimer(patience)
+	timer := time.NewTimer(timeout)
 	defer timer.Stop()
 	select {
 	case <-t.granted:
@@ -163,7 +163,7 @@ func (s *Scheduler[K]) Begin(owner K, kindName string, patience time.Duration, q
 	if !t.started.IsZero() {
 		return t // granted at the last moment
 	}
-	s.dequeueLocked(t, place)
+	s.dequeueLocked(t, element)
 	s.expired++
 	return nil
 }
@@ -259,10 +259,10 @@ func (s *Scheduler[K]) enqueueLocked(t *Turn[K]) *list.Element {
 	return k.waiters.PushBack(t)
 }
 
-func (s *Scheduler[K]) dequeueLocked(t *Turn[K], place *list.Element) {
+func (s *Scheduler[K]) dequeueLocked(t *Turn[K], element *list.Element) {
 	a, k := t.owner, t.kind
 	s.budget.Release(a.key, 1)
-	if k.waiters.Remove(place); k.waiters.Len() == 0 {
+	if k.waiters.Remove(element); k.waiters.Len() == 0 {
 		a.queued = without(a.queued, k)
 	}
 	if len(a.queued) == 0 {
@@ -287,9 +287,9 @@ func (s *Scheduler[K]) dispatchLocked(now time.Time) {
 			return
 		}
 		owner.queued = append(without(owner.queued, next), next)
-		place := next.waiters.Front()
-		t := place.Value.(*Turn[K])
-		s.dequeueLocked(t, place)
+		element := next.waiters.Front()
+		t := element.Value.(*Turn[K])
+		s.dequeueLocked(t, element)
 		s.startLocked(t, now)
 		s.waited++
 		close(t.granted)

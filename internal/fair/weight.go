@@ -5,11 +5,11 @@ import (
 	"sync"
 )
 
-// Weight is what a turn of an owner is worth, in parts of Usual. The zero value is no weight: use Usual or WeightOf.
+// Weight is an owner's share relative to Usual. Zero is invalid: use Usual or WeightOf.
 type Weight int64
 
-// Usual is the weight of an owner of whom nothing is known. Weights lie between a sixteenth of it, since an item waits for
-// as many turns as its owner is lighter, and 128 times as much, since a turn of one is the wait of all others.
+// Usual is the default weight. The minimum is a sixteenth of it, because a lighter owner's item waits for more turns. The
+// maximum is 128 times as much, because all other owners wait during a heavy owner's turn.
 const (
 	Usual    Weight = 256
 	lightest        = Usual / 16
@@ -19,17 +19,17 @@ const (
 // usualRate is the rate of requests per second that weighs Usual.
 const usualRate = 100
 
-// WeightOf returns the weight of an owner who has bought that many requests per second: proportional to it from 6.25 to
-// 12,800, and no more and no less beyond.
+// WeightOf returns the weight for a plan's request rate. It is proportional to the rate, clamped to 6.25..12,800 requests
+// per second.
 func WeightOf(requestsPerSecond float64) Weight {
 	w := math.Round(requestsPerSecond / usualRate * float64(Usual))
 	return Weight(min(max(w, float64(lightest)), float64(heaviest)))
 }
 
-// Weights remembers what owners weigh. The zero value knows of nobody. Safe for concurrent use.
+// Weights stores the weights of owners. The zero value is ready to use. Safe for concurrent use.
 type Weights[K comparable] struct {
 	mu sync.RWMutex // guards by
-	by map[K]Weight // of those that do not weigh Usual
+	by map[K]Weight // only weights other than Usual
 }
 
 // Of returns the weight of an owner, Usual when none was set.
@@ -42,7 +42,7 @@ func (ws *Weights[K]) Of(k K) Weight {
 	return Usual
 }
 
-// Set has an owner weigh w from now on.
+// Set changes an owner's weight.
 func (ws *Weights[K]) Set(k K, w Weight) {
 	if ws.Of(k) == w {
 		return

@@ -35,8 +35,8 @@ func TestWeightsAreRemembered(t *testing.T) {
 	}
 }
 
-// TestOwnersAreServedByTheirWeight: while owners wait, the rounds that each has had differ by what its quantum and a
-// largest item make of them, and an edit of a weight holds from the owner's next turn.
+// The rounds served to busy owners differ by at most a quantum plus a maximal item, and a new weight applies from the
+// owner's next turn.
 func TestOwnersAreServedByTheirWeight(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {

@@ -52,7 +52,7 @@ EXISTS (SELECT FROM pg_class WHERE relname = 'queengate_routines')`
 
 // inspect refuses an unsupported database, warns of a risky one, and reports whether the session is read-only.
 func (f *fence) inspect(ctx context.Context, c *pgconn.PgConn) (readOnly bool, err error) {
-	row, err := only(ctx, c, serverFacts)
+	row, err := queryRow(ctx, c, serverFacts)
 	if err != nil {
 		return false, fmt.Errorf("read the server's settings: %w", err)
 	}

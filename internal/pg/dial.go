@@ -6,17 +6,16 @@ import (
 	"time"
 )
 
-// Bounds on a server that has vanished, as it looks from here: without them a statement that waits for its answer, and
-// none of which that commits has a deadline, would wait until TCP gives up, a quarter of an hour later. A server that is
-// only slow answers them, however long its statement takes.
+// TCP timeouts that detect a vanished server. Committing statements have no deadline, so without these they would wait about
+// 15 minutes for TCP to give up. A slow server still acknowledges the probes, however long its statement takes.
 const (
-	deadAfter  = 5 * time.Second // of unacknowledged bytes, or of silence on an idle line
+	deadAfter  = 5 * time.Second // for unacknowledged bytes, or unanswered probes on an idle connection
 	probeIdle  = 2 * time.Second
 	probeEvery = time.Second
 	probeCount = 3
 )
 
-// dial connects with those bounds; the context bounds the connecting.
+// dial connects with those timeouts. ctx bounds only the connection attempt.
 func dial(ctx context.Context, network, address string) (net.Conn, error) {
 	d := net.Dialer{
 		KeepAliveConfig: net.KeepAliveConfig{Enable: true, Idle: probeIdle, Interval: probeEvery, Count: probeCount},

@@ -7,7 +7,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// userTimeout bounds how long bytes may stay unacknowledged. Keep-alive probes are not sent while some are.
+// userTimeout bounds how long sent bytes may stay unacknowledged. The kernel sends no keep-alive probes meanwhile.
 func userTimeout(network, _ string, c syscall.RawConn) error {
 	if !strings.HasPrefix(network, "tcp") {
 		return nil

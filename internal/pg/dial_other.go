@@ -4,5 +4,5 @@ package pg
 
 import "syscall"
 
-// userTimeout is Linux's: elsewhere the keep-alive probes have to do.
+// userTimeout needs Linux. Other systems rely on keep-alive probes alone.
 func userTimeout(string, string, syscall.RawConn) error { return nil }

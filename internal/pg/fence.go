@@ -16,67 +16,66 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 )
 
-// fence admits sessions to one pool: to primaries only, and to none that a later one has replaced. A broker that saw a
-// promotion therefore never writes to the old primary again, whatever the address or a balancer says. Sessions that are
-// under way with the old primary are cut off: one that waits for a server that hangs would wait for ever.
+// fence validates the sessions of one pool. It accepts only primaries, and never one that a later primary has replaced, so a
+// broker that has seen a failover cannot write to the old primary again, whatever the address or a load balancer says. It
+// also closes open sessions to the old primary, which could otherwise wait forever if that server hangs.
 //
-// It does not make an old primary stop: brokers that have not seen the new one still write to it. That is for the tool
-// that promotes (docs/operations/postgresql-ha.md).
+// It does not stop the old primary: brokers that have not seen the new one still write to it. The failover tool must do that
+// (docs/operations/postgresql-ha.md).
 type fence struct {
-	settings string // statements
-	admit    func(context.Context, *pgconn.PgConn) error
-	memory   memory
-	log      *slog.Logger
-	poolers  poolers
-	heard    atomic.Int64 // when the server last said something, on whatever line
-	warned   sync.Map     // messages of warnOnce
+	settings     string // SQL that sets up a session
+	admit        func(context.Context, *pgconn.PgConn) error
+	timelines    timelineFile
+	log          *slog.Logger
+	poolers      poolers
+	lastReceived atomic.Int64 // stamp of the last byte received on any connection
+	warned       sync.Map     // messages of warnOnce
 
 	mustWrite  bool         // read-only sessions are refused
 	readOnlyAt atomic.Int64 // stamp of when an open session last found the database read-only
 
-	admission sync.Mutex // held while a life is looked at for the first time
+	admission sync.Mutex // held while Admit checks a new incarnation
 
-	mu       sync.Mutex // guards below
-	lives    map[identity]Life
-	admitted map[Life]bool
-	newest   map[string]uint32 // the highest timeline seen, by system
-	unkept   bool              // the memory does not have it yet
-	links    map[*session]link
+	mu           sync.Mutex // guards below
+	incarnations map[identity]Life
+	admitted     map[Life]bool
+	newest       map[string]uint32 // the highest timeline seen, by system
+	unsaved      bool              // newest has not been saved to the file yet
+	links        map[*session]link
 }
 
-// link is the line of a session, so that it can be cut by somebody who does not hold the session.
+// link lets the fence close a session's connection while another goroutine uses the session.
 type link struct {
-	line net.Conn
+	conn net.Conn
 	done <-chan struct{} // closed when the session has ended
 }
 
 func newFence(c *Config) (*fence, error) {
 	f := &fence{
-		admit: c.Admit, memory: memory(c.TimelineFile), log: cmp.Or(c.Log, slog.New(slog.DiscardHandler)),
-		lives: map[identity]Life{}, admitted: map[Life]bool{}, links: map[*session]link{}, mustWrite: c.Watch != nil,
+		admit: c.Admit, timelines: timelineFile(c.TimelineFile), log: cmp.Or(c.Log, slog.New(slog.DiscardHandler)),
+		incarnations: map[identity]Life{}, admitted: map[Life]bool{}, links: map[*session]link{}, mustWrite: c.Watch != nil,
 	}
 	var err error
-	f.newest, err = f.memory.load()
+	f.newest, err = f.timelines.load()
 	return f, err
 }
 
-// guard makes every session of pc pass the fence when it begins and whenever it is taken from the pool, and listen for
-// commits that nobody confirmed. The check of a new session is the one that decides between several hosts, so a refused
-// one makes pgx try the next.
-func (f *fence) guard(pc *pgxpool.Config) {
+// install makes the fence check every session of pc when it connects and whenever it is acquired, and watch for unconfirmed
+// commits. It uses ValidateConnect, so when it refuses one of several hosts, pgx tries the next.
+func (f *fence) install(pc *pgxpool.Config) {
 	cc := pc.ConnConfig
-	validate, notice, prepare, before := cc.ValidateConnect, cc.OnNotice, pc.PrepareConn, pc.BeforeConnect
+	validateConnect, notice, prepare, before := cc.ValidateConnect, cc.OnNotice, pc.PrepareConn, pc.BeforeConnect
 	f.poolers.config = cc.Config.Copy()
 	cc.ValidateConnect = func(ctx context.Context, c *pgconn.PgConn) error {
-		if validate != nil {
-			if err := validate(ctx, c); err != nil {
+		if validateConnect != nil {
+			if err := validateConnect(ctx, c); err != nil {
 				return err
 			}
 		}
-		return f.meet(ctx, c)
+		return f.validate(ctx, c)
 	}
 	cc.OnNotice = func(c *pgconn.PgConn, n *pgconn.Notice) {
-		if s := sessionOf(c); s != nil && unawaited(n) {
+		if s := sessionOf(c); s != nil && isSyncRepCanceled(n) {
 			s.unconfirmed = true
 		}
 		if notice != nil {
@@ -96,7 +95,7 @@ func (f *fence) guard(pc *pgxpool.Config) {
 				return err
 			}
 		}
-		f.lay(&c.Config)
+		f.trackConns(&c.Config)
 		return nil
 	}
 	pc.PrepareConn = func(ctx context.Context, c *pgx.Conn) (bool, error) {
@@ -110,9 +109,9 @@ func (f *fence) guard(pc *pgxpool.Config) {
 	}
 }
 
-// meet lets a new session in, or says why not. What is set for the session is set last: under a pooler that hands
-// sessions around it would be set for others.
-func (f *fence) meet(ctx context.Context, c *pgconn.PgConn) error {
+// validate accepts or refuses a new session. It applies our settings last, because behind a transaction pooler they would
+// affect other clients.
+func (f *fence) validate(ctx context.Context, c *pgconn.PgConn) error {
 	id, backend, direct, err := f.identify(ctx, c)
 	if err != nil {
 		return err
@@ -122,7 +121,7 @@ func (f *fence) meet(ctx context.Context, c *pgconn.PgConn) error {
 			return err
 		}
 	}
-	life, err := f.pass(id)
+	life, err := f.checkTimeline(id)
 	if err != nil {
 		return err
 	}
@@ -133,45 +132,45 @@ func (f *fence) meet(ctx context.Context, c *pgconn.PgConn) error {
 	if readOnly && f.mustWrite {
 		return errReadOnly
 	}
-	if err := f.look(ctx, c, life); err != nil {
+	if err := f.admitOnce(ctx, c, life); err != nil {
 		return err
 	}
 	if _, err := c.Exec(ctx, f.settings).ReadAll(); err != nil {
 		return fmt.Errorf("set up the session: %w", err)
 	}
-	return f.enter(c, &session{life: life, id: id, backend: backend, began: time.Now(), readOnly: readOnly, greetedReadOnly: reportsReadOnly(c)})
+	return f.register(c, &session{life: life, id: id, backend: backend, began: time.Now(), readOnly: readOnly, greetedReadOnly: reportsReadOnly(c)})
 }
 
-// pass numbers the life, unless a later primary has been met. A timeline that is new is remembered before anything is
-// written in it.
-func (f *fence) pass(id identity) (Life, error) {
+// checkTimeline refuses a replaced primary, and otherwise returns the number of its incarnation. A new timeline is saved
+// before anything is written on it.
+func (f *fence) checkTimeline(id identity) (Life, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	switch newest := f.newest[id.system]; {
 	case id.timeline < newest:
-		return 0, f.memory.replaced(id.timeline, newest)
+		return 0, f.timelines.replaced(id.timeline, newest)
 	case id.timeline > newest:
 		f.newest[id.system] = id.timeline
-		f.cutLocked(id)
-		f.unkept = true
+		f.closeReplacedLocked(id)
+		f.unsaved = true
 	}
-	if f.unkept { // new, or not kept when it was: each session tries once more
-		if err := f.memory.store(f.newest); err != nil {
+	if f.unsaved { // after a failed save, each new session tries again
+		if err := f.timelines.store(f.newest); err != nil {
 			f.log.Error("cannot save the database timeline; after a restart this broker could accept a replaced primary", "err", err)
 		} else {
-			f.unkept = false
+			f.unsaved = false
 		}
 	}
-	life, known := f.lives[id]
+	life, known := f.incarnations[id]
 	if !known {
-		life = Life(len(f.lives) + 1)
-		f.lives[id] = life
+		life = Life(len(f.incarnations) + 1)
+		f.incarnations[id] = life
 	}
 	return life, nil
 }
 
-// cutLocked ends the sessions with the servers that id has replaced.
-func (f *fence) cutLocked(id identity) {
+// closeReplacedLocked closes the sessions to the servers that id has replaced.
+func (f *fence) closeReplacedLocked(id identity) {
 	cut := 0
 	for s, l := range f.links {
 		if s.id.system != id.system || s.id.timeline >= id.timeline {
@@ -179,17 +178,17 @@ func (f *fence) cutLocked(id identity) {
 		}
 		s.replaced.Store(true)
 		delete(f.links, s)
-		// The session's holder finds it broken, which is all there is to say.
-		_ = l.line.Close()
+		// The session's user gets the error.
+		_ = l.conn.Close()
 		cut++
 	}
-	if len(f.lives) > 0 {
+	if len(f.incarnations) > 0 {
 		f.log.Warn("the database failed over to a new primary", "timeline", id.timeline, "sessions_cut", cut)
 	}
 }
 
-// look shows a life to Admit, once.
-func (f *fence) look(ctx context.Context, c *pgconn.PgConn, life Life) error {
+// admitOnce calls Admit for an incarnation that it has not accepted yet.
+func (f *fence) admitOnce(ctx context.Context, c *pgconn.PgConn, life Life) error {
 	if f.admit == nil {
 		return nil
 	}
@@ -210,12 +209,12 @@ func (f *fence) look(ctx context.Context, c *pgconn.PgConn, life Life) error {
 	return nil
 }
 
-// enter notes the session, unless its server was replaced while it was looked at.
-func (f *fence) enter(c *pgconn.PgConn, s *session) error {
+// register records the session, unless its server was replaced during validation.
+func (f *fence) register(c *pgconn.PgConn, s *session) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if newest := f.newest[s.id.system]; s.id.timeline < newest {
-		return f.memory.replaced(s.id.timeline, newest)
+		return f.timelines.replaced(s.id.timeline, newest)
 	}
 	for s, l := range f.links {
 		select {
@@ -226,10 +225,10 @@ func (f *fence) enter(c *pgconn.PgConn, s *session) error {
 	}
 	conn := c.Conn()
 	if t, ok := conn.(*tls.Conn); ok {
-		conn = t.NetConn() // TLS says good-bye first, and waits for whoever is writing
+		conn = t.NetConn() // closing TLS would send an alert first, and wait for a blocked writer
 	}
-	if s.line, _ = conn.(*line); s.line != nil {
-		s.line.begin()
+	if s.conn, _ = conn.(*trackedConn); s.conn != nil {
+		s.conn.markEstablished()
 	}
 	f.links[s] = link{conn, c.CleanupDone()}
 	c.CustomData()[sessionKey] = s

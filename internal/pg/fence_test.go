@@ -24,7 +24,7 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// towards returns a pool whose new sessions go to the server that to points at: a balancer, as it were.
+// towards returns a pool whose new sessions go to the server that to points at, as through a load balancer.
 func towards(t *testing.T, to *atomic.Pointer[pgtest.Server], c pg.Config) *pgxpool.Pool {
 	t.Helper()
 	c.DSN, c.MaxConn = to.Load().DSN(), 4
@@ -44,9 +44,9 @@ func towards(t *testing.T, to *atomic.Pointer[pgtest.Server], c pg.Config) *pgxp
 	return pool
 }
 
-// Two primaries at once: the old one was never stopped. A commit that is under way with it when the new one is met, and
-// one whose answer comes later, have no ok.
-func TestNoCommitOnAReplacedPrimaryIsASuccess(t *testing.T) {
+// Split brain: the old primary was never stopped. Neither a commit that is pending when the new one is seen, nor one whose
+// response arrives later, succeeds.
+func TestCommitOnAReplacedPrimaryFails(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()
 	old := pgtest.NewServer(t, nil)
@@ -88,8 +88,8 @@ func TestNoCommitOnAReplacedPrimaryIsASuccess(t *testing.T) {
 	answered.Release()
 }
 
-// The primary hangs, as a machine does whose disk does: nothing is closed, nothing answers.
-func TestAFrozenPrimaryIsLeftForTheOneThatReplacedIt(t *testing.T) {
+// The primary hangs, as with a stuck disk: connections stay open but get no response.
+func TestSessionsToAHungPrimaryCloseAfterFailover(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()
 	old := pgtest.NewServer(t, nil)
@@ -119,7 +119,7 @@ func TestAFrozenPrimaryIsLeftForTheOneThatReplacedIt(t *testing.T) {
 	conn.Release()
 }
 
-func TestAProcessThatStartsAgainKnowsWhatWasReplaced(t *testing.T) {
+func TestReplacedPrimaryIsRefusedAfterRestart(t *testing.T) {
 	t.Parallel()
 	old := pgtest.NewServer(t, nil)
 	next := old.Standby()
@@ -142,7 +142,7 @@ func TestAProcessThatStartsAgainKnowsWhatWasReplaced(t *testing.T) {
 	}
 }
 
-func TestTheFileOfTimelinesIsSharedAndReadWhole(t *testing.T) {
+func TestTimelineFileIsSharedAndValidated(t *testing.T) {
 	t.Parallel()
 	server := pgtest.NewServer(t, nil)
 	file := filepath.Join(t.TempDir(), "timelines")
@@ -192,8 +192,8 @@ func TestTheFileOfTimelinesIsSharedAndReadWhole(t *testing.T) {
 	}
 }
 
-// Each life is looked at once, and one that is refused again and again until it is not.
-func TestEachLifeIsAdmittedOnce(t *testing.T) {
+// Admit runs once per incarnation, and again after each refusal.
+func TestEachIncarnationIsAdmittedOnce(t *testing.T) {
 	t.Parallel()
 	server := pgtest.NewServer(t, nil)
 	var asked atomic.Int64
@@ -234,7 +234,7 @@ func TestEachLifeIsAdmittedOnce(t *testing.T) {
 	}
 }
 
-func TestOnlyAddressesOfPrimariesAreTaken(t *testing.T) {
+func TestStandbyAddressesAreRefused(t *testing.T) {
 	t.Parallel()
 	for attrs, ok := range map[string]bool{"": true, "any": true, "primary": true, "read-write": true, "standby": false, "read-only": false, "prefer-standby": false} {
 		for _, dsn := range []string{"host=a,b user=u target_session_attrs=" + attrs, "postgres://u@a,b/d?target_session_attrs=" + attrs} {
@@ -260,7 +260,7 @@ func TestReadWriteMeansWritable(t *testing.T) {
 	}
 }
 
-func TestEverySessionHasItsBounds(t *testing.T) {
+func TestEverySessionHasTimeouts(t *testing.T) {
 	t.Parallel()
 	server := pgtest.NewServer(t, nil)
 	tcp := fmt.Sprintf("host=127.0.0.1 port=%d user=postgres dbname=postgres", server.Port)

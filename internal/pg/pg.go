@@ -1,9 +1,9 @@
-// Package pg opens PostgreSQL pools with the session settings and the TLS that the product relies on, runs transactions
-// and sorts database errors by what a caller may conclude from them.
+// Package pg opens PostgreSQL pools with the session settings and TLS that the product relies on, runs transactions, and
+// classifies database errors.
 //
-// Sessions are with primaries, and never with one that a later primary has replaced; each knows the Life of the
-// database it began in. A commit that the server did not confirm is an error here (Confirmed), and so is one on a server
-// that was replaced meanwhile. A pooler between us and the server must give a session to us alone (ErrPooled).
+// Sessions connect only to primaries, and never to one that a failover has replaced. Each records the database's incarnation
+// (Life). A commit is an error if the standby did not confirm it or its server was replaced meanwhile (Confirmed). A
+// connection pooler must run in session mode (ErrPooled).
 package pg
 
 import (
@@ -29,8 +29,8 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// Settings of every session: a vanished process must not hold a partition for more than five
-// seconds, and a committing statement is bounded by the server, never by a cancel from our side.
+// Settings of every session. A vanished process must not lock a partition for more than five seconds, and only the server
+// may time out a committing statement: we never cancel one.
 var sessionParams = map[string]string{
 	"timezone":                            "UTC",
 	"statement_timeout":                   "30s",
@@ -43,34 +43,34 @@ var sessionParams = map[string]string{
 	"tcp_user_timeout":                    "4s",
 }
 
-// pingAfter is how long a session may have been idle to be used without asking first whether it still lives. It is above
-// the rhythm of what an idle process asks once a second, which would otherwise be two round trips each time.
+// pingAfter is the idle time after which a session is pinged before use. It exceeds one second, so that the once-a-second
+// queries of an idle process take one round trip instead of two.
 const pingAfter = 2 * time.Second
 
-// connectTimeout bounds the making of a session with one host, for addresses that do not say connect_timeout: a host
-// that drops what is sent to it must not keep us from the next one for as long as TCP would.
+// connectTimeout is the default connect_timeout, per host. Without it, a host that drops packets would delay trying the next
+// one until TCP gives up.
 const connectTimeout = 3 * time.Second
 
 // Config describes a pool.
 type Config struct {
 	DSN     string // a URL or key=value text; several hosts are tried in order
 	TLS     TLSMode
-	CA      string // PEM text of the authorities that TLSVerify trusts instead of the system's; implies TLSVerify
+	CA      string // PEM certificates that TLSVerify trusts instead of the system's; implies TLSVerify
 	MaxConn int32
 	AppName string
 
 	StatementTimeout time.Duration // 30 s; the address's own statement_timeout wins
 
-	// TimelineFile keeps the highest timeline that was seen of each database, so that a process that starts again still
-	// refuses a primary that was replaced. It is written when a new timeline is met. "": known as long as the pool lives.
+	// TimelineFile saves the highest timeline seen of each database, so that a restarted process still refuses a replaced
+	// primary. If it is empty, timelines are kept only in memory.
 	TimelineFile string
-	// Admit looks at each life of the database once, on its first session and before anything else is done in it. With
-	// an error there is no session; the next one asks again.
+	// Admit checks each incarnation of the database once, before its first session is used. An error refuses the session,
+	// and the next session calls Admit again.
 	Admit func(context.Context, *pgconn.PgConn) error
-	// Watch is made the watch over the pool's database, with a session besides MaxConn. nil: none. A watched pool is
-	// for writing: it treats a read-only database as unavailable.
+	// Watch, if set, monitors the pool's database on one session beyond MaxConn. A watched pool is for writing: it treats a
+	// read-only database as unavailable.
 	Watch *Watch
-	Log   *slog.Logger // failovers, risky server settings, and a TimelineFile that cannot be written; nil: not said
+	Log   *slog.Logger // optional; for failovers, risky server settings and errors of TimelineFile
 }
 
 // ErrAddress says that an address cannot be parsed, without quoting it.
@@ -78,21 +78,21 @@ var ErrAddress = errors.New("the PostgreSQL address cannot be parsed")
 
 var settingName = regexp.MustCompile(`^[\w.$]+$`)
 
-// Parse returns the pool configuration of c with our session settings; it does no I/O beyond reading the files that c
-// and the address name. Its sessions are with primaries only, each with its Life. Errors quote no part of the address:
-// ErrAddress, or what is wrong with TLS, CA, target_session_attrs or the TimelineFile.
+// Parse returns the pool configuration for c, with our session settings and checks. Its only I/O is reading the files that c
+// and the address name. Errors never quote the address: they are ErrAddress, or describe a problem with TLS, CA,
+// target_session_attrs or TimelineFile.
 func Parse(c Config) (*pgxpool.Config, error) {
 	c.DSN = strings.TrimSpace(c.DSN)
-	protection, err := c.protect()
+	setup, err := c.resolveTLS()
 	if err != nil {
 		return nil, err
 	}
-	switch attrs := addressed(c.DSN)["target_session_attrs"]; attrs {
+	switch attrs := addressParams(c.DSN)["target_session_attrs"]; attrs {
 	case "", "any", "primary", "read-write":
 	default:
 		return nil, fmt.Errorf("the address says target_session_attrs=%s: want primary or read-write, since only a primary can be written to", attrs)
 	}
-	pc, err := pgxpool.ParseConfig(protection.address(c.DSN))
+	pc, err := pgxpool.ParseConfig(setup.address(c.DSN))
 	if err != nil {
 		// pgx quotes the DSN with its password masked, but a malformed one may escape the mask.
 		return nil, cmp.Or(checkTLSFiles(c.DSN), ErrAddress)
@@ -103,7 +103,7 @@ func Parse(c Config) (*pgxpool.Config, error) {
 			return nil, ErrAddress
 		}
 	}
-	if err := protection.finish(&pc.ConnConfig.Config); err != nil {
+	if err := setup.finish(&pc.ConnConfig.Config); err != nil {
 		return nil, err
 	}
 	if c.MaxConn > 0 {
@@ -122,22 +122,22 @@ func Parse(c Config) (*pgxpool.Config, error) {
 		return nil, err
 	}
 	f.settings = c.settings(pc.ConnConfig.RuntimeParams)
-	f.guard(pc)
+	f.install(pc)
 	if c.Watch != nil {
 		c.Watch.fence, c.Watch.config = f, pc.ConnConfig.Config.Copy()
 	}
 	return pc, nil
 }
 
-// settings takes the settings of a session that are ours out of what the address sends when it connects, and returns the
-// statements that set them: a pooler knows few settings by name and refuses a session that begins with others.
+// settings removes our session settings from the startup parameters and returns SET statements for them, because a pooler
+// refuses startup parameters that it does not know.
 func (c *Config) settings(params map[string]string) string {
 	all := maps.Clone(sessionParams)
 	if c.StatementTimeout > 0 {
 		all["statement_timeout"] = strconv.FormatInt(c.StatementTimeout.Milliseconds(), 10)
 	}
 	for k := range all {
-		if v, said := params[k]; said {
+		if v, given := params[k]; given {
 			all[k] = v
 			delete(params, k)
 		}
@@ -151,7 +151,7 @@ func (c *Config) settings(params map[string]string) string {
 	return set.String() + derived
 }
 
-// Open returns a pool. Connections are made when they are needed, so an absent database is not an error here.
+// Open returns a pool. It connects lazily, so an unavailable database is not an error here.
 func Open(ctx context.Context, c Config) (*pgxpool.Pool, error) {
 	pc, err := Parse(c)
 	if err != nil {
@@ -161,7 +161,7 @@ func Open(ctx context.Context, c Config) (*pgxpool.Pool, error) {
 }
 
 // Tx runs f in a transaction and commits, running it again after a serialization failure or a deadlock: f must have
-// no effects outside the transaction. ErrUnconfirmed: it is committed, perhaps not for good.
+// no effects outside the transaction. ErrUnconfirmed means that a failover could lose the commit.
 func Tx(ctx context.Context, pool *pgxpool.Pool, f func(pgx.Tx) error) error {
 	conn, err := pool.Acquire(ctx)
 	if err != nil {
@@ -192,10 +192,10 @@ func State(err error) string {
 	return ""
 }
 
-// Retryable reports a transaction that the server rolled back only because of others.
+// Retryable reports whether the server rolled back a transaction for a serialization failure or a deadlock.
 func Retryable(err error) bool {
 	if errors.Is(err, ErrUnconfirmed) {
-		return false // something of it was committed
+		return false // it may have been committed
 	}
 	switch State(err) {
 	case "40001", "40P01":
@@ -215,7 +215,7 @@ func Unavailable(err error) bool {
 	if s := State(err); s != "" {
 		switch s[:2] {
 		case "08", "53", "57", "58":
-			return s != "57014" // a statement over its own bound is a verdict on the statement
+			return s != "57014" // a statement timeout says nothing about the database
 		}
 		return s == stateReadOnly
 	}
@@ -225,9 +225,9 @@ func Unavailable(err error) bool {
 		errors.Is(err, net.ErrClosed) || errors.Is(err, pgconn.ErrConnClosed) || pgconn.SafeToRetry(err)
 }
 
-// Away reports that no server could be asked as yet, and that waiting may cure it: no server is there, it starts, it is a
-// standby or was replaced. What a server says against us is no such thing: a password, a database that does not exist,
-// a pooler that shares sessions, a certificate.
+// Away reports whether the database is temporarily unavailable: unreachable, starting, a standby or replaced. Unlike
+// Unavailable, it excludes configuration errors that waiting cannot fix, such as a wrong password, a missing database, a
+// transaction pooler or a bad certificate.
 func Away(err error) bool {
 	var certificate *tls.CertificateVerificationError
 	switch s := State(err); {
@@ -237,14 +237,13 @@ func Away(err error) bool {
 	return Unavailable(err)
 }
 
-// Outcome says what may have become of a statement that ended in err: none when the server is known not to have
-// committed it, unknown when the answer was lost or the commit is not known to last. A server that reports an error has
-// rolled back, but for these:
+// Outcome reports whether a statement that ended in err may have committed: none if it certainly did not, and unknown if
+// the response was lost or the commit is unconfirmed. An error from the server means a rollback, except for these:
 //   - 57P01, 57P02: it ends the session, and may do so while a committed transaction waits for its standby;
 //   - class 08, 40003: it does not know either. Poolers answer with class 08 when they lose the server meanwhile.
 //
-// pgx calls a closed connection safe to retry, and reports one as well when the answer to a statement without parameters
-// was lost, as COMMIT is: its first read fails unseen and the second finds the connection closed.
+// pgx marks a closed connection as safe to retry. But it also reports one when the response to a statement without
+// parameters, such as COMMIT, was lost: its first read fails silently, and the second finds the connection closed.
 func Outcome(err error) wire.Outcome {
 	if errors.Is(err, ErrUnconfirmed) || errors.Is(err, pgconn.ErrConnClosed) {
 		return wire.OutcomeUnknown
@@ -263,8 +262,7 @@ func Outcome(err error) wire.Outcome {
 // stateFenced is how a cell refuses a write of a tenant that is moving or has moved away.
 const stateFenced = "QG003"
 
-// Error turns a database failure into what a caller may know: DatabaseUnavailable, ClusterMoving or Internal, with its
-// outcome.
+// Error converts a database error to the API error DatabaseUnavailable, ClusterMoving or Internal, with its outcome.
 func Error(op string, err error) error {
 	if err == nil {
 		return nil

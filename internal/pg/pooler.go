@@ -10,33 +10,32 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
-// ErrPooled says that the address leads to a pooler that gives the server's sessions to others between our statements.
-// Settings, prepared statements and the life of a session would then be somebody else's.
+// ErrPooled reports a pooler that shares server sessions among clients between statements. Our settings, prepared statements
+// and knowledge of the incarnation would then apply to the wrong session.
 var ErrPooled = errors.New("a pooler in front of PostgreSQL shares sessions by transaction or statement: want its session mode (PgBouncer: pool_mode = session)")
 
-// poolers finds out how a pooler shares sessions, since none says: once for each life of the database behind it.
+// poolers detects a pooler's mode, which no pooler reports, once per incarnation of the database behind it.
 //
-// It plays two clients. While the first is idle, the second is in a transaction. A pooler that lends sessions by the
-// transaction gives the second the server session that the first has just used, or gives the first another one than
-// before: the former when it keeps one or prefers the one used last (PgBouncer's default), the latter when it takes turns.
-// Both are seen in the first round if nobody else is about, and under load in one of a few. A pooler that is out of
-// sessions lets the second client wait, and not the first, which has one; that is what session mode is.
+// It opens two clients, and keeps the first idle while the second is in a transaction. A transaction pooler then gives the
+// second client the first one's server session (if it has only one, or prefers the most recent, as PgBouncer does by
+// default), or gives the first client a different session (if it rotates them). An idle pooler shows this in the first
+// round, and a busy one within a few. A session pooler that has run out of sessions makes only the second client wait.
 type poolers struct {
 	config *pgconn.Config // of the pool, without the fence
 
-	mu    sync.Mutex // guards known; held while one is looked at
+	mu    sync.Mutex // guards known; held during a check
 	known map[identity]bool
 }
 
 const (
 	poolerRounds = 4
-	poolerWait   = time.Second // for a server session; one that is there is given at once
+	poolerWait   = time.Second // for a server session; a free one is granted at once
 )
 
-// backend names the server session that answers.
+// backend identifies the server session that runs the statement.
 const backend = `SELECT ` + BackendName + ` FROM pg_stat_activity WHERE pid = pg_backend_pid()`
 
-// check returns ErrPooled when the session of first may not be first's alone.
+// check returns ErrPooled if first's server session may be shared.
 func (p *poolers) check(ctx context.Context, first *pgconn.PgConn, id identity) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -56,7 +55,7 @@ func (p *poolers) check(ctx context.Context, first *pgconn.PgConn, id identity) 
 		return fmt.Errorf("see how the pooler shares sessions: %w", err)
 	}
 	defer second.Close(ctx)
-	if err := (&clients{first: first, second: second}).watch(ctx); err != nil {
+	if err := (&poolerProbe{first: first, second: second}).run(ctx); err != nil {
 		return err
 	}
 	if p.known == nil {
@@ -66,28 +65,28 @@ func (p *poolers) check(ctx context.Context, first *pgconn.PgConn, id identity) 
 	return nil
 }
 
-// clients is the two clients.
-type clients struct {
+// poolerProbe holds the two clients of a check.
+type poolerProbe struct {
 	first, second *pgconn.PgConn
 	own           string // the server session of first
 }
 
-func (p *clients) watch(ctx context.Context) error {
+func (p *poolerProbe) run(ctx context.Context) error {
 	for range poolerRounds {
-		// Twice: a pooler that takes turns between two gives every other statement the same one.
+		// Twice: a pooler that rotates two sessions gives every other statement the same one.
 		for range 2 {
-			if err := p.stays(ctx); err != nil {
+			if err := p.checkSameSession(ctx); err != nil {
 				return err
 			}
 		}
-		waiting, err := p.borrow(ctx)
+		waiting, err := p.beginOnSecond(ctx)
 		if waiting {
-			return p.stays(ctx)
+			return p.checkSameSession(ctx)
 		}
 		if err != nil {
 			return err
 		}
-		if err := p.stays(ctx); err != nil {
+		if err := p.checkSameSession(ctx); err != nil {
 			return err
 		}
 		if _, err := p.second.Exec(ctx, "ROLLBACK").ReadAll(); err != nil {
@@ -97,9 +96,9 @@ func (p *clients) watch(ctx context.Context) error {
 	return nil
 }
 
-// stays checks that first has the server session it had.
-func (p *clients) stays(ctx context.Context) error {
-	row, err := only(ctx, p.first, backend)
+// checkSameSession checks that first still has its server session.
+func (p *poolerProbe) checkSameSession(ctx context.Context) error {
+	row, err := queryRow(ctx, p.first, backend)
 	if err != nil {
 		return fmt.Errorf("see how the pooler shares sessions: %w", err)
 	}
@@ -111,21 +110,21 @@ func (p *clients) stays(ctx context.Context) error {
 	return nil
 }
 
-// borrow lets second begin a transaction, and checks that it is not on the server session of first. waiting says that
-// there is no session to be had.
-func (p *clients) borrow(ctx context.Context) (waiting bool, err error) {
+// beginOnSecond starts a transaction on second, and checks that it does not get first's server session. waiting reports that
+// the pooler has no free session.
+func (p *poolerProbe) beginOnSecond(ctx context.Context) (waiting bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, poolerWait)
 	defer cancel()
 	_, err = p.second.Exec(ctx, "BEGIN").ReadAll()
 	switch {
 	case State(err) == "08P01":
-		return false, ErrPooled // statement mode knows no transactions
+		return false, ErrPooled // statement mode refuses transactions
 	case err != nil && ctx.Err() != nil:
 		return true, nil
 	case err != nil:
 		return false, fmt.Errorf("see how the pooler shares sessions: %w", err)
 	}
-	row, err := only(ctx, p.second, backend)
+	row, err := queryRow(ctx, p.second, backend)
 	if err != nil {
 		return false, fmt.Errorf("see how the pooler shares sessions: %w", err)
 	}

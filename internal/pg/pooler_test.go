@@ -11,7 +11,7 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-func TestAPoolerMustGiveItsSessionsToUsAlone(t *testing.T) {
+func TestPoolerMustUseSessionMode(t *testing.T) {
 	t.Parallel()
 	server := pgtest.NewServer(t, nil)
 	for rule, tc := range map[string]struct {
@@ -53,7 +53,7 @@ func TestAPoolerMustGiveItsSessionsToUsAlone(t *testing.T) {
 	}
 }
 
-// settled checks that a session behind a pooler is set up as one with the server is, and lives in a life.
+// settled checks that a session behind a pooler has the same settings as a direct one, and an incarnation.
 func settled(t *testing.T, pool *pgxpool.Pool) {
 	t.Helper()
 	var lock, messages string
@@ -66,8 +66,8 @@ func settled(t *testing.T, pool *pgxpool.Pool) {
 	}
 }
 
-// What another client set for itself under a shared session is undone by nobody, so a refused session sets nothing.
-func TestARefusedPoolerIsLeftAsItWas(t *testing.T) {
+// Nothing resets the settings of a shared server session, so a refused session must set none.
+func TestRefusedPoolerSessionIsUnchanged(t *testing.T) {
 	t.Parallel()
 	server := pgtest.NewServer(t, nil)
 	pooler := pgtest.NewPooler(t, server, "pool_mode = transaction", "default_pool_size = 1")

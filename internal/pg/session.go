@@ -12,21 +12,20 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
-// Life numbers the lives of a database in the order in which a pool met them, from 1. A life ends when its server does:
-// after a failover, a restore or a restart the database may lack what a session of the life before was told, so what
-// was learned in one life holds in that life only. 0 is none, and equal to no other.
+// Life identifies an incarnation of the database, which a restart, failover or restore ends. A pool numbers them from 1 in
+// the order that it sees them; 0 is unknown and matches nothing. A new incarnation may lack commits of the previous one, so
+// cached data is valid only in the incarnation that it came from.
 //
-// A session lives in one life: PostgreSQL changes its timeline only while it recovers, and a session that began during
-// recovery is refused. So the life is asked for once, when the session begins, and carried along with what is learned
-// on it. That is the cheapest check that cannot be late: a comparison of two numbers on the session that a statement
-// is about to use, instead of a parameter that the database compares on every call, or a loop that notices a failover
-// some time after it.
+// A session never spans incarnations: PostgreSQL changes its timeline only during recovery, and sessions that start during
+// recovery are refused. So the incarnation is read once per session, and stored with whatever is cached from that session.
+// Comparing the two numbers before a statement is cheaper than a check in SQL, and unlike a polling loop it cannot notice a
+// failover too late.
 type Life uint64
 
-// identity tells lives apart. The timeline alone would not: a volume restored from a snapshot has the old one, and two
-// standbys promoted apart have the same.
+// identity distinguishes incarnations. The timeline alone would not: a volume restored from a snapshot keeps the old one,
+// and two standbys that were promoted separately have the same.
 type identity struct {
-	system   string // pg_control_system: which cluster, copies included
+	system   string // system identifier, which copies of a server share
 	timeline uint32
 	started  string // when the server process began
 }
@@ -37,14 +36,14 @@ const whoami = `SELECT pg_is_in_recovery(), extract(epoch FROM pg_postmaster_sta
 // the one before until a promoted server has made its first checkpoint.
 const whichTimeline = `SELECT system_identifier, left(pg_walfile_name(pg_current_wal_lsn()), 8) FROM pg_control_system()`
 
-// session is what we remember of a connection. It belongs to whoever holds the connection, but for replaced.
+// session is our state for a connection. Only the connection's user may access it, except for replaced.
 type session struct {
 	life        Life
 	id          identity
-	unconfirmed bool        // a commit was not confirmed by the standby: see Confirmed
-	replaced    atomic.Bool // a later primary has been met
-	backend     string      // see BackendOf
-	line        *line       // nil: of a connection that was dialled past us
+	unconfirmed bool         // a commit was not confirmed by the standby: see Confirmed
+	replaced    atomic.Bool  // a later primary has been seen
+	backend     string       // see BackendOf
+	conn        *trackedConn // nil if the connection bypassed our dialer
 
 	began           time.Time
 	readOnly        bool // when it began
@@ -58,8 +57,7 @@ func sessionOf(c *pgconn.PgConn) *session {
 	return s
 }
 
-// LifeOf returns the life of the database in which the session of conn began; 0 for a connection that Parse did not
-// configure.
+// LifeOf returns the database incarnation of conn's session; 0 for a connection that Parse did not configure.
 func LifeOf(conn *pgx.Conn) Life {
 	if s := sessionOf(conn.PgConn()); s != nil {
 		return s.life
@@ -75,8 +73,7 @@ func TimelineOf(conn *pgx.Conn) uint32 {
 	return 0
 }
 
-// BackendOf names the process of the server that the session of conn has, as backends of pg_stat_activity are named by
-// BackendName; "" for a connection that Parse did not configure.
+// BackendOf returns the BackendName of conn's server process; "" for a connection that Parse did not configure.
 func BackendOf(conn *pgx.Conn) string {
 	if s := sessionOf(conn.PgConn()); s != nil {
 		return s.backend
@@ -84,13 +81,13 @@ func BackendOf(conn *pgx.Conn) string {
 	return ""
 }
 
-// BackendName is the SQL of a name for a row of pg_stat_activity that no other process of the same life has.
+// BackendName is an SQL expression that identifies a row of pg_stat_activity uniquely within an incarnation.
 const BackendName = `pid || '@' || coalesce(extract(epoch FROM backend_start)::text, '')`
 
-// identify asks a new session whose it is, which process of the server it has, and whether it goes to the server itself or to
-// a pooler: those make up the process id that a session is told when it begins.
+// identify returns a new session's server and backend, and whether the connection is direct. A pooler is recognized by the
+// made-up process id that it sends at startup.
 func (f *fence) identify(ctx context.Context, c *pgconn.PgConn) (id identity, backend string, direct bool, err error) {
-	row, err := only(ctx, c, whoami)
+	row, err := queryRow(ctx, c, whoami)
 	if err != nil {
 		return id, "", false, fmt.Errorf("identify the server: %w", err)
 	}
@@ -105,9 +102,9 @@ func (f *fence) identify(ctx context.Context, c *pgconn.PgConn) (id identity, ba
 }
 
 // timeline returns zero values for a server that withholds its WAL functions, as some managed services do. Its start time
-// still tells its lives apart.
+// still distinguishes incarnations.
 func (f *fence) timeline(ctx context.Context, c *pgconn.PgConn) (system string, timeline uint32, err error) {
-	row, err := only(ctx, c, whichTimeline)
+	row, err := queryRow(ctx, c, whichTimeline)
 	if s := State(err); s != "" && s != "57014" && !Unavailable(err) {
 		f.warnOnce("cannot read the database's timeline; a primary that a failover replaced will not be detected", "err", err)
 		return "", 0, nil
@@ -119,8 +116,8 @@ func (f *fence) timeline(ctx context.Context, c *pgconn.PgConn) (system string, 
 	return string(row[0]), uint32(n), err
 }
 
-// only runs a statement that answers with one row of text.
-func only(ctx context.Context, c *pgconn.PgConn, sql string) ([][]byte, error) {
+// queryRow runs a statement that returns one row, as text.
+func queryRow(ctx context.Context, c *pgconn.PgConn, sql string) ([][]byte, error) {
 	results, err := c.Exec(ctx, sql).ReadAll()
 	if err != nil {
 		return nil, err
@@ -131,17 +128,17 @@ func only(ctx context.Context, c *pgconn.PgConn, sql string) ([][]byte, error) {
 	return results[0].Rows[0], nil
 }
 
-// ErrUnconfirmed says that a commit stands in the log of a server and may not last: the server was made to stop waiting
-// for the standby that guards it, or a later primary has replaced the server meanwhile.
+// ErrUnconfirmed reports a commit that the server has logged but a failover could lose: the wait for the synchronous standby
+// was canceled, or a later primary has replaced the server.
 var ErrUnconfirmed = errors.New("the commit was not confirmed by the standby")
 
-// unawaited recognises the warning of a cancelled wait for the synchronous standby. Its text follows lc_messages and its
+// isSyncRepCanceled recognises the warning of a cancelled wait for the synchronous standby. Its text follows lc_messages and its
 // state is that of any warning; the routine that raises it is the same everywhere.
-func unawaited(n *pgconn.Notice) bool { return n.Routine == "SyncRepWaitForLSN" }
+func isSyncRepCanceled(n *pgconn.Notice) bool { return n.Routine == "SyncRepWaitForLSN" }
 
-// Confirmed returns the error of a committing statement that ran on conn and ended in err: ErrUnconfirmed, joined with
-// err, when the server warned that it did not wait for its standby, or is not the primary any more. To PostgreSQL such a
-// commit is a success; to a caller its durability is unknown.
+// Confirmed checks the result, err, of a committing statement on conn. It adds ErrUnconfirmed if the server warned that it
+// did not wait for its standby, or has been replaced. PostgreSQL reports such a commit as a success, but its durability is
+// unknown.
 func Confirmed(conn *pgx.Conn, err error) error {
 	s := sessionOf(conn.PgConn())
 	switch {

@@ -17,7 +17,7 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// lifeOf returns the life of the session that the pool gives next.
+// lifeOf returns the incarnation of the pool's next session.
 func lifeOf(t *testing.T, pool *pgxpool.Pool) pg.Life {
 	t.Helper()
 	conn, err := pool.Acquire(t.Context())
@@ -36,7 +36,7 @@ func refused(t *testing.T, pool *pgxpool.Pool, want string) {
 	}
 }
 
-func TestAPromotionIsAnotherLifeAndThePrimaryItReplacedIsNotWrittenToAgain(t *testing.T) {
+func TestFailoverStartsAnIncarnationAndFencesTheOldPrimary(t *testing.T) {
 	t.Parallel()
 	old := pgtest.NewServer(t, nil)
 	next := old.Standby()
@@ -48,7 +48,7 @@ func TestAPromotionIsAnotherLifeAndThePrimaryItReplacedIsNotWrittenToAgain(t *te
 	if got := lifeOf(t, pool); got != 1 {
 		t.Fatalf("the first life: got %d, want 1", got)
 	}
-	// One session of the old life stays open in the pool.
+	// One session of the old incarnation stays open in the pool.
 	conn, err := pool.Acquire(t.Context())
 	if err != nil {
 		t.Fatal(err)
@@ -112,7 +112,7 @@ func TestASessionOfAReplacedPrimaryLeavesThePool(t *testing.T) {
 	}
 }
 
-func TestARestartIsAnotherLifeOnTheSameTimeline(t *testing.T) {
+func TestRestartStartsAnIncarnationOnTheSameTimeline(t *testing.T) {
 	t.Parallel()
 	server := pgtest.NewServer(t, nil)
 	pool := open(t, pg.Config{DSN: server.DSN(), MaxConn: 1})
@@ -127,7 +127,7 @@ func TestARestartIsAnotherLifeOnTheSameTimeline(t *testing.T) {
 	}
 }
 
-// A standby that nobody runs guards the commits, so each waits until somebody cancels the wait.
+// The synchronous standby does not exist, so each commit waits until the wait is canceled.
 func TestACommitThatTheStandbyDidNotConfirmIsUnknown(t *testing.T) {
 	t.Parallel()
 	server := pgtest.NewServer(t, nil, "lc_messages=C")
@@ -199,7 +199,7 @@ func TestACommitThatTheStandbyDidNotConfirmIsUnknown(t *testing.T) {
 			t.Errorf("%s: got %s %v, want %s unknown", rule, we.Code, we.Outcome, wire.DatabaseUnavailable)
 		}
 	}
-	// The word of one commit is not taken for another's.
+	// One commit's warning does not affect the next commit.
 	server.Exec("ALTER SYSTEM RESET synchronous_standby_names")
 	server.Exec("SELECT pg_reload_conf()")
 	if err := pg.Tx(t.Context(), pool, func(tx pgx.Tx) error {
@@ -215,7 +215,7 @@ func TestACommitThatTheStandbyDidNotConfirmIsUnknown(t *testing.T) {
 }
 
 // The server dies while a COMMIT waits for its answer. pgx reports a connection that was closed before it was used.
-func TestALostAnswerToACommitIsUnknown(t *testing.T) {
+func TestLostCommitResponseIsUnknown(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()
 	server := pgtest.NewServer(t, nil)

@@ -15,38 +15,38 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
-// TLSMode says how sessions are protected, for addresses that do not say it themselves.
+// TLSMode selects TLS for addresses without an sslmode.
 type TLSMode string
 
-// The ways of protecting a session. The zero value leaves it to the address: its sslmode, or without one libpq's
-// prefer, which takes what the server offers.
+// TLS modes. The zero value uses the address's sslmode, which defaults to libpq's prefer.
 const (
-	TLSOff      TLSMode = "off"      // in the clear
-	TLSInsecure TLSMode = "insecure" // encrypted, whoever the server is
-	TLSVerify   TLSMode = "verify"   // encrypted, with a certificate for the host's name by an authority we trust
+	TLSOff      TLSMode = "off"      // unencrypted
+	TLSInsecure TLSMode = "insecure" // encrypted, without verifying the server
+	TLSVerify   TLSMode = "verify"   // encrypted, with a trusted certificate for the host name
 )
 
-// sslmodes are the modes in the words of an address.
+// sslmodes maps each mode to its sslmode.
 var sslmodes = map[TLSMode]string{TLSOff: "disable", TLSInsecure: "require", TLSVerify: "verify-full"}
 
-// protection is the TLS of one Config: what to add to its address, and how to finish what pgx makes of that.
-type protection struct {
+// tlsSetup is the TLS of one Config: what to add to its address, and how to adjust the configuration that pgx parses from
+// that.
+type tlsSetup struct {
 	mode  TLSMode
-	roots *x509.CertPool // instead of the system's; nil: as addressed
-	add   string         // the sslmode that the address lacks; ""
+	roots *x509.CertPool // replace the system's; nil leaves that to the address
+	add   string         // the sslmode to append, if the address has none
 }
 
-// protect composes TLS and CA with what the address says. Both may say the same; a contradiction is an error, since
-// either reading of it would surprise somebody.
-func (c Config) protect() (p protection, err error) {
+// resolveTLS combines TLS and CA with the address's parameters. They may agree; a contradiction is an error, because either
+// choice could surprise the operator.
+func (c Config) resolveTLS() (p tlsSetup, err error) {
 	p.mode = c.TLS
-	said := addressed(c.DSN)
+	params := addressParams(c.DSN)
 	if c.CA != "" {
 		if p.roots, err = Roots(c.CA); err != nil {
 			return p, err
 		}
 		switch {
-		case said["sslrootcert"] != "":
+		case params["sslrootcert"] != "":
 			return p, errors.New("a certificate authority is given twice: as a setting, and as sslrootcert in the address")
 		case p.mode == TLSOff || p.mode == TLSInsecure:
 			return p, fmt.Errorf("a certificate authority is given and tls = %s, which does not look at it: want tls = %s", p.mode, TLSVerify)
@@ -57,7 +57,7 @@ func (c Config) protect() (p protection, err error) {
 		return p, nil
 	}
 	want, known := sslmodes[p.mode]
-	switch have := said["sslmode"]; {
+	switch have := params["sslmode"]; {
 	case !known:
 		return p, fmt.Errorf("tls = %s: want %s, %s or %s", p.mode, TLSOff, TLSInsecure, TLSVerify)
 	case have == "":
@@ -69,7 +69,7 @@ func (c Config) protect() (p protection, err error) {
 }
 
 // address returns dsn with the sslmode it lacks. It is otherwise untouched: several hosts stay several hosts.
-func (p protection) address(dsn string) string {
+func (p tlsSetup) address(dsn string) string {
 	switch {
 	case p.add == "":
 		return dsn
@@ -81,9 +81,9 @@ func (p protection) address(dsn string) string {
 	return dsn + "?sslmode=" + p.add
 }
 
-// finish applies the mode to every host of the address. pgx lets a root.crt in the home folder or in the environment
-// turn require into a half of a verification; a mode means the same everywhere.
-func (p protection) finish(c *pgconn.Config) error {
+// finish applies the mode to every host of the address. Otherwise a root.crt in the home folder or the environment would
+// make pgx verify the certificate chain under sslmode=require.
+func (p tlsSetup) finish(c *pgconn.Config) error {
 	if p.mode == "" || p.mode == TLSOff {
 		return nil
 	}
@@ -97,7 +97,7 @@ func (p protection) finish(c *pgconn.Config) error {
 	return nil
 }
 
-func (p protection) harden(t *tls.Config) {
+func (p tlsSetup) harden(t *tls.Config) {
 	switch {
 	case p.mode == TLSInsecure:
 		t.InsecureSkipVerify, t.VerifyPeerCertificate, t.RootCAs = true, nil, nil
@@ -106,8 +106,7 @@ func (p protection) harden(t *tls.Config) {
 	}
 }
 
-// Roots reads the certificates of authorities from PEM text. Whatever is in it must be one: text that is cut off or
-// holds a key by mistake is an error, not a smaller set.
+// Roots parses CA certificates from PEM text. Truncated text or any other block, such as a key, is an error.
 func Roots(text string) (*x509.CertPool, error) {
 	roots := x509.NewCertPool()
 	rest, n := []byte(text), 0
@@ -134,12 +133,12 @@ func Roots(text string) (*x509.CertPool, error) {
 
 // checkTLSFiles explains why pgx, which reads the files of an address itself, could not use one of them.
 func checkTLSFiles(dsn string) error {
-	said := addressed(dsn)
+	params := addressParams(dsn)
 	for _, key := range []string{"sslrootcert", "sslcert", "sslkey"} {
-		if said[key] == "" || said[key] == "system" {
+		if params[key] == "" || params[key] == "system" {
 			continue
 		}
-		text, err := os.ReadFile(said[key])
+		text, err := os.ReadFile(params[key])
 		if err != nil {
 			return fmt.Errorf("%s: %w", key, errors.Unwrap(err)) // without the path, which is part of the address
 		}
@@ -157,19 +156,19 @@ func isURL(dsn string) bool {
 // pair is a keyword and its value in the key=value form of an address.
 var pair = regexp.MustCompile(`([^\s=]+)\s*=\s*('(?:[^'\\]|\\.)*'|(?:[^\s\\]|\\.)*)`)
 
-// addressed returns what the address itself says about TLS; an address that cannot be read says nothing.
-func addressed(dsn string) map[string]string {
-	said := map[string]string{}
+// addressParams returns the parameters in an address; none if it cannot be parsed.
+func addressParams(dsn string) map[string]string {
+	params := map[string]string{}
 	if isURL(dsn) {
 		if u, err := url.Parse(dsn); err == nil {
 			for key, values := range u.Query() {
-				said[key] = values[0]
+				params[key] = values[0]
 			}
 		}
-		return said
+		return params
 	}
 	for _, m := range pair.FindAllStringSubmatch(dsn, -1) {
-		said[m[1]] = strings.Trim(m[2], "'")
+		params[m[1]] = strings.Trim(m[2], "'")
 	}
-	return said
+	return params
 }

@@ -78,7 +78,7 @@ func encode(kind string, der []byte) string {
 	return b.String()
 }
 
-func TestSessionsAreProtectedAsTheSettingsSay(t *testing.T) {
+func TestTLSModes(t *testing.T) {
 	t.Parallel()
 	right, wrong := newAuthority(t), newAuthority(t)
 	cert, key := right.issue("localhost")

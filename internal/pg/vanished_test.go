@@ -55,8 +55,8 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// A broker that is frozen keeps its sockets, and its machine goes on acknowledging what comes: only the bounds of its
-// sessions end them. The one who comes next waits for the row under a lock_timeout of five seconds, which is the promise.
+// A frozen broker keeps its sockets, and its kernel keeps acknowledging data, so only the session timeouts release its
+// locks. The next writer must get the row within its lock_timeout of five seconds.
 func TestAVanishedBrokerHoldsARowForAtMostFiveSeconds(t *testing.T) {
 	t.Parallel()
 	server := pgtest.NewServer(t, nil)
@@ -79,7 +79,7 @@ func TestAVanishedBrokerHoldsARowForAtMostFiveSeconds(t *testing.T) {
 			}
 			defer func() {
 				_ = broker.Process.Kill()
-				_ = broker.Wait() // killed, as it says
+				_ = broker.Wait() // the error only says that it was killed
 			}()
 			if line, err := bufio.NewReader(out).ReadString('\n'); err != nil || strings.TrimSpace(line) != "locked" {
 				t.Fatalf("the broker: %q, %v", line, err)

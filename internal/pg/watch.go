@@ -14,9 +14,9 @@ import (
 	"github.com/queengate/queengate/internal/netconn/rawio"
 )
 
-// Watch looks at a database from beside the pool that is made with it (Config.Watch): it asks on a session of its own, which
-// no statement of the pool keeps busy, and can give up what a server that stands still will not answer. Such a server keeps
-// its connections and says nothing; its statement_timeout stands still with it. Safe for concurrent use.
+// Watch monitors the database of the pool that it is configured with (Config.Watch). It pings on its own session, so a busy
+// pool cannot delay it, and can abort statements on a server that hangs. Such a server keeps its connections open but sends
+// nothing, and its statement_timeout does not fire. Safe for concurrent use.
 type Watch struct {
 	fence  *fence
 	config *pgconn.Config
@@ -25,36 +25,37 @@ type Watch struct {
 	conn *pgconn.PgConn
 }
 
-// secondLook is how long Cut looks again: a process that was stopped itself finds answers waiting that it has not read.
-const secondLook = 100 * time.Millisecond
+// recheckDelay is the pause before Cut checks again. If this process was suspended, responses may be waiting unread.
+const recheckDelay = 100 * time.Millisecond
 
-// Ping is a round trip. It does not wait for the pool: one whose sessions are all busy says nothing about the database.
+// Ping makes a round trip to the database, bypassing the pool: a full pool says nothing about the database's health.
 func (w *Watch) Ping(ctx context.Context) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	kept := w.conn != nil
-	err := w.ask(ctx)
-	if err != nil && kept && ctx.Err() == nil {
-		return w.ask(ctx) // the session was over, as after a restart of the server
+	reused := w.conn != nil
+	err := w.pingLocked(ctx)
+	if err != nil && reused && ctx.Err() == nil {
+		return w.pingLocked(ctx) // the session had ended, as after a server restart
 	}
 	return err
 }
 
-func (w *Watch) ask(ctx context.Context) error {
+func (w *Watch) pingLocked(ctx context.Context) error {
 	if w.conn != nil && !w.fence.reusable(w.conn) {
 		w.closeLocked()
 	}
 	if w.conn == nil {
 		config := w.config.Copy()
-		w.fence.lay(config)
+		w.fence.trackConns(config)
 		conn, err := pgconn.ConnectConfig(ctx, config)
 		if err != nil {
 			return err
 		}
 		w.conn = conn
 	}
-	// The context cuts the line and does not reach pgx, which would dial the server again to have the question cancelled.
-	stop := context.AfterFunc(ctx, sessionOf(w.conn).line.cut)
+	// Cancellation closes the connection instead of reaching pgx, which would dial the server again to send a cancel
+	// request.
+	stop := context.AfterFunc(ctx, sessionOf(w.conn).conn.cut)
 	err := w.conn.Ping(context.WithoutCancel(ctx))
 	stop()
 	if err == nil && !w.fence.reusable(w.conn) {
@@ -67,7 +68,7 @@ func (w *Watch) ask(ctx context.Context) error {
 	return err
 }
 
-// Close ends the session. A later Ping makes another one.
+// Close ends the session. A later Ping opens a new one.
 func (w *Watch) Close() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -79,22 +80,22 @@ func (w *Watch) Close() {
 func (w *Watch) closeLocked() {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
-	_ = w.conn.Close(ctx) // it is given up, whatever it says
+	_ = w.conn.Close(ctx) // the session is discarded either way
 	w.conn = nil
 }
 
-// Cut ends the sessions of the pool that wait for an answer, if the server has been silent for quiet at least: nobody has
-// heard a byte of it, neither since a question was put to it at asked that had no answer, nor since the oldest statement
-// that waits was sent. What a server does that is only slow is left alone. It returns how many were cut, and
-// whether the server was so silent, though nobody may have waited.
+// Cut closes the pool's sessions that await a response, if the server hangs. asked is when a ping that failed was sent. The
+// server hangs if no connection has received a byte for quiet, counted from asked or from the start of the oldest pending
+// statement. A server that is only slow is left alone. Cut returns the number of sessions closed, and whether the server
+// hangs, which it can without any pending statement.
 //
-// The outcome of their statements is unknown, and they may be carried out later: what the server has received it will
-// read when it goes on. No cancel request is sent after them.
-func (w *Watch) Cut(asked time.Time, quiet time.Duration) (cut int, still bool) {
+// The outcome of the aborted statements is unknown: the server may still run them when it resumes. No cancel requests are
+// sent.
+func (w *Watch) Cut(asked time.Time, quiet time.Duration) (cut int, hangs bool) {
 	if w.fence.silence(asked) < quiet {
 		return 0, false
 	}
-	time.Sleep(secondLook)
+	time.Sleep(recheckDelay)
 	if w.fence.silence(asked) < quiet {
 		return 0, false
 	}
@@ -105,17 +106,17 @@ func (w *Watch) Cut(asked time.Time, quiet time.Duration) (cut int, still bool) 
 	return cut, true
 }
 
-// line is the connection of one session, as seen from here.
-type line struct {
+// trackedConn is a session's connection. It records when it waits for the server and when it last received data.
+type trackedConn struct {
 	net.Conn
 	io    rawio.Conn
 	fence *fence
-	since atomic.Int64 // when the read under way began; 0: none is. pgx reads only while it waits for an answer
+	since atomic.Int64 // start of the current read, or 0; pgx reads only while it awaits a response
 
-	mu     sync.Mutex // guards below
-	begun  bool       // its session has
-	gone   bool       // cut
-	cancel net.Conn   // by which pgx asks the server to cancel the statement
+	mu          sync.Mutex // guards below
+	established bool       // the session is established
+	closed      bool       // cut was called
+	cancel      net.Conn   // carries pgx's cancel request, if any
 }
 
 // epoch is what stamps count from.
@@ -123,20 +124,20 @@ var epoch = time.Now()
 
 func stamp(t time.Time) int64 { return max(int64(t.Sub(epoch)), 1) }
 
-func (l *line) Read(b []byte) (int, error) {
+func (l *trackedConn) Read(b []byte) (int, error) {
 	l.since.Store(stamp(time.Now()))
 	n, err := l.io.Read(b)
 	if n > 0 {
-		l.fence.heard.Store(stamp(time.Now()))
+		l.fence.lastReceived.Store(stamp(time.Now()))
 	}
 	l.since.Store(0)
 	return n, err
 }
 
-func (l *line) Write(b []byte) (int, error) { return l.io.Write(b) }
+func (l *trackedConn) Write(b []byte) (int, error) { return l.io.Write(b) }
 
-// SyscallConn makes the line as good as its socket to whoever looks at the options of that.
-func (l *line) SyscallConn() (syscall.RawConn, error) {
+// SyscallConn gives access to the socket's options.
+func (l *trackedConn) SyscallConn() (syscall.RawConn, error) {
 	c, ok := l.Conn.(syscall.Conn)
 	if !ok {
 		return nil, errors.ErrUnsupported
@@ -144,67 +145,68 @@ func (l *line) SyscallConn() (syscall.RawConn, error) {
 	return c.SyscallConn()
 }
 
-// cut closes the line: whoever waits for an answer on it has an error at once.
-func (l *line) cut() {
+// cut closes the connection, which fails a pending read at once.
+func (l *trackedConn) cut() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.gone = true
-	// Their holder finds them broken, which is all there is to say.
+	l.closed = true
+	// The session's user gets the error.
 	_ = l.Conn.Close()
 	if l.cancel != nil {
 		_ = l.cancel.Close()
 	}
 }
 
-// errCut refuses the cancel request that pgx sends after a session that broke: the server does not answer that either, and the
-// session would keep its place in the pool meanwhile.
+// errCut refuses the cancel request that pgx sends after a session breaks. A hung server would not answer it either, and the
+// session would keep its pool slot meanwhile.
 var errCut = errors.New("the session was cut: nobody is asked to cancel its statement")
 
-// lay makes the session that begins with c go over a line.
-func (f *fence) lay(c *pgconn.Config) {
+// trackConns makes the session that c opens use a trackedConn.
+func (f *fence) trackConns(c *pgconn.Config) {
 	dial := c.DialFunc
-	var l *line // of the host tried last
+	var l *trackedConn // of the host tried last
 	c.DialFunc = func(ctx context.Context, network, address string) (net.Conn, error) {
-		if l != nil && l.over() {
+		if l != nil && l.wasCut() {
 			return nil, errCut
 		}
 		conn, err := dial(ctx, network, address)
 		if err != nil {
 			return nil, err
 		}
-		if l != nil && l.canceller(conn) {
+		if l != nil && l.adoptCancelConn(conn) {
 			return conn, nil
 		}
-		l = &line{Conn: conn, io: rawio.New(conn), fence: f}
+		l = &trackedConn{Conn: conn, io: rawio.New(conn), fence: f}
 		return l, nil
 	}
 }
 
-func (l *line) over() bool {
+func (l *trackedConn) wasCut() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.gone
+	return l.closed
 }
 
-// canceller notes what conn is for, if the session has begun.
-func (l *line) canceller(conn net.Conn) bool {
+// adoptCancelConn reports whether conn is for a cancel request, as any connection is that is dialed after the session is
+// established. cut closes it too.
+func (l *trackedConn) adoptCancelConn(conn net.Conn) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.gone {
+	if l.closed {
 		_ = conn.Close() // cut while it was dialled
 	}
 	l.cancel = conn
-	return l.begun
+	return l.established
 }
 
-func (l *line) begin() {
+func (l *trackedConn) markEstablished() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.begun = true
+	l.established = true
 }
 
-// silence is for how long the server owes an answer without a byte of it: since asked, or longer if a statement waits for
-// longer.
+// silence returns how long the server has sent nothing while a response was due: since asked, or since the oldest pending
+// statement.
 func (f *fence) silence(asked time.Time) time.Duration {
 	from := stamp(asked)
 	for _, l := range f.waiting() {
@@ -212,16 +214,16 @@ func (f *fence) silence(asked time.Time) time.Duration {
 			from = min(from, since)
 		}
 	}
-	return time.Since(epoch) - time.Duration(max(from, f.heard.Load()))
+	return time.Since(epoch) - time.Duration(max(from, f.lastReceived.Load()))
 }
 
-// waiting returns the lines of the sessions that wait for an answer.
-func (f *fence) waiting() (all []*line) {
+// waiting returns the connections that await a response.
+func (f *fence) waiting() (all []*trackedConn) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for s := range f.links {
-		if s.line != nil && s.line.since.Load() != 0 {
-			all = append(all, s.line)
+		if s.conn != nil && s.conn.since.Load() != 0 {
+			all = append(all, s.conn)
 		}
 	}
 	return all

@@ -15,7 +15,7 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// quiet is what the tests take for silence.
+// quiet is the silence after which these tests consider a server hung.
 const quiet = 500 * time.Millisecond
 
 // watched returns a pool with its watch, and counts what they dial.
@@ -40,7 +40,7 @@ func watched(t *testing.T, server *pgtest.Server) (*pgxpool.Pool, *pg.Watch, *at
 	return pool, watch, dialled
 }
 
-// ask puts a question to the server, as a broker does that wonders.
+// ask pings the server, as a broker's health check does.
 func ask(t *testing.T, watch *pg.Watch, limit time.Duration) (asked time.Time, err error) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), limit)
@@ -66,9 +66,8 @@ func sleeping(t *testing.T, server *pgtest.Server, pool *pgxpool.Pool) <-chan er
 	return done
 }
 
-// Its statements end at once and with an unknown outcome, their places in the pool are free, and the server is not dialled
-// to be asked for anything.
-func TestStatementsOfAServerThatStandsStillAreGivenUp(t *testing.T) {
+// The statements fail at once with an unknown outcome, their pool slots are freed, and no cancel request is dialed.
+func TestStatementsOnAHungServerAreAborted(t *testing.T) {
 	t.Parallel()
 	server := pgtest.NewServer(t, nil)
 	pool, watch, dialled := watched(t, server)
@@ -106,8 +105,8 @@ func TestStatementsOfAServerThatStandsStillAreGivenUp(t *testing.T) {
 	idle.Release()
 }
 
-// However long its statements take, and whatever the reason that a question had no answer.
-func TestStatementsOfAServerThatIsSlowAreLeftAlone(t *testing.T) {
+// This holds however long the statements take, and whatever made the ping fail.
+func TestStatementsOnASlowServerContinue(t *testing.T) {
 	t.Parallel()
 	server := pgtest.NewServer(t, nil)
 	pool, watch, _ := watched(t, server)
@@ -136,7 +135,7 @@ func TestStatementsOfAServerThatIsSlowAreLeftAlone(t *testing.T) {
 }
 
 // A full pool says nothing about the database, and a session of the watch that has ended is replaced.
-func TestTheWatchAsksBesideThePool(t *testing.T) {
+func TestWatchBypassesThePool(t *testing.T) {
 	t.Parallel()
 	server := pgtest.NewServer(t, nil)
 	pool, watch, _ := watched(t, server)

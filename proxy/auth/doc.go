@@ -1,5 +1,7 @@
 // Package auth turns a credential into a principal, and says what a principal may do.
 //
+// Applications should not use this package; it is part of the gateway.
+//
 // A credential is the value of an Authorization header: an API key, which begins with "qk_", or a signed token; the
 // word Bearer before it is optional. Keys are random and are looked up by their SHA-256. Tokens are JWTs: of users of ours,
 // by configured keys, or of a tenant's own issuer, by keys that are fetched and whose rules say what the bearer may do

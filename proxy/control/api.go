@@ -1,5 +1,7 @@
 // Package control serves the admin API (/api/admin/v1) and the tenant console API (/api/console).
 //
+// Applications should not use this package; they call these APIs through client/control.
+//
 // One route table drives routing, authorization, validation and the OpenAPI document. Handlers read the control database
 // directly and write only through its SQL routines, in one transaction per request that names the caller for the audit log.
 package control

@@ -1,5 +1,7 @@
 // Package login authenticates people: passwords, TOTP, single sign-on, sign-up, invitations and password resets.
 //
+// Applications should not use this package; it is part of the gateway.
+//
 // Sessions, links and throttling are kept in the control database, so any gateway can serve any request. The session
 // cookie authenticates /auth and the control APIs. For the queue routes it is exchanged for a short-lived bearer token,
 // which package auth verifies without the database.

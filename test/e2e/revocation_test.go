@@ -223,7 +223,7 @@ func (g *guarded) pop(ctx context.Context, gateway int, b *bearerOf, credential 
 
 // TestARevocationReachesEveryGateway parks polls on two gateways and revokes what lets them in: both end their poll and
 // refuse the next request, also when nobody is told and the subscription is gone: then the poll of the change log finds it.
-// Notification of changes is covered by TestNotificationsAreFollowed of
+// Notification of changes is covered by TestNotificationsApplyChanges of
 // package plans, where no poll helps out.
 func TestARevocationReachesEveryGateway(t *testing.T) {
 	t.Parallel()

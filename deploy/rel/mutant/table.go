@@ -80,9 +80,9 @@ var All = append([]Mutant{
 		"a primary that was replaced is written to",
 		[]Edit{ // checked when a session connects, and again before it joins the pool
 			{"internal/pg/fence.go", "case id.timeline < newest:", "case false:"},
-			{"internal/pg/fence.go", "s.id.timeline < newest {\n\t\treturn f.memory", "false {\n\t\treturn f.memory"},
+			{"internal/pg/fence.go", "s.id.timeline < newest {\n\t\treturn f.timelines", "false {\n\t\treturn f.timelines"},
 		},
-		test("./internal/pg", "TestAPromotionIsAnotherLife"),
+		test("./internal/pg", "TestFailoverStartsAnIncarnation"),
 	},
 	{
 		"what was learned of one life of the database is believed in the next", // four checks prevent that
@@ -146,7 +146,7 @@ var All = append([]Mutant{
 	{
 		"retention of what is completed asks the fastest group",
 		edit(retention, "SELECT min(g.committed)", "SELECT max(g.committed)"),
-		test("./broker/janitor", "TestRulesOfAQueue"),
+		test("./broker/janitor", "TestRetentionRules"),
 	},
 	{
 		"the spool answers before its file is on disk",
@@ -315,7 +315,7 @@ var All = append([]Mutant{
 	},
 	{
 		"a gateway keeps nothing for a start without its control database",
-		edit("plans/book.go", "func WithFile(f File) Option { return func(b *Book) { b.keeper = newKeeper(b.log, f) } }", "func WithFile(File) Option { return func(*Book) {} }"),
+		edit("plans/book.go", "func WithFile(f File) Option { return func(b *Book) { b.file = newFileWriter(b.log, f) } }", "func WithFile(File) Option { return func(*Book) {} }"),
 		Kill{Run: gates("G8", "N23:reboot"), Rule: "EXT"},
 	},
 	{

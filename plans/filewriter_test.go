@@ -20,14 +20,14 @@ import (
 	"github.com/queengate/queengate/internal/testkit"
 )
 
-// line is the wire to a database, which can be cut.
+// line is a network path to the database that a test can cut.
 type line struct {
 	mu    sync.Mutex // guards all below
 	cut   bool
 	conns map[net.Conn]struct{}
 }
 
-// errCut is what a machine says whose database is not there.
+// errCut is the error for an unreachable database.
 var errCut = &net.OpError{Op: "dial", Net: "unix", Err: errors.New("the wire is cut")}
 
 func (l *line) dial(ctx context.Context, network, addr string) (net.Conn, error) {
@@ -43,7 +43,7 @@ func (l *line) dial(ctx context.Context, network, addr string) (net.Conn, error)
 	return c, err
 }
 
-// set cuts the wire or mends it.
+// set cuts or restores the path.
 func (l *line) set(cut bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -95,7 +95,7 @@ func running(t *testing.T, b *Book) (stop func()) {
 	return stop
 }
 
-// furnish gives the fixture something of everything that a snapshot holds.
+// furnish adds one of every kind of row that a snapshot holds.
 func (f *fixture) furnish() {
 	f.exec(`SELECT queengate.set_limit_override($1, '{"max_queues": null, "max_parked_pops": 0}'), queengate.set_limit_modes($1, '{"req": "shadow"}')`, f.cluster)
 	f.exec(`SELECT queengate.issue_api_key($1, 'k2', $2, 'AAAAAAA2', '{produce,consume}', p_expires_at => '2100-01-01')`, f.cluster, hash(2))
@@ -106,7 +106,7 @@ func (f *fixture) furnish() {
 	f.exec(`UPDATE queengate.clusters SET status = 'paused' WHERE slug = 'other'`)
 }
 
-// written has a book on the fixture's database write the file.
+// written runs a cache on the fixture's database until it has written the file.
 func (f *fixture) written(file File, more ...func(*pgxpool.Config)) *Book {
 	f.t.Helper()
 	b := NewBook(quiet, f.over(&line{}, more...), time.Hour, WithFile(file))
@@ -126,7 +126,7 @@ func sameSnapshot(t *testing.T, got, want *Snapshot) {
 	}
 }
 
-func TestABookStartsFromItsFileWhileTheDatabaseIsAway(t *testing.T) {
+func TestCacheStartsFromItsFileDuringAnOutage(t *testing.T) {
 	t.Parallel()
 	for rule, change := range map[string]func(*pgxpool.Config){
 		"rows in binary":                     func(*pgxpool.Config) {},
@@ -157,8 +157,8 @@ func TestABookStartsFromItsFileWhileTheDatabaseIsAway(t *testing.T) {
 	}
 }
 
-// TestADatabaseThatHangsHoldsUpNoStart: dials that neither fail nor succeed end with the start's patience alone.
-func TestADatabaseThatHangsHoldsUpNoStart(t *testing.T) {
+// Only startupWait ends a dial that neither fails nor succeeds.
+func TestHungDatabaseDoesNotBlockStartup(t *testing.T) {
 	t.Parallel()
 	f := setup(t, time.Hour)
 	file := testFile(t)
@@ -172,8 +172,8 @@ func TestADatabaseThatHangsHoldsUpNoStart(t *testing.T) {
 	}
 }
 
-// TestWhatWaitingDoesNotCureFailsAStart: a file is for a database that is away, not for a wrong address.
-func TestWhatWaitingDoesNotCureFailsAStart(t *testing.T) {
+// The file covers an outage, not a wrong address.
+func TestConfigurationErrorFailsStartup(t *testing.T) {
 	t.Parallel()
 	f := setup(t, time.Hour)
 	file := testFile(t)
@@ -184,14 +184,13 @@ func TestWhatWaitingDoesNotCureFailsAStart(t *testing.T) {
 	}
 }
 
-// TestWhatIsTakenAwayIsInNoFileWhenItIsPublished: whatever the moment of a kill, a key that was refused because the
-// database does not know it is not revived by the file.
-func TestWhatIsTakenAwayIsInNoFileWhenItIsPublished(t *testing.T) {
+// Whenever the process is killed, the file cannot bring back a key that was refused.
+func TestRevocationDeletesTheFileBeforeItIsPublished(t *testing.T) {
 	t.Parallel()
 	for rule, c := range map[string]struct {
 		sql  string
 		arg  func(*fixture) any
-		want bool // the file may stay: nobody has less
+		want bool // the file may stay, because no right is removed
 	}{
 		"a key is revoked":            {"SELECT queengate.revoke_api_key($1, (SELECT id FROM queengate.api_keys LIMIT 1))", func(f *fixture) any { return f.cluster }, false},
 		"a session is revoked":        {"SELECT queengate.revoke_session($1, now() + interval '1 hour')", func(*fixture) any { return "token-2" }, false},
@@ -218,7 +217,7 @@ func TestWhatIsTakenAwayIsInNoFileWhenItIsPublished(t *testing.T) {
 			// A write that began before it must not bring the old file back.
 			synced := b.Synced()
 			b.mu.Lock()
-			old, err := (&document{Origin: file.Origin, Synced: synced, Rows: b.keeper.raw}).seal(file.Secret)
+			old, err := (&document{Origin: file.Origin, Synced: synced, Rows: b.file.raw}).seal(file.Secret)
 			b.mu.Unlock()
 			if err != nil {
 				t.Fatal(err)
@@ -227,16 +226,16 @@ func TestWhatIsTakenAwayIsInNoFileWhenItIsPublished(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			b.keeper.mu.Lock()
-			era := b.keeper.era
-			b.keeper.mu.Unlock()
+			b.file.mu.Lock()
+			era := b.file.generation
+			b.file.mu.Unlock()
 
 			f.exec(c.sql, c.arg(f))
-			b.look(t.Context())
+			b.syncOnce(t.Context())
 			if !published {
 				t.Fatal("the change was not seen")
 			}
-			if err := b.keeper.place(draft, era, synced); err != nil {
+			if err := b.file.replaceFile(draft, era, synced); err != nil {
 				t.Fatal(err)
 			}
 			if _, err := os.Stat(file.Path); (err == nil) != c.want {
@@ -254,9 +253,8 @@ func TestWhatIsTakenAwayIsInNoFileWhenItIsPublished(t *testing.T) {
 	}
 }
 
-// TestTheBookIsReplacedWhenTheDatabaseIsBack: what was revoked while nobody could hear of it holds at once, in memory and
-// in the file.
-func TestTheBookIsReplacedWhenTheDatabaseIsBack(t *testing.T) {
+// A revocation made during the outage applies at once, in memory and in the file.
+func TestCacheIsRefreshedAfterAnOutage(t *testing.T) {
 	t.Parallel()
 	f := setup(t, time.Hour)
 	file, wire := testFile(t), &line{cut: true}
@@ -275,7 +273,7 @@ func TestTheBookIsReplacedWhenTheDatabaseIsBack(t *testing.T) {
 	if fact, err := b.Health(t.Context()); err != nil || fact != "read" {
 		t.Errorf("health: %q, %v", fact, err)
 	}
-	wire.set(true) // and away again
+	wire.set(true) // unavailable again
 	stop()
 	after := NewBook(quiet, f.over(&line{cut: true}), time.Hour, WithFile(file))
 	if err := after.Load(t.Context()); err != nil && !errors.Is(err, os.ErrNotExist) {
@@ -286,9 +284,8 @@ func TestTheBookIsReplacedWhenTheDatabaseIsBack(t *testing.T) {
 	}
 }
 
-// TestABookWithoutADatabaseComesToItsEnd: from memory as from the file nothing is in force for longer than the limit, and
-// everything is again when the database is back.
-func TestABookWithoutADatabaseComesToItsEnd(t *testing.T) {
+// Both the cache and its file expire after the maximum age, and the cache recovers when the database is back.
+func TestCacheExpiresDuringALongOutage(t *testing.T) {
 	t.Parallel()
 	for rule, fromFile := range map[string]bool{"from memory": false, "from the file": true} {
 		t.Run(rule, func(t *testing.T) {
@@ -317,8 +314,7 @@ func TestABookWithoutADatabaseComesToItsEnd(t *testing.T) {
 	}
 }
 
-// TestAFileWithoutNewsGetsNoOlder: as long as the database answers, so does the file's age.
-func TestAFileWithoutNewsGetsNoOlder(t *testing.T) {
+func TestUnchangedFileIsRenewed(t *testing.T) {
 	t.Parallel()
 	f := setup(t, time.Hour)
 	file := testFile(t)
@@ -327,9 +323,9 @@ func TestAFileWithoutNewsGetsNoOlder(t *testing.T) {
 		t.Fatal(err)
 	}
 	running(t, b)
-	testkit.Eventually(t, time.Minute, "the first file", func() bool { return b.keeper.stored.Load() != 0 })
-	first := b.keeper.stored.Load()
-	testkit.Eventually(t, time.Minute, "a younger file", func() bool { return b.keeper.stored.Load() > first })
+	testkit.Eventually(t, time.Minute, "the first file", func() bool { return b.file.stored.Load() != 0 })
+	first := b.file.stored.Load()
+	testkit.Eventually(t, time.Minute, "a younger file", func() bool { return b.file.stored.Load() > first })
 }
 
 // TestAFileThatCannotBeWrittenIsCounted: the gateway serves on, and says that a start would fail.
@@ -343,13 +339,13 @@ func TestAFileThatCannotBeWrittenIsCounted(t *testing.T) {
 		t.Fatal(err)
 	}
 	running(t, b)
-	testkit.Eventually(t, time.Minute, "a failure", func() bool { return b.keeper.failed.Load() > 0 })
+	testkit.Eventually(t, time.Minute, "a failure", func() bool { return b.file.failed.Load() > 0 })
 	if b.Snapshot().ClusterBySlug("acme-main") == nil {
 		t.Error("the book is not in force")
 	}
 }
 
-// TestAStatementThatFailsIsAnError: rows that do not come have no columns to ask for.
+// A failed statement has no column descriptions to read.
 func TestAStatementThatFailsIsAnError(t *testing.T) {
 	t.Parallel()
 	f := setup(t, time.Hour)
@@ -377,10 +373,10 @@ func TestAStatementThatFailsIsAnError(t *testing.T) {
 	}
 }
 
-// TestEachStatementIsReadOnce: kept rows go by the text of the statement that reads them.
+// Saved rows are keyed by their statement's text.
 func TestEachStatementIsReadOnce(t *testing.T) {
 	t.Parallel()
-	_, asked := newReading(&changes{all: true})
+	_, asked := newQueries(&changes{all: true})
 	seen := map[string]bool{}
 	for _, q := range asked {
 		if seen[q.sql] {

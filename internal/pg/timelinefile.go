@@ -13,11 +13,11 @@ import (
 	"github.com/queengate/queengate/internal/datadir"
 )
 
-// memory is the path of the file that outlives the process with the highest timeline seen of each database, a line of
-// "SYSTEM TIMELINE" each; "" is none. Processes may share it: each adds to what the others know.
-type memory string
+// timelineFile is the path of a file with the highest timeline seen of each database, one "SYSTEM TIMELINE" per line. An
+// empty path disables it. Processes may share the file: each merges its entries with the existing ones.
+type timelineFile string
 
-func (m memory) load() (map[string]uint32, error) {
+func (m timelineFile) load() (map[string]uint32, error) {
 	newest := map[string]uint32{}
 	if m == "" {
 		return newest, nil
@@ -40,8 +40,8 @@ func (m memory) load() (map[string]uint32, error) {
 	return newest, nil
 }
 
-// store replaces the file at once and for good: a crash leaves the old one or the new one.
-func (m memory) store(newest map[string]uint32) error {
+// store replaces the file atomically and durably.
+func (m timelineFile) store(newest map[string]uint32) error {
 	if m == "" {
 		return nil
 	}
@@ -57,15 +57,15 @@ func (m memory) store(newest map[string]uint32) error {
 		fmt.Fprintf(&text, "%s %d\n", system, all[system])
 	}
 	dir := filepath.Dir(string(m))
-	// The database is met before whoever else uses the folder has made it.
+	// The first session may start before anything else has created the folder.
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
 	}
 	return datadir.WriteFile(string(m), []byte(text.String()), 0o600)
 }
 
-// replaced is the verdict on a server whose timeline is not the newest.
-func (m memory) replaced(timeline, newest uint32) error {
+// replaced returns the error for a server whose timeline is not the newest.
+func (m timelineFile) replaced(timeline, newest uint32) error {
 	text := fmt.Sprintf("the server is on timeline %d and was replaced by one on timeline %d: it is not written to any more", timeline, newest)
 	if m != "" {
 		text += fmt.Sprintf(" (if the database was set back on purpose, remove %s)", m)
