@@ -185,10 +185,12 @@ lint: $(WEB)/node_modules/.all-packages $(TS)/node_modules/.packages ## vet, sta
 fmt: ## format the code
 	$(TOOL) gofumpt -w -extra $$(git ls-files --cached --others --exclude-standard '*.go')
 
-generate: ## regenerate the tables in docs/reference and the schema in migrations/schema
+generate: ## regenerate the tables in the manual, the list of exported names and the schema in migrations/schema
 	go test ./test/arch -run '^TestReferenceTablesAreUpToDate$$' -update
+	go test ./test/arch -run '^TestExportedNamesAreListed$$' -update
 	go test ./cmd/queengate -run '^TestTheReferenceOfSettingsIsUpToDate$$' -update
 	go test ./plans -run '^TestDashboardLimitsAreUpToDate$$' -update
+	$(TESTENV) go test ./plans -run '^TestManualListsTheBuiltInPlans$$' -update
 	$(TESTENV) go test ./migrations -run '^TestReadableSchemaIsUpToDate$$' -update
 
 baseline: ## with a release: record its schema and statements, which the next one must not break
