@@ -7,7 +7,8 @@ TOOL := go tool -modfile=tools/go.mod
 TESTENV := scripts/testenv.sh
 GOTEST := go test -shuffle=on -vet=off -toolexec="env GOGC=400"
 # Many tests wait for leases and outages, so more run at once than there are cores, and the longest packages start first.
-SCHEDULE := -p 3 -parallel 4 -timeout 25m ./test/e2e ./quota ./test/e2e/contract ./proxy ./sdk/conformance
+SCHEDULE := -p 3 -parallel 4 -timeout 25m ./test/e2e ./sdk/conformance ./broker ./broker/store ./proxy ./quota ./test/e2e/contract
+include test/long.mk
 # Property tests draw the same cases on every run; RAPID_SEED=0 draws new ones.
 export RAPID_SEED ?= 1
 # Cases per property. CI draws 100.
@@ -23,7 +24,7 @@ TS := sdk/typescript
 SAME_NAME := client/control broker/internal/kafka
 ARGS ?=
 
-.PHONY: help build dashboard run install dist cross test test/go test/sdk test/browser test/race test/e2e test/deploy compat fuzz bench
+.PHONY: help build dashboard run install dist cross test test/long test/long-go test/tour test/go test/sdk test/browser test/race test/e2e test/deploy compat fuzz bench
 .PHONY: lint fmt generate baseline verify check rel rel-gateway rel-kafka rel-nightly rel-mutants rel-test need-node browser-setup sdk-setup test-setup
 
 help: ## print this help
@@ -85,15 +86,25 @@ cross: ## check that both programs compile for macOS and linux/arm64
 test-setup: $(WEB)/node_modules/.all-packages sdk-setup $(KAFKAJS)/node_modules/.packages
 	@scripts/need.sh $(TEST_PROGRAMS) chromium
 
-test: test-setup browser-setup ## all functional tests, with a temporary PostgreSQL and Redis and a real browser
+test: test-setup browser-setup ## the functional tests except the long ones, with a temporary PostgreSQL and Redis and a real browser
 	@GOGC=400 QUEENGATE_TEST_SDKS=all QUEENGATE_TEST_BIN="$(CURDIR)/$(BIN)" $(TESTENV) \
-		$(MAKE) --no-print-directory --jobs=2 --keep-going --assume-old=browser-setup test/go test/browser rel-test
+		$(MAKE) --no-print-directory --jobs=2 --keep-going --assume-old=browser-setup QUICK=1 test/go test/browser rel-test
+
+test/long: test-setup browser-setup ## the long tests, which test/long.mk lists: simulations, fault scenarios and the dashboard's page tour
+	@GOGC=400 QUEENGATE_TEST_BIN="$(CURDIR)/$(BIN)" $(TESTENV) $(MAKE) --no-print-directory --jobs=2 --keep-going test/long-go test/tour
+
+test/long-go:
+	$(TESTENV) $(GOTEST) -ldflags=-s -p 2 -parallel 4 -timeout 25m -run '$(LONG_TESTS)' $(if $(SCENARIOS),$(SCENARIO_PACKAGES)) $(SIMULATION_PACKAGES)
+
+test/tour:
+	QUEENGATE_BIN="$(CURDIR)/$(BIN)" $(NPM) test -- --grep '$(PAGE_TOUR)'
 
 # Go relinks a test binary on every run unless -o keeps it. That needs distinct names, so the packages in SAME_NAME run apart.
 # nice keeps the single browser from finishing last, with cores idle.
-test/go: ## the Go tests, end-to-end ones included; needs no Node
+test/go: ## the Go tests, end-to-end and long ones included; needs no Node
 	@scripts/need.sh $(TEST_PROGRAMS)
-	$(TESTENV) nice -n 3 $(GOTEST) -o bin/tests/ -ldflags=-s $(SCHEDULE) $$(go list ./... | grep -vF $(addprefix -e /,$(SAME_NAME)))
+	$(TESTENV) nice -n 3 $(GOTEST) -o bin/tests/ -ldflags=-s $(if $(QUICK),-skip '$(LONG_TESTS)') \
+		$(SCHEDULE) $$(go list ./... | grep -vF $(addprefix -e /,$(SAME_NAME)))
 	$(TESTENV) $(GOTEST) $(addprefix ./,$(SAME_NAME))
 
 test/sdk: sdk-setup ## the conformance suite for all SDKs, and their packages and guides; ARGS passes flags to go test
@@ -107,12 +118,12 @@ browser-setup: $(WEB)/node_modules/.all-packages $(TS)/dist/.built
 	go build -o $(BIN) ./cmd/queengate
 
 test/browser: browser-setup ## the dashboard in Chromium against the real server; ARGS passes flags to Playwright
-	QUEENGATE_BIN="$(CURDIR)/$(BIN)" $(NPM) test -- $(ARGS)
+	QUEENGATE_BIN="$(CURDIR)/$(BIN)" $(NPM) test -- $(if $(QUICK),--grep-invert '$(PAGE_TOUR)') $(ARGS)
 
-# The race detector slows computation tenfold. It therefore leaves bcrypt uninstrumented, skips three long simulations, draws fewer
-# property cases, and simulates only fleets of three gateways. make test runs all of them.
+# The race detector slows computation tenfold. It therefore leaves bcrypt uninstrumented, skips six long simulations, draws fewer
+# property cases, and simulates only fleets of three gateways. make test and test/long run all of them.
 RACE := RAPID_CHECKS=15 GOFLAGS="$$(go env GOFLAGS) -gcflags=golang.org/x/crypto/blowfish=-race=false" $(TESTENV) $(GOTEST) -race \
-	-skip 'TestNoncesDoNotRepeat|TestRepeatedBodiesOfManySizes|TestAGatewayDies|./,_[18]_gateways|././,_[18]_gateways'
+	-skip 'TestNoncesDoNotRepeat|TestRepeatedBodiesOfManySizes|TestAGatewayDies|TestObeyingRetryAfter|TestImpatientClients|TestPredictionMatches|./,_[18]_gateways|././,_[18]_gateways'
 
 test/race: ## the Go tests with the race detector, end-to-end ones included
 	@scripts/need.sh cc $(TEST_PROGRAMS)

@@ -17,7 +17,7 @@ jobs:
           - make rel-kafka
           - make rel-mutants
           - scripts/testenv.sh make fuzz FUZZTIME=1m
-          - make test RAPID_SEED=0 RAPID_CHECKS=300
+          - make test test/long RAPID_SEED=0 RAPID_CHECKS=300
           - go run golang.org/x/vuln/cmd/govulncheck@latest ./...
     runs-on: ubuntu-latest
     timeout-minutes: 300

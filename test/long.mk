@@ -1,0 +1,53 @@
+# The tests that `make test` leaves to `make test/long`, so that it stays under ten minutes on two cores.
+# A name that matches nothing does no harm: a test that is not listed here runs in `make test`.
+
+# Simulations that take seconds of CPU time each. CI runs them in a step of their own.
+SIMULATION_PACKAGES := ./quota ./internal/demand ./broker/seal
+SIMULATIONS := \
+	TestAFleetAdmitsThePlanAndAllOfIt \
+	TestAGatewayDies \
+	TestAGatewayIsCutOff \
+	TestAGreedyKeyLeavesItsSiblingsTheRest \
+	TestConcurrentClientsAreAdmittedWithinTenAttempts \
+	TestConsumersAtThreeTimesTheRateNeverLoseAnAck \
+	TestDegradedGatewayKeepsItsShare \
+	TestFleetKeepsAdmittingWithoutRedis \
+	TestIdleGatewaysUsageSurvivesRedisDataLoss \
+	TestImpatientClientsDoNotDelayOneThatObeys \
+	TestMonthlyUsageSurvivesRedisDataLoss \
+	TestNoncesDoNotRepeat \
+	TestObeyingRetryAfterTakesAtMostFiveAttempts \
+	TestPredictionMatchesEnforcement
+
+# Scenarios that start many servers, keep them under load, or wait through outages. CI runs them with the race detector.
+SCENARIO_PACKAGES := ./test/e2e ./deploy
+SCENARIOS := \
+	TestABrokerStandsStill \
+	TestACMEDelegationAndFailedValidations \
+	TestACMEHandshakesSurviveRenewalAndOutages \
+	TestACMEWildcardAndCustomDomains \
+	TestAFailoverWithASynchronousStandbyLosesNothing \
+	TestAFailoverWithAnAsynchronousStandbyLosesAnEnd \
+	TestAHealthyFleetFiresNoAlert \
+	TestARevocationReachesEveryGateway \
+	TestATenantIsWipedThroughAKillOfEverything \
+	TestAdminSurvivesADatabaseOutage \
+	TestAdminWritesRaceAcrossGateways \
+	TestGuides \
+	TestPostgresDiesUnderLoad \
+	TestProducersThatObeyRetryAfterGetIn \
+	TestReconcileAfterRestoringACell \
+	TestReconcileAfterRestoringTheControlDatabase \
+	TestRollingRestartAndADeathUnderLoad \
+	TestSDKWorkersOutliveABrokersDeath \
+	TestTheCellsDatabaseStandsStillUnderLoad \
+	TestTheCellsDatabaseStopsUnderLoad \
+	TestTheControlDatabaseStops \
+	TestUsageEqualsTheClientsLedgerThroughKillsAndAnOutage \
+	TestVanishingClients
+
+# The browser test that checks each page of the dashboard for accessibility, in two themes.
+PAGE_TOUR := every page is accessible
+
+# LONG_TESTS is the pattern for go test's -run and -skip.
+LONG_TESTS = ^($(subst $() ,|,$(strip $(SIMULATIONS) $(SCENARIOS))))$$
