@@ -2,10 +2,8 @@ package broker
 
 import (
 	"context"
-	"errors"
 
 	"github.com/queengate/queengate/broker/fuse"
-	"github.com/queengate/queengate/broker/internal/httpapi"
 	"github.com/queengate/queengate/broker/store"
 )
 
@@ -85,8 +83,6 @@ func quick(segs []store.Segment) bool {
 	return true
 }
 
-var errNotCached = errors.New("not cached")
-
 // beginHandoff prepares the claim of a parked poll and reserves its memory, if it can do so without waiting.
 func (p *popping) beginHandoff(partition int64) bool {
 	queue := p.cachedQueue()
@@ -99,32 +95,6 @@ func (p *popping) beginHandoff(partition int64) bool {
 		return false
 	}
 	p.handoff = &handoff{claim: c, gate: gate, done: make(chan struct{})}
-	return true
-}
-
-// cachedQueue returns the pop's queue, or nil if it is not cached or does not exist.
-func (p *popping) cachedQueue() *store.Queue {
-	queue, err := p.b.names.Queue(p.key.Tenant, p.key.Queue, func() (*store.Queue, error) { return nil, errNotCached })
-	if err != nil {
-		return nil
-	}
-	return queue
-}
-
-// mayShareCommit reports whether the short claim routine can serve the pop, as it must in the commit of a push or an ack.
-func (p *popping) mayShareCommit(queue *store.Queue) bool {
-	gate := p.gate(queue)
-	return !p.q.AutoAck && !p.conflate && !p.holds(queue) && gate.Delay <= 0 && gate.Window <= 0
-}
-
-// tryReserve sets and reserves the memory of a claim, if it can do so without waiting.
-func (p *popping) tryReserve(c *store.Claim) bool {
-	c.Memory = max(p.ticket.Ring().ExpectedBytes(), minClaimBytes)
-	size := c.Memory + int64(c.Budget)*httpapi.EnvelopeBytes
-	if !p.b.responses.TryAcquire(p.key.Tenant, size) {
-		return false
-	}
-	p.x.Reserved = size
 	return true
 }
 

@@ -2,7 +2,6 @@ package broker
 
 import (
 	"slices"
-	"strconv"
 
 	"github.com/valyala/fasthttp"
 
@@ -179,25 +178,4 @@ func (n *nextPop) respond(x *httpapi.Exchange, result func(dst []byte) []byte) e
 		return p.keepResult(p.deliver(n.got))
 	}
 	return p.keepResult(p.run())
-}
-
-// keepResult hides the error of a pop that follows an ack or a transaction. The client gets their result alone, pops, and
-// sees the error then if it lasts.
-func (p *popping) keepResult(err error) error {
-	if err == nil || p.result == nil {
-		return err
-	}
-	p.b.log.Debug("cannot add the next batch to a response", "request_id", p.x.RequestID, "err", err)
-	p.x.Reply(fasthttp.StatusOK, func(dst []byte) []byte { return append(dst, p.result...) })
-	return nil
-}
-
-// reply responds with the pop's JSON of about size bytes, behind any result. With a result, pop may be nil.
-func (p *popping) reply(size int, pop func(dst []byte) []byte) {
-	if p.result == nil {
-		p.x.ReplySized(size, pop)
-		return
-	}
-	p.x.ReplySized(size+len(p.result), func(dst []byte) []byte { return wire.AppendNextResponse(dst, p.result, pop) })
-	p.x.Ctx.Response.Header.Set(wire.HeaderResultLength, strconv.Itoa(len(p.result)))
 }

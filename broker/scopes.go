@@ -212,36 +212,3 @@ func (b *Broker) scanScope(s *scope, ring *park.Ring, group string, seed store.S
 	s.mu.Unlock()
 	return nil, nil
 }
-
-// wholeScope is the epoch of a scope's ring: a scope has no incarnations.
-const wholeScope = 1
-
-// discover is attempt for a scope.
-func (p *popping) discover() (got *claimed, looked bool, err error) {
-	b, s, ring := p.b, p.scope, p.ticket.Ring()
-	if err := b.openScope(s); err != nil {
-		return nil, false, err
-	}
-	group, seed := p.key.Group, p.seed()
-	if err := ring.Prepare(wholeScope, func() ([]park.Pending, error) { return b.scanScope(s, ring, group, seed, nil) }); err != nil {
-		return nil, false, err
-	}
-	if err := b.growScope(s, ring, group, seed); err != nil {
-		return nil, false, err
-	}
-	p.settleForm()
-	ids := p.ticket.Take(p.width)
-	if len(ids) == 0 {
-		return nil, false, nil
-	}
-	names := p.ticket.Hand()
-	gates := make([]store.Gate, len(ids))
-	for i, name := range names {
-		queue, err := b.queue(p.key.Tenant, name)
-		if err != nil {
-			return nil, false, err
-		}
-		gates[i] = p.gate(queue)
-	}
-	return p.claim(ids, names, gates)
-}

@@ -9,7 +9,7 @@ var retryMutants = []Mutant{
 	},
 	{
 		"retries: a batch shares one delivery attempt",
-		edit("broker/deliver.go", "v.AttemptAt(offset)", "v.Attempt"),
+		edit("broker/pop_respond.go", "v.AttemptAt(offset)", "v.Attempt"),
 		caughtBy("W7", "A6"),
 	},
 	{

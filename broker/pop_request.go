@@ -4,6 +4,7 @@ import (
 	"math"
 	"time"
 
+	"github.com/queengate/queengate/broker/store"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -84,19 +85,38 @@ func (p *popping) steer(batch int) int {
 	return max(1, min(need, share, maxCandidates))
 }
 
-// settleForm applies what the group's first registration has decided, which is known once the ring is prepared.
-func (p *popping) settleForm() {
-	conflating := p.ticket.Ring().Conflating()
-	p.conflate = conflating && !p.q.AutoAck
-	p.conflict = p.q.Conflation && !conflating
+// waitsElsewhere reports a pop behind an ack that may take only what a waiting pop would take at once. A gateway asks for
+// that, and then waits with a poll.
+func (p *popping) waitsElsewhere() bool { return p.result != nil && p.q.Timeout == 0 }
+
+// holds reports that minPopWaitTime applies: the queue form of a waiting pop for more than one message.
+func (p *popping) holds(queue *store.Queue) bool {
+	return queue.Options.MinPopWaitTime > 0 && p.q.Wait && !p.pinned && p.budget > 1
 }
 
-// advise completes what the broker says of the choices it made.
-func (p *popping) advise(messages int) {
-	if p.pilot == nil {
-		return
+// gate returns what the queue asks of a claim; nil is a queue that does not exist any more.
+func (p *popping) gate(queue *store.Queue) store.Gate {
+	g := store.Gate{Of: store.Origin{Queue: noQueue}, Lease: defaultLease}
+	if queue != nil {
+		g.Of = store.Origin{Queue: queue.ID, Life: queue.Life}
+		g.Delay, g.Window = seconds(queue.Options.DelayedProcessing), seconds(queue.Options.WindowBuffer)
+		g.MaxDeliveries = queue.Options.MaxDeliveries
+		if queue.Options.LeaseTime > 0 {
+			g.Lease = seconds(queue.Options.LeaseTime)
+		}
 	}
-	if ready, _ := p.ticket.Supply(); ready == 0 && messages < p.budget {
-		p.pilot.Wait = pilotPause
+	if p.q.LeaseSeconds > 0 {
+		g.Lease = seconds(p.q.LeaseSeconds)
 	}
+	return g
 }
+
+// share is what the ids of the pop's leases carry: it leads gateways back to this broker, which remembers them.
+func (p *popping) share() wire.Share {
+	if p.scope != nil {
+		return wire.ScopeShare(p.q.Namespace, p.q.Task)
+	}
+	return wire.QueueShare(p.key.Queue)
+}
+
+func seconds(n int) time.Duration { return time.Duration(n) * time.Second }

@@ -7,7 +7,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/google/uuid"
+	"github.com/valyala/fasthttp"
 
 	"github.com/queengate/queengate/broker/internal/activity"
 	"github.com/queengate/queengate/broker/internal/cache"
@@ -16,8 +16,115 @@ import (
 	"github.com/queengate/queengate/broker/seal"
 	"github.com/queengate/queengate/broker/segment"
 	"github.com/queengate/queengate/broker/store"
+	"github.com/queengate/queengate/internal/httpkit"
 	"github.com/queengate/queengate/wire"
 )
+
+// deliver answers with what was claimed. If the client has gone meanwhile, the leases are released without a charge,
+// so that nothing stays leased to nobody; under autoAck what is not leased is consumed, as the client chose.
+func (p *popping) deliver(got *claimed) error {
+	if p.hungUp() {
+		p.release(got)
+		return p.end(park.Gone)
+	}
+	answer, delivered, err := p.b.open(got, p.key, p.q.AutoAck)
+	p.releaseUnreadable(got)
+	if err != nil {
+		return p.unread(got, err)
+	}
+	if p.q.AutoAck {
+		if err := p.settleSealed(got, answer); err != nil {
+			return err
+		}
+		for _, queue := range got.queues {
+			p.b.activity.Acked(activity.OnQueue(p.key.Tenant, queue, p.key.Group))
+		}
+	}
+	p.delivered = true
+	p.advise(len(answer.Messages))
+	answer.Conflation, answer.Conflict, answer.Autopilot = p.q.Conflation || p.conflate, p.conflict, p.pilot
+	if !p.q.AutoAck {
+		p.b.leases.Grant(got.worker, p.key, got.lease, delivered)
+	}
+	p.b.metrics.popped(len(answer.Messages))
+	p.b.history.Popped(p.key.Tenant, answer, p.b.clock.database(time.Now()))
+	size := 0
+	for i := range answer.Messages {
+		size += len(answer.Messages[i].Data) + httpapi.EnvelopeBytes
+	}
+	p.reply(size, func(dst []byte) []byte { return wire.AppendPopAnswer(dst, answer) })
+	p.x.Ctx.Response.Header.Set(wire.HeaderDelivered, strconv.Itoa(firstDeliveries(answer)))
+	return nil
+}
+
+// end answers a pop that got nothing.
+func (p *popping) end(w park.Wake) error {
+	switch w {
+	case park.Full:
+		return &wire.Error{Code: wire.BrokerOverloaded, Detail: "too many polls are waiting", RetryAfter: time.Second}
+	case park.Gone:
+		p.b.metrics.hangups.Inc()
+		p.x.Gone = true
+		p.x.Ctx.SetConnectionClose()
+	}
+	p.b.metrics.popped(0)
+	if !p.q.Wait && p.b.names.Exists(p.key.Tenant, p.key.Queue) {
+		p.b.history.Add(p.key.Tenant, p.key.Queue, store.Activity{PopEmpty: 1})
+	}
+	if p.q.Conflation {
+		paused := !p.b.switches.PopsAllowed()
+		p.reply(0, func(dst []byte) []byte { return wire.AppendEmptyPop(dst, p.key.Group, p.conflict, paused) })
+		return nil
+	}
+	if p.result != nil {
+		p.reply(0, nil)
+		return nil
+	}
+	httpkit.WriteNoContent(p.x.Ctx)
+	return nil
+}
+
+// endOverBudget answers a pop that got no memory. A long poll ends empty, and its client polls again.
+func (p *popping) endOverBudget() error {
+	switch {
+	case p.hungUp():
+		return p.end(park.Gone)
+	case p.q.Wait:
+		return p.end(park.Deadline)
+	}
+	return httpapi.ErrResponseBudget
+}
+
+// keepResult hides the error of a pop that follows an ack or a transaction. The client gets their result alone, pops, and
+// sees the error then if it lasts.
+func (p *popping) keepResult(err error) error {
+	if err == nil || p.result == nil {
+		return err
+	}
+	p.b.log.Debug("cannot add the next batch to a response", "request_id", p.x.RequestID, "err", err)
+	p.x.Reply(fasthttp.StatusOK, func(dst []byte) []byte { return append(dst, p.result...) })
+	return nil
+}
+
+// reply responds with the pop's JSON of about size bytes, behind any result. With a result, pop may be nil.
+func (p *popping) reply(size int, pop func(dst []byte) []byte) {
+	if p.result == nil {
+		p.x.ReplySized(size, pop)
+		return
+	}
+	p.x.ReplySized(size+len(p.result), func(dst []byte) []byte { return wire.AppendNextResponse(dst, p.result, pop) })
+	p.x.Ctx.Response.Header.Set(wire.HeaderResultLength, strconv.Itoa(len(p.result)))
+}
+
+// advise completes what the broker says of the choices it made.
+func (p *popping) advise(messages int) {
+	if p.pilot == nil {
+		return
+	}
+	if ready, _ := p.ticket.Supply(); ready == 0 && messages < p.budget {
+		p.pilot.Wait = pilotPause
+	}
+}
 
 // open turns claimed segments into the answer of a pop, and into what the lease registry remembers of it.
 //
@@ -146,57 +253,6 @@ func (p *popping) settleSealed(got *claimed, a *wire.PopAnswer) error {
 		return failed
 	}
 	a.Partition, a.PartitionID = a.Messages[0].Partition, a.Messages[0].PartitionID
-	return nil
-}
-
-// leases reports whether the partition of the claim is leased.
-func (c *claimed) leases(partition uuid.UUID) bool {
-	return slices.ContainsFunc(c.verdicts, func(v store.Claimed) bool { return v.UID == partition && !v.Expires.IsZero() })
-}
-
-func count(vs []store.Claimed) (n int64) {
-	for i := range vs {
-		if vs[i].Status == store.ClaimTook {
-			n += vs[i].Through - vs[i].After
-		}
-	}
-	return n
-}
-
-// deliver answers with what was claimed. If the client has gone meanwhile, the leases are released without a charge,
-// so that nothing stays leased to nobody; under autoAck what is not leased is consumed, as the client chose.
-func (p *popping) deliver(got *claimed) error {
-	if p.hungUp() {
-		p.release(got)
-		return p.end(park.Gone)
-	}
-	answer, delivered, err := p.b.open(got, p.key, p.q.AutoAck)
-	p.releaseUnreadable(got)
-	if err != nil {
-		return p.unread(got, err)
-	}
-	if p.q.AutoAck {
-		if err := p.settleSealed(got, answer); err != nil {
-			return err
-		}
-		for _, queue := range got.queues {
-			p.b.activity.Acked(activity.OnQueue(p.key.Tenant, queue, p.key.Group))
-		}
-	}
-	p.delivered = true
-	p.advise(len(answer.Messages))
-	answer.Conflation, answer.Conflict, answer.Autopilot = p.q.Conflation || p.conflate, p.conflict, p.pilot
-	if !p.q.AutoAck {
-		p.b.leases.Grant(got.worker, p.key, got.lease, delivered)
-	}
-	p.b.metrics.popped(len(answer.Messages))
-	p.b.history.Popped(p.key.Tenant, answer, p.b.clock.database(time.Now()))
-	size := 0
-	for i := range answer.Messages {
-		size += len(answer.Messages[i].Data) + httpapi.EnvelopeBytes
-	}
-	p.reply(size, func(dst []byte) []byte { return wire.AppendPopAnswer(dst, answer) })
-	p.x.Ctx.Response.Header.Set(wire.HeaderDelivered, strconv.Itoa(firstDeliveries(answer)))
 	return nil
 }
 

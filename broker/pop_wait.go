@@ -6,9 +6,84 @@ import (
 	"time"
 
 	"github.com/queengate/queengate/broker/park"
+	"github.com/queengate/queengate/broker/store"
 	"github.com/queengate/queengate/internal/netconn"
 	"github.com/queengate/queengate/internal/wait"
 )
+
+// maintenanceRecheck is how long a poll waits before it checks the pop switch again: the switch may have been released
+// between the last check and the start of the wait.
+const maintenanceRecheck = 10 * time.Second
+
+// waitOutMaintenance holds a long poll while pops are stopped, and ends any other pop. Ready means: check again.
+func (p *popping) waitOutMaintenance() park.Wake {
+	if !p.q.Wait {
+		return park.Deadline
+	}
+	p.ticket.Return(0)
+	w := p.ticket.Rest(maintenanceRecheck, p.deadline, p.gone())
+	if w == park.Deadline && time.Now().Before(p.deadline) {
+		return park.Ready
+	}
+	return w
+}
+
+// rest pauses a poll that could not use the database. During an outage it waits until the change feed works again.
+func (p *popping) rest() park.Wake {
+	p.ticket.Return(awayPause)
+	for {
+		w := p.ticket.Rest(awayPause, p.deadline, p.gone())
+		if w != park.Deadline || !time.Now().Before(p.deadline) {
+			return w
+		}
+		if !p.b.feed.Failing() && !p.b.dbHealth.Hung() {
+			return park.Ready
+		}
+	}
+}
+
+func (p *popping) hold(queue *store.Queue) park.Wake {
+	if p.holdUntil.IsZero() {
+		p.holdUntil = time.Now().Add(time.Duration(queue.Options.MinPopWaitTime) * time.Millisecond)
+		if p.deadline.Before(p.holdUntil) {
+			p.holdUntil = p.deadline
+		}
+	}
+	begin := time.Now()
+	w := p.ticket.Hold(p.budget, p.width, p.holdUntil, p.gone())
+	p.b.metrics.fillWaited(time.Since(begin))
+	return w
+}
+
+// gone returns the channel that closes when the client hangs up. The look-out begins with the first wait: a pop that
+// is answered at once pays nothing for it.
+func (p *popping) gone() <-chan struct{} {
+	if p.detachedWatch != nil {
+		p.detachedWatch.Stop() // a connection can have only one watcher
+		p.detachedWatch = nil
+	}
+	if p.watch == nil {
+		c, ok := netconn.From(p.x.Ctx.Conn())
+		if !ok {
+			return nil
+		}
+		p.watch = c.Watch()
+	}
+	return p.watch.Gone()
+}
+
+// hungUp reports that the client of a pop that has waited is gone.
+func (p *popping) hungUp() bool {
+	if p.watch == nil {
+		return p.vanished.Load()
+	}
+	select {
+	case <-p.watch.Gone():
+		return true
+	default:
+		return false
+	}
+}
 
 // A pop that has to wait releases its goroutine, buffers and request. What remains takes 2 to 3 KB: a popping, its ticket,
 // and a connection with a hang-up watcher. When it is woken, the server calls serve on the connection again, and the pop
@@ -85,13 +160,6 @@ func (p *popping) goOn() error {
 		return p.keepResult(p.end(p.woken))
 	}
 	return p.keepResult(p.run())
-}
-
-// conclude ends a pop unless it has been detached.
-func (p *popping) conclude() {
-	if !p.x.Parked {
-		p.close()
-	}
 }
 
 // awaitDetached waits until no pop is without a goroutine, for a broker that drains.
