@@ -52,27 +52,27 @@ func (h handoffPusher) PushBundle(ctx context.Context, segs []store.Segment) ([]
 
 // addClaims wakes the polls that wait for the partitions of segs and adds their claims to the segments.
 func (b *Broker) addClaims(segs []store.Segment) (all []*handoff) {
-	if b.park.Waiting() == 0 || !quick(segs) || b.switches.PopsStopped() {
+	if b.park.Waiting() == 0 || !fastPush(segs) || b.switches.PopsStopped() {
 		return nil
 	}
 	for i := range segs {
 		s := &segs[i]
 		b.park.Expect(s.Tenant, s.Queue, s.PartitionID, func(poll any) bool {
-			p := poll.(*popping)
+			p := poll.(*popCall)
 			// A pop for several partitions gets more by claiming after the commit.
-			if len(all) == maxClaimsPerBundle || p.width > 1 && len(segs) > 1 || !p.beginHandoff(s.PartitionID) {
+			if len(all) == maxClaimsPerBundle || p.req.maxCandidates > 1 && len(segs) > 1 || !p.beginHandoff(s.PartitionID) {
 				return false
 			}
-			p.handoff.segment, p.handoff.index = i, len(s.Claims)
-			s.Claims, all = append(s.Claims, p.handoff.claim), append(all, p.handoff)
+			p.claim.handoff.segment, p.claim.handoff.index = i, len(s.Claims)
+			s.Claims, all = append(s.Claims, p.claim.handoff.claim), append(all, p.claim.handoff)
 			return true
 		})
 	}
 	return all
 }
 
-// quick reports that a bundle is small and searches no whole deduplication window.
-func quick(segs []store.Segment) bool {
+// fastPush reports that a bundle is small and searches no whole deduplication window.
+func fastPush(segs []store.Segment) bool {
 	var bytes int64
 	for i := range segs {
 		s := &segs[i]
@@ -84,32 +84,32 @@ func quick(segs []store.Segment) bool {
 }
 
 // beginHandoff prepares the claim of a parked poll and reserves its memory, if it can do so without waiting.
-func (p *popping) beginHandoff(partition int64) bool {
+func (p *popCall) beginHandoff(partition int64) bool {
 	queue := p.cachedQueue()
-	if p.vanished.Load() || queue == nil || !p.mayShareCommit(queue) {
+	if p.wait.hungUpDetached.Load() || queue == nil || !p.mayShareCommit(queue) {
 		return false
 	}
-	gate := p.gate(queue)
+	gate := p.req.gate(queue)
 	c := p.newClaim([]int64{partition}, gate)
-	if !p.tryReserve(&c) {
+	if !p.tryReserveMemory(&c) {
 		return false
 	}
-	p.handoff = &handoff{claim: c, gate: gate, done: make(chan struct{})}
+	p.claim.handoff = &handoff{claim: c, gate: gate, done: make(chan struct{})}
 	return true
 }
 
-// endHandoff waits for the push that carries the poll's claim, if there is one, and returns what it took, or nil.
-func (p *popping) endHandoff() *claimed {
-	o := p.handoff
+// awaitHandoff waits for the push that carries the poll's claim, if there is one, and returns what it took, or nil.
+func (p *popCall) awaitHandoff() *claimed {
+	o := p.claim.handoff
 	if o == nil {
 		return nil
 	}
-	p.handoff = nil
+	p.claim.handoff = nil
 	<-o.done
 	if o.result == nil {
 		p.x.ReleaseResponse()
 		return nil
 	}
-	p.claimFitted(o.claim.Memory)
-	return p.collect(&o.claim, []string{p.key.Queue}, []store.Gate{o.gate}, []store.Claimed{*o.result})
+	p.decayMemoryEstimate(o.claim.Memory)
+	return p.collect(&o.claim, []string{p.req.key.Queue}, []store.Gate{o.gate}, []store.Claimed{*o.result})
 }

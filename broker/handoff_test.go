@@ -140,7 +140,7 @@ func TestAHangUpDuringThePushReleasesTheLease(t *testing.T) {
 	testkit.Eventually(w.t, patience, "parked", func() bool { return w.b.park.Waiting() == 1 })
 	partition, _ := w.b.names.Partition(DefaultTenant, "q", wire.DefaultPartition)
 	w.b.park.Expect(DefaultTenant, "q", partition.ID, func(poll any) bool {
-		db.beforePush.Store(new(func() error { poll.(*popping).hangUp(); return nil }))
+		db.beforePush.Store(new(func() error { poll.(*popCall).hangUp(); return nil }))
 		return false
 	})
 	w.one("q", "a")

@@ -146,8 +146,8 @@ func TestAClaimForAClientThatHasGoneIsReleased(t *testing.T) {
 		t.Fatal(err)
 	}
 	v.Segments = []store.StoredSegment{s}
-	p := popping{b: w.b, x: &httpapi.Exchange{}, key: park.Key{Tenant: DefaultTenant, Queue: "q", Group: "__QUEUE_MODE__"}}
-	p.release(&claimed{worker: uuid.MustParse(first.LeaseID), verdicts: []store.Claimed{v}})
+	p := popCall{b: w.b, x: &httpapi.Exchange{}, req: popRequest{key: park.Key{Tenant: DefaultTenant, Queue: "q", Group: "__QUEUE_MODE__"}}}
+	p.release(&claimed{leaseID: uuid.MustParse(first.LeaseID), verdicts: []store.Claimed{v}})
 	again := w.pop("q")
 	if len(again.Messages) != 2 || again.Messages[0].DeliveryAttempt != 1 {
 		t.Fatalf("after the release: %+v", again)

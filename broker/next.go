@@ -19,7 +19,7 @@ const maxSharedClaimBytes = 2 * minClaimBytes
 
 // nextPop is the pop that an ack or a transaction has asked for. The methods that handlers call accept nil, for none.
 type nextPop struct {
-	*popping
+	*popCall
 
 	// Of the claim in the ack's commit.
 	shared    *store.Claim // nil: there is none
@@ -38,13 +38,13 @@ func (b *Broker) beginNext(x *httpapi.Exchange) (*nextPop, error) {
 	if n == nil {
 		return nil, err
 	}
-	if err := refusable(n.Route.Op, &n.Query); err != nil {
+	if err := validatePop(n.Route.Op, &n.Query); err != nil {
 		return nil, err
 	}
 	if _, denied := b.verifier.Identify(&x.Ctx.Request.Header, wire.AppendPath(nil, n.Route, n.Params), n.Route, x.Begin); denied != nil {
 		return nil, nil //nolint:nilerr // the ack goes ahead, and the client's own pop gets the refusal
 	}
-	return &nextPop{popping: b.beginPop(x, n.Route.Op, n.Params, n.Query)}, nil
+	return &nextPop{popCall: b.registerPop(x, n.Route.Op, n.Params, n.Query)}, nil
 }
 
 // cancel ends a pop that has not started, and releases what it has claimed.
@@ -62,28 +62,28 @@ func (n *nextPop) cancel() {
 // joinCommit adds the pop's claim to the last of groups, if messages are ready and nothing has to be waited for. The caller
 // passes the result to leaveCommit.
 func (n *nextPop) joinCommit(groups []store.AckGroup) {
-	if n == nil || n.scope != nil || len(groups) == 0 || !onlyCompletions(groups) || !n.b.switches.PopsAllowed() {
+	if n == nil || n.req.scope != nil || len(groups) == 0 || !onlyCompletions(groups) || !n.b.switches.PopsAllowed() {
 		return
 	}
-	queue, ring := n.cachedQueue(), n.ticket.Ring()
+	queue, ring := n.cachedQueue(), n.waiter.Ring()
 	if queue == nil || !ring.Prepared(queue.ID) || n.prepare(queue) != nil || ring.ExpectedBytes() > maxSharedClaimBytes {
 		return
 	}
-	n.settleForm()
-	if !n.mayShareCommit(queue) || n.ticket.Lookup(n.cachedPartition) != nil {
+	n.applyGroupConflation()
+	if !n.mayShareCommit(queue) || n.waiter.Lookup(n.cachedPartition) != nil {
 		return
 	}
-	ids, base := n.take(queue), n.ticket.Segment()
+	ids, base := n.reservePartitions(queue), n.waiter.Segment()
 	if n.retakes = len(ids) == 0; n.retakes {
-		ids, base = n.released(groups)
+		ids, base = n.releasedPartitions(groups)
 	}
 	if len(ids) == 0 {
 		return
 	}
-	n.claimGate = n.gate(queue)
+	n.claimGate = n.req.gate(queue)
 	c := n.newClaim(ids, n.claimGate)
-	if !n.tryReserve(&c) {
-		n.ticket.Report(nil)
+	if !n.tryReserveMemory(&c) {
+		n.waiter.Report(nil)
 		return
 	}
 	n.cached = n.useCachedSegment(&c, base)
@@ -107,24 +107,24 @@ func claimCost(groups ...store.AckGroup) (cost int64) {
 	return cost
 }
 
-// cachedPartition is findPartition without the database.
+// cachedPartition is lookUpPartition without the database.
 func (n *nextPop) cachedPartition() (int64, error) {
-	if known, ok := n.b.names.Partition(n.key.Tenant, n.key.Queue, n.partition); ok {
+	if known, ok := n.b.names.Partition(n.req.key.Tenant, n.req.key.Queue, n.req.partition); ok {
 		return known.ID, nil
 	}
 	return 0, errNotCached
 }
 
-// released returns the partitions that groups release and the pop may lease again, and the last segment delivered of the first.
-func (n *nextPop) released(groups []store.AckGroup) (ids []int64, base int64) {
-	for i := 0; i < len(groups) && len(ids) < n.width; i++ {
+// releasedPartitions returns the partitions that groups release and the pop may lease again, and the last segment delivered of the first.
+func (n *nextPop) releasedPartitions(groups []store.AckGroup) (ids []int64, base int64) {
+	for i := 0; i < len(groups) && len(ids) < n.req.maxCandidates; i++ {
 		g := &groups[i]
 		key, parts := n.b.leases.Get(g.Lease, g.Tenant)
 		for k := range parts {
-			if key != n.key || parts[k].UID != g.Partition {
+			if key != n.req.key || parts[k].UID != g.Partition {
 				continue
 			}
-			if at, ok := n.ticket.MayRetake(parts[k].Partition, g.Items[len(g.Items)-1].Offset); ok {
+			if at, ok := n.waiter.MayRetake(parts[k].Partition, g.Items[len(g.Items)-1].Offset); ok {
 				if ids = append(ids, parts[k].Partition); len(ids) == 1 {
 					base = at
 				}
@@ -148,16 +148,16 @@ func (n *nextPop) leaveCommit(groups []store.AckGroup, verdicts []store.Claimed)
 		}
 	}
 	if len(took) == 0 {
-		n.ticket.Report(nil)
+		n.waiter.Report(nil)
 		n.x.ReleaseResponse()
 		return
 	}
 	if n.retakes {
 		verdicts = slices.DeleteFunc(verdicts, func(v store.Claimed) bool { return v.Status != store.ClaimTook })
-		n.ticket.Retake(took)
+		n.waiter.Retake(took)
 	}
-	n.claimFitted(c.Memory)
-	n.got = n.collect(c, []string{n.key.Queue}, []store.Gate{n.claimGate}, verdicts)
+	n.decayMemoryEstimate(c.Memory)
+	n.got = n.collect(c, []string{n.req.key.Queue}, []store.Gate{n.claimGate}, verdicts)
 	n.got.cached = n.cached
 }
 
@@ -167,15 +167,15 @@ func (n *nextPop) respond(x *httpapi.Exchange, result func(dst []byte) []byte) e
 		x.Reply(fasthttp.StatusOK, result)
 		return nil
 	}
-	p := n.popping
-	n.started, p.result = true, result(nil)
-	defer p.conclude()
+	p := n.popCall
+	n.started, p.ackResult = true, result(nil)
+	defer p.closeUnlessDetached()
 	x.EndTurn()
-	if len(p.result) > wire.MaxWaitingResult {
-		p.q.Timeout, p.deadline = 0, x.Begin
+	if len(p.ackResult) > wire.MaxWaitingResult {
+		p.req.Timeout, p.req.deadline = 0, x.Begin
 	}
 	if n.got != nil {
-		return p.keepResult(p.deliver(n.got))
+		return p.fallBackToAckResult(p.deliver(n.got))
 	}
-	return p.keepResult(p.run())
+	return p.fallBackToAckResult(p.run())
 }

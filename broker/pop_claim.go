@@ -16,139 +16,218 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// claimed is a successful claim.
+// A claim leases messages in the database. The pop reserves candidate partitions in its group's ready set, builds a
+// store.Claim with newClaim, and passes the database's verdicts to collect. Any of three commits can carry the claim:
+//
+//   - Its own, shared with other pops' claims: claimPartitions. This works for every pop.
+//   - A push's, if the pop is detached and waits for the partition being pushed to: handoff.go.
+//   - An ack's or a transaction's, if that request asked for the next batch: next.go.
+//
+// The last two save a round trip and a commit. They apply only to simple pops (mayShareCommit), never wait for memory or a
+// lookup, and fall back to the first if they lease nothing.
+
+const (
+	// maxPopBytes limits the payload of one response. The first message is delivered whatever its size.
+	maxPopBytes = 16 << 20
+	// minClaimBytes is the least memory that a claim reserves for segments.
+	minClaimBytes = 128 << 10
+)
+
+// popClaim is what a pop keeps from one claim to the next.
+type popClaim struct {
+	queueID      int64    // the queue's id when the pop first found it; 0 before that
+	conflate     bool     // deliver only the newest message of each partition
+	conflict     bool     // the query asks for conflation, but the group was registered without it
+	lastWasEmpty bool     // the last claim leased nothing, so the ready set's counts are unreliable
+	handoff      *handoff // the pop's claim in a push that is in flight, or nil
+}
+
+// claimAttempt is the result of attemptClaim. The zero value means that no partition is ready.
+type claimAttempt struct {
+	got *claimed // nil unless there are messages to deliver
+	err error
+
+	retry           bool      // the candidates or the cached queue were stale; another attempt may succeed immediately
+	paused          bool      // an operator has paused pops
+	mayHaveConsumed bool      // an autoAck claim failed with an unknown outcome
+	interrupted     park.Wake // why waitForFullBatch ended the pop; otherwise park.Ready, the zero value
+}
+
+// failedTemporarily reports an error that a long poll hides from its client while it waits for the database. A failed
+// autoAck claim that may have committed is not hidden: its messages would be lost without the client knowing.
+func (a claimAttempt) failedTemporarily() bool {
+	if a.err == nil || errors.Is(a.err, httpapi.ErrResponseBudget) {
+		return false
+	}
+	return (httpapi.DBUnavailable(a.err) || httpapi.IsNoTurn(a.err)) && !a.mayHaveConsumed
+}
+
+// claimed holds the messages of a successful claim, still encoded.
 type claimed struct {
 	queue    string // "" for a discovery pop
-	worker   uuid.UUID
-	lease    time.Duration   // the longest
-	verdicts []store.Claimed // only those that took
-	queues   []string        // of each verdict
-	cached   *segment.Reader // of the segment that came without its blob
+	leaseID  uuid.UUID
+	lease    time.Duration   // the longest lease time of its queues
+	verdicts []store.Claimed // one per partition that yielded messages
+	queues   []string        // the queue of each verdict
+	cached   *segment.Reader // the cached segment that the database left out of the result, or nil
 }
 
-// attempt claims once from what is ready. looked says that there was something to look at, although nothing may have
-// come of it.
-func (p *popping) attempt() (got *claimed, looked bool, err error) {
+// isLeased reports whether the claim holds a lease on the partition.
+func (c *claimed) isLeased(partition uuid.UUID) bool {
+	return slices.ContainsFunc(c.verdicts, func(v store.Claimed) bool { return v.UID == partition && !v.Expires.IsZero() })
+}
+
+func countMessages(vs []store.Claimed) (n int64) {
+	for i := range vs {
+		if vs[i].Status == store.ClaimTook {
+			n += vs[i].Through - vs[i].After
+		}
+	}
+	return n
+}
+
+// attemptClaim claims once from the partitions that are ready.
+func (p *popCall) attemptClaim() claimAttempt {
+	if !p.b.switches.PopsAllowed() {
+		return claimAttempt{paused: true}
+	}
 	if err := p.b.dbHealth.RefuseIfHung(); err != nil {
-		return nil, false, err
+		return claimAttempt{err: err}
 	}
-	if p.scope != nil {
-		return p.discover()
+	if p.req.scope != nil {
+		return p.claimFromScope()
 	}
-	b := p.b
-	queue, err := b.queue(p.key.Tenant, p.key.Queue)
+	return p.claimFromQueue()
+}
+
+// claimFromQueue is attemptClaim for a pop from one queue or one partition.
+func (p *popCall) claimFromQueue() claimAttempt {
+	queue, err := p.b.queue(p.req.key.Tenant, p.req.key.Queue)
 	if err != nil {
-		return nil, false, err
+		return claimAttempt{err: err}
 	}
 	if err := p.prepare(queue); errors.Is(err, errQueueChanged) {
-		return nil, true, nil
+		return claimAttempt{retry: true}
 	} else if err != nil {
-		return nil, false, err
+		return claimAttempt{err: err}
 	}
-	p.settleForm()
-	if err := p.ticket.Lookup(p.findPartition); err != nil {
-		return nil, false, err
+	p.applyGroupConflation()
+	if err := p.waiter.Lookup(p.lookUpPartition); err != nil {
+		return claimAttempt{err: err}
 	}
-	ids := p.take(queue)
+	ids := p.reservePartitions(queue)
 	if len(ids) == 0 {
-		return nil, false, nil
+		return claimAttempt{}
 	}
 	if queue == nil {
-		// Something was pushed to a queue that was not there when we looked, or that is not there any more.
-		b.names.Forget(p.key.Tenant, p.key.Queue)
-		if queue, err = b.queue(p.key.Tenant, p.key.Queue); err == nil && queue == nil {
-			p.ticket.Report(vanished(len(ids)))
-		}
-		return nil, true, err
+		return claimAttempt{retry: true, err: p.reloadMissingQueue(len(ids))}
 	}
-	if p.holds(queue) {
-		switch w := p.hold(queue); {
-		case w == park.Ready, w == park.Deadline && !p.waitsElsewhere():
-			ids = p.take(queue)
-		default:
-			p.over, p.wake = true, w
-			return nil, false, nil
+	if p.req.waitsForFullBatch(queue) {
+		wake := p.waitForFullBatch(queue)
+		takePartialBatch := wake == park.Deadline && !p.waitsAtGateway()
+		if wake != park.Ready && !takePartialBatch {
+			return claimAttempt{interrupted: wake}
 		}
+		ids = p.reservePartitions(queue)
 	}
-	return p.claim(ids, []string{queue.Name}, []store.Gate{p.gate(queue)})
+	return p.claimPartitions(ids, []string{queue.Name}, []store.Gate{p.req.gate(queue)})
 }
 
-// wholeScope is the epoch of a scope's ring: a scope has no incarnations.
-const wholeScope = 1
+// reloadMissingQueue handles ready partitions of a queue that is cached as missing. Either the queue was just created, or
+// it was deleted and the reserved partitions are gone with it.
+func (p *popCall) reloadMissingQueue(reserved int) error {
+	key := p.req.key
+	p.b.names.Forget(key.Tenant, key.Queue)
+	queue, err := p.b.queue(key.Tenant, key.Queue)
+	if err != nil || queue != nil {
+		return err
+	}
+	outcomes := make([]park.Outcome, reserved)
+	for i := range outcomes {
+		outcomes[i].Kind = park.Vanished
+	}
+	p.waiter.Report(outcomes)
+	return nil
+}
 
-// discover is attempt for a scope.
-func (p *popping) discover() (got *claimed, looked bool, err error) {
-	b, s, ring := p.b, p.scope, p.ticket.Ring()
+// scopeEpoch is the constant epoch of a scope's ready set. Unlike a queue, a scope is never deleted and created again.
+const scopeEpoch = 1
+
+// claimFromScope is attemptClaim for a discovery pop.
+func (p *popCall) claimFromScope() claimAttempt {
+	b, s, readySet := p.b, p.req.scope, p.waiter.Ring()
 	if err := b.openScope(s); err != nil {
-		return nil, false, err
+		return claimAttempt{err: err}
 	}
-	group, seed := p.key.Group, p.seed()
-	if err := ring.Prepare(wholeScope, func() ([]park.Pending, error) { return b.scanScope(s, ring, group, seed, nil) }); err != nil {
-		return nil, false, err
+	group, seed := p.req.key.Group, p.startPosition()
+	if err := readySet.Prepare(scopeEpoch, func() ([]park.Pending, error) { return b.scanScope(s, readySet, group, seed, nil) }); err != nil {
+		return claimAttempt{err: err}
 	}
-	if err := b.growScope(s, ring, group, seed); err != nil {
-		return nil, false, err
+	if err := b.growScope(s, readySet, group, seed); err != nil {
+		return claimAttempt{err: err}
 	}
-	p.settleForm()
-	ids := p.ticket.Take(p.width)
+	p.applyGroupConflation()
+	ids := p.waiter.Take(p.req.maxCandidates)
 	if len(ids) == 0 {
-		return nil, false, nil
+		return claimAttempt{}
 	}
-	names := p.ticket.Hand()
+	names := p.waiter.Hand()
 	gates := make([]store.Gate, len(ids))
 	for i, name := range names {
-		queue, err := b.queue(p.key.Tenant, name)
+		queue, err := b.queue(p.req.key.Tenant, name)
 		if err != nil {
-			return nil, false, err
+			return claimAttempt{err: err}
 		}
-		gates[i] = p.gate(queue)
+		gates[i] = p.req.gate(queue)
 	}
-	return p.claim(ids, names, gates)
+	return p.claimPartitions(ids, names, gates)
 }
 
-// take picks the partitions to claim. It stops at those that fill the batch, unless the ring's counts do not say what a
-// claim yields or have just proved wrong.
-func (p *popping) take(queue *store.Queue) []int64 {
-	if g := p.gate(queue); p.missed || p.conflate || g.Delay > 0 || g.Window > 0 {
-		return p.ticket.Take(p.width)
+// reservePartitions reserves the next claim's candidates, so that no other pop on this broker tries them. It takes just
+// enough to fill the batch if the ready set's message counts predict the result, and otherwise as many as allowed.
+func (p *popCall) reservePartitions(queue *store.Queue) []int64 {
+	if g := p.req.gate(queue); p.claim.lastWasEmpty || p.claim.conflate || g.Delay > 0 || g.Window > 0 {
+		return p.waiter.Take(p.req.maxCandidates)
 	}
-	return p.ticket.TakeFor(p.width, p.budget)
+	return p.waiter.TakeFor(p.req.maxCandidates, p.req.maxMessages)
 }
 
-func vanished(n int) []park.Outcome {
-	out := make([]park.Outcome, n)
-	for i := range out {
-		out[i].Kind = park.Vanished
-	}
-	return out
-}
-
-// claim asks for the partitions in hand. queues and gates say where each belongs and what holds there, or have one
-// element for all.
-func (p *popping) claim(ids []int64, queues []string, gates []store.Gate) (*claimed, bool, error) {
+// claimPartitions claims the reserved partitions in the pop's own commit. queues and gates have one element per partition,
+// or one for all.
+func (p *popCall) claimPartitions(ids []int64, queues []string, gates []store.Gate) claimAttempt {
 	c := p.newClaim(ids, gates[0])
-	if p.scope != nil {
+	if p.req.scope != nil {
 		c.Gates = gates
 	}
-	cached := p.useCachedSegment(&c, p.ticket.Segment())
+	cached := p.useCachedSegment(&c, p.waiter.Segment())
 	verdicts, err := p.claimWithinBudget(c)
 	if err != nil {
-		p.unsure = p.q.AutoAck && wire.AsError(err).Outcome == wire.OutcomeUnknown
-		return nil, true, err
+		return claimAttempt{err: err, mayHaveConsumed: p.req.AutoAck && wire.AsError(err).Outcome == wire.OutcomeUnknown}
 	}
 	got := p.collect(&c, queues, gates, verdicts)
-	if got != nil {
-		got.cached = cached
-		if got.verdicts[0].Exhausted {
-			return nil, true, p.deadLetterExhausted(got)
-		}
+	if got == nil {
+		return claimAttempt{retry: true}
 	}
-	return got, true, nil
+	got.cached = cached
+	if got.verdicts[0].Exhausted {
+		return claimAttempt{retry: true, err: p.deadLetterExhausted(got)}
+	}
+	return claimAttempt{got: got}
 }
 
-// useCachedSegment spares a claim the segment at base of its first candidate, if that is cached. The caller keeps the
-// reader, because the cache may evict it during the claim.
-func (p *popping) useCachedSegment(c *store.Claim, base int64) *segment.Reader {
+// newClaim builds the claim for the given candidates, with a new lease id.
+func (p *popCall) newClaim(ids []int64, g store.Gate) store.Claim {
+	return store.Claim{
+		Candidates: ids, Group: p.req.key.Group, Worker: p.req.leaseShare().Stamp(httpkit.NewUUID()),
+		Of: g.Of, Lease: g.Lease, Delay: g.Delay, Window: g.Window, WindowFull: p.b.cfg.WindowFull, MaxDeliveries: g.MaxDeliveries,
+		Budget: p.req.maxMessages, Bytes: maxPopBytes, MaxPartitions: p.req.maxPartitions, AutoAck: p.req.AutoAck, Conflate: p.claim.conflate,
+		Ready: len(ids) == 1 || p.req.scope == nil && !p.claim.lastWasEmpty,
+	}
+}
+
+// useCachedSegment tells the database not to return the first candidate's segment at offset base, if it is cached. The
+// caller keeps the reader, because the cache may evict it during the claim.
+func (p *popCall) useCachedSegment(c *store.Claim, base int64) *segment.Reader {
 	cached := p.b.segments.Get(cache.SegmentKey{Life: c.Of.Life, Partition: c.Candidates[0], Base: base})
 	if cached != nil {
 		c.Cached = &store.StoredSegment{Base: base, Life: c.Of.Life}
@@ -156,31 +235,18 @@ func (p *popping) useCachedSegment(c *store.Claim, base int64) *segment.Reader {
 	return cached
 }
 
-// newClaim describes the pop to the store, with a new lease id.
-func (p *popping) newClaim(ids []int64, g store.Gate) store.Claim {
-	return store.Claim{
-		Candidates: ids, Group: p.key.Group, Worker: p.share().Stamp(httpkit.NewUUID()),
-		Of: g.Of, Lease: g.Lease, Delay: g.Delay, Window: g.Window, WindowFull: p.b.cfg.WindowFull, MaxDeliveries: g.MaxDeliveries,
-		Budget: p.budget, Bytes: maxPopBytes, MaxPartitions: p.partitions, AutoAck: p.q.AutoAck, Conflate: p.conflate,
-		Ready: len(ids) == 1 || p.scope == nil && !p.missed,
-	}
-}
-
-// minClaimBytes is the least that a pop reserves for segments.
-const minClaimBytes = 128 << 10
-
-// claimWithinBudget reserves what the group's pops have needed lately, and claims. If that is too little the database
-// takes nothing and reports the size, so a pop never waits for memory while it holds a lease.
-func (p *popping) claimWithinBudget(c store.Claim) ([]store.Claimed, error) {
-	c.Memory = max(p.ticket.Ring().ExpectedBytes(), minClaimBytes)
+// claimWithinBudget reserves the response memory that the group's recent pops needed, and claims. If that is too little,
+// the database leases nothing and reports the size, so a pop never waits for memory while it holds a lease.
+func (p *popCall) claimWithinBudget(c store.Claim) ([]store.Claimed, error) {
+	c.Memory = max(p.waiter.Ring().ExpectedBytes(), minClaimBytes)
 	for {
-		if !p.reserve(c.Memory + int64(c.Budget)*httpapi.EnvelopeBytes) {
+		if !p.reserveMemory(c.Memory + int64(c.Budget)*httpapi.EnvelopeBytes) {
 			return nil, httpapi.ErrResponseBudget
 		}
-		call := p.b.claims.Do(p.x.Span, p.key.Tenant, c)[0]
+		call := p.b.claims.Do(p.x.Span, p.req.key.Tenant, c)[0]
 		i := slices.IndexFunc(call.Out, func(v store.Claimed) bool { return v.Status == store.ClaimTooLarge })
 		if i < 0 {
-			p.claimFitted(c.Memory)
+			p.decayMemoryEstimate(c.Memory)
 			return call.Out, call.Err
 		}
 		p.x.ReleaseResponse()
@@ -188,17 +254,18 @@ func (p *popping) claimWithinBudget(c store.Claim) ([]store.Claimed, error) {
 	}
 }
 
-// claimFitted lowers the group's estimate a little. It decays until a claim corrects it.
-func (p *popping) claimFitted(memory int64) { p.ticket.Ring().ExpectBytes(memory - memory/128) }
+// decayMemoryEstimate records slightly less than the memory that sufficed for a claim. The group's estimate thus shrinks
+// until a claim is too large and raises it.
+func (p *popCall) decayMemoryEstimate(memory int64) { p.waiter.Ring().ExpectBytes(memory - memory/128) }
 
-// reserve is reserveResponse for a pop, which stops waiting at its deadline or when its client hangs up.
-func (p *popping) reserve(size int64) bool {
+// reserveMemory waits for response memory, at most until the pop's deadline or its client's hang-up.
+func (p *popCall) reserveMemory(size int64) bool {
 	budget, wait := p.b.responses, p.b.cfg.responseWait
-	if !budget.TryAcquire(p.key.Tenant, size) {
-		if p.q.Wait {
-			wait = min(wait, time.Until(p.deadline))
+	if !budget.TryAcquire(p.req.key.Tenant, size) {
+		if p.req.Wait {
+			wait = min(wait, time.Until(p.req.deadline))
 		}
-		if !budget.Acquire(p.key.Tenant, size, wait, p.gone()) {
+		if !budget.Acquire(p.req.key.Tenant, size, wait, p.watchClient()) {
 			return false
 		}
 	}
@@ -206,39 +273,39 @@ func (p *popping) reserve(size int64) bool {
 	return true
 }
 
-var errNotCached = errors.New("not cached")
-
-// cachedQueue returns the pop's queue, or nil if it is not cached or does not exist.
-func (p *popping) cachedQueue() *store.Queue {
-	queue, err := p.b.names.Queue(p.key.Tenant, p.key.Queue, func() (*store.Queue, error) { return nil, errNotCached })
-	if err != nil {
-		return nil
-	}
-	return queue
-}
-
-// mayShareCommit reports whether the short claim routine can serve the pop, as it must in the commit of a push or an ack.
-func (p *popping) mayShareCommit(queue *store.Queue) bool {
-	gate := p.gate(queue)
-	return !p.q.AutoAck && !p.conflate && !p.holds(queue) && gate.Delay <= 0 && gate.Window <= 0
-}
-
-// tryReserve sets and reserves the memory of a claim, if it can do so without waiting.
-func (p *popping) tryReserve(c *store.Claim) bool {
-	c.Memory = max(p.ticket.Ring().ExpectedBytes(), minClaimBytes)
+// tryReserveMemory sets and reserves the response memory of a claim, if it can do so without waiting.
+func (p *popCall) tryReserveMemory(c *store.Claim) bool {
+	c.Memory = max(p.waiter.Ring().ExpectedBytes(), minClaimBytes)
 	size := c.Memory + int64(c.Budget)*httpapi.EnvelopeBytes
-	if !p.b.responses.TryAcquire(p.key.Tenant, size) {
+	if !p.b.responses.TryAcquire(p.req.key.Tenant, size) {
 		return false
 	}
 	p.x.Reserved = size
 	return true
 }
 
-// collect reports the verdicts of a claim to the ring and returns what was taken, or nil.
-func (p *popping) collect(c *store.Claim, queues []string, gates []store.Gate, verdicts []store.Claimed) *claimed {
+// mayShareCommit reports whether queen.claim_ready can serve the pop. The commit of a push or an ack runs only that routine.
+func (p *popCall) mayShareCommit(queue *store.Queue) bool {
+	gate := p.req.gate(queue)
+	return !p.req.AutoAck && !p.claim.conflate && !p.req.waitsForFullBatch(queue) && gate.Delay <= 0 && gate.Window <= 0
+}
+
+var errNotCached = errors.New("not cached")
+
+// cachedQueue returns the pop's queue, or nil if it is not cached or does not exist.
+func (p *popCall) cachedQueue() *store.Queue {
+	queue, err := p.b.names.Queue(p.req.key.Tenant, p.req.key.Queue, func() (*store.Queue, error) { return nil, errNotCached })
+	if err != nil {
+		return nil
+	}
+	return queue
+}
+
+// collect reports a claim's verdicts to the ready set, and returns the claimed messages or nil.
+func (p *popCall) collect(c *store.Claim, queues []string, gates []store.Gate, verdicts []store.Claimed) *claimed {
 	p.report(queues, gates, verdicts)
-	got := &claimed{worker: c.Worker, lease: c.Lease}
-	if p.scope == nil {
+	got := &claimed{leaseID: c.Worker, lease: c.Lease}
+	if p.req.scope == nil {
 		got.queue = queues[0]
 	}
 	for i, v := range verdicts {
@@ -248,15 +315,15 @@ func (p *popping) collect(c *store.Claim, queues []string, gates []store.Gate, v
 			got.lease = max(got.lease, gates[at].Lease)
 		}
 	}
-	if p.missed = len(got.verdicts) == 0; p.missed {
+	if p.claim.lastWasEmpty = len(got.verdicts) == 0; p.claim.lastWasEmpty {
 		return nil
 	}
-	p.ticket.Ring().Took(len(got.verdicts), int(count(got.verdicts)))
+	p.waiter.Ring().Took(len(got.verdicts), int(countMessages(got.verdicts)))
 	return got
 }
 
-// report tells the ring what the claim found.
-func (p *popping) report(queues []string, gates []store.Gate, verdicts []store.Claimed) {
+// report updates the ready set from a claim's verdicts, which ends the reservation of the candidates.
+func (p *popCall) report(queues []string, gates []store.Gate, verdicts []store.Claimed) {
 	clock := &p.b.clock
 	now := time.Now()
 	out := make([]park.Outcome, len(verdicts))
@@ -283,12 +350,12 @@ func (p *popping) report(queues []string, gates []store.Gate, verdicts []store.C
 			o.Kind, o.Until = park.Foreign, clock.local(v.Until)
 		case store.ClaimMissing:
 			o.Kind = park.Vanished
-			p.b.names.Forget(p.key.Tenant, queues[min(i, len(queues)-1)])
-			if p.pinned {
-				p.ticket.Unpin()
+			p.b.names.Forget(p.req.key.Tenant, queues[min(i, len(queues)-1)])
+			if p.req.pinned {
+				p.waiter.Unpin()
 			}
-		case store.ClaimStale: // it is looked up again, and then its ring's partitions are worth what the database says
-			p.b.names.Forget(p.key.Tenant, queues[min(i, len(queues)-1)])
+		case store.ClaimStale: // the cached queue is stale; the next attempt reloads it
+			p.b.names.Forget(p.req.key.Tenant, queues[min(i, len(queues)-1)])
 			o.Kind = park.Skipped
 		case store.ClaimUnregistered:
 			unregistered = true
@@ -296,23 +363,9 @@ func (p *popping) report(queues []string, gates []store.Gate, verdicts []store.C
 			o.Kind = park.Skipped
 		}
 	}
-	p.ticket.Report(out)
+	p.waiter.Report(out)
 	if unregistered {
-		// The group was deleted while this pop was under way, here or by another broker: start over.
-		p.b.park.ResetGroup(p.key)
+		// The group was deleted during this pop, on any broker. The next attempt registers it again.
+		p.b.park.ResetGroup(p.req.key)
 	}
-}
-
-// leases reports whether the partition of the claim is leased.
-func (c *claimed) leases(partition uuid.UUID) bool {
-	return slices.ContainsFunc(c.verdicts, func(v store.Claimed) bool { return v.UID == partition && !v.Expires.IsZero() })
-}
-
-func count(vs []store.Claimed) (n int64) {
-	for i := range vs {
-		if vs[i].Status == store.ClaimTook {
-			n += vs[i].Through - vs[i].After
-		}
-	}
-	return n
 }

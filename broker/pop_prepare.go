@@ -15,12 +15,13 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// noQueue is the epoch of a ring whose queue does not exist; ids of queues are positive.
+// noQueue is the epoch of a ready set whose queue does not exist. Queue ids are positive.
 const noQueue = -1
 
 // errQueueChanged means that the queue was created or deleted since the pop looked it up.
 var errQueueChanged = errors.New("the queue has changed")
 
+// epochOf identifies one incarnation of a queue: a queue that is deleted and created again gets a new id.
 func epochOf(queue *store.Queue) int64 {
 	if queue == nil {
 		return noQueue
@@ -28,61 +29,69 @@ func epochOf(queue *store.Queue) int64 {
 	return queue.ID
 }
 
-// prepare makes the ring good for this incarnation of the queue: the group is registered, which seeds its cursors, and
-// what is pending is read. Once per ring.
-func (p *popping) prepare(queue *store.Queue) error {
-	b, ring := p.b, p.ticket.Ring()
+// prepare initializes the group's ready set, once per incarnation of the queue. It registers the group, which creates its
+// cursors, and loads the partitions that have pending messages.
+func (p *popCall) prepare(queue *store.Queue) error {
+	b, readySet := p.b, p.waiter.Ring()
 	epoch := epochOf(queue)
 	if queue != nil {
-		p.queueID = cmp.Or(p.queueID, queue.ID)
-		ring.SetDelay(seconds(queue.Options.DelayedProcessing))
+		p.claim.queueID = cmp.Or(p.claim.queueID, queue.ID)
+		readySet.SetDelay(seconds(queue.Options.DelayedProcessing))
 	}
-	return ring.Prepare(epoch, func() ([]park.Pending, error) {
-		current, err := b.queue(p.key.Tenant, p.key.Queue) // the scan may be a repeat, with queue out of date
+	return readySet.Prepare(epoch, func() ([]park.Pending, error) {
+		current, err := b.queue(p.req.key.Tenant, p.req.key.Queue) // Prepare may call this again after the queue has changed
 		if err != nil {
 			return nil, err
 		}
 		if epochOf(current) != epoch {
 			return nil, errQueueChanged
 		}
-		seed := p.seed()
-		if seed.Mode == wire.SeedNew && p.queueID != 0 && epoch != p.queueID {
-			// The queue was deleted with its registrations. Whatever it holds now is newer than this poll.
+		seed := p.startPosition()
+		if seed.Mode == wire.SeedNew && p.claim.queueID != 0 && epoch != p.claim.queueID {
+			// The queue was deleted and created again during this poll, so all of its messages are new.
 			seed.Mode = wire.SeedAll
 		}
 		ctx, cancel := p.x.DBContext()
 		defer cancel()
-		conflates, err := b.db.Register(ctx, p.key.Tenant, p.key.Group, p.key.Queue, seed)
+		conflates, err := b.db.Register(ctx, p.req.key.Tenant, p.req.key.Group, p.req.key.Queue, seed)
 		if err != nil {
 			return nil, err
 		}
-		ring.SetConflating(conflates)
+		readySet.SetConflating(conflates)
 		if queue == nil {
 			return nil, nil
 		}
-		return nil, b.seedRing(p.key.Tenant, ring, func(ctx context.Context, each func(*store.Pending)) error {
-			return b.features.pending.EachPending(ctx, queue.ID, p.key.Group, seconds(queue.Options.DelayedProcessing), each)
+		return nil, b.loadReadySet(p.req.key.Tenant, readySet, func(ctx context.Context, each func(*store.Pending)) error {
+			return b.features.pending.EachPending(ctx, queue.ID, p.req.key.Group, seconds(queue.Options.DelayedProcessing), each)
 		})
 	})
 }
 
-// seed says where the group starts on a partition it has no cursor for: at the beginning in queue mode, else as the
-// query or the configuration says.
-func (p *popping) seed() store.Seed {
-	mode, from := p.q.Start(p.b.cfg.SubscriptionMode)
-	return store.Seed{Mode: mode, From: from, Conflation: p.q.Conflation, MaxGroups: p.x.Caller.Caps.Grants.Groups}
+// startPosition says where the group starts in a partition for which it has no cursor: at the beginning in queue mode,
+// otherwise as the query or the configuration says.
+func (p *popCall) startPosition() store.Seed {
+	mode, from := p.req.Start(p.b.cfg.SubscriptionMode)
+	return store.Seed{Mode: mode, From: from, Conflation: p.req.Conflation, MaxGroups: p.x.Caller.Caps.Grants.Groups}
 }
 
-// findPartition looks up the partition of a pinned pop; 0 when there is none.
-func (p *popping) findPartition() (int64, error) {
-	name := p.partition
-	if known, ok := p.b.names.Partition(p.key.Tenant, p.key.Queue, name); ok {
+// applyGroupConflation adopts the conflation setting of the group's first registration, which overrides the query. The
+// ready set must be prepared.
+func (p *popCall) applyGroupConflation() {
+	conflating := p.waiter.Ring().Conflating()
+	p.claim.conflate = conflating && !p.req.AutoAck
+	p.claim.conflict = p.req.Conflation && !conflating
+}
+
+// lookUpPartition returns the id of a pinned pop's partition, or 0 if it does not exist.
+func (p *popCall) lookUpPartition() (int64, error) {
+	name := p.req.partition
+	if known, ok := p.b.names.Partition(p.req.key.Tenant, p.req.key.Queue, name); ok {
 		return known.ID, nil
 	}
 	version := p.b.names.Version.Load()
 	ctx, cancel := p.x.DBContext()
 	defer cancel()
-	found, err := p.b.db.Lookup(ctx, p.key.Tenant, []store.Pair{{Queue: p.key.Queue, Partition: name}})
+	found, err := p.b.db.Lookup(ctx, p.req.key.Tenant, []store.Pair{{Queue: p.req.key.Queue, Partition: name}})
 	if err != nil {
 		return 0, err
 	}
@@ -90,13 +99,19 @@ func (p *popping) findPartition() (int64, error) {
 	return found[0].ID, nil
 }
 
-// settleForm applies what the group's first registration has decided, which is known once the ring is prepared.
-func (p *popping) settleForm() {
-	conflating := p.ticket.Ring().Conflating()
-	p.conflate = conflating && !p.q.AutoAck
-	p.conflict = p.q.Conflation && !conflating
+// loadReadySet adds the pending partitions that scan finds to a ready set, one at a time.
+func (b *Broker) loadReadySet(tenant uuid.UUID, readySet *park.Ring, scan func(context.Context, func(*store.Pending)) error) error {
+	err := b.dbHealth.RetryIfSlow(dbwork.ForTenant(b.resources.Database, tenant), httpapi.DBTimeout, func(ctx context.Context) error {
+		return scan(ctx, func(found *store.Pending) {
+			p := b.pending(found)
+			p.Queue = found.Queue
+			readySet.Seed(p)
+		})
+	})
+	return b.explainSlowRead(err)
 }
 
+// pending converts a pending partition's times from the database's clock to the local one.
 func (b *Broker) pending(p *store.Pending) park.Pending {
 	return park.Pending{
 		Partition: p.PartitionID, Last: p.LastOffset, Committed: p.Committed,
@@ -104,13 +119,14 @@ func (b *Broker) pending(p *store.Pending) park.Pending {
 	}
 }
 
-// pendingStore is Store.Pending and Store.PendingIn without their slices, which take 100 MB for a million partitions.
+// pendingStore streams the results of Store.Pending and Store.PendingIn, whose slices take 100 MB for a million
+// partitions.
 type pendingStore interface {
 	EachPending(ctx context.Context, queueID int64, group string, delay time.Duration, each func(*store.Pending)) error
 	EachPendingIn(ctx context.Context, queues []int64, group string, each func(*store.Pending)) error
 }
 
-// pendingSlices is the pendingStore of a Store that has only the slices.
+// pendingSlices implements pendingStore for a Store that lacks the streaming methods.
 type pendingSlices struct{ db Store }
 
 // EachPending implements pendingStore.
@@ -129,16 +145,4 @@ func (s pendingSlices) EachPendingIn(ctx context.Context, queues []int64, group 
 		each(&found[i])
 	}
 	return err
-}
-
-// seedRing gives a ring the pending partitions that scan finds, one by one.
-func (b *Broker) seedRing(tenant uuid.UUID, ring *park.Ring, scan func(context.Context, func(*store.Pending)) error) error {
-	err := b.dbHealth.RetryIfSlow(dbwork.ForTenant(b.resources.Database, tenant), httpapi.DBTimeout, func(ctx context.Context) error {
-		return scan(ctx, func(found *store.Pending) {
-			p := b.pending(found)
-			p.Queue = found.Queue
-			ring.Seed(p)
-		})
-	})
-	return b.explainSlowRead(err)
 }

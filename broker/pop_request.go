@@ -4,26 +4,46 @@ import (
 	"math"
 	"time"
 
+	"github.com/queengate/queengate/broker/park"
 	"github.com/queengate/queengate/broker/store"
 	"github.com/queengate/queengate/wire"
 )
 
 const (
-	// maxConflated bounds a conflating pop: each message is the newest of a partition of its own.
+	// maxCandidates limits the partitions that one claim examines.
+	maxCandidates = 64
+	// maxConflated limits the messages of a conflating pop, each of which comes from a different partition.
 	maxConflated = 64
-	// pilotPause is the advice to a client that does not wait and has drained what is ready.
-	pilotPause = 100 * time.Millisecond
+	// defaultLease applies to a queue without a lease time.
+	defaultLease = 60 * time.Second
 )
 
-// The modes of the autopilot.
+// Modes of the autopilot, which chooses the batch size and partition count of pops that leave them open.
 const (
 	autopilotOn     = "on"
-	autopilotShadow = "shadow"
+	autopilotShadow = "shadow" // records its choices in the metrics without applying them
 	autopilotOff    = "off"
 )
 
-// refusable says why a pop cannot be served as it is put.
-func refusable(op wire.Op, q *wire.PopQuery) error {
+// popRequest is a pop's query and route, resolved against the broker's configuration.
+type popRequest struct {
+	wire.PopQuery
+
+	key       park.Key // for a discovery pop, Queue is the name of its scope
+	pinned    bool     // the route names one partition
+	partition string   // that partition's name
+	scope     *scope   // the queues of a discovery pop, which reads a namespace or task; otherwise nil
+	deadline  time.Time
+
+	// Set by chooseSize.
+	maxMessages   int
+	maxPartitions int             // partitions to lease; 0: no limit
+	maxCandidates int             // partitions to examine in one claim
+	chosen        *wire.Autopilot // the autopilot's choice, which the response reports; nil if it made none
+}
+
+// validatePop rejects options that are missing or cannot be combined.
+func validatePop(op wire.Op, q *wire.PopQuery) error {
 	switch {
 	case op == wire.OpPopDiscover && q.Namespace == "" && q.Task == "":
 		return wire.Errorf(wire.InvalidRequest, "namespace or task is required")
@@ -35,67 +55,66 @@ func refusable(op wire.Op, q *wire.PopQuery) error {
 	return nil
 }
 
-// size decides how much the pop asks for.
-func (p *popping) size() {
-	q := &p.q
-	batch, partitions := q.Batch, q.Partitions
+// chooseSize sets the pop's limits on messages and partitions.
+func (p *popCall) chooseSize() {
+	req := &p.req
+	batch, partitions := req.Batch, req.Partitions
 	switch {
-	case p.pinned:
+	case req.pinned:
 		partitions = 1
-	case q.Conflation && !q.PartitionsGiven:
+	case req.Conflation && !req.PartitionsGiven:
 		partitions = min(batch, maxConflated)
 	}
-	if q.Conflation {
+	if req.Conflation {
 		batch = min(batch, maxConflated)
 	}
-	mode := p.b.cfg.Autopilot
-	if mode != autopilotOff && q.Autopilot && !q.Conflation && !p.pinned && p.scope == nil && q.Group != wire.QueueModeGroup {
+	if mode := p.b.cfg.Autopilot; mode != autopilotOff && req.allowsAutopilot() {
 		choice := wire.Autopilot{Partitions: partitions, Batch: batch}
-		if !q.BatchGiven {
+		if !req.BatchGiven {
 			choice.Batch = p.b.cfg.AutopilotBatch
 		}
-		if !q.PartitionsGiven {
-			choice.Partitions = p.steer(choice.Batch)
+		if !req.PartitionsGiven {
+			choice.Partitions = p.autopilotPartitions(choice.Batch)
 		}
 		p.b.metrics.choices.Inc()
 		p.b.metrics.chosen.Add(float64(choice.Partitions))
 		if mode == autopilotOn {
-			partitions, batch, p.pilot = choice.Partitions, choice.Batch, &choice
+			partitions, batch, req.chosen = choice.Partitions, choice.Batch, &choice
 		}
 	}
-	p.budget = min(max(batch, 1), p.b.cfg.MaxPopMessages)
-	p.partitions = partitions
-	p.width = min(p.budget, maxCandidates)
+	req.maxMessages = min(max(batch, 1), p.b.cfg.MaxPopMessages)
+	req.maxPartitions = partitions
+	req.maxCandidates = min(req.maxMessages, maxCandidates)
 	if partitions > 0 {
-		p.width = min(p.width, partitions)
+		req.maxCandidates = min(req.maxCandidates, partitions)
 	}
 }
 
-// steer chooses how many partitions to claim: as many as lately it took to fill the batch, but no more than this pop's
-// share of what is ready, so that consumers do not take from each other what each could serve at once. Without
-// experience of the group it is one.
-func (p *popping) steer(batch int) int {
-	yield, claims := p.ticket.Ring().Yield()
-	ready, tickets := p.ticket.Supply()
+func (r *popRequest) allowsAutopilot() bool {
+	return r.Autopilot && !r.Conflation && !r.pinned && r.scope == nil && r.Group != wire.QueueModeGroup
+}
+
+// autopilotPartitions returns how many partitions the group's recent claims needed to fill a batch. It is capped at this
+// pop's share of the ready partitions, so that other consumers get work too, and is 1 until the group has a history.
+func (p *popCall) autopilotPartitions(batch int) int {
+	perPartition, claims := p.waiter.Ring().Yield()
+	ready, pops := p.waiter.Supply()
 	if claims < int64(p.b.cfg.AutopilotDwellPops) {
 		return 1
 	}
-	need := int(math.Ceil(float64(batch) / max(yield, 1)))
-	share := (ready + tickets - 1) / max(tickets, 1)
+	need := int(math.Ceil(float64(batch) / max(perPartition, 1)))
+	share := (ready + pops - 1) / max(pops, 1)
 	return max(1, min(need, share, maxCandidates))
 }
 
-// waitsElsewhere reports a pop behind an ack that may take only what a waiting pop would take at once. A gateway asks for
-// that, and then waits with a poll.
-func (p *popping) waitsElsewhere() bool { return p.result != nil && p.q.Timeout == 0 }
-
-// holds reports that minPopWaitTime applies: the queue form of a waiting pop for more than one message.
-func (p *popping) holds(queue *store.Queue) bool {
-	return queue.Options.MinPopWaitTime > 0 && p.q.Wait && !p.pinned && p.budget > 1
+// waitsForFullBatch reports whether the queue's minPopWaitTime applies to this pop.
+func (r *popRequest) waitsForFullBatch(queue *store.Queue) bool {
+	return queue.Options.MinPopWaitTime > 0 && r.Wait && !r.pinned && r.maxMessages > 1
 }
 
-// gate returns what the queue asks of a claim; nil is a queue that does not exist any more.
-func (p *popping) gate(queue *store.Queue) store.Gate {
+// gate returns the delivery options for a claim: the queue's, with the pop's own lease time if it has one. queue is nil
+// if it has been deleted.
+func (r *popRequest) gate(queue *store.Queue) store.Gate {
 	g := store.Gate{Of: store.Origin{Queue: noQueue}, Lease: defaultLease}
 	if queue != nil {
 		g.Of = store.Origin{Queue: queue.ID, Life: queue.Life}
@@ -105,18 +124,19 @@ func (p *popping) gate(queue *store.Queue) store.Gate {
 			g.Lease = seconds(queue.Options.LeaseTime)
 		}
 	}
-	if p.q.LeaseSeconds > 0 {
-		g.Lease = seconds(p.q.LeaseSeconds)
+	if r.LeaseSeconds > 0 {
+		g.Lease = seconds(r.LeaseSeconds)
 	}
 	return g
 }
 
-// share is what the ids of the pop's leases carry: it leads gateways back to this broker, which remembers them.
-func (p *popping) share() wire.Share {
-	if p.scope != nil {
-		return wire.ScopeShare(p.q.Namespace, p.q.Task)
+// leaseShare is the routing hint in the pop's lease ids. Gateways use it to send acks to the broker that has the lease
+// cached.
+func (r *popRequest) leaseShare() wire.Share {
+	if r.scope != nil {
+		return wire.ScopeShare(r.Namespace, r.Task)
 	}
-	return wire.QueueShare(p.key.Queue)
+	return wire.QueueShare(r.key.Queue)
 }
 
 func seconds(n int) time.Duration { return time.Duration(n) * time.Second }

@@ -2,6 +2,7 @@ package broker
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"slices"
 	"strconv"
@@ -20,45 +21,97 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// deliver answers with what was claimed. If the client has gone meanwhile, the leases are released without a charge,
-// so that nothing stays leased to nobody; under autoAck what is not leased is consumed, as the client chose.
-func (p *popping) deliver(got *claimed) error {
-	if p.hungUp() {
+// deliver responds with the claimed messages. If the client has hung up, it releases the leases instead. Messages that an
+// autoAck claim has already consumed are then lost, which is the risk of autoAck.
+func (p *popCall) deliver(got *claimed) error {
+	if p.wait.clientGone() {
 		p.release(got)
-		return p.end(park.Gone)
+		return p.respondEmpty(park.Gone)
 	}
-	answer, delivered, err := p.b.open(got, p.key, p.q.AutoAck)
+	resp, delivered, err := p.b.decodeClaim(got, p.req.key, p.req.AutoAck)
 	p.releaseUnreadable(got)
 	if err != nil {
-		return p.unread(got, err)
+		return p.withRetryAfter(got, err)
 	}
-	if p.q.AutoAck {
-		if err := p.settleSealed(got, answer); err != nil {
+	if p.req.AutoAck {
+		if err := p.ackEncrypted(got, resp); err != nil {
 			return err
 		}
 		for _, queue := range got.queues {
-			p.b.activity.Acked(activity.OnQueue(p.key.Tenant, queue, p.key.Group))
+			p.b.activity.Acked(activity.OnQueue(p.req.key.Tenant, queue, p.req.key.Group))
 		}
 	}
 	p.delivered = true
-	p.advise(len(answer.Messages))
-	answer.Conflation, answer.Conflict, answer.Autopilot = p.q.Conflation || p.conflate, p.conflict, p.pilot
-	if !p.q.AutoAck {
-		p.b.leases.Grant(got.worker, p.key, got.lease, delivered)
+	p.advisePause(len(resp.Messages))
+	resp.Conflation, resp.Conflict, resp.Autopilot = p.req.Conflation || p.claim.conflate, p.claim.conflict, p.req.chosen
+	if !p.req.AutoAck {
+		p.b.leases.Grant(got.leaseID, p.req.key, got.lease, delivered)
 	}
-	p.b.metrics.popped(len(answer.Messages))
-	p.b.history.Popped(p.key.Tenant, answer, p.b.clock.database(time.Now()))
+	p.b.metrics.popped(len(resp.Messages))
+	p.b.history.Popped(p.req.key.Tenant, resp, p.b.clock.database(time.Now()))
 	size := 0
-	for i := range answer.Messages {
-		size += len(answer.Messages[i].Data) + httpapi.EnvelopeBytes
+	for i := range resp.Messages {
+		size += len(resp.Messages[i].Data) + httpapi.EnvelopeBytes
 	}
-	p.reply(size, func(dst []byte) []byte { return wire.AppendPopAnswer(dst, answer) })
-	p.x.Ctx.Response.Header.Set(wire.HeaderDelivered, strconv.Itoa(firstDeliveries(answer)))
+	p.reply(size, func(dst []byte) []byte { return wire.AppendPopAnswer(dst, resp) })
+	p.x.Ctx.Response.Header.Set(wire.HeaderDelivered, strconv.Itoa(firstDeliveries(resp)))
 	return nil
 }
 
-// end answers a pop that got nothing.
-func (p *popping) end(w park.Wake) error {
+// firstDeliveries counts the messages that are charged to the plan. Redeliveries are free.
+func firstDeliveries(a *wire.PopAnswer) (n int) {
+	for i := range a.Messages {
+		if a.Messages[i].DeliveryAttempt <= 1 {
+			n++
+		}
+	}
+	return n
+}
+
+// autopilotPause is how long the autopilot advises a client to wait after it has drained the queue.
+const autopilotPause = 100 * time.Millisecond
+
+// advisePause adds autopilotPause to the autopilot's choice if the batch is short and no other partition is ready.
+func (p *popCall) advisePause(messages int) {
+	if p.req.chosen == nil {
+		return
+	}
+	if ready, _ := p.waiter.Supply(); ready == 0 && messages < p.req.maxMessages {
+		p.req.chosen.Wait = autopilotPause
+	}
+}
+
+// respondWithoutMessages ends a pop whose last attempt got no messages.
+func (p *popCall) respondWithoutMessages(a claimAttempt) error {
+	switch {
+	case errors.Is(a.err, httpapi.ErrResponseBudget):
+		return p.respondOverBudget()
+	case a.err != nil:
+		p.waiter.Return(databaseBackoff)
+		return a.err
+	case a.interrupted != park.Ready:
+		return p.respondEmpty(a.interrupted)
+	case !p.req.Wait && p.b.databaseLost():
+		// The ready set is not updated during an outage, so "no messages" might be wrong.
+		return &wire.Error{Code: wire.DatabaseUnavailable, Outcome: wire.OutcomeNone}
+	}
+	return p.respondEmpty(park.Deadline)
+}
+
+// respondOverBudget ends a pop that got no response memory. A long poll ends empty, and its client polls again.
+func (p *popCall) respondOverBudget() error {
+	switch {
+	case p.wait.clientGone():
+		return p.respondEmpty(park.Gone)
+	case p.req.Wait:
+		return p.respondEmpty(park.Deadline)
+	}
+	return httpapi.ErrResponseBudget
+}
+
+// respondEmpty ends a pop without messages, for the reason w. The status is normally 204. A pop that asked for conflation
+// gets 200, because its client stops unless the response echoes that option.
+func (p *popCall) respondEmpty(w park.Wake) error {
 	switch w {
 	case park.Full:
 		return &wire.Error{Code: wire.BrokerOverloaded, Detail: "too many polls are waiting", RetryAfter: time.Second}
@@ -68,15 +121,15 @@ func (p *popping) end(w park.Wake) error {
 		p.x.Ctx.SetConnectionClose()
 	}
 	p.b.metrics.popped(0)
-	if !p.q.Wait && p.b.names.Exists(p.key.Tenant, p.key.Queue) {
-		p.b.history.Add(p.key.Tenant, p.key.Queue, store.Activity{PopEmpty: 1})
+	if !p.req.Wait && p.b.names.Exists(p.req.key.Tenant, p.req.key.Queue) {
+		p.b.history.Add(p.req.key.Tenant, p.req.key.Queue, store.Activity{PopEmpty: 1})
 	}
-	if p.q.Conflation {
+	if p.req.Conflation {
 		paused := !p.b.switches.PopsAllowed()
-		p.reply(0, func(dst []byte) []byte { return wire.AppendEmptyPop(dst, p.key.Group, p.conflict, paused) })
+		p.reply(0, func(dst []byte) []byte { return wire.AppendEmptyPop(dst, p.req.key.Group, p.claim.conflict, paused) })
 		return nil
 	}
-	if p.result != nil {
+	if p.ackResult != nil {
 		p.reply(0, nil)
 		return nil
 	}
@@ -84,74 +137,54 @@ func (p *popping) end(w park.Wake) error {
 	return nil
 }
 
-// endOverBudget answers a pop that got no memory. A long poll ends empty, and its client polls again.
-func (p *popping) endOverBudget() error {
-	switch {
-	case p.hungUp():
-		return p.end(park.Gone)
-	case p.q.Wait:
-		return p.end(park.Deadline)
-	}
-	return httpapi.ErrResponseBudget
-}
-
-// keepResult hides the error of a pop that follows an ack or a transaction. The client gets their result alone, pops, and
-// sees the error then if it lasts.
-func (p *popping) keepResult(err error) error {
-	if err == nil || p.result == nil {
-		return err
-	}
-	p.b.log.Debug("cannot add the next batch to a response", "request_id", p.x.RequestID, "err", err)
-	p.x.Reply(fasthttp.StatusOK, func(dst []byte) []byte { return append(dst, p.result...) })
-	return nil
-}
-
-// reply responds with the pop's JSON of about size bytes, behind any result. With a result, pop may be nil.
-func (p *popping) reply(size int, pop func(dst []byte) []byte) {
-	if p.result == nil {
+// reply responds with the JSON that pop appends, about size bytes, after the ack's result if there is one. With a result,
+// pop may be nil.
+func (p *popCall) reply(size int, pop func(dst []byte) []byte) {
+	if p.ackResult == nil {
 		p.x.ReplySized(size, pop)
 		return
 	}
-	p.x.ReplySized(size+len(p.result), func(dst []byte) []byte { return wire.AppendNextResponse(dst, p.result, pop) })
-	p.x.Ctx.Response.Header.Set(wire.HeaderResultLength, strconv.Itoa(len(p.result)))
+	p.x.ReplySized(size+len(p.ackResult), func(dst []byte) []byte { return wire.AppendNextResponse(dst, p.ackResult, pop) })
+	p.x.Ctx.Response.Header.Set(wire.HeaderResultLength, strconv.Itoa(len(p.ackResult)))
 }
 
-// advise completes what the broker says of the choices it made.
-func (p *popping) advise(messages int) {
-	if p.pilot == nil {
-		return
+// fallBackToAckResult hides the error of a pop that follows a committed ack or transaction. The client gets only that
+// request's result, and sees the error on its next pop if it persists.
+func (p *popCall) fallBackToAckResult(err error) error {
+	if err == nil || p.ackResult == nil {
+		return err
 	}
-	if ready, _ := p.ticket.Supply(); ready == 0 && messages < p.budget {
-		p.pilot.Wait = pilotPause
-	}
+	p.b.log.Debug("cannot add the next batch to a response", "request_id", p.x.RequestID, "err", err)
+	p.x.Reply(fasthttp.StatusOK, func(dst []byte) []byte { return append(dst, p.ackResult...) })
+	return nil
 }
 
-// open turns claimed segments into the answer of a pop, and into what the lease registry remembers of it.
+// decodeClaim decodes the claimed segments into a response, and into the entries for the lease cache.
 //
-// Of a partition with a message that cannot be decrypted only what comes before it is delivered: the verdict then ends
-// there. The rest waits until the lease ends, so that the other partitions of the queue have their turn before it
-// is tried again, and nothing of it is passed over. The error is about such a message when nothing else is left.
-func (b *Broker) open(got *claimed, key park.Key, autoAck bool) (*wire.PopAnswer, []cache.Delivered, error) {
-	a := &wire.PopAnswer{Group: key.Group, Queue: got.queue, Messages: make([]wire.Message, 0, count(got.verdicts))}
+// A partition is delivered only up to the first message that cannot be decrypted, and its verdict is cut there. The rest
+// stays leased, so that nothing is skipped and the queue's other partitions are served before it is tried again. The
+// decryption error is returned only if there is no message to deliver.
+func (b *Broker) decodeClaim(got *claimed, key park.Key, autoAck bool) (*wire.PopAnswer, []cache.Delivered, error) {
+	a := &wire.PopAnswer{Group: key.Group, Queue: got.queue, Messages: make([]wire.Message, 0, countMessages(got.verdicts))}
 	leased := make([]cache.Delivered, 0, len(got.verdicts))
-	var unread error
+	var lastDecryptErr error
 	for i := range got.verdicts {
 		v := &got.verdicts[i]
 		d := cache.Delivered{Partition: v.PartitionID, UID: v.UID, After: v.After}
 		before := len(a.Messages)
 		at := seal.Place{Tenant: key.Tenant, Queue: got.queues[i], Partition: v.PartitionID}
-		known := &d
+		entry := &d
 		if autoAck {
-			known = nil
+			entry = nil
 		}
-		sealed, err := b.openBatch(a, known, got, v, &at)
+		decryptErr, err := b.decodePartition(a, entry, got, v, &at)
 		if err != nil {
 			return nil, nil, err
 		}
-		if sealed != nil {
-			unread = sealed
+		if decryptErr != nil {
+			lastDecryptErr = decryptErr
 			b.log.Error("a message cannot be decrypted", "tenant", at.Tenant, "queue", at.Queue, "partition", v.Name,
-				"offset", v.Through+1, "group", key.Group, "err", sealed)
+				"offset", v.Through+1, "group", key.Group, "err", decryptErr)
 		}
 		if len(a.Messages) == before {
 			continue
@@ -164,18 +197,18 @@ func (b *Broker) open(got *claimed, key park.Key, autoAck bool) (*wire.PopAnswer
 		}
 		leased = append(leased, d)
 	}
-	if len(a.Messages) == 0 && unread != nil {
-		return nil, nil, unread
+	if len(a.Messages) == 0 && lastDecryptErr != nil {
+		return nil, nil, lastDecryptErr
 	}
 	if !autoAck {
-		a.LeaseID = got.worker.String()
+		a.LeaseID = got.leaseID.String()
 	}
 	return a, leased, nil
 }
 
-// openBatch appends the messages of one partition, and to d, unless it is nil, what the lease registry remembers of them,
-// up to a message that cannot be decrypted: sealed says why.
-func (b *Broker) openBatch(a *wire.PopAnswer, d *cache.Delivered, got *claimed, v *store.Claimed, at *seal.Place) (sealed, err error) {
+// decodePartition appends one partition's messages to a, and their offsets to d unless it is nil. It stops with decryptErr
+// at a message that cannot be decrypted.
+func (b *Broker) decodePartition(a *wire.PopAnswer, d *cache.Delivered, got *claimed, v *store.Claimed, at *seal.Place) (decryptErr, err error) {
 	for j := range v.Segments {
 		s := &v.Segments[j]
 		r, err := b.openSegment(got, v, s)
@@ -220,14 +253,14 @@ func (b *Broker) openSegment(got *claimed, v *store.Claimed, s *store.StoredSegm
 // minCachedSegment is the stored size below which opening a segment again costs less than caching it.
 const minCachedSegment = 1 << 10
 
-// settleSealed acknowledges what a pop under autoAck was given under a lease, since it might not have been possible to
-// decrypt it, and takes back from the answer what could not be acknowledged: it comes again.
-func (p *popping) settleSealed(got *claimed, a *wire.PopAnswer) error {
+// ackEncrypted completes an autoAck pop from an encrypted queue. Its claim takes a lease instead of consuming, because
+// decryption may fail. Messages whose ack fails are removed from the response and delivered again later.
+func (p *popCall) ackEncrypted(got *claimed, a *wire.PopAnswer) error {
 	var groups []store.AckGroup
 	for i := range a.Messages {
-		if m := &a.Messages[i]; got.leases(m.PartitionID) && (i+1 == len(a.Messages) || a.Messages[i+1].PartitionID != m.PartitionID) {
+		if m := &a.Messages[i]; got.isLeased(m.PartitionID) && (i+1 == len(a.Messages) || a.Messages[i+1].PartitionID != m.PartitionID) {
 			groups = append(groups, store.AckGroup{
-				Tenant: p.key.Tenant, Partition: m.PartitionID, Group: p.key.Group, Lease: got.worker.String(),
+				Tenant: p.req.key.Tenant, Partition: m.PartitionID, Group: p.req.key.Group, Lease: got.leaseID.String(),
 				Items: []store.AckItem{{Hash: segment.HashID(m.TransactionID), Status: wire.AckCompleted, Offset: m.Offset}},
 			})
 		}
@@ -236,7 +269,7 @@ func (p *popping) settleSealed(got *claimed, a *wire.PopAnswer) error {
 		return nil
 	}
 	var failed error
-	for _, c := range p.b.acks.Do(p.x.Span, p.key.Tenant, groups...) {
+	for _, c := range p.b.acks.Do(p.x.Span, p.req.key.Tenant, groups...) {
 		switch err := cmp.Or(c.Err, c.Out.Err); {
 		case err != nil:
 			failed = err
@@ -256,44 +289,33 @@ func (p *popping) settleSealed(got *claimed, a *wire.PopAnswer) error {
 	return nil
 }
 
-// othersTurn is when a pop may ask again that met a partition without a key: what it met is leased and out of its way.
-const othersTurn = time.Second
+// missingKeyRetry is the shortest Retry-After of a pop that could not decrypt anything.
+const missingKeyRetry = time.Second
 
-// unread says when to ask again after a pop that had nothing it could decrypt. One of a single partition gets nothing
-// before the lease on what it met ends; any other may have the next partition's messages at once, and a client that
-// waited for the lease would leave those lying.
-func (p *popping) unread(got *claimed, err error) error {
+// withRetryAfter adds a retry delay to a missing-key error. A pinned pop must wait until its partition's lease ends. Any
+// other pop retries soon, because that lease makes it move on to other partitions.
+func (p *popCall) withRetryAfter(got *claimed, err error) error {
 	e := wire.AsError(err)
 	if e.Code != wire.EncryptionKeyMissing {
 		return err
 	}
-	told := *e
-	told.RetryAfter = othersTurn
-	if p.pinned {
-		told.RetryAfter = max(othersTurn, got.verdicts[0].Expires.Sub(p.b.clock.database(time.Now())))
+	delayed := *e
+	delayed.RetryAfter = missingKeyRetry
+	if p.req.pinned {
+		delayed.RetryAfter = max(missingKeyRetry, got.verdicts[0].Expires.Sub(p.b.clock.database(time.Now())))
 	}
-	return &told
+	return &delayed
 }
 
-// firstDeliveries counts what a plan is charged for: a message that comes again is the service's trouble.
-func firstDeliveries(a *wire.PopAnswer) (n int) {
-	for i := range a.Messages {
-		if a.Messages[i].DeliveryAttempt <= 1 {
-			n++
-		}
-	}
-	return n
-}
-
-// release ends the leases of a claim that no client has received, and does not count them as delivery attempts. A failure
-// costs the lease time and no message.
-func (p *popping) release(got *claimed) {
+// release ends the leases of a claim that no client has received, without counting a delivery attempt. If that fails, the
+// messages are delivered again when the lease expires.
+func (p *popCall) release(got *claimed) {
 	p.releaseWhere(got, func(*store.Claimed) (time.Duration, bool) { return 0, true })
 }
 
-// releaseUnreadable releases the partitions of which open could decrypt nothing, until their leases would have ended. Had
-// those expired instead, a missing key would use up maxDeliveries.
-func (p *popping) releaseUnreadable(got *claimed) {
+// releaseUnreadable releases the partitions in which nothing could be decrypted, delayed until their leases would have
+// ended. Letting the leases expire instead would count against maxDeliveries.
+func (p *popCall) releaseUnreadable(got *claimed) {
 	p.releaseWhere(got, func(v *store.Claimed) (time.Duration, bool) {
 		if v.Through > v.After {
 			return 0, false
@@ -303,7 +325,7 @@ func (p *popping) releaseUnreadable(got *claimed) {
 }
 
 // releaseWhere releases the leased partitions that pick selects, each with its delay.
-func (p *popping) releaseWhere(got *claimed, pick func(*store.Claimed) (delay time.Duration, ok bool)) {
+func (p *popCall) releaseWhere(got *claimed, pick func(*store.Claimed) (delay time.Duration, ok bool)) {
 	var groups []store.AckGroup
 	for i := range got.verdicts {
 		v := &got.verdicts[i]
@@ -316,7 +338,7 @@ func (p *popping) releaseWhere(got *claimed, pick func(*store.Claimed) (delay ti
 	if len(groups) == 0 {
 		return
 	}
-	for _, c := range p.b.acks.Do(p.x.Span, p.key.Tenant, groups...) {
+	for _, c := range p.b.acks.Do(p.x.Span, p.req.key.Tenant, groups...) {
 		if c.Err != nil {
 			p.b.log.Warn("a lease could not be released", "request_id", p.x.RequestID, "err", c.Err)
 			continue
@@ -327,10 +349,10 @@ func (p *popping) releaseWhere(got *claimed, pick func(*store.Claimed) (delay ti
 
 // deadLetterExhausted dead-letters the only message of a claim, which has used up the queue's maxDeliveries. If that fails,
 // the lease expires and the next claim finds the message exhausted again.
-func (p *popping) deadLetterExhausted(got *claimed) error {
+func (p *popCall) deadLetterExhausted(got *claimed) error {
 	const reason = "maxDeliveries exceeded: the message's lease kept expiring without an ack"
 	g := p.ackFirst(got, &got.verdicts[0], store.AckItem{Status: wire.AckDLQ, Reason: reason})
-	c := &p.b.acks.Do(p.x.Span, p.key.Tenant, g)[0]
+	c := &p.b.acks.Do(p.x.Span, p.req.key.Tenant, g)[0]
 	if err := cmp.Or(c.Err, c.Out.Err); err != nil {
 		return err
 	}
@@ -339,13 +361,13 @@ func (p *popping) deadLetterExhausted(got *claimed) error {
 	return nil
 }
 
-// ackFirst addresses item to the first message that a claim took from a partition.
-func (p *popping) ackFirst(got *claimed, v *store.Claimed, item store.AckItem) store.AckGroup {
+// ackFirst builds an ack of the first message that a claim took from a partition.
+func (p *popCall) ackFirst(got *claimed, v *store.Claimed, item store.AckItem) store.AckGroup {
 	item.Hash, item.Offset = p.b.firstHash(got, v), v.After+1
-	return store.AckGroup{Tenant: p.key.Tenant, Partition: v.UID, Group: p.key.Group, Lease: got.worker.String(), Items: []store.AckItem{item}}
+	return store.AckGroup{Tenant: p.req.key.Tenant, Partition: v.UID, Group: p.req.key.Group, Lease: got.leaseID.String(), Items: []store.AckItem{item}}
 }
 
-// firstHash returns the identity of the first message a claim delivered, zero when its segment cannot be read.
+// firstHash returns the transaction id hash of a partition's first claimed message, or zero if its segment is unreadable.
 func (b *Broker) firstHash(got *claimed, v *store.Claimed) store.Hash {
 	s := &v.Segments[0]
 	r, err := b.openSegment(got, v, s)

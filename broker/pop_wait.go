@@ -3,6 +3,7 @@ package broker
 import (
 	"context"
 	"fmt"
+	"sync/atomic"
 	"time"
 
 	"github.com/queengate/queengate/broker/park"
@@ -11,29 +12,104 @@ import (
 	"github.com/queengate/queengate/internal/wait"
 )
 
-// maintenanceRecheck is how long a poll waits before it checks the pop switch again: the switch may have been released
-// between the last check and the start of the wait.
-const maintenanceRecheck = 10 * time.Second
+// popState is what a pop does next when it has no messages yet.
+//
+//	                  messages, an error, or nothing for a pop that does not wait
+//	register --> claiming --------------------------------------------------------> done
+//	              |    ^                                                             ^
+//	              |    +--------------------- park.Ready ------------+               |
+//	              |                                                  |               |
+//	              +-- nothing is ready -------> parked (detached) ---+   deadline,   |
+//	              +-- database unavailable ---> backing off ---------+-- hang-up ----+
+//	              +-- pops are paused --------> paused --------------+   or drain
+//
+// The handler's goroutine owns the pop in every state except one: a parked pop is normally detached. Its handler has
+// returned and released the request and buffers. That leaves 2 to 3 KB: the popCall, its waiter, and a connection with a
+// hang-up watcher. No goroutine owns a detached pop, and only three things touch it:
+//
+//   - hangUp, from the watcher's goroutine, which sets an atomic flag and ends the wait;
+//   - beginHandoff, from a push's goroutine, under the park mutex that also guards waking;
+//   - resume, once per wait, in a new goroutine that becomes the owner and has the server call the handler again.
+//
+// A pop that cannot be detached blocks in its handler while it is parked. Claiming can block too: for response memory
+// (reserveMemory) and for the queue's minPopWaitTime (waitForFullBatch). See docs/design/delivery.md.
+type popState uint8
 
-// waitOutMaintenance holds a long poll while pops are stopped, and ends any other pop. Ready means: check again.
-func (p *popping) waitOutMaintenance() park.Wake {
-	if !p.q.Wait {
-		return park.Deadline
-	}
-	p.ticket.Return(0)
-	w := p.ticket.Rest(maintenanceRecheck, p.deadline, p.gone())
-	if w == park.Deadline && time.Now().Before(p.deadline) {
-		return park.Ready
-	}
-	return w
+const (
+	popClaiming   popState = iota // attempt a claim
+	popParked                     // wait for a partition to become ready
+	popBackingOff                 // wait for the database to become available
+	popPaused                     // wait for an operator to resume pops
+	popDone                       // respond
+)
+
+const (
+	// databaseBackoff is the pause between a long poll's attempts while the database is unavailable.
+	databaseBackoff = 500 * time.Millisecond
+	// pauseRecheck is how often a paused poll checks the switch, in case pops resumed just before its wait began.
+	pauseRecheck = 10 * time.Second
+)
+
+// popWait is the state of a pop's waits. A connection can have one hang-up watcher, so at most one of the two is set.
+type popWait struct {
+	batchDeadline time.Time            // end of minPopWaitTime, counted from the first reserved partition
+	handlerWatch  *netconn.HangUpWatch // from the first wait that blocks in the handler
+
+	// For a detached pop.
+	conn           *netconn.Detached // nil while a handler owns the connection
+	detachedWatch  *netconn.Watcher  // stays after a wake-up, to notice a hang-up during the claim
+	hungUpDetached atomic.Bool       // set by detachedWatch
+	wake           park.Wake         // why the last detached wait ended
+	cannotDetach   bool              // the detached connection could not be watched
 }
 
-// rest pauses a poll that could not use the database. During an outage it waits until the change feed works again.
-func (p *popping) rest() park.Wake {
-	p.ticket.Return(awayPause)
+// clientGone reports whether the client has hung up. It is always false before the pop's first wait.
+func (w *popWait) clientGone() bool {
+	if w.handlerWatch == nil {
+		return w.hungUpDetached.Load()
+	}
+	select {
+	case <-w.handlerWatch.Gone():
+		return true
+	default:
+		return false
+	}
+}
+
+func (w *popWait) stopWatching() {
+	if w.handlerWatch != nil {
+		w.handlerWatch.Stop()
+	}
+	if w.detachedWatch != nil {
+		w.detachedWatch.Stop()
+	}
+}
+
+// watchClient returns a channel that closes when the client hangs up, for a wait that blocks in the handler. Watching
+// starts here, so a pop that never waits does not pay for it.
+func (p *popCall) watchClient() <-chan struct{} {
+	w := &p.wait
+	if w.detachedWatch != nil {
+		w.detachedWatch.Stop()
+		w.detachedWatch = nil
+	}
+	if w.handlerWatch == nil {
+		c, ok := netconn.From(p.x.Ctx.Conn())
+		if !ok {
+			return nil
+		}
+		w.handlerWatch = c.Watch()
+	}
+	return w.handlerWatch.Gone()
+}
+
+// waitForDatabase backs off after a claim that could not use the database. During an outage it waits until the change feed
+// works again.
+func (p *popCall) waitForDatabase() park.Wake {
+	p.waiter.Return(databaseBackoff)
 	for {
-		w := p.ticket.Rest(awayPause, p.deadline, p.gone())
-		if w != park.Deadline || !time.Now().Before(p.deadline) {
+		w := p.waiter.Rest(databaseBackoff, p.req.deadline, p.watchClient())
+		if w != park.Deadline || !time.Now().Before(p.req.deadline) {
 			return w
 		}
 		if !p.b.feed.Failing() && !p.b.dbHealth.Hung() {
@@ -42,127 +118,107 @@ func (p *popping) rest() park.Wake {
 	}
 }
 
-func (p *popping) hold(queue *store.Queue) park.Wake {
-	if p.holdUntil.IsZero() {
-		p.holdUntil = time.Now().Add(time.Duration(queue.Options.MinPopWaitTime) * time.Millisecond)
-		if p.deadline.Before(p.holdUntil) {
-			p.holdUntil = p.deadline
+// waitWhilePaused holds a long poll while pops are paused, and ends any other pop. park.Ready means: check again.
+func (p *popCall) waitWhilePaused() park.Wake {
+	if !p.req.Wait {
+		return park.Deadline
+	}
+	p.waiter.Return(0)
+	w := p.waiter.Rest(pauseRecheck, p.req.deadline, p.watchClient())
+	if w == park.Deadline && time.Now().Before(p.req.deadline) {
+		return park.Ready
+	}
+	return w
+}
+
+// waitForFullBatch keeps the reserved partitions and waits up to minPopWaitTime for enough messages to fill the batch.
+func (p *popCall) waitForFullBatch(queue *store.Queue) park.Wake {
+	if p.wait.batchDeadline.IsZero() {
+		p.wait.batchDeadline = time.Now().Add(time.Duration(queue.Options.MinPopWaitTime) * time.Millisecond)
+		if p.req.deadline.Before(p.wait.batchDeadline) {
+			p.wait.batchDeadline = p.req.deadline
 		}
 	}
 	begin := time.Now()
-	w := p.ticket.Hold(p.budget, p.width, p.holdUntil, p.gone())
+	w := p.waiter.Hold(p.req.maxMessages, p.req.maxCandidates, p.wait.batchDeadline, p.watchClient())
 	p.b.metrics.fillWaited(time.Since(begin))
 	return w
 }
 
-// gone returns the channel that closes when the client hangs up. The look-out begins with the first wait: a pop that
-// is answered at once pays nothing for it.
-func (p *popping) gone() <-chan struct{} {
-	if p.detachedWatch != nil {
-		p.detachedWatch.Stop() // a connection can have only one watcher
-		p.detachedWatch = nil
-	}
-	if p.watch == nil {
-		c, ok := netconn.From(p.x.Ctx.Conn())
-		if !ok {
-			return nil
-		}
-		p.watch = c.Watch()
-	}
-	return p.watch.Gone()
-}
-
-// hungUp reports that the client of a pop that has waited is gone.
-func (p *popping) hungUp() bool {
-	if p.watch == nil {
-		return p.vanished.Load()
-	}
-	select {
-	case <-p.watch.Gone():
-		return true
-	default:
-		return false
-	}
-}
-
-// A pop that has to wait releases its goroutine, buffers and request. What remains takes 2 to 3 KB: a popping, its ticket,
-// and a connection with a hang-up watcher. When it is woken, the server calls serve on the connection again, and the pop
-// continues. See docs/design/delivery.md.
-
-// detach ends the handler's part in a pop that waits and reports whether it did: then the handler returns at once, and
-// the pop belongs to parkDetached. What cannot be detached waits in its goroutine.
-func (p *popping) detach() bool {
+// detach tries to take the connection from the HTTP server. If it reports true, the handler must return without using the
+// pop again, and the server then calls parkDetached.
+func (p *popCall) detach() bool {
 	b := p.b
-	if p.result != nil {
+	if p.ackResult != nil {
 		p.x.Ctx.Request.ResetBody() // a request with a body cannot be detached
 	}
-	// A drain that began before this is seen below; one that begins afterwards waits for the pop.
+	// Count the pop first: an earlier drain is seen below, and a later one waits for the pop.
 	b.detached.Add(1)
-	if p.inPlace || b.draining.Load() || !netconn.Detach(p.x.Ctx, p.parkDetached) {
+	if p.wait.cannotDetach || b.draining.Load() || !netconn.Detach(p.x.Ctx, p.parkDetached) {
 		b.detached.Add(-1)
 		return false
 	}
-	if p.watch != nil {
-		p.watch.Stop()
-		p.watch = nil
+	if p.wait.handlerWatch != nil {
+		p.wait.handlerWatch.Stop()
+		p.wait.handlerWatch = nil
 	}
 	p.x.Ctx, p.x.Parked = nil, true
 	return true
 }
 
-// parkDetached parks the pop when the server has let go of its connection.
-func (p *popping) parkDetached(conn *netconn.Detached) {
-	p.conn = conn
-	if p.detachedWatch == nil {
-		s, ok := conn.Watch(false, p.hangUp)
+// parkDetached parks the pop after the server has released its connection.
+func (p *popCall) parkDetached(conn *netconn.Detached) {
+	p.wait.conn = conn
+	if p.wait.detachedWatch == nil {
+		watcher, ok := conn.Watch(false, p.hangUp)
 		if !ok {
-			p.inPlace = true
+			p.wait.cannotDetach = true
 			p.resume(park.Ready)
 			return
 		}
-		p.detachedWatch = s // it is kept until the pop is over, so that a hang-up during a claim is seen too
+		p.wait.detachedWatch = watcher
 	}
-	w, parked := p.ticket.Park(p.deadline, p.resume)
+	w, parked := p.waiter.Park(p.req.deadline, p.resume)
 	if !parked {
 		p.resume(w)
 		return
 	}
-	if p.vanished.Load() {
-		p.ticket.Abandon() // the client hung up before the ticket was parked
+	if p.wait.hungUpDetached.Load() {
+		p.waiter.Abandon() // the client hung up before the pop was parked
 	}
 }
 
-// hangUp is called by the watcher when the client hangs up.
-func (p *popping) hangUp() {
-	p.vanished.Store(true)
-	p.ticket.Abandon()
+// hangUp is called from the watcher's goroutine when the client of a detached pop hangs up.
+func (p *popCall) hangUp() {
+	p.wait.hungUpDetached.Store(true)
+	p.waiter.Abandon()
 }
 
-// resume has the pop go on in a handler, in this goroutine, which then serves the connection.
-func (p *popping) resume(w park.Wake) {
-	p.woken = w
-	conn := p.conn
-	p.conn = nil
+// resume hands the connection back to the server, which calls the handler in this goroutine. The handler calls runResumed.
+func (p *popCall) resume(w park.Wake) {
+	p.wait.wake = w
+	conn := p.wait.conn
+	p.wait.conn = nil
 	if conn.Serve(p.b.server, p) {
 		return
 	}
-	// The server has no place for it and has closed the connection.
+	// The server has refused and closed the connection, so do the handler's cleanup here.
 	p.close()
 	p.x.Span.End()
 	p.b.metrics.inFlight.Add(-1)
 	p.b.detached.Add(-1)
 }
 
-// goOn is run for a pop that was parked.
-func (p *popping) goOn() error {
-	defer p.conclude()
-	if p.woken != park.Ready {
-		return p.keepResult(p.end(p.woken))
+// runResumed continues a pop that was detached.
+func (p *popCall) runResumed() error {
+	defer p.closeUnlessDetached()
+	if p.wait.wake != park.Ready {
+		return p.fallBackToAckResult(p.respondEmpty(p.wait.wake))
 	}
-	return p.keepResult(p.run())
+	return p.fallBackToAckResult(p.run())
 }
 
-// awaitDetached waits until no pop is without a goroutine, for a broker that drains.
+// awaitDetached waits during a drain until every detached pop has been resumed.
 func (b *Broker) awaitDetached(ctx context.Context) error {
 	for range wait.NowAndEvery(ctx, 5*time.Millisecond) {
 		if b.detached.Load() == 0 {

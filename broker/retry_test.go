@@ -136,7 +136,7 @@ func TestADelayedRetryWakesAPollWhenItIsDue(t *testing.T) {
 func TestOnlyThePartitionOfOneGroupWaitsForARetry(t *testing.T) {
 	t.Parallel()
 	w := setup(t, nil)
-	const waiting = 2 * maxIdleClaims
+	const waiting = 2 * maxEmptyClaims
 	w.do("POST", "/api/v1/configure", `{"queue":"q","namespace":"n"}`).want(t, 200)
 	w.pushNumbered("Default", 1)
 	for i := 1; i < waiting; i++ {

@@ -80,7 +80,7 @@ func (b *Broker) coreRoutes() httpapi.Routes {
 // serve answers one request: route, identity, use case, and one place for errors, metrics and the log line. A pop that has
 // to wait it leaves unanswered, detached; it is called again when the wait is over.
 func (b *Broker) serve(ctx *fasthttp.RequestCtx) {
-	p, resumed := netconn.Resumed(ctx).(*popping)
+	p, resumed := netconn.Resumed(ctx).(*popCall)
 	var x *httpapi.Exchange
 	if resumed {
 		b.detached.Add(-1)
@@ -99,7 +99,7 @@ func (b *Broker) serve(ctx *fasthttp.RequestCtx) {
 	}()
 	var err error
 	if resumed {
-		err = p.goOn()
+		err = p.runResumed()
 	} else {
 		err = b.dispatch(x)
 	}

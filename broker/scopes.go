@@ -199,7 +199,7 @@ func (b *Broker) scanScope(s *scope, ring *park.Ring, group string, seed store.S
 	if err != nil {
 		return nil, err
 	}
-	err = b.seedRing(s.Tenant, ring, func(ctx context.Context, each func(*store.Pending)) error {
+	err = b.loadReadySet(s.Tenant, ring, func(ctx context.Context, each func(*store.Pending)) error {
 		return b.features.pending.EachPendingIn(ctx, ids, group, each)
 	})
 	if err != nil {

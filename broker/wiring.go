@@ -186,7 +186,7 @@ func (b *Broker) newClaims() *batch.Combiner[store.Claim, []store.Claimed, claim
 		// The cost of a claim grows with its candidate partitions.
 		Cost:     func(c store.Claim) int64 { return int64(max(len(c.Candidates), 1)) },
 		Items:    func(c store.Claim) int { return len(c.Candidates) },
-		Messages: func(_ store.Claim, got []store.Claimed) int { return int(count(got)) },
+		Messages: func(_ store.Claim, got []store.Claimed) int { return int(countMessages(got)) },
 		Max:      maxClaimsPerBundle, Observe: b.metrics.bundle("pop"),
 	}, b.weights.Of)
 }
