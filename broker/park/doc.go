@@ -1,30 +1,37 @@
-// Package park knows which partitions are probably ready and who waits for them. It is memory only: it runs no SQL,
-// and a parked poll costs one list element and no timer, query or, with Ticket.Park, goroutine of its own.
+// Package park tracks which partitions probably have messages for a consumer group, and which pops wait for them. It is
+// part of the broker; applications should not use it. It runs no SQL. A parked poll costs one list element, and needs no
+// timer, query or (with [Ticket.Park]) goroutine of its own.
 //
-// A board stands for one queue of one tenant; it is named by the queue's name, so it can be waited on before the queue
-// exists. A ring stands for one consumer group of a board and holds its pending partitions:
+// Some exported names differ from the usual terms:
 //
-//	          Mark                    Take                     Report: took, lease
-//	idle ───────────────▶ ready ───────────────▶ taken ───────────────────────────▶ leased ──┐
-//	  ▲                     ▲ ▲                    │ │   Report: nothing visible yet          │ Release, expiry, probe
-//	  │                     │ └── Leave, skipped ──┘ ├────────────────────────▶ delayed ──┐  │
-//	  └──── Report: drained ┼────────────────────────┘                                    │  │
-//	                        └──────────────────────────────────────────────────────────────┴──┘
+//	Ring    a consumer group's ready set: its pending partitions in one queue
+//	Ticket  a waiter: one pop's registration in a ready set
+//	Take    reserve partitions for a claim; Hand lists them
+//	Mark    a notification of new messages
 //
-// A ring may be wrong only by excess: a partition in it may turn out to have nothing to give, which the claim then
-// says. That none is missing follows from the order of things. A pop takes its Ticket, which makes the ring, before
-// anybody scans the database for the ring or claims for the pop; whatever commits afterwards is marked, and a mark on
-// a taken partition is kept until its report. Marks are hints of offsets: one that names nothing new is ignored.
+// Queues are identified by name, so a pop can wait for a queue that does not exist yet. Within a ready set, a partition
+// is in one of five states:
 //
-// A partition that becomes ready is handed to exactly one waiter, the one that has waited longest, and a waiter is
-// handed one partition; so n ready partitions wake n waiters in the order of their arrival. A ticket that leaves with
-// a partition in hand hands it on.
+//	        Mark            Take               Report: leased
+//	idle --------> ready --------> reserved --------------------> leased ---+
+//	  ^             ^ ^              | | |     Report: not due              | Release, expiry
+//	  |             | +--- Leave ----+ | +----------------------> delayed --+ or probe
+//	  |             +------------------|------------------------------------+
+//	  +-------- Report: empty ---------+
 //
-// Only the first 10,000 ready partitions of a ring have an entry; the others wait in its overflow, in a compact form.
+// A ready set may list a partition that has no messages, which the claim then reports, but it never misses one. A pop
+// joins, and so creates the ready set, before the database is scanned or claimed from. Every later commit is announced
+// with Mark, and a notification for a reserved partition is kept until its Report. A notification without a new offset is
+// ignored.
 //
-// Some news is not a mark: cursors that an operator moved, a group or a queue that was deleted. It makes a ring stale:
-// everybody parked is woken, nobody parks, and the next Prepare forgets what the ring holds and scans again.
+// A partition that becomes ready goes to the oldest waiter, and each waiter gets one. So n ready partitions wake n waiters
+// in arrival order. If a waiter leaves with a partition reserved, the next waiter gets it.
 //
-// Everything is safe for concurrent use, except that a Ticket belongs to one goroutine. One mutex per board guards
-// its rings; nothing blocks under it.
+// Only the first 10,000 ready partitions of a set have an entry. The others wait in a compact overflow list.
+//
+// Moving cursors, or deleting a group or a queue, makes a ready set stale. All its waiters wake, none can park, and the
+// next Prepare reloads it from the database.
+//
+// Everything is safe for concurrent use, except that one goroutine at a time owns a Ticket. One mutex per queue guards its
+// ready sets, and nothing blocks while holding it.
 package park

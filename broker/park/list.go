@@ -1,12 +1,12 @@
 package park
 
-// list is an intrusive doubly linked list: its links live in the elements, so joining and leaving allocate nothing.
+// list is an intrusive doubly linked list. The links are in the elements, so inserting and removing do not allocate.
 type list[T any] struct {
 	front, back *node[T]
 	len         int
 }
 
-// node is the place of one element in at most one list.
+// node links an element into at most one list.
 type node[T any] struct {
 	prev, next *node[T]
 	in         *list[T]

@@ -1,17 +1,17 @@
 package park
 
 const (
-	// maxReady is how many ready partitions of a ring have an entry. Those behind them wait in its overflow.
+	// maxReady is how many ready partitions of a ready set have an entry. The rest wait in its overflow.
 	maxReady = 10_000
-	// maxEntries is the size above which a ring forgets a partition as soon as it is idle.
+	// maxEntries is the size above which a ready set drops a partition as soon as it is idle.
 	maxEntries = 2 * maxReady
 )
 
-// overflow continues a ring's FIFO. A partition takes about 50 bytes here instead of an entry's 220, and none of them is a
-// pointer that the garbage collector must follow. A partition is never in the overflow while it has an entry.
+// overflow continues a ready set's FIFO in a compact form. A partition takes about 50 bytes here instead of an entry's
+// 220, without pointers for the garbage collector to follow. A partition is never in the overflow while it has an entry.
 type overflow struct {
 	order []queued
-	last  map[int64]int64 // highest offset heard of, or removed, for each partition in order
+	last  map[int64]int64 // for each partition in order: its highest known offset, or removed
 	len   int             // without the removed ones
 
 	queues []string
@@ -23,7 +23,7 @@ type queued struct {
 	queue     int
 }
 
-// removed marks a partition that has left out of turn. It keeps its place, so order never holds it twice.
+// removed marks a partition that was taken out early. It stays in order, so that order never lists it twice.
 const removed = unknown
 
 func (o *overflow) push(queue string, partition, last int64) {
@@ -42,7 +42,7 @@ func (o *overflow) push(queue string, partition, last int64) {
 	o.len++
 }
 
-// raise notes an offset of a partition, and reports whether the partition is in the overflow, which may be nil.
+// raise updates a partition's highest offset, and reports whether the partition is in the overflow. o may be nil.
 func (o *overflow) raise(partition, last int64) bool {
 	if o == nil {
 		return false
@@ -55,7 +55,7 @@ func (o *overflow) raise(partition, last int64) bool {
 	return true
 }
 
-// spillLocked replaces e by a place at the end of the overflow.
+// spillLocked drops e and appends its partition to the overflow.
 func (r *Ring) spillLocked(e *entry) {
 	r.dropLocked(e)
 	if r.overflow == nil {
@@ -93,7 +93,7 @@ func (r *Ring) restoreLocked(queue string, partition int64) *entry {
 // pinnedLocked returns the entry of a partition that a poll asks for by name, or nil.
 func (r *Ring) pinnedLocked(partition int64) *entry {
 	if r.overflow.raise(partition, -1) {
-		return r.restoreLocked(r.board.key.queue, partition)
+		return r.restoreLocked(r.queue.key.queue, partition)
 	}
 	return r.entries.At(partition)
 }

@@ -463,7 +463,7 @@ func TestSuspectsAreProbedAndSettled(t *testing.T) {
 		if s := reg.Suspects(10); len(s) != 2 {
 			t.Fatalf("%d suspects, want the 2 foreign leases: a fresh one of our own is believed", len(s))
 		}
-		time.Sleep(ownLeaseRest)
+		time.Sleep(ownLeaseGrace)
 		all := reg.Suspects(10)
 		if len(all) != 3 {
 			t.Fatalf("%d suspects, want 3", len(all))

@@ -10,54 +10,54 @@ import (
 	"github.com/queengate/queengate/internal/small"
 )
 
-// Key names a ring.
+// Key identifies a ready set: one consumer group of one queue.
 type Key struct {
 	Tenant uuid.UUID
 	Queue  string
 	Group  string
 }
 
-type boardKey struct {
+type queueKey struct {
 	tenant uuid.UUID
 	queue  string
 }
 
-// board is one queue of one tenant.
-type board struct {
+// queueState holds the ready sets and watches of one queue or scope.
+type queueState struct {
 	registry *Registry
-	key      boardKey
+	key      queueKey
 
-	mu        sync.Mutex // guards all below and everything inside the rings
-	rings     small.Map[string, *Ring]
-	watched   map[int64]map[*Watch]struct{} // by partition; 0: any of the queue
-	names     uint64                        // grows whenever a partition appears
-	strangers bool                          // a partition nobody knew was marked while somebody waits for one that does not exist yet
-	dead      bool                          // dropped from the registry: look it up again
+	mu               sync.Mutex // guards the fields below, and the ready sets with their entries and waiters
+	rings            small.Map[string, *Ring]
+	watched          map[int64]map[*Watch]struct{} // by partition; 0 means any partition
+	partitionVersion uint64                        // incremented whenever a partition appears
+	unknownPartition bool                          // an unknown partition got messages while a poll waited for a missing one
+	dead             bool                          // removed from the registry; look it up again
 }
 
-// Registry holds all boards of a broker.
+// Registry holds the ready sets and waiters of all queues on a broker.
 type Registry struct {
-	wheel      wheel
+	timers     timerHeap
 	draining   atomic.Bool
 	waiting    atomic.Int64
 	maxWaiting int64
 	wakes      atomic.Int64
 	seq        atomic.Uint64
 
-	mu     sync.RWMutex // guards all below; taken before a board's
-	boards map[boardKey]*board
-	covers map[boardKey][]boardKey // the scopes that a queue belongs to; the slices do not change
+	mu       sync.RWMutex // guards the fields below; locked before a queueState's mutex
+	queues   map[queueKey]*queueState
+	scopesOf map[queueKey][]queueKey // the scopes of each queue; the slices are replaced, never modified
 }
 
 // New returns an empty registry that parks at most maxWaiting polls at once.
 func New(maxWaiting int) *Registry {
-	return &Registry{maxWaiting: int64(maxWaiting), boards: map[boardKey]*board{}, covers: map[boardKey][]boardKey{}}
+	return &Registry{maxWaiting: int64(maxWaiting), queues: map[queueKey]*queueState{}, scopesOf: map[queueKey][]queueKey{}}
 }
 
-// Join takes a ticket for a ring, making the ring when it is new. pin narrows it to one partition.
+// Join registers a waiter in a ready set, and creates the set if necessary. pin restricts the waiter to one partition.
 func (reg *Registry) Join(k Key, pin Pin) *Ticket {
 	for {
-		b := reg.board(boardKey{k.Tenant, k.Queue})
+		b := reg.findOrCreate(queueKey{k.Tenant, k.Queue})
 		b.mu.Lock()
 		if b.dead {
 			b.mu.Unlock()
@@ -78,45 +78,45 @@ func (reg *Registry) Join(k Key, pin Pin) *Ticket {
 	}
 }
 
-func (reg *Registry) board(k boardKey) *board {
+func (reg *Registry) findOrCreate(k queueKey) *queueState {
 	if b := reg.find(k); b != nil {
 		return b
 	}
 	reg.mu.Lock()
 	defer reg.mu.Unlock()
-	b := reg.boards[k]
+	b := reg.queues[k]
 	if b == nil {
-		b = &board{registry: reg, key: k}
-		reg.boards[k] = b
+		b = &queueState{registry: reg, key: k}
+		reg.queues[k] = b
 	}
 	return b
 }
 
-func (reg *Registry) find(k boardKey) *board {
+func (reg *Registry) find(k queueKey) *queueState {
 	reg.mu.RLock()
 	defer reg.mu.RUnlock()
-	return reg.boards[k]
+	return reg.queues[k]
 }
 
-// Mark tells every ring of the queue that the partition has messages up to the offset last, count of them new; 0 when
-// that is not known.
+// Mark notifies every ready set of the queue that the partition has messages up to offset last. count is the number of
+// new messages, or 0 if unknown.
 func (reg *Registry) Mark(tenant uuid.UUID, queue string, partition, last, count int64) {
-	reg.told(boardKey{tenant, queue}, func(b *board) {
+	reg.withQueueAndScopes(queueKey{tenant, queue}, func(b *queueState) {
 		for _, r := range b.rings.All() {
-			r.markLocked(queue, partition, last, count)
+			r.notifyLocked(queue, partition, last, count)
 		}
 		b.wakeWatchesLocked(partition)
 	})
 }
 
-// Release tells a ring that the group's lease on a partition has ended, by an ack or a nack, with the cursor at
-// committed and the partition's end at last.
+// Release reports that an ack or a nack has ended the group's lease on a partition. committed is the group's cursor, and
+// last the partition's last offset.
 func (reg *Registry) Release(k Key, partition, committed, last int64) {
 	reg.ReleaseAfter(k, partition, committed, last, 0)
 }
 
-// ReleaseAfter is Release for a partition that the group must not read again before wait has passed. If the ring does
-// not know the partition as leased, it may know something newer, so it lets the next claim decide.
+// ReleaseAfter is Release for a partition that the group must not read again before wait has passed. The delay applies
+// only if the ready set has the partition as leased. Otherwise its state may be newer, and the next claim decides.
 func (reg *Registry) ReleaseAfter(k Key, partition, committed, last int64, wait time.Duration) {
 	reg.withRings(k, func(r *Ring) {
 		if r.overflow.raise(partition, last) {
@@ -126,30 +126,30 @@ func (reg *Registry) ReleaseAfter(k Key, partition, committed, last int64, wait 
 		e.base = committed
 		if wait > 0 && e.state == leased {
 			e.last = max(e.last, last)
-			r.untilLocked(e, delayed, time.Now().Add(wait))
+			r.enterUntilLocked(e, delayed, time.Now().Add(wait))
 			return
 		}
-		if e.state == taken || e.state == ready {
-			e.last, e.marked = max(e.last, last), true
+		if e.state == reserved || e.state == ready {
+			e.last, e.notified = max(e.last, last), true
 			return
 		}
 		e.last = max(e.last, last)
-		r.restLocked(e, committed)
+		r.idleOrOfferLocked(e, committed)
 	})
 }
 
-// Extend tells a ring that our lease on a partition now ends at until (local clock).
+// Extend reports that this broker's lease on a partition now ends at until, on the local clock.
 func (reg *Registry) Extend(k Key, partition int64, until time.Time) {
 	reg.withRings(k, func(r *Ring) {
 		if e := r.entries.At(partition); e != nil && e.state == leased && until.After(e.alarm.at) {
-			r.untilLocked(e, leased, until)
+			r.enterUntilLocked(e, leased, until)
 		}
 	})
 }
 
-// withRings calls f for the group's ring of the queue and for those of the scopes that the queue belongs to.
+// withRings calls f for the group's ready set in the queue and in each of the queue's scopes.
 func (reg *Registry) withRings(k Key, f func(*Ring)) {
-	reg.told(boardKey{k.Tenant, k.Queue}, func(b *board) {
+	reg.withQueueAndScopes(queueKey{k.Tenant, k.Queue}, func(b *queueState) {
 		if r := b.rings.At(k.Group); r != nil {
 			f(r)
 		}
@@ -157,7 +157,7 @@ func (reg *Registry) withRings(k Key, f func(*Ring)) {
 }
 
 func (reg *Registry) withRing(k Key, f func(*Ring)) {
-	b := reg.find(boardKey{k.Tenant, k.Queue})
+	b := reg.find(queueKey{k.Tenant, k.Queue})
 	if b == nil {
 		return
 	}
@@ -168,42 +168,42 @@ func (reg *Registry) withRing(k Key, f func(*Ring)) {
 	}
 }
 
-// Named tells those who wait for a partition that did not exist its id.
+// Named announces a new partition, and wakes the polls that wait for it by name.
 func (reg *Registry) Named(tenant uuid.UUID, queue, partition string, id int64) {
-	b := reg.find(boardKey{tenant, queue})
+	b := reg.find(queueKey{tenant, queue})
 	if b == nil {
 		return
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.names++
+	b.partitionVersion++
 	for _, r := range b.rings.All() {
-		for _, t := range append([]*Ticket(nil), r.unnamed[partition]...) {
-			// Its handler looks the partition up once more and waits again, now for the id.
+		for _, t := range append([]*Ticket(nil), r.pinnedByName[partition]...) {
+			// The poll looks up the partition again, and then waits for it by id.
 			t.wakeLocked(Ready)
 		}
 	}
 }
 
-// Unnamed is a set of partition names of one queue that somebody waits for although they did not exist.
+// Unnamed lists the partitions of a queue that polls wait for by name, because they did not exist.
 type Unnamed struct {
 	Tenant     uuid.UUID
 	Queue      string
 	Partitions []string
 }
 
-// Strangers returns what is awaited on queues where partitions have appeared that nobody here knew, and forgets that
-// they did. Answer with Named.
+// Strangers returns the missing partitions that polls wait for, in queues where an unknown partition has appeared since
+// the last call. The caller looks them up and reports those that exist with Named.
 func (reg *Registry) Strangers() []Unnamed {
 	var found []Unnamed
-	reg.each(func(b *board) {
-		if !b.strangers {
+	reg.each(func(b *queueState) {
+		if !b.unknownPartition {
 			return
 		}
-		b.strangers = false
+		b.unknownPartition = false
 		u := Unnamed{Tenant: b.key.tenant, Queue: b.key.queue}
 		for _, r := range b.rings.All() {
-			for name := range r.unnamed {
+			for name := range r.pinnedByName {
 				u.Partitions = append(u.Partitions, name)
 			}
 		}
@@ -214,27 +214,28 @@ func (reg *Registry) Strangers() []Unnamed {
 	return found
 }
 
-// Suspect is a leased partition whose lease may have ended without our hearing of it.
+// Suspect is a leased partition whose lease may have ended without this broker being notified.
 type Suspect struct {
 	Key       Key
 	Partition int64
 	Delay     time.Duration // delayedProcessing of the queue
 }
 
-// ownLeaseRest is how long a lease of our own is believed: acknowledgements mostly come back to the broker that
-// delivered, and are then heard of at once.
-const ownLeaseRest = 2 * time.Second
+// ownLeaseGrace is how long this broker's own leases go unprobed. Most acks return to the broker that delivered the
+// messages, which then needs no probe.
+const ownLeaseGrace = 2 * time.Second
 
-// activeFor is how long after its last poll a ring counts as one that somebody waits on.
+// activeFor is how long a ready set counts as active after its last poll.
 const activeFor = 5 * time.Second
 
-// Suspects returns up to limit leased partitions that somebody waits for, foreign leases and older ones of our own,
-// each partition at most once whatever the number of its groups. Answer with Probed.
+// Suspects returns up to limit leased partitions of active ready sets for the caller to probe: other brokers' leases, and
+// this broker's older ones. Each partition appears at most once, however many groups read it. Report the results with
+// Probed.
 func (reg *Registry) Suspects(limit int) []Suspect {
 	var found []Suspect
 	seen := map[int64]bool{}
 	now := time.Now()
-	reg.each(func(b *board) {
+	reg.each(func(b *queueState) {
 		for _, r := range b.rings.All() {
 			if r.tickets == 0 && now.Sub(r.used) > activeFor {
 				continue
@@ -245,7 +246,7 @@ func (reg *Registry) Suspects(limit int) []Suspect {
 				}
 				e := r.leased.front.value
 				r.leased.rotate()
-				if !e.foreign && now.Sub(e.touched) < ownLeaseRest || seen[e.partition] {
+				if !e.foreign && now.Sub(e.touched) < ownLeaseGrace || seen[e.partition] {
 					continue
 				}
 				seen[e.partition] = true
@@ -258,7 +259,7 @@ func (reg *Registry) Suspects(limit int) []Suspect {
 	return found
 }
 
-// Probed answers a Suspect: p is what the database says of it, nil when nothing is pending there.
+// Probed reports the database's state of a Suspect. p is nil if nothing is pending.
 func (reg *Registry) Probed(s Suspect, p *Pending) {
 	reg.withRing(s.Key, func(r *Ring) {
 		e := r.entries.At(s.Partition)
@@ -266,48 +267,47 @@ func (reg *Registry) Probed(s Suspect, p *Pending) {
 			return
 		}
 		if p == nil {
-			r.restLocked(e, e.last)
+			r.idleOrOfferLocked(e, e.last)
 			return
 		}
 		now := time.Now()
 		if p.LeasedUntil.After(now) {
 			if !p.LeasedUntil.Equal(e.alarm.at) {
-				reg.wheel.set(&e.alarm, later(p.LeasedUntil, now.Add(earliestRevisit)))
+				reg.timers.set(&e.alarm, later(p.LeasedUntil, now.Add(earliestRevisit)))
 			}
 			return
 		}
-		r.placeLocked(e, *p, now)
+		r.applyPendingLocked(e, *p, now)
 	})
 }
 
-// Forget is ResetGroup for every group of a queue that was deleted or cleared. Who waits, registers anew and waits on
-// for messages to come.
+// Forget is ResetGroup for every group of a queue that was deleted or cleared. Its polls register again and keep waiting.
 func (reg *Registry) Forget(tenant uuid.UUID, queue string) {
-	reg.told(boardKey{tenant, queue}, func(b *board) {
+	reg.withQueueAndScopes(queueKey{tenant, queue}, func(b *queueState) {
 		for _, r := range b.rings.All() {
-			r.staleLocked()
+			r.invalidateLocked()
 		}
 		b.wakeWatchesLocked(0)
 	})
 }
 
-// ResetGroup makes a ring ask the database anew at its next use: after its cursors were moved by an operator. Who is
-// parked is woken to do so.
-func (reg *Registry) ResetGroup(k Key) { reg.withRings(k, (*Ring).staleLocked) }
+// ResetGroup marks a ready set as stale, after an operator has moved its cursors. Its waiters wake and reload it from the
+// database.
+func (reg *Registry) ResetGroup(k Key) { reg.withRings(k, (*Ring).invalidateLocked) }
 
-// Reset is ResetGroup for every ring: after a time in which changes may have been missed.
+// Reset is ResetGroup for every ready set. Call it when changes may have been missed.
 func (reg *Registry) Reset() {
-	reg.each(func(b *board) {
+	reg.each(func(b *queueState) {
 		for _, r := range b.rings.All() {
-			r.staleLocked()
+			r.invalidateLocked()
 		}
 		b.wakeWatchesLocked(0)
 	})
 }
 
-// Sweep drops rings that nobody has used since before, and partitions that have been idle as long.
+// Sweep drops the ready sets that have been unused since before, and the partitions that have been idle as long.
 func (reg *Registry) Sweep(before time.Time) {
-	reg.each(func(b *board) {
+	reg.each(func(b *queueState) {
 		for group, r := range b.rings.All() {
 			if r.tickets == 0 && r.used.Before(before) {
 				r.resetLocked()
@@ -323,20 +323,20 @@ func (reg *Registry) Sweep(before time.Time) {
 	})
 	reg.mu.Lock()
 	defer reg.mu.Unlock()
-	for k, b := range reg.boards {
+	for k, b := range reg.queues {
 		b.mu.Lock()
 		if b.rings.Len() == 0 && len(b.watched) == 0 {
 			b.dead = true
-			delete(reg.boards, k)
+			delete(reg.queues, k)
 		}
 		b.mu.Unlock()
 	}
 }
 
-// Drain ends every wait, now and from now on.
+// Drain ends all current and future waits with Drained.
 func (reg *Registry) Drain() {
 	reg.draining.Store(true)
-	reg.each(func(b *board) {
+	reg.each(func(b *queueState) {
 		for _, r := range b.rings.All() {
 			for _, t := range r.parkedLocked() {
 				t.wakeLocked(Drained)
@@ -344,7 +344,7 @@ func (reg *Registry) Drain() {
 		}
 		b.wakeWatchesLocked(0)
 	})
-	// A ticket that looked at draining before it was set is in its ring by now: it held the board's mutex meanwhile.
+	// No waiter is missed: one that saw draining unset held its queue's mutex until it was in a wait list.
 }
 
 // EndWaits ends the current waits of a tenant as Drain does, and wakes its watches.
@@ -356,12 +356,12 @@ func (reg *Registry) EndWaits(tenant uuid.UUID) {
 	})
 }
 
-// ResetTenant is Reset for the rings of one tenant.
-func (reg *Registry) ResetTenant(tenant uuid.UUID) { reg.eachRingOf(tenant, (*Ring).staleLocked) }
+// ResetTenant is Reset for one tenant.
+func (reg *Registry) ResetTenant(tenant uuid.UUID) { reg.eachRingOf(tenant, (*Ring).invalidateLocked) }
 
-// eachRingOf calls f for the tenant's rings with their board's mutex held, and wakes the tenant's watches.
+// eachRingOf calls f for each of the tenant's ready sets with its queue's mutex held, and wakes the tenant's watches.
 func (reg *Registry) eachRingOf(tenant uuid.UUID, f func(*Ring)) {
-	reg.each(func(b *board) {
+	reg.each(func(b *queueState) {
 		if b.key.tenant != tenant {
 			return
 		}
@@ -372,8 +372,8 @@ func (reg *Registry) eachRingOf(tenant uuid.UUID, f func(*Ring)) {
 	})
 }
 
-// Close stops the clock. Nothing waits any more: call Drain before.
-func (reg *Registry) Close() { reg.wheel.stop() }
+// Close stops the registry's timer. Call Drain first.
+func (reg *Registry) Close() { reg.timers.stop() }
 
 func (r *Ring) parkedLocked() (all []*Ticket) {
 	collect := func(l *list[*Ticket]) {
@@ -386,17 +386,17 @@ func (r *Ring) parkedLocked() (all []*Ticket) {
 	for _, l := range r.pinned {
 		collect(l)
 	}
-	for _, ts := range r.unnamed {
+	for _, ts := range r.pinnedByName {
 		all = append(all, ts...)
 	}
 	return all
 }
 
-// each calls f for every board with its mutex held.
-func (reg *Registry) each(f func(*board)) {
+// each calls f for every queue with its mutex held.
+func (reg *Registry) each(f func(*queueState)) {
 	reg.mu.RLock()
-	all := make([]*board, 0, len(reg.boards))
-	for _, b := range reg.boards {
+	all := make([]*queueState, 0, len(reg.queues))
+	for _, b := range reg.queues {
 		all = append(all, b)
 	}
 	reg.mu.RUnlock()
@@ -410,12 +410,12 @@ func (reg *Registry) each(f func(*board)) {
 // Waiting returns the number of parked polls.
 func (reg *Registry) Waiting() int { return int(reg.waiting.Load()) }
 
-// Wakes returns how often a waiter was handed a partition.
+// Wakes returns how many waits have ended with Ready.
 func (reg *Registry) Wakes() int64 { return reg.wakes.Load() }
 
-// Boards returns the number of queues somebody reads or has read lately.
+// Boards returns the number of queues with current or recent readers.
 func (reg *Registry) Boards() int {
 	reg.mu.RLock()
 	defer reg.mu.RUnlock()
-	return len(reg.boards)
+	return len(reg.queues)
 }

@@ -12,46 +12,46 @@ import (
 type state uint8
 
 const (
-	idle    state = iota // nothing known to be pending
-	ready                // in the FIFO, for whoever comes
-	taken                // in the hands of a ticket
-	leased               // until a time, by us or by another broker
-	delayed              // pending, but not to be delivered before a time
+	idle     state = iota // nothing known to be pending
+	ready                 // in the FIFO, available to any pop
+	reserved              // reserved by one waiter
+	leased                // leased by this or another broker, until its alarm
+	delayed               // pending, but not deliverable before its alarm
 )
 
-// entry is one partition of a ring.
+// entry is the state of one partition in a ready set.
 type entry struct {
 	ring      *Ring
 	queue     string
 	partition int64
 	state     state
-	marked    bool  // a mark came while it was taken
-	dead      bool  // dropped from the ring: reports are void
-	foreign   bool  // leased: not by us
-	last      int64 // highest offset heard of; -1 none
-	full      int64 // delayed: to be offered when so many messages wait; 0: not before its time
-	base      int64 // where the group's cursor, or what it holds leased, is known to end; unknown otherwise
+	notified  bool  // new messages were announced while it was reserved
+	dead      bool  // dropped from the ready set; reports about it are ignored
+	foreign   bool  // leased by another broker
+	last      int64 // highest known offset, or -1
+	full      int64 // if delayed: becomes ready early at this many messages; 0: never
+	base      int64 // offset of the group's cursor or of the end of its lease, or unknown
 	segment   int64 // see Outcome.Segment
 	owner     *Ticket
-	touched   time.Time // of the last change of state
+	touched   time.Time // time of the last state change
 	alarm     alarm
 	link      node[*entry]
 }
 
-// unknown is a base that was never seen; such an entry counts as full.
+// unknown is the base of an entry whose cursor has not been seen.
 const unknown = math.MinInt64
 
-// plenty stands for the size of an entry whose size is not known.
-const plenty = math.MaxInt32
+// unknownCount is the message count assumed for such an entry: enough to fill any batch.
+const unknownCount = math.MaxInt32
 
 func (e *entry) available() int64 {
 	if e.base == unknown {
-		return plenty
+		return unknownCount
 	}
 	return max(0, e.last-e.base)
 }
 
-// known is available for a caller that must not overestimate.
+// known is like available, but never overestimates.
 func (e *entry) known() int64 {
 	if e.base == unknown {
 		return 0
@@ -59,40 +59,40 @@ func (e *entry) known() int64 {
 	return e.available()
 }
 
-// Ring is one consumer group of a queue.
+// Ring is the ready set of one consumer group of a queue: the partitions that may have messages for it, and its waiters.
 type Ring struct {
-	board *board
+	queue *queueState
 	group string
 
-	prepare sync.Mutex   // held while the database is scanned for the ring
-	epoch   atomic.Int64 // of the last successful Prepare, 0 none
-	resets  atomic.Int64 // how often what was known of the queue became out of date
-	grown   atomic.Int64 // generation of the scope that the ring has followed
-	single  atomic.Bool  // the group conflates
-	claims  atomic.Int64 // see Yield
-	yield   atomic.Int64 // messages per claimed partition, in 1/1024
-	memory  atomic.Int64 // see ExpectedBytes
-	delay   atomic.Int64 // delayedProcessing of the queue, for the probe
+	prepare    sync.Mutex   // held during a scan of the database
+	epoch      atomic.Int64 // of the last successful Prepare, or 0
+	resets     atomic.Int64 // how often the set has become stale
+	grown      atomic.Int64 // the scope generation that has been loaded
+	conflating atomic.Bool  // the group conflates
+	claims     atomic.Int64 // see Yield
+	yield      atomic.Int64 // messages per claimed partition, in 1/1024
+	memory     atomic.Int64 // see ExpectedBytes
+	delay      atomic.Int64 // the queue's delayedProcessing, for Suspects
 
-	// All below is guarded by board.mu.
-	entries  small.Map[int64, *entry]
-	fifo     list[*entry]
-	overflow *overflow // nil unless the FIFO is full
-	leased   list[*entry]
-	waiters  list[*Ticket]            // wait for any partition
-	pinned   map[int64]*list[*Ticket] // wait for one partition
-	unnamed  map[string][]*Ticket     // wait for a partition that does not exist yet
-	holders  list[*Ticket]            // have something and wait for more
-	tickets  int
-	used     time.Time // of the last Join or Take
-	stale    bool      // what the ring holds is out of date since the last Prepare began
+	// The fields below are guarded by queue.mu.
+	entries      small.Map[int64, *entry]
+	fifo         list[*entry]
+	overflow     *overflow // nil unless the FIFO is full
+	leased       list[*entry]
+	waiters      list[*Ticket]            // wait for any partition
+	pinned       map[int64]*list[*Ticket] // wait for one partition
+	pinnedByName map[string][]*Ticket     // wait for a partition that does not exist yet
+	holders      list[*Ticket]            // in Hold or Rest
+	tickets      int
+	used         time.Time // time of the last Join, Take or Leave
+	stale        bool      // invalidated since the last Prepare began
 }
 
-func newRing(b *board, group string) *Ring {
-	return &Ring{board: b, group: group}
+func newRing(b *queueState, group string) *Ring {
+	return &Ring{queue: b, group: group}
 }
 
-// entryLocked returns the entry of a partition, making it when it is new.
+// entryLocked returns the entry of a partition, and creates it if necessary.
 func (r *Ring) entryLocked(queue string, partition int64) (e *entry, isNew bool) {
 	if e := r.entries.At(partition); e != nil {
 		return e, false
@@ -104,17 +104,17 @@ func (r *Ring) entryLocked(queue string, partition int64) (e *entry, isNew bool)
 	return e, true
 }
 
-func (r *Ring) markLocked(queue string, partition, last, count int64) {
+func (r *Ring) notifyLocked(queue string, partition, last, count int64) {
 	if r.overflow.raise(partition, last) {
 		return
 	}
 	e, isNew := r.entryLocked(queue, partition)
 	if isNew {
-		r.board.names++
-		r.board.strangers = r.board.strangers || len(r.unnamed) > 0
+		r.queue.partitionVersion++
+		r.queue.unknownPartition = r.queue.unknownPartition || len(r.pinnedByName) > 0
 	}
 	if last <= e.last && !isNew {
-		return // heard of before
+		return // already known
 	}
 	e.last = last
 	if e.state == idle && e.base == unknown && count > 0 {
@@ -123,8 +123,8 @@ func (r *Ring) markLocked(queue string, partition, last, count int64) {
 	switch e.state {
 	case idle:
 		r.offerLocked(e, false)
-	case taken:
-		e.marked = true
+	case reserved:
+		e.notified = true
 		if t := e.owner; t.holding {
 			t.checkHoldLocked()
 		}
@@ -137,10 +137,10 @@ func (r *Ring) markLocked(queue string, partition, last, count int64) {
 	}
 }
 
-// gatherLocked parks e until a time, or until as many messages wait as end its window. When the claim saw so many, they
-// are held back by something else.
-func (r *Ring) gatherLocked(e *entry, o Outcome, until time.Time) {
-	r.untilLocked(e, delayed, until)
+// delayForWindowLocked delays e until the given time, or until enough messages have arrived to fill the queue's window buffer. If
+// the claim already saw that many, something else holds them back, and only the time applies.
+func (r *Ring) delayForWindowLocked(e *entry, o Outcome, until time.Time) {
+	r.enterUntilLocked(e, delayed, until)
 	if o.Full <= 0 || o.Last-o.Through >= o.Full {
 		return
 	}
@@ -150,10 +150,10 @@ func (r *Ring) gatherLocked(e *entry, o Outcome, until time.Time) {
 	}
 }
 
-// enterLocked moves e to s, out of whatever structure its old state kept it in.
+// enterLocked sets the state of e, after removing it from its list and canceling its alarm.
 func (e *entry) enterLocked(s state) {
 	e.link.remove()
-	e.ring.board.registry.wheel.clear(&e.alarm)
+	e.ring.queue.registry.timers.clear(&e.alarm)
 	was := e.state
 	e.state, e.owner, e.full, e.touched = s, nil, 0, time.Now()
 	if was == ready {
@@ -161,10 +161,10 @@ func (e *entry) enterLocked(s state) {
 	}
 }
 
-// offerLocked makes e ready: the waiter that has waited longest gets it, else it joins the FIFO.
+// offerLocked gives e to the oldest waiter, or adds it to the FIFO if there is none.
 func (r *Ring) offerLocked(e *entry, front bool) {
-	e.marked = false
-	t := r.eldestLocked(e.partition)
+	e.notified = false
+	t := r.oldestWaiterLocked(e.partition)
 	if t == nil && !front && r.fifo.len >= maxReady {
 		r.spillLocked(e)
 		return
@@ -179,14 +179,14 @@ func (r *Ring) offerLocked(e *entry, front bool) {
 		r.checkHoldersLocked()
 		return
 	}
-	e.enterLocked(taken)
+	e.enterLocked(reserved)
 	e.owner = t
-	t.taken = append(t.taken, e)
+	t.reserved = append(t.reserved, e)
 	t.wakeLocked(Ready)
 }
 
-// eldestLocked returns the waiter with the oldest claim to the partition.
-func (r *Ring) eldestLocked(partition int64) *Ticket {
+// oldestWaiterLocked returns the oldest waiter that accepts the partition, or nil.
+func (r *Ring) oldestWaiterLocked(partition int64) *Ticket {
 	var t *Ticket
 	if n := r.waiters.front; n != nil {
 		t = n.value
@@ -207,8 +207,8 @@ func (r *Ring) checkHoldersLocked() {
 	}
 }
 
-// restLocked makes e idle, or ready when a mark came that the report cannot have seen.
-func (r *Ring) restLocked(e *entry, seen int64) {
+// idleOrOfferLocked makes e idle, or ready if it has messages after offset seen.
+func (r *Ring) idleOrOfferLocked(e *entry, seen int64) {
 	if e.last > seen {
 		r.offerLocked(e, false)
 		return
@@ -217,26 +217,26 @@ func (r *Ring) restLocked(e *entry, seen int64) {
 		r.dropLocked(e)
 		return
 	}
-	e.last, e.marked = seen, false
+	e.last, e.notified = seen, false
 	e.enterLocked(idle)
 }
 
-// untilLocked parks e in s until a time.
-func (r *Ring) untilLocked(e *entry, s state, until time.Time) {
+// enterUntilLocked puts e in state s until the given time.
+func (r *Ring) enterUntilLocked(e *entry, s state, until time.Time) {
 	e.enterLocked(s)
 	if s == leased {
 		r.leased.pushBack(&e.link)
 	}
-	r.board.registry.wheel.set(&e.alarm, until)
+	r.queue.registry.timers.set(&e.alarm, until)
 }
 
-// due implements the wheel's call: a lease has run out or delayed messages have become visible.
+// due is called when the alarm of e fires: its lease has expired or its delay has passed.
 func (e *entry) due(now time.Time) {
-	b := e.ring.board
+	b := e.ring.queue
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if e.dead || e.state != leased && e.state != delayed || e.alarm.at.After(now) || b.registry.wheel.isSet(&e.alarm) {
-		return // it moved on while the wheel was turning
+	if e.dead || e.state != leased && e.state != delayed || e.alarm.at.After(now) || b.registry.timers.isSet(&e.alarm) {
+		return // its state changed after the alarm fired
 	}
 	if e.state == leased {
 		e.base = unknown // what was leased is pending again
@@ -250,7 +250,7 @@ func (r *Ring) dropLocked(e *entry) {
 	r.entries.Delete(e.partition)
 }
 
-// resetLocked forgets all partitions; waiters stay.
+// resetLocked drops all partitions and keeps the waiters.
 func (r *Ring) resetLocked() {
 	r.overflow = nil
 	for _, e := range r.entries.All() {
@@ -259,8 +259,8 @@ func (r *Ring) resetLocked() {
 	r.epoch.Store(0)
 }
 
-// staleLocked makes the next use of the ring ask the database anew, and wakes all who are parked to be that use.
-func (r *Ring) staleLocked() {
+// invalidateLocked makes the next Prepare reload the ready set, and wakes all waiters so that one of them calls it.
+func (r *Ring) invalidateLocked() {
 	r.epoch.Store(0)
 	r.resets.Add(1)
 	r.stale = true
@@ -269,15 +269,15 @@ func (r *Ring) staleLocked() {
 	}
 }
 
-// Pending is a partition with messages behind the group's cursor, as a scan of the database found it. Times are on
-// the local clock.
+// Pending is a partition with messages after the group's cursor, as found by a scan of the database. Times are on the
+// local clock.
 type Pending struct {
-	Queue       string // of a scope's ring
+	Queue       string // needed only in a scope's ready set
 	Partition   int64
 	Last        int64 // last offset
 	Committed   int64
-	LeasedUntil time.Time // zero when free
-	VisibleAt   time.Time // zero: now
+	LeasedUntil time.Time // zero if not leased
+	VisibleAt   time.Time // zero if deliverable now
 }
 
 func (r *Ring) seedLocked(p Pending, now time.Time) {
@@ -288,29 +288,30 @@ func (r *Ring) seedLocked(p Pending, now time.Time) {
 	e.last = max(e.last, p.Last)
 	if !isNew && e.state != idle {
 		e.base = min(e.base, p.Committed)
-		return // pending already, and by newer news
+		return // the entry's state is newer than the scan
 	}
-	r.placeLocked(e, p, now)
+	r.applyPendingLocked(e, p, now)
 }
 
-func (r *Ring) placeLocked(e *entry, p Pending, now time.Time) {
+func (r *Ring) applyPendingLocked(e *entry, p Pending, now time.Time) {
 	e.last = max(e.last, p.Last)
 	e.base = p.Committed
 	switch {
 	case p.LeasedUntil.After(now):
 		e.foreign = true
-		r.untilLocked(e, leased, p.LeasedUntil)
+		r.enterUntilLocked(e, leased, p.LeasedUntil)
 	case p.VisibleAt.After(now):
-		r.untilLocked(e, delayed, p.VisibleAt)
+		r.enterUntilLocked(e, delayed, p.VisibleAt)
 	default:
 		r.offerLocked(e, false)
 	}
 }
 
-// Prepare makes the ring good for one incarnation of its queue, at most once: what it held is forgotten, and scan,
-// called without a lock, registers the group and returns what is pending. Partitions marked meanwhile are kept.
-// Callers that come while a scan runs wait for it; a failed scan is repeated by the next caller, and one during which
-// the ring became out of date by this one. epoch is any number but 0 that changes with the incarnation.
+// Prepare loads the ready set, once per epoch. epoch is any nonzero number that identifies the queue's incarnation.
+//
+// It drops all partitions and calls scan without the queue's mutex. scan registers the group and returns the pending
+// partitions. Notifications that arrive during the scan are kept, and concurrent callers wait for it. If the set becomes
+// stale meanwhile, Prepare scans again. If scan fails, the next caller retries.
 func (r *Ring) Prepare(epoch int64, scan func() ([]Pending, error)) error {
 	if r.epoch.Load() == epoch {
 		return nil
@@ -320,7 +321,7 @@ func (r *Ring) Prepare(epoch int64, scan func() ([]Pending, error)) error {
 	if r.epoch.Load() == epoch {
 		return nil
 	}
-	b := r.board
+	b := r.queue
 	for {
 		b.mu.Lock()
 		r.resetLocked()
@@ -330,7 +331,7 @@ func (r *Ring) Prepare(epoch int64, scan func() ([]Pending, error)) error {
 		pending, err := scan()
 		if err != nil {
 			b.mu.Lock()
-			r.stale = r.stale || stale // who is about to park must not rely on this call
+			r.stale = r.stale || stale // still stale, so no poll may park
 			b.mu.Unlock()
 			return err
 		}
@@ -349,26 +350,26 @@ func (r *Ring) Prepare(epoch int64, scan func() ([]Pending, error)) error {
 	}
 }
 
-// Seed adds pending partitions to the ring. The scan of Prepare or Grow may call it instead of returning them.
+// Seed adds pending partitions to the ready set. The scan of Prepare or Grow may call it instead of returning them.
 func (r *Ring) Seed(pending ...Pending) {
 	now := time.Now()
-	r.board.mu.Lock()
-	defer r.board.mu.Unlock()
+	r.queue.mu.Lock()
+	defer r.queue.mu.Unlock()
 	for _, p := range pending {
 		r.seedLocked(p, now)
 	}
 }
 
-// SetConflating notes that the group is given the newest message of a partition only; it may change with a Prepare.
-func (r *Ring) SetConflating(on bool) { r.single.Store(on) }
+// SetConflating records whether the group receives only the newest message of each partition. Each Prepare may change it.
+func (r *Ring) SetConflating(on bool) { r.conflating.Store(on) }
 
-// Conflating returns what SetConflating noted.
-func (r *Ring) Conflating() bool { return r.single.Load() }
+// Conflating returns the value of SetConflating.
+func (r *Ring) Conflating() bool { return r.conflating.Load() }
 
-// yieldWeight is how much a claim counts in the moving average of Yield: one in so many.
+// yieldWeight is the inverse weight of one claim in the moving average of Yield.
 const yieldWeight = 8
 
-// Took notes what a claim yielded.
+// Took records the result of a claim for Yield.
 func (r *Ring) Took(partitions, messages int) {
 	got := int64(messages) * 1024 / int64(max(partitions, 1))
 	if r.claims.Add(1) == 1 {
@@ -376,26 +377,26 @@ func (r *Ring) Took(partitions, messages int) {
 		return
 	}
 	old := r.yield.Load()
-	r.yield.Store(old + (got-old)/yieldWeight) // of two at once one may be lost, which an average can bear
+	r.yield.Store(old + (got-old)/yieldWeight) // a concurrent update may be lost, which is harmless in an average
 }
 
-// Yield returns how many messages a claimed partition has yielded lately, on average, and the number of claims.
+// Yield returns the moving average of messages per claimed partition, and the number of claims.
 func (r *Ring) Yield() (messages float64, claims int64) {
 	return float64(r.yield.Load()) / 1024, r.claims.Load()
 }
 
-// ExpectedBytes returns how much memory the next claim is likely to need, as noted by ExpectBytes.
+// ExpectedBytes returns the estimated memory of the next claim.
 func (r *Ring) ExpectedBytes() int64 { return r.memory.Load() }
 
-// ExpectBytes notes an estimate for ExpectedBytes.
+// ExpectBytes sets the estimate that ExpectedBytes returns.
 func (r *Ring) ExpectBytes(n int64) { r.memory.Store(n) }
 
-// SetDelay tells the ring the queue's delayedProcessing, which Probe hands back.
+// SetDelay records the queue's delayedProcessing, which Suspects returns.
 func (r *Ring) SetDelay(d time.Duration) { r.delay.Store(int64(d)) }
 
-// Empty reports that the ring has no partition to give at this moment.
+// Empty reports whether no partition is ready.
 func (r *Ring) Empty() bool {
-	r.board.mu.Lock()
-	defer r.board.mu.Unlock()
+	r.queue.mu.Lock()
+	defer r.queue.mu.Unlock()
 	return r.fifo.len == 0
 }

@@ -6,44 +6,44 @@ import (
 	"github.com/google/uuid"
 )
 
-// A scope is a board that stands for several queues of a tenant: what one of them is told, the scope is told too. It has
-// a name that no queue can have, and is joined like a queue. A partition may be ready in the ring of its queue and in
-// those of scopes at once; the claim decides who gets it.
+// A scope stands for several queues of a tenant, and receives all their notifications. Pops join it like a queue, under a
+// name that is not a valid queue name. A partition may be ready in its queue and in several scopes at once; the claim
+// decides who gets it.
 
-// Cover says which queues a scope has from now on.
+// Cover replaces the queues of a scope.
 func (reg *Registry) Cover(tenant uuid.UUID, scope string, queues []string) {
-	s := boardKey{tenant, scope}
-	want := make(map[boardKey]struct{}, len(queues))
+	s := queueKey{tenant, scope}
+	want := make(map[queueKey]struct{}, len(queues))
 	for _, q := range queues {
-		want[boardKey{tenant, q}] = struct{}{}
+		want[queueKey{tenant, q}] = struct{}{}
 	}
 	reg.mu.Lock()
 	defer reg.mu.Unlock()
-	for q, scopes := range reg.covers {
+	for q, scopes := range reg.scopesOf {
 		if _, stays := want[q]; q.tenant != tenant || stays || !slices.Contains(scopes, s) {
 			continue
 		}
-		rest := slices.DeleteFunc(slices.Clone(scopes), func(k boardKey) bool { return k == s })
+		rest := slices.DeleteFunc(slices.Clone(scopes), func(k queueKey) bool { return k == s })
 		if len(rest) == 0 {
-			delete(reg.covers, q)
+			delete(reg.scopesOf, q)
 		} else {
-			reg.covers[q] = rest
+			reg.scopesOf[q] = rest
 		}
 	}
 	for q := range want {
-		if scopes := reg.covers[q]; !slices.Contains(scopes, s) {
-			reg.covers[q] = append(slices.Clone(scopes), s)
+		if scopes := reg.scopesOf[q]; !slices.Contains(scopes, s) {
+			reg.scopesOf[q] = append(slices.Clone(scopes), s)
 		}
 	}
 }
 
-// told calls f with the board of a queue and the boards of its scopes, each with its mutex held.
-func (reg *Registry) told(k boardKey, f func(*board)) {
+// withQueueAndScopes calls f for a queue and for each of its scopes, with that one's mutex held.
+func (reg *Registry) withQueueAndScopes(k queueKey, f func(*queueState)) {
 	reg.mu.RLock()
-	own, scopes := reg.boards[k], reg.covers[k]
-	var more []*board
+	own, scopes := reg.queues[k], reg.scopesOf[k]
+	var more []*queueState
 	for _, s := range scopes {
-		if b := reg.boards[s]; b != nil {
+		if b := reg.queues[s]; b != nil {
 			more = append(more, b)
 		}
 	}
@@ -60,9 +60,9 @@ func (reg *Registry) told(k boardKey, f func(*board)) {
 	}
 }
 
-// Grow makes a prepared ring good for a newer generation of its scope, at most once: scan, called without a lock,
-// registers the group on the queues that have joined and returns what is pending there. The scope covers them already,
-// so partitions marked meanwhile are kept. A ring that must be prepared anew is left to that.
+// Grow loads the queues that have joined a scope, once per generation. It calls scan without the queue's mutex; scan
+// registers the group on those queues and returns their pending partitions. Call Cover first, so that notifications
+// during the scan are kept. Grow does nothing if the ready set needs a Prepare.
 func (r *Ring) Grow(generation int64, scan func() ([]Pending, error)) error {
 	if r.grown.Load() == generation {
 		return nil
@@ -81,12 +81,12 @@ func (r *Ring) Grow(generation int64, scan func() ([]Pending, error)) error {
 	return nil
 }
 
-// Grown notes, inside the scan of a Prepare, which generation of the scope the scan is of.
+// Grown records which generation of the scope has been loaded. Call it from the scan of Prepare.
 func (r *Ring) Grown(generation int64) { r.grown.Store(generation) }
 
-// Rings returns the groups that read the board and the ring of each.
+// Rings returns the ready sets of a queue or scope, by group.
 func (reg *Registry) Rings(tenant uuid.UUID, name string) map[string]*Ring {
-	b := reg.find(boardKey{tenant, name})
+	b := reg.find(queueKey{tenant, name})
 	if b == nil {
 		return nil
 	}

@@ -36,8 +36,8 @@ func TestAScopeHearsWhatItsQueuesAreTold(t *testing.T) {
 		time.Sleep(time.Minute)
 		want(t, last, Deadline)
 		reg.Cover(tenant, scopeName, nil)
-		if len(reg.covers) != 0 {
-			t.Errorf("%d queues are still covered", len(reg.covers))
+		if len(reg.scopesOf) != 0 {
+			t.Errorf("%d queues are still covered", len(reg.scopesOf))
 		}
 		for _, tk := range []*Ticket{p.ticket, next.ticket, last.ticket} {
 			tk.Leave()

@@ -2,16 +2,16 @@ package park
 
 import "github.com/google/uuid"
 
-// Parked calls each for every queue on which somebody waits, with the number of waiting polls. each must not call back.
+// Parked calls each for every queue that has waiting polls, with their number. each must not call the registry.
 func (reg *Registry) Parked(each func(tenant uuid.UUID, queue string, polls int)) {
-	reg.each(func(b *board) {
+	reg.each(func(b *queueState) {
 		polls := 0
 		for _, r := range b.rings.All() {
 			polls += r.waiters.len + r.holders.len
 			for _, l := range r.pinned {
 				polls += l.len
 			}
-			for _, ts := range r.unnamed {
+			for _, ts := range r.pinnedByName {
 				polls += len(ts)
 			}
 		}
@@ -21,13 +21,13 @@ func (reg *Registry) Parked(each func(tenant uuid.UUID, queue string, polls int)
 	})
 }
 
-// WakeResting ends every Rest with Ready: what they rested for is over.
+// WakeResting ends every Rest with Ready. Call it when the reason for pausing has ended.
 func (reg *Registry) WakeResting() {
-	reg.each(func(b *board) {
+	reg.each(func(b *queueState) {
 		for _, r := range b.rings.All() {
 			for n := r.holders.front; n != nil; {
 				t := n.value
-				n = n.next // waking takes it out of the list
+				n = n.next // waking removes it from the list
 				if t.width == 0 {
 					t.wakeLocked(Ready)
 				}

@@ -9,53 +9,53 @@ import (
 type Wake uint8
 
 const (
-	Ready    Wake = iota // there is a partition to take, or a hold is full
-	Deadline             // the poll's time is up
+	Ready    Wake = iota // a partition is ready, or Hold has enough messages
+	Deadline             // the deadline has passed
 	Gone                 // the client has hung up
 	Drained              // the registry is draining
 	Full                 // too many polls are parked
 )
 
-// Pin names the one partition a ticket wants. The zero Pin wants any.
+// Pin restricts a waiter to one partition. The zero Pin accepts any.
 type Pin struct {
 	ID   int64
 	Name string // with ID 0: a partition that does not exist yet
 }
 
-// Ticket is the place of one pop in a ring. It belongs to one goroutine at a time, the last of which must Leave; while it
-// is parked it belongs to nobody.
+// Ticket is a waiter: the registration of one pop in a ready set. One goroutine at a time owns it, and none while it is
+// in Park. The last owner must call Leave.
 type Ticket struct {
-	ring    *Ring
-	pin     Pin
-	names   uint64 // board.names when the pinned partition was last looked up
-	resets  int64  // ring.resets likewise
-	seq     uint64 // order of arrival, given by the first wait and kept by later ones
-	taken   []*entry
-	wakeC   chan Wake  // capacity 1; nil before the first wait that blocks
-	waiting bool       // in a list of the ring; guarded by board.mu like all below
-	parked  func(Wake) // of a ticket that waits without a goroutine
-	poll    any        // see Attach
-	holding bool
-	need    int64 // holding: wake when this many messages are available
-	width   int   // holding: of this many partitions
-	alarm   alarm
-	link    node[*Ticket]
+	ring             *Ring
+	pin              Pin
+	partitionVersion uint64 // queue.partitionVersion at the last lookup of the pinned partition
+	resets           int64  // ring.resets at that lookup
+	seq              uint64 // arrival order, assigned by the first wait
+	reserved         []*entry
+	wakeC            chan Wake  // capacity 1; nil before the first wait that blocks
+	waiting          bool       // in a wait list; queue.mu guards this and the fields below
+	parked           func(Wake) // the callback of Park
+	poll             any        // see Attach
+	holding          bool
+	need             int64 // in Hold: wake when this many messages are available
+	width            int   // in Hold: the most partitions to count
+	alarm            alarm
+	link             node[*Ticket]
 }
 
-// Ring returns the ring the ticket stands in.
+// Ring returns the waiter's ready set.
 func (t *Ticket) Ring() *Ring { return t.ring }
 
-// Lookup finds the id of the one partition the ticket wants, as long as it has none, and again when the ring was reset:
-// find, called without a lock, returns it, or 0 when the partition does not exist. What is created after that call began
-// ends the next Wait.
+// Lookup resolves the id of a pinned partition if it is unknown, or if the ready set has become stale since the last
+// lookup. It calls find without a lock; find returns 0 if the partition does not exist. A partition created after that
+// call began ends the next Wait.
 func (t *Ticket) Lookup(find func() (int64, error)) error {
 	resets := t.ring.resets.Load()
 	if t.pin.Name == "" || t.pin.ID != 0 && t.resets == resets {
 		return nil
 	}
-	b := t.ring.board
+	b := t.ring.queue
 	b.mu.Lock()
-	t.names = b.names
+	t.partitionVersion = b.partitionVersion
 	b.mu.Unlock()
 	id, err := find()
 	if err != nil {
@@ -67,172 +67,174 @@ func (t *Ticket) Lookup(find func() (int64, error)) error {
 	return nil
 }
 
-// Unpin makes the ticket forget the id of its partition, which has vanished.
+// Unpin forgets the id of a pinned partition that was deleted. The next Lookup resolves its name again.
 func (t *Ticket) Unpin() {
-	t.ring.board.mu.Lock()
-	defer t.ring.board.mu.Unlock()
+	t.ring.queue.mu.Lock()
+	defer t.ring.queue.mu.Unlock()
 	t.pin.ID = 0
 }
 
-// Take fills the ticket's hand up to width partitions and returns all it holds, first come first. Nobody else is
-// given them until Report, Return or Leave. An empty answer means that nothing is ready; it is no promise of SQL.
+// Take reserves ready partitions, oldest first, until the waiter has width of them, and returns all that it has reserved.
+// No other waiter gets them before Report, Return or Leave. An empty result means that none is known to be ready; the
+// database may already have more.
 func (t *Ticket) Take(width int) []int64 { return t.TakeFor(width, math.MaxInt) }
 
-// TakeFor is Take that stops once the hand is known to hold so many messages, which leaves the other partitions to
-// other pops.
+// TakeFor is like Take, but stops once the reserved partitions are known to hold the given number of messages. That
+// leaves the others to other pops.
 func (t *Ticket) TakeFor(width, messages int) []int64 {
 	r := t.ring
-	r.board.mu.Lock()
-	defer r.board.mu.Unlock()
+	r.queue.mu.Lock()
+	defer r.queue.mu.Unlock()
 	r.used = time.Now()
 	t.pruneLocked()
 	if t.pin != (Pin{}) {
 		if e := r.pinnedLocked(t.pin.ID); e != nil && e.state == ready {
-			t.takeLocked(e)
+			t.reserveLocked(e)
 		}
 	} else {
 		need := int64(messages)
-		for _, e := range t.taken {
+		for _, e := range t.reserved {
 			need -= e.known()
 		}
-		for len(t.taken) < width && need > 0 && r.fifo.front != nil {
+		for len(t.reserved) < width && need > 0 && r.fifo.front != nil {
 			need -= r.fifo.front.value.known()
-			t.takeLocked(r.fifo.front.value)
+			t.reserveLocked(r.fifo.front.value)
 		}
 	}
-	if len(t.taken) == 0 {
+	if len(t.reserved) == 0 {
 		return nil
 	}
-	ids := make([]int64, len(t.taken))
-	for i, e := range t.taken {
+	ids := make([]int64, len(t.reserved))
+	for i, e := range t.reserved {
 		ids[i] = e.partition
 	}
 	return ids
 }
 
-// Hand returns the queues of the partitions that the last Take returned, in its order. Those of a queue's own ring may
-// be unnamed.
+// Hand returns the queue name of each reserved partition, in the order of the last Take. Outside a scope, names may be
+// empty.
 func (t *Ticket) Hand() []string {
 	r := t.ring
-	r.board.mu.Lock()
-	defer r.board.mu.Unlock()
-	queues := make([]string, len(t.taken))
-	for i, e := range t.taken {
+	r.queue.mu.Lock()
+	defer r.queue.mu.Unlock()
+	queues := make([]string, len(t.reserved))
+	for i, e := range t.reserved {
 		queues[i] = e.queue
 	}
 	return queues
 }
 
-// Segment returns the Outcome.Segment last reported for the first partition in hand.
+// Segment returns the Outcome.Segment last reported for the first reserved partition.
 func (t *Ticket) Segment() int64 {
-	t.ring.board.mu.Lock()
-	defer t.ring.board.mu.Unlock()
-	if len(t.taken) == 0 {
+	t.ring.queue.mu.Lock()
+	defer t.ring.queue.mu.Unlock()
+	if len(t.reserved) == 0 {
 		return 0
 	}
-	return t.taken[0].segment
+	return t.reserved[0].segment
 }
 
-// Supply returns how many partitions are ready in the ring and how many tickets stand in it, this one included.
+// Supply returns the number of ready partitions and of registered waiters, including this one.
 func (t *Ticket) Supply() (ready, tickets int) {
 	r := t.ring
-	r.board.mu.Lock()
-	defer r.board.mu.Unlock()
+	r.queue.mu.Lock()
+	defer r.queue.mu.Unlock()
 	return r.readyCountLocked(), r.tickets
 }
 
-func (t *Ticket) takeLocked(e *entry) {
-	e.enterLocked(taken)
-	e.marked, e.owner = false, t
-	t.taken = append(t.taken, e)
+func (t *Ticket) reserveLocked(e *entry) {
+	e.enterLocked(reserved)
+	e.notified, e.owner = false, t
+	t.reserved = append(t.reserved, e)
 }
 
-// pruneLocked lets go of partitions that were dropped from the ring.
+// pruneLocked removes the reserved partitions that have been dropped from the ready set.
 func (t *Ticket) pruneLocked() {
-	live := t.taken[:0]
-	for _, e := range t.taken {
+	live := t.reserved[:0]
+	for _, e := range t.reserved {
 		if !e.dead {
 			live = append(live, e)
 		}
 	}
-	t.taken = live
+	t.reserved = live
 }
 
-// Outcome is what a claim found in one taken partition. Times are on the local clock.
+// Outcome is what a claim found in one reserved partition. Times are on the local clock.
 type Outcome struct {
 	Kind    Kind
 	Until   time.Time // Leased, Foreign: end of the lease; Empty: when delayed messages become visible, or zero
 	Last    int64     // Leased, Acked, Empty: the partition's last offset as the claim saw it
 	Through int64     // Leased, Acked: the last offset delivered; Empty with Until: the group's cursor
-	Full    int64     // Empty with Until: offer it before, once so many messages wait that the claim did not see; 0: never
+	Full    int64     // Empty with Until: become ready early if new messages bring the backlog to this size; 0: never
 	Segment int64     // Leased: base offset of the last segment delivered, where the next claim may continue
 }
 
-// Kind is the sort of an Outcome.
+// Kind classifies an Outcome.
 type Kind uint8
 
 const (
-	Skipped  Kind = iota // not looked at: stays first in line
-	Leased               // delivered, leased by us
+	Skipped  Kind = iota // not examined; returns to the front of the FIFO
+	Leased               // delivered under a lease
 	Acked                // delivered and committed
 	Empty                // nothing deliverable
-	Foreign              // leased by somebody else
-	Vanished             // the partition does not exist any more
+	Foreign              // leased by another consumer
+	Vanished             // the partition was deleted
 )
 
-// earliestRevisit bounds how soon a partition that was found leased or delayed is looked at again, whatever the
-// clocks say: a local clock ahead of the database's would otherwise turn into a hot loop.
+// earliestRevisit is the shortest time before a leased or delayed partition becomes ready again. Without it, a local
+// clock ahead of the database's would cause a busy loop.
 const earliestRevisit = 50 * time.Millisecond
 
-// Report empties the hand: outcomes answer what the last Take returned, in its order.
+// Report ends the reservation and applies a claim's outcomes, which are in the order of the last Take. Partitions without
+// an outcome count as Skipped.
 func (t *Ticket) Report(outcomes []Outcome) {
 	r := t.ring
-	r.board.mu.Lock()
-	defer r.board.mu.Unlock()
-	hand := t.taken
-	t.taken = t.taken[len(t.taken):]
+	r.queue.mu.Lock()
+	defer r.queue.mu.Unlock()
+	entries := t.reserved
+	t.reserved = t.reserved[len(t.reserved):]
 	soonest := time.Now().Add(earliestRevisit)
-	for i := len(hand) - 1; i >= 0; i-- { // skipped ones go back to the front in their order
-		e := hand[i]
+	for i := len(entries) - 1; i >= 0; i-- { // backwards, so that skipped partitions keep their order at the front
+		e := entries[i]
 		if !e.dead && (i >= len(outcomes) || outcomes[i].Kind == Skipped) {
 			r.offerLocked(e, true)
 		}
 	}
-	for i, e := range hand {
+	for i, e := range entries {
 		if e.dead || i >= len(outcomes) {
 			continue
 		}
 		switch o := outcomes[i]; o.Kind {
 		case Leased:
 			e.base, e.last, e.foreign, e.segment = o.Through, max(e.last, o.Last), false, o.Segment
-			r.untilLocked(e, leased, later(o.Until, soonest))
+			r.enterUntilLocked(e, leased, later(o.Until, soonest))
 		case Acked:
 			e.base = o.Through
-			e.learnLocked(o.Last)
-			r.restLocked(e, o.Through)
+			e.setLastLocked(o.Last)
+			r.idleOrOfferLocked(e, o.Through)
 		case Empty:
 			if !o.Until.IsZero() {
 				e.last = max(e.last, o.Last)
-				r.gatherLocked(e, o, later(o.Until, soonest))
+				r.delayForWindowLocked(e, o, later(o.Until, soonest))
 				continue
 			}
 			e.base = o.Last
-			e.learnLocked(o.Last)
-			r.restLocked(e, o.Last)
+			e.setLastLocked(o.Last)
+			r.idleOrOfferLocked(e, o.Last)
 		case Foreign:
 			e.base, e.foreign = unknown, true
-			r.untilLocked(e, leased, later(o.Until, soonest))
+			r.enterUntilLocked(e, leased, later(o.Until, soonest))
 		case Vanished:
 			r.dropLocked(e)
 		}
 	}
-	clear(hand)
+	clear(entries)
 }
 
-// learnLocked takes the end of the partition from a claim. Only a mark that came while the claim ran knows better: what
-// was marked before had been committed before, and a claim that does not see it says that it is gone.
-func (e *entry) learnLocked(last int64) {
-	if e.marked {
+// setLastLocked sets the last offset from a claim's result. Only a notification that arrived during the claim can be newer.
+// Messages announced earlier were committed before the claim, so if it did not see them, they are gone.
+func (e *entry) setLastLocked(last int64) {
+	if e.notified {
 		last = max(last, e.last)
 	}
 	e.last = last
@@ -245,80 +247,80 @@ func later(a, b time.Time) time.Time {
 	return b
 }
 
-// Return puts back what the ticket holds after a claim that failed: it is offered again after pause, so that a
-// database that is away is not asked by every parked poll at once.
+// Return ends the reservation after a failed claim. The partitions become ready again after pause, so that the parked
+// polls do not all query an unavailable database at once.
 func (t *Ticket) Return(pause time.Duration) {
 	r := t.ring
-	r.board.mu.Lock()
-	defer r.board.mu.Unlock()
+	r.queue.mu.Lock()
+	defer r.queue.mu.Unlock()
 	until := time.Now().Add(pause)
-	for _, e := range t.taken {
+	for _, e := range t.reserved {
 		if !e.dead {
-			r.untilLocked(e, delayed, until)
+			r.enterUntilLocked(e, delayed, until)
 		}
 	}
-	t.taken = t.taken[:0]
+	t.reserved = t.reserved[:0]
 }
 
-// Leave ends the ticket; partitions in its hand are handed on.
+// Leave unregisters the waiter. Its reserved partitions go to other waiters.
 func (t *Ticket) Leave() {
 	r := t.ring
-	b := r.board
+	b := r.queue
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	t.stopWaitingLocked()
-	for i := len(t.taken) - 1; i >= 0; i-- {
-		if e := t.taken[i]; !e.dead {
+	for i := len(t.reserved) - 1; i >= 0; i-- {
+		if e := t.reserved[i]; !e.dead {
 			r.offerLocked(e, true)
 		}
 	}
-	t.taken = nil
+	t.reserved = nil
 	r.tickets--
 	r.used = time.Now()
 }
 
-// Wait parks until a partition is handed over, until passes, gone is closed (nil: never) or the registry drains.
+// Wait blocks until a partition is ready, the time until passes, gone is closed or the registry drains. gone may be nil.
 func (t *Ticket) Wait(until time.Time, gone <-chan struct{}) Wake {
-	t.ring.board.mu.Lock()
+	t.ring.queue.mu.Lock()
 	w, waits := t.waitLocked(until)
 	if waits {
-		t.readyToWakeLocked()
+		t.makeWakeChannelLocked()
 	}
-	t.ring.board.mu.Unlock()
+	t.ring.queue.mu.Unlock()
 	if !waits {
 		return w
 	}
 	return t.sleep(gone)
 }
 
-// Park is Wait for a poll that keeps no goroutine. When there is nothing to wait for it returns why, and false. Else the
-// ticket is parked, and wake is called once, in a goroutine of its own, with what has ended the wait.
+// Park is Wait without a goroutine. If there is no need to wait, it returns the reason and false. Otherwise it returns
+// true, and wake is later called once, in a new goroutine, with the reason that the wait ended.
 func (t *Ticket) Park(until time.Time, wake func(Wake)) (w Wake, parked bool) {
-	t.ring.board.mu.Lock()
-	defer t.ring.board.mu.Unlock()
+	t.ring.queue.mu.Lock()
+	defer t.ring.queue.mu.Unlock()
 	if w, parked = t.waitLocked(until); parked {
 		t.parked = wake
 	}
 	return w, parked
 }
 
-// Abandon ends the wait of a parked ticket, if it is parked at all, with Gone. Any goroutine may call it.
+// Abandon ends a Park with Gone, and otherwise does nothing. Any goroutine may call it.
 func (t *Ticket) Abandon() {
-	t.ring.board.mu.Lock()
-	defer t.ring.board.mu.Unlock()
+	t.ring.queue.mu.Lock()
+	defer t.ring.queue.mu.Unlock()
 	if t.parked != nil {
 		t.wakeLocked(Gone)
 	}
 }
 
-// waitLocked enters the ticket in its list, or says why it need not wait.
+// waitLocked adds the waiter to its wait list, or returns why it need not wait.
 func (t *Ticket) waitLocked(until time.Time) (w Wake, waits bool) {
-	reg := t.ring.board.registry
+	reg := t.ring.queue.registry
 	t.pruneLocked()
 	switch {
 	case reg.draining.Load():
 		return Drained, false
-	case len(t.taken) > 0 || t.readyLocked():
+	case len(t.reserved) > 0 || t.readyLocked():
 		return Ready, false
 	case !time.Now().Before(until):
 		return Deadline, false
@@ -330,53 +332,53 @@ func (t *Ticket) waitLocked(until time.Time) (w Wake, waits bool) {
 		t.seq = reg.seq.Add(1)
 	}
 	t.enqueueLocked()
-	reg.wheel.set(&t.alarm, until)
+	reg.timers.set(&t.alarm, until)
 	return Ready, true
 }
 
-// readyToWakeLocked makes the channel by which a ticket that blocks is woken.
-func (t *Ticket) readyToWakeLocked() {
+// makeWakeChannelLocked creates the channel that wakes a blocked waiter.
+func (t *Ticket) makeWakeChannelLocked() {
 	if t.wakeC == nil {
 		t.wakeC = make(chan Wake, 1)
 	}
 }
 
-// Hold keeps what is in hand and waits for more: until need messages are available in width partitions, counting
-// what the hand holds, or until a time, a hang-up or the drain.
+// Hold keeps the reserved partitions and blocks until need messages are available in at most width partitions, including
+// the reserved ones. Like Wait, it also ends at until, on a hang-up or on a drain.
 func (t *Ticket) Hold(need, width int, until time.Time, gone <-chan struct{}) Wake {
 	r := t.ring
-	reg := r.board.registry
-	r.board.mu.Lock()
+	reg := r.queue.registry
+	r.queue.mu.Lock()
 	t.need, t.width = int64(need), width
 	t.pruneLocked()
 	switch {
 	case reg.draining.Load():
-		r.board.mu.Unlock()
+		r.queue.mu.Unlock()
 		return Drained
-	case len(t.taken) == 0 || t.availableLocked() >= t.need:
-		r.board.mu.Unlock()
+	case len(t.reserved) == 0 || t.availableLocked() >= t.need:
+		r.queue.mu.Unlock()
 		return Ready
 	case !time.Now().Before(until):
-		r.board.mu.Unlock()
+		r.queue.mu.Unlock()
 		return Deadline
 	}
 	reg.waiting.Add(1)
 	t.waiting, t.holding = true, true
 	r.holders.pushBack(&t.link)
-	t.readyToWakeLocked()
-	reg.wheel.set(&t.alarm, until)
-	r.board.mu.Unlock()
+	t.makeWakeChannelLocked()
+	reg.timers.set(&t.alarm, until)
+	r.queue.mu.Unlock()
 	return t.sleep(gone)
 }
 
-// Rest waits for d without being offered anything: for a database that is away. It ends with Deadline when d or the
-// poll's time is over, whichever comes first.
+// Rest backs off for d without accepting partitions, for example while the database is unavailable. It returns Deadline
+// after d or at until, whichever comes first.
 func (t *Ticket) Rest(d time.Duration, until time.Time, gone <-chan struct{}) Wake {
 	r := t.ring
-	reg := r.board.registry
-	r.board.mu.Lock()
+	reg := r.queue.registry
+	r.queue.mu.Lock()
 	if reg.draining.Load() {
-		r.board.mu.Unlock()
+		r.queue.mu.Unlock()
 		return Drained
 	}
 	if end := time.Now().Add(d); end.Before(until) {
@@ -386,9 +388,9 @@ func (t *Ticket) Rest(d time.Duration, until time.Time, gone <-chan struct{}) Wa
 	t.need, t.width = math.MaxInt64, 0
 	t.waiting, t.holding = true, true
 	r.holders.pushBack(&t.link)
-	t.readyToWakeLocked()
-	reg.wheel.set(&t.alarm, until)
-	r.board.mu.Unlock()
+	t.makeWakeChannelLocked()
+	reg.timers.set(&t.alarm, until)
+	r.queue.mu.Unlock()
 	return t.sleep(gone)
 }
 
@@ -398,17 +400,17 @@ func (t *Ticket) sleep(gone <-chan struct{}) Wake {
 		return w
 	case <-gone:
 	}
-	t.ring.board.mu.Lock()
+	t.ring.queue.mu.Lock()
 	t.stopWaitingLocked()
-	t.ring.board.mu.Unlock()
+	t.ring.queue.mu.Unlock()
 	select {
-	case <-t.wakeC: // woken and left at once: Leave hands on what was handed over
+	case <-t.wakeC: // woken at the same time; Leave passes on any partition that it was given
 	default:
 	}
 	return Gone
 }
 
-// readyLocked reports whether Take would find something, or Prepare has to look again.
+// readyLocked reports whether the pop has work: a partition to take, a ready set to reload or a name to look up.
 func (t *Ticket) readyLocked() bool {
 	if t.ring.stale {
 		return true
@@ -417,17 +419,17 @@ func (t *Ticket) readyLocked() bool {
 		return t.ring.fifo.len > 0
 	}
 	if t.pin.ID == 0 {
-		return t.names != t.ring.board.names
+		return t.partitionVersion != t.ring.queue.partitionVersion
 	}
 	e := t.ring.pinnedLocked(t.pin.ID)
 	return e != nil && e.state == ready
 }
 
 func (t *Ticket) availableLocked() (n int64) {
-	for _, e := range t.taken {
+	for _, e := range t.reserved {
 		n += e.available()
 	}
-	free := t.width - len(t.taken)
+	free := t.width - len(t.reserved)
 	for l := t.ring.fifo.front; l != nil && free > 0; l, free = l.next, free-1 {
 		n += l.value.available()
 	}
@@ -447,10 +449,10 @@ func (t *Ticket) enqueueLocked() {
 	case t.pin == (Pin{}):
 		insertBySeq(&r.waiters, t)
 	case t.pin.ID == 0:
-		if r.unnamed == nil {
-			r.unnamed = map[string][]*Ticket{}
+		if r.pinnedByName == nil {
+			r.pinnedByName = map[string][]*Ticket{}
 		}
-		r.unnamed[t.pin.Name] = append(r.unnamed[t.pin.Name], t)
+		r.pinnedByName[t.pin.Name] = append(r.pinnedByName[t.pin.Name], t)
 	default:
 		l := r.pinned[t.pin.ID]
 		if l == nil {
@@ -464,8 +466,8 @@ func (t *Ticket) enqueueLocked() {
 	}
 }
 
-// insertBySeq keeps the order of arrival: a poll that was woken in vain returns to its old place. The walk from the
-// back is one step for everybody else.
+// insertBySeq inserts in arrival order, so that a poll that woke and got nothing keeps its position. For a new waiter,
+// the search from the back takes one step.
 func insertBySeq(l *list[*Ticket], t *Ticket) {
 	at := l.back
 	for at != nil && at.value.seq > t.seq {
@@ -484,7 +486,7 @@ func insertBySeq(l *list[*Ticket], t *Ticket) {
 	}
 }
 
-// stopWaitingLocked takes the ticket out of the lists and off the wheel.
+// stopWaitingLocked removes the waiter from its wait list and cancels its alarm.
 func (t *Ticket) stopWaitingLocked() {
 	if !t.waiting {
 		return
@@ -499,7 +501,7 @@ func (t *Ticket) stopWaitingLocked() {
 			delete(r.pinned, t.pin.ID)
 		}
 	default:
-		rest := r.unnamed[t.pin.Name]
+		rest := r.pinnedByName[t.pin.Name]
 		for i, u := range rest {
 			if u == t {
 				rest[i] = rest[len(rest)-1]
@@ -508,24 +510,24 @@ func (t *Ticket) stopWaitingLocked() {
 			}
 		}
 		if len(rest) == 0 {
-			delete(r.unnamed, t.pin.Name)
+			delete(r.pinnedByName, t.pin.Name)
 		} else {
-			r.unnamed[t.pin.Name] = rest
+			r.pinnedByName[t.pin.Name] = rest
 		}
 	}
-	reg := r.board.registry
-	reg.wheel.clear(&t.alarm)
+	reg := r.queue.registry
+	reg.timers.clear(&t.alarm)
 	reg.waiting.Add(-1)
 }
 
-// wakeLocked ends the wait of a waiting ticket.
+// wakeLocked ends the wait, if there is one.
 func (t *Ticket) wakeLocked(w Wake) {
 	if !t.waiting {
 		return
 	}
 	t.stopWaitingLocked()
 	if w == Ready {
-		t.ring.board.registry.wakes.Add(1)
+		t.ring.queue.registry.wakes.Add(1)
 	}
 	if wake := t.parked; wake != nil {
 		t.parked = nil
@@ -535,12 +537,12 @@ func (t *Ticket) wakeLocked(w Wake) {
 	t.wakeC <- w // capacity 1, and one wake per wait
 }
 
-// due implements the wheel's call: the poll's time is up.
+// due is called when the waiter's alarm fires: its deadline has passed.
 func (t *Ticket) due(now time.Time) {
-	b := t.ring.board
+	b := t.ring.queue
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if t.waiting && !t.alarm.at.After(now) && !b.registry.wheel.isSet(&t.alarm) {
+	if t.waiting && !t.alarm.at.After(now) && !b.registry.timers.isSet(&t.alarm) {
 		t.wakeLocked(Deadline)
 	}
 }

@@ -7,14 +7,14 @@ import (
 	"github.com/google/uuid"
 )
 
-// Watch waits for news of partitions without being given any: for readers that hold no lease. It belongs to one
-// goroutine, which must Leave. What is marked after Watch was called ends the next Wait.
+// Watch waits for changes to partitions without reserving them, for readers that take no lease. One goroutine owns it and
+// must call Leave. Any notification after Registry.Watch ends the next Wait.
 type Watch struct {
-	reg  *Registry
-	at   []watched
-	news chan struct{} // capacity 1
+	reg      *Registry
+	at       []watched
+	changedC chan struct{} // capacity 1
 
-	mu      sync.Mutex // guards the fields below; taken under a board's mutex
+	mu      sync.Mutex // guards the fields below; locked after a queueState's mutex
 	changed map[int64]struct{}
 	all     bool // any partition may have changed
 }
@@ -29,16 +29,16 @@ type Interest struct {
 }
 
 type watched struct {
-	board     *board
+	queue     *queueState
 	partition int64
 }
 
 // Watch begins to watch partitions of a tenant.
 func (reg *Registry) Watch(tenant uuid.UUID, interests []Interest) *Watch {
-	w := &Watch{reg: reg, news: make(chan struct{}, 1)}
+	w := &Watch{reg: reg, changedC: make(chan struct{}, 1)}
 	for _, in := range interests {
 		for {
-			b := reg.board(boardKey{tenant, in.Queue})
+			b := reg.findOrCreate(queueKey{tenant, in.Queue})
 			b.mu.Lock()
 			if b.dead {
 				b.mu.Unlock()
@@ -61,7 +61,8 @@ func (reg *Registry) Watch(tenant uuid.UUID, interests []Interest) *Watch {
 	return w
 }
 
-// Wait blocks until there is news, until a time, or until gone is closed (nil: never) or the registry drains.
+// Wait blocks until a watched partition changes, the time until passes, gone is closed or the registry drains. gone may
+// be nil.
 func (w *Watch) Wait(until time.Time, gone <-chan struct{}) Wake {
 	if w.reg.draining.Load() {
 		return Drained
@@ -74,7 +75,7 @@ func (w *Watch) Wait(until time.Time, gone <-chan struct{}) Wake {
 	t := time.NewTimer(time.Until(until))
 	defer t.Stop()
 	select {
-	case <-w.news:
+	case <-w.changedC:
 		if w.reg.draining.Load() {
 			return Drained
 		}
@@ -86,7 +87,7 @@ func (w *Watch) Wait(until time.Time, gone <-chan struct{}) Wake {
 	}
 }
 
-// Changed returns the partitions that were marked since the last call, or reports that any may have changed.
+// Changed returns the partitions with new messages since the last call, or reports that any may have changed.
 func (w *Watch) Changed() (partitions map[int64]struct{}, all bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -108,27 +109,27 @@ func (w *Watch) notify(partition int64) {
 	}
 	w.mu.Unlock()
 	select {
-	case w.news <- struct{}{}:
-	default: // it has not looked at the last news yet
+	case w.changedC <- struct{}{}:
+	default: // a wake-up is already pending
 	}
 }
 
 // Leave ends the watch.
 func (w *Watch) Leave() {
 	for _, at := range w.at {
-		at.board.mu.Lock()
-		set := at.board.watched[at.partition]
+		at.queue.mu.Lock()
+		set := at.queue.watched[at.partition]
 		delete(set, w)
 		if len(set) == 0 {
-			delete(at.board.watched, at.partition)
+			delete(at.queue.watched, at.partition)
 		}
-		at.board.mu.Unlock()
+		at.queue.mu.Unlock()
 	}
 	w.at = nil
 }
 
-// wakeWatchesLocked tells who watches the partition, or with 0 everybody on the board, that there is news.
-func (b *board) wakeWatchesLocked(partition int64) {
+// wakeWatchesLocked notifies the watches of a partition, or with 0 all watches of the queue.
+func (b *queueState) wakeWatchesLocked(partition int64) {
 	if len(b.watched) == 0 {
 		return
 	}

@@ -6,27 +6,28 @@ import (
 	"time"
 )
 
-// alarm is an element of the wheel. Its owner is called when its time has come, unless it was cleared before.
+// alarm is a deadline in a timerHeap. Its owner is called at that time, unless the alarm is cleared first.
 //
-// at is written under the owner's mutex and the wheel's, so either is enough to read it; index belongs to the wheel.
+// at is written under both the owner's mutex and the heap's, so either suffices to read it. The heap's mutex guards
+// index.
 type alarm struct {
 	at    time.Time
 	index int // in the heap, -1 when not set
 	owner interface{ due(now time.Time) }
 }
 
-// wheel is the one clock of a registry: a heap of alarms behind a single timer, so that ten thousand parked polls and
-// leases cost ten thousand words and not as many timers.
-type wheel struct {
-	mu      sync.Mutex // guards all below
+// timerHeap keeps all alarms of a registry behind one timer, so that each parked poll or lease costs a heap slot instead of a
+// timer.
+type timerHeap struct {
+	mu      sync.Mutex // guards the fields below
 	alarms  alarms
 	timer   *time.Timer // runs fire; nil before the first alarm
-	armed   time.Time   // what timer is set to; zero when it is not
+	armed   time.Time   // when timer fires; zero if it is not running
 	stopped bool
 }
 
-// set makes a ring at the given time, moving it when it is set already.
-func (w *wheel) set(a *alarm, at time.Time) {
+// set schedules or reschedules an alarm.
+func (w *timerHeap) set(a *alarm, at time.Time) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	a.at = at
@@ -38,8 +39,8 @@ func (w *wheel) set(a *alarm, at time.Time) {
 	w.armLocked()
 }
 
-// clear takes a off the wheel. Its owner may still be called if it is being fired at this very moment.
-func (w *wheel) clear(a *alarm) {
+// clear cancels an alarm. Its owner may still be called if the alarm is already firing.
+func (w *timerHeap) clear(a *alarm) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if a.index >= 0 {
@@ -47,16 +48,16 @@ func (w *wheel) clear(a *alarm) {
 	}
 }
 
-// isSet reports whether a is on the wheel.
-func (w *wheel) isSet(a *alarm) bool {
+// isSet reports whether an alarm is scheduled.
+func (w *timerHeap) isSet(a *alarm) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return a.index >= 0
 }
 
-// armLocked sets the timer to the earliest alarm. A timer that is set too early is left alone: it fires once in vain,
-// which is cheaper than moving it with every poll that ends before its time.
-func (w *wheel) armLocked() {
+// armLocked sets the timer to the earliest alarm. A timer that is set too early is left alone: one needless firing is
+// cheaper than resetting it whenever a poll ends early.
+func (w *timerHeap) armLocked() {
 	if len(w.alarms) == 0 || w.stopped {
 		return
 	}
@@ -72,7 +73,7 @@ func (w *wheel) armLocked() {
 	}
 }
 
-func (w *wheel) fire() {
+func (w *timerHeap) fire() {
 	now := time.Now()
 	var due []*alarm
 	w.mu.Lock()
@@ -87,8 +88,8 @@ func (w *wheel) fire() {
 	}
 }
 
-// stop ends the wheel: no alarm is fired any more.
-func (w *wheel) stop() {
+// stop prevents any further alarm from firing.
+func (w *timerHeap) stop() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.stopped = true
