@@ -15,7 +15,7 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// ackCodes has the code for each of the store's texts of a refused ack.
+// ackCodes maps the store's reasons for refusing an ack to error codes.
 var ackCodes = map[string]wire.Code{
 	store.AckNotOwned:     wire.PartitionNotFound,
 	store.AckNoConsumer:   wire.ConsumerNotFound,
@@ -25,8 +25,8 @@ var ackCodes = map[string]wire.Code{
 	store.AckUndecided:    wire.DatabaseUnavailable,
 }
 
-// ack serves both ack routes: 200 with one result per item in request order, whatever became of them. Only when no
-// item at all could be decided does the request fail as a whole.
+// ack serves both ack routes. It responds 200 with one result per item, in request order, even if items were refused. The
+// request as a whole fails only if the database decided none of them.
 func (b *Broker) ack(x *httpapi.Exchange) error {
 	req, err := wire.ScanAck(x.Ctx.PostBody(), x.Route.Op == wire.OpAckBatch)
 	if err != nil {
@@ -38,7 +38,7 @@ func (b *Broker) ack(x *httpapi.Exchange) error {
 	}
 	defer next.cancel()
 	results := make([]wire.AckResult, len(req.Items))
-	groups, places := b.ackGroups(x.Caller.Tenant, &req, results)
+	groups, indexes := b.ackGroups(x.Caller.Tenant, &req, results)
 	next.joinCommit(groups)
 	calls := b.acks.Do(x.Span, x.Caller.Tenant, groups...)
 	if n := len(calls); n > 0 {
@@ -53,13 +53,13 @@ func (b *Broker) ack(x *httpapi.Exchange) error {
 			if refusal == nil || e.Outcome == wire.OutcomeUnknown {
 				refusal = e
 			}
-			for _, at := range places[i] {
+			for _, at := range indexes[i] {
 				results[at].Error, results[at].Code, results[at].Outcome = store.AckUndecided, e.Code, cmp.Or(e.Outcome, wire.OutcomeNone)
 			}
 			continue
 		}
 		decided = true
-		for k, at := range places[i] {
+		for k, at := range indexes[i] {
 			v := c.Out.Items[k]
 			r := &results[at]
 			r.Success, r.Error, r.DLQ, r.Noop = v.Success, v.Error, v.DLQ, v.Noop
@@ -74,7 +74,7 @@ func (b *Broker) ack(x *httpapi.Exchange) error {
 				r.Conflated = c.Out.Conflated
 			}
 		}
-		b.settled(&c.In, &c.Out)
+		b.announceAck(&c.In, &c.Out)
 		b.history.Acked(&c.In, &c.Out)
 	}
 	if refusal != nil && !decided {
@@ -89,12 +89,12 @@ func (b *Broker) ack(x *httpapi.Exchange) error {
 	return next.respond(x, render)
 }
 
-// ackGroups sorts the items by (partition, lease), each group to be decided at once, and says where the results of
-// each group's items stand. Items without a usable partition id fail here, alone.
+// ackGroups groups the items by partition and lease; the database decides each group atomically. It also returns, per
+// group, the indexes of its items in results. An invalid item gets its error in results and joins no group.
 func (b *Broker) ackGroups(tenant uuid.UUID, req *wire.AckRequest, results []wire.AckResult) ([]store.AckGroup, [][]int) {
 	type address struct{ partition, lease string }
 	var groups []store.AckGroup
-	var places [][]int
+	var indexes [][]int
 	var addresses []address
 	var index map[address]int
 	last := -1
@@ -123,8 +123,8 @@ func (b *Broker) ackGroups(tenant uuid.UUID, req *wire.AckRequest, results []wir
 				index[at] = last
 				addresses = append(addresses, at)
 				groups = append(groups, store.AckGroup{Tenant: tenant, Partition: uid, Group: req.Group, Lease: item.LeaseID})
-				n := sameLease(req.Items[i:])
-				groups[last].Items, places = make([]store.AckItem, 0, n), append(places, make([]int, 0, n))
+				n := countSameLease(req.Items[i:])
+				groups[last].Items, indexes = make([]store.AckItem, 0, n), append(indexes, make([]int, 0, n))
 			}
 		}
 		if item.TransactionID == "" {
@@ -135,31 +135,31 @@ func (b *Broker) ackGroups(tenant uuid.UUID, req *wire.AckRequest, results []wir
 			Hash: segment.HashID(item.TransactionID), Status: item.Status, Reason: item.Error, Offset: -1,
 			Delay: item.Delay, DelayGiven: item.DelayGiven,
 		})
-		places[last] = append(places[last], i)
+		indexes[last] = append(indexes[last], i)
 	}
-	// Groups that lost all their items have nothing to decide.
+	// Drop the groups whose items were all invalid.
 	kept := 0
 	for i := range groups {
 		if len(groups[i].Items) > 0 {
-			groups[kept], places[kept] = groups[i], places[i]
+			groups[kept], indexes[kept] = groups[i], indexes[i]
 			kept++
 		}
 	}
-	groups, places = groups[:kept], places[:kept]
-	b.locate(groups)
-	return groups, places
+	groups, indexes = groups[:kept], indexes[:kept]
+	b.fillOffsets(groups)
+	return groups, indexes
 }
 
-// sameLease counts the leading items with the partition and lease of the first.
-func sameLease(items []wire.AckItem) (n int) {
+// countSameLease counts the leading items with the partition and lease of the first.
+func countSameLease(items []wire.AckItem) (n int) {
 	for n < len(items) && items[n].PartitionID == items[0].PartitionID && items[n].LeaseID == items[0].LeaseID {
 		n++
 	}
 	return n
 }
 
-// locate fills in the offsets this broker knows from having delivered the messages.
-func (b *Broker) locate(groups []store.AckGroup) {
+// fillOffsets fills in the items' offsets from the lease cache, if this broker delivered the messages.
+func (b *Broker) fillOffsets(groups []store.AckGroup) {
 	for i := range groups {
 		g := &groups[i]
 		if g.Lease == "" {
@@ -177,7 +177,7 @@ func (b *Broker) locate(groups []store.AckGroup) {
 	}
 }
 
-// extend renews a lease: 200 whether or not it was still there.
+// extend renews a lease. It responds 200 even if the lease has ended.
 func (b *Broker) extend(x *httpapi.Exchange) error {
 	id := x.Params[0]
 	n, ok, err := wire.ScanExtend(x.Ctx.PostBody())
@@ -206,17 +206,17 @@ func (b *Broker) extend(x *httpapi.Exchange) error {
 	if err != nil {
 		return err
 	}
-	answer := wire.ExtendResult{LeaseID: id, Renewed: renewed}
+	result := wire.ExtendResult{LeaseID: id, Renewed: renewed}
 	if renewed > 0 {
-		answer.ExpiresAt = wire.FormatMillis(expires)
+		result.ExpiresAt = wire.FormatMillis(expires)
 		until := b.clock.local(expires)
 		b.leases.Extend(id, until)
-		if renewed == len(parts) { // else some of them are over, and which ones is for the probe to find out
+		if renewed == len(parts) { // otherwise some have ended, and the lease probe finds out which
 			for i := range parts {
 				b.park.Extend(key, parts[i].Partition, until)
 			}
 		}
 	}
-	x.Reply(fasthttp.StatusOK, func(dst []byte) []byte { return wire.AppendExtendResult(dst, answer) })
+	x.Reply(fasthttp.StatusOK, func(dst []byte) []byte { return wire.AppendExtendResult(dst, result) })
 	return nil
 }

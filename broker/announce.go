@@ -13,9 +13,9 @@ import (
 	"github.com/queengate/queengate/mesh"
 )
 
-// landed is the one announcement of everything that lands messages: it wakes who waits for them. The change feed's
-// later line about the same offsets is then no news. It does not block.
-func (b *Broker) landed(all []fuse.Landed) {
+// announcePushed announces committed messages. Every code path that stores messages calls it. It wakes this broker's waiters,
+// notifies the other brokers, and marks the offsets as seen for the change feed. It does not block.
+func (b *Broker) announcePushed(all []fuse.Landed) {
 	for i := range all {
 		l := &all[i]
 		b.feed.MarkSeen(l.Partition, l.LastOffset)
@@ -25,21 +25,21 @@ func (b *Broker) landed(all []fuse.Landed) {
 	b.cleanup.usageChanged()
 }
 
-// named announces a partition that has just come to be, to those who wait for it by its name.
-func (b *Broker) named(p *store.Partition) {
+// announcePartition announces a new partition to the polls that wait for it by name.
+func (b *Broker) announcePartition(p *store.Partition) {
 	b.park.Named(p.Tenant, p.Queue, p.Name, p.ID)
 	b.hints.Created(p)
 }
 
-// moved announces that an operator has moved or removed the cursors of a group of a queue, or with "" of all of them.
-// The change feed tells it to all brokers, this one included; here it is known already, and the others are told to look.
-func (b *Broker) moved(tenant uuid.UUID, queue, group string) {
-	b.lookAgain(tenant, queue, group)
+// announceCursorsMoved announces that an operator has moved or deleted a group's cursors on a queue; group "" means all groups. It
+// updates this broker's caches now, and asks the other brokers to read the change feed.
+func (b *Broker) announceCursorsMoved(tenant uuid.UUID, queue, group string) {
+	b.invalidateGroup(tenant, queue, group)
 	b.hints.Changed()
 }
 
-// lookAgain forgets what is believed of the cursors of a group of a queue, or with "" of all of them.
-func (b *Broker) lookAgain(tenant uuid.UUID, queue, group string) {
+// invalidateGroup invalidates the cached leases and the ready set of a group; group "" means all groups of the queue.
+func (b *Broker) invalidateGroup(tenant uuid.UUID, queue, group string) {
 	b.leases.Forget(park.Key{Tenant: tenant, Queue: queue, Group: group})
 	if group == "" {
 		b.names.Forget(tenant, queue)
@@ -49,8 +49,9 @@ func (b *Broker) lookAgain(tenant uuid.UUID, queue, group string) {
 	b.park.ResetGroup(park.Key{Tenant: tenant, Queue: queue, Group: group})
 }
 
-// settled records a group's progress, and tells the ring of an acknowledged partition if its lease has ended.
-func (b *Broker) settled(g *store.AckGroup, v *store.AckVerdict) {
+// announceAck records a group's progress after an ack. If the ack ended the lease, it updates the ready set and notifies the
+// other brokers.
+func (b *Broker) announceAck(g *store.AckGroup, v *store.AckVerdict) {
 	if v.Advanced > 0 {
 		b.activity.Acked(activity.OnQueue(g.Tenant, v.Queue, g.Group))
 	}
@@ -62,38 +63,39 @@ func (b *Broker) settled(g *store.AckGroup, v *store.AckVerdict) {
 		return
 	}
 	b.park.ReleaseAfter(park.Key{Tenant: g.Tenant, Queue: v.Queue, Group: g.Group}, v.PartitionID, v.Committed, v.LastOffset, v.Wait)
-	// The hint has no wait: other brokers learn it from their next claim.
+	// The hint omits the retry delay: other brokers learn it from their next claim.
 	b.hints.Released(hint.Released{Tenant: g.Tenant, Queue: v.Queue, Group: g.Group, Partition: v.PartitionID, Committed: v.Committed, Last: v.LastOffset})
 }
 
-// released announces that a group's lease on a partition has ended before its time.
-func (b *Broker) released(f hint.Released) {
+// announceRelease announces that a group's lease on a partition has ended early.
+func (b *Broker) announceRelease(f hint.Released) {
 	b.park.Release(park.Key{Tenant: f.Tenant, Queue: f.Queue, Group: f.Group}, f.Partition, f.Committed, f.Last)
 	b.hints.Released(f)
 }
 
-// configured announces that the options of a queue have changed.
-func (b *Broker) configured(tenant uuid.UUID, queue string) {
+// announceConfigured announces that the options of a queue have changed.
+func (b *Broker) announceConfigured(tenant uuid.UUID, queue string) {
 	b.names.Forget(tenant, queue)
 	b.hints.Changed()
 }
 
-// vanished makes this broker forget partitions of a queue that were deleted, and sweep what they leave.
-func (b *Broker) vanished(tenant uuid.UUID, queue string, partitions []int64) {
+// announceDeleted drops deleted partitions of a queue from the caches, and schedules the cleanup of their data.
+func (b *Broker) announceDeleted(tenant uuid.UUID, queue string, partitions []int64) {
 	b.fuser.Forget(partitions)
-	b.moved(tenant, queue, "")
+	b.announceCursorsMoved(tenant, queue, "")
 	b.cleanup.queueDeleted()
 }
 
-// Mesh carries hints to the other brokers of the cell; *mesh.Mesh is the real one.
+// Mesh carries hints to the other brokers of the cell; *mesh.Mesh implements it.
 type Mesh interface {
 	Run(ctx context.Context, handle mesh.Handler) error
 	Broadcast(kind mesh.Kind, payload []byte)
 	Stats() mesh.Stats
 }
 
-// hear follows a hint of another broker. What cannot be read is counted and left: the peer may be newer than this one.
-func (b *Broker) hear(_ string, kind mesh.Kind, payload []byte) {
+// applyHint applies a hint from another broker. An unreadable hint is counted and ignored, because the peer may run a newer
+// release.
+func (b *Broker) applyHint(_ string, kind mesh.Kind, payload []byte) {
 	var err error
 	switch kind {
 	case hint.KindPushed:

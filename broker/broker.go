@@ -156,7 +156,7 @@ func New(log *slog.Logger, deps Deps, cfg Config) *Broker {
 	b.fences = b.newFences()
 	b.feed = b.newFeed()
 	b.cleanup = cleanup{db: b.db, log: log}
-	b.fuser = fuse.New(log, handoffPusher{deps.Store, b}, b.cfg.Fuse, b.landed)
+	b.fuser = fuse.New(log, handoffPusher{deps.Store, b}, b.cfg.Fuse, b.announcePushed)
 	b.segments = cache.NewSegments(b.cfg.SegmentCacheBytes)
 	b.leases = cache.NewLeases(b.cfg.LeaseCacheBytes)
 	b.janitor = b.newJanitor()
@@ -168,7 +168,7 @@ func New(log *slog.Logger, deps Deps, cfg Config) *Broker {
 	b.deadLetters = &dlq.API{
 		DB: b.db, Heads: b.features.diagnosis, Log: log, Names: b.names, Provisions: b.provisions, Payloads: b.payloads,
 		Redrives: dlq.NewRuns(), RetryPause: b.cfg.redrivePause,
-		PushesOpen: b.switches.CheckPush, OnPushed: b.landed, OnCreated: b.named, OnReleased: b.released,
+		PushesOpen: b.switches.CheckPush, OnPushed: b.announcePushed, OnCreated: b.announcePartition, OnReleased: b.announceRelease,
 	}
 	b.timers = b.newTimers()
 	b.kv = b.newKV()
@@ -225,7 +225,7 @@ func (b *Broker) Run(ctx context.Context) error {
 		start("statistics", b.statistics.Run)
 	}
 	if m := b.deps.Mesh; m != nil {
-		start("mesh", func(ctx context.Context) error { return m.Run(ctx, b.hear) })
+		start("mesh", func(ctx context.Context) error { return m.Run(ctx, b.applyHint) })
 		start("hints", b.hints.Run)
 	}
 	if b.deps.Spool != nil {

@@ -25,7 +25,7 @@ func (b *Broker) newFeed() *changefeed.Feed {
 	return changefeed.New(changefeed.Deps{
 		DB: b.db, Filtering: b.features.changes, Log: b.log, Read: b.dbHealth.RetryIfSlow,
 		Idle:      func() bool { return b.park.Boards() == 0 && b.names.Empty() && b.dbHealth.Available() },
-		OnFailure: b.giveBack, OnSuccess: b.dbHealth.RecordSuccess, OnReset: b.clearCaches, OnCursorMove: b.lookAgain,
+		OnFailure: b.giveBack, OnSuccess: b.dbHealth.RecordSuccess, OnReset: b.clearCaches, OnCursorMove: b.invalidateGroup,
 		OnShared: func(shared store.Shared, polled time.Time) {
 			b.names.Version.Store(shared.ConfigVersion)
 			b.switches.Apply(shared.Switches, polled)
@@ -112,7 +112,7 @@ func (b *Broker) probe(ctx context.Context) error {
 	// Each partition was asked for with one group only, so its id tells whose answer it is.
 	byID := make(map[int64]park.Pending, len(found))
 	for i := range found {
-		byID[found[i].PartitionID] = b.pending(&found[i])
+		byID[found[i].PartitionID] = b.localPending(&found[i])
 	}
 	for _, s := range suspects {
 		if p, ok := byID[s.Partition]; ok {

@@ -7,24 +7,24 @@ import (
 	"github.com/queengate/queengate/broker/store"
 )
 
-// A poll that is parked when a push leaves for the database gets its lease in the push's commit, which saves a round trip
-// and a commit. If that yields nothing, the poll claims as usual. See docs/design/delivery.md.
+// A handoff claims for a detached poll inside the commit of the push that it waits for, which saves a round trip and a
+// commit. If that leases nothing, the poll claims as usual. See docs/design/delivery.md.
 
-// maxHandoffBytes is the largest bundle that carries claims. A larger one would keep its polls waiting.
+// maxHandoffBytes is the largest push batch that carries claims. A larger one would keep its polls waiting.
 const maxHandoffBytes = 1 << 20
 
-// handoff is a poll's claim in a push.
+// handoff is a poll's claim in a push. The push's goroutine writes it, and the poll reads it after done is closed.
 type handoff struct {
 	claim   store.Claim
 	gate    store.Gate
-	segment int // index in the bundle
+	segment int // index in the push batch
 	index   int // in the segment's Claims
 
 	done   chan struct{}  // closed when the push has ended
-	result *store.Claimed // nil: nothing was taken
+	result *store.Claimed // nil if nothing was leased
 }
 
-// handoffPusher adds the claims of parked polls to the fuser's bundles.
+// handoffPusher adds the claims of detached polls to each group commit of pushes.
 type handoffPusher struct {
 	fuse.Pusher
 	b *Broker
@@ -71,7 +71,7 @@ func (b *Broker) addClaims(segs []store.Segment) (all []*handoff) {
 	return all
 }
 
-// fastPush reports that a bundle is small and searches no whole deduplication window.
+// fastPush reports whether a push batch is small and needs no search of a whole deduplication window.
 func fastPush(segs []store.Segment) bool {
 	var bytes int64
 	for i := range segs {
@@ -83,7 +83,8 @@ func fastPush(segs []store.Segment) bool {
 	return true
 }
 
-// beginHandoff prepares the claim of a parked poll and reserves its memory, if it can do so without waiting.
+// beginHandoff builds the claim of a detached poll and reserves its memory, if it can do so without waiting. It runs in
+// the push's goroutine, under the park mutex.
 func (p *popCall) beginHandoff(partition int64) bool {
 	queue := p.cachedQueue()
 	if p.wait.hungUpDetached.Load() || queue == nil || !p.mayShareCommit(queue) {
@@ -98,7 +99,8 @@ func (p *popCall) beginHandoff(partition int64) bool {
 	return true
 }
 
-// awaitHandoff waits for the push that carries the poll's claim, if there is one, and returns what it took, or nil.
+// awaitHandoff waits for the push that carries the poll's claim, if there is one, and returns the claimed messages or
+// nil.
 func (p *popCall) awaitHandoff() *claimed {
 	o := p.claim.handoff
 	if o == nil {

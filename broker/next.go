@@ -17,12 +17,13 @@ import (
 // maxSharedClaimBytes is the most that a claim in an ack's commit may read. A larger one would delay other tenants' acks.
 const maxSharedClaimBytes = 2 * minClaimBytes
 
-// nextPop is the pop that an ack or a transaction has asked for. The methods that handlers call accept nil, for none.
+// nextPop is the pop that an ack or a transaction has asked for. A nil nextPop means none; the methods that handlers call
+// accept it.
 type nextPop struct {
 	*popCall
 
-	// Of the claim in the ack's commit.
-	shared    *store.Claim // nil: there is none
+	// The claim that shares the ack's commit.
+	shared    *store.Claim // nil if there is none
 	claimGate store.Gate
 	cached    *segment.Reader
 	retakes   bool // its candidates are the partitions that the ack releases
@@ -31,8 +32,8 @@ type nextPop struct {
 	started bool // the pop has taken over the request
 }
 
-// beginNext returns the pop in the request's query, or nil if there is none or the caller may not pop. The caller defers
-// cancel.
+// beginNext registers the pop in the request's query. It returns nil if there is none or the caller may not pop. The
+// caller defers cancel.
 func (b *Broker) beginNext(x *httpapi.Exchange) (*nextPop, error) {
 	n, err := wire.ParseNextPop(x.Ctx.URI().QueryString())
 	if n == nil {
@@ -59,14 +60,14 @@ func (n *nextPop) cancel() {
 	n.close()
 }
 
-// joinCommit adds the pop's claim to the last of groups, if messages are ready and nothing has to be waited for. The caller
-// passes the result to leaveCommit.
+// joinCommit attaches the pop's claim to the last ack group, if messages are ready and it can do so without waiting.
+// After the commit, the caller must call leaveCommit.
 func (n *nextPop) joinCommit(groups []store.AckGroup) {
 	if n == nil || n.req.scope != nil || len(groups) == 0 || !onlyCompletions(groups) || !n.b.switches.PopsAllowed() {
 		return
 	}
-	queue, ring := n.cachedQueue(), n.waiter.Ring()
-	if queue == nil || !ring.Prepared(queue.ID) || n.prepare(queue) != nil || ring.ExpectedBytes() > maxSharedClaimBytes {
+	queue, readySet := n.cachedQueue(), n.waiter.Ring()
+	if queue == nil || !readySet.Prepared(queue.ID) || n.prepare(queue) != nil || readySet.ExpectedBytes() > maxSharedClaimBytes {
 		return
 	}
 	n.applyGroupConflation()
@@ -90,14 +91,14 @@ func (n *nextPop) joinCommit(groups []store.AckGroup) {
 	n.shared, groups[len(groups)-1].Next = &c, &c
 }
 
-// onlyCompletions reports whether all acks complete known offsets, which is what the short ack routine takes.
+// onlyCompletions reports whether all acks complete known offsets, as the fast ack routine requires.
 func onlyCompletions(groups []store.AckGroup) bool {
 	return !slices.ContainsFunc(groups, func(g store.AckGroup) bool {
 		return slices.ContainsFunc(g.Items, func(it store.AckItem) bool { return it.Offset < 0 || it.Status != wire.AckCompleted })
 	})
 }
 
-// claimCost is the scheduling cost of the claims that have joined groups.
+// claimCost is the scheduling cost of the claims attached to groups.
 func claimCost(groups ...store.AckGroup) (cost int64) {
 	for i := range groups {
 		if c := groups[i].Next; c != nil {
@@ -115,7 +116,8 @@ func (n *nextPop) cachedPartition() (int64, error) {
 	return 0, errNotCached
 }
 
-// releasedPartitions returns the partitions that groups release and the pop may lease again, and the last segment delivered of the first.
+// releasedPartitions returns the partitions that the acks release and the pop may lease again. base is the offset of the
+// segment last delivered from the first of them.
 func (n *nextPop) releasedPartitions(groups []store.AckGroup) (ids []int64, base int64) {
 	for i := 0; i < len(groups) && len(ids) < n.req.maxCandidates; i++ {
 		g := &groups[i]
@@ -134,7 +136,7 @@ func (n *nextPop) releasedPartitions(groups []store.AckGroup) (ids []int64, base
 	return ids, base
 }
 
-// leaveCommit takes the verdicts of the claim that joinCommit has added to groups; nil if it did not run.
+// leaveCommit collects the verdicts of the claim that joinCommit attached. verdicts is nil if the claim did not run.
 func (n *nextPop) leaveCommit(groups []store.AckGroup, verdicts []store.Claimed) {
 	if n == nil || n.shared == nil {
 		return
@@ -161,7 +163,8 @@ func (n *nextPop) leaveCommit(groups []store.AckGroup, verdicts []store.Claimed)
 	n.got.cached = n.cached
 }
 
-// respond sends the result of an ack or a transaction that has fully succeeded, with the pop's response if there is one.
+// respond sends the result of a fully successful ack or transaction. If there is a next pop, it runs that pop and appends
+// its response.
 func (n *nextPop) respond(x *httpapi.Exchange, result func(dst []byte) []byte) error {
 	if n == nil {
 		x.Reply(fasthttp.StatusOK, result)

@@ -103,7 +103,7 @@ func (p *popCall) lookUpPartition() (int64, error) {
 func (b *Broker) loadReadySet(tenant uuid.UUID, readySet *park.Ring, scan func(context.Context, func(*store.Pending)) error) error {
 	err := b.dbHealth.RetryIfSlow(dbwork.ForTenant(b.resources.Database, tenant), httpapi.DBTimeout, func(ctx context.Context) error {
 		return scan(ctx, func(found *store.Pending) {
-			p := b.pending(found)
+			p := b.localPending(found)
 			p.Queue = found.Queue
 			readySet.Seed(p)
 		})
@@ -111,8 +111,8 @@ func (b *Broker) loadReadySet(tenant uuid.UUID, readySet *park.Ring, scan func(c
 	return b.explainSlowRead(err)
 }
 
-// pending converts a pending partition's times from the database's clock to the local one.
-func (b *Broker) pending(p *store.Pending) park.Pending {
+// localPending converts a pending partition's times from the database's clock to the local one.
+func (b *Broker) localPending(p *store.Pending) park.Pending {
 	return park.Pending{
 		Partition: p.PartitionID, Last: p.LastOffset, Committed: p.Committed,
 		LeasedUntil: b.clock.local(p.LeasedUntil), VisibleAt: b.clock.local(p.VisibleAt),

@@ -276,7 +276,7 @@ func (p *popCall) ackEncrypted(got *claimed, a *wire.PopAnswer) error {
 		case !c.Out.Items[0].Success:
 			failed = fmt.Errorf("the lease of a pop under autoAck: %s", c.Out.Items[0].Error)
 		default:
-			p.b.settled(&c.In, &c.Out)
+			p.b.announceAck(&c.In, &c.Out)
 			continue
 		}
 		a.Messages = slices.DeleteFunc(a.Messages, func(m wire.Message) bool { return m.PartitionID == c.In.Partition })
@@ -343,7 +343,7 @@ func (p *popCall) releaseWhere(got *claimed, pick func(*store.Claimed) (delay ti
 			p.b.log.Warn("a lease could not be released", "request_id", p.x.RequestID, "err", c.Err)
 			continue
 		}
-		p.b.settled(&c.In, &c.Out)
+		p.b.announceAck(&c.In, &c.Out)
 	}
 }
 
@@ -356,7 +356,7 @@ func (p *popCall) deadLetterExhausted(got *claimed) error {
 	if err := cmp.Or(c.Err, c.Out.Err); err != nil {
 		return err
 	}
-	p.b.settled(&c.In, &c.Out)
+	p.b.announceAck(&c.In, &c.Out)
 	p.b.history.Acked(&c.In, &c.Out)
 	return nil
 }

@@ -306,7 +306,7 @@ func (p *pushBatch) resolve(groups []*pushGroup) error {
 	p.b.names.Put(version, found)
 	for i, g := range unknown {
 		g.partition = found[i]
-		p.b.named(&found[i])
+		p.b.announcePartition(&found[i])
 	}
 	return nil
 }

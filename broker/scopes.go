@@ -13,12 +13,13 @@ import (
 	"github.com/queengate/queengate/broker/store"
 )
 
-// scopes are what discovery pops read here: the queues of a tenant that have a namespace, a task or both. Each has a
-// board of its own, which hears what its queues are told. Which queues those are is looked up at the first pop, and
-// again by the change feed when the configuration has changed; so a parked pop asks the database nothing, and a queue
-// that appears is read within about a second.
+// scopes tracks the queues that discovery pops read. A scope is the set of a tenant's queues with a given namespace, task
+// or both. It has its own ready sets in the park registry, which receive the notifications of all its queues.
+//
+// The first pop looks up a scope's queues, and the change feed looks them up again after a configuration change. A parked
+// pop therefore runs no queries, and sees a new queue within about a second.
 type scopes struct {
-	version atomic.Int64 // of the configuration by which all scopes were last looked up; -1 none
+	version atomic.Int64 // configuration version at the last lookup of all scopes; -1 forces a lookup
 
 	followers sync.WaitGroup // goroutines of followScope
 
@@ -28,19 +29,19 @@ type scopes struct {
 
 type scope struct {
 	store.Scope
-	name       string       // of its board; no queue can have it
+	name       string       // its name in the park registry, which is not a valid queue name
 	generation atomic.Int64 // grows when queues join or leave; 0: never looked up
-	pops       atomic.Int64 // that read it now
+	pops       atomic.Int64 // pops in progress
 	used       atomic.Int64 // when the last one ended, Unix nanoseconds
 
 	following atomic.Bool  // followScope is running
-	caughtUp  atomic.Int64 // the generation that followScope has given to all rings
+	caughtUp  atomic.Int64 // the generation that followScope has applied to all ready sets
 
 	loading sync.Mutex // held while the queues are looked up for the first time
 
-	mu       sync.Mutex                  // guards all below
-	members  map[string]int64            // ids by name; the map does not change
-	followed map[string]map[string]int64 // by group: the members whose pending partitions its ring has been told
+	mu      sync.Mutex                  // guards the fields below
+	members map[string]int64            // queue ids by name; replaced, never modified
+	loaded  map[string]map[string]int64 // per group: the members already loaded into its ready set
 }
 
 func newScopes() *scopes {
@@ -55,7 +56,7 @@ func (ss *scopes) enter(of store.Scope) *scope {
 	defer ss.mu.Unlock()
 	s := ss.known[of]
 	if s == nil {
-		s = &scope{Scope: of, name: "\x00" + of.Namespace + "\x00" + of.Task, followed: map[string]map[string]int64{}}
+		s = &scope{Scope: of, name: "\x00" + of.Namespace + "\x00" + of.Task, loaded: map[string]map[string]int64{}}
 		ss.known[of] = s
 	}
 	s.pops.Add(1)
@@ -73,7 +74,7 @@ func (ss *scopes) all() []*scope {
 	return slices.Collect(maps.Values(ss.known))
 }
 
-// sweepScopes forgets scopes that nobody has read since before.
+// sweepScopes drops the scopes that have been unused since before.
 func (b *Broker) sweepScopes(before time.Time) {
 	ss := b.scopes
 	ss.mu.Lock()
@@ -86,7 +87,7 @@ func (b *Broker) sweepScopes(before time.Time) {
 	}
 }
 
-// openScope looks up the queues of a scope that is new here.
+// openScope looks up the queues of a scope, unless that has been done.
 func (b *Broker) openScope(s *scope) error {
 	if s.generation.Load() != 0 {
 		return nil
@@ -102,13 +103,13 @@ func (b *Broker) openScope(s *scope) error {
 	if err != nil {
 		return err
 	}
-	b.adopt(s, found[0])
+	b.setScopeQueues(s, found[0])
 	return nil
 }
 
-// adopt takes the queues of a scope as the database has them. Its board hears of the new ones from here on, so that a
-// scan afterwards misses nothing.
-func (b *Broker) adopt(s *scope, found []store.Member) {
+// setScopeQueues replaces the queues of a scope. The scope receives their notifications from now on, so a later scan misses
+// nothing.
+func (b *Broker) setScopeQueues(s *scope, found []store.Member) {
 	members := make(map[string]int64, len(found))
 	names := make([]string, 0, len(found))
 	for _, m := range found {
@@ -125,8 +126,8 @@ func (b *Broker) adopt(s *scope, found []store.Member) {
 	s.generation.Add(1)
 }
 
-// followScopes looks up the queues of all scopes again when the configuration has changed, in one statement, and tells
-// the rings what is pending in those that joined. It is called once per round of the change feed.
+// followScopes runs once per round of the change feed. If the configuration has changed, it looks up the queues of all
+// scopes in one statement. It then starts loading new queues into the ready sets.
 func (b *Broker) followScopes(ctx context.Context) error {
 	all := b.scopes.all()
 	if len(all) == 0 {
@@ -144,7 +145,7 @@ func (b *Broker) followScopes(ctx context.Context) error {
 			return err
 		}
 		for i, s := range all {
-			b.adopt(s, found[i])
+			b.setScopeQueues(s, found[i])
 		}
 		b.scopes.version.Store(version)
 	}
@@ -156,15 +157,16 @@ func (b *Broker) followScopes(ctx context.Context) error {
 	return nil
 }
 
-// followScope brings the rings of a scope up to date. It waits for its tenant's turn, so the feed must not wait for it.
+// followScope brings the ready sets of a scope up to date. It waits for its tenant's database turn, so the feed must not
+// wait for it.
 func (b *Broker) followScope(s *scope) {
 	defer s.following.Store(false)
 	generation := s.generation.Load()
-	for group, ring := range b.park.Rings(s.Tenant, s.name) {
+	for group, readySet := range b.park.Rings(s.Tenant, s.name) {
 		if b.draining.Load() {
 			return
 		}
-		if err := b.growScope(s, ring, group, store.Seed{}); err != nil {
+		if err := b.growScope(s, readySet, group, store.Seed{}); err != nil {
 			b.log.Warn("cannot read the new queues of a namespace or task; will retry", "tenant", s.Tenant, "err", err)
 			return
 		}
@@ -172,24 +174,25 @@ func (b *Broker) followScope(s *scope) {
 	s.caughtUp.Store(generation)
 }
 
-// growScope brings a ring up to the scope's generation. seed counts only for a group that is not registered.
-func (b *Broker) growScope(s *scope, ring *park.Ring, group string, seed store.Seed) error {
-	return ring.Grow(s.generation.Load(), func() ([]park.Pending, error) {
+// growScope loads the queues that have joined a scope into one ready set. seed applies only to an unregistered group.
+func (b *Broker) growScope(s *scope, readySet *park.Ring, group string, seed store.Seed) error {
+	return readySet.Grow(s.generation.Load(), func() ([]park.Pending, error) {
 		s.mu.Lock()
-		had := s.followed[group]
+		loaded := s.loaded[group]
 		s.mu.Unlock()
-		return b.scanScope(s, ring, group, seed, had)
+		return b.scanScope(s, readySet, group, seed, loaded)
 	})
 }
 
-// scanScope registers the group on the scope and seeds the ring with what is pending in its queues except those it had.
-func (b *Broker) scanScope(s *scope, ring *park.Ring, group string, seed store.Seed, had map[string]int64) ([]park.Pending, error) {
+// scanScope registers the group on the scope, and loads the pending partitions of its queues, except those in loaded, into
+// the ready set.
+func (b *Broker) scanScope(s *scope, readySet *park.Ring, group string, seed store.Seed, loaded map[string]int64) ([]park.Pending, error) {
 	s.mu.Lock()
 	members, generation := s.members, s.generation.Load()
 	s.mu.Unlock()
 	var ids []int64
 	for name, id := range members {
-		if had[name] != id {
+		if loaded[name] != id {
 			ids = append(ids, id)
 		}
 	}
@@ -199,16 +202,16 @@ func (b *Broker) scanScope(s *scope, ring *park.Ring, group string, seed store.S
 	if err != nil {
 		return nil, err
 	}
-	err = b.loadReadySet(s.Tenant, ring, func(ctx context.Context, each func(*store.Pending)) error {
+	err = b.loadReadySet(s.Tenant, readySet, func(ctx context.Context, each func(*store.Pending)) error {
 		return b.features.pending.EachPendingIn(ctx, ids, group, each)
 	})
 	if err != nil {
 		return nil, err
 	}
-	ring.SetConflating(conflates)
-	ring.Grown(generation)
+	readySet.SetConflating(conflates)
+	readySet.Grown(generation)
 	s.mu.Lock()
-	s.followed[group] = members
+	s.loaded[group] = members
 	s.mu.Unlock()
 	return nil, nil
 }

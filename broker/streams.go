@@ -31,7 +31,7 @@ func (b *Broker) commitCycle(x *httpapi.Exchange, c *store.Cycle, items []wire.T
 	sinks := newTransaction(b, x, &wire.Transaction{Pushes: items}).batch
 	all := slices.Clone(sinks.groups)
 	offsets := make(map[*pushGroup]int64, len(all))
-	for range 1 + transactionRepeats {
+	for range 1 + transactionRetries {
 		if v, err = b.tryCycle(c, sinks); err != nil {
 			return v, nil, err
 		}
@@ -90,7 +90,7 @@ func (p *pushBatch) commitWith(commit func([]store.Segment) ([]store.PushVerdict
 	segments := make([]store.Segment, len(p.groups))
 	for i, g := range p.groups {
 		partitions[i] = g.partition
-		if segments[i], err = p.b.segment(g, p.who.Tenant); err != nil {
+		if segments[i], err = p.b.encodeSegment(g, p.who.Tenant); err != nil {
 			return err
 		}
 	}
@@ -113,7 +113,7 @@ func (p *pushBatch) commitWith(commit func([]store.Segment) ([]store.PushVerdict
 			LastOffset: verdicts[i].LastOffset, Count: s.Count,
 		}
 	}
-	p.b.landed(landed)
+	p.b.announcePushed(landed)
 	return nil
 }
 
@@ -140,7 +140,7 @@ func (b *Broker) cycleAcked(c *store.Cycle, v *store.CycleVerdict) {
 	b.history.Add(c.Source.Tenant, c.Source.Queue, activity)
 	b.metrics.acked(int(v.Acked))
 	// The verdict has no Wait, because a cycle on an empty batch ignores its delay: the next claim finds out.
-	b.settled(&store.AckGroup{Tenant: c.Source.Tenant, Group: c.Group, Lease: c.Ack.LeaseID}, &store.AckVerdict{
+	b.announceAck(&store.AckGroup{Tenant: c.Source.Tenant, Group: c.Group, Lease: c.Ack.LeaseID}, &store.AckVerdict{
 		LeaseReleased: c.ReleaseLease, PartitionID: c.Source.ID, Queue: c.Source.Queue, Committed: v.Committed, LastOffset: v.LastOffset,
 		Advanced: v.Acked,
 	})

@@ -16,14 +16,14 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// transactionRepeats is how often a transaction is offered again whose partition was deleted, or its queue's
-// encryption switched on, before the write.
-const transactionRepeats = 3
+// transactionRetries is how often a transaction is retried because, just before the write, one of its partitions was
+// deleted or its queue became encrypted.
+const transactionRetries = 3
 
-// transaction answers 200 whether it was committed or rolled back: the body says which, and why. What could not be
-// read is 400 in the same envelope; a refusal over a cap or a database that is away are errors like any other.
+// transaction responds 200 for both a commit and a rollback; the body says which, and why. A malformed request gets 400
+// in the same envelope. An exceeded limit or an unavailable database is an ordinary error.
 //
-// The queues and partitions it pushes to are resolved or created before, outside of it, as a push does.
+// The queues and partitions that it pushes to are looked up or created first, outside the transaction, as for a push.
 func (b *Broker) transaction(x *httpapi.Exchange) error {
 	req, order, err := b.scanTransaction(x.Ctx.PostBody())
 	if err != nil {
@@ -81,32 +81,32 @@ type rejection struct {
 	code   wire.Code // "" if the reason has none
 }
 
-// transactionCall is one transaction on its way.
+// transactionCall is one transaction in progress.
 type transactionCall struct {
-	b       *Broker
-	x       *httpapi.Exchange
-	who     *authn.Identity
-	req     *wire.Transaction
-	batch   *pushBatch
-	in      store.Transaction
-	places  []ackPlace // of the acks
-	verdict store.TransactionVerdict
+	b          *Broker
+	x          *httpapi.Exchange
+	caller     *authn.Identity
+	req        *wire.Transaction
+	batch      *pushBatch
+	in         store.Transaction
+	ackIndexes []ackIndex // one per ack of the request
+	verdict    store.TransactionVerdict
 
 	rejected *rejection
 
 	// For a shared commit.
-	bytes  int              // of the request body
+	bytes  int              // size of the request body
 	leased []store.AckGroup // in.Acks, each with the lease that covers it
 	next   *nextPop
-	hashes [][]byte // of the frames of each push group
+	hashes [][]byte // per push group, the hashes of its transaction ids
 }
 
-// ackPlace says where the verdict of an ack stands.
-type ackPlace struct{ group, item int }
+// ackIndex locates an ack's verdict in transactionCall.verdict.
+type ackIndex struct{ group, item int }
 
 func newTransaction(b *Broker, x *httpapi.Exchange, req *wire.Transaction) *transactionCall {
-	who := &x.Caller
-	t := &transactionCall{b: b, x: x, who: who, req: req, batch: &pushBatch{b: b, who: who, span: x.Span}, bytes: len(x.Ctx.PostBody())}
+	caller := &x.Caller
+	t := &transactionCall{b: b, x: x, caller: caller, req: req, batch: &pushBatch{b: b, who: caller, span: x.Span}, bytes: len(x.Ctx.PostBody())}
 	for i := range req.Pushes {
 		p := &req.Pushes[i]
 		t.batch.add(p.PushItem)
@@ -114,24 +114,24 @@ func newTransaction(b *Broker, x *httpapi.Exchange, req *wire.Transaction) *tran
 			at.group.frames[at.frame].TraceID = p.TraceID
 		}
 	}
-	t.in = store.Transaction{Tenant: who.Tenant, Fenced: req.Fenced()}
+	t.in = store.Transaction{Tenant: caller.Tenant, Fenced: req.Fenced()}
 	known := map[string]struct{}{}
-	name := func(lease string) {
+	requireLease := func(lease string) {
 		if _, ok := known[lease]; !ok && lease != "" {
 			known[lease] = struct{}{}
 			t.in.Leases = append(t.in.Leases, lease)
 		}
 	}
 	for _, lease := range req.Leases {
-		name(lease)
+		requireLease(lease)
 	}
-	t.groupAcks(name)
+	t.groupAcks(requireLease)
 	return t
 }
 
-// groupAcks sorts the acks by (partition, group), each to be decided at once. All that name a lease must name the same:
-// a partition has one holder.
-func (t *transactionCall) groupAcks(name func(lease string)) {
+// groupAcks groups the acks by partition and consumer group; the database decides each group atomically. Acks of one
+// group must not name different leases, because a partition has one lease per consumer group.
+func (t *transactionCall) groupAcks(requireLease func(lease string)) {
 	type address struct {
 		partition uuid.UUID
 		group     string
@@ -149,33 +149,33 @@ func (t *transactionCall) groupAcks(name func(lease string)) {
 		if !ok {
 			g = len(t.in.Acks)
 			index[at] = g
-			t.in.Acks = append(t.in.Acks, store.AckGroup{Tenant: t.who.Tenant, Partition: uid, Group: a.Group})
+			t.in.Acks = append(t.in.Acks, store.AckGroup{Tenant: t.caller.Tenant, Partition: uid, Group: a.Group})
 		}
 		group := &t.in.Acks[g]
 		switch {
 		case a.LeaseID == "":
 		case group.Lease == "":
 			group.Lease = a.LeaseID
-			name(a.LeaseID)
+			requireLease(a.LeaseID)
 		case group.Lease != a.LeaseID:
 			t.reject(i, store.AckStaleLease)
 			return
 		}
-		t.places = append(t.places, ackPlace{g, len(group.Items)})
+		t.ackIndexes = append(t.ackIndexes, ackIndex{g, len(group.Items)})
 		group.Items = append(group.Items, store.AckItem{
 			Hash: segment.HashID(a.TransactionID), Status: a.Status, Reason: a.Error, Offset: -1, TransactionID: a.TransactionID,
 			Delay: a.Delay, DelayGiven: a.DelayGiven,
 		})
 	}
-	t.b.locate(t.in.Acks)
+	t.b.fillOffsets(t.in.Acks)
 }
 
-// reject notes that the ack i is why the transaction cannot be carried out.
+// reject records that ack i causes the rollback.
 func (t *transactionCall) reject(i int, why string) {
 	t.rejected = &rejection{wire.ReasonAckRejected, wire.RejectedText(t.req.Acks[i].TransactionID, why), len(t.req.Pushes) + i, ackCodes[why]}
 }
 
-// run carries the transaction out, or notes why it was rolled back.
+// run commits the transaction, or records in t.rejected why it was rolled back.
 func (t *transactionCall) run(x *httpapi.Exchange) error {
 	if err := t.prepareRiders(x); err != nil || t.rejected != nil {
 		return err
@@ -191,13 +191,14 @@ func (t *transactionCall) run(x *httpapi.Exchange) error {
 	return nil
 }
 
-// runAlone gives the transaction a statement of its own, which may wait for locks and says why it refuses.
+// runAlone runs the transaction in its own statement. Unlike a shared commit, that may wait for locks, and reports the
+// reason for a rollback.
 func (t *transactionCall) runAlone() error {
 	if err := t.x.TakeTurn(); err != nil {
 		return err
 	}
 	defer t.x.EndTurn()
-	for range 1 + transactionRepeats {
+	for range 1 + transactionRetries {
 		if err := t.batch.resolve(t.batch.groups); err != nil {
 			return err
 		}
@@ -212,12 +213,12 @@ func (t *transactionCall) runAlone() error {
 			return err
 		}
 		if t.verdict.Status != store.TransactionMissing {
-			t.judge()
+			t.explainRollback()
 			return nil
 		}
 		for i := range t.verdict.Pushes {
 			if s := t.verdict.Pushes[i].Status; s == store.PushMissing || s == store.PushPlain {
-				t.b.names.Forget(t.who.Tenant, t.batch.groups[i].pair.Queue)
+				t.b.names.Forget(t.caller.Tenant, t.batch.groups[i].pair.Queue)
 			}
 		}
 	}
@@ -249,20 +250,20 @@ func (t *transactionCall) attempt() error {
 func (t *transactionCall) recordCommit() {
 	switch groups := t.batch.groups; {
 	case len(groups) > 0:
-		t.b.history.Transacted(t.who.Tenant, groups[0].pair.Queue)
+		t.b.history.Transacted(t.caller.Tenant, groups[0].pair.Queue)
 	case len(t.verdict.Acks) > 0:
-		t.b.history.Transacted(t.who.Tenant, t.verdict.Acks[0].Queue)
+		t.b.history.Transacted(t.caller.Tenant, t.verdict.Acks[0].Queue)
 	}
 	for i := range t.in.Acks {
-		t.settled(&t.in.Acks[i], &t.verdict.Acks[i])
+		t.announceAck(&t.in.Acks[i], &t.verdict.Acks[i])
 		t.b.history.Acked(&t.in.Acks[i], &t.verdict.Acks[i])
 	}
 }
 
-// settled tells the rings of an acknowledged group, and forgets what was delivered under its lease. A group that names
-// none is covered by one of the required leases.
-func (t *transactionCall) settled(g *store.AckGroup, v *store.AckVerdict) {
-	t.b.settled(g, v)
+// announceAck is Broker.settled for an ack group of a transaction. A group without a lease id is covered by one of the
+// required leases, whose cache entry is then released too.
+func (t *transactionCall) announceAck(g *store.AckGroup, v *store.AckVerdict) {
+	t.b.announceAck(g, v)
 	if g.Lease != "" || !v.LeaseReleased {
 		return
 	}
@@ -273,8 +274,8 @@ func (t *transactionCall) settled(g *store.AckGroup, v *store.AckVerdict) {
 	}
 }
 
-// segment encodes the frames of a group, not yet offered to anybody.
-func (b *Broker) segment(g *pushGroup, tenant uuid.UUID) (store.Segment, error) {
+// encodeSegment encrypts, if required, and encodes the messages of a push group into a segment.
+func (b *Broker) encodeSegment(g *pushGroup, tenant uuid.UUID) (store.Segment, error) {
 	frames, err := b.payloads.Seal(&g.partition, g.frames)
 	if err != nil {
 		return store.Segment{}, err
@@ -295,8 +296,8 @@ func (b *Broker) segment(g *pushGroup, tenant uuid.UUID) (store.Segment, error) 
 	}, nil
 }
 
-// judge words the verdict of a transaction that was rolled back.
-func (t *transactionCall) judge() {
+// explainRollback sets t.rejected from the verdict of a transaction that was rolled back.
+func (t *transactionCall) explainRollback() {
 	v := &t.verdict
 	switch v.Status {
 	case store.TransactionPrecondition:
@@ -324,7 +325,7 @@ func (t *transactionCall) judge() {
 			t.rejected = &rejection{wire.ReasonAckRejected, wire.LeaseText(t.in.Leases[v.StaleLease], store.AckStaleLease), -1, wire.InvalidLease}
 			return
 		}
-		for i, at := range t.places {
+		for i, at := range t.ackIndexes {
 			if e := v.Acks[at.group].Items[at.item].Error; e != "" {
 				t.reject(i, e)
 				return
@@ -335,21 +336,21 @@ func (t *transactionCall) judge() {
 
 // results renders a committed transaction: one result per push, then one per ack. stored counts the messages.
 func (t *transactionCall) results() (results []wire.TransactionResult, stored int) {
-	results = make([]wire.TransactionResult, 0, len(t.batch.items)+len(t.places))
-	place := make(map[*pushGroup]int, len(t.batch.groups))
+	results = make([]wire.TransactionResult, 0, len(t.batch.items)+len(t.ackIndexes))
+	index := make(map[*pushGroup]int, len(t.batch.groups))
 	for i, g := range t.batch.groups {
-		place[g] = i
+		index[g] = i
 		stored += len(g.frames)
 	}
 	for _, at := range t.batch.items {
 		g := at.group
-		v := &t.verdict.Pushes[place[g]]
+		v := &t.verdict.Pushes[index[g]]
 		results = append(results, wire.TransactionResult{
 			Push: true, TransactionID: g.frames[at.frame].TransactionID, Queue: g.pair.Queue, PartitionID: g.partition.UID,
 			MessageID: segment.MessageID(v.CreatedAt, v.Base+int64(at.frame), g.partition.ID), Duplicate: at.follower,
 		})
 	}
-	for i, at := range t.places {
+	for i, at := range t.ackIndexes {
 		v := t.verdict.Acks[at.group].Items[at.item]
 		results = append(results, wire.TransactionResult{TransactionID: t.req.Acks[i].TransactionID, DLQ: v.DLQ, Noop: v.Noop})
 	}

@@ -12,7 +12,8 @@ import (
 	"github.com/queengate/queengate/broker/store"
 )
 
-// Group commit of transactions: docs/adr/0020-shared-transaction-commits.md.
+// Group commit of transactions. A bundle is a batch of transactions that share one commit. See
+// docs/adr/0020-shared-transaction-commits.md.
 const (
 	maxTransactionsPerBundle = 64
 	// A transaction with a larger body, or more partitions and cursors, gains little from sharing and would delay others.
@@ -22,8 +23,8 @@ const (
 	bundledBytesPerCost = 4 << 10
 	// bundleAttempts bounds the statements per bundle, and the bundles that a transaction joins.
 	bundleAttempts = 3
-	// bundlePatience is how long a bundle waits for a partition that this broker is writing or reading.
-	bundlePatience = 25 * time.Millisecond
+	// bundleLockWait is how long a bundle waits for a partition that this broker is writing or reading.
+	bundleLockWait = 25 * time.Millisecond
 )
 
 // bundleStore is the optional part of a Store without which every transaction commits alone.
@@ -74,7 +75,7 @@ func (t *transactionCall) runBundled() (committed bool, err error) {
 	}
 	for range bundleAttempts {
 		t.next.joinCommit(t.leased)
-		call := &t.b.bundles.Do(t.batch.span, t.who.Tenant, t)[0]
+		call := &t.b.bundles.Do(t.batch.span, t.caller.Tenant, t)[0]
 		var claimed []store.Claimed
 		if n := len(t.verdict.Acks); n > 0 {
 			claimed = t.verdict.Acks[n-1].Claimed
@@ -101,7 +102,7 @@ func (t *transactionCall) resolveLeases() bool {
 	}
 	t.leased = slices.Clone(t.in.Acks)
 	for _, lease := range t.in.Leases {
-		key, parts := t.b.leases.Get(lease, t.who.Tenant)
+		key, parts := t.b.leases.Get(lease, t.caller.Tenant)
 		covers := false
 		for i := range t.leased {
 			g := &t.leased[i]
@@ -134,7 +135,7 @@ func pushedPartitions(calls ...*transactionCall) []store.Partition {
 
 // commitBundle commits as many of the transactions as it can in one statement.
 func (b *Broker) commitBundle(ctx context.Context, calls []*transactionCall) ([]bundleOutcome, error) {
-	held := b.fuser.HoldWithin(pushedPartitions(calls...), bundlePatience)
+	held := b.fuser.HoldWithin(pushedPartitions(calls...), bundleLockWait)
 	defer held.Release()
 	outcomes := make([]bundleOutcome, len(calls))
 	u := &transactionBundle{b: b, held: held, members: make([]bundleMember, 0, len(calls)), ids: make(map[pushedID]bool, len(calls))}
@@ -158,7 +159,7 @@ func (b *Broker) commitBundle(ctx context.Context, calls []*transactionCall) ([]
 	return outcomes, nil
 }
 
-// transactionBundle is transactions merged into one, with one segment per partition.
+// transactionBundle merges several transactions into one, with one segment per partition.
 type transactionBundle struct {
 	b       *Broker
 	held    *fuse.Held
@@ -166,7 +167,7 @@ type transactionBundle struct {
 	ids     map[pushedID]bool
 
 	groups   []pushGroup
-	segments []store.Segment // of groups
+	segments []store.Segment // one per element of groups
 	acks     []store.AckGroup
 }
 
@@ -179,14 +180,14 @@ type pushedID struct {
 type bundleMember struct {
 	call     *transactionCall
 	outcome  *bundleOutcome
-	pushes   []framePlace // first frame of each of its push groups
+	pushes   []frameIndex // first frame of each of its push groups
 	firstAck int
 }
 
-type framePlace struct{ segment, frame int }
+type frameIndex struct{ segment, frame int }
 
-// admit adds a transaction, unless a partition is not held or one of its ids may be a duplicate. Others must not wait for
-// the search that this takes.
+// admit adds a transaction, unless one of its partitions is busy or one of its ids may be a duplicate. The search for
+// duplicates would delay the other transactions.
 func (u *transactionBundle) admit(t *transactionCall, outcome *bundleOutcome) {
 	for i, g := range t.batch.groups {
 		if !u.held.Has(&g.partition) {
@@ -222,14 +223,14 @@ func (u *transactionBundle) merge() (err error) {
 				index[g.partition.ID], u.groups = at, append(u.groups, pushGroup{partition: g.partition})
 			}
 			merged := &u.groups[at]
-			m.pushes = append(m.pushes, framePlace{at, len(merged.frames)})
+			m.pushes = append(m.pushes, frameIndex{at, len(merged.frames)})
 			merged.frames = append(merged.frames, g.frames...)
 		}
 	}
 	u.segments = make([]store.Segment, len(u.groups))
 	for i := range u.groups {
 		g := &u.groups[i]
-		if u.segments[i], err = u.b.segment(g, g.partition.Tenant); err != nil {
+		if u.segments[i], err = u.b.encodeSegment(g, g.partition.Tenant); err != nil {
 			return err
 		}
 		u.segments[i].Verified = u.held.Vouched(g.partition.ID, u.segments[i].Hashes)
@@ -238,7 +239,7 @@ func (u *transactionBundle) merge() (err error) {
 }
 
 func (m *bundleMember) refused(v *store.BundleVerdict) bool {
-	return slices.ContainsFunc(m.pushes, func(p framePlace) bool { return slices.Contains(v.RefusedPushes, p.segment) }) ||
+	return slices.ContainsFunc(m.pushes, func(p frameIndex) bool { return slices.Contains(v.RefusedPushes, p.segment) }) ||
 		slices.ContainsFunc(v.RefusedAcks, func(i int) bool { return i >= m.firstAck && i < m.firstAck+len(m.call.leased) })
 }
 
@@ -252,7 +253,7 @@ func (u *transactionBundle) finish(v *store.BundleVerdict) {
 			pushed, g := v.Pushes[at.segment], t.batch.groups[i]
 			pushed.Base += int64(at.frame)
 			t.verdict.Pushes = append(t.verdict.Pushes, pushed)
-			u.b.history.Pushed(t.who.Tenant, g.pair.Queue, len(g.frames))
+			u.b.history.Pushed(t.caller.Tenant, g.pair.Queue, len(g.frames))
 		}
 	}
 	landed := make([]fuse.Landed, len(u.segments))
@@ -262,6 +263,6 @@ func (u *transactionBundle) finish(v *store.BundleVerdict) {
 		landed[i] = fuse.Landed{Partition: p.ID, QueueID: p.QueueID, Tenant: p.Tenant, Queue: p.Queue, LastOffset: v.Pushes[i].LastOffset, Count: s.Count}
 	}
 	if len(landed) > 0 {
-		u.b.landed(landed)
+		u.b.announcePushed(landed)
 	}
 }

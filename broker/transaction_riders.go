@@ -8,7 +8,8 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// prepareRiders checks the key-value and timer operations against the pause switches and the plan.
+// prepareRiders checks a transaction's key-value and timer operations, its riders, against the pause switches and the
+// plan.
 func (t *transactionCall) prepareRiders(x *httpapi.Exchange) (err error) {
 	if len(t.req.KV) > 0 {
 		if t.in.KV, err = t.b.kv.Prepare(x, t.req.KV); err != nil {
@@ -22,7 +23,7 @@ func (t *transactionCall) prepareTimers() (err error) {
 	if len(t.req.Timers) == 0 {
 		return nil
 	}
-	t.in.Timers, err = t.b.timers.Prepare(t.who, t.req.Timers)
+	t.in.Timers, err = t.b.timers.Prepare(t.caller, t.req.Timers)
 	if e := wire.AsError(err); e != nil && e.Code == wire.TimerHorizonExceeded {
 		t.rejected = &rejection{wire.ReasonTimerHorizon, e.Text(), -1, e.Code}
 		return nil
@@ -30,8 +31,8 @@ func (t *transactionCall) prepareTimers() (err error) {
 	return err
 }
 
-// refuseTransaction answers a paused rider with 403 instead of its usual 503, so that SDKs do not retry while their
-// leases run out. It returns other errors unchanged.
+// refuseTransaction responds 403 instead of the usual 503 when key-value or timer operations are paused, so that SDKs do
+// not retry while their leases expire. It returns other errors unchanged.
 func refuseTransaction(x *httpapi.Exchange, err error) error {
 	e := wire.AsError(err)
 	if e.Code != wire.KVDisabled && e.Code != wire.TimersDisabled {

@@ -51,7 +51,7 @@ func (b *Broker) newKafka() *kafka.API {
 	return &kafka.API{
 		Commits: kafka.NewCommits(advance, b.metrics.bundle("ack"), b.weights.Of),
 		DB:      b.features.kafka, Queue: b.queue, Resolve: b.resolvePartitions, Push: b.pushKafka, Fetch: b.fetchRecords,
-		Draining: b.draining.Load, ForgetQueue: b.names.Forget, OnConfigured: b.configured, OnCursorsMoved: b.moved,
+		Draining: b.draining.Load, ForgetQueue: b.names.Forget, OnConfigured: b.announceConfigured, OnCursorsMoved: b.announceCursorsMoved,
 	}
 }
 
@@ -99,7 +99,7 @@ func (b *Broker) timersFired(fired []fuse.Landed) {
 	for _, l := range fired {
 		b.history.Pushed(l.Tenant, l.Queue, l.Count)
 	}
-	b.landed(fired)
+	b.announcePushed(fired)
 }
 
 // newJanitor needs no cache invalidation. Segments are immutable and partition ids are never reused, so the segment cache
