@@ -40,7 +40,7 @@ func (b *Broker) ack(x *httpapi.Exchange) error {
 	results := make([]wire.AckResult, len(req.Items))
 	groups, indexes := b.ackGroups(x.Caller.Tenant, &req, results)
 	next.joinCommit(groups)
-	calls := b.acks.Do(x.Span, x.Caller.Tenant, groups...)
+	calls := b.batchers.acks.Do(x.Span, x.Caller.Tenant, groups...)
 	if n := len(calls); n > 0 {
 		next.leaveCommit(groups, calls[n-1].Out.Claimed)
 	}

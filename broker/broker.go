@@ -9,7 +9,7 @@
 // Promises. Pushes: all or nothing up to the first byte stored; afterwards every item has its own verdict. Order: that
 // of the request within a partition. Pops and acks of concurrent requests share statements and commits (combiner), and
 // what is shared is filled from the tenants in turn, however much one of them offers (docs/design/fairness.md); a
-// parked poll costs no SQL, no timer and no goroutine (detach.go), and a poll whose client hangs up receives nothing.
+// parked poll costs no SQL, no timer and no goroutine (pop_wait.go), and a poll whose client hangs up receives nothing.
 // Whatever lands messages is announced in one place (announce.go). Errors say whether a repeat can double
 // (wire.Outcome). An idle broker asks the database less than twice a second (docs/design/delivery.md).
 package broker
@@ -27,7 +27,6 @@ import (
 
 	"github.com/google/uuid"
 	"github.com/prometheus/client_golang/prometheus"
-	"github.com/valyala/fasthttp"
 
 	"github.com/queengate/queengate/broker/fuse"
 	"github.com/queengate/queengate/broker/internal/activity"
@@ -50,9 +49,7 @@ import (
 	"github.com/queengate/queengate/broker/internal/transfer"
 	"github.com/queengate/queengate/broker/janitor"
 	"github.com/queengate/queengate/broker/park"
-	"github.com/queengate/queengate/broker/store"
 	"github.com/queengate/queengate/internal/fair"
-	"github.com/queengate/queengate/internal/multiplex"
 	"github.com/queengate/queengate/internal/netconn"
 	"github.com/queengate/queengate/internal/tracing"
 )
@@ -87,50 +84,49 @@ type Broker struct {
 	deps Deps
 	cfg  Config
 
-	features featureStores
-	names    *cache.Names
+	// Requests.
+	server   httpServer
+	verifier *authn.Verifier
+	switches *maintenance.Switches
+	fences   *transfer.Gate // refuses the requests of tenants that move to another cell
+
+	// The message path.
+	fuser    *fuse.Fuser
+	batchers batchers
+	spooled  *spooled
 	park     *park.Registry
 	scopes   *scopes
-	fuser    *fuse.Fuser
-	claims   *batch.Combiner[store.Claim, []store.Claimed, claimKey]
-	acks     *batch.Combiner[store.AckGroup, store.AckVerdict, ackKey]
-	segments *cache.Segments
-	leases   *cache.Leases
-	verifier *authn.Verifier
-	metrics  *metrics
-	tracer   *tracing.Tracer // nil: off
-	dbHealth *dbhealth.Monitor
-	clock    clock
-	feed     *changefeed.Feed
-	cleanup  cleanup
-	hints    *hint.Sender
-	spooled  *spooled
 	payloads *payload.Cipher
-	handlers httpapi.Routes
-	switches *maintenance.Switches
-	history  *history.Recorder
-	activity *activity.Tracker
-	timers   *timers.Service
-	kv       *kv.API
-	fences   *transfer.Gate
-	janitor  *janitor.Janitor
-	server   *fasthttp.Server
-	conns    *conns                  // of server
-	headWall fasthttp.RequestHandler // nil without JWT
 
-	multiplexed *multiplex.Listener // streams from gateways
-	ephemeral   *ephemeral.Service
-	bundles     *transactionBundles
-	responses   *httpapi.ResponseBudget // memory of responses with payloads
+	// Caches, and the notifications that keep them current.
+	names      *cache.Names
+	segments   *cache.Segments
+	leases     *cache.Leases
+	statistics *statcache.Cache // nil if the store lacks its method
+	feed       *changefeed.Feed
+	hints      *hint.Sender
+
+	// The database, and its fair use by tenants.
+	features    featureStores
+	dbHealth    *dbhealth.Monitor
+	clock       clock
 	connections *dbwork.Connections
 	resources   *httpapi.Resources
-	statistics  *statcache.Cache // nil if the store lacks its method
+	weights     *fair.Weights[uuid.UUID] // from the gateways' tokens
+
+	// Other features and background work.
 	deadLetters *dlq.API
-	provisions  *batch.Provisioner
-	weights     *fair.Weights[uuid.UUID] // of tenants, as the gateways' tokens state them
+	ephemeral   *ephemeral.Service
+	timers      *timers.Service
+	kv          *kv.API
+	janitor     *janitor.Janitor
+	cleanup     cleanup
+	metrics     *metrics
+	history     *history.Recorder
+	activity    *activity.Tracker
 
 	draining atomic.Bool
-	detached atomic.Int64 // pops that no handler serves
+	detached atomic.Int64 // pops that wait without a handler
 	running  atomic.Bool
 }
 
@@ -139,15 +135,14 @@ func New(log *slog.Logger, deps Deps, cfg Config) *Broker {
 	if deps.Registry == nil {
 		deps.Registry = prometheus.NewRegistry()
 	}
-	b := &Broker{log: log, db: deps.Store, deps: deps, cfg: cfg.withDefaults(), tracer: deps.Tracer}
+	b := &Broker{log: log, db: deps.Store, deps: deps, cfg: cfg.withDefaults()}
 	b.features = findFeatureStores(deps)
 	b.dbHealth = dbhealth.New(deps.Ping, b.onPingFailure)
 	b.names = cache.NewNames()
 	b.weights = &fair.Weights[uuid.UUID]{}
 	b.cfg.Fuse.Weigh = b.weights.Of
-	b.responses = &httpapi.ResponseBudget{Bytes: fair.NewBytes[uuid.UUID](b.cfg.ResponseBudgetBytes), Wait: b.cfg.responseWait}
 	b.initScheduling()
-	b.provisions = batch.NewProvisioner(b.provision)
+	b.batchers.provisions = batch.NewProvisioner(b.provision)
 	b.park = park.New(b.cfg.MaxParked)
 	b.scopes = newScopes()
 	b.hints = hint.NewSender(deps.Mesh)
@@ -166,17 +161,15 @@ func New(log *slog.Logger, deps Deps, cfg Config) *Broker {
 	b.history = history.New(b.cfg.Hostname, history.Deps{DB: b.db, Log: log, Park: b.park, Work: &b.metrics.work, QueueExists: b.names.Exists})
 	b.activity = activity.New(b.features.diagnosis, log)
 	b.deadLetters = &dlq.API{
-		DB: b.db, Heads: b.features.diagnosis, Log: log, Names: b.names, Provisions: b.provisions, Payloads: b.payloads,
+		DB: b.db, Heads: b.features.diagnosis, Log: log, Names: b.names, Provisions: b.batchers.provisions, Payloads: b.payloads,
 		Redrives: dlq.NewRuns(), RetryPause: b.cfg.redrivePause,
 		PushesOpen: b.switches.CheckPush, OnPushed: b.announcePushed, OnCreated: b.announcePartition, OnReleased: b.announceRelease,
 	}
 	b.timers = b.newTimers()
 	b.kv = b.newKV()
-	b.claims, b.acks = b.newClaims(), b.newAcks()
+	b.batchers.claims, b.batchers.acks = b.newClaims(), b.newAcks()
 	b.ephemeral = b.newEphemeral()
-	b.bundles = b.newTransactionBundles()
-	b.handlers = b.routes()
-	b.conns, b.multiplexed = newConns(), multiplex.NewListener()
+	b.batchers.transactions = b.newTransactionBundles()
 	b.initServer()
 	b.registerCollectors(deps.Registry)
 	return b
@@ -196,7 +189,7 @@ func (b *Broker) Run(ctx context.Context) error {
 			return fmt.Errorf("broker: %w", err)
 		}
 	}
-	listeners := []net.Listener{ln, b.multiplexed}
+	listeners := []net.Listener{ln, b.server.multiplexed}
 	if s := b.deps.Socket; s != nil {
 		listeners = append(listeners, s)
 	}
@@ -313,10 +306,10 @@ func (b *Broker) drain(ctx context.Context, listeners []net.Listener) error {
 	defer hurrying.Wait()
 	late, shut := context.WithCancel(ctx)
 	defer shut()
-	hurrying.Go(func() { b.conns.hurry(late, min(b.cfg.drainArrival, b.cfg.DrainTimeout/2)) })
+	hurrying.Go(func() { b.server.conns.hurry(late, min(b.cfg.drainArrival, b.cfg.DrainTimeout/2)) })
 	err := b.server.ShutdownWithContext(ctx)
 	closeAll(listeners) // a server that had not begun to serve knows none to close
-	b.multiplexed.Shutdown(ctx)
+	b.server.multiplexed.Shutdown(ctx)
 	if err != nil {
 		err = fmt.Errorf("broker: requests were still running after %v: %w", b.cfg.DrainTimeout, err)
 	}

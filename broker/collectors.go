@@ -100,13 +100,13 @@ func (b *Broker) collectBacklogs(s metric.Scrape) {
 	pushes := b.fuser.Stats()
 	for class, l := range map[string]batch.Backlog{
 		"push":        {Pending: pushes.Pending, Tenants: pushes.PendingTenants, Refused: pushes.Refused, Turns: pushes.Turns},
-		"pop":         b.claims.Backlog(),
-		"ack":         b.acks.Backlog(),
-		"transaction": b.bundles.Backlog(),
+		"pop":         b.batchers.claims.Backlog(),
+		"ack":         b.batchers.acks.Backlog(),
+		"transaction": b.batchers.transactions.Backlog(),
 		"request":     backlogOf(b.resources.Requests.Stats()),
 		"connection":  backlogOf(b.connections.Stats()),
-		"response":    backlogOf(b.responses.Stats()),
-		"provision":   b.provisions.Backlog(),
+		"response":    backlogOf(b.resources.Responses.Stats()),
+		"provision":   b.batchers.provisions.Backlog(),
 	} {
 		s.Gauge("queengate_broker_pending_calls", "Calls waiting for a shared commit (push, pop, ack, transaction), for their tenant's turn (request, connection, provision) or for memory (response).", float64(l.Pending), "class", class)
 		s.Gauge("queengate_broker_pending_tenants", "Tenants that have calls waiting.", float64(l.Tenants), "class", class)

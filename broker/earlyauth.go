@@ -52,7 +52,7 @@ func (b *Broker) authenticateHeaders(h *fasthttp.RequestHeader, path []byte, now
 
 // expect runs before the body of a request with an Expect header is read. It sends a refusal, or lets the server go on.
 func (b *Broker) expect(ctx *fasthttp.RequestCtx) (status int) {
-	b.headWall(ctx)
+	b.server.earlyAuth(ctx)
 	if status = ctx.Response.StatusCode(); status != fasthttp.StatusOK {
 		return status
 	}

@@ -157,11 +157,11 @@ func TestATenantThatOffersFiftyTimesAsMuchDelaysItsNeighbourByABundle(t *testing
 		for i := range many {
 			wg.Go(func() { pop(flood, "flood", i) })
 		}
-		testkit.Eventually(w.t, patience, "the flood waits", func() bool { return w.b.claims.Waiting() == many })
+		testkit.Eventually(w.t, patience, "the flood waits", func() bool { return w.b.batchers.claims.Waiting() == many })
 		for i := range few {
 			wg.Go(func() { pop(lone, "lone", i) })
 		}
-		testkit.Eventually(w.t, patience, "the neighbour waits", func() bool { return w.b.claims.Waiting() == many+few })
+		testkit.Eventually(w.t, patience, "the neighbour waits", func() bool { return w.b.batchers.claims.Waiting() == many+few })
 		open()
 		wg.Wait()
 		next(t, "lone", few)
@@ -192,10 +192,10 @@ func TestATenantThatOffersFiftyTimesAsMuchDelaysItsNeighbourByABundle(t *testing
 		})
 		var wg sync.WaitGroup
 		wg.Go(func() { ack(flood, big) })
-		testkit.Eventually(w.t, patience, "the flood waits", func() bool { return w.b.acks.Waiting() > maxAcksPerBundle })
-		before := w.b.acks.Waiting()
+		testkit.Eventually(w.t, patience, "the flood waits", func() bool { return w.b.batchers.acks.Waiting() > maxAcksPerBundle })
+		before := w.b.batchers.acks.Waiting()
 		wg.Go(func() { ack(lone, small) })
-		testkit.Eventually(w.t, patience, "the neighbour waits", func() bool { return w.b.acks.Waiting() == before+few })
+		testkit.Eventually(w.t, patience, "the neighbour waits", func() bool { return w.b.batchers.acks.Waiting() == before+few })
 		open()
 		wg.Wait()
 		next(t, tenantB.String(), few)
@@ -234,7 +234,7 @@ func TestATenantThatMakesPartitionsLeavesTheSessionsToOthers(t *testing.T) {
 	for i := range many {
 		wg.Go(func() { failed[i] = push(maker, 1+i) })
 	}
-	testkit.Eventually(w.t, patience, "they wait", func() bool { return w.b.provisions.Backlog().Pending == many-1 })
+	testkit.Eventually(w.t, patience, "they wait", func() bool { return w.b.batchers.provisions.Backlog().Pending == many-1 })
 	if n := pool.Stat().AcquiredConns(); n > 5 {
 		t.Errorf("%d sessions are taken", n)
 	}

@@ -15,7 +15,7 @@ import (
 
 func TestEveryRouteHasAHandler(t *testing.T) {
 	t.Parallel()
-	handlers := setup(t, nil).b.handlers
+	handlers := setup(t, nil).b.server.handlers
 	ops := map[wire.Op]bool{}
 	for _, r := range wire.Routes {
 		ops[r.Op] = true

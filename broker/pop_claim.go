@@ -243,7 +243,7 @@ func (p *popCall) claimWithinBudget(c store.Claim) ([]store.Claimed, error) {
 		if !p.reserveMemory(c.Memory + int64(c.Budget)*httpapi.EnvelopeBytes) {
 			return nil, httpapi.ErrResponseBudget
 		}
-		call := p.b.claims.Do(p.x.Span, p.req.key.Tenant, c)[0]
+		call := p.b.batchers.claims.Do(p.x.Span, p.req.key.Tenant, c)[0]
 		i := slices.IndexFunc(call.Out, func(v store.Claimed) bool { return v.Status == store.ClaimTooLarge })
 		if i < 0 {
 			p.decayMemoryEstimate(c.Memory)
@@ -260,7 +260,7 @@ func (p *popCall) decayMemoryEstimate(memory int64) { p.waiter.Ring().ExpectByte
 
 // reserveMemory waits for response memory, at most until the pop's deadline or its client's hang-up.
 func (p *popCall) reserveMemory(size int64) bool {
-	budget, wait := p.b.responses, p.b.cfg.responseWait
+	budget, wait := p.b.resources.Responses, p.b.cfg.responseWait
 	if !budget.TryAcquire(p.req.key.Tenant, size) {
 		if p.req.Wait {
 			wait = min(wait, time.Until(p.req.deadline))
@@ -277,7 +277,7 @@ func (p *popCall) reserveMemory(size int64) bool {
 func (p *popCall) tryReserveMemory(c *store.Claim) bool {
 	c.Memory = max(p.waiter.Ring().ExpectedBytes(), minClaimBytes)
 	size := c.Memory + int64(c.Budget)*httpapi.EnvelopeBytes
-	if !p.b.responses.TryAcquire(p.req.key.Tenant, size) {
+	if !p.b.resources.Responses.TryAcquire(p.req.key.Tenant, size) {
 		return false
 	}
 	p.x.Reserved = size

@@ -269,7 +269,7 @@ func (p *popCall) ackEncrypted(got *claimed, a *wire.PopAnswer) error {
 		return nil
 	}
 	var failed error
-	for _, c := range p.b.acks.Do(p.x.Span, p.req.key.Tenant, groups...) {
+	for _, c := range p.b.batchers.acks.Do(p.x.Span, p.req.key.Tenant, groups...) {
 		switch err := cmp.Or(c.Err, c.Out.Err); {
 		case err != nil:
 			failed = err
@@ -338,7 +338,7 @@ func (p *popCall) releaseWhere(got *claimed, pick func(*store.Claimed) (delay ti
 	if len(groups) == 0 {
 		return
 	}
-	for _, c := range p.b.acks.Do(p.x.Span, p.req.key.Tenant, groups...) {
+	for _, c := range p.b.batchers.acks.Do(p.x.Span, p.req.key.Tenant, groups...) {
 		if c.Err != nil {
 			p.b.log.Warn("a lease could not be released", "request_id", p.x.RequestID, "err", c.Err)
 			continue
@@ -352,7 +352,7 @@ func (p *popCall) releaseWhere(got *claimed, pick func(*store.Claimed) (delay ti
 func (p *popCall) deadLetterExhausted(got *claimed) error {
 	const reason = "maxDeliveries exceeded: the message's lease kept expiring without an ack"
 	g := p.ackFirst(got, &got.verdicts[0], store.AckItem{Status: wire.AckDLQ, Reason: reason})
-	c := &p.b.acks.Do(p.x.Span, p.req.key.Tenant, g)[0]
+	c := &p.b.batchers.acks.Do(p.x.Span, p.req.key.Tenant, g)[0]
 	if err := cmp.Or(c.Err, c.Out.Err); err != nil {
 		return err
 	}

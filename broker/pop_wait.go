@@ -199,7 +199,7 @@ func (p *popCall) resume(w park.Wake) {
 	p.wait.wake = w
 	conn := p.wait.conn
 	p.wait.conn = nil
-	if conn.Serve(p.b.server, p) {
+	if conn.Serve(p.b.server.Server, p) {
 		return
 	}
 	// The server has refused and closed the connection, so do the handler's cleanup here.

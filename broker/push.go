@@ -298,7 +298,7 @@ func (p *pushBatch) resolve(groups []*pushGroup) error {
 	}
 	version := p.b.names.Version.Load()
 	span := p.span.Child("provision", tracing.Client)
-	found, err := p.b.provisions.Do(p.who.Tenant, pairs, p.who.Caps)
+	found, err := p.b.batchers.provisions.Do(p.who.Tenant, pairs, p.who.Caps)
 	endTrip(span, tracing.Cargo{Requests: 1, Items: len(pairs)}, err)
 	if err != nil {
 		return err

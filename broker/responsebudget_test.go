@@ -20,7 +20,7 @@ import (
 )
 
 func (w *world) responseBytesHeld() int {
-	return int(w.b.cfg.ResponseBudgetBytes) - w.b.responses.Stats().Free
+	return int(w.b.cfg.ResponseBudgetBytes) - w.b.resources.Responses.Stats().Free
 }
 
 func largePush(size int) string {
@@ -49,13 +49,13 @@ func TestPayloadRoutesShareTheResponseBudgetByTenant(t *testing.T) {
 		w.do("POST", "/api/v1/fetch", `{"entries":[{"queue":"q","offset":0}]}`, busy...).want(t, status)
 	}
 	for range 2 {
-		w.b.responses.Resize(tenant, 0, 32<<20)
+		w.b.resources.Responses.Resize(tenant, 0, 32<<20)
 	}
 	readAll(503)
 	w.do("GET", "/api/v1/pop/queue/q?wait=true", "", busy...).want(t, 204)
 	w.do("GET", "/api/v1/pop/queue/q", "", other...).want(t, 200)
 	for range 2 {
-		w.b.responses.Resize(tenant, 32<<20, 0)
+		w.b.resources.Responses.Resize(tenant, 32<<20, 0)
 	}
 	readAll(200) // so the refused pops neither leased nor consumed
 	testkit.Eventually(w.t, patience, "the budget is released", func() bool { return w.responseBytesHeld() == 0 })
@@ -94,7 +94,7 @@ func TestLongListsShareTheResponseBudget(t *testing.T) {
 	w.alter("INSERT INTO queen.log_partitions (queue_id, name) SELECT id, g FROM queen.queues, generate_series(1, 1000) g")
 	lists := []string{"resources/queues/q", "resources/queues/q/depth", "resources/partitions", "status/queues/q"}
 	for range 4 {
-		w.b.responses.Resize(tenant, 0, 32<<20)
+		w.b.resources.Responses.Resize(tenant, 0, 32<<20)
 	}
 	for _, path := range lists {
 		w.do("GET", "/api/v1/"+path, "", busy...).want(t, 503)
@@ -102,7 +102,7 @@ func TestLongListsShareTheResponseBudget(t *testing.T) {
 	}
 	w.do("GET", "/openapi.json", "").want(t, 200) // public, so it must not spend the budget
 	for range 4 {
-		w.b.responses.Resize(tenant, 32<<20, 0)
+		w.b.resources.Responses.Resize(tenant, 32<<20, 0)
 	}
 	for _, path := range lists {
 		w.do("GET", "/api/v1/"+path, "", busy...).want(t, 200)
@@ -117,7 +117,7 @@ func TestLongListWaitsForMemoryAndHoldsItUntilItIsRead(t *testing.T) {
 	w.alter("INSERT INTO queen.log_partitions (queue_id, name) SELECT id, lpad(g::text, 200, '0') FROM queen.queues, generate_series(1, 25000) g")
 	hog := uuid.New()
 	for range 4 {
-		w.b.responses.Resize(hog, 0, 32<<20)
+		w.b.resources.Responses.Resize(hog, 0, 32<<20)
 	}
 	conn, err := net.Dial("tcp", w.addr)
 	if err != nil {
@@ -125,9 +125,9 @@ func TestLongListWaitsForMemoryAndHoldsItUntilItIsRead(t *testing.T) {
 	}
 	defer conn.Close()
 	fmt.Fprint(conn, "GET /api/v1/status/queues/q HTTP/1.1\r\nHost: broker\r\n\r\n")
-	testkit.Eventually(w.t, patience, "the list waits", func() bool { return w.b.responses.Stats().Waiting == 1 })
+	testkit.Eventually(w.t, patience, "the list waits", func() bool { return w.b.resources.Responses.Stats().Waiting == 1 })
 	for range 4 {
-		w.b.responses.Resize(hog, 32<<20, 0)
+		w.b.resources.Responses.Resize(hog, 32<<20, 0)
 	}
 	res, err := http.ReadResponse(bufio.NewReader(conn), nil)
 	if err != nil {

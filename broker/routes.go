@@ -154,14 +154,14 @@ func (b *Broker) dispatch(x *httpapi.Exchange) error {
 			return e
 		}
 	}
-	if b.tracer != nil && x.Route.Tenant {
+	if b.deps.Tracer != nil && x.Route.Tenant {
 		// With tenancy the caller has just proved that it is a gateway of the cell.
-		x.Span = b.tracer.Serve(x.Route.Name(), x.Begin, h.Peek("Traceparent"), b.cfg.Tenancy)
+		x.Span = b.deps.Tracer.Serve(x.Route.Name(), x.Begin, h.Peek("Traceparent"), b.cfg.Tenancy)
 	}
 	if x.Caller.Caps.Grants.Shadow != "" {
-		return httpapi.HandleWithShadowLimits(x, b.handlers[x.Route.Op])
+		return httpapi.HandleWithShadowLimits(x, b.server.handlers[x.Route.Op])
 	}
-	return b.handlers[x.Route.Op](x)
+	return b.server.handlers[x.Route.Op](x)
 }
 
 // conclude counts and logs a request that has been answered.

@@ -59,7 +59,7 @@ func (b *Broker) initScheduling() {
 	b.connections = &dbwork.Connections{Scheduler: fair.NewScheduler(limits, b.weights.Of), Refusal: b.noConnectionTurn}
 	b.cfg.Fuse.Contended = b.connections.Contended
 	b.resources = &httpapi.Resources{
-		Responses: b.responses,
+		Responses: &httpapi.ResponseBudget{Bytes: fair.NewBytes[uuid.UUID](b.cfg.ResponseBudgetBytes), Wait: b.cfg.responseWait},
 		Requests:  fair.NewScheduler(limits, b.weights.Of),
 		Database:  b.connections.Attach(context.Background()),
 	}

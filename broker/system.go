@@ -47,7 +47,7 @@ func (b *Broker) metricsJSON(x *httpapi.Exchange) error {
 		CPU      cpu      `json:"cpu"`
 	}{
 		httpapi.Round(uptime), of(b.metrics.work.Requests.Load()), of(b.metrics.work.Messages.Load()),
-		database{pool.Size, pool.Idle, b.claims.Waiting() + b.acks.Waiting()},
+		database{pool.Size, pool.Idle, b.batchers.claims.Waiting() + b.batchers.acks.Waiting()},
 		memory{history.ResidentBytes(), int64(used + unused + free), int64(used), int64(history.RuntimeBytes(history.Stacks)), 0},
 		cpu{user.Microseconds(), system.Microseconds()},
 	})

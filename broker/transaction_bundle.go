@@ -75,7 +75,7 @@ func (t *transactionCall) runBundled() (committed bool, err error) {
 	}
 	for range bundleAttempts {
 		t.next.joinCommit(t.leased)
-		call := &t.b.bundles.Do(t.batch.span, t.caller.Tenant, t)[0]
+		call := &t.b.batchers.transactions.Do(t.batch.span, t.caller.Tenant, t)[0]
 		var claimed []store.Claimed
 		if n := len(t.verdict.Acks); n > 0 {
 			claimed = t.verdict.Acks[n-1].Claimed

@@ -83,7 +83,7 @@ func TestBundledTransactionsSucceedOrFailAlone(t *testing.T) {
 	results := make([]transacted, len(steps))
 	for i, s := range steps {
 		wg.Go(func() { results[i] = s.run() })
-		testkit.Eventually(w.t, patience, "the transaction waits", func() bool { return w.b.bundles.Waiting() == i+1 })
+		testkit.Eventually(w.t, patience, "the transaction waits", func() bool { return w.b.batchers.transactions.Waiting() == i+1 })
 	}
 	open()
 	wg.Wait()

@@ -19,8 +19,6 @@ import (
 	"github.com/queengate/queengate/broker/internal/transfer"
 	"github.com/queengate/queengate/broker/janitor"
 	"github.com/queengate/queengate/broker/store"
-	"github.com/queengate/queengate/internal/bearer"
-	"github.com/queengate/queengate/internal/httpkit"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -58,7 +56,7 @@ func (b *Broker) newKafka() *kafka.API {
 // kafkaRoute returns the route of a request that a gateway makes for a Kafka client, or nil. Only gateways may use these
 // routes, because the broker trusts their bodies.
 func (b *Broker) kafkaRoute(h *fasthttp.RequestHeader, path []byte) *wire.Route {
-	if r := wire.KafkaRoute(string(path)); r != nil && h.IsPost() && b.cfg.Tenancy && b.cfg.JWT == nil && b.handlers[r.Op] != nil {
+	if r := wire.KafkaRoute(string(path)); r != nil && h.IsPost() && b.cfg.Tenancy && b.cfg.JWT == nil && b.server.handlers[r.Op] != nil {
 		return r
 	}
 	return nil
@@ -155,6 +153,14 @@ func (b *Broker) transferRoutes() httpapi.Routes {
 	}).Routes()
 }
 
+// batchers combine the database calls of concurrent requests into shared statements. The fuser does the same for pushes.
+type batchers struct {
+	claims       *batch.Combiner[store.Claim, []store.Claimed, claimKey]
+	acks         *batch.Combiner[store.AckGroup, store.AckVerdict, ackKey]
+	transactions *transactionBundles
+	provisions   *batch.Provisioner // finds or creates partitions
+}
+
 type claimKey struct {
 	partition int64
 	group     string
@@ -200,36 +206,4 @@ func (b *Broker) newAcks() *batch.Combiner[store.AckGroup, store.AckVerdict, ack
 		Messages: func(g store.AckGroup, _ store.AckVerdict) int { return len(g.Items) },
 		Max:      maxAcksPerBundle, Observe: b.metrics.bundle("ack"),
 	}, b.weights.Of)
-}
-
-// maxHeadBytes limits the request headers (431 above it). It fits what a gateway accepts, re-escaped, plus its token.
-const maxHeadBytes = 32 << 10
-
-func (b *Broker) initServer() {
-	b.server = &fasthttp.Server{
-		ConnState:    b.conns.note,
-		Handler:      httpkit.Barrier(b.log, b.metrics.panics, b.serve),
-		ErrorHandler: b.refuseHead,
-		Logger:       httpkit.ServerLog{Log: b.log},
-
-		MaxRequestBodySize: b.cfg.MaxBodyBytes,
-		ReadBufferSize:     maxHeadBytes,
-		ReadTimeout:        b.cfg.ReadTimeout,
-		WriteTimeout:       b.cfg.WriteTimeout,
-		IdleTimeout:        b.cfg.IdleTimeout,
-
-		NoDefaultServerHeader:        true,
-		NoDefaultDate:                true,
-		NoDefaultContentType:         true,
-		SecureErrorLogMessage:        true, // an error text must not quote a request
-		DisablePreParseMultipartForm: true,
-		ReduceMemoryUsage:            true, // a waiting connection releases its read buffer
-		MaxIdleWorkerDuration:        b.cfg.WorkerIdleTime,
-		CloseOnShutdown:              true,
-	}
-	if b.cfg.JWT != nil {
-		b.headWall = httpkit.Barrier(b.log, b.metrics.panics, b.refuseOnHead)
-		b.server.HeaderReceived, b.server.ExpectHandler = b.headerReceived, b.expect
-		b.server.ReadBufferSize = bearer.MaxTokenBytes + 4<<10 // the longest token, plus the other headers
-	}
 }

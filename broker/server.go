@@ -1,0 +1,126 @@
+package broker
+
+import (
+	"context"
+	"errors"
+	"net"
+	"sync"
+	"time"
+
+	"github.com/valyala/fasthttp"
+
+	"github.com/queengate/queengate/broker/internal/httpapi"
+	"github.com/queengate/queengate/internal/bearer"
+	"github.com/queengate/queengate/internal/httpkit"
+	"github.com/queengate/queengate/internal/multiplex"
+	"github.com/queengate/queengate/internal/netconn"
+	"github.com/queengate/queengate/internal/wait"
+)
+
+// httpServer is the broker's HTTP server with its connections and handlers.
+type httpServer struct {
+	*fasthttp.Server
+
+	conns       *conns
+	multiplexed *multiplex.Listener // streams from gateways
+	handlers    httpapi.Routes
+	earlyAuth   fasthttp.RequestHandler // authenticates before the body is read; nil without JWT
+}
+
+// maxHeadBytes limits the request headers (431 above it). It fits what a gateway accepts, re-escaped, plus its token.
+const maxHeadBytes = 32 << 10
+
+func (b *Broker) initServer() {
+	b.server.handlers = b.routes()
+	b.server.conns, b.server.multiplexed = newConns(), multiplex.NewListener()
+	b.server.Server = &fasthttp.Server{
+		ConnState:    b.server.conns.note,
+		Handler:      httpkit.Barrier(b.log, b.metrics.panics, b.serve),
+		ErrorHandler: b.refuseHead,
+		Logger:       httpkit.ServerLog{Log: b.log},
+
+		MaxRequestBodySize: b.cfg.MaxBodyBytes,
+		ReadBufferSize:     maxHeadBytes,
+		ReadTimeout:        b.cfg.ReadTimeout,
+		WriteTimeout:       b.cfg.WriteTimeout,
+		IdleTimeout:        b.cfg.IdleTimeout,
+
+		NoDefaultServerHeader:        true,
+		NoDefaultDate:                true,
+		NoDefaultContentType:         true,
+		SecureErrorLogMessage:        true, // an error text must not quote a request
+		DisablePreParseMultipartForm: true,
+		ReduceMemoryUsage:            true, // a waiting connection releases its read buffer
+		MaxIdleWorkerDuration:        b.cfg.WorkerIdleTime,
+		CloseOnShutdown:              true,
+	}
+	if b.cfg.JWT != nil {
+		b.server.earlyAuth = httpkit.Barrier(b.log, b.metrics.panics, b.refuseOnHead)
+		b.server.HeaderReceived, b.server.ExpectHandler = b.headerReceived, b.expect
+		b.server.ReadBufferSize = bearer.MaxTokenBytes + 4<<10 // the longest token, plus the other headers
+	}
+}
+
+// offerMultiplexing tells a gateway that it can upgrade, or upgrades the connection if the request asks for it and reports
+// true. Streams are served like any other connection, so each of their requests is authenticated.
+func (b *Broker) offerMultiplexing(ctx *fasthttp.RequestCtx) (upgraded bool) {
+	c, ok := netconn.From(ctx.Conn())
+	if !ok || !b.cfg.Tenancy || b.draining.Load() || multiplex.IsStream(c) {
+		return false
+	}
+	ctx.Response.Header.Set(fasthttp.HeaderUpgrade, multiplex.Protocol)
+	ctx.Response.Header.Set(fasthttp.HeaderConnection, "Upgrade")
+	if string(ctx.Request.Header.Peek(fasthttp.HeaderUpgrade)) != multiplex.Protocol {
+		return false
+	}
+	ctx.SetStatusCode(fasthttp.StatusSwitchingProtocols)
+	ctx.Hijack(func(net.Conn) {
+		// The gateway sends nothing before it has the response, so the server has buffered nothing.
+		if err := b.server.multiplexed.Serve(c.NetConn()); errors.Is(err, multiplex.ErrProtocol) {
+			b.log.Warn("multiplexed connection closed", "peer", c.RemoteAddr().String(), "err", err)
+		}
+	})
+	return true
+}
+
+// conns are the connections a server reads requests from, so that a drain can end those on which none arrives. Parked
+// polls are not among them: they have been detached.
+type conns struct {
+	mu   sync.Mutex // guards open
+	open map[*netconn.Conn]struct{}
+}
+
+func newConns() *conns { return &conns{open: map[*netconn.Conn]struct{}{}} }
+
+// note is the ConnState of a fasthttp.Server.
+func (s *conns) note(c net.Conn, state fasthttp.ConnState) {
+	if state == fasthttp.StateActive || state == fasthttp.StateIdle {
+		return // with every request, and nothing that matters here
+	}
+	h, ok := netconn.From(c)
+	if !ok {
+		return
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if state == fasthttp.StateNew {
+		s.open[h] = struct{}{}
+	} else {
+		delete(s.open, h)
+	}
+}
+
+// hurryEvery is how often a drain looks for requests that have not arrived.
+const hurryEvery = 50 * time.Millisecond
+
+// hurry waits for grace and then ends, until ctx does, every request that is still arriving: its client is told to go
+// elsewhere, and the drain keeps its time for those that are being served.
+func (s *conns) hurry(ctx context.Context, grace time.Duration) {
+	for pause := grace; wait.Sleep(ctx, pause); pause = hurryEvery {
+		s.mu.Lock()
+		for c := range s.open {
+			c.InterruptRead()
+		}
+		s.mu.Unlock()
+	}
+}
