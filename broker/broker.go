@@ -44,6 +44,7 @@ import (
 	"github.com/queengate/queengate/broker/internal/kv"
 	"github.com/queengate/queengate/broker/internal/maintenance"
 	"github.com/queengate/queengate/broker/internal/payload"
+	"github.com/queengate/queengate/broker/internal/spooling"
 	"github.com/queengate/queengate/broker/internal/statcache"
 	"github.com/queengate/queengate/broker/internal/timers"
 	"github.com/queengate/queengate/broker/internal/transfer"
@@ -93,7 +94,7 @@ type Broker struct {
 	// The message path.
 	fuser    *fuse.Fuser
 	batchers batchers
-	spooled  *spooled
+	spool    *spooling.Spool
 	park     *park.Registry
 	scopes   *scopes
 	payloads *payload.Cipher
@@ -146,7 +147,8 @@ func New(log *slog.Logger, deps Deps, cfg Config) *Broker {
 	b.park = park.New(b.cfg.MaxParked)
 	b.scopes = newScopes()
 	b.hints = hint.NewSender(deps.Mesh)
-	b.spooled = newSpooled(deps.Spool)
+	b.payloads = payload.NewCipher(b.cfg.Encryption, deps.Registry)
+	b.spool = b.newSpool()
 	b.switches = b.newSwitches()
 	b.fences = b.newFences()
 	b.feed = b.newFeed()
@@ -157,7 +159,6 @@ func New(log *slog.Logger, deps Deps, cfg Config) *Broker {
 	b.janitor = b.newJanitor()
 	b.metrics = newMetrics(deps.Registry, b)
 	b.verifier = authn.NewVerifier(b.cfg.authentication(), b.weights)
-	b.payloads = payload.NewCipher(b.cfg.Encryption, deps.Registry)
 	b.history = history.New(b.cfg.Hostname, history.Deps{DB: b.db, Log: log, Park: b.park, Work: &b.metrics.work, QueueExists: b.names.Exists})
 	b.activity = activity.New(b.features.diagnosis, log)
 	b.deadLetters = &dlq.API{
@@ -193,7 +194,7 @@ func (b *Broker) Run(ctx context.Context) error {
 	if s := b.deps.Socket; s != nil {
 		listeners = append(listeners, s)
 	}
-	if err := b.spooled.recall(); err != nil {
+	if err := b.spool.Load(); err != nil {
 		closeAll(listeners)
 		return fmt.Errorf("broker: %w", err)
 	}
@@ -222,7 +223,7 @@ func (b *Broker) Run(ctx context.Context) error {
 		start("hints", b.hints.Run)
 	}
 	if b.deps.Spool != nil {
-		start("spool", b.runDrain)
+		start("spool", b.spool.Run)
 	}
 	start("kv", cellWide(b.kv.Run))
 	start("redrives", cellWide(b.deadLetters.RunRedrives))

@@ -9,6 +9,7 @@ import (
 
 	"github.com/queengate/queengate/broker/internal/batch"
 	"github.com/queengate/queengate/broker/internal/history"
+	"github.com/queengate/queengate/broker/internal/spooling"
 	"github.com/queengate/queengate/broker/janitor"
 	"github.com/queengate/queengate/broker/store"
 	"github.com/queengate/queengate/internal/fair"
@@ -36,7 +37,7 @@ func (b *Broker) registerCollectors(reg prometheus.Registerer) {
 		b.collectProcess(s)
 		b.collectPushes(s)
 		b.collectBacklogs(s)
-		collectSpool(s, b.spooled)
+		collectSpool(s, b.spool)
 		collectJanitor(s, b.janitor.Stats())
 		if m := b.deps.Mesh; m != nil {
 			collectMesh(s, m.Stats())
@@ -127,21 +128,21 @@ func collectMesh(s metric.Scrape, st mesh.Stats) {
 	s.Gauge("queengate_mesh_peers", "Brokers this one sends hints to.", float64(st.Out))
 }
 
-func collectSpool(s metric.Scrape, l *spooled) {
-	st, oldest := l.stats(), 0.0
-	s.Gauge("queen_file_buffer_pending", "Pushes in the outage spool: pending.", float64(l.messages()))
+func collectSpool(s metric.Scrape, l *spooling.Spool) {
+	st, oldest := l.Stats(), 0.0
+	s.Gauge("queen_file_buffer_pending", "Pushes in the outage spool: pending.", float64(l.Messages()))
 	s.Gauge("queen_file_buffer_failed", "Pushes in the outage spool: failed.", float64(st.Quarantined))
-	if l.disk == nil {
+	if !l.Enabled() {
 		return
 	}
 	if !st.Oldest.IsZero() {
 		oldest = time.Since(st.Oldest).Seconds()
 	}
-	s.Gauge("queengate_spool_messages", "Messages that wait in the spool for the database.", float64(l.messages()))
+	s.Gauge("queengate_spool_messages", "Messages that wait in the spool for the database.", float64(l.Messages()))
 	s.Gauge("queengate_spool_files", "Files of the spool.", float64(st.Files))
 	s.Gauge("queengate_spool_bytes", "Bytes of the spool's files.", float64(st.Bytes))
 	s.Gauge("queengate_spool_oldest_seconds", "Age of the oldest file of the spool; 0 while it is empty.", oldest)
-	s.Counter("queengate_spool_dropped_total", "Messages of the spool that were dropped because their tenant was removed.", float64(l.dropped.Load()))
+	s.Counter("queengate_spool_dropped_total", "Messages of the spool that were dropped because their tenant was removed.", float64(l.Dropped()))
 	s.Counter("queengate_spool_appended_total", "Messages that were put into the spool since start.", float64(st.Appended))
 	s.Counter("queengate_spool_settled_total", "Spooled messages stored in the database or quarantined.", float64(st.Settled))
 	s.Counter("queengate_spool_refused_total", "Messages refused because the spool was full or its write failed.", float64(st.Refused))

@@ -14,6 +14,7 @@ import (
 	"github.com/queengate/queengate/broker/internal/authn"
 	"github.com/queengate/queengate/broker/internal/httpapi"
 	"github.com/queengate/queengate/broker/internal/kafka"
+	"github.com/queengate/queengate/broker/internal/spooling"
 	"github.com/queengate/queengate/broker/segment"
 	"github.com/queengate/queengate/broker/store"
 	"github.com/queengate/queengate/internal/httpkit"
@@ -45,7 +46,7 @@ func (p *pushBatch) run(x *httpapi.Exchange) error {
 	if err := wire.ScanPush(x.Ctx.PostBody(), p.each); err != nil {
 		return err
 	}
-	if p.b.spooled.disk == nil {
+	if !p.b.spool.Enabled() {
 		if err := p.b.switches.CheckPush(x.Begin); err != nil {
 			return err
 		}
@@ -100,17 +101,17 @@ func (p *pushBatch) store(now time.Time, spools bool) error {
 		p.submit(p.groups)
 		p.repeat()
 	}
-	if p.b.spooled.disk == nil || !spools {
+	if !p.b.spool.Enabled() || !spools {
 		return err
 	}
-	away := spoolable(err)
+	away := spooling.Spoolable(err)
 	for _, g := range p.groups {
-		away = away || slices.ContainsFunc(g.out, func(v fuse.Result) bool { return spoolable(v.Err) })
+		away = away || slices.ContainsFunc(g.out, func(v fuse.Result) bool { return spooling.Spoolable(v.Err) })
 	}
 	if !away {
 		return err
 	}
-	p.b.spooled.away.Store(true)
+	p.b.spool.NoteOutage()
 	p.spool(now)
 	return nil
 }
@@ -336,12 +337,13 @@ func (p *pushBatch) submit(groups []*pushGroup) {
 
 // start offers frames of a group in the form in which its partition takes them.
 func (p *pushBatch) start(g *pushGroup, frames []segment.Frame, out []fuse.Result, done func()) {
-	p.startUnsure(g, 0, frames, out, done)
+	p.b.startPush(p.span, &g.partition, 0, frames, out, done)
 }
 
-// startUnsure is start for frames that may be stored already, within the last window; 0: they are not.
-func (p *pushBatch) startUnsure(g *pushGroup, window time.Duration, frames []segment.Frame, out []fuse.Result, done func()) {
-	stored, err := p.b.payloads.Seal(&g.partition, frames)
+// startPush encrypts frames if their partition requires it, and hands them to the fuser. If they may be stored already,
+// lookback is how far back to search for them; otherwise it is 0.
+func (b *Broker) startPush(span tracing.Span, to *store.Partition, lookback time.Duration, frames []segment.Frame, out []fuse.Result, done func()) {
+	stored, err := b.payloads.Seal(to, frames)
 	if err != nil {
 		e := wire.AsError(err)
 		for i := range out {
@@ -350,7 +352,7 @@ func (p *pushBatch) startUnsure(g *pushGroup, window time.Duration, frames []seg
 		done()
 		return
 	}
-	p.b.fuser.StartFor(p.span, g.partition, window, stored, out, done)
+	b.fuser.StartFor(span, *to, lookback, stored, out, done)
 }
 
 // missing returns the groups with frames whose partition had vanished, or is encrypted since it was resolved, prepared

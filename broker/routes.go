@@ -33,7 +33,7 @@ func (b *Broker) routes() httpapi.Routes {
 	}
 	switches := &maintenance.API{
 		Switches: b.switches, Tenancy: b.cfg.Tenancy, HasSpool: b.deps.Spool != nil, EphemeralUsage: b.ephemeral.Usage,
-		SpoolUsage: func() (int, int) { return b.spooled.messages(), int(b.spooled.stats().Quarantined) },
+		SpoolUsage: func() (int, int) { return b.spool.Messages(), int(b.spool.Stats().Quarantined) },
 	}
 	all := b.coreRoutes()
 	for _, group := range []httpapi.Routes{

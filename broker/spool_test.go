@@ -8,7 +8,6 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -17,6 +16,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/google/uuid"
 
+	"github.com/queengate/queengate/broker/internal/spooling"
 	"github.com/queengate/queengate/broker/seal"
 	"github.com/queengate/queengate/broker/store"
 	"github.com/queengate/queengate/internal/spool"
@@ -36,8 +36,8 @@ func openSpool(t testing.TB, cfg spool.Config) *spool.Spool {
 	return s
 }
 
-// spooling is a broker with a spool whose database can be cut off.
-func spooling(t testing.TB, change func(*Config)) (*world, *cable, string) {
+// setupWithSpool returns a broker with a spool whose database can be cut off.
+func setupWithSpool(t testing.TB, change func(*Config)) (*world, *cable, string) {
 	t.Helper()
 	pool, cable := plug(t)
 	dir := t.TempDir()
@@ -46,7 +46,7 @@ func spooling(t testing.TB, change func(*Config)) (*world, *cable, string) {
 
 func (w *world) drained() {
 	w.t.Helper()
-	testkit.Eventually(w.t, patience, "an empty spool", func() bool { return w.b.spooled.disk.Empty() && w.b.spooled.messages() == 0 })
+	testkit.Eventually(w.t, patience, "an empty spool", func() bool { return w.b.deps.Spool.Empty() && w.b.spool.Messages() == 0 })
 }
 
 func (w *world) buffered(body string) {
@@ -78,7 +78,7 @@ func (w *world) all(queue, partition string) (ids []string) {
 
 func TestPushesOfAnOutageAreStoredInOrderAfterIt(t *testing.T) {
 	t.Parallel()
-	w, cable, _ := spooling(t, nil)
+	w, cable, _ := setupWithSpool(t, nil)
 	w.push(items(item("q", "a", "1")))
 	cable.pull()
 	w.buffered(items(item("q", "a", "2"), item("q", "b", "x"), item("q", "a", "3")))
@@ -109,7 +109,7 @@ func TestAPushGoesBehindTheSpooledOnesOfItsPartition(t *testing.T) {
 	w.push(items(item("q", "a", "0")))
 	w.do("POST", "/api/v1/system/maintenance", `{"enabled":true}`).want(t, 200)
 	w.buffered(items(item("q", "a", "1")))
-	hold(t, w.b.spooled, func() {
+	hold(t, w.b.spool, func() {
 		w.do("POST", "/api/v1/system/maintenance", `{"enabled":false}`).want(t, 200)
 		w.buffered(items(item("q", "a", "2")))
 		if got := w.push(items(item("q", "b", "x")))[0].Status; got != "queued" {
@@ -123,12 +123,12 @@ func TestAPushGoesBehindTheSpooledOnesOfItsPartition(t *testing.T) {
 }
 
 // hold makes a partition one with messages in the spool while f runs, however fast the drain is.
-func hold(t *testing.T, l *spooled, f func()) {
+func hold(t *testing.T, l *spooling.Spool, f func()) {
 	t.Helper()
-	lane := spooledLane{DefaultTenant, store.Pair{Queue: "q", Partition: "a"}}
-	l.add(lane, 1)
+	lane := spooling.Key{Tenant: DefaultTenant, Pair: store.Pair{Queue: "q", Partition: "a"}}
+	l.Adjust(lane, 1)
 	f()
-	l.add(lane, -1)
+	l.Adjust(lane, -1)
 }
 
 func TestMaintenanceDivertsPushesAndSurvivesARestart(t *testing.T) {
@@ -184,7 +184,7 @@ func TestTheEndOfMaintenanceReachesAnIdleSpool(t *testing.T) {
 
 func TestAnythingButAPushFailsDuringAnOutage(t *testing.T) {
 	t.Parallel()
-	w, cable, _ := spooling(t, nil)
+	w, cable, _ := setupWithSpool(t, nil)
 	w.one("q", "1")
 	m := only(t, w.pop("q"))
 	cable.pull()
@@ -257,7 +257,7 @@ func TestAnUnknownOutcomeIsNeitherLostNorStoredTwice(t *testing.T) {
 			w.buffered(items(item("q", "a", "2"), item("q", "a", "3")))
 			w.drained()
 			db.lost.Store(1)
-			testkit.Eventually(w.t, patience, "direct pushes", func() bool { return !w.b.spooled.away.Load() })
+			testkit.Eventually(w.t, patience, "direct pushes", func() bool { return !w.b.spool.Outage() })
 			w.buffered(items(item("q", "a", "4")))
 			w.drained()
 			want := []string{"1", "2", "3", "4"}
@@ -310,20 +310,20 @@ func TestWhatCannotBeDrainedIsKeptAndDoesNotStopTheRest(t *testing.T) {
 	pool := pgtest.New(t, migrations.Broker)
 	dir := t.TempDir()
 	disk := openSpool(t, spool.Config{Dir: dir})
-	put := func(r spoolRecord) {
-		if err := disk.Append(r.append(nil)); err != nil {
+	put := func(r spooling.Record) {
+		if err := disk.Append(r.Encode(nil)); err != nil {
 			t.Fatal(err)
 		}
 	}
 	at := store.Pair{Queue: "q", Partition: "a"}
-	put(spoolRecord{accepted: time.Now(), tenant: DefaultTenant, pair: at, txn: "good", payload: []byte(`1`)})
-	put(spoolRecord{accepted: time.Now().Add(-2 * time.Hour), unsure: true, tenant: DefaultTenant, pair: at, txn: "old", payload: []byte(`1`)})
-	put(spoolRecord{accepted: time.Now(), tenant: DefaultTenant, pair: at, txn: strings.Repeat("x", 70_000), payload: []byte(`1`)})
+	put(spooling.Record{Accepted: time.Now(), Tenant: DefaultTenant, Pair: at, TransactionID: "good", Payload: []byte(`1`)})
+	put(spooling.Record{Accepted: time.Now().Add(-2 * time.Hour), Unsure: true, Tenant: DefaultTenant, Pair: at, TransactionID: "old", Payload: []byte(`1`)})
+	put(spooling.Record{Accepted: time.Now(), Tenant: DefaultTenant, Pair: at, TransactionID: strings.Repeat("x", 70_000), Payload: []byte(`1`)})
 	if err := disk.Append([]byte("nonsense")); err != nil {
 		t.Fatal(err)
 	}
-	put(spoolRecord{accepted: time.Now(), sealed: true, tenant: DefaultTenant, pair: at, txn: "sealed", payload: []byte(`?`)})
-	put(spoolRecord{accepted: time.Now().Add(-2 * time.Hour), tenant: DefaultTenant, pair: at, txn: "late", payload: []byte(`1`)})
+	put(spooling.Record{Accepted: time.Now(), Sealed: true, Tenant: DefaultTenant, Pair: at, TransactionID: "sealed", Payload: []byte(`?`)})
+	put(spooling.Record{Accepted: time.Now().Add(-2 * time.Hour), Tenant: DefaultTenant, Pair: at, TransactionID: "late", Payload: []byte(`1`)})
 	w := serveWith(t, pool, Deps{Store: store.New(pool), Spool: disk}, nil)
 	testkit.Eventually(w.t, patience, "an empty spool", disk.Empty)
 	if d := cmp.Diff([]string{"good", "late"}, w.all("q", "a")); d != "" {
@@ -348,7 +348,7 @@ func TestWhatCannotBeDrainedIsKeptAndDoesNotStopTheRest(t *testing.T) {
 func TestPayloadsInTheSpoolAreSealed(t *testing.T) {
 	t.Parallel()
 	ring := ringOf(t)
-	w, cable, dir := spooling(t, func(c *Config) { c.Encryption = ring })
+	w, cable, dir := setupWithSpool(t, func(c *Config) { c.Encryption = ring })
 	w.do("POST", "/api/v1/configure", `{"queue":"q","options":{"encryptionEnabled":true}}`).want(t, 200)
 	cable.pull()
 	w.buffered(`{"items":[{"queue":"q","partition":"a","transactionId":"1","payload":{"word":"canary-7391"}}]}`)
@@ -380,31 +380,6 @@ func ringOf(t *testing.T) *seal.Ring {
 		t.Fatal(err)
 	}
 	return seal.NewRing(k)
-}
-
-func FuzzSpoolRecord(f *testing.F) {
-	r := spoolRecord{
-		accepted: time.UnixMilli(1_800_000_000_000), unsure: true, tenant: uuid.New(), pair: store.Pair{Queue: "orders", Partition: "eu"},
-		txn: "t-1", sub: "key:1", payload: []byte(`{"a":1}`),
-	}
-	f.Add(r.append(nil))
-	r.ceiling = 600
-	f.Add(r.append(nil))
-	f.Add([]byte{})
-	f.Fuzz(func(t *testing.T, data []byte) {
-		first, err := readSpoolRecord(data)
-		if err != nil {
-			return
-		}
-		second, err := readSpoolRecord(first.append(nil))
-		if err != nil || !slices.Equal(first.payload, second.payload) {
-			t.Fatalf("%+v came back as %+v, %v", first, second, err)
-		}
-		first.payload, second.payload = nil, nil
-		if d := cmp.Diff(first, second, cmp.AllowUnexported(spoolRecord{})); d != "" {
-			t.Fatal(d)
-		}
-	})
 }
 
 // frozen is a database that takes pushes and says nothing.

@@ -9,6 +9,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/queengate/queengate/broker/internal/spooling"
 	"github.com/queengate/queengate/broker/store"
 	"github.com/queengate/queengate/internal/spool"
 	"github.com/queengate/queengate/internal/testkit"
@@ -23,16 +24,16 @@ func (w *world) wantStored(queue, partition string, txns ...string) {
 	}
 }
 
-func recordFor(queue, txn string) *spoolRecord {
-	return &spoolRecord{accepted: time.Now(), tenant: DefaultTenant, pair: store.Pair{Queue: queue, Partition: "a"}, txn: txn, payload: []byte(`1`)}
+func recordFor(queue, txn string) *spooling.Record {
+	return &spooling.Record{Accepted: time.Now(), Tenant: DefaultTenant, Pair: store.Pair{Queue: queue, Partition: "a"}, TransactionID: txn, Payload: []byte(`1`)}
 }
 
 // spoolOf returns a spool in dir that holds the records.
-func spoolOf(t *testing.T, dir string, records ...*spoolRecord) *spool.Spool {
+func spoolOf(t *testing.T, dir string, records ...*spooling.Record) *spool.Spool {
 	t.Helper()
 	disk := openSpool(t, spool.Config{Dir: dir})
 	for _, r := range records {
-		if err := disk.Append(r.append(nil)); err != nil {
+		if err := disk.Append(r.Encode(nil)); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -80,7 +81,7 @@ func TestDatabaseErrorsKeepMessagesInTheSpool(t *testing.T) {
 			disk := spoolOf(t, t.TempDir(), recordFor("q", "1"), recordFor("q", "2"))
 			w := serveWith(t, pool, Deps{Store: store.New(pool), Spool: disk}, nil)
 			testkit.Eventually(w.t, patience, "every error", func() (done bool) {
-				w.b.spooled.signal()
+				w.b.spool.Wake()
 				return pool.QueryRow(t.Context(), "SELECT last_value > 8 FROM attempts").Scan(&done) == nil && done
 			})
 			w.stop()
@@ -109,7 +110,7 @@ func TestMissingKeyKeepsMessagesInTheSpool(t *testing.T) {
 	w.do("POST", "/api/v1/configure", `{"queue":"secret","options":{"encryptionEnabled":true}}`).want(t, 200)
 	w.do("POST", "/api/v1/configure", `{"queue":"other","options":{"dedupWindowSeconds":0}}`).want(t, 200)
 	sealed := recordFor("q", "1")
-	if err := w.b.sealRecord(sealed); err != nil {
+	if err := w.b.spool.Encrypt(sealed); err != nil {
 		t.Fatal(err)
 	}
 	disk := spoolOf(t, dir, sealed, recordFor("other", "x"), recordFor("q", "2"), recordFor("secret", "s"), recordFor("nul\x00", "bad"))
@@ -129,13 +130,13 @@ func TestMissingKeyKeepsMessagesInTheSpool(t *testing.T) {
 
 func TestRunningBrokerReplaysQuarantine(t *testing.T) {
 	t.Parallel()
-	w, _, dir := spooling(t, func(c *Config) { c.Encryption = ringOf(t) })
+	w, _, dir := setupWithSpool(t, func(c *Config) { c.Encryption = ringOf(t) })
 	w.do("POST", "/api/v1/configure", `{"queue":"q","options":{"dedupWindowSeconds":0}}`).want(t, 200)
 	w.push(items(item("q", "a", "stored")))
 	stored, old := recordFor("q", "stored"), recordFor("q", "old")
-	stored.unsure, old.unsure, old.accepted = true, true, time.Now().Add(-48*time.Hour)
-	for _, r := range []*spoolRecord{stored, old, recordFor("q", "plain")} {
-		if err := errors.Join(w.b.sealRecord(r), w.b.spooled.disk.Quarantine(r.append(nil), "test")); err != nil {
+	stored.Unsure, old.Unsure, old.Accepted = true, true, time.Now().Add(-48*time.Hour)
+	for _, r := range []*spooling.Record{stored, old, recordFor("q", "plain")} {
+		if err := errors.Join(w.b.spool.Encrypt(r), w.b.deps.Spool.Quarantine(r.Encode(nil), "test")); err != nil {
 			t.Fatal(err)
 		}
 	}

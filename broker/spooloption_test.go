@@ -28,13 +28,13 @@ func (w *world) refusedUnspooled(txn string, texts ...string) {
 
 func TestSpoolFalseRefusesWhatWouldBeBuffered(t *testing.T) {
 	t.Parallel()
-	w, cable, _ := spooling(t, nil)
+	w, cable, _ := setupWithSpool(t, nil)
 	const none = `"outcome":"none"`
 	w.do("POST", pushUnspooled, items(item("q", "a", "1"))).want(t, 201)
 	for _, query := range []string{"spool=0", "spool=", "spool", "spool=false&spool=true"} {
 		w.do("POST", "/api/v1/push?"+query, items(item("q", "a", query))).want(t, 400)
 	}
-	hold(t, w.b.spooled, func() { w.refusedUnspooled("behind the spool", none, "still in the spool") })
+	hold(t, w.b.spool, func() { w.refusedUnspooled("behind the spool", none, "still in the spool") })
 
 	w.do("POST", "/api/v1/system/maintenance", `{"enabled":true}`).want(t, 200)
 	w.refusedUnspooled("maintenance", none, `"maintenance"`)
@@ -44,7 +44,7 @@ func TestSpoolFalseRefusesWhatWouldBeBuffered(t *testing.T) {
 	w.refusedUnspooled("start of the outage", "database_unavailable")
 	testkit.Eventually(w.t, patience, "the outage to be noticed", w.b.databaseLost)
 	w.refusedUnspooled("outage", none, "database_unavailable")
-	if n := w.b.spooled.messages(); n != 0 {
+	if n := w.b.spool.Messages(); n != 0 {
 		t.Errorf("%d messages are in the spool", n)
 	}
 	cable.plugIn()

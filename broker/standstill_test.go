@@ -212,7 +212,7 @@ func TestTheDrainWaitsForALostSessionThatMayStillStore(t *testing.T) {
 		t.Errorf("the push whose answer was lost: %+v, want buffered", r)
 	}
 	testkit.Eventually(w.t, patience, "the drain to have seen that the session lingers, or to have passed it", func() bool {
-		return db.found.Load() > 1 || w.b.spooled.disk.Empty()
+		return db.found.Load() > 1 || w.b.deps.Spool.Empty()
 	})
 	stop(syscall.SIGCONT)
 	testkit.Eventually(w.t, patience, "the session to end", func() bool {

@@ -61,7 +61,7 @@ func (b *Broker) statusBuffers(x *httpapi.Exchange) error {
 		Failed    int  `json:"failed"`
 		DBHealthy bool `json:"dbHealthy"`
 		Worker    int  `json:"worker"`
-	}{b.spooled.messages(), int(b.spooled.stats().Quarantined), healthy, 0})
+	}{b.spool.Messages(), int(b.spool.Stats().Quarantined), healthy, 0})
 }
 
 // openAPIDocument is built once: it depends on the program alone.

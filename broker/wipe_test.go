@@ -124,10 +124,10 @@ func TestTheSpoolDropsWhatIsOfARemovedTenant(t *testing.T) {
 	w.wipes(gone, m.headers(gone, wire.AccessInternal)...)
 	w.do("POST", "/api/v1/system/maintenance", `{"enabled":false}`, operator...).want(t, 200)
 	w.drained()
-	if n := w.b.spooled.dropped.Load(); n != 2 {
+	if n := w.b.spool.Dropped(); n != 2 {
 		t.Errorf("%d messages were dropped, want 2", n)
 	}
-	if n := w.b.spooled.stats().Quarantined; n != 0 {
+	if n := w.b.spool.Stats().Quarantined; n != 0 {
 		t.Errorf("%d messages are in quarantine", n)
 	}
 	if rows := w.wipes(gone, m.headers(gone, wire.AccessInternal)...); rows != 0 {

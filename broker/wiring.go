@@ -118,10 +118,10 @@ func (b *Broker) newJanitor() *janitor.Janitor {
 func (b *Broker) newSwitches() *maintenance.Switches {
 	return maintenance.New(maintenance.Deps{
 		DB: b.db, DBContext: sharedDBContext, DBDown: b.databaseLost,
-		OnPushesResumed: b.spooled.signal, OnPopsResumed: b.park.WakeResting,
+		OnPushesResumed: b.spool.Wake, OnPopsResumed: b.park.WakeResting,
 		OnSet: func() {
 			b.hints.Changed()
-			b.spooled.signal()
+			b.spool.Wake()
 		},
 	})
 }
@@ -149,7 +149,7 @@ func (b *Broker) newFences() *transfer.Gate {
 func (b *Broker) transferRoutes() httpapi.Routes {
 	return (&transfer.API{
 		DB: b.transferStore(), Gate: b.fences, Keys: b.cfg.Encryption, MaxBodyBytes: b.cfg.MaxBodyBytes,
-		Spooled: b.spooled.messagesOf, PushRecords: b.pushStranded,
+		Spooled: b.spool.MessagesOf, PushRecords: b.pushStranded,
 	}).Routes()
 }
 
