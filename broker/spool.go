@@ -17,7 +17,7 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// Spool keeps messages on disk while the database cannot take them; *spool.Spool is the real one.
+// Spool keeps messages on disk while the database is unavailable; *spool.Spool implements it.
 type Spool interface {
 	Append(records ...[]byte) error
 	Next(records int, bytes int64) (*spool.Batch, error)
@@ -106,20 +106,21 @@ func (b *Broker) pushStranded(tenant uuid.UUID, records [][]byte) error {
 	return b.spool.StoreStranded(tenant, records)
 }
 
-// databaseLost reports that the database did not answer when it was last asked, by whomever. One that stands still answers a
-// push only when its statement has run out of time, so pushes do not find out by themselves.
+// databaseLost reports whether the latest push, feed poll or health check found the database unavailable. Pushes cannot
+// detect a hung database themselves before their statement times out.
 func (b *Broker) databaseLost() bool {
 	return b.spool.Outage() || b.feed.Failing() || !b.dbHealth.Available()
 }
 
-// giveBack lets pushes that wait for the database go to the spool. Without one they wait on: what else could become of them?
+// giveBack fails the pushes that are still queued for the database, so that they go to the spool. Without a spool they
+// keep waiting.
 func (b *Broker) giveBack() {
 	if b.spool.Enabled() {
 		b.fuser.GiveBack(dbhealth.ErrUnavailable)
 	}
 }
 
-// storeOrSpool gives every item a verdict. With spool=false it refuses what it would otherwise write to the spool.
+// storeOrSpool gives every item a result. With spool=false it refuses the items that it would otherwise spool.
 func (p *pushBatch) storeOrSpool(x *httpapi.Exchange) error {
 	spools, err := wire.SpoolAllowed(x.Ctx.URI().QueryString())
 	switch {
@@ -134,7 +135,7 @@ func (p *pushBatch) storeOrSpool(x *httpapi.Exchange) error {
 	return p.refuseUnspooled(x.Begin)
 }
 
-// refuseUnspooled returns the error for a push that diverts and must not be spooled.
+// refuseUnspooled returns the error for a push that would be spooled but forbids it.
 func (p *pushBatch) refuseUnspooled(now time.Time) error {
 	if err := p.b.switches.CheckPush(now); err != nil {
 		return err
@@ -146,8 +147,8 @@ func (p *pushBatch) refuseUnspooled(now time.Time) error {
 	return e
 }
 
-// diverts reports that a push goes to the spool without asking the database: the operator has stopped pushes, the
-// database is away, or older messages of a partition wait in the spool.
+// diverts reports whether a push goes to the spool without trying the database: the operator has stopped pushes, the
+// database is unavailable, or older messages of one of its partitions are in the spool and must not be overtaken.
 func (p *pushBatch) diverts(now time.Time) bool {
 	if !p.b.spool.Enabled() {
 		return false
@@ -163,8 +164,8 @@ func (p *pushBatch) behindSpool() bool {
 	})
 }
 
-// spool puts messages on disk, in request order, and gives them the verdict buffered: those without a verdict, and
-// those with one of which the spool is the cure. What the disk refuses fails, with the verdict it had if it had one.
+// spool writes the messages that have no result yet, or a spoolable error, to the spool and marks them as buffered. Each
+// partition keeps its request order. If the write fails, they fail.
 func (p *pushBatch) spool(now time.Time) {
 	var records [][]byte
 	counts := map[spooling.Key]int{}

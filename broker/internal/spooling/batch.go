@@ -16,11 +16,11 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// errInDoubt marks a message for which storing and dropping are both unsafe, however long it waits.
+// errInDoubt marks a message that may be stored already and is too old to check. Neither storing nor dropping it is safe.
 var errInDoubt = errors.New("the message may be stored already")
 
-// messageFault reports an error that the record itself causes, so that no retry and no repair of database or broker can
-// help. Any error not listed here keeps the message in the spool.
+// messageFault reports an error caused by the record itself, which no retry or repair can fix. Such a record is
+// quarantined. Any other error keeps it in the spool.
 func messageFault(err error) bool {
 	if err == nil || Spoolable(err) {
 		return false
@@ -29,14 +29,14 @@ func messageFault(err error) bool {
 	case wire.InvalidRequest, wire.PayloadTooLarge, wire.MessageCorrupt:
 		return true
 	}
-	return errors.Is(err, errSpoolRecord) || errors.Is(err, errInDoubt) || store.BadText(err)
+	return errors.Is(err, errBadRecord) || errors.Is(err, errInDoubt) || store.BadText(err)
 }
 
-// drained is a batch of the spool on its way to the database.
-type drained struct {
+// drainBatch is one batch of spooled records that is being stored.
+type drainBatch struct {
 	s          *Spool
-	at         time.Time
-	all        []*drainedRecord
+	started    time.Time
+	records    []*batchRecord
 	tenants    []*tenantBatch
 	partitions map[Key]*partition
 
@@ -55,13 +55,13 @@ type partition struct {
 	resolved store.Partition
 }
 
-type drainedRecord struct {
-	rec   Record
-	data  []byte
-	since time.Time  // from when on it may be stored already; zero: it is not
-	group *partition // nil: the record is unreadable
-	state recordState
-	err   error
+type batchRecord struct {
+	rec              Record
+	data             []byte
+	maybeStoredSince time.Time  // if it may be stored already: the earliest time of that write; otherwise zero
+	partition        *partition // nil if the record is unreadable
+	state            recordState
+	err              error
 }
 
 type recordState uint8
@@ -75,27 +75,27 @@ const (
 )
 
 // add decodes and decrypts a record.
-func (d *drained) add(raw *spool.Record) {
-	r := &drainedRecord{data: raw.Data}
-	d.all = append(d.all, r)
+func (d *drainBatch) add(raw *spool.Record) {
+	r := &batchRecord{data: raw.Data}
+	d.records = append(d.records, r)
 	if r.rec, r.err = DecodeRecord(raw.Data); r.err != nil {
 		return
 	}
 	switch {
 	case r.rec.Unsure:
-		r.since = r.rec.Accepted
+		r.maybeStoredSince = r.rec.Accepted
 	case raw.Unsure:
-		r.since = raw.Since
+		r.maybeStoredSince = raw.Since
 	}
 	r.err = d.s.decrypt(&r.rec)
-	r.group = d.partitionOf(&r.rec)
+	r.partition = d.partitionOf(&r.rec)
 }
 
 // partitionOf returns the partition of a record, and adds it to the batch if it is new.
 //
 // The drain applies no plan limits, because the gateway has already admitted these pushes. A plan that refuses queues without
 // retention could not be enforced during the outage, so such queues get the retention ceiling of the tenant's latest record.
-func (d *drained) partitionOf(rec *Record) *partition {
+func (d *drainBatch) partitionOf(rec *Record) *partition {
 	i := slices.IndexFunc(d.tenants, func(t *tenantBatch) bool { return t.caller.Tenant == rec.Tenant })
 	if i < 0 {
 		i, d.tenants = len(d.tenants), append(d.tenants, &tenantBatch{caller: authn.Identity{Tenant: rec.Tenant}})
@@ -113,7 +113,7 @@ func (d *drained) partitionOf(rec *Record) *partition {
 	return p
 }
 
-func (d *drained) quarantine(r *drainedRecord) {
+func (d *drainBatch) quarantine(r *batchRecord) {
 	if err := d.s.deps.Disk.Quarantine(r.data, r.err.Error()); err != nil {
 		r.err = err
 		return
@@ -122,20 +122,20 @@ func (d *drained) quarantine(r *drainedRecord) {
 	d.s.deps.Log.Error("a buffered message is in quarantine", "queue", r.rec.Pair.Queue, "partition", r.rec.Pair.Partition, "err", r.err)
 }
 
-// offer asks the database to store all. It stops at the first round with an error that is not a message's fault, so that
-// no message overtakes an earlier one of its partition.
-func (d *drained) offer() error {
+// store tries to store all records. It stops at the first round with an error that is not a message's fault, so that no
+// message overtakes an earlier one of its partition.
+func (d *drainBatch) store() error {
 	for _, t := range d.tenants {
 		if err := d.resolveTenant(t); err != nil {
 			return err
 		}
 	}
-	if err := d.settled(); err != nil {
+	if err := d.checkNoWritesInFlight(); err != nil {
 		return err
 	}
-	d.doubt()
-	for _, round := range d.runs() {
-		if err := d.push(round); err != nil {
+	d.rejectExpired()
+	for _, round := range d.rounds() {
+		if err := d.storeRound(round); err != nil {
 			return err
 		}
 		if err := d.isolate(round); err != nil {
@@ -145,10 +145,10 @@ func (d *drained) offer() error {
 	return nil
 }
 
-// settled makes sure that what may be stored already is stored by now or never will be: as long as the statement that was
-// asked to do it may go on, finding nothing proves nothing.
-func (d *drained) settled() error {
-	if !slices.ContainsFunc(d.all, func(r *drainedRecord) bool { return !r.since.IsZero() }) {
+// checkNoWritesInFlight fails while an earlier write of these records may still commit. Until then, a search that finds nothing proves
+// nothing.
+func (d *drainBatch) checkNoWritesInFlight() error {
+	if !slices.ContainsFunc(d.records, func(r *batchRecord) bool { return !r.maybeStoredSince.IsZero() }) {
 		return nil
 	}
 	n, err := d.s.deps.Lingering()
@@ -158,13 +158,14 @@ func (d *drained) settled() error {
 	return err
 }
 
-// resolveTenant finds or makes the partitions of a tenant, one by one when together they are refused. What is buffered of a tenant
-// that was removed must not make it anew, nor lie in quarantine for ever: it goes nowhere.
-func (d *drained) resolveTenant(t *tenantBatch) error {
+// resolveTenant finds or creates the partitions of a tenant. If the database rejects a name, it tries them one by one to
+// find which. The records of a removed tenant are dropped: they must not recreate the tenant or stay in quarantine
+// forever.
+func (d *drainBatch) resolveTenant(t *tenantBatch) error {
 	err := d.resolve(t, t.partitions...)
 	if store.Closed(err) {
-		for _, r := range d.all {
-			if r.group != nil && r.rec.Tenant == t.caller.Tenant {
+		for _, r := range d.records {
+			if r.partition != nil && r.rec.Tenant == t.caller.Tenant {
 				r.state, r.err = recordDropped, nil
 			}
 		}
@@ -178,8 +179,8 @@ func (d *drained) resolveTenant(t *tenantBatch) error {
 	}
 	for _, p := range t.partitions {
 		if err := d.resolve(t, p); messageFault(err) {
-			for _, r := range d.all {
-				if r.group == p {
+			for _, r := range d.records {
+				if r.partition == p {
 					r.err = err
 				}
 			}
@@ -190,7 +191,7 @@ func (d *drained) resolveTenant(t *tenantBatch) error {
 	return nil
 }
 
-func (d *drained) resolve(t *tenantBatch, partitions ...*partition) error {
+func (d *drainBatch) resolve(t *tenantBatch, partitions ...*partition) error {
 	pairs := make([]store.Pair, len(partitions))
 	for i, p := range partitions {
 		pairs[i] = p.pair
@@ -202,40 +203,41 @@ func (d *drained) resolve(t *tenantBatch, partitions ...*partition) error {
 	return err
 }
 
-// doubt refuses what may be stored already and is too old for the database to know.
-func (d *drained) doubt() {
-	for _, r := range d.all {
-		if r.since.IsZero() || r.err != nil || r.state != recordPending {
+// rejectExpired rejects the records that may be stored already and are older than the database's transaction ids.
+func (d *drainBatch) rejectExpired() {
+	for _, r := range d.records {
+		if r.maybeStoredSince.IsZero() || r.err != nil || r.state != recordPending {
 			continue
 		}
-		if age := d.at.Sub(r.since); age+2*clockDoubt > max(sidecarAge, r.group.resolved.DedupWindow) {
+		if age := d.started.Sub(r.maybeStoredSince); age+2*maxClockSkew > max(minIDRetention, r.partition.resolved.DedupWindow) {
 			r.err = fmt.Errorf("%w, and %v later the database does not know", errInDoubt, age.Round(time.Second))
 		}
 	}
 }
 
-// runs cuts each partition's records into stretches of sure and of unsure ones, and returns the stretches that can be
-// offered at the same time: first all that come first in their partition, and so on.
-func (d *drained) runs() (rounds [][][]*drainedRecord) {
-	lanes := map[*partition][]*drainedRecord{}
+// rounds splits each partition's records into runs that either all may be stored already or all are not. It returns the
+// runs in rounds: the first run of every partition, then the second, and so on. The runs of a round can be stored
+// concurrently.
+func (d *drainBatch) rounds() (rounds [][][]*batchRecord) {
+	byPartition := map[*partition][]*batchRecord{}
 	var order []*partition
 	blocked := map[*partition]bool{} // by a record that stays in the spool
-	for _, r := range d.all {
+	for _, r := range d.records {
 		if r.err != nil && !messageFault(r.err) {
-			blocked[r.group] = true
+			blocked[r.partition] = true
 		}
-		if r.err != nil || r.state != recordPending || blocked[r.group] {
+		if r.err != nil || r.state != recordPending || blocked[r.partition] {
 			continue
 		}
-		if lanes[r.group] == nil {
-			order = append(order, r.group)
+		if byPartition[r.partition] == nil {
+			order = append(order, r.partition)
 		}
-		lanes[r.group] = append(lanes[r.group], r)
+		byPartition[r.partition] = append(byPartition[r.partition], r)
 	}
-	for _, g := range order {
-		rest := lanes[g]
+	for _, p := range order {
+		rest := byPartition[p]
 		for n := 0; len(rest) > 0; n++ {
-			end := slices.IndexFunc(rest, func(r *drainedRecord) bool { return r.since.IsZero() != rest[0].since.IsZero() })
+			end := slices.IndexFunc(rest, func(r *batchRecord) bool { return r.maybeStoredSince.IsZero() != rest[0].maybeStoredSince.IsZero() })
 			if end < 0 {
 				end = len(rest)
 			}
@@ -249,45 +251,46 @@ func (d *drained) runs() (rounds [][][]*drainedRecord) {
 	return rounds
 }
 
-// push offers stretches of different partitions and waits for the verdicts.
-func (d *drained) push(round [][]*drainedRecord) error {
+// storeRound stores the runs of one round and records the results. It returns an error if a record must wait for the next
+// attempt.
+func (d *drainBatch) storeRound(round [][]*batchRecord) error {
 	runs := make([]Run, len(round))
 	for i, run := range round {
 		frames := make([]segment.Frame, len(run))
 		for k, r := range run {
 			frames[k] = segment.Frame{TransactionID: r.rec.TransactionID, Payload: r.rec.Payload, ProducerSub: r.rec.ProducerSub}
 		}
-		runs[i] = Run{Partition: run[0].group.resolved, Lookback: d.window(run), Frames: frames, Results: make([]fuse.Result, len(run))}
+		runs[i] = Run{Partition: run[0].partition.resolved, Lookback: d.lookback(run), Frames: frames, Results: make([]fuse.Result, len(run))}
 	}
 	d.s.deps.Store(runs)
-	var wait error
+	var retryErr error
 	for i, run := range round {
 		for k, r := range run {
 			v := &runs[i].Results[k]
 			switch {
 			case v.Missing:
-				// Deleted or newly encrypted a moment ago: the next attempt looks it up anew.
-				wait = errors.New("a partition has changed")
+				// The partition was just deleted or encrypted. The next attempt looks it up again.
+				retryErr = errors.New("a partition has changed")
 			case v.Err == nil:
 				r.state = recordStored
 			case !messageFault(v.Err):
-				r.err, wait = v.Err, v.Err
+				r.err, retryErr = v.Err, v.Err
 			case len(run) == 1: // otherwise isolate finds the one at fault
 				r.err = v.Err
 			}
 		}
 	}
-	return wait
+	return retryErr
 }
 
-// isolate offers the records of refused stretches one by one: one of them is at fault.
-func (d *drained) isolate(round [][]*drainedRecord) error {
+// isolate stores the records of rejected runs one by one, to find the one at fault.
+func (d *drainBatch) isolate(round [][]*batchRecord) error {
 	for _, run := range round {
 		for _, r := range run {
 			if r.state != recordPending || r.err != nil {
 				continue
 			}
-			if err := d.push([][]*drainedRecord{{r}}); err != nil {
+			if err := d.storeRound([][]*batchRecord{{r}}); err != nil {
 				return err
 			}
 		}
@@ -295,26 +298,27 @@ func (d *drained) isolate(round [][]*drainedRecord) error {
 	return nil
 }
 
-// window is how far back unsure messages are looked for; 0 for sure ones.
-func (d *drained) window(run []*drainedRecord) time.Duration {
-	if run[0].since.IsZero() {
+// lookback is how far back to search for a run's messages; 0 if they cannot be stored already.
+func (d *drainBatch) lookback(run []*batchRecord) time.Duration {
+	if run[0].maybeStoredSince.IsZero() {
 		return 0
 	}
-	oldest := run[0].since
+	oldest := run[0].maybeStoredSince
 	for _, r := range run {
-		if r.since.Before(oldest) {
-			oldest = r.since
+		if r.maybeStoredSince.Before(oldest) {
+			oldest = r.maybeStoredSince
 		}
 	}
-	return d.at.Sub(oldest) + clockDoubt
+	return d.started.Sub(oldest) + maxClockSkew
 }
 
-// count accounts for the records that have left the spool. Requests were counted when they were answered.
-func (d *drained) count() {
+// updateCounts updates the counters for the records that have left the spool. Their requests were counted when they were
+// accepted.
+func (d *drainBatch) updateCounts() {
 	dropped := map[uuid.UUID]int64{}
-	for _, r := range d.all {
+	for _, r := range d.records {
 		switch {
-		case r.group == nil || r.state == recordPending:
+		case r.partition == nil || r.state == recordPending:
 			continue
 		case r.state == recordStored:
 			d.s.deps.OnStored(r.rec.Tenant, r.rec.Pair.Queue)

@@ -8,29 +8,29 @@ import (
 )
 
 const (
-	// drainRecords and drainBytes bound what is offered to the database at a time.
+	// drainRecords and drainBytes limit one batch.
 	drainRecords = 1000
 	drainBytes   = 8 << 20
-	// drainFirst and drainLast are the pauses between attempts while the database is away.
-	drainFirst = 100 * time.Millisecond
-	drainLast  = time.Second
-	// drainWarnEvery spaces the log lines about an error that blocks the spool.
+	// minBackoff and maxBackoff bound the backoff between attempts.
+	minBackoff = 100 * time.Millisecond
+	maxBackoff = time.Second
+	// drainWarnEvery is the interval between log lines about an error that blocks the spool.
 	drainWarnEvery = time.Minute
 
-	// sidecarAge is how long the database remembers every transaction id at least (keep_txn in retention.sql).
-	sidecarAge = 15 * time.Minute
-	// clockDoubt is how far the clocks of broker and database are thought to be apart.
-	clockDoubt = time.Minute
+	// minIDRetention is the least time for which the database keeps every transaction id (keep_txn in retention.sql).
+	minIDRetention = 15 * time.Minute
+	// maxClockSkew is the assumed limit on the difference between the broker's and the database's clocks.
+	maxClockSkew = time.Minute
 )
 
-// Run gives the spool back to the database, oldest first, until ctx ends. It rests while the operator has stopped
+// Run drains the spool into the database, oldest messages first, until ctx ends. It pauses while the operator has stopped
 // pushes.
 func (s *Spool) Run(ctx context.Context) error {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	replays := time.NewTicker(quarantinePoll)
 	defer replays.Stop()
-	pause := drainFirst
+	pause := minBackoff
 	var warned time.Time
 	for {
 		select {
@@ -42,10 +42,10 @@ func (s *Spool) Run(ctx context.Context) error {
 		case <-s.wakeC:
 		case <-timer.C:
 		}
-		// What is offered and has no answer may be stored, and is in doubt from then on.
+		// Drain only into a healthy database: a write without a response leaves the outcome of its whole batch unknown.
 		for ctx.Err() == nil && !s.deps.Disk.Empty() && s.deps.Available() {
-			open, err := s.drainReady()
-			if open {
+			allowed, err := s.drainReady()
+			if allowed {
 				err = s.drainOnce()
 			}
 			s.outage.Store(Spoolable(err))
@@ -53,23 +53,23 @@ func (s *Spool) Run(ctx context.Context) error {
 				warned = time.Now()
 				s.deps.Log.Warn("cannot store buffered messages; they stay in the spool", "messages", s.Messages(), "err", err)
 			}
-			if !open || err != nil {
+			if !allowed || err != nil {
 				break
 			}
-			pause = drainFirst
+			pause = minBackoff
 		}
 		switch {
 		case s.deps.Disk.Empty():
 			s.outage.Store(false)
 		default:
 			timer.Reset(pause)
-			pause = min(2*pause, drainLast)
+			pause = min(2*pause, maxBackoff)
 		}
 	}
 }
 
-// drainReady is DrainAllowed, after a read if the database has just failed: a write on a dead pooled connection would leave
-// the outcome of a whole batch unknown.
+// drainReady reports whether to drain now. After a failure it first probes with a read, because a write on a dead pooled
+// connection would leave the outcome of a whole batch unknown.
 func (s *Spool) drainReady() (bool, error) {
 	if s.outage.Load() {
 		if err := s.deps.Probe(); err != nil {
@@ -79,20 +79,20 @@ func (s *Spool) drainReady() (bool, error) {
 	return s.deps.DrainAllowed()
 }
 
-// drainOnce offers the oldest messages. Those that are stored, dropped or quarantined leave the spool; the error says why
-// others stay.
+// drainOnce tries to store the oldest batch. Messages that are stored, dropped or quarantined leave the spool; the error
+// says why others stay.
 func (s *Spool) drainOnce() error {
 	batch, err := s.deps.Disk.Next(drainRecords, drainBytes)
 	if err != nil || batch == nil {
 		return err
 	}
-	d := &drained{s: s, at: time.Now()}
+	d := &drainBatch{s: s, started: time.Now()}
 	for i := range batch.Records {
 		d.add(&batch.Records[i])
 	}
-	failure := d.offer()
+	failure := d.store()
 	var settled []int
-	for i, r := range d.all {
+	for i, r := range d.records {
 		if messageFault(r.err) {
 			d.quarantine(r)
 		}
@@ -102,12 +102,12 @@ func (s *Spool) drainOnce() error {
 			settled = append(settled, i)
 		}
 	}
-	if len(settled) == len(d.all) {
+	if len(settled) == len(d.records) {
 		s.outage.Store(false)
 		failure = batch.Settle()
 	} else {
-		batch.SettleSome(settled, slices.ContainsFunc(d.all, func(r *drainedRecord) bool { return OutcomeUnknown(r.err) }))
+		batch.SettleSome(settled, slices.ContainsFunc(d.records, func(r *batchRecord) bool { return OutcomeUnknown(r.err) }))
 	}
-	d.count()
+	d.updateCounts()
 	return failure
 }

@@ -27,30 +27,31 @@ type Record struct {
 }
 
 const (
-	spoolVersion = 1
+	recordVersion = 1
 
-	spoolUnsure  = 1 << 0
-	spoolSealed  = 1 << 1
-	spoolCeiling = 1 << 2 // a ceiling follows the time
+	flagUnsure  = 1 << 0
+	flagSealed  = 1 << 1
+	flagCeiling = 1 << 2 // a ceiling follows the time
 
-	spoolFlags = spoolUnsure | spoolSealed | spoolCeiling
+	knownFlags = flagUnsure | flagSealed | flagCeiling
 )
 
-var errSpoolRecord = errors.New("a record of the spool cannot be read")
+var errBadRecord = errors.New("a record of the spool cannot be read")
 
-// Encode appends the record: version, flags, numbers as varints, texts behind their length, the payload to the end.
+// Encode appends the record to dst: version, flags, time and optional ceiling as varints, tenant, four length-prefixed
+// strings, and the payload.
 func (r *Record) Encode(dst []byte) []byte {
 	var flags byte
 	if r.Unsure {
-		flags |= spoolUnsure
+		flags |= flagUnsure
 	}
 	if r.Sealed {
-		flags |= spoolSealed
+		flags |= flagSealed
 	}
 	if r.Ceiling > 0 {
-		flags |= spoolCeiling
+		flags |= flagCeiling
 	}
-	dst = append(dst, spoolVersion, flags)
+	dst = append(dst, recordVersion, flags)
 	dst = binary.AppendVarint(dst, r.Accepted.UnixMilli())
 	if r.Ceiling > 0 {
 		dst = binary.AppendVarint(dst, r.Ceiling)
@@ -63,17 +64,17 @@ func (r *Record) Encode(dst []byte) []byte {
 	return append(dst, r.Payload...)
 }
 
-// DecodeRecord reads what append wrote. The payload aliases data.
+// DecodeRecord reads what Encode wrote. The payload aliases data.
 func DecodeRecord(data []byte) (rec Record, err error) {
-	if len(data) < 2 || data[0] != spoolVersion || data[1]&^spoolFlags != 0 {
-		return rec, errSpoolRecord
+	if len(data) < 2 || data[0] != recordVersion || data[1]&^knownFlags != 0 {
+		return rec, errBadRecord
 	}
-	rec.Unsure, rec.Sealed = data[1]&spoolUnsure != 0, data[1]&spoolSealed != 0
+	rec.Unsure, rec.Sealed = data[1]&flagUnsure != 0, data[1]&flagSealed != 0
 	r := hint.FieldReader{Rest: data[2:]}
 	rec.Accepted = time.UnixMilli(r.Number())
-	if data[1]&spoolCeiling != 0 {
+	if data[1]&flagCeiling != 0 {
 		if rec.Ceiling = r.Number(); rec.Ceiling <= 0 {
-			return Record{}, errSpoolRecord
+			return Record{}, errBadRecord
 		}
 	}
 	rec.Tenant = r.Tenant()
@@ -81,13 +82,13 @@ func DecodeRecord(data []byte) (rec Record, err error) {
 	rec.TransactionID, rec.ProducerSub = r.Text(), r.Text()
 	rec.Payload = r.Rest
 	if r.Bad {
-		return Record{}, errSpoolRecord
+		return Record{}, errBadRecord
 	}
 	return rec, nil
 }
 
-// Encrypt encrypts the payload of a record when there is a key to do it with. Whether its queue is encrypted cannot
-// be asked while the database is away, so all are.
+// Encrypt encrypts a record's payload if the broker has an active key. It does so for every queue, because a queue's
+// options cannot be read during an outage.
 func (s *Spool) Encrypt(r *Record) error {
 	if !s.deps.Keys.Seals() {
 		return nil
@@ -101,7 +102,7 @@ func (s *Spool) Encrypt(r *Record) error {
 	return nil
 }
 
-// decrypt is the way back.
+// decrypt reverses Encrypt.
 func (s *Spool) decrypt(r *Record) error {
 	if !r.Sealed {
 		return nil
@@ -114,8 +115,8 @@ func (s *Spool) decrypt(r *Record) error {
 	return err
 }
 
-// place binds the payload of a record to its partition, whose number may not be known: no partition has the number 0,
-// and no name has the sign between the names.
+// place binds an encrypted payload to its partition by name, because the id may be unknown. This cannot collide with a
+// stored message: no partition has id 0, and no name contains the separator.
 func (r *Record) place() seal.Place {
 	return seal.Place{Tenant: r.Tenant, Queue: r.Pair.Queue + "\x1f" + r.Pair.Partition}
 }

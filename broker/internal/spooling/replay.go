@@ -15,8 +15,8 @@ const (
 	// quarantinePoll is how often the spool's folder is checked for replay requests.
 	quarantinePoll = 2 * time.Second
 	// quarantineLookback is how far back a replayed message with an unknown outcome is searched for. It is short enough
-	// for drained.doubt to let the message pass.
-	quarantineLookback = sidecarAge - 5*clockDoubt
+	// to pass rejectExpired.
+	quarantineLookback = minIDRetention - 5*maxClockSkew
 )
 
 // replayQuarantine moves the records that an operator has asked for from quarantine to the end of the spool.
@@ -49,18 +49,18 @@ func (s *Spool) replayQuarantine() {
 	}
 }
 
-// strand hands the records of a fenced tenant to the database, from where a gateway forwards them to the tenant's cell.
-// Left in the spool, they would hold up the messages of other tenants.
-func (d *drained) strand(tenant uuid.UUID) error {
-	var stranded []*drainedRecord
+// strand saves the records of a tenant that has left the cell in the database, from where a gateway forwards them. Left
+// in the spool, they would block the messages of other tenants.
+func (d *drainBatch) strand(tenant uuid.UUID) error {
+	var stranded []*batchRecord
 	var records [][]byte
-	for _, r := range d.all {
-		if r.group == nil || r.rec.Tenant != tenant {
+	for _, r := range d.records {
+		if r.partition == nil || r.rec.Tenant != tenant {
 			continue
 		}
 		rec, _ := DecodeRecord(r.data) // r.rec is decrypted
-		if !r.since.IsZero() {
-			rec.Unsure, rec.Accepted = true, r.since
+		if !r.maybeStoredSince.IsZero() {
+			rec.Unsure, rec.Accepted = true, r.maybeStoredSince
 		}
 		stranded, records = append(stranded, r), append(records, rec.Encode(nil))
 	}
@@ -74,17 +74,18 @@ func (d *drained) strand(tenant uuid.UUID) error {
 	return nil
 }
 
-// StoreStranded stores records that strand has kept in some cell. They may arrive more than once, so each is looked up first.
+// StoreStranded stores records that a broker has passed to Deps.Strand. They may arrive more than once, so each is
+// searched for first.
 func (s *Spool) StoreStranded(tenant uuid.UUID, records [][]byte) error {
-	d := &drained{s: s, at: time.Now(), forwarded: true}
+	d := &drainBatch{s: s, started: time.Now(), forwarded: true}
 	for _, data := range records {
 		if rec, err := DecodeRecord(data); err != nil || rec.Tenant != tenant {
 			return wire.Errorf(wire.InvalidRequest, "records: want spool records of the token's tenant")
 		}
-		d.add(&spool.Record{Data: data, Unsure: true, Since: d.at.Add(-quarantineLookback)})
+		d.add(&spool.Record{Data: data, Unsure: true, Since: d.started.Add(-quarantineLookback)})
 	}
-	failure := d.offer()
-	for _, r := range d.all {
+	failure := d.store()
+	for _, r := range d.records {
 		if messageFault(r.err) && s.Enabled() {
 			d.quarantine(r)
 		}

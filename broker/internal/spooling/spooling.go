@@ -102,7 +102,7 @@ func (s *Spool) NoteOutage() { s.outage.Store(true) }
 // Dropped returns how many messages were dropped because their tenant was removed.
 func (s *Spool) Dropped() int64 { return s.dropped.Load() }
 
-// Load counts what an earlier process has left.
+// Load counts the messages that an earlier process has left on disk.
 func (s *Spool) Load() error {
 	if s.deps.Disk == nil {
 		return nil
@@ -125,14 +125,14 @@ func (s *Spool) Adjust(key Key, n int) {
 		delete(s.counts, key)
 	}
 	if len(s.counts) == 0 {
-		s.counts = map[Key]int{} // a map keeps the memory of its largest size
+		s.counts = map[Key]int{} // frees the old map, which never shrinks
 	}
 }
 
-// Append writes records, of which counts has the number per partition, and wakes the drain.
+// Append writes encoded records and wakes the drain. counts has their number per partition.
 func (s *Spool) Append(records [][]byte, counts map[Key]int) error {
-	defer s.Wake() // after a failure too: only the drain resets away
-	// Counted first: what is pushed while these are written goes behind them.
+	defer s.Wake() // also after a failure, because only the drain resets outage
+	// Count first, so that a push during the write is spooled behind these records.
 	for key, n := range counts {
 		s.Adjust(key, n)
 	}
@@ -152,14 +152,14 @@ func (s *Spool) Has(k Key) bool {
 	return s.counts[k] > 0
 }
 
-// Messages returns how many wait.
+// Messages returns the number of spooled messages.
 func (s *Spool) Messages() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.total
 }
 
-// MessagesOf returns how many of a tenant wait.
+// MessagesOf returns the number of a tenant's spooled messages.
 func (s *Spool) MessagesOf(tenant uuid.UUID) (n int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -175,11 +175,11 @@ func (s *Spool) MessagesOf(tenant uuid.UUID) (n int) {
 func (s *Spool) Wake() {
 	select {
 	case s.wakeC <- struct{}{}:
-	default: // the drain has not looked yet
+	default: // a wake-up is already pending
 	}
 }
 
-// Stats returns the statistics of the spool; zero without one.
+// Stats returns the statistics of the disk, or zeros without one.
 func (s *Spool) Stats() spool.Stats {
 	if s.deps.Disk == nil {
 		return spool.Stats{}
@@ -187,7 +187,8 @@ func (s *Spool) Stats() spool.Stats {
 	return s.deps.Disk.Stats()
 }
 
-// Spoolable reports an error of which the spool is the cure: the database is away, or did not say what it did.
+// Spoolable reports whether a push that failed with err should be spooled: the database is unavailable, or the outcome is
+// unknown.
 func Spoolable(err error) bool {
 	var e *wire.Error
 	return errors.As(err, &e) && (e.Code == wire.DatabaseUnavailable || e.Outcome == wire.OutcomeUnknown)
@@ -199,15 +200,15 @@ func OutcomeUnknown(err error) bool {
 	return errors.As(err, &e) && e.Outcome == wire.OutcomeUnknown
 }
 
-// AppendError is the verdict on a message that neither the database nor the disk has taken for certain.
-func AppendError(verdict, refusal error) error {
-	e := wire.Wrap(wire.DatabaseUnavailable, errors.Join(verdict, refusal))
+// AppendError is the error for a message that failed both in the database and in Append.
+func AppendError(dbErr, diskErr error) error {
+	e := wire.Wrap(wire.DatabaseUnavailable, errors.Join(dbErr, diskErr))
 	e.Detail = "the database is unavailable and the spool cannot be written"
-	if errors.Is(refusal, spool.ErrFull) {
+	if errors.Is(diskErr, spool.ErrFull) {
 		e.Detail = "the database is unavailable and the spool is full"
 	}
 	e.Outcome = wire.OutcomeNone
-	if OutcomeUnknown(verdict) || errors.Is(refusal, spool.ErrUnknown) {
+	if OutcomeUnknown(dbErr) || errors.Is(diskErr, spool.ErrUnknown) {
 		e.Outcome = wire.OutcomeUnknown
 	}
 	return e
