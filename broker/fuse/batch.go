@@ -8,30 +8,30 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// batch is the pushes of one lane that travel in one segment, from the first offer until every frame has its verdict.
-// It belongs to the flush that holds its lane, and to the lane as its retry in between.
+// batch is the pushes of one write queue that are stored as one segment. It exists until every frame has a result. It
+// belongs to the flush that sends it, and between flushes to its write queue, as retry.
 type batch struct {
-	lane     *lane
-	part     store.Partition // as it was when the batch was made
-	pushes   []*push
-	items    []item          // their frames, in order
-	live     []int32         // leaders without a verdict: the next offer
-	next     []int32         // what the current flush leaves of them: see keep
-	known    store.Watermark // the watermark of next
-	follow   []int32         // items that repeat an earlier one
-	entry    *entry          // whose watermark is verified
-	verified store.Watermark // no live frame stands at or before it
-	unsure   bool            // made of pushes that may be stored already: nobody vouches for them
-	suspect  bool            // made of pushes the cache has seen before
-	skips    int             // how often its row was held by another session
-	bytes    int64           // of what is live, once it has been offered
-	alone    bool            // its next offer is a call of its own
-	slow     bool            // it was part of a call that ran out of time
-	traced   bool            // some of its requests are
+	queue        *writeQueue
+	part         store.Partition // copied when the batch was created
+	pushes       []*push
+	items        []item          // their frames, in order
+	live         []int32         // leaders without a result, which the next call sends
+	next         []int32         // those that the current flush leaves undecided: see keep
+	nextVerified store.Watermark // the watermark of next
+	followers    []int32         // items that repeat an earlier one
+	entry        *entry          // the cache entry that verified comes from
+	verified     store.Watermark // no live frame has a duplicate at or before it
+	unsure       bool            // its pushes may be stored already, so the cache does not apply
+	suspect      bool            // the cache has ids of its pushes
+	skips        int             // how often another session had its row locked
+	bytes        int64           // cost of the live frames, set after the first flush
+	alone        bool            // its next flush is a blocking call of its own
+	slow         bool            // it was in a call that timed out
+	traced       bool            // at least one of its requests is sampled
 }
 
-// nothing is the watermark of who knows nothing.
-var nothing = store.Watermark{Offset: -1}
+// noWatermark is the watermark that guarantees nothing, so the database searches the whole window.
+var noWatermark = store.Watermark{Offset: -1}
 
 // item is one frame of a batch.
 type item struct {
@@ -49,52 +49,51 @@ func (bt *batch) free() {
 	if cap(bt.items) > 4096 {
 		return
 	}
-	*bt = batch{pushes: bt.pushes[:0], items: bt.items[:0], live: bt.live[:0], next: bt.next[:0], follow: bt.follow[:0]}
+	*bt = batch{pushes: bt.pushes[:0], items: bt.items[:0], live: bt.live[:0], next: bt.next[:0], followers: bt.followers[:0]}
 	batches.Put(bt)
 }
 
-// source returns the pushes that the lane's next segment is made of.
-func (l *lane) source() *[]*push {
-	unsure := len(l.unsure) > 0
-	suspect := len(l.suspects) > 0 && (l.later || len(l.pending) == 0)
-	if bt := l.batch; bt != nil {
+// source returns the list of pushes from which the next segment is taken.
+func (wq *writeQueue) source() *[]*push {
+	unsure := len(wq.unsure) > 0
+	suspect := len(wq.suspects) > 0 && (wq.suspectsNext || len(wq.pending) == 0)
+	if bt := wq.batch; bt != nil {
 		unsure, suspect = bt.unsure, bt.suspect
 	}
 	switch {
 	case unsure:
-		return &l.unsure
+		return &wq.unsure
 	case suspect:
-		return &l.suspects
+		return &wq.suspects
 	}
-	return &l.pending
+	return &wq.pending
 }
 
-// least is the least that a ready lane costs when its turn comes: the first of its pushes that is not in the bundle.
-func (l *lane) least() int64 {
+// minCost is the minimum cost of a ready write queue's next turn: that of its first push that is not in the bundle.
+func (wq *writeQueue) minCost() int64 {
 	switch {
-	case l.retry != nil:
-		return laneCost + l.retry.bytes
-	case l.batch != nil:
-		return (*l.source())[l.taken].bytes
-	case !l.waits(): // all was given back
+	case wq.retry != nil:
+		return partitionCost + wq.retry.bytes
+	case wq.batch != nil:
+		return (*wq.source())[wq.taken].bytes
+	case !wq.hasPushes(): // emptied by GiveBack
 		return 0
 	}
-	return laneCost + (*l.source())[0].bytes
+	return partitionCost + (*wq.source())[0].bytes
 }
 
-// takeLocked puts the lane's next segment into the bundle, or more of it when a part is there already: at most room bytes,
-// but at least one push when first. It returns nothing when that does not fit. What is taken stays in the lane until
-// flyLocked; done says that nothing is left to take.
-func (l *lane) takeLocked(room int64, first bool) (bytes int64, done bool) {
-	if bt := l.retry; bt != nil {
-		l.retry, l.batch = nil, bt
-		if bt.entry != l.entry && !bt.unsure {
-			bt.entry, bt.verified = l.entry, nothing // its watermark was forgotten meanwhile
+// takeLocked adds pushes to the queue's batch in the bundle, up to room bytes, and returns their cost. If first is set,
+// it takes at least one. The pushes stay in the queue until detachBatchLocked. done reports that none is left to take.
+func (wq *writeQueue) takeLocked(room int64, first bool) (bytes int64, done bool) {
+	if bt := wq.retry; bt != nil {
+		wq.retry, wq.batch = nil, bt
+		if bt.entry != wq.entry && !bt.unsure {
+			bt.entry, bt.verified = wq.entry, noWatermark // its cache entry was dropped meanwhile
 		}
 		return bt.bytes, true
 	}
-	from := l.source()
-	n := l.taken
+	from := wq.source()
+	n := wq.taken
 	for n < len(*from) && bytes+(*from)[n].bytes <= room {
 		bytes += (*from)[n].bytes
 		n++
@@ -102,25 +101,26 @@ func (l *lane) takeLocked(room int64, first bool) (bytes int64, done bool) {
 	if n == 0 && first {
 		n, bytes = 1, (*from)[0].bytes
 	}
-	if n > 0 && l.batch == nil {
-		l.batch = batches.Get().(*batch)
-		l.batch.lane, l.batch.part, l.batch.entry, l.batch.suspect = l, l.part, l.entry, from == &l.suspects
-		if l.batch.unsure = from == &l.unsure; l.batch.unsure {
-			l.batch.entry = nil
+	if n > 0 && wq.batch == nil {
+		wq.batch = batches.Get().(*batch)
+		wq.batch.queue, wq.batch.part, wq.batch.entry, wq.batch.suspect = wq, wq.part, wq.entry, from == &wq.suspects
+		if wq.batch.unsure = from == &wq.unsure; wq.batch.unsure {
+			wq.batch.entry = nil
 		}
 	}
-	l.taken = n
+	wq.taken = n
 	return bytes, n == len(*from)
 }
 
-// partial reports that the bundle has some of the lane's segment but not all.
-func (l *lane) partial() bool { return l.taken > 0 && l.taken < len(*l.source()) }
+// partial reports whether the bundle has some but not all pushes of the queue's source.
+func (wq *writeQueue) partial() bool { return wq.taken > 0 && wq.taken < len(*wq.source()) }
 
-// flyLocked parts the lane from the batch it has in the bundle and returns how many frames no flush had taken before.
-func (l *lane) flyLocked() (bt *batch, frames int) {
-	bt = l.batch
-	if n := l.taken; n > 0 {
-		from := l.source()
+// detachBatchLocked moves the taken pushes from the queue into its batch. It also returns how many of their frames no flush had
+// taken before.
+func (wq *writeQueue) detachBatchLocked() (bt *batch, frames int) {
+	bt = wq.batch
+	if n := wq.taken; n > 0 {
+		from := wq.source()
 		bt.pushes = append(bt.pushes, (*from)[:n]...)
 		rest := copy(*from, (*from)[n:])
 		clear((*from)[rest:])
@@ -133,14 +133,14 @@ func (l *lane) flyLocked() (bt *batch, frames int) {
 				bt.part.DedupWindow = max(bt.part.DedupWindow, q.window)
 			}
 		} else {
-			l.later = !bt.suspect
+			wq.suspectsNext = !bt.suspect
 		}
 	}
-	l.batch, l.taken, l.state = nil, 0, laneFlying
+	wq.batch, wq.taken, wq.state = nil, 0, queueInFlight
 	return bt, frames
 }
 
-// weigh notes what the batch costs to offer again.
+// weigh sets the cost of retrying the batch.
 func (bt *batch) weigh() {
 	bt.bytes = 0
 	for _, i := range bt.live {
@@ -149,15 +149,16 @@ func (bt *batch) weigh() {
 	}
 }
 
-// build sets suspects apart, finds repeats and fixes the watermark. It returns the number of pushes set apart.
+// build separates probable duplicates, finds ids that repeat within the batch, and sets the watermark. It returns the
+// number of pushes separated.
 func (bt *batch) build(seen *firstSeen) (apart int) {
 	e := bt.entry
-	vouched := bt.part.DedupWindow > 0 && e.vouches(bt.part.DedupWindow)
-	bt.verified = nothing
-	if vouched {
-		bt.verified = e.mark()
+	covered := bt.part.DedupWindow > 0 && e.covers(bt.part.DedupWindow)
+	bt.verified = noWatermark
+	if covered {
+		bt.verified = e.watermark()
 		if !bt.suspect {
-			apart = bt.setApart(e)
+			apart = bt.separateSuspects(e)
 		}
 	}
 	seen.reset(bt.frames())
@@ -168,11 +169,11 @@ func (bt *batch) build(seen *firstSeen) (apart int) {
 			leader := seen.note(bt, &q.hashes[i], at)
 			bt.items = append(bt.items, item{push: q, frame: int32(i), leader: leader})
 			if leader >= 0 {
-				bt.follow = append(bt.follow, at)
+				bt.followers = append(bt.followers, at)
 				continue
 			}
 			bt.live = append(bt.live, at)
-			if vouched && bt.suspect {
+			if covered && bt.suspect {
 				if off, ok := e.find(&q.hashes[i]); ok {
 					bt.verified = bt.verified.Below(off)
 				}
@@ -182,14 +183,14 @@ func (bt *batch) build(seen *firstSeen) (apart int) {
 	return apart
 }
 
-// setApart moves the pushes with a frame the cache has seen to the lane's suspects; when nothing else is left, the
-// batch is made of them. Whole pushes move, so that the frames of a request keep their order.
-func (bt *batch) setApart(e *entry) (apart int) {
-	l := bt.lane
+// separateSuspects moves the pushes with a cached id to the queue's suspects. If that empties the batch, it takes the suspects
+// instead. Whole pushes move, so that the frames of a request keep their order.
+func (bt *batch) separateSuspects(e *entry) (apart int) {
+	wq := bt.queue
 	clean := bt.pushes[:0]
 	for _, q := range bt.pushes {
 		if q.seenBefore(e) {
-			l.suspects = append(l.suspects, q)
+			wq.suspects = append(wq.suspects, q)
 			apart++
 		} else {
 			clean = append(clean, q)
@@ -198,10 +199,10 @@ func (bt *batch) setApart(e *entry) (apart int) {
 	clear(bt.pushes[len(clean):])
 	bt.pushes = clean
 	if len(clean) == 0 {
-		bt.suspect, l.later = true, false
-		bt.pushes = append(bt.pushes, l.suspects...)
-		clear(l.suspects)
-		l.suspects = l.suspects[:0]
+		bt.suspect, wq.suspectsNext = true, false
+		bt.pushes = append(bt.pushes, wq.suspects...)
+		clear(wq.suspects)
+		wq.suspects = wq.suspects[:0]
 	}
 	return apart
 }
@@ -224,7 +225,7 @@ func (bt *batch) frames() (n int) {
 
 func (it *item) hash() *store.Hash { return &it.push.hashes[it.frame] }
 
-// decide gives item i its verdict. It reports whether that was the last one of its push.
+// decide sets the result of item i, and reports whether that completes its push.
 func (bt *batch) decide(i int32, r Result) bool {
 	it := &bt.items[i]
 	if it.done {
@@ -236,30 +237,30 @@ func (bt *batch) decide(i int32, r Result) bool {
 	return it.push.left == 0
 }
 
-// keep leaves frames for the next offer; no frame of them stands at or before verified.
+// keep leaves frames for the next flush. None of them has a duplicate at or before verified.
 func (bt *batch) keep(live []int32, verified store.Watermark) {
 	switch {
 	case len(bt.next) == 0:
-		bt.known = verified
-	case bt.known.Life != verified.Life: // the halves of a segment met two lives of the database
-		bt.known = nothing
+		bt.nextVerified = verified
+	case bt.nextVerified.Life != verified.Life: // the halves of a segment reached different database incarnations
+		bt.nextVerified = noWatermark
 	default:
-		bt.known = bt.known.Below(verified.Offset + 1)
+		bt.nextVerified = bt.nextVerified.Below(verified.Offset + 1)
 	}
 	bt.next = append(bt.next, live...)
 }
 
-// turn makes what was kept the next offer.
-func (bt *batch) turn() {
+// advance makes the kept frames the live ones for the next flush.
+func (bt *batch) advance() {
 	bt.live, bt.next = bt.next, bt.live[:0]
-	bt.verified = bt.known
+	bt.verified = bt.nextVerified
 }
 
-// inherit gives the followers of decided leaders their verdicts: what became of the leader, as a duplicate if it is
-// stored. It appends the pushes that are complete now to finished.
+// inherit gives followers their leader's result, as a duplicate if the leader is stored. It appends the pushes that this
+// completes to finished.
 func (bt *batch) inherit(finished []*push) []*push {
-	rest := bt.follow[:0]
-	for _, i := range bt.follow {
+	rest := bt.followers[:0]
+	for _, i := range bt.followers {
 		leader := &bt.items[bt.items[i].leader]
 		if !leader.done {
 			rest = append(rest, i)
@@ -271,11 +272,11 @@ func (bt *batch) inherit(finished []*push) []*push {
 			finished = append(finished, bt.items[i].push)
 		}
 	}
-	bt.follow = rest
+	bt.followers = rest
 	return finished
 }
 
-// abandon gives everything without a verdict the error: the way out of a panic, whatever it left half done.
+// abandon fails every frame that has no result. It cleans up after a panic at any point of a flush.
 func (bt *batch) abandon(e *wire.Error, finished []*push) []*push {
 	for i := range bt.items {
 		if q := bt.items[i].push; bt.decide(int32(i), Result{Err: e}) {
@@ -283,22 +284,22 @@ func (bt *batch) abandon(e *wire.Error, finished []*push) []*push {
 		}
 	}
 	for _, q := range bt.pushes {
-		if q.left > 0 { // it never became items
+		if q.left > 0 { // build did not reach it
 			q.refuse(e)
 			finished = append(finished, q)
 		}
 	}
-	bt.live, bt.next, bt.follow = bt.live[:0], bt.next[:0], bt.follow[:0]
+	bt.live, bt.next, bt.followers = bt.live[:0], bt.next[:0], bt.followers[:0]
 	return finished
 }
 
 // firstSeen finds repeated hashes within one batch. It is reused from batch to batch.
 type firstSeen struct {
-	places []int32 // item + 1; 0 is empty
-	mask   uint64
+	slots []int32 // item + 1; 0 is empty
+	mask  uint64
 }
 
-// Below this many frames comparing each with all before is cheaper than a table.
+// compareAll is the number of frames up to which a linear search is cheaper than a hash table.
 const compareAll = 8
 
 func (s *firstSeen) reset(n int) {
@@ -310,16 +311,16 @@ func (s *firstSeen) reset(n int) {
 	for size < 2*n {
 		size *= 2
 	}
-	if cap(s.places) < size || cap(s.places) > 1<<16 && size <= 1<<12 {
-		s.places = make([]int32, size)
+	if cap(s.slots) < size || cap(s.slots) > 1<<16 && size <= 1<<12 {
+		s.slots = make([]int32, size)
 	} else {
-		s.places = s.places[:size]
-		clear(s.places)
+		s.slots = s.slots[:size]
+		clear(s.slots)
 	}
 	s.mask = uint64(size - 1)
 }
 
-// note returns the item that had the hash first, or -1 and remembers that it is item at.
+// note returns the first item with the hash. If there is none, it records item at and returns -1.
 func (s *firstSeen) note(bt *batch, h *store.Hash, at int32) int32 {
 	if s.mask == 0 {
 		for i := range bt.items {
@@ -330,9 +331,9 @@ func (s *firstSeen) note(bt *batch, h *store.Hash, at int32) int32 {
 		return -1
 	}
 	for p := (binary.LittleEndian.Uint64(h[:8]) * secret) >> 32 & s.mask; ; p = (p + 1) & s.mask {
-		have := s.places[p]
+		have := s.slots[p]
 		if have == 0 {
-			s.places[p] = at + 1
+			s.slots[p] = at + 1
 			return -1
 		}
 		if *bt.items[have-1].hash() == *h {

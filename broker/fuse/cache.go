@@ -2,26 +2,26 @@ package fuse
 
 import "time"
 
-// cache holds the entries of partitions by use, the least recently used first to go. Fuser.mu guards it and the
-// links, pin and charge of its entries; the content of a pinned entry belongs to the lane that pinned it.
+// cache is the LRU cache of partitions' transaction ids. Fuser.mu guards it, and the links, pin and charge of its
+// entries. The content of a pinned entry belongs to the write queue that pinned it.
 type cache struct {
 	limit     int64
 	bytes     int64
 	entries   map[int64]*entry
-	root      entry // ring of all entries: root.next is the most recently used
+	root      entry // circular list of all entries; root.next is the most recently used
 	evictions uint64
 }
 
 const (
-	// entryBytes is what an entry weighs beside its slices. The struct and its place in the map take 200. They and a slice's
-	// header count twice, because the garbage collector is given as much headroom as there is memory with pointers.
+	// entryBytes is the memory charged for an entry without its ids. The struct and its map slot take 200 bytes. They and
+	// a slice header count twice, because the garbage collector gets as much headroom as there is memory with pointers.
 	entryBytes = 480
-	// An entry used this recently stays: dropping it would be followed by reading it again.
+	// An entry used this recently is not evicted, because it would only be loaded again.
 	keepFor = 5 * time.Second
-	// A partition that found no room is not read again before this.
+	// A partition that did not fit is not loaded again for this long.
 	noRoomPause = 30 * time.Second
-	// A partition whose read failed is pushed with whole probes until then.
-	readPause = time.Second
+	// After a failed load, the database searches the whole window for this long.
+	loadPause = time.Second
 )
 
 func (c *cache) init(limit int64) {
@@ -30,36 +30,37 @@ func (c *cache) init(limit int64) {
 	c.root.next, c.root.prev = &c.root, &c.root
 }
 
-// attach gives the lane the entry of its partition, pinned, if it has a dedup window and needs one.
-func (c *cache) attach(l *lane) {
-	if l.entry != nil {
-		if !l.entry.doomed {
+// attach pins the partition's entry to its write queue, and creates it if necessary. A partition without a dedup window
+// has none.
+func (c *cache) attach(wq *writeQueue) {
+	if wq.entry != nil {
+		if !wq.entry.dropped {
 			return
 		}
-		l.entry = nil // a forgotten entry may not vouch again
+		wq.entry = nil // a dropped entry must not be used again
 	}
-	if l.part.DedupWindow <= 0 || c.limit < 0 {
+	if wq.part.DedupWindow <= 0 || c.limit < 0 {
 		return
 	}
-	e := c.entries[l.part.ID]
+	e := c.entries[wq.part.ID]
 	if e == nil {
-		e = &entry{partition: l.part.ID, charge: entryBytes}
+		e = &entry{partition: wq.part.ID, charge: entryBytes}
 		c.entries[e.partition] = e
 		c.bytes += e.charge
 		e.linkBefore(c.root.next)
 	}
 	e.pinned = true
-	l.entry = e
+	wq.entry = e
 }
 
-// release unpins an entry whose lane retires and makes it the most recently used.
+// release unpins the entry of a retiring write queue, and marks it as most recently used.
 func (c *cache) release(e *entry, now time.Time) {
 	e.pinned = false
-	if e.doomed {
+	if e.dropped {
 		return
 	}
 	if !e.complete && !now.Before(e.notBefore) {
-		c.drop(e) // it knows nothing
+		c.drop(e) // never loaded
 		return
 	}
 	c.account(e, now)
@@ -69,10 +70,10 @@ func (c *cache) release(e *entry, now time.Time) {
 	c.expire(now)
 }
 
-// account charges what the entry has grown by and makes room for it. When there is none the entry is emptied, and its
-// partition not read again for a while. The caller holds the entry. It reports whether the entry was spared.
+// account charges the entry's growth and evicts others to make room. If that fails, it empties the entry, pauses its
+// loading and returns false. The caller must have pinned the entry.
 func (c *cache) account(e *entry, now time.Time) bool {
-	if e.doomed {
+	if e.dropped {
 		return true
 	}
 	c.charge(e)
@@ -108,8 +109,8 @@ func (c *cache) makeRoom(limit int64, now time.Time) bool {
 	return c.bytes <= limit
 }
 
-// expire drops the oldest entries once all they know has left its window. Two looks per release outpace the one entry
-// that a release can add.
+// expire drops the oldest entries once all their ids have left the window. Checking two per release outpaces the one
+// entry that a release can add.
 func (c *cache) expire(now time.Time) {
 	for range 2 {
 		e := c.root.prev
@@ -124,7 +125,7 @@ func (c *cache) drop(e *entry) {
 	e.unlink()
 	delete(c.entries, e.partition)
 	c.bytes -= e.charge
-	e.doomed = true
+	e.dropped = true
 }
 
 func (c *cache) forget(partition int64) {

@@ -1,42 +1,45 @@
-// Package fuse is the group commit of pushes: messages of concurrent requests, for any partitions, share database
-// round trips and commits. It also keeps the dedup watermarks that spare the database most of its duplicate probes.
+// Package fuse is the group commit of pushes: messages of concurrent requests, for any partitions, share database round
+// trips and commits. It also keeps the deduplication cache, which spares the database most searches for duplicates. It is
+// part of the broker; applications should not use it.
 //
-// # Vocabulary
+// # Terms
 //
-// A push is what one request has for one partition. A lane is a partition with work: its pushes wait in it in order,
-// and at most one segment of a lane is in flight, so that order within a partition is the order of arrival. A flush is
-// one call to the database with a bundle: the next segment of many ready lanes. A batch is the pushes of one lane that
-// travel in one segment.
+//	frame        one message
+//	push         the frames of one request for one partition
+//	write queue  the pending pushes of one partition, in arrival order; at most one segment of it is in flight
+//	batch        the pushes of one write queue that are stored as one segment
+//	bundle       the segments of many write queues that share one commit
+//	flush        the database call that stores a bundle
+//	Landed       a notification of committed messages
 //
-// # Dispatch
+// # Scheduling
 //
-// A lone push leaves at once. While a flush is in flight, everything that arrives gathers behind it, so the size of a
-// bundle tunes itself to round trip × arrival rate. One flush in flight per broker is best, because more of them cut
-// the same messages into smaller bundles; a second one leaves only when the first takes several times its usual time
-// and enough is waiting, or when the first is large (pace.go).
+// A push that finds no flush in flight is sent immediately. Otherwise it waits for the next one, so the size of a bundle
+// adapts to round trip time × arrival rate. One flush at a time is fastest, because more of them split the same messages
+// into smaller bundles. A second one starts only if the first is large, or takes several times longer than usual while
+// enough is waiting (pace.go).
 //
-// Bundles are filled from the tenants in turn, and so are the places for reads and for calls that wait (package fair): a
-// turn is for some partitions with a little each, or for a part of what one partition has. A lone tenant fills its
-// bundles to the brim. Of the bytes that wait a tenant may hold as many as are free; beyond it, it is refused and its
-// neighbours are not.
+// Tenants take turns in filling bundles, and in using the slots for cache loads and blocking calls (package fair). A turn
+// pays for several partitions with small pushes, or for a part of one partition's large ones. A single tenant can fill whole
+// bundles. A tenant may have as many pending bytes as remain free; beyond that, only its own pushes are refused.
 //
-// A partition whose row another broker holds is skipped by the database and rides in the next bundle; after three
-// skips it waits for the row in a call of its own, and nobody waits with it.
+// The database skips a partition whose row another session has locked, and its batch joins the next bundle. After three
+// skips, the batch waits for the row in a blocking call of its own, which delays no other partition.
 //
-// # Verdicts
+// # Results
 //
-// Every frame gets exactly one Result. Repeats of a transaction id inside a segment are followers: they are not sent
-// and inherit what becomes of the first. A permanent error of a bundle is narrowed down by halves, so only the culprit
-// fails; a lost answer fails all frames of the bundle as unknown and is never repeated here.
+// Every frame gets exactly one Result. A frame that repeats a transaction id within its segment is a follower: it is not
+// sent, and inherits the result of the first, its leader. After a permanent error, the bundle is bisected so that only the
+// push at fault fails. A lost response fails all frames of the bundle with an unknown outcome, and is never retried here.
 //
-// # Dedup
+// # Deduplication
 //
-// The database decides, under the partition's row lock; the cache may only narrow what it has to look at. For a
-// partition it knows, it holds every transaction id up to an offset, the watermark, and the database probes only
-// behind it: nothing, while one broker writes the partition. Frames the cache has seen before go into a segment of
-// their own, whose probe begins right before the earliest sighting, so that clean traffic never pays for them. See
-// watermark.go for the structure and hydrate.go for how a partition becomes known.
+// The database decides on duplicates, under the partition's row lock. The cache only narrows its search. For a loaded
+// partition, the cache has every transaction id up to an offset, the watermark, and the database searches only after it.
+// While one broker writes the partition, that leaves nothing to search. Pushes with an id that is in the cache get a
+// segment of their own, whose search starts at the earliest match, so other pushes never pay for it. watermark.go has the
+// data structure, and load.go fills it.
 //
-// Transactions write partitions without a flush. They hold the lanes meanwhile (hold.go), so that they use and feed the
-// same watermarks and no push meets their row locks.
+// Transactions write to partitions without a flush. They lock the write queues meanwhile (hold.go), so that they use and
+// update the same watermarks, and no push runs into their row locks.
 package fuse

@@ -9,25 +9,25 @@ import (
 )
 
 const (
-	// maxAgain bounds repeats of a bundle that the server rolled back only because of others.
-	maxAgain = 3
-	// One culprit among n segments is found in two calls per halving. An error that spares none costs this many more
-	// before the rest fails together.
+	// maxRetries limits the retries of a bundle after a deadlock or a serialization failure.
+	maxRetries = 3
+	// Finding one bad segment takes two calls per halving. An error that affects all segments may use this many more
+	// calls before the rest fail together.
 	spareSplits = 16
 )
 
-// failed carries out what the error of a call means for its parts.
+// failed retries, bisects or fails the parts of a call that returned an error.
 func (w *worker) failed(parts []part, err error) {
-	fate, e := judge(err)
+	action, e := classify(err)
 	switch {
-	case fate == fateAgain && w.again > 0:
-		w.again--
-		w.offer(parts)
-	case fate == fateSlow && w.index >= 0:
+	case action == actionRetry && w.retries > 0:
+		w.retries--
+		w.send(parts)
+	case action == actionTimeout && w.index >= 0:
 		for i := range parts {
 			w.tooSlow(&parts[i], e)
 		}
-	case fate == fateDivide && w.splits > 0 && w.divide(parts):
+	case action == actionBisect && w.splits > 0 && w.bisect(parts):
 	default:
 		for i := range parts {
 			w.fail(&parts[i], e)
@@ -35,8 +35,8 @@ func (w *worker) failed(parts []part, err error) {
 	}
 }
 
-// tooSlow decides on a part of a bundle that ran out of time. The likely culprit is a probe of a whole window: it goes
-// alone. The others ride once more and fail then, since their callers have waited long enough.
+// tooSlow handles a part of a bundle that timed out. A search of a whole dedup window is the likely cause, so such a part
+// gets a call of its own. Other parts are retried once and then fail.
 func (w *worker) tooSlow(p *part, e *wire.Error) {
 	bt := p.batch
 	switch {
@@ -50,9 +50,9 @@ func (w *worker) tooSlow(p *part, e *wire.Error) {
 	bt.keep(p.live, bt.verified)
 }
 
-// divide offers the halves of parts one after the other: the halves of the bundle, then those of a segment, cut
-// between two pushes. It reports false when nothing is left to cut.
-func (w *worker) divide(parts []part) bool {
+// bisect bisects: it sends the two halves of parts one after the other. A single segment is split between two pushes. It
+// returns false if nothing can be split.
+func (w *worker) bisect(parts []part) bool {
 	var halves [2][]part
 	if n := len(parts); n > 1 {
 		halves = [2][]part{parts[:n/2], parts[n/2:]}
@@ -77,13 +77,13 @@ func (w *worker) divide(parts []part) bool {
 		rest := half[:0:0]
 		for _, p := range half {
 			if len(p.batch.next) > 0 {
-				p.batch.keep(p.live, p.batch.verified) // its earlier frames are not stored yet
+				p.batch.keep(p.live, p.batch.verified) // keep the order: its earlier frames are not stored yet
 			} else {
 				rest = append(rest, p)
 			}
 		}
 		if len(rest) > 0 {
-			w.offer(rest)
+			w.send(rest)
 		}
 	}
 	return true
@@ -95,28 +95,28 @@ func (w *worker) fail(p *part, e *wire.Error) {
 	}
 }
 
-// fate is what an error of a call means for the frames in it.
-type fate uint8
+// errorAction is how to handle the error of a call.
+type errorAction uint8
 
 const (
-	fateFatal  fate = iota // all of them fail
-	fateAgain              // rolled back because of others: offer them again
-	fateSlow               // one of them took too long
-	fateDivide             // one of them is at fault: search for it
+	actionFail    errorAction = iota // fail all frames
+	actionRetry                      // rolled back by a conflict with another transaction: retry
+	actionTimeout                    // timed out
+	actionBisect                     // one push is at fault: bisect
 )
 
-// judge sorts an error of a call. Only what is known to have left nothing behind may be offered again.
-func judge(err error) (fate, *wire.Error) {
+// classify classifies the error of a call. Frames may be sent again only if the call is known to have written nothing.
+func classify(err error) (errorAction, *wire.Error) {
 	e := wire.AsError(pg.Error("push", err))
 	switch state := pg.State(err); {
 	case pg.Retryable(err):
-		return fateAgain, e
+		return actionRetry, e
 	case state == "57014" || state == "55P03": // statement_timeout, lock_timeout
-		return fateSlow, outOfTime(err)
+		return actionTimeout, timeoutError(err)
 	case e.Outcome == wire.OutcomeUnknown || e.Code == wire.DatabaseUnavailable:
-		return fateFatal, e
+		return actionFail, e
 	}
-	return fateDivide, e
+	return actionBisect, e
 }
 
 func internal(outcome wire.Outcome, cause error) *wire.Error {
@@ -125,8 +125,8 @@ func internal(outcome wire.Outcome, cause error) *wire.Error {
 	return e
 }
 
-// outOfTime is the verdict on frames whose partition or statement was not to be had within the bounds of the session.
-func outOfTime(cause error) *wire.Error {
+// timeoutError is the error for frames whose call hit the session's statement or lock timeout.
+func timeoutError(cause error) *wire.Error {
 	e := wire.Wrap(wire.DatabaseUnavailable, cause)
 	e.Detail, e.RetryAfter, e.Outcome = "the database hit its statement or lock time limit; retry the push", time.Second, wire.OutcomeNone
 	return e

@@ -17,7 +17,7 @@ import (
 )
 
 const (
-	// maxSkips is how often a busy partition rides in vain before it waits in a call of its own.
+	// maxSkips is how often a locked partition is skipped before it gets a blocking call of its own.
 	maxSkips = 3
 	// keepBuffers is how much encoding space a worker keeps between flushes.
 	keepBuffers = 16 << 20
@@ -26,11 +26,11 @@ const (
 // worker runs one flush at a time with buffers of its own.
 type worker struct {
 	f       *Fuser
-	index   int // place in Fuser.flights; -1 for one that waits alone
+	index   int // index in Fuser.flights; -1 for a worker that makes blocking calls
 	batches []*batch
 	parts   []part
-	again   int // repeats left to this flush
-	splits  int // calls left to the search for a culprit
+	retries int // retries left for this flush
+	splits  int // calls left for bisecting an error
 
 	builder segment.Builder
 	seen    firstSeen
@@ -39,29 +39,29 @@ type worker struct {
 	blob    []byte
 	hashes  []byte
 
-	trip     tracing.Trip
-	landed   []Landed
-	finished []*push
-	dones    []func()
-	rewound  bool
-	stats    Stats // what this flush adds
+	trip       tracing.Trip
+	committed  []Landed
+	finished   []*push
+	dones      []func()
+	cacheStale bool
+	stats      Stats // what this flush adds
 }
 
-// part is what one call offers of a batch: all its live frames, or a share of them while a culprit is searched for.
+// part is the frames of a batch in one call: all undecided ones, or some of them during bisection.
 type part struct {
 	batch *batch
 	live  []int32
 }
 
-// flush offers the bundle to the database, applies the verdicts, announces, and answers.
+// flush sends the bundle, applies the verdicts, announces the committed messages and completes the pushes.
 func (w *worker) flush() {
 	began := time.Now()
 	w.attempt()
 	w.finish(began)
 }
 
-// attempt is the part of a flush that other people's code can break: whatever happens, every frame has a verdict or
-// stands in its batch's live list afterwards.
+// attempt is the part of a flush that calls other packages, and recovers from their panics. Afterwards every frame has a
+// result or is in its batch's live list.
 func (w *worker) attempt() {
 	defer func() {
 		if v := recover(); v != nil {
@@ -73,33 +73,33 @@ func (w *worker) attempt() {
 			}
 		}
 	}()
-	w.again = maxAgain
+	w.retries = maxRetries
 	w.parts = w.parts[:0]
 	for _, bt := range w.batches {
 		if len(bt.items) == 0 {
 			w.stats.CacheHits += uint64(bt.build(&w.seen))
-			w.stats.Followers += uint64(len(bt.follow))
+			w.stats.Followers += uint64(len(bt.followers))
 		}
 		w.parts = append(w.parts, part{bt, bt.live})
 	}
 	w.splits = spareSplits + 4*bits.Len(uint(len(w.parts)))
-	w.offer(w.parts)
+	w.send(w.parts)
 	for _, bt := range w.batches {
-		bt.turn()
+		bt.advance()
 		w.finished = bt.inherit(w.finished)
 	}
-	if len(w.landed) > 0 {
-		w.f.landed(w.landed)
+	if len(w.committed) > 0 {
+		w.f.onCommitted(w.committed)
 	}
 }
 
-// sharedCommit is the context of a flush, which the fuser has filled fairly itself.
+// sharedCommit exempts a flush from connection scheduling, because the bundle was already filled fairly.
 var sharedCommit = dbwork.Shared(context.Background())
 
-// offer pushes parts in one call and applies what comes of it.
-func (w *worker) offer(parts []part) {
-	// No deadline: a committing statement is bounded by the session's statement_timeout and lock_timeout, since a
-	// cancel from our side would make the outcome unknown.
+// send sends parts in one call and applies the outcome.
+func (w *worker) send(parts []part) {
+	// No deadline, because canceling would leave the outcome unknown. The session's statement_timeout and lock_timeout
+	// bound the call.
 	ctx := sharedCommit
 	call := w.f.db.PushBundle
 	if w.index < 0 {
@@ -108,7 +108,7 @@ func (w *worker) offer(parts []part) {
 	w.stats.Flushes++
 	w.stats.Segments += uint64(len(parts))
 	segs := w.encode(parts)
-	cargo := w.board(parts)
+	cargo := w.traceRequests(parts)
 	began := time.Now()
 	verdicts, err := call(ctx, segs)
 	if err == nil && len(verdicts) != len(parts) {
@@ -128,15 +128,15 @@ func (w *worker) offer(parts []part) {
 	}
 }
 
-// board notes whose requests are in parts, for their traces. Without one that is traced it looks no further.
-func (w *worker) board(parts []part) tracing.Cargo {
+// traceRequests adds the requests in parts to the round trip's trace. It skips that work if none of them is sampled.
+func (w *worker) traceRequests(parts []part) tracing.Cargo {
 	c := tracing.Cargo{Lanes: len(parts)}
 	if !slices.ContainsFunc(parts, func(p part) bool { return p.batch.traced }) {
 		return c
 	}
 	for _, p := range parts {
 		c.Items += len(p.live)
-		var last *push // what is not live may have been answered, and its memory be another's
+		var last *push // only live items are safe to read: a completed push may have been reused
 		for _, i := range p.live {
 			if q := p.batch.items[i].push; q != last {
 				last = q
@@ -177,7 +177,7 @@ func (w *worker) encode(parts []part) []store.Segment {
 			Sealed:      sealed,
 		})
 	}
-	// The buffers may have moved while they grew, so they are cut only now.
+	// Slice the buffers only now, because they may have moved while growing.
 	for i := range w.segs {
 		s := &w.segs[i]
 		from, to := w.cuts[2*i], len(w.blob)
@@ -192,7 +192,7 @@ func (w *worker) encode(parts []part) []store.Segment {
 	return w.segs
 }
 
-// apply carries out the verdict on one part.
+// apply applies the database's verdict on one part.
 func (w *worker) apply(p *part, v *store.PushVerdict) {
 	bt := p.batch
 	switch v.Status {
@@ -202,7 +202,7 @@ func (w *worker) apply(p *part, v *store.PushVerdict) {
 		}
 		w.stats.Stored += uint64(len(p.live))
 		last := v.Base + int64(len(p.live)) - 1
-		w.landed = append(w.landed, Landed{
+		w.committed = append(w.committed, Landed{
 			Partition: bt.part.ID, QueueID: bt.part.QueueID, Tenant: bt.part.Tenant, Queue: bt.part.Queue,
 			LastOffset: last, Count: len(p.live),
 		})
@@ -210,8 +210,8 @@ func (w *worker) apply(p *part, v *store.PushVerdict) {
 	case store.PushDuplicate:
 		w.duplicates(p, v)
 	case store.PushBusy:
-		if w.index < 0 { // the waiting call waited in vain
-			w.fail(p, outOfTime(errors.New("push: the partition is held by another session")))
+		if w.index < 0 { // even the blocking call did not get the row
+			w.fail(p, timeoutError(errors.New("push: the partition is held by another session")))
 			return
 		}
 		w.stats.BusySkips++
@@ -219,7 +219,7 @@ func (w *worker) apply(p *part, v *store.PushVerdict) {
 		bt.alone = bt.alone || bt.skips >= maxSkips
 		bt.keep(p.live, bt.verified)
 	case store.PushPlain:
-		// One frame that is plaintext refuses them all; who sealed its own loses nothing by offering it again.
+		// One plaintext frame fails the whole segment. Retrying the encrypted ones too is harmless.
 		for _, i := range p.live {
 			w.decide(bt, i, Result{Missing: true})
 		}
@@ -235,8 +235,8 @@ func (w *worker) apply(p *part, v *store.PushVerdict) {
 	}
 }
 
-// duplicates decides the frames that were seen before and keeps the others for another offer. The database looked at
-// all frames up to LastOffset, so the next probe begins behind it.
+// duplicates completes the duplicate frames and keeps the others for the next flush. The database has searched up to
+// LastOffset for all of them, so the next search starts after it.
 func (w *worker) duplicates(p *part, v *store.PushVerdict) {
 	bt := p.batch
 	hit := 0
@@ -248,7 +248,7 @@ func (w *worker) duplicates(p *part, v *store.PushVerdict) {
 		w.decide(bt, p.live[d.Frame], Result{Duplicate: true, Offset: d.Offset, CreatedAt: d.CreatedAt})
 	}
 	w.stats.Duplicates += uint64(hit)
-	if hit == 0 { // each round decides a frame, or the rounds would not end
+	if hit == 0 { // without progress, the batch would be retried forever
 		w.fail(p, internal(wire.OutcomeNone, errors.New("push: a duplicate verdict names no frame")))
 		return
 	}
@@ -260,19 +260,19 @@ func (w *worker) duplicates(p *part, v *store.PushVerdict) {
 	if e := bt.entry; e != nil && e.complete {
 		switch {
 		case v.LastOffset < e.verified || v.Life != e.life:
-			w.rewound = true
+			w.cacheStale = true
 		case v.LastOffset > e.verified:
 			e.stale = true
 		}
 	}
 }
 
-// learn tells the cache what was stored.
+// learn adds the stored ids to the cache.
 func (w *worker) learn(p *part, v *store.PushVerdict) {
 	bt := p.batch
-	w.rewound = bt.entry.learn(bt.part.DedupWindow, v.Life, v.Base, len(p.live), v.CreatedAt, func(k int) *store.Hash {
+	w.cacheStale = bt.entry.learn(bt.part.DedupWindow, v.Life, v.Base, len(p.live), v.CreatedAt, func(k int) *store.Hash {
 		return bt.items[p.live[k]].hash()
-	}) || w.rewound
+	}) || w.cacheStale
 }
 
 func (w *worker) decide(bt *batch, i int32, r Result) {
@@ -281,7 +281,7 @@ func (w *worker) decide(bt *batch, i int32, r Result) {
 	}
 }
 
-// finish gives the lanes back, settles the books and answers the finished pushes.
+// finish releases the write queues, updates the counters and completes the finished pushes.
 func (w *worker) finish(began time.Time) {
 	f := w.f
 	now := time.Now()
@@ -293,29 +293,29 @@ func (w *worker) finish(began time.Time) {
 	if w.index >= 0 {
 		f.inFlight--
 		if f.bytes[w.index] >= bulkFlush {
-			f.wake() // the other flusher may have passed over large pushes
+			f.wake() // the other flusher may have skipped large pushes
 		}
-		f.flights[w.index], f.bytes[w.index] = time.Time{}, 0
+		f.flushStarted[w.index], f.bytes[w.index] = time.Time{}, 0
 		f.pace.observe(now.Sub(began), frames)
 	}
 	f.stats.add(&w.stats)
 	w.stats = Stats{}
-	if w.rewound {
-		w.rewound = false
-		f.rewoundLocked()
+	if w.cacheStale {
+		w.cacheStale = false
+		f.clearStaleCacheLocked()
 	}
 	for _, bt := range w.batches {
-		l := bt.lane
+		wq := bt.queue
 		if len(bt.live) > 0 {
 			bt.weigh()
-			l.retry = bt
+			wq.retry = bt
 		} else {
 			bt.free()
 		}
-		if l.entry != nil {
-			f.cache.account(l.entry, now)
+		if wq.entry != nil {
+			f.cache.account(wq.entry, now)
 		}
-		f.settleLocked(l, now)
+		f.scheduleLocked(wq, now)
 	}
 	for _, q := range w.finished {
 		f.pending--
@@ -332,7 +332,7 @@ func (w *worker) finish(began time.Time) {
 	w.reset()
 }
 
-// reset drops what the flush referred to, so that a quiet worker keeps nobody's memory.
+// reset clears the flush's references, so that an idle worker retains no request's memory.
 func (w *worker) reset() {
 	clear(w.batches)
 	clear(w.parts)
@@ -340,7 +340,7 @@ func (w *worker) reset() {
 	clear(w.finished)
 	clear(w.dones)
 	w.batches, w.parts, w.segs = w.batches[:0], w.parts[:0], w.segs[:0]
-	w.finished, w.dones, w.landed = w.finished[:0], w.dones[:0], nil
+	w.finished, w.dones, w.committed = w.finished[:0], w.dones[:0], nil
 	if cap(w.blob)+cap(w.hashes) > keepBuffers {
 		w.blob, w.hashes = nil, nil
 	}

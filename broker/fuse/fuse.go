@@ -17,24 +17,24 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// Pusher is the database side of a fuser; *store.Store is the real one. Its methods are called concurrently, and keep
-// nothing of their arguments when they return.
+// Pusher is the database side of a Fuser; *store.Store implements it. Its methods are called concurrently, and must not
+// retain their arguments.
 type Pusher interface {
-	// PushBundle never waits for a partition row: it answers PushBusy.
+	// PushBundle never waits for a locked partition row: it returns PushBusy for that segment.
 	PushBundle(ctx context.Context, segs []store.Segment) ([]store.PushVerdict, error)
 	// PushBundleWait is PushBundle that waits for the rows, within the session's lock_timeout.
 	PushBundleWait(ctx context.Context, segs []store.Segment) ([]store.PushVerdict, error)
 	Sidecar(ctx context.Context, partition int64, window time.Duration, after int64, each func(store.SidecarRow)) (store.Watermark, error)
 }
 
-// Config bounds a fuser. Zero values take the defaults named.
+// Config holds the limits of a Fuser. Zero values take the defaults shown.
 type Config struct {
 	MaxBundlePartitions int                                // 256
 	MaxBundleBytes      int64                              // 8 MiB of payload
-	MaxPendingBytes     int64                              // 256 MiB of payload waiting, shared by fair.Budget's rule: beyond it Push answers wire.BrokerOverloaded
-	Weigh               func(tenant uuid.UUID) fair.Weight // of a tenant's turns; all weigh the same
+	MaxPendingBytes     int64                              // 256 MiB of pending payload, shared as in fair.Budget; beyond it, pushes get wire.BrokerOverloaded
+	Weigh               func(tenant uuid.UUID) fair.Weight // a tenant's scheduling weight; nil: all are equal
 	Contended           func() bool                        // reports that several tenants are active; nil: never
-	DedupCacheBytes     int64                              // 512 MiB; negative: no cache, every probe covers the whole window
+	DedupCacheBytes     int64                              // 512 MiB; negative: no cache, so the database searches the whole window
 }
 
 func (c Config) withDefaults() Config {
@@ -47,7 +47,7 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// Landed tells that messages of a partition were committed: the one announcement of every landing path.
+// Landed is the notification that messages of a partition were committed.
 type Landed struct {
 	Partition  int64
 	QueueID    int64
@@ -57,45 +57,45 @@ type Landed struct {
 	Count      int
 }
 
-// Result is the verdict on one frame.
+// Result is the outcome for one frame.
 type Result struct {
 	Duplicate bool
 	Offset    int64
 	CreatedAt time.Time // of the stored message: the original's for a duplicate
-	Err       error     // *wire.Error: nothing is known to be stored; Outcome says none or unknown
-	Missing   bool      // the partition vanished, or takes encrypted payloads only by now, and nothing was written: provision again and repeat this frame
+	Err       error     // a *wire.Error, whose Outcome says whether the frame may be stored
+	Missing   bool      // not written, because the partition was deleted or became encrypted: look it up again and retry
 }
 
 // Fuser is the group commit of pushes across requests and partitions. Safe for concurrent use.
 type Fuser struct {
-	log    *slog.Logger
-	db     Pusher
-	cfg    Config
-	landed func([]Landed)
+	log         *slog.Logger
+	db          Pusher
+	cfg         Config
+	onCommitted func([]Landed)
 
-	wakeC   chan struct{} // one token: a flusher should look at the ready lanes
+	wakeC   chan struct{} // capacity 1: a flusher should check for ready write queues
 	drained chan struct{} // closed when draining and nothing is pending
 	workers sync.WaitGroup
 	waiters sync.Pool // of *waiter
 
-	mu       sync.Mutex // guards everything below, and the lanes' fields as lane says
-	phase    phase
-	lanes    map[int64]*lane
-	spare    []*lane                 // retired lanes for reuse
-	ready    laneQueue               // lanes whose next segment may leave
-	pending  int                     // accepted pushes without a full verdict
-	budget   *fair.Budget[uuid.UUID] // of their bytes
-	waiting  int                     // frames that no flush has taken yet
-	inFlight int                     // flushes in flight, at most maxFlushes
-	flights  [maxFlushes]time.Time   // since when
-	bytes    [maxFlushes]int64       // that each carries; 0 when it has ended
-	armed    bool                    // a flusher is watching the flush in flight
-	pace     pace
-	cache    cache
-	reading  side // sidecar reads
-	solo     side // lanes that wait for their row in a call of their own
-	stats    Stats
-	readCtx  context.Context // ends when draining begins: a probe by the database is cheaper than a long read then
+	mu           sync.Mutex // guards the fields below, and some of each writeQueue
+	phase        phase
+	queues       map[int64]*writeQueue
+	spare        []*writeQueue           // retired write queues, for reuse
+	ready        fairQueue               // write queues whose next segment can be sent
+	pending      int                     // accepted pushes that lack a result
+	budget       *fair.Budget[uuid.UUID] // their bytes, by tenant
+	waiting      int                     // frames that no flush has taken yet
+	inFlight     int                     // flushes in flight, at most maxFlushes
+	flushStarted [maxFlushes]time.Time   // start time of each
+	bytes        [maxFlushes]int64       // size of each; 0 once it has ended
+	armed        bool                    // a flusher has a timer on the flush in flight
+	pace         pace
+	cache        cache
+	loads        limiter // cache loads
+	blocking     limiter // blocking calls that wait for a partition's row
+	stats        Stats
+	loadCtx      context.Context // ends when draining begins, to cancel long cache loads
 }
 
 type phase uint8
@@ -107,40 +107,41 @@ const (
 	stopped
 )
 
-// laneQueue is lanes that wait for something, from their tenants in turn.
-type laneQueue = *fair.Queue[uuid.UUID, *lane]
+// fairQueue holds waiting write queues, and serves their tenants in turn.
+type fairQueue = *fair.Queue[uuid.UUID, *writeQueue]
 
-// side bounds work that happens beside the flushes: at most limit lanes at a time, the others wait.
-type side struct {
+// limiter limits work outside the flushes to limit write queues at a time. The others wait.
+type limiter struct {
 	limit, active int
-	queue         laneQueue
+	queue         fairQueue
 }
 
-func newSide(limit int, weigh func(uuid.UUID) fair.Weight) side {
-	return side{limit: limit, queue: fair.New(1, func(*lane) int64 { return 1 }, weigh)}
+func newLimiter(limit int, weigh func(uuid.UUID) fair.Weight) limiter {
+	return limiter{limit: limit, queue: fair.New(1, func(*writeQueue) int64 { return 1 }, weigh)}
 }
 
-// next takes the lane whose turn it is, nil when none waits.
-func (s *side) next() *lane {
-	l, _, ok := s.queue.Next()
+// next removes and returns the next waiting write queue, or nil.
+func (s *limiter) next() *writeQueue {
+	wq, _, ok := s.queue.Next()
 	if ok {
 		s.queue.Take(1)
 	}
-	return l
+	return wq
 }
 
 const (
 	maxFlushes = 2
-	// Reads and waiting calls hold a connection each; more of them would starve the flushes of a usual pool.
-	maxReads = 4
-	maxSolos = 4
-	// frameCost is what a pending frame weighs beside its bytes.
+	// Each cache load and blocking call holds a connection. More of them would starve the flushes in a pool of the usual
+	// size.
+	maxLoads         = 4
+	maxBlockingCalls = 4
+	// frameCost is the cost of a pending frame in addition to its bytes.
 	frameCost = 64
-	// laneCost is what a partition in a bundle costs beside its bytes. The database takes some 13 us for each and 1.3 us
-	// for a message of 256 bytes, which with its id and frameCost is 400 here.
-	laneCost = 4 << 10
-	// quantum is what a tenant of the usual weight may spend per turn: seven partitions with a little each. A full bundle of such partitions
-	// has 36 turns.
+	// partitionCost is the cost of a partition in a bundle in addition to its bytes. The database takes about 13 us per
+	// partition, and 1.3 us per message of 256 bytes, which costs 400 here with its id and frameCost.
+	partitionCost = 4 << 10
+	// quantum is what a tenant of the default weight may spend per turn: seven partitions with a small push each. A full
+	// bundle of such partitions has 36 turns.
 	quantum = 32 << 10
 	// Among several tenants, the flush beside one of bulkFlush bytes carries at most expressFlush. Otherwise one tenant's
 	// large messages would keep both flushes busy, and a small push would wait for one and then share the next.
@@ -150,36 +151,38 @@ const (
 	maxSpare = 1024
 )
 
-// New returns a Fuser; Run must be running for Push to answer. landed is called after each commit and before the
-// pushes of that commit are answered, from the flush goroutine; it must not block. The slice is its own to keep.
+// New returns a Fuser. Pushes complete only while Run is running.
+//
+// landed is called from the flush's goroutine after each commit, before that commit's pushes complete. It must not block,
+// and may keep the slice.
 func New(log *slog.Logger, db Pusher, cfg Config, landed func([]Landed)) *Fuser {
 	f := &Fuser{
-		log: log, db: db, cfg: cfg.withDefaults(), landed: landed,
-		wakeC:   make(chan struct{}, 1),
-		drained: make(chan struct{}),
-		lanes:   make(map[int64]*lane),
-		ready:   fair.New(quantum, (*lane).least, cfg.Weigh),
-		reading: newSide(maxReads, cfg.Weigh),
-		solo:    newSide(maxSolos, cfg.Weigh),
-		pace:    newPace(),
+		log: log, db: db, cfg: cfg.withDefaults(), onCommitted: landed,
+		wakeC:    make(chan struct{}, 1),
+		drained:  make(chan struct{}),
+		queues:   make(map[int64]*writeQueue),
+		ready:    fair.New(quantum, (*writeQueue).minCost, cfg.Weigh),
+		loads:    newLimiter(maxLoads, cfg.Weigh),
+		blocking: newLimiter(maxBlockingCalls, cfg.Weigh),
+		pace:     newPace(),
 	}
 	f.budget = fair.NewBudget[uuid.UUID](f.cfg.MaxPendingBytes)
 	f.cache.init(f.cfg.DedupCacheBytes)
 	return f
 }
 
-// Run flushes until ctx ends, then finishes what was accepted and returns; later pushes are answered wire.Draining.
-// A fuser runs once.
+// Run flushes until ctx ends, then finishes the accepted pushes and returns. Later pushes get wire.Draining. It may be
+// called only once.
 func (f *Fuser) Run(ctx context.Context) error {
-	readCtx, stopReads := context.WithCancel(context.WithoutCancel(ctx))
-	defer stopReads()
+	loadCtx, stopLoads := context.WithCancel(context.WithoutCancel(ctx))
+	defer stopLoads()
 	f.mu.Lock()
 	if f.phase != idle {
 		f.mu.Unlock()
 		return errors.New("a fuser runs once")
 	}
-	f.phase, f.readCtx = running, readCtx
-	f.pumpReadsLocked()
+	f.phase, f.loadCtx = running, loadCtx
+	f.startLoadsLocked()
 	f.mu.Unlock()
 
 	stopC := make(chan struct{})
@@ -189,12 +192,12 @@ func (f *Fuser) Run(ctx context.Context) error {
 	<-ctx.Done()
 	f.mu.Lock()
 	f.phase = draining
-	for l := f.reading.next(); l != nil; l = f.reading.next() {
-		f.settleLocked(l, time.Time{})
+	for wq := f.loads.next(); wq != nil; wq = f.loads.next() {
+		f.scheduleLocked(wq, time.Time{})
 	}
 	f.checkDrainedLocked()
 	f.mu.Unlock()
-	stopReads()
+	stopLoads()
 	<-f.drained
 	close(stopC)
 	f.workers.Wait()
@@ -209,9 +212,9 @@ func (f *Fuser) checkDrainedLocked() {
 	}
 }
 
-// Push stores frames in one partition and blocks until their verdicts are known; results are in frame order and
-// written to out (same length). frames, their payloads and out must stay untouched until it returns. There is no
-// deadline: its bounds are the database's statement_timeout and lock_timeout.
+// Push stores frames in one partition and blocks until it has written their results to out, which has the same length.
+// The caller must not modify frames, their payloads or out meanwhile. It has no deadline other than the database's
+// statement_timeout and lock_timeout.
 func (f *Fuser) Push(p store.Partition, frames []segment.Frame, out []Result) {
 	w, _ := f.waiters.Get().(*waiter)
 	if w == nil {
@@ -234,21 +237,21 @@ func newWaiter() *waiter {
 	return w
 }
 
-// Start is Push without waiting: done is called once, when out is complete. One request with many partitions starts
-// them all and waits for all. done must not block; it runs on the flush goroutine, or before Start returns when the
-// push is refused (wire.BrokerOverloaded, wire.Draining, wire.InvalidRequest, wire.PayloadTooLarge).
+// Start is Push without blocking, so that a request can push to many partitions at once. done is called once, when out is
+// complete, and must not block. It runs in the flush's goroutine, or before Start returns if the push is refused
+// (wire.BrokerOverloaded, wire.Draining, wire.InvalidRequest, wire.PayloadTooLarge).
 func (f *Fuser) Start(p store.Partition, frames []segment.Frame, out []Result, done func()) {
 	f.StartUnsure(p, 0, frames, out, done)
 }
 
-// StartUnsure is Start for frames that may be stored already, whether or not the partition has a dedup window: those
-// that the database finds among its messages of the last window are duplicates. They are offered before others of the
-// partition, in a segment of their own.
+// StartUnsure is Start for frames that may be stored already. Frames that the database finds within the last window are
+// duplicates, even if the partition has no dedup window. They are sent before the partition's other pushes, in a segment
+// of their own.
 func (f *Fuser) StartUnsure(p store.Partition, window time.Duration, frames []segment.Frame, out []Result, done func()) {
 	f.StartFor(tracing.Span{}, p, window, frames, out, done)
 }
 
-// StartFor is StartUnsure for a request with a span: the round trips that its frames take part in are spans below it.
+// StartFor is StartUnsure with tracing: each round trip that carries the frames becomes a child of span.
 func (f *Fuser) StartFor(span tracing.Span, p store.Partition, window time.Duration, frames []segment.Frame, out []Result, done func()) {
 	if len(frames) == 0 {
 		done()
@@ -275,7 +278,7 @@ func (f *Fuser) accept(p *store.Partition, q *push) *wire.Error {
 	if f.phase >= draining {
 		return &wire.Error{Code: wire.Draining}
 	}
-	if f.lanes[p.ID].another(p) {
+	if f.queues[p.ID].isOtherPartition(p) {
 		return &wire.Error{Code: wire.DatabaseUnavailable, Detail: "the database restarted or failed over during the push", RetryAfter: time.Second}
 	}
 	if !f.budget.Hold(p.Tenant, q.bytes) {
@@ -284,30 +287,30 @@ func (f *Fuser) accept(p *store.Partition, q *push) *wire.Error {
 	q.tenant = p.Tenant
 	f.pending++
 	f.waiting += len(q.frames)
-	l := f.lanes[p.ID]
-	if l == nil {
-		l = f.newLaneLocked(p.ID)
+	wq := f.queues[p.ID]
+	if wq == nil {
+		wq = f.newQueueLocked(p.ID)
 	}
-	l.part = *p
+	wq.part = *p
 	if q.window > 0 {
-		l.unsure = append(l.unsure, q)
+		wq.unsure = append(wq.unsure, q)
 	} else {
-		l.pending = append(l.pending, q)
+		wq.pending = append(wq.pending, q)
 	}
-	if l.state == laneIdle {
-		f.settleLocked(l, time.Time{})
+	if wq.state == queueIdle {
+		f.scheduleLocked(wq, time.Time{})
 	}
 	return nil
 }
 
-// GiveBack refuses, with e, what no flush has taken yet. While the database does not answer, a flush in flight may take as
-// long as a statement may to fail, and all would wait behind it that could be kept elsewhere meanwhile. What is in flight
-// stays: nobody knows what becomes of it. The done functions are called before it returns.
+// GiveBack fails with e the pushes that no flush has taken yet, and calls their done functions before it returns. Call it
+// when the database is unresponsive: they would otherwise wait until the flush in flight times out, although the caller
+// could spool them. Pushes in flight are left alone, because their outcome is unknown.
 func (f *Fuser) GiveBack(e *wire.Error) {
 	var back []*push
 	f.mu.Lock()
-	for _, l := range f.lanes {
-		back = f.giveBackLocked(l, back)
+	for _, wq := range f.queues {
+		back = f.giveBackLocked(wq, back)
 	}
 	for _, q := range back {
 		f.pending--
@@ -323,7 +326,7 @@ func (f *Fuser) GiveBack(e *wire.Error) {
 	}
 }
 
-// Forget drops what the cache knows of partitions: after a queue deletion.
+// Forget removes deleted partitions from the cache.
 func (f *Fuser) Forget(partitions []int64) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -332,9 +335,9 @@ func (f *Fuser) Forget(partitions []int64) {
 	}
 }
 
-// ForgetAll drops the whole cache. The broker calls it when the database begins another life, in which it may lack rows
-// that the watermarks vouch for. Nothing depends on its being called in time: a watermark counts for nothing in another
-// life than its own, also one that is already on its way.
+// ForgetAll empties the cache. The broker calls it after a database restart, failover or restore, which may have lost
+// rows that the watermarks cover. Correctness does not depend on its timing: each watermark names its database
+// incarnation, and any other incarnation ignores it.
 func (f *Fuser) ForgetAll() {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -8,14 +8,14 @@ import (
 	"github.com/queengate/queengate/broker/store"
 )
 
-// holder waits for a lane or has it.
+// holder is one call of Hold waiting for, or holding, one write queue.
 type holder struct {
-	granted chan struct{} // closed when the lane is the holder's
-	gaveUp  bool          // it waits no longer; guarded by Fuser.mu
+	granted chan struct{} // closed when it gets the write queue
+	gaveUp  bool          // it has timed out; guarded by Fuser.mu
 }
 
-// Held is partitions whose pushes wait, so that somebody else can write them and still use and feed the watermarks. It
-// belongs to one goroutine.
+// Held is a lock on the write queues of some partitions. Their pushes wait while the holder writes to them, and it can
+// use and update their watermarks. One goroutine owns it.
 type Held struct {
 	f     *Fuser
 	parts []heldPart // ascending by partition
@@ -24,22 +24,22 @@ type Held struct {
 type heldPart struct {
 	store.Partition
 	holder
-	lane *lane // nil: not held, so nobody waits and nothing is known
+	queue *writeQueue // nil if the partition is not held
 }
 
-// Hold waits until no segment of the partitions is in flight and keeps them until Release. Those with a dedup window
-// become known first, if they are not and there is room. A holder joins the queues of all its partitions at once, so two
-// cannot wait for each other; pushes that came before get their turn between two holders. A partition may occur once.
+// Hold waits until none of the partitions has a segment in flight, and locks them until Release. Each partition may be
+// listed only once. The dedup cache of each is loaded first, if needed and if there is room.
 //
-// A fuser that does not run, or no more, holds nothing: then nothing is vouched for.
+// A holder queues for all its partitions atomically, so two holders cannot deadlock. Pending pushes get a turn between
+// two holders. If the Fuser is not running, Hold locks nothing and guarantees no watermark.
 func (f *Fuser) Hold(parts []store.Partition) *Held {
 	h := f.queueFor(parts, false)
 	h.wait(nil)
 	return h
 }
 
-// HoldWithin is Hold for the partitions that become free within patience; Has says which. It does not wait for a
-// partition that an earlier call gave up on and that has been busy since.
+// HoldWithin is like Hold, but locks only the partitions that become free within patience; Has says which. It does not
+// wait for a partition on which an earlier call timed out and that has been busy since.
 func (f *Fuser) HoldWithin(parts []store.Partition, patience time.Duration) *Held {
 	h := f.queueFor(parts, true)
 	timer := time.NewTimer(patience)
@@ -53,7 +53,7 @@ func (f *Fuser) HoldWithin(parts []store.Partition, patience time.Duration) *Hel
 		select {
 		case <-h.parts[i].granted:
 		default:
-			h.parts[i].lane, h.parts[i].gaveUp = nil, true
+			h.parts[i].queue, h.parts[i].gaveUp = nil, true
 		}
 	}
 	return h
@@ -69,28 +69,28 @@ func (f *Fuser) queueFor(parts []store.Partition, skipSlow bool) *Held {
 	defer f.mu.Unlock()
 	for i := range h.parts {
 		p := &h.parts[i]
-		l := f.lanes[p.ID]
-		if f.phase != running || l.another(&p.Partition) {
+		wq := f.queues[p.ID]
+		if f.phase != running || wq.isOtherPartition(&p.Partition) {
 			continue
 		}
-		if l == nil {
-			l = f.newLaneLocked(p.ID)
+		if wq == nil {
+			wq = f.newQueueLocked(p.ID)
 		}
-		if skipSlow && slices.ContainsFunc(l.holders, func(w *holder) bool { return w.gaveUp }) {
+		if skipSlow && slices.ContainsFunc(wq.holders, func(w *holder) bool { return w.gaveUp }) {
 			continue
 		}
-		p.lane, l.part, l.holders = l, p.Partition, append(l.holders, &p.holder)
-		if l.state == laneIdle {
-			f.settleLocked(l, time.Time{})
+		p.queue, wq.part, wq.holders = wq, p.Partition, append(wq.holders, &p.holder)
+		if wq.state == queueIdle {
+			f.scheduleLocked(wq, time.Time{})
 		}
 	}
 	return h
 }
 
-// wait reports whether all lanes were granted before the timeout.
+// wait reports whether all write queues were granted before the timeout.
 func (h *Held) wait(timeout <-chan time.Time) bool {
 	for i := range h.parts {
-		if p := &h.parts[i]; p.lane != nil {
+		if p := &h.parts[i]; p.queue != nil {
 			select {
 			case <-p.granted:
 			case <-timeout:
@@ -101,56 +101,56 @@ func (h *Held) wait(timeout <-chan time.Time) bool {
 	return true
 }
 
-// grantLocked gives a lane that nobody holds to the first who waits for it, unless pushes have the turn. It reports
-// whether it did.
-func (f *Fuser) grantLocked(l *lane) bool {
-	for len(l.holders) > 0 && l.holders[0].gaveUp {
-		l.holders = slices.Delete(l.holders, 0, 1)
+// grantLocked gives a free write queue to its first waiting holder, unless it is the pushes' turn. It reports whether it
+// did.
+func (f *Fuser) grantLocked(wq *writeQueue) bool {
+	for len(wq.holders) > 0 && wq.holders[0].gaveUp {
+		wq.holders = slices.Delete(wq.holders, 0, 1)
 	}
-	if len(l.holders) == 0 {
+	if len(wq.holders) == 0 {
 		return false
 	}
-	if l.wasHeld && l.waits() {
-		l.wasHeld = false
+	if wq.wasHeld && wq.hasPushes() {
+		wq.wasHeld = false
 		return false
 	}
-	w := l.holders[0]
-	l.holders = slices.Delete(l.holders, 0, 1)
-	l.state, l.wasHeld = laneHeld, true
+	w := wq.holders[0]
+	wq.holders = slices.Delete(wq.holders, 0, 1)
+	wq.state, wq.wasHeld = queueHeld, true
 	close(w.granted)
 	return true
 }
 
 func (h *Held) part(partition int64) *heldPart {
 	i, ok := slices.BinarySearchFunc(h.parts, partition, func(p heldPart, id int64) int { return cmp.Compare(p.ID, id) })
-	if !ok || h.parts[i].lane == nil {
+	if !ok || h.parts[i].queue == nil {
 		return nil
 	}
 	return &h.parts[i]
 }
 
-// entry returns what the cache knows of a held partition, nil when that is nothing or was forgotten meanwhile.
+// entry returns the cache entry of a held partition, or nil if it has none or it was dropped.
 func (h *Held) entry(p *heldPart) *entry {
 	h.f.mu.Lock()
 	defer h.f.mu.Unlock()
-	if e := p.lane.entry; e != nil && !e.doomed {
+	if e := p.queue.entry; e != nil && !e.dropped {
 		return e
 	}
 	return nil
 }
 
-// Vouched returns the watermark up to which nothing with one of the hashes, 16 bytes each, is stored within the
-// partition's window: what a push of them may offer as verified. Its offset is -1 when nothing is known.
+// Vouched returns the watermark up to which the cache guarantees that the partition's window has none of the hashes,
+// which are 16 bytes each. Use it as store.Segment.Verified. Its offset is -1 if the cache guarantees nothing.
 func (h *Held) Vouched(partition int64, hashes []byte) store.Watermark {
 	p := h.part(partition)
 	if p == nil || p.DedupWindow <= 0 {
-		return nothing
+		return noWatermark
 	}
 	e := h.entry(p)
-	if !e.vouches(p.DedupWindow) {
-		return nothing
+	if !e.covers(p.DedupWindow) {
+		return noWatermark
 	}
-	verified := e.mark()
+	verified := e.watermark()
 	for i := 0; i+16 <= len(hashes); i += 16 {
 		if off, ok := e.find((*store.Hash)(hashes[i:])); ok {
 			verified = verified.Below(off)
@@ -165,18 +165,18 @@ func (h *Held) Has(partition *store.Partition) bool {
 	return p != nil && p.Partition == *partition
 }
 
-// Unseen reports whether a held partition can take these hashes without a search of its past: it has no dedup window, or
-// the cache knows the window and none of them.
+// Unseen reports whether a held partition can store these hashes without a search for duplicates: it has no dedup window,
+// or its window is cached and has none of them.
 func (h *Held) Unseen(partition int64, hashes []byte) bool {
 	p := h.part(partition)
 	if p == nil {
 		return false
 	}
 	e := h.entry(p)
-	return p.DedupWindow <= 0 || e.vouches(p.DedupWindow) && h.Vouched(partition, hashes) == e.mark()
+	return p.DedupWindow <= 0 || e.covers(p.DedupWindow) && h.Vouched(partition, hashes) == e.watermark()
 }
 
-// Stored tells that a segment with these hashes was committed, with that verdict.
+// Stored adds the hashes of a committed segment to the cache.
 func (h *Held) Stored(partition int64, hashes []byte, v *store.PushVerdict) {
 	p := h.part(partition)
 	if p == nil {
@@ -185,31 +185,31 @@ func (h *Held) Stored(partition int64, hashes []byte, v *store.PushVerdict) {
 	e := h.entry(p)
 	if e.learn(p.DedupWindow, v.Life, v.Base, len(hashes)/16, v.CreatedAt, func(k int) *store.Hash { return (*store.Hash)(hashes[16*k:]) }) {
 		h.f.mu.Lock()
-		h.f.rewoundLocked()
+		h.f.clearStaleCacheLocked()
 		h.f.mu.Unlock()
 	}
 }
 
-// Release lets the pushes go on. A second call does nothing.
+// Release unlocks the write queues. A second call does nothing.
 func (h *Held) Release() {
 	f, now := h.f, time.Now()
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for i := range h.parts {
-		l := h.parts[i].lane
-		if l == nil {
+		wq := h.parts[i].queue
+		if wq == nil {
 			continue
 		}
-		h.parts[i].lane = nil
-		if l.entry != nil {
-			f.cache.account(l.entry, now)
+		h.parts[i].queue = nil
+		if wq.entry != nil {
+			f.cache.account(wq.entry, now)
 		}
-		f.settleLocked(l, now)
+		f.scheduleLocked(wq, now)
 	}
 }
 
-// rewoundLocked empties the cache: the database is another one, or has less than it once had.
-func (f *Fuser) rewoundLocked() {
+// clearStaleCacheLocked empties the cache after the database has changed incarnation or lost data.
+func (f *Fuser) clearStaleCacheLocked() {
 	f.log.Warn("the database restarted, failed over or was restored; clearing the dedup cache")
 	f.cache.clear()
 }

@@ -13,22 +13,22 @@ func (f *Fuser) flushLoop(index int, stopC <-chan struct{}) {
 	timer := time.NewTimer(time.Hour)
 	defer timer.Stop()
 	for {
-		patience, ok := w.take()
+		delay, ok := w.take()
 		if ok {
 			w.flush()
-			// Those just answered may have their next push at hand: it costs nothing to let them run first, and the
-			// bundles of 64 producers grow from 32 to 40 messages.
+			// Let the completed requests run first, because they may push again immediately. With 64 producers, this
+			// grows bundles from 32 to 40 messages.
 			runtime.Gosched()
 			continue
 		}
 		var timeC <-chan time.Time
-		if patience > 0 {
-			timer.Reset(patience)
+		if delay > 0 {
+			timer.Reset(delay)
 			timeC = timer.C
 		}
 		wakeC := f.wakeC
 		if timeC != nil {
-			wakeC = nil // the watch over a slow flush is not disturbed by what arrives behind it
+			wakeC = nil // new pushes do not shorten the wait for a slow flush
 		}
 		select {
 		case <-wakeC:
@@ -39,9 +39,9 @@ func (f *Fuser) flushLoop(index int, stopC <-chan struct{}) {
 	}
 }
 
-// take fills the worker with the next bundle. When there is work that should leave the flush in flight alone for now,
-// it returns how long.
-func (w *worker) take() (patience time.Duration, ok bool) {
+// take fills the worker with the next bundle. If there is work but it should wait for the flush in flight, take returns
+// how long.
+func (w *worker) take() (delay time.Duration, ok bool) {
 	f := w.f
 	now := time.Now()
 	f.mu.Lock()
@@ -51,10 +51,10 @@ func (w *worker) take() (patience time.Duration, ok bool) {
 		return 0, false
 	}
 	if f.inFlight > 0 {
-		age := now.Sub(f.flights[1-w.index])
-		if patience = f.pace.patience(age, f.waiting); patience > 0 && f.bytes[1-w.index] < largeFlush {
+		age := now.Sub(f.flushStarted[1-w.index])
+		if delay = f.pace.secondFlushDelay(age, f.waiting); delay > 0 && f.bytes[1-w.index] < largeFlush {
 			f.armed = true
-			return patience, false
+			return delay, false
 		}
 		f.stats.Seconds++
 	}
@@ -63,13 +63,13 @@ func (w *worker) take() (patience time.Duration, ok bool) {
 		return 0, false
 	}
 	f.inFlight++
-	f.flights[w.index] = now
+	f.flushStarted[w.index] = now
 	return 0, true
 }
 
-// fillLocked fills the worker's bundle from the tenants in turn. Each turn is for so much of the tenant's first lanes as
-// it can pay for; a lane that is left with pushes stays first of its tenant and gives more when the turn comes round
-// again. So several tenants share the bundle, and what one leaves of it is the others'.
+// fillLocked fills the worker's bundle from the tenants in turn. In each turn, a tenant adds as much from its first write
+// queues as its credit pays for. A queue with pushes left stays first for its tenant and continues in the next turn. So
+// tenants share the bundle, and room that one leaves goes to the others.
 func (w *worker) fillLocked() {
 	f := w.f
 	size, largest := f.cfg.MaxBundleBytes, fair.NoLimit
@@ -78,30 +78,30 @@ func (w *worker) fillLocked() {
 	}
 	room := size
 	for room > 0 {
-		l, credit, ok := f.ready.NextUpTo(largest)
+		wq, credit, ok := f.ready.NextUpTo(largest)
 		if !ok {
 			break
 		}
-		if l.retry == nil && !l.waits() { // all was given back
+		if wq.retry == nil && !wq.hasPushes() { // emptied by GiveBack
 			f.ready.Take(0)
-			f.settleLocked(l, time.Time{})
+			f.scheduleLocked(wq, time.Time{})
 			continue
 		}
 		var cost int64
-		joins := l.batch == nil
+		joins := wq.batch == nil
 		if joins {
 			if len(w.batches) == f.cfg.MaxBundlePartitions {
 				break
 			}
-			f.cache.attach(l)
-			cost = laneCost
+			f.cache.attach(wq)
+			cost = partitionCost
 		}
-		bytes, done := l.takeLocked(min(room, credit-cost), len(w.batches) == 0)
+		bytes, done := wq.takeLocked(min(room, credit-cost), len(w.batches) == 0)
 		if bytes == 0 {
-			break // it leads the next bundle
+			break // it starts the next bundle
 		}
 		if joins {
-			w.batches = append(w.batches, l.batch)
+			w.batches = append(w.batches, wq.batch)
 		}
 		room -= bytes
 		if cost += bytes; done {
@@ -112,39 +112,39 @@ func (w *worker) fillLocked() {
 	}
 	f.bytes[w.index] = size - room
 	for _, bt := range w.batches {
-		l := bt.lane
-		if l.partial() {
-			f.ready.Drop(l.part.Tenant) // it still stands there, as the first of its tenant
+		wq := bt.queue
+		if wq.partial() {
+			f.ready.Drop(wq.part.Tenant) // it is still first in its tenant's queue
 		}
-		_, frames := l.flyLocked()
+		_, frames := wq.detachBatchLocked()
 		f.waiting -= frames
 	}
 }
 
-// waitAloneLocked gives the lane's undecided batch a call of its own, now or when one of the others has ended.
-func (f *Fuser) waitAloneLocked(l *lane) {
-	l.state = laneFlying
-	f.solo.queue.Push(l.part.Tenant, l)
-	if f.solo.active < f.solo.limit {
-		f.solo.active++
-		f.workers.Go(f.soloLoop)
+// startBlockingCallLocked schedules a blocking call for the write queue's undecided batch.
+func (f *Fuser) startBlockingCallLocked(wq *writeQueue) {
+	wq.state = queueInFlight
+	f.blocking.queue.Push(wq.part.Tenant, wq)
+	if f.blocking.active < f.blocking.limit {
+		f.blocking.active++
+		f.workers.Go(f.blockingCallLoop)
 	}
 }
 
-// soloLoop makes waiting calls until no lane needs one.
-func (f *Fuser) soloLoop() {
+// blockingCallLoop makes blocking calls until no write queue needs one.
+func (f *Fuser) blockingCallLoop() {
 	w := &worker{f: f, index: -1}
 	for {
 		f.mu.Lock()
-		l := f.solo.next()
-		if l == nil {
-			f.solo.active--
+		wq := f.blocking.next()
+		if wq == nil {
+			f.blocking.active--
 			f.mu.Unlock()
 			return
 		}
-		f.cache.attach(l)
-		l.takeLocked(0, true)
-		bt, _ := l.flyLocked()
+		f.cache.attach(wq)
+		wq.takeLocked(0, true)
+		bt, _ := wq.detachBatchLocked()
 		bt.skips, bt.alone = 0, false
 		f.stats.Solos++
 		f.mu.Unlock()

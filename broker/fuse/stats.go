@@ -1,29 +1,29 @@
 package fuse
 
-// Stats is a reading of a fuser's counters (since New) and gauges (now).
+// Stats is a snapshot of a Fuser's counters and gauges.
 type Stats struct {
-	Flushes    uint64 // calls that offered a bundle, waiting ones included
-	Segments   uint64 // segments offered in them
+	Flushes    uint64 // database calls, including blocking ones
+	Segments   uint64 // segments sent in them
 	Stored     uint64 // frames committed
-	Duplicates uint64 // frames the database called duplicates
+	Duplicates uint64 // frames that the database found to be duplicates
 	Followers  uint64 // frames that repeated another of their segment
-	CacheHits  uint64 // pushes set apart because the cache had seen one of their frames
+	CacheHits  uint64 // pushes separated because the cache had one of their ids
 	BusySkips  uint64 // segments skipped because another session held the row
 	Solos      uint64 // segments that waited for their row in a call of their own
-	Splits     uint64 // halvings after a permanent error
-	Seconds    uint64 // flushes that left while another was in flight
-	Hydrations uint64 // partitions read into the cache
-	TopUps     uint64 // gaps left by other brokers read into the cache
-	ReadErrors uint64 // sidecar reads that ended early
+	Splits     uint64 // bisections after a permanent error
+	Seconds    uint64 // flushes that started while another was in flight
+	Hydrations uint64 // partitions loaded into the dedup cache
+	TopUps     uint64 // loads of the gaps that other brokers' writes left in the cache
+	ReadErrors uint64 // cache loads that failed or did not fit
 	Evictions  uint64 // partitions dropped from the cache for room
-	Refused    uint64 // pushes answered wire.BrokerOverloaded
+	Refused    uint64 // pushes refused with wire.BrokerOverloaded
 	Turns      uint64 // how often the turn passed from one tenant to another
 
 	InFlight        int   // flushes
-	Pending         int   // accepted pushes without a full verdict
-	PendingBytes    int64 // and their cost
-	PendingTenants  int   // and the tenants they are from
-	Reading         int   // lanes that wait for a sidecar read
+	Pending         int   // accepted pushes that lack a result
+	PendingBytes    int64 // their cost
+	PendingTenants  int   // their tenants
+	Reading         int   // partitions with a cache load waiting or running
 	CachePartitions int
 	CacheBytes      int64
 }
@@ -39,14 +39,14 @@ func (f *Fuser) Stats() Stats {
 	s.PendingTenants = f.budget.Owners()
 	s.Turns = f.ready.Turns()
 	s.Refused = f.budget.Refused()
-	s.Reading = f.reading.active + f.reading.queue.Len()
+	s.Reading = f.loads.active + f.loads.queue.Len()
 	s.CachePartitions = len(f.cache.entries)
 	s.CacheBytes = f.cache.bytes
 	s.Evictions = f.cache.evictions
 	return s
 }
 
-// add counts what a flush has done.
+// add adds the counters of one flush.
 func (s *Stats) add(o *Stats) {
 	s.Flushes += o.Flushes
 	s.Segments += o.Segments

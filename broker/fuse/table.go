@@ -24,7 +24,7 @@ type table struct {
 
 const offsetMask = 1<<16 - 1
 
-// secret keeps those who choose transaction ids from aiming at one slot.
+// secret keeps clients from choosing transaction ids that collide in one slot.
 var secret = rand.Uint64() | 1
 
 // fingerprint is never zero and leaves the offset bits clear.

@@ -8,29 +8,29 @@ import (
 	"github.com/queengate/queengate/internal/pg"
 )
 
-// entry is what the cache knows of one partition: while complete, every transaction id stored at an offset up to
-// verified and not older than the window. It may know more, never less; so what it has not seen is new as far as
-// verified, and what it has seen was seen at find's offset or not before it.
+// entry is the dedup cache of one partition. While it is complete, it has every transaction id in the window up to offset
+// verified. It may have false positives but no false negatives: an id that it lacks is not stored up to verified, and an
+// id that it has is not stored before the offset that find returns.
 //
-// Ids arrive in the order of their offsets and stand in slices of time, each an eighth of the window, dropped whole
-// once its newest id has left the window. A sparse partition fills one slice over the whole window instead, so it never
-// holds more than a few small arrays. Ages are told by created_at, which never falls inside a partition, so our own
-// clock plays no part in what is dropped.
+// Ids arrive in offset order and are kept in time slices, each an eighth of the window. A slice is dropped once its
+// newest id has left the window. A partition with little traffic fills one slice per window instead, so it holds only a
+// few small arrays. Ages come from created_at, which never decreases within a partition, so the broker's clock plays no
+// part.
 type entry struct {
 	partition int64
 	window    time.Duration
 	complete  bool
-	stale     bool    // another broker has written behind verified: top up before the next push
+	stale     bool    // another broker has written after verified: load the gap before the next push
 	verified  int64   // the watermark
-	life      pg.Life // of the database that all this was learned of
+	life      pg.Life // the database incarnation that the ids came from
 	top       int64   // the highest offset added
 	slices    []slice
 	bytes     int64     // of the slices
-	notBefore time.Time // no sidecar read before this
+	notBefore time.Time // no load before this time
 
 	// Guarded by Fuser.mu (see cache).
-	pinned     bool // a lane holds it
-	doomed     bool // it has left the cache: it may not vouch for another push
+	pinned     bool // a write queue is using it
+	dropped    bool // removed from the cache; it must not be used for another push
 	charge     int64
 	usedAt     time.Time
 	prev, next *entry
@@ -42,27 +42,27 @@ const (
 	minSliceIDs = 32
 	// skew is how much longer than the window ids are kept.
 	skew = 5 * time.Second
-	// sliceBytes is what a slice weighs beside its arrays.
+	// sliceBytes is the memory charged for a slice without its arrays.
 	sliceBytes = 80
 )
 
-// reset makes the entry an empty one that is about to be filled for window.
+// reset empties the entry, to be filled for window.
 func (e *entry) reset(window time.Duration) {
 	e.window, e.complete, e.stale, e.life = window, false, false, 0
 	e.verified, e.top = -1, -1
 	e.slices, e.bytes = nil, 0
 }
 
-// vouches reports whether verified may be used for a probe of that window.
-func (e *entry) vouches(window time.Duration) bool {
+// covers reports whether the entry's watermark is valid for a dedup window of this length.
+func (e *entry) covers(window time.Duration) bool {
 	return e != nil && e.complete && window <= e.window
 }
 
-// mark returns the watermark of a complete entry.
-func (e *entry) mark() store.Watermark { return store.Watermark{Offset: e.verified, Life: e.life} }
+// watermark returns the watermark of a complete entry.
+func (e *entry) watermark() store.Watermark { return store.Watermark{Offset: e.verified, Life: e.life} }
 
-// learn takes what was stored: n ids from offset base on, in that life of the database. It reports whether the database
-// is another one than before, or has less than it once had. A nil entry learns nothing.
+// learn records n ids stored from offset base by the given database incarnation. It reports whether the database has
+// changed incarnation or lost data. e may be nil.
 func (e *entry) learn(window time.Duration, life pg.Life, base int64, n int, createdAt time.Time, hash func(k int) *store.Hash) (rewound bool) {
 	switch {
 	case e == nil:
@@ -74,7 +74,7 @@ func (e *entry) learn(window time.Duration, life pg.Life, base int64, n int, cre
 		return false
 	case !e.complete && base != 0:
 		return false
-	case !e.complete: // the first message ever: nothing else is there to be known
+	case !e.complete: // the partition's first message, so there are no other ids
 		e.reset(window)
 		e.complete, e.life = true, life
 	}
@@ -99,8 +99,8 @@ func (e *entry) add(h *store.Hash, offset int64, createdAt time.Time) {
 	e.bytes += s.table.bytes() - before
 }
 
-// current returns the slice that takes an id of that time, sealing the one before and dropping those that have left
-// the window.
+// current returns the slice for an id created at the given time. When it starts a new slice, it drops those that have
+// left the window.
 func (e *entry) current(at, offset int64) *slice {
 	if n := len(e.slices); n > 0 {
 		s := &e.slices[n-1]
@@ -126,7 +126,7 @@ func (e *entry) current(at, offset int64) *slice {
 	return &e.slices[len(e.slices)-1]
 }
 
-// find returns an offset at or before the first at which the id may stand, or false when it stands nowhere.
+// find returns a lower bound on the offset at which the id is stored, or false if it is not stored.
 func (e *entry) find(h *store.Hash) (int64, bool) {
 	fp := fingerprint(h)
 	for i := range e.slices {
@@ -138,7 +138,7 @@ func (e *entry) find(h *store.Hash) (int64, bool) {
 	return 0, false
 }
 
-// slice holds the ids of a stretch of time.
+// slice holds the ids of one time interval.
 type slice struct {
 	start, newest int64 // created_at of its first and of its latest id, Unix milliseconds
 	base          int64 // offset of its first id

@@ -1,0 +1,140 @@
+package fuse
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/queengate/queengate/broker/internal/dbwork"
+	"github.com/queengate/queengate/broker/store"
+)
+
+// A partition's cache entry becomes complete in one of two ways. If this broker stores the partition's first message, it
+// has seen every id. Otherwise it loads the window from the table of transaction id hashes (the sidecar), while only that
+// partition's pushes wait.
+//
+// The load needs no lock. Rows are immutable and commit in offset order, so the result is complete up to its last row,
+// and the next push searches only after that. This takes the expensive part of the search out of the row lock. If another
+// broker has written since, only the gap is loaded.
+
+// loadChunk is how many bytes a load adds between checks for room. It is capped at a sixteenth of the cache.
+const loadChunk = 256 << 10
+
+// needsLoadLocked reports whether the partition's cache entry should be loaded before its next push. It sets now if that
+// is zero and needed.
+func (f *Fuser) needsLoadLocked(wq *writeQueue, now *time.Time) bool {
+	e := wq.entry
+	if e == nil || wq.part.DedupWindow <= 0 || f.phase >= draining || e.covers(wq.part.DedupWindow) && !e.stale {
+		return false
+	}
+	if now.IsZero() {
+		*now = time.Now()
+	}
+	if now.Before(e.notBefore) {
+		return false
+	}
+	if !e.complete && !f.cache.makeRoom(f.cache.limit/10*9, *now) {
+		e.notBefore = now.Add(noRoomPause)
+		return false
+	}
+	return true
+}
+
+// startLoadsLocked starts waiting loads while there are free slots.
+func (f *Fuser) startLoadsLocked() {
+	for f.phase == running && f.loads.active < f.loads.limit {
+		wq := f.loads.next()
+		if wq == nil {
+			return
+		}
+		f.loads.active++
+		part := wq.part
+		f.workers.Go(func() { f.load(f.loadCtx, wq, part) })
+	}
+}
+
+// load brings a write queue's cache entry up to date, and then releases the queue.
+func (f *Fuser) load(ctx context.Context, wq *writeQueue, part store.Partition) {
+	e := wq.entry
+	fresh := !e.covers(part.DedupWindow)
+	if fresh {
+		e.reset(part.DedupWindow)
+	}
+	err := f.fill(dbwork.ForTenant(ctx, part.Tenant), e)
+	now := time.Now()
+
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.loads.active--
+	switch {
+	case err == nil && fresh:
+		f.stats.Hydrations++
+	case err == nil:
+		f.stats.TopUps++
+	case errors.Is(err, errNoRoom): // the cache has emptied the entry
+		f.stats.ReadErrors++
+	case errors.Is(err, errNewIncarnation): // load again before the next push
+		e.reset(part.DedupWindow)
+		f.clearStaleCacheLocked()
+	default:
+		f.stats.ReadErrors++
+		e.notBefore = now.Add(loadPause)
+		if fresh {
+			e.reset(part.DedupWindow)
+		}
+		if ctx.Err() == nil {
+			f.log.Warn("cannot fill the dedup cache; pushes to the partition check the database instead", "partition", part.ID, "err", err)
+		}
+	}
+	f.cache.account(e, now)
+	f.scheduleLocked(wq, now)
+	f.startLoadsLocked()
+}
+
+var (
+	errNoRoom         = errors.New("the dedup cache is full")
+	errNewIncarnation = errors.New("dedup cache is stale: database restarted, failed over or was restored")
+)
+
+// fill adds the rows after the entry's watermark and advances it. A partial load leaves the watermark unchanged.
+func (f *Fuser) fill(ctx context.Context, e *entry) (err error) {
+	defer func() {
+		if v := recover(); v != nil {
+			err = fmt.Errorf("read sidecar of partition %d: panic: %v", e.partition, v)
+		}
+	}()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	charged, chunk := e.bytes, min(loadChunk, f.cache.limit/16)
+	full := false
+	upTo, err := f.db.Sidecar(ctx, e.partition, e.window, e.verified, func(row store.SidecarRow) {
+		if full {
+			return
+		}
+		for i := 0; i+16 <= len(row.Hashes); i += 16 {
+			e.add((*store.Hash)(row.Hashes[i:]), row.Base+int64(i/16), row.CreatedAt)
+		}
+		if e.bytes-charged >= chunk {
+			charged = e.bytes
+			f.mu.Lock()
+			full = !f.cache.account(e, time.Now())
+			f.mu.Unlock()
+			if full {
+				cancel() // canceling a read is always safe
+			}
+		}
+	})
+	switch {
+	case full:
+		return errNoRoom
+	case err != nil:
+		return err
+	case e.complete && e.life != upTo.Life:
+		return errNewIncarnation
+	}
+	e.verified = max(e.verified, upTo.Offset, e.top)
+	e.top, e.life = e.verified, upTo.Life
+	e.complete, e.stale = true, false
+	return nil
+}
