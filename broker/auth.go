@@ -14,22 +14,22 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// JWT lets clients use a broker by themselves, with tokens of an issuer that the operator trusts (docs/operations/standalone-broker.md).
-// All belongs to DefaultTenant then, and the tenant header is not read.
+// JWT authenticates the clients of a standalone broker with tokens from an issuer that the operator trusts. All requests
+// then belong to DefaultTenant, and the tenant header is ignored. See docs/operations/standalone-broker.md.
 type JWT struct {
 	Tokens *bearer.Verifier
-	Keys   *bearer.Remote // behind Tokens, when keys are fetched: the broker keeps them fresh
+	Keys   *bearer.Remote // the remote key set that Tokens uses, if any; the broker refreshes it
 
-	RoleClaim  string // names of the claims that state roles: a text,
-	RolesClaim string // and a list of texts. The token's roles are those of both. Dots lead into objects
+	RoleClaim  string // claim that holds one role; dots select nested members
+	RolesClaim string // claim that holds a list of roles; a token has the roles of both
 	Roles      []Role
 
-	// SkipPaths are served without a look at the credential, as if there were no JWT. "/" is that path alone; a longer one
-	// that ends in "/" is all below it, any other the path itself, as it stands in the request.
+	// SkipPaths are served without authentication. A path that ends in "/" is a prefix, except "/" itself. Any other must
+	// equal the request's path as sent.
 	SkipPaths []string
 }
 
-// Role is a word of a token and what it gives. A token may use a route if one of its roles admits it.
+// Role maps a role name in a token to an access level. A token may use a route if one of its roles allows it.
 type Role struct {
 	Word   string
 	Access wire.Access
@@ -69,7 +69,7 @@ func (c *Config) authentication() authn.Config {
 	return cfg
 }
 
-// pointToGateway adds directions to the refusal of a request that came straight to a broker behind gateways.
+// pointToGateway adds the gateway's address to the refusal of a request that bypassed the gateways.
 func (b *Broker) pointToGateway(h *fasthttp.RequestHeader, refusal error) error {
 	if !b.cfg.Tenancy || len(h.Peek(wire.HeaderTenant)) > 0 {
 		return refusal

@@ -1,17 +1,19 @@
-// Package broker is the broker process: an HTTP server over the message store.
+// Package broker is Queengate's message broker: an HTTP server over the message store. An application that wants a broker
+// in its own process should use package engine.
 //
-// It owns the routes of wire.Routes with their use cases (push, pop, ack, lease extension, configuration), who may use
-// them (behind gateways the tenant of a request comes from a signed token, see identity; clients of its own bring tokens
-// of an issuer, see JWT), and the loops behind them: the fuser, one change feed, one probe of doubtful leases. The logic
-// of each use case stands in the file of its name; SQL is in broker/store, group commit of pushes in broker/fuse,
-// waiting in broker/park.
+// It serves the routes of wire.Routes. Push, pop, ack, fetch and transactions are in the files of those names, and the
+// other features are under internal. SQL is in broker/store, the group commit of pushes in broker/fuse, and waiting pops
+// in broker/park. Behind gateways, a request's tenant comes from a signed token. A standalone broker can check its
+// clients' tokens instead: see JWT.
 //
-// Promises. Pushes: all or nothing up to the first byte stored; afterwards every item has its own verdict. Order: that
-// of the request within a partition. Pops and acks of concurrent requests share statements and commits (combiner), and
-// what is shared is filled from the tenants in turn, however much one of them offers (docs/design/fairness.md); a
-// parked poll costs no SQL, no timer and no goroutine (pop_wait.go), and a poll whose client hangs up receives nothing.
-// Whatever lands messages is announced in one place (announce.go). Errors say whether a repeat can double
-// (wire.Outcome). An idle broker asks the database less than twice a second (docs/design/delivery.md).
+// A push is refused as a whole until its first message is stored; after that, each item has its own result. Within a
+// partition, messages keep the order of the request. An error says whether a retry could store or consume twice
+// (wire.Outcome).
+//
+// Concurrent requests share statements and commits, which are filled from the tenants in turn (docs/design/fairness.md).
+// A parked poll needs no query, timer or goroutine, and one whose client hangs up receives nothing. Every write of
+// messages is announced through announce.go. An idle broker sends fewer than two statements a second
+// (docs/design/delivery.md).
 package broker
 
 import (
@@ -55,16 +57,16 @@ import (
 	"github.com/queengate/queengate/internal/tracing"
 )
 
-// Deps is what a broker stands on.
+// Deps holds a broker's dependencies.
 type Deps struct {
 	Store    Store
 	Ping     func(context.Context) error // a round trip to the database, for /health and /readyz
 	Registry *prometheus.Registry        // the broker's metrics are registered on it and served from it
 	Listener net.Listener                // nil: Run listens on Config.Addr
-	Socket   net.Listener                // for gateways on this machine, besides; nil: none
+	Socket   net.Listener                // an additional listener for gateways on this machine; nil: none
 	Timers   TimerStore                  // nil: timer requests are refused, and this broker fires none
-	Spool    Spool                       // where pushes wait while the database is away; nil: they are refused
-	Mesh     Mesh                        // to the other brokers of the cell; nil: there are none, or they hear by the feed
+	Spool    Spool                       // holds pushes while the database is unavailable; nil: they are refused
+	Mesh     Mesh                        // notifies the other brokers of the cell; nil: they rely on the change feed
 	Tracer   *tracing.Tracer             // nil: no traces
 
 	// Dashboard serves /dashboard/ while tenancy and JWT are both off; nil: no dashboard.
@@ -73,12 +75,13 @@ type Deps struct {
 	// Streams stores stream queries and state; nil: it is found from Store, like the other features (see Store).
 	Streams StreamStore
 
-	// Cut aborts the statements in flight if the database is hung, and reports that as still. Hung means silent for
-	// quiet, although something was sent at asked or earlier. nil: the statements keep waiting.
+	// Cut aborts the statements in flight if the database hangs, and returns their number and whether it hangs (still).
+	// It hangs if it has been silent for quiet although a request was sent at asked or earlier. nil: statements keep
+	// waiting.
 	Cut func(asked time.Time, quiet time.Duration) (sessions int, still bool)
 }
 
-// Broker serves one cell's tenants. New does no I/O; Run does all.
+// Broker serves the tenants of one cell. New does no I/O; Run starts everything.
 type Broker struct {
 	log  *slog.Logger
 	db   Store
@@ -176,9 +179,10 @@ func New(log *slog.Logger, deps Deps, cfg Config) *Broker {
 	return b
 }
 
-// Run serves until ctx ends, then drains: readiness turns red, parked polls are answered 204, the listener closes,
-// requests in flight are finished, and those that have not arrived in five seconds are refused. It returns when everything it started has returned; nil means a clean stop. It
-// runs once.
+// Run serves until ctx ends, and then drains: readiness fails, parked polls get 204, the listeners close, and requests in
+// flight finish. Requests that have not fully arrived within five seconds are refused.
+//
+// It returns after all its goroutines, with nil for a clean stop. It may be called only once.
 func (b *Broker) Run(ctx context.Context) error {
 	if b.running.Swap(true) {
 		return errors.New("the broker runs already or has run")
@@ -278,7 +282,7 @@ func (b *Broker) Run(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// closeAll closes listeners that may be closed already, which is an error nobody needs.
+// closeAll closes listeners and ignores errors, because some may be closed already.
 func closeAll(listeners []net.Listener) {
 	for _, ln := range listeners {
 		_ = ln.Close()
@@ -296,20 +300,20 @@ func (b *Broker) drain(ctx context.Context, listeners []net.Listener) error {
 	b.draining.Store(true)
 	b.log.Info("broker is draining", "parked", b.park.Waiting())
 	if b.cfg.DrainDelay > 0 {
-		time.Sleep(b.cfg.DrainDelay) // load balancers are reading the red light
+		time.Sleep(b.cfg.DrainDelay) // lets load balancers notice the failing readiness check
 	}
 	b.park.Drain()
 	b.ephemeral.Drain(ctx)
 	ctx, cancel := context.WithTimeout(ctx, b.cfg.DrainTimeout)
 	defer cancel()
 	waited := b.awaitDetached(ctx)
-	var hurrying sync.WaitGroup
-	defer hurrying.Wait()
+	var interrupting sync.WaitGroup
+	defer interrupting.Wait()
 	late, shut := context.WithCancel(ctx)
 	defer shut()
-	hurrying.Go(func() { b.server.conns.hurry(late, min(b.cfg.drainArrival, b.cfg.DrainTimeout/2)) })
+	interrupting.Go(func() { b.server.conns.interruptReads(late, min(b.cfg.drainArrival, b.cfg.DrainTimeout/2)) })
 	err := b.server.ShutdownWithContext(ctx)
-	closeAll(listeners) // a server that had not begun to serve knows none to close
+	closeAll(listeners) // the server does not close listeners that it has not begun to serve
 	b.server.multiplexed.Shutdown(ctx)
 	if err != nil {
 		err = fmt.Errorf("broker: requests were still running after %v: %w", b.cfg.DrainTimeout, err)
@@ -317,10 +321,10 @@ func (b *Broker) drain(ctx context.Context, listeners []net.Listener) error {
 	return errors.Join(waited, err)
 }
 
-// clock keeps the difference between the database's clock, which decides on leases, and ours, which wakes.
+// clock converts between the database's clock, which decides when leases expire, and the local one, which runs timers.
 type clock struct{ ahead atomic.Int64 } // nanoseconds the database is ahead
 
-// learn takes a reading: the database's time was at when ours is now.
+// learn records that the database's clock showed at when the local one showed now.
 func (c *clock) learn(at, now time.Time) { c.ahead.Store(int64(at.Sub(now))) }
 
 // database returns what the database's clock shows at the local time t.

@@ -19,62 +19,62 @@ import (
 // DefaultTenant owns everything while tenancy is off.
 var DefaultTenant = uuid.MustParse("00000000-0000-0000-0000-000000000001")
 
-// Config holds the values a broker runs with; cmd reads them from files and the environment. Zero values take the
-// defaults named.
+// Config holds a broker's settings. Zero values take the defaults shown.
 type Config struct {
-	Addr    string // listen address, ":6632"; not used when a listener is handed in
+	Addr    string // listen address, ":6632"; ignored if Deps.Listener is set
 	Version string // shown by /health
 
-	// Tenancy makes the broker take the tenant of a request from its signed token, and from nowhere else. Off, every
-	// request belongs to DefaultTenant and no tenant header is read.
+	// Tenancy makes the broker take a request's tenant only from the gateway's signed token. Without it, every request
+	// belongs to DefaultTenant and the tenant header is ignored.
 	Tenancy bool
 	Cell    string                       // slug of the cell: the audience of tokens
 	Keys    map[string]ed25519.PublicKey // by wire.KeyID; two during a rotation
 
-	// JWT lets clients in that come without a gateway; nil takes no tokens of theirs. It excludes Tenancy: one broker
-	// cannot believe both the gateways and everybody whom an issuer knows.
+	// JWT authenticates clients that connect without a gateway; nil: no client tokens. It excludes Tenancy, because a
+	// broker must not trust both the gateways and every holder of an issuer's token.
 	JWT *JWT
 
 	MaxBodyBytes     int           // 64 MiB; above it 413
 	MaxParked        int           // 50,000 parked polls; above it 503 broker_overloaded
-	WindowFull       int           // 100 messages in a partition end its queue's windowBuffer before its time
-	PopTimeout       time.Duration // 30 s: the wait of a waiting pop that names none
-	MaxPopMessages   int           // 10,000: a larger batch is answered with at most so many
-	ReadTimeout      time.Duration // 60 s for head and body of one request
-	WriteTimeout     time.Duration // 60 s for one answer
+	WindowFull       int           // 100: so many messages in a partition end its windowBuffer early
+	PopTimeout       time.Duration // 30 s: the timeout of a long poll that names none
+	MaxPopMessages   int           // 10,000: the most messages in one response
+	ReadTimeout      time.Duration // 60 s for the headers and body of one request
+	WriteTimeout     time.Duration // 60 s for one response
 	IdleTimeout      time.Duration // 120 s between two requests
 	WorkerIdleTime   time.Duration // 3 s until an idle HTTP worker ends; their cleanup outlives Run by up to this time
-	DrainDelay       time.Duration // readiness is red for so long before the drain begins, for load balancers; 0
+	DrainDelay       time.Duration // 0: how long readiness fails before the drain begins, for load balancers
 	DrainTimeout     time.Duration // 20 s for requests in flight
-	drainArrival     time.Duration // 5 s of it for those that are still arriving
+	drainArrival     time.Duration // 5 s of that for requests that are still being received
 	ConfigureMode    wire.ConfigureMode
-	Hostname         string        // names the process in the history of metrics; the machine's name
-	HistoryKeep      time.Duration // how long minutes of metrics are kept; 90 days
+	Hostname         string        // identifies the process in the metrics history; the machine's name
+	HistoryKeep      time.Duration // how long the metrics history is kept; 90 days
 	TraceKeep        time.Duration // how long trace events are kept; 90 days
 	SubscriptionMode string        // of a group's first pop that names none: "new" (default) or "all"
 
-	// Encryption has the keys of payloads at rest; nil: none. Without one that seals, pushes to encrypted queues are refused.
+	// Encryption holds the keys for payloads at rest; nil: none. Without an active key, pushes to encrypted queues are
+	// refused.
 	Encryption *seal.Ring
 
-	Autopilot          string // "on" (default), "shadow": choose and only count it, "off": of a pop that leaves batch and partitions to the broker
-	AutopilotBatch     int    // 100: the batch chosen
-	AutopilotDwellPops int    // 16 claims of a group are watched before more than one partition is chosen
+	Autopilot          string // sizes pops that leave it to the broker: "on" (default), "shadow" (only counts its choices) or "off"
+	AutopilotBatch     int    // 100: the batch size that it chooses
+	AutopilotDwellPops int    // 16: claims of a group before it chooses more than one partition
 
 	Ephemeral         EphemeralConfig
 	Fuse              fuse.Config
-	Janitor           janitor.Config // its HistoryKeep is the one above
-	redrivePause      time.Duration  // after the first step that the database undid, then doubled; 1 s
-	SegmentCacheBytes int64          // 64 MiB of opened segments; negative: none is kept
-	LeaseCacheBytes   int64          // 64 MiB of what was delivered under which lease; negative: nothing is
+	Janitor           janitor.Config // its HistoryKeep is replaced by the one above
+	redrivePause      time.Duration  // 1 s: first backoff after the database rolls back a redrive step
+	SegmentCacheBytes int64          // 64 MiB of decoded segments; negative: no cache
+	LeaseCacheBytes   int64          // 64 MiB for the offsets delivered under each lease; negative: no cache
 
 	ResponseBudgetBytes int64         // 128 MiB of payload being read and sent at once, shared among tenants
-	cores               int           // that fair scheduling assumes; those of this process
-	responseWait        time.Duration // 15 s for a share of it: half of what a gateway waits for a response
+	cores               int           // assumed by fair scheduling; the cores of this process
+	responseWait        time.Duration // 15 s to wait for response memory: half of a gateway's timeout
 
 	// ResultsInRequestOrder lists the results of a transaction as its operations were sent, instead of pushes first.
 	ResultsInRequestOrder bool
 
-	// GatewayURL is named to clients that come straight to a broker with Tenancy; "" names no address.
+	// GatewayURL is shown to clients that bypass the gateways of a broker with Tenancy; "": no address is shown.
 	GatewayURL string
 }
 
@@ -99,7 +99,6 @@ func (c Config) withDefaults() Config {
 	c.HistoryKeep = cmp.Or(c.HistoryKeep, 90*24*time.Hour)
 	c.TraceKeep = cmp.Or(c.TraceKeep, 90*24*time.Hour)
 	if c.Hostname == "" {
-		// Without a name of its own the machine is called as it always is.
 		c.Hostname = "localhost"
 		if name, err := os.Hostname(); err == nil {
 			c.Hostname = name
@@ -114,7 +113,7 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// Validate reports every problem of the values, joined.
+// Validate returns all problems of the configuration, joined.
 func (c Config) Validate() error {
 	c = c.withDefaults()
 	var errs []error

@@ -59,8 +59,8 @@ func (b *Broker) expect(ctx *fasthttp.RequestCtx) (status int) {
 	return fasthttp.StatusContinue
 }
 
-// refuseOnHead refuses a request with an invalid credential, and leaves others alone.
-func (b *Broker) refuseOnHead(ctx *fasthttp.RequestCtx) {
+// refuseBeforeBody refuses a request with an invalid credential, and leaves others alone.
+func (b *Broker) refuseBeforeBody(ctx *fasthttp.RequestCtx) {
 	x := httpapi.NewExchange(ctx, b.resources)
 	var denied error
 	if x.Route, denied = b.authenticateHeaders(&ctx.Request.Header, ctx.URI().PathOriginal(), x.Begin); denied == nil {
@@ -69,5 +69,5 @@ func (b *Broker) refuseOnHead(ctx *fasthttp.RequestCtx) {
 	e := *wire.AsError(denied)
 	e.Close = true // the body may be on its way
 	httpkit.WriteError(ctx, &e, x.RequestID)
-	b.conclude(x, &e)
+	b.finishRequest(x, &e)
 }

@@ -17,7 +17,7 @@ const (
 	maxSuspects = 512 // leases probed per round
 
 	sweepEvery = time.Minute
-	ringIdle   = 5 * time.Minute
+	maxIdle    = 5 * time.Minute
 )
 
 // newFeed connects the change feed to the broker's caches and parked polls.
@@ -25,7 +25,7 @@ func (b *Broker) newFeed() *changefeed.Feed {
 	return changefeed.New(changefeed.Deps{
 		DB: b.db, Filtering: b.features.changes, Log: b.log, Read: b.dbHealth.RetryIfSlow,
 		Idle:      func() bool { return b.park.Boards() == 0 && b.names.Empty() && b.dbHealth.Available() },
-		OnFailure: b.giveBack, OnSuccess: b.dbHealth.RecordSuccess, OnReset: b.clearCaches, OnCursorMove: b.invalidateGroup,
+		OnFailure: b.divertQueuedPushes, OnSuccess: b.dbHealth.RecordSuccess, OnReset: b.clearCaches, OnCursorMove: b.invalidateGroup,
 		OnShared: func(shared store.Shared, polled time.Time) {
 			b.names.Version.Store(shared.ConfigVersion)
 			b.switches.Apply(shared.Switches, polled)
@@ -58,7 +58,7 @@ func (b *Broker) feedRound(ctx context.Context, now time.Time) {
 	if err := b.followScopes(ctx); err != nil && ctx.Err() == nil {
 		b.log.Debug("cannot look up the queues of a namespace or task", "err", err)
 	}
-	if err := b.probe(ctx); err != nil && ctx.Err() == nil {
+	if err := b.probeLeases(ctx); err != nil && ctx.Err() == nil {
 		b.log.Debug("cannot probe leases; will retry", "err", err)
 	}
 }
@@ -74,9 +74,9 @@ func (b *Broker) clearCaches() {
 	b.park.Reset()
 }
 
-// probe looks up the partitions that polls await by name, and checks in one statement the leases that may have ended
+// probeLeases looks up the partitions that polls await by name, and checks in one statement the leases that may have ended
 // without a notification.
-func (b *Broker) probe(ctx context.Context) error {
+func (b *Broker) probeLeases(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, httpapi.DBTimeout)
 	defer cancel()
 	for _, u := range b.park.Strangers() {
@@ -109,7 +109,7 @@ func (b *Broker) probe(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	// Each partition was asked for with one group only, so its id tells whose answer it is.
+	// Each partition was probed for one group only, so its id identifies the result.
 	byID := make(map[int64]park.Pending, len(found))
 	for i := range found {
 		byID[found[i].PartitionID] = b.localPending(&found[i])
@@ -184,10 +184,10 @@ func (c *cleanup) sweepDeletedQueues(ctx context.Context) {
 // runSweep evicts idle cache entries until ctx ends.
 func (b *Broker) runSweep(ctx context.Context) error {
 	for now := range wait.Every(ctx, sweepEvery) {
-		b.park.Sweep(now.Add(-ringIdle))
-		b.sweepScopes(now.Add(-ringIdle))
+		b.park.Sweep(now.Add(-maxIdle))
+		b.sweepScopes(now.Add(-maxIdle))
 		b.leases.Sweep(now)
-		b.segments.Sweep(now.Add(-ringIdle))
+		b.segments.Sweep(now.Add(-maxIdle))
 	}
 	return nil
 }

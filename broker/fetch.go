@@ -19,15 +19,15 @@ import (
 )
 
 const (
-	// maxFetchRecords bounds the messages of one entry, maxFetchTotal the payload of one answer.
+	// maxFetchRecords limits the messages of one entry, and maxFetchTotal the payload of one response.
 	maxFetchRecords = 10_000
 	maxFetchTotal   = 64 << 20
 	// recordBytes estimates the JSON around the payload of one record.
 	recordBytes = 128
 )
 
-// fetch reads messages by offset, without a cursor and without a lease: 200 with one answer per entry. It may wait for
-// minBytes; an entry that is in error ends the wait. A parked fetch holds no turn and asks the database nothing.
+// fetch reads messages by offset, without a cursor or a lease, and responds 200 with one result per entry. It may wait
+// for minBytes; an error in any entry ends the wait. A waiting fetch holds no turn and runs no queries.
 func (b *Broker) fetch(x *httpapi.Exchange) error {
 	req, err := wire.ScanFetch(x.Ctx.PostBody())
 	if err != nil {
@@ -50,7 +50,7 @@ func (b *Broker) fetch(x *httpapi.Exchange) error {
 // fetchRecords returns a result per entry, with up to maxBytes of payload in all; none if the client hangs up. It reserves
 // the response's memory and sets the header by which gateways charge the records.
 func (b *Broker) fetchRecords(x *httpapi.Exchange, req *wire.FetchRequest, maxBytes int64) (_ []wire.FetchResult, err error) {
-	f := fetching{b: b, x: x, req: req, maxBytes: maxBytes}
+	f := fetchCall{b: b, x: x, req: req, maxBytes: maxBytes}
 	defer f.close()
 	if req.Waits() {
 		err = f.wait(x.Begin.Add(req.MaxWait))
@@ -63,8 +63,8 @@ func (b *Broker) fetchRecords(x *httpapi.Exchange, req *wire.FetchRequest, maxBy
 	return f.results()
 }
 
-// fetching is one fetch on its way.
-type fetching struct {
+// fetchCall is one fetch in progress.
+type fetchCall struct {
 	b        *Broker
 	x        *httpapi.Exchange
 	req      *wire.FetchRequest
@@ -74,20 +74,20 @@ type fetching struct {
 	others   map[int64]struct{} // changed partitions that no entry named when it was last read
 }
 
-func (f *fetching) close() {
+func (f *fetchCall) close() {
 	if f.hangup != nil {
 		f.hangup.Stop()
 	}
 }
 
 // read finds the ranges of all entries.
-func (f *fetching) read() (err error) {
+func (f *fetchCall) read() (err error) {
 	f.others = nil
 	f.ranges, err = f.find(f.req.Entries)
 	return err
 }
 
-func (f *fetching) find(entries []wire.FetchEntry) ([]store.Range, error) {
+func (f *fetchCall) find(entries []wire.FetchEntry) ([]store.Range, error) {
 	if len(entries) == 0 {
 		return nil, nil
 	}
@@ -99,8 +99,8 @@ func (f *fetching) find(entries []wire.FetchEntry) ([]store.Range, error) {
 	return f.b.db.FetchRanges(ctx, f.x.Caller.Tenant, entries, maxFetchRecords, f.maxBytes)
 }
 
-// enough reports whether the wait is over: the bytes asked for are there, or an entry is in error.
-func (f *fetching) enough() bool {
+// enough reports whether the wait is over: minBytes are available, or an entry has an error.
+func (f *fetchCall) enough() bool {
 	var n int64
 	for i := range f.ranges {
 		if fault(&f.req.Entries[i], &f.ranges[i]) != "" {
@@ -111,7 +111,7 @@ func (f *fetching) enough() bool {
 	return n >= f.req.MinBytes
 }
 
-// fault returns what is wrong with an entry, "" when nothing is.
+// fault returns an entry's error code, or "".
 func fault(e *wire.FetchEntry, r *store.Range) string {
 	switch {
 	case !r.Found:
@@ -124,7 +124,7 @@ func fault(e *wire.FetchEntry, r *store.Range) string {
 
 // memory estimates what the response needs: whole segments, also where an entry starts inside one, and the JSON around
 // each record. Entries that come after maxBytes is reached lose their segments and return no records.
-func (f *fetching) memory() (total int64) {
+func (f *fetchCall) memory() (total int64) {
 	for i := range f.ranges {
 		r := &f.ranges[i]
 		if len(r.Segments) == 0 || total >= f.maxBytes {
@@ -139,7 +139,7 @@ func (f *fetching) memory() (total int64) {
 }
 
 // open reserves the response's memory and opens the segments that were found.
-func (f *fetching) open() (map[cache.SegmentKey]*segment.Reader, error) {
+func (f *fetchCall) open() (map[cache.SegmentKey]*segment.Reader, error) {
 	if err := f.x.ReserveResponse(f.memory()); err != nil {
 		return nil, err
 	}
@@ -148,7 +148,7 @@ func (f *fetching) open() (map[cache.SegmentKey]*segment.Reader, error) {
 
 // dropTrimmed moves the start of each log past the leading segments that retention removed after they were found, and
 // reports whether there were any. Such an entry is out of range; without records or an error it would look caught up.
-func (f *fetching) dropTrimmed(opened map[cache.SegmentKey]*segment.Reader) (trimmed bool) {
+func (f *fetchCall) dropTrimmed(opened map[cache.SegmentKey]*segment.Reader) (trimmed bool) {
 	for i := range f.ranges {
 		r := &f.ranges[i]
 		for len(r.Segments) > 0 && opened[cache.SegmentKey{Life: r.Life, Partition: r.PartitionID, Base: r.Segments[0].Base}] == nil {
@@ -160,7 +160,7 @@ func (f *fetching) dropTrimmed(opened map[cache.SegmentKey]*segment.Reader) (tri
 
 // results returns the records that fit. If segments have disappeared, the entries are read once more, to report the exact
 // start of the log or that the queue was deleted.
-func (f *fetching) results() ([]wire.FetchResult, error) {
+func (f *fetchCall) results() ([]wire.FetchResult, error) {
 	opened, err := f.open()
 	if err == nil && f.dropTrimmed(opened) {
 		if err = f.read(); err == nil {
@@ -189,17 +189,17 @@ func (f *fetching) results() ([]wire.FetchResult, error) {
 	return results, nil
 }
 
-// cutRecords takes the messages of an entry until its bytes, its records or the bytes of the whole answer are spent. The
-// first one is taken whatever its size, unless the answer is full. It stops before a message that cannot be decrypted;
-// when that is the first, fault says so.
-func (f *fetching) cutRecords(e *wire.FetchEntry, r *store.Range, opened map[cache.SegmentKey]*segment.Reader, total *int64) (out []wire.Record, fault string) {
+// cutRecords takes an entry's messages up to its limits on bytes and records, and the response's limit on bytes. It takes
+// the first whatever its size, unless the response is full. It stops before a message that cannot be decrypted, and
+// reports a fault if that is the first.
+func (f *fetchCall) cutRecords(e *wire.FetchEntry, r *store.Range, opened map[cache.SegmentKey]*segment.Reader, total *int64) (out []wire.Record, fault string) {
 	at := seal.Place{Tenant: f.x.Caller.Tenant, Queue: e.Queue, Partition: r.PartitionID}
 	var bytes int64
 	for j := range r.Segments {
 		s := &r.Segments[j]
 		reader := opened[cache.SegmentKey{Life: r.Life, Partition: r.PartitionID, Base: s.Base}]
 		if reader == nil {
-			return out, "" // retention was quicker; the next fetch learns where the log begins now
+			return out, "" // retention has removed it; the next fetch reports the new start of the log
 		}
 		for offset := max(s.Base, e.Offset); offset <= s.End; offset++ {
 			m := reader.Frame(int(offset - s.Base))
@@ -225,8 +225,8 @@ func (f *fetching) cutRecords(e *wire.FetchEntry, r *store.Range, opened map[cac
 	return out, ""
 }
 
-// openAll opens the segments of all ranges, which are of one life of the database: those that are not in the cache after one statement that reads their bytes.
-// A segment that retention has removed meanwhile is missing.
+// openAll opens the segments of all ranges, which must come from one database incarnation. It reads those that are not
+// cached in one statement. A segment that retention has removed meanwhile is absent from the result.
 func (b *Broker) openAll(x *httpapi.Exchange, ranges []store.Range) (map[cache.SegmentKey]*segment.Reader, error) {
 	opened := map[cache.SegmentKey]*segment.Reader{}
 	asked := map[cache.SegmentKey]struct{}{}
@@ -271,8 +271,8 @@ func (b *Broker) openAll(x *httpapi.Exchange, ranges []store.Range) (map[cache.S
 	return opened, nil
 }
 
-// partitionsChanged lists the partitions of queues that were written since a time, and says up to when the lists are
-// complete: a reader that asks again since then misses nothing.
+// partitionsChanged lists the partitions of queues that were written since a given time. It also returns the time up to
+// which the lists are complete, so a reader that continues from there misses nothing.
 func (b *Broker) partitionsChanged(x *httpapi.Exchange) error {
 	entries, err := wire.ScanChanged(x.Ctx.PostBody())
 	if err != nil {
@@ -309,12 +309,12 @@ func (b *Broker) partitionsChanged(x *httpapi.Exchange) error {
 	return nil
 }
 
-// cursorForm is what a cursor begins with: another order of the list would have another one.
-const cursorForm = "n1:"
+// cursorPrefix is the prefix of a page cursor. It identifies the list's sort order.
+const cursorPrefix = "n1:"
 
-// makeCursor returns the cursor behind a partition. Clients must not look into it.
+// makeCursor returns the opaque cursor of the page that starts after a partition.
 func makeCursor(name string) string {
-	return base64.RawURLEncoding.EncodeToString([]byte(cursorForm + name))
+	return base64.RawURLEncoding.EncodeToString([]byte(cursorPrefix + name))
 }
 
 func parseCursor(s string) (name string, ok bool) {
@@ -322,9 +322,9 @@ func parseCursor(s string) (name string, ok bool) {
 		return "", true
 	}
 	raw, err := base64.RawURLEncoding.DecodeString(s)
-	if err != nil || len(raw) <= len(cursorForm) || string(raw[:len(cursorForm)]) != cursorForm {
+	if err != nil || len(raw) <= len(cursorPrefix) || string(raw[:len(cursorPrefix)]) != cursorPrefix {
 		return "", false
 	}
-	name = string(raw[len(cursorForm):])
+	name = string(raw[len(cursorPrefix):])
 	return name, len(name) <= wire.MaxNameBytes && utf8.ValidString(name) && strings.IndexByte(name, 0) < 0
 }

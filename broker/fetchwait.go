@@ -12,14 +12,14 @@ import (
 )
 
 const (
-	// fetchPause spaces the rereads of a fetch that waits for more than there is, while somebody writes without pause.
+	// fetchPause is the shortest interval between the rereads of a waiting fetch, for partitions under constant writes.
 	fetchPause = 20 * time.Millisecond
-	// maxOtherPartitions bounds fetching.others.
+	// maxOtherPartitions bounds fetchCall.others.
 	maxOtherPartitions = 4096
 )
 
-// wait reads until there is enough or the time is over. Each wake-up rereads only the partitions that have changed.
-func (f *fetching) wait(until time.Time) error {
+// wait reads until there is enough or the deadline passes. Each wake-up rereads only the partitions that have changed.
+func (f *fetchCall) wait(until time.Time) error {
 	w, err := f.readAndWatch()
 	if w == nil {
 		return err
@@ -57,7 +57,7 @@ func (f *fetching) wait(until time.Time) error {
 
 // readAndWatch reads all entries and, unless that is enough, returns a watch on their partitions. The partitions' ids
 // come from the read, so the whole queues are watched meanwhile.
-func (f *fetching) readAndWatch() (*park.Watch, error) {
+func (f *fetchCall) readAndWatch() (*park.Watch, error) {
 	interests := make([]park.Interest, len(f.req.Entries))
 	for i := range interests {
 		interests[i].Queue = f.req.Entries[i].Queue
@@ -80,7 +80,7 @@ func (f *fetching) readAndWatch() (*park.Watch, error) {
 
 // reread updates the ranges of the changed partitions. An id that the fetch has not met before may belong to an entry
 // whose partition did not exist, so those entries are read too, once per new id.
-func (f *fetching) reread(changed map[int64]struct{}, all bool) error {
+func (f *fetchCall) reread(changed map[int64]struct{}, all bool) error {
 	if all {
 		return f.read()
 	}
@@ -103,7 +103,7 @@ func (f *fetching) reread(changed map[int64]struct{}, all bool) error {
 	}
 	for n, i := range places {
 		if found[n].Life != f.ranges[i].Life {
-			return f.read() // the database has restarted or failed over, so all ids are void
+			return f.read() // the database has restarted or failed over, so all ids are invalid
 		}
 		f.ranges[i] = found[n]
 	}
@@ -115,7 +115,7 @@ func (f *fetching) reread(changed map[int64]struct{}, all bool) error {
 	return nil
 }
 
-func (f *fetching) gone() <-chan struct{} {
+func (f *fetchCall) gone() <-chan struct{} {
 	c, ok := netconn.From(f.x.Ctx.Conn())
 	if !ok {
 		return nil

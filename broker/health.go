@@ -16,7 +16,7 @@ import (
 // onPingFailure sends the pushes that are not in a statement yet to the spool. If the database is hung, it also aborts the
 // statements in flight. A database that is only slow, or that refuses connections, keeps its statements.
 func (b *Broker) onPingFailure(sent time.Time) (hung bool) {
-	b.giveBack()
+	b.divertQueuedPushes()
 	if b.deps.Cut == nil {
 		return false
 	}
@@ -27,21 +27,21 @@ func (b *Broker) onPingFailure(sent time.Time) (hung bool) {
 	return hung
 }
 
-// health answers 200 or 503 after a round trip to the database.
+// health responds 200 or 503 after a round trip to the database.
 func (b *Broker) health(x *httpapi.Exchange) error {
-	status, word, database := fasthttp.StatusOK, "healthy", "connected"
+	status, state, database := fasthttp.StatusOK, "healthy", "connected"
 	if err := b.dbHealth.Check(dbhealth.HealthMaxAge); err != nil {
-		status, word, database = fasthttp.StatusServiceUnavailable, "unhealthy", "disconnected"
+		status, state, database = fasthttp.StatusServiceUnavailable, "unhealthy", "disconnected"
 	}
 	x.Reply(status, func(dst []byte) []byte {
-		dst = append(dst, `{"status":"`+word+`","database":"`+database+`","engine":"postgres","version":`...)
+		dst = append(dst, `{"status":"`+state+`","database":"`+database+`","engine":"postgres","version":`...)
 		return append(wire.AppendString(dst, b.cfg.Version), '}')
 	})
 	return nil
 }
 
-// Serving is the broker's part in the readiness of its process: it fails while the broker drains. Safe for concurrent
-// use; it asks nobody.
+// Serving is the broker's readiness check for its process. It fails while the broker drains, does no I/O, and is safe for
+// concurrent use.
 func (b *Broker) Serving(context.Context) (fact string, err error) {
 	if b.draining.Load() {
 		return "", errors.New("draining")
@@ -49,7 +49,7 @@ func (b *Broker) Serving(context.Context) (fact string, err error) {
 	return "serving", nil
 }
 
-// livez answers 200 as long as the process serves.
+// livez responds 200 as long as the process serves.
 func (b *Broker) livez(x *httpapi.Exchange) error {
 	x.Ctx.Response.Header.Set(wire.HeaderSpoolOption, "true")
 	if b.offerMultiplexing(x.Ctx) {
@@ -59,7 +59,7 @@ func (b *Broker) livez(x *httpapi.Exchange) error {
 	return nil
 }
 
-// readyz answers 200 when the database answers, or did a moment ago, and the broker is not draining.
+// readyz responds 200 if the database has responded recently and the broker is not draining.
 func (b *Broker) readyz(x *httpapi.Exchange) error {
 	draining := b.draining.Load()
 	ready := !draining && b.dbHealth.Check(dbhealth.ReadyMaxAge) == nil

@@ -76,7 +76,7 @@ func TestAFailedItemOfAPushSaysWhetherItMayBeStored(t *testing.T) {
 		frames: make([]segment.Frame, 4),
 		out:    []fuse.Result{{Offset: 1}, {Err: lost}, {Err: &wire.Error{Code: wire.Internal}}, {Missing: true}},
 	}
-	p := &pushBatch{groups: []*pushGroup{g}, items: []pushPlace{{g, 0, false}, {g, 1, false}, {g, 2, false}, {g, 3, false}}}
+	p := &pushBatch{groups: []*pushGroup{g}, items: []itemIndex{{g, 0, false}, {g, 1, false}, {g, 2, false}, {g, 3, false}}}
 	rs, refusal := p.results()
 	if refusal != nil {
 		t.Fatal(refusal)

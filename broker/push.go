@@ -22,23 +22,22 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// pushRepeats is how often items are offered again whose partition was deleted, or its queue's encryption switched on,
-// between the look-up and the write.
-const pushRepeats = 3
+// pushRetries is how often items are retried because, between the lookup and the write, their partition was deleted or
+// their queue became encrypted.
+const pushRetries = 3
 
-// errQueueChanging is for what was offered again so often and met yet another deletion or configuration: nothing was
-// stored, and in a moment it can be. It has no more than the least Retry-After.
+// errQueueChanging is the error once those retries are used up. Nothing was stored, and the client can retry soon.
 var errQueueChanging = &wire.Error{Code: wire.QueueChanging, RetryAfter: time.Second, Outcome: wire.OutcomeNone}
 
-// push stores the items of a request and answers 201 with a verdict for each, in request order.
+// push stores the items of a request and responds 201 with a result for each, in request order.
 //
-// Every queue and partition is resolved or created before the first item is offered, so a refusal over a cap stores
-// nothing. Payloads alias the request body, which stays in place until the handler returns.
+// All queues and partitions are looked up or created before the first item is written, so a request that exceeds a limit
+// stores nothing. Payloads alias the request body, which is valid until the handler returns.
 func (b *Broker) push(x *httpapi.Exchange) error {
 	p := pushBatches.Get().(*pushBatch)
-	p.b, p.who, p.span = b, &x.Caller, x.Span
+	p.b, p.caller, p.span = b, &x.Caller, x.Span
 	err := p.run(x)
-	p.free() // not after a panic: then the fuser may still have its frames
+	p.free() // not deferred: after a panic, the fuser may still use its frames
 	return err
 }
 
@@ -67,9 +66,10 @@ func (p *pushBatch) run(x *httpapi.Exchange) error {
 	return nil
 }
 
-// pushKafka stores the batches of a Kafka producer. It neither spools nor repeats, which would create a deleted topic again.
+// pushKafka stores the batches of a Kafka producer. It neither spools nor retries, because either would recreate a
+// deleted topic.
 func (b *Broker) pushKafka(x *httpapi.Exchange, appends []kafka.Append) error {
-	p := &pushBatch{b: b, who: &x.Caller, span: x.Span}
+	p := &pushBatch{b: b, caller: &x.Caller, span: x.Span}
 	p.done = p.pending.Done
 	messages := 0
 	for _, a := range appends {
@@ -85,7 +85,7 @@ func (b *Broker) pushKafka(x *httpapi.Exchange, appends []kafka.Append) error {
 		return err
 	}
 	p.submit(p.groups)
-	p.missing() // forgets partitions that have vanished, for the client's retry
+	p.missing() // evicts deleted partitions from the cache, for the client's retry
 	for i, g := range p.groups {
 		appends[i].Results = g.out
 	}
@@ -94,21 +94,21 @@ func (b *Broker) pushKafka(x *httpapi.Exchange, appends []kafka.Append) error {
 	return nil
 }
 
-// store offers the batch to the database, and to the spool what the database could not take, if that is allowed.
+// store writes the batch to the database. If spools is set, items that fail because of an outage go to the spool.
 func (p *pushBatch) store(now time.Time, spools bool) error {
 	err := p.resolve(p.groups)
 	if err == nil {
 		p.submit(p.groups)
-		p.repeat()
+		p.retryMissing()
 	}
 	if !p.b.spool.Enabled() || !spools {
 		return err
 	}
-	away := spooling.Spoolable(err)
+	outage := spooling.Spoolable(err)
 	for _, g := range p.groups {
-		away = away || slices.ContainsFunc(g.out, func(v fuse.Result) bool { return spooling.Spoolable(v.Err) })
+		outage = outage || slices.ContainsFunc(g.out, func(v fuse.Result) bool { return spooling.Spoolable(v.Err) })
 	}
-	if !away {
+	if !outage {
 		return err
 	}
 	p.b.spool.NoteOutage()
@@ -116,9 +116,9 @@ func (p *pushBatch) store(now time.Time, spools bool) error {
 	return nil
 }
 
-// repeat offers again what was not stored because a partition had changed.
-func (p *pushBatch) repeat() {
-	for range pushRepeats {
+// retryMissing retries the items that were not stored because their partition had changed.
+func (p *pushBatch) retryMissing() {
+	for range pushRetries {
 		missing := p.missing()
 		if len(missing) == 0 {
 			return
@@ -134,20 +134,20 @@ func (p *pushBatch) repeat() {
 	}
 }
 
-// pushBatch is one push request on its way. Its memory is used again for another. The zero value gathers and resolves,
-// which is what a transaction needs; submit takes one of the pool.
+// pushBatch is one push request in progress. It is pooled. The zero value can collect items and resolve partitions, which
+// is all that a transaction needs; submit also needs done to be set.
 type pushBatch struct {
-	b       *Broker
-	who     *authn.Identity
-	span    tracing.Span // of the request
-	items   []pushPlace
-	groups  []*pushGroup
-	byName  map[store.Pair]*pushGroup // of groups, once they are many
-	spare   []*pushGroup              // empty ones
-	answer  []wire.PushResult
-	pending sync.WaitGroup
+	b        *Broker
+	caller   *authn.Identity
+	span     tracing.Span // of the request
+	items    []itemIndex
+	groups   []*pushGroup
+	byName   map[store.Pair]*pushGroup // index of groups, once there are many
+	spare    []*pushGroup              // empty groups for reuse
+	response []wire.PushResult
+	pending  sync.WaitGroup
 
-	// Bound once: add for the scan, and done of pending.
+	// Closures created once, to avoid allocations: each calls add, and done is pending.Done.
 	each func(int, wire.PushItem) error
 	done func()
 }
@@ -163,13 +163,13 @@ var pushBatches = sync.Pool{New: func() any {
 }}
 
 const (
-	// compareAll is up to how many names or ids a look through all of them is cheaper than a map.
+	// compareAll is the number of names or ids up to which a linear search is cheaper than a map.
 	compareAll = 8
 	// maxKeptItems bounds what a pooled batch keeps.
 	maxKeptItems = 1024
 )
 
-// free gives the memory of a batch to the next one, unless it is much.
+// free returns the batch to the pool, unless it has grown large.
 func (p *pushBatch) free() {
 	if cap(p.items) <= maxKeptItems && len(p.groups)+len(p.spare) <= maxKeptItems {
 		p.reset()
@@ -177,7 +177,7 @@ func (p *pushBatch) free() {
 	}
 }
 
-// reset drops what the batch refers to, the request's body among it.
+// reset clears the batch's references, including those to the request body.
 func (p *pushBatch) reset() {
 	for _, g := range p.groups {
 		clear(g.frames)
@@ -187,13 +187,14 @@ func (p *pushBatch) reset() {
 	p.spare = append(p.spare, p.groups...)
 	clear(p.groups)
 	clear(p.items)
-	clear(p.answer)
-	p.items, p.groups, p.answer, p.byName = p.items[:0], p.groups[:0], p.answer[:0], nil
-	p.b, p.who, p.span = nil, nil, tracing.Span{}
+	clear(p.response)
+	p.items, p.groups, p.response, p.byName = p.items[:0], p.groups[:0], p.response[:0], nil
+	p.b, p.caller, p.span = nil, nil, tracing.Span{}
 }
 
-// pushPlace says where the verdict of one item stands. Items that repeat a transaction id share the first one's place.
-type pushPlace struct {
+// itemIndex locates the result of one item. An item that repeats a transaction id, a follower, shares the first one's
+// result.
+type itemIndex struct {
 	group    *pushGroup
 	frame    int
 	follower bool
@@ -206,7 +207,7 @@ type pushGroup struct {
 	frames    []segment.Frame
 	out       []fuse.Result
 	first     map[string]int // transaction id to frame, once there are many
-	redo      []int          // while repeating: the frames that are offered again
+	retry     []int          // the frames to retry
 	buffered  []bool         // the frames that are in the spool; nil: none
 }
 
@@ -216,11 +217,11 @@ func (p *pushBatch) add(item wire.PushItem) {
 	if txn == "" {
 		txn = httpkit.NewUUID().String()
 	} else if i, seen := g.find(txn); seen {
-		p.items = append(p.items, pushPlace{g, i, true})
+		p.items = append(p.items, itemIndex{g, i, true})
 		return
 	}
-	p.items = append(p.items, pushPlace{g, len(g.frames), false})
-	g.frames = append(g.frames, segment.Frame{TransactionID: txn, Payload: item.Content(), ProducerSub: p.who.Subject})
+	p.items = append(p.items, itemIndex{g, len(g.frames), false})
+	g.frames = append(g.frames, segment.Frame{TransactionID: txn, Payload: item.Content(), ProducerSub: p.caller.Subject})
 }
 
 // group returns the group of a partition. Most requests name one, or the same one many times in a row.
@@ -259,7 +260,7 @@ func (p *pushBatch) group(pair store.Pair) *pushGroup {
 	return g
 }
 
-// find returns the frame of the group that has the transaction id, or promises that the next frame will.
+// find returns the frame with the transaction id. If there is none, the caller must append it as the next frame.
 func (g *pushGroup) find(txn string) (int, bool) {
 	if len(g.frames) <= compareAll {
 		for i := range g.frames {
@@ -282,12 +283,12 @@ func (g *pushGroup) find(txn string) (int, bool) {
 	return 0, false
 }
 
-// resolve finds or creates the partitions of groups, in one statement for all that are not known.
+// resolve finds or creates the partitions of groups, in one statement for all that are not cached.
 func (p *pushBatch) resolve(groups []*pushGroup) error {
 	var pairs []store.Pair
 	var unknown []*pushGroup
 	for _, g := range groups {
-		if known, ok := p.b.names.Target(p.who.Tenant, g.pair.Queue, g.pair.Partition); ok {
+		if known, ok := p.b.names.Target(p.caller.Tenant, g.pair.Queue, g.pair.Partition); ok {
 			g.partition = known
 			continue
 		}
@@ -299,7 +300,7 @@ func (p *pushBatch) resolve(groups []*pushGroup) error {
 	}
 	version := p.b.names.Version.Load()
 	span := p.span.Child("provision", tracing.Client)
-	found, err := p.b.batchers.provisions.Do(p.who.Tenant, pairs, p.who.Caps)
+	found, err := p.b.batchers.provisions.Do(p.caller.Tenant, pairs, p.caller.Caps)
 	endTrip(span, tracing.Cargo{Requests: 1, Items: len(pairs)}, err)
 	if err != nil {
 		return err
@@ -312,21 +313,21 @@ func (p *pushBatch) resolve(groups []*pushGroup) error {
 	return nil
 }
 
-// submit offers the groups to the fuser, all at once, and waits for all verdicts.
+// submit hands all groups to the fuser and waits for their results.
 func (p *pushBatch) submit(groups []*pushGroup) {
 	p.pending.Add(len(groups))
 	for _, g := range groups {
-		if g.redo == nil {
+		if g.retry == nil {
 			g.out = slices.Grow(g.out, len(g.frames))[:len(g.frames)]
 			p.start(g, g.frames, g.out, p.done)
 			continue
 		}
-		frames, out := make([]segment.Frame, len(g.redo)), make([]fuse.Result, len(g.redo))
-		for i, at := range g.redo {
+		frames, out := make([]segment.Frame, len(g.retry)), make([]fuse.Result, len(g.retry))
+		for i, at := range g.retry {
 			frames[i] = g.frames[at]
 		}
 		p.start(g, frames, out, func() {
-			for i, at := range g.redo {
+			for i, at := range g.retry {
 				g.out[at] = out[i]
 			}
 			p.done()
@@ -335,7 +336,7 @@ func (p *pushBatch) submit(groups []*pushGroup) {
 	p.pending.Wait()
 }
 
-// start offers frames of a group in the form in which its partition takes them.
+// start is startPush for frames of a group that are not stored yet.
 func (p *pushBatch) start(g *pushGroup, frames []segment.Frame, out []fuse.Result, done func()) {
 	p.b.startPush(p.span, &g.partition, 0, frames, out, done)
 }
@@ -355,25 +356,25 @@ func (b *Broker) startPush(span tracing.Span, to *store.Partition, lookback time
 	b.fuser.StartFor(span, *to, lookback, stored, out, done)
 }
 
-// missing returns the groups with frames whose partition had vanished, or is encrypted since it was resolved, prepared
-// to be offered again.
+// missing returns the groups with frames whose partition was deleted or became encrypted after the lookup. It marks those
+// frames for a retry, and evicts their queues from the cache.
 func (p *pushBatch) missing() (again []*pushGroup) {
 	for _, g := range p.groups {
-		g.redo = nil
+		g.retry = nil
 		for i := range g.out {
 			if g.out[i].Missing {
-				g.redo = append(g.redo, i)
+				g.retry = append(g.retry, i)
 			}
 		}
-		if g.redo != nil {
-			p.b.names.Forget(p.who.Tenant, g.pair.Queue)
+		if g.retry != nil {
+			p.b.names.Forget(p.caller.Tenant, g.pair.Queue)
 			again = append(again, g)
 		}
 	}
 	return again
 }
 
-// record counts what was stored. A request counts once for every run of groups of one queue.
+// record adds the stored messages to the history. Consecutive groups of one queue count as one request.
 func (p *pushBatch) record() {
 	for i, g := range p.groups {
 		var a store.Activity
@@ -385,17 +386,17 @@ func (p *pushBatch) record() {
 		if i == 0 || p.groups[i-1].pair.Queue != g.pair.Queue {
 			a.PushRequests = 1
 		}
-		p.b.history.Add(p.who.Tenant, g.pair.Queue, a)
+		p.b.history.Add(p.caller.Tenant, g.pair.Queue, a)
 	}
 }
 
 func (g *pushGroup) fail(e *wire.Error) {
-	for _, i := range g.redo {
+	for _, i := range g.retry {
 		g.out[i] = fuse.Result{Err: e}
 	}
 }
 
-// results turns the verdicts into the answer, or into one refusal when not a single item was stored or known.
+// results builds the response's items. It returns an error instead if no item was stored, buffered or a duplicate.
 func (p *pushBatch) results() ([]wire.PushResult, *wire.Error) {
 	var refusal *wire.Error
 	stored := len(p.items) == 0
@@ -406,7 +407,7 @@ func (p *pushBatch) results() ([]wire.PushResult, *wire.Error) {
 		switch {
 		case g.buffered != nil && g.buffered[at.frame]:
 			stored = true
-			r.Status, r.Offset, r.MessageID = wire.Buffered, -1, uuid.Nil // it has neither before it is in the database
+			r.Status, r.Offset, r.MessageID = wire.Buffered, -1, uuid.Nil // both are assigned by the database
 		case v.Err != nil || v.Missing:
 			e := errQueueChanging
 			if v.Err != nil {
@@ -425,10 +426,10 @@ func (p *pushBatch) results() ([]wire.PushResult, *wire.Error) {
 			}
 			r.MessageID = segment.MessageID(v.CreatedAt, v.Offset, g.partition.ID)
 		}
-		p.answer = append(p.answer, r)
+		p.response = append(p.response, r)
 	}
 	if stored {
-		return p.answer, nil
+		return p.response, nil
 	}
 	return nil, refusal
 }

@@ -15,7 +15,7 @@ func TestABatchFindsPartitionsAndRepeatsHoweverMany(t *testing.T) {
 			t.Parallel()
 			p := new(pushBatch)
 			for round := range 2 { // the second in memory that was used before
-				p.who = &authn.Identity{Subject: "s"}
+				p.caller = &authn.Identity{Subject: "s"}
 				// n ids on each of n partitions, and all of it once more.
 				for range 2 {
 					for i := range n * n {
@@ -46,14 +46,14 @@ func TestABatchFindsPartitionsAndRepeatsHoweverMany(t *testing.T) {
 func TestABatchGivenBackKeepsNobodysMemory(t *testing.T) {
 	t.Parallel()
 	p := new(pushBatch)
-	p.who = &authn.Identity{}
+	p.caller = &authn.Identity{}
 	p.add(wire.PushItem{Queue: "q", Partition: "p", TransactionID: []byte("t"), Payload: []byte("1")})
 	g := p.groups[0]
 	frames := g.frames
-	p.answer = append(p.answer, wire.PushResult{TransactionID: "t"})
-	answer := p.answer
+	p.response = append(p.response, wire.PushResult{TransactionID: "t"})
+	answer := p.response
 	p.reset()
-	if frames[0].Payload != nil || frames[0].TransactionID != "" || g.pair.Queue != "" || answer[0].TransactionID != "" || p.who != nil {
+	if frames[0].Payload != nil || frames[0].TransactionID != "" || g.pair.Queue != "" || answer[0].TransactionID != "" || p.caller != nil {
 		t.Errorf("left behind: %+v in %+v, %+v", frames[0], g.pair, answer[0])
 	}
 }

@@ -77,8 +77,8 @@ func (b *Broker) coreRoutes() httpapi.Routes {
 	}
 }
 
-// serve answers one request: route, identity, use case, and one place for errors, metrics and the log line. A pop that has
-// to wait it leaves unanswered, detached; it is called again when the wait is over.
+// serve is the HTTP handler. It dispatches a request, and then handles its error, metrics and log line. It returns
+// without a response if a pop detaches, and is called again when that pop wakes.
 func (b *Broker) serve(ctx *fasthttp.RequestCtx) {
 	p, resumed := netconn.Resumed(ctx).(*popCall)
 	var x *httpapi.Exchange
@@ -113,10 +113,10 @@ func (b *Broker) serve(ctx *fasthttp.RequestCtx) {
 		x.PrefixErrorBody()
 	}
 	if b.draining.Load() {
-		ctx.SetConnectionClose() // the client finds a broker that stays
+		ctx.SetConnectionClose() // makes the client reconnect to another broker
 		ctx.Response.Header.Set(wire.HeaderDraining, "true")
 	}
-	b.conclude(x, e)
+	b.finishRequest(x, e)
 }
 
 func (b *Broker) dispatch(x *httpapi.Exchange) error {
@@ -125,10 +125,10 @@ func (b *Broker) dispatch(x *httpapi.Exchange) error {
 		return e
 	}
 	if len(h.Peek(fasthttp.HeaderTrailer)) > 0 || len(h.PeekTrailerKeys()) > 0 {
-		// A trailer can move a header of ours behind the body.
+		// A trailer could supply one of the broker's headers after the body.
 		return &wire.Error{Code: wire.InvalidRequest, Detail: "trailers are not accepted", Close: true}
 	}
-	// The verdict on the credential comes before that on the path: only who may look around is told what is not there.
+	// Report a bad credential before an unknown path, so that unauthenticated callers cannot probe for routes.
 	path := x.Ctx.URI().PathOriginal()
 	var missing, denied error
 	x.Route, x.Params, missing = wire.Match(string(h.Method()), path)
@@ -164,8 +164,8 @@ func (b *Broker) dispatch(x *httpapi.Exchange) error {
 	return b.server.handlers[x.Route.Op](x)
 }
 
-// conclude counts and logs a request that has been answered.
-func (b *Broker) conclude(x *httpapi.Exchange, e *wire.Error) {
+// finishRequest counts and logs a finished request.
+func (b *Broker) finishRequest(x *httpapi.Exchange, e *wire.Error) {
 	now := time.Now()
 	a := httpkit.Access{
 		RequestID: x.RequestID, Cluster: x.Caller.Cluster, Status: x.Ctx.Response.StatusCode(),
@@ -203,18 +203,18 @@ func (b *Broker) conclude(x *httpapi.Exchange, e *wire.Error) {
 	a.Log(b.log)
 }
 
-// refuseHead answers what could not be read as a request.
-func (b *Broker) refuseHead(ctx *fasthttp.RequestCtx, err error) {
+// refuseUnreadable responds to a request that the server could not read.
+func (b *Broker) refuseUnreadable(ctx *fasthttp.RequestCtx, err error) {
 	x := &httpapi.Exchange{Ctx: ctx, Begin: time.Now(), RequestID: httpkit.NewRequestID()}
 	e := netconn.FramingError(ctx.Conn())
 	if e == nil {
 		e = httpkit.HeadError(err)
 	}
 	if e.Code == wire.SlowBody && b.draining.Load() {
-		e = &wire.Error{Code: wire.Draining, RetryAfter: time.Second, Outcome: wire.OutcomeNone, Close: true} // not its fault: see conns.hurry
+		e = &wire.Error{Code: wire.Draining, RetryAfter: time.Second, Outcome: wire.OutcomeNone, Close: true} // the drain interrupted the read: see conns.interruptReads
 	}
 	httpkit.WriteError(ctx, e, x.RequestID)
-	b.conclude(x, e)
+	b.finishRequest(x, e)
 }
 
 // serveDashboard responds to a request for the dashboard and reports whether it did. A broker has no logins, so it serves

@@ -27,20 +27,20 @@ type httpServer struct {
 	earlyAuth   fasthttp.RequestHandler // authenticates before the body is read; nil without JWT
 }
 
-// maxHeadBytes limits the request headers (431 above it). It fits what a gateway accepts, re-escaped, plus its token.
-const maxHeadBytes = 32 << 10
+// maxHeaderBytes limits the request headers (431 above it). It fits what a gateway accepts, re-escaped, plus its token.
+const maxHeaderBytes = 32 << 10
 
 func (b *Broker) initServer() {
 	b.server.handlers = b.routes()
 	b.server.conns, b.server.multiplexed = newConns(), multiplex.NewListener()
 	b.server.Server = &fasthttp.Server{
-		ConnState:    b.server.conns.note,
+		ConnState:    b.server.conns.track,
 		Handler:      httpkit.Barrier(b.log, b.metrics.panics, b.serve),
-		ErrorHandler: b.refuseHead,
+		ErrorHandler: b.refuseUnreadable,
 		Logger:       httpkit.ServerLog{Log: b.log},
 
 		MaxRequestBodySize: b.cfg.MaxBodyBytes,
-		ReadBufferSize:     maxHeadBytes,
+		ReadBufferSize:     maxHeaderBytes,
 		ReadTimeout:        b.cfg.ReadTimeout,
 		WriteTimeout:       b.cfg.WriteTimeout,
 		IdleTimeout:        b.cfg.IdleTimeout,
@@ -55,7 +55,7 @@ func (b *Broker) initServer() {
 		CloseOnShutdown:              true,
 	}
 	if b.cfg.JWT != nil {
-		b.server.earlyAuth = httpkit.Barrier(b.log, b.metrics.panics, b.refuseOnHead)
+		b.server.earlyAuth = httpkit.Barrier(b.log, b.metrics.panics, b.refuseBeforeBody)
 		b.server.HeaderReceived, b.server.ExpectHandler = b.headerReceived, b.expect
 		b.server.ReadBufferSize = bearer.MaxTokenBytes + 4<<10 // the longest token, plus the other headers
 	}
@@ -83,8 +83,7 @@ func (b *Broker) offerMultiplexing(ctx *fasthttp.RequestCtx) (upgraded bool) {
 	return true
 }
 
-// conns are the connections a server reads requests from, so that a drain can end those on which none arrives. Parked
-// polls are not among them: they have been detached.
+// conns tracks the server's connections, so that a drain can interrupt unfinished requests. It excludes detached polls.
 type conns struct {
 	mu   sync.Mutex // guards open
 	open map[*netconn.Conn]struct{}
@@ -92,10 +91,10 @@ type conns struct {
 
 func newConns() *conns { return &conns{open: map[*netconn.Conn]struct{}{}} }
 
-// note is the ConnState of a fasthttp.Server.
-func (s *conns) note(c net.Conn, state fasthttp.ConnState) {
+// track is the server's ConnState hook.
+func (s *conns) track(c net.Conn, state fasthttp.ConnState) {
 	if state == fasthttp.StateActive || state == fasthttp.StateIdle {
-		return // with every request, and nothing that matters here
+		return // occurs on every request, and changes nothing here
 	}
 	h, ok := netconn.From(c)
 	if !ok {
@@ -110,13 +109,13 @@ func (s *conns) note(c net.Conn, state fasthttp.ConnState) {
 	}
 }
 
-// hurryEvery is how often a drain looks for requests that have not arrived.
-const hurryEvery = 50 * time.Millisecond
+// interruptEvery is how often a drain interrupts requests that are still being received.
+const interruptEvery = 50 * time.Millisecond
 
-// hurry waits for grace and then ends, until ctx does, every request that is still arriving: its client is told to go
-// elsewhere, and the drain keeps its time for those that are being served.
-func (s *conns) hurry(ctx context.Context, grace time.Duration) {
-	for pause := grace; wait.Sleep(ctx, pause); pause = hurryEvery {
+// interruptReads waits for grace, and then interrupts every request that is still being received, until ctx ends. Those clients
+// are told to retry elsewhere, which leaves the drain's time to the requests being served.
+func (s *conns) interruptReads(ctx context.Context, grace time.Duration) {
+	for pause := grace; wait.Sleep(ctx, pause); pause = interruptEvery {
 		s.mu.Lock()
 		for c := range s.open {
 			c.InterruptRead()

@@ -112,9 +112,9 @@ func (b *Broker) databaseLost() bool {
 	return b.spool.Outage() || b.feed.Failing() || !b.dbHealth.Available()
 }
 
-// giveBack fails the pushes that are still queued for the database, so that they go to the spool. Without a spool they
+// divertQueuedPushes fails the pushes that are still queued for the database, so that they go to the spool. Without a spool they
 // keep waiting.
-func (b *Broker) giveBack() {
+func (b *Broker) divertQueuedPushes() {
 	if b.spool.Enabled() {
 		b.fuser.GiveBack(dbhealth.ErrUnavailable)
 	}
@@ -160,7 +160,7 @@ func (p *pushBatch) diverts(now time.Time) bool {
 // behindSpool reports whether one of the push's partitions has messages in the spool.
 func (p *pushBatch) behindSpool() bool {
 	return p.b.spool.Messages() > 0 && slices.ContainsFunc(p.groups, func(g *pushGroup) bool {
-		return p.b.spool.Has(spooling.Key{Tenant: p.who.Tenant, Pair: g.pair})
+		return p.b.spool.Has(spooling.Key{Tenant: p.caller.Tenant, Pair: g.pair})
 	})
 }
 
@@ -182,7 +182,7 @@ func (p *pushBatch) spool(now time.Time) {
 				continue
 			}
 			rec := spooling.Record{
-				Accepted: now, Unsure: spooling.OutcomeUnknown(v.Err), Tenant: p.who.Tenant, Pair: g.pair, Ceiling: p.who.Caps.Unbounded.Ceiling,
+				Accepted: now, Unsure: spooling.OutcomeUnknown(v.Err), Tenant: p.caller.Tenant, Pair: g.pair, Ceiling: p.caller.Caps.Unbounded.Ceiling,
 				TransactionID: g.frames[i].TransactionID, ProducerSub: g.frames[i].ProducerSub, Payload: g.frames[i].Payload,
 			}
 			if err := p.b.spool.Encrypt(&rec); err != nil {
@@ -194,7 +194,7 @@ func (p *pushBatch) spool(now time.Time) {
 			}
 			g.buffered[i] = true
 			records = append(records, rec.Encode(nil))
-			counts[spooling.Key{Tenant: p.who.Tenant, Pair: g.pair}]++
+			counts[spooling.Key{Tenant: p.caller.Tenant, Pair: g.pair}]++
 		}
 	}
 	if len(records) == 0 {

@@ -90,7 +90,7 @@ func (p *pushBatch) commitWith(commit func([]store.Segment) ([]store.PushVerdict
 	segments := make([]store.Segment, len(p.groups))
 	for i, g := range p.groups {
 		partitions[i] = g.partition
-		if segments[i], err = p.b.encodeSegment(g, p.who.Tenant); err != nil {
+		if segments[i], err = p.b.encodeSegment(g, p.caller.Tenant); err != nil {
 			return err
 		}
 	}
@@ -121,7 +121,7 @@ func (p *pushBatch) commitWith(commit func([]store.Segment) ([]store.PushVerdict
 func (p *pushBatch) prepareRetry(verdicts []store.PushVerdict) {
 	for i, g := range p.groups {
 		if s := verdicts[i].Status; s == store.PushMissing || s == store.PushPlain {
-			p.b.names.Forget(p.who.Tenant, g.pair.Queue)
+			p.b.names.Forget(p.caller.Tenant, g.pair.Queue)
 		}
 		for _, dup := range verdicts[i].Dups {
 			g.frames[dup.Frame] = segment.Frame{}

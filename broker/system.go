@@ -11,7 +11,7 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// metricsJSON answers with a small picture of the process for clients that do not read Prometheus.
+// metricsJSON responds with a summary of the process for clients that do not read Prometheus metrics.
 func (b *Broker) metricsJSON(x *httpapi.Exchange) error {
 	type totals struct {
 		Total int64   `json:"total"`
@@ -53,7 +53,7 @@ func (b *Broker) metricsJSON(x *httpapi.Exchange) error {
 	})
 }
 
-// statusBuffers answers for the outage spool of this broker.
+// statusBuffers responds with the state of this broker's outage spool.
 func (b *Broker) statusBuffers(x *httpapi.Exchange) error {
 	healthy := b.dbHealth.Check(dbhealth.HealthMaxAge) == nil
 	return x.JSON(struct {
@@ -64,7 +64,7 @@ func (b *Broker) statusBuffers(x *httpapi.Exchange) error {
 	}{b.spool.Messages(), int(b.spool.Stats().Quarantined), healthy, 0})
 }
 
-// openAPIDocument is built once: it depends on the program alone.
+// openAPIDocument is built once, because it never changes at run time.
 var openAPIDocument = sync.OnceValue(func() []byte {
 	return wire.OpenAPI(wire.OpenAPIInfo{Title: "Queengate broker", Version: "1", Serves: func(*wire.Route) bool { return true }})
 })

@@ -79,7 +79,7 @@ func (b *Broker) newTimers() *timers.Service {
 
 // resolvePartitions finds or creates the partition of each pair, as a push does.
 func (b *Broker) resolvePartitions(caller *authn.Identity, pairs []store.Pair) ([]store.Partition, error) {
-	p := pushBatch{b: b, who: caller}
+	p := pushBatch{b: b, caller: caller}
 	for _, pair := range pairs {
 		p.group(pair)
 	}

@@ -1,18 +1,21 @@
-// Package store runs every SQL statement on messages, cursors and leases.
+// Package store runs every SQL statement on messages, cursors and leases. It is part of the broker; applications need it
+// only to build or wrap the store of a broker that they run themselves.
 //
-// A Store is a thin, typed face of the routines in schema queen: queues and partitions (provision, configure, delete,
-// list), the push of many segments in one statement and one commit, the hash sidecar that makes deduplication exact,
-// claims, acknowledgements, and the feeds by which brokers learn of each other's writes. Bytes of segments pass
-// through unread.
+// A Store is a thin, typed wrapper around the routines in schema queen. They manage queues and partitions, push many
+// segments in one commit, claim and acknowledge messages, and feed each broker the others' writes. The "sidecar" is the
+// table of transaction id hashes that makes deduplication exact. The store never decodes a segment.
 //
-// Ordering: offsets of a partition are gapless and their created_at never falls; both are decided under the row lock
-// of the partition. Durability: a nil error means committed, and confirmed by the standby where PostgreSQL waits for one. Statements that commit are not cancelled by their
-// context: a cancel could hit a commit that waits for its standby and would leave the outcome
-// unknown. Their bounds are the session's statement_timeout and lock_timeout, and pg.Watch where a server stands still with its
-// timeouts; the context only bounds the wait for a free connection. Reads obey their context throughout.
+// Ordering: a partition's offsets have no gaps, and their created_at never decreases. Both are assigned under the
+// partition's row lock.
 //
-// Errors are *wire.Error: verdicts with their own code, everything else DatabaseUnavailable or Internal with an
-// outcome, none or unknown.
+// Durability: a nil error means committed, and confirmed by the standby if PostgreSQL waits for one.
+//
+// Cancellation: reads obey their context. For a statement that commits, the context limits only the wait for a
+// connection, because canceling a commit that waits for its standby would leave the outcome unknown. Such statements are
+// bounded by the session's statement_timeout and lock_timeout, and by pg.Watch if the server hangs.
+//
+// Errors are *wire.Error. A refusal has its own code. Any other error is DatabaseUnavailable or Internal, with an outcome
+// of none or unknown.
 package store
 
 import (
