@@ -57,8 +57,8 @@ func benchmarkPush(b *testing.B, w *world) {
 	b.ReportMetric(float64(b.N)/b.Elapsed().Seconds(), "msg/s")
 }
 
-// BenchmarkSealed measures what encryption adds to a request of so many messages of 256 bytes before it is offered: the
-// plain one passes through untouched.
+// BenchmarkSealed measures what encryption adds to a request with messages of 256 bytes. A plaintext request is not
+// copied.
 func BenchmarkSealed(b *testing.B) {
 	cipher := payload.NewCipher(seal.NewRing(testKey(b, 1)), prometheus.NewRegistry())
 	for _, n := range []int{1, 100} {
@@ -80,7 +80,7 @@ func BenchmarkSealed(b *testing.B) {
 	}
 }
 
-// BenchmarkParkedPoll measures the memory of a parked poll: its connection, handler, ticket and hang-up watch.
+// BenchmarkParkedPoll measures the memory of a parked poll: its connection, handler, waiter and hang-up watcher.
 func BenchmarkParkedPoll(b *testing.B) {
 	w := setup(b, nil)
 	const polls = 2000

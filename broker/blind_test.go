@@ -9,8 +9,8 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// A token that withholds payloads is shown messages without them, and gives nothing that only hands out payloads. That no
-// route of reading forgets it is shown through a gateway, by test/e2e TestReadingShowsPayloadsToWhoMaySeeThem.
+// A token without payload access sees messages without their payloads, and cannot use routes that only return payloads.
+// TestReadingShowsPayloadsToWhoMaySeeThem in test/e2e checks every read route through a gateway.
 func TestATokenWithholdsPayloads(t *testing.T) {
 	t.Parallel()
 	m := newMint(t)
@@ -38,7 +38,7 @@ func TestATokenWithholdsPayloads(t *testing.T) {
 		}
 	}
 
-	// Whatever its level, it does not consume.
+	// It cannot consume, whatever its access level.
 	fill := strings.NewReplacer(":queue", "open", ":partition", "Default", ":lease", uuid.NewString())
 	for i := range wire.Routes {
 		if r := &wire.Routes[i]; r.Class == wire.ClassConsume {

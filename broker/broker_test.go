@@ -105,10 +105,11 @@ func TestAParkedPollIsWokenByAPush(t *testing.T) {
 	}
 }
 
-func TestAPollEndsBeforeItsTimeWith204(t *testing.T) {
+func TestPollEndsWith204BeforeItsTimeout(t *testing.T) {
 	t.Parallel()
 	w := setup(t, nil)
-	// One that lasts for all of its time is never early, however often it is asked; one that is early may be held up.
+	// A poll that uses its whole timeout never returns early. One that returns early could be delayed by load, so try
+	// repeatedly.
 	testkit.Eventually(w.t, patience, "an early answer", func() bool {
 		begin := time.Now()
 		if got := w.pop("q?wait=true&timeout=1000"); got.Messages != nil {
@@ -122,9 +123,9 @@ func TestAPollEndsBeforeItsTimeWith204(t *testing.T) {
 	})
 }
 
-func TestAPollWithoutTimeDoesNotWait(t *testing.T) {
+func TestPollWithZeroTimeoutDoesNotWait(t *testing.T) {
 	t.Parallel()
-	w := setup(t, func(c *Config) { c.PopTimeout = 10 * time.Minute }) // far more than the client's patience
+	w := setup(t, func(c *Config) { c.PopTimeout = 10 * time.Minute }) // far more than the client's timeout
 	for _, query := range []string{"wait=true&timeout=0", "wait=false", "wait=false&timeout=600000", "", "wait=true&timeout=100"} {
 		w.do("GET", "/api/v1/pop/queue/q?"+query, "").want(t, 204)
 	}
@@ -142,7 +143,7 @@ func TestAShortPollUsesMostOfItsTime(t *testing.T) {
 	}
 }
 
-func TestAnotherBrokersPushAndAckAreNoticed(t *testing.T) {
+func TestPushAndAckOnAnotherBrokerWakeAPoll(t *testing.T) {
 	t.Parallel()
 	a := setup(t, nil)
 	b := serve(t, a.pool, nil)
@@ -187,7 +188,7 @@ func TestALeaseThatExpiresIsRedelivered(t *testing.T) {
 	}
 }
 
-// What a gateway debits is stated by the broker: messages that come for the first time, and none that come again.
+// The broker tells the gateway what to charge: first deliveries, but no redeliveries.
 func TestOnlyFirstDeliveriesAreCounted(t *testing.T) {
 	t.Parallel()
 	w := setup(t, nil)
@@ -225,7 +226,7 @@ func TestExtendKeepsALease(t *testing.T) {
 		if _, err := w.pool.Exec(t.Context(), "UPDATE queen.log_consumers SET lease_expires_at = lease_expires_at - interval '5 minutes'"); err != nil {
 			t.Fatal(err)
 		}
-		// A broker that knows nothing of the lease asks the database.
+		// A broker that does not have the lease cached asks the database.
 		if again := serve(t, w.pool, nil).pop("q"); len(again.Messages) != want {
 			t.Errorf("after %d minutes of ten the message comes %d times, want %d", 5+5*over, len(again.Messages), want)
 		}
@@ -255,7 +256,7 @@ func TestOptionsGateDelivery(t *testing.T) {
 		wg.Go(func() {
 			begin := time.Now()
 			got := make(chan popped, 1)
-			go func() { got <- w.pop(queue + "?wait=true&timeout=60000&batch=3") }() // more than the client's patience
+			go func() { got <- w.pop(queue + "?wait=true&timeout=60000&batch=3") }() // more than the client's timeout
 			for _, p := range pushes {
 				w.one(queue, p)
 			}
@@ -320,7 +321,7 @@ func TestQueueAdministration(t *testing.T) {
 	}
 }
 
-// TestADeletedQueueComesBackEmpty pins that caches, rings and the fuser forget a queue and find its next incarnation.
+// The caches, the ready sets and the fuser forget a deleted queue and find its next incarnation.
 func TestADeletedQueueComesBackEmpty(t *testing.T) {
 	t.Parallel()
 	w := setup(t, nil)

@@ -62,7 +62,7 @@ func txnsOf(p browsePage) string {
 	return strings.Join(all, " ")
 }
 
-func TestBrowsingTellsStatusesByTheCursors(t *testing.T) {
+func TestBrowsingDerivesStatusFromCursors(t *testing.T) {
 	t.Parallel()
 	w := setup(t, nil)
 	var items []string
@@ -73,7 +73,7 @@ func TestBrowsingTellsStatusesByTheCursors(t *testing.T) {
 	if p := w.browse("queue=shop.orders"); txnsOf(p) != "t5 t4 t3 t2 t1 t0" || p.Mode.Type != "none" || p.Total != 6 || p.Messages[0].Status != "pending" || p.NextCursor != nil {
 		t.Fatalf("%+v", p)
 	}
-	// Queue mode: one done, two out.
+	// Queue mode: one completed, two leased.
 	done := w.pop("shop.orders?batch=1").Messages
 	w.ack("completed", "__QUEUE_MODE__", done...)
 	w.pop("shop.orders?batch=2")
@@ -93,7 +93,7 @@ func TestBrowsingTellsStatusesByTheCursors(t *testing.T) {
 			t.Errorf("%s: %s", status, txnsOf(p))
 		}
 	}
-	// Named groups decide: g is behind h; what g gave up on is dead.
+	// Named groups decide the status: g is behind h, and what g dead-lettered is dead.
 	w.file("shop.orders", "g", "boom")
 	got1 := w.pop("shop.orders?batch=4&consumerGroup=h&subscriptionMode=all").Messages
 	w.ack("completed", "h", got1...)
@@ -131,13 +131,13 @@ func TestBrowsingTellsStatusesByTheCursors(t *testing.T) {
 func TestBrowsingMergesPartitionsNewestFirst(t *testing.T) {
 	t.Parallel()
 	w := setup(t, nil)
-	const rounds, lanes = 30, 5
+	const rounds, partitions = 30, 5
 	for i := range rounds {
-		for k := range lanes {
-			w.push(fmt.Sprintf(`{"items":[{"queue":"q","partition":"p%d","transactionId":"%03d","payload":1},{"queue":"q","partition":"p%d","payload":1}]}`, k, i*lanes+k, k))
+		for k := range partitions {
+			w.push(fmt.Sprintf(`{"items":[{"queue":"q","partition":"p%d","transactionId":"%03d","payload":1},{"queue":"q","partition":"p%d","payload":1}]}`, k, i*partitions+k, k))
 		}
 	}
-	const all = rounds * lanes * 2
+	const all = rounds * partitions * 2
 	seen := map[string]bool{}
 	var last browsedMessage
 	cursor, pages := "", 0
@@ -183,11 +183,11 @@ func TestBrowsingMergesPartitionsNewestFirst(t *testing.T) {
 		t.Fatal(err)
 	}
 	window := "from=" + at.Add(-25*time.Hour).Format(time.RFC3339) + "&to=" + at.Add(-23*time.Hour).Format(time.RFC3339)
-	if n := len(w.browse("queue=q&limit=1000&" + window).Messages); n != lanes*10 {
-		t.Errorf("%d messages in the window, want %d", n, lanes*10)
+	if n := len(w.browse("queue=q&limit=1000&" + window).Messages); n != partitions*10 {
+		t.Errorf("%d messages in the window, want %d", n, partitions*10)
 	}
-	if n := len(w.browse("queue=q&limit=1000").Messages); n != all-lanes*10 {
-		t.Errorf("%d messages in the last hour, want %d", n, all-lanes*10)
+	if n := len(w.browse("queue=q&limit=1000").Messages); n != all-partitions*10 {
+		t.Errorf("%d messages in the last hour, want %d", n, all-partitions*10)
 	}
 }
 
@@ -211,7 +211,7 @@ func TestAMessageIsFoundByItsTransactionID(t *testing.T) {
 	if m := get("x"); m.Status != "dead_letter" || *m.ErrorMessage != "bad x" || len(m.ConsumerGroups) != 1 || m.ConsumerGroups[0].Name != "g" || !m.ConsumerGroups[0].Consumed {
 		t.Errorf("%+v", m)
 	}
-	// Retention takes the log; the letter outlives it.
+	// Retention deletes the message; the dead letter stays.
 	for _, sql := range []string{
 		"DELETE FROM queen.log_segments", "DELETE FROM queen.log_txns",
 		"UPDATE queen.log_partitions SET log_start = last_offset + 1, txns_start = last_offset + 1, oldest_live_at = NULL",

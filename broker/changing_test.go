@@ -13,15 +13,15 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// vanishing stands before a store whose queues are deleted between every look-up and what is stored in them.
-type vanishing struct {
+// deletingStore wraps a store so that queues are deleted between each lookup and the following write.
+type deletingStore struct {
 	Store
 	left atomic.Int64 // how often that happens
 }
 
-func (s *vanishing) gone() bool { return s.left.Add(-1) >= 0 }
+func (s *deletingStore) gone() bool { return s.left.Add(-1) >= 0 }
 
-func (s *vanishing) PushBundle(ctx context.Context, segs []store.Segment) ([]store.PushVerdict, error) {
+func (s *deletingStore) PushBundle(ctx context.Context, segs []store.Segment) ([]store.PushVerdict, error) {
 	if !s.gone() {
 		return s.Store.PushBundle(ctx, segs)
 	}
@@ -32,17 +32,17 @@ func (s *vanishing) PushBundle(ctx context.Context, segs []store.Segment) ([]sto
 	return out, nil
 }
 
-func (s *vanishing) Transact(ctx context.Context, t *store.Transaction) (store.TransactionVerdict, error) {
+func (s *deletingStore) Transact(ctx context.Context, t *store.Transaction) (store.TransactionVerdict, error) {
 	if !s.gone() {
 		return s.Store.Transact(ctx, t)
 	}
 	return store.TransactionVerdict{Status: store.TransactionMissing}, nil
 }
 
-func TestWhatMeetsAQueueThatIsDeletedAgainAndAgainIsToldToRepeat(t *testing.T) {
+func TestWriteToRepeatedlyDeletedQueueGetsQueueChanging(t *testing.T) {
 	t.Parallel()
 	pool := pgtest.New(t, migrations.Broker)
-	db := &vanishing{Store: store.New(pool)}
+	db := &deletingStore{Store: store.New(pool)}
 	w := serveFrom(t, pool, db, nil)
 	for path, body := range map[string]string{
 		"/api/v1/push":        `{"items":[{"queue":"q","payload":1}]}`,

@@ -12,7 +12,7 @@ import (
 	"github.com/queengate/queengate/migrations"
 )
 
-// churn is consumers of one group at two brokers, and a record of what they were given and what was accepted of them.
+// churn runs consumers of one group on two brokers, and records their deliveries and accepted acks.
 type churn struct {
 	brokers []*world
 	nack    func(m message) bool // whether a delivery is reported as a dead letter; nil: none is
@@ -25,8 +25,8 @@ type churn struct {
 	order     map[string][]*settling // by partition, as the acks were sent
 }
 
-// settling is an ack on its way. It stands in the record before it is sent: once it is answered, another consumer may
-// have settled the next message before this one writes anything down.
+// settling is an ack in flight. It is recorded before it is sent, because after the response another consumer may ack the
+// next message first.
 type settling struct {
 	transactionID string
 	accepted      bool
@@ -57,11 +57,11 @@ func (c *churn) end() {
 	c.running.Wait()
 }
 
-// consume takes one batch and settles it message by message, in order.
+// consume pops one batch and acks its messages one by one, in order.
 func (c *churn) consume(at *world) {
 	got := at.pop("orders?consumerGroup=g&subscriptionMode=all&batch=3&partitions=2&wait=true&timeout=1000")
 	c.note(c.delivered, got.Messages...)
-	ended := map[string]bool{} // partitions whose batch a dead letter has ended: the rest of it is given back
+	ended := map[string]bool{} // partitions whose lease a dead letter has ended; the rest is redelivered
 	for _, m := range got.Messages {
 		if ended[m.Partition] {
 			continue
@@ -119,7 +119,7 @@ func (c *churn) fill(t *testing.T, prefix string, partitions, n int) (keys []str
 	return keys
 }
 
-// all waits until each of the keys was accepted at least so often.
+// all waits until each key has been acked at least the given number of times.
 func (c *churn) all(t *testing.T, what string, keys []string, least int) {
 	t.Helper()
 	testkit.Eventually(c.brokers[0].t, patience, what, func() bool {
@@ -132,8 +132,8 @@ func (c *churn) all(t *testing.T, what string, keys []string, least int) {
 	})
 }
 
-// Cursors are moved back and on while consumers run: nothing behind the last move is lost, and nothing is completed more
-// often than it was given again.
+// Cursors move back and forth while consumers run. No message after the last move is lost, and none is completed more
+// often than it was delivered.
 func TestSeeksWhileConsumersRun(t *testing.T) {
 	t.Parallel()
 	c := startChurn(t, nil)
@@ -174,8 +174,8 @@ func TestSeeksWhileConsumersRun(t *testing.T) {
 	}
 }
 
-// Dead letters are replayed while the consumers that file them run: each comes once more for each replay, under its new
-// name, and is completed once.
+// Dead letters are replayed while the consumers that create them run. Each replay delivers the message once more, under
+// its new id, and it is completed once.
 func TestReplaysWhileConsumersRun(t *testing.T) {
 	t.Parallel()
 	c := startChurn(t, func(m message) bool {
@@ -207,23 +207,23 @@ func TestReplaysWhileConsumersRun(t *testing.T) {
 	}
 }
 
-// A queue is deleted and filled again under its consumers, with the same transaction ids: its dedup keys are forgotten at
-// both brokers, everything of the last one is delivered in order, and nothing of a former one is accepted afterwards.
+// A queue is deleted and refilled with the same transaction ids while its consumers run. Both brokers forget its dedup
+// keys, the last incarnation's messages arrive in order, and acks of earlier incarnations are refused.
 func TestAQueueIsDeletedAndFilledWhileConsumersRun(t *testing.T) {
 	t.Parallel()
 	c := startChurn(t, nil)
 	w := c.brokers[0]
 	const partitions, n, lives = 3, 6, 4
-	for life := range lives {
+	for incarnation := range lives {
 		keys := c.fill(t, "m", partitions, n) // checks that each is queued
-		c.all(t, fmt.Sprint("life ", life), keys, life+1)
+		c.all(t, fmt.Sprint("incarnation ", incarnation), keys, incarnation+1)
 		for _, k := range keys {
-			if got := c.count(c.accepted, k); got != life+1 {
-				t.Errorf("life %d: %s was completed %d times", life, k, got)
+			if got := c.count(c.accepted, k); got != incarnation+1 {
+				t.Errorf("incarnation %d: %s was completed %d times", incarnation, k, got)
 			}
 		}
-		if life < lives-1 {
-			c.brokers[life%2].do("DELETE", "/api/v1/resources/queues/orders", "").want(t, 200)
+		if incarnation < lives-1 {
+			c.brokers[incarnation%2].do("DELETE", "/api/v1/resources/queues/orders", "").want(t, 200)
 		}
 	}
 	c.end()

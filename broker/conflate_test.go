@@ -9,7 +9,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/testutil"
 )
 
-// conflated is the part of a pop answer that concerns conflation and autopilot.
+// conflated is the part of a pop response that concerns conflation and autopilot.
 type conflated struct {
 	popped
 	Conflation         bool `json:"conflation"`
@@ -59,7 +59,7 @@ func TestConflationGivesTheNewestOfEachPartition(t *testing.T) {
 	if !empty.Conflation || empty.ConflationConflict || len(empty.Messages) != 0 || !strings.Contains(w.do("GET", "/api/v1/pop/queue/q?consumerGroup=g&conflation=true", "").body, `"messages":[]`) {
 		t.Errorf("empty: %+v", empty)
 	}
-	// The property is the group's: a pop that does not ask gets it too, and is told.
+	// Conflation is a property of the group: a pop that does not ask for it gets it too, and the response says so.
 	w.push(`{"items":[{"queue":"q","partition":"a","transactionId":"x","payload":1},{"queue":"q","partition":"a","transactionId":"y","payload":1}]}`)
 	if got := w.asked("q?consumerGroup=g"); !got.Conflation || len(got.Messages) != 1 || got.Messages[0].TransactionID != "y" {
 		t.Errorf("without asking: %+v", got)
@@ -103,7 +103,7 @@ func TestConflationRefuses(t *testing.T) {
 	}
 }
 
-// TestConflatingRepliesAreBounded: 64 messages at most, whatever is asked.
+// A conflating pop returns at most 64 messages, whatever it asks for.
 func TestConflatingRepliesAreBounded(t *testing.T) {
 	t.Parallel()
 	w := setup(t, nil)
@@ -124,7 +124,7 @@ func TestConflatingRepliesAreBounded(t *testing.T) {
 	}
 }
 
-func TestAutopilotChoosesWhatIsNotNamed(t *testing.T) {
+func TestAutopilotChoosesUnsetOptions(t *testing.T) {
 	t.Parallel()
 	w := setup(t, nil)
 	for p := range 8 {
@@ -190,7 +190,7 @@ func TestTheAutopilotObeysItsSettings(t *testing.T) {
 	}
 }
 
-func TestAWaitingPopWithoutALimitWaitsAsConfigured(t *testing.T) {
+func TestLongPollUsesTheDefaultTimeout(t *testing.T) {
 	t.Parallel()
 	w := setup(t, func(c *Config) { c.PopTimeout = time.Millisecond })
 	w.client.Timeout = 20 * time.Second // less than the limit that is not configured

@@ -42,7 +42,7 @@ func (w *world) letters(query string, headers ...string) letterPage {
 	return decode[letterPage](w.t, w.do("GET", "/api/v1/dlq?"+query, "", headers...).want(w.t, 200))
 }
 
-// file pops the next message of a group and makes a dead letter of it.
+// file pops a group's next message and dead-letters it.
 func (w *world) file(queue, group, reason string) message {
 	w.t.Helper()
 	got := w.pop(queue + "?batch=1&subscriptionMode=all&consumerGroup=" + group)
@@ -167,7 +167,7 @@ func TestConcurrentReplaysMoveOnce(t *testing.T) {
 	}
 }
 
-func TestAReplayMeetsItsOwnTraces(t *testing.T) {
+func TestReplayDetectsAnEarlierReplay(t *testing.T) {
 	t.Parallel()
 	for name, window := range map[string]int{"within the window": 3600, "without deduplication": 0} {
 		t.Run(name, func(t *testing.T) {
@@ -194,7 +194,7 @@ func TestAReplayMeetsItsOwnTraces(t *testing.T) {
 	}
 }
 
-func TestAReplayMayGoElsewhere(t *testing.T) {
+func TestReplayToAnotherDestination(t *testing.T) {
 	t.Parallel()
 	m := newMint(t)
 	w := setup(t, m.tenancy)
@@ -244,7 +244,7 @@ func TestAReplayMayGoElsewhere(t *testing.T) {
 	}
 }
 
-func TestARetryTakesTheNewestLetter(t *testing.T) {
+func TestRetryTakesTheNewestDeadLetter(t *testing.T) {
 	t.Parallel()
 	w := setup(t, nil)
 	w.one("q", "a/b c")
@@ -269,7 +269,7 @@ func TestARetryTakesTheNewestLetter(t *testing.T) {
 	w.do("POST", "/api/v1/messages/nope/a/retry", "").want(t, 404)
 }
 
-func TestWhatCannotBeReplayedStays(t *testing.T) {
+func TestUnreplayableDeadLettersAreKept(t *testing.T) {
 	t.Parallel()
 	w := setup(t, nil)
 	w.one("q", "a")
@@ -304,7 +304,7 @@ func TestWhatCannotBeReplayedStays(t *testing.T) {
 	}
 }
 
-func TestLettersAreListedNewestFirst(t *testing.T) {
+func TestDeadLettersAreListedNewestFirst(t *testing.T) {
 	t.Parallel()
 	w := setup(t, nil)
 	w.do("POST", "/api/v1/configure", `{"queue":"empty"}`).want(t, 200)
@@ -353,7 +353,7 @@ func TestLettersAreListedNewestFirst(t *testing.T) {
 	}
 }
 
-// bulk files n letters at once: numbered from 1, a second apart, of group odd or even.
+// bulk inserts n dead letters, numbered from 1 and a second apart, in the groups odd and even.
 func (w *world) bulk(queue, partition string, n int) {
 	w.t.Helper()
 	w.bulkOf(DefaultTenant, queue, partition, n)
@@ -407,13 +407,13 @@ func TestPurge(t *testing.T) {
 	}
 }
 
-// Who looks at dead letters and deletes the same deletes what was shown and nothing else.
+// A purge with the filters of a listing deletes exactly the listed dead letters.
 func TestAPurgeDeletesWhatTheSameListingShows(t *testing.T) {
 	t.Parallel()
 	w := setup(t, nil)
 	w.bulk("q", "a", 1500)
 	w.bulk("q", "b", 20)
-	// Three minutes, two of them in the past for good.
+	// Three minutes, two of which have ended.
 	for minute, n := range []int{7, 5} {
 		if _, err := w.pool.Exec(t.Context(), `UPDATE queen.log_dlq SET failed_at = $1::timestamptz + offset_ * interval '1 ms' WHERE id IN (
     SELECT id FROM queen.log_dlq WHERE partition_name = 'b' AND failed_at > '2026-01-01' ORDER BY offset_ LIMIT $2)`,
@@ -463,7 +463,7 @@ func TestAPurgeDeletesWhatTheSameListingShows(t *testing.T) {
 	}
 }
 
-func TestDeleteRemovesLettersOnly(t *testing.T) {
+func TestDeleteRemovesOnlyDeadLetters(t *testing.T) {
 	t.Parallel()
 	w := setup(t, nil)
 	w.one("q", "a")
@@ -490,7 +490,7 @@ func TestDeleteRemovesLettersOnly(t *testing.T) {
 	}
 }
 
-func TestOnlyTheNextMessageIsDeadLetteredByHand(t *testing.T) {
+func TestOnlyTheNextMessageCanBeDeadLetteredManually(t *testing.T) {
 	t.Parallel()
 	w := setup(t, nil)
 	for _, id := range []string{"a", "b", "c"} {
@@ -557,7 +557,7 @@ func TestSignaturesMergeFailuresOfAKind(t *testing.T) {
 	}
 }
 
-func TestAStrangersLettersLookLikeNone(t *testing.T) {
+func TestDeadLettersOfAnotherTenantAreInvisible(t *testing.T) {
 	t.Parallel()
 	m := newMint(t)
 	w := setup(t, m.tenancy)
@@ -609,7 +609,7 @@ func TestAStrangersLettersLookLikeNone(t *testing.T) {
 	}
 }
 
-// blank takes out what differs between any two answers.
+// blank removes the fields that differ between any two responses.
 func blank(body string) string {
 	for _, part := range strings.FieldsFunc(body, func(r rune) bool { return r == '"' }) {
 		if len(part) == 36 && strings.Count(part, "-") == 4 {

@@ -25,7 +25,7 @@ import (
 	"github.com/queengate/queengate/migrations"
 )
 
-// TestAParkedPollKeepsNoGoroutine counts them: not one per poll, whether it is its first request or a later one.
+// Counts goroutines: a parked poll has none, whether or not it is the first request on its connection.
 func TestAParkedPollKeepsNoGoroutine(t *testing.T) {
 	if runtime.GOOS != "linux" {
 		t.Skip("polls are detached on Linux only")
@@ -44,8 +44,8 @@ func TestAParkedPollKeepsNoGoroutine(t *testing.T) {
 	}
 }
 
-// TestDetachedPollsAreServedOnceEach pushes one message at a time to a crowd of polls on connections that live on; each
-// message arrives at one of them, and every answer is one of a poll.
+// Pushes one message at a time to many polls on keep-alive connections. Each message reaches one poll, and every response
+// belongs to a poll.
 func TestDetachedPollsAreServedOnceEach(t *testing.T) {
 	t.Parallel()
 	w := setup(t, nil)
@@ -170,9 +170,9 @@ func (c *counter) take() []string {
 	return sql
 }
 
-// TestWhatAnIdleBrokerAsksDoesNotGrow has a broker without its loops meet 1,000 queues, parks 1,000 polls, and then takes
-// the turns of the loops by hand. The sum per second is that of the shortest rhythms: it must stay below two.
-func TestWhatAnIdleBrokerAsksDoesNotGrow(t *testing.T) {
+// A broker whose loops are stopped uses 1,000 queues and parks 1,000 polls. The test then runs each loop by hand. At the
+// loops' shortest intervals, they must total fewer than two statements a second.
+func TestIdleBrokerQueryRateIsBounded(t *testing.T) {
 	t.Parallel()
 	cfg := pgtest.New(t, migrations.Broker).Config().Copy()
 	sql := &counter{}
@@ -242,7 +242,7 @@ func TestWhatAnIdleBrokerAsksDoesNotGrow(t *testing.T) {
 	}
 }
 
-// still is a broker that serves and whose loops do not run.
+// still returns a broker that serves requests but runs no background loops.
 func still(t *testing.T, pool *pgxpool.Pool) *world {
 	t.Helper()
 	w := assemble(t, pool, Deps{Store: store.New(pool)}, nil)
@@ -258,7 +258,7 @@ func still(t *testing.T, pool *pgxpool.Pool) *world {
 	return w
 }
 
-// fuse lets a broker whose loops do not run take pushes.
+// fuse starts the fuser of such a broker, so that it accepts pushes.
 func (w *world) fuse() {
 	ctx, stop := context.WithCancel(context.Background())
 	ended := make(chan error, 1)

@@ -44,7 +44,7 @@ func (w *world) groupActivity() map[string]groupActivity {
 	return all
 }
 
-func TestAStoppedGroupIsToldFromWorkingOnes(t *testing.T) {
+func TestStoppedGroupIsDistinguishedFromWorkingOnes(t *testing.T) {
 	t.Parallel()
 	w := setup(t, nil)
 	w.do("POST", "/api/v1/configure", `{"queue":"orders","options":{"namespace":"shop"}}`).want(t, 200)

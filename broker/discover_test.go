@@ -12,7 +12,7 @@ import (
 	"github.com/queengate/queengate/internal/testkit"
 )
 
-// discovered is what a discovery pop gave, nothing for a 204.
+// discovered is the response of a discovery pop; empty for a 204.
 func (w *world) discover(query string) (p struct {
 	popped
 	Messages []struct {
@@ -73,8 +73,7 @@ func TestDiscoveryMatchesBothValuesExactly(t *testing.T) {
 	}
 }
 
-// TestDiscoveryLeasesByEachQueue: one pop over two queues, each partition under the lease time and the delay of its own
-// queue, acknowledged like any other.
+// One pop reads two queues. Each partition gets its own queue's lease time and delay, and is acked as usual.
 func TestDiscoveryLeasesByEachQueue(t *testing.T) {
 	t.Parallel()
 	w := setup(t, nil)
@@ -114,8 +113,7 @@ func TestDiscoveryLeasesByEachQueue(t *testing.T) {
 	}
 }
 
-// TestParkedDiscoveryIsWoken: by a push here to a queue it knows, by a push to a queue that appears, and by pushes of
-// another broker.
+// A parked discovery pop wakes for a local push to a known queue, a push to a new queue, and a push on another broker.
 func TestParkedDiscoveryIsWoken(t *testing.T) {
 	t.Parallel()
 	w := setup(t, nil)
@@ -152,8 +150,8 @@ func TestParkedDiscoveryIsWoken(t *testing.T) {
 	}
 }
 
-// TestDiscoverySeedsJoiningQueuesFromTheSubscription: a group that wants what is new gets what is pushed to a queue
-// that joins, even before it is noticed, and nothing that is older than the subscription.
+// A group in mode new gets the messages of a queue that joins its scope, even those pushed before the broker noticed. It
+// gets none that are older than the subscription.
 func TestDiscoverySeedsJoiningQueuesFromTheSubscription(t *testing.T) {
 	t.Parallel()
 	w := setup(t, nil)

@@ -27,7 +27,7 @@ func testKey(t testing.TB, n byte) *seal.Key {
 	return k
 }
 
-// with configures a broker with the keys, the first of which seals.
+// with configures a broker with the keys; the first one encrypts.
 func with(keys ...*seal.Key) func(*Config) {
 	return func(c *Config) {
 		if len(keys) > 0 {
@@ -154,8 +154,8 @@ func TestWithoutAKeyAPushToAnEncryptedQueueIsRefused(t *testing.T) {
 	w.sealedOnly("q", 0)
 }
 
-// Brokers remember queues for a moment, and a broker without a key learns of the flag last: neither may leave plaintext.
-func TestTheFlagBindsBrokersThatDoNotKnowOfItYet(t *testing.T) {
+// Brokers cache queues, so a broker without a key may learn of the flag late. It must not store plaintext meanwhile.
+func TestEncryptionFlagAppliesDespiteStaleCaches(t *testing.T) {
 	t.Parallel()
 	w := setup(t, with(testKey(t, 1)))
 	keyless, other := serve(t, w.pool, nil), serve(t, w.pool, with(testKey(t, 1)))
@@ -179,7 +179,7 @@ func TestTheFlagBindsBrokersThatDoNotKnowOfItYet(t *testing.T) {
 	}
 }
 
-func TestWhatIsStoredStaysReadableWhenTheFlagTurns(t *testing.T) {
+func TestMessagesStayReadableWhenEncryptionIsToggled(t *testing.T) {
 	t.Parallel()
 	w := setup(t, with(testKey(t, 1)))
 	w.one("q", "a")
@@ -213,8 +213,7 @@ func TestKeysRotateWithoutAGap(t *testing.T) {
 	late.do("GET", "/api/v1/pop/queue/q?batch=10&subscriptionMode=all&consumerGroup=late", "").refused(t, wire.EncryptionKeyMissing)
 }
 
-// A message whose key is missing is neither delivered nor passed over, in whatever way it is asked for, and holds up no
-// other partition.
+// A message whose key is missing is neither delivered nor skipped by any kind of pop, and blocks no other partition.
 func TestAMissingKeyLosesNothing(t *testing.T) {
 	t.Parallel()
 	old, next := testKey(t, 1), testKey(t, 2)
@@ -228,7 +227,7 @@ func TestAMissingKeyLosesNothing(t *testing.T) {
 	for _, mode := range []string{"", "&autoAck=true"} {
 		group := "g" + strings.TrimPrefix(mode, "&autoAck=")
 		query := "&subscriptionMode=all&batch=10&leaseSeconds=3&consumerGroup=" + group + mode
-		// Alone with it a pop is told when its lease ends.
+		// A pop of only that partition gets the lease's end as Retry-After.
 		if r := lost.do("GET", "/api/v1/pop/queue/q/partition/a?"+query[1:], ""); !slices.Contains([]string{"1", "2", "3"}, r.header.Get("Retry-After")) {
 			t.Errorf("%s: Retry-After %q: %s", group, r.header.Get("Retry-After"), r.body)
 		} else if told := r.refused(t, wire.EncryptionKeyMissing); !told.Retryable || told.RetryAfterMS < 1 || told.RetryAfterMS > 3000 {
@@ -278,7 +277,7 @@ func TestAMissingKeyLosesNothing(t *testing.T) {
 	}
 }
 
-// Who can write to the database can put one message's bytes in the place of another's, but nobody takes them for it.
+// An attacker with write access to the database can swap messages' bytes, but the swapped messages are not delivered.
 func TestSwappedSegmentsAreNotDelivered(t *testing.T) {
 	t.Parallel()
 	w := setup(t, with(testKey(t, 1)))
@@ -335,7 +334,7 @@ func TestDeadLettersStayEncrypted(t *testing.T) {
 		t.Errorf("a replay without the key: %d %+v", status, r)
 	}
 
-	// Back to where it came from, and to a queue that is not encrypted: it stays sealed, for the new place.
+	// Replayed to its own queue or to an unencrypted one, it stays encrypted, bound to the new partition.
 	if r, _ := w.replay(page[2].ID, ""); r.Result != "moved" {
 		t.Errorf("%+v", r)
 	}
@@ -352,8 +351,8 @@ func TestDeadLettersStayEncrypted(t *testing.T) {
 	keyless.do("GET", "/api/v1/pop/queue/open?subscriptionMode=all&autoAck=true&consumerGroup=k", "").refused(t, wire.EncryptionKeyMissing)
 }
 
-// Letters that cannot be decrypted stay where they are; the others of the redrive go, sealed if their destination asks.
-func TestARedriveLeavesWhatItCannotDecrypt(t *testing.T) {
+// Dead letters that cannot be decrypted stay. The redrive moves the others, encrypted if their destination requires it.
+func TestRedriveSkipsUndecryptableDeadLetters(t *testing.T) {
 	t.Parallel()
 	w := setup(t, with(testKey(t, 1)))
 	w.encrypt("q", true)
@@ -395,7 +394,7 @@ func (s *encryptBeforeMove) MoveLetters(ctx context.Context, m *store.Move) (sto
 }
 
 // A move checks the destination's encryption flag under the lock, as a push does.
-func TestAMoveMeetsTheFlagOfItsDestination(t *testing.T) {
+func TestReplayChecksTheDestinationsEncryptionFlag(t *testing.T) {
 	t.Parallel()
 	w := setup(t, with(testKey(t, 1)))
 	w.one("q", "a")

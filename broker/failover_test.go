@@ -19,7 +19,7 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// insist pushes one message until the broker has a verdict: the first tries after a failover find dead sessions.
+// insist retries a push until it gets a result, because the first attempts after a failover use dead sessions.
 func (w *world) insist(txn string) pushed {
 	w.t.Helper()
 	return w.insistOn(fmt.Sprintf(`{"items":[{"queue":"q","transactionId":%q,"payload":1}]}`, txn))
@@ -69,7 +69,7 @@ func newFailover(t *testing.T) *failover {
 	return f
 }
 
-// both is the address of whichever is the primary.
+// both is a connection string that finds whichever server is the primary.
 func (f *failover) both() string {
 	return fmt.Sprintf("host=%s,%s port=%d,%d user=postgres dbname=postgres target_session_attrs=read-write", f.old.Host, f.next.Host, f.old.Port, f.next.Port)
 }
@@ -84,7 +84,7 @@ func (f *failover) open(dsn string) *pgxpool.Pool {
 	return pool
 }
 
-// fork cuts the link: what the old primary commits from here on, the next one lacks.
+// fork stops replication, so the next primary will lack what the old one commits from now on.
 func (f *failover) fork() {
 	f.t.Helper()
 	f.next.AwaitReplay(f.old)
@@ -98,9 +98,9 @@ func (f *failover) fail() {
 	f.next.Promote()
 }
 
-// A standby that lacks the last two messages is promoted, and another broker writes two others at their offsets. Who
-// trusted what it knew of the old primary would take a repeat of one of them for new, and show the lost ones.
-func TestNothingKnownOfAReplacedPrimaryIsTrusted(t *testing.T) {
+// A standby that lacks the last two messages is promoted, and another broker writes two others at their offsets. A broker
+// that trusted its caches would miss a duplicate of the new messages, and would show the lost ones.
+func TestCachesAreIgnoredAfterFailover(t *testing.T) {
 	t.Parallel()
 	f := newFailover(t)
 	a := serve(t, f.open(f.both()), nil)
@@ -129,28 +129,28 @@ func TestNothingKnownOfAReplacedPrimaryIsTrusted(t *testing.T) {
 	}
 }
 
-// asleep serves a broker whose change feed is not read: it is never told of a failover.
-func asleep(t *testing.T, pool *pgxpool.Pool) *world {
+// serveWithoutFeed starts a broker that does not read the change feed, so it never learns of a failover.
+func serveWithoutFeed(t *testing.T, pool *pgxpool.Pool) *world {
 	t.Helper()
-	return serveWith(t, pool, Deps{Store: store.New(pool), Mesh: deaf{}}, nil)
+	return serveWith(t, pool, Deps{Store: store.New(pool), Mesh: emptyMesh{}}, nil)
 }
 
-// deaf is a mesh of nobody.
-type deaf struct{}
+// emptyMesh is a mesh without peers.
+type emptyMesh struct{}
 
-func (deaf) Run(ctx context.Context, _ mesh.Handler) error { <-ctx.Done(); return nil }
-func (deaf) Broadcast(mesh.Kind, []byte)                   {}
-func (deaf) Stats() mesh.Stats                             { return mesh.Stats{} }
+func (emptyMesh) Run(ctx context.Context, _ mesh.Handler) error { <-ctx.Done(); return nil }
+func (emptyMesh) Broadcast(mesh.Kind, []byte)                   {}
+func (emptyMesh) Stats() mesh.Stats                             { return mesh.Stats{} }
 
-// The numbers of queues and partitions that a failover lost are given to others, of another tenant for all a broker
-// knows. One that has not noticed must not write into them, nor deliver them, nor show what stood at lost offsets.
-func TestIdsThatAFailoverGaveToOthersAreNotUsed(t *testing.T) {
+// The ids of queues and partitions that a failover lost are reused, possibly by another tenant. A broker that has not
+// noticed must not write to them, deliver from them, or show the messages at lost offsets.
+func TestCachedIDsAreNotUsedAfterFailover(t *testing.T) {
 	t.Parallel()
 	f := newFailover(t)
-	a := asleep(t, f.open(f.both()))
+	a := serveWithoutFeed(t, f.open(f.both()))
 	a.one("log", "kept")
 	f.fork()
-	// Sequences jump by 32 over a failover, so that it takes more for a number to come again.
+	// Sequences skip 32 values in a failover, so it takes more than that for an id to be reused.
 	const many = 70
 	name := func(kind string, i int) string { return fmt.Sprintf("%s-%d", kind, i) }
 	push := func(w *world, kind string) {
@@ -172,7 +172,7 @@ func TestIdsThatAFailoverGaveToOthersAreNotUsed(t *testing.T) {
 	if got := fetched(); !strings.Contains(got, `"kept"`) || !strings.Contains(got, `"lost"`) {
 		t.Fatalf("before: %s", got)
 	}
-	// Its rings know the queues too.
+	// Its ready sets know the queues too.
 	if got := a.ids(name("lost", 40) + "?consumerGroup=g&subscriptionMode=all&leaseSeconds=1"); len(got) != 1 {
 		t.Fatalf("before: got %v", got)
 	}
@@ -204,7 +204,7 @@ func TestIdsThatAFailoverGaveToOthersAreNotUsed(t *testing.T) {
 	}
 }
 
-// idsOf returns the numbers of the lost partitions as the broker remembers them.
+// idsOf returns the ids of the lost partitions from the broker's cache.
 func idsOf(w *world, many int, name func(string, int) string) (ids []int64) {
 	for i := range many {
 		if p, ok := w.b.names.Partition(DefaultTenant, name("lost", i), wire.DefaultPartition); ok {
@@ -214,8 +214,8 @@ func idsOf(w *world, many int, name func(string, int) string) (ids []int64) {
 	return ids
 }
 
-// A commit waits for a standby that is not there, and somebody cancels the statement. PostgreSQL calls it a success, with
-// a warning; to the client nobody can say yet whether it stays.
+// A commit waits for a missing standby, and the statement is canceled. PostgreSQL reports success with a warning, but the
+// client must be told that the outcome is unknown.
 func TestACommitThatNoStandbyConfirmedIsUnknownToTheClient(t *testing.T) {
 	t.Parallel()
 	f := newFailover(t)

@@ -21,8 +21,8 @@ import (
 
 var tenantA, tenantB = uuid.UUID{15: 0xa}, uuid.UUID{15: 0xb}
 
-// turnstile stands before a store, notes for whom each bundle is and can hold bundles up.
-type turnstile struct {
+// bundleGate wraps a store, records the tenants in each bundle, and can block bundles.
+type bundleGate struct {
 	Store
 
 	mu      sync.Mutex
@@ -30,7 +30,7 @@ type turnstile struct {
 	bundles [][]string    // since the last hold
 }
 
-func (s *turnstile) pass(n int, who func(int) string) {
+func (s *bundleGate) pass(n int, who func(int) string) {
 	of := make([]string, n)
 	for i := range of {
 		of[i] = who(i)
@@ -44,30 +44,30 @@ func (s *turnstile) pass(n int, who func(int) string) {
 	}
 }
 
-func (s *turnstile) PushBundle(ctx context.Context, segs []store.Segment) ([]store.PushVerdict, error) {
+func (s *bundleGate) PushBundle(ctx context.Context, segs []store.Segment) ([]store.PushVerdict, error) {
 	s.pass(len(segs), func(i int) string { return segs[i].Tenant.String() })
 	return s.Store.PushBundle(ctx, segs)
 }
 
-func (s *turnstile) ClaimBundle(ctx context.Context, claims []store.Claim) ([][]store.Claimed, error) {
+func (s *bundleGate) ClaimBundle(ctx context.Context, claims []store.Claim) ([][]store.Claimed, error) {
 	s.pass(len(claims), func(i int) string { return claims[i].Group })
 	return s.Store.ClaimBundle(ctx, claims)
 }
 
-func (s *turnstile) AckBundle(ctx context.Context, groups []store.AckGroup) ([]store.AckVerdict, error) {
+func (s *bundleGate) AckBundle(ctx context.Context, groups []store.AckGroup) ([]store.AckVerdict, error) {
 	s.pass(len(groups), func(i int) string { return groups[i].Tenant.String() })
 	return s.Store.AckBundle(ctx, groups)
 }
 
-func (s *turnstile) seen() [][]string {
+func (s *bundleGate) seen() [][]string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.bundles
 }
 
-// hold holds bundles up until it has all that may fly at a time, made by calling one with 0, 1, …. Opened, it keeps all
-// but one in flight until the next bundle has come: of two that are made at the same time the later may come first.
-func (s *turnstile) hold(w *world, one func(int)) (open func()) {
+// hold blocks bundles until the maximum number is in flight, created by calling one with 0, 1, …. Once opened, it keeps
+// all but one in flight until the next bundle arrives, because two concurrent bundles may arrive in either order.
+func (s *bundleGate) hold(w *world, one func(int)) (open func()) {
 	s.mu.Lock()
 	held := make(chan struct{})
 	s.held, s.bundles = held, nil
@@ -88,13 +88,12 @@ func (s *turnstile) hold(w *world, one func(int)) (open func()) {
 	}
 }
 
-// TestATenantThatOffersFiftyTimesAsMuchDelaysItsNeighbourByABundle counts bundles: whatever one tenant has waiting, all
-// of its neighbour's work is in the very next one.
-func TestATenantThatOffersFiftyTimesAsMuchDelaysItsNeighbourByABundle(t *testing.T) {
+// However much one tenant has waiting, all of another tenant's work is in the next bundle.
+func TestNoisyTenantDelaysOthersByAtMostOneBundle(t *testing.T) {
 	t.Parallel()
 	m := newMint(t)
 	pool := pgtest.New(t, migrations.Broker)
-	db := &turnstile{Store: store.New(pool)}
+	db := &bundleGate{Store: store.New(pool)}
 	w := serveFrom(t, pool, db, m.tenancy)
 	flood, lone := m.headers(tenantA, wire.AccessReadWrite), m.headers(tenantB, wire.AccessReadWrite)
 	call := func(headers []string, method, path, body string) {
@@ -109,7 +108,7 @@ func TestATenantThatOffersFiftyTimesAsMuchDelaysItsNeighbourByABundle(t *testing
 		}
 		return `{"items":[` + strings.Join(all, ",") + `]}`
 	}
-	// next says where in the bundles that follow the neighbour's work is, once all of it waits.
+	// next returns which of the following bundles have the neighbour's work, once all of it is waiting.
 	next := func(t *testing.T, who string, want int) {
 		t.Helper()
 		bundles := db.seen()
@@ -202,8 +201,8 @@ func TestATenantThatOffersFiftyTimesAsMuchDelaysItsNeighbourByABundle(t *testing
 	})
 }
 
-// TestATenantThatMakesPartitionsLeavesTheSessionsToOthers: its row is taken, and nothing that it asks for can go on.
-func TestATenantThatMakesPartitionsLeavesTheSessionsToOthers(t *testing.T) {
+// The tenant's row is locked, so all its requests to create partitions block.
+func TestCreatingPartitionsDoesNotExhaustThePool(t *testing.T) {
 	t.Parallel()
 	m := newMint(t)
 	pool := pgtest.New(t, migrations.Broker)
@@ -228,7 +227,7 @@ func TestATenantThatMakesPartitionsLeavesTheSessionsToOthers(t *testing.T) {
 	if _, err := tx.Exec(t.Context(), "SELECT 1 FROM queen.tenants WHERE tenant_id = $1 FOR UPDATE", tenantA); err != nil {
 		t.Fatal(err)
 	}
-	const many = 100 // sessions has the pool fewer
+	const many = 100 // more than the pool has sessions
 	var wg sync.WaitGroup
 	failed := make([]error, many)
 	for i := range many {

@@ -112,8 +112,8 @@ func TestFetchIsBoundedByBytes(t *testing.T) {
 	}
 }
 
-// TestFetchSeesWhereTheLogBegins: what retention removed is out of range, and the answer says where to go on.
-func TestFetchSeesWhereTheLogBegins(t *testing.T) {
+// Offsets that retention removed are out of range, and the response says where to continue.
+func TestFetchReportsTheStartOfTheLog(t *testing.T) {
 	t.Parallel()
 	w := setup(t, nil)
 	w.many("q", "p", 2)
@@ -245,7 +245,7 @@ func (w *world) one1(queue, partition, payload string) {
 	w.push(fmt.Sprintf(`{"items":[{"queue":%q,"partition":%q,"payload":%s}]}`, queue, partition, payload))
 }
 
-// TestAFetchWhoseClientHangsUpEnds has another fetch that came before it, and ends before it unless the hang-up is noticed.
+// An earlier fetch is also waiting, and would end first if the hang-up went unnoticed.
 func TestAFetchWhoseClientHangsUpEnds(t *testing.T) {
 	t.Parallel()
 	w := setup(t, nil)
@@ -327,8 +327,7 @@ func TestPartitionsChangedPages(t *testing.T) {
 	}
 }
 
-// TestSafeTimeIsSafe: a store that has begun and is not committed holds the safe time back, so that a reader who asks
-// since then finds it.
+// An uncommitted write holds back the safe time, so that a reader who continues from that time finds it.
 func TestSafeTimeIsSafe(t *testing.T) {
 	t.Parallel()
 	w := setup(t, nil)
@@ -401,7 +400,7 @@ func TestPartitionLivenessCounts(t *testing.T) {
 	w.do("GET", "/api/v1/analytics/partition-liveness?limit=201", "").want(t, 200)
 }
 
-// TestAPopIsBoundedByBytes: a large batch of large messages comes in several answers.
+// A large batch of large messages takes several responses.
 func TestAPopIsBoundedByBytes(t *testing.T) {
 	t.Parallel()
 	w := setup(t, nil)

@@ -17,7 +17,7 @@ import (
 	"github.com/queengate/queengate/migrations"
 )
 
-// object decodes an answer as a client without types does.
+// object decodes a JSON response into a map.
 func object(t testing.TB, a answer) map[string]any { return decode[map[string]any](t, a) }
 
 // parks starts a waiting pop and returns when it is parked.
@@ -48,7 +48,7 @@ func txns(p popped) (ids []string) {
 	return ids
 }
 
-func TestSeekAnswers(t *testing.T) {
+func TestSeekResponses(t *testing.T) {
 	t.Parallel()
 	w := setup(t, nil)
 	w.one("orders", "a")
@@ -91,7 +91,7 @@ func TestASeekWakesAParkedPopAndEndsLeases(t *testing.T) {
 	}
 	seek := func(body string) { w.do("POST", "/api/v1/consumer-groups/g/queues/orders/seek", body).want(t, 200) }
 
-	// The lease is out: a parked pop gets the messages at once when the seek has ended it.
+	// The partition is leased. A parked pop gets the messages as soon as the seek ends that lease.
 	any, pinned := w.parks("orders?consumerGroup=g"), w.parks("orders/partition/Default?consumerGroup=g")
 	seek(`{"timestamp":"2020-01-01T00:00:00Z"}`)
 	var again popped
@@ -114,7 +114,7 @@ func TestASeekWakesAParkedPopAndEndsLeases(t *testing.T) {
 		}
 	}
 
-	// All is done, so nobody leases: back once more, past any memory of emptiness.
+	// Everything is completed and nothing is leased. Seek back again, although the broker has the partition as empty.
 	seek(`{"timestamp":"2020-01-01T00:00:00Z"}`)
 	if got := w.receive("the other parked pop", any); !slices.Equal(txns(got), []string{"a", "b"}) {
 		t.Errorf("the second seek back: %+v", got)
@@ -129,7 +129,7 @@ func TestASeekWakesAParkedPopAndEndsLeases(t *testing.T) {
 	}
 }
 
-func TestASeekIsHeardOfAtOtherBrokers(t *testing.T) {
+func TestSeekReachesOtherBrokers(t *testing.T) {
 	t.Parallel()
 	pool := pgtest.New(t, migrations.Broker)
 	here, there := serve(t, pool, nil), serve(t, pool, nil)
@@ -144,8 +144,8 @@ func TestASeekIsHeardOfAtOtherBrokers(t *testing.T) {
 	}
 }
 
-// Consumers of a group run at two brokers while it is deleted again and again: each time everything comes again, nothing
-// is lost, and what was leased before is refused.
+// A group is deleted repeatedly while its consumers run on two brokers. Each time, all messages are redelivered, none is
+// lost, and acks under earlier leases are refused.
 func TestAGroupIsDeletedWhileItsConsumersRun(t *testing.T) {
 	t.Parallel()
 	pool := pgtest.New(t, migrations.Broker)
@@ -209,8 +209,8 @@ func TestAGroupIsDeletedWhileItsConsumersRun(t *testing.T) {
 	consumers.Wait()
 }
 
-// By its mode a group that was deleted starts at the end, and a parked pop of it takes part in what comes then.
-func TestAParkedPopOfADeletedGroupRegistersAnew(t *testing.T) {
+// In mode new, a deleted group starts at the end, and its parked pop receives later messages.
+func TestParkedPopOfADeletedGroupRegistersAgain(t *testing.T) {
 	t.Parallel()
 	w := setup(t, nil)
 	w.one("orders", "a")
@@ -224,7 +224,7 @@ func TestAParkedPopOfADeletedGroupRegistersAnew(t *testing.T) {
 	if got := w.receive("the parked pop", parked); !slices.Equal(txns(got), []string{"b"}) {
 		t.Errorf("woken with %v, want b alone", txns(got))
 	}
-	// With its registration kept it starts over by that: at the time it registered.
+	// If its registration is kept, it restarts at the time of that registration.
 	a := object(t, w.do("DELETE", "/api/v1/consumer-groups/g?deleteMetadata=false", "").want(t, 200))
 	if d := cmp.Diff(map[string]any{"success": true, "consumerGroup": "g", "deletedPartitions": 1.0, "metadataDeleted": false}, a); d != "" {
 		t.Error(d)
@@ -344,8 +344,8 @@ func TestGroupsOverHTTP(t *testing.T) {
 	}
 }
 
-// A pop that registers its group on a queue with more partitions than one commit can give cursors: the group is there at
-// once, gets what comes, on two brokers at the same time, and none of what was.
+// A pop registers its group on a queue with more partitions than one commit creates cursors for. The group exists
+// immediately, and gets new messages on both brokers but no old ones.
 func TestAGroupBeginsAtOnceOnALargeQueue(t *testing.T) {
 	t.Parallel()
 	pool := pgtest.New(t, migrations.Broker)
@@ -386,12 +386,12 @@ func TestAGroupBeginsAtOnceOnALargeQueue(t *testing.T) {
 	if len(list) != 1 || list[0]["state"] != "Stable" || list[0]["totalLag"] != 0.0 {
 		t.Errorf("a group that has just begun: %v", list)
 	}
-	here.push(`{"items":[{"queue":"orders","partition":"p69","transactionId":"old lane","payload":2}]}`)
-	if got := here.pop("orders?consumerGroup=g&autoAck=true&wait=true&timeout=20000"); !slices.Equal(txns(got), []string{"old lane"}) {
+	here.push(`{"items":[{"queue":"orders","partition":"p69","transactionId":"old partition","payload":2}]}`)
+	if got := here.pop("orders?consumerGroup=g&autoAck=true&wait=true&timeout=20000"); !slices.Equal(txns(got), []string{"old partition"}) {
 		t.Errorf("from a partition that was there: %v", txns(got))
 	}
-	here.push(`{"items":[{"queue":"orders","partition":"young","transactionId":"new lane","payload":2}]}`)
-	if got := there.pop("orders?consumerGroup=g&autoAck=true&wait=true&timeout=20000"); !slices.Equal(txns(got), []string{"new lane"}) {
+	here.push(`{"items":[{"queue":"orders","partition":"young","transactionId":"new partition","payload":2}]}`)
+	if got := there.pop("orders?consumerGroup=g&autoAck=true&wait=true&timeout=20000"); !slices.Equal(txns(got), []string{"new partition"}) {
 		t.Errorf("from a new partition: %v", txns(got))
 	}
 }

@@ -113,7 +113,7 @@ func TestAParkedPollIsLeasedInThePushsCommit(t *testing.T) {
 	testkit.Eventually(w.t, patience, "memory is returned", func() bool { return w.responseBytesHeld() == 0 })
 }
 
-func TestAPollWaitsOnWhenItsPushStoresNothing(t *testing.T) {
+func TestPollKeepsWaitingWhenItsPushStoresNothing(t *testing.T) {
 	t.Parallel()
 	w, db := caughtUp(t)
 	poll := w.parks("q?batch=1")

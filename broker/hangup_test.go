@@ -17,7 +17,7 @@ import (
 	"github.com/queengate/queengate/internal/testkit"
 )
 
-// dialPoll sends a waiting pop on a connection of its own and returns it without reading the answer.
+// dialPoll sends a long poll on a new connection, and returns the connection without reading the response.
 func (w *world) dialPoll(path string) net.Conn {
 	w.t.Helper()
 	c, err := net.Dial("tcp", w.addr)
@@ -30,10 +30,10 @@ func (w *world) dialPoll(path string) net.Conn {
 	return c
 }
 
-func TestAVanishedClientReceivesNothing(t *testing.T) {
+func TestDisconnectedClientReceivesNothing(t *testing.T) {
 	t.Parallel()
 	w := setup(t, nil)
-	c := w.dialPoll("q?wait=true&timeout=90000") // its own end is beyond patience
+	c := w.dialPoll("q?wait=true&timeout=90000") // its timeout is longer than the test waits
 	testkit.Eventually(w.t, patience, "parked", func() bool { return w.b.park.Waiting() == 1 })
 	if err := c.Close(); err != nil {
 		t.Fatal(err)
@@ -45,9 +45,8 @@ func TestAVanishedClientReceivesNothing(t *testing.T) {
 	}
 }
 
-// TestVanishingClientsLoseNothing races hang-ups with pushes: whenever the client goes, the message is redelivered at
-// once and not after its lease.
-func TestVanishingClientsLoseNothing(t *testing.T) {
+// Races hang-ups against pushes. Whenever the client leaves, the message is redelivered immediately, not after its lease.
+func TestDisconnectingClientsLoseNoMessages(t *testing.T) {
 	t.Parallel()
 	w := setup(t, nil)
 	for i := range 40 {
@@ -62,7 +61,7 @@ func TestVanishingClientsLoseNothing(t *testing.T) {
 		})
 		wg.Wait()
 		testkit.Eventually(w.t, patience, "unparked", func() bool { return w.b.park.Waiting() == 0 })
-		// The answer may have been on its way before the hang-up was seen: then the lease is the client's.
+		// The response may have been sent before the hang-up was noticed. Then the client holds the lease.
 		leased := func() bool {
 			var n int
 			if err := w.pool.QueryRow(t.Context(), "SELECT count(*) FROM queen.log_consumers WHERE batch_end IS NOT NULL").Scan(&n); err != nil {
@@ -82,9 +81,9 @@ func TestVanishingClientsLoseNothing(t *testing.T) {
 	}
 }
 
-func TestCrowdOfVanishedPollsLeavesNothing(t *testing.T) {
+func TestManyDisconnectedPollsLeakNothing(t *testing.T) {
 	w := setup(t, nil)
-	w.pop("q") // the ring, the pool's connections
+	w.pop("q") // warms up the ready set and the pool
 	w.client.CloseIdleConnections()
 	idle := runtime.NumGoroutine()
 	const crowd = 2000
@@ -127,8 +126,8 @@ func TestKeepAliveAfterAWaitingPop(t *testing.T) {
 	}
 }
 
-// TestAClaimForAClientThatHasGoneIsReleased pins that the release counts as no attempt and redelivers at once.
-func TestAClaimForAClientThatHasGoneIsReleased(t *testing.T) {
+// The release does not count as a delivery attempt, and the message is redelivered immediately.
+func TestClaimForADisconnectedClientIsReleased(t *testing.T) {
 	t.Parallel()
 	w := setup(t, nil)
 	w.one("q", "a")

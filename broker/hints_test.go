@@ -13,7 +13,7 @@ import (
 	"github.com/queengate/queengate/migrations"
 )
 
-// pair is two brokers on one database that hear of each other by the mesh only.
+// pair returns two brokers on one database that notify each other only through the mesh.
 func pair(t *testing.T) (a, b *world) {
 	t.Helper()
 	pool := pgtest.New(t, migrations.Broker)
@@ -50,7 +50,7 @@ func only(t *testing.T, p popped) message {
 	return p.Messages[0]
 }
 
-func TestAPollHearsOfAPushOnAnotherBroker(t *testing.T) {
+func TestMeshAnnouncesPushes(t *testing.T) {
 	t.Parallel()
 	a, b := pair(t)
 	for name, path := range map[string]string{
@@ -77,7 +77,7 @@ func TestAPollHearsOfAPushOnAnotherBroker(t *testing.T) {
 	}
 }
 
-func TestAPollHearsOfAnAckAndANackOnAnotherBroker(t *testing.T) {
+func TestMeshAnnouncesAcksAndNacks(t *testing.T) {
 	t.Parallel()
 	a, b := pair(t)
 	a.one("q", "m1")
@@ -96,7 +96,7 @@ func TestAPollHearsOfAnAckAndANackOnAnotherBroker(t *testing.T) {
 	}
 }
 
-func TestAPollHearsThatALeaseOfAnotherBrokerHasRunOut(t *testing.T) {
+func TestPollWakesWhenAnotherBrokersLeaseExpires(t *testing.T) {
 	t.Parallel()
 	a, b := pair(t)
 	a.one("q", "m1")
@@ -106,7 +106,7 @@ func TestAPollHearsThatALeaseOfAnotherBrokerHasRunOut(t *testing.T) {
 	}
 }
 
-func TestAPollHearsOfASeekOnAnotherBroker(t *testing.T) {
+func TestMeshAnnouncesSeeks(t *testing.T) {
 	t.Parallel()
 	a, b := pair(t)
 	a.one("q", "m1")

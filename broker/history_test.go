@@ -77,7 +77,7 @@ func TestThroughputCountsEveryCompletedMessage(t *testing.T) {
 	}
 }
 
-func TestAMinuteSaysWhatHappened(t *testing.T) {
+func TestHistoryRecordsEachMinute(t *testing.T) {
 	t.Parallel()
 	w := setup(t, nil)
 	w.work("orders")

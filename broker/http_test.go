@@ -92,7 +92,7 @@ func TestRefusalsAreJSON(t *testing.T) {
 	}
 }
 
-// raw sends bytes and reads one answer.
+// raw sends bytes and reads one response.
 func (w *world) raw(text string) answer {
 	w.t.Helper()
 	c, err := net.Dial("tcp", w.addr)
@@ -153,7 +153,7 @@ func TestNothingIsStoredWhenAnItemIsMalformed(t *testing.T) {
 	}
 }
 
-func TestAcksFailAlone(t *testing.T) {
+func TestAckItemsFailIndependently(t *testing.T) {
 	t.Parallel()
 	w := setup(t, nil)
 	w.one("q", "a")

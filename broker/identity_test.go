@@ -95,7 +95,7 @@ func TestTheTenantComesFromTheTokenAlone(t *testing.T) {
 	if got := w.pop("q", m.headers(stranger, wire.AccessReadWrite)...); got.Messages != nil {
 		t.Errorf("another tenant sees %+v", got)
 	}
-	// A partition of another tenant is one that does not exist.
+	// Another tenant's partition looks as if it did not exist.
 	body, err := json.Marshal(map[string]string{"transactionId": got.Messages[0].TransactionID, "partitionId": got.Messages[0].PartitionID})
 	if err != nil {
 		t.Fatal(err)
@@ -124,13 +124,13 @@ func TestAuthorizationMatrix(t *testing.T) {
 	}
 }
 
-// Whatever a broker remembers, it remembers by tenant: the same names mean other things to another one.
-func TestTenantsWithTheSameNamesMeetNowhere(t *testing.T) {
+// Every cache is keyed by tenant, so tenants can use the same names.
+func TestTenantsWithTheSameNamesAreIsolated(t *testing.T) {
 	t.Parallel()
 	m := newMint(t)
 	w := setup(t, m.tenancy)
 	mine, theirs := m.headers(uuid.New(), wire.AccessReadWrite), m.headers(uuid.New(), wire.AccessReadWrite)
-	const poll = "q?consumerGroup=g&subscriptionMode=all&autoAck=true" // no lease of the one hides from the other
+	const poll = "q?consumerGroup=g&subscriptionMode=all&autoAck=true" // so that no lease hides messages from the other tenant
 	push := func(txn string, h []string) {
 		w.push(`{"items":[{"queue":"q","partition":"p","transactionId":"`+txn+`","payload":1}]}`, h...)
 	}
@@ -189,8 +189,8 @@ func TestCapsOfTheTokenRefuseTheWholeRequest(t *testing.T) {
 	}
 }
 
-// A token that is remembered ends when it says, like one that is new (in Queen's proxy it never ends).
-func TestARememberedTokenEndsInTime(t *testing.T) {
+// A cached token expires at its stated time, like a new one. In Queen's proxy it never expires.
+func TestCachedTokenExpires(t *testing.T) {
 	t.Parallel()
 	m := newMint(t)
 	w := setup(t, m.tenancy)
@@ -212,8 +212,8 @@ func TestARememberedTokenEndsInTime(t *testing.T) {
 	}
 }
 
-// TestATenantWeighsWhatItsNewestTokenStates, and as usual when that states nothing, as those of older gateways.
-func TestATenantWeighsWhatItsNewestTokenStates(t *testing.T) {
+// A token without a weight, as from an older gateway, gives the default weight.
+func TestTenantWeightComesFromTheNewestToken(t *testing.T) {
 	t.Parallel()
 	m := newMint(t)
 	w := setup(t, m.tenancy)

@@ -9,7 +9,7 @@ import (
 	"github.com/queengate/queengate/internal/testkit"
 )
 
-// The janitor of a running broker deletes by itself, the bytes come back to the tenant, and the history can be read.
+// A running broker applies retention by itself, credits the bytes to the tenant, and records the history.
 func TestRetentionRunsInTheBroker(t *testing.T) {
 	t.Parallel()
 	w := setup(t, func(c *Config) { c.Janitor = janitor.Config{Interval: janitor.MinInterval} })

@@ -52,7 +52,7 @@ func jwtFrom(t testing.TB, algs []string, keys bearer.Keys, change func(*JWT)) f
 	return func(c *Config) { c.JWT = j }
 }
 
-// clientToken signs a token with HS256; claims come in pairs, and nil takes one out.
+// clientToken signs a token with HS256. claims are name and value pairs; a nil value removes the claim.
 func clientToken(t testing.TB, pairs ...any) string {
 	t.Helper()
 	text, err := jwt.NewWithClaims(jwt.SigningMethodHS256, clientClaims(pairs...)).SignedString([]byte(jwtSecret))
@@ -85,7 +85,7 @@ func errorOf(t testing.TB, a answer) (body struct{ Error, Code, Outcome string }
 	return body
 }
 
-// TestEveryRouteAgainstEveryRole holds the route table against Queen's access levels.
+// Checks the route table against Queen's access levels.
 func TestEveryRouteAgainstEveryRole(t *testing.T) {
 	t.Parallel()
 	w := setup(t, withJWT(t, nil))
@@ -197,7 +197,7 @@ func TestRefusedTokensSayWhy(t *testing.T) {
 	}
 }
 
-func TestClaimsAndWordsOfRolesAreConfigurable(t *testing.T) {
+func TestRoleClaimsAndNamesAreConfigurable(t *testing.T) {
 	t.Parallel()
 	w := setup(t, withJWT(t, func(j *JWT) {
 		j.RoleClaim, j.RolesClaim = "https://example.test/job", "groups"
@@ -228,7 +228,7 @@ func TestClaimsAndWordsOfRolesAreConfigurable(t *testing.T) {
 	}
 }
 
-// TestTheSubjectIsTheProducer is one client's day: what it pushes carries its name, whatever the body says.
+// Pushed messages carry the token's subject, whatever the body says.
 func TestTheSubjectIsTheProducer(t *testing.T) {
 	t.Parallel()
 	w := setup(t, withJWT(t, nil))
@@ -252,12 +252,12 @@ func TestTheSubjectIsTheProducer(t *testing.T) {
 	}
 }
 
-func TestWhatIsNotThereIsToldToReadersAndWriters(t *testing.T) {
+func TestUnknownRoutesAreRevealedOnlyToReadWriteRoles(t *testing.T) {
 	t.Parallel()
 	w := setup(t, withJWT(t, nil))
 	for _, c := range []struct {
 		method, path string
-		status       int // for who may look around
+		status       int // for callers with access
 	}{
 		{"GET", "/api/v1/nope", 404},
 		{"PUT", "/api/v1/push", 405},
@@ -285,7 +285,7 @@ func TestWhatIsNotThereIsToldToReadersAndWriters(t *testing.T) {
 	}
 }
 
-// line sends a request without a body whose target is taken as it stands.
+// line sends a request without a body, with its target unchanged.
 func (w *world) line(method, target string, headers ...string) answer {
 	w.t.Helper()
 	head := method + " " + target + " HTTP/1.1\r\nHost: x\r\nConnection: close\r\n"
@@ -322,7 +322,7 @@ func readAnswer(t testing.TB, r *bufio.Reader) answer {
 	return answer{resp.StatusCode, resp.Header, string(body), resp.Close}
 }
 
-func TestSkippedPathsAskForNothing(t *testing.T) {
+func TestSkipPathsNeedNoToken(t *testing.T) {
 	t.Parallel()
 	w := setup(t, withJWT(t, func(j *JWT) {
 		j.SkipPaths = []string{"/", "/api/v1/push", "/api/v1/status/", "/api/v1/system/maintenance"}
@@ -337,7 +337,7 @@ func TestSkippedPathsAskForNothing(t *testing.T) {
 		"GET /api/v1/system/maintenance/pop":    401,
 		"GET /api/v1/resources/queues":          401, // "/" is that path alone
 		"GET /api/v1/status/../resources/tasks": 400,
-		"GET /api/v1/%73ystem/maintenance":      401, // as it stands
+		"GET /api/v1/%73ystem/maintenance":      401, // matched as sent
 		"GET //api/v1/system/maintenance":       401,
 	} {
 		method, target, _ := strings.Cut(path, " ")
@@ -357,7 +357,7 @@ func TestSkippedPathsAskForNothing(t *testing.T) {
 	}
 }
 
-// TestRefusalsDoNotWaitForTheBody: the answer is there with not a byte of the body sent, and its connection ends.
+// The refusal arrives before any of the body is sent, and the connection closes.
 func TestRefusalsDoNotWaitForTheBody(t *testing.T) {
 	t.Parallel()
 	w := setup(t, withJWT(t, nil))
@@ -396,8 +396,8 @@ func TestRefusalsDoNotWaitForTheBody(t *testing.T) {
 	}
 }
 
-// TestTheHeadWallDoesNotShowToClientsWithTokens: bodies sent late, in pieces, after a question and one after the other.
-func TestTheHeadWallDoesNotShowToClientsWithTokens(t *testing.T) {
+// Covers bodies sent late, in pieces, after Expect: 100-continue, and pipelined.
+func TestEarlyAuthIsInvisibleToValidClients(t *testing.T) {
 	t.Parallel()
 	w := setup(t, withJWT(t, nil))
 	auth := "Authorization: Bearer " + clientToken(t, "role", "read-write") + "\r\nHost: x\r\n"
@@ -431,9 +431,8 @@ func TestTheHeadWallDoesNotShowToClientsWithTokens(t *testing.T) {
 	}
 }
 
-// TestKeysOfAnAddress is rotation as a broker's client sees it: a key that is taken back ends its tokens, though they
-// were verified before.
-func TestKeysOfAnAddress(t *testing.T) {
+// Key rotation as a client sees it: removing a key invalidates its tokens, even cached ones.
+func TestJWKSKeyRotation(t *testing.T) {
 	t.Parallel()
 	type pair struct {
 		pub  ed25519.PublicKey
@@ -509,7 +508,7 @@ func TestKeysOfAnAddress(t *testing.T) {
 	}
 }
 
-func TestJWTIsHeldToItsTerms(t *testing.T) {
+func TestJWTConfigIsValidated(t *testing.T) {
 	t.Parallel()
 	m := newMint(t)
 	for rule, c := range map[string]struct {
@@ -535,13 +534,13 @@ func TestJWTIsHeldToItsTerms(t *testing.T) {
 	}
 }
 
-// faulty is a source of keys with a fault of ours.
+// faulty is a key source that fails with an internal error.
 type faulty struct{}
 
 func (faulty) Find(string, string, time.Time) (bearer.Key, error) { panic("a fault of ours") }
 func (faulty) Generation() uint64                                 { return 0 }
 
-func TestAFaultOfOursWhileJudgingIsA500(t *testing.T) {
+func TestInternalErrorDuringTokenCheckIs500(t *testing.T) {
 	t.Parallel()
 	w := setup(t, jwtFrom(t, []string{"HS256"}, faulty{}, nil))
 	auth := bearing(clientToken(t, "role", "admin"))

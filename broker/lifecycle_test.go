@@ -26,7 +26,7 @@ import (
 
 func TestDrainEndsParkedPollsAndFinishesTheRest(t *testing.T) {
 	t.Parallel()
-	// Nothing else ends the polls before the test's patience does.
+	// Nothing else would end the polls before the test times out.
 	w := setup(t, func(c *Config) { c.DrainTimeout = time.Hour })
 	var wg sync.WaitGroup
 	for range 20 {
@@ -45,8 +45,7 @@ func TestDrainEndsParkedPollsAndFinishesTheRest(t *testing.T) {
 	}
 }
 
-// TestADrainDoesNotWaitForRequestsThatDoNotArrive fails at the drain's end, 20 seconds later, when it does: the clients
-// would be waited for for a minute.
+// If the drain waited for these clients, whose read timeout is a minute, it would fail after 20 seconds.
 func TestADrainDoesNotWaitForRequestsThatDoNotArrive(t *testing.T) {
 	t.Parallel()
 	w := setup(t, func(c *Config) { c.drainArrival = time.Millisecond })
@@ -68,7 +67,7 @@ func TestADrainDoesNotWaitForRequestsThatDoNotArrive(t *testing.T) {
 	if r, err := http.ReadResponse(idle, nil); err != nil || r.StatusCode != 200 {
 		t.Fatal(r, err)
 	}
-	// The interim answer says that the head has been read.
+	// The 100 Continue response shows that the headers have been read.
 	body, br := dial("POST /api/v1/push HTTP/1.1\r\nHost: q\r\nContent-Length: 100\r\nExpect: 100-continue\r\n\r\n")
 	if line, err := br.ReadString('\n'); err != nil || !strings.Contains(line, "100") {
 		t.Fatal(line, err)
@@ -90,7 +89,7 @@ func TestADrainDoesNotWaitForRequestsThatDoNotArrive(t *testing.T) {
 	}
 }
 
-func TestReadinessTurnsRedBeforeTheDrain(t *testing.T) {
+func TestReadinessFailsBeforeTheDrain(t *testing.T) {
 	t.Parallel()
 	w := setup(t, func(c *Config) { c.DrainDelay = 3 * time.Second })
 	if _, err := w.b.Serving(t.Context()); err != nil {
@@ -166,7 +165,7 @@ func TestStartAndStop(t *testing.T) {
 	}
 }
 
-// TestTheSocketIsServedBesideThePort asks a broker on both until it stops, and looks that it leaves no file.
+// The broker serves both listeners until it stops, and leaves no socket file.
 func TestTheSocketIsServedBesideThePort(t *testing.T) {
 	t.Parallel()
 	pool := pgtest.New(t, migrations.Broker)

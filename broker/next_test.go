@@ -18,7 +18,7 @@ type withNext struct {
 	popped
 }
 
-// settleWays send the completion of a message, with a query.
+// settleWays are the requests that can complete a message, each with a query.
 var settleWays = map[string]func(w *world, m message, query string, headers ...string) answer{
 	"ack": func(w *world, m message, query string, headers ...string) answer {
 		body := fmt.Sprintf(`{"transactionId":%q,"partitionId":%q,"leaseId":%q}`, m.TransactionID, m.PartitionID, m.LeaseID)
@@ -88,7 +88,7 @@ func TestTheNextBatchIsLeasedInTheAcksCommit(t *testing.T) {
 	}
 }
 
-// The lease is ended behind the broker's back, so the claim joins a commit in which the ack fails.
+// The lease ends without the broker's knowledge, so the claim joins a commit in which the ack fails.
 func TestARefusedAckGetsNoBatch(t *testing.T) {
 	t.Parallel()
 	for name, settle := range settleWays {

@@ -18,12 +18,12 @@ import (
 	"github.com/queengate/queengate/migrations"
 )
 
-// cable is the way to the database; it can be cut.
+// cable is a connection to the database that a test can cut.
 type cable struct {
 	mu    sync.Mutex
 	cut   bool
-	mute  bool // answers are lost: of what the server says, nothing arrives
-	left  int  // answers that arrive before that
+	mute  bool // the server's responses are lost
+	left  int  // responses that still arrive before that
 	conns map[net.Conn]bool
 	dial  func(ctx context.Context, network, addr string) (net.Conn, error)
 }
@@ -77,7 +77,7 @@ type wired struct {
 	cable *cable
 }
 
-// Read waits for what the server says, which it does when it is done, and may then lose it with the connection.
+// Read waits for the server's response, which shows that it has finished, and may then drop it and the connection.
 func (w *wired) Read(b []byte) (int, error) {
 	n, err := w.Conn.Read(b)
 	w.cable.mu.Lock()
@@ -91,22 +91,22 @@ func (w *wired) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// lose makes answers get lost, or not, but for the first so many.
+// lose turns the loss of responses on or off, after letting the given number through.
 func (c *cable) lose(answers bool, but int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.mute, c.left = answers, but
 }
 
-// What a pop with autoAck has taken is consumed. If the answer of the database is lost, so may messages be, and 204 would
-// be a lie.
-func TestALostClaimThatAcknowledgesByItselfIsSaid(t *testing.T) {
+// An autoAck pop consumes what it claims. If the database's response is lost, messages may be lost too, so 204 would be
+// wrong.
+func TestLostAutoAckClaimReportsUnknownOutcome(t *testing.T) {
 	t.Parallel()
 	pool, cable := plug(t)
 	w := still(t, pool) // its loops might lose the sessions before the pop has one
 	w.fuse()
 	w.one("q", "first")
-	if got := w.pop("q?autoAck=true"); len(got.Messages) != 1 { // the ring is prepared, and nothing but claims is asked from here on
+	if got := w.pop("q?autoAck=true"); len(got.Messages) != 1 { // prepares the ready set, so only claims follow
 		t.Fatalf("%+v", got)
 	}
 	w.one("q", "second")
@@ -123,9 +123,9 @@ func TestALostClaimThatAcknowledgesByItselfIsSaid(t *testing.T) {
 	}
 }
 
-// An ack that takes several statements may lose the answer to any of them. Whichever it is, what is said to have failed has
-// not happened.
-func TestAnAckThatLostAnAnswerDoesNotSayThatNothingHappened(t *testing.T) {
+// An ack that takes several statements may lose the response to any of them. In each case, an item reported as failed has
+// not taken effect.
+func TestLostAckResponseReportsUnknownOutcome(t *testing.T) {
 	t.Parallel()
 	pool, cable := plug(t)
 	w := serve(t, pool, nil)
@@ -164,7 +164,7 @@ func TestAnAckThatLostAnAnswerDoesNotSayThatNothingHappened(t *testing.T) {
 	}
 }
 
-func TestAnOutageIsSurvivedAndSaidHonestly(t *testing.T) {
+func TestOutageIsReportedAndSurvived(t *testing.T) {
 	t.Parallel()
 	pool, cable := plug(t)
 	w := serve(t, pool, nil)

@@ -15,11 +15,11 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// lossy is a store that loses what the database says of acks of one partition, in one of two ways.
+// lossy is a store that loses the results of one partition's acks, in one of two ways.
 type lossy struct {
 	*store.Store
 	lost    uuid.UUID
-	decided bool // the ack was carried out, and nobody knows
+	decided bool // the ack took effect, but its result is lost
 }
 
 func (f *lossy) AckBundle(ctx context.Context, groups []store.AckGroup) ([]store.AckVerdict, error) {
@@ -43,8 +43,8 @@ func (f *lossy) AckBundle(ctx context.Context, groups []store.AckGroup) ([]store
 	return verdicts, nil
 }
 
-// TestAnUndecidedAckSaysWhetherItMayHaveBeenDone: in an answer that decides others of the same request.
-func TestAnUndecidedAckSaysWhetherItMayHaveBeenDone(t *testing.T) {
+// The response also has decided items.
+func TestUndecidedAckReportsItsOutcome(t *testing.T) {
 	t.Parallel()
 	pool := pgtest.New(t, migrations.Broker)
 	for outcome, decided := range map[string]bool{"unknown": true, "none": false} {
@@ -68,8 +68,8 @@ func TestAnUndecidedAckSaysWhetherItMayHaveBeenDone(t *testing.T) {
 	}
 }
 
-// TestAFailedItemOfAPushSaysWhetherItMayBeStored: in an answer that tells of stored ones too.
-func TestAFailedItemOfAPushSaysWhetherItMayBeStored(t *testing.T) {
+// The response also has stored items.
+func TestFailedPushItemReportsItsOutcome(t *testing.T) {
 	t.Parallel()
 	lost := &wire.Error{Code: wire.DatabaseUnavailable, Outcome: wire.OutcomeUnknown}
 	g := &pushGroup{

@@ -8,7 +8,7 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-func TestABatchFindsPartitionsAndRepeatsHoweverMany(t *testing.T) {
+func TestPushBatchGroupsPartitionsAndRepeatedIDsAtAnySize(t *testing.T) {
 	t.Parallel()
 	for _, n := range []int{1, compareAll, compareAll + 1, 4 * compareAll} {
 		t.Run(fmt.Sprint(n), func(t *testing.T) {
@@ -31,7 +31,7 @@ func TestABatchFindsPartitionsAndRepeatsHoweverMany(t *testing.T) {
 						t.Fatalf("item %d is in %s, want %s", i, at.group.pair.Partition, want)
 					}
 					if at.follower != (i >= n*n) || at.frame != first/n || at.group.frames[at.frame].TransactionID != fmt.Sprint("t", round, first/n) {
-						t.Fatalf("item %d repeats: %t, stands at frame %d", i, at.follower, at.frame)
+						t.Fatalf("item %d repeats: %t, is at frame %d", i, at.follower, at.frame)
 					}
 				}
 				p.reset()
@@ -43,7 +43,7 @@ func TestABatchFindsPartitionsAndRepeatsHoweverMany(t *testing.T) {
 	}
 }
 
-func TestABatchGivenBackKeepsNobodysMemory(t *testing.T) {
+func TestPooledPushBatchRetainsNoRequestMemory(t *testing.T) {
 	t.Parallel()
 	p := new(pushBatch)
 	p.caller = &authn.Identity{}

@@ -66,7 +66,7 @@ func (w *world) drain(queue string) map[string][]string {
 	}
 }
 
-func TestARedriveMovesAThousandLettersInOrderAtItsRate(t *testing.T) {
+func TestRedriveKeepsOrderAndRate(t *testing.T) {
 	t.Parallel()
 	w := setup(t, nil)
 	w.bulk("q", "one", 600)
@@ -89,13 +89,13 @@ func TestARedriveMovesAThousandLettersInOrderAtItsRate(t *testing.T) {
 		t.Errorf("%+v", r)
 	}
 	got := w.drain("q")
-	for lane, n := range map[string]int{"one": 600, "two": 400} {
-		if len(got[lane]) != n {
-			t.Fatalf("%s has %d messages", lane, len(got[lane]))
+	for partition, n := range map[string]int{"one": 600, "two": 400} {
+		if len(got[partition]) != n {
+			t.Fatalf("%s has %d messages", partition, len(got[partition]))
 		}
-		for i, data := range got[lane] {
+		for i, data := range got[partition] {
 			if want := fmt.Sprintf(`{"n": %d}`, i+1); data != want {
-				t.Fatalf("%s: message %d is %s, want %s", lane, i, data, want)
+				t.Fatalf("%s: message %d is %s, want %s", partition, i, data, want)
 			}
 		}
 	}
@@ -148,7 +148,7 @@ func TestARedriveSurvivesItsBroker(t *testing.T) {
 	t.Parallel()
 	w := setup(t, nil)
 	w.bulk("q", "p", 400)
-	// A broker that claims, moves a part and dies without a word.
+	// A broker claims the redrive, moves a part and crashes.
 	db := store.New(w.pool)
 	r, err := db.StartRedrive(t.Context(), &store.Redrive{Tenant: DefaultTenant, Filter: store.LetterFilter{Queue: "q"}, Rate: 2000})
 	if err != nil {
@@ -348,7 +348,7 @@ func TestRunningRedrivesOfATenantAreBounded(t *testing.T) {
 	}
 }
 
-// A limit takes the letters that failed first, whatever others take meanwhile and whoever goes on after a crash.
+// A limit selects the oldest dead letters, despite concurrent removals and a crash of the broker.
 func TestALimitedRedriveMovesTheOldest(t *testing.T) {
 	t.Parallel()
 	w := setup(t, nil)
@@ -388,7 +388,7 @@ func TestALimitedRedriveMovesTheOldest(t *testing.T) {
 	}
 }
 
-// A redrive whose id was lost with its answer is found in the list.
+// A redrive whose id was lost with the response is found in the list.
 func TestRedrivesAreListedNewestFirst(t *testing.T) {
 	t.Parallel()
 	w := setup(t, nil)
@@ -420,7 +420,7 @@ func TestRedrivesAreListedNewestFirst(t *testing.T) {
 			t.Errorf("%q: %v, want %v", query, got, want)
 		}
 	}
-	// One says of itself what the list says of it.
+	// Its own status equals its entry in the list.
 	one := w.do("GET", "/api/v1/dlq/redrive/"+first, "").want(t, 200).body
 	if listed := w.do("GET", "/api/v1/dlq/redrive?state=cancelled", "").want(t, 200).body; listed != `{"redrives":[{`+strings.TrimPrefix(one, `{"success":true,`)+`]}` || !strings.Contains(one, `"transactionIds":100},"limit":90,`) {
 		t.Errorf("%s\n%s", listed, one)
@@ -443,14 +443,14 @@ func TestAQueueIsDeletedUnderItsRedrive(t *testing.T) {
 	}
 }
 
-// Everything that takes locks on letters at once: nobody may wait in a circle, and no message may double.
-func TestLettersUnderEveryHandAtOnce(t *testing.T) {
+// All operations that lock dead letters run concurrently, without a deadlock or a duplicate message.
+func TestConcurrentDeadLetterOperations(t *testing.T) {
 	t.Parallel()
 	w := setup(t, nil)
 	other := serve(t, w.pool, nil)
 	for round := range 6 {
-		for _, lane := range []string{"a", "b", "c"} {
-			w.bulk("q", lane, 60)
+		for _, partition := range []string{"a", "b", "c"} {
+			w.bulk("q", partition, 60)
 		}
 		ids := w.letters("queue=q&limit=1000").Messages
 		var wg sync.WaitGroup
@@ -513,8 +513,8 @@ func TestMaintenancePausesARedrive(t *testing.T) {
 	}
 }
 
-// What the database undoes again and again ends a redrive, with the error shown; asking again goes on with the rest.
-func TestARedriveThatTheDatabaseUndoesFailsAndIsTakenUpAgain(t *testing.T) {
+// Repeated rollbacks fail a redrive and show the error. A new redrive continues with the rest.
+func TestRedriveFailsAfterRepeatedRollbacksAndCanResume(t *testing.T) {
 	t.Parallel()
 	w := setup(t, func(c *Config) { c.redrivePause = time.Millisecond })
 	w.bulk("q", "p", 300) // the first transaction takes 250
@@ -542,7 +542,7 @@ func TestARedriveThatTheDatabaseUndoesFailsAndIsTakenUpAgain(t *testing.T) {
 }
 
 // A gateway learns from a header what a replay or redrive stores, since the plan counts it.
-func TestAReplaySaysWhatItStores(t *testing.T) {
+func TestReplayReportsStoredMessages(t *testing.T) {
 	t.Parallel()
 	w := setup(t, nil)
 	w.bulk("q", "p", 3)

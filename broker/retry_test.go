@@ -254,7 +254,7 @@ func TestOnlyExpiredLeasesCountTowardsMaxDeliveries(t *testing.T) {
 	}
 }
 
-func TestAConflatingGroupCountsEachNewestMessageAnew(t *testing.T) {
+func TestConflatingGroupCountsAttemptsPerMessage(t *testing.T) {
 	t.Parallel()
 	w := setup(t, nil)
 	w.do("POST", "/api/v1/configure", `{"queue":"q","options":{"retryLimit":1,"maxDeliveries":2}}`).want(t, 200)

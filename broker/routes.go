@@ -128,7 +128,7 @@ func (b *Broker) dispatch(x *httpapi.Exchange) error {
 		// A trailer could supply one of the broker's headers after the body.
 		return &wire.Error{Code: wire.InvalidRequest, Detail: "trailers are not accepted", Close: true}
 	}
-	// Report a bad credential before an unknown path, so that unauthenticated callers cannot probe for routes.
+	// Report a bad credential before an unknown path, so that callers without access cannot probe for routes.
 	path := x.Ctx.URI().PathOriginal()
 	var missing, denied error
 	x.Route, x.Params, missing = wire.Match(string(h.Method()), path)

@@ -179,7 +179,7 @@ func TestAWaitingFetchHoldsNoTurnAndRereadsOnlyWhatChanged(t *testing.T) {
 	t.Parallel()
 	pool := pgtest.New(t, migrations.Broker)
 	db := rangeLog{store.New(pool), make(chan string, 16)}
-	w := serveWith(t, pool, Deps{Store: db, Mesh: deaf{}}, nil)
+	w := serveWith(t, pool, Deps{Store: db, Mesh: emptyMesh{}}, nil)
 	for _, p := range []string{"a", "b", "other"} {
 		w.one1("q", p, `1`)
 	}

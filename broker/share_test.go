@@ -8,8 +8,7 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// TestIDsCarryTheShareOfTheirQueue holds SQL, which makes the ids of partitions, and Go, which makes those of leases and
-// reads both, to one hash.
+// SQL creates partition ids, and Go creates lease ids and reads both. They must use the same hash.
 func TestIDsCarryTheShareOfTheirQueue(t *testing.T) {
 	t.Parallel()
 	w := setup(t, nil)

@@ -101,8 +101,8 @@ func TestPushesOfAnOutageAreStoredInOrderAfterIt(t *testing.T) {
 	}
 }
 
-// What is in the spool is not overtaken by what comes later, although the database would take it.
-func TestAPushGoesBehindTheSpooledOnesOfItsPartition(t *testing.T) {
+// A later push does not overtake spooled messages, although the database is available.
+func TestPushDoesNotOvertakeSpooledMessages(t *testing.T) {
 	t.Parallel()
 	pool := pgtest.New(t, migrations.Broker)
 	w := serveWith(t, pool, Deps{Store: store.New(pool), Spool: openSpool(t, spool.Config{Dir: t.TempDir()})}, nil)
@@ -122,7 +122,7 @@ func TestAPushGoesBehindTheSpooledOnesOfItsPartition(t *testing.T) {
 	}
 }
 
-// hold makes a partition one with messages in the spool while f runs, however fast the drain is.
+// hold makes a partition count as having spooled messages while f runs, however fast the drain is.
 func hold(t *testing.T, l *spooling.Spool, f func()) {
 	t.Helper()
 	lane := spooling.Key{Tenant: DefaultTenant, Pair: store.Pair{Queue: "q", Partition: "a"}}
@@ -159,7 +159,7 @@ func TestMaintenanceDivertsPushesAndSurvivesARestart(t *testing.T) {
 	}
 }
 
-// A broker that nobody asks anything drains all the same when another one was told that pushes may go on.
+// An idle broker drains its spool when maintenance is ended through another broker.
 func TestTheEndOfMaintenanceReachesAnIdleSpool(t *testing.T) {
 	t.Parallel()
 	pool := pgtest.New(t, migrations.Broker)
@@ -200,7 +200,7 @@ func TestAnythingButAPushFailsDuringAnOutage(t *testing.T) {
 	}
 }
 
-func TestAFullSpoolFailsHonestly(t *testing.T) {
+func TestFullSpoolRefusesPushes(t *testing.T) {
 	t.Parallel()
 	pool, cable := plug(t)
 	w := serveWith(t, pool, Deps{Store: store.New(pool), Spool: openSpool(t, spool.Config{Dir: t.TempDir(), MaxBytes: 2000})}, nil)
@@ -225,7 +225,7 @@ func TestAFullSpoolFailsHonestly(t *testing.T) {
 	}
 }
 
-// forgetful is a store that stores what it is told to and then says that it does not know.
+// forgetful is a store that commits pushes and then reports an unknown outcome.
 type forgetful struct {
 	*store.Store
 	lost atomic.Int64 // calls yet to be lost
@@ -241,8 +241,8 @@ func (f *forgetful) PushBundle(ctx context.Context, segs []store.Segment) ([]sto
 	return v, err
 }
 
-// A message that may be stored is looked for when the spool is drained, whether or not its queue has a dedup window;
-// one that is pushed with the same id is not mistaken for it.
+// The drain searches for a message that may be stored already, with or without a dedup window. A later push with the same
+// id is not mistaken for it.
 func TestAnUnknownOutcomeIsNeitherLostNorStoredTwice(t *testing.T) {
 	t.Parallel()
 	for _, window := range []int{0, 3600} {
@@ -272,7 +272,7 @@ func TestAnUnknownOutcomeIsNeitherLostNorStoredTwice(t *testing.T) {
 	}
 }
 
-// A broker that is killed while it drains offers what it was offering again, and stores nothing twice.
+// A broker that is killed during a drain retries the same batch after its restart, and stores nothing twice.
 func TestAKillInTheDrainStoresNothingTwice(t *testing.T) {
 	t.Parallel()
 	pool := pgtest.New(t, migrations.Broker)
@@ -283,7 +283,7 @@ func TestAKillInTheDrainStoresNothingTwice(t *testing.T) {
 	w.do("POST", "/api/v1/configure", `{"queue":"q","options":{"dedupWindowSeconds":0}}`).want(t, 200)
 	w.do("POST", "/api/v1/system/maintenance", `{"enabled":true}`).want(t, 200)
 	w.buffered(items(item("q", "a", "1"), item("q", "b", "2"), item("q", "a", "3")))
-	db.lost.Store(1_000_000) // every answer of the drain is lost, as with a process that dies before it hears it
+	db.lost.Store(1_000_000) // loses every response of the drain, as if the process had died first
 	w.do("POST", "/api/v1/system/maintenance", `{"enabled":false}`).want(t, 200)
 	testkit.Eventually(w.t, patience, "a drain that was stored", func() bool { return db.lost.Load() < 1_000_000 })
 	if n := disk.Stats().Settled; n != 0 {
@@ -305,7 +305,7 @@ func TestAKillInTheDrainStoresNothingTwice(t *testing.T) {
 	}
 }
 
-func TestWhatCannotBeDrainedIsKeptAndDoesNotStopTheRest(t *testing.T) {
+func TestBadSpoolRecordsAreQuarantined(t *testing.T) {
 	t.Parallel()
 	pool := pgtest.New(t, migrations.Broker)
 	dir := t.TempDir()
@@ -345,7 +345,7 @@ func TestWhatCannotBeDrainedIsKeptAndDoesNotStopTheRest(t *testing.T) {
 	}
 }
 
-func TestPayloadsInTheSpoolAreSealed(t *testing.T) {
+func TestSpooledPayloadsAreEncrypted(t *testing.T) {
 	t.Parallel()
 	ring := ringOf(t)
 	w, cable, dir := setupWithSpool(t, func(c *Config) { c.Encryption = ring })
@@ -382,11 +382,11 @@ func ringOf(t *testing.T) *seal.Ring {
 	return seal.NewRing(k)
 }
 
-// frozen is a database that takes pushes and says nothing.
+// frozen is a database that hangs on pushes.
 type frozen struct {
 	Store
 	on      atomic.Bool
-	reached chan struct{} // a push stands before it
+	reached chan struct{} // a push is blocked
 	thaw    chan struct{}
 }
 
@@ -405,8 +405,8 @@ func (s *frozen) Changes(ctx context.Context, window time.Duration) ([]store.Cha
 	return s.Store.Changes(ctx, window)
 }
 
-// A database that stands still keeps the pushes that it has. Nobody else waits for it.
-func TestPushesDoNotWaitForADatabaseThatStandsStill(t *testing.T) {
+// Only the pushes in flight wait for a hung database. Later ones are spooled.
+func TestPushesDoNotWaitForAHungDatabase(t *testing.T) {
 	t.Parallel()
 	pool, _ := plug(t)
 	db := &frozen{Store: store.New(pool), reached: make(chan struct{}, 8), thaw: make(chan struct{})}

@@ -22,10 +22,11 @@ import (
 	"github.com/queengate/queengate/migrations"
 )
 
-// unprobed are the deps of a broker that reads no change feed: nobody but the test asks whether the database answers.
-func unprobed(s *store.Store) Deps { return Deps{Store: s, Mesh: deaf{}} }
+// unprobed returns the deps of a broker that reads no change feed, so only the test checks the database's health.
+func unprobed(s *store.Store) Deps { return Deps{Store: s, Mesh: emptyMesh{}} }
 
-// beside is a broker with a spool on a database of its own, which can be stopped. sent counts what its sessions have written.
+// beside returns a broker with a spool, on a database server of its own that can be stopped. sent counts its sessions'
+// writes.
 func beside(t *testing.T, maxConn int32, on func(*store.Store) Deps) (w *world, server *pgtest.Server, sent *atomic.Int64) {
 	t.Helper()
 	server, sent = pgtest.NewServer(t, nil), new(atomic.Int64)
@@ -71,17 +72,16 @@ func (c *metered) Write(b []byte) (int, error) {
 	return n, err
 }
 
-// What the database has been sent and has not answered when it is found to stand still ends then, and says what is true: a
-// push is in the spool, with or without a dedup window, and is stored once; what a pop may have consumed is not denied; an
-// ack may have been carried out. A poll goes on. Without it all would wait until the database goes on, which here it does not
-// before they have ended.
-func TestWhatIsInFlightEndsWhenTheDatabaseStandsStill(t *testing.T) {
+// Statements in flight are aborted when the database is found to hang, and each request reports the truth. A push is
+// spooled and later stored once, with or without a dedup window. An autoAck pop and an ack report an unknown outcome. A
+// poll keeps waiting. The database hangs until all have ended, so the test would block without the abort.
+func TestStatementsAreAbortedWhenTheDatabaseHangs(t *testing.T) {
 	t.Parallel()
 	w, server, sent := beside(t, 8, unprobed)
 	w.do("POST", "/api/v1/configure", `{"queue":"plain","options":{"dedupWindowSeconds":0}}`).want(t, 200)
 	w.push(items(item("plain", "a", "1"), item("q", "a", "1"), item("acked", "a", "1"), item("taken", "a", "1"), item("awaited", "a", "1")))
 	leased := w.pop("acked?wait=true&timeout=20000")
-	for _, queue := range []string{"taken?autoAck=true", "awaited?autoAck=true"} { // rings are prepared
+	for _, queue := range []string{"taken?autoAck=true", "awaited?autoAck=true"} { // prepares the ready sets
 		if got := w.pop(queue + "&wait=true&timeout=20000"); len(got.Messages) != 1 {
 			t.Fatalf("%s: %+v", queue, got)
 		}
@@ -119,7 +119,7 @@ func TestWhatIsInFlightEndsWhenTheDatabaseStandsStill(t *testing.T) {
 			t.Errorf("%s in flight: %d %s, want 503 with outcome unknown", name, a.status, a.body)
 		}
 	}
-	// From now on nobody is kept waiting, and what was not asked has not happened.
+	// From now on requests fail immediately, with the outcome none.
 	for name, a := range map[string]answer{
 		"ack": w.do("POST", "/api/v1/ack", fmt.Sprintf(`{"transactionId":"1","partitionId":%q,"leaseId":%q}`, leased.Messages[0].PartitionID, leased.LeaseID)),
 		"pop": w.do("GET", "/api/v1/pop/queue/q?autoAck=true", ""),
@@ -138,14 +138,14 @@ func TestWhatIsInFlightEndsWhenTheDatabaseStandsStill(t *testing.T) {
 			t.Errorf("%s: %s", queue, d)
 		}
 	}
-	w.push(items(item("awaited", "b", "3"))) // a claim that nobody heard of may have leased what was there
+	w.push(items(item("awaited", "b", "3"))) // a claim whose response was lost may have leased the earlier messages
 	if got := decode[popped](t, (<-awaited).want(t, 200)); len(got.Messages) == 0 {
 		t.Error("the poll came back with nothing")
 	}
 }
 
-// A broker finds out by itself, whatever statement of its own waits.
-func TestABrokerThatNobodyProbesGivesUpWhatIsInFlight(t *testing.T) {
+// A broker detects the hang by itself, whichever of its statements is waiting.
+func TestHungDatabaseIsDetectedWithoutProbes(t *testing.T) {
 	t.Parallel()
 	w, server, _ := beside(t, 8, func(s *store.Store) Deps { return Deps{Store: s} })
 	w.one("q", "1")
@@ -160,13 +160,13 @@ func TestABrokerThatNobodyProbesGivesUpWhatIsInFlight(t *testing.T) {
 	}
 }
 
-// lookout tells how often lost sessions were found to linger.
-type lookout struct {
+// lingerCounter counts how often broken sessions were found still running.
+type lingerCounter struct {
 	Store
 	found atomic.Int64
 }
 
-func (s *lookout) Lingering(ctx context.Context) (int, error) {
+func (s *lingerCounter) Lingering(ctx context.Context) (int, error) {
 	n, err := s.Store.Lingering(ctx)
 	if n > 0 {
 		s.found.Add(1)
@@ -174,14 +174,14 @@ func (s *lookout) Lingering(ctx context.Context) (int, error) {
 	return n, err
 }
 
-// The server may read a push when its session is long lost here. Without a dedup window nothing would keep it from storing
+// The server may execute a push long after the broker has lost its session. Without a dedup window, that would duplicate
 // what the drain has stored meanwhile.
 func TestTheDrainWaitsForALostSessionThatMayStillStore(t *testing.T) {
 	t.Parallel()
-	db := new(lookout)
+	db := new(lingerCounter)
 	w, server, sent := beside(t, 1, func(s *store.Store) Deps {
 		db.Store = s
-		return Deps{Store: db, Mesh: deaf{}}
+		return Deps{Store: db, Mesh: emptyMesh{}}
 	})
 	w.do("POST", "/api/v1/configure", `{"queue":"q","options":{"dedupWindowSeconds":0}}`).want(t, 200)
 	w.push(items(item("q", "a", "1")))

@@ -42,13 +42,13 @@ func TestSwitchesReachOtherBrokers(t *testing.T) {
 	t.Parallel()
 	w := setup(t, nil)
 	other := serve(t, w.pool, nil)
-	other.one("q", "a") // its feed is awake
+	other.one("q", "a") // its change feed is active
 	w.do("POST", "/api/v1/system/maintenance", `{"enabled":true}`).want(t, 200)
 	testkit.Eventually(other.t, patience, "obeyed", func() bool {
 		a := other.do("POST", "/api/v1/push", `{"items":[{"queue":"q","payload":1}]}`)
 		return a.status == 503
 	})
-	// One that starts now, and has asked the database nothing yet, obeys from its first request on.
+	// A new broker obeys the switch from its first request, before it has read the change feed.
 	late := serve(t, w.pool, nil)
 	late.do("POST", "/api/v1/push", `{"items":[{"queue":"q","payload":1}]}`).want(t, 503)
 }

@@ -34,7 +34,7 @@ type transacted struct {
 	} `json:"results"`
 }
 
-// transact sends operations and returns the answer, which must be 200.
+// transact sends operations and returns the response, which must be 200.
 func (w *world) transact(leases []string, ops ...string) transacted {
 	w.t.Helper()
 	body := `{"operations":[` + strings.Join(ops, ",") + `]`
@@ -116,7 +116,7 @@ func TestATransactionMovesAMessage(t *testing.T) {
 	}
 }
 
-// The lock-step of a pipeline: what a transaction pushes wakes who waits for it, and so does the lease it ends.
+// A transaction wakes the polls that wait for its pushes, and those that wait for the lease that it ends.
 func TestATransactionWakes(t *testing.T) {
 	t.Parallel()
 	w := setup(t, nil)
@@ -139,7 +139,7 @@ func TestATransactionWakes(t *testing.T) {
 }
 
 // After a transaction, which does not go through the group commit of pushes, both still know all ids.
-func TestPushesAndTransactionsShareTheirMemoryOfIds(t *testing.T) {
+func TestPushesAndTransactionsShareTheDedupCache(t *testing.T) {
 	t.Parallel()
 	w := setup(t, nil)
 	w.one("q", "a")
@@ -238,7 +238,7 @@ func TestARolledBackTransactionSaysWhy(t *testing.T) {
 	}
 }
 
-func TestTransactionsThatCannotBeRead(t *testing.T) {
+func TestMalformedTransactions(t *testing.T) {
 	t.Parallel()
 	w := setup(t, nil)
 	for _, body := range []string{``, `{}`, `{"operations":[]}`, `{"operations":[{"type":"x"}]}`, `{"operations":[],"kv":{}}`, `{"operations":[{"type":"ack","partitionId":"p"}]}`} {
@@ -274,7 +274,7 @@ func TestATransactionIsUnderTheTenantsCaps(t *testing.T) {
 	w.do("POST", "/api/v1/transaction", body("y"), headers...).want(t, http.StatusForbidden)
 }
 
-// A queue that is deleted between its look-up and the write is made anew, as by a push.
+// A queue that is deleted between its lookup and the write is created again, as for a push.
 func TestATransactionOutlivesADeletedQueue(t *testing.T) {
 	t.Parallel()
 	w := setup(t, nil)
@@ -290,8 +290,8 @@ func TestATransactionOutlivesADeletedQueue(t *testing.T) {
 	}
 }
 
-// Many transactions, pushes and acks at once through the whole broker: each message moves exactly once, whoever moves it.
-func TestAPipelineOfTransactionsLosesAndDoublesNothing(t *testing.T) {
+// Many concurrent transactions, pushes and acks: each message moves exactly once.
+func TestTransactionPipelineMovesEachMessageExactlyOnce(t *testing.T) {
 	t.Parallel()
 	w := setup(t, nil)
 	const messages, partitions, workers = 120, 4, 6

@@ -6,8 +6,7 @@ import (
 	"github.com/queengate/queengate/internal/testkit"
 )
 
-// TestAFullWindowReleasesAParkedPop: windowBuffer holds a partition back, but not beyond a full batch; what a parked
-// poll is woken by is the message that fills it.
+// windowBuffer delays a partition only until it has a full batch. The message that fills it wakes a parked poll.
 func TestAFullWindowReleasesAParkedPop(t *testing.T) {
 	t.Parallel()
 	w := setup(t, func(c *Config) { c.WindowFull = 5 })

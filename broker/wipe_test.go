@@ -13,7 +13,7 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// wipes calls the route until it is done and returns the rows that went.
+// wipes calls the route until it is done and returns the number of deleted rows.
 func (w *world) wipes(tenant uuid.UUID, headers ...string) (rows int64) {
 	w.t.Helper()
 	for range 1000 {
@@ -29,7 +29,7 @@ func (w *world) wipes(tenant uuid.UUID, headers ...string) (rows int64) {
 	return rows
 }
 
-// A wipe takes its tenant and nobody else's; afterwards the tenant stores nothing, under any name it had or had not.
+// A wipe deletes only its tenant, which can then store nothing under old or new names.
 func TestAWipedTenantStoresNothingAnyMore(t *testing.T) {
 	t.Parallel()
 	m := newMint(t)
@@ -65,7 +65,7 @@ func TestAWipedTenantStoresNothingAnyMore(t *testing.T) {
 	w.push(items(item("q", "a", "6")), m.headers(stays, wire.AccessReadWrite)...)
 }
 
-// There is no way back from a wipe, so it is asked for twice: by the path and by the token.
+// A wipe cannot be undone, so both the path and the token must name the tenant.
 func TestAWipeNeedsATokenOfItsTenant(t *testing.T) {
 	t.Parallel()
 	m := newMint(t)
@@ -91,7 +91,7 @@ func TestAWipeNeedsATokenOfItsTenant(t *testing.T) {
 	}
 }
 
-// The one tenant of a broker without tenancy stays, whoever asks: its administrators are clients.
+// Without tenancy, the default tenant cannot be wiped, because any admin client could ask.
 func TestABrokerWithoutTenantsRemovesNone(t *testing.T) {
 	t.Parallel()
 	w := setup(t, withJWT(t, nil))
@@ -104,8 +104,8 @@ func TestABrokerWithoutTenantsRemovesNone(t *testing.T) {
 	}
 }
 
-// What a spool still holds of a removed tenant is dropped and counted, and what it holds of others is stored.
-func TestTheSpoolDropsWhatIsOfARemovedTenant(t *testing.T) {
+// Spooled messages of a removed tenant are dropped and counted. Those of other tenants are stored.
+func TestSpoolDropsMessagesOfARemovedTenant(t *testing.T) {
 	t.Parallel()
 	m := newMint(t)
 	pool := pgtest.New(t, migrations.Broker)

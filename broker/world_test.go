@@ -23,7 +23,7 @@ import (
 // patience bounds a wait for something that must happen.
 const patience = 30 * time.Second
 
-// world is a broker over a database of its own, serving on loopback.
+// world is a broker with its own database, serving on loopback.
 type world struct {
 	t        testing.TB
 	pool     *pgxpool.Pool
@@ -45,14 +45,14 @@ func serve(t testing.TB, pool *pgxpool.Pool, change func(*Config)) *world {
 	return serveFrom(t, pool, store.New(pool), change)
 }
 
-// serveFrom is serve with a store that stands before the one on pool.
+// serveFrom is serve with a wrapper around the store on pool.
 func serveFrom(t testing.TB, pool *pgxpool.Pool, db Store, change func(*Config)) *world {
 	t.Helper()
 	return serveWith(t, pool, Deps{Store: db}, change)
 }
 
-// assemble makes a broker on pool that does not run yet. The change feed of one with a mesh is read only when another
-// broker says so: what is heard within a second without the mesh is no proof of it.
+// assemble creates a broker on pool without running it. With a mesh, it reads the change feed only when a peer asks;
+// otherwise the feed's poll every second would hide a broken mesh.
 func assemble(t testing.TB, pool *pgxpool.Pool, deps Deps, change func(*Config)) *world {
 	t.Helper()
 	cfg := Config{Version: "test"}
@@ -81,7 +81,7 @@ func assemble(t testing.TB, pool *pgxpool.Pool, deps Deps, change func(*Config))
 	return w
 }
 
-// serveWith is serve with some of what a broker stands on.
+// serveWith is serve with some dependencies given.
 func serveWith(t testing.TB, pool *pgxpool.Pool, deps Deps, change func(*Config)) *world {
 	t.Helper()
 	w := assemble(t, pool, deps, change)
@@ -117,7 +117,7 @@ func (s logSink) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// answer is a whole HTTP answer.
+// answer is a complete HTTP response.
 type answer struct {
 	status int
 	header http.Header
@@ -222,7 +222,7 @@ func (w *world) one(queue, txn string) pushed {
 	return w.push(fmt.Sprintf(`{"items":[{"queue":%q,"transactionId":%q,"payload":{"n":%q}}]}`, queue, txn, txn))[0]
 }
 
-// pop returns what a pop gave, nothing for a 204.
+// pop returns a pop's response; empty for a 204.
 func (w *world) pop(path string, headers ...string) popped {
 	w.t.Helper()
 	a := w.do("GET", "/api/v1/pop/queue/"+path, "", headers...)

@@ -17,7 +17,7 @@ import (
 	"github.com/queengate/queengate/broker/store"
 )
 
-func TestTheWatermarkSparesTheProbe(t *testing.T) {
+func TestWatermarkAvoidsTheDuplicateSearch(t *testing.T) {
 	t.Parallel()
 	db := newFake(t, 1)
 	db.foreign(1, "old1", "old2")
@@ -27,10 +27,10 @@ func TestTheWatermarkSparesTheProbe(t *testing.T) {
 	w.push(partition(1, hour), "d")
 	want(t, "offers", db.offers(), []string{"1@1[a]", "1@2[b c]", "1@4[d]"})
 	want(t, "rows probed", db.probed, 0)
-	want(t, "hydrations", w.Stats().Hydrations, uint64(1))
+	want(t, "cache loads", w.Stats().Hydrations, uint64(1))
 }
 
-func TestDuplicatesOfTheCacheGoApart(t *testing.T) {
+func TestCachedDuplicatesGetTheirOwnSegment(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		db := newFake(t, 1, 2)
@@ -56,9 +56,9 @@ func TestDuplicatesOfTheCacheGoApart(t *testing.T) {
 		want(t, "dirty", show(dirty()), "[5 d1 6]")
 		want(t, "a lone duplicate needs one call", show(w.push(partition(1, hour), "c")), "[d2]")
 		want(t, "offers", db.offers()[2:], []string{
-			"1@2[d g]",   // clean traffic does not wait
-			"1@0[e b f]", // the probe begins before the sighting of b, at 1
-			"1@4[e f]",   // what is new in it is behind the last offset seen
+			"1@2[d g]",   // new ids do not wait
+			"1@0[e b f]", // the search starts before b, which is cached at offset 1
+			"1@4[e f]",   // the retry searches only after the last offset seen
 			"1@1[c]",     // and the watermark has moved on
 		})
 		want(t, "set apart", w.Stats().CacheHits, uint64(2))
@@ -90,7 +90,7 @@ func TestADuplicateOfAnotherBrokerIsSeenByTheDatabase(t *testing.T) {
 	want(t, "offers", db.offers(), []string{"1@-1[a]", "1@0[b x]", "1@1[b]", "1@2[c]"})
 }
 
-func TestAFailedReadCostsWholeProbesOnly(t *testing.T) {
+func TestFailedCacheLoadFallsBackToFullSearch(t *testing.T) {
 	t.Parallel()
 	db := newFake(t, 1)
 	db.foreign(1, "old")
@@ -101,7 +101,7 @@ func TestAFailedReadCostsWholeProbesOnly(t *testing.T) {
 	want(t, "read errors", w.Stats().ReadErrors, uint64(1))
 }
 
-func TestAPartitionWithoutMessagesIsBornKnown(t *testing.T) {
+func TestNewPartitionNeedsNoCacheLoad(t *testing.T) {
 	t.Parallel()
 	db := newFake(t, 1)
 	db.reads = func(int64) error { return errors.New("no") }
@@ -140,12 +140,12 @@ func TestForgottenPartitionsAreReadAgain(t *testing.T) {
 			forget(w)
 			want(t, "cache", []int64{int64(w.Stats().CachePartitions), w.Stats().CacheBytes}, []int64{0, 0})
 			w.push(partition(1, hour), "b")
-			want(t, "hydrations", w.Stats().Hydrations, uint64(2))
+			want(t, "cache loads", w.Stats().Hydrations, uint64(2))
 		})
 	}
 }
 
-func TestForgettingReachesWhatWaitsToBeSentAgain(t *testing.T) {
+func TestForgetAppliesToPendingRetries(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		db := newFake(t, 1)
@@ -176,10 +176,10 @@ func TestARewoundDatabaseEmptiesTheCache(t *testing.T) {
 	want(t, "after the loss", show(w.push(partition(1, hour), "d")), "[0]")
 	w.push(partition(1, hour), "a")
 	w.push(partition(2, hour), "b")
-	want(t, "hydrations", w.Stats().Hydrations, uint64(4))
+	want(t, "cache loads", w.Stats().Hydrations, uint64(4))
 }
 
-func TestOthersFlowWhileAPartitionIsRead(t *testing.T) {
+func TestCacheLoadDoesNotBlockOtherPartitions(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		db := newFake(t)
@@ -272,7 +272,7 @@ func TestAPartitionLargerThanTheCacheIsProbedWhole(t *testing.T) {
 		want(t, "a duplicate", show(w.push(partition(1, hour), "7")), "[d7]")
 		for _, o := range db.offers() {
 			if !strings.HasPrefix(o, "1@-1") {
-				t.Errorf("offer %s vouches for rows that did not fit", o)
+				t.Errorf("the watermark of %s covers rows that did not fit", o)
 			}
 		}
 		want(t, "one attempt per pause", w.Stats().ReadErrors, uint64(1))
@@ -286,7 +286,7 @@ func TestAPartitionLargerThanTheCacheIsProbedWhole(t *testing.T) {
 	})
 }
 
-func TestAReadDoesNotHoldUpTheEnd(t *testing.T) {
+func TestCacheLoadDoesNotDelayShutdown(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		db := newFake(t)
@@ -315,7 +315,7 @@ func TestAReadDoesNotHoldUpTheEnd(t *testing.T) {
 	})
 }
 
-// The half of a segment that was put off has not been probed by the call that found duplicates in the other half.
+// Duplicates in one half of a bisected segment say nothing about the postponed half, which was not searched.
 func TestADuplicateInOneHalfSaysNothingOfTheOther(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -341,8 +341,8 @@ func TestADuplicateInOneHalfSaysNothingOfTheOther(t *testing.T) {
 	})
 }
 
-// busyLane makes a push of clean frames arrive during each of the first n calls, so that the lane never rests.
-func busyLane(db *fakeDB, w **world, n, frames int) {
+// busyPartition makes a push of new ids arrive during each of the first n calls, so that the write queue is never empty.
+func busyPartition(db *fakeDB, w **world, n, frames int) {
 	db.enter = func(call int, _ bool, _ []store.Segment) error {
 		if call < n {
 			ids := make([]string, frames)
@@ -355,14 +355,14 @@ func busyLane(db *fakeDB, w **world, n, frames int) {
 	}
 }
 
-func TestSuspectsHaveTheirTurnOnABusyLane(t *testing.T) {
+func TestProbableDuplicatesAreNotStarved(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		db := newFake(t, 1)
 		var w *world
-		busyLane(db, &w, 50, 1)
-		// The duplicate arrives during a call, not after an answer: how far a busy lane has come by then is the
-		// scheduler's choice.
+		busyPartition(db, &w, 50, 1)
+		// The duplicate arrives during a call. After a response, the busy queue's progress would depend on the Go
+		// scheduler.
 		var duplicate func() []fuse.Result
 		enter := db.enter
 		db.enter = func(call int, wait bool, segs []store.Segment) error {
@@ -376,7 +376,7 @@ func TestSuspectsHaveTheirTurnOnABusyLane(t *testing.T) {
 		synctest.Wait()
 		want(t, "a duplicate", show(duplicate()), "[d0]")
 		offers := db.offers()
-		want(t, "the calls that kept the lane busy", len(offers) > 50, true)
+		want(t, "the calls that kept the partition busy", len(offers) > 50, true)
 		turn := 1 + slices.IndexFunc(offers[1:], func(o string) bool { return strings.HasSuffix(o, "[a]") })
 		if turn > 5 {
 			t.Errorf("its turn was call %d of %v", turn, offers)
@@ -385,13 +385,13 @@ func TestSuspectsHaveTheirTurnOnABusyLane(t *testing.T) {
 	})
 }
 
-func TestALaneThatNeverRestsIsCharged(t *testing.T) {
+func TestCacheChargesAnAlwaysBusyPartition(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const limit = 30_000
 		db := newFake(t, 1)
 		var w *world
-		busyLane(db, &w, 40, 100)
+		busyPartition(db, &w, 40, 100)
 		enter := db.enter
 		db.enter = func(call int, wait bool, segs []store.Segment) error {
 			if s := w.Stats(); s.CacheBytes > limit || call == 39 && s.Evictions == 0 {
@@ -407,9 +407,9 @@ func TestALaneThatNeverRestsIsCharged(t *testing.T) {
 	})
 }
 
-// A standby that lacked a suffix was promoted, and another broker has written as many messages since: the watermark of
-// the life before stands at the very last offset and would spare the probe that finds a duplicate.
-func TestAWatermarkOfAnotherLifeOfTheDatabaseVouchesForNothing(t *testing.T) {
+// A standby that lacked the last messages was promoted, and another broker has written as many since. The old
+// incarnation's watermark then equals the last offset, and would skip the search that finds a duplicate.
+func TestDedupCacheIsIgnoredAfterFailover(t *testing.T) {
 	t.Parallel()
 	for way, repeat := range map[string]func(w *world) string{
 		"a push":                  func(w *world) string { return show(w.push(partition(1, hour), "y")) },
@@ -436,8 +436,8 @@ func TestAWatermarkOfAnotherLifeOfTheDatabaseVouchesForNothing(t *testing.T) {
 	}
 }
 
-// A row was written behind the watermark, and the gap is read in another life than the rest was learned in.
-func TestAGapReadInAnotherLifeStartsTheCacheOver(t *testing.T) {
+// A row was written after the watermark, and the gap is loaded from a new database incarnation.
+func TestGapLoadAfterFailoverClearsTheCache(t *testing.T) {
 	t.Parallel()
 	db := newFake(t, 1)
 	w := start(t, db, fuse.Config{})
@@ -448,7 +448,7 @@ func TestAGapReadInAnotherLifeStartsTheCacheOver(t *testing.T) {
 		once.Do(func() { db.failover(1, 1); db.foreign(1, "y", "z") })
 		return nil
 	}
-	w.push(partition(1, hour), "b") // behind a gap: it is read next
+	w.push(partition(1, hour), "b") // leaves a gap, which is loaded next
 	want(t, "z again", show(w.push(partition(1, hour), "z")), "[d2]")
 	want(t, "x, which was lost", show(w.push(partition(1, hour), "x")), "[3]")
 }

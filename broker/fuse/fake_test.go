@@ -18,15 +18,15 @@ import (
 	"github.com/queengate/queengate/internal/pg"
 )
 
-// fakeDB is a Pusher in memory with the exact semantics of the real one. It checks what the fuser promises on every
-// call: a partition once per bundle and never in two calls at once, segments that decode to what their hashes say, and
-// no frame stored that a probe of the whole window would have called a duplicate.
+// fakeDB is an in-memory Pusher with the semantics of the real one. On every call it checks the fuser's guarantees: a
+// partition is at most once in a bundle and never in two concurrent calls, segments match their hashes, and no stored
+// frame is a duplicate within the whole window.
 type fakeDB struct {
-	t fatalist
+	t errorReporter
 
 	// enter runs before a call is carried out, without the lock: it may block or return the call's error.
 	enter func(n int, wait bool, segs []store.Segment) error
-	// lost runs after a call was carried out: its error replaces the answer.
+	// lost runs after a call has taken effect; its error replaces the response.
 	lost func(n int) error
 	// reads runs before a sidecar read.
 	reads func(partition int64) error
@@ -42,7 +42,7 @@ type fakeDB struct {
 	life   pg.Life
 }
 
-type fatalist interface {
+type errorReporter interface {
 	Errorf(format string, args ...any)
 }
 
@@ -70,7 +70,7 @@ type offered struct {
 	ids       []string
 }
 
-func newFake(t fatalist, partitions ...int64) *fakeDB {
+func newFake(t errorReporter, partitions ...int64) *fakeDB {
 	db := &fakeDB{t: t, parts: map[int64]*fakePart{}, busy: map[int64]int{}, closed: map[int64]bool{}, flying: map[int64]bool{}, clock: time.UnixMilli(1_700_000_000_000)}
 	for _, p := range partitions {
 		db.parts[p] = &fakePart{}
@@ -121,7 +121,7 @@ func (db *fakeDB) push(segs []store.Segment, wait bool) ([]store.PushVerdict, er
 	return vs, nil
 }
 
-// check holds a segment against the promises of the fuser.
+// check verifies a segment against the fuser's guarantees.
 func (db *fakeDB) check(s store.Segment) offered {
 	if db.flying[s.PartitionID] {
 		db.t.Errorf("partition %d is in two calls at once, or twice in one", s.PartitionID)
@@ -142,7 +142,7 @@ func (db *fakeDB) check(s store.Segment) offered {
 			db.t.Errorf("hash %d of partition %d is not that of %q", i, s.PartitionID, f.TransactionID)
 		}
 		if slices.Contains(o.ids, f.TransactionID) {
-			db.t.Errorf("partition %d: %q stands twice in a segment", s.PartitionID, f.TransactionID)
+			db.t.Errorf("partition %d: %q occurs twice in a segment", s.PartitionID, f.TransactionID)
 		}
 		o.ids = append(o.ids, strings.Clone(f.TransactionID)) // the blob is reused
 	}
@@ -155,7 +155,7 @@ func (db *fakeDB) check(s store.Segment) offered {
 	return o
 }
 
-// counts returns what a watermark is worth in the current life of the database.
+// counts returns the offset that a watermark guarantees in the current database incarnation.
 func (db *fakeDB) counts(w store.Watermark) int64 {
 	if w.Life != db.life {
 		return -1
@@ -163,7 +163,7 @@ func (db *fakeDB) counts(w store.Watermark) int64 {
 	return w.Offset
 }
 
-// failover begins another life of the database, in which partition p has kept its first n messages.
+// failover starts a new database incarnation, in which partition p has kept its first n messages.
 func (db *fakeDB) failover(p int64, n int) {
 	db.mu.Lock()
 	defer db.mu.Unlock()
@@ -291,7 +291,7 @@ func (db *fakeDB) advance(d time.Duration) {
 	db.clock = db.clock.Add(d)
 }
 
-// offers returns what was offered so far, one line per call: partition@verified[ids].
+// offers returns the calls so far, one per line: partition@verified[ids].
 func (db *fakeDB) offers() []string {
 	db.mu.Lock()
 	defer db.mu.Unlock()

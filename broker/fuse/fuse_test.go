@@ -37,7 +37,7 @@ func want(t *testing.T, what string, got, want any) {
 	}
 }
 
-// gate holds the first call until it is opened and tells when that call has come.
+// gate blocks the first call until it is opened, and signals that call's arrival.
 type gate struct{ reached, open chan struct{} }
 
 func newGate(db *fakeDB) gate {
@@ -65,7 +65,7 @@ func TestALonePushIsStored(t *testing.T) {
 	w.push(partition(1, hour))
 }
 
-func TestWhatArrivesDuringAFlushSharesTheNext(t *testing.T) {
+func TestPushesDuringAFlushShareTheNext(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		db := newFake(t, 1, 2, 3)
@@ -90,7 +90,7 @@ func TestWhatArrivesDuringAFlushSharesTheNext(t *testing.T) {
 	})
 }
 
-func TestWhatNoFlushHasTakenIsGivenBack(t *testing.T) {
+func TestGiveBackFailsQueuedPushes(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		db := newFake(t, 1, 2, 3)
@@ -99,7 +99,7 @@ func TestWhatNoFlushHasTakenIsGivenBack(t *testing.T) {
 		flying := w.begin(partition(1, 0), "a")
 		<-g.reached
 		away := &wire.Error{Code: wire.DatabaseUnavailable, Outcome: wire.OutcomeNone}
-		for range 2 { // lanes that were emptied are of use again
+		for range 2 { // emptied write queues can be used again
 			other := partition(3, 0)
 			other.Tenant = uuid.New()
 			behind := []func() []fuse.Result{w.begin(partition(1, 0), "b"), w.begin(partition(2, 0), "c", "d"), w.begin(other, "e")}
@@ -116,7 +116,7 @@ func TestWhatNoFlushHasTakenIsGivenBack(t *testing.T) {
 		close(g.open)
 		want(t, "in flight", show(flying()), "[0]")
 		want(t, "afterwards", show(after()), "[0]")
-		want(t, "the lane that was emptied", show(w.push(partition(1, 0), "g")), "[1]")
+		want(t, "the write queue that was emptied", show(w.push(partition(1, 0), "g")), "[1]")
 		want(t, "offers", db.offers(), []string{"1@-1[a]", "2@-1[f]", "1@-1[g]"})
 		if s := w.Stats(); s.Pending != 0 || s.PendingBytes != 0 {
 			t.Errorf("%d pushes and %d bytes are pending in the end", s.Pending, s.PendingBytes)
@@ -177,7 +177,7 @@ func TestALargeFlushDoesNotDelayOtherPartitions(t *testing.T) {
 	})
 }
 
-func TestASecondFlushLeavesOnlyWhenTheFirstIsSlow(t *testing.T) {
+func TestSecondFlushStartsOnlyWhenTheFirstIsSlow(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		db := newFake(t, 1, 2)
@@ -212,7 +212,7 @@ func TestASecondFlushLeavesOnlyWhenTheFirstIsSlow(t *testing.T) {
 	})
 }
 
-func TestRepeatsInOneSegmentInherit(t *testing.T) {
+func TestRepeatedIDsInOneSegmentShareAResult(t *testing.T) {
 	t.Parallel()
 	const unknown = "database_unavailable/unknown"
 	for name, tt := range map[string]struct {
@@ -281,7 +281,7 @@ func TestSurvivorsOfADuplicateVerdictAreSentAgain(t *testing.T) {
 	want(t, "calls", len(db.offers()), 3)
 }
 
-func TestABusyPartitionRidesAlongAndThenWaitsAlone(t *testing.T) {
+func TestLockedPartitionIsRetriedAndThenBlocksAlone(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {
 		busy int
@@ -302,7 +302,7 @@ func TestABusyPartitionRidesAlongAndThenWaitsAlone(t *testing.T) {
 	}
 }
 
-func TestNobodyWaitsWithALaneThatWaits(t *testing.T) {
+func TestBlockingCallDelaysNoOtherPartition(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		db := newFake(t, 1, 2)
@@ -326,7 +326,7 @@ func TestNobodyWaitsWithALaneThatWaits(t *testing.T) {
 	})
 }
 
-func TestWaitingInVainIsOnlyADelay(t *testing.T) {
+func TestBlockingCallTimeoutIsRetryable(t *testing.T) {
 	t.Parallel()
 	db := newFake(t, 1)
 	db.busy[1] = 3
@@ -411,7 +411,7 @@ func TestOnlyTheCulpritOfAPermanentErrorFails(t *testing.T) {
 	}
 }
 
-func TestASystemicErrorIsNotSearchedForEver(t *testing.T) {
+func TestBisectionOfASystemicErrorIsBounded(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		db := newFake(t, 99)
@@ -476,7 +476,7 @@ func TestErrorsOfAWholeBundle(t *testing.T) {
 	}
 }
 
-func TestAWholeProbeThatRanOutOfTimeGoesAlone(t *testing.T) {
+func TestTimedOutFullSearchGetsItsOwnCall(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {
 		errs int
@@ -530,7 +530,7 @@ func TestAPanickingDatabaseFailsThePushesOnly(t *testing.T) {
 	want(t, "afterwards", show(w.push(partition(1, 0), "a")), "[0]")
 }
 
-func TestVerdictsThatMakeNoSenseFail(t *testing.T) {
+func TestInvalidVerdictsFail(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {
 		verdicts []store.PushVerdict
@@ -604,7 +604,7 @@ func TestFramesThatNoSegmentCanHoldAreRefused(t *testing.T) {
 	want(t, "calls", len(db.offers()), 0)
 }
 
-func TestTheEndOfRun(t *testing.T) {
+func TestShutdown(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		db := newFake(t, 1, 2)
@@ -633,7 +633,7 @@ func TestTheEndOfRun(t *testing.T) {
 	})
 }
 
-func TestPushesBeforeRunAreAnsweredOnceItRuns(t *testing.T) {
+func TestPushesBeforeRunCompleteOnceItRuns(t *testing.T) {
 	t.Parallel()
 	db := newFake(t, 1, 2)
 	f := fuse.New(slog.New(slog.DiscardHandler), db, fuse.Config{}, func([]fuse.Landed) {})

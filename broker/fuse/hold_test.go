@@ -17,7 +17,7 @@ import (
 
 func hashesOf(ids ...string) []byte { return segment.AppendHashes(nil, framesOf(ids...)) }
 
-// write stores ids in a held partition as a transaction does, and tells the holder.
+// write stores ids in a held partition as a transaction does, and reports them with Stored.
 func (w *world) write(h *fuse.Held, p int64, ids ...string) {
 	w.db.foreign(p, ids...)
 	w.db.mu.Lock()
@@ -41,14 +41,14 @@ func TestPushesWaitWhileTheirPartitionIsHeld(t *testing.T) {
 		h.Release()
 		h.Release()
 		want(t, "after the release", show(waiting()), "[2]")
-		want(t, "the last offer", db.offers()[2], "1@1[b]") // what the holder stored is vouched for
+		want(t, "the last offer", db.offers()[2], "1@1[b]") // the watermark covers what the holder stored
 		want(t, "a repeat of what the holder stored", show(w.push(partition(1, hour), "t")), "[d1]")
 		want(t, "gaps read", w.Stats().TopUps, uint64(0))
 		w.stop()
 	})
 }
 
-func TestAHolderKnowsWhatThePushesKnow(t *testing.T) {
+func TestHolderSharesTheDedupCache(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		db := newFake(t, 1, 2, 3)
@@ -72,14 +72,14 @@ func TestAHolderKnowsWhatThePushesKnow(t *testing.T) {
 	})
 }
 
-func TestWhatAHolderDoesNotTellIsReadBeforeTheNextPush(t *testing.T) {
+func TestUnreportedWriteIsLoadedBeforeTheNextPush(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		db := newFake(t, 1)
 		w := start(t, db, fuse.Config{})
 		w.push(partition(1, hour), "a")
 		h := w.Hold([]store.Partition{partition(1, hour)})
-		db.foreign(1, "t") // its answer was lost
+		db.foreign(1, "t") // its response was lost
 		h.Release()
 		want(t, "the next push", show(w.push(partition(1, hour), "b")), "[2]")
 		want(t, "its repeat", show(w.push(partition(1, hour), "t")), "[d1]")
@@ -87,7 +87,7 @@ func TestWhatAHolderDoesNotTellIsReadBeforeTheNextPush(t *testing.T) {
 	})
 }
 
-func TestForgottenMeanwhileIsNotVouchedFor(t *testing.T) {
+func TestForgetInvalidatesAHoldersWatermark(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		db := newFake(t, 1)
@@ -95,7 +95,7 @@ func TestForgottenMeanwhileIsNotVouchedFor(t *testing.T) {
 		w.push(partition(1, hour), "a")
 		h := w.Hold([]store.Partition{partition(1, hour)})
 		w.ForgetAll()
-		want(t, "vouched", h.Vouched(1, hashesOf("x")).Offset, int64(-1))
+		want(t, "watermark", h.Vouched(1, hashesOf("x")).Offset, int64(-1))
 		w.write(h, 1, "x")
 		h.Release()
 		want(t, "afterwards", show(w.push(partition(1, hour), "x")), "[d1]")
@@ -120,7 +120,7 @@ func TestAHolderSeesTheLogRewound(t *testing.T) {
 	})
 }
 
-// Holders come one after the other, and a push between two of them does not wait for both.
+// Holders are served in order, and a push between two of them does not wait for both.
 func TestHoldersAndPushesTakeTurns(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -194,12 +194,12 @@ func TestAFuserThatDoesNotRunHoldsNothing(t *testing.T) {
 	w.push(partition(1, hour), "a")
 	w.stop()
 	h := w.Hold([]store.Partition{partition(1, hour)})
-	want(t, "vouched", h.Vouched(1, hashesOf("x")).Offset, int64(-1))
+	want(t, "watermark", h.Vouched(1, hashesOf("x")).Offset, int64(-1))
 	h.Stored(1, hashesOf("x"), &store.PushVerdict{Base: 1, CreatedAt: time.Now()})
 	h.Release()
 }
 
-// A holder that waits for the read of its partition gets it when the fuser drains.
+// A holder that waits for its partition's cache load gets the partition when the fuser drains.
 func TestADrainDoesNotForgetHolders(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -213,7 +213,7 @@ func TestADrainDoesNotForgetHolders(t *testing.T) {
 		w := start(t, db, fuse.Config{})
 		synctest.Wait()
 		var all sync.WaitGroup
-		for p := range int64(8) { // more than are read at a time
+		for p := range int64(8) { // more than are loaded at a time
 			all.Go(func() { w.Hold([]store.Partition{partition(p, hour)}).Release() })
 		}
 		synctest.Wait()
@@ -225,9 +225,8 @@ func TestADrainDoesNotForgetHolders(t *testing.T) {
 	})
 }
 
-// A number that two lives of the database gave to different partitions: what waits for the one must not ride with the
-// other, nor be vouched for by what is known of it.
-func TestPartitionsWithOneNumberAreKeptApart(t *testing.T) {
+// Two database incarnations gave one id to different partitions. They must share neither a segment nor a watermark.
+func TestPartitionsWithAReusedIDAreKeptApart(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		db := newFake(t, 1)
@@ -242,7 +241,7 @@ func TestPartitionsWithOneNumberAreKeptApart(t *testing.T) {
 			t.Errorf("a push to the other: got %+v, want %s and no outcome", got, wire.DatabaseUnavailable)
 		}
 		other := w.Hold([]store.Partition{after})
-		want(t, "what vouches for the other", other.Vouched(1, hashesOf("b")).Offset, int64(-1))
+		want(t, "watermark of the other partition", other.Vouched(1, hashesOf("b")).Offset, int64(-1))
 		other.Release()
 		h.Release()
 		want(t, "the first one", show(waiting()), "[1]")

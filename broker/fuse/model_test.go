@@ -20,27 +20,27 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// weather decides by a seed what goes wrong around a fuser.
-type weather struct {
+// faults injects seeded random faults around a fuser.
+type faults struct {
 	mu  sync.Mutex
 	rng *rand.Rand
 }
 
-func (w *weather) chance(percent int) bool {
+func (w *faults) chance(percent int) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.rng.IntN(100) < percent
 }
 
-func (w *weather) below(n int) int {
+func (w *faults) below(n int) int {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.rng.IntN(n)
 }
 
-// TestModel runs producers with repeating ids against a database that is busy, fails, loses answers, forgets
-// partitions, and is written by others, and holds every verdict against what is stored. The fake itself reports a
-// watermark that vouched for too much.
+// TestModel runs producers with repeating ids against a database that is busy, fails, loses responses, forgets partitions
+// and has other writers. It checks every result against the stored messages. The fake itself reports a watermark that
+// guarantees too much.
 func TestModel(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
@@ -54,7 +54,7 @@ func TestModel(t *testing.T) {
 			DedupCacheBytes:     rapid.SampledFrom([]int64{-1, 1, 2000, 1 << 20}).Draw(t, "cache bytes"),
 		}
 		trouble := rapid.IntRange(0, 20).Draw(t, "trouble")
-		sky := &weather{rng: rand.New(rand.NewPCG(seed, 1))}
+		sky := &faults{rng: rand.New(rand.NewPCG(seed, 1))}
 
 		db := newFake(t)
 		for p := range parts {
@@ -136,7 +136,7 @@ func TestModel(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		stored := map[int64]map[int64]bool{} // offsets answered as stored
+		stored := map[int64]map[int64]bool{} // offsets reported as stored
 		var unknown bool
 		for _, v := range all {
 			p := db.parts[v.partition]
@@ -189,11 +189,11 @@ func TestModel(t *testing.T) {
 	})
 }
 
-// One producer that waits for its answers sees its messages in its order.
+// A producer that waits for each result has its messages stored in order.
 func TestOrderOfOneProducer(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
-		sky := &weather{rng: rand.New(rand.NewPCG(rapid.Uint64().Draw(t, "seed"), 2))}
+		sky := &faults{rng: rand.New(rand.NewPCG(rapid.Uint64().Draw(t, "seed"), 2))}
 		db := newFake(t, 1)
 		db.enter = func(_ int, _ bool, segs []store.Segment) error {
 			if sky.chance(30) {
@@ -233,7 +233,7 @@ func TestOrderOfOneProducer(t *testing.T) {
 	})
 }
 
-// instant answers every push at once.
+// instant completes every push immediately.
 type instant struct {
 	mu   sync.Mutex
 	last map[int64]int64

@@ -53,7 +53,7 @@ func startReal(t testing.TB, s *store.Store) *fuse.Fuser {
 	return f
 }
 
-// Two brokers push ids from a small pool into the same partitions: each id is stored once, and everybody is told where.
+// Two brokers push ids from a small pool to the same partitions. Each id is stored once, and every push gets its offset.
 func TestTwoFusersOnOneDatabase(t *testing.T) {
 	t.Parallel()
 	pool := pgtest.New(t, migrations.Broker)

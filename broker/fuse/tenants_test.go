@@ -15,7 +15,7 @@ import (
 
 var neighbour = uuid.MustParse("00000000-0000-0000-0000-000000000002")
 
-// of is p as a partition of the tenant.
+// of returns p as a partition of the tenant.
 func of(tenant uuid.UUID, p store.Partition) store.Partition {
 	p.Tenant = tenant
 	return p
@@ -26,7 +26,7 @@ func heavy(who string, n int) string {
 	return fmt.Sprintf("%s%03d%s", who, n, strings.Repeat(".", 4<<10))
 }
 
-// counts says how many messages of whom each call offered, by the letter that begins their ids.
+// counts returns each call's number of messages per tenant, identified by the first letter of their ids.
 func counts(db *fakeDB) (all []string) {
 	db.mu.Lock()
 	defer db.mu.Unlock()
@@ -42,7 +42,7 @@ func counts(db *fakeDB) (all []string) {
 	return all
 }
 
-// A partition gives its tenant's share of a bundle in several turns, and what the others leave of it besides.
+// A partition fills its tenant's share of a bundle over several turns, plus any room that other tenants leave.
 func TestABundleIsSharedByBytesAndFull(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -137,8 +137,8 @@ func TestATenantWithItsShareOfBytesIsRefusedAndItsNeighbourIsNot(t *testing.T) {
 	})
 }
 
-// Reading a partition's window may take long; a tenant that comes with many unknown partitions must not make the
-// others wait for all of them.
+// Loading a partition's window can be slow. A tenant with many uncached partitions must not make the others wait for all
+// of them.
 func TestPartitionsAreReadFromTheTenantsInTurn(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -164,9 +164,9 @@ func TestPartitionsAreReadFromTheTenantsInTurn(t *testing.T) {
 		for _, id := range ids[:50] {
 			waits = append(waits, w.begin(partition(id, hour), "new"))
 		}
-		synctest.Wait() // all places of reads are taken
+		synctest.Wait() // all load slots are taken
 		waits = append(waits, w.begin(of(neighbour, partition(50, hour)), "new"))
-		for range ids { // one read ends at a time, so that they begin in the order of their turns
+		for range ids { // one load ends at a time, so that they start in scheduling order
 			synctest.Wait()
 			open <- struct{}{}
 		}

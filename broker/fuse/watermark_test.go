@@ -11,8 +11,8 @@ import (
 	"github.com/queengate/queengate/broker/store"
 )
 
-// What the cache has not seen inside the window must be new, and find must never point behind a sighting.
-func TestAnEntryForgetsNothingInsideItsWindow(t *testing.T) {
+// The cache has no false negatives within the window, and find never returns an offset after the first occurrence.
+func TestCacheEntryKeepsEveryIDInItsWindow(t *testing.T) {
 	t.Parallel()
 	type stored struct {
 		offset int64

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-func TestAParkedTicketIsWokenOnceByWhatComesFirst(t *testing.T) {
+func TestParkedWaiterWakesOnceOnTheFirstEvent(t *testing.T) {
 	for name, c := range map[string]struct {
 		happens func(*Registry, *Ticket)
 		want    Wake
@@ -32,7 +32,7 @@ func TestAParkedTicketIsWokenOnceByWhatComesFirst(t *testing.T) {
 				}
 				c.happens(reg, tk)
 				synctest.Wait()
-				tk.Abandon() // too late to be anything
+				tk.Abandon() // too late to have an effect
 				reg.Mark(tenant, "orders", 2, 0, 0)
 				time.Sleep(time.Hour)
 				if len(wakes) != 1 {
@@ -47,7 +47,7 @@ func TestAParkedTicketIsWokenOnceByWhatComesFirst(t *testing.T) {
 	}
 }
 
-func TestATicketWithNothingToWaitForIsNotParked(t *testing.T) {
+func TestWaiterIsNotParkedWithoutNeed(t *testing.T) {
 	bubble(t, func(t *testing.T, reg *Registry) {
 		never := func(w Wake) { t.Errorf("woken by %v", w) }
 		tk := reg.Join(key, Pin{})
@@ -67,8 +67,8 @@ func TestATicketWithNothingToWaitForIsNotParked(t *testing.T) {
 	})
 }
 
-// TestWhatAnAbandonedTicketWasHandedIsHandedOn races nothing: the hand is full when its client goes.
-func TestWhatAnAbandonedTicketWasHandedIsHandedOn(t *testing.T) {
+// There is no race here: the partition is already reserved when the client hangs up.
+func TestAbandonedWaiterPassesOnItsPartition(t *testing.T) {
 	bubble(t, func(t *testing.T, reg *Registry) {
 		tk := reg.Join(key, Pin{})
 		woken := make(chan Wake, 1)

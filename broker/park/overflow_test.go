@@ -46,7 +46,7 @@ func TestAPartitionInTheOverflowKeepsItsOffsetAndCanBePinned(t *testing.T) {
 			reg.Mark(tenant, key.Queue, backlog, last, 1)
 			pinned := start(reg, key, Pin{ID: backlog}, time.Minute, nil)
 			want(t, pinned, Ready, backlog)
-			// Another broker holds the lease, and its ack predates the mark.
+			// Another broker holds the lease, and its ack predates the notification.
 			pinned.ticket.Report([]Outcome{{Kind: Foreign, Until: time.Now().Add(time.Hour)}})
 			reg.Release(key, backlog, last-1, last-1)
 		}

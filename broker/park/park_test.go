@@ -79,7 +79,7 @@ func TestAPushBetweenClaimAndWaitIsNotMissed(t *testing.T) {
 		tk := reg.Join(key, Pin{})
 		defer tk.Leave()
 		if ids := tk.Take(1); ids != nil {
-			t.Fatalf("took %v from an empty ring", ids)
+			t.Fatalf("took %v from an empty ready set", ids)
 		}
 		reg.Mark(tenant, "orders", 7, 0, 0) // before the wait
 		if w := tk.Wait(time.Now().Add(time.Hour), nil); w != Ready {
@@ -89,14 +89,14 @@ func TestAPushBetweenClaimAndWaitIsNotMissed(t *testing.T) {
 		if len(ids) != 1 || ids[0] != 7 {
 			t.Fatalf("took %v, want [7]", ids)
 		}
-		// A mark while the claim runs that the claim cannot have seen makes the partition ready again.
+		// A notification during the claim, of messages that the claim did not see, makes the partition ready again.
 		reg.Mark(tenant, "orders", 7, 3, 0)
 		tk.Report([]Outcome{{Kind: Empty, Last: 0}})
 		if ids := tk.Take(1); len(ids) != 1 {
 			t.Error("the mark during the claim is lost")
 		}
 		tk.Report([]Outcome{{Kind: Acked, Last: 3, Through: 3}})
-		reg.Mark(tenant, "orders", 7, 3, 0) // late news of the same offset
+		reg.Mark(tenant, "orders", 7, 3, 0) // a late notification of the same offset
 		if ids := tk.Take(1); ids != nil {
 			t.Errorf("took %v for an offset that was consumed", ids)
 		}
@@ -167,7 +167,7 @@ func TestDeadlineEndsAPollOnTime(t *testing.T) {
 	})
 }
 
-func TestAPollThatGoesHandsOnWhatItWasGiven(t *testing.T) {
+func TestLeavingWaiterPassesOnItsPartition(t *testing.T) {
 	bubble(t, func(t *testing.T, reg *Registry) {
 		gone := make(chan struct{})
 		first := reg.Join(key, Pin{})
@@ -183,7 +183,7 @@ func TestAPollThatGoesHandsOnWhatItWasGiven(t *testing.T) {
 		first.Leave()
 		reg.Mark(tenant, "orders", 1, 0, 0)
 		want(t, second, Ready, 1)
-		second.ticket.Leave() // with the partition in its hand
+		second.ticket.Leave() // with the partition reserved
 		third := start(reg, key, Pin{}, time.Hour, nil)
 		want(t, third, Ready, 1)
 		third.ticket.Leave()
@@ -260,7 +260,7 @@ func TestDelayedMessagesWakeWhenTheyBecomeVisible(t *testing.T) {
 	})
 }
 
-func TestWhatGathersIsOfferedWhenItIsFull(t *testing.T) {
+func TestFullWindowBufferEndsTheDelay(t *testing.T) {
 	for name, c := range map[string]struct {
 		seen, meanwhile, later int64 // last offset: as the claim saw it, when it reports, and marked afterwards
 		full                   int64
@@ -341,7 +341,7 @@ func TestPinnedPollsWaitForTheirPartitionAlone(t *testing.T) {
 	})
 }
 
-func TestAPartitionThatAppearsWakesWhoWaitsForItsName(t *testing.T) {
+func TestNewPartitionWakesPollsPinnedToItsName(t *testing.T) {
 	bubble(t, func(t *testing.T, reg *Registry) {
 		wait := func(during func()) (*Ticket, chan Wake) {
 			tk := reg.Join(key, Pin{Name: "p"})
@@ -377,7 +377,7 @@ func TestAPartitionThatAppearsWakesWhoWaitsForItsName(t *testing.T) {
 	})
 }
 
-func TestMarksDuringTheFirstScanAreKept(t *testing.T) {
+func TestNotificationsDuringTheFirstScanAreKept(t *testing.T) {
 	bubble(t, func(t *testing.T, reg *Registry) {
 		tk := reg.Join(key, Pin{})
 		defer tk.Leave()
@@ -391,7 +391,7 @@ func TestMarksDuringTheFirstScanAreKept(t *testing.T) {
 				{Partition: 4, Last: 3, Committed: 1, VisibleAt: time.Now().Add(2 * time.Minute)},
 			}, nil
 		}
-		if err := tk.Ring().Prepare(1, func() ([]Pending, error) { return nil, fmt.Errorf("away") }); err == nil {
+		if err := tk.Ring().Prepare(1, func() ([]Pending, error) { return nil, fmt.Errorf("unavailable") }); err == nil {
 			t.Fatal("a failed scan is reported as done")
 		}
 		for range 2 {
@@ -409,7 +409,7 @@ func TestMarksDuringTheFirstScanAreKept(t *testing.T) {
 		if ids := tk.Take(9); fmt.Sprint(ids) != "[1 2 3 4]" {
 			t.Errorf("took %v, want [1 2 3 4]", ids)
 		}
-		// Another incarnation: what the old one held is void, even in a hand.
+		// A new incarnation invalidates the old one's partitions, even reserved ones.
 		if err := tk.Ring().Prepare(2, func() ([]Pending, error) { return []Pending{{Partition: 9}}, nil }); err != nil {
 			t.Fatal(err)
 		}
@@ -451,7 +451,7 @@ func TestHoldWaitsForAFullBatch(t *testing.T) {
 	})
 }
 
-func TestSuspectsAreProbedAndSettled(t *testing.T) {
+func TestLeasesAreProbedAndUpdated(t *testing.T) {
 	bubble(t, func(t *testing.T, reg *Registry) {
 		tk := reg.Join(key, Pin{})
 		hour := time.Now().Add(time.Hour)
@@ -490,29 +490,29 @@ func TestSuspectsAreProbedAndSettled(t *testing.T) {
 		tk.Leave()
 		time.Sleep(2 * activeFor)
 		if s := reg.Suspects(10); s != nil {
-			t.Errorf("suspects of a ring nobody reads: %+v", s)
+			t.Errorf("suspects of an unused ready set: %+v", s)
 		}
 	})
 }
 
-func TestIdleRingsAreDropped(t *testing.T) {
+func TestIdleReadySetsAreDropped(t *testing.T) {
 	bubble(t, func(t *testing.T, reg *Registry) {
 		tk := reg.Join(key, Pin{})
 		reg.Mark(tenant, "orders", 1, 0, 0)
 		time.Sleep(time.Hour)
 		reg.Sweep(time.Now().Add(-time.Minute))
 		if ids := tk.Take(1); len(ids) != 1 {
-			t.Fatal("a ring somebody stands in was emptied")
+			t.Fatal("a ready set with a waiter was emptied")
 		}
 		tk.Leave()
 		reg.Sweep(time.Now().Add(-time.Minute))
 		if reg.Boards() != 1 {
-			t.Error("a ring used just now was dropped")
+			t.Error("a ready set used just now was dropped")
 		}
 		time.Sleep(time.Hour)
 		reg.Sweep(time.Now().Add(-time.Minute))
 		if reg.Boards() != 0 {
-			t.Error("an idle ring was kept")
+			t.Error("an idle ready set was kept")
 		}
 	})
 }
@@ -529,7 +529,7 @@ func TestTooManyPolls(t *testing.T) {
 	})
 }
 
-func TestAwayRestOffersNothing(t *testing.T) {
+func TestRestAcceptsNoPartition(t *testing.T) {
 	bubble(t, func(t *testing.T, reg *Registry) {
 		tk := reg.Join(key, Pin{})
 		reg.Mark(tenant, "orders", 1, 0, 0)
@@ -553,8 +553,8 @@ func TestAwayRestOffersNothing(t *testing.T) {
 	})
 }
 
-// TestNoWakeIsLost runs pushers and consumers against each other, with clients that give up at random: whatever is
-// pushed must be consumed although every consumer only ever waits.
+// Runs producers against consumers whose clients hang up at random. Every message must be consumed, although consumers
+// never poll without being woken.
 func TestNoWakeIsLost(t *testing.T) {
 	bubble(t, func(t *testing.T, reg *Registry) {
 		const partitions, pushes, consumers = 7, 400, 20

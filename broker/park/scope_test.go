@@ -9,7 +9,7 @@ import (
 
 const scopeName = "\x00n\x00"
 
-func TestAScopeHearsWhatItsQueuesAreTold(t *testing.T) {
+func TestScopeReceivesItsQueuesNotifications(t *testing.T) {
 	bubble(t, func(t *testing.T, reg *Registry) {
 		scope := Key{tenant, scopeName, "g"}
 		reg.Cover(tenant, scopeName, []string{"a", "b"})
@@ -22,10 +22,10 @@ func TestAScopeHearsWhatItsQueuesAreTold(t *testing.T) {
 		reg.Mark(tenant, "b", 7, 4, 0)
 		want(t, p, Ready, 7)
 		if q := p.ticket.Hand(); len(q) != 1 || q[0] != "b" {
-			t.Errorf("the hand is of %v", q)
+			t.Errorf("reserved partitions of the queues %v", q)
 		}
 		p.ticket.Report([]Outcome{{Kind: Leased, Until: time.Now().Add(time.Minute), Last: 4, Through: 2}})
-		// The ack is told to the ring of the queue, which need not exist.
+		// The ack is reported under the queue's name, whose ready set need not exist.
 		next := start(reg, scope, Pin{}, time.Hour, nil)
 		reg.Release(Key{tenant, "b", "g"}, 7, 2, 4)
 		want(t, next, Ready, 7)
@@ -45,7 +45,7 @@ func TestAScopeHearsWhatItsQueuesAreTold(t *testing.T) {
 	})
 }
 
-func TestARingGrowsOncePerGeneration(t *testing.T) {
+func TestReadySetGrowsOncePerGeneration(t *testing.T) {
 	bubble(t, func(t *testing.T, reg *Registry) {
 		tk := reg.Join(Key{tenant, scopeName, "g"}, Pin{})
 		defer tk.Leave()
@@ -61,8 +61,8 @@ func TestARingGrowsOncePerGeneration(t *testing.T) {
 		if err := ring.Prepare(1, func() ([]Pending, error) { ring.Grown(1); return scan() }); err != nil {
 			t.Fatal(err)
 		}
-		away := errors.New("away")
-		if err := ring.Grow(2, func() ([]Pending, error) { return nil, away }); err != away {
+		unavailable := errors.New("unavailable")
+		if err := ring.Grow(2, func() ([]Pending, error) { return nil, unavailable }); err != unavailable {
 			t.Fatalf("a failed scan: %v", err)
 		}
 		for range 2 {
@@ -80,7 +80,7 @@ func TestARingGrowsOncePerGeneration(t *testing.T) {
 	})
 }
 
-func TestAWatchHearsOfItsPartitions(t *testing.T) {
+func TestWatchWakesForItsPartitions(t *testing.T) {
 	bubble(t, func(t *testing.T, reg *Registry) {
 		w := reg.Watch(tenant, []Interest{{"q", 1}, {"q", 1}, {"r", 0}})
 		wait := func() (Wake, time.Duration) {
@@ -89,7 +89,7 @@ func TestAWatchHearsOfItsPartitions(t *testing.T) {
 		}
 		go func() {
 			time.Sleep(time.Second)
-			reg.Mark(tenant, "q", 2, 0, 0) // of no concern
+			reg.Mark(tenant, "q", 2, 0, 0) // not watched
 			time.Sleep(time.Second)
 			reg.Mark(tenant, "q", 1, 0, 0)
 		}()

@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// A reset reaches everybody: who is parked, who is about to park, and who is reading the database at that moment.
-func TestAResetIsMissedByNobody(t *testing.T) {
+// A reset reaches every pop: one that is parked, one about to park, and one that is scanning the database.
+func TestResetReachesEveryWaiter(t *testing.T) {
 	bubble(t, func(t *testing.T, reg *Registry) {
 		scans := 0
 		scan := func() ([]Pending, error) { scans++; return nil, nil }
@@ -36,13 +36,13 @@ func TestAResetIsMissedByNobody(t *testing.T) {
 		if other.over() {
 			t.Error("a poll of another group was woken")
 		}
-		// Between its look at the database and its wait.
+		// Between its scan and its wait.
 		if w := tk.Wait(time.Now().Add(time.Minute), nil); w != Ready {
 			t.Errorf("about to park: %v", w)
 		}
-		// A failed look must not make it forget.
-		away := errors.New("away")
-		if err := tk.Ring().Prepare(1, func() ([]Pending, error) { return nil, away }); !errors.Is(err, away) {
+		// A failed scan leaves the ready set stale.
+		unavailable := errors.New("unavailable")
+		if err := tk.Ring().Prepare(1, func() ([]Pending, error) { return nil, unavailable }); !errors.Is(err, unavailable) {
 			t.Error(err)
 		}
 		if w := tk.Wait(time.Now().Add(time.Minute), nil); w != Ready {
