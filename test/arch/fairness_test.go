@@ -47,7 +47,7 @@ var sharedDatabaseWork = map[string]string{
 	"broker/database.go":                  "shared commits of claims, acks, transactions and timers, each filled fairly",
 	"broker/fuse/flush.go":                "shared commits of pushes, filled fairly",
 	"broker/collectors.go":                "one read of the cell's totals at a time, for metrics",
-	"broker/spooldrain.go":                "the drain's checks of the cell's state",
+	"broker/spool.go":                     "the drain's checks of the cell's state",
 	"broker/wiring.go":                    "the cell's maintenance switches, which the operator must reach under any load, and its fences",
 	"cellWide(b.ephemeral.Run)":           "renews all owners' leases in one statement",
 	"cellWide(b.runFeed)":                 "one statement at a time; scans for a tenant take its turn",

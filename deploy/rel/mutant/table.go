@@ -92,7 +92,7 @@ var All = append([]Mutant{
 			{"broker/store/push.go", "segs[order[i]].Verified.in(life)", "segs[order[i]].Verified.Offset"},
 			{"broker/fuse/flush.go", "case v.LastOffset < e.verified || v.Life != e.life:", "case v.LastOffset < e.verified:"},
 		},
-		test("./broker", "TestNothingKnownOfAReplacedPrimaryIsTrusted"),
+		test("./broker", "TestCachesAreIgnoredAfterFailover"),
 	},
 	{
 		"ids are looked for before the partition is locked",
@@ -164,19 +164,19 @@ var All = append([]Mutant{
 	{
 		"the spool lets go of messages before the database has them",
 		[]Edit{
-			{"broker/spooldrain.go", "	failure := d.offer()\n", "	_ = batch.Settle()\n	failure := d.offer()\n"},
+			{"broker/internal/spooling/drain.go", "	failure := d.store()\n", "	_ = batch.Settle()\n	failure := d.store()\n"},
 		},
 		test("./broker", "TestAKillInTheDrainStoresNothingTwice|TestPushesOfAnOutageAreStoredInOrderAfterIt|TestAnUnknownOutcome"),
 	},
 	{
 		"the drain gives messages new transaction ids",
-		edit("broker/spooldrain.go", "segment.Frame{TransactionID: r.rec.txn,", `segment.Frame{TransactionID: r.rec.txn + "'",`),
+		edit("broker/internal/spooling/batch.go", "Frame{TransactionID: r.rec.TransactionID,", `Frame{TransactionID: r.rec.TransactionID + "'",`),
 		test("./broker", "TestPushesOfAnOutageAreStoredInOrderAfterIt"),
 	},
 	{
 		"a push overtakes what waits in the spool",
-		edit("broker/spool.go", " || l.before(p.who.Tenant, p.groups)", ""),
-		test("./broker", "TestAPushGoesBehindTheSpooledOnesOfItsPartition"),
+		edit("broker/spool.go", " || p.behindSpool()", ""),
+		test("./broker", "TestPushDoesNotOvertakeSpooledMessages"),
 	},
 	{
 		"answers of a push stand at the wrong items",
@@ -185,18 +185,18 @@ var All = append([]Mutant{
 	},
 	{
 		"a lost claim that acknowledges by itself ends in 204",
-		edit("broker/pop.go", "httpapi.IsNoTurn(err)) && !p.unsure:", "httpapi.IsNoTurn(err)):"),
-		test("./broker", "TestALostClaimThatAcknowledgesByItselfIsSaid"),
+		edit("broker/pop_claim.go", " && !a.mayHaveConsumed", ""),
+		test("./broker", "TestLostAutoAckClaimReportsUnknownOutcome"),
 	},
 	{
 		"an ack that lost its answer has failed",
 		edit("broker/store/ack.go", "			b.blame(round, err)\n", ""),
-		test("./broker", "TestAnAckThatLostAnAnswerDoesNotSayThatNothingHappened"),
+		test("./broker", "TestLostAckResponseReportsUnknownOutcome"),
 	},
 	{
 		"queues are remembered without their tenant",
 		edit("broker/internal/cache/names.go", "k := queueKey{tenant, name}", "k := queueKey{name: name}"),
-		test("./broker", "TestTenantsWithTheSameNamesMeetNowhere"),
+		test("./broker", "TestTenantsWithTheSameNamesAreIsolated"),
 	},
 	{
 		"a request may have trailers",
@@ -263,7 +263,7 @@ var All = append([]Mutant{
 	},
 	{
 		"a broker lets a poll wait whose client is gone",
-		edit("broker/detach.go", "conn.Watch(false, p.hangUp)", "conn.Watch(false, func() {})"),
+		edit("broker/pop_wait.go", "conn.Watch(false, p.hangUp)", "conn.Watch(false, func() {})"),
 		Kill{Run: gates("G2", "none", "-load", "24s"), Rule: "C4"},
 	},
 	{
