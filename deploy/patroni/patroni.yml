@@ -1,6 +1,6 @@
 # A member of a PostgreSQL cluster that keeps the guarantees of Queengate through failovers, with Patroni and etcd. Three
 # members in three places; what differs between them is marked `this member`. docs/operations/postgresql-ha.md says what
-# each setting is for, what an asynchronous cluster costs, and what brokers do meanwhile.
+# an asynchronous cluster costs, and what brokers do meanwhile.
 scope: queengate
 namespace: /service/
 name: pg-1                                    # this member

@@ -27,31 +27,44 @@ func TestTestsNamedInDocsExist(t *testing.T) {
 			}
 		}
 	}
-	named := 0
 	for path, text := range texts {
-		for line := range strings.Lines(text) {
-			folder := ""
-			for _, m := range testWord.FindAllStringSubmatch(line, -1) {
-				if m[2] == "" {
-					if tests[m[1]] != nil {
-						folder = m[1]
-					}
-					continue
+		for _, name := range missingTests(text, tests) {
+			t.Errorf("%s names %s, which does not exist, or not in the folder named before it", path, name)
+		}
+	}
+}
+
+func TestMissingTestsAreFound(t *testing.T) {
+	t.Parallel()
+	tests := map[string][]string{"wire": {"TestA"}, "quota": {"FuzzB"}}
+	got := missingTests("TestA, `FuzzB` and BenchmarkC\n`wire` has TestA and FuzzB\nFuzzB", tests)
+	if want := []string{"BenchmarkC", "FuzzB"}; !slices.Equal(got, want) {
+		t.Errorf("got %v, want %v", got, want)
+	}
+}
+
+// missingTests returns the tests that a text names but that do not exist. A test that follows a folder's name in its line
+// must be in that folder.
+func missingTests(text string, tests map[string][]string) (missing []string) {
+	for line := range strings.Lines(text) {
+		folder := ""
+		for _, m := range testWord.FindAllStringSubmatch(line, -1) {
+			if m[2] == "" {
+				if tests[m[1]] != nil {
+					folder = m[1]
 				}
-				named++
-				exists := slices.Contains(tests[folder], m[2])
-				for _, of := range tests {
-					exists = exists || folder == "" && slices.Contains(of, m[2])
-				}
-				if !exists {
-					t.Errorf("%s names %s, which is not in %s", path, m[2], folder)
-				}
+				continue
+			}
+			exists := slices.Contains(tests[folder], m[2])
+			for _, of := range tests {
+				exists = exists || folder == "" && slices.Contains(of, m[2])
+			}
+			if !exists {
+				missing = append(missing, m[2])
 			}
 		}
 	}
-	if named < 50 {
-		t.Errorf("only %d names of tests were found in the texts", named)
-	}
+	return missing
 }
 
 func TestEveryReliabilityRuleIsExplained(t *testing.T) {

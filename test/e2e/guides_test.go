@@ -115,8 +115,8 @@ func checkShownResponses(t *testing.T, text, out string) {
 func runGuide(t *testing.T, script string, env ...string) (*system, string) {
 	t.Helper()
 	s := start(t, t.TempDir(), "--postgres", migratedDSN(t), "--kafka", "127.0.0.1:0")
-	c := s.proc.Credentials
-	bash := exec.CommandContext(t.Context(), "bash", "-c", guidePrelude+script)
+	c, helpers := s.proc.Credentials, guideScript(t, "../../docs/README.md")
+	bash := exec.CommandContext(t.Context(), "bash", "-c", guidePrelude+helpers+script)
 	bash.Dir = t.TempDir()
 	bash.Env = append(append(os.Environ(), env...),
 		"URL="+c.GatewayURL, "KAFKA="+c.KafkaAddr, "KEY="+c.APIKey, "OPERATOR_KEY="+c.OperatorKey,

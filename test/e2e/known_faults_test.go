@@ -24,7 +24,7 @@ import (
 )
 
 // The faults of Queen's proxy that nothing but the running system can show to be
-// absent. docs/reference/queen-compatibility.md lists all of them with their tests.
+// absent. docs/reference/queen-compatibility.md lists all of them.
 
 // Retrying a dead letter, there, was reading.
 func TestAReadKeyChangesNothing(t *testing.T) {

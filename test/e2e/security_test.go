@@ -21,8 +21,7 @@ import (
 )
 
 // The attacks of this file are told by bytes, to the processes as they run: what a library of HTTP would refuse to send is
-// what an attacker sends. Each row is named by the rule it attacks; docs/reference/queen-compatibility.md says where the other
-// security rules are tested.
+// what an attacker sends. Each row is named by the rule it attacks.
 
 // raw sends bytes to an address and returns the first answer; ended reports whether the server then closes.
 func raw(t *testing.T, address, text string) (r reply, ended bool) {
