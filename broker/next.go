@@ -84,7 +84,7 @@ func (n *nextPop) joinCommit(groups []store.AckGroup) {
 	n.claimGate = n.req.gate(queue)
 	c := n.newClaim(ids, n.claimGate)
 	if !n.tryReserveMemory(&c) {
-		n.waiter.Report(nil)
+		n.waiter.Report(nil) // puts the reserved partitions back
 		return
 	}
 	n.cached = n.useCachedSegment(&c, base)
@@ -150,7 +150,7 @@ func (n *nextPop) leaveCommit(groups []store.AckGroup, verdicts []store.Claimed)
 		}
 	}
 	if len(took) == 0 {
-		n.waiter.Report(nil)
+		n.waiter.Report(nil) // puts the reserved partitions back
 		n.x.ReleaseResponse()
 		return
 	}

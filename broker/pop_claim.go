@@ -17,7 +17,8 @@ import (
 )
 
 // A claim leases messages in the database. The pop reserves candidate partitions in its group's ready set, builds a
-// store.Claim with newClaim, and passes the database's verdicts to collect. Any of three commits can carry the claim:
+// store.Claim with newClaim, and passes the database's verdicts, one per candidate, to collect. Any of three commits can
+// carry the claim:
 //
 //   - Its own, shared with other pops' claims: claimPartitions. This works for every pop.
 //   - A push's, if the pop is detached and waits for the partition being pushed to: handoff.go.
@@ -221,7 +222,7 @@ func (p *popCall) newClaim(ids []int64, g store.Gate) store.Claim {
 		Candidates: ids, Group: p.req.key.Group, Worker: p.req.leaseShare().Stamp(httpkit.NewUUID()),
 		Of: g.Of, Lease: g.Lease, Delay: g.Delay, Window: g.Window, WindowFull: p.b.cfg.WindowFull, MaxDeliveries: g.MaxDeliveries,
 		Budget: p.req.maxMessages, Bytes: maxPopBytes, MaxPartitions: p.req.maxPartitions, AutoAck: p.req.AutoAck, Conflate: p.claim.conflate,
-		Ready: len(ids) == 1 || p.req.scope == nil && !p.claim.lastWasEmpty,
+		Ready: len(ids) == 1 || p.req.scope == nil && !p.claim.lastWasEmpty, // try the short routine, queen.claim_ready, first
 	}
 }
 

@@ -162,7 +162,7 @@ func (p *popCall) fallBackToAckResult(err error) error {
 // decodeClaim decodes the claimed segments into a response, and into the entries for the lease cache.
 //
 // A partition is delivered only up to the first message that cannot be decrypted, and its verdict is cut there. The rest
-// stays leased, so that nothing is skipped and the queue's other partitions are served before it is tried again. The
+// waits until the lease ends, so nothing is skipped and the queue's other partitions are served meanwhile. The
 // decryption error is returned only if there is no message to deliver.
 func (b *Broker) decodeClaim(got *claimed, key park.Key, autoAck bool) (*wire.PopAnswer, []cache.Delivered, error) {
 	a := &wire.PopAnswer{Group: key.Group, Queue: got.queue, Messages: make([]wire.Message, 0, countMessages(got.verdicts))}

@@ -14,7 +14,7 @@ import (
 
 // popState is what a pop does next when it has no messages yet.
 //
-//	                  messages, an error, or nothing for a pop that does not wait
+//	                  messages, an error, or an empty pop without wait=true
 //	register --> claiming --------------------------------------------------------> done
 //	              |    ^                                                             ^
 //	              |    +--------------------- park.Ready ------------+               |
@@ -50,7 +50,8 @@ const (
 	pauseRecheck = 10 * time.Second
 )
 
-// popWait is the state of a pop's waits. A connection can have one hang-up watcher, so at most one of the two is set.
+// popWait is the state of a pop's waits. A connection can have only one hang-up watcher, so handlerWatch and
+// detachedWatch are never both set.
 type popWait struct {
 	batchDeadline time.Time            // end of minPopWaitTime, counted from the first reserved partition
 	handlerWatch  *netconn.HangUpWatch // from the first wait that blocks in the handler
@@ -123,7 +124,7 @@ func (p *popCall) waitWhilePaused() park.Wake {
 	if !p.req.Wait {
 		return park.Deadline
 	}
-	p.waiter.Return(0)
+	p.waiter.Return(0) // give up any reserved partitions
 	w := p.waiter.Rest(pauseRecheck, p.req.deadline, p.watchClient())
 	if w == park.Deadline && time.Now().Before(p.req.deadline) {
 		return park.Ready
