@@ -133,7 +133,7 @@ WHERE p.uid = $2 AND q.tenant_id = $1 AND ` + letterOfMessage + ` ORDER BY d.fai
 ) SELECT count(*) FROM gone`)
 
 	// The newest letters only: a queue may have millions. Index: log_dlq_queue.
-	letterSignatures = statement(`SELECT left(l.error, 512), l.consumer_group, count(*), min(l.failed_at), max(l.failed_at),
+	letterSignatures = statement(`SELECT queen.cut_text(l.error, 512), l.consumer_group, count(*), min(l.failed_at), max(l.failed_at),
     (array_agg(l.id ORDER BY l.failed_at DESC, l.id DESC))[1]
 FROM (
     SELECT d.error, d.consumer_group, d.failed_at, d.id FROM queen.log_dlq d

@@ -194,6 +194,7 @@ CREATE TABLE queen.kv_usage (
     slot integer NOT NULL,
     keys bigint NOT NULL,
     bytes bigint NOT NULL,
+    version_offset bigint NOT NULL DEFAULT 0,
     PRIMARY KEY (tenant_id, slot)
 );
 CREATE TRIGGER fence_insert AFTER INSERT ON queen.kv_usage FOR EACH ROW EXECUTE FUNCTION queen.fence_writes();
@@ -684,8 +685,37 @@ CREATE OR REPLACE FUNCTION queen.cut_error()
  LANGUAGE plpgsql
 AS $function$
 BEGIN
-    NEW.error := left(NEW.error, 4096);
+    IF octet_length(NEW.error) > 4096 AND current_setting('queen.transfer', true) IS DISTINCT FROM NEW.tenant_id::text THEN
+        NEW.error := queen.cut_text(NEW.error, 4096);
+    END IF;
     RETURN NEW;
+END $function$;
+
+CREATE OR REPLACE FUNCTION queen.cut_text(p_text text, p_length integer)
+ RETURNS text
+ LANGUAGE plpgsql
+ IMMUTABLE STRICT
+AS $function$
+DECLARE
+    v_bytes bytea;
+    v_start integer;
+    v_end   integer := 0;
+BEGIN
+    IF octet_length(p_text) <= p_length OR getdatabaseencoding() <> 'SQL_ASCII' THEN
+        RETURN left(p_text, p_length);
+    END IF;
+    v_bytes := convert_to(left(p_text, 4 * p_length), 'SQL_ASCII');
+    -- Each step takes one byte for each missing character, and then the rest of the last character.
+    WHILE p_length > 0 AND v_end < length(v_bytes) LOOP
+        v_start := v_end;
+        v_end := least(v_end + p_length, length(v_bytes));
+        WHILE v_end < length(v_bytes) LOOP
+            EXIT WHEN get_byte(v_bytes, v_end) & 192 <> 128;
+            v_end := v_end + 1;
+        END LOOP;
+        p_length := p_length - length(substr(v_bytes, v_start + 1, v_end - v_start), 'UTF8');
+    END LOOP;
+    RETURN left(p_text, v_end);
 END $function$;
 
 CREATE OR REPLACE FUNCTION queen.dead_letter_bytes(p_payload bytea, p_id text, p_error text, p_names text)
@@ -707,7 +737,7 @@ CREATE OR REPLACE FUNCTION queen.shrink_redrive()
  LANGUAGE plpgsql
 AS $function$
 BEGIN
-    NEW.error_part := left(NEW.error_part, 4096);
+    NEW.error_part := queen.cut_text(NEW.error_part, 4096);
     IF NEW.transaction_ids IS NOT NULL THEN
         NEW.transaction_ids := array_fill(''::text, ARRAY[cardinality(NEW.transaction_ids)]);
     END IF;

@@ -178,6 +178,6 @@ $$;
 -- characters of an error.
 CREATE OR REPLACE FUNCTION queen.error_signature(p_error text) RETURNS text
 LANGUAGE sql IMMUTABLE AS $$
-    SELECT regexp_replace(regexp_replace(left(p_error, 512) COLLATE "C",
+    SELECT regexp_replace(regexp_replace(queen.cut_text(p_error, 512) COLLATE "C",
         '\y(?:[0-9a-fA-F]{8}(?:-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12}|0x[0-9a-fA-F]+|[0-9a-fA-F]{16,})\y', '<id>', 'g'), '[0-9]+', '<n>', 'g')
 $$;

@@ -21,7 +21,7 @@ BEGIN
     END IF;
     SELECT clock_timestamp(), EXISTS (SELECT FROM queen.closed_tenants c WHERE c.tenant = p_tenant),
            coalesce(sum(u.keys), 0), coalesce(sum(u.bytes), 0),
-           ARRAY(SELECT nextval('queen.kv_version') FROM generate_series(1, p_versions))
+           ARRAY(SELECT nextval('queen.kv_version') + coalesce(max(u.version_offset), 0) FROM generate_series(1, p_versions))
     INTO locked_at, closed, used_keys, used_bytes, versions
     FROM queen.kv_usage u WHERE u.tenant_id = p_tenant;
 END
@@ -97,6 +97,7 @@ DECLARE
     v_alone boolean := CASE WHEN cardinality(p_locks) >= 16 THEN pg_try_advisory_xact_lock(queen.kv_tenant_lock(p_tenant)) END;
     v_state record := queen.kv_lock(p_tenant, CASE WHEN v_alone THEN NULL ELSE nullif(p_locks, '{}') END, 0);
     v_now   timestamptz := v_state.locked_at;
+    v_shift bigint := (SELECT coalesce(max(u.version_offset), 0) FROM queen.kv_usage u WHERE u.tenant_id = p_tenant);
     v_keys  bigint;
     v_bytes bigint;
 BEGIN
@@ -106,7 +107,7 @@ BEGIN
     updated_at := v_now;
     FOR ordinal, counter, version, created_at, expires_at, v_keys, v_bytes IN
         WITH changed AS MATERIALIZED (
-            SELECT w.n, w.namespace, w.key, w.delta, r.place, r.size AS old_size, nextval('queen.kv_version') AS version,
+            SELECT w.n, w.namespace, w.key, w.delta, r.place, r.size AS old_size, nextval('queen.kv_version') + v_shift AS version,
                    octet_length(w.namespace) + octet_length(w.key) AS name_size,
                    coalesce(w.value, textsend((w.delta + CASE WHEN r.live THEN encode(r.value, 'escape')::bigint ELSE 0 END)::text)) AS value,
                    CASE WHEN r.live THEN r.created_at ELSE v_now END AS created_at,
