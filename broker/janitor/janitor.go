@@ -72,6 +72,8 @@ type Janitor struct {
 	busy  busy
 	round store.SoftPosition // of the task retention, which has one run at a time
 
+	skippedLogs, skippedSidecars skipList
+
 	mu      sync.Mutex // guards below
 	stats   Stats
 	failing map[string]bool // tasks whose last run failed
@@ -229,6 +231,9 @@ type run struct {
 
 	mu  sync.Mutex // guards did: steps of a run go side by side
 	did map[string]int64
+
+	untouched map[int64]bool // partitions of a full work list that have neither moved nor been busy
+	warn      sync.Once      // of invalid rows
 }
 
 // more says whether the run may take another round, and keeps its claim alive.

@@ -1,6 +1,7 @@
 package janitor
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"sync"
@@ -9,6 +10,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/queengate/queengate/broker/store"
+	"github.com/queengate/queengate/internal/pg"
 )
 
 const (
@@ -71,14 +73,19 @@ func (r *run) sidecar(ctx context.Context) error { return r.trimListed(ctx, r.db
 func (r *run) trimListed(ctx context.Context, list func(context.Context, int) ([]int64, error)) error {
 	for {
 		var ids []int64
+		limit := r.cfg.page() + r.skipped().expire()
 		err := r.step(ctx, func(ctx context.Context) (err error) {
-			ids, err = list(ctx, r.cfg.page())
+			ids, err = list(ctx, limit)
 			return err
 		})
-		if err != nil || len(ids) == 0 {
+		if err != nil {
 			return err
 		}
-		if moved, err := r.trimFully(ctx, ids); err != nil || len(ids) < r.cfg.page() || !moved {
+		if len(ids) < limit {
+			_, err := r.trimFully(ctx, ids)
+			return err
+		}
+		if progress, err := r.trimPage(ctx, ids); err != nil || !progress {
 			return err
 		}
 		if more, err := r.more(ctx); !more {
@@ -87,9 +94,43 @@ func (r *run) trimListed(ctx context.Context, list func(context.Context, int) ([
 	}
 }
 
+// trimPage trims a full work list, and skips from then on the partitions that are listed as due but have nothing to remove.
+// It reports whether the next list will differ.
+func (r *run) trimPage(ctx context.Context, ids []int64) (progress bool, err error) {
+	ids = r.skipped().removeFrom(ids)
+	ids = ids[:min(len(ids), r.cfg.page())]
+	r.untouched = make(map[int64]bool, len(ids))
+	for _, id := range ids {
+		r.untouched[id] = true
+	}
+	if progress, err = r.trimFully(ctx, ids); err == nil {
+		for id := range r.untouched {
+			progress = r.skipped().add(id) || progress
+		}
+	}
+	return progress, err
+}
+
+func (r *run) skipped() *skipList {
+	if r.Task == store.TaskSidecar {
+		return &r.skippedSidecars
+	}
+	return &r.skippedLogs
+}
+
+// skipInvalid leaves out a partition whose rows make its step fail.
+func (r *run) skipInvalid(id int64, err error) {
+	r.skipped().add(id)
+	r.note("invalid", 1)
+	r.warn.Do(func() {
+		r.count(func(s *Stats) { s.Errors++ })
+		r.log.Warn("cannot trim a partition because of invalid rows; will retry", "task", r.Task, "partition", id, "err", err)
+	})
+}
+
 // trimFully trims the partitions and sweeps, and repeats that for the unfinished ones while any of them moves.
 func (r *run) trimFully(ctx context.Context, ids []int64) (moved bool, err error) {
-	for len(ids) > 0 {
+	for ids = r.skipped().removeFrom(ids); len(ids) > 0; {
 		var progress bool
 		if ids, progress, err = r.trim(ctx, ids); err != nil || !progress {
 			return moved, err
@@ -114,7 +155,7 @@ func (r *run) trim(ctx context.Context, ids []int64) (unfinished []int64, moved 
 	steps, ctx := errgroup.WithContext(ctx)
 	steps.SetLimit(r.cfg.Parallelism)
 	take := func(ids []int64, wait bool) {
-		steps.Go(func() error {
+		try := func(ids []int64) error {
 			if err := ctx.Err(); err != nil {
 				return err
 			}
@@ -135,7 +176,8 @@ func (r *run) trim(ctx context.Context, ids []int64) (unfinished []int64, moved 
 			all.Moved = append(all.Moved, t.Moved...)
 			all.Busy = append(all.Busy, t.Busy...)
 			return nil
-		})
+		}
+		steps.Go(func() error { return pg.Isolate(ids, try, r.skipInvalid) })
 	}
 	tired := r.busy.tired(ids)
 	ids = slices.DeleteFunc(ids, func(id int64) bool { return slices.Contains(tired, id) })
@@ -147,6 +189,9 @@ func (r *run) trim(ctx context.Context, ids []int64) (unfinished []int64, moved 
 	}
 	err = steps.Wait()
 	r.busy.note(all.Moved, all.Busy)
+	for _, id := range slices.Concat(all.Moved, all.Busy) {
+		delete(r.untouched, id)
+	}
 	return append(unfinished, all.Busy...), len(all.Moved) > 0, err
 }
 
@@ -203,10 +248,10 @@ func (r *run) partitions(ctx context.Context) error {
 		r.count(func(s *Stats) { s.Partitions += uint64(n) })
 		return n, err
 	})
-	if err != nil {
+	if err != nil && !pg.BadData(err) {
 		return err
 	}
-	return r.drain(ctx, "rows", r.db.SweepDropped)
+	return cmp.Or(r.drain(ctx, "rows", r.db.SweepDropped), err)
 }
 
 // history folds and deletes records of what happened.
@@ -215,10 +260,10 @@ func (r *run) history(ctx context.Context) error {
 		return r.db.FoldRetentionHistory(ctx, r.TaskLease, foldAfter, r.cfg.HistoryKeep, foldStep)
 	})
 	for _, purge := range r.hooks.Purges {
-		if err != nil {
+		if err != nil && !pg.BadData(err) {
 			return err
 		}
-		err = r.drain(ctx, "purged", func(ctx context.Context) (int64, error) { return purge(ctx) })
+		err = cmp.Or(r.drain(ctx, "purged", purge), err)
 	}
 	return err
 }

@@ -25,12 +25,12 @@ LEFT JOIN LATERAL ` + latestBacklog(`h.tenant_id = t.tenant_id AND h.queue_uid =
 WHERE t.queue_count > 0 AND s.bucket IS NULL OR s.bucket <= now() - interval '1 minute' AND (
     s.pending > 0 AND s.bucket <= now() - interval '15 minutes' AND (
         s.processing > 0
-        OR s.bucket <= now() - (SELECT least(sum(q.partition_count) * interval '0.1 second', interval '1 day')
+        OR s.bucket <= now() - (SELECT least(abs(sum(q.partition_count)), 864000) * interval '0.1 second'
                                   FROM queen.queues q WHERE q.tenant_id = t.tenant_id)
         OR EXISTS (SELECT FROM queen.retention_history h WHERE h.tenant_id = t.tenant_id AND h.at >= s.bucket)
         OR EXISTS (SELECT FROM queen.cursor_moves m WHERE m.tenant_id = t.tenant_id AND m.moved_at >= s.bucket))
     OR EXISTS (SELECT FROM queen.queue_metrics m WHERE m.tenant_id = t.tenant_id AND m.bucket >= s.bucket
-        AND m.push_messages + m.pop_messages + m.ack_requests > 0)
+        AND greatest(m.push_messages, m.pop_messages, m.ack_requests) > 0)
     OR t.tenant_id IN (SELECT m.tenant_id FROM queen.cursor_moves m WHERE m.moved_at > now() - interval '2 minutes'))
 ORDER BY s.bucket NULLS FIRST`)
 

@@ -60,10 +60,12 @@ func (a *Activity) fields() []any {
 }
 
 // activitySums aggregates alias m in the order of fields.
-const activitySums = `coalesce(sum(m.push_requests), 0)::bigint, coalesce(sum(m.push_messages), 0)::bigint, coalesce(sum(m.pop_requests), 0)::bigint,
-    coalesce(sum(m.pop_messages), 0)::bigint, coalesce(sum(m.pop_empty), 0)::bigint, coalesce(sum(m.ack_requests), 0)::bigint,
-    coalesce(sum(m.ack_success), 0)::bigint, coalesce(sum(m.ack_failed), 0)::bigint, coalesce(sum(m.dead_letters), 0)::bigint,
-    coalesce(sum(m.transactions), 0)::bigint, coalesce(sum(m.lag_ms), 0)::bigint, coalesce(max(m.lag_max_ms), 0)::bigint`
+const activitySums = `queen.clamp_count(coalesce(sum(m.push_requests), 0)), queen.clamp_count(coalesce(sum(m.push_messages), 0)),
+    queen.clamp_count(coalesce(sum(m.pop_requests), 0)), queen.clamp_count(coalesce(sum(m.pop_messages), 0)),
+    queen.clamp_count(coalesce(sum(m.pop_empty), 0)), queen.clamp_count(coalesce(sum(m.ack_requests), 0)),
+    queen.clamp_count(coalesce(sum(m.ack_success), 0)), queen.clamp_count(coalesce(sum(m.ack_failed), 0)),
+    queen.clamp_count(coalesce(sum(m.dead_letters), 0)), queen.clamp_count(coalesce(sum(m.transactions), 0)),
+    queen.clamp_count(coalesce(sum(m.lag_ms), 0)), coalesce(max(m.lag_max_ms), 0)::bigint`
 
 // Broker identifies a process in the history.
 type Broker struct {
@@ -165,10 +167,10 @@ FROM queen.queue_metrics m WHERE m.tenant_id = $4 AND m.bucket >= $2 AND m.bucke
 FROM queen.queue_metrics m WHERE m.bucket >= $2 AND m.bucket < $3 GROUP BY 1 ORDER BY 1`)
 	workloadOfTenant = statement(`SELECT m.tenant_id, m.queue, ` + activitySums + `
 FROM queen.queue_metrics m WHERE m.tenant_id = $1 AND m.bucket >= $2 AND m.bucket < $3 GROUP BY 1, 2
-ORDER BY sum(m.push_messages + m.pop_messages) DESC, m.queue LIMIT $4`)
+ORDER BY sum(m.push_messages) + sum(m.pop_messages) DESC, m.queue LIMIT $4`)
 	workloadOfCell = statement(`SELECT m.tenant_id, m.queue, ` + activitySums + `
 FROM queen.queue_metrics m WHERE m.bucket >= $1 AND m.bucket < $2 GROUP BY 1, 2
-ORDER BY sum(m.push_messages + m.pop_messages) DESC, m.tenant_id, m.queue LIMIT $3`)
+ORDER BY sum(m.push_messages) + sum(m.pop_messages) DESC, m.tenant_id, m.queue LIMIT $3`)
 )
 
 func (s *Store) points(ctx context.Context, sql string, span Span, args ...any) (all []Point, err error) {

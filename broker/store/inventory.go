@@ -11,8 +11,8 @@ import (
 
 // Every row of a tenant either expires or depends on a row in one of these tables.
 var inventory = statement(`SELECT x.id, bool_or(x.closed), bool_or(NOT x.closed),
-    (coalesce((SELECT t.retained_bytes FROM queen.tenants t WHERE t.tenant_id = x.id), 0)
-        + coalesce((SELECT sum(l.bytes) FROM queen.retained_ledger l WHERE l.tenant_id = x.id), 0))::bigint,
+    queen.clamp_count(coalesce((SELECT t.retained_bytes FROM queen.tenants t WHERE t.tenant_id = x.id), 0)
+        + coalesce((SELECT sum(l.bytes) FROM queen.retained_ledger l WHERE l.tenant_id = x.id), 0)),
     ARRAY(SELECT q.name FROM queen.queues q WHERE q.tenant_id = x.id ORDER BY q.name LIMIT 3)
 FROM (
     SELECT tenant, true FROM queen.closed_tenants

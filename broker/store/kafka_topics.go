@@ -13,7 +13,11 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-const kafkaTopicColumns = `SELECT q.name, coalesce(q.kafka_partitions, 1), CASE WHEN q.retention_enabled THEN q.retention_seconds ELSE 0 END,
+// kafkaPartitionCount is at most kafkawire.MaxPartitions even if an earlier release has imported a higher count, because
+// gateways and the database do work for each partition.
+const kafkaPartitionCount = `least(greatest(q.kafka_partitions, 1), 1024)`
+
+const kafkaTopicColumns = `SELECT q.name, ` + kafkaPartitionCount + `, CASE WHEN q.retention_enabled THEN q.retention_seconds ELSE 0 END,
 q.kafka_partitions IS NOT NULL FROM queen.queues q WHERE q.tenant_id = $1`
 
 // Indexes: queues (tenant_id, name), log_partitions (queue_id, name), log_consumers_pkey, log_segments_pkey.
@@ -38,7 +42,7 @@ CROSS JOIN LATERAL (SELECT CASE w.at WHEN -1 THEN p.last_offset + 1 WHEN -2 THEN
 	// Without topics, it reads the queues on which the group is known. Its cost follows their Kafka partitions only.
 	readKafkaCommits = statement(`SELECT q.name, n.number, k.committed + 1, k.kafka_metadata
 FROM queen.queues q
-CROSS JOIN LATERAL generate_series(0, coalesce(q.kafka_partitions, 1) - 1) AS n (number)
+CROSS JOIN LATERAL generate_series(0, ` + kafkaPartitionCount + ` - 1) AS n (number)
 CROSS JOIN LATERAL (SELECT c.committed, c.kafka_metadata FROM queen.log_partitions p JOIN queen.log_consumers c ON c.partition_id = p.id
                      WHERE p.queue_id = q.id AND p.name = queen.kafka_partition_name(n.number) AND c.consumer_group = $2 OFFSET 0) k
 WHERE q.tenant_id = $1 AND q.name = ANY (coalesce($3::text[], ARRAY(

@@ -9,10 +9,10 @@ import (
 
 // No lock. Every table but the ledger, which a fold keeps short, is read by an index that begins with tenant_id.
 var tenantLevels = statement(`SELECT w.id, json_strip_nulls(json_build_object(
-    'storage', coalesce((SELECT retained_bytes FROM queen.tenants WHERE tenant_id = w.id), 0) + coalesce(l.bytes, 0),
+    'storage', queen.clamp_count(coalesce((SELECT retained_bytes FROM queen.tenants WHERE tenant_id = w.id), 0) + coalesce(l.bytes, 0)),
     'queues', q.queues, 'partitions', q.partitions, 'retention', q.retention, 'unbounded_retention', q.unbounded,
     'kv_rows', coalesce(kv.keys, 0), 'kv_bytes', coalesce(kv.bytes, 0),
-    'timers', (SELECT coalesce(sum(timers), 0) FROM queen.timer_counts WHERE tenant_id = w.id),
+    'timers', (SELECT queen.clamp_count(coalesce(sum(timers), 0)) FROM queen.timer_counts WHERE tenant_id = w.id),
     'groups', queen.count_groups(w.id),
     'stream_queries', (SELECT count(*) FROM queen.stream_queries WHERE tenant_id = w.id),
     'eph_queues', (SELECT count(*) FROM queen.ephemeral_queues WHERE tenant_id = w.id)))
@@ -24,7 +24,7 @@ LATERAL (
         count(*) FILTER (WHERE NOT retention_enabled OR retention_seconds = 0) AS unbounded
     FROM queen.queues WHERE tenant_id = w.id
 ) q,
-LATERAL (SELECT sum(keys) AS keys, sum(bytes) AS bytes FROM queen.kv_usage WHERE tenant_id = w.id) kv`)
+LATERAL (SELECT queen.clamp_count(sum(keys)) AS keys, queen.clamp_count(sum(bytes)) AS bytes FROM queen.kv_usage WHERE tenant_id = w.id) kv`)
 
 // Levels returns what each tenant holds, by the name of the plan limit that bounds it. One read, no lock.
 func (s *Store) Levels(ctx context.Context, tenants []uuid.UUID) (map[uuid.UUID]map[string]int64, error) {

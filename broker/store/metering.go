@@ -10,7 +10,7 @@ import (
 )
 
 // No lock. Index: kv_usage_pkey.
-var kvBytesOfTenants = statement(`SELECT tenant_id, sum(bytes)::bigint FROM queen.kv_usage WHERE tenant_id = ANY ($1) GROUP BY tenant_id`)
+var kvBytesOfTenants = statement(`SELECT tenant_id, queen.clamp_count(sum(bytes)) FROM queen.kv_usage WHERE tenant_id = ANY ($1) GROUP BY tenant_id`)
 
 // KVBytes returns the size of each tenant's KV entries, as the plan limit counts it. One read, no lock.
 func (s *Store) KVBytes(ctx context.Context, tenants []uuid.UUID) (map[uuid.UUID]int64, error) {
@@ -28,7 +28,7 @@ func (s *Store) KVBytes(ctx context.Context, tenants []uuid.UUID) (map[uuid.UUID
 var (
 	// No lock. Index: redrives_unbilled.
 	unbilledRedrives = statement(`SELECT id, tenant_id, billing_key, moved, billed,
-    CASE WHEN state = 'running' THEN greatest(matched - moved - duplicate - failed, 0) ELSE 0 END
+    CASE WHEN state = 'running' THEN queen.clamp_count(greatest(matched::numeric - moved - duplicate - failed, 0)) ELSE 0 END
 FROM queen.redrives WHERE billing_key IS NOT NULL AND tenant_id = ANY ($1) ORDER BY id LIMIT 10000`)
 
 	// Locks: the redrive's row.

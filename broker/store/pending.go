@@ -12,14 +12,15 @@ import (
 // log_segments_pkey. No lock.
 const sqlPendingColumns = `
 SELECT p.id, p.last_offset, coalesce(k.committed, -1),
-       CASE WHEN k.lease_expires_at > clock_timestamp() THEN k.lease_expires_at END,
-       CASE WHEN greatest(h.created_at + d.delay, k.retry_at) > clock_timestamp() THEN greatest(h.created_at + d.delay, k.retry_at) END,
+       CASE WHEN k.lease_expires_at > clock_timestamp() THEN queen.clamp_time(k.lease_expires_at) END,
+       CASE WHEN greatest(h.created_at + d.delay, k.retry_at) > clock_timestamp()
+            THEN queen.clamp_time(greatest(h.created_at + d.delay, k.retry_at)) END,
        d.consumer_group`
 
 const sqlPendingJoins = `
   LEFT JOIN queen.log_consumers k ON k.partition_id = p.id AND k.consumer_group = d.consumer_group
   LEFT JOIN LATERAL (
-        SELECT g.created_at FROM queen.log_segments g
+        SELECT queen.clamp_time(g.created_at) AS created_at FROM queen.log_segments g
          WHERE d.delay > interval '0' AND g.partition_id = p.id
            AND g.base_offset >= coalesce((
                 SELECT f.base_offset FROM queen.log_segments f

@@ -67,10 +67,11 @@ const (
 	redriveBrief   = redriveHead + `NULL::text[]` + redriveTail // ten thousand ids are not read to be counted
 
 	redriveHead = `r.id, r.tenant_id, r.queue, coalesce(r.consumer_group, ''), coalesce(r.partition_name, ''),
-coalesce(r.error_part, ''), r.failed_from, r.failed_before, `
+coalesce(r.error_part, ''), queen.clamp_time(r.failed_from), queen.clamp_time(r.failed_before), `
 	redriveTail = `, coalesce(cardinality(r.transaction_ids), -1), coalesce(r.max_letters, 0), coalesce(r.to_queue, ''),
 coalesce(r.to_partition, ''), r.rate, r.producer, r.state, r.matched, r.moved, r.duplicate, r.failed,
-coalesce(r.error, ''), r.created_at, r.finished_at, r.after_failed_at, coalesce(r.after_id, '00000000-0000-0000-0000-000000000000'), r.fence`
+coalesce(r.error, ''), queen.clamp_time(r.created_at), r.finished_at, queen.clamp_time(r.after_failed_at),
+coalesce(r.after_id, '00000000-0000-0000-0000-000000000000'), r.fence`
 )
 
 // redrivable leaves out what can never return to the log.
@@ -103,7 +104,7 @@ ORDER BY r.created_at DESC, r.id DESC LIMIT $4`)
 WHERE r.tenant_id = $1 AND r.id = $2 RETURNING ` + redriveColumns)
 
 	// Index: redrives_running.
-	claimRedrive = statement(`UPDATE queen.redrives r SET holder = $1, fence = r.fence + 1,
+	claimRedrive = statement(`UPDATE queen.redrives r SET holder = $1, fence = queen.clamp_count(r.fence) + 1,
     lease_until = clock_timestamp() + $2::bigint * interval '1 ms'
 WHERE r.id = (
     SELECT n.id FROM queen.redrives n

@@ -6,6 +6,8 @@ import (
 
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
+
+	"github.com/queengate/queengate/internal/pg"
 )
 
 var (
@@ -133,14 +135,17 @@ func (s *Store) ReclaimPartitions(ctx context.Context, l TaskLease, idle time.Du
 	if err != nil {
 		return 0, err
 	}
+	var badData error
 	for _, tenant := range tenants {
 		n, err := s.fenced(ctx, "reclaim partitions", reclaimPartitions, l, tenant, byTenant[tenant], idle)
-		if err != nil {
+		if pg.BadData(err) {
+			badData = err // the other tenants' partitions are still deleted
+		} else if err != nil {
 			return deleted, err
 		}
 		deleted += n
 	}
-	return deleted, nil
+	return deleted, badData
 }
 
 // FoldRetentionHistory makes one row per hour, queue and kind of history that is older than fold, at most limit rows in a

@@ -41,7 +41,7 @@ type ErrorCount struct {
 var deadLetterSummary = statement(`SELECT coalesce(sum(e.n), 0)::bigint,
     (SELECT count(DISTINCT d.partition_id) FROM queen.log_dlq d WHERE d.tenant_id = $1),
     coalesce((array_agg(e.error ORDER BY e.n DESC, e.error))[1:10], '{}'), coalesce((array_agg(e.n ORDER BY e.n DESC, e.error))[1:10], '{}')
-FROM (SELECT left(d.error, 500) AS error, count(*) AS n FROM queen.log_dlq d WHERE d.tenant_id = $1 GROUP BY 1) e`)
+FROM (SELECT queen.cut_text(d.error, 500) AS error, count(*) AS n FROM queen.log_dlq d WHERE d.tenant_id = $1 GROUP BY 1) e`)
 
 // DeadLetters sums up the dead letters of the tenant.
 func (s *Store) DeadLetters(ctx context.Context, tenant uuid.UUID) (d DeadLetterSummary, err error) {
@@ -154,7 +154,7 @@ type CellCounts struct{ Tenants, Queues, Partitions, RetainedBytes int64 }
 // The ledger is read whole; a fold keeps it short.
 var cellCounts = statement(`SELECT (SELECT count(*) FROM queen.tenants), count(*),
     (SELECT count(*) FROM queen.log_partitions),
-    ((SELECT coalesce(sum(t.retained_bytes), 0) FROM queen.tenants t) + (SELECT coalesce(sum(l.bytes), 0) FROM queen.retained_ledger l))::bigint
+    queen.clamp_count((SELECT coalesce(sum(t.retained_bytes), 0) FROM queen.tenants t) + (SELECT coalesce(sum(l.bytes), 0) FROM queen.retained_ledger l))
 FROM queen.queues`)
 
 // CellCounts reads the sizes of the cell.

@@ -9,7 +9,7 @@ import (
 
 // No lock: one snapshot sees the folded number and the ledger rows that are not in it. Indexes: tenants_pkey; the
 // ledger is read whole, a fold keeps it short. A tenant that is moving or has left keeps its last size.
-var usage = statement(`SELECT w.tenant_id, (coalesce(t.retained_bytes, f.retained_bytes, 0) + coalesce(l.bytes, 0))::bigint,
+var usage = statement(`SELECT w.tenant_id, queen.clamp_count(coalesce(t.retained_bytes, f.retained_bytes, 0) + coalesce(l.bytes, 0)),
     coalesce(t.queue_count, 0), clock_timestamp()
 FROM unnest($1::uuid[]) WITH ORDINALITY AS w (tenant_id, ordinal)
 LEFT JOIN queen.tenants t USING (tenant_id)
@@ -20,7 +20,7 @@ LEFT JOIN (
 ) l USING (tenant_id)
 ORDER BY w.ordinal`)
 
-var usageOfAll = statement(`SELECT t.tenant_id, (t.retained_bytes + coalesce(l.bytes, 0))::bigint, t.queue_count, clock_timestamp()
+var usageOfAll = statement(`SELECT t.tenant_id, queen.clamp_count(t.retained_bytes + coalesce(l.bytes, 0)), t.queue_count, clock_timestamp()
 FROM queen.tenants t
 LEFT JOIN (SELECT r.tenant_id, sum(r.bytes) AS bytes FROM queen.retained_ledger r GROUP BY r.tenant_id) l USING (tenant_id)
 ORDER BY t.tenant_id`)

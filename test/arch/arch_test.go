@@ -74,7 +74,7 @@ var mayImport = map[string][]string{
 	"broker/segment":           {},
 	"broker/seal":              {},
 	"broker/park":              {"internal/small"},
-	"broker/janitor":           {"broker/store"},
+	"broker/janitor":           {"broker/store", "internal/pg"},
 
 	"broker/internal/ephemeral": {"broker/internal/httpapi", "broker/store", "internal/httpkit", "internal/netconn", "wire"},
 
@@ -85,12 +85,12 @@ var mayImport = map[string][]string{
 	"broker/internal/cache":     {"broker/park", "broker/segment", "broker/store", "internal/small"},
 	"broker/internal/batch":     {"broker/store", "internal/fair", "internal/tracing", "wire"},
 	"broker/internal/payload":   {"broker/seal", "broker/segment", "broker/store", "wire"},
-	"broker/internal/kv":        {"broker/internal/dbwork", "broker/internal/httpapi", "broker/store", "internal/fair", "wire"},
+	"broker/internal/kv":        {"broker/internal/dbwork", "broker/internal/httpapi", "broker/store", "internal/fair", "internal/pg", "wire"},
 	"broker/internal/hint":      {"broker/fuse", "broker/store", "mesh"},
 	"broker/internal/activity":  {"broker/store"},
 	"broker/internal/history":   {"broker/internal/dbwork", "broker/park", "broker/store", "internal/httpkit", "wire"},
 	"broker/internal/streams":   {"broker/internal/httpapi", "broker/internal/payload", "broker/seal", "broker/segment", "broker/store", "internal/httpkit", "wire"},
-	"broker/internal/timers":    {"broker/fuse", "broker/internal/authn", "broker/internal/batch", "broker/internal/httpapi", "broker/internal/payload", "broker/seal", "broker/segment", "broker/store", "internal/fair", "internal/httpkit", "wire"},
+	"broker/internal/timers":    {"broker/fuse", "broker/internal/authn", "broker/internal/batch", "broker/internal/httpapi", "broker/internal/payload", "broker/seal", "broker/segment", "broker/store", "internal/fair", "internal/httpkit", "internal/pg", "wire"},
 	"broker/internal/stats":     {"broker/internal/history", "broker/internal/httpapi", "broker/internal/manage", "broker/segment", "broker/store", "internal/httpkit", "wire"},
 	"broker/internal/dlq":       {"broker/internal/dbwork", "broker/fuse", "broker/internal/authn", "broker/internal/batch", "broker/internal/cache", "broker/internal/hint", "broker/internal/httpapi", "broker/internal/payload", "broker/seal", "broker/segment", "broker/store", "internal/httpkit", "wire"},
 	"broker/internal/browse":    {"broker/seal", "broker/internal/cache", "broker/internal/dlq", "broker/internal/httpapi", "broker/internal/payload", "broker/segment", "broker/store", "wire"},
@@ -160,7 +160,8 @@ var mayImport = map[string][]string{
 	"internal/testkit/pgtest":    {"migrations", "internal/pg", "internal/embedpg"},
 	"internal/reconcile":         {"wire", "internal/cellclient"},
 	"internal/cellclient":        {"wire"},
-	"internal/move":              {"internal/cellclient", "internal/movewire"},
+	"internal/exportcheck":       {"broker/seal", "broker/segment", "internal/movewire"},
+	"internal/move":              {"internal/cellclient", "internal/movewire", "plans", "wire"},
 	"internal/movewire":          {},
 	// It writes what a control plane would, so it stands on the same ground.
 	"internal/bootstrap": {"plans", "proxy/auth", "internal/conf", "internal/parse", "internal/pg"},

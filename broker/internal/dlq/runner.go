@@ -11,6 +11,7 @@ import (
 	"github.com/queengate/queengate/broker/internal/dbwork"
 	"github.com/queengate/queengate/broker/internal/httpapi"
 	"github.com/queengate/queengate/broker/seal"
+	"github.com/queengate/queengate/broker/segment"
 	"github.com/queengate/queengate/broker/store"
 	"github.com/queengate/queengate/internal/httpkit"
 	"github.com/queengate/queengate/internal/wait"
@@ -176,6 +177,9 @@ func (run *redriveRun) runWithRetries(ctx context.Context) (reason string, err e
 
 // moveAll moves everything that is left. A reason says why the redrive cannot go on.
 func (run *redriveRun) moveAll(ctx context.Context) (reason string, err error) {
+	if len(run.r.Producer) > segment.MaxText { // only from an edited export file; encoding it would panic
+		return "the producer's name is too long", nil
+	}
 	// Read about five seconds of work ahead. Dead dead letters replayed meanwhile are skipped.
 	ahead := min(max(5*run.r.Rate, 10), redrivePage)
 	for {

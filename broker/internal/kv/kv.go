@@ -14,6 +14,7 @@ import (
 	"github.com/queengate/queengate/broker/internal/httpapi"
 	"github.com/queengate/queengate/broker/store"
 	"github.com/queengate/queengate/internal/fair"
+	"github.com/queengate/queengate/internal/pg"
 	"github.com/queengate/queengate/internal/wait"
 	"github.com/queengate/queengate/wire"
 )
@@ -192,6 +193,9 @@ func (a *API) Sweep(ctx context.Context) error {
 			tenants = append(tenants, tenants[0])
 		case httpapi.Overloaded(err):
 			err = nil // this tenant waits for the next sweep; the others need not
+		case pg.BadData(err):
+			a.Log.Warn("cannot delete a tenant's expired keys; will retry", "tenant", tenants[0], "err", err)
+			err = nil
 		}
 	}
 	return err

@@ -2,13 +2,16 @@ package timers
 
 import (
 	"context"
+	"errors"
 	"maps"
 	"slices"
 	"time"
 
 	"github.com/queengate/queengate/broker/fuse"
 	"github.com/queengate/queengate/broker/internal/httpapi"
+	"github.com/queengate/queengate/broker/segment"
 	"github.com/queengate/queengate/broker/store"
+	"github.com/queengate/queengate/internal/pg"
 )
 
 const (
@@ -18,6 +21,8 @@ const (
 	roundInterval = 10 * time.Millisecond
 	// retryInterval applies after an error, during a pause and to a postponed partition.
 	retryInterval = 500 * time.Millisecond
+	// invalidInterval is how long a partition is left out if its rows are invalid, which only an operator can change.
+	invalidInterval = time.Minute
 
 	maxRoundTimers = 1000
 	maxRoundBytes  = 8 << 20
@@ -30,6 +35,7 @@ type firer struct {
 	*Service
 	skipUntil map[int64]time.Time
 	conflicts map[int64]int // consecutive rounds in which a timer changed between reading and firing
+	warned    time.Time     // of invalid rows
 }
 
 // Run fires due timers until ctx ends.
@@ -97,7 +103,9 @@ func (f *firer) prepareBatches(due []*store.TimerBatch) (ready []*store.TimerBat
 	for _, b := range due {
 		n := previous[b.Partition.ID]
 		b.Truncate(max(len(b.Frames)>>n, 1))
-		if n == maxConflicts {
+		if err := checkBatch(b); err != nil {
+			f.skipInvalid(b, err)
+		} else if n == maxConflicts {
 			f.postpone(b, "a timer is locked")
 		} else if err := f.encrypt(b); err != nil {
 			f.postpone(b, err.Error())
@@ -107,6 +115,17 @@ func (f *firer) prepareBatches(due []*store.TimerBatch) (ready []*store.TimerBat
 		}
 	}
 	return ready
+}
+
+// checkBatch finds the faults that no request can cause, but an export file imported by an earlier release could.
+func checkBatch(b *store.TimerBatch) error {
+	if b.Partition.QueueID == 0 {
+		return errors.New("the partition does not exist")
+	}
+	if slices.ContainsFunc(b.Frames, func(f segment.Frame) bool { return max(len(f.TransactionID), len(f.ProducerSub)) > segment.MaxText }) {
+		return errors.New("a timer's transaction id or producer is too long")
+	}
+	return nil
 }
 
 // encrypt seals the timers that were scheduled before their queue became encrypted.
@@ -128,6 +147,16 @@ func (f *firer) fire(ctx context.Context, batches []*store.TimerBatch, wait bool
 	if len(batches) == 0 {
 		return nil, nil
 	}
+	err = pg.Isolate(batches, func(some []*store.TimerBatch) error {
+		locked, err := f.commit(ctx, some, wait)
+		busy = append(busy, locked...)
+		return err
+	}, f.skipInvalid)
+	return busy, err
+}
+
+// commit is fire in one transaction.
+func (f *firer) commit(ctx context.Context, batches []*store.TimerBatch, wait bool) (busy []*store.TimerBatch, err error) {
 	verdicts, err := f.deps.DB.FireTimers(ctx, batches, wait)
 	if err != nil {
 		return nil, err
@@ -159,5 +188,17 @@ func (f *firer) postpone(b *store.TimerBatch, reason string) {
 		f.deps.Log.Warn("cannot fire a partition's timers; will retry", "tenant", b.Partition.Tenant, "queue", b.Partition.Queue, "reason", reason)
 	}
 	f.skipUntil[b.Partition.ID] = time.Now().Add(retryInterval)
+	f.postponed.Inc()
+}
+
+// skipInvalid postpones a partition whose rows make firing fail. It warns at most once in each interval.
+func (f *firer) skipInvalid(b *store.TimerBatch, err error) {
+	now := time.Now()
+	if now.Sub(f.warned) >= invalidInterval {
+		f.warned = now
+		f.deps.Log.Warn("cannot fire a partition's timers because of invalid rows; will retry",
+			"tenant", b.Partition.Tenant, "queue", b.Partition.Queue, "err", err)
+	}
+	f.skipUntil[b.Partition.ID] = now.Add(invalidInterval)
 	f.postponed.Inc()
 }

@@ -204,7 +204,15 @@ BEGIN
     IF NOT FOUND THEN
         RETURN 0;
     END IF;
-    RETURN greatest(queen.seed_page(r.tenant_id, r.queue, r.consumer_group, p_limit), 1);
+    BEGIN
+        RETURN greatest(queen.seed_page(r.tenant_id, r.queue, r.consumer_group, p_limit), 1);
+    EXCEPTION WHEN data_exception OR integrity_constraint_violation THEN
+        -- The registration would hold up all that follow it. Its first claim of a partition creates the cursor instead.
+        RAISE WARNING 'cannot create the cursors of a group of tenant %: %', r.tenant_id, SQLERRM;
+        UPDATE queen.group_registrations g SET seeded_to = NULL
+         WHERE g.tenant_id = r.tenant_id AND g.queue = r.queue AND g.consumer_group = r.consumer_group;
+        RETURN 1;
+    END;
 END $$;
 
 -- seed_cursors makes the missing cursors of (partition, group) pairs and returns how many. It works in key order, so that

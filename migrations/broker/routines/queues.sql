@@ -40,14 +40,14 @@ BEGIN
     -- From here on their whole log is the business of sweep_dropped: two sweeps of the same rows could wait for each other.
     DELETE FROM queen.log_trims t WHERE t.partition_id = ANY (v_ids);
 
-    UPDATE queen.queues q SET partition_count = q.partition_count - g.gone
+    UPDATE queen.queues q SET partition_count = greatest(q.partition_count, g.gone) - g.gone
     FROM (SELECT p.queue_id, count(*) AS gone FROM queen.log_partitions p WHERE p.id = ANY (v_ids) AND p.name <> 'Default' GROUP BY p.queue_id) g
     WHERE q.id = g.queue_id;
 
     INSERT INTO queen.dropped_partitions (partition_id, tenant_id) SELECT unnest(v_ids), p_tenant;
     DELETE FROM queen.log_partitions p WHERE p.id = ANY (v_ids);
     IF v_bytes <> 0 THEN
-        INSERT INTO queen.retained_ledger (tenant_id, bytes) VALUES (p_tenant, -v_bytes);
+        INSERT INTO queen.retained_ledger (tenant_id, bytes) VALUES (p_tenant, queen.clamp_count(-v_bytes));
     END IF;
     PERFORM queen.bump_config();
     RETURN v_ids;

@@ -180,7 +180,7 @@ BEGIN
           FROM queen.retention_rules r
          CROSS JOIN LATERAL (
                 SELECT p.id, p.oldest_live_at, p.log_start FROM queen.log_partitions p
-                 WHERE p.queue_id = r.queue_id AND p.oldest_live_at < v_now - r.soft
+                 WHERE p.queue_id = r.queue_id AND p.oldest_live_at < v_now - r.soft AND isfinite(p.oldest_live_at)
                    AND (p.oldest_live_at, p.id) > (CASE WHEN r.queue_id = p_queue THEN p_at ELSE '-infinity' END, coalesce(p_id, 0))
                  ORDER BY p.oldest_live_at, p.id LIMIT p_limit) p
          WHERE r.retained AND r.queue_id >= coalesce(p_queue, 0)
@@ -532,7 +532,8 @@ BEGIN
         RETURNING h.*
     ), folded AS (
         INSERT INTO queen.retention_history (tenant_id, queue, kind, messages, raw_bytes, events, at)
-        SELECT t.tenant_id, t.queue, t.kind, sum(t.messages), sum(t.raw_bytes), sum(t.events), date_trunc('hour', t.at)
+        SELECT t.tenant_id, t.queue, t.kind, queen.clamp_count(sum(t.messages)), queen.clamp_count(sum(t.raw_bytes)),
+               queen.clamp_count(sum(t.events)), date_trunc('hour', t.at)
           FROM taken t GROUP BY 1, 2, 3, 7
     )
     SELECT count(*) INTO v_folded FROM taken;

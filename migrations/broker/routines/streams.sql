@@ -14,7 +14,7 @@ LANGUAGE sql AS $$
     WITH gone AS (
         DELETE FROM queen.stream_state s WHERE s.ctid = ANY (ARRAY(
             SELECT x.ctid FROM queen.stream_state x WHERE x.query_id = p_query LIMIT p_limit))
-        RETURNING s.bytes
+        RETURNING CASE WHEN s.tenant_id = p_tenant THEN s.bytes ELSE 0 END AS bytes
     ), credited AS (
         INSERT INTO queen.retained_ledger (tenant_id, bytes) SELECT p_tenant, -sum(bytes) FROM gone HAVING count(*) > 0
     )
@@ -118,7 +118,7 @@ BEGIN
         SELECT c.*, s.ctid AS old_row, coalesce(s.bytes, 0) AS old_bytes
           FROM unnest(p_keys, p_values, p_bytes, p_ends) AS c (key, value, bytes, window_end)
           LEFT JOIN LATERAL (
-                SELECT s.ctid, s.bytes FROM queen.stream_state s
+                SELECT s.ctid, CASE WHEN s.tenant_id = p_tenant THEN s.bytes END AS bytes FROM queen.stream_state s
                  WHERE s.query_id = p_query AND s.partition_uid = p_partition AND s.key = c.key LIMIT 1) s ON true
     ), deleted AS (
         DELETE FROM queen.stream_state s WHERE s.ctid = ANY (ARRAY(SELECT c.old_row FROM change c WHERE c.value IS NULL))
@@ -127,7 +127,8 @@ BEGIN
         SELECT p_query, p_partition, p_tenant, clock_timestamp(), c.window_end, c.bytes, c.key, c.value
           FROM change c WHERE c.value IS NOT NULL
         ON CONFLICT (query_id, partition_uid, key) DO UPDATE
-        SET updated_at = excluded.updated_at, window_end = excluded.window_end, bytes = excluded.bytes, value = excluded.value
+        SET updated_at = excluded.updated_at, window_end = excluded.window_end, bytes = excluded.bytes, value = excluded.value,
+            tenant_id = excluded.tenant_id -- an earlier release may have imported the row for another tenant
     )
     INSERT INTO queen.retained_ledger (tenant_id, bytes)
     SELECT p_tenant, sum(c.bytes - c.old_bytes) FROM change c HAVING sum(c.bytes - c.old_bytes) <> 0;

@@ -99,7 +99,7 @@ SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET enable_bit
 DECLARE
     v_fenced uuid[] := queen.fenced_tenants();
 BEGIN
-    SELECT array_agg(s.shard) FILTER (WHERE t.deliver_at <= now()), least(min(t.deliver_at) - now(), p_max_wait)
+    SELECT array_agg(s.shard) FILTER (WHERE t.deliver_at <= now()), least(min(greatest(t.deliver_at, 'epoch')) - now(), p_max_wait)
       INTO shards, wait
       FROM generate_series(0, queen.timer_shards() - 1) AS s (shard)
      CROSS JOIN LATERAL (
@@ -110,7 +110,7 @@ END
 $$;
 
 -- due_timers returns the earliest due timers of each shard: at most p_limit, and none after the one that reaches p_bytes.
--- No lock. Indexes: timers_due, log_partitions_pkey.
+-- queue_id is 0 if the partition is missing. No lock. Indexes: timers_due, log_partitions_pkey.
 CREATE OR REPLACE FUNCTION queen.due_timers(p_shards integer[], p_skip bigint[], p_limit integer, p_bytes bigint)
 RETURNS TABLE (address tid, tenant_id uuid, queue text, queue_id bigint, partition_id bigint, encrypted boolean,
                message_id uuid, txn text, producer_sub text, payload bytea, raw_bytes integer, deliver_at timestamptz)
@@ -120,16 +120,16 @@ DECLARE
     v_fenced uuid[] := queen.fenced_tenants();
 BEGIN
     RETURN QUERY
-    SELECT t.ctid, t.tenant_id, t.queue, p.queue_id, t.partition_id, p.encrypted,
-           t.message_id, t.txn, t.producer_sub, t.payload, t.raw_bytes, t.deliver_at
+    SELECT t.ctid, t.tenant_id, t.queue, coalesce(p.queue_id, 0), t.partition_id, coalesce(p.encrypted, false),
+           t.message_id, t.txn, t.producer_sub, t.payload, t.raw_bytes, queen.clamp_time(t.deliver_at)
       FROM unnest(p_shards) AS s (shard)
      CROSS JOIN LATERAL (
-           SELECT x.ctid, x.*, sum(x.raw_bytes + octet_length(x.txn) + octet_length(x.producer_sub))
+           SELECT x.ctid, x.*, sum(octet_length(x.payload)::bigint + octet_length(x.txn) + octet_length(x.producer_sub))
                       OVER (ORDER BY x.deliver_at ROWS BETWEEN UNBOUNDED PRECEDING AND 1 PRECEDING) AS bytes_before
              FROM queen.timers x
             WHERE x.shard = s.shard AND x.deliver_at <= now() AND x.partition_id <> ALL (p_skip) AND x.tenant_id <> ALL (v_fenced)
             ORDER BY x.deliver_at LIMIT p_limit) t
-     CROSS JOIN LATERAL (SELECT y.queue_id, y.encrypted FROM queen.log_partitions y WHERE y.id = t.partition_id LIMIT 1) p
+      LEFT JOIN LATERAL (SELECT y.queue_id, y.encrypted FROM queen.log_partitions y WHERE y.id = t.partition_id LIMIT 1) p ON true
      WHERE coalesce(t.bytes_before, 0) < p_bytes
      ORDER BY t.partition_id, t.deliver_at;
 END

@@ -21,9 +21,9 @@ BEGIN
     WITH moved AS (
         DELETE FROM queen.retained_ledger r WHERE r.tenant_id = ANY (v_tenants) RETURNING r.tenant_id, r.bytes
     ), total AS (
-        SELECT m.tenant_id, sum(m.bytes)::bigint AS bytes, count(*) AS moved FROM moved m GROUP BY m.tenant_id
+        SELECT m.tenant_id, sum(m.bytes) AS bytes, count(*) AS moved FROM moved m GROUP BY m.tenant_id
     ), folded AS (
-        UPDATE queen.tenants t SET retained_bytes = t.retained_bytes + f.bytes
+        UPDATE queen.tenants t SET retained_bytes = queen.clamp_count(t.retained_bytes + f.bytes)
         FROM total f WHERE t.tenant_id = f.tenant_id
     )
     SELECT coalesce(sum(f.moved), 0)::bigint INTO v_moved FROM total f;
