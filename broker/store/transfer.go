@@ -122,7 +122,7 @@ func (s *Store) Transfer(ctx context.Context, tenant uuid.UUID, in *movewire.Mes
 		switch {
 		case pe.Code == "QG004":
 			return nil, wire.Errorf(wire.PreconditionFailed, "%s", pe.Message)
-		case pe.Code == "QG005", strings.HasPrefix(pe.Code, "22"), strings.HasPrefix(pe.Code, "23"), strings.HasPrefix(pe.Code, "42"):
+		case pe.Code == "QG005", pg.BadData(pe), strings.HasPrefix(pe.Code, "42"), strings.HasPrefix(pe.Code, "54"):
 			return nil, wire.Errorf(wire.Conflict, "%s", pe.Message)
 		case pe.Code == "57014":
 			return nil, &wire.Error{Code: wire.BrokerOverloaded, Detail: "the step was cancelled at its time limit"}
@@ -178,9 +178,10 @@ func (t *transferStep) run(ctx context.Context) error {
 	case movewire.Write:
 		return t.write(ctx)
 	case movewire.Finish:
-		// Higher counters would use up the sequences that all tenants share.
+		// Ids end at 2^34 and KV versions at 2^53. Imports of release 0.3.0 could raise a cell's sequences to half of that, and
+		// its clusters must still be able to leave.
 		m := in.Manifest
-		if m == nil || m.LastID >= 1<<33 || m.KVVersion >= 1<<52 {
+		if m == nil || m.LastID >= 3<<32 || m.KVVersion >= 7<<50 {
 			return wire.Errorf(wire.InvalidRequest, "manifest: missing, or its counters are out of range")
 		}
 		return call(finishTransfer, in.Number, m.LastID, m.KVVersion, m.RetainedBytes, m.PausedAt).Scan(nil)

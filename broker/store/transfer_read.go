@@ -15,12 +15,6 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// The start and end of PostgreSQL's binary COPY format, without flags or extensions.
-const (
-	copyHeader  = "PGCOPY\n\xff\r\n\x00" + "\x00\x00\x00\x00" + "\x00\x00\x00\x00"
-	copyTrailer = "\xff\xff"
-)
-
 // chunkRows is the most rows in a chunk.
 const chunkRows = 4000
 
@@ -61,7 +55,7 @@ func (t *transferStep) read(ctx context.Context) error {
 		}
 		if err != nil || t.out.Chunk != nil {
 			t.out.Cursor = &movewire.Cursor{History: at.History, MaxBytes: at.MaxBytes, Table: table.Name, After: after}
-			return err
+			return nameTable(table.Name, err)
 		}
 		after = nil
 	}
@@ -106,7 +100,7 @@ func (t *transferStep) readRows(ctx context.Context, table *movingTable, round i
 		append([][]byte{t.tenant[:]}, after...), nil, []int16{pgx.BinaryFormatCode}, []int16{pgx.BinaryFormatCode})
 	for result.NextRow() {
 		if data == nil {
-			data = append(make([]byte, 0, 64<<10), copyHeader...)
+			data = append(make([]byte, 0, 64<<10), movewire.CopyHeader...)
 		}
 		values := result.Values()
 		row, exists, key, position := values[:columns], values[columns][0] == 1, values[columns+1], values[columns+2:]
@@ -118,7 +112,7 @@ func (t *transferStep) readRows(ctx context.Context, table *movingTable, round i
 			chunk.Deletes = append(chunk.Deletes, bytes.Clone(key))
 		}
 		if exists {
-			data = appendCopyRow(data, row)
+			data = movewire.AppendCopyRow(data, row)
 		}
 		if table.Name == "log_segments" {
 			t.out.Number += int64(binary.BigEndian.Uint64(row[rawBytes]))
@@ -130,21 +124,9 @@ func (t *transferStep) readRows(ctx context.Context, table *movingTable, round i
 	if table.Method == "keyed" {
 		t.out.Number = int64(len(data))
 	}
-	chunk.SetData(append(data, copyTrailer...))
+	chunk.SetData(append(data, movewire.CopyTrailer...))
 	t.out.Chunk = chunk
 	return last, nil
-}
-
-func appendCopyRow(dst []byte, values [][]byte) []byte {
-	dst = binary.BigEndian.AppendUint16(dst, uint16(len(values)))
-	for _, v := range values {
-		size := int32(len(v))
-		if v == nil {
-			size = -1
-		}
-		dst = append(binary.BigEndian.AppendUint32(dst, uint32(size)), v...)
-	}
-	return dst
 }
 
 // pageSQL returns the query for one chunk of a round. $1 is the tenant and, if resumed, the position follows. A result row has

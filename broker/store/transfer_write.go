@@ -2,14 +2,19 @@ package store
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/binary"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
 
+	"github.com/jackc/pgx/v5/pgconn"
+
 	"github.com/queengate/queengate/internal/movewire"
+	"github.com/queengate/queengate/internal/pg"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -19,6 +24,10 @@ FROM queen.enter_transfer($1, $2, 'incoming') f`)
 
 	writeParked = statement(`INSERT INTO queen.parked_rows VALUES ($1, $2, $3, $4, $5)`)
 
+	// Stream state is keyed by UUIDs alone, so a row could take the place of another tenant's before the import is validated.
+	hasForeignUUIDs = statement(`SELECT EXISTS (SELECT FROM queen.stream_queries WHERE id = ANY ($2) AND tenant_id <> $1)
+    OR EXISTS (SELECT FROM queen.log_partitions WHERE uid = ANY ($2))`)
+
 	// Triggers account for the rows that arrive, but the tenant's total arrives too.
 	countChunk = statement(`WITH uncounted AS (DELETE FROM queen.retained_ledger WHERE tenant_id = $1)
 UPDATE queen.fences SET step = $2 WHERE tenant = $1`)
@@ -26,6 +35,16 @@ UPDATE queen.fences SET step = $2 WHERE tenant = $1`)
 
 func badChunk(c *movewire.Chunk, format string, args ...any) error {
 	return wire.Errorf(wire.Conflict, "table %q: %s", c.Table, fmt.Sprintf(format, args...))
+}
+
+// nameTable adds the table to an error that its rows have caused. Other errors stay as they are.
+func nameTable(table string, err error) error {
+	// 08P01: a binary value is too short for its type, which must not pass for a broken connection. 21000: a partition's rows are
+	// scattered over a chunk. 54000: a key is too long for its index.
+	if pe, ok := errors.AsType[*pgconn.PgError](err); ok && (pg.BadData(err) || slices.Contains([]string{"08P01", "21000", "54000"}, pe.Code)) {
+		return wire.Errorf(wire.Conflict, "table %q: %s", table, pe.Message)
+	}
+	return err
 }
 
 // write stores a chunk exactly once, and only after all earlier ones. It changes the chunk's data.
@@ -58,7 +77,7 @@ func (t *transferStep) write(ctx context.Context) error {
 	if err == nil {
 		_, err = t.tx.Exec(ctx, countChunk, t.tenant, t.in.Number)
 	}
-	return err
+	return nameTable(c.Table, err)
 }
 
 // tableOf checks the chunk's table and columns against the catalog, which makes their names safe to use in SQL.
@@ -92,11 +111,15 @@ func (t *transferStep) writeRows(ctx context.Context, table *movingTable, names 
 		renumbered[i] = table.Renumbered[slices.Index(table.Names, name)]
 	}
 	var ranges []logRange
-	ok := eachCopyRow(c.Data, len(names), func(row [][]byte) {
+	var stateUUIDs [][16]byte
+	ok := movewire.EachCopyRow(c.Data, len(names), func(row [][]byte) {
 		var r logRange
 		for i, v := range row {
 			if names[i] == "tenant_id" {
 				copy(v, t.tenant[:])
+			}
+			if table.Name == "stream_state" && len(v) == 16 && (names[i] == "query_id" || names[i] == "partition_uid") {
+				stateUUIDs = append(stateUUIDs, [16]byte(v))
 			}
 			if len(v) != 8 {
 				continue
@@ -125,6 +148,12 @@ func (t *transferStep) writeRows(ctx context.Context, table *movingTable, names 
 	})
 	if !ok {
 		return badChunk(c, "the rows are malformed")
+	}
+	if len(stateUUIDs) > 0 {
+		var foreign bool
+		if err := t.tx.QueryRow(ctx, hasForeignUUIDs, t.tenant, stateUUIDs).Scan(&foreign); err != nil || foreign {
+			return cmp.Or(err, badChunk(c, "a row's query or partition belongs to another cluster"))
+		}
 	}
 	if len(c.Deletes) > 0 {
 		if table.Method != "keyed" {
@@ -157,28 +186,4 @@ ON CONFLICT (tenant, partition_id) DO UPDATE SET %[1]s_below = excluded.%[1]s_be
     %[1]s_from = CASE WHEN r.%[1]s_below = excluded.%[1]s_from THEN r.%[1]s_from ELSE excluded.%[1]s_from END`,
 		strings.TrimPrefix(table.Name, "log_")), t.tenant, partitions, from, below)
 	return err
-}
-
-// eachCopyRow calls each with the values of every row in binary COPY data, which alias data. It reports whether data is well formed.
-func eachCopyRow(data []byte, columns int, each func(row [][]byte)) bool {
-	data, ok := bytes.CutPrefix(data, []byte(copyHeader))
-	row := make([][]byte, columns)
-	for ok && string(data) != copyTrailer {
-		if len(data) < 2 || int(binary.BigEndian.Uint16(data)) != columns {
-			return false
-		}
-		data = data[2:]
-		for i := range row {
-			if len(data) < 4 {
-				return false
-			}
-			size := max(0, int(int32(binary.BigEndian.Uint32(data)))) // NULL is -1
-			if size > len(data)-4 {
-				return false
-			}
-			row[i], data = data[4:4+size], data[4+size:]
-		}
-		each(row)
-	}
-	return ok
 }

@@ -8,10 +8,12 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/queengate/queengate/cmd/queengate/internal/config"
 	"github.com/queengate/queengate/internal/bootstrap"
 	"github.com/queengate/queengate/internal/datadir"
 )
@@ -62,8 +64,12 @@ func (c *credentials) key(name string) *string {
 
 // readCredentials returns what an earlier start wrote, or nothing.
 func readCredentials(dir *datadir.Dir) (*credentials, error) {
+	return readCredentialsFile(dir.Path(credentialsFile))
+}
+
+func readCredentialsFile(path string) (*credentials, error) {
 	var c credentials
-	text, err := os.ReadFile(dir.Path(credentialsFile))
+	text, err := os.ReadFile(path)
 	if errors.Is(err, os.ErrNotExist) {
 		return &c, nil
 	}
@@ -71,9 +77,27 @@ func readCredentials(dir *datadir.Dir) (*credentials, error) {
 		err = json.Unmarshal(text, &c)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("%s: %w", dir.Path(credentialsFile), err)
+		return nil, fmt.Errorf("%s: %w", path, err)
 	}
 	return &c, nil
+}
+
+// openControlPool opens the control database of the settings or, if they name none, the database that `up` has recorded in the
+// data folder.
+func openControlPool(ctx context.Context, c *config.Config, size int32, app string) (*pgxpool.Pool, error) {
+	at := c.ControlDatabase().Conn()
+	if at.DSN != "" {
+		return openPool(ctx, "postgres.control_dsn", at, size, app)
+	}
+	path := filepath.Join(c.DataDir(), credentialsFile)
+	creds, err := readCredentialsFile(path)
+	if err != nil {
+		return nil, err
+	}
+	if at.DSN = creds.PostgresDSN; at.DSN == "" {
+		return nil, usageError{errors.New("postgres.control_dsn is missing: run this with a gateway's settings, or pass --data with the folder of `up`")}
+	}
+	return openPool(ctx, "postgres_dsn in "+path+" (is `up` running?)", at, size, app)
 }
 
 func (c *credentials) write(dir *datadir.Dir) error {

@@ -49,7 +49,7 @@ func runReconcile(ctx context.Context, in *invocation) error {
 	if r.Brokers, err = c.Gateway.BrokersByCell(); err != nil {
 		return usageError{err}
 	}
-	if r.Control, err = openPool(ctx, "postgres.control_dsn", c.ControlDatabase().Conn(), 2, "queengate-reconcile"); err != nil {
+	if r.Control, err = openControlPool(ctx, c, 2, "queengate-reconcile"); err != nil {
 		return err
 	}
 	defer r.Control.Close()

@@ -1,7 +1,6 @@
 package move
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -59,80 +58,23 @@ func copyToFile(ctx context.Context, j *job, w *fileWriter, h *Header) error {
 		return err
 	}
 	defer source.Close()
-	if err := w.write(entry{Header: h}); err != nil {
+	if err := w.writeWithin(ctx, entry{Header: h}); err != nil {
 		return err
 	}
 	if err := source.step(ctx, movewire.Begin); err != nil {
 		return err
 	}
-	c := &copier{job: j, source: source, chunkBytes: maxChunkBytes, write: func(_ context.Context, c *movewire.Chunk) error {
-		return w.write(entry{Chunk: c})
+	c := &copier{job: j, source: source, chunkBytes: maxChunkBytes, write: func(ctx context.Context, c *movewire.Chunk) error {
+		return w.writeWithin(ctx, entry{Chunk: c})
 	}}
-	err = c.run(ctx, func(_ context.Context, m *movewire.Manifest) error {
+	err = c.run(ctx, func(ctx context.Context, m *movewire.Manifest) error {
 		m.PausedAt = nil
-		return w.write(entry{Manifest: m})
+		return w.writeWithin(ctx, entry{Manifest: m})
 	})
 	if err != nil {
 		return err
 	}
 	return source.step(ctx, movewire.Release)
-}
-
-// Import names the cluster that an import creates, and its tenant, which is created if it is missing.
-type Import struct {
-	Tenant, Cluster, Plan string
-	Cell                  string // empty: the least loaded one of the plan's class
-	BytesPerSec           int64
-}
-
-// Import creates a cluster from a file that Verify has returned as f, and returns its cell. After an error there is no
-// cluster, and the cell keeps nothing of the file.
-func (m *Mover) Import(ctx context.Context, from io.Reader, f *File, as Import) (cell string, _ error) {
-	if as.Cell == "" {
-		if err := m.Pool.QueryRow(ctx, `SELECT queengate.least_loaded_cell($1)`, as.Plan).Scan(&as.Cell); err != nil {
-			return "", plainError(err)
-		}
-	}
-	return as.Cell, m.runCommand(ctx, func(ctx context.Context, j *job) error { return copyFromFile(ctx, j, from, f) },
-		`SELECT queengate.start_import($1, $2, $3, $4, $5, $6, $7)`, as.Tenant, as.Cluster, as.Plan, as.Cell, f.BrokerTenant, as.BytesPerSec, f.Bytes)
-}
-
-func copyFromFile(ctx context.Context, j *job, from io.Reader, f *File) error {
-	target, err := j.openCell(ctx, j.Target)
-	if err != nil {
-		return err
-	}
-	defer target.Close()
-	s, err := target.survey(ctx)
-	if err != nil {
-		return err
-	}
-	var keys []string
-	if f.Manifest.Encrypted {
-		keys = f.KeyIDs
-	}
-	if err := s.checkTarget(keys, f.Manifest.Encrypted); err != nil {
-		return err
-	}
-	if err := target.receive(ctx); err != nil {
-		return err
-	}
-	to, throttle := &receiver{target: target}, j.limiter()
-	again, err := readFile(from, func(c *movewire.Chunk) error {
-		if err := throttle(ctx, c); err != nil {
-			return err
-		}
-		j.copied.Add(int64(c.Bytes))
-		return to.write(ctx, c)
-	})
-	if err != nil {
-		return err
-	}
-	if !bytes.Equal(again.digest, f.digest) {
-		return errors.New("the file changed during the import")
-	}
-	again.Manifest.PausedAt = nil
-	return to.finish(ctx, &again.Manifest)
 }
 
 func (m *Mover) surveyCell(ctx context.Context, slug string, tenant uuid.UUID) (*survey, error) {

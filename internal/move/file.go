@@ -3,6 +3,8 @@ package move
 import (
 	"bufio"
 	"bytes"
+	"cmp"
+	"context"
 	"crypto/sha256"
 	"encoding/json"
 	"errors"
@@ -73,6 +75,19 @@ func (w *fileWriter) write(e entry) error {
 		_, err = fmt.Fprintf(w.to, fileDigest, w.digest.Sum(nil))
 	}
 	return err
+}
+
+// writeWithin is write that returns when ctx ends, so that a pipe which nobody reads cannot prolong the cluster's pause. The
+// writer must not be used after an error.
+func (w *fileWriter) writeWithin(ctx context.Context, e entry) error {
+	done := make(chan error, 1)
+	go func() { done <- w.write(e) }()
+	select {
+	case err := <-done:
+		return err
+	case <-ctx.Done():
+		return ctx.Err()
+	}
 }
 
 // File is what a complete and unaltered export file holds, besides its chunks.
@@ -156,12 +171,14 @@ func (r *fileReader) entry() (e entry, err error) {
 	if e.Chunk.Bytes < 0 || e.Chunk.Bytes > maxFileDataBytes {
 		return e, errors.New("it is damaged: a chunk's length is out of range")
 	}
-	data := make([]byte, e.Chunk.Bytes+1) // and a line break
-	if _, err := io.ReadFull(r.from, data); errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
+	// The buffer grows with the data that is really there. A line break follows it.
+	buf := bytes.NewBuffer(make([]byte, 0, min(e.Chunk.Bytes, maxChunkBytes)+1+bytes.MinRead))
+	if _, err := io.CopyN(buf, r.from, int64(e.Chunk.Bytes)+1); errors.Is(err, io.EOF) {
 		return e, errTruncated
 	} else if err != nil {
 		return e, err
 	}
+	data := buf.Bytes()
 	r.digest.Write(data)
 	if err := e.Chunk.Attach(data[:e.Chunk.Bytes]); err != nil {
 		return e, fmt.Errorf("it is damaged: %w", err)
@@ -180,7 +197,26 @@ func (r *fileReader) end(digest []byte) error {
 	return errors.New("it is damaged: its checksum does not match")
 }
 
-// Verify reads a whole export file, and fails if it is truncated or altered.
-func Verify(from io.Reader) (*File, error) {
-	return readFile(from, func(*movewire.Chunk) error { return nil })
+// Verify reads a whole export file. It fails if the file is truncated, damaged or malformed, or if a check refuses a chunk.
+// Anyone can recompute the checksums, so the rows are still untrusted.
+func Verify(from io.Reader, checks ...func(*movewire.Chunk) error) (*File, error) {
+	var invalid error // reported last, because damage is the more useful explanation
+	f, err := readFile(from, func(c *movewire.Chunk) error {
+		if invalid == nil {
+			invalid = c.Split(maxChunkBytes, func(*movewire.Chunk) error { return nil })
+		}
+		for _, check := range checks {
+			if invalid == nil {
+				invalid = check(c)
+			}
+		}
+		return nil
+	})
+	if err = cmp.Or(err, invalid); err != nil {
+		return nil, err
+	}
+	if f.BrokerTenant == uuid.Nil {
+		return nil, errors.New("its header lacks broker_tenant")
+	}
+	return f, nil
 }

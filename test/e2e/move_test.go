@@ -358,7 +358,7 @@ func testExportAndImport(t *testing.T, s *twoCells) {
 	if path := os.Getenv("QUEENGATE_TEST_SAVE_EXPORT"); path != "" { // for the fixture of a new format version
 		noError(t, os.WriteFile(path, whole, 0o644))
 	}
-	s.command("import", "--file", file, "--cluster", "copy").shows(t, 1, "which still exists here")
+	s.command("import", "--file", file, "--cluster", "copy", "--tenant", "copy").shows(t, 1, "which still exists here")
 	c.operator.want(202, "DELETE /clusters/"+c.slug, nil)
 	c.operator.awaitStatus(404, "GET /clusters/"+c.slug)
 
@@ -368,11 +368,12 @@ func testExportAndImport(t *testing.T, s *twoCells) {
 		noError(t, os.WriteFile(damaged, content, 0o600))
 		s.command("import", "--file", damaged, "--cell", "local").shows(t, 1, cause)
 	}
-	s.command("import", "--file", file, "--cell", "local", "--plan", "none").shows(t, 1, "unknown plan none")
+	s.command("import", "--file", file, "--cell", "local").shows(t, 1, "which exists; pass --tenant")
+	s.command("import", "--file", file, "--cell", "local", "--tenant", c.slug, "--plan", "none").shows(t, 1, "unknown plan none")
 	c.operator.want(404, "GET /clusters/"+c.slug, nil)
 	c.wantNothingIn("local")
 
-	s.command("import", "--file", file, "--cell", "local").shows(t, 0, "imported cluster "+c.slug)
+	s.command("import", "--file", file, "--cell", "local", "--tenant", c.slug).shows(t, 0, "imported cluster "+c.slug)
 	c = s.open(t, c.slug)
 	c.wantRows("local", rows, retained)
 	c.api.get("/api/v1/messages/" + leased.PartitionID + "/s-2").has(`{"payload":{"n":2}}`)

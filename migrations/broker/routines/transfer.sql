@@ -452,6 +452,11 @@ BEGIN
     IF EXISTS (SELECT FROM queen.dropped_partitions WHERE tenant_id = p_tenant) THEN
         RETURN false;
     END IF;
+    -- State whose query never arrived is outside the table's scope. No index leads to it, so this runs last.
+    DELETE FROM queen.stream_state WHERE ctid = ANY (ARRAY(SELECT s.ctid FROM queen.stream_state s WHERE s.tenant_id = p_tenant LIMIT p_limit));
+    IF FOUND THEN
+        RETURN false;
+    END IF;
     PERFORM queen.set_fence(p_tenant, p_attempt, 'gone');
     RETURN true;
 END $$;
@@ -483,8 +488,8 @@ BEGIN
     END IF;
 END $$;
 
--- finish_transfer verifies that everything has arrived, and raises the sequences above the source's. With p_rehearse it
--- also checks that the parked rows fit their tables.
+-- finish_transfer verifies that everything has arrived, and raises the sequences above the source's. p_rehearse marks an
+-- import, whose rows and manifest are not trusted: see check_import.
 CREATE OR REPLACE FUNCTION queen.finish_transfer(
     p_tenant uuid, p_attempt bigint, p_chunks bigint, p_last_id bigint, p_kv_version bigint, p_retained_bytes bigint,
     p_paused_at timestamptz, p_rehearse boolean) RETURNS void
@@ -511,15 +516,8 @@ BEGIN
         RAISE EXCEPTION SQLSTATE 'QG005' USING MESSAGE = format('verification failed: the log of %s partitions is incomplete', v_missing);
     END IF;
     IF p_rehearse THEN
-        BEGIN
-            PERFORM queen.unpark_rows(p_tenant, f.block, NULL);
-            RAISE SQLSTATE 'QG006';
-        EXCEPTION WHEN SQLSTATE 'QG006' THEN
-            NULL; -- the rows are rolled back
-        END;
-    END IF;
-    -- Versions are fencing tokens of locks, so they must keep rising.
-    IF (SELECT last_value FROM queen.kv_version) <= p_kv_version THEN
+        SELECT * INTO p_last_id, p_retained_bytes FROM queen.check_import(p_tenant, f.block, p_last_id, p_kv_version);
+    ELSIF (SELECT last_value FROM queen.kv_version) <= p_kv_version THEN -- versions are fencing tokens, so they must keep rising
         ALTER SEQUENCE queen.kv_version CACHE 1;
         PERFORM setval('queen.kv_version', greatest(last_value, p_kv_version)) FROM queen.kv_version;
     END IF;
@@ -544,10 +542,16 @@ BEGIN
         INSERT INTO queen.log_trims (partition_id, segments_from, segments_below, txns_from, txns_below, log_rows)
         SELECT p.id, o, least(o + 10000, p.log_start), o, least(o + 10000, p.txns_start), least(10000, greatest(p.log_start, p.txns_start) - o)
           FROM queen.queues q JOIN queen.log_partitions p ON p.queue_id = q.id
-         CROSS JOIN generate_series(least(
-                   (SELECT min(s.base_offset) FROM queen.log_segments s WHERE s.partition_id = p.id AND s.base_offset < p.log_start),
-                   (SELECT min(x.base_offset) FROM queen.log_txns x WHERE x.partition_id = p.id AND x.base_offset < p.txns_start)),
-               greatest(p.log_start, p.txns_start) - 1, 10000) AS o
+         CROSS JOIN LATERAL ( -- each range starts at a row, so a gap in the offsets costs nothing
+                WITH RECURSIVE starts (o) AS (
+                    SELECT -10000::bigint
+                    UNION ALL
+                    SELECT least((SELECT min(s.base_offset) FROM queen.log_segments s
+                                   WHERE s.partition_id = p.id AND s.base_offset >= o + 10000 AND s.base_offset < p.log_start),
+                                 (SELECT min(x.base_offset) FROM queen.log_txns x
+                                   WHERE x.partition_id = p.id AND x.base_offset >= o + 10000 AND x.base_offset < p.txns_start))
+                      FROM starts WHERE o IS NOT NULL)
+                SELECT o FROM starts WHERE o >= 0) r
          WHERE q.tenant_id = p_tenant AND greatest(p.log_start, p.txns_start) > 0;
         PERFORM queen.forget_transfer(p_tenant);
         UPDATE queen.fences SET arrived = p_attempt WHERE tenant = p_tenant;
