@@ -110,7 +110,7 @@ func TestTracesRefuse(t *testing.T) {
 }
 
 // Events go with the task of history once they are older than the broker keeps them.
-func TestOldTracesGoWithTheHistory(t *testing.T) {
+func TestOldTracesArePurged(t *testing.T) {
 	t.Parallel()
 	w := setup(t, func(c *Config) { c.TraceKeep, c.Janitor.Interval = 48*time.Hour, janitor.MinInterval })
 	w.one("orders", "a")

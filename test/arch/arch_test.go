@@ -104,6 +104,7 @@ var mayImport = map[string][]string{
 	"broker/internal/changefeed":  {"broker/internal/httpapi", "broker/store"},
 	"broker/internal/transfer":    {"broker/internal/httpapi", "broker/seal", "broker/store", "internal/movewire", "wire", "internal/kafkawire"},
 	"broker/internal/dbhealth":    {"wire"},
+	"broker/internal/spooling":    {"broker/fuse", "broker/internal/authn", "broker/internal/hint", "broker/internal/payload", "broker/seal", "broker/segment", "broker/store", "internal/spool", "wire"},
 	"broker/internal/maintenance": {"broker/internal/httpapi", "broker/store", "wire"},
 
 	"mesh":           {"internal/textfile"},
