@@ -196,13 +196,13 @@ func TestTheSystemServesStopsResumesAndRecovers(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		_, rest, _ := strings.Cut(string(readme), "creds=")
+		_, rest, _ := strings.Cut(string(readme), "creds=data/")
 		lines, _, found := strings.Cut(rest, "```")
 		if !found {
 			t.Fatal("the README has no block that reads the credentials")
 		}
-		if out := paste(t, "creds="+lines, "QUEENGATE_DATA="+data); !strings.Contains(out, `"leaseReleased":true`) {
-			t.Errorf("got %s, want an ack that ended the lease", out)
+		if out := paste(t, `creds="$DATA"/`+lines, "DATA="+data); !strings.Contains(out, `"status":"queued"`) {
+			t.Errorf("got %s, want a queued message", out)
 		}
 	})
 	t.Run("the cluster comes from the host or the credential", func(t *testing.T) {
