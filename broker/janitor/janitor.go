@@ -1,13 +1,14 @@
-// Package janitor does the background upkeep of a cell: retention, the purge of the hash sidecar, partitions that nobody
-// comes to any more, old history, the log of writes behind the change feed, and cursors that groups are still to get on
-// large queues. What may be deleted, and why nobody waits
-// meanwhile, stands in docs/design/storage.md.
+// Package janitor runs a cell's background maintenance. It applies retention, purges deduplication hashes (the sidecar),
+// deletes unused partitions, old history and the change feed's write log, and creates the pending cursors of groups on large
+// queues. docs/design/storage.md explains what may be deleted, and why deletion blocks no request.
 //
-// Every broker runs a janitor. A task is done by one of them at a time, under a claim in the database with a time and a
-// fence (store.TaskLease): whatever a task writes checks the claim in its own transaction, so a janitor that was
-// overtaken writes nothing more. A turn without anything due is one statement that flushes nothing.
+// Every broker runs a janitor, but only one at a time runs a given task. It holds a lease with a fencing token
+// (store.TaskLease) that every write checks in its own transaction, so a janitor that lost its lease cannot write. A turn is
+// one pass over the due tasks; with none due, it is one statement that flushes nothing.
 //
-// Steps are small and each commits by itself: a crash at any point leaves nothing that the next turn does not finish.
+// Tasks run in small steps that commit separately, so after a crash the next turn finishes the work.
+//
+// Applications should not use this package; it is part of the broker.
 package janitor
 
 import (
@@ -23,7 +24,7 @@ import (
 	"github.com/queengate/queengate/internal/wait"
 )
 
-// Store is the database side; *store.Store is the real one. Its methods stand there.
+// Store is the janitor's view of the database. *store.Store implements it and documents the methods.
 type Store interface {
 	ClaimTasks(ctx context.Context, holder string, lease time.Duration, tasks []store.Task, idle time.Duration) ([]store.TaskLease, error)
 	RenewTask(ctx context.Context, l store.TaskLease, lease time.Duration) error
@@ -40,28 +41,28 @@ type Store interface {
 	PurgeWrites(ctx context.Context, l store.TaskLease, limit int) (rows int64, err error)
 }
 
-// Hooks are what a broker adds; each may be absent.
+// Hooks are optional callbacks of the broker.
 type Hooks struct {
-	// Freed is called when retained bytes were given back.
+	// Freed is called after retention has freed storage.
 	Freed func()
-	// Purges delete a bounded number of rows that are too old and return how many; they are called about once an hour, by
-	// one janitor of the cell, until they return 0.
+	// Each purge deletes a bounded number of expired rows and returns the count. About once an hour, one janitor of the cell
+	// calls each until it returns 0.
 	Purges []func(ctx context.Context) (rows int64, err error)
 }
 
 const (
-	// lease is how long a task of a broker that died stays undone.
+	// lease is how long a task stays blocked after its broker dies.
 	lease = 30 * time.Second
-	// budget ends a run that has more to do than that; the rest is due one period later. It leaves other tasks their turn.
-	// A paced run gets wait.MaxPaceDelay more.
+	// budget limits one run, so that other tasks get their turn. Remaining work is due one period later. A paced run gets
+	// wait.MaxPaceDelay more.
 	budget = 10 * time.Second
 	// sessionWait bounds how long a step waits for a free session.
 	sessionWait = 5 * time.Second
-	// farewell bounds what is still written when the process ends.
-	farewell = time.Second
+	// releaseTimeout bounds the release of a lease, which also happens during shutdown.
+	releaseTimeout = time.Second
 )
 
-// Janitor does upkeep. New does no I/O; Run does all.
+// Janitor runs the maintenance tasks. New does no I/O.
 type Janitor struct {
 	log    *slog.Logger
 	db     Store
@@ -69,8 +70,8 @@ type Janitor struct {
 	hooks  Hooks
 	holder string
 
-	busy  busy
-	round store.SoftPosition // of the task retention, which has one run at a time
+	busy         busyPartitions
+	softPosition store.SoftPosition // of the retention task, which never runs concurrently
 
 	skippedLogs, skippedSidecars skipList
 
@@ -90,7 +91,7 @@ func New(log *slog.Logger, db Store, cfg Config, hooks Hooks) *Janitor {
 	}
 }
 
-// Run takes a turn every interval until ctx ends. A run under way then ends after its current step.
+// Run takes a turn every interval until ctx ends. A running task then stops after its current step.
 func (j *Janitor) Run(ctx context.Context) error {
 	var resume time.Time
 	var behind bool
@@ -118,8 +119,8 @@ func (j *Janitor) spacing(took time.Duration) time.Duration {
 	return min(10*took, 12*j.cfg.Interval, time.Minute)
 }
 
-// Turn claims the tasks that are due and free, and runs them to their end, one after the other: two of them want the same
-// rows. The error is that of the claim; how a run ended stands in the log, in Stats and in the row of its task.
+// Turn claims the due tasks and runs them sequentially, because some need the same rows. It returns only the claim's error.
+// The result of each task goes to the log, Stats and the task's row.
 func (j *Janitor) Turn(ctx context.Context) error {
 	_, err := j.turn(ctx, false)
 	return err
@@ -139,12 +140,12 @@ func (j *Janitor) turn(ctx context.Context, paced bool) (behind bool, err error)
 	return behind, err
 }
 
-// renewAll extends the claims of tasks that have waited for earlier runs of their turn.
+// renewAll extends the leases of tasks that have waited for earlier runs of their turn.
 func (j *Janitor) renewAll(ctx context.Context, held []store.TaskLease) {
 	ctx, cancel := context.WithTimeout(ctx, sessionWait)
 	defer cancel()
 	for _, l := range held {
-		_ = j.db.RenewTask(ctx, l, lease) // the run's first write reports a lost claim
+		_ = j.db.RenewTask(ctx, l, lease) // the run's first write reports a lost lease
 	}
 }
 
@@ -154,11 +155,11 @@ func (j *Janitor) claim(ctx context.Context) ([]store.TaskLease, error) {
 	return j.db.ClaimTasks(ctx, j.holder, lease, j.cfg.tasks(), j.cfg.idle())
 }
 
-// run does one task under its claim and gives it back. It reports whether the budget cut the run short. A run that is slow but
-// complete does not count: while a snapshot makes every run slow, the janitor would never pause.
+// run runs one task and releases its lease. It reports whether the budget cut the run short. A slow but complete run does
+// not count: while an old snapshot makes every run slow, the janitor would never pause.
 func (j *Janitor) run(ctx context.Context, l store.TaskLease, renewed time.Time, paced bool) (cutShort bool) {
 	begin := time.Now()
-	r := &run{Janitor: j, TaskLease: l, deadline: begin.Add(budget), renewed: renewed, did: map[string]int64{}}
+	r := &run{Janitor: j, TaskLease: l, deadline: begin.Add(budget), renewed: renewed, counts: map[string]int64{}}
 	if paced {
 		r.pacer, r.deadline = wait.NewPacer(), r.deadline.Add(wait.MaxPaceDelay)
 	}
@@ -181,21 +182,21 @@ func (j *Janitor) run(ctx context.Context, l store.TaskLease, renewed time.Time,
 	took := time.Since(begin)
 	lost := errors.Is(err, store.ErrFenced)
 	if !lost {
-		end, cancel := context.WithTimeout(context.WithoutCancel(ctx), farewell)
+		end, cancel := context.WithTimeout(context.WithoutCancel(ctx), releaseTimeout)
 		defer cancel()
-		if e := j.db.ReleaseTask(end, l, took, r.did, err); e != nil && err == nil {
-			err = e // the claim ends by itself
+		if e := j.db.ReleaseTask(end, l, took, r.counts, err); e != nil && err == nil {
+			err = e // the lease expires by itself
 		}
 	}
-	j.conclude(ctx, l.Task, took, err, lost)
+	j.recordRun(ctx, l.Task, took, err, lost)
 	return r.cutShort
 }
 
-// conclude counts a run and tells the log when a task begins to fail, once.
-func (j *Janitor) conclude(ctx context.Context, task string, took time.Duration, err error, lost bool) {
+// recordRun counts a run, and logs the first of a task's consecutive failures.
+func (j *Janitor) recordRun(ctx context.Context, task string, took time.Duration, err error, lost bool) {
 	failed := err != nil && !lost && ctx.Err() == nil
 	j.mu.Lock()
-	news := failed && !j.failing[task]
+	firstFailure := failed && !j.failing[task]
 	j.failing[task] = failed
 	j.stats.Runs[task]++
 	j.stats.Busy += took
@@ -207,7 +208,7 @@ func (j *Janitor) conclude(ctx context.Context, task string, took time.Duration,
 	}
 	j.mu.Unlock()
 	switch {
-	case news:
+	case firstFailure:
 		j.log.Warn("upkeep fails", "task", task, "err", err)
 	case lost:
 		j.log.Info("another broker has taken over the janitor task", "task", task)
@@ -227,16 +228,16 @@ type run struct {
 	pacer    wait.Pacer
 	deadline time.Time // for starting another round
 	renewed  time.Time
-	cutShort bool // more has refused a round
+	cutShort bool // the deadline ended the run
 
-	mu  sync.Mutex // guards did: steps of a run go side by side
-	did map[string]int64
+	mu     sync.Mutex // guards counts, because steps run concurrently
+	counts map[string]int64
 
 	untouched map[int64]bool // partitions of a full work list that have neither moved nor been busy
 	warn      sync.Once      // of invalid rows
 }
 
-// more says whether the run may take another round, and keeps its claim alive.
+// more reports whether the run may start another round, and renews its lease.
 func (r *run) more(ctx context.Context) (bool, error) {
 	if err := ctx.Err(); err != nil {
 		return false, err
@@ -249,7 +250,7 @@ func (r *run) more(ctx context.Context) (bool, error) {
 	return err == nil, err
 }
 
-// renew extends the run's claim once a third of it has passed.
+// renew extends the run's lease once a third of it has passed.
 func (r *run) renew(ctx context.Context) error {
 	if time.Since(r.renewed) < lease/3 {
 		return nil
@@ -267,12 +268,12 @@ func (r *run) step(ctx context.Context, f func(context.Context) error) error {
 	})
 }
 
-// note adds to what the run did.
-func (r *run) note(what string, n int64) {
+// addCount adds to one of the counts that are saved in the task's row.
+func (r *run) addCount(what string, n int64) {
 	if n != 0 {
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		r.did[what] += n
+		r.counts[what] += n
 	}
 }
 
@@ -284,7 +285,7 @@ func (r *run) drain(ctx context.Context, what string, f func(context.Context) (i
 			n, err = f(ctx)
 			return err
 		})
-		r.note(what, n)
+		r.addCount(what, n)
 		if err != nil || n == 0 {
 			return err
 		}

@@ -14,26 +14,27 @@ import (
 )
 
 const (
-	// perStep is how many partitions one step takes: their rows are held until it commits, well under a millisecond each.
+	// perStep is the number of partitions in one step. Their rows stay locked until it commits, well under a millisecond
+	// each.
 	perStep = 16
 	// maxPage bounds a work list.
 	maxPage = 5000
-	// maxSkips is how often a busy partition is passed over before a step waits for it, as pushes do among themselves.
+	// maxSkips is how often a locked partition is skipped before a step waits for its lock. Pushes use the same rule.
 	maxSkips = 3
 
 	reclaimStep = 100
 	foldStep    = 5000
 	foldAfter   = 24 * time.Hour
 	writesStep  = 5000
-	cursorsStep = 5000 // some 0.2 s, for which the tenant's row is held
+	cursorsStep = 5000 // about 0.2 s, during which the tenant's row is locked
 )
 
 func (c Config) page() int { return min(maxPage, 5*c.BatchSize*c.Parallelism) }
 
-// retention removes the segments that a rule lets go: first those that go in any case, then those whose groups are done
-// with them, of which it takes one look around per run at most.
+// retention removes expired segments: first those that expire unconditionally (firm), then those that every group has
+// completed (soft). A run makes at most one pass over the latter.
 func (r *run) retention(ctx context.Context) error {
-	// What an earlier run left behind, if any.
+	// Delete rows that an interrupted run left behind.
 	if err := r.sweep(ctx); err != nil {
 		return err
 	}
@@ -49,13 +50,13 @@ func (r *run) retention(ctx context.Context) error {
 	for {
 		var ids []int64
 		err := r.step(ctx, func(ctx context.Context) (err error) {
-			ids, r.round, err = r.db.RetentionSoft(ctx, r.round, r.cfg.page())
+			ids, r.softPosition, err = r.db.RetentionSoft(ctx, r.softPosition, r.cfg.page())
 			return err
 		})
 		if err != nil {
 			return err
 		}
-		complete := r.round == store.SoftPosition{}
+		complete := r.softPosition == store.SoftPosition{}
 		if moved, err := r.trimFully(ctx, ids); err != nil || complete || !moved {
 			return err
 		}
@@ -65,7 +66,7 @@ func (r *run) retention(ctx context.Context) error {
 	}
 }
 
-// sidecar removes the hash rows that are past their age.
+// sidecar removes expired deduplication hashes.
 func (r *run) sidecar(ctx context.Context) error { return r.trimListed(ctx, r.db.SidecarDue) }
 
 // trimListed trims the pages of a work list until one is short, or nothing on it moves. Waiting for an empty list would
@@ -121,7 +122,7 @@ func (r *run) skipped() *skipList {
 // skipInvalid leaves out a partition whose rows make its step fail.
 func (r *run) skipInvalid(id int64, err error) {
 	r.skipped().add(id)
-	r.note("invalid", 1)
+	r.addCount("invalid", 1)
 	r.warn.Do(func() {
 		r.count(func(s *Stats) { s.Errors++ })
 		r.log.Warn("cannot trim a partition because of invalid rows; will retry", "task", r.Task, "partition", id, "err", err)
@@ -146,8 +147,7 @@ func (r *run) trimFully(ctx context.Context, ids []int64) (moved bool, err error
 	return moved, nil
 }
 
-// trim takes one step on each of the partitions, several steps side by side. It returns those that were busy or may have
-// given a whole batch.
+// trim runs one step per partition, concurrently. It returns the partitions that were locked or may have more to remove.
 func (r *run) trim(ctx context.Context, ids []int64) (unfinished []int64, moved bool, err error) {
 	slices.Sort(ids)
 	var all store.Trimmed
@@ -179,16 +179,16 @@ func (r *run) trim(ctx context.Context, ids []int64) (unfinished []int64, moved 
 		}
 		steps.Go(func() error { return pg.Isolate(ids, try, r.skipInvalid) })
 	}
-	tired := r.busy.tired(ids)
-	ids = slices.DeleteFunc(ids, func(id int64) bool { return slices.Contains(tired, id) })
+	starved := r.busy.starved(ids)
+	ids = slices.DeleteFunc(ids, func(id int64) bool { return slices.Contains(starved, id) })
 	for chunk := range slices.Chunk(ids, perStep) {
 		take(chunk, false)
 	}
-	for _, id := range tired {
+	for _, id := range starved {
 		take([]int64{id}, true)
 	}
 	err = steps.Wait()
-	r.busy.note(all.Moved, all.Busy)
+	r.busy.record(all.Moved, all.Busy)
 	for _, id := range slices.Concat(all.Moved, all.Busy) {
 		delete(r.untouched, id)
 	}
@@ -206,17 +206,17 @@ func (r *run) trimmed(t *store.Trimmed) {
 		s.Bytes += uint64(t.RawBytes)
 		s.Skipped += uint64(len(t.Busy))
 	})
-	r.note("messages", t.Messages())
-	r.note("segments", t.Segments)
-	r.note("sidecarRows", t.Txns)
-	r.note("bytes", t.RawBytes)
-	r.note("busy", int64(len(t.Busy)))
+	r.addCount("messages", t.Messages())
+	r.addCount("segments", t.Segments)
+	r.addCount("sidecarRows", t.Txns)
+	r.addCount("bytes", t.RawBytes)
+	r.addCount("busy", int64(len(t.Busy)))
 	if t.RawBytes != 0 {
 		r.hooks.Freed()
 	}
 }
 
-// sweep deletes the rows of what was trimmed.
+// sweep deletes the rows below the watermarks that trim has moved.
 func (r *run) sweep(ctx context.Context) error {
 	sweeps, ctx := errgroup.WithContext(ctx)
 	for range r.cfg.Parallelism {
@@ -234,14 +234,14 @@ func (r *run) sweep(ctx context.Context) error {
 					return err
 				}
 				r.count(func(s *Stats) { s.Rows += uint64(n) })
-				r.note("rows", n)
+				r.addCount("rows", n)
 			}
 		})
 	}
 	return sweeps.Wait()
 }
 
-// partitions deletes those that nobody comes to, and what deleted ones left.
+// partitions deletes unused partitions, and the remaining rows of deleted ones.
 func (r *run) partitions(ctx context.Context) error {
 	err := r.drain(ctx, "partitions", func(ctx context.Context) (int64, error) {
 		n, err := r.db.ReclaimPartitions(ctx, r.TaskLease, r.cfg.idle(), reclaimStep)
@@ -254,7 +254,7 @@ func (r *run) partitions(ctx context.Context) error {
 	return cmp.Or(r.drain(ctx, "rows", r.db.SweepDropped), err)
 }
 
-// history folds and deletes records of what happened.
+// history aggregates and expires the retention history, and runs the broker's purges.
 func (r *run) history(ctx context.Context) error {
 	err := r.drain(ctx, "retentionHistory", func(ctx context.Context) (int64, error) {
 		return r.db.FoldRetentionHistory(ctx, r.TaskLease, foldAfter, r.cfg.HistoryKeep, foldStep)
@@ -268,8 +268,8 @@ func (r *run) history(ctx context.Context) error {
 	return err
 }
 
-// writes deletes the log of writes behind the feeds. It stops after a partial step: on a busy cell more rows expire during
-// every step, so none would find nothing.
+// writes purges the change feed's write log. It stops after a partial step: on a busy cell more rows expire during every
+// step, so no step would find nothing.
 func (r *run) writes(ctx context.Context) error {
 	done := false
 	return r.drain(ctx, "writes", func(ctx context.Context) (n int64, err error) {
@@ -281,35 +281,35 @@ func (r *run) writes(ctx context.Context) error {
 	})
 }
 
-// cursors makes those that registrations on large queues owe.
+// cursors creates the cursors that were deferred when a group registered on a large queue.
 func (r *run) cursors(ctx context.Context) error {
 	return r.drain(ctx, "partitions", func(ctx context.Context) (int64, error) {
 		return r.db.SeedRegistered(ctx, r.TaskLease, cursorsStep)
 	})
 }
 
-// busy counts how often partitions were passed over because others held them.
-type busy struct {
+// busyPartitions counts how often each partition was skipped because it was locked.
+type busyPartitions struct {
 	mu    sync.Mutex // guards skips: two tasks may trim at once
 	skips map[int64]int
 }
 
-// maxBusy bounds what is remembered: a partition that is forgotten is passed over a few times more.
+// maxBusy bounds the map. A forgotten partition is only skipped a few more times.
 const maxBusy = 10_000
 
-// tired returns those of the ids that were passed over often enough to be waited for.
-func (b *busy) tired(ids []int64) (tired []int64) {
+// starved returns the partitions that were skipped so often that the next step must wait for them.
+func (b *busyPartitions) starved(ids []int64) (starved []int64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for _, id := range ids {
 		if b.skips[id] >= maxSkips {
-			tired = append(tired, id)
+			starved = append(starved, id)
 		}
 	}
-	return tired
+	return starved
 }
 
-func (b *busy) note(moved, held []int64) {
+func (b *busyPartitions) record(moved, held []int64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for _, id := range moved {
