@@ -2,6 +2,7 @@ package broker
 
 import (
 	"fmt"
+	"maps"
 	"net/url"
 	"slices"
 	"strings"
@@ -323,6 +324,48 @@ func TestBacklogHistory(t *testing.T) {
 	w.alter(`INSERT INTO queen.retention_history (tenant_id, queue, kind, messages, raw_bytes) SELECT tenant_id, 'idle', 'retention', 1, 1 FROM queen.tenants`)
 	if sample(); rows() != 8 {
 		t.Errorf("a large tenant was not sampled after retention: %d rows", rows())
+	}
+}
+
+func TestSignaturesKeepStatusCodesApart(t *testing.T) {
+	t.Parallel()
+	w := setup(t, nil)
+	want := map[string]int{}
+	for text, signature := range map[string]string{
+		"upstream returned HTTP 503 after 12 ms":    "upstream returned HTTP 503 after <n> ms",
+		"upstream returned HTTP 503 after 400 ms":   "upstream returned HTTP 503 after <n> ms",
+		"upstream returned HTTP 400 after 12 ms":    "upstream returned HTTP 400 after <n> ms",
+		"upstream returned HTTP 1234567 after 1 ms": "upstream returned HTTP <id> after <n> ms",
+		"HTTP/1.1 502 Bad Gateway":                  "HTTP/<n>.<n> 502 Bad Gateway",
+		"GET /orders/404: 404 Not Found":            "GET /orders/<n>: 404 Not Found",
+		`{"statusCode":429,"order":429}`:            `{"statusCode":429,"order":<n>}`,
+		"exit status 2, errno=111":                  "exit status 2, errno=111",
+		"billing returned 500":                      "billing returned 500",
+		"query returned 500 rows":                   "query returned <n> rows",
+		"barcode 500, status: 500ms, \x02500":       "barcode <n>, status: <n>ms, <id><n>",
+	} {
+		id := uuid.NewString()
+		w.one("orders", id)
+		m := w.pop("orders").Messages[0]
+		w.do("POST", "/api/v1/ack", fmt.Sprintf(`{"transactionId":%q,"partitionId":%q,"status":"dlq","error":%s}`, id, m.PartitionID, wire.AppendString(nil, text))).want(t, 200)
+		want[signature]++
+	}
+	type kind struct {
+		Signature string
+		Count     int
+	}
+	got := map[string]int{}
+	for _, k := range fetchJSON[struct{ Signatures []kind }](w, "/analytics/dlq-signatures?queue=orders").Signatures {
+		got[k.Signature] = k.Count
+	}
+	if !maps.Equal(got, want) {
+		t.Errorf("got %v, want %v", got, want)
+	}
+	want["upstream returned HTTP <n> after <n> ms"] = 4 // the signature in earlier releases
+	for signature, n := range want {
+		if got := fetchJSON[struct{ Messages []struct{} }](w, "/dlq?signature="+url.QueryEscape(signature)).Messages; len(got) != n {
+			t.Errorf("%q selects %d dead letters, want %d", signature, len(got), n)
+		}
 	}
 }
 

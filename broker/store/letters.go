@@ -37,7 +37,7 @@ type LetterFilter struct {
 	ErrorPart      string    // contained in the error, byte for byte
 	From, Before   time.Time // of failing; From is inclusive
 	TransactionIDs []string
-	Signature      string // of the error: see queen.error_signature. It takes precedence over ErrorPart
+	Signature      string // of the error: see queen.error_signature_with_codes. It takes precedence over ErrorPart
 }
 
 // signatureMark starts an error filter that is a signature. Redrives store either kind in one column, so that a broker of the
@@ -67,7 +67,8 @@ coalesce(d.transaction_id, ''), d.payload, d.error, d.retry_count, d.created_at,
 	// index by queue fits.
 	letterWhere = `d.tenant_id = $1 AND ($2::text IS NULL OR d.consumer_group = $2) AND ($3::text IS NULL OR d.partition_name = $3)
   AND CASE WHEN $4::text IS NULL THEN true WHEN ascii($4) <> 1 THEN strpos(d.error, $4) > 0
-      ELSE starts_with(d.error, split_part(substr($4, 2), '<', 1)) AND queen.error_signature(d.error) = substr($4, 2) END
+      ELSE starts_with(d.error, split_part(substr($4, 2), '<', 1))
+       AND (queen.error_signature(d.error) = substr($4, 2) OR queen.error_signature_with_codes(d.error) = substr($4, 2)) END
   AND ($5::timestamptz IS NULL OR d.failed_at >= $5)
   AND ($6::timestamptz IS NULL OR d.failed_at < $6) AND ($7::text[] IS NULL OR d.transaction_id = ANY ($7))`
 	letterOfQueue = ` AND d.queue = $8`

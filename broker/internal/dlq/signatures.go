@@ -21,7 +21,7 @@ const (
 	analysedLetters   = 10_000
 )
 
-// signature is a kind of failure: errors that differ only in numbers and ids.
+// signature is a kind of failure: errors that differ only in ids and in numbers other than status codes.
 type signature struct {
 	text        string
 	sample      string
@@ -117,12 +117,33 @@ func kindsOf(raw []store.LetterSignature) (kinds []*signature, letters int64) {
 	return kinds, letters
 }
 
+// codeMark precedes a status code while the other numbers are replaced.
+const codeMark = "\x02"
+
 var (
-	hexWords = regexp.MustCompile(`\b[0-9a-fA-F]{8}(-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12}\b|\b0x[0-9a-fA-F]+\b|\b[0-9a-fA-F]{16,}\b`)
-	numbers  = regexp.MustCompile(`[0-9]+`)
+	hexWords = regexp.MustCompile(`\b[0-9a-fA-F]{8}(-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12}\b|\b0x[0-9a-fA-F]+\b|\b[0-9a-fA-F]{16,}\b|\x02`)
+	// A status code is recognized by the words around it, never by its value. Otherwise the signature of other values would
+	// equal the code's signature in earlier releases, which filters still accept, and would select its dead letters too.
+	labelledCodes = regexp.MustCompile(`(?i)\b((?:https?(?:/[0-9.]{1,3}| ?error)?|(?:http_?)?status|(?:status|error|exit|response)?_?code|errno|sqlstate)[ :="'#(]{0,4})([0-9]+)\b` +
+		`|\b((?:returned|responded(?: with)?) )([0-9]+(?:$|[:;)]))`)
+	codesWithReason = regexp.MustCompile(`(?i)\b([0-9]+:? \(?(?:bad request|unauthorized|payment required|forbidden|not found|method not allowed|` +
+		`request timeout|conflict|gone|unprocessable|too many requests|client error|(?:internal )?server error|not implemented|bad gateway|` +
+		`service unavailable|gateway time-?out))\b`)
+	longCodes = regexp.MustCompile(`\x02+[0-9]{6,}`)
+	numbers   = regexp.MustCompile(`\x02*[0-9]+`)
 )
 
-// signatureOf replaces what differs between failures of one kind. Filters use queen.error_signature, which must agree with it.
+// signatureOf replaces what differs between failures of one kind: ids, and numbers other than status codes. Filters use
+// queen.error_signature_with_codes, which must agree with it.
 func signatureOf(text string) string {
-	return numbers.ReplaceAllString(hexWords.ReplaceAllString(text, "<id>"), "<n>")
+	text = hexWords.ReplaceAllString(text, "<id>")
+	text = labelledCodes.ReplaceAllString(text, "${1}${3}"+codeMark+"${2}${4}")
+	text = codesWithReason.ReplaceAllString(text, codeMark+"${1}")
+	text = longCodes.ReplaceAllString(text, "<id>")
+	return numbers.ReplaceAllStringFunc(text, func(number string) string {
+		if strings.HasPrefix(number, codeMark) {
+			return strings.TrimLeft(number, codeMark)
+		}
+		return "<n>"
+	})
 }
