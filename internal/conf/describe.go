@@ -45,7 +45,7 @@ func (s *Set) Markdown(w io.Writer) error {
 			b.WriteString(rest + " ")
 		}
 		fmt.Fprintf(&b, "Read by %s.\n\n", strings.Join(sec.commands, ", "))
-		b.WriteString("| Key | Meaning, default, variable and flag |\n|---|---|\n")
+		b.WriteString("| Key | Meaning |\n|---|---|\n")
 		for _, t := range sec.settings {
 			names := []string{t.env()}
 			if t.file {
