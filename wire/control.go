@@ -63,7 +63,8 @@ type PlanPatch struct {
 	Modes              Modes           `json:"modes,omitzero" doc:"Replaces all modes."`
 	UnboundedRetention *string         `json:"unbounded_retention,omitzero" enum:"allow,ceiling,refuse"`
 	MonthlyBasis       *string         `json:"monthly_basis,omitzero" enum:"push,push+delivery"`
-	Price              *Price          `json:"price,omitzero" doc:"Replaces the whole price from now on; {} removes it."`
+	Price              *Price          `json:"price,omitzero" doc:"Merged by field, and applies from now on. Zero or null clears a field, and {} removes the price."`
+	ReplacePrice       bool            `json:"replace_price,omitzero" doc:"Clears the fields that price leaves out."`
 	SelfService        *bool           `json:"self_service,omitzero"`
 }
 
@@ -89,7 +90,7 @@ type TenantCreate struct {
 type TenantPatch struct {
 	Name       *string `json:"name,omitzero" format:"label"`
 	TimeZone   *string `json:"time_zone,omitzero" doc:"IANA time zone in which monthly quotas reset."`
-	ExternalID *string `json:"external_id,omitzero" pattern:"^[^\\x00-\\x1f\\x7f-\\x9f]{0,200}$" patternDescription:"up to 200 characters without control characters" doc:"The tenant's id in your billing system. An empty string removes it."`
+	ExternalID *string `json:"external_id,omitzero" pattern:"^[^\\x00-\\x1f\\x7f-\\x9f]{0,200}$" patternDescription:"up to 200 characters without control characters" doc:"The tenant's id in your billing system, without surrounding white space. An empty string removes it."`
 }
 
 // StatusChange sets the lifecycle state of a tenant or cluster. Deletion has a route of its own.

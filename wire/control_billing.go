@@ -41,8 +41,9 @@ type Statement struct {
 	IssuedAt   time.Time       `json:"issued_at"`
 }
 
-// StatementLine is one charge. Amount is (Quantity - Included) × UnitPrice / Per, at least zero, rounded half up to the
-// currency's minor unit. The amount of an adjustment is the change in the rounded amount of the line that it adjusts.
+// StatementLine is one charge. Amount is (Quantity - Included) × UnitPrice / Per, at least zero. A cluster's lines of one kind
+// are rounded to the currency's minor unit together, so that they add up to their exact sum, rounded half up. An adjustment
+// holds the changes in the quantity, the included quantity and the amount of the line that it adjusts.
 type StatementLine struct {
 	Kind      string    `json:"kind" enum:"fee,messages,storage"`
 	Adjusts   string    `json:"adjusts,omitzero" doc:"For usage that arrived late: the earlier month in which it occurred."`
@@ -53,10 +54,11 @@ type StatementLine struct {
 	From      time.Time `json:"from"`
 	To        time.Time `json:"to"`
 	Quantity  int64     `json:"quantity" doc:"Seconds, messages or byte-months."`
-	Included  int64     `json:"included"`
+	Included  int64     `json:"included" doc:"This line's part of what the cluster has included in the month. Negative in an adjustment if late usage at a higher price took it."`
 	UnitPrice string    `json:"unit_price"`
 	Per       int64     `json:"per" doc:"The quantity that unit_price buys: the seconds of the month, a million or a GiB."`
 	Amount    string    `json:"amount"`
+	Pooled    bool      `json:"pooled,omitzero" doc:"Absent on older statements, where each line had only its own share of the included amounts."`
 }
 
 // TenantCost is a tenant's current month.
@@ -93,6 +95,15 @@ type PlanSwitchPreview struct {
 	Before   CostEstimate `json:"before,omitzero"`
 	After    CostEstimate `json:"after,omitzero"`
 	Limits   PlanPreview  `json:"limits"`
+}
+
+// CostChange is what one cluster would cost in one currency, without and with a change.
+type CostChange struct {
+	Cluster  string       `json:"cluster" doc:"Slug."`
+	Tenant   string       `json:"tenant"`
+	Currency string       `json:"currency"`
+	Before   CostEstimate `json:"before"`
+	After    CostEstimate `json:"after"`
 }
 
 // CostEstimate is what one cluster would cost if its usage stays as it is.

@@ -54,6 +54,7 @@ type PlanPreview struct {
 	Clusters  int          `json:"clusters" doc:"How many clusters the change applies to."`
 	Items     []PlanImpact `json:"items" doc:"The limits that would restrict a cluster more than now, ordered by slug."`
 	Remaining []PlanImpact `json:"remaining" doc:"The other limits that restrict a cluster now, with the refusals that would remain, which may be none."`
+	Costs     []CostChange `json:"costs,omitzero" doc:"If a plan, price or monthly basis changes: the cost of up to 500 clusters, ordered by slug, with one entry per currency."`
 	Warnings  []string     `json:"warnings" doc:"Likely mistakes, and what the preview could not check."`
 }
 

@@ -35,6 +35,8 @@ type planSpec struct {
 	Modes              wire.Modes      `yaml:"modes,omitempty" json:"modes,omitempty"`
 	Price              planPrice       `yaml:"price,omitempty" json:"price,omitzero"`
 	SelfService        bool            `yaml:"self_service,omitempty" json:"self_service,omitempty"`
+
+	namedInPrice []string // the fields of the price that the file has, even with a value of zero
 }
 
 func specOf(p wire.Plan) planSpec {
@@ -80,9 +82,22 @@ func parsePlans(text []byte) ([]planSpec, error) {
 	if err != nil {
 		return nil, err
 	}
+	namedInPrice := map[string][]string{}
 	for dec, n := yaml.NewDecoder(bytes.NewReader(text)), new(yaml.Node); dec.Decode(n) == nil; { // decodeYAML has checked the syntax
 		if err := rejectEmptyValues(n.Content[0], ""); err != nil {
 			return nil, err
+		}
+		var names struct {
+			Plans []struct {
+				Code  string
+				Price map[string]yaml.Node
+			}
+		}
+		if err := n.Decode(&names); err != nil {
+			return nil, err
+		}
+		for _, p := range names.Plans {
+			namedInPrice[p.Code] = slices.Collect(maps.Keys(p.Price))
 		}
 	}
 	var specs []planSpec
@@ -94,6 +109,7 @@ func parsePlans(text []byte) ([]planSpec, error) {
 			if slices.ContainsFunc(specs, func(earlier planSpec) bool { return earlier.Code == s.Code }) {
 				return nil, fmt.Errorf("plan %s is defined twice", s.Code)
 			}
+			s.namedInPrice = namedInPrice[s.Code]
 			s.Name = cmp.Or(s.Name, s.Code)
 			s.CellClass = cmp.Or(s.CellClass, "shared")
 			s.Active = cmp.Or(s.Active, new(true))
@@ -170,9 +186,12 @@ func (s planSpec) patch(current planSpec) wire.PlanPatch {
 	maps.Copy(p.Limits, s.Limits)
 	maps.Copy(p.Features, s.Features)
 	maps.Copy(p.Modes, s.Modes)
-	// Only what changes is sent, since the previous release knows neither field.
+	// Only what changes is sent, since older gateways refuse fields that they do not know.
 	if s.Price != current.Price {
 		p.Price = new(wire.Price(s.Price))
+		for i, text := range s.Price.texts() { // the server keeps a field that is left out
+			p.ReplacePrice = p.ReplacePrice || s.Price.Currency != "" && text == "" && current.Price.texts()[i] != ""
+		}
 	}
 	if s.SelfService != current.SelfService {
 		p.SelfService = &s.SelfService

@@ -29,7 +29,7 @@ func (a *app) plansCommand() *cobra.Command {
 		file     string
 		exitCode bool
 	)
-	diff := command(a.admin, "diff", "Show what applying a plan file would change, and which clusters it would restrict", func(ctx context.Context, c *control.Client, _ []string) error {
+	diff := command(a.admin, "diff", "Show what applying a plan file would change, which clusters it would restrict and what they would pay", func(ctx context.Context, c *control.Client, _ []string) error {
 		changes, err := a.diffPlans(ctx, c, file)
 		if err == nil && exitCode && len(changes) > 0 {
 			return errDiffers
@@ -186,11 +186,25 @@ func (a *app) printPlanChanges(changes []planChange) error {
 	return a.print(changes, rows...)
 }
 
+// omittedPrice names the price, or those of its fields, that the plan has and the file leaves out.
+func (change planChange) omittedPrice() string {
+	if change.current.Price.Currency != "" && change.wanted.Price.Currency == "" {
+		return "the price"
+	}
+	var omitted []string
+	for i, name := range priceFields {
+		if change.current.Price.texts()[i] != "" && !slices.Contains(change.wanted.namedInPrice, name) {
+			omitted = append(omitted, "price."+name)
+		}
+	}
+	return strings.Join(omitted, ", ")
+}
+
 func (a *app) applyPlans(ctx context.Context, c *control.Client, changes []planChange) error {
 	// Someone who mistakes the file for a patch must not lift a plan's other limits or its price by accident.
 	for _, change := range changes {
-		if change.current.Price.Currency != "" && change.wanted.Price.Currency == "" {
-			if err := a.confirm("remove the price of plan "+change.Code+", which the file leaves out", change.Code); err != nil {
+		if what := change.omittedPrice(); what != "" {
+			if err := a.confirm("remove "+what+" of plan "+change.Code+", which the file leaves out", change.Code); err != nil {
 				return err
 			}
 		}

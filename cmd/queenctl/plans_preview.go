@@ -56,6 +56,13 @@ func previewRows(p *wire.PlanPreview) (rows []row) {
 	}
 	section("Affected", p.Items)
 	section("Restricted now and no worse off", p.Remaining)
+	if len(p.Costs) > 0 {
+		rows = append(rows, row{"  Cost, at the usage of the last seven days:"}, row{"    CLUSTER", "THIS MONTH", "A FULL MONTH"})
+	}
+	for _, c := range p.Costs {
+		thisMonth, fullMonth := describeCost(c)
+		rows = append(rows, row{"    " + c.Cluster, thisMonth, fullMonth})
+	}
 	if len(rows) == 0 && p.Clusters > 0 {
 		rows = []row{{"  No affected cluster found in the last 24 hours."}}
 	}
@@ -63,6 +70,10 @@ func previewRows(p *wire.PlanPreview) (rows []row) {
 		rows = append(rows, row{"  Warning: " + warning})
 	}
 	return rows
+}
+
+func describeCost(c wire.CostChange) (thisMonth, fullMonth string) {
+	return c.Before.ThisMonth + " -> " + c.After.ThisMonth + " " + c.Currency, c.Before.FullMonth + " -> " + c.After.FullMonth + " " + c.Currency
 }
 
 func effect(i wire.PlanImpact) string {
@@ -95,6 +106,10 @@ func (a *app) warnOfChange(ctx context.Context, c *control.Client, cluster strin
 	}
 	for _, i := range p.Items {
 		a.notef("Warning: %s would be %s against a peak of %s: %s.", i.Limit, formatLimit(i.Field, &i.Allowed), formatLimit(i.Field, &i.Peak), effect(i))
+	}
+	for _, c := range p.Costs {
+		thisMonth, fullMonth := describeCost(c)
+		a.notef("Cost: %s this month, %s for a full month.", thisMonth, fullMonth)
 	}
 	for _, warning := range p.Warnings {
 		a.notef("Warning: %s", warning)

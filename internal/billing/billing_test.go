@@ -3,8 +3,10 @@ package billing
 import (
 	"context"
 	"fmt"
+	"maps"
 	"math/big"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -170,18 +172,29 @@ type tariff struct{ fee, messages, perMillion, bytes, perGiB int64 }
 // stay is what the independent calculation has counted of one cluster under one tariff in one month.
 type stay struct {
 	tariff
+	cluster                        uuid.UUID
 	minutes, messages, byteMinutes int64
 }
 
-// owed applies the rules of docs/guides/billing.md, and returns minor units of the given size.
-func (s *stay) owed(monthMinutes, minorUnit int64) int64 {
-	charge := func(quantity, included, price, per int64) int64 {
-		quantity = max(0, quantity-(included*s.minutes+monthMinutes-1)/monthMinutes)
-		twice := new(big.Int).Mul(big.NewInt(2*quantity), big.NewInt(price))
-		return (twice.Quo(twice, big.NewInt(per*minorUnit)).Int64() + 1) / 2
+// owedFor applies the rules of docs/guides/billing.md to one cluster's stays, and returns minor units of the given size.
+func owedFor(stays []*stay, monthMinutes, minorUnit int64) (total int64) {
+	charge := func(per, quantityUnit int64, terms func(*stay) (quantity, included, price int64)) {
+		atPrice, included := map[int64]int64{}, monthMinutes-1
+		for _, s := range stays {
+			quantity, monthly, price := terms(s)
+			atPrice[price], included = atPrice[price]+quantity, included+monthly*s.minutes
+		}
+		left, twice := included/monthMinutes*quantityUnit, new(big.Int)
+		for _, price := range slices.Backward(slices.Sorted(maps.Keys(atPrice))) {
+			twice.Add(twice, new(big.Int).Mul(big.NewInt(2*max(0, atPrice[price]-left)), big.NewInt(price)))
+			left = max(0, left-atPrice[price])
+		}
+		total += (twice.Quo(twice.Quo(twice, big.NewInt(quantityUnit)), big.NewInt(per*minorUnit)).Int64() + 1) / 2
 	}
-	return charge(s.minutes, 0, s.fee, monthMinutes) + charge(s.messages, s.tariff.messages, s.perMillion, 1e6) +
-		charge(s.byteMinutes/monthMinutes, s.bytes, s.perGiB, 1<<30)
+	charge(monthMinutes, 1, func(s *stay) (_, _, _ int64) { return s.minutes, 0, s.fee })
+	charge(1e6, 1, func(s *stay) (_, _, _ int64) { return s.messages, s.tariff.messages, s.perMillion })
+	charge(1<<30, monthMinutes, func(s *stay) (_, _, _ int64) { return s.byteMinutes, s.bytes, s.perGiB })
+	return total
 }
 
 // The test walks through two months minute by minute and keeps its own books, without hours, periods or month boundaries in SQL.
@@ -231,8 +244,9 @@ func TestStatementsMatchAnIndependentCalculation(t *testing.T) {
 				w.closeAt(at)
 				total := int64(0) // of all closed months, with the usage that has arrived
 				for _, name := range closed {
-					for _, s := range stays[name] {
-						total += s.owed(minutes[name], c.minorUnit)
+					for _, k := range clusters {
+						own := slices.DeleteFunc(slices.Clone(stays[name]), func(s *stay) bool { return s.cluster != k.id })
+						total += owedFor(own, minutes[name], c.minorUnit)
 					}
 				}
 				owed[name], billed = total-billed, total
@@ -275,7 +289,7 @@ func TestStatementsMatchAnIndependentCalculation(t *testing.T) {
 						batch = append(batch, stored(k.id, now, "storage", k.bytes), stored(k.id, now, "kv_storage", k.kv))
 					}
 					if k.stay == nil {
-						k.stay = &stay{tariff: tariffs[k.plan]}
+						k.stay = &stay{tariff: tariffs[k.plan], cluster: k.id}
 						stays[name] = append(stays[name], k.stay)
 					}
 					s := k.stay
@@ -391,11 +405,13 @@ func TestCostForecastAndPreview(t *testing.T) {
 	if err != nil || cost.Totals[0].Total != "14.30" || cost.Totals[0].Forecast != "198.30" {
 		t.Errorf("cost: %+v, %v", cost, err)
 	}
-	// After the change, the first ten days include only one million messages.
-	got, err := PreviewSwitch(t.Context(), w.pool, w.tenant, cluster, &price, &wire.Price{Currency: "EUR", MonthlyFee: "90.00"})
-	want := wire.PlanSwitchPreview{
+	// The new plan includes no messages, so after the change the month has only the million of its first ten days.
+	got, err := Preview(t.Context(), w.pool, []Change{{
+		Tenant: w.tenant, Cluster: cluster, Before: Terms{Plan: "dev", Price: price}, After: Terms{Plan: "pro", Price: wire.Price{Currency: "EUR", MonthlyFee: "90.00"}},
+	}})
+	want := [][]wire.CostChange{{{
 		Currency: "EUR", Before: wire.CostEstimate{ThisMonth: "198.30", FullMonth: "273.00"}, After: wire.CostEstimate{ThisMonth: "76.30", FullMonth: "90.00"},
-	}
+	}}}
 	if diff := cmp.Diff(want, got); err != nil || diff != "" {
 		t.Errorf("preview: %v (-want +got):\n%s", err, diff)
 	}

@@ -19,21 +19,24 @@ const sqlCurrentMonth = `
 		greatest(date_trunc('month', timezone(t.time_zone, now)), a.month) first
 	WHERE t.id = $1`
 
-// trend is a cluster's recent usage: Messages in Seconds, and the Bytes that it stores now.
+// trend is a cluster's recent usage: billable Messages in Seconds, and the Bytes that it stores now.
 type trend struct {
 	Cluster                  uuid.UUID
 	Messages, Seconds, Bytes int64
+	Stored, Delivered        int64 // in the same time, whether or not deliveries count
 }
 
 // A new cluster is averaged over its own age, but over at least an hour. Storage is sampled at least every three minutes.
 const sqlTrends = `
-	SELECT c.id,
-		(SELECT coalesce(sum(quota_messages), 0)::bigint FROM queengate.usage_all
-			WHERE cluster_id = c.id AND period = 'hour' AND start >= now - interval '7 days'),
-		extract(epoch FROM least(greatest($2 - c.created_at, '1 hour'), '7 days'))::bigint,
+	SELECT c.id, week.messages, extract(epoch FROM least(greatest($2 - c.created_at, '1 hour'), '7 days'))::bigint,
 		(SELECT coalesce(max(retained_bytes) + max(kv_bytes), 0) FROM queengate.usage_all
-			WHERE cluster_id = c.id AND period = 'minute' AND start >= now - interval '10 minutes')
-	FROM queengate.clusters c, timezone('UTC', $2::timestamptz) now WHERE c.tenant_id = $1`
+			WHERE cluster_id = c.id AND period = 'minute' AND start >= now - interval '10 minutes'),
+		week.stored, week.delivered
+	FROM queengate.clusters c, timezone('UTC', $2::timestamptz) now, LATERAL (
+		SELECT coalesce(sum(quota_messages), 0)::bigint AS messages, coalesce(sum(messages_stored + messages_unconfirmed), 0)::bigint AS stored,
+			coalesce(sum(messages_delivered), 0)::bigint AS delivered
+		FROM queengate.usage_all WHERE cluster_id = c.id AND period = 'hour' AND start >= now - interval '7 days' AND op <> 'ephemeral') week
+	WHERE c.tenant_id = $1`
 
 // outlook is a tenant's current month with its usage so far.
 type outlook struct {
@@ -48,7 +51,7 @@ func loadOutlook(ctx context.Context, db DB, tenant uuid.UUID) (o outlook, _ err
 		return o, cmp.Or[error](err, wire.Errorf(wire.NotFound, "tenant not found"))
 	}
 	o = outlook{month: months[0], trends: map[uuid.UUID]trend{}}
-	if o.soFar, err = o.periods(ctx, db); err != nil {
+	if o.soFar, err = o.periods(ctx, db, true); err != nil {
 		return o, err
 	}
 	trends, err := query[trend](ctx, db, sqlTrends, tenant, o.Now)
@@ -83,36 +86,4 @@ func Cost(ctx context.Context, db DB, tenant uuid.UUID) (wire.TenantCost, error)
 		totals[i].Forecast = forecast.total(totals[i].Currency)
 	}
 	return wire.TenantCost{Month: o.Name, TimeZone: o.Zone, From: o.From.UTC(), To: o.To.UTC(), Totals: totals}, err
-}
-
-// PreviewSwitch estimates a cluster's cost under its current price and after a change to another one now. Either may be nil.
-// The result is empty if both are, or if their currencies differ.
-func PreviewSwitch(ctx context.Context, db DB, tenant, cluster uuid.UUID, current, next *wire.Price) (out wire.PlanSwitchPreview, _ error) {
-	if current == nil && next == nil || current != nil && next != nil && current.Currency != next.Currency {
-		return out, nil
-	}
-	o, err := loadOutlook(ctx, db, tenant)
-	if err != nil {
-		return out, err
-	}
-	out.Currency = cmp.Or(current, next).Currency
-	kept := slices.DeleteFunc(o.soFar, func(p period) bool { return p.ClusterID != cluster })
-	ended := slices.Clone(kept)
-	for i := range ended {
-		if ended[i].Current {
-			ended[i].To, ended[i].Current = o.Now, false
-		}
-	}
-	starting := func(from time.Time, price *wire.Price) []period {
-		if price == nil {
-			return nil
-		}
-		return []period{{ClusterID: cluster, Price: *price, From: from, To: o.To, Current: true}}
-	}
-	total := func(periods []period, from time.Time) string {
-		return o.forecast(periods, from, nil).total(out.Currency)
-	}
-	out.Before = wire.CostEstimate{ThisMonth: total(kept, o.Now), FullMonth: total(starting(o.From, current), o.From)}
-	out.After = wire.CostEstimate{ThisMonth: total(append(ended, starting(o.Now, next)...), o.Now), FullMonth: total(starting(o.From, next), o.From)}
-	return out, nil
 }

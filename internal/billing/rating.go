@@ -46,31 +46,43 @@ type period struct {
 	ID            int64
 	ClusterID     uuid.UUID
 	Cluster, Plan string
-	Price         wire.Price
+	Price         wire.Price // zero without one
 	From, To      time.Time
 	Current       bool // the cluster still has this plan and price
 	Messages      int64
 	ByteMonths    int64
 }
 
-// Each hour's highest storage sample counts for the part of the hour that lies in the period. A period of less than a second
-// can still have messages.
-const sqlPeriods = `
-	SELECT h.id, h.cluster_id, h.cluster, h.plan, h.price::jsonb, greatest(h.since, $2), least(h.until, $3), h.until IS NULL, u.*
-	FROM queengate.plan_history h, LATERAL (
-		SELECT coalesce(sum(messages), 0)::bigint, div(coalesce(sum(bytes * greatest(0, extract(epoch FROM
-			least(hour + interval '1 hour', h.until, $3, $4) - greatest(hour, h.since)))), 0), $5::bigint)::bigint
-		FROM (
-			SELECT hour, sum(messages) AS messages, max(retained_bytes)::numeric + coalesce(max(kv_bytes), 0) AS bytes
-			FROM (SELECT hour, messages, retained_bytes, kv_bytes FROM queengate.billable_usage WHERE history_id = h.id
-				UNION ALL
-				SELECT starts[2] AT TIME ZONE 'UTC', n[6], n[9], n[10] FROM queengate.usage_pending WHERE cluster_id = h.cluster_id AND history_id = h.id) r
-			WHERE hour >= $2 AND hour < $3 GROUP BY hour) hours) u
-	WHERE h.tenant_id = $1 AND h.price IS NOT NULL AND h.since < $3 AND (h.until IS NULL OR h.until > $2 OR h.since >= $2)
-	ORDER BY h.cluster COLLATE "C", h.id`
+func (p period) seconds() int64 { return seconds(p.From, p.To) }
 
-func (m month) periods(ctx context.Context, db DB) ([]period, error) {
-	return query[period](ctx, db, sqlPeriods, m.Tenant, m.From, m.To, m.Now, m.seconds())
+// sqlPeriods selects the periods of the tenant's clusters that have ever had a price. A period of less than a second can still
+// have messages.
+//
+// Each hour's highest storage sample counts for the part of the hour that lies in the period. With $6, periods share the samples
+// of an hour and pass fractions of a byte-month on, so that a change of plan does not alter the cluster's sum.
+const sqlPeriods = `
+	SELECT h.id, h.cluster_id, h.cluster, h.plan, coalesce(h.price::jsonb, '{}'), greatest(h.since, $2), least(h.until, $3), h.until IS NULL, u.messages,
+		(div(sum(byte_seconds) OVER earlier, $5::bigint) - div(sum(byte_seconds) OVER earlier - byte_seconds, $5::bigint))::bigint
+	FROM queengate.plan_history h, LATERAL (
+		SELECT coalesce(sum(messages), 0)::bigint AS messages, coalesce(sum(bytes * greatest(0, extract(epoch FROM
+			least(hour + interval '1 hour', h.until, $3, $4) - greatest(hour, h.since)))), 0) AS byte_seconds
+		FROM (
+			SELECT hour, sum(messages) FILTER (WHERE near.id = h.id) AS messages, max(retained_bytes)::numeric + coalesce(max(kv_bytes), 0) AS bytes
+			FROM queengate.plan_history near, LATERAL (
+				SELECT hour, messages, retained_bytes, kv_bytes FROM queengate.billable_usage WHERE history_id = near.id
+				UNION ALL
+				SELECT starts[2] AT TIME ZONE 'UTC', n[6], n[9], n[10] FROM queengate.usage_pending WHERE cluster_id = h.cluster_id AND history_id = near.id) r
+			WHERE near.cluster_id = h.cluster_id AND hour >= $2 AND hour < $3 AND (near.id = h.id OR $6
+				AND near.since < coalesce(h.until, $3) + interval '1 hour' AND coalesce(near.until, $3) > h.since - interval '1 hour')
+			GROUP BY hour) hours) u
+	WHERE h.cluster_id IN (SELECT cluster_id FROM queengate.plan_history WHERE tenant_id = $1 AND price IS NOT NULL)
+		AND h.since < $3 AND (h.until IS NULL OR h.until > $2 OR h.since >= $2)
+	WINDOW earlier AS (PARTITION BY h.cluster_id, CASE WHEN NOT $6 THEN h.id END ORDER BY h.id)
+	ORDER BY h.id`
+
+// periods loads the month's periods. pooled is false only for a month whose statement has lines that are not pooled.
+func (m month) periods(ctx context.Context, db DB, pooled bool) ([]period, error) {
+	return query[period](ctx, db, sqlPeriods, m.Tenant, m.From, m.To, m.Now, m.seconds(), pooled)
 }
 
 // scale returns n × numerator / denominator, rounded up.
@@ -80,41 +92,30 @@ func scale(n, numerator, denominator int64) int64 {
 	return v.Quo(v, big.NewInt(denominator)).Int64()
 }
 
-// lines prices a period. In a month that is under way, the fee has accrued until now, but the included amounts are those
-// of the whole period: usage is not charged early only to be refunded as the month goes on.
-func (m month) lines(p period) (lines []wire.StatementLine) {
-	length := seconds(p.From, p.To)
-	add := func(kind string, quantity, included int64, unitPrice string, per int64) {
-		included = scale(included, length, m.seconds())
-		lines = append(lines, wire.StatementLine{
-			Kind: kind, Cluster: p.Cluster, ClusterID: p.ClusterID, Plan: p.Plan, PeriodID: p.ID, From: p.From.UTC(), To: p.To.UTC(),
-			Quantity: quantity, Included: included, UnitPrice: cmp.Or(unitPrice, "0"), Per: per,
-			Amount: money.Charge(p.Price.Currency, max(0, quantity-included), unitPrice, per),
-		})
-	}
-	add("fee", min(length, seconds(p.From, m.Now)), 0, p.Price.MonthlyFee, m.seconds())
-	if p.Price.PerMillionMessages != "" || p.Price.IncludedMessages > 0 {
-		add("messages", p.Messages, p.Price.IncludedMessages, p.Price.PerMillionMessages, 1e6)
-	}
-	if p.Price.PerGiBMonth != "" || p.Price.IncludedBytes > 0 {
-		add("storage", p.ByteMonths, p.Price.IncludedBytes, p.Price.PerGiBMonth, 1<<30)
-	}
-	return lines
-}
-
 // charges holds lines by currency.
 type charges map[string][]wire.StatementLine
 
 // rate prices periods, and appends the adjustments.
 func (m month) rate(periods []period, adjustments charges) charges {
 	c := charges{}
-	for _, p := range periods {
-		c[p.Price.Currency] = append(c[p.Price.Currency], m.lines(p)...)
+	for _, p := range m.pools(periods) {
+		p.price()
+		c[p.currency] = append(c[p.currency], p.lines...)
 	}
+	c.sort()
 	for currency, lines := range adjustments {
 		c[currency] = append(c[currency], lines...)
 	}
 	return c
+}
+
+func (c charges) sort() {
+	for _, lines := range c {
+		slices.SortFunc(lines, func(a, b wire.StatementLine) int {
+			return cmp.Or(cmp.Compare(a.Adjusts, b.Adjusts), cmp.Compare(a.Cluster, b.Cluster), cmp.Compare(a.PeriodID, b.PeriodID),
+				slices.Index(kinds, a.Kind)-slices.Index(kinds, b.Kind))
+		})
+	}
 }
 
 func (c charges) total(currency string) string {
@@ -131,51 +132,4 @@ func (c charges) totals() []wire.CostTotal {
 		totals = append(totals, wire.CostTotal{Currency: currency, Total: c.total(currency), Lines: c[currency]})
 	}
 	return totals
-}
-
-// adjustments prices the earlier months that can have received late usage again, and returns what their statements and
-// earlier adjustments lack.
-func (m month) adjustments(ctx context.Context, db DB) (charges, error) {
-	statements, err := query[struct {
-		Month, Currency string
-		From, To        time.Time
-		Lines           []wire.StatementLine
-	}](ctx, db, `SELECT month, currency, since, until, lines FROM queengate.statements
-		WHERE tenant_id = $1 AND month < $2 AND until >= $3::timestamptz - interval '61 days' ORDER BY month`, m.Tenant, m.Name, m.From)
-	if err != nil {
-		return nil, err
-	}
-	type lineKey struct {
-		month, kind string
-		period      int64
-	}
-	billed := map[lineKey]wire.StatementLine{}
-	var closed []month
-	for _, s := range statements {
-		if len(closed) == 0 || closed[len(closed)-1].Name != s.Month {
-			closed = append(closed, month{Tenant: m.Tenant, Name: s.Month, From: s.From, To: s.To, Now: s.To})
-		}
-		for _, line := range s.Lines {
-			key := lineKey{cmp.Or(line.Adjusts, s.Month), line.Kind, line.PeriodID}
-			line.Quantity, line.Amount = line.Quantity+billed[key].Quantity, money.Add(s.Currency, line.Amount, billed[key].Amount)
-			billed[key] = line
-		}
-	}
-	late := charges{}
-	for _, earlier := range closed {
-		periods, err := earlier.periods(ctx, db)
-		if err != nil {
-			return nil, err
-		}
-		for currency, lines := range earlier.rate(periods, nil) {
-			for _, line := range lines {
-				if old := billed[lineKey{earlier.Name, line.Kind, line.PeriodID}]; line.Quantity > old.Quantity {
-					line.Adjusts, line.Amount = earlier.Name, money.Subtract(currency, line.Amount, old.Amount)
-					line.Quantity, line.Included = line.Quantity-old.Quantity, max(0, line.Included-old.Quantity)
-					late[currency] = append(late[currency], line)
-				}
-			}
-		}
-	}
-	return late, nil
 }

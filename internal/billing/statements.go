@@ -61,7 +61,7 @@ func closeMonth(ctx context.Context, db DB, tenant uuid.UUID) (bool, error) {
 		return false, err
 	}
 	m := ended[0]
-	periods, err := m.periods(ctx, db)
+	periods, err := m.periods(ctx, db, true)
 	if err != nil {
 		return false, err
 	}

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/queengate/queengate/internal/billing"
-	"github.com/queengate/queengate/internal/billing/money"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -38,31 +37,6 @@ func billingRoutes() []route {
 			summary: "List the cluster's plans and prices, newest first", query: paged(), handler: noBody(listPlanHistory),
 		},
 	}...)
-}
-
-// checkPrice returns a price as it is stored, which is nil for none.
-func checkPrice(in *wire.Price) (*wire.Price, error) {
-	if in == nil || *in == (wire.Price{}) {
-		return nil, nil
-	}
-	price, field, err := money.Normalize(*in)
-	if err != nil {
-		return nil, badField(joinField("price", field), "%v", err)
-	}
-	return &price, nil
-}
-
-// setOffer applies the price and self_service fields of a patch.
-func setOffer(c *call, in wire.PlanPatch, old wire.Plan) (err error) {
-	if in.Price != nil {
-		if old.Price, err = checkPrice(in.Price); err != nil {
-			return err
-		}
-	}
-	if in.SelfService != nil {
-		old.SelfService = *in.SelfService
-	}
-	return c.exec("price", "SELECT queengate.set_plan_offer($1, $2, $3)", old.Code, old.Price, old.SelfService)
 }
 
 func getCost(c *call) (wire.TenantCost, error) {

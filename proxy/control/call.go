@@ -31,8 +31,9 @@ type call struct {
 	caller  caller
 
 	query    url.Values
-	input    any // the decoded body
-	prepared any // the result of route.prepare
+	input    any            // the decoded body
+	members  map[string]any // the same without a type, which shows the fields that were given
+	prepared any            // the result of route.prepare
 
 	readyCells, cellProblems []string // see checkCells
 

@@ -74,7 +74,7 @@ func checkModes(c *call, field string, modes wire.Modes) error {
 }
 
 func checkPlan(c *call, in wire.PlanPatch, old wire.Plan) error {
-	if _, err := checkPrice(in.Price); err != nil {
+	if _, err := patchedPrice(c, in, old.Price); err != nil {
 		return err
 	}
 	if err := checkLimits(c, "limits", in.Limits, old.Limits, planLimitNames); err != nil {

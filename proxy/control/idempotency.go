@@ -50,7 +50,11 @@ func (c *call) idempotencyKey() (*idempotencyKey, error) {
 	if k.cipher, err = cipher.NewGCMWithRandomNonce(block); err != nil {
 		return nil, err
 	}
-	k.request, err = json.Marshal([]any{c.r.Method, c.r.URL.EscapedPath(), c.query, c.cluster, c.input}, json.Deterministic(true))
+	request := []any{c.r.Method, c.r.URL.EscapedPath(), c.query, c.cluster, c.input}
+	if named := c.priceFields(); len(named) > 0 {
+		request = append(request, named)
+	}
+	k.request, err = json.Marshal(request, json.Deterministic(true))
 	return k, err
 }
 

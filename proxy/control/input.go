@@ -107,7 +107,7 @@ func (c *call) readBody() error {
 			return decodeError(err)
 		}
 	}
-	if c.input = in.Elem().Interface(); t == emptyBody {
+	if c.input, c.members = in.Elem().Interface(), generic; t == emptyBody {
 		return nil
 	}
 	var result huma.ValidateResult

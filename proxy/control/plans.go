@@ -15,7 +15,7 @@ func planRoutes() []route {
 		{method: "DELETE", admin: "/plans/{plan}", scope: scopePlans, summary: "Delete an unused plan", handler: noBody(deletePlan)},
 		{
 			method: "POST", admin: "/plans/{plan}/preview", scope: scopePlans, readOnly: true,
-			summary: "Predict which clusters a change would restrict, without saving it", handler: withBody(previewPlan),
+			summary: "Predict which clusters a change would restrict and what they would pay, without saving it", handler: withBody(previewPlan),
 		},
 	}
 }

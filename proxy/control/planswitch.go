@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 
-	"github.com/queengate/queengate/internal/billing"
 	"github.com/queengate/queengate/internal/parse"
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/wire"
@@ -72,17 +71,13 @@ func previewSwitch(c *call, in wire.PlanChange) (out wire.PlanSwitchPreview, _ e
 	if err != nil {
 		return out, err
 	}
-	current, err := one[wire.PlanOffer](c, "plan", selectOffers+" AND p.code = mine.code", c.cluster)
-	if err != nil {
-		return out, err
-	}
-	c.flushUsage()
-	if out, err = billing.PreviewSwitch(c.ctx, c.db, c.tenant, c.cluster, current.Price, next.Price); err != nil {
-		return out, err
-	}
 	if out.Limits, err = previewCluster(c, wire.ClusterPatch{Plan: &next.Code}); err != nil {
 		return out, err
 	}
+	if costs := out.Limits.Costs; len(costs) == 1 { // two currencies cannot be compared
+		out.Currency, out.Before, out.After = costs[0].Currency, costs[0].Before, costs[0].After
+	}
+	out.Limits.Costs = nil
 	out.Obstacle, err = value[string](c, "", "SELECT coalesce(queengate.plan_switch_obstacle($1, $2), '')", c.cluster, next.Code)
 	if err == nil && out.Obstacle == "" {
 		out.Obstacle, err = usageObstacle(c, next)

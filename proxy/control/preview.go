@@ -12,6 +12,7 @@ import (
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
 
+	"github.com/queengate/queengate/internal/billing"
 	"github.com/queengate/queengate/internal/demand"
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/wire"
@@ -36,13 +37,20 @@ func previewPlan(c *call, in wire.PlanPatch) (out wire.PlanPreview, _ error) {
 		return out, err
 	}
 	changes, plan := make([]demand.Change, len(members)), patched(old, in)
+	if plan.Price, err = patchedPrice(c, in, old.Price); err != nil {
+		return out, err
+	}
 	for i, m := range members {
 		changes[i] = demand.Change{Before: m.under(old), After: m.under(plan), Levels: m.levels()}
 		if m.HadRefusals || len(members) <= maxFullyReplayed {
 			changes[i].Replay = demand.ChangedLimits
 		}
 	}
-	return preview(c, changes)
+	if out, err = preview(c, changes); err != nil {
+		return out, err
+	}
+	err = addCosts(c, &out, members, false, func(m planMember) (_, _ billing.Terms) { return m.terms(old), m.terms(plan) })
+	return out, err
 }
 
 // previewCluster replays all limits, so it also shows the refusals that the change does nothing about.
@@ -69,7 +77,12 @@ func previewCluster(c *call, in wire.ClusterPatch) (out wire.PlanPreview, _ erro
 	if err := cmp.Or(checkOverridesOf(c, "overrides", in.Overrides, plan), checkModes(c, "modes", in.Modes)); err != nil {
 		return out, err
 	}
-	return preview(c, []demand.Change{{Before: before.under(old), After: after.under(plan), Levels: before.levels(), Replay: demand.AllLimits}})
+	out, err = preview(c, []demand.Change{{Before: before.under(old), After: after.under(plan), Levels: before.levels(), Replay: demand.AllLimits}})
+	if err != nil {
+		return out, err
+	}
+	err = addCosts(c, &out, members, in.Plan != nil, func(planMember) (_, _ billing.Terms) { return before.terms(old), after.terms(plan) })
+	return out, err
 }
 
 func preview(c *call, changes []demand.Change) (wire.PlanPreview, error) {
@@ -99,6 +112,7 @@ func patched(p wire.Plan, in wire.PlanPatch) wire.Plan {
 // planMember is a cluster with its differences from its plan.
 type planMember struct {
 	ID, BrokerTenant   uuid.UUID
+	TenantID           uuid.UUID
 	Slug, Tenant, Cell string
 	Plan               string
 	Overrides          plans.Overrides
@@ -152,7 +166,7 @@ var modesByName = map[string]plans.Mode{"enforce": plans.Enforce, "shadow": plan
 
 // planMembers returns the clusters that meet a condition on c and $1, in the order of their slugs.
 func planMembers(c *call, condition string, arg any) ([]planMember, error) {
-	rows, _ := c.db.Query(c.ctx, `SELECT c.id, c.broker_tenant_uuid, c.slug, t.slug, c.cell, c.plan_code, c.overrides, c.modes,
+	rows, _ := c.db.Query(c.ctx, `SELECT c.id, c.broker_tenant_uuid, t.id, c.slug, t.slug, c.cell, c.plan_code, c.overrides, c.modes,
 			c.unbounded_retention, c.monthly_basis,
 			(SELECT coalesce(sum(messages), 0)::bigint FROM queengate.usage_months
 				WHERE cluster_id = c.id AND month = date_trunc('month', now() AT TIME ZONE t.time_zone)::date),

@@ -2,6 +2,8 @@ package control
 
 import (
 	"net/http"
+	"strings"
+	"unicode"
 
 	"github.com/google/uuid"
 
@@ -44,6 +46,14 @@ func createTenant(c *call, in wire.TenantCreate) (_ wire.Tenant, err error) {
 }
 
 func patchTenant(c *call, in wire.TenantPatch) (wire.Tenant, error) {
+	if in.ExternalID != nil {
+		// A pasted id often brings characters that the dashboard does not show, and would then match nothing in a billing system.
+		id := strings.TrimSpace(*in.ExternalID)
+		if id == "" && *in.ExternalID != "" || strings.ContainsFunc(id, func(r rune) bool { return unicode.Is(unicode.Cf, r) }) {
+			return wire.Tenant{}, badField("external_id", "must not be blank or contain invisible characters")
+		}
+		in.ExternalID = &id
+	}
 	old, err := getTenant(c)
 	e := edit{c, err}
 	e.set(differs(in.Name, old.Name), "name", "SELECT queengate.set_tenant_name($1, $2)", c.tenant, in.Name)

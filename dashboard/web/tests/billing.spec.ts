@@ -76,6 +76,24 @@ test('price a plan, sign up, switch plans and read the statement', async ({ brow
       await ui.page.waitForURL(/cluster=/);
       const slug = new URL(ui.page.url()).searchParams.get('cluster') ?? '';
 
+      // An operator sees what the cluster would pay before changing a price or a plan.
+      const cost = (title: string) => operator.dialog.locator(`[data-label="${title}"]`);
+      await operator.open('admin/plans/detail', { id: 'dev' });
+      await operator.submit('Review changes', { 'Monthly fee': '1990' });
+      await expect(operator.row(slug)).toContainText('1,990.00 EUR');
+      await expect(operator.dialog).not.toContainText('No affected cluster');
+      await operator.expectAccessible();
+      await operator.click('Cancel');
+      await operator.submit('Review changes', { 'Monthly fee': '' });
+      await expect(operator.row(slug).locator('[data-label="Full month after"]')).toHaveText('0.00 EUR');
+      await operator.click('Cancel');
+      await operator.open('admin/clusters/detail', { id: slug });
+      await operator.click('Change plan');
+      await operator.dialog.getByRole('combobox').selectOption({ label: 'pro (1,200.00 EUR a month)' });
+      await expect(cost('Full month now')).toHaveText('19.90 EUR');
+      await expect(cost('Full month after')).toHaveText('1,200.00 EUR');
+      await operator.click('Cancel');
+
       await operator.open('admin/tenants/detail', { id: slug });
       await operator.click('Edit');
       await operator.save('Save', { 'External ID': 'cus_1042' });

@@ -110,16 +110,30 @@ func round(currency string, v *big.Rat) string {
 	return v.FloatString(minor)
 }
 
-// Charge returns quantity × unitPrice / per, rounded half up to the currency's minor unit.
-func Charge(currency string, quantity int64, unitPrice string, per int64) string {
+// Tally rounds a series of charges so that they add up to their exact sum, rounded once. Splitting a charge in two therefore
+// never changes the total.
+type Tally struct {
+	Currency string
+	Billed   string // the sum of the amounts so far
+	exact    big.Rat
+}
+
+// Charge adds quantity × unitPrice / per to the exact sum. It returns by how much that sum, rounded half up to the
+// currency's minor unit, exceeds Billed, and adds this amount to Billed.
+func (t *Tally) Charge(quantity int64, unitPrice string, per int64) string {
 	v := value(unitPrice)
-	return round(currency, v.Mul(v, big.NewRat(quantity, per)))
+	t.exact.Add(&t.exact, v.Mul(v, big.NewRat(quantity, per)))
+	due := value(round(t.Currency, &t.exact))
+	if due.Sub(due, value(t.Billed)); due.Sign() < 0 {
+		due.SetInt64(0)
+	}
+	amount := round(t.Currency, due)
+	t.Billed = Add(t.Currency, t.Billed, amount)
+	return amount
 }
 
 // Add returns a + b.
 func Add(currency, a, b string) string { return round(currency, new(big.Rat).Add(value(a), value(b))) }
 
-// Subtract returns a - b.
-func Subtract(currency, a, b string) string {
-	return round(currency, new(big.Rat).Sub(value(a), value(b)))
-}
+// Compare returns -1, 0 or 1 as a is less than, equal to or greater than b.
+func Compare(a, b string) int { return value(a).Cmp(value(b)) }

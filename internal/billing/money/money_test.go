@@ -55,7 +55,7 @@ func TestChargeRoundsHalfUpToTheMinorUnit(t *testing.T) {
 		{"KWD", "1.000", 2, 3, "0.667"},
 		{"USD", "100000000000", math.MaxInt64, 1e6, "922337203685477580700000.00"},
 	} {
-		if got := Charge(c.currency, c.quantity, c.price, c.per); got != c.want {
+		if got := (&Tally{Currency: c.currency}).Charge(c.quantity, c.price, c.per); got != c.want {
 			t.Errorf("%+v: got %s", c, got)
 		}
 	}

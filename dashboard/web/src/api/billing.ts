@@ -20,6 +20,12 @@ export interface Offer {
   current?: boolean;
 }
 
+/** What one cluster would cost if its usage stays as it is. */
+export interface Estimate {
+  this_month: string;
+  full_month: string;
+}
+
 export const money = (amount = '0', currency: string) =>
   `${amount.replace(/^\d+/, (whole) => BigInt(whole).toLocaleString('en'))} ${currency}`;
 

@@ -1,5 +1,5 @@
 import { useCallback } from 'preact/hooks';
-import { describeFee, describeRates, money, type Offer } from '../../api/billing';
+import { describeFee, describeRates, money, type Estimate, type Offer } from '../../api/billing';
 import { api } from '../../api/client';
 import { listAll } from '../../api/control';
 import { planLimits, showLimit } from '../../api/limits';
@@ -13,11 +13,6 @@ import { actions, Table } from '../../ui/table';
 import { Badge } from '../../ui/values';
 import { PreviewResult, type Preview } from '../operator/plan-preview';
 import { CurrentCost, StatementList } from './statements';
-
-interface Estimate {
-  this_month: string;
-  full_month: string;
-}
 
 interface SwitchPreview {
   obstacle?: string;

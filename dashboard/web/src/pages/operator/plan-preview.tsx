@@ -1,10 +1,11 @@
 import { useCallback, useEffect, useState } from 'preact/hooks';
+import { money, type Estimate } from '../../api/billing';
 import { api } from '../../api/client';
 import { limitOf } from '../../api/limits';
 import { useQuery } from '../../api/query';
 import { count, plural, sentence } from '../../lib/format';
 import { Loaded, Notice } from '../../ui/feedback';
-import { Table } from '../../ui/table';
+import { Table, type Column } from '../../ui/table';
 import { Badge, Time } from '../../ui/values';
 
 interface Impact {
@@ -21,10 +22,18 @@ interface Impact {
   last_at?: string;
 }
 
+interface CostChange {
+  cluster: string;
+  currency: string;
+  before: Estimate;
+  after: Estimate;
+}
+
 export interface Preview {
   clusters: number;
   items: Impact[];
   remaining: Impact[];
+  costs?: CostChange[];
   warnings: string[];
 }
 
@@ -39,7 +48,7 @@ interface Props {
   onSettled?: (patch: object) => void;
 }
 
-/** Shows what saving `patch` would restrict, and which refusals would remain. */
+/** Shows what saving `patch` would cost and restrict, and which refusals would remain. */
 export function PlanPreview({ url, patch, onSettled }: Props) {
   const fetcher = useCallback((url: string) => api.post<Preview>(url, patch), [patch]);
   const query = useQuery(url, undefined, fetcher);
@@ -57,17 +66,48 @@ export const PreviewResult = (preview: Preview) => (
         {warning}
       </Notice>
     ))}
+    {preview.costs && <Costs rows={preview.costs} />}
     <Verdict {...preview} />
     <Impacts {...preview} />
   </>
 );
 
+function Costs({ rows }: { rows: CostChange[] }) {
+  const [shown, setShown] = useState(firstRows);
+  const compare = (title: string, field: keyof Estimate): Column<CostChange>[] => [
+    { title: `${title} now`, kind: 'numeric', cell: (c) => money(c.before[field], c.currency) },
+    { title: `${title} after`, kind: 'numeric', cell: (c) => <strong>{money(c.after[field], c.currency)}</strong> },
+  ];
+  return (
+    <>
+      <Notice tone="warn">
+        This affects what {plural(clustersIn(rows), 'cluster')} will pay. The estimates assume the usage of the last
+        seven days.
+      </Notice>
+      <Table<CostChange>
+        label="Cost before and after"
+        rows={rows.slice(0, shown)}
+        columns={[
+          { title: 'Cluster', cell: (c) => <strong>{c.cluster}</strong> },
+          ...compare('This month', 'this_month'),
+          ...compare('Full month', 'full_month'),
+        ]}
+      />
+      {shown < rows.length && (
+        <button type="button" onClick={() => setShown(rows.length)}>
+          Show all {count(rows.length)} costs
+        </button>
+      )}
+    </>
+  );
+}
+
 /** A count that has reached its limit has no predicted refusals, but cannot grow. */
 const isFull = (i: Impact) => !i.unlimited && !i.refused_before && i.peak === i.allowed;
 const restricts = (i: Impact) => i.over_now || i.refused + i.delayed > 0 || isFull(i);
-const clustersIn = (impacts: Impact[]) => new Set(impacts.map((i) => i.cluster)).size;
+const clustersIn = (rows: { cluster: string }[]) => new Set(rows.map((i) => i.cluster)).size;
 
-function Verdict({ clusters, items, remaining }: Preview) {
+function Verdict({ clusters, items, remaining, costs }: Preview) {
   const still = clustersIn(remaining.filter(restricts));
   if (items.length)
     return (
@@ -83,6 +123,7 @@ function Verdict({ clusters, items, remaining }: Preview) {
         restricted.
       </Notice>
     );
+  if (costs && !remaining.length) return <p>No limit would have refused more in the last 24 hours.</p>;
   return (
     <Notice tone="good">
       {remaining.length

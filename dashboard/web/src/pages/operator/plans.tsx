@@ -53,7 +53,11 @@ export function PlanSelect({
           initial={current}
           options={{
             '': 'Select a plan',
-            ...Object.fromEntries(plans.filter((p) => p.active || p.code === current).map((p) => [p.code, p.code])),
+            ...Object.fromEntries(
+              plans
+                .filter((p) => p.active || p.code === current)
+                .map((p) => [p.code, p.price ? `${p.code} (${describeFee(p.price)})` : p.code]),
+            ),
           }}
         />
       )}
@@ -171,16 +175,17 @@ function PlanForm({ initial, existing }: { initial: Draft; existing?: Plan }) {
       toast('Plan created');
       return;
     }
+    const patch = { ...draft, replace_price: true }; // an emptied field is left out of the price
     openDialog(
       <FormDialog
         title="Review changes"
         submit="Save plan"
         wide
-        onSubmit={() => api.patch(admin`/plans/${code}`, draft, existing).then(() => 'Plan saved')}
+        onSubmit={() => api.patch(admin`/plans/${code}`, patch, existing).then(() => 'Plan saved')}
       >
         <Changes of={differences(describe(existing), describe(draft))} />
         <Notice>This applies to {plural(existing.clusters, 'cluster')} at once.</Notice>
-        <PlanPreview url={admin`/plans/${code}/preview`} patch={draft} />
+        <PlanPreview url={admin`/plans/${code}/preview`} patch={patch} />
       </FormDialog>,
     );
   }
