@@ -269,6 +269,15 @@ CREATE TABLE queengate.demand (
     FOREIGN KEY (cluster_id) REFERENCES queengate.clusters(id) ON DELETE CASCADE
 );
 
+CREATE TABLE queengate.former_admins (
+    user_id uuid NOT NULL,
+    tenant_id uuid NOT NULL,
+    PRIMARY KEY (user_id),
+    FOREIGN KEY (tenant_id) REFERENCES queengate.tenants(id) ON DELETE CASCADE,
+    FOREIGN KEY (user_id) REFERENCES queengate.users(id) ON DELETE CASCADE
+);
+CREATE INDEX former_admins_tenant ON queengate.former_admins USING btree (tenant_id);
+
 CREATE TABLE queengate.gateways_alone (
     gateway text NOT NULL,
     said_at timestamp with time zone NOT NULL,

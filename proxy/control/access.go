@@ -214,6 +214,13 @@ func (c *call) authorizeConsole() error {
 	if c.caller.user == uuid.Nil {
 		return wire.Errorf(wire.Forbidden, "the console API needs a login; operator keys work under %s", wire.AdminPrefix)
 	}
+	if c.route.withoutCluster && !c.caller.has(scopeAll) {
+		tenant, err := value[uuid.NullUUID](c, "", "SELECT queengate.tenant_without_clusters($1)", c.caller.user)
+		if err != nil || tenant.Valid {
+			c.tenant, c.caller.role = tenant.UUID, roleTenantAdmin
+			return err
+		}
+	}
 	if err := c.selectCluster(); err != nil {
 		return err
 	}
@@ -239,7 +246,7 @@ func (c *call) authorizeConsole() error {
 		c.caller.role, highest = roleTenantAdmin, plans.RoleAdmin
 	case highest == plans.RoleNone:
 		return errNoRole
-	case suspended:
+	case suspended && !c.route.whileSuspended:
 		return &wire.Error{Code: wire.ClusterSuspended}
 	case tenantAdmin:
 		c.caller.role = roleTenantAdmin

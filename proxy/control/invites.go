@@ -86,7 +86,10 @@ func issueInvite(c *call, email, role string, ttl time.Duration) (wire.Invite, e
 		return invite, err
 	}
 	slug, err := value[string](c, "", "SELECT slug FROM queengate.cluster($1)", c.cluster)
-	invite.Link = deliver(c, token, wire.LinkInfo{Kind: "invite", Email: invite.Email, ClusterSlug: slug, Role: role, ExpiresAt: invite.ExpiresAt})
+	if err != nil {
+		return invite, err
+	}
+	invite.Link, err = deliver(c, token, wire.LinkInfo{Kind: "invite", Email: invite.Email, ClusterSlug: slug, Role: role, ExpiresAt: invite.ExpiresAt})
 	return invite, err
 }
 
@@ -103,14 +106,37 @@ func issueReset(c *call, user string, ttl time.Duration) (*wire.Link, error) {
 	token := login.NewToken()
 	info, err := one[wire.LinkInfo](c, "user", "SELECT 'reset' AS kind, email, expires_at FROM queengate.issue_reset($1, $2, $3, $4, $5)",
 		user, token.Hash(), ttl, optionalID(c.caller.user), optionalID(c.caller.key))
-	return deliver(c, token, info), err
+	if err != nil {
+		return nil, err
+	}
+	return deliver(c, token, info)
 }
 
 // deliver returns a link that is filled in after the commit, because mailing it is slow and cannot be rolled back.
-func deliver(c *call, token login.Token, info wire.LinkInfo) *wire.Link {
+func deliver(c *call, token login.Token, info wire.LinkInfo) (*wire.Link, error) {
+	if c.api.opts.Login.SendsMail() && !c.caller.has(scopeUsers) {
+		if err := reserveMail(c, info); err != nil {
+			return nil, err
+		}
+	}
 	link := &wire.Link{ExpiresAt: info.ExpiresAt}
 	c.afterCommit(func() { *link = c.api.opts.Login.Deliver(c.r, token, info) })
-	return link
+	return link, nil
+}
+
+// reserveMail counts an email that a tenant admin causes. Over a limit it refuses the link instead of showing it, which would
+// let the admin register someone else's address.
+func reserveMail(c *call, info wire.LinkInfo) error {
+	var tenant, address time.Duration
+	err := c.db.QueryRow(c.ctx, "SELECT queengate.reserve_tenant_mail($1), queengate.reserve_address_mail($2, $3)",
+		c.tenant, info.Kind, info.Email).Scan(&tenant, &address)
+	switch {
+	case tenant > 0:
+		return &wire.Error{Code: wire.RateLimited, RetryAfter: tenant, Detail: "the tenant has used its daily allowance of emails; try again tomorrow, or ask the operator to send the link"}
+	case address > 0:
+		return &wire.Error{Code: wire.RateLimited, RetryAfter: address, Detail: "this address was sent too many links; try again in an hour"}
+	}
+	return err
 }
 
 func optionalID(id uuid.UUID) uuid.NullUUID { return uuid.NullUUID{UUID: id, Valid: id != uuid.Nil} }

@@ -136,6 +136,12 @@ func (a *API) operation(schemas huma.Registry, rt *route, console bool) *huma.Op
 	if console {
 		addParameter(op, "header", wire.HeaderActCluster)
 		op.Description = "Needs " + roleDescriptions[rt.role] + "."
+		if rt.whileSuspended {
+			op.Description += " Works while the cluster is suspended."
+		}
+		if rt.withoutCluster {
+			op.Description += " After the tenant's last cluster is deleted, its admins keep access."
+		}
 		return op
 	}
 	op.Security = append(op.Security, map[string][]string{"operatorKey": rt.scope.names()})

@@ -12,11 +12,11 @@ import (
 func planSwitchRoutes() []route {
 	return []route{
 		{
-			method: "GET", console: "/plans", role: roleTenantAdmin, query: paged(),
+			method: "GET", console: "/plans", role: roleTenantAdmin, whileSuspended: true, query: paged(),
 			summary: "List the cluster's plan and the self-service plans that it can choose from", handler: noBody(listOffers),
 		},
 		{
-			method: "POST", console: "/plan/preview", role: roleTenantAdmin, readOnly: true,
+			method: "POST", console: "/plan/preview", role: roleTenantAdmin, readOnly: true, whileSuspended: true,
 			summary: "Predict the cost and the restrictions of a self-service plan", handler: withBody(previewSwitch),
 		},
 		{
@@ -26,18 +26,18 @@ func planSwitchRoutes() []route {
 	}
 }
 
-// selectOffers hides the other plans from a cluster whose plan only the operator can change.
-const selectOffers = `SELECT p.*, p.code = mine.code AS current
-	FROM (` + selectPlans + `) p, (` + selectPlans + ` WHERE code = (SELECT plan_code FROM queengate.clusters WHERE id = $1)) mine
-	WHERE (p.code = mine.code OR mine.self_service AND p.self_service AND p.active)`
+// selectOffers hides the other plans from a cluster whose plan only the operator can change. It takes the cluster and the
+// plans of sign-up.
+const selectOffers = `SELECT p.*, p.code = c.plan_code AS current FROM (` + selectPlans + `) p, queengate.clusters c
+	WHERE c.id = $1 AND (p.code = c.plan_code OR p.active AND queengate.is_self_service(p.code, $2) AND queengate.is_self_service(c.plan_code, $2))`
 
 func listOffers(c *call) (wire.List[wire.PlanOffer], error) {
-	return list[wire.PlanOffer](c, listing{sql: selectOffers, args: []any{c.cluster}, key: "code"})
+	return list[wire.PlanOffer](c, listing{sql: selectOffers, args: []any{c.cluster, c.api.opts.Login.SignUpPlans()}, key: "code"})
 }
 
 // findOffer refuses an unknown plan and one that is not offered in the same words.
 func findOffer(c *call, code string) (wire.PlanOffer, error) {
-	offer, err := one[wire.PlanOffer](c, "plan", selectOffers+" AND p.code = $2", c.cluster, code)
+	offer, err := one[wire.PlanOffer](c, "plan", selectOffers+" AND p.code = $3", c.cluster, c.api.opts.Login.SignUpPlans(), code)
 	if isNotFound(err) {
 		err = badField("plan", "not offered to this cluster; ask the operator")
 	}
@@ -78,7 +78,7 @@ func previewSwitch(c *call, in wire.PlanChange) (out wire.PlanSwitchPreview, _ e
 		out.Currency, out.Before, out.After = costs[0].Currency, costs[0].Before, costs[0].After
 	}
 	out.Limits.Costs = nil
-	out.Obstacle, err = value[string](c, "", "SELECT coalesce(queengate.plan_switch_obstacle($1, $2), '')", c.cluster, next.Code)
+	out.Obstacle, err = value[string](c, "", "SELECT coalesce(queengate.plan_switch_obstacle($1, $2, $3), '')", c.cluster, next.Code, c.api.opts.Login.SignUpPlans())
 	if err == nil && out.Obstacle == "" {
 		out.Obstacle, err = usageObstacle(c, next)
 	}
@@ -96,7 +96,7 @@ func prepareSwitch(c *call) error {
 }
 
 func switchPlan(c *call, in wire.PlanChange) (wire.PlanOffer, error) {
-	if err := c.exec("plan", "SELECT queengate.switch_plan($1, $2)", c.cluster, in.Plan); err != nil {
+	if err := c.exec("plan", "SELECT queengate.switch_plan($1, $2, $3)", c.cluster, in.Plan, c.api.opts.Login.SignUpPlans()); err != nil {
 		return wire.PlanOffer{}, err
 	}
 	if obstacle := c.prepared.(string); obstacle != "" { // the error rolls the change back

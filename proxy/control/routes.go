@@ -60,6 +60,10 @@ type route struct {
 	text string
 	// apiKeys opens a console route to the cluster's API keys that have the read scope.
 	apiKeys bool
+	// whileSuspended keeps a console route open while its cluster is suspended or being deleted.
+	whileSuspended bool
+	// withoutCluster opens a console route to the admins of a tenant's last cluster after its deletion.
+	withoutCluster bool
 }
 
 func (rt *route) writes() bool { return rt.method != http.MethodGet && !rt.readOnly }

@@ -166,24 +166,34 @@ func (c *call) forgotPassword(in wire.EmailAddress) (wire.OK, error) {
 	}
 }
 
-// mailResets serves forgotPassword. It skips accounts that use only single sign-on: a password would let their users in
-// after the identity provider has removed them.
+// mailResets serves forgotPassword.
 func (s *Service) mailResets(ctx context.Context) {
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case email := <-s.resets:
-			token := NewToken()
-			info, err := value[wire.LinkInfo](ctx, s.db, `SELECT to_jsonb(queengate.issue_reset(id, $2, $3, NULL, NULL))
-				FROM queengate.users u WHERE email = queengate.stored_email($1, $4) AND (password_hash IS NOT NULL OR NOT queengate.can_log_in(u))`,
-				email, token.Hash(), ResetTTL, parse.OptionalEmail(email))
-			if err == nil {
-				info.Kind = kindReset
-				s.mailLink(ctx, token, info)
-			} else if !errors.Is(err, pgx.ErrNoRows) {
+			if err := s.mailReset(ctx, email); err != nil && !errors.Is(err, pgx.ErrNoRows) {
 				s.opts.Log.Warn("cannot create a requested reset link", "err", err)
 			}
 		}
 	}
+}
+
+// mailReset skips accounts that use only single sign-on: a password would let their users in after the identity provider has
+// removed them. Over the limit of emails it issues no link, so the last one that was mailed stays valid.
+func (s *Service) mailReset(ctx context.Context, email string) error {
+	user, err := value[*string](ctx, s.db, `SELECT CASE WHEN queengate.reserve_address_mail('forgot', email) = '0' THEN id::text END
+		FROM queengate.users u WHERE email = queengate.stored_email($1, $2) AND (password_hash IS NOT NULL OR NOT queengate.can_log_in(u))`,
+		email, parse.OptionalEmail(email))
+	if err != nil || user == nil {
+		return err
+	}
+	token := NewToken()
+	info, err := value[wire.LinkInfo](ctx, s.db, `SELECT to_jsonb(queengate.issue_reset($1, $2, $3, NULL, NULL))`, *user, token.Hash(), ResetTTL)
+	if err == nil {
+		info.Kind = kindReset
+		s.mailLink(ctx, token, info)
+	}
+	return err
 }

@@ -96,6 +96,9 @@ func mailHost(publicURL string) (string, error) {
 	return "[" + u.Hostname() + "]", nil
 }
 
+// SendsMail reports whether links are mailed.
+func (s *Service) SendsMail() bool { return s.opts.SMTP.Addr != "" }
+
 func (s *Service) sendMail(ctx context.Context, to, subject, body string) error {
 	// An account named "x<y@example.com>" must not be mailed at y@example.com.
 	if parsed, err := netmail.ParseAddress(to); err != nil || parsed.Address != to {
@@ -116,12 +119,13 @@ func (s *Service) sendMail(ctx context.Context, to, subject, body string) error 
 	return client.DialAndSendWithContext(ctx, m)
 }
 
-// mailLink reports whether the mail server accepted the link, and logs why not. The text holds nothing that a tenant wrote.
+// mailLink reports whether the mail server accepted the link, and logs why not. A tenant can choose part of its slug, so
+// the subject never has it.
 func (s *Service) mailLink(ctx context.Context, token Token, info wire.LinkInfo) bool {
 	subject, intro := "Set your Queengate password", "Open this link to set your Queengate password:"
 	if info.Kind == kindInvite {
-		subject = "You are invited to " + info.ClusterSlug + " on Queengate"
-		intro = fmt.Sprintf("Open this link to join the cluster %s as %s:", info.ClusterSlug, info.Role)
+		subject = "You are invited to a cluster on Queengate"
+		intro = fmt.Sprintf("Open this link to join the cluster %q as %s:", info.ClusterSlug, info.Role)
 	}
 	body := fmt.Sprintf("%s\n\n%s\n\nThe link works once, until %s.\nIf you did not expect this email, ignore it.\n",
 		intro, s.opts.PublicURL+token.path(info.Kind), info.ExpiresAt.UTC().Format("2 January 2006 15:04 MST"))

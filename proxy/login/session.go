@@ -98,7 +98,7 @@ const sqlMe = `
 	)
 	SELECT jsonb_build_object('user_id', u.id, 'email', u.email, 'name', u.name, 'tenant_slug', t.slug,
 		'is_operator', u.is_operator, 'has_local_password', u.password_hash IS NOT NULL, 'totp_enabled', u.totp_enabled,
-		'totp_removed_at', u.totp_removed_at, 'recovery_codes_left', (SELECT count(*) FROM queengate.recovery_codes WHERE user_id = u.id), 'billing', queengate.shows_billing(u),
+		'totp_removed_at', u.totp_removed_at, 'recovery_codes_left', (SELECT count(*) FROM queengate.recovery_codes WHERE user_id = u.id), 'billing', queengate.shows_billing(u, $4),
 		'clusters', (SELECT jsonb_agg(m) FROM (SELECT * FROM mine ORDER BY slug LIMIT $3) m),
 		'more_clusters', (SELECT count(*) > $3 FROM mine),
 		'acting_cluster', (SELECT to_jsonb(m) FROM mine m WHERE $2 IN (id::text, slug) ORDER BY slug = $2 LIMIT 1))
@@ -106,7 +106,7 @@ const sqlMe = `
 
 func (c *call) me() (wire.Me, error) {
 	acting := strings.ToLower(c.r.Header.Get(wire.HeaderActCluster))
-	me, err := value[wire.Me](c.ctx, c.db, sqlMe, c.session.Account.ID, acting, maxMeClusters)
+	me, err := value[wire.Me](c.ctx, c.db, sqlMe, c.session.Account.ID, acting, maxMeClusters, c.opts.SignUpPlans)
 	me.ExpiresAt, me.ActClusterHeader = c.session.ExpiresAt, wire.HeaderActCluster
 	return me, err
 }

@@ -25,10 +25,21 @@ var (
 
 func (c Config) offersSignUp() bool { return len(c.SignUpPlans) > 0 }
 
+// SignUpPlans returns the codes of the plans that sign-up offers. The caller must not change the slice.
+func (s *Service) SignUpPlans() []string { return s.opts.SignUpPlans }
+
 // beginSignUp stores a link for an address, and for its identity at the provider if there is one.
 func (c *call) beginSignUp(email, provider, subject string) (Token, error) {
 	if err := c.throttle(sqlCountAttempt, kindSignUp, email); err != nil {
 		return "", err
+	}
+	if provider == "" { // the link will be mailed
+		delay, err := value[time.Duration](c.ctx, c.db, `SELECT queengate.reserve_address_mail($1, $2)`, kindSignUp, email)
+		if err != nil {
+			return "", err
+		} else if delay > 0 {
+			return "", &wire.Error{Code: wire.RateLimited, Detail: "this address was sent too many links; use one of them, or try again in an hour", RetryAfter: delay}
+		}
 	}
 	token := NewToken()
 	stored, err := value[bool](c.ctx, c.db, `SELECT queengate.begin_signup($1, $2, nullif($3, ''), nullif($4, ''))`, token.Hash(), email, provider, subject)

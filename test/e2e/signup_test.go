@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"fmt"
 	"regexp"
 	"strings"
 	"testing"
@@ -89,4 +90,90 @@ func TestSignUpBySingleSignOn(t *testing.T) {
 	b = s.browser()
 	form = b.follow(b.authorize(b.begin().String(), "2|ada@example.com"))
 	b.want(409, "POST /auth/signup/complete", m{"token": form.Fragment, "name": "Other", "plan": "free"})
+}
+
+// signUp creates a tenant on the plan free, and returns its admin.
+func signUp(op adminClient, inbox chan string, email string) adminClient {
+	op.anonymous().want(200, "POST /auth/signup", m{"email": email})
+	op.anonymous().want(200, "POST /auth/signup/complete", m{
+		"token": mailedToken(op.t, inbox, email, "signup"), "name": "Queengate Support", "plan": "free", "password": memberPassword,
+	})
+	return op.loggedIn(email, memberPassword)
+}
+
+func TestStrangersCanCauseOnlyAFewEmails(t *testing.T) {
+	t.Parallel()
+	op, inbox := startMail(t, "off", "QUEENGATE_LOGIN_SIGNUP_PLANS=free")
+	first, second := signUp(op, inbox, "first@example.com"), signUp(op, inbox, "second@example.com")
+	invite := func(admin adminClient, status int, email string) {
+		t.Helper()
+		r := admin.want(status, "POST /api/console/invites", m{"email": email, "role": "viewer"})
+		if status == 201 {
+			if text := <-inbox; regexp.MustCompile(`Subject:.*support`).MatchString(text) {
+				t.Errorf("the subject has the tenant's words:\n%s", text)
+			}
+		} else if r.header.Get("Retry-After") == "" {
+			t.Errorf("no Retry-After with %s", r.body)
+		}
+	}
+
+	// An address gets three an hour from all tenants together. A refusal costs none of the tenant's ten a day.
+	for range 3 {
+		invite(first, 201, "ada@example.com")
+	}
+	invite(first, 429, "ada@example.com")
+	invite(second, 429, "Ada+2@example.com")
+	for i := range 7 {
+		invite(first, 201, fmt.Sprint(i, "@example.com"))
+	}
+	invite(first, 429, "bob@example.com")
+	slug := first.get("/api/console/overview").text("slug")
+	op.exec(t, "UPDATE queengate.tenants SET created_at = now() - interval '8 days' WHERE slug = $1", slug)
+	invite(first, 201, "bob@example.com")
+
+	// Operators are not limited, and the tenants that they create have no daily allowance.
+	op.want(201, "POST /clusters/"+slug+"/invites", m{"email": "ada@example.com", "role": "viewer"})
+	mailedToken(t, inbox, "ada@example.com", "invite")
+	_, admin := op.newMember("demo", "admin")
+	for i := range 11 {
+		invite(admin, 201, fmt.Sprint(i, "@example.org"))
+	}
+
+	anyone := op.anonymous()
+	for range 3 {
+		anyone.want(200, "POST /auth/signup", m{"email": "ada@example.com"})
+		mailedToken(t, inbox, "ada@example.com", "signup")
+	}
+	anyone.want(429, "POST /auth/signup", m{"email": "ada@example.com"})
+
+	// Requests are served in order, so the fourth has sent nothing once the next email arrives. The third link stays valid.
+	var token string
+	for range 3 {
+		anyone.want(200, "POST /auth/forgot", m{"email": "first@example.com"})
+		token = mailedToken(t, inbox, "first@example.com", "reset")
+	}
+	anyone.want(200, "POST /auth/forgot", m{"email": "first@example.com"})
+	anyone.want(200, "POST /auth/forgot", m{"email": "second@example.com"})
+	mailedToken(t, inbox, "second@example.com", "reset")
+	anyone.want(200, "POST /auth/link", m{"token": token})
+
+	op.exec(t, "UPDATE queengate.login_attempts SET expires_at = now()")
+	invite(second, 201, "ada@example.com")
+}
+
+func TestATenantSwitchesAmongThePlansOfSignUp(t *testing.T) {
+	t.Parallel()
+	op, inbox := startMail(t, "off", "QUEENGATE_LOGIN_SIGNUP_PLANS=free,team")
+	admin := signUp(op, inbox, "ada@example.com")
+	if r := admin.get("/auth/me"); strings.Contains(string(r.body), "billing") {
+		t.Errorf("with nothing to choose from: %s", r.body)
+	}
+	op.want(201, "POST /plans", m{"code": "team", "self_service": true, "price": m{"currency": "EUR", "monthly_fee": "49"}})
+	admin.get("/auth/me").has(`{"billing":true}`)
+	admin.get("/api/console/plans").has(`{"items":[{"code":"free","current":true},{"code":"team"}]}`)
+	admin.want(400, "PUT /api/console/plan", m{"plan": "pro"})
+	admin.want(200, "PUT /api/console/plan", m{"plan": "team"})
+	if obstacle := admin.want(200, "POST /api/console/plan/preview", m{"plan": "free"}).text("obstacle"); !strings.Contains(obstacle, "24 hours") {
+		t.Errorf("the way back to free: %q", obstacle)
+	}
 }

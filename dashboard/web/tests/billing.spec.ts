@@ -25,6 +25,7 @@ test('price a plan, sign up, switch plans and read the statement', async ({ brow
   const settings = {
     QUEENGATE_LOGIN_PUBLIC_URL: baseURL,
     QUEENGATE_LOGIN_SIGNUP_PLANS: 'free,dev',
+    QUEENGATE_GATEWAY_WIPE_SETTLE: '0s',
     QUEENGATE_OIDC_ISSUER: provider.issuer,
     QUEENGATE_OIDC_CLIENT_ID: 'queengate',
     QUEENGATE_OIDC_CLIENT_SECRET: 'secret',
@@ -38,13 +39,10 @@ test('price a plan, sign up, switch plans and read the statement', async ({ brow
   await withServer(
     settings,
     async (server) => {
+      const sql = (text: string) => execFileSync('psql', [server.postgres_dsn, '-Atc', text]).toString();
       const setClock = (time: string) =>
-        execFileSync('psql', [
-          server.postgres_dsn,
-          '-c',
-          `CREATE OR REPLACE FUNCTION queengate.billing_clock() RETURNS timestamptz LANGUAGE sql
-            AS $$ SELECT date_trunc('month', now(), 'UTC') + interval '${time}' $$`,
-        ]);
+        sql(`CREATE OR REPLACE FUNCTION queengate.billing_clock() RETURNS timestamptz LANGUAGE sql
+          AS $$ SELECT date_trunc('month', now(), 'UTC') + interval '${time}' $$`);
       setClock('0'); // the start of the month, so that the fee is a whole one
 
       await startSession(operator, server, server.admin_email, server.admin_password);
@@ -125,11 +123,30 @@ test('price a plan, sign up, switch plans and read the statement', async ({ brow
       await expect(ui.dialog.getByRole('button', { name: 'Switch plan' })).toBeDisabled();
       await ui.click('Cancel');
 
+      // The statement stays readable while the tenant is suspended, and after its only cluster is gone.
+      await server.admin('PUT', `/tenants/${slug}/status`, { status: 'suspended' });
+      await ui.open('');
+      await ui.follow('cost and statements');
+      await expect(ui.row('Current')).toContainText('Pro');
+      await expect(ui.row('22.90 EUR').getByRole('link')).toBeVisible();
+      await expect(ui.stat('Cost so far')).toBeVisible();
+      await expect(ui.main).not.toContainText('Could not load');
+      await ui.expectAccessible();
+      await server.admin('DELETE', `/clusters/${slug}`);
+      const remaining = () => sql(`SELECT slug FROM queengate.clusters WHERE slug = '${slug}'`);
+      await expect.poll(remaining, { timeout: 90_000 }).toBe('');
+      await ui.open('');
+      await ui.row('22.90 EUR').getByRole('link').click();
+      await expect(ui.row('Monthly fee')).toContainText('19.90 EUR');
+
       await ui.logOut();
       await ui.follow('Continue with Example ID');
       await ui.submit('Create account', { Organization: 'Globex' });
       await ui.expectTitle('Getting started');
-      await expect(ui.page.getByRole('link', { name: 'Billing' })).toHaveCount(0);
+      await ui.go('Billing'); // free has no price, but sign-up offers it
+      await ui.click('Preview', ui.row('Developer'));
+      await ui.save('Switch plan');
+      await expect(ui.row('Current')).toContainText('Developer');
       expect([...ui.problems, ...operator.problems]).toEqual([]);
       await Promise.all([ui.page.close(), operator.page.close()]);
     },

@@ -161,6 +161,10 @@ BEGIN
     END IF;
     DELETE FROM queengate.api_keys WHERE cluster_id = p_cluster;
     GET DIAGNOSTICS v_keys = ROW_COUNT;
+    DELETE FROM queengate.former_admins WHERE tenant_id = v_cluster.tenant_id;
+    INSERT INTO queengate.former_admins
+        SELECT u.id, u.tenant_id FROM queengate.cluster_roles r JOIN queengate.users u ON u.id = r.user_id
+        WHERE r.cluster_id = p_cluster AND r.role = 'admin' AND u.tenant_id = v_cluster.tenant_id;
     DELETE FROM queengate.cluster_roles WHERE cluster_id = p_cluster;
     DELETE FROM queengate.clusters WHERE id = p_cluster;
     v_result := jsonb_build_object('broker_tenant_uuid', v_cluster.broker_tenant_uuid, 'cell', v_cluster.cell, 'keys', v_keys,

@@ -149,15 +149,23 @@ BEGIN
 END
 $$;
 
+-- is_self_service reports whether tenants can switch to and from a plan. p_signup_plans is a setting of the gateway.
+CREATE OR REPLACE FUNCTION queengate.is_self_service(p_plan text, p_signup_plans text[]) RETURNS boolean
+LANGUAGE sql STABLE
+SET search_path = pg_catalog, pg_temp
+AS $$
+    SELECT (p_plan = ANY (p_signup_plans)) IS TRUE OR EXISTS (SELECT FROM queengate.plan_offers WHERE plan_code = p_plan AND self_service)
+$$;
+
 -- plan_switch_obstacle returns why a tenant cannot move a cluster to a self-service plan, or NULL.
-CREATE OR REPLACE FUNCTION queengate.plan_switch_obstacle(p_cluster uuid, p_plan text) RETURNS text
+CREATE OR REPLACE FUNCTION queengate.plan_switch_obstacle(p_cluster uuid, p_plan text, p_signup_plans text[]) RETURNS text
 LANGUAGE sql STABLE
 SET search_path = pg_catalog, pg_temp SET timezone = 'UTC'
 AS $$
     SELECT CASE
         WHEN c.plan_code = p_plan THEN NULL
-        WHEN (n.self_service AND p.active) IS NOT TRUE THEN format('plan %s is not offered', p_plan)
-        WHEN o.self_service IS NOT TRUE THEN 'only the operator can change the current plan'
+        WHEN (queengate.is_self_service(p_plan, p_signup_plans) AND p.active) IS NOT TRUE THEN format('plan %s is not offered', p_plan)
+        WHEN NOT queengate.is_self_service(c.plan_code, p_signup_plans) THEN 'only the operator can change the current plan'
         WHEN c.status <> 'active' OR t.status <> 'active' THEN 'the cluster is not active; ask the operator'
         WHEN c.overrides <> '{}' OR c.modes <> '{}' THEN 'the cluster has custom limits; ask the operator'
         WHEN p.cell_class <> (SELECT cell_class FROM queengate.plans WHERE code = c.plan_code) THEN format('this plan needs a %s cell; ask the operator', p.cell_class)
@@ -178,7 +186,7 @@ AS $$
 $$;
 
 -- switch_plan is assign_plan for tenants.
-CREATE OR REPLACE FUNCTION queengate.switch_plan(p_cluster uuid, p_plan text) RETURNS void
+CREATE OR REPLACE FUNCTION queengate.switch_plan(p_cluster uuid, p_plan text, p_signup_plans text[]) RETURNS void
 LANGUAGE plpgsql
 SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS $$
@@ -188,7 +196,7 @@ DECLARE
 BEGIN
     PERFORM queengate.lock_changes();
     v_cluster := queengate.cluster(p_cluster);
-    v_obstacle := queengate.plan_switch_obstacle(p_cluster, p_plan);
+    v_obstacle := queengate.plan_switch_obstacle(p_cluster, p_plan, p_signup_plans);
     IF v_obstacle IS NOT NULL THEN
         RAISE EXCEPTION '%', v_obstacle USING ERRCODE = 'object_not_in_prerequisite_state';
     END IF;
@@ -199,16 +207,50 @@ BEGIN
 END
 $$;
 
+-- tenant_without_clusters returns the user's tenant if it has no cluster and the user was an admin of its last one, or NULL.
+CREATE OR REPLACE FUNCTION queengate.tenant_without_clusters(p_user uuid) RETURNS uuid
+LANGUAGE sql STABLE
+SET search_path = pg_catalog, pg_temp
+AS $$
+    SELECT tenant_id FROM queengate.former_admins a
+    WHERE user_id = p_user AND NOT EXISTS (SELECT FROM queengate.clusters WHERE tenant_id = a.tenant_id)
+$$;
+
 -- shows_billing reports whether the dashboard has prices, statements or a choice of plans to show to a user.
-CREATE OR REPLACE FUNCTION queengate.shows_billing(p_user queengate.users) RETURNS boolean
+CREATE OR REPLACE FUNCTION queengate.shows_billing(p_user queengate.users, p_signup_plans text[]) RETURNS boolean
 LANGUAGE sql STABLE
 SET search_path = pg_catalog, pg_temp
 AS $$
     SELECT CASE WHEN p_user.is_operator
         THEN EXISTS (SELECT FROM queengate.plan_offers WHERE price IS NOT NULL OR self_service) OR EXISTS (SELECT FROM queengate.statements)
             OR EXISTS (SELECT FROM queengate.billing_accounts)
-        ELSE (SELECT bool_and(queengate.administers(p_user.id, c.id))
-                AND (bool_or(o.self_service) OR EXISTS (SELECT FROM queengate.billing_accounts WHERE tenant_id = p_user.tenant_id))
-            FROM queengate.clusters c LEFT JOIN queengate.plan_offers o USING (plan_code) WHERE c.tenant_id = p_user.tenant_id) IS TRUE END
+        ELSE EXISTS (SELECT FROM queengate.billing_accounts WHERE tenant_id = queengate.tenant_without_clusters(p_user.id))
+            OR (SELECT bool_and(queengate.administers(p_user.id, c.id)) AND (
+                    EXISTS (SELECT FROM queengate.billing_accounts WHERE tenant_id = p_user.tenant_id)
+                    OR bool_or(o.self_service OR c.plan_code = ANY (p_signup_plans) AND EXISTS (
+                        SELECT FROM queengate.plans p WHERE p.code <> c.plan_code AND p.active AND queengate.is_self_service(p.code, p_signup_plans))))
+                FROM queengate.clusters c LEFT JOIN queengate.plan_offers o USING (plan_code) WHERE c.tenant_id = p_user.tenant_id) IS TRUE END
+$$;
+
+-- Release 97016f5 calls these three without the plans of sign-up.
+CREATE OR REPLACE FUNCTION queengate.plan_switch_obstacle(p_cluster uuid, p_plan text) RETURNS text
+LANGUAGE sql STABLE
+SET search_path = pg_catalog, pg_temp
+AS $$
+    SELECT queengate.plan_switch_obstacle(p_cluster, p_plan, '{}')
+$$;
+
+CREATE OR REPLACE FUNCTION queengate.switch_plan(p_cluster uuid, p_plan text) RETURNS void
+LANGUAGE sql
+SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$
+    SELECT queengate.switch_plan(p_cluster, p_plan, '{}')
+$$;
+
+CREATE OR REPLACE FUNCTION queengate.shows_billing(p_user queengate.users) RETURNS boolean
+LANGUAGE sql STABLE
+SET search_path = pg_catalog, pg_temp
+AS $$
+    SELECT queengate.shows_billing(p_user, '{}')
 $$;
 REVOKE ALL ON ALL ROUTINES IN SCHEMA queengate FROM PUBLIC;

@@ -12,6 +12,7 @@ export interface MeCluster {
   slug: string;
   roles: string[];
   tenant_slug: string;
+  status: string;
 }
 
 interface Account {

@@ -22,6 +22,16 @@ export function currentCluster(): MeCluster | undefined {
   return me && [me.acting_cluster, ...me.clusters].find((c) => c && c.slug === route.get().params.cluster);
 }
 
+/** Whether the current cluster is closed to the user, who can then only read its billing. */
+export const isClosed = () =>
+  !session.get().me?.is_operator && ['suspended', 'deleting'].includes(currentCluster()?.status ?? '');
+
+/** Whether the user's tenant has lost its last cluster, and billing is all that is left to see. */
+export function hasOnlyBilling() {
+  const { me } = session.get();
+  return !!me?.billing && !me.is_operator && !me.clusters.length;
+}
+
 /** Decides which controls are shown. The servers enforce the rights. */
 export function can(role: 'admin' | 'producer' | 'consumer'): boolean {
   return standalone || !!currentCluster()?.roles.some((r) => r === role || r === 'admin');

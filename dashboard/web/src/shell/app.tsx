@@ -5,7 +5,7 @@ import { api, setUser } from '../api/client';
 import { admin } from '../api/control';
 import { toApiError } from '../api/http';
 import { useQuery, type Query } from '../api/query';
-import { currentCluster, session, standalone } from '../api/session';
+import { currentCluster, hasOnlyBilling, isClosed, session, standalone } from '../api/session';
 import { href, navigate, route, setParams, useParams } from '../lib/router';
 import { useStore } from '../lib/store';
 import { TOTPRemovedNotice } from '../pages/account/account';
@@ -13,7 +13,7 @@ import { ForgotPassword, SetPassword } from '../pages/account/links';
 import { Login } from '../pages/account/login';
 import { ClusterPauses } from '../pages/cluster/paused';
 import { DialogHost } from '../ui/dialog';
-import { Empty, Failure, Loaded, ToastHost } from '../ui/feedback';
+import { Empty, Failure, Loaded, Notice, ToastHost } from '../ui/feedback';
 import { Card, Page } from '../ui/layout';
 import { lazy } from '../ui/lazy';
 import { audiences, findRoute } from './routes';
@@ -56,7 +56,8 @@ function Authenticated() {
   // A cluster's own host name starts with its slug, and serves no other cluster.
   const preferred = named(location.hostname.split('.')[0]) ?? named(localStorage.getItem('cluster')) ?? me?.clusters[0];
   useLayoutEffect(() => {
-    if (cluster) localStorage.setItem('cluster', cluster);
+    if (hasOnlyBilling() && !route.get().page) navigate(href('billing'), { replace: true });
+    else if (cluster) localStorage.setItem('cluster', cluster);
     else if (preferred) setParams({ cluster: preferred.slug });
     else if (me?.is_operator && !route.get().page) navigate(href('admin'), { replace: true });
   }, [cluster, preferred, me]);
@@ -100,13 +101,27 @@ function Shell({ user }: { user: Query<unknown> }) {
       </header>
       <main ref={main} tabIndex={-1}>
         <TOTPRemovedNotice />
-        {showsPauses && <ClusterPauses key={params.cluster} />}
+        {showsPauses && !isClosed() && <ClusterPauses key={params.cluster} />}
+        {isClosed() && <ClosedNotice />}
         <Content key={key} user={user} />
       </main>
       <DialogHost />
     </div>
   );
 }
+
+const ClosedNotice = () => (
+  <Notice tone="warn">
+    This cluster is {currentCluster()?.status === 'deleting' ? 'being deleted' : 'suspended'}.{' '}
+    {audiences.billing.allowed() ? (
+      <>
+        You can still read its <a href={href('billing')}>cost and statements</a>.
+      </>
+    ) : (
+      'Ask your admin or the operator.'
+    )}
+  </Notice>
+);
 
 function Content({ user }: { user: Query<unknown> }) {
   const [crash, retry] = useErrorBoundary() as [unknown, () => void];

@@ -31,7 +31,7 @@ import {
   type LucideIcon,
 } from 'lucide-preact';
 import type { FunctionComponent } from 'preact';
-import { can, currentCluster, session, standalone } from '../api/session';
+import { can, currentCluster, hasOnlyBilling, session, standalone } from '../api/session';
 import { Account } from '../pages/account/account';
 import { ClusterAudit, OperatorAudit } from '../pages/cluster/audit';
 import { Domains } from '../pages/cluster/domains';
@@ -71,7 +71,7 @@ export const audiences = {
   member: { allowed: () => !!currentCluster() },
   admin: { allowed: () => !standalone && can('admin') },
   operator: { allowed: () => !!session.get().me?.is_operator },
-  billing: { allowed: () => !!currentCluster() && !!session.get().me?.billing },
+  billing: { allowed: () => (!!currentCluster() && !!session.get().me?.billing) || hasOnlyBilling() },
   user: { allowed: () => !standalone },
 };
 

@@ -23,13 +23,16 @@ interface SwitchPreview {
 }
 
 export function Billing() {
-  const offers = useQuery('/api/console/plans', undefined, listAll<Offer>);
+  const cluster = currentCluster();
+  const offers = useQuery(cluster ? '/api/console/plans' : null, undefined, listAll<Offer>);
   return (
     <Page title="Billing">
       <CurrentCost url="/api/console/cost" />
-      <Card title={`Plan of ${currentCluster()?.slug ?? 'this cluster'}`}>
-        <Loaded query={offers}>{(all) => <Offers all={all} />}</Loaded>
-      </Card>
+      {cluster && (
+        <Card title={`Plan of ${cluster.slug}`}>
+          <Loaded query={offers}>{(all) => <Offers all={all} />}</Loaded>
+        </Card>
+      )}
       <Card title="Statements">
         <StatementList url="/api/console/statements" detail="billing/detail" />
       </Card>
