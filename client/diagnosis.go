@@ -112,7 +112,7 @@ func (c *Client) DeadLetterMessage(ctx context.Context, m *StoredMessage, group,
 	return result.ID, err
 }
 
-// ErrorSignature counts the dead letters whose errors differ only in numbers and ids.
+// ErrorSignature counts the dead letters whose errors differ only in ids and in numbers other than status codes.
 type ErrorSignature struct {
 	Signature    string    `json:"signature"` // for [DeadLetterFilter]
 	Count        int64     `json:"count"`

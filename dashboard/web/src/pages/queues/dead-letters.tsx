@@ -209,7 +209,7 @@ function CommonErrors({ queue }: { queue: string }) {
   return (
     <Card
       title="Common errors"
-      about="Among the newest 10,000; numbers and IDs are ignored"
+      about="Among the newest 10,000; IDs and numbers other than status codes are ignored"
       actions={
         !all &&
         (total ?? 0) > rowsShown && (
