@@ -28,6 +28,10 @@ type QueueOptions struct {
 	RetryBackoffMs              int // delay after a message's first failure, doubled for each further one; 0: none
 	RetryBackoffMaxMs           int // upper limit of that delay; 0: MaxRetryDelay
 	MaxDeliveries               int // expired leases after which a message is dead-lettered; 0: no limit
+
+	Unordered bool // a group may hold many leases on a partition; cannot be turned off
+	MaxBatch  int  // of an unordered queue: messages per pop, at least 1
+	MaxLeases int  // of an unordered queue: live leases per partition and group; 0: no limit
 }
 
 // DefaultOptions returns what an omitted option means to configure.
@@ -72,9 +76,10 @@ type option struct {
 	min, max int  // for num
 	clamp    bool // a number beyond them becomes the nearest of them, as the answer then shows
 	pattern  func(string) bool
+	kept     bool // a request that omits it keeps it, also in replace mode
 }
 
-const optionCount = 24
+const optionCount = 27
 
 // options lists the queue options. Values out of range are refused, but for the one that the protocol
 // clamps; its answer echoes what became of it.
@@ -103,6 +108,9 @@ var options = [optionCount]option{
 	{name: "retryBackoffMs", num: func(o *QueueOptions) *int { return &o.RetryBackoffMs }, max: maxRetryDelayMs},
 	{name: "retryBackoffMaxMs", num: func(o *QueueOptions) *int { return &o.RetryBackoffMaxMs }, max: maxRetryDelayMs},
 	{name: "maxDeliveries", num: func(o *QueueOptions) *int { return &o.MaxDeliveries }},
+	{name: "unordered", flag: func(o *QueueOptions) *bool { return &o.Unordered }, kept: true},
+	{name: "maxBatch", num: func(o *QueueOptions) *int { return &o.MaxBatch }, kept: true},
+	{name: "maxLeases", num: func(o *QueueOptions) *int { return &o.MaxLeases }, kept: true},
 }
 
 const maxOption = 1<<31 - 1
@@ -154,7 +162,8 @@ func optionIndex(key []byte) int {
 }
 
 // Apply returns the options after the request: on top of defaults (replace) or of stored (merge); an explicit null
-// restores the default in both modes. absent is what ConfigureDefault means.
+// restores the default in both modes. The options of unordered queues are always merged, because many programs configure
+// their queues at every start. absent is what ConfigureDefault means.
 func (r *ConfigureRequest) Apply(stored, defaults QueueOptions, absent ConfigureMode) QueueOptions {
 	mode := r.Mode
 	if mode == ConfigureDefault {
@@ -166,10 +175,12 @@ func (r *ConfigureRequest) Apply(stored, defaults QueueOptions, absent Configure
 	}
 	for i := range options {
 		v, o := &r.set[i], &options[i]
-		if !v.named {
-			continue
-		}
 		switch {
+		case !v.named && o.kept && o.num != nil:
+			*o.num(&out) = *o.num(&stored)
+		case !v.named && o.kept:
+			*o.flag(&out) = *o.flag(&stored)
+		case !v.named:
 		case o.num != nil && v.null:
 			*o.num(&out) = *o.num(&defaults)
 		case o.num != nil:
@@ -183,6 +194,9 @@ func (r *ConfigureRequest) Apply(stored, defaults QueueOptions, absent Configure
 		default:
 			*o.flag(&out) = v.flag
 		}
+	}
+	if out.Unordered {
+		out.MaxBatch = max(out.MaxBatch, 1)
 	}
 	return out
 }

@@ -19,6 +19,7 @@ const (
 	AckStaleLease   = "invalid or expired lease (invalid_lease)"
 	AckPassed       = "already committed: the cursor moved past this message before this ack"
 	AckUnresolvable = "unresolvable: transaction not in the ack window (hash purged or never pushed); if leased, the message redelivers"
+	AckNeedsLease   = "failures under several leases of an unordered queue: give each ack its leaseId"
 	AckUndecided    = "ack flush failed; lease will expire and redeliver"
 )
 
@@ -65,6 +66,9 @@ const (
 	outcomeResolve
 	outcomeWide
 	outcomeFrame
+	outcomeUnordered
+	outcomeDecidedSpans // this and the next come from queen.ack_spans
+	outcomeNeedsLease
 )
 
 const actFiled = 3
@@ -73,8 +77,9 @@ const actFiled = 3
 // docs/design/delivery.md. Dead letters are filed in the statement that moves the cursor past them.
 //
 // Groups of one (partition, consumer group) that only complete under one lease are decided as one; any other that
-// meets its like is decided after it, in a commit of its own. Three cases cost another round trip, for their groups
-// only: offsets that the lease named does not cover are resolved by hash; a dead letter's payload is read and offered
+// meets its like is decided after it, in a commit of its own. Groups of unordered queues share a commit of their own.
+// Three cases cost another round trip, for their groups only:
+// offsets that the lease named does not cover are resolved by hash; a dead letter's payload is read and offered
 // with a second call, which decides afresh; a group that must search far more of the sidecar than its batch runs alone.
 //
 // A nil error means that every verdict stands. A group that failed after others of its bundle were committed has
@@ -171,8 +176,11 @@ func (s *Store) ackRound(ctx context.Context, b *ackBundle, jobs []*ackJob, alon
 	defer c.release()
 	b.write(c, jobs, width)
 	c.bools(len(jobs), func(i int) bool { return b.groups[jobs[i].members[0]].Undelivered })
-	answered := 0
-	err := s.run(ctx, ackCall, c, func(r [][]byte) {
+	routine, answered := ackCall, 0
+	if jobs[0].unordered {
+		routine = ackSpansCall
+	}
+	err := s.run(ctx, routine, c, func(r [][]byte) {
 		answered++
 		b.absorb(jobs[asInt8(r[ackOrdinal])-1], r)
 	})

@@ -14,15 +14,16 @@ import (
 
 // ackJob is what is decided at once: a group, or several that only complete under the same lease.
 type ackJob struct {
-	members []int // groups, in input order
-	hashed  bool  // offsets are unknown or were not believed
-	alone   bool
-	done    bool
-	rounds  int
-	wants   bool    // the message at sig must be read before it can be filed
-	offsets []int64 // of the items, as resolved by hash; -1 for what the span does not hold
-	frame   *frame
-	delay   time.Duration // the longest that a signal asks for; negative: none does
+	members   []int // groups, in input order
+	hashed    bool  // offsets are unknown or were not believed
+	alone     bool
+	unordered bool // for queen.ack_spans
+	done      bool
+	rounds    int
+	wants     bool    // the message at sig must be read before it can be filed
+	offsets   []int64 // of the items, as resolved by hash; -1 for what the span does not hold
+	frame     *frame
+	delay     time.Duration // the longest that a signal asks for; negative: none does
 
 	low, high       int64 // of the offsets named
 	top, sig        int64 // highest completed, lowest signal; -1 for none
@@ -74,7 +75,7 @@ func newAckBundle(groups []AckGroup) *ackBundle {
 			b.failGroup(i, AckNoConsumer) // no cursor can have that name
 			continue
 		}
-		j := ackJob{named: g.Lease != "", low: math.MaxInt64, high: -1, top: -1, sig: -1, delay: -1}
+		j := ackJob{named: g.Lease != "", unordered: g.Unordered, low: math.MaxInt64, high: -1, top: -1, sig: -1, delay: -1}
 		j.lease, j.readable = parseLease(g.Lease)
 		j.hashed = !j.named
 		j.add(i, g)
@@ -134,10 +135,12 @@ func (b *ackBundle) items(j *ackJob, each func(group, item int, it *AckItem, at 
 	}
 }
 
-// next returns the jobs of the next round: the undecided ones in order, one per cursor, a wide one by itself.
+// next returns the jobs of the next round: the undecided ones in order, one per cursor, a wide one by itself. Those
+// of unordered queues follow together.
 func (b *ackBundle) next() (round []*ackJob, alone bool) {
 	clear(b.used)
 	var wide *ackJob
+	var unordered []*ackJob
 	for i := range b.jobs {
 		j := &b.jobs[i]
 		if j.done {
@@ -145,6 +148,10 @@ func (b *ackBundle) next() (round []*ackJob, alone bool) {
 		}
 		if j.rounds == ackRounds {
 			b.fail(j, AckUndecided)
+			continue
+		}
+		if j.unordered && !j.alone {
+			unordered = append(unordered, j)
 			continue
 		}
 		g := &b.groups[j.members[0]]
@@ -159,6 +166,9 @@ func (b *ackBundle) next() (round []*ackJob, alone bool) {
 		case wide == nil:
 			wide = j
 		}
+	}
+	if len(round) == 0 {
+		round = unordered
 	}
 	if len(round) == 0 && wide != nil {
 		return []*ackJob{wide}, true
@@ -274,8 +284,14 @@ func (b *ackBundle) absorb(j *ackJob, r [][]byte) {
 		j.alone = true
 	case outcomeFrame:
 		j.sig, j.wants = asInt8(r[ackSignal]), true
+	case outcomeUnordered:
+		j.unordered = true
+	case outcomeNeedsLease:
+		b.fail(j, AckNeedsLease)
 	case outcomeDecided:
 		b.decide(j, r)
+	case outcomeDecidedSpans:
+		b.decideSpans(j, r)
 	}
 }
 

@@ -37,6 +37,7 @@ var tableBounds = map[string]bound{
 	"ephemeral_queues":    {limit: wire.LimitEphemeralQueues},
 	"log_txns":            {limit: "retention", other: "16 bytes per message of the deduplication window"},
 
+	"log_spans":          {other: "at most 10,000 per cursor, each for unfinished messages, with an error of 256 characters"},
 	"redrives":           {other: "4 running per tenant; 1,000 ended ones, with their filters cut short"},
 	"queue_metrics":      {other: "expires, see PurgeHistory"},
 	"broker_metrics":     {other: "expires, see PurgeHistory"},
@@ -92,7 +93,7 @@ func TestEveryTableHasALimitOrAnExpiry(t *testing.T) {
 	}
 
 	// Whatever the storage limit counts must be credited when it is deleted.
-	for _, queue := range []string{"sales.orders", "other"} {
+	for _, queue := range []string{"sales.orders", "other", "jobs"} {
 		if _, _, err := w.store.DeleteQueue(w.ctx, tenant, queue); err != nil {
 			t.Fatal(err)
 		}

@@ -38,15 +38,17 @@ type BrowseCursor struct {
 	Committed int64
 	BatchEnd  int64     // (Committed, BatchEnd] is leased while Expires is not zero
 	Expires   time.Time // of a live lease
+	Ahead     int64     // of an unordered queue: so many messages after Committed were delivered; see Store.Spans
 }
 
 // laneColumns and laneCursors read a BrowseLane of aliases p and q. Index: log_consumers_pkey.
 const (
-	laneColumns = queueColumns + `, p.id, p.uid, p.name, p.log_start, p.last_offset, k.names, k.committed, k.ends, k.expires`
+	laneColumns = queueColumns + `, p.id, p.uid, p.name, p.log_start, p.last_offset, k.names, k.committed, k.ends, k.expires, k.ahead`
 	laneCursors = `
 CROSS JOIN LATERAL (
     SELECT array_agg(k.consumer_group ORDER BY k.consumer_group) AS names, array_agg(k.committed ORDER BY k.consumer_group) AS committed,
         array_agg(coalesce(k.batch_end, -1) ORDER BY k.consumer_group) AS ends,
+        array_agg(coalesce(k.handed_to - k.committed, 0) ORDER BY k.consumer_group) AS ahead,
         array_agg(CASE WHEN k.lease_expires_at > clock_timestamp() THEN k.lease_expires_at END ORDER BY k.consumer_group) AS expires
     FROM queen.log_consumers k WHERE k.partition_id = p.id
 ) k`
@@ -120,15 +122,15 @@ func scanLane(row pgx.Row) (*BrowseLane, error) {
 	l := new(BrowseLane)
 	var last int64
 	var groups []string
-	var committed, ends []int64
+	var committed, ends, ahead []int64
 	var expires []*time.Time
-	if err := row.Scan(append(l.Queue.fields(), &l.ID, &l.UID, &l.Name, &l.LogStart, &last, &groups, &committed, &ends, &expires,
+	if err := row.Scan(append(l.Queue.fields(), &l.ID, &l.UID, &l.Name, &l.LogStart, &last, &groups, &committed, &ends, &expires, &ahead,
 		&l.Low, &l.High)...); err != nil {
 		return nil, err
 	}
 	l.Low, l.High = max(l.Low, l.LogStart), min(l.High, last)
 	for i, g := range groups {
-		c := BrowseCursor{Group: g, Committed: committed[i], BatchEnd: ends[i]}
+		c := BrowseCursor{Group: g, Committed: committed[i], BatchEnd: ends[i], Ahead: ahead[i]}
 		if expires[i] != nil {
 			c.Expires = *expires[i]
 		}
@@ -254,6 +256,38 @@ func (s *Store) DeadOffsets(ctx context.Context, tenant uuid.UUID, ranges []Offs
 		err := rows.Scan(&n, &d.Offset, &d.Error, &d.RetryCount)
 		if err == nil {
 			out[n-1] = append(out[n-1], d)
+		}
+		return err
+	})
+	return out, err
+}
+
+// UnfinishedSpan is a run of messages of an unordered queue that a group has received and not finished.
+type UnfinishedSpan struct {
+	Group       string
+	First, Last int64
+	LeasedUntil *time.Time // nil without a live lease
+}
+
+// Indexes: log_consumers_pkey, log_spans_pkey.
+var spansInRanges = statement(`SELECT w.n, s.consumer_group, s.first_offset, s.last_offset, CASE WHEN s.lease IS NOT NULL AND s.due > now() THEN s.due END
+FROM unnest($1::bigint[], $2::bigint[], $3::bigint[]) WITH ORDINALITY AS w (id, low, high, n)
+JOIN queen.log_consumers k ON k.partition_id = w.id AND k.unfinished > 0
+CROSS JOIN LATERAL (
+    SELECT * FROM queen.log_spans s WHERE s.partition_id = w.id AND s.consumer_group = k.consumer_group AND s.last_offset >= w.low
+    ORDER BY s.last_offset LIMIT greatest(w.high - w.low + 1, 0)) s
+WHERE s.first_offset <= w.high ORDER BY w.n, s.consumer_group, s.last_offset`)
+
+// Spans returns, for each range, the spans that reach into it, by group and offset. One read, no lock.
+func (s *Store) Spans(ctx context.Context, ranges []OffsetRange) ([][]UnfinishedSpan, error) {
+	ids, lows, highs := splitRanges(ranges)
+	out := make([][]UnfinishedSpan, len(ranges))
+	err := s.query(ctx, "browse spans", spansInRanges, []any{ids, lows, highs}, func(rows pgx.Rows) error {
+		var n int64
+		var u UnfinishedSpan
+		err := rows.Scan(&n, &u.Group, &u.First, &u.Last, &u.LeasedUntil)
+		if err == nil {
+			out[n-1] = append(out[n-1], u)
 		}
 		return err
 	})

@@ -65,6 +65,8 @@ const claimRounds = 4
 // there, to be acknowledged once they are opened. Times are the database's. Never waits for a lock or for messages. The blobs
 // are the caller's. An error after the first round may leave leases behind; they expire.
 //
+// A pop whose first candidate is Unordered takes one span of one partition instead, and may wait briefly for its cursor.
+//
 // A candidate whose Origin was looked up in another life of the database than it is in now is ClaimStale.
 func (s *Store) ClaimBundle(ctx context.Context, claims []Claim) ([][]Claimed, error) {
 	// One session for all rounds, and before the first: what the ids are worth depends on the life of the database.
@@ -74,6 +76,9 @@ func (s *Store) ClaimBundle(ctx context.Context, claims []Claim) ([][]Claimed, e
 	}
 	defer conn.Release()
 	b := newClaimBundle(claims, pg.LifeOf(conn.Conn()))
+	if err := s.claimSpans(ctx, conn.Conn(), b); err != nil {
+		return nil, err
+	}
 	if err := s.claimReady(ctx, conn.Conn(), b); err != nil {
 		return nil, err
 	}
@@ -157,6 +162,8 @@ func newClaimBundle(claims []Claim, life pg.Life) *claimBundle {
 				b.results[i][j].Status, b.open[i][j] = ClaimMissing, false
 			case of != (Origin{}) && of.Life != life:
 				b.results[i][j].Status, b.open[i][j] = ClaimStale, false
+			case claims[i].gate(j).Unordered != claims[i].gate(0).Unordered:
+				b.open[i][j] = false // left for another pop
 			}
 		}
 	}

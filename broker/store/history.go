@@ -102,7 +102,7 @@ type Minute struct {
 }
 
 var (
-	writeMinute = statement(`SELECT queen.write_history($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13)`)
+	writeMinute = statement(`SELECT queen.mark_serves_unordered($1) FROM queen.write_history($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13)`)
 	purge       = statement(`SELECT queen.purge_history(clock_timestamp() - $1::bigint * interval '1 second', $2)`)
 )
 
@@ -126,7 +126,7 @@ func (s *Store) WriteMinute(ctx context.Context, b Broker, m *Minute) error {
 			p.CPUUserPct, p.CPUSysPct, p.RSSBytes, p.HeapBytes, p.Goroutines, p.Parked, p.PoolSize, p.PoolIdle, p.PoolActive,
 			p.SchedLagMs, p.SchedLagMaxMs,
 		},
-	}, []any{new(int32)})
+	}, []any{nil})
 }
 
 // purgeStep is how many rows of a kind one purge deletes at most.

@@ -32,7 +32,7 @@ var readers = strings.Fields(`
 	Levels Lingering Liveness Lookup LookupQueue Message Names Namespaces Overview Parked PartitionGrowth Partitions Pending PendingIn
 	KVBytes UnbilledRedrives
 	BacklogHistory BacklogsDue BlockedPartitions Deliveries LetterAtOffset MessageAt SearchSegments SearchSize SegmentAt TimerQueues
-	EachDepth EachPartition EachPending EachPendingIn GroupPage LaggingPage NewChanges
+	Spans EachDepth EachPartition EachPending EachPendingIn GroupPage LaggingPage NewChanges
 	PendingOf Pool Postgres ProcessHistory QueueActivity QueueDepth QueueHistory QueuePartitions Queues Redrive RedrivePage Redrives
 	RetentionFirm RetentionHistory RetentionSoft SafeTime ScopeQueues SegmentHeads Segments Sidecar SidecarDue State
 	Switches Tasks TenantHistory TraceNames TracesByName TracesOfMessage Usage Workload`)
@@ -77,10 +77,11 @@ func (h *hunter) segments() (segs []Segment) {
 
 func (h *hunter) claims() (cs []Claim) {
 	group := h.group()
+	q, _ := h.db.LookupQueue(h.ctx, h.tenant, "sales.q") // a wrong kind only makes the claim miss
 	for _, p := range h.partitions() {
 		cs = append(cs, Claim{
 			Candidates: []int64{p.ID}, Of: Origin{p.QueueID, p.Life}, Group: group, Worker: uuid.Must(uuid.NewV7()), Lease: time.Second,
-			Budget: 1 + h.IntN(5), AutoAck: h.IntN(4) == 0, Conflate: false,
+			Budget: 1 + h.IntN(5), AutoAck: h.IntN(4) == 0, Unordered: q != nil && q.Options.Unordered,
 		})
 	}
 	return cs
@@ -228,6 +229,9 @@ var writers = map[string]func(h *hunter) error{
 	"ClearQueue": func(h *hunter) error { return only(h.db.ClearQueue(h.ctx, h.tenant, "sales.q", h.name())) },
 	"Configure": func(h *hunter) error {
 		body := fmt.Sprintf(`{"queue":"sales.q","mode":"merge","options":{"retentionEnabled":true,"completedRetentionSeconds":%d,"maxWaitTimeSeconds":2}}`, 1+h.IntN(2))
+		if h.IntN(4) == 0 { // until the queue is deleted
+			body = `{"queue":"sales.q","mode":"merge","options":{"unordered":true,"maxBatch":3}}`
+		}
 		return only(h.db.Configure(h.ctx, h.tenant, configure(h.t, body), wire.ConfigureMerge, Caps{}))
 	},
 	"DeadLetterHead": func(h *hunter) error {
@@ -308,6 +312,14 @@ var writers = map[string]func(h *hunter) error{
 			ids = append(ids, p.ID)
 		}
 		_, _, err := h.db.ExtendKnown(h.ctx, h.tenant, uuid.NewString(), 1, ids)
+		return err
+	},
+	"ShortenLease": func(h *hunter) error {
+		cs := h.claims()
+		got, err := h.db.ClaimBundle(h.ctx, cs)
+		for i := range got {
+			err = errors.Join(err, h.db.ShortenLease(h.ctx, got[i][0].PartitionID, cs[i].Group, cs[i].Worker, got[i][0].After+1))
+		}
 		return err
 	},
 	"FinishRedrive": func(h *hunter) error {

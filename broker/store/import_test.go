@@ -190,7 +190,12 @@ func TestAnImportRefusesInvalidRows(t *testing.T) {
 		{"kv", "version", binary64(1<<53 - 1), "KV version"},
 		{"queues", "kafka_partitions", []byte("2000000000"), "queues: kafka_partitions"},
 		{"queues", "retention_seconds", []byte("-1"), "queues: an option"},
-		{"log_consumers", "committed", []byte("1000"), "log_consumers: the cursor"},
+		{"log_consumers", "delivered_to", []byte("1000"), "log_consumers: the cursor"},
+		{"log_consumers", "committed", []byte("1000"), "outside its cursor"},
+		{"log_consumers", "earlier_deliveries", []byte(`"{0,9000000000,0}"`), "log_consumers: earlier_deliveries"},
+		{"log_consumers", "unfinished", []byte("7"), "log_consumers: the cursor does not match its spans"},
+		{"log_spans", "consumer_group", []byte("nobody"), "log_spans: the span overlaps another or is outside its cursor"},
+		{"log_spans", "deliveries", []byte("2147483647"), "log_spans: a count"},
 		{"redrives", "fence", []byte("9223372036854775800"), "redrives: fence"},
 		{"redrives", "rate", []byte("1000000"), "redrives: rate"},
 		{"kafka_members", "group_name", []byte("none"), "kafka_members: the group"},
@@ -321,8 +326,8 @@ func TestTheWorkOfAnImportIsBoundedByItsRows(t *testing.T) {
 	if err := w.importFile(e); err != nil {
 		t.Fatal(err)
 	}
-	if trims := w.count("SELECT count(*) FROM queen.log_trims"); trims != 2 {
-		t.Errorf("%d trims for two partitions", trims)
+	if trims := w.count("SELECT count(*) FROM queen.log_trims"); trims != 3 {
+		t.Errorf("%d trims for three partitions", trims)
 	}
 	if _, err := w.store.SweepTrimmed(w.ctx, w.task(TaskRetention), 1_000_000); err != nil || w.count("SELECT count(*) FROM queen.log_segments") != 0 {
 		t.Errorf("the sweep left segments, error %v", err)

@@ -10,11 +10,22 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// pendingSince is when the oldest of the n.pending messages of the partition p was pushed, or NULL. It is queen.pending_since
+// pendingSince is when the oldest of the last n.behind messages of the partition p was pushed, or NULL. It is queen.pending_since
 // without the call, which would cost more than the rest of a partition's row. Index: log_segments_pkey.
-const pendingSince = `CASE WHEN n.pending > p.last_offset - p.log_start AND n.pending > 0 THEN p.oldest_live_at WHEN n.pending > 0 THEN (
-    SELECT g.created_at FROM queen.log_segments g WHERE g.partition_id = p.id AND g.base_offset <= p.last_offset - n.pending + 1
+const pendingSince = `CASE WHEN n.behind > p.last_offset - p.log_start AND n.behind > 0 THEN p.oldest_live_at WHEN n.behind > 0 THEN (
+    SELECT g.created_at FROM queen.log_segments g WHERE g.partition_id = p.id AND g.base_offset <= p.last_offset - n.behind + 1
      ORDER BY g.base_offset DESC LIMIT 1) END`
+
+// These fragments are about the cursor k on the partition p. They call a routine only if the queue is unordered.
+const (
+	// finishedAhead counts the finished messages after k.committed.
+	finishedAhead = `CASE WHEN k.handed_to > k.committed THEN queen.finished_ahead(k, p.log_start) ELSE 0 END`
+	// spanLeases counts the live leases of an unordered cursor.
+	spanLeases = `CASE WHEN k.leases > 0 THEN (queen.running_spans(k)).leases ELSE 0 END`
+	// leasedMessages counts the messages under live leases.
+	leasedMessages = `CASE WHEN k.leases > 0 THEN (queen.running_spans(k)).messages
+    WHEN k.lease_expires_at > now() THEN k.batch_end - k.committed ELSE 0 END`
+)
 
 // secondsSince is the age of a time in whole seconds, and 0 for NULL.
 func secondsSince(at string) string {
@@ -46,13 +57,17 @@ const laneRows = `(
            CASE WHEN k.lease_expires_at > now() THEN k.worker_id END AS worker,
            CASE WHEN k.lease_expires_at > now() THEN k.lease_acquired_at END AS acquired_at,
            CASE WHEN k.retry_at > now() THEN k.retry_at END AS retry_at,
-           coalesce(n.pending, 0) AS pending, ` + pendingSince + ` AS since
+           ` + spanLeases + ` AS span_leases, k.handed_to IS NOT NULL AS unordered,
+           CASE WHEN k.handed_to IS NOT NULL THEN least(
+                CASE WHEN k.handed_to < p.last_offset THEN queen.pending_since(p.id, greatest(k.handed_to, p.log_start - 1)) END,
+                CASE WHEN least(k.next_retry, k.next_expiry) < now() THEN least(k.next_retry, k.next_expiry) END) END AS claimable_since,
+           coalesce(n.behind, 0) - ` + finishedAhead + ` AS pending, ` + pendingSince + ` AS since
       FROM queen.log_partitions p
       LEFT JOIN queen.log_consumers k ON k.partition_id = p.id AND k.consumer_group = g.consumer_group
      CROSS JOIN LATERAL (
            SELECT CASE WHEN k.committed IS NOT NULL OR r.mode IS NOT NULL OR g.consumer_group = '` + wire.QueueModeGroup + `' THEN
                       greatest(p.last_offset - greatest(coalesce(k.committed,
-                          queen.start_offset(r.mode, r.seed_from, r.last_partition, p)), p.log_start - 1), 0) END AS pending) n
+                          queen.start_offset(r.mode, r.seed_from, r.last_partition, p)), p.log_start - 1), 0) END AS behind) n
      WHERE p.queue_id = q.id OFFSET 0
 ) l`
 
@@ -64,9 +79,11 @@ var (
     CASE WHEN g.consumer_group = '` + wire.QueueModeGroup + `' THEN q.default_ack_at ELSE r.last_ack_at END,
     coalesce(q.namespace, ''), coalesce(q.task, '')
 FROM ` + groupsOnQueues + ` CROSS JOIN LATERAL (
-    SELECT count(DISTINCT l.worker) FILTER (WHERE l.worker IS NOT NULL) AS workers, count(*) FILTER (WHERE l.has_cursor) AS cursors,
+    SELECT count(DISTINCT l.worker) FILTER (WHERE l.worker IS NOT NULL) + coalesce(sum(l.span_leases), 0)::bigint AS workers,
+           count(*) FILTER (WHERE l.has_cursor) AS cursors,
            count(*) FILTER (WHERE l.pending > 0) AS lagging, coalesce(sum(l.pending), 0)::bigint AS pending,
-           count(*) FILTER (WHERE l.blocked) AS blocked, min(l.since) AS since, min(l.since) FILTER (WHERE l.retry_at IS NULL) AS ready_since
+           count(*) FILTER (WHERE l.blocked) AS blocked, min(l.since) AS since,
+           min(CASE WHEN l.unordered THEN l.claimable_since WHEN l.retry_at IS NULL THEN l.since END) AS ready_since
       FROM ` + laneRows + `) s
 ORDER BY g.consumer_group, g.queue`)
 	laggingLanes = statement(`SELECT * FROM (` + selectLanes + ` WHERE l.pending > 0) l
@@ -175,11 +192,11 @@ FROM (SELECT $1::uuid AS tenant_id, $2::bigint AS queue_id, $3::text COLLATE "C"
 LEFT JOIN queen.group_registrations r ON r.tenant_id = g.tenant_id AND r.queue = g.queue AND r.consumer_group = g.consumer_group
 LEFT JOIN queen.log_partitions p ON p.queue_id = g.queue_id
 LEFT JOIN LATERAL (
-    SELECT c.committed, CASE WHEN c.lease_expires_at > now() THEN c.batch_end - c.committed END AS leased
-      FROM queen.log_consumers c WHERE c.partition_id = p.id AND c.consumer_group = g.consumer_group) k ON true
+    SELECT k.committed, ` + leasedMessages + ` AS leased, ` + finishedAhead + ` AS finished
+      FROM queen.log_consumers k WHERE k.partition_id = p.id AND k.consumer_group = g.consumer_group) k ON true
 CROSS JOIN LATERAL (
     SELECT greatest(p.last_offset - greatest(coalesce(k.committed,
-        queen.start_offset(r.mode, r.seed_from, r.last_partition, p)), p.log_start - 1), 0) AS pending) n
+        queen.start_offset(r.mode, r.seed_from, r.last_partition, p)), p.log_start - 1), 0) - coalesce(k.finished, 0) AS pending) n
 ORDER BY p.name`)
 
 // PartitionDepth is what a group has to read in a partition.

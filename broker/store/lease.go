@@ -51,15 +51,21 @@ SELECT count(*), min(lease_expires_at) FROM renewed`
 var (
 	sqlExtend      = statement(sqlExtendFind + sqlExtendRenew)
 	sqlExtendKnown = statement(sqlExtendFindKnown + sqlExtendRenew)
+	sqlExtendSpan  = statement(`SELECT count(until), min(until) FROM queen.extend_span($1, $2, $3) until`)
+	sqlShorten     = statement(`SELECT queen.shorten_lease($1, $2, $3, $4)`)
 )
 
 // Extend renews every live lease with that id held by the tenant, never shortens, never revives; seconds 0 means
 // the larger of 60 s and the queue's lease time. expires is the earliest new expiry, zero when nothing was renewed: an
 // unknown, foreign, expired or malformed lease renews nothing and is no error.
 //
-// It reads all cursors of the tenant, since a lease does not say which partitions it holds. A broker that granted the
+// Unless the lease is on an unordered queue, it reads all cursors of the tenant, since a lease does not say which partitions it holds.
+// A broker that granted the
 // lease knows them: ExtendKnown.
 func (s *Store) Extend(ctx context.Context, tenant uuid.UUID, lease string, seconds int) (renewed int, expires time.Time, err error) {
+	if renewed, expires, err = s.extend(ctx, tenant, lease, seconds, sqlExtendSpan); renewed > 0 || err != nil {
+		return renewed, expires, err
+	}
 	return s.extend(ctx, tenant, lease, seconds, sqlExtend)
 }
 
@@ -79,6 +85,12 @@ func (s *Store) extend(ctx context.Context, tenant uuid.UUID, lease string, seco
 		return 0, time.Time{}, err
 	}
 	return renewed, earliest.UTC(), nil
+}
+
+// ShortenLease ends a lease on a partition after the offset through, before its client has seen it. The later messages do not
+// count as delivered. It changes nothing if the lease has ended.
+func (s *Store) ShortenLease(ctx context.Context, partition int64, group string, lease uuid.UUID, through int64) error {
+	return s.commit(ctx, "shorten lease", sqlShorten, []any{partition, group, lease, through}, []any{nil})
 }
 
 // maxExtendSeconds keeps the sum inside PostgreSQL's calendar.

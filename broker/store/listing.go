@@ -51,12 +51,16 @@ const partitionCounts = `
 CROSS JOIN LATERAL (
     SELECT min(k.committed) FILTER (WHERE k.consumer_group <> '` + wire.QueueModeGroup + `') AS named,
            min(k.committed) AS any_group,
-           coalesce(sum(k.batch_end - k.committed) FILTER (WHERE k.lease_expires_at > now()), 0) AS leased
-      FROM queen.log_consumers k WHERE k.partition_id = p.id
+           min(k.finished_to) FILTER (WHERE k.consumer_group <> '` + wire.QueueModeGroup + `') AS named_finished,
+           min(k.finished_to) AS any_finished, coalesce(sum(k.leased), 0) AS leased
+      FROM (SELECT k.consumer_group, k.committed, greatest(k.committed, p.log_start - 1) + ` + finishedAhead + ` AS finished_to,
+                   ` + leasedMessages + ` AS leased
+              FROM queen.log_consumers k WHERE k.partition_id = p.id) k
 ) k
 CROSS JOIN LATERAL (
     SELECT greatest(p.last_offset - p.log_start + 1, 0) AS total,
-           greatest(p.last_offset - greatest(coalesce(k.named, k.any_group, p.log_start - 1), p.log_start - 1), 0) AS pending
+           greatest(p.last_offset - greatest(coalesce(k.named, k.any_group, p.log_start - 1), p.log_start - 1), 0) AS behind,
+           greatest(p.last_offset - coalesce(k.named_finished, k.any_finished, p.log_start - 1), 0) AS pending
 ) n
 CROSS JOIN LATERAL (SELECT n.total, n.pending, least(k.leased, n.pending)::bigint AS processing) c`
 

@@ -8,11 +8,15 @@ import (
 )
 
 // What a group has not consumed yet, and since when it may have it. The head of a partition is looked up only under a
-// delay. Indexes: log_partitions (queue_id, name) or its key, group_registrations_pkey, log_consumers_pkey,
+// delay. An unordered cursor with nothing to claim counts as leased until its next span is due.
+// Indexes: log_partitions (queue_id, name) or its key, group_registrations_pkey, log_consumers_pkey,
 // log_segments_pkey. No lock.
 const sqlPendingColumns = `
-SELECT p.id, p.last_offset, coalesce(k.committed, -1),
-       CASE WHEN k.lease_expires_at > clock_timestamp() THEN queen.clamp_time(k.lease_expires_at) END,
+SELECT p.id, p.last_offset, coalesce(k.handed_to, k.committed, -1),
+       CASE WHEN k.lease_expires_at > clock_timestamp() THEN queen.clamp_time(k.lease_expires_at)
+            WHEN least(k.next_expiry, k.next_retry) > clock_timestamp()
+             AND (k.handed_to >= p.last_offset OR k.unfinished >= queen.max_unfinished() OR k.leases >= nullif(d.max_leases, 0))
+            THEN least(k.next_expiry, k.next_retry) END,
        CASE WHEN greatest(h.created_at + d.delay, k.retry_at) > clock_timestamp()
             THEN queen.clamp_time(greatest(h.created_at + d.delay, k.retry_at)) END,
        d.consumer_group`
@@ -37,18 +41,18 @@ const sqlPendingRegistration = `
 
 var (
 	sqlPending = statement(sqlPendingColumns + `
-  FROM (SELECT q.id AS queue_id, w.consumer_group, $3::bigint * interval '1 ms' AS delay, r.mode, r.seed_from, r.last_partition
+  FROM (SELECT q.id AS queue_id, q.max_leases, w.consumer_group, $3::bigint * interval '1 ms' AS delay, r.mode, r.seed_from, r.last_partition
           FROM (SELECT $2::text COLLATE "C" AS consumer_group) w
           JOIN queen.queues q ON q.id = $1` + sqlPendingRegistration + `) d
   JOIN queen.log_partitions p ON p.queue_id = d.queue_id` + sqlPendingJoins + ` ORDER BY p.id`)
 	sqlPendingIn = statement(sqlPendingColumns + `, d.queue
-  FROM (SELECT q.id AS queue_id, q.name AS queue, w.consumer_group, q.delayed_processing * interval '1 s' AS delay,
+  FROM (SELECT q.id AS queue_id, q.name AS queue, q.max_leases, w.consumer_group, q.delayed_processing * interval '1 s' AS delay,
                r.mode, r.seed_from, r.last_partition
           FROM (SELECT $2::text COLLATE "C" AS consumer_group) w
           JOIN queen.queues q ON q.id = ANY ($1::bigint[])` + sqlPendingRegistration + `) d
   JOIN queen.log_partitions p ON p.queue_id = d.queue_id` + sqlPendingJoins + ` ORDER BY p.id`)
 	sqlPendingOf = statement(sqlPendingColumns + `
-  FROM (SELECT w.n, w.id, w.consumer_group, w.delay * interval '1 ms' AS delay, r.mode, r.seed_from, r.last_partition
+  FROM (SELECT w.n, w.id, q.max_leases, w.consumer_group, w.delay * interval '1 ms' AS delay, r.mode, r.seed_from, r.last_partition
           FROM (SELECT n, id, consumer_group COLLATE "C" AS consumer_group, delay
                   FROM unnest($1::bigint[], $2::text[], $3::bigint[]) WITH ORDINALITY AS u(id, consumer_group, delay, n)) w
           JOIN queen.log_partitions o ON o.id = w.id

@@ -92,7 +92,7 @@ func (b *claimBundle) ready(async bool) (execution, bool) {
 // readyCandidates returns how many leading candidates of pop i go to queen.claim_ready, and notes them in keys.
 func (b *claimBundle) readyCandidates(i int) int {
 	p := &b.claims[i]
-	if p.AutoAck || p.Conflate || !p.Ready && p.MaxPartitions != 1 {
+	if p.AutoAck || p.Conflate || p.Unordered || !p.Ready && p.MaxPartitions != 1 {
 		return 0
 	}
 	n := len(p.Candidates)
@@ -121,8 +121,8 @@ func (s *Store) ackCompleted(ctx context.Context, b *ackBundle) (took bool, err 
 		j := &b.jobs[i]
 		g := &b.groups[j.members[0]]
 		key := ackKey{g.Partition, g.Group}
-		if _, earlier := b.used[key]; earlier {
-			continue // decided after the one before it
+		if _, earlier := b.used[key]; earlier || j.unordered {
+			continue // decided after the one before it, or by queen.ack_spans
 		}
 		b.used[key] = struct{}{}
 		if !j.hashed && j.readable && j.sig < 0 && j.top >= 0 {

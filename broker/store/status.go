@@ -65,9 +65,9 @@ type Leases struct {
 }
 
 // Indexes: queues (tenant_id, name), log_partitions (queue_id, name), log_consumers_pkey.
-var leases = statement(`SELECT q.name, count(*) FILTER (WHERE k.lease_expires_at > now()),
-    count(DISTINCT k.partition_id) FILTER (WHERE k.lease_expires_at > now()),
-    coalesce(sum(k.batch_end - k.committed) FILTER (WHERE k.lease_expires_at > now()), 0)::bigint, coalesce(sum(k.total_consumed), 0)::bigint
+var leases = statement(`SELECT q.name, count(*) FILTER (WHERE k.lease_expires_at > now()) + sum(` + spanLeases + `)::bigint,
+    count(DISTINCT k.partition_id) FILTER (WHERE k.lease_expires_at > now() OR ` + spanLeases + ` > 0),
+    sum(` + leasedMessages + `)::bigint, coalesce(sum(k.total_consumed), 0)::bigint
 FROM queen.queues q JOIN queen.log_partitions p ON p.queue_id = q.id JOIN queen.log_consumers k ON k.partition_id = p.id
 WHERE q.tenant_id = $1 GROUP BY q.id`)
 

@@ -25,6 +25,8 @@ func (s *Store) RegisterStream(ctx context.Context, tenant uuid.UUID, r *wire.St
 	switch outcome {
 	case "closed":
 		err = wire.Errorf(wire.Forbidden, "the tenant has been deleted")
+	case "unordered":
+		err = &wire.Error{Code: wire.InvalidRequest, Members: `"success":false`, Detail: "source_queue is unordered, and a stream needs its messages in order"}
 	case "mismatch":
 		err = &wire.Error{
 			Code: wire.Conflict, Members: `"success":false`,

@@ -98,7 +98,8 @@ WHERE before < 262144`)
         + (SELECT coalesce(sum(bytes), 0) FROM queen.kv_usage WHERE tenant_id = $1))::bigint,
     n.live, n.live > 0 OR EXISTS (SELECT FROM queen.fences WHERE tenant = $1 AND state IN ('copying', 'paused', 'frozen')),
     NOT EXISTS (SELECT FROM queen.queues q WHERE q.tenant_id = $1
-        AND (q.encryption_enabled OR EXISTS (SELECT FROM queen.log_partitions p WHERE p.queue_id = q.id AND p.sealed)))
+        AND (q.encryption_enabled OR EXISTS (SELECT FROM queen.log_partitions p WHERE p.queue_id = q.id AND p.sealed))),
+    EXISTS (SELECT FROM queen.queues q WHERE q.tenant_id = $1 AND q.unordered)
 FROM queen.count_rows($1, '{live}', 5000000) AS n (live)`)
 )
 
@@ -213,10 +214,10 @@ func (t *transferStep) describe(ctx context.Context) error {
 	for _, table := range tables {
 		fmt.Fprintln(digest, table.Name, table.Method, table.Names, table.Types)
 	}
-	t.out.Broker = &movewire.Broker{Schema: fmt.Sprintf("%.8x", digest.Sum(nil))}
+	t.out.Broker = &movewire.Broker{Schema: fmt.Sprintf("%.8x", digest.Sum(nil)), Unordered: true}
 	if t.in.Number == 1 {
 		size := new(movewire.Size)
-		if err := t.tx.QueryRow(ctx, transferSize, t.tenant).Scan(&size.Bytes, &size.LiveRows, &size.Served, &size.Plain); err != nil {
+		if err := t.tx.QueryRow(ctx, transferSize, t.tenant).Scan(&size.Bytes, &size.LiveRows, &size.Served, &size.Plain, &size.Unordered); err != nil {
 			return err
 		}
 		t.out.Size = size

@@ -169,6 +169,7 @@ type Claim struct {
 	Conflate      bool           // lease all that is visible, deliver the newest message of it; not with AutoAck
 	Memory        int64          // bounds the payload bytes of the whole segments returned, see ClaimTooLarge; 0: no bound
 	Cached        *StoredSegment // a segment of the first candidate that the caller has; it may come back without its Blob
+	Unordered     bool           // the queue is; its delay, window and limits are then read from the database
 	Ready         bool           // every candidate is probably free and needed, so a shorter statement is tried first
 }
 
@@ -177,6 +178,7 @@ type Gate struct {
 	Of                   Origin
 	Lease, Delay, Window time.Duration
 	MaxDeliveries        int
+	Unordered            bool
 }
 
 // Origin is the queue that a partition is believed to be of. What believes it hears of partitions from others, who may
@@ -198,7 +200,7 @@ func (c *Claim) gate(candidate int) Gate {
 	if c.Gates != nil {
 		return c.Gates[candidate]
 	}
-	return Gate{c.Of, c.Lease, c.Delay, c.Window, c.MaxDeliveries}
+	return Gate{c.Of, c.Lease, c.Delay, c.Window, c.MaxDeliveries, c.Unordered}
 }
 
 // StoredSegment is a segment as delivered by a claim.
@@ -229,6 +231,16 @@ type Claimed struct {
 
 	// History has the earlier leases as triples (last offset, leases, expired leases), highest offset first; nil: none.
 	History []int64
+	// Left is set for a candidate of an unordered queue whose cursor was read, whatever its Status.
+	Left *Remainder
+}
+
+// Remainder is what a group can still claim in a partition of an unordered queue.
+type Remainder struct {
+	Messages int64     // about so many at once
+	Next     time.Time // when a lease or a wait ends; zero: none does
+	MaxBatch int       // the queue's option
+	Leased   bool      // the group has live leases there
 }
 
 // AttemptAt returns the delivery attempt of the claimed message at offset, from 1.
@@ -269,6 +281,8 @@ type AckGroup struct {
 	// Undelivered says that no client received the batch that a retry releases, so it counts as no delivery attempt.
 	// Only AckBundle reads it.
 	Undelivered bool
+	// Unordered says that the lease is known to be on an unordered queue, which saves two round trips.
+	Unordered bool
 	// Next is a claim to make in the same commit, if the group only completes known offsets under its lease. It takes all
 	// its candidates or none, and does not depend on the group's verdict in AckBundle. Transact ignores it.
 	Next *Claim
@@ -297,6 +311,9 @@ type AckVerdict struct {
 	Failed        int64 // of them, what was dead-lettered or dropped
 
 	Wait time.Duration // until the released partition may be delivered again
+
+	Unordered bool // the queue is: Advanced counts the finished messages, and Committed is the cursor before the call
+	Freed     bool // Unordered: after Wait, a pop may get what it could not get before
 
 	Claimed   []Claimed // per candidate of AckGroup.Next; nil if that was not tried
 	Reclaimed bool      // a claim in the same commit has leased the released partition again

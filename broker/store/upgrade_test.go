@@ -238,8 +238,9 @@ func statementsStillWork(t *testing.T, release string) {
 			continue
 		}
 		was, is := s.run(t, old), s.run(t, upgraded)
-		if lists := strings.Contains(s.SQL, "FROM pg_stat_user_tables"); lists && !strings.HasPrefix(is, "error") {
-			continue // it lists the tables for people, and a release may add some
+		lists := strings.Contains(s.SQL, "FROM pg_stat_user_tables") || strings.Contains(s.SQL, "FROM queen.transfer_tables()")
+		if lists && !strings.HasPrefix(is, "error") {
+			continue // it lists the tables, for people or for a move, and a release may add some
 		}
 		if was != is {
 			t.Errorf("a statement of the release before had %s and has %s:\n%s", was, is, s.SQL)

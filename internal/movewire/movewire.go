@@ -120,15 +120,17 @@ type Broker struct {
 	ActiveKey    string    `json:"active_key"` // id of the key that it encrypts with
 	Database     string    `json:"database"`   // equal for two brokers only if they use one database; a restart changes it
 	MaxBodyBytes int       `json:"max_body_bytes"`
-	Spooled      int       `json:"spooled"` // messages of the tenant
+	Spooled      int       `json:"spooled"`   // messages of the tenant
+	Unordered    bool      `json:"unordered"` // it can serve unordered queues
 }
 
 // Size is how much a tenant has in a cell.
 type Size struct {
-	Bytes    int64 `json:"bytes"`     // as the storage and KV limits count them
-	LiveRows int64 `json:"live_rows"` // the rows that are copied during the pause
-	Served   bool  `json:"served"`    // the cell has data of the tenant that no transfer is bringing or deleting
-	Plain    bool  `json:"plain"`     // no queue is encrypted or has encrypted data
+	Bytes     int64 `json:"bytes"`     // as the storage and KV limits count them
+	LiveRows  int64 `json:"live_rows"` // the rows that are copied during the pause
+	Served    bool  `json:"served"`    // the cell has data of the tenant that no transfer is bringing or deleting
+	Plain     bool  `json:"plain"`     // no queue is encrypted or has encrypted data
+	Unordered bool  `json:"unordered"` // some queue is
 }
 
 // Cursor is a position in the current round.

@@ -36,6 +36,7 @@ CREATE TABLE queen.brokers (
     port integer NOT NULL,
     started_at timestamp with time zone NOT NULL,
     seen_at timestamp with time zone NOT NULL,
+    serves_unordered boolean NOT NULL DEFAULT false,
     PRIMARY KEY (id)
 );
 
@@ -221,11 +222,18 @@ CREATE TABLE queen.log_consumers (
     retry_at timestamp with time zone,
     last_error text,
     kafka_metadata bytea,
+    handed_to bigint,
+    unfinished integer,
+    leases integer,
+    next_expiry timestamp with time zone,
+    next_retry timestamp with time zone,
     PRIMARY KEY (partition_id, consumer_group),
     FOREIGN KEY (partition_id) REFERENCES queen.log_partitions(id) ON DELETE CASCADE,
     CHECK (batch_end >= committed) NOT VALID,
     CHECK ((batch_end IS NULL) = (worker_id IS NULL) AND (batch_end IS NULL) = (lease_expires_at IS NULL))
 );
+CREATE TRIGGER delete_spans AFTER DELETE ON queen.log_consumers FOR EACH ROW WHEN (old.unfinished > 0) EXECUTE FUNCTION queen.delete_spans();
+CREATE TRIGGER reset_spans AFTER UPDATE OF handed_to ON queen.log_consumers FOR EACH ROW WHEN (new.handed_to IS NULL AND old.unfinished > 0) EXECUTE FUNCTION queen.delete_spans();
 
 CREATE TABLE queen.log_dlq (
     id uuid NOT NULL,
@@ -291,6 +299,25 @@ CREATE TABLE queen.log_segments (
     blob bytea NOT NULL,
     PRIMARY KEY (partition_id, base_offset)
 );
+
+CREATE TABLE queen.log_spans (
+    partition_id bigint NOT NULL,
+    first_offset bigint NOT NULL,
+    last_offset bigint NOT NULL,
+    leased_from bigint NOT NULL,
+    due timestamp with time zone NOT NULL,
+    deliveries integer NOT NULL,
+    expiries integer NOT NULL DEFAULT 0,
+    failures integer NOT NULL DEFAULT 0,
+    lease uuid,
+    consumer_group text COLLATE "C" NOT NULL,
+    last_error text,
+    PRIMARY KEY (partition_id, consumer_group, last_offset),
+    CHECK (first_offset <= last_offset)
+);
+CREATE INDEX log_spans_expiry ON queen.log_spans USING btree (partition_id, consumer_group, due) WHERE (lease IS NOT NULL);
+CREATE INDEX log_spans_lease ON queen.log_spans USING btree (lease) WHERE (lease IS NOT NULL);
+CREATE INDEX log_spans_retry ON queen.log_spans USING btree (partition_id, consumer_group, due, last_offset) WHERE (lease IS NULL);
 
 CREATE TABLE queen.log_trims (
     id bigint NOT NULL GENERATED ALWAYS AS IDENTITY,
@@ -437,6 +464,9 @@ CREATE TABLE queen.queues (
     default_poll_at timestamp with time zone,
     default_ack_at timestamp with time zone,
     kafka_partitions integer,
+    unordered boolean NOT NULL DEFAULT false,
+    max_batch integer NOT NULL DEFAULT 0,
+    max_leases integer NOT NULL DEFAULT 0,
     UNIQUE (tenant_id, name),
     UNIQUE (uid),
     PRIMARY KEY (id),
@@ -725,6 +755,18 @@ CREATE OR REPLACE FUNCTION queen.dead_letter_bytes(p_payload bytea, p_id text, p
 AS $function$
     SELECT coalesce(octet_length(p_payload), 0)::bigint + coalesce(octet_length(p_id), 0) + octet_length(p_error) + octet_length(p_names)
 $function$;
+
+CREATE OR REPLACE FUNCTION queen.delete_spans()
+ RETURNS trigger
+ LANGUAGE plpgsql
+ SET enable_seqscan TO 'off'
+AS $function$
+BEGIN
+    IF coalesce(current_setting('queen.parking', true), '') = '' THEN
+        DELETE FROM queen.log_spans s WHERE s.partition_id = OLD.partition_id AND s.consumer_group = OLD.consumer_group;
+    END IF;
+    RETURN NULL;
+END $function$;
 
 CREATE OR REPLACE FUNCTION queen.id_bytes(p_id text)
  RETURNS bigint

@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/hex"
 	"fmt"
+	"slices"
 	"strconv"
 	"time"
 
@@ -260,7 +261,12 @@ func (pg *pager) refill(ctx context.Context, lanes []*partitionScan) error {
 	if err != nil {
 		return err
 	}
+	spans, err := pg.api.spans(ctx, slices.ContainsFunc(lanes, func(l *partitionScan) bool { return l.Queue.Options.Unordered }), ranges)
+	if err != nil {
+		return err
+	}
 	for i, l := range lanes {
+		l.spans = spans[i]
 		clear(l.dead)
 		for _, d := range dead[i] {
 			l.dead[d.Offset] = d

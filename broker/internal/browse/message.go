@@ -69,26 +69,29 @@ func (api *API) serveMessage(x *httpapi.Exchange, partition uuid.UUID, find func
 	if err != nil {
 		return err
 	}
-	read := progressOf(lane)
 	row := messageRow{lane: lane}
 	switch {
 	case m != nil:
 		if l != nil && l.Offset != m.Offset {
 			l = nil // of another message with the id
 		}
-		row.transactionID, row.state = m.Frame.TransactionID, read.statusAt(m.Offset, l != nil)
+		row.transactionID = m.Frame.TransactionID
 		row.id, row.offset, row.base, row.created = m.Frame.MessageID(m.CreatedAt, m.Offset, lane.ID), m.Offset, m.Base, m.CreatedAt
 		row.frame, row.view = m.Frame, api.Payloads.View(lane, &m.Frame, x.Caller.WithholdPayloads)
 	case l != nil:
 		row = api.deadRow(lane, l, x.Caller.WithholdPayloads)
-		row.state = read.statusAt(l.Offset, true)
 	default:
 		return wire.Errorf(wire.NotFound, "Message not found")
 	}
 	if l != nil {
 		row.retries = l.RetryCount
 	}
-	groups, err := api.groupsAt(ctx, lane, row.offset)
+	read, err := api.progressAt(ctx, lane, row.offset)
+	if err != nil {
+		return err
+	}
+	row.state = read.statusAt(row.offset, l != nil)
+	groups, err := api.groupsAt(ctx, lane, &read, row.offset)
 	if err != nil {
 		return err
 	}
@@ -117,7 +120,7 @@ func (api *API) serveMessage(x *httpapi.Exchange, partition uuid.UUID, find func
 }
 
 // groupsAt returns a JSON array with the state of one message in each group of its partition.
-func (api *API) groupsAt(ctx context.Context, lane *store.BrowseLane, offset int64) (_ []byte, err error) {
+func (api *API) groupsAt(ctx context.Context, lane *store.BrowseLane, read *progress, offset int64) (_ []byte, err error) {
 	var deliveries map[string]wire.Delivery
 	if api.Search != nil {
 		if deliveries, err = api.Search.Deliveries(ctx, lane, offset); err != nil {
@@ -134,10 +137,8 @@ func (api *API) groupsAt(ctx context.Context, lane *store.BrowseLane, offset int
 	groups := make([]group, len(lane.Cursors))
 	for i := range lane.Cursors {
 		c := &lane.Cursors[i]
-		groups[i] = group{Name: c.Group, Group: c.Group, Consumed: c.Committed >= offset, Delivery: deliveries[c.Group]}
-		if isLeased(c, offset) {
-			groups[i].LeasedUntil = httpapi.Millis(c.Expires)
-		}
+		finished, until := read.stateIn(c, offset)
+		groups[i] = group{Name: c.Group, Group: c.Group, Consumed: finished, LeasedUntil: httpapi.Millis(until), Delivery: deliveries[c.Group]}
 	}
 	return json.Marshal(groups)
 }
@@ -188,7 +189,10 @@ func (api *API) listDeadMessages(x *httpapi.Exchange, f *store.BrowseFilter, cur
 			continue
 		}
 		row := api.deadRow(lane, l, x.Caller.WithholdPayloads)
-		read := progressOf(lane)
+		read, err := api.progressAt(ctx, lane, l.Offset)
+		if err != nil {
+			return err
+		}
 		row.state = read.statusAt(l.Offset, true)
 		row.view.Shorten(preview)
 		rows = append(rows, row)

@@ -26,6 +26,7 @@ type SearchStore interface {
 	SearchSize(ctx context.Context, tenant uuid.UUID, f store.BrowseFilter) (int64, error)
 	SegmentAt(ctx context.Context, tenant uuid.UUID, partition, offset int64) (*store.SearchSegment, error)
 	MessageAt(ctx context.Context, l *store.BrowseLane, offset int64) (*store.StoredMessage, error)
+	Spans(ctx context.Context, ranges []store.OffsetRange) ([][]store.UnfinishedSpan, error)
 	Deliveries(ctx context.Context, l *store.BrowseLane, offset int64) (map[string]wire.Delivery, error)
 	LetterAtOffset(ctx context.Context, tenant, partition uuid.UUID, offset int64) (*store.Letter, error)
 }
@@ -332,7 +333,10 @@ func (s *search) addStatuses(ctx context.Context) error {
 		return err
 	}
 	for i := range kept {
-		read := progressOf(s.lanes[kept[i].PartitionID])
+		read, err := s.api.progressAt(ctx, s.lanes[kept[i].PartitionID], kept[i].Offset)
+		if err != nil {
+			return err
+		}
 		kept[i].Status = read.statusAt(kept[i].Offset, len(dead[i]) > 0).status
 	}
 	return nil

@@ -1,6 +1,9 @@
 package browse
 
 import (
+	"cmp"
+	"context"
+	"slices"
 	"strconv"
 	"time"
 
@@ -10,18 +13,21 @@ import (
 )
 
 // The status of a message is arithmetic: its offset against the cursors of its partition. What counts is the slowest
-// named group, or the shared queue-mode cursor when no group is named, as in every other statistic of a queue.
+// named group, or the shared queue-mode cursor when no group is named, as in every other statistic of a queue. On an
+// unordered queue, a delivered message after a cursor is finished unless a span holds it.
 
 // progress is how far the readers of a partition are.
 type progress struct {
-	queue  *store.BrowseCursor  // the queue-mode cursor; nil: nobody read that way
-	groups []store.BrowseCursor // the named ones
-	floor  int64                // completed up to here
-	leased int64                // the highest offset of a live lease that counts; -1: none
+	queue   *store.BrowseCursor    // the queue-mode cursor; nil: nobody read that way
+	groups  []store.BrowseCursor   // the named ones
+	floor   int64                  // completed up to here
+	leased  int64                  // no message after this is under a live lease that counts
+	ceiling int64                  // no message after this is completed
+	spans   []store.UnfinishedSpan // of the offsets that statusAt is asked about
 }
 
 func progressOf(l *store.BrowseLane) progress {
-	r := progress{floor: l.LogStart - 1, leased: -1}
+	r := progress{floor: l.LogStart - 1, ceiling: l.LogStart - 1, leased: -1}
 	for i := range l.Cursors {
 		if c := &l.Cursors[i]; c.Group == wire.QueueModeGroup {
 			r.queue = c
@@ -33,8 +39,11 @@ func progressOf(l *store.BrowseLane) progress {
 		if i == 0 || c.Committed < r.floor {
 			r.floor = c.Committed
 		}
-		if !c.Expires.IsZero() {
-			r.leased = max(r.leased, c.BatchEnd)
+		if i == 0 || c.Committed+c.Ahead < r.ceiling {
+			r.ceiling = c.Committed + c.Ahead
+		}
+		if !c.Expires.IsZero() || c.Ahead > 0 {
+			r.leased = max(r.leased, c.BatchEnd, c.Committed+c.Ahead)
 		}
 	}
 	return r
@@ -56,7 +65,7 @@ func (l *partitionScan) narrow(status string) {
 	case statusProcessing:
 		l.Low, l.High = max(l.Low, l.floor+1), min(l.High, l.leased)
 	case statusCompleted:
-		l.High = min(l.High, l.floor)
+		l.High = min(l.High, l.ceiling)
 	}
 }
 
@@ -70,31 +79,24 @@ type deliveryStatus struct {
 }
 
 func (r *progress) statusAt(at int64, dead bool) deliveryStatus {
-	s := deliveryStatus{status: statusPending, groups: len(r.groups)}
-	if at <= r.floor {
-		s.status = statusCompleted
-	}
-	for _, c := range r.counted() {
-		if isLeased(&c, at) && s.status == statusPending {
-			s.status = statusProcessing
-		}
-	}
+	s := deliveryStatus{groups: len(r.groups)}
 	for i := range r.groups {
-		c := &r.groups[i]
-		if c.Committed >= at {
+		finished, until := r.stateIn(&r.groups[i], at)
+		if finished {
 			s.consumedBy++
 		}
-		s.lease(c, at)
+		if until.After(s.leasedUntil) {
+			s.leasedUntil = until
+		}
 	}
+	s.status = statusName(at <= r.floor || s.groups > 0 && s.consumedBy == s.groups, s.leasedUntil)
 	if r.queue != nil {
-		s.lease(r.queue, at)
-		switch {
-		case r.queue.Committed >= at:
-			s.queueStatus = statusCompleted
-		case isLeased(r.queue, at):
-			s.queueStatus = statusProcessing
-		default:
-			s.queueStatus = statusPending
+		finished, until := r.stateIn(r.queue, at)
+		if s.queueStatus = statusName(finished, until); s.groups == 0 {
+			s.status = s.queueStatus
+		}
+		if until.After(s.leasedUntil) {
+			s.leasedUntil = until
 		}
 	}
 	if dead {
@@ -103,15 +105,57 @@ func (r *progress) statusAt(at int64, dead bool) deliveryStatus {
 	return s
 }
 
-// isLeased reports that the message is out under a live lease of the group.
-func isLeased(c *store.BrowseCursor, at int64) bool {
-	return !c.Expires.IsZero() && c.Committed < at && at <= c.BatchEnd
+func statusName(finished bool, leasedUntil time.Time) string {
+	switch {
+	case finished:
+		return statusCompleted
+	case !leasedUntil.IsZero():
+		return statusProcessing
+	}
+	return statusPending
 }
 
-func (s *deliveryStatus) lease(c *store.BrowseCursor, at int64) {
-	if isLeased(c, at) && c.Expires.After(s.leasedUntil) {
-		s.leasedUntil = c.Expires
+// stateIn reports whether a group has finished a message, and when its live lease on it ends, if it has one.
+func (r *progress) stateIn(c *store.BrowseCursor, at int64) (finished bool, leasedUntil time.Time) {
+	switch {
+	case at <= c.Committed:
+		return true, time.Time{}
+	case at <= c.BatchEnd:
+		return false, c.Expires
+	case at > c.Committed+c.Ahead:
+		return false, time.Time{}
 	}
+	i, _ := slices.BinarySearchFunc(r.spans, at, func(s store.UnfinishedSpan, at int64) int {
+		return cmp.Or(cmp.Compare(s.Group, c.Group), cmp.Compare(s.Last, at))
+	})
+	if i == len(r.spans) || r.spans[i].Group != c.Group || r.spans[i].First > at {
+		return true, time.Time{}
+	}
+	if until := r.spans[i].LeasedUntil; until != nil {
+		leasedUntil = *until
+	}
+	return false, leasedUntil
+}
+
+// progressAt is progressOf with the spans that hold one offset.
+func (api *API) progressAt(ctx context.Context, l *store.BrowseLane, at int64) (progress, error) {
+	r := progressOf(l)
+	spans, err := api.spans(ctx, l.Queue.Options.Unordered, []store.OffsetRange{{Partition: l.ID, Low: at, High: at}})
+	if err == nil {
+		r.spans = spans[0]
+	}
+	return r, err
+}
+
+// spans returns the spans in each range. It asks the database only if some queue is unordered.
+func (api *API) spans(ctx context.Context, unordered bool, ranges []store.OffsetRange) ([][]store.UnfinishedSpan, error) {
+	switch {
+	case !unordered:
+		return make([][]store.UnfinishedSpan, len(ranges)), nil
+	case api.Search == nil:
+		return nil, httpapi.ErrStoreLacks
+	}
+	return api.Search.Spans(ctx, ranges)
 }
 
 // browseMode says how the partitions of a response are read.

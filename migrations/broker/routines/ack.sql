@@ -11,7 +11,8 @@
 -- the cursor keeps the error of the deciding item.
 --
 -- Outcomes: 0 decided, 1 not the tenant's, 2 no cursor, 3 not the live lease, 4 resolve by hash, 5 the span is wider
--- than p_width hashes: ask alone, 6 file the frame at `signal` first. Only 0 changes anything.
+-- than p_width hashes: ask alone, 6 file the frame at `signal` first, 7 the queue is unordered: ask queen.ack_spans.
+-- Only 0 changes anything.
 -- Acts of a decided group: 0 none, 1 retry, 2 failed, 3 filed, 4 dropped.
 --
 -- A conflated lease has one message out, the last of its span; skipped is how many positions its ack passed over.
@@ -61,6 +62,7 @@ BEGIN
                k.committed, k.batch_end, k.batch_retry_count, k.retry_offset, k.waiting, k.live, k.conflated,
                CASE WHEN p.id IS NULL THEN 1
                     WHEN k.committed IS NULL THEN 2
+                    WHEN p.unordered AND k.batch_end IS NULL THEN 7
                     WHEN g.named AND (k.live AND k.worker_id = g.lease) IS NOT TRUE THEN 3
                     WHEN g.low IS NOT NULL AND (g.named AND g.low > k.committed AND g.high <= k.batch_end) IS NOT TRUE THEN 4
                     WHEN g.low IS NULL AND coalesce(k.batch_end, p.last_offset)
@@ -71,7 +73,7 @@ BEGIN
                       p_first, p_last, p_frame)
                WITH ORDINALITY AS g(tenant, uid, grp, named, lease, low, high, done, sig, kind, first, last, frame, n)
           LEFT JOIN LATERAL (
-                SELECT p.id, p.name, p.last_offset, p.txns_start, p.queue_id, q.name AS queue, q.retry_limit,
+                SELECT p.id, p.name, p.last_offset, p.txns_start, p.queue_id, q.name AS queue, q.retry_limit, q.unordered,
                        q.dead_letter_queue OR q.dlq_after_max_retries AS files, q.retry_backoff_ms, q.retry_backoff_max_ms
                   FROM queen.log_partitions p
                   JOIN queen.queues q ON q.id = p.queue_id

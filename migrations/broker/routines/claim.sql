@@ -15,7 +15,7 @@
 -- a cursor: the caller seeds the cursor and asks again.
 --
 -- history is the delivery history before this claim (queen.past_deliveries), and attempt is that of the first message.
--- A partition that waits for a retry has nothing until visible_at.
+-- A partition that waits for a retry has nothing until visible_at. A cursor that queen.claim_spans serves looks leased.
 --
 -- p_max_deliveries[i] is the queue's option, 0 or NULL for none. A message whose leases keep expiring is isolated: a pop
 -- takes it alone or stops before its partition. It is exhausted when that many of its leases have expired and it was alone
@@ -84,7 +84,8 @@ BEGIN
                 SELECT k.*, CASE WHEN p_max_deliveries[c.pos] > 0 AND NOT p_auto[c.wish] THEN queen.count_deliveries(k.history,
                             CASE WHEN p_conflate[c.wish] THEN p.last_offset ELSE greatest(k.committed + 1, p.log_start) END,
                             true) END AS expired
-                  FROM (SELECT k.committed, k.lease_expires_at, k.xmin AS version, k.retry_at,
+                  FROM (SELECT k.committed, k.xmin AS version, k.retry_at,
+                               CASE WHEN k.handed_to IS NULL THEN k.lease_expires_at ELSE v_now + interval '1 s' END AS lease_expires_at,
                                CASE WHEN k.lease_alone THEN k.batch_end END AS alone_at,
                                CASE WHEN greatest(k.delivered_to, k.earlier_deliveries[1]) > k.committed
                                      AND (k.lease_expires_at > v_now) IS NOT TRUE

@@ -56,7 +56,8 @@ BEGIN
         attempt_offset    = NULL,
         retry_at          = NULL,
         delivered_to      = NULL,
-        earlier_deliveries = NULL
+        earlier_deliveries = NULL,
+        handed_to = NULL, unfinished = NULL, leases = NULL, next_expiry = NULL, next_retry = NULL -- a trigger deletes the spans
     FROM queen.log_partitions p
     WHERE p.id = ANY (v_ids) AND k.partition_id = p.id AND k.consumer_group = p_group;
     PERFORM queen.mark_move(p_tenant, p_queue, p_group);

@@ -92,7 +92,7 @@ $$;
 -- queen.dead_letter_head files the message at the head of a group's partition as a dead letter and moves the cursor past
 -- it, in one transaction. Outcomes: 0 filed, 1 not the tenant's partition, 2 the group has no cursor there, 3 the message
 -- is consumed already, 4 it is leased until `until`, 5 it is not the next one: `head` is. committed is the cursor after
--- the call. Locks: the consumer's row.
+-- the call. On an unordered queue, any unfinished message that was delivered can be filed too. Locks: the consumer's row.
 CREATE OR REPLACE FUNCTION queen.dead_letter_head(
     p_tenant uuid, p_partition uuid, p_group text, p_offset bigint,
     p_id uuid, p_message uuid, p_txn text, p_payload bytea, p_error text, p_created timestamptz,
@@ -102,7 +102,8 @@ CREATE OR REPLACE FUNCTION queen.dead_letter_head(
 #variable_conflict use_column
 DECLARE
     p record;
-    k record;
+    k queen.log_consumers;
+    v_failures integer;
 BEGIN
     SELECT p.id, p.name, p.log_start, p.last_offset, q.name AS queue INTO p
       FROM queen.log_partitions p JOIN queen.queues q ON q.id = p.queue_id
@@ -115,15 +116,17 @@ BEGIN
     queue := p.queue;
     last_offset := p.last_offset;
 
-    SELECT k.committed, k.batch_retry_count, k.retry_offset, k.retry_at, k.lease_expires_at INTO k
-      FROM queen.log_consumers k WHERE k.partition_id = p.id AND k.consumer_group = p_group FOR NO KEY UPDATE;
+    SELECT * INTO k FROM queen.log_consumers c WHERE c.partition_id = p.id AND c.consumer_group = p_group FOR NO KEY UPDATE;
     IF NOT FOUND THEN
         outcome := 2;
         RETURN;
     END IF;
     committed := k.committed;
     head := greatest(k.committed + 1, p.log_start);
-    IF p_offset < head THEN
+    v_failures := CASE WHEN k.retry_offset <> p_offset THEN 0 ELSE k.batch_retry_count END;
+    IF k.handed_to IS NOT NULL THEN
+        SELECT * INTO outcome, head, until, v_failures FROM queen.take_out_of_spans(k, p.log_start, p_offset);
+    ELSIF p_offset < head THEN
         outcome := 3;
     ELSIF k.lease_expires_at > clock_timestamp() THEN
         outcome := 4;
@@ -133,10 +136,6 @@ BEGIN
     ELSE
         outcome := 0;
         committed := p_offset;
-        INSERT INTO queen.log_dlq (id, tenant_id, queue, partition_id, partition_name, consumer_group, offset_,
-                                   message_id, transaction_id, payload, error, retry_count, created_at)
-        VALUES (p_id, p_tenant, p.queue, p.id, p.name, p_group, p_offset, p_message, p_txn, p_payload, p_error,
-                CASE WHEN k.retry_offset <> p_offset THEN 0 ELSE k.batch_retry_count END, p_created);
         UPDATE queen.log_consumers c
            SET committed = p_offset, batch_end = NULL, worker_id = NULL, lease_expires_at = NULL, lease_acquired_at = NULL,
                batch_retry_count = 0, last_error = NULL, attempt_offset = NULL, retry_at = NULL, total_consumed = c.total_consumed + 1
@@ -144,6 +143,11 @@ BEGIN
         IF k.retry_at > clock_timestamp() THEN
             PERFORM queen.mark_move(p_tenant, p.queue, p_group); -- brokers would otherwise wait until retry_at
         END IF;
+    END IF;
+    IF outcome = 0 THEN
+        INSERT INTO queen.log_dlq (id, tenant_id, queue, partition_id, partition_name, consumer_group, offset_,
+                                   message_id, transaction_id, payload, error, retry_count, created_at)
+        VALUES (p_id, p_tenant, p.queue, p.id, p.name, p_group, p_offset, p_message, p_txn, p_payload, p_error, v_failures, p_created);
     END IF;
 END
 $$;
@@ -165,7 +169,7 @@ BEGIN
       FROM queen.log_partitions p JOIN queen.queues q ON q.id = p.queue_id
      WHERE p.uid = p_partition AND q.tenant_id = p_tenant AND k.partition_id = p.id AND k.consumer_group = p_group
        AND k.lease_expires_at IS NOT NULL AND p_offset = greatest(k.committed + 1, p.log_start);
-    v_leased := FOUND;
+    v_leased := FOUND OR queen.expire_span(p_tenant, p_partition, p_group, p_offset);
     SELECT * INTO outcome, partition_id, queue, head, committed, last_offset, until
       FROM queen.dead_letter_head(p_tenant, p_partition, p_group, p_offset, p_id, p_message, p_txn, p_payload, p_error, p_created);
     IF v_leased THEN

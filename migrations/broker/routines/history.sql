@@ -1,3 +1,8 @@
+-- queen.mark_serves_unordered records that a broker can serve unordered queues. Brokers call it after write_history, in the
+-- same statement, and older ones never do.
+CREATE OR REPLACE FUNCTION queen.mark_serves_unordered(p_broker uuid) RETURNS void
+LANGUAGE sql AS $$ UPDATE queen.brokers SET serves_unordered = true WHERE id = p_broker AND NOT serves_unordered $$;
+
 -- queen.write_history stores one minute of a broker: what its queues did, what the process was like, and both in the
 -- totals of the cell. A minute that is there already is left alone and not counted again.
 --

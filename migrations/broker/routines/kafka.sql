@@ -181,10 +181,11 @@ BEGIN
         UPDATE queen.log_consumers k SET
             committed = w.next - 1, kafka_metadata = nullif(w.metadata, ''), total_consumed = k.total_consumed + greatest(w.next - 1 - k.committed, 0),
             batch_end = NULL, worker_id = NULL, lease_expires_at = NULL, lease_acquired_at = NULL, lease_conflated = false,
-            batch_retry_count = 0, attempt_offset = NULL, retry_at = NULL, delivered_to = NULL, earlier_deliveries = NULL
-          FROM (SELECT u.*, l.committed >= u.next OR l.worker_id IS NOT NULL AS rewinds
+            batch_retry_count = 0, attempt_offset = NULL, retry_at = NULL, delivered_to = NULL, earlier_deliveries = NULL,
+            handed_to = NULL, unfinished = NULL, leases = NULL, next_expiry = NULL, next_retry = NULL -- a trigger deletes the spans
+          FROM (SELECT u.*, l.committed >= u.next OR l.worker_id IS NOT NULL OR l.handed_to IS NOT NULL AS rewinds
                   FROM (SELECT * FROM unnest(v_ids, p_offsets, p_metadata) AS a (id, next, metadata) ORDER BY a.id) u
-                 CROSS JOIN LATERAL (SELECT c.committed, c.worker_id FROM queen.log_consumers c
+                 CROSS JOIN LATERAL (SELECT c.committed, c.worker_id, c.handed_to FROM queen.log_consumers c
                                       WHERE c.partition_id = u.id AND c.consumer_group = p_group FOR NO KEY UPDATE) l OFFSET 0) w
          WHERE k.partition_id = w.id AND k.consumer_group = p_group
         RETURNING w.id, w.rewinds)
@@ -200,7 +201,7 @@ END $$;
 
 -- advance_kafka_offsets stores the usual kind of commit for many groups and tenants at once. The arrays have an element per offset,
 -- and no cursor twice. It returns the places of the offsets that it has stored: those whose sender may commit, and whose cursor
--- exists, has no lease and does not go back. commit_kafka_offsets decides on all others.
+-- exists, has no lease or spans and does not go back. commit_kafka_offsets decides on all others.
 -- Locks: the groups, shared, then the cursors. It skips what is locked, so no tenant waits for another.
 CREATE OR REPLACE FUNCTION queen.advance_kafka_offsets(
     p_tenant uuid[], p_group text[], p_member text[], p_instance text[], p_generation integer[],
@@ -231,7 +232,7 @@ BEGIN
                    WITH ORDINALITY AS w (tenant, grp, member, instance, generation, current, uid, next, metadata, n)
              CROSS JOIN LATERAL (
                     SELECT l.partition_id FROM queen.log_consumers l
-                     WHERE l.consumer_group = w.grp AND l.committed < w.next AND l.worker_id IS NULL AND l.partition_id = (
+                     WHERE l.consumer_group = w.grp AND l.committed < w.next AND l.worker_id IS NULL AND l.handed_to IS NULL AND l.partition_id = (
                             SELECT p.id FROM queen.log_partitions p WHERE p.uid = w.uid AND w.next <= p.last_offset + 1
                                AND (SELECT q.tenant_id FROM queen.queues q WHERE q.id = p.queue_id) = w.tenant)
                        FOR NO KEY UPDATE SKIP LOCKED) c

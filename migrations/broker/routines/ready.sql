@@ -54,7 +54,7 @@ BEGIN
          CROSS JOIN LATERAL (
                 SELECT l.ctid, l.committed FROM queen.log_consumers l
                  WHERE l.partition_id = c.id AND l.consumer_group BETWEEN p_group[c.pos] AND p_group[c.pos]
-                   AND p.last_offset > l.committed AND p.log_start <= l.committed + 1
+                   AND p.last_offset > l.committed AND p.log_start <= l.committed + 1 AND l.handed_to IS NULL
                    AND (l.lease_expires_at IS NULL OR l.lease_expires_at <= v_now)
                    AND (greatest(l.delivered_to, l.earlier_deliveries[1]) > l.committed OR l.retry_at > v_now) IS NOT TRUE
                  ORDER BY l.consumer_group DESC LIMIT 1

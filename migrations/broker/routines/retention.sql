@@ -470,7 +470,8 @@ BEGIN
        AND NOT EXISTS (SELECT FROM queen.log_dlq d WHERE d.partition_id = p.id)
        AND NOT EXISTS (SELECT FROM queen.stream_state s WHERE s.partition_uid = p.uid)
        AND NOT EXISTS (SELECT FROM queen.log_consumers k WHERE k.partition_id = p.id
-                          AND greatest(k.created_at, k.lease_acquired_at, k.lease_expires_at) >= v_since)
+                          AND (greatest(k.created_at, k.lease_acquired_at, k.lease_expires_at) >= v_since
+                               OR k.leases > 0 AND (queen.running_spans(k)).leases > 0))
      ORDER BY greatest(p.created_at, p.idle_since) LIMIT p_limit;
 END $$;
 
@@ -499,7 +500,8 @@ BEGIN
            AND NOT EXISTS (SELECT FROM queen.log_dlq d WHERE d.partition_id = p.id)
            AND NOT EXISTS (SELECT FROM queen.stream_state s WHERE s.partition_uid = p.uid)
            AND NOT EXISTS (SELECT FROM queen.log_consumers k WHERE k.partition_id = p.id
-                              AND greatest(k.created_at, k.lease_acquired_at, k.lease_expires_at) >= v_since)
+                              AND (greatest(k.created_at, k.lease_acquired_at, k.lease_expires_at) >= v_since
+                               OR k.leases > 0 AND (queen.running_spans(k)).leases > 0))
          ORDER BY p.id FOR UPDATE SKIP LOCKED) l;
     IF v_ids IS NULL THEN
         RETURN 0;

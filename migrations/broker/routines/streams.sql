@@ -22,7 +22,7 @@ LANGUAGE sql AS $$
 $$;
 
 -- register_stream creates or updates a query. p_max limits the tenant's queries (NULL: no limit).
--- Outcomes: created, kept, reset; and, with nothing written, mismatch, limit (used is the count) and closed.
+-- Outcomes: created, kept, reset; and, with nothing written, mismatch, limit (used is the count), closed and unordered.
 CREATE OR REPLACE FUNCTION queen.register_stream(
     p_tenant uuid, p_name text, p_source text, p_sink text, p_hash text, p_reset boolean, p_max bigint,
     OUT outcome text, OUT query uuid, OUT used bigint)
@@ -32,6 +32,9 @@ BEGIN
     PERFORM queen.lock_tenant(p_tenant);
     IF EXISTS (SELECT FROM queen.closed_tenants c WHERE c.tenant = p_tenant) THEN
         outcome := 'closed';
+        RETURN;
+    ELSIF (SELECT q.unordered FROM queen.queues q WHERE q.tenant_id = p_tenant AND q.name = p_source) THEN
+        outcome := 'unordered';
         RETURN;
     END IF;
     SELECT q.id, CASE WHEN q.config_hash = p_hash THEN 'kept' WHEN p_reset THEN 'reset' ELSE 'mismatch' END
@@ -93,7 +96,7 @@ BEGIN
      WHERE k.consumer_group = p_group AND k.partition_id = ANY (ARRAY(
             SELECT c.partition_id FROM queen.log_consumers c JOIN queen.log_partitions p ON p.id = c.partition_id
              WHERE c.partition_id = ANY (v_ids) AND c.consumer_group = p_group AND (c.lease_expires_at > v_now) IS NOT TRUE
-               AND p.last_offset <= greatest(c.committed, p.log_start - 1)
+               AND p.last_offset <= greatest(c.committed, p.log_start - 1) AND c.handed_to IS NULL
                FOR NO KEY UPDATE OF c SKIP LOCKED));
     RETURN QUERY
     SELECT w.uid, coalesce(p.name, ''), coalesce(q.name, ''),

@@ -2,8 +2,8 @@
 -- docs/design/storage.md.
 --
 -- t_*: the segments, at most one per partition, ascending by partition: as in queen.push_bundle.
--- p_*, f_*: the acknowledgements, at most one group per (partition, consumer group): as in queen.ack_bundle. t_passed
--- says of each of p_hash that the cursor is known to have passed its message, so that the span need not hold it.
+-- p_*, f_*: the acknowledgements, at most one group per (partition, consumer group, lease): as in queen.ack_bundle and
+-- queen.ack_spans. t_passed says of each of p_hash that the cursor is known to have passed its message, so that the span need not hold it.
 -- t_fenced: a lease was named somewhere. Then every group must be covered by one of t_leases that is live and the
 -- group's own: the one it names, else the one that holds it. And every one of t_leases must be live somewhere.
 --
@@ -109,13 +109,25 @@ BEGIN
                     WHERE p.uid = g.uid AND q.tenant_id = g.tenant
                       AND k.worker_id = ANY (t_leases) AND k.lease_expires_at > clock_timestamp() LIMIT 1) h ON true;
             END IF;
+        END IF;
+        IF NOT t_leases <@ v_fences THEN
+            v_fences := v_fences || ARRAY(SELECT s.lease FROM queen.live_spans(t_tenant, t_leases) s);
+        END IF;
 
+        IF cardinality(p_partition) > 0 THEN
             v_found := 0;
             FOR v_row IN
+                WITH ordered AS MATERIALIZED (
+                    SELECT * FROM queen.ack_bundle(p_tenant, p_partition, p_group, v_named, v_lease, p_low, p_high, p_done, p_sig, p_kind,
+                        p_first, p_last, p_hash, p_status, p_width, p_frame, f_offset, f_id, f_message, f_txn, f_payload,
+                        f_error, f_created, p_delay_ms, NULL))
                 SELECT a.*, i.missing
-                FROM queen.ack_bundle(p_tenant, p_partition, p_group, v_named, v_lease, p_low, p_high, p_done, p_sig, p_kind,
-                    p_first, p_last, p_hash, p_status, p_width, p_frame, f_offset, f_id, f_message, f_txn, f_payload,
-                    f_error, f_created, p_delay_ms, NULL) a
+                FROM (SELECT * FROM ordered o WHERE o.outcome <> 7
+                      UNION ALL
+                      SELECT s.* FROM (SELECT array_agg(o.ordinal) AS groups FROM ordered o WHERE o.outcome = 7 HAVING count(*) > 0) u,
+                          queen.ack_spans(p_tenant, p_partition, p_group, p_named, p_lease, p_low, p_high, p_done, p_sig, p_kind,
+                              p_first, p_last, p_hash, p_status, p_width, p_frame, f_offset, f_id, f_message, f_txn, f_payload,
+                              f_error, f_created, p_delay_ms, NULL, u.groups, CASE WHEN t_fenced THEN t_leases END) s) a
                 CROSS JOIN LATERAL (
                     SELECT coalesce(bool_or(o.at < 0 AND NOT o.passed), false) AS missing
                     FROM unnest(a.offsets, t_passed[p_first[a.ordinal]:p_last[a.ordinal]]) AS o (at, passed)) i
@@ -126,7 +138,7 @@ BEGIN
                 last_offset := v_row.last_offset; act := v_row.act; signal := v_row.signal;
                 released := v_row.released; offsets := v_row.offsets; skipped := v_row.skipped; wait_ms := v_row.wait_ms;
                 RETURN NEXT;
-                IF v_row.outcome <> 0 OR v_row.missing THEN
+                IF v_row.outcome NOT IN (0, 8) OR v_row.missing THEN
                     v_found := v_found + 1;
                 END IF;
             END LOOP;

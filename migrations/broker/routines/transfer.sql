@@ -33,6 +33,8 @@ LANGUAGE sql IMMUTABLE AS $$
         ('tenants', 'live', NULL, NULL),
         ('queues', 'live', NULL, NULL),
         ('log_partitions', 'live', NULL, 't.queue_id IN (SELECT q.id FROM queen.queues q WHERE q.tenant_id = $1)'),
+        ('log_spans', 'live', NULL, -- parked after their cursors, under whose locks they change
+            't.partition_id IN (SELECT p.id FROM queen.queues q JOIN queen.log_partitions p ON p.queue_id = q.id WHERE q.tenant_id = $1 AND q.unordered)'),
         ('log_consumers', 'live', NULL,
             't.partition_id IN (SELECT p.id FROM queen.queues q JOIN queen.log_partitions p ON p.queue_id = q.id WHERE q.tenant_id = $1)'),
         ('group_registrations', 'live', NULL, NULL),
@@ -135,8 +137,8 @@ BEGIN
     RETURN NULL;
 END $$;
 
--- A live table needs a trigger only for inserts, because its rows are absent while the tenant is frozen. Partitions and
--- cursors need none: they are created under rows that are absent too. Inserts into log_dlq use a row trigger, because every
+-- A live table needs a trigger only for inserts, because its rows are absent while the tenant is frozen. Partitions, spans
+-- and cursors need none: they are created under rows that are absent too. Inserts into log_dlq use a row trigger, because every
 -- ack has such a statement and nearly all of them insert nothing.
 DO $$
 DECLARE
@@ -147,7 +149,7 @@ BEGIN
                CASE WHEN t.method = 'live' OR t.name = 'log_dlq' AND e.event = 'insert' THEN 'FOR EACH ROW'
                     ELSE format('REFERENCING %s TABLE AS changed FOR EACH STATEMENT', e.version) END AS level
           FROM queen.transfer_tables() t, (VALUES ('insert', 'NEW'), ('update', 'NEW'), ('delete', 'OLD')) AS e (event, version)
-         WHERE (t.method = 'keyed' OR t.method = 'live' AND e.event = 'insert' AND t.name NOT IN ('log_partitions', 'log_consumers'))
+         WHERE (t.method = 'keyed' OR t.method = 'live' AND e.event = 'insert' AND t.name NOT IN ('log_partitions', 'log_spans', 'log_consumers'))
            AND NOT EXISTS (SELECT FROM pg_trigger g WHERE g.tgrelid = to_regclass('queen.' || t.name) AND g.tgname = 'fence_' || e.event)
     LOOP
         EXECUTE format('CREATE TRIGGER fence_%1$s AFTER %1$s ON queen.%2$I %3$s EXECUTE FUNCTION queen.fence_writes(%4$s)',
@@ -232,6 +234,7 @@ DECLARE
     t record;
 BEGIN
     DISCARD PLANS; -- a foreign key check that was planned for an empty table would scan it for every row
+    PERFORM set_config('queen.parking', 'on', true); -- see queen.delete_spans
     FOR t IN
         SELECT l.name, l.scope, array_agg(c.name ORDER BY c.name COLLATE "C") AS columns,
                string_agg(format('array_agg(g.%I::text)::text', c.name), ', ' ORDER BY c.name COLLATE "C") AS data
@@ -244,6 +247,7 @@ BEGIN
                FROM (SELECT *, row_number() OVER () / 1000 AS parked_part FROM gone) g GROUP BY g.parked_part',
             t.name, t.scope, t.data) USING p_tenant, t.columns;
     END LOOP;
+    PERFORM set_config('queen.parking', '', true);
 END $$;
 
 -- unpark_rows puts the parked rows into their tables, with ids in p_block (NULL: unchanged). Leases that were live at
@@ -262,6 +266,8 @@ BEGIN
                    WHEN c.renumbered THEN 'queen.renumber(u.%1$I::bigint, $2)'
                    WHEN (l.name, c.name) = ('log_consumers', 'lease_expires_at')
                        THEN 'u.%1$I::timestamptz + CASE WHEN u.%1$I::timestamptz > $3 THEN clock_timestamp() - $3 ELSE ''0'' END'
+                   WHEN (l.name, c.name) = ('log_spans', 'due')
+                       THEN 'u.due::timestamptz + CASE WHEN u.lease IS NOT NULL AND u.due::timestamptz > $3 THEN clock_timestamp() - $3 ELSE ''0'' END'
                    ELSE 'u.%1$I::%2$s' END, c.name, c.type), ', ') AS sources
           FROM queen.transfer_tables() l
           JOIN (SELECT DISTINCT table_name, columns FROM queen.parked_rows WHERE tenant = p_tenant) p ON p.table_name = l.name

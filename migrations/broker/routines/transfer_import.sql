@@ -31,8 +31,8 @@ LANGUAGE sql IMMUTABLE AS $rules$
     ('queues', 'an option is out of range', $$
         least(t.lease_time, t.retry_limit, t.retry_delay, t.max_size, t.ttl, t.delayed_processing, t.window_buffer, t.retention_seconds,
               t.completed_retention_seconds, t.max_wait_time_seconds, t.min_pop_wait_time, t.dedup_window_seconds,
-              t.retention_sink_hold_max_seconds, t.retry_backoff_ms, t.retry_backoff_max_ms, t.max_deliveries) >= 0
-        AND t.min_pop_wait_time <= 60000$$),
+              t.retention_sink_hold_max_seconds, t.retry_backoff_ms, t.retry_backoff_max_ms, t.max_deliveries, t.max_batch, t.max_leases) >= 0
+        AND t.min_pop_wait_time <= 60000 AND t.unordered = (t.max_batch > 0)$$),
     ('queues', 'kafka_partitions is out of range', 't.kafka_partitions BETWEEN 1 AND 1024'),
 
     ('log_partitions', 'the name is empty or too long', 'octet_length(t.name) BETWEEN 1 AND 512'),
@@ -51,8 +51,29 @@ LANGUAGE sql IMMUTABLE AS $rules$
         t.base_offset BETWEEN 0 AND t.end_offset AND octet_length(t.hashes) = 16 * (t.end_offset - t.base_offset + 1)$$),
 
     ('log_consumers', 'the cursor is outside its partition', $$
-        t.committed >= -1 AND greatest(t.committed, t.batch_end) <= (SELECT p.last_offset FROM queen.log_partitions p WHERE p.id = t.partition_id)$$),
+        t.committed >= -1 AND greatest(t.committed, t.batch_end, t.delivered_to, t.handed_to) <= (SELECT p.last_offset FROM queen.log_partitions p WHERE p.id = t.partition_id)$$),
     ('log_consumers', 'a count of attempts is out of range', 't.batch_retry_count BETWEEN 0 AND 2e9 AND t.attempt_count BETWEEN 0 AND 2e9'),
+    ('log_consumers', 'earlier_deliveries is not a delivery history', $$
+        t.earlier_deliveries IS NULL OR (array_dims(t.earlier_deliveries) = format('[1:%s]', cardinality(t.earlier_deliveries) / 3 * 3)
+            AND cardinality(t.earlier_deliveries) <= 3 * 64 AND (
+                SELECT count(*) = count(h.value) AND min(h.value) >= 0 AND sum(h.value) FILTER (WHERE h.n % 3 <> 1) <= 2e9
+                   AND max(h.value) FILTER (WHERE h.n % 3 = 1) <= (SELECT p.last_offset FROM queen.log_partitions p WHERE p.id = t.partition_id)
+                  FROM unnest(t.earlier_deliveries) WITH ORDINALITY AS h (value, n))) IS TRUE$$),
+    ('log_consumers', 'the cursor does not match its spans', $$
+        CASE WHEN t.handed_to IS NULL THEN num_nonnulls(t.unfinished, t.leases, t.next_expiry, t.next_retry) = 0 ELSE (
+            SELECT t.handed_to >= t.committed AND t.batch_end IS NULL AND count(*) <= 2 * queen.max_unfinished()
+               AND t.unfinished = coalesce(sum(s.last_offset - s.first_offset + 1), 0) AND t.leases = count(s.lease)
+               AND coalesce(bool_and((s.due >= CASE WHEN s.lease IS NULL THEN t.next_retry ELSE t.next_expiry END) IS TRUE), true)
+               AND (SELECT q.unordered FROM queen.log_partitions p JOIN queen.queues q ON q.id = p.queue_id WHERE p.id = t.partition_id)
+              FROM queen.log_spans s WHERE s.partition_id = t.partition_id AND s.consumer_group = t.consumer_group) IS TRUE END$$),
+    ('log_spans', 'the span overlaps another or is outside its cursor', $$
+        EXISTS (SELECT FROM queen.log_consumers k WHERE k.partition_id = t.partition_id AND k.consumer_group = t.consumer_group
+                   AND t.first_offset > k.committed AND t.last_offset <= k.handed_to OFFSET 0)
+        AND NOT EXISTS (SELECT FROM queen.log_spans s WHERE s.partition_id = t.partition_id AND s.consumer_group = t.consumer_group
+                           AND s.last_offset >= t.first_offset AND s.last_offset < t.last_offset OFFSET 0)$$),
+    ('log_spans', 'a count or the error is out of range', $$
+        least(t.deliveries, t.expiries, t.failures) >= 0 AND greatest(t.deliveries, t.expiries, t.failures) <= 2e9
+        AND (t.lease IS NULL OR t.first_offset - t.leased_from BETWEEN 0 AND queen.max_unfinished()) AND octet_length(t.last_error) <= 1024$$),
 
     -- Encryption adds 49 bytes to a payload, which no limit counts.
     ('timers', 'raw_bytes does not match the payload', 't.raw_bytes >= 0 AND octet_length(t.payload) - t.raw_bytes IN (0, 49)'),

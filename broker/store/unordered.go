@@ -1,0 +1,227 @@
+package store
+
+import (
+	"bytes"
+	"context"
+	"slices"
+	"time"
+
+	"github.com/google/uuid"
+	"github.com/jackc/pgx/v5"
+
+	"github.com/queengate/queengate/internal/pg"
+	"github.com/queengate/queengate/wire"
+)
+
+// Unordered queues have routines of their own for claims and acks: docs/design/unordered.md.
+
+var claimSpansCall = hotStatement("claim spans", `SELECT candidate, state, uid, name, last_offset, until, amount, max_batch, leased,
+  after, through, attempt, exhausted, base_offset, end_offset, created_at, blob
+FROM queen.claim_spans($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14)`, true)
+
+// Columns of queen.claim_spans.
+const (
+	spanCandidate = iota
+	spanState
+	spanUID
+	spanName
+	spanLast
+	spanUntil
+	spanAmount
+	spanBatch
+	spanLeased
+	spanAfter
+	spanThrough
+	spanAttempt
+	spanExhausted
+	spanBase
+	spanEnd
+	spanCreated
+	spanBlob
+)
+
+// stateRemainder is the state that queen.claim_spans adds to those of queen.claim_bundle.
+const stateRemainder = 8
+
+// claimSpans serves the pops of unordered queues, and marks them as done for the ordered routines.
+func (s *Store) claimSpans(ctx context.Context, conn *pgx.Conn, b *claimBundle) error {
+	var slots []slot
+	for i := range b.claims {
+		for j := range b.claims[i].Candidates {
+			if b.open[i][j] && b.claims[i].gate(j).Unordered {
+				slots, b.took[i], b.open[i][j] = append(slots, slot{i, j}), true, false
+			}
+		}
+	}
+	if len(slots) == 0 {
+		return nil
+	}
+	if err := s.spansRound(ctx, conn, b, slots); err != nil {
+		return err
+	}
+	slots = slices.DeleteFunc(slots, func(at slot) bool { return b.results[at.claim][at.candidate].Status != ClaimUnregistered })
+	if len(slots) == 0 {
+		return nil
+	}
+	partitions, groups := make([]int64, len(slots)), make([]string, len(slots))
+	for i, at := range slots {
+		out := &b.results[at.claim][at.candidate]
+		out.Status, partitions[i], groups[i] = ClaimSkipped, out.PartitionID, b.claims[at.claim].Group
+	}
+	if err := seedOn(ctx, conn, partitions, groups); err != nil {
+		return err
+	}
+	return s.spansRound(ctx, conn, b, slices.DeleteFunc(slots, func(at slot) bool {
+		return slices.ContainsFunc(b.results[at.claim], func(v Claimed) bool { return v.Status == ClaimTook || v.Status == ClaimTooLarge })
+	}))
+}
+
+// spansRound runs queen.claim_spans. If a cursor stays locked, it runs it again without waiting, so that one tenant's long
+// transaction does not hold up the other pops.
+func (s *Store) spansRound(ctx context.Context, conn *pgx.Conn, b *claimBundle, slots []slot) (err error) {
+	for _, wait := range []bool{true, false} {
+		r := spanRows{b: b, slots: slots}
+		c := newCall()
+		r.write(c, s.leaseAsync)
+		c.bool(wait)
+		err = runOn(ctx, conn, claimSpansCall, c, r.absorb)
+		if c.release(); pg.State(err) != lockNotAvailable {
+			break
+		}
+	}
+	return err
+}
+
+// spanRows is one call of queen.claim_spans.
+type spanRows struct {
+	b     *claimBundle
+	slots []slot
+	last  StoredSegment // the latest that came with its blob; pops of the same segment share it
+}
+
+func (r *spanRows) write(c *call, leaseAsync bool) {
+	n, pop := len(r.slots), func(i int) *Claim { return &r.b.claims[r.slots[i].claim] }
+	gate := func(i int) Gate { return pop(i).gate(r.slots[i].candidate) }
+	c.int4s(n, func(i int) int32 { return int32(r.slots[i].claim) })
+	c.int8s(n, func(i int) int64 { return pop(i).Candidates[r.slots[i].candidate] })
+	c.int8s(n, func(i int) int64 { return gate(i).Of.Queue })
+	c.texts(n, func(i int) string { return pop(i).Group })
+	c.uuids(n, func(i int) uuid.UUID { return pop(i).Worker })
+	c.int8s(n, func(i int) int64 { return gate(i).Lease.Milliseconds() })
+	c.int8s(n, func(i int) int64 { return int64(max(pop(i).Budget, 1)) })
+	c.int8s(n, func(i int) int64 { return pop(i).bytes() })
+	c.int8s(n, func(i int) int64 { return pop(i).Memory })
+	c.bools(n, func(i int) bool { return pop(i).AutoAck })
+	c.int8s(n, func(i int) int64 { return int64(pop(i).WindowFull) })
+	c.int8s(n, func(i int) int64 { return r.cached(r.slots[i]) })
+	c.bool(leaseAsync && !slices.ContainsFunc(r.slots, func(at slot) bool { return r.b.claims[at.claim].AutoAck }))
+}
+
+// cached returns the base offset of the segment that the caller has for a candidate, or -1.
+func (r *spanRows) cached(at slot) int64 {
+	if s := r.b.claims[at.claim].Cached; s != nil && s.Life == r.b.life && at.candidate == 0 {
+		return s.Base
+	}
+	return -1
+}
+
+func (r *spanRows) absorb(row [][]byte) {
+	at := r.slots[asInt8(row[spanCandidate])-1]
+	out := &r.b.results[at.claim][at.candidate]
+	switch asInt4(row[spanState]) {
+	case stateTook:
+		if out.Status != ClaimTook {
+			*out = Claimed{
+				PartitionID: out.PartitionID, Status: ClaimTook, UID: uuid.UUID(row[spanUID]), Name: string(row[spanName]),
+				After: asInt8(row[spanAfter]), Through: asInt8(row[spanThrough]), Attempt: int(asInt4(row[spanAttempt])),
+				Expires: asTimeOrZero(row[spanUntil]), Exhausted: asBool(row[spanExhausted]),
+			}
+		}
+		s := StoredSegment{Base: asInt8(row[spanBase]), End: asInt8(row[spanEnd]), CreatedAt: asTime(row[spanCreated]), Life: r.b.life}
+		if row[spanBlob] != nil {
+			s.Blob = bytes.Clone(row[spanBlob])
+			r.last = s
+		} else if s.Base != r.cached(at) {
+			s = r.last
+		}
+		out.Segments = append(out.Segments, s)
+	case stateLeased:
+		out.Status, out.Until, out.UID = ClaimLeased, asTime(row[spanUntil]), uuid.UUID(row[spanUID])
+	case stateMissing:
+		out.Status = ClaimMissing
+	case stateUnseeded:
+		out.Status = ClaimUnregistered
+	case stateTooLarge:
+		out.Status, out.Memory = ClaimTooLarge, asInt8(row[spanAmount])
+	case stateRemainder:
+		r.noteRemainder(claimKey{out.PartitionID, r.b.claims[at.claim].Group}, row)
+	}
+}
+
+// noteRemainder gives what is left of a cursor to all candidates that wanted it.
+func (r *spanRows) noteRemainder(cursor claimKey, row [][]byte) {
+	left := &Remainder{
+		Messages: asInt8(row[spanAmount]), Next: asTimeOrZero(row[spanUntil]), MaxBatch: int(asInt4(row[spanBatch])), Leased: asBool(row[spanLeased]),
+	}
+	for _, at := range r.slots {
+		out := &r.b.results[at.claim][at.candidate]
+		if (claimKey{out.PartitionID, r.b.claims[at.claim].Group}) != cursor {
+			continue
+		}
+		out.Left, out.LastOffset = left, asInt8(row[spanLast])
+		if out.Status == ClaimSkipped && left.Messages == 0 {
+			out.Status = ClaimEmpty
+		}
+	}
+}
+
+var ackSpansCall = hotStatement("ack spans", `SELECT ordinal, outcome, partition_id, queue_id, queue, before, committed, last_offset,
+  act, signal, released, offsets, skipped, wait_ms
+FROM queen.ack_spans($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18, $19, $20, $21, $22, $23,
+  $24, $25, NULL, NULL)`, true)
+
+// decideSpans is decide for a row of queen.ack_spans, whose column skipped counts the finished messages.
+func (b *ackBundle) decideSpans(j *ackJob, r [][]byte) {
+	b.decide(j, r)
+	for _, g := range j.members {
+		b.verdicts[g].Unordered = true
+	}
+	v := &b.verdicts[j.members[0]]
+	v.Advanced, v.Conflated, v.Freed = v.Conflated, 0, r[ackWait] != nil
+}
+
+// A broker records itself every minute.
+var unorderedObstacles = statement(`SELECT
+    EXISTS (SELECT FROM queen.brokers b WHERE NOT b.serves_unordered AND b.seen_at > now() - $3::interval),
+    (SELECT min(r.consumer_group) FROM queen.group_registrations r WHERE r.tenant_id = $1 AND r.queue = $2 AND r.conflation),
+    (SELECT min(s.name) FROM queen.stream_queries s WHERE s.tenant_id = $1 AND s.source_queue = $2)`)
+
+// brokerSilence is how long after its last record a broker counts as stopped.
+const brokerSilence = 90 * time.Second
+
+// checkUnordered refuses the options of a queue if they do not fit its kind, or change its kind when that cannot work.
+func checkUnordered(ctx context.Context, tx pgx.Tx, q *Queue, was bool) error {
+	switch o := &q.Options; {
+	case was && !o.Unordered:
+		return wire.Errorf(wire.Conflict, "unordered cannot be turned off, because jobs may have finished out of order; create another queue")
+	case !o.Unordered && (o.MaxBatch > 0 || o.MaxLeases > 0):
+		return wire.Errorf(wire.InvalidRequest, "maxBatch and maxLeases need unordered: true")
+	case o.Unordered && o.MinPopWaitTime > 0:
+		return wire.Errorf(wire.InvalidRequest, "minPopWaitTime does not work on an unordered queue; use windowBuffer to fill batches")
+	case was || !o.Unordered:
+		return nil
+	}
+	var oldBroker bool
+	var group, stream *string
+	switch err := tx.QueryRow(ctx, unorderedObstacles, q.Tenant, q.Name, brokerSilence).Scan(&oldBroker, &group, &stream); {
+	case err != nil:
+		return err
+	case oldBroker:
+		return wire.Errorf(wire.Conflict, "unordered needs every broker of the cell to be upgraded; an older one ran within the last %v", brokerSilence)
+	case group != nil:
+		return wire.Errorf(wire.Conflict, "unordered does not work with conflation, which the consumer group %q uses; delete that group first", *group)
+	case stream != nil:
+		return wire.Errorf(wire.Conflict, "unordered does not work with streams, and the query %q reads this queue; delete that query first", *stream)
+	}
+	return nil
+}

@@ -1,0 +1,210 @@
+-- ack_spans is queen.ack_bundle for unordered queues, with its parameters, columns and decision table. A decision concerns
+-- one span: a completion finishes the earlier messages of that span only, and a failed message gets a span of its own while
+-- the rest is due at once. Any number of groups may name the same cursor; they are decided in order.
+--
+-- p_only lists the groups to decide; NULL is all. A group that names no lease is looked up in the live spans of the leases
+-- p_among or, if that is NULL, in all spans with a lease.
+--
+-- Outcomes are those of ack_bundle, except that 8 replaces 0, and 9 refuses a group with failures in several spans. With
+-- outcome 8, skipped counts the finished messages, and wait_ms is not NULL if a pop may now get, after that wait, what it
+-- could not get before. before and committed are both the cursor before the call.
+CREATE OR REPLACE FUNCTION queen.ack_spans(
+    p_tenant uuid[], p_partition uuid[], p_group text[], p_named boolean[], p_lease uuid[],
+    p_low bigint[], p_high bigint[], p_done bigint[], p_sig bigint[], p_kind integer[],
+    p_first integer[], p_last integer[], p_hash bytea[], p_status integer[], p_width bigint,
+    p_frame integer[], f_offset bigint[], f_id uuid[], f_message uuid[], f_txn text[], f_payload bytea[],
+    f_error text[], f_created timestamptz[], p_delay_ms integer[], p_undelivered boolean[], p_only bigint[], p_among uuid[])
+RETURNS TABLE (
+    ordinal bigint, outcome integer, partition_id bigint, queue_id bigint, queue text,
+    before bigint, committed bigint, last_offset bigint, act integer, signal bigint, released boolean, offsets bigint[],
+    skipped bigint, wait_ms integer)
+LANGUAGE plpgsql
+SET plan_cache_mode = force_generic_plan
+SET enable_seqscan = off
+SET enable_bitmapscan = off
+SET enable_hashjoin = off
+SET enable_mergejoin = off
+SET jit = off
+AS $$
+#variable_conflict use_column
+DECLARE
+    w         record; -- a cursor's partition and queue, and the groups that name it
+    d         record; -- a span with its highest completion and lowest signal
+    k         queen.log_consumers;
+    v_before  queen.log_consumers;
+    s         queen.log_spans;
+    v_spans   queen.log_spans[];
+    v_at      bigint[];
+    v_status  integer[];
+    i         bigint;
+    v_now     timestamptz;
+    v_full    boolean; -- a limit keeps the cursor from delivering
+    v_keep    bigint;  -- the span's first message that is not finished
+    v_delay   integer;
+BEGIN
+    FOR w IN
+        SELECT g.*, p.*
+          FROM (SELECT g.tenant, g.uid, g.grp COLLATE "C" AS grp, array_agg(g.n ORDER BY g.n) AS groups
+                  FROM unnest(p_tenant, p_partition, p_group) WITH ORDINALITY AS g (tenant, uid, grp, n)
+                 WHERE p_only IS NULL OR g.n = ANY (p_only) GROUP BY 1, 2, 3) g
+          LEFT JOIN LATERAL (
+                SELECT p.id, p.name, p.last_offset, p.queue_id, q.name AS queue, q.retry_limit, q.retry_backoff_ms,
+                       q.retry_backoff_max_ms, q.dead_letter_queue OR q.dlq_after_max_retries AS files, nullif(q.max_leases, 0) AS max_leases
+                  FROM (SELECT * FROM queen.log_partitions p WHERE p.uid BETWEEN g.uid AND g.uid ORDER BY p.uid DESC LIMIT 1) p
+                 CROSS JOIN LATERAL queen.queue_row(p.queue_id) q
+                 WHERE q.tenant_id = g.tenant) p ON true
+         ORDER BY p.id, g.grp
+    LOOP
+        k := queen.lock_span_cursor(w.id, w.grp, true);
+        v_before := k;
+        v_now := clock_timestamp();
+        v_full := k.leases >= w.max_leases OR k.unfinished >= queen.max_unfinished();
+        partition_id := w.id; queue_id := w.queue_id; queue := w.queue; last_offset := w.last_offset;
+        before := k.committed; committed := k.committed;
+
+        FOREACH i IN ARRAY w.groups LOOP
+            ordinal := i; outcome := 8; act := 0; signal := NULL; released := false; offsets := NULL; skipped := 0; wait_ms := NULL;
+            <<decision>>
+            BEGIN
+                IF k.partition_id IS NULL THEN
+                    outcome := CASE WHEN w.id IS NULL THEN 1 ELSE 2 END;
+                    EXIT decision;
+                END IF;
+
+                -- The common case: a worker completes its whole lease. IS TRUE keeps the planner on the index of leases.
+                IF p_low[i] IS NOT NULL AND p_sig[i] IS NULL THEN
+                    DELETE FROM queen.log_spans x
+                     WHERE x.lease = p_lease[i] AND (x.partition_id = w.id AND x.consumer_group = w.grp AND x.due > v_now
+                           AND x.last_offset = p_done[i] AND x.leased_from <= p_low[i]) IS TRUE
+                    RETURNING x.last_offset - x.first_offset + 1 INTO v_keep;
+                    IF FOUND THEN
+                        released := true; skipped := v_keep;
+                        k.leases := k.leases - 1;
+                        EXIT decision;
+                    END IF;
+                END IF;
+
+                IF p_named[i] OR p_among IS NOT NULL THEN
+                    v_spans := ARRAY(SELECT x FROM queen.spans_of_leases(CASE WHEN p_named[i] THEN ARRAY[p_lease[i]] ELSE p_among END) x
+                                      WHERE x.partition_id = w.id AND x.consumer_group = w.grp AND x.due > v_now);
+                    outcome := CASE WHEN cardinality(v_spans) = 0 THEN 3 ELSE 8 END;
+                ELSIF k.leases::bigint * 256 > p_width THEN -- searching a span costs as much as many hashes
+                    outcome := 5;
+                ELSE
+                    v_spans := ARRAY(SELECT x FROM queen.log_spans x
+                                      WHERE x.partition_id = w.id AND x.consumer_group = w.grp AND x.lease IS NOT NULL AND x.due >= k.next_expiry);
+                END IF;
+                EXIT decision WHEN outcome <> 8;
+
+                IF p_low[i] IS NULL THEN
+                    v_status := p_status[p_first[i]:p_last[i]];
+                    v_at := queen.resolve_span_hashes(v_spans, p_hash[p_first[i]:p_last[i]], v_status);
+                    offsets := v_at;
+                ELSIF p_low[i] < (v_spans[1]).leased_from OR p_high[i] > (v_spans[1]).last_offset OR p_sig[i] < (v_spans[1]).first_offset THEN
+                    outcome := 4;
+                    EXIT decision;
+                ELSE
+                    v_status := ARRAY[0, p_kind[i]];
+                    v_at := ARRAY[p_done[i], p_sig[i]];
+                END IF;
+
+                -- The span with a signal comes first, since it alone can refuse the group. Of signals at one offset the strongest counts.
+                FOR d IN
+                    SELECT v_spans[x.n] AS span, x.top, x.signal / 4 AS at, 3 - x.signal % 4 AS how, count(x.signal) OVER () AS signals
+                      FROM (SELECT x.ordinality AS n, max(a.at) FILTER (WHERE a.status = 0) AS top,
+                                   min(a.at * 4 + 3 - a.status) FILTER (WHERE a.status > 0) AS signal
+                              FROM unnest(v_spans) WITH ORDINALITY x
+                              JOIN unnest(v_at, v_status) AS a (at, status) ON a.at BETWEEN x.first_offset AND x.last_offset
+                             GROUP BY 1) x
+                     ORDER BY x.signal
+                LOOP
+                    s := d.span;
+                    v_keep := greatest(s.first_offset, CASE WHEN d.top >= d.at THEN d.at ELSE d.top + 1 END);
+                    IF d.at IS NULL THEN
+                        skipped := skipped + v_keep - s.first_offset;
+                        IF v_keep <= s.last_offset THEN
+                            UPDATE queen.log_spans x SET first_offset = v_keep
+                             WHERE x.partition_id = w.id AND x.consumer_group = w.grp AND x.last_offset = s.last_offset;
+                            CONTINUE;
+                        END IF;
+                    ELSE
+                        signal := d.at;
+                        act := CASE WHEN d.how = 1 THEN 1 WHEN d.how = 2 AND s.failures < w.retry_limit THEN 2
+                                    WHEN d.how = 2 AND NOT w.files THEN 4 ELSE 3 END;
+                        outcome := CASE WHEN d.signals > 1 THEN 9
+                                        WHEN act = 3 AND (p_frame[i] > 0 AND f_offset[p_frame[i]] = d.at) IS NOT TRUE THEN 6 ELSE 8 END;
+                        EXIT decision WHEN outcome <> 8;
+                        skipped := v_keep - s.first_offset + (act >= 3)::integer;
+                    END IF;
+
+                    DELETE FROM queen.log_spans x WHERE x.partition_id = w.id AND x.consumer_group = w.grp AND x.last_offset = s.last_offset;
+                    released := released OR s.due > v_now;
+                    k.leases := k.leases - 1;
+                    CONTINUE WHEN d.at IS NULL;
+
+                    IF act = 3 THEN
+                        INSERT INTO queen.log_dlq (id, tenant_id, queue, partition_id, partition_name, consumer_group, offset_,
+                                                   message_id, transaction_id, payload, error, retry_count, created_at, failed_at)
+                        VALUES (f_id[p_frame[i]], w.tenant, w.queue, w.id, w.name, w.grp, d.at, f_message[p_frame[i]], f_txn[p_frame[i]],
+                                f_payload[p_frame[i]], f_error[p_frame[i]], s.failures, f_created[p_frame[i]], v_now);
+                    END IF;
+                    v_delay := coalesce(p_delay_ms[i], CASE WHEN act = 2 AND w.retry_backoff_ms > 0
+                        THEN queen.retry_backoff_ms(w.retry_backoff_ms, w.retry_backoff_max_ms, s.failures) END, 0);
+                    WITH kept AS (
+                        INSERT INTO queen.log_spans (partition_id, consumer_group, first_offset, last_offset, leased_from, due,
+                                                     deliveries, expiries, failures, last_error)
+                        SELECT w.id, w.grp, r.first, r.last, s.leased_from,
+                               v_now + CASE WHEN r.own OR p_undelivered[i] THEN v_delay ELSE 0 END * interval '1 ms',
+                               s.deliveries - ((act = 1 AND p_undelivered[i]) IS TRUE)::integer, s.expiries,
+                               s.failures + (r.own AND act = 2)::integer,
+                               CASE WHEN r.own AND act = 2 THEN nullif(queen.cut_text(f_error[
+                                        CASE WHEN p_frame[i] >= 0 THEN NULL WHEN p_low[i] IS NOT NULL THEN -p_frame[i]
+                                             ELSE array_position(v_at, d.at) - p_frame[i] - 1 END], 256), '')
+                                    ELSE s.last_error END
+                          FROM (VALUES (v_keep, d.at - 1, false), (d.at, d.at, true), (d.at + 1, s.last_offset, false)) AS r (first, last, own)
+                         WHERE r.first <= r.last AND NOT (r.own AND act >= 3)
+                        RETURNING due)
+                    SELECT min(x.due) INTO s.due FROM kept x;
+                    k.next_retry := least(k.next_retry, s.due);
+                    wait_ms := extract(epoch FROM s.due - v_now) * 1000;
+                END LOOP;
+            END decision;
+
+            IF outcome = 8 AND (skipped > 0 OR released) THEN
+                k.unfinished := k.unfinished - skipped;
+                k.total_consumed := k.total_consumed + skipped;
+                IF v_full THEN
+                    wait_ms := 0;
+                END IF;
+            END IF;
+            RETURN NEXT;
+        END LOOP;
+        IF k IS DISTINCT FROM v_before THEN
+            PERFORM queen.store_span_cursor(k);
+        END IF;
+    END LOOP;
+END $$;
+
+-- resolve_span_hashes returns for each hash the lowest unfinished offset that has it in the spans, or -1. A completion may also
+-- repeat one that the same lease has had.
+CREATE OR REPLACE FUNCTION queen.resolve_span_hashes(p_spans queen.log_spans[], p_hash bytea[], p_status integer[]) RETURNS bigint[]
+LANGUAGE plpgsql STABLE SET enable_hashjoin = on AS $$
+BEGIN
+    RETURN ARRAY(
+        WITH found AS MATERIALIZED (
+            SELECT t.low + x AS at, substring(t.hashes FROM x * 16 + 1 FOR 16) AS hash, s.first_offset
+              FROM unnest(p_spans) s
+             CROSS JOIN LATERAL (
+                    SELECT r.low, substring(t.hashes FROM (r.low - t.base_offset)::integer * 16 + 1 FOR (r.high - r.low + 1)::integer * 16) AS hashes
+                      FROM queen.log_txns t
+                     CROSS JOIN LATERAL (SELECT greatest(t.base_offset, s.leased_from) AS low, least(t.end_offset, s.last_offset) AS high) r
+                     WHERE t.partition_id = s.partition_id AND t.base_offset <= s.last_offset AND t.end_offset >= s.leased_from
+                       AND t.base_offset >= coalesce((
+                            SELECT h.base_offset FROM queen.log_txns h WHERE h.partition_id = s.partition_id AND h.base_offset <= s.leased_from
+                             ORDER BY h.base_offset DESC LIMIT 1), s.leased_from)
+                    OFFSET 0) t
+             CROSS JOIN LATERAL generate_series(0, octet_length(t.hashes) / 16 - 1) AS x)
+        SELECT coalesce(min(f.at) FILTER (WHERE f.at >= f.first_offset), min(f.at) FILTER (WHERE i.status = 0), -1)
+          FROM unnest(p_hash, p_status) WITH ORDINALITY AS i (hash, status, n) LEFT JOIN found f ON f.hash = i.hash
+         GROUP BY i.n ORDER BY i.n);
+END $$;

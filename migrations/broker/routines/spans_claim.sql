@@ -1,0 +1,263 @@
+-- claim_spans is queen.claim_bundle for unordered queues: it leases one span to each of many pops, in one commit. Any number
+-- of pops may want the same cursor. A pop gets the span that has been due longest, split to fit its batch, or else new messages.
+--
+-- The arrays have one element per candidate. Candidates with the same p_pop[i] belong to one pop, which takes from the first
+-- that has something, by partition id. p_queue, p_bytes, p_memory, p_auto and p_window_full are as in claim_bundle. The queue's
+-- options are read here, so that max_leases holds whatever a broker has cached.
+--
+-- Rows, by state:
+--   0  a segment of what the candidate took. Its blob is NULL if it begins at p_cached[i], or if it is the previous row's
+--   2  an ordered lease or another session holds the cursor, until `until`
+--   4  no such partition; 5 no cursor
+--   7  the pop needs `amount` bytes, which is more than p_memory
+--   8  after the other rows of a cursor, for its first candidate: what is left. About `amount` messages can be claimed now, and
+--      more at `until`. `leased` says that the cursor has live leases
+-- A candidate whose pop was served from another cursor may have no row.
+--
+-- Acks hold a busy cursor most of the time, so this waits for cursors, in key order, but only briefly. After a lock timeout
+-- the caller asks again without p_wait.
+CREATE OR REPLACE FUNCTION queen.claim_spans(
+    p_pop integer[], p_candidate bigint[], p_queue bigint[], p_group text[], p_worker uuid[], p_lease_ms bigint[],
+    p_budget bigint[], p_bytes bigint[], p_memory bigint[], p_auto boolean[], p_window_full bigint[], p_cached bigint[],
+    p_relaxed boolean, p_wait boolean)
+RETURNS TABLE (
+    candidate bigint, state integer, uid uuid, name text, last_offset bigint, until timestamptz, amount bigint,
+    max_batch integer, leased boolean, after bigint, through bigint, attempt integer, exhausted boolean,
+    base_offset bigint, end_offset bigint, created_at timestamptz, blob bytea)
+LANGUAGE plpgsql
+SET plan_cache_mode = force_generic_plan
+SET enable_seqscan = off
+SET enable_bitmapscan = off
+SET enable_hashjoin = off
+SET enable_mergejoin = off
+SET jit = off
+SET lock_timeout = '100ms'
+AS $$
+#variable_conflict use_column
+DECLARE
+    w        record;              -- a cursor and the candidates that want it
+    p        record;              -- its partition and queue
+    k        queen.log_consumers;
+    v_before queen.log_consumers;
+    s        queen.log_spans;     -- the due span that is being claimed; NULLs for new messages
+    g        queen.log_segments;  -- the segment of the first message
+    v_new    queen.log_spans[];
+    v_served boolean[];
+    i        bigint;
+    v_now    timestamptz;
+    v_ripe   timestamptz;         -- when the next new message may be delivered, if that is later
+    v_first  bigint;
+    v_last   bigint;
+    v_memory bigint;
+    v_sent   bigint;              -- base offset of the previous row's blob
+    v_count  bigint;
+    v_oldest timestamptz;
+BEGIN
+    IF p_relaxed THEN
+        PERFORM set_config('synchronous_commit', 'off', true);
+    END IF;
+    FOR w IN
+        SELECT c.id, c.grp COLLATE "C" AS grp, array_agg(c.n ORDER BY c.n) AS candidates
+          FROM unnest(p_candidate, p_group) WITH ORDINALITY AS c (id, grp, n) GROUP BY 1, 2 ORDER BY 1, 2
+    LOOP
+        FOREACH i IN ARRAY w.candidates LOOP
+            EXIT WHEN v_served[p_pop[i]] IS NULL;
+        END LOOP;
+        CONTINUE WHEN v_served[p_pop[i]];
+
+        k := queen.lock_span_cursor(w.id, w.grp, p_wait);
+        v_now := clock_timestamp();
+        SELECT p.uid, p.name, p.last_offset, p.log_start, p.sealed, p.queue_id, q.unordered, q.max_deliveries,
+               greatest(q.max_batch, 1) AS max_batch, nullif(q.max_leases, 0) AS max_leases,
+               q.delayed_processing * interval '1 s' AS delay, q.window_buffer * interval '1 s' AS gather
+          INTO p
+          FROM (SELECT * FROM queen.log_partitions p WHERE p.id BETWEEN w.id AND w.id ORDER BY p.id DESC LIMIT 1) p
+         CROSS JOIN LATERAL queen.queue_row(p.queue_id) q;
+        uid := p.uid; name := p.name; last_offset := p.last_offset; blob := NULL;
+        state := CASE WHEN (p.unordered AND p_queue[i] IN (0, p.queue_id)) IS NOT TRUE THEN 4
+                      WHEN k.lease_expires_at > v_now THEN 2
+                      WHEN k.partition_id IS NULL THEN 5 END;
+        IF state IS NOT NULL THEN
+            IF state = 5 AND EXISTS (SELECT FROM queen.log_consumers c WHERE c.partition_id = w.id AND c.consumer_group = w.grp) THEN
+                state := 2;
+            END IF;
+            until := coalesce(k.lease_expires_at, v_now + interval '250 ms');
+            FOREACH candidate IN ARRAY w.candidates LOOP
+                RETURN NEXT;
+            END LOOP;
+            CONTINUE;
+        END IF;
+
+        v_before := k; v_new := '{}'; g := NULL; v_sent := NULL; v_ripe := NULL;
+        IF k.handed_to IS NULL THEN
+            k.committed := greatest(k.committed, p.log_start - 1);
+            k := queen.convert_cursor(k);
+            v_now := clock_timestamp();
+        END IF;
+        k.handed_to := greatest(k.handed_to, p.log_start - 1);
+        IF k.unfinished > 0 AND p.log_start > k.committed + 1 THEN
+            WITH removed AS (
+                DELETE FROM queen.log_spans x
+                 WHERE x.partition_id = w.id AND x.consumer_group = w.grp AND x.last_offset > k.committed AND x.last_offset < p.log_start
+                   AND (x.lease IS NULL) IS TRUE
+                RETURNING x.last_offset - x.first_offset + 1 AS messages)
+            SELECT k.unfinished - coalesce(sum(r.messages), 0) INTO k.unfinished FROM removed r;
+        END IF;
+        IF k.next_expiry <= v_now THEN
+            WITH expired AS (
+                UPDATE queen.log_spans x SET lease = NULL, expiries = x.expiries + 1
+                 WHERE x.partition_id = w.id AND x.consumer_group = w.grp AND x.lease IS NOT NULL AND x.due BETWEEN k.next_expiry AND v_now
+                RETURNING x.due)
+            SELECT count(*), min(e.due) INTO v_count, v_oldest FROM expired e;
+            k.leases := k.leases - v_count;
+            k.next_retry := least(k.next_retry, v_oldest);
+            SELECT x.due INTO k.next_expiry FROM queen.log_spans x
+             WHERE k.leases > 0 AND x.partition_id = w.id AND x.consumer_group = w.grp AND x.lease IS NOT NULL AND x.due > v_now
+             ORDER BY x.due LIMIT 1;
+        END IF;
+
+        <<pops>>
+        FOREACH i IN ARRAY w.candidates LOOP
+            CONTINUE WHEN v_served[p_pop[i]];
+            EXIT WHEN k.leases >= p.max_leases;
+
+            -- Find the first message. What retention has removed counts as finished.
+            LOOP
+                s := NULL;
+                IF k.next_retry <= v_now THEN
+                    SELECT * INTO s FROM queen.log_spans x
+                     WHERE x.partition_id = w.id AND x.consumer_group = w.grp AND x.lease IS NULL AND x.due >= k.next_retry
+                     ORDER BY x.due, x.last_offset LIMIT 1;
+                    k.next_retry := s.due;
+                END IF;
+                IF s.due <= v_now THEN
+                    v_first := greatest(s.first_offset, p.log_start);
+                    v_last := s.last_offset;
+                ELSE
+                    EXIT pops WHEN k.handed_to >= p.last_offset OR k.unfinished >= queen.max_unfinished();
+                    s := NULL;
+                    v_first := k.handed_to + 1;
+                    v_last := p.last_offset;
+                END IF;
+                IF (v_first BETWEEN g.base_offset AND g.end_offset) IS NOT TRUE THEN
+                    SELECT * INTO g FROM queen.log_segments x WHERE x.partition_id = w.id AND x.base_offset <= v_first
+                     ORDER BY x.base_offset DESC LIMIT 1;
+                    IF (g.end_offset >= v_first) IS NOT TRUE THEN
+                        SELECT * INTO g FROM queen.log_segments x WHERE x.partition_id = w.id AND x.base_offset > v_first
+                         ORDER BY x.base_offset LIMIT 1;
+                        v_first := g.base_offset;
+                    END IF;
+                END IF;
+                EXIT WHEN v_first <= v_last;
+                IF s.due IS NULL THEN
+                    k.handed_to := v_last;
+                ELSE
+                    DELETE FROM queen.log_spans x WHERE x.partition_id = w.id AND x.consumer_group = w.grp AND x.last_offset = s.last_offset;
+                    k.unfinished := k.unfinished - (s.last_offset - s.first_offset + 1);
+                END IF;
+            END LOOP;
+
+            -- Find the last one. Isolation and windows follow the rules of claim_bundle.
+            v_last := least(v_last, v_first + least(p_budget[i], p.max_batch) - 1);
+            IF s.due IS NULL THEN
+                v_last := least(v_last, v_first + queen.max_unfinished() - k.unfinished - 1);
+                IF p.delay > '0' OR p.gather > '0' THEN
+                    v_ripe := g.created_at + greatest(p.delay,
+                        CASE WHEN p_window_full[i] <= 0 OR p.last_offset - v_first + 1 < p_window_full[i] THEN p.gather END);
+                    EXIT WHEN v_ripe > v_now;
+                    v_ripe := NULL;
+                END IF;
+            ELSIF p.max_deliveries > 0 AND s.expiries >= (CASE WHEN p.max_deliveries > 2 THEN 2 ELSE 1 END) THEN
+                v_last := v_first;
+            END IF;
+            v_memory := g.raw_bytes;
+            IF v_last > g.end_offset OR v_last > v_first AND g.raw_bytes > p_bytes[i] THEN
+                -- A part of a segment weighs its share of it. The first message is delivered whatever its size.
+                SELECT greatest(v_first, max(least(x.high, x.low + floor(x.room / x.each) - 1))), coalesce(sum(x.raw_bytes), v_memory)
+                  INTO v_last, v_memory
+                  FROM (SELECT x.*, p_bytes[i] - coalesce(sum(x.each * (x.high - x.low + 1))
+                                   OVER (ORDER BY x.low ROWS BETWEEN UNBOUNDED PRECEDING AND 1 PRECEDING), 0) AS room
+                          FROM (SELECT greatest(x.base_offset, v_first) AS low, least(x.end_offset, v_last) AS high, x.raw_bytes,
+                                       greatest(x.raw_bytes, 1)::numeric / (x.end_offset - x.base_offset + 1) AS each
+                                  FROM queen.log_segments x
+                                 WHERE x.partition_id = w.id AND x.base_offset BETWEEN g.base_offset AND v_last
+                                   AND (s.due IS NOT NULL OR p.delay = '0' OR x.created_at + p.delay <= v_now)) x) x
+                 WHERE x.room >= x.each;
+            END IF;
+            candidate := i;
+            v_served[p_pop[i]] := true;
+            IF v_memory > nullif(p_memory[i], 0) THEN
+                state := 7; amount := v_memory; blob := NULL;
+                RETURN NEXT;
+                CONTINUE;
+            END IF;
+
+            IF s.due IS NULL THEN
+                k.handed_to := v_last;
+            ELSIF v_last < s.last_offset THEN
+                UPDATE queen.log_spans x SET first_offset = v_last + 1
+                 WHERE x.partition_id = w.id AND x.consumer_group = w.grp AND x.last_offset = s.last_offset;
+                k.unfinished := k.unfinished - (v_last - s.first_offset + 1);
+            ELSE
+                DELETE FROM queen.log_spans x WHERE x.partition_id = w.id AND x.consumer_group = w.grp AND x.last_offset = s.last_offset;
+                k.unfinished := k.unfinished - (v_last - s.first_offset + 1);
+            END IF;
+            attempt := coalesce(s.deliveries, 0) + 1;
+            exhausted := (NOT p_auto[i] AND p.max_deliveries > 0 AND s.expiries >= p.max_deliveries AND s.leased_from = s.last_offset) IS TRUE;
+            IF p_auto[i] AND NOT p.sealed THEN
+                until := NULL;
+                k.total_consumed := k.total_consumed + v_last - v_first + 1;
+            ELSE
+                until := v_now + p_lease_ms[i] * interval '1 ms';
+                v_new := v_new || ROW(w.id, v_first, v_last, v_first, until, attempt, coalesce(s.expiries, 0), coalesce(s.failures, 0),
+                                      p_worker[i], w.grp, s.last_error)::queen.log_spans;
+                k.unfinished := k.unfinished + v_last - v_first + 1;
+                k.leases := k.leases + 1;
+                k.next_expiry := least(k.next_expiry, until);
+                k.lease_acquired_at := v_now;
+            END IF;
+
+            state := 0; after := v_first - 1; through := v_last;
+            base_offset := g.base_offset; end_offset := g.end_offset; created_at := g.created_at; blob := NULL;
+            IF g.base_offset IS DISTINCT FROM p_cached[i] AND g.base_offset IS DISTINCT FROM v_sent THEN
+                blob := g.blob; v_sent := g.base_offset;
+            END IF;
+            RETURN NEXT;
+            IF v_last > g.end_offset THEN
+                FOR base_offset, end_offset, created_at, blob IN
+                    SELECT x.base_offset, x.end_offset, x.created_at, x.blob FROM queen.log_segments x
+                     WHERE x.partition_id = w.id AND x.base_offset > g.base_offset AND x.base_offset <= v_last ORDER BY x.base_offset
+                LOOP
+                    RETURN NEXT;
+                    v_sent := base_offset;
+                END LOOP;
+            END IF;
+        END LOOP;
+
+        IF cardinality(v_new) > 0 THEN
+            INSERT INTO queen.log_spans SELECT * FROM unnest(v_new);
+        END IF;
+
+        -- What is left. An estimate that is too high costs an empty claim, and one that is too low the wait for the next claim.
+        amount := CASE WHEN v_ripe IS NULL THEN greatest(least(p.last_offset - k.handed_to, queen.max_unfinished() - k.unfinished), 0) ELSE 0 END;
+        IF p.delay > '0' OR p.gather > '0' THEN
+            amount := least(amount, greatest(g.end_offset - k.handed_to, 1));
+        END IF;
+        IF k.next_retry <= v_now THEN
+            SELECT min(x.due), count(*) FILTER (WHERE x.due <= v_now) INTO k.next_retry, v_count
+              FROM (SELECT x.due FROM queen.log_spans x
+                     WHERE x.partition_id = w.id AND x.consumer_group = w.grp AND x.lease IS NULL AND x.due >= k.next_retry
+                     ORDER BY x.due LIMIT 64) x;
+            amount := amount + v_count * p.max_batch;
+        END IF;
+        amount := greatest(least(amount, (p.max_leases - k.leases)::bigint * p.max_batch), 0);
+        max_batch := p.max_batch;
+        leased := k.leases > 0;
+        until := least(CASE WHEN leased THEN k.next_expiry END, CASE WHEN k.next_retry > v_now THEN k.next_retry END, v_ripe);
+        IF k IS DISTINCT FROM v_before THEN
+            PERFORM queen.store_span_cursor(k);
+        END IF;
+        candidate := w.candidates[1]; state := 8; blob := NULL;
+        RETURN NEXT;
+    END LOOP;
+END $$;
