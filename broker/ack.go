@@ -22,6 +22,7 @@ var ackCodes = map[string]wire.Code{
 	store.AckStaleLease:   wire.InvalidLease,
 	store.AckPassed:       wire.AlreadyCommitted,
 	store.AckUnresolvable: wire.AckUnresolvable,
+	store.AckNeedsLease:   wire.InvalidRequest,
 	store.AckUndecided:    wire.DatabaseUnavailable,
 }
 
@@ -172,6 +173,7 @@ func (b *Broker) fillOffsets(groups []store.AckGroup) {
 		for k := range parts {
 			if parts[k].UID == g.Partition {
 				parts[k].Locate(g.Items)
+				g.Unordered = parts[k].Unordered
 			}
 		}
 	}
@@ -188,6 +190,9 @@ func (b *Broker) extend(x *httpapi.Exchange) error {
 		n = 0 // the larger of a minute and the queue's lease time
 	}
 	key, parts := b.leases.Get(id, x.Caller.Tenant)
+	if len(parts) > 0 && parts[0].Unordered {
+		parts = nil // the database finds such a lease by its id, and the ready set does not track it
+	}
 	var renewed int
 	var expires time.Time
 	ctx, cancel := x.DBContext()

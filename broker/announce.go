@@ -55,16 +55,26 @@ func (b *Broker) announceAck(g *store.AckGroup, v *store.AckVerdict) {
 	if v.Advanced > 0 {
 		b.activity.Acked(activity.OnQueue(g.Tenant, v.Queue, g.Group))
 	}
+	key := park.Key{Tenant: g.Tenant, Queue: v.Queue, Group: g.Group}
+	if v.Freed {
+		b.announceFreed(key, v.PartitionID, v.LastOffset)
+	}
 	if v.PartitionID == 0 || !v.LeaseReleased {
 		return
 	}
 	b.leases.Release(g.Lease, v.PartitionID)
-	if v.Reclaimed {
+	if v.Reclaimed || v.Unordered {
 		return
 	}
-	b.park.ReleaseAfter(park.Key{Tenant: g.Tenant, Queue: v.Queue, Group: g.Group}, v.PartitionID, v.Committed, v.LastOffset, v.Wait)
+	b.park.ReleaseAfter(key, v.PartitionID, v.Committed, v.LastOffset, v.Wait)
 	// The hint omits the retry delay: other brokers learn it from their next claim.
 	b.hints.Released(hint.Released{Tenant: g.Tenant, Queue: v.Queue, Group: g.Group, Partition: v.PartitionID, Committed: v.Committed, Last: v.LastOffset})
+}
+
+// announceFreed announces that a partition of an unordered queue has more to claim, now or later. It poses as one pending
+// message: that wakes one waiter on each broker, whose claim learns the rest.
+func (b *Broker) announceFreed(k park.Key, partition, last int64) {
+	b.announceRelease(hint.Released{Tenant: k.Tenant, Queue: k.Queue, Group: k.Group, Partition: partition, Committed: last - 1, Last: last})
 }
 
 // announceRelease announces that a group's lease on a partition has ended early.

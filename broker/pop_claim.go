@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"cmp"
 	"errors"
 	"slices"
 	"time"
@@ -107,13 +108,16 @@ func (p *popCall) claimFromQueue() claimAttempt {
 	if err != nil {
 		return claimAttempt{err: err}
 	}
+	if err := p.refuseConflation(queue); err != nil { // before the group is registered with it
+		return claimAttempt{err: err}
+	}
 	if err := p.prepare(queue); errors.Is(err, errQueueChanged) {
 		return claimAttempt{retry: true}
 	} else if err != nil {
 		return claimAttempt{err: err}
 	}
 	p.applyGroupConflation()
-	if err := p.waiter.Lookup(p.lookUpPartition); err != nil {
+	if err := cmp.Or(p.refuseConflation(queue), p.waiter.Lookup(p.lookUpPartition)); err != nil {
 		return claimAttempt{err: err}
 	}
 	ids := p.reservePartitions(queue)
@@ -176,18 +180,26 @@ func (p *popCall) claimFromScope() claimAttempt {
 	gates := make([]store.Gate, len(ids))
 	for i, name := range names {
 		queue, err := b.queue(p.req.key.Tenant, name)
-		if err != nil {
+		if err := cmp.Or(err, p.refuseConflation(queue)); err != nil {
 			return claimAttempt{err: err}
 		}
 		gates[i] = p.req.gate(queue)
+	}
+	if gates[0].Unordered && !p.claim.lastWasEmpty {
+		ids = ids[:1] // as in reservePartitions
 	}
 	return p.claimPartitions(ids, names, gates)
 }
 
 // reservePartitions reserves the next claim's candidates, so that no other pop on this broker tries them. It takes just
 // enough to fill the batch if the ready set's message counts predict the result, and otherwise as many as allowed.
+// A pop from an unordered queue gets messages of one partition, so it tries several only after an empty claim.
 func (p *popCall) reservePartitions(queue *store.Queue) []int64 {
-	if g := p.req.gate(queue); p.claim.lastWasEmpty || p.claim.conflate || g.Delay > 0 || g.Window > 0 {
+	g := p.req.gate(queue)
+	if g.Unordered && !p.claim.lastWasEmpty {
+		return p.waiter.Take(1)
+	}
+	if p.claim.lastWasEmpty || p.claim.conflate || g.Delay > 0 || g.Window > 0 {
 		return p.waiter.Take(p.req.maxCandidates)
 	}
 	return p.waiter.TakeFor(p.req.maxCandidates, p.req.maxMessages)
@@ -222,7 +234,7 @@ func (p *popCall) newClaim(ids []int64, g store.Gate) store.Claim {
 		Candidates: ids, Group: p.req.key.Group, Worker: p.req.leaseShare().Stamp(httpkit.NewUUID()),
 		Of: g.Of, Lease: g.Lease, Delay: g.Delay, Window: g.Window, WindowFull: p.b.cfg.WindowFull, MaxDeliveries: g.MaxDeliveries,
 		Budget: p.req.maxMessages, Bytes: maxPopBytes, MaxPartitions: p.req.maxPartitions, AutoAck: p.req.AutoAck, Conflate: p.claim.conflate,
-		Ready: len(ids) == 1 || p.req.scope == nil && !p.claim.lastWasEmpty, // try the short routine, queen.claim_ready, first
+		Unordered: g.Unordered, Ready: len(ids) == 1 || p.req.scope == nil && !p.claim.lastWasEmpty, // try the short routine, queen.claim_ready, first
 	}
 }
 
@@ -288,7 +300,7 @@ func (p *popCall) tryReserveMemory(c *store.Claim) bool {
 // mayShareCommit reports whether queen.claim_ready can serve the pop. The commit of a push or an ack runs only that routine.
 func (p *popCall) mayShareCommit(queue *store.Queue) bool {
 	gate := p.req.gate(queue)
-	return !p.req.AutoAck && !p.claim.conflate && !p.req.waitsForFullBatch(queue) && gate.Delay <= 0 && gate.Window <= 0
+	return !p.req.AutoAck && !p.claim.conflate && !p.req.waitsForFullBatch(queue) && gate.Delay <= 0 && gate.Window <= 0 && !gate.Unordered
 }
 
 var errNotCached = errors.New("not cached")
@@ -362,6 +374,9 @@ func (p *popCall) report(queues []string, gates []store.Gate, verdicts []store.C
 			unregistered = true
 		default:
 			o.Kind = park.Skipped
+		}
+		if left := v.Left; left != nil {
+			o.Kind, o.Until, o.Left, o.MaxBatch, o.Running = park.Shared, clock.local(left.Next), left.Messages, left.MaxBatch, left.Leased
 		}
 	}
 	p.waiter.Report(out)

@@ -37,6 +37,7 @@ func (p *popCall) prepare(queue *store.Queue) error {
 	if queue != nil {
 		p.claim.queueID = cmp.Or(p.claim.queueID, queue.ID)
 		readySet.SetDelay(seconds(queue.Options.DelayedProcessing))
+		readySet.SetShared(queue.Options.MaxBatch)
 	}
 	return readySet.Prepare(epoch, func() ([]park.Pending, error) {
 		current, err := b.queue(p.req.key.Tenant, p.req.key.Queue) // Prepare may call this again after the queue has changed
@@ -80,6 +81,14 @@ func (p *popCall) applyGroupConflation() {
 	conflating := p.waiter.Ring().Conflating()
 	p.claim.conflate = conflating && !p.req.AutoAck
 	p.claim.conflict = p.req.Conflation && !conflating
+}
+
+// refuseConflation fails a pop that asks for conflation, or whose group conflates, if the queue is unordered.
+func (p *popCall) refuseConflation(queue *store.Queue) error {
+	if queue != nil && queue.Options.Unordered && (p.req.Conflation || p.claim.conflate) {
+		return wire.Errorf(wire.InvalidRequest, "conflation does not work on the unordered queue %q", queue.Name)
+	}
+	return nil
 }
 
 // lookUpPartition returns the id of a pinned pop's partition, or 0 if it does not exist.

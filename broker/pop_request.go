@@ -119,7 +119,7 @@ func (r *popRequest) gate(queue *store.Queue) store.Gate {
 	if queue != nil {
 		g.Of = store.Origin{Queue: queue.ID, Life: queue.Life}
 		g.Delay, g.Window = seconds(queue.Options.DelayedProcessing), seconds(queue.Options.WindowBuffer)
-		g.MaxDeliveries = queue.Options.MaxDeliveries
+		g.MaxDeliveries, g.Unordered = queue.Options.MaxDeliveries, queue.Options.Unordered
 		if queue.Options.LeaseTime > 0 {
 			g.Lease = seconds(queue.Options.LeaseTime)
 		}

@@ -170,7 +170,7 @@ func (b *Broker) decodeClaim(got *claimed, key park.Key, autoAck bool) (*wire.Po
 	var lastDecryptErr error
 	for i := range got.verdicts {
 		v := &got.verdicts[i]
-		d := cache.Delivered{Partition: v.PartitionID, UID: v.UID, After: v.After}
+		d := cache.Delivered{Partition: v.PartitionID, UID: v.UID, After: v.After, Unordered: v.Left != nil}
 		before := len(a.Messages)
 		at := seal.Place{Tenant: key.Tenant, Queue: got.queues[i], Partition: v.PartitionID}
 		entry := &d
@@ -364,7 +364,7 @@ func (p *popCall) deadLetterExhausted(got *claimed) error {
 // ackFirst builds an ack of the first message that a claim took from a partition.
 func (p *popCall) ackFirst(got *claimed, v *store.Claimed, item store.AckItem) store.AckGroup {
 	item.Hash, item.Offset = p.b.firstHash(got, v), v.After+1
-	return store.AckGroup{Tenant: p.req.key.Tenant, Partition: v.UID, Group: p.req.key.Group, Lease: got.leaseID.String(), Items: []store.AckItem{item}}
+	return store.AckGroup{Tenant: p.req.key.Tenant, Partition: v.UID, Group: p.req.key.Group, Lease: got.leaseID.String(), Items: []store.AckItem{item}, Unordered: v.Left != nil}
 }
 
 // firstHash returns the transaction id hash of a partition's first claimed message, or zero if its segment is unreadable.

@@ -3,6 +3,7 @@ package broker
 import (
 	"errors"
 	"strconv"
+	"strings"
 
 	"github.com/google/uuid"
 	"github.com/valyala/fasthttp"
@@ -95,10 +96,11 @@ type transactionCall struct {
 	rejected *rejection
 
 	// For a shared commit.
-	bytes  int              // size of the request body
-	leased []store.AckGroup // in.Acks, each with the lease that covers it
-	next   *nextPop
-	hashes [][]byte // per push group, the hashes of its transaction ids
+	bytes        int              // size of the request body
+	leased       []store.AckGroup // in.Acks, each with the lease that covers it
+	next         *nextPop
+	sharesCursor bool     // two of in.Acks are for the same cursor
+	hashes       [][]byte // per push group, the hashes of its transaction ids
 }
 
 // ackIndex locates an ack's verdict in transactionCall.verdict.
@@ -129,12 +131,13 @@ func newTransaction(b *Broker, x *httpapi.Exchange, req *wire.Transaction) *tran
 	return t
 }
 
-// groupAcks groups the acks by partition and consumer group; the database decides each group atomically. Acks of one
-// group must not name different leases, because a partition has one lease per consumer group.
+// groupAcks groups the acks by partition and consumer group; the database decides each group atomically. Acks that
+// name another lease form another group. On an ordered queue only one of those leases can be live, so the transaction fails.
 func (t *transactionCall) groupAcks(requireLease func(lease string)) {
 	type address struct {
 		partition uuid.UUID
 		group     string
+		lease     string // "" for the first group of the cursor
 	}
 	index := map[address]int{}
 	for i := range t.req.Acks {
@@ -144,22 +147,21 @@ func (t *transactionCall) groupAcks(requireLease func(lease string)) {
 			t.reject(i, store.AckNotOwned)
 			return
 		}
-		at := address{uid, a.Group}
+		at := address{uid, a.Group, ""}
 		g, ok := index[at]
+		if ok && a.LeaseID != "" && t.in.Acks[g].Lease != "" && !strings.EqualFold(t.in.Acks[g].Lease, a.LeaseID) {
+			at.lease, t.sharesCursor = strings.ToLower(a.LeaseID), true
+			g, ok = index[at]
+		}
 		if !ok {
 			g = len(t.in.Acks)
 			index[at] = g
 			t.in.Acks = append(t.in.Acks, store.AckGroup{Tenant: t.caller.Tenant, Partition: uid, Group: a.Group})
 		}
 		group := &t.in.Acks[g]
-		switch {
-		case a.LeaseID == "":
-		case group.Lease == "":
+		if group.Lease == "" {
 			group.Lease = a.LeaseID
 			requireLease(a.LeaseID)
-		case group.Lease != a.LeaseID:
-			t.reject(i, store.AckStaleLease)
-			return
 		}
 		t.ackIndexes = append(t.ackIndexes, ackIndex{g, len(group.Items)})
 		group.Items = append(group.Items, store.AckItem{
@@ -264,7 +266,7 @@ func (t *transactionCall) recordCommit() {
 // required leases, whose cache entry is then released too.
 func (t *transactionCall) announceAck(g *store.AckGroup, v *store.AckVerdict) {
 	t.b.announceAck(g, v)
-	if g.Lease != "" || !v.LeaseReleased {
+	if g.Lease != "" || !v.LeaseReleased || v.Unordered { // other leases on an unordered partition may go on
 		return
 	}
 	for _, lease := range t.in.Leases {

@@ -48,7 +48,7 @@ func (b *Broker) newTransactionBundles() *transactionBundles {
 		Name: "transaction", Run: guarded(b, b.commitBundle),
 		Keys: func(t *transactionCall, each func(ackKey)) {
 			for _, g := range t.leased {
-				each(ackKey{g.Tenant, g.Partition, g.Group})
+				each(ackKeyOf(&g))
 			}
 		},
 		Cost: func(t *transactionCall) int64 {
@@ -97,12 +97,15 @@ func (t *transactionCall) runBundled() (committed bool, err error) {
 // resolveLeases fills t.leased from the lease cache. It reports whether all acks are completions at known offsets and
 // every required lease covers one of them, so that checking the acks checks all leases.
 func (t *transactionCall) resolveLeases() bool {
-	if len(t.in.Leases) > len(t.in.Acks) {
+	if len(t.in.Leases) > len(t.in.Acks) || t.sharesCursor {
 		return false
 	}
 	t.leased = slices.Clone(t.in.Acks)
 	for _, lease := range t.in.Leases {
 		key, parts := t.b.leases.Get(lease, t.caller.Tenant)
+		if len(parts) > 0 && parts[0].Unordered {
+			return false
+		}
 		covers := false
 		for i := range t.leased {
 			g := &t.leased[i]

@@ -170,6 +170,15 @@ type claimKey struct {
 type ackKey struct {
 	tenant, partition uuid.UUID
 	group             string
+	lease             string // on an unordered queue, where acks of different leases share a statement
+}
+
+func ackKeyOf(g *store.AckGroup) ackKey {
+	key := ackKey{tenant: g.Tenant, partition: g.Partition, group: g.Group}
+	if g.Unordered {
+		key.lease = g.Lease
+	}
+	return key
 }
 
 // Calls per shared statement: beyond it a statement holds its row locks for longer than it saves.
@@ -185,6 +194,9 @@ func (b *Broker) newClaims() *batch.Combiner[store.Claim, []store.Claimed, claim
 	return batch.NewCombiner(batch.Config[store.Claim, []store.Claimed, claimKey]{
 		Name: "claim", Run: guarded(b, b.claimBatch),
 		Keys: func(c store.Claim, each func(claimKey)) {
+			if c.Unordered { // any number of them may share a statement
+				return
+			}
 			for _, id := range c.Candidates {
 				each(claimKey{id, c.Group})
 			}
@@ -200,7 +212,7 @@ func (b *Broker) newClaims() *batch.Combiner[store.Claim, []store.Claimed, claim
 func (b *Broker) newAcks() *batch.Combiner[store.AckGroup, store.AckVerdict, ackKey] {
 	return batch.NewCombiner(batch.Config[store.AckGroup, store.AckVerdict, ackKey]{
 		Name: "ack", Run: guarded(b, b.ackBatch),
-		Keys:     func(g store.AckGroup, each func(ackKey)) { each(ackKey{g.Tenant, g.Partition, g.Group}) },
+		Keys:     func(g store.AckGroup, each func(ackKey)) { each(ackKeyOf(&g)) },
 		Cost:     func(g store.AckGroup) int64 { return 1 + int64(len(g.Items))/ackItemsPerCost + claimCost(g) },
 		Items:    func(g store.AckGroup) int { return len(g.Items) },
 		Messages: func(g store.AckGroup, _ store.AckVerdict) int { return len(g.Items) },

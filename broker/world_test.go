@@ -190,6 +190,7 @@ type message struct {
 	LeaseID         string          `json:"leaseId"`
 	Data            json.RawMessage `json:"data"`
 	CreatedAt       time.Time       `json:"createdAt"`
+	Offset          int64           `json:"offset"`
 	DeliveryAttempt int             `json:"deliveryAttempt"`
 	ProducerSub     *string         `json:"producerSub"`
 }

@@ -27,6 +27,8 @@
 // A partition that becomes ready goes to the oldest waiter, and each waiter gets one. So n ready partitions wake n waiters
 // in arrival order. If a waiter leaves with a partition reserved, the next waiter gets it.
 //
+// Partitions of unordered queues are shared instead of reserved; see shared.go.
+//
 // Only the first 10,000 ready partitions of a set have an entry. The others wait in a compact overflow list.
 //
 // Moving cursors, or deleting a group or a queue, makes a ready set stale. All its waiters wake, none can park, and the

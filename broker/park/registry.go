@@ -123,6 +123,10 @@ func (reg *Registry) ReleaseAfter(k Key, partition, committed, last int64, wait 
 			return
 		}
 		e, _ := r.entryLocked(k.Queue, partition)
+		if e.shareSize() > 0 {
+			r.freeSharedLocked(e, last)
+			return
+		}
 		e.base = committed
 		if wait > 0 && e.state == leased {
 			e.last = max(e.last, last)
@@ -264,6 +268,10 @@ func (reg *Registry) Probed(s Suspect, p *Pending) {
 	reg.withRing(s.Key, func(r *Ring) {
 		e := r.entries.At(s.Partition)
 		if e == nil || e.state != leased {
+			return
+		}
+		if p == nil && e.shareSize() > 0 { // a job may have started since the probe, so keep the alarm
+			r.waitSharedLocked(e, delayed, e.alarm.at)
 			return
 		}
 		if p == nil {

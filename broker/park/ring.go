@@ -28,10 +28,12 @@ type entry struct {
 	notified  bool  // new messages were announced while it was reserved
 	dead      bool  // dropped from the ready set; reports about it are ignored
 	foreign   bool  // leased by another broker
+	shares    int32 // given to waiters that have not reported yet
 	last      int64 // highest known offset, or -1
-	full      int64 // if delayed: becomes ready early at this many messages; 0: never
+	full      int64 // if delayed or leased: becomes ready early at this many messages; 0: never
 	base      int64 // offset of the group's cursor or of the end of its lease, or unknown
 	segment   int64 // see Outcome.Segment
+	maxBatch  int64 // see Outcome.MaxBatch; 0 unless reported as shared
 	owner     *Ticket
 	touched   time.Time // time of the last state change
 	alarm     alarm
@@ -68,6 +70,7 @@ type Ring struct {
 	epoch      atomic.Int64 // of the last successful Prepare, or 0
 	resets     atomic.Int64 // how often the set has become stale
 	grown      atomic.Int64 // the scope generation that has been loaded
+	maxBatch   atomic.Int64 // see SetShared
 	conflating atomic.Bool  // the group conflates
 	claims     atomic.Int64 // see Yield
 	yield      atomic.Int64 // messages per claimed partition, in 1/1024
@@ -130,7 +133,7 @@ func (r *Ring) notifyLocked(queue string, partition, last, count int64) {
 		}
 	case ready:
 		r.checkHoldersLocked()
-	case delayed:
+	case delayed, leased:
 		if e.full > 0 && e.available() >= e.full {
 			r.offerLocked(e, false)
 		}
@@ -164,8 +167,11 @@ func (e *entry) enterLocked(s state) {
 // offerLocked gives e to the oldest waiter, or adds it to the FIFO if there is none.
 func (r *Ring) offerLocked(e *entry, front bool) {
 	e.notified = false
+	if e.shareSize() > 0 && r.offerSharesLocked(e) {
+		return
+	}
 	t := r.oldestWaiterLocked(e.partition)
-	if t == nil && !front && r.fifo.len >= maxReady {
+	if t == nil && !front && r.fifo.len >= maxReady && e.shares == 0 {
 		r.spillLocked(e)
 		return
 	}
@@ -213,7 +219,7 @@ func (r *Ring) idleOrOfferLocked(e *entry, seen int64) {
 		r.offerLocked(e, false)
 		return
 	}
-	if r.entries.Len() > maxEntries {
+	if r.entries.Len() > maxEntries && e.shares == 0 {
 		r.dropLocked(e)
 		return
 	}
@@ -300,6 +306,9 @@ func (r *Ring) applyPendingLocked(e *entry, p Pending, now time.Time) {
 	case p.LeasedUntil.After(now):
 		e.foreign = true
 		r.enterUntilLocked(e, leased, p.LeasedUntil)
+		if p.Committed >= p.Last { // only an unordered queue has no new message and yet something pending
+			e.full = 1
+		}
 	case p.VisibleAt.After(now):
 		r.enterUntilLocked(e, delayed, p.VisibleAt)
 	default:

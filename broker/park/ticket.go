@@ -89,7 +89,7 @@ func (t *Ticket) TakeFor(width, messages int) []int64 {
 	t.pruneLocked()
 	if t.pin != (Pin{}) {
 		if e := r.pinnedLocked(t.pin.ID); e != nil && e.state == ready {
-			t.reserveLocked(e)
+			t.takeLocked(e)
 		}
 	} else {
 		need := int64(messages)
@@ -98,7 +98,9 @@ func (t *Ticket) TakeFor(width, messages int) []int64 {
 		}
 		for len(t.reserved) < width && need > 0 && r.fifo.front != nil {
 			need -= r.fifo.front.value.known()
-			t.reserveLocked(r.fifo.front.value)
+			if !t.takeLocked(r.fifo.front.value) {
+				break
+			}
 		}
 	}
 	if len(t.reserved) == 0 {
@@ -167,6 +169,11 @@ type Outcome struct {
 	Through int64     // Leased, Acked: the last offset delivered; Empty with Until: the group's cursor
 	Full    int64     // Empty with Until: become ready early if new messages bring the backlog to this size; 0: never
 	Segment int64     // Leased: base offset of the last segment delivered, where the next claim may continue
+
+	// Shared also uses Last and Segment, and Until for the next end of a lease or a wait.
+	Left     int64 // messages that can be claimed now
+	MaxBatch int   // the most that one pop gets
+	Running  bool  // the group has live leases on the partition
 }
 
 // Kind classifies an Outcome.
@@ -179,6 +186,7 @@ const (
 	Empty                // nothing deliverable
 	Foreign              // leased by another consumer
 	Vanished             // the partition was deleted
+	Shared               // examined, with or without a delivery, and the queue is unordered
 )
 
 // earliestRevisit is the shortest time before a leased or delayed partition becomes ready again. Without it, a local
@@ -191,13 +199,14 @@ func (t *Ticket) Report(outcomes []Outcome) {
 	r := t.ring
 	r.queue.mu.Lock()
 	defer r.queue.mu.Unlock()
+	t.endSharesLocked()
 	entries := t.reserved
 	t.reserved = t.reserved[len(t.reserved):]
 	soonest := time.Now().Add(earliestRevisit)
 	for i := len(entries) - 1; i >= 0; i-- { // backwards, so that skipped partitions keep their order at the front
 		e := entries[i]
 		if !e.dead && (i >= len(outcomes) || outcomes[i].Kind == Skipped) {
-			r.offerLocked(e, true)
+			r.giveBackLocked(e)
 		}
 	}
 	for i, e := range entries {
@@ -226,6 +235,8 @@ func (t *Ticket) Report(outcomes []Outcome) {
 			r.enterUntilLocked(e, leased, later(o.Until, soonest))
 		case Vanished:
 			r.dropLocked(e)
+		case Shared:
+			r.reportSharedLocked(e, o, soonest)
 		}
 	}
 	clear(entries)
@@ -253,6 +264,7 @@ func (t *Ticket) Return(pause time.Duration) {
 	r := t.ring
 	r.queue.mu.Lock()
 	defer r.queue.mu.Unlock()
+	t.endSharesLocked()
 	until := time.Now().Add(pause)
 	for _, e := range t.reserved {
 		if !e.dead {
@@ -269,9 +281,10 @@ func (t *Ticket) Leave() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	t.stopWaitingLocked()
+	t.endSharesLocked()
 	for i := len(t.reserved) - 1; i >= 0; i-- {
 		if e := t.reserved[i]; !e.dead {
-			r.offerLocked(e, true)
+			r.giveBackLocked(e)
 		}
 	}
 	t.reserved = nil

@@ -29,6 +29,7 @@ type Delivered struct {
 	Partition int64
 	UID       uuid.UUID
 	After     int64
+	Unordered bool         // the partition's queue is
 	hashes    []store.Hash // of the offsets after+1, after+2, …; empty after a gap
 	gap       bool
 }
@@ -42,6 +43,9 @@ func (d *Delivered) Add(offset int64, h store.Hash) {
 	}
 	d.hashes = append(d.hashes, h)
 }
+
+// Truncate keeps the first n messages.
+func (d *Delivered) Truncate(n int) { d.hashes = d.hashes[:min(n, len(d.hashes))] }
 
 // leaseGrace keeps an entry past the end of its lease, for extensions and late acks.
 const leaseGrace = 10 * time.Second

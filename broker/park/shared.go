@@ -1,0 +1,119 @@
+package park
+
+import (
+	"cmp"
+	"slices"
+	"time"
+)
+
+// A partition of an unordered queue is shared: many pops may claim from it at once, so none reserves it. A pop gets a share
+// instead, which takes one batch off the entry's message count. The entry stays ready until its count is used up, so n
+// messages wake as many waiters as they fill batches. Every new message makes it ready again, whatever its state.
+//
+// Reports of concurrent claims arrive in any order. A report therefore never makes a ready entry wait, and never postpones an
+// alarm. An entry that is ready needlessly costs one empty claim.
+
+// SetShared records that the queue is unordered, with its maxBatch; 0 means that it is ordered. In a scope's ready set, a
+// partition becomes shared with its first report.
+func (r *Ring) SetShared(maxBatch int) { r.maxBatch.Store(int64(maxBatch)) }
+
+// shareSize returns the messages of one share, or 0 if the partition is not shared.
+func (e *entry) shareSize() int64 { return max(e.maxBatch, e.ring.maxBatch.Load()) }
+
+// shareLocked gives the waiter a share, and reports whether messages are left. If not, the entry becomes idle.
+func (t *Ticket) shareLocked(e *entry) (more bool) {
+	t.reserved = append(t.reserved, e)
+	e.shares++
+	if size := e.shareSize(); e.known() > size {
+		e.base += size
+		return true
+	}
+	e.base = e.last
+	e.enterLocked(idle)
+	return false
+}
+
+// offerSharesLocked gives shares to the oldest waiters, and reports whether that used up the entry.
+func (r *Ring) offerSharesLocked(e *entry) (usedUp bool) {
+	for t := r.oldestWaiterLocked(e.partition); t != nil; t = r.oldestWaiterLocked(e.partition) {
+		more := t.shareLocked(e)
+		if t.wakeLocked(Ready); !more {
+			return true
+		}
+	}
+	return false
+}
+
+// takeLocked reserves a ready partition, or takes a share of it and moves it to the end of the FIFO. It reports false if the
+// waiter has a share already.
+func (t *Ticket) takeLocked(e *entry) bool {
+	switch {
+	case e.shareSize() == 0:
+		t.reserveLocked(e)
+	case slices.Contains(t.reserved, e):
+		return false
+	case t.shareLocked(e):
+		t.ring.offerLocked(e, false)
+	}
+	return true
+}
+
+// endSharesLocked ends the waiter's shares, before it reports on its partitions or gives them back.
+func (t *Ticket) endSharesLocked() {
+	for _, e := range t.reserved {
+		if e.owner != t && e.shares > 0 {
+			e.shares--
+		}
+	}
+}
+
+// giveBackLocked makes a partition that no claim has tried the first to be taken again.
+func (r *Ring) giveBackLocked(e *entry) {
+	if e.base != unknown {
+		e.base -= e.shareSize()
+	}
+	r.offerLocked(e, true)
+}
+
+// freeSharedLocked records that a shared partition has at least one message to claim.
+func (r *Ring) freeSharedLocked(e *entry, last int64) {
+	e.last = max(e.last, last)
+	if e.base = min(e.base, e.last-1); e.state != ready && e.state != reserved {
+		r.offerLocked(e, false)
+	}
+}
+
+// reportSharedLocked applies an Outcome of the kind Shared. An entry with running jobs counts as leased, so that it is probed
+// while somebody waits: another broker may end those leases.
+func (r *Ring) reportSharedLocked(e *entry, o Outcome, soonest time.Time) {
+	e.maxBatch, e.segment = int64(o.MaxBatch), cmp.Or(o.Segment, e.segment)
+	left := max(o.Left-int64(e.shares)*e.maxBatch, 0)
+	if e.state == reserved && e.notified { // by a waiter that took it before it was known to be shared
+		left++
+	}
+	e.last, e.base = o.Last, o.Last-left
+	waits := e.state == leased || e.state == delayed
+	switch {
+	case e.state == ready:
+	case left > 0:
+		r.offerLocked(e, false)
+	case !o.Until.IsZero():
+		until, s := later(o.Until, soonest), delayed
+		if waits && e.alarm.at.Before(until) {
+			until = e.alarm.at
+		}
+		if o.Running || e.state == leased {
+			s, e.foreign = leased, true
+		}
+		r.waitSharedLocked(e, s, until)
+	case waits:
+	case e.shares == 0:
+		r.idleOrOfferLocked(e, e.last)
+	}
+}
+
+// waitSharedLocked puts a shared entry in the state s until a time or a new message.
+func (r *Ring) waitSharedLocked(e *entry, s state, until time.Time) {
+	r.enterUntilLocked(e, s, until)
+	e.full = 1
+}
