@@ -85,6 +85,7 @@ type featureStores struct {
 	bundles    bundleStore
 	changes    changefeed.FilteringStore
 	pending    pendingStore // never nil
+	shortener  leaseShortener
 	transfer   transfer.Store
 	diagnosis  diagnosisStore
 
@@ -118,6 +119,7 @@ func findFeatureStores(deps Deps) (s featureStores) {
 	}
 	s.diagnosis = findStore[diagnosisStore](deps.Store, "message search and diagnosis", &s.missing)
 	s.transfer = findStore[transfer.Store](deps.Store, "moves", &s.missing)
+	s.shortener = findStore[leaseShortener](deps.Store, "acks of repeated transaction ids", &s.missing)
 	s.manage.Kafka = s.kafka
 	s.manage.Pages, _ = deps.Store.(manage.PageStore)
 	s.changes, _ = deps.Store.(changefeed.FilteringStore)

@@ -71,6 +71,7 @@ type claimed struct {
 	lease    time.Duration   // the longest lease time of its queues
 	verdicts []store.Claimed // one per partition that yielded messages
 	queues   []string        // the queue of each verdict
+	cut      []int           // the verdicts that end before a repeated transaction id; see pop_repeats.go
 	cached   *segment.Reader // the cached segment that the database left out of the result, or nil
 }
 

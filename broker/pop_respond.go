@@ -33,6 +33,10 @@ func (p *popCall) deliver(got *claimed) error {
 	if err != nil {
 		return p.withRetryAfter(got, err)
 	}
+	if err := p.shortenLeases(got); err != nil {
+		p.release(got)
+		return err
+	}
 	if p.req.AutoAck {
 		if err := p.ackEncrypted(got, resp); err != nil {
 			return err
@@ -188,6 +192,12 @@ func (b *Broker) decodeClaim(got *claimed, key park.Key, autoAck bool) (*wire.Po
 		}
 		if len(a.Messages) == before {
 			continue
+		}
+		if own := a.Messages[before:]; len(own) > 1 && !autoAck && b.features.shortener != nil {
+			if n := distinctPrefix(own); n < len(own) {
+				a.Messages, v.Through, got.cut = a.Messages[:before+n], own[n-1].Offset, append(got.cut, i)
+				d.Truncate(n)
+			}
 		}
 		if a.PartitionsClaimed++; a.PartitionsClaimed == 1 {
 			a.Partition, a.PartitionID = v.Name, v.UID
