@@ -35,6 +35,8 @@ func (b *Broker) routes() httpapi.Routes {
 		Switches: b.switches, Tenancy: b.cfg.Tenancy, HasSpool: b.deps.Spool != nil, EphemeralUsage: b.ephemeral.Usage,
 		SpoolUsage: func() (int, int) { return b.spool.Messages(), int(b.spool.Stats().Quarantined) },
 	}
+	kafkaAPI := b.newKafka()
+	kafkaAPI.Activity, kafkaAPI.History = b.activity, b.history
 	all := b.coreRoutes()
 	for _, group := range []httpapi.Routes{
 		b.ephemeral.Routes(),
@@ -43,7 +45,7 @@ func (b *Broker) routes() httpapi.Routes {
 		b.streamRoutes(),
 		b.timers.Routes(),
 		b.kv.Routes(),
-		b.newKafka().Routes(),
+		kafkaAPI.Routes(),
 		b.transferRoutes(),
 		b.deadLetters.Routes(),
 		(&browse.API{DB: b.db, Search: b.features.diagnosis, Segments: b.segments, Payloads: b.payloads}).Routes(),
@@ -169,7 +171,7 @@ func (b *Broker) finishRequest(x *httpapi.Exchange, e *wire.Error) {
 	now := time.Now()
 	a := httpkit.Access{
 		RequestID: x.RequestID, Cluster: x.Caller.Cluster, Status: x.Ctx.Response.StatusCode(),
-		At: now, Duration: now.Sub(x.Begin), BytesIn: len(x.Ctx.Request.Body()), BytesOut: len(x.Ctx.Response.Body()),
+		At: now, Duration: now.Sub(x.Begin), BytesIn: len(x.Ctx.Request.Body()), BytesOut: x.ResponseSize(),
 		Principal: x.Caller.Subject, Echo: b.cfg.Tenancy,
 	}
 	if x.Gone {

@@ -50,9 +50,12 @@ WHERE q.tenant_id = $1 AND q.name = ANY (coalesce($3::text[], ARRAY(
     UNION SELECT x.name FROM queen.unregistered_groups u JOIN queen.queues x ON x.id = u.queue_id WHERE u.tenant_id = $1 AND u.consumer_group = $2)))
 ORDER BY 1, 2`)
 
-	commitKafkaOffsets  = statement(`SELECT code, existing, in_range, rewound FROM queen.commit_kafka_offsets($1, $2, $3, $4, $5, $6, $7, $8, $9)`)
-	advanceKafkaOffsets = hotStatement("advance Kafka offsets", `SELECT queen.advance_kafka_offsets($1, $2, $3, $4, $5, $6, $7, $8)`, true)
-	deleteKafkaOffsets  = statement(`SELECT queen.delete_kafka_offsets($1, $2, $3, $4)`)
+	commitKafkaOffsets = statement(`SELECT code, existing, in_range, rewound,
+    ARRAY(SELECT queen.records_before(w.uid, $2, w.next) FROM unnest($7::uuid[], $8::bigint[]) AS w (uid, next))
+FROM queen.commit_kafka_offsets($1, $2, $3, $4, $5, $6, $7, $8, $9)`)
+	advanceKafkaOffsets = hotStatement("advance Kafka offsets", `SELECT n, queen.records_before(($6::uuid[])[n], ($2::text[])[n], ($7::bigint[])[n])
+FROM queen.advance_kafka_offsets($1, $2, $3, $4, $5, $6, $7, $8) AS n`, true)
+	deleteKafkaOffsets = statement(`SELECT queen.delete_kafka_offsets($1, $2, $3, $4)`)
 )
 
 // KafkaTopics returns the named queues, or all if names is nil, as Kafka topics. One read, no lock.
@@ -192,9 +195,15 @@ func (s *Store) KafkaCommits(ctx context.Context, tenant uuid.UUID, group string
 // wire.QuotaExceeded if the group is new and the tenant has maxGroups already.
 func (s *Store) CommitKafkaOffsets(ctx context.Context, c *coordinator.Commit, maxGroups *int64) (r coordinator.Committed, err error) {
 	var existing *int64
+	var advanced []int64
 	err = s.commit(ctx, "commit Kafka offsets", commitKafkaOffsets,
 		[]any{c.Tenant, c.Group, c.Member, c.Instance, c.Generation, maxGroups, c.Partitions, c.Offsets, c.Metadata},
-		[]any{&r.Code, &existing, &r.InRange, &r.Rewound})
+		[]any{&r.Code, &existing, &r.InRange, &r.Rewound, &advanced})
+	for i, stored := range r.InRange {
+		if stored && err == nil && r.Code == 0 {
+			c.AddAdvance(i, advanced[i])
+		}
+	}
 	if err == nil && existing != nil {
 		err = tooManyGroups(*maxGroups, *existing)
 	}
@@ -224,7 +233,12 @@ func (s *Store) AdvanceKafkaOffsets(ctx context.Context, commits []*coordinator.
 	c.uuids(n, func(i int) uuid.UUID { return of(i).Partitions[places[i].offset] })
 	c.int8s(n, func(i int) int64 { return of(i).Offsets[places[i].offset] })
 	c.byteas(n, func(i int) []byte { return of(i).Metadata[places[i].offset] })
-	if err := s.run(ctx, advanceKafkaOffsets, c, func(row [][]byte) { left[places[asInt8(row[0])-1].commit]-- }); err != nil {
+	err = s.run(ctx, advanceKafkaOffsets, c, func(row [][]byte) {
+		at := places[asInt8(row[0])-1]
+		left[at.commit]--
+		commits[at.commit].AddAdvance(at.offset, asInt8(row[1]))
+	})
+	if err != nil {
 		return nil, err
 	}
 	for _, missing := range left {

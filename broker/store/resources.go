@@ -144,14 +144,22 @@ type PartitionSummary struct {
 // Partitions returns a page of the tenant's partitions by queue and name, and how many match in all (0 for a page
 // behind the last one). One read, no lock.
 func (s *Store) Partitions(ctx context.Context, tenant uuid.UUID, f ResourceFilter) (page []PartitionSummary, matching int64, err error) {
+	matching, err = s.EachPartitionSummary(ctx, tenant, f, func(p *PartitionSummary) { page = append(page, *p) })
+	return page, matching, err
+}
+
+// EachPartitionSummary calls each for the partitions that Partitions would return, as they arrive. each must not block.
+func (s *Store) EachPartitionSummary(ctx context.Context, tenant uuid.UUID, f ResourceFilter, each func(*PartitionSummary)) (matching int64, err error) {
 	args := []any{tenant, orNull(f.Namespace), orNull(f.Task), orNull(f.Queue), orNull(f.Partition), limitOf(f.Page), f.Offset}
 	err = s.query(ctx, "list partitions", listPartitions, args, func(rows pgx.Rows) error {
 		var p PartitionSummary
-		err := p.scan(rows, &matching, &p.Queue, &p.Namespace, &p.Task)
-		page = append(page, p)
-		return err
+		if err := p.scan(rows, &matching, &p.Queue, &p.Namespace, &p.Task); err != nil {
+			return err
+		}
+		each(&p)
+		return nil
 	})
-	return page, matching, err
+	return matching, err
 }
 
 // limitOf is NULL for all.

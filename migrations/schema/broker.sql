@@ -665,6 +665,8 @@ CREATE TABLE queen.unregistered_groups (
     tenant_id uuid NOT NULL,
     consumer_group text COLLATE "C" NOT NULL,
     queue_id bigint NOT NULL,
+    last_poll_at timestamp with time zone,
+    last_ack_at timestamp with time zone,
     PRIMARY KEY (tenant_id, consumer_group, queue_id)
 );
 CREATE TRIGGER fence_insert AFTER INSERT ON queen.unregistered_groups FOR EACH ROW EXECUTE FUNCTION queen.fence_writes();

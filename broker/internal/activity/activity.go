@@ -44,6 +44,9 @@ func OnQueue(tenant uuid.UUID, queue, group string) Key {
 	return Key{Scope: store.Scope{Tenant: tenant}, Queue: queue, Group: group}
 }
 
+// OfKafkaMembers returns the key of a Kafka group on all topics that it has committed on. Heartbeats name no topic.
+func OfKafkaMembers(tenant uuid.UUID, group string) Key { return OnQueue(tenant, "", group) }
+
 // Tracker holds the groups that have used this broker in the last two minutes. It is safe for concurrent use.
 type Tracker struct {
 	db     Store
@@ -123,12 +126,17 @@ func (t *Tracker) Acked(k Key) {
 
 // Update advances the stored times of a group to what this broker has seen since.
 func (t *Tracker) Update(tenant uuid.UUID, stored *store.Group, now time.Time) {
+	kafka := OfKafkaMembers(tenant, stored.Name)
 	for _, k := range [...]Key{
+		kafka,
 		OnQueue(tenant, stored.Queue, stored.Name),
 		{Scope: store.Scope{Tenant: tenant, Namespace: stored.Namespace}, Group: stored.Name},
 		{Scope: store.Scope{Tenant: tenant, Task: stored.Task}, Group: stored.Name},
 		{Scope: store.Scope{Tenant: tenant, Namespace: stored.Namespace, Task: stored.Task}, Group: stored.Name},
 	} {
+		if k == kafka && stored.Mode != "" { // a registered group reads this queue over HTTP
+			continue
+		}
 		s := t.lockShard(k)
 		if g := s.groups[k]; g != nil {
 			stored.LastPoll, stored.LastAck = latest(stored.LastPoll, g.lastPoll(now)), latest(stored.LastAck, g.ack)

@@ -57,7 +57,7 @@ func (x *Exchange) ReadWithinBudget(read Handler) error {
 	if err := read(x); err != nil || x.Reserved > 0 {
 		return err
 	}
-	size := int64(len(x.Ctx.Response.Body()))
+	size := int64(x.ResponseSize())
 	if size <= smallResponse {
 		return nil
 	}
@@ -65,7 +65,7 @@ func (x *Exchange) ReadWithinBudget(read Handler) error {
 		x.Reserved = size
 		return nil
 	}
-	x.Ctx.Response.ReleaseBody(0)
+	x.DiscardResponse()
 	x.Ctx.Response.Header.Del(fasthttp.HeaderAge)
 	if err := x.ReserveResponse(size); err != nil {
 		return err
@@ -86,7 +86,7 @@ func (x *Exchange) HoldUntilSent() {
 	if x.Reserved == 0 {
 		return
 	}
-	size := int64(len(x.Ctx.Response.Body()))
+	size := int64(x.ResponseSize())
 	if size <= smallResponse {
 		x.ReleaseResponse()
 		return

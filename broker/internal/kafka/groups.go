@@ -9,6 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/queengate/queengate/broker/internal/activity"
 	"github.com/queengate/queengate/broker/internal/httpapi"
 	"github.com/queengate/queengate/broker/internal/kafka/coordinator"
 	"github.com/queengate/queengate/internal/kafkawire"
@@ -58,7 +59,11 @@ func (api *API) update(c *call, group string, create bool, apply func(*coordinat
 func (api *API) touch(c *call, group, member string) (coordinator.Status, error) {
 	ctx, cancel := c.DBContext()
 	defer cancel()
-	return api.DB.TouchKafkaMember(ctx, c.Caller.Tenant, group, member)
+	st, err := api.DB.TouchKafkaMember(ctx, c.Caller.Tenant, group, member)
+	if err == nil && st.Known {
+		api.Activity.Begin(activity.OfKafkaMembers(c.Caller.Tenant, group)).End(false)
+	}
+	return st, err
 }
 
 // await keeps a member alive while its request waits, holding neither a turn nor a connection. It reports true when the

@@ -11,7 +11,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/queengate/queengate/broker/fuse"
+	"github.com/queengate/queengate/broker/internal/activity"
 	"github.com/queengate/queengate/broker/internal/authn"
+	"github.com/queengate/queengate/broker/internal/history"
 	"github.com/queengate/queengate/broker/internal/httpapi"
 	"github.com/queengate/queengate/broker/internal/kafka/coordinator"
 	"github.com/queengate/queengate/broker/segment"
@@ -34,6 +36,7 @@ type Store interface {
 
 	KafkaGroup(ctx context.Context, tenant uuid.UUID, name string) (*coordinator.Group, error)
 	KafkaGroups(ctx context.Context, tenant uuid.UUID, names []string) ([]coordinator.Summary, error)
+	KafkaActivity(ctx context.Context, tenant uuid.UUID) ([]store.GroupActivity, error)
 	UpdateKafkaGroup(ctx context.Context, tenant uuid.UUID, name string, create bool, maxGroups *int64, apply func(*coordinator.Group)) error
 	TouchKafkaMember(ctx context.Context, tenant uuid.UUID, group, member string) (coordinator.Status, error)
 	PurgeKafkaGroups(ctx context.Context) (removed int64, err error)
@@ -49,8 +52,10 @@ type Append struct {
 
 // API serves the routes of this package.
 type API struct {
-	DB      Store
-	Commits *Commits
+	DB       Store
+	Commits  *Commits
+	Activity *activity.Tracker
+	History  *history.Recorder
 
 	Queue   func(tenant uuid.UUID, name string) (*store.Queue, error) // cached; nil if there is none
 	Resolve func(caller *authn.Identity, pairs []store.Pair) ([]store.Partition, error)

@@ -6,6 +6,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/queengate/queengate/broker/internal/activity"
 	"github.com/queengate/queengate/broker/internal/httpapi"
 	"github.com/queengate/queengate/broker/internal/kafka/coordinator"
 	"github.com/queengate/queengate/broker/store"
@@ -91,12 +92,32 @@ func (api *API) commit(c *call, req *kmsg.OffsetCommitRequest) (kmsg.Response, e
 	if err != nil {
 		return nil, err
 	}
+	if result.Code == 0 {
+		api.recordCommit(&commit, pairs)
+	}
 	for i, out := range outs {
 		if out.ErrorCode = result.Code; result.Code == 0 && !result.InRange[i] {
 			out.ErrorCode = kerr.OffsetOutOfRange.Code
 		}
 	}
 	return resp, nil
+}
+
+// recordCommit counts a commit in the statistics: as a poll, because a fetch names no group, and as an ack of the records
+// that it passed.
+func (api *API) recordCommit(commit *coordinator.Commit, pairs []store.Pair) {
+	byTopic := map[string]int64{}
+	for i, pair := range pairs {
+		byTopic[pair.Queue] += commit.Advanced[i]
+	}
+	for topic, records := range byTopic {
+		key := activity.OnQueue(commit.Tenant, topic, commit.Group)
+		api.Activity.Begin(key).End(false)
+		if records > 0 {
+			api.Activity.Acked(key)
+			api.History.Add(commit.Tenant, topic, store.Activity{AckRequests: 1, AckSuccess: records})
+		}
+	}
 }
 
 func (api *API) storeCommit(x *httpapi.Exchange, commit *coordinator.Commit, pairs []store.Pair) (result coordinator.Committed, err error) {

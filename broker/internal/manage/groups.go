@@ -2,6 +2,7 @@ package manage
 
 import (
 	"math"
+	"strconv"
 	"time"
 
 	"github.com/google/uuid"
@@ -30,6 +31,9 @@ func (api *API) listGroups(x *httpapi.Exchange) error {
 	defer cancel()
 	groups, err := api.DB.Groups(ctx, x.Caller.Tenant)
 	if err != nil {
+		return err
+	}
+	if err := api.addKafkaActivity(ctx, x.Caller.Tenant, groups); err != nil {
 		return err
 	}
 	kafka, err := api.kafkaGroups(ctx, x.Caller.Tenant)
@@ -101,10 +105,6 @@ func (api *API) laggingGroups(x *httpapi.Exchange) error {
 	}
 	ctx, cancel := x.DBContext()
 	defer cancel()
-	behind, err := api.pages().LaggingPage(ctx, x.Caller.Tenant, time.Duration(least)*time.Second, page)
-	if err != nil {
-		return err
-	}
 	type row struct {
 		Group        string         `json:"consumer_group"`
 		Queue        string         `json:"queue_name"`
@@ -117,15 +117,18 @@ func (api *API) laggingGroups(x *httpapi.Exchange) error {
 		Oldest       httpapi.Millis `json:"oldest_unconsumed_at"`
 		LastConsumed *string        `json:"last_consumed_at"` // not recorded: always null
 	}
-	rows := make([]row, len(behind))
-	for i := range behind {
-		l := &behind[i]
-		rows[i] = row{
+	list := httpapi.NewList(api.Log)
+	defer list.Close()
+	err := api.pages().EachLaggingLane(ctx, x.Caller.Tenant, time.Duration(least)*time.Second, page, func(l *store.Lane) {
+		list.Add(row{
 			Group: l.Group, Queue: l.Queue, Partition: l.Partition, PartitionID: l.PartitionID, Worker: worker(l),
 			OffsetLag: l.Pending, TimeLag: l.LagSeconds, LagHours: math.Round(float64(l.LagSeconds)/36) / 100, Oldest: httpapi.Millis(l.Since),
-		}
+		})
+	})
+	if err != nil {
+		return err
 	}
-	return x.JSON(rows)
+	return x.JSONWithList(httpapi.ListField{}, list)
 }
 
 // worker returns the partition's current lease, or nil.
@@ -145,10 +148,6 @@ func (api *API) groupDetail(x *httpapi.Exchange) error {
 	}
 	ctx, cancel := x.DBContext()
 	defer cancel()
-	lanes, err := api.pages().GroupPage(ctx, x.Caller.Tenant, x.Params[0], only, page)
-	if err != nil {
-		return err
-	}
 	type partition struct {
 		Partition    string         `json:"partition"`
 		PartitionID  uuid.UUID      `json:"partitionId"`
@@ -160,25 +159,28 @@ func (api *API) groupDetail(x *httpapi.Exchange) error {
 		LeaseActive  bool           `json:"leaseActive"`
 		RetryAt      httpapi.Millis `json:"retryAt"` // null unless the partition waits for a retry
 	}
-	type queue struct {
-		Conflation bool        `json:"conflation"`
-		Partitions []partition `json:"partitions"`
-	}
-	queues := map[string]*queue{}
-	for i := range lanes {
-		l := &lanes[i]
-		q := queues[l.Queue]
-		if q == nil {
-			q = &queue{Conflation: l.Conflation}
-			queues[l.Queue] = q
+	list := httpapi.NewList(api.Log)
+	defer list.Close()
+	// The response has a member {"conflation": …, "partitions": […]} for each queue. Rows arrive in the order of their queues.
+	var queue, separator string
+	end := "}"
+	err := api.pages().EachGroupLane(ctx, x.Caller.Tenant, x.Params[0], only, page, func(l *store.Lane) {
+		if l.Queue != queue {
+			list.AddRaw(separator)
+			list.Add(l.Queue)
+			list.AddRaw(`:{"conflation":` + strconv.FormatBool(l.Conflation) + `,"partitions":[`)
+			queue, separator, end = l.Queue, "]},", "]}}"
 		}
-		q.Partitions = append(q.Partitions, partition{
+		list.Add(partition{
 			Partition: l.Partition, PartitionID: l.PartitionID, Worker: worker(l), LastConsumed: httpapi.Millis(l.Acquired),
 			Consumed: l.Consumed, OffsetLag: l.Pending, TimeLag: l.LagSeconds, LeaseActive: l.Worker != uuid.Nil,
 			RetryAt: httpapi.Millis(l.RetryAt),
 		})
+	})
+	if err != nil {
+		return err
 	}
-	return x.JSON(queues)
+	return x.ReplyList([]byte("{"), list, []byte(end))
 }
 
 // setSubscription changes where a group starts on partitions that it has not read yet.

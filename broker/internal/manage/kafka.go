@@ -6,17 +6,38 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/queengate/queengate/broker/internal/kafka/coordinator"
+	"github.com/queengate/queengate/broker/store"
 )
 
-// KafkaGroupLister lists the named Kafka groups, or all if names is nil.
+// KafkaGroupLister reads the members and the activity of Kafka groups.
 type KafkaGroupLister interface {
 	KafkaGroups(ctx context.Context, tenant uuid.UUID, names []string) ([]coordinator.Summary, error)
+	KafkaActivity(ctx context.Context, tenant uuid.UUID) ([]store.GroupActivity, error)
 }
 
 // kafkaGroup is what the list of consumer groups shows of a group with Kafka members.
 type kafkaGroup struct {
 	State   string `json:"state"`
 	Members int    `json:"members"`
+}
+
+// addKafkaActivity gives the groups that have never polled over HTTP their times as Kafka groups.
+func (api *API) addKafkaActivity(ctx context.Context, tenant uuid.UUID, groups []store.Group) error {
+	if api.Features.Kafka == nil {
+		return nil
+	}
+	all, err := api.Features.Kafka.KafkaActivity(ctx, tenant)
+	type key struct{ queue, group string }
+	byKey := make(map[key]*store.GroupActivity, len(all))
+	for i := range all {
+		byKey[key{all[i].Queue, all[i].Group}] = &all[i]
+	}
+	for i := range groups {
+		if g, a := &groups[i], byKey[key{groups[i].Queue, groups[i].Name}]; a != nil && g.LastPoll.IsZero() {
+			g.LastPoll, g.LastAck = a.LastPoll, a.LastAck
+		}
+	}
+	return err
 }
 
 // kafkaGroups returns the groups that have Kafka members, by name.

@@ -19,6 +19,7 @@ import (
 type Store interface {
 	LookupQueue(ctx context.Context, tenant uuid.UUID, queue string) (*store.Queue, error)
 	QueuePartitions(ctx context.Context, q *store.Queue) ([]store.PartitionDetail, error)
+	QueueActivity(ctx context.Context, q *store.Queue) (map[int64]store.PartitionActivity, error)
 	Configure(ctx context.Context, tenant uuid.UUID, req *wire.ConfigureRequest, absent wire.ConfigureMode, caps store.Caps) (*store.Queue, error)
 	DeleteQueue(ctx context.Context, tenant uuid.UUID, queue string) (existed bool, partitions []int64, err error)
 	Usage(ctx context.Context, tenants []uuid.UUID) ([]store.Usage, error)

@@ -13,12 +13,14 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// PageStore reads the lists that have an entry per partition, without holding more than a page of them.
+// PageStore reads the lists that have an entry per partition, one entry at a time.
 type PageStore interface {
 	EachPartition(ctx context.Context, q *store.Queue, each func(*store.PartitionDetail)) error
+	EachPartitionActivity(ctx context.Context, q *store.Queue, each func(*store.PartitionDetail, store.PartitionActivity)) error
+	EachPartitionSummary(ctx context.Context, tenant uuid.UUID, f store.ResourceFilter, each func(*store.PartitionSummary)) (matching int64, err error)
 	EachDepth(ctx context.Context, q *store.Queue, group string, each func(store.PartitionDepth)) (conflation bool, err error)
-	LaggingPage(ctx context.Context, tenant uuid.UUID, least time.Duration, page wire.Page) ([]store.Lane, error)
-	GroupPage(ctx context.Context, tenant uuid.UUID, group, queue string, page wire.Page) ([]store.Lane, error)
+	EachLaggingLane(ctx context.Context, tenant uuid.UUID, least time.Duration, page wire.Page, each func(*store.Lane)) error
+	EachGroupLane(ctx context.Context, tenant uuid.UUID, group, queue string, page wire.Page, each func(*store.Lane)) error
 }
 
 // parsePage returns the whole list for a request that names no limit.
@@ -40,10 +42,30 @@ type wholeLists struct{ db Store }
 // EachPartition implements PageStore.
 func (w wholeLists) EachPartition(ctx context.Context, q *store.Queue, each func(*store.PartitionDetail)) error {
 	all, err := w.db.QueuePartitions(ctx, q)
+	visit(all, each)
+	return err
+}
+
+func visit[T any](all []T, each func(*T)) {
 	for i := range all {
 		each(&all[i])
 	}
-	return err
+}
+
+// EachPartitionActivity implements PageStore.
+func (w wholeLists) EachPartitionActivity(ctx context.Context, q *store.Queue, each func(*store.PartitionDetail, store.PartitionActivity)) error {
+	activity, err := w.db.QueueActivity(ctx, q)
+	if err != nil {
+		return err
+	}
+	return w.EachPartition(ctx, q, func(p *store.PartitionDetail) { each(p, activity[p.ID]) })
+}
+
+// EachPartitionSummary implements PageStore.
+func (w wholeLists) EachPartitionSummary(ctx context.Context, tenant uuid.UUID, f store.ResourceFilter, each func(*store.PartitionSummary)) (int64, error) {
+	page, matching, err := w.db.Partitions(ctx, tenant, f)
+	visit(page, each)
+	return matching, err
 }
 
 // EachDepth implements PageStore.
@@ -55,14 +77,16 @@ func (w wholeLists) EachDepth(ctx context.Context, q *store.Queue, group string,
 	return d.Conflation, err
 }
 
-// LaggingPage implements PageStore.
-func (w wholeLists) LaggingPage(ctx context.Context, tenant uuid.UUID, least time.Duration, page wire.Page) ([]store.Lane, error) {
+// EachLaggingLane implements PageStore.
+func (w wholeLists) EachLaggingLane(ctx context.Context, tenant uuid.UUID, least time.Duration, page wire.Page, each func(*store.Lane)) error {
 	all, err := w.db.LaggingLanes(ctx, tenant, least)
-	return httpapi.Paginate(all, page), err
+	visit(httpapi.Paginate(all, page), each)
+	return err
 }
 
-// GroupPage implements PageStore.
-func (w wholeLists) GroupPage(ctx context.Context, tenant uuid.UUID, group, queue string, page wire.Page) ([]store.Lane, error) {
+// EachGroupLane implements PageStore.
+func (w wholeLists) EachGroupLane(ctx context.Context, tenant uuid.UUID, group, queue string, page wire.Page, each func(*store.Lane)) error {
 	all, err := w.db.GroupLanes(ctx, tenant, group)
-	return httpapi.Paginate(slices.DeleteFunc(all, func(l store.Lane) bool { return queue != "" && l.Queue != queue }), page), err
+	visit(httpapi.Paginate(slices.DeleteFunc(all, func(l store.Lane) bool { return queue != "" && l.Queue != queue }), page), each)
+	return err
 }

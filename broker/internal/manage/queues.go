@@ -126,21 +126,27 @@ func (api *API) findQueue(ctx context.Context, x *httpapi.Exchange) (*store.Queu
 	return q, err
 }
 
-// EachPartitionInPath returns the queue that the path names, and calls each for all its partitions. listed is true for those
-// on the page that the query asks for.
-func (api *API) EachPartitionInPath(ctx context.Context, x *httpapi.Exchange, each func(p *store.PartitionDetail, listed bool)) (*store.Queue, error) {
+// pagedQueue returns the queue that the path names, and the page of its partitions that the query asks for.
+func (api *API) pagedQueue(ctx context.Context, x *httpapi.Exchange) (*store.Queue, wire.Page, error) {
 	args := x.Args("limit", "offset")
 	page := parsePage(args)
 	if err := args.Err(); err != nil {
-		return nil, err
+		return nil, page, err
 	}
 	q, err := api.findQueue(ctx, x)
+	return q, page, err
+}
+
+// EachPartitionInPath returns the queue that the path names, and calls each for all its partitions. listed is true for those
+// on the page that the query asks for.
+func (api *API) EachPartitionInPath(ctx context.Context, x *httpapi.Exchange, each func(p *store.PartitionDetail, a store.PartitionActivity, listed bool)) (*store.Queue, error) {
+	q, page, err := api.pagedQueue(ctx, x)
 	if err != nil {
 		return nil, err
 	}
 	n := 0
-	return q, api.pages().EachPartition(ctx, q, func(p *store.PartitionDetail) {
-		each(p, onPage(page, n))
+	return q, api.pages().EachPartitionActivity(ctx, q, func(p *store.PartitionDetail, a store.PartitionActivity) {
+		each(p, a, onPage(page, n))
 		n++
 	})
 }
@@ -149,12 +155,18 @@ func (api *API) EachPartitionInPath(ctx context.Context, x *httpapi.Exchange, ea
 func (api *API) queueDetail(x *httpapi.Exchange) error {
 	ctx, cancel := x.DBContext()
 	defer cancel()
-	rows, n := []partitionEntry{}, 0
+	q, page, err := api.pagedQueue(ctx, x)
+	if err != nil {
+		return err
+	}
+	list := httpapi.NewList(api.Log)
+	defer list.Close()
+	n := 0
 	var total store.Counts
 	var retained, segments int64
-	q, err := api.EachPartitionInPath(ctx, x, func(p *store.PartitionDetail, listed bool) {
-		if listed {
-			rows = append(rows, partitionOf(p))
+	err = api.pages().EachPartition(ctx, q, func(p *store.PartitionDetail) {
+		if onPage(page, n) {
+			list.Add(partitionOf(p))
 		}
 		n++
 		total.Total += p.Total
@@ -167,15 +179,15 @@ func (api *API) queueDetail(x *httpapi.Exchange) error {
 	if err != nil {
 		return err
 	}
-	return x.JSON(struct {
+	return x.JSONWithList(struct {
 		queueHeader
-		Options        json.RawMessage  `json:"options"`
-		Partitions     []partitionEntry `json:"partitions"`
-		PartitionCount int              `json:"partitionCount"`
-		Totals         counts           `json:"totals"`
-		RetainedBytes  int64            `json:"retainedBytes"`
-		Segments       int64            `json:"segments"`
-	}{headerOf(q), wire.AppendOptions(nil, q.Options), rows, n, countsFrom(&total), retained, segments})
+		Options        json.RawMessage   `json:"options"`
+		Partitions     httpapi.ListField `json:"partitions"`
+		PartitionCount int               `json:"partitionCount"`
+		Totals         counts            `json:"totals"`
+		RetainedBytes  int64             `json:"retainedBytes"`
+		Segments       int64             `json:"segments"`
+	}{headerOf(q), wire.AppendOptions(nil, q.Options), httpapi.ListField{}, n, countsFrom(&total), retained, segments}, list)
 }
 
 // queueHeader has the fields that a queue's list entry and its detail share.

@@ -158,10 +158,6 @@ func (api *API) listPartitions(x *httpapi.Exchange) error {
 	}
 	ctx, cancel := x.DBContext()
 	defer cancel()
-	page, total, err := api.DB.Partitions(ctx, x.Caller.Tenant, f)
-	if err != nil {
-		return err
-	}
 	type entry struct {
 		partitionEntry
 		Queue     string `json:"queue"`
@@ -170,16 +166,19 @@ func (api *API) listPartitions(x *httpapi.Exchange) error {
 		Retained  int64  `json:"retainedBytes"`
 		Segments  int64  `json:"segments"`
 	}
-	all := make([]entry, len(page))
-	for i := range page {
-		p := &page[i]
-		all[i] = entry{partitionOf(&p.PartitionDetail), p.Queue, p.Namespace, p.Task, p.RetainedBytes, p.Segments}
+	list := httpapi.NewList(api.Log)
+	defer list.Close()
+	total, err := api.pages().EachPartitionSummary(ctx, x.Caller.Tenant, f, func(p *store.PartitionSummary) {
+		list.Add(entry{partitionOf(&p.PartitionDetail), p.Queue, p.Namespace, p.Task, p.RetainedBytes, p.Segments})
+	})
+	if err != nil {
+		return err
 	}
-	return x.JSON(struct {
-		Partitions []entry            `json:"partitions"`
+	return x.JSONWithList(struct {
+		Partitions httpapi.ListField  `json:"partitions"`
 		Pagination httpapi.Pagination `json:"pagination"`
 		Total      int64              `json:"total"`
-	}{all, httpapi.Pagination{Limit: f.Limit, Offset: f.Offset}, total})
+	}{Pagination: httpapi.Pagination{Limit: f.Limit, Offset: f.Offset}, Total: total}, list)
 }
 
 // queueDepth returns what a group has to read in a queue and in a page of its partitions, or 404.
@@ -205,24 +204,26 @@ func (api *API) queueDepth(x *httpapi.Exchange) error {
 		Ready      int64  `json:"ready"`
 	}
 	var a struct {
-		Queue             string      `json:"queue"`
-		Group             string      `json:"group"`
-		Pending           int64       `json:"pending"`
-		Processing        int64       `json:"processing"`
-		Ready             int64       `json:"ready"`
-		PartitionsPending int64       `json:"partitionsPending"`
-		PartitionsReady   int64       `json:"partitionsReady"`
-		Conflation        bool        `json:"conflation"`
-		EffectivePending  int64       `json:"effectivePending"`
-		EffectiveReady    int64       `json:"effectiveReady"`
-		Partitions        []partition `json:"partitions"`
+		Queue             string            `json:"queue"`
+		Group             string            `json:"group"`
+		Pending           int64             `json:"pending"`
+		Processing        int64             `json:"processing"`
+		Ready             int64             `json:"ready"`
+		PartitionsPending int64             `json:"partitionsPending"`
+		PartitionsReady   int64             `json:"partitionsReady"`
+		Conflation        bool              `json:"conflation"`
+		EffectivePending  int64             `json:"effectivePending"`
+		EffectiveReady    int64             `json:"effectiveReady"`
+		Partitions        httpapi.ListField `json:"partitions"`
 	}
-	a.Queue, a.Group, a.Partitions = q.Name, group, []partition{}
+	a.Queue, a.Group = q.Name, group
+	list := httpapi.NewList(api.Log)
+	defer list.Close()
 	n := 0
 	a.Conflation, err = api.pages().EachDepth(ctx, q, group, func(p store.PartitionDepth) {
 		ready := p.Pending - p.Processing
 		if onPage(page, n) {
-			a.Partitions = append(a.Partitions, partition{p.Partition, p.Pending, p.Processing, ready})
+			list.Add(partition{p.Partition, p.Pending, p.Processing, ready})
 		}
 		n++
 		a.Pending += p.Pending
@@ -242,7 +243,7 @@ func (api *API) queueDepth(x *httpapi.Exchange) error {
 	if a.Conflation {
 		a.EffectivePending, a.EffectiveReady = a.PartitionsPending, a.PartitionsReady
 	}
-	return x.JSON(a)
+	return x.JSONWithList(a, list)
 }
 
 // clearQueue removes what a queue or, with partition=, one of its partitions holds, dedup keys included; the queue with

@@ -126,6 +126,7 @@ func (c *Cache) startRefresh(request *httpapi.Exchange, handle httpapi.Handler, 
 	running := c.running
 	x := request.CopyForBackground(running)
 	c.refreshes.Go(func() {
+		defer x.DiscardResponse()
 		e, err := c.computeInBackground(x, handle)
 		if err != nil && running.Err() == nil {
 			c.log.Warn("cannot refresh statistics; the next request will compute them", "request_id", x.RequestID, "err", err)
@@ -159,11 +160,14 @@ func (c *Cache) compute(x *httpapi.Exchange, handle httpapi.Handler) (*entry, er
 	begin := time.Now()
 	err := handle(x)
 	took := time.Since(begin)
-	body := x.Ctx.Response.Body()
-	if err != nil || took < slowResponse || x.Ctx.Response.StatusCode() != fasthttp.StatusOK || len(body) > maxBytes || !c.large(x) {
+	if err != nil || took < slowResponse || x.Ctx.Response.StatusCode() != fasthttp.StatusOK || x.ResponseSize() > maxBytes || !c.large(x) {
 		return nil, err
 	}
-	return &entry{body: bytes.Clone(body), at: begin, took: took}, nil
+	body, err := x.CopyResponse()
+	if err != nil {
+		return nil, err
+	}
+	return &entry{body: body, at: begin, took: took}, nil
 }
 
 // Forget drops a tenant's responses, after a change that its administrator expects to see.

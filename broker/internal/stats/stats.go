@@ -26,7 +26,6 @@ type Store interface {
 	DeadLetterCounts(ctx context.Context, tenant uuid.UUID) (map[string]int64, error)
 	DeadLetters(ctx context.Context, tenant uuid.UUID) (store.DeadLetterSummary, error)
 	Leases(ctx context.Context, tenant uuid.UUID) (all store.Leases, consumed map[string]int64, err error)
-	QueueActivity(ctx context.Context, q *store.Queue) (map[int64]store.PartitionActivity, error)
 	PartitionGrowth(ctx context.Context, tenant uuid.UUID, queue string, span store.Span) ([]store.Growth, error)
 	QueueHistory(ctx context.Context, tenant uuid.UUID, queue string, span store.Span) ([]store.Point, error)
 	TenantHistory(ctx context.Context, tenant uuid.UUID, span store.Span) ([]store.Point, error)

@@ -115,17 +115,17 @@ type statusPartition struct {
 	Completed     int64          `json:"completed"`
 	DLQ           int64          `json:"dlq"`
 	Total         int64          `json:"total"`
-
-	id int64 // in the database
 }
 
-func statusPartitionOf(p *store.PartitionDetail) statusPartition {
+func statusPartitionOf(p *store.PartitionDetail, a store.PartitionActivity) statusPartition {
 	c := countsOf(p.Counts)
-	return statusPartition{
-		id: p.ID, ID: p.UID, Name: p.Name, CreatedAt: httpapi.Millis(p.Created), Messages: c, Stats: c,
+	s := statusPartition{
+		ID: p.UID, Name: p.Name, CreatedAt: httpapi.Millis(p.Created), Messages: c, Stats: c,
 		OldestMessage: httpapi.Millis(p.Oldest), NewestMessage: httpapi.Millis(p.Newest),
 		Pending: c.Pending, Processing: c.Processing, Completed: c.Completed, DLQ: c.DeadLetter, Total: c.Total,
 	}
+	s.Cursor.Consumed, s.LastActivity = a.Consumed, httpapi.Millis(a.LastWrite)
+	return s
 }
 
 // statusQueue returns one queue and a page of its partitions, or 404. The totals cover all partitions.
@@ -148,7 +148,7 @@ func (api *API) statusQueue(x *httpapi.Exchange) error {
 			CreatedAt httpapi.Millis `json:"createdAt"`
 			Config    config         `json:"config"`
 		} `json:"queue"`
-		Partitions []statusPartition `json:"partitions"`
+		Partitions httpapi.ListField `json:"partitions"`
 		Totals     struct {
 			Messages   statusCounts `json:"messages"`
 			Partitions int          `json:"partitions"`
@@ -157,21 +157,19 @@ func (api *API) statusQueue(x *httpapi.Exchange) error {
 		} `json:"totals"`
 	}
 	a := &answer
-	a.Partitions = []statusPartition{}
+	list := httpapi.NewList(api.Queues.Log)
+	defer list.Close()
 	ctx, cancel := x.DBContext()
 	defer cancel()
-	q, err := api.Queues.EachPartitionInPath(ctx, x, func(p *store.PartitionDetail, listed bool) {
+	q, err := api.Queues.EachPartitionInPath(ctx, x, func(p *store.PartitionDetail, activity store.PartitionActivity, listed bool) {
 		if listed {
-			a.Partitions = append(a.Partitions, statusPartitionOf(p))
+			list.Add(statusPartitionOf(p, activity))
 		}
 		a.Totals.Partitions++
 		a.Totals.Messages.add(countsOf(p.Counts))
+		a.Totals.Consumed += activity.Consumed
 		a.Totals.Retained += p.RetainedBytes
 	})
-	if err != nil {
-		return err
-	}
-	activity, err := api.DB.QueueActivity(ctx, q)
 	if err != nil {
 		return err
 	}
@@ -179,14 +177,7 @@ func (api *API) statusQueue(x *httpapi.Exchange) error {
 	a.Queue.ID, a.Queue.Name, a.Queue.Namespace, a.Queue.Task = q.UID, q.Name, o.Namespace, o.Task
 	a.Queue.Priority, a.Queue.CreatedAt = o.Priority, httpapi.Millis(q.Created)
 	a.Queue.Config = config{o.LeaseTime, o.RetryLimit, o.RetryDelay, o.TTL, o.MaxSize, o.DeadLetterQueue}
-	for i := range a.Partitions {
-		p := &a.Partitions[i]
-		p.Cursor.Consumed, p.LastActivity = activity[p.id].Consumed, httpapi.Millis(activity[p.id].LastWrite)
-	}
-	for _, last := range activity {
-		a.Totals.Consumed += last.Consumed
-	}
-	return x.JSON(answer)
+	return x.JSONWithList(answer, list)
 }
 
 // status serves /status, a liveness check, and /api/v1/status, a report on the tenant and the brokers.

@@ -12,6 +12,15 @@ type Commit struct {
 	Partitions              []uuid.UUID // distinct
 	Offsets                 []int64     // of the next record to read
 	Metadata                [][]byte
+	Advanced                map[int]int64 // set by the store: how many records each cursor passed, by its index in Offsets
+}
+
+// AddAdvance records that the cursor with index i passed n records.
+func (c *Commit) AddAdvance(i int, n int64) {
+	if c.Advanced == nil {
+		c.Advanced = map[int]int64{}
+	}
+	c.Advanced[i] += n
 }
 
 // Committed is the result of a Commit.

@@ -97,6 +97,7 @@ spec:
             {{- toYaml $v.resources | nindent 12 }}
           volumeMounts:
             - {name: spool, mountPath: /var/lib/queengate}
+            - {name: tmp, mountPath: /tmp}
             - {name: postgres, mountPath: /etc/queengate/postgres, readOnly: true}
             - {name: cell, mountPath: /etc/queengate/cell, readOnly: true}
             - {name: mesh, mountPath: /etc/queengate/mesh, readOnly: true}
@@ -107,6 +108,8 @@ spec:
             - {name: postgres-ca, mountPath: /etc/queengate/postgres-ca, readOnly: true}
             {{- end }}
       volumes:
+        - name: tmp
+          emptyDir: {}
         {{- if .Values.secrets.postgresCA.name }}
         - name: postgres-ca
           secret:

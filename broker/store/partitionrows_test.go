@@ -1,0 +1,5 @@
+package store
+
+func init() {
+	readers = append(readers, "EachGroupLane", "EachLaggingLane", "EachPartitionActivity", "EachPartitionSummary", "KafkaActivity")
+}
