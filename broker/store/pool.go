@@ -62,6 +62,13 @@ type rowFunc func(dest ...any) error
 // Scan implements pgx.Row.
 func (f rowFunc) Scan(dest ...any) error { return f(dest...) }
 
+// InTx lets a feature under broker/internal run its own SQL, so that it needs no further method here. It runs f in a
+// transaction, in the turn of the tenant that ctx names. After a deadlock or a serialization failure it runs f again, so f
+// must have no other effects. op names the kind of work and must be a constant. Errors are *wire.Error, with the outcome.
+func (s *Store) InTx(ctx context.Context, op string, f func(pgx.Tx) error) error {
+	return pg.Error(op, s.inTx(ctx, op, f))
+}
+
 // inTx runs f in a transaction, as pg.Tx does.
 func (s *Store) inTx(ctx context.Context, op string, f func(pgx.Tx) error) error {
 	conn, err := s.acquire(ctx, op)
