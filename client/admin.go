@@ -27,6 +27,12 @@ type QueueOptions struct {
 	MinPopWaitTime     *time.Duration // milliseconds: how long a pop holds out for a full batch
 	EncryptionEnabled  *bool
 	DedupWindow        *time.Duration // whole seconds: how long a transaction id is remembered; 0 switches that off
+
+	// Unordered lets the messages of one partition be handled in parallel, and a retry delays no other. It cannot be
+	// turned off again. The other two need it.
+	Unordered *bool
+	MaxBatch  *int // messages per pop at most; 1 unless set
+	MaxLeases *int // leases per partition and group at most; 0: no limit
 }
 
 func (o *QueueOptions) encode() map[string]any {
@@ -43,7 +49,7 @@ func (o *QueueOptions) encode() map[string]any {
 	if o.MinPopWaitTime != nil {
 		m["minPopWaitTime"] = o.MinPopWaitTime.Milliseconds()
 	}
-	for name, v := range map[string]*bool{"retentionEnabled": o.RetentionEnabled, "encryptionEnabled": o.EncryptionEnabled} {
+	for name, v := range map[string]*bool{"retentionEnabled": o.RetentionEnabled, "encryptionEnabled": o.EncryptionEnabled, "unordered": o.Unordered} {
 		if v != nil {
 			m[name] = *v
 		}
@@ -56,7 +62,7 @@ func (o *QueueOptions) encode() map[string]any {
 			m[name] = millisUp(*v)
 		}
 	}
-	for name, v := range map[string]*int{"retryLimit": o.RetryLimit, "maxDeliveries": o.MaxDeliveries} {
+	for name, v := range map[string]*int{"retryLimit": o.RetryLimit, "maxDeliveries": o.MaxDeliveries, "maxBatch": o.MaxBatch, "maxLeases": o.MaxLeases} {
 		if v != nil {
 			m[name] = *v
 		}
@@ -85,6 +91,13 @@ func (c *Client) Configure(ctx context.Context, queue string, o QueueOptions, mo
 	r, err := c.ask(ctx, &call{method: "POST", path: "/api/v1/configure", body: body, repeatable: true}, &answer)
 	if err == nil && !answer.Configured {
 		err = r.strange(errors.New("the queue is not configured"))
+	}
+	if err == nil && o.Unordered != nil && *o.Unordered {
+		// An older server ignores the option.
+		var echo struct{ Options struct{ Unordered bool } }
+		if err = r.decode(&echo); err == nil && !echo.Options.Unordered {
+			err = errors.New("this server has no unordered queues; upgrade it")
+		}
 	}
 	return answer.Options, err
 }

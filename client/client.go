@@ -88,6 +88,8 @@ type shared struct {
 	propagator propagation.TextMapPropagator
 	userAgent  string
 
+	urlWorks atomic.Bool // a request has succeeded
+
 	leased sync.Map // leaseKey to *leasedPartition, for the partitions that consumers of this client are handling
 }
 
@@ -328,11 +330,14 @@ func (c *Client) attempt(ctx context.Context, base string, k *call, body []byte)
 	text, err := io.ReadAll(resp.Body)
 	if resp.StatusCode < 200 || resp.StatusCode > 299 {
 		// A refusal counts by its status, even if its text did not come whole.
-		return nil, refusal(resp.StatusCode, resp.Header, text)
+		e := refusal(resp.StatusCode, resp.Header, text)
+		e.outage = err == nil && c.urlWorks.Load() && e.fromProxy()
+		return nil, e
 	}
 	if err != nil {
 		return nil, broken(fmt.Errorf("incomplete response: %w", err))
 	}
+	c.urlWorks.Store(true)
 	r := &reply{status: resp.StatusCode, header: resp.Header, body: text}
 	if e := r.degraded(); e != nil && k.wait <= 0 {
 		return nil, e

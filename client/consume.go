@@ -14,7 +14,8 @@ import (
 type ConsumeOptions struct {
 	PopOptions
 
-	// Workers is how many handlers run at a time; 0 means one. A partition runs one handler at a time in its whole group.
+	// Workers is how many handlers run at a time; 0 means one. Unless the queue is [QueueOptions].Unordered, a partition
+	// runs one handler at a time in its whole group.
 	Workers int
 
 	// StopTimeout is how long handlers may go on after ctx ended, before their own context ends; 0 means 30 seconds.
@@ -35,13 +36,14 @@ type ConsumeOptions struct {
 	Backoff func(failures int) time.Duration
 }
 
-// Consume pops messages of a queue and passes them to h one by one, in order within each partition, until ctx ends. It
-// renews the lease while h runs, and settles finished messages about every second and at the end of a batch. If that
-// fails, it reports the error, and the messages are delivered again. The request that completes a batch also asks for the next.
+// Consume pops messages of a queue and passes them to h one by one, until ctx ends. On an ordered queue, each partition's
+// come in order. It renews the lease while h runs, and settles finished messages about every second and at the end of a
+// batch. If that fails, it reports the error, and the messages are delivered again. The request that completes a batch
+// also asks for the next.
 //
-// When ctx ends, Consume aborts its polls, waits for running handlers, settles their messages, releases the others and
-// returns nil. It stops in the same way and returns the [*Error] when a pop gets a 4xx other than 429, as for a revoked key.
-// It outlasts 429, 5xx and broken connections.
+// When ctx ends, Consume gives its polls a second to respond, waits for running handlers, settles their messages, releases
+// the others and returns nil. It stops in the same way and returns the [*Error] when a pop gets a 4xx other than 429, as for
+// a revoked key. It outlasts 429, 5xx, broken connections and the error pages of a proxy.
 func (c *Client) Consume(ctx context.Context, queue string, h Handler, o ConsumeOptions) error {
 	return c.consume(ctx, queue, o, func(d *delivery) { d.handleEach(h) })
 }
@@ -58,17 +60,51 @@ type consumer struct {
 	o        ConsumeOptions
 	handle   func(*delivery)
 	failures failureCounts
+	backlog  backlogWatch
+	polls    openPolls
 
 	commitsToSkip atomic.Int64 // before one asks for the next batch again; see commitsWithoutNext
 
 	// The stages of a shutdown, each ending after the one before.
 	polling  context.Context // nothing new starts
+	waiting  context.Context // open polls are aborted
 	work     context.Context // handlers are cancelled
 	settling context.Context // the last settlements are given up
 }
 
-// settleWait is the time for the last settlements after StopTimeout.
-const settleWait = 2 * time.Second
+const (
+	// abortAfter is the time from a stop to the abort of open polls. A response that is on its way has a lease, which must be
+	// released.
+	abortAfter = time.Second
+	// settleWait is the time for the last settlements after StopTimeout.
+	settleWait = 2 * time.Second
+)
+
+// openPolls counts the requests that wait for messages. Unlike a WaitGroup, it lets one begin during a wait.
+type openPolls struct {
+	mu    sync.Mutex // guards count
+	count int
+	none  sync.Cond
+}
+
+func (p *openPolls) begin() { p.add(1) }
+func (p *openPolls) end()   { p.add(-1) }
+
+func (p *openPolls) add(n int) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.count += n; p.count == 0 {
+		p.none.Broadcast()
+	}
+}
+
+func (p *openPolls) wait() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for p.count > 0 {
+		p.none.Wait()
+	}
+}
 
 func (o ConsumeOptions) withDefaults() ConsumeOptions {
 	for _, d := range []*time.Duration{&o.Wait, &o.Lease, &o.StopTimeout} {
@@ -94,12 +130,18 @@ func (c *Client) consume(ctx context.Context, queue string, o ConsumeOptions, ha
 	defer stop()
 	settling, endSettling := context.WithCancel(context.WithoutCancel(ctx))
 	work, endWork := context.WithCancel(settling)
-	w := &consumer{c: c, queue: queue, o: o.withDefaults(), handle: handle, polling: polling, work: work, settling: settling}
+	waiting, endWaiting := context.WithCancel(work)
+	w := &consumer{c: c, queue: queue, o: o.withDefaults(), handle: handle, polling: polling, waiting: waiting, work: work, settling: settling}
+	w.backlog.partitions, w.polls.none.L = map[queuePartition]*watchedPartition{}, &w.polls.mu
 
 	var shutdown, workers sync.WaitGroup
+	shutdown.Go(w.warnOfBacklog)
 	shutdown.Go(func() {
 		<-polling.Done()
-		sleep(settling, w.o.StopTimeout)
+		grace := min(abortAfter, w.o.StopTimeout)
+		sleep(settling, grace)
+		endWaiting()
+		sleep(settling, w.o.StopTimeout-grace)
 		endWork()
 		sleep(settling, settleWait)
 		endSettling()
@@ -137,7 +179,9 @@ func (w *consumer) run() error {
 	faults, pause := 0, minEmptyPause
 	for w.polling.Err() == nil {
 		begin := time.Now()
-		messages, err := poller.pop(w.polling, w.queue, &w.o.PopOptions)
+		w.polls.begin()
+		messages, err := poller.pop(w.waiting, w.queue, &w.o.PopOptions)
+		w.polls.end()
 		var e *Error
 		switch {
 		case err == nil && len(messages) > 0:

@@ -312,7 +312,7 @@ func TestConsumeStops(t *testing.T) {
 		"leaves a handler behind that ignores its context": {
 			work: time.Hour, ignoresContext: true, took: 31*time.Second + abandonAfter, want: []string{"1 retry " + errAbandoned.Error() + ", 3 retry"},
 		},
-		"gives back polls at once": {},
+		"aborts polls after a second": {took: 2 * time.Second},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
@@ -337,8 +337,7 @@ func TestConsumeStops(t *testing.T) {
 				if err != nil {
 					t.Error(err)
 				}
-				want := max(tt.took, time.Second)
-				between(t, "returned", time.Since(s.begin), want, want)
+				between(t, "returned", time.Since(s.begin), tt.took, tt.took)
 				time.Sleep(tt.work) // lets an abandoned handler end
 				if d := cmp.Diff(tt.want, settlements(t, s)); d != "" {
 					t.Error(d)

@@ -27,6 +27,7 @@ type delivery struct {
 	sentAt  time.Time
 
 	prefetched atomic.Pointer[prefetched]
+	watched    *watchedPartition
 
 	mu sync.Mutex // guards the lease state of partitions, which handlers and renewals change too
 }
@@ -45,11 +46,16 @@ func (w *consumer) deliver(b *batch) (next *batch) {
 
 	var renewal sync.WaitGroup
 	renewal.Go(func() { d.renew(b.received) })
+	unwatch := d.watch()
 	w.handle(d)
+	unwatch()
 	for i := range messages {
 		if !d.decided[i] {
 			d.decide(i, outcome{status: Released})
 		}
+	}
+	if d.polling.Err() != nil {
+		d.polls.wait() // or they would receive the messages that the end of this lease frees
 	}
 	d.cancel(nil)
 	renewal.Wait()
@@ -74,6 +80,7 @@ func (d *delivery) handleEach(h Handler) {
 		}
 		m := d.messages[i] // a copy, because the handler may change it or outlive this call
 		if p := d.partition(i); !p.blocked && p.open(m.Offset) {
+			d.noteProgress(i, 0)
 			d.decide(i, d.invoke(d.messages[i:i+1], func(ctx context.Context) error { return h(ctx, &m) }))
 		}
 	}
@@ -131,7 +138,9 @@ func (d *delivery) decide(i int, out outcome) {
 	default:
 		d.failures.forget(m)
 	}
-	p.blocked = out.status != Completed
+	if p.blocked = out.status != Completed; p.blocked {
+		d.noteProgress(i, out.delay)
+	}
 	d.unsent = append(d.unsent, Settlement{Message: m, Status: out.status, Reason: out.reason, Delay: out.delay})
 }
 

@@ -33,7 +33,8 @@ type Error struct {
 
 	Attempts int // requests sent for this call
 
-	cause error
+	cause  error
+	outage bool // a proxy has refused in place of a server that has answered before
 }
 
 // Error returns what failed and why, in one line.
@@ -67,7 +68,7 @@ func (e *Error) Unwrap() error { return e.cause }
 // Temporary reports whether the failure may heal by itself, so that trying later makes sense; see Outcome for whether
 // that is safe.
 func (e *Error) Temporary() bool {
-	return e.Status == 0 || e.Status >= 500 || e.Status == http.StatusTooManyRequests || e.cause == ErrDegraded
+	return e.Status == 0 || e.Status >= 500 || e.Status == http.StatusTooManyRequests || e.cause == ErrDegraded || e.outage
 }
 
 // ErrDegraded says that nothing was asked for messages, though the answer looks like that of an empty queue: a gateway
@@ -125,6 +126,16 @@ func refusal(status int, header http.Header, body []byte) *Error {
 	}
 	e.RetryAfter = retryAfter(header, b.RetryAfterMs, time.Now())
 	return e
+}
+
+// fromProxy reports whether e is the error page of a proxy, which may answer 404 while its backend restarts. A refusal of
+// the request's size or rate means the same whoever sends it.
+func (e *Error) fromProxy() bool {
+	switch e.Status {
+	case http.StatusRequestEntityTooLarge, http.StatusRequestURITooLong, http.StatusTooManyRequests, http.StatusRequestHeaderFieldsTooLarge:
+		return false
+	}
+	return e.Code == "" && e.RequestID == ""
 }
 
 // maxRetryAfter is beyond what anybody means by Retry-After; more would overflow a duration in the end.

@@ -13,7 +13,7 @@ import (
 
 // Handler handles one message. Returning nil completes it. An error or a panic fails it: it is retried after a backoff,
 // and becomes a dead letter when the queue's retries are used up. [AsRejected], [AsReleased] and [Snooze] choose another
-// outcome. The later messages of its partition wait for it.
+// outcome. The later messages of its partition wait for it, unless the queue is unordered.
 //
 // ctx ends when the lease is lost (cause [ErrLeaseLost]), after [ConsumeOptions].HandlerTimeout (cause
 // [ErrHandlerTimeout]), or when a stopping consumer waits no longer. In the last case, returning the error of ctx uses no
@@ -78,7 +78,7 @@ func AsReleased(err error) error {
 }
 
 // Snooze has a handler's message delivered again after d, which is limited to the range from 100 ms to a day. It uses no
-// retry and is not reported as an error. The whole partition waits.
+// retry and is not reported as an error. On an ordered queue the whole partition waits.
 func Snooze(d time.Duration) error {
 	return &statusError{status: Released, delay: min(max(d, 100*time.Millisecond), wire.MaxRetryDelay), cause: errSnoozed}
 }
@@ -190,7 +190,7 @@ func (d *delivery) await(ctx context.Context, messages []Message, h func(context
 		case <-abandon:
 			return &HandlerError{Messages: messages, cause: errAbandoned}
 		case <-d.slow.C:
-			d.logger(&messages[0]).WarnContext(ctx, "queengate: handler is still running and blocks its partition", "running", time.Since(began))
+			d.logger(&messages[0]).WarnContext(ctx, "queengate: handler is still running and holds its lease", "running", time.Since(began))
 		}
 	}
 }

@@ -46,6 +46,11 @@ func (op KVOp) MarshalJSON() ([]byte, error) {
 			return nil, fmt.Errorf("key %q is not valid UTF-8", key)
 		}
 	}
+	value, err := marshalValue(op.Value)
+	if err != nil {
+		return nil, fmt.Errorf("value of key %q: %w", op.Key, err)
+	}
+	op.Value = json.RawMessage(value)
 	type fields KVOp
 	out := struct {
 		fields

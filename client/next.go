@@ -15,9 +15,6 @@ import (
 // plain response, and the consumer pops as usual. See docs/adr/0037-next-batch.md.
 
 const (
-	// abortAfter is the least time that a stopping consumer gives an ack that asks for a batch. A response that comes at once
-	// may carry a lease, which must be released.
-	abortAfter = 500 * time.Millisecond
 	// maxPrefetchTime is how long a batch waits for the handler whose commit has fetched it. Then it is released.
 	maxPrefetchTime = time.Second
 	// commitsWithoutNext is how many commits do not ask after one has asked in vain. Each pop is charged as a request.
@@ -73,16 +70,11 @@ func (c *Client) askWithNext(ctx context.Context, k *call, next *nextPop, out an
 // settleAndPop sends the last settlements of a delivery and waits for the next batch. If the consumer stops meanwhile, it
 // aborts the wait and sends them again; aborted then says that they have probably taken effect before.
 func (w *consumer) settleAndPop(list []Settlement) (results []AckResult, next *batch, aborted bool, err error) {
-	ctx, abort := context.WithCancel(w.settling)
-	defer abort()
-	earliest := time.Now().Add(abortAfter)
-	defer context.AfterFunc(w.polling, func() {
-		sleep(ctx, time.Until(earliest))
-		abort()
-	})()
 	pop := w.newNextPop(w.o.Wait)
-	results, err = w.c.settle(ctx, list, pop)
-	if aborted = results == nil && ctx.Err() != nil; aborted {
+	w.polls.begin()
+	results, err = w.c.settle(w.waiting, list, pop)
+	w.polls.end()
+	if aborted = results == nil && w.waiting.Err() != nil; aborted {
 		results, err = w.c.settle(w.settling, list, nil)
 	}
 	return results, pop.got, aborted, err

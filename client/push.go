@@ -21,7 +21,8 @@ type Item struct {
 	// new UUID for every call; an id that follows from the data makes repeats across calls and restarts harmless.
 	TransactionID string
 
-	// Payload is anything that marshals to JSON; a json.RawMessage is sent as it is, nil as null.
+	// Payload is anything that marshals to JSON; a json.RawMessage is sent as it is, nil as null. What encoding/json
+	// would lose is refused: a string that is not UTF-8, or a struct with data but no exported field, as most errors are.
 	Payload any
 
 	// TraceID joins messages in traces; only a transaction keeps it, and only if it is a UUID.
@@ -43,10 +44,7 @@ type item struct {
 
 // encode fixes the id and the bytes of an item, so that every repeat sends the same.
 func (i Item) encode() (item, error) {
-	payload, err := marshal(i.Payload)
-	if err == nil {
-		err = checkUnicode(payload)
-	}
+	payload, err := marshalValue(i.Payload)
 	if err != nil {
 		return item{}, fmt.Errorf("payload for queue %q: %w", i.Queue, err)
 	}
