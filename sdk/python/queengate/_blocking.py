@@ -2,6 +2,7 @@
 
 import asyncio
 import concurrent.futures
+import contextvars
 import functools
 import inspect
 import logging
@@ -16,9 +17,11 @@ from ._codec import JSON, Codec
 from ._consumer import check_payload, default_backoff
 from ._delivery import BaseMessage, Delivery, Start
 from ._errors import Duration, invalid
+from ._fork import reset_after_fork
 from ._kv import AsyncKV, AsyncLock, Entry
 from ._push import AsyncBatcher, Headers, Item, PushResult
 from ._queue import AsyncQueengate, AsyncQueue, Backoff, DeadLetter, Timer
+from ._run import Run
 from ._threads import HandlerThreads, LoopThread
 from ._transaction import TransactionBuilder
 from ._transport import Transport
@@ -34,9 +37,8 @@ _STOP_CHECK_SECONDS = 0.05
 class _Runtime:
     """What a client shares with its handles. It closes when the last of them is collected, or at exit."""
 
-    def __init__(self, transport: Transport, threads: HandlerThreads) -> None:
+    def __init__(self, transport: Transport) -> None:
         self.transport = transport
-        self.threads = threads
         self.loop = LoopThread()
         self.close = weakref.finalize(self, self.loop.close, transport.close)
 
@@ -89,10 +91,11 @@ class Transaction(TransactionBuilder):
 class Message(BaseMessage[T]):
     """A message delivered to the blocking client."""
 
-    def __init__(self, delivery: Delivery, decode: Callable[[str], T], runtime: _Runtime) -> None:
+    def __init__(self, delivery: Delivery, decode: Callable[[str], T], runtime: _Runtime,
+                 cancelled: threading.Event | None = None) -> None:
         super().__init__(delivery, decode)
         self._runtime = runtime
-        self.cancelled = threading.Event()
+        self.cancelled = cancelled or threading.Event()
         """Set when the consumer cancels the handler. A thread cannot be interrupted, so long work should check it."""
 
     def commit(self) -> Transaction:
@@ -103,11 +106,15 @@ class Message(BaseMessage[T]):
 class Batcher(_Handle, Generic[T]):
     """Collects messages and pushes them in order, one request at a time. Get one from `batcher()` of a queue."""
 
-    def __init__(self, runtime: _Runtime, batcher: AsyncBatcher[T], max_buffered: int) -> None:
+    def __init__(self, runtime: _Runtime, batcher: AsyncBatcher[T]) -> None:
         self._runtime = runtime
         self._async: AsyncBatcher[T] = batcher
-        self._room = threading.Semaphore(max_buffered)
-        batcher._free_slot = self._room.release
+        self._after_fork()
+        reset_after_fork(self)
+
+    def _after_fork(self) -> None:
+        self._room = threading.Semaphore(self._async._max_buffered)
+        self._async._free_slot = self._room.release
 
     @_documented_by(AsyncBatcher.add)
     def add(self, data: T, *, partition: str | None = None, transaction_id: str | None = None,
@@ -116,6 +123,7 @@ class Batcher(_Handle, Generic[T]):
         result.set_running_or_notify_cancel()  # a buffered message cannot be cancelled
         item = self._async._encode(Item(data, partition=partition, transaction_id=transaction_id, headers=headers))
         self._runtime.loop.check_caller()
+        self._runtime.loop.start()
         self._room.acquire()
         # Waiting for the event loop would cost two thread switches per message.
         with self._async._closing:
@@ -154,10 +162,7 @@ class Queue(_Handle, Generic[T]):
 
     @_documented_by(AsyncQueue.batcher)
     def batcher(self, *, max_items: int = 100, linger: Duration = 0.01, max_buffered: int = 1000) -> Batcher[T]:
-        async def create() -> AsyncBatcher[T]:
-            return self._async.batcher(max_items=max_items, linger=linger, max_buffered=max_buffered)
-
-        return Batcher(self._runtime, self._run(create), max_buffered)
+        return Batcher(self._runtime, self._async.batcher(max_items=max_items, linger=linger, max_buffered=max_buffered))
 
     @_documented_by(AsyncQueue.consume)
     def consume(self, handler: Callable[[Message[T]], object], *, group: str | None = None,
@@ -173,13 +178,19 @@ class Queue(_Handle, Generic[T]):
             if inspect.isawaitable(handler(message)):
                 raise invalid(needs_async)
 
-        async def handle(delivery: Delivery) -> None:
-            message = Message(delivery, self._async._decode_payload, self._runtime)
-            running = self._runtime.threads.run(lambda: call(message))
+        def call_each(run: Run) -> None:
+            while True:
+                message = Message(run.delivery, self._async._decode_payload, self._runtime, run.cancelled)
+                contextvars.copy_context().run(call, message)
+                if not run.advance():
+                    return
+
+        async def handle(run: Run) -> None:
+            running = self._runtime.transport.threads.run(lambda: call_each(run))
             try:
                 await asyncio.shield(running)
             except asyncio.CancelledError:
-                message.cancelled.set()
+                run.cancel()
                 await running
                 raise
 
@@ -296,10 +307,10 @@ class Queengate:
                  logger: logging.Logger | None = None, ssl_context: ssl.SSLContext | None = None) -> None:
         threads = HandlerThreads()
         # A key function may block on a token service, so it must stay off the event loop.
-        source: Any = functools.partial(threads.run, key) if callable(key) else key
+        source: Any = functools.partial(threads.run_even_at_exit, key) if callable(key) else key
         self._async = AsyncQueengate(url, source, timeout=timeout, retry_for=retry_for, spool=spool, codec=codec,
                                      logger=logger, ssl_context=ssl_context)
-        self._runtime = _Runtime(self._async._transport, threads)
+        self._runtime = _Runtime(self._async._transport)
 
     @overload
     def queue(self, name: str) -> Queue[Any]: ...

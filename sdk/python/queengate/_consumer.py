@@ -1,29 +1,34 @@
-"""The consumer: one poller, and one task for each partition that it holds."""
+"""The consumer: one poller, and one task for each batch that it holds."""
 
 import asyncio
 import math
 import random
 import threading
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Coroutine
+from contextlib import nullcontext
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, TypeVar
 
+from ._backlog import BacklogWatch
 from ._delivery import Ack, BaseMessage, Claim, Delivery, Start, check_pop, extend, pop, pop_query, settle
 from ._errors import Later, LeaseLostError, QueengateError, RateLimitError, Reject, invalid
+from ._event_loop import BlockWatch
 from ._next import NextPop
+from ._run import Run
 from ._transport import Retry, Transport, path
 
 _POLL_SECONDS = 25
 _MIN_POLL_INTERVAL = 0.25  # a draining server ends polls at once
 _ACK_INTERVAL = 1
-_FINAL_ACK_SECONDS = 1  # granted after the stop timeout
+_FINAL_ACK_SECONDS = 2  # granted after the stop timeout
 _REPEAT_WARNING_AFTER = 30
 _MAX_TRACKED_MESSAGES = 20_000
-_ABORT_AFTER = 0.5  # the least time for an ack that asks for a batch, whose lease a stopping consumer must release
+_ABORT_AFTER = 1  # from a stop to the abort of open polls; a response on its way has a lease that must be released
 _MAX_PREFETCH_SECONDS = 1  # that a batch waits for the handler whose commit has fetched it; then it is released
 _REQUESTS_WITHOUT_NEXT = 15  # after one has asked in vain without waiting; each pop is charged as a request
 
+T = TypeVar("T")
 _Receive = Callable[[list[dict[str, Any]]], None]
 
 
@@ -43,7 +48,7 @@ def check_payload(message: BaseMessage[Any]) -> None:
 class Consumer:
     transport: Transport
     queue: str
-    handler: Callable[[Delivery], Awaitable[None]]
+    handler: Callable[[Run], Awaitable[None]]
     group: str | None
     start: Start | None
     partition: str | None
@@ -70,29 +75,56 @@ class Consumer:
         self._ended = asyncio.Event()
         self._ack_waits = False  # for the next batch; only one may, because each takes one of the plan's parked polls
         self._requests_to_skip = 0
+        self._polls: set[asyncio.Task[Any]] = set()  # open requests that wait for messages
+        self._backlog = BacklogWatch(self.transport, self.queue, self.group, self.concurrency, self.batch)
 
     async def run(self) -> None:
+        self._consumers = self.transport.connections().consumers
         if self.stop.is_set():
             self._ended.set()
             return
         self._out_of_time: asyncio.Future[None] = asyncio.Future()
-        poller = asyncio.create_task(self._poll())
+        poller, watch = asyncio.create_task(self._poll()), asyncio.create_task(self._backlog.run())
         poller.add_done_callback(self._check_task)
         signals = [asyncio.create_task(event.wait()) for event in (self.stop, self._stopping)
                    if isinstance(event, asyncio.Event)]
-        self.transport.consumers.add(self.shut_down)
+        self._consumers.add(self.shut_down)
         try:
             try:
                 await asyncio.wait(signals, return_when=asyncio.FIRST_COMPLETED)
+                self._stopping.set()
+                deadline = time.monotonic() + self.stop_timeout
+                await self._wait_for_polls(min(_ABORT_AFTER, self.stop_timeout))
             finally:
                 self._stopping.set()
-                for task in (poller, *signals):
+                for task in (watch, *signals, *self._polls):
                     task.cancel()
-            await asyncio.wait([poller, *self._workers], timeout=self.stop_timeout)
+            await asyncio.wait([poller])  # it starts the workers that release its last response
+            if self._workers:
+                await asyncio.wait(self._workers, timeout=deadline - time.monotonic())
         finally:
+            poller.cancel()
             await self._interrupt_workers()
         if self._fatal:
             raise self._fatal
+
+    def _is_stopping(self) -> bool:
+        return self._stopping.is_set() or self.stop.is_set()
+
+    async def _wait_for_polls(self, timeout: float | None = None) -> None:
+        if self._polls:
+            await asyncio.wait(self._polls, timeout=timeout)
+
+    async def _long_poll(self, request: Coroutine[Any, Any, T]) -> T | None:
+        """Runs a request that waits for messages. Returns None if a stop has aborted it."""
+        task = asyncio.create_task(request)
+        self._polls.add(task)
+        try:
+            await asyncio.wait([task])
+            return None if task.cancelled() else task.result()
+        finally:
+            task.cancel()
+            self._polls.remove(task)
 
     async def shut_down(self) -> None:
         self._stopping.set()
@@ -107,7 +139,7 @@ class Consumer:
             for worker in self._workers:
                 if worker.cancel():
                     self._log.warning("queue %r: stopped before an ack was confirmed; messages may repeat", self.queue)
-            self.transport.consumers.discard(self.shut_down)
+            self._consumers.discard(self.shut_down)
             self._ended.set()
 
     def _check_task(self, task: "asyncio.Task[None]") -> None:
@@ -124,20 +156,29 @@ class Consumer:
             self._log.warning("queue %r: request failed; will retry: %s", self.queue, error)
 
     async def _poll(self) -> None:
-        while True:
-            while len(self._workers) >= self.concurrency:
-                await asyncio.wait(self._workers, return_when=asyncio.FIRST_COMPLETED)
-            began = time.monotonic()
-            claims = await pop(
-                self.transport, self.queue, group=self.group, start=self.start, partition=self.partition,
-                batch=self.batch, partitions=self.concurrency - len(self._workers), wait=_POLL_SECONDS,
-                lease=self.lease, retry=Retry(math.inf, self._warn_of_retry))
-            for claim in claims:
-                worker = asyncio.create_task(self._work(claim))
-                self._workers.add(worker)
-                worker.add_done_callback(self._check_task)
-            if not claims:
-                await asyncio.sleep(began + _MIN_POLL_INTERVAL - time.monotonic())
+        stopping = asyncio.ensure_future(self._stopping.wait())
+        try:
+            while not self._is_stopping():
+                if len(self._workers) >= self.concurrency:
+                    await asyncio.wait([stopping, *self._workers], return_when=asyncio.FIRST_COMPLETED)
+                    continue
+                began = time.monotonic()
+                if not await self._pop():
+                    await asyncio.wait([stopping], timeout=began + _MIN_POLL_INTERVAL - time.monotonic())
+        finally:
+            stopping.cancel()
+
+    async def _pop(self) -> bool:
+        """Starts a worker for each batch of one pop. Returns whether there was any."""
+        claims = await self._long_poll(pop(
+            self.transport, self.queue, group=self.group, start=self.start, partition=self.partition,
+            batch=self.batch, partitions=self.concurrency - len(self._workers), wait=_POLL_SECONDS,
+            lease=self.lease, retry=Retry(math.inf, self._warn_of_retry)))
+        for claim in claims or ():
+            worker = asyncio.create_task(self._work(claim))
+            self._workers.add(worker)
+            worker.add_done_callback(self._check_task)
+        return bool(claims)
 
     async def _work(self, claim: Claim) -> None:
         while claim.messages:
@@ -169,6 +210,7 @@ class Consumer:
         try:
             await self._handle_all(claim, receive)
         finally:
+            claim.next_pop = lambda: None  # it refers to the next batch, which would chain all batches together
             for timer in timers:
                 timer.cancel()
         if releasing:
@@ -178,7 +220,7 @@ class Consumer:
 
     def _next_pop(self, wait: float, receive: _Receive) -> NextPop | None:
         """Returns the pop for a request that completes a batch, unless it would probably find nothing."""
-        if self._stopping.is_set() or self.stop.is_set() or len(self._workers) < self.concurrency:  # the poller is asking
+        if self._is_stopping():
             return None
         if not wait and self._requests_to_skip:
             self._requests_to_skip -= 1
@@ -194,55 +236,87 @@ class Consumer:
 
     async def _ack_and_pop(self, claim: Claim, receive: _Receive) -> None:
         """Completes a batch and asks for the next. If the consumer stops during the wait, it sends the ack again."""
-        next_pop = self._next_pop(0 if self._ack_waits else _POLL_SECONDS, receive)
+        poller_asks = len(self._workers) < self.concurrency
+        next_pop = self._next_pop(0 if self._ack_waits or poller_asks else _POLL_SECONDS, receive)
         if not (next_pop and next_pop.wait):
             return await self._send(claim, next_pop=next_pop)
-        self._ack_waits, earliest = True, time.monotonic() + _ABORT_AFTER
-        request = asyncio.create_task(self._send(claim, next_pop=next_pop))
-        stopping = asyncio.create_task(self._stopping.wait())
+
+        async def send() -> bool:
+            await self._send(claim, next_pop=next_pop)
+            return True
+
+        self._ack_waits = True
         try:
-            await asyncio.wait([request, stopping], return_when=asyncio.FIRST_COMPLETED)
-            if request.done() or (await asyncio.wait([request], timeout=earliest - time.monotonic()))[0]:
-                return request.result()
+            answered = await self._long_poll(send())
         finally:
             self._ack_waits = False
-            request.cancel()
-            stopping.cancel()
-        await self._send(claim, repeated=True)
+        if not answered:
+            await self._send(claim, repeated=True)
 
     async def _handle_all(self, claim: Claim, receive: _Receive) -> None:
         lost: asyncio.Future[None] = asyncio.Future()  # done when the lease is lost
-        helpers = [asyncio.create_task(job(claim, lost)) for job in (self._renew, self._ack_periodically)]
+        blocks, end_batch = BlockWatch(), self._backlog.begin(claim)
+        helpers = [asyncio.create_task(job(claim, lost, blocks)) for job in (self._renew, self._ack_periodically)]
         for helper in helpers:
             helper.add_done_callback(self._check_task)
         try:
             while claim.leased and claim.finished < len(claim.messages):
-                delivery = Delivery(claim, claim.finished)
-                if self.stop.is_set():
-                    self._stopping.set()
-                ack = Ack(delivery, "retry") if self._stopping.is_set() else await self._handle(delivery, lost)
+                first = claim.finished
+                ack = await self._handle(Run(Delivery(claim, first), self._is_stopping), lost, blocks)
+                position = ack.delivery.position
+                completed = position + 1 if ack.status == "completed" else position
+                claim.finished = max(claim.finished, completed)
+                for message in claim.messages[first:completed] if self._given_back else ():
+                    self._given_back.pop(message["id"], None)
                 if ack.status == "completed":
-                    claim.finished = max(claim.finished, delivery.position + 1)
-                    self._given_back.pop(delivery.fields["id"], None)
                     continue
                 self._count_given_back(ack)
-                await self._send(claim, ack)
-                if claim.finished == delivery.position:
+                claim.retry_at = time.monotonic() + (ack.delay or 0)
+                await self._yield_to_polls()
+                await self._send(claim, ack, blocks=blocks)
+                if claim.finished == position:
                     return
+            await self._yield_to_polls()
+            blocks.monitor.check()
+            if blocks.longest >= self.lease / 10:  # an ack that waits for the next batch could starve unnoticed
+                await self._send(claim, blocks=blocks)
+                return
             async with claim.lock:  # lets a periodic ack finish
                 pass
         finally:
             for helper in helpers:
                 helper.cancel()
+            blocks.end()
+            end_batch()
         if claim.leased:
             await self._ack_and_pop(claim, receive)
 
-    async def _handle(self, delivery: Delivery, lost: "asyncio.Future[None]") -> Ack:
-        """Runs the handler, and returns the ack that its outcome calls for."""
-        claim, fields = delivery.claim, delivery.fields
+    async def _yield_to_polls(self) -> None:
+        """While stopping, delays the end of a lease, or this consumer's own polls would receive the freed messages."""
+        if self._is_stopping():
+            self._stopping.set()
+            await self._wait_for_polls()
+
+    async def _call_handler(self, run: Run, blocks: BlockWatch) -> None:
+        await blocks.monitor.wait_for_turn()
+        if run.start():
+            await self.handler(run)
+
+    async def _handle(self, run: Run, lost: "asyncio.Future[None]", blocks: BlockWatch) -> Ack:
+        """Runs the handler, and returns the ack that its outcome calls for. Earlier messages of the run are completed."""
+        claim = run.delivery.claim
         claim.unsent_transactions = 0
-        task = asyncio.ensure_future(self.handler(delivery))
-        await self._first_of(task, lost)
+        task = asyncio.create_task(self._call_handler(run, blocks))
+        while True:
+            await self._first_of(task, lost, timeout=run.time_left(self.timeout))
+            interrupted = lost.done() or self._out_of_time.done()
+            if task.done() or run.cancel(None if interrupted else self.timeout):
+                break
+        delivery = run.delivery
+        fields = delivery.fields
+        if run.started is None:
+            task.cancel()
+            return Ack(delivery, "retry")
         error: BaseException | None
         if task.done():
             error = RuntimeError("the handler was cancelled") if task.cancelled() else task.exception()
@@ -254,10 +328,9 @@ class Consumer:
             task.cancel()
             self._abandoned.add(task)
             task.add_done_callback(self._forget)
-            interrupted = lost.done() or self._out_of_time.done()
             error = None if interrupted else TimeoutError(f"the handler timed out after {self.timeout:g} s")
             if lost.done():
-                await self._first_of(task)  # it still counts towards the concurrency
+                await self._first_of(task, timeout=self.timeout)  # it still counts towards the concurrency
 
         subject = f"queue {self.queue!r}: message {fields['transactionId']!r}"
         if claim.acked > delivery.position:
@@ -277,8 +350,8 @@ class Consumer:
         self._log.warning("%s failed (attempt %d): %s", subject, failures, error, exc_info=error)
         return Ack(delivery, "failed", f"{type(error).__name__}: {error}", self.backoff(failures))
 
-    async def _first_of(self, *futures: "asyncio.Future[None]") -> None:
-        await asyncio.wait([*futures, self._out_of_time], timeout=self.timeout, return_when=asyncio.FIRST_COMPLETED)
+    async def _first_of(self, *futures: "asyncio.Future[None]", timeout: float | None) -> None:
+        await asyncio.wait([*futures, self._out_of_time], timeout=timeout, return_when=asyncio.FIRST_COMPLETED)
 
     def _forget(self, task: "asyncio.Future[None]") -> None:
         self._abandoned.discard(task)
@@ -292,13 +365,15 @@ class Consumer:
         while len(self._given_back) > _MAX_TRACKED_MESSAGES:
             del self._given_back[next(iter(self._given_back))]
 
-    async def _send(self, claim: Claim, *last: Ack, next_pop: NextPop | None = None, repeated: bool = False) -> None:
+    async def _send(self, claim: Claim, *last: Ack, next_pop: NextPop | None = None, repeated: bool = False,
+                    blocks: BlockWatch | None = None) -> None:
         """Sends the unsent completions, followed by `last`. If they are `repeated`, they may have ended the lease."""
         if not claim.leased:
             return
         acks = [Ack(Delivery(claim, position)) for position in range(claim.acked, claim.finished)]
         try:
-            await settle(self.transport, [*acks, *last], self.transport.retry(self._warn_of_retry), next_pop)
+            with blocks.monitor.request() if blocks else nullcontext():
+                await settle(self.transport, [*acks, *last], self.transport.retry(self._warn_of_retry), next_pop)
         except QueengateError as error:
             if repeated and isinstance(error, LeaseLostError):
                 return
@@ -309,16 +384,24 @@ class Consumer:
             elif 400 <= error.status < 500 and not isinstance(error, RateLimitError):
                 raise
             else:
-                self._log.warning("queue %r: ack failed; messages will be delivered again: %s", self.queue, error)
+                self._log.warning("queue %r: ack failed; messages will be delivered again: %s%s",
+                                  self.queue, error, self._blame(blocks))
 
-    async def _ack_periodically(self, claim: Claim, lost: "asyncio.Future[None]") -> None:
+    def _blame(self, blocks: BlockWatch | None) -> str:
+        """Returns advice to append to the report of a lost lease, if a blocked event loop is the likely cause."""
+        if not blocks or blocks.longest < self.lease / 3:
+            return ""
+        return (f"; the event loop was blocked for {blocks.longest:.1f} s, so the lease could not be renewed:"
+                f" raise lease (now {self.lease} s) or move blocking work to a thread")
+
+    async def _ack_periodically(self, claim: Claim, lost: "asyncio.Future[None]", blocks: BlockWatch) -> None:
         while claim.leased:
             await asyncio.sleep(_ACK_INTERVAL)
-            await self._send(claim)
+            await self._send(claim, blocks=blocks)
         if claim.acked < len(claim.messages):
             lost.cancel()
 
-    async def _renew(self, claim: Claim, lost: "asyncio.Future[None]") -> None:
+    async def _renew(self, claim: Claim, lost: "asyncio.Future[None]", blocks: BlockWatch) -> None:
         renewed = claim.received
         while True:
             await asyncio.sleep(renewed + self.lease / 3 - time.monotonic())
@@ -328,7 +411,8 @@ class Consumer:
             try:
                 # One attempt is always worth making: the server's lease may have started later than we assume.
                 async with asyncio.timeout(max(renewed + self.lease - asked, self.lease / 3)):
-                    await extend(self.transport, claim, self.lease, Retry(math.inf, self._warn_of_retry))
+                    with blocks.monitor.request():
+                        await extend(self.transport, claim, self.lease, Retry(math.inf, self._warn_of_retry))
             except LeaseLostError:
                 async with claim.lock:  # our own last ack may have ended the lease
                     break
@@ -337,6 +421,6 @@ class Consumer:
             renewed = time.monotonic()
         if claim.leased:
             claim.leased = False
-            self._log.warning("queue %r: lease lost on partition %r; its messages will be delivered again",
-                              self.queue, claim.messages[0]["partition"])
+            self._log.warning("queue %r: lease lost on partition %r; its messages will be delivered again%s",
+                              self.queue, claim.messages[0]["partition"], self._blame(blocks))
             lost.cancel()

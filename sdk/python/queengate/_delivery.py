@@ -35,6 +35,7 @@ class Claim:
         self.lock = asyncio.Lock()  # held during acks, so that they reach the server in order
         self.unsent_transactions = 0
         self.received = time.monotonic()
+        self.retry_at = 0.0  # of the message that was given back with a delay
         # Set by a consumer. Returns the pop, if any, for a commit of the last message.
         self.next_pop: Callable[[], NextPop | None] = lambda: None
 
@@ -50,7 +51,8 @@ class Delivery(NamedTuple):
     def completed(self) -> None:
         """Records that the server has completed this message."""
         self.claim.acked = max(self.claim.acked, self.position + 1)
-        self.claim.finished = max(self.claim.finished, self.claim.acked)
+        if self.claim.finished < self.claim.acked:  # otherwise a handler thread may be raising it
+            self.claim.finished = self.claim.acked
         if self.claim.acked == len(self.claim.messages):
             self.claim.leased = False
 
@@ -95,6 +97,8 @@ class Ack(NamedTuple):
 
 
 def check_pop(group: str | None, start: Start | None, batch: int) -> None:
+    if group == "":
+        raise invalid("group must not be empty")
     if group is not None and start is None:
         raise invalid('a group needs start: "all" reads the backlog, "new" skips it')
     if group is None and start not in (None, "all"):

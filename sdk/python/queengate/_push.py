@@ -13,7 +13,9 @@ from itertools import islice
 from typing import Any, Generic, Literal, NamedTuple, TypeVar
 
 from ._codec import encode_array, encode_object
+from ._connections import Connections
 from ._errors import PushError, QueengateError, UnavailableError, invalid
+from ._fork import reset_after_fork
 from ._transport import Response, Transport
 
 T = TypeVar("T")
@@ -57,7 +59,7 @@ class EncodedItem(NamedTuple):
 
 def encode_item(queue: str, payload: bytes, partition: str | None, transaction_id: str | None,
                 headers: Headers | None) -> EncodedItem:
-    if transaction_id is None:
+    if not transaction_id:  # the server would give an empty id a new value on every attempt
         transaction_id = str(uuid.uuid4())
     return EncodedItem(transaction_id, encode_object(
         queue=queue, partition=partition, transactionId=transaction_id, headers=dict(headers) if headers else None,
@@ -172,18 +174,36 @@ class AsyncBatcher(Generic[T]):
         self._encode = encode
         self._linger = linger
         self._pusher = Pusher(transport, min(max_items, max_buffered), isolate_invalid=True)
-        self._room = asyncio.Semaphore(max_buffered)
-        self._free_slot: Callable[[], None] = self._room.release  # the blocking batcher has its own semaphore
+        self._max_buffered = max_buffered
+        self._free_slot: Callable[[], None] = lambda: self._room.release()  # the blocking batcher has its own semaphore
+        self._closed = False
+        self._after_fork()
+        reset_after_fork(self)
+
+    def _after_fork(self) -> None:
+        """Starts without messages: those that were added before a fork are the parent's to send."""
+        self._connections: Connections | None = None
         self._buffer: deque[tuple[EncodedItem, _Future]] = deque()
         self._added = self._finished = self._flush_through = 0
+        self._failures: list[PushResult] = []
+        self._failure_count = 0
+        self._closing = threading.Lock()
+
+    def _bind(self) -> None:
+        """Moves the batcher to the running loop. It is flushed when that ends or the client closes."""
+        if self._connections and self._connections.loop is asyncio.get_running_loop():
+            return
+        if self._connections and not self._connections.loop.is_closed():
+            raise invalid("a batcher works on one event loop at a time; create one for each")
+        self._connections = self._transport.connections()
+        self._connections.batchers.add(self._close_with_connections)
+        self._room = asyncio.Semaphore(max(self._max_buffered - len(self._buffer), 0))
         self._progress = asyncio.Condition()
         self._send_now = asyncio.Event()
         self._sender: asyncio.Task[None] | None = None
-        self._failures: list[PushResult] = []
-        self._failure_count = 0
-        self._closed = False
-        self._closing = threading.Lock()
-        transport.batchers.add(self.close)
+
+    async def _close_with_connections(self) -> None:
+        await (self.close() if self._transport.closed else self.flush())
 
     async def add(self, data: T, *, partition: str | None = None, transaction_id: str | None = None,
                   headers: Headers | None = None) -> "asyncio.Future[PushResult]":
@@ -192,8 +212,9 @@ class AsyncBatcher(Generic[T]):
         You may ignore the returned future: `flush` and `close` also report a failure.
         """
         item = self._encode(Item(data, partition=partition, transaction_id=transaction_id, headers=headers))
+        self._bind()
         await self._room.acquire()
-        if self._closed:
+        if self._closed or self._transport.connections().closed:
             self._room.release()
             raise invalid("the batcher is closed")
         future: asyncio.Future[PushResult] = asyncio.get_running_loop().create_future()
@@ -202,7 +223,11 @@ class AsyncBatcher(Generic[T]):
 
     async def flush(self) -> None:
         """Sends the messages added so far. Raises PushError with the failures since the last flush (10,000 at most)."""
+        if not self._connections:
+            return
+        self._bind()
         self._flush_through = target = self._added
+        self._start_sender()  # the end of asyncio.run cancels it
         self._send_now.set()
         async with self._progress:
             await self._progress.wait_for(lambda: self._finished >= target)
@@ -219,8 +244,8 @@ class AsyncBatcher(Generic[T]):
             await asyncio.sleep(0)  # lets messages that other threads have just added reach the buffer
             await self.flush()
         finally:
-            if not self._buffer:
-                self._transport.batchers.discard(self.close)
+            if self._connections and not self._buffer:
+                self._connections.batchers.discard(self._close_with_connections)
 
     async def __aenter__(self) -> "AsyncBatcher[T]":
         return self
@@ -229,12 +254,16 @@ class AsyncBatcher(Generic[T]):
         await self.close()
 
     def _enqueue(self, item: EncodedItem, future: _Future) -> None:
+        self._bind()
         self._buffer.append((item, future))
         self._added += 1
-        if not self._sender or self._sender.done():
-            self._sender = asyncio.create_task(self._send_buffer())
+        self._start_sender()
         if len(self._buffer) >= self._batch_size():
             self._send_now.set()
+
+    def _start_sender(self) -> None:
+        if self._buffer and (not self._sender or self._sender.done()):
+            self._sender = asyncio.create_task(self._send_buffer())
 
     def _batch_size(self) -> int:
         # A batch as large as the plan's burst must wait for a full bucket, which wastes part of the rate.
@@ -242,24 +271,20 @@ class AsyncBatcher(Generic[T]):
         return min(self._pusher.max_items, max(burst // 2, 1)) if burst else self._pusher.max_items
 
     async def _send_buffer(self) -> None:
-        try:
-            while self._buffer:
-                if len(self._buffer) < self._batch_size() and self._flush_through <= self._finished:
-                    self._send_now.clear()
-                    with suppress(TimeoutError):
-                        async with asyncio.timeout(self._linger):
-                            await self._send_now.wait()
-                items = self._pusher.first_request([item for item, _ in islice(self._buffer, self._batch_size())])
-                try:
-                    results = await self._pusher.push(items)
-                except Exception as error:  # a response of the wrong shape must not leave flush waiting forever
-                    results = _failed(items, UnavailableError(repr(error), code="connection_failed", outcome="unknown"))
-                self._report(results)
-                async with self._progress:
-                    self._progress.notify_all()
-        finally:
-            if self._buffer:
-                self._transport.log.error("batcher was cancelled; %d messages may be lost", len(self._buffer))
+        while self._buffer:
+            if len(self._buffer) < self._batch_size() and self._flush_through <= self._finished:
+                self._send_now.clear()
+                with suppress(TimeoutError):
+                    async with asyncio.timeout(self._linger):
+                        await self._send_now.wait()
+            items = self._pusher.first_request([item for item, _ in islice(self._buffer, self._batch_size())])
+            try:
+                results = await self._pusher.push(items)
+            except Exception as error:  # a response of the wrong shape must not leave flush waiting forever
+                results = _failed(items, UnavailableError(repr(error), code="connection_failed", outcome="unknown"))
+            self._report(results)
+            async with self._progress:
+                self._progress.notify_all()
 
     def _report(self, results: Sequence[PushResult]) -> None:
         for result in results:

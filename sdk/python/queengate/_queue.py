@@ -18,6 +18,7 @@ from ._delivery import Ack, BaseMessage, Delivery, Start, check_pop, extend, pop
 from ._errors import Duration, invalid, seconds
 from ._kv import AsyncKV, AsyncLock
 from ._push import AsyncBatcher, EncodedItem, Headers, Item, PushResult, encode_item, push_all
+from ._run import Run
 from ._settings import QueueSettings, decode_settings, encode_settings
 from ._transaction import AsyncMessage, AsyncTransaction, encode_timer
 from ._transport import AsyncKey, Transport, path
@@ -91,12 +92,15 @@ class AsyncQueue(Generic[T]):
         """Calls `handler` for each message until `stop` is set or the client closes.
 
         Returning completes the message. Raising retries it after `backoff`, which is a duration or a function of the
-        number of failures; see also Reject and Later. Up to `concurrency` partitions are handled at once, each in
-        order. The handler is cancelled when its lease is lost, after `timeout`, and `stop_timeout` after the stop.
-        Outages and rate limits are logged and waited out. Other refusals, such as a revoked key, are raised.
+        number of failures; see also Reject and Later. Up to `concurrency` handlers run at once; on an ordered queue,
+        one per partition. The handler is cancelled when its lease is lost, after `timeout`, and `stop_timeout` after
+        the stop. Outages and rate limits are logged and waited out. Other refusals, such as a revoked key, are raised.
         """
-        async def handle(delivery: Delivery) -> None:
-            message = AsyncMessage(delivery, self._decode_payload, self._transport)
+        if isinstance(stop, threading.Event):
+            raise invalid("stop must be an asyncio.Event")
+
+        async def handle(run: Run) -> None:
+            message = AsyncMessage(run.delivery, self._decode_payload, self._transport)
             check_payload(message)
             if inspect.isawaitable(result := handler(message)):
                 await result
@@ -197,11 +201,15 @@ class AsyncQueue(Generic[T]):
         dedup_window: Duration | None = None, delivery_delay: Duration | None = None,
         retention_enabled: bool | None = None, retention: Duration | None = None,
         completed_retention: Duration | None = None, encryption_enabled: bool | None = None,
-        namespace: str | None = None, task: str | None = None,
+        namespace: str | None = None, task: str | None = None, unordered: bool | None = None,
+        max_batch: int | None = None, max_leases: int | None = None,
     ) -> QueueSettings:
         """Creates the queue if needed, changes the given settings and keeps the others. Returns all of them."""
         body = encode_object(queue=self.name, mode="merge", options=encode_settings(locals()))
-        return decode_settings((await self._transport.request("POST", "configure", body)).body["options"])
+        settings = decode_settings((await self._transport.request("POST", "configure", body)).body["options"])
+        if unordered and not settings.unordered:
+            raise invalid("this server has no unordered queues; upgrade it")
+        return settings
 
     async def settings(self) -> QueueSettings:
         """Returns the queue's settings. Raises NotFoundError if it does not exist."""
@@ -231,7 +239,7 @@ class AsyncQueue(Generic[T]):
             raise invalid("a name must not be empty")
         return path("dlq", queue=self.name, **query)
 
-    def _consumer(self, handle: Callable[[Delivery], Awaitable[None]], group: str | None, start: Start | None,
+    def _consumer(self, handle: Callable[[Run], Awaitable[None]], group: str | None, start: Start | None,
                   partition: str | None, concurrency: int, batch: int, lease: Duration, backoff: Backoff,
                   timeout: Duration | None, stop_timeout: Duration, stop: asyncio.Event | threading.Event) -> Consumer:
         def delay(failures: int) -> float:
@@ -247,7 +255,7 @@ class AsyncQueue(Generic[T]):
 
 
 class AsyncQueengate:
-    """The asyncio client. Use it within one event loop, and close it when you are done.
+    """The asyncio client. Several event loops may share it. Close it when you are done.
 
     `key` is an API key or token, or a function that returns one and is called before every request. `timeout` limits
     one attempt, and `retry_for` how long a call retries server and network failures. With `spool=False`, pushes fail

@@ -34,6 +34,12 @@ class QueueSettings:
     encryption_enabled: bool
     namespace: str
     task: str
+    unordered: bool = False
+    """Messages of one partition are handled in parallel, and a retry delays no other. It cannot be turned off again."""
+    max_batch: int = 0
+    """With `unordered`, the most messages per pop; 1 unless set."""
+    max_leases: int = 0
+    """With `unordered`, the most leases per partition and group; 0 means no limit."""
 
 
 # Each setting's name on the server and, for a duration, its units per second.
@@ -44,6 +50,7 @@ OPTIONS = {
     "retention_enabled": ("retentionEnabled", 0), "retention": ("retentionSeconds", 1),
     "completed_retention": ("completedRetentionSeconds", 1), "encryption_enabled": ("encryptionEnabled", 0),
     "namespace": ("namespace", 0), "task": ("task", 0),
+    "unordered": ("unordered", 0), "max_batch": ("maxBatch", 0), "max_leases": ("maxLeases", 0),
 }
 
 
@@ -54,5 +61,5 @@ def encode_settings(arguments: Mapping[str, Any]) -> dict[str, object]:
 
 def decode_settings(options: Mapping[str, Any]) -> QueueSettings:
     values: dict[str, Any] = {name: timedelta(seconds=options[option] / scale) if scale else options[option]
-                              for name, (option, scale) in OPTIONS.items()}
+                              for name, (option, scale) in OPTIONS.items() if option in options}
     return QueueSettings(**values)

@@ -3,14 +3,15 @@
 import asyncio
 import concurrent.futures
 import contextvars
-import os
-import queue
 import threading
+from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import suppress
 from typing import TypeVar
 
+from . import _gevent
 from ._errors import invalid
+from ._fork import inherited, reset_after_fork
 
 R = TypeVar("R")
 
@@ -21,39 +22,49 @@ class LoopThread:
     """An event loop that starts on first use. Lease renewals run here, so a blocked handler cannot stop them."""
 
     def __init__(self) -> None:
+        # Nothing may block under this lock: if it is older than gevent's patches, it would stop all greenlets.
         self._lock = threading.Lock()
         self._loop: asyncio.AbstractEventLoop | None = None
         self._thread: threading.Thread | None = None
-        self._pid = 0
+        self._ended = threading.Event()
         self._closed = False
+        reset_after_fork(self)
+
+    def _after_fork(self) -> None:
+        inherited.append(self._loop)
+        self._lock, self._loop, self._thread, self._ended = threading.Lock(), None, None, threading.Event()
 
     def submit(self, work: Callable[[], Awaitable[R]]) -> "concurrent.futures.Future[R]":
         async def call() -> R:
             return await work()
 
         self.check_caller()
+        self.start()
         with self._lock:
-            loop = self._running_loop()
+            loop = self._open_loop()
             return asyncio.run_coroutine_threadsafe(call(), loop)
 
     def call_soon(self, function: Callable[[], None]) -> None:
+        """Schedules a function. `start` must have been called."""
         with self._lock:
-            self._running_loop().call_soon_threadsafe(function)
+            self._open_loop().call_soon_threadsafe(function)
 
     def check_caller(self) -> None:
         """Raises if the caller would wait for the loop forever."""
-        if self._loop and self._pid != os.getpid():
-            raise invalid("the client was used before this process forked; create a new one")
         if threading.current_thread() is self._thread:
             raise invalid("a blocking call from a future's callback, a logger or a codec would deadlock the client")
 
-    def _running_loop(self) -> asyncio.AbstractEventLoop:
-        if self._closed:
-            raise invalid("the client is closed")
-        if not self._loop:
-            self._pid, self._loop = os.getpid(), asyncio.new_event_loop()
+    def start(self) -> None:
+        with self._lock:
+            if self._loop or self._closed:
+                return
+            self._loop = _gevent.new_event_loop()
             self._thread = threading.Thread(target=self._serve, args=[self._loop], name="queengate", daemon=True)
-            self._thread.start()
+        self._thread.start()
+
+    def _open_loop(self) -> asyncio.AbstractEventLoop:
+        if self._closed or not self._loop:
+            raise invalid("the client is closed")
         return self._loop
 
     def run(self, work: Callable[[], Awaitable[R]]) -> R:
@@ -71,7 +82,7 @@ class LoopThread:
     def close(self, cleanup: Callable[[], Awaitable[None]]) -> None:
         """Runs `cleanup` on the loop, then ends the thread."""
         loop, thread = self._loop, self._thread
-        if self._closed or not loop or not thread or self._pid != os.getpid():
+        if self._closed or not loop or not thread:
             self._closed = True
         elif threading.current_thread() is thread:  # the garbage collector can call this on any thread
             threading.Thread(target=self.close, args=[cleanup]).start()
@@ -83,18 +94,21 @@ class LoopThread:
                     if not self._closed:
                         self._closed = True
                         loop.call_soon_threadsafe(loop.stop)
-                thread.join()
+                self._ended.wait()
 
-    @staticmethod
-    def _serve(loop: asyncio.AbstractEventLoop) -> None:
-        loop.run_forever()
-        # Calls that other threads still wait for must end with an error rather than hang.
-        if tasks := asyncio.all_tasks(loop):
-            for task in tasks:
-                task.cancel()
-            loop.run_until_complete(asyncio.wait(tasks))
-        loop.run_until_complete(loop.shutdown_asyncgens())
-        loop.close()
+    def _serve(self, loop: asyncio.AbstractEventLoop) -> None:
+        try:
+            with _gevent.hidden_from_other_greenlets(loop):
+                loop.run_forever()
+                # Calls that other threads still wait for must end with an error rather than hang.
+                if tasks := asyncio.all_tasks(loop):
+                    for task in tasks:
+                        task.cancel()
+                    loop.run_until_complete(asyncio.wait(tasks))
+                loop.run_until_complete(loop.shutdown_asyncgens())
+            loop.close()
+        finally:
+            self._ended.set()
 
 
 class HandlerThreads:
@@ -104,8 +118,22 @@ class HandlerThreads:
     """
 
     def __init__(self) -> None:
-        self._jobs: queue.SimpleQueue[Callable[[], None]] = queue.SimpleQueue()
+        self._after_fork()
+        reset_after_fork(self)
+
+    def _after_fork(self) -> None:
+        # Unlike a SimpleQueue, these still work if gevent patches the process later.
+        self._jobs: deque[Callable[[], None]] = deque()
+        self._queued = threading.Semaphore(0)
         self._idle = threading.Semaphore(0)
+
+    async def run_even_at_exit(self, function: Callable[[], R]) -> R:
+        """Like `run`, but blocks the loop if no thread can start, as in an exit handler from Python 3.12 on."""
+        try:
+            running = self.run(function)
+        except RuntimeError:
+            return function()
+        return await running
 
     def run(self, function: Callable[[], R]) -> "asyncio.Future[R]":
         context = contextvars.copy_context()
@@ -129,13 +157,13 @@ class HandlerThreads:
 
         if not self._idle.acquire(blocking=False):
             threading.Thread(target=self._serve, name="queengate-handler", daemon=True).start()
-        self._jobs.put(job)
+        self._jobs.append(job)
+        self._queued.release()
         return asyncio.wrap_future(future)
 
     def _serve(self) -> None:
         while True:
-            try:
-                self._jobs.get(timeout=_IDLE_SECONDS)()
-            except queue.Empty:
-                if self._idle.acquire(blocking=False):
-                    return
+            if self._queued.acquire(timeout=_IDLE_SECONDS):
+                self._jobs.popleft()()
+            elif self._idle.acquire(blocking=False):
+                return

@@ -59,7 +59,7 @@ class TransactionBuilder:
              transaction_id: str | None = None, headers: Headers | None = None) -> Builder:
         """Adds a message. A `transaction_id` that the partition already has rolls the transaction back."""
         item = encode_item(*self._encode(queue, data), partition, transaction_id, headers)
-        if transaction_id is None:
+        if not transaction_id:
             self._generated_ids.add(item.transaction_id)
         return self._add(self._pushes, item)
 

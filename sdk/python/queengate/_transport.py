@@ -21,13 +21,16 @@ from yarl import URL
 
 from . import __version__, _errors as errors
 from ._codec import Codec, decode_response
+from ._connections import Connections
 from ._errors import QueengateError, UnavailableError, invalid
+from ._fork import inherited, reset_after_fork
+from ._threads import HandlerThreads
 
 AsyncKey = str | Callable[[], str | Awaitable[str]]
 E = TypeVar("E", bound=QueengateError)
 
 _RATE_LIMIT_PATIENCE = 120.0
-_MAX_REQUESTS = 64  # in flight; long polls are not counted, so they cannot hold up acks
+_ABOUT_THE_REQUEST = (413, 414, 429, 431)  # statuses that mean the same when a proxy sends them
 _MESSAGE_BURST = re.compile(r'"(?:key_)?msgs";q=(\d+)')
 _ERROR_CLASSES: dict[int, type[QueengateError]] = {
     400: errors.InvalidRequestError, 401: errors.AuthenticationError, 403: errors.PermissionDeniedError,
@@ -110,13 +113,18 @@ def _retry_after(headers: Mapping[str, str]) -> float | None:
     return None
 
 
-def _refusal(status: int, headers: Mapping[str, str], content: bytes) -> QueengateError:
+def _refusal(status: int, headers: Mapping[str, str], content: bytes, url_works: bool) -> QueengateError:
     try:
         body = dict(json.loads(content))
     except (TypeError, ValueError):
         body = {}  # a proxy's error page
-    limit = body.get("limit")
     kind = _ERROR_CLASSES.get(min(status, 500), QueengateError)
+    if not (isinstance(body.get("error"), str) and isinstance(body.get("code"), str)):
+        body = {}
+        # A reverse proxy may answer 404 while its backend restarts.
+        if url_works and status not in _ABOUT_THE_REQUEST and "X-Queen-Request-Id" not in headers:
+            kind = UnavailableError
+    limit = body.get("limit")
     return kind(
         body.get("error") or f"the server responded with HTTP {status}",
         code=body.get("code") or ("rate_limited" if status == 429 else f"http_{status}"), status=status,
@@ -127,7 +135,7 @@ def _refusal(status: int, headers: Mapping[str, str], content: bytes) -> Queenga
 
 
 class Transport:
-    """A client's connections and settings. It belongs to the event loop that first uses it."""
+    """A client's connections and settings. Each event loop that uses it gets connections of its own."""
 
     def __init__(self, url: str, key: AsyncKey | None, *, timeout: float, retry_for: float, spool: bool,
                  codec: Codec, logger: logging.Logger | None, ssl_context: ssl.SSLContext | None) -> None:
@@ -138,17 +146,34 @@ class Transport:
         self.codec = codec
         self.log = logger or logging.getLogger("queengate")
         self.message_burst: int | None = None  # of the plan, once a response has named it
-        # The functions that close the running consumers and the open batchers.
-        self.consumers: set[Callable[[], Awaitable[None]]] = set()
-        self.batchers: set[Callable[[], Awaitable[None]]] = set()
+        self.threads = HandlerThreads()
         self._base = str(base).rstrip("/") + "/api/v1/"
         self._key = key
         self._timeout = timeout
         self._retry_for = retry_for
         self._ssl_context = ssl_context
-        self._slots = asyncio.Semaphore(_MAX_REQUESTS)
-        self._session: aiohttp.ClientSession | None = None
-        self._closed = False
+        self._connections: dict[asyncio.AbstractEventLoop, Connections] = {}
+        self._url_works = False
+        self.closed = False
+        reset_after_fork(self)
+
+    def _after_fork(self) -> None:
+        for connections in self._connections.values():
+            connections.disown()
+            inherited.append(connections)
+        self._connections = {}
+
+    def connections(self) -> Connections:
+        """Returns the connections of the running loop."""
+        loop = asyncio.get_running_loop()
+        if loop not in self._connections:
+            if self.closed:
+                raise invalid("the client is closed")
+            for other in list(self._connections):
+                if other.is_closed():
+                    self._connections.pop(other, None)
+            self._connections[loop] = Connections(self.threads, self._timeout / 3, self._ssl_context)
+        return self._connections[loop]
 
     def retry(self, notify: Callable[[QueengateError], None] | None = None) -> Retry:
         return Retry(self._retry_for, notify or (lambda error: self.log.info("request failed; will retry: %s", error)))
@@ -157,7 +182,7 @@ class Transport:
                       wait: float = 0, retry: Retry | None = None) -> Response:
         """Sends a request until it succeeds or `retry` gives up. `wait` is the length of a long poll."""
         retry = retry or self.retry()
-        slot: AbstractAsyncContextManager[None] = self._slots
+        slot: AbstractAsyncContextManager[None] = self.connections().slots
         if wait:
             slot = nullcontext()
         while True:
@@ -172,16 +197,14 @@ class Transport:
                 return response
 
     async def close(self) -> None:
-        try:
-            await asyncio.gather(*(close() for close in self.consumers))  # first, because handlers may use batchers
-            results = await asyncio.gather(*(close() for close in self.batchers), return_exceptions=True)
-        finally:
-            self._closed = True
-            if self._session:
-                await self._session.close()
-        for result in results:
-            if isinstance(result, BaseException):
-                raise result
+        self.closed = True
+        closing: list[Awaitable[None]] = []
+        for loop, connections in list(self._connections.items()):
+            if loop is asyncio.get_running_loop():
+                closing.append(connections.close())
+            elif loop.is_running():
+                closing.append(asyncio.wrap_future(asyncio.run_coroutine_threadsafe(connections.close(), loop)))
+        await asyncio.gather(*closing)
 
     async def _headers(self) -> dict[str, str]:
         headers = {"User-Agent": f"queengate-python/{__version__}", "Content-Type": "application/json"}
@@ -197,19 +220,9 @@ class Transport:
             headers["Authorization"] = "Bearer " + key
         return headers
 
-    def _open_session(self) -> aiohttp.ClientSession:
-        if self._closed:
-            raise invalid("the client is closed")
-        if not self._session:
-            options: dict[str, Any] = {"ssl": self._ssl_context} if self._ssl_context else {}
-            self._session = aiohttp.ClientSession(
-                connector=aiohttp.TCPConnector(limit=0, **options), cookie_jar=aiohttp.DummyCookieJar(),
-                timeout=aiohttp.ClientTimeout(total=None, connect=self._timeout / 3))
-        return self._session
-
     async def _attempt(self, method: str, target: str, body: bytes | None, wait: float) -> Response:
         headers = await self._headers()
-        session = self._open_session()
+        session = self.connections().session
         try:
             async with asyncio.timeout(self._timeout + wait):
                 async with session.request(method, URL(self._base + target, encoded=True), data=body, headers=headers,
@@ -223,7 +236,7 @@ class Transport:
         if burst := _MESSAGE_BURST.search(response.headers.get("RateLimit-Policy", "")):
             self.message_burst = int(burst[1])
         if response.status >= 300:
-            raise _refusal(response.status, response.headers, content)
+            raise _refusal(response.status, response.headers, content, self._url_works)
         result = Response(response.status, None, response.headers.get("X-Queen-Request-Id"))
         if "X-Queen-Degraded" in response.headers:
             raise result.error(UnavailableError, {"error": "the server cannot serve pops at the moment"}, "degraded")
@@ -232,4 +245,5 @@ class Transport:
         except ValueError as error:
             problem = {"error": "the response is not JSON; check the url", "outcome": "unknown"}
             raise result.error(UnavailableError, problem, "connection_failed") from error
+        self._url_works = True
         return result

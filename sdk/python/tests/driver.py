@@ -167,7 +167,8 @@ class Command(logging.Handler):
                 await call(tx.commit)
                 return {"alreadyDone": tx.already_done}
             case "configure":
-                changes = options(c["options"], retry_limit="retryLimit", max_deliveries="maxDeliveries")
+                changes = options(c["options"], retry_limit="retryLimit", max_deliveries="maxDeliveries",
+                                  unordered="unordered", max_batch="maxBatch", max_leases="maxLeases")
                 settings = await call(queue.configure, **changes)
                 return {"retryLimit": settings.retry_limit, "maxDeliveries": settings.max_deliveries}
             case "schedule":
@@ -204,6 +205,8 @@ class Command(logging.Handler):
                 return await call(queue.replay, c["deadLetter"])
             case "purge":
                 return await call(queue.purge_dead_letters)
+            case "drain":
+                return await self.drain(queue, reading)
             case "load":
                 return await self.load(queue)
         raise ValueError(f"unknown op {c['op']}")
@@ -224,6 +227,18 @@ class Command(logging.Handler):
             error = entry if isinstance(entry, Exception) else entry.exception()
             results.append({"error": error_fields(error)} if error else result_fields(entry.result()))
         return {"results": results, "closeError": close_error}
+
+    async def drain(self, queue, reading):
+        count, handled, memory = self.fields["count"], itertools.count(1), {}
+
+        def handle(message):
+            if name := {count // 5: "early", count: "late"}.get(next(handled)):
+                memory[name] = Path("/proc/self/statm").read_text()
+            if "late" in memory:
+                self.stop.set()
+
+        await self.call(queue.consume, handle, stop=self.stop, **reading)
+        return memory
 
     async def load(self, queue):
         c = self.fields

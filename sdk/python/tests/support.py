@@ -3,7 +3,9 @@
 import os
 import uuid
 
-URL, KEY = os.environ["URL"], os.environ["KEY"]
+# An IP address would skip name resolution, which needs threads.
+URL = os.environ["URL"] = os.environ["URL"].replace("127.0.0.1", "localhost")
+KEY = os.environ["KEY"]
 PATIENCE = 60
 
 

@@ -3,6 +3,7 @@
 import asyncio
 import gc
 import os
+import time
 import unittest
 from contextlib import suppress
 from unittest import mock
@@ -20,6 +21,21 @@ def open_sockets():
         with suppress(FileNotFoundError):
             count += os.readlink(f"/proc/self/fd/{descriptor}").startswith("socket:")
     return count
+
+
+class EventLoopsTest(unittest.TestCase):
+    def test_client_and_batcher_outlive_their_loops(self):
+        qg = AsyncQueengate(URL, KEY)
+        queue = qg.queue(unique())
+        batcher = queue.batcher(linger=600)
+        for n in range(0, 6, 2):
+            asyncio.run(queue.push(n))
+            asyncio.run(batcher.add(n + 1))  # the end of the loop flushes it
+        self.assertEqual([message.data for message in asyncio.run(queue.pop(wait=PATIENCE))], list(range(6)))
+        self.assertEqual([connections.closed for connections in qg._transport._connections.values()], [True])
+        asyncio.run(qg.close())
+        with self.assertRaisesRegex(InvalidRequestError, "closed"):
+            asyncio.run(queue.push(6))
 
 
 class AsyncTest(unittest.IsolatedAsyncioTestCase):
@@ -82,6 +98,41 @@ class AsyncTest(unittest.IsolatedAsyncioTestCase):
 
         await self.queue.consume(handler, concurrency=3, stop=stop)
         self.assertEqual((sorted(seen[:3]), await self.queue.depth()), ([0, 1, 2], 0))
+
+    async def test_blocking_handlers_let_renewals_finish(self):
+        await self.queue.push_many(Item(n, partition=f"p{n % 10}") for n in range(30))
+        stop, seen, overtaken = asyncio.Event(), [], []
+        attempt = self.qg._transport._attempt
+
+        async def count_handlers(method, target, body, wait):
+            before = len(seen)
+            response = await attempt(method, target, body, wait)
+            if target.endswith("/extend"):
+                overtaken.append(len(seen) - before)
+            return response
+
+        async def handler(message):
+            seen.append(message.data)
+            time.sleep(0.3)
+            if len(seen) == 30:
+                stop.set()
+
+        with mock.patch.object(self.qg._transport, "_attempt", count_handlers), self.assertNoLogs("queengate"):
+            await self.queue.consume(handler, concurrency=10, lease=15, stop=stop)
+        self.assertEqual(sorted(seen), list(range(30)))
+        self.assertLess(max(overtaken), 10)
+
+    async def test_lease_lost_to_a_blocked_loop_is_explained(self):
+        await self.queue.push(1)
+        stop = asyncio.Event()
+
+        async def handler(message):
+            time.sleep(2.5)
+            stop.set()
+
+        with self.assertLogs("queengate") as log:
+            await self.queue.consume(handler, lease=1, stop=stop)
+        self.assertRegex("".join(log.output), "the event loop was blocked for .* raise lease")
 
     async def test_unsent_transaction_fails_its_message(self):
         await self.queue.push(1)

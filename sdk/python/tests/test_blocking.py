@@ -1,12 +1,15 @@
 """What is particular to the blocking client. sdk/conformance covers the behaviour that all SDKs share."""
 
 import concurrent.futures
+import gc
 import inspect
 import subprocess
 import sys
 import textwrap
 import threading
+import time
 import unittest
+import weakref
 
 import queengate
 from queengate import InvalidRequestError, Item, Queengate
@@ -96,16 +99,74 @@ class BlockingTest(unittest.TestCase):
         self.assertIn("interrupted", output)
         self.assertEqual([message.data for message in self.queue.pop(wait=PATIENCE)], [1, 2])
 
-    def test_fork(self):
+    def test_threads_work_after_the_main_thread_has_returned(self):
         output = self.run_program("""
-            for _ in range(2):
-                if os.fork() == 0:
-                    try:
-                        print(queue.push("child").status, flush=True)
-                    except queengate.InvalidRequestError as error:
-                        print(error.message, flush=True)
-                    os._exit(0)
-                os.wait()
-                queue.push("parent")
+            import asyncio
+            stop = threading.Event()
+
+            async def push_async():
+                async with queengate.AsyncQueengate(os.environ["URL"], os.environ["KEY"]) as qg:
+                    await qg.queue(queue.name).push("async")
+
+            def handler(message):
+                print(message.data)
+                if message.data == "async":
+                    stop.set()
+
+            def work():
+                threading.main_thread().join()
+                queue.push("blocking")
+                asyncio.run(push_async())
+                queue.consume(handler, stop=stop)
+
+            threading.Thread(target=work).start()
         """)
-        self.assertEqual(output, "queued\nthe client was used before this process forked; create a new one\n")
+        self.assertEqual(output, "blocking\nasync\n")
+
+    def test_child_of_a_fork_has_its_own_connections_and_buffer(self):
+        output = self.run_program("""
+            import sys
+            queue.push("before")
+            batcher = queue.batcher(linger=600)
+            batcher.add("batched by the parent")
+            if os.fork() == 0:
+                queue.push("child")
+                batcher.add("batched by the child")
+                sys.exit()  # runs the exit handlers and finalizers
+            os.wait()
+            queue._async._transport._retry_for = 0  # the parent's connection must still work
+            queue.push("after")
+        """)
+        self.assertNotIn("Traceback", output)
+        self.assertEqual([message.data for message in self.queue.pop(wait=PATIENCE)],
+                         ["before", "child", "batched by the child", "after", "batched by the parent"])
+
+    def test_consumer_frees_finished_batches(self):
+        self.queue.push_many(Item(n) for n in range(30))
+        batches, alive, stop = weakref.WeakSet(), [], threading.Event()
+
+        def handler(message):
+            batches.add(message._delivery.claim)
+            if message.data == 29:
+                gc.collect()
+                alive.append(len(batches))
+                stop.set()
+
+        self.queue.consume(handler, batch=1, stop=stop)
+        self.assertLess(alive[0], 5)
+
+    def test_timeout_applies_to_each_message_of_a_batch(self):
+        self.queue.push_many(Item(n) for n in range(3))
+        stop, lasted = threading.Event(), []
+
+        def handler(message):
+            began = time.monotonic()
+            if message.cancelled.wait(1 if message.data == 0 else PATIENCE):
+                lasted.append(time.monotonic() - began)
+                stop.set()
+
+        with self.assertLogs("queengate") as log:
+            self.queue.consume(handler, timeout=5, backoff=0, lease=600, stop=stop)
+        self.assertIn("timed out after 5 s", log.output[0])
+        self.assertGreater(lasted[0], 4.2)
+        self.assertEqual([message.data for message in self.queue.pop(wait=PATIENCE)], [1, 2])
