@@ -1,6 +1,15 @@
 import type { Codec } from './codec.js';
 import { integer, invalidArgument, PushError } from './errors.js';
-import { type EncodedItem, encodeItem, type ItemOptions, type PushFailure, type PushResult, store } from './push.js';
+import { checkOptions } from './options.js';
+import {
+  type EncodedItem,
+  encodeItem,
+  ITEM_OPTIONS,
+  type ItemOptions,
+  type PushFailure,
+  type PushResult,
+  store,
+} from './push.js';
 import type { CallOptions, Transport } from './transport.js';
 
 export interface BatcherOptions extends CallOptions {
@@ -63,6 +72,7 @@ export class Batcher<T> {
   /** Queues an item. It resolves when the buffer has room, not when the item is stored; await it to bound memory. */
   async add(data: T, options: ItemOptions = {}): Promise<PendingItem> {
     if (this.#closed) throw invalidArgument('the batcher is closed');
+    checkOptions(options, ...ITEM_OPTIONS);
     const { transactionId, json } = this.#encode(data, options);
     const result = new Promise<PushResult | PushFailure>((resolve) => {
       this.#waiting.push({ transactionId, json, resolve });

@@ -1,6 +1,7 @@
 import type { PayloadOptions } from './codec.js';
 import { KV } from './kv.js';
 import { Lock, type LockOptions } from './lock.js';
+import { checkOptions } from './options.js';
 import { Queue } from './queue.js';
 import { type BuildTransaction, Transaction, type TransactionResult } from './transaction.js';
 import { type CallOptions, type ClientOptions, Transport } from './transport.js';
@@ -14,6 +15,7 @@ export class Queengate {
   }
 
   queue<T = unknown>(name: string, options: PayloadOptions<T> = {}): Queue<T> {
+    checkOptions(options, 'codec', 'parse');
     return new Queue(this.#transport, name, options);
   }
 
@@ -28,6 +30,7 @@ export class Queengate {
 
   /** Commits the operations that `build` adds, all or none. To include an ack, use the message's `commit`. */
   async transaction(build: BuildTransaction, options: CallOptions = {}): Promise<TransactionResult> {
+    checkOptions(options, 'signal');
     const transaction = new Transaction();
     await build(transaction);
     return transaction.commit(this.#transport, options);

@@ -1,4 +1,4 @@
-import { describe, invalidArgument } from './errors.js';
+import { describe, invalidArgument, isError } from './errors.js';
 
 /** Converts payloads to and from JSON text. Use one for numbers that a JavaScript `number` would round. */
 export interface Codec<T> {
@@ -17,10 +17,52 @@ export interface PayloadOptions<T> {
 // JSON.stringify escapes a surrogate only if it is unpaired.
 const UNPAIRED_SURROGATE = /(?<!\\)(?:\\\\)*\\ud[89a-f]/;
 
-function refuseLossyValue(_key: string, value: unknown): unknown {
-  if (typeof value === 'number' && !Number.isFinite(value)) throw new TypeError(`JSON has no ${value}`);
-  if (value instanceof Map || value instanceof Set) throw new TypeError('convert a Map or Set to an object or array');
+/** A replacer for `JSON.stringify`. `value` is the result of any `toJSON`; `this[key]` is the original. */
+function refuseLossyValue(this: Record<string, unknown>, key: string, value: unknown): unknown {
+  const loss = describeLoss(value, this, key);
+  if (loss) throw new TypeError(key ? `${JSON.stringify(key)} is ${loss}` : `the value is ${loss}`);
   return value;
+}
+
+function describeLoss(value: unknown, parent: Record<string, unknown>, key: string): string | undefined {
+  switch (typeof value) {
+    case 'number':
+      return Number.isFinite(value) ? undefined : `${value}, which JSON lacks`;
+    case 'function':
+    case 'symbol':
+      return `a ${typeof value}`;
+    case 'undefined':
+      return Array.isArray(parent) ? 'undefined in an array; use null' : undefined;
+    case 'object':
+      if (value === null) return typeName(parent[key]) === 'Date' ? 'an invalid Date' : undefined;
+      return Array.isArray(value) ? undefined : describeObjectLoss(value);
+    default:
+      return undefined;
+  }
+}
+
+function describeObjectLoss(value: object): string | undefined {
+  const prototype = Object.getPrototypeOf(value) as object | null;
+  if (prototype === null || prototype === Object.prototype) return undefined;
+  if ('then' in value && typeof value.then === 'function') return 'a Promise; await it';
+  if (isError(value)) return 'an Error; send its message instead';
+  const name = typeName(value);
+  if (name === 'String' || name === 'Boolean') return undefined;
+  if (name === 'Number') return describeLoss(Number(value), {}, '');
+  const hasGetters = () =>
+    Object.entries(Object.getOwnPropertyDescriptors(prototype)).some(
+      ([key, each]) => key !== '__proto__' && 'get' in each,
+    );
+  // JSON has only an object's own enumerable properties: no entries, bytes or private fields.
+  const lost =
+    (name !== 'Object' && Symbol.iterator in value) ||
+    (Object.keys(value).length === 0 && (name !== 'Object' || hasGetters()));
+  return lost ? `of type ${name === 'Object' ? value.constructor.name : name}; convert it to plain data` : undefined;
+}
+
+/** Returns a name such as `Date` or `Map`, also for an object of another realm. */
+function typeName(value: unknown): string {
+  return Object.prototype.toString.call(value).slice(8, -1);
 }
 
 /** Returns JSON text. It refuses values that `JSON.stringify` would silently change or that the server would refuse. */

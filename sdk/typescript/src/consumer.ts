@@ -1,9 +1,11 @@
+import { BacklogWatch } from './backlog.js';
 import type { PayloadOptions } from './codec.js';
 import { integer, Later, LeaseLostError, MAX_DELAY_MS, Reject } from './errors.js';
+import { BlockWatch, pauseAfterBlock, urgent } from './event-loop.js';
 import { type Lease, leaseLost, type Nack } from './lease.js';
 import { type Delivery, errorText, Message } from './message.js';
 import type { NextPop } from './next.js';
-import { DEFAULT_LEASE_MS, pop, popQuery, type ReadOptions, toDeliveries } from './pop.js';
+import { DEFAULT_BATCH, DEFAULT_LEASE_MS, pop, popQuery, type ReadOptions, toDeliveries } from './pop.js';
 import { isTemporary, pauseMs, Retry } from './retry.js';
 import { onAbort, sleep } from './time.js';
 import type { Transport } from './transport.js';
@@ -14,7 +16,7 @@ export type Handler<T> = (message: Message<T>) => unknown;
 export type ConsumeOptions = ReadOptions & {
   /** Stops the consumer gracefully. */
   signal?: AbortSignal;
-  /** How many partitions are handled at once. A partition runs one handler at a time. Default: 1. */
+  /** How many handlers run at once. Unless the queue is `unordered`, a partition runs only one. Default: 1. */
   concurrency?: number;
   /**
    * Milliseconds before the retry of a failed message, or a function of its failures so far, from 1. `false` leaves it to
@@ -29,13 +31,12 @@ export type ConsumeOptions = ReadOptions & {
 
 const POLL_MS = 30_000;
 const FLUSH_MS = 1000;
-const YIELD_EVERY_MS = 100;
 /** How long the last acks may take after the stop timeout. */
 const FINAL_ACK_MS = 5000;
 const LOG_OUTAGE_EVERY_MS = 10_000;
 const MAX_TRACKED_MESSAGES = 10_000;
-/** The least time that a stopping consumer gives an ack that asks for a batch, whose lease it would have to release. */
-const ABORT_AFTER_MS = 500;
+/** From a stop to the abort of open polls. A response that is on its way has a lease, which must be released. */
+const ABORT_AFTER_MS = 1000;
 /** How long a batch waits for the handler whose commit has fetched it. Then it is released. */
 const MAX_PREFETCH_MS = 1000;
 /** How many commits do not ask for a batch after one has asked in vain. Each pop is charged as a request. */
@@ -46,12 +47,17 @@ function defaultBackoff(failures: number): number {
 }
 
 export class Consumer<T> {
-  /** Shutdown has three stages: stop polling, cancel handlers, and abandon acks. */
+  /** Shutdown has four stages: start nothing new, abort polls, cancel handlers, and abandon acks. */
   readonly #stopping = new AbortController();
+  readonly #abortingPolls = new AbortController();
   readonly #cancelling = new AbortController();
   readonly #abandoning = new AbortController();
   /** By message id, the deliveries that raised `deliveryAttempt` although that message did not fail. */
   readonly #harmlessDeliveries = new Map<string, number>();
+  /** The open requests that wait for messages. */
+  readonly #polls = new Set<Promise<unknown>>();
+  readonly #backlog: BacklogWatch;
+  readonly #concurrency: number;
   readonly #leaseMs: number;
   #outageLoggedAt = -Infinity;
   #commitsToSkip = 0;
@@ -64,20 +70,24 @@ export class Consumer<T> {
     private readonly handler: Handler<T>,
   ) {
     this.#leaseMs = integer('leaseMs', options.leaseMs ?? DEFAULT_LEASE_MS, 1000);
+    this.#concurrency = integer('concurrency', options.concurrency ?? 1, 1, 10_000);
+    const { group, batch = DEFAULT_BATCH } = options;
+    this.#backlog = new BacklogWatch(transport, queue, { group, batch, concurrency: this.#concurrency });
     if (options.timeoutMs !== undefined) integer('timeoutMs', options.timeoutMs, 1);
     if (typeof options.backoff === 'number') integer('backoff', options.backoff, 0, MAX_DELAY_MS);
   }
 
   async run(): Promise<void> {
-    const concurrency = integer('concurrency', this.options.concurrency ?? 1, 1, 10_000);
     const stopTimeoutMs = integer('stopTimeoutMs', this.options.stopTimeoutMs ?? 30_000, 0, MAX_DELAY_MS);
     const timers: ReturnType<typeof setTimeout>[] = [];
     onAbort(this.#stopping.signal, () => {
+      timers.push(setTimeout(() => this.#abortingPolls.abort(), Math.min(ABORT_AFTER_MS, stopTimeoutMs)));
       timers.push(setTimeout(() => this.#cancelling.abort(), stopTimeoutMs));
       timers.push(setTimeout(() => this.#abandoning.abort(), stopTimeoutMs + FINAL_ACK_MS));
     });
     const unsubscribe = onAbort(this.options.signal, () => this.#stopping.abort());
-    const workers = Array.from({ length: concurrency }, () => this.#work().finally(() => this.#stopping.abort()));
+    void this.#backlog.run(this.#stopping.signal);
+    const workers = Array.from({ length: this.#concurrency }, () => this.#work().finally(() => this.#stopping.abort()));
     const results = await Promise.allSettled(workers);
     unsubscribe();
     timers.forEach((timer) => clearTimeout(timer));
@@ -86,14 +96,14 @@ export class Consumer<T> {
 
   async #work(): Promise<void> {
     const { signal } = this.#stopping;
-    const options = { ...this.options, waitMs: POLL_MS, signal };
+    const options = { ...this.options, waitMs: POLL_MS, signal: this.#abortingPolls.signal };
     const stopped = () => signal.aborted;
     for (let failures = 0; !stopped();) {
       const began = performance.now();
       let deliveries;
       try {
         // No retries inside the call, so that an outage is logged at once.
-        deliveries = await pop(this.transport, this.queue, this.payload, options, new Retry(0));
+        deliveries = await this.#longPoll(pop(this.transport, this.queue, this.payload, options, new Retry(0)));
       } catch (error) {
         if (stopped()) return;
         if (!isTemporary(error)) throw error;
@@ -116,14 +126,33 @@ export class Consumer<T> {
     }
   }
 
+  async #longPoll<R>(request: Promise<R>): Promise<R> {
+    this.#polls.add(request);
+    try {
+      return await request;
+    } finally {
+      this.#polls.delete(request);
+    }
+  }
+
   /** Returns the next batch, if a response has brought one. */
   async #handleBatch(lease: Lease, deliveries: Delivery<T>[]): Promise<Delivery<T>[]> {
     const acks = { signal: this.#abandoning.signal };
     const finished = new AbortController();
     const lost = new AbortController();
+    const blocks = new BlockWatch();
+    const endBatch = this.#backlog.begin(lease);
     const lose = (error: unknown) => {
       if (lost.signal.aborted || lease.ended) return;
-      this.transport.warn(`lost a lease on ${this.queue}; its unacknowledged messages will be delivered again`, error);
+      const blockedMs = Math.round(blocks.longestMs());
+      const cause =
+        blockedMs < this.#leaseMs / 3
+          ? ''
+          : ` because the event loop was blocked for ${blockedMs} ms (raise leaseMs from ${this.#leaseMs}, or use a worker thread)`;
+      this.transport.warn(
+        `lost a lease on ${this.queue}${cause}; its unacknowledged messages will be delivered again`,
+        error,
+      );
       lost.abort(error);
     };
     const ackFailed = (error: unknown) => {
@@ -135,37 +164,42 @@ export class Consumer<T> {
       if (!finished.signal.aborted) lose(error);
     });
     void (async () => {
-      while ((await sleep(FLUSH_MS, finished.signal)) && !lost.signal.aborted) await lease.flush(acks).catch(ackFailed);
+      while ((await sleep(FLUSH_MS, finished.signal)) && !lost.signal.aborted) {
+        await urgent(lease.flush(acks)).catch(ackFailed);
+      }
     })();
 
     try {
       let nack: Nack | undefined;
-      let yieldedAt = performance.now();
       for (const delivery of deliveries) {
-        // Synchronous handlers would otherwise hold up renewals and signals for the whole batch.
-        if (performance.now() - yieldedAt > YIELD_EVERY_MS) {
-          await sleep(1);
-          yieldedAt = performance.now();
-        }
+        for (let pause; (pause = pauseAfterBlock());) await pause;
         const skip = this.#stopping.signal.aborted || lost.signal.aborted;
         nack = skip ? { status: 'retry' } : await this.#handle(delivery, lost.signal);
         if (lost.signal.aborted) return await takePrefetched();
         if (nack) break;
         lease.completed = delivery.index + 1;
       }
+      endBatch(nack?.delayMs);
+      // Ending the lease earlier would give the freed messages to this consumer's own polls.
+      if (this.#stopping.signal.aborted) await Promise.allSettled(this.#polls);
       if (nack) {
         this.#rememberHarmless(lease, nack);
-        await lease.nack(lease.completed, nack, acks);
-      } else if (lease.ended || this.#stopping.signal.aborted) {
-        await lease.flush(acks);
+        await urgent(lease.nack(lease.completed, nack, acks));
+      } else if (lease.ended || this.#stopping.signal.aborted || blocks.longestMs() >= this.#leaseMs / 10) {
+        // After a long block, an ack that waits for the next batch could starve unnoticed.
+        await urgent(lease.flush(acks));
       } else {
-        finished.abort(); // the ack may wait long after it has ended the lease
+        // The ack may wait long after it has ended the lease.
+        finished.abort();
+        blocks.end();
         return await this.#ackAndPop(lease);
       }
     } catch (error) {
       ackFailed(error);
     } finally {
       finished.abort();
+      blocks.end();
+      endBatch();
     }
     return takePrefetched();
   }
@@ -181,24 +215,15 @@ export class Consumer<T> {
   /** Completes a batch and waits for the next. If the consumer stops meanwhile, it aborts and sends the ack again. */
   async #ackAndPop(lease: Lease): Promise<Delivery<T>[]> {
     let next: Delivery<T>[] = [];
-    const request = new AbortController();
-    const earliest = performance.now() + ABORT_AFTER_MS;
-    const unsubscribe = onAbort(this.#stopping.signal, () => {
-      void sleep(Math.max(earliest - performance.now(), 0), request.signal).then(() => request.abort());
-    });
+    const { signal } = this.#abortingPolls;
+    const nextPop = this.#nextPop(POLL_MS, (deliveries) => (next = deliveries));
     try {
-      await lease.flush(
-        { signal: request.signal },
-        this.#nextPop(POLL_MS, (deliveries) => (next = deliveries)),
-      );
+      await this.#longPoll(lease.flush({ signal }, nextPop));
     } catch (error) {
-      if (!request.signal.aborted) throw error;
+      if (!signal.aborted) throw error;
       await lease.flush({ signal: this.#abandoning.signal }).catch((again: unknown) => {
         if (!(again instanceof LeaseLostError)) throw again; // else the first ack has ended the lease
       });
-    } finally {
-      unsubscribe();
-      request.abort();
     }
     return next;
   }
@@ -229,6 +254,7 @@ export class Consumer<T> {
     return async () => {
       clearTimeout(timer);
       await released;
+      lease.nextPop = undefined; // or a message that the application keeps would keep all later batches
       return held;
     };
   }
@@ -242,7 +268,7 @@ export class Consumer<T> {
       let pause = Math.max(this.#leaseMs / 3 - age, 0);
       for (; (await sleep(pause, finished)) && !lease.ended; pause = this.#leaseMs / 3) {
         const timeoutMs = Math.max(this.#leaseMs / 3, 5000);
-        await lease.extend(this.#leaseMs, { signal: finished, timeoutMs, retry: new Retry(this.#leaseMs) });
+        await urgent(lease.extend(this.#leaseMs, { signal: finished, timeoutMs, retry: new Retry(this.#leaseMs) }));
         clearTimeout(expiry);
         expiry = setTimeout(expire, this.#leaseMs);
       }

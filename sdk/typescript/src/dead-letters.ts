@@ -1,4 +1,5 @@
 import { encode, payloadTexts } from './codec.js';
+import { checkOptions, signalOf } from './options.js';
 import { type Call, type CallOptions, segment, type Transport } from './transport.js';
 import type * as wire from './wire.js';
 
@@ -75,17 +76,21 @@ export class DeadLetters {
   }
 
   /** Moves a dead letter to the end of its partition, where every group receives it again. A second call gets 404. */
-  async replay(id: string, { signal }: CallOptions = {}): Promise<void> {
+  async replay(id: string, options: CallOptions = {}): Promise<void> {
+    const signal = signalOf(options);
     await this.transport.send({ method: 'POST', path: `/dlq/${segment(id)}/replay`, repeatable: true, signal });
   }
 
   /** Starts to replay many dead letters on the server, and returns at once. */
-  async redrive({ group, partition, error, limit, rate, signal }: RedriveOptions = {}): Promise<Redrive> {
+  async redrive(options: RedriveOptions = {}): Promise<Redrive> {
+    checkOptions(options, 'group', 'partition', 'error', 'limit', 'rate', 'signal');
+    const { group, partition, error, limit, rate, signal } = options;
     const request = { queue: this.queue, consumerGroup: group, limit, rate, filter: { partition, error } };
     return this.#redrive({ method: 'POST', path: '/dlq/redrive', body: encode<wire.RedriveRequest>(request), signal });
   }
 
-  async redriveStatus(id: string, { signal }: CallOptions = {}): Promise<Redrive> {
+  async redriveStatus(id: string, options: CallOptions = {}): Promise<Redrive> {
+    const signal = signalOf(options);
     return this.#redrive({ method: 'GET', path: `/dlq/redrive/${segment(id)}`, signal });
   }
 
@@ -99,8 +104,9 @@ export class DeadLetters {
     }
   }
 
-  #query({ group, partition }: DeadLetterFilter) {
-    return { queue: this.queue, consumerGroup: group, partition };
+  #query(filter: DeadLetterFilter) {
+    checkOptions(filter, 'group', 'partition', 'signal');
+    return { queue: this.queue, consumerGroup: filter.group, partition: filter.partition };
   }
 
   async #redrive(call: Call<wire.RedriveState>): Promise<Redrive> {

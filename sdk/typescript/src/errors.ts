@@ -134,10 +134,15 @@ export function integer(name: string, value: number, min: number, max = 2 ** 31 
   throw invalidArgument(`${name} must be an integer from ${min} to ${max}, not ${value}`);
 }
 
+/** Unlike `instanceof`, it also recognises the errors of another realm, such as those of `fetch` under Jest. */
+export function isError(value: unknown): value is Error {
+  return value instanceof Error || Object.prototype.toString.call(value) === '[object Error]';
+}
+
 /** Returns the text of anything that can be thrown. */
 export function describe(thrown: unknown): string {
   try {
-    if (thrown instanceof Error) return thrown.message || thrown.name;
+    if (isError(thrown)) return thrown.message || thrown.name;
     return typeof thrown === 'object' ? JSON.stringify(thrown) : String(thrown as string | undefined);
   } catch {
     return 'an error that cannot be printed';

@@ -1,4 +1,5 @@
 import { encode } from './codec.js';
+import { checkOptions } from './options.js';
 import { seconds } from './time.js';
 import type { CallOptions, Transport } from './transport.js';
 import type * as wire from './wire.js';
@@ -42,27 +43,32 @@ export class KV<T = unknown> {
   ) {}
 
   async get(key: string, options?: CallOptions): Promise<KVEntry<T> | null> {
+    checkOptions(options, 'signal');
     const result = await this.#run({ op: 'get', key }, options);
     return result.found ? this.#entry(result) : null;
   }
 
   async put(key: string, value: T, options: PutOptions): Promise<KVWrite<T>> {
+    checkOptions(options, 'ttlMs', 'expect', 'signal');
     encode(value);
     return this.#write({ op: 'put', key, value, expect: options.expect, ...expiry(options) }, options);
   }
 
   /** Adds to a number, which starts at 0. It is not applied if the result would be outside `min` and `max`. */
   async incr(key: string, delta: number, options: IncrOptions): Promise<KVWrite<number>> {
+    checkOptions(options, 'ttlMs', 'min', 'max', 'signal');
     return this.#write({ op: 'incr', key, delta, min: options.min, max: options.max, ...expiry(options) }, options);
   }
 
   /** Resolves to whether it deleted the key. */
   async delete(key: string, options: { expect?: number } & CallOptions = {}): Promise<boolean> {
+    checkOptions(options, 'expect', 'signal');
     return (await this.#write({ op: 'delete', key, expect: options.expect }, options)).applied;
   }
 
   /** Iterates over the keys that start with `prefix`, in byte order. */
   async *list(prefix: string, options?: CallOptions): AsyncGenerator<KVEntry<T>, void> {
+    checkOptions(options, 'signal');
     let after: string | undefined;
     do {
       const page = await this.#run({ op: 'getPrefix', prefix, after }, options);

@@ -1,4 +1,5 @@
 import { encode } from './codec.js';
+import { checkOptions } from './options.js';
 import { seconds } from './time.js';
 import type { CallOptions, Transport } from './transport.js';
 import type * as wire from './wire.js';
@@ -33,6 +34,7 @@ export class Lock {
 
   /** @internal */
   static async acquire(transport: Transport, name: string, options: LockOptions): Promise<Lock | null> {
+    checkOptions(options, 'ttlMs', 'owner', 'limit', 'signal');
     const { owner = crypto.randomUUID(), limit } = options;
     const ttlSeconds = seconds('ttlMs', options.ttlMs);
     const result = await send(transport, { op: 'acquire', name, owner, ttlSeconds, limit }, options);
@@ -51,6 +53,7 @@ export class Lock {
 
   /** Restarts the lock's time. Resolves to false if the lock is lost. */
   async renew(options?: CallOptions): Promise<boolean> {
+    checkOptions(options, 'signal');
     const { name, owner, ttlSeconds, token } = this;
     const operation = { op: 'renew', name, owner, ttlSeconds, token, slot: this.#held.slot } as const;
     const result = await send(this.transport, operation, options);
@@ -60,6 +63,7 @@ export class Lock {
 
   /** Resolves to false if the lock was already lost. */
   async release(options?: CallOptions): Promise<boolean> {
+    checkOptions(options, 'signal');
     const { name, token } = this;
     return !(await send(this.transport, { op: 'release', name, token, slot: this.#held.slot }, options)).reason;
   }

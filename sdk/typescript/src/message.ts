@@ -1,6 +1,7 @@
 import { decode, type PayloadOptions } from './codec.js';
 import { describe, integer, MAX_DELAY_MS, Reject } from './errors.js';
 import type { Lease, Nack } from './lease.js';
+import { checkOptions, signalOf } from './options.js';
 import { type BuildTransaction, Transaction, type TransactionResult } from './transaction.js';
 import type { CallOptions } from './transport.js';
 import type * as wire from './wire.js';
@@ -61,6 +62,7 @@ export abstract class BaseMessage<T> {
    * and reports `alreadyDone`.
    */
   async commit(build: BuildTransaction, options: CallOptions = {}): Promise<TransactionResult> {
+    checkOptions(options, 'signal');
     const transaction = new Transaction();
     await build(transaction);
     return this.#delivery.lease.commit(this.#delivery.index, transaction, options);
@@ -78,7 +80,7 @@ export class Message<T = unknown> extends BaseMessage<T> {
   }
 
   override commit(build: BuildTransaction, options: CallOptions = {}): Promise<TransactionResult> {
-    const result = super.commit(build, { signal: options.signal ?? this.signal });
+    const result = super.commit(build, { ...options, signal: options.signal ?? this.signal });
     const finished = () => (this.#committing = undefined);
     result.then(finished, finished);
     return (this.#committing = result);
@@ -105,7 +107,8 @@ export interface DelayOptions extends CallOptions {
  * pop's later messages are delivered again.
  */
 export class PoppedMessage<T = unknown> extends BaseMessage<T> {
-  ack(options: CallOptions = {}): Promise<void> {
+  async ack(options: CallOptions = {}): Promise<void> {
+    checkOptions(options, 'signal');
     const { lease, index } = this.delivery;
     return lease.ack(index, index, options);
   }
@@ -121,16 +124,20 @@ export class PoppedMessage<T = unknown> extends BaseMessage<T> {
   }
 
   /** Makes the message a dead letter. */
-  reject(error: unknown, { signal }: CallOptions = {}): Promise<void> {
+  async reject(error: unknown, options: CallOptions = {}): Promise<void> {
+    const signal = signalOf(options);
     return this.#nack({ status: 'dlq', error: errorText(error) }, { signal });
   }
 
   /** Makes the lease of the whole pop last until `leaseMs` from now. */
-  extend(leaseMs: number, { signal }: CallOptions = {}): Promise<void> {
+  async extend(leaseMs: number, options: CallOptions = {}): Promise<void> {
+    const signal = signalOf(options);
     return this.delivery.lease.extend(leaseMs, { signal });
   }
 
-  async #nack(nack: Nack, { delayMs, signal }: DelayOptions): Promise<void> {
+  async #nack(nack: Nack, options: DelayOptions): Promise<void> {
+    checkOptions(options, 'delayMs', 'signal');
+    const { delayMs, signal } = options;
     if (delayMs !== undefined) nack.delayMs = integer('delayMs', Math.ceil(delayMs), 0, MAX_DELAY_MS);
     await this.delivery.lease.nack(this.delivery.index, nack, { signal });
   }

@@ -33,6 +33,9 @@ export type PopOptions = ReadOptions & {
   waitMs?: number;
 };
 
+export const READ_OPTIONS = ['group', 'from', 'partition', 'batch', 'leaseMs', 'signal'] as const;
+
+export const DEFAULT_BATCH = 100;
 export const DEFAULT_LEASE_MS = 30_000;
 
 function start({ group, from }: { group?: string; from?: unknown }): Record<string, string> {
@@ -52,7 +55,7 @@ function start({ group, from }: { group?: string; from?: unknown }): Record<stri
 export function popQuery(options: ReadOptions): Record<string, string | number> {
   return {
     ...start(options),
-    batch: integer('batch', options.batch ?? 100, 1, 10_000),
+    batch: integer('batch', options.batch ?? DEFAULT_BATCH, 1, 10_000),
     leaseSeconds: seconds('leaseMs', options.leaseMs ?? DEFAULT_LEASE_MS),
   };
 }

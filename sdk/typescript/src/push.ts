@@ -13,6 +13,8 @@ export interface ItemOptions {
   headers?: Record<string, string>;
 }
 
+export const ITEM_OPTIONS = ['partition', 'transactionId', 'headers'] as const;
+
 export interface Item<T> extends ItemOptions {
   data: T;
 }
@@ -41,7 +43,7 @@ export function encodeItem<T>(queue: string, data: T, options: ItemOptions, code
   const { partition, headers } = options;
   // The server would give an empty id a new value on every attempt.
   const transactionId = options.transactionId || crypto.randomUUID();
-  const fields = JSON.stringify({ queue, partition, transactionId, headers } satisfies wire.PushItem);
+  const fields = encode<wire.PushItem>({ queue, partition, transactionId, headers });
   return { transactionId, json: `${fields.slice(0, -1)},"payload":${encode(data, codec)}}` };
 }
 

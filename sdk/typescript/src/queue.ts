@@ -4,8 +4,9 @@ import { type ConsumeOptions, Consumer, type Handler } from './consumer.js';
 import { DeadLetters } from './dead-letters.js';
 import { invalidArgument } from './errors.js';
 import { PoppedMessage } from './message.js';
-import { pop, type PopOptions } from './pop.js';
-import { encodeItem, type Item, type ItemOptions, push, type PushResult } from './push.js';
+import { checkOptions, signalOf } from './options.js';
+import { pop, type PopOptions, READ_OPTIONS } from './pop.js';
+import { encodeItem, type Item, ITEM_OPTIONS, type ItemOptions, push, type PushResult } from './push.js';
 import { Timers } from './timers.js';
 import { type CallOptions, segment, type Transport } from './transport.js';
 import type * as wire from './wire.js';
@@ -33,38 +34,46 @@ export class Queue<T = unknown> {
 
   /** Stores one message. */
   async push(data: T, options: ItemOptions & CallOptions = {}): Promise<PushResult> {
-    const [result] = await this.pushMany([{ ...options, data }], options);
+    checkOptions(options, ...ITEM_OPTIONS, 'signal');
+    const [result] = await push(this.#transport, [encodeItem(this.name, data, options, this.payload.codec)], options);
     return result as PushResult;
   }
 
   /** Stores messages in order, but not atomically. If only some are stored, it throws a `PushError` with all results. */
   async pushMany(items: readonly Item<T>[], options: CallOptions = {}): Promise<PushResult[]> {
+    checkOptions(options, 'signal');
+    for (const item of items) checkOptions(item, 'data', ...ITEM_OPTIONS);
     const encoded = items.map((item) => encodeItem(this.name, item.data, item, this.payload.codec));
     return push(this.#transport, encoded, options);
   }
 
   /** Returns a batcher, which collects single messages into pushes. */
   batcher(options: BatcherOptions = {}): Batcher<T> {
+    checkOptions(options, 'maxItems', 'lingerMs', 'buffer', 'signal');
     return new Batcher(this.#transport, this.name, this.payload.codec, options);
   }
 
   /**
-   * Calls the handler for each message, in order within each partition, and renews the lease meanwhile. It resolves after
-   * `signal` has stopped it. It outlasts outages and rate limits, and rejects on an error that no retry cures, such as 403.
+   * Calls the handler for each message and renews the lease meanwhile. A partition's messages are handled in order, unless
+   * the queue is `unordered`. It resolves after `signal` has stopped it. It outlasts outages and rate limits, and rejects
+   * on an error that no retry cures, such as 403.
    */
   async consume(options: ConsumeOptions, handler: Handler<T>): Promise<void> {
     if (typeof handler !== 'function') throw invalidArgument('consume takes its options first, then the handler');
+    checkOptions(options, ...READ_OPTIONS, 'concurrency', 'backoff', 'timeoutMs', 'stopTimeoutMs');
     await new Consumer(this.#transport, this.name, this.payload, options, handler).run();
   }
 
   /** Leases messages of one partition. You must settle them and extend their lease; `consume` does both for you. */
   async pop(options: PopOptions = {}): Promise<PoppedMessage<T>[]> {
+    checkOptions(options, ...READ_OPTIONS, 'waitMs');
     const deliveries = await pop(this.#transport, this.name, this.payload, options);
     return deliveries.map((delivery) => new PoppedMessage(delivery));
   }
 
   /** Acknowledges consecutive messages of one pop in one request. */
   async ack(messages: readonly PoppedMessage<T>[], options: CallOptions = {}): Promise<void> {
+    checkOptions(options, 'signal');
     if (!messages[0]) return;
     const { lease, index } = messages[0].delivery;
     if (messages.some(({ delivery }, i) => delivery.lease !== lease || delivery.index !== index + i)) {
@@ -74,19 +83,27 @@ export class Queue<T = unknown> {
   }
 
   /** Changes the given settings, keeps the others, and returns them all. It creates the queue if necessary. */
-  async configure(settings: Partial<QueueSettings>, { signal }: CallOptions = {}): Promise<QueueSettings> {
+  async configure(settings: Partial<QueueSettings>, options: CallOptions = {}): Promise<QueueSettings> {
+    const signal = signalOf(options);
     const body = encode({ queue: this.name, mode: 'merge', options: settings });
     const call = { method: 'POST', path: '/configure', body, repeatable: true, signal } as const;
-    return (await this.#transport.send<wire.ConfigureAnswer>(call)).body.options;
+    const result = (await this.#transport.send<wire.ConfigureAnswer>(call)).body.options;
+    // The server ignores settings that it does not know, and an older one knows fewer.
+    const ignored = Object.entries<unknown>(settings).find(([name, value]) => value !== undefined && !(name in result));
+    if (ignored)
+      throw invalidArgument(`the server has no setting ${JSON.stringify(ignored[0])}; it applied the others`);
+    return result;
   }
 
-  async settings({ signal }: CallOptions = {}): Promise<QueueSettings> {
+  async settings(options: CallOptions = {}): Promise<QueueSettings> {
+    const signal = signalOf(options);
     const path = `/resources/queues/${segment(this.name)}`;
     return (await this.#transport.send<wire.QueueDetail>({ method: 'GET', path, signal })).body.options;
   }
 
   /** Deletes the queue with its messages, groups, timers and dead letters. */
-  async delete({ signal }: CallOptions = {}): Promise<void> {
+  async delete(options: CallOptions = {}): Promise<void> {
+    const signal = signalOf(options);
     const path = `/resources/queues/${segment(this.name)}`;
     await this.#transport.send({ method: 'DELETE', path, repeatable: true, signal });
   }

@@ -1,11 +1,14 @@
 import { type Codec, decode, encode, fromBase64, type PayloadOptions, toBase64 } from './codec.js';
 import { invalidArgument, QueengateError } from './errors.js';
-import type { ItemOptions } from './push.js';
+import { checkOptions, signalOf } from './options.js';
+import { ITEM_OPTIONS, type ItemOptions } from './push.js';
 import { type CallOptions, segment, type Transport } from './transport.js';
 import type * as wire from './wire.js';
 
 /** When a timer fires. `at` is converted to a delay by the local clock. */
 export type TimerOptions = ItemOptions & ({ delayMs: number; at?: undefined } | { at: Date; delayMs?: undefined });
+
+export const TIMER_OPTIONS = [...ITEM_OPTIONS, 'delayMs', 'at'] as const;
 
 export interface Timer {
   key: string;
@@ -14,6 +17,8 @@ export interface Timer {
 }
 
 export function encodeTimer<T>(queue: string, key: string, data: T, options: TimerOptions, codec?: Codec<T>): string {
+  const { at, delayMs: given }: { at?: Date; delayMs?: number } = options;
+  if (at && given !== undefined) throw invalidArgument('a timer takes delayMs or at, not both');
   const delayMs = options.at ? options.at.getTime() - Date.now() : options.delayMs;
   if (!Number.isFinite(delayMs)) throw invalidArgument('a timer needs delayMs, or a valid Date in at');
   return encode<wire.TimerOperation>({
@@ -50,19 +55,22 @@ export class Timers<T> {
     data: T,
     options: TimerOptions & CallOptions,
   ): Promise<{ messageId: string; deliverAt: Date }> {
+    checkOptions(options, ...TIMER_OPTIONS, 'signal');
     const operation = encodeTimer(this.queue, key, data, options, this.payload.codec);
     const result = await this.transport.operate<wire.TimerResult>('/timers', operation, false, options);
     return { messageId: result.messageId, deliverAt: new Date(result.deliverAt) };
   }
 
   /** Resolves to true if the timer was pending and will never fire. After false it may have fired. */
-  async cancel(key: string, { signal }: CallOptions = {}): Promise<boolean> {
+  async cancel(key: string, options: CallOptions = {}): Promise<boolean> {
+    const signal = signalOf(options);
     const { body } = await this.transport.send<wire.TimerResult>({ method: 'DELETE', path: this.#path(key), signal });
     return body.status === 'cancelled';
   }
 
   /** Returns a pending timer, or null. `data` is undefined if the key may not read payloads. */
-  async get(key: string, { signal }: CallOptions = {}): Promise<(Timer & { data: T | undefined }) | null> {
+  async get(key: string, options: CallOptions = {}): Promise<(Timer & { data: T | undefined }) | null> {
+    const signal = signalOf(options);
     const { body } = await this.transport.send<wire.Timer>({ method: 'GET', path: this.#path(key), signal });
     if (!body.found) return null;
     if (!body.payload) return { ...toTimer(body), data: undefined };
@@ -74,7 +82,9 @@ export class Timers<T> {
   }
 
   /** Iterates over the pending timers, ordered by key. */
-  async *list({ prefix, signal }: { prefix?: string } & CallOptions = {}): AsyncGenerator<Timer, void> {
+  async *list(options: { prefix?: string } & CallOptions = {}): AsyncGenerator<Timer, void> {
+    checkOptions(options, 'prefix', 'signal');
+    const { prefix, signal } = options;
     const path = `/timers/${segment(this.queue)}`;
     let after: string | undefined;
     do {

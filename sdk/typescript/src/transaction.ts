@@ -3,9 +3,10 @@ import { invalidArgument, LeaseLostError, QueengateError, TransactionError } fro
 import { expiry, type IncrOptions, type PutOptions } from './kv.js';
 import type { Lock } from './lock.js';
 import { type NextPop, sendWithNext } from './next.js';
-import { encodeItem, type ItemOptions } from './push.js';
+import { checkOptions } from './options.js';
+import { encodeItem, ITEM_OPTIONS, type ItemOptions } from './push.js';
 import type { Queue } from './queue.js';
-import { encodeTimer, type TimerOptions } from './timers.js';
+import { encodeTimer, TIMER_OPTIONS, type TimerOptions } from './timers.js';
 import type { CallOptions, Transport } from './transport.js';
 import type * as wire from './wire.js';
 
@@ -33,6 +34,7 @@ export class Transaction {
 
   /** Unlike in a plain push, a duplicate `transactionId` rolls the transaction back. */
   push<T>(queue: string | Queue<T>, data: T, options: ItemOptions = {}): this {
+    checkOptions(options, ...ITEM_OPTIONS);
     const { name, codec } = target(queue);
     this.#items.push({ ...encodeItem(name, data, options, codec), generatedId: !options.transactionId });
     return this;
@@ -40,23 +42,28 @@ export class Transaction {
 
   /** Lets only the first transaction with this key commit, until `ttlMs` has passed. It also makes retries safe. */
   once(namespace: string, key: string, options: { ttlMs: number }): this {
+    checkOptions(options, 'ttlMs');
     return this.#addKV({ op: 'putIfAbsent', ns: namespace, key, value: this.#marker, ...expiry(options) });
   }
 
   /** Writes a key. An unmet `expect` rolls the transaction back. */
   put(namespace: string, key: string, value: unknown, options: Omit<PutOptions, 'signal'>): this {
+    checkOptions(options, 'ttlMs', 'expect');
     encode(value);
     return this.#addKV({ op: 'put', ns: namespace, key, value, expect: options.expect, ...expiry(options) });
   }
 
   /** Adds to a counter. A result outside `min` and `max` rolls the transaction back. */
   incr(namespace: string, key: string, delta: number, options: Omit<IncrOptions, 'signal'>): this {
+    checkOptions(options, 'ttlMs', 'min', 'max');
     const { min, max } = options;
     return this.#addKV({ op: 'incr', ns: namespace, key, delta, min, max, ...expiry(options) });
   }
 
   /** Deletes a key if it exists. An unmet `expect` rolls the transaction back. */
-  delete(namespace: string, key: string, { expect }: { expect?: number } = {}): this {
+  delete(namespace: string, key: string, options: { expect?: number } = {}): this {
+    checkOptions(options, 'expect');
+    const { expect } = options;
     return this.#addKV({ op: 'delete', ns: namespace, key, expect, required: expect !== undefined });
   }
 
@@ -67,6 +74,7 @@ export class Transaction {
 
   /** Schedules a timer, replacing a pending one with this key. */
   schedule<T>(queue: string | Queue<T>, key: string, data: T, options: TimerOptions): this {
+    checkOptions(options, ...TIMER_OPTIONS);
     const { name, codec } = target(queue);
     this.#timers.push(encodeTimer(name, key, data, options, codec));
     return this;

@@ -4,16 +4,18 @@ import {
   integer,
   invalidArgument,
   InvalidRequestError,
+  isError,
   PermissionError,
   QueengateError,
   RateLimitError,
   UnavailableError,
 } from './errors.js';
+import { checkOptions } from './options.js';
 import { Retry, retryAfterMs } from './retry.js';
 import { onAbort, sleep } from './time.js';
 import type * as wire from './wire.js';
 
-/** Receives the failures that the SDK survives. The message includes the error's text. */
+/** Receives the failures that the SDK survives, with the error's text in the message, and advice, which has no error. */
 export interface Logger {
   warn(message: string, error: unknown): void;
 }
@@ -76,6 +78,9 @@ const ERROR_CLASSES: Partial<Record<number, typeof QueengateError>> = {
   429: RateLimitError,
 };
 
+/** These statuses mean the same when a proxy sends them. */
+const ABOUT_THE_REQUEST = [413, 414, 429, 431];
+
 /** Sends requests and retries them. */
 export class Transport {
   readonly timeoutMs: number;
@@ -83,8 +88,10 @@ export class Transport {
   readonly spool: boolean;
   readonly #base: string;
   readonly #options: ClientOptions;
+  #urlWorks = false;
 
   constructor(options: ClientOptions) {
+    checkOptions(options, 'url', 'key', 'retryMs', 'timeoutMs', 'spool', 'logger', 'fetch');
     if (!/^https?:\/\/[^\s/?#@]+(\/[^\s?#]*)?$/i.test(options.url) || !URL.canParse(options.url)) {
       throw invalidArgument('url must be an http or https address without credentials or a query');
     }
@@ -95,8 +102,10 @@ export class Transport {
     this.spool = options.spool ?? true;
   }
 
-  warn(event: string, error: unknown): void {
-    (this.#options.logger ?? console).warn(`queengate: ${event}: ${describe(error)}`, error);
+  warn(event: string, error?: unknown): void {
+    const logger: { warn(message: string, ...error: unknown[]): void } = this.#options.logger ?? console;
+    if (error === undefined) logger.warn(`queengate: ${event}`);
+    else logger.warn(`queengate: ${event}: ${describe(error)}`, error);
   }
 
   async send<T>(call: Call<T>): Promise<Reply<T>> {
@@ -147,7 +156,9 @@ export class Transport {
         // Bun may resend a request by itself when a pooled connection breaks. This gives it a new connection.
         ...(!repeatable && { keepalive: false }),
       });
-      return parseResponse(response, await response.text());
+      const reply = parseResponse<T>(response, await response.text(), this.#urlWorks);
+      this.#urlWorks ||= !(reply instanceof QueengateError);
+      return reply;
     } catch (cause) {
       if (!sent && cause instanceof InvalidRequestError) return cause;
       const reason = causeChain(cause);
@@ -182,7 +193,11 @@ export class Transport {
   }
 }
 
-function parseResponse<T>({ ok, status, headers }: Response, text: string): Reply<T> | QueengateError {
+function parseResponse<T>(
+  { ok, status, headers }: Response,
+  text: string,
+  urlWorks: boolean,
+): Reply<T> | QueengateError {
   const requestId = headers.get('x-queen-request-id') ?? undefined;
   let body: unknown;
   try {
@@ -196,8 +211,12 @@ function parseResponse<T>({ ok, status, headers }: Response, text: string): Repl
     }
     return invalidResponse({ status, requestId });
   }
-  const refusal = (body ?? {}) as Partial<wire.Error>;
-  const Class = ERROR_CLASSES[status] ?? (status >= 500 ? UnavailableError : QueengateError);
+  const claimed = (body ?? {}) as Partial<wire.Error>;
+  const ours = typeof claimed.error === 'string' && typeof claimed.code === 'string';
+  const refusal = ours ? claimed : {};
+  // A reverse proxy may answer 404 while its backend restarts.
+  const outage = urlWorks && !ours && !requestId && !ABOUT_THE_REQUEST.includes(status);
+  const Class = outage || status >= 500 ? UnavailableError : (ERROR_CLASSES[status] ?? QueengateError);
   return new Class(typeof refusal.error === 'string' ? refusal.error : `HTTP ${status} ${text.slice(0, 200)}`.trim(), {
     code: refusal.code ?? (status === 429 ? 'rate_limited' : 'invalid_response'),
     status,
@@ -216,8 +235,8 @@ export function invalidResponse({ status, requestId }: { status: number; request
 /** Joins the messages and codes of an error and its causes. The error of fetch itself says only "fetch failed". */
 function causeChain(error: unknown): string {
   const parts = [];
-  for (let at = error; at !== undefined && parts.length < 4; at = at instanceof Error ? at.cause : undefined) {
-    const code = at instanceof Error && 'code' in at && typeof at.code === 'string' ? ` (${at.code})` : '';
+  for (let at = error; at !== undefined && parts.length < 4; at = isError(at) ? at.cause : undefined) {
+    const code = isError(at) && 'code' in at && typeof at.code === 'string' ? ` (${at.code})` : '';
     parts.push(describe(at) + code);
   }
   return parts.join(': ');

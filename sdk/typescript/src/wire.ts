@@ -238,6 +238,10 @@ export interface ConfigureAnswer {
   options: QueueOptions;
 }
 
+export interface Depth {
+  ready: number;
+}
+
 export interface QueueDetail {
   options: QueueOptions;
 }

@@ -1,10 +1,12 @@
 // The driver of the conformance suite, for Node, Deno and Bun. sdk/conformance/README.md defines its protocol.
 import { once } from 'node:events';
+import { readFileSync } from 'node:fs';
 import process from 'node:process';
 import { createInterface } from 'node:readline';
 import { type BaseMessageFields, type Command, type Item, type Reply, type Step } from './protocol.js';
 import {
   type ConsumeOptions,
+  type ItemOptions,
   Later,
   type Message,
   PushError,
@@ -42,16 +44,20 @@ function messageFields({ transactionId, partition, data, headers, deliveryAttemp
   return { transactionId, partition, data, headers, deliveryAttempt };
 }
 
+function itemOptions({ partition, transactionId, headers }: Item): ItemOptions {
+  return { partition, transactionId, headers };
+}
+
 function payload(item: Item): unknown {
   return item.bad ? BAD_PAYLOADS[item.bad] : item.data;
 }
 
 function addSteps(tx: Transaction, steps: Step[]): void {
   for (const step of steps) {
-    if (step.op === 'push') tx.push(step.queue, payload(step.item), step.item);
-    else if (step.op === 'once') tx.once(step.ns, step.key, step);
-    else if (step.op === 'kvPut') tx.put(step.ns, step.key, step.value, step);
-    else tx.schedule(step.queue, step.key, payload(step.item), { ...step.item, delayMs: step.delayMs });
+    if (step.op === 'push') tx.push(step.queue, payload(step.item), itemOptions(step.item));
+    else if (step.op === 'once') tx.once(step.ns, step.key, { ttlMs: step.ttlMs });
+    else if (step.op === 'kvPut') tx.put(step.ns, step.key, step.value, { ttlMs: step.ttlMs });
+    else tx.schedule(step.queue, step.key, payload(step.item), { ...itemOptions(step.item), delayMs: step.delayMs });
   }
 }
 
@@ -104,10 +110,23 @@ async function load(queue: Queue, c: Command): Promise<object> {
   return { ...counts, ...(await atEnd) };
 }
 
+async function drain(queue: Queue, { group, count }: Command): Promise<object> {
+  const stop = new AbortController();
+  const memory = { early: '', late: '' };
+  let handled = 0;
+  await queue.consume({ group, from: 'all', signal: stop.signal }, () => {
+    if (++handled === Math.floor(count / 5)) memory.early = readFileSync('/proc/self/statm', 'utf8');
+    if (handled !== count) return;
+    memory.late = readFileSync('/proc/self/statm', 'utf8');
+    stop.abort();
+  });
+  return memory;
+}
+
 function connect({ id, client }: Command): Queengate {
-  const { keys } = client;
+  const { keys, ...options } = client;
   return new Queengate({
-    ...client,
+    ...options,
     key: keys ? () => Promise.resolve((keys.length > 1 ? keys.shift() : keys[0]) ?? '') : client.key,
     logger: { warn: (text) => write({ id, event: 'log', text }) },
   });
@@ -128,11 +147,11 @@ async function run(c: Command): Promise<unknown> {
   const subscription = { group: c.group, from: c.from } as Subscription;
   switch (c.op) {
     case 'push':
-      return queue.pushMany(c.items.map((item) => ({ ...item, data: payload(item) })));
+      return queue.pushMany(c.items.map((item) => ({ ...itemOptions(item), data: payload(item) })));
     case 'batch': {
       const batcher = queue.batcher({ lingerMs: 60_000 });
       const results = c.items.map((item) =>
-        batcher.add(payload(item), item).then(
+        batcher.add(payload(item), itemOptions(item)).then(
           async ({ result }) => resultFields(await result),
           (error: unknown) => ({ error: errorFields(error) }),
         ),
@@ -165,7 +184,7 @@ async function run(c: Command): Promise<unknown> {
     case 'configure':
       return queue.configure(c.options);
     case 'schedule':
-      await queue.timers.schedule(c.key, payload(c.item), { ...c.item, delayMs: c.delayMs });
+      await queue.timers.schedule(c.key, payload(c.item), { ...itemOptions(c.item), delayMs: c.delayMs });
       return null;
     case 'timer':
       return queue.timers.get(c.key);
@@ -174,20 +193,21 @@ async function run(c: Command): Promise<unknown> {
     case 'cancelTimer':
       return queue.timers.cancel(c.key);
     case 'kvPut':
-      return kv.put(c.key, c.value, c);
+      return kv.put(c.key, c.value, { ttlMs: c.ttlMs, expect: c.expect });
     case 'kvGet':
       return kv.get(c.key);
     case 'kvIncr':
-      return (await kv.incr(c.key, c.delta, c)).value;
+      return (await kv.incr(c.key, c.delta, { ttlMs: c.ttlMs })).value;
     case 'kvDelete':
       return kv.delete(c.key);
     case 'kvList':
       return collect(kv.list(c.prefix), (entry) => entry.key);
     case 'lock': {
-      const first = await qg.lock(c.name, c);
-      const second = await qg.lock(c.name, c);
+      const acquire = () => qg.lock(c.name, { ttlMs: c.ttlMs });
+      const first = await acquire();
+      const second = await acquire();
       if (!(await first?.renew()) || !(await first?.release())) throw new Error('the lock was lost');
-      return { first: first !== null, second: second !== null, again: (await qg.lock(c.name, c)) !== null };
+      return { first: first !== null, second: second !== null, again: (await acquire()) !== null };
     }
     case 'deadLetters':
       return collect(queue.deadLetters.list(), (letter) => letter);
@@ -195,6 +215,8 @@ async function run(c: Command): Promise<unknown> {
       return queue.deadLetters.replay(c.deadLetter);
     case 'purge':
       return queue.deadLetters.purge();
+    case 'drain':
+      return drain(queue, c);
     case 'load':
       return load(queue, c);
     default:

@@ -53,6 +53,7 @@ export interface Command extends Omit<Step, 'queue'> {
   name: string;
   deadLetter: string;
   durationMs: number;
+  count: number;
   partitions?: number;
   payloadBytes?: number;
   buffer?: number;

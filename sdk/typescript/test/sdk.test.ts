@@ -33,6 +33,10 @@ async function filled<T>(payloads: T[], client = qg) {
   return queue;
 }
 
+function block(ms: number): void {
+  Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ms);
+}
+
 await describe('the SDK', { concurrency: true }, () => {
   void it('settles popped messages only in order', async () => {
     const queue = await filled(['a', 'b', 'c', 'd']);
@@ -147,7 +151,7 @@ await describe('the SDK', { concurrency: true }, () => {
     await queue.consume({ signal: stop.signal }, ({ data }) => {
       handled.push(data);
       setTimeout(() => stop.abort(), 1);
-      Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 150);
+      block(150);
     });
     assert.deepEqual(handled, ['blocks']);
   });
@@ -191,6 +195,56 @@ await describe('the SDK', { concurrency: true }, () => {
     await assert.rejects(stuck.kv('ns').get('k'), { code: 'connection_failed', outcome: 'none' });
   });
 
+  void it('refuses values that JSON would lose, and keeps the others', async () => {
+    class Money {
+      #cents = 1;
+      get cents() {
+        return this.#cents;
+      }
+    }
+    class Point {
+      x = 1;
+    }
+    const queue = qg.queue(crypto.randomUUID());
+    const binary = [new ArrayBuffer(1), new Uint8Array(1), new Blob(['a'])];
+    const opaque = [Promise.resolve(), new Error('a'), /a/, new URLSearchParams('a=b'), [1].values(), new Money()];
+    for (const value of [...binary, ...opaque, new Date('x'), [undefined], String, Symbol(), new Set()]) {
+      await assert.rejects(queue.push({ value }), invalid);
+    }
+    await assert.rejects(queue.push({ user: Promise.resolve() }), /"user" is a Promise; await it/);
+    await assert.rejects(queue.push(1, { headers: new Map([['a', 'b']]) as never }), invalid);
+    await queue.push([new Date(0), new URL('a:b'), new Point(), { absent: undefined }, Object.create(null), null]);
+    assert.deepEqual((await queue.pop(waiting))[0]?.data, [new Date(0).toJSON(), 'a:b', { x: 1 }, {}, {}, null]);
+  });
+
+  void it('refuses options that it would ignore', async () => {
+    const queue = qg.queue(crypto.randomUUID());
+    await assert.rejects(queue.push(1, { delayMs: 60_000 } as never), /"delayMs"; to delay a message, use timers/);
+    await assert.rejects(queue.push(1, 'partition' as never), /options must be an object/);
+    await assert.rejects(queue.pop(AbortSignal.abort() as never), /options must be an object/);
+    await assert.rejects(queue.timers.schedule('k', 1, { delayMs: 1, at: new Date() } as never), /not both/);
+    const typo = { ttlMs: 1000, typo: 1 } as never;
+    const only = { typo: 1 } as never;
+    const calls: (() => unknown)[] = [
+      () => connect(only),
+      () => qg.queue('q', only),
+      () => qg.lock('l', typo),
+      () => qg.kv('ns').put('k', 1, typo),
+      () => qg.transaction((tx) => tx.push(queue, 1, only)),
+      () => queue.pushMany([only]),
+      () => queue.batcher(only),
+      () => queue.batcher().add(1, only),
+      () => queue.consume(only, String),
+      () => queue.pop(only),
+      () => queue.configure(only),
+      () => queue.timers.schedule('k', 1, only),
+      () => queue.deadLetters.purge(only),
+      () => queue.deadLetters.redrive(only),
+    ];
+    for (const call of calls) await assert.rejects(Promise.resolve().then(call), /"typo"/);
+    assert.deepEqual(await queue.pop(), []);
+  });
+
   void it('refuses bad input with its cause, and never shows the key', async () => {
     const queue = qg.queue(crypto.randomUUID());
     assert.throws(() => connect({ url: 'localhost:8080' }), InvalidRequestError);
@@ -206,5 +260,42 @@ await describe('the SDK', { concurrency: true }, () => {
       (error: QueengateError) => error.code === 'invalid_argument' && !error.message.includes('secret'),
     );
     await assert.rejects(connect({ key: 'wrong' }).queue('q').push(1), AuthenticationError);
+  });
+});
+
+// One at a time, because they block the process.
+await describe('handlers that block the event loop', () => {
+  void it('let renewals finish', async () => {
+    const handled: number[] = [];
+    const overtaken: number[] = [];
+    const client = connect({
+      fetch: async (url, init) => {
+        const before = handled.length;
+        const response = await fetch(url, init);
+        if (url.endsWith('/extend')) overtaken.push(handled.length - before);
+        return response;
+      },
+    });
+    const queue = client.queue<number>(crypto.randomUUID());
+    const all = Array.from({ length: 30 }, (_, n) => n);
+    await queue.pushMany(all.map((n) => ({ data: n, partition: `p${n % 10}` })));
+    const stop = new AbortController();
+    await queue.consume({ concurrency: 10, leaseMs: 9000, signal: stop.signal }, ({ data }) => {
+      block(300);
+      if (handled.push(data) === all.length) stop.abort();
+    });
+    assert.deepEqual(new Set(handled), new Set(all));
+    assert.ok(overtaken.length > 0 && Math.max(...overtaken) < 10, `handlers per renewal: ${overtaken.join()}`);
+  });
+
+  void it('are named when they cost a lease', async () => {
+    const warnings: string[] = [];
+    const queue = await filled(['a'], connect({ logger: { warn: (text) => warnings.push(text) } }));
+    const stop = new AbortController();
+    await queue.consume({ leaseMs: 1000, signal: stop.signal }, () => {
+      block(2500);
+      stop.abort();
+    });
+    assert.match(warnings.join(), /the event loop was blocked for \d+ ms \(raise leaseMs/);
   });
 });
