@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 )
 
@@ -175,6 +176,60 @@ func shutdownDeadline(s *session) {
 	again := s.consume(nil)
 	again.expect("b", 2).complete()
 	again.stop()
+}
+
+// stopDuringResponse stops a consumer 200 ms before the response to its pop arrives.
+func stopDuringResponse(s *session) {
+	s.seed("Default", "a", "b")
+	claimed, stopped := new(atomic.Bool), make(chan struct{})
+	s.inject("/pop", 1, func(_ *exchange, forward func()) {
+		forward()
+		claimed.Store(true)
+		<-stopped
+		time.Sleep(200 * time.Millisecond) // the network's delay
+	})
+	c := s.consume(fields{"leaseMs": hour})
+	s.await("the pop", claimed.Load)
+	began := time.Now()
+	c.send(fields{"op": "stop"})
+	close(stopped)
+	ended := make(chan error, 1)
+	go func() { ended <- c.Wait(s.Context(), nil) }()
+	s.await("the consumer to end", func() bool {
+		if late, ok := c.poll(); ok { // the response has overtaken the command
+			late.reply("later", fields{"delayMs": 100})
+		}
+		return len(ended) > 0
+	})
+	took := time.Since(began)
+	equal(s, "the error of consume", <-ended, nil)
+	if len(s.delays("retry")) == 0 {
+		if took < time.Second {
+			s.Fatalf("the consumer ended after %v without releasing its batch", took)
+		}
+		s.Skip("the machine stalled for longer than a stopping consumer waits")
+	}
+	equal(s, "the released messages", s.popIDs(), []string{"a", "b"})
+}
+
+func proxyErrorPage(s *session) {
+	notFound := func(x *exchange, _ func()) { x.respond(404, "404 page not found") }
+	// Before any request has succeeded, it means a wrong URL.
+	s.inject("/pop", 1, notFound)
+	equal(s, "the status", s.fail("consume", group(nil), "", "none").Status, 404)
+
+	s.seed("Default", "a")
+	c := s.consume(fields{"backoffMs": 10, "leaseMs": 9000})
+	d := c.expect("a", 1)
+	s.inject("/lease", 1, notFound)
+	s.inject("/ack", 1, notFound)
+	s.inject("/pop", 4, func(x *exchange, _ func()) { x.respond(404, `{"status":404,"error":"Not Found"}`) })
+	s.await("a repeated renewal", func() bool { return slices.ContainsFunc(s.requests("/lease"), hasStatus(200)) })
+	d.throw("once")
+	c.expect("a", 2).complete()
+	c.stop()
+	c.awaitLog("404")
+	s.wantDrained()
 }
 
 // delays lists the delayMs of the acks with this status.

@@ -197,6 +197,14 @@ func pushResponseLost(s *session) {
 	s.wantStored(s.queue, "a", "b")
 }
 
+func emptyTransactionID(s *session) {
+	s.inject("/push", 1, loseResponse)
+	do[any](s, "push", fields{"items": []fields{{"data": "a", "transactionId": ""}}})
+	s.inject("/transaction", 1, loseResponse)
+	do[any](s, "transaction", steps(fields{"op": "push", "queue": s.queue, "item": fields{"data": "b", "transactionId": ""}}))
+	s.wantStored(s.queue, "a", "b")
+}
+
 func ackResponseLost(s *session) {
 	s.seed("Default", "a")
 	s.inject("/ack", 1, loseResponse)

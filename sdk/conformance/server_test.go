@@ -9,6 +9,8 @@ import (
 	"io"
 	"net/http"
 	"os"
+	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -105,7 +107,8 @@ func (s *server) newKey(t *testing.T, limits fields, scopes ...string) string {
 	var created struct{ Key string }
 	s.admin(t, "/clusters/"+slug+"/keys", fields{"name": "sdk", "scopes": scopes}, &created)
 	testkit.Eventually(t, patience, "the gateway to accept a new key", func() bool {
-		return s.request(t.Context(), created.Key, "GET", "/api/v1/resources/queues", nil, nil) == nil
+		err := s.request(t.Context(), created.Key, "GET", "/api/v1/resources/queues", nil, nil)
+		return err == nil || !slices.Contains(scopes, "read") && strings.Contains(err.Error(), `"forbidden"`)
 	})
 	return created.Key
 }

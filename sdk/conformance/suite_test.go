@@ -41,6 +41,7 @@ var scenarios = []scenario{
 	{"push response lost", pushResponseLost, everyRuntime},
 	{"ack response lost", ackResponseLost, everyRuntime},
 	{"transaction response lost", transactionResponseLost, everyRuntime},
+	{"empty transaction id", emptyTransactionID, 0},
 	{"timer response lost", timerResponseLost, everyRuntime},
 	{"one item failed", oneItemFailed, 0},
 	{"exact numbers", exactNumbers, everyRuntime},
@@ -58,6 +59,8 @@ var scenarios = []scenario{
 	{"worker keeps crashing", workerKeepsCrashing, slow},
 	{"shutdown", shutdown, everyRuntime},
 	{"shutdown deadline", shutdownDeadline, 0},
+	{"shutdown with a response on its way", stopDuringResponse, everyRuntime},
+	{"error page of a proxy", proxyErrorPage, everyRuntime},
 	{"default backoff", defaultBackoff, slow},
 	{"postponed message", postponed, 0},
 	{"undecodable payload", undecodable, 0},
@@ -70,6 +73,10 @@ var scenarios = []scenario{
 	{"shutdown with the next batch", stopWithNextBatch, 0},
 	{"server without next", serverWithoutNext, 0},
 	{"next batch lost", nextBatchLost, slow},
+
+	{"backlog in one partition", backlogWarning, slow},
+	{"backlog behind a failing message", backlogBehindFailure, slow},
+	{"backlog behind a slow message", backlogBehindSlowMessage, slow},
 
 	{"timers", timers, everyRuntime},
 	{"key-value store", keyValue, 0},

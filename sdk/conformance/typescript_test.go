@@ -28,6 +28,11 @@ func addExamples(t *testing.T, files map[string]string, page, rest string) {
 	}
 }
 
+func installTypeScriptSDK(t *testing.T, root string, app project) {
+	tarball := project{dir: filepath.Join(root, "sdk/typescript")}.run(t, "npm", "pack", "--silent", "--pack-destination", app.dir)
+	app.run(t, "npm", "install", "--offline", "--no-audit", "--no-fund", "./"+strings.TrimSpace(tarball))
+}
+
 func TestTypeScript(t *testing.T) {
 	if !sdkdriver.Selected("node") {
 		t.Skip("QUEENGATE_TEST_SDKS does not name node; make test/sdk runs this")
@@ -54,13 +59,18 @@ func TestTypeScript(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	tarball := strings.TrimSpace(source.run(t, "npm", "pack", "--silent", "--pack-destination", app.dir))
-	app.run(t, "npm", "install", "--offline", "--no-audit", "--no-fund", "./"+tarball)
+	installTypeScriptSDK(t, root, app)
 	if _, err := os.Stat(filepath.Join(app.dir, "node_modules/queengate/LICENSE")); err != nil {
 		t.Error(err)
 	}
 	app.run(t, source.dir+"/node_modules/.bin/tsc", "--strict", "--module", "nodenext", "--rewriteRelativeImportExtensions", "--skipLibCheck",
 		"--typeRoots", source.dir+"/node_modules/@types", "--types", "node", "readme.ts", "producer.ts", "worker.ts", "features.ts")
+
+	// With two copies of the package, a consumer would not recognise the other's Reject.
+	t.Run("require and import", func(t *testing.T) {
+		app.runExample(t, "// prints: true", "node", "--input-type=commonjs", "-e",
+			`import('queengate').then(({ Reject }) => console.log(Reject === require('queengate').Reject))`)
+	})
 
 	runtimes := map[string]func(name string) []string{
 		"node": func(name string) []string { return []string{"node", name + ".js"} },

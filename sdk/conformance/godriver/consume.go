@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -56,6 +57,23 @@ func (s *session) handle(ctx context.Context, m *client.Message, delivery int) e
 		return err
 	}
 	return nil
+}
+
+// drain handles a number of messages for a benchmark, and reports the memory after a fifth of them and after all.
+func (s *session) drain(ctx context.Context) (object, error) {
+	var handled atomic.Int64
+	var early, late []byte
+	err := client.QueueOf[string](s.c, s.Queue).Consume(ctx, func(context.Context, *client.Message, string) (err error) {
+		switch int(handled.Add(1)) {
+		case s.Count / 5:
+			early, err = os.ReadFile("/proc/self/statm")
+		case s.Count:
+			late, err = os.ReadFile("/proc/self/statm")
+			s.stop()
+		}
+		return err
+	}, client.ConsumeOptions{PopOptions: s.popOptions()})
+	return object{"early": string(early), "late": string(late)}, err
 }
 
 // load runs a batcher and a consumer for a benchmark.

@@ -35,16 +35,16 @@ type command struct {
 		RetryMs  *millis
 		Spool    *bool
 	}
-	Queue, Group, From, NS, Key, Prefix, Name, DeadLetter, Action, Text string
-	Raw, Ack, Numbers, Stubborn                                         bool
-	Batch, Concurrency, Partitions, PayloadBytes, Buffer, Delivery      int
+	Queue, Group, From, NS, Key, Prefix, Name, DeadLetter, Action, Text   string
+	Raw, Ack, Numbers, Stubborn                                           bool
+	Batch, Concurrency, Partitions, PayloadBytes, Buffer, Delivery, Count int
 
 	WaitMs, DelayMs, TTLMs, LeaseMs, BackoffMs, TimeoutMs, StopTimeoutMs, DurationMs millis
 
 	Items   []item
 	Item    item
 	Steps   []command
-	Options struct{ RetryLimit, MaxDeliveries *int }
+	Options client.QueueOptions
 	Value   json.RawMessage
 	Expect  *int64
 	Delta   int64

@@ -73,13 +73,15 @@ func (s *session) run(ctx context.Context) (any, error) {
 		return each(messages, s.message), err
 	case "consume":
 		return nil, s.consume(ctx)
+	case "drain":
+		return s.drain(ctx)
 	case "load":
 		return s.load(ctx), nil
 	case "transaction":
 		r, err := s.transaction(s.Steps).AckAndCommit(ctx)
 		return object{"alreadyDone": r.AlreadyDone}, err
 	case "configure":
-		o, err := c.Configure(ctx, s.Queue, client.QueueOptions{RetryLimit: s.Options.RetryLimit, MaxDeliveries: s.Options.MaxDeliveries}, wire.ConfigureMerge)
+		o, err := c.Configure(ctx, s.Queue, s.Options, wire.ConfigureMerge)
 		return object{"retryLimit": o.RetryLimit, "maxDeliveries": o.MaxDeliveries}, err
 	case "schedule":
 		_, err := c.Schedule(ctx, s.timer())
