@@ -3,9 +3,12 @@ package main
 import (
 	"context"
 	"fmt"
+	"os"
 	"slices"
+	"strings"
 	"time"
 
+	"github.com/queengate/queengate/client"
 	"github.com/queengate/queengate/internal/bootstrap"
 	"github.com/queengate/queengate/internal/testkit/sdkdriver"
 )
@@ -33,20 +36,65 @@ func (w *world) sdks() group {
 		if !slices.Contains([]string{"go", "node", "python", "python-async"}, d.Name) {
 			continue // Deno and Bun run the same SDK as Node
 		}
-		unlimited, limited := "sdk-"+d.Name+"-unlimited", "sdk-"+d.Name+"-limited"
+		unlimited, limited, memory := "sdk-"+d.Name+"-unlimited", "sdk-"+d.Name+"-limited", "sdk-"+d.Name+"-memory"
 		g.cases = append(g.cases,
 			kase{unlimited, "pushed and handled without a rate limit", func(ctx context.Context, length time.Duration) (sample, error) {
 				return w.sdkUnlimited(ctx, d, length)
 			}},
 			kase{limited, "pushes and deliveries under a plan", func(ctx context.Context, length time.Duration) (sample, error) {
 				return w.sdkLimited(ctx, d, max(length, sdkLimitedTime))
+			}},
+			kase{memory, "a consumer's memory over 100,000 messages", func(ctx context.Context, _ time.Duration) (sample, error) {
+				return w.sdkMemory(ctx, d)
 			}})
-		g.once = append(g.once, limited)
+		g.once = append(g.once, limited, memory)
 		if d.Name != "go" {
 			g.ratios = append(g.ratios, ratio{d.Name + " / Go, unlimited", unlimited, "sdk-go-unlimited", 0, 0})
 		}
 	}
+	g.ratios = append(g.ratios, ratio{"Python, blocking / async", "sdk-python-unlimited", "sdk-python-async-unlimited", 0.5, 0.5})
 	return g
+}
+
+// sdkMemory lets a consumer with default options work off a backlog. One that kept its messages would grow by over 80 MiB.
+func (w *world) sdkMemory(ctx context.Context, d sdkdriver.Driver) (sample, error) {
+	const messages, perPush = 100_000, 500
+	url, key, queue := w.up.Credentials.GatewayURL, w.up.Credentials.APIKey, fresh("sdk")
+	c, err := client.New(client.Options{URLs: []string{url}, Key: key})
+	if err != nil {
+		return sample{}, err
+	}
+	defer c.Close()
+	items := slices.Repeat([]client.Item{{Queue: queue, Payload: strings.Repeat("x", 1024)}}, perPush)
+	for range messages / perPush {
+		if _, err := c.PushAll(ctx, items...); err != nil {
+			return sample{}, err
+		}
+	}
+	p, err := d.Start(ctx)
+	if err != nil {
+		return sample{}, err
+	}
+	defer p.Close()
+	var statm struct{ Early, Late string }
+	err = p.Call(ctx, map[string]any{
+		"op": "drain", "client": map[string]any{"url": url, "key": key}, "queue": queue, "group": "bench", "from": "all", "count": messages,
+	}, &statm)
+	if err != nil {
+		return sample{}, err
+	}
+	var mib [2]float64
+	for i, text := range []string{statm.Early, statm.Late} {
+		var size, resident int
+		if _, err := fmt.Sscan(text, &size, &resident); err != nil {
+			return sample{}, fmt.Errorf("read the driver's memory from %q: %w", text, err)
+		}
+		mib[i] = float64(resident*os.Getpagesize()) / (1 << 20)
+	}
+	return sample{figures: []figure{
+		{"resident memory after 100,000 messages of 1 KiB", "MiB", mib[1], 0, 0},
+		{"growth since message 20,000", "MiB", mib[1] - mib[0], 40, 40},
+	}}, nil
 }
 
 // sdkLoad runs a driver's load command and returns the messages that it pushed and handled in time. An error that
