@@ -93,4 +93,4 @@ class BacklogWatch:
                 suspects.append((name, delayed or state.behind or unstarted))
                 state.checks = 0
             state.behind = False
-        return max(suspects, key=lambda suspect: suspect[1], default=None)
+        return max(suspects, key=lambda suspect: suspect[1]) if suspects else None

@@ -17,6 +17,12 @@ def _patched() -> bool:
     return bool(monkey and monkey.is_module_patched("threading"))
 
 
+def halt_after_fork(pid: int) -> None:
+    """Blocks forever unless this is the process `pid`. Unlike a thread, a greenlet survives a fork."""
+    if os.getpid() != pid:
+        threading.Event().wait()
+
+
 def new_event_loop() -> asyncio.AbstractEventLoop:
     if not _patched():
         return asyncio.new_event_loop()
@@ -25,10 +31,8 @@ def new_event_loop() -> asyncio.AbstractEventLoop:
     select = selector.select
 
     def select_in_owner(timeout: float | None = None) -> Any:
-        # Unlike a thread, a greenlet survives a fork. In the child it must not read the parent's sockets.
         events = select(timeout)
-        if os.getpid() != pid:
-            threading.Event().wait()
+        halt_after_fork(pid)  # a child must not read the parent's sockets
         return events
 
     selector.select = select_in_owner

@@ -3,6 +3,7 @@
 import asyncio
 import concurrent.futures
 import contextvars
+import os
 import threading
 from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
@@ -162,8 +163,11 @@ class HandlerThreads:
         return asyncio.wrap_future(future)
 
     def _serve(self) -> None:
+        pid = os.getpid()
         while True:
-            if self._queued.acquire(timeout=_IDLE_SECONDS):
+            queued = self._queued.acquire(timeout=_IDLE_SECONDS)
+            _gevent.halt_after_fork(pid)
+            if queued:
                 self._jobs.popleft()()
             elif self._idle.acquire(blocking=False):
                 return

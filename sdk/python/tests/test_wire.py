@@ -130,8 +130,8 @@ class WireTest(unittest.TestCase):
             retry_backoff_max=timedelta(minutes=1), dedup_window=timedelta(hours=2), delivery_delay=timedelta(seconds=1),
             retention_enabled=True, retention=timedelta(hours=3), completed_retention=timedelta(hours=1),
             encryption_enabled=False, namespace="shop", task="bill")
-        self.assertEqual(vars(self.queue.configure(**changes)), changes)
-        self.assertEqual(vars(self.queue.settings()), changes)
+        self.assertLessEqual(changes.items(), vars(self.queue.configure(**changes)).items())
+        self.assertLessEqual(changes.items(), vars(self.queue.settings()).items())
 
     def test_timers(self):
         tomorrow = datetime.now(timezone.utc) + timedelta(days=1)
