@@ -21,10 +21,11 @@ KAFKAJS := test/e2e/testdata/kafka
 NPM_FLAGS := --no-audit --no-fund --no-update-notifier
 NPM := npm --prefix $(WEB) $(NPM_FLAGS)
 TS := sdk/typescript
+FRAMEWORKS := sdk/conformance/testdata/frameworks
 SAME_NAME := client/control broker/internal/kafka
 ARGS ?=
 
-.PHONY: help build dashboard run install dist cross test test/long test/long-go test/tour test/go test/sdk test/browser test/race test/e2e test/deploy compat fuzz bench
+.PHONY: help build dashboard run install dist cross test test/long test/long-go test/tour test/go test/sdk test/clients test/browser test/race test/e2e test/deploy compat fuzz bench
 .PHONY: lint fmt generate baseline verify check rel rel-gateway rel-kafka rel-nightly rel-mutants rel-test need-node browser-setup sdk-setup test-setup
 
 help: ## print this help
@@ -110,6 +111,16 @@ test/go: ## the Go tests, end-to-end and long ones included; needs no Node
 test/sdk: sdk-setup ## the conformance suite for all SDKs, and their packages and guides; ARGS passes flags to go test
 	@scripts/need.sh postgres redis
 	QUEENGATE_TEST_SDKS=all $(TESTENV) $(GOTEST) ./sdk/conformance $(ARGS)
+
+bin/frameworks/.packages: $(FRAMEWORKS)/requirements.txt
+	@scripts/need.sh python
+	rm -rf $(@D)
+	PYTHON_MODULES=pip scripts/python.sh -m pip install --quiet --no-deps --disable-pip-version-check --root-user-action ignore --target $(@D) -r $<
+	@touch $@
+
+test/clients: $(TS)/dist/.built $(FRAMEWORKS)/node_modules/.packages bin/frameworks/.packages ## the SDKs inside Django, gunicorn, FastAPI and Jest, which it installs
+	@scripts/need.sh postgres redis
+	QUEENGATE_TEST_FRAMEWORKS="$(CURDIR)/bin/frameworks" $(TESTENV) $(GOTEST) -parallel 4 -run '^TestFrameworks$$' ./sdk/conformance $(ARGS)
 
 # The browser tests run the dashboard's examples for every SDK.
 browser-setup: $(WEB)/node_modules/.all-packages $(TS)/dist/.built
