@@ -36,7 +36,7 @@ func (b *Broker) routes() httpapi.Routes {
 		SpoolUsage: func() (int, int) { return b.spool.Messages(), int(b.spool.Stats().Quarantined) },
 	}
 	kafkaAPI := b.newKafka()
-	kafkaAPI.Activity, kafkaAPI.History = b.activity, b.history
+	kafkaAPI.Statistics = kafkaStatistics{b}
 	all := b.coreRoutes()
 	for _, group := range []httpapi.Routes{
 		b.ephemeral.Routes(),

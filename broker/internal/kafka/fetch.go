@@ -74,7 +74,7 @@ func (api *API) fetch(c *call, req *kmsg.FetchRequest) (kmsg.Response, error) {
 				return nil, fmt.Errorf("partition %q of %q: %w", r.Partition, r.Queue, err)
 			}
 			c.size += len(out.RecordBatches)
-			api.History.Fetched(c.Caller.Tenant, r, time.Now())
+			api.Statistics.Fetched(c.Caller.Tenant, r)
 		}
 	}
 	return resp, nil

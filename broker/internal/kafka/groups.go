@@ -9,7 +9,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/queengate/queengate/broker/internal/activity"
 	"github.com/queengate/queengate/broker/internal/httpapi"
 	"github.com/queengate/queengate/broker/internal/kafka/coordinator"
 	"github.com/queengate/queengate/internal/kafkawire"
@@ -61,7 +60,7 @@ func (api *API) touch(c *call, group, member string) (coordinator.Status, error)
 	defer cancel()
 	st, err := api.DB.TouchKafkaMember(ctx, c.Caller.Tenant, group, member)
 	if err == nil && st.Known {
-		api.Activity.Begin(activity.OfKafkaMembers(c.Caller.Tenant, group)).End(false)
+		api.Statistics.Heartbeat(c.Caller.Tenant, group)
 	}
 	return st, err
 }

@@ -11,9 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/queengate/queengate/broker/fuse"
-	"github.com/queengate/queengate/broker/internal/activity"
 	"github.com/queengate/queengate/broker/internal/authn"
-	"github.com/queengate/queengate/broker/internal/history"
 	"github.com/queengate/queengate/broker/internal/httpapi"
 	"github.com/queengate/queengate/broker/internal/kafka/coordinator"
 	"github.com/queengate/queengate/broker/segment"
@@ -50,12 +48,18 @@ type Append struct {
 	Results []fuse.Result
 }
 
+// Statistics records what consumers do.
+type Statistics interface {
+	Fetched(tenant uuid.UUID, r *wire.FetchResult)
+	Heartbeat(tenant uuid.UUID, group string)
+	Committed(tenant uuid.UUID, topic, group string, records int64)
+}
+
 // API serves the routes of this package.
 type API struct {
-	DB       Store
-	Commits  *Commits
-	Activity *activity.Tracker
-	History  *history.Recorder
+	DB         Store
+	Commits    *Commits
+	Statistics Statistics
 
 	Queue   func(tenant uuid.UUID, name string) (*store.Queue, error) // cached; nil if there is none
 	Resolve func(caller *authn.Identity, pairs []store.Pair) ([]store.Partition, error)

@@ -6,7 +6,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/queengate/queengate/broker/internal/activity"
 	"github.com/queengate/queengate/broker/internal/httpapi"
 	"github.com/queengate/queengate/broker/internal/kafka/coordinator"
 	"github.com/queengate/queengate/broker/store"
@@ -103,20 +102,14 @@ func (api *API) commit(c *call, req *kmsg.OffsetCommitRequest) (kmsg.Response, e
 	return resp, nil
 }
 
-// recordCommit counts a commit in the statistics: as a poll, because a fetch names no group, and as an ack of the records
-// that it passed.
+// recordCommit reports how many records a commit passed in each topic.
 func (api *API) recordCommit(commit *coordinator.Commit, pairs []store.Pair) {
 	byTopic := map[string]int64{}
 	for i, pair := range pairs {
 		byTopic[pair.Queue] += commit.Advanced[i]
 	}
 	for topic, records := range byTopic {
-		key := activity.OnQueue(commit.Tenant, topic, commit.Group)
-		api.Activity.Begin(key).End(false)
-		if records > 0 {
-			api.Activity.Acked(key)
-			api.History.Add(commit.Tenant, topic, store.Activity{AckRequests: 1, AckSuccess: records})
-		}
+		api.Statistics.Committed(commit.Tenant, topic, commit.Group, records)
 	}
 }
 
