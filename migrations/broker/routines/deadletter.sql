@@ -178,8 +178,7 @@ BEGIN
 END
 $$;
 
--- queen.error_signature must agree with signatureOf in broker/internal/dlq: it replaces the ids and numbers in the first 512
--- characters of an error.
+-- queen.error_signature is the form of earlier releases, which replaces status codes too. The current one is in signatures.sql.
 CREATE OR REPLACE FUNCTION queen.error_signature(p_error text) RETURNS text
 LANGUAGE sql IMMUTABLE AS $$
     SELECT regexp_replace(regexp_replace(queen.cut_text(p_error, 512) COLLATE "C",
