@@ -92,12 +92,8 @@ func (c *Client) Configure(ctx context.Context, queue string, o QueueOptions, mo
 	if err == nil && !answer.Configured {
 		err = r.strange(errors.New("the queue is not configured"))
 	}
-	if err == nil && o.Unordered != nil && *o.Unordered {
-		// An older server ignores the option.
-		var echo struct{ Options struct{ Unordered bool } }
-		if err = r.decode(&echo); err == nil && !echo.Options.Unordered {
-			err = errors.New("this server has no unordered queues; upgrade it")
-		}
+	if err == nil && o.Unordered != nil && *o.Unordered && !answer.Options.Unordered { // an older server ignores the option
+		err = errors.New("this server has no unordered queues; upgrade it")
 	}
 	return answer.Options, err
 }

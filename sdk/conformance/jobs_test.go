@@ -1,11 +1,103 @@
 package conformance
 
 import (
+	"slices"
 	"strings"
 	"time"
 )
 
 // Scenarios of independent jobs: on an ordered queue, where the consumer must name the remedy, and on an unordered one.
+
+func (s *session) seedUnordered(jobs int) {
+	s.Helper()
+	do[any](s, "configure", fields{"options": fields{"unordered": true}})
+	s.seed("Default", numbered(jobs)...)
+}
+
+// take returns the next n deliveries, whose handlers thus all run at once.
+func (c *consumer) take(n int) (running []delivery) {
+	c.s.Helper()
+	for range n {
+		running = append(running, c.next())
+	}
+	return running
+}
+
+// wantEachOnce requires that the handler has been called once for each of the numbered jobs.
+func (c *consumer) wantEachOnce(jobs int) {
+	c.s.Helper()
+	var ids []string
+	for _, e := range c.Events("message") {
+		ids = append(ids, e.Message.TransactionID)
+	}
+	equal(c.s, "the handled jobs", slices.Sorted(slices.Values(ids)), slices.Sorted(slices.Values(numbered(jobs))))
+}
+
+func slowJobs(s *session) {
+	s.seedUnordered(400)
+	c := s.consume(fields{"concurrency": 16})
+	var held []delivery
+	for n := range 400 {
+		if d := c.next(); n%50 == 0 {
+			held = append(held, d)
+		} else {
+			d.complete()
+		}
+	}
+	s.awaitDepth(8)
+	for _, d := range held {
+		d.complete()
+	}
+	s.awaitDepth(0)
+	c.stop()
+	c.wantEachOnce(400)
+	c.wantNoLog()
+}
+
+// concurrentJobs handles 200 jobs in ten rounds, each with 20 handlers running at once.
+func concurrentJobs(s *session) {
+	s.seedUnordered(200)
+	c := s.consume(fields{"concurrency": 20})
+	for round := 1; round <= 10; round++ {
+		running := c.take(20)
+		equal(s, "started handlers", len(c.Events("message")), 20*round)
+		for _, d := range running {
+			d.complete()
+		}
+	}
+	s.awaitDepth(0)
+	c.stop()
+	c.wantEachOnce(200)
+	c.wantNoLog()
+}
+
+func failedJob(s *session) {
+	s.seedUnordered(4)
+	c := s.consume(fields{"backoffMs": hour})
+	c.expect("m0", 1).throw("down")
+	c.expect("m1", 1).reply("later", fields{"delayMs": hour})
+	equal(s, "the error of the commit", c.expect("m2", 1).commit(pushStep(s.queue+"-out", "m2")).Error, nil)
+	d := c.next() // a stalled consumer may have given it back once
+	equal(s, "the last job", d.TransactionID, "m3")
+	d.complete()
+	s.awaitDepth(2)
+	c.stop()
+	s.wantStored(s.queue+"-out", "m2")
+}
+
+func unorderedLimits(s *session) {
+	do[any](s, "configure", fields{"options": fields{"unordered": true, "maxBatch": 2, "maxLeases": 2}})
+	s.seed("Default", numbered(6)...)
+	var sizes []int
+	for _, wait := range []int{30_000, 30_000, 0} {
+		sizes = append(sizes, len(do[[]any](s, "pop", group(fields{"waitMs": wait}))))
+	}
+	equal(s, "the sizes of three pops", sizes, []int{2, 2, 0})
+
+	// An older server ignores the option, which must not pass unnoticed.
+	s.inject("/configure", 1, func(x *exchange, _ func()) { x.respond(200, `{"configured":true,"options":{}}`) })
+	s.fail("configure", fields{"options": fields{"unordered": true}}, "invalid_argument", "none")
+}
 
 const backlogWarningText = "has a backlog while workers are idle"
 

@@ -74,6 +74,10 @@ var scenarios = []scenario{
 	{"server without next", serverWithoutNext, 0},
 	{"next batch lost", nextBatchLost, slow},
 
+	{"unordered: slow jobs delay no other", slowJobs, 0},
+	{"unordered: concurrency in one partition", concurrentJobs, slow},
+	{"unordered: a failed job delays no other", failedJob, 0},
+	{"unordered: limits", unorderedLimits, 0},
 	{"backlog in one partition", backlogWarning, slow},
 	{"backlog behind a failing message", backlogBehindFailure, slow},
 	{"backlog behind a slow message", backlogBehindSlowMessage, slow},

@@ -64,7 +64,7 @@ func TestTypeScript(t *testing.T) {
 		t.Error(err)
 	}
 	app.run(t, source.dir+"/node_modules/.bin/tsc", "--strict", "--module", "nodenext", "--rewriteRelativeImportExtensions", "--skipLibCheck",
-		"--typeRoots", source.dir+"/node_modules/@types", "--types", "node", "readme.ts", "producer.ts", "worker.ts", "features.ts")
+		"--typeRoots", source.dir+"/node_modules/@types", "--types", "node", "readme.ts", "jobs.ts", "producer.ts", "worker.ts", "features.ts")
 
 	// With two copies of the package, a consumer would not recognise the other's Reject.
 	t.Run("require and import", func(t *testing.T) {
@@ -92,6 +92,7 @@ func TestTypeScript(t *testing.T) {
 	}
 	t.Run("guide", func(t *testing.T) {
 		app.key = server.newKey(t, fields{})
+		app.runExample(t, files["jobs.ts"], "node", "jobs.js")
 		app.runExample(t, files["producer.ts"], "node", "producer.js")
 		app.runExample(t, "// prints: order-3 duplicate", "node", "producer.js")
 		runWorker(t, server, app)

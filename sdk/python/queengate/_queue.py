@@ -206,10 +206,10 @@ class AsyncQueue(Generic[T]):
     ) -> QueueSettings:
         """Creates the queue if needed, changes the given settings and keeps the others. Returns all of them."""
         body = encode_object(queue=self.name, mode="merge", options=encode_settings(locals()))
-        settings = decode_settings((await self._transport.request("POST", "configure", body)).body["options"])
-        if unordered and not settings.unordered:
+        options = (await self._transport.request("POST", "configure", body)).body["options"]
+        if unordered and not options.get("unordered"):
             raise invalid("this server has no unordered queues; upgrade it")
-        return settings
+        return decode_settings(options)
 
     async def settings(self) -> QueueSettings:
         """Returns the queue's settings. Raises NotFoundError if it does not exist."""

@@ -129,9 +129,9 @@ class WireTest(unittest.TestCase):
             lease=timedelta(seconds=5), retry_limit=0, max_deliveries=4, retry_backoff=timedelta(milliseconds=1500),
             retry_backoff_max=timedelta(minutes=1), dedup_window=timedelta(hours=2), delivery_delay=timedelta(seconds=1),
             retention_enabled=True, retention=timedelta(hours=3), completed_retention=timedelta(hours=1),
-            encryption_enabled=False, namespace="shop", task="bill")
-        self.assertLessEqual(changes.items(), vars(self.queue.configure(**changes)).items())
-        self.assertLessEqual(changes.items(), vars(self.queue.settings()).items())
+            encryption_enabled=False, namespace="shop", task="bill", unordered=True, max_batch=2, max_leases=3)
+        self.assertEqual(vars(self.queue.configure(**changes)), changes)
+        self.assertEqual(vars(self.queue.settings()), changes)
 
     def test_timers(self):
         tomorrow = datetime.now(timezone.utc) + timedelta(days=1)

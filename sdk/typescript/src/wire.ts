@@ -232,6 +232,12 @@ export interface QueueOptions {
   encryptionEnabled: boolean;
   namespace: string;
   task: string;
+  /** Messages of one partition are handled in parallel, and a retry delays no other. It cannot be turned off again. */
+  unordered: boolean;
+  /** With `unordered`, the most messages per pop; 1 unless set. */
+  maxBatch: number;
+  /** With `unordered`, the most leases per partition and group; 0 for no limit. */
+  maxLeases: number;
 }
 
 export interface ConfigureAnswer {
