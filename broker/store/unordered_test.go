@@ -10,6 +10,7 @@ import (
 	"github.com/google/uuid"
 	"pgregory.net/rapid"
 
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -441,6 +442,41 @@ func TestAClaimOfSpansGivesUpOnACursorThatStaysLocked(t *testing.T) {
 	}
 	got, err := w.store.ClaimBundle(w.ctx, []Claim{busy.wish(1), free.wish(1)})
 	if err != nil || got[0][0].Status != ClaimLeased || got[1][0].Status != ClaimTook {
+		t.Errorf("%+v, %v", got, err)
+	}
+}
+
+// A migration locks whole tables. An error would also fail the ordered pops that share the call.
+func TestAClaimOfSpansWaitsForALockedTable(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	j := w.newJobs("")
+	j.push(j.lane, 2)
+	j.expect(1, "0-0#1")
+	tx, err := w.pool.Begin(w.ctx)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = tx.Rollback(w.ctx) }()
+	if _, err := tx.Exec(w.ctx, "LOCK queen.log_spans"); err != nil {
+		t.Fatal(err)
+	}
+	var got [][]Claimed
+	done := make(chan error, 1)
+	go func() {
+		var err error
+		got, err = w.store.ClaimBundle(w.ctx, []Claim{j.wish(1)})
+		done <- err
+	}()
+	testkit.Eventually(t, time.Minute, "the claim to wait longer than it would for a cursor", func() (waits bool) {
+		err := tx.QueryRow(w.ctx, `SELECT EXISTS (SELECT FROM pg_locks WHERE pg_backend_pid() = ANY (pg_blocking_pids(pid))
+			AND waitstart < clock_timestamp() - interval '300 ms')`).Scan(&waits)
+		return err != nil || waits || len(done) > 0
+	})
+	if err := tx.Rollback(w.ctx); err != nil {
+		t.Fatal(err)
+	}
+	if err := <-done; err != nil || got[0][0].Status != ClaimTook {
 		t.Errorf("%+v, %v", got, err)
 	}
 }

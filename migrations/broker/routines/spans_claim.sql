@@ -15,7 +15,7 @@
 -- A candidate whose pop was served from another cursor may have no row.
 --
 -- Acks hold a busy cursor most of the time, so this waits for cursors, in key order, but only briefly. After a lock timeout
--- the caller asks again without p_wait.
+-- the caller asks again without p_wait. That call skips locked cursors, and waits for a locked table as any statement does.
 CREATE OR REPLACE FUNCTION queen.claim_spans(
     p_pop integer[], p_candidate bigint[], p_queue bigint[], p_group text[], p_worker uuid[], p_lease_ms bigint[],
     p_budget bigint[], p_bytes bigint[], p_memory bigint[], p_auto boolean[], p_window_full bigint[], p_cached bigint[],
@@ -31,7 +31,6 @@ SET enable_bitmapscan = off
 SET enable_hashjoin = off
 SET enable_mergejoin = off
 SET jit = off
-SET lock_timeout = '100ms'
 AS $$
 #variable_conflict use_column
 DECLARE
@@ -55,6 +54,9 @@ DECLARE
 BEGIN
     IF p_relaxed THEN
         PERFORM set_config('synchronous_commit', 'off', true);
+    END IF;
+    IF p_wait THEN
+        PERFORM set_config('lock_timeout', '100ms', true);
     END IF;
     FOR w IN
         SELECT c.id, c.grp COLLATE "C" AS grp, array_agg(c.n ORDER BY c.n) AS candidates
