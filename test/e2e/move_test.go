@@ -30,6 +30,8 @@ func TestMoves(t *testing.T) {
 	s.exec(t, "UPDATE queengate.cells SET class = 'dedicated', capacity_msgs_per_sec = 1e9") // as the plan of newMovable
 	for name, test := range map[string]func(*testing.T, *twoCells){
 		"everything comes along":              testMoveKeepsEverything,
+		"unordered jobs come along":           testMoveKeepsJobs,
+		"an export keeps unordered jobs":      testExportKeepsJobs,
 		"clients see no error":                testMoveUnderLoad,
 		"Kafka clients carry on":              testMoveWithKafkaClients,
 		"the old cell refuses":                testMoveFence,
