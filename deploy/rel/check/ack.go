@@ -67,11 +67,11 @@ func (j *judge) grant(c *cursor, leaseID string) *grant {
 	return held.grants[i]
 }
 
-// supersededBy returns a delivery of the same partition and group that surely came after g, nil when there is none yet.
+// supersededBy returns a delivery that has certainly replaced g, or nil if there is none yet.
 func supersededBy(g *grant) *grant {
 	list := g.cursor.grants
 	for i := len(list) - 1; i >= 0 && list[i] != g; i-- {
-		if list[i].inv > g.ret {
+		if list[i].replaces(g) {
 			return list[i]
 		}
 	}
@@ -152,10 +152,13 @@ func (j *judge) settle(o *operation, e *hist.Event, bundles []*bundle) {
 		if e.F == hist.Ack && e.Kind != hist.Fail {
 			b.cursor.acks++
 		}
-		switch kind {
-		case hist.OK:
+		switch {
+		case kind == hist.Fail:
+		case b.cursor.lane.unordered():
+			b.cursor.ackJobs(o, e, b, kind == hist.Info)
+		case kind == hist.OK:
 			j.effect(o, e, b)
-		case hist.Info:
+		default:
 			j.perhaps(o, e, b)
 		}
 	}

@@ -36,6 +36,8 @@ type cursor struct {
 
 	// For dead letters: what acks said about an offset.
 	completed, maybe, failed bitset
+
+	jobs map[int64]*job // of an unordered queue, by offset
 }
 
 // step says that from at on everything up to offset was acknowledged.
@@ -222,7 +224,7 @@ func (j *judge) delivered(o *operation, e *hist.Event, a *hist.PopArgs, c *curso
 	if s, ok := j.sought[c.reader()]; ok && s.ret > o.inv {
 		moved = true // by hand, while this pop was under way
 	}
-	if !moved {
+	if !moved && !l.unordered() {
 		j.begins(o, e, c, first, held == nil)
 	}
 	if held == nil {
@@ -243,7 +245,12 @@ func (j *judge) delivered(o *operation, e *hist.Event, a *hist.PopArgs, c *curso
 		cursor: c, lease: held, inv: o.inv, ret: int64(e.T), first: first, last: last, until: o.inv + int64(duration), length: int64(duration), op: e.Op,
 		attempt: ms[0].DeliveryAttempt,
 	}
-	if !moved {
+	if l.unordered() {
+		for i := range ms {
+			x := c.job(ms[i].Offset)
+			x.grants = append(x.grants, g)
+		}
+	} else if !moved {
 		j.attempts(c, g, ms)
 		j.waited(c, g)
 	}

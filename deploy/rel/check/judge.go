@@ -341,6 +341,10 @@ func (j *judge) finish(opt Options) {
 		j.times(l)
 		j.duplicates(l)
 		for _, c := range l.cursors() {
+			if l.unordered() {
+				j.checkJobs(c)
+				continue
+			}
 			j.overlaps(c)
 			j.completeness(c)
 		}

@@ -145,7 +145,7 @@ func (j *judge) linear(opt Options) {
 
 // history returns the operations of a cursor for porcupine, none when something about it is not in the model.
 func (c *cursor) history() []porcupine.Operation {
-	if !c.fromStart() || c.lane.deletes() || len(c.grants) == 0 {
+	if !c.fromStart() || c.lane.deletes() || c.lane.unordered() || len(c.grants) == 0 {
 		return nil
 	}
 	var ops []porcupine.Operation

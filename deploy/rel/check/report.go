@@ -186,13 +186,13 @@ func moment(t int64) string {
 func (j *judge) excuse(r Rule) string {
 	if j.anew {
 		switch r {
-		case O1, O2, O3, O6, D1, D4, X2, A1, A2, A3, A6, LIN, T1, T3:
+		case O1, O2, O3, O6, D1, D4, X2, A1, A2, A3, A6, LIN, T1, T3, J1, J2, J3:
 			return "a queue was deleted during the run: offsets began anew"
 		}
 	}
 	if j.faults.lossy {
 		switch r {
-		case O2, O4, O6, D1, D4, X2, L1, L2, A1, A2, A3, A4, A5, A6, T1, T2, Q7, R1, R2, K1, K2, K3, K4, K5, K6, T4, S9, M1, M2, M4:
+		case O2, O4, O6, D1, D4, X2, L1, L2, A1, A2, A3, A4, A5, A6, T1, T2, Q7, R1, R2, K1, K2, K3, K4, K5, K6, T4, S9, M1, M2, M4, J1, J2, J3:
 			return "a failover lost commits by design"
 		}
 	}

@@ -73,6 +73,9 @@ const (
 	M5              // no timer is late
 	U1              // a lost cell or a rolling restart fails no other request
 	U2              // and strands no lease
+	J1              // no job of an unordered queue is lost
+	J2              // no job has two live leases
+	J3              // no job returns after a successful ack
 	ruleCount
 )
 
@@ -144,6 +147,9 @@ var promises = [ruleCount]struct{ name, text string }{
 	M3:  {"M3", "no timer fires before its delay has passed"},
 	M4:  {"M4", "a timer stays pending until it fires, is cancelled or is replaced"},
 	M5:  {"M5", "a timer fires within a second of its due time, or by a fault's recovery deadline"},
+	J1:  {"J1", "every job of an unordered queue returns until an ack completes it"},
+	J2:  {"J2", "no job has two live leases in a group"},
+	J3:  {"J3", "no job returns after a successful ack"},
 }
 
 // String returns the name of the rule.
@@ -163,6 +169,7 @@ var mustSee = map[string][]Rule{
 	"W7":  {Q7, A4},
 	"W8":  {R1, R2, A1},
 	"W11": {V1, D1},
+	"W12": {J1, J2, J3, D1},
 	"W13": {B1, D4, B2},
 	"W3":  {K1, K5, K6},
 	"W3b": {K4},

@@ -45,6 +45,8 @@ type Queue struct {
 	DedupMs     int64    `json:"dedupMs"` // 0: no window
 	RetryLimit  int      `json:"retryLimit"`
 	DeadLetters bool     `json:"deadLetters,omitzero"`
+	Unordered   bool     `json:"unordered,omitzero"`
+	MaxBatch    int      `json:"maxBatch,omitzero"` // of an unordered queue
 	// What deletes messages; 0 is never.
 	RetentionMs          int64   `json:"retentionMs,omitzero"`
 	CompletedRetentionMs int64   `json:"completedRetentionMs,omitzero"`

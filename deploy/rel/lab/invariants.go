@@ -76,7 +76,23 @@ var invariants = []struct{ name, query string }{
 	{
 		"no cursor and no lease reaches past the end of its log",
 		`SELECT count(*), min(c.partition_id::text || ' of ' || c.consumer_group) FROM queen.log_consumers c JOIN queen.log_partitions p ON p.id = c.partition_id
-		WHERE c.committed > p.last_offset OR c.batch_end > p.last_offset`,
+		WHERE c.committed > p.last_offset OR c.batch_end > p.last_offset OR c.handed_to > p.last_offset`,
+	},
+	{
+		"an unordered cursor's counters, committed offset and next due times match its spans",
+		`SELECT count(*), min(c.partition_id::text || ' of ' || c.consumer_group) FROM queen.log_consumers c CROSS JOIN LATERAL (
+			SELECT coalesce(sum(s.last_offset - s.first_offset + 1), 0) AS unfinished, count(s.lease) AS leases, min(s.first_offset) AS first,
+				bool_and((s.due >= CASE WHEN s.lease IS NULL THEN c.next_retry ELSE c.next_expiry END) IS TRUE) AS findable
+			FROM queen.log_spans s WHERE s.partition_id = c.partition_id AND s.consumer_group = c.consumer_group) s
+		WHERE c.handed_to IS NOT NULL AND (NOT s.findable
+			OR (c.unfinished, c.leases, c.committed) IS DISTINCT FROM (s.unfinished, s.leases, coalesce(s.first - 1, c.handed_to)))`,
+	},
+	{
+		"spans do not overlap, and lie within what their cursor has delivered",
+		`SELECT count(*), min(partition_id::text || ' at ' || first_offset) FROM (
+			SELECT *, lag(last_offset) OVER (PARTITION BY partition_id, consumer_group ORDER BY last_offset) AS previous FROM queen.log_spans) s
+		WHERE first_offset <= previous OR NOT EXISTS (SELECT FROM queen.log_consumers c
+			WHERE c.partition_id = s.partition_id AND c.consumer_group = s.consumer_group AND c.handed_to >= s.last_offset)`,
 	},
 	{
 		"a queue counts its partitions, a tenant its queues",

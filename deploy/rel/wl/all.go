@@ -9,6 +9,7 @@ var all = map[string]func() Workload{
 	"W7":  Letters,
 	"W8":  Retention,
 	"W11": Wake,
+	"W12": jobs,
 	"W13": Outage,
 
 	"W3":  register,

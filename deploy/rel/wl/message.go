@@ -26,6 +26,9 @@ func (a *Actor) configure(ctx context.Context, at Node, q *hist.Queue) error {
 		"retentionEnabled": q.RetentionMs > 0 || q.CompletedRetentionMs > 0, "retentionSeconds": q.RetentionMs / 1000,
 		"completedRetentionSeconds": q.CompletedRetentionMs / 1000, "maxWaitTimeSeconds": q.MaxWaitMs / 1000,
 	}
+	if q.Unordered {
+		options["unordered"], options["maxBatch"] = true, q.MaxBatch
+	}
 	if kind := a.Configure(ctx, at, q.Name, options); kind != hist.OK {
 		return fmt.Errorf("configure %s at %s: the call ended in %s; see the history", q.Name, at.Name, kind)
 	}

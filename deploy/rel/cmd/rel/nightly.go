@@ -102,7 +102,7 @@ func matrix(seed uint64) []cell {
 // moves is a cell in which the cluster moves to a second cell and back, once for each action of N26.
 func moves(actions ...string) cell {
 	c := cell{
-		Workloads: []string{"W1", "W2", "W5b", "W6", "W7", "W9", "W10", "W3"}, Brokers: 2, Gateways: 2, Quota: "local", Once: true, Polls: 3,
+		Workloads: []string{"W1", "W2", "W5b", "W6", "W7", "W9", "W10", "W12", "W3"}, Brokers: 2, Gateways: 2, Quota: "local", Once: true, Polls: 3,
 		Quiet: time.Second, Floors: hist.Floors{Pushes: 300},
 	}
 	for _, action := range actions {
