@@ -7,6 +7,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/queengate/queengate/broker/seal"
 	"github.com/queengate/queengate/internal/spool"
 	"github.com/queengate/queengate/wire"
 )
@@ -74,13 +75,34 @@ func (d *drainBatch) strand(tenant uuid.UUID) error {
 	return nil
 }
 
+// DecryptStranded replaces encrypted records by plaintext, because the cell that receives them need not have this cell's keys.
+// A record that does not decrypt stays as it is.
+func DecryptStranded(keys *seal.Ring, records [][]byte) {
+	for i, data := range records {
+		if rec, err := DecodeRecord(data); err == nil && rec.Sealed {
+			at := rec.place()
+			if rec.Payload, err = keys.Open(nil, &at, rec.TransactionID, rec.Payload); err == nil {
+				rec.Sealed = false
+				records[i] = rec.Encode(nil)
+			}
+		}
+	}
+}
+
 // StoreStranded stores records that a broker has passed to Deps.Strand. They may arrive more than once, so each is
 // searched for first.
 func (s *Spool) StoreStranded(tenant uuid.UUID, records [][]byte) error {
 	d := &drainBatch{s: s, started: time.Now(), forwarded: true}
 	for _, data := range records {
-		if rec, err := DecodeRecord(data); err != nil || rec.Tenant != tenant {
+		rec, err := DecodeRecord(data)
+		if err != nil || rec.Tenant != tenant {
 			return wire.Errorf(wire.InvalidRequest, "records: want spool records of the token's tenant")
+		}
+		if !rec.Sealed { // it may end in the quarantine, which holds no plaintext
+			if err := s.Encrypt(&rec); err != nil {
+				return err
+			}
+			data = rec.Encode(nil)
 		}
 		d.add(&spool.Record{Data: data, Unsure: true, Since: d.started.Add(-quarantineLookback)})
 	}

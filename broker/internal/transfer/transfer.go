@@ -10,6 +10,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/queengate/queengate/broker/internal/httpapi"
+	"github.com/queengate/queengate/broker/internal/spooling"
 	"github.com/queengate/queengate/broker/seal"
 	"github.com/queengate/queengate/internal/movewire"
 	"github.com/queengate/queengate/wire"
@@ -78,6 +79,7 @@ func (api *API) run(ctx context.Context, tenant uuid.UUID, in *movewire.Message)
 	if err != nil {
 		return nil, err
 	}
+	spooling.DecryptStranded(api.Keys, out.Records)
 	if b := out.Broker; b != nil {
 		b.MaxBodyBytes, b.Spooled, b.Encrypts = api.MaxBodyBytes, api.Spooled(tenant), api.Keys.Seals()
 		for _, id := range api.Keys.IDs() {
