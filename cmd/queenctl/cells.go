@@ -19,16 +19,17 @@ func (a *app) cellsCommand() *cobra.Command {
 	create := command(a.admin, "create CELL", "Register a pool of brokers", func(ctx context.Context, c *control.Client, args []string) error {
 		return show(c.CreateCell(ctx, wire.CellCreate{Slug: args[0], CellPatch: patch}))
 	})
-	update := command(a.admin, "update CELL", "Change a cell's brokers, class or status", func(ctx context.Context, c *control.Client, args []string) error {
+	update := command(a.admin, "update CELL", "Change a cell's brokers, class, status or region", func(ctx context.Context, c *control.Client, args []string) error {
 		return show(c.UpdateCell(ctx, args[0], patch))
 	}, names)
 	for _, cmd := range []*cobra.Command{create, update} {
 		cmd.Flags().Var(ifGiven(&patch.BaseURL, verbatim), "brokers", "`addresses` of the brokers, http://host:port, separated by commas")
 		cmd.Flags().Var(ifGiven(&patch.Class, verbatim), "class", "`class`: shared or dedicated")
 		cmd.Flags().Var(ifGiven(&patch.Status, verbatim), "status", "`status`: active, draining or dead")
+		cmd.Flags().Var(ifGiven(&patch.Region, verbatim), "region", "`region`, in which a drain keeps the cell's clusters; empty clears it")
 	}
 	must(create.MarkFlagRequired("brokers"))
-	update.MarkFlagsOneRequired("brokers", "class", "status")
+	update.MarkFlagsOneRequired("brokers", "class", "status", "region")
 	return group("cells", "Manage pools of brokers",
 		cellTable.listCommand(a, "List cells", (*control.Client).Cells, "q", "status", "class"), create, update, a.drainCellCommand(),
 		a.deleteCommand("cell", "Delete a cell that has no clusters", (*control.Client).DeleteCell, names))

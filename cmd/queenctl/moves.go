@@ -131,7 +131,7 @@ func (a *app) drainCellCommand() *cobra.Command {
 		return a.drain(ctx, c, args[0], plans, flags)
 	}, cellTable.names(a, (*control.Client).Cells))
 	flags.register(cmd)
-	cmd.Flags().StringVar(&flags.Cell, "to", "", "`cell` for all clusters; by default each goes to the least loaded cell that can take it")
+	cmd.Flags().StringVar(&flags.Cell, "to", "", "`cell` for all clusters; by default each goes to the least loaded cell of its region that can take it")
 	return cmd
 }
 
@@ -141,15 +141,18 @@ func planDrain(ctx context.Context, c *control.Client, cell string, request wire
 	if err != nil {
 		return nil, err
 	}
-	if !slices.ContainsFunc(cells, func(other wire.Cell) bool { return other.Slug == cell }) {
+	i := slices.IndexFunc(cells, func(other wire.Cell) bool { return other.Slug == cell })
+	if i < 0 {
 		return nil, fmt.Errorf("unknown cell %s", cell)
 	}
+	region, where := "", ""
+	if request.Cell == "" && cells[i].Region != "" {
+		region, where = cells[i].Region, " of region "+cells[i].Region
+	}
 	targets := slices.DeleteFunc(cells, func(to wire.Cell) bool {
-		return to.Slug == cell || to.Status != "active" || request.Cell != "" && to.Slug != request.Cell
+		return to.Slug == cell || to.Status != "active" || request.Cell != "" && to.Slug != request.Cell || region != "" && to.Region != region
 	})
-	filter := largePages()
-	filter["cell"] = cell
-	clusters, err := control.Collect(c.Clusters(ctx, filter))
+	clusters, err := clustersIn(ctx, c, cell)
 	if err != nil {
 		return nil, err
 	}
@@ -167,11 +170,17 @@ func planDrain(ctx context.Context, c *control.Client, cell string, request wire
 		}
 		plan, err := placeMove(ctx, c, cluster.Slug, targets, request)
 		if err != nil {
-			return nil, fmt.Errorf("no cell can take cluster %s, so nothing was moved: %w", cluster.Slug, err)
+			return nil, fmt.Errorf("no cell%s can take cluster %s, so nothing was moved: %w", where, cluster.Slug, err)
 		}
 		plans = append(plans, plan)
 	}
 	return plans, nil
+}
+
+func clustersIn(ctx context.Context, c *control.Client, cell string) ([]wire.Cluster, error) {
+	filter := largePages()
+	filter["cell"] = cell
+	return control.Collect(c.Clusters(ctx, filter))
 }
 
 // placeMove returns the plan for the least loaded target that accepts the cluster, and adds the cluster to that target's load.
@@ -193,12 +202,17 @@ func placeMove(ctx context.Context, c *control.Client, cluster string, targets [
 	return wire.MovePlan{}, cmp.Or(refusals, errors.New("there is no active target"))
 }
 
-// drain closes the cell to new clusters and queues all moves. Gateways run them a few at a time.
+// drain closes the cell to new clusters and queues all moves. Gateways run them a few at a time. Its jobs include
+// those that an earlier command has started.
 func (a *app) drain(ctx context.Context, c *control.Client, cell string, plans []wire.MovePlan, flags moveFlags) (failures error) {
 	if _, err := c.UpdateCell(ctx, cell, wire.CellPatch{Status: new("draining")}); err != nil {
 		return err
 	}
-	jobs := []wire.Move{}
+	jobs, err := control.Collect(c.Moves(ctx, largePages()))
+	if err != nil {
+		return err
+	}
+	jobs = slices.DeleteFunc(append([]wire.Move{}, jobs...), func(m wire.Move) bool { return m.Kind != "move" || m.From != cell || m.FinishedAt != nil })
 	for _, plan := range plans {
 		flags.Cell = plan.To
 		if job, err := c.MoveCluster(ctx, plan.Cluster, flags.MoveRequest); err != nil {
@@ -214,5 +228,16 @@ func (a *app) drain(ctx context.Context, c *control.Client, cell string, plans [
 		}
 		jobs[i] = job
 	}
+	if flags.wait && failures == nil {
+		failures = checkEmpty(ctx, c, cell)
+	}
 	return errors.Join(printList(a, jobs, moveTable.header, moveTable.cells), failures)
+}
+
+func checkEmpty(ctx context.Context, c *control.Client, cell string) error {
+	left, err := clustersIn(ctx, c, cell)
+	if err == nil && len(left) > 0 {
+		err = fmt.Errorf("cell %s still has %s, such as %s; wait for any deletion to finish, then drain it again", cell, count(len(left), "cluster"), left[0].Slug)
+	}
+	return err
 }

@@ -1,8 +1,10 @@
 package main
 
 import (
+	"crypto/rand"
 	"fmt"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -49,6 +51,20 @@ func TestMoveAndDrain(t *testing.T) {
 	c.fails("no cell can take cluster "+c.cluster, "cells", "drain", "spare", "--to", "nowhere", "--yes")
 	c.prints(c.cluster+" spare local", "cells", "drain", "spare", "--dry-run")
 	c.prints("spare", "cells", "list", "--status", "active")
-	c.prints(c.cluster+" spare local done", "cells", "drain", "spare", "--yes", "--wait", "--max-pause", "2m")
+	c.ok("cells", "update", "spare", "--region", "eu")
+	c.fails("no cell of region eu can take", "cells", "drain", "spare", "--dry-run")
+	c.prints(c.cluster+" spare local", "cells", "drain", "spare", "--dry-run", "--to", "local")
+
+	// A second command follows the moves of the first.
+	var payload strings.Builder // incompressible, so that the copy takes two seconds
+	for range 150 {
+		payload.WriteString(rand.Text())
+	}
+	c.ok("push", "q", `"`+payload.String()+`"`)
+	c.ok("cells", "drain", "spare", "--to", "local", "--yes", "--rate", "1KiB", "--max-pause", "2m")
+	c.ok("cells", "drain", "spare", "--yes", "--wait")
+	if job := decode[[]wire.Move](c, "moves", "list", "--cluster", c.cluster)[0]; job.From != "spare" || job.State != "done" {
+		t.Errorf("the command returned before the move had finished: %+v", job)
+	}
 	c.prints("spare", "cells", "list", "--status", "draining")
 }
