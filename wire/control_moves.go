@@ -10,7 +10,7 @@ import (
 type MoveRequest struct {
 	Cell           string `json:"cell" format:"slug"`
 	MaxBytesPerSec int64  `json:"max_bytes_per_sec,omitzero" minimum:"1024" maximum:"1099511627776" doc:"Limits the copy, except during the pause. Default: 64 MiB."`
-	MaxPauseMS     int64  `json:"max_pause_ms,omitzero" minimum:"100" maximum:"120000" doc:"The move is refused if its pause is estimated to be longer, and fails if copying during the pause takes longer. Default: 10000."`
+	MaxPauseMS     int64  `json:"max_pause_ms,omitzero" minimum:"100" maximum:"120000" doc:"The move is refused if its pause is estimated to be longer, and fails rather than pause for longer. Default: 10000."`
 	Force          bool   `json:"force,omitzero" doc:"Ignore the cell's class and capacity."`
 }
 
@@ -37,7 +37,7 @@ type Move struct {
 	BytesTotal     int64      `json:"bytes_total" doc:"When the job was created."`
 	MaxBytesPerSec int64      `json:"max_bytes_per_sec"`
 	Attempts       int        `json:"attempts" doc:"The copy starts again if its gateway or the source database restarts."`
-	PauseMS        *int64     `json:"pause_ms" doc:"How long the cluster was paused. Null until the target serves it."`
+	PauseMS        *int64     `json:"pause_ms" doc:"How long the cluster was paused. Null until the pause has ended, or if the job had none."`
 	Error          string     `json:"error,omitzero" doc:"Why the job failed."`
 	WaitingFor     string     `json:"waiting_for,omitzero" doc:"Why the current step is being retried."`
 	CreatedAt      time.Time  `json:"created_at"`

@@ -39,7 +39,7 @@ func (g *gateway) openUsageJournal(pool *pgxpool.Pool) (*meter.Journal, error) {
 }
 
 // addControlPlane mounts logins, the control APIs and the dashboard on the gateway, and adds their background work.
-func (g *gateway) addControlPlane(ctx context.Context) error {
+func (g *gateway) addControlPlane(ctx context.Context, mover *move.Mover) error {
 	c, secret := g.config, g.options.key.Seed()
 	private, err := g.listen(ctx, "admin.addr", c.Admin)
 	if err != nil {
@@ -81,12 +81,6 @@ func (g *gateway) addControlPlane(ctx context.Context) error {
 	if g.options.dir != nil {
 		auditFile = g.options.dir.Path("audit.json")
 	}
-	brokers, err := c.Gateway.BrokersByCell()
-	if err != nil {
-		return usageError{err}
-	}
-	// Not the admin pool: a flood of logins must not prolong a cluster's pause.
-	mover := move.New(move.Options{Log: g.log.With("part", "move"), Pool: g.options.pool, Key: g.options.key, Brokers: brokers})
 	api = control.New(control.Options{
 		Log: g.log.With("part", "control"), Pool: pool, Book: g.book, Gateway: g.proxy, Version: obs.Version(), Secret: secret,
 		Login: logins, Webhooks: webhooks, Usage: usage, AuditFile: auditFile, Mover: mover,

@@ -15,6 +15,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/queengate/queengate/internal/datadir"
+	"github.com/queengate/queengate/internal/move"
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/proxy"
 	"github.com/queengate/queengate/proxy/auth"
@@ -22,6 +23,7 @@ import (
 	"github.com/queengate/queengate/quota"
 	"github.com/queengate/queengate/quota/meter"
 	"github.com/queengate/queengate/tls"
+	"github.com/queengate/queengate/wire"
 )
 
 // runGateway runs a gateway until ctx ends.
@@ -105,9 +107,17 @@ func (p *process) addGateway(ctx context.Context, o gatewayOptions) error {
 	p.group.Add("book", g.book)
 	p.group.Add("quota", gate)
 
+	brokers, err := p.config.Gateway.BrokersByCell()
+	if err != nil {
+		return usageError{err}
+	}
+	// Not the admin pool: a flood of logins must not prolong a cluster's pause.
+	mover := move.New(move.Options{Log: p.log.With("part", "move"), Pool: o.pool, Key: o.key, Brokers: brokers, Metrics: p.metrics})
+
 	// The wiper erases usage through the gate, so it must stop before the gate does.
 	wiper := wipe.New(wipe.Options{
-		Log: p.log.With("part", "wipe"), Pool: o.pool, Cells: g.proxy.Cells(), Erase: gate.Erase, Settle: p.config.Gateway.WipeSettle, Metrics: p.metrics,
+		Log: p.log.With("part", "wipe"), Pool: o.pool, Cells: deletingCells{g.proxy.Cells(), mover}, Erase: gate.Erase,
+		Settle: p.config.Gateway.WipeSettle, Metrics: p.metrics,
 	})
 	g.book.OnChange(wiper.Follow)
 	p.group.Add("wipe", wiper)
@@ -118,11 +128,25 @@ func (p *process) addGateway(ctx context.Context, o gatewayOptions) error {
 	if err := g.listenForKafka(ctx); err != nil {
 		return err
 	}
-	if err := g.addControlPlane(ctx); err != nil {
+	if err := g.addControlPlane(ctx, mover); err != nil {
 		return err
 	}
 	p.group.Add("gateway", g.proxy)
 	return nil
+}
+
+// deletingCells lets the mover check each step of a cluster's deletion.
+type deletingCells struct {
+	wipe.Cells
+	mover *move.Mover
+}
+
+// Wipe implements wipe.Cells.
+func (d deletingCells) Wipe(ctx context.Context, c *plans.Cluster) (wire.WipeAnswer, error) {
+	if err := d.mover.PrepareDeletion(ctx, c.ID, c.BrokerTenant, c.Cell); err != nil {
+		return wire.WipeAnswer{}, err
+	}
+	return d.Cells.Wipe(ctx, c)
 }
 
 // newProxy creates g.book, not yet loaded, and g.proxy.

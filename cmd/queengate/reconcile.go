@@ -18,8 +18,9 @@ const differencesRemain exitStatus = 3
 
 // repairs are the flags of `queengate reconcile`.
 type repairs struct {
-	deletions             bool
-	wipe, attach          uuid.UUID
+	automatic             bool
+	wipe, attach, assign  uuid.UUID
+	cell                  string
 	tenant, cluster, plan string
 }
 
@@ -29,8 +30,10 @@ func runReconcile(ctx context.Context, in *invocation) error {
 	var keyFile string
 	c, err := in.load(func(fs *flag.FlagSet) {
 		fs.StringVar(&keyFile, "cell-key", "", "`file` with the cell's private key; without one, that of the settings or the data folder")
-		fs.BoolVar(&want.deletions, "repair", false, "repeat the deletions that a restore has undone")
-		fs.TextVar(&want.wipe, "wipe", uuid.Nil, "delete the orphaned data with this `id` for good")
+		fs.BoolVar(&want.automatic, "repair", false, "make the repairs that need no decision; none deletes the only copy of a cluster")
+		fs.TextVar(&want.wipe, "wipe", uuid.Nil, "delete the orphaned data or the older copy with this `id` for good")
+		fs.TextVar(&want.assign, "assign", uuid.Nil, "serve the cluster with this `id` from --cell, with the data that the cell has")
+		fs.StringVar(&want.cell, "cell", "", "`slug` of the cell to which --assign, --attach or --wipe applies")
 		fs.TextVar(&want.attach, "attach", uuid.Nil, "create a cluster for the orphaned data with this `id`")
 		fs.StringVar(&want.tenant, "tenant", "", "with --attach: `slug` of the tenant, which is created if it is missing")
 		fs.StringVar(&want.cluster, "cluster", "", "with --attach: `slug` of the new cluster")
@@ -43,6 +46,7 @@ func runReconcile(ctx context.Context, in *invocation) error {
 		return usageError{err}
 	}
 	r := &reconcile.Reconciler{}
+	defer r.Close()
 	if r.Key, err = findCellKey(c, keyFile); err != nil {
 		return usageError{err}
 	}
@@ -54,33 +58,54 @@ func runReconcile(ctx context.Context, in *invocation) error {
 	}
 	defer r.Control.Close()
 
-	found, err := r.Compare(ctx)
-	for _, id := range []uuid.UUID{want.wipe, want.attach} {
-		if id != uuid.Nil && !slices.ContainsFunc(found, func(d reconcile.Difference) bool { return d.Kind == reconcile.Orphaned && d.Stored.ID == id }) {
-			return errors.Join(fmt.Errorf("%s is not listed as orphaned data; nothing was changed", id), err)
-		}
+	found, unread := r.Compare(ctx)
+	if err := want.checkListed(found); err != nil {
+		return errors.Join(err, unread)
 	}
-	remaining := 0
+	// A repair can change the other differences of its data, so they are compared again before the next one.
+	tried := map[string]bool{}
+	for {
+		changed := map[uuid.UUID]bool{}
+		for _, d := range found {
+			id := d.Stored.ID
+			if changed[id] || tried[title(d)] {
+				continue
+			}
+			done, repairErr := want.apply(ctx, r, d)
+			if done == "" && repairErr == nil {
+				continue
+			}
+			changed[id], tried[title(d)] = true, true
+			if repairErr != nil {
+				err = errors.Join(err, fmt.Errorf("cannot repair %s: %w", id, repairErr))
+			} else {
+				printDifference(in.stdout, d, done)
+			}
+		}
+		if len(changed) == 0 {
+			break
+		}
+		found, unread = r.Compare(ctx)
+	}
 	for _, d := range found {
-		advice := describeDifference(in.stdout, d)
-		done, repairErr := want.apply(ctx, r, d)
-		if repairErr != nil {
-			err = errors.Join(err, fmt.Errorf("cannot repair %s: %w", d.Stored.ID, repairErr))
-		}
-		if done == "" || repairErr != nil {
-			done = advice
-			remaining++
-		}
-		fmt.Fprintf(in.stdout, "  %s\n", done)
+		printDifference(in.stdout, d, d.Advice)
 	}
-	if err != nil {
+	if err := errors.Join(unread, err); err != nil {
 		return err
 	}
-	if remaining > 0 {
+	if len(found) > 0 {
 		return differencesRemain
 	}
 	fmt.Fprintln(in.stdout, "the control database and the cells agree")
 	return nil
+}
+
+func title(d reconcile.Difference) string {
+	return fmt.Sprintf("%s %s in cell %s", d.Kind, d.Stored.ID, d.Cell)
+}
+
+func printDifference(w io.Writer, d reconcile.Difference, note string) {
+	fmt.Fprintf(w, "%s: %s\n  %s\n", title(d), d.Problem, note)
 }
 
 func (w *repairs) check() error {
@@ -92,40 +117,64 @@ func (w *repairs) check() error {
 		return errors.New("--attach needs --tenant, --cluster and --plan")
 	case w.attach != uuid.Nil && w.attach == w.wipe:
 		return errors.New("--attach and --wipe name the same data")
+	case w.assign != uuid.Nil && w.assign == w.wipe:
+		return errors.New("--assign and --wipe name the same data")
+	case w.assign != uuid.Nil && w.cell == "":
+		return errors.New("--assign needs --cell")
+	case w.cell != "" && w.assign == uuid.Nil && w.attach == uuid.Nil && w.wipe == uuid.Nil:
+		return errors.New("--cell needs --assign, --attach or --wipe")
 	}
 	return nil
 }
 
-// apply makes the repair that was asked for, if any, and describes it.
-func (w *repairs) apply(ctx context.Context, r *reconcile.Reconciler, d reconcile.Difference) (done string, err error) {
-	switch orphaned := d.Kind == reconcile.Orphaned; {
-	case orphaned && d.Stored.ID == w.attach:
-		return "attached as cluster " + w.cluster + "; it has no keys or members yet", r.Attach(ctx, d, w.tenant, w.cluster, w.plan)
-	case orphaned && d.Stored.ID == w.wipe, d.Kind == reconcile.DeletedData && w.deletions:
-		return "wiped", r.Wipe(ctx, d)
-	case d.Kind == reconcile.DeletedCluster && w.deletions:
-		return "gateways will finish the deletion; if the whole tenant was deleted, also run: queenctl tenants delete " + d.Tenant, r.FinishDeletion(ctx, d)
-	}
-	return "", nil
+func (w *repairs) names(id uuid.UUID, d reconcile.Difference) bool {
+	return id != uuid.Nil && d.Stored.ID == id && (w.cell == "" || w.cell == d.Cell)
 }
 
-// describeDifference prints a difference and returns how to repair it.
-func describeDifference(w io.Writer, d reconcile.Difference) (advice string) {
-	data := fmt.Sprintf("%d bytes, queues %q", d.Stored.RetainedBytes, d.Stored.Queues)
-	var what string
-	switch d.Kind {
-	case reconcile.Orphaned:
-		what, advice = "no cluster owns this data ("+data+")", "keep it with --attach ID --tenant SLUG --cluster SLUG --plan CODE, or delete it with --wipe ID"
-	case reconcile.DeletedData:
-		what, advice = "the cell has data of a deleted cluster ("+data+")", "delete it with --repair"
-		if d.Cluster != "" {
-			what = fmt.Sprintf("the cell has data of the deleted cluster %s (%s)", d.Cluster, data)
+func (w *repairs) wipes(d reconcile.Difference) bool { return w.names(w.wipe, d) && d.Wipeable }
+
+func (w *repairs) attaches(d reconcile.Difference) bool {
+	return w.names(w.attach, d) && d.Kind == reconcile.Orphaned
+}
+
+func (w *repairs) assigns(d reconcile.Difference) bool {
+	return w.assign != uuid.Nil && d.Stored.ID == w.assign && d.Assignable(w.cell)
+}
+
+// checkListed fails unless each id names a difference that allows its repair.
+func (w *repairs) checkListed(found []reconcile.Difference) error {
+	for _, f := range []struct {
+		id      uuid.UUID
+		applies func(reconcile.Difference) bool
+		what    string
+	}{{w.wipe, w.wipes, "orphaned data or as an older copy"}, {w.attach, w.attaches, "orphaned data"}} {
+		first := slices.IndexFunc(found, f.applies)
+		if f.id != uuid.Nil && first < 0 {
+			return fmt.Errorf("%s is not listed as %s; nothing was changed", f.id, f.what)
+		} else if slices.ContainsFunc(found[first+1:], f.applies) {
+			return fmt.Errorf("%s is listed in several cells, so name one with --cell; nothing was changed", f.id)
 		}
-	case reconcile.DeletedCluster:
-		what, advice = fmt.Sprintf("the cell has deleted cluster %s of tenant %s", d.Cluster, d.Tenant), "finish the deletion with --repair"
-	case reconcile.Misplaced:
-		what, advice = fmt.Sprintf("cluster %s belongs to another cell (%s)", d.Cluster, data), "check that each cell's brokers use that cell's database"
 	}
-	fmt.Fprintf(w, "%s %s in cell %s: %s\n", d.Kind, d.Stored.ID, d.Cell, what)
-	return advice
+	if w.assign != uuid.Nil && !slices.ContainsFunc(found, w.assigns) {
+		return fmt.Errorf("%s is not listed as a cluster that cell %s can serve; nothing was changed", w.assign, w.cell)
+	}
+	return nil
+}
+
+// apply makes the repair that was asked for, if any, and describes it. An id is used once.
+func (w *repairs) apply(ctx context.Context, r *reconcile.Reconciler, d reconcile.Difference) (done string, err error) {
+	switch {
+	case w.attaches(d):
+		w.attach = uuid.Nil
+		return "attached as cluster " + w.cluster + "; it has no keys or members yet", r.Attach(ctx, d, w.tenant, w.cluster, w.plan)
+	case w.wipes(d):
+		w.wipe = uuid.Nil
+		return "wiped", r.Wipe(ctx, d)
+	case w.assigns(d):
+		w.assign = uuid.Nil
+		return "assigned to cell " + w.cell, r.Assign(ctx, d, w.cell)
+	case w.automatic && !slices.Contains([]uuid.UUID{w.attach, w.wipe, w.assign}, d.Stored.ID):
+		return r.Repair(ctx, d)
+	}
+	return "", nil
 }

@@ -170,6 +170,14 @@ groups:
           summary: 'The removal of deleted tenants fails.'
           description: 'Deletion is retried every few seconds; the data stays until then. The gateway log has the cause.'
           runbook: docs/operations/runbook.md#queengatewipefails
+      - alert: QueengateStrandedMessages
+        expr: 'max(queengate_stranded_messages) > 0'
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $value }} buffered messages of moved clusters wait in their old cells.'
+          description: 'They are not delivered until a gateway forwards them. The gateway log has the cell and the cause.'
+          runbook: docs/operations/runbook.md#queengatestrandedmessages
       - alert: QueengatePanics
         expr: 'increase(queengate_proxy_panics_total[15m]) > 0 or increase(queengate_broker_panics_total[15m]) > 0'
         labels: {severity: warning}

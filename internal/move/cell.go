@@ -61,6 +61,9 @@ func (m *Mover) openCell(ctx context.Context, slug string, tenant uuid.UUID) (*c
 // send takes a step at one broker, once.
 func (c *cell) send(ctx context.Context, b *cellclient.Broker, in movewire.Message) (*movewire.Message, error) {
 	in.Attempt = c.attempt
+	if deadline, ok := ctx.Deadline(); ok {
+		in.TimeoutMS = max(time.Until(deadline).Milliseconds(), 0) + 1
+	}
 	line, data, err := in.Encode()
 	if err != nil {
 		return nil, err
@@ -96,6 +99,15 @@ func (c *cell) do(ctx context.Context, in movewire.Message) (*movewire.Message, 
 func (c *cell) step(ctx context.Context, step movewire.Step) error {
 	_, err := c.do(ctx, movewire.Message{Step: step})
 	return err
+}
+
+// record returns what the cell records of the tenant's transfers, or nil if its broker is too old to say.
+func (c *cell) record(ctx context.Context) (*movewire.Copy, error) {
+	out, err := c.do(ctx, movewire.Message{Step: movewire.Describe})
+	if err != nil {
+		return nil, err
+	}
+	return out.Copy, nil
 }
 
 // all takes a step at every broker at the same time, once.

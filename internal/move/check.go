@@ -116,27 +116,66 @@ func errTargetHasData(cell string) error {
 	return fmt.Errorf("cell %s already has data of this cluster: two cells may share a database, or one was restored; run queengate reconcile", cell)
 }
 
-// checkMove asks both cells, and returns the cause if the move cannot work.
-func checkMove(ctx context.Context, source, target *cell, maxPause time.Duration) (e Estimate, chunkBytes int, err error) {
+// activeKeys returns the ids of the keys with which the cell may encrypt new data.
+func (s *survey) activeKeys() (ids []string) {
+	for _, b := range s.brokers {
+		if b.ActiveKey != "" {
+			ids = append(ids, b.ActiveKey)
+		} else if b.Encrypts { // a broker of 97016f5 does not say which
+			ids = append(ids, b.Keys...)
+		}
+	}
+	slices.Sort(ids)
+	return slices.Compact(ids)
+}
+
+// usedKeys returns those of the keys with which the tenant's data may be encrypted: all, if the search fails or takes too long.
+func (c *cell) usedKeys(ctx context.Context, ids []string) []string {
+	if len(ids) == 0 {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
+	defer cancel()
+	if found, err := c.send(ctx, c.Brokers[0], movewire.Message{Step: movewire.FindKeys, Keys: ids}); err == nil {
+		return found.Keys
+	}
+	return ids
+}
+
+// checkKeys reports a key that the tenant's data needs and the target lacks. It searches the data only for such keys.
+func checkKeys(ctx context.Context, source *cell, from, to *survey) error {
+	if from.size.Plain {
+		return to.checkTarget(nil, false)
+	}
+	all, encrypts := from.keys()
+	if err := to.checkTarget(from.activeKeys(), encrypts); err != nil {
+		return err
+	}
+	lacking := slices.DeleteFunc(all, func(id string) bool { return to.checkTarget([]string{id}, false) == nil })
+	return to.checkTarget(source.usedKeys(ctx, lacking), false)
+}
+
+// checkMove asks both cells, and returns the target's survey, or the cause if the move cannot work.
+func checkMove(ctx context.Context, source, target *cell, maxPause time.Duration) (e Estimate, to *survey, err error) {
 	from, err := source.survey(ctx)
 	if err != nil {
-		return e, 0, err
+		return e, nil, err
 	}
-	to, err := target.survey(ctx)
+	to, err = target.survey(ctx)
 	if err != nil {
-		return e, 0, err
+		return e, nil, err
 	}
 	if from.schema != to.schema {
-		return e, 0, fmt.Errorf("cells %s and %s have different schemas; run queengate migrate on both with the same release", from.cell, to.cell)
+		return e, nil, fmt.Errorf("cells %s and %s have different schemas; run queengate migrate on both with the same release", from.cell, to.cell)
 	}
 	if skew := max(from.minAhead-to.maxAhead, to.minAhead-from.maxAhead); skew > maxClockSkew {
-		return e, 0, fmt.Errorf("the database clocks of cells %s and %s differ by %v; want at most %v", from.cell, to.cell, skew.Round(time.Millisecond), maxClockSkew)
+		return e, nil, fmt.Errorf("the database clocks of cells %s and %s differ by %v; want at most %v", from.cell, to.cell, skew.Round(time.Millisecond), maxClockSkew)
 	}
-	if err := to.checkTarget(from.keys()); err != nil {
-		return e, 0, err
+	if err := checkKeys(ctx, source, from, to); err != nil {
+		return e, nil, err
 	}
 	e, err = from.estimate(maxPause)
-	return e, to.chunkBytes(), err
+	return e, to, err
 }
 
 // Check asks the brokers of both cells whether a broker tenant can move, and changes nothing. The error is the cause.

@@ -22,6 +22,10 @@ const (
 	maxStalls = 5
 	// pauseTries is how often a pause is begun and undone because a broker was not ready for it.
 	pauseTries = 3
+	// Restoring the parked rows takes up to restoreFactor times as long as the freeze, and up to restorePerRow for each
+	// on a busy machine. The second bound keeps a freeze that only waited for a lock from failing the job.
+	restoreFactor = 3
+	restorePerRow = 5 * pausePerRow
 )
 
 // copier copies a tenant from its source to a target or a file.
@@ -31,6 +35,8 @@ type copier struct {
 	write      func(context.Context, *movewire.Chunk) error
 	chunkBytes int
 	round      int64
+	liveRows   int64
+	activeKeys []string // with which the source's brokers have encrypted during the copy
 }
 
 // limiter returns a function that waits until the job's copy rate allows another chunk.
@@ -80,6 +86,9 @@ func (c *copier) run(ctx context.Context, finish func(context.Context, *movewire
 func (c *copier) awaitBrokers(ctx context.Context) error {
 	for giveUp := time.Now().Add(retryTime); ; {
 		s, err := c.source.survey(ctx)
+		if err == nil {
+			c.liveRows, c.activeKeys = s.size.LiveRows, append(c.activeKeys, s.activeKeys()...)
+		}
 		if err == nil && s.spooled > 0 {
 			err = fmt.Errorf("the brokers of cell %s have %d spooled messages of the cluster", s.cell, s.spooled)
 		}
@@ -120,9 +129,12 @@ func (c *copier) catchUp(ctx context.Context, throttle func(context.Context, *mo
 // errBusy means that a broker was not ready for the pause. Nothing is frozen yet.
 var errBusy = errors.New("a broker was not ready for the pause")
 
+// pause gives up early enough for the pause to end at its maximum. Whether the job then goes on or fails, one cell must
+// still restore the parked rows, and that cannot be cut short.
 func (c *copier) pause(ctx context.Context, finish func(context.Context, *movewire.Manifest) error) (err error) {
-	overrun := fmt.Errorf("the pause exceeded its maximum of %v", c.job.maxPause())
-	ctx, cancel := context.WithTimeoutCause(ctx, c.job.maxPause(), overrun)
+	overrun := fmt.Errorf("the pause would exceed its maximum of %v", c.job.maxPause())
+	job, end := ctx, time.Now().Add(c.job.maxPause())
+	ctx, cancel := context.WithDeadlineCause(job, end, overrun)
 	defer cancel()
 	defer func() {
 		if err != nil && context.Cause(ctx) == overrun {
@@ -139,14 +151,24 @@ func (c *copier) pause(ctx context.Context, finish func(context.Context, *movewi
 	if err != nil {
 		return fmt.Errorf("%w: %w", errBusy, err)
 	}
+	freezing := time.Now()
+	ctx, cancel = context.WithDeadlineCause(job, c.deadline(end, end.Sub(freezing)/(1+restoreFactor)), overrun)
+	defer cancel()
 	frozen, err := c.source.do(ctx, movewire.Message{Step: movewire.Freeze, Number: c.round + 1})
 	if err != nil {
 		return err
 	}
+	ctx, cancel = context.WithDeadlineCause(job, c.deadline(end, time.Since(freezing)), overrun)
+	defer cancel()
 	if _, err := c.copy(ctx, false, func(context.Context, *movewire.Chunk) error { return nil }); err != nil {
 		return err
 	}
 	return finish(ctx, frozen.Manifest)
+}
+
+// deadline returns when the restoring of the parked rows must begin in order to finish at end.
+func (c *copier) deadline(end time.Time, freeze time.Duration) time.Time {
+	return end.Add(-min(restoreFactor*freeze, time.Duration(c.liveRows)*restorePerRow))
 }
 
 // copy passes on the chunks of the current round, or the statistics, and returns their size. It reads one chunk ahead.

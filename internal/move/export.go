@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"time"
 
 	"github.com/google/uuid"
@@ -39,7 +40,12 @@ func (m *Mover) Export(ctx context.Context, to io.Writer, e Export) error {
 	} else if err != nil {
 		return err
 	}
-	s, err := m.surveyCell(ctx, slug, h.BrokerTenant)
+	source, err := m.openCell(ctx, slug, h.BrokerTenant)
+	if err != nil {
+		return err
+	}
+	defer source.Close()
+	s, err := source.survey(ctx)
 	if err != nil {
 		return err
 	}
@@ -47,10 +53,15 @@ func (m *Mover) Export(ctx context.Context, to io.Writer, e Export) error {
 	if err != nil {
 		return err
 	}
-	h.KeyIDs, _ = s.keys()
+	if h.KeyIDs = s.activeKeys(); !s.size.Plain {
+		all, _ := s.keys()
+		h.KeyIDs = append(h.KeyIDs, source.usedKeys(ctx, slices.DeleteFunc(all, h.hasKey))...)
+	}
 	return m.runCommand(ctx, func(ctx context.Context, j *job) error { return copyToFile(ctx, j, &fileWriter{to: to}, h) },
 		`SELECT queengate.start_move($1, NULL, false, $2, $3, $4)`, cluster, e.BytesPerSec, e.MaxPause.Milliseconds(), estimate.Bytes)
 }
+
+func (h *Header) hasKey(id string) bool { return slices.Contains(h.KeyIDs, id) }
 
 func copyToFile(ctx context.Context, j *job, w *fileWriter, h *Header) error {
 	source, err := j.openCell(ctx, j.Source)
@@ -68,6 +79,9 @@ func copyToFile(ctx context.Context, j *job, w *fileWriter, h *Header) error {
 		return w.writeWithin(ctx, entry{Chunk: c})
 	}}
 	err = c.run(ctx, func(ctx context.Context, m *movewire.Manifest) error {
+		if m.Encrypted && len(slices.DeleteFunc(c.activeKeys, h.hasKey)) > 0 {
+			return errors.New("the cell's encryption key changed during the export; run it again")
+		}
 		m.PausedAt = nil
 		return w.writeWithin(ctx, entry{Manifest: m})
 	})
@@ -75,15 +89,6 @@ func copyToFile(ctx context.Context, j *job, w *fileWriter, h *Header) error {
 		return err
 	}
 	return source.step(ctx, movewire.Release)
-}
-
-func (m *Mover) surveyCell(ctx context.Context, slug string, tenant uuid.UUID) (*survey, error) {
-	c, err := m.openCell(ctx, slug, tenant)
-	if err != nil {
-		return nil, err
-	}
-	defer c.Close()
-	return c.survey(ctx)
 }
 
 // runCommand creates a job with the statement start, and runs it in this process. If ctx ends, it cancels the job.

@@ -162,18 +162,15 @@ func (j *job) workUnderLease(ctx context.Context) (pauseMS *int64, err error) {
 	j.noteRetry(nil)
 	switch j.State {
 	case "copying":
-		err = j.copy(ctx, j)
+		if err = j.copy(ctx, j); err == nil && j.Target == "" {
+			pauseMS = j.release(ctx) // an export has done so already; this returns the pause
+		}
 	case "activating":
 		pauseMS, err = j.activate(ctx)
 	case "cleaning":
-		j.untilDone(ctx, j.Source, func(c *cell) error {
-			if err := c.step(ctx, movewire.Leave); err != nil {
-				return err
-			}
-			return c.clear(ctx)
-		})
+		err = j.clean(ctx)
 	case "aborting":
-		j.abort(ctx)
+		pauseMS = j.abort(ctx)
 	}
 	close(done)
 	renewing.Wait()
@@ -210,8 +207,9 @@ func copyToCell(ctx context.Context, j *job) error {
 	defer target.Close()
 	to := &receiver{target: target}
 	c := &copier{job: j, source: source, write: to.write}
+	var surveyed *survey
 	for giveUp := time.Now().Add(retryTime); ; {
-		if _, c.chunkBytes, err = checkMove(ctx, source, target, j.maxPause()); err == nil {
+		if _, surveyed, err = checkMove(ctx, source, target, j.maxPause()); err == nil {
 			break
 		}
 		if j.noteRetry(err); errors.Unwrap(err) == nil || !transient(err) || time.Now().After(giveUp) || !wait.Sleep(ctx, maxRetryPause/4) {
@@ -221,7 +219,16 @@ func copyToCell(ctx context.Context, j *job) error {
 	if err := target.receive(ctx); err != nil {
 		return err
 	}
-	return c.run(ctx, to.finish)
+	c.chunkBytes = surveyed.chunkBytes()
+	return c.run(ctx, func(ctx context.Context, m *movewire.Manifest) error {
+		// A queue may have become encrypted, or a key active, since the check.
+		if m.Encrypted {
+			if err := surveyed.checkTarget(c.activeKeys, len(c.activeKeys) > 0); err != nil {
+				return err
+			}
+		}
+		return to.finish(ctx, m)
+	})
 }
 
 // untilDone repeats work in a cell until it succeeds, a later attempt has made it unnecessary, or the cell is gone.
@@ -238,13 +245,61 @@ func (j *job) untilDone(ctx context.Context, slug string, work func(*cell) error
 	}
 }
 
-// abort lets the source serve again and empties the target.
-func (j *job) abort(ctx context.Context) {
-	j.untilDone(ctx, j.Source, func(c *cell) error { return c.step(ctx, movewire.Release) })
-	j.untilDone(ctx, j.Target, func(c *cell) error {
-		_, err := c.discard(ctx)
+// release lets the source serve again, and returns how long it was paused, or nil if it was not.
+func (j *job) release(ctx context.Context) (pauseMS *int64) {
+	j.untilDone(ctx, j.Source, func(c *cell) error {
+		out, err := c.do(ctx, movewire.Message{Step: movewire.Release})
+		if err == nil && out.Number > 0 {
+			pauseMS = &out.Number
+		}
 		return err
 	})
+	return pauseMS
+}
+
+// abort releases the source and empties the target, unless a restore or a lost cell has left the only complete copy there.
+func (j *job) abort(ctx context.Context) (pauseMS *int64) {
+	pauseMS = j.release(ctx)
+	j.untilDone(ctx, j.Target, func(c *cell) error {
+		received, err := c.record(ctx)
+		if err != nil || received != nil && received.State == "ready" && j.Source != "" &&
+			!j.confirms(ctx, j.Source, func(left *movewire.Copy) bool { return !left.Incomplete() }) {
+			return err
+		}
+		_, err = c.discard(ctx)
+		return err
+	})
+	return pauseMS
+}
+
+// clean deletes the source's copy, unless it may be the only one: the target can have been restored or lost since the switch.
+func (j *job) clean(ctx context.Context) (failure error) {
+	j.untilDone(ctx, j.Source, func(source *cell) error {
+		left, err := source.record(ctx)
+		if err != nil {
+			return err
+		}
+		if left != nil && !left.Incomplete() && left.Attempt <= j.Attempt &&
+			!j.confirms(ctx, j.Target, func(received *movewire.Copy) bool { return received.Arrived >= j.Attempt }) {
+			failure = fmt.Errorf("cell %s has lost the cluster's data, so cell %s keeps its copy; run queengate reconcile", j.Target, j.Source)
+			return nil
+		}
+		if err := source.step(ctx, movewire.Leave); err != nil {
+			return err
+		}
+		return source.clear(ctx)
+	})
+	return failure
+}
+
+// confirms waits for a cell's record of the tenant and tests it. It reports false for a cell that is gone.
+func (j *job) confirms(ctx context.Context, slug string, test func(*movewire.Copy) bool) (confirmed bool) {
+	j.untilDone(ctx, slug, func(c *cell) error {
+		held, err := c.record(ctx)
+		confirmed = err == nil && (held == nil || test(held))
+		return err
+	})
+	return confirmed
 }
 
 // activate makes the target serve. It gives up only when the target has confirmed that it never will, because until then
@@ -253,7 +308,7 @@ func (j *job) activate(ctx context.Context) (pauseMS *int64, failure error) {
 	for {
 		target, err := j.openCell(ctx, j.Target)
 		if err == nil {
-			pauseMS, failure, err = tryActivate(ctx, target)
+			pauseMS, failure, err = j.tryActivate(ctx, target)
 			target.Close()
 		}
 		if j.noteRetry(err); err == nil || !wait.Sleep(ctx, maxRetryPause) {
@@ -262,7 +317,7 @@ func (j *job) activate(ctx context.Context) (pauseMS *int64, failure error) {
 	}
 }
 
-func tryActivate(ctx context.Context, target *cell) (pauseMS *int64, failure, err error) {
+func (j *job) tryActivate(ctx context.Context, target *cell) (pauseMS *int64, failure, err error) {
 	out, refusal := target.do(ctx, movewire.Message{Step: movewire.Activate})
 	if refusal == nil {
 		return &out.Number, nil, nil
@@ -270,9 +325,20 @@ func tryActivate(ctx context.Context, target *cell) (pauseMS *int64, failure, er
 	if !hasStatus(refusal, http.StatusPreconditionFailed, http.StatusConflict) {
 		return nil, nil, refusal
 	}
+	// A restored control database can hold a job that the target has long finished.
+	received, err := target.record(ctx)
+	if err != nil || received != nil && received.Arrived >= j.Attempt {
+		return nil, nil, err
+	}
 	target.attempt++
-	if out, err = target.do(ctx, movewire.Message{Step: movewire.Discard}); err != nil || !out.Done {
+	out, err = target.do(ctx, movewire.Message{Step: movewire.Discard})
+	switch {
+	case received != nil && outdated(err): // a later attempt has discarded the copy
+	case err != nil || received == nil && !out.Done:
 		return nil, nil, errors.Join(refusal, err)
+	case !out.Done && j.Source == "":
+		// A restored target has other data of the cluster, which a failed import would delete. reconcile lists it.
+		return nil, nil, nil
 	}
 	return nil, fmt.Errorf("the target cannot serve the cluster: %s", refusal.Error()), nil
 }

@@ -14,6 +14,9 @@ import (
 
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5/pgxpool"
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/queengate/queengate/internal/metric"
 )
 
 const (
@@ -29,19 +32,25 @@ const (
 // Options are the dependencies of a Mover.
 type Options struct {
 	Log     *slog.Logger
-	Pool    *pgxpool.Pool       // of the control database
-	Key     ed25519.PrivateKey  // the cell key
-	Brokers map[string][]string // addresses by cell, instead of those in the control database
+	Pool    *pgxpool.Pool         // of the control database
+	Key     ed25519.PrivateKey    // the cell key
+	Brokers map[string][]string   // addresses by cell, instead of those in the control database
+	Metrics prometheus.Registerer // optional
 }
 
 // Mover runs jobs. It is safe for concurrent use.
 type Mover struct {
 	Options
-	wake chan struct{}
+	wake     chan struct{}
+	stranded sync.Map // the last count of stranded messages, by cell
 }
 
 // New returns a Mover. It does no I/O.
-func New(o Options) *Mover { return &Mover{Options: o, wake: make(chan struct{}, 1)} }
+func New(o Options) *Mover {
+	m := &Mover{Options: o, wake: make(chan struct{}, 1)}
+	metric.GaugeFunc(o.Metrics, "queengate_stranded_messages", "Buffered messages of moved clusters that wait in their old cells to be forwarded.", m.countStranded)
+	return m
+}
 
 // Wake makes Run look for jobs now. It does not block.
 func (m *Mover) Wake() {

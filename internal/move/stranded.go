@@ -3,6 +3,8 @@ package move
 import (
 	"context"
 	"errors"
+	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -27,8 +29,15 @@ func (m *Mover) forwardStranded(ctx context.Context) {
 	defer cells.Wait()
 	var busy sync.Map // a hung cell must not delay the others
 	for range wait.Every(ctx, strandedInterval) {
-		rows, _ := m.Pool.Query(ctx, `SELECT slug FROM queengate.cells WHERE status <> 'dead' AND slug IN (SELECT source FROM queengate.moves)`)
-		sources, _ := pgx.CollectRows(rows, pgx.RowTo[string]) // the next turn asks again
+		sources, err := m.formerSources(ctx)
+		if err != nil {
+			continue // the next turn asks again
+		}
+		for slug := range m.stranded.Range {
+			if !slices.Contains(sources, slug.(string)) {
+				m.stranded.Delete(slug)
+			}
+		}
 		for _, slug := range sources {
 			if _, running := busy.LoadOrStore(slug, true); !running {
 				cells.Go(func() {
@@ -38,6 +47,47 @@ func (m *Mover) forwardStranded(ctx context.Context) {
 			}
 		}
 	}
+}
+
+func (m *Mover) countStranded() (total int64) {
+	for _, n := range m.stranded.Range {
+		total += n.(int64)
+	}
+	return total
+}
+
+// formerSources returns the cells that can have stranded messages.
+func (m *Mover) formerSources(ctx context.Context) ([]string, error) {
+	rows, _ := m.Pool.Query(ctx, `SELECT slug FROM queengate.cells WHERE status <> 'dead' AND slug IN (SELECT source FROM queengate.moves)`)
+	return pgx.CollectRows(rows, pgx.RowTo[string]) // reports the error of Query too
+}
+
+// CheckUnneeded reports why a cell without clusters must not be deleted yet. spooled counts the messages in its spools.
+func (m *Mover) CheckUnneeded(ctx context.Context, slug string, spooled func() (int64, error)) error {
+	sources, err := m.formerSources(ctx)
+	if err != nil || !slices.Contains(sources, slug) {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
+	defer cancel()
+	source, err := m.openCell(ctx, slug, uuid.Nil)
+	var waiting int64
+	if err == nil {
+		defer source.Close()
+		waiting, err = spooled() // first, because messages go from a spool to the table
+	}
+	var found *movewire.Message
+	if err == nil {
+		found, err = source.send(ctx, source.Brokers[0], movewire.Message{Step: movewire.ListStranded})
+	}
+	if err != nil {
+		return fmt.Errorf("cannot check cell %s for buffered messages of moved clusters; if it is gone for good, set its status to dead: %w", slug, err)
+	}
+	// Brokers of 97016f5 list the tenants without a count.
+	if waiting += max(found.Number, int64(len(found.Tenants))); waiting > 0 {
+		return fmt.Errorf("cell %s still has %d buffered messages of moved clusters; wait until gateways have forwarded them", slug, waiting)
+	}
+	return nil
 }
 
 func (m *Mover) forwardFrom(ctx context.Context, slug string) {
@@ -52,6 +102,7 @@ func (m *Mover) forwardFrom(ctx context.Context, slug string) {
 	if err != nil {
 		return // the gateway's health checks report an unavailable cell
 	}
+	m.stranded.Store(slug, found.Number)
 	for _, source.tenant = range found.Tenants {
 		if err := m.forward(ctx, source); err != nil && ctx.Err() == nil {
 			m.Log.Warn("cannot forward the spooled messages of a moved cluster; will retry", "cell", slug, "broker_tenant", source.tenant, "err", err)
@@ -73,6 +124,8 @@ func (m *Mover) forward(ctx context.Context, source *cell) error {
 		defer target.Close()
 	} else if !errors.Is(err, pgx.ErrNoRows) {
 		return err
+	} else if err := m.checkDeleted(ctx, source.tenant); err != nil {
+		return err
 	}
 	for {
 		page, err := source.do(ctx, movewire.Message{Step: movewire.ReadStranded})
@@ -88,4 +141,15 @@ func (m *Mover) forward(ctx context.Context, source *cell) error {
 			return err
 		}
 	}
+}
+
+// checkDeleted fails for a tenant that has no cluster only because the control database was restored.
+func (m *Mover) checkDeleted(ctx context.Context, tenant uuid.UUID) error {
+	var deleted bool
+	err := m.Pool.QueryRow(ctx, `SELECT EXISTS (SELECT FROM queengate.deleted_broker_tenants WHERE broker_tenant = $1::text)
+		OR EXISTS (SELECT FROM queengate.operations WHERE action = 'cell_data_wiped' AND target = $1::text)`, tenant.String()).Scan(&deleted)
+	if err == nil && !deleted {
+		err = errors.New("no cluster owns them; run queengate reconcile")
+	}
+	return err
 }

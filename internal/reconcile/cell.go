@@ -2,67 +2,152 @@ package reconcile
 
 import (
 	"context"
-	"crypto/ed25519"
 	"encoding/json"
 	"errors"
+	"fmt"
+	"net/http"
 	"time"
 
 	"github.com/google/uuid"
 
 	"github.com/queengate/queengate/internal/cellclient"
+	"github.com/queengate/queengate/internal/movewire"
 	"github.com/queengate/queengate/wire"
 )
 
 const (
-	callTimeout = 30 * time.Second
-	// wipePause leaves the cell to its tenants between two steps of a wipe.
-	wipePause = 250 * time.Millisecond
+	readTimeout = 30 * time.Second
+	// repairTimeout exceeds the longest step, which parks or restores all live rows of a cluster.
+	repairTimeout = 3 * time.Minute
+	// stepPause leaves the cell to its tenants between two steps that delete data.
+	stepPause = 250 * time.Millisecond
 )
 
-// cell calls the internal routes of a cell's brokers.
+// cell is what one broker reports of its cell. Repairs use the same broker, so that they change the database that was compared.
 type cell struct {
-	slug    string
-	key     ed25519.PrivateKey
-	brokers []string // [dns+]http://host:port or unix:PATH
+	slug     string
+	broker   *cellclient.Broker
+	database string // see movewire.Broker
+	tenants  map[uuid.UUID]replica
 }
 
-func (c *cell) inventory(ctx context.Context) (all []wire.StoredTenant, err error) {
-	for after := uuid.Nil; ; after = all[len(all)-1].ID {
-		var page wire.TenantInventory
-		if err := c.call(ctx, uuid.Nil, "GET", "/internal/v1/tenants?after="+after.String(), &page); err != nil {
-			return nil, err
-		}
-		if all = append(all, page.Tenants...); !page.More {
-			return all, nil
-		}
-	}
-}
-
-func (c *cell) wipe(ctx context.Context, tenant uuid.UUID) error {
-	for {
-		var step wire.WipeAnswer
-		if err := c.call(ctx, tenant, "POST", "/internal/v1/tenants/"+tenant.String()+"/wipe", &step); err != nil || step.Done {
-			return err
-		}
-		time.Sleep(wipePause)
-	}
-}
-
-// call tries the brokers in turn. Both routes may be repeated.
-func (c *cell) call(ctx context.Context, tenant uuid.UUID, method, path string, out any) (errs error) {
-	brokers, err := cellclient.Open(ctx, c.slug, c.key, c.brokers)
-	if err != nil {
-		return err
-	}
-	defer brokers.Close()
+// readCell asks the brokers in turn.
+func readCell(ctx context.Context, brokers *cellclient.Cell) (_ *cell, errs error) {
 	for _, broker := range brokers.Brokers {
-		ctx, cancel := context.WithTimeout(ctx, callTimeout)
-		body, err := broker.Call(ctx, tenant, method, path, nil)
-		cancel()
+		c := &cell{slug: brokers.Slug, broker: broker, tenants: map[uuid.UUID]replica{}}
+		err := c.read(ctx)
 		if err == nil {
-			return json.Unmarshal(body, out)
+			return c, nil
 		}
 		errs = errors.Join(errs, err)
 	}
-	return errs
+	return nil, errs
+}
+
+func (c *cell) read(ctx context.Context) error {
+	described, err := c.step(ctx, readTimeout, uuid.Nil, movewire.Message{Step: movewire.Describe})
+	if err != nil {
+		return err
+	} else if described.Copy == nil {
+		return fmt.Errorf("broker %s: %w", c.broker.Address, cellclient.ErrTooOld)
+	}
+	c.database = described.Broker.Database
+	for after, more := uuid.Nil, true; more; {
+		var page wire.TenantInventory
+		if err := c.call(ctx, uuid.Nil, http.MethodGet, "/internal/v1/tenants?after="+after.String(), &page); err != nil {
+			return err
+		}
+		for _, stored := range page.Tenants {
+			c.tenants[stored.ID], after = replica{stored: stored}, stored.ID
+		}
+		more = page.More
+	}
+	for after := uuid.Nil; ; {
+		page, err := c.step(ctx, readTimeout, uuid.Nil, movewire.Message{Step: movewire.ListCopies, After: after})
+		if err != nil || len(page.Copies) == 0 {
+			return err
+		}
+		for _, held := range page.Copies {
+			c.tenants[held.Tenant], after = replica{stored: c.tenants[held.Tenant].stored, Copy: held}, held.Tenant
+		}
+	}
+}
+
+func (c *cell) call(ctx context.Context, tenant uuid.UUID, method, path string, out any) error {
+	ctx, cancel := context.WithTimeout(ctx, readTimeout)
+	defer cancel()
+	body, err := c.broker.Call(ctx, tenant, method, path, nil)
+	if err != nil {
+		return err
+	}
+	return json.Unmarshal(body, out)
+}
+
+func (c *cell) step(ctx context.Context, timeout time.Duration, tenant uuid.UUID, in movewire.Message) (*movewire.Message, error) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	line, _, err := in.Encode()
+	if err != nil {
+		return nil, err
+	}
+	body, err := c.broker.Call(ctx, tenant, http.MethodPost, movewire.Path, line)
+	if err != nil {
+		return nil, err
+	}
+	return movewire.Decode(body)
+}
+
+// change takes a step in the attempt after the one that was compared. The cell refuses it if a job has begun there since.
+func (r replica) change(ctx context.Context, step movewire.Step, number int64) (done bool, err error) {
+	out, err := r.cell.step(ctx, repairTimeout, r.stored.ID, movewire.Message{Step: step, Attempt: r.Attempt + 1, Number: number})
+	return err == nil && out.Done, err
+}
+
+func repeat(step func() (done bool, err error)) error {
+	for {
+		if done, err := step(); err != nil || done {
+			return err
+		}
+		time.Sleep(stepPause)
+	}
+}
+
+// reopen makes the cell serve the tenant: see queen.reopen_tenant.
+func (r replica) reopen(ctx context.Context, arrived int64) error {
+	return repeat(func() (bool, error) { return r.change(ctx, movewire.Reopen, arrived) })
+}
+
+// drop deletes the copy as a move does, so that the cell keeps refusing the tenant but can receive it again.
+func (r replica) drop(ctx context.Context) error {
+	step := movewire.Leave
+	if r.partial() || r.State == "ready" {
+		step = movewire.Discard
+	}
+	if _, err := r.change(ctx, step, 0); err != nil {
+		return err
+	}
+	return repeat(func() (bool, error) { return r.change(ctx, movewire.Clear, 0) })
+}
+
+// wipe deletes the copy as the deletion of a cluster does.
+func (r replica) wipe(ctx context.Context) error {
+	if !r.Settled() {
+		if err := r.reopen(ctx, 0); err != nil {
+			return err
+		}
+	}
+	return repeat(func() (bool, error) {
+		var step wire.WipeAnswer
+		err := r.cell.call(ctx, r.stored.ID, http.MethodPost, "/internal/v1/tenants/"+r.stored.ID.String()+"/wipe", &step)
+		return step.Done, err
+	})
+}
+
+// checkUnchanged fails if the cell's database has restarted, or has taken a step for the tenant, since the comparison.
+func (r replica) checkUnchanged(ctx context.Context) error {
+	now, err := r.cell.step(ctx, readTimeout, r.stored.ID, movewire.Message{Step: movewire.Describe})
+	if err == nil && (now.Copy == nil || *now.Copy != r.Copy || now.Broker.Database != r.cell.database) {
+		err = fmt.Errorf("cell %s has changed since the comparison; run the command again", r.cell.slug)
+	}
+	return err
 }

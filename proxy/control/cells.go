@@ -3,6 +3,7 @@ package control
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"net/http"
 	"slices"
 	"strings"
@@ -22,7 +23,7 @@ func cellRoutes() []route {
 		{method: "POST", admin: "/cells", scope: scopeCells, summary: "Register a cell", status: http.StatusCreated, handler: withBody(createCell)},
 		{method: "GET", admin: cell, scope: scopeCells, summary: "Get a cell", handler: noBody(getCell)},
 		{method: "PATCH", admin: cell, scope: scopeCells, summary: "Change a cell", handler: withBody(patchCell)},
-		{method: "DELETE", admin: cell, scope: scopeCells, summary: "Delete an empty cell", handler: noBody(deleteCell)},
+		{method: "DELETE", admin: cell, scope: scopeCells, summary: "Delete an empty cell", callsCells: true, handler: noBody(deleteCell)},
 		{method: "GET", admin: brokers, scope: scopeCells, summary: "List brokers with health and spool depth", query: paged(), handler: noBody(listBrokers)},
 		{method: "POST", admin: brokers, scope: scopeCells, summary: "Add a broker", handler: withBody(addBroker)},
 		{method: "DELETE", admin: brokers, scope: scopeCells, summary: "Remove a broker", query: []string{"url"}, handler: noBody(removeBroker)},
@@ -76,7 +77,28 @@ func patchCell(c *call, in wire.CellPatch) (wire.Cell, error) {
 }
 
 func deleteCell(c *call) (wire.OK, error) {
-	return c.act("SELECT queengate.delete_cell($1)", c.r.PathValue("cell"))
+	cell, err := getCell(c)
+	if err != nil {
+		return wire.OK{}, err
+	}
+	if mover := c.api.opts.Mover; mover != nil && cell.Clusters == 0 {
+		if err := mover.CheckUnneeded(c.ctx, cell.Slug, func() (int64, error) { return spooledMessages(c) }); err != nil {
+			return wire.OK{}, wire.Errorf(wire.Conflict, "%v", err)
+		}
+	}
+	return wire.OK{OK: true}, c.transact(func() error { return c.exec("", "SELECT queengate.delete_cell($1)", cell.Slug) })
+}
+
+// spooledMessages fails unless every broker of the cell in the path responds.
+func spooledMessages(c *call) (total int64, _ error) {
+	brokers, err := askCell(c, c.api.opts.Gateway.Cells().Brokers)
+	for _, b := range brokers {
+		if b.SpoolPending == nil {
+			return 0, fmt.Errorf("broker %s: %s", b.Address, b.Error)
+		}
+		total += *b.SpoolPending
+	}
+	return total, err
 }
 
 func addBroker(c *call, in wire.BrokerAddress) (wire.Cell, error) {

@@ -102,7 +102,7 @@ var mayImport = map[string][]string{
 	"broker/internal/kafka/coordinator": {"internal/kafkawire"},
 
 	"broker/internal/changefeed":  {"broker/internal/httpapi", "broker/store"},
-	"broker/internal/transfer":    {"broker/internal/httpapi", "broker/seal", "broker/store", "internal/movewire", "wire", "internal/kafkawire"},
+	"broker/internal/transfer":    {"broker/internal/httpapi", "broker/internal/spooling", "broker/seal", "broker/store", "internal/movewire", "wire", "internal/kafkawire"},
 	"broker/internal/dbhealth":    {"wire"},
 	"broker/internal/spooling":    {"broker/fuse", "broker/internal/authn", "broker/internal/hint", "broker/internal/payload", "broker/seal", "broker/segment", "broker/store", "internal/spool", "wire"},
 	"broker/internal/maintenance": {"broker/internal/httpapi", "broker/store", "wire"},
@@ -159,7 +159,7 @@ var mayImport = map[string][]string{
 	"internal/pg":                {"wire", "internal/netconn/rawio", "internal/datadir"},
 	"internal/testkit/redistest": {"internal/testkit/pgtest"},
 	"internal/testkit/pgtest":    {"migrations", "internal/pg", "internal/embedpg"},
-	"internal/reconcile":         {"wire", "internal/cellclient"},
+	"internal/reconcile":         {"wire", "internal/cellclient", "internal/movewire"},
 	"internal/cellclient":        {"wire"},
 	"internal/exportcheck":       {"broker/seal", "broker/segment", "internal/movewire"},
 	"internal/move":              {"internal/cellclient", "internal/movewire", "plans", "wire"},

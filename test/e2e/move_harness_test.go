@@ -46,13 +46,17 @@ func startTwoCells(t *testing.T) *twoCells {
 
 // startBroker starts a broker that no cell lists, and returns its URL.
 func (s *twoCells) startBroker(t *testing.T, cell, dsn string, env ...string) (string, *launch.Process) {
+	return s.startBrokerOf(t, bin, cell, dsn, env...)
+}
+
+func (s *twoCells) startBrokerOf(t *testing.T, binary, cell, dsn string, env ...string) (string, *launch.Process) {
 	ctx, cancel := launch.Deadline(time.Minute)
 	defer cancel()
 	addr := freeAddr(t)
 	settings, err := launch.CellSettings(s.dir, cell)
 	noError(t, err)
 	settings = append(settings, "QUEENGATE_POSTGRES_DSN="+dsn, "QUEENGATE_POSTGRES_BROKER_POOL=8")
-	p, err := launch.Part(ctx, bin, freeAddr(t), append(settings, env...), "broker", "--broker", addr)
+	p, err := launch.Part(ctx, binary, freeAddr(t), append(settings, env...), "broker", "--broker", addr)
 	noError(t, err)
 	t.Cleanup(p.Kill)
 	return "http://" + addr, p

@@ -255,6 +255,7 @@ func testMoveFence(t *testing.T, s *twoCells) {
 
 func testMoveRefusals(t *testing.T, s *twoCells) {
 	c := s.newMovable(t)
+	c.api.want(200, "POST /api/v1/configure", m{"queue": "orders", "options": m{"encryptionEnabled": true}})
 	c.push(t, items("orders", "p", "o", 1))
 	s.addCell(t, "keyless", pgtest.DSN(t, migrations.Broker))
 	s.addCell(t, "twin", s.dsn["local"], movePayloadKey)

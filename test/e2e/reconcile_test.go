@@ -36,11 +36,15 @@ func (r *restorable) start() {
 }
 
 func (r *restorable) postgres(program string, args ...string) string {
+	return runPostgres(r.t, program, args...)
+}
+
+func runPostgres(t *testing.T, program string, args ...string) string {
 	bins, err := embedpg.Find(0)
-	noError(r.t, err)
+	noError(t, err)
 	out, err := exec.Command(filepath.Join(bins.Dir, program), args...).CombinedOutput()
 	if err != nil {
-		r.t.Fatalf("%s: %v\n%s", program, err, out)
+		t.Fatalf("%s: %v\n%s", program, err, out)
 	}
 	return strings.TrimSpace(string(out))
 }

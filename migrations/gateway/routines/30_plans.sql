@@ -179,7 +179,7 @@ BEGIN
 END
 $$;
 
--- delete_cell deletes a cell that holds no cluster.
+-- delete_cell deletes a cell that holds no cluster and that no job needs.
 CREATE OR REPLACE FUNCTION queengate.delete_cell(p_slug text) RETURNS void
 LANGUAGE plpgsql
 SECURITY DEFINER SET search_path = pg_catalog, pg_temp
@@ -188,6 +188,8 @@ BEGIN
     PERFORM queengate.lock_changes();
     IF EXISTS (SELECT FROM queengate.clusters WHERE cell = p_slug) THEN
         RAISE EXCEPTION 'cell % still holds clusters', p_slug USING ERRCODE = 'object_not_in_prerequisite_state';
+    ELSIF EXISTS (SELECT FROM queengate.moves WHERE finished_at IS NULL AND p_slug IN (source, target)) THEN
+        RAISE EXCEPTION 'a move, export or import of cell % has not finished yet', p_slug USING ERRCODE = 'object_not_in_prerequisite_state';
     END IF;
     DELETE FROM queengate.cells WHERE slug = p_slug;
     IF NOT FOUND THEN

@@ -1,0 +1,38 @@
+//go:build compat
+
+package e2e
+
+import (
+	"testing"
+)
+
+func TestReleasedBrokersLoseNothingInATarget(t *testing.T) { forReleases(t, 2, rollBackATarget) }
+
+// The cell "local" is the target, first of a cancelled move and then of a finished one.
+func rollBackATarget(t *testing.T, rel release) {
+	s := startTwoCells(t)
+	s.exec(t, "UPDATE queengate.cells SET class = 'dedicated', capacity_msgs_per_sec = 1e9") // as the plan of newMovable
+	arriving, neighbour := s.newMovable(t), s.newMovable(t)
+	neighbour.api.want(200, "POST /api/v1/configure", m{"queue": "q", "options": m{"encryptionEnabled": true}})
+	arriving.moveTo("second")
+	id := arriving.startSlowMove("local")
+	arriving.operator.want(200, "POST /moves/"+id+"/cancel", nil)
+	arriving.awaitState(id, "cancelled")
+
+	url, _ := s.startBrokerOf(t, rel.server(), "local", s.dsn["local"], movePayloadKey)
+	old := neighbour.atBroker(url)
+	wantReadable := func(api adminClient, partition, id string) {
+		t.Helper()
+		api.get("/api/v1/pop/queue/q/partition/"+partition+"?subscriptionMode=all&wait=true&consumerGroup="+uniqueSlug()).shows(t, 200, `"`+id+`-0"`, `{"n":0}`)
+	}
+	neighbour.push(t, items("q", "a", "new", 1))
+	wantReadable(old, "a", "new")
+	old.want(201, "POST /api/v1/push", items("q", "b", "cancelled", 1))
+	wantReadable(neighbour.api, "b", "cancelled")
+
+	arriving.moveTo("local")
+	old.want(201, "POST /api/v1/push", items("q", "c", "finished", 1))
+	wantReadable(neighbour.api, "c", "finished")
+	neighbour.moveTo("second")
+	wantReadable(neighbour.api, "c", "finished")
+}
