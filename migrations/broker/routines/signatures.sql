@@ -4,7 +4,7 @@
 CREATE OR REPLACE FUNCTION queen.error_signature_with_codes(p_error text) RETURNS text
 LANGUAGE plpgsql IMMUTABLE AS $$
 DECLARE
-    v_text text COLLATE "C" := left(p_error, 512);
+    v_text text COLLATE "C" := queen.cut_text(p_error, 512);
 BEGIN
     v_text := regexp_replace(v_text, '\y(?:[0-9a-fA-F]{8}(?:-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12}|0x[0-9a-fA-F]+|[0-9a-fA-F]{16,})\y|\u0002', '<id>', 'g');
     v_text := regexp_replace(v_text,
