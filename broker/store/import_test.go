@@ -182,6 +182,7 @@ func TestAnImportRefusesInvalidRows(t *testing.T) {
 		{"stream_state", "bytes", binary32(-1000), "stream_state: bytes"},
 		{"log_segments", "created_at", binary64(1 << 55), "log_segments: created_at"},
 		{"log_segments", "raw_bytes", binary64(-1), "log_segments: an offset or raw_bytes"},
+		{"log_segments", "raw_bytes", binary64(1<<53 - 1), "the sizes in the file"},
 		{"log_txns", "hashes", []byte("short"), "log_txns: the hashes"},
 		{"log_dlq", "offset_", []byte("x"), `table "log_dlq": insufficient data`},
 		{"log_dlq", "error", []byte("\xc3"), `table "log_dlq": invalid byte sequence`},

@@ -235,6 +235,9 @@ BEGIN
             'the file has the queue or partition id %s, which would use up ids that the cell shares; the limit is %s', last_id, p_max_id);
     END IF;
     retained := queen.recount_import(p_tenant);
+    IF retained >= 1::bigint << 52 THEN -- a clamped total would turn negative when the rows are deleted
+        RAISE EXCEPTION SQLSTATE 'QG005' USING MESSAGE = 'the sizes in the file add up to more than any cell can store';
+    END IF;
     PERFORM queen.offset_kv_versions(p_tenant, p_kv_version);
     PERFORM queen.park_rows(p_tenant);
 END $$;
