@@ -226,7 +226,8 @@ LANGUAGE sql STABLE AS $$
 $$;
 
 -- completed_upto is the last offset that every group is done with: those that have a cursor on the partition, and those
--- that are registered on its queue and would get one at their first claim. NULL: no group at all.
+-- that are registered on its queue and would get one at their first claim. A Kafka group that has committed anywhere in a topic
+-- reads all its partitions, because some clients commit only where they have received something. NULL: no group at all.
 CREATE OR REPLACE FUNCTION queen.completed_upto(p_partition bigint) RETURNS bigint
 LANGUAGE plpgsql STABLE -- which, unlike sql, keeps the plan between statements
 SET plan_cache_mode = force_generic_plan
@@ -244,6 +245,13 @@ BEGIN
               FROM queen.group_registrations r
              WHERE r.tenant_id = q.tenant_id AND r.queue = q.name
                AND r.consumer_group NOT IN (SELECT k.consumer_group FROM cursors k)
+            UNION ALL
+            SELECT p.log_start - 1
+              FROM queen.unregistered_groups u
+             WHERE queen.is_kafka_partition(q.kafka_partitions, p.name) AND u.tenant_id = q.tenant_id AND u.queue_id = q.id
+               AND u.consumer_group NOT IN (SELECT k.consumer_group FROM cursors k)
+               AND NOT EXISTS (SELECT FROM queen.group_registrations g
+                                WHERE g.tenant_id = q.tenant_id AND g.queue = q.name AND g.consumer_group = u.consumer_group)
             UNION ALL
             SELECT queen.start_offset(r.mode, r.seed_from, r.last_partition, p)
               FROM queen.scope_registrations r
@@ -322,8 +330,8 @@ END $$;
 -- retained bytes and the history, all in one commit. From then on what lies below is deleted for every reader;
 -- sweep_trimmed removes the rows.
 --
--- It looks first and locks last. What the plan says stays true: segments never change, only retention moves the
--- watermarks (a plan whose start has moved is dropped), and a cursor that is moved back meanwhile gets what a move after
+-- It looks first and locks last. What the plan says stays true: segments never change, the watermarks only rise
+-- (a plan whose start has moved is dropped), and a cursor that is moved back meanwhile gets what a move after
 -- the step would get. The partition rows are held for one update and no flush: nothing else is in this
 -- transaction, and a later commit that is durable makes this one durable too, the deletion of the rows among them.
 --
