@@ -50,6 +50,7 @@ func (b *Broker) newKafka() *kafka.API {
 		Commits: kafka.NewCommits(advance, b.metrics.bundle("ack"), b.weights.Of),
 		DB:      b.features.kafka, Queue: b.queue, Resolve: b.resolvePartitions, Push: b.pushKafka, Fetch: b.fetchRecords,
 		Draining: b.draining.Load, ForgetQueue: b.names.Forget, OnConfigured: b.announceConfigured, OnCursorsMoved: b.announceCursorsMoved,
+		OnFreed: b.cleanup.usageChanged,
 	}
 }
 

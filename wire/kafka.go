@@ -35,6 +35,7 @@ func init() {
 	add("alter-topic", ClassQueueAdmin, CostConfigure, AccessReadWrite, FlowWrite, "queue_configured")
 	add("delete-group", ClassQueueAdmin, CostRequest, AccessAdmin, FlowRemove, "group_deleted")
 	add("delete-offsets", ClassQueueAdmin, CostRequest, AccessAdmin, FlowRemove, "group_offsets_deleted")
+	add("delete-records", ClassQueueAdmin, CostRequest, AccessAdmin, FlowRemove, "queue_records_deleted")
 }
 
 // KafkaRoute returns the route with the given path that gateways use for Kafka clients, or nil. Such routes are not in

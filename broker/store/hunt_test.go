@@ -212,8 +212,9 @@ var writers = map[string]func(h *hunter) error{
 	"DeleteKafkaOffsets": func(h *hunter) error {
 		return only(h.db.DeleteKafkaOffsets(h.ctx, h.tenant, kafkawire.Deletion{Group: h.group(), Queue: "sales.q", Partitions: []int32{0}}))
 	},
-	"PurgeKafkaGroups": func(h *hunter) error { return only(h.db.PurgeKafkaGroups(h.ctx)) },
-	"TouchKafkaMember": func(h *hunter) error { return only(h.db.TouchKafkaMember(h.ctx, h.tenant, h.group(), "m")) },
+	"DeleteKafkaRecords": func(h *hunter) error { return only(h.db.DeleteKafkaRecords(h.ctx, h.tenant, "sales.q", 0, -1)) },
+	"PurgeKafkaGroups":   func(h *hunter) error { return only(h.db.PurgeKafkaGroups(h.ctx)) },
+	"TouchKafkaMember":   func(h *hunter) error { return only(h.db.TouchKafkaMember(h.ctx, h.tenant, h.group(), "m")) },
 	"UpdateKafkaGroup": func(h *hunter) error {
 		group := h.group()
 		return errors.Join(joinKafkaGroup(h.ctx, h.db, h.tenant, group, "m", nil),

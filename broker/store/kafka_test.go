@@ -2,6 +2,7 @@ package store
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"sync"
@@ -9,6 +10,7 @@ import (
 
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/queengate/queengate/broker/internal/kafka/coordinator"
@@ -162,5 +164,126 @@ func TestIdleKafkaPartitionsAreKept(t *testing.T) {
 JOIN queen.log_partitions p ON p.id = i.partition_id JOIN queen.queues q ON q.id = p.queue_id WHERE i.tenant_id = $1 ORDER BY 1`, w.tenant)
 	if idle, err := pgx.CollectRows(rows, pgx.RowTo[string]); err != nil || !slices.Equal(idle, []string{"queue/Default", "topic/0", "topic/2"}) {
 		t.Errorf("idle partitions: %v, error %v", idle, err)
+	}
+}
+
+// commitKafka commits an offset from outside any group, as a broker does: in a shared transaction if possible.
+func (w *world) commitKafka(group string, offset int64, metadata int, maxGroups *int64, lanes ...lane) (code int16, err error) {
+	c := &coordinator.Commit{Tenant: w.tenant, Group: group, Generation: -1}
+	for _, l := range lanes {
+		c.Partitions, c.Offsets, c.Metadata = append(c.Partitions, l.uid), append(c.Offsets, offset), append(c.Metadata, make([]byte, metadata))
+	}
+	if stored, err := w.store.AdvanceKafkaOffsets(w.ctx, []*coordinator.Commit{c}); err != nil || stored[0] {
+		return 0, err
+	}
+	r, err := w.store.CommitKafkaOffsets(w.ctx, c, maxGroups)
+	return r.Code, err
+}
+
+// newTopic makes the world's queue a topic, and returns its partitions.
+func (w *world) newTopic(partitions int32) (lanes []lane) {
+	w.exec("UPDATE queen.queues SET kafka_partitions = $2 WHERE id = $1", w.id, partitions)
+	for n := range partitions {
+		lanes = append(lanes, w.lane(kafkawire.PartitionName(n)))
+	}
+	return lanes
+}
+
+func TestAKafkaGroupReadsEveryPartitionOfItsTopic(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	lanes, invisible := w.newTopic(2), w.lane("other")
+	w.push(lanes[0], 10)
+	w.push(lanes[1], 1)
+	w.push(invisible, 3)
+	w.exec("INSERT INTO queen.log_consumers (partition_id, consumer_group, committed) VALUES ($1, 'audit', 9), ($2, 'audit', 2)", lanes[0].id, invisible.id)
+	completed := func(l lane) int { return w.count("SELECT queen.completed_upto($1)", l.id) }
+	if code, err := w.commitKafka("billing", 1, 0, nil, lanes[1]); code != 0 || err != nil {
+		t.Fatal(code, err)
+	}
+	if completed(lanes[0]) != -1 || completed(invisible) != 2 {
+		t.Errorf("completed up to %d in partition 0 and %d outside the topic, want -1 and 2", completed(lanes[0]), completed(invisible))
+	}
+	if commits, err := w.store.KafkaCommits(w.ctx, w.tenant, "billing", nil); err != nil || len(commits) != 1 {
+		t.Errorf("commits %+v, error %v; want none for partition 0", commits, err)
+	}
+	if _, err := w.commitKafka("billing", 10, 0, nil, lanes[0]); err != nil || completed(lanes[0]) != 9 {
+		t.Errorf("after the commit, completed up to %d: %v", completed(lanes[0]), err)
+	}
+}
+
+func TestKafkaCommitMetadataIsLimitedPerTenant(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	lanes := w.newTopic(4)
+	for i, c := range []struct {
+		group    string
+		metadata int // for each of the four partitions
+		want     *kerr.Error
+	}{
+		{"a", 1 << 20, nil},
+		{"a", 1 << 20, nil},
+		{"b", 129, kerr.OffsetMetadataTooLarge},
+		{"b", 128, nil},
+		{"b", 129, kerr.OffsetMetadataTooLarge},
+		{"a", 1 << 19, nil},
+		{"b", 4096, nil},
+	} {
+		if code, err := w.commitKafka(c.group, 0, c.metadata, nil, lanes...); err != nil || kerr.TypedErrorForCode(code) != c.want {
+			t.Errorf("commit %d: code %d, error %v; want %v", i, code, err, c.want)
+		}
+	}
+}
+
+func TestUnusedKafkaOffsetsExpireOnlyToMakeRoom(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	l, limit := w.newTopic(1)[0], new(int64(3))
+	commit := func(group string) error { return only(w.commitKafka(group, 0, 0, limit, l)) }
+	age := func(group string, days int) {
+		w.exec("UPDATE queen.unregistered_groups SET last_poll_at = last_poll_at - $2::integer * interval '1 day' WHERE consumer_group = $1", group, days)
+	}
+	err := errors.Join(commit("recent"), commit("abandoned"), commit("member"), joinKafkaGroup(w.ctx, w.store, w.tenant, "member", "m", limit))
+	if err != nil {
+		t.Fatal(err)
+	}
+	age("recent", 6)
+	age("abandoned", 8)
+	age("member", 9)
+	if err := commit("new"); err != nil {
+		t.Fatalf("a group in place of the abandoned one: %v", err)
+	}
+	if err := commit("another"); err == nil || wire.AsError(err).Code != wire.QuotaExceeded {
+		t.Errorf("a group over the limit: %v", err)
+	}
+	var left []string
+	w.scan("SELECT array_agg(consumer_group ORDER BY consumer_group) FROM queen.log_consumers WHERE partition_id = $1", []any{l.id}, &left)
+	if !slices.Equal(left, []string{"member", "new", "recent"}) {
+		t.Errorf("groups with offsets: %v", left)
+	}
+}
+
+func TestDeletingKafkaRecordsKeepsTheCounters(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	l := w.newTopic(1)[0]
+	w.push(l, 3, 3, 3)
+	w.exec(`UPDATE queen.log_partitions p SET (segments, retained_bytes, oldest_live_at) = (
+    SELECT count(*), sum(raw_bytes), min(created_at) FROM queen.log_segments WHERE partition_id = p.id) WHERE p.id = $1`, l.id)
+	for _, c := range []struct{ offset, start int64 }{{0, 0}, {4, 3}, {2, 3}, {6, 6}, {-1, 9}} {
+		got, err := w.store.DeleteKafkaRecords(w.ctx, w.tenant, w.queue, 0, c.offset)
+		if err != nil || got != (kafkawire.LogStart{Offset: c.start}) {
+			t.Fatalf("before %d: %+v, error %v; want the start %d", c.offset, got, err, c.start)
+		}
+		if w.count(`SELECT count(*) FROM queen.log_partitions p, LATERAL (
+    SELECT count(*) AS n, coalesce(sum(raw_bytes), 0) AS bytes, min(created_at) AS oldest FROM queen.log_segments
+     WHERE partition_id = p.id AND base_offset >= p.log_start) s
+WHERE p.id = $1 AND (p.segments, p.retained_bytes, p.oldest_live_at) IS NOT DISTINCT FROM (s.n, s.bytes, s.oldest)`, l.id) != 1 {
+			t.Errorf("before %d: the partition's counters differ from its segments", c.offset)
+		}
+	}
+	if n := w.count(`SELECT count(*) FROM queen.log_segments s JOIN queen.log_trims t USING (partition_id)
+WHERE partition_id = $1 AND s.base_offset >= t.segments_from AND s.base_offset < t.segments_below`, l.id); n != 3 {
+		t.Errorf("%d segments are left to the sweep, want 3", n)
 	}
 }

@@ -17,7 +17,7 @@ import (
 // gateways and the database do work for each partition.
 const kafkaPartitionCount = `least(greatest(q.kafka_partitions, 1), 1024)`
 
-const kafkaTopicColumns = `SELECT q.name, ` + kafkaPartitionCount + `, CASE WHEN q.retention_enabled THEN q.retention_seconds ELSE 0 END,
+const kafkaTopicColumns = `SELECT q.uid, q.name, ` + kafkaPartitionCount + `, CASE WHEN q.retention_enabled THEN q.retention_seconds ELSE 0 END,
 q.kafka_partitions IS NOT NULL FROM queen.queues q WHERE q.tenant_id = $1`
 
 // Indexes: queues (tenant_id, name), log_partitions (queue_id, name), log_consumers_pkey, log_segments_pkey.
@@ -56,6 +56,7 @@ FROM queen.commit_kafka_offsets($1, $2, $3, $4, $5, $6, $7, $8, $9)`)
 	advanceKafkaOffsets = hotStatement("advance Kafka offsets", `SELECT n, queen.records_before(($6::uuid[])[n], ($2::text[])[n], ($7::bigint[])[n])
 FROM queen.advance_kafka_offsets($1, $2, $3, $4, $5, $6, $7, $8) AS n`, true)
 	deleteKafkaOffsets = statement(`SELECT queen.delete_kafka_offsets($1, $2, $3, $4)`)
+	deleteKafkaRecords = statement(`SELECT log_start, code FROM queen.delete_kafka_records($1, $2, $3, $4)`)
 )
 
 // KafkaTopics returns the named queues, or all if names is nil, as Kafka topics. One read, no lock.
@@ -66,7 +67,7 @@ func (s *Store) KafkaTopics(ctx context.Context, tenant uuid.UUID, names []strin
 	}
 	err = s.query(ctx, "list Kafka topics", sql, args, func(rows pgx.Rows) error {
 		var t kafkawire.Topic
-		err := rows.Scan(&t.Name, &t.Partitions, &t.RetentionSeconds, &t.Used)
+		err := rows.Scan(&t.ID, &t.Name, &t.Partitions, &t.RetentionSeconds, &t.Used)
 		topics = append(topics, t)
 		return err
 	})
@@ -251,4 +252,10 @@ func (s *Store) AdvanceKafkaOffsets(ctx context.Context, commits []*coordinator.
 func (s *Store) DeleteKafkaOffsets(ctx context.Context, tenant uuid.UUID, d kafkawire.Deletion) (exists bool, err error) {
 	err = s.commit(ctx, "delete Kafka offsets", deleteKafkaOffsets, []any{tenant, d.Group, d.Queue, d.Partitions}, []any{&exists})
 	return exists, err
+}
+
+// DeleteKafkaRecords deletes the segments of a topic's partition that end before an offset, or with -1 all of them.
+func (s *Store) DeleteKafkaRecords(ctx context.Context, tenant uuid.UUID, topic string, partition int32, offset int64) (r kafkawire.LogStart, err error) {
+	err = s.commit(ctx, "delete Kafka records", deleteKafkaRecords, []any{tenant, topic, partition, offset}, []any{&r.Offset, &r.Code})
+	return r, err
 }

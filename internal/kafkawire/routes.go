@@ -8,6 +8,7 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"github.com/google/uuid"
 	"github.com/twmb/franz-go/pkg/kbin"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -40,11 +41,12 @@ var (
 var (
 	Produce         = route("produce")           // see Batch; responds with []Produced
 	Topics          = route("topics")            // names, or null for all; responds with []Topic
-	AutoCreateTopic = route("auto-create-topic") // TopicChange
-	CreateTopic     = route("create-topic")      // TopicChange
+	AutoCreateTopic = route("auto-create-topic") // TopicChange; responds with Topic
+	CreateTopic     = route("create-topic")      // TopicChange; responds with Topic
 	AlterTopic      = route("alter-topic")       // TopicChange
 	DeleteGroup     = route("delete-group")      // Deletion
 	DeleteOffsets   = route("delete-offsets")    // Deletion
+	DeleteRecords   = route("delete-records")    // RecordDeletion; responds with []LogStart
 )
 
 func route(name string) *wire.Route { return wire.KafkaRoute("/kafka/v1/" + name) }
@@ -61,10 +63,11 @@ var StillWaiting = kerr.RequestTimedOut.Code
 
 // Topic is a queue as Kafka clients see it.
 type Topic struct {
-	Name             string `json:"name"`
-	Partitions       int32  `json:"partitions"`
-	RetentionSeconds int    `json:"retentionSeconds"` // 0: unlimited
-	Used             bool   `json:"-"`                // a Kafka client has created it, written to it or committed on it
+	ID               uuid.UUID `json:"id"` // of the queue
+	Name             string    `json:"name"`
+	Partitions       int32     `json:"partitions"`
+	RetentionSeconds int       `json:"retentionSeconds"` // 0: unlimited
+	Used             bool      `json:"-"`                // a Kafka client has created it, written to it or committed on it
 }
 
 // TopicChange creates or alters a topic.
@@ -80,6 +83,19 @@ type Deletion struct {
 	Group      string  `json:"group"`
 	Queue      string  `json:"queue,omitempty"`
 	Partitions []int32 `json:"partitions,omitempty"`
+}
+
+// RecordDeletion deletes the records before an offset in some partitions of a topic.
+type RecordDeletion struct {
+	Queue      string  `json:"queue"`
+	Partitions []int32 `json:"partitions"`
+	Offsets    []int64 `json:"offsets"` // -1: the end
+}
+
+// LogStart is the result of a RecordDeletion in one partition.
+type LogStart struct {
+	Offset int64 `json:"offset"` // of the first record that is left; -1 after an error
+	Code   int16 `json:"code,omitempty"`
 }
 
 // Client identifies the sender of a request, for DescribeGroups.

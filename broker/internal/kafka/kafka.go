@@ -31,6 +31,7 @@ type Store interface {
 	CommitKafkaOffsets(ctx context.Context, c *coordinator.Commit, maxGroups *int64) (coordinator.Committed, error)
 	AdvanceKafkaOffsets(ctx context.Context, commits []*coordinator.Commit) (stored []bool, err error)
 	DeleteKafkaOffsets(ctx context.Context, tenant uuid.UUID, d kafkawire.Deletion) (exists bool, err error)
+	DeleteKafkaRecords(ctx context.Context, tenant uuid.UUID, topic string, partition int32, offset int64) (kafkawire.LogStart, error)
 
 	KafkaGroup(ctx context.Context, tenant uuid.UUID, name string) (*coordinator.Group, error)
 	KafkaGroups(ctx context.Context, tenant uuid.UUID, names []string) ([]coordinator.Summary, error)
@@ -70,6 +71,7 @@ type API struct {
 	ForgetQueue    func(tenant uuid.UUID, queue string)
 	OnConfigured   func(tenant uuid.UUID, queue string)
 	OnCursorsMoved func(tenant uuid.UUID, queue, group string)
+	OnFreed        func() // records were deleted
 
 	topics topicCache
 }
@@ -90,6 +92,7 @@ func (api *API) Routes() httpapi.Routes {
 		kafkawire.OffsetCommit.Op:    withKafka(api.commit),
 		kafkawire.OffsetFetch.Op:     withKafka(api.fetchOffsets),
 		kafkawire.DeleteOffsets.Op:   withJSON(api.deleteOffsets),
+		kafkawire.DeleteRecords.Op:   withJSON(api.deleteRecords),
 		kafkawire.JoinGroup.Op:       withKafka(api.join),
 		kafkawire.SyncGroup.Op:       withKafka(api.sync),
 		kafkawire.Heartbeat.Op:       withKafka(api.heartbeat),

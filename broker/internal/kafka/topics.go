@@ -8,6 +8,7 @@ import (
 
 	"github.com/queengate/queengate/broker/internal/httpapi"
 	"github.com/queengate/queengate/internal/kafkawire"
+	"github.com/queengate/queengate/wire"
 )
 
 // maxCachedTopics bounds a topicCache, which starts again when it is full.
@@ -112,5 +113,27 @@ func (api *API) changeTopic(x *httpapi.Exchange, c kafkawire.TopicChange) error 
 		return err
 	}
 	api.OnConfigured(x.Caller.Tenant, c.Queue)
+	// The change has succeeded, so a failed read only leaves the details out.
+	if topics, err := api.DB.KafkaTopics(ctx, x.Caller.Tenant, []string{c.Queue}); err == nil && len(topics) == 1 {
+		return x.JSON(topics[0])
+	}
 	return x.JSON(struct{}{})
+}
+
+// deleteRecords commits each partition on its own, so that it never holds two of them against producers.
+func (api *API) deleteRecords(x *httpapi.Exchange, d kafkawire.RecordDeletion) error {
+	if len(d.Offsets) != len(d.Partitions) {
+		return wire.Errorf(wire.InvalidRequest, "each partition needs an offset")
+	}
+	ctx, cancel := x.DBContext()
+	defer cancel()
+	defer api.OnFreed()
+	results := make([]kafkawire.LogStart, len(d.Partitions))
+	for i, partition := range d.Partitions {
+		var err error
+		if results[i], err = api.DB.DeleteKafkaRecords(ctx, x.Caller.Tenant, d.Queue, partition, d.Offsets[i]); err != nil {
+			return err
+		}
+	}
+	return x.JSON(results)
 }

@@ -18,7 +18,8 @@ BEGIN
 END $$;
 
 -- check_group_limit returns NULL if the group exists or may be created under the limit p_max (NULL: none), and else the
--- number of groups. Call it in the transaction that creates the group. Locks: the tenant's row, unless p_max is NULL.
+-- number of groups. It deletes abandoned Kafka groups if that makes room. Call it in the transaction that creates the group.
+-- Locks: the tenant's row, unless p_max is NULL; then the cursors of abandoned groups.
 CREATE OR REPLACE FUNCTION queen.check_group_limit(p_tenant uuid, p_group text, p_max bigint) RETURNS bigint
 LANGUAGE plpgsql AS $$
 DECLARE
@@ -35,7 +36,10 @@ BEGIN
         RETURN NULL;
     END IF;
     v_count := queen.count_groups(p_tenant);
-    RETURN CASE WHEN v_count >= p_max THEN v_count END;
+    IF v_count < p_max THEN
+        RETURN NULL;
+    END IF;
+    RETURN CASE WHEN NOT queen.expire_kafka_groups(p_tenant, v_count - p_max + 1) THEN v_count END;
 END $$;
 
 -- The next three are register_group, register_scope and seek_group under the limit. Over it they write nothing, and

@@ -48,6 +48,35 @@ BEGIN
     RETURN v_count;
 END $$;
 
+-- expire_kafka_groups deletes the offsets of the p_count Kafka groups that have been unused longest, and reports whether it did.
+-- It deletes nothing unless that many have been unused for seven days, Kafka's default of offsets.retention.minutes. A group
+-- with members, or that is also used over HTTP, never expires. The caller holds the tenant's row. Locks: the groups' cursors.
+CREATE OR REPLACE FUNCTION queen.expire_kafka_groups(p_tenant uuid, p_count bigint) RETURNS boolean
+LANGUAGE plpgsql AS $$
+DECLARE
+    v_names text[];
+BEGIN
+    v_names := ARRAY(
+        SELECT u.consumer_group FROM queen.unregistered_groups u WHERE u.tenant_id = p_tenant GROUP BY u.consumer_group
+        HAVING count(u.last_poll_at) = count(*) AND max(u.last_poll_at) < now() - interval '7 days'
+           AND NOT EXISTS (SELECT FROM queen.kafka_groups k WHERE k.tenant_id = p_tenant AND k.name = u.consumer_group)
+           AND NOT EXISTS (SELECT FROM queen.group_registrations r WHERE r.tenant_id = p_tenant AND r.consumer_group = u.consumer_group)
+           AND NOT EXISTS (SELECT FROM queen.scope_registrations s WHERE s.tenant_id = p_tenant AND s.consumer_group = u.consumer_group)
+         ORDER BY max(u.last_poll_at) LIMIT p_count);
+    IF cardinality(v_names) < p_count THEN
+        RETURN false;
+    END IF;
+    PERFORM queen.delete_group(p_tenant, n, NULL, false) FROM unnest(v_names) AS n;
+    RETURN true;
+END $$;
+
+-- counted_metadata returns what the metadata of a commit counts against its tenant's limit. Short metadata, such as the member id
+-- that some clients send, is free: the limits on groups and partitions bound it, as they bound the cursors.
+CREATE OR REPLACE FUNCTION queen.counted_metadata(p_metadata bytea) RETURNS integer
+LANGUAGE sql IMMUTABLE AS $$
+    SELECT CASE WHEN octet_length(p_metadata) > 128 THEN octet_length(p_metadata) ELSE 0 END
+$$;
+
 -- lock_kafka_group locks a group's row and reports whether there is one. With p_create it creates a missing row, unless the
 -- tenant's groups have reached the plan's limit p_max (NULL: none); existing is then their number. A closed tenant is refused
 -- with SQLSTATE QG002. Locks: the tenant's row if the group is new, then the group's.
@@ -103,8 +132,8 @@ END $$;
 -- in_range. rewound lists the queues in which a cursor went back or lost its lease.
 --
 -- It is refused if existing is set (see check_group_limit) or code, a Kafka error code, is not 0. Only a retriable code can
--- leave some offsets stored.
--- Locks: the tenant's row if a cursor is new; the group's, shared, so that the generation cannot end; the cursors, ascending.
+-- leave some offsets stored. Only a commit that adds to the tenant's metadata pays for adding that up.
+-- Locks: the tenant's row if a cursor is new or the metadata grows; the group's, shared, so that the generation cannot end; the cursors, ascending.
 CREATE OR REPLACE FUNCTION queen.commit_kafka_offsets(
     p_tenant uuid, p_group text, p_member text, p_instance text, p_generation integer, p_max bigint,
     p_partitions uuid[], p_offsets bigint[], p_metadata bytea[],
@@ -117,6 +146,8 @@ SET enable_mergejoin = off
 SET jit = off
 AS $$
 DECLARE
+    max_metadata_bytes           CONSTANT bigint := 4 * 1024 * 1024;
+    offset_metadata_too_large    CONSTANT smallint := 12;
     coordinator_load_in_progress CONSTANT smallint := 14; -- retriable: a partition or cursor was deleted meanwhile
     illegal_generation           CONSTANT smallint := 22;
     unknown_member_id            CONSTANT smallint := 25;
@@ -125,24 +156,27 @@ DECLARE
     g        record;
     v_ids    bigint[]; -- NULL where the offset is out of range
     v_new    boolean;
+    v_growth bigint;   -- of the counted metadata
     v_locked boolean := false;
     v_count  bigint;
     v_moved  bigint[];
 BEGIN
     LOOP
-        SELECT array_agg(CASE WHEN p.fits THEN p.id END), array_agg(p.fits), count(*), bool_or(p.fits AND p.lacks_cursor)
-          INTO v_ids, in_range, v_count, v_new
-          FROM unnest(p_partitions, p_offsets) AS w (uid, next) -- in the order of the arrays
+        SELECT array_agg(CASE WHEN p.fits THEN p.id END), array_agg(p.fits), count(*), bool_or(p.fits AND p.metadata IS NULL),
+               coalesce(sum(queen.counted_metadata(w.metadata) - coalesce(p.metadata, 0)) FILTER (WHERE p.fits), 0)
+          INTO v_ids, in_range, v_count, v_new, v_growth
+          FROM unnest(p_partitions, p_offsets, p_metadata) AS w (uid, next, metadata) -- in the order of the arrays
          CROSS JOIN LATERAL (
                 SELECT x.id, w.next <= x.last_offset + 1 AS fits,
-                       NOT EXISTS (SELECT FROM queen.log_consumers k WHERE k.partition_id = x.id AND k.consumer_group = p_group OFFSET 0) AS lacks_cursor
+                       (SELECT queen.counted_metadata(k.kafka_metadata) FROM queen.log_consumers k
+                         WHERE k.partition_id = x.id AND k.consumer_group = p_group) AS metadata -- NULL without a cursor
                   FROM queen.log_partitions x
                  WHERE x.uid = w.uid AND (SELECT q.tenant_id FROM queen.queues q WHERE q.id = x.queue_id) = p_tenant OFFSET 0) p;
         IF v_count < cardinality(p_partitions) THEN
             code := coordinator_load_in_progress;
             RETURN;
         END IF;
-        EXIT WHEN v_locked OR NOT v_new;
+        EXIT WHEN v_locked OR NOT v_new AND v_growth <= 0;
         PERFORM queen.lock_tenant(p_tenant); -- and look again: partitions cannot be deleted from here on
         v_locked := true;
         existing := queen.check_group_limit(p_tenant, p_group, p_max);
@@ -163,6 +197,12 @@ BEGIN
           FROM queen.kafka_members m
          WHERE m.tenant_id = p_tenant AND m.group_name = p_group AND m.expires_at > now() AND m.protocols IS NOT NULL;
     END IF;
+    IF code = 0 AND v_growth > 0 THEN
+        SELECT CASE WHEN coalesce(sum(queen.counted_metadata(k.kafka_metadata)), 0) + v_growth > max_metadata_bytes
+                    THEN offset_metadata_too_large ELSE 0 END INTO code
+          FROM queen.queues q JOIN queen.log_partitions p ON p.queue_id = q.id JOIN queen.log_consumers k ON k.partition_id = p.id
+         WHERE q.tenant_id = p_tenant AND queen.is_kafka_partition(q.kafka_partitions, p.name);
+    END IF;
     IF code <> 0 OR existing IS NOT NULL THEN
         RETURN;
     END IF;
@@ -171,8 +211,8 @@ BEGIN
         INSERT INTO queen.log_consumers (partition_id, consumer_group)
         SELECT w.id, p_group FROM unnest(v_ids) AS w (id) WHERE w.id IS NOT NULL ORDER BY w.id
         ON CONFLICT DO NOTHING;
-        INSERT INTO queen.unregistered_groups (tenant_id, consumer_group, queue_id)
-        SELECT DISTINCT p_tenant, p_group, q.id FROM queen.log_partitions p JOIN queen.queues q ON q.id = p.queue_id
+        INSERT INTO queen.unregistered_groups (tenant_id, consumer_group, queue_id, last_poll_at)
+        SELECT DISTINCT p_tenant, p_group, q.id, date_trunc('second', now()) FROM queen.log_partitions p JOIN queen.queues q ON q.id = p.queue_id
          WHERE p.id = ANY (v_ids) AND NOT EXISTS (
                 SELECT FROM queen.group_registrations r WHERE r.tenant_id = p_tenant AND r.queue = q.name AND r.consumer_group = p_group)
         ON CONFLICT DO NOTHING;
@@ -201,7 +241,8 @@ END $$;
 
 -- advance_kafka_offsets stores the usual kind of commit for many groups and tenants at once. The arrays have an element per offset,
 -- and no cursor twice. It returns the places of the offsets that it has stored: those whose sender may commit, and whose cursor
--- exists, has no lease or spans and does not go back. commit_kafka_offsets decides on all others.
+-- exists, has no lease or spans, does not go back and gains no counted metadata.
+-- commit_kafka_offsets decides on all others.
 -- Locks: the groups, shared, then the cursors. It skips what is locked, so no tenant waits for another.
 CREATE OR REPLACE FUNCTION queen.advance_kafka_offsets(
     p_tenant uuid[], p_group text[], p_member text[], p_instance text[], p_generation integer[],
@@ -235,6 +276,7 @@ BEGIN
                      WHERE l.consumer_group = w.grp AND l.committed < w.next AND l.worker_id IS NULL AND l.handed_to IS NULL AND l.partition_id = (
                             SELECT p.id FROM queen.log_partitions p WHERE p.uid = w.uid AND w.next <= p.last_offset + 1
                                AND (SELECT q.tenant_id FROM queen.queues q WHERE q.id = p.queue_id) = w.tenant)
+                       AND queen.counted_metadata(w.metadata) <= queen.counted_metadata(l.kafka_metadata)
                        FOR NO KEY UPDATE SKIP LOCKED) c
              WHERE CASE WHEN w.generation < 0 THEN (SELECT true FROM queen.kafka_groups g WHERE g.tenant_id = w.tenant AND g.name = w.grp) IS NULL
                         ELSE w.current AND (
@@ -265,4 +307,54 @@ BEGIN
     PERFORM queen.forget_unregistered_groups(p_tenant, p_group);
     PERFORM queen.mark_move(p_tenant, p_queue, p_group);
     RETURN true;
+END $$;
+
+-- delete_kafka_records deletes the segments of a topic's partition that end before p_offset (-1: all), as a step of retention
+-- would, and returns the partition's first offset or a Kafka error code. Segments never change, so one that also has later
+-- records stays whole. Locks: the partition's row, after the segments have been counted.
+CREATE OR REPLACE FUNCTION queen.delete_kafka_records(
+    p_tenant uuid, p_queue text, p_number integer, p_offset bigint, OUT log_start bigint, OUT code smallint)
+LANGUAGE plpgsql AS $$
+DECLARE
+    offset_out_of_range        CONSTANT smallint := 1;
+    unknown_topic_or_partition CONSTANT smallint := 3;
+    v       record;
+    v_ends  bigint[]; -- of ranges that one sweep can delete
+    v_rows  bigint[];
+    v_bytes bigint;
+    v_below bigint;
+BEGIN
+    LOOP
+        SELECT p.id, coalesce(p.log_start, 0) AS first, coalesce(p.last_offset + 1, 0) AS next INTO v
+          FROM queen.queues q LEFT JOIN queen.log_partitions p ON p.queue_id = q.id AND p.name = queen.kafka_partition_name(p_number)
+         WHERE q.tenant_id = p_tenant AND q.name = p_queue AND p_number >= 0 AND p_number < coalesce(q.kafka_partitions, 1);
+        code := CASE WHEN NOT FOUND THEN unknown_topic_or_partition WHEN p_offset NOT BETWEEN -1 AND v.next THEN offset_out_of_range ELSE 0 END;
+        IF code <> 0 THEN
+            log_start := -1;
+            RETURN;
+        END IF;
+        v_below := CASE WHEN p_offset = -1 THEN v.next ELSE p_offset END;
+        SELECT array_agg(r.below ORDER BY r.below), array_agg(r.n ORDER BY r.below), sum(r.bytes), coalesce(max(r.below), v.first)
+          INTO v_ends, v_rows, v_bytes, v_below
+          FROM (SELECT max(s.end_offset) + 1 AS below, count(*) AS n, sum(s.raw_bytes) AS bytes FROM queen.log_segments s
+                 WHERE s.partition_id = v.id AND s.base_offset >= v.first AND s.base_offset < v_below AND s.end_offset < v_below
+                 GROUP BY s.base_offset / 10000) r;
+        log_start := v_below;
+        IF v_ends IS NULL THEN
+            RETURN;
+        END IF;
+        PERFORM FROM queen.log_partitions p WHERE p.id = v.id AND p.log_start = v.first FOR NO KEY UPDATE;
+        EXIT WHEN FOUND; -- otherwise retention was first
+    END LOOP;
+    UPDATE queen.log_partitions p
+       SET log_start = v_below, retained_bytes = p.retained_bytes - v_bytes, idle_since = p.last_write_at,
+           segments = p.segments - (SELECT sum(n) FROM unnest(v_rows) AS n),
+           oldest_live_at = (SELECT s.created_at FROM queen.log_segments s
+                              WHERE s.partition_id = p.id AND s.base_offset >= v_below ORDER BY s.base_offset LIMIT 1)
+     WHERE p.id = v.id;
+    INSERT INTO queen.log_trims (partition_id, segments_from, segments_below, txns_from, txns_below, log_rows)
+    SELECT v.id, coalesce(v_ends[i - 1], v.first), v_ends[i], 0, 0, v_rows[i] FROM generate_subscripts(v_ends, 1) AS i;
+    INSERT INTO queen.retained_ledger (tenant_id, bytes) VALUES (p_tenant, -v_bytes);
+    INSERT INTO queen.retention_history (tenant_id, queue, partition_id, kind, messages, raw_bytes)
+    VALUES (p_tenant, p_queue, v.id, 'retention', v_below - v.first, v_bytes);
 END $$;
