@@ -13,6 +13,7 @@ import (
 	"github.com/queengate/queengate/internal/kafkawire"
 	"github.com/queengate/queengate/internal/netconn"
 	"github.com/queengate/queengate/plans"
+	"github.com/queengate/queengate/proxy/auth"
 	"github.com/queengate/queengate/proxy/internal/capacity"
 	"github.com/queengate/queengate/proxy/internal/edge"
 	"github.com/queengate/queengate/proxy/internal/kafka"
@@ -138,6 +139,19 @@ func (s *kafkaSession) Do(call *kafka.Call) (_ *fasthttp.Response, debt time.Dur
 		g.forward(ctx, s.clientConn, call.Body, &ask)
 	}
 	return &ctx.Response, debt
+}
+
+// Allows implements kafka.Session.
+func (s *kafkaSession) Allows(class wire.Class) bool {
+	return s.ex.cluster != nil && auth.Allow(s.gateway.book.Snapshot(), &s.ex.principal, s.ex.cluster, class) == nil
+}
+
+// PayloadLimit implements kafka.Session.
+func (s *kafkaSession) PayloadLimit() int64 {
+	if cluster := s.ex.cluster; cluster != nil && cluster.Limits.MaxPayloadBytes != nil {
+		return min(*cluster.Limits.MaxPayloadBytes, s.gateway.cfg.MaxBodyBytes)
+	}
+	return s.gateway.cfg.MaxBodyBytes
 }
 
 // NewBuffer implements kafka.Session.

@@ -172,6 +172,9 @@ type Ask struct {
 	// Overdraft is for Kafka producers, which size their batches in bytes. The limit on batch items does not apply, and a
 	// batch above half the burst passes once the bucket holds that half. It may leave a debt of up to a minute of the rate.
 	Overdraft bool
+	// Continues marks a waiting request that continues a long poll which has been charged. It takes nothing from the request
+	// rates. Without Wait it has no effect.
+	Continues bool
 
 	// Fingerprint is the same for a request and its retries, and should differ between requests. With it, a retry has
 	// priority over newer requests. Zero keeps the request out of the waitlist: no priority, no delay.
@@ -190,6 +193,9 @@ func (a *Ask) retains() bool { return a.durable() || a.PayloadBytes > 0 && !a.Tr
 func (a *Ask) amount(i limitID) int {
 	if amount := specs[i].amount; amount != nil {
 		return amount(a)
+	}
+	if a.Continues && a.Wait && i.countsRequests() {
+		return 0
 	}
 	return 1
 }

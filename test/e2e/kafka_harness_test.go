@@ -38,6 +38,12 @@ func TestKafka(t *testing.T) {
 		"login":        kafkaLogin,
 		"roles":        kafkaRoles,
 		"rates":        kafkaRates,
+		"unacked":      kafkaUnackedRecordsOutliveTheirProducer,
+		"parts":        kafkaLargeBatchesAreStoredInParts,
+		"idle":         kafkaIdleConsumersLeaveTheRequestRate,
+		"versions":     kafkaRequestVersions,
+		"details":      kafkaResponsesAreComplete,
+		"truncation":   kafkaDeleteRecords,
 		"limits":       kafkaHardLimits,
 		"transactions": kafkaTransactionsAreRefused,
 		"kcat":         kafkaWithKcat,
@@ -173,6 +179,14 @@ func (k *kafkaCluster) produceRaw(topic string, timeout time.Duration, batches .
 		resp = kafkaRequest[*kmsg.ProduceResponse](k, client, req)
 	}
 	return resp.Topics[0].Partitions, resp.ThrottleMillis
+}
+
+// offsetAt returns an offset of partition 0: its end for the timestamp -1, and its start for -2.
+func (k *kafkaCluster) offsetAt(topic string, timestamp int64) int64 {
+	k.Helper()
+	return kafkaRequest[*kmsg.ListOffsetsResponse](k, k.client, &kmsg.ListOffsetsRequest{Topics: []kmsg.ListOffsetsRequestTopic{
+		{Topic: topic, Partitions: []kmsg.ListOffsetsRequestTopicPartition{{Timestamp: timestamp}}},
+	}}).Topics[0].Partitions[0].Offset
 }
 
 // commit commits an offset of partition 0 and returns the error code.

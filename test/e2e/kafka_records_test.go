@@ -148,10 +148,7 @@ func kafkaTopicAdministration(k *kafkaCluster) {
 	}
 	wantRetention := func(want string) {
 		k.Helper()
-		req := &kmsg.DescribeConfigsRequest{Resources: []kmsg.DescribeConfigsRequestResource{
-			{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: "t", ConfigNames: []string{"retention.ms"}},
-		}}
-		if got := *kafkaRequest[*kmsg.DescribeConfigsResponse](k, k.client, req).Resources[0].Configs[0].Value; got != want {
+		if got := k.setting("t", "retention.ms"); got != want {
 			k.Errorf("retention.ms is %s, want %s", got, want)
 		}
 	}

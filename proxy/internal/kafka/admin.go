@@ -16,8 +16,9 @@ import (
 // deleteQueue is the route of the HTTP API.
 var deleteQueue, _, _ = wire.Match("DELETE", []byte("/api/v1/resources/queues/q"))
 
-// changeTopic creates or alters a topic. conflict is the error for a change that the topic's state forbids.
-func (c *conn) changeTopic(route *wire.Route, change kafkawire.TopicChange, conflict *kerr.Error) (code int16, message *string) {
+// changeTopic creates or alters a topic. conflict is the error for a change that the topic's state forbids. Unless result is nil,
+// it receives the *kafkawire.Topic as it is afterwards, if the broker returns it.
+func (c *conn) changeTopic(route *wire.Route, change kafkawire.TopicChange, conflict *kerr.Error, result any) (code int16, message *string) {
 	if !kafkawire.ValidName(change.Queue) {
 		return kerr.InvalidTopicException.Code, new(invalidTopic)
 	}
@@ -28,7 +29,7 @@ func (c *conn) changeTopic(route *wire.Route, change kafkawire.TopicChange, conf
 	if route == kafkawire.CreateTopic && !change.ValidateOnly {
 		call.Cost.Pairs = []quota.Pair{{Queue: change.Queue}}
 	}
-	r := c.doJSON(call, change, nil)
+	r := c.doJSON(call, change, result)
 	return r.adminError(conflict), r.message()
 }
 
@@ -59,15 +60,24 @@ func (c *conn) createTopics(req *kmsg.CreateTopicsRequest) kmsg.Response {
 			out.ErrorCode, out.ErrorMessage = kerr.InvalidPartitions.Code, &invalidPartitions
 		}
 		for _, config := range t.Configs {
-			if err := applyConfig(&change, config.Name, config.Value); err != nil {
+			if err := c.applyConfig(&change, config.Name, config.Value); err != nil {
 				out.ErrorCode, out.ErrorMessage = kerr.InvalidConfig.Code, new(err.Error())
 			}
 		}
+		var created kafkawire.Topic
+		if change.RetentionSeconds != nil {
+			created.RetentionSeconds = *change.RetentionSeconds
+		}
 		if out.Topic = t.Topic; out.ErrorCode == 0 {
-			out.ErrorCode, out.ErrorMessage = c.changeTopic(kafkawire.CreateTopic, change, kerr.TopicAlreadyExists)
+			out.ErrorCode, out.ErrorMessage = c.changeTopic(kafkawire.CreateTopic, change, kerr.TopicAlreadyExists, &created)
 		}
 		if out.ErrorCode == 0 {
 			out.NumPartitions, out.ReplicationFactor = change.Partitions, 1
+			for _, config := range c.configsOf(created) {
+				out.Configs = append(out.Configs, kmsg.CreateTopicsResponseTopicConfig{
+					Name: config.Name, Value: config.Value, ReadOnly: config.ReadOnly, Source: int8(config.Source),
+				})
+			}
 		}
 		resp.Topics = append(resp.Topics, out)
 	}
@@ -80,7 +90,7 @@ func (c *conn) createPartitions(req *kmsg.CreatePartitionsRequest) kmsg.Response
 		out := kmsg.CreatePartitionsResponseTopic{Topic: t.Topic, ErrorCode: kerr.InvalidPartitions.Code, ErrorMessage: &invalidPartitions}
 		if t.Count >= 1 && t.Count <= kafkawire.MaxPartitions {
 			change := kafkawire.TopicChange{Queue: t.Topic, Partitions: t.Count, ValidateOnly: req.ValidateOnly}
-			out.ErrorCode, out.ErrorMessage = c.changeTopic(kafkawire.AlterTopic, change, kerr.InvalidPartitions)
+			out.ErrorCode, out.ErrorMessage = c.changeTopic(kafkawire.AlterTopic, change, kerr.InvalidPartitions, nil)
 		}
 		resp.Topics = append(resp.Topics, out)
 	}
@@ -100,6 +110,30 @@ func (c *conn) deleteTopics(req *kmsg.DeleteTopicsRequest) kmsg.Response {
 			if r != nil || result.Existed {
 				out.ErrorCode, out.ErrorMessage = r.adminError(kerr.InvalidRequest), r.message()
 			}
+		}
+		resp.Topics = append(resp.Topics, out)
+	}
+	return resp
+}
+
+func (c *conn) deleteRecords(req *kmsg.DeleteRecordsRequest) kmsg.Response {
+	resp := kmsg.NewPtrDeleteRecordsResponse()
+	for _, t := range req.Topics {
+		d, code := kafkawire.RecordDeletion{Queue: t.Topic}, kerr.UnknownTopicOrPartition.Code
+		for _, p := range t.Partitions {
+			d.Partitions, d.Offsets = append(d.Partitions, p.Partition), append(d.Offsets, p.Offset)
+		}
+		var results []kafkawire.LogStart
+		if kafkawire.ValidName(t.Topic) {
+			code = c.doJSON(&Call{Route: kafkawire.DeleteRecords, Target: t.Topic}, d, &results).adminError(kerr.InvalidRequest)
+		}
+		out := kmsg.DeleteRecordsResponseTopic{Topic: t.Topic}
+		for i, partition := range d.Partitions {
+			result := kafkawire.LogStart{Offset: -1, Code: code}
+			if i < len(results) {
+				result = results[i]
+			}
+			out.Partitions = append(out.Partitions, kmsg.DeleteRecordsResponseTopicPartition{Partition: partition, LowWatermark: result.Offset, ErrorCode: result.Code})
 		}
 		resp.Topics = append(resp.Topics, out)
 	}

@@ -19,7 +19,7 @@ type api struct {
 	handle   func(*conn, kmsg.Request) kmsg.Response
 }
 
-// apis lists the versions of Kafka 2.7, the last release without topic ids. init fills it, because ApiVersions refers back to it.
+// apis lists the versions of Kafka 2.7, and the later ones that some clients send without asking. init fills it, because ApiVersions refers back to it.
 var apis map[kmsg.Key]api
 
 func init() {
@@ -28,9 +28,10 @@ func init() {
 		kmsg.SASLHandshake:    {0, 1, typed((*conn).saslHandshake)},
 		kmsg.SASLAuthenticate: {0, 2, typed((*conn).saslAuthenticate)},
 
-		kmsg.Metadata:        {0, 9, typed((*conn).metadata)},
-		kmsg.FindCoordinator: {0, 3, typed((*conn).findCoordinator)},
-		kmsg.DescribeConfigs: {0, 3, typed((*conn).describeConfigs)},
+		kmsg.Metadata:        {0, 12, typed((*conn).metadata)},
+		kmsg.DescribeCluster: {0, 0, typed((*conn).describeCluster)},
+		kmsg.FindCoordinator: {0, 4, typed((*conn).findCoordinator)},
+		kmsg.DescribeConfigs: {0, 4, typed((*conn).describeConfigs)},
 
 		// Versions below 3 cannot carry today's record format, but librdkafka 2.0 compresses only if they are listed.
 		kmsg.Produce:        {0, 8, typed((*conn).produce)},
@@ -41,16 +42,18 @@ func init() {
 		kmsg.SyncGroup:      {0, 5, typed((*conn).syncGroup)},
 		kmsg.Heartbeat:      {0, 4, forwarded(kafkawire.Heartbeat)},
 		kmsg.LeaveGroup:     {0, 4, forwarded(kafkawire.LeaveGroup)},
-		kmsg.OffsetCommit:   {2, 8, forwarded(kafkawire.OffsetCommit)},
+		kmsg.OffsetCommit:   {1, 8, forwarded(kafkawire.OffsetCommit)},
 		kmsg.OffsetFetch:    {1, 7, forwarded(kafkawire.OffsetFetch)},
 		kmsg.ListOffsets:    {1, 5, forwarded(kafkawire.ListOffsets)},
 		kmsg.ListGroups:     {0, 4, forwarded(kafkawire.ListGroups)},
-		kmsg.DescribeGroups: {0, 5, forwarded(kafkawire.DescribeGroups)},
+		kmsg.DescribeGroups: {0, 5, typed((*conn).describeGroups)},
 
 		kmsg.CreateTopics:            {0, 6, typed((*conn).createTopics)},
 		kmsg.DeleteTopics:            {0, 5, typed((*conn).deleteTopics)},
 		kmsg.CreatePartitions:        {0, 3, typed((*conn).createPartitions)},
+		kmsg.AlterConfigs:            {0, 2, typed((*conn).replaceConfigs)},
 		kmsg.IncrementalAlterConfigs: {0, 1, typed((*conn).alterConfigs)},
+		kmsg.DeleteRecords:           {0, 2, typed((*conn).deleteRecords)},
 		kmsg.DeleteGroups:            {0, 2, typed((*conn).deleteGroups)},
 		kmsg.OffsetDelete:            {0, 0, typed((*conn).deleteOffsets)},
 	}
@@ -120,6 +123,12 @@ func checkCounts(request kmsg.Request) error {
 		names, partitions = count(req.Topics, func(t *kmsg.OffsetFetchRequestTopic) int { return len(t.Partitions) })
 	case *kmsg.OffsetDeleteRequest:
 		names, partitions = count(req.Topics, func(t *kmsg.OffsetDeleteRequestTopic) int { return len(t.Partitions) })
+	case *kmsg.DeleteRecordsRequest:
+		names, partitions = count(req.Topics, func(t *kmsg.DeleteRecordsRequestTopic) int { return len(t.Partitions) })
+	case *kmsg.FindCoordinatorRequest:
+		names = len(req.CoordinatorKeys)
+	case *kmsg.AlterConfigsRequest:
+		names = len(req.Resources)
 	case *kmsg.MetadataRequest:
 		names = len(req.Topics)
 	case *kmsg.CreateTopicsRequest:

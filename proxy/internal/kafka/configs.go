@@ -13,33 +13,53 @@ import (
 	"github.com/queengate/queengate/internal/kafkawire"
 )
 
-const retentionMs = "retention.ms"
+const (
+	retentionMs     = "retention.ms"
+	maxMessageBytes = "max.message.bytes"
+)
 
-// fixedConfigs are the topic settings that have only one value here. A request may state that value.
+// fixedConfigs are the topic settings that have only one value here. A request may state that value, or any value of a setting
+// that is also in ignoredConfigs.
 var fixedConfigs = map[string]string{
 	"cleanup.policy":         "delete",
 	"compression.type":       "producer",
 	"message.timestamp.type": "CreateTime",
+	"min.insync.replicas":    "1",
 	"retention.bytes":        "-1",
 }
 
+// ignoredConfigs only tune Kafka's files, its replicas, or the compaction that no topic here has.
+var ignoredConfigs = []string{
+	"compression.type", "compression.gzip.level", "compression.lz4.level", "compression.zstd.level",
+	"segment.bytes", "segment.index.bytes", "segment.jitter.ms", "segment.ms", "index.interval.bytes", "preallocate",
+	"file.delete.delay.ms", "flush.messages", "flush.ms", "message.downconversion.enable", "message.format.version",
+	"local.retention.bytes", "local.retention.ms", "remote.storage.enable", "remote.log.copy.disable", "remote.log.delete.on.disable",
+	"min.insync.replicas", "unclean.leader.election.enable", "leader.replication.throttled.replicas", "follower.replication.throttled.replicas",
+	"delete.retention.ms", "min.cleanable.dirty.ratio", "min.compaction.lag.ms", "max.compaction.lag.ms",
+}
+
 // applyConfig adds a topic setting to change. A nil value means the default.
-func applyConfig(change *kafkawire.TopicChange, name string, value *string) error {
+func (c *conn) applyConfig(change *kafkawire.TopicChange, name string, value *string) error {
 	fixed, known := fixedConfigs[name]
 	switch {
-	case name == "min.insync.replicas": // ignored like the replication factor: PostgreSQL replicates
+	case slices.Contains(ignoredConfigs, name), name == maxMessageBytes && value == nil:
+	case name == maxMessageBytes: // it counts the header of a batch, which the plan's limit does not
+		limit := c.session.PayloadLimit()
+		if n, err := strconv.ParseInt(*value, 10, 32); err != nil || n < 0 || n > limit+kafkawire.BatchHeaderBytes {
+			return fmt.Errorf("%s must be a number of bytes up to the cluster's payload limit, %d", name, limit)
+		}
 	case name == retentionMs && value == nil:
 		change.RetentionSeconds = new(0)
 	case name == retentionMs:
 		ms, err := strconv.ParseInt(*value, 10, 64)
-		if err != nil || ms < -1 || ms > math.MaxInt32*1000 {
-			return fmt.Errorf("%s must be -1, or milliseconds up to %d", retentionMs, int64(math.MaxInt32*1000))
+		if err != nil || ms < -1 {
+			return fmt.Errorf("%s must be -1 or a number of milliseconds", retentionMs)
 		}
-		if change.RetentionSeconds = new(0); ms >= 0 {
+		if change.RetentionSeconds = new(0); ms >= 0 && ms <= math.MaxInt32*1000 { // more than 68 years means unlimited
 			*change.RetentionSeconds = int(max(1, (ms+999)/1000))
 		}
 	case !known:
-		return fmt.Errorf("the topic setting %.100q is not supported; only %s can be changed", name, retentionMs)
+		return fmt.Errorf("the topic setting %.100q is not supported", name)
 	case value != nil && *value != fixed:
 		return fmt.Errorf("%s=%.100s is not supported: the only value is %s", name, *value, fixed)
 	}
@@ -62,7 +82,7 @@ func (c *conn) describeConfigs(req *kmsg.DescribeConfigsRequest) kmsg.Response {
 		case i < 0:
 			out.ErrorCode = kerr.UnknownTopicOrPartition.Code
 		default:
-			out.Configs = slices.DeleteFunc(configsOf(topics[i]), func(config kmsg.DescribeConfigsResponseResourceConfig) bool {
+			out.Configs = slices.DeleteFunc(c.configsOf(topics[i]), func(config kmsg.DescribeConfigsResponseResourceConfig) bool {
 				return len(resource.ConfigNames) > 0 && !slices.Contains(resource.ConfigNames, config.Name)
 			})
 		}
@@ -71,12 +91,16 @@ func (c *conn) describeConfigs(req *kmsg.DescribeConfigsRequest) kmsg.Response {
 	return resp
 }
 
-func configsOf(t kafkawire.Topic) (configs []kmsg.DescribeConfigsResponseResourceConfig) {
+func (c *conn) configsOf(t kafkawire.Topic) (configs []kmsg.DescribeConfigsResponseResourceConfig) {
 	for _, name := range slices.Sorted(maps.Keys(fixedConfigs)) {
 		configs = append(configs, kmsg.DescribeConfigsResponseResourceConfig{
 			Name: name, Value: new(fixedConfigs[name]), ReadOnly: true, IsDefault: true, Source: kmsg.ConfigSourceDefaultConfig, ConfigType: kmsg.ConfigTypeString,
 		})
 	}
+	configs = append(configs, kmsg.DescribeConfigsResponseResourceConfig{
+		Name: maxMessageBytes, Value: new(strconv.FormatInt(min(c.session.PayloadLimit(), math.MaxInt32), 10)),
+		ReadOnly: true, IsDefault: true, Source: kmsg.ConfigSourceDefaultConfig, ConfigType: kmsg.ConfigTypeInt,
+	})
 	retention := kmsg.DescribeConfigsResponseResourceConfig{
 		Name: retentionMs, Value: new("-1"), IsDefault: true, Source: kmsg.ConfigSourceDefaultConfig, ConfigType: kmsg.ConfigTypeLong,
 	}
@@ -97,6 +121,23 @@ func (c *conn) alterConfigs(req *kmsg.IncrementalAlterConfigsRequest) kmsg.Respo
 	return resp
 }
 
+// replaceConfigs serves AlterConfigs, which resets the settings that it does not name.
+func (c *conn) replaceConfigs(req *kmsg.AlterConfigsRequest) kmsg.Response {
+	resp := kmsg.NewPtrAlterConfigsResponse()
+	for _, resource := range req.Resources {
+		changes := []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: retentionMs, Op: kmsg.IncrementalAlterConfigOpDelete}}
+		for _, config := range resource.Configs {
+			changes = append(changes, kmsg.IncrementalAlterConfigsRequestResourceConfig{Name: config.Name, Op: kmsg.IncrementalAlterConfigOpSet, Value: config.Value})
+		}
+		out := kmsg.AlterConfigsResponseResource{ResourceType: resource.ResourceType, ResourceName: resource.ResourceName}
+		out.ErrorCode, out.ErrorMessage = c.alterConfig(kmsg.IncrementalAlterConfigsRequestResource{
+			ResourceType: resource.ResourceType, ResourceName: resource.ResourceName, Configs: changes,
+		}, req.ValidateOnly)
+		resp.Resources = append(resp.Resources, out)
+	}
+	return resp
+}
+
 func (c *conn) alterConfig(resource kmsg.IncrementalAlterConfigsRequestResource, validateOnly bool) (code int16, message *string) {
 	if resource.ResourceType != kmsg.ConfigResourceTypeTopic {
 		return kerr.InvalidRequest.Code, new("only topics have settings")
@@ -108,9 +149,9 @@ func (c *conn) alterConfig(resource kmsg.IncrementalAlterConfigsRequestResource,
 		} else if config.Op != kmsg.IncrementalAlterConfigOpSet {
 			return kerr.InvalidConfig.Code, new("settings can only be set or deleted; compaction is not supported")
 		}
-		if err := applyConfig(&change, config.Name, config.Value); err != nil {
+		if err := c.applyConfig(&change, config.Name, config.Value); err != nil {
 			return kerr.InvalidConfig.Code, new(err.Error())
 		}
 	}
-	return c.changeTopic(kafkawire.AlterTopic, change, kerr.InvalidRequest)
+	return c.changeTopic(kafkawire.AlterTopic, change, kerr.InvalidRequest, nil)
 }

@@ -54,6 +54,7 @@ type conn struct {
 	loggedIn  bool
 
 	sequences sequences
+	idleUntil time.Time // until when a Fetch continues the long poll of the empty one before it
 
 	// Of the current request.
 	start  time.Time
@@ -166,6 +167,16 @@ func (c *conn) pause(d time.Duration) {
 		case <-time.After(d):
 		case <-c.server.Draining:
 		}
+	}
+}
+
+// gatewayDrains reports whether the gateway has begun to shut down.
+func (c *conn) gatewayDrains() bool {
+	select {
+	case <-c.server.Draining:
+		return true
+	default:
+		return false
 	}
 }
 

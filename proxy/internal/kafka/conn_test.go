@@ -57,6 +57,8 @@ func (s *scripted) Peer() edge.Client                                  { return 
 func (s *scripted) LingerOnClose()                                     {}
 func (s *scripted) Finish()                                            { s.ctx.Response.Reset() }
 func (s *scripted) BodyDeadline(start time.Time, _, _ int64) time.Time { return start }
+func (s *scripted) Allows(wire.Class) bool                             { return true }
+func (s *scripted) PayloadLimit() int64                                { return 1 << 20 }
 func (s *scripted) InTurn(work func()) bool                            { work(); return true }
 
 func (s *scripted) NewBuffer(size int) *capacity.Buffer {
@@ -239,6 +241,48 @@ func TestRefusedPushesBecomeKafkaErrors(t *testing.T) {
 	} {
 		if err := newScripted(e).produceOne(t, batchOf(-1, 0, 1, records("1"))); err != want {
 			t.Errorf("%s becomes %v, want %v", e.Code, err, want)
+		}
+	}
+}
+
+// The lists hold the codes after which the Java consumer tries again. Its poll throws on any other.
+func TestTemporaryRefusalsDoNotEndAJavaConsumer(t *testing.T) {
+	t.Parallel()
+	moved, loading := kerr.NotCoordinator, kerr.CoordinatorLoadInProgress
+	for key, recovers := range map[kmsg.Key][]error{
+		kmsg.Fetch:        {nil, kerr.NotLeaderForPartition},
+		kmsg.ListOffsets:  {kerr.NotLeaderForPartition},
+		kmsg.JoinGroup:    {moved, loading},
+		kmsg.SyncGroup:    {moved},
+		kmsg.Heartbeat:    {moved},
+		kmsg.OffsetCommit: {moved, loading},
+		kmsg.OffsetFetch:  {moved, loading},
+	} {
+		for _, code := range []wire.Code{wire.RateLimited, wire.DatabaseUnavailable, wire.BrokerUnavailable, wire.BadGateway, wire.Draining, wire.GatewayOverloaded} {
+			r := refusal{Error: &wire.Error{Code: code}}
+			if got := kerr.ErrorForCode(r.errorFor(key)); !slices.Contains(recovers, got) {
+				t.Errorf("%s refused with %s: %v", key.Name(), code, got)
+			}
+		}
+	}
+}
+
+func TestTopicSettings(t *testing.T) {
+	t.Parallel()
+	c := conn{session: newScripted(nil)}
+	for setting, accepted := range map[string]bool{
+		"segment.bytes=1073741824": true, "unclean.leader.election.enable=false": true, "compression.type=lz4": true,
+		"max.message.bytes=1048588": true, "max.message.bytes=2097152": false, "max.message.bytes=large": false,
+		"retention.ms=9223372036854775807": true, "retention.ms=-2": false,
+		"cleanup.policy=compact": false, "retention.bytes=1024": false, "message.timestamp.type=LogAppendTime": false, "segment.byte=1": false,
+	} {
+		var change kafkawire.TopicChange
+		name, value, _ := strings.Cut(setting, "=")
+		if err := c.applyConfig(&change, name, &value); (err == nil) != accepted {
+			t.Errorf("%s: %v", setting, err)
+		}
+		if change.RetentionSeconds != nil && *change.RetentionSeconds != 0 {
+			t.Errorf("%s limits the retention to %d seconds", setting, *change.RetentionSeconds)
 		}
 	}
 }

@@ -11,9 +11,14 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// fetch is charged as an HTTP fetch is: a parked slot while it waits, and its records as deliveries.
+// minIdleWait is how long an empty Fetch must have waited for the next to continue it. With the plan's limit on long polls, it
+// bounds the rate of fetches that do not count as requests.
+const minIdleWait = 200 * time.Millisecond
+
+// fetch is charged as an HTTP fetch is: a parked slot while it waits, and its records as deliveries. Kafka consumers wait only
+// briefly and ask again, so consecutive empty fetches count as one request for as long as one long poll could last.
 func (c *conn) fetch(req *kmsg.FetchRequest) kmsg.Response {
-	if req.SessionID != 0 {
+	if req.Version >= 7 && req.SessionEpoch > 0 { // an incremental fetch; 0 and -1 mean a full one, whatever the session id
 		return &kmsg.FetchResponse{ErrorCode: kerr.FetchSessionIDNotFound.Code}
 	}
 	req.ForgottenTopics = nil
@@ -22,9 +27,11 @@ func (c *conn) fetch(req *kmsg.FetchRequest) kmsg.Response {
 	if len(req.Topics) > 0 {
 		call.Target = req.Topics[0].Topic
 	}
-	unparked := false
+	unparked, idleUntil := false, c.idleUntil
+	c.idleUntil = time.Time{}
 	if wait > 0 && req.MinBytes > 0 {
 		call.Hold, call.Cost.Wait, call.Cost.Deadline = wait, true, c.start.Add(wait)
+		call.Cost.Continues = c.start.Before(idleUntil) && wait >= minIdleWait
 		call.WithoutHold = func([]byte) []byte {
 			unparked, req.MaxWaitMillis = true, 0
 			return kafkawire.AppendRequest(nil, kafkawire.Client{}, req)
@@ -34,9 +41,16 @@ func (c *conn) fetch(req *kmsg.FetchRequest) kmsg.Response {
 	if r != nil {
 		return c.refuse(req, r)
 	}
-	// Without a pause, an idle consumer would use up the request rate. Only records make a response large.
-	if unparked && !resp.IsBodyStream() && !hasRecords(req, resp.Body()) {
-		c.pause(min(wait, time.Second))
+	switch {
+	case resp.IsBodyStream() || call.Hold == 0: // only records make a response large
+	case unparked:
+		if !hasRecords(req, resp.Body()) {
+			c.pause(min(wait, time.Second)) // or an idle consumer would use up the request rate
+		}
+	case time.Since(c.start) >= minIdleWait && !hasRecords(req, resp.Body()):
+		if c.idleUntil = idleUntil; !call.Cost.Continues {
+			c.idleUntil = c.start.Add(wire.MaxFetchWait)
+		}
 	}
 	c.relay(resp)
 	return nil
@@ -86,6 +100,11 @@ func (c *conn) findCoordinator(req *kmsg.FindCoordinatorRequest) kmsg.Response {
 		resp.ThrottleMillis = r.throttle(0)
 	} else {
 		resp.NodeID, resp.Host, resp.Port = nodeID, c.host, c.port
+	}
+	for _, key := range req.CoordinatorKeys { // from version 4
+		resp.Coordinators = append(resp.Coordinators, kmsg.FindCoordinatorResponseCoordinator{
+			Key: key, NodeID: resp.NodeID, Host: resp.Host, Port: resp.Port, ErrorCode: resp.ErrorCode, ErrorMessage: resp.ErrorMessage,
+		})
 	}
 	return resp
 }

@@ -34,6 +34,10 @@ type Session interface {
 
 	// The rest is for use after Login.
 
+	// Allows reports whether the credential of the last call may use the routes of a class.
+	Allows(wire.Class) bool
+	// PayloadLimit returns the largest record that the cluster of the last call may store, in bytes.
+	PayloadLimit() int64
 	// NewBuffer returns memory from the cluster's share of the body budget, or nil if that is used up.
 	NewBuffer(size int) *capacity.Buffer
 	// BodyDeadline returns when the next bytes of a request must arrive.

@@ -1,7 +1,6 @@
 package kafka
 
 import (
-	"math"
 	"slices"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -14,7 +13,8 @@ import (
 
 const (
 	// nodeID is the only node. It leads every partition and coordinates every group.
-	nodeID = 1
+	nodeID    = 1
+	clusterID = "queengate"
 	// defaultPartitions is the partition count of a topic that is created without one.
 	defaultPartitions = 1
 	// partitionBytes estimates the memory of one partition in a Metadata response, before and after it is encoded.
@@ -35,28 +35,44 @@ func (c *conn) topics(names []string) (list []kafkawire.Topic, r *refusal) {
 func (c *conn) metadata(req *kmsg.MetadataRequest) kmsg.Response {
 	resp := &kmsg.MetadataResponse{
 		Brokers:   []kmsg.MetadataResponseBroker{{NodeID: nodeID, Host: c.host, Port: c.port}},
-		ClusterID: new("queengate"), ControllerID: nodeID, AuthorizedOperations: math.MinInt32,
+		ClusterID: new(clusterID), ControllerID: nodeID,
 	}
 	var names []string // nil asks for all topics, as does an empty list in version 0
 	if req.Topics != nil && req.Version > 0 {
 		names = []string{}
 	}
+	var ids [][16]byte // of topics that are not named
 	for _, t := range req.Topics {
-		if t.Topic != nil && !slices.Contains(names, *t.Topic) {
+		if t.Topic == nil || *t.Topic == "" && t.TopicID != [16]byte{} {
+			ids = append(ids, t.TopicID)
+		} else if !slices.Contains(names, *t.Topic) {
 			names = append(names, *t.Topic)
 		}
 	}
-	list, r := c.topics(names)
+	lookUp := names
+	if ids != nil {
+		lookUp = nil
+	}
+	list, r := c.topics(lookUp)
 	if r != nil {
-		if c.pause(refusalPause); names == nil {
+		if c.pause(refusalPause); lookUp == nil {
 			c.ending = r.Error // the response has no place for the error, and an empty list would be wrong
 			return nil
 		}
 		resp.ThrottleMillis = r.throttle(refusalPause)
 	}
-	counts, total := make(map[string]int32, len(list)), 0
+	resp.AuthorizedOperations = c.authorized(req.IncludeClusterAuthorizedOperations, clusterOperations)
+	allowed := c.authorized(req.IncludeTopicAuthorizedOperations, topicOperations)
+	found, total := make(map[string]kafkawire.Topic, len(list)), 0
 	for _, t := range list {
-		counts[t.Name], total = t.Partitions, total+int(t.Partitions)
+		found[t.Name], total = t, total+int(t.Partitions)
+	}
+	for _, id := range ids {
+		if i := slices.IndexFunc(list, func(t kafkawire.Topic) bool { return t.ID == id }); i < 0 {
+			resp.Topics = append(resp.Topics, kmsg.MetadataResponseTopic{ErrorCode: kerr.UnknownTopicID.Code, Topic: new(""), TopicID: id, AuthorizedOperations: allowed})
+		} else if !slices.Contains(names, list[i].Name) {
+			names = append(names, list[i].Name)
+		}
 	}
 	if names == nil {
 		for _, t := range list {
@@ -72,19 +88,21 @@ func (c *conn) metadata(req *kmsg.MetadataRequest) kmsg.Response {
 
 	creates := req.AllowAutoTopicCreation || req.Version < 4
 	for _, name := range names {
-		topic := kmsg.NewMetadataResponseTopic()
-		switch topic.Topic = new(name); {
+		t := found[name]
+		topic := kmsg.MetadataResponseTopic{Topic: new(name), AuthorizedOperations: allowed}
+		switch {
 		case !kafkawire.ValidName(name):
 			topic.ErrorCode = kerr.InvalidTopicException.Code
-		case counts[name] > 0:
+		case t.Partitions > 0:
 		case r != nil:
 			topic.ErrorCode = r.topicError()
 		case !creates:
 			topic.ErrorCode = kerr.UnknownTopicOrPartition.Code
 		default:
-			counts[name], topic.ErrorCode = c.autoCreate(name)
+			t, topic.ErrorCode = c.autoCreate(name)
 		}
-		for n := range counts[name] {
+		topic.TopicID = t.ID
+		for n := range t.Partitions {
 			topic.Partitions = append(topic.Partitions, kmsg.MetadataResponseTopicPartition{
 				Partition: n, Leader: nodeID, LeaderEpoch: -1, Replicas: onlyNode, ISR: onlyNode,
 			})
@@ -95,14 +113,27 @@ func (c *conn) metadata(req *kmsg.MetadataRequest) kmsg.Response {
 }
 
 // autoCreate creates a topic for a client that may produce, as a push creates a queue.
-func (c *conn) autoCreate(name string) (partitions int32, code int16) {
+func (c *conn) autoCreate(name string) (t kafkawire.Topic, code int16) {
 	call := &Call{Route: kafkawire.AutoCreateTopic, Target: name, Cost: quota.Ask{Pairs: []quota.Pair{{Queue: name}}}}
-	switch r := c.doJSON(call, kafkawire.TopicChange{Queue: name, Partitions: defaultPartitions}, nil); {
+	switch r := c.doJSON(call, kafkawire.TopicChange{Queue: name, Partitions: defaultPartitions}, &t); {
 	case r == nil:
-		return defaultPartitions, 0
+		t.Partitions = max(t.Partitions, defaultPartitions) // an earlier broker does not return the topic
+		return t, 0
 	case r.Code == wire.Conflict: // another client was first; this one asks again
-		return 0, kerr.LeaderNotAvailable.Code
+		return t, kerr.LeaderNotAvailable.Code
 	default:
-		return 0, r.choose(kerr.LeaderNotAvailable, kerr.UnknownTopicOrPartition)
+		return t, r.choose(kerr.LeaderNotAvailable, kerr.UnknownTopicOrPartition)
 	}
+}
+
+func (c *conn) describeCluster(req *kmsg.DescribeClusterRequest) kmsg.Response {
+	resp := kmsg.NewPtrDescribeClusterResponse()
+	if _, r := c.do(&Call{Route: kafkawire.FindCoordinator}); r != nil { // which also only names the node
+		resp.ErrorCode, resp.ErrorMessage = r.choose(kerr.RequestTimedOut, kerr.ClusterAuthorizationFailed), r.message()
+		return resp
+	}
+	resp.ClusterID, resp.ControllerID = clusterID, nodeID
+	resp.Brokers = []kmsg.DescribeClusterResponseBroker{{NodeID: nodeID, Host: c.host, Port: c.port}}
+	resp.ClusterAuthorizedOperations = c.authorized(req.IncludeClusterAuthorizedOperations, clusterOperations)
+	return resp
 }

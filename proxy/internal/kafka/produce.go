@@ -5,7 +5,9 @@ import (
 	"encoding/binary"
 	"errors"
 	"hash/crc32"
+	"math"
 	"math/rand/v2"
+	"slices"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kbin"
@@ -22,6 +24,11 @@ import (
 const (
 	maxProduceDelay  = 25 * time.Second
 	maxRecordHeaders = 1000
+	// maxUnackedWait is how long the gateway retries records sent with acks=0 while it can store none of them.
+	maxUnackedWait = 5 * time.Minute
+	// partsPerLimit sizes the parts of a batch that is too large for the message rate. The largest admissible batch takes about
+	// a minute of the rate, so a part takes a few seconds, well within a client's timeout.
+	partsPerLimit = 8
 
 	// Bits of a batch's attributes.
 	codecBits       = 0x07
@@ -31,7 +38,7 @@ const (
 	noTransactions = "Queengate does not support Kafka transactions: remove transactional.id"
 )
 
-var errFailedBatch = errors.New("an idempotent batch failed; the client must resend from there")
+var errFailedBatch = errors.New("a batch of an idempotent producer, or one with acks=0, was not stored")
 
 // initProducerID stores nothing: the id only makes the producer's transaction ids unique.
 func (c *conn) initProducerID(req *kmsg.InitProducerIDRequest) kmsg.Response {
@@ -51,6 +58,22 @@ type batch struct {
 	kmsg.RecordBatch
 	topic string
 	out   *kmsg.ProduceResponseTopicPartition
+
+	divisible bool     // it may be stored in parts, because a retry cannot store a part twice
+	done      progress // of its parts
+	part      int32    // how many records the next push takes; 0: all that are left
+	postponed bool     // it failed only because time ran out for a batch that is stored in parts
+}
+
+// progress is how much of a batch is stored.
+type progress struct {
+	records int32
+	offset  int64 // of the first, or -1 if their offsets are not consecutive
+}
+
+// next returns the range of records that the next push takes.
+func (b *batch) next() (from, to int32) {
+	return b.done.records, min(b.NumRecords, b.done.records+cmp.Or(b.part, b.NumRecords))
 }
 
 func (b *batch) fail(code int16, message *string) {
@@ -72,22 +95,29 @@ func (c *conn) produce(req *kmsg.ProduceRequest) kmsg.Response {
 			case e != nil:
 				b.fail(e.Code, &message)
 			case req.Acks != 0 && !c.sequences.admit(b):
-				b.fail(kerr.NotEnoughReplicas.Code, new("a new connection needs one retry, which keeps the producer's batches in order"))
+				b.fail(kerr.NotEnoughReplicas.Code, new("the batch needs one retry, which keeps the producer's batches in order"))
 				continue // the connection stays open for that retry
 			default:
+				b.divisible, b.done = req.Acks == 0 || b.ProducerID >= 0, c.sequences.resume(b)
 				valid = append(valid, b)
 			}
 			all = append(all, b)
 		}
 	}
-	if len(valid) > 0 {
+	if req.Acks == 0 {
+		c.storeUnacked(valid)
+	} else if len(valid) > 0 {
 		patience := min(time.Duration(req.TimeoutMillis)*time.Millisecond*4/5, maxProduceDelay)
 		resp.ThrottleMillis = c.storeAll(valid, c.start.Add(patience))
 	}
 	for _, b := range all {
+		if b.postponed && req.Acks != 0 && b.ProducerID >= 0 {
+			c.sequences.postpone(b)
+			continue
+		}
 		// Closing takes the place of Kafka's sequence check: the batches behind a failed one are never stored ahead of it. It is
 		// also how a client with acks=0 learns of a failure.
-		if b.out.ErrorCode != 0 && b.out.ErrorCode != kerr.DuplicateSequenceNumber.Code && (b.ProducerID >= 0 || req.Acks == 0) {
+		if b.failed() && (b.ProducerID >= 0 || req.Acks == 0) {
 			c.ending = cmp.Or(c.ending, errFailedBatch)
 		}
 	}
@@ -123,18 +153,43 @@ func (b *batch) read(req *kmsg.ProduceRequest, data []byte) (_ *kerr.Error, mess
 	return nil, ""
 }
 
+// storeUnacked stores batches sent with acks=0. Their producer will never retry, so the gateway does.
+func (c *conn) storeUnacked(batches []*batch) {
+	stored := func() (n int32) {
+		for _, b := range batches {
+			n += b.done.records
+		}
+		return n
+	}
+	for giveUp := c.start.Add(maxUnackedWait); len(batches) > 0; c.pause(refusalPause) {
+		before := stored()
+		if c.storeAll(batches, time.Now().Add(maxProduceDelay)); stored() > before {
+			giveUp = time.Now().Add(maxUnackedWait)
+		}
+		batches = slices.DeleteFunc(batches, func(b *batch) bool { return b.out.ErrorCode != kerr.NotEnoughReplicas.Code })
+		if len(batches) == 0 || c.ending != nil || c.gatewayDrains() || time.Now().After(giveUp) {
+			return
+		}
+	}
+}
+
 // storeAll stores batches and sets their results. It returns the throttle time.
 func (c *conn) storeAll(batches []*batch, deadline time.Time) (throttle int32) {
-	debt, r := c.store(batches, deadline)
+	var debt time.Duration
+	var r *refusal
+	if len(batches) > 1 {
+		debt, r = c.store(batches, deadline)
+	}
 	// The batches may be acceptable one by one. The first that is not gets its error, and the client sends the rest again.
-	if len(batches) > 1 && r != nil && (r.Code.Status() == fasthttp.StatusRequestEntityTooLarge || r.Code == wire.InvalidRequest) {
+	if len(batches) == 1 || r != nil && (r.Code.Status() == fasthttp.StatusRequestEntityTooLarge || r.Code == wire.InvalidRequest) {
 		for r = nil; r == nil && len(batches) > 0; {
-			if debt, r = c.store(batches[:1], deadline); r == nil {
+			if debt, r = c.storeInParts(batches[0], deadline); r == nil {
 				batches = batches[1:]
 			}
 		}
 		for _, b := range batches[min(1, len(batches)):] {
 			b.fail(kerr.NotEnoughReplicas.Code, new("another partition of the request was refused"))
+			b.postponed = batches[0].postponed
 		}
 		batches = batches[:min(1, len(batches))]
 	}
@@ -143,11 +198,30 @@ func (c *conn) storeAll(batches []*batch, deadline time.Time) (throttle int32) {
 	}
 	for _, b := range batches {
 		b.fail(kafkawire.ProduceError(r.Error).Code, r.message())
+		b.postponed = b.done.records > 0 && r.Code == wire.RateLimited || b.postponed
 	}
 	// Many clients retry only a few times, so part of the wait is spent here.
 	paused := max(0, min(r.RetryAfter, time.Until(deadline)))
 	c.pause(paused)
 	return r.throttle(paused)
+}
+
+// storeInParts stores one batch: whole if the message rate can ever admit it, and otherwise in parts, as far as the deadline
+// allows.
+func (c *conn) storeInParts(b *batch, deadline time.Time) (debt time.Duration, r *refusal) {
+	defer func() { b.part = 0 }()
+	for {
+		debt, r = c.store([]*batch{b}, deadline)
+		switch {
+		case r != nil && r.Code == wire.BatchExceedsBurst && b.divisible && b.part == 0:
+			b.part = int32(max(1, min(r.limit, wire.MaxPushItems)/partsPerLimit))
+		case r != nil:
+			b.postponed = b.part > 0 && r.Code == wire.RateLimited
+			return 0, r
+		case b.failed() || b.done.records == b.NumRecords:
+			return debt, nil
+		}
+	}
 }
 
 // store makes one push of the batches, and sets their results unless it is refused.
@@ -171,12 +245,33 @@ func (c *conn) store(batches []*batch, deadline time.Time) (debt time.Duration, 
 		return 0, brokenResponse(errors.New("incomplete results"))
 	}
 	for i, result := range results {
-		out := batches[i].out
-		if out.BaseOffset, out.ErrorCode = result.Offset, result.Code; result.Message != "" {
-			out.ErrorMessage = new(result.Message + " (request " + string(resp.Header.Peek(wire.HeaderRequestID)) + ")")
+		if batches[i].record(result); result.Message != "" {
+			batches[i].out.ErrorMessage = new(result.Message + " (request " + string(resp.Header.Peek(wire.HeaderRequestID)) + ")")
 		}
 	}
 	return debt, nil
+}
+
+// record notes the result of a push.
+func (b *batch) record(result kafkawire.Produced) {
+	if result.Code != 0 && result.Code != kerr.DuplicateSequenceNumber.Code {
+		b.fail(result.Code, nil)
+		return
+	}
+	from, to := b.next()
+	if b.done.records = to; from == 0 {
+		b.done.offset = result.Offset
+	} else if result.Offset != b.done.offset+int64(from) {
+		b.done.offset = -1
+	}
+	if b.out.BaseOffset, b.out.ErrorCode = b.done.offset, 0; b.done.offset < 0 {
+		b.out.ErrorCode = kerr.DuplicateSequenceNumber.Code // clients read this as stored, at an unknown offset
+	}
+}
+
+// failed reports whether the batch's last result was an error.
+func (b *batch) failed() bool {
+	return b.out.ErrorCode != 0 && b.out.ErrorCode != kerr.DuplicateSequenceNumber.Code
 }
 
 // reportTooLarge records a request that is too large to be read, so that the tenant can look the refusal up.
@@ -235,12 +330,18 @@ func (e *encoder) encodeBatch(b *batch) *wire.Error {
 		}
 		records = inflated.Bytes
 	}
-	header := kafkawire.Batch{Topic: b.topic, Partition: b.out.Partition, ProducerID: b.ProducerID, Epoch: b.ProducerEpoch, Sequence: b.FirstSequence}
-	err := e.write(header.AppendHeader(e.scratch[:0], b.NumRecords))
+	from, to := b.next()
+	header := kafkawire.Batch{
+		Topic: b.topic, Partition: b.out.Partition, ProducerID: b.ProducerID, Epoch: b.ProducerEpoch, Sequence: (b.FirstSequence + from) & math.MaxInt32,
+	}
+	err := e.write(header.AppendHeader(e.scratch[:0], to-from))
 	for i := int32(0); i < b.NumRecords && err == nil; i++ {
 		var ok bool
 		if records, ok = nextRecord(records, &e.record); !ok {
 			return wire.Errorf(wire.InvalidRequest, "record %d is malformed or has more than %d headers", i, maxRecordHeaders)
+		}
+		if i < from || i >= to {
+			continue
 		}
 		e.scratch = kafkawire.AppendContent(append(e.scratch[:0], 0, 0, 0, 0), &e.record, b.FirstTimestamp+e.record.TimestampDelta64)
 		size := len(e.scratch) - 4

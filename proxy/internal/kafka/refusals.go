@@ -27,6 +27,7 @@ const (
 type refusal struct {
 	*wire.Error
 	requestID string
+	limit     float64 // the value of the plan's limit that was exceeded, or 0
 }
 
 // refusalOf returns the error in a response, or nil.
@@ -40,6 +41,7 @@ func refusalOf(resp *fasthttp.Response) *refusal {
 		RequestID    string `json:"request_id"`
 		RetryAfterMs int64  `json:"retry_after_ms"`
 		Outcome      wire.Outcome
+		Limit        struct{ Limit float64 }
 	}
 	if json.Unmarshal(resp.Body(), &body) != nil || body.Code == "" {
 		return &refusal{Error: &wire.Error{Code: wire.BadGateway, Outcome: wire.OutcomeUnknown}}
@@ -48,7 +50,7 @@ func refusalOf(resp *fasthttp.Response) *refusal {
 	if e.Code.Text() == "" { // of a newer broker
 		e.Code = wire.Internal
 	}
-	return &refusal{e, body.RequestID}
+	return &refusal{e, body.RequestID, body.Limit.Limit}
 }
 
 // message returns the text for a response's error_message; nil for nil.
@@ -113,12 +115,12 @@ func brokenResponse(err error) *refusal {
 	return &refusal{Error: e}
 }
 
-// topicError returns the code for a refused read of partitions.
+// topicError returns the code for a refused read of topics.
 func (r *refusal) topicError() int16 {
 	return r.choose(kerr.LeaderNotAvailable, kerr.TopicAuthorizationFailed)
 }
 
-// groupError returns the code for a refused request about a group.
+// groupError returns the code for a refused administrative request about a group.
 func (r *refusal) groupError() int16 {
 	if r.Code == wire.RateLimited {
 		return kerr.CoordinatorLoadInProgress.Code
@@ -138,17 +140,38 @@ func (r *refusal) choose(temporary, denied *kerr.Error) int16 {
 	return kerr.InvalidRequest.Code
 }
 
+// errorFor returns the code for a refused request. Whether Kafka calls a code retriable is not enough: for each request, the Java
+// client recovers only from a fixed list of codes, and its poll throws on any other.
+func (r *refusal) errorFor(key kmsg.Key) int16 {
+	limited := r.Code == wire.RateLimited
+	switch key {
+	case kmsg.Fetch:
+		switch {
+		case limited:
+			return 0
+		case kafkawire.Temporary(r.Error):
+			return kerr.NotLeaderForPartition.Code
+		case kafkawire.Denied(r.Error) || r.Code.Status() == fasthttp.StatusForbidden:
+			return kerr.TopicAuthorizationFailed.Code
+		}
+		return kerr.UnknownServerError.Code
+	case kmsg.ListOffsets:
+		return r.choose(kerr.NotLeaderForPartition, kerr.TopicAuthorizationFailed)
+	case kmsg.JoinGroup, kmsg.OffsetCommit, kmsg.OffsetFetch:
+		if limited {
+			return kerr.CoordinatorLoadInProgress.Code
+		}
+		fallthrough
+	case kmsg.SyncGroup, kmsg.Heartbeat, kmsg.LeaveGroup:
+		return r.choose(kerr.NotCoordinator, kerr.GroupAuthorizationFailed)
+	}
+	return r.groupError()
+}
+
 // refuse returns the response to a refused request that a broker would have answered in Kafka's encoding.
 func (c *conn) refuse(req kmsg.Request, r *refusal) kmsg.Response {
-	code := r.groupError()
-	switch key := kmsg.Key(req.Key()); {
-	case key == kmsg.Fetch && r.Code == wire.RateLimited:
-		code = 0
-	case key == kmsg.Fetch || key == kmsg.ListOffsets:
-		code = r.topicError()
-	}
 	c.pause(refusalPause)
-	resp := kafkawire.Failed(req, code)
+	resp := kafkawire.Failed(req, r.errorFor(kmsg.Key(req.Key())))
 	resp.(kmsg.SetThrottleResponse).SetThrottle(r.throttle(refusalPause))
 	return resp
 }

@@ -10,9 +10,13 @@ import (
 // A client can lose a batch with one connection and send the following batch on the next, before it notices. So a connection
 // refuses the first batch that it sees for a partition, unless that is the producer's very first. Clients retry from their
 // oldest unacknowledged batch, so the retry is safe to store. From there on, closing after a failure keeps the order.
+//
+// A batch that is stored in parts may need several requests. Its progress is kept here, and the batches behind it are refused
+// until the client has retried it.
 type sequences struct {
 	seed    maphash.Seed
-	refused map[uint64]int32 // by producer and partition: the sequence number of the refused batch, or inOrder
+	refused map[uint64]int32    // by producer and partition: the sequence number of the refused batch, or inOrder
+	partial map[uint64]progress // likewise: how much of the refused batch is stored
 }
 
 const inOrder = -1
@@ -20,8 +24,18 @@ const inOrder = -1
 // trim bounds the memory. Forgetting a partition costs its producer one more retry. Call it between requests.
 func (s *sequences) trim() {
 	if s.refused == nil || len(s.refused) > maxPartitions {
-		s.seed, s.refused = maphash.MakeSeed(), map[uint64]int32{}
+		s.seed, s.refused, s.partial = maphash.MakeSeed(), map[uint64]int32{}, map[uint64]progress{}
 	}
+}
+
+func (s *sequences) key(b *batch) uint64 {
+	type stream struct {
+		producer  int64
+		epoch     int16
+		topic     string
+		partition int32
+	}
+	return maphash.Comparable(s.seed, stream{b.ProducerID, b.ProducerEpoch, b.topic, b.out.Partition})
 }
 
 // admit reports whether no earlier batch of b's producer can be missing from its partition.
@@ -29,16 +43,13 @@ func (s *sequences) admit(b *batch) bool {
 	if b.ProducerID < 0 {
 		return true
 	}
-	type stream struct {
-		producer  int64
-		epoch     int16
-		topic     string
-		partition int32
-	}
-	key := maphash.Comparable(s.seed, stream{b.ProducerID, b.ProducerEpoch, b.topic, b.out.Partition})
+	key := s.key(b)
 	refused, seen := s.refused[key]
 	retried := seen && (refused-b.FirstSequence)&math.MaxInt32 < 1<<30 // not after the refused batch; sequence numbers wrap
 	if b.FirstSequence == 0 || refused == inOrder || retried {
+		if refused != b.FirstSequence {
+			delete(s.partial, key)
+		}
 		s.refused[key] = inOrder
 		return true
 	}
@@ -46,4 +57,24 @@ func (s *sequences) admit(b *batch) bool {
 		s.refused[key] = b.FirstSequence
 	}
 	return false
+}
+
+// postpone makes the producer's partition wait for a retry of b.
+func (s *sequences) postpone(b *batch) {
+	if key := s.key(b); s.refused[key] == inOrder {
+		s.refused[key], s.partial[key] = b.FirstSequence, b.done
+	}
+}
+
+// resume returns how much of an admitted batch was stored before it was postponed.
+func (s *sequences) resume(b *batch) progress {
+	if len(s.partial) == 0 {
+		return progress{}
+	}
+	key := s.key(b)
+	done := s.partial[key]
+	if delete(s.partial, key); done.records >= b.NumRecords {
+		return progress{}
+	}
+	return done
 }

@@ -1,0 +1,214 @@
+package e2e
+
+import (
+	"encoding/binary"
+	"io"
+	"net"
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/queengate/queengate/internal/testkit"
+)
+
+// kafkaConn sends requests in exactly their version, which a client would negotiate.
+type kafkaConn struct {
+	net.Conn
+	k *kafkaCluster
+}
+
+func (k *kafkaCluster) connect(key string) kafkaConn {
+	k.Helper()
+	conn, err := new(net.Dialer).DialContext(k.ctx, "tcp", k.c.proc.Credentials.KafkaAddr)
+	k.ok(err)
+	k.Cleanup(func() { _ = conn.Close() })
+	deadline, _ := k.ctx.Deadline()
+	k.ok(conn.SetDeadline(deadline))
+	c := kafkaConn{conn, k}
+	kafkaCall[*kmsg.SASLHandshakeResponse](c, &kmsg.SASLHandshakeRequest{Version: 1, Mechanism: "PLAIN"})
+	k.wantCode("log in", kafkaCall[*kmsg.SASLAuthenticateResponse](c, &kmsg.SASLAuthenticateRequest{SASLAuthBytes: []byte("\x00\x00" + key)}).ErrorCode, nil)
+	return c
+}
+
+func (c kafkaConn) send(req kmsg.Request) {
+	c.k.Helper()
+	_, err := c.Write(kmsg.NewRequestFormatter().AppendRequest(nil, req, 1))
+	c.k.ok(err)
+}
+
+func kafkaCall[Response kmsg.Response](c kafkaConn, req kmsg.Request) Response {
+	c.k.Helper()
+	c.send(req)
+	var size uint32
+	c.k.ok(binary.Read(c, binary.BigEndian, &size))
+	frame := make([]byte, size)
+	_, err := io.ReadFull(c, frame)
+	c.k.ok(err)
+	resp, body := req.ResponseKind(), frame[4:]
+	if resp.IsFlexible() {
+		body = body[1:] // the header's tagged fields
+	}
+	c.k.ok(resp.ReadFrom(body))
+	return resp.(Response)
+}
+
+func produceRequest(acks int16, timeoutMillis int32, batch []byte) *kmsg.ProduceRequest {
+	return &kmsg.ProduceRequest{Version: 8, Acks: acks, TimeoutMillis: timeoutMillis, Topics: []kmsg.ProduceRequestTopic{
+		{Topic: "t", Partitions: []kmsg.ProduceRequestTopicPartition{{Records: batch}}},
+	}}
+}
+
+func fetchRequest(offset int64) *kmsg.FetchRequest {
+	return &kmsg.FetchRequest{Version: 11, MaxBytes: 1 << 20, SessionID: -1, SessionEpoch: -1, Topics: []kmsg.FetchRequestTopic{
+		{Topic: "t", Partitions: []kmsg.FetchRequestTopicPartition{{FetchOffset: offset, PartitionMaxBytes: 1 << 20}}},
+	}}
+}
+
+// All batches but the first must wait for the rate, and for longer than their timeout.
+func kafkaUnackedRecordsOutliveTheirProducer(k *kafkaCluster) {
+	k.create("t", 1)
+	k.c.override(k.T, `{"max_msgs_per_sec":200,"msgs_burst":100}`)
+	k.c.settle(k.T)
+	c := k.connect(k.c.produce)
+	for range 5 {
+		c.send(produceRequest(0, 1, rawBatch(-1, -1, 100, "1")))
+	}
+	k.ok(c.Close())
+	testkit.Eventually(k, time.Minute, "all records", func() bool { return k.offsetAt("t", -1) == 500 })
+}
+
+// The plan admits at most 650 records at once, and stores parts of 81.
+func kafkaLargeBatchesAreStoredInParts(k *kafkaCluster) {
+	k.create("t", 1)
+	k.c.override(k.T, `{"max_msgs_per_sec":10,"msgs_burst":100}`)
+	k.c.settle(k.T)
+	c := k.connect(k.c.produce)
+	produce := func(timeoutMillis, sequence int32, n int) kmsg.ProduceResponseTopicPartition {
+		return kafkaCall[*kmsg.ProduceResponse](c, produceRequest(-1, timeoutMillis, rawBatch(7, sequence, n, "1"))).Topics[0].Partitions[0]
+	}
+	k.wantCode("a batch that needs more time", produce(1, 0, 700).ErrorCode, kerr.NotEnoughReplicas)
+	k.wantCode("the batch behind it", produce(1, 700, 1).ErrorCode, kerr.NotEnoughReplicas)
+	if n := k.offsetAt("t", -1); n == 0 || n%81 != 0 {
+		k.Errorf("%d records are stored, want whole parts", n)
+	}
+	k.c.override(k.T, "")
+	k.c.settle(k.T)
+	if first, second := produce(30_000, 0, 700), produce(30_000, 700, 1); first.ErrorCode != 0 || first.BaseOffset != 0 || second.BaseOffset != 700 {
+		k.Errorf("the retries: %+v and %+v", first, second)
+	}
+}
+
+// The burst covers fewer requests than the consumer sends, and hardly refills.
+func kafkaIdleConsumersLeaveTheRequestRate(k *kafkaCluster) {
+	k.create("t", 1)
+	k.c.override(k.T, `{"max_req_per_sec":0.01,"req_burst":5}`)
+	k.c.settle(k.T)
+	c, req := k.connect(k.c.consume), fetchRequest(0)
+	req.MaxWaitMillis, req.MinBytes = 300, 1
+	for i := range 8 {
+		if resp := kafkaCall[*kmsg.FetchResponse](c, req); resp.ThrottleMillis > 0 {
+			k.Fatalf("fetch %d is throttled", i)
+		}
+	}
+	if r := k.c.call(k, "POST", "/api/v1/push", items("t", "", "a", 1)); r.status >= 300 {
+		k.Errorf("a push beside the idle consumer: %d %s", r.status, r.body)
+	}
+}
+
+func kafkaRequestVersions(k *kafkaCluster) {
+	k.wantCode("create", k.tryCreate(k.client, "t", 1, "retention.ms", "60000"), nil)
+	k.fill("t", 0, 2)
+	c, fetch := k.connect(k.c.full), fetchRequest(0)
+	if resp := kafkaCall[*kmsg.FetchResponse](c, fetch); resp.ErrorCode != 0 || len(resp.Topics[0].Partitions[0].RecordBatches) == 0 {
+		k.Errorf("a full fetch with the session id -1: %+v", resp)
+	}
+	fetch.SessionID, fetch.SessionEpoch = 5, 1
+	k.wantCode("an incremental fetch", kafkaCall[*kmsg.FetchResponse](c, fetch).ErrorCode, kerr.FetchSessionIDNotFound)
+
+	kafkaCall[*kmsg.OffsetCommitResponse](c, &kmsg.OffsetCommitRequest{Version: 1, Group: "g", Generation: -1, Topics: []kmsg.OffsetCommitRequestTopic{
+		{Topic: "t", Partitions: []kmsg.OffsetCommitRequestTopicPartition{{Offset: 2}}},
+	}})
+	if got := k.committed("g"); got != 2 {
+		k.Errorf("OffsetCommit 1 stored %d", got)
+	}
+
+	found := kafkaCall[*kmsg.FindCoordinatorResponse](c, &kmsg.FindCoordinatorRequest{Version: 4, CoordinatorKeys: []string{"g", "h"}}).Coordinators
+	if len(found) != 2 || found[1].Key != "h" || found[1].Port <= 0 {
+		k.Errorf("coordinators %+v", found)
+	}
+
+	id := kafkaCall[*kmsg.MetadataResponse](c, &kmsg.MetadataRequest{Version: 10}).Topics[0].TopicID
+	byID := kafkaCall[*kmsg.MetadataResponse](c, &kmsg.MetadataRequest{Version: 12, Topics: []kmsg.MetadataRequestTopic{{TopicID: [16]byte{1}}, {TopicID: id}}}).Topics
+	if k.wantCode("an unknown topic id", byID[0].ErrorCode, kerr.UnknownTopicID); id == [16]byte{} || *byID[1].Topic != "t" {
+		k.Errorf("the topic %x is %+v", id, byID[1])
+	}
+
+	for want, configs := range map[string][]kmsg.AlterConfigsRequestResourceConfig{
+		"5000": {{Name: "retention.ms", Value: new("5000")}},
+		"-1":   {{Name: "segment.ms", Value: new("1000")}}, // the request replaces all settings
+	} {
+		altered := kafkaCall[*kmsg.AlterConfigsResponse](c, &kmsg.AlterConfigsRequest{Resources: []kmsg.AlterConfigsRequestResource{
+			{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: "t", Configs: configs},
+		}})
+		if k.wantCode("AlterConfigs", altered.Resources[0].ErrorCode, nil); k.setting("t", "retention.ms") != want {
+			k.Errorf("retention.ms is %s, want %s", k.setting("t", "retention.ms"), want)
+		}
+	}
+}
+
+func (k *kafkaCluster) setting(topic, name string) string {
+	k.Helper()
+	configs := kafkaRequest[*kmsg.DescribeConfigsResponse](k, k.client, &kmsg.DescribeConfigsRequest{Resources: []kmsg.DescribeConfigsRequestResource{
+		{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: topic, ConfigNames: []string{name}},
+	}}).Resources[0].Configs
+	if len(configs) != 1 {
+		k.Fatalf("%s is described as %+v", name, configs)
+	}
+	return *configs[0].Value
+}
+
+func kafkaResponsesAreComplete(k *kafkaCluster) {
+	k.c.override(k.T, `{"max_retention_seconds":60}`)
+	k.c.settle(k.T)
+	created := kafkaRequest[*kmsg.CreateTopicsResponse](k, k.client, &kmsg.CreateTopicsRequest{Topics: []kmsg.CreateTopicsRequestTopic{{Topic: "t", NumPartitions: 1}}})
+	for _, name := range []string{"retention.ms", "min.insync.replicas"} {
+		want := k.setting("t", name)
+		if !slices.ContainsFunc(created.Topics[0].Configs, func(c kmsg.CreateTopicsResponseTopicConfig) bool { return c.Name == name && *c.Value == want }) {
+			k.Errorf("CreateTopics does not return %s=%s", name, want)
+		}
+	}
+
+	const read, describe, describeConfigs = 1 << kmsg.ACLOperationRead, 1 << kmsg.ACLOperationDescribe, 1 << kmsg.ACLOperationDescribeConfigs
+	c := k.connect(k.c.consume)
+	metadata := kafkaCall[*kmsg.MetadataResponse](c, &kmsg.MetadataRequest{Version: 8, IncludeClusterAuthorizedOperations: true, IncludeTopicAuthorizedOperations: true})
+	cluster := kafkaCall[*kmsg.DescribeClusterResponse](c, &kmsg.DescribeClusterRequest{IncludeClusterAuthorizedOperations: true})
+	groups := kafkaCall[*kmsg.DescribeGroupsResponse](c, &kmsg.DescribeGroupsRequest{Version: 5, Groups: []string{"g"}, IncludeAuthorizedOperations: true})
+	got := []int32{metadata.AuthorizedOperations, cluster.ClusterAuthorizedOperations, metadata.Topics[0].AuthorizedOperations, groups.Groups[0].AuthorizedOperations}
+	if want := []int32{describe | describeConfigs, describe | describeConfigs, read | describe | describeConfigs, read | describe}; !slices.Equal(got, want) {
+		k.Errorf("a consumer's operations on the cluster (twice), a topic and a group: %b, want %b", got, want)
+	}
+}
+
+func kafkaDeleteRecords(k *kafkaCluster) {
+	k.create("t", 1)
+	for range 2 {
+		k.produceRaw("t", time.Minute, rawBatch(-1, -1, 3, "1"))
+	}
+	deleteBefore := func(key string, partition int32, offset int64) kmsg.DeleteRecordsResponseTopicPartition {
+		return kafkaCall[*kmsg.DeleteRecordsResponse](k.connect(key), &kmsg.DeleteRecordsRequest{Version: 2, Topics: []kmsg.DeleteRecordsRequestTopic{
+			{Topic: "t", Partitions: []kmsg.DeleteRecordsRequestTopicPartition{{Partition: partition, Offset: offset}}},
+		}}).Topics[0].Partitions[0]
+	}
+	k.wantCode("as a consumer", deleteBefore(k.c.consume, 0, 3).ErrorCode, kerr.TopicAuthorizationFailed)
+	k.wantCode("as another tenant", deleteBefore(k.c.newCluster(k.T, "").full, 0, 3).ErrorCode, kerr.UnknownTopicOrPartition)
+	k.wantCode("an unknown partition", deleteBefore(k.c.full, 1, 0).ErrorCode, kerr.UnknownTopicOrPartition)
+	k.wantCode("beyond the end", deleteBefore(k.c.full, 0, 7).ErrorCode, kerr.OffsetOutOfRange)
+	if got := deleteBefore(k.c.full, 0, 3); got.ErrorCode != 0 || got.LowWatermark != 3 || k.offsetAt("t", -2) != 3 {
+		k.Errorf("deleted %+v, and the topic starts at %d", got, k.offsetAt("t", -2))
+	}
+	for offset, want := range map[int64]error{2: kerr.OffsetOutOfRange, 3: nil} {
+		k.wantCode("fetch", kafkaCall[*kmsg.FetchResponse](k.connect(k.c.full), fetchRequest(offset)).Topics[0].Partitions[0].ErrorCode, want)
+	}
+}
