@@ -11,6 +11,7 @@ import (
 
 	"github.com/queengate/queengate/broker/janitor"
 	"github.com/queengate/queengate/internal/testkit"
+	"github.com/queengate/queengate/wire"
 )
 
 // unordered makes the queue q unordered, with more options.
@@ -94,6 +95,9 @@ func TestSlowJobsDelayNoOthers(t *testing.T) {
 			})
 			if got := a.jobCounts(); got != (jobCounts{8, 8}) {
 				t.Errorf("depth %+v, want the 8 slow jobs", got)
+			}
+			if got := a.do("GET", "/api/v1/consumer-groups/"+wire.QueueModeGroup, ""); !strings.Contains(got.body, `"leaseActive":true,"leases":8`) {
+				t.Errorf("the group: %s", got.body)
 			}
 		})
 	}

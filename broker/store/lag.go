@@ -91,7 +91,7 @@ WHERE l.lag_seconds >= $3 ORDER BY l.lag_seconds DESC, l.consumer_group, l.queue
 	groupLanes = statement(selectLanes + ` WHERE $3::text IS NULL OR g.queue = $3 ORDER BY g.queue, l.partition LIMIT $4 OFFSET $5`)
 
 	selectLanes = `SELECT g.queue, g.consumer_group, coalesce(r.conflation, false), l.uid, l.partition, l.has_cursor, l.consumed, l.worker,
-    l.acquired_at, l.pending, l.since, ` + secondsSince("l.since") + ` AS lag_seconds, l.retry_at
+    l.acquired_at, l.pending, l.since, ` + secondsSince("l.since") + ` AS lag_seconds, l.retry_at, l.span_leases + (l.worker IS NOT NULL)::integer
 FROM ` + groupsOnQueues + ` CROSS JOIN LATERAL ` + laneRows
 )
 
@@ -129,6 +129,7 @@ type Lane struct {
 	Since        time.Time // created_at of the oldest pending message, or zero
 	LagSeconds   int64     // its age
 	RetryAt      time.Time // end of the wait for a retry, or zero
+	Leases       int64     // live ones; above 1 only on an unordered queue, where Worker is not set
 }
 
 // Groups returns the consumer groups of the tenant, one entry per (group, queue), by group and queue. One read, no
@@ -169,19 +170,7 @@ func (s *Store) GroupPage(ctx context.Context, tenant uuid.UUID, group, queue st
 
 func (s *Store) lanes(ctx context.Context, op, sql string, args ...any) ([]Lane, error) {
 	var all []Lane
-	err := s.query(ctx, op, sql, args, func(rows pgx.Rows) error {
-		var l Lane
-		var worker *uuid.UUID
-		var acquired, since, retry *time.Time
-		err := rows.Scan(&l.Queue, &l.Group, &l.Conflation, &l.PartitionID, &l.Partition, &l.HasCursor, &l.Consumed,
-			&worker, &acquired, &l.Pending, &since, &l.LagSeconds, &retry)
-		if worker != nil {
-			l.Worker = *worker
-		}
-		l.Acquired, l.Since, l.RetryAt = orZero(acquired), orZero(since), orZero(retry)
-		all = append(all, l)
-		return err
-	})
+	err := s.eachLane(ctx, op, sql, func(l *Lane) { all = append(all, *l) }, args...)
 	return all, err
 }
 

@@ -49,7 +49,7 @@ func (s *Store) eachLane(ctx context.Context, op, sql string, each func(*Lane), 
 		var worker uuid.NullUUID
 		var acquired, since, retry *time.Time
 		err := rows.Scan(&l.Queue, &l.Group, &l.Conflation, &l.PartitionID, &l.Partition, &l.HasCursor, &l.Consumed,
-			&worker, &acquired, &l.Pending, &since, &l.LagSeconds, &retry)
+			&worker, &acquired, &l.Pending, &since, &l.LagSeconds, &retry, &l.Leases)
 		if err != nil {
 			return err
 		}

@@ -53,6 +53,9 @@ func (a *app) getQueue(ctx context.Context, c *client.Client, args []string) err
 	for _, p := range q.Partitions {
 		rows = append(rows, row{p.Name, p.Stats.Total, p.Stats.Pending, p.Stats.Processing, p.Stats.DeadLetter})
 	}
+	if t := q.Totals; q.Options.Unordered {
+		rows = append(rows, row{}, row{"JOBS", "RUNNING", "WAITING"}, row{q.Name, t.Processing, t.Pending - t.Processing})
+	}
 	return a.print(struct {
 		client.QueueDetail
 		Options map[string]any `json:"options"`
@@ -92,6 +95,8 @@ func (a *app) configureCommand() *cobra.Command {
 	f.Var(ifGiven(&o.RetryBackoff, parseDuration), "retry-backoff", "`duration` to wait after a message's first failure, doubled for each further one; 0 for none")
 	f.Var(ifGiven(&o.RetryBackoffMax, parseDuration), "retry-backoff-max", "longest `duration` of that wait; 0 for a day")
 	f.Var(ifGiven(&o.MaxDeliveries, parseInt), "max-deliveries", "`number` of expired leases before a message becomes a dead letter; 0 for no limit")
+	f.Var(ifGiven(&o.MaxBatch, parseInt), "max-batch", "`number` of jobs per pop from an unordered queue")
+	f.Var(ifGiven(&o.MaxLeases, parseInt), "max-leases", "`number` of leases per partition and group of an unordered queue; 0 for no limit")
 	f.Var(ifGiven(&o.LeaseTime, parseSeconds), "lease", "`duration` of a lease")
 	f.Var(ifGiven(&o.DelayedProcessing, parseSeconds), "delay", "deliver a message only after this `duration`")
 	f.Var(ifGiven(&o.WindowBuffer, parseSeconds), "window-buffer", "deliver from a partition only after it was idle for this `duration`")
@@ -101,6 +106,7 @@ func (a *app) configureCommand() *cobra.Command {
 	toggle := func(p **bool, name, help string) {
 		f.VarPF(ifGiven(p, strconv.ParseBool), name, "", help+" (`bool`)").NoOptDefVal = "true"
 	}
+	toggle(&o.Unordered, "unordered", "run the jobs of a partition in parallel; cannot be turned off")
 	toggle(&o.DeadLetterQueue, "dlq", "keep messages that exhaust their retries")
 	toggle(&o.EncryptionEnabled, "encryption", "encrypt new payloads at rest")
 	return cmd

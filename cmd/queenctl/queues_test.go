@@ -2,6 +2,15 @@ package main
 
 import "testing"
 
+func TestUnorderedQueueShowsRunningAndWaitingJobs(t *testing.T) {
+	t.Parallel()
+	c := newCLI(t)
+	c.prints(`"maxLeases": 3`, "queues", "configure", "jobs", "--unordered", "--max-leases", "3", "--json")
+	c.ok("push", "jobs", "1")
+	c.prints("WAITING", "queues", "get", "jobs")
+	c.fails("cannot be turned off", "queues", "configure", "jobs", "--unordered=false")
+}
+
 func TestRetryOptions(t *testing.T) {
 	t.Parallel()
 	c := newCLI(t)

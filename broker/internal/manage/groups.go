@@ -157,6 +157,7 @@ func (api *API) groupDetail(x *httpapi.Exchange) error {
 		OffsetLag    int64          `json:"offsetLag"`
 		TimeLag      int64          `json:"timeLagSeconds"`
 		LeaseActive  bool           `json:"leaseActive"`
+		Leases       int64          `json:"leases"`  // live ones
 		RetryAt      httpapi.Millis `json:"retryAt"` // null unless the partition waits for a retry
 	}
 	list := httpapi.NewList(api.Log)
@@ -173,8 +174,8 @@ func (api *API) groupDetail(x *httpapi.Exchange) error {
 		}
 		list.Add(partition{
 			Partition: l.Partition, PartitionID: l.PartitionID, Worker: worker(l), LastConsumed: httpapi.Millis(l.Acquired),
-			Consumed: l.Consumed, OffsetLag: l.Pending, TimeLag: l.LagSeconds, LeaseActive: l.Worker != uuid.Nil,
-			RetryAt: httpapi.Millis(l.RetryAt),
+			Consumed: l.Consumed, OffsetLag: l.Pending, TimeLag: l.LagSeconds, LeaseActive: l.Worker != uuid.Nil || l.Leases > 0,
+			Leases: l.Leases, RetryAt: httpapi.Millis(l.RetryAt),
 		})
 	})
 	if err != nil {

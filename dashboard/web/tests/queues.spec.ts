@@ -130,6 +130,26 @@ test('set a retry backoff and see the partition wait', async ({ ui, tenant }) =>
   await expect(ui.row('p0').last()).toContainText('Retries at');
 });
 
+test('create an unordered queue and see its running and waiting jobs', async ({ ui, tenant }) => {
+  await ui.open('queues');
+  await ui.click('New queue');
+  await ui.save('Create queue', { Name: 'thumbnails', Unordered: true });
+  await tenant.api('POST', '/push', { items: [1, 2, 3, 4, 5].map((payload) => ({ queue: 'thumbnails', payload })) });
+  for (let i = 0; i < 2; i++) {
+    await tenant.api('GET', '/pop/queue/thumbnails?consumerGroup=workers&subscriptionMode=all&wait=true');
+  }
+  await ui.open('queues');
+  await ui.follow('thumbnails');
+  await expect(ui.main).toContainText(/Waiting\s*3/);
+  await expect(ui.main).toContainText(/Running\s*2/);
+  await ui.follow('Options');
+  await ui.submit('Review changes', { 'Leases per partition': '4' });
+  await ui.save('Save options');
+  await ui.open('groups');
+  await ui.follow('workers');
+  await expect(ui.row('Default').last()).toContainText('2 running');
+});
+
 test('page, replay, delete, redrive and purge dead letters', async ({ ui, tenant }) => {
   await tenant.push('orders', 90);
   await tenant.consume('orders', 'billing', 90, 'card declined');

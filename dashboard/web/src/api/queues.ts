@@ -182,6 +182,7 @@ export interface Cursor {
   offsetLag: number;
   timeLagSeconds: number;
   leaseActive: boolean;
+  leases?: number;
   retryAt?: string | null;
 }
 

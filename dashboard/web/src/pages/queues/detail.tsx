@@ -17,11 +17,20 @@ import { QueueGroups } from './groups';
 import { Options } from './options';
 import { PushButton } from './push';
 
-export function CountStats({ counts }: { counts: Counts }) {
+export function CountStats({ counts, unordered }: { counts: Counts; unordered?: boolean }) {
   return (
     <>
-      <Stat label="Pending" value={count(counts.pending)} note="not yet acknowledged" />
-      <Stat label="In flight" value={count(counts.processing)} note="leased to consumers" />
+      {unordered ? (
+        <>
+          <Stat label="Waiting" value={count(counts.pending - counts.processing)} note="new jobs and retries" />
+          <Stat label="Running" value={count(counts.processing)} note="jobs leased to workers" />
+        </>
+      ) : (
+        <>
+          <Stat label="Pending" value={count(counts.pending)} note="not yet acknowledged" />
+          <Stat label="In flight" value={count(counts.processing)} note="leased to consumers" />
+        </>
+      )}
       <Stat label="Dead letters" value={count(counts.deadLetter)} note="failed and set aside" />
     </>
   );
@@ -65,7 +74,7 @@ export function Queue() {
         {(detail) => (
           <>
             <dl class="stats">
-              <CountStats counts={detail.totals} />
+              <CountStats counts={detail.totals} unordered={detail.options['unordered'] === true} />
               <Stat
                 label="Stored"
                 value={count(detail.totals.total)}

@@ -177,6 +177,8 @@ function Cursors({ url, group, queue, cursors }: { url: string; group: string; q
                   <Badge tone="warn">
                     Retries at <Time at={c.retryAt} />
                   </Badge>
+                ) : c.leases && c.leases > 1 ? (
+                  <Badge tone="info">{c.leases} running</Badge>
                 ) : (
                   <Status of={c.leaseActive ? 'processing' : 'idle'} />
                 ),

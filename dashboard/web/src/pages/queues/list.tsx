@@ -8,7 +8,7 @@ import { showName } from '../../lib/names';
 import { href, navigate, withQuery } from '../../lib/router';
 import { FormDialog, Opens } from '../../ui/dialog';
 import { Empty, Loaded } from '../../ui/feedback';
-import { Input, type Values } from '../../ui/form';
+import { Checkbox, Input, type Values } from '../../ui/form';
 import { Card, Page } from '../../ui/layout';
 import { numeric, SearchTable, type Column } from '../../ui/table';
 
@@ -111,7 +111,7 @@ function NewQueue({ existing }: { existing: QueueSummary[] }) {
   async function create(values: Values) {
     const queue = values.text('queue');
     if (existing.some((q) => q.name === queue)) throw invalid('queue', 'A queue with this name already exists.');
-    await api.post('/api/v1/configure', { queue, mode: 'merge', options: {} });
+    await api.post('/api/v1/configure', { queue, mode: 'merge', options: { unordered: values.has('unordered') } });
     navigate(href('queues/detail', { queue }));
     return 'Queue created';
   }
@@ -122,6 +122,11 @@ function NewQueue({ existing }: { existing: QueueSummary[] }) {
         label="Name"
         required
         hint="The queue starts with default options, which you can change at any time."
+      />
+      <Checkbox
+        name="unordered"
+        label="Unordered"
+        hint="For independent jobs, which run in parallel. This is permanent."
       />
     </FormDialog>
   );

@@ -35,6 +35,11 @@ const sections: Record<string, Option[]> = {
     ['windowBuffer', 'Quiet window', seconds('Delivers once a partition has had no push for this long.')],
     ['minPopWaitTime', 'Batch wait', { kind: 'milliseconds', hint: 'Time a poll waits to fill its batch.' }],
   ],
+  'Independent jobs': [
+    ['unordered', 'Unordered', { hint: 'Runs the jobs of a partition in parallel. It cannot be turned off again.' }],
+    ['maxBatch', 'Jobs per pop', { hint: 'For an unordered queue. 0 becomes 1.' }],
+    ['maxLeases', 'Leases per partition', { hint: 'For each group of an unordered queue. 0 is no limit.' }],
+  ],
   Failures: [
     ['retryLimit', 'Retry limit', { hint: 'Retries after the first failed delivery.' }],
     [
