@@ -155,6 +155,16 @@ func checkKeys(ctx context.Context, source *cell, from, to *survey) error {
 	return to.checkTarget(source.usedKeys(ctx, lacking), false)
 }
 
+// checkUnordered reports a broker of the target that could not serve the tenant's unordered queues.
+func checkUnordered(from, to *survey) error {
+	for address, b := range to.brokers {
+		if from.size.Unordered && !b.Unordered {
+			return fmt.Errorf("the cluster has an unordered queue, which broker %s of cell %s is too old to serve; upgrade it first", address, to.cell)
+		}
+	}
+	return nil
+}
+
 // checkMove asks both cells, and returns the target's survey, or the cause if the move cannot work.
 func checkMove(ctx context.Context, source, target *cell, maxPause time.Duration) (e Estimate, to *survey, err error) {
 	from, err := source.survey(ctx)
@@ -167,6 +177,9 @@ func checkMove(ctx context.Context, source, target *cell, maxPause time.Duration
 	}
 	if from.schema != to.schema {
 		return e, nil, fmt.Errorf("cells %s and %s have different schemas; run queengate migrate on both with the same release", from.cell, to.cell)
+	}
+	if err := checkUnordered(from, to); err != nil {
+		return e, nil, err
 	}
 	if skew := max(from.minAhead-to.maxAhead, to.minAhead-from.maxAhead); skew > maxClockSkew {
 		return e, nil, fmt.Errorf("the database clocks of cells %s and %s differ by %v; want at most %v", from.cell, to.cell, skew.Round(time.Millisecond), maxClockSkew)
