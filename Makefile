@@ -184,7 +184,7 @@ fuzz: ## every fuzz target for FUZZTIME (10s)
 	done
 
 # What the groups `proxies` and `peers` compare with, when they are asked for.
-RIVALS = $(if $(findstring -group,$(ARGS)),$(if $(findstring proxies,$(ARGS)),$(EVERY_RIVAL))$(if $(findstring peers,$(ARGS))$(findstring tenants,$(ARGS)), rabbitmq),$(EVERY_RIVAL) rabbitmq)
+RIVALS = $(if $(findstring -group,$(ARGS)),$(if $(findstring proxies,$(ARGS)),$(EVERY_RIVAL))$(if $(findstring peers,$(ARGS))$(findstring jobs,$(ARGS))$(findstring tenants,$(ARGS)), rabbitmq),$(EVERY_RIVAL) rabbitmq)
 EVERY_RIVAL := redis nginx haproxy caddy
 BENCH_SDKS = $(if $(findstring -group,$(ARGS)),$(findstring sdks,$(ARGS)),sdks)
 bench: $(if $(BENCH_SDKS),sdk-setup) ## benchmarks against PostgreSQL, other queues and other proxies; ARGS passes flags

@@ -26,7 +26,7 @@ RETURNING id, payload`
 
 // jobTable measures workers that claim a job in one commit, then delete it and insert its successor in another.
 func (w *world) jobTable(ctx context.Context, d time.Duration) (sample, error) {
-	return w.workJobs(ctx, d, func(j *job) error {
+	return w.workJobs(ctx, d, stepWorkers, func(j *job) error {
 		if err := w.anchor.QueryRow(ctx, claimJob).Scan(&j.id, &j.payload); err != nil {
 			return err
 		}
@@ -37,7 +37,7 @@ func (w *world) jobTable(ctx context.Context, d time.Duration) (sample, error) {
 
 // jobTableNext measures workers that claim their next job in the commit that finishes one.
 func (w *world) jobTableNext(ctx context.Context, d time.Duration) (sample, error) {
-	return w.workJobs(ctx, d, func(j *job) error {
+	return w.workJobs(ctx, d, stepWorkers, func(j *job) error {
 		if j.id == 0 {
 			if err := w.anchor.QueryRow(ctx, claimJob).Scan(&j.id, &j.payload); err != nil {
 				return err
@@ -47,14 +47,25 @@ func (w *world) jobTableNext(ctx context.Context, d time.Duration) (sample, erro
 	})
 }
 
+// jobTableOnce measures workers that claim a job in one commit and delete it in another.
+func (w *world) jobTableOnce(ctx context.Context, d time.Duration) (sample, error) {
+	return w.workJobs(ctx, d, jobWorkers, func(j *job) error {
+		if err := w.anchor.QueryRow(ctx, claimJob).Scan(&j.id, &j.payload); err != nil {
+			return err
+		}
+		_, err := w.anchor.Exec(ctx, "DELETE FROM jobs WHERE id = $1", j.id)
+		return err
+	})
+}
+
 // job is what a worker has claimed last.
 type job struct {
 	id      int64
 	payload []byte
 }
 
-// workJobs fills the table and measures how often its workers run step, which finishes one job.
-func (w *world) workJobs(ctx context.Context, d time.Duration, step func(*job) error) (sample, error) {
+// workJobs fills the table and measures how often n workers run step, which finishes one job.
+func (w *world) workJobs(ctx context.Context, d time.Duration, n int, step func(*job) error) (sample, error) {
 	if _, err := w.anchor.Exec(ctx, createJobs); err != nil {
 		return sample{}, err
 	}
@@ -65,10 +76,10 @@ func (w *world) workJobs(ctx context.Context, d time.Duration, step func(*job) e
 		return sample{}, err
 	}
 	var done atomic.Int64
-	var jobs [stepWorkers]job
+	jobs := make([]job, n)
 	work := func(d time.Duration) error {
-		return workers(stepWorkers, func(i int) error {
-			for began := time.Now(); time.Since(began) < d && done.Load() < singles-2*stepWorkers; done.Add(1) {
+		return workers(n, func(i int) error {
+			for began := time.Now(); time.Since(began) < d && done.Load() < int64(singles-2*n); done.Add(1) {
 				if err := step(&jobs[i]); err != nil {
 					return err
 				}

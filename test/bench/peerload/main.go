@@ -1,4 +1,4 @@
-// Command peerload runs one load against RabbitMQ or NATS JetStream for the benchmark's peers group. It reads the load as
+// Command peerload runs one load against RabbitMQ, NATS JetStream or River for the benchmark. It reads the load as
 // JSON from standard input and prints the result. It is a separate module so that the product does not depend on their clients.
 package main
 
@@ -19,7 +19,6 @@ import (
 )
 
 const (
-	prefetch = 100 // unacknowledged messages per consumer
 	// patience bounds every wait for a server.
 	patience = time.Minute
 	// A payload starts with {"at": and the time at which it was sent, in 19 digits of nanoseconds.
@@ -28,6 +27,9 @@ const (
 
 // queues is the number of queues or streams.
 var queues = 4
+
+// prefetch is the number of unacknowledged messages per consumer.
+var prefetch = 100
 
 // system is a server with empty queues. Each producer and consumer has its own connection, which ends with the process.
 type system interface {
@@ -41,7 +43,8 @@ type system interface {
 type load struct {
 	System, Addr                string
 	Producers, Batch, Consumers int
-	Queues                      int  // 0: the default
+	Queues, Prefetch            int  // 0: the default
+	Messages                    int  // at which producers stop; 0: at the end of Time
 	PerSecond                   int  // 0: as fast as confirmed
 	Drain                       bool // consumers start when the producers have ended
 	WarmUp, Time                time.Duration
@@ -63,11 +66,13 @@ type result struct {
 func main() {
 	var l load
 	check(json.NewDecoder(os.Stdin).Decode(&l))
-	open := map[string]func(string) (system, error){"rabbitmq": openRabbitMQ, "nats": openNATS}[l.System]
+	open := map[string]func(string) (system, error){
+		"rabbitmq": openRabbitMQ, "nats": openNATS, "river": func(dsn string) (system, error) { return openRiver(dsn, l.Consumers) },
+	}[l.System]
 	if open == nil {
 		log.Fatalf("unknown system %q", l.System)
 	}
-	queues = cmp.Or(l.Queues, queues)
+	queues, prefetch = cmp.Or(l.Queues, queues), cmp.Or(l.Prefetch, prefetch)
 	s, err := open(l.Addr)
 	check(err)
 	r := l.run(s)
@@ -118,7 +123,7 @@ func (l *load) produce(s system) {
 			for {
 				at, paced := <-ticks
 				if !paced {
-					if at = time.Now(); l.PerSecond > 0 || at.After(l.until) {
+					if at = time.Now(); l.PerSecond > 0 || at.After(l.until) || l.Messages > 0 && l.sent.Load() >= int64(l.Messages) {
 						return
 					}
 				}
@@ -153,6 +158,10 @@ func (l *load) startConsumers(s system) {
 }
 
 func (l *load) record(body []byte, delivered time.Time) {
+	if l.Drain { // only the rate counts
+		l.acked.Add(1)
+		return
+	}
 	sent, err := strconv.ParseInt(string(body[stampFrom:stampTo]), 10, 64)
 	check(err)
 	l.mu.Lock()
