@@ -381,6 +381,22 @@ func TestAClaimOfSpansKeepsToItsByteBudgets(t *testing.T) {
 	}
 }
 
+func TestJobsCompletedAfterAFailureInTheirBatchDoNotReturn(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	for _, item := range []func(int64, wire.AckStatus) AckItem{known, said} {
+		j := w.newJobs("max_batch = 7")
+		j.push(j.lane, 7)
+		v := j.ack(j.group(j.lane, j.expect(7, "0-6#1"), item(1, wire.AckFailed), item(3, wire.AckFailed), item(5, wire.AckCompleted)))[0]
+		for _, want := range []string{"1-1#2", "3-3#2", "6-6#2", "none"} {
+			j.expect(7, want)
+		}
+		if got := j.depth().Pending; v.Advanced != 4 || got != 3 {
+			t.Errorf("ack %+v leaves %d pending", v, got)
+		}
+	}
+}
+
 func TestAnAckWithoutALeaseIDFinishesOnlyItsOwnSpans(t *testing.T) {
 	t.Parallel()
 	j := newWorld(t).newJobs("")

@@ -38,21 +38,20 @@ func (g *grant) replaces(earlier *grant) bool {
 	return g.inv > earlier.ret && (!g.cursor.lane.unordered() || g.first <= earlier.last && g.last >= earlier.first)
 }
 
-// ackJobs records an ack that succeeded or has an unknown outcome. It completes its lease's jobs up to the highest completion
-// below the first failure.
+// ackJobs records an ack that succeeded or has an unknown outcome. It completes its lease's jobs up to the highest completion,
+// except those that it fails.
 func (c *cursor) ackJobs(o *operation, e *hist.Event, b *bundle, unknown bool) {
 	g := b.grant
 	if g == nil {
 		return
 	}
-	below := g.last + 1
 	failure, failed := b.lowest(unknown)
-	if failed {
-		below = failure.offset
-	}
-	through := b.highest(below, unknown)
+	through := b.highest(g.last+1, unknown)
 	changed := unknown || slices.ContainsFunc(b.items, func(it bundled) bool { return it.success && !it.noop })
 	for offset := g.first; offset <= through; offset++ {
+		if slices.ContainsFunc(b.items, func(it bundled) bool { return it.offset == offset && it.signal != completed }) {
+			continue
+		}
 		x := c.job(offset)
 		x.mayBeDone = x.mayBeDone || changed
 		if !unknown && x.completedBy == nil {

@@ -9,7 +9,7 @@ const (
 var jobMutants = []Mutant{
 	{
 		"unordered: a failure drops the rest of its batch",
-		edit(spansAck, ", (d.at + 1, s.last_offset, false))", ")"),
+		edit(spansAck, ", (greatest(d.at, d.top) + 1, s.last_offset, false)", ""),
 		caughtBy("W12", "J1"),
 	},
 	{

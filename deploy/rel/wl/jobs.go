@@ -70,7 +70,7 @@ func (a *Actor) handleJobs(ctx context.Context, q *hist.Queue, group string, ite
 	case fate < 25: // a failure, after the earlier jobs of the batch succeeded
 		last := &some[len(some)-1]
 		last.Status, last.DelayMs = one(a, []string{"failed", "failed", "retry"}), one(a, []int64{0, 100, 1500})
-		if a.chance(50) { // otherwise the later jobs are acked too, but the failure still returns them
+		if a.chance(50) { // otherwise the later jobs are completed in the same call
 			return some
 		}
 	case fate < 30: // a crash in the middle of the batch

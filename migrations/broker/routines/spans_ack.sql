@@ -1,6 +1,6 @@
--- ack_spans is queen.ack_bundle for unordered queues, with its parameters, columns and decision table. A decision concerns
--- one span: a completion finishes the earlier messages of that span only, and a failed message gets a span of its own while
--- the rest is due at once. Any number of groups may name the same cursor; they are decided in order.
+-- ack_spans is queen.ack_bundle for unordered queues, with its parameters and columns. A decision concerns
+-- one span: a completion finishes the earlier messages of that span only, except those with a signal. The lowest signal's message
+-- gets a span of its own, and the other unfinished ones are due at once. Any number of groups may name the same cursor; they are decided in order.
 --
 -- p_only lists the groups to decide; NULL is all. A group that names no lease is looked up in the live spans of the leases
 -- p_among or, if that is NULL, in all spans with a lease.
@@ -100,7 +100,8 @@ BEGIN
                     v_status := p_status[p_first[i]:p_last[i]];
                     v_at := queen.resolve_span_hashes(v_spans, p_hash[p_first[i]:p_last[i]], v_status);
                     offsets := v_at;
-                ELSIF p_low[i] < (v_spans[1]).leased_from OR p_high[i] > (v_spans[1]).last_offset OR p_sig[i] < (v_spans[1]).first_offset THEN
+                ELSIF p_low[i] < (v_spans[1]).leased_from OR p_high[i] > (v_spans[1]).last_offset OR p_sig[i] < (v_spans[1]).first_offset
+                   OR p_done[i] > p_sig[i] THEN -- only the items say which messages between those two have failed too
                     outcome := 4;
                     EXIT decision;
                 ELSE
@@ -134,7 +135,6 @@ BEGIN
                         outcome := CASE WHEN d.signals > 1 THEN 9
                                         WHEN act = 3 AND (p_frame[i] > 0 AND f_offset[p_frame[i]] = d.at) IS NOT TRUE THEN 6 ELSE 8 END;
                         EXIT decision WHEN outcome <> 8;
-                        skipped := v_keep - s.first_offset + (act >= 3)::integer;
                     END IF;
 
                     DELETE FROM queen.log_spans x WHERE x.partition_id = w.id AND x.consumer_group = w.grp AND x.last_offset = s.last_offset;
@@ -161,10 +161,12 @@ BEGIN
                                         CASE WHEN p_frame[i] >= 0 THEN NULL WHEN p_low[i] IS NOT NULL THEN -p_frame[i]
                                              ELSE array_position(v_at, d.at) - p_frame[i] - 1 END], 256), '')
                                     ELSE s.last_error END
-                          FROM (VALUES (v_keep, d.at - 1, false), (d.at, d.at, true), (d.at + 1, s.last_offset, false)) AS r (first, last, own)
+                          FROM (VALUES (v_keep, d.at - 1, false), (d.at, d.at, true), (greatest(d.at, d.top) + 1, s.last_offset, false)
+                                UNION SELECT a.at, a.at, false FROM unnest(v_at, v_status) AS a (at, status)
+                                       WHERE a.status > 0 AND a.at > d.at AND a.at <= d.top) AS r (first, last, own)
                          WHERE r.first <= r.last AND NOT (r.own AND act >= 3)
-                        RETURNING due)
-                    SELECT min(x.due) INTO s.due FROM kept x;
+                        RETURNING due, last_offset - first_offset + 1 AS messages)
+                    SELECT min(x.due), s.last_offset - s.first_offset + 1 - coalesce(sum(x.messages), 0) INTO s.due, skipped FROM kept x;
                     k.next_retry := least(k.next_retry, s.due);
                     wait_ms := extract(epoch FROM s.due - v_now) * 1000;
                 END LOOP;
