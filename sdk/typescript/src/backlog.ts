@@ -57,8 +57,7 @@ export class BacklogWatch {
       if (!suspect) continue;
       try {
         if (this.#mayRead) {
-          if ((await this.#read<wire.QueueDetail>('', { limit: 1 }, signal)).options.unordered)
-            return;
+          if ((await this.#read<wire.QueueDetail>('', { limit: 1 }, signal)).options.unordered) return;
           // Only the server knows what was pushed behind a slow message.
           suspect.backlog ||= (await this.#read<wire.Depth>('/depth', { group, limit: 1 }, signal)).ready > 0;
         }
