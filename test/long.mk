@@ -34,10 +34,12 @@ SCENARIOS := \
 	TestAdminSurvivesADatabaseOutage \
 	TestAdminWritesRaceAcrossGateways \
 	TestGuides \
+	TestMoveGuards \
 	TestPostgresDiesUnderLoad \
 	TestProducersThatObeyRetryAfterGetIn \
 	TestReconcileAfterRestoringACell \
 	TestReconcileAfterRestoringTheControlDatabase \
+	TestRestoresAroundAMove \
 	TestRollingRestartAndADeathUnderLoad \
 	TestSDKWorkersOutliveABrokersDeath \
 	TestTheCellsDatabaseStandsStillUnderLoad \
