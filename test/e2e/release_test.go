@@ -30,6 +30,11 @@ type release string
 
 func (r release) server() string { return filepath.Join(string(r), "queengate") }
 
+// format returns the version of the release's stored formats.
+func (r release) format() int {
+	return 1 + slices.Index(filepath.SplitList(os.Getenv("QUEENGATE_TEST_RELEASES")), string(r))
+}
+
 // forReleases runs a test with each release whose stored formats have at least this version.
 func forReleases(t *testing.T, format int, test func(*testing.T, release)) {
 	t.Parallel()
@@ -292,33 +297,41 @@ func releaseWritesTheSamePlainSegments(t *testing.T, rel release) {
 	}
 }
 
-// A released gateway cannot charge the pop, and a released broker cannot make it. Either way only the ack takes effect.
-func TestReleaseIgnoresNext(t *testing.T) { forReleases(t, 1, releaseIgnoresNext) }
+// Before 0.3.0, a gateway cannot charge the pop of next=true and a broker cannot make it, so only the ack takes effect.
+// Later releases deliver the next message.
+func TestReleaseBesideTodayHandlesNext(t *testing.T) { forReleases(t, 1, releaseHandlesNext) }
 
-func releaseIgnoresNext(t *testing.T, rel release) {
+func releaseHandlesNext(t *testing.T, rel release) {
+	delivers := rel.format() >= 3
 	for _, mix := range []struct{ gateway, broker string }{{rel.server(), bin}, {bin, rel.server()}} {
 		dir := dataDir(t)
 		startRelease(t, bin, dir).stop(t) // migrates the database
 		c := startRelease(t, mix.broker, dir).newCluster(t, `{}`)
 		_, url := startGatewayOf(t, mix.gateway, c.system, dir, t.TempDir())
 		c.push(t, items("q", "p", "a", 3))
-		for _, path := range []string{"/ack", "/transaction"} {
-			ack := ackOf(c.pop(t, "q", "batch=1&wait=true").Messages[0], "completed")
+		leased := c.pop(t, "q", "batch=1&wait=true").Messages
+		for i, path := range []string{"/ack", "/transaction"} {
+			ack := ackOf(leased[0], "completed")
 			if ack["type"] = "ack"; path == "/transaction" {
 				ack = m{"operations": []m{ack}}
 			}
 			body, _ := json.Marshal(ack)
 			var r reply
 			testkit.Eventually(t, time.Minute, "the gateway to reach the broker", func() bool {
-				r = plainRequest(t, "POST", url+"/api/v1"+path+"?next=true&queue=q&wait=true", "Bearer "+c.full, string(body))
+				r = plainRequest(t, "POST", url+"/api/v1"+path+"?next=true&queue=q&batch=1&wait=true", "Bearer "+c.full, string(body))
 				return r.status != http.StatusServiceUnavailable
 			})
-			if text := string(r.body); !strings.Contains(text, `"success":true`) || strings.Contains(text, `"messages"`) {
-				t.Errorf("%s through %s: %s", path, mix.gateway, r.body)
+			if text := string(r.body); !strings.Contains(text, `"success":true`) || strings.Contains(text, `"messages"`) != delivers {
+				t.Fatalf("%s through %s: %s", path, mix.gateway, r.body)
 			}
-		}
-		if got := c.pop(t, "q", "wait=true").Messages; len(got) != 1 || got[0].DeliveryAttempt != 1 {
-			t.Errorf("the last message: %+v", got)
+			if delivers {
+				leased = decode[popAnswer](t, r.body).Messages
+			} else {
+				leased = c.pop(t, "q", "batch=1&wait=true").Messages
+			}
+			if len(leased) != 1 || leased[0].Offset != int64(i+1) || leased[0].DeliveryAttempt != 1 {
+				t.Fatalf("the message after %s through %s: %+v", path, mix.gateway, leased)
+			}
 		}
 	}
 }
