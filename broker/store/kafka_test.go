@@ -204,6 +204,9 @@ func TestAKafkaGroupReadsEveryPartitionOfItsTopic(t *testing.T) {
 	if completed(lanes[0]) != -1 || completed(invisible) != 2 {
 		t.Errorf("completed up to %d in partition 0 and %d outside the topic, want -1 and 2", completed(lanes[0]), completed(invisible))
 	}
+	if groups, err := w.store.Groups(w.ctx, w.tenant); err != nil || len(groups) != 2 || groups[1].Name != "billing" || groups[1].Pending != 10 {
+		t.Errorf("groups %+v, error %v; want a lag of 10 for billing", groups, err)
+	}
 	if commits, err := w.store.KafkaCommits(w.ctx, w.tenant, "billing", nil); err != nil || len(commits) != 1 {
 		t.Errorf("commits %+v, error %v; want none for partition 0", commits, err)
 	}

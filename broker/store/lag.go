@@ -49,8 +49,9 @@ LEFT JOIN queen.group_registrations r ON r.tenant_id = $1 AND r.queue = g.queue 
 LEFT JOIN queen.queues q ON q.tenant_id = $1 AND q.name = g.queue`
 
 // laneRows is what the group g has to read in q: one row per partition, by arithmetic on its cursor. A partition that the
-// group has not read yet counts from where its registration would start it; without one, only queue mode reads it. OFFSET 0
-// keeps the planner from repeating the expressions for each use.
+// group has not read yet counts from where its registration would start it; without one, only queue mode reads it, or
+// any group if it belongs to a Kafka topic, as in queen.completed_upto. OFFSET 0 keeps the planner from repeating the expressions
+// for each use.
 const laneRows = `(
     SELECT p.uid, p.name AS partition, k.committed IS NOT NULL AS has_cursor, coalesce(k.total_consumed, 0) AS consumed,
            k.committed IS NOT NULL AND ` + isBlocked + ` AS blocked,
@@ -65,7 +66,8 @@ const laneRows = `(
       FROM queen.log_partitions p
       LEFT JOIN queen.log_consumers k ON k.partition_id = p.id AND k.consumer_group = g.consumer_group
      CROSS JOIN LATERAL (
-           SELECT CASE WHEN k.committed IS NOT NULL OR r.mode IS NOT NULL OR g.consumer_group = '` + wire.QueueModeGroup + `' THEN
+           SELECT CASE WHEN k.committed IS NOT NULL OR r.mode IS NOT NULL OR g.consumer_group = '` + wire.QueueModeGroup + `'
+                            OR queen.is_kafka_partition(q.kafka_partitions, p.name) THEN
                       greatest(p.last_offset - greatest(coalesce(k.committed,
                           queen.start_offset(r.mode, r.seed_from, r.last_partition, p)), p.log_start - 1), 0) END AS behind) n
      WHERE p.queue_id = q.id OFFSET 0
