@@ -118,9 +118,16 @@ bin/frameworks/.packages: $(FRAMEWORKS)/requirements.txt
 	PYTHON_MODULES=pip scripts/python.sh -m pip install --quiet --no-deps --disable-pip-version-check --root-user-action ignore --target $(@D) -r $<
 	@touch $@
 
-test/clients: $(TS)/dist/.built $(FRAMEWORKS)/node_modules/.packages bin/frameworks/.packages ## the SDKs inside Django, gunicorn, FastAPI and Jest, which it installs
+bin/kafka-clients/.packages: $(wildcard test/clients/kafka/*)
+	@scripts/need.sh java python
+	rm -rf $(@D)
+	test/clients/kafka/install.sh $(@D)
+	@touch $@
+
+test/clients: $(TS)/dist/.built $(FRAMEWORKS)/node_modules/.packages bin/frameworks/.packages bin/kafka-clients/.packages ## the SDKs inside web frameworks and Jest, and Kafka's Java, Go and Python clients; it installs them
 	@scripts/need.sh postgres redis
 	QUEENGATE_TEST_FRAMEWORKS="$(CURDIR)/bin/frameworks" $(TESTENV) $(GOTEST) -parallel 4 -run '^TestFrameworks$$' ./sdk/conformance $(ARGS)
+	QUEENGATE_TEST_KAFKA_CLIENTS="$(CURDIR)/bin/kafka-clients" $(TESTENV) $(GOTEST) -parallel 5 -run '^TestKafkaClients$$' ./test/e2e $(ARGS)
 
 # The browser tests run the dashboard's examples for every SDK.
 browser-setup: $(WEB)/node_modules/.all-packages $(TS)/dist/.built

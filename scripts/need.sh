@@ -31,6 +31,7 @@ has() {
 	chromium) command -v "${CHROMIUM_BIN:-chromium-headless-shell}" chromium chromium-browser google-chrome >/dev/null ;;
 	pgbouncer) PATH=$PATH:/usr/sbin command -v pgbouncer >/dev/null ;;
 	kafka) command -v kcat >/dev/null && /usr/bin/python3 -c 'import confluent_kafka' 2>/dev/null ;; # librdkafka's clients
+	java) command -v javac >/dev/null && command -v mvn >/dev/null ;; # Kafka's official client
 	promtool) command -v promtool >/dev/null ;; # evaluates the alert rules
 	nspawn) for p in systemd-nspawn debootstrap apt-ftparchive ip; do command -v $p >/dev/null || return 1; done ;; # make test/deploy
 	cc) command -v "${CC:-gcc}" >/dev/null ;; # the race detector needs cgo
@@ -50,6 +51,7 @@ packages() {
 	python-lint) echo "python3-aiohttp flake8 mypy" ;;
 	chromium) echo "chromium-headless-shell" ;;
 	kafka) echo "kcat python3-confluent-kafka" ;;
+	java) echo "default-jdk-headless maven" ;;
 	promtool) echo "prometheus" ;;
 	nspawn) echo "systemd-container debootstrap apt-utils iproute2" ;;
 	cc) echo "gcc libc6-dev" ;;
