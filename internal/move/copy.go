@@ -137,7 +137,9 @@ func (c *copier) pause(ctx context.Context, finish func(context.Context, *movewi
 	ctx, cancel := context.WithDeadlineCause(job, end, overrun)
 	defer cancel()
 	defer func() {
-		if err != nil && context.Cause(ctx) == overrun {
+		if errors.Is(err, overrun) { // a request that the deadline ended has nothing to add
+			err = overrun
+		} else if err != nil && context.Cause(ctx) == overrun {
 			err = fmt.Errorf("%w: %s", overrun, err.Error()) // not wrapped, so that it is not retried
 		}
 	}()
