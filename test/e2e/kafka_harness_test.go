@@ -201,7 +201,7 @@ func (k *kafkaCluster) commit(group, member string, generation int32, topic stri
 // committed returns the sum of a group's committed offsets in all topics.
 func (k *kafkaCluster) committed(group string) (sum int64) {
 	k.Helper()
-	resp := kafkaRequest[*kmsg.OffsetFetchResponse](k, k.client, &kmsg.OffsetFetchRequest{Group: group})
+	resp := kafkaRequest[*kmsg.OffsetFetchResponse](k, k.client, &kmsg.OffsetFetchRequest{Groups: []kmsg.OffsetFetchRequestGroup{{Group: group}}}).Groups[0]
 	k.wantCode("fetch offsets", resp.ErrorCode, nil)
 	for _, t := range resp.Topics {
 		for _, p := range t.Partitions {

@@ -117,8 +117,8 @@ func kafkaOffsets(k *kafkaCluster) {
 	k.wantCode("rewind", k.commit("g", "", -1, "t", 2), nil)
 	k.wantCode("commit beyond the end", k.commit("g", "", -1, "t", 6), kerr.OffsetOutOfRange)
 	k.wantCode("commit to the group of queue mode", k.commit("__QUEUE_MODE__", "", -1, "t", 1), kerr.InvalidGroupID)
-	got := kafkaRequest[*kmsg.OffsetFetchResponse](k, k.client, &kmsg.OffsetFetchRequest{
-		Group: "g", Topics: []kmsg.OffsetFetchRequestTopic{{Topic: "t", Partitions: []int32{0, 1}}},
+	got := kafkaCall[*kmsg.OffsetFetchResponse](k.connect(k.c.full), &kmsg.OffsetFetchRequest{
+		Version: 7, Group: "g", Topics: []kmsg.OffsetFetchRequestTopic{{Topic: "t", Partitions: []int32{0, 1}}},
 	}).Topics[0].Partitions
 	if got[0].Offset != 2 || *got[0].Metadata != "note" || got[1].Offset != -1 {
 		k.Errorf("committed %+v", got)
@@ -182,7 +182,7 @@ func kafkaTopicAdministration(k *kafkaCluster) {
 		k.wantCode("delete the group", kafkaRequest[*kmsg.DeleteGroupsResponse](k, k.client, &kmsg.DeleteGroupsRequest{Groups: []string{"g"}}).Groups[0].ErrorCode, want)
 	}
 	for _, want := range []error{nil, kerr.UnknownTopicOrPartition} {
-		k.wantCode("delete the topic", kafkaRequest[*kmsg.DeleteTopicsResponse](k, k.client, &kmsg.DeleteTopicsRequest{TopicNames: []string{"t"}}).Topics[0].ErrorCode, want)
+		k.wantCode("delete the topic", kafkaCall[*kmsg.DeleteTopicsResponse](k.connect(k.c.full), &kmsg.DeleteTopicsRequest{TopicNames: []string{"t"}}).Topics[0].ErrorCode, want)
 	}
 	got, _ := k.produceRaw("t", time.Minute, rawBatch(-1, -1, 1, "a"))
 	k.wantCode("produce to a deleted topic", got[0].ErrorCode, kerr.UnknownTopicOrPartition)

@@ -156,6 +156,17 @@ func kafkaRequestVersions(k *kafkaCluster) {
 			k.Errorf("retention.ms is %s, want %s", k.setting("t", "retention.ms"), want)
 		}
 	}
+
+	topics := []kmsg.OffsetFetchRequestGroupTopic{{Topic: "t", Partitions: []int32{0}}}
+	groups := kafkaCall[*kmsg.OffsetFetchResponse](c, &kmsg.OffsetFetchRequest{Version: 8, Groups: []kmsg.OffsetFetchRequestGroup{{Group: "g"}, {Group: "h", Topics: topics}}}).Groups
+	if groups[0].Topics[0].Partitions[0].Offset != 2 || groups[1].Topics[0].Partitions[0].Offset != -1 {
+		k.Errorf("the offsets of two groups: %+v", groups)
+	}
+
+	for _, want := range []error{nil, kerr.UnknownTopicID} {
+		deleted := kafkaCall[*kmsg.DeleteTopicsResponse](c, &kmsg.DeleteTopicsRequest{Version: 6, Topics: []kmsg.DeleteTopicsRequestTopic{{TopicID: id}}})
+		k.wantCode("delete by id", deleted.Topics[0].ErrorCode, want)
+	}
 }
 
 func (k *kafkaCluster) setting(topic, name string) string {

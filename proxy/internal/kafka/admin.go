@@ -2,6 +2,7 @@ package kafka
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -72,7 +73,7 @@ func (c *conn) createTopics(req *kmsg.CreateTopicsRequest) kmsg.Response {
 			out.ErrorCode, out.ErrorMessage = c.changeTopic(kafkawire.CreateTopic, change, kerr.TopicAlreadyExists, &created)
 		}
 		if out.ErrorCode == 0 {
-			out.NumPartitions, out.ReplicationFactor = change.Partitions, 1
+			out.TopicID, out.NumPartitions, out.ReplicationFactor = created.ID, change.Partitions, 1
 			for _, config := range c.configsOf(created) {
 				out.Configs = append(out.Configs, kmsg.CreateTopicsResponseTopicConfig{
 					Name: config.Name, Value: config.Value, ReadOnly: config.ReadOnly, Source: int8(config.Source),
@@ -99,21 +100,47 @@ func (c *conn) createPartitions(req *kmsg.CreatePartitionsRequest) kmsg.Response
 
 func (c *conn) deleteTopics(req *kmsg.DeleteTopicsRequest) kmsg.Response {
 	resp := kmsg.NewPtrDeleteTopicsResponse()
-	for _, name := range req.TopicNames {
-		out := kmsg.DeleteTopicsResponseTopic{Topic: new(name), ErrorCode: kerr.UnknownTopicOrPartition.Code}
-		if kafkawire.ValidName(name) {
-			var result struct{ Existed bool }
-			deleted, r := c.do(&Call{Route: deleteQueue, Target: name})
-			if r == nil {
-				r = decodeJSON(deleted, &result)
-			}
-			if r != nil || result.Existed {
-				out.ErrorCode, out.ErrorMessage = r.adminError(kerr.InvalidRequest), r.message()
-			}
+	for _, name := range req.TopicNames { // before version 6
+		req.Topics = append(req.Topics, kmsg.DeleteTopicsRequestTopic{Topic: &name})
+	}
+	for _, t := range req.Topics {
+		out := kmsg.DeleteTopicsResponseTopic{Topic: t.Topic, TopicID: t.TopicID}
+		if t.Topic == nil {
+			out.Topic, out.ErrorCode = c.topicName(t.TopicID)
+		}
+		if out.ErrorCode == 0 {
+			out.ErrorCode, out.ErrorMessage = c.deleteTopic(*out.Topic)
 		}
 		resp.Topics = append(resp.Topics, out)
 	}
 	return resp
+}
+
+// topicName returns the name of the topic with an id, or an error code.
+func (c *conn) topicName(id [16]byte) (*string, int16) {
+	all, r := c.topics(nil)
+	if r != nil {
+		return nil, r.adminError(kerr.InvalidRequest)
+	}
+	if i := slices.IndexFunc(all, func(t kafkawire.Topic) bool { return t.ID == id }); i >= 0 && id != [16]byte{} { // an earlier broker returns no ids
+		return &all[i].Name, 0
+	}
+	return nil, kerr.UnknownTopicID.Code
+}
+
+func (c *conn) deleteTopic(name string) (code int16, message *string) {
+	if !kafkawire.ValidName(name) {
+		return kerr.UnknownTopicOrPartition.Code, nil
+	}
+	var result struct{ Existed bool }
+	deleted, r := c.do(&Call{Route: deleteQueue, Target: name})
+	if r == nil {
+		r = decodeJSON(deleted, &result)
+	}
+	if r == nil && !result.Existed {
+		return kerr.UnknownTopicOrPartition.Code, nil
+	}
+	return r.adminError(kerr.InvalidRequest), r.message()
 }
 
 func (c *conn) deleteRecords(req *kmsg.DeleteRecordsRequest) kmsg.Response {

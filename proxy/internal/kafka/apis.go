@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/queengate/queengate/internal/kafkawire"
+	"github.com/queengate/queengate/proxy/internal/capacity"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -43,13 +44,13 @@ func init() {
 		kmsg.Heartbeat:      {0, 4, forwarded(kafkawire.Heartbeat)},
 		kmsg.LeaveGroup:     {0, 4, forwarded(kafkawire.LeaveGroup)},
 		kmsg.OffsetCommit:   {1, 8, forwarded(kafkawire.OffsetCommit)},
-		kmsg.OffsetFetch:    {1, 7, forwarded(kafkawire.OffsetFetch)},
+		kmsg.OffsetFetch:    {1, 8, typed((*conn).fetchOffsets)},
 		kmsg.ListOffsets:    {1, 5, forwarded(kafkawire.ListOffsets)},
 		kmsg.ListGroups:     {0, 4, forwarded(kafkawire.ListGroups)},
 		kmsg.DescribeGroups: {0, 5, typed((*conn).describeGroups)},
 
-		kmsg.CreateTopics:            {0, 6, typed((*conn).createTopics)},
-		kmsg.DeleteTopics:            {0, 5, typed((*conn).deleteTopics)},
+		kmsg.CreateTopics:            {0, 7, typed((*conn).createTopics)},
+		kmsg.DeleteTopics:            {0, 6, typed((*conn).deleteTopics)},
 		kmsg.CreatePartitions:        {0, 3, typed((*conn).createPartitions)},
 		kmsg.AlterConfigs:            {0, 2, typed((*conn).replaceConfigs)},
 		kmsg.IncrementalAlterConfigs: {0, 1, typed((*conn).alterConfigs)},
@@ -74,6 +75,26 @@ func forwarded(route *wire.Route) func(*conn, kmsg.Request) kmsg.Response {
 		return nil
 	}
 }
+
+// ask is for a request whose response the gateway must change. The caller releases the memory that is reserved for the response.
+func (c *conn) ask(route *wire.Route, req kmsg.Request) (_ kmsg.Response, reserved *capacity.Buffer, _ *refusal) {
+	encoded, r := c.do(&Call{Route: route, Body: kafkawire.AppendRequest(nil, c.from, req)})
+	if r != nil {
+		return nil, nil, r
+	}
+	if reserved = c.session.NewBuffer(decodedSize * max(0, encoded.Header.ContentLength())); reserved == nil {
+		return nil, nil, &refusal{Error: errNoMemory}
+	}
+	resp := req.ResponseKind()
+	if err := resp.ReadFrom(encoded.Body()); err != nil {
+		reserved.Release()
+		return nil, nil, brokenResponse(err)
+	}
+	return resp, reserved, nil
+}
+
+// decodedSize estimates the memory of a response that is decoded and encoded again, as a multiple of its size.
+const decodedSize = 4
 
 func supportedVersions(code int16) kmsg.Response {
 	resp := kmsg.NewPtrApiVersionsResponse()
@@ -121,6 +142,10 @@ func checkCounts(request kmsg.Request) error {
 		names, partitions = count(req.Topics, func(t *kmsg.OffsetCommitRequestTopic) int { return len(t.Partitions) })
 	case *kmsg.OffsetFetchRequest:
 		names, partitions = count(req.Topics, func(t *kmsg.OffsetFetchRequestTopic) int { return len(t.Partitions) })
+		for _, g := range req.Groups {
+			n, p := count(g.Topics, func(t *kmsg.OffsetFetchRequestGroupTopic) int { return len(t.Partitions) })
+			names, partitions = names+max(n, 1), partitions+p
+		}
 	case *kmsg.OffsetDeleteRequest:
 		names, partitions = count(req.Topics, func(t *kmsg.OffsetDeleteRequestTopic) int { return len(t.Partitions) })
 	case *kmsg.DeleteRecordsRequest:
@@ -134,7 +159,7 @@ func checkCounts(request kmsg.Request) error {
 	case *kmsg.CreateTopicsRequest:
 		names = len(req.Topics)
 	case *kmsg.DeleteTopicsRequest:
-		names = len(req.TopicNames)
+		names = len(req.TopicNames) + len(req.Topics)
 	case *kmsg.CreatePartitionsRequest:
 		names = len(req.Topics)
 	case *kmsg.DescribeConfigsRequest:

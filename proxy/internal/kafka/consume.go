@@ -7,6 +7,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/queengate/queengate/internal/kafkawire"
+	"github.com/queengate/queengate/proxy/internal/capacity"
 	"github.com/queengate/queengate/quota"
 	"github.com/queengate/queengate/wire"
 )
@@ -107,4 +108,49 @@ func (c *conn) findCoordinator(req *kmsg.FindCoordinatorRequest) kmsg.Response {
 		})
 	}
 	return resp
+}
+
+// fetchOffsets turns a request for several groups, from version 8, into one of version 7 for each.
+func (c *conn) fetchOffsets(req *kmsg.OffsetFetchRequest) kmsg.Response {
+	if req.Version < 8 {
+		return forwarded(kafkawire.OffsetFetch)(c, req)
+	}
+	resp := kmsg.NewPtrOffsetFetchResponse()
+	var refused *refusal // applies to all later groups too
+	for _, g := range req.Groups {
+		single := &kmsg.OffsetFetchRequest{Version: 7, Group: g.Group}
+		if g.Topics != nil { // nil asks for all
+			single.Topics = []kmsg.OffsetFetchRequestTopic{}
+		}
+		for _, t := range g.Topics {
+			single.Topics = append(single.Topics, kmsg.OffsetFetchRequestTopic{Topic: t.Topic, Partitions: t.Partitions})
+		}
+		var fetched kmsg.Response
+		if refused == nil {
+			var reserved *capacity.Buffer
+			fetched, reserved, refused = c.ask(kafkawire.OffsetFetch, single)
+			defer reserved.Release()
+		}
+		if refused != nil {
+			fetched = kafkawire.Failed(single, refused.errorFor(kmsg.OffsetFetch))
+		}
+		resp.Groups = append(resp.Groups, offsetsOfGroup(g.Group, fetched.(*kmsg.OffsetFetchResponse)))
+	}
+	if refused != nil {
+		c.pause(refusalPause)
+		resp.ThrottleMillis = refused.throttle(refusalPause)
+	}
+	return resp
+}
+
+func offsetsOfGroup(name string, fetched *kmsg.OffsetFetchResponse) kmsg.OffsetFetchResponseGroup {
+	group := kmsg.OffsetFetchResponseGroup{Group: name, ErrorCode: fetched.ErrorCode}
+	for _, t := range fetched.Topics {
+		topic := kmsg.OffsetFetchResponseGroupTopic{Topic: t.Topic}
+		for _, p := range t.Partitions {
+			topic.Partitions = append(topic.Partitions, kmsg.OffsetFetchResponseGroupTopicPartition(p))
+		}
+		group.Topics = append(group.Topics, topic)
+	}
+	return group
 }

@@ -45,20 +45,12 @@ func (c *conn) describeGroups(req *kmsg.DescribeGroupsRequest) kmsg.Response {
 	if !req.IncludeAuthorizedOperations {
 		return forwarded(kafkawire.DescribeGroups)(c, req)
 	}
-	encoded, r := c.do(&Call{Route: kafkawire.DescribeGroups, Body: kafkawire.AppendRequest(nil, c.from, req)})
+	described, reserved, r := c.ask(kafkawire.DescribeGroups, req)
 	if r != nil {
 		return c.refuse(req, r)
 	}
-	bits := c.authorized(true, groupOperations)
-	reserved := c.session.NewBuffer(2 * max(0, encoded.Header.ContentLength())) // as received, and encoded again
-	if reserved == nil {
-		return c.refuse(req, &refusal{Error: errNoMemory})
-	}
 	defer reserved.Release()
-	resp := &kmsg.DescribeGroupsResponse{Version: req.Version}
-	if err := resp.ReadFrom(encoded.Body()); err != nil {
-		return c.refuse(req, brokenResponse(err))
-	}
+	resp, bits := described.(*kmsg.DescribeGroupsResponse), c.authorized(true, groupOperations)
 	for i := range resp.Groups {
 		resp.Groups[i].AuthorizedOperations = bits
 	}
