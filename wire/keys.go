@@ -11,7 +11,7 @@ import (
 // A variant is a key that differs from a known one only in letter case or underscores. It is read as that key unless the
 // exact key is present too. Bodies that use the exact keys never consult their keySet.
 type keySet struct {
-	names   []string // at most 32
+	names   []string // at most 64
 	lenient bool     // the strings of unknown members need not be valid Unicode
 	closed  string   // if set, unknown keys are refused, and this names the object in the error
 	exact   bool     // a closed set refuses variants too
@@ -61,7 +61,7 @@ func (s *scanner) unknown(keys *keySet, key []byte, depth int) (variant bool, er
 // variants goes through the object at start again and passes each the variants whose exact key is absent.
 func (s *scanner) variants(start int, keys *keySet, depth int, each func(key []byte) error) error {
 	var exact, repeated seen
-	var valueAt [32]int
+	var valueAt [64]int
 	s.i = start
 	err := s.object(nil, depth, func(key []byte) error {
 		switch i := variantOf(keys.names, key); {

@@ -10,7 +10,7 @@ import (
 )
 
 // seen is the set of known keys an object has shown already; a second one is refused.
-type seen uint32
+type seen uint64
 
 func (s *seen) add(bit uint, key string) error {
 	if *s&(1<<bit) != 0 {
