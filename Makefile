@@ -25,7 +25,7 @@ FRAMEWORKS := sdk/conformance/testdata/frameworks
 SAME_NAME := client/control broker/internal/kafka
 ARGS ?=
 
-.PHONY: help build dashboard run install dist cross test test/long test/long-go test/tour test/go test/sdk test/clients test/browser test/race test/e2e test/deploy compat fuzz bench
+.PHONY: help build dashboard run install dist cross test test/long test/long-go test/long-browser test/go test/sdk test/clients test/browser test/race test/e2e test/deploy compat fuzz bench
 .PHONY: lint fmt generate baseline verify check rel rel-gateway rel-kafka rel-nightly rel-mutants rel-test need-node browser-setup sdk-setup test-setup
 
 help: ## print this help
@@ -91,14 +91,14 @@ test: test-setup browser-setup ## the functional tests except the long ones, wit
 	@GOGC=400 QUEENGATE_TEST_SDKS=all QUEENGATE_TEST_BIN="$(CURDIR)/$(BIN)" $(TESTENV) \
 		$(MAKE) --no-print-directory --jobs=2 --keep-going --assume-old=browser-setup QUICK=1 test/go test/browser rel-test
 
-test/long: test-setup browser-setup ## the long tests, which test/long.mk lists: simulations, fault scenarios and the dashboard's page tour
-	@GOGC=400 QUEENGATE_TEST_BIN="$(CURDIR)/$(BIN)" $(TESTENV) $(MAKE) --no-print-directory --jobs=2 --keep-going test/long-go test/tour
+test/long: test-setup browser-setup ## the long tests, which test/long.mk lists: simulations, fault scenarios and slow browser tests
+	@GOGC=400 QUEENGATE_TEST_BIN="$(CURDIR)/$(BIN)" $(TESTENV) $(MAKE) --no-print-directory --jobs=2 --keep-going test/long-go test/long-browser
 
 test/long-go:
 	$(TESTENV) $(GOTEST) -ldflags=-s -p 2 -parallel 4 -timeout 25m -run '$(LONG_TESTS)' $(if $(SCENARIOS),$(SCENARIO_PACKAGES)) $(SIMULATION_PACKAGES)
 
-test/tour:
-	QUEENGATE_BIN="$(CURDIR)/$(BIN)" $(NPM) test -- --grep '$(PAGE_TOUR)'
+test/long-browser:
+	QUEENGATE_BIN="$(CURDIR)/$(BIN)" $(NPM) test -- --grep '$(LONG_BROWSER)'
 
 # Go relinks a test binary on every run unless -o keeps it. That needs distinct names, so the packages in SAME_NAME run apart.
 # nice keeps the single browser from finishing last, with cores idle.
@@ -136,7 +136,7 @@ browser-setup: $(WEB)/node_modules/.all-packages $(TS)/dist/.built
 	go build -o $(BIN) ./cmd/queengate
 
 test/browser: browser-setup ## the dashboard in Chromium against the real server; ARGS passes flags to Playwright
-	QUEENGATE_BIN="$(CURDIR)/$(BIN)" $(NPM) test -- $(if $(QUICK),--grep-invert '$(PAGE_TOUR)') $(ARGS)
+	QUEENGATE_BIN="$(CURDIR)/$(BIN)" $(NPM) test -- $(if $(QUICK),--grep-invert '$(LONG_BROWSER)') $(ARGS)
 
 # The race detector slows computation tenfold. It therefore leaves bcrypt uninstrumented, skips six long simulations, draws fewer
 # property cases, and simulates only fleets of three gateways. make test and test/long run all of them.

@@ -48,8 +48,8 @@ SCENARIOS := \
 	TestUsageEqualsTheClientsLedgerThroughKillsAndAnOutage \
 	TestVanishingClients
 
-# The browser test that checks each page of the dashboard for accessibility, in two themes.
-PAGE_TOUR := every page is accessible
+# Browser tests: the accessibility tour of all pages in two themes, and the files that start several servers or load much data.
+LONG_BROWSER := every page is accessible|(billing|login|moves|on-call|operator).spec
 
 # LONG_TESTS is the pattern for go test's -run and -skip.
 LONG_TESTS = ^($(subst $() ,|,$(strip $(SIMULATIONS) $(SCENARIOS))))$$
