@@ -32,7 +32,9 @@ type pod struct {
 				SecretName string `yaml:"secretName"`
 				Items      []struct{ Key, Path string }
 			}
-			EmptyDir *struct{} `yaml:"emptyDir"`
+			EmptyDir *struct {
+				SizeLimit string `yaml:"sizeLimit"`
+			} `yaml:"emptyDir"`
 		}
 	}
 }
@@ -178,9 +180,13 @@ func TestPodsRunTheProgramAsItWants(t *testing.T) {
 func checkMounts(t *testing.T, name string, o object, p pod, env map[string]string) {
 	t.Helper()
 	volumes := map[string][]string{} // the files in them, nil for any
+	writable := map[string]bool{"spool": true, "data": true}
 	for _, v := range p.Spec.Volumes {
 		if v.EmptyDir != nil {
 			volumes[v.Name] = nil
+			if v.Name == "tmp" && v.EmptyDir.SizeLimit != "" { // for a broker's long lists
+				writable[v.Name] = true
+			}
 			continue
 		}
 		if v.Secret == nil || v.Secret.SecretName == "" {
@@ -200,7 +206,7 @@ func checkMounts(t *testing.T, name string, o object, p pod, env map[string]stri
 		if _, ok := volumes[m.Name]; !ok {
 			t.Errorf("%s mounts %s, which is no volume", name, m.Name)
 		}
-		if !m.ReadOnly && m.Name != "spool" && m.Name != "data" {
+		if !m.ReadOnly && !writable[m.Name] {
 			t.Errorf("%s may write %s", name, m.Name)
 		}
 		mounts[m.MountPath] = m.Name

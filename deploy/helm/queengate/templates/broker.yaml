@@ -109,7 +109,7 @@ spec:
             {{- end }}
       volumes:
         - name: tmp
-          emptyDir: {}
+          emptyDir: {sizeLimit: 2Gi}
         {{- if .Values.secrets.postgresCA.name }}
         - name: postgres-ca
           secret:
