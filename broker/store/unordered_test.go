@@ -11,6 +11,8 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/queengate/queengate/internal/testkit"
+	"github.com/queengate/queengate/internal/testkit/pgtest"
+	"github.com/queengate/queengate/migrations"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -494,5 +496,44 @@ func TestAClaimOfSpansWaitsForALockedTable(t *testing.T) {
 	}
 	if err := <-done; err != nil || got[0][0].Status != ClaimTook {
 		t.Errorf("%+v, %v", got, err)
+	}
+}
+
+// A backup's snapshot keeps the spans of finished jobs, and an idle queue leaves statistics that call every index tiny.
+func TestJobsDoNotReadDeletedSpans(t *testing.T) {
+	t.Parallel()
+	j := worldOn(t, pgtest.New(t, migrations.Broker)).newJobs("")
+	j.push(j.lane, 10)
+	const deleted = 20_000
+	churn := func() {
+		j.exec(`INSERT INTO queen.log_spans (partition_id, consumer_group, first_offset, last_offset, leased_from, due, deliveries, lease)
+			SELECT $1, $2, -n, -n, -n, now() - interval '1 h', 1, gen_random_uuid() FROM generate_series(2, $3::int) n`,
+			j.lane.id, wire.QueueModeGroup, deleted)
+		j.exec("DELETE FROM queen.log_spans")
+	}
+	churn()
+	j.exec("VACUUM ANALYZE queen.log_spans")
+	if _, err := j.connect().Exec(j.ctx, "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1"); err != nil {
+		t.Fatal(err)
+	}
+	churn()
+
+	j.ack(j.group(j.lane, j.expect(1, "0-0#1"), known(0, wire.AckCompleted)))
+	j.ack(j.group(j.lane, j.expect(1, "1-1#1"), known(1, wire.AckRetry)))
+	j.expect(1, "1-1#2")
+	j.makeDue("last_offset = 1 AND consumer_group = $2", wire.QueueModeGroup)
+	j.expect(1, "1-1#3")
+	j.depth()
+
+	j.pool.Reset() // a session reports its statistics when it ends
+	var index string
+	var read int
+	testkit.Eventually(t, time.Minute, "the sessions to end", func() (ended bool) {
+		j.scan(`SELECT count(*) = 2 FROM pg_stat_activity WHERE datname = current_database() AND backend_type = 'client backend'`, nil, &ended)
+		return ended
+	})
+	j.scan("SELECT indexrelname, idx_tup_read FROM pg_stat_user_indexes WHERE relname = 'log_spans' ORDER BY 2 DESC LIMIT 1", nil, &index, &read)
+	if read == 0 || read > deleted/10 {
+		t.Errorf("read %d entries of %s beside %d deleted spans", read, index, deleted)
 	}
 }

@@ -36,7 +36,8 @@ CREATE TABLE queen.log_spans (
 ) WITH (autovacuum_vacuum_scale_factor = 0, autovacuum_vacuum_threshold = 10000, vacuum_truncate = false);
 
 CREATE INDEX log_spans_lease ON queen.log_spans (lease) WHERE lease IS NOT NULL;
-CREATE INDEX log_spans_expiry ON queen.log_spans (partition_id, consumer_group, due) WHERE lease IS NOT NULL;
+-- With IS NOT NULL, the planner could scan all of this index to find one lease, and does once it has seen the table empty.
+CREATE INDEX log_spans_expiry ON queen.log_spans (partition_id, consumer_group, due) WHERE num_nonnulls(lease) = 1;
 CREATE INDEX log_spans_retry ON queen.log_spans (partition_id, consumer_group, due, last_offset) WHERE lease IS NULL;
 
 -- Spans go with their cursor, and when a seek clears handed_to. A foreign key would cost every claim a check, and every

@@ -315,7 +315,7 @@ CREATE TABLE queen.log_spans (
     PRIMARY KEY (partition_id, consumer_group, last_offset),
     CHECK (first_offset <= last_offset)
 );
-CREATE INDEX log_spans_expiry ON queen.log_spans USING btree (partition_id, consumer_group, due) WHERE (lease IS NOT NULL);
+CREATE INDEX log_spans_expiry ON queen.log_spans USING btree (partition_id, consumer_group, due) WHERE (num_nonnulls(lease) = 1);
 CREATE INDEX log_spans_lease ON queen.log_spans USING btree (lease) WHERE (lease IS NOT NULL);
 CREATE INDEX log_spans_retry ON queen.log_spans USING btree (partition_id, consumer_group, due, last_offset) WHERE (lease IS NULL);
 

@@ -78,6 +78,14 @@ LANGUAGE sql STABLE AS $$
     SELECT * FROM queen.log_spans s WHERE s.lease = ANY (p_leases) OFFSET 0
 $$;
 
+-- leased_spans returns a cursor's spans with a lease that expires at p_from or later. The predicate and the order leave the
+-- planner only the index log_spans_expiry.
+CREATE OR REPLACE FUNCTION queen.leased_spans(p_partition bigint, p_group text, p_from timestamptz) RETURNS SETOF queen.log_spans
+LANGUAGE sql STABLE AS $$
+    SELECT * FROM queen.log_spans s
+     WHERE s.partition_id = p_partition AND s.consumer_group = p_group AND num_nonnulls(s.lease) = 1 AND s.due >= p_from ORDER BY s.due
+$$;
+
 -- live_spans returns the tenant's spans that have one of the leases, unless it has expired.
 CREATE OR REPLACE FUNCTION queen.live_spans(p_tenant uuid, p_leases uuid[]) RETURNS SETOF queen.log_spans
 LANGUAGE plpgsql SET enable_seqscan = off AS $$
@@ -212,7 +220,6 @@ END $$;
 CREATE OR REPLACE FUNCTION queen.running_spans(k queen.log_consumers, OUT leases bigint, OUT messages bigint)
 LANGUAGE plpgsql STABLE SET enable_seqscan = off AS $$
 BEGIN
-    SELECT count(*), coalesce(sum(s.last_offset - s.first_offset + 1), 0) INTO leases, messages FROM queen.log_spans s
-     WHERE s.partition_id = k.partition_id AND s.consumer_group = k.consumer_group AND s.lease IS NOT NULL
-       AND s.due >= greatest(k.next_expiry, now());
+    SELECT count(*), coalesce(sum(s.last_offset - s.first_offset + 1), 0) INTO leases, messages
+      FROM queen.leased_spans(k.partition_id, k.consumer_group, greatest(k.next_expiry, now())) s;
 END $$;

@@ -91,8 +91,7 @@ BEGIN
                 ELSIF k.leases::bigint * 256 > p_width THEN -- searching a span costs as much as many hashes
                     outcome := 5;
                 ELSE
-                    v_spans := ARRAY(SELECT x FROM queen.log_spans x
-                                      WHERE x.partition_id = w.id AND x.consumer_group = w.grp AND x.lease IS NOT NULL AND x.due >= k.next_expiry);
+                    v_spans := ARRAY(SELECT x FROM queen.leased_spans(w.id, w.grp, k.next_expiry) x);
                 END IF;
                 EXIT decision WHEN outcome <> 8;
 

@@ -50,7 +50,6 @@ DECLARE
     v_memory bigint;
     v_sent   bigint;              -- base offset of the previous row's blob
     v_count  bigint;
-    v_oldest timestamptz;
 BEGIN
     IF p_relaxed THEN
         PERFORM set_config('synchronous_commit', 'off', true);
@@ -106,16 +105,13 @@ BEGIN
             SELECT k.unfinished - coalesce(sum(r.messages), 0) INTO k.unfinished FROM removed r;
         END IF;
         IF k.next_expiry <= v_now THEN
-            WITH expired AS (
+            FOR s IN SELECT * FROM queen.leased_spans(w.id, w.grp, k.next_expiry) x WHERE x.due <= v_now LOOP
                 UPDATE queen.log_spans x SET lease = NULL, expiries = x.expiries + 1
-                 WHERE x.partition_id = w.id AND x.consumer_group = w.grp AND x.lease IS NOT NULL AND x.due BETWEEN k.next_expiry AND v_now
-                RETURNING x.due)
-            SELECT count(*), min(e.due) INTO v_count, v_oldest FROM expired e;
-            k.leases := k.leases - v_count;
-            k.next_retry := least(k.next_retry, v_oldest);
-            SELECT x.due INTO k.next_expiry FROM queen.log_spans x
-             WHERE k.leases > 0 AND x.partition_id = w.id AND x.consumer_group = w.grp AND x.lease IS NOT NULL AND x.due > v_now
-             ORDER BY x.due LIMIT 1;
+                 WHERE x.partition_id = w.id AND x.consumer_group = w.grp AND x.last_offset = s.last_offset;
+                k.leases := k.leases - 1;
+                k.next_retry := least(k.next_retry, s.due);
+            END LOOP;
+            SELECT x.due INTO k.next_expiry FROM queen.leased_spans(w.id, w.grp, v_now) x WHERE k.leases > 0 ORDER BY x.due LIMIT 1;
         END IF;
 
         <<pops>>
