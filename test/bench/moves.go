@@ -24,11 +24,14 @@ const (
 
 // moves is the group about moving a cluster between two cells, each with a broker and a database of its own on one server.
 func (w *world) moves() group {
-	move := func(bytes, partitions int, pauseTarget float64, againstDump bool) func(context.Context, time.Duration) (sample, error) {
+	move := func(bytes, partitions int, pauseTarget float64, againstDump bool, retries int) func(context.Context, time.Duration) (sample, error) {
 		return func(ctx context.Context, _ time.Duration) (s sample, err error) {
 			m := &moving{world: w, name: strings.ToLower(fresh("move")), partitions: partitions}
 			defer func() { err = errors.Join(err, m.close(context.WithoutCancel(ctx))) }()
 			if err := m.open(ctx, max(bytes/payloadBytes, partitions)); err != nil {
+				return s, err
+			}
+			if err := m.addRetries(ctx, retries); err != nil {
 				return s, err
 			}
 			return m.measure(ctx, pauseTarget, againstDump)
@@ -37,12 +40,13 @@ func (w *world) moves() group {
 	return group{
 		name: "move",
 		cases: []kase{
-			{"move-100mb", "100 MB in 1,000 partitions, under 500 messages a second", move(100e6, 1000, 2, true)},
-			{"move-1gb", "1 GB in 1,000 partitions", move(1e9, 1000, 2, true)},
-			{"move-10k", "10,000 partitions, each with a message and a cursor", move(0, 10_000, 0, false)},
-			{"move-100k", "100,000 partitions", move(0, 100_000, 0, false)},
+			{"move-100mb", "100 MB in 1,000 partitions, under 500 messages a second", move(100e6, 1000, 2, true, 0)},
+			{"move-1gb", "1 GB in 1,000 partitions", move(1e9, 1000, 2, true, 0)},
+			{"move-10k", "10,000 partitions, each with a message and a cursor", move(0, 10_000, 0, false, 0)},
+			{"move-100k", "100,000 partitions", move(0, 100_000, 0, false, 0)},
+			{"move-retries", "100,000 jobs of an unordered queue that wait for a retry", move(0, 1000, 0, false, 100_000)},
 		},
-		once: []string{"move-100mb", "move-1gb", "move-100k"},
+		once: []string{"move-100mb", "move-1gb", "move-100k", "move-retries"},
 	}
 }
 
@@ -92,6 +96,20 @@ func (m *moving) open(ctx context.Context, messages int) (err error) {
 	}
 	defer conn.Close()
 	return conn.expect(200, "create cursors", m.client.post("/api/v1/consumer-groups/g/queues/moved/seek", []byte(`{"toEnd":true}`)))
+}
+
+// addRetries adds an unordered queue with n waiting retries, unless n is 0.
+func (m *moving) addRetries(ctx context.Context, n int) error {
+	if n == 0 {
+		return nil
+	}
+	if err := m.client.configure("jobs", `{"unordered":true}`); err != nil {
+		return err
+	}
+	if err := m.client.fill("jobs", 20, n+jobWorkers); err != nil {
+		return err
+	}
+	return m.client.failJobs(ctx, "jobs", n)
 }
 
 // addSide creates a database and, unless it is for pg_restore, a cell on it.

@@ -75,9 +75,17 @@ func (w *world) unorderedJobs(partitions int, setting jobsSetting) func(context.
 	}
 }
 
-// besideRetries first fails jobs with a delay of an hour. In one partition, so many would stop new deliveries.
+// besideRetries first fails 10,000 jobs. In one partition, so many would stop new deliveries.
 func (w *world) besideRetries(ctx context.Context, queue string, measure func() error) error {
-	failing := singleJobs(10_000)
+	if err := w.broker.failJobs(ctx, queue, 10_000); err != nil {
+		return err
+	}
+	return measure()
+}
+
+// failJobs leaves n jobs of an unordered queue waiting for a retry in an hour.
+func (t *target) failJobs(ctx context.Context, queue string, n int) error {
+	failing := singleJobs(n)
 	failing.settle = func(c *consumer) error {
 		if len(c.got.messages) == 0 {
 			return nil
@@ -86,10 +94,8 @@ func (w *world) besideRetries(ctx context.Context, queue string, measure func() 
 		return c.post(200, "/api/v1/ack", fmt.Appendf(nil,
 			`{"transactionId":%q,"partitionId":%q,"leaseId":%q,"status":"failed","delayMs":3600000}`, m.txn, m.partition, c.got.lease))
 	}
-	if _, err := w.broker.empty(ctx, queue, failing, time.Minute); err != nil {
-		return err
-	}
-	return measure()
+	_, err := t.empty(ctx, queue, failing, 5*time.Minute)
+	return err
 }
 
 // underSnapshot holds a snapshot, as pg_dump does, and runs jobs under it before the measurement.
