@@ -22,6 +22,7 @@ NPM_FLAGS := --no-audit --no-fund --no-update-notifier
 NPM := npm --prefix $(WEB) $(NPM_FLAGS)
 TS := sdk/typescript
 FRAMEWORKS := sdk/conformance/testdata/frameworks
+PIP_INSTALL := PYTHON_MODULES=pip scripts/python.sh -m pip install --quiet --no-deps --disable-pip-version-check --root-user-action ignore
 SAME_NAME := client/control broker/internal/kafka
 ARGS ?=
 
@@ -112,10 +113,22 @@ test/sdk: sdk-setup ## the conformance suite for all SDKs, and their packages an
 	@scripts/need.sh postgres redis
 	QUEENGATE_TEST_SDKS=all $(TESTENV) $(GOTEST) ./sdk/conformance $(ARGS)
 
+bin/queen-mq/.packages: $(wildcard sdk/conformance/testdata/queen/*.txt)
+	@scripts/need.sh python
+	rm -rf $(@D)
+	for pins in $^; do $(PIP_INSTALL) --target $(@D)/$$(basename $$pins .txt) -r $$pins || exit; done
+	@touch $@
+
+.PHONY: test/queen
+test/clients: test/queen
+test/queen: bin/queen-mq/.packages ## three releases of Queen's Python SDK; test/clients includes it
+	@scripts/need.sh postgres redis
+	QUEENGATE_TEST_QUEEN_SDKS="$(CURDIR)/bin/queen-mq" $(TESTENV) $(GOTEST) -parallel 4 -run '^TestQueenSDK$$' ./sdk/conformance $(ARGS)
+
 bin/frameworks/.packages: $(FRAMEWORKS)/requirements.txt
 	@scripts/need.sh python
 	rm -rf $(@D)
-	PYTHON_MODULES=pip scripts/python.sh -m pip install --quiet --no-deps --disable-pip-version-check --root-user-action ignore --target $(@D) -r $<
+	$(PIP_INSTALL) --target $(@D) -r $<
 	@touch $@
 
 bin/kafka-clients/.packages: $(wildcard test/clients/kafka/*)
