@@ -103,6 +103,7 @@ type Client struct{ ID, Host string }
 
 // AppendRequest appends a request and its sender.
 func AppendRequest(dst []byte, from Client, req kmsg.Request) []byte {
+	storeTopicNames(req)
 	dst = kbin.AppendInt16(dst, req.GetVersion())
 	return req.AppendTo(kbin.AppendString(kbin.AppendString(dst, from.ID), from.Host))
 }
@@ -115,6 +116,7 @@ func ReadRequest(body []byte, req kmsg.Request) (Client, error) {
 	if !r.Ok() || req.ReadFrom(r.Src) != nil {
 		return from, wire.Errorf(wire.InvalidRequest, "malformed Kafka request")
 	}
+	loadTopicNames(req)
 	return from, nil
 }
 

@@ -89,8 +89,8 @@ func kafkaRoles(k *kafkaCluster) {
 	k.wantCode("heartbeat as a reader", kafkaRequest[*kmsg.HeartbeatResponse](k, reader, &kmsg.HeartbeatRequest{Group: "g"}).ErrorCode, kerr.GroupAuthorizationFailed)
 	fetch := &kmsg.FetchRequest{Topics: []kmsg.FetchRequestTopic{{Topic: "t", Partitions: []kmsg.FetchRequestTopicPartition{{}}}}}
 	k.wantCode("fetch as a reader", kafkaRequest[*kmsg.FetchResponse](k, reader, fetch).Topics[0].Partitions[0].ErrorCode, kerr.TopicAuthorizationFailed)
-	neighbour := k.dial(k.c.newCluster(k.T, "").full)
-	k.wantCode("fetch as another tenant", kafkaRequest[*kmsg.FetchResponse](k, neighbour, fetch).Topics[0].Partitions[0].ErrorCode, kerr.UnknownTopicOrPartition)
+	neighbour := k.connect(k.c.newCluster(k.T, "").full)
+	k.wantCode("fetch as another tenant", kafkaCall[*kmsg.FetchResponse](neighbour, fetchRequest(0)).Topics[0].Partitions[0].ErrorCode, kerr.UnknownTopicOrPartition)
 }
 
 func kafkaRates(k *kafkaCluster) {

@@ -42,6 +42,7 @@ func TestKafka(t *testing.T) {
 		"parts":        kafkaLargeBatchesAreStoredInParts,
 		"idle":         kafkaIdleConsumersLeaveTheRequestRate,
 		"versions":     kafkaRequestVersions,
+		"topic ids":    kafkaFetchByTopicID,
 		"details":      kafkaResponsesAreComplete,
 		"truncation":   kafkaDeleteRecords,
 		"limits":       kafkaHardLimits,

@@ -169,6 +169,38 @@ func kafkaRequestVersions(k *kafkaCluster) {
 	}
 }
 
+func kafkaFetchByTopicID(k *kafkaCluster) {
+	c := k.connect(k.c.full)
+	create := func(records int) [16]byte {
+		k.create("t", 1)
+		k.produceRaw("t", time.Minute, rawBatch(-1, -1, records, "1"))
+		return kafkaCall[*kmsg.MetadataResponse](c, &kmsg.MetadataRequest{Version: 10}).Topics[0].TopicID
+	}
+	fetch := func(c kafkaConn, id [16]byte, want error, end int64) {
+		k.Helper()
+		req := fetchRequest(0)
+		req.Version, req.Topics[0].TopicID = 13, id
+		topic := kafkaCall[*kmsg.FetchResponse](c, req).Topics[0]
+		p := topic.Partitions[0]
+		if k.wantCode("fetch", p.ErrorCode, want); topic.TopicID != id || p.HighWatermark != end || len(p.RecordBatches) > 0 != (want == nil) {
+			k.Errorf("the topic %x has %+v, want the end %d", id, topic, end)
+		}
+	}
+	first := create(2)
+	fetch(c, [16]byte{1}, kerr.UnknownTopicID, -1)
+	fetch(c, [16]byte{}, kerr.UnknownTopicID, -1)
+	fetch(c, first, nil, 2)
+
+	other := newKafkaCluster(k.T, k.c.newCluster(k.T, ""))
+	other.create("t", 1)
+	fetch(other.connect(other.c.full), first, kerr.UnknownTopicID, -1)
+
+	kafkaCall[*kmsg.DeleteTopicsResponse](c, &kmsg.DeleteTopicsRequest{TopicNames: []string{"t"}})
+	second := create(3)
+	fetch(c, first, kerr.UnknownTopicID, -1) // the connection remembers its name
+	fetch(c, second, nil, 3)
+}
+
 func (k *kafkaCluster) setting(topic, name string) string {
 	k.Helper()
 	configs := kafkaRequest[*kmsg.DescribeConfigsResponse](k, k.client, &kmsg.DescribeConfigsRequest{Resources: []kmsg.DescribeConfigsRequestResource{

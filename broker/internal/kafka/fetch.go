@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/google/uuid"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -44,8 +45,20 @@ func (api *API) fetch(c *call, req *kmsg.FetchRequest) (kmsg.Response, error) {
 	read := wire.FetchRequest{MaxWait: min(time.Duration(req.MaxWaitMillis)*time.Millisecond, wire.MaxFetchWait), MinBytes: int64(req.MinBytes)}
 	var outs []*kmsg.FetchResponseTopicPartition
 	for i, t := range req.Topics {
+		unknownID := req.Version >= kafkawire.FetchByID
+		if unknownID && counts[t.Topic] > 0 {
+			same, err := api.hasID(c.Caller.Tenant, t.Topic, t.TopicID)
+			if err != nil {
+				return nil, err
+			}
+			unknownID = !same
+		}
 		for j, p := range t.Partitions {
 			out := &resp.Topics[i].Partitions[j]
+			if unknownID {
+				out.ErrorCode, read.MaxWait = kerr.UnknownTopicID.Code, 0
+				continue
+			}
 			if !counts.has(t.Topic, p.Partition) {
 				out.ErrorCode, read.MaxWait = kerr.UnknownTopicOrPartition.Code, 0
 				continue
@@ -78,6 +91,16 @@ func (api *API) fetch(c *call, req *kmsg.FetchRequest) (kmsg.Response, error) {
 		}
 	}
 	return resp, nil
+}
+
+// hasID reports whether a topic has the id, which it has not if it was deleted and created again.
+func (api *API) hasID(tenant uuid.UUID, topic string, id uuid.UUID) (bool, error) {
+	q, err := api.Queue(tenant, topic)
+	if err == nil && (q == nil || q.UID != id) { // the cache may be behind the client
+		api.ForgetQueue(tenant, topic)
+		q, err = api.Queue(tenant, topic)
+	}
+	return q != nil && q.UID == id, err
 }
 
 // recordOverhead is the most that a record without headers adds to its key and value.

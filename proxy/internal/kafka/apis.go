@@ -38,7 +38,7 @@ func init() {
 		kmsg.Produce:        {0, 8, typed((*conn).produce)},
 		kmsg.InitProducerID: {0, 4, typed((*conn).initProducerID)},
 
-		kmsg.Fetch:          {4, 12, typed((*conn).fetch)},
+		kmsg.Fetch:          {4, 13, typed((*conn).fetch)},
 		kmsg.JoinGroup:      {0, 7, typed((*conn).joinGroup)},
 		kmsg.SyncGroup:      {0, 5, typed((*conn).syncGroup)},
 		kmsg.Heartbeat:      {0, 4, forwarded(kafkawire.Heartbeat)},

@@ -54,7 +54,8 @@ type conn struct {
 	loggedIn  bool
 
 	sequences sequences
-	idleUntil time.Time // until when a Fetch continues the long poll of the empty one before it
+	fetched   map[[16]byte]string // the names of the topics in the last Fetch, by id
+	idleUntil time.Time           // until when a Fetch continues the long poll of the empty one before it
 
 	// Of the current request.
 	start  time.Time

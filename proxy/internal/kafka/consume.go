@@ -23,6 +23,9 @@ func (c *conn) fetch(req *kmsg.FetchRequest) kmsg.Response {
 		return &kmsg.FetchResponse{ErrorCode: kerr.FetchSessionIDNotFound.Code}
 	}
 	req.ForgottenTopics = nil
+	if r := c.nameTopics(req); r != nil {
+		return c.refuse(req, r)
+	}
 	wait := min(time.Duration(req.MaxWaitMillis)*time.Millisecond, wire.MaxFetchWait)
 	call := &Call{Route: kafkawire.Fetch, Body: kafkawire.AppendRequest(nil, kafkawire.Client{}, req), Cost: quota.Ask{Cost: wire.CostDelivery}}
 	if len(req.Topics) > 0 {
@@ -54,6 +57,35 @@ func (c *conn) fetch(req *kmsg.FetchRequest) kmsg.Response {
 		}
 	}
 	c.relay(resp)
+	return nil
+}
+
+// nameTopics adds the names to a Fetch that has only topic ids, so that it is routed and checked like any other. The name of an
+// unknown id stays empty. An id never gets another name, and the broker checks that the name still has that id.
+func (c *conn) nameTopics(req *kmsg.FetchRequest) *refusal {
+	if req.Version < kafkawire.FetchByID {
+		return nil
+	}
+	names, missing := make(map[[16]byte]string, len(req.Topics)), false
+	for _, t := range req.Topics {
+		names[t.TopicID] = c.fetched[t.TopicID]
+		missing = missing || names[t.TopicID] == ""
+	}
+	if missing {
+		all, r := c.topics(nil)
+		if r != nil {
+			return r
+		}
+		for _, t := range all {
+			if _, asked := names[t.ID]; asked && t.ID != [16]byte{} { // an earlier broker returns no ids
+				names[t.ID] = t.Name
+			}
+		}
+	}
+	for i := range req.Topics {
+		req.Topics[i].Topic = names[req.Topics[i].TopicID]
+	}
+	c.fetched = names
 	return nil
 }
 
