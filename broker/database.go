@@ -116,6 +116,7 @@ func findFeatureStores(deps Deps) (s featureStores) {
 		Retention: findStore[manage.RetentionPreviewer](deps.Store, "retention preview", &s.missing),
 		Seeker:    findStore[manage.LimitedSeeker](deps.Store, "consumer group limit on seeks", &s.missing),
 		Inventory: findStore[manage.InventoryStore](deps.Store, "reconcile", &s.missing),
+		Tx:        findStore[manage.TxStore](deps.Store, "pausing groups, and tenant metrics", &s.missing),
 	}
 	s.diagnosis = findStore[diagnosisStore](deps.Store, "message search and diagnosis", &s.missing)
 	s.transfer = findStore[transfer.Store](deps.Store, "moves", &s.missing)

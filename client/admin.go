@@ -164,6 +164,7 @@ type Backlog struct {
 type Depth struct {
 	Backlog
 	Partitions []PartitionDepth `json:"partitions"`
+	Paused     bool             `json:"paused,omitzero"` // see [Client.PauseGroup]
 }
 
 // PartitionDepth is a partition in a [Depth].
@@ -199,13 +200,14 @@ type Group struct {
 	PartitionsWithLag int64     `json:"partitionsWithLag"`
 	Lag               int64     `json:"totalLag"`   // messages
 	LagSeconds        int64     `json:"maxTimeLag"` // age of the oldest message not read
-	State             string    `json:"state"`      // Stable, Lagging, Dead
+	State             string    `json:"state"`      // Stable, Lagging, Dead, Paused
 	SubscriptionMode  string    `json:"subscriptionMode"`
 	SubscriptionFrom  time.Time `json:"subscriptionTimestamp"`
 	LastPoll          time.Time `json:"lastPollAt,omitzero"`
 	LastAck           time.Time `json:"lastAckAt,omitzero"` // the last one that moved a cursor
 	Stopped           bool      `json:"stopped"`            // it has left available messages alone for 30 seconds
 	BlockedPartitions int64     `json:"blockedPartitions"`  // see [Client.BlockedPartitions]
+	PausedAt          time.Time `json:"pausedAt,omitzero"`  // see [Client.PauseGroup]
 }
 
 // Groups returns the consumer groups of the cluster, one entry per group and queue.

@@ -13,6 +13,8 @@ var auditActions = map[Op]string{
 	OpSetSubscription:    "group_subscription_changed",
 	OpSeekQueue:          "group_moved",
 	OpSeekPartition:      "group_moved",
+	OpPauseGroup:         "group_paused",
+	OpResumeGroup:        "group_resumed",
 	OpDeleteGroup:        "group_deleted",
 	OpDeleteGroupQueue:   "group_deleted",
 	OpDeadLetterMessage:  "message_dead_lettered",

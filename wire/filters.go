@@ -21,14 +21,17 @@ func (r *Route) Destructive() bool {
 	return r.Flow() == FlowRemove || int(r.Op) < len(movingRoutes) && movingRoutes[r.Op] != nil
 }
 
-// CheckFilters refuses, with InvalidRequest, the parts of a destructive request that would otherwise be ignored and so
-// widen its effect: unknown or empty query parameters and filters in the body that it does not take. Other routes always pass.
+// CheckFilters refuses, with InvalidRequest, the parts of a destructive request or a pause that would otherwise be ignored and
+// so widen its effect: unknown or empty query parameters and filters in the body that it does not take. Other routes always pass.
 func (r *Route) CheckFilters(query, body []byte) error {
 	if kvPathKind(r.Op) != "" {
 		return checkKVFilters(r.Op, query, body)
 	}
 	if r.Op == OpKV || r.Op == OpLocks {
 		return checkKVQuery(query)
+	}
+	if r.Op == OpPauseGroup || r.Op == OpResumeGroup {
+		return checkPauseRequest(query, body)
 	}
 	if !r.Destructive() || r.Kafka() {
 		return nil

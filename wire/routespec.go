@@ -23,6 +23,7 @@ var routeTable = slices.Concat(
 	timerRoutes,
 	retentionPreviewRoutes,
 	diagnosisRoutes,
+	workerRoutes,
 )
 
 // Routes lists every route, for the gateway's classifier and the broker's router. Any other path is 404 on both.

@@ -128,6 +128,10 @@ const (
 	OpTimerQueues
 
 	OpTransfer // internal: a step of a move, export or import
+
+	OpPauseGroup
+	OpResumeGroup
+	OpClusterMetrics
 )
 
 // queueRoutes are the routes of durable queues and of the broker itself.

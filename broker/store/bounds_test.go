@@ -31,6 +31,7 @@ var tableBounds = map[string]bound{
 	"group_registrations": {limit: wire.LimitGroups, other: "a row per group and queue, and 10,000 for queues that do not exist"},
 	"scope_registrations": {limit: wire.LimitGroups, other: "at most 10,000 per tenant"},
 	"unregistered_groups": {limit: wire.LimitGroups, other: "a row per group and queue"},
+	"paused_groups":       {limit: wire.LimitGroups, other: "a row per group and queue"},
 	"kafka_groups":        {limit: wire.LimitGroups, other: "at most 10,000 per tenant; purged once abandoned"},
 	"kafka_members":       {limit: wire.LimitGroups, other: "1,000 per group and 64 MiB per tenant"},
 	"stream_queries":      {limit: wire.LimitStreamQueries},

@@ -199,6 +199,7 @@ func TestAnImportRefusesInvalidRows(t *testing.T) {
 		{"log_spans", "deliveries", []byte("2147483647"), "log_spans: a count"},
 		{"redrives", "fence", []byte("9223372036854775800"), "redrives: fence"},
 		{"redrives", "rate", []byte("1000000"), "redrives: rate"},
+		{"paused_groups", "consumer_group", []byte("nobody"), "paused_groups: the group"},
 		{"kafka_members", "group_name", []byte("none"), "kafka_members: the group"},
 		{"queues", "", nil, "log_partitions: the queue is not in the file"},
 	} {
@@ -207,6 +208,7 @@ func TestAnImportRefusesInvalidRows(t *testing.T) {
 			e.drop(c.table)
 			e.drop("timers")
 			e.drop("stream_state")
+			e.drop("paused_groups")
 		}
 		if err := w.importFile(e); err == nil || wire.AsError(err).Code != wire.Conflict || !strings.Contains(err.Error(), c.want) {
 			t.Fatalf("%s.%s: got %v, want a conflict with %q", c.table, c.column, err, c.want)

@@ -44,6 +44,9 @@ const groupsOnQueues = `(
         SELECT DISTINCT k.consumer_group FROM queen.log_partitions p JOIN queen.log_consumers k ON k.partition_id = p.id
          WHERE p.queue_id = q.id AND ($2::text IS NULL OR k.consumer_group = $2)) k
      WHERE q.tenant_id = $1
+    UNION -- the default group may be paused before it has a cursor
+    SELECT q.name, z.consumer_group FROM queen.queues q JOIN queen.paused_groups z ON z.queue_id = q.id
+     WHERE q.tenant_id = $1 AND ($2::text IS NULL OR z.consumer_group = $2)
 ) g
 LEFT JOIN queen.group_registrations r ON r.tenant_id = $1 AND r.queue = g.queue AND r.consumer_group = g.consumer_group
 LEFT JOIN queen.queues q ON q.tenant_id = $1 AND q.name = g.queue`
@@ -79,7 +82,8 @@ var (
     greatest(` + secondsSince("s.ready_since") + ` - q.delayed_processing - q.window_buffer, 0),
     CASE WHEN g.consumer_group = '` + wire.QueueModeGroup + `' THEN q.default_poll_at ELSE r.last_poll_at END,
     CASE WHEN g.consumer_group = '` + wire.QueueModeGroup + `' THEN q.default_ack_at ELSE r.last_ack_at END,
-    coalesce(q.namespace, ''), coalesce(q.task, '')
+    coalesce(q.namespace, ''), coalesce(q.task, ''),
+    (SELECT z.created_at FROM queen.paused_groups z WHERE z.queue_id = q.id AND z.consumer_group = g.consumer_group)
 FROM ` + groupsOnQueues + ` CROSS JOIN LATERAL (
     SELECT count(DISTINCT l.worker) FILTER (WHERE l.worker IS NOT NULL) + coalesce(sum(l.span_leases), 0)::bigint AS workers,
            count(*) FILTER (WHERE l.has_cursor) AS cursors,
@@ -115,6 +119,7 @@ type Group struct {
 	ReadySeconds      int64     // how long a pending message has been available to a pop, leases aside
 	LastPoll, LastAck time.Time // as far as brokers have recorded them, or zero
 	Namespace, Task   string    // of the queue
+	PausedAt          time.Time // zero unless the group is paused on the queue
 }
 
 // Lane is a partition as one group sees it.
@@ -140,10 +145,10 @@ func (s *Store) Groups(ctx context.Context, tenant uuid.UUID) ([]Group, error) {
 	var all []Group
 	err := s.query(ctx, "list groups", listGroups, []any{tenant, nil}, func(rows pgx.Rows) error {
 		var g Group
-		var from, registered, poll, ack *time.Time
+		var from, registered, poll, ack, paused *time.Time
 		err := rows.Scan(&g.Queue, &g.Name, &g.Mode, &from, &registered, &g.Conflation, &g.Workers, &g.Cursors, &g.Lagging, &g.Pending, &g.LagSeconds, &g.Seeding,
-			&g.Blocked, &g.ReadySeconds, &poll, &ack, &g.Namespace, &g.Task)
-		g.From, g.Registered, g.LastPoll, g.LastAck = orZero(from), orZero(registered), orZero(poll), orZero(ack)
+			&g.Blocked, &g.ReadySeconds, &poll, &ack, &g.Namespace, &g.Task, &paused)
+		g.From, g.Registered, g.LastPoll, g.LastAck, g.PausedAt = orZero(from), orZero(registered), orZero(poll), orZero(ack), orZero(paused)
 		all = append(all, g)
 		return err
 	})

@@ -34,10 +34,12 @@ const sqlPendingJoins = `
          ORDER BY g.base_offset LIMIT 1) h ON true
  WHERE coalesce(p.last_offset > k.committed, queen.starts_within(d.mode, d.seed_from, d.last_partition, p))`
 
-// sqlPendingRegistration joins alias r, by which a group starts where it has no cursor, with aliases q and w.
+// sqlPendingRegistration joins alias r, by which a group starts where it has no cursor, with aliases q and w. It
+// leaves out paused groups, so that their pops do not try every partition.
 const sqlPendingRegistration = `
           LEFT JOIN queen.group_registrations r
-                 ON r.tenant_id = q.tenant_id AND r.queue = q.name AND r.consumer_group = w.consumer_group`
+                 ON r.tenant_id = q.tenant_id AND r.queue = q.name AND r.consumer_group = w.consumer_group
+         WHERE NOT EXISTS (SELECT FROM queen.paused_groups z WHERE z.queue_id = q.id AND z.consumer_group = w.consumer_group OFFSET 0)`
 
 var (
 	sqlPending = statement(sqlPendingColumns + `
@@ -62,7 +64,7 @@ var (
 
 // Pending returns the partitions of the queue with messages behind the group's cursor, in id order: the seed of a
 // ready ring. A partition without a cursor counts as pending while its registration may start the group before its end;
-// one that retention emptied counts until a claim seals it. So it may say too much, never too little.
+// one that retention emptied counts until a claim seals it. So it may say too much, never too little. A paused group has none.
 func (s *Store) Pending(ctx context.Context, queueID int64, group string, delay time.Duration) ([]Pending, error) {
 	return s.pending(ctx, sqlPending, queueID, group, delay.Milliseconds())
 }

@@ -112,6 +112,7 @@ func (w *world) fill(name string) tenancy {
 	must(err)
 	_, err = w.store.Seek(w.ctx, of.id, "never-popped", "sales.orders", "a", wire.Seek{ToEnd: true})
 	must(err)
+	w.exec(`SELECT queen.set_group_paused($1, $2, $3, true)`, of.id, wire.QueueModeGroup, "other")
 	must(joinKafkaGroup(w.ctx, w.store, of.id, "kafka", "m", nil))
 	must(cycleOn(w.ctx, w.store, &Cycle{Source: ps[0]}))
 	_, err = w.store.StartRedrive(w.ctx, &Redrive{Tenant: of.id, Filter: LetterFilter{Queue: "sales.orders"}, Rate: 1})

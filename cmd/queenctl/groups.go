@@ -18,10 +18,12 @@ func (a *app) groupNames() lister {
 }
 
 func (a *app) groupsCommand() *cobra.Command {
-	return group("groups", "Inspect, rewind and delete consumer groups",
+	return group("groups", "Inspect, pause, rewind and delete consumer groups",
 		a.onQueue("list [QUEUE]", "List consumer groups with their lag", a.listGroups),
 		a.onQueue("activity [QUEUE]", "Show each group's last poll and ack, and whether it has stopped", a.listGroupActivity),
 		a.onQueue("blocked [QUEUE]", "List partitions whose next message keeps failing", a.listBlocked),
+		command(a.data, "pause GROUP QUEUE", "Stop delivering a queue's messages to a group", a.pauseGroup, a.groupNames(), a.queueNames()),
+		command(a.data, "resume GROUP QUEUE", "Deliver to a paused group again", a.resumeGroup, a.groupNames(), a.queueNames()),
 		a.seekCommand(),
 		command(a.data, "delete GROUP [QUEUE]", "Delete a group's cursors on one queue or on all", a.deleteGroup, a.groupNames(), a.queueNames()),
 	)

@@ -117,13 +117,15 @@ func (all readings) add(data map[string]any, values []int64, name ...string) {
 
 func (s *Service) readLag(ctx context.Context, c *plans.Cluster) (readings, error) {
 	var groups []struct {
-		Name, Queue             string
+		Name, Queue, State      string
 		LagMessages, LagSeconds int64
 	}
 	all := readings{}
 	err := s.opts.Read(ctx, c, "/api/v1/consumer-groups", &groups)
 	for _, g := range groups {
-		all.add(map[string]any{"lag_messages": g.LagMessages, "lag_seconds": g.LagSeconds}, []int64{g.LagMessages, g.LagSeconds}, LagEvent, g.Queue, g.Name)
+		// A paused group alerts too: its backlog still uses storage and ages towards retention, and a pause may be forgotten.
+		data := map[string]any{"lag_messages": g.LagMessages, "lag_seconds": g.LagSeconds, "paused": g.State == "Paused"}
+		all.add(data, []int64{g.LagMessages, g.LagSeconds}, LagEvent, g.Queue, g.Name)
 	}
 	return all, err
 }

@@ -408,6 +408,16 @@ CREATE TABLE queen.parked_rows (
     PRIMARY KEY (tenant, table_name, part)
 );
 
+CREATE TABLE queen.paused_groups (
+    tenant_id uuid NOT NULL,
+    queue_id bigint NOT NULL,
+    consumer_group text COLLATE "C" NOT NULL,
+    created_at timestamp with time zone NOT NULL DEFAULT clock_timestamp(),
+    PRIMARY KEY (queue_id, consumer_group),
+    FOREIGN KEY (queue_id) REFERENCES queen.queues(id) ON DELETE CASCADE
+);
+CREATE TRIGGER fence_insert AFTER INSERT ON queen.paused_groups FOR EACH ROW EXECUTE FUNCTION queen.fence_writes();
+
 CREATE TABLE queen.queue_metrics (
     tenant_id uuid NOT NULL,
     bucket timestamp with time zone NOT NULL,

@@ -259,7 +259,7 @@ func TestOnlyStoresSpeakToPostgres(t *testing.T) {
 	t.Parallel()
 	may := []string{
 		"internal/pg", "internal/cell", "internal/testkit/pgtest", "internal/embedpg", "internal/bootstrap", "test/bench", "test/e2e", "migrations",
-		"broker/store", "plans", "tls", "internal/certstore", "internal/webhook", "quota/meter", "proxy/auth", "proxy/control", "proxy/login", "proxy/wipe", "cmd/queengate",
+		"broker/store", "broker/internal/manage", "plans", "tls", "internal/certstore", "internal/webhook", "quota/meter", "proxy/auth", "proxy/control", "proxy/login", "proxy/wipe", "cmd/queengate",
 		"internal/audit", "internal/billing", "internal/demand", "internal/refusals", "internal/reconcile", "internal/move",
 	}
 	for _, p := range list(t) {

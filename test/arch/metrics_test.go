@@ -26,6 +26,9 @@ func metricTable(t *testing.T) string {
 		if !strings.HasSuffix(name, ".go") || strings.HasSuffix(name, "_test.go") || strings.HasPrefix(name, "test/") || strings.HasPrefix(name, "deploy/") {
 			continue
 		}
+		if name == "broker/internal/manage/metrics.go" { // a tenant's metrics, which are not on the ops port
+			continue
+		}
 		file, err := parser.ParseFile(token.NewFileSet(), repositoryRoot+name, nil, parser.SkipObjectResolution)
 		if err != nil {
 			t.Fatal(err)

@@ -26,6 +26,8 @@ func TestDestructiveActionsAreAudited(t *testing.T) {
 			`"action":"queue_configured","target":"orders","meta":{"request":{"options":{"retentionSeconds":604800}},"result":{"options":{"retentionSeconds":604800}}}`,
 		},
 		{"POST /api/v1/consumer-groups/mail/queues/orders/seek", `{"toEnd":true}`, `"action":"group_moved","target":"mail/orders","meta":{"request":{"toEnd":true}}`},
+		{"POST /api/v1/consumer-groups/mail/queues/orders/pause", nil, `"action":"group_paused","target":"mail/orders"`},
+		{"POST /api/v1/consumer-groups/mail/queues/orders/resume", nil, `"action":"group_resumed","target":"mail/orders"`},
 		{"DELETE /api/v1/consumer-groups/mail", nil, `"action":"group_deleted","target":"mail"`},
 		{"DELETE /api/v1/dlq?queue=orders&consumerGroup=mail", nil, `"action":"dead_letters_purged","target":"orders","meta":{"query":"queue=orders&consumerGroup=mail"}`},
 		{"POST /api/v1/dlq/redrive", `{"queue":"orders"}`, `"action":"redrive_started","target":"orders"`},

@@ -209,6 +209,7 @@ func (c *movable) fill() (leased message) {
 	}
 	dead := c.pop(t, "secret", "batch=1&consumerGroup=failing&subscriptionMode=all&wait=true").Messages[0]
 	c.ack(t, []m{ackOf(dead, "dlq")}, "failing")
+	api.want(200, "POST /api/v1/consumer-groups/failing/queues/secret/pause", nil)
 	api.want(204, "GET /api/v1/pop?namespace=none&consumerGroup=scoped", nil)
 	redrive := api.want(202, "POST /api/v1/dlq/redrive", m{"queue": "orders"}).text("id")
 	testkit.Eventually(t, time.Minute, "the redrive to be billed", func() bool {

@@ -19,9 +19,10 @@ const groupLagging = 300
 // which other brokers record deliveries.
 const stoppedAfter = 30 * time.Second
 
-// stopped reports whether nobody is reading a group's backlog. A consumer that holds a lease may just be slow.
+// stopped reports whether nobody is reading a group's backlog. A consumer that holds a lease may just be slow, and
+// the consumers of a paused group may be off on purpose.
 func stopped(g *store.Group, now time.Time) bool {
-	return g.Workers == 0 && g.ReadySeconds >= int64(stoppedAfter.Seconds()) && !g.LastPoll.IsZero() && now.Sub(g.LastPoll) >= stoppedAfter
+	return g.PausedAt.IsZero() && g.Workers == 0 && g.ReadySeconds >= int64(stoppedAfter.Seconds()) && !g.LastPoll.IsZero() && now.Sub(g.LastPoll) >= stoppedAfter
 }
 
 // listGroups returns an array with one entry per group and queue. Some fields repeat under the names that Queen's CLI
@@ -63,6 +64,7 @@ func (api *API) listGroups(x *httpapi.Exchange) error {
 		LastAck           httpapi.Millis `json:"lastAckAt"`
 		Stopped           bool           `json:"stopped"`
 		Blocked           int64          `json:"blockedPartitions"`
+		PausedAt          httpapi.Millis `json:"pausedAt"`
 		Kafka             *kafkaGroup    `json:"kafka,omitempty"`
 	}
 	all := make([]entry, len(groups))
@@ -76,7 +78,7 @@ func (api *API) listGroups(x *httpapi.Exchange) error {
 			TotalLag: g.Pending, LagMessages: g.Pending, MaxTimeLag: g.LagSeconds, LagSeconds: g.LagSeconds,
 			State: groupState(g), Storage: "segments", From: httpapi.Millis(g.From), Registered: httpapi.Millis(g.Registered), Conflation: g.Conflation,
 			LastPoll: httpapi.Millis(g.LastPoll), LastAck: httpapi.Millis(g.LastAck), Blocked: g.Blocked,
-			Stopped: stopped(g, now) && kafka[g.Name] == nil, Kafka: kafka[g.Name],
+			Stopped: stopped(g, now) && kafka[g.Name] == nil, Kafka: kafka[g.Name], PausedAt: httpapi.Millis(g.PausedAt),
 		}
 		if g.Mode != "" {
 			all[i].Mode = &g.Mode
@@ -88,6 +90,8 @@ func (api *API) listGroups(x *httpapi.Exchange) error {
 // groupState is Dead for a group that has no cursors on the queue and none being created.
 func groupState(g *store.Group) string {
 	switch {
+	case !g.PausedAt.IsZero():
+		return "Paused"
 	case g.LagSeconds > groupLagging:
 		return "Lagging"
 	case g.Cursors == 0 && !g.Seeding:

@@ -50,6 +50,7 @@ type FeatureStores struct {
 	Inventory InventoryStore
 	Kafka     KafkaGroupLister
 	Pages     PageStore
+	Tx        TxStore
 }
 
 // API serves the routes of this package.
@@ -96,6 +97,9 @@ func (api *API) Routes() httpapi.Routes {
 		wire.OpSetSubscription:  api.setSubscription,
 		wire.OpSeekQueue:        api.seek,
 		wire.OpSeekPartition:    api.seek,
+		wire.OpPauseGroup:       httpapi.Needing(api.Features.Tx, api.setPaused),
+		wire.OpResumeGroup:      httpapi.Needing(api.Features.Tx, api.setPaused),
+		wire.OpClusterMetrics:   httpapi.Needing(api.Features.Tx, api.metrics),
 		wire.OpDeleteGroup:      api.deleteGroup,
 		wire.OpDeleteGroupQueue: api.deleteGroup,
 	}

@@ -214,9 +214,13 @@ func (api *API) queueDepth(x *httpapi.Exchange) error {
 		Conflation        bool              `json:"conflation"`
 		EffectivePending  int64             `json:"effectivePending"`
 		EffectiveReady    int64             `json:"effectiveReady"`
+		Paused            bool              `json:"paused"`
 		Partitions        httpapi.ListField `json:"partitions"`
 	}
 	a.Queue, a.Group = q.Name, group
+	if a.Paused, err = api.isPaused(ctx, q.ID, group); err != nil {
+		return err
+	}
 	list := httpapi.NewList(api.Log)
 	defer list.Close()
 	n := 0

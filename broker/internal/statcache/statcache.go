@@ -17,7 +17,6 @@ import (
 
 	"github.com/queengate/queengate/broker/internal/httpapi"
 	"github.com/queengate/queengate/internal/fair"
-	"github.com/queengate/queengate/internal/httpkit"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -41,7 +40,7 @@ var Routes = map[wire.Op]bool{
 	wire.OpOverview: true, wire.OpNamespaces: true, wire.OpTasks: true, wire.OpListPartitions: true,
 	wire.OpListQueues: true, wire.OpGetQueue: true, wire.OpQueueDepth: true, wire.OpPreviewRetention: true,
 	wire.OpListGroups: true, wire.OpLaggingGroups: true, wire.OpGetGroup: true, wire.OpBlockedPartitions: true, wire.OpTimerQueues: true,
-	wire.OpStatusQueues: true, wire.OpStatusQueue: true, wire.OpPartitionLiveness: true,
+	wire.OpStatusQueues: true, wire.OpStatusQueue: true, wire.OpPartitionLiveness: true, wire.OpClusterMetrics: true,
 }
 
 // Store is the part of *store.Store that tells large tenants from small ones.
@@ -63,11 +62,12 @@ type Cache struct {
 
 // entry is the response for one request URI.
 type entry struct {
-	body    []byte
-	at      time.Time // when its computation began
-	took    time.Duration
-	refresh time.Time // from when a request computes it again
-	expiry  *time.Timer
+	body        []byte
+	contentType string
+	at          time.Time // when its computation began
+	took        time.Duration
+	refresh     time.Time // from when a request computes it again
+	expiry      *time.Timer
 }
 
 // New returns an empty cache.
@@ -167,7 +167,7 @@ func (c *Cache) compute(x *httpapi.Exchange, handle httpapi.Handler) (*entry, er
 	if err != nil {
 		return nil, err
 	}
-	return &entry{body: body, at: begin, took: took}, nil
+	return &entry{body: body, contentType: string(x.Ctx.Response.Header.ContentType()), at: begin, took: took}, nil
 }
 
 // Forget drops a tenant's responses, after a change that its administrator expects to see.
@@ -252,7 +252,7 @@ func reply(x *httpapi.Exchange, e *entry) {
 	if front, ok := bytes.CutSuffix(body, []byte(freshEnd)); ok {
 		body = slices.Concat(front, []byte(`"statsAge":`+age+`}`))
 	}
-	x.Ctx.Response.Header.SetContentType(httpkit.ContentTypeJSON)
+	x.Ctx.Response.Header.SetContentType(e.contentType)
 	x.Ctx.Response.Header.Set(fasthttp.HeaderAge, age)
 	x.Ctx.Response.SetBodyRaw(body)
 }

@@ -16,6 +16,7 @@
 --
 -- history is the delivery history before this claim (queen.past_deliveries), and attempt is that of the first message.
 -- A partition that waits for a retry has nothing until visible_at. A cursor that queen.claim_spans serves looks leased.
+-- A paused group has nothing.
 --
 -- p_max_deliveries[i] is the queue's option, 0 or NULL for none. A message whose leases keep expiring is isolated: a pop
 -- takes it alone or stops before its partition. It is exhausted when that many of its leases have expired and it was alone
@@ -72,12 +73,14 @@ BEGIN
                CASE WHEN p_delay_ms[c.pos] > 0 THEN p_delay_ms[c.pos] * interval '1 ms' END AS delay,
                CASE WHEN p.uid IS NULL THEN 4
                     WHEN k.committed IS NULL THEN 5
+                    WHEN EXISTS (SELECT FROM queen.paused_groups z
+                                  WHERE z.queue_id = p.queue_id AND z.consumer_group = p_group[c.wish] OFFSET 0) THEN 1
                     WHEN k.lease_expires_at > v_now THEN 2
                     WHEN p.last_offset <= k.committed THEN 1
                     ELSE 6 END AS state
           FROM unnest(p_wish, p_candidate) WITH ORDINALITY AS c(wish, id, pos)
           LEFT JOIN LATERAL (
-                SELECT p.uid, p.name, p.last_offset, p.log_start, p.retained_bytes, p.sealed
+                SELECT p.uid, p.name, p.queue_id, p.last_offset, p.log_start, p.retained_bytes, p.sealed
                   FROM queen.log_partitions p
                  WHERE p.id = c.id AND p.queue_id = coalesce(nullif(p_queue[c.pos], 0), p.queue_id) LIMIT 1) p ON true
           LEFT JOIN LATERAL (

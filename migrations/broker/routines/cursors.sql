@@ -66,7 +66,7 @@ END
 $$;
 
 -- queen.delete_group removes the cursors of a group, of one queue or (p_queue NULL) of all, and with p_registrations its
--- registrations too. It returns what it removed and the queues it touched.
+-- registrations and pauses too. It returns what it removed and the queues it touched.
 CREATE OR REPLACE FUNCTION queen.delete_group(
     p_tenant uuid, p_group text, p_queue text, p_registrations bool,
     OUT cursors bigint, OUT registrations bigint, OUT queues text[])
@@ -97,6 +97,12 @@ BEGIN
             RETURNING r.queue
         )
         SELECT count(*), queues || array_agg(g.queue) INTO registrations, queues FROM gone g;
+        WITH resumed AS (
+            DELETE FROM queen.paused_groups z USING queen.queues q
+            WHERE q.tenant_id = p_tenant AND (p_queue IS NULL OR q.name = p_queue) AND z.queue_id = q.id AND z.consumer_group = p_group
+            RETURNING q.name
+        )
+        SELECT queues || array_agg(g.name) INTO queues FROM resumed g;
         IF p_queue IS NULL THEN
             DELETE FROM queen.scope_registrations s WHERE s.tenant_id = p_tenant AND s.consumer_group = p_group;
         END IF;

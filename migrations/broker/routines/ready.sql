@@ -13,8 +13,8 @@ LANGUAGE sql STABLE AS $$
 $$;
 
 -- claim_ready leases the next messages of many (partition, group) pairs, for pops whose queue defers nothing.
--- A pair is taken if its cursor is free, messages wait behind it, none was delivered before and retention has removed
--- none of them, nor are they too much: at most p_budget[i] messages from the cursor, of p_bytes[i] in whole segments.
+-- A pair is taken if its cursor is free and not paused, messages wait behind it, none was delivered before and retention has
+-- removed none of them, nor are they too much: at most p_budget[i] messages from the cursor, of p_bytes[i] in whole segments.
 -- p_queue[i] is the queue that the partition is of, 0 whichever it is. A pair may appear only once in a call.
 -- The blob is NULL for the segment that begins at p_cached[i], which the caller has already.
 --
@@ -56,6 +56,7 @@ BEGIN
                  WHERE l.partition_id = c.id AND l.consumer_group BETWEEN p_group[c.pos] AND p_group[c.pos]
                    AND p.last_offset > l.committed AND p.log_start <= l.committed + 1 AND l.handed_to IS NULL
                    AND (l.lease_expires_at IS NULL OR l.lease_expires_at <= v_now)
+                   AND NOT EXISTS (SELECT FROM queen.paused_groups z WHERE z.queue_id = p.queue_id AND z.consumer_group = p_group[c.pos] OFFSET 0)
                    AND (greatest(l.delivered_to, l.earlier_deliveries[1]) > l.committed OR l.retry_at > v_now) IS NOT TRUE
                  ORDER BY l.consumer_group DESC LIMIT 1
                    FOR NO KEY UPDATE SKIP LOCKED) l

@@ -11,7 +11,7 @@
 --   4  no such partition; 5 no cursor
 --   7  the pop needs `amount` bytes, which is more than p_memory
 --   8  after the other rows of a cursor, for its first candidate: what is left. About `amount` messages can be claimed now, and
---      more at `until`. `leased` says that the cursor has live leases
+--      more at `until`. `leased` says that the cursor has live leases. A paused group has nothing left
 -- A candidate whose pop was served from another cursor may have no row.
 --
 -- Acks hold a busy cursor most of the time, so this waits for cursors, in key order, but only briefly. After a lock timeout
@@ -70,7 +70,8 @@ BEGIN
         v_now := clock_timestamp();
         SELECT p.uid, p.name, p.last_offset, p.log_start, p.sealed, p.queue_id, q.unordered, q.max_deliveries,
                greatest(q.max_batch, 1) AS max_batch, nullif(q.max_leases, 0) AS max_leases,
-               q.delayed_processing * interval '1 s' AS delay, q.window_buffer * interval '1 s' AS gather
+               q.delayed_processing * interval '1 s' AS delay, q.window_buffer * interval '1 s' AS gather,
+               EXISTS (SELECT FROM queen.paused_groups z WHERE z.queue_id = p.queue_id AND z.consumer_group = w.grp OFFSET 0) AS paused
           INTO p
           FROM (SELECT * FROM queen.log_partitions p WHERE p.id BETWEEN w.id AND w.id ORDER BY p.id DESC LIMIT 1) p
          CROSS JOIN LATERAL queen.queue_row(p.queue_id) q;
@@ -78,7 +79,11 @@ BEGIN
         state := CASE WHEN (p.unordered AND p_queue[i] IN (0, p.queue_id)) IS NOT TRUE THEN 4
                       WHEN k.lease_expires_at > v_now THEN 2
                       WHEN k.partition_id IS NULL THEN 5 END;
-        IF state IS NOT NULL THEN
+        IF p.paused AND state IS DISTINCT FROM 4 THEN
+            candidate := w.candidates[1]; state := 8; amount := 0; max_batch := p.max_batch; leased := false; until := NULL;
+            RETURN NEXT;
+            CONTINUE;
+        ELSIF state IS NOT NULL THEN
             IF state = 5 AND EXISTS (SELECT FROM queen.log_consumers c WHERE c.partition_id = w.id AND c.consumer_group = w.grp) THEN
                 state := 2;
             END IF;

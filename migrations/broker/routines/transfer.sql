@@ -40,6 +40,7 @@ LANGUAGE sql IMMUTABLE AS $$
         ('group_registrations', 'live', NULL, NULL),
         ('scope_registrations', 'live', NULL, NULL),
         ('unregistered_groups', 'live', NULL, NULL),
+        ('paused_groups', 'live', NULL, NULL),
         ('kafka_groups', 'live', NULL, NULL), -- before its members, which change under the lock of its row
         ('kafka_members', 'live', NULL, NULL),
         ('redrives', 'live', NULL, NULL),

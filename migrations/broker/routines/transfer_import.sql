@@ -75,6 +75,11 @@ LANGUAGE sql IMMUTABLE AS $rules$
         least(t.deliveries, t.expiries, t.failures) >= 0 AND greatest(t.deliveries, t.expiries, t.failures) <= 2e9
         AND (t.lease IS NULL OR t.first_offset - t.leased_from BETWEEN 0 AND queen.max_unfinished()) AND octet_length(t.last_error) <= 1024$$),
 
+    ('paused_groups', 'the group is not in the file', $$
+        t.consumer_group = '__QUEUE_MODE__' OR EXISTS (
+            SELECT FROM queen.queues q JOIN queen.group_registrations r ON r.tenant_id = q.tenant_id AND r.queue = q.name
+             WHERE q.id = t.queue_id AND r.consumer_group = t.consumer_group OFFSET 0)$$),
+
     -- Encryption adds 49 bytes to a payload, which no limit counts.
     ('timers', 'raw_bytes does not match the payload', 't.raw_bytes >= 0 AND octet_length(t.payload) - t.raw_bytes IN (0, 49)'),
     ('timers', 'txn or producer_sub is too long', 'greatest(octet_length(t.txn), octet_length(t.producer_sub)) <= 65535'),

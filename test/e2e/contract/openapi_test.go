@@ -352,6 +352,9 @@ func (d *document) talk(tenant uuid.UUID) {
 	ask("POST", "/api/v1/push", m{"items": []m{item("e")}}, 503)
 	ask("POST", "/api/v1/system/maintenance", m{"enabled": false}, 200)
 
+	ask("POST", "/api/v1/consumer-groups/g/queues/orders/pause", nil, 200)
+	get("/api/v1/consumer-groups", "/api/v1/metrics")
+	ask("POST", "/api/v1/consumer-groups/g/queues/orders/resume", nil, 200)
 	ask("POST", "/api/v1/consumer-groups/g/subscription", m{"subscriptionTimestamp": "2026-09-01T00:00:00Z"}, 200)
 	ask("POST", "/api/v1/consumer-groups/g/queues/orders/seek", m{"timestamp": "2026-09-01T00:00:00Z"}, 200)
 	ask("POST", "/api/v1/consumer-groups/g/queues/orders/seek", nil, 200)

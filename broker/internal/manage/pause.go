@@ -1,0 +1,63 @@
+package manage
+
+import (
+	"context"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/queengate/queengate/broker/internal/httpapi"
+	"github.com/queengate/queengate/wire"
+)
+
+// TxStore runs this package's own SQL.
+type TxStore interface {
+	InTx(ctx context.Context, op string, f func(pgx.Tx) error) error
+}
+
+// setPaused pauses or resumes a group on a queue. The claim routines enforce it, so it holds on every broker from the commit.
+func (api *API) setPaused(x *httpapi.Exchange) error {
+	group, queue, pause := x.Params[0], x.Params[1], x.Route.Op == wire.OpPauseGroup
+	ctx, cancel := x.DBContext()
+	defer cancel()
+	var outcome string
+	var since *time.Time
+	err := api.Features.Tx.InTx(ctx, "pause or resume group", func(tx pgx.Tx) error {
+		return tx.QueryRow(ctx, `SELECT outcome, since FROM queen.set_group_paused($1, $2, $3, $4)`, x.Caller.Tenant, group, queue, pause).Scan(&outcome, &since)
+	})
+	if err != nil {
+		return err
+	}
+	switch outcome {
+	case "no queue":
+		return wire.Errorf(wire.NotFound, "queue %q not found", queue)
+	case "no group":
+		return wire.Errorf(wire.NotFound, "consumer group %q has never polled the queue %q", group, queue)
+	case "kafka":
+		return wire.Errorf(wire.Conflict, "consumer group %q has Kafka members, which cannot be paused here; pause or stop the Kafka clients", group)
+	case "unregistered":
+		return wire.Errorf(wire.Conflict, "consumer group %q has never polled the queue %q over HTTP, and Kafka consumers cannot be paused", group, queue)
+	}
+	api.OnCursorsMoved(x.Caller.Tenant, queue, group)
+	response := struct {
+		Group    string         `json:"consumerGroup"`
+		Queue    string         `json:"queue"`
+		Paused   bool           `json:"paused"`
+		PausedAt httpapi.Millis `json:"pausedAt"`
+	}{Group: group, Queue: queue, Paused: pause}
+	if since != nil {
+		response.PausedAt = httpapi.Millis(*since)
+	}
+	return x.JSON(response)
+}
+
+// isPaused reports whether a group is paused on a queue.
+func (api *API) isPaused(ctx context.Context, queueID int64, group string) (paused bool, err error) {
+	if api.Features.Tx == nil {
+		return false, nil
+	}
+	err = api.Features.Tx.InTx(ctx, "read group pause", func(tx pgx.Tx) error {
+		return tx.QueryRow(ctx, `SELECT EXISTS (SELECT FROM queen.paused_groups WHERE queue_id = $1 AND consumer_group = $2)`, queueID, group).Scan(&paused)
+	})
+	return paused, err
+}
