@@ -154,6 +154,7 @@ func (j *judge) settle(o *operation, e *hist.Event, bundles []*bundle) {
 		}
 		switch {
 		case kind == hist.Fail:
+			continue
 		case b.cursor.lane.unordered():
 			b.cursor.ackJobs(o, e, b, kind == hist.Info)
 		case kind == hist.OK:
@@ -161,6 +162,7 @@ func (j *judge) settle(o *operation, e *hist.Event, bundles []*bundle) {
 		default:
 			j.perhaps(o, e, b)
 		}
+		b.cursor.lastAck = int64(e.T)
 	}
 }
 
@@ -220,7 +222,7 @@ func (j *judge) effect(o *operation, e *hist.Event, b *bundle) {
 		if low.signal > retry {
 			possibly = low.offset
 		}
-		j.mixed(e, b, low, surely, possibly)
+		j.mixed(o, e, b, low, surely, possibly)
 		if low.delay > 0 && b.grant != nil && !low.dlq && (low.signal == retry || c.lane.queue != nil && c.lane.queue.DeadLetters) {
 			c.delay = &delay{after: b.grant, until: o.inv + int64(low.delay), op: e.Op}
 		}
@@ -307,7 +309,7 @@ func (b *bitset) setIf(yes bool, o int64) {
 }
 
 // mixed judges A4: the answers to a bundle with negative signals, the retry budget, and where the next delivery begins.
-func (j *judge) mixed(e *hist.Event, b *bundle, low bundled, surely, possibly int64) {
+func (j *judge) mixed(o *operation, e *hist.Event, b *bundle, low bundled, surely, possibly int64) {
 	c := b.cursor
 	ops := []int64{e.Op}
 	if b.grant != nil {
@@ -320,7 +322,7 @@ func (j *judge) mixed(e *hist.Event, b *bundle, low bundled, surely, possibly in
 			return
 		}
 	}
-	alone := len(c.under) == 0
+	alone := len(c.under) == 0 && c.lastAck <= o.inv // no other ack overlapped this one
 	letters := c.lane.queue != nil && c.lane.queue.DeadLetters
 	if low.signal >= failure {
 		c.failed.set(low.offset)

@@ -20,6 +20,7 @@ type cursor struct {
 	most    []step          // what acks that were sent may have reached, rising in both (R1)
 	settled int64           // what it may have reached, by acks that have come back
 	under   map[int64]int64 // and by those that have not: operation -> offset
+	lastAck int64           // when the latest ack that may have had an effect returned
 	grants  []*grant        // deliveries under a lease, in the order in which they came back
 	seen    bitset          // offsets that were delivered
 	twice   int64           // deliveries of an offset that had been delivered before

@@ -56,6 +56,13 @@ var goodHistories = []struct {
 		s.at["q/g"] = 1
 		s.consume("q", "g", 4)
 	}, []Rule{A4}},
+	{"W2: a mixed ack is answered after the next lease has ended", []hist.Queue{queue("W2")}, func(s *story) {
+		s.push("q", 1, 2, 3)
+		late := s.begin(hist.Ack, s.pop("q", "g", 2).acks("", "retry"))
+		s.ack(s.popAt("q", "g", 1, 1))
+		late.ok(done(2))
+		s.ack(s.popAt("q", "g", 2, 1))
+	}, []Rule{A4}},
 	{"W2: a seek", []hist.Queue{queue("W2")}, func(s *story) {
 		s.push("q", 1, 2, 3)
 		s.consume("q", "g", 3)
