@@ -39,7 +39,7 @@ func ScanPush(body []byte, each func(index int, item PushItem) error) error {
 	defer p.free()
 	*p.scanner, p.each = newScanner(body), each
 	if err := p.scanner.object(pushKeys, 1, p.root); err != nil {
-		return err
+		return explainBinaryBody(body, err)
 	}
 	if p.body == 0 {
 		return bad("items is missing")

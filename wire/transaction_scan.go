@@ -40,6 +40,7 @@ func scanTransaction(body []byte, ordered bool) (_ Transaction, pushesBefore []i
 	err := s.object(transactionKeys, 1, t.top)
 	switch {
 	case err != nil:
+		err = explainBinaryBody(body, err)
 	case t.keys&(1<<keyOperations) == 0:
 		err = bad("operations is missing")
 	case t.count+len(t.out.KV)+len(t.out.Timers) == 0:

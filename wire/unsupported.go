@@ -1,6 +1,9 @@
 package wire
 
-import "slices"
+import (
+	"bytes"
+	"slices"
+)
 
 // Options of Queen 2.x that change which messages go where. Ignoring them would lose or misroute messages.
 
@@ -12,6 +15,14 @@ var (
 
 func linkUnsupported(index int) error {
 	return bad("operation %d has type link, a feature of Queen 2.x that is not supported; push the payload instead", index)
+}
+
+// explainBinaryBody replaces the scan error of a body in one of Queen 2.x's binary formats with one that names the cause.
+func explainBinaryBody(body []byte, err error) error {
+	if bytes.HasPrefix(body, []byte("QPB1")) || bytes.HasPrefix(body, []byte("QTB1")) {
+		return bad("the binary format of Queen 2.x is not supported; turn off the SDK's binary_push option to send JSON")
+	}
+	return err
 }
 
 // foreignOption handles a key of a configure body that is none of our queue options.
