@@ -52,6 +52,10 @@ type Config struct {
 	TraceKeep        time.Duration // how long trace events are kept; 90 days
 	SubscriptionMode string        // of a group's first pop that names none: "new" (default) or "all"
 
+	// EnforceRetryDelay makes configure turn a request's retryDelay into a fixed backoff, to match Queen 2.6. It is off by
+	// default because programs written for earlier releases send retryDelay and get immediate retries.
+	EnforceRetryDelay bool
+
 	// Encryption holds the keys for payloads at rest; nil: none. Without an active key, pushes to encrypted queues are
 	// refused.
 	Encryption *seal.Ring

@@ -25,7 +25,8 @@ import (
 func (b *Broker) routes() httpapi.Routes {
 	management := &manage.API{
 		DB: b.db, Features: b.features.manage, Log: b.log, Keys: b.cfg.Encryption, ConfigureMode: b.cfg.ConfigureMode, DefaultTenant: DefaultTenant,
-		Draining: b.draining.Load, OnConfigured: b.announceConfigured, OnCursorsMoved: b.announceCursorsMoved, OnDeleted: b.announceDeleted,
+		EnforceRetryDelay: b.cfg.EnforceRetryDelay,
+		Draining:          b.draining.Load, OnConfigured: b.announceConfigured, OnCursorsMoved: b.announceCursorsMoved, OnDeleted: b.announceDeleted,
 		AddMemoryLevels: b.ephemeral.AddLevels, Activity: b.activity,
 		CountDeadLetters: func(ctx context.Context, tenant uuid.UUID) (map[string]int64, error) {
 			return b.db.DeadLetterCounts(ctx, tenant)

@@ -26,3 +26,18 @@ func checkRetryDelay(status AckStatus, delay time.Duration) error {
 	}
 	return nil
 }
+
+// EnforceRetryDelay makes the request's retryDelay a fixed backoff, by copying it to retryBackoffMs and retryBackoffMaxMs.
+// It changes nothing if the request omits retryDelay or names one of those two. A delay above [MaxRetryDelay] is an error.
+func (r *ConfigureRequest) EnforceRetryDelay() error {
+	value := func(name string) *optionValue { return &r.set[optionIndex([]byte(name))] }
+	delay, base, limit := value("retryDelay"), value("retryBackoffMs"), value("retryBackoffMaxMs")
+	switch {
+	case base.named || limit.named:
+	case delay.num > maxRetryDelayMs:
+		return bad("retryDelay must be 0…%d (one day)", maxRetryDelayMs)
+	default:
+		*base, *limit = *delay, *delay
+	}
+	return nil
+}

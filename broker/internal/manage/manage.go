@@ -62,6 +62,8 @@ type API struct {
 	ConfigureMode wire.ConfigureMode // for requests that name none
 	DefaultTenant uuid.UUID          // cannot be deleted
 
+	EnforceRetryDelay bool // configure turns retryDelay into a fixed backoff
+
 	Draining       func() bool // the broker is shutting down
 	OnConfigured   func(tenant uuid.UUID, queue string)
 	OnCursorsMoved func(tenant uuid.UUID, queue, group string)

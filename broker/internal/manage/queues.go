@@ -17,6 +17,11 @@ func (api *API) configure(x *httpapi.Exchange) error {
 	if err != nil {
 		return err
 	}
+	if api.EnforceRetryDelay {
+		if err := req.EnforceRetryDelay(); err != nil {
+			return err
+		}
+	}
 	ctx, cancel := x.DBContext()
 	defer cancel()
 	if err := api.checkEncryptionKey(ctx, x.Caller.Tenant, &req); err != nil {
@@ -39,7 +44,28 @@ func (api *API) configure(x *httpapi.Exchange) error {
 		Task        string          `json:"task"`
 		Storage     string          `json:"storage"`
 		Options     json.RawMessage `json:"options"`
-	}{true, q.UID, nil, q.Name, q.Options.Namespace, q.Options.Task, "segments", wire.AppendOptions(nil, q.Options)})
+		Warnings    []string        `json:"warnings,omitempty"`
+	}{true, q.UID, nil, q.Name, q.Options.Namespace, q.Options.Task, "segments", wire.AppendOptions(nil, q.Options), ignoredOptions(&req, &q.Options)})
+}
+
+// ignoredOptions returns a warning for each option that the request sets and that has no effect. Refusing them would
+// break programs that have always sent them. Zero asks for nothing, and Queen's SDKs send it by default.
+func ignoredOptions(req *wire.ConfigureRequest, effective *wire.QueueOptions) (warnings []string) {
+	var none wire.QueueOptions
+	asked := req.Apply(none, none, wire.ConfigureReplace)
+	if asked.RetryDelay != 0 && effective.RetryBackoffMs == 0 {
+		warnings = append(warnings, "retryDelay has no effect; for a fixed delay, set retryBackoffMs and retryBackoffMaxMs to its value")
+	}
+	if asked.Priority != 0 {
+		warnings = append(warnings, "priority has no effect; use a queue for each priority")
+	}
+	if asked.MaxSize != 0 {
+		warnings = append(warnings, "maxSize has no effect; the plan limits storage")
+	}
+	if asked.TTL != 0 {
+		warnings = append(warnings, "ttl has no effect; set retentionEnabled and retentionSeconds")
+	}
+	return warnings
 }
 
 // deleteQueue removes a queue with all it holds: 200 whether or not it was there.

@@ -34,6 +34,7 @@ type Broker struct {
 	MaxPendingBytes  int64
 	WindowBatch      int
 	ConfigureMode    string
+	RetryDelay       bool
 	SubscriptionMode string
 	LeaseAsync       bool
 	EncryptionKey    conf.Secret
@@ -82,6 +83,7 @@ func (c *Broker) declare(s *conf.Set) {
 	conf.Int(s, &c.WindowBatch, "window_batch", "A queue's windowBuffer delay ends early once a partition has this many messages waiting.", 1, 1_000_000, conf.Env("QUEEN_HOTLIST_WINDOW_BATCH"))
 	s.Enum(&c.ResultOrder, "transaction_result_order", "Order of the results of a transaction: pushes before acks, or request order as in Queen.", []string{"pushes_first", "request"})
 	s.Enum(&c.ConfigureMode, "configure_mode", "What a configure call without a mode does to the options it omits.", []string{"replace", "merge"}, conf.Env("QUEENGATE_CONFIGURE_MODE"))
+	s.Bool(&c.RetryDelay, "enforce_retry_delay", "Turn the retryDelay of a configure call into a fixed backoff.")
 	s.Enum(&c.SubscriptionMode, "subscription_mode", "Default start of a new consumer group: new messages only, or all retained ones.", []string{"new", "all"}, conf.EnvFunc(subscriptionMode, "DEFAULT_SUBSCRIPTION_MODE"))
 	s.Bool(&c.LeaseAsync, "lease_async_commit", "Grant leases without waiting for the disk: faster, but a crash of the database may let two workers overlap on a batch.", conf.Env("QUEENGATE_LEASE_ASYNC_COMMIT"))
 	s.String(&c.Name, "name", "Name of this broker in the metrics history; defaults to the host name.", conf.Env("QUEEN_SERVER_ID"))
@@ -208,7 +210,7 @@ func (c *Config) BrokerOptions(log *slog.Logger) (broker.Config, error) {
 	return broker.Config{
 		Version: obs.Version(), Tenancy: b.Tenancy, Cell: b.Cell, JWT: clients,
 		MaxBodyBytes: b.MaxBodyBytes, MaxParked: b.MaxParked, DrainDelay: b.DrainDelay, DrainTimeout: b.DrainTime,
-		ConfigureMode: wire.ConfigureMode(b.ConfigureMode), SubscriptionMode: b.SubscriptionMode,
+		ConfigureMode: wire.ConfigureMode(b.ConfigureMode), EnforceRetryDelay: b.RetryDelay, SubscriptionMode: b.SubscriptionMode,
 		WindowFull: b.WindowBatch, PopTimeout: c.PopTimeout, Hostname: b.Name,
 		Autopilot: b.Autopilot, AutopilotBatch: b.AutopilotBatch, AutopilotDwellPops: b.AutopilotDwellPops,
 		Fuse:            fuse.Config{MaxPendingBytes: b.MaxPendingBytes, MaxBundlePartitions: b.BundlePartitions, DedupCacheBytes: mebibytes(b.DedupCacheMB)},
