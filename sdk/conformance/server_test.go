@@ -49,16 +49,17 @@ type server struct {
 
 	t        *testing.T
 	dir, dsn string
+	env      []string
 	process  *launch.Process
 	operator string
 }
 
-func newServer(t *testing.T) *server {
-	return startServer(t, pgtest.DSN(t, migrations.Broker, migrations.Gateway))
+func newServer(t *testing.T, env ...string) *server {
+	return startServer(t, pgtest.DSN(t, migrations.Broker, migrations.Gateway), env...)
 }
 
-func startServer(t *testing.T, dsn string) *server {
-	s := &server{url: fmt.Sprint("http://127.0.0.1:", pgtest.FreePort(t)), t: t, dir: t.TempDir(), dsn: dsn}
+func startServer(t *testing.T, dsn string, env ...string) *server {
+	s := &server{url: fmt.Sprint("http://127.0.0.1:", pgtest.FreePort(t)), t: t, dir: t.TempDir(), dsn: dsn, env: env}
 	s.start()
 	t.Cleanup(s.stop)
 	s.operator = s.process.Credentials.OperatorKey
@@ -76,7 +77,7 @@ func (s *server) start() {
 	ctx, cancel := launch.Deadline(patience)
 	defer cancel()
 	// All clients have one address, and the throttle would turn their 401s into 429s.
-	env := []string{"QUEENGATE_GATEWAY_MAX_AUTH_FAILURES=0"}
+	env := append([]string{"QUEENGATE_GATEWAY_MAX_AUTH_FAILURES=0"}, s.env...)
 	if s.process, err = launch.Up(ctx, bin, s.dir, env, "--postgres", s.dsn, "--http", s.url[len("http://"):]); err != nil {
 		s.t.Fatal(err)
 	}
