@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/google/uuid"
+
+	"github.com/queengate/queengate/wire"
 )
 
 // Status is the lifecycle state of a cluster or tenant, ordered from least to most restrictive. The stricter of the two
@@ -103,8 +105,9 @@ type Key struct {
 	Name      string
 	Cluster   *Cluster
 	Scopes    Scope
-	NotBefore time.Time // zero: none
-	ExpiresAt time.Time // zero: never
+	Only      *wire.Restriction // the names to which Scopes apply; nil: all
+	NotBefore time.Time         // zero: none
+	ExpiresAt time.Time         // zero: never
 	CIDRs     []netip.Prefix
 	Limits    *KeyLimits // nil if only the cluster's limits apply
 	LimitedAs uuid.UUID  // the id that usage is counted under: the first key of its rotation chain

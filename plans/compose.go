@@ -23,6 +23,7 @@ func (c *catalogue) apply(ch *changes, found *catalogue) {
 	replace(c.operators, found.operators, ch.users)
 	replace(c.roles, found.roles, ch.roles)
 	replace(c.keys, found.keys, ch.keys)
+	replace(c.restrictedKeys, found.restrictedKeys, ch.keys)
 	replace(c.revoked, found.revoked, ch.sessions)
 	replace(c.issuers, found.issuers, ch.issuers)
 	replace(c.cutoffs, found.cutoffs, ch.cutoffs)
@@ -185,6 +186,9 @@ func (c *catalogue) composeKeys(next, prev *Snapshot, ch *changes, changed map[u
 		if cluster := next.byID[row.cluster]; ok && cluster != nil {
 			key := row.key
 			key.Cluster = cluster
+			if grant, restricted := c.restrictedKeys[id]; restricted {
+				key.Scopes, key.Only = grant.scopes, grant.only
+			}
 			next.keys[id], next.byHash[key.Hash] = &key, &key
 		}
 	}

@@ -99,6 +99,7 @@ func running(t *testing.T, b *Book) (stop func()) {
 func (f *fixture) furnish() {
 	f.exec(`SELECT queengate.set_limit_override($1, '{"max_queues": null, "max_parked_pops": 0}'), queengate.set_limit_modes($1, '{"req": "shadow"}')`, f.cluster)
 	f.exec(`SELECT queengate.issue_api_key($1, 'k2', $2, 'AAAAAAA2', '{produce,consume}', p_expires_at => '2100-01-01')`, f.cluster, hash(2))
+	f.exec(`SELECT queengate.issue_api_key($1, 'k3', $2, 'AAAAAAA3', '{consume}', NULL, NULL, NULL, '{"consume": ["a.*"]}')`, f.cluster, hash(30))
 	f.exec(`SELECT queengate.grant_cluster_role($1, 'ann@acme.example', 'viewer'), queengate.grant_cluster_role($1, 'ann@acme.example', 'admin')`, f.cluster)
 	f.exec(`SELECT queengate.set_operator('ann@acme.example', true)`)
 	f.exec(`SELECT queengate.revoke_session('token-1', now() + interval '1 hour')`)

@@ -3,10 +3,13 @@ package plans
 import (
 	"encoding/json"
 	"fmt"
+	"reflect"
 	"slices"
 	"time"
 
 	"github.com/google/uuid"
+
+	"github.com/queengate/queengate/wire"
 )
 
 // Issuer is an identity provider whose tokens are accepted on one tenant's clusters (docs/design/gateway.md). Immutable.
@@ -27,7 +30,8 @@ type ClaimRule struct {
 	Value    string   // matches a string claim, or one element of a list, exactly
 	Roles    []Role
 	Scopes   Scope
-	Clusters []string // slugs; empty means all of the tenant's clusters
+	Clusters []string          // slugs; empty means all of the tenant's clusters
+	Only     *wire.Restriction // the names to which Roles and Scopes apply; nil: all
 }
 
 // Covers reports whether the rule applies to the cluster, which must belong to the issuer's tenant.
@@ -67,13 +71,23 @@ func parseClaimRule(row map[string]json.RawMessage) (r ClaimRule, ok bool) {
 		return r, false
 	}
 	delete(row, "claim")
-	for _, role := range roles {
-		if role := ParseRole(role); role != RoleNone {
-			r.Roles = append(r.Roles, role)
+	r.Roles, r.Scopes = parseRoles(roles), ParseScopes(scopes)
+	if raw, restricted := row["restricted"]; restricted {
+		grant := parseRestrictedGrant(raw)
+		r.Roles, r.Scopes, r.Only = grant.roles, grant.scopes, grant.only
+		delete(row, "restricted")
+	}
+	return r, len(row) == 0 && len(r.Claim) > 0 && r.Value != ""
+}
+
+// parseRoles returns the known roles among names.
+func parseRoles(names []string) (roles []Role) {
+	for _, name := range names {
+		if role := ParseRole(name); role != RoleNone {
+			roles = append(roles, role)
 		}
 	}
-	r.Scopes = ParseScopes(scopes)
-	return r, len(row) == 0 && len(r.Claim) > 0 && r.Value != ""
+	return roles
 }
 
 // equal reports whether both are the same in every respect.
@@ -82,7 +96,7 @@ func (i *Issuer) equal(o *Issuer) bool {
 		i.Audience == o.Audience && slices.Equal(i.Algorithms, o.Algorithms) &&
 		slices.EqualFunc(i.Rules, o.Rules, func(a, b ClaimRule) bool {
 			return a.Value == b.Value && a.Scopes == b.Scopes && slices.Equal(a.Claim, b.Claim) &&
-				slices.Equal(a.Roles, b.Roles) && slices.Equal(a.Clusters, b.Clusters)
+				slices.Equal(a.Roles, b.Roles) && slices.Equal(a.Clusters, b.Clusters) && reflect.DeepEqual(a.Only, b.Only)
 		})
 }
 

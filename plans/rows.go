@@ -119,7 +119,7 @@ func (q query) replay(raw rawRows) error {
 // assumed to remove some.
 var grants = map[string]bool{
 	sqlTenants: true, sqlCells: true, sqlPlans: true, sqlClusters: true, sqlOperators: true, sqlRoles: true, sqlKeys: true,
-	sqlDomains: true,
+	sqlDomains: true, sqlRestrictedKeys: true,
 }
 
 // apply replaces the requested keys' rows with those in found, or all rows if all is set. It reports whether anything

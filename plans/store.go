@@ -27,6 +27,8 @@ type catalogue struct {
 	cutoffs   map[uuid.UUID]Cutoff
 	domains   map[string]uuid.UUID // verified custom domains and their clusters
 
+	restrictedKeys map[uuid.UUID]restrictedGrant
+
 	raw rawRows // the unparsed rows; nil without a snapshot file
 }
 
@@ -137,6 +139,7 @@ func newQueries(ch *changes) (*catalogue, queryList) {
 		clusters: map[uuid.UUID]clusterRow{}, operators: map[uuid.UUID]bool{},
 		roles: map[uuid.UUID]map[uuid.UUID][]Role{}, keys: map[uuid.UUID]keyRow{}, revoked: map[string]time.Time{},
 		issuers: map[uuid.UUID]*Issuer{}, cutoffs: map[uuid.UUID]Cutoff{}, domains: map[string]uuid.UUID{},
+		restrictedKeys: map[uuid.UUID]restrictedGrant{},
 	}
 	var b queryList
 	queue(&b, ch, sqlTenants, "id", ch.tenants, c.scanTenant)
@@ -146,6 +149,7 @@ func newQueries(ch *changes) (*catalogue, queryList) {
 	queue(&b, ch, sqlOperators, "id", ch.users, c.scanOperator)
 	queue(&b, ch, sqlRoles, "user_id", ch.roles, c.scanRole)
 	queue(&b, ch, sqlKeys, "id", ch.keys, c.scanKey)
+	queue(&b, ch, sqlRestrictedKeys, "id", ch.keys, c.scanRestrictedKey)
 	queue(&b, ch, sqlRevoked, "jti", ch.sessions, c.scanRevoked)
 	queue(&b, ch, sqlIssuers, "id", ch.issuers, c.scanIssuer)
 	queue(&b, ch, sqlCutoffs, "id", ch.cutoffs, c.scanCutoff)

@@ -10,6 +10,7 @@ import (
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/proxy/auth"
 	"github.com/queengate/queengate/proxy/internal/edge"
+	"github.com/queengate/queengate/proxy/internal/restrict"
 	"github.com/queengate/queengate/quota"
 	"github.com/queengate/queengate/wire"
 )
@@ -90,7 +91,7 @@ func (g *Gateway) checkAccess(c *clientConn) *wire.Error {
 	if e = g.countConnection(c); e != nil {
 		return e
 	}
-	return authorize(snap, &ex.principal, ex.cluster, ex.route)
+	return ex.authorize(snap, &ex.principal, ex.cluster)
 }
 
 // checkHeaders validates the request line and headers, identifies the client and matches the route. It sets ex.local
@@ -150,15 +151,31 @@ func (g *Gateway) countConnection(c *clientConn) *wire.Error {
 	return nil
 }
 
-// authorize checks a route against the cluster's state, its plan's features and the principal's role.
+// authorize checks the request's route, and for a restricted principal also its names.
+func (ex *exchange) authorize(snap *plans.Snapshot, p *auth.Principal, cluster *plans.Cluster) *wire.Error {
+	if p.Restricted() {
+		return ex.authorizeRestricted(p, cluster)
+	}
+	return authorize(snap, p, cluster, ex.route)
+}
+
+// authorize checks a route against the cluster's state, its plan's features and the principal's unrestricted rights.
 func authorize(snap *plans.Snapshot, p *auth.Principal, cluster *plans.Cluster, route *wire.Route) *wire.Error {
+	if e := checkCluster(cluster, route); e != nil {
+		return e
+	}
+	return wire.AsError(auth.Allow(snap, p, cluster, route.Class))
+}
+
+// checkCluster checks a route against the cluster's state and its plan's features.
+func checkCluster(cluster *plans.Cluster, route *wire.Route) *wire.Error {
 	if e := quota.AskLife(cluster.Status, route.Flow()); e != nil {
 		return e
 	}
 	if f := route.Gate(); f != "" && !cluster.Features[string(f)] {
 		return wire.Errorf(wire.FeatureGated, "the plan does not include %s", f)
 	}
-	return wire.AsError(auth.Allow(snap, p, cluster, route.Class))
+	return nil
 }
 
 // precheck refuses what would fail whatever the body holds: unsupported conditional headers, an exhausted request rate,
@@ -188,12 +205,20 @@ func authorizeBody(book Book, ex *exchange) *wire.Error {
 		if r.feature != "" && r.flow.In() && !ex.cluster.Features[string(r.feature)] {
 			return wire.Errorf(wire.FeatureGated, "the plan does not include %s", r.feature)
 		}
-		if err := auth.Allow(book.Snapshot(), &ex.principal, ex.cluster, r.class); err != nil {
-			return wire.AsError(err)
+		if e := ex.allow(book, r.class); e != nil {
+			return e
 		}
 	}
 	if ex.acks {
-		return wire.AsError(auth.Allow(book.Snapshot(), &ex.principal, ex.cluster, wire.ClassConsume))
+		return ex.allow(book, wire.ClassConsume)
 	}
 	return nil
+}
+
+// allow checks the principal's role for an operation in the body. Restricted rights count once the names have been checked.
+func (ex *exchange) allow(book Book, class wire.Class) *wire.Error {
+	if ex.needsKnown {
+		return checkNeeds(&ex.principal, ex.cluster, restrict.Need{Class: class, List: restrict.Any})
+	}
+	return wire.AsError(auth.Allow(book.Snapshot(), &ex.principal, ex.cluster, class))
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/queengate/queengate/proxy/auth"
 	"github.com/queengate/queengate/proxy/internal/capacity"
 	"github.com/queengate/queengate/proxy/internal/edge"
+	"github.com/queengate/queengate/proxy/internal/restrict"
 	"github.com/queengate/queengate/quota"
 	"github.com/queengate/queengate/wire"
 )
@@ -61,6 +62,10 @@ type exchange struct {
 
 	requirements []requirement // of the operations in the body
 	timerDelay   time.Duration // the longest in the body
+
+	// Only for a restricted principal.
+	needs      []restrict.Need // of the names in the body
+	needsKnown bool            // needs is complete
 
 	target  target         // from the headers alone
 	share   wire.Share     // of a cluster that is spread over several brokers

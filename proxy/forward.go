@@ -116,6 +116,9 @@ func (g *Gateway) poolAndToken(ex *exchange) (*upstream.Pool, *upstream.Token, *
 		return nil, nil, wire.Wrap(wire.BrokerUnavailable, err)
 	}
 	hidePayloads := !auth.SeesPayloads(snap, &ex.principal, ex.cluster) && !ex.seesKVValues(snap)
+	if hidePayloads && ex.principal.Restricted() {
+		hidePayloads = !ex.seesNamedPayloads()
+	}
 	tok, err := g.tokens.Get(ex.cluster, ex.route.Access, ex.subject, hidePayloads, ex.start)
 	if err != nil {
 		return nil, nil, wire.Wrap(wire.Internal, err)

@@ -17,6 +17,7 @@ import (
 	"github.com/queengate/queengate/proxy/internal/capacity"
 	"github.com/queengate/queengate/proxy/internal/edge"
 	"github.com/queengate/queengate/proxy/internal/kafka"
+	"github.com/queengate/queengate/proxy/internal/restrict"
 	"github.com/queengate/queengate/quota"
 	"github.com/queengate/queengate/wire"
 )
@@ -68,6 +69,7 @@ type kafkaSession struct {
 	*clientConn
 	ctx     fasthttp.RequestCtx // receives the responses
 	headers edge.Headers        // what an HTTP client with the same login would send
+	checks  *kafka.Checks       // of the current request; see BeginRequest
 }
 
 // Peer implements kafka.Session.
@@ -84,6 +86,10 @@ func (s *kafkaSession) authorize(call *kafka.Call) *wire.Error {
 	g, ex := s.gateway, &s.ex
 	ex.headers, ex.route, ex.params[0] = s.headers, call.Route, call.Target
 	ex.auditTarget, ex.dryRun = call.Target, call.DryRun
+	if s.checks != nil {
+		ex.needs = s.checks.Needs
+	}
+	ex.needsKnown = s.checks != nil || call.Route == kafkawire.Login
 	if g.tracer != nil {
 		ex.span = g.tracer.Serve(ex.route.Name(), ex.start, nil, false)
 	}
@@ -103,6 +109,18 @@ func (s *kafkaSession) Login(host, secret, cluster string) (expires time.Time, _
 		s.gateway.finish(&s.ex, fasthttp.StatusOK, "", "", 0)
 	}
 	return s.ex.principal.Ends, &s.ctx.Response
+}
+
+// BeginRequest implements kafka.Session.
+func (s *kafkaSession) BeginRequest(checksTopics bool) *kafka.Checks {
+	if s.ex.principal.Foreign != nil { // unlike a key, a token may have other rights than in the last call
+		s.ex.start = time.Now()
+		_ = s.gateway.authenticator.verify(&s.ex, s.gateway.book.Snapshot(), true) // the next call reports an error
+	}
+	if s.checks = nil; checksTopics && s.ex.principal.Restricted() {
+		s.checks = new(kafka.Checks)
+	}
+	return s.checks
 }
 
 // Do implements kafka.Session.
@@ -144,6 +162,11 @@ func (s *kafkaSession) Do(call *kafka.Call) (_ *fasthttp.Response, debt time.Dur
 // Allows implements kafka.Session.
 func (s *kafkaSession) Allows(class wire.Class) bool {
 	return s.ex.cluster != nil && auth.Allow(s.gateway.book.Snapshot(), &s.ex.principal, s.ex.cluster, class) == nil
+}
+
+// AllowsNeed implements kafka.Session.
+func (s *kafkaSession) AllowsNeed(n restrict.Need) bool {
+	return s.ex.cluster != nil && auth.AllowNeed(&s.ex.principal, s.ex.cluster, n) == nil
 }
 
 // PayloadLimit implements kafka.Session.

@@ -9,6 +9,7 @@ import (
 
 	"github.com/queengate/queengate/internal/httpkit"
 	"github.com/queengate/queengate/internal/tracing"
+	"github.com/queengate/queengate/proxy/auth"
 	"github.com/queengate/queengate/proxy/internal/upstream"
 	"github.com/queengate/queengate/quota"
 	"github.com/queengate/queengate/wire"
@@ -40,7 +41,11 @@ func (g *Gateway) parseNext(ex *exchange, query []byte) *wire.Error {
 func (g *Gateway) admitNext(ex *exchange) *nextPop {
 	n := ex.next
 	ex.next = nil
-	if n == nil || authorize(g.book.Snapshot(), &ex.principal, ex.cluster, n.Route) != nil {
+	if n == nil || checkCluster(ex.cluster, n.Route) != nil {
+		return nil
+	}
+	// checkAccess has checked the pop of a restricted principal.
+	if !ex.principal.Restricted() && auth.Allow(g.book.Snapshot(), &ex.principal, ex.cluster, n.Route.Class) != nil {
 		return nil
 	}
 	n.ask = quota.Ask{Cost: n.Route.Cost, Key: ex.principal.Key}
@@ -104,7 +109,7 @@ func (g *Gateway) becomePop(ex *exchange, length int) {
 	n := ex.next
 	g.finish(ex, fasthttp.StatusOK, "", "", length)
 	ex.next, ex.route, ex.params, ex.pop = nil, n.Route, n.Params, n.Query
-	ex.span, ex.requirements, ex.shared = tracing.Span{}, nil, false
+	ex.span, ex.requirements, ex.needs, ex.shared = tracing.Span{}, nil, nil, false
 	ex.bytesIn, ex.metered, ex.meteredBytes = 0, false, 0
 	ex.routeByURL()
 }

@@ -38,7 +38,7 @@ func (p *parkedRequest) Expires() time.Time { return p.principal.Ends }
 func (p *parkedRequest) Recheck(snap *plans.Snapshot, now time.Time) (renewed bool, _ *wire.Error) {
 	g, ex := p.conn.gateway, &p.conn.ex
 	if snap.ClusterByID(p.cluster.ID) == p.cluster && g.verifier.Stands(snap, &p.principal, p.cluster.TenantID, now) &&
-		authorize(snap, &p.principal, p.cluster, ex.route) == nil {
+		ex.authorize(snap, &p.principal, p.cluster) == nil {
 		return false, nil
 	}
 	again := exchange{start: now, headers: ex.headers, client: ex.client, route: ex.route}
@@ -52,7 +52,10 @@ func (p *parkedRequest) Recheck(snap *plans.Snapshot, now time.Time) (renewed bo
 	if cluster.ID != p.cluster.ID {
 		return false, &wire.Error{Code: wire.ClusterUnknown} // another cluster has its name now
 	}
-	if e := authorize(snap, &again.principal, cluster, ex.route); e != nil {
+	if again.principal.Restricted() && !ex.principal.Restricted() && ex.hasNamesInBody() {
+		return false, errRulesChanged
+	}
+	if e := ex.authorize(snap, &again.principal, cluster); e != nil {
 		return false, e
 	}
 	p.cluster, p.principal = cluster, again.principal

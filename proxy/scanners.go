@@ -66,6 +66,9 @@ func measure(ex *exchange, body []byte) (quota.Ask, *wire.Error) {
 	ex.routeByURL()
 	if scan := scanners[ex.route.Op]; scan != nil {
 		ask, err := scan(ex, ask, body)
+		if err == nil && ex.principal.Restricted() {
+			return ask, ex.checkBodyNames(ask.Pairs, body)
+		}
 		return ask, wire.AsError(err)
 	}
 	ask.Transient = ex.route.Op == wire.OpEphemeralPop

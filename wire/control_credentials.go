@@ -8,30 +8,40 @@ import (
 
 // APIKey is a credential for the queues of one cluster.
 type APIKey struct {
-	ID           uuid.UUID  `json:"id"`
-	Key          string     `json:"key,omitzero" etag:"-" doc:"The secret. Returned only when the key is created."`
-	PublicID     string     `json:"public_id"`
-	Name         string     `json:"name"`
-	Status       string     `json:"status" enum:"active,pending,expired,revoked"`
-	Scopes       []string   `json:"scopes"`
-	AllowedCIDRs []string   `json:"allowed_cidrs"`
-	Limits       Limits     `json:"limits"`
-	RotatedFrom  uuid.UUID  `json:"rotated_from,omitzero"`
-	NotBefore    *time.Time `json:"not_before"`
-	ExpiresAt    *time.Time `json:"expires_at"`
-	RevokedAt    *time.Time `json:"revoked_at"`
-	LastUsedAt   *time.Time `json:"last_used_at" etag:"-"`
-	CreatedAt    time.Time  `json:"created_at"`
+	ID           uuid.UUID    `json:"id"`
+	Key          string       `json:"key,omitzero" etag:"-" doc:"The secret. Returned only when the key is created."`
+	PublicID     string       `json:"public_id"`
+	Name         string       `json:"name"`
+	Status       string       `json:"status" enum:"active,pending,expired,revoked"`
+	Scopes       []string     `json:"scopes"`
+	Only         *Restriction `json:"only,omitzero"`
+	AllowedCIDRs []string     `json:"allowed_cidrs"`
+	Limits       Limits       `json:"limits"`
+	RotatedFrom  uuid.UUID    `json:"rotated_from,omitzero"`
+	NotBefore    *time.Time   `json:"not_before"`
+	ExpiresAt    *time.Time   `json:"expires_at"`
+	RevokedAt    *time.Time   `json:"revoked_at"`
+	LastUsedAt   *time.Time   `json:"last_used_at" etag:"-"`
+	CreatedAt    time.Time    `json:"created_at"`
 }
 
 // APIKeyCreate creates an API key.
 type APIKeyCreate struct {
-	Name         string     `json:"name" format:"label"`
-	Scopes       []string   `json:"scopes" minItems:"1" enum:"produce,consume,admin,read,read:payload"`
-	NotBefore    *time.Time `json:"not_before,omitzero"`
-	ExpiresAt    *time.Time `json:"expires_at,omitzero"`
-	AllowedCIDRs []string   `json:"allowed_cidrs,omitzero" maxItems:"64" doc:"Networks or addresses. Empty allows all."`
-	Limits       Limits     `json:"limits,omitzero" doc:"max_req_per_sec, req_burst, max_msgs_per_sec and msgs_burst."`
+	Name         string       `json:"name" format:"label"`
+	Scopes       []string     `json:"scopes" minItems:"1" enum:"produce,consume,admin,read,read:payload"`
+	Only         *Restriction `json:"only,omitzero" doc:"Restricts the key to some queues and KV namespaces. Not with the admin scope."`
+	NotBefore    *time.Time   `json:"not_before,omitzero"`
+	ExpiresAt    *time.Time   `json:"expires_at,omitzero"`
+	AllowedCIDRs []string     `json:"allowed_cidrs,omitzero" maxItems:"64" doc:"Networks or addresses. Empty allows all."`
+	Limits       Limits       `json:"limits,omitzero" doc:"max_req_per_sec, req_burst, max_msgs_per_sec and msgs_burst."`
+}
+
+// Restriction limits a key or an issuer's rule to some names. A pattern is a name, or a prefix followed by "*". An omitted list
+// allows nothing.
+type Restriction struct {
+	Produce []string `json:"produce,omitempty" maxItems:"32" doc:"Queues to push to: names, or prefixes followed by *, of up to 128 bytes."`
+	Consume []string `json:"consume,omitempty" maxItems:"32" doc:"Queues to consume from, in the same form."`
+	KV      []string `json:"kv,omitempty" maxItems:"32" doc:"KV namespaces, in the same form. Locks are in queen-locks."`
 }
 
 // APIKeyPatch changes a key's own limits.
@@ -90,11 +100,12 @@ type IssuerPatch struct {
 
 // ClaimRule grants roles or scopes to tokens whose claim has a value.
 type ClaimRule struct {
-	Claim    any      `json:"claim" doc:"A claim name, or a list of names that leads into nested objects."`
-	Value    string   `json:"value"`
-	Roles    []string `json:"roles,omitzero" enum:"admin,producer,consumer,viewer"`
-	Scopes   []string `json:"scopes,omitzero" enum:"produce,consume,admin,read,read:payload"`
-	Clusters []string `json:"clusters,omitzero" doc:"Slugs. Default: all clusters of the tenant."`
+	Claim    any          `json:"claim" doc:"A claim name, or a list of names that leads into nested objects."`
+	Value    string       `json:"value"`
+	Roles    []string     `json:"roles,omitzero" enum:"admin,producer,consumer,viewer"`
+	Scopes   []string     `json:"scopes,omitzero" enum:"produce,consume,admin,read,read:payload"`
+	Clusters []string     `json:"clusters,omitzero" doc:"Slugs. Default: all clusters of the tenant."`
+	Only     *Restriction `json:"only,omitzero" doc:"Restricts these roles and scopes to some queues and KV namespaces. Not with admin."`
 }
 
 // TokenCutoff revokes the tokens that were issued before a time.

@@ -137,6 +137,11 @@ func TestKeys(t *testing.T) {
 	c.ok("keys", "revoke", c.cluster, rotated.PublicID, "--yes")
 	c.eventually("401 ", "push", "orders", "1", "--key", rotated.Key)
 
+	limited := c.ok("keys", "create", c.cluster, "team", "--only-produce", "orders,team.*", "--only-kv", "team")
+	c.prints("produce:orders,produce:team.*,kv:team", "keys", "list", c.cluster)
+	c.eventually("1 queued", "push", "orders", "1", "--key", limited)
+	c.fails(`may not produce to queue "other"`, "push", "other", "1", "--key", limited)
+
 	scoped := decode[wire.OperatorKey](c, "operator-keys", "create", c.cluster, "--scopes", "plans")
 	c.prints("free", "plans", "list", "--operator-key", scoped.Key)
 	c.fails("403 ", "users", "list", "--operator-key", scoped.Key)

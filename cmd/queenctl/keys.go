@@ -11,14 +11,29 @@ import (
 )
 
 var (
-	keyTable = table[wire.APIKey]{"KEY NAME STATUS SCOPES NETWORKS LIMITS EXPIRES LAST-USED", func(k wire.APIKey) row {
+	keyTable = table[wire.APIKey]{"KEY NAME STATUS SCOPES NETWORKS LIMITS EXPIRES LAST-USED ONLY", func(k wire.APIKey) row {
 		maps.DeleteFunc(k.Limits, func(_ string, value *float64) bool { return value == nil })
-		return row{k.PublicID, k.Name, k.Status, k.Scopes, k.AllowedCIDRs, formatLimits(k.Limits), k.ExpiresAt, k.LastUsedAt}
+		return row{k.PublicID, k.Name, k.Status, k.Scopes, k.AllowedCIDRs, formatLimits(k.Limits), k.ExpiresAt, k.LastUsedAt, formatRestriction(k.Only)}
 	}}
 	operatorKeyTable = table[wire.OperatorKey]{"KEY NAME STATUS SCOPES EXPIRES", func(k wire.OperatorKey) row {
 		return row{k.PublicID, k.Name, k.Status, k.Scopes, k.ExpiresAt}
 	}}
 )
+
+// formatRestriction returns a list such as produce:orders,consume:billing.*.
+func formatRestriction(only *wire.Restriction) (entries []string) {
+	add := func(list string, patterns []string) {
+		for _, pattern := range patterns {
+			entries = append(entries, list+":"+pattern)
+		}
+	}
+	if only != nil {
+		add("produce", only.Produce)
+		add("consume", only.Consume)
+		add("kv", only.KV)
+	}
+	return entries
+}
 
 const expiresHelp = "`time` of expiry, or a lifetime such as 90d"
 
@@ -38,10 +53,14 @@ func (a *app) createKeyCommand() *cobra.Command {
 	var (
 		in     wire.APIKeyCreate
 		limits []string
+		only   wire.Restriction
 	)
 	cmd := command(a.admin, "create CLUSTER NAME", "Create an API key and print its secret",
 		func(ctx context.Context, c *control.Client, args []string) (err error) {
 			in.Name = args[1]
+			if only.Produce != nil || only.Consume != nil || only.KV != nil {
+				in.Only = &only
+			}
 			if in.Limits, err = assign(in.Limits, limits, parseLimit); err != nil {
 				return err
 			}
@@ -53,6 +72,9 @@ func (a *app) createKeyCommand() *cobra.Command {
 		}, a.clusterNames())
 	f := cmd.Flags()
 	f.StringSliceVar(&in.Scopes, "scopes", []string{"produce", "consume", "read"}, "`list` of produce, consume, read, read:payload, admin")
+	f.StringSliceVar(&only.Produce, "only-produce", nil, "restrict the key; it may push to these `queues` (names, or prefixes followed by *)")
+	f.StringSliceVar(&only.Consume, "only-consume", nil, "restrict the key; it may consume from these `queues`")
+	f.StringSliceVar(&only.KV, "only-kv", nil, "restrict the key; it may use these KV `namespaces`")
 	f.Var(ifGiven(&in.ExpiresAt, parseFuture), "expires", expiresHelp)
 	f.StringSliceVar(&in.AllowedCIDRs, "cidr", nil, "`networks` that may use the key")
 	f.StringArrayVar(&limits, "limit", nil, "a rate or burst of the key itself: `NAME=VALUE` (repeatable)")

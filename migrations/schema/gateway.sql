@@ -72,6 +72,7 @@ CREATE TABLE queengate.api_keys (
     max_msgs_per_sec queengate.rate,
     msgs_burst queengate.rate,
     limited_as uuid,
+    restricted jsonb,
     UNIQUE (hash),
     UNIQUE (public_id),
     PRIMARY KEY (id),
@@ -82,13 +83,14 @@ CREATE TABLE queengate.api_keys (
     CHECK (expires_at >= not_before),
     CHECK (octet_length(hash) = 32),
     CHECK (public_id ~ '^[0-9A-Za-z]{8}$'::text),
-    CHECK (cardinality(scopes) > 0 AND scopes <@ ARRAY['produce'::text, 'consume'::text, 'admin'::text, 'read'::text, 'read:payload'::text])
+    CHECK (restricted IS NULL OR scopes = '{}'::text[] AND NOT restricted ? 'roles'::text AND queengate.valid_restricted_grant(restricted)),
+    CHECK ((cardinality(scopes) > 0 OR restricted IS NOT NULL) AND scopes <@ ARRAY['produce'::text, 'consume'::text, 'admin'::text, 'read'::text, 'read:payload'::text])
 );
 CREATE INDEX api_keys_cluster ON queengate.api_keys USING btree (cluster_id);
 CREATE INDEX api_keys_rotated ON queengate.api_keys USING btree (rotated_from) WHERE (rotated_from IS NOT NULL);
-CREATE TRIGGER a_lock BEFORE INSERT OR DELETE OR UPDATE OF id, cluster_id, name, public_id, hash, scopes, not_before, expires_at, allowed_cidrs, revoked_at, max_req_per_sec, req_burst, max_msgs_per_sec, msgs_burst ON queengate.api_keys FOR EACH STATEMENT EXECUTE FUNCTION queengate.lock_changes_first();
+CREATE TRIGGER a_lock BEFORE INSERT OR DELETE OR UPDATE OF id, cluster_id, name, public_id, hash, scopes, not_before, expires_at, allowed_cidrs, revoked_at, max_req_per_sec, req_burst, max_msgs_per_sec, msgs_burst, restricted ON queengate.api_keys FOR EACH STATEMENT EXECUTE FUNCTION queengate.lock_changes_first();
 CREATE TRIGGER keep_usage_labels AFTER DELETE ON queengate.api_keys FOR EACH ROW EXECUTE FUNCTION queengate.keep_usage_labels();
-CREATE TRIGGER z_log AFTER INSERT OR DELETE OR UPDATE OF id, cluster_id, name, public_id, hash, scopes, not_before, expires_at, allowed_cidrs, revoked_at, max_req_per_sec, req_burst, max_msgs_per_sec, msgs_burst ON queengate.api_keys FOR EACH ROW EXECUTE FUNCTION queengate.log_change('key', 'id');
+CREATE TRIGGER z_log AFTER INSERT OR DELETE OR UPDATE OF id, cluster_id, name, public_id, hash, scopes, not_before, expires_at, allowed_cidrs, revoked_at, max_req_per_sec, req_burst, max_msgs_per_sec, msgs_burst, restricted ON queengate.api_keys FOR EACH ROW EXECUTE FUNCTION queengate.log_change('key', 'id');
 
 CREATE TABLE queengate.billable_usage (
     history_id bigint NOT NULL,
@@ -933,31 +935,9 @@ CREATE OR REPLACE FUNCTION queengate.valid_claim_rule(p_rule jsonb)
  IMMUTABLE PARALLEL SAFE
  SET search_path TO 'pg_catalog', 'pg_temp'
 AS $function$
-    SELECT CASE WHEN jsonb_typeof(p_rule) <> 'object' THEN false ELSE
-        p_rule - ARRAY['claim', 'value', 'roles', 'scopes', 'clusters'] = '{}'
-        AND CASE jsonb_typeof(p_rule -> 'claim')
-            WHEN 'string' THEN length(p_rule ->> 'claim') BETWEEN 1 AND 200
-            WHEN 'array' THEN jsonb_array_length(p_rule -> 'claim') BETWEEN 1 AND 8 AND NOT EXISTS (
-                SELECT FROM jsonb_array_elements(p_rule -> 'claim') AS e(name)
-                WHERE jsonb_typeof(e.name) <> 'string' OR length(e.name #>> '{}') NOT BETWEEN 1 AND 200)
-            ELSE false
-        END
-        AND coalesce(jsonb_typeof(p_rule -> 'value') = 'string' AND length(p_rule ->> 'value') BETWEEN 1 AND 512, false)
-        AND CASE jsonb_typeof(p_rule -> 'roles')
-            WHEN 'array' THEN p_rule -> 'roles' <@ '["admin", "producer", "consumer", "viewer"]'
-            ELSE p_rule -> 'roles' IS NULL
-        END
-        AND CASE jsonb_typeof(p_rule -> 'scopes')
-            WHEN 'array' THEN p_rule -> 'scopes' <@ '["produce", "consume", "admin", "read", "read:payload"]'
-            ELSE p_rule -> 'scopes' IS NULL
-        END
-        AND coalesce(p_rule -> 'roles', '[]') || coalesce(p_rule -> 'scopes', '[]') <> '[]'
-        AND CASE jsonb_typeof(p_rule -> 'clusters')
-            WHEN 'array' THEN jsonb_array_length(p_rule -> 'clusters') BETWEEN 1 AND 64 AND NOT EXISTS (
-                SELECT FROM jsonb_array_elements(p_rule -> 'clusters') AS e(slug)
-                WHERE jsonb_typeof(e.slug) <> 'string' OR e.slug #>> '{}' !~ '^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$')
-            ELSE p_rule -> 'clusters' IS NULL
-        END
+    SELECT CASE WHEN p_rule -> 'restricted' IS NULL THEN queengate.valid_unrestricted_rule(p_rule)
+        WHEN p_rule ?| ARRAY['roles', 'scopes'] OR NOT queengate.valid_restricted_grant(p_rule -> 'restricted') THEN false
+        ELSE queengate.valid_unrestricted_rule(p_rule - 'restricted' || ((p_rule -> 'restricted') - 'only'))
     END
 $function$;
 
@@ -1017,4 +997,58 @@ AS $function$
                 'body', 'retention', 'parked', 'storage', 'month', 'kv_reads', 'kv_writes', 'kv_rows', 'kv_bytes', 'timers',
                 'timer_horizon', 'stream_queries', 'eph_bytes', 'eph_queues', 'groups')
            OR e.value NOT IN ('"enforce"', '"shadow"', '"off"'))
+$function$;
+
+CREATE OR REPLACE FUNCTION queengate.valid_restricted_grant(p_grant jsonb)
+ RETURNS boolean
+ LANGUAGE sql
+ IMMUTABLE PARALLEL SAFE
+ SET search_path TO 'pg_catalog', 'pg_temp'
+AS $function$
+    SELECT CASE WHEN jsonb_typeof(p_grant -> 'only') IS DISTINCT FROM 'object' THEN false ELSE
+        p_grant - 'only' <@ '{"scopes": ["produce", "consume", "read", "read:payload"], "roles": ["producer", "consumer", "viewer"]}'
+        AND coalesce(p_grant -> 'roles', '[]') || coalesce(p_grant -> 'scopes', '[]') <> '[]'
+        AND NOT EXISTS (
+            SELECT FROM jsonb_each(p_grant -> 'only') AS l (name, patterns)
+            WHERE CASE WHEN l.name NOT IN ('produce', 'consume', 'kv') OR jsonb_typeof(l.patterns) <> 'array' THEN true ELSE
+                jsonb_array_length(l.patterns) > 32 OR EXISTS (
+                    SELECT FROM jsonb_array_elements(l.patterns) AS e (pattern)
+                    WHERE jsonb_typeof(e.pattern) <> 'string' OR octet_length(e.pattern #>> '{}') NOT BETWEEN 1 AND 128
+                       OR e.pattern #>> '{}' ~ '[*].')
+            END)
+    END
+$function$;
+
+CREATE OR REPLACE FUNCTION queengate.valid_unrestricted_rule(p_rule jsonb)
+ RETURNS boolean
+ LANGUAGE sql
+ IMMUTABLE PARALLEL SAFE
+ SET search_path TO 'pg_catalog', 'pg_temp'
+AS $function$
+    SELECT CASE WHEN jsonb_typeof(p_rule) <> 'object' THEN false ELSE
+        p_rule - ARRAY['claim', 'value', 'roles', 'scopes', 'clusters'] = '{}'
+        AND CASE jsonb_typeof(p_rule -> 'claim')
+            WHEN 'string' THEN length(p_rule ->> 'claim') BETWEEN 1 AND 200
+            WHEN 'array' THEN jsonb_array_length(p_rule -> 'claim') BETWEEN 1 AND 8 AND NOT EXISTS (
+                SELECT FROM jsonb_array_elements(p_rule -> 'claim') AS e(name)
+                WHERE jsonb_typeof(e.name) <> 'string' OR length(e.name #>> '{}') NOT BETWEEN 1 AND 200)
+            ELSE false
+        END
+        AND coalesce(jsonb_typeof(p_rule -> 'value') = 'string' AND length(p_rule ->> 'value') BETWEEN 1 AND 512, false)
+        AND CASE jsonb_typeof(p_rule -> 'roles')
+            WHEN 'array' THEN p_rule -> 'roles' <@ '["admin", "producer", "consumer", "viewer"]'
+            ELSE p_rule -> 'roles' IS NULL
+        END
+        AND CASE jsonb_typeof(p_rule -> 'scopes')
+            WHEN 'array' THEN p_rule -> 'scopes' <@ '["produce", "consume", "admin", "read", "read:payload"]'
+            ELSE p_rule -> 'scopes' IS NULL
+        END
+        AND coalesce(p_rule -> 'roles', '[]') || coalesce(p_rule -> 'scopes', '[]') <> '[]'
+        AND CASE jsonb_typeof(p_rule -> 'clusters')
+            WHEN 'array' THEN jsonb_array_length(p_rule -> 'clusters') BETWEEN 1 AND 64 AND NOT EXISTS (
+                SELECT FROM jsonb_array_elements(p_rule -> 'clusters') AS e(slug)
+                WHERE jsonb_typeof(e.slug) <> 'string' OR e.slug #>> '{}' !~ '^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$')
+            ELSE p_rule -> 'clusters' IS NULL
+        END
+    END
 $function$;

@@ -6,6 +6,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/queengate/queengate/plans"
+	"github.com/queengate/queengate/proxy/internal/restrict"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -114,17 +115,8 @@ func SeesPayloads(snap *plans.Snapshot, p *Principal, c *plans.Cluster) bool {
 
 // holds decides whether the principal has on the cluster what is asked for; nil or wire.Forbidden.
 func (p *Principal) holds(snap *plans.Snapshot, c *plans.Cluster, need grant) error {
-	if p.Key != nil {
-		if p.Key.Cluster.ID != c.ID {
-			return errOtherCluster
-		}
-		if !p.Key.Scopes.Has(need.scopes) {
-			return errNoScope
-		}
-		return nil
-	}
-	if p.Foreign != nil {
-		return p.Foreign.allow(c, need)
+	if p.Key != nil || p.Foreign != nil {
+		return p.holdsNamed(c, need, restrict.Need{List: restrict.Unrestricted})
 	}
 	if p.Cluster != uuid.Nil && p.Cluster != c.ID {
 		return errOtherCluster
@@ -140,19 +132,6 @@ func (p *Principal) holds(snap *plans.Snapshot, c *plans.Cluster, need grant) er
 		return errNoRole
 	}
 	return nil
-}
-
-// allow decides by what all rules that the token meets give together.
-func (f *Foreign) allow(c *plans.Cluster, need grant) error {
-	if f.Issuer.Tenant != c.TenantID {
-		return errOtherCluster
-	}
-	for _, r := range f.Rules {
-		if r.Covers(c) && (r.Scopes.Has(need.scopes) || rolesOf(r.Roles...)&need.roles != 0) {
-			return nil
-		}
-	}
-	return errNoRule
 }
 
 // issuedBefore reports whether a token came into being before an instant, zero being none. One that does not say when is

@@ -28,7 +28,10 @@ func issuerRoutes() []route {
 	)
 }
 
-const selectIssuers = "SELECT * FROM queengate.issuers WHERE tenant_id = $1"
+const selectIssuers = `SELECT id, name, issuer, jwks_url, audience, algorithms, active, created_at,
+		ARRAY(SELECT rule - 'restricted' || coalesce(rule -> 'restricted', '{}')
+			FROM jsonb_array_elements(i.rules) WITH ORDINALITY r (rule, n) ORDER BY n) AS rules
+	FROM queengate.issuers i WHERE tenant_id = $1`
 
 func listIssuers(c *call) (wire.List[wire.Issuer], error) {
 	return list[wire.Issuer](c, listing{sql: selectIssuers, args: []any{c.tenant}, key: "name"})
@@ -40,8 +43,12 @@ func getIssuer(c *call) (wire.Issuer, error) {
 
 func putIssuer(c *call, in wire.IssuerConfig) (wire.Issuer, error) {
 	name := c.r.PathValue("issuer")
+	rules, err := storedRules(in.Rules)
+	if err != nil {
+		return wire.Issuer{}, err
+	}
 	bad, err := value[*int](c, "rules", `SELECT min(n) - 1 FROM jsonb_array_elements($1) WITH ORDINALITY r (rule, n)
-		WHERE NOT queengate.valid_claim_rule(rule)`, in.Rules)
+		WHERE NOT queengate.valid_claim_rule(rule)`, rules)
 	if bad != nil {
 		err = badField(fmt.Sprintf("rules[%d]", *bad),
 			"expected a claim (a name or up to 8 nested names), a value, at least one role or scope, and optionally 1 to 64 cluster slugs")
@@ -49,7 +56,7 @@ func putIssuer(c *call, in wire.IssuerConfig) (wire.Issuer, error) {
 	e := edit{c, err}
 	e.set(true, "name", "SELECT $1::queengate.slug", name)
 	e.set(true, "", "SELECT queengate.set_issuer($1, $2, $3, $4, $5, nullif($6, ''), coalesce($7::text[], '{RS256,ES256,EdDSA}'))",
-		c.tenant, name, in.Issuer, in.Audience, in.Rules, in.JWKSURL, in.Algorithms)
+		c.tenant, name, in.Issuer, in.Audience, rules, in.JWKSURL, in.Algorithms)
 	if e.err == nil && in.Active != nil {
 		return patchIssuer(c, wire.IssuerPatch{Active: *in.Active})
 	}

@@ -28,7 +28,8 @@ func keyRoutes() []route {
 }
 
 const (
-	selectKeys = `SELECT id, public_id, name, scopes, allowed_cidrs, rotated_from, revoked_at, last_used_at, created_at,
+	selectKeys = `SELECT id, public_id, name, allowed_cidrs, rotated_from, revoked_at, last_used_at, created_at,
+			coalesce(restricted -> 'scopes', to_jsonb(scopes)) AS scopes, restricted -> 'only' AS "only",
 			nullif(not_before, '-infinity') AS not_before, nullif(expires_at, 'infinity') AS expires_at,
 			CASE WHEN revoked_at IS NOT NULL THEN 'revoked' WHEN expires_at <= now() THEN 'expired'
 				WHEN not_before > now() THEN 'pending' ELSE 'active' END AS status,
@@ -56,15 +57,15 @@ func createKey(c *call, in wire.APIKeyCreate) (wire.APIKey, error) {
 	if err != nil {
 		return wire.APIKey{}, err
 	}
-	if err := cmp.Or(checkYear("not_before", in.NotBefore), checkExpiry(in.ExpiresAt)); err != nil {
+	if err := cmp.Or(checkYear("not_before", in.NotBefore), checkExpiry(in.ExpiresAt), checkRestriction("only", in.Only, in.Scopes)); err != nil {
 		return wire.APIKey{}, err
 	}
 	if in.NotBefore != nil && in.ExpiresAt != nil && !in.ExpiresAt.After(*in.NotBefore) {
 		return wire.APIKey{}, badField("expires_at", "must be after not_before")
 	}
 	return mintKey(c, func(hash []byte, publicID string) error {
-		id, err := value[uuid.UUID](c, "", "SELECT queengate.issue_api_key($1, $2, $3, $4, $5, $6, $7, $8)",
-			c.cluster, in.Name, hash, publicID, in.Scopes, in.NotBefore, in.ExpiresAt, networks)
+		id, err := value[uuid.UUID](c, "", "SELECT queengate.issue_api_key($1, $2, $3, $4, $5, $6, $7, $8, $9)",
+			c.cluster, in.Name, hash, publicID, in.Scopes, in.NotBefore, in.ExpiresAt, networks, in.Only)
 		if err != nil {
 			return err
 		}

@@ -15,9 +15,10 @@ END
 $$;
 
 -- issue_api_key registers a key. Without a public id (the older format has none) one is derived from the hash.
+-- With p_only the key is restricted, and its scopes are stored with those lists.
 CREATE OR REPLACE FUNCTION queengate.issue_api_key(
     p_cluster uuid, p_name text, p_hash bytea, p_public_id text, p_scopes text[],
-    p_not_before timestamptz DEFAULT NULL, p_expires_at timestamptz DEFAULT NULL, p_allowed_cidrs cidr[] DEFAULT NULL)
+    p_not_before timestamptz, p_expires_at timestamptz, p_allowed_cidrs cidr[], p_only jsonb)
     RETURNS uuid
 LANGUAGE plpgsql
 SECURITY DEFINER SET search_path = pg_catalog, pg_temp
@@ -35,14 +36,27 @@ BEGIN
     IF p_expires_at <= now() THEN
         RAISE EXCEPTION 'the key would be born expired' USING ERRCODE = 'invalid_parameter_value';
     END IF;
-    INSERT INTO queengate.api_keys (cluster_id, name, public_id, hash, scopes, not_before, expires_at, allowed_cidrs)
-        VALUES (p_cluster, p_name, v_public, p_hash, queengate.check_scopes(p_scopes), p_not_before, p_expires_at, p_allowed_cidrs)
+    INSERT INTO queengate.api_keys (cluster_id, name, public_id, hash, scopes, not_before, expires_at, allowed_cidrs, restricted)
+        VALUES (p_cluster, p_name, v_public, p_hash, CASE WHEN p_only IS NULL THEN queengate.check_scopes(p_scopes) ELSE '{}' END,
+            p_not_before, p_expires_at, p_allowed_cidrs,
+            CASE WHEN p_only IS NOT NULL THEN jsonb_build_object('scopes', queengate.check_scopes(p_scopes), 'only', p_only) END)
         RETURNING id INTO v_id;
     PERFORM queengate.audit(v_cluster.tenant_id, p_cluster, 'api_key_issued', v_id::text, jsonb_build_object(
         'public_id', v_public, 'name', p_name, 'scopes', queengate.check_scopes(p_scopes), 'not_before', p_not_before,
-        'expires_at', p_expires_at, 'allowed_cidrs', p_allowed_cidrs));
+        'expires_at', p_expires_at, 'allowed_cidrs', p_allowed_cidrs) || jsonb_strip_nulls(jsonb_build_object('only', p_only)));
     RETURN v_id;
 END
+$$;
+
+-- For an unrestricted key.
+CREATE OR REPLACE FUNCTION queengate.issue_api_key(
+    p_cluster uuid, p_name text, p_hash bytea, p_public_id text, p_scopes text[],
+    p_not_before timestamptz DEFAULT NULL, p_expires_at timestamptz DEFAULT NULL, p_allowed_cidrs cidr[] DEFAULT NULL)
+    RETURNS uuid
+LANGUAGE sql
+SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$
+    SELECT queengate.issue_api_key(p_cluster, p_name, p_hash, p_public_id, p_scopes, p_not_before, p_expires_at, p_allowed_cidrs, NULL)
 $$;
 
 -- api_key returns a key of that cluster that is not revoked, or raises: an id alone must not reach another cluster's key.
@@ -116,8 +130,8 @@ BEGIN
 END
 $$;
 
--- rotate_api_key mints a twin with the same name, scopes, addresses and limits, which both have together, and lets the old key
--- live for p_overlap more (never longer than it would have). Without p_expires_at the twin lives as long as the old key was meant to.
+-- rotate_api_key creates a key with the same name, scopes, restriction, addresses and limits, which both keys share. The old key
+-- stays valid for p_overlap, but not beyond its expiry. Without p_expires_at the new key gets the old one's lifetime.
 CREATE OR REPLACE FUNCTION queengate.rotate_api_key(
     p_cluster uuid, p_key uuid, p_hash bytea, p_public_id text, p_overlap interval DEFAULT '1 day',
     p_expires_at timestamptz DEFAULT NULL) RETURNS uuid
@@ -142,7 +156,9 @@ BEGIN
         RAISE EXCEPTION 'the overlap must be within 0 and 90 days' USING ERRCODE = 'invalid_parameter_value';
     END IF;
     v_expires := coalesce(p_expires_at, now() + (v_old.expires_at - greatest(v_old.created_at, v_old.not_before)));
-    v_id := queengate.issue_api_key(p_cluster, v_old.name, p_hash, p_public_id, v_old.scopes, NULL, v_expires, v_old.allowed_cidrs);
+    v_id := queengate.issue_api_key(p_cluster, v_old.name, p_hash, p_public_id,
+        v_old.scopes || ARRAY(SELECT jsonb_array_elements_text(v_old.restricted -> 'scopes')), NULL, v_expires, v_old.allowed_cidrs,
+        v_old.restricted -> 'only');
     UPDATE queengate.api_keys SET (rotated_from, limited_as, max_req_per_sec, req_burst, max_msgs_per_sec, msgs_burst)
         = (p_key, coalesce(v_old.limited_as, p_key), v_old.max_req_per_sec, v_old.req_burst, v_old.max_msgs_per_sec, v_old.msgs_burst) WHERE id = v_id;
     UPDATE queengate.api_keys SET expires_at = least(expires_at, now() + p_overlap) WHERE id = p_key;

@@ -35,11 +35,11 @@ func init() {
 		kmsg.DescribeConfigs: {0, 4, typed((*conn).describeConfigs)},
 
 		// Versions below 3 cannot carry today's record format, but librdkafka 2.0 compresses only if they are listed.
-		kmsg.Produce:        {0, 8, typed((*conn).produce)},
+		kmsg.Produce:        {0, 8, typed((*conn).produceChecked)},
 		kmsg.InitProducerID: {0, 4, typed((*conn).initProducerID)},
 
 		kmsg.Fetch:          {4, 13, typed((*conn).fetch)},
-		kmsg.JoinGroup:      {0, 7, typed((*conn).joinGroup)},
+		kmsg.JoinGroup:      {0, 7, typed((*conn).joinChecked)},
 		kmsg.SyncGroup:      {0, 5, typed((*conn).syncGroup)},
 		kmsg.Heartbeat:      {0, 4, forwarded(kafkawire.Heartbeat)},
 		kmsg.LeaveGroup:     {0, 4, forwarded(kafkawire.LeaveGroup)},
@@ -67,6 +67,9 @@ func typed[Request kmsg.Request](handle func(*conn, Request) kmsg.Response) func
 // forwarded returns the handler of a request that a broker answers at once.
 func forwarded(route *wire.Route) func(*conn, kmsg.Request) kmsg.Response {
 	return func(c *conn, req kmsg.Request) kmsg.Response {
+		if c.checks != nil {
+			return c.forwardChecked(route, req)
+		}
 		resp, r := c.do(&Call{Route: route, Body: kafkawire.AppendRequest(nil, c.from, req)})
 		if r != nil {
 			return c.refuse(req, r)
@@ -78,7 +81,12 @@ func forwarded(route *wire.Route) func(*conn, kmsg.Request) kmsg.Response {
 
 // ask is for a request whose response the gateway must change. The caller releases the memory that is reserved for the response.
 func (c *conn) ask(route *wire.Route, req kmsg.Request) (_ kmsg.Response, reserved *capacity.Buffer, _ *refusal) {
-	encoded, r := c.do(&Call{Route: route, Body: kafkawire.AppendRequest(nil, c.from, req)})
+	denied := c.removeDenied(route, req)
+	call := &Call{Route: route, Body: kafkawire.AppendRequest(nil, c.from, req)}
+	if route == kafkawire.Fetch {
+		call.Cost.Cost = wire.CostDelivery
+	}
+	encoded, r := c.do(call)
 	if r != nil {
 		return nil, nil, r
 	}
@@ -90,6 +98,7 @@ func (c *conn) ask(route *wire.Route, req kmsg.Request) (_ kmsg.Response, reserv
 		reserved.Release()
 		return nil, nil, brokenResponse(err)
 	}
+	c.addDenied(resp, denied)
 	return resp, reserved, nil
 }
 

@@ -79,6 +79,8 @@ func (c *conn) describeConfigs(req *kmsg.DescribeConfigsRequest) kmsg.Response {
 		case r != nil:
 			out.ErrorCode, out.ErrorMessage = r.topicError(), r.message()
 		case resource.ResourceType != kmsg.ConfigResourceTypeTopic: // the node has no settings to show
+		case c.denies(kafkawire.Topics, resource.ResourceName):
+			out.ErrorCode = kerr.TopicAuthorizationFailed.Code
 		case i < 0:
 			out.ErrorCode = kerr.UnknownTopicOrPartition.Code
 		default:

@@ -10,6 +10,7 @@ import (
 	"io"
 	"net"
 	"net/netip"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -59,8 +60,9 @@ type conn struct {
 
 	// Of the current request.
 	start  time.Time
-	header []byte // of its response, starting with room for the size
-	ending error  // closes the connection after the response
+	header []byte  // of its response, starting with room for the size
+	ending error   // closes the connection after the response
+	checks *Checks // nil unless the credential is restricted and the handler checks topics
 
 	// mu guards idle and draining.
 	mu             sync.Mutex
@@ -256,6 +258,7 @@ func (c *conn) dispatch(frame []byte) error {
 	if err := c.decode(req, &r); err != nil {
 		return fmt.Errorf("%s: %w", key.Name(), err)
 	}
+	c.checks = c.session.BeginRequest(slices.Contains(checkedAPIs, key))
 	if resp := a.handle(c, req); resp != nil {
 		return c.respond(resp, version)
 	}

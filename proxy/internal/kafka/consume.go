@@ -26,6 +26,9 @@ func (c *conn) fetch(req *kmsg.FetchRequest) kmsg.Response {
 	if r := c.nameTopics(req); r != nil {
 		return c.refuse(req, r)
 	}
+	if denied := c.removeDenied(kafkawire.Fetch, req); denied != nil {
+		return c.fetchPartly(req, denied)
+	}
 	wait := min(time.Duration(req.MaxWaitMillis)*time.Millisecond, wire.MaxFetchWait)
 	call := &Call{Route: kafkawire.Fetch, Body: kafkawire.AppendRequest(nil, kafkawire.Client{}, req), Cost: quota.Ask{Cost: wire.CostDelivery}}
 	if len(req.Topics) > 0 {

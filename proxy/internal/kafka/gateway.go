@@ -12,6 +12,7 @@ import (
 
 	"github.com/queengate/queengate/proxy/internal/capacity"
 	"github.com/queengate/queengate/proxy/internal/edge"
+	"github.com/queengate/queengate/proxy/internal/restrict"
 	"github.com/queengate/queengate/quota"
 	"github.com/queengate/queengate/wire"
 )
@@ -26,6 +27,9 @@ type Session interface {
 	// Login authenticates later calls with a secret; cluster may be empty. It returns when the credential expires, or the zero
 	// time.
 	Login(host, secret, cluster string) (expires time.Time, _ *fasthttp.Response)
+	// BeginRequest starts a request. If its handler checks topics and the credential is restricted, it returns where to record
+	// the checks. Restricted rights count only in the calls of such a request.
+	BeginRequest(checksTopics bool) *Checks
 	// Do runs a call. The response is valid until the next call or Finish. debt is how long the rate that the call has
 	// overdrawn will refuse others.
 	Do(*Call) (_ *fasthttp.Response, debt time.Duration)
@@ -36,6 +40,8 @@ type Session interface {
 
 	// Allows reports whether the credential of the last call may use the routes of a class.
 	Allows(wire.Class) bool
+	// AllowsNeed is Allows for a restricted credential and one name.
+	AllowsNeed(restrict.Need) bool
 	// PayloadLimit returns the largest record that the cluster of the last call may store, in bytes.
 	PayloadLimit() int64
 	// NewBuffer returns memory from the cluster's share of the body budget, or nil if that is used up.

@@ -25,11 +25,11 @@ const (
 
 var onlyNode = []int32{nodeID}
 
-// topics returns the named topics that exist, or all if names is nil.
+// topics returns the named topics that exist, or all if names is nil, without those that the client may not see.
 func (c *conn) topics(names []string) (list []kafkawire.Topic, r *refusal) {
 	names = slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !kafkawire.ValidName(name) })
 	r = c.doJSON(&Call{Route: kafkawire.Topics}, names, &list)
-	return list, r
+	return slices.DeleteFunc(list, func(t kafkawire.Topic) bool { return c.hides(kafkawire.Topics, t.Name) }), r
 }
 
 func (c *conn) metadata(req *kmsg.MetadataRequest) kmsg.Response {
@@ -90,13 +90,18 @@ func (c *conn) metadata(req *kmsg.MetadataRequest) kmsg.Response {
 	for _, name := range names {
 		t := found[name]
 		topic := kmsg.MetadataResponseTopic{Topic: new(name), AuthorizedOperations: allowed}
+		if c.checks != nil && req.IncludeTopicAuthorizedOperations {
+			topic.AuthorizedOperations = c.authorizedOn(name)
+		}
 		switch {
 		case !kafkawire.ValidName(name):
 			topic.ErrorCode = kerr.InvalidTopicException.Code
 		case t.Partitions > 0:
 		case r != nil:
 			topic.ErrorCode = r.topicError()
-		case !creates:
+		case c.denies(kafkawire.Topics, name):
+			topic.ErrorCode = kerr.TopicAuthorizationFailed.Code
+		case !creates || c.hides(kafkawire.AutoCreateTopic, name):
 			topic.ErrorCode = kerr.UnknownTopicOrPartition.Code
 		default:
 			t, topic.ErrorCode = c.autoCreate(name)

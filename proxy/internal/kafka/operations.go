@@ -40,6 +40,16 @@ func (c *conn) authorized(asked bool, all operations) (bits int32) {
 	return bits
 }
 
+// authorizedOn is authorized for one topic and a restricted credential.
+func (c *conn) authorizedOn(topic string) (bits int32) {
+	for operation, route := range topicOperations {
+		if !c.hides(route, topic) {
+			bits |= 1 << operation
+		}
+	}
+	return bits
+}
+
 // describeGroups adds the authorized operations, which brokers do not know, to a broker's response.
 func (c *conn) describeGroups(req *kmsg.DescribeGroupsRequest) kmsg.Response {
 	if !req.IncludeAuthorizedOperations {

@@ -1,0 +1,92 @@
+// Package restrict matches the names in a request against the lists of a restricted key or issuer rule
+// (docs/adr/0041-restricted-keys.md).
+package restrict
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/queengate/queengate/wire"
+)
+
+// List says which list of a restriction must have a name.
+type List uint8
+
+const (
+	// Unrestricted is met by no restriction.
+	Unrestricted List = iota
+	// Any is met by every restriction. It checks only the scope, before the names are known.
+	Any
+	// Produce is the queues that may be written.
+	Produce
+	// Consume is the queues that may be consumed.
+	Consume
+	// Describe is the queues of Produce and Consume together.
+	Describe
+	// KV is the key-value namespaces.
+	KV
+	// Lease is met if Consume is not empty. A lease id has no queue name, but only a pop of the queue returns it.
+	Lease
+)
+
+// Need is one permission that a request needs. A single key or rule must have both the class and the name.
+type Need struct {
+	Class wire.Class
+	List  List
+	Name  string
+}
+
+// MetBy reports whether the restriction has the name. A nil restriction has all names.
+func (n Need) MetBy(only *wire.Restriction) bool {
+	if only == nil {
+		return true
+	}
+	switch n.List {
+	case Any:
+		return true
+	case Produce:
+		return matches(only.Produce, n.Name)
+	case Consume:
+		return matches(only.Consume, n.Name)
+	case Describe:
+		return matches(only.Produce, n.Name) || matches(only.Consume, n.Name)
+	case KV:
+		return matches(only.KV, n.Name)
+	case Lease:
+		return len(only.Consume) > 0
+	default:
+		return false
+	}
+}
+
+func matches(patterns []string, name string) bool {
+	return slices.ContainsFunc(patterns, func(pattern string) bool {
+		if prefix, ok := strings.CutSuffix(pattern, "*"); ok {
+			return strings.HasPrefix(name, prefix)
+		}
+		return name == pattern
+	})
+}
+
+var errRoute = wire.Errorf(wire.Forbidden, "the credential is restricted to some queues and may not use this route")
+
+// Refusal returns the error for a credential that has the class, but not the name.
+func (n Need) Refusal() *wire.Error {
+	var action string
+	switch n.List {
+	case Produce:
+		action = fmt.Sprintf("produce to queue %q", n.Name)
+	case Consume:
+		action = fmt.Sprintf("consume from queue %q", n.Name)
+	case Describe:
+		action = fmt.Sprintf("use queue %q", n.Name)
+	case KV:
+		action = fmt.Sprintf("use KV namespace %q", n.Name)
+	case Lease:
+		action = "consume from any queue"
+	default:
+		return errRoute
+	}
+	return wire.Errorf(wire.Forbidden, "the credential is restricted and may not %s", action)
+}
