@@ -48,6 +48,7 @@ func (b *Broker) routes() httpapi.Routes {
 		b.kv.Routes(),
 		kafkaAPI.Routes(),
 		b.transferRoutes(),
+		gatewayOnlyRoutes(),
 		b.deadLetters.Routes(),
 		(&browse.API{DB: b.db, Search: b.features.diagnosis, Segments: b.segments, Payloads: b.payloads}).Routes(),
 		(&stats.API{DB: b.db, Queues: management, Diagnosis: b.features.diagnosis, BrokerID: b.history.Broker.ID}).Routes(),

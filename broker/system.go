@@ -66,7 +66,7 @@ func (b *Broker) statusBuffers(x *httpapi.Exchange) error {
 
 // openAPIDocument is built once, because it never changes at run time.
 var openAPIDocument = sync.OnceValue(func() []byte {
-	return wire.OpenAPI(wire.OpenAPIInfo{Title: "Queengate broker", Version: "1", Serves: func(*wire.Route) bool { return true }})
+	return wire.OpenAPI(wire.OpenAPIInfo{Title: "Queengate broker", Version: "1", Serves: func(r *wire.Route) bool { return !r.GatewayOnly() }})
 })
 
 // openAPI responds with the description of the broker's own routes.

@@ -143,6 +143,7 @@ func TestLoadedSnapshot(t *testing.T) {
 			MaxKVRows: new(int64(100_000)), MaxKVBytes: new(int64(64 << 20)), MaxStreamQueries: new(int64(5)),
 			MaxTimers: new(int64(10_000)), TimerHorizonSeconds: new(int64(7 * 86400)),
 			MaxEphemeralBytes: new(int64(8 << 20)), MaxEphemeralQueues: new(int64(20)), MaxConsumerGroups: new(int64(25)),
+			MaxSchedules: new(int64(10)),
 		},
 		Features: map[string]bool{"kv": true, "timers": true, "ephemeral": true},
 	}

@@ -34,6 +34,7 @@ const (
 	LimitMonth      = "month"
 	LimitKVReads    = "kv_reads"
 	LimitKVWrites   = "kv_writes"
+	LimitSchedules  = "schedules"
 
 	LimitKeyRequests = "key_req" // of one API key
 	LimitKeyMessages = "key_msgs"
@@ -75,6 +76,7 @@ type Limits struct {
 	MaxEphemeralBytes   *int64
 	MaxEphemeralQueues  *int64
 	MaxConsumerGroups   *int64 // distinct names
+	MaxSchedules        *int64
 }
 
 // Mode returns the mode of a limit.
@@ -250,6 +252,12 @@ var definitions = []Definition{
 		Label: "Consumer groups", About: "Distinct names in the cluster",
 		Advice: "Delete unused consumer groups, and let the processes of a service share one group.",
 		amount: func(l *Limits) **int64 { return &l.MaxConsumerGroups },
+	},
+	{
+		Name: LimitSchedules, Column: "max_schedules", Unit: "schedules",
+		Label: "Schedules", About: "In the cluster; never more than 10,000",
+		Advice: "Delete unused schedules.",
+		amount: func(l *Limits) **int64 { return &l.MaxSchedules },
 	},
 }
 

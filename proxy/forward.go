@@ -28,6 +28,8 @@ func (g *Gateway) forward(ctx *fasthttp.RequestCtx, c *clientConn, body []byte, 
 	switch {
 	case ex.waits():
 		g.poll(ctx, c, ask)
+	case ex.route.GatewayOnly():
+		g.serveSchedules(ctx, c, body)
 	case ex.withoutWait != nil:
 		g.forwardWaitingFetch(ctx, c, body, ask)
 	case g.biller.journal != nil && (op == wire.OpCancelRedrive || op == wire.OpRedrive && ask.Cost == wire.CostReplay):

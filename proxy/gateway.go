@@ -14,6 +14,7 @@ import (
 	"github.com/valyala/fasthttp"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/queengate/queengate/internal/schedule"
 	"github.com/queengate/queengate/internal/tracing"
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/proxy/auth"
@@ -91,6 +92,8 @@ type Gateway struct {
 	// Records of requests.
 	biller   *biller
 	recorder *recorder
+
+	schedules *schedule.Service // nil without UseSchedules
 
 	serving  atomic.Bool
 	stopping atomic.Bool // set for the drain delay too
@@ -186,6 +189,9 @@ func (g *Gateway) Run(ctx context.Context) error {
 	}
 	if g.kafka != nil {
 		group.Go(func() error { return g.serveKafka(ctx) })
+	}
+	if g.schedules != nil {
+		group.Go(func() error { return g.schedules.Run(ctx, tickPusher{g}) })
 	}
 	group.Go(func() error { return g.storage.run(ctx) })
 	group.Go(func() error { return g.biller.followRedrives(ctx) })

@@ -35,6 +35,8 @@ var scanners = [math.MaxUint8 + 1]scanner{
 	wire.OpTimers:   measureTimers,
 	wire.OpAddTrace: measureTrace,
 
+	wire.OpPutSchedule: validate(wire.ScanSchedule),
+
 	wire.OpKV:       measureKV,
 	wire.OpKVGet:    measureKV,
 	wire.OpKVPut:    measureKV,

@@ -136,7 +136,7 @@ func init() {
 		}
 	}
 	for _, d := range plans.Definitions() {
-		if d.AtBroker() {
+		if d.AtBroker() || d.Name == plans.LimitSchedules { // checked after admission
 			countedNames = append(countedNames, d.Name)
 		}
 	}

@@ -34,6 +34,7 @@ SCENARIOS := \
 	TestAdminSurvivesADatabaseOutage \
 	TestAdminWritesRaceAcrossGateways \
 	TestGuides \
+	TestKilledGatewaysStoreOneMessagePerTick \
 	TestMoveGuards \
 	TestPostgresDiesUnderLoad \
 	TestProducersThatObeyRetryAfterGetIn \

@@ -30,6 +30,10 @@ var auditActions = map[Op]string{
 	OpEphemeralDelete:    "ephemeral_queue_deleted",
 	OpKVDelete:           "kv_key_deleted",
 	OpCancelTimer:        "timer_cancelled",
+	OpPutSchedule:        "schedule_saved",
+	OpPauseSchedule:      "schedule_paused",
+	OpResumeSchedule:     "schedule_resumed",
+	OpDeleteSchedule:     "schedule_deleted",
 
 	// These destroy data only with some bodies.
 	OpKV:             "kv_key_deleted",

@@ -31,7 +31,7 @@ func TestEveryOperationIsDescribed(t *testing.T) {
 			t.Errorf("%s names two operations", d.id)
 		}
 		ids[d.id] = r.Op
-		if d.body != "" && r.Method != "POST" && r.Op != OpKVPut && r.Op != OpKVDelete {
+		if d.body != "" && r.Method != "POST" && r.Method != "PUT" && r.Op != OpKVDelete {
 			t.Errorf("%s %s has a body", r.Method, r.Pattern)
 		}
 		names := []string{d.body}

@@ -21,6 +21,7 @@ var routeTable = slices.Concat(
 	pauseRoutes,
 	kvRoutes,
 	timerRoutes,
+	scheduleRoutes,
 	retentionPreviewRoutes,
 	diagnosisRoutes,
 	workerRoutes,

@@ -132,6 +132,13 @@ const (
 	OpPauseGroup
 	OpResumeGroup
 	OpClusterMetrics
+
+	OpPutSchedule
+	OpListSchedules
+	OpGetSchedule
+	OpPauseSchedule
+	OpResumeSchedule
+	OpDeleteSchedule
 )
 
 // queueRoutes are the routes of durable queues and of the broker itself.

@@ -19,7 +19,7 @@ const maxInflatedTimerBytes = 4 * MaxTimerPayloadBytes
 
 var (
 	timerBodyKeys = keysOf("operations")
-	timerOpKeys   = keysOf("op", "queue", "timerKey", "partition", "delayMs", "txn", "payload", "payloadZstd", "encrypted", "headers", "delaySeconds")
+	timerOpKeys   = keysOf("op", "queue", "timerKey", "partition", "delayMs", "txn", "payload", "payloadZstd", "encrypted", "headers", "delaySeconds", "cron")
 
 	serverOwnedTimerKeys = []string{"producerSub", "messageId", "tenant", "tenantId", "deliverAt", "attempts"}
 
@@ -148,6 +148,8 @@ func (t *timerScanner) field(key []byte) (err error) {
 		err = t.delay()
 	case "delaySeconds":
 		err = t.refuse("delay_required", "delaySeconds is not supported; use delayMs")
+	case "cron":
+		err = t.refuse("malformed", "a timer fires once and takes no cron; use PUT /api/v1/schedules/{name}")
 	}
 	return err
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/queengate/queengate/internal/move"
 	"github.com/queengate/queengate/internal/obs"
 	"github.com/queengate/queengate/internal/run"
+	"github.com/queengate/queengate/internal/schedule"
 	"github.com/queengate/queengate/internal/webhook"
 	"github.com/queengate/queengate/proxy"
 	"github.com/queengate/queengate/proxy/control"
@@ -73,6 +74,11 @@ func (g *gateway) addControlPlane(ctx context.Context, mover *move.Mover) error 
 	if err != nil {
 		return usageError{err}
 	}
+	schedules, err := schedule.New(g.log.With("part", "schedules"), pool, storageKeys)
+	if err != nil {
+		return usageError{err}
+	}
+	g.proxy.UseSchedules(schedules)
 	usage, err := g.openUsageJournal(pool)
 	if err != nil {
 		return err

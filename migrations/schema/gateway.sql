@@ -539,6 +539,7 @@ CREATE TABLE queengate.plans (
     eph_max_bytes queengate.amount,
     eph_max_queues queengate.amount,
     max_consumer_groups queengate.amount,
+    max_schedules queengate.amount,
     PRIMARY KEY (code),
     CHECK (cell_class = ANY (ARRAY['shared'::text, 'dedicated'::text])),
     CHECK (queengate.valid_features(features)),
@@ -589,6 +590,26 @@ CREATE TABLE queengate.running_gateways (
     CHECK (length(gateway) <= 64),
     CHECK (length(redis) <= 64)
 );
+
+CREATE TABLE queengate.schedules (
+    cluster_id uuid NOT NULL,
+    name text COLLATE "C" NOT NULL,
+    queue text NOT NULL,
+    partition text NOT NULL,
+    cron text NOT NULL,
+    timezone text NOT NULL,
+    payload bytea NOT NULL,
+    key_id bigint NOT NULL,
+    next_tick timestamp with time zone,
+    due_at timestamp with time zone,
+    lease uuid,
+    last_result jsonb,
+    PRIMARY KEY (cluster_id, name),
+    FOREIGN KEY (cluster_id) REFERENCES queengate.clusters(id) ON DELETE CASCADE,
+    CHECK ((next_tick IS NULL) = (due_at IS NULL))
+);
+CREATE INDEX schedules_cluster_due ON queengate.schedules USING btree (cluster_id, due_at);
+CREATE INDEX schedules_due ON queengate.schedules USING btree (due_at);
 
 CREATE TABLE queengate.session_keys (
     public_key bytea NOT NULL,
@@ -929,6 +950,13 @@ BEGIN
 END
 $function$;
 
+CREATE OR REPLACE FUNCTION queengate.schedule_clock()
+ RETURNS timestamp with time zone
+ LANGUAGE sql
+ STABLE PARALLEL SAFE
+ SET search_path TO 'pg_catalog', 'pg_temp'
+AS $function$SELECT now()$function$;
+
 CREATE OR REPLACE FUNCTION queengate.valid_claim_rule(p_rule jsonb)
  RETURNS boolean
  LANGUAGE sql
@@ -995,7 +1023,7 @@ AS $function$
         SELECT FROM jsonb_each(CASE WHEN jsonb_typeof(p_modes) = 'object' THEN p_modes ELSE '{}' END) AS e(key, value)
         WHERE e.key NOT IN ('req', 'msgs', 'delivery', 'key_req', 'key_msgs', 'queues', 'partitions', 'payload', 'batch',
                 'body', 'retention', 'parked', 'storage', 'month', 'kv_reads', 'kv_writes', 'kv_rows', 'kv_bytes', 'timers',
-                'timer_horizon', 'stream_queries', 'eph_bytes', 'eph_queues', 'groups')
+                'timer_horizon', 'stream_queries', 'eph_bytes', 'eph_queues', 'groups', 'schedules')
            OR e.value NOT IN ('"enforce"', '"shadow"', '"off"'))
 $function$;
 

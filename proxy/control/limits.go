@@ -80,9 +80,12 @@ func getEffective(c *call) (wire.EffectiveLimits, error) {
 		out.BlockReasons = append(out.BlockReasons, out.Status)
 	}
 	held := brokerLevels(c, u.cluster)
+	if err == nil {
+		held[plans.LimitSchedules], err = value[int64](c, "", "SELECT count(*) FROM queengate.schedules WHERE cluster_id = $1", c.cluster)
+	}
 	for _, s := range u.status.Limits {
 		if d, ok := plans.Define(s.Name); ok {
-			if n, known := held[s.Name]; known && d.AtBroker() {
+			if n, known := held[s.Name]; known && (d.AtBroker() || s.Name == plans.LimitSchedules) {
 				s.Used = &n
 			}
 			out.Levels = append(out.Levels, u.level(d, s, out.Limits))

@@ -120,6 +120,7 @@ type planMember struct {
 	Unbounded, Basis   *string
 	MonthMessages      int64
 	HadRefusals        bool
+	Schedules          int64
 }
 
 // patched applies the fields of a patch that bear on enforcement.
@@ -141,7 +142,7 @@ func (m planMember) patched(in wire.ClusterPatch) planMember {
 }
 
 func (m planMember) levels() map[string]int64 {
-	return map[string]int64{plans.LimitMonth: m.MonthMessages}
+	return map[string]int64{plans.LimitMonth: m.MonthMessages, plans.LimitSchedules: m.Schedules}
 }
 
 // under returns the cluster as gateways would enforce it under p.
@@ -170,7 +171,8 @@ func planMembers(c *call, condition string, arg any) ([]planMember, error) {
 			c.unbounded_retention, c.monthly_basis,
 			(SELECT coalesce(sum(messages), 0)::bigint FROM queengate.usage_months
 				WHERE cluster_id = c.id AND month = date_trunc('month', now() AT TIME ZONE t.time_zone)::date),
-			(SELECT at FROM queengate.refusals WHERE cluster_id = c.id ORDER BY at LIMIT 1) IS NOT NULL
+			(SELECT at FROM queengate.refusals WHERE cluster_id = c.id ORDER BY at LIMIT 1) IS NOT NULL,
+			(SELECT count(*) FROM queengate.schedules WHERE cluster_id = c.id)
 		FROM queengate.clusters c JOIN queengate.tenants t ON t.id = c.tenant_id
 		WHERE `+condition+` AND 'deleting' NOT IN (c.status, t.status) ORDER BY c.slug COLLATE "C"`, arg)
 	return pgx.CollectRows(rows, func(row pgx.CollectableRow) (planMember, error) {

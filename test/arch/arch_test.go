@@ -59,7 +59,7 @@ var mayImport = map[string][]string{
 	"quota/internal/redispipe": {},
 	"quota/internal/waitlist":  {"quota/internal/limit"},
 	"quota/meter":              {"internal/datadir", "internal/pg", "internal/spool"}, // what is not saved is in the data folder
-	"proxy":                    {"proxy/...", "plans", "quota/...", "wire", "internal/audit", "internal/netconn", "internal/demand", "internal/refusals", "internal/fair", "internal/httpkit", "internal/obs", "internal/parse", "internal/tracing", "internal/kafkawire"},
+	"proxy":                    {"proxy/...", "plans", "quota/...", "wire", "internal/audit", "internal/schedule", "internal/netconn", "internal/demand", "internal/refusals", "internal/fair", "internal/httpkit", "internal/obs", "internal/parse", "internal/tracing", "internal/kafkawire"},
 	"proxy/internal/capacity":  {"plans", "wire", "internal/demand", "internal/fair"},
 	"proxy/internal/edge":      {"wire", "internal/netconn"},
 	"proxy/internal/longpoll":  {"proxy/internal/edge", "proxy/internal/upstream", "plans", "wire", "internal/netconn"},
@@ -144,6 +144,7 @@ var mayImport = map[string][]string{
 	"internal/spool":             {"internal/datadir"},
 	"internal/certstore":         {"internal/keyring"},
 	"internal/keyring":           {},
+	"internal/schedule":          {"plans", "wire", "internal/fair", "internal/keyring"},
 	"internal/webhook":           {"plans", "wire", "internal/bearer", "internal/keyring"},
 	"internal/testkit/dnstest":   {"internal/dnsname", "internal/testkit/pgtest", "internal/rfc2136"},
 	"internal/dnsname":           {},
@@ -260,7 +261,7 @@ func TestOnlyStoresSpeakToPostgres(t *testing.T) {
 	may := []string{
 		"internal/pg", "internal/cell", "internal/testkit/pgtest", "internal/embedpg", "internal/bootstrap", "test/bench", "test/e2e", "migrations",
 		"broker/store", "broker/internal/manage", "plans", "tls", "internal/certstore", "internal/webhook", "quota/meter", "proxy/auth", "proxy/control", "proxy/login", "proxy/wipe", "cmd/queengate",
-		"internal/audit", "internal/billing", "internal/demand", "internal/refusals", "internal/reconcile", "internal/move",
+		"internal/audit", "internal/billing", "internal/demand", "internal/refusals", "internal/reconcile", "internal/move", "internal/schedule",
 	}
 	for _, p := range list(t) {
 		for _, imp := range p.Imports {

@@ -87,6 +87,10 @@ var costlyCases = []costlyCase{
 			return fmt.Sprintf(`{"op":"schedule","queue":"later","timerKey":"k%d","delayMs":86400000,"txn":%q,"payload":"%s"}`, i, uuid.NewString(), payload)
 		}) + `]}`
 	})},
+	{"put-schedule", "12 clients that replace a schedule of 16 KB", nil, func(t *costlyTenant) []costlyLoad {
+		body := `{"queue":"ticks","cron":"0 0 29 2 *","payload":"` + randomText(16_000) + `"}`
+		return []costlyLoad{{Request: t.gateway.put("/api/v1/schedules/large", []byte(body)), Clients: 12}}
+	}},
 	{"push", "6 clients that push 15 messages of 1 MB", nil, posting(6, "/api/v1/push", func(*costlyTenant) string {
 		return `{"items":[` + list(15, func(i int) string {
 			return fmt.Sprintf(`{"queue":"large","partition":"p%d","payload":"%s"}`, i, randomText(1e6))

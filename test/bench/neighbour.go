@@ -59,6 +59,7 @@ func (w *world) neighbours() group {
 			{"partitions", fmt.Sprintf("straight at the broker beside a tenant that makes %d partitions a second", partitionRate), func(ctx context.Context, d time.Duration) (sample, error) {
 				return w.disturb(ctx, d, w.broker, w.neighbour.broker, noise{PerSecond: partitionRate, Makes: true})
 			}},
+			{"schedules", "beside a tenant with ten thousand schedules due in the same minute", w.disturbBySchedules},
 		},
 	}
 	w.addCostlyCases(&g)
@@ -144,16 +145,21 @@ func (w *world) disturb(ctx context.Context, d time.Duration, victim, noisy *tar
 	if err = errors.Join(err, stop()); err != nil {
 		return s, err
 	}
+	s.figures = isolationFigures(alone, beside)
+	return s, nil
+}
+
+// isolationFigures compares the victim's latencies with the bound.
+func isolationFigures(alone, beside []time.Duration) []figure {
 	_, solo := percentiles(alone)
 	_, disturbed := percentiles(beside)
 	allowed := max(2*solo, solo+50*time.Millisecond)
-	s.figures = []figure{
+	return []figure{
 		{"p99 of a push beside the noise, of what is allowed: the larger of twice and 50 ms more than alone", "parts", float64(disturbed) / float64(allowed), 1, 1},
 		{"p99 of a push beside the noise", "ms", ms(disturbed), 0, 0},
 		{"p99 of a push alone", "ms", ms(solo), 0, 0},
 		{"p99 beside the noise over p99 alone", "times", float64(disturbed) / float64(solo), 0, 0},
 	}
-	return s, nil
 }
 
 // steady pushes rate times a second, whatever the answers take, and returns how long each took since it was due.

@@ -48,6 +48,7 @@ func TestReadingShowsPayloadsToWhoMaySeeThem(t *testing.T) {
 		t.Fatalf("buried %+v", r)
 	}
 	ask("POST", "/api/v1/ephemeral/push", m{"queue": "q", "messages": []m{{"payload": marker}}}, c.full, 201)
+	ask("PUT", "/api/v1/schedules/n", m{"queue": "q", "cron": "* * * * *", "payload": marker, "paused": true}, c.full, 200)
 	redrive := decode[struct{ ID string }](t, []byte(ask("POST", "/api/v1/dlq/redrive", m{"queue": "q", "partition": "none"}, c.full, 202)))
 	params := map[string]string{
 		":queue": "q", ":partition": msg.PartitionID, ":transaction": msg.TransactionID, ":group": "g", ":name": "n", ":id": redrive.ID, ":timerKey": "k",
@@ -96,6 +97,7 @@ func TestReadingShowsPayloadsToWhoMaySeeThem(t *testing.T) {
 	}
 	want := []wire.Op{
 		wire.OpListMessages, wire.OpGetMessage, wire.OpGetMessageAt, wire.OpSearchMessages, wire.OpListDeadLetters, wire.OpTracesByName, wire.OpTracesOfMessage,
+		wire.OpGetSchedule,
 	}
 	maps.DeleteFunc(shows, func(_ wire.Op, shown bool) bool { return !shown })
 	if found := slices.Sorted(maps.Keys(shows)); !slices.Equal(found, slices.Sorted(slices.Values(want))) {

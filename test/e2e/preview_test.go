@@ -78,6 +78,7 @@ func TestPreviewAndRefusalOfEachLimit(t *testing.T) {
 		{"timer_horizon", "timer_horizon_s", 1000, `POST /api/v1/timers {"operations":` + schedule, 1, `"refused":1,"peak":2000`},
 		{"stream_queries", "stream_queries", 1, `POST /streams/v1/queries {"name":"s#","source_queue":"q","config_hash":"h"}`, 1, `"peak":2`},
 		{"groups", "max_consumer_groups", 1, "GET /api/v1/pop/queue/q?consumerGroup=g# ", 1, `"peak":2`},
+		{"schedules", "max_schedules", 1, `PUT /api/v1/schedules/s# {"queue":"q","cron":"* * * * *","payload":1,"paused":true}`, 1, `"peak":2`},
 		{"eph_queues", "eph_max_queues", 1, ephemeral, 1, `"peak":2`},
 		{"eph_bytes", "eph_max_bytes", 7, ephemeral, 1, `"peak":8`},
 	} {
@@ -113,7 +114,7 @@ func TestPreviewAndRefusalOfEachLimit(t *testing.T) {
 				t.Errorf("the fix does not name %s: %s", field, found.body)
 			}
 			d, _ := plans.Define(c.limit)
-			held := d.AtBroker() && c.limit != wire.LimitTimerHorizon
+			held := d.AtBroker() && c.limit != wire.LimitTimerHorizon || c.limit == plans.LimitSchedules
 			testkit.Eventually(t, time.Minute, "the Limits page to show the refusals and the level", func() bool {
 				return slices.ContainsFunc(decode[wire.EffectiveLimits](t, op.get("/clusters/"+twin+"/effective").body).Levels, func(l wire.LimitLevel) bool {
 					return l.Name == c.limit && l.Refused >= int64(c.refused) && (!held || l.Used != nil && *l.Used == sent.Limit.Used)

@@ -30,7 +30,7 @@ func TestAnswersAreWhatTheDocumentSays(t *testing.T) {
 	// What a route refuses is described too.
 	for i := range wire.Routes {
 		r := &wire.Routes[i]
-		if r.Access == wire.AccessPublic {
+		if r.Access == wire.AccessPublic || r.GatewayOnly() {
 			continue
 		}
 		path := string(wire.AppendPath(nil, r, wire.Params{uuid.NewString(), "x", "y"}))
@@ -38,6 +38,9 @@ func TestAnswersAreWhatTheDocumentSays(t *testing.T) {
 	}
 	for i := range wire.Routes {
 		r := &wire.Routes[i]
+		if r.GatewayOnly() {
+			continue
+		}
 		for status := range d.responses(r) {
 			if strings.HasPrefix(status, "2") && !d.seen[r.Method+" "+r.Pattern+" "+status] {
 				t.Errorf("%s %s: the answer %s was not met", r.Method, r.Pattern, status)

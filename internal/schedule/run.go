@@ -1,0 +1,230 @@
+package schedule
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/google/uuid"
+	"github.com/jackc/pgx/v5"
+	"golang.org/x/sync/semaphore"
+
+	"github.com/queengate/queengate/internal/wait"
+	"github.com/queengate/queengate/plans"
+	"github.com/queengate/queengate/wire"
+)
+
+const (
+	pollInterval = time.Second
+	// A gateway pushes one batch of a cluster at a time, and batchesPerCell in each cell. A cell that hangs delays no other.
+	batchSize      = 16
+	batchesPerCell = 4
+	// leaseTime is short enough for another gateway to push a tick before the next one. A slow batch renews its lease.
+	leaseTime = 15 * time.Second
+	// A failed push is repeated after its Retry-After, within these bounds.
+	minRetry, maxRetry = time.Second, time.Minute
+	// A row that has been due for longer than staleAfter may come from a backup, and its tick may have been pushed.
+	staleAfter = time.Minute
+)
+
+// Tick is the message of a schedule for one time.
+type Tick struct {
+	Queue, Partition string
+	TransactionID    string // schedule:NAME:TIME
+	Payload          []byte
+	Time             time.Time
+}
+
+// Gateway is what running schedules needs from a gateway.
+type Gateway interface {
+	// Cluster returns a cluster with its current plan and cell, or nil.
+	Cluster(id uuid.UUID) *plans.Cluster
+	// Push admits and stores a tick like a client's push.
+	Push(c *plans.Cluster, t Tick) *wire.Error
+	// Stored reports whether the tick's partition holds its message.
+	Stored(ctx context.Context, c *plans.Cluster, t Tick) (bool, error)
+}
+
+// Run pushes due ticks until ctx ends, and then finishes those that it has claimed. It also re-encrypts payloads after a
+// key rotation.
+func (s *Service) Run(ctx context.Context, g Gateway) error {
+	var (
+		running sync.WaitGroup
+		busy    sync.Map // set of the ids of clusters that have a goroutine
+		cells   = map[string]*semaphore.Weighted{}
+		failing bool
+	)
+	defer running.Wait()
+	running.Go(func() { s.reencrypt(ctx) })
+	for range wait.Every(ctx, pollInterval) {
+		due, err := s.dueClusters(ctx)
+		if err != nil && !failing && ctx.Err() == nil {
+			s.log.Warn("cannot read due schedules; will retry", "err", err)
+		}
+		failing = err != nil
+		for _, id := range due {
+			c := g.Cluster(id)
+			if c == nil {
+				continue
+			}
+			if _, has := busy.LoadOrStore(id, nil); has {
+				continue
+			}
+			if cells[c.Cell] == nil {
+				cells[c.Cell] = semaphore.NewWeighted(batchesPerCell)
+			}
+			turns := cells[c.Cell]
+			running.Go(func() {
+				defer busy.Delete(id)
+				// The semaphore serves waiters in order, so clusters alternate after every batch.
+				for more := true; more && turns.Acquire(ctx, 1) == nil; {
+					more = s.runBatch(ctx, g, id)
+					turns.Release(1)
+				}
+			})
+		}
+	}
+	return nil
+}
+
+func (s *Service) dueClusters(ctx context.Context) ([]uuid.UUID, error) {
+	ctx, cancel := context.WithTimeout(ctx, databaseTimeout)
+	defer cancel()
+	rows, _ := s.pool.Query(ctx, `SELECT cluster_id FROM queengate.schedules WHERE due_at <= (SELECT queengate.schedule_clock())
+		GROUP BY cluster_id ORDER BY min(due_at)`) // CollectRows reports the error
+	return pgx.CollectRows(rows, pgx.RowTo[uuid.UUID])
+}
+
+// claimed is a schedule under this gateway's lease. Its fields are the columns of claimBatch.
+type claimed struct {
+	Name, Queue, Partition, Cron, Timezone string
+	Payload                                []byte
+	NextTick, Now                          time.Time
+	MaybeStored                            bool // an earlier attempt may have stored the tick
+}
+
+const claimBatch = `
+WITH due AS MATERIALIZED (
+	SELECT name, due_at, lease FROM queengate.schedules WHERE cluster_id = $1 AND due_at <= (SELECT queengate.schedule_clock())
+	ORDER BY due_at LIMIT $2 FOR UPDATE SKIP LOCKED
+)
+UPDATE queengate.schedules s SET lease = $3, due_at = now + $4::interval
+FROM due, queengate.schedule_clock() AS now WHERE s.cluster_id = $1 AND s.name = due.name
+RETURNING s.name, queue, partition, cron, timezone, payload, next_tick, now, due.lease IS NOT NULL OR due.due_at < now - $5::interval`
+
+// attempt is the result of pushing a claimed schedule's tick.
+type attempt struct {
+	result     wire.ScheduleResult
+	nextTick   time.Time
+	retryAfter time.Duration // 0: the tick is finished
+	uncertain  bool          // the tick may be stored although it is not finished
+}
+
+// runBatch claims, pushes and advances some due schedules of a cluster. It reports whether to continue at once: a cluster
+// that is throttled, or whose cell fails, waits for the next poll.
+func (s *Service) runBatch(ctx context.Context, g Gateway, cluster uuid.UUID) (more bool) {
+	c := g.Cluster(cluster)
+	if c == nil {
+		return false
+	}
+	lease := uuid.New()
+	claimCtx, cancel := context.WithTimeout(ctx, databaseTimeout)
+	defer cancel()
+	rows, _ := s.pool.Query(claimCtx, claimBatch, cluster, batchSize, lease, leaseTime, staleAfter) // CollectRows reports the error
+	batch, err := pgx.CollectRows(rows, pgx.RowToStructByPos[claimed])
+	if err != nil && ctx.Err() == nil {
+		s.log.Warn("cannot claim due schedules; will retry", "cluster", c.Slug, "err", err)
+	}
+	if len(batch) == 0 {
+		return false
+	}
+
+	// Re-encryption also locks rows in the order of their names.
+	slices.SortFunc(batch, func(a, b claimed) int { return strings.Compare(a.Name, b.Name) })
+	ctx = context.WithoutCancel(ctx)
+	stopRenewing := s.renew(ctx, cluster, lease)
+	attempts := make([]attempt, len(batch))
+	var pushing sync.WaitGroup
+	for i := range batch {
+		pushing.Go(func() { attempts[i] = s.push(ctx, g, c, &batch[i]) })
+	}
+	pushing.Wait()
+	stopRenewing()
+
+	more = len(batch) == batchSize
+	var updates pgx.Batch
+	for i, a := range attempts {
+		more = more && a.retryAfter == 0
+		updates.Queue(`UPDATE queengate.schedules SET last_result = $4, next_tick = $5, lease = CASE WHEN $7 THEN lease END,
+				due_at = CASE WHEN $6::interval > '0' THEN queengate.schedule_clock() + $6::interval ELSE $5 END
+			WHERE cluster_id = $1 AND name = $2 AND lease = $3`, cluster, batch[i].Name, lease, a.result, a.nextTick, a.retryAfter, a.uncertain)
+	}
+	ctx, cancel = context.WithTimeout(ctx, databaseTimeout)
+	defer cancel()
+	if err := s.pool.SendBatch(ctx, &updates).Close(); err != nil {
+		s.log.Warn("cannot advance schedules; will retry when their lease ends", "cluster", c.Slug, "err", err)
+		return false
+	}
+	return more
+}
+
+// renew extends a lease until stop is called.
+func (s *Service) renew(ctx context.Context, cluster, lease uuid.UUID) (stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	var renewing sync.WaitGroup
+	renewing.Go(func() {
+		for range wait.Every(ctx, leaseTime/3) {
+			_, err := s.pool.Exec(ctx, "UPDATE queengate.schedules SET due_at = queengate.schedule_clock() + $3::interval WHERE cluster_id = $1 AND lease = $2",
+				cluster, lease, leaseTime)
+			if err != nil && ctx.Err() == nil {
+				s.log.Warn("cannot renew the lease on schedules; another gateway may repeat their ticks", "cluster", cluster, "err", err)
+			}
+		}
+	})
+	return func() {
+		cancel()
+		renewing.Wait()
+	}
+}
+
+// push pushes the latest tick of a schedule, and decides what follows.
+func (s *Service) push(ctx context.Context, g Gateway, c *plans.Cluster, row *claimed) attempt {
+	at := row.NextTick.UTC()
+	retry := func(e *wire.Error, uncertain bool) attempt {
+		return attempt{wire.ScheduleResult{Tick: at, Status: "retrying", Code: e.Code, Error: e.Text()}, at, min(max(e.RetryAfter, minRetry), maxRetry), uncertain}
+	}
+	times, err := parseTimetable(row.Cron, row.Timezone)
+	var payload []byte
+	if err == nil {
+		at = times.latest(at, row.Now)
+		payload, err = s.decrypt(c.ID, row.Name, row.Payload)
+	}
+	if err != nil { // another gateway may have the time zone or the key
+		e := wire.AsError(err)
+		e.RetryAfter = leaseTime
+		return retry(e, row.MaybeStored)
+	}
+	tick := Tick{Queue: row.Queue, Partition: row.Partition, TransactionID: "schedule:" + row.Name + ":" + at.Format(time.RFC3339), Payload: payload, Time: at}
+	finished := attempt{result: wire.ScheduleResult{Tick: at, Status: "pushed"}, nextTick: times.next(at)}
+
+	if row.MaybeStored { // the queue's deduplication window may be off, or over
+		ctx, cancel := context.WithTimeout(ctx, databaseTimeout)
+		defer cancel()
+		switch stored, err := g.Stored(ctx, c, tick); {
+		case err != nil:
+			return retry(wire.Wrap(wire.BrokerUnavailable, err), true)
+		case stored:
+			return finished
+		}
+	}
+	switch e := g.Push(c, tick); {
+	case e == nil:
+	case e.Code.Status() == 429 || e.Code.Status() >= 500:
+		return retry(e, e.Outcome == wire.OutcomeUnknown)
+	default:
+		finished.result = wire.ScheduleResult{Tick: at, Status: "skipped", Code: e.Code, Error: e.Text()}
+	}
+	return finished
+}

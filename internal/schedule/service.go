@@ -1,0 +1,234 @@
+// Package schedule keeps recurring schedules in the control database, and pushes their ticks through a gateway.
+//
+// A gateway leases a due schedule, pushes its tick and then advances it. See docs/adr/0042-schedules.md.
+package schedule
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/binary"
+	"errors"
+	"log/slog"
+	"time"
+
+	"github.com/google/uuid"
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/queengate/queengate/internal/fair"
+	"github.com/queengate/queengate/internal/keyring"
+	"github.com/queengate/queengate/plans"
+	"github.com/queengate/queengate/wire"
+)
+
+const (
+	maxPerCluster   = 10_000 // whatever the plan says
+	databaseTimeout = 10 * time.Second
+	shownTicks      = 3
+
+	// Clusters take turns at a few connections, so that their requests leave the rest of the pool to ticks and logins.
+	requestConnections = 2
+	maxWaitingRequests = 1024
+)
+
+// Service is one gateway's access to the schedules. It is safe for concurrent use. Its errors for requests are *wire.Error.
+type Service struct {
+	log      *slog.Logger
+	pool     *pgxpool.Pool
+	keys     keyring.Ring
+	keyID    int64 // of the key that encrypts
+	requests *fair.Places[uuid.UUID]
+}
+
+// New returns a Service on the control database. The first storage key encrypts payloads, and all decrypt.
+func New(log *slog.Logger, pool *pgxpool.Pool, storageKeys [][]byte) (*Service, error) {
+	keys, err := keyring.New("queengate schedule payloads 1", storageKeys...)
+	if err != nil {
+		return nil, err
+	}
+	fingerprint := sha256.Sum256(append([]byte("queengate schedule key id 1"), storageKeys[0]...))
+	return &Service{
+		log: log, pool: pool, keys: keys, keyID: int64(binary.BigEndian.Uint64(fingerprint[:])),
+		requests: fair.NewPlaces[uuid.UUID](requestConnections, 1, maxWaitingRequests, nil),
+	}, nil
+}
+
+// inTurn runs the statements of a request in the cluster's turn. outcome is reported if the database fails.
+func (s *Service) inTurn(cluster uuid.UUID, outcome wire.Outcome, run func(context.Context) error) error {
+	if !s.requests.Enter(cluster, 0, databaseTimeout, nil) {
+		return wire.Errorf(wire.GatewayOverloaded, "too many requests for schedules are waiting; retry later")
+	}
+	defer s.requests.Leave()
+	ctx, cancel := context.WithTimeout(context.Background(), databaseTimeout)
+	defer cancel()
+	err := run(ctx)
+	if errors.Is(err, pgx.ErrNoRows) {
+		return wire.Errorf(wire.NotFound, "the schedule does not exist")
+	}
+	if _, refused := errors.AsType[*wire.Error](err); err == nil || refused {
+		return err
+	}
+	e := wire.Wrap(wire.DatabaseUnavailable, err)
+	e.Outcome = outcome
+	return e
+}
+
+const shownColumns = "name, queue, partition, cron, timezone, next_tick, last_result"
+
+// scanSchedule reads shownColumns, and any further columns into more.
+func scanSchedule(row pgx.Row, more ...any) (s wire.Schedule, err error) {
+	var next *time.Time
+	if err := row.Scan(append([]any{&s.Name, &s.Queue, &s.Partition, &s.Cron, &s.Timezone, &next, &s.LastResult}, more...)...); err != nil {
+		return s, err
+	}
+	s.Paused, s.NextTimes = next == nil, []time.Time{}
+	if s.Paused {
+		return s, nil
+	}
+	s.NextTimes = append(s.NextTimes, next.UTC())
+	if times, err := parseTimetable(s.Cron, s.Timezone); err == nil { // another gateway may know newer time zones
+		for i := range shownTicks - 1 {
+			s.NextTimes = append(s.NextTimes, times.next(s.NextTimes[i]))
+		}
+	}
+	return s, nil
+}
+
+// lockCluster serializes the changes to a cluster's schedules, and returns the time.
+func lockCluster(ctx context.Context, tx pgx.Tx, cluster uuid.UUID) (now time.Time, err error) {
+	err = tx.QueryRow(ctx, "SELECT queengate.schedule_clock() FROM pg_advisory_xact_lock(hashtextextended('schedules ' || $1::uuid, 0))", cluster).Scan(&now)
+	return now, err
+}
+
+// putSchedule keeps the progress of a schedule whose times are unchanged, so programs can declare it at every start.
+const putSchedule = `
+INSERT INTO queengate.schedules AS s (cluster_id, name, queue, partition, cron, timezone, payload, key_id, next_tick, due_at)
+VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9, $9)
+ON CONFLICT (cluster_id, name) DO UPDATE SET queue = $3, partition = $4, cron = $5, timezone = $6, payload = $7, key_id = $8,
+	next_tick = CASE WHEN $10 THEN s.next_tick ELSE $9 END,
+	due_at = CASE WHEN $10 THEN s.due_at ELSE $9 END,
+	lease = CASE WHEN $10 THEN s.lease END
+RETURNING ` + shownColumns
+
+// Put creates or replaces a schedule. shadowed reports that it exceeds a plan limit that is in shadow mode.
+func (s *Service) Put(c *plans.Cluster, name string, config wire.ScheduleConfig) (saved wire.Schedule, shadowed bool, _ error) {
+	times, err := parseTimetable(config.Cron, config.Timezone)
+	if err != nil {
+		return saved, false, err
+	}
+	payload := s.keys.Encrypt(payloadName(c.ID, name), config.Payload)
+	err = s.inTurn(c.ID, wire.OutcomeUnknown, func(ctx context.Context) error {
+		return pgx.BeginFunc(ctx, s.pool, func(tx pgx.Tx) error {
+			now, err := lockCluster(ctx, tx, c.ID)
+			if err != nil {
+				return err
+			}
+			var sameTimes, paused bool
+			err = tx.QueryRow(ctx, "SELECT cron = $3 AND timezone = $4, next_tick IS NULL FROM queengate.schedules WHERE cluster_id = $1 AND name = $2",
+				c.ID, name, config.Cron, config.Timezone).Scan(&sameTimes, &paused)
+			if errors.Is(err, pgx.ErrNoRows) {
+				shadowed, err = checkLimit(ctx, tx, c)
+			}
+			if err != nil {
+				return err
+			}
+			if config.Paused != nil && *config.Paused != paused {
+				sameTimes, paused = false, *config.Paused
+			}
+			var next *time.Time
+			if !paused {
+				next = new(times.next(now))
+			}
+			saved, err = scanSchedule(tx.QueryRow(ctx, putSchedule,
+				c.ID, name, config.Queue, config.Partition, config.Cron, config.Timezone, payload, s.keyID, next, sameTimes))
+			return err
+		})
+	})
+	return saved, shadowed, err
+}
+
+// checkLimit decides whether a cluster may have one more schedule.
+func checkLimit(ctx context.Context, tx pgx.Tx, c *plans.Cluster) (shadowed bool, _ error) {
+	var used int64
+	if err := tx.QueryRow(ctx, "SELECT count(*) FROM queengate.schedules WHERE cluster_id = $1", c.ID).Scan(&used); err != nil {
+		return false, err
+	}
+	limit, mode := int64(maxPerCluster), c.Limits.Mode(plans.LimitSchedules)
+	if planned := c.Limits.MaxSchedules; planned != nil && mode == plans.Enforce {
+		limit = min(limit, *planned)
+	} else if planned != nil && mode == plans.Shadow {
+		shadowed = used >= *planned
+	}
+	if used < limit {
+		return shadowed, nil
+	}
+	e := wire.Errorf(wire.QuotaExceeded, "the cluster may have at most %d schedules; delete one first", limit)
+	e.Limit = &wire.Limit{Name: plans.LimitSchedules, Limit: float64(limit), Used: float64(used), Unit: "schedules"}
+	return false, e
+}
+
+// SetPaused pauses or resumes a schedule. The ticks of a pause are never pushed.
+func (s *Service) SetPaused(cluster uuid.UUID, name string, paused bool) (saved wire.Schedule, _ error) {
+	err := s.inTurn(cluster, wire.OutcomeUnknown, func(ctx context.Context) error {
+		return pgx.BeginFunc(ctx, s.pool, func(tx pgx.Tx) error {
+			now, err := lockCluster(ctx, tx, cluster)
+			if err != nil {
+				return err
+			}
+			saved, err = scanSchedule(tx.QueryRow(ctx, "SELECT "+shownColumns+" FROM queengate.schedules WHERE cluster_id = $1 AND name = $2", cluster, name))
+			if err != nil || saved.Paused == paused {
+				return err
+			}
+			var next *time.Time
+			if !paused {
+				times, err := parseTimetable(saved.Cron, saved.Timezone)
+				if err != nil {
+					return err
+				}
+				next = new(times.next(now))
+			}
+			saved, err = scanSchedule(tx.QueryRow(ctx, `UPDATE queengate.schedules SET next_tick = $3, due_at = $3, lease = NULL
+				WHERE cluster_id = $1 AND name = $2 RETURNING `+shownColumns, cluster, name, next))
+			return err
+		})
+	})
+	return saved, err
+}
+
+// Get returns a schedule, with its payload or marked as withheld.
+func (s *Service) Get(cluster uuid.UUID, name string, withPayload bool) (found wire.Schedule, _ error) {
+	var encrypted []byte
+	err := s.inTurn(cluster, wire.OutcomeNone, func(ctx context.Context) (err error) {
+		row := s.pool.QueryRow(ctx, "SELECT "+shownColumns+", payload FROM queengate.schedules WHERE cluster_id = $1 AND name = $2", cluster, name)
+		found, err = scanSchedule(row, &encrypted)
+		return err
+	})
+	if found.PayloadWithheld = !withPayload; err == nil && withPayload {
+		found.Payload, err = s.decrypt(cluster, name, encrypted)
+	}
+	return found, err
+}
+
+// List returns up to limit schedules whose names sort after after, without payloads.
+func (s *Service) List(cluster uuid.UUID, after string, limit int) (page wire.SchedulePage, _ error) {
+	err := s.inTurn(cluster, wire.OutcomeNone, func(ctx context.Context) (err error) {
+		rows, _ := s.pool.Query(ctx, "SELECT "+shownColumns+" FROM queengate.schedules WHERE cluster_id = $1 AND name > $2 ORDER BY name LIMIT $3",
+			cluster, after, limit+1) // CollectRows reports the error
+		page.Schedules, err = pgx.CollectRows(rows, func(row pgx.CollectableRow) (wire.Schedule, error) { return scanSchedule(row) })
+		return err
+	})
+	if len(page.Schedules) > limit {
+		page.Schedules, page.NextAfter = page.Schedules[:limit], &page.Schedules[limit-1].Name
+	}
+	return page, err
+}
+
+// Delete reports whether the schedule existed.
+func (s *Service) Delete(cluster uuid.UUID, name string) (deleted bool, _ error) {
+	err := s.inTurn(cluster, wire.OutcomeUnknown, func(ctx context.Context) error {
+		tag, err := s.pool.Exec(ctx, "DELETE FROM queengate.schedules WHERE cluster_id = $1 AND name = $2", cluster, name)
+		deleted = tag.RowsAffected() > 0
+		return err
+	})
+	return deleted, err
+}
