@@ -104,7 +104,7 @@ func (a *app) rootCommand() *cobra.Command {
 		}
 		root.AddCommand(commands...)
 	}
-	section("Messages and queues:", a.pushCommand(), a.tailCommand(), a.messagesCommand(), a.timersCommand(), a.queuesCommand(), a.groupsCommand(), a.metricsCommand(), a.dlqCommand(), a.ephemeralCommand(), a.streamsCommand())
+	section("Messages and queues:", a.pushCommand(), a.tailCommand(), a.messagesCommand(), a.timersCommand(), a.schedulesCommand(), a.queuesCommand(), a.groupsCommand(), a.metricsCommand(), a.dlqCommand(), a.ephemeralCommand(), a.streamsCommand())
 	section("Key-value store:", a.kvCommand(), a.locksCommand())
 	section("Administration:",
 		a.plansCommand(),

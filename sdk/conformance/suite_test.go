@@ -83,6 +83,7 @@ var scenarios = []scenario{
 	{"backlog behind a slow message", backlogBehindSlowMessage, slow},
 
 	{"timers", timers, everyRuntime},
+	{"schedules", schedules, 0},
 	{"key-value store", keyValue, 0},
 	{"locks", locks, 0},
 	{"dead letters", deadLetters, 0},

@@ -41,6 +41,8 @@ type command struct {
 
 	WaitMs, DelayMs, TTLMs, LeaseMs, BackoffMs, TimeoutMs, StopTimeoutMs, DurationMs millis
 
+	Cron, Timezone string
+
 	Items   []item
 	Item    item
 	Steps   []command

@@ -97,6 +97,8 @@ func (s *session) run(ctx context.Context) (any, error) {
 			func(t wire.Timer) any { return t.Key })
 	case "cancelTimer":
 		return c.CancelTimer(ctx, s.Queue, s.Key)
+	case "putSchedule", "getSchedule", "pauseSchedule", "resumeSchedule", "deleteSchedule", "listSchedules":
+		return s.runSchedules(ctx)
 	case "lock":
 		return s.lock(ctx)
 	case "deadLetters":

@@ -2,7 +2,7 @@
 
 __version__ = "0.1.0"
 
-from ._blocking import KV, Batcher, Lock, Message, Queengate, Queue, Transaction
+from ._blocking import KV, Batcher, Lock, Message, Queengate, Queue, Schedules, Transaction
 from ._codec import RAW_JSON, Codec
 from ._errors import (
     AuthenticationError, InvalidRequestError, Later, LeaseLostError, Limit, LockError, NotFoundError,
@@ -11,6 +11,7 @@ from ._errors import (
 from ._kv import AsyncKV, AsyncLock, Entry, WriteResult
 from ._push import AsyncBatcher, Item, PushResult
 from ._queue import AsyncQueengate, AsyncQueue, DeadLetter, Timer
+from ._schedules import AsyncSchedules, Schedule, ScheduleResult
 from ._settings import QueueSettings
 from ._transaction import AsyncMessage, AsyncTransaction
 
@@ -18,6 +19,7 @@ __all__ = [
     "Queengate", "Queue", "Message", "Batcher", "Transaction", "KV", "Lock",
     "AsyncQueengate", "AsyncQueue", "AsyncMessage", "AsyncBatcher", "AsyncTransaction", "AsyncKV", "AsyncLock",
     "Item", "PushResult", "Timer", "DeadLetter", "QueueSettings", "Entry", "WriteResult", "Limit", "Codec", "RAW_JSON",
+    "Schedules", "AsyncSchedules", "Schedule", "ScheduleResult",
     "Reject", "Later",
     "QueengateError", "InvalidRequestError", "AuthenticationError", "PermissionDeniedError", "NotFoundError",
     "RateLimitError", "UnavailableError", "LeaseLostError", "TransactionError", "LockError", "PushError",

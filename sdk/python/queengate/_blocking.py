@@ -22,6 +22,7 @@ from ._kv import AsyncKV, AsyncLock, Entry
 from ._push import AsyncBatcher, Headers, Item, PushResult
 from ._queue import AsyncQueengate, AsyncQueue, Backoff, DeadLetter, Timer
 from ._run import Run
+from ._schedules import AsyncSchedules, Schedule
 from ._threads import HandlerThreads, LoopThread
 from ._transaction import TransactionBuilder
 from ._transport import Transport
@@ -294,6 +295,24 @@ class Lock(_Handle):
         return self._async._held()
 
 
+class Schedules(_Handle):
+    """Schedules push a message at each tick of a cron expression. Changing them needs the scope `admin`."""
+
+    def __init__(self, runtime: _Runtime, schedules: AsyncSchedules) -> None:
+        self._runtime = runtime
+        self._async: AsyncSchedules = schedules
+
+    @_documented_by(AsyncSchedules.list)
+    def list(self) -> Iterator[Schedule]:
+        yield from self._runtime.loop.iterate(self._async.list())
+
+    put = _blocking(AsyncSchedules.put)
+    get = _blocking(AsyncSchedules.get)
+    pause = _blocking(AsyncSchedules.pause)
+    resume = _blocking(AsyncSchedules.resume)
+    delete = _blocking(AsyncSchedules.delete)
+
+
 class Queengate:
     """The blocking client. Threads may share it. Close it when you are done.
 
@@ -331,6 +350,10 @@ class Queengate:
     @_documented_by(AsyncQueengate.kv)
     def kv(self, namespace: str) -> KV:
         return KV(self._runtime, self._async.kv(namespace))
+
+    @_documented_by(AsyncQueengate.schedules)
+    def schedules(self) -> Schedules:
+        return Schedules(self._runtime, self._async.schedules())
 
     @_documented_by(AsyncQueengate.lock)
     def lock(self, name: str, *, ttl: Duration, wait: Duration = 0, permits: int = 1) -> Lock:

@@ -19,6 +19,7 @@ from ._errors import Duration, invalid, seconds
 from ._kv import AsyncKV, AsyncLock
 from ._push import AsyncBatcher, EncodedItem, Headers, Item, PushResult, encode_item, push_all
 from ._run import Run
+from ._schedules import AsyncSchedules
 from ._settings import QueueSettings, decode_settings, encode_settings
 from ._transaction import AsyncMessage, AsyncTransaction, encode_timer
 from ._transport import AsyncKey, Transport, path
@@ -287,6 +288,10 @@ class AsyncQueengate:
     def kv(self, namespace: str) -> AsyncKV:
         """Returns a handle to a namespace of the key-value store."""
         return AsyncKV(self._transport, namespace)
+
+    def schedules(self) -> AsyncSchedules:
+        """Returns a handle to the cluster's recurring schedules."""
+        return AsyncSchedules(self._transport)
 
     def lock(self, name: str, *, ttl: Duration, wait: Duration = 0, permits: int = 1) -> AsyncLock:
         """Returns a lock that is not acquired yet. Up to `permits` owners can hold it at once."""

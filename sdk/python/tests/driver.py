@@ -66,6 +66,11 @@ def item_arguments(item):
     return {"data": data, **options(item, partition="partition", transaction_id="transactionId", headers="headers")}
 
 
+def schedule_fields(schedule):
+    return schedule and {"paused": schedule.paused, "next": [time.isoformat() for time in schedule.next_times],
+                         "data": schedule.data}
+
+
 def timer_arguments(source):
     return {"key": source["key"], "delay": source.get("delayMs", 0) / 1000, **item_arguments(source["item"])}
 
@@ -180,6 +185,15 @@ class Command(logging.Handler):
                 return [timer.key for timer in await self.collect(queue.timers(c.get("prefix", "")))]
             case "cancelTimer":
                 return await call(queue.cancel_timer, c["key"])
+            case "putSchedule":
+                return schedule_fields(await call(client.schedules().put, c["name"], c["item"]["data"], queue=c["queue"],
+                                                  cron=c["cron"], timezone=c["timezone"]))
+            case "getSchedule" | "pauseSchedule" | "resumeSchedule":
+                return schedule_fields(await call(getattr(client.schedules(), c["op"].removesuffix("Schedule")), c["name"]))
+            case "deleteSchedule":
+                return await call(client.schedules().delete, c["name"])
+            case "listSchedules":
+                return [schedule.name for schedule in await self.collect(client.schedules().list())]
             case "kvPut":
                 result = await call(kv.put, c["key"], c["value"], ttl=ttl(c), expect=c.get("expect"))
                 return {"applied": result.applied, "version": result.version}

@@ -3,15 +3,18 @@ import { KV } from './kv.js';
 import { Lock, type LockOptions } from './lock.js';
 import { checkOptions } from './options.js';
 import { Queue } from './queue.js';
+import { Schedules } from './schedules.js';
 import { type BuildTransaction, Transaction, type TransactionResult } from './transaction.js';
 import { type CallOptions, type ClientOptions, Transport } from './transport.js';
 
 /** A client of one cluster. It needs no closing, and a program needs only one. */
 export class Queengate {
   readonly #transport: Transport;
+  readonly schedules: Schedules;
 
   constructor(options: ClientOptions) {
     this.#transport = new Transport(options);
+    this.schedules = new Schedules(this.#transport);
   }
 
   queue<T = unknown>(name: string, options: PayloadOptions<T> = {}): Queue<T> {

@@ -24,6 +24,7 @@ export type { DelayOptions, Message, PoppedMessage } from './message.js';
 export type { PopOptions, Subscription } from './pop.js';
 export type { Item, ItemOptions, PushFailure, PushResult } from './push.js';
 export type { Queue, QueueSettings } from './queue.js';
+export type { Schedule, ScheduleConfig, Schedules } from './schedules.js';
 export type { Timer, TimerOptions, Timers } from './timers.js';
 export type { BuildTransaction, Transaction, TransactionResult } from './transaction.js';
 export type { CallOptions, ClientOptions, Logger } from './transport.js';

@@ -43,7 +43,7 @@ export interface CallOptions {
 }
 
 export interface Call<T> extends CallOptions {
-  method: 'GET' | 'POST' | 'DELETE';
+  method: 'GET' | 'POST' | 'PUT' | 'DELETE';
   /** The path below /api/v1. */
   path: string;
   query?: Record<string, string | number | boolean | undefined>;

@@ -169,6 +169,36 @@ export interface TimerPage {
   nextAfter?: string | null;
 }
 
+export interface ScheduleConfig {
+  queue: string;
+  partition?: string;
+  cron: string;
+  timezone?: string;
+  payload: unknown;
+  paused?: boolean;
+}
+
+export interface Schedule {
+  name: string;
+  queue: string;
+  partition: string;
+  cron: string;
+  timezone: string;
+  paused: boolean;
+  nextTimes: string[];
+  lastResult: { tick: string; status: 'pushed' | 'retrying' | 'skipped'; code?: string; error?: string } | null;
+  data?: unknown;
+}
+
+export interface SchedulePage {
+  schedules: Schedule[];
+  nextAfter: string | null;
+}
+
+export interface ScheduleDeleted {
+  deleted: boolean;
+}
+
 export interface DeadLetterList {
   messages: {
     id: string;

@@ -16,6 +16,7 @@ import {
   QueengateError,
   type Queue,
   Reject,
+  type Schedule,
   type Subscription,
   type Transaction,
 } from '../src/index.js';
@@ -42,6 +43,10 @@ function resultFields(result: PushResult | PushFailure): object {
 
 function messageFields({ transactionId, partition, data, headers, deliveryAttempt }: BaseMessageFields): object {
   return { transactionId, partition, data, headers, deliveryAttempt };
+}
+
+function scheduleFields(schedule: Schedule | null): object | null {
+  return schedule && { paused: schedule.paused, next: schedule.nextTimes, data: schedule.data };
 }
 
 function itemOptions({ partition, transactionId, headers }: Item): ItemOptions {
@@ -192,6 +197,20 @@ async function run(c: Command): Promise<unknown> {
       return collect(queue.timers.list({ prefix: c.prefix }), (timer) => timer.key);
     case 'cancelTimer':
       return queue.timers.cancel(c.key);
+    case 'putSchedule': {
+      const config = { queue: queue.name, cron: c.cron, timezone: c.timezone, data: payload(c.item) };
+      return scheduleFields(await qg.schedules.put(c.name, config));
+    }
+    case 'getSchedule':
+      return scheduleFields(await qg.schedules.get(c.name));
+    case 'pauseSchedule':
+      return scheduleFields(await qg.schedules.pause(c.name));
+    case 'resumeSchedule':
+      return scheduleFields(await qg.schedules.resume(c.name));
+    case 'deleteSchedule':
+      return qg.schedules.delete(c.name);
+    case 'listSchedules':
+      return collect(qg.schedules.list(), (schedule) => schedule.name);
     case 'kvPut':
       return kv.put(c.key, c.value, { ttlMs: c.ttlMs, expect: c.expect });
     case 'kvGet':

@@ -51,6 +51,8 @@ export interface Command extends Omit<Step, 'queue'> {
   expect?: number;
   delta: number;
   name: string;
+  cron: string;
+  timezone: string;
   deadLetter: string;
   durationMs: number;
   count: number;

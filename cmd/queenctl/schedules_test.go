@@ -1,0 +1,16 @@
+package main
+
+import "testing"
+
+func TestScheduleCommands(t *testing.T) {
+	t.Parallel()
+	c := newCLI(t)
+	c.prints("Europe/Berlin", "schedules", "set", "leap/day", "reports", "30 2 29 2 *", `{"n":12345678901234567890}`, "--timezone", "Europe/Berlin")
+	c.prints(`{"n":12345678901234567890}`, "schedules", "get", "leap/day")
+	c.ok("schedules", "pause", "leap/day")
+	c.prints("paused", "schedules", "list")
+	c.prints(`"paused": false`, "schedules", "resume", "leap/day", "--json")
+	c.fails("invalid hour", "schedules", "set", "late", "reports", "0 24 * * *", "1")
+	c.ok("schedules", "delete", "leap/day")
+	c.fails("no schedule", "schedules", "delete", "leap/day")
+}
