@@ -42,6 +42,7 @@ test('every page is accessible, fits a phone and shows markup as text', async ({
     Messages: [markup, [markup, JSON.stringify(markup)]],
     'Dead letters': [markup, [markup, 'Common errors']],
     Traces: [markup, [markup, JSON.stringify(markup)]],
+    Schedules: ['No schedules'],
     Timers: ['No pending timers'],
     'Key-value store': ['carts', ['carts', markup]],
     Streams: ['No stream queries'],

@@ -50,7 +50,7 @@ async function call<T>(method: string, url: string, options: Options, basedOn?: 
 export const api = {
   get: <T>(url: string, signal?: AbortSignal) => call<T>('GET', url, { signal }),
   post: <T>(url: string, body?: Options['body']) => call<T>('POST', url, { body }),
-  put: <T>(url: string, body: object, basedOn?: object) => call<T>('PUT', url, { body }, basedOn),
+  put: <T>(url: string, body: object | string, basedOn?: object) => call<T>('PUT', url, { body }, basedOn),
   patch: <T>(url: string, body: object, basedOn?: object) => call<T>('PATCH', url, { body }, basedOn),
   delete: <T>(url: string) => call<T>('DELETE', url, {}),
 };

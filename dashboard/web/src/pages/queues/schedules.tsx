@@ -1,0 +1,182 @@
+import { CalendarClock } from 'lucide-preact';
+import { api } from '../../api/client';
+import { path } from '../../api/http';
+import { live, useQuery } from '../../api/query';
+import type { Payload } from '../../api/queues';
+import { can } from '../../api/session';
+import { sentence } from '../../lib/format';
+import { showName } from '../../lib/names';
+import { Action, Dialog, FormDialog, Opens } from '../../ui/dialog';
+import { Empty, Loaded } from '../../ui/feedback';
+import { Input, TextArea, type Values } from '../../ui/form';
+import { Card, Facts, Page } from '../../ui/layout';
+import { actions, CursorPages, Table } from '../../ui/table';
+import { Badge, Status, Time } from '../../ui/values';
+import { PayloadView } from './messages';
+
+interface Schedule extends Payload {
+  name: string;
+  queue: string;
+  partition: string;
+  cron: string;
+  timezone: string;
+  paused: boolean;
+  nextTimes: string[];
+  lastResult: { tick: string; status: keyof typeof tones; error?: string } | null;
+}
+
+const tones = { pushed: 'good', retrying: 'warn', skipped: 'bad' } as const;
+const urlOf = (name: string) => path`/api/v1/schedules/${name}`;
+
+export function Schedules() {
+  return (
+    <Page
+      title="Schedules"
+      about="Messages that are pushed at each tick of a cron expression."
+      actions={
+        can('admin') && (
+          <Opens label="New schedule" kind="create">
+            <Editor />
+          </Opens>
+        )
+      }
+    >
+      <Card>
+        <CursorPages<{ schedules: Schedule[]; nextAfter: string | null }>
+          url="/api/v1/schedules"
+          interval={live}
+          param="after"
+          next={(page) => page.nextAfter ?? undefined}
+        >
+          {(page) => (
+            <Table<Schedule>
+              label="Schedules"
+              rows={page.schedules}
+              empty={
+                <Empty icon={CalendarClock} title="No schedules">
+                  A schedule starts recurring work, such as a nightly report.
+                </Empty>
+              }
+              columns={[
+                { title: 'Name', cell: (s) => <code>{showName(s.name)}</code> },
+                { title: 'Queue', cell: (s) => showName(s.queue) },
+                {
+                  title: 'Cron',
+                  cell: (s) => (
+                    <>
+                      <code>{s.cron}</code>
+                      <small>{s.timezone}</small>
+                    </>
+                  ),
+                },
+                { title: 'Next', cell: (s) => (s.paused ? <Status of="paused" /> : <Time at={s.nextTimes[0]} />) },
+                { title: 'Last result', cell: (s) => <LastResult of={s} /> },
+                actions((s) => <Actions of={s} />),
+              ]}
+            />
+          )}
+        </CursorPages>
+      </Card>
+    </Page>
+  );
+}
+
+function LastResult({ of: { lastResult } }: { of: Schedule }) {
+  if (!lastResult) return <Time />;
+  return (
+    <>
+      <Badge tone={tones[lastResult.status]}>{sentence(lastResult.status)}</Badge> <Time at={lastResult.tick} />
+      {lastResult.error && <small>{sentence(lastResult.error)}</small>}
+    </>
+  );
+}
+
+function Actions({ of: { name, paused } }: { of: Schedule }) {
+  const url = urlOf(name);
+  const shown = <code>{showName(name)}</code>;
+  return (
+    <>
+      <Opens label={can('admin') ? 'Edit' : 'Inspect'}>
+        <Details name={name} />
+      </Opens>
+      {can('admin') && (
+        <>
+          {paused ? (
+            <Action label="Resume" run={() => api.post(`${url}/resume`)} done="Schedule resumed">
+              {shown} continues with its next tick.
+            </Action>
+          ) : (
+            <Action label="Pause" run={() => api.post(`${url}/pause`)} done="Schedule paused">
+              The ticks of {shown} are skipped until you resume it.
+            </Action>
+          )}
+          <Action label="Delete" run={() => api.delete(url)} done="Schedule deleted">
+            {shown} will push no more messages.
+          </Action>
+        </>
+      )}
+    </>
+  );
+}
+
+function Details({ name }: { name: string }) {
+  const query = useQuery<Schedule>(urlOf(name));
+  if (query.data && can('admin')) return <Editor of={query.data} />;
+  return (
+    <Dialog title="Schedule" wide>
+      <Loaded query={query}>
+        {(s) => (
+          <>
+            <Facts of={{ Partition: showName(s.partition), 'Next times': <NextTimes of={s} /> }} />
+            <PayloadView of={s} />
+          </>
+        )}
+      </Loaded>
+    </Dialog>
+  );
+}
+
+const NextTimes = ({ of }: { of: Schedule }) => (
+  <>
+    {of.paused && <Status of="paused" />}
+    {of.nextTimes.map((at) => (
+      <div key={at}>
+        <Time at={at} />
+      </div>
+    ))}
+  </>
+);
+
+function Editor({ of }: { of?: Schedule }) {
+  async function save(values: Values) {
+    values.json('payload'); // only validates: the text is sent as typed
+    const fields = JSON.stringify({
+      queue: values.text('queue'),
+      partition: values.optional('partition'),
+      cron: values.text('cron'),
+      timezone: values.optional('timezone'),
+    });
+    const body = `${fields.slice(0, -1)},"payload":${values.text('payload')}}`;
+    await api.put(urlOf(of?.name ?? values.text('name')), body);
+    return 'Schedule saved';
+  }
+  return (
+    <FormDialog title={of ? `Edit ${showName(of.name)}` : 'New schedule'} submit="Save" onSubmit={save}>
+      {!of && <Input name="name" label="Name" required hint="Replaces a schedule with this name." />}
+      <div class="fields">
+        <Input name="queue" label="Queue" required initial={of?.queue} />
+        <Input name="partition" label="Partition" placeholder="Default" initial={of?.partition} />
+        <Input name="cron" label="Cron" required hint="Minute, hour, day, month, weekday" initial={of?.cron} />
+        <Input
+          name="timezone"
+          label="Time zone"
+          placeholder="UTC"
+          hint="Such as Europe/Berlin"
+          initial={of?.timezone}
+        />
+      </div>
+      <TextArea name="payload" label="Payload" required initial={of ? of.data : '{}'} />
+      {of && <Facts of={{ 'Next times': <NextTimes of={of} /> }} />}
+    </FormDialog>
+  );
+}
