@@ -32,6 +32,7 @@ func commands() []command {
 		{"import", "create a cluster from a file that export wrote", runImport},
 		{"quarantine", "list or replay the messages that a broker's spool has quarantined", runQuarantine},
 		{"check-config", "check the settings of a command and print them", runCheckConfig},
+		{"probe", "check that the gateway or broker with these settings is ready", runProbe},
 		{"exec", "run a command with the settings and secrets of a systemd unit", runExec},
 	}
 }

@@ -99,7 +99,7 @@ func settings(c *Config) *conf.Set {
 	s.Addr(&c.HTTP, "http", "Listen address for plain HTTP.", conf.Flag("http"), address("QUEEN_PROXY_PORT", "QUEEN_PROXY_BIND_ADDR", "6711"))
 	s.Addr(&c.HTTPS, "https", "Listen address for HTTPS; `gateway` uses it once it has a certificate.", conf.Flag("https"))
 
-	s.Section("", "Operators' port. It serves /metrics, /livez, /readyz and /healthz without credentials: for a private network only.", "up", "gateway", "broker")
+	s.Section("", "Operators' port. It serves /metrics, /livez, /readyz and /healthz without credentials: for a private network only.", "up", "gateway", "broker", "probe")
 	s.Addr(&c.Ops, "ops", "Listen address of the operators' port.", conf.Flag("ops"))
 
 	s.Section("log", "Log.", "up", "gateway", "broker")
