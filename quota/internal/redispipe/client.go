@@ -74,6 +74,7 @@ type connection struct {
 	client   redis.UniversalClient                 // as configured
 	single   *redis.Options                        // a lone address, until the kind of server behind it is known
 	detected atomic.Pointer[redis.UniversalClient] // replaces client when that is a cluster node or a Sentinel
+	servers  []dialer                              // the configured addresses
 }
 
 // Configure creates the client from whichever options are set. It does no I/O.
@@ -81,10 +82,13 @@ func (c *connection) Configure(single *redis.Options, cluster *redis.ClusterOpti
 	switch {
 	case sentinel != nil:
 		c.client = newSentinelClient(*sentinel)
+		c.servers = dialers(redis.Options{Dialer: sentinel.Dialer, TLSConfig: sentinel.TLSConfig}, sentinel.SentinelAddrs...)
 	case cluster != nil:
 		c.client = newClusterClient(*cluster)
+		c.servers = dialers(redis.Options{Dialer: cluster.Dialer, TLSConfig: cluster.TLSConfig}, cluster.Addrs...)
 	default:
 		c.client, c.single = newSingleClient(*single), single
+		c.servers = dialers(*single, single.Addr)
 	}
 }
 
@@ -98,12 +102,16 @@ func (c *connection) Client() redis.UniversalClient {
 
 // Connect opens connections and loads the scripts, so that no request has to. Calls must be serial.
 func (c *connection) Connect(ctx context.Context) error {
+	return explainClosed(ctx, c.connect(ctx), c.servers)
+}
+
+func (c *connection) connect(ctx context.Context) error {
 	if err := c.detect(ctx); err != nil {
 		return err
 	}
 	return c.EachPrimary(ctx, func(ctx context.Context, node *redis.Client) error {
 		if err := loadScripts(ctx, node); err != nil {
-			return err
+			return explainClosed(ctx, err, dialers(*node.Options(), node.Options().Addr)) // it may be a discovered node
 		}
 		var pings errgroup.Group
 		for range readyConnections {
