@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"path"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -397,5 +398,15 @@ func TestValuesOfThePreviousReleaseRenderLikeTheDefaults(t *testing.T) {
 		if diff := cmp.Diff(want, got); diff != "" {
 			t.Errorf("%s (-defaults +reused):\n%s", release, diff)
 		}
+	}
+}
+
+// The default image tag is the chart's appVersion.
+func TestTheChartHasTheVersionOfTheChangelog(t *testing.T) {
+	t.Parallel()
+	want := regexp.MustCompile(`(?m)^## (\S+)`).FindStringSubmatch(read(t, "../CHANGELOG.md"))[1]
+	about := decode[map[string]any](t, "Chart.yaml", read(t, chart+"/Chart.yaml"))[0]
+	if about["appVersion"] != want || about["version"] != want {
+		t.Errorf("the chart has version %v and appVersion %v, want %s", about["version"], about["appVersion"], want)
 	}
 }

@@ -134,6 +134,7 @@ spec:
             - {name: control, mountPath: /etc/queengate/control, readOnly: true}
             - {name: cell, mountPath: /etc/queengate/cell, readOnly: true}
             - {name: data, mountPath: /var/lib/queengate}
+            - {name: tmp, mountPath: /tmp}
             {{- if .Values.secrets.redis.name }}
             - {name: redis, mountPath: /etc/queengate/redis, readOnly: true}
             {{- end }}
@@ -147,6 +148,9 @@ spec:
             - {name: postgres-ca, mountPath: /etc/queengate/postgres-ca, readOnly: true}
             {{- end }}
       volumes:
+        # For an import from a pipe.
+        - name: tmp
+          emptyDir: {sizeLimit: 2Gi}
         {{- if .Values.secrets.postgresCA.name }}
         - name: postgres-ca
           secret:
