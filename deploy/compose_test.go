@@ -31,8 +31,9 @@ type composeFile struct {
 }
 
 type service struct {
-	Image string
-	Build struct{ Context, Dockerfile string }
+	Image      string
+	Build      struct{ Context, Dockerfile string }
+	PullPolicy string `yaml:"pull_policy"`
 	// Lists or one text.
 	Command any
 
@@ -53,11 +54,13 @@ type service struct {
 	Secrets     []string
 	Networks    []string
 	Volumes     []string
+	Tmpfs       []string
 	Ports       []string
 	DependsOn   map[string]struct{ Condition string } `yaml:"depends_on"`
 	Healthcheck *struct {
 		Test              []string
 		Interval, Timeout time.Duration
+		StartPeriod       time.Duration `yaml:"start_period"`
 		Retries           int
 	}
 }
@@ -79,7 +82,8 @@ func (s service) ours() bool { return strings.HasPrefix(s.Image, "queengate:") }
 
 func compose(t *testing.T) composeFile {
 	t.Helper()
-	return decode[composeFile](t, "compose.yaml", read(t, "compose/compose.yaml"))[0]
+	defaults := regexp.MustCompile(`\$\{\w+:-(\w+)\}`).ReplaceAllString(read(t, "compose/compose.yaml"), "$1")
+	return decode[composeFile](t, "compose.yaml", defaults)[0]
 }
 
 func TestComposeHoldsTogether(t *testing.T) {
@@ -145,16 +149,23 @@ func TestComposeRunsTheProgramAsItWants(t *testing.T) {
 		if !s.ReadOnly || s.User != "65532:65532" || !slices.Equal(s.CapDrop, []string{"ALL"}) || len(s.SecurityOpt) == 0 {
 			t.Errorf("%s may more than it must", name)
 		}
-		for _, dockerfile := range []string{filepath.Join("compose", s.Build.Context, s.Build.Dockerfile)} {
-			if _, err := os.Stat(dockerfile); err != nil {
-				t.Errorf("%s: %v", name, err)
-			}
+		if builds := s.Build.Context != ""; builds != (name == "migrate") || s.PullPolicy != "never" {
+			t.Errorf("%s: only migrate may build the image, and no service may pull it", name)
+		}
+		if _, err := os.Stat(filepath.Join("compose", s.Build.Context, s.Build.Dockerfile)); err != nil {
+			t.Errorf("%s: %v", name, err)
 		}
 		if words[0] != "broker" && words[0] != "gateway" {
 			continue
 		}
 		if need := max(drain(t, words[0], s.Environment), stopBudget(t)); s.StopGracePeriod <= need {
 			t.Errorf("%s: killed after %s, and the stop may take %s", name, s.StopGracePeriod, need)
+		}
+		if s.Healthcheck == nil || !slices.Equal(s.Healthcheck.Test, []string{"CMD", "queengate", "probe"}) {
+			t.Errorf("%s has no readiness probe", name)
+		}
+		if len(s.Tmpfs) != 1 || !strings.HasPrefix(s.Tmpfs[0], "/tmp:size=") {
+			t.Errorf("%s has no writable /tmp with a size limit: %v", name, s.Tmpfs)
 		}
 		if s.DependsOn["migrate"].Condition != "service_completed_successfully" {
 			t.Errorf("%s may meet an old schema", name)
@@ -243,20 +254,45 @@ func TestPartsOfComposeFindEachOther(t *testing.T) {
 	}
 }
 
-// TestTheSecretsScriptMakesWhatComposeWants runs it twice: the second time it changes nothing.
-func TestTheSecretsScriptMakesWhatComposeWants(t *testing.T) {
-	t.Parallel()
+// secretsScript copies secrets.sh to a new folder, and returns the copy.
+func secretsScript(t *testing.T) string {
+	t.Helper()
 	if _, err := exec.LookPath("openssl"); err != nil {
 		t.Skip("there is no openssl on the path")
 	}
-	dir := t.TempDir()
-	script := filepath.Join(dir, "secrets.sh")
+	script := filepath.Join(t.TempDir(), "secrets.sh")
 	if err := os.WriteFile(script, []byte(read(t, "compose/secrets.sh")), 0o700); err != nil {
 		t.Fatal(err)
 	}
+	return script
+}
+
+func TestTheSecretsScriptDoesNotReplaceSecretsInUse(t *testing.T) {
+	t.Parallel()
+	for change, want := range map[string]string{
+		"rm postgres.password":                                 "rotate postgres.password",
+		"rm postgres.password; echo other > postgres.password": "rotate postgres.password",
+		"rm mesh.secret":                                       "rotate mesh.secret",
+		"rm cell.key":                                          "key-rotation.md",
+	} {
+		cmd := exec.Command("sh", "-ec", `sh "$0"; cd "${0%/*}/secrets"; `+change+`
+			before=$(cat *)
+			if sh "$0"; then exit 1; fi
+			test "$before" = "$(cat *)"`, secretsScript(t))
+		if out, err := cmd.CombinedOutput(); err != nil || !strings.Contains(string(out), want) {
+			t.Errorf("%s: got %v and %q, want a refusal that names %q and changes nothing", change, err, out, want)
+		}
+	}
+}
+
+// TestTheSecretsScriptMakesWhatComposeWants runs it twice: the second time it changes nothing.
+func TestTheSecretsScriptMakesWhatComposeWants(t *testing.T) {
+	t.Parallel()
+	script := secretsScript(t)
+	dir := filepath.Dir(script)
 	made := map[string]string{}
 	for range 2 {
-		if out, err := exec.Command(script).CombinedOutput(); err != nil {
+		if out, err := exec.Command("sh", script).CombinedOutput(); err != nil {
 			t.Fatalf("secrets.sh: %v\n%s", err, out)
 		}
 		for name, s := range compose(t).Secrets {

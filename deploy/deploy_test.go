@@ -194,6 +194,7 @@ func samples(t *testing.T) string {
 		"QUEENGATE_GATEWAY_CELL_KEY_FILE":            string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: privateDER})),
 		"QUEENGATE_BROKER_CELL_KEYS":                 string(pem.EncodeToMemory(&pem.Block{Type: "PUBLIC KEY", Bytes: publicDER})),
 		"QUEENGATE_ACME_CLOUDFLARE_TOKEN_FILE":       strings.Repeat("t", 40),
+		"QUEENGATE_ACME_STORAGE_KEYS_FILE":           strings.Repeat("7b", 32),
 		"QUEENGATE_MESH_SECRET_FILE":                 strings.Repeat("5a", 32),
 		"QUEENGATE_REDIS_URL_FILE":                   "redis://:secret@redis:6379/0",
 		"QUEENGATE_BROKER_ENCRYPTION_KEY_FILE":       strings.Repeat("0123456789abcdef", 4),

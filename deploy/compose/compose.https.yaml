@@ -1,6 +1,8 @@
-# Adds public HTTPS with automatic certificates to compose.yaml. DOMAIN and *.DOMAIN must resolve to this machine:
+# Adds public HTTPS with automatic certificates to compose.yaml. DOMAIN and *.DOMAIN must resolve to this machine. In .env:
 #
-#   DOMAIN=mq.example.com ACME_EMAIL=ops@example.com docker compose -f compose.yaml -f compose.https.yaml up -d
+#   COMPOSE_FILE=compose.yaml:compose.https.yaml
+#   DOMAIN=mq.example.com
+#   ACME_EMAIL=ops@example.com
 #
 # The dashboard is then at https://DOMAIN/ and a cluster at https://CLUSTER.DOMAIN.
 # docs/operations/certificates.md covers wildcard certificates and other CAs.

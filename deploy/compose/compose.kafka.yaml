@@ -1,6 +1,6 @@
-# Adds the Kafka listener to compose.https.yaml, whose certificates it uses:
+# Adds the Kafka listener to compose.https.yaml, whose certificates it uses. In .env:
 #
-#   DOMAIN=mq.example.com ACME_EMAIL=ops@example.com docker compose -f compose.yaml -f compose.https.yaml -f compose.kafka.yaml up -d
+#   COMPOSE_FILE=compose.yaml:compose.https.yaml:compose.kafka.yaml
 #
 # Clients dial CLUSTER.DOMAIN:9093 with SASL_SSL. See docs/guides/kafka.md.
 services:

@@ -1,39 +1,41 @@
-# A cell of three brokers behind two gateways on one machine, with PostgreSQL and Redis:
-#
-#   deploy/compose/secrets.sh                                    # keys and passwords, once
-#   docker compose -f deploy/compose/compose.yaml up -d --build
-#   docker compose -f deploy/compose/compose.yaml run --rm bootstrap   # a tenant; prints its keys, once
-#   docker compose -f deploy/compose/compose.yaml exec gateway-1 queengate operator --email you@example.com --key queenctl
-#
-# The last line prints a login for the dashboard, http://127.0.0.1:8080/dashboard/. compose.https.yaml adds public HTTPS.
-# Clients use http://127.0.0.1:8080 and :8081 alike. `--profile metrics` adds Prometheus (:9099) and Grafana (:3000).
-# docs/operations/deploying.md says what to change for more than one machine.
+# A cell of three brokers behind two gateways on one machine, with PostgreSQL and Redis. start.sh sets it up.
+# Clients use http://127.0.0.1:8080 or :8081. `--profile metrics` adds Prometheus (:9099) and Grafana (:3000).
+# docs/operations/deploying.md has the commands, and explains the file .env in this folder.
 name: queengate
 
 x-queengate: &queengate
   image: queengate:local
-  build:
-    context: ../..
-    dockerfile: deploy/container/Dockerfile
+  # The service migrate builds it. Several builds of one tag can collide.
+  pull_policy: never
   restart: unless-stopped
   user: "65532:65532"
   read_only: true
+  # For a broker's long lists, and for an import from a pipe. It uses memory only while it holds files.
+  tmpfs: ["/tmp:size=1g,mode=1777"]
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
   # A process gives itself 90 seconds at most, so nothing is killed that would have ended well.
   stop_signal: SIGTERM
   stop_grace_period: 95s
   ulimits:
-    nofile: {soft: 262144, hard: 262144}
+    nofile:
+      soft: ${MAX_OPEN_FILES:-262144}
+      hard: ${MAX_OPEN_FILES:-262144}
   logging:
     driver: json-file
     options: {max-size: 50m, max-file: "5"}
 
-# There is no health check in the containers, since the image has no shell: gateways ask the brokers every second
-# themselves, and Prometheus asks all.
 x-broker: &broker
   <<: *queengate
   command: [broker]
+  # Readiness, for `up --wait` and `ps`. Docker neither restarts nor disconnects an unhealthy container, so a broker
+  # without its database still spools pushes.
+  healthcheck: &ready
+    test: [CMD, queengate, probe]
+    interval: 5s
+    timeout: 5s
+    retries: 3
+    start_period: 2m
   secrets: [postgres.dsn, cell.pub, mesh.secret]
   networks: [cell]
   depends_on: &after-migration
@@ -58,7 +60,8 @@ x-broker-environment: &broker-environment
 x-gateway: &gateway
   <<: *queengate
   command: [gateway]
-  secrets: [postgres.dsn, cell.key]
+  healthcheck: *ready
+  secrets: [postgres.dsn, cell.key, acme.storage_keys]
   networks: [edge, cell]
   depends_on:
     migrate: {condition: service_completed_successfully}
@@ -72,6 +75,7 @@ x-gateway-environment: &gateway-environment
   # The service names are for clients in other containers.
   QUEENGATE_GATEWAY_SHARED_HOSTS: localhost,127.0.0.1,::1,gateway-1,gateway-2
   QUEENGATE_GATEWAY_CELL_KEY_FILE: /run/secrets/cell.key
+  QUEENGATE_ACME_STORAGE_KEYS_FILE: /run/secrets/acme.storage_keys
   # What it starts with while the control database is away.
   QUEENGATE_DATA: /var/lib/queengate/gateway
   QUEENGATE_GATEWAY_DRAIN_DELAY: 5s
@@ -135,6 +139,9 @@ services:
 
   migrate:
     <<: *queengate
+    build:
+      context: ../..
+      dockerfile: deploy/container/Dockerfile
     command: [migrate]
     restart: "no"
     secrets: [postgres.dsn]
@@ -247,4 +254,5 @@ secrets:
   postgres.dsn: {file: ./secrets/postgres.dsn}
   cell.key: {file: ./secrets/cell.key}
   cell.pub: {file: ./secrets/cell.pub}
+  acme.storage_keys: {file: ./secrets/acme.storage_keys}
   mesh.secret: {file: ./secrets/mesh.secret}
