@@ -1,5 +1,7 @@
 #!/usr/bin/env bash
 # Prepares what test/deploy needs and runs it; arguments go to `go test`. Run it through `make test/deploy`, which builds dist/ first.
+# With --containers as the first argument it runs only the container tests, which need no dist/.
+# QUEENGATE_TEST_ENGINE=docker or podman chooses their engine; the default is Docker if it answers.
 # It needs root on Debian 12, and micromamba. Downloads are cached in $QUEENGATE_TEST_CACHE; remove that folder to refresh them.
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -11,7 +13,7 @@ unpackaged=528cc83
 fail() { echo "$1" >&2 && exit 1; }
 [ "$(id -u)" = 0 ] && grep -qx VERSION_CODENAME=bookworm /etc/os-release || fail "The deployment tests need root on Debian 12."
 command -v micromamba >/dev/null || fail "The deployment tests need micromamba, to install Helm, Kubernetes, Compose and PostgreSQL from conda-forge."
-scripts/need.sh nspawn jq
+scripts/need.sh podman redis kafka curl jq
 mkdir -p "$cache"
 
 # cached NAME COMMAND... runs the command with a new folder as its last argument, unless an earlier run completed it.
@@ -51,17 +53,49 @@ release() {
 	make -C "$2" dist
 }
 
+# stage FOLDER builds the static programs of a source tree, laid out like the output of the Dockerfile's build stage.
+stage() {
+	mkdir -p "$1/bin/stage/out/spool"
+	CGO_ENABLED=0 go -C "$1" build -trimpath -ldflags='-s -w' -o bin/stage/out/bin/ ./cmd/...
+}
+
+static_release() {
+	git clone -q --no-checkout . "$2"
+	git -C "$2" checkout -q "$1"
+	stage "$2"
+}
+
+cached kubernetes conda kubernetes-helm kubernetes-server kubernetes-client etcd docker-compose
+cached postgresql-17 conda postgresql=17.10
+cached $previous-static static_release $previous
+CGO_ENABLED=0 go -C tools build -trimpath -o "$cache/" github.com/letsencrypt/pebble/v2/cmd/pebble
+make --no-print-directory dashboard
+stage .
+
+if [ -z "${QUEENGATE_TEST_ENGINE:-}" ]; then
+	QUEENGATE_TEST_ENGINE=podman
+	! docker info >/dev/null 2>&1 || QUEENGATE_TEST_ENGINE=docker
+fi
+echo "container engine: $QUEENGATE_TEST_ENGINE" >&2
+export QUEENGATE_TEST_ENGINE QUEENGATE_TEST_CACHE=$cache QUEENGATE_TEST_PREVIOUS_STATIC=$cache/$previous-static
+export PATH=$PATH:$cache/kubernetes/bin
+# Podman leaves its empty parent cgroups behind.
+podman_cgroups() { find /sys/fs/cgroup -depth -type d -path '*/libpod_parent*' "$@"; }
+[ -n "$(podman_cgroups)" ] || trap 'podman_cgroups -delete' EXIT
+run() { go test -tags deploy -count=1 -timeout 70m -parallel 2 -v ./test/deploy "$@"; }
+if [ "${1:-}" = --containers ]; then
+	run -run '^TestContainers' "${@:2}"
+	exit
+fi
+
+scripts/need.sh nspawn
 cached debian debian
 cached mirror mirror
-cached kubernetes conda kubernetes-helm kubernetes-server kubernetes-client etcd docker-compose
 # pg_upgrade needs a new version that is no older than the old one, which Debian's security updates do not guarantee.
 cached postgresql-15 conda postgresql=15.18
-cached postgresql-17 conda postgresql=17.10
 cached $previous release $previous
 cached $unpackaged release $unpackaged
-CGO_ENABLED=0 go -C tools build -trimpath -o "$cache/" github.com/letsencrypt/pebble/v2/cmd/pebble
 
-export QUEENGATE_TEST_CACHE=$cache QUEENGATE_TEST_PREVIOUS=$cache/$previous QUEENGATE_TEST_UNPACKAGED=$cache/$unpackaged
-export PATH=$PATH:$cache/kubernetes/bin
-go test -tags deploy -count=1 -timeout 40m -parallel 2 -v ./test/deploy "$@"
+export QUEENGATE_TEST_PREVIOUS=$cache/$previous QUEENGATE_TEST_UNPACKAGED=$cache/$unpackaged
+run "$@"
 [ $# -gt 0 ] || go test -count=1 -run '^TestHelmRendersTheSame$' ./deploy

@@ -34,6 +34,7 @@ has() {
 	java) command -v javac >/dev/null && command -v mvn >/dev/null ;; # Kafka's official client
 	promtool) command -v promtool >/dev/null ;; # evaluates the alert rules
 	nspawn) for p in systemd-nspawn debootstrap apt-ftparchive ip; do command -v $p >/dev/null || return 1; done ;; # make test/deploy
+	podman) for p in podman runc catatonit busybox iptables /usr/lib/podman/{netavark,aardvark-dns}; do command -v "$p" >/dev/null || return 1; done ;;
 	cc) command -v "${CC:-gcc}" >/dev/null ;; # the race detector needs cgo
 	esac
 }
@@ -54,6 +55,7 @@ packages() {
 	java) echo "default-jdk-headless maven" ;;
 	promtool) echo "prometheus" ;;
 	nspawn) echo "systemd-container debootstrap apt-utils iproute2" ;;
+	podman) echo "podman runc catatonit busybox-static iptables netavark aardvark-dns" ;;
 	cc) echo "gcc libc6-dev" ;;
 	*) echo "need.sh: unknown program $1" >&2 && return 2 ;;
 	esac

@@ -1,7 +1,7 @@
 //go:build deploy
 
-// Package deploy runs the manual's commands as written, on Debian machines under systemd-nspawn and against a Kubernetes
-// API server. `make test/deploy` prepares and runs it.
+// Package deploy runs the manual's commands as written, on Debian machines under systemd-nspawn, in containers and against a
+// Kubernetes API server. `make test/deploy` prepares and runs it.
 package deploy
 
 import (
