@@ -88,8 +88,17 @@ func AppendMicros(dst []byte, t time.Time) []byte {
 	return append(dst, '"')
 }
 
-// FormatMillis renders t with milliseconds: every other surface.
-func FormatMillis(t time.Time) string { return t.UTC().Format(milliLayout) }
+// FormatMillis renders t with milliseconds: every other surface. A time before the year 1 or after 9999, which can result
+// from a request's time and offset, becomes the nearest one that RFC 3339 parsers accept.
+func FormatMillis(t time.Time) string {
+	switch t = t.UTC(); {
+	case t.Year() < 1:
+		return "0001-01-01T00:00:00.000Z"
+	case t.Year() > 9999:
+		return "9999-12-31T23:59:59.999Z"
+	}
+	return t.Format(milliLayout)
+}
 
 // AppendPushResults appends the bare array of a push answer, one object per item in the order of rs.
 func AppendPushResults(dst []byte, rs []PushResult) []byte {
