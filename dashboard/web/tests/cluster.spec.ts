@@ -41,6 +41,30 @@ test('create, limit, rotate and revoke a key, and find it in the audit log', asy
   await expect(ui.dialog).toContainText(tenant.email);
 });
 
+test('restrict a key and an issuer rule to some queues', async ({ ui, server }) => {
+  await ui.open('keys');
+  await ui.click('New key');
+  await ui.dialog.getByText('Restrict to some queues').click();
+  await ui.submit('Create key', { Name: 'billing', 'Push to': 'invoices\nbill*ing' });
+  await expect(ui.field('Push to')).toBeFocused();
+  await ui.expectAccessible();
+  await ui.submit('Create key', { 'Push to': 'invoices\nbilling.*' });
+  await expect(ui.dialog).toContainText('"queue":"invoices"');
+  const call = client(server.gateway_url, await ui.take('Key'));
+  const push = (queue: string) => call('POST', '/api/v1/push', { items: [{ queue, payload: 1 }] });
+  await push('billing.eu');
+  await expect(push('orders')).rejects.toThrow('status 403');
+  await expect(ui.row('billing')).toContainText('Push to invoices, billing.*');
+
+  await ui.open('settings');
+  await ui.click('Add issuer');
+  const Rules = JSON.stringify([{ claim: 'team', value: 'billing', roles: ['consumer'], only: { consume: ['a.*'] } }]);
+  await ui.save('Save', { Name: 'corp', 'Issuer URL': 'https://id.test', Audience: 'queues', Rules });
+  await ui.click('Edit');
+  await ui.save('Save', { Audience: 'events' });
+  await expect(ui.row('corp')).toContainText(/events.*billing: Consume from a\.\*/);
+});
+
 test('the audit log says who deleted a queue', async ({ ui, tenant }) => {
   await tenant.push('orders');
   await tenant.api('DELETE', '/resources/queues/orders');

@@ -104,7 +104,11 @@ export interface Key {
   expires_at: string | null;
 }
 
+/** The names that a key or rule may use. Each is a name, or a prefix followed by "*". */
+export type Restriction = Partial<Record<'produce' | 'consume' | 'kv', string[]>>;
+
 export interface ApiKey extends Key {
+  only?: Restriction;
   allowed_cidrs: string[];
   limits: Limits;
   last_used_at: string | null;
@@ -116,7 +120,7 @@ export interface Issuer {
   audience: string;
   jwks_url?: string;
   algorithms?: string[];
-  rules: unknown[];
+  rules: { value: string; only?: Restriction }[];
   active: boolean;
 }
 

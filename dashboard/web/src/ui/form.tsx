@@ -88,7 +88,7 @@ export class Values extends FormData {
 const InvalidField = createContext<string | undefined>(undefined);
 
 /** The name of the control that an error is about: limits.max_queues is max_queues, and rules[0].roles is rules. */
-const controlName = (field?: string) => field?.replace(/^(limits|overrides|modes)\./, '').split(/[.[]/)[0];
+const controlName = (field?: string) => field?.replace(/^(limits|overrides|modes|only)\./, '').split(/[.[]/)[0];
 
 /** Names the field of a server's error as the form labels it. */
 function inWordsOf(form: HTMLFormElement | null, error: ApiError): ApiError {

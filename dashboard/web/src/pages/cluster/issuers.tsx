@@ -9,8 +9,14 @@ import { Card } from '../../ui/layout';
 import { ListTable } from '../../ui/list';
 import { actions } from '../../ui/table';
 import { Status } from '../../ui/values';
+import { describeRestriction } from './restrictions';
 
 const exampleRules = [{ claim: 'groups', value: 'queue-writers', roles: ['producer'] }];
+
+function restrictions({ rules }: Issuer) {
+  const lines = rules.flatMap(({ value, only }) => (only ? [`${value}: ${describeRestriction(only).join('; ')}`] : []));
+  return lines.length ? lines.map((line, i) => <small key={i}>{line}</small>) : <span class="muted">None</span>;
+}
 
 export function Issuers({ url }: { url: string }) {
   return (
@@ -42,6 +48,7 @@ export function Issuers({ url }: { url: string }) {
             ),
           },
           { title: 'Audience', cell: (i) => i.audience },
+          { title: 'Restrictions', cell: restrictions },
           { title: 'Status', cell: (i) => <Status of={i.active ? 'active' : 'disabled'} /> },
           actions((i) => (
             <>
@@ -102,7 +109,7 @@ function EditIssuer({ url, issuer }: { url: string; issuer?: Issuer }) {
         label="Rules"
         rows={9}
         required
-        hint='A token whose claim has the value gets the "roles" or "scopes". Add "clusters" to restrict a rule.'
+        hint='A token whose claim has the value gets the "roles" or "scopes". Restrict a rule with "clusters", or with "only": {"produce": ["orders"], "consume": ["billing.*"], "kv": ["billing"]}.'
         initial={JSON.stringify(issuer?.rules ?? exampleRules, null, 2)}
       />
       <Checkbox name="active" label="Accept its tokens" initial={issuer?.active ?? true} />

@@ -9,6 +9,7 @@ import { Card, Page } from '../../ui/layout';
 import { SearchList } from '../../ui/list';
 import { actions, type Column } from '../../ui/table';
 import { Badges, Code, Status, Time } from '../../ui/values';
+import { describeRestriction, readRestriction, RestrictionFields } from './restrictions';
 import { firstCommand } from './snippets';
 
 const url = '/api/console/keys';
@@ -74,11 +75,17 @@ export function Secret({ secret, command }: { secret: string; command: string })
   );
 }
 
-const reveal = ({ key = '', scopes }: Key) => <Secret secret={key} command={firstCommand(key, scopes)} />;
+const reveal = ({ key = '', scopes, only }: ApiKey) => (
+  <Secret secret={key} command={firstCommand(key, scopes, only)} />
+);
 
 function restrictions(key: ApiKey) {
   const rates = keyLimits.filter((l) => l.name && typeof key.limits[l.field] === 'number');
-  const lines = [...key.allowed_cidrs, ...rates.map((l) => `${l.label} ${showLimit(l, key.limits[l.field])}`)];
+  const lines = [
+    ...describeRestriction(key.only),
+    ...key.allowed_cidrs,
+    ...rates.map((l) => `${l.label} ${showLimit(l, key.limits[l.field])}`),
+  ];
   return lines.length ? lines.map((line) => <small key={line}>{line}</small>) : <span class="muted">None</span>;
 }
 
@@ -144,6 +151,7 @@ export function NewKeyButton() {
       await api.post(url, {
         name: values.text('name'),
         scopes: values.checked('scopes'),
+        only: readRestriction(values),
         expires_at: values.optional('expires_at'),
         allowed_cidrs: values.list('allowed_cidrs'),
         limits: readLimits(values),
@@ -155,6 +163,7 @@ export function NewKeyButton() {
       <FormDialog title="New API key" submit="Create key" onSubmit={create}>
         <Input name="name" label="Name" required placeholder="checkout-service" />
         <Choices name="scopes" legend="Scopes" options={scopes} initial={['produce', 'consume']} />
+        <RestrictionFields />
         <details>
           <summary>Expiry, networks and limits</summary>
           <div class="stack">

@@ -1,3 +1,4 @@
+import type { Restriction } from '../../api/control';
 import { standalone } from '../../api/session';
 
 const api = `${location.origin}/api/v1`;
@@ -8,8 +9,26 @@ const curl = (key: string) => (standalone ? 'curl -sS' : `curl -sS -H "Authoriza
 const curlPush = (key: string) => `${curl(key)} '${api}/push' -d '${pushBody}'`;
 const curlPop = (key: string) => `${curl(key)} '${api}${pop}&autoAck=true'`;
 
-/** A command that a key with these scopes may run. */
-export function firstCommand(key: string, scopes: string[]) {
+const shellQuoted = (text: string) => `'${text.replaceAll("'", String.raw`'\''`)}'`;
+
+/** A name that the first pattern of a list allows. */
+const example = (patterns: string[] = []) => patterns[0]?.replace(/\*$/, 'example');
+
+function restrictedCommand(key: string, scopes: string[], only: Restriction) {
+  const [pushTo, popFrom] = [example(only.produce), example(only.consume)];
+  if (pushTo && scopes.includes('produce')) {
+    const body = JSON.stringify({ items: [{ queue: pushTo, payload: { hello: 'world' } }] });
+    return `${curl(key)} '${api}/push' -d ${shellQuoted(body)}`;
+  }
+  const queue = encodeURIComponent(popFrom ?? pushTo ?? '');
+  let path = queue ? `/resources/queues/${queue}/depth` : `/kv/${example(only.kv)}/example`;
+  if (popFrom && scopes.includes('consume')) path = `/pop/queue/${queue}?consumerGroup=example&subscriptionMode=all`;
+  return `${curl(key)} ${shellQuoted(api + path)}`;
+}
+
+/** A command that a key with these rights may run. */
+export function firstCommand(key: string, scopes: string[], only?: Restriction) {
+  if (only) return restrictedCommand(key, scopes, only);
   if (scopes.includes('produce')) return curlPush(key);
   return scopes.includes('consume') ? curlPop(key) : `${curl(key)} '${api}/resources/queues'`;
 }
