@@ -63,9 +63,10 @@ var mayImport = map[string][]string{
 	"proxy/internal/capacity":  {"plans", "wire", "internal/demand", "internal/fair"},
 	"proxy/internal/edge":      {"wire", "internal/netconn"},
 	"proxy/internal/longpoll":  {"proxy/internal/edge", "proxy/internal/upstream", "plans", "wire", "internal/netconn"},
+	"proxy/internal/restrict":  {"wire"},
 	"proxy/internal/upstream":  {"plans", "wire", "internal/netconn", "internal/httpkit", "internal/multiplex", "internal/tracing"},
 	"proxy/login":              {"proxy/auth", "wire", "internal/keyring", "internal/parse", "internal/pg"},
-	"proxy/auth":               {"plans", "wire", "internal/bearer", "internal/pg"},
+	"proxy/auth":               {"proxy/internal/restrict", "plans", "wire", "internal/bearer", "internal/pg"},
 	"proxy/wipe":               {"plans", "wire", "internal/pg"},
 	"proxy/control":            {"proxy", "proxy/auth", "proxy/login", "plans", "quota", "quota/meter", "wire", "internal/audit", "internal/billing/...", "internal/demand", "internal/refusals", "internal/webhook", "internal/dnsname", "internal/move", "internal/parse", "internal/pg"},
 	"broker":                   {"broker/...", "mesh", "wire", "internal/bearer", "internal/netconn", "internal/fair", "internal/httpkit", "internal/multiplex", "internal/obs", "internal/small", "internal/spool", "internal/tracing", "internal/kafkawire"},
@@ -97,7 +98,7 @@ var mayImport = map[string][]string{
 	"broker/internal/manage":    {"broker/internal/activity", "broker/internal/httpapi", "broker/seal", "broker/store", "wire", "broker/internal/kafka/coordinator"},
 
 	"internal/kafkawire":                {"wire"},
-	"proxy/internal/kafka":              {"proxy/internal/capacity", "proxy/internal/edge", "quota", "wire", "internal/kafkawire"},
+	"proxy/internal/kafka":              {"proxy/internal/restrict", "proxy/internal/capacity", "proxy/internal/edge", "quota", "wire", "internal/kafkawire"},
 	"broker/internal/kafka":             {"broker/fuse", "broker/internal/authn", "broker/internal/batch", "broker/internal/httpapi", "broker/internal/kafka/coordinator", "broker/segment", "broker/store", "internal/fair", "internal/httpkit", "internal/kafkawire", "internal/netconn", "wire"},
 	"broker/internal/kafka/coordinator": {"internal/kafkawire"},
 

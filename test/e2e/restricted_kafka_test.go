@@ -228,3 +228,12 @@ func restrictedKafkaGroups(k *kafkaCluster) {
 		k.Errorf("the other team's group: %+v", g)
 	}
 }
+
+// connectTo is connect for a token, which must name its cluster.
+func (k *kafkaCluster) connectTo(cluster, token string) kafkaConn {
+	conn := k.connect(k.c.full)
+	kafkaCall[*kmsg.SASLHandshakeResponse](conn, &kmsg.SASLHandshakeRequest{Version: 1, Mechanism: "OAUTHBEARER"})
+	login := &kmsg.SASLAuthenticateRequest{SASLAuthBytes: []byte("n,,\x01auth=Bearer " + token + "\x01cluster=" + cluster + "\x01\x01")}
+	k.wantCode("log in again", kafkaCall[*kmsg.SASLAuthenticateResponse](conn, login).ErrorCode, nil)
+	return conn
+}

@@ -2,13 +2,23 @@ package e2e
 
 import (
 	"context"
+	"crypto/ed25519"
+	"encoding/base64"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
+	"github.com/golang-jwt/jwt/v5"
 	"github.com/google/uuid"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/queengate/queengate/client"
+	"github.com/queengate/queengate/wire"
 )
 
 const teamOnly = `{"produce": ["out"], "consume": ["in.*"], "kv": ["team"]}`
@@ -23,13 +33,18 @@ func (c *cluster) restrictedKey(t *testing.T) adminReply {
 // TestRestrictedKeys uses real brokers. Package proxy walks the route table.
 func TestRestrictedKeys(t *testing.T) {
 	t.Parallel()
-	s := start(t, t.TempDir(), "--postgres", migratedDSN(t), "--kafka", "127.0.0.1:0")
+	s, err := startWith([]string{"QUEENGATE_GATEWAY_ISSUER_NETWORKS=127.0.0.0/8"}, t.TempDir(), "--postgres", migratedDSN(t), "--kafka", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	s.stopAtEnd(t)
 	for name, test := range map[string]func(*kafkaCluster){
 		"admin API":      restrictionsInTheAdminAPI,
 		"worker":         restrictedWorker,
 		"acks":           restrictedAcksNeedTheLease,
 		"kafka requests": restrictedKafkaRequests,
 		"kafka groups":   restrictedKafkaGroups,
+		"token":          restrictedToken,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -74,7 +89,7 @@ func restrictionsInTheAdminAPI(k *kafkaCluster) {
 
 	var hidden bool
 	k.ok(k.c.db.QueryRow(k.ctx, `SELECT (SELECT scopes = '{}' FROM queengate.api_keys WHERE id = $1) AND NOT rules -> 0 ?| '{roles,scopes}'
-		FROM queengate.issuers`, second.text("id")).Scan(&hidden))
+		FROM queengate.issuers WHERE name = 'ci'`, second.text("id")).Scan(&hidden))
 	if !hidden {
 		k.Error("an earlier release would find rights in the key or the rule")
 	}
@@ -102,6 +117,40 @@ func restrictedWorker(k *kafkaCluster) {
 	team.get("/api/v1/resources/queues/out/depth").has(`{"pending": 3}`)
 	team.want(200, "PUT /api/v1/kv/team/k", m{"value": 7, "forever": true})
 	team.get("/api/v1/kv/team/k").has(`{"value": 7}`)
+}
+
+// A rule applies over HTTP and Kafka, and a change reaches a Kafka connection that is already open.
+func restrictedToken(k *kafkaCluster) {
+	public, private, err := ed25519.GenerateKey(nil)
+	k.ok(err)
+	provider := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		fmt.Fprintf(w, `{"keys": [{"kty": "OKP", "crv": "Ed25519", "kid": "k", "x": %q}]}`, base64.RawURLEncoding.EncodeToString(public))
+	}))
+	defer provider.Close()
+	unsigned := jwt.NewWithClaims(jwt.SigningMethodEdDSA, jwt.MapClaims{"iss": provider.URL, "aud": "q", "sub": "a", "exp": time.Now().Add(time.Hour).Unix()})
+	unsigned.Header["kid"] = "k"
+	token, err := unsigned.SignedString(private)
+	k.ok(err)
+	setRule := func(only string) {
+		k.c.asOperator(k.T).want(200, "PUT /tenants/"+k.c.slug+"/issuers/team", fmt.Sprintf(
+			`{"issuer": %q, "jwks_url": %[1]q, "audience": "q", "rules": [{"claim": "sub", "value": "a", "roles": ["producer"]%s}]}`, provider.URL, only,
+		))
+		k.c.settle(k.T)
+	}
+	k.create("t", 1)
+	setRule("")
+	conn := k.connectTo(k.c.slug, token)
+	bearer := k.c.asOperator(k.T).with(key(token), header(wire.HeaderActCluster, k.c.slug))
+	for _, step := range []struct {
+		pattern string
+		status  int
+		want    error
+	}{{"t*", 201, nil}, {"u", 403, kerr.TopicAuthorizationFailed}, {"t", 201, nil}} {
+		setRule(`, "only": {"produce": ["` + step.pattern + `"]}`)
+		bearer.want(step.status, "POST /api/v1/push", items("t", "p", step.pattern, 1))
+		resp := kafkaCall[*kmsg.ProduceResponse](conn, produceRequest(1, 20_000, rawBatch(-1, 0, 1, "1")))
+		k.wantCode("produce with "+step.pattern, resp.Topics[0].Partitions[0].ErrorCode, step.want)
+	}
 }
 
 // The key knows a partition id of the queue that it produces to, and has a lease on another queue.
