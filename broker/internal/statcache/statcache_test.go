@@ -49,8 +49,12 @@ func TestAPollerDoesNotWaitForAnExpensiveResponseToBeReplaced(t *testing.T) {
 				if n == 5 {
 					panic("a bug")
 				}
+				defer x.Ctx.SetContentType("text/plain") // as the metrics route does
 				return x.JSON(n)
 			})
+			if got := string(x.Ctx.Response.Header.ContentType()); err == nil && got != "text/plain" {
+				t.Errorf("Content-Type is %q", got)
+			}
 			if got, want := fmt.Sprintln(string(x.Ctx.Response.Body()), time.Since(x.Begin), err), fmt.Sprintln(body, wait, nil); got != want {
 				t.Errorf("got %swant %s", got, want)
 			}

@@ -73,14 +73,16 @@ BEGIN
                CASE WHEN p_delay_ms[c.pos] > 0 THEN p_delay_ms[c.pos] * interval '1 ms' END AS delay,
                CASE WHEN p.uid IS NULL THEN 4
                     WHEN k.committed IS NULL THEN 5
-                    WHEN EXISTS (SELECT FROM queen.paused_groups z
-                                  WHERE z.queue_id = p.queue_id AND z.consumer_group = p_group[c.wish] OFFSET 0) THEN 1
+                    WHEN p.paused THEN 1
                     WHEN k.lease_expires_at > v_now THEN 2
                     WHEN p.last_offset <= k.committed THEN 1
                     ELSE 6 END AS state
           FROM unnest(p_wish, p_candidate) WITH ORDINALITY AS c(wish, id, pos)
           LEFT JOIN LATERAL (
-                SELECT p.uid, p.name, p.queue_id, p.last_offset, p.log_start, p.retained_bytes, p.sealed
+                -- Outside this LIMIT, the planner would copy the lookup of the pause to every use of state.
+                SELECT p.uid, p.name, p.last_offset, p.log_start, p.retained_bytes, p.sealed,
+                       EXISTS (SELECT FROM queen.paused_groups z
+                                WHERE z.queue_id = p.queue_id AND z.consumer_group = p_group[c.wish] OFFSET 0) AS paused
                   FROM queen.log_partitions p
                  WHERE p.id = c.id AND p.queue_id = coalesce(nullif(p_queue[c.pos], 0), p.queue_id) LIMIT 1) p ON true
           LEFT JOIN LATERAL (
