@@ -171,6 +171,7 @@ export interface Group {
   lastPollAt?: string | null;
   lastAckAt?: string | null;
   stopped?: boolean;
+  pausedAt?: string | null;
   blockedPartitions?: number;
   /** Present while the group has Kafka members. */
   kafka?: { state: string; members: number };

@@ -19,7 +19,7 @@ export const groupHref = (group: string, queue: string) => href('groups/detail',
 export const messageHref = (m: { partitionId: string; offset: number }) =>
   href('messages/detail', { partition: m.partitionId, offset: String(m.offset) });
 
-const stateOf = (g: Group) => (g.stopped ? 'stopped' : g.blockedPartitions ? 'blocked' : g.state);
+const stateOf = (g: Group) => (g.stopped ? 'stopped' : g.blockedPartitions && !g.pausedAt ? 'blocked' : g.state);
 
 function GroupState({ of }: { of: Group }) {
   return (

@@ -39,6 +39,16 @@ export function queueFindings(groups: Group[] = [], blocked: BlockedPartition[] 
       'stopped group',
       'groups',
     ),
+    ...some(
+      worstFirst.filter((g) => g.pausedAt),
+      (g) => [
+        'warn',
+        `${groupLabel(g.name)} is paused on ${showName(g.queue)}, with ${plural(g.lagMessages, 'message')} waiting`,
+        groupHref(g.name, g.queue),
+      ],
+      'paused group',
+      'groups',
+    ),
     ...blocked
       .filter(persistent)
       .slice(0, shownPerKind)

@@ -15,6 +15,7 @@ import { actions, numeric, SearchTable, Table, type Column } from '../../ui/tabl
 import { Badge, Status, Time } from '../../ui/values';
 import { BlockedPartitions, groupColumns, groupHref } from './delivery';
 import { QueueLink } from './list';
+import { PauseOrResume, ScrapeHelp } from './workers';
 
 export const useGroups = () =>
   useSizedQuery<Group[]>('/api/v1/consumer-groups', (groups) => sum(groups, (g) => g.partitions));
@@ -52,7 +53,7 @@ export function QueueGroups({ queue }: { queue: string }) {
 
 export function Groups() {
   return (
-    <Page title="Consumer groups" about="Each group reads a queue at its own pace.">
+    <Page title="Consumer groups" about="Each group reads a queue at its own pace." actions={<ScrapeHelp />}>
       <Card>
         <Loaded query={useGroups()}>
           {(groups) => (
@@ -84,6 +85,7 @@ export function GroupDetail() {
     (queues) => cursorsOf(queues).length,
   );
   const url = path`/api/v1/consumer-groups/${group}/queues/${queue}`;
+  const summary = useGroups().data?.find((g) => g.name === group && g.queue === queue);
   async function remove() {
     await api.delete(url);
     navigate(href('groups'));
@@ -111,6 +113,7 @@ export function GroupDetail() {
                 group.
               </ConfirmDialog>
             </Opens>
+            {summary && (summary.pausedAt || !summary.kafka) && <PauseOrResume url={url} group={summary} />}
             <Opens label="Seek all partitions" kind="primary">
               <Seek url={url} title="Seek all partitions" />
             </Opens>
@@ -118,6 +121,11 @@ export function GroupDetail() {
         )
       }
     >
+      {summary?.pausedAt && (
+        <Notice tone="warn">
+          This group has been paused since <Time at={summary.pausedAt} />. It receives no messages from this queue.
+        </Notice>
+      )}
       <Loaded query={query}>
         {(queues) => <Cursors url={url} group={group} queue={queue} cursors={cursorsOf(queues)} />}
       </Loaded>
