@@ -25,7 +25,7 @@ func TestWebhooksReportLagAndDeadLetters(t *testing.T) {
 		if err := json.NewDecoder(r.Body).Decode(&e); err != nil {
 			t.Error(err)
 		}
-		events <- fmt.Sprintln(e.Type, e.Data["state"], e.Data["queue"], e.Data["group"], e.Data["lag_messages"], e.Data["dead_letters"])
+		events <- fmt.Sprintln(e.Type, e.Data["state"], e.Data["queue"], e.Data["group"], e.Data["lag_messages"], e.Data["dead_letters"], e.Data["paused"])
 	}))
 	defer receiver.Close()
 	expect := func(want string) {
@@ -50,14 +50,19 @@ func TestWebhooksReportLagAndDeadLetters(t *testing.T) {
 	c.push(t, items("q", "p", "m", 10))
 	const pop = "GET /pop/queue/q?consumerGroup=g&subscriptionMode=all&wait=true"
 	partition := c.pop(t, "q", "consumerGroup=g&subscriptionMode=all&wait=true&batch=1").PartitionID
-	expect("alert.lag firing q g 10 <nil>")
+	expect("alert.lag firing q g 10 <nil> false")
 
 	// The lag stays above half of its threshold, so only the dead letter is reported.
 	c.expect(t, `POST /ack {"transactionId":"m-0","partitionId":"`+partition+`","consumerGroup":"g","status":"dlq"}`, 200, `"dlq":true`)
-	expect("alert.dead_letters firing q <nil> <nil> 1")
+	expect("alert.dead_letters firing q <nil> <nil> 1 <nil>")
 	c.expect(t, pop+"&autoAck=true&batch=4", 200, "")
 	op.want(200, "PATCH "+hook, m{"thresholds": m{"lag_messages": 8}})
-	expect("alert.dead_letters resolved q <nil> <nil> <nil>")
+	expect("alert.dead_letters resolved q <nil> <nil> <nil> <nil>")
 	c.expect(t, pop+"&autoAck=true&batch=1", 200, "")
-	expect("alert.lag resolved q g 4 <nil>")
+	expect("alert.lag resolved q g 4 <nil> false")
+
+	// A paused group still alerts, and the event says that it is paused.
+	c.expect(t, "POST /consumer-groups/g/queues/q/pause", 200, "")
+	c.push(t, items("q", "p", "more", 10))
+	expect("alert.lag firing q g 14 <nil> true")
 }

@@ -8,6 +8,8 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/queengate/queengate/internal/testkit/pgtest"
 )
 
 var (
@@ -47,7 +49,11 @@ func TestGuides(t *testing.T) {
 		t.Run(filepath.Base(page), func(t *testing.T) {
 			t.Parallel()
 			text := readPage(t, page)
-			_, out := runGuide(t, script, "PATH="+buildPrograms(t, text)+":"+tools+":"+os.Getenv("PATH"))
+			env := []string{"PATH=" + buildPrograms(t, text) + ":" + tools + ":" + os.Getenv("PATH")}
+			if strings.Contains(script, "$DATABASE_URL") { // the application's own database
+				env = append(env, "DATABASE_URL="+pgtest.DSN(t))
+			}
+			_, out := runGuide(t, script, env...)
 			checkShownResponses(t, text, out)
 		})
 	}

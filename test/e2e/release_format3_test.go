@@ -205,7 +205,9 @@ func releasedExportImports(t *testing.T, rel release) {
 
 	today := startTwoCells(t)
 	today.command("import", "--file", file, "--cell", "second").shows(t, 0, "imported cluster "+c.slug)
-	check(today.open(t, c.slug))
+	imported := today.open(t, c.slug)
+	check(imported)
+	imported.api.want(200, "POST /api/v1/consumer-groups/g/queues/secret/pause", nil).has(`{"paused":true}`)
 }
 
 func TestReleasedBillingIsKept(t *testing.T) { forReleases(t, 3, releasedBillingIsKept) }
