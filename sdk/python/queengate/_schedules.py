@@ -87,7 +87,8 @@ class AsyncSchedules:
 
     def _schedule(self, row: Mapping[str, Any]) -> Schedule:
         last = row["lastResult"]
-        result = last and ScheduleResult(datetime.fromisoformat(last["tick"]), last["status"], last.get("code"), last.get("error"))
+        result = last and ScheduleResult(datetime.fromisoformat(last["tick"]), last["status"],
+                                         last.get("code"), last.get("error"))
         return Schedule(row["name"], row["queue"], row["partition"], row["cron"], row["timezone"], row["paused"],
                         tuple(map(datetime.fromisoformat, row["nextTimes"])), result,
                         self._transport.codec.loads(row["data"]) if "data" in row else None)
