@@ -35,7 +35,8 @@ func (a *app) schedulesCommand() *cobra.Command {
 func (a *app) setScheduleCommand(names lister) *cobra.Command {
 	var config client.ScheduleConfig
 	cmd := command(a.data, "set NAME QUEUE CRON JSON", "Create or replace a schedule", func(ctx context.Context, c *client.Client, args []string) error {
-		item, err := new(messageFormat).parse([]byte(args[3]))
+		format := messageFormat{defaults: client.Item{Queue: args[1]}}
+		item, err := format.parse([]byte(args[3]))
 		if err != nil {
 			return fmt.Errorf("payload: %w", err)
 		}
