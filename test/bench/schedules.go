@@ -7,7 +7,10 @@ import (
 	"time"
 )
 
-const dueSchedules = 10_000
+const (
+	dueSchedules     = 10_000
+	schedulesPerConn = 500 // a connection has one deadline for all its requests
+)
 
 // disturbBySchedules measures a tenant's pushes alone, and while the schedules of another tenant are all due.
 func (w *world) disturbBySchedules(ctx context.Context, d time.Duration) (s sample, err error) {
@@ -21,14 +24,8 @@ func (w *world) disturbBySchedules(ctx context.Context, d time.Duration) (s samp
 		_, deleteErr := w.db.Exec(ctx, "DELETE FROM queengate.schedules WHERE"+ofTenant, slug)
 		err = errors.Join(err, deleteErr)
 	}()
-	c, err := n.gateway.dial()
-	if err != nil {
-		return s, err
-	}
-	defer c.Close()
-	for i := range dueSchedules {
-		body := fmt.Appendf(nil, `{"queue":"ticks","partition":"p%d","cron":"0 0 1 1 *","payload":%s}`, i%100, nextPayload())
-		if err := c.expect(200, "put a schedule", n.gateway.put(fmt.Sprint("/api/v1/schedules/s", i), body)); err != nil {
+	for first := 0; first < dueSchedules; first += schedulesPerConn {
+		if err := n.gateway.putSchedules(first); err != nil {
 			return s, err
 		}
 	}
@@ -61,6 +58,20 @@ func (w *world) disturbBySchedules(ctx context.Context, d time.Duration) (s samp
 	}
 	s.figures = append(isolationFigures(alone, beside), figure{"time until the last tick is stored", "s", time.Since(begin).Seconds(), 0, 0})
 	return s, nil
+}
+
+// putSchedules creates the schedules from a number on. They are due once a year.
+func (t *target) putSchedules(first int) error {
+	c, err := t.dial()
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	for i := first; i < first+schedulesPerConn && err == nil; i++ {
+		body := fmt.Appendf(nil, `{"queue":"ticks","partition":"p%d","cron":"0 0 1 1 *","payload":%s}`, i%100, nextPayload())
+		err = c.expect(200, "put a schedule", t.put(fmt.Sprint("/api/v1/schedules/s", i), body))
+	}
+	return err
 }
 
 // put is post with the method PUT.
