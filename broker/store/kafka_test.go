@@ -7,6 +7,7 @@ import (
 	"slices"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
@@ -288,5 +289,40 @@ WHERE p.id = $1 AND (p.segments, p.retained_bytes, p.oldest_live_at) IS NOT DIST
 	if n := w.count(`SELECT count(*) FROM queen.log_segments s JOIN queen.log_trims t USING (partition_id)
 WHERE partition_id = $1 AND s.base_offset >= t.segments_from AND s.base_offset < t.segments_below`, l.id); n != 3 {
 		t.Errorf("%d segments are left to the sweep, want 3", n)
+	}
+}
+
+// The deletion takes a job that waits for its retry, a whole lease and half of another.
+func TestDeletingKafkaRecordsOfAnUnorderedQueue(t *testing.T) {
+	t.Parallel()
+	j := newWorld(t).newJobs("max_batch = 3")
+	j.push(j.lane, 3, 2, 3)
+	j.exec(`UPDATE queen.log_partitions p SET (segments, retained_bytes) = (
+    SELECT count(*), sum(raw_bytes) FROM queen.log_segments WHERE partition_id = p.id) WHERE p.id = $1`, j.lane.id)
+	deleteBefore := func(offset, start, pending int64) {
+		t.Helper()
+		got, err := j.store.DeleteKafkaRecords(j.ctx, j.tenant, j.queue, 0, offset)
+		if err != nil || got != (kafkawire.LogStart{Offset: start}) || j.depth().Pending != pending {
+			t.Fatalf("before %d: %+v with %d pending, error %v; want the start %d with %d", offset, got, j.depth().Pending, err, start, pending)
+		}
+	}
+	waiting := known(0, wire.AckRetry)
+	waiting.Delay, waiting.DelayGiven = time.Hour, true
+	j.ack(j.group(j.lane, j.expect(1, "0-0#1"), waiting))
+	deleted := j.expect(1, "1-1#1")
+	j.expect(3, "2-4#1")
+	deleteBefore(3, 3, 5)
+
+	j.ack(j.group(j.lane, deleted, known(1, wire.AckRetry)))
+	j.makeDue("true")
+	j.ack(j.group(j.lane, j.expect(3, "3-4#2"), known(4, wire.AckCompleted)))
+	j.expect(1, "5-5#1")
+	deleteBefore(-1, 8, 0)
+
+	j.makeDue("true")
+	j.push(j.lane, 1)
+	j.ack(j.group(j.lane, j.expect(3, "8-8#1"), known(8, wire.AckCompleted)))
+	if c := j.cursor(j.lane, wire.QueueModeGroup); c.Committed != 8 || j.spans() != 0 {
+		t.Errorf("cursor %v with %d spans", c, j.spans())
 	}
 }
