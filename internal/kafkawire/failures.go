@@ -8,7 +8,7 @@ func Failed(request kmsg.Request, code int16) kmsg.Response {
 	case *kmsg.FetchRequest:
 		return EmptyFetch(req, code)
 	case *kmsg.JoinGroupRequest:
-		return &kmsg.JoinGroupResponse{ErrorCode: code, Generation: -1, Protocol: new(""), MemberID: req.MemberID}
+		return &kmsg.JoinGroupResponse{ErrorCode: code, Generation: -1, MemberID: req.MemberID}
 	case *kmsg.SyncGroupRequest:
 		return &kmsg.SyncGroupResponse{ErrorCode: code}
 	case *kmsg.HeartbeatRequest:

@@ -81,7 +81,9 @@ func (api *API) fetch(c *call, req *kmsg.FetchRequest) (kmsg.Response, error) {
 	}
 	for i := range results {
 		r, out := &results[i], outs[i]
-		out.ErrorCode, out.HighWatermark, out.LastStableOffset, out.LogStartOffset = fetchErrors[r.Error], r.HighWatermark, r.HighWatermark, r.LogStart
+		if out.ErrorCode = fetchErrors[r.Error]; out.ErrorCode == 0 {
+			out.HighWatermark, out.LastStableOffset, out.LogStartOffset = r.HighWatermark, r.HighWatermark, r.LogStart
+		}
 		if len(r.Records) > 0 {
 			if out.RecordBatches, err = encodeBatch(r.Records); err != nil {
 				return nil, fmt.Errorf("partition %q of %q: %w", r.Partition, r.Queue, err)

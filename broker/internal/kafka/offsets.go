@@ -197,6 +197,12 @@ func (api *API) fetchOffsets(c *call, req *kmsg.OffsetFetchRequest) (kmsg.Respon
 func (api *API) deleteOffsets(x *httpapi.Exchange, d kafkawire.Deletion) error {
 	ctx, cancel := x.DBContext()
 	defer cancel()
+	switch groups, err := api.DB.KafkaGroups(ctx, x.Caller.Tenant, []string{d.Group}); {
+	case err != nil:
+		return err
+	case len(groups) == 0:
+		return wire.Errorf(wire.NotFound, "group %q does not exist", d.Group)
+	}
 	g, err := api.DB.KafkaGroup(ctx, x.Caller.Tenant, d.Group)
 	if err != nil {
 		return err

@@ -50,9 +50,19 @@ func (r *refusal) adminError(conflict *kerr.Error) int16 {
 var invalidPartitions = fmt.Sprintf("a topic has 1 to %d partitions", kafkawire.MaxPartitions)
 
 func (c *conn) createTopics(req *kmsg.CreateTopicsRequest) kmsg.Response {
-	resp := kmsg.NewPtrCreateTopicsResponse()
+	resp, named := kmsg.NewPtrCreateTopicsResponse(), map[string]int{}
+	for _, t := range req.Topics {
+		named[t.Topic]++
+	}
 	for _, t := range req.Topics {
 		out := kmsg.NewCreateTopicsResponseTopic()
+		switch times := named[t.Topic]; {
+		case times == 0: // it has its result
+			continue
+		case times > 1:
+			out.ErrorCode, out.ErrorMessage = kerr.InvalidRequest.Code, new("the request names the topic more than once")
+			delete(named, t.Topic)
+		}
 		change := kafkawire.TopicChange{Queue: t.Topic, Partitions: t.NumPartitions, ValidateOnly: req.ValidateOnly}
 		if change.Partitions == -1 {
 			change.Partitions = max(int32(len(t.ReplicaAssignment)), defaultPartitions)
@@ -194,18 +204,40 @@ func (c *conn) deleteGroups(req *kmsg.DeleteGroupsRequest) kmsg.Response {
 }
 
 func (c *conn) deleteOffsets(req *kmsg.OffsetDeleteRequest) kmsg.Response {
+	names := []string{}
+	for _, t := range req.Topics {
+		names = append(names, t.Topic)
+	}
+	topics, r := c.topics(names)
+	if r != nil {
+		return &kmsg.OffsetDeleteResponse{ErrorCode: r.groupError()}
+	}
+	counts := map[string]int32{}
+	for _, t := range topics {
+		counts[t.Name] = t.Partitions
+	}
 	resp := kmsg.NewPtrOffsetDeleteResponse()
 	for _, t := range req.Topics {
 		d, code := kafkawire.Deletion{Group: req.Group, Queue: t.Topic}, kerr.UnknownTopicOrPartition.Code
 		for _, p := range t.Partitions {
 			d.Partitions = append(d.Partitions, p.Partition)
 		}
-		if kafkawire.ValidName(t.Topic) {
-			code = c.deleteInGroup(kafkawire.DeleteOffsets, d, kerr.GroupSubscribedToTopic, kerr.UnknownTopicOrPartition)
+		if kafkawire.ValidName(t.Topic) { // also if it is not listed, so that a client without the right learns only that
+			code = c.deleteInGroup(kafkawire.DeleteOffsets, d, kerr.GroupSubscribedToTopic, kerr.GroupIDNotFound)
+		}
+		if code == kerr.GroupIDNotFound.Code {
+			if counts[t.Topic] > 0 {
+				return &kmsg.OffsetDeleteResponse{ErrorCode: code}
+			}
+			code = kerr.UnknownTopicOrPartition.Code
 		}
 		out := kmsg.OffsetDeleteResponseTopic{Topic: t.Topic}
 		for _, partition := range d.Partitions {
-			out.Partitions = append(out.Partitions, kmsg.OffsetDeleteResponseTopicPartition{Partition: partition, ErrorCode: code})
+			result := kmsg.OffsetDeleteResponseTopicPartition{Partition: partition, ErrorCode: code}
+			if code == 0 && (partition < 0 || partition >= counts[t.Topic]) {
+				result.ErrorCode = kerr.UnknownTopicOrPartition.Code
+			}
+			out.Partitions = append(out.Partitions, result)
 		}
 		resp.Topics = append(resp.Topics, out)
 	}

@@ -1,6 +1,7 @@
 package kafka
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"math"
@@ -26,6 +27,11 @@ var fixedConfigs = map[string]string{
 	"message.timestamp.type": "CreateTime",
 	"min.insync.replicas":    "1",
 	"retention.bytes":        "-1",
+}
+
+// fixedTypes has the types of the fixedConfigs that are not strings.
+var fixedTypes = map[string]kmsg.ConfigType{
+	"cleanup.policy": kmsg.ConfigTypeList, "min.insync.replicas": kmsg.ConfigTypeInt, "retention.bytes": kmsg.ConfigTypeLong,
 }
 
 // ignoredConfigs only tune Kafka's files, its replicas, or the compaction that no topic here has.
@@ -96,7 +102,8 @@ func (c *conn) describeConfigs(req *kmsg.DescribeConfigsRequest) kmsg.Response {
 func (c *conn) configsOf(t kafkawire.Topic) (configs []kmsg.DescribeConfigsResponseResourceConfig) {
 	for _, name := range slices.Sorted(maps.Keys(fixedConfigs)) {
 		configs = append(configs, kmsg.DescribeConfigsResponseResourceConfig{
-			Name: name, Value: new(fixedConfigs[name]), ReadOnly: true, IsDefault: true, Source: kmsg.ConfigSourceDefaultConfig, ConfigType: kmsg.ConfigTypeString,
+			Name: name, Value: new(fixedConfigs[name]), ReadOnly: true, IsDefault: true, Source: kmsg.ConfigSourceDefaultConfig,
+			ConfigType: cmp.Or(fixedTypes[name], kmsg.ConfigTypeString),
 		})
 	}
 	configs = append(configs, kmsg.DescribeConfigsResponseResourceConfig{

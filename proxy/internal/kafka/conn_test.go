@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/klauspost/compress/gzip"
@@ -206,7 +207,8 @@ func TestInvalidBatchesAreRefused(t *testing.T) {
 		batch []byte
 		want  error
 	}{
-		"no batch":           {nil, kerr.CorruptMessage},
+		"no batch":           {nil, kerr.InvalidRecord},
+		"half a batch":       {valid[:len(valid)/2], kerr.CorruptMessage},
 		"wrong checksum":     {changed(len(valid) - 2), kerr.CorruptMessage},
 		"format 1":           {changed(kafkawire.BatchMagic), kerr.UnsupportedForMessageFormat},
 		"two batches":        {slices.Concat(valid, valid), kerr.InvalidRecord},
@@ -242,6 +244,35 @@ func TestRefusedPushesBecomeKafkaErrors(t *testing.T) {
 		if err := newScripted(e).produceOne(t, batchOf(-1, 0, 1, records("1"))); err != want {
 			t.Errorf("%s becomes %v, want %v", e.Code, err, want)
 		}
+	}
+}
+
+func TestRequestsWaitOutAnOutage(t *testing.T) {
+	t.Parallel()
+	unknown := &wire.Error{Code: wire.BadGateway, Outcome: wire.OutcomeUnknown}
+	for e, want := range map[*wire.Error]time.Duration{unavailable: 8 * time.Second, unknown: 0, {Code: wire.GatewayOverloaded}: 0} {
+		synctest.Test(t, func(t *testing.T) {
+			s := newScripted(e)
+			c := &conn{server: &Server{}, session: s, start: time.Now()}
+			c.produce(&kmsg.ProduceRequest{Version: 8, Acks: -1, TimeoutMillis: 10_000, Topics: []kmsg.ProduceRequestTopic{
+				{Topic: "t", Partitions: []kmsg.ProduceRequestTopicPartition{{Records: batchOf(-1, 0, 1, records("1"))}}},
+			}})
+			if took := time.Since(c.start); took < want || len(s.pushes) != 1+int(want/outagePause) {
+				t.Errorf("%s: a Produce made %d pushes in %v, want %v", e.Code, len(s.pushes), took, want)
+			}
+			c.start = time.Now()
+			if _, r := c.topics(nil); r == nil || time.Since(c.start) != min(want, controlDelay) {
+				t.Errorf("%s: another request got %v after %v", e.Code, r, time.Since(c.start))
+			}
+		})
+	}
+}
+
+func TestProducersAreThrottledOnlyBeyondTheirNextRequest(t *testing.T) {
+	t.Parallel()
+	java, python := &conn{from: kafkawire.Client{ID: "producer-1"}}, &conn{from: kafkawire.Client{ID: "kafka-python-producer-1"}}
+	if java.needsThrottle(8000, 8*time.Second) || !java.needsThrottle(8001, 8*time.Second) || python.needsThrottle(8001, 8*time.Second) {
+		t.Error("want a throttle time only for a longer wait, and never for kafka-python")
 	}
 }
 

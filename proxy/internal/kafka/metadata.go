@@ -69,7 +69,7 @@ func (c *conn) metadata(req *kmsg.MetadataRequest) kmsg.Response {
 	}
 	for _, id := range ids {
 		if i := slices.IndexFunc(list, func(t kafkawire.Topic) bool { return t.ID == id }); i < 0 {
-			resp.Topics = append(resp.Topics, kmsg.MetadataResponseTopic{ErrorCode: kerr.UnknownTopicID.Code, Topic: new(""), TopicID: id, AuthorizedOperations: allowed})
+			resp.Topics = append(resp.Topics, kmsg.MetadataResponseTopic{ErrorCode: kerr.UnknownTopicID.Code, TopicID: id, AuthorizedOperations: allowed})
 		} else if !slices.Contains(names, list[i].Name) {
 			names = append(names, list[i].Name)
 		}

@@ -8,6 +8,7 @@ import (
 	"math"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kbin"
@@ -108,7 +109,9 @@ func (c *conn) produce(req *kmsg.ProduceRequest) kmsg.Response {
 		c.storeUnacked(valid)
 	} else if len(valid) > 0 {
 		patience := min(time.Duration(req.TimeoutMillis)*time.Millisecond*4/5, maxProduceDelay)
-		resp.ThrottleMillis = c.storeAll(valid, c.start.Add(patience))
+		if throttle := c.storeAll(valid, c.start.Add(patience)); c.needsThrottle(throttle, patience) {
+			resp.ThrottleMillis = throttle
+		}
 	}
 	for _, b := range all {
 		if b.postponed && req.Acks != 0 && b.ProducerID >= 0 {
@@ -127,10 +130,18 @@ func (c *conn) produce(req *kmsg.ProduceRequest) kmsg.Response {
 	return resp
 }
 
+// needsThrottle reports whether a producer should be given a throttle time. After one, kafka-python 2.3 sleeps until its next
+// send, and its buffered records expire. So a wait that fits into the next request is spent here, for any client.
+func (c *conn) needsThrottle(millis int32, patience time.Duration) bool {
+	return int64(millis) > patience.Milliseconds() && !strings.HasPrefix(c.from.ID, "kafka-python")
+}
+
 // read parses and checks everything but the records.
 func (b *batch) read(req *kmsg.ProduceRequest, data []byte) (_ *kerr.Error, message string) {
 	b.ProducerID = -1
 	switch {
+	case len(data) == 0:
+		return kerr.InvalidRecord, "a partition must have exactly one record batch"
 	case len(data) > kafkawire.BatchMagic && data[kafkawire.BatchMagic] != 2:
 		return kerr.UnsupportedForMessageFormat, "only record batches of format 2 (Kafka 0.11 and later) are supported"
 	case b.ReadFrom(data) != nil:
@@ -224,8 +235,17 @@ func (c *conn) storeInParts(b *batch, deadline time.Time) (debt time.Duration, r
 	}
 }
 
-// store makes one push of the batches, and sets their results unless it is refused.
-func (c *conn) store(batches []*batch, deadline time.Time) (debt time.Duration, _ *refusal) {
+// store is push, repeated during an outage until the deadline.
+func (c *conn) store(batches []*batch, deadline time.Time) (debt time.Duration, r *refusal) {
+	for {
+		if debt, r = c.push(batches, deadline); !c.awaitRecovery(r, deadline) {
+			return debt, r
+		}
+	}
+}
+
+// push makes one push of the batches, and sets their results unless it is refused.
+func (c *conn) push(batches []*batch, deadline time.Time) (debt time.Duration, _ *refusal) {
 	e := encoder{session: c.session}
 	defer func() { e.body.Release() }()
 	call := &Call{Route: kafkawire.Produce, Target: batches[0].topic, MaxDelay: time.Until(deadline)}

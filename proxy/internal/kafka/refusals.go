@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"slices"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -16,11 +17,13 @@ import (
 )
 
 const (
-	// controlDelay is how long a request without a timeout of its own may wait for a rate.
+	// controlDelay is how long a request without a timeout of its own may wait for a rate, or for the end of an outage.
 	controlDelay = 5 * time.Second
 	maxThrottle  = 30 * time.Second
 	// refusalPause slows clients that repeat a refused request at once.
 	refusalPause = 250 * time.Millisecond
+	// outagePause is the time between the gateway's own attempts during an outage.
+	outagePause = 500 * time.Millisecond
 )
 
 // refusal is an error of the gateway or a broker.
@@ -75,9 +78,28 @@ func throttleMillis(d time.Duration) int32 { return int32(min(max(0, d), maxThro
 // do runs a call. A credential that is no longer valid ends the connection, so that the client logs in again.
 func (c *conn) do(call *Call) (*fasthttp.Response, *refusal) {
 	call.MaxDelay = cmp.Or(call.MaxDelay, controlDelay)
-	resp, _ := c.session.Do(call)
-	return resp, c.check(resp)
+	for {
+		resp, _ := c.session.Do(call)
+		if r := c.check(resp); !c.awaitRecovery(r, c.start.Add(controlDelay)) {
+			return resp, r
+		}
+		if call.Cost.Wait {
+			call.Cost.Deadline = time.Now().Add(call.Hold)
+		}
+	}
 }
+
+// awaitRecovery pauses and reports true if a call should be repeated: an outage has refused it without effect, and there is time
+// before the deadline. Some clients give up after three quick retries, which is sooner than a broker restarts. r may be nil.
+func (c *conn) awaitRecovery(r *refusal, deadline time.Time) bool {
+	if r == nil || !slices.Contains(outages, r.Code) || r.Outcome == wire.OutcomeUnknown || c.ending != nil || time.Until(deadline) < outagePause {
+		return false
+	}
+	c.pause(outagePause)
+	return !c.gatewayDrains()
+}
+
+var outages = []wire.Code{wire.BadGateway, wire.BrokerUnavailable, wire.DatabaseUnavailable, wire.Draining, wire.ClusterMoving}
 
 func (c *conn) check(resp *fasthttp.Response) *refusal {
 	r := refusalOf(resp)

@@ -221,7 +221,7 @@ func (g *Group) vote() string {
 // Join applies a JoinGroup whose fields are valid. newID becomes the id of a member that has none.
 func (g *Group) Join(req *kmsg.JoinGroupRequest, from kafkawire.Client, newID string) *kmsg.JoinGroupResponse {
 	resp := kmsg.NewPtrJoinGroupResponse()
-	resp.MemberID, resp.Generation, resp.Protocol = req.MemberID, -1, new("")
+	resp.MemberID, resp.Generation = req.MemberID, -1
 	next := Member{ID: newID, Client: from, SessionMs: req.SessionTimeoutMillis, RebalanceMs: req.RebalanceTimeoutMillis}
 	for _, p := range req.Protocols {
 		next.Protocols, next.Metadata = append(next.Protocols, p.Name), append(next.Metadata, append([]byte{}, p.Metadata...))
