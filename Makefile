@@ -137,10 +137,10 @@ bin/kafka-clients/.packages: $(wildcard test/clients/kafka/*)
 	test/clients/kafka/install.sh $(@D)
 	@touch $@
 
-test/clients: $(TS)/dist/.built $(FRAMEWORKS)/node_modules/.packages bin/frameworks/.packages bin/kafka-clients/.packages ## the SDKs inside web frameworks and Jest, and Kafka's Java, Go and Python clients; it installs them
-	@scripts/need.sh postgres redis
+test/clients: $(TS)/dist/.built $(FRAMEWORKS)/node_modules/.packages bin/frameworks/.packages bin/kafka-clients/.packages ## the SDKs inside web frameworks and Jest, Kafka's clients, and the comparison with Apache Kafka; it installs them
+	@scripts/need.sh postgres redis kafka
 	QUEENGATE_TEST_FRAMEWORKS="$(CURDIR)/bin/frameworks" $(TESTENV) $(GOTEST) -parallel 4 -run '^TestFrameworks$$' ./sdk/conformance $(ARGS)
-	QUEENGATE_TEST_KAFKA_CLIENTS="$(CURDIR)/bin/kafka-clients" $(TESTENV) $(GOTEST) -parallel 5 -run '^TestKafkaClients$$' ./test/e2e $(ARGS)
+	QUEENGATE_TEST_KAFKA_CLIENTS="$(CURDIR)/bin/kafka-clients" $(TESTENV) $(GOTEST) -parallel 1 -run '^TestKafka(Clients|Oracle)$$' ./test/e2e $(ARGS)
 
 # The browser tests run the dashboard's examples for every SDK.
 browser-setup: $(WEB)/node_modules/.all-packages $(TS)/dist/.built

@@ -28,7 +28,7 @@ func (k *kafkaCluster) connect(key string) kafkaConn {
 	k.ok(conn.SetDeadline(deadline))
 	c := kafkaConn{conn, k}
 	kafkaCall[*kmsg.SASLHandshakeResponse](c, &kmsg.SASLHandshakeRequest{Version: 1, Mechanism: "PLAIN"})
-	k.wantCode("log in", kafkaCall[*kmsg.SASLAuthenticateResponse](c, &kmsg.SASLAuthenticateRequest{SASLAuthBytes: []byte("\x00\x00" + key)}).ErrorCode, nil)
+	k.wantCode("log in", kafkaCall[*kmsg.SASLAuthenticateResponse](c, &kmsg.SASLAuthenticateRequest{SASLAuthBytes: []byte("\x00any\x00" + key)}).ErrorCode, nil)
 	return c
 }
 
@@ -40,18 +40,28 @@ func (c kafkaConn) send(req kmsg.Request) {
 
 func kafkaCall[Response kmsg.Response](c kafkaConn, req kmsg.Request) Response {
 	c.k.Helper()
+	resp, err := c.exchange(req)
+	c.k.ok(err)
+	return resp.(Response)
+}
+
+// exchange returns io.EOF if the server closes the connection instead of responding.
+func (c kafkaConn) exchange(req kmsg.Request) (kmsg.Response, error) {
+	c.k.Helper()
 	c.send(req)
 	var size uint32
-	c.k.ok(binary.Read(c, binary.BigEndian, &size))
+	if err := binary.Read(c, binary.BigEndian, &size); err != nil {
+		return nil, err
+	}
 	frame := make([]byte, size)
-	_, err := io.ReadFull(c, frame)
-	c.k.ok(err)
+	if _, err := io.ReadFull(c, frame); err != nil {
+		return nil, err
+	}
 	resp, body := req.ResponseKind(), frame[4:]
-	if resp.IsFlexible() {
+	if resp.IsFlexible() && kmsg.Key(req.Key()) != kmsg.ApiVersions {
 		body = body[1:] // the header's tagged fields
 	}
-	c.k.ok(resp.ReadFrom(body))
-	return resp.(Response)
+	return resp, resp.ReadFrom(body)
 }
 
 func produceRequest(acks int16, timeoutMillis int32, batch []byte) *kmsg.ProduceRequest {

@@ -68,6 +68,7 @@ func RaceFlag() string {
 type Process struct {
 	Credentials Credentials
 
+	name   string // for errors
 	cmd    *exec.Cmd
 	output *buffer
 	exited chan struct{}
@@ -158,11 +159,16 @@ func Environ() []string {
 
 // begin starts the binary; ready is closed when it prints the mark of `up`.
 func begin(bin string, env, args []string) (p *Process, ready chan struct{}, err error) {
+	return beginUntil(readyMark, "queengate "+args[0], bin, env, args)
+}
+
+// beginUntil starts a program; ready is closed when it prints mark.
+func beginUntil(mark, name, bin string, env, args []string) (p *Process, ready chan struct{}, err error) {
 	cmd := exec.Command(bin, args...)
 	cmd.Env = append(Environ(), env...)
 	// A group of its own, so that a Ctrl-C at the terminal of a test run does not reach it twice.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGTERM}
-	p = &Process{cmd: cmd, output: &buffer{}, exited: make(chan struct{})}
+	p = &Process{name: name, cmd: cmd, output: &buffer{}, exited: make(chan struct{})}
 	r, w := io.Pipe()
 	cmd.Stdout, cmd.Stderr = w, w
 	if err := cmd.Start(); err != nil {
@@ -183,7 +189,7 @@ func begin(bin string, env, args []string) (p *Process, ready chan struct{}, err
 		seen := false
 		for sc.Scan() {
 			p.output.line(sc.Text())
-			if !seen && strings.Contains(sc.Text(), readyMark) {
+			if !seen && strings.Contains(sc.Text(), mark) {
 				seen = true
 				close(ready)
 			}
@@ -195,15 +201,14 @@ func begin(bin string, env, args []string) (p *Process, ready chan struct{}, err
 
 // await waits until the process is ready; one that is not in time is killed.
 func (p *Process) await(ctx context.Context, ready <-chan struct{}) error {
-	what := p.cmd.Args[1]
 	select {
 	case <-ready:
 		return nil
 	case <-p.exited:
-		return fmt.Errorf("queengate %s ended before it was ready: %w\n%s", what, errOr(p.err), p.Output())
+		return fmt.Errorf("%s ended before it was ready: %w\n%s", p.name, errOr(p.err), p.Output())
 	case <-ctx.Done():
 		p.Kill()
-		return fmt.Errorf("queengate %s was not ready in time: %w\n%s", what, ctx.Err(), p.Output())
+		return fmt.Errorf("%s was not ready in time: %w\n%s", p.name, ctx.Err(), p.Output())
 	}
 }
 
@@ -245,7 +250,7 @@ func (p *Process) End(ctx context.Context, sig os.Signal) error {
 		return p.err
 	case <-ctx.Done():
 		p.Kill()
-		return fmt.Errorf("queengate %s did not stop in time\n%s", p.cmd.Args[1], p.Output())
+		return fmt.Errorf("%s did not stop in time\n%s", p.name, p.Output())
 	}
 }
 

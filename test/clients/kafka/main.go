@@ -1,24 +1,31 @@
-// Command goclients runs the script of TestKafkaClients with sarama or kafka-go. It is a module of its own, so that Queengate
-// does not depend on them.
+// Command goclients is the program of TestKafkaClients for sarama, kafka-go and franz-go. It is a module of its own, so that
+// Queengate does not depend on them. Any error ends it.
 package main
 
 import (
+	"bufio"
 	"context"
+	"fmt"
 	"log"
 	"os"
 
 	"github.com/IBM/sarama"
 	"github.com/segmentio/kafka-go"
 	"github.com/segmentio/kafka-go/sasl/plain"
+	"github.com/twmb/franz-go/pkg/kgo"
+	franzplain "github.com/twmb/franz-go/pkg/sasl/plain"
 )
 
-const produced, consumed = 100, 200
-
-var address, key = os.Getenv("KAFKA"), os.Getenv("KEY")
+var (
+	brokers, key = []string{os.Getenv("KAFKA")}, os.Getenv("KEY")
+	ctx          = context.Background()
+)
 
 func main() {
 	log.SetFlags(log.Lshortfile)
 	switch os.Args[1] {
+	case "franz-go":
+		runFranzGo()
 	case "kafka-go":
 		runKafkaGo()
 	case "sarama":
@@ -38,39 +45,57 @@ func check(err error) {
 	}
 }
 
+func forEachLine(send func(string)) {
+	for input := bufio.NewScanner(os.Stdin); input.Scan(); {
+		send(input.Text())
+	}
+}
+
+func runFranzGo() {
+	client, err := kgo.NewClient(kgo.SeedBrokers(brokers...), kgo.SASL(franzplain.Auth{User: "any", Pass: key}.AsMechanism()),
+		kgo.AllowAutoTopicCreation(), kgo.ConsumerGroup("g"), kgo.ConsumeTopics("t"))
+	check(err)
+	go forEachLine(func(line string) {
+		client.Produce(ctx, &kgo.Record{Topic: "t", Value: []byte(line)}, func(_ *kgo.Record, err error) { check(err) })
+	})
+	for {
+		fetches := client.PollFetches(ctx)
+		check(fetches.Err())
+		fetches.EachRecord(func(r *kgo.Record) { fmt.Println(string(r.Value)) })
+	}
+}
+
 func runKafkaGo() {
-	ctx, login := context.Background(), plain.Mechanism{Username: "any", Password: key}
-	client := &kafka.Client{Addr: kafka.TCP(address), Transport: &kafka.Transport{SASL: login}}
+	login := plain.Mechanism{Username: "any", Password: key}
+	client := &kafka.Client{Addr: kafka.TCP(brokers...), Transport: &kafka.Transport{SASL: login}}
 	created, err := client.CreateTopics(ctx, &kafka.CreateTopicsRequest{Topics: []kafka.TopicConfig{{Topic: "t", NumPartitions: 1, ReplicationFactor: 1}}})
 	check(err)
 	check(created.Errors["t"])
 
-	transport := &kafka.Transport{SASL: login}
-	writer := &kafka.Writer{Addr: client.Addr, Topic: "t", Transport: transport}
-	check(writer.WriteMessages(ctx, make([]kafka.Message, produced)...))
-	check(writer.Close())
-	transport.CloseIdleConnections()
+	writer := &kafka.Writer{Addr: client.Addr, Topic: "t", Transport: &kafka.Transport{SASL: login}}
+	go forEachLine(func(line string) { // a write waits a second for others to join its batch
+		go func() { check(writer.WriteMessages(ctx, kafka.Message{Value: []byte(line)})) }()
+	})
 
-	reader := kafka.NewReader(kafka.ReaderConfig{Brokers: []string{address}, GroupID: "g", Topic: "t", Dialer: &kafka.Dialer{SASLMechanism: login}})
-	for offsets := map[int64]bool{}; len(offsets) < consumed; {
+	reader := kafka.NewReader(kafka.ReaderConfig{Brokers: brokers, GroupID: "g", Topic: "t", Dialer: &kafka.Dialer{SASLMechanism: login}})
+	for {
 		m, err := reader.ReadMessage(ctx)
 		check(err)
-		offsets[m.Offset] = true
+		if m.Offset == 0 { // Client.Fetch sends another kind of request than the reader
+			fetched, err := client.Fetch(ctx, &kafka.FetchRequest{Topic: "t", MaxBytes: 1 << 20})
+			check(err)
+			check(fetched.Error)
+			_, err = fetched.Records.ReadRecord()
+			check(err)
+		}
+		fmt.Println(string(m.Value))
 	}
-	check(reader.Close())
-
-	fetched, err := client.Fetch(ctx, &kafka.FetchRequest{Topic: "t", MaxBytes: 1 << 20})
-	check(err)
-	check(fetched.Error)
-	_, err = fetched.Records.ReadRecord()
-	check(err)
 }
 
 func runSarama(version sarama.KafkaVersion) {
 	config := sarama.NewConfig()
-	config.Version, config.Producer.Return.Successes, config.Consumer.Offsets.Initial = version, true, sarama.OffsetOldest
+	config.Version, config.Consumer.Offsets.Initial = version, sarama.OffsetOldest
 	config.Net.SASL.Enable, config.Net.SASL.User, config.Net.SASL.Password = true, "any", key
-	brokers := []string{address}
 
 	admin, err := sarama.NewClusterAdmin(brokers, config)
 	check(err)
@@ -78,42 +103,31 @@ func runSarama(version sarama.KafkaVersion) {
 	check(admin.AlterConfig(sarama.TopicResource, "t", map[string]*string{"retention.ms": new("3600000")}, false))
 	check(admin.Close())
 
-	producer, err := sarama.NewSyncProducer(brokers, config)
+	producer, err := sarama.NewAsyncProducer(brokers, config)
 	check(err)
-	messages := make([]*sarama.ProducerMessage, produced)
-	for i := range messages {
-		messages[i] = &sarama.ProducerMessage{Topic: "t", Value: sarama.StringEncoder("1")}
-	}
-	check(producer.SendMessages(messages))
-	check(producer.Close())
+	go func() { check(<-producer.Errors()) }()
+	go forEachLine(func(line string) {
+		producer.Input() <- &sarama.ProducerMessage{Topic: "t", Value: sarama.StringEncoder(line)}
+	})
 
 	group, err := sarama.NewConsumerGroup(brokers, "g", config)
 	check(err)
-	ctx, stop := context.WithCancel(context.Background())
-	defer stop()
-	for h := (handler{map[int64]bool{}, stop}); ctx.Err() == nil; {
-		if err := group.Consume(ctx, []string{"t"}, h); err != nil {
+	for {
+		if err := group.Consume(ctx, []string{"t"}, printer{}); err != nil {
 			log.Print(err) // sarama leaves it to the application to join again
 		}
 	}
-	check(group.Close())
 }
 
-// handler calls done once it has seen all records.
-type handler struct {
-	offsets map[int64]bool
-	done    func()
-}
+type printer struct{}
 
-func (handler) Setup(sarama.ConsumerGroupSession) error   { return nil }
-func (handler) Cleanup(sarama.ConsumerGroupSession) error { return nil }
+func (printer) Setup(sarama.ConsumerGroupSession) error   { return nil }
+func (printer) Cleanup(sarama.ConsumerGroupSession) error { return nil }
 
-func (h handler) ConsumeClaim(session sarama.ConsumerGroupSession, claim sarama.ConsumerGroupClaim) error {
+func (printer) ConsumeClaim(session sarama.ConsumerGroupSession, claim sarama.ConsumerGroupClaim) error {
 	for m := range claim.Messages() {
+		fmt.Println(string(m.Value))
 		session.MarkMessage(m, "")
-		if h.offsets[m.Offset] = true; len(h.offsets) == consumed {
-			h.done()
-		}
 	}
 	return nil
 }

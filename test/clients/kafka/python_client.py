@@ -1,6 +1,8 @@
-"""Runs the script of TestKafkaClients with kafka-python. An exception fails the test."""
+"""The program of TestKafkaClients for kafka-python. Any error ends it."""
 
 import os
+import sys
+import threading
 
 from kafka import KafkaAdminClient, KafkaConsumer, KafkaProducer
 from kafka.admin import ConfigResource, ConfigResourceType, NewTopic
@@ -13,6 +15,18 @@ login = {
     "sasl_plain_password": os.environ["KEY"],
 }
 
+
+def fail(error: BaseException) -> None:
+    print(repr(error), file=sys.stderr, flush=True)
+    os._exit(1)
+
+
+def produce() -> None:
+    producer = KafkaProducer(**login)
+    for line in sys.stdin:
+        producer.send("t", line.strip().encode()).add_errback(fail)
+
+
 admin = KafkaAdminClient(**login)
 admin.create_topics([NewTopic("t", 1, 1, topic_configs={"compression.type": "lz4"})])
 assert admin.list_topics() == ["t"]
@@ -21,15 +35,6 @@ altered = admin.alter_configs([ConfigResource(ConfigResourceType.TOPIC, "t", {"r
 assert altered.resources[0][0] == 0, altered
 admin.close()
 
-producer = KafkaProducer(**login)
-for sent in [producer.send("t", b"1") for _ in range(100)]:
-    sent.get()
-producer.close()
-
-consumer = KafkaConsumer("t", group_id="g", auto_offset_reset="earliest", **login)
-offsets = set()
-for record in consumer:
-    offsets.add(record.offset)
-    if len(offsets) == 200:
-        break
-consumer.close()
+threading.Thread(target=produce, daemon=True).start()
+for record in KafkaConsumer("t", group_id="g", auto_offset_reset="earliest", **login):
+    print(record.value.decode(), flush=True)
