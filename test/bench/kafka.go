@@ -11,6 +11,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/sasl/plain"
+
+	"github.com/queengate/queengate/internal/testkit/launch"
 )
 
 const (
@@ -20,33 +22,47 @@ const (
 	kafkaRecordBytes = payloadBytes + len(`,"kafka":{"timestamp":1700000000000}`)
 )
 
-// kafka compares franz-go with the bench's own HTTP client, both through the gateway without TLS or compression.
+// kafka compares franz-go with the bench's own HTTP client, both through the gateway without TLS or compression, and with
+// franz-go on Apache Kafka.
 func (w *world) kafka() group {
+	ours, apache := kafkaServer{w: w, process: w.up}, &apacheKafka{w: w}
 	drain := onFresh("drain", func(q string) func(context.Context, time.Duration) (sample, error) {
 		return w.gateway.drain(q, drainage{consumers: consumers, query: "batch=100", lanes: consumers, messages: drainMessages})
 	})
 	return group{
-		name: "kafka",
+		name: "kafka", finish: apache.stop,
 		cases: []kase{
 			{"http-produce", "16 producers, batches of 100, a partition each", freshPush(w.gateway, production{producers: kafkaProducers, batch: kafkaBatch})},
-			{"kafka-produce", "the same with idempotent franz-go producers", w.kafkaProduce},
+			{"kafka-produce", "the same with idempotent franz-go producers", ours.produce},
+			{"apache-produce-fsync", "the same on Apache Kafka, with an fsync per batch", apache.run(kafkaServer.produce, true)},
+			{"apache-produce", "the same on Apache Kafka, without fsync", apache.run(kafkaServer.produce, false)},
 			{"http-consume", "16 consumers on 16 partitions, pop of 100 and ack", drain},
-			{"kafka-consume", "the same with franz-go: fetch of 100 and commit", w.kafkaConsume},
+			{"kafka-consume", "the same with franz-go: fetch of 100 and commit", ours.consume},
+			{"apache-consume", "the same on Apache Kafka, without fsync", apache.run(kafkaServer.consume, false)},
 		},
 		ratios: []ratio{
 			{"produce, Kafka / HTTP", "kafka-produce", "http-produce", 0.7, 0.7},
 			{"consume, Kafka / HTTP", "kafka-consume", "http-consume", 0.7, 0.7},
+			{"produce / Apache Kafka with fsync", "kafka-produce", "apache-produce-fsync", 0, 0},
+			{"produce / Apache Kafka without fsync", "kafka-produce", "apache-produce", 0, 0},
+			{"consume / Apache Kafka", "kafka-consume", "apache-consume", 0, 0},
 		},
 	}
 }
 
-func (w *world) kafkaClient(opts ...kgo.Opt) (*kgo.Client, error) {
-	c := w.up.Credentials
-	return kgo.NewClient(append(opts, kgo.SeedBrokers(c.KafkaAddr), kgo.SASL(plain.Auth{User: "bench", Pass: c.APIKey}.AsMechanism()))...)
+// kafkaServer is Queengate's Kafka listener, or Apache Kafka.
+type kafkaServer struct {
+	w       *world
+	process *launch.Process
+	configs []kmsg.CreateTopicsRequestTopicConfig // of its topics
 }
 
-// kafkaLoad creates a topic and returns a producer for each partition, which has sent one batch.
-func (w *world) kafkaLoad(ctx context.Context, topic string, partitions int) (send func(partition int) error, closeAll func(), err error) {
+func (k kafkaServer) client(opts ...kgo.Opt) (*kgo.Client, error) {
+	return kgo.NewClient(append(opts, kgo.SeedBrokers(k.process.Credentials.KafkaAddr), kgo.SASL(plain.Auth{User: "any", Pass: k.process.Credentials.APIKey}.AsMechanism()))...)
+}
+
+// load creates a topic and returns a producer for each partition, which has sent one batch.
+func (k kafkaServer) load(ctx context.Context, topic string, partitions int) (send func(partition int) error, closeAll func(), err error) {
 	var clients []*kgo.Client
 	closeAll = func() {
 		for _, c := range clients {
@@ -54,13 +70,15 @@ func (w *world) kafkaLoad(ctx context.Context, topic string, partitions int) (se
 		}
 	}
 	for range partitions {
-		c, err := w.kafkaClient(kgo.ManualFlushing(), kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerBatchCompression(kgo.NoCompression()))
+		c, err := k.client(kgo.ManualFlushing(), kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerBatchCompression(kgo.NoCompression()))
 		if err != nil {
 			return nil, closeAll, err
 		}
 		clients = append(clients, c)
 	}
-	create := kmsg.CreateTopicsRequest{Topics: []kmsg.CreateTopicsRequestTopic{{Topic: topic, NumPartitions: int32(partitions)}}}
+	create := kmsg.CreateTopicsRequest{TimeoutMillis: 60_000, Topics: []kmsg.CreateTopicsRequestTopic{
+		{Topic: topic, NumPartitions: int32(partitions), ReplicationFactor: 1, Configs: k.configs},
+	}}
 	created, err := create.RequestWith(ctx, clients[0])
 	if err != nil {
 		return nil, closeAll, err
@@ -77,13 +95,13 @@ func (w *world) kafkaLoad(ctx context.Context, topic string, partitions int) (se
 	return send, closeAll, errors.Join(kerr.ErrorForCode(created.Topics[0].ErrorCode), workers(partitions, send))
 }
 
-func (w *world) kafkaProduce(ctx context.Context, d time.Duration) (sample, error) {
-	send, closeAll, err := w.kafkaLoad(ctx, fresh("kafka"), kafkaProducers)
+func (k kafkaServer) produce(ctx context.Context, d time.Duration) (sample, error) {
+	send, closeAll, err := k.load(ctx, fresh("kafka"), kafkaProducers)
 	defer closeAll()
 	if err != nil {
 		return sample{}, err
 	}
-	latencies, at := make([][]time.Duration, kafkaProducers), w.open()
+	latencies, at := make([][]time.Duration, kafkaProducers), k.w.open()
 	err = workers(kafkaProducers, func(i int) error {
 		for began := time.Now(); began.Sub(at.began) < d; began = time.Now() {
 			if err := send(i); err != nil {
@@ -99,11 +117,11 @@ func (w *world) kafkaProduce(ctx context.Context, d time.Duration) (sample, erro
 	return s, err
 }
 
-// kafkaConsume measures consumers with a backlog. Each has its partition from the start, so that no rebalance is measured.
-func (w *world) kafkaConsume(ctx context.Context, d time.Duration) (sample, error) {
+// consume measures consumers with a backlog. Each has its partition from the start, so that no rebalance is measured.
+func (k kafkaServer) consume(ctx context.Context, d time.Duration) (sample, error) {
 	const each = drainMessages / consumers
 	topic := fresh("kafka")
-	send, closeAll, err := w.kafkaLoad(ctx, topic, consumers)
+	send, closeAll, err := k.load(ctx, topic, consumers)
 	defer closeAll()
 	for sent := kafkaBatch; sent < each && err == nil; sent += kafkaBatch {
 		err = workers(consumers, send)
@@ -112,9 +130,9 @@ func (w *world) kafkaConsume(ctx context.Context, d time.Duration) (sample, erro
 		return sample{}, err
 	}
 	var done atomic.Int64
-	at := w.open()
+	at := k.w.open()
 	err = workers(consumers, func(i int) error {
-		c, err := w.kafkaClient(kgo.FetchMaxPartitionBytes(int32(kafkaBatch*kafkaRecordBytes)),
+		c, err := k.client(kgo.FetchMaxPartitionBytes(int32(kafkaBatch*kafkaRecordBytes)),
 			kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: {int32(i): kgo.NewOffset().At(0)}}))
 		if err != nil {
 			return err
