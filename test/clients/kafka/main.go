@@ -1,5 +1,5 @@
 // Command goclients is the program of TestKafkaClients for sarama, kafka-go and franz-go. It is a module of its own, so that
-// Queengate does not depend on them. Any error ends it.
+// Queengate does not depend on them. A failed send or fetch ends it.
 package main
 
 import (
@@ -79,7 +79,7 @@ func runKafkaGo() {
 
 	reader := kafka.NewReader(kafka.ReaderConfig{Brokers: brokers, GroupID: "g", Topic: "t", Dialer: &kafka.Dialer{SASLMechanism: login}})
 	for {
-		m, err := reader.ReadMessage(ctx)
+		m, err := reader.FetchMessage(ctx)
 		check(err)
 		if m.Offset == 0 { // Client.Fetch sends another kind of request than the reader
 			fetched, err := client.Fetch(ctx, &kafka.FetchRequest{Topic: "t", MaxBytes: 1 << 20})
@@ -89,6 +89,9 @@ func runKafkaGo() {
 			check(err)
 		}
 		fmt.Println(string(m.Value))
+		if err := reader.CommitMessages(ctx, m); err != nil {
+			log.Print(err) // kafka-go gives a commit five seconds; the reader then joins again and repeats the record
+		}
 	}
 }
 
