@@ -170,6 +170,8 @@ func TestContainersUpgrade(t *testing.T) {
 	e.run(t, "await_certificates; push one")
 	out := e.run(t, `start_traffic; check_out "$SOURCE"`, inCompose, blocks(t, "deploying.md", "HTTPS and Kafka")[0],
 		"cd ../..", commands(t, "upgrading.md", "With Compose"), `
+		# Under podman, compose run --rm succeeds even if the command fails.
+		# prints: gateway schema is up to date
 		stop_traffic; none_refused
 		for service in broker-{1,2,3} gateway-{1,2}; do
 			test $(docker inspect -f '{{.Image}}' $(docker compose ps -q $service)) = $(docker inspect -f '{{.Id}}' $image)

@@ -31,7 +31,7 @@ func TestContainersChartPods(t *testing.T) {
 	t.Log(e.run(t, pods, `
 		everywhere retry api resources/queues >/dev/null
 		push one; everywhere messages one
-		meshed() { request http://$(address queengate-broker-0):9090/metrics | grep -E '^queengate_mesh_peers.* 2$'; }
+		meshed() { curl -sS --noproxy '*' http://$(address queengate-broker-0):9090/metrics | grep -E '^queengate_mesh_peers.* 2$'; }
 		retry meshed
 		log_in http://127.0.0.1:8080 you@example.com >/dev/null
 

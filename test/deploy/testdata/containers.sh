@@ -60,6 +60,13 @@ gateways() { cat "$WORK/gateway-1" 2>/dev/null || echo http://127.0.0.1:8080; ec
 # api PATH ARGUMENTS... calls the cluster through $GATEWAY, by default the second one.
 api() { request --fail-with-body "${GATEWAY:-http://127.0.0.1:8081}/api/v1/$1" -H "Authorization: Bearer $(<"$WORK/key")" "${@:2}"; }
 
+# push TEXT waits until a message is in the queue checks. A broker on a busy machine may spool it first.
+push() {
+	api push --json '{"items": [{"queue": "checks", "payload": "'"$1"'"}]}' | grep -E '"(queued|buffered)"'
+	stored() { api "pop/queue/checks?consumerGroup=g$RANDOM$RANDOM&subscriptionMode=all&batch=100" | grep -F "\"data\":\"$1\""; }
+	retry stored "$1"
+}
+
 # everywhere COMMAND... runs a command for each gateway.
 everywhere() { for gateway in $(gateways); do GATEWAY=$gateway "$@"; done; }
 
