@@ -102,7 +102,9 @@ func (k kafkaServer) deleteTopics(ctx context.Context) error {
 		return err
 	}
 	for _, t := range deleted.Topics {
-		err = errors.Join(err, kerr.ErrorForCode(t.ErrorCode))
+		if t.ErrorCode != kerr.UnknownTopicOrPartition.Code { // the list can still have a topic of the last deletion
+			err = errors.Join(err, kerr.ErrorForCode(t.ErrorCode))
+		}
 	}
 	return err
 }

@@ -70,7 +70,8 @@ func (k kafkaServer) load(ctx context.Context, topic string, partitions int) (se
 		}
 	}
 	for range partitions {
-		c, err := k.client(kgo.ManualFlushing(), kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerBatchCompression(kgo.NoCompression()))
+		c, err := k.client(kgo.ManualFlushing(), kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerBatchCompression(kgo.NoCompression()),
+			kgo.UnknownTopicRetries(-1)) // Apache Kafka lists a topic some time after it has created it
 		if err != nil {
 			return nil, closeAll, err
 		}
