@@ -70,7 +70,7 @@ create() {
 
 restart() {
 	for service; do
-		docker compose restart "$service"
+		docker compose restart --timeout 95 "$service" # stop_grace_period, so that no engine skips the drain
 		docker compose exec -T "$service" queengate probe --wait 2m >/dev/null </dev/null
 	done
 }
