@@ -14,7 +14,7 @@ import (
 
 // parser reads the five standard fields. If both day fields are restricted, a day may match either. Eight years can pass
 // without a 29 February.
-var parser = cron.NewParser(cron.Minute | cron.Hour | cron.Dom | cron.Month | cron.Dow | cron.DowOrDom).WithMaxSearchYears(9)
+var parser = cron.MustNewParser(cron.Minute | cron.Hour | cron.Dom | cron.Month | cron.Dow | cron.DowOrDom).WithMaxSearchYears(9)
 
 var fieldNames = [...]string{"minute", "hour", "day of month", "month", "day of week"}
 
