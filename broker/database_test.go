@@ -44,7 +44,8 @@ func TestMissingFeatureStoresAreNamed(t *testing.T) {
 	got := findFeatureStores(Deps{Store: struct{ hidden }{db}, Streams: db})
 	want := []string{
 		"key-value store", "ephemeral queues", "Kafka clients", "statistics cache", "usage of plan limits", "metering", "retention preview",
-		"consumer group limit on seeks", "reconcile", "message search and diagnosis", "moves", "acks of repeated transaction ids",
+		"consumer group limit on seeks", "reconcile", "pausing groups, and tenant metrics", "message search and diagnosis", "moves",
+		"acks of repeated transaction ids",
 	}
 	if !slices.Equal(got.missing, want) || got.streams == nil {
 		t.Errorf("missing %q, want %q; streams is %T", got.missing, want, got.streams)

@@ -114,7 +114,8 @@ func TestLongListWaitsForMemoryAndHoldsItUntilItIsRead(t *testing.T) {
 	t.Parallel()
 	w := setup(t, nil)
 	w.one("q", "a")
-	w.alter("INSERT INTO queen.log_partitions (queue_id, name) SELECT id, lpad(g::text, 200, '0') FROM queen.queues, generate_series(1, 25000) g")
+	// JSON writes each < as six bytes, so few rows make a long response.
+	w.alter("INSERT INTO queen.log_partitions (queue_id, name) SELECT id, lpad(g::text, 200, '<') FROM queen.queues, generate_series(1, 6000) g")
 	hog := uuid.New()
 	for range 4 {
 		w.b.resources.Responses.Resize(hog, 0, 32<<20)
