@@ -33,16 +33,20 @@ SCENARIOS := \
 	TestATenantIsWipedThroughAKillOfEverything \
 	TestAdminSurvivesADatabaseOutage \
 	TestAdminWritesRaceAcrossGateways \
+	TestExportAndImportAsCommands \
 	TestGuides \
 	TestKilledGatewaysStoreOneMessagePerTick \
 	TestMoveGuards \
+	TestMoves \
 	TestPostgresDiesUnderLoad \
 	TestProducersThatObeyRetryAfterGetIn \
+	TestPrometheusScrapesAClustersMetrics \
 	TestReconcileAfterRestoringACell \
 	TestReconcileAfterRestoringTheControlDatabase \
 	TestRestoresAroundAMove \
 	TestRollingRestartAndADeathUnderLoad \
 	TestSDKWorkersOutliveABrokersDeath \
+	TestScheduleTicksFollowTheCluster \
 	TestTheCellsDatabaseStandsStillUnderLoad \
 	TestTheCellsDatabaseStopsUnderLoad \
 	TestTheControlDatabaseStops \
