@@ -231,6 +231,7 @@ func (r *oracleRun) groups() {
 
 	member := r.join("first", "member", r.joinRequest("g", ""))
 	r.join("with its id", "member", r.joinRequest("g", member))
+	r.await(&kmsg.DescribeGroupsRequest{Groups: []string{r.name("g")}}, "State", `"CompletingRebalance"`) // Kafka has committed the new group
 	r.describeGroup("before the assignment", "g")
 	r.heartbeat("before the assignment", "g", member, 1)
 	r.commit("before the assignment", "g", member, 1, "t", 0, 1)
