@@ -34,7 +34,12 @@ podman system service --time 0 "$DOCKER_HOST" &
 until [ -S "${DOCKER_HOST#unix://}" ]; do sleep 0.1; done
 touch "$dir/ready"
 
-# Podman leaves the scheduling of health checks to systemd, which does not run here.
+pinned=
 while sleep 1; do
+	# Netavark 1.4 gives its bridge no MAC address, so the address changes as containers restart, and DNS stops until ARP entries expire.
+	while read -r bridge _ mac _; do
+		[[ $pinned = *$mac* ]] || { ip link set "$bridge" address "$mac" && pinned+=" $mac"; } || true
+	done < <(ip -brief link show type bridge)
+	# Podman leaves the scheduling of health checks to systemd, which does not run here.
 	for container in $(podman ps --quiet --filter health=starting); do podman healthcheck run "$container" >/dev/null 2>&1 || true; done
 done
