@@ -20,7 +20,7 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// world is a Service on a control database whose clock stands still. It implements Gateway.
+// world is a Service on a control database whose clock is fixed. It implements Gateway.
 type world struct {
 	*Service
 	t        *testing.T
