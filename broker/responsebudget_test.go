@@ -110,9 +110,9 @@ func TestLongListsShareTheResponseBudget(t *testing.T) {
 	testkit.Eventually(w.t, patience, "the budget is released", func() bool { return w.responseBytesHeld() == 0 })
 }
 
+// Not parallel, and in a new database: the list must be read within httpapi.DBTimeout, also with the race detector.
 func TestLongListWaitsForMemoryAndHoldsItUntilItIsRead(t *testing.T) {
-	t.Parallel()
-	w := setup(t, nil)
+	w := serve(t, pgtest.New(t, migrations.Broker), nil)
 	w.one("q", "a")
 	// JSON writes each < as six bytes, so few rows make a long response.
 	w.alter("INSERT INTO queen.log_partitions (queue_id, name) SELECT id, lpad(g::text, 200, '<') FROM queen.queues, generate_series(1, 6000) g")
