@@ -187,7 +187,7 @@ func TestNoisyTenantDelaysOthersByAtMostOneBundle(t *testing.T) {
 		big, small := leased(flood), leased(lone)
 		ack := func(headers []string, body string) { call(headers, "POST", "/api/v1/ack/batch", body) }
 		open := db.hold(w, func(i int) {
-			ack(flood, `{"consumerGroup":"acks","acknowledgments":[{"transactionId":"x","partitionId":"00000000-0000-0000-0000-000000000000"}]}`)
+			ack(flood, fmt.Sprintf(`{"consumerGroup":"acks","acknowledgments":[{"transactionId":"x","partitionId":%q}]}`, uuid.UUID{15: byte(i)}))
 		})
 		var wg sync.WaitGroup
 		wg.Go(func() { ack(flood, big) })

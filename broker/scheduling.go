@@ -10,6 +10,7 @@ import (
 
 	"github.com/queengate/queengate/broker/internal/dbwork"
 	"github.com/queengate/queengate/broker/internal/httpapi"
+	"github.com/queengate/queengate/broker/internal/lanes"
 	"github.com/queengate/queengate/broker/internal/statcache"
 	"github.com/queengate/queengate/internal/fair"
 	"github.com/queengate/queengate/internal/kafkawire"
@@ -57,6 +58,7 @@ func (b *Broker) initScheduling() {
 	}
 	limits := fair.LimitsFor(size/2, b.cfg.cores)
 	b.connections = &dbwork.Connections{Scheduler: fair.NewScheduler(limits, b.weights.Of), Refusal: b.noConnectionTurn}
+	b.cfg.Fuse.Lanes = lanes.ForPool(size)
 	b.cfg.Fuse.Contended = b.connections.Contended
 	b.resources = &httpapi.Resources{
 		Responses: &httpapi.ResponseBudget{Bytes: fair.NewBytes[uuid.UUID](b.cfg.ResponseBudgetBytes), Wait: b.cfg.responseWait},

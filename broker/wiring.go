@@ -207,6 +207,7 @@ func (b *Broker) newClaims() *batch.Combiner[store.Claim, []store.Claimed, claim
 		Items:    func(c store.Claim) int { return len(c.Candidates) },
 		Messages: func(_ store.Claim, got []store.Claimed) int { return int(countMessages(got)) },
 		Max:      maxClaimsPerBundle, Observe: b.metrics.bundle("pop"),
+		Lanes: b.cfg.Fuse.Lanes, Parallel: func(c store.Claim) bool { return !c.Unordered },
 	}, b.weights.Of)
 }
 
@@ -218,5 +219,6 @@ func (b *Broker) newAcks() *batch.Combiner[store.AckGroup, store.AckVerdict, ack
 		Items:    func(g store.AckGroup) int { return len(g.Items) },
 		Messages: func(g store.AckGroup, _ store.AckVerdict) int { return len(g.Items) },
 		Max:      maxAcksPerBundle, Observe: b.metrics.bundle("ack"),
+		Lanes: b.cfg.Fuse.Lanes, Parallel: func(g store.AckGroup) bool { return !g.Unordered },
 	}, b.weights.Of)
 }

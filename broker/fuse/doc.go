@@ -17,7 +17,9 @@
 // A push that finds no flush in flight is sent immediately. Otherwise it waits for the next one, so the size of a bundle
 // adapts to round trip time × arrival rate. One flush at a time is fastest, because more of them split the same messages
 // into smaller bundles. A second one starts only if the first is large, or takes several times longer than usual while
-// enough is waiting (pace.go).
+// enough is waiting (pace.go). When dozens of partitions are waiting, a bundle gains little from growing, and they are
+// flushed in another lane, up to Config.Lanes and if that raises the rate (package lanes). A write queue is in one flush at
+// a time, so lanes never reorder it.
 //
 // Tenants take turns in filling bundles, and in using the slots for cache loads and blocking calls (package fair). A turn
 // pays for several partitions with small pushes, or for a part of one partition's large ones. A single tenant can fill whole

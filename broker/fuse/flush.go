@@ -19,8 +19,9 @@ import (
 const (
 	// maxSkips is how often a locked partition is skipped before it gets a blocking call of its own.
 	maxSkips = 3
-	// keepBuffers is how much encoding space a worker keeps between flushes.
-	keepBuffers = 16 << 20
+	// How much encoding space a worker keeps between flushes. Those that only serve lanes keep less, because there are many.
+	keepBuffers     = 16 << 20
+	keepLaneBuffers = 1 << 20
 )
 
 // worker runs one flush at a time with buffers of its own.
@@ -292,11 +293,12 @@ func (w *worker) finish(began time.Time) {
 	}
 	if w.index >= 0 {
 		f.inFlight--
-		if f.bytes[w.index] >= bulkFlush {
-			f.wake() // the other flusher may have skipped large pushes
+		if f.flights[w.index].bytes >= bulkFlush {
+			signal(f.wakeC) // the other flushers may have skipped large pushes
 		}
-		f.flushStarted[w.index], f.bytes[w.index] = time.Time{}, 0
+		f.flights[w.index] = flight{}
 		f.pace.observe(now.Sub(began), frames)
+		f.governor.Done(now, frames)
 	}
 	f.stats.add(&w.stats)
 	w.stats = Stats{}
@@ -341,8 +343,12 @@ func (w *worker) reset() {
 	clear(w.dones)
 	w.batches, w.parts, w.segs = w.batches[:0], w.parts[:0], w.segs[:0]
 	w.finished, w.dones, w.committed = w.finished[:0], w.dones[:0], nil
-	if cap(w.blob)+cap(w.hashes) > keepBuffers {
+	keep := keepBuffers
+	if w.index >= maxFlushes {
+		keep = keepLaneBuffers
+	}
+	if cap(w.blob)+cap(w.hashes) > keep {
 		w.blob, w.hashes = nil, nil
 	}
-	w.builder.Shrink(keepBuffers)
+	w.builder.Shrink(keep)
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/queengate/queengate/broker/internal/lanes"
 	"github.com/queengate/queengate/broker/segment"
 	"github.com/queengate/queengate/broker/store"
 	"github.com/queengate/queengate/internal/fair"
@@ -35,12 +36,14 @@ type Config struct {
 	Weigh               func(tenant uuid.UUID) fair.Weight // a tenant's scheduling weight; nil: all are equal
 	Contended           func() bool                        // reports that several tenants are active; nil: never
 	DedupCacheBytes     int64                              // 512 MiB; negative: no cache, so the database searches the whole window
+	Lanes               int                                // 1; flushes that may run side by side when many partitions wait; a broker sets it from its pool
 }
 
 func (c Config) withDefaults() Config {
 	if c.MaxBundlePartitions <= 0 {
 		c.MaxBundlePartitions = 256
 	}
+	c.Lanes = max(c.Lanes, 1)
 	c.MaxBundleBytes = cmp.Or(c.MaxBundleBytes, 8<<20)
 	c.MaxPendingBytes = cmp.Or(c.MaxPendingBytes, 256<<20)
 	c.DedupCacheBytes = cmp.Or(c.DedupCacheBytes, 512<<20)
@@ -74,28 +77,36 @@ type Fuser struct {
 	onCommitted func([]Landed)
 
 	wakeC   chan struct{} // capacity 1: a flusher should check for ready write queues
+	laneC   chan struct{} // capacity 1: enough write queues are ready for another lane
 	drained chan struct{} // closed when draining and nothing is pending
 	workers sync.WaitGroup
 	waiters sync.Pool // of *waiter
 
-	mu           sync.Mutex // guards the fields below, and some of each writeQueue
-	phase        phase
-	queues       map[int64]*writeQueue
-	spare        []*writeQueue           // retired write queues, for reuse
-	ready        fairQueue               // write queues whose next segment can be sent
-	pending      int                     // accepted pushes that lack a result
-	budget       *fair.Budget[uuid.UUID] // their bytes, by tenant
-	waiting      int                     // frames that no flush has taken yet
-	inFlight     int                     // flushes in flight, at most maxFlushes
-	flushStarted [maxFlushes]time.Time   // start time of each
-	bytes        [maxFlushes]int64       // size of each; 0 once it has ended
-	armed        bool                    // a flusher has a timer on the flush in flight
-	pace         pace
-	cache        cache
-	loads        limiter // cache loads
-	blocking     limiter // blocking calls that wait for a partition's row
-	stats        Stats
-	loadCtx      context.Context // ends when draining begins, to cancel long cache loads
+	mu       sync.Mutex // guards the fields below, and some of each writeQueue
+	phase    phase
+	queues   map[int64]*writeQueue
+	spare    []*writeQueue           // retired write queues, for reuse
+	ready    fairQueue               // write queues whose next segment can be sent
+	pending  int                     // accepted pushes that lack a result
+	budget   *fair.Budget[uuid.UUID] // their bytes, by tenant
+	waiting  int                     // frames that no flush has taken yet
+	inFlight int                     // flushes in flight, at most maxFlushes or cfg.Lanes
+	flights  []flight                // the flush of each flusher; zero while it has none
+	armed    bool                    // a flusher has a timer on the flush in flight, or was woken to set one
+	timed    *worker                 // the flusher that has a timer, or nil
+	pace     pace
+	governor lanes.Governor
+	cache    cache
+	loads    limiter // cache loads
+	blocking limiter // blocking calls that wait for a partition's row
+	stats    Stats
+	loadCtx  context.Context // ends when draining begins, to cancel long cache loads
+}
+
+// flight describes a flush in flight.
+type flight struct {
+	started time.Time
+	bytes   int64
 }
 
 type phase uint8
@@ -130,6 +141,7 @@ func (s *limiter) next() *writeQueue {
 }
 
 const (
+	// maxFlushes limits the flushes in flight while too few partitions wait for a lane.
 	maxFlushes = 2
 	// Each cache load and blocking call holds a connection. More of them would starve the flushes in a pool of the usual
 	// size.
@@ -159,6 +171,7 @@ func New(log *slog.Logger, db Pusher, cfg Config, landed func([]Landed)) *Fuser 
 	f := &Fuser{
 		log: log, db: db, cfg: cfg.withDefaults(), onCommitted: landed,
 		wakeC:    make(chan struct{}, 1),
+		laneC:    make(chan struct{}, 1),
 		drained:  make(chan struct{}),
 		queues:   make(map[int64]*writeQueue),
 		ready:    fair.New(quantum, (*writeQueue).minCost, cfg.Weigh),
@@ -166,6 +179,8 @@ func New(log *slog.Logger, db Pusher, cfg Config, landed func([]Landed)) *Fuser 
 		blocking: newLimiter(maxBlockingCalls, cfg.Weigh),
 		pace:     newPace(),
 	}
+	f.governor = lanes.NewGovernor(f.cfg.Lanes)
+	f.flights = make([]flight, maxFlushes+f.cfg.Lanes)
 	f.budget = fair.NewBudget[uuid.UUID](f.cfg.MaxPendingBytes)
 	f.cache.init(f.cfg.DedupCacheBytes)
 	return f
@@ -186,7 +201,7 @@ func (f *Fuser) Run(ctx context.Context) error {
 	f.mu.Unlock()
 
 	stopC := make(chan struct{})
-	for i := range maxFlushes {
+	for i := range f.flights {
 		f.workers.Go(func() { f.flushLoop(i, stopC) })
 	}
 	<-ctx.Done()

@@ -7,9 +7,14 @@ import (
 	"github.com/queengate/queengate/internal/fair"
 )
 
-// flushLoop takes bundles and flushes them until stopC closes.
+// flushLoop takes bundles and flushes them until stopC closes. The first maxFlushes flushers wake for any push. The others
+// wake only to open a lane: if they too raced for the first push after a flush, bundles would be smaller.
 func (f *Fuser) flushLoop(index int, stopC <-chan struct{}) {
 	w := &worker{f: f, index: index}
+	idleC := f.wakeC
+	if index >= maxFlushes {
+		idleC = f.laneC
+	}
 	timer := time.NewTimer(time.Hour)
 	defer timer.Stop()
 	for {
@@ -26,7 +31,7 @@ func (f *Fuser) flushLoop(index int, stopC <-chan struct{}) {
 			timer.Reset(delay)
 			timeC = timer.C
 		}
-		wakeC := f.wakeC
+		wakeC := idleC
 		if timeC != nil {
 			wakeC = nil // new pushes do not shorten the wait for a slow flush
 		}
@@ -46,34 +51,64 @@ func (w *worker) take() (delay time.Duration, ok bool) {
 	now := time.Now()
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.ready.Len() == 0 || f.inFlight == maxFlushes {
+	if f.timed == w {
+		f.timed = nil
+	}
+	lane, other := f.laneDueLocked(), f.largestFlightLocked()
+	if f.ready.Len() == 0 || f.inFlight >= maxFlushes && !lane {
 		f.armed = false
 		return 0, false
 	}
 	if f.inFlight > 0 {
-		age := now.Sub(f.flushStarted[1-w.index])
-		if delay = f.pace.secondFlushDelay(age, f.waiting); delay > 0 && f.bytes[1-w.index] < largeFlush {
+		delay = f.pace.secondFlushDelay(now.Sub(other.started), f.waiting)
+		if delay > 0 && other.bytes < largeFlush && !lane {
 			f.armed = true
+			if f.timed != nil { // one timer is enough, and this flusher stays free for the next push
+				return 0, false
+			}
+			f.timed = w
 			return delay, false
 		}
 		f.stats.Seconds++
 	}
 	f.armed = false
-	if w.fillLocked(); len(w.batches) == 0 {
+	bytes := w.fillLocked(other.bytes)
+	if len(w.batches) == 0 {
 		return 0, false
 	}
 	f.inFlight++
-	f.flushStarted[w.index] = now
+	f.flights[w.index] = flight{now, bytes}
+	f.openLaneLocked()
 	return 0, true
+}
+
+// largestFlightLocked returns the largest flush in flight, or zero.
+func (f *Fuser) largestFlightLocked() (largest flight) {
+	for _, fl := range f.flights {
+		if fl.bytes > largest.bytes {
+			largest = fl
+		}
+	}
+	return largest
+}
+
+// laneDueLocked reports whether so many partitions wait that another flush should run beside those in flight.
+func (f *Fuser) laneDueLocked() bool { return f.governor.MayOpen(f.inFlight, f.ready.Len()) }
+
+func (f *Fuser) openLaneLocked() {
+	if f.laneDueLocked() {
+		signal(f.laneC)
+	}
 }
 
 // fillLocked fills the worker's bundle from the tenants in turn. In each turn, a tenant adds as much from its first write
 // queues as its credit pays for. A queue with pushes left stays first for its tenant and continues in the next turn. So
-// tenants share the bundle, and room that one leaves goes to the others.
-func (w *worker) fillLocked() {
+// tenants share the bundle, and room that one leaves goes to the others. It returns the bundle's size; beside is that of the
+// largest flush in flight.
+func (w *worker) fillLocked(beside int64) int64 {
 	f := w.f
 	size, largest := f.cfg.MaxBundleBytes, fair.NoLimit
-	if f.bytes[1-w.index] >= bulkFlush && f.cfg.Contended != nil && f.cfg.Contended() {
+	if beside >= bulkFlush && f.cfg.Contended != nil && f.cfg.Contended() {
 		size, largest = min(size, expressFlush), expressFlush
 	}
 	room := size
@@ -110,7 +145,6 @@ func (w *worker) fillLocked() {
 			f.ready.Spend(cost)
 		}
 	}
-	f.bytes[w.index] = size - room
 	for _, bt := range w.batches {
 		wq := bt.queue
 		if wq.partial() {
@@ -119,6 +153,7 @@ func (w *worker) fillLocked() {
 		_, frames := wq.detachBatchLocked()
 		f.waiting -= frames
 	}
+	return size - room
 }
 
 // startBlockingCallLocked schedules a blocking call for the write queue's undecided batch.

@@ -163,16 +163,18 @@ func (f *Fuser) makeReadyLocked(wq *writeQueue) {
 	wq.state = queueReady
 	f.ready.Push(wq.part.Tenant, wq)
 	if f.inFlight == 0 {
-		f.wake()
+		signal(f.wakeC)
 	} else if f.inFlight < maxFlushes && !f.armed {
 		f.armed = true
-		f.wake()
+		signal(f.wakeC)
 	}
+	f.openLaneLocked()
 }
 
-func (f *Fuser) wake() {
+// signal wakes one receiver of c, now or when it next waits.
+func signal(c chan<- struct{}) {
 	select {
-	case f.wakeC <- struct{}{}:
+	case c <- struct{}{}:
 	default:
 	}
 }

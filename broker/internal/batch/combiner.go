@@ -9,6 +9,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/queengate/queengate/broker/internal/lanes"
 	"github.com/queengate/queengate/internal/fair"
 	"github.com/queengate/queengate/internal/tracing"
 	"github.com/queengate/queengate/wire"
@@ -19,8 +20,8 @@ import (
 // load a small batch lingers for more calls.
 //
 // Batches are filled by weighted round-robin over tenants, and a tenant that exceeds its share of pending calls is
-// rejected. A second batch starts only when the first is slow, since more concurrency would make batches smaller.
-// Calls that share a key go in separate batches, in order.
+// rejected. Concurrent batches are smaller, so another one starts only when the first is slow, or when enough calls wait to
+// fill a lane. A call starts after the earlier calls that share a key with it have ended.
 type Combiner[In, Out any, K comparable] struct {
 	Config[In, Out, K]
 
@@ -28,13 +29,15 @@ type Combiner[In, Out any, K comparable] struct {
 	budget     *fair.Budget[uuid.UUID]
 	ready      *fair.Queue[uuid.UUID, *Call[In, Out]] // calls for the next batch
 	blocked    int                                    // calls waiting behind another with the same key
-	last       map[K]*Call[In, Out]                   // the latest waiting call per key
-	leftBehind bool                                   // the latest batch did not empty the queue
+	forLanes   int                                    // ready calls that count towards a lane
+	last       map[K]*Call[In, Out]                   // the latest unfinished call per key
+	leftBehind bool                                   // some ready calls have already waited for a batch to end
 	inFlight   int
 	started    time.Time // of the latest batch
 	callers    int       // in Do
 	arrived    int       // callers since the latest batch started
 	load       load
+	governor   lanes.Governor
 	linger     *time.Timer // starts the batch that waits for more callers; nil when none does
 	timer      *time.Timer // starts a second batch when due; nil when not armed
 }
@@ -49,6 +52,9 @@ type Config[In, Out any, K comparable] struct {
 	Messages func(In, Out) int                // that a call moved; nil: batches never linger
 	Max      int                              // calls per batch
 	Observe  func(items int, d time.Duration) // called after each batch
+
+	Lanes    int           // see package lanes; 0: one
+	Parallel func(In) bool // required with Lanes: false for a call that locks the same rows as calls with other keys
 }
 
 // Call is one input with its result.
@@ -65,7 +71,7 @@ type Call[In, Out any] struct {
 	next   []*Call[In, Out] // calls blocked by this one, once per key
 }
 
-// Up to MaxInFlight batches run at once, if the first has taken at least slowBatch.
+// Without lanes, up to MaxInFlight batches run at once, if the first has taken at least slowBatch.
 const (
 	MaxInFlight = 2
 	slowBatch   = 2 * time.Millisecond
@@ -81,10 +87,11 @@ const (
 // NewCombiner returns a combiner that schedules tenants by the weights from weigh.
 func NewCombiner[In, Out any, K comparable](b Config[In, Out, K], weigh func(uuid.UUID) fair.Weight) *Combiner[In, Out, K] {
 	return &Combiner[In, Out, K]{
-		Config: b,
-		budget: fair.NewBudget[uuid.UUID](maxPendingCalls),
-		ready:  fair.New[uuid.UUID](callQuantum, func(p *Call[In, Out]) int64 { return b.Cost(p.In) }, weigh),
-		last:   map[K]*Call[In, Out]{},
+		Config:   b,
+		governor: lanes.NewGovernor(b.Lanes),
+		budget:   fair.NewBudget[uuid.UUID](maxPendingCalls),
+		ready:    fair.New[uuid.UUID](callQuantum, func(p *Call[In, Out]) int64 { return b.Cost(p.In) }, weigh),
+		last:     map[K]*Call[In, Out]{},
 	}
 }
 
@@ -115,6 +122,7 @@ func (c *Combiner[In, Out, K]) Do(span tracing.Span, tenant uuid.UUID, ins ...In
 	var mine []*Call[In, Out]
 	if c.inFlight == 0 && len(calls) == 1 && c.ready.Len() == 0 && !c.lingerLocked() {
 		c.startLocked()
+		c.addKeysLocked(&calls[0])
 		mine = []*Call[In, Out]{&calls[0]}
 	} else {
 		for i := range calls {
@@ -125,6 +133,7 @@ func (c *Combiner[In, Out, K]) Do(span tracing.Span, tenant uuid.UUID, ins ...In
 		} else if !c.lingerLocked() {
 			mine = c.takeBatchLocked()
 		}
+		c.openLanesLocked()
 	}
 	c.mu.Unlock()
 	if mine != nil {
@@ -150,6 +159,15 @@ func (c *Combiner[In, Out, K]) Waiting() int {
 
 // enqueueLocked queues a call for the next batch, or behind earlier calls that share a key with it.
 func (c *Combiner[In, Out, K]) enqueueLocked(p *Call[In, Out]) {
+	if c.addKeysLocked(p); p.waits > 0 {
+		c.blocked++
+		return
+	}
+	c.makeReadyLocked(p)
+}
+
+// addKeysLocked makes p the latest call of its keys.
+func (c *Combiner[In, Out, K]) addKeysLocked(p *Call[In, Out]) {
 	c.Keys(p.In, func(k K) {
 		if before := c.last[k]; before != nil && before != p {
 			before.next = append(before.next, p)
@@ -157,14 +175,27 @@ func (c *Combiner[In, Out, K]) enqueueLocked(p *Call[In, Out]) {
 		}
 		c.last[k] = p
 	})
-	if p.waits > 0 {
-		c.blocked++
-		return
-	}
-	c.ready.Push(p.tenant, p)
 }
 
-// unblockLocked queues the calls that p blocked, for the batch after p's.
+func (c *Combiner[In, Out, K]) makeReadyLocked(p *Call[In, Out]) {
+	c.ready.Push(p.tenant, p)
+	if c.countsForLane(p) {
+		c.forLanes++
+	}
+}
+
+func (c *Combiner[In, Out, K]) countsForLane(p *Call[In, Out]) bool {
+	return c.Lanes > 1 && c.Parallel(p.In)
+}
+
+// openLanesLocked starts batches beside the running ones while enough calls are ready.
+func (c *Combiner[In, Out, K]) openLanesLocked() {
+	for c.governor.MayOpen(c.inFlight, c.forLanes) {
+		go c.runBatch(c.takeBatchLocked())
+	}
+}
+
+// unblockLocked queues the calls that waited for p to end.
 func (c *Combiner[In, Out, K]) unblockLocked(p *Call[In, Out]) {
 	c.Keys(p.In, func(k K) {
 		if c.last[k] == p {
@@ -174,7 +205,8 @@ func (c *Combiner[In, Out, K]) unblockLocked(p *Call[In, Out]) {
 	for _, n := range p.next {
 		if n.waits--; n.waits == 0 {
 			c.blocked--
-			c.ready.Push(n.tenant, n)
+			c.makeReadyLocked(n)
+			c.leftBehind = true
 		}
 	}
 	p.next = nil
@@ -191,9 +223,9 @@ func (c *Combiner[In, Out, K]) takeBatchLocked() []*Call[In, Out] {
 		}
 		c.ready.Take(c.Cost(p.In))
 		batch = append(batch, p)
-	}
-	for _, p := range batch {
-		c.unblockLocked(p)
+		if c.countsForLane(p) {
+			c.forLanes--
+		}
 	}
 	c.leftBehind = c.ready.Len() > 0
 	return batch
@@ -258,6 +290,7 @@ func (c *Combiner[In, Out, K]) runBatch(batch []*Call[In, Out]) {
 	callers, messages := 0, 0
 	for _, p := range batch {
 		c.budget.Release(p.tenant, 1)
+		c.unblockLocked(p)
 		if p.first {
 			callers++
 		}
@@ -267,9 +300,11 @@ func (c *Combiner[In, Out, K]) runBatch(batch []*Call[In, Out]) {
 	}
 	c.callers -= callers
 	c.load.observe(took, callers, messages)
+	c.governor.Done(begin.Add(took), len(batch))
 	if c.ready.Len() > 0 && c.inFlight < MaxInFlight && !c.lingerLocked() {
 		go c.runBatch(c.takeBatchLocked())
 	}
+	c.openLanesLocked()
 	c.mu.Unlock()
 	c.Observe(len(batch), took)
 	for _, p := range batch {
