@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 	"sync/atomic"
+	"time"
 )
 
 // Scenarios of acks and commits that ask for the next batch.
@@ -15,7 +16,7 @@ func (s *session) withNext(path string) int {
 
 func ackBringsNextBatch(s *session) {
 	s.seed("Default", "a", "b")
-	c := s.consume(fields{"batch": 1})
+	c := s.consume(fields{"batch": 1, "leaseMs": 300_000}) // so long that no stall keeps the ack from asking
 	c.expect("a", 1).complete()
 	c.expect("b", 1).complete()
 	s.await("the second ack", func() bool { return s.withNext("/ack") == 2 })
@@ -102,12 +103,19 @@ func serverWithoutNext(s *session) {
 }
 
 func nextBatchLost(s *session) {
+	const lease = 9 * time.Second
 	s.seed("Default", "a", "b")
-	c := s.consume(fields{"batch": 1, "leaseMs": 9000})
+	c := s.consume(fields{"batch": 1, "leaseMs": lease.Milliseconds()})
 	d := c.expect("a", 1)
 	s.inject("/ack", 1, loseResponse)
 	d.complete()
-	c.expect("b", 2).complete() // when the lost lease has expired
+	s.await("the ack", func() bool { return len(s.requests("/ack")) > 0 })
+	attempt := 2 // when the lost lease has expired
+	// A consumer that has stalled for a tenth of its lease does not ask for the next batch, so none is lost.
+	if ack := s.requests("/ack")[0]; !strings.Contains(ack.uri, "next=true") && ack.began.Sub(s.requests("/pop")[0].began) >= lease/10 {
+		attempt = 1
+	}
+	c.expect("b", attempt).complete()
 	c.stop()
 	s.wantDrained()
 }
