@@ -7,7 +7,7 @@ TOOL := go tool -modfile=tools/go.mod
 TESTENV := scripts/testenv.sh
 GOTEST := go test -shuffle=on -vet=off -toolexec="env GOGC=400"
 # Many tests wait for leases and outages, so more run at once than there are cores, and the longest packages start first.
-SCHEDULE := -p 3 -parallel 4 -timeout 25m ./test/e2e ./sdk/conformance ./broker ./broker/store ./proxy ./quota ./test/e2e/contract
+SCHEDULE = -p 3 -parallel 4 -timeout 25m ./test/e2e $(1) ./broker ./broker/store ./proxy ./quota ./test/e2e/contract
 include test/long.mk
 # Property tests draw the same cases on every run; RAPID_SEED=0 draws new ones.
 export RAPID_SEED ?= 1
@@ -102,11 +102,13 @@ test/long-browser:
 	QUEENGATE_BIN="$(CURDIR)/$(BIN)" $(NPM) test -- --grep '$(LONG_BROWSER)'
 
 # Go relinks a test binary on every run unless -o keeps it. That needs distinct names, so the packages in SAME_NAME run apart.
+# So does the conformance suite: beside two more packages, its hundred concurrent scenarios cannot renew their leases in time.
 # nice keeps the single browser from finishing last, with cores idle.
 test/go: ## the Go tests, end-to-end and long ones included; needs no Node
 	@scripts/need.sh $(TEST_PROGRAMS)
+	$(TESTENV) $(GOTEST) -o bin/tests/ -ldflags=-s -parallel 4 -timeout 25m ./sdk/conformance
 	$(TESTENV) nice -n 3 $(GOTEST) -o bin/tests/ -ldflags=-s $(if $(QUICK),-skip '$(LONG_TESTS)') \
-		$(SCHEDULE) $$(go list ./... | grep -vF $(addprefix -e /,$(SAME_NAME)))
+		$(SCHEDULE) $$(go list ./... | grep -vF $(addprefix -e /,$(SAME_NAME) sdk/conformance))
 	$(TESTENV) $(GOTEST) $(addprefix ./,$(SAME_NAME))
 
 test/sdk: sdk-setup ## the conformance suite for all SDKs, and their packages and guides; ARGS passes flags to go test
@@ -158,7 +160,7 @@ RACE := RAPID_CHECKS=15 GOFLAGS="$$(go env GOFLAGS) -gcflags=golang.org/x/crypto
 
 test/race: ## the Go tests with the race detector, end-to-end ones included
 	@scripts/need.sh cc $(TEST_PROGRAMS)
-	$(RACE) $(SCHEDULE) ./...
+	$(RACE) $(call SCHEDULE,./sdk/conformance) ./...
 	cd deploy/rel && $(GOTEST) -race -timeout 5m ./...
 
 test/e2e: ## only the end-to-end tests, with the race detector: the real binary, PostgreSQL and sockets
