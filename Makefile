@@ -109,7 +109,7 @@ test/go: ## the Go tests, end-to-end and long ones included; needs no Node
 	$(TESTENV) $(GOTEST) -o bin/tests/ -ldflags=-s -parallel 4 -timeout 25m ./sdk/conformance
 	$(TESTENV) nice -n 3 $(GOTEST) -o bin/tests/ -ldflags=-s $(if $(QUICK),-skip '$(LONG_TESTS)') \
 		$(SCHEDULE) $$(go list ./... | grep -vF $(addprefix -e /,$(SAME_NAME) sdk/conformance))
-	$(TESTENV) $(GOTEST) $(addprefix ./,$(SAME_NAME))
+	$(TESTENV) $(GOTEST) $(patsubst %,./%/...,$(SAME_NAME))
 
 test/sdk: sdk-setup ## the conformance suite for all SDKs, and their packages and guides; ARGS passes flags to go test
 	@scripts/need.sh postgres redis
