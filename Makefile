@@ -102,7 +102,7 @@ test/long-browser:
 	QUEENGATE_BIN="$(CURDIR)/$(BIN)" $(NPM) test -- --grep '$(LONG_BROWSER)'
 
 # Go relinks a test binary on every run unless -o keeps it. That needs distinct names, so the packages in SAME_NAME run apart.
-# So does the conformance suite: beside two more packages, its hundred concurrent scenarios cannot renew their leases in time.
+# The conformance suite runs first: beside two more packages, its hundred concurrent scenarios cannot renew their leases in time.
 # nice keeps the single browser from finishing last, with cores idle.
 test/go: ## the Go tests, end-to-end and long ones included; needs no Node
 	@scripts/need.sh $(TEST_PROGRAMS)
