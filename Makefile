@@ -7,7 +7,7 @@ TOOL := go tool -modfile=tools/go.mod
 TESTENV := scripts/testenv.sh
 GOTEST := go test -shuffle=on -vet=off -toolexec="env GOGC=400"
 # Many tests wait for leases and outages, so more run at once than there are cores, and the longest packages start first.
-SCHEDULE = -p 3 -parallel 4 -timeout 25m ./test/e2e $(1) ./broker ./broker/store ./proxy ./quota ./test/e2e/contract
+SCHEDULE := -p 3 -parallel 4 -timeout 25m ./test/e2e ./broker ./broker/store ./proxy ./quota ./test/e2e/contract
 include test/long.mk
 # Property tests draw the same cases on every run; RAPID_SEED=0 draws new ones.
 export RAPID_SEED ?= 1
@@ -158,9 +158,14 @@ test/browser: browser-setup ## the dashboard in Chromium against the real server
 RACE := RAPID_CHECKS=15 GOFLAGS="$$(go env GOFLAGS) -gcflags=golang.org/x/crypto/blowfish=-race=false" $(TESTENV) $(GOTEST) -race \
 	-skip 'TestNoncesDoNotRepeat|TestRepeatedBodiesOfManySizes|TestAGatewayDies|TestObeyingRetryAfter|TestImpatientClients|TestPredictionMatches|./,_[18]_gateways|././,_[18]_gateways'
 
+# The end-to-end tests start dozens of processes. Tests that run beside them get little CPU time and miss the servers' deadlines,
+# so only packages without real-time deadlines do.
+RACE_FIRST := test/e2e quota broker/store
+
 test/race: ## the Go tests with the race detector, end-to-end ones included
 	@scripts/need.sh cc $(TEST_PROGRAMS)
-	$(RACE) $(call SCHEDULE,./sdk/conformance) ./...
+	$(RACE) -p 2 -parallel 3 -timeout 25m $(addprefix ./,$(RACE_FIRST))
+	$(RACE) -p 2 -parallel 4 -timeout 25m ./broker ./sdk/conformance $$(go list ./... | grep -v $(patsubst %,-e '/queengate/%$$',$(RACE_FIRST)))
 	cd deploy/rel && $(GOTEST) -race -timeout 5m ./...
 
 test/e2e: ## only the end-to-end tests, with the race detector: the real binary, PostgreSQL and sockets

@@ -88,6 +88,24 @@ func (s *bundleGate) hold(w *world, one func(int)) (open func()) {
 	}
 }
 
+// cachePartitions loads the partitions p0, p1, … into the broker's cache. They stay fresh until the configuration changes.
+func (w *world) cachePartitions(tenant uuid.UUID, queue string, n int) {
+	var version int64
+	testkit.Eventually(w.t, patience, "the broker to see the last configuration change", func() bool {
+		err := w.pool.QueryRow(w.t.Context(), "SELECT sum(version) FROM queen.config_version").Scan(&version)
+		return err == nil && version == w.b.names.Version.Load()
+	})
+	pairs := make([]store.Pair, n)
+	for i := range pairs {
+		pairs[i] = store.Pair{Queue: queue, Partition: fmt.Sprint("p", i)}
+	}
+	found, err := w.b.db.Lookup(w.t.Context(), tenant, pairs)
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	w.b.names.Put(version, found)
+}
+
 // However much one tenant has waiting, all of another tenant's work is in the next bundle.
 func TestNoisyTenantDelaysOthersByAtMostOneBundle(t *testing.T) {
 	t.Parallel()
@@ -151,6 +169,7 @@ func TestNoisyTenantDelaysOthersByAtMostOneBundle(t *testing.T) {
 		const few, many = 3, 150
 		pop(flood, "flood", many) // the groups are registered from now on
 		pop(lone, "lone", many)
+		w.cachePartitions(tenantA, "q", many) // or the flood would wait for lookups instead of claims
 		open := db.hold(w, func(i int) { pop(flood, "flood", many+1+i) })
 		var wg sync.WaitGroup
 		for i := range many {

@@ -174,10 +174,22 @@ func testMoveUnderLoad(t *testing.T, s *twoCells) {
 		}
 	})
 	idle := make(chan reply, 1)
+	pollIdle := func() {
+		const timeout = 90 * time.Second
+		for {
+			began := time.Now()
+			r := call("GET", fmt.Sprint("/api/v1/pop/queue/idle?wait=true&timeout=", timeout.Milliseconds()), nil, 200, 204)
+			// On a busy machine the move outlasts a poll. One that ends empty before its time is an error.
+			if r.status != 204 || time.Since(began) < timeout-2*wire.PollMargin(timeout) {
+				idle <- r
+				return
+			}
+		}
+	}
 	defer stop()
 	for _, cell := range []string{"second", "local"} {
 		if cell == "local" {
-			go func() { idle <- call("GET", "/api/v1/pop/queue/idle?wait=true&timeout=90000", nil, 200) }()
+			go pollIdle()
 		}
 		before := sent.Load()
 		testkit.Eventually(t, time.Minute, "traffic", func() bool { return sent.Load() > before+20 || t.Failed() })

@@ -106,7 +106,9 @@ func fill(f *fleet) *tenantOfFleet {
 }
 
 // restless are tables in which brokers write by themselves: what happened in a minute, and sums that are folded together.
-var restless = map[string]bool{"ephemeral_owners": true, "queue_metrics": true, "retained_ledger": true, "tenants": true, "retention_history": true}
+var restless = map[string]bool{
+	"ephemeral_owners": true, "queue_metrics": true, "backlog_history": true, "retained_ledger": true, "tenants": true, "retention_history": true,
+}
 
 // digests is what the database of the cell holds of a tenant, by table, and the rows that the control database has of it.
 func (o *tenantOfFleet) digests(partitions []int64) map[string]string {
