@@ -112,7 +112,11 @@ func (s *deadline) extended(err error, arm func(time.Time) error) bool {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return time.Since(epoch) < s.asked && s.armLocked(arm) == nil
+	if time.Since(epoch) >= s.asked {
+		return false
+	}
+	err = s.armLocked(arm)
+	return err == nil || errors.Is(err, net.ErrClosed) // the retry then reports the close, not a timeout
 }
 
 // SetDeadline implements net.Conn.
