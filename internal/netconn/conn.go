@@ -43,18 +43,20 @@ type Conn struct {
 func NewConn(c net.Conn) *Conn { return &Conn{Conn: c, input: NewInput(c)} }
 
 // From returns the Conn of a served connection, unwrapping TLS and other wrappers that have a NetConn method.
-func From(c net.Conn) (*Conn, bool) {
-	for c != nil {
-		switch w := c.(type) {
-		case *Conn:
-			return w, true
-		case interface{ NetConn() net.Conn }:
-			c = w.NetConn()
-		default:
-			return nil, false
+func From(c net.Conn) (*Conn, bool) { return unwrap[*Conn](c) }
+
+// unwrap returns the first T among c and the connections below it, following NetConn methods.
+func unwrap[T any](c net.Conn) (found T, ok bool) {
+	for {
+		if found, ok = c.(T); ok {
+			return found, true
 		}
+		wrapper, ok := c.(interface{ NetConn() net.Conn })
+		if !ok {
+			return found, false
+		}
+		c = wrapper.NetConn()
 	}
-	return nil, false
 }
 
 // NetConn returns the connection underneath.
@@ -76,6 +78,17 @@ func (c *Conn) Read(p []byte) (int, error) {
 	c.reading.Store(false)
 	if valid := c.framing.scan(p[:n]); valid < n {
 		return valid, c.framing.err
+	}
+	return n, err
+}
+
+// Write implements net.Conn. During DetachAfterResponse a failure closes the connection instead of being reported, because
+// fasthttp would skip the hijack handler.
+func (c *Conn) Write(p []byte) (int, error) {
+	n, err := c.Conn.Write(p)
+	if err != nil && c.detaching {
+		_ = c.Conn.Close() // the next watcher reports it
+		return len(p), nil
 	}
 	return n, err
 }

@@ -33,14 +33,23 @@ var nextRequest = []byte("GET / HTTP/1.1\r\nHost: resumed\r\n\r\n")
 // a read buffer each time; Conn ignores the Close that the server calls instead. Detach refuses requests that have a body
 // or are not keep-alive HTTP/1.1, and systems without a Watcher, where a hang-up would go unnoticed.
 func Detach(ctx *fasthttp.RequestCtx, then func(*Detached)) bool {
+	if len(ctx.Request.Body()) > 0 || !DetachAfterResponse(ctx, then) {
+		return false
+	}
+	ctx.HijackSetNoResponse(true)
+	return true
+}
+
+// DetachAfterResponse is Detach for a peer that expects two responses to one request. The server first sends the handler's
+// response, which must not close the connection. If it cannot be sent, the connection is closed, and then is still called.
+func DetachAfterResponse(ctx *fasthttp.RequestCtx, then func(*Detached)) bool {
 	c, plain := ctx.Conn().(*Conn)
 	h := &ctx.Request.Header
-	if !plain || !watchersSupported || socketOf(c.Conn) == nil || c.input.err != nil || c.framing.err != nil ||
-		!h.IsHTTP11() || h.ConnectionClose() || len(ctx.Request.Body()) > 0 {
+	if !plain || !watchable(c.Conn) || c.input.err != nil || c.framing.err != nil ||
+		!h.IsHTTP11() || h.ConnectionClose() {
 		return false
 	}
 	c.detaching = true
-	ctx.HijackSetNoResponse(true)
 	ctx.Hijack(func(served net.Conn) {
 		// Keep the pipelined requests that the server has already buffered.
 		c.input.held = slices.Concat(readAll(served), c.input.held)

@@ -1,20 +1,13 @@
 package netconn
 
 import (
-	"net"
+	"syscall"
 
 	"golang.org/x/sys/unix"
 )
 
-// HungUp reports whether the peer has closed the connection or its writing side, even if unread bytes precede the close.
-// It unwraps TLS and other wrappers, reads nothing and does not block. It returns false if c is not a socket.
-//
-// A close cannot be seen while the peer has more left to send than the receive buffer holds.
-func HungUp(c net.Conn) bool {
-	sc := socketOf(c)
-	if sc == nil {
-		return false
-	}
+// socketHungUp is HungUp for a socket.
+func socketHungUp(sc syscall.Conn) bool {
 	raw, err := sc.SyscallConn()
 	if err != nil {
 		return true // closed here

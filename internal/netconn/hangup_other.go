@@ -2,7 +2,7 @@
 
 package netconn
 
-import "net"
+import "syscall"
 
-// HungUp returns false: these systems report a close only after the bytes before it have been read.
-func HungUp(net.Conn) bool { return false }
+// socketHungUp returns false: these systems report a close only after the bytes before it have been read.
+func socketHungUp(syscall.Conn) bool { return false }

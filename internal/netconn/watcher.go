@@ -2,41 +2,70 @@ package netconn
 
 import (
 	"net"
+	"sync"
 	"syscall"
 )
 
-// Watcher waits for one event on a socket without reading from it. See WatchSocket.
+// Watcher waits for one event on a connection without reading from it. See WatchSocket.
 type Watcher struct {
-	conn   syscall.Conn
-	id     uint64 // identifies it in epoll events
-	notify func() // nil once called or stopped; guarded by poller.mu
+	id uint64 // identifies it in epoll events; 0 on a Pipe
+
+	mu     sync.Mutex // held while notify runs
+	notify func()     // nil once called or stopped
 }
 
 // WatchSocket calls notify once when the peer closes c or its writing side, within the limits described at HungUp. With
 // input, it also fires when there is something to read; bytes buffered by a wrapper such as TLS do not count. notify must
-// not block or call a Watcher's methods. All watchers share one goroutine, so a quiet connection costs about 200 bytes.
+// not block or call a Watcher's methods. No watcher has a goroutine of its own, so a quiet connection costs about 200 bytes.
 //
-// A connection has at most one Watcher at a time. Call Stop before reusing c. ok is false if c is not a socket or the
-// system has no epoll.
+// A connection has at most one Watcher at a time. Call Stop before reusing c. ok is false unless c is a Pipe, or a socket on
+// a system with epoll.
 func WatchSocket(c net.Conn, input bool, notify func()) (s *Watcher, ok bool) {
-	sc := socketOf(c)
-	if sc == nil {
-		return nil, false
+	s = &Watcher{notify: notify}
+	if p := PipeOf(c); p != nil {
+		p.watch(s, input)
+		return s, true
 	}
-	s = &Watcher{conn: sc, notify: notify}
-	return s, s.register(input)
+	sc, ok := unwrap[syscall.Conn](c)
+	return s, ok && s.register(sc, input)
 }
 
-// socketOf returns the socket below any wrappers that have a NetConn method, or nil.
-func socketOf(c net.Conn) syscall.Conn {
-	for {
-		switch w := c.(type) {
-		case syscall.Conn:
-			return w
-		case interface{ NetConn() net.Conn }:
-			c = w.NetConn()
-		default:
-			return nil
-		}
+// watchable reports whether WatchSocket can work on c.
+func watchable(c net.Conn) bool {
+	_, socket := unwrap[syscall.Conn](c)
+	return socket && watchersSupported || PipeOf(c) != nil
+}
+
+// Fire calls notify as if an event had happened. Code that closes a watched socket must call it, because epoll drops
+// closed descriptors silently.
+func (s *Watcher) Fire() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if notify := s.notify; notify != nil {
+		s.notify = nil
+		notify()
 	}
+}
+
+// Stop ends the watch. It waits for a running notify, and none is called afterwards.
+func (s *Watcher) Stop() {
+	s.mu.Lock()
+	s.notify = nil
+	s.mu.Unlock()
+	if s.id != 0 {
+		s.unregister()
+	}
+}
+
+// HungUp reports whether the peer has closed the connection or its writing side, even if unread bytes precede the close.
+// It unwraps TLS and other wrappers, reads nothing and does not block. It returns false unless c is a Pipe, or a socket on
+// Linux.
+//
+// A close cannot be seen while the peer has more left to send than the receive buffer holds.
+func HungUp(c net.Conn) bool {
+	if p := PipeOf(c); p != nil {
+		return p.hungUp()
+	}
+	sc, ok := unwrap[syscall.Conn](c)
+	return ok && socketHungUp(sc)
 }

@@ -4,13 +4,14 @@ import (
 	"fmt"
 	"os"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
 	"golang.org/x/sys/unix"
 )
 
-// watchersSupported reports whether WatchSocket works on this system.
+// watchersSupported reports whether WatchSocket works for sockets on this system.
 const watchersSupported = true
 
 // poller is an epoll descriptor with all watched sockets, and the goroutine that serves it. That goroutine waits in the
@@ -21,10 +22,16 @@ const watchersSupported = true
 type poller struct {
 	raw syscall.RawConn // of the epoll descriptor
 
-	mu       sync.Mutex // guards the fields below and Watcher.notify; held while notify runs
-	watchers map[uint64]*Watcher
-	last     uint64
+	lastID atomic.Uint64
+	shards [32]watcherShard // by id
 }
+
+type watcherShard struct {
+	mu       sync.Mutex
+	watchers map[uint64]*Watcher
+}
+
+func (l *poller) shard(id uint64) *watcherShard { return &l.shards[id%uint64(len(l.shards))] }
 
 // sharedPoller returns the poller of the process, or nil if it cannot be created.
 var sharedPoller = sync.OnceValue(func() *poller {
@@ -43,7 +50,10 @@ var sharedPoller = sync.OnceValue(func() *poller {
 	if err != nil {
 		return nil
 	}
-	l := &poller{raw: raw, watchers: map[uint64]*Watcher{}}
+	l := &poller{raw: raw}
+	for i := range l.shards {
+		l.shards[i].watchers = map[uint64]*Watcher{}
+	}
 	go l.run()
 	return l
 })
@@ -69,37 +79,32 @@ func (l *poller) run() {
 }
 
 func (l *poller) report(events []unix.EpollEvent) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
 	for i := range events {
-		if s := l.watchers[idOf(&events[i])]; s != nil {
-			s.fireLocked()
+		id := idOf(&events[i])
+		shard := l.shard(id)
+		shard.mu.Lock()
+		s := shard.watchers[id]
+		shard.mu.Unlock()
+		if s != nil {
+			s.Fire()
 		}
 	}
 }
 
-// fireLocked calls notify, once.
-func (s *Watcher) fireLocked() {
-	if notify := s.notify; notify != nil {
-		s.notify = nil
-		notify()
-	}
-}
-
-func (s *Watcher) register(input bool) bool {
+func (s *Watcher) register(sc syscall.Conn, input bool) bool {
 	l := sharedPoller()
 	if l == nil {
 		return false
 	}
-	raw, err := s.conn.SyscallConn()
+	raw, err := sc.SyscallConn()
 	if err != nil {
 		return false
 	}
-	l.mu.Lock()
-	l.last++
-	s.id = l.last
-	l.watchers[s.id] = s
-	l.mu.Unlock()
+	s.id = l.lastID.Add(1)
+	shard := l.shard(s.id)
+	shard.mu.Lock()
+	shard.watchers[s.id] = s
+	shard.mu.Unlock()
 	// One-shot and level-triggered, so a hang-up that has already happened is reported too.
 	e := unix.EpollEvent{Events: unix.EPOLLRDHUP | unix.EPOLLONESHOT, Fd: int32(uint32(s.id)), Pad: int32(uint32(s.id >> 32))}
 	if input {
@@ -114,7 +119,7 @@ func (s *Watcher) register(input bool) bool {
 	case closed != nil:
 		s.Fire() // a closed socket produces no event
 	case refused != nil:
-		l.unregister(s)
+		s.Stop()
 		return false
 	}
 	return true
@@ -131,22 +136,11 @@ func (l *poller) control(raw syscall.RawConn, op int, e *unix.EpollEvent, refuse
 	})
 }
 
-func (l *poller) unregister(s *Watcher) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	delete(l.watchers, s.id)
-	s.notify = nil
+// unregister makes the poller ignore the watcher's events. The socket stays in the epoll set until it is closed, because
+// rearming it for the next watcher costs much less than removing and adding it.
+func (s *Watcher) unregister() {
+	shard := sharedPoller().shard(s.id)
+	shard.mu.Lock()
+	defer shard.mu.Unlock()
+	delete(shard.watchers, s.id)
 }
-
-// Fire calls notify as if an event had happened. Code that closes a watched connection must call it, because epoll drops
-// closed descriptors silently.
-func (s *Watcher) Fire() {
-	l := sharedPoller()
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	s.fireLocked()
-}
-
-// Stop ends the watch. It waits for a running notify, and none is called afterwards. The socket stays in the epoll set until
-// it is closed, because rearming it for the next watcher costs much less than removing and adding it.
-func (s *Watcher) Stop() { sharedPoller().unregister(s) }

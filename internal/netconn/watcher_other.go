@@ -2,14 +2,13 @@
 
 package netconn
 
-// watchersSupported reports whether WatchSocket works on this system.
+import "syscall"
+
+// watchersSupported reports whether WatchSocket works for sockets on this system.
 const watchersSupported = false
 
 // register always fails: there is no epoll.
-func (*Watcher) register(bool) bool { return false }
+func (*Watcher) register(syscall.Conn, bool) bool { return false }
 
-// Fire is never called, because WatchSocket always fails.
-func (*Watcher) Fire() {}
-
-// Stop is never called, because WatchSocket always fails.
-func (*Watcher) Stop() {}
+// unregister is never called, because register always fails.
+func (*Watcher) unregister() {}
