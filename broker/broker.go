@@ -69,6 +69,9 @@ type Deps struct {
 	Mesh     Mesh                        // notifies the other brokers of the cell; nil: they rely on the change feed
 	Tracer   *tracing.Tracer             // nil: no traces
 
+	// InProcess is an additional listener for a gateway in this process; nil: none.
+	InProcess net.Listener
+
 	// Dashboard serves /dashboard/ while tenancy and JWT are both off; nil: no dashboard.
 	Dashboard http.Handler
 
@@ -195,8 +198,10 @@ func (b *Broker) Run(ctx context.Context) error {
 		}
 	}
 	listeners := []net.Listener{ln, b.server.multiplexed}
-	if s := b.deps.Socket; s != nil {
-		listeners = append(listeners, s)
+	for _, extra := range []net.Listener{b.deps.Socket, b.deps.InProcess} {
+		if extra != nil {
+			listeners = append(listeners, extra)
+		}
 	}
 	if err := b.spool.Load(); err != nil {
 		closeAll(listeners)

@@ -37,7 +37,7 @@ func newCells(log *slog.Logger, c *Config, book Book) *Cells {
 	tokens := upstream.NewTokens(c.CellKey)
 	pools := upstream.NewPools(log, upstream.Config{
 		Brokers: c.Brokers, ConnectTimeout: c.ConnectTime, MaxIdleConns: c.MaxIdleUpstreams,
-		ProbeInterval: c.ProbeInterval, SlowStart: c.SlowStart, Multiplex: c.Multiplex,
+		ProbeInterval: c.ProbeInterval, SlowStart: c.SlowStart, Multiplex: c.Multiplex, InProcess: c.InProcess,
 	}, tokens)
 	return &Cells{log: log, book: book, pools: pools, tokens: tokens}
 }

@@ -76,6 +76,9 @@ type gatewayOptions struct {
 	pool         *pgxpool.Pool // of the control database
 	dir          *datadir.Dir  // keeps unsaved usage and audit events, and the number of gateways; optional
 
+	// inProcess connects to the broker in this process, by its address; optional.
+	inProcess map[string]func() (net.Conn, error)
+
 	// cacheControlData also keeps plans, keys and certificates in dir, for a start without the control database.
 	// `up` cannot start without it anyway.
 	cacheControlData bool
@@ -158,7 +161,7 @@ func (g *gateway) newProxy() error {
 	if err := errors.Join(cfgErr, fleetErr, verifierErr); err != nil {
 		return usageError{err}
 	}
-	cfg.CellKey, g.trustedProxies = o.key, cfg.TrustedProxies
+	cfg.CellKey, cfg.InProcess, g.trustedProxies = o.key, o.inProcess, cfg.TrustedProxies
 	tracer, err := g.addTracer("gateway")
 	if err != nil {
 		return err

@@ -316,9 +316,9 @@ func TestTheSystemServesStopsResumesAndRecovers(t *testing.T) {
 	in.interrupt(t)
 }
 
-// TestTheGatewayReachesTheBrokerByItsSocket starts the system where a socket can be, twice since the first one is killed,
+// TestTheGatewayKnowsTheBrokerByItsSocket starts the system where a socket can be, twice since the first one is killed,
 // and where it cannot.
-func TestTheGatewayReachesTheBrokerByItsSocket(t *testing.T) {
+func TestTheGatewayKnowsTheBrokerByItsSocket(t *testing.T) {
 	t.Parallel()
 	plain := dataFolder(t, "data")
 	for _, run := range []struct{ data, want string }{
@@ -332,6 +332,9 @@ func TestTheGatewayReachesTheBrokerByItsSocket(t *testing.T) {
 		}
 		if status, body := in.do(t, http.DefaultClient, "GET", in.creds.GatewayURL+"/api/v1/resources/queues", "", ""); status != 200 {
 			t.Errorf("got %d %s, want 200", status, body)
+		}
+		if sockets, err := os.ReadFile("/proc/net/unix"); err == nil && strings.Count(string(sockets), filepath.Join(run.data, "broker.sock")) > 1 {
+			t.Error("the gateway has connected to the socket, although the broker is in its process")
 		}
 		if err := in.cmd.Process.Kill(); err != nil {
 			t.Fatal(err)
