@@ -1,13 +1,16 @@
 package broker
 
 import (
+	"math"
 	"slices"
+	"time"
 
 	"github.com/valyala/fasthttp"
 
 	"github.com/queengate/queengate/broker/internal/httpapi"
 	"github.com/queengate/queengate/broker/segment"
 	"github.com/queengate/queengate/broker/store"
+	"github.com/queengate/queengate/internal/netconn"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -45,7 +48,33 @@ func (b *Broker) beginNext(x *httpapi.Exchange) (*nextPop, error) {
 	if _, denied := b.verifier.Identify(&x.Ctx.Request.Header, wire.AppendPath(nil, n.Route, n.Params), n.Route, x.Begin); denied != nil {
 		return nil, nil //nolint:nilerr // the ack goes ahead, and the client's own pop gets the refusal
 	}
-	return &nextPop{popCall: b.registerPop(x, n.Route.Op, n.Params, n.Query)}, nil
+	p := b.registerPop(x, n.Route.Op, n.Params, n.Query)
+	if ms, err := fasthttp.ParseUint(x.Ctx.Request.Header.Peek(wire.HeaderNextWait)); err == nil && b.cfg.Tenancy && n.Query.Wait {
+		p.followUp = &followUp{n.Route, n.Params, time.Duration(min(ms, math.MaxInt32)) * time.Millisecond}
+	}
+	return &nextPop{popCall: p}, nil
+}
+
+// followUp is the long poll that a pop after an ack becomes if nothing is ready.
+type followUp struct {
+	route  *wire.Route
+	params wire.Params
+	wait   time.Duration // from the start of the ack
+}
+
+// waitAfterResult responds with the ack's result, and leaves the pop parked as a request of its own. The gateway thus has
+// the result whatever happens during the wait, and need not send a poll. If this reports false, nothing has changed.
+func (p *popCall) waitAfterResult() bool {
+	b, x, next := p.b, p.x, p.followUp
+	if next == nil || !p.waitsAtGateway() || len(p.ackResult) > wire.MaxWaitingResult || !p.detachBy(netconn.DetachAfterResponse) {
+		return false
+	}
+	p.reply(0, nil)
+	x.Ctx.Response.Header.Set(wire.HeaderNextWait, "true")
+	p.x, p.ackResult = x.FollowUp(next.route, next.params), nil
+	p.req.Timeout, p.req.deadline = next.wait, x.Begin.Add(next.wait-wire.PollMargin(next.wait))
+	b.metrics.inFlight.Add(1)
+	return true
 }
 
 // cancel ends a pop that has not started, and releases what it has claimed.

@@ -1,12 +1,18 @@
 package broker
 
 import (
+	"bufio"
 	"encoding/json"
+	"errors"
 	"fmt"
+	"net"
 	"runtime"
 	"slices"
 	"strings"
 	"testing"
+	"time"
+
+	"github.com/valyala/fasthttp"
 
 	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/wire"
@@ -137,6 +143,72 @@ func TestAnAckWaitsForTheNextBatch(t *testing.T) {
 	}
 	m = w.next(wait("ack", func() { w.one("q", "b") }), "b").Messages[0]
 	w.next(wait("transaction", w.b.park.Drain))
+}
+
+func TestAGatewayGetsTheResultBeforeTheWait(t *testing.T) {
+	t.Parallel()
+	mint := newMint(t)
+	w := setup(t, mint.tenancy)
+	headers := mint.headers(tenantA, wire.AccessReadWrite)
+	push := func(id string) {
+		w.do("POST", "/api/v1/push", fmt.Sprintf(`{"items":[{"queue":"q","transactionId":%q,"payload":1}]}`, id), headers...).want(t, 201)
+	}
+	// ack returns the connection after the first response, when the pop is parked.
+	ack := func(m message) (net.Conn, func() *fasthttp.Response) {
+		c, err := net.Dial("tcp", w.addr)
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { c.Close() })
+		var req fasthttp.Request
+		req.SetRequestURI("http://broker/api/v1/ack?" + nextOne + "&wait=true&timeout=0")
+		req.Header.SetMethod("POST")
+		for pair := range slices.Chunk(slices.Concat(headers, []string{wire.HeaderNextWait, "90000"}), 2) {
+			req.Header.Set(pair[0], pair[1])
+		}
+		req.SetBodyString(fmt.Sprintf(`{"transactionId":%q,"partitionId":%q,"leaseId":%q}`, m.TransactionID, m.PartitionID, m.LeaseID))
+		in := bufio.NewReader(c)
+		read := func() *fasthttp.Response {
+			var r fasthttp.Response
+			if err := errors.Join(c.SetDeadline(time.Now().Add(patience)), r.Read(in)); err != nil {
+				t.Fatal(err)
+			}
+			return &r
+		}
+		if _, err := req.WriteTo(c); err != nil {
+			t.Fatal(err)
+		}
+		first := read()
+		w.next(answer{status: first.StatusCode(), body: string(first.Body())})
+		if first.Header.Peek(wire.HeaderNextWait) == nil {
+			if runtime.GOOS != "linux" {
+				t.Skip("connections cannot be detached on this system")
+			}
+			t.Fatalf("no poll follows:\n%s", first)
+		}
+		testkit.Eventually(t, patience, "the pop parks", func() bool { return w.b.park.Waiting() == 1 })
+		return c, read
+	}
+
+	push("a")
+	_, read := ack(w.pop("q", headers...).Messages[0])
+	push("b")
+	second := read()
+	got := decode[withNext](t, answer{body: string(second.Body())})
+	if got.Result != nil || !slices.Equal(txns(got.popped), []string{"b"}) || string(second.Header.Peek(wire.HeaderDelivered)) != "1" {
+		t.Fatalf("want an ordinary pop of b, got:\n%s", second)
+	}
+
+	c, _ := ack(got.Messages[0])
+	c.Close()
+	testkit.Eventually(t, patience, "the hang-up", func() bool { return w.b.park.Waiting() == 0 && w.b.metrics.inFlight.Load() == 0 })
+	push("c")
+
+	_, read = ack(w.pop("q", headers...).Messages[0])
+	w.b.park.Drain()
+	if last := read(); last.StatusCode() != 204 {
+		t.Errorf("after a drain:\n%s", last)
+	}
 }
 
 func TestAPopThatCannotBeServedLeavesTheAck(t *testing.T) {

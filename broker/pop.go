@@ -31,6 +31,7 @@ type popCall struct {
 	activity  activity.Poll // reports the group's last poll
 	delivered bool          // the response has messages
 	ackResult []byte        // JSON result of the ack or transaction that asked for this pop (next.go); otherwise nil
+	followUp  *followUp     // set if a gateway lets that pop wait after the result is sent
 }
 
 // pop serves the routes that pop from a queue, from one partition, or from all queues of a namespace or task. It responds
@@ -104,6 +105,9 @@ func (p *popCall) run() error {
 		case popPaused:
 			wake = p.waitWhilePaused()
 		case popDone:
+			if a == (claimAttempt{}) && p.waitAfterResult() {
+				return nil
+			}
 			return p.respondWithoutMessages(a)
 		}
 		if wake != park.Ready {
@@ -134,7 +138,7 @@ func (p *popCall) nextState(a claimAttempt, attempts int) popState {
 }
 
 // waitsAtGateway reports a pop after an ack that asks to wait with a timeout of 0. It takes only what a long poll would
-// take immediately. A gateway sends such a pop, and follows up with a separate long poll.
+// take immediately. A gateway sends such a pop, and the wait follows the response: see waitAfterResult.
 func (p *popCall) waitsAtGateway() bool { return p.ackResult != nil && p.req.Timeout == 0 }
 
 // closeUnlessDetached closes the pop when its handler returns, unless a later handler will continue it.

@@ -6,6 +6,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/valyala/fasthttp"
+
 	"github.com/queengate/queengate/broker/park"
 	"github.com/queengate/queengate/broker/store"
 	"github.com/queengate/queengate/internal/netconn"
@@ -149,13 +151,22 @@ func (p *popCall) waitForFullBatch(queue *store.Queue) park.Wake {
 // detach tries to take the connection from the HTTP server. If it reports true, the handler must return without using the
 // pop again, and the server then calls parkDetached.
 func (p *popCall) detach() bool {
-	b := p.b
 	if p.ackResult != nil {
 		p.x.Ctx.Request.ResetBody() // a request with a body cannot be detached
 	}
+	if !p.detachBy(netconn.Detach) {
+		return false
+	}
+	p.x.Ctx, p.x.Parked = nil, true
+	return true
+}
+
+// detachBy is the part of detach that waitAfterResult shares.
+func (p *popCall) detachBy(detach func(*fasthttp.RequestCtx, func(*netconn.Detached)) bool) bool {
+	b := p.b
 	// Count the pop first: an earlier drain is seen below, and a later one waits for the pop.
 	b.detached.Add(1)
-	if p.wait.cannotDetach || b.draining.Load() || !netconn.Detach(p.x.Ctx, p.parkDetached) {
+	if p.wait.cannotDetach || b.draining.Load() || !detach(p.x.Ctx, p.parkDetached) {
 		b.detached.Add(-1)
 		return false
 	}
@@ -163,7 +174,6 @@ func (p *popCall) detach() bool {
 		p.wait.handlerWatch.Stop()
 		p.wait.handlerWatch = nil
 	}
-	p.x.Ctx, p.x.Parked = nil, true
 	return true
 }
 

@@ -14,6 +14,7 @@ import (
 	"github.com/queengate/queengate/proxy/internal/capacity"
 	"github.com/queengate/queengate/proxy/internal/edge"
 	"github.com/queengate/queengate/proxy/internal/restrict"
+	"github.com/queengate/queengate/proxy/internal/upstream"
 	"github.com/queengate/queengate/quota"
 	"github.com/queengate/queengate/wire"
 )
@@ -56,9 +57,10 @@ type exchange struct {
 	acks    bool          // of a transaction: it acknowledges
 	redrive *redriveStart // nil unless it starts a redrive that is billed for its progress
 
-	next     *nextPop // of an ack or a transaction; nil if it asks for none, or that was refused
-	afterAck bool     // of a pop: the broker's response also has the result of an ack or a transaction
-	result   []byte   // of a poll: the result of the ack or transaction that asked for it; else nil
+	next        *nextPop          // of an ack or a transaction; nil if it asks for none, or that was refused
+	afterAck    bool              // of a pop: the broker's response also has the result of an ack or a transaction
+	result      []byte            // of a poll: the result of the ack or transaction that asked for it; else nil
+	startedPoll *upstream.Request // the poll that the broker has started after that result; see pollNext
 
 	requirements []requirement // of the operations in the body
 	timerDelay   time.Duration // the longest in the body

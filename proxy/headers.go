@@ -50,6 +50,9 @@ func appendHead(dst []byte, ex *exchange, tok *upstream.Token, span tracing.Span
 	if ex.redrive != nil {
 		dst = ex.appendRedriveHeader(dst)
 	}
+	if ex.next != nil {
+		dst = ex.next.appendWaitHeader(dst)
+	}
 	if bodyLen > 0 {
 		dst = append(dst, "\r\nContent-Type: application/json"...)
 	}

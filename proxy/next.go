@@ -3,6 +3,7 @@ package proxy
 import (
 	"bytes"
 	"io"
+	"strconv"
 	"time"
 
 	"github.com/valyala/fasthttp"
@@ -17,13 +18,14 @@ import (
 
 // An ack or a transaction may ask for the next batch. The gateway treats that as two requests: when the broker has
 // responded, it finishes the first and turns the exchange into the pop. The broker returns only what is ready, and any wait
-// is an ordinary poll. See docs/adr/0037-next-batch.md.
+// is an ordinary poll, which the broker usually starts by itself. See docs/adr/0037-next-batch.md.
 
 // nextPop is the pop that an ack or a transaction has asked for.
 type nextPop struct {
 	wire.NextPop
 	ask       quota.Ask
-	admission *quota.Admission // nil once the exchange has it
+	admission *quota.Admission  // nil once the exchange has it
+	started   *upstream.Request // the poll that the broker has started, until the exchange has it
 }
 
 // parseNext sets ex.next if the query asks for a pop.
@@ -58,10 +60,13 @@ func (g *Gateway) admitNext(ex *exchange) *nextPop {
 	return ex.next
 }
 
-// refundNext returns the admission of a pop that did not take place.
+// refundNext gives up a pop that the exchange has not taken over, and returns its admission.
 func (g *Gateway) refundNext(n *nextPop) {
 	if n != nil && n.admission != nil {
 		g.gate.Refund(n.admission, time.Now())
+	}
+	if n != nil && n.started != nil {
+		n.started.Abort()
 	}
 }
 
@@ -70,6 +75,14 @@ func (n *nextPop) appendQuery(dst []byte) []byte {
 	now := n.NextPop
 	now.Query.Timeout, now.Query.TimeoutGiven = 0, true
 	return now.AppendQuery(dst)
+}
+
+// appendWaitHeader lets the broker start the poll after its response, if the pop waits.
+func (n *nextPop) appendWaitHeader(dst []byte) []byte {
+	if left := time.Until(n.ask.Deadline); n.ask.Wait && left >= time.Millisecond {
+		return strconv.AppendInt(append(dst, "\r\n"+wire.HeaderNextWait+": "...), left.Milliseconds(), 10)
+	}
+	return dst
 }
 
 // concludeNext handles a broker's response that includes the pop, and reports whether it is one. If the pop has to wait,
@@ -97,7 +110,7 @@ func (g *Gateway) concludeNext(ctx *fasthttp.RequestCtx, c *clientConn, a *upstr
 		return true
 	}
 	g.recorder.countShadowed(ex, string(a.HTTP.Header.PeekCanonical(shadowedHeader)))
-	a.Release()
+	n.started = a.ReleaseForPoll()
 	ex.result = bytes.Clone(ctx.Response.Body()[len(wire.NextPrefix):][:length])
 	ctx.Response.ResetBody()
 	g.becomePop(ex, length)
@@ -124,6 +137,7 @@ func (n *nextPop) handOver(ex *exchange) {
 func (g *Gateway) pollNext(ctx *fasthttp.RequestCtx, c *clientConn, n *nextPop) {
 	ctx.Request.ResetBody() // a request with a body cannot be detached
 	n.handOver(&c.ex)
+	c.ex.startedPoll, n.started = n.started, nil
 	g.forward(ctx, c, nil, &n.ask)
 }
 

@@ -1,6 +1,9 @@
 package proxy
 
 import (
+	"fmt"
+	"io"
+	"net"
 	"strconv"
 	"strings"
 	"sync/atomic"
@@ -164,6 +167,51 @@ func TestAnAckWaitsAsAPoll(t *testing.T) {
 			tt.end(w)
 			if r := c.read(); r.StatusCode != 200 || r.body != tt.want || w.slots() != 0 {
 				t.Errorf("got %d %s with %v slots, want %s", r.StatusCode, r.body, w.slots(), tt.want)
+			}
+		})
+	}
+}
+
+func TestThePollThatABrokerStartsIsAPollLikeAnyOther(t *testing.T) {
+	t.Parallel()
+	batch := fmt.Sprintf("HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n%s", len(aBatch), aBatch)
+	for name, tt := range map[string]struct {
+		end   func(w *world, atBroker net.Conn)
+		want  string
+		polls int32 // that the gateway sends
+	}{
+		"messages arrive":    {func(_ *world, c net.Conn) { _, _ = io.WriteString(c, batch) }, bothFilled, 0},
+		"the broker is lost": {func(_ *world, c net.Conn) { c.Close() }, bothFilled, 1},
+		"the gateway drains": {func(w *world, _ net.Conn) { w.stop() }, bothEmpty, 0},
+		"the key is revoked": {func(w *world, _ net.Conn) { w.facts.Keys = nil; w.publish() }, ackResult, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			var polls atomic.Int32
+			waiting := make(chan net.Conn, 1)
+			broker := brokerWithNext(bothEmpty, func(ctx *fasthttp.RequestCtx) {
+				polls.Add(1)
+				responding(200, aBatch)(ctx)
+			})
+			w := setup(t, options{broker: func(ctx *fasthttp.RequestCtx) {
+				broker(ctx)
+				if ms, err := fasthttp.ParseUint(ctx.Request.Header.Peek(wire.HeaderNextWait)); err == nil && ms <= 60000 {
+					ctx.Response.Header.Set(wire.HeaderNextWait, "true")
+					conn := ctx.Conn()
+					ctx.Hijack(func(net.Conn) {
+						waiting <- conn
+						_, _ = conn.Read(make([]byte, 1)) // until the gateway gives the poll up
+					})
+				}
+			}})
+			c := w.dialTLS()
+			c.send(w.ackWithNext())
+			if w.awaitDetached(1); w.slots() != 1 {
+				t.Errorf("%v slots are taken", w.slots())
+			}
+			tt.end(w, <-waiting)
+			if r := c.read(); r.StatusCode != 200 || r.body != tt.want || w.slots() != 0 || polls.Load() != tt.polls {
+				t.Errorf("got %d %s with %v slots after %d polls, want %s", r.StatusCode, r.body, w.slots(), polls.Load(), tt.want)
 			}
 		})
 	}

@@ -48,6 +48,10 @@ func (g *Gateway) poll(ctx *fasthttp.RequestCtx, c *clientConn, ask *quota.Ask) 
 	p.Poll = longpoll.Poll{Request: g.park(c, end), Client: c.Conn, Owner: p}
 	g.metrics.parked.Inc()
 	ex.load.Demand.Park(time.Now())
+	if ex.startedPoll != nil {
+		p.sent, p.deadline, ex.startedPoll = ex.startedPoll, end.Add(g.cfg.LongPollGrace), nil
+		p.sent.Adopt(p.Call, p.deadline)
+	}
 	p.serve(ctx)
 }
 

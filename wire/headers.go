@@ -17,6 +17,10 @@ const (
 	// HeaderResultLength is from broker to gateway, on a response that includes a NextPop: the bytes of its result.
 	HeaderResultLength = "X-Queen-Result-Length"
 
+	// HeaderNextWait is from gateway to broker, on a request with a NextPop: the milliseconds that the pop may wait after the
+	// response. A broker that echoes it has left the pop waiting, and sends the pop's response next on the same connection.
+	HeaderNextWait = "X-Queen-Next-Wait"
+
 	// HeaderRedrive says that a redrive is billed for its progress. The gateway sends the id of the API key to bill and, after
 	// a space, how many messages may be moved (0: any number). The broker responds with the id of the redrive.
 	HeaderRedrive = "X-Queen-Redrive"

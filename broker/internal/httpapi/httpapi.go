@@ -63,6 +63,11 @@ func (x *Exchange) CopyForBackground(database context.Context) *Exchange {
 	return c
 }
 
+// FollowUp returns a detached request of the same caller, which begins now.
+func (x *Exchange) FollowUp(route *wire.Route, params wire.Params) *Exchange {
+	return &Exchange{Begin: time.Now(), RequestID: x.RequestID, Route: route, Params: params, Caller: x.Caller, Parked: true, resources: x.resources}
+}
+
 // PrefixErrorBody inserts ErrorPrefix at the start of the error body already written.
 func (x *Exchange) PrefixErrorBody() {
 	if len(x.ErrorPrefix) == 0 {

@@ -248,7 +248,7 @@ var All = append([]Mutant{
 	},
 	{
 		"a hang-up is noticed at the end of its poll",
-		edit("proxy/internal/upstream/call.go", "		call.hangUpLocked(grace)\n", ""),
+		edit("proxy/internal/upstream/call.go", "		call.hangUpLocked()\n	}\n	call.notifyLocked()", "	}\n	call.notifyLocked()"),
 		Kill{Run: gates("G2", "none", "-load", "24s"), Rule: "C4"},
 	},
 	{

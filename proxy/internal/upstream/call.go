@@ -8,13 +8,14 @@ import (
 
 // Call lets another goroutine cancel a waiting request. Safe for concurrent use.
 type Call struct {
-	// mu guards conn, cause, grace and wake.
-	mu    sync.Mutex
-	conn  net.Conn
-	cause error
-	grace *time.Timer   // closes a half-closed connection
-	wake  func()        // see OnAbort
-	done  chan struct{} // closed by Cancel
+	// mu guards all but done.
+	mu        sync.Mutex
+	conn      net.Conn
+	cause     error
+	graceTime time.Duration // of Interrupt
+	grace     *time.Timer   // closes a half-closed connection
+	wake      func()        // see OnAbort
+	done      chan struct{} // closed by Cancel
 }
 
 // NewCall returns an active call.
@@ -31,16 +32,16 @@ func (call *Call) Interrupt(cause error, grace time.Duration) {
 	if call.cause != nil {
 		return
 	}
-	call.cause = cause
+	call.cause, call.graceTime = cause, grace
 	close(call.done)
 	if call.conn != nil {
-		call.hangUpLocked(grace)
+		call.hangUpLocked()
 	}
 	call.notifyLocked()
 }
 
-func (call *Call) hangUpLocked(grace time.Duration) {
-	conn := call.conn
+func (call *Call) hangUpLocked() {
+	conn, grace := call.conn, call.graceTime
 	abort := func() { _ = conn.Close() } // the reader reports the error
 	if half, ok := conn.(interface{ CloseWrite() error }); ok && grace > 0 && half.CloseWrite() == nil {
 		call.grace = time.AfterFunc(grace, abort)
@@ -85,6 +86,15 @@ func (call *Call) attach(c net.Conn) bool {
 	}
 	call.conn = c
 	return true
+}
+
+// adopt is attach for a request that the broker already has. If the call is canceled, it hangs up.
+func (call *Call) adopt(c net.Conn) {
+	call.mu.Lock()
+	defer call.mu.Unlock()
+	if call.conn = c; call.cause != nil {
+		call.hangUpLocked()
+	}
 }
 
 // detach undoes attach and returns the cancellation cause, if any. readable reports that the connection is only half-closed.

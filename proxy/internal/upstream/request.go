@@ -61,6 +61,20 @@ func (req *Request) Wait() (*Response, Progress, error) {
 	return resp, progress, err
 }
 
+// Adopt gives a request from Response.ReleaseForPoll the call and deadline that Send gives others.
+func (req *Request) Adopt(call *Call, deadline time.Time) {
+	c := req.conn
+	req.call, req.deadline = call, deadline
+	c.pool.mu.Lock()
+	c.call = call
+	c.pool.mu.Unlock()
+	_ = c.SetDeadline(deadline) // it fails only on a closed connection, which Wait reports
+	call.adopt(c.Conn)
+}
+
+// Abort gives the request up, instead of Wait.
+func (req *Request) Abort() { _ = req.conn.Close() }
+
 // Park frees the read buffer until Wait. The caller may watch the returned connection but must not read from it.
 func (req *Request) Park() net.Conn {
 	req.conn.releaseReader()
@@ -134,7 +148,7 @@ func (req *Request) readResponse() (*Response, Progress, error) {
 			if req.sendErr != nil {
 				resp.SetConnectionClose()
 			}
-			req.response = Response{HTTP: resp, conn: c, Received: time.Now()}
+			req.response = Response{HTTP: resp, conn: c, broker: req.Broker, Received: time.Now()}
 			return req.finish(&req.response, Partial, nil)
 		}
 		fasthttp.ReleaseResponse(resp)

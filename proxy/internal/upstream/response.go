@@ -12,12 +12,14 @@ import (
 // maxDiscard is the longest body worth draining to reuse its connection.
 const maxDiscard = 64 << 10
 
-var drainingHeader = []byte(wire.HeaderDraining)
+var drainingHeader, nextWaitHeader = []byte(wire.HeaderDraining), []byte(wire.HeaderNextWait)
 
-// Response is a broker response whose headers have been read. Call exactly one of Discard, Release and Abort.
+// Response is a broker response whose headers have been read. Call exactly one of Discard, Release, ReleaseForPoll
+// and Abort.
 type Response struct {
 	HTTP     *fasthttp.Response
 	conn     *conn
+	broker   *Broker
 	Received time.Time // when the headers arrived
 }
 
@@ -34,7 +36,7 @@ func (resp *Response) Size() int {
 
 // Release frees a fully read response and reuses its connection if possible.
 func (resp *Response) Release() {
-	conn, keep := resp.conn, !resp.HTTP.ConnectionClose() && !resp.draining()
+	conn, keep := resp.conn, !resp.HTTP.ConnectionClose() && !resp.draining() && !resp.pollFollows()
 	// Closing gives the stream back to its pool; it was read to the end.
 	_ = resp.HTTP.CloseBodyStream()
 	fasthttp.ReleaseResponse(resp.HTTP)
@@ -43,6 +45,23 @@ func (resp *Response) Release() {
 		return
 	}
 	_ = conn.Close()
+}
+
+// ReleaseForPoll is Release, except if the broker has left a poll waiting on the connection: then it returns that poll. The
+// caller must call its Adopt or its Abort.
+func (resp *Response) ReleaseForPoll() *Request {
+	if !resp.pollFollows() || resp.HTTP.ConnectionClose() {
+		resp.Release()
+		return nil
+	}
+	_ = resp.HTTP.CloseBodyStream() // as in Release
+	fasthttp.ReleaseResponse(resp.HTTP)
+	return &Request{Broker: resp.broker, conn: resp.conn}
+}
+
+// pollFollows reports whether the broker will send another response; see wire.HeaderNextWait.
+func (resp *Response) pollFollows() bool {
+	return len(resp.HTTP.Header.PeekCanonical(nextWaitHeader)) > 0
 }
 
 // Abort frees the response and closes its connection.
