@@ -8,7 +8,6 @@ import (
 	"slices"
 
 	"github.com/google/uuid"
-	"github.com/jackc/pgx/v5"
 
 	"github.com/queengate/queengate/internal/pg"
 	"github.com/queengate/queengate/wire"
@@ -128,36 +127,6 @@ func (c *call) transactionSegments(segs []Segment, order []int, life pg.Life) {
 	c.uuids(n, func(i int) uuid.UUID { return segs[order[i]].Tenant })
 	c.byteas(n, func(i int) []byte { return segs[order[i]].Blob })
 	c.byteas(n, func(i int) []byte { return segs[order[i]].Hashes })
-}
-
-// errClaimFailed reports that a push or an ack was rolled back only because of the claims in its transaction.
-var errClaimFailed = errors.New("a claim in a shared transaction failed")
-
-// pushAndClaim runs the push in c and the claims of segs in one commit, and returns a result per claim.
-func pushAndClaim(ctx context.Context, conn *pgx.Conn, segs []Segment, c *call, each func([][]byte)) ([][]Claimed, error) {
-	var claims []Claim
-	for i := range segs {
-		claims = append(claims, segs[i].Claims...)
-	}
-	b := newClaimBundle(claims, pg.LifeOf(conn))
-	claim, ok := b.ready(false) // the push must wait for the disk, whatever LeaseAsyncCommit says
-	if !ok {
-		return b.results, runOn(ctx, conn, pushBundle, c, each)
-	}
-	defer claim.call.release()
-	completed, err := commitTogether(conn, execution{pushBundle, c, each}, claim)
-	if err != nil && completed == 1 && wire.AsError(err).Outcome == wire.OutcomeNone {
-		return nil, errClaimFailed
-	}
-	return b.results, err
-}
-
-func withoutClaims(segs []Segment) []Segment {
-	segs = slices.Clone(segs)
-	for i := range segs {
-		segs[i].Claims = nil
-	}
-	return segs
 }
 
 // lockNotAvailable is the SQLSTATE of a lock_timeout that ran out.

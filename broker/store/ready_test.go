@@ -5,6 +5,7 @@ import (
 	"math/rand/v2"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/google/go-cmp/cmp/cmpopts"
@@ -53,6 +54,59 @@ func TestAPushAndItsClaimShareOneDurableCommit(t *testing.T) {
 	}
 }
 
+func TestAPushLeasesWhatALaterClaimWould(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	for _, budget := range []int{1, 2, 5} {
+		var claimed [2]Claimed
+		var cursors [2]string
+		for i := range claimed {
+			l, c := w.seededLane(fmt.Sprint(budget, i))
+			c.Budget = budget
+			s := w.segmentOf(l, "a", "b", "c")
+			if i == 0 {
+				s.Claims = []Claim{c}
+			}
+			vs, err := w.store.PushBundle(w.ctx, []Segment{s})
+			if err != nil {
+				t.Fatal(err)
+			}
+			if i == 0 {
+				claimed[i] = vs[0].Claimed[0]
+			} else {
+				claimed[i] = w.pop(c)[0]
+			}
+			if got := claimed[i]; got.Status != ClaimTook || got.UID != l.uid || !got.Segments[0].CreatedAt.Equal(vs[0].CreatedAt) {
+				t.Fatalf("claimed %+v of %+v", got, vs[0])
+			}
+			w.scan(`SELECT (to_jsonb(k) - '{partition_id,worker_id,lease_expires_at,lease_acquired_at,created_at}'::text[])::text
+				FROM queen.log_consumers k WHERE partition_id = $1`, []any{l.id}, &cursors[i])
+		}
+		perPartition := cmpopts.IgnoreFields(Claimed{}, "PartitionID", "UID", "Name", "Expires")
+		if d := cmp.Diff(claimed[0], claimed[1], perPartition, cmpopts.IgnoreFields(StoredSegment{}, "CreatedAt")); d != "" || cursors[0] != cursors[1] {
+			t.Errorf("budget %d (-push +claim):\n%s\n%s\n%s", budget, d, cursors[0], cursors[1])
+		}
+	}
+}
+
+// The lease comes with the bytes of the pushed segment, so it must cover no others.
+func TestAPushLeasesOnlyTheMessagesThatItStored(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	for name, want := range map[string]PushStatus{"earlier": PushDuplicate, "later": PushStored} {
+		l, c := w.seededLane(name)
+		earlier, s := w.segmentOf(l, "earlier"), w.segmentOf(l, name)
+		s.Claims, s.DedupWindow = []Claim{c}, time.Hour
+		if _, err := w.store.PushBundle(w.ctx, []Segment{earlier}); err != nil {
+			t.Fatal(err)
+		}
+		vs, err := w.store.PushBundle(w.ctx, []Segment{s})
+		if err != nil || vs[0].Status != want || vs[0].Claimed[0].Status == ClaimTook {
+			t.Errorf("%s: %+v, %v", name, vs, err)
+		}
+	}
+}
+
 func TestAPushIsStoredWhateverBecomesOfItsClaim(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
@@ -61,10 +115,12 @@ func TestAPushIsStoredWhateverBecomesOfItsClaim(t *testing.T) {
 	for name, sql := range map[string]string{
 		"fails":     "UPDATE queen.log_consumers SET total_consumed = 1 WHERE partition_id = %d",
 		"no cursor": "DELETE FROM queen.log_consumers WHERE partition_id = %d",
-		"locked":    "BEGIN; SELECT FROM queen.log_consumers WHERE partition_id = %d FOR UPDATE",
+		"paused": `INSERT INTO queen.paused_groups (tenant_id, queue_id, consumer_group) SELECT q.tenant_id, q.id, '__QUEUE_MODE__'
+			FROM queen.queues q JOIN queen.log_partitions p ON p.queue_id = q.id WHERE p.id = %d`,
+		"locked": "BEGIN; SELECT FROM queen.log_consumers WHERE partition_id = %d FOR UPDATE",
 	} {
 		l, c := w.seededLane(name)
-		if _, err := other.Exec(w.ctx, "ROLLBACK;"+fmt.Sprintf(sql, l.id)); err != nil {
+		if _, err := other.Exec(w.ctx, "ROLLBACK; DELETE FROM queen.paused_groups; COMMIT;"+fmt.Sprintf(sql, l.id)); err != nil {
 			t.Fatal(err)
 		}
 		took := w.pushClaiming(l, "a", c)

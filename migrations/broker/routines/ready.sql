@@ -179,3 +179,51 @@ BEGIN
     RETURNING g.n, 0, k.partition_id, g.queue_id, g.queue, g.before, k.committed, g.last_offset, 0, NULL::bigint,
               k.batch_end IS NULL, NULL::bigint[], CASE WHEN k.lease_conflated THEN k.committed - g.before - 1 END;
 END $$;
+
+-- lease_pushed is claim_ready for the transaction of a push. It takes a pair only if this transaction has appended p_count[i]
+-- messages to the partition and the cursor stands just before them. It reads no segment, because the caller has it.
+CREATE OR REPLACE FUNCTION queen.lease_pushed(
+    p_group text[], p_worker uuid[], p_lease_ms bigint[], p_budget bigint[], p_candidate bigint[], p_queue bigint[], p_count integer[])
+RETURNS TABLE (candidate bigint, uid uuid, name text, after bigint, through bigint, until timestamptz, created_at timestamptz)
+LANGUAGE plpgsql
+SET plan_cache_mode = force_generic_plan
+SET enable_seqscan = off
+SET enable_bitmapscan = off
+SET enable_hashjoin = off
+SET enable_mergejoin = off
+SET enable_memoize = off
+SET jit = off
+AS $$
+#variable_conflict use_column
+DECLARE
+    v_now timestamptz := clock_timestamp();
+BEGIN
+    RETURN QUERY
+    UPDATE queen.log_consumers k
+       SET batch_end = l.through,
+           worker_id = p_worker[c.pos],
+           lease_expires_at = v_now + p_lease_ms[c.pos] * interval '1 ms',
+           lease_acquired_at = v_now,
+           lease_conflated = false,
+           attempt_offset = k.committed + 1,
+           delivered_to = l.through,
+           earlier_deliveries = NULL,
+           lease_alone = l.through = k.committed + 1
+      FROM unnest(p_candidate) WITH ORDINALITY AS c(id, pos)
+     CROSS JOIN LATERAL (
+            SELECT p.xmin, p.queue_id, p.uid, p.name, p.last_offset, p.last_created_at FROM queen.log_partitions p
+             WHERE p.id BETWEEN c.id AND c.id ORDER BY p.id DESC LIMIT 1) p
+     CROSS JOIN LATERAL (
+            SELECT l.ctid, l.committed + least(p_count[c.pos], p_budget[c.pos]) AS through FROM queen.log_consumers l
+             WHERE l.partition_id = c.id AND l.consumer_group BETWEEN p_group[c.pos] AND p_group[c.pos]
+               AND l.committed = p.last_offset - p_count[c.pos] AND l.handed_to IS NULL
+               AND (l.lease_expires_at IS NULL OR l.lease_expires_at <= v_now)
+               AND NOT EXISTS (SELECT FROM queen.paused_groups z WHERE z.queue_id = p.queue_id AND z.consumer_group = p_group[c.pos] OFFSET 0)
+               AND (greatest(l.delivered_to, l.earlier_deliveries[1]) > l.committed OR l.retry_at > v_now) IS NOT TRUE
+             ORDER BY l.consumer_group DESC LIMIT 1
+               FOR NO KEY UPDATE SKIP LOCKED) l
+     WHERE k.ctid = l.ctid AND p.queue_id = coalesce(nullif(p_queue[c.pos], 0), p.queue_id)
+       -- The time excludes an old row whose transaction id has come round again.
+       AND p.xmin = pg_current_xact_id_if_assigned()::xid AND p.last_created_at >= now()
+    RETURNING c.pos, p.uid, p.name, k.committed, k.batch_end, k.lease_expires_at, p.last_created_at;
+END $$;
