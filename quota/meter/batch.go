@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"runtime/debug"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/google/uuid"
@@ -37,7 +38,7 @@ type batch struct {
 	sequence int64
 	path     string
 	data     []byte
-	dirty    bool // changed since the last sync; guarded by Journal.mu
+	dirty    atomic.Bool // changed since the last sync
 }
 
 // createFile writes the whole file first, so that a full disk is usually an error here and not a fault on a later store.

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/google/uuid"
@@ -43,6 +44,8 @@ const (
 	flushTimeout   = 30 * time.Second
 	stopTimeout    = 3 * time.Second
 
+	manyRecords = 1000 // see worthMerging
+
 	// Unsaved usage is limited to 1 GiB of files, and 64 MiB of memory while files cannot be written.
 	maxFileBatches   = 4096
 	maxMemoryBatches = 256
@@ -61,14 +64,23 @@ type Journal struct {
 	flushing *semaphore.Weighted
 	syncing  sync.Mutex // keeps a batch mapped while it is synced
 
-	mu       sync.Mutex
-	batches  []*batch              // unsaved, oldest first
-	inMemory int                   // how many of them have no file
-	open     map[labels]openRecord // the records of the last batches; nil once those are closed to further usage
+	mu       sync.RWMutex // Add holds it shared, unless it has to start a batch
+	batches  []*batch     // unsaved, oldest first
+	inMemory int          // how many of them have no file
+	open     int          // how many of the last ones still take usage
+	claimed  atomic.Int64 // records of the last batch that were asked for; may exceed batchRecords
+	shards   [32]recordShard
 
 	creating sync.Mutex
 	spare    *batch // created in advance, so that requests do not wait for the file system
 	sequence int64
+}
+
+// recordShard indexes some clusters' records in the open batches. Whoever holds Journal.mu exclusively need not lock it.
+type recordShard struct {
+	mu      sync.Mutex
+	records map[labels]openRecord
+	_       [48]byte // fills the cache line
 }
 
 // openRecord is a record that still takes usage.
@@ -114,7 +126,7 @@ func OpenJournal(log *slog.Logger, store *Store, dir, gateway string, reg promet
 		if err := b.mapFile(filepath.Join(dir, f.Name())); err != nil {
 			return nil, err
 		}
-		b.dirty = true
+		b.dirty.Store(true)
 		j.batches = append(j.batches, b)
 	}
 	return j, nil
@@ -131,41 +143,70 @@ func (j *Journal) unsaved() int {
 func (j *Journal) backlog() float64 {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	return float64(len(j.batches) - max(0, j.openBatches()-1))
+	return float64(len(j.batches) - max(0, j.open-1))
 }
-
-// openBatches counts the last batches, whose records are in j.open.
-func (j *Journal) openBatches() int { return (len(j.open) + batchRecords - 1) / batchRecords }
 
 // Add counts u. It does I/O only if a batch fills up before the next one is prepared.
 func (j *Journal) Add(u *Usage) {
 	if j == nil {
 		return
 	}
-	l, a := u.labels(), u.amounts()
+	l, a, shard := u.labels(), u.amounts(), &j.shards[int(u.Cluster[15])%len(j.shards)]
+	if j.addShared(shard, &l, &a) {
+		return
+	}
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	if !tryAccess(func() { j.add(&l, &a, false) }) {
-		j.open = nil // the files keep what they have counted
+	addOrOpenBatch := func(inMemory bool) {
+		if !j.add(shard, &l, &a) && (!j.openBatch(inMemory) || !j.add(shard, &l, &a)) {
+			j.dropped.Inc()
+		}
+	}
+	if !tryAccess(func() { addOrOpenBatch(false) }) {
+		j.closeBatches() // the files keep what they have counted
 		j.log.Error("cannot write to the usage journal; the disk may be full; keeping usage in memory, where a crash loses it")
-		j.add(&l, &a, true)
+		addOrOpenBatch(true)
 	}
 }
 
-// add counts in the open record of l, or in a new one. With inMemory, a batch that it has to start gets no file.
-func (j *Journal) add(l *labels, a *amounts, inMemory bool) {
-	r, ok := j.open[*l]
+// addShared is the usual case of Add, in which shards do not wait for each other. It reports false if it needs a new batch,
+// or after a fault.
+func (j *Journal) addShared(shard *recordShard, l *labels, a *amounts) (added bool) {
+	j.mu.RLock()
+	defer j.mu.RUnlock()
+	shard.mu.Lock()
+	defer shard.mu.Unlock()
+	return tryAccess(func() { added = j.add(shard, l, a) }) && added
+}
+
+// add counts in the open record of l, or in a new one. It reports false if no open batch has room for that.
+func (j *Journal) add(shard *recordShard, l *labels, a *amounts) bool {
+	r, ok := shard.records[*l]
 	if !ok {
-		if len(j.open)%batchRecords == 0 && !j.openBatch(inMemory) {
-			j.dropped.Inc()
-			return
+		n := j.claimed.Add(1)
+		if j.open == 0 || n > batchRecords {
+			return false
 		}
 		r.batch = j.batches[len(j.batches)-1]
-		r.counters = r.batch.start(len(j.open)%batchRecords, l)
-		j.open[*l] = r
+		r.counters = r.batch.start(int(n-1), l)
+		if shard.records == nil {
+			shard.records = map[labels]openRecord{}
+		}
+		shard.records[*l] = r
 	}
-	r.batch.dirty = true
+	if !r.batch.dirty.Load() {
+		r.batch.dirty.Store(true)
+	}
 	a.moveTo(r.counters)
+	return true
+}
+
+// closeBatches makes further usage go to a new batch.
+func (j *Journal) closeBatches() {
+	j.open = 0
+	for i := range j.shards {
+		j.shards[i].records = nil
+	}
 }
 
 // openBatch starts a new batch unless the journal is full.
@@ -180,9 +221,11 @@ func (j *Journal) openBatch(inMemory bool) bool {
 		j.spare = nil
 	}
 	j.prepareSpare(inMemory)
-	if j.open == nil || j.openBatches() == maxOpenBatches {
-		j.open = map[labels]openRecord{}
+	if j.open == maxOpenBatches {
+		j.closeBatches()
 	}
+	j.open++
+	j.claimed.Store(0)
 	if j.spare.path == "" {
 		j.inMemory++
 	}
@@ -213,8 +256,8 @@ func (j *Journal) sync() (err error) {
 	var dirty []*batch
 	j.mu.Lock()
 	for _, b := range j.batches {
-		if b.dirty && b.path != "" {
-			dirty, b.dirty = append(dirty, b), false
+		if b.path != "" && b.dirty.Swap(false) {
+			dirty = append(dirty, b)
 		}
 	}
 	j.mu.Unlock()
@@ -250,8 +293,8 @@ func (j *Journal) Flush(ctx context.Context) error {
 func (j *Journal) saveOldest(ctx context.Context) error {
 	j.mu.Lock()
 	b := j.batches[0]
-	if len(j.batches) == j.openBatches() {
-		j.open = nil // a batch must not change once it may have been applied
+	if len(j.batches) == j.open {
+		j.closeBatches() // a batch must not change once it may have been applied
 	}
 	j.mu.Unlock()
 
@@ -290,12 +333,27 @@ func (j *Journal) Run(ctx context.Context) error {
 	loops.Go(func() {
 		j.repeat(ctx, rollUpInterval, "cannot roll up saved usage; will retry", func() error { return j.store.rollUp(ctx, wait.NewPacer()) })
 	})
-	j.repeat(ctx, flushInterval, "cannot save usage; will retry", func() error { return flush(ctx, flushTimeout) })
+	skipped := true // what an earlier run has left is saved at once
+	j.repeat(ctx, flushInterval, "cannot save usage; will retry", func() error {
+		if skipped = !skipped && j.worthMerging(); skipped {
+			return nil
+		}
+		return flush(ctx, flushTimeout)
+	})
 	loops.Wait()
 	if err := errors.Join(j.sync(), flush(context.WithoutCancel(ctx), stopTimeout)); err != nil {
 		j.log.Warn("stopping with unsaved usage; only a start with the same data folder can save it", "err", err)
 	}
 	return nil
+}
+
+// worthMerging reports whether to skip one flush. Each record costs the database a row and its roll-up, whatever it has
+// counted, so with many active clusters that halves the cost. Usage that a crash would lose does not wait.
+func (j *Journal) worthMerging() bool {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	many := j.open > 1 || j.open == 1 && j.claimed.Load() >= manyRecords
+	return many && j.inMemory == 0 && len(j.batches) == j.open
 }
 
 // repeat runs a task now and at an interval, and logs the first of consecutive failures.

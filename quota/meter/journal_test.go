@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"sync"
 	"testing"
 	"time"
 
@@ -99,6 +100,37 @@ func TestManyActiveKeysTakeOneRecordEach(t *testing.T) {
 	w.want(4*keys, monthlyRequests)
 }
 
+func TestConcurrentUsageIsCountedOnceThroughFlushes(t *testing.T) {
+	w := newJournalWorld(t)
+	j := w.open(t.TempDir(), "1")
+	var adding sync.WaitGroup
+	for range 8 {
+		adding.Go(func() {
+			for range 500 {
+				w.add(j, 3)
+			}
+		})
+	}
+	w.must(errors.Join(j.sync(), j.Flush(t.Context())))
+	adding.Wait()
+	w.must(j.Flush(t.Context()))
+	w.want(8*500*3, monthlyRequests)
+}
+
+func TestOnlyManyRecordsOnDiskSkipAFlush(t *testing.T) {
+	w := newJournalWorld(t)
+	onDisk, inMemory := w.open(t.TempDir(), "1"), w.open("", "2")
+	w.add(onDisk, manyRecords-1)
+	if onDisk.worthMerging() {
+		t.Error("a few records wait")
+	}
+	w.add(onDisk, manyRecords)
+	w.add(inMemory, manyRecords)
+	if !onDisk.worthMerging() || inMemory.worthMerging() {
+		t.Errorf("many records wait: on disk %t, in memory %t", onDisk.worthMerging(), inMemory.worthMerging())
+	}
+}
+
 func TestRollingUpChangesNoReport(t *testing.T) {
 	w := newJournalWorld(t)
 	j := w.open("", "1")
@@ -139,7 +171,7 @@ func TestJournalWithoutDiskUsesBoundedMemory(t *testing.T) {
 	w.must(os.Remove(dir))
 	for range maxMemoryBatches + 1 {
 		w.add(j, 1)
-		j.open = nil // as if it were full
+		j.closeBatches() // as if it were full
 	}
 	if n := testutil.ToFloat64(j.dropped); n != 1 {
 		t.Errorf("%v records reported as dropped, want 1", n)
@@ -194,7 +226,7 @@ func TestJournalIsSyncedAtStopIfItCannotBeSaved(t *testing.T) {
 	w.add(j, 1)
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	if w.must(j.Run(ctx)); len(j.batches) != 1 || j.batches[0].dirty {
+	if w.must(j.Run(ctx)); len(j.batches) != 1 || j.batches[0].dirty.Load() {
 		t.Errorf("want one synced batch, got %d", len(j.batches))
 	}
 }
