@@ -113,10 +113,10 @@ func (j *Janitor) Run(ctx context.Context) error {
 }
 
 // spacing is the least time from the start of a turn to the next. A turn costs about the same per partition whether it removes one
-// segment or many, so a janitor that keeps up works a twentieth of the time, skipping up to twelve turns. A paced turn
-// works for only half of its duration, hence the factor of ten.
+// segment or many, so a janitor that keeps up works a fiftieth of the time, skipping up to twelve turns. A paced turn
+// works for only half of its duration, hence the factor of 25.
 func (j *Janitor) spacing(took time.Duration) time.Duration {
-	return min(10*took, 12*j.cfg.Interval, time.Minute)
+	return min(25*took, 12*j.cfg.Interval, time.Minute)
 }
 
 // Turn claims the due tasks and runs them sequentially, because some need the same rows. It returns only the claim's error.

@@ -63,8 +63,8 @@ func (*slowTurns) ReleaseTask(context.Context, store.TaskLease, time.Duration, m
 func TestLongTurnsAreSpacedOutUnlessTheJanitorIsBehind(t *testing.T) {
 	t.Parallel()
 	for took, want := range map[time.Duration]time.Duration{
-		100 * time.Millisecond: 5 * time.Second,
-		time.Second:            40 * time.Second,
+		40 * time.Millisecond:  5 * time.Second,
+		400 * time.Millisecond: 40 * time.Second,
 		8 * time.Second:        time.Minute,
 		20 * time.Second:       40 * time.Second,
 	} {
