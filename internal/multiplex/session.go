@@ -11,9 +11,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"net"
 	"runtime"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -51,7 +53,10 @@ type Session struct {
 	conn   net.Conn
 	accept func(*Stream) // nil at the client
 
-	mu       sync.Mutex // guards all below, and the streams
+	started     time.Time
+	usableUntil atomic.Int64 // nanoseconds since started; see Usable
+
+	mu       sync.Mutex // guards all below
 	pending  sync.Cond  // the writer has work
 	room     sync.Cond  // unsent has shrunk
 	unsent   []byte
@@ -68,7 +73,9 @@ type Session struct {
 func NewClient(conn net.Conn) *Session { return newSession(conn, nil) }
 
 func newSession(conn net.Conn, accept func(*Stream)) *Session {
-	s := &Session{conn: conn, accept: accept, streams: map[uint64]*Stream{}, received: time.Now()}
+	s := &Session{conn: conn, accept: accept, streams: map[uint64]*Stream{}, started: time.Now()}
+	s.received = s.started
+	s.updateUsableLocked()
 	s.pending.L, s.room.L = &s.mu, &s.mu
 	return s
 }
@@ -88,21 +95,25 @@ func (s *Session) Run() error {
 func (s *Session) Open(now time.Time) *Stream {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.open == maxStreams || !s.usableLocked(now) {
+	if s.open == maxStreams || !s.Usable(now) {
 		return nil
 	}
 	return s.newStreamLocked()
 }
 
 // Usable reports whether new requests should go through the session. If not, replace it.
-func (s *Session) Usable(now time.Time) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.usableLocked(now)
-}
+func (s *Session) Usable(now time.Time) bool { return int64(now.Sub(s.started)) < s.usableUntil.Load() }
 
-func (s *Session) usableLocked(now time.Time) bool {
-	return s.err == nil && !s.retired && now.Sub(s.received) < clientIdleTimeout && (s.awaiting.IsZero() || now.Sub(s.awaiting) < stallTimeout)
+// updateUsableLocked must follow each change of the fields that it reads.
+func (s *Session) updateUsableLocked() {
+	until := s.received.Sub(s.started) + clientIdleTimeout
+	switch {
+	case s.err != nil || s.retired:
+		until = math.MinInt64
+	case !s.awaiting.IsZero():
+		until = min(until, s.awaiting.Sub(s.started)+stallTimeout)
+	}
+	s.usableUntil.Store(int64(until))
 }
 
 // Retire lets the open streams finish and then ends the session. A server also tells its client.
@@ -113,6 +124,7 @@ func (s *Session) Retire() {
 		s.sendLocked(goAway, nil)
 	}
 	s.retired = true
+	s.updateUsableLocked()
 	s.pending.Signal()
 }
 
@@ -120,6 +132,7 @@ func (s *Session) Retire() {
 func (s *Session) Close() {
 	s.mu.Lock()
 	s.err = io.EOF
+	s.updateUsableLocked()
 	for _, st := range s.streams {
 		st.endLocked(io.EOF)
 	}
@@ -131,7 +144,7 @@ func (s *Session) Close() {
 
 func (s *Session) newStreamLocked() *Stream {
 	st := &Stream{session: s}
-	st.readable.L = &s.mu
+	st.readable.L = &st.mu
 	s.open++
 	return st
 }
@@ -212,13 +225,13 @@ func (s *Session) readLoop() error {
 func (s *Session) receive(id uint64, data []byte, now time.Time) (opened *Stream, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.received, s.awaiting = now, time.Time{}
+	s.received, s.awaiting, s.retired = now, time.Time{}, s.retired || id == goAway
+	s.updateUsableLocked()
 	st := s.streams[id]
 	switch {
 	case s.err != nil:
 		return nil, s.err
 	case id == goAway:
-		s.retired = true
 		s.pending.Signal()
 		return nil, nil
 	case st == nil && id <= s.lastID: // closed at this end meanwhile
@@ -232,11 +245,8 @@ func (s *Session) receive(id uint64, data []byte, now time.Time) (opened *Stream
 	switch {
 	case len(data) == 0:
 		st.endLocked(io.EOF)
-	case st.unread.Len()+len(data) > maxUnread:
+	case !st.deliver(data):
 		st.resetLocked(errOverflow)
-	default:
-		st.unread.Write(data)
-		st.readable.Signal()
 	}
 	return opened, nil
 }

@@ -21,10 +21,12 @@ var errOverflow = errors.New("multiplex: too much unread data on a stream")
 type Stream struct {
 	session *Session
 
-	// Guarded by session.mu.
-	id       uint64 // 0 until the client's first write, so that ids rise on the wire
+	id  uint64 // 0 until the client's first write, so that ids rise on the wire; guarded by session.mu
+	err error  // why it ended; set under both mutexes
+
+	// mu guards the fields below, so that reading does not take the session's lock. It is taken after session.mu.
+	mu       sync.Mutex
 	unread   bytes.Buffer
-	err      error // why it ended
 	readable sync.Cond
 	deadline time.Time
 	timer    *time.Timer // wakes a Read at the deadline
@@ -32,16 +34,15 @@ type Stream struct {
 
 // Reusable reports whether an idle stream is open, has nothing to read and belongs to a usable session.
 func (st *Stream) Reusable(now time.Time) bool {
-	s := st.session
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return st.err == nil && st.unread.Len() == 0 && s.usableLocked(now)
+	st.mu.Lock()
+	defer st.mu.Unlock()
+	return st.err == nil && st.unread.Len() == 0 && st.session.Usable(now)
 }
 
 // Read implements net.Conn.
 func (st *Stream) Read(p []byte) (int, error) {
-	st.session.mu.Lock()
-	defer st.session.mu.Unlock()
+	st.mu.Lock()
+	defer st.mu.Unlock()
 	for st.unread.Len() == 0 {
 		if st.err != nil {
 			return 0, st.err
@@ -77,6 +78,7 @@ func (st *Stream) Write(p []byte) (n int, err error) {
 		}
 		if s.accept == nil && s.awaiting.IsZero() {
 			s.awaiting = time.Now()
+			s.updateUsableLocked()
 		}
 		s.sendLocked(st.id, data)
 		n += len(data)
@@ -97,8 +99,22 @@ func (st *Stream) resetLocked(cause error) {
 	if st.err == nil && st.id != 0 {
 		st.session.sendLocked(st.id, nil)
 	}
-	st.unread = bytes.Buffer{}
 	st.endLocked(cause)
+	st.mu.Lock()
+	defer st.mu.Unlock()
+	st.unread = bytes.Buffer{}
+}
+
+// deliver adds received data, and reports false if that is too much.
+func (st *Stream) deliver(data []byte) bool {
+	st.mu.Lock()
+	defer st.mu.Unlock()
+	if st.unread.Len()+len(data) > maxUnread {
+		return false
+	}
+	st.unread.Write(data)
+	st.readable.Signal()
+	return true
 }
 
 func (st *Stream) endLocked(cause error) {
@@ -106,10 +122,12 @@ func (st *Stream) endLocked(cause error) {
 		return
 	}
 	s := st.session
+	st.mu.Lock()
 	st.err = cause
 	if st.timer != nil {
 		st.timer.Stop()
 	}
+	st.mu.Unlock()
 	delete(s.streams, st.id)
 	s.open--
 	st.readable.Broadcast()
@@ -119,7 +137,7 @@ func (st *Stream) endLocked(cause error) {
 
 // SetReadDeadline implements net.Conn.
 func (st *Stream) SetReadDeadline(t time.Time) error {
-	mu := &st.session.mu
+	mu := &st.mu
 	mu.Lock()
 	defer mu.Unlock()
 	st.deadline = t

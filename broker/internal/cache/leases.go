@@ -1,6 +1,7 @@
 package cache
 
 import (
+	"hash/maphash"
 	"sync"
 	"time"
 
@@ -13,6 +14,17 @@ import (
 // Leases caches the messages this broker delivered under each lease, so that acks can pass offsets and extensions
 // partitions to the database. The database validates every lease; a cache miss only costs a search.
 type Leases struct {
+	seed   maphash.Seed
+	shards []leaseShard // by the hash of the lease id; each has an equal part of the limit
+}
+
+// A cache has as many shards as leave each minShardBytes, up to maxLeaseShards.
+const (
+	maxLeaseShards = 16
+	minShardBytes  = 4 << 20
+)
+
+type leaseShard struct {
 	mu                  sync.Mutex
 	*lru[string, lease] // by lease id, as clients send it
 }
@@ -52,31 +64,59 @@ const leaseGrace = 10 * time.Second
 
 // NewLeases returns a cache of at most limit bytes.
 func NewLeases(limit int64) *Leases {
-	return &Leases{lru: newLRU[string, lease](limit)}
+	c := &Leases{seed: maphash.MakeSeed(), shards: make([]leaseShard, min(max(limit/minShardBytes, 1), maxLeaseShards))}
+	for i := range c.shards {
+		c.shards[i].lru = newLRU[string, lease](limit / int64(len(c.shards)))
+	}
+	return c
+}
+
+// lock returns the locked shard of a lease.
+func (c *Leases) lock(id string) *leaseShard {
+	r := &c.shards[maphash.String(c.seed, id)%uint64(len(c.shards))]
+	r.mu.Lock()
+	return r
+}
+
+// eachShard calls do with one locked shard after the other.
+func (c *Leases) eachShard(do func(*leaseShard)) {
+	for i := range c.shards {
+		r := &c.shards[i]
+		r.mu.Lock()
+		do(r)
+		r.mu.Unlock()
+	}
+}
+
+// removeIf drops the leases that match.
+func (c *Leases) removeIf(match func(*lease) bool) {
+	c.eachShard(func(r *leaseShard) {
+		for id, l := range r.oldestFirst {
+			if match(l) {
+				r.remove(id)
+			}
+		}
+	})
 }
 
 // Grant remembers a lease.
-func (r *Leases) Grant(worker uuid.UUID, key park.Key, d time.Duration, parts []Delivered) {
+func (c *Leases) Grant(worker uuid.UUID, key park.Key, d time.Duration, parts []Delivered) {
 	id, size := worker.String(), int64(256)
 	l := lease{key: key, parts: parts, expires: time.Now().Add(d + leaseGrace)}
 	for i := range parts {
 		size += 96 + int64(len(parts[i].hashes))*16
 	}
-	r.mu.Lock()
+	r := c.lock(id)
 	defer r.mu.Unlock()
 	r.put(id, l, size)
 }
 
 // Clear forgets every lease.
-func (r *Leases) Clear() {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.clear()
-}
+func (c *Leases) Clear() { c.eachShard((*leaseShard).clear) }
 
 // Release forgets a partition of a lease, and the lease with its last one.
-func (r *Leases) Release(id string, partition int64) {
-	r.mu.Lock()
+func (c *Leases) Release(id string, partition int64) {
+	r := c.lock(id)
 	defer r.mu.Unlock()
 	l := r.get(id)
 	if l == nil {
@@ -95,19 +135,15 @@ func (r *Leases) Release(id string, partition int64) {
 }
 
 // Forget drops a group's leases on a queue, or those of all groups if k.Group is empty.
-func (r *Leases) Forget(k park.Key) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	for id, l := range r.oldestFirst {
-		if l.key.Tenant == k.Tenant && l.key.Queue == k.Queue && (k.Group == "" || l.key.Group == k.Group) {
-			r.remove(id)
-		}
-	}
+func (c *Leases) Forget(k park.Key) {
+	c.removeIf(func(l *lease) bool {
+		return l.key.Tenant == k.Tenant && l.key.Queue == k.Queue && (k.Group == "" || l.key.Group == k.Group)
+	})
 }
 
 // Get returns what was delivered under a lease of the tenant, nil when it is not remembered.
-func (r *Leases) Get(id string, tenant uuid.UUID) (park.Key, []Delivered) {
-	r.mu.Lock()
+func (c *Leases) Get(id string, tenant uuid.UUID) (park.Key, []Delivered) {
+	r := c.lock(id)
 	defer r.mu.Unlock()
 	l := r.get(id)
 	if l == nil {
@@ -120,8 +156,8 @@ func (r *Leases) Get(id string, tenant uuid.UUID) (park.Key, []Delivered) {
 }
 
 // Extend keeps an entry until the lease's new expiry.
-func (r *Leases) Extend(id string, until time.Time) {
-	r.mu.Lock()
+func (c *Leases) Extend(id string, until time.Time) {
+	r := c.lock(id)
 	defer r.mu.Unlock()
 	if l := r.get(id); l != nil {
 		l.expires = until.Add(leaseGrace)
@@ -129,14 +165,8 @@ func (r *Leases) Extend(id string, until time.Time) {
 }
 
 // Sweep forgets leases that are over.
-func (r *Leases) Sweep(now time.Time) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	for id, l := range r.oldestFirst {
-		if now.After(l.expires) {
-			r.remove(id)
-		}
-	}
+func (c *Leases) Sweep(now time.Time) {
+	c.removeIf(func(l *lease) bool { return now.After(l.expires) })
 }
 
 // fewItems is the largest count for which a linear search beats building a map.
@@ -180,8 +210,7 @@ func (d *Delivered) Locate(items []store.AckItem) {
 }
 
 // Len returns the number of cached leases.
-func (r *Leases) Len() int {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return len(r.items)
+func (c *Leases) Len() (n int) {
+	c.eachShard(func(r *leaseShard) { n += len(r.items) })
+	return n
 }

@@ -76,7 +76,7 @@ func TestLeasesAreForgottenByReleaseByTimeAndForRoom(t *testing.T) {
 		t.Errorf("after one release: %v, a reader's copy %v", parts, before)
 	}
 	r.Release(two.String(), 2)
-	if _, parts := r.Get(two.String(), key.Tenant); parts != nil || len(r.items) != 0 || r.bytes != 0 {
+	if _, parts := r.Get(two.String(), key.Tenant); parts != nil || len(r.shards[0].items) != 0 || r.shards[0].bytes != 0 {
 		t.Error("a lease without partitions is kept")
 	}
 	old, extended := uuid.New(), uuid.New()
@@ -93,7 +93,25 @@ func TestLeasesAreForgottenByReleaseByTimeAndForRoom(t *testing.T) {
 	for range 10 {
 		r.Grant(uuid.New(), key, time.Minute, []Delivered{a})
 	}
-	if r.bytes > 1000 || len(r.items) == 0 {
-		t.Errorf("%d bytes in %d leases, want at most 1000", r.bytes, len(r.items))
+	if r.shards[0].bytes > 1000 || len(r.shards[0].items) == 0 {
+		t.Errorf("%d bytes in %d leases, want at most 1000", r.shards[0].bytes, len(r.shards[0].items))
+	}
+}
+
+func TestLeasesAreFoundAndForgottenInEveryShard(t *testing.T) {
+	t.Parallel()
+	r, key := NewLeases(64<<20), park.Key{Tenant: uuid.New(), Queue: "q", Group: "g"}
+	for i := range 500 {
+		id := uuid.New()
+		r.Grant(id, key, time.Minute, []Delivered{{Partition: int64(i)}})
+		if _, parts := r.Get(id.String(), key.Tenant); len(parts) != 1 || parts[0].Partition != int64(i) {
+			t.Fatalf("lease %d: got %+v", i, parts)
+		}
+	}
+	if len(r.shards) != maxLeaseShards || r.Len() != 500 {
+		t.Errorf("%d leases in %d shards", r.Len(), len(r.shards))
+	}
+	if r.Forget(key); r.Len() != 0 {
+		t.Errorf("%d leases are left", r.Len())
 	}
 }
