@@ -209,6 +209,27 @@ func TestTransferRefusesIncompleteAndOutdatedAttempts(t *testing.T) {
 	}
 }
 
+// An idle broker of the target does not know of the fence yet, and a large activation outlasts the lock timeout.
+func TestAPushDoesNotWaitForAnActivation(t *testing.T) {
+	t.Parallel()
+	source, target := newTransfer(t)
+	source.begin(target, 1)
+	manifest := source.freeze(1)
+	source.copyTo(target)
+	target.do(movewire.Finish, movewire.Message{Number: target.chunks, Manifest: manifest})
+	activation, err := target.pool.Begin(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = activation.Rollback(context.Background()) }()
+	if _, err := activation.Exec(t.Context(), "SELECT queen.activate_tenant($1, 1)", target.tenant); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := New(target.pool).Provision(t.Context(), target.tenant, []Pair{{"q", "a"}}, Caps{}); err == nil || wire.AsError(err).Code != wire.ClusterMoving {
+		t.Errorf("got %v, want cluster_moving", err)
+	}
+}
+
 func TestOnlyACompleteCopyChangesTheTargetsIDs(t *testing.T) {
 	t.Parallel()
 	source, target := newTransfer(t)

@@ -6,6 +6,8 @@ LANGUAGE plpgsql AS $$
 BEGIN
     PERFORM 1 FROM queen.tenants t WHERE t.tenant_id = p_tenant FOR NO KEY UPDATE;
     IF NOT FOUND THEN
+        -- The insert's trigger checks the fence too, but only after waiting for a move that is restoring the row.
+        PERFORM queen.pass_fence(p_tenant) WHERE NOT EXISTS (SELECT FROM queen.closed_tenants c WHERE c.tenant = p_tenant);
         INSERT INTO queen.tenants (tenant_id) SELECT p_tenant
         WHERE NOT EXISTS (SELECT FROM queen.closed_tenants c WHERE c.tenant = p_tenant) ON CONFLICT DO NOTHING;
         PERFORM 1 FROM queen.tenants t WHERE t.tenant_id = p_tenant FOR NO KEY UPDATE;
