@@ -17,8 +17,9 @@ type group struct {
 	bounds  []bound
 	alone   bool // its cases start processes of their own
 
-	once   []string     // cases that run in the last repetition only
-	finish func() error // nil, or stops what the cases started
+	once       []string     // cases that run in the last repetition only
+	ownProfile []string     // cases that start their profile themselves, after a long warm-up
+	finish     func() error // nil, or stops what the cases started
 
 	optional    bool // runs only when -group names it
 	comparisons []comparison

@@ -59,13 +59,14 @@ func part(name, text string, told any, do func() error) int {
 }
 
 type settings struct {
-	reps    int
-	seconds time.Duration
-	out     string
-	groups  string
-	only    string
-	profile string
-	plot    string
+	reps     int
+	seconds  time.Duration
+	out      string
+	groups   string
+	only     string
+	profile  string
+	separate bool
+	plot     string
 }
 
 func app(args []string) int {
@@ -76,6 +77,7 @@ func app(args []string) int {
 	fs.StringVar(&s.out, "out", "", "file to write the report to (default: standard output)")
 	fs.StringVar(&s.groups, "group", "", "comma-separated groups of cases to run (default all but soak): "+strings.Join(groupNames, ", "))
 	fs.StringVar(&s.only, "only", "", "comma-separated prefixes of the cases to run; a final dot selects that case alone")
+	fs.BoolVar(&s.separate, "separate", false, "reach the broker through a gateway in a process of its own, over TCP, as in a fleet")
 	fs.StringVar(&s.profile, "profile", "", "folder for a CPU profile of queengate per case, of the last repetition; in the group proxies of the gateway")
 	fs.StringVar(&s.plot, "plot", "", "file for the SVG plot of the soak group")
 	fs.BoolVar(&hexPayloads, "hex", false, "fill the 256-byte payloads with random hex instead of order events")
@@ -126,6 +128,15 @@ func run(ctx context.Context, s settings) error {
 	}
 	defer w.close()
 	w.plotTo = s.plot
+	if s.separate {
+		err := w.useSeparateGateway(ctx)
+		if w.separate != nil {
+			defer func() { _ = w.separate.stop() }() // the results are complete by then
+		}
+		if err != nil {
+			return err
+		}
+	}
 
 	groups := w.groups()
 	for i := range groups {
@@ -172,7 +183,7 @@ func (w *world) runGroup(ctx context.Context, s settings, g *group) (err error) 
 			}
 			r, err := repeatIfStolen(readCPUTicks, func() (sample, error) {
 				finish := func() error { return nil }
-				if !g.alone { // those that start processes of their own know whom to ask
+				if !g.alone && !slices.Contains(g.ownProfile, c.name) { // those that start processes of their own know whom to ask
 					finish = w.profile(w.up.Credentials.OpsURL, s.seconds)
 				}
 				r, err := c.run(ctx, s.seconds)

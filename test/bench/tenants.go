@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"path/filepath"
 	"time"
 )
@@ -19,7 +20,7 @@ func (w *world) manyTenants() group {
 	theirs := peerLoad{Producers: producers, Batch: 1, Queues: manyQueues, Consumers: manyQueues, WarmUp: warmUp}
 	tenants := &soakRun{w: w, length: 30 * time.Minute} // the length only sets the retention, to a minute
 	return group{
-		name: "tenants", finish: servers.stop,
+		name: "tenants", finish: servers.stop, ownProfile: []string{"tenants-1000", "tenants-1000-next"},
 		cases: []kase{
 			{"tenants-1", "push of 1, pop and ack through the gateway over TLS, one tenant", freshFlow(w.gatewayTLS, one)},
 			{"tenants-1000", "the same for 1,000 tenants with a waiting consumer each", tenants.unpaced},
@@ -62,7 +63,8 @@ func (r *soakRun) unpaced(ctx context.Context, d time.Duration) (sample, error) 
 			return sample{}, err
 		}
 		before, window := r.verified.Load(), r.w.open()
-		if err := r.produce(ctx, window.began, d, 0); err != nil {
+		finishProfile := r.w.profile(r.w.up.Credentials.OpsURL, d)
+		if err := errors.Join(r.produce(ctx, window.began, d, 0), finishProfile()); err != nil {
 			return sample{}, err
 		}
 		n := r.verified.Load() - before

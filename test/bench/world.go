@@ -38,6 +38,7 @@ type world struct {
 	idle       *idleWorld // made by the first case that needs it
 	cellDSN    string     // of the database of the cases about several brokers, once it is there
 	beside     []*lone    // brokers whose CPU counts as ours
+	separate   *lone      // the gateway behind the targets, if it is not that of up
 
 	neighbour *neighbour // made by the first group that needs it
 	tenants   tenants    // of the group about proxies
@@ -127,6 +128,16 @@ func (w *world) openTargets(ctx context.Context, data string) error {
 	return err
 }
 
+// useSeparateGateway starts a gateway in a process of its own, and points the gateway targets at it.
+func (w *world) useSeparateGateway(ctx context.Context) error {
+	g, err := w.startGateway(w.up.Credentials.BrokerURL, "QUEENGATE_DATA="+filepath.Join(filepath.Dir(w.data), "separate-gateway"))
+	if err != nil {
+		return err
+	}
+	w.separate, w.gateway.addr, w.gatewayTLS.addr = g, g.plain, g.addr
+	return g.green(ctx)
+}
+
 // cellToken signs what the gateway of this system would.
 func cellToken(data string, tenant uuid.UUID) (string, error) {
 	key, err := datadir.CellKey(data)
@@ -187,7 +198,7 @@ func (w *world) cpu() (ours, postgres time.Duration) {
 			return sum
 		}
 		switch {
-		case pid == w.up.PID(), slices.ContainsFunc(w.beside, func(b *lone) bool { return b.cmd.Process.Pid == pid }):
+		case pid == w.up.PID(), w.separate != nil && pid == w.separate.cmd.Process.Pid, slices.ContainsFunc(w.beside, func(b *lone) bool { return b.cmd.Process.Pid == pid }):
 			ours += ticks(11, 13)
 		case pid == w.postmaster:
 			postgres += ticks(11, 15) // with backends that have ended
