@@ -7,6 +7,7 @@ import (
 	"net"
 	"time"
 
+	"github.com/google/uuid"
 	"github.com/valyala/fasthttp"
 
 	"github.com/queengate/queengate/internal/httpkit"
@@ -157,6 +158,14 @@ func (s *kafkaSession) Do(call *kafka.Call) (_ *fasthttp.Response, debt time.Dur
 		g.forward(ctx, s.clientConn, call.Body, &ask)
 	}
 	return &ctx.Response, debt
+}
+
+// ClusterID implements kafka.Session.
+func (s *kafkaSession) ClusterID() uuid.UUID {
+	if s.ex.cluster == nil {
+		return uuid.Nil
+	}
+	return s.ex.cluster.ID
 }
 
 // Allows implements kafka.Session.

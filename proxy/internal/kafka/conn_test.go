@@ -15,6 +15,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/google/uuid"
 	"github.com/klauspost/compress/gzip"
 	"github.com/klauspost/compress/snappy"
 	"github.com/klauspost/compress/snappy/xerial"
@@ -41,6 +42,8 @@ type scripted struct {
 	output  bytes.Buffer
 	peer    edge.Client
 	refusal *wire.Error
+	topics  string // without a refusal, the body of every response
+	cluster uuid.UUID
 	budget  *capacity.Budget
 	load    capacity.Cluster
 	ctx     fasthttp.RequestCtx
@@ -58,6 +61,7 @@ func (s *scripted) Peer() edge.Client                                  { return 
 func (s *scripted) LingerOnClose()                                     {}
 func (s *scripted) Finish()                                            { s.ctx.Response.Reset() }
 func (s *scripted) BodyDeadline(start time.Time, _, _ int64) time.Time { return start }
+func (s *scripted) ClusterID() uuid.UUID                               { return s.cluster }
 func (s *scripted) Allows(wire.Class) bool                             { return true }
 func (s *scripted) PayloadLimit() int64                                { return 1 << 20 }
 func (s *scripted) InTurn(work func()) bool                            { work(); return true }
@@ -81,6 +85,10 @@ func (s *scripted) Do(call *Call) (*fasthttp.Response, time.Duration) {
 			}
 			e, s.pushes = s.refusal, append(s.pushes, batches)
 		}
+	}
+	if e == nil {
+		httpkit.WriteJSON(&s.ctx, fasthttp.StatusOK, []byte(s.topics))
+		return &s.ctx.Response, 0
 	}
 	httpkit.WriteJSON(&s.ctx, e.Code.Status(), e.AppendJSON(nil, "id"))
 	return &s.ctx.Response, 0
@@ -266,6 +274,35 @@ func TestRequestsWaitOutAnOutage(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestMetadataRepeatsTheLastTopicsDuringAnOutage(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		server, ours, theirs := &Server{}, uuid.UUID{1}, uuid.UUID{2}
+		want := func(when string, partitions int, cluster uuid.UUID, refusal *wire.Error, topics string) {
+			t.Helper()
+			time.Sleep(time.Second)
+			s := newScripted(refusal)
+			s.cluster, s.topics = cluster, topics
+			c := &conn{server: server, session: s, start: time.Now()}
+			got := c.metadata(&kmsg.MetadataRequest{Version: 9, Topics: []kmsg.MetadataRequestTopic{{Topic: new("t")}}}).(*kmsg.MetadataResponse).Topics[0]
+			if len(got.Partitions) != partitions || (got.ErrorCode == 0) != (partitions > 0) {
+				t.Errorf("%s: error %d and %d partitions, want %d", when, got.ErrorCode, len(got.Partitions), partitions)
+			}
+		}
+		const exists = `[{"name":"t","partitions":3}]`
+		want("before", 3, ours, nil, exists)
+		want("in an outage", 3, ours, unavailable, "")
+		want("for another cluster", 0, theirs, unavailable, "")
+		want("for a revoked key", 0, ours, &wire.Error{Code: wire.Unauthorized}, "")
+		want("without the right", 0, ours, &wire.Error{Code: wire.Forbidden}, "")
+		time.Sleep(maxTopicAge)
+		want("in a long outage", 0, ours, unavailable, "")
+		want("afterwards", 3, ours, nil, exists)
+		want("after a deletion", 0, ours, nil, "[]")
+		want("in an outage after the deletion", 0, ours, unavailable, "")
+	})
 }
 
 func TestProducersAreThrottledOnlyBeyondTheirNextRequest(t *testing.T) {

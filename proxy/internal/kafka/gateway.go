@@ -1,4 +1,4 @@
-// Package kafka speaks the Kafka protocol to clients (docs/adr/0035-kafka-listener.md). It keeps no state beyond a connection:
+// Package kafka speaks the Kafka protocol to clients (docs/adr/0035-kafka-listener.md). It needs no state beyond a connection:
 // each request becomes calls that pass the gateway's authentication, admission and metering as HTTP requests do.
 //
 // Metadata names a single node, the address that the client dialled, so any gateway can serve any connection.
@@ -8,6 +8,7 @@ import (
 	"net"
 	"time"
 
+	"github.com/google/uuid"
 	"github.com/valyala/fasthttp"
 
 	"github.com/queengate/queengate/proxy/internal/capacity"
@@ -38,6 +39,8 @@ type Session interface {
 
 	// The rest is for use after Login.
 
+	// ClusterID returns the cluster of the last call, or uuid.Nil if the call was refused before that was known.
+	ClusterID() uuid.UUID
 	// Allows reports whether the credential of the last call may use the routes of a class.
 	Allows(wire.Class) bool
 	// AllowsNeed is Allows for a restricted credential and one name.

@@ -53,7 +53,7 @@ func (c *conn) metadata(req *kmsg.MetadataRequest) kmsg.Response {
 	if ids != nil {
 		lookUp = nil
 	}
-	list, r := c.topics(lookUp)
+	list, r := c.topicsOrLast(lookUp)
 	if r != nil {
 		if c.pause(refusalPause); lookUp == nil {
 			c.ending = r.Error // the response has no place for the error, and an empty list would be wrong

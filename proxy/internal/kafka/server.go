@@ -26,6 +26,8 @@ type Server struct {
 	Draining      <-chan struct{}        // closes each connection after its current request
 	OnPanic       func()
 
+	lastTopics lastTopics
+
 	// running counts the connections.
 	running sync.WaitGroup
 }
