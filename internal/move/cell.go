@@ -142,12 +142,26 @@ func (c *cell) discard(ctx context.Context) (bool, error) {
 	return true, c.clear(ctx)
 }
 
+// announceTimeout is the age of its fences from which a broker reads them before it serves a request.
+const announceTimeout = 3 * time.Second
+
 // receive makes the cell the target of the attempt.
 func (c *cell) receive(ctx context.Context) error {
 	if empty, err := c.discard(ctx); err != nil || !empty {
 		return cmp.Or(err, errTargetHasData(c.Slug))
 	}
-	return c.step(ctx, movewire.Receive)
+	if err := c.step(ctx, movewire.Receive); err != nil {
+		return err
+	}
+	// A small move can switch before the brokers notice the fence. Until the activation they would then serve an empty cluster,
+	// and refuse its acks and Kafka members. A broker that misses this step reads the fence within seconds by itself.
+	ctx, cancel := context.WithTimeout(ctx, announceTimeout)
+	defer cancel()
+	_ = c.all(ctx, func(b *cellclient.Broker) error {
+		_, err := c.send(ctx, b, movewire.Message{Step: movewire.Quiesce})
+		return err
+	})
+	return nil
 }
 
 func hasStatus(err error, statuses ...int) bool {
