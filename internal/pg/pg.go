@@ -204,7 +204,7 @@ func Retryable(err error) bool {
 	return false
 }
 
-// Unavailable reports that the database cannot be used: it is unreachable, starting, stopping, full or read-only.
+// Unavailable reports that the database cannot be used: it is unreachable, starting, stopping, closed, full or read-only.
 func Unavailable(err error) bool {
 	if err == nil {
 		return false
@@ -212,15 +212,15 @@ func Unavailable(err error) bool {
 	if errors.Is(err, ErrUnconfirmed) {
 		return true
 	}
+	var ce *pgconn.ConnectError
 	if s := State(err); s != "" {
 		switch s[:2] {
 		case "08", "53", "57", "58":
 			return s != "57014" // a statement timeout says nothing about the database
 		}
-		return s == stateReadOnly
+		return s == stateReadOnly || s == "55000" && errors.As(err, &ce) // the latter is ALLOW_CONNECTIONS false
 	}
 	var ne net.Error
-	var ce *pgconn.ConnectError
 	return errors.As(err, &ce) || errors.As(err, &ne) || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) ||
 		errors.Is(err, net.ErrClosed) || errors.Is(err, pgconn.ErrConnClosed) || pgconn.SafeToRetry(err)
 }
