@@ -298,7 +298,8 @@ func (p *popCall) tryReserveMemory(c *store.Claim) bool {
 	return true
 }
 
-// mayShareCommit reports whether queen.claim_ready can serve the pop. The commit of a push or an ack runs only that routine.
+// mayShareCommit reports whether the short routines can serve the pop. The commit of a push runs only queen.lease_pushed, and
+// that of an ack only queen.claim_ready.
 func (p *popCall) mayShareCommit(queue *store.Queue) bool {
 	gate := p.req.gate(queue)
 	return !p.req.AutoAck && !p.claim.conflate && !p.req.waitsForFullBatch(queue) && gate.Delay <= 0 && gate.Window <= 0 && !gate.Unordered

@@ -142,7 +142,7 @@ func (c *cell) discard(ctx context.Context) (bool, error) {
 	return true, c.clear(ctx)
 }
 
-// announceTimeout is the age of its fences from which a broker reads them before it serves a request.
+// announceTimeout bounds the wait for brokers to read a new fence. After that long, they reload fences before a request anyway.
 const announceTimeout = 3 * time.Second
 
 // receive makes the cell the target of the attempt.
