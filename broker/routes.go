@@ -116,7 +116,7 @@ func (b *Broker) serve(ctx *fasthttp.RequestCtx) {
 		httpkit.WriteError(ctx, e, x.RequestID)
 		x.PrefixErrorBody()
 	}
-	if b.draining.Load() && !ctx.Hijacked() { // a pop that follows the response ends the connection itself
+	if b.draining.Load() && !ctx.Hijacked() { // a hijacked connection still has a pop to answer
 		ctx.SetConnectionClose() // makes the client reconnect to another broker
 		ctx.Response.Header.Set(wire.HeaderDraining, "true")
 	}

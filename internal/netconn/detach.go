@@ -41,7 +41,7 @@ func Detach(ctx *fasthttp.RequestCtx, then func(*Detached)) bool {
 }
 
 // DetachAfterResponse is Detach for a peer that expects two responses to one request. The server first sends the handler's
-// response, which must not close the connection. If it cannot be sent, the connection is closed, and then is still called.
+// response, which must not close the connection. If sending fails, the connection is closed but the callback still runs.
 func DetachAfterResponse(ctx *fasthttp.RequestCtx, then func(*Detached)) bool {
 	c, plain := ctx.Conn().(*Conn)
 	h := &ctx.Request.Header

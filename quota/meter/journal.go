@@ -348,7 +348,7 @@ func (j *Journal) Run(ctx context.Context) error {
 }
 
 // worthMerging reports whether to skip one flush. Each record costs the database a row and its roll-up, whatever it has
-// counted, so with many active clusters that halves the cost. Usage that a crash would lose does not wait.
+// counted, so fewer flushes write fewer rows for active clusters. Usage that a crash would lose does not wait.
 func (j *Journal) worthMerging() bool {
 	j.mu.Lock()
 	defer j.mu.Unlock()

@@ -18,7 +18,7 @@ type Leases struct {
 	shards []leaseShard // by the hash of the lease id; each has an equal part of the limit
 }
 
-// A cache has as many shards as leave each minShardBytes, up to maxLeaseShards.
+// A cache has one shard per minShardBytes of its limit, up to maxLeaseShards.
 const (
 	maxLeaseShards = 16
 	minShardBytes  = 4 << 20

@@ -11,7 +11,7 @@ import (
 	"github.com/queengate/queengate/internal/kafkawire"
 )
 
-// maxTopicAge is how long lastTopics keeps an entry. Clients refresh their metadata at least every ten minutes.
+// maxTopicAge is how long lastTopics keeps an entry. It exceeds sarama's default refresh interval of ten minutes.
 const maxTopicAge = 15 * time.Minute
 
 // lastTopics remembers topics from Metadata responses, to repeat them during an outage. An error in their place makes sarama
