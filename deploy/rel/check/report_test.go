@@ -206,3 +206,16 @@ func TestWhatABusyMachineExplains(t *testing.T) {
 		})
 	}
 }
+
+func TestATransactionWhoseOutputWasNeverReadIsUnknown(t *testing.T) {
+	t.Parallel()
+	s := tell(t, pipeline...)
+	s.push("q", 1, 2)
+	s.begin(hist.Transaction, commit(s.pop("q", "g", 1), message("out", 1))).info()
+	s.store(message("out", 1))
+	s.at["q/g"] = 1
+	s.pop("q", "g", 1) // the run is aborted here, before the final reads
+	if r := s.judge(); r.Verdict != Unknown {
+		t.Errorf("%s, want UNKNOWN:\n%s", r.Verdict, strings.Join(r.Reasons, "\n"))
+	}
+}

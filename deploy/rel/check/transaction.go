@@ -1,6 +1,8 @@
 package check
 
 import (
+	"slices"
+
 	"github.com/queengate/queengate/deploy/rel/hist"
 )
 
@@ -33,8 +35,11 @@ func (t *transaction) committed() bool {
 	return t.outcome == hist.OK || t.outcome == hist.Info && t.present > 0
 }
 
-// perhaps reports whether it may have taken effect, and nothing shows whether it did.
-func (t *transaction) perhaps() bool { return t.outcome == hist.Info && len(t.pushes) == 0 }
+// perhaps reports whether it may have taken effect, and nothing shows whether it did. A missing message shows that it did
+// not only if its partition was read to the end and deletes nothing.
+func (t *transaction) perhaps() bool {
+	return t.outcome == hist.Info && !slices.ContainsFunc(t.pushes, func(p pushedBy) bool { return p.lane.whole && !p.lane.deletes() })
+}
 
 // transacted takes a transaction that came back, or never did.
 func (j *judge) transacted(o *operation, e *hist.Event, a *hist.TransactionArgs, v *hist.TransactionAnswer) {
