@@ -363,7 +363,7 @@ var All = append([]Mutant{
 		edit("proxy/gateway.go", "	g.stopping.Store(true)\n", ""),
 		Kill{Run: []string{"-workloads", "G13", "-nemeses", "N25:gateways", "-brokers", "2", "-gateways", "2"}, Rule: "U1"},
 	},
-}, slices.Concat(stateMutants, retryMutants, moveMutants, jobMutants)...)
+}, slices.Concat(stateMutants, retryMutants, moveMutants, jobMutants, shortcutMutants)...)
 
 func (k Kill) String() string {
 	if k.Package != "" {
