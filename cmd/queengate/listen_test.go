@@ -57,8 +57,8 @@ func TestOpsPortTakesAnOptionalProxyHeader(t *testing.T) {
 }
 
 // TestASocketIsOneBrokersAtATime listens where nobody does, where somebody does, and where somebody was killed.
+// It is not parallel: a process that another test forks would keep the closed socket listening until its exec.
 func TestASocketIsOneBrokersAtATime(t *testing.T) {
-	t.Parallel()
 	dir, err := os.MkdirTemp("", "q") // the folder of a test has too long a name for a socket
 	if err != nil {
 		t.Fatal(err)
