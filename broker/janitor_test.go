@@ -51,7 +51,8 @@ func TestRetentionRunsInTheBroker(t *testing.T) {
 	if a := w.do("GET", "/api/v1/analytics/retention?groupBy=colour", "").want(t, 400); !strings.Contains(a.body, "bad groupBy") {
 		t.Error(a.body)
 	}
-	if a := w.do("GET", "/metrics/prometheus", ""); !strings.Contains(a.body, `queengate_janitor_messages_total{rule="retention"} 1`) {
-		t.Error("the counters of the janitor are not served")
-	}
+	// The janitor counts a step after its commit and the pause that follows it.
+	testkit.Eventually(t, patience, "the janitor's counter is served", func() bool {
+		return strings.Contains(w.do("GET", "/metrics/prometheus", "").body, `queengate_janitor_messages_total{rule="retention"} 1`+"\n")
+	})
 }
