@@ -166,7 +166,7 @@ test/race: ## the Go tests with the race detector, end-to-end ones included
 	@scripts/need.sh cc $(TEST_PROGRAMS)
 	$(RACE) -p 2 -parallel 3 -timeout 25m $(addprefix ./,$(RACE_FIRST))
 	$(RACE) -p 2 -parallel 4 -timeout 25m ./broker ./sdk/conformance $$(go list ./... | grep -v $(patsubst %,-e '/queengate/%$$',$(RACE_FIRST)))
-	cd deploy/rel && $(GOTEST) -race -timeout 5m ./...
+	cd test/reliability && $(GOTEST) -race -timeout 5m ./...
 
 test/e2e: ## only the end-to-end tests, with the race detector: the real binary, PostgreSQL and sockets
 	@scripts/need.sh cc $(TEST_PROGRAMS)
@@ -179,28 +179,28 @@ compat: ## check compatibility with every release
 	@scripts/need.sh postgres redis knot
 	scripts/compat.sh
 
-rel-test: ## the self-tests of the reliability harness (deploy/rel, a separate module)
-	cd deploy/rel && $(GOTEST) -timeout 5m ./...
+rel-test: ## the self-tests of the reliability harness (test/reliability, a separate module)
+	cd test/reliability && $(GOTEST) -timeout 5m ./...
 
 rel: ## the reliability run: all workloads under injected faults (two minutes); ARGS="-seed 7" repeats one
 	@scripts/need.sh postgres
-	cd deploy/rel && go run ./cmd/rel run $(ARGS)
+	cd test/reliability && go run ./cmd/rel run $(ARGS)
 
 rel-gateway: ## the same for gateways: limits, tenant isolation and broker pools (five minutes); ARGS="-part ci" runs a subset
 	@scripts/need.sh postgres redis haproxy
-	cd deploy/rel && go run ./cmd/rel gate $(ARGS)
+	cd test/reliability && go run ./cmd/rel gate $(ARGS)
 
 rel-kafka: ## the same for Kafka clients, behind HAProxy (two minutes)
 	@scripts/need.sh postgres redis haproxy
-	cd deploy/rel && go run ./cmd/rel kafka $(ARGS)
+	cd test/reliability && go run ./cmd/rel kafka $(ARGS)
 
 rel-nightly: ## the full reliability matrix (over an hour, resumable); ARGS="-parallel 4" runs cells side by side
 	@scripts/need.sh postgres
-	cd deploy/rel && go run ./cmd/rel run -nightly $(ARGS)
+	cd test/reliability && go run ./cmd/rel run -nightly $(ARGS)
 
 rel-mutants: ## check that the tests catch deliberate bugs; ARGS="-only PATTERN" selects some
 	@scripts/need.sh postgres redis haproxy
-	cd deploy/rel && go run ./cmd/rel mutants $(ARGS)
+	cd test/reliability && go run ./cmd/rel mutants $(ARGS)
 
 FUZZTIME ?= 10s
 fuzz: ## every fuzz target for FUZZTIME (10s)
@@ -228,7 +228,7 @@ lint: $(WEB)/node_modules/.all-packages $(TS)/node_modules/.packages ## vet, sta
 	go vet -tags compat,deploy ./...
 	$(TOOL) staticcheck -tags compat,deploy ./...
 	scripts/golangci-lint.sh run ./...
-	cd deploy/rel && go vet ./... && go tool -modfile=../../tools/go.mod staticcheck ./... && ../../scripts/golangci-lint.sh run ./...
+	cd test/reliability && go vet ./... && go tool -modfile=../../tools/go.mod staticcheck ./... && ../../scripts/golangci-lint.sh run ./...
 	cd test/bench/peerload && go vet . && go tool -modfile=../../../tools/go.mod staticcheck .
 
 fmt: ## format the code
@@ -249,7 +249,7 @@ verify: ## fail when formatting or something generated is stale
 	@out=$$($(TOOL) gofumpt -l -extra $$(git ls-files --cached --others --exclude-standard '*.go')); \
 		[ -z "$$out" ] || { echo "not formatted, run make fmt:"; echo "$$out"; exit 1; }
 	go mod verify
-	cd deploy/rel && go mod verify
+	cd test/reliability && go mod verify
 	go test ./cmd/queengate -run '^TestTheReferenceOfSettingsIsUpToDate$$'
 	go test ./test/arch
 

@@ -274,7 +274,7 @@ func files(t *testing.T) map[string]string {
 			switch {
 			case err != nil:
 				return err
-			case d.IsDir() && (path == "compose/secrets" || path == "rel"): // made by its user; a module of tests
+			case d.IsDir() && path == "compose/secrets": // made by its user
 				return filepath.SkipDir
 			case d.IsDir(), strings.HasSuffix(path, "_test.go"):
 				return nil

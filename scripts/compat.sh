@@ -15,7 +15,8 @@ for release in "${releases[@]}"; do
 	old=$work/$release
 	mkdir "$old"
 	git archive "$release" | tar -x -C "$old"
-	for dir in . deploy/rel; do
+	[ ! -d "$old/deploy/rel" ] || { mkdir -p "$old/test" && mv "$old/deploy/rel" "$old/test/reliability"; } # its folder up to 0.4.0
+	for dir in . test/reliability; do
 		module=$(go -C "$dir" list -m)
 		(cd "$old/$dir" && "$apidiff" -m -w "$old/api" "$module")
 		# apidiff exits with 0 whatever it finds.

@@ -76,8 +76,8 @@ func TestEveryReliabilityRuleIsExplained(t *testing.T) {
 		slices.Sort(found)
 		return found
 	}
-	defined := codes(`(?m)^\t\w+: +\{"([A-Z0-9]+)", "`, "deploy/rel/check/rule.go")
-	explained := codes(`(?m)^\| ([A-Z0-9]+) \|`, "deploy/rel/rules.md")
+	defined := codes(`(?m)^\t\w+: +\{"([A-Z0-9]+)", "`, "test/reliability/check/rule.go")
+	explained := codes(`(?m)^\| ([A-Z0-9]+) \|`, "test/reliability/rules.md")
 	if len(defined) == 0 || !slices.Equal(explained, defined) {
 		t.Errorf("rules.md explains %v, want %v", explained, defined)
 	}

@@ -89,7 +89,7 @@ func (l *Lab) copy(ctx context.Context) error {
 		return nil
 	}
 	dir := filepath.Join(l.Work, "source")
-	cmd := exec.CommandContext(ctx, "git", "ls-files", "-z", "--cached", "--others", "--exclude-standard", "--", ".", ":!deploy/rel")
+	cmd := exec.CommandContext(ctx, "git", "ls-files", "-z", "--cached", "--others", "--exclude-standard", "--", ".", ":!test/reliability")
 	cmd.Dir = l.Root
 	list, err := cmd.Output()
 	if err != nil {

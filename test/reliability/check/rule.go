@@ -5,7 +5,7 @@ import "fmt"
 // Rule is one promise.
 type Rule uint8
 
-// The rules, by the codes that reports use. deploy/rel/rules.md explains each.
+// The rules, by the codes that reports use. test/reliability/rules.md explains each.
 const (
 	O1  Rule = iota // no gaps
 	O2              // one value per offset
