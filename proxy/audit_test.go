@@ -13,7 +13,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/valyala/fasthttp"
 
-	"github.com/queengate/queengate/internal/audit"
+	"github.com/queengate/queengate/internal/controlplane/audit"
 	"github.com/queengate/queengate/plans"
 )
 

@@ -8,9 +8,9 @@ import (
 
 	"github.com/google/uuid"
 
-	"github.com/queengate/queengate/internal/audit"
-	"github.com/queengate/queengate/internal/demand"
-	"github.com/queengate/queengate/internal/refusals"
+	"github.com/queengate/queengate/internal/controlplane/audit"
+	"github.com/queengate/queengate/internal/controlplane/demand"
+	"github.com/queengate/queengate/internal/controlplane/refusals"
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/proxy/auth"
 	"github.com/queengate/queengate/quota"

@@ -6,8 +6,8 @@ import (
 
 	"github.com/valyala/fasthttp"
 
+	"github.com/queengate/queengate/internal/controlplane/schedule"
 	"github.com/queengate/queengate/internal/httpkit"
-	"github.com/queengate/queengate/internal/schedule"
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/proxy/auth"
 	"github.com/queengate/queengate/quota"

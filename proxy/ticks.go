@@ -11,7 +11,7 @@ import (
 	"github.com/google/uuid"
 	"github.com/valyala/fasthttp"
 
-	"github.com/queengate/queengate/internal/schedule"
+	"github.com/queengate/queengate/internal/controlplane/schedule"
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/proxy/internal/edge"
 	"github.com/queengate/queengate/quota"

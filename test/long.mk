@@ -2,7 +2,7 @@
 # A name that matches nothing does no harm: a test that is not listed here runs in `make test`.
 
 # Simulations that take seconds of CPU time each. CI runs them in a step of their own.
-SIMULATION_PACKAGES := ./quota ./internal/demand ./broker/seal
+SIMULATION_PACKAGES := ./quota ./internal/controlplane/demand ./broker/seal
 SIMULATIONS := \
 	TestAFleetAdmitsThePlanAndAllOfIt \
 	TestAGatewayDies \

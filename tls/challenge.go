@@ -6,7 +6,7 @@ import (
 	"net/http"
 	"strings"
 
-	"github.com/queengate/queengate/internal/certstore"
+	"github.com/queengate/queengate/internal/controlplane/certstore"
 )
 
 // ChallengePath is the path prefix under which ACME.ServeHTTP must be reachable over plain HTTP.

@@ -21,7 +21,7 @@ import (
 	"github.com/mholt/acmez/v3/acme"
 	"go.uber.org/zap"
 
-	"github.com/queengate/queengate/internal/certstore"
+	"github.com/queengate/queengate/internal/controlplane/certstore"
 	"github.com/queengate/queengate/internal/dns01"
 )
 

@@ -14,7 +14,7 @@ import (
 	"github.com/google/uuid"
 	"github.com/mholt/acmez/v3/acme"
 
-	"github.com/queengate/queengate/internal/certstore"
+	"github.com/queengate/queengate/internal/controlplane/certstore"
 	"github.com/queengate/queengate/internal/wait"
 )
 

@@ -11,7 +11,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"github.com/queengate/queengate/internal/billing/money"
+	"github.com/queengate/queengate/internal/controlplane/billing/money"
 	"github.com/queengate/queengate/internal/parse"
 	"github.com/queengate/queengate/wire"
 )

@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/queengate/queengate/internal/bootstrap"
+	"github.com/queengate/queengate/internal/controlplane/bootstrap"
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/proxy/login"
 )

@@ -17,7 +17,7 @@ import (
 
 	"github.com/queengate/queengate/cmd/queengate/internal/config"
 	"github.com/queengate/queengate/internal/conf"
-	"github.com/queengate/queengate/internal/move"
+	"github.com/queengate/queengate/internal/controlplane/move"
 	"github.com/queengate/queengate/internal/obs"
 	"github.com/queengate/queengate/internal/parse"
 )

@@ -10,8 +10,8 @@ import (
 	"os"
 	"time"
 
-	"github.com/queengate/queengate/internal/exportcheck"
-	"github.com/queengate/queengate/internal/move"
+	"github.com/queengate/queengate/internal/controlplane/exportcheck"
+	"github.com/queengate/queengate/internal/controlplane/move"
 )
 
 // runImport creates a cluster from an export file. It reads the file twice, so that a damaged one changes nothing.

@@ -10,7 +10,7 @@ import (
 
 	"github.com/google/uuid"
 
-	"github.com/queengate/queengate/internal/reconcile"
+	"github.com/queengate/queengate/internal/controlplane/reconcile"
 )
 
 // differencesRemain is the exit status when the databases still disagree.

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/queengate/queengate/internal/billing"
+	"github.com/queengate/queengate/internal/controlplane/billing"
 	"github.com/queengate/queengate/wire"
 )
 

@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"fmt"
 
-	"github.com/queengate/queengate/internal/billing"
+	"github.com/queengate/queengate/internal/controlplane/billing"
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/wire"
 )

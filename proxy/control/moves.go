@@ -7,7 +7,7 @@ import (
 
 	"github.com/google/uuid"
 
-	"github.com/queengate/queengate/internal/move"
+	"github.com/queengate/queengate/internal/controlplane/move"
 	"github.com/queengate/queengate/wire"
 )
 

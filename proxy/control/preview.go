@@ -12,8 +12,8 @@ import (
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
 
-	"github.com/queengate/queengate/internal/billing"
-	"github.com/queengate/queengate/internal/demand"
+	"github.com/queengate/queengate/internal/controlplane/billing"
+	"github.com/queengate/queengate/internal/controlplane/demand"
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/wire"
 )

@@ -5,7 +5,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/queengate/queengate/internal/billing/money"
+	"github.com/queengate/queengate/internal/controlplane/billing/money"
 	"github.com/queengate/queengate/wire"
 )
 

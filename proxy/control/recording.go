@@ -8,8 +8,8 @@ import (
 
 	"github.com/google/uuid"
 
-	"github.com/queengate/queengate/internal/demand"
-	"github.com/queengate/queengate/internal/refusals"
+	"github.com/queengate/queengate/internal/controlplane/demand"
+	"github.com/queengate/queengate/internal/controlplane/refusals"
 	"github.com/queengate/queengate/internal/wait"
 )
 

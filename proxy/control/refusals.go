@@ -4,7 +4,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/queengate/queengate/internal/refusals"
+	"github.com/queengate/queengate/internal/controlplane/refusals"
 	"github.com/queengate/queengate/wire"
 )
 

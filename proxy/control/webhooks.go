@@ -8,7 +8,7 @@ import (
 
 	"github.com/google/uuid"
 
-	"github.com/queengate/queengate/internal/webhook"
+	"github.com/queengate/queengate/internal/controlplane/webhook"
 	"github.com/queengate/queengate/wire"
 )
 

@@ -17,7 +17,7 @@ import (
 	"github.com/caddyserver/certmagic"
 	"github.com/google/uuid"
 
-	"github.com/queengate/queengate/internal/certstore"
+	"github.com/queengate/queengate/internal/controlplane/certstore"
 	"github.com/queengate/queengate/internal/datadir"
 )
 

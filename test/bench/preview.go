@@ -12,7 +12,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/queengate/queengate/client/control"
-	"github.com/queengate/queengate/internal/demand"
+	"github.com/queengate/queengate/internal/controlplane/demand"
 	"github.com/queengate/queengate/internal/testkit/launch"
 	"github.com/queengate/queengate/quota"
 	"github.com/queengate/queengate/wire"

@@ -10,7 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/queengate/queengate/internal/bootstrap"
+	"github.com/queengate/queengate/internal/controlplane/bootstrap"
 	"github.com/queengate/queengate/internal/testkit/benchdata"
 )
 

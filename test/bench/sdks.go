@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/queengate/queengate/client"
-	"github.com/queengate/queengate/internal/bootstrap"
+	"github.com/queengate/queengate/internal/controlplane/bootstrap"
 	"github.com/queengate/queengate/internal/testkit/sdkdriver"
 )
 

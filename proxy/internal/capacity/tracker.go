@@ -8,7 +8,7 @@ import (
 
 	"github.com/google/uuid"
 
-	"github.com/queengate/queengate/internal/demand"
+	"github.com/queengate/queengate/internal/controlplane/demand"
 	"github.com/queengate/queengate/internal/fair"
 	"github.com/queengate/queengate/plans"
 )

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/queengate/queengate/internal/conf"
-	"github.com/queengate/queengate/internal/webhook"
+	"github.com/queengate/queengate/internal/controlplane/webhook"
 )
 
 // Webhooks holds the webhooks section.

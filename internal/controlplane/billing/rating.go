@@ -15,7 +15,7 @@ import (
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
 
-	"github.com/queengate/queengate/internal/billing/money"
+	"github.com/queengate/queengate/internal/controlplane/billing/money"
 	"github.com/queengate/queengate/wire"
 )
 

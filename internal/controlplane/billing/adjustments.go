@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/queengate/queengate/internal/billing/money"
+	"github.com/queengate/queengate/internal/controlplane/billing/money"
 	"github.com/queengate/queengate/wire"
 )
 

@@ -14,7 +14,7 @@ import (
 
 	"github.com/google/uuid"
 
-	"github.com/queengate/queengate/internal/exportcheck"
+	"github.com/queengate/queengate/internal/controlplane/exportcheck"
 	"github.com/queengate/queengate/internal/movewire"
 )
 
@@ -61,7 +61,7 @@ func TestAWriteToAStalledPipeEndsWithItsContext(t *testing.T) {
 // FuzzFile puts any description and data of a chunk into a file with correct checksums, and also appends a correct checksum to any
 // bytes. A chunk that Verify accepts can be split into parts that it accepts too.
 func FuzzFile(f *testing.F) {
-	fixture, err := os.ReadFile("../../test/e2e/testdata/export-v1.qgx")
+	fixture, err := os.ReadFile("../../../test/e2e/testdata/export-v1.qgx")
 	if err != nil {
 		f.Fatal(err)
 	}

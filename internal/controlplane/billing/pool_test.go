@@ -10,7 +10,7 @@ import (
 
 	"github.com/google/uuid"
 
-	"github.com/queengate/queengate/internal/billing/money"
+	"github.com/queengate/queengate/internal/controlplane/billing/money"
 	"github.com/queengate/queengate/wire"
 )
 
