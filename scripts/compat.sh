@@ -4,7 +4,7 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 
 # Oldest first: a release's position is the version of its stored formats.
-releases=(02adfe1 528cc83 97016f5)
+releases=(02adfe1 528cc83 97016f5 f6faec9)
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 apidiff=$(go tool -modfile=tools/go.mod -n apidiff)

@@ -6,7 +6,9 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 cache=${QUEENGATE_TEST_CACHE:-/var/cache/queengate-test}
-previous=97016f5
+previous=f6faec9
+# The last release whose Compose stack has no storage key. TestContainersUpgrade starts from it.
+keyless=97016f5
 # The last release without a Debian package, whose chart runs gateways as a Deployment.
 unpackaged=528cc83
 
@@ -67,7 +69,7 @@ static_release() {
 
 cached kubernetes conda kubernetes-helm kubernetes-server kubernetes-client etcd docker-compose
 cached postgresql-17 conda postgresql=17.10
-cached $previous-static static_release $previous
+cached $keyless-static static_release $keyless
 CGO_ENABLED=0 go -C tools build -trimpath -o "$cache/" github.com/letsencrypt/pebble/v2/cmd/pebble
 make --no-print-directory dashboard
 stage .
@@ -77,7 +79,7 @@ if [ -z "${QUEENGATE_TEST_ENGINE:-}" ]; then
 	! docker info >/dev/null 2>&1 || QUEENGATE_TEST_ENGINE=docker
 fi
 echo "container engine: $QUEENGATE_TEST_ENGINE" >&2
-export QUEENGATE_TEST_ENGINE QUEENGATE_TEST_CACHE=$cache QUEENGATE_TEST_PREVIOUS_STATIC=$cache/$previous-static
+export QUEENGATE_TEST_ENGINE QUEENGATE_TEST_CACHE=$cache QUEENGATE_TEST_PREVIOUS_STATIC=$cache/$keyless-static
 export PATH=$PATH:$cache/kubernetes/bin
 # Podman leaves its empty parent cgroups behind.
 podman_cgroups() { find /sys/fs/cgroup -depth -type d -path '*/libpod_parent*' "$@"; }

@@ -190,22 +190,28 @@ func releasedMovesAreKept(t *testing.T, rel release) {
 	moving.wantNothingIn("local")
 }
 
-func TestReleasedExportImports(t *testing.T) { forReleases(t, 3, releasedExportImports) }
-
-func releasedExportImports(t *testing.T, rel release) {
-	old := startReleasedCells(t, rel)
-	c := old.newMovable(t)
-	check := writeFormat3(c)
+// exportToToday exports a cluster with the release, and imports it into the cell "second" of a new system of today.
+func (s releasedCells) exportToToday(rel release, c *movable) *movable {
+	t := c.t
 	file := filepath.Join(t.TempDir(), "cluster.qgx")
-	export := exec.Command(rel.server(), "export", "--data", old.dir, "--cluster", c.slug, "--file", file, "--max-pause", "2m")
-	export.Env = append(launch.Environ(), "QUEENGATE_POSTGRES_DSN="+old.dsn["local"])
+	export := exec.Command(rel.server(), "export", "--data", s.dir, "--cluster", c.slug, "--file", file, "--max-pause", "2m")
+	export.Env = append(launch.Environ(), "QUEENGATE_POSTGRES_DSN="+s.dsn["local"])
 	if out, err := export.CombinedOutput(); err != nil {
 		t.Fatalf("export: %v\n%s", err, out)
 	}
 
 	today := startTwoCells(t)
 	today.command("import", "--file", file, "--cell", "second").shows(t, 0, "imported cluster "+c.slug)
-	imported := today.open(t, c.slug)
+	return today.open(t, c.slug)
+}
+
+func TestReleasedExportImports(t *testing.T) { forReleases(t, 3, releasedExportImports) }
+
+func releasedExportImports(t *testing.T, rel release) {
+	old := startReleasedCells(t, rel)
+	c := old.newMovable(t)
+	check := writeFormat3(c)
+	imported := old.exportToToday(rel, c)
 	check(imported)
 	imported.api.want(200, "POST /api/v1/consumer-groups/g/queues/secret/pause", nil).has(`{"paused":true}`)
 }

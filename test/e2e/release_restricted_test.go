@@ -9,18 +9,22 @@ import (
 	"github.com/queengate/queengate/internal/testkit"
 )
 
+// A gateway before 0.4.0 cannot enforce restrictions, so it must refuse the key altogether. Later ones allow only its queues.
 func TestReleasedGatewayGivesARestrictedKeyNothing(t *testing.T) {
 	forReleases(t, 1, func(t *testing.T, rel release) {
 		dir := dataDir(t)
 		c := startRelease(t, bin, dir).newCluster(t, `{}`)
 		restricted := c.restrictedKey(t).text("key")
 		_, url := startGatewayOf(t, rel.server(), c.system, dir, t.TempDir())
-		push := func(key string) reply {
-			return plainRequest(t, "POST", url+"/api/v1/push", "Bearer "+key, `{"items":[{"queue":"out","payload":1}]}`)
+		push := func(key, queue string) reply {
+			return plainRequest(t, "POST", url+"/api/v1/push", "Bearer "+key, `{"items":[{"queue":"`+queue+`","payload":1}]}`)
 		}
-		testkit.Eventually(t, time.Minute, "the gateway to reach the broker", func() bool { return push(c.produce).status == 201 })
-		if r := push(restricted); r.status != 403 {
-			t.Errorf("got %d %s, want 403", r.status, r.body)
+		testkit.Eventually(t, time.Minute, "the gateway to reach the broker", func() bool { return push(c.produce, "out").status == 201 })
+		push(restricted, "secret").shows(t, 403)
+		if rel.format() < 4 {
+			push(restricted, "out").shows(t, 403)
+		} else {
+			push(restricted, "out").shows(t, 201)
 		}
 	})
 }
