@@ -13,6 +13,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -25,7 +26,7 @@ import (
 	"github.com/queengate/queengate/internal/testkit/launch"
 )
 
-// release is the source tree of a release, in which scripts/compat.sh has built its programs.
+// release is the source tree of a release, in which scripts/compat.sh has built its server.
 type release string
 
 func (r release) server() string { return filepath.Join(string(r), "queengate") }
@@ -136,10 +137,19 @@ func publicNames(t *testing.T, binary, source string) map[string][]string {
 	return names
 }
 
-func TestReleasedNamesStillExist(t *testing.T) { forReleases(t, 1, releasedNamesStillExist) }
+func TestReleasedNamesStillExist(t *testing.T) {
+	var once sync.Once
+	var today map[string][]string
+	forReleases(t, 1, func(t *testing.T, rel release) {
+		once.Do(func() { today = publicNames(t, bin, "../..") })
+		if today == nil {
+			t.Fatal("another subtest failed to list today's names")
+		}
+		releasedNamesStillExist(t, rel, today)
+	})
+}
 
-func releasedNamesStillExist(t *testing.T, rel release) {
-	today := publicNames(t, bin, "../..")
+func releasedNamesStillExist(t *testing.T, rel release, today map[string][]string) {
 	for kind, names := range publicNames(t, rel.server(), string(rel)) {
 		if len(names) == 0 {
 			t.Errorf("found no %s in the release", kind)
