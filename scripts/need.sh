@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Sees to it that programs are there: need.sh postgres redis cc curl. As root on Debian or Ubuntu it installs what is missing;
-# elsewhere it says what to install.
+# elsewhere it says what to install. It starts and enables no service, because the tests run their own servers.
 set -euo pipefail
 
 # The argument is 1000 * major + minor.
@@ -62,6 +62,17 @@ packages() {
 }
 
 versions="PostgreSQL 15 or newer, Node 18.18 or newer, Node 20 or newer for the TypeScript SDK, Python 3.11 or newer"
+
+# Copies of this script take turns. They do so before checking, because a program exists before its package is configured.
+can_install=false
+if [ "$(id -u)" = 0 ] && command -v apt-get >/dev/null; then
+	can_install=true
+	apt_state=/var/lib/apt dpkg_path=$PATH
+	eval "$(apt-config shell apt_state Dir::State/d dpkg_path DPkg::Path)"
+	exec 9<"$apt_state"
+	flock 9
+fi
+
 missing=""
 for program in "$@"; do
 	list=$(packages "$program")
@@ -69,23 +80,18 @@ for program in "$@"; do
 done
 [ -n "$missing" ] || exit 0
 
-if [ "$(id -u)" != 0 ] || ! command -v apt-get >/dev/null; then
+if ! $can_install; then
 	echo "These packages are needed (their names on Debian; $versions):$missing" >&2
 	echo "Install them, then run this again." >&2
 	exit 1
 fi
 echo "installing:$missing" >&2
-export DEBIAN_FRONTEND=noninteractive
-# A package must not start its service: everything here starts its own and stops it again.
-policy=/usr/sbin/policy-rc.d
-if [ ! -e "$policy" ]; then
-	printf '#!/bin/sh\nexit 101\n' >"$policy"
-	chmod 755 "$policy"
-	trap 'rm -f "$policy"' EXIT
-fi
-apt-get update -qq >&2
+# Where needrestart is installed, it would restart running services afterwards.
+export DEBIAN_FRONTEND=noninteractive NEEDRESTART_SUSPEND=1
+wrappers=$(cd "$(dirname "$0")/noservices" && pwd)
+apt-get update -qq >&2 9<&-
 # shellcheck disable=SC2086 # a list of words
-apt-get install -y -qq --no-install-recommends $missing >&2
+apt-get install -y -qq --no-install-recommends --no-remove -o DPkg::Lock::Timeout=600 -o DPkg::Path="$wrappers:$dpkg_path" $missing >&2 9<&-
 for program in "$@"; do
 	has "$program" || { echo "need.sh: $program is still missing after the installation ($versions)" >&2; exit 1; }
 done
