@@ -601,6 +601,13 @@ var badHistories = []bad{
 		s.wake(300 * ms)
 		s.end()
 	}, "half of 1 pops"},
+	{"only the change feed wakes", V2, []hist.Queue{{Name: "q", Workload: "W11b"}}, func(s *story) {
+		pop := s.as(1, "br2", hist.Pop, &hist.PopArgs{Queue: "q", Group: "g", Wait: true, TimeoutMs: 20_000})
+		s.push("q", 1)
+		s.now += 20 * second
+		pop.back(hist.OK, 204, &hist.PopAnswer{})
+		s.end()
+	}, "with the change feed off"},
 	{"a process ends by itself", EXT, nil, func(s *story) {
 		s.put(hist.Event{Kind: hist.Noted, F: hist.Exit, A: &hist.ExitNote{Process: "br1", Code: 2}})
 	}, "br1 ended by itself"},

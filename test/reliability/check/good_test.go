@@ -151,6 +151,7 @@ var goodHistories = []struct {
 		s.phase(hist.Done)
 	}, nil},
 	{"W11: a pop is woken across brokers", []hist.Queue{queue("W11")}, func(s *story) { s.wake(5 * ms) }, []Rule{V1, V2}},
+	{"W11b: a slow wake-up counts without the change feed", []hist.Queue{queue("W11b")}, func(s *story) { s.wake(3 * second) }, []Rule{V2}},
 	{"W13: an outage", []hist.Queue{queue("W13")}, func(s *story) {
 		s.push("q", 1)
 		g := s.pop("q", "g", 1)

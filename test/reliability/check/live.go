@@ -172,6 +172,8 @@ type liveness struct {
 	wakes []wake
 	slow  []time.Duration // of wakes that V2 counts
 	calm  []time.Duration // those of them while the machine was not busy
+
+	meshPops []meshPop
 }
 
 // watch waits, behind a fault, until every client was served.
@@ -271,6 +273,9 @@ func (v *liveness) popped(j *judge, o *operation, e *hist.Event, a *hist.PopArgs
 			j.bad(R3, []int64{e.Op}, "a pop of %s ended in %d %s, and no fault was under way", q.Name, e.Status, e.Err)
 		}
 	}
+	if q.Workload == "W11b" {
+		v.poppedWithoutFeed(j, o, e, q)
+	}
 	answer, _ := e.V.(*hist.PopAnswer)
 	if q.Workload != "W11" || !a.Wait || e.Kind != hist.OK || answer == nil || len(answer.Messages) == 0 {
 		return
@@ -289,6 +294,7 @@ const (
 )
 
 func (v *liveness) finish(j *judge) {
+	v.judgeMeshPops(j)
 	for _, w := range v.wakes {
 		r := w.lane.at(w.offset)
 		if r == nil {
@@ -312,7 +318,7 @@ func (v *liveness) finish(j *judge) {
 				j.late(V1, it.ret, w.ret, []int64{it.op, w.op}, "%s: a waiting pop was answered %s after the push on another broker was", w.lane.key, late.Round(time.Millisecond))
 			}
 		}
-		if j.header.Topology.Mesh && j.faults.quiet(it.inv, w.ret) {
+		if timesWakes(j.header) && j.faults.quiet(it.inv, w.ret) {
 			v.slow = append(v.slow, late)
 			if j.machine.within(it.inv, w.ret) == "" {
 				v.calm = append(v.calm, late)

@@ -114,7 +114,7 @@ var promises = [ruleCount]struct{ name, text string }{
 	B1:  {"B1", "without the database pushes are buffered or refused, and nothing else succeeds"},
 	B2:  {"B2", "each producer keeps its order through one spool, and everywhere with spool=false"},
 	V1:  {"V1", "every client is served again soon after a fault"},
-	V2:  {"V2", "with the mesh, a waiting pop is woken by another broker within 50 ms (median)"},
+	V2:  {"V2", "with the mesh, a waiting pop is woken by another broker within 50 ms (median), and without the change feed"},
 	C1:  {"C1", "over the fleet, no window admits more than burst + rate x time, and what is said of faults"},
 	C2:  {"C2", "who asks for twice its rate gets it: 99 %, or 95 % with leased tokens"},
 	C3:  {"C3", "a lone client that waits as told is let in, and one that comes early is not"},
@@ -186,6 +186,7 @@ var mustSee = map[string][]Rule{
 	"G6":  {I2},
 
 	"G6-turns": {I2},
+	"W11b":     {V2},
 
 	"G8":  {Y1},
 	"G11": {P1, P2, D1},

@@ -12,6 +12,8 @@ var all = map[string]func() Workload{
 	"W12": jobs,
 	"W13": Outage,
 
+	"W11b": meshWake,
+
 	"W3":  register,
 	"W3b": counter,
 	"W3c": claim,

@@ -54,7 +54,8 @@ type Workload struct {
 	Balancer   bool // all clients of the run go through HAProxy
 	SecondCell bool // the lab needs one
 
-	final func(context.Context, *Actor, Node) // reads the state outside queues from a broker; may be nil
+	final      func(context.Context, *Actor, Node) // reads the state outside queues from a broker; may be nil
+	afterDrain func(context.Context, *Actor)       // runs when the threads of all workloads have ended; may be nil
 }
 
 // Run plays all threads of workloads and returns when the last has ended: after Drain, or soon after ctx has ended.
@@ -66,6 +67,16 @@ func (s *Stage) Run(ctx context.Context, workloads []Workload) {
 		}
 	}
 	all.Wait()
+	for _, w := range workloads {
+		if w.afterDrain == nil {
+			continue
+		}
+		select {
+		case <-s.loading.Done():
+			w.afterDrain(ctx, s.actor(w.Name, len(w.Threads)+1))
+		case <-ctx.Done():
+		}
+	}
 }
 
 // actor is the thread of a workload, with the randomness that belongs to it.

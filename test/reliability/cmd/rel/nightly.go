@@ -29,6 +29,9 @@ const notRun check.Verdict = "NOT RUN"
 // stateWorkloads are those of KV, streams and timers. They are light enough to share a cell.
 const stateWorkloads = "W3+W3b+W3c+W4+W5b+W9+W10"
 
+// timedWakes measures the latency of rule V2 under load. The default run has W11b, and so does not.
+const timedWakes = "W1+W2+W5+W6+W7+W8+W11"
+
 // nightFloors are what a cell of the night must have seen of its workload.
 var nightFloors = map[string]hist.Floors{
 	"W1":  {Pushes: 2000, Reads: 2000, Transactions: 50},
@@ -41,6 +44,7 @@ var nightFloors = map[string]hist.Floors{
 	"W13": {Buffered: 50},
 
 	stateWorkloads: {Transactions: 50, Fenced: 2},
+	timedWakes:     {Wakes: 50},
 }
 
 // matrix is the cells of a night: every workload that keeps what it is given under every fault of processes, links and
@@ -96,6 +100,7 @@ func matrix(seed uint64) []cell {
 		c.Seed = seed + uint64(len(cells))
 		cells = append(cells, c)
 	}
+	add(timedWakes, "N1", 0)
 	return cells
 }
 
