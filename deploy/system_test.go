@@ -20,6 +20,7 @@ import (
 	"github.com/prometheus/common/expfmt"
 	"github.com/prometheus/common/model"
 
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
 )
 
@@ -39,7 +40,7 @@ func start(t *testing.T, env []string, command, ops string) {
 	cmd.Env = append([]string{"HOME=/nonexistent"}, env...)
 	var out bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &out
-	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGTERM}
+	cmd.SysProcAttr = testkit.StopWithParent(syscall.SIGTERM)
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
@@ -84,7 +85,7 @@ func freeAddrs(t *testing.T, n int) []string {
 	t.Helper()
 	addrs := make([]string, n)
 	for i := range addrs {
-		addrs[i] = net.JoinHostPort("127.0.0.1", strconv.Itoa(pgtest.FreePort(t)))
+		addrs[i] = net.JoinHostPort("127.0.0.1", strconv.Itoa(testkit.FreePort(t)))
 	}
 	return addrs
 }

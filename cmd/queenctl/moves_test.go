@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/launch"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
 	"github.com/queengate/queengate/migrations"
@@ -25,8 +26,8 @@ func (c *cli) addCell(slug string) (remove func()) {
 	must(err)
 	env, err := launch.CellSettings(filepath.Join(serverDir, "data"), slug)
 	must(err)
-	addr := fmt.Sprint("127.0.0.1:", pgtest.FreePort(c.t))
-	broker, err := launch.Part(ctx, bin, fmt.Sprint("127.0.0.1:", pgtest.FreePort(c.t)),
+	addr := fmt.Sprint("127.0.0.1:", testkit.FreePort(c.t))
+	broker, err := launch.Part(ctx, bin, fmt.Sprint("127.0.0.1:", testkit.FreePort(c.t)),
 		append(env, payloadKey, "QUEENGATE_POSTGRES_DSN="+pgtest.DSN(c.t, migrations.Broker)), "broker", "--broker", addr)
 	must(err)
 	c.ok("cells", "create", slug, "--brokers", "http://"+addr, "--class", "dedicated")

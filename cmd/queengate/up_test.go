@@ -27,6 +27,7 @@ import (
 	"github.com/queengate/queengate/internal/conf"
 	"github.com/queengate/queengate/internal/controlplane/bootstrap"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
+	"github.com/queengate/queengate/internal/testkit/redistest"
 	"github.com/queengate/queengate/migrations"
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/quota"
@@ -353,9 +354,9 @@ func TestRedisIsShownAsItIs(t *testing.T) {
 	free.Close()
 	for rule, tc := range map[string]struct{ address, mode, want string }{
 		"none":            {"", config.ModeAuto, "limits are kept in memory"},
-		"not wanted":      {os.Getenv("QUEENGATE_TEST_REDIS"), config.ModeLocal, "limits are kept in memory"},
-		"leases":          {os.Getenv("QUEENGATE_TEST_REDIS"), config.ModeAuto, "gateways lease their limits"},
-		"exact":           {os.Getenv("QUEENGATE_TEST_REDIS"), config.ModeExact, "answers; it decides for"},
+		"not wanted":      {redistest.URL(t), config.ModeLocal, "limits are kept in memory"},
+		"leases":          {redistest.URL(t), config.ModeAuto, "gateways lease their limits"},
+		"exact":           {redistest.URL(t), config.ModeExact, "answers; it decides for"},
 		"nobody is there": {"redis://" + free.Addr().String(), config.ModeLeased, "Redis is unavailable; this gateway enforces 1/"},
 	} {
 		t.Run(rule, func(t *testing.T) {
@@ -393,7 +394,12 @@ func TestUpLeavesACellOfOthersAlone(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(pool.Close)
-	const theirs = "http://10.0.0.11:6632"
+	broker, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer broker.Close()
+	theirs := "http://" + broker.Addr().String()
 	if _, err := bootstrap.Bootstrap(t.Context(), pool, bootstrap.Request{Tenant: "acme", Cluster: "acme", Cell: demoCell, BaseURL: theirs}); err != nil {
 		t.Fatal(err)
 	}

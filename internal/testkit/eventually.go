@@ -4,7 +4,13 @@ package testkit
 import (
 	"testing"
 	"time"
+
+	"golang.org/x/sys/unix"
 )
+
+// Patience bounds a wait for something that must happen. It is long enough for a busy machine, but shorter than the servers'
+// default timeouts of 30 seconds, so that none of them can end a wait in place of the expected event.
+const Patience = 28 * time.Second
 
 // Eventually calls ok until it returns true, and fails the test if that takes longer than within. Use it only where no event
 // can be awaited, such as for the work of another process. what completes the sentence "timed out waiting for …".
@@ -17,4 +23,18 @@ func Eventually(t testing.TB, within time.Duration, what string, ok func() bool)
 		}
 		time.Sleep(pause)
 	}
+}
+
+// Retry calls try until it succeeds, or returns its last error after about Patience. It waits in real time, also inside a
+// synctest bubble.
+func Retry(try func() error) (err error) {
+	const pause = 5 * time.Millisecond
+	for range Patience / pause {
+		if err = try(); err == nil {
+			break
+		}
+		timeout := unix.NsecToTimeval(int64(pause))
+		_, _ = unix.Select(0, nil, nil, nil, &timeout) // an interrupted pause does no harm
+	}
+	return err
 }

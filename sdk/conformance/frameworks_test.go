@@ -13,7 +13,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/queengate/queengate/internal/testkit/pgtest"
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/sdkdriver"
 )
 
@@ -49,7 +49,7 @@ func TestFrameworks(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			s := &session{T: t, server: server, key: server.key, queue: fmt.Sprint("q", serial.Add(1))}
-			port := pgtest.FreePort(t)
+			port := testkit.FreePort(t)
 			stop := s.serve(apps, port, slices.Concat([]string{"env", "QUEUE=" + s.queue, "PYTHONPATH=" + root + "/sdk/python:" + packages, root + "/scripts/python.sh", "-B", "-m"},
 				strings.Fields(fmt.Sprintf(app.command, port))))
 			want := s.visit(port, app.views)
@@ -66,7 +66,7 @@ func TestFrameworks(t *testing.T) {
 		app := project{t.TempDir(), apps.url, apps.key}
 		app.run(t, "sh", "-c", `echo {} > package.json && cp "$0/sdk.test.js" .`, apps.dir)
 		installTypeScriptSDK(t, root, app)
-		app.run(t, "env", fmt.Sprint("CLOSED_URL=http://127.0.0.1:", pgtest.FreePort(t)), apps.dir+"/node_modules/.bin/jest", "--cacheDirectory", t.TempDir())
+		app.run(t, "env", fmt.Sprint("CLOSED_URL=http://127.0.0.1:", testkit.FreePort(t)), apps.dir+"/node_modules/.bin/jest", "--cacheDirectory", t.TempDir())
 	})
 }
 

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/queengate/queengate/internal/testkit/pgtest"
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/sdkdriver"
 )
 
@@ -176,7 +176,7 @@ func outcomeUnknown(s *session) {
 const retryTime = 27 * time.Second
 
 func connectionRefused(s *session) {
-	s.client["url"] = fmt.Sprint("http://127.0.0.1:", pgtest.FreePort(s.T))
+	s.client["url"] = fmt.Sprint("http://127.0.0.1:", testkit.FreePort(s.T))
 	c := s.consume(nil)
 	began := time.Now()
 	err := s.fail("push", fields{"items": items("a", "b")}, "connection_failed", "none")

@@ -59,7 +59,7 @@ func newServer(t *testing.T, env ...string) *server {
 }
 
 func startServer(t *testing.T, dsn string, env ...string) *server {
-	s := &server{url: fmt.Sprint("http://127.0.0.1:", pgtest.FreePort(t)), t: t, dir: t.TempDir(), dsn: dsn, env: env}
+	s := &server{url: fmt.Sprint("http://127.0.0.1:", testkit.FreePort(t)), t: t, dir: t.TempDir(), dsn: dsn, env: env}
 	s.start()
 	t.Cleanup(s.stop)
 	s.operator = s.process.Credentials.OperatorKey

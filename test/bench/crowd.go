@@ -16,6 +16,7 @@ import (
 	"github.com/valyala/fasthttp"
 
 	"github.com/queengate/queengate/internal/datadir"
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/launch"
 )
 
@@ -52,7 +53,7 @@ func (w *world) startGateway(broker string, variables ...string) (*lone, error) 
 		"QUEENGATE_TLS_CERT="+filepath.Join(certs, "localhost.pem"), "QUEENGATE_TLS_KEY="+filepath.Join(certs, "localhost.key"))
 	g.cmd.Env = append(g.cmd.Env, variables...)
 	g.cmd.Stderr = &g.stderr
-	g.cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGTERM}
+	g.cmd.SysProcAttr = testkit.StopWithParent(syscall.SIGTERM)
 	g.began = time.Now()
 	return g, g.cmd.Start()
 }

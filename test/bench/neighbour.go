@@ -17,6 +17,7 @@ import (
 
 	"github.com/queengate/queengate/internal/controlplane/bootstrap"
 	"github.com/queengate/queengate/internal/datadir"
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -213,7 +214,7 @@ func startSender(variable string, text []byte, out io.Writer) (stop func() error
 	cmd := exec.Command(self)
 	cmd.Env = append(os.Environ(), variable+"="+string(text))
 	cmd.Stdout, cmd.Stderr = out, os.Stderr
-	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	cmd.SysProcAttr = testkit.StopWithParent(syscall.SIGKILL)
 	if err := cmd.Start(); err != nil {
 		return nil, err
 	}

@@ -20,6 +20,7 @@ import (
 	"github.com/valyala/fasthttp"
 	"golang.org/x/sys/unix"
 
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/launch"
 )
 
@@ -49,7 +50,7 @@ func startLone(bin, dsn string, variables ...string) (*lone, error) {
 	b.cmd.Env = append(launch.Environ(), "QUEENGATE_POSTGRES_DSN="+dsn, "QUEENGATE_BROKER_TENANCY=false", "QUEENGATE_BROKER_DRAIN_DELAY=0s", "QUEENGATE_LOG_LEVEL=warn")
 	b.cmd.Env = append(b.cmd.Env, variables...)
 	b.cmd.Stderr = &b.stderr
-	b.cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGTERM}
+	b.cmd.SysProcAttr = testkit.StopWithParent(syscall.SIGTERM)
 	b.began = time.Now()
 	return b, b.cmd.Start()
 }

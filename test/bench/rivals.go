@@ -16,6 +16,8 @@ import (
 	"syscall"
 	texts "text/template"
 	"time"
+
+	"github.com/queengate/queengate/internal/testkit"
 )
 
 // errNotInstalled is about a program that others made: cases that need it are left out.
@@ -186,7 +188,7 @@ type child struct {
 func startChild(cmd *exec.Cmd, dir string) (*child, error) {
 	c := &child{cmd: cmd, ended: make(chan struct{}), dir: dir}
 	cmd.Stderr = &c.stderr
-	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGTERM}
+	cmd.SysProcAttr = testkit.StopWithParent(syscall.SIGTERM)
 	if err := cmd.Start(); err != nil {
 		return nil, err
 	}

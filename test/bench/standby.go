@@ -11,6 +11,8 @@ import (
 	"strconv"
 	"syscall"
 	"time"
+
+	"github.com/queengate/queengate/internal/testkit"
 )
 
 // confirmed runs a load while PostgreSQL waits with every commit for a streaming standby on the same machine and disk.
@@ -52,7 +54,7 @@ func (w *world) standby(ctx context.Context) (stop func() error, err error) {
 	as := func(name string, args ...string) *exec.Cmd {
 		cmd := exec.Command(filepath.Join(filepath.Dir(program), name), args...)
 		cmd.Dir = dir
-		cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+		cmd.SysProcAttr = testkit.StopWithParent(syscall.SIGKILL)
 		if os.Geteuid() == 0 {
 			cmd.SysProcAttr.Credential = &syscall.Credential{Uid: owner.Uid, Gid: owner.Gid}
 		}

@@ -74,7 +74,7 @@ func startPodman(t *testing.T) *engine {
 		"CONTAINERS_REGISTRIES_CONF="+e.dir+"/registries.conf")
 	unshare := exec.Command("unshare", "--net", "--mount", "--pid", "--mount-proc", "--kill-child", "bash", "testdata/podman.sh", e.dir)
 	var log bytes.Buffer
-	unshare.Env, unshare.Stdout, unshare.Stderr, unshare.SysProcAttr = e.env, &log, &log, &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	unshare.Env, unshare.Stdout, unshare.Stderr, unshare.SysProcAttr = e.env, &log, &log, testkit.StopWithParent(syscall.SIGKILL)
 	if err := unshare.Start(); err != nil {
 		t.Fatal(err)
 	}

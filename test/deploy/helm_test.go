@@ -43,7 +43,7 @@ func startKubernetes(t *testing.T) string {
 	} {
 		words := strings.Fields(line)
 		cmd := exec.CommandContext(t.Context(), words[0], words[1:]...)
-		cmd.Dir, cmd.Stdout, cmd.Stderr, cmd.SysProcAttr = dir, log, log, &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+		cmd.Dir, cmd.Stdout, cmd.Stderr, cmd.SysProcAttr = dir, log, log, testkit.StopWithParent(syscall.SIGKILL)
 		if err := cmd.Start(); err != nil {
 			t.Fatal(err)
 		}

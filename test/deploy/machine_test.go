@@ -50,7 +50,7 @@ func boot(t *testing.T) *machine {
 	// The cache also appears under its own path, because conda's programs are tied to theirs.
 	nspawn := exec.Command("bash", "testdata/nspawn.sh", root, "--bind-ro="+cache+":/opt/test:norbind", fmt.Sprintf("--bind-ro=%s:%[1]s:norbind", cache))
 	var console bytes.Buffer
-	nspawn.Stdout, nspawn.Stderr, nspawn.SysProcAttr = &console, &console, &syscall.SysProcAttr{Pdeathsig: syscall.SIGTERM}
+	nspawn.Stdout, nspawn.Stderr, nspawn.SysProcAttr = &console, &console, testkit.StopWithParent(syscall.SIGTERM)
 	if err := nspawn.Start(); err != nil {
 		t.Fatal(err)
 	}

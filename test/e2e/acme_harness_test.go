@@ -162,7 +162,7 @@ func (f *acmeFleet) startPebble() string {
 	f.check(err)
 	defer log.Close()
 	cmd := exec.CommandContext(t.Context(), strings.TrimSpace(string(program)), "-config", "pebble.json", "-dnsserver", f.dns.Server)
-	cmd.Dir, cmd.Stdout, cmd.Stderr, cmd.SysProcAttr = dir, log, log, &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	cmd.Dir, cmd.Stdout, cmd.Stderr, cmd.SysProcAttr = dir, log, log, testkit.StopWithParent(syscall.SIGKILL)
 	cmd.Env = []string{"PEBBLE_VA_NOSLEEP=1", "PEBBLE_WFE_NONCEREJECT=0", "PEBBLE_AUTHZREUSE=0"}
 	f.check(cmd.Start())
 	t.Cleanup(func() { cmd.Wait() })

@@ -24,7 +24,6 @@ import (
 	"github.com/queengate/queengate/internal/datadir"
 	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/launch"
-	"github.com/queengate/queengate/internal/testkit/pgtest"
 )
 
 // fleet is three brokers with a mesh on one database, and two gateways in front of them, each a process.
@@ -50,7 +49,7 @@ type part struct {
 // and be the same after a restart.
 func freeAddr(t *testing.T) string {
 	t.Helper()
-	return net.JoinHostPort("127.0.0.1", strconv.Itoa(pgtest.FreePort(t)))
+	return net.JoinHostPort("127.0.0.1", strconv.Itoa(testkit.FreePort(t)))
 }
 
 func startFleet(t *testing.T, spread int) *fleet {

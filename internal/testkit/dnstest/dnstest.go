@@ -16,7 +16,7 @@ import (
 
 	"github.com/queengate/queengate/internal/dnsname"
 	"github.com/queengate/queengate/internal/rfc2136"
-	"github.com/queengate/queengate/internal/testkit/pgtest"
+	"github.com/queengate/queengate/internal/testkit"
 )
 
 const config = `server:
@@ -65,7 +65,7 @@ func New(t testing.TB) *Server {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { os.RemoveAll(dir) })
-	port := pgtest.FreePort(t)
+	port := testkit.FreePort(t)
 	s := &Server{rfc2136.Provider{
 		Server: fmt.Sprint("127.0.0.1:", port), KeyName: "test", Algorithm: "hmac-sha256", Secret: "YSBUU0lHIHNlY3JldCBmb3IgdGVzdHM=",
 	}}
@@ -80,7 +80,7 @@ func New(t testing.TB) *Server {
 	}
 	var output bytes.Buffer
 	cmd := exec.CommandContext(t.Context(), program, "-c", filepath.Join(dir, "knot.conf"))
-	cmd.Stderr, cmd.SysProcAttr = &output, &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	cmd.Stderr, cmd.SysProcAttr = &output, testkit.StopWithParent(syscall.SIGKILL)
 	if err := cmd.Start(); err != nil {
 		t.Fatalf("%v; scripts/need.sh knot installs it", err)
 	}

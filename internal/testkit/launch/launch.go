@@ -19,6 +19,8 @@ import (
 	"sync"
 	"syscall"
 	"time"
+
+	"github.com/queengate/queengate/internal/testkit"
 )
 
 // Credentials is DIR/credentials.json as `up` writes it.
@@ -43,12 +45,8 @@ type Credentials struct {
 	OperatorKey     string `json:"operator_key"`
 }
 
-// Build compiles cmd/queengate into dir and returns the path of the binary. flags go to go build. Under make test, which
-// has just built the binary, it returns that one.
+// Build compiles cmd/queengate into dir and returns the path of the binary. flags go to go build.
 func Build(ctx context.Context, dir string, flags ...string) (string, error) {
-	if bin := os.Getenv("QUEENGATE_TEST_BIN"); bin != "" {
-		return bin, nil
-	}
 	bin := filepath.Join(dir, "queengate")
 	args := append(append([]string{"build", "-ldflags=-w"}, flags...), "-o", bin, "github.com/queengate/queengate/cmd/queengate")
 	out, err := exec.CommandContext(ctx, "go", args...).CombinedOutput()
@@ -166,8 +164,9 @@ func begin(bin string, env, args []string) (p *Process, ready chan struct{}, err
 func beginUntil(mark, name, bin string, env, args []string) (p *Process, ready chan struct{}, err error) {
 	cmd := exec.Command(bin, args...)
 	cmd.Env = append(Environ(), env...)
+	cmd.SysProcAttr = testkit.StopWithParent(syscall.SIGTERM)
 	// A group of its own, so that a Ctrl-C at the terminal of a test run does not reach it twice.
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGTERM}
+	cmd.SysProcAttr.Setpgid = true
 	p = &Process{name: name, cmd: cmd, output: &buffer{}, exited: make(chan struct{})}
 	r, w := io.Pipe()
 	cmd.Stdout, cmd.Stderr = w, w

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -18,13 +17,9 @@ import (
 	"github.com/queengate/queengate/migrations"
 )
 
-// Env names the variable with the address of the test server (make test sets it).
-const Env = "QUEENGATE_TEST_POSTGRES"
-
 var serial atomic.Int64
 
-// New returns a pool on a fresh database with the sets applied. The database is dropped when the test ends. Without a
-// server the test fails.
+// New returns a pool on a fresh database with the sets applied. The database is dropped when the test ends.
 func New(t testing.TB, sets ...migrations.Set) *pgxpool.Pool {
 	t.Helper()
 	pool := open(t, DSN(t, sets...))
@@ -40,6 +35,12 @@ func DSN(t testing.TB, sets ...migrations.Set) string {
 	return dsnOf(t, name)
 }
 
+// LastingDSN is DSN for a database that outlives the test.
+func LastingDSN(t testing.TB, sets ...migrations.Set) string {
+	t.Helper()
+	return dsnOf(t, create(t, sets...))
+}
+
 func open(t testing.TB, dsn string) *pgxpool.Pool {
 	t.Helper()
 	// Tests hold locks in open transactions, on a busy machine for longer than the product allows.
@@ -53,12 +54,13 @@ func open(t testing.TB, dsn string) *pgxpool.Pool {
 
 func create(t testing.TB, sets ...migrations.Set) (name string) {
 	t.Helper()
-	if os.Getenv(Env) == "" {
-		t.Fatalf("%s is not set: run the tests with `make test`", Env)
-	}
 	name = fmt.Sprintf("t_%d_%d_%d", os.Getpid(), time.Now().UnixNano()%1e9, serial.Add(1))
 	if err := asAdmin(func(ctx context.Context, conn *pgx.Conn) error {
-		_, err := conn.Exec(ctx, fmt.Sprintf("CREATE DATABASE %s TEMPLATE %s STRATEGY FILE_COPY", name, ensureTemplate(t, ctx, conn, sets)))
+		template, err := ensureTemplate(ctx, conn, sets)
+		if err != nil {
+			return err
+		}
+		_, err = conn.Exec(ctx, fmt.Sprintf("CREATE DATABASE %s TEMPLATE %s STRATEGY FILE_COPY", name, template))
 		return err
 	}); err != nil {
 		t.Fatalf("create a test database: %v", err)
@@ -79,13 +81,17 @@ func drop(t testing.TB, name string) {
 // goroutine for the leak checks to find.
 var idleAdmins = make(chan *pgx.Conn, 8)
 
-func asAdmin(f func(context.Context, *pgx.Conn) error) (err error) {
+func asAdmin(f func(context.Context, *pgx.Conn) error) error {
+	dsn, err := SharedDSN()
+	if err != nil {
+		return err
+	}
 	ctx := context.Background()
 	var conn *pgx.Conn
 	select {
 	case conn = <-idleAdmins:
 	default:
-		if conn, err = pgx.Connect(ctx, os.Getenv(Env)); err != nil {
+		if conn, err = pgx.Connect(ctx, dsn); err != nil {
 			return err
 		}
 	}
@@ -100,12 +106,12 @@ func asAdmin(f func(context.Context, *pgx.Conn) error) (err error) {
 }
 
 // ensureTemplate makes the template of these sets once per server; its name carries their fingerprint.
-func ensureTemplate(t testing.TB, ctx context.Context, conn *pgx.Conn, sets []migrations.Set) string {
+func ensureTemplate(ctx context.Context, conn *pgx.Conn, sets []migrations.Set) (string, error) {
 	name := "tpl"
 	for _, s := range sets {
 		name += "_" + migrations.Fingerprint(s)
 	}
-	err := exclusively(ctx, conn, func() error {
+	return name, exclusively(ctx, conn, func() error {
 		var exists bool
 		if err := conn.QueryRow(ctx, "SELECT EXISTS (SELECT 1 FROM pg_database WHERE datname = $1)", name).Scan(&exists); err != nil || exists {
 			return err
@@ -116,22 +122,16 @@ func ensureTemplate(t testing.TB, ctx context.Context, conn *pgx.Conn, sets []mi
 				return err
 			}
 		}
-		cfg, err := pgx.ParseConfig(dsnOf(t, building))
-		if err != nil {
-			return err
-		}
+		cfg := conn.Config()
+		cfg.Database = building
 		for _, s := range sets {
 			if err := migrations.Apply(ctx, cfg, s); err != nil {
 				return err
 			}
 		}
-		_, err = conn.Exec(ctx, fmt.Sprintf("ALTER DATABASE %s RENAME TO %s", building, name))
+		_, err := conn.Exec(ctx, fmt.Sprintf("ALTER DATABASE %s RENAME TO %s", building, name))
 		return err
 	})
-	if err != nil {
-		t.Fatalf("template: %v", err)
-	}
-	return name
 }
 
 // exclusively keeps two test processes from building a template at once.
@@ -144,9 +144,9 @@ func exclusively(ctx context.Context, conn *pgx.Conn, f func() error) error {
 }
 
 func dsnOf(t testing.TB, name string) string {
-	dsn := os.Getenv(Env)
-	if strings.HasPrefix(dsn, "postgres://") || strings.HasPrefix(dsn, "postgresql://") {
-		t.Fatalf("%s must be in key=value form", Env)
+	dsn, err := SharedDSN()
+	if err != nil {
+		t.Fatal(err)
 	}
 	return dsn + " dbname=" + name + " connect_timeout=30" // a machine that is busy with tests
 }

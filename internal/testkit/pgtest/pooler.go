@@ -15,6 +15,8 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+
+	"github.com/queengate/queengate/internal/testkit"
 )
 
 // Pooler is a PgBouncer of one test in front of a Server, on a port of 127.0.0.1. It trusts the logins postgres and app.
@@ -22,17 +24,16 @@ type Pooler struct {
 	Port int
 }
 
-// NewPooler starts PgBouncer with the settings, each name=value; pool_mode among them. The test is skipped where there
-// is no PgBouncer.
+// NewPooler starts PgBouncer with the settings, each name=value; pool_mode among them.
 func NewPooler(t testing.TB, s *Server, settings ...string) *Pooler {
 	t.Helper()
 	program, err := exec.LookPath("pgbouncer")
 	if err != nil {
 		if program = "/usr/sbin/pgbouncer"; exec.Command(program, "--version").Run() != nil {
-			t.Skip("no pgbouncer on PATH: its package has it")
+			t.Fatal("PgBouncer is not installed: run `make test/system`")
 		}
 	}
-	p := &Pooler{Port: FreePort(t)}
+	p := &Pooler{Port: testkit.FreePort(t)}
 	users, config := filepath.Join(s.Host, fmt.Sprint("users", p.Port)), filepath.Join(s.Host, fmt.Sprint("pooler", p.Port))
 	for path, text := range map[string]string{
 		users: "\"postgres\" \"\"\n\"app\" \"\"\n",
@@ -42,7 +43,7 @@ func NewPooler(t testing.TB, s *Server, settings ...string) *Pooler {
 		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		s.own(path)
+		s.check(s.chown(path))
 	}
 	cmd := s.command("postgres")
 	cmd.Path, cmd.Args = program, []string{program, config}

@@ -5,22 +5,19 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"os"
 	"os/exec"
-	"os/user"
 	"path/filepath"
 	"strconv"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/queengate/queengate/internal/embedpg"
+	"github.com/queengate/queengate/internal/testkit"
 )
 
 // Server is a PostgreSQL of one test, for what the shared one cannot be: reconfigured, stopped, promoted, or spoken to
@@ -30,9 +27,8 @@ type Server struct {
 	Host string // folder of the socket
 	Port int
 
+	*cluster
 	t        testing.TB
-	bins     embedpg.Binaries
-	dir      string // of the cluster
 	settings []string
 	proc     *exec.Cmd
 	ended    chan error
@@ -51,26 +47,22 @@ func NewServer(t testing.TB, files map[string]string, settings ...string) *Serve
 		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		s.own(path)
+		s.check(s.chown(path))
 	}
 	s.Start()
 	return s
 }
 
-// clusterEnv names an unused cluster, made by scripts/testenv.sh. Copying it is much faster than initdb.
-const clusterEnv = "QUEENGATE_TEST_CLUSTER"
-
-// copiedBy holds the tests that have a copy. Copies share a system identifier, so a test's other servers need initdb.
+// copiedBy holds the tests that have a copy of the cached cluster. Copies share a system identifier, so a test's other servers need initdb.
 var copiedBy sync.Map
 
 func (s *Server) initialize() {
 	s.t.Helper()
-	template := os.Getenv(clusterEnv)
-	if _, second := copiedBy.LoadOrStore(s.t, true); second || template == "" {
-		s.run("initdb", "-D", s.dir, "-U", "postgres", "-A", "trust", "-E", "UTF8", "--locale=C", "--no-sync", "--no-instructions",
-			"--data-checksums") // Rewind needs them
-	} else if out, err := exec.Command("cp", "-Rp", template, s.dir).CombinedOutput(); err != nil {
-		s.t.Fatalf("copy %s: %v\n%s", template, err, out)
+	initdb := func() error { return s.initdb("--data-checksums") } // Rewind needs them
+	if _, second := copiedBy.LoadOrStore(s.t, true); second {
+		s.check(initdb())
+	} else {
+		s.check(s.fromCache("empty", "", initdb))
 	}
 }
 
@@ -93,51 +85,17 @@ func (s *Server) configure(lines string) {
 
 func newServer(t testing.TB, settings []string) *Server {
 	t.Helper()
-	bins, err := embedpg.Find(0)
-	if err != nil {
-		t.Fatal(err)
-	}
-	// Not t.TempDir: the server's user must reach it, and the path of a socket is short.
-	work, err := os.MkdirTemp("", "queengate-pg")
+	c, err := newCluster()
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
-		if err := os.RemoveAll(work); err != nil {
+		if err := os.RemoveAll(c.work); err != nil {
 			t.Error(err)
 		}
 	})
-	s := &Server{Host: work, Port: FreePort(t), t: t, bins: bins, dir: filepath.Join(work, "data"), settings: settings}
-	s.own(work)
-	return s
+	return &Server{Host: c.work, Port: testkit.FreePort(t), cluster: c, t: t, settings: settings}
 }
-
-// FreePort returns a port of 127.0.0.1 that nobody listens on, for a process that must be told. It is below those that the
-// system hands out to connections, of which a test under load makes many. An abstract socket reserves the number against
-// other test processes until the test ends, so a stopped server can get its port back.
-func FreePort(t testing.TB) int {
-	t.Helper()
-	for range 1000 {
-		port := 10_000 + int(ports.Add(1)+int64(os.Getpid())*37)%20_000
-		reservation, err := net.Listen("unix", fmt.Sprint("@queengate-test-port-", port))
-		if err != nil {
-			continue
-		}
-		t.Cleanup(func() { reservation.Close() })
-		ln, err := net.Listen("tcp", net.JoinHostPort("127.0.0.1", strconv.Itoa(port)))
-		if err != nil {
-			continue
-		}
-		if err := ln.Close(); err != nil {
-			t.Fatal(err)
-		}
-		return port
-	}
-	t.Fatal("no port is free")
-	return 0
-}
-
-var ports atomic.Int64
 
 // Exec runs a statement in the database postgres.
 func (s *Server) Exec(sql string) {
@@ -292,51 +250,12 @@ func (s *Server) Ask(sql string) string {
 
 func (s *Server) run(program string, args ...string) {
 	s.t.Helper()
-	if out, err := s.command(program, args...).CombinedOutput(); err != nil {
-		s.t.Fatalf("%s: %v\n%s", program, err, out)
-	}
+	s.check(run(s.command(program, args...)))
 }
 
-func (s *Server) command(program string, args ...string) *exec.Cmd {
-	cmd := exec.Command(filepath.Join(s.bins.Dir, program), args...)
-	cmd.Dir = s.Host
-	cmd.Env = []string{"PATH=" + os.Getenv("PATH"), "LC_ALL=C", "TZ=UTC"}
-	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGQUIT} // a test binary that panics runs no cleanup
-	if uid, gid, other := s.account(); other {
-		cmd.SysProcAttr.Credential = &syscall.Credential{Uid: uint32(uid), Gid: uint32(gid)}
-	}
-	return cmd
-}
-
-// account is who runs the server: PostgreSQL does not run as root.
-func (s *Server) account() (uid, gid int, other bool) {
-	if os.Geteuid() != 0 {
-		return 0, 0, false
-	}
-	for _, name := range []string{"postgres", "nobody"} {
-		u, err := user.Lookup(name)
-		if err != nil {
-			continue
-		}
-		uid, err1 := strconv.Atoi(u.Uid)
-		gid, err2 := strconv.Atoi(u.Gid)
-		if err := errors.Join(err1, err2); err != nil {
-			s.t.Fatal(err)
-		}
-		return uid, gid, true
-	}
-	s.t.Fatal("PostgreSQL does not run as root, and there is neither a user postgres nor nobody")
-	return 0, 0, false
-}
-
-// own gives a path to the account.
-func (s *Server) own(path string) {
+func (s *Server) check(err error) {
 	s.t.Helper()
-	uid, gid, other := s.account()
-	if !other {
-		return
-	}
-	if err := os.Chown(path, uid, gid); err != nil {
+	if err != nil {
 		s.t.Fatal(err)
 	}
 }

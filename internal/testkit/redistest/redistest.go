@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/redis/go-redis/v9"
+
+	"github.com/queengate/queengate/internal/testkit"
 )
 
 // silence is the log of the Redis client: tests provoke what it would say.
@@ -20,20 +22,6 @@ type silence struct{}
 func (silence) Printf(context.Context, string, ...any) {}
 
 func init() { redis.SetLogger(silence{}) }
-
-// Options returns how to reach the Redis that all tests share. Whoever uses it keeps to key names of its own.
-func Options(t testing.TB) *redis.Options {
-	t.Helper()
-	address := os.Getenv("QUEENGATE_TEST_REDIS")
-	if address == "" {
-		t.Fatal("QUEENGATE_TEST_REDIS is not set: run the tests with `make test`")
-	}
-	o, err := redis.ParseURL(address)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return o
-}
 
 // Server is a Redis of one test, on a Unix socket. It keeps nothing on disk, so a restart comes back empty, and it ends
 // with the test. It belongs to one goroutine.
@@ -54,14 +42,11 @@ func New(t testing.TB) *Server {
 
 func start(t testing.TB, port string, flags ...string) *Server {
 	t.Helper()
-	if _, err := exec.LookPath("redis-server"); err != nil {
-		t.Fatalf("%v: run the tests with `make test`, which says what to install", err)
-	}
-	dir, err := os.MkdirTemp("", "qgr") // the test's own folder is too long a path for a socket
+	socket, err := newSocketPath()
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := &Server{t: t, socket: filepath.Join(dir, "s"), port: port, flags: flags}
+	s := &Server{t: t, socket: socket, port: port, flags: flags}
 	s.client = redis.NewClient(s.Options())
 	t.Cleanup(func() {
 		if err := s.client.Close(); err != nil {
@@ -70,7 +55,7 @@ func start(t testing.TB, port string, flags ...string) *Server {
 		if s.proc != nil {
 			s.Kill()
 		}
-		if err := os.RemoveAll(dir); err != nil {
+		if err := os.RemoveAll(filepath.Dir(socket)); err != nil {
 			t.Error(err)
 		}
 	})
@@ -91,7 +76,7 @@ func (s *Server) Start() {
 	s.proc = exec.Command("redis-server", config, "--bind", "127.0.0.1", "--port", s.port, "--unixsocket", s.socket, "--save", "", "--appendonly", "no",
 		"--dir", filepath.Dir(s.socket))
 	s.proc.Args = append(s.proc.Args, s.flags...)
-	s.proc.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL} // a test binary that panics runs no cleanup
+	s.proc.SysProcAttr = testkit.StopWithParent(syscall.SIGKILL)
 	if err := s.proc.Start(); err != nil {
 		s.t.Fatal(err)
 	}

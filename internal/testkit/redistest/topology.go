@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/queengate/queengate/internal/testkit/pgtest"
+	"github.com/queengate/queengate/internal/testkit"
 )
 
 // MasterName is the name under which the Sentinel of NewSentinel knows its primary.
@@ -15,7 +15,7 @@ const MasterName = "limits"
 
 func freePort(t testing.TB) string {
 	t.Helper()
-	return strconv.Itoa(pgtest.FreePort(t))
+	return strconv.Itoa(testkit.FreePort(t))
 }
 
 // Addr returns the TCP address of a server of NewCluster or NewSentinel.
