@@ -92,7 +92,7 @@ func BenchmarkParkedPoll(b *testing.B) {
 		for i := range conns {
 			conns[i] = w.dialPoll("q?wait=true&timeout=60000")
 		}
-		testkit.Eventually(w.t, patience, "parked", func() bool { return w.b.park.Waiting() == polls })
+		testkit.Eventually(w.t, testkit.Patience, "parked", func() bool { return w.b.park.Waiting() == polls })
 		runtime.GC()
 		runtime.ReadMemStats(&after)
 		b.ReportMetric(float64(after.HeapInuse+after.StackInuse-before.HeapInuse-before.StackInuse)/polls, "B/poll")
@@ -101,6 +101,6 @@ func BenchmarkParkedPoll(b *testing.B) {
 				b.Fatal(err)
 			}
 		}
-		testkit.Eventually(w.t, patience, "unparked", func() bool { return w.b.park.Waiting() == 0 })
+		testkit.Eventually(w.t, testkit.Patience, "unparked", func() bool { return w.b.park.Waiting() == 0 })
 	}
 }

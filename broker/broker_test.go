@@ -88,7 +88,7 @@ func TestAParkedPollIsWokenByAPush(t *testing.T) {
 		parked := w.b.park.Waiting()
 		got := make(chan popped, 1)
 		go func() { got <- w.pop(path) }()
-		testkit.Eventually(w.t, patience, name+" parks", func() bool { return w.b.park.Waiting() > parked })
+		testkit.Eventually(w.t, testkit.Patience, name+" parks", func() bool { return w.b.park.Waiting() > parked })
 		queue, _, _ := strings.Cut(path, "?")
 		queue, _, _ = strings.Cut(queue, "/")
 		begin := time.Now()
@@ -98,7 +98,7 @@ func TestAParkedPollIsWokenByAPush(t *testing.T) {
 			if len(p.Messages) != 1 {
 				t.Errorf("%s: %+v", name, p)
 			}
-		case <-time.After(patience):
+		case <-time.After(testkit.Patience):
 			t.Fatalf("%s: never woken", name)
 		}
 		t.Logf("%s: woken %v after the push began", name, time.Since(begin))
@@ -110,7 +110,7 @@ func TestPollEndsWith204BeforeItsTimeout(t *testing.T) {
 	w := setup(t, nil)
 	// A poll that uses its whole timeout never returns early. One that returns early could be delayed by load, so try
 	// repeatedly.
-	testkit.Eventually(w.t, patience, "an early answer", func() bool {
+	testkit.Eventually(w.t, testkit.Patience, "an early answer", func() bool {
 		begin := time.Now()
 		if got := w.pop("q?wait=true&timeout=1000"); got.Messages != nil {
 			t.Fatalf("%+v", got)
@@ -151,7 +151,7 @@ func TestPushAndAckOnAnotherBrokerWakeAPoll(t *testing.T) {
 	poll := func(path string) {
 		parked := a.b.park.Waiting()
 		go func() { got <- a.pop(path) }()
-		testkit.Eventually(a.t, patience, "parked", func() bool { return a.b.park.Waiting() > parked })
+		testkit.Eventually(a.t, testkit.Patience, "parked", func() bool { return a.b.park.Waiting() > parked })
 	}
 	poll("q?wait=true&timeout=20000")
 	b.one("q", "x")

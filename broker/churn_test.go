@@ -122,7 +122,7 @@ func (c *churn) fill(t *testing.T, prefix string, partitions, n int) (keys []str
 // all waits until each key has been acked at least the given number of times.
 func (c *churn) all(t *testing.T, what string, keys []string, least int) {
 	t.Helper()
-	testkit.Eventually(c.brokers[0].t, patience, what, func() bool {
+	testkit.Eventually(c.brokers[0].t, testkit.Patience, what, func() bool {
 		for _, k := range keys {
 			if c.count(c.accepted, k) < least {
 				return false
@@ -153,7 +153,7 @@ func TestSeeksWhileConsumersRun(t *testing.T) {
 		}
 		at.do("POST", "/api/v1/consumer-groups/g/queues/orders/seek", `{"timestamp":"2020-01-01T00:00:00Z"}`).want(t, 200)
 		keys = append(keys, c.fill(t, fmt.Sprint("b", i, "-"), partitions, 3)...)
-		testkit.Eventually(w.t, patience, "everything again", func() bool {
+		testkit.Eventually(w.t, testkit.Patience, "everything again", func() bool {
 			for k, n := range before {
 				if c.count(c.delivered, k) == n {
 					return false
@@ -163,7 +163,7 @@ func TestSeeksWhileConsumersRun(t *testing.T) {
 		})
 	}
 	c.all(t, "what was pushed meanwhile", keys, 1)
-	testkit.Eventually(w.t, patience, "the group is through", func() bool {
+	testkit.Eventually(w.t, testkit.Patience, "the group is through", func() bool {
 		return object(t, w.do("GET", "/api/v1/resources/queues/orders/depth?group=g", "").want(t, 200))["pending"] == 0.0
 	})
 	c.end()

@@ -95,7 +95,7 @@ func TestAReplayIsOneMoveToTheTail(t *testing.T) {
 	}
 	parked := make(chan popped, 1)
 	go func() { parked <- w.pop("q?wait=true&timeout=20000&consumerGroup=g&autoAck=true") }()
-	testkit.Eventually(w.t, patience, "parked", func() bool { return w.b.park.Waiting() == 1 })
+	testkit.Eventually(w.t, testkit.Patience, "parked", func() bool { return w.b.park.Waiting() == 1 })
 
 	r, status := w.replay(page.Messages[0].ID, "")
 	if status != 200 || !r.Success || r.Result != "moved" || r.ConsumerGroup != "g" || r.OriginalTransactionID != "a" ||
@@ -109,7 +109,7 @@ func TestAReplayIsOneMoveToTheTail(t *testing.T) {
 			got.Messages[0].TransactionID != r.ReplayedAs.TransactionID {
 			t.Errorf("the parked pop got %+v", got)
 		}
-	case <-time.After(patience):
+	case <-time.After(testkit.Patience):
 		t.Fatal("the replay wakes nobody")
 	}
 	if left := w.letters("queue=q"); left.Total != 1 || left.Messages[0].ConsumerGroup != "h" || left.Messages[0].ErrorMessage != "bang" {
@@ -298,7 +298,7 @@ func TestUnreplayableDeadLettersAreKept(t *testing.T) {
 	}
 	set("UPDATE queen.log_dlq SET payload = '1'")
 	w.do("POST", "/api/v1/system/maintenance", `{"enabled":true}`).want(t, 200)
-	testkit.Eventually(w.t, patience, "maintenance", func() bool { return w.do("POST", "/api/v1/dlq/"+id+"/replay", "").status == 503 })
+	testkit.Eventually(w.t, testkit.Patience, "maintenance", func() bool { return w.do("POST", "/api/v1/dlq/"+id+"/replay", "").status == 503 })
 	if r, status := w.replay(id, ""); status != 503 || r.Result != "maintenance" || r.DLQRowRemoved == nil || *r.DLQRowRemoved {
 		t.Errorf("under maintenance: %d %+v", status, r)
 	}

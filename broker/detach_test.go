@@ -37,8 +37,8 @@ func TestAParkedPollKeepsNoGoroutine(t *testing.T) {
 		c := w.dialPoll(fmt.Sprintf("q%d?wait=true&timeout=60000", i%10))
 		defer c.Close()
 	}
-	testkit.Eventually(w.t, patience, "parked", func() bool { return w.b.park.Waiting() == crowd })
-	testkit.Eventually(w.t, patience, "without goroutines", func() bool { return runtime.NumGoroutine() < idle+crowd/10 })
+	testkit.Eventually(w.t, testkit.Patience, "parked", func() bool { return w.b.park.Waiting() == crowd })
+	testkit.Eventually(w.t, testkit.Patience, "without goroutines", func() bool { return runtime.NumGoroutine() < idle+crowd/10 })
 	if n := w.b.metrics.inFlight.Load(); n != crowd {
 		t.Errorf("%d requests in flight, want the %d that wait", n, crowd)
 	}
@@ -91,16 +91,16 @@ func TestDetachedPollsAreServedOnceEach(t *testing.T) {
 			}
 		})
 	}
-	testkit.Eventually(w.t, patience, "parked", func() bool { return w.b.park.Waiting() == crowd })
+	testkit.Eventually(w.t, testkit.Patience, "parked", func() bool { return w.b.park.Waiting() == crowd })
 	for i := range messages {
 		w.one("q", fmt.Sprint(i))
 	}
-	testkit.Eventually(w.t, patience, "all delivered", func() bool {
+	testkit.Eventually(w.t, testkit.Patience, "all delivered", func() bool {
 		mu.Lock()
 		defer mu.Unlock()
 		return len(seen) == messages
 	})
-	testkit.Eventually(w.t, patience, "all parked again", func() bool { return w.b.park.Waiting() == crowd })
+	testkit.Eventually(w.t, testkit.Patience, "all parked again", func() bool { return w.b.park.Waiting() == crowd })
 	w.stop() // which ends them in 204
 	wg.Wait()
 	for id, n := range seen {
@@ -131,7 +131,7 @@ func TestRequestsBehindAWaitingPopAreAnsweredInOrder(t *testing.T) {
 	br := bufio.NewReader(c)
 	for _, want := range []struct{ id, push string }{{"first", "a"}, {"second", ""}, {"third", "b"}} {
 		if want.push != "" {
-			testkit.Eventually(w.t, patience, "parked", func() bool { return w.b.park.Waiting() == 1 })
+			testkit.Eventually(w.t, testkit.Patience, "parked", func() bool { return w.b.park.Waiting() == 1 })
 			w.one("q", want.push)
 		}
 		r, err := http.ReadResponse(br, nil)
@@ -197,7 +197,7 @@ func TestIdleBrokerQueryRateIsBounded(t *testing.T) {
 		c := w.dialPoll(fmt.Sprintf("q%d?wait=true&timeout=300000&consumerGroup=g", i)) // from now on: it waits
 		t.Cleanup(func() { c.Close() })
 		if sent := i + 1; sent%100 == 0 { // on a slow machine, more registrations at once would time out
-			testkit.Eventually(w.t, patience, "parked", func() bool { return w.b.park.Waiting() == sent })
+			testkit.Eventually(w.t, testkit.Patience, "parked", func() bool { return w.b.park.Waiting() == sent })
 		}
 	}
 

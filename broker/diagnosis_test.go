@@ -395,7 +395,7 @@ func TestEverySignatureSelectsItsDeadLetters(t *testing.T) {
 	}
 	w.do("POST", "/api/v1/dlq/redrive", `{"queue":"orders","filter":{"error":"a","signature":"b"}}`).want(t, 400)
 	w.do("POST", "/api/v1/dlq/redrive", `{"queue":"orders","filter":{"signature":"timeout after <n>s"}}`).want(t, 202)
-	testkit.Eventually(t, patience, "the redrive ends", func() bool {
+	testkit.Eventually(t, testkit.Patience, "the redrive ends", func() bool {
 		return strings.Contains(w.do("GET", "/api/v1/dlq/redrive", "").body, `"state":"done"`)
 	})
 	w.do("DELETE", "/api/v1/dlq?queue=orders&signature="+url.QueryEscape("order <id> failed"), "").want(t, 200)

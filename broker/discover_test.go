@@ -137,14 +137,14 @@ func TestParkedDiscoveryIsWoken(t *testing.T) {
 			}
 			done <- ids
 		}()
-		testkit.Eventually(w.t, patience, "parked", func() bool { return w.b.park.Waiting() == before+1 })
+		testkit.Eventually(w.t, testkit.Patience, "parked", func() bool { return w.b.park.Waiting() == before+1 })
 		push()
 		select {
 		case ids := <-done:
 			if len(ids) != 1 {
 				t.Errorf("%s: %v", name, ids)
 			}
-		case <-time.After(patience):
+		case <-time.After(testkit.Patience):
 			t.Errorf("%s wakes nobody", name)
 		}
 	}
@@ -170,7 +170,7 @@ func TestDiscoverySeedsJoiningQueuesFromTheSubscription(t *testing.T) {
 	w.one("n.fresh", "fresh")
 	w.one("old", "after")
 	var ids []string
-	testkit.Eventually(w.t, patience, "all three", func() bool {
+	testkit.Eventually(w.t, testkit.Patience, "all three", func() bool {
 		for _, m := range w.discover("namespace=n&consumerGroup=g&partitions=0").Messages {
 			ids = append(ids, m.Queue+" "+m.TransactionID)
 		}

@@ -242,7 +242,7 @@ func TestAMissingKeyLosesNothing(t *testing.T) {
 		}
 		// The second of b is leased with the first, and a on its own: both come to a broker with the key.
 		var back []message
-		testkit.Eventually(w.t, patience, "the rest comes back", func() bool {
+		testkit.Eventually(w.t, testkit.Patience, "the rest comes back", func() bool {
 			back = append(back, w.pop("q?partitions=10"+query).Messages...)
 			return len(back) >= 2
 		})

@@ -30,7 +30,7 @@ func (w *world) ephemeral(request, body string, status int, part string, headers
 func (w *world) awaitEphemeral(gauge string, n int) {
 	w.t.Helper()
 	line := fmt.Sprintf("queengate_broker_ephemeral_%s %d\n", gauge, n)
-	testkit.Eventually(w.t, patience, line, func() bool { return strings.Contains(w.do("GET", "/metrics/prometheus", "").body, line) })
+	testkit.Eventually(w.t, testkit.Patience, line, func() bool { return strings.Contains(w.do("GET", "/metrics/prometheus", "").body, line) })
 }
 
 func ephemeralAck(t *testing.T, popped answer) string {
@@ -167,7 +167,7 @@ func TestEphemeralQueuesOfAnUnreachableOwnerWaitForItsLease(t *testing.T) {
 	}
 	crashed.Close()
 	db := store.New(w.pool)
-	_, lease, err := db.ClaimEphemeral(t.Context(), DefaultTenant, store.EphemeralOwner{Epoch: "crashed", Addr: crashed.Addr().String()}, 10*patience)
+	_, lease, err := db.ClaimEphemeral(t.Context(), DefaultTenant, store.EphemeralOwner{Epoch: "crashed", Addr: crashed.Addr().String()}, 10*testkit.Patience)
 	if err != nil {
 		t.Fatal(err)
 	}

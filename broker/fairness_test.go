@@ -75,14 +75,14 @@ func (s *bundleGate) hold(w *world, one func(int)) (open func()) {
 	var wg sync.WaitGroup
 	for i := range batch.MaxInFlight {
 		wg.Go(func() { one(i) })
-		testkit.Eventually(w.t, patience, "a bundle in flight", func() bool { return len(s.seen()) == i+1 })
+		testkit.Eventually(w.t, testkit.Patience, "a bundle in flight", func() bool { return len(s.seen()) == i+1 })
 	}
 	return func() {
 		s.mu.Lock()
 		s.held, s.bundles = nil, nil
 		s.mu.Unlock()
 		held <- struct{}{}
-		testkit.Eventually(w.t, patience, "the next bundle", func() bool { return len(s.seen()) > 0 })
+		testkit.Eventually(w.t, testkit.Patience, "the next bundle", func() bool { return len(s.seen()) > 0 })
 		close(held)
 		wg.Wait()
 	}
@@ -91,7 +91,7 @@ func (s *bundleGate) hold(w *world, one func(int)) (open func()) {
 // cachePartitions loads the partitions p0, p1, … into the broker's cache. They stay fresh until the configuration changes.
 func (w *world) cachePartitions(tenant uuid.UUID, queue string, n int) {
 	var version int64
-	testkit.Eventually(w.t, patience, "the broker to see the last configuration change", func() bool {
+	testkit.Eventually(w.t, testkit.Patience, "the broker to see the last configuration change", func() bool {
 		err := w.pool.QueryRow(w.t.Context(), "SELECT sum(version) FROM queen.config_version").Scan(&version)
 		return err == nil && version == w.b.names.Version.Load()
 	})
@@ -154,9 +154,9 @@ func TestNoisyTenantDelaysOthersByAtMostOneBundle(t *testing.T) {
 		open := db.hold(w, func(i int) { call(flood, "POST", "/api/v1/push", items(many+i, 1)) })
 		var wg sync.WaitGroup
 		wg.Go(func() { call(flood, "POST", "/api/v1/push", items(0, many)) })
-		testkit.Eventually(w.t, patience, "the flood waits", func() bool { return w.b.fuser.Stats().Pending == many+batch.MaxInFlight })
+		testkit.Eventually(w.t, testkit.Patience, "the flood waits", func() bool { return w.b.fuser.Stats().Pending == many+batch.MaxInFlight })
 		wg.Go(func() { call(lone, "POST", "/api/v1/push", items(0, few)) })
-		testkit.Eventually(w.t, patience, "the neighbour waits", func() bool { return w.b.fuser.Stats().Pending == many+few+batch.MaxInFlight })
+		testkit.Eventually(w.t, testkit.Patience, "the neighbour waits", func() bool { return w.b.fuser.Stats().Pending == many+few+batch.MaxInFlight })
 		open()
 		wg.Wait()
 		next(t, tenantB.String(), few)
@@ -175,11 +175,11 @@ func TestNoisyTenantDelaysOthersByAtMostOneBundle(t *testing.T) {
 		for i := range many {
 			wg.Go(func() { pop(flood, "flood", i) })
 		}
-		testkit.Eventually(w.t, patience, "the flood waits", func() bool { return w.b.batchers.claims.Waiting() == many })
+		testkit.Eventually(w.t, testkit.Patience, "the flood waits", func() bool { return w.b.batchers.claims.Waiting() == many })
 		for i := range few {
 			wg.Go(func() { pop(lone, "lone", i) })
 		}
-		testkit.Eventually(w.t, patience, "the neighbour waits", func() bool { return w.b.batchers.claims.Waiting() == many+few })
+		testkit.Eventually(w.t, testkit.Patience, "the neighbour waits", func() bool { return w.b.batchers.claims.Waiting() == many+few })
 		open()
 		wg.Wait()
 		next(t, "lone", few)
@@ -210,10 +210,10 @@ func TestNoisyTenantDelaysOthersByAtMostOneBundle(t *testing.T) {
 		})
 		var wg sync.WaitGroup
 		wg.Go(func() { ack(flood, big) })
-		testkit.Eventually(w.t, patience, "the flood waits", func() bool { return w.b.batchers.acks.Waiting() > maxAcksPerBundle })
+		testkit.Eventually(w.t, testkit.Patience, "the flood waits", func() bool { return w.b.batchers.acks.Waiting() > maxAcksPerBundle })
 		before := w.b.batchers.acks.Waiting()
 		wg.Go(func() { ack(lone, small) })
-		testkit.Eventually(w.t, patience, "the neighbour waits", func() bool { return w.b.batchers.acks.Waiting() == before+few })
+		testkit.Eventually(w.t, testkit.Patience, "the neighbour waits", func() bool { return w.b.batchers.acks.Waiting() == before+few })
 		open()
 		wg.Wait()
 		next(t, tenantB.String(), few)
@@ -252,7 +252,7 @@ func TestCreatingPartitionsDoesNotExhaustThePool(t *testing.T) {
 	for i := range many {
 		wg.Go(func() { failed[i] = push(maker, 1+i) })
 	}
-	testkit.Eventually(w.t, patience, "they wait", func() bool { return w.b.batchers.provisions.Backlog().Pending == many-1 })
+	testkit.Eventually(w.t, testkit.Patience, "they wait", func() bool { return w.b.batchers.provisions.Backlog().Pending == many-1 })
 	if n := pool.Stat().AcquiredConns(); n > 5 {
 		t.Errorf("%d sessions are taken", n)
 	}

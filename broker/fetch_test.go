@@ -157,7 +157,7 @@ func TestFetchReportsMessagesThatRetentionRemovesWhileItReads(t *testing.T) {
 	if e := got.Entries[0]; e.Error != "OFFSET_OUT_OF_RANGE" || e.LogStartOffset != 1 || got.ids(1) != "b" {
 		t.Errorf("got %+v, want offset 0 out of range, and message b at offset 1", got)
 	}
-	testkit.Eventually(t, patience, "the budget is released", func() bool { return reader.responseBytesHeld() == 0 })
+	testkit.Eventually(t, testkit.Patience, "the budget is released", func() bool { return reader.responseBytesHeld() == 0 })
 }
 
 // trimsOnEveryRead reports the first requested segment as removed, each time segments are read.
@@ -202,7 +202,7 @@ func TestFetchWaits(t *testing.T) {
 	} {
 		done := make(chan fetched, 1)
 		go func() { done <- w.fetch(fmt.Sprintf(at, next, c.minBytes)) }()
-		testkit.Eventually(w.t, patience, "parked", func() bool { return w.b.park.Waiting() == 1 })
+		testkit.Eventually(w.t, testkit.Patience, "parked", func() bool { return w.b.park.Waiting() == 1 })
 		c.push()
 		select {
 		case got := <-done:
@@ -210,7 +210,7 @@ func TestFetchWaits(t *testing.T) {
 				t.Errorf("%s: %d records", name, n)
 			}
 			next = int(got.Entries[0].HighWatermark)
-		case <-time.After(patience):
+		case <-time.After(testkit.Patience):
 			t.Fatalf("%s wakes nobody", name)
 		}
 		if name == "its partition comes" {
@@ -252,9 +252,9 @@ func TestAFetchWhoseClientHangsUpEnds(t *testing.T) {
 	w.many("q", "p", 1)
 	const waits = `{"entries":[{"queue":"q","partition":"p","offset":1}],"maxWaitMs":30000}`
 	stays := make(chan fetched, 1)
-	w.client.Timeout = 4 * patience
+	w.client.Timeout = 4 * testkit.Patience
 	go func() { stays <- w.fetch(waits) }()
-	testkit.Eventually(w.t, patience, "parked", func() bool { return w.b.park.Waiting() == 1 })
+	testkit.Eventually(w.t, testkit.Patience, "parked", func() bool { return w.b.park.Waiting() == 1 })
 	ctx, cancel := context.WithCancel(t.Context())
 	req, err := http.NewRequestWithContext(ctx, "POST", "http://"+w.addr+"/api/v1/fetch", strings.NewReader(waits))
 	if err != nil {
@@ -265,9 +265,9 @@ func TestAFetchWhoseClientHangsUpEnds(t *testing.T) {
 			r.Body.Close()
 		}
 	}()
-	testkit.Eventually(w.t, patience, "both parked", func() bool { return w.b.park.Waiting() == 2 })
+	testkit.Eventually(w.t, testkit.Patience, "both parked", func() bool { return w.b.park.Waiting() == 2 })
 	cancel()
-	testkit.Eventually(w.t, patience, "one left", func() bool { return w.b.park.Waiting() == 1 })
+	testkit.Eventually(w.t, testkit.Patience, "one left", func() bool { return w.b.park.Waiting() == 1 })
 	w.one1("q", "p", `1`)
 	if got := <-stays; len(got.Entries[0].Records) != 1 {
 		t.Errorf("the one that stays got %v: the other one has only outlived it", got)

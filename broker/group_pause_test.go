@@ -92,7 +92,7 @@ func TestANamespacePollSkipsAPausedQueueAndWakesWhenItIsResumed(t *testing.T) {
 
 	got := make(chan answer, 1)
 	go func() { got <- b.do("GET", poll+"&wait=true&timeout=90000", "") }()
-	testkit.Eventually(t, patience, "the poll parks", func() bool { return b.b.park.Waiting() == 1 })
+	testkit.Eventually(t, testkit.Patience, "the poll parks", func() bool { return b.b.park.Waiting() == 1 })
 	a.setPaused("g", "resume")
 	b.wantOnly(decode[popped](t, (<-got).want(t, 200)), "paused")
 }
@@ -103,7 +103,7 @@ func TestAPauseHoldsInThePushsCommit(t *testing.T) {
 	poll := w.parks("q?batch=1")
 	serve(t, w.pool, nil).setPaused(wire.QueueModeGroup, "pause") // w does not learn of it
 	w.one("q", "a")
-	testkit.Eventually(t, patience, "the poll parks again", func() bool { return db.candidates.Load() > 0 && w.b.park.Waiting() == 1 })
+	testkit.Eventually(t, testkit.Patience, "the poll parks again", func() bool { return db.candidates.Load() > 0 && w.b.park.Waiting() == 1 })
 	if n := db.inPush.Load(); n != 1 {
 		t.Errorf("%d claims joined the push, want 1", n)
 	}

@@ -26,7 +26,7 @@ func (w *world) parks(path string) <-chan popped {
 	before := w.b.park.Waiting()
 	got := make(chan popped, 1)
 	go func() { got <- w.pop(path + "&wait=true&timeout=25000") }()
-	testkit.Eventually(w.t, patience, path+" parks", func() bool { return w.b.park.Waiting() > before })
+	testkit.Eventually(w.t, testkit.Patience, path+" parks", func() bool { return w.b.park.Waiting() > before })
 	return got
 }
 
@@ -35,7 +35,7 @@ func (w *world) receive(what string, got <-chan popped) popped {
 	select {
 	case p := <-got:
 		return p
-	case <-time.After(patience):
+	case <-time.After(testkit.Patience):
 		w.t.Fatalf("waited in vain: %s", what)
 		return popped{}
 	}
@@ -99,7 +99,7 @@ func TestASeekWakesAParkedPopAndEndsLeases(t *testing.T) {
 	case again = <-any:
 		any = pinned
 	case again = <-pinned:
-	case <-time.After(patience):
+	case <-time.After(testkit.Patience):
 		t.Fatal("no parked pop was woken")
 	}
 	if !slices.Equal(txns(again), []string{"a", "b"}) || again.Messages[0].DeliveryAttempt != 1 {
@@ -186,7 +186,7 @@ func TestAGroupIsDeletedWhileItsConsumersRun(t *testing.T) {
 		}
 		return true
 	}
-	testkit.Eventually(w.t, patience, "the first delivery", func() bool { return all(1) })
+	testkit.Eventually(w.t, testkit.Patience, "the first delivery", func() bool { return all(1) })
 	for range 5 {
 		var before [partitions]int64
 		for i := range seen {
@@ -196,7 +196,7 @@ func TestAGroupIsDeletedWhileItsConsumersRun(t *testing.T) {
 		if a["success"] != true || a["metadataDeleted"] != true {
 			t.Errorf("%v", a)
 		}
-		testkit.Eventually(w.t, patience, "everything again", func() bool {
+		testkit.Eventually(w.t, testkit.Patience, "everything again", func() bool {
 			for i := range seen {
 				if seen[i].Load() == before[i] {
 					return false
@@ -219,7 +219,7 @@ func TestParkedPopOfADeletedGroupRegistersAgain(t *testing.T) {
 	}
 	parked := w.parks("orders?consumerGroup=g")
 	w.do("DELETE", "/api/v1/consumer-groups/g/queues/orders?deleteMetadata=yes", "").want(t, 200)
-	testkit.Eventually(w.t, patience, "the group registers anew", func() bool { return strings.Contains(w.do("GET", "/api/v1/consumer-groups", "").body, `"name":"g"`) })
+	testkit.Eventually(w.t, testkit.Patience, "the group registers anew", func() bool { return strings.Contains(w.do("GET", "/api/v1/consumer-groups", "").body, `"name":"g"`) })
 	w.one("orders", "b")
 	if got := w.receive("the parked pop", parked); !slices.Equal(txns(got), []string{"b"}) {
 		t.Errorf("woken with %v, want b alone", txns(got))
@@ -248,7 +248,7 @@ func TestAQueueIsDeletedWhileItsConsumersRun(t *testing.T) {
 	if r := here.ack("completed", "held", leased.Messages...)[0]; r.Success {
 		t.Errorf("an ack in a deleted queue: %+v", r)
 	}
-	testkit.Eventually(here.t, patience, "all who wait register anew", func() bool {
+	testkit.Eventually(here.t, testkit.Patience, "all who wait register anew", func() bool {
 		var n int
 		if err := pool.QueryRow(t.Context(), "SELECT count(*) FROM queen.group_registrations WHERE queue = 'orders'").Scan(&n); err != nil {
 			t.Fatal(err)
@@ -256,7 +256,7 @@ func TestAQueueIsDeletedWhileItsConsumersRun(t *testing.T) {
 		return n == len(parked)
 	})
 	if here.b.park.Waiting() != 2 || there.b.park.Waiting() != 1 {
-		testkit.Eventually(here.t, patience, "they wait on", func() bool { return here.b.park.Waiting() == 2 && there.b.park.Waiting() == 1 })
+		testkit.Eventually(here.t, testkit.Patience, "they wait on", func() bool { return here.b.park.Waiting() == 2 && there.b.park.Waiting() == 1 })
 	}
 	if r := here.one("orders", "a"); r.Status != "queued" || *r.Offset != 0 {
 		t.Errorf("the same transaction id in the new queue: %+v", r)

@@ -22,12 +22,12 @@ func TestAHalfClosedPollDeliversOrReleases(t *testing.T) {
 	w.ack("completed", wire.QueueModeGroup, w.pop("q").Messages...)
 	for i := range 40 {
 		c := w.dialPoll(longPoll + "&leaseSeconds=600").(*net.TCPConn)
-		testkit.Eventually(w.t, patience, "parked", func() bool { return w.b.park.Waiting() == 1 })
+		testkit.Eventually(w.t, testkit.Patience, "parked", func() bool { return w.b.park.Waiting() == 1 })
 		next := w.parks("q?batch=1")
 		time.AfterFunc(time.Duration(i*i)*5*time.Microsecond, func() { _ = c.CloseWrite() }) // a failure leaves the read below waiting
 		txn := fmt.Sprint(i)
 		w.one("q", txn)
-		if err := c.SetReadDeadline(time.Now().Add(patience)); err != nil {
+		if err := c.SetReadDeadline(time.Now().Add(testkit.Patience)); err != nil {
 			t.Fatal(err)
 		}
 		res, err := http.ReadResponse(bufio.NewReader(c), nil)

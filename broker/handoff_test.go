@@ -110,7 +110,7 @@ func TestAParkedPollIsLeasedInThePushsCommit(t *testing.T) {
 		t.Errorf("ack: %+v", r)
 	}
 	w.wantOnly(w.receive("the younger poll", second), "b")
-	testkit.Eventually(w.t, patience, "memory is returned", func() bool { return w.responseBytesHeld() == 0 })
+	testkit.Eventually(w.t, testkit.Patience, "memory is returned", func() bool { return w.responseBytesHeld() == 0 })
 }
 
 func TestPollKeepsWaitingWhenItsPushStoresNothing(t *testing.T) {
@@ -127,7 +127,7 @@ func TestPollKeepsWaitingWhenItsPushStoresNothing(t *testing.T) {
 		if n := db.inPush.Swap(0); n != 1 {
 			t.Errorf("status %d: %d claims in the push, want 1", status, n)
 		}
-		testkit.Eventually(w.t, patience, "parked again, without memory", func() bool { return w.b.park.Waiting() == 1 && w.responseBytesHeld() == 0 })
+		testkit.Eventually(w.t, testkit.Patience, "parked again, without memory", func() bool { return w.b.park.Waiting() == 1 && w.responseBytesHeld() == 0 })
 	}
 	w.one("q", "a")
 	w.wantOnly(w.receive("the poll", poll), "a")
@@ -137,7 +137,7 @@ func TestAHangUpDuringThePushReleasesTheLease(t *testing.T) {
 	t.Parallel()
 	w, db := caughtUp(t)
 	defer w.dialPoll(longPoll + "&leaseSeconds=600").Close()
-	testkit.Eventually(w.t, patience, "parked", func() bool { return w.b.park.Waiting() == 1 })
+	testkit.Eventually(w.t, testkit.Patience, "parked", func() bool { return w.b.park.Waiting() == 1 })
 	partition, _ := w.b.names.Partition(DefaultTenant, "q", wire.DefaultPartition)
 	w.b.park.Expect(DefaultTenant, "q", partition.ID, func(poll any) bool {
 		db.beforePush.Store(new(func() error { poll.(*popCall).hangUp(); return nil }))
@@ -154,10 +154,10 @@ func TestADelayConfiguredWhileAPollIsParkedHolds(t *testing.T) {
 	t.Parallel()
 	w, db := caughtUp(t)
 	defer w.dialPoll(longPoll).Close()
-	testkit.Eventually(w.t, patience, "parked", func() bool { return w.b.park.Waiting() == 1 })
+	testkit.Eventually(w.t, testkit.Patience, "parked", func() bool { return w.b.park.Waiting() == 1 })
 	w.configure(`{"queue":"q","options":{"delayedProcessing":3600}}`)
 	w.one("q", "a")
-	testkit.Eventually(w.t, patience, "parked again", func() bool { return db.candidates.Load() > 0 && w.b.park.Waiting() == 1 })
+	testkit.Eventually(w.t, testkit.Patience, "parked again", func() bool { return db.candidates.Load() > 0 && w.b.park.Waiting() == 1 })
 	if n := db.inPush.Load(); n != 0 {
 		t.Errorf("%d claims in the push, want none", n)
 	}

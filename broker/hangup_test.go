@@ -34,11 +34,11 @@ func TestDisconnectedClientReceivesNothing(t *testing.T) {
 	t.Parallel()
 	w := setup(t, nil)
 	c := w.dialPoll("q?wait=true&timeout=90000") // its timeout is longer than the test waits
-	testkit.Eventually(w.t, patience, "parked", func() bool { return w.b.park.Waiting() == 1 })
+	testkit.Eventually(w.t, testkit.Patience, "parked", func() bool { return w.b.park.Waiting() == 1 })
 	if err := c.Close(); err != nil {
 		t.Fatal(err)
 	}
-	testkit.Eventually(w.t, patience, "unparked", func() bool { return w.b.park.Waiting() == 0 })
+	testkit.Eventually(w.t, testkit.Patience, "unparked", func() bool { return w.b.park.Waiting() == 0 })
 	w.one("q", "a")
 	if got := w.pop("q"); len(got.Messages) != 1 || got.Messages[0].DeliveryAttempt != 1 {
 		t.Errorf("the message went to a client that had gone: %+v", got)
@@ -51,7 +51,7 @@ func TestDisconnectingClientsLoseNoMessages(t *testing.T) {
 	w := setup(t, nil)
 	for i := range 40 {
 		c := w.dialPoll("q?wait=true&timeout=90000")
-		testkit.Eventually(w.t, patience, "parked", func() bool { return w.b.park.Waiting() == 1 })
+		testkit.Eventually(w.t, testkit.Patience, "parked", func() bool { return w.b.park.Waiting() == 1 })
 		var wg sync.WaitGroup
 		wg.Go(func() { w.one("q", fmt.Sprint(i)) })
 		wg.Go(func() {
@@ -60,7 +60,7 @@ func TestDisconnectingClientsLoseNoMessages(t *testing.T) {
 			}
 		})
 		wg.Wait()
-		testkit.Eventually(w.t, patience, "unparked", func() bool { return w.b.park.Waiting() == 0 })
+		testkit.Eventually(w.t, testkit.Patience, "unparked", func() bool { return w.b.park.Waiting() == 0 })
 		// The response may have been sent before the hang-up was noticed. Then the client holds the lease.
 		leased := func() bool {
 			var n int
@@ -69,7 +69,7 @@ func TestDisconnectingClientsLoseNoMessages(t *testing.T) {
 			}
 			return n > 0
 		}
-		testkit.Eventually(w.t, patience, "settled", func() bool { return w.b.metrics.inFlight.Load() == 0 })
+		testkit.Eventually(w.t, testkit.Patience, "settled", func() bool { return w.b.metrics.inFlight.Load() == 0 })
 		if leased() {
 			w.do("DELETE", "/api/v1/resources/queues/q", "").want(t, 200)
 			continue
@@ -91,14 +91,14 @@ func TestManyDisconnectedPollsLeakNothing(t *testing.T) {
 	for i := range conns {
 		conns[i] = w.dialPoll(fmt.Sprintf("q%d?wait=true&timeout=60000", i%50))
 	}
-	testkit.Eventually(w.t, patience, "all parked", func() bool { return w.b.park.Waiting() == crowd })
+	testkit.Eventually(w.t, testkit.Patience, "all parked", func() bool { return w.b.park.Waiting() == crowd })
 	for _, c := range conns {
 		if err := c.Close(); err != nil {
 			t.Fatal(err)
 		}
 	}
-	testkit.Eventually(w.t, patience, "all unparked", func() bool { return w.b.park.Waiting() == 0 })
-	testkit.Eventually(w.t, patience, "all goroutines gone", func() bool {
+	testkit.Eventually(w.t, testkit.Patience, "all unparked", func() bool { return w.b.park.Waiting() == 0 })
+	testkit.Eventually(w.t, testkit.Patience, "all goroutines gone", func() bool {
 		return runtime.NumGoroutine() <= idle+20
 	})
 }

@@ -37,7 +37,7 @@ func pair(t *testing.T) (a, b *world) {
 		both[i] = serveWith(t, pool, Deps{Store: store.New(pool), Mesh: m}, nil)
 	}
 	for _, w := range both {
-		testkit.Eventually(w.t, patience, "the other broker", func() bool { s := w.b.deps.Mesh.Stats(); return s.Out == 1 && s.In == 1 })
+		testkit.Eventually(w.t, testkit.Patience, "the other broker", func() bool { s := w.b.deps.Mesh.Stats(); return s.Out == 1 && s.In == 1 })
 	}
 	return both[0], both[1]
 }
@@ -124,7 +124,7 @@ func TestASwitchIsObeyedByTheOtherBroker(t *testing.T) {
 	a.one("q", "m1")
 	b.one("q", "m2") // b's feed listens from now on
 	a.do("POST", "/api/v1/system/maintenance", `{"enabled":true}`).want(t, 200)
-	testkit.Eventually(b.t, patience, "closed pushes", func() bool { return b.b.switches.PushesStopped() })
+	testkit.Eventually(b.t, testkit.Patience, "closed pushes", func() bool { return b.b.switches.PushesStopped() })
 	a.do("POST", "/api/v1/system/maintenance", `{"enabled":false}`).want(t, 200)
-	testkit.Eventually(b.t, patience, "open pushes", func() bool { return !b.b.switches.PushesStopped() })
+	testkit.Eventually(b.t, testkit.Patience, "open pushes", func() bool { return !b.b.switches.PushesStopped() })
 }

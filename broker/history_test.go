@@ -142,7 +142,7 @@ func TestIdleQueuesWriteNothing(t *testing.T) {
 		t.Fatalf("%d rows", before)
 	}
 	poll := w.dialPoll("q3?wait=true&timeout=90000")
-	testkit.Eventually(w.t, patience, "parked", func() bool { return w.b.park.Waiting() == 1 })
+	testkit.Eventually(w.t, testkit.Patience, "parked", func() bool { return w.b.park.Waiting() == 1 })
 	w.minute() // the gauge has changed
 	w.minute() // and has not
 	if got := w.rows("queue_metrics"); got != before+1 {
@@ -151,7 +151,7 @@ func TestIdleQueuesWriteNothing(t *testing.T) {
 	if err := poll.Close(); err != nil {
 		t.Fatal(err)
 	}
-	testkit.Eventually(w.t, patience, "all 41 requests have ended", func() bool { return w.b.park.Waiting() == 0 && w.b.metrics.work.Requests.Load() == 41 })
+	testkit.Eventually(w.t, testkit.Patience, "all 41 requests have ended", func() bool { return w.b.park.Waiting() == 0 && w.b.metrics.work.Requests.Load() == 41 })
 	w.minute() // the gauge is back at 0
 	if got := w.rows("queue_metrics"); got != before+2 {
 		t.Errorf("%d rows, want two more than %d", got, before)

@@ -20,7 +20,7 @@ func TestRetentionRunsInTheBroker(t *testing.T) {
 		UPDATE queen.log_partitions SET oldest_live_at = s.created_at FROM s`); err != nil {
 		t.Fatal(err)
 	}
-	testkit.Eventually(w.t, patience, "the old message is gone", func() bool {
+	testkit.Eventually(w.t, testkit.Patience, "the old message is gone", func() bool {
 		return strings.Contains(w.do("GET", "/api/v1/resources/queues/orders", "").want(t, 200).body, `"total":1`)
 	})
 	if got := w.pop("orders?batch=10&subscriptionMode=all&consumerGroup=g"); len(got.Messages) != 1 || got.Messages[0].TransactionID != "new" {
@@ -52,7 +52,7 @@ func TestRetentionRunsInTheBroker(t *testing.T) {
 		t.Error(a.body)
 	}
 	// The janitor counts a step after its commit and the pause that follows it.
-	testkit.Eventually(t, patience, "the janitor's counter is served", func() bool {
+	testkit.Eventually(t, testkit.Patience, "the janitor's counter is served", func() bool {
 		return strings.Contains(w.do("GET", "/metrics/prometheus", "").body, `queengate_janitor_messages_total{rule="retention"} 1`+"\n")
 	})
 }

@@ -302,7 +302,7 @@ func (w *world) dial() net.Conn {
 		w.t.Fatal(err)
 	}
 	w.t.Cleanup(func() { _ = c.Close() })
-	if err := c.SetDeadline(time.Now().Add(patience)); err != nil {
+	if err := c.SetDeadline(time.Now().Add(testkit.Patience)); err != nil {
 		w.t.Fatal(err)
 	}
 	return c
@@ -485,20 +485,20 @@ func TestJWKSKeyRotation(t *testing.T) {
 		t.Errorf("without keys and credential: %d", got.status)
 	}
 	serving.Store("a")
-	testkit.Eventually(w.t, patience, "the first set", func() bool { return list(a).status == 200 })
+	testkit.Eventually(w.t, testkit.Patience, "the first set", func() bool { return list(a).status == 200 })
 	if got := list(b); got.status != 401 || errorOf(t, got).Error != "Unknown key ID" {
 		t.Errorf("a key that is not there yet: %d %s", got.status, got.body)
 	}
 	serving.Store("a b")
-	testkit.Eventually(w.t, patience, "both keys", func() bool { return list(b).status == 200 })
+	testkit.Eventually(w.t, testkit.Patience, "both keys", func() bool { return list(b).status == 200 })
 	list(a).want(t, 200)
 	serving.Store("")
 	failures := remote.Stats().Failures
-	testkit.Eventually(w.t, patience, "an outage", func() bool { return remote.Stats().Failures > failures })
+	testkit.Eventually(w.t, testkit.Patience, "an outage", func() bool { return remote.Stats().Failures > failures })
 	list(a).want(t, 200)
 	list(b).want(t, 200)
 	serving.Store("b")
-	testkit.Eventually(w.t, patience, "the end of the first key", func() bool { return list(a).status == 401 })
+	testkit.Eventually(w.t, testkit.Patience, "the end of the first key", func() bool { return list(a).status == 401 })
 	list(b).want(t, 200)
 	page := w.do("GET", "/metrics/prometheus", "").want(t, 200).body
 	for _, name := range []string{"queengate_broker_jwks_keys 1", "queengate_broker_jwks_fetches_total", "queengate_broker_jwks_failures_total"} {

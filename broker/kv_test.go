@@ -17,7 +17,7 @@ func TestExpiredKeysAreListedUntilTheSweep(t *testing.T) {
 	list := func() string {
 		return w.do("POST", "/api/v1/resources/kv/list", `{"namespace":"n","includeExpired":true}`).want(t, 200).body
 	}
-	testkit.Eventually(w.t, patience, "the key expires", func() bool { return strings.Contains(list(), `"expired":true`) })
+	testkit.Eventually(w.t, testkit.Patience, "the key expires", func() bool { return strings.Contains(list(), `"expired":true`) })
 	if err := w.b.kv.Sweep(t.Context()); err != nil {
 		t.Fatal(err)
 	}

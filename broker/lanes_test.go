@@ -38,7 +38,7 @@ func TestTheDefaultPoolRunsFourStatementsOfEachKindAtOnce(t *testing.T) {
 		for i := range partitions {
 			wg.Go(func() { call(i) })
 			if n := i + 1; n%lanes.MinPartitions == 0 {
-				testkit.Eventually(t, patience, kind+" calls wait and open a lane", func() bool {
+				testkit.Eventually(t, testkit.Patience, kind+" calls wait and open a lane", func() bool {
 					return pending() == n && len(db.seen()) >= min(n/lanes.MinPartitions, want)
 				})
 			}

@@ -37,7 +37,7 @@ func TestDrainEndsParkedPollsAndFinishesTheRest(t *testing.T) {
 			}
 		})
 	}
-	testkit.Eventually(w.t, patience, "parked", func() bool { return w.b.park.Waiting() == 20 })
+	testkit.Eventually(w.t, testkit.Patience, "parked", func() bool { return w.b.park.Waiting() == 20 })
 	w.stop()
 	wg.Wait()
 	if _, err := w.try("GET", "/livez", ""); err == nil {
@@ -97,7 +97,7 @@ func TestReadinessFailsBeforeTheDrain(t *testing.T) {
 	}
 	done := make(chan struct{})
 	go func() { w.stop(); close(done) }()
-	testkit.Eventually(w.t, patience, "red", func() bool { return w.do("GET", "/readyz", "").status == 503 })
+	testkit.Eventually(w.t, testkit.Patience, "red", func() bool { return w.do("GET", "/readyz", "").status == 503 })
 	if _, err := w.b.Serving(t.Context()); err == nil {
 		t.Error("the process of a draining broker is ready")
 	}
@@ -149,7 +149,7 @@ func TestStartAndStop(t *testing.T) {
 			if err != nil {
 				t.Fatalf("run %d: %v", i, err)
 			}
-		case <-time.After(patience):
+		case <-time.After(testkit.Patience):
 			t.Fatalf("run %d does not stop", i)
 		}
 		if err := b.Run(ctx); err == nil {
@@ -157,7 +157,7 @@ func TestStartAndStop(t *testing.T) {
 		}
 	}
 	http.DefaultClient.CloseIdleConnections()
-	for deadline := time.Now().Add(patience); runtime.NumGoroutine() > before+5; runtime.Gosched() {
+	for deadline := time.Now().Add(testkit.Patience); runtime.NumGoroutine() > before+5; runtime.Gosched() {
 		if time.Now().After(deadline) {
 			buf := make([]byte, 1<<20)
 			t.Fatalf("%d goroutines, %d before:\n%s", runtime.NumGoroutine(), before, buf[:runtime.Stack(buf, true)])
@@ -180,7 +180,7 @@ func TestTheSocketIsServedBesideThePort(t *testing.T) {
 		t.Fatal(err)
 	}
 	w := serveWith(t, pool, Deps{Store: store.New(pool), Socket: socket}, nil)
-	local := http.Client{Timeout: patience, Transport: &http.Transport{DialContext: func(context.Context, string, string) (net.Conn, error) {
+	local := http.Client{Timeout: testkit.Patience, Transport: &http.Transport{DialContext: func(context.Context, string, string) (net.Conn, error) {
 		return net.Dial("unix", path)
 	}}}
 	w.one("q", "a")

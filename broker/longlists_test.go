@@ -34,5 +34,5 @@ func TestListsThatDoNotFitInMemoryArriveWhole(t *testing.T) {
 			t.Errorf("%s lists %d partitions in %d bytes: %.200s", path, n, len(body), body)
 		}
 	}
-	testkit.Eventually(t, patience, "the budget is released", func() bool { return w.responseBytesHeld() == 0 })
+	testkit.Eventually(t, testkit.Patience, "the budget is released", func() bool { return w.responseBytesHeld() == 0 })
 }

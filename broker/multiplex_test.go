@@ -12,6 +12,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/queengate/queengate/internal/multiplex"
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -22,7 +23,7 @@ func exchangeOn(t *testing.T, c net.Conn, method, path, body string, headers ...
 	for i := 0; i < len(headers); i += 2 {
 		req.Header.Set(headers[i], headers[i+1])
 	}
-	c.SetDeadline(time.Now().Add(patience))
+	c.SetDeadline(time.Now().Add(testkit.Patience))
 	defer c.SetDeadline(time.Time{})
 	if err := req.Write(c); err != nil {
 		t.Fatal(err)

@@ -89,7 +89,7 @@ func TestTheNextBatchIsLeasedInTheAcksCommit(t *testing.T) {
 			waiting := w.parks("q?batch=1")
 			w.next(settle(w, a3, nextOne))
 			w.wantOnly(w.receive("the poll", waiting), "a4")
-			testkit.Eventually(t, patience, "memory is returned", func() bool { return w.responseBytesHeld() == 0 })
+			testkit.Eventually(t, testkit.Patience, "memory is returned", func() bool { return w.responseBytesHeld() == 0 })
 		})
 	}
 }
@@ -135,7 +135,7 @@ func TestAnAckWaitsForTheNextBatch(t *testing.T) {
 	wait := func(way string, end func()) answer {
 		got := make(chan answer, 1)
 		go func() { got <- settleWays[way](w, m, nextOne+"&wait=true&timeout=90000") }()
-		testkit.Eventually(t, patience, "the request parks", func() bool {
+		testkit.Eventually(t, testkit.Patience, "the request parks", func() bool {
 			return w.b.park.Waiting() == 1 && (runtime.GOOS != "linux" || w.b.detached.Load() == 1)
 		})
 		end()
@@ -170,7 +170,7 @@ func TestAGatewayGetsTheResultBeforeTheWait(t *testing.T) {
 		in := bufio.NewReader(c)
 		read := func() *fasthttp.Response {
 			var r fasthttp.Response
-			if err := errors.Join(c.SetDeadline(time.Now().Add(patience)), r.Read(in)); err != nil {
+			if err := errors.Join(c.SetDeadline(time.Now().Add(testkit.Patience)), r.Read(in)); err != nil {
 				t.Fatal(err)
 			}
 			return &r
@@ -186,7 +186,7 @@ func TestAGatewayGetsTheResultBeforeTheWait(t *testing.T) {
 			}
 			t.Fatalf("no poll follows:\n%s", first)
 		}
-		testkit.Eventually(t, patience, "the pop parks", func() bool { return w.b.park.Waiting() == 1 })
+		testkit.Eventually(t, testkit.Patience, "the pop parks", func() bool { return w.b.park.Waiting() == 1 })
 		return c, read
 	}
 
@@ -201,7 +201,7 @@ func TestAGatewayGetsTheResultBeforeTheWait(t *testing.T) {
 
 	c, _ := ack(got.Messages[0])
 	c.Close()
-	testkit.Eventually(t, patience, "the hang-up", func() bool { return w.b.park.Waiting() == 0 && w.b.metrics.inFlight.Load() == 0 })
+	testkit.Eventually(t, testkit.Patience, "the hang-up", func() bool { return w.b.park.Waiting() == 0 && w.b.metrics.inFlight.Load() == 0 })
 	push("c")
 
 	_, read = ack(w.pop("q", headers...).Messages[0])

@@ -116,7 +116,7 @@ func TestLostAutoAckClaimReportsUnknownOutcome(t *testing.T) {
 		t.Errorf("the pop that lost its messages says %d %s", a.status, a.body)
 	}
 	cable.lose(false, 0)
-	testkit.Eventually(w.t, patience, "the database is available again", func() bool { return w.do("GET", "/health", "").status == 200 })
+	testkit.Eventually(w.t, testkit.Patience, "the database is available again", func() bool { return w.do("GET", "/health", "").status == 200 })
 	w.one("q", "third")
 	if got := w.pop("q?autoAck=true&wait=true&timeout=20000"); len(got.Messages) != 1 || got.Messages[0].TransactionID != "third" {
 		t.Errorf("delivered %+v: want what comes behind the lost one", got)
@@ -142,7 +142,7 @@ func TestLostAckResponseReportsUnknownOutcome(t *testing.T) {
 		a := other.do("POST", "/api/v1/ack", fmt.Sprintf(`{"transactionId":%q,"partitionId":%q,"leaseId":%q,"status":"dlq","error":"x"}`,
 			id, got.Messages[0].PartitionID, got.LeaseID))
 		cable.lose(false, 0)
-		testkit.Eventually(w.t, patience, "the database is available again", func() bool {
+		testkit.Eventually(w.t, testkit.Patience, "the database is available again", func() bool {
 			return w.do("GET", "/health", "").status == 200 && other.do("GET", "/health", "").status == 200
 		})
 		dead := strings.Contains(w.do("GET", "/api/v1/dlq?queue=q", "").want(t, 200).body, `"transactionId":"`+id+`"`)
@@ -153,7 +153,7 @@ func TestLostAckResponseReportsUnknownOutcome(t *testing.T) {
 			lost++
 		}
 		if !dead { // clear the way for the next message
-			testkit.Eventually(w.t, patience, "the message is done", func() bool {
+			testkit.Eventually(w.t, testkit.Patience, "the message is done", func() bool {
 				a := w.do("POST", "/api/v1/ack", fmt.Sprintf(`{"transactionId":%q,"partitionId":%q,"leaseId":%q}`, id, got.Messages[0].PartitionID, got.LeaseID))
 				return a.status == 200 && strings.Contains(a.body, `"success":true`)
 			})
@@ -168,12 +168,12 @@ func TestOutageIsReportedAndSurvived(t *testing.T) {
 	t.Parallel()
 	pool, cable := plug(t)
 	w := serve(t, pool, nil)
-	w.client.Timeout = 4 * patience // of the polls, which end by themselves after all that the test waits for
+	w.client.Timeout = 4 * testkit.Patience // of the polls, which end by themselves after all that the test waits for
 	w.one("q", "before")
 	leased := w.pop("q")
 	parked := make(chan popped, 2)
 	go func() { parked <- w.pop("q?wait=true&timeout=90000&consumerGroup=known") }()
-	testkit.Eventually(w.t, patience, "parked", func() bool { return w.b.park.Waiting() == 1 })
+	testkit.Eventually(w.t, testkit.Patience, "parked", func() bool { return w.b.park.Waiting() == 1 })
 	cable.pull()
 
 	for name, a := range map[string]answer{
@@ -191,14 +191,14 @@ func TestOutageIsReportedAndSurvived(t *testing.T) {
 	if a := w.do("GET", "/api/v1/pop/queue/held?wait=true&timeout=1500", ""); a.status != 204 {
 		t.Errorf("a waiting pop is not held: %d %s", a.status, a.body)
 	}
-	testkit.Eventually(w.t, patience, "unhealthy", func() bool { return w.do("GET", "/health", "").status == 503 })
+	testkit.Eventually(w.t, testkit.Patience, "unhealthy", func() bool { return w.do("GET", "/health", "").status == 503 })
 	w.do("GET", "/livez", "").want(t, 200)
-	testkit.Eventually(w.t, patience, "an empty pop says that it may be behind", func() bool { return w.do("GET", "/api/v1/pop/queue/q", "").status == 503 })
+	testkit.Eventually(w.t, testkit.Patience, "an empty pop says that it may be behind", func() bool { return w.do("GET", "/api/v1/pop/queue/q", "").status == 503 })
 	go func() { parked <- w.pop("q?wait=true&timeout=90000&consumerGroup=fresh&subscriptionMode=all") }()
-	testkit.Eventually(w.t, patience, "both held", func() bool { return w.b.park.Waiting() == 2 })
+	testkit.Eventually(w.t, testkit.Patience, "both held", func() bool { return w.b.park.Waiting() == 2 })
 
 	cable.plugIn()
-	testkit.Eventually(w.t, patience, "pushes are taken", func() bool {
+	testkit.Eventually(w.t, testkit.Patience, "pushes are taken", func() bool {
 		a := w.do("POST", "/api/v1/push", `{"items":[{"queue":"q","transactionId":"after","payload":1}]}`)
 		return a.status == 201
 	})
@@ -208,12 +208,12 @@ func TestOutageIsReportedAndSurvived(t *testing.T) {
 			if len(got.Messages) == 0 {
 				t.Errorf("a poll that was held got nothing")
 			}
-		case <-time.After(patience):
+		case <-time.After(testkit.Patience):
 			t.Fatal("a poll that was held never came back")
 		}
 	}
 	if r := w.ack("completed", "", leased.Messages...)[0]; !r.Success {
 		t.Errorf("ack of a lease from before: %+v", r)
 	}
-	testkit.Eventually(w.t, patience, "healthy", func() bool { return w.do("GET", "/health", "").status == 200 })
+	testkit.Eventually(w.t, testkit.Patience, "healthy", func() bool { return w.do("GET", "/health", "").status == 200 })
 }

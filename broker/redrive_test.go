@@ -44,7 +44,7 @@ func (w *world) redriveState(id string) redriveState {
 // ended waits for a redrive.
 func (w *world) ended(id string) (r redriveState) {
 	w.t.Helper()
-	testkit.Eventually(w.t, patience, "the redrive ends", func() bool {
+	testkit.Eventually(w.t, testkit.Patience, "the redrive ends", func() bool {
 		r = w.redriveState(id)
 		return r.State != "running"
 	})
@@ -222,7 +222,7 @@ func TestAStoppedBrokerHandsItsRedriveOver(t *testing.T) {
 	other := serve(t, w.pool, nil)
 	w.bulk("q", "p", 300)
 	id := w.redrive(`{"queue":"q","rate":5}`).ID // it would take a minute
-	testkit.Eventually(w.t, patience, "it runs", func() bool { return w.redriveState(id).Progress.Moved > 0 })
+	testkit.Eventually(w.t, testkit.Patience, "it runs", func() bool { return w.redriveState(id).Progress.Moved > 0 })
 	w.stop()
 	if p := other.redriveState(id).Progress; p.Done || p.Moved == 300 {
 		t.Fatalf("it was over before the stop: %+v", p)
@@ -244,12 +244,12 @@ func TestACancelledRedriveStops(t *testing.T) {
 	w := setup(t, nil)
 	w.bulk("q", "p", 100)
 	id := w.redrive(`{"queue":"q","rate":1}`).ID // it would take longer than a test waits for anything
-	testkit.Eventually(w.t, patience, "it runs", func() bool { return w.redriveState(id).Progress.Moved > 0 })
+	testkit.Eventually(w.t, testkit.Patience, "it runs", func() bool { return w.redriveState(id).Progress.Moved > 0 })
 	r := decode[redriveState](t, w.do("DELETE", "/api/v1/dlq/redrive/"+id, "").want(t, 200))
 	if r.State != "cancelled" || !r.Progress.Cancelled || r.Progress.Done || r.Progress.Remaining != 100-r.Progress.Moved {
 		t.Errorf("%+v", r)
 	}
-	testkit.Eventually(w.t, patience, "the run ends", func() bool { return w.b.deadLetters.Redrives.Count() == 0 })
+	testkit.Eventually(w.t, testkit.Patience, "the run ends", func() bool { return w.b.deadLetters.Redrives.Count() == 0 })
 	if n := w.letters("limit=1000").Total; n != 100-r.Progress.Moved {
 		t.Errorf("%d letters after %d moves", n, r.Progress.Moved)
 	}
@@ -435,7 +435,7 @@ func TestAQueueIsDeletedUnderItsRedrive(t *testing.T) {
 	w := setup(t, nil)
 	w.bulk("q", "p", 200)
 	id := w.redrive(`{"queue":"q","rate":10}`).ID // it looks five seconds ahead, and would take twenty
-	testkit.Eventually(w.t, patience, "it runs", func() bool { return w.redriveState(id).Progress.Moved > 0 })
+	testkit.Eventually(w.t, testkit.Patience, "it runs", func() bool { return w.redriveState(id).Progress.Moved > 0 })
 	w.do("DELETE", "/api/v1/resources/queues/q", "").want(t, 200)
 	r := w.ended(id)
 	if p := r.Progress; r.State != "done" || p.Moved+p.Gone != 200 || p.Gone == 0 || p.Failed != 0 {
@@ -476,7 +476,7 @@ func TestConcurrentDeadLetterOperations(t *testing.T) {
 			wg.Go(func() { hand(other, "DELETE", "/api/v1/resources/queues/q", "") })
 		}
 		wg.Wait()
-		testkit.Eventually(w.t, patience, "the redrives end", func() bool {
+		testkit.Eventually(w.t, testkit.Patience, "the redrives end", func() bool {
 			var running int
 			err := w.pool.QueryRow(t.Context(), "SELECT count(*) FROM queen.redrives WHERE state = 'running'").Scan(&running)
 			return err == nil && running == 0
@@ -499,7 +499,7 @@ func TestMaintenancePausesARedrive(t *testing.T) {
 	w := setup(t, nil)
 	w.bulk("q", "p", 160) // four seconds' worth: it is paused long before its end
 	id := w.redrive(`{"queue":"q","rate":40}`).ID
-	testkit.Eventually(w.t, patience, "it runs", func() bool { return w.redriveState(id).Progress.Moved > 0 })
+	testkit.Eventually(w.t, testkit.Patience, "it runs", func() bool { return w.redriveState(id).Progress.Moved > 0 })
 	w.do("POST", "/api/v1/system/maintenance", `{"enabled":true}`).want(t, 200)
 	w.do("POST", "/api/v1/dlq/redrive", `{"queue":"q"}`).want(t, 503)
 	at := w.redriveState(id).Progress.Moved

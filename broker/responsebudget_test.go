@@ -58,7 +58,7 @@ func TestPayloadRoutesShareTheResponseBudgetByTenant(t *testing.T) {
 		w.b.resources.Responses.Resize(tenant, 32<<20, 0)
 	}
 	readAll(200) // so the refused pops neither leased nor consumed
-	testkit.Eventually(w.t, patience, "the budget is released", func() bool { return w.responseBytesHeld() == 0 })
+	testkit.Eventually(w.t, testkit.Patience, "the budget is released", func() bool { return w.responseBytesHeld() == 0 })
 }
 
 func TestStalledReaderHoldsItsBudgetUntilItHangsUp(t *testing.T) {
@@ -79,7 +79,7 @@ func TestStalledReaderHoldsItsBudgetUntilItHangsUp(t *testing.T) {
 		t.Errorf("%d bytes held for a payload of %d", held, size)
 	}
 	conn.Close()
-	testkit.Eventually(w.t, patience, "the budget is released", func() bool { return w.responseBytesHeld() == 0 })
+	testkit.Eventually(w.t, testkit.Patience, "the budget is released", func() bool { return w.responseBytesHeld() == 0 })
 }
 
 func TestLongListsShareTheResponseBudget(t *testing.T) {
@@ -107,7 +107,7 @@ func TestLongListsShareTheResponseBudget(t *testing.T) {
 	for _, path := range lists {
 		w.do("GET", "/api/v1/"+path, "", busy...).want(t, 200)
 	}
-	testkit.Eventually(w.t, patience, "the budget is released", func() bool { return w.responseBytesHeld() == 0 })
+	testkit.Eventually(w.t, testkit.Patience, "the budget is released", func() bool { return w.responseBytesHeld() == 0 })
 }
 
 // Not parallel, and in a new database: the list must be read within httpapi.DBTimeout, also with the race detector.
@@ -126,7 +126,7 @@ func TestLongListWaitsForMemoryAndHoldsItUntilItIsRead(t *testing.T) {
 	}
 	defer conn.Close()
 	fmt.Fprint(conn, "GET /api/v1/status/queues/q HTTP/1.1\r\nHost: broker\r\n\r\n")
-	testkit.Eventually(w.t, patience, "the list waits", func() bool { return w.b.resources.Responses.Stats().Waiting == 1 })
+	testkit.Eventually(w.t, testkit.Patience, "the list waits", func() bool { return w.b.resources.Responses.Stats().Waiting == 1 })
 	for range 4 {
 		w.b.resources.Responses.Resize(hog, 32<<20, 0)
 	}
@@ -142,5 +142,5 @@ func TestLongListWaitsForMemoryAndHoldsItUntilItIsRead(t *testing.T) {
 	if _, err := io.Copy(io.Discard, res.Body); err != nil {
 		t.Fatal(err)
 	}
-	testkit.Eventually(w.t, patience, "the budget is released", func() bool { return w.responseBytesHeld() == 0 })
+	testkit.Eventually(w.t, testkit.Patience, "the budget is released", func() bool { return w.responseBytesHeld() == 0 })
 }

@@ -69,7 +69,7 @@ func TestATenantsSlowRequestsUseOneConnectionAndDelayNobodyElse(t *testing.T) {
 				}
 			})
 		}
-		testkit.Eventually(w.t, patience, "one runs and the others wait", func() bool {
+		testkit.Eventually(w.t, testkit.Patience, "one runs and the others wait", func() bool {
 			return w.lockWaits() == 1 && w.b.resources.Requests.Stats().Waiting == n-1
 		})
 	}
@@ -121,7 +121,7 @@ func TestEveryTenantRouteWaitsForItsTurn(t *testing.T) {
 			}
 		})
 		waiting++
-		testkit.Eventually(w.t, patience, r.Name()+" waits", func() bool { return w.b.resources.Requests.Stats().Waiting == waiting })
+		testkit.Eventually(w.t, testkit.Patience, r.Name()+" waits", func() bool { return w.b.resources.Requests.Stats().Waiting == waiting })
 	}
 	for _, turn := range held {
 		turn.End()
@@ -144,7 +144,7 @@ func TestAPollThatGetsNoTurnKeepsWaiting(t *testing.T) {
 			t.Errorf("%d %s, %v", a.status, a.body, err)
 		}
 	})
-	testkit.Eventually(t, patience, "the poll's turn to time out", func() bool { return w.b.connections.Stats().Refused > refused })
+	testkit.Eventually(t, testkit.Patience, "the poll's turn to time out", func() bool { return w.b.connections.Stats().Refused > refused })
 	for _, turn := range held {
 		turn.End()
 	}
@@ -205,7 +205,7 @@ func TestAWaitingFetchHoldsNoTurnAndRereadsOnlyWhatChanged(t *testing.T) {
 				t.Fatalf("step %d reads %q, want %q", i, got, step.reads)
 			}
 		}
-		testkit.Eventually(w.t, patience, "parked", func() bool { return w.b.park.Waiting() == 1 })
+		testkit.Eventually(w.t, testkit.Patience, "parked", func() bool { return w.b.park.Waiting() == 1 })
 		if got := w.b.resources.Requests.Stats().Free; got != free {
 			t.Errorf("step %d: %d of %d turns are free", i, got, free)
 		}

@@ -46,7 +46,7 @@ func setupWithSpool(t testing.TB, change func(*Config)) (*world, *cable, string)
 
 func (w *world) drained() {
 	w.t.Helper()
-	testkit.Eventually(w.t, patience, "an empty spool", func() bool { return w.b.deps.Spool.Empty() && w.b.spool.Messages() == 0 })
+	testkit.Eventually(w.t, testkit.Patience, "an empty spool", func() bool { return w.b.deps.Spool.Empty() && w.b.spool.Messages() == 0 })
 }
 
 func (w *world) buffered(body string) {
@@ -89,7 +89,7 @@ func TestPushesOfAnOutageAreStoredInOrderAfterIt(t *testing.T) {
 	}
 	cable.plugIn()
 	w.drained()
-	testkit.Eventually(w.t, patience, "direct pushes", func() bool { return w.push(items(item("q", "a", "last")))[0].Status != "buffered" })
+	testkit.Eventually(w.t, testkit.Patience, "direct pushes", func() bool { return w.push(items(item("q", "a", "last")))[0].Status != "buffered" })
 	if d := cmp.Diff([]string{"1", "2", "3", "4", "last"}, w.all("q", "a")); d != "" {
 		t.Error(d)
 	}
@@ -174,7 +174,7 @@ func TestTheEndOfMaintenanceReachesAnIdleSpool(t *testing.T) {
 		t.Fatal(err)
 	}
 	w = serveWith(t, pool, Deps{Store: store.New(pool), Spool: openSpool(t, spool.Config{Dir: dir})}, nil)
-	testkit.Eventually(w.t, patience, "the switch to be known", w.b.switches.Loaded)
+	testkit.Eventually(w.t, testkit.Patience, "the switch to be known", w.b.switches.Loaded)
 	other.do("POST", "/api/v1/system/maintenance", `{"enabled":false}`).want(t, 200)
 	w.drained()
 	if d := cmp.Diff([]string{"1"}, other.all("q", "a")); d != "" {
@@ -257,7 +257,7 @@ func TestAnUnknownOutcomeIsNeitherLostNorStoredTwice(t *testing.T) {
 			w.buffered(items(item("q", "a", "2"), item("q", "a", "3")))
 			w.drained()
 			db.lost.Store(1)
-			testkit.Eventually(w.t, patience, "direct pushes", func() bool { return !w.b.spool.Outage() })
+			testkit.Eventually(w.t, testkit.Patience, "direct pushes", func() bool { return !w.b.spool.Outage() })
 			w.buffered(items(item("q", "a", "4")))
 			w.drained()
 			want := []string{"1", "2", "3", "4"}
@@ -285,7 +285,7 @@ func TestAKillInTheDrainStoresNothingTwice(t *testing.T) {
 	w.buffered(items(item("q", "a", "1"), item("q", "b", "2"), item("q", "a", "3")))
 	db.lost.Store(1_000_000) // loses every response of the drain, as if the process had died first
 	w.do("POST", "/api/v1/system/maintenance", `{"enabled":false}`).want(t, 200)
-	testkit.Eventually(w.t, patience, "a drain that was stored", func() bool { return db.lost.Load() < 1_000_000 })
+	testkit.Eventually(w.t, testkit.Patience, "a drain that was stored", func() bool { return db.lost.Load() < 1_000_000 })
 	if n := disk.Stats().Settled; n != 0 {
 		t.Fatalf("%d messages left the spool before the database confirmed them", n)
 	}
@@ -325,7 +325,7 @@ func TestBadSpoolRecordsAreQuarantined(t *testing.T) {
 	put(spooling.Record{Accepted: time.Now(), Sealed: true, Tenant: DefaultTenant, Pair: at, TransactionID: "sealed", Payload: []byte(`?`)})
 	put(spooling.Record{Accepted: time.Now().Add(-2 * time.Hour), Tenant: DefaultTenant, Pair: at, TransactionID: "late", Payload: []byte(`1`)})
 	w := serveWith(t, pool, Deps{Store: store.New(pool), Spool: disk}, nil)
-	testkit.Eventually(w.t, patience, "an empty spool", disk.Empty)
+	testkit.Eventually(w.t, testkit.Patience, "an empty spool", disk.Empty)
 	if d := cmp.Diff([]string{"good", "late"}, w.all("q", "a")); d != "" {
 		t.Error(d)
 	}
@@ -434,7 +434,7 @@ func TestPushesDoNotWaitForAHungDatabase(t *testing.T) {
 		t.Errorf("the push in flight: %s, want queued", r.Status)
 	}
 	w.drained()
-	testkit.Eventually(w.t, patience, "the feed is read again", func() bool { return !w.b.feed.Failing() })
+	testkit.Eventually(w.t, testkit.Patience, "the feed is read again", func() bool { return !w.b.feed.Failing() })
 	if got := w.all("q", "Default"); len(got) != 4 || got[0] != "first" || got[1] != "flying" {
 		t.Errorf("stored %v", got)
 	}

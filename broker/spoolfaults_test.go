@@ -47,7 +47,7 @@ func TestReadOnlyDatabaseIsAnOutage(t *testing.T) {
 	server.Set("default_transaction_read_only", "on")
 	w.buffered(items(item("q", "a", "2")))
 	w.do("GET", "/api/v1/pop/queue/q", "").want(t, 503)
-	testkit.Eventually(w.t, patience, "not ready", func() bool { return w.do("GET", "/readyz", "").status == 503 })
+	testkit.Eventually(w.t, testkit.Patience, "not ready", func() bool { return w.do("GET", "/readyz", "").status == 503 })
 
 	server.Stop()
 	w.buffered(items(item("q", "a", "3"), item("new", "a", "4")))
@@ -57,7 +57,7 @@ func TestReadOnlyDatabaseIsAnOutage(t *testing.T) {
 	}
 	server.Set("default_transaction_read_only", "off")
 	w.drained()
-	testkit.Eventually(w.t, patience, "recovery", func() bool { return !w.b.databaseLost() })
+	testkit.Eventually(w.t, testkit.Patience, "recovery", func() bool { return !w.b.databaseLost() })
 	w.wantStored("q", "a", "1", "2", "3")
 	w.wantStored("new", "a", "4")
 }
@@ -80,7 +80,7 @@ func TestDatabaseErrorsKeepMessagesInTheSpool(t *testing.T) {
 			}
 			disk := spoolOf(t, t.TempDir(), recordFor("q", "1"), recordFor("q", "2"))
 			w := serveWith(t, pool, Deps{Store: store.New(pool), Spool: disk}, nil)
-			testkit.Eventually(w.t, patience, "every error", func() (done bool) {
+			testkit.Eventually(w.t, testkit.Patience, "every error", func() (done bool) {
 				w.b.spool.Wake()
 				return pool.QueryRow(t.Context(), "SELECT last_value > 8 FROM attempts").Scan(&done) == nil && done
 			})
@@ -115,7 +115,7 @@ func TestMissingKeyKeepsMessagesInTheSpool(t *testing.T) {
 	}
 	disk := spoolOf(t, dir, sealed, recordFor("other", "x"), recordFor("q", "2"), recordFor("secret", "s"), recordFor("nul\x00", "bad"))
 	w = serveWith(t, pool, Deps{Store: store.New(pool), Spool: disk}, nil)
-	testkit.Eventually(w.t, patience, "the messages that need no key", func() bool { return disk.Stats().Settled == 2 })
+	testkit.Eventually(w.t, testkit.Patience, "the messages that need no key", func() bool { return disk.Stats().Settled == 2 })
 	w.stop()
 	if err := disk.Close(); err != nil || disk.Stats().Quarantined != 1 {
 		t.Fatalf("%+v, %v", disk.Stats(), err)
@@ -146,7 +146,7 @@ func TestRunningBrokerReplaysQuarantine(t *testing.T) {
 	if err := errors.Join(err, spool.RequestReplay(dir, ids), spool.RequestReplay(dir, ids)); err != nil {
 		t.Fatal(err)
 	}
-	testkit.Eventually(w.t, patience, "an empty quarantine", func() bool {
+	testkit.Eventually(w.t, testkit.Patience, "an empty quarantine", func() bool {
 		left, err := os.ReadDir(filepath.Join(dir, "quarantine"))
 		return err == nil && len(left) == 0
 	})

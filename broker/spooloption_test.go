@@ -42,13 +42,13 @@ func TestSpoolFalseRefusesWhatWouldBeBuffered(t *testing.T) {
 
 	cable.pull()
 	w.refusedUnspooled("start of the outage", "database_unavailable")
-	testkit.Eventually(w.t, patience, "the outage to be noticed", w.b.databaseLost)
+	testkit.Eventually(w.t, testkit.Patience, "the outage to be noticed", w.b.databaseLost)
 	w.refusedUnspooled("outage", none, "database_unavailable")
 	if n := w.b.spool.Messages(); n != 0 {
 		t.Errorf("%d messages are in the spool", n)
 	}
 	cable.plugIn()
-	testkit.Eventually(w.t, patience, "direct pushes", func() bool { return w.do("POST", pushUnspooled, items(item("q", "a", "2"))).status == 201 })
+	testkit.Eventually(w.t, testkit.Patience, "direct pushes", func() bool { return w.do("POST", pushUnspooled, items(item("q", "a", "2"))).status == 201 })
 	if d := cmp.Diff([]string{"1", "2"}, w.all("q", "a")); d != "" {
 		t.Error(d)
 	}

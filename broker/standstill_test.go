@@ -56,7 +56,7 @@ func beside(t *testing.T, maxConn int32, on func(*store.Store) Deps) (w *world, 
 	deps := on(store.New(pool))
 	deps.Ping, deps.Cut, deps.Spool = watch.Ping, watch.Cut, openSpool(t, spool.Config{Dir: t.TempDir()})
 	w = serveWith(t, pool, deps, nil)
-	w.client.Timeout = 4 * patience
+	w.client.Timeout = 4 * testkit.Patience
 	return w, server, sent
 }
 
@@ -87,7 +87,7 @@ func TestStatementsAreAbortedWhenTheDatabaseHangs(t *testing.T) {
 		}
 	}
 	w.push(items(item("taken", "a", "2"), item("awaited", "a", "2")))
-	testkit.Eventually(w.t, patience, "nobody asks the database", func() bool { return w.pool.Stat().AcquiredConns() == 0 })
+	testkit.Eventually(w.t, testkit.Patience, "nobody asks the database", func() bool { return w.pool.Stat().AcquiredConns() == 0 })
 
 	server.Freeze()
 	send := func(method, path, body string) <-chan answer {
@@ -100,14 +100,14 @@ func TestStatementsAreAbortedWhenTheDatabaseHangs(t *testing.T) {
 			}
 			c <- a
 		}()
-		testkit.Eventually(w.t, patience, path+" is in flight", func() bool { return sent.Load() > before })
+		testkit.Eventually(w.t, testkit.Patience, path+" is in flight", func() bool { return sent.Load() > before })
 		return c
 	}
 	push := send("POST", "/api/v1/push", items(item("plain", "a", "2"), item("q", "a", "2")))
 	ack := send("POST", "/api/v1/ack", fmt.Sprintf(`{"transactionId":"1","partitionId":%q,"leaseId":%q}`, leased.Messages[0].PartitionID, leased.LeaseID))
 	taken := send("GET", "/api/v1/pop/queue/taken?autoAck=true&wait=true&timeout=90000", "")
 	awaited := send("GET", "/api/v1/pop/queue/awaited?wait=true&timeout=90000", "")
-	testkit.Eventually(w.t, patience, "the broker to know", func() bool { return w.do("GET", "/readyz", "").status == 503 })
+	testkit.Eventually(w.t, testkit.Patience, "the broker to know", func() bool { return w.do("GET", "/readyz", "").status == 503 })
 
 	for _, r := range decode[[]pushed](t, (<-push).want(t, 201)) {
 		if r.Status != "buffered" {
@@ -131,7 +131,7 @@ func TestStatementsAreAbortedWhenTheDatabaseHangs(t *testing.T) {
 	w.buffered(items(item("plain", "a", "3"), item("q", "a", "3")))
 
 	server.Thaw()
-	testkit.Eventually(w.t, patience, "the database is available again", func() bool { return w.do("GET", "/readyz", "").status == 200 })
+	testkit.Eventually(w.t, testkit.Patience, "the database is available again", func() bool { return w.do("GET", "/readyz", "").status == 200 })
 	w.drained()
 	for _, queue := range []string{"plain", "q"} {
 		if d := cmp.Diff([]string{"1", "2", "3"}, w.all(queue, "a")); d != "" {
@@ -204,18 +204,18 @@ func TestTheDrainWaitsForALostSessionThatMayStillStore(t *testing.T) {
 	before := sent.Load()
 	lost := make(chan []pushed, 1)
 	go func() { lost <- w.push(items(item("q", "a", "3"))) }()
-	testkit.Eventually(w.t, patience, "the push is in flight", func() bool { return sent.Load() > before })
+	testkit.Eventually(w.t, testkit.Patience, "the push is in flight", func() bool { return sent.Load() > before })
 	if err := line.Close(); err != nil {
 		t.Fatal(err)
 	}
 	if r := <-lost; r[0].Status != "buffered" {
 		t.Errorf("the push whose answer was lost: %+v, want buffered", r)
 	}
-	testkit.Eventually(w.t, patience, "the drain to have seen that the session lingers, or to have passed it", func() bool {
+	testkit.Eventually(w.t, testkit.Patience, "the drain to have seen that the session lingers, or to have passed it", func() bool {
 		return db.found.Load() > 1 || w.b.deps.Spool.Empty()
 	})
 	stop(syscall.SIGCONT)
-	testkit.Eventually(w.t, patience, "the session to end", func() bool {
+	testkit.Eventually(w.t, testkit.Patience, "the session to end", func() bool {
 		return server.Ask("SELECT count(*)::text FROM pg_stat_activity WHERE pid = "+strconv.Itoa(pid)) == "0"
 	})
 	w.drained()

@@ -44,7 +44,7 @@ func TestSwitchesReachOtherBrokers(t *testing.T) {
 	other := serve(t, w.pool, nil)
 	other.one("q", "a") // its change feed is active
 	w.do("POST", "/api/v1/system/maintenance", `{"enabled":true}`).want(t, 200)
-	testkit.Eventually(other.t, patience, "obeyed", func() bool {
+	testkit.Eventually(other.t, testkit.Patience, "obeyed", func() bool {
 		a := other.do("POST", "/api/v1/push", `{"items":[{"queue":"q","payload":1}]}`)
 		return a.status == 503
 	})
@@ -59,7 +59,7 @@ func TestPopMaintenanceHoldsPolls(t *testing.T) {
 	w.one("q", "a")
 	waiting := make(chan answer)
 	go func() { waiting <- w.do("GET", "/api/v1/pop/queue/early?wait=true&timeout=20000&autoAck=true", "") }()
-	testkit.Eventually(w.t, patience, "parked", func() bool { return w.b.park.Waiting() == 1 })
+	testkit.Eventually(w.t, testkit.Patience, "parked", func() bool { return w.b.park.Waiting() == 1 })
 	on := decode[switchAnswer](t, w.do("POST", "/api/v1/system/maintenance/pop", `{"enabled":true}`).want(t, 200))
 	if !on.PopMaintenanceMode || on.Message == "" {
 		t.Errorf("%+v", on)
@@ -73,7 +73,7 @@ func TestPopMaintenanceHoldsPolls(t *testing.T) {
 	w.one("early", "b") // it wakes the poll that was parked before, which finds pops stopped
 	held := make(chan answer)
 	go func() { held <- w.do("GET", "/api/v1/pop/queue/q?wait=true&timeout=20000&autoAck=true", "") }()
-	testkit.Eventually(w.t, patience, "both held", func() bool { return w.b.park.Waiting() == 2 })
+	testkit.Eventually(w.t, testkit.Patience, "both held", func() bool { return w.b.park.Waiting() == 2 })
 	if got := decode[switchAnswer](t, w.do("GET", "/api/v1/system/maintenance/pop", "").want(t, 200)); !got.PopMaintenanceMode {
 		t.Errorf("%+v", got)
 	}

@@ -36,7 +36,7 @@ func (w *world) pendingTimers(queue string) int {
 // awaitFired waits until a queue has no timers and consumes its messages.
 func (w *world) awaitFired(queue string) []message {
 	w.t.Helper()
-	testkit.Eventually(w.t, patience, "the timers of "+queue+" to fire", func() bool { return w.pendingTimers(queue) == 0 })
+	testkit.Eventually(w.t, testkit.Patience, "the timers of "+queue+" to fire", func() bool { return w.pendingTimers(queue) == 0 })
 	return decode[popped](w.t, w.do("GET", "/api/v1/pop/queue/"+queue+"?autoAck=true&batch=1000&wait=true", "").want(w.t, 200)).Messages
 }
 
@@ -60,7 +60,8 @@ func TestTimersFireOnceWhileBrokersAndCancelsRace(t *testing.T) {
 	brokers[1].stop()
 	for _, m := range brokers[0].awaitFired("q") {
 		i := slices.IndexFunc(want, func(r wire.TimerResult) bool { return r.MessageID.String() == m.ID })
-		if i < 0 || m.CreatedAt.Before(want[i].DeliverAt) || m.TransactionID != want[i].TransactionID {
+		created, err := time.Parse(time.RFC3339, m.CreatedAt)
+		if err != nil || i < 0 || created.Before(want[i].DeliverAt) || m.TransactionID != want[i].TransactionID {
 			t.Fatalf("fired twice, early or after a cancel: %+v", m)
 		}
 		want = slices.Delete(want, i, i+1)

@@ -128,7 +128,7 @@ func TestOldTracesArePurged(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	testkit.Eventually(w.t, patience, "the old event is purged", func() bool { return w.rows("message_traces") == 1 })
+	testkit.Eventually(w.t, testkit.Patience, "the old event is purged", func() bool { return w.rows("message_traces") == 1 })
 	if n := w.rows("message_trace_names"); n != 1 {
 		t.Errorf("%d names are left", n)
 	}

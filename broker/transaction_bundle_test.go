@@ -78,12 +78,12 @@ func TestBundledTransactionsSucceedOrFailAlone(t *testing.T) {
 	for i := range int64(batch.MaxInFlight) {
 		blocker := w.step(fmt.Sprint("blocker", i))
 		wg.Go(func() { blocker() })
-		testkit.Eventually(w.t, patience, "a bundle stalls", func() bool { return stalled.Load() == i+1 })
+		testkit.Eventually(w.t, testkit.Patience, "a bundle stalls", func() bool { return stalled.Load() == i+1 })
 	}
 	results := make([]transacted, len(steps))
 	for i, s := range steps {
 		wg.Go(func() { results[i] = s.run() })
-		testkit.Eventually(w.t, patience, "the transaction waits", func() bool { return w.b.batchers.transactions.Waiting() == i+1 })
+		testkit.Eventually(w.t, testkit.Patience, "the transaction waits", func() bool { return w.b.batchers.transactions.Waiting() == i+1 })
 	}
 	open()
 	wg.Wait()

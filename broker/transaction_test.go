@@ -127,7 +127,7 @@ func TestATransactionWakes(t *testing.T) {
 	for _, queue := range []string{"in", "out"} {
 		go func() { waiting <- w.pop(queue + "?wait=true&timeout=20000") }()
 	}
-	testkit.Eventually(w.t, patience, "both park", func() bool { return w.b.park.Waiting() == 2 })
+	testkit.Eventually(w.t, testkit.Patience, "both park", func() bool { return w.b.park.Waiting() == 2 })
 	if r := w.transact([]string{first.LeaseID}, ackOp(first.Messages[0], "completed", ""), pushOp("out", "x")); !r.Success {
 		t.Fatalf("%+v", r)
 	}

@@ -57,7 +57,7 @@ func work(t *testing.T, brokers []*world, path string, workers, total int, handl
 	t.Helper()
 	var finished atomic.Int64
 	var all sync.WaitGroup
-	deadline := time.Now().Add(2 * patience)
+	deadline := time.Now().Add(2 * testkit.Patience)
 	for i := range workers {
 		w := brokers[i%len(brokers)]
 		all.Go(func() {
@@ -111,7 +111,7 @@ func TestAPushWakesAWaiterForEachJob(t *testing.T) {
 	for range 12 {
 		go func() { got <- w.job("") }()
 	}
-	testkit.Eventually(t, patience, "all are parked", func() bool { return w.b.park.Waiting() == 12 })
+	testkit.Eventually(t, testkit.Patience, "all are parked", func() bool { return w.b.park.Waiting() == 12 })
 	offsets := map[int64]bool{}
 	for _, n := range []int{5, 1, 6} { // the later pushes find jobs running
 		w.pushNumbered("p", n)
@@ -174,7 +174,7 @@ func TestARetryOrAnExpiryWakesAPollOnAnotherBroker(t *testing.T) {
 	m := a.job("")
 	got := make(chan message)
 	go func() { got <- b.job("&leaseSeconds=1") }()
-	testkit.Eventually(t, patience, "parked", func() bool { return b.b.park.Waiting() == 1 })
+	testkit.Eventually(t, testkit.Patience, "parked", func() bool { return b.b.park.Waiting() == 1 })
 	a.mustSucceed("/api/v1/ack", ackJSON(m, `"status":"retry","delayMs":200`))
 	if second, third := <-got, a.job(""); second.DeliveryAttempt != 2 || third.DeliveryAttempt != 3 {
 		t.Errorf("deliveries %+v and %+v", second, third)
@@ -191,7 +191,7 @@ func TestOnlyTheJobOfAKilledWorkerReturns(t *testing.T) {
 	first, _, third := w.job(""), w.job(""), w.job("")
 	w.ack("completed", "", first)
 	w.ack("completed", "", third)
-	testkit.Eventually(t, patience, "retention removes the first job", func() bool {
+	testkit.Eventually(t, testkit.Patience, "retention removes the first job", func() bool {
 		var start int
 		return w.pool.QueryRow(t.Context(), "SELECT max(log_start) FROM queen.log_partitions").Scan(&start) == nil && start > 0
 	})
@@ -216,7 +216,7 @@ func TestMaxLeasesLimitsEachPartition(t *testing.T) {
 	}
 	woken := make(chan message)
 	go func() { woken <- b.job("") }()
-	testkit.Eventually(t, patience, "parked", func() bool { return b.b.park.Waiting() == 1 })
+	testkit.Eventually(t, testkit.Patience, "parked", func() bool { return b.b.park.Waiting() == 1 })
 	a.ack("completed", "", held[0])
 	for _, m := range append(held[1:], <-woken) {
 		a.ack("completed", "", m)

@@ -33,7 +33,7 @@ func TestAFullWindowReleasesAParkedPop(t *testing.T) {
 			results <- result{how, decode[popped](t, a)}
 		}()
 	}
-	testkit.Eventually(w.t, patience, "both wait", func() bool { return w.b.park.Waiting() == 2 })
+	testkit.Eventually(w.t, testkit.Patience, "both wait", func() bool { return w.b.park.Waiting() == 2 })
 	w.one("q", "e")
 	for range 2 {
 		if r := <-results; len(r.got.Messages) != 5 {

@@ -3,13 +3,10 @@ package broker
 import (
 	"bytes"
 	"context"
-	"encoding/json"
 	"fmt"
-	"io"
 	"log/slog"
 	"net"
 	"net/http"
-	"strings"
 	"testing"
 	"time"
 
@@ -17,11 +14,10 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/queengate/queengate/broker/store"
+	"github.com/queengate/queengate/internal/testkit"
+	"github.com/queengate/queengate/internal/testkit/apitest"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
 )
-
-// patience bounds a wait for something that must happen.
-const patience = 30 * time.Second
 
 // world is a broker with its own database, serving on loopback.
 type world struct {
@@ -67,7 +63,7 @@ func assemble(t testing.TB, pool *pgxpool.Pool, deps Deps, change func(*Config))
 		t.Fatal(err)
 	}
 	w := &world{t: t, pool: pool, listener: ln, addr: ln.Addr().String()}
-	w.client = &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: 64}, Timeout: patience}
+	w.client = &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: 64}, Timeout: testkit.Patience}
 	t.Cleanup(w.client.CloseIdleConnections)
 	if deps.Ping == nil {
 		deps.Ping = pool.Ping
@@ -101,7 +97,7 @@ func serveWith(t testing.TB, pool *pgxpool.Pool, deps Deps, change func(*Config)
 			if err != nil {
 				t.Errorf("the broker ended with %v", err)
 			}
-		case <-time.After(patience):
+		case <-time.After(testkit.Patience):
 			t.Error("the broker does not stop")
 		}
 	}
@@ -125,6 +121,10 @@ type answer struct {
 	close  bool // the connection ends with it
 }
 
+func (w *world) api(headers ...string) apitest.Client {
+	return apitest.Client{URL: "http://" + w.addr, HTTP: w.client, Options: []apitest.Option{apitest.Headers(headers...)}}
+}
+
 // do sends a request; headers come in pairs.
 func (w *world) do(method, path, body string, headers ...string) answer {
 	w.t.Helper()
@@ -136,24 +136,8 @@ func (w *world) do(method, path, body string, headers ...string) answer {
 }
 
 func (w *world) try(method, path, body string, headers ...string) (answer, error) {
-	var rd io.Reader
-	if body != "" {
-		rd = strings.NewReader(body)
-	}
-	req, err := http.NewRequest(method, "http://"+w.addr+path, rd)
-	if err != nil {
-		return answer{}, err
-	}
-	for i := 0; i < len(headers); i += 2 {
-		req.Header.Add(headers[i], headers[i+1])
-	}
-	r, err := w.client.Do(req)
-	if err != nil {
-		return answer{}, err
-	}
-	defer r.Body.Close()
-	b, err := io.ReadAll(r.Body)
-	return answer{r.StatusCode, r.Header, string(b), r.Close}, err
+	r, err := w.api(headers...).Try(context.Background(), method, path, body)
+	return answer{r.Status, r.Header, string(r.Body), r.Close}, err
 }
 
 func (a answer) want(t testing.TB, status int) answer {
@@ -166,55 +150,19 @@ func (a answer) want(t testing.TB, status int) answer {
 
 func decode[T any](t testing.TB, a answer) T {
 	t.Helper()
-	var v T
-	if err := json.Unmarshal([]byte(a.body), &v); err != nil {
-		t.Fatalf("%v: %s", err, a.body)
-	}
-	return v
+	return apitest.Decode[T](t, []byte(a.body))
 }
 
-type pushed struct {
-	Index         int    `json:"index"`
-	MessageID     string `json:"message_id"`
-	TransactionID string `json:"transaction_id"`
-	Status        string `json:"status"`
-	Offset        *int64 `json:"offset"`
-	Error         string `json:"error"`
-}
-
-type message struct {
-	ID              string          `json:"id"`
-	TransactionID   string          `json:"transactionId"`
-	PartitionID     string          `json:"partitionId"`
-	Partition       string          `json:"partition"`
-	LeaseID         string          `json:"leaseId"`
-	Data            json.RawMessage `json:"data"`
-	CreatedAt       time.Time       `json:"createdAt"`
-	Offset          int64           `json:"offset"`
-	DeliveryAttempt int             `json:"deliveryAttempt"`
-	ProducerSub     *string         `json:"producerSub"`
-}
-
-type popped struct {
-	Queue             string    `json:"queue"`
-	LeaseID           string    `json:"leaseId"`
-	PartitionsClaimed int       `json:"partitionsClaimed"`
-	Messages          []message `json:"messages"`
-}
-
-type acked struct {
-	Index         int     `json:"index"`
-	Success       bool    `json:"success"`
-	Error         *string `json:"error"`
-	LeaseReleased bool    `json:"leaseReleased"`
-	DLQ           bool    `json:"dlq"`
-	Noop          bool    `json:"noop"`
-	Outcome       string  `json:"outcome"`
-}
+type (
+	pushed  = apitest.Pushed
+	message = apitest.Message
+	popped  = apitest.Popped
+	acked   = apitest.Acked
+)
 
 func (w *world) push(body string, headers ...string) []pushed {
 	w.t.Helper()
-	return decode[[]pushed](w.t, w.do("POST", "/api/v1/push", body, headers...).want(w.t, 201))
+	return w.api(headers...).Push(w.t, body)
 }
 
 // one pushes one message.
@@ -226,31 +174,10 @@ func (w *world) one(queue, txn string) pushed {
 // pop returns a pop's response; empty for a 204.
 func (w *world) pop(path string, headers ...string) popped {
 	w.t.Helper()
-	a := w.do("GET", "/api/v1/pop/queue/"+path, "", headers...)
-	if a.status == 204 {
-		if a.body != "" || a.header.Get("Content-Length") != "" || a.header.Get("Content-Type") != "" {
-			w.t.Errorf("a 204 with a body or its headers: %v %q", a.header, a.body)
-		}
-		return popped{}
-	}
-	return decode[popped](w.t, a.want(w.t, 200))
+	return w.api(headers...).Pop(w.t, path)
 }
 
 func (w *world) ack(status, group string, messages ...message) []acked {
 	w.t.Helper()
-	type item struct {
-		TransactionID string `json:"transactionId"`
-		PartitionID   string `json:"partitionId"`
-		LeaseID       string `json:"leaseId"`
-		Status        string `json:"status"`
-	}
-	var items []item
-	for _, m := range messages {
-		items = append(items, item{m.TransactionID, m.PartitionID, m.LeaseID, status})
-	}
-	body, err := json.Marshal(map[string]any{"acknowledgments": items, "consumerGroup": group})
-	if err != nil {
-		w.t.Fatal(err)
-	}
-	return decode[[]acked](w.t, w.do("POST", "/api/v1/ack/batch", string(body)).want(w.t, 200))
+	return w.api().Ack(w.t, status, group, messages...)
 }

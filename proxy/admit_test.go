@@ -25,7 +25,7 @@ func delayedPush(t *testing.T) (*world, *wireConn) {
 
 func (w *world) awaitDelayed(n float64) {
 	w.t.Helper()
-	testkit.Eventually(w.t, patience, "delayed requests", func() bool { return w.family(delayedGauge).GetMetric()[0].GetGauge().GetValue() == n })
+	testkit.Eventually(w.t, testkit.Patience, "delayed requests", func() bool { return w.family(delayedGauge).GetMetric()[0].GetGauge().GetValue() == n })
 }
 
 func (w *world) wantStatus(r reply, status int) {

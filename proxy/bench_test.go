@@ -16,6 +16,7 @@ import (
 
 	"github.com/valyala/fasthttp"
 
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/benchdata"
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/proxy/internal/edge"
@@ -90,7 +91,7 @@ func BenchmarkRoundTrip(b *testing.B) {
 			began := processTime(b)
 			b.RunParallel(func(pb *testing.PB) {
 				for pb.Next() {
-					a, _, err := to.Do(request, nil, time.Now().Add(patience))
+					a, _, err := to.Do(request, nil, time.Now().Add(testkit.Patience))
 					if err != nil {
 						b.Error(err)
 						return

@@ -37,7 +37,7 @@ func setupTwoCells(t *testing.T, config func(*Config), second fasthttp.RequestHa
 // awaitCells waits for the series of queengate_proxy_cell_up.
 func (w twoCells) awaitCells(want map[string]float64) {
 	w.t.Helper()
-	testkit.Eventually(w.t, patience, "the cells' gauges", func() bool {
+	testkit.Eventually(w.t, testkit.Patience, "the cells' gauges", func() bool {
 		got := map[string]float64{}
 		for _, m := range w.family("queengate_proxy_cell_up").GetMetric() {
 			got[m.GetLabel()[0].GetValue()] = m.GetGauge().GetValue()
@@ -73,7 +73,7 @@ func TestADeletedCellIsNoLongerProbed(t *testing.T) {
 	if pools := w.gateway.pools.All(); len(pools) != 1 || !pools[0].Available(upstream.NeedLive) {
 		t.Errorf("%d pools remain", len(pools))
 	}
-	testkit.Eventually(t, patience, "its connections to close", func() bool { return w.second.conns.Load() == 0 })
+	testkit.Eventually(t, testkit.Patience, "its connections to close", func() bool { return w.second.conns.Load() == 0 })
 }
 
 func TestAHungCellHoldsNoSlotsOfAnother(t *testing.T) {

@@ -35,7 +35,7 @@ func releasing(t *testing.T) (address string, parked, release chan struct{}) {
 // awaitDetached waits until n polls are without a handler.
 func (w *world) awaitDetached(n int64) {
 	w.t.Helper()
-	testkit.Eventually(w.t, patience, "detached polls", func() bool { return w.gateway.parked.Detached() == n })
+	testkit.Eventually(w.t, testkit.Patience, "detached polls", func() bool { return w.gateway.parked.Detached() == n })
 }
 
 // TestAPollThatWaitsHasNoGoroutine parks many polls: the server serves none of their connections meanwhile, and they are
@@ -60,7 +60,7 @@ func TestAPollThatWaitsHasNoGoroutine(t *testing.T) {
 				conns = append(conns, c)
 			}
 			w.awaitDetached(polls)
-			testkit.Eventually(t, patience, "the server to let go", func() bool { return w.gateway.server.GetCurrentConcurrency() == 0 })
+			testkit.Eventually(t, testkit.Patience, "the server to let go", func() bool { return w.gateway.server.GetCurrentConcurrency() == 0 })
 			if n := w.slots(); n != polls {
 				t.Errorf("%v slots are taken, want %d", n, polls)
 			}
@@ -73,7 +73,7 @@ func TestAPollThatWaitsHasNoGoroutine(t *testing.T) {
 						t.Fatalf("got %d %q, close %v", r.StatusCode, r.body, r.Close)
 					}
 				}
-				testkit.Eventually(t, patience, "the slots", func() bool { return w.slots() == 0 })
+				testkit.Eventually(t, testkit.Patience, "the slots", func() bool { return w.slots() == 0 })
 				for _, c := range conns {
 					c.send(w.head("GET", waiting))
 					await(t, parked)
@@ -125,7 +125,7 @@ func TestATLSClientThatSaysItClosesGivesItsPollUp(t *testing.T) {
 		t.Fatal(err)
 	}
 	await(t, ended)
-	testkit.Eventually(t, patience, "the slot", func() bool { return w.slots() == 0 })
+	testkit.Eventually(t, testkit.Patience, "the slot", func() bool { return w.slots() == 0 })
 }
 
 // TestATLSClientThatSendsMoreWakesItsPollOnly: half a request is no reason to end the poll before it.
@@ -138,7 +138,7 @@ func TestATLSClientThatSendsMoreWakesItsPollOnly(t *testing.T) {
 	await(t, parked)
 	w.awaitDetached(1)
 	// The count rises just before the handler stops reading, and input that it has read wakes nothing.
-	testkit.Eventually(t, patience, "the server to let go", func() bool { return w.gateway.server.GetCurrentConcurrency() == 0 })
+	testkit.Eventually(t, testkit.Patience, "the server to let go", func() bool { return w.gateway.server.GetCurrentConcurrency() == 0 })
 	next := w.head("GET", waiting)
 	c.send(next[:20])
 	w.awaitDetached(0)

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -46,7 +47,7 @@ func TestADrainDeliversALeaseThatIsOnItsWay(t *testing.T) {
 func TestALeaseForAClientThatHungUpIsReleased(t *testing.T) {
 	t.Parallel()
 	address, bodies := leasingLate(t)
-	w := setup(t, options{address: address, config: func(c *Config) { c.abandonGrace = patience }})
+	w := setup(t, options{address: address, config: func(c *Config) { c.abandonGrace = testkit.Patience }})
 	c := w.dial()
 	c.send(w.head("GET", waiting+"&consumerGroup=g"))
 	await(t, bodies)

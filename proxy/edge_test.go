@@ -279,7 +279,7 @@ func TestGzipBodies(t *testing.T) {
 	for _, other := range []string{"br", "gzip, gzip", "gzip\r\n" + encoding} {
 		w.ask(w.push(valid, "Content-Encoding: "+other)).want(t, 415)
 	}
-	testkit.Eventually(t, patience, "the body budget is released", func() bool { return w.gateway.budget.Used() == 0 })
+	testkit.Eventually(t, testkit.Patience, "the body budget is released", func() bool { return w.gateway.budget.Used() == 0 })
 }
 
 func TestChunkExtensionsAndVersions(t *testing.T) {

@@ -52,7 +52,7 @@ func TestAFetchBeyondTheParkedLimitReturnsWithoutWaiting(t *testing.T) {
 		for _, c := range waiting {
 			c.read().want(t, 200)
 		}
-		testkit.Eventually(t, patience, "the slots are free", func() bool { return w.slots() == 0 })
+		testkit.Eventually(t, testkit.Patience, "the slots are free", func() bool { return w.slots() == 0 })
 	}
 }
 
@@ -72,7 +72,7 @@ func TestOnlyCompressedAndLargeBodiesWaitForATurn(t *testing.T) {
 	compressed, large := w.dial(), w.dial()
 	compressed.send(w.push(packed.String(), "Content-Encoding: gzip"))
 	large.send(w.push(aPush + strings.Repeat(" ", largeBody)))
-	testkit.Eventually(t, patience, "both wait", func() bool { return turns.Stats().Waiting == 2 })
+	testkit.Eventually(t, testkit.Patience, "both wait", func() bool { return turns.Stats().Waiting == 2 })
 	for _, turn := range held {
 		turn.End()
 	}

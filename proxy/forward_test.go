@@ -243,7 +243,7 @@ func TestLongResponsesAreStreamed(t *testing.T) {
 	if all, err := io.ReadAll(r.Body); err != nil || !bytes.Equal(all, long) {
 		t.Errorf("chunks came differently: %v", err)
 	}
-	testkit.Eventually(t, patience, "the upstream connection", func() bool { return w.gateway.pools.All()[0].Brokers()[0].IdleConns() > 0 })
+	testkit.Eventually(t, testkit.Patience, "the upstream connection", func() bool { return w.gateway.pools.All()[0].Brokers()[0].IdleConns() > 0 })
 	r = get(c, "broken")
 	if _, err := io.ReadAll(r.Body); err == nil {
 		t.Error("a broken off answer looks whole")
@@ -420,7 +420,7 @@ func TestMemoryForBodiesIsBounded(t *testing.T) {
 	if r := c.read(); r.StatusCode != 201 {
 		t.Errorf("got %d %q", r.StatusCode, r.body)
 	}
-	testkit.Eventually(t, patience, "the memory", func() bool { return w.gateway.budget.Used() == 0 })
+	testkit.Eventually(t, testkit.Patience, "the memory", func() bool { return w.gateway.budget.Used() == 0 })
 	if r := w.ask(w.push(big)); r.StatusCode != 201 {
 		t.Errorf("afterwards: got %d %q", r.StatusCode, r.body)
 	}

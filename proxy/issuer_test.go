@@ -198,7 +198,7 @@ func TestAChangeEndsThePollsOfAnIssuersTokens(t *testing.T) {
 				t.Errorf("got %d %q, want %d", r.StatusCode, r.body, c.status)
 			}
 			await(t, ended)
-			testkit.Eventually(t, patience, "the slot", func() bool { return w.slots() == 0 })
+			testkit.Eventually(t, testkit.Patience, "the slot", func() bool { return w.slots() == 0 })
 		})
 	}
 	t.Run("but other changes leave it", func(t *testing.T) {

@@ -122,7 +122,7 @@ func TestFleetSlotCountEqualsOpenPolls(t *testing.T) {
 	newGateway := func() *world {
 		w := setup(t, options{
 			address: address,
-			fleet:   &quota.FleetOptions{Redis: server.Options(), Leases: true, Prefix: "polls", Budget: patience},
+			fleet:   &quota.FleetOptions{Redis: server.Options(), Leases: true, Prefix: "polls", Budget: testkit.Patience},
 			facts: func(w *world) {
 				w.cluster.ID = id
 				w.cluster.Limits.MaxParkedPops = one(int64(100))
@@ -161,9 +161,9 @@ func TestFleetSlotCountEqualsOpenPolls(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	testkit.Eventually(t, patience, "the slots of those who hung up", func() bool { return slots() == 6 && polls() == 6 })
+	testkit.Eventually(t, testkit.Patience, "the slots of those who hung up", func() bool { return slots() == 6 && polls() == 6 })
 	server.Do("FLUSHALL")
-	testkit.Eventually(t, patience, "the audit", func() bool { return slots() == 6 })
+	testkit.Eventually(t, testkit.Patience, "the audit", func() bool { return slots() == 6 })
 	if polls() != 6 {
 		t.Errorf("%v polls are open, want 6", polls())
 	}
@@ -172,5 +172,5 @@ func TestFleetSlotCountEqualsOpenPolls(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	testkit.Eventually(t, patience, "all slots", func() bool { return slots() == 0 && polls() == 0 })
+	testkit.Eventually(t, testkit.Patience, "all slots", func() bool { return slots() == 0 && polls() == 0 })
 }

@@ -55,7 +55,7 @@ func multiplexed(t *testing.T, on bool) (*world, *multiplexingBroker) {
 
 func (w *world) awaitStream() {
 	w.t.Helper()
-	testkit.Eventually(w.t, patience, "a push on a stream", func() bool { return w.ask(w.push(aPush)).body == `"stream"` })
+	testkit.Eventually(w.t, testkit.Patience, "a push on a stream", func() bool { return w.ask(w.push(aPush)).body == `"stream"` })
 }
 
 const hangingPush = `{"items":[{"queue":"q","payload":"hang"}]}`
@@ -72,7 +72,7 @@ func TestOnlySmallPushesAndAcksAreMultiplexed(t *testing.T) {
 		}
 	}
 	ack := w.head("POST", "/api/v1/ack", "Content-Length: 39") + `{"transactionId":"t","partitionId":"p"}`
-	testkit.Eventually(t, patience, "an ack on a stream", func() bool { return w.ask(ack).body == `"stream"` })
+	testkit.Eventually(t, testkit.Patience, "an ack on a stream", func() bool { return w.ask(ack).body == `"stream"` })
 }
 
 func TestMultiplexingCanBeTurnedOff(t *testing.T) {
@@ -113,6 +113,6 @@ func TestASilentMultiplexedConnectionIsReplaced(t *testing.T) {
 	c := w.dial()
 	c.send(w.push(hangingPush))
 	await(t, b.arrived)
-	testkit.Eventually(t, patience, "a new connection", func() bool { return b.socket.Load() != first })
+	testkit.Eventually(t, testkit.Patience, "a new connection", func() bool { return b.socket.Load() != first })
 	w.awaitStream()
 }

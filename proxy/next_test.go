@@ -11,6 +11,7 @@ import (
 
 	"github.com/valyala/fasthttp"
 
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/redistest"
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/quota"
@@ -221,7 +222,7 @@ func TestRedisChargesAnAckAndItsPopAsTwoRequests(t *testing.T) {
 	t.Parallel()
 	w := setup(t, options{
 		broker: brokerWithNext(bothFilled, nil),
-		fleet:  &quota.FleetOptions{Redis: redistest.New(t).Options(), Prefix: "next", Budget: patience},
+		fleet:  &quota.FleetOptions{Redis: redistest.New(t).Options(), Prefix: "next", Budget: testkit.Patience},
 		facts: func(w *world) {
 			w.cluster.Limits.RequestsPerSecond, w.cluster.Limits.RequestsBurst = one(0.001), one(3.0)
 		},

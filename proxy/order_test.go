@@ -424,7 +424,7 @@ func TestHealthKnowsARefusedKeyBeforeTheFirstRequest(t *testing.T) {
 		w.other.Cell = "c2"
 		w.facts.Cells = append(w.facts.Cells, &plans.Cell{Slug: "c2", BaseURL: "http://" + b.address, Status: "active"})
 	}})
-	testkit.Eventually(t, patience, "the verdict", func() bool {
+	testkit.Eventually(t, testkit.Patience, "the verdict", func() bool {
 		fact, _ := w.gateway.Health()["brokers"](context.Background())
 		return strings.Contains(fact, "cell c2") && !strings.Contains(fact, "cell c1")
 	})
@@ -450,19 +450,19 @@ func TestHealthNamesWhatIsMissing(t *testing.T) {
 		_, err := w.gateway.Health()[part](context.Background())
 		return err
 	}
-	testkit.Eventually(t, patience, "the service", func() bool { return ask("gateway") == nil })
+	testkit.Eventually(t, testkit.Patience, "the service", func() bool { return ask("gateway") == nil })
 	for _, part := range []string{"snapshot", "brokers"} {
 		if err := ask(part); err != nil {
 			t.Errorf("%s: %v", part, err)
 		}
 	}
 	w.broker.unready.Store(true)
-	testkit.Eventually(t, patience, "unready brokers", func() bool { return !w.gateway.pools.All()[0].Available(upstream.NeedReady) })
+	testkit.Eventually(t, testkit.Patience, "unready brokers", func() bool { return !w.gateway.pools.All()[0].Available(upstream.NeedReady) })
 	if err := ask("brokers"); err != nil {
 		t.Errorf("a database that is away makes the gateway unready: %v", err)
 	}
 	w.broker.unready.Store(false)
-	testkit.Eventually(t, patience, "ready brokers", func() bool { return w.gateway.pools.All()[0].Available(upstream.NeedReady) })
+	testkit.Eventually(t, testkit.Patience, "ready brokers", func() bool { return w.gateway.pools.All()[0].Available(upstream.NeedReady) })
 	w.broker.wary.Store(true)
 	if r := w.ask(w.push(aPush)); r.StatusCode != 502 {
 		t.Errorf("a broker that refuses the gateway's key: got %d %q", r.StatusCode, r.body)
@@ -471,9 +471,9 @@ func TestHealthNamesWhatIsMissing(t *testing.T) {
 		t.Errorf("brokers refuse the gateway's key, but: %v", err)
 	}
 	w.broker.wary.Store(false)
-	testkit.Eventually(t, patience, "trust", func() bool { return ask("brokers") == nil })
+	testkit.Eventually(t, testkit.Patience, "trust", func() bool { return ask("brokers") == nil })
 	w.broker.dead.Store(true)
-	testkit.Eventually(t, patience, "dead brokers", func() bool { return ask("brokers") != nil })
+	testkit.Eventually(t, testkit.Patience, "dead brokers", func() bool { return ask("brokers") != nil })
 	w.stop()
 	if err := await(t, w.stopped); err != nil {
 		t.Errorf("run: %v", err)

@@ -79,7 +79,7 @@ func TestAChangeEndsThePollsItWouldRefuse(t *testing.T) {
 				t.Error("the connection ends")
 			}
 			await(t, ended)
-			testkit.Eventually(t, patience, "the slot", func() bool { return w.slots() == 0 })
+			testkit.Eventually(t, testkit.Patience, "the slot", func() bool { return w.slots() == 0 })
 		})
 	}
 }

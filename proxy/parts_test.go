@@ -58,7 +58,7 @@ func TestClusterConnectionLimit(t *testing.T) {
 		t.Errorf("got %d %q", r.StatusCode, r.body)
 	}
 	c.Close()
-	testkit.Eventually(t, patience, "the first connection to close", func() bool { return w.gateway.acceptor.Open() == 0 })
+	testkit.Eventually(t, testkit.Patience, "the first connection to close", func() bool { return w.gateway.acceptor.Open() == 0 })
 	if r := w.ask(w.push(aPush)); r.StatusCode != 201 {
 		t.Errorf("got %d %q", r.StatusCode, r.body)
 	}

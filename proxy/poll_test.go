@@ -21,7 +21,7 @@ import (
 
 func one[T any](v T) *T { return &v }
 
-// waiting is a poll whose own end lies far beyond patience: a wait of the test's that ends was ended by what the test did.
+// waiting is a poll whose own end lies far beyond testkit.Patience: a wait of the test's that ends was ended by what the test did.
 const waiting = "/api/v1/pop/queue/q?wait=true&timeout=80000"
 
 // parking is a raw broker that parks every pop until its connection ends, and says so.
@@ -58,7 +58,7 @@ func TestAClientThatHangsUpGivesItsPollUp(t *testing.T) {
 				t.Fatal(err)
 			}
 			await(t, ended)
-			testkit.Eventually(t, patience, "the slot", func() bool { return w.slots() == 0 })
+			testkit.Eventually(t, testkit.Patience, "the slot", func() bool { return w.slots() == 0 })
 			c = dial()
 			c.send(w.head("GET", waiting))
 			await(t, parked)
@@ -119,7 +119,7 @@ func TestAHangUpBehindFurtherBytesGivesThePollUp(t *testing.T) {
 					t.Fatal(err)
 				}
 				await(t, ended)
-				testkit.Eventually(t, patience, "the slot", func() bool { return w.slots() == 0 })
+				testkit.Eventually(t, testkit.Patience, "the slot", func() bool { return w.slots() == 0 })
 			})
 		}
 	}
@@ -208,7 +208,7 @@ func TestPollsAreHeldWhileNoBrokerIsReady(t *testing.T) {
 	w.ask(w.head("GET", "/api/v1/pop/queue/q")) // the pool exists now
 	w.broker.unready.Store(true)
 	p := w.gateway.pools.All()[0]
-	testkit.Eventually(t, patience, "the probes", func() bool { return !p.Available(upstream.NeedReady) })
+	testkit.Eventually(t, testkit.Patience, "the probes", func() bool { return !p.Available(upstream.NeedReady) })
 
 	t.Run("to the end", func(t *testing.T) {
 		begin := time.Now()
@@ -231,7 +231,7 @@ func TestPollsAreHeldWhileNoBrokerIsReady(t *testing.T) {
 	t.Run("until one is", func(t *testing.T) {
 		c := w.dial()
 		c.send(w.head("GET", waiting))
-		testkit.Eventually(t, patience, "the poll", func() bool { return w.slots() == 1 })
+		testkit.Eventually(t, testkit.Patience, "the poll", func() bool { return w.slots() == 1 })
 		w.broker.unready.Store(false)
 		if r := c.read(); r.StatusCode != 200 {
 			t.Errorf("got %d %q", r.StatusCode, r.body)
@@ -249,7 +249,7 @@ func TestAPollIsHeldWhileBrokersRefuseTheGatewaysKey(t *testing.T) {
 	c := w.dial()
 	c.send(w.head("GET", waiting))
 	b := w.standingOf(w.broker.address)
-	testkit.Eventually(t, patience, "the refusal", b.RejectsKey)
+	testkit.Eventually(t, testkit.Patience, "the refusal", b.RejectsKey)
 	w.broker.wary.Store(false)
 	if r := c.read(); r.StatusCode != 200 {
 		t.Errorf("got %d %q", r.StatusCode, r.body)
@@ -344,7 +344,7 @@ func TestOtherRefusalsAreNotDelayed(t *testing.T) {
 
 	held := w.dial()
 	held.send(w.head("GET", waiting))
-	testkit.Eventually(t, patience, "the held poll", func() bool { return w.gateway.heldRefusals.Load() == 1 })
+	testkit.Eventually(t, testkit.Patience, "the held poll", func() bool { return w.gateway.heldRefusals.Load() == 1 })
 	if r := w.ask(w.head("GET", waiting)); r.StatusCode != 429 {
 		t.Errorf("beyond the bound: got %d %q", r.StatusCode, r.body)
 	}
@@ -352,7 +352,7 @@ func TestOtherRefusalsAreNotDelayed(t *testing.T) {
 		t.Errorf("%d refusals are held, want 1", n)
 	}
 	held.Close()
-	testkit.Eventually(t, patience, "its end", func() bool { return w.gateway.heldRefusals.Load() == 0 })
+	testkit.Eventually(t, testkit.Patience, "its end", func() bool { return w.gateway.heldRefusals.Load() == 0 })
 
 	w.change(func(c *plans.Cluster, _ *plans.Key) { c.Status = plans.Suspended })
 	if r := w.ask(w.head("GET", "/api/v1/pop/queue/q")); r.StatusCode != 403 {
@@ -435,7 +435,7 @@ func TestAPopNeverEndsInA5xxForItsCell(t *testing.T) {
 		}
 	}
 	probed := func(w *world, able func(p *upstream.Pool) bool) {
-		testkit.Eventually(t, patience, "the probes", func() bool { return !able(w.gateway.pools.All()[0]) })
+		testkit.Eventually(t, testkit.Patience, "the probes", func() bool { return !able(w.gateway.pools.All()[0]) })
 	}
 	for name, c := range map[string]struct {
 		ail  func(w *world)

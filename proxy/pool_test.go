@@ -70,7 +70,7 @@ func crew(t *testing.T, n int, config func(*Config), broker fasthttp.RequestHand
 		t.Fatal(err)
 	}
 	for _, b := range all { // a first probe that begins later would undo what the answers of a test say
-		testkit.Eventually(t, patience, "the first probes", func() bool { return b.probed.livez.Load() && b.probed.readyz.Load() })
+		testkit.Eventually(t, testkit.Patience, "the first probes", func() bool { return b.probed.livez.Load() && b.probed.readyz.Load() })
 	}
 	home := p.Fallback(upstream.HashKey(w.cluster.BrokerTenant, 0)).Address
 	slices.SortFunc(all, func(a, b *scripted) int {
@@ -115,7 +115,7 @@ func TestACellsBrokersFollowTheSnapshot(t *testing.T) {
 		}
 		await(t, b.seen)
 	}
-	testkit.Eventually(t, patience, "the connections to a broker that is gone", func() bool { return brokers[1].conns.Load() == 0 })
+	testkit.Eventually(t, testkit.Patience, "the connections to a broker that is gone", func() bool { return brokers[1].conns.Load() == 0 })
 }
 
 func TestAHeldPollGoesToABrokerThatIsNew(t *testing.T) {
@@ -127,10 +127,10 @@ func TestAHeldPollGoesToABrokerThatIsNew(t *testing.T) {
 	cell.BaseURL = "http://" + brokers[0].address
 	w.facts.Cells[0] = &cell
 	w.publish()
-	testkit.Eventually(t, patience, "the probes", func() bool { return !w.standingOf(brokers[0].address).Available(upstream.NeedReady) })
+	testkit.Eventually(t, testkit.Patience, "the probes", func() bool { return !w.standingOf(brokers[0].address).Available(upstream.NeedReady) })
 	c := w.dial()
 	c.send(w.head("GET", waiting))
-	testkit.Eventually(t, patience, "the poll", func() bool { return w.slots() == 1 })
+	testkit.Eventually(t, testkit.Patience, "the poll", func() bool { return w.slots() == 1 })
 	again := cell
 	again.BaseURL = both
 	w.facts.Cells[0] = &again
@@ -299,7 +299,7 @@ func TestRequestsAtALiveBrokerAreNotAborted(t *testing.T) {
 			await(t, brokers[0].seen)
 			ail(brokers[0])
 			b := w.standingOf(brokers[0].address)
-			testkit.Eventually(t, patience, "the probes", func() bool { return b.State() == word })
+			testkit.Eventually(t, testkit.Patience, "the probes", func() bool { return b.State() == word })
 			close(release)
 			if r := c.read(); r.StatusCode != 201 {
 				t.Errorf("got %d %q", r.StatusCode, r.body)
@@ -358,7 +358,7 @@ func TestHealthShowsThePool(t *testing.T) {
 	w, brokers := crew(t, 3, nil, nil)
 	brokers[1].unready.Store(true)
 	brokers[2].dead.Store(true)
-	testkit.Eventually(t, patience, "the probes", func() bool {
+	testkit.Eventually(t, testkit.Patience, "the probes", func() bool {
 		return w.standingOf(brokers[1].address).State() == "live" && w.standingOf(brokers[2].address).State() == "out"
 	})
 	fact, err := w.gateway.Health()["brokers"](t.Context())
@@ -382,7 +382,7 @@ func TestHealthShowsThePool(t *testing.T) {
 	}
 	brokers[0].dead.Store(true)
 	brokers[1].dead.Store(true)
-	testkit.Eventually(t, patience, "the probes", func() bool { return !w.gateway.pools.All()[0].Available(upstream.NeedLive) })
+	testkit.Eventually(t, testkit.Patience, "the probes", func() bool { return !w.gateway.pools.All()[0].Available(upstream.NeedLive) })
 	if _, err := w.gateway.Health()["brokers"](t.Context()); err == nil {
 		t.Error("a pool without a live broker is well")
 	}

@@ -42,7 +42,7 @@ func TestDiscoveryPopsAreForwarded(t *testing.T) {
 		t.Fatal(err)
 	}
 	await(t, ended)
-	testkit.Eventually(t, patience, "the slot", func() bool { return w.slots() == 0 })
+	testkit.Eventually(t, testkit.Patience, "the slot", func() bool { return w.slots() == 0 })
 }
 
 // TestDegradedPopEchoesConflation checks the response that the gateway writes when the broker is unavailable.

@@ -6,6 +6,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/proxy/internal/upstream"
 	"github.com/queengate/queengate/wire"
@@ -106,7 +107,7 @@ func TestSharesAreEvenAndTheFirstKeepsItsBroker(t *testing.T) {
 // unprobedPool returns a pool whose brokers are never probed.
 func unprobedPool(t testing.TB, urls ...string) *upstream.Pool {
 	t.Helper()
-	cfg := upstream.Config{Brokers: map[string][]string{"c1": urls}, ConnectTimeout: patience, MaxIdleConns: 64}
+	cfg := upstream.Config{Brokers: map[string][]string{"c1": urls}, ConnectTimeout: testkit.Patience, MaxIdleConns: 64}
 	pools := upstream.NewPools(slog.New(slog.DiscardHandler), cfg, nil)
 	pools.Close() // pools created after Close start no probes
 	t.Cleanup(pools.Close)

@@ -105,7 +105,7 @@ func TestASlowReaderDoesNotHoldMemory(t *testing.T) {
 		if n := await(t, sent); n >= size {
 			t.Errorf("%s: all of %d bytes went somewhere", target, n)
 		}
-		testkit.Eventually(t, patience, "the end of the client's connection", func() bool { return w.gateway.acceptor.Open() == 0 })
+		testkit.Eventually(t, testkit.Patience, "the end of the client's connection", func() bool { return w.gateway.acceptor.Open() == 0 })
 		c = w.dial()
 	}
 }

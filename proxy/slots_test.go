@@ -38,7 +38,7 @@ func setupOne(t *testing.T, o options) *oneAtATime {
 	})
 	config := o.config
 	o.config = func(c *Config) {
-		c.MaxInFlight, c.SlotWait = 1, patience
+		c.MaxInFlight, c.SlotWait = 1, testkit.Patience
 		if config != nil {
 			config(c)
 		}
@@ -50,7 +50,7 @@ func setupOne(t *testing.T, o options) *oneAtATime {
 // waiting waits until n requests wait for a slot.
 func (w *oneAtATime) waiting(n int) {
 	w.t.Helper()
-	testkit.Eventually(w.t, patience, fmt.Sprintf("%d requests that wait for a slot", n), func() bool { return w.gateway.loads.Cluster(w.cluster.ID).Cell.Slots.Stats().Waiting == n })
+	testkit.Eventually(w.t, testkit.Patience, fmt.Sprintf("%d requests that wait for a slot", n), func() bool { return w.gateway.loads.Cluster(w.cluster.ID).Cell.Slots.Stats().Waiting == n })
 }
 
 // begin sends requests, one after the other, each when the one before waits, and returns their connections.
@@ -185,7 +185,7 @@ func TestAPollThatWaitsHoldsNoSlot(t *testing.T) {
 	late := w.dial()
 	late.send(w.head("GET", waiting))
 	w.waiting(1)
-	testkit.Eventually(t, patience, "the patience of a push is over", func() bool { return w.ask(w.push(aPush)).StatusCode == 503 })
+	testkit.Eventually(t, testkit.Patience, "the testkit.Patience of a push is over", func() bool { return w.ask(w.push(aPush)).StatusCode == 503 })
 	short := w.ask(w.head("GET", "/api/v1/pop/queue/q?wait=true&timeout=100"))
 	emptyAnswer(t, short)
 
@@ -212,7 +212,7 @@ func TestAClientThatHangsUpWaitingForASlotIsGone(t *testing.T) {
 	await(t, w.asked)
 	poll := w.begin(w.head("GET", waiting))[0]
 	poll.Close()
-	testkit.Eventually(t, patience, "the parking slot", func() bool { return w.slots() == 0 })
+	testkit.Eventually(t, testkit.Patience, "the parking slot", func() bool { return w.slots() == 0 })
 	w.release <- struct{}{}
 	push.read()
 	if s := w.gateway.loads.Cluster(w.cluster.ID).Cell.Slots.Stats(); s.Free != 1 {

@@ -29,15 +29,13 @@ import (
 	"github.com/valyala/fasthttp"
 
 	"github.com/queengate/queengate/internal/controlplane/audit"
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/tracing"
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/proxy/auth"
 	"github.com/queengate/queengate/quota"
 	"github.com/queengate/queengate/wire"
 )
-
-// patience bounds a wait for something that must happen; it is long only so that a loaded machine does not lie.
-const patience = 20 * time.Second
 
 const (
 	tokenIssuer = "test"
@@ -126,7 +124,7 @@ func setup(t testing.TB, o options) *world {
 		t.Fatal(err)
 	}
 	cfg := Config{
-		CellKey: private, ProbeInterval: 50 * time.Millisecond, UsageInterval: time.Hour, RefusalHold: -1, DrainTime: patience,
+		CellKey: private, ProbeInterval: 50 * time.Millisecond, UsageInterval: time.Hour, RefusalHold: -1, DrainTime: testkit.Patience,
 	}
 	if o.config != nil {
 		o.config(&cfg)
@@ -146,7 +144,7 @@ func setup(t testing.TB, o options) *world {
 		t.Fatal(err)
 	}
 	// No broker of a test is slow on purpose: the bounds would take out those of a busy machine.
-	w.gateway.pools.ProbeTimeouts = [...]time.Duration{patience, patience}
+	w.gateway.pools.ProbeTimeouts = [...]time.Duration{testkit.Patience, testkit.Patience}
 	plain, secure := listen(t), listen(t)
 	var server *tls.Config
 	server, w.clientTLS = selfSigned(t)
@@ -200,7 +198,7 @@ func await[T any](t testing.TB, c <-chan T) T {
 	select {
 	case v := <-c:
 		return v
-	case <-time.After(patience):
+	case <-time.After(testkit.Patience):
 		t.Fatal("waited in vain")
 		panic("unreachable")
 	}
@@ -301,7 +299,7 @@ func scriptedOn(t testing.TB, ln net.Listener, handler fasthttp.RequestHandler) 
 	served := make(chan error, 1)
 	go func() { served <- s.Serve(ln) }()
 	t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), patience)
+		ctx, cancel := context.WithTimeout(context.Background(), testkit.Patience)
 		defer cancel()
 		if err := s.ShutdownWithContext(ctx); err != nil {
 			t.Errorf("shut the broker down: %v", err)
@@ -377,7 +375,7 @@ func (w *world) dialTLS() *wireConn {
 }
 
 func (w *world) client(c net.Conn) *wireConn {
-	if err := c.SetDeadline(time.Now().Add(patience)); err != nil {
+	if err := c.SetDeadline(time.Now().Add(testkit.Patience)); err != nil {
 		w.t.Fatal(err)
 	}
 	w.t.Cleanup(func() { c.Close() })

@@ -21,10 +21,9 @@ import (
 	"time"
 
 	"github.com/valyala/fasthttp"
-)
 
-// patience bounds a wait for something that must happen; it is long only so that a loaded machine does not lie.
-const patience = 20 * time.Second
+	"github.com/queengate/queengate/internal/testkit"
+)
 
 // testServer is a fasthttp server whose handler parks on "/park" until the client goes or release is closed: no other end is
 // in sight.
@@ -96,7 +95,7 @@ func setup(t *testing.T, tr transport) *testServer {
 	served := make(chan error, 1)
 	go func() { served <- s.Serve(ln) }()
 	t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), patience)
+		ctx, cancel := context.WithTimeout(context.Background(), testkit.Patience)
 		defer cancel()
 		if err := s.ShutdownWithContext(ctx); err != nil {
 			t.Errorf("shutdown: %v", err)
@@ -160,7 +159,7 @@ func await[T any](t *testing.T, c <-chan T) T {
 	select {
 	case v := <-c:
 		return v
-	case <-time.After(patience):
+	case <-time.After(testkit.Patience):
 		t.Fatal("waited in vain")
 		panic("unreachable")
 	}

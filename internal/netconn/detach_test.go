@@ -12,6 +12,8 @@ import (
 	"testing"
 
 	"github.com/valyala/fasthttp"
+
+	"github.com/queengate/queengate/internal/testkit"
 )
 
 // detachServer is a server whose handler lets go of "/wait", where it can; the test has it go on.
@@ -26,7 +28,7 @@ func setupDetach(t *testing.T, concurrency int) *detachServer {
 	t.Helper()
 	w := &detachServer{waiting: make(chan *Detached, 64), inPlace: make(chan string, 64)}
 	w.server = &fasthttp.Server{
-		NoDefaultServerHeader: true, Logger: log.New(io.Discard, "", 0), ReadTimeout: patience, WriteTimeout: patience, IdleTimeout: patience,
+		NoDefaultServerHeader: true, Logger: log.New(io.Discard, "", 0), ReadTimeout: testkit.Patience, WriteTimeout: testkit.Patience, IdleTimeout: testkit.Patience,
 		ReduceMemoryUsage: true, Concurrency: concurrency,
 		Handler: func(ctx *fasthttp.RequestCtx) {
 			if text, ok := Resumed(ctx).(string); ok {
@@ -51,7 +53,7 @@ func setupDetach(t *testing.T, concurrency int) *detachServer {
 	served := make(chan error, 1)
 	go func() { served <- w.server.Serve(Listener{ln}) }()
 	t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), patience)
+		ctx, cancel := context.WithTimeout(context.Background(), testkit.Patience)
 		defer cancel()
 		if err := w.server.ShutdownWithContext(ctx); err != nil {
 			t.Errorf("shutdown: %v", err)

@@ -26,9 +26,6 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// patience bounds a wait for something that must happen; it is long only so that a loaded machine does not lie.
-const patience = 60 * time.Second
-
 // rowsPerStep is what a cell of the tests removes at a time.
 const rowsPerStep = 10
 
@@ -246,7 +243,7 @@ func TestADeletedTenantGoesFromEverywhere(t *testing.T) {
 	w.cells.late[w.tenants["acme-two"]] = 3
 	w.exec("SELECT queengate.set_tenant_status($1, 'deleting')", w.acme)
 	r := w.run(0)
-	testkit.Eventually(w.t, patience, "the end of acme", func() bool { return !w.exists("tenants", w.acme) })
+	testkit.Eventually(w.t, testkit.Patience, "the end of acme", func() bool { return !w.exists("tenants", w.acme) })
 	r.stop()
 	w.gone(before)
 	if diff := cmp.Diff(map[uuid.UUID]string{w.tenants["acme-one"]: "c1", w.tenants["acme-two"]: "c2"}, w.cells.where); diff != "" {
@@ -267,7 +264,7 @@ func TestADeletedClusterLeavesItsTenant(t *testing.T) {
 	w := setup(t)
 	w.exec("SELECT queengate.set_cluster_status($1, 'deleting')", w.clusters["acme-one"])
 	r := w.run(0)
-	testkit.Eventually(w.t, patience, "the end of acme-one", func() bool { return !w.exists("clusters", w.clusters["acme-one"]) })
+	testkit.Eventually(w.t, testkit.Patience, "the end of acme-one", func() bool { return !w.exists("clusters", w.clusters["acme-one"]) })
 	r.stop()
 	if !w.exists("tenants", w.acme) || !w.exists("clusters", w.clusters["acme-two"]) {
 		t.Error("more went than was to go")
@@ -290,7 +287,7 @@ func TestAWipeSurvivesTheEndOfEveryGateway(t *testing.T) {
 			t.Fatal("no end of it")
 		}
 		// It ends when its first, second or third step has been taken and before that is noted.
-		ctx, cancel := context.WithTimeout(context.Background(), patience)
+		ctx, cancel := context.WithTimeout(context.Background(), testkit.Patience)
 		steps := 0
 		w.cells.mu.Lock()
 		w.cells.after = func(*plans.Cluster) {
@@ -316,7 +313,7 @@ func TestAWipeSurvivesTheEndOfEveryGateway(t *testing.T) {
 	w.cells.after = nil
 	w.cells.mu.Unlock()
 	r := w.run(0)
-	testkit.Eventually(w.t, patience, "the end of acme", func() bool { return !w.exists("tenants", w.acme) })
+	testkit.Eventually(w.t, testkit.Patience, "the end of acme", func() bool { return !w.exists("tenants", w.acme) })
 	r.stop()
 	w.gone(before)
 }
@@ -349,7 +346,7 @@ func TestOneGatewayOfAFleetWorks(t *testing.T) {
 		}
 		return nil
 	}
-	testkit.Eventually(w.t, patience, "the second step", func() bool { _, n := w.cells.of(uuid.Nil); return n >= 2 })
+	testkit.Eventually(w.t, testkit.Patience, "the second step", func() bool { _, n := w.cells.of(uuid.Nil); return n >= 2 })
 	first := working()
 	if first == nil {
 		t.Fatal("steps are taken and nobody has the lease")
@@ -360,7 +357,7 @@ func TestOneGatewayOfAFleetWorks(t *testing.T) {
 	for _, r := range fleet {
 		r.wake() // the change of a snapshot does that, and else the half of a lease's time
 	}
-	testkit.Eventually(w.t, patience, "the end of acme", func() bool { return !w.exists("tenants", w.acme) })
+	testkit.Eventually(w.t, testkit.Patience, "the end of acme", func() bool { return !w.exists("tenants", w.acme) })
 	for _, r := range fleet {
 		r.stop()
 	}
@@ -390,7 +387,7 @@ func TestAGatewayThatWasCutOffNotesNothing(t *testing.T) {
 		return nil
 	}
 	r := w.run(0)
-	testkit.Eventually(w.t, patience, "a failure", func() bool { return testutil.ToFloat64(r.metrics.failures) > 0 })
+	testkit.Eventually(w.t, testkit.Patience, "a failure", func() bool { return testutil.ToFloat64(r.metrics.failures) > 0 })
 	r.stop()
 	if rows := scan[int64](w, "SELECT rows_removed FROM queengate.wipes"); rows != 0 {
 		t.Errorf("%d rows were noted by a former holder", rows)
@@ -415,14 +412,14 @@ func TestAFailingCellHoldsUpNobodyElse(t *testing.T) {
 	ended := make(chan error, 1)
 	go func() { ended <- wiper.Run(ctx) }()
 	defer func() { cancel(); <-ended }()
-	testkit.Eventually(w.t, patience, "the end of acme-two", func() bool { wiper.wake(); return !w.exists("clusters", w.clusters["acme-two"]) })
+	testkit.Eventually(w.t, testkit.Patience, "the end of acme-two", func() bool { wiper.wake(); return !w.exists("clusters", w.clusters["acme-two"]) })
 	if got := scan[string](w, "SELECT concat_ws(' ', cluster, state, rows_removed, failure) FROM queengate.wipe_progress"); got != "acme-one removing 0 the cell is away" {
 		t.Errorf("shown: %q", got)
 	}
 	mu.Lock()
 	broken = false
 	mu.Unlock()
-	testkit.Eventually(w.t, patience, "the end of acme", func() bool { wiper.wake(); return !w.exists("tenants", w.acme) })
+	testkit.Eventually(w.t, testkit.Patience, "the end of acme", func() bool { wiper.wake(); return !w.exists("tenants", w.acme) })
 }
 
 func TestAHungCellDelaysNoOtherCellsWipe(t *testing.T) {
@@ -435,7 +432,7 @@ func TestAHungCellDelaysNoOtherCellsWipe(t *testing.T) {
 	ended := make(chan error, 1)
 	go func() { ended <- wiper.Run(ctx) }()
 	defer func() { cancel(); <-ended }()
-	testkit.Eventually(w.t, patience, "the end of acme-two", func() bool { return !w.exists("clusters", w.clusters["acme-two"]) })
+	testkit.Eventually(w.t, testkit.Patience, "the end of acme-two", func() bool { return !w.exists("clusters", w.clusters["acme-two"]) })
 }
 
 // failingCell is cells of which one is away while broken says so.
@@ -459,14 +456,14 @@ func TestNothingIsForgottenBeforeItIsErased(t *testing.T) {
 	w.refuse = errors.New("redis is away")
 	w.exec("SELECT queengate.set_cluster_status($1, 'deleting')", w.clusters["acme-one"])
 	r := w.run(0)
-	testkit.Eventually(w.t, patience, "a refused erasure", func() bool { r.wake(); return testutil.ToFloat64(r.metrics.failures) > 1 })
+	testkit.Eventually(w.t, testkit.Patience, "a refused erasure", func() bool { r.wake(); return testutil.ToFloat64(r.metrics.failures) > 1 })
 	if !w.exists("clusters", w.clusters["acme-one"]) {
 		t.Fatal("forgotten too early")
 	}
 	w.mu.Lock()
 	w.refuse = nil
 	w.mu.Unlock()
-	testkit.Eventually(w.t, patience, "the end", func() bool { r.wake(); return !w.exists("clusters", w.clusters["acme-one"]) })
+	testkit.Eventually(w.t, testkit.Patience, "the end", func() bool { r.wake(); return !w.exists("clusters", w.clusters["acme-one"]) })
 }
 
 // Only news of a deletion wake.

@@ -79,7 +79,7 @@ func (s *session) serve(p project, port int, command []string) (stop func()) {
 	cmd := p.command(s.Context(), command...)
 	cmd.Stdout, cmd.Stderr = log, log
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) } // a killed gunicorn would leave its workers
-	cmd.WaitDelay = patience
+	cmd.WaitDelay = scenarioTimeout
 	if err := cmd.Start(); err != nil {
 		s.Fatal(err)
 	}
@@ -113,7 +113,7 @@ const visitsPerView = 6
 
 // visit requests each view several times, all at once, and returns the sorted names of the jobs that they were given.
 func (s *session) visit(port int, views []string) (jobs []string) {
-	browser := &http.Client{Transport: upstream, Timeout: patience}
+	browser := &http.Client{Transport: upstream, Timeout: scenarioTimeout}
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	for _, view := range views {

@@ -25,7 +25,7 @@ func (p project) command(ctx context.Context, args ...string) *exec.Cmd {
 
 func (p project) run(t *testing.T, args ...string) string {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 2*patience)
+	ctx, cancel := context.WithTimeout(t.Context(), 2*scenarioTimeout)
 	defer cancel()
 	out, err := p.command(ctx, args...).CombinedOutput()
 	if err != nil {

@@ -14,7 +14,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/launch"
@@ -22,8 +21,8 @@ import (
 	"github.com/queengate/queengate/migrations"
 )
 
-// patience bounds every wait. It is long because the machine may be busy; no scenario passes by waiting it out.
-const patience = 2 * time.Minute
+// scenarioTimeout bounds every wait of a scenario, some of which outlast a lease or a series of retries.
+const scenarioTimeout = 4 * testkit.Patience
 
 // fields is a JSON object.
 type fields = map[string]any
@@ -74,7 +73,7 @@ func (s *server) start() {
 	if err != nil {
 		s.t.Fatal(err)
 	}
-	ctx, cancel := launch.Deadline(patience)
+	ctx, cancel := launch.Deadline(scenarioTimeout)
 	defer cancel()
 	// All clients have one address, and the throttle would turn their 401s into 429s.
 	env := append([]string{"QUEENGATE_GATEWAY_MAX_AUTH_FAILURES=0"}, s.env...)
@@ -87,7 +86,7 @@ func (s *server) stop() {
 	if s.process == nil {
 		return
 	}
-	ctx, cancel := launch.Deadline(patience)
+	ctx, cancel := launch.Deadline(scenarioTimeout)
 	defer cancel()
 	if err := s.process.Stop(ctx); err != nil {
 		s.t.Errorf("stop the server: %v\n%s", err, s.process.Output())
@@ -107,7 +106,7 @@ func (s *server) newKey(t *testing.T, limits fields, scopes ...string) string {
 	s.admin(t, "/clusters", fields{"tenant": "sdk", "slug": slug, "plan": "sdk", "cell": "local", "overrides": limits}, nil)
 	var created struct{ Key string }
 	s.admin(t, "/clusters/"+slug+"/keys", fields{"name": "sdk", "scopes": scopes}, &created)
-	testkit.Eventually(t, patience, "the gateway to accept a new key", func() bool {
+	testkit.Eventually(t, scenarioTimeout, "the gateway to accept a new key", func() bool {
 		err := s.request(t.Context(), created.Key, "GET", "/api/v1/resources/queues", nil, nil)
 		return err == nil || !slices.Contains(scopes, "read") && strings.Contains(err.Error(), `"forbidden"`)
 	})

@@ -61,7 +61,7 @@ func (s *session) begin(op string, args fields) call {
 // wait returns the SDK's error, or nil.
 func (c call) wait(result any) *sdkdriver.Error {
 	c.s.Helper()
-	ctx, cancel := context.WithTimeout(c.s.Context(), patience)
+	ctx, cancel := context.WithTimeout(c.s.Context(), scenarioTimeout)
 	defer cancel()
 	err := c.Wait(ctx, result)
 	sdkErr, ok := errors.AsType[*sdkdriver.Error](err)
@@ -99,7 +99,7 @@ func equal[T any](s *session, what string, got, want T) {
 
 func (s *session) await(what string, ok func() bool) {
 	s.Helper()
-	testkit.Eventually(s.T, patience, what, ok)
+	testkit.Eventually(s.T, scenarioTimeout, what, ok)
 }
 
 // awaitDepth waits until the group has n messages left to complete. The response to an ack may come much later.

@@ -116,7 +116,7 @@ func runWorker(t *testing.T, server *server, app project) {
 	if err := worker.Start(); err != nil {
 		t.Fatal(err)
 	}
-	testkit.Eventually(t, patience, "the worker to bill the orders", func() bool {
+	testkit.Eventually(t, scenarioTimeout, "the worker to bill the orders", func() bool {
 		out, err := os.ReadFile(log.Name())
 		return err == nil && strings.Contains(string(out), "order-1 billed") && strings.Contains(string(out), "order-3 was already billed")
 	})

@@ -3,7 +3,6 @@
 package e2e
 
 import (
-	"bytes"
 	"context"
 	"crypto/rand"
 	"crypto/sha256"
@@ -22,6 +21,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/queengate/queengate/internal/testkit"
+	"github.com/queengate/queengate/internal/testkit/apitest"
 	"github.com/queengate/queengate/internal/testkit/launch"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
 	"github.com/queengate/queengate/migrations"
@@ -306,7 +306,7 @@ func (r reply) refusal(t *testing.T) errorBody {
 	return e
 }
 
-type callOption func(*http.Request)
+type callOption = apitest.Option
 
 func key(k string) callOption {
 	return func(r *http.Request) { r.Header.Set("Authorization", "Bearer "+k) }
@@ -314,6 +314,14 @@ func key(k string) callOption {
 func host(h string) callOption { return func(r *http.Request) { r.Host = h } }
 func header(name, value string) callOption {
 	return func(r *http.Request) { r.Header.Set(name, value) }
+}
+
+func (c *cluster) gateway(opts ...callOption) apitest.Client {
+	return jsonClient(c.proc.Credentials.GatewayURL, c.client, c.full, opts...)
+}
+
+func jsonClient(url string, client *http.Client, apiKey string, opts ...callOption) apitest.Client {
+	return apitest.Client{URL: url, HTTP: client, Options: append([]callOption{header("Content-Type", "application/json"), key(apiKey)}, opts...)}
 }
 
 // call sends one request through the gateway over plain HTTP with the cluster's full key unless an option says else.
@@ -328,36 +336,8 @@ func (c *cluster) call(t testing.TB, method, path string, body any, opts ...call
 }
 
 func (c *cluster) try(ctx context.Context, method, path string, body any, opts ...callOption) (reply, error) {
-	var rd io.Reader
-	switch b := body.(type) {
-	case nil:
-	case string:
-		rd = strings.NewReader(b)
-	case []byte:
-		rd = bytes.NewReader(b)
-	default:
-		text, err := json.Marshal(b)
-		if err != nil {
-			return reply{}, err
-		}
-		rd = bytes.NewReader(text)
-	}
-	req, err := http.NewRequestWithContext(ctx, method, c.proc.Credentials.GatewayURL+path, rd)
-	if err != nil {
-		return reply{}, err
-	}
-	req.Header.Set("Content-Type", "application/json")
-	key(c.full)(req)
-	for _, o := range opts {
-		o(req)
-	}
-	resp, err := c.client.Do(req)
-	if err != nil {
-		return reply{}, err
-	}
-	defer resp.Body.Close()
-	text, err := io.ReadAll(resp.Body)
-	return reply{resp.StatusCode, resp.Header, text}, err
+	r, err := c.gateway(opts...).Try(ctx, method, path, body)
+	return reply{r.Status, r.Header, r.Body}, err
 }
 
 type m = map[string]any
@@ -371,57 +351,22 @@ func items(queue, partition, prefix string, n int) m {
 	return m{"items": list}
 }
 
-type pushResult struct {
-	Index         int    `json:"index"`
-	MessageID     string `json:"message_id"`
-	TransactionID string `json:"transaction_id"`
-	QueueName     string `json:"queueName"`
-	Status        string `json:"status"`
-	Offset        *int64 `json:"offset"`
-}
+type (
+	pushResult = apitest.Pushed
+	message    = apitest.Message
+	popAnswer  = apitest.Popped
+	ackResult  = apitest.Acked
+)
 
 func (c *cluster) push(t testing.TB, body any, opts ...callOption) []pushResult {
 	t.Helper()
-	r := c.call(t, "POST", "/api/v1/push", body, opts...)
-	if r.status != http.StatusCreated {
-		t.Fatalf("push: %d %s", r.status, r.body)
-	}
-	return decode[[]pushResult](t, r.body)
-}
-
-type message struct {
-	ID              string          `json:"id"`
-	TransactionID   string          `json:"transactionId"`
-	Data            json.RawMessage `json:"data"`
-	PartitionID     string          `json:"partitionId"`
-	Partition       string          `json:"partition"`
-	LeaseID         string          `json:"leaseId"`
-	Offset          int64           `json:"offset"`
-	DeliveryAttempt int             `json:"deliveryAttempt"`
-	ProducerSub     *string         `json:"producerSub"`
-	CreatedAt       string          `json:"createdAt"`
-}
-
-type popAnswer struct {
-	Success     bool      `json:"success"`
-	Queue       string    `json:"queue"`
-	PartitionID string    `json:"partitionId"`
-	LeaseID     string    `json:"leaseId"`
-	Messages    []message `json:"messages"`
+	return c.gateway(opts...).Push(t, body)
 }
 
 // pop returns what a pop of the queue answers; 204 is an empty answer.
 func (c *cluster) pop(t testing.TB, queue, query string, opts ...callOption) popAnswer {
 	t.Helper()
-	r := c.call(t, "GET", "/api/v1/pop/queue/"+queue+"?"+query, nil, opts...)
-	switch r.status {
-	case http.StatusNoContent:
-		return popAnswer{}
-	case http.StatusOK:
-		return decode[popAnswer](t, r.body)
-	}
-	t.Fatalf("pop: %d %s", r.status, r.body)
-	return popAnswer{}
+	return c.gateway(opts...).Pop(t, queue+"?"+query)
 }
 
 // arrives waits until the first pop of a group has reached the broker: it registers the group with its queue before it
@@ -436,36 +381,16 @@ func (c *cluster) arrives(t testing.TB, queue, group string) {
 	})
 }
 
-type ackResult struct {
-	Index         int     `json:"index"`
-	TransactionID string  `json:"transactionId"`
-	Success       bool    `json:"success"`
-	Error         *string `json:"error"`
-	LeaseReleased bool    `json:"leaseReleased"`
-	DLQ           bool    `json:"dlq"`
-	Noop          bool    `json:"noop"`
-}
-
 func (c *cluster) ack(t testing.TB, acks []m, group any) []ackResult {
 	t.Helper()
-	r := c.call(t, "POST", "/api/v1/ack/batch", m{"acknowledgments": acks, "consumerGroup": group})
-	if r.status != http.StatusOK {
-		t.Fatalf("ack: %d %s", r.status, r.body)
-	}
-	return decode[[]ackResult](t, r.body)
+	return c.gateway().AckItems(t, group, acks...)
 }
 
-func ackOf(msg message, status string) m {
-	return m{"transactionId": msg.TransactionID, "partitionId": msg.PartitionID, "leaseId": msg.LeaseID, "status": status}
-}
+var ackOf = apitest.AckItem
 
 func decode[T any](t testing.TB, text []byte) T {
 	t.Helper()
-	var v T
-	if err := json.Unmarshal(text, &v); err != nil {
-		t.Fatalf("decode %q: %v", text, err)
-	}
-	return v
+	return apitest.Decode[T](t, text)
 }
 
 // metric returns the sum of a metric family of the ops or broker listener over labels that contain all of match.

@@ -7,7 +7,6 @@ import (
 	"encoding/json"
 	"encoding/pem"
 	"fmt"
-	"io"
 	"net"
 	"net/http"
 	"os"
@@ -227,25 +226,6 @@ func (f *fleet) stored(queue string) map[string]int {
 
 // call sends one request through gateway n.
 func (f *fleet) call(ctx context.Context, n int, method, path string, body any) (reply, error) {
-	var rd io.Reader
-	if body != nil {
-		text, err := json.Marshal(body)
-		if err != nil {
-			return reply{}, err
-		}
-		rd = bytes.NewReader(text)
-	}
-	req, err := http.NewRequestWithContext(ctx, method, "http://"+f.gateways[n%len(f.gateways)].addr+path, rd)
-	if err != nil {
-		return reply{}, err
-	}
-	req.Header.Set("Content-Type", "application/json")
-	req.Header.Set("Authorization", "Bearer "+f.key)
-	resp, err := f.client.Do(req)
-	if err != nil {
-		return reply{}, err
-	}
-	defer resp.Body.Close()
-	text, err := io.ReadAll(resp.Body)
-	return reply{resp.StatusCode, resp.Header, text}, err
+	r, err := jsonClient("http://"+f.gateways[n%len(f.gateways)].addr, f.client, f.key).Try(ctx, method, path, body)
+	return reply{r.Status, r.Header, r.Body}, err
 }

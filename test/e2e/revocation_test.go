@@ -294,14 +294,13 @@ func TestARevocationReachesEveryGateway(t *testing.T) {
 func (g *guarded) revoke(what string, credential func(*bearerOf) string, revoke func(*bearerOf), status int) time.Duration {
 	t := g.t
 	t.Helper()
-	const patience = 30 * time.Second
 	b := g.newBearer(what)
 	text := credential(b)
-	ctx, cancel := context.WithTimeout(t.Context(), 2*patience)
+	ctx, cancel := context.WithTimeout(t.Context(), 2*testkit.Patience)
 	defer cancel()
 	for i, book := range g.books {
-		testkit.Eventually(t, patience, "the bearer", func() bool { return book.Snapshot().ClusterByID(b.cluster) != nil })
-		testkit.Eventually(t, patience, what+": let in", func() bool { return g.pop(ctx, i, b, text, false) == http.StatusNoContent })
+		testkit.Eventually(t, testkit.Patience, "the bearer", func() bool { return book.Snapshot().ClusterByID(b.cluster) != nil })
+		testkit.Eventually(t, testkit.Patience, what+": let in", func() bool { return g.pop(ctx, i, b, text, false) == http.StatusNoContent })
 	}
 	var polls sync.WaitGroup
 	ended := [len(g.gateways)]int{}
@@ -318,7 +317,7 @@ func (g *guarded) revoke(what string, credential func(*bearerOf) string, revoke 
 	begin := time.Now()
 	revoke(b)
 	for i := range g.gateways {
-		testkit.Eventually(t, patience, what+": refused", func() bool { return g.pop(ctx, i, b, text, false) == status })
+		testkit.Eventually(t, testkit.Patience, what+": refused", func() bool { return g.pop(ctx, i, b, text, false) == status })
 	}
 	polls.Wait()
 	took := time.Since(begin)

@@ -40,7 +40,7 @@ func testPushDuplicates(t *testing.T, s *service) {
 	if other := s.push("dups", "another", "a")[0]; other.Status != "queued" {
 		t.Errorf("another partition: %+v", other)
 	}
-	if got := s.some("dups/partition/Default").ids(); got != "a b" {
+	if got := s.some("dups/partition/Default").IDs(); got != "a b" {
 		t.Errorf("stored %q", got)
 	}
 }
@@ -115,7 +115,7 @@ func testWaitingPop(t *testing.T, s *service) {
 	strict := &http.Client{Timeout: limit}
 	defer strict.CloseIdleConnections()
 	// A busy machine may hold the answer up; one that is given at the end of the time or later never comes in time.
-	testkit.Eventually(s.t, patience, "an answer in time", func() bool {
+	testkit.Eventually(s.t, testkit.Patience, "an answer in time", func() bool {
 		r, err := s.try(strict, "GET", fmt.Sprintf("/api/v1/pop/queue/waiting?wait=true&timeout=%d", limit.Milliseconds()), "")
 		if err == nil && r.status != 204 {
 			t.Fatalf("%d %s", r.status, r.body)
@@ -124,9 +124,9 @@ func testWaitingPop(t *testing.T, s *service) {
 	})
 	got := make(chan popped, 1)
 	go func() { got <- s.pop("waiting?wait=true&timeout=30000") }()
-	testkit.Eventually(s.t, patience, "the poll is parked", func() bool { return s.parked() > 0 })
+	testkit.Eventually(s.t, testkit.Patience, "the poll is parked", func() bool { return s.parked() > 0 })
 	s.push("waiting", "Default", "a")
-	if p := <-got; p.ids() != "a" {
+	if p := <-got; p.IDs() != "a" {
 		t.Errorf("woken with %+v", p)
 	}
 }
@@ -153,11 +153,11 @@ func testLeases(t *testing.T, s *service) {
 		t.Fatalf("a leased partition was given out again: %+v", p)
 	}
 	s.ack("completed", first.Messages[0])
-	if p := s.some("leases?batch=1&leaseSeconds=1"); p.ids() != "b" {
-		t.Errorf("after the ack: %q", p.ids())
+	if p := s.some("leases?batch=1&leaseSeconds=1"); p.IDs() != "b" {
+		t.Errorf("after the ack: %q", p.IDs())
 	}
-	if p := s.some("leases?batch=10&wait=true&timeout=30000"); p.ids() != "b c" {
-		t.Errorf("after the expiry: %q", p.ids())
+	if p := s.some("leases?batch=10&wait=true&timeout=30000"); p.IDs() != "b c" {
+		t.Errorf("after the expiry: %q", p.IDs())
 	}
 
 	s.push("wide", "one", "a", "b", "c")

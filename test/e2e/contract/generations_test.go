@@ -13,6 +13,8 @@ import (
 	"github.com/queengate/queengate/broker"
 	"github.com/queengate/queengate/broker/store"
 	"github.com/queengate/queengate/internal/spool"
+	"github.com/queengate/queengate/internal/testkit"
+	"github.com/queengate/queengate/internal/testkit/apitest"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
 	"github.com/queengate/queengate/migrations"
 )
@@ -89,7 +91,7 @@ func testRowSubscription(t *testing.T, s *service) {
 		want string
 	}{{s, ""}, {old, "history"}} {
 		c.s.push("r2", "Default", "history")
-		if got := c.s.of(t).pop("r2?consumerGroup=g").ids(); got != c.want {
+		if got := c.s.of(t).pop("r2?consumerGroup=g").IDs(); got != c.want {
 			t.Errorf("read %q, want %q", got, c.want)
 		}
 	}
@@ -98,7 +100,7 @@ func testRowSubscription(t *testing.T, s *service) {
 func testRowNewOnly(t *testing.T, s *service) {
 	s.push("r3", "Default", "history")
 	for _, mode := range []string{"new", "new-only"} {
-		if got := s.pop("r3?consumerGroup=" + mode + "&subscriptionMode=" + mode).ids(); got != "" {
+		if got := s.pop("r3?consumerGroup=" + mode + "&subscriptionMode=" + mode).IDs(); got != "" {
 			t.Errorf("%s read %q", mode, got)
 		}
 		if g := s.group(mode, "r3"); g["subscriptionMode"] != "new" {
@@ -106,7 +108,7 @@ func testRowNewOnly(t *testing.T, s *service) {
 		}
 	}
 	s.push("r3", "Default", "news")
-	if got := s.pop("r3?consumerGroup=new-only").ids(); got != "news" {
+	if got := s.pop("r3?consumerGroup=new-only").IDs(); got != "news" {
 		t.Errorf("then %q", got)
 	}
 }
@@ -115,7 +117,7 @@ func testRowDiscovery(t *testing.T, s *service) {
 	s.push("r4space.r4task.x", "Default", "a") // a dotted name is its namespace and task
 	for _, query := range []string{"namespace=r4space", "task=r4task", "namespace=r4space&task=r4task"} {
 		r := s.do("GET", "/api/v1/pop?subscriptionMode=all&consumerGroup="+uuid.NewString()+"&"+query, "").want(t, 200)
-		if p := decode[popped](t, r); p.ids() != "a" || p.Queue != "" || p.Messages[0].Queue != "r4space.r4task.x" {
+		if p := decode[popped](t, r); p.IDs() != "a" || p.Queue != "" || p.Messages[0].Queue != "r4space.r4task.x" {
 			t.Errorf("%s: %s", query, r.body)
 		}
 	}
@@ -137,7 +139,7 @@ func testRowMaintenance(t *testing.T, _ *service) {
 	if o := decode[m](t, r); o["code"] != "maintenance" || o["outcome"] != "none" || o["retryable"] != true || r.header.Get("Retry-After") == "" {
 		t.Errorf("%s", r.body)
 	}
-	if got := s.some("r6").ids(); got != "before" {
+	if got := s.some("r6").IDs(); got != "before" {
 		t.Errorf("pops go on and give %q", got)
 	}
 	s.do("POST", "/api/v1/system/maintenance", `{"enabled":false}`).want(t, 200)
@@ -166,7 +168,7 @@ func testBuffered(t *testing.T) {
 		t.Errorf("%s", r.body)
 	}
 	s.do("POST", "/api/v1/system/maintenance", `{"enabled":false}`).want(t, 200)
-	until := time.Now().Add(patience)
+	until := time.Now().Add(testkit.Patience)
 	for {
 		got := s.do("GET", "/api/v1/pop/queue/r6?wait=true&timeout=2000&autoAck=true", "")
 		if got.status == 200 && strings.Contains(got.body, `"during"`) {
@@ -218,8 +220,8 @@ func testRowBelowCursor(t *testing.T, s *service) {
 		t.Errorf("completed again: %+v", r)
 	}
 	for _, status := range []string{"failed", "retry", "dlq"} {
-		if r := s.ack(status, g)[0]; r.Success || !strings.HasPrefix(r.reason(), "already committed") {
-			t.Errorf("%s afterwards: %+v %s", status, r, r.reason())
+		if r := s.ack(status, g)[0]; r.Success || !strings.HasPrefix(r.Reason(), "already committed") {
+			t.Errorf("%s afterwards: %+v %s", status, r, r.Reason())
 		}
 	}
 }
@@ -269,7 +271,7 @@ func testRowRetry(t *testing.T, s *service) {
 	if o["result"] != "moved" || o["dlqId"] != id || o["originalTransactionId"] != "a" || o["dlqRowRemoved"] != true || as["transaction_id"] != "dlq:"+id {
 		t.Errorf("%v", o)
 	}
-	if got := s.some("r19?consumerGroup=g").ids(); got != "dlq:"+id {
+	if got := s.some("r19?consumerGroup=g").IDs(); got != "dlq:"+id {
 		t.Errorf("at the tail: %q", got)
 	}
 	if o := decode[m](t, s.do("POST", path, `{}`).want(t, 404)); o["success"] != false || o["error"] == "" {
@@ -309,13 +311,13 @@ func testRowSeekEmpty(t *testing.T, s *service) {
 		if o["success"] != true || o["seekToEnd"] != true {
 			t.Errorf("%+v: %v", c, o)
 		}
-		if got := s.pop("r21?subscriptionMode=all&consumerGroup=" + c.group).ids(); got != "" {
+		if got := s.pop("r21?subscriptionMode=all&consumerGroup=" + c.group).IDs(); got != "" {
 			t.Errorf("%+v: read %q", c, got)
 		}
 	}
 	s.do("POST", "/api/v1/consumer-groups/g1/queues/r21/seek", `{"toEnd":false}`).want(t, 400)
 	s.do("POST", "/api/v1/consumer-groups/g1/queues/r21/seek", `{"timestamp":"2020-01-01T00:00:00.000Z"}`).want(t, 200)
-	if got := s.pop("r21?consumerGroup=g1").ids(); got != "a b" {
+	if got := s.pop("r21?consumerGroup=g1").IDs(); got != "a b" {
 		t.Errorf("back in time: %q", got)
 	}
 }
@@ -338,7 +340,7 @@ func testRowGroupFields(t *testing.T, s *service) {
 func testRowDeliveryAttempt(t *testing.T, s *service) {
 	s.push("r23", "Default", "a", "b", "c")
 	got := s.some("r23").Messages
-	s.settle(nil, ackBody(got[0], "completed"), ackBody(got[1], "failed"))
+	s.settle(nil, apitest.AckItem(got[0], "completed"), apitest.AckItem(got[1], "failed"))
 	again := s.some("r23").Messages
 	if got[0].DeliveryAttempt != 1 || again[0].TransactionID != "b" || again[0].DeliveryAttempt != 2 {
 		t.Errorf("the second delivery of b: %+v", again)
@@ -392,7 +394,7 @@ func testRowMintedIDs(t *testing.T, s *service) {
 		}
 		ids = append(ids, id)
 	}
-	if got := s.some("r25"); got.ids() != strings.Join(ids, " ") || string(got.Messages[1].Data) != "2" {
+	if got := s.some("r25"); got.IDs() != strings.Join(ids, " ") || string(got.Messages[1].Data) != "2" {
 		t.Errorf("%+v", got)
 	}
 }
@@ -459,7 +461,7 @@ func testRowNo429(t *testing.T, s *service) {
 
 func testRowConflation(t *testing.T, s *service) {
 	s.push("r33", "Default", "a", "b", "c")
-	if p := s.some("r33?consumerGroup=c&conflation=true&subscriptionMode=all"); !p.Conflation || p.ids() != "c" {
+	if p := s.some("r33?consumerGroup=c&conflation=true&subscriptionMode=all"); !p.Conflation || p.IDs() != "c" {
 		t.Errorf("%+v", p)
 	}
 	s.pop("r33?consumerGroup=plain&subscriptionMode=all")

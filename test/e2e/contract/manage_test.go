@@ -64,7 +64,7 @@ func testDeleteMissingQueue(t *testing.T, s *service) {
 func testSubscriptions(t *testing.T, s *service) {
 	s.push("subs", "old", "before")
 	if p := s.pop("subs?consumerGroup=fresh&partitions=0"); len(p.Messages) > 0 {
-		t.Fatalf("a new group reads history: %q", p.ids())
+		t.Fatalf("a new group reads history: %q", p.IDs())
 	}
 	s.push("subs", "old", "after")
 	s.push("subs", "late", "first")
@@ -79,7 +79,7 @@ func testSubscriptions(t *testing.T, s *service) {
 	}
 	for _, query := range []string{"consumerGroup=history&subscriptionMode=all", "subscriptionMode=new"} { // queue mode ignores it
 		if p := s.some("subs?partitions=0&" + query); len(p.Messages) != 3 {
-			t.Errorf("%s read %q", query, p.ids())
+			t.Errorf("%s read %q", query, p.IDs())
 		}
 	}
 }
@@ -110,7 +110,7 @@ func testGroupLists(t *testing.T, s *service) {
 
 func testDeleteGroup(t *testing.T, s *service) {
 	s.push("regroup", "Default", "a", "b")
-	pop := func() string { return s.pop("regroup?consumerGroup=doomed&subscriptionMode=all").ids() }
+	pop := func() string { return s.pop("regroup?consumerGroup=doomed&subscriptionMode=all").IDs() }
 	if pop() != "a b" || pop() != "" {
 		t.Fatal("the group cannot be prepared")
 	}

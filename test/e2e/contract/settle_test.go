@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/google/uuid"
+
+	"github.com/queengate/queengate/internal/testkit/apitest"
 )
 
 // ackKeys are the seven members of every item of an ack's answer, sorted.
@@ -16,14 +18,14 @@ var ackKeys = []string{"dlq", "error", "index", "leaseReleased", "noop", "succes
 func testAckShape(t *testing.T, s *service) {
 	s.push("shape", "Default", "a", "b", "c")
 	got := s.some("shape").Messages
-	one := decode[[]m](t, s.do("POST", "/api/v1/ack", text(t, ackBody(got[0], "completed"))).want(t, 200))
+	one := decode[[]m](t, s.do("POST", "/api/v1/ack", text(t, apitest.AckItem(got[0], "completed"))).want(t, 200))
 	if len(one) != 1 || !slices.Equal(keys(one[0]), ackKeys) || one[0]["success"] != true || one[0]["error"] != nil {
 		t.Errorf("%v", one)
 	}
 	unknown := got[2]
 	unknown.TransactionID = "nowhere"
 	batch := text(t, m{"acknowledgments": []m{
-		ackBody(got[1], "completed"), ackBody(got[1], "completed"), ackBody(unknown, "completed"), {"transactionId": "x"}, ackBody(got[2], "completed"),
+		apitest.AckItem(got[1], "completed"), apitest.AckItem(got[1], "completed"), apitest.AckItem(unknown, "completed"), {"transactionId": "x"}, apitest.AckItem(got[2], "completed"),
 	}})
 	results := decode[[]m](t, s.do("POST", "/api/v1/ack/batch", batch).want(t, 200))
 	if len(results) != 5 {
@@ -46,16 +48,16 @@ func testAckCursor(t *testing.T, s *service) {
 		t.Errorf("%+v", r)
 	}
 	if p := s.pop("cursor"); len(p.Messages) > 0 {
-		t.Errorf("a completed batch comes back: %q", p.ids())
+		t.Errorf("a completed batch comes back: %q", p.IDs())
 	}
 	s.push("cursor", "Default", txns("b", 5)...)
 	got = s.some("cursor").Messages
-	r := s.settle(nil, ackBody(got[0], "completed"), ackBody(got[1], "completed"), ackBody(got[2], "failed"), ackBody(got[3], "completed"), ackBody(got[4], "completed"))
+	r := s.settle(nil, apitest.AckItem(got[0], "completed"), apitest.AckItem(got[1], "completed"), apitest.AckItem(got[2], "failed"), apitest.AckItem(got[3], "completed"), apitest.AckItem(got[4], "completed"))
 	if slices.ContainsFunc(r, func(a acked) bool { return !a.Success }) {
 		t.Errorf("%+v", r)
 	}
-	if p := s.some("cursor"); p.ids() != "b-2 b-3 b-4" {
-		t.Errorf("after a failure in the middle: %q", p.ids())
+	if p := s.some("cursor"); p.IDs() != "b-2 b-3 b-4" {
+		t.Errorf("after a failure in the middle: %q", p.IDs())
 	}
 }
 
@@ -67,7 +69,7 @@ func testRetriesExhausted(t *testing.T, s *service) {
 		if g.TransactionID != "bad" || g.DeliveryAttempt != i+1 {
 			t.Fatalf("delivery %d is %+v", i+1, g)
 		}
-		nack := ackBody(g, "failed")
+		nack := apitest.AckItem(g, "failed")
 		nack["error"] = fmt.Sprint("reason ", i+1)
 		if r := s.settle(nil, nack)[0]; !r.Success || !r.LeaseReleased || r.DLQ != (i == 3) {
 			t.Errorf("nack %d: %+v", i+1, r)
@@ -77,8 +79,8 @@ func testRetriesExhausted(t *testing.T, s *service) {
 	if len(letters) != 1 || letters[0]["transactionId"] != "bad" || letters[0]["errorMessage"] != "reason 4" || letters[0]["retryCount"] != 3.0 {
 		t.Errorf("%v", letters)
 	}
-	if p := s.some("poison"); p.ids() != "good" {
-		t.Errorf("then %q", p.ids())
+	if p := s.some("poison"); p.IDs() != "good" {
+		t.Errorf("then %q", p.IDs())
 	}
 }
 
@@ -116,12 +118,12 @@ func testAckLease(t *testing.T, s *service) {
 	foreign := now
 	foreign.LeaseID = uuid.NewString()
 	for what, g := range map[string]message{"an expired lease": old, "a foreign lease": foreign} {
-		if r := s.ack("completed", g)[0]; r.Success || !strings.Contains(r.reason(), "invalid or expired lease") || !strings.Contains(r.reason(), "invalid_lease") {
-			t.Errorf("%s: %+v %s", what, r, r.reason())
+		if r := s.ack("completed", g)[0]; r.Success || !strings.Contains(r.Reason(), "invalid or expired lease") || !strings.Contains(r.Reason(), "invalid_lease") {
+			t.Errorf("%s: %+v %s", what, r, r.Reason())
 		}
 	}
 	now.LeaseID = ""
-	if r := s.ack("completed", now)[0]; !r.Success || r.reason() != "" {
+	if r := s.ack("completed", now)[0]; !r.Success || r.Reason() != "" {
 		t.Errorf("no lease: %+v", r)
 	}
 }

@@ -34,7 +34,7 @@ func newRunner(t *testing.T) *runner {
 func (r *runner) next() string {
 	got := r.some(popSource)
 	r.partition, r.lease = got.Messages[0].PartitionID, got.Messages[0].LeaseID
-	return got.ids()
+	return got.IDs()
 }
 
 func (r *runner) register(hash string, reset bool, status int) m {
@@ -90,7 +90,7 @@ func TestStreamRegistrationResetsOnlyOnAnotherHash(t *testing.T) {
 	listed := decode[struct{ Queries []wire.StreamQuery }](t, r.do("GET", "/streams/v1/queries", "")).Queries[0]
 	r.expect("v1 1 2", listed.ConfigHash, listed.StateKeys, listed.StateBytes)
 	reset := r.register("v2", true, 200)
-	r.expect(r.query+" true []", reset["query_id"], reset["reset"], r.state(nil), r.pop(popSource).ids())
+	r.expect(r.query+" true []", reset["query_id"], reset["reset"], r.state(nil), r.pop(popSource).IDs())
 	for _, want := range []string{"true", "false"} {
 		r.expect(want, decode[m](t, r.do("DELETE", "/streams/v1/queries/s", ""))["deleted"])
 	}
@@ -148,7 +148,7 @@ func TestStreamGateKeepsTheRestLeased(t *testing.T) {
 	gate := m{"ack": r.acking("completed", 2), "release_lease": false}
 	ack := r.cycle(true, gate).Ack
 	r.cycle(false, gate) // a retry must not pass the third message
-	r.expect("2 false", ack.Count, ack.LeaseReleased, r.pop(popSource).ids())
+	r.expect("2 false", ack.Count, ack.LeaseReleased, r.pop(popSource).IDs())
 	ack = r.cycle(true, m{"ack": r.acking("failed", 1), "release_lease": false}).Ack
 	r.expect("0 true c", ack.Count, ack.LeaseReleased, r.next())
 	r.push("source", "p", "d")
@@ -201,7 +201,7 @@ func TestStreamClaimLeasesOnlyIdlePartitions(t *testing.T) {
 	r.cycle(true, m{"ack": r.acking("ok", 3)})
 	r.expect("claimed busy", claim(), claim())
 	r.push("source", "p", "d")
-	r.expect("", r.pop(popSource).ids())
+	r.expect("", r.pop(popSource).IDs())
 	flush := m{"ack": r.acking("completed", 0), "push_items": []m{{"queue": "sink"}}}
 	r.cycle(true, flush)
 	r.cycle(false, flush)

@@ -24,12 +24,11 @@ import (
 
 	"github.com/queengate/queengate/broker"
 	"github.com/queengate/queengate/broker/store"
+	"github.com/queengate/queengate/internal/testkit"
+	"github.com/queengate/queengate/internal/testkit/apitest"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
 	"github.com/queengate/queengate/wire"
 )
-
-// patience bounds a wait for something that must happen.
-const patience = 40 * time.Second
 
 // service is a broker on a database of its own. Tests that share one use queues of their own.
 type service struct {
@@ -90,11 +89,11 @@ func listen(t testing.TB, deps broker.Deps, change func(*broker.Config)) *servic
 			if err != nil {
 				t.Errorf("the broker ended with %v", err)
 			}
-		case <-time.After(patience):
+		case <-time.After(testkit.Patience):
 			t.Error("the broker does not stop")
 		}
 	})
-	return &service{t: t, addr: ln.Addr().String(), client: &http.Client{Transport: transport, Timeout: patience}}
+	return &service{t: t, addr: ln.Addr().String(), client: &http.Client{Transport: transport, Timeout: testkit.Patience}}
 }
 
 // of is the service as a subtest sees it.
@@ -122,6 +121,10 @@ type reply struct {
 	body   string
 }
 
+func (s *service) api(options ...apitest.Option) apitest.Client {
+	return apitest.Client{URL: "http://" + s.addr, HTTP: s.client, Options: options}
+}
+
 // do sends a request, without a content type unless headers, which come in pairs, give one: none is ever needed.
 func (s *service) do(method, path, body string, headers ...string) reply {
 	s.t.Helper()
@@ -133,24 +136,10 @@ func (s *service) do(method, path, body string, headers ...string) reply {
 }
 
 func (s *service) try(client *http.Client, method, path, body string, headers ...string) (reply, error) {
-	var rd io.Reader
-	if body != "" {
-		rd = strings.NewReader(body)
-	}
-	req, err := http.NewRequest(method, "http://"+s.addr+path, rd)
-	if err != nil {
-		return reply{}, err
-	}
-	for i := 0; i < len(headers); i += 2 {
-		req.Header.Set(headers[i], headers[i+1])
-	}
-	r, err := client.Do(req)
-	if err != nil {
-		return reply{}, err
-	}
-	defer r.Body.Close()
-	b, err := io.ReadAll(r.Body)
-	return reply{r.StatusCode, r.Header, string(b)}, err
+	api := s.api(apitest.Headers(headers...))
+	api.HTTP = client
+	r, err := api.Try(context.Background(), method, path, body)
+	return reply{r.Status, r.Header, string(r.Body)}, err
 }
 
 // raw sends bytes on a connection of its own and reads as many answers as it has requests.
@@ -161,7 +150,7 @@ func (s *service) raw(requests ...string) []reply {
 		s.t.Fatal(err)
 	}
 	defer c.Close()
-	if err := c.SetDeadline(time.Now().Add(patience)); err != nil {
+	if err := c.SetDeadline(time.Now().Add(testkit.Patience)); err != nil {
 		s.t.Fatal(err)
 	}
 	rd := bufio.NewReader(c)
@@ -196,11 +185,7 @@ func (r reply) want(t testing.TB, status int) reply {
 
 func decode[T any](t testing.TB, r reply) T {
 	t.Helper()
-	var v T
-	if err := json.Unmarshal([]byte(r.body), &v); err != nil {
-		t.Fatalf("%v: %s", err, r.body)
-	}
-	return v
+	return apitest.Decode[T](t, []byte(r.body))
 }
 
 type m = map[string]any
@@ -235,62 +220,12 @@ func has(t testing.TB, o m, names ...string) {
 	}
 }
 
-type pushed struct {
-	Index         int    `json:"index"`
-	MessageID     string `json:"message_id"`
-	TransactionID string `json:"transaction_id"`
-	Queue         string `json:"queueName"`
-	Status        string `json:"status"`
-	Offset        *int64 `json:"offset"`
-}
-
-type message struct {
-	ID              string          `json:"id"`
-	TransactionID   string          `json:"transactionId"`
-	PartitionID     string          `json:"partitionId"`
-	Partition       string          `json:"partition"`
-	Queue           string          `json:"queue"`
-	LeaseID         string          `json:"leaseId"`
-	Group           string          `json:"consumerGroup"`
-	Data            json.RawMessage `json:"data"`
-	CreatedAt       string          `json:"createdAt"`
-	DeliveryAttempt int             `json:"deliveryAttempt"`
-	TraceID         *string         `json:"traceId"`
-}
-
-type popped struct {
-	Queue             string    `json:"queue"`
-	LeaseID           string    `json:"leaseId"`
-	PartitionsClaimed int       `json:"partitionsClaimed"`
-	Conflation        bool      `json:"conflation"`
-	Messages          []message `json:"messages"`
-}
-
-// ids are the transaction ids in order.
-func (p popped) ids() string {
-	var ids []string
-	for _, m := range p.Messages {
-		ids = append(ids, m.TransactionID)
-	}
-	return strings.Join(ids, " ")
-}
-
-type acked struct {
-	Index         int     `json:"index"`
-	TransactionID string  `json:"transactionId"`
-	Success       bool    `json:"success"`
-	Error         *string `json:"error"`
-	LeaseReleased bool    `json:"leaseReleased"`
-	DLQ           bool    `json:"dlq"`
-	Noop          bool    `json:"noop"`
-}
-
-func (a acked) reason() string {
-	if a.Error == nil {
-		return ""
-	}
-	return *a.Error
-}
+type (
+	pushed  = apitest.Pushed
+	message = apitest.Message
+	popped  = apitest.Popped
+	acked   = apitest.Acked
+)
 
 // push stores messages with these transaction ids in one partition, each with {"n":i}.
 func (s *service) push(queue, partition string, txns ...string) []pushed {
@@ -299,17 +234,13 @@ func (s *service) push(queue, partition string, txns ...string) []pushed {
 	for i, txn := range txns {
 		items = append(items, m{"queue": queue, "partition": partition, "transactionId": txn, "payload": m{"n": i}})
 	}
-	return decode[[]pushed](s.t, s.do("POST", "/api/v1/push", text(s.t, m{"items": items})).want(s.t, 201))
+	return s.api().Push(s.t, m{"items": items})
 }
 
 // pop asks for messages; 204 is none.
 func (s *service) pop(path string) popped {
 	s.t.Helper()
-	r := s.do("GET", "/api/v1/pop/queue/"+path, "")
-	if r.status == 204 {
-		return popped{}
-	}
-	return decode[popped](s.t, r.want(s.t, 200))
+	return s.api().Pop(s.t, path)
 }
 
 // some is pop, and fails when there is none.
@@ -322,25 +253,15 @@ func (s *service) some(path string) popped {
 	return p
 }
 
-// ackBody is how a client names a message of a pop.
-func ackBody(g message, status string) m {
-	return m{"transactionId": g.TransactionID, "partitionId": g.PartitionID, "leaseId": g.LeaseID, "status": status}
-}
-
 // ack settles messages in one call for the group they were claimed for.
 func (s *service) ack(status string, messages ...message) []acked {
 	s.t.Helper()
-	var items []m
-	for _, g := range messages {
-		items = append(items, ackBody(g, status))
-	}
-	return s.settle(messages[0].Group, items...)
+	return s.api().Ack(s.t, status, messages[0].Group, messages...)
 }
 
 func (s *service) settle(group any, items ...m) []acked {
 	s.t.Helper()
-	r := s.do("POST", "/api/v1/ack/batch", text(s.t, m{"acknowledgments": items, "consumerGroup": group})).want(s.t, 200)
-	return decode[[]acked](s.t, r)
+	return s.api().AckItems(s.t, group, items...)
 }
 
 // bury pushes a message and makes it a dead letter of a group.
