@@ -14,7 +14,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"go.yaml.in/yaml/v3"
 
-	"github.com/queengate/queengate/internal/testkit/redistest"
+	"github.com/queengate/queengate/internal/testkit/stack"
 )
 
 func promtool(t *testing.T, file string) error {
@@ -36,7 +36,7 @@ func TestAlertsFireOnFaults(t *testing.T) {
 // fleet went on for longer than any of them waits: idle, and with that traffic every second.
 func TestAHealthyFleetFiresNoAlert(t *testing.T) {
 	t.Parallel()
-	f := newFleet(t, 2, 2, "QUEENGATE_REDIS_URL=unix://"+redistest.New(t).Options().Addr, "QUEENGATE_REDIS_BUDGET=1s", "QUEENGATE_QUOTA_FLEET_SIZE=2")
+	f := newFleet(t, stack.Options{Cells: 2, Gateways: 2, Redis: true, Env: []string{"QUEENGATE_QUOTA_FLEET_SIZE=2"}})
 	// A fleet that is still connecting, or a machine that stalls, is not healthy. A false alarm stays.
 	expect := func(want ...object) {
 		t.Helper()
@@ -53,7 +53,7 @@ func TestAHealthyFleetFiresNoAlert(t *testing.T) {
 	expect()
 
 	// The rules must match the real series, or their silence would prove nothing.
-	db, err := pgx.Connect(t.Context(), f.databases[1])
+	db, err := pgx.Connect(t.Context(), f.Cells[1].DSN)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -69,10 +69,10 @@ func (f *fleet) scrape(t *testing.T) map[string]float64 {
 	t.Helper()
 	rules, values := read(t, "prometheus/alerts.yml"), map[string]float64{}
 	sample := regexp.MustCompile(`(?m)^(\w+)(?:\{(.*)\})? (\S+)$`)
-	for job, parts := range map[string][]part{"queengate-broker": f.brokers, "queengate-gateway": f.gateways} {
+	for job, parts := range map[string][]*stack.Server{"queengate-broker": f.Brokers, "queengate-gateway": f.Gateways} {
 		for _, p := range parts {
-			_, text := get("http://" + p.ops + "/metrics")
-			target := fmt.Sprintf("job=%q,instance=%q", job, p.ops)
+			_, text := get("http://" + p.Ops + "/metrics")
+			target := fmt.Sprintf("job=%q,instance=%q", job, p.Ops)
 			values["up{"+target+"}"] = 1
 			for _, m := range sample.FindAllStringSubmatch(text, -1) {
 				value, err := strconv.ParseFloat(m[3], 64)

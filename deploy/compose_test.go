@@ -257,9 +257,6 @@ func TestPartsOfComposeFindEachOther(t *testing.T) {
 // secretsScript copies secrets.sh to a new folder, and returns the copy.
 func secretsScript(t *testing.T) string {
 	t.Helper()
-	if _, err := exec.LookPath("openssl"); err != nil {
-		t.Skip("there is no openssl on the path")
-	}
 	script := filepath.Join(t.TempDir(), "secrets.sh")
 	if err := os.WriteFile(script, []byte(read(t, "compose/secrets.sh")), 0o700); err != nil {
 		t.Fatal(err)

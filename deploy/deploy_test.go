@@ -24,40 +24,18 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"github.com/queengate/queengate/internal/testkit/launch"
+	"github.com/queengate/queengate/internal/testkit/stack"
 )
 
 // runtimeVariables are Go's own, which every program has.
 var runtimeVariables = []string{"GOMEMLIMIT", "GOGC"}
 
-// bin is the program, built once.
-var bin string
-
-func TestMain(m *testing.M) {
-	os.Exit(func() int {
-		dir, err := os.MkdirTemp("", "queengate-deploy-")
-		if err != nil {
-			fmt.Fprintln(os.Stderr, err)
-			return 1
-		}
-		defer os.RemoveAll(dir)
-		// The program of systemd-analyze is another user's now and then.
-		if err := os.Chmod(dir, 0o755); err != nil {
-			fmt.Fprintln(os.Stderr, err)
-			return 1
-		}
-		ctx, cancel := launch.Deadline(5 * time.Minute)
-		defer cancel()
-		if bin, err = launch.Build(ctx, dir); err != nil {
-			fmt.Fprintln(os.Stderr, err)
-			return 1
-		}
-		return m.Run()
-	}())
-}
-
 // run calls the program with nothing in its environment but env and returns what it wrote.
 func run(env []string, args ...string) (string, error) {
+	bin, err := stack.Build()
+	if err != nil {
+		return "", err
+	}
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, bin, args...)

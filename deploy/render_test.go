@@ -237,12 +237,12 @@ networkPolicy:
 podMonitor: {enabled: true, labels: {release: prometheus}}
 `
 
-// TestHelmRendersTheSame compares with Helm, where there is one: it also applies the schema.
+// TestHelmRendersTheSame compares with Helm, which also applies the schema.
 func TestHelmRendersTheSame(t *testing.T) {
 	t.Parallel()
 	helm, err := exec.LookPath("helm")
 	if err != nil {
-		t.Skip("there is no helm on the path; the chart is rendered without it in the other tests")
+		t.Fatal(err)
 	}
 	for rule, values := range map[string]string{"as it comes": "", "with everything": everything} {
 		t.Run(rule, func(t *testing.T) {

@@ -1,69 +1,32 @@
 package deploy
 
 import (
-	"bytes"
 	"encoding/json"
 	"fmt"
 	"io"
 	"maps"
-	"net"
 	"net/http"
-	"os/exec"
 	"path/filepath"
-	"strconv"
 	"strings"
 	"sync"
-	"syscall"
 	"testing"
-	"time"
 
 	"github.com/prometheus/common/expfmt"
 	"github.com/prometheus/common/model"
 
 	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
+	"github.com/queengate/queengate/internal/testkit/stack"
 )
 
-// part is a running broker or gateway.
-type part struct{ addr, ops string }
-
 // fleet is cells of two brokers each behind gateways, as the files here would run them.
-type fleet struct {
-	brokers, gateways []part
-	keys, databases   []string // for each cell: the key of one cluster, and the database address
-}
+type fleet struct{ *stack.Stack }
 
 // start runs a command of the program until the test ends and returns once it is ready.
 func start(t *testing.T, env []string, command, ops string) {
 	t.Helper()
-	cmd := exec.Command(bin, command, "--ops", ops)
-	cmd.Env = append([]string{"HOME=/nonexistent"}, env...)
-	var out bytes.Buffer
-	cmd.Stdout, cmd.Stderr = &out, &out
-	cmd.SysProcAttr = testkit.StopWithParent(syscall.SIGTERM)
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
-	ended := make(chan error, 1)
-	go func() { ended <- cmd.Wait() }()
-	t.Cleanup(func() {
-		// An error means that it has ended already, which the next line tells.
-		_ = cmd.Process.Signal(syscall.SIGTERM)
-		if err := <-ended; err != nil {
-			t.Errorf("%s: %v\n%s", command, err, out.String())
-		}
-	})
-	for {
-		if status, _ := get("http://" + ops + "/readyz"); status == http.StatusOK {
-			return
-		}
-		select {
-		case err := <-ended:
-			ended <- err
-			t.Fatalf("%s ended before it was ready: %v\n%s", command, err, out.String())
-		case <-time.After(10 * time.Millisecond): // being ready is many parts' state and has no event
-		}
-	}
+	stack.ReserveCore(t)
+	stack.StartServers(t, &stack.Server{Command: command, Ops: ops, Env: append([]string{"HOME=/nonexistent"}, env...)})
 }
 
 // get returns the status and the body of an answer, 0 when there was none.
@@ -85,73 +48,39 @@ func freeAddrs(t *testing.T, n int) []string {
 	t.Helper()
 	addrs := make([]string, n)
 	for i := range addrs {
-		addrs[i] = net.JoinHostPort("127.0.0.1", strconv.Itoa(testkit.FreePort(t)))
+		addrs[i] = testkit.FreeAddr(t)
 	}
 	return addrs
 }
 
-// newFleet follows docs/operations: it migrates, registers the cells and starts the processes. env is for the gateways.
-func newFleet(t *testing.T, cells, gateways int, env ...string) *fleet {
+// newFleet starts on an empty database, with secrets in the form that the deployment files give them.
+func newFleet(t *testing.T, o stack.Options) *fleet {
 	t.Helper()
-	f, dir, control := new(fleet), samples(t), pgtest.DSN(t)
-	for i := range cells {
-		cell, dsn := fmt.Sprint("cell-", i), control
-		if i > 0 {
-			dsn = pgtest.DSN(t)
-		}
-		databases := []string{"QUEENGATE_POSTGRES_DSN=" + dsn, "QUEENGATE_POSTGRES_CONTROL_DSN=" + control}
-		if _, err := run(databases, "migrate"); err != nil {
-			t.Fatal(err)
-		}
-		addrs, ops, mesh := freeAddrs(t, 2), freeAddrs(t, 2), freeAddrs(t, 2)
-		out, err := run(databases, "bootstrap", "--cell="+cell, "--base-url=http://"+addrs[0]+",http://"+addrs[1], "--tenant="+cell, "--cluster="+cell, "--plan=dedicated-s")
-		if err != nil {
-			t.Fatal(err)
-		}
-		var made struct{ Keys []struct{ Name, Key string } }
-		if err := json.Unmarshal([]byte(out), &made); err != nil || len(made.Keys) == 0 {
-			t.Fatalf("bootstrap printed %s: %v", out, err)
-		}
-		f.keys, f.databases = append(f.keys, made.Keys[len(made.Keys)-1].Key), append(f.databases, dsn)
-		for j, addr := range addrs {
-			start(t, append([]string{
-				"QUEENGATE_BROKER_CELL=" + cell, "QUEENGATE_BROKER_ADDR=" + addr, "QUEENGATE_BROKER_DRAIN_DELAY=0s", "QUEENGATE_POSTGRES_BROKER_POOL=4",
-				"QUEENGATE_BROKER_CELL_KEYS=" + filepath.Join(dir, "QUEENGATE_BROKER_CELL_KEYS"),
-				"QUEENGATE_BROKER_ENCRYPTION_KEY_FILE=" + filepath.Join(dir, "QUEENGATE_BROKER_ENCRYPTION_KEY_FILE"),
-				"QUEENGATE_MESH_ADDR=" + mesh[j], "QUEENGATE_MESH_PEERS=" + strings.Join(mesh, ","),
-				"QUEENGATE_MESH_SECRET_FILE=" + filepath.Join(dir, "QUEENGATE_MESH_SECRET_FILE"),
-				"QUEENGATE_BROKER_SPOOL_DIR=" + t.TempDir(),
-			}, databases...), "broker", ops[j])
-			f.brokers = append(f.brokers, part{addr, ops[j]})
-		}
+	o.Brokers, o.DSN = 2, pgtest.DSN(t)
+	o.Env = append(o.Env, "HOME=/nonexistent", "QUEENGATE_BROKER_DRAIN_DELAY=0s", "QUEENGATE_POSTGRES_BROKER_POOL=4")
+	dir := samples(t)
+	for _, name := range []string{"QUEENGATE_BROKER_CELL_KEYS", "QUEENGATE_BROKER_ENCRYPTION_KEY_FILE", "QUEENGATE_MESH_SECRET_FILE", "QUEENGATE_GATEWAY_CELL_KEY_FILE"} {
+		o.Env = append(o.Env, name+"="+filepath.Join(dir, name))
 	}
-	for range gateways {
-		a := freeAddrs(t, 2)
-		start(t, append([]string{
-			"QUEENGATE_HTTP=" + a[0], "QUEENGATE_HTTPS=off", "QUEENGATE_POSTGRES_CONTROL_DSN=" + control,
-			"QUEENGATE_GATEWAY_CELL_KEY_FILE=" + filepath.Join(dir, "QUEENGATE_GATEWAY_CELL_KEY_FILE"), "QUEENGATE_DATA=" + t.TempDir(),
-		}, env...), "gateway", a[1])
-		f.gateways = append(f.gateways, part{a[0], a[1]})
-	}
-	return f
+	return &fleet{stack.Start(t, o)}
 }
 
 // work sends ordinary traffic through every gateway to every cell.
 func (f *fleet) work(t *testing.T) {
 	t.Helper()
-	for _, gateway := range f.gateways {
-		for _, key := range f.keys {
-			gateway.talk(t, key)
+	for _, gateway := range f.Gateways {
+		for _, cell := range f.Cells {
+			talk(t, gateway, cell.Key)
 		}
 	}
 }
 
 // talk pushes an encrypted message, claims and acknowledges it, waits for a timer, and asks once without a key.
-func (p part) talk(t *testing.T, key string) {
+func talk(t *testing.T, p *stack.Server, key string) {
 	t.Helper()
 	ask := func(want int, method, path, key, body string) string {
 		t.Helper()
-		r, err := http.NewRequest(method, "http://"+p.addr+path, strings.NewReader(body))
+		r, err := http.NewRequest(method, "http://"+p.Addr+path, strings.NewReader(body))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -204,19 +133,19 @@ var (
 func observed(t *testing.T) *observation {
 	t.Helper()
 	once.Do(func() {
-		c := newFleet(t, 1, 1)
+		c := newFleet(t, stack.Options{Gateways: 1})
 		c.work(t)
 		o := &observation{families: families{}, serves: map[string]bool{}}
 		for port, addr := range map[string]string{
-			"broker http": c.brokers[0].addr, "broker ops": c.brokers[0].ops, "gateway http": c.gateways[0].addr, "gateway ops": c.gateways[0].ops,
+			"broker http": c.Brokers[0].Addr, "broker ops": c.Brokers[0].Ops, "gateway http": c.Gateways[0].Addr, "gateway ops": c.Gateways[0].Ops,
 		} {
 			for _, path := range probed {
 				status, _ := get("http://" + addr + path)
 				o.serves[port+" "+path] = status == http.StatusOK
 			}
 		}
-		for _, p := range append(c.brokers, c.gateways...) {
-			status, text := get("http://" + p.ops + "/metrics")
+		for _, p := range append(c.Brokers, c.Gateways...) {
+			status, text := get("http://" + p.Ops + "/metrics")
 			if status != http.StatusOK {
 				t.Fatalf("/metrics: status %d", status)
 			}

@@ -10,6 +10,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/queengate/queengate/internal/testkit/stack"
 )
 
 // unit is a unit file: the values of each key, in order, by section.
@@ -158,7 +160,7 @@ func TestSystemdTakesTheUnits(t *testing.T) {
 	t.Parallel()
 	analyze, err := exec.LookPath("systemd-analyze")
 	if err != nil {
-		t.Skip("there is no systemd-analyze on the path")
+		t.Fatal(err)
 	}
 	names, err := filepath.Glob("systemd/*.service")
 	if err != nil || len(names) != 3 {
@@ -167,7 +169,7 @@ func TestSystemdTakesTheUnits(t *testing.T) {
 	dir := t.TempDir()
 	for _, name := range names {
 		// It wants the program to be there, and an instance to look at.
-		text := strings.ReplaceAll(read(t, name), "ExecStart=queengate", "ExecStart="+bin)
+		text := strings.ReplaceAll(read(t, name), "ExecStart=queengate", "ExecStart="+stack.Binary(t))
 		copied := filepath.Join(dir, strings.Replace(filepath.Base(name), "@.", "@1.", 1))
 		if err := os.WriteFile(copied, []byte(text), 0o600); err != nil {
 			t.Fatal(err)

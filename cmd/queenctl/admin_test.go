@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/queengate/queengate/client/control"
+	"github.com/queengate/queengate/internal/testkit/stack"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -152,7 +153,7 @@ func TestKeys(t *testing.T) {
 func TestUsers(t *testing.T) {
 	t.Parallel()
 	c := newCLI(t)
-	email, dashboard := "ada+ops@"+c.cluster+".example", server.Credentials.GatewayURL+"/dashboard/"
+	email, dashboard := "ada+ops@"+c.cluster+".example", stack.Shared(t).Up.Credentials.GatewayURL+"/dashboard/"
 	c.prints(dashboard+"invite#", "users", "invite", "new@"+c.cluster+".example", c.cluster, "admin")
 	c.prints(dashboard+"reset#", "users", "create", email, "--tenant", c.cluster)
 	c.ok("users", "update", email, "--name", "Ada")
@@ -170,14 +171,14 @@ func TestUsers(t *testing.T) {
 func TestStatusAndCellsOverHTTPS(t *testing.T) {
 	t.Parallel()
 	c := newCLI(t)
-	c.ok("context", "set", "local", "--url", server.Credentials.GatewayHTTPSURL)
+	c.ok("context", "set", "local", "--url", stack.Shared(t).Up.Credentials.GatewayHTTPSURL)
 	c.fails("certificate", "cells", "list")
-	c.ok("context", "set", "local", "--ca-file", server.Credentials.CAFile)
+	c.ok("context", "set", "local", "--ca-file", stack.Shared(t).Up.Credentials.CAFile)
 	c.ok("push", "orders", "1")
 	c.prints("1 queue, 1 pending", "status")
 	c.prints("ready 0", "status")
 	// The cell is dead, so that no other test's cluster is placed on it.
-	c.ok("cells", "create", c.cluster, "--brokers", server.Credentials.BrokerURL, "--status", "dead")
+	c.ok("cells", "create", c.cluster, "--brokers", stack.Shared(t).Up.Credentials.BrokerURL, "--status", "dead")
 	c.ok("cells", "update", c.cluster, "--class", "dedicated")
 	c.prints(c.cluster+" dedicated dead", "cells", "list")
 	c.ok("cells", "delete", c.cluster, "--yes")

@@ -5,6 +5,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/queengate/queengate/internal/testkit/stack"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -18,7 +19,7 @@ func TestDomainsAreAddedVerifiedAndRemoved(t *testing.T) {
 	c.prints(name+" pending", "domains", "list", c.cluster)
 
 	// The shared server would ask the system's resolver about a pending domain. test/e2e tests the lookup.
-	db, err := pgx.Connect(t.Context(), server.Credentials.PostgresDSN)
+	db, err := pgx.Connect(t.Context(), stack.Shared(t).Up.Credentials.PostgresDSN)
 	if err != nil {
 		t.Fatal(err)
 	}

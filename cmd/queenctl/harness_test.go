@@ -3,55 +3,22 @@ package main
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"os"
 	"path/filepath"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/queengate/queengate/client"
-	"github.com/queengate/queengate/internal/testkit/launch"
+	"github.com/queengate/queengate/internal/testkit/stack"
 )
 
-// The tests share one real `queengate up`, started by the first test that needs it.
-var (
-	serverDir   string
-	server      *launch.Process
-	startServer = sync.OnceValue(func() (err error) {
-		if serverDir, err = os.MkdirTemp("", "queenctl-"); err != nil {
-			return err
-		}
-		ctx, cancel := launch.Deadline(5 * time.Minute)
-		defer cancel()
-		bin, err := launch.Build(ctx, serverDir)
-		// Under root, PostgreSQL runs as another user.
-		if err = errors.Join(err, os.Chmod(serverDir, 0o755)); err != nil {
-			return err
-		}
-		server, err = launch.Up(ctx, bin, filepath.Join(serverDir, "data"), []string{"QUEENGATE_GATEWAY_WIPE_SETTLE=0s", payloadKey})
-		return err
-	})
-	clusterSerial atomic.Int64
-)
+func TestMain(m *testing.M) { stack.Main(m, "QUEENGATE_GATEWAY_WIPE_SETTLE=0s", payloadKey) }
 
-func TestMain(m *testing.M) {
-	status := m.Run()
-	if server != nil {
-		ctx, cancel := launch.Deadline(time.Minute)
-		if err := server.Stop(ctx); err != nil {
-			fmt.Fprintln(os.Stderr, err)
-			status = 1
-		}
-		cancel()
-	}
-	os.RemoveAll(serverDir)
-	os.Exit(status)
-}
+var clusterSerial atomic.Int64
 
 // cli runs queenctl in the test's process, with its own context file.
 type cli struct {
@@ -69,12 +36,9 @@ func offlineCLI(t *testing.T) *cli {
 // newCLI returns a cli whose context has the operator key and the key of a new cluster.
 func newCLI(t *testing.T, clusterFlags ...string) *cli {
 	t.Helper()
-	if err := startServer(); err != nil {
-		t.Fatal(err)
-	}
 	c := offlineCLI(t)
 	c.cluster = fmt.Sprintf("team-%03d", clusterSerial.Add(1))
-	c.ok("context", "import", filepath.Join(serverDir, "data"))
+	c.ok("context", "import", stack.Shared(t).Dir)
 	c.ok("tenants", "create", c.cluster)
 	c.ok(append([]string{"clusters", "create", c.cluster, "--tenant", c.cluster, "--plan", "pro"}, clusterFlags...)...)
 	c.ok("context", "set", "local", "--key", c.ok("keys", "create", c.cluster, "tests", "--scopes", "produce,consume,read,admin"))

@@ -2,15 +2,11 @@ package main
 
 import (
 	"crypto/rand"
-	"fmt"
-	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
-	"github.com/queengate/queengate/internal/testkit"
-	"github.com/queengate/queengate/internal/testkit/launch"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
+	"github.com/queengate/queengate/internal/testkit/stack"
 	"github.com/queengate/queengate/migrations"
 	"github.com/queengate/queengate/wire"
 )
@@ -20,17 +16,9 @@ const payloadKey = "QUEENGATE_BROKER_ENCRYPTION_KEY=000102030405060708090a0b0c0d
 
 // addCell starts a cell of one broker. It is dedicated, so that the clusters of other tests are not placed on it.
 func (c *cli) addCell(slug string) (remove func()) {
-	ctx, cancel := launch.Deadline(time.Minute)
-	defer cancel()
-	bin, err := launch.Build(ctx, serverDir)
-	must(err)
-	env, err := launch.CellSettings(filepath.Join(serverDir, "data"), slug)
-	must(err)
-	addr := fmt.Sprint("127.0.0.1:", testkit.FreePort(c.t))
-	broker, err := launch.Part(ctx, bin, fmt.Sprint("127.0.0.1:", testkit.FreePort(c.t)),
-		append(env, payloadKey, "QUEENGATE_POSTGRES_DSN="+pgtest.DSN(c.t, migrations.Broker)), "broker", "--broker", addr)
-	must(err)
-	c.ok("cells", "create", slug, "--brokers", "http://"+addr, "--class", "dedicated")
+	broker := stack.Shared(c.t).NewBroker(c.t, slug, pgtest.DSN(c.t, migrations.Broker), payloadKey)
+	stack.StartServers(c.t, broker)
+	c.ok("cells", "create", slug, "--brokers", "http://"+broker.Addr, "--class", "dedicated")
 	c.t.Cleanup(func() { broker.Kill() })
 	return func() { c.ok("cells", "delete", slug, "--yes") }
 }

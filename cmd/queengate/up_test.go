@@ -1,11 +1,10 @@
 package main
 
 import (
-	"bytes"
 	"context"
 	cryptotls "crypto/tls"
 	"crypto/x509"
-	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"log/slog"
@@ -26,23 +25,14 @@ import (
 	"github.com/queengate/queengate/cmd/queengate/internal/config"
 	"github.com/queengate/queengate/internal/conf"
 	"github.com/queengate/queengate/internal/controlplane/bootstrap"
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
 	"github.com/queengate/queengate/internal/testkit/redistest"
+	"github.com/queengate/queengate/internal/testkit/stack"
 	"github.com/queengate/queengate/migrations"
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/quota"
 )
-
-// asMain makes the test binary the program itself, for tests that kill it.
-const asMain = "QUEENGATE_TEST_AS_MAIN"
-
-func TestMain(m *testing.M) {
-	if os.Getenv(asMain) != "" {
-		main()
-		return
-	}
-	os.Exit(m.Run())
-}
 
 // watch is an output that tells when it contains a text.
 type watch struct {
@@ -70,77 +60,38 @@ func (w *watch) String() string {
 }
 
 // instance is a running `queengate up`.
-type instance struct {
-	cmd   *exec.Cmd
-	out   *watch
-	ended chan struct{}
-	err   error // of its end
-	creds credentials
+type instance struct{ *stack.Server }
+
+func dataFolder(t *testing.T, name string) string { return filepath.Join(testkit.ScratchDir(t), name) }
+
+func newUp(t *testing.T, data string, args ...string) *stack.Server {
+	return stack.New(t, stack.Options{Dir: data, Args: args, PrivatePostgres: true}).Up
 }
 
-// dataFolder returns a folder that PostgreSQL's own user can reach, which one of t.TempDir is not.
-func dataFolder(t *testing.T, name string) string {
-	t.Helper()
-	base, err := os.MkdirTemp("", "queengate-up")
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := os.Chmod(base, 0o711); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { os.RemoveAll(base) })
-	return filepath.Join(base, name)
-}
-
-func upCommand(t *testing.T, data string, args ...string) *exec.Cmd {
-	t.Helper()
-	all := []string{"up", "--data", data, "--http", "127.0.0.1:0", "--https", "127.0.0.1:0", "--ops", "127.0.0.1:0", "--broker", "127.0.0.1:0"}
-	ctx, cancel := context.WithTimeout(context.Background(), 3*time.Minute)
-	t.Cleanup(cancel)
-	cmd := exec.CommandContext(ctx, os.Args[0], append(all, args...)...)
-	cmd.Env = append(os.Environ(), asMain+"=1")
-	return cmd
-}
-
-// start returns when the system says that it is ready.
+// start returns when the whole banner is printed.
 func start(t *testing.T, data string, args ...string) *instance {
 	t.Helper()
-	in := &instance{cmd: upCommand(t, data, args...), out: &watch{want: "curl -sS -H", seen: make(chan struct{})}, ended: make(chan struct{})}
-	in.cmd.Stdout, in.cmd.Stderr = in.out, in.out
-	if err := in.cmd.Start(); err != nil {
-		t.Fatal(err)
+	up := newUp(t, data, args...)
+	stack.StartServers(t, up)
+	testkit.Eventually(t, testkit.Patience, "the banner", func() bool { return strings.Contains(up.Output(), "/api/v1/ack") })
+	return &instance{up}
+}
+
+// failedStart returns the output of an `up` that must exit with an error.
+func failedStart(t *testing.T, data string, args ...string) string {
+	t.Helper()
+	err := newUp(t, data, args...).TryStart(t)
+	if _, exited := errors.AsType[*exec.ExitError](err); !exited {
+		t.Fatalf("got %v, want an exit status", err)
 	}
-	go func() { in.err = in.cmd.Wait(); close(in.ended) }()
-	t.Cleanup(func() {
-		in.cmd.Process.Kill()
-		<-in.ended
-	})
-	select {
-	case <-in.out.seen:
-	case <-in.ended:
-		t.Fatalf("ended before it was ready: %v\n%s", in.err, in.out)
-	case <-time.After(time.Minute):
-		t.Fatalf("not ready in a minute\n%s", in.out)
-	}
-	text, err := os.ReadFile(filepath.Join(data, credentialsFile))
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := json.Unmarshal(text, &in.creds); err != nil {
-		t.Fatal(err)
-	}
-	return in
+	return err.Error()
 }
 
 // interrupt is Ctrl-C; the end must be clean.
 func (in *instance) interrupt(t *testing.T) {
 	t.Helper()
-	if err := in.cmd.Process.Signal(os.Interrupt); err != nil {
-		t.Fatal(err)
-	}
-	<-in.ended
-	if in.err != nil {
-		t.Fatalf("after an interrupt: %v\n%s", in.err, in.out)
+	if err := in.End(t.Context(), os.Interrupt); err != nil {
+		t.Fatalf("after an interrupt: %v\n%s", err, in.Output())
 	}
 }
 
@@ -152,7 +103,7 @@ func (in *instance) do(t *testing.T, client *http.Client, method, url, host, bod
 		t.Fatal(err)
 	}
 	r.Host = host
-	r.Header.Set("Authorization", "Bearer "+in.creds.APIKey)
+	r.Header.Set("Authorization", "Bearer "+in.Credentials.APIKey)
 	resp, err := client.Do(r)
 	if err != nil {
 		t.Fatal(err)
@@ -184,7 +135,7 @@ func TestTheSystemServesStopsResumesAndRecovers(t *testing.T) {
 	in := start(t, data)
 
 	t.Run("the three lines of the banner work when pasted", func(t *testing.T) {
-		_, lines, _ := strings.Cut(in.out.String(), "push, pop, ack")
+		_, lines, _ := strings.Cut(in.Output(), "push, pop, ack")
 		out := paste(t, lines)
 		for _, want := range []string{`"status":"queued"`, `"data":{"n":1}`, `"success":true,"error":null,"leaseReleased":true`} {
 			if !strings.Contains(out, want) {
@@ -208,13 +159,13 @@ func TestTheSystemServesStopsResumesAndRecovers(t *testing.T) {
 	})
 	t.Run("the cluster comes from the host or the credential", func(t *testing.T) {
 		for _, host := range []string{"demo.localhost", "localhost", "127.0.0.1"} {
-			if status, body := in.do(t, http.DefaultClient, "GET", in.creds.GatewayURL+"/api/v1/resources/queues", host, ""); status != 200 {
+			if status, body := in.do(t, http.DefaultClient, "GET", in.Credentials.GatewayURL+"/api/v1/resources/queues", host, ""); status != 200 {
 				t.Errorf("host %s: got %d %s, want 200", host, status, body)
 			}
 		}
 	})
 	t.Run("HTTPS is served under the local authority", func(t *testing.T) {
-		pem, err := os.ReadFile(in.creds.CAFile)
+		pem, err := os.ReadFile(in.Credentials.CAFile)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -222,14 +173,14 @@ func TestTheSystemServesStopsResumesAndRecovers(t *testing.T) {
 		roots.AppendCertsFromPEM(pem)
 		transport := &http.Transport{TLSClientConfig: &cryptotls.Config{RootCAs: roots}}
 		defer transport.CloseIdleConnections()
-		status, body := in.do(t, &http.Client{Transport: transport}, "GET", in.creds.GatewayHTTPSURL+"/health", "", "")
+		status, body := in.do(t, &http.Client{Transport: transport}, "GET", in.Credentials.GatewayHTTPSURL+"/health", "", "")
 		if status != 200 {
 			t.Errorf("got %d %s, want 200", status, body)
 		}
 	})
 	t.Run("the operators' port is green", func(t *testing.T) {
 		for path, want := range map[string]string{"/readyz": `"status":"ok"`, "/healthz": "limits are kept in memory", "/metrics": "queengate_build_info"} {
-			if status, body := in.do(t, http.DefaultClient, "GET", in.creds.OpsURL+path, "", ""); status != 200 || !strings.Contains(body, want) {
+			if status, body := in.do(t, http.DefaultClient, "GET", in.Credentials.OpsURL+path, "", ""); status != 200 || !strings.Contains(body, want) {
 				t.Errorf("%s: got %d %s, want 200 with %s", path, status, body, want)
 			}
 		}
@@ -242,22 +193,22 @@ func TestTheSystemServesStopsResumesAndRecovers(t *testing.T) {
 		}
 	})
 	t.Run("the database's address is usable", func(t *testing.T) {
-		conn, err := pgx.Connect(t.Context(), in.creds.PostgresDSN)
+		conn, err := pgx.Connect(t.Context(), in.Credentials.PostgresDSN)
 		if err != nil {
 			t.Fatal(err)
 		}
 		conn.Close(context.Background())
 	})
 	t.Run("a second start on the folder is refused", func(t *testing.T) {
-		out, err := upCommand(t, data).CombinedOutput()
-		if err == nil || !strings.Contains(string(out), "in use by another queengate") || !strings.Contains(string(out), fmt.Sprint(in.cmd.Process.Pid)) {
-			t.Errorf("got %v, %s, want the refusal with the holder's process id", err, out)
+		out := failedStart(t, data)
+		if !strings.Contains(out, "in use by another queengate") || !strings.Contains(out, fmt.Sprint(in.PID())) {
+			t.Errorf("got %s, want the refusal with the holder's process id", out)
 		}
 	})
 
 	push := func(n int) {
 		t.Helper()
-		status, body := in.do(t, http.DefaultClient, "POST", in.creds.GatewayURL+"/api/v1/push", "",
+		status, body := in.do(t, http.DefaultClient, "POST", in.Credentials.GatewayURL+"/api/v1/push", "",
 			fmt.Sprintf(`{"items":[{"queue":"kept","payload":%d}]}`, n))
 		if status != 201 || !strings.Contains(body, "queued") {
 			t.Fatalf("push %d: got %d %s", n, status, body)
@@ -265,7 +216,7 @@ func TestTheSystemServesStopsResumesAndRecovers(t *testing.T) {
 	}
 	pop := func(n int) {
 		t.Helper()
-		status, body := in.do(t, http.DefaultClient, "GET", in.creds.GatewayURL+"/api/v1/pop/queue/kept?batch=1&autoAck=true", "", "")
+		status, body := in.do(t, http.DefaultClient, "GET", in.Credentials.GatewayURL+"/api/v1/pop/queue/kept?batch=1&autoAck=true", "", "")
 		if status != 200 || !strings.Contains(body, fmt.Sprintf(`"data":%d,`, n)) {
 			t.Fatalf("pop: got %d %s, want message %d", status, body, n)
 		}
@@ -273,17 +224,16 @@ func TestTheSystemServesStopsResumesAndRecovers(t *testing.T) {
 	push(1)
 	push(2)
 	in.interrupt(t)
-	key := in.creds.APIKey
+	key := in.Credentials.APIKey
 	in = start(t, data)
-	if in.creds.APIKey != key {
+	if in.Credentials.APIKey != key {
 		t.Error("a restart changed the demo key")
 	}
 	pop(1)
 	push(3)
 
 	// The kernel may or may not tell PostgreSQL of our death in time: both must be survived.
-	in.cmd.Process.Kill()
-	<-in.ended
+	in.Kill()
 	in = start(t, data)
 	pop(2)
 
@@ -295,11 +245,10 @@ func TestTheSystemServesStopsResumesAndRecovers(t *testing.T) {
 	if _, err := fmt.Sscan(string(pid), &postmaster); err != nil {
 		t.Fatal(err)
 	}
-	in.cmd.Process.Kill()
-	if err := syscall.Kill(postmaster, syscall.SIGKILL); err != nil {
+	if err := errors.Join(syscall.Kill(in.PID(), syscall.SIGKILL), syscall.Kill(postmaster, syscall.SIGKILL)); err != nil {
 		t.Fatal(err)
 	}
-	<-in.ended
+	<-in.Exited()
 	in = start(t, data)
 	pop(3)
 
@@ -309,7 +258,7 @@ func TestTheSystemServesStopsResumesAndRecovers(t *testing.T) {
 		t.Fatal(err)
 	}
 	in = start(t, data)
-	if in.creds.APIKey == key {
+	if in.Credentials.APIKey == key {
 		t.Error("a lost key came back")
 	}
 	push(4)
@@ -328,19 +277,16 @@ func TestTheGatewayKnowsTheBrokerByItsSocket(t *testing.T) {
 		{dataFolder(t, strings.Repeat("long", 30)), `broker="127.0.0.1:`},
 	} {
 		in := start(t, run.data)
-		if _, body := in.do(t, http.DefaultClient, "GET", in.creds.OpsURL+"/metrics", "", ""); !strings.Contains(body, "queengate_proxy_broker_up{"+run.want) {
+		if _, body := in.do(t, http.DefaultClient, "GET", in.Credentials.OpsURL+"/metrics", "", ""); !strings.Contains(body, "queengate_proxy_broker_up{"+run.want) {
 			t.Errorf("no broker with %s", run.want)
 		}
-		if status, body := in.do(t, http.DefaultClient, "GET", in.creds.GatewayURL+"/api/v1/resources/queues", "", ""); status != 200 {
+		if status, body := in.do(t, http.DefaultClient, "GET", in.Credentials.GatewayURL+"/api/v1/resources/queues", "", ""); status != 200 {
 			t.Errorf("got %d %s, want 200", status, body)
 		}
 		if sockets, err := os.ReadFile("/proc/net/unix"); err == nil && strings.Count(string(sockets), filepath.Join(run.data, "broker.sock")) > 1 {
 			t.Error("the gateway has connected to the socket, although the broker is in its process")
 		}
-		if err := in.cmd.Process.Kill(); err != nil {
-			t.Fatal(err)
-		}
-		<-in.ended
+		in.Kill()
 	}
 }
 
@@ -403,9 +349,9 @@ func TestUpLeavesACellOfOthersAlone(t *testing.T) {
 	if _, err := bootstrap.Bootstrap(t.Context(), pool, bootstrap.Request{Tenant: "acme", Cluster: "acme", Cell: demoCell, BaseURL: theirs}); err != nil {
 		t.Fatal(err)
 	}
-	out, err := upCommand(t, dataFolder(t, "data"), "--postgres", dsn).CombinedOutput()
-	if err == nil || !bytes.Contains(out, []byte("1 other clusters with the brokers at "+theirs)) {
-		t.Errorf("got %v, %s", err, out)
+	out := failedStart(t, dataFolder(t, "data"), "--postgres", dsn)
+	if !strings.Contains(out, "1 other clusters with the brokers at "+theirs) {
+		t.Errorf("got %s", out)
 	}
 	var at string
 	if err := pool.QueryRow(t.Context(), "SELECT base_url FROM queengate.cells WHERE slug = $1", demoCell).Scan(&at); err != nil || at != theirs {
@@ -421,21 +367,10 @@ func TestUpRefusesAReplacedPrimaryAfterARestart(t *testing.T) {
 	data := dataFolder(t, "data")
 	start(t, data, "--postgres", promoted.DSN()).interrupt(t)
 
-	// If it starts, the banner ends it.
-	ctx, cancel := context.WithCancel(t.Context())
-	defer cancel()
-	out := &watch{want: "Queengate is ready", seen: make(chan struct{})}
-	go func() {
-		select {
-		case <-out.seen:
-			cancel()
-		case <-ctx.Done():
-		}
-	}()
-	status := app(ctx, upCommand(t, data, "--postgres", replaced.DSN()).Args[1:], nil, out, out)
+	out := failedStart(t, data, "--postgres", replaced.DSN())
 	for _, want := range []string{"was replaced by one on timeline 2", filepath.Join(data, "spool", "timelines")} {
-		if status != 1 || !strings.Contains(out.String(), want) {
-			t.Errorf("got status %d, %s, want 1 and %q", status, out, want)
+		if !strings.Contains(out, "exit status 1\n") || !strings.Contains(out, want) {
+			t.Errorf("got %s, want status 1 and %q", out, want)
 		}
 	}
 	if n := replaced.Ask("SELECT count(*)::text FROM pg_namespace WHERE nspname LIKE 'queen%'"); n != "0" {
@@ -478,9 +413,9 @@ func TestAStartThatCannotWorkSaysWhy(t *testing.T) {
 	} {
 		t.Run(rule, func(t *testing.T) {
 			t.Parallel()
-			out, err := upCommand(t, dataFolder(t, "data"), tc.args...).CombinedOutput()
-			if err == nil || !bytes.Contains(out, []byte(tc.want)) || bytes.Contains(out, []byte("hunter2")) {
-				t.Errorf("got %v, %s, want %s and no secret", err, out, tc.want)
+			out := failedStart(t, dataFolder(t, "data"), tc.args...)
+			if !strings.Contains(out, tc.want) || strings.Contains(out, "hunter2") {
+				t.Errorf("got %s, want %s and no secret", out, tc.want)
 			}
 		})
 	}

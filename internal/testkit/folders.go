@@ -84,3 +84,16 @@ func WithCache(kind, key string, use func(dir string) error) error {
 	}
 	return errors.Join(err, use(dir))
 }
+
+// Installed returns the absolute path of a folder of packages that the Makefile installs, or fails the test.
+func Installed(t testing.TB, dir string) string {
+	t.Helper()
+	dir, err := filepath.Abs(dir)
+	if err == nil {
+		_, err = os.Stat(filepath.Join(dir, ".packages"))
+	}
+	if err != nil {
+		t.Fatalf("%v: `make test-setup` installs it", err)
+	}
+	return dir
+}

@@ -19,10 +19,7 @@ import (
 
 // TestFrameworks runs the SDKs inside the releases that testdata/frameworks pins.
 func TestFrameworks(t *testing.T) {
-	packages := os.Getenv("QUEENGATE_TEST_FRAMEWORKS")
-	if packages == "" {
-		t.Skip("QUEENGATE_TEST_FRAMEWORKS names no folder of Python packages; make test/clients runs this")
-	}
+	packages := testkit.Installed(t, "../../bin/frameworks")
 	t.Parallel()
 	server := newServer(t)
 	root, err := sdkdriver.Root()

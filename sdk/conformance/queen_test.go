@@ -2,19 +2,16 @@ package conformance
 
 import (
 	"fmt"
-	"os"
 	"path/filepath"
 	"testing"
 
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/sdkdriver"
 )
 
 // TestQueenSDK runs testdata/queen/scenarios.py with unmodified releases of Queen's Python SDK.
 func TestQueenSDK(t *testing.T) {
-	packages := os.Getenv("QUEENGATE_TEST_QUEEN_SDKS")
-	if packages == "" {
-		t.Skip("QUEENGATE_TEST_QUEEN_SDKS names no folder of Python packages; make test/queen runs this")
-	}
+	packages := testkit.Installed(t, "../../bin/queen-mq")
 	root, err := sdkdriver.Root()
 	if err != nil {
 		t.Fatal(err)

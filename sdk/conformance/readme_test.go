@@ -7,9 +7,6 @@ import (
 )
 
 func TestFrontPageProducerAndWorker(t *testing.T) {
-	if !sdkdriver.Selected("python") {
-		t.Skip("QUEENGATE_TEST_SDKS does not name python; make test/sdk runs this")
-	}
 	t.Parallel()
 	server := newServer(t)
 	root, err := sdkdriver.Root()

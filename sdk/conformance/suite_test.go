@@ -10,6 +10,7 @@ import (
 
 	"github.com/queengate/queengate/internal/testkit/pgtest"
 	"github.com/queengate/queengate/internal/testkit/sdkdriver"
+	"github.com/queengate/queengate/internal/testkit/stack"
 )
 
 // A scenario is one behaviour that all SDKs share.
@@ -26,7 +27,11 @@ const (
 	slow
 )
 
-const slotsPerDriver = 5
+// Scenarios hold real leases, which they cannot renew in time if too many run at once.
+const (
+	driversAtOnce  = 2
+	slotsPerDriver = 5
+)
 
 var scenarios = []scenario{
 	{"rate limit", rateLimit, everyRuntime},
@@ -120,44 +125,44 @@ func (d *sdk) filter(list []scenario) []scenario {
 // TestConformance runs its subtests from goroutines, because they mostly wait and -parallel would allow only a few at once.
 func TestConformance(t *testing.T) {
 	t.Parallel()
-	steady, restarting := newServer(t), newServer(t)
-	database := pgtest.NewServer(t, nil)
-	failing := startServer(t, database.DSN())
-	sdks := startDrivers(t, steady)
-
-	var wg sync.WaitGroup
-	defer wg.Wait()
-	wg.Go(func() { runDisrupted(t, sdks, restartScenarios, restarting, restarting.stop, restarting.start) })
-	wg.Go(func() { runDisrupted(t, sdks, outageScenarios, failing, database.Stop, database.Start) })
-	for _, d := range sdks {
-		for _, sc := range d.filter(scenarios) {
-			wg.Go(func() {
-				if sc.flags&slow == 0 {
-					d.slots <- struct{}{}
-					defer func() { <-d.slots }()
-				}
-				t.Run(d.Name+"/"+sc.name, func(t *testing.T) { sc.run(newSession(t, d, steady)) })
-			})
-		}
+	stack.ReserveCore(t)
+	steady := newServer(t)
+	var running sync.WaitGroup
+	defer running.Wait()
+	slots := make(chan struct{}, driversAtOnce)
+	for _, d := range sdkdriver.Drivers {
+		slots <- struct{}{}
+		running.Go(func() {
+			defer func() { <-slots }()
+			t.Run(d.Name, func(t *testing.T) { runScenarios(t, d, steady) })
+		})
 	}
 }
 
-func startDrivers(t *testing.T, server *server) (sdks []*sdk) {
-	for _, d := range sdkdriver.Drivers {
-		if sdkdriver.Selected(d.Name) {
-			started := startDriver(t, d, server)
-			t.Cleanup(func() {
-				if err := started.process.Close(); err != nil {
-					t.Error(err)
-				}
-			})
-			sdks = append(sdks, started)
+func runScenarios(t *testing.T, driver sdkdriver.Driver, steady *server) {
+	d := startDriver(t, driver, steady)
+	t.Cleanup(func() {
+		if err := d.process.Close(); err != nil {
+			t.Error(err)
 		}
+	})
+	var running sync.WaitGroup
+	defer running.Wait()
+	for _, sc := range d.filter(scenarios) {
+		running.Go(func() {
+			if sc.flags&slow == 0 {
+				d.slots <- struct{}{}
+				defer func() { <-d.slots }()
+			}
+			t.Run(sc.name, func(t *testing.T) { sc.run(newSession(t, d, steady)) })
+		})
 	}
-	if len(sdks) == 0 {
-		t.Fatalf("QUEENGATE_TEST_SDKS=%s names no driver", os.Getenv("QUEENGATE_TEST_SDKS"))
+	restarting := newServer(t)
+	running.Go(func() { runDisrupted(t, d, d.filter(restartScenarios), restarting, restarting.stop, restarting.start) })
+	if list := d.filter(outageScenarios); len(list) > 0 {
+		database := pgtest.NewServer(t, nil)
+		runDisrupted(t, d, list, startServer(t, stack.Options{DSN: database.DSN()}), database.Stop, database.Start)
 	}
-	return sdks
 }
 
 // startDriver returns when the driver works. The Go driver is compiled first, which must not count against a scenario's time.
@@ -176,27 +181,25 @@ func startDriver(t *testing.T, d sdkdriver.Driver, server *server) *sdk {
 }
 
 // runDisrupted runs scenarios side by side, and each action once all of them have asked for it or ended.
-func runDisrupted(t *testing.T, sdks []*sdk, list []scenario, server *server, disrupt, restore func()) {
+func runDisrupted(t *testing.T, d *sdk, list []scenario, server *server, disrupt, restore func()) {
 	var running, beforeDisruption, beforeRestore sync.WaitGroup
 	defer running.Wait()
 	disrupted, restored := make(chan struct{}), make(chan struct{})
 	defer close(restored)
-	for _, d := range sdks {
-		for _, sc := range d.filter(list) {
-			beforeDisruption.Add(1)
-			beforeRestore.Add(1)
-			first, second := sync.OnceFunc(beforeDisruption.Done), sync.OnceFunc(beforeRestore.Done)
-			running.Go(func() {
-				defer second()
-				defer first()
-				t.Run(d.Name+"/"+sc.name, func(t *testing.T) {
-					s := newSession(t, d, server)
-					s.disrupt = func() { first(); <-disrupted }
-					s.restore = func() { second(); <-restored }
-					sc.run(s)
-				})
+	for _, sc := range list {
+		beforeDisruption.Add(1)
+		beforeRestore.Add(1)
+		first, second := sync.OnceFunc(beforeDisruption.Done), sync.OnceFunc(beforeRestore.Done)
+		running.Go(func() {
+			defer second()
+			defer first()
+			t.Run(sc.name, func(t *testing.T) {
+				s := newSession(t, d, server)
+				s.disrupt = func() { first(); <-disrupted }
+				s.restore = func() { second(); <-restored }
+				sc.run(s)
 			})
-		}
+		})
 	}
 	func() {
 		defer close(disrupted)

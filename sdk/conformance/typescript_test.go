@@ -34,9 +34,6 @@ func installTypeScriptSDK(t *testing.T, root string, app project) {
 }
 
 func TestTypeScript(t *testing.T) {
-	if !sdkdriver.Selected("node") {
-		t.Skip("QUEENGATE_TEST_SDKS does not name node; make test/sdk runs this")
-	}
 	t.Parallel()
 	server := newServer(t)
 	root, err := sdkdriver.Root()
@@ -82,9 +79,6 @@ func TestTypeScript(t *testing.T) {
 		},
 	}
 	for runtime, command := range runtimes {
-		if !sdkdriver.Selected(runtime) {
-			continue
-		}
 		t.Run("README on "+runtime, func(t *testing.T) {
 			app.key = server.newKey(t, fields{})
 			app.runExample(t, files["readme.ts"], command("readme")...)

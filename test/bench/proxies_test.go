@@ -89,7 +89,7 @@ func TestRivalsPassPushesHoldPollsAndRefuseWhatIsTooMuch(t *testing.T) {
 					t.Parallel()
 					if c.proxy != "" {
 						if _, err := rivals[c.proxy].program(); err != nil {
-							t.Skip(err)
+							t.Fatal(err)
 						}
 					}
 					s := c.scene

@@ -22,6 +22,7 @@ import (
 
 	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/dnstest"
+	"github.com/queengate/queengate/internal/testkit/stack"
 	servertls "github.com/queengate/queengate/tls"
 )
 
@@ -90,38 +91,34 @@ type acmeFleet struct {
 }
 
 func startACME(t *testing.T, dsn, challenge string, env ...string) *acmeFleet {
-	three := func() []string { return []string{freeAddr(t), freeAddr(t), freeAddr(t)} }
+	three := func() []string { return []string{testkit.FreeAddr(t), testkit.FreeAddr(t), testkit.FreeAddr(t)} }
+	stack.ReserveCore(t)
 	f := &acmeFleet{fleet: &fleet{t: t}, dns: dnstest.New(t), secure: three(), ops: three()}
 	plain := three()
 	f.port80, f.port443 = newBalancer(t, plain...), newBalancer(t, f.secure...)
-	f.env = append(env, "QUEENGATE_POSTGRES_DSN="+dsn, "QUEENGATE_POSTGRES_CONTROL_POOL=3", "QUEENGATE_POSTGRES_BROKER_POOL=4")
-	f.env = append(f.env, f.acmeSettings(f.startPebble())...)
+	env = append(env, "QUEENGATE_POSTGRES_CONTROL_POOL=3", "QUEENGATE_POSTGRES_BROKER_POOL=4")
+	env = append(env, f.acmeSettings(f.startPebble())...)
 	if challenge == "dns-01" {
-		f.env = append(f.env, "QUEENGATE_ACME_DNS_PROVIDER=rfc2136", "QUEENGATE_ACME_RFC2136_SERVER="+f.dns.Server,
+		env = append(env, "QUEENGATE_ACME_DNS_PROVIDER=rfc2136", "QUEENGATE_ACME_RFC2136_SERVER="+f.dns.Server,
 			"QUEENGATE_ACME_RFC2136_KEY_NAME="+f.dns.KeyName, "QUEENGATE_ACME_RFC2136_SECRET="+f.dns.Secret)
 	} else {
-		f.env = append(f.env, "QUEENGATE_ACME_CHALLENGES="+challenge)
+		env = append(env, "QUEENGATE_ACME_CHALLENGES="+challenge)
 	}
 
 	// Locks hold back the first orders until all three gateways run, however slowly they start.
-	f.once("migrate")
+	f.stack = stack.New(t, stack.Options{DSN: dsn, Env: env, Args: []string{"--http", plain[0], "--https", f.secure[0], "--ops", f.ops[0]}})
+	f.stack.Run(f.t, "migrate")
 	db, err := pgx.Connect(t.Context(), dsn)
 	f.check(err)
 	defer db.Close(t.Context())
 	_, err = db.Exec(t.Context(), `INSERT INTO queengate.acme_locks
 		SELECT unnest('{demo.queues.example,*.queues.example}'::text[]), gen_random_uuid(), 'infinity'`)
 	f.check(err)
-	dir := t.TempDir()
-	if f.up, err = startWith(f.env, dir, "--http", plain[0], "--https", f.secure[0], "--ops", f.ops[0]); err != nil {
-		t.Fatal(err)
-	}
-	f.up.stopAtEnd(t)
-	f.env = append(f.env, "QUEENGATE_GATEWAY_CELL_KEY_FILE="+filepath.Join(dir, "keys", "cell.key"))
+	f.up = start(t, f.stack.Options)
 	for i := 1; i < 3; i++ {
-		p := &part{ops: f.ops[i], args: []string{"gateway", "--http", plain[i], "--https", f.secure[i], "--data", t.TempDir()}}
-		if f.start(p); t.Failed() {
-			t.FailNow()
-		}
+		p := f.stack.NewGateway(t)
+		p.Ops, p.Args = f.ops[i], []string{"--http", plain[i], "--https", f.secure[i], "--data", p.Dir}
+		f.start(p)
 		f.gateways = append(f.gateways, p)
 	}
 	t.Cleanup(func() {
@@ -144,7 +141,7 @@ func (f *acmeFleet) acmeSettings(rootFile string) []string {
 
 // startPebble returns the file with the root of Pebble's own HTTPS certificate.
 func (f *acmeFleet) startPebble() string {
-	t, dir, addr, management := f.t, f.t.TempDir(), freeAddr(f.t), freeAddr(f.t)
+	t, dir, addr, management := f.t, f.t.TempDir(), testkit.FreeAddr(f.t), testkit.FreeAddr(f.t)
 	f.ca, f.caLog, f.management = newBalancer(t, addr), filepath.Join(dir, "log"), "https://"+management
 	local, err := servertls.OpenLocal(slog.New(slog.DiscardHandler), dir, time.Now)
 	f.check(err)

@@ -8,12 +8,13 @@ import (
 	"time"
 
 	"github.com/queengate/queengate/internal/testkit"
+	"github.com/queengate/queengate/internal/testkit/stack"
 	"github.com/queengate/queengate/wire"
 )
 
 func TestActivityRanksClustersAndShowsPausedCells(t *testing.T) {
 	t.Parallel()
-	s, _ := startOnTestServer(t)
+	s := start(t, stack.Options{})
 	op := s.asOperator(t)
 	plan := op.newPlan()
 	throttled, throttledQueues := op.newTenantOn(plan)

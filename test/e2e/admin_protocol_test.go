@@ -11,11 +11,12 @@ import (
 
 	"github.com/queengate/queengate/internal/testkit/launch"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
+	"github.com/queengate/queengate/internal/testkit/stack"
 )
 
 func TestAdminRefusalsNameTheFieldAndChangeNothing(t *testing.T) {
 	t.Parallel()
-	s, _ := startOnTestServer(t)
+	s := start(t, stack.Options{})
 	op := s.asOperator(t)
 	op.want(200, "POST /bootstrap", `{"tenant_slug":"acme"}`)
 	const (
@@ -162,7 +163,7 @@ func TestAdminIfMatch(t *testing.T) {
 
 func TestAdminSurvivesADatabaseOutage(t *testing.T) {
 	t.Parallel()
-	s, _ := startOnTestServer(t)
+	s := start(t, stack.Options{})
 	op, elsewhere := s.asOperator(t), &system{db: pgtest.New(t)}
 	name := s.db.Config().ConnConfig.Database
 	allow := "ALTER DATABASE " + pgx.Identifier{name}.Sanitize() + " ALLOW_CONNECTIONS "
@@ -177,15 +178,15 @@ func TestAdminSurvivesADatabaseOutage(t *testing.T) {
 
 func TestAdminWritesRaceAcrossGateways(t *testing.T) {
 	t.Parallel()
-	f := startFleet(t, 1)
-	credentials := decode[launch.Credentials](t, f.once("operator", "--email", "ops@example.com", "--key", "test"))
-	credentials.GatewayURL = "http://" + f.gateways[0].addr
+	f := startFleet(t, 1, stack.Options{})
+	credentials := decode[launch.Credentials](t, f.stack.Run(f.t, "operator", "--email", "ops@example.com", "--key", "test"))
+	credentials.GatewayURL = "http://" + f.gateways[0].Addr
 	op := (&system{proc: &launch.Process{Credentials: credentials}, db: f.db}).asOperator(t)
 	race := func(a adminClient, request, body string) (statuses map[int]int, secrets map[string]int) {
 		replies := make([]adminReply, 8)
 		var racing sync.WaitGroup
 		for i := range replies {
-			racing.Go(func() { replies[i] = a.at(f.gateways[i%2].addr).do(request, body) })
+			racing.Go(func() { replies[i] = a.at(f.gateways[i%2].Addr).do(request, body) })
 		}
 		racing.Wait()
 		statuses, secrets = map[int]int{}, map[string]int{}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/queengate/queengate/internal/testkit"
+	"github.com/queengate/queengate/internal/testkit/stack"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -136,7 +137,7 @@ func TestAdminKeyLifecycle(t *testing.T) {
 
 func TestAdminConsoleIsBounded(t *testing.T) {
 	t.Parallel()
-	s, _ := startOnTestServer(t)
+	s := start(t, stack.Options{})
 	op := s.asOperator(t)
 	slug, _ := op.newTenant()
 	_, admin := op.newMember(slug, "admin")
@@ -200,8 +201,8 @@ func TestAdminAuditNamesTheActor(t *testing.T) {
 
 func TestAdminPlacementAndBrokers(t *testing.T) {
 	t.Parallel()
-	s, _ := startOnTestServer(t)
-	op, unused := s.asOperator(t), "http://"+freeAddr(t)
+	s := start(t, stack.Options{})
+	op, unused := s.asOperator(t), "http://"+testkit.FreeAddr(t)
 	slug, queues := op.newTenant()
 	place := func(status int) adminReply {
 		return op.want(status, "POST /clusters", m{"tenant": slug, "slug": uniqueSlug(), "plan": "dedicated-s"})
@@ -240,7 +241,7 @@ func TestAdminPlacementAndBrokers(t *testing.T) {
 	pausing.Wait()
 	close(hung)
 
-	other := "http://" + freeAddr(t)
+	other := "http://" + testkit.FreeAddr(t)
 	op.want(200, "POST /cells/a/brokers", m{"url": other}).has(`{"base_url":%q}`, ready.URL+","+other)
 	op.want(200, "DELETE /cells/a/brokers?url="+ready.URL, nil).has(`{"base_url":%q}`, other)
 	op.want(409, "DELETE /cells/a/brokers?url="+other, nil)
@@ -259,11 +260,7 @@ func TestAdminPlacementAndBrokers(t *testing.T) {
 
 func TestAdminDeletionJobs(t *testing.T) {
 	t.Parallel()
-	s, err := startWith([]string{"QUEENGATE_GATEWAY_WIPE_SETTLE=0s"}, t.TempDir(), "--postgres", migratedDSN(t))
-	if err != nil {
-		t.Fatal(err)
-	}
-	s.stopAtEnd(t)
+	s := start(t, stack.Options{Env: []string{"QUEENGATE_GATEWAY_WIPE_SETTLE=0s"}})
 	op := s.asOperator(t)
 	for _, kind := range []string{"tenant", "cluster"} {
 		slug, queues := op.newTenant()
@@ -280,7 +277,7 @@ func TestAdminDeletionJobs(t *testing.T) {
 	op.want(201, "POST /tenants", `{"slug":"empty"}`)
 	op.want(202, "DELETE /tenants/empty", nil).has(`{"state":"done"}`)
 
-	op.want(201, "POST /cells", m{"slug": "lost", "base_url": "http://" + freeAddr(t)})
+	op.want(201, "POST /cells", m{"slug": "lost", "base_url": "http://" + testkit.FreeAddr(t)})
 	id := op.want(200, "POST /bootstrap", `{"tenant_slug":"stuck","cell":"lost"}`).text("tenant_id")
 	op.want(202, "DELETE /tenants/stuck", nil)
 	op.want(409, "PUT /tenants/stuck/status", `{"status":"active"}`)
@@ -294,8 +291,8 @@ func TestAdminDeletionJobs(t *testing.T) {
 
 func TestAdminPrivateListener(t *testing.T) {
 	t.Parallel()
-	addr := freeAddr(t)
-	s := start(t, t.TempDir(), "--postgres", migratedDSN(t), "--admin", addr)
+	addr := testkit.FreeAddr(t)
+	s := start(t, stack.Options{Args: []string{"--admin", addr}})
 	public := s.asOperator(t)
 	public.want(404, "GET /plans", nil)
 	public.with(host(addr)).want(404, "GET /plans", nil)

@@ -7,15 +7,13 @@ import (
 	"net/http/httptest"
 	"testing"
 	"time"
+
+	"github.com/queengate/queengate/internal/testkit/stack"
 )
 
 func TestWebhooksReportLagAndDeadLetters(t *testing.T) {
 	t.Parallel()
-	s, err := startWith([]string{"QUEENGATE_WEBHOOKS_NETWORKS=127.0.0.1/32", "QUEENGATE_WEBHOOKS_CHECK_INTERVAL=200ms"}, t.TempDir(), "--postgres", migratedDSN(t))
-	if err != nil {
-		t.Fatal(err)
-	}
-	s.stopAtEnd(t)
+	s := start(t, stack.Options{Env: []string{"QUEENGATE_WEBHOOKS_NETWORKS=127.0.0.1/32", "QUEENGATE_WEBHOOKS_CHECK_INTERVAL=200ms"}})
 	events := make(chan string, 100)
 	receiver := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 		var e struct {

@@ -8,7 +8,7 @@ import (
 
 	"github.com/queengate/queengate/client/control"
 	"github.com/queengate/queengate/internal/testkit"
-	"github.com/queengate/queengate/internal/testkit/redistest"
+	"github.com/queengate/queengate/internal/testkit/stack"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -192,7 +192,7 @@ func TestARedriveReservesItsMonthlyQuota(t *testing.T) {
 
 func TestARedriveIsBilledOnceThroughKills(t *testing.T) {
 	t.Parallel()
-	f := startFleetOn(t, migratedDSN(t), 1, redisSettings(redistest.New(t))...)
+	f := startFleet(t, 1, stack.Options{Redis: true})
 	ctx, operatorKey := t.Context(), "qa_"+uniqueSlug()+"-billing-0123456789abcdef0123456789"
 	_, err := f.db.Exec(ctx, "SELECT queengate.issue_operator_key('billing', sha256($1), 'billing0', '{usage}')", []byte(operatorKey))
 	noError(t, err)
@@ -237,7 +237,7 @@ func TestARedriveIsBilledOnceThroughKills(t *testing.T) {
 		_, _ = f.call(ctx, 0, "GET", "/api/v1/dlq/redrive/"+id, nil)
 		return count("SELECT count(*) FROM queen.redrives WHERE state = 'done' AND billing_key IS NULL") == 1
 	})
-	api, err := control.New(control.Options{URL: "http://" + f.gateways[0].addr, Key: operatorKey})
+	api, err := control.New(control.Options{URL: "http://" + f.gateways[0].Addr, Key: operatorKey})
 	noError(t, err)
 	rows, err := control.Collect(api.Usage(ctx, control.Filter{"group": "month", "op": "replay", "by": "key"}))
 	if noError(t, err); len(rows) != 1 || rows[0].Key == "" || rows[0].Stored != 40 || rows[0].QuotaMessages != 40 {

@@ -12,7 +12,7 @@ import (
 
 func TestBillingStaysReadableAfterSuspensionAndDeletion(t *testing.T) {
 	t.Parallel()
-	op := startLogins(t, freeAddr(t), "QUEENGATE_GATEWAY_WIPE_SETTLE=0s")
+	op := startLogins(t, testkit.FreeAddr(t), "QUEENGATE_GATEWAY_WIPE_SETTLE=0s")
 	slug, _ := op.newTenant()
 	other, _ := op.newTenant()
 	_, admin := op.newMember(slug, "admin")

@@ -8,19 +8,16 @@ import (
 
 	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/dnstest"
+	"github.com/queengate/queengate/internal/testkit/stack"
 	"github.com/queengate/queengate/wire"
 )
 
 func TestCustomDomainBelongsToWhoeverControlsItsDNS(t *testing.T) {
 	t.Parallel()
 	dns := dnstest.New(t)
-	s, err := startWith([]string{
+	s := start(t, stack.Options{Env: []string{
 		"QUEENGATE_ACME_RESOLVERS=" + dns.Server, "QUEENGATE_GATEWAY_DOMAINS=queues.example", "QUEENGATE_GATEWAY_SHARED_HOSTS=127.0.0.1,app.example",
-	}, t.TempDir(), "--postgres", migratedDSN(t))
-	if err != nil {
-		t.Fatal(err)
-	}
-	s.stopAtEnd(t)
+	}})
 	owner, other := s.newCluster(t, "{}"), s.newCluster(t, "{}")
 	call := func(c *cluster, method, path string, body any, want int) wire.Domain {
 		t.Helper()

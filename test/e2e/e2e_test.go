@@ -24,46 +24,15 @@ import (
 	"github.com/queengate/queengate/internal/testkit/apitest"
 	"github.com/queengate/queengate/internal/testkit/launch"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
+	"github.com/queengate/queengate/internal/testkit/stack"
 	"github.com/queengate/queengate/migrations"
 )
 
-// bin is the binary under test, built once with the race detector.
-var bin string
-
-func TestMain(m *testing.M) {
-	os.Exit(func() int {
-		dir, err := os.MkdirTemp("", "queengate-e2e-")
-		if err != nil {
-			fmt.Fprintln(os.Stderr, err)
-			return 1
-		}
-		defer os.RemoveAll(dir)
-		ctx, cancel := launch.Deadline(5 * time.Minute)
-		defer cancel()
-		if bin, err = launch.Build(ctx, dir, launch.RaceFlag()); err != nil {
-			fmt.Fprintln(os.Stderr, err)
-			return 1
-		}
-		code := m.Run()
-		if sharedSystem.s != nil {
-			ctx, cancel := launch.Deadline(time.Minute)
-			defer cancel()
-			if err := sharedSystem.s.proc.Stop(ctx); err != nil {
-				fmt.Fprintln(os.Stderr, "the shared system did not stop cleanly:", err)
-				code = 1
-			}
-			if out := sharedSystem.s.proc.Output(); strings.Contains(out, "DATA RACE") {
-				fmt.Fprintln(os.Stderr, out)
-				code = 1
-			}
-			os.RemoveAll(sharedSystem.dir)
-		}
-		return code
-	}())
-}
+func TestMain(m *testing.M) { stack.Main(m, stack.NoAuthThrottle) }
 
 // system is a running `queengate up` with a connection to its database.
 type system struct {
+	stack *stack.Stack
 	proc  *launch.Process
 	db    *pgxpool.Pool
 	probe *probe
@@ -77,115 +46,46 @@ type probe struct {
 
 var sharedSystem struct {
 	once sync.Once
-	s    *system
-	dir  string
-	err  error
+	*system
 }
 
-// shared returns the one system of tests that make clusters of their own and harm nobody.
+// shared returns the one system of the tests that create clusters of their own and disturb no other.
 func shared(t *testing.T) *system {
 	t.Helper()
-	sharedSystem.once.Do(func() {
-		sharedSystem.dir, sharedSystem.err = os.MkdirTemp("", "queengate-shared-")
-		if sharedSystem.err == nil {
-			sharedSystem.s, sharedSystem.err = startSystem(sharedSystem.dir)
-		}
-	})
-	if sharedSystem.err != nil {
-		t.Fatal(sharedSystem.err)
-	}
-	return sharedSystem.s
+	s := stack.Shared(t)
+	sharedSystem.once.Do(func() { sharedSystem.system = connect(t, s) })
+	return sharedSystem.system
 }
 
-func startSystem(dir string, args ...string) (*system, error) { return startWith(nil, dir, args...) }
-
-// noAuthThrottle keeps the answer to an invalid key at 401. All tests come from one address, and many poll with a key
-// that is not valid yet. Package proxy tests the throttle.
-const noAuthThrottle = "QUEENGATE_GATEWAY_MAX_AUTH_FAILURES=0"
-
-// startWith is startSystem with more environment.
-func startWith(env []string, dir string, args ...string) (*system, error) {
-	return startBinary(bin, append([]string{noAuthThrottle}, env...), dir, args...)
-}
-
-func startBinary(bin string, env []string, dir string, args ...string) (*system, error) {
-	ctx, cancel := launch.Deadline(time.Minute)
-	defer cancel()
-	p, err := launch.Up(ctx, bin, dir, env, args...)
-	if err != nil {
-		return nil, err
-	}
-	db, err := pgxpool.New(ctx, p.Credentials.PostgresDSN)
-	if err != nil {
-		p.Kill()
-		return nil, err
-	}
-	return &system{proc: p, db: db, probe: &probe{}}, nil
-}
-
-// start runs a system of the test's own on dir and stops it at the end.
-func start(t *testing.T, dir string, args ...string) *system {
+// start runs a system of the test's own, without the throttle of invalid keys, which package proxy tests.
+func start(t testing.TB, o stack.Options) *system {
 	t.Helper()
-	s, err := startSystem(dir, args...)
-	if err != nil {
-		t.Fatal(err)
-	}
-	s.stopAtEnd(t)
+	o.Env = append([]string{stack.NoAuthThrottle}, o.Env...)
+	s := connect(t, stack.Start(t, o))
+	t.Cleanup(s.db.Close)
 	return s
 }
 
-// stopAtEnd ends the system as an operator would when the test is over.
-func (s *system) stopAtEnd(t *testing.T) {
-	t.Cleanup(func() { s.stop(t) })
-}
-
-// stop is what stopAtEnd does, now; the system may have ended before.
-func (s *system) stop(t testing.TB) {
+func connect(t testing.TB, s *stack.Stack) *system {
 	t.Helper()
-	s.db.Close()
-	select {
-	case <-s.proc.Exited():
-		return
-	default:
-	}
-	ctx, cancel := launch.Deadline(time.Minute)
-	defer cancel()
-	if err := s.proc.Stop(ctx); err != nil {
-		t.Errorf("stop: %v", err)
-	}
-	if out := s.proc.Output(); strings.Contains(out, "DATA RACE") {
-		t.Error(out)
-	}
-}
-
-// dataDir is a folder of the test's own that the unprivileged PostgreSQL of a run as root may pass through, unlike
-// t.TempDir.
-func dataDir(t testing.TB) string {
-	t.Helper()
-	dir, err := os.MkdirTemp("", "queengate-data-")
-	if err == nil {
-		err = os.Chmod(dir, 0o755)
-	}
+	db, err := pgxpool.New(context.Background(), s.Up.Credentials.PostgresDSN)
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { os.RemoveAll(dir) }) // what is left of it is in the system's temporary folder
-	return dir
+	return &system{stack: s, proc: s.Up.Process, db: db, probe: &probe{}}
+}
+
+// stop shuts the system down before the test ends.
+func (s *system) stop(t testing.TB) {
+	t.Helper()
+	s.db.Close()
+	s.stack.Up.Stop(t)
 }
 
 // migratedDSN is a new database of the test server that has both schemas, which saves a system a second at its start.
 func migratedDSN(t *testing.T) string {
 	t.Helper()
 	return pgtest.DSN(t, migrations.Broker, migrations.Gateway)
-}
-
-// startOnTestServer is start with a fresh database of the test server instead of a private PostgreSQL: faster, for
-// tests that restart the processes but do not harm the database.
-func startOnTestServer(t *testing.T) (*system, func() *system) {
-	t.Helper()
-	dsn, dir := migratedDSN(t), t.TempDir()
-	again := func() *system { return start(t, dir, "--postgres", dsn) }
-	return again(), again
 }
 
 // cluster is a tenant of one test with its own keys and plan.

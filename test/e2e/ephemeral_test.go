@@ -9,6 +9,7 @@ import (
 
 	"github.com/queengate/queengate/client"
 	"github.com/queengate/queengate/internal/testkit"
+	"github.com/queengate/queengate/internal/testkit/stack"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -98,7 +99,7 @@ func TestEphemeralPopHoldsALongPollSlotUntilHangUp(t *testing.T) {
 
 func TestEphemeralPauseAndTenantDeletion(t *testing.T) {
 	t.Parallel()
-	s, _ := startOnTestServer(t)
+	s := start(t, stack.Options{})
 	op := s.asOperator(t)
 	slug, queues := op.newTenant()
 	queues.awaitPush(201)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/launch"
+	"github.com/queengate/queengate/internal/testkit/stack"
 )
 
 // The commands get only --data, as the manual describes for `up`.
@@ -20,7 +21,7 @@ func TestExportAndImportAsCommands(t *testing.T) {
 	s := startTwoCells(t)
 	s.exec(t, "UPDATE queengate.cells SET class = 'dedicated', capacity_msgs_per_sec = 1e9") // as the plan of newMovable
 	command := func(args ...string) *exec.Cmd {
-		cmd := exec.Command(bin, append(args, "--data", s.dir)...)
+		cmd := exec.Command(stack.Binary(t), append(args, "--data", s.dir)...)
 		cmd.Env = launch.Environ()
 		return cmd
 	}

@@ -14,6 +14,7 @@ import (
 
 	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
+	"github.com/queengate/queengate/internal/testkit/stack"
 )
 
 // pair is a primary and its standby, and the fleet that knows both.
@@ -29,21 +30,21 @@ func startPair(t *testing.T) *pair {
 	t.Helper()
 	p := &pair{old: pgtest.NewServer(t, nil)}
 	p.next = p.old.Standby()
-	p.fleet = startFleetOn(t, fmt.Sprintf("host=127.0.0.1,127.0.0.1 port=%d,%d user=postgres dbname=postgres target_session_attrs=read-write", p.old.Port, p.next.Port), 64,
-		"QUEENGATE_BROKER_DRAIN_DELAY=0s", "QUEENGATE_GATEWAY_DRAIN_DELAY=0s")
+	dsn := fmt.Sprintf("host=127.0.0.1,127.0.0.1 port=%d,%d user=postgres dbname=postgres target_session_attrs=read-write", p.old.Port, p.next.Port)
+	p.fleet = startFleet(t, 64, stack.Options{DSN: dsn, Env: []string{"QUEENGATE_BROKER_DRAIN_DELAY=0s", "QUEENGATE_GATEWAY_DRAIN_DELAY=0s"}})
 	return p
 }
 
 // followed waits until every broker is ready, and those that have something to do work with a primary of that timeline.
 func (p *pair) followed(timeline float64) {
 	p.t.Helper()
-	working := func(b *part) bool {
-		metrics := "http://" + b.ops + "/metrics"
+	working := func(b *stack.Server) bool {
+		metrics := "http://" + b.Ops + "/metrics"
 		return metric(p.t, metrics, "queengate_broker_database_timeline") == timeline || metric(p.t, metrics, "queengate_broker_requests_total", `route="/api/v1/push"`) == 0
 	}
 	for _, b := range p.brokers {
-		testkit.Eventually(p.t, followWithin, fmt.Sprintf("%s to follow to timeline %v", b.addr, timeline), func() bool {
-			return answersOK("http://"+b.ops+"/readyz") && working(b)
+		testkit.Eventually(p.t, followWithin, fmt.Sprintf("%s to follow to timeline %v", b.Addr, timeline), func() bool {
+			return answersOK("http://"+b.Ops+"/readyz") && working(b)
 		})
 	}
 }
@@ -252,7 +253,7 @@ func (l *ledger) drained() {
 	l.p.t.Helper()
 	for _, b := range l.p.brokers {
 		testkit.Eventually(l.p.t, 20*time.Second, "the spools to be empty", func() bool {
-			return metric(l.p.t, "http://"+b.ops+"/metrics", "queengate_spool_messages") == 0
+			return metric(l.p.t, "http://"+b.Ops+"/metrics", "queengate_spool_messages") == 0
 		})
 	}
 }
@@ -322,7 +323,7 @@ func TestAFailoverWithASynchronousStandbyLosesNothing(t *testing.T) {
 		return p.old.Ask("SELECT coalesce(sum(last_offset), 0)::text FROM queen.log_partitions")
 	}
 	before := written()
-	p.stop(p.brokers[0].Process) // one that starts again has it from the file in its spool
+	p.brokers[0].Stop(t) // one that starts again has it from the file in its spool
 	p.start(p.brokers[0])
 	l.more(10, followWithin)
 	p.followed(2)

@@ -13,12 +13,13 @@ import (
 
 	"github.com/queengate/queengate/client/control"
 	"github.com/queengate/queengate/internal/testkit"
+	"github.com/queengate/queengate/internal/testkit/stack"
 )
 
 func TestAGzipBodyIsBilledByItsInflatedSize(t *testing.T) {
 	t.Parallel()
-	ctx, f := t.Context(), startFleet(t, 1)
-	gateway, operatorKey := "http://"+f.gateways[0].addr, "qa_"+uuid.NewString()
+	ctx, f := t.Context(), startFleet(t, 1, stack.Options{})
+	gateway, operatorKey := "http://"+f.gateways[0].Addr, "qa_"+uuid.NewString()
 	_, err := f.db.Exec(ctx, "SELECT queengate.issue_operator_key('billing', sha256($1), 'billing0', '{usage}')", []byte(operatorKey))
 	noError(t, err)
 	api, err := control.New(control.Options{URL: gateway, Key: operatorKey})

@@ -16,6 +16,7 @@ import (
 
 	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/launch"
+	"github.com/queengate/queengate/internal/testkit/stack"
 )
 
 // postmaster returns the process id of the private PostgreSQL of a data folder.
@@ -33,8 +34,8 @@ func postmaster(t *testing.T, dir string) int {
 // outcome, parked polls survive, service resumes by itself, nothing acknowledged is lost and nothing is stored twice.
 func TestPostgresDiesUnderLoad(t *testing.T) {
 	t.Parallel()
-	dir := dataDir(t)
-	s := start(t, dir)
+	dir := testkit.ScratchDir(t)
+	s := start(t, stack.Options{Dir: dir, PrivatePostgres: true})
 	c := s.newCluster(t, "")
 	c.push(t, items("load", "p0", "warm", 1))
 
@@ -179,16 +180,13 @@ func TestRecovery(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			dir := filepath.Join(dataDir(t), dir)
-			s := start(t, dir)
+			dir := filepath.Join(testkit.ScratchDir(t), dir)
+			s := start(t, stack.Options{Dir: dir, PrivatePostgres: true})
 			c := s.newCluster(t, "")
 			c.push(t, items("q", "p", "t", 3))
 
 			// A second start on the same folder refuses clearly and harms nothing.
-			ctx, cancel := launch.Deadline(30 * time.Second)
-			defer cancel()
-			if p, err := launch.Up(ctx, bin, dir, nil); err == nil {
-				p.Kill()
+			if err := stack.New(t, s.stack.Options).Up.TryStart(t); err == nil {
 				t.Error("a second start on the same folder succeeded")
 			} else if !strings.Contains(err.Error(), dir) {
 				t.Errorf("the refusal does not name the folder: %v", err)
@@ -203,7 +201,7 @@ func TestRecovery(t *testing.T) {
 					t.Error(err)
 				}
 			}
-			c.system = start(t, dir)
+			c.system = start(t, stack.Options{Dir: dir, PrivatePostgres: true})
 			if now := c.system.proc.Credentials; now.APIKey != creds.APIKey {
 				t.Error("the demo key changed with the restart")
 			}
@@ -211,7 +209,7 @@ func TestRecovery(t *testing.T) {
 				t.Errorf("after kill -9: %d messages", len(got.Messages))
 			}
 			// Ctrl-C drains, stops PostgreSQL, and leaves the data.
-			ctx, cancel = launch.Deadline(time.Minute)
+			ctx, cancel := launch.Deadline(time.Minute)
 			defer cancel()
 			if err := c.system.proc.Stop(ctx); err != nil {
 				t.Fatal(err)
@@ -219,7 +217,7 @@ func TestRecovery(t *testing.T) {
 			if pid := postmaster(t, dir); pid != 0 {
 				t.Errorf("PostgreSQL still runs as %d", pid)
 			}
-			c.system = start(t, dir)
+			c.system = start(t, stack.Options{Dir: dir, PrivatePostgres: true})
 			if got := c.push(t, items("q", "p", "t", 3)); got[2].Status != "duplicate" {
 				t.Errorf("after a clean stop: %+v", got[2])
 			}
@@ -229,12 +227,8 @@ func TestRecovery(t *testing.T) {
 
 func TestCredentialsFileIsPrivate(t *testing.T) {
 	t.Parallel()
-	dir := dataDir(t)
-	s, err := startSystem(dir)
-	if err != nil {
-		t.Fatal(err)
-	}
-	s.stopAtEnd(t)
+	dir := testkit.ScratchDir(t)
+	s := start(t, stack.Options{Dir: dir, PrivatePostgres: true})
 	info, err := os.Stat(filepath.Join(dir, "credentials.json"))
 	if err != nil {
 		t.Fatal(err)

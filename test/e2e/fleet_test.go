@@ -1,194 +1,66 @@
 package e2e
 
 import (
-	"bytes"
+	"cmp"
 	"context"
-	"crypto/x509"
-	"encoding/json"
-	"encoding/pem"
 	"fmt"
-	"net"
 	"net/http"
-	"os"
-	"os/exec"
-	"strconv"
-	"strings"
-	"sync"
-	"syscall"
 	"testing"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/queengate/queengate/internal/datadir"
 	"github.com/queengate/queengate/internal/testkit"
-	"github.com/queengate/queengate/internal/testkit/launch"
+	"github.com/queengate/queengate/internal/testkit/stack"
 )
 
 // fleet is three brokers with a mesh on one database, and two gateways in front of them, each a process.
 type fleet struct {
 	t        *testing.T
 	db       *pgxpool.Pool
-	env      []string
-	brokers  []*part
-	gateways []*part
+	stack    *stack.Stack
+	brokers  []*stack.Server
+	gateways []*stack.Server
 	cluster  string
 	key      string
 	client   *http.Client
 }
 
-// part is a process that can be started again at the same addresses.
-type part struct {
-	*launch.Process
-	addr, ops string
-	env, args []string
-}
-
-// freeAddr returns a loopback address that nobody listened on a moment ago. It must be known before its process starts,
-// and be the same after a restart.
-func freeAddr(t *testing.T) string {
+// startFleet starts a fleet with one unlimited cluster, which may use spread brokers.
+func startFleet(t *testing.T, spread int, o stack.Options) *fleet {
 	t.Helper()
-	return net.JoinHostPort("127.0.0.1", strconv.Itoa(testkit.FreePort(t)))
-}
-
-func startFleet(t *testing.T, spread int) *fleet {
-	t.Helper()
-	return startFleetOn(t, migratedDSN(t), spread)
-}
-
-// startFleetOn is startFleet on an empty database of the test's own, with more environment.
-func startFleetOn(t *testing.T, dsn string, spread int, env ...string) *fleet {
-	t.Helper()
-	return startFleetApart(t, dsn, dsn, spread, env...)
-}
-
-// startFleetApart is startFleetOn with the control database in another place than the cell's. Gateways have a data folder
-// of their own each.
-func startFleetApart(t *testing.T, cell, control string, spread int, env ...string) *fleet {
-	t.Helper()
-	f := &fleet{t: t, client: &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: 64}, Timeout: 60 * time.Second}}
+	o.Gateways, o.Brokers = 2, 3
+	o.Env = append([]string{"QUEENGATE_POSTGRES_BROKER_POOL=6", "QUEENGATE_POSTGRES_CONTROL_POOL=2", "QUEENGATE_LOG_LEVEL=warn", stack.NoAuthThrottle}, o.Env...)
+	s := stack.New(t, o)
+	db, err := pgxpool.New(t.Context(), cmp.Or(s.ControlDSN, s.DSN))
+	noError(t, err)
+	t.Cleanup(db.Close)
+	f := &fleet{t: t, db: db, stack: s, brokers: s.Brokers, gateways: s.Gateways, cluster: s.Cells[0].ClusterID, key: s.Cells[0].Key}
+	f.client = &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: 64}, Timeout: 60 * time.Second}
 	t.Cleanup(f.client.CloseIdleConnections)
-	dir, err := datadir.Open(t.TempDir())
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { dir.Close() })
-	key, err := dir.EnsureCellKey()
-	if err != nil {
-		t.Fatal(err)
-	}
-	der, err := x509.MarshalPKIXPublicKey(key.Public())
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := dir.WriteFile("cell.pub", pem.EncodeToMemory(&pem.Block{Type: "PUBLIC KEY", Bytes: der})); err != nil {
-		t.Fatal(err)
-	}
-	f.env = []string{
-		"QUEENGATE_POSTGRES_DSN=" + cell, "QUEENGATE_POSTGRES_CONTROL_DSN=" + control, "QUEENGATE_BROKER_CELL_KEYS=" + dir.Path("cell.pub"),
-		"QUEENGATE_GATEWAY_CELL_KEY_FILE=" + dir.Path("keys", "cell.key"), "QUEENGATE_MESH_SECRET=a secret of the test's own",
-		"QUEENGATE_POSTGRES_BROKER_POOL=6", "QUEENGATE_POSTGRES_CONTROL_POOL=2", "QUEENGATE_LOG_LEVEL=warn", noAuthThrottle,
-	}
-	f.env = append(f.env, env...)
-	var urls, peers []string
-	for range 3 {
-		p := &part{addr: freeAddr(t), ops: freeAddr(t)}
-		mesh := freeAddr(t)
-		p.args, p.env = []string{"broker", "--broker", p.addr}, []string{"QUEENGATE_MESH_ADDR=" + mesh, "QUEENGATE_BROKER_SPOOL_DIR=" + t.TempDir()}
-		f.brokers = append(f.brokers, p)
-		urls, peers = append(urls, "http://"+p.addr), append(peers, mesh)
-	}
-	f.env = append(f.env, "QUEENGATE_MESH_PEERS="+strings.Join(peers, ","))
-	f.once("migrate")
-	var made struct {
-		ClusterID string `json:"cluster_id"`
-		Keys      []struct{ Name, Key string }
-	}
-	out := f.once("bootstrap", "--tenant", "acme", "--cluster", "orders", "--cell", "local", "--base-url", strings.Join(urls, ","), "--plan", "dedicated-s")
-	if err := json.Unmarshal(out, &made); err != nil {
-		t.Fatal(err)
-	}
-	f.cluster, f.key = made.ClusterID, made.Keys[len(made.Keys)-1].Key
-	if f.db, err = pgxpool.New(t.Context(), control); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(f.db.Close)
-	if _, err := f.db.Exec(t.Context(), `SELECT queengate.set_limit_override($1::uuid, $2), queengate.set_cluster_spread($1::uuid, $3)`, f.cluster, unlimited, spread); err != nil {
-		t.Fatal(err)
-	}
-	f.addGateway()
-	f.addGateway()
-	var starting sync.WaitGroup
-	for _, p := range append(append([]*part(nil), f.brokers...), f.gateways...) {
-		starting.Go(func() { f.start(p) })
-	}
-	starting.Wait()
-	if t.Failed() {
-		t.FailNow()
-	}
+	_, err = db.Exec(t.Context(), `SELECT queengate.set_limit_override($1::uuid, $2), queengate.set_cluster_spread($1::uuid, $3)`, f.cluster, unlimited, spread)
+	noError(t, err)
+	s.Start(t)
 	return f
 }
 
-// addGateway returns a new gateway that is not started yet.
-func (f *fleet) addGateway() *part {
-	p := &part{addr: freeAddr(f.t), ops: freeAddr(f.t)}
-	p.args = []string{"gateway", "--http", p.addr, "--https", "off", "--data", f.t.TempDir()}
-	f.gateways = append(f.gateways, p)
-	return p
+func (f *fleet) addGateway() {
+	g := f.stack.NewGateway(f.t)
+	f.start(g)
+	f.gateways = append(f.gateways, g)
 }
 
-// once runs a command to its end.
-func (f *fleet) once(args ...string) []byte {
+func (f *fleet) start(s *stack.Server) {
 	f.t.Helper()
-	cmd := exec.Command(bin, args...)
-	cmd.Env = append(os.Environ(), f.env...)
-	var errs bytes.Buffer
-	cmd.Stderr = &errs
-	out, err := cmd.Output()
-	if err != nil {
-		f.t.Fatalf("%s: %v\n%s", args[0], err, errs.Bytes())
-	}
-	return out
-}
-
-// start starts a part, which the end of the test stops as an operator would.
-func (f *fleet) start(p *part) {
-	f.t.Helper()
-	ctx, cancel := launch.Deadline(time.Minute)
-	defer cancel()
-	proc, err := launch.Part(ctx, bin, p.ops, append(append([]string(nil), f.env...), p.env...), p.args...)
-	if err != nil {
-		f.t.Error(err)
-		return
-	}
-	p.Process = proc
-	f.t.Cleanup(func() { f.stop(proc) })
-}
-
-// stop ends a process as an operator would, unless it has ended: in its budget, with status 0.
-func (f *fleet) stop(p *launch.Process) {
-	f.t.Helper()
-	select {
-	case <-p.Exited():
-		return
-	default:
-	}
-	ctx, cancel := launch.Deadline(30 * time.Second) // the brokers' drain: 2 s and 20 s; the gateways': 25 s
-	defer cancel()
-	if err := p.End(ctx, syscall.SIGTERM); err != nil {
-		f.t.Errorf("stop: %v\n%s", err, p.Output())
-	}
-	if out := p.Output(); strings.Contains(out, "DATA RACE") {
-		f.t.Error(out)
-	}
+	stack.StartServers(f.t, s)
 }
 
 // serving waits until both gateways say whether they send new requests to a broker.
-func (f *fleet) serving(b *part, want float64) {
+func (f *fleet) serving(b *stack.Server, want float64) {
 	f.t.Helper()
 	for _, g := range f.gateways {
-		testkit.Eventually(f.t, 20*time.Second, fmt.Sprintf("%s to be serving: %v", b.addr, want), func() bool {
-			return metric(f.t, "http://"+g.ops+"/metrics", "queengate_proxy_broker_up", `broker="`+b.addr+`"`, `probe="serving"`) == want
+		testkit.Eventually(f.t, 20*time.Second, fmt.Sprintf("%s to be serving: %v", b.Addr, want), func() bool {
+			return metric(f.t, "http://"+g.Ops+"/metrics", "queengate_proxy_broker_up", `broker="`+b.Addr+`"`, `probe="serving"`) == want
 		})
 	}
 }
@@ -226,6 +98,6 @@ func (f *fleet) stored(queue string) map[string]int {
 
 // call sends one request through gateway n.
 func (f *fleet) call(ctx context.Context, n int, method, path string, body any) (reply, error) {
-	r, err := jsonClient("http://"+f.gateways[n%len(f.gateways)].addr, f.client, f.key).Try(ctx, method, path, body)
+	r, err := jsonClient("http://"+f.gateways[n%len(f.gateways)].Addr, f.client, f.key).Try(ctx, method, path, body)
 	return reply{r.Status, r.Header, r.Body}, err
 }

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/queengate/queengate/internal/testkit/pgtest"
+	"github.com/queengate/queengate/internal/testkit/stack"
 )
 
 var (
@@ -120,7 +121,7 @@ func checkShownResponses(t *testing.T, text, out string) {
 // appear in order.
 func runGuide(t *testing.T, script string, env ...string) (*system, string) {
 	t.Helper()
-	s := start(t, t.TempDir(), "--postgres", migratedDSN(t), "--kafka", "127.0.0.1:0")
+	s := start(t, stack.Options{Args: []string{"--kafka", "127.0.0.1:0"}})
 	c, helpers := s.proc.Credentials, guideScript(t, "../../docs/README.md")
 	bash := exec.CommandContext(t.Context(), "bash", "-c", guidePrelude+helpers+script)
 	bash.Dir = t.TempDir()

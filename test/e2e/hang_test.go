@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/queengate/queengate/internal/testkit"
+	"github.com/queengate/queengate/internal/testkit/stack"
 )
 
 // TestABrokerStandsStill stops the broker of a tenant in the midst of requests, as a frozen machine or a cut cable would.
@@ -18,13 +19,13 @@ import (
 // reads and leased polls at another broker. Nothing is sent twice.
 func TestABrokerStandsStill(t *testing.T) {
 	t.Parallel()
-	f := startFleet(t, 1)
+	f := startFleet(t, 1, stack.Options{})
 	if r, err := f.call(t.Context(), 0, "POST", "/api/v1/push", items("q", "p", "first", 1)); err != nil || r.status != http.StatusCreated {
 		t.Fatalf("push: %v %d %s", err, r.status, r.body)
 	}
-	var home *part
+	var home *stack.Server
 	for _, b := range f.brokers {
-		if metric(t, "http://"+b.ops+"/metrics", "queengate_broker_requests_total", `route="/api/v1/push"`) > 0 {
+		if metric(t, "http://"+b.Ops+"/metrics", "queengate_broker_requests_total", `route="/api/v1/push"`) > 0 {
 			home = b
 		}
 	}
@@ -45,7 +46,7 @@ func TestABrokerStandsStill(t *testing.T) {
 		}
 	})
 	testkit.Eventually(t, 20*time.Second, "the poll", func() bool {
-		return metric(t, "http://"+home.ops+"/metrics", "queengate_broker_parked_polls") == 1
+		return metric(t, "http://"+home.Ops+"/metrics", "queengate_broker_parked_polls") == 1
 	})
 
 	signal := func(s syscall.Signal) {
@@ -104,7 +105,7 @@ func TestABrokerStandsStill(t *testing.T) {
 	t.Logf("everything was answered %v after the stop", time.Since(began).Round(time.Millisecond))
 	for _, g := range f.gateways {
 		kind := func(k string) float64 {
-			return metric(t, "http://"+g.ops+"/metrics", "queengate_proxy_upstream_errors_total", `kind="`+k+`"`)
+			return metric(t, "http://"+g.Ops+"/metrics", "queengate_proxy_upstream_errors_total", `kind="`+k+`"`)
 		}
 		if late, dead := kind("deadline"), kind("dead"); late != 0 || dead < 6 {
 			t.Errorf("%v requests ended with their time and %v were cut off, want 0 and the 6 of this test", late, dead)

@@ -23,7 +23,8 @@ import (
 	"github.com/golang-jwt/jwt/v5"
 	"github.com/google/uuid"
 
-	"github.com/queengate/queengate/internal/testkit/launch"
+	"github.com/queengate/queengate/internal/testkit"
+	"github.com/queengate/queengate/internal/testkit/stack"
 )
 
 // tokenWorld is a system that believes session tokens of an issuer of the test's, and a user with a role on a cluster.
@@ -38,7 +39,7 @@ type tokenWorld struct {
 func newTokenWorld(t *testing.T) *tokenWorld {
 	t.Helper()
 	w := &tokenWorld{secret: []byte("a secret of at least thirty-two bytes")}
-	dir := dataDir(t)
+	dir := testkit.ScratchDir(t)
 	var err error
 	if w.rs, err = rsa.GenerateKey(rand.Reader, 2048); err != nil {
 		t.Fatal(err)
@@ -54,14 +55,10 @@ func newTokenWorld(t *testing.T) *tokenWorld {
 		}
 		keys = append(keys, kid+"="+path)
 	}
-	s, err := startWith([]string{
+	s := start(t, stack.Options{Dir: filepath.Join(dir, "data"), Env: []string{
 		"QUEENGATE_GATEWAY_JWT_ISSUER=idp", "QUEENGATE_GATEWAY_JWT_AUDIENCE=queues", "QUEENGATE_GATEWAY_JWT_SECRET=" + string(w.secret),
 		"QUEENGATE_GATEWAY_JWT_KEYS=" + strings.Join(keys, ","), "QUEENGATE_GATEWAY_MAX_AUTH_FAILURES=0",
-	}, filepath.Join(dir, "data"), "--postgres", migratedDSN(t))
-	if err != nil {
-		t.Fatal(err)
-	}
-	s.stopAtEnd(t)
+	}})
 	w.cluster = s.newCluster(t, "")
 	err = w.db.QueryRow(t.Context(), `SELECT queengate.create_user(tenant_id, $2, NULL, 'local')::text FROM queengate.clusters WHERE id = $1::uuid`, w.id, w.slug+"@example.test").Scan(&w.user)
 	if err != nil {
@@ -280,7 +277,7 @@ func pushBy(credential string) string {
 // TestTwoKeysOfOneIDAreNoConfiguration: which of them counted would be chance.
 func TestTwoKeysOfOneIDAreNoConfiguration(t *testing.T) {
 	t.Parallel()
-	dir := dataDir(t)
+	dir := testkit.ScratchDir(t)
 	var keys []string
 	for _, name := range []string{"one", "two"} {
 		pub, _, err := ed25519.GenerateKey(rand.Reader)
@@ -293,13 +290,10 @@ func TestTwoKeysOfOneIDAreNoConfiguration(t *testing.T) {
 		}
 		keys = append(keys, "same="+path)
 	}
-	ctx, cancel := launch.Deadline(time.Minute)
-	defer cancel()
-	p, err := launch.Up(ctx, bin, filepath.Join(dir, "data"), []string{
+	err := stack.New(t, stack.Options{Env: []string{
 		"QUEENGATE_GATEWAY_JWT_ISSUER=idp", "QUEENGATE_GATEWAY_JWT_KEYS=" + strings.Join(keys, ","),
-	}, "--postgres", migratedDSN(t))
+	}}).Up.TryStart(t)
 	if err == nil {
-		p.Kill()
 		t.Fatal("it starts")
 	}
 	if !strings.Contains(err.Error(), `"same" is configured twice`) {

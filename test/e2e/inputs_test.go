@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/queengate/queengate/client"
+	"github.com/queengate/queengate/internal/testkit/stack"
 )
 
 // expect sends "METHOD /path [body]" under /api/v1 and checks the status and a part of the response.
@@ -86,11 +87,7 @@ func TestUpEncryptsAndPointsToItsGateway(t *testing.T) {
 
 func TestTransactionResultOrder(t *testing.T) {
 	t.Parallel()
-	ordered, err := startWith([]string{"QUEENGATE_BROKER_TRANSACTION_RESULT_ORDER=request"}, dataDir(t), "--postgres", migratedDSN(t))
-	if err != nil {
-		t.Fatal(err)
-	}
-	ordered.stopAtEnd(t)
+	ordered := start(t, stack.Options{Env: []string{"QUEENGATE_BROKER_TRANSACTION_RESULT_ORDER=request"}})
 	for first, s := range map[string]*system{"push": shared(t), "ack": ordered} {
 		c := s.newCluster(t, `{}`)
 		c.push(t, items("in", "a", "t", 2))

@@ -16,13 +16,14 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/queengate/queengate/internal/testkit"
+	"github.com/queengate/queengate/internal/testkit/stack"
 )
 
 // TestTokens sends session tokens of each algorithm through the real gateway: the user's roles on the cluster decide, a
 // token of another algorithm under the same key id does not pass, and a revoked one stops passing.
 func TestTokens(t *testing.T) {
 	t.Parallel()
-	dir := dataDir(t)
+	dir := testkit.ScratchDir(t)
 	edPub, edKey, err := ed25519.GenerateKey(rand.Reader)
 	if err != nil {
 		t.Fatal(err)
@@ -48,14 +49,10 @@ func TestTokens(t *testing.T) {
 		t.Fatal(err)
 	}
 	secret := []byte("a secret of at least thirty-two bytes")
-	s, err := startWith([]string{
+	s := start(t, stack.Options{Dir: filepath.Join(dir, "data"), Env: []string{
 		"QUEENGATE_GATEWAY_JWT_ISSUER=idp", "QUEENGATE_GATEWAY_JWT_AUDIENCE=queues", "QUEENGATE_GATEWAY_JWT_SECRET=" + string(secret),
 		"QUEENGATE_GATEWAY_JWT_KEYS=ed=" + edFile + ",rs=" + rsFile,
-	}, filepath.Join(dir, "data"), "--postgres", migratedDSN(t))
-	if err != nil {
-		t.Fatal(err)
-	}
-	s.stopAtEnd(t)
+	}})
 	c := s.newCluster(t, "")
 
 	var user string

@@ -50,8 +50,5 @@ func kafkaWithKcat(k *kafkaCluster) {
 func kafkaWithPython(k *kafkaCluster) { k.run("", "/usr/bin/python3", "confluent.py") }
 
 func kafkaWithKafkaJS(k *kafkaCluster) {
-	if _, err := os.Stat("testdata/kafka/node_modules"); err != nil && os.Getenv("QUEENGATE_TEST_BIN") == "" {
-		k.Skip("kafkajs is not installed; make test installs it")
-	}
 	k.run("", "node", "kafkajs.mjs")
 }

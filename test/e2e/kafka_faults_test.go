@@ -17,6 +17,7 @@ import (
 	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/launch"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
+	"github.com/queengate/queengate/internal/testkit/stack"
 	"github.com/queengate/queengate/migrations"
 )
 
@@ -25,11 +26,7 @@ const faultTime = 4 * time.Second
 
 // kafkaPrograms returns the directory into which make test/clients has installed test/clients/kafka.
 func kafkaPrograms(t *testing.T) string {
-	dir := os.Getenv("QUEENGATE_TEST_KAFKA_CLIENTS")
-	if dir == "" {
-		t.Skip("make test/clients installs the clients")
-	}
-	return dir
+	return testkit.Installed(t, "../../bin/kafka-clients")
 }
 
 // javaCommand returns the command line of a class among the installed programs.
@@ -44,20 +41,10 @@ func TestKafkaClients(t *testing.T) {
 	t.Parallel()
 	dir := kafkaPrograms(t)
 	s := &twoCells{dir: t.TempDir()}
-	s.system = start(t, s.dir, "--postgres", migratedDSN(t), "--kafka", "127.0.0.1:0")
-	dsn, addr := pgtest.DSN(t, migrations.Broker), freeAddr(t)
-	settings, err := launch.CellSettings(s.dir, "second")
-	noError(t, err)
-	startBroker := func() *launch.Process {
-		ctx, cancel := launch.Deadline(time.Minute)
-		defer cancel()
-		p, err := launch.Part(ctx, bin, freeAddr(t), append(settings, "QUEENGATE_POSTGRES_DSN="+dsn, "QUEENGATE_POSTGRES_BROKER_POOL=8"), "broker", "--broker", addr)
-		noError(t, err)
-		t.Cleanup(p.Kill)
-		return p
-	}
-	broker := startBroker()
-	s.asOperator(t).want(201, "POST /cells", m{"slug": "second", "base_url": "http://" + addr, "class": "dedicated"})
+	s.system = start(t, stack.Options{Dir: s.dir, Args: []string{"--kafka", "127.0.0.1:0"}})
+	dsn := pgtest.DSN(t, migrations.Broker)
+	url, broker := s.startBroker(t, "second", dsn)
+	s.asOperator(t).want(201, "POST /cells", m{"slug": "second", "base_url": url, "class": "dedicated"})
 
 	var pipes kafkaPipes
 	for name, command := range map[string][]string{
@@ -88,7 +75,7 @@ func TestKafkaClients(t *testing.T) {
 
 	broker.Kill()
 	pipes.writeFor(faultTime)
-	startBroker()
+	stack.StartServers(t, broker)
 	pipes.await(t, "a broker restart")
 
 	config, err := pgx.ParseConfig(dsn)

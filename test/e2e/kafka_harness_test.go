@@ -13,6 +13,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/sasl/plain"
+
+	"github.com/queengate/queengate/internal/testkit/stack"
 )
 
 const kafkaTokenSecret = "a secret of at least thirty-two bytes"
@@ -21,11 +23,7 @@ const kafkaTokenSecret = "a secret of at least thirty-two bytes"
 func TestKafka(t *testing.T) {
 	t.Parallel()
 	env := []string{"QUEENGATE_GATEWAY_JWT_ISSUER=idp", "QUEENGATE_GATEWAY_JWT_SECRET=" + kafkaTokenSecret}
-	s, err := startWith(env, t.TempDir(), "--postgres", migratedDSN(t), "--kafka", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	s.stopAtEnd(t)
+	s := start(t, stack.Options{Args: []string{"--kafka", "127.0.0.1:0"}, Env: env})
 	for name, test := range map[string]func(*kafkaCluster){
 		"records":      kafkaRecordsComeBackUnchanged,
 		"http":         kafkaAndHTTPReadEachOther,

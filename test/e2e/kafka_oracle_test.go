@@ -19,6 +19,7 @@ import (
 
 	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/launch"
+	"github.com/queengate/queengate/internal/testkit/stack"
 )
 
 // TestKafkaOracle sends the same requests to Queengate and to Apache Kafka, and compares the responses field by field. Round n
@@ -30,7 +31,7 @@ func TestKafkaOracle(t *testing.T) {
 	apache, err := launch.Kafka(ctx, kafkaPrograms(t), t.TempDir(), launch.SmallJVM...)
 	noError(t, err)
 	t.Cleanup(apache.Kill)
-	c := start(t, t.TempDir(), "--postgres", migratedDSN(t), "--kafka", "127.0.0.1:0").newCluster(t, "")
+	c := start(t, stack.Options{Args: []string{"--kafka", "127.0.0.1:0"}}).newCluster(t, "")
 	ours := &kafkaCluster{T: t, ctx: t.Context(), c: c}
 	theirs := &kafkaCluster{T: t, ctx: t.Context(), c: &cluster{system: &system{proc: apache}, full: apache.Credentials.APIKey}}
 

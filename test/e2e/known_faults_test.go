@@ -20,7 +20,7 @@ import (
 	"github.com/prometheus/common/model"
 
 	"github.com/queengate/queengate/internal/testkit"
-	"github.com/queengate/queengate/internal/testkit/launch"
+	"github.com/queengate/queengate/internal/testkit/stack"
 )
 
 // The faults of Queen's proxy that nothing but the running system can show to be
@@ -243,18 +243,12 @@ func TestWhatIsStoredIsWhatWasCounted(t *testing.T) {
 // A process that may open too few files for what it promises says so at its start, and what it may is a metric.
 func TestTooFewOpenFilesAreToldAtTheStart(t *testing.T) {
 	t.Parallel()
-	dir := dataDir(t)
+	dir := t.TempDir()
 	limited := filepath.Join(dir, "limited")
-	if err := os.WriteFile(limited, []byte("#!/bin/sh\nulimit -n 900\nexec "+bin+" \"$@\"\n"), 0o755); err != nil {
+	if err := os.WriteFile(limited, []byte("#!/bin/sh\nulimit -n 900\nexec "+stack.Binary(t)+" \"$@\"\n"), 0o755); err != nil {
 		t.Fatal(err)
 	}
-	ctx, cancel := launch.Deadline(time.Minute)
-	defer cancel()
-	p, err := launch.Up(ctx, limited, filepath.Join(dir, "data"), nil, "--postgres", migratedDSN(t))
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer p.Kill()
+	p := stack.Start(t, stack.Options{Binary: limited, Dir: filepath.Join(dir, "data")}).Up
 	if got := metric(t, p.Credentials.OpsURL+"/metrics", "process_max_fds"); got != 900 {
 		t.Errorf("process_max_fds is %v", got)
 	}
@@ -277,11 +271,7 @@ var boundedLabels = []string{
 // theirs is in the operators' scrape, and there are as many series as ten tenants make.
 func TestTenantsMakeNoSeries(t *testing.T) {
 	t.Parallel()
-	s, err := startWith([]string{"QUEENGATE_LOG_LEVEL=warn"}, dataDir(t), "--postgres", migratedDSN(t))
-	if err != nil {
-		t.Fatal(err)
-	}
-	s.stopAtEnd(t)
+	s := start(t, stack.Options{Env: []string{"QUEENGATE_LOG_LEVEL=warn"}})
 	const few, many = 10, 1000
 	c := s.newCluster(t, "")
 	keys := make([]string, many)

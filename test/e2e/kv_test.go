@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/queengate/queengate/internal/testkit"
+	"github.com/queengate/queengate/internal/testkit/stack"
 )
 
 // kvCluster sends key-value requests through the gateway.
@@ -201,7 +202,7 @@ func TestKVPlanLimits(t *testing.T) {
 
 func TestKVPauseFeatureAndTenantDeletion(t *testing.T) {
 	t.Parallel()
-	s, _ := startOnTestServer(t)
+	s := start(t, stack.Options{})
 	c, operator := kvCluster{s.newCluster(t, ""), t}, s.asOperator(t)
 	put, rider := "["+kvPut("k", "1")+"]", `{"operations":[],"kv":[`+kvPut("k", "1")+`]}`
 	putAnswers := func(status int) {

@@ -17,13 +17,14 @@ import (
 	"time"
 
 	"github.com/queengate/queengate/internal/testkit"
+	"github.com/queengate/queengate/internal/testkit/stack"
 )
 
 // TestRestartAtACountCap restarts the processes while the cluster stands at its caps: what exists stays usable, nothing
 // new gets in, and a deletion frees at once.
 func TestRestartAtACountCap(t *testing.T) {
 	t.Parallel()
-	s, again := startOnTestServer(t)
+	s := start(t, stack.Options{})
 	c := s.newCluster(t, `{"max_queues":2,"max_partitions_per_queue":2}`)
 	for _, pair := range [][2]string{{"a", "Default"}, {"a", "p1"}, {"a", "p2"}, {"b", "p1"}} {
 		c.push(t, items(pair[0], pair[1], "t", 1))
@@ -33,7 +34,7 @@ func TestRestartAtACountCap(t *testing.T) {
 	if err := s.proc.Stop(ctx); err != nil {
 		t.Fatal(err)
 	}
-	c.system = again()
+	c.system = start(t, s.stack.Options)
 	limit := func(queue, partition string) string {
 		r := c.call(t, "POST", "/api/v1/push", items(queue, partition, "u", 1))
 		if r.status == http.StatusCreated {
@@ -176,11 +177,7 @@ func TestAnOverRateGroupDrains(t *testing.T) {
 func TestVanishingClients(t *testing.T) {
 	t.Parallel()
 	const polls = 2000
-	s, err := startSystem(dataDir(t), "--postgres", migratedDSN(t)) // its own, since goroutines are counted per process
-	if err != nil {
-		t.Fatal(err)
-	}
-	s.stopAtEnd(t)
+	s := start(t, stack.Options{}) // its own, since goroutines are counted per process
 	c := s.newCluster(t, "")
 	ops, broker := c.proc.Credentials.OpsURL+"/metrics", c.proc.Credentials.BrokerURL+"/metrics/prometheus"
 	pem, err := os.ReadFile(c.proc.Credentials.CAFile)

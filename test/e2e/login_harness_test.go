@@ -3,7 +3,6 @@ package e2e
 import (
 	"fmt"
 	"net/http"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -13,6 +12,7 @@ import (
 	"github.com/pquerna/otp/totp"
 
 	"github.com/queengate/queengate/internal/testkit"
+	"github.com/queengate/queengate/internal/testkit/stack"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -25,27 +25,15 @@ const (
 // startLogins starts a system for a test that fails logins, which would throttle the other tests of a shared one.
 func startLogins(t *testing.T, addr string, env ...string) adminClient {
 	t.Helper()
-	s, err := startWith(append(env, trustLoopback), t.TempDir(), "--postgres", migratedDSN(t), "--http", addr)
-	if err != nil {
-		t.Fatal(err)
-	}
-	s.stopAtEnd(t)
+	s := start(t, stack.Options{Args: []string{"--http", addr}, Env: append(env, trustLoopback)})
 	return s.asOperator(t)
-}
-
-// processes runs further commands on the system's database.
-func (a adminClient) processes() *fleet {
-	return &fleet{t: a.t, env: []string{"QUEENGATE_POSTGRES_DSN=" + a.proc.Credentials.PostgresDSN, trustLoopback}}
 }
 
 // secondGateway starts another gateway and returns the option that sends a request to it.
 func (a adminClient) secondGateway() callOption {
-	addr := freeAddr(a.t)
-	a.processes().start(&part{
-		ops: freeAddr(a.t), args: []string{"gateway", "--http", addr, "--https", "off"},
-		env: []string{"QUEENGATE_GATEWAY_CELL_KEY_FILE=" + filepath.Join(filepath.Dir(a.proc.Credentials.CAFile), "..", "keys", "cell.key")},
-	})
-	return func(r *http.Request) { r.URL.Host = addr }
+	g := a.stack.NewGateway(a.t)
+	stack.StartServers(a.t, g)
+	return func(r *http.Request) { r.URL.Host = g.Addr }
 }
 
 func (a adminClient) operatorSession() adminClient {

@@ -4,12 +4,13 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/wire"
 )
 
 func TestLoginLinksWorkOnceAndExpire(t *testing.T) {
 	t.Parallel()
-	op := startLogins(t, freeAddr(t))
+	op := startLogins(t, testkit.FreeAddr(t))
 	slug, _ := op.newTenant()
 	_, admin := op.newMember(slug, "admin")
 	const email = "new@example.com"
@@ -50,7 +51,7 @@ func TestLoginLinksWorkOnceAndExpire(t *testing.T) {
 
 func TestLoginInvitationCannotTakeOverAnAccount(t *testing.T) {
 	t.Parallel()
-	op := startLogins(t, freeAddr(t))
+	op := startLogins(t, testkit.FreeAddr(t))
 	slug, _ := op.newTenant()
 	other, _ := op.newTenant()
 	adminEmail, admin := op.newMember(slug, "admin")
@@ -127,7 +128,7 @@ func TestLoginResetLinkEndsWhenTheAccountGainsRights(t *testing.T) {
 
 func TestLoginLastAdminAndLastOperatorStay(t *testing.T) {
 	t.Parallel()
-	op := startLogins(t, freeAddr(t))
+	op := startLogins(t, testkit.FreeAddr(t))
 	gateways := []adminClient{op, op.with(op.secondGateway())}
 	slug, _ := op.newTenant()
 	members := "/clusters/" + slug + "/members"

@@ -16,6 +16,8 @@ import (
 
 	"github.com/emersion/go-sasl"
 	"github.com/emersion/go-smtp"
+
+	"github.com/queengate/queengate/internal/testkit"
 )
 
 // mailSession is a connection to a mail server that requires a password.
@@ -81,7 +83,7 @@ func startMail(t *testing.T, mode string, env ...string) (adminClient, chan stri
 	}
 	go server.Serve(ln)
 	t.Cleanup(func() { server.Close() })
-	return startLogins(t, freeAddr(t), append(env, "QUEENGATE_LOGIN_PUBLIC_URL=https://queues.example", "QUEENGATE_SMTP_ADDR="+ln.Addr().String(),
+	return startLogins(t, testkit.FreeAddr(t), append(env, "QUEENGATE_LOGIN_PUBLIC_URL=https://queues.example", "QUEENGATE_SMTP_ADDR="+ln.Addr().String(),
 		"QUEENGATE_SMTP_FROM=Queues <queues@example.com>", "QUEENGATE_SMTP_USERNAME=queengate", "QUEENGATE_SMTP_PASSWORD=secret", "QUEENGATE_SMTP_TLS="+mode,
 		"QUEENGATE_SMTP_CA="+string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: certified.Certificate().Raw})))...), inbox
 }

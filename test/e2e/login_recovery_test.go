@@ -7,12 +7,13 @@ import (
 
 	"github.com/pquerna/otp/totp"
 
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/wire"
 )
 
 func TestLoginRecoveryCodes(t *testing.T) {
 	t.Parallel()
-	op := startLogins(t, freeAddr(t))
+	op := startLogins(t, testkit.FreeAddr(t))
 	slug, _ := op.newTenant()
 	email, member := op.newMember(slug, "viewer")
 	_, other := op.newMember(slug, "viewer")

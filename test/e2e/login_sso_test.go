@@ -12,6 +12,8 @@ import (
 
 	"github.com/zitadel/oidc/v3/example/server/storage"
 	"github.com/zitadel/oidc/v3/pkg/op"
+
+	"github.com/queengate/queengate/internal/testkit"
 )
 
 // anyUser is an identity provider's directory in which every name "SUBJECT|EMAIL" exists.
@@ -32,7 +34,7 @@ type ssoSystem struct {
 }
 
 func startSSO(t *testing.T, env ...string) ssoSystem {
-	addr, server := freeAddr(t), httptest.NewUnstartedServer(nil)
+	addr, server := testkit.FreeAddr(t), httptest.NewUnstartedServer(nil)
 	issuer := "http://" + server.Listener.Addr().String()
 	store := storage.NewStorageWithClients(anyUser{}, map[string]*storage.Client{
 		"queengate": storage.WebClient("queengate", "secret", "http://"+addr+"/auth/oidc/callback"),

@@ -11,14 +11,16 @@ import (
 
 	"golang.org/x/crypto/bcrypt"
 
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
+	"github.com/queengate/queengate/internal/testkit/stack"
 	"github.com/queengate/queengate/proxy/login"
 	"github.com/queengate/queengate/wire"
 )
 
 func TestLoginAuthorizationMatrix(t *testing.T) {
 	t.Parallel()
-	op := startLogins(t, freeAddr(t))
+	op := startLogins(t, testkit.FreeAddr(t))
 	slug, apiKey := op.newTenant()
 	other, _ := op.newTenant()
 	_, outsider := op.newMember(other, "admin")
@@ -143,7 +145,7 @@ func TestLoginExpires(t *testing.T) {
 
 func TestLoginAcrossGateways(t *testing.T) {
 	t.Parallel()
-	op := startLogins(t, freeAddr(t))
+	op := startLogins(t, testkit.FreeAddr(t))
 	gateways := []callOption{func(*http.Request) {}, op.secondGateway()}
 	slug, _ := op.newTenant()
 	email, member := op.newMember(slug, "viewer")
@@ -199,7 +201,7 @@ func TestLoginUpgradesBcryptHashes(t *testing.T) {
 
 func TestLoginTOTP(t *testing.T) {
 	t.Parallel()
-	op := startLogins(t, freeAddr(t))
+	op := startLogins(t, testkit.FreeAddr(t))
 	slug, _ := op.newTenant()
 	email, member := op.newMember(slug, "viewer")
 	send := func(password, code string) adminReply {
@@ -261,8 +263,9 @@ func TestLoginDashboardReadsBypassThePlan(t *testing.T) {
 
 func TestLoginSurvivesRestartsOfUp(t *testing.T) {
 	t.Parallel()
-	dir, args := t.TempDir(), []string{"--postgres", pgtest.DSN(t), "--http", freeAddr(t)}
-	s := start(t, dir, args...)
+	dir := t.TempDir()
+	options := stack.Options{Dir: dir, DSN: pgtest.DSN(t), Args: []string{"--http", testkit.FreeAddr(t)}}
+	s := start(t, options)
 	// Make it a data folder of the previous release.
 	s.exec(t, "DELETE FROM queengate.users")
 	s.stop(t)
@@ -273,7 +276,7 @@ func TestLoginSurvivesRestartsOfUp(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	op := start(t, dir, args...).asOperator(t)
+	op := start(t, options).asOperator(t)
 	first, session := op.proc.Credentials, op.operatorSession()
 	if first.AdminKey != old.AdminKey || first.DashboardURL != first.GatewayURL+"/dashboard/" || !strings.Contains(op.proc.Output(), first.AdminPassword) {
 		t.Errorf("credentials %+v, banner:\n%s", first, op.proc.Output())
@@ -282,7 +285,7 @@ func TestLoginSurvivesRestartsOfUp(t *testing.T) {
 	bearer := session.bearer("demo")
 	op.stop(t)
 
-	s = start(t, dir, args...)
+	s = start(t, options)
 	session.get("/plans")
 	bearer.want(200, listQueues, nil)
 	op.loggedIn(first.AdminEmail, otherPassword)
@@ -294,10 +297,10 @@ func TestLoginSurvivesRestartsOfUp(t *testing.T) {
 
 func TestLoginOperatorCommand(t *testing.T) {
 	t.Parallel()
-	op := startLogins(t, freeAddr(t))
+	op := startLogins(t, testkit.FreeAddr(t))
 	const email = "ops@example.com"
 	run := func(args ...string) adminReply {
-		return adminReply{reply{body: op.processes().once(append([]string{"operator", "--email", email}, args...)...)}, t}
+		return adminReply{reply{body: op.stack.Run(t, append([]string{"operator", "--email", email}, args...)...)}, t}
 	}
 	file := filepath.Join(t.TempDir(), "password")
 	if err := os.WriteFile(file, []byte(memberPassword+"\r\n"), 0o600); err != nil {

@@ -13,6 +13,8 @@ import (
 	"testing"
 
 	"github.com/google/uuid"
+
+	"github.com/queengate/queengate/internal/testkit/stack"
 )
 
 // BenchmarkPeakMemory reports the peak RSS of `queengate up` under concurrent large pops and under large ack batches.
@@ -36,11 +38,7 @@ func BenchmarkPeakMemory(b *testing.B) {
 }
 
 func measurePeakRSS(b *testing.B, memoryLimit string, load func(*testing.B, *cluster)) {
-	s, err := startWith([]string{"GOMEMLIMIT=" + memoryLimit}, dataDir(b))
-	if err != nil {
-		b.Fatal(err)
-	}
-	defer s.stop(b)
+	s := start(b, stack.Options{PrivatePostgres: true, Env: []string{"GOMEMLIMIT=" + memoryLimit}})
 	for b.Loop() {
 		load(b, &cluster{system: s, full: s.proc.Credentials.APIKey, client: http.DefaultClient})
 	}

@@ -118,7 +118,7 @@ func testDeleteCellWithStrandedMessages(t *testing.T, s *twoCells) {
 	})
 	c.operator.do("DELETE /cells/second", nil).shows(t, 409, "still has 10 buffered messages")
 	c.number("second", `WITH gone AS (DELETE FROM queen.stranded_messages WHERE tenant = md5($1)::uuid) SELECT 0`)
-	c.operator.want(200, "PATCH /cells/second", m{"base_url": "http://" + freeAddr(t)})
+	c.operator.want(200, "PATCH /cells/second", m{"base_url": "http://" + testkit.FreeAddr(t)})
 	c.operator.do("DELETE /cells/second", nil).shows(t, 409, "set its status to dead")
 	c.operator.want(200, "PATCH /cells/second", m{"status": "dead"})
 	c.operator.want(200, "DELETE /cells/second", nil)

@@ -15,6 +15,7 @@ import (
 	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/launch"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
+	"github.com/queengate/queengate/internal/testkit/stack"
 	"github.com/queengate/queengate/migrations"
 	"github.com/queengate/queengate/wire"
 )
@@ -31,11 +32,9 @@ type twoCells struct {
 }
 
 func startTwoCells(t *testing.T) *twoCells {
+	stack.ReserveCore(t)
 	s := &twoCells{dir: t.TempDir(), dsn: map[string]string{"local": migratedDSN(t), "second": pgtest.DSN(t, migrations.Broker)}}
-	var err error
-	s.system, err = startWith([]string{movePayloadKey, "QUEENGATE_GATEWAY_WIPE_SETTLE=0s"}, s.dir, "--postgres", s.dsn["local"], "--kafka", "127.0.0.1:0")
-	noError(t, err)
-	s.stopAtEnd(t)
+	s.system = start(t, stack.Options{Dir: s.dir, DSN: s.dsn["local"], Args: []string{"--kafka", "127.0.0.1:0"}, Env: []string{movePayloadKey, "QUEENGATE_GATEWAY_WIPE_SETTLE=0s"}})
 	second, err := pgxpool.New(t.Context(), s.dsn["second"])
 	noError(t, err)
 	t.Cleanup(second.Close)
@@ -45,21 +44,16 @@ func startTwoCells(t *testing.T) *twoCells {
 }
 
 // startBroker starts a broker that no cell lists, and returns its URL.
-func (s *twoCells) startBroker(t *testing.T, cell, dsn string, env ...string) (string, *launch.Process) {
-	return s.startBrokerOf(t, bin, cell, dsn, env...)
+func (s *twoCells) startBroker(t *testing.T, cell, dsn string, env ...string) (string, *stack.Server) {
+	return s.startBrokerOf(t, stack.Binary(t), cell, dsn, env...)
 }
 
-func (s *twoCells) startBrokerOf(t *testing.T, binary, cell, dsn string, env ...string) (string, *launch.Process) {
-	ctx, cancel := launch.Deadline(time.Minute)
-	defer cancel()
-	addr := freeAddr(t)
-	settings, err := launch.CellSettings(s.dir, cell)
-	noError(t, err)
-	settings = append(settings, "QUEENGATE_POSTGRES_DSN="+dsn, "QUEENGATE_POSTGRES_BROKER_POOL=8")
-	p, err := launch.Part(ctx, binary, freeAddr(t), append(settings, env...), "broker", "--broker", addr)
-	noError(t, err)
-	t.Cleanup(p.Kill)
-	return "http://" + addr, p
+func (s *twoCells) startBrokerOf(t *testing.T, binary, cell, dsn string, env ...string) (string, *stack.Server) {
+	b := s.stack.NewBroker(t, cell, dsn, env...)
+	b.Binary = binary
+	stack.StartServers(t, b)
+	t.Cleanup(b.Kill) // saves its drain delay
+	return "http://" + b.Addr, b
 }
 
 func (s *twoCells) addCell(t *testing.T, cell, dsn string, env ...string) {
@@ -69,7 +63,7 @@ func (s *twoCells) addCell(t *testing.T, cell, dsn string, env ...string) {
 
 // command runs queengate with the system's data folder, and returns its exit status and output.
 func (s *twoCells) command(args ...string) reply {
-	cmd := exec.Command(bin, append(args, "--data", s.dir)...)
+	cmd := exec.Command(s.stack.Binary, append(args, "--data", s.dir)...)
 	cmd.Env = append(launch.Environ(), "QUEENGATE_POSTGRES_DSN="+s.dsn["local"])
 	out, _ := cmd.CombinedOutput()
 	return reply{status: cmd.ProcessState.ExitCode(), body: out}

@@ -14,8 +14,8 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/queengate/queengate/internal/testkit"
-	"github.com/queengate/queengate/internal/testkit/launch"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
+	"github.com/queengate/queengate/internal/testkit/stack"
 	"github.com/queengate/queengate/migrations"
 )
 
@@ -24,7 +24,7 @@ import (
 type movedAndBackedUp struct {
 	*twoCells
 	dumps   string
-	brokers []*launch.Process
+	brokers []*stack.Server
 	tenants map[string]string // broker tenants by slug
 }
 
@@ -109,9 +109,7 @@ func moveAndBackUp(t *testing.T) *movedAndBackedUp {
 }
 
 func (s *movedAndBackedUp) startGateway(t *testing.T) {
-	started, err := startWith([]string{movePayloadKey, "QUEENGATE_GATEWAY_WIPE_SETTLE=0s"}, s.dir, "--postgres", s.dsn["local"])
-	noError(t, err)
-	started.stopAtEnd(t)
+	started := start(t, stack.Options{Dir: s.dir, DSN: s.dsn["local"], Env: []string{movePayloadKey, "QUEENGATE_GATEWAY_WIPE_SETTLE=0s"}})
 	*s.system = *started
 }
 
@@ -123,7 +121,7 @@ func (s *movedAndBackedUp) dump(t *testing.T, name string) {
 
 // restore restores the named databases to their early dump and the others to their late one. "local" is the control database.
 func (s *movedAndBackedUp) restore(t *testing.T, early []string, controlSQL string) {
-	for _, p := range append(s.brokers, s.proc) {
+	for _, p := range append(s.brokers, s.stack.Up) {
 		p.Kill()
 	}
 	s.brokers = nil

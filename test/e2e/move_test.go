@@ -277,7 +277,7 @@ func testMoveRefusals(t *testing.T, s *twoCells) {
 		{"slug": "leaving", "class": "dedicated", "status": "draining"},
 		{"slug": "full", "class": "dedicated", "capacity_msgs_per_sec": 1},
 	} {
-		cell["base_url"] = "http://" + freeAddr(t)
+		cell["base_url"] = "http://" + testkit.FreeAddr(t)
 		c.operator.want(201, "POST /cells", cell)
 	}
 	c.operator.want(200, "POST /bootstrap", m{"tenant_slug": uniqueSlug(), "cell": "full"})

@@ -4,23 +4,22 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
-	"os"
-	"os/exec"
 	"testing"
+
+	"github.com/queengate/queengate/internal/testkit/stack"
 )
 
 // TestAKeyWorksAsSoonAsItIsPrinted: `bootstrap` prints keys of a tenant that running gateways have not heard of, and will
 // not hear of: notifications are off. Both serve it at once all the same, since they ask before they refuse it.
 func TestAKeyWorksAsSoonAsItIsPrinted(t *testing.T) {
 	t.Parallel()
-	f := startFleet(t, 1)
+	f := startFleet(t, 1, stack.Options{})
 	if _, err := f.db.Exec(t.Context(), "DROP TRIGGER inval_log_notify ON queengate.inval_log"); err != nil {
 		t.Fatal(err)
 	}
 	for i := range 3 {
 		name := fmt.Sprint("new", i)
-		cmd := exec.Command(bin, "bootstrap", "--tenant", name, "--cluster", name, "--cell", "local", "--plan", "dedicated-s")
-		cmd.Env = append(os.Environ(), f.env...)
+		cmd := f.stack.Command("bootstrap", "--tenant", name, "--cluster", name, "--cell", "local", "--plan", "dedicated-s")
 		out, err := cmd.StdoutPipe()
 		if err != nil {
 			t.Fatal(err)

@@ -15,8 +15,8 @@ import (
 	"time"
 
 	"github.com/queengate/queengate/internal/testkit"
-	"github.com/queengate/queengate/internal/testkit/launch"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
+	"github.com/queengate/queengate/internal/testkit/stack"
 )
 
 // outageVariable says how long the cell's database stays away; half a minute is for a machine with time.
@@ -188,7 +188,7 @@ func TestTheCellsDatabaseStandsStillUnderLoad(t *testing.T) {
 
 func underLoad(t *testing.T, goes, comes func(*pgtest.Server)) {
 	cell := pgtest.NewServer(t, nil)
-	f := startFleetApart(t, cell.DSN(), pgtest.DSN(t), 8)
+	f := startFleet(t, 8, stack.Options{DSN: cell.DSN(), ControlDSN: pgtest.DSN(t)})
 	const clients = 4
 	for n := range clients {
 		if _, err := f.call(t.Context(), n, "POST", "/api/v1/configure", m{"queue": fmt.Sprint("load", n), "options": m{"leaseTime": 3}}); err != nil {
@@ -230,7 +230,7 @@ func underLoad(t *testing.T, goes, comes func(*pgtest.Server)) {
 	goes(cell)
 	for _, g := range f.gateways {
 		testkit.Eventually(t, 20*time.Second, "the gateways to know that no broker is ready", func() bool {
-			return metric(t, "http://"+g.ops+"/metrics", "queengate_proxy_broker_up", `probe="readyz"`) == 0
+			return metric(t, "http://"+g.Ops+"/metrics", "queengate_proxy_broker_up", `probe="readyz"`) == 0
 		})
 	}
 	// Before the database is back, however it is away: its statement_timeout stands still with it.
@@ -239,7 +239,7 @@ func underLoad(t *testing.T, goes, comes func(*pgtest.Server)) {
 	more("pushes into the spools")
 	for ready := true; ready && time.Since(stopped) < outage(t); {
 		for _, g := range f.gateways {
-			ready = ready && answersOK("http://"+g.ops+"/readyz")
+			ready = ready && answersOK("http://"+g.Ops+"/readyz")
 		}
 		if !ready {
 			t.Error("a gateway is not ready: its balancer would leave nobody to buffer pushes")
@@ -256,7 +256,7 @@ func underLoad(t *testing.T, goes, comes func(*pgtest.Server)) {
 	comes(cell)
 	for _, b := range f.brokers {
 		testkit.Eventually(t, 30*time.Second, "the spools to be empty", func() bool {
-			return metric(t, "http://"+b.ops+"/metrics", "queengate_spool_messages") == 0
+			return metric(t, "http://"+b.Ops+"/metrics", "queengate_spool_messages") == 0
 		})
 	}
 	more("load after the outage")
@@ -359,7 +359,7 @@ func merge(a, b m) m {
 func TestTheControlDatabaseStops(t *testing.T) {
 	t.Parallel()
 	control := pgtest.NewServer(t, nil)
-	f := startFleetApart(t, pgtest.DSN(t), control.DSN(), 1)
+	f := startFleet(t, 1, stack.Options{DSN: pgtest.DSN(t), ControlDSN: control.DSN()})
 	var pushed int64
 	push := func(n int, what string) (limit string) {
 		t.Helper()
@@ -392,7 +392,7 @@ func TestTheControlDatabaseStops(t *testing.T) {
 		t.Helper()
 		for _, g := range f.gateways {
 			testkit.Eventually(t, 60*time.Second, fmt.Sprintf("the control database to be away: %v", want), func() bool {
-				return metric(t, "http://"+g.ops+"/metrics", "queengate_control_database_away") == want
+				return metric(t, "http://"+g.Ops+"/metrics", "queengate_control_database_away") == want
 			})
 		}
 	}
@@ -402,7 +402,7 @@ func TestTheControlDatabaseStops(t *testing.T) {
 		t.Helper()
 		for _, g := range f.gateways {
 			testkit.Eventually(t, 60*time.Second, file, func() bool {
-				_, err := os.Stat(filepath.Join(g.args[len(g.args)-1], file))
+				_, err := os.Stat(filepath.Join(g.Dir, file))
 				return err == nil
 			})
 		}
@@ -436,11 +436,11 @@ func TestTheControlDatabaseStops(t *testing.T) {
 			t.Errorf("the start says nothing about the outage:\n%s", out)
 		}
 		for _, path := range []string{"/readyz", "/healthz"} {
-			if text := read(t, "http://"+g.ops+path); !strings.Contains(text, "unavailable since ") {
+			if text := read(t, "http://"+g.Ops+path); !strings.Contains(text, "unavailable since ") {
 				t.Errorf("%s says nothing about the outage: %s", path, text)
 			}
 		}
-		if age := metric(t, "http://"+g.ops+"/metrics", "queengate_control_book_age_seconds"); age <= 0 {
+		if age := metric(t, "http://"+g.Ops+"/metrics", "queengate_control_book_age_seconds"); age <= 0 {
 			t.Errorf("age of the book: %v", age)
 		}
 	}
@@ -452,11 +452,9 @@ func TestTheControlDatabaseStops(t *testing.T) {
 	f.key = known
 
 	for rule, data := range map[string]string{"no data folder": "", "a new data folder": t.TempDir()} {
-		ctx, cancel := launch.Deadline(time.Minute)
-		defer cancel()
-		p, err := launch.Part(ctx, bin, freeAddr(t), f.env, "gateway", "--http", freeAddr(t), "--https", "off", "--data", data)
-		if err == nil {
-			p.Kill()
+		g := f.stack.NewGateway(t)
+		g.Args = []string{"--http", g.Addr, "--https", "off", "--data", data}
+		if err := g.TryStart(t); err == nil {
 			t.Errorf("%s: the gateway started", rule)
 		} else if !strings.Contains(err.Error(), "postgres.control_dsn") || !strings.Contains(err.Error(), "ended before it was ready") {
 			t.Errorf("%s: %v", rule, err)
@@ -493,18 +491,13 @@ func TestTheControlDatabaseStops(t *testing.T) {
 	// And the file does not revive it.
 	control.Stop()
 	f.gateways[0].Kill()
-	ctx, cancel := launch.Deadline(time.Minute)
-	defer cancel()
-	g := f.gateways[0]
-	p, err := launch.Part(ctx, bin, g.ops, f.env, g.args...)
-	if err != nil {
+	if err := f.gateways[0].TryStart(t); err != nil {
 		// It was killed before the file without the key was written: there is none then.
 		if !strings.Contains(err.Error(), "no such file") {
 			t.Error(err)
 		}
 		return
 	}
-	defer f.stop(p)
 	if r, err := f.call(t.Context(), 0, "POST", "/api/v1/push", items("q", "p", "z", 1)); err != nil || r.status != http.StatusUnauthorized {
 		t.Errorf("the file revived a revoked key: %v %d %s", err, r.status, r.body)
 	}

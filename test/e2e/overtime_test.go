@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/queengate/queengate/internal/testkit"
+	"github.com/queengate/queengate/internal/testkit/stack"
 )
 
 // queueOptions returns the options of a queue as GET shows them, or nil when there is no such queue.
@@ -78,7 +79,7 @@ func TestUnboundedRetentionIsThePlans(t *testing.T) {
 // The month's use outlives the processes, and its marks are told once.
 func TestAMonthOutlivesTheGateway(t *testing.T) {
 	t.Parallel()
-	s, again := startOnTestServer(t)
+	s := start(t, stack.Options{})
 	c := s.newCluster(t, `{"monthly_msgs_quota":10}`)
 	c.push(t, items("q", "p", "a", 8))
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -86,7 +87,7 @@ func TestAMonthOutlivesTheGateway(t *testing.T) {
 	if err := s.proc.Stop(ctx); err != nil {
 		t.Fatal(err)
 	}
-	c.system = again()
+	c.system = start(t, s.stack.Options)
 	r := c.call(t, "POST", "/api/v1/push", items("q", "p", "b", 3))
 	if e := r.refusal(t); r.status != 403 || e.Code != "quota_exceeded" || e.Limit == nil || e.Limit.Name != "month" || e.Limit.Used != 8 || e.Limit.Reset <= 0 {
 		t.Fatalf("got %d %s", r.status, r.body)

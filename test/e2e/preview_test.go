@@ -9,6 +9,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/queengate/queengate/internal/testkit"
+	"github.com/queengate/queengate/internal/testkit/stack"
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/wire"
 )
@@ -164,28 +165,23 @@ func TestPreviewRespectsOverridesAndModesAndSavesNothing(t *testing.T) {
 
 func TestAnotherGatewayFindsRefusalsAndDemand(t *testing.T) {
 	t.Parallel()
-	dsn, dir := migratedDSN(t), t.TempDir()
-	op := start(t, dir, "--postgres", dsn).asOperator(t)
+	op := start(t, stack.Options{}).asOperator(t)
 	plan := op.newPlan()
 	slug, queues := op.newTenantOn(plan)
-	f := &fleet{t: t, env: []string{
-		"QUEENGATE_POSTGRES_DSN=" + dsn, "QUEENGATE_GATEWAY_CELL_KEY_FILE=" + dir + "/keys/cell.key",
-	}}
-	second := &part{addr: freeAddr(t), ops: freeAddr(t)}
-	second.args = []string{"gateway", "--http", second.addr, "--https", "off", "--data", t.TempDir()}
-	f.start(second)
+	second := op.stack.NewGateway(t)
+	stack.StartServers(t, second)
 
-	anonymous := op.anonymous().at(second.addr).pushOne(401).text("request_id")
+	anonymous := op.anonymous().at(second.Addr).pushOne(401).text("request_id")
 	testkit.Eventually(t, time.Minute, "the refusal", func() bool { return op.do("GET /refusals/"+anonymous, nil).status == 200 })
 	queues.pushOne(201)
-	queues.at(second.addr).pushOne(201)
+	queues.at(second.Addr).pushOne(201)
 	queues.want(200, "GET /api/v1/pop/queue/orders?batch=1&wait=true", nil)
 	queues.pushOne(201)
 	const threeTokens = `{"limits":{"max_msgs_per_sec":0.001,"msgs_burst":3}}` // for three pushes and a delivery
-	op.at(second.addr).preview(plan, threeTokens)                              // saves the second gateway's demand
+	op.at(second.Addr).preview(plan, threeTokens)                              // saves the second gateway's demand
 	op.preview(plan, threeTokens).has(`{"items":[{"cluster":%q,"limit":"msgs","refused":1}]}`, slug)
 
-	op.want(201, "POST /cells", m{"slug": "down", "base_url": "http://" + second.ops}) // not a broker
+	op.want(201, "POST /cells", m{"slug": "down", "base_url": "http://" + second.Ops}) // not a broker
 	op.want(201, "POST /clusters", m{"tenant": slug, "slug": "stranded", "cell": "down", "plan": plan})
 	if r := op.preview(plan, `{"limits":{"max_queues":0}}`); !strings.Contains(string(r.body), "cell down") {
 		t.Errorf("no warning in %s", r.body)

@@ -12,6 +12,7 @@ import (
 	"github.com/queengate/queengate/internal/embedpg"
 	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
+	"github.com/queengate/queengate/internal/testkit/stack"
 )
 
 // restorable is a system whose cell and control database can be backed up and restored separately.
@@ -28,9 +29,7 @@ func startRestorable(t *testing.T) *restorable {
 }
 
 func (r *restorable) start() {
-	s, err := startWith([]string{"QUEENGATE_POSTGRES_CONTROL_DSN=" + r.control, "QUEENGATE_GATEWAY_WIPE_SETTLE=0s"}, r.dir, "--postgres", r.cell)
-	noError(r.t, err)
-	s.stopAtEnd(r.t)
+	s := start(r.t, stack.Options{Dir: r.dir, DSN: r.cell, Env: []string{"QUEENGATE_POSTGRES_CONTROL_DSN=" + r.control, "QUEENGATE_GATEWAY_WIPE_SETTLE=0s"}})
 	*r.system = *s // clients made earlier follow
 	r.adminClient = r.asOperator(r.t)
 }
@@ -70,7 +69,7 @@ func (r *restorable) brokerTenant(cluster string) string {
 // reconcile runs the command, and requires its exit status and that its output has the texts.
 func (r *restorable) reconcile(args string, status int, texts ...string) {
 	r.t.Helper()
-	cmd := exec.Command(bin, append([]string{"reconcile", "--data", r.dir}, strings.Fields(args)...)...)
+	cmd := exec.Command(r.stack.Binary, append([]string{"reconcile", "--data", r.dir}, strings.Fields(args)...)...)
 	cmd.Env = append(os.Environ(), "QUEENGATE_POSTGRES_CONTROL_DSN="+r.control)
 	out, _ := cmd.CombinedOutput()
 	reply{status: cmd.ProcessState.ExitCode(), body: out}.shows(r.t, status, texts...)
@@ -144,7 +143,7 @@ func TestReconcileAfterRestoringACell(t *testing.T) {
 
 	restore()
 	r.reconcile("", 3, "data of the deleted cluster "+deleted)
-	r.postgres("psql", "-d", r.control, "-c", "INSERT INTO queengate.cells (slug, base_url) VALUES ('down', 'http://"+freeAddr(t)+"')")
+	r.postgres("psql", "-d", r.control, "-c", "INSERT INTO queengate.cells (slug, base_url) VALUES ('down', 'http://"+testkit.FreeAddr(t)+"')")
 	r.reconcile("--repair", 1, "wiped", "cannot compare cell down")
 	if left := r.postgres("psql", "-At", "-d", r.cell, "-c", "SELECT count(*) FROM queen.queues"); left != "1" {
 		t.Errorf("%s queues are left, want the other tenant's", left)

@@ -18,6 +18,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/queengate/queengate/client"
+	"github.com/queengate/queengate/internal/testkit/stack"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -33,11 +34,7 @@ func (c *cluster) restrictedKey(t *testing.T) adminReply {
 // TestRestrictedKeys uses real brokers. Package proxy walks the route table.
 func TestRestrictedKeys(t *testing.T) {
 	t.Parallel()
-	s, err := startWith([]string{"QUEENGATE_GATEWAY_ISSUER_NETWORKS=127.0.0.0/8"}, t.TempDir(), "--postgres", migratedDSN(t), "--kafka", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	s.stopAtEnd(t)
+	s := start(t, stack.Options{Args: []string{"--kafka", "127.0.0.1:0"}, Env: []string{"QUEENGATE_GATEWAY_ISSUER_NETWORKS=127.0.0.0/8"}})
 	for name, test := range map[string]func(*kafkaCluster){
 		"admin API":      restrictionsInTheAdminAPI,
 		"worker":         restrictedWorker,

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/queengate/queengate/internal/testkit"
+	"github.com/queengate/queengate/internal/testkit/stack"
 )
 
 const (
@@ -189,7 +190,7 @@ func (tr *traffic) tell() {
 // and nothing is stored twice.
 func TestRollingRestartAndADeathUnderLoad(t *testing.T) {
 	t.Parallel()
-	f := startFleet(t, 64)
+	f := startFleet(t, 64, stack.Options{})
 	tr := &traffic{f: f, stored: map[string]bool{}, delivered: map[string]int{}, settled: map[string]bool{}}
 	var stopProducing, stopConsuming context.CancelFunc
 	defer tr.tell()
@@ -225,16 +226,16 @@ func TestRollingRestartAndADeathUnderLoad(t *testing.T) {
 	}
 	more("load")
 	for _, b := range f.brokers {
-		if metric(t, "http://"+b.ops+"/metrics", "queengate_broker_requests_total", `route="/api/v1/push"`) == 0 {
-			t.Errorf("a cluster that is spread over many shares pushes nothing to %s", b.addr)
+		if metric(t, "http://"+b.Ops+"/metrics", "queengate_broker_requests_total", `route="/api/v1/push"`) == 0 {
+			t.Errorf("a cluster that is spread over many shares pushes nothing to %s", b.Addr)
 		}
 	}
 	testkit.Eventually(t, 20*time.Second, "multiplexed requests", func() bool {
-		return metric(t, "http://"+f.gateways[0].ops+"/metrics", "queengate_proxy_broker_idle_streams") > 0
+		return metric(t, "http://"+f.gateways[0].Ops+"/metrics", "queengate_proxy_broker_idle_streams") > 0
 	})
 
 	for _, b := range f.brokers {
-		f.stop(b.Process)
+		b.Stop(t)
 		more("load without a broker")
 		f.start(b)
 		f.serving(b, 1)
@@ -252,7 +253,7 @@ func TestRollingRestartAndADeathUnderLoad(t *testing.T) {
 	f.serving(victim, 0)
 	t.Logf("both gateways had left the killed broker after %v", time.Since(killed).Round(time.Millisecond))
 	more("load after the death of a broker")
-	if resp, err := http.Get("http://" + f.gateways[0].ops + "/readyz"); err != nil || resp.StatusCode != http.StatusOK {
+	if resp, err := http.Get("http://" + f.gateways[0].Ops + "/readyz"); err != nil || resp.StatusCode != http.StatusOK {
 		t.Errorf("a gateway with two brokers left: %v, %v", resp, err)
 	} else {
 		resp.Body.Close()

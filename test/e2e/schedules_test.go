@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/queengate/queengate/internal/testkit"
+	"github.com/queengate/queengate/internal/testkit/stack"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -157,8 +158,8 @@ func TestScheduleTicksFollowTheCluster(t *testing.T) {
 
 func TestKilledGatewaysStoreOneMessagePerTick(t *testing.T) {
 	t.Parallel()
-	f := startFleet(t, 1)
-	f.start(f.addGateway())
+	f := startFleet(t, 1, stack.Options{})
+	f.addGateway()
 	const schedules = 100
 	// Berlin repeats 02:00 to 03:00 on 27 October 2024, and skips that hour on 30 March 2025.
 	at := func(text string) time.Time { return decode[time.Time](t, []byte(`"`+text+`:00Z"`)) }

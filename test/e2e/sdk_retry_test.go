@@ -7,6 +7,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/queengate/queengate/internal/testkit/stack"
 )
 
 // client is an SDK of a dialect that talks to the cluster.
@@ -185,7 +187,7 @@ func TestSDKsPollAgainAfterA204(t *testing.T) {
 // sees a 5xx, and what was pushed arrives.
 func TestSDKWorkersOutliveABrokersDeath(t *testing.T) {
 	t.Parallel()
-	f := startFleet(t, 64)
+	f := startFleet(t, 64, stack.Options{})
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
 	const messages = 60
@@ -233,7 +235,7 @@ func TestSDKWorkersOutliveABrokersDeath(t *testing.T) {
 		<-half
 	}
 	f.brokers[0].Kill()
-	f.stop(f.brokers[1].Process)
+	f.brokers[1].Stop(t)
 	f.start(f.brokers[1])
 	close(goOn)
 	all.Wait()

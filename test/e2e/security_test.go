@@ -67,7 +67,7 @@ func (c *cluster) tenantOf(t *testing.T) uuid.UUID {
 func sharedCellKey(t *testing.T) ed25519.PrivateKey {
 	t.Helper()
 	shared(t)
-	key, err := datadir.CellKey(sharedSystem.dir)
+	key, err := datadir.CellKey(shared(t).stack.Dir)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/queengate/queengate/client"
 	"github.com/queengate/queengate/internal/testkit"
+	"github.com/queengate/queengate/internal/testkit/stack"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -136,7 +137,7 @@ func TestStreamStateIsEncryptedAndCountedAsStorage(t *testing.T) {
 
 func TestStreamsPauseAndTenantDeletion(t *testing.T) {
 	t.Parallel()
-	s, _ := startOnTestServer(t)
+	s := start(t, stack.Options{})
 	q, op := s.newStreamQuery(t, ""), s.asOperator(t)
 	op.want(200, "PUT /cells/local/maintenance", `{"streams":true}`)
 	for _, route := range []string{"queries", "cycle", "claim"} {

@@ -7,6 +7,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/queengate/queengate/internal/testkit/stack"
 )
 
 func TestDuplicatesDoNotUseUpTheMonth(t *testing.T) {
@@ -30,7 +32,7 @@ func TestDuplicatesDoNotUseUpTheMonth(t *testing.T) {
 // Queen's 0.15 SDKs flush buffers of 100 concurrently and drop the ones that are refused.
 func TestANewDemoClusterTakesTenThousandMessages(t *testing.T) {
 	t.Parallel()
-	s, _ := startOnTestServer(t)
+	s := start(t, stack.Options{})
 	c := &cluster{system: s, slug: s.proc.Credentials.Cluster, full: s.proc.Credentials.APIKey, client: &http.Client{Transport: &http.Transport{}}}
 	defer c.client.CloseIdleConnections()
 	var flushes sync.WaitGroup

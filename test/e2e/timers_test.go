@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/queengate/queengate/client"
+	"github.com/queengate/queengate/internal/testkit/stack"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -32,11 +33,7 @@ func (r reply) shows(t *testing.T, status int, texts ...string) {
 
 // startEncrypting starts a private system with an encryption key.
 func startEncrypting(t *testing.T) *cluster {
-	s, err := startWith([]string{"QUEENGATE_BROKER_ENCRYPTION_KEY=" + strings.Repeat("0123456789abcdef", 4)}, dataDir(t), "--postgres", migratedDSN(t))
-	if err != nil {
-		t.Fatal(err)
-	}
-	s.stopAtEnd(t)
+	s := start(t, stack.Options{Env: []string{"QUEENGATE_BROKER_ENCRYPTION_KEY=" + strings.Repeat("0123456789abcdef", 4)}})
 	return s.newCluster(t, "")
 }
 

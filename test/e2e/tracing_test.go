@@ -18,6 +18,9 @@ import (
 	traces "go.opentelemetry.io/proto/otlp/trace/v1"
 	"google.golang.org/protobuf/encoding/prototext"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/queengate/queengate/internal/testkit"
+	"github.com/queengate/queengate/internal/testkit/stack"
 )
 
 // span is a span as a collector gets it.
@@ -157,13 +160,8 @@ func TestTracesReachFromTheClientToTheDatabase(t *testing.T) {
 	const gateway, broker, root = "queengate-gateway", "queengate-broker", ""
 	const canary, collectorKey = "canary-of-a-payload", "hunter2"
 	r := newReceiver(t)
-	dir := dataDir(t)
-	s, err := startWith([]string{"OTEL_EXPORTER_OTLP_ENDPOINT=" + r.URL, "OTEL_EXPORTER_OTLP_HEADERS=x-collector-key=" + collectorKey},
-		filepath.Join(dir, "data"), "--postgres", migratedDSN(t))
-	if err != nil {
-		t.Fatal(err)
-	}
-	s.stopAtEnd(t)
+	dir := testkit.ScratchDir(t)
+	s := start(t, stack.Options{Dir: filepath.Join(dir, "data"), Env: []string{"OTEL_EXPORTER_OTLP_ENDPOINT=" + r.URL, "OTEL_EXPORTER_OTLP_HEADERS=x-collector-key=" + collectorKey}})
 	c := s.newCluster(t, `{"max_payload_bytes":1000}`)
 
 	const caller = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"

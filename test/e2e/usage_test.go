@@ -21,6 +21,7 @@ import (
 	"github.com/queengate/queengate/client/control"
 	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
+	"github.com/queengate/queengate/internal/testkit/stack"
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/quota"
 	"github.com/queengate/queengate/quota/meter"
@@ -78,14 +79,14 @@ func noError(t *testing.T, err error) {
 func TestUsageEqualsTheClientsLedgerThroughKillsAndAnOutage(t *testing.T) {
 	t.Parallel()
 	ctx, database := t.Context(), pgtest.NewServer(t, nil)
-	f := startFleetApart(t, migratedDSN(t), database.DSN(), 1)
-	f.start(f.addGateway())
+	f := startFleet(t, 1, stack.Options{ControlDSN: database.DSN()})
+	f.addGateway()
 	operatorKey := "qa_" + uuid.NewString()
 	_, err := f.db.Exec(ctx, "SELECT queengate.issue_operator_key('billing', sha256($1), 'billing0', '{usage}')", []byte(operatorKey))
 	noError(t, err)
-	api, err := control.New(control.Options{URL: "http://" + f.gateways[0].addr, Key: operatorKey})
+	api, err := control.New(control.Options{URL: "http://" + f.gateways[0].Addr, Key: operatorKey})
 	noError(t, err)
-	restart := func(gateways ...*part) {
+	restart := func(gateways ...*stack.Server) {
 		for _, g := range gateways {
 			g.Kill()
 			f.start(g)
@@ -128,7 +129,7 @@ func TestUsageEqualsTheClientsLedgerThroughKillsAndAnOutage(t *testing.T) {
 	f.start(f.gateways[2])
 
 	for _, g := range f.gateways { // a report makes its gateway flush
-		at, _ := control.New(control.Options{URL: "http://" + g.addr, Key: operatorKey})
+		at, _ := control.New(control.Options{URL: "http://" + g.Addr, Key: operatorKey})
 		_, _ = at.UsageCSV(ctx, nil)
 	}
 	for _, group := range []string{"minute", "hour", "day", "month"} {
@@ -214,7 +215,7 @@ func TestUsageSeparatesUnknownOutcomes(t *testing.T) {
 		}
 	}))
 	t.Cleanup(broker.Close)
-	s, _ := startOnTestServer(t)
+	s := start(t, stack.Options{})
 	op := s.asOperator(t)
 	op.want(201, "POST /cells", m{"slug": "failing", "base_url": broker.URL})
 	app := op.with(key(op.want(200, "POST /bootstrap", m{"tenant_slug": "acme", "cell": "failing", "plan": op.newPlan()}).text("api_key")))

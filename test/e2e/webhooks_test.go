@@ -14,6 +14,7 @@ import (
 	standardwebhooks "github.com/standard-webhooks/standard-webhooks/libraries/go"
 
 	"github.com/queengate/queengate/internal/testkit"
+	"github.com/queengate/queengate/internal/testkit/stack"
 )
 
 // receiveWebhooks verifies requests with the reference library and passes on a summary of each event.
@@ -41,11 +42,7 @@ func receiveWebhooks(t *testing.T, secret string, events chan<- string) http.Han
 
 func TestWebhooksReportQuotasAndStatus(t *testing.T) {
 	t.Parallel()
-	s, err := startWith([]string{"QUEENGATE_WEBHOOKS_NETWORKS=127.0.0.1/32", "QUEENGATE_WEBHOOKS_CHECK_INTERVAL=200ms"}, t.TempDir(), "--postgres", migratedDSN(t))
-	if err != nil {
-		t.Fatal(err)
-	}
-	s.stopAtEnd(t)
+	s := start(t, stack.Options{Env: []string{"QUEENGATE_WEBHOOKS_NETWORKS=127.0.0.1/32", "QUEENGATE_WEBHOOKS_CHECK_INTERVAL=200ms"}})
 	mux, events := http.NewServeMux(), make(chan string, 100)
 	receiver := httptest.NewServer(mux)
 	defer receiver.Close()

@@ -10,7 +10,6 @@ import (
 	"net/http"
 	"sort"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -18,7 +17,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/queengate/queengate/internal/testkit"
-	"github.com/queengate/queengate/internal/testkit/redistest"
+	"github.com/queengate/queengate/internal/testkit/stack"
 )
 
 // tenantOfFleet is a tenant of a fleet with something of everything.
@@ -174,11 +173,11 @@ func (o *tenantOfFleet) lanesOf() (ids []int64) {
 // maintenance switches the pushes of the cell to the spools, or back.
 func (f *fleet) maintenance(cellKey string, on bool) {
 	f.t.Helper()
-	req, err := http.NewRequest("POST", "http://"+f.brokers[0].addr+"/api/v1/system/maintenance", strings.NewReader(fmt.Sprintf(`{"enabled":%t}`, on)))
+	req, err := http.NewRequest("POST", "http://"+f.brokers[0].Addr+"/api/v1/system/maintenance", strings.NewReader(fmt.Sprintf(`{"enabled":%t}`, on)))
 	if err != nil {
 		f.t.Fatal(err)
 	}
-	for line := range strings.Lines(string(f.once("operator-token", "--cell-key", cellKey))) {
+	for line := range strings.Lines(string(f.stack.Run(f.t, "operator-token", "--cell-key", cellKey))) {
 		name, value, _ := strings.Cut(strings.TrimSpace(line), ": ")
 		req.Header.Set(name, value)
 	}
@@ -196,14 +195,8 @@ func (f *fleet) maintenance(cellKey string, on bool) {
 // killed in the middle of it, and all are started again: of the one nothing is left, of the other nothing has changed.
 func TestATenantIsWipedThroughAKillOfEverything(t *testing.T) {
 	t.Parallel()
-	server := redistest.New(t)
-	f := startFleetOn(t, migratedDSN(t), 1, append(redisSettings(server), "QUEENGATE_GATEWAY_WIPE_SETTLE=0s")...)
-	var cellKey string
-	for _, e := range f.env {
-		if v, ok := strings.CutPrefix(e, "QUEENGATE_GATEWAY_CELL_KEY_FILE="); ok {
-			cellKey = v
-		}
-	}
+	f := startFleet(t, 1, stack.Options{Redis: true, Env: []string{"QUEENGATE_GATEWAY_WIPE_SETTLE=0s"}})
+	server, cellKey := f.stack.Redis, f.stack.CellKey()
 	// Limits that nobody reaches, so that Redis has something of both.
 	zeta := f.another("zeta")
 	if _, err := f.db.Exec(t.Context(), `SELECT queengate.set_limit_override(id, $1::jsonb || '{"max_req_per_sec":1e6,"max_msgs_per_sec":1e6,"max_queues":1000,"max_partitions_per_queue":1000}')
@@ -263,7 +256,7 @@ func TestATenantIsWipedThroughAKillOfEverything(t *testing.T) {
 	if r, err := gone.call(t.Context(), 0, "GET", "/api/v1/resources/queues", nil); err != nil || r.status != http.StatusForbidden {
 		t.Errorf("a tenant that is being removed is answered %d %s %v", r.status, r.body, err)
 	}
-	for _, p := range append(append([]*part(nil), f.gateways...), f.brokers...) {
+	for _, p := range append(append([]*stack.Server(nil), f.gateways...), f.brokers...) {
 		p.Kill()
 	}
 	if err := obstacle.Rollback(t.Context()); err != nil {
@@ -273,14 +266,7 @@ func TestATenantIsWipedThroughAKillOfEverything(t *testing.T) {
 	if _, err := f.db.Exec(t.Context(), `UPDATE queengate.leases SET until = '-infinity'`); err != nil {
 		t.Fatal(err)
 	}
-	var starting sync.WaitGroup
-	for _, p := range append(append([]*part(nil), f.brokers...), f.gateways...) {
-		starting.Go(func() { f.start(p) })
-	}
-	starting.Wait()
-	if t.Failed() {
-		t.FailNow()
-	}
+	f.stack.Start(t)
 	testkit.Eventually(t, 60*time.Second, "the end of the tenant", func() bool {
 		var there bool
 		err := f.db.QueryRow(t.Context(), `SELECT EXISTS (SELECT FROM queengate.tenants WHERE id = $1::uuid)`, gone.id).Scan(&there)
@@ -309,8 +295,8 @@ func TestATenantIsWipedThroughAKillOfEverything(t *testing.T) {
 		dropped, waiting = 0, 0
 		for _, b := range f.brokers {
 			// In this order: the drain may finish between the two scrapes.
-			waiting += metric(t, "http://"+b.ops+"/metrics", "queengate_spool_messages")
-			dropped += metric(t, "http://"+b.ops+"/metrics", "queengate_spool_dropped_total")
+			waiting += metric(t, "http://"+b.Ops+"/metrics", "queengate_spool_messages")
+			dropped += metric(t, "http://"+b.Ops+"/metrics", "queengate_spool_dropped_total")
 		}
 		return waiting == 0
 	})

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/queengate/queengate/internal/testkit"
+	"github.com/queengate/queengate/internal/testkit/stack"
 )
 
 func TestPrometheusScrapesAClustersMetrics(t *testing.T) {
@@ -57,7 +58,7 @@ func TestPrometheusScrapesAClustersMetrics(t *testing.T) {
 
 // startPrometheus scrapes a gateway. The function returns the only value of a PromQL expression, or "".
 func startPrometheus(t *testing.T, gateway, apiKey string) func(expression string) string {
-	dir, addr := t.TempDir(), freeAddr(t)
+	dir, addr := t.TempDir(), testkit.FreeAddr(t)
 	noError(t, os.WriteFile(filepath.Join(dir, "prometheus.yml"), fmt.Appendf(nil, `scrape_configs:
   - job_name: queengate
     scrape_interval: 5s
@@ -91,7 +92,7 @@ func startPrometheus(t *testing.T, gateway, apiKey string) func(expression strin
 
 func TestKafkaGroupsCannotBePaused(t *testing.T) {
 	t.Parallel()
-	s := start(t, t.TempDir(), "--postgres", migratedDSN(t), "--kafka", "127.0.0.1:0")
+	s := start(t, stack.Options{Args: []string{"--kafka", "127.0.0.1:0"}})
 	k := newKafkaCluster(t, s.newCluster(t, ""))
 	k.create("topic", 1)
 	k.fill("topic", 0, 2)

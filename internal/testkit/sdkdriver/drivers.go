@@ -3,10 +3,6 @@
 package sdkdriver
 
 import (
-	"os"
-	"slices"
-	"strings"
-
 	"github.com/queengate/queengate/internal/testkit/launch"
 )
 
@@ -34,14 +30,4 @@ var Drivers = []Driver{
 	{Name: "bun", Command: []string{Runtimes + "bun", typeScriptDriver}, Partial: true},
 	{Name: "python", Command: []string{"scripts/python.sh", pythonDriver, "blocking"}},
 	{Name: "python-async", Command: []string{"scripts/python.sh", pythonDriver, "async"}},
-}
-
-// Selected reports whether tests should run a driver. QUEENGATE_TEST_SDKS lists their names, separated by commas, or is "all".
-// Without it, and under the race detector, only Go runs.
-func Selected(name string) bool {
-	names := os.Getenv("QUEENGATE_TEST_SDKS")
-	if names == "" || launch.RaceFlag() == "-race=true" {
-		return name == "go"
-	}
-	return names == "all" || slices.Contains(strings.Split(names, ","), name)
 }

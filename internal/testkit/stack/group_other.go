@@ -1,0 +1,5 @@
+//go:build system || long || compat
+
+package stack
+
+const ownServersAllowed = true
