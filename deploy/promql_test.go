@@ -10,6 +10,9 @@ import (
 	"testing"
 )
 
+// families are metrics by the name of their series, with the labels that they have.
+type families map[string]map[string]bool
+
 // A reader of the part of PromQL that alerts and dashboards here use. It is stricter than Prometheus: what it does not
 // know is an error, so that a misspelt function or label is found without a server. (The module of Prometheus's own parser
 // would bring more code than the rest of our dependencies together.)

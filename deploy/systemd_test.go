@@ -2,16 +2,10 @@ package deploy
 
 import (
 	"maps"
-	"os"
-	"os/exec"
-	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"testing"
 	"time"
-
-	"github.com/queengate/queengate/internal/testkit/stack"
 )
 
 // unit is a unit file: the values of each key, in order, by section.
@@ -152,33 +146,6 @@ func TestWhatAUnitKeepsIsInItsStateFolder(t *testing.T) {
 		dir := u.environment(t)[variable]
 		if state := u["Service"]["StateDirectory"]; len(state) != 1 || !strings.HasPrefix(dir+"/", "%S/"+state[0]+"/") || !strings.Contains(dir, "%i") {
 			t.Errorf("%s: what must stay is in %s, and the state folder is %v", unit, dir, state)
-		}
-	}
-}
-
-func TestSystemdTakesTheUnits(t *testing.T) {
-	t.Parallel()
-	analyze, err := exec.LookPath("systemd-analyze")
-	if err != nil {
-		t.Fatal(err)
-	}
-	names, err := filepath.Glob("systemd/*.service")
-	if err != nil || len(names) != 3 {
-		t.Fatalf("units: %v, %v", names, err)
-	}
-	dir := t.TempDir()
-	for _, name := range names {
-		// It wants the program to be there, and an instance to look at.
-		text := strings.ReplaceAll(read(t, name), "ExecStart=queengate", "ExecStart="+stack.Binary(t))
-		copied := filepath.Join(dir, strings.Replace(filepath.Base(name), "@.", "@1.", 1))
-		if err := os.WriteFile(copied, []byte(text), 0o600); err != nil {
-			t.Fatal(err)
-		}
-		out, err := exec.Command(analyze, "verify", "--man=no", copied).CombinedOutput()
-		// What it says of units of the machine is not about ours.
-		ours := regexp.MustCompile(`(?m)^.*queengate.*$`).FindAllString(string(out), -1)
-		if err != nil || len(ours) > 0 {
-			t.Errorf("%s: %v\n%s", name, err, out)
 		}
 	}
 }

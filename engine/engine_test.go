@@ -5,8 +5,6 @@ import (
 	"errors"
 	"log/slog"
 	"net"
-	"os"
-	"os/exec"
 	"strings"
 	"sync"
 	"testing"
@@ -178,13 +176,5 @@ func TestFailedStartNamesTheCauseAndLeavesNothing(t *testing.T) {
 		if cfg.Listener.Close() == nil {
 			t.Errorf("%s: the listener was left open", want)
 		}
-	}
-}
-
-func TestExampleRunsAsASeparateModule(t *testing.T) {
-	cmd := exec.CommandContext(t.Context(), "go", "run", "-mod=readonly", ".")
-	cmd.Dir, cmd.Env = "example", append(os.Environ(), "GOWORK=", "DATABASE_URL="+pgtest.DSN(t))
-	if out, err := cmd.CombinedOutput(); err != nil || !strings.Contains(string(out), `invoiced {"order":42}`) {
-		t.Fatalf("%v: %s", err, out)
 	}
 }

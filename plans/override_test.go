@@ -11,6 +11,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/google/uuid"
 	"pgregory.net/rapid"
+
+	_ "github.com/queengate/queengate/internal/testkit/seeded"
 )
 
 func TestMerge(t *testing.T) {

@@ -12,6 +12,7 @@ import (
 	"github.com/google/uuid"
 	"pgregory.net/rapid"
 
+	_ "github.com/queengate/queengate/internal/testkit/seeded"
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/quota/internal/limit"
 	"github.com/queengate/queengate/wire"

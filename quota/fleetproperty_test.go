@@ -72,16 +72,6 @@ func newFleetRun(t *testing.T, w *fleetWorld, gateways int) *fleetRun {
 	return r
 }
 
-// newLinkedRun has three gateways that know of each other, the third of which reaches Redis over the link.
-func newLinkedRun(t *testing.T, w *fleetWorld, link *redistest.Link) *fleetRun {
-	t.Helper()
-	r := newFleetRun(t, w, 2)
-	w.redis = link.Options()
-	r.gates = append(r.gates, w.gate(nil))
-	r.meet()
-	return r
-}
-
 // meet lets all gateways know of each other.
 func (r *fleetRun) meet() {
 	for range 2 {
@@ -183,7 +173,7 @@ func eachFleet(t *testing.T, private bool, test func(*testing.T, *fleetRun), siz
 	t.Helper()
 	t.Parallel()
 	if len(sizes) == 0 {
-		sizes = []int{1, 3, 8}
+		sizes = fleetSizes
 	}
 	for _, leases := range []bool{false, true} {
 		for _, n := range sizes {
@@ -203,19 +193,6 @@ func eachFleet(t *testing.T, private bool, test func(*testing.T, *fleetRun), siz
 			})
 		}
 	}
-}
-
-// The allowance is never exceeded, and twice the load uses it up.
-func TestAFleetAdmitsThePlanAndAllOfIt(t *testing.T) {
-	eachFleet(t, false, func(t *testing.T, r *fleetRun) {
-		r.plan(400, 400)
-		r.run(6 * time.Second)
-		least := 0.99
-		if r.gates[0].fleet().leases {
-			least = 0.95
-		}
-		r.checkAdmitted(0, least)
-	})
 }
 
 // Leases that are held while the bucket is full do not come on top of it.
@@ -271,32 +248,6 @@ func TestARestartGivesNoTokens(t *testing.T) {
 			}
 		})
 	}
-}
-
-// What a dead gateway had leased is lost, and nothing is admitted for it twice. What was kept for it while it might have
-// been cut off goes to the others: over the minute of its death all of the plan is used.
-func TestAGatewayDies(t *testing.T) {
-	eachFleet(t, false, func(t *testing.T, r *fleetRun) {
-		r.plan(90, 180)
-		r.offered = 4 // what is sent to the dead one is lost
-		r.run(10 * time.Second)
-		if len(r.gates) > 1 {
-			r.dead[1] = true
-		}
-		r.run(5 * time.Second)
-		if want := int64(len(r.dead)); r.gates[0].fleet().missing.Load() != want {
-			t.Fatalf("%d gateways are missing, want %d", r.gates[0].fleet().missing.Load(), want)
-		}
-		r.run(45 * time.Second)
-		if r.gates[0].fleet().missing.Load() != 0 {
-			t.Fatal("a dead gateway is missed after three quarters of a minute")
-		}
-		least := 0.99
-		if r.gates[0].fleet().leases {
-			least = 0.95
-		}
-		r.checkAdmitted(0, least)
-	})
 }
 
 // What was kept for a gateway that died never comes on top of what a full bucket holds.

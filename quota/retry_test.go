@@ -1,7 +1,6 @@
 package quota
 
 import (
-	"fmt"
 	"math/rand/v2"
 	"testing"
 	"time"
@@ -102,43 +101,6 @@ func (p producers) run(t *testing.T, gates []*Gate, seed uint64) (attempts int, 
 	return attempts, (float64(spent) - p.burst) / (p.rate * last.Sub(start).Seconds())
 }
 
-func TestObeyingRetryAfterTakesAtMostFiveAttempts(t *testing.T) {
-	t.Parallel()
-	free := func(clients, pushes, groups int, batches ...int) producers {
-		return producers{clients: clients, pushes: pushes, groups: groups, batches: batches, rate: 20, burst: 100}
-	}
-	slow, identical := free(8, 14, 1, 10), free(8, 14, 1, 10)
-	slow.poll, identical.identical = 2*time.Second, true
-	for name, p := range map[string]producers{
-		"8 producers of 10":       free(8, 14, 1, 10),
-		"no consumer":             free(8, 14, 0, 10),
-		"three consumer groups":   free(8, 14, 3, 10),
-		"a consumer that lags":    slow,
-		"identical bodies":        identical,
-		"1 producer of 10":        free(1, 60, 1, 10),
-		"2 producers of 50":       free(2, 20, 1, 50),
-		"8 producers of 50":       free(8, 10, 1, 50),
-		"32 producers of 10":      free(32, 8, 1, 10),
-		"32 producers of 25":      free(32, 6, 1, 25),
-		"64 producers of 1":       free(64, 14, 1, 1),
-		"200 producers of 5":      free(200, 4, 1, 5),
-		"mixed batch sizes":       free(16, 14, 1, 1, 5, 20, 50),
-		"a larger plan":           {clients: 32, pushes: 10, groups: 1, batches: []int{100}, rate: 200, burst: 800},
-		"the request rate limits": {clients: 40, pushes: 14, batches: []int{1}, rate: 10, burst: 20, countsRequests: true},
-	} {
-		for gateways, seeds := range map[int]uint64{1: 10, 3: 1} {
-			t.Run(fmt.Sprintf("%s/%d gateways", name, gateways), func(t *testing.T) {
-				t.Parallel()
-				for seed := range seeds {
-					if attempts, used := p.run(t, gatewaysOf(t, gateways), seed); attempts > 5 || used < 0.9 {
-						t.Errorf("seed %d: %d attempts and %.0f %% of the rate, want at most 5 and at least 90 %%", seed, attempts, 100*used)
-					}
-				}
-			})
-		}
-	}
-}
-
 // A batch as large as the burst fits only a full bucket, so each moment that a retry is late wastes refill, and each one
 // that it is early wastes an attempt. Such clients do worse, but stay well within the ten attempts of Queen's SDKs.
 func TestBatchesAsLargeAsTheBurstGetIn(t *testing.T) {
@@ -196,25 +158,6 @@ func TestSingleClientIsAdmittedAfterRetryAfterWithAnyBody(t *testing.T) {
 			} else if err != nil {
 				now = now.Add(max(0, err.RetryAfter-400*time.Millisecond))
 			}
-		}
-	}
-}
-
-func TestRepeatedBodiesOfManySizesDoNotWasteTheRate(t *testing.T) {
-	t.Parallel()
-	const rate, burst, seconds = 60, 20, 12
-	for seed := range uint64(100) {
-		g, c, dice := testGate(), clusterWith(messageRate(rate, burst)), rand.New(rand.NewPCG(seed, 0))
-		admitted := 0
-		for at := -time.Second; at < seconds*time.Second; at += time.Duration(dice.IntN(28_000)) * time.Microsecond {
-			ask := push(1 + dice.IntN(2)*dice.IntN(burst))
-			ask.Fingerprint = uint64(ask.Messages)
-			if _, _, err := g.Admit(c, ask, start.Add(at)); err == nil && at >= 0 {
-				admitted += ask.Messages
-			}
-		}
-		if want := 0.99*rate*seconds - rate/10; float64(admitted) < want {
-			t.Errorf("seed %d: %d messages admitted, want at least %.0f", seed, admitted, want)
 		}
 	}
 }

@@ -100,4 +100,4 @@ cached $unpackaged release $unpackaged
 
 export QUEENGATE_TEST_PREVIOUS=$cache/$previous QUEENGATE_TEST_UNPACKAGED=$cache/$unpackaged
 run "$@"
-[ $# -gt 0 ] || go test -count=1 -run '^TestHelmRendersTheSame$' ./deploy
+[ $# -gt 0 ] || go test -count=1 -tags deploy -run '^TestHelmRendersTheSame$' ./deploy

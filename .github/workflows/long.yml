@@ -16,7 +16,8 @@ jobs:
           - make rel-gateway
           - make rel-kafka
           - make rel-mutants
-          - scripts/testenv.sh make fuzz FUZZTIME=1m
+          - make fuzz FUZZTIME=1m
+          - make test/long-race
           - make test test/long RAPID_SEED=0 RAPID_CHECKS=300
           - go run golang.org/x/vuln/cmd/govulncheck@latest ./...
     runs-on: ubuntu-latest

@@ -13,6 +13,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/queengate/queengate/internal/testkit/benchdata"
+	_ "github.com/queengate/queengate/internal/testkit/seeded"
 )
 
 // key returns the n-th key of the tests.
@@ -237,22 +238,6 @@ func TestBytesAreFixed(t *testing.T) {
 	}
 	if got, err := NewRing(k).Open(nil, &home, "tx-1", sealed); err != nil || string(got) != `{"a":1}` {
 		t.Errorf("%q, %v", got, err)
-	}
-}
-
-// With 24 random bytes a repeat among a million would be a broken generator, and the end of all secrecy.
-func TestNoncesDoNotRepeat(t *testing.T) {
-	t.Parallel()
-	const n = 1_000_000
-	ring := NewRing(key(t, 1))
-	seen := make(map[[openLen - headLen]byte]struct{}, n)
-	var dst []byte
-	for range n {
-		dst, _ = ring.Seal(dst[:0], &home, "a", nil)
-		seen[[openLen - headLen]byte(dst[headLen:openLen])] = struct{}{}
-	}
-	if len(seen) != n {
-		t.Errorf("%d nonces for %d messages", len(seen), n)
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/queengate/queengate/broker/segment"
+	_ "github.com/queengate/queengate/internal/testkit/seeded"
 )
 
 // unmix inverts mix: that it exists is why distinct partitions stay distinct.

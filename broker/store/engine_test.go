@@ -11,6 +11,7 @@ import (
 	"github.com/google/uuid"
 	"pgregory.net/rapid"
 
+	_ "github.com/queengate/queengate/internal/testkit/seeded"
 	"github.com/queengate/queengate/wire"
 )
 

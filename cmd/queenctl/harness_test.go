@@ -143,3 +143,6 @@ func (c *cli) consume(queue, group string, n int, status client.Status, reason s
 		}
 	}
 }
+
+// payloadKey is set on every broker, because the target of a move needs the keys of its source.
+const payloadKey = "QUEENGATE_BROKER_ENCRYPTION_KEY=000102030405060708090a0b0c0d0e0f101112131415161718191a1b1c1d1e1f"

@@ -1,3 +1,5 @@
+//go:build system
+
 package main
 
 import (
@@ -10,9 +12,6 @@ import (
 	"github.com/queengate/queengate/migrations"
 	"github.com/queengate/queengate/wire"
 )
-
-// payloadKey is set on every broker, because the target of a move needs the keys of its source.
-const payloadKey = "QUEENGATE_BROKER_ENCRYPTION_KEY=000102030405060708090a0b0c0d0e0f101112131415161718191a1b1c1d1e1f"
 
 // addCell starts a cell of one broker. It is dedicated, so that the clusters of other tests are not placed on it.
 func (c *cli) addCell(slug string) (remove func()) {

@@ -6,6 +6,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/queengate/queengate/internal/fair"
+	_ "github.com/queengate/queengate/internal/testkit/seeded"
 )
 
 func TestFloodingOwnerFillsOnlyItsShare(t *testing.T) {

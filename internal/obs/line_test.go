@@ -16,6 +16,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	"pgregory.net/rapid"
+
+	_ "github.com/queengate/queengate/internal/testkit/seeded"
 )
 
 // tokens returns what a line of JSON says, in its order. It must be one whole line of valid UTF-8.

@@ -1,3 +1,5 @@
+//go:build system
+
 package rfc2136_test
 
 import (

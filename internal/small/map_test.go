@@ -5,6 +5,8 @@ import (
 	"testing"
 
 	"pgregory.net/rapid"
+
+	_ "github.com/queengate/queengate/internal/testkit/seeded"
 )
 
 // TestMapIsAMap runs the same steps on a Map and on a map.

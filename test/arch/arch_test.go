@@ -18,9 +18,10 @@ const module = "github.com/queengate/queengate"
 
 // pkg is what `go list` tells about a package.
 type pkg struct {
-	Dir, ImportPath string
-	GoFiles         []string
-	Imports         []string
+	Dir, ImportPath           string
+	GoFiles                   []string
+	Imports, Deps             []string
+	TestImports, XTestImports []string
 }
 
 func (p pkg) short() string { return strings.TrimPrefix(strings.TrimPrefix(p.ImportPath, module), "/") }
@@ -28,7 +29,7 @@ func (p pkg) short() string { return strings.TrimPrefix(strings.TrimPrefix(p.Imp
 func list(t *testing.T) []pkg {
 	t.Helper()
 	// -e: a package that does not compile fails elsewhere, with a better message.
-	cmd := exec.Command("go", "list", "-e", "-json=Dir,ImportPath,GoFiles,Imports", module+"/...")
+	cmd := exec.Command("go", "list", "-e", "-json=Dir,ImportPath,GoFiles,Imports,Deps,TestImports,XTestImports", module+"/...")
 	var stderr bytes.Buffer
 	cmd.Stderr = &stderr
 	out, err := cmd.Output()
@@ -148,7 +149,7 @@ var mayImport = map[string][]string{
 	"internal/keyring":                    {},
 	"internal/controlplane/schedule":      {"plans", "wire", "internal/fair", "internal/keyring"},
 	"internal/controlplane/webhook":       {"plans", "wire", "internal/bearer", "internal/keyring"},
-	"internal/testkit/dnstest":            {"internal/dnsname", "internal/testkit/pgtest", "internal/rfc2136"},
+	"internal/testkit/dnstest":            {"internal/dnsname", "internal/testkit", "internal/rfc2136"},
 	"internal/dnsname":                    {},
 	"internal/rfc2136":                    {},
 	"internal/dns01":                      {"internal/rfc2136"},
@@ -160,8 +161,8 @@ var mayImport = map[string][]string{
 	"internal/multiplex":                  {},
 	"internal/httpkit":                    {"wire", "internal/netconn", "internal/obs", "internal/tracing"},
 	"internal/pg":                         {"wire", "internal/netconn/rawio", "internal/datadir"},
-	"internal/testkit/redistest":          {"internal/testkit/pgtest"},
-	"internal/testkit/pgtest":             {"migrations", "internal/pg", "internal/embedpg"},
+	"internal/testkit/redistest":          {"internal/testkit"},
+	"internal/testkit/pgtest":             {"migrations", "internal/pg", "internal/embedpg", "internal/testkit"},
 	"internal/controlplane/reconcile":     {"wire", "internal/cellclient", "internal/movewire"},
 	"internal/cellclient":                 {"wire"},
 	"internal/controlplane/exportcheck":   {"broker/seal", "broker/segment", "internal/movewire"},
@@ -170,12 +171,16 @@ var mayImport = map[string][]string{
 	// It writes what a control plane would, so it stands on the same ground.
 	"internal/controlplane/bootstrap": {"plans", "proxy/auth", "internal/conf", "internal/parse", "internal/pg"},
 	// These start and measure the whole system; no other package may import them.
-	"internal/testkit/launch": {},
+	"internal/testkit/launch": {"internal/testkit"},
+	"internal/testkit/stack":  {"internal/testkit/...", "internal/datadir", "migrations"},
 	"test/bench":              {"..."},
 	"test/e2e":                {"..."},
 	"test/e2e/contract":       {"..."},
 	"test/arch":               {},
 
+	"test/openapi/withpostgres":  {"internal/testkit/pgtest"},
+	"internal/testkit/apitest":   {},
+	"internal/testkit/seeded":    {},
 	"internal/testkit/sdkdriver": {"internal/testkit/launch"},
 	"sdk/conformance":            {"..."},
 	"sdk/conformance/godriver":   {"client", "wire"},
@@ -253,6 +258,32 @@ func TestWallsHoldAgainstDetours(t *testing.T) {
 					t.Errorf("%s reaches %s: %s", from, to, w.reason)
 				}
 			}
+		}
+	}
+}
+
+func TestLibrariesImportNoFeature(t *testing.T) {
+	t.Parallel()
+	// internal/cell assembles a broker for both the command and the embedded engine.
+	features := []string{"internal/controlplane/...", "internal/cell", "proxy/...", "broker/...", "quota/..."}
+	for _, p := range list(t) {
+		if !strings.HasPrefix(p.short(), "internal/") || within(p.short(), features) {
+			continue
+		}
+		for _, dep := range p.Deps {
+			if path, ours := strings.CutPrefix(dep, module+"/"); ours && within(path, features) {
+				t.Errorf("the library %s depends on %s; a feature belongs in internal/controlplane", p.short(), path)
+			}
+		}
+	}
+}
+
+func TestPropertyTestsAreSeeded(t *testing.T) {
+	t.Parallel()
+	for _, p := range list(t) {
+		imports := slices.Concat(p.TestImports, p.XTestImports)
+		if slices.Contains(imports, "pgregory.net/rapid") && !slices.Contains(imports, module+"/internal/testkit/seeded") {
+			t.Errorf("the tests of %s use rapid, so they must import internal/testkit/seeded", p.short())
 		}
 	}
 }

@@ -1,3 +1,5 @@
+//go:build system || long
+
 package e2e
 
 import (
@@ -253,3 +255,5 @@ func (f *acmeFleet) push(serverName, host string) int {
 	resp.Body.Close()
 	return resp.StatusCode
 }
+
+const demoHost = "demo.queues.example"

@@ -1,3 +1,5 @@
+//go:build system
+
 package e2e
 
 // kafkaDifferences lists the differences from Apache Kafka that TestKafkaOracle allows, under the words with which

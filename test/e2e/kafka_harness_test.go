@@ -1,3 +1,5 @@
+//go:build system || long
+
 package e2e
 
 import (
@@ -13,48 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/sasl/plain"
-
-	"github.com/queengate/queengate/internal/testkit/stack"
 )
-
-const kafkaTokenSecret = "a secret of at least thirty-two bytes"
-
-// TestKafka runs unmodified Kafka clients against one server. Each case has a cluster of its own.
-func TestKafka(t *testing.T) {
-	t.Parallel()
-	env := []string{"QUEENGATE_GATEWAY_JWT_ISSUER=idp", "QUEENGATE_GATEWAY_JWT_SECRET=" + kafkaTokenSecret}
-	s := start(t, stack.Options{Args: []string{"--kafka", "127.0.0.1:0"}, Env: env})
-	for name, test := range map[string]func(*kafkaCluster){
-		"records":      kafkaRecordsComeBackUnchanged,
-		"http":         kafkaAndHTTPReadEachOther,
-		"idempotence":  kafkaRetriesAreStoredOnce,
-		"offsets":      kafkaOffsets,
-		"topics":       kafkaTopicAdministration,
-		"rebalances":   kafkaRebalances,
-		"static":       kafkaStaticMembers,
-		"generations":  kafkaGenerationsFenceCommits,
-		"login":        kafkaLogin,
-		"roles":        kafkaRoles,
-		"rates":        kafkaRates,
-		"unacked":      kafkaUnackedRecordsOutliveTheirProducer,
-		"parts":        kafkaLargeBatchesAreStoredInParts,
-		"idle":         kafkaIdleConsumersLeaveTheRequestRate,
-		"versions":     kafkaRequestVersions,
-		"topic ids":    kafkaFetchByTopicID,
-		"details":      kafkaResponsesAreComplete,
-		"truncation":   kafkaDeleteRecords,
-		"limits":       kafkaHardLimits,
-		"transactions": kafkaTransactionsAreRefused,
-		"kcat":         kafkaWithKcat,
-		"python":       kafkaWithPython,
-		"kafkajs":      kafkaWithKafkaJS,
-	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			test(newKafkaCluster(t, s.newCluster(t, "")))
-		})
-	}
-}
 
 // kafkaCluster is a cluster with a franz-go client that has all scopes.
 type kafkaCluster struct {
@@ -178,14 +139,6 @@ func (k *kafkaCluster) produceRaw(topic string, timeout time.Duration, batches .
 		resp = kafkaRequest[*kmsg.ProduceResponse](k, client, req)
 	}
 	return resp.Topics[0].Partitions, resp.ThrottleMillis
-}
-
-// offsetAt returns an offset of partition 0: its end for the timestamp -1, and its start for -2.
-func (k *kafkaCluster) offsetAt(topic string, timestamp int64) int64 {
-	k.Helper()
-	return kafkaRequest[*kmsg.ListOffsetsResponse](k, k.client, &kmsg.ListOffsetsRequest{Topics: []kmsg.ListOffsetsRequestTopic{
-		{Topic: topic, Partitions: []kmsg.ListOffsetsRequestTopicPartition{{Timestamp: timestamp}}},
-	}}).Topics[0].Partitions[0].Offset
 }
 
 // commit commits an offset of partition 0 and returns the error code.

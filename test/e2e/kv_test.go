@@ -5,10 +5,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
-
-	"github.com/queengate/queengate/internal/testkit"
-	"github.com/queengate/queengate/internal/testkit/stack"
 )
 
 // kvCluster sends key-value requests through the gateway.
@@ -198,34 +194,6 @@ func TestKVPlanLimits(t *testing.T) {
 	c.want(429, "POST /transaction", rider).has(`{"limit":{"name":"kv_writes"}}`)
 	c.want(200, "GET /kv/n/a", nil)
 	c.want(429, "GET /kv/n/a", nil).has(`{"limit":{"name":"kv_reads"}}`)
-}
-
-func TestKVPauseFeatureAndTenantDeletion(t *testing.T) {
-	t.Parallel()
-	s := start(t, stack.Options{})
-	c, operator := kvCluster{s.newCluster(t, ""), t}, s.asOperator(t)
-	put, rider := "["+kvPut("k", "1")+"]", `{"operations":[],"kv":[`+kvPut("k", "1")+`]}`
-	putAnswers := func(status int) {
-		testkit.Eventually(t, 30*time.Second, fmt.Sprint("status ", status), func() bool { return c.call(t, "POST", "/api/v1/kv", put).status == status })
-	}
-	operator.want(200, "PUT /cells/local/maintenance", `{"kv":true}`)
-	putAnswers(503)
-	c.want(503, "GET /kv/n/k", nil).has(`{"code":"kv_disabled"}`)
-	c.want(403, "POST /transaction", rider).has(`{"code":"kv_disabled"}`)
-	c.push(t, items("q", "p", "t", 1))
-	operator.want(200, "PUT /cells/local/maintenance", `{"kv":false}`)
-	putAnswers(200)
-
-	c.batch(kvPut("kept", "1"))
-	s.exec(t, `UPDATE queengate.plans SET features = features - 'kv' WHERE code = 'dedicated-s'`)
-	putAnswers(403)
-	c.want(403, "POST /transaction", rider).has(`{"code":"feature_gated"}`)
-	c.gives(kvOp("delete", "k"), `"applied":true`)
-
-	operator.want(202, "DELETE /tenants/"+c.slug, nil)
-	testkit.Eventually(t, time.Minute, "the keys to be deleted", func() (gone bool) {
-		return s.db.QueryRow(t.Context(), `SELECT NOT EXISTS (SELECT FROM queen.kv UNION ALL SELECT FROM queen.kv_usage)`).Scan(&gone) == nil && gone
-	})
 }
 
 func TestUnsupportedQueen2OptionsAreNamed(t *testing.T) {

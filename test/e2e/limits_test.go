@@ -7,7 +7,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
 	"os"
 	"strconv"
@@ -17,56 +16,7 @@ import (
 	"time"
 
 	"github.com/queengate/queengate/internal/testkit"
-	"github.com/queengate/queengate/internal/testkit/stack"
 )
-
-// TestRestartAtACountCap restarts the processes while the cluster stands at its caps: what exists stays usable, nothing
-// new gets in, and a deletion frees at once.
-func TestRestartAtACountCap(t *testing.T) {
-	t.Parallel()
-	s := start(t, stack.Options{})
-	c := s.newCluster(t, `{"max_queues":2,"max_partitions_per_queue":2}`)
-	for _, pair := range [][2]string{{"a", "Default"}, {"a", "p1"}, {"a", "p2"}, {"b", "p1"}} {
-		c.push(t, items(pair[0], pair[1], "t", 1))
-	}
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
-	if err := s.proc.Stop(ctx); err != nil {
-		t.Fatal(err)
-	}
-	c.system = start(t, s.stack.Options)
-	limit := func(queue, partition string) string {
-		r := c.call(t, "POST", "/api/v1/push", items(queue, partition, "u", 1))
-		if r.status == http.StatusCreated {
-			return ""
-		}
-		if e := r.refusal(t); r.status == 403 && e.Code == "quota_exceeded" && e.Limit != nil {
-			return e.Limit.Name
-		}
-		return fmt.Sprintf("%d %s", r.status, r.body)
-	}
-	for _, tt := range []struct{ queue, partition, want string }{
-		{"c", "Default", "queues"}, {"a", "p3", "partitions"}, {"a", "p1", ""}, {"a", "Default", ""}, {"b", "p1", ""}, {"b", "p2", ""}, {"b", "p3", "partitions"},
-	} {
-		if got := limit(tt.queue, tt.partition); got != tt.want {
-			t.Errorf("push to %s/%s is refused by %q, want %q", tt.queue, tt.partition, got, tt.want)
-		}
-	}
-	// A batch with one pair too many stores nothing of the rest.
-	r := c.call(t, "POST", "/api/v1/push", m{"items": []m{{"queue": "a", "partition": "p1", "payload": 1, "transactionId": "half"}, {"queue": "c", "payload": 1}}})
-	if r.status != 403 {
-		t.Errorf("got %d", r.status)
-	}
-	if again := c.push(t, m{"items": []m{{"queue": "a", "partition": "p1", "payload": 1, "transactionId": "half"}}}); again[0].Status != "queued" {
-		t.Errorf("half of a refused batch was stored: %+v", again[0])
-	}
-	if r := c.call(t, "DELETE", "/api/v1/resources/queues/b", nil); r.status != http.StatusOK {
-		t.Fatalf("delete: %d %s", r.status, r.body)
-	}
-	if got := limit("c", "Default"); got != "" {
-		t.Errorf("after a deletion a new queue is refused by %q", got)
-	}
-}
 
 // TestRetainedBytesBlockAndRelease fills a cluster to its cap: pushes are refused with the quota's name, everything
 // that frees passes, and pushes come back after the deletion.
@@ -169,82 +119,6 @@ func TestAnOverRateGroupDrains(t *testing.T) {
 		if n != 1 {
 			t.Errorf("%s was delivered %d times", id, n)
 		}
-	}
-}
-
-// TestVanishingClients parks two thousand polls whose clients then vanish, half over TLS: slots, goroutines and broker
-// waiters all come back.
-func TestVanishingClients(t *testing.T) {
-	t.Parallel()
-	const polls = 2000
-	s := start(t, stack.Options{}) // its own, since goroutines are counted per process
-	c := s.newCluster(t, "")
-	ops, broker := c.proc.Credentials.OpsURL+"/metrics", c.proc.Credentials.BrokerURL+"/metrics/prometheus"
-	pem, err := os.ReadFile(c.proc.Credentials.CAFile)
-	if err != nil {
-		t.Fatal(err)
-	}
-	roots := x509.NewCertPool()
-	roots.AppendCertsFromPEM(pem)
-	parked := func() float64 { return metric(t, ops, "queengate_proxy_parked_polls") }
-	waiters := func() float64 { return metric(t, broker, "queengate_broker_parked_polls") }
-	goroutines := func() float64 { return metric(t, ops, "go_goroutines") }
-
-	park := func(n int) []net.Conn {
-		conns := make([]net.Conn, n)
-		var wg sync.WaitGroup
-		for i := range conns {
-			wg.Go(func() {
-				var conn net.Conn
-				var err error
-				if i%2 == 0 {
-					conn, err = net.Dial("tcp", strings.TrimPrefix(c.proc.Credentials.GatewayURL, "http://"))
-				} else {
-					conn, err = tls.Dial("tcp", strings.TrimPrefix(c.proc.Credentials.GatewayHTTPSURL, "https://"), &tls.Config{RootCAs: roots, ServerName: "localhost"})
-				}
-				if err != nil {
-					t.Error(err)
-					return
-				}
-				conns[i] = conn
-				_, err = fmt.Fprintf(conn, "GET /api/v1/pop/queue/q%d?wait=true&timeout=80000 HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer %s\r\n\r\n", i%50, c.full)
-				if err != nil {
-					t.Error(err)
-				}
-			})
-			if i%100 == 99 {
-				wg.Wait() // a handshake costs half a millisecond of CPU: do not time out the last ones
-			}
-		}
-		wg.Wait()
-		return conns
-	}
-	leave := func(conns []net.Conn) {
-		for _, conn := range conns {
-			if conn == nil {
-				continue
-			}
-			if tcp, ok := conn.(*tls.Conn); ok {
-				tcp.NetConn().Close() // vanish: no farewell
-			}
-			conn.Close()
-		}
-	}
-	// One round first, so that what the process keeps for good is not counted.
-	leave(park(200))
-	testkit.Eventually(t, 20*time.Second, "the first polls to go", func() bool { return parked() == 0 && waiters() == 0 })
-	before := goroutines()
-	conns := park(polls)
-	testkit.Eventually(t, 60*time.Second, "all polls to park", func() bool { return parked() == polls && waiters() == polls })
-	leave(conns)
-	gone := time.Now()
-	testkit.Eventually(t, 20*time.Second, "slots and waiters to come back", func() bool { return parked() == 0 && waiters() == 0 })
-	t.Logf("all slots back %v after the clients vanished", time.Since(gone))
-	testkit.Eventually(t, 30*time.Second, "goroutines to come back", func() bool { return goroutines() < before+100 })
-	// A message pushed now is leased to nobody.
-	c.push(t, items("q1", "p", "t", 1))
-	if got := c.pop(t, "q1", "batch=1"); len(got.Messages) != 1 || got.Messages[0].DeliveryAttempt != 1 {
-		t.Errorf("got %+v", got)
 	}
 }
 

@@ -9,7 +9,6 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/queengate/queengate/internal/testkit"
-	"github.com/queengate/queengate/internal/testkit/stack"
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/wire"
 )
@@ -161,31 +160,6 @@ func TestPreviewRespectsOverridesAndModesAndSavesNothing(t *testing.T) {
 	}
 	op.want(400, "POST /plans/"+plan+"/preview", `{"limits":{"max_qeues":1}}`).has(`{"field":"limits.max_qeues"}`)
 	op.want(404, "POST /plans/none/preview", `{}`)
-}
-
-func TestAnotherGatewayFindsRefusalsAndDemand(t *testing.T) {
-	t.Parallel()
-	op := start(t, stack.Options{}).asOperator(t)
-	plan := op.newPlan()
-	slug, queues := op.newTenantOn(plan)
-	second := op.stack.NewGateway(t)
-	stack.StartServers(t, second)
-
-	anonymous := op.anonymous().at(second.Addr).pushOne(401).text("request_id")
-	testkit.Eventually(t, time.Minute, "the refusal", func() bool { return op.do("GET /refusals/"+anonymous, nil).status == 200 })
-	queues.pushOne(201)
-	queues.at(second.Addr).pushOne(201)
-	queues.want(200, "GET /api/v1/pop/queue/orders?batch=1&wait=true", nil)
-	queues.pushOne(201)
-	const threeTokens = `{"limits":{"max_msgs_per_sec":0.001,"msgs_burst":3}}` // for three pushes and a delivery
-	op.at(second.Addr).preview(plan, threeTokens)                              // saves the second gateway's demand
-	op.preview(plan, threeTokens).has(`{"items":[{"cluster":%q,"limit":"msgs","refused":1}]}`, slug)
-
-	op.want(201, "POST /cells", m{"slug": "down", "base_url": "http://" + second.Ops}) // not a broker
-	op.want(201, "POST /clusters", m{"tenant": slug, "slug": "stranded", "cell": "down", "plan": plan})
-	if r := op.preview(plan, `{"limits":{"max_queues":0}}`); !strings.Contains(string(r.body), "cell down") {
-		t.Errorf("no warning in %s", r.body)
-	}
 }
 
 func TestTenantsFindOnlyTheirOwnRefusals(t *testing.T) {

@@ -16,24 +16,19 @@ import (
 	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/dnstest"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
+	"github.com/queengate/queengate/internal/testkit/stack"
 	"github.com/queengate/queengate/wire"
 )
 
 // upgradable starts a release on an empty database. upgrade kills it and starts today's program in its place, behind the
 // same pointer.
 func upgradable(t *testing.T, rel release, env []string, args ...string) (s *system, upgrade func()) {
-	dir, s := t.TempDir(), &system{}
-	args = append(args, "--postgres", pgtest.DSN(t))
-	run := func(binary string) {
-		started, err := startBinary(binary, append(env, noAuthThrottle, releaseEncryptionKey), dir, args...)
-		noError(t, err)
-		started.stopAtEnd(t)
-		*s = *started
-	}
-	run(rel.server())
+	s = start(t, stack.Options{Binary: rel.server(), DSN: pgtest.DSN(t), Env: append(env, releaseEncryptionKey), Args: args})
 	return s, func() {
 		s.proc.Kill()
-		run(bin)
+		today := s.stack.Options
+		today.Binary = stack.Binary(t)
+		*s = *start(t, today)
 	}
 }
 
@@ -73,7 +68,7 @@ func releasedStateOpens(t *testing.T, rel release) {
 func TestReleasedLoginsWork(t *testing.T) { forReleases(t, 2, releasedLoginsWork) }
 
 func releasedLoginsWork(t *testing.T, rel release) {
-	s, upgrade := upgradable(t, rel, []string{"QUEENGATE_WEBHOOKS_NETWORKS=127.0.0.1/32"}, "--http", freeAddr(t))
+	s, upgrade := upgradable(t, rel, []string{"QUEENGATE_WEBHOOKS_NETWORKS=127.0.0.1/32"}, "--http", testkit.FreeAddr(t))
 	op := s.asOperator(t)
 	slug, _ := op.newTenant()
 	_, admin := op.newMember(slug, "admin")
@@ -117,7 +112,7 @@ func releasedLoginsWork(t *testing.T, rel release) {
 func TestReleasedUsageIsKept(t *testing.T) { forReleases(t, 2, releasedUsageIsKept) }
 
 func releasedUsageIsKept(t *testing.T, rel release) {
-	s, upgrade := upgradable(t, rel, nil, "--http", freeAddr(t))
+	s, upgrade := upgradable(t, rel, nil, "--http", testkit.FreeAddr(t))
 	c := s.newCluster(t, "")
 	api, err := control.New(control.Options{URL: s.proc.Credentials.GatewayURL, Key: s.proc.Credentials.OperatorKey})
 	noError(t, err)
@@ -153,8 +148,8 @@ func TestReleasedCertificatesAreServed(t *testing.T) {
 }
 
 func releasedCertificatesAreServed(t *testing.T, rel release) {
-	plain := freeAddr(t)
-	f := &acmeFleet{fleet: &fleet{t: t}, dns: dnstest.New(t), secure: []string{freeAddr(t)}}
+	plain := testkit.FreeAddr(t)
+	f := &acmeFleet{fleet: &fleet{t: t}, dns: dnstest.New(t), secure: []string{testkit.FreeAddr(t)}}
 	f.port80, f.port443 = newBalancer(t, plain), newBalancer(t, f.secure...)
 	s, upgrade := upgradable(t, rel, append(f.acmeSettings(f.startPebble()), "QUEENGATE_ACME_CHALLENGES=http-01"), "--http", plain, "--https", f.secure[0])
 	before := f.await(demoHost, nil)

@@ -16,6 +16,7 @@ import (
 	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/launch"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
+	"github.com/queengate/queengate/internal/testkit/stack"
 )
 
 func TestReleasedRetryStateIsKept(t *testing.T) { forReleases(t, 3, releasedRetryStateIsKept) }
@@ -74,23 +75,16 @@ func startReleasedCells(t *testing.T, rel release) releasedCells {
 		t.Cleanup(db.Close)
 		s.cells[cell] = db
 	}
-	addr := freeAddr(t)
-	var second *launch.Process
+	addr := testkit.FreeAddr(t)
+	var second *stack.Server
 	run := func(binary string) {
-		env := []string{noAuthThrottle, movePayloadKey, "QUEENGATE_GATEWAY_WIPE_SETTLE=0s"}
-		started, err := startBinary(binary, env, s.dir, "--postgres", s.dsn["local"], "--kafka", "127.0.0.1:0")
-		noError(t, err)
-		started.stopAtEnd(t)
-		*s.system = *started
+		env := []string{movePayloadKey, "QUEENGATE_GATEWAY_WIPE_SETTLE=0s"}
+		*s.system = *start(t, stack.Options{Binary: binary, Dir: s.dir, DSN: s.dsn["local"], Env: env, Args: []string{"--kafka", "127.0.0.1:0"}})
 
 		commandOutput(t, "env", "QUEENGATE_POSTGRES_DSN="+s.dsn["second"], binary, "migrate", "--set", "broker")
-		settings, err := launch.CellSettings(s.dir, "second")
-		noError(t, err)
-		settings = append(settings, movePayloadKey, "QUEENGATE_POSTGRES_DSN="+s.dsn["second"], "QUEENGATE_POSTGRES_BROKER_POOL=8")
-		ctx, cancel := launch.Deadline(time.Minute)
-		defer cancel()
-		second, err = launch.Part(ctx, binary, freeAddr(t), settings, "broker", "--broker", addr)
-		noError(t, err)
+		second = s.stack.NewBroker(t, "second", s.dsn["second"], movePayloadKey)
+		second.Args = []string{"--broker", addr}
+		stack.StartServers(t, second)
 		t.Cleanup(second.Kill)
 	}
 	run(rel.server())
@@ -99,7 +93,7 @@ func startReleasedCells(t *testing.T, rel release) releasedCells {
 	return releasedCells{s, func() {
 		s.proc.Kill()
 		second.Kill()
-		run(bin)
+		run(stack.Binary(t))
 	}}
 }
 

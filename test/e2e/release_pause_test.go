@@ -4,29 +4,27 @@ package e2e
 
 import (
 	"testing"
-	"time"
 
-	"github.com/queengate/queengate/internal/testkit/launch"
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
+	"github.com/queengate/queengate/internal/testkit/stack"
 )
 
 func TestReleasedBrokerObeysAPause(t *testing.T) { forReleases(t, 3, releasedBrokerObeysAPause) }
 
 func releasedBrokerObeysAPause(t *testing.T, rel release) {
 	env := []string{"QUEENGATE_POSTGRES_DSN=" + pgtest.DSN(t), "QUEENGATE_POSTGRES_BROKER_POOL=8", "QUEENGATE_BROKER_TENANCY=false"}
-	commandOutput(t, "env", env[0], bin, "migrate", "--set", "broker")
+	commandOutput(t, "env", env[0], stack.Binary(t), "migrate", "--set", "broker")
 	startBroker := func(binary string) func(method, path, body string) reply {
-		ctx, cancel := launch.Deadline(time.Minute)
-		defer cancel()
-		addr := freeAddr(t)
-		p, err := launch.Part(ctx, binary, freeAddr(t), env, "broker", "--broker", addr)
-		noError(t, err)
+		addr := testkit.FreeAddr(t)
+		p := &stack.Server{Binary: binary, Command: "broker", Ops: testkit.FreeAddr(t), Env: env, Args: []string{"--broker", addr}}
+		stack.StartServers(t, p)
 		t.Cleanup(p.Kill)
 		return func(method, path, body string) reply {
 			return plainRequest(t, method, "http://"+addr+"/api/v1"+path, "", body)
 		}
 	}
-	old, today := startBroker(rel.server()), startBroker(bin)
+	old, today := startBroker(rel.server()), startBroker(stack.Binary(t))
 
 	const pop = "/pop/queue/q?consumerGroup=g&subscriptionMode=all&wait=true&timeout="
 	old("POST", "/push", `{"items":[{"queue":"q","payload":"first"}]}`).shows(t, 201)

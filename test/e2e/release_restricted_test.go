@@ -7,13 +7,14 @@ import (
 	"time"
 
 	"github.com/queengate/queengate/internal/testkit"
+	"github.com/queengate/queengate/internal/testkit/stack"
 )
 
 // A gateway before 0.4.0 cannot enforce restrictions, so it must refuse the key altogether. Later ones allow only its queues.
 func TestReleasedGatewayGivesARestrictedKeyNothing(t *testing.T) {
 	forReleases(t, 1, func(t *testing.T, rel release) {
-		dir := dataDir(t)
-		c := startRelease(t, bin, dir).newCluster(t, `{}`)
+		dir := testkit.ScratchDir(t)
+		c := startRelease(t, stack.Binary(t), dir).newCluster(t, `{}`)
 		restricted := c.restrictedKey(t).text("key")
 		_, url := startGatewayOf(t, rel.server(), c.system, dir, t.TempDir())
 		push := func(key, queue string) reply {

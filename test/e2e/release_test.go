@@ -24,6 +24,7 @@ import (
 	"github.com/queengate/queengate/broker/store"
 	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/launch"
+	"github.com/queengate/queengate/internal/testkit/stack"
 )
 
 // release is the source tree of a release, in which scripts/compat.sh has built its server.
@@ -55,26 +56,19 @@ const releaseEncryptionKey = "QUEENGATE_BROKER_ENCRYPTION_KEY=0123456789abcdef01
 
 func startRelease(t *testing.T, binary, dir string) *system {
 	t.Helper()
-	s, err := startBinary(binary, []string{releaseEncryptionKey}, dir)
-	if err != nil {
-		t.Fatal(err)
-	}
-	s.stopAtEnd(t)
+	s := connect(t, stack.Start(t, stack.Options{Binary: binary, Dir: dir, PrivatePostgres: true, Env: []string{releaseEncryptionKey}}))
+	t.Cleanup(s.db.Close)
 	return s
 }
 
 // startGatewayOf starts another gateway for s, whose data is in dir, and returns its URL.
 func startGatewayOf(t *testing.T, binary string, s *system, dir, gatewayDir string) (*launch.Process, string) {
-	ctx, cancel := launch.Deadline(time.Minute)
-	defer cancel()
-	addr := freeAddr(t)
+	addr := testkit.FreeAddr(t)
 	env := []string{"QUEENGATE_POSTGRES_DSN=" + s.proc.Credentials.PostgresDSN, "QUEENGATE_GATEWAY_CELL_KEY_FILE=" + filepath.Join(dir, "keys/cell.key")}
-	p, err := launch.Part(ctx, binary, freeAddr(t), env, "gateway", "--data", gatewayDir, "--http", addr)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(p.Kill)
-	return p, "http://" + addr
+	g := &stack.Server{Binary: binary, Command: "gateway", Ops: testkit.FreeAddr(t), Env: env, Args: []string{"--data", gatewayDir, "--http", addr}}
+	stack.StartServers(t, g)
+	t.Cleanup(g.Kill)
+	return g.Process, "http://" + addr
 }
 
 func plainRequest(t *testing.T, method, url, authorization, body string) reply {
@@ -107,7 +101,7 @@ func publicNames(t *testing.T, binary, source string) map[string][]string {
 	add := func(kind, pattern, text string) {
 		names[kind] = append(names[kind], regexp.MustCompile(pattern).FindAllString(text, -1)...)
 	}
-	s := startRelease(t, binary, dataDir(t))
+	s := startRelease(t, binary, testkit.ScratchDir(t))
 	c := s.newCluster(t, `{}`)
 	c.push(t, items("q", "p", "a", 1))
 	c.pop(t, "q", "autoAck=true")
@@ -141,7 +135,7 @@ func TestReleasedNamesStillExist(t *testing.T) {
 	var once sync.Once
 	var today map[string][]string
 	forReleases(t, 1, func(t *testing.T, rel release) {
-		once.Do(func() { today = publicNames(t, bin, "../..") })
+		once.Do(func() { today = publicNames(t, stack.Binary(t), "../..") })
 		if today == nil {
 			t.Fatal("another subtest failed to list today's names")
 		}
@@ -167,11 +161,11 @@ func releasedNamesStillExist(t *testing.T, rel release, today map[string][]strin
 func TestReleasedDataOpens(t *testing.T) { forReleases(t, 1, releasedDataOpens) }
 
 func releasedDataOpens(t *testing.T, rel release) {
-	dir := dataDir(t)
+	dir := testkit.ScratchDir(t)
 	old := startRelease(t, rel.server(), dir)
 	c := old.newCluster(t, `{}`)
 	maintenance := func(on bool) {
-		_, token, _ := strings.Cut(commandOutput(t, bin, "operator-token", "--data", dir), ":")
+		_, token, _ := strings.Cut(commandOutput(t, stack.Binary(t), "operator-token", "--data", dir), ":")
 		url := c.proc.Credentials.BrokerURL + "/api/v1/system/maintenance"
 		if r := plainRequest(t, "POST", url, strings.TrimSpace(token), fmt.Sprintf(`{"enabled":%t}`, on)); r.status != 200 {
 			t.Fatalf("maintenance: %d %s", r.status, r.body)
@@ -196,7 +190,7 @@ func releasedDataOpens(t *testing.T, rel release) {
 	}
 	old.stop(t)
 
-	c.system = startRelease(t, bin, dir)
+	c.system = startRelease(t, stack.Binary(t), dir)
 	if was, is := old.proc.Credentials, c.proc.Credentials; was.APIKey != is.APIKey || was.AdminKey != is.AdminKey {
 		t.Error("the demo keys changed")
 	}
@@ -231,7 +225,7 @@ func releasedDataOpens(t *testing.T, rel release) {
 func TestReleasedGatewaySnapshotOpens(t *testing.T) { forReleases(t, 1, releasedGatewaySnapshotOpens) }
 
 func releasedGatewaySnapshotOpens(t *testing.T, rel release) {
-	dir, gatewayDir := dataDir(t), t.TempDir()
+	dir, gatewayDir := testkit.ScratchDir(t), t.TempDir()
 	s := startRelease(t, rel.server(), dir)
 	c := s.newCluster(t, `{"max_batch_items":1}`)
 	old, _ := startGatewayOf(t, rel.server(), s, dir, gatewayDir)
@@ -243,7 +237,7 @@ func releasedGatewaySnapshotOpens(t *testing.T, rel release) {
 	s.stop(t)
 
 	// Without a database, only the file can supply the key, its scopes and the override.
-	_, url := startGatewayOf(t, bin, s, dir, gatewayDir)
+	_, url := startGatewayOf(t, stack.Binary(t), s, dir, gatewayDir)
 	const twoItems = `{"items":[{"queue":"q","payload":1},{"queue":"q","payload":2}]}`
 	for credential, want := range map[string]int{c.produce: 413, c.read: 403, "qk_unknown": 401} {
 		if r := plainRequest(t, "POST", url+"/api/v1/push", "Bearer "+credential, twoItems); r.status != want {
@@ -256,8 +250,8 @@ func releasedGatewaySnapshotOpens(t *testing.T, rel release) {
 func TestReleaseReadsTodaysMessages(t *testing.T) { forReleases(t, 1, releaseReadsTodaysMessages) }
 
 func releaseReadsTodaysMessages(t *testing.T, rel release) {
-	dir := dataDir(t)
-	c := startRelease(t, bin, dir).newCluster(t, `{}`)
+	dir := testkit.ScratchDir(t)
+	c := startRelease(t, stack.Binary(t), dir).newCluster(t, `{}`)
 	c.call(t, "POST", "/api/v1/configure", m{"queue": "secret", "options": m{"encryptionEnabled": true}}).shows(t, 200)
 	const fromStart, headers = "subscriptionMode=all&wait=true&consumerGroup=", `"headers":{"a":"b"}`
 	pushBoth := func(q string) []pushResult {
@@ -295,11 +289,11 @@ func TestReleaseWritesTheSamePlainSegments(t *testing.T) {
 }
 
 func releaseWritesTheSamePlainSegments(t *testing.T, rel release) {
-	dir := dataDir(t)
+	dir := testkit.ScratchDir(t)
 	c := startRelease(t, rel.server(), dir).newCluster(t, `{}`)
 	c.push(t, items("release", "p", "id", 3))
 	c.stop(t)
-	c.system = startRelease(t, bin, dir)
+	c.system = startRelease(t, stack.Binary(t), dir)
 	c.push(t, items("today", "p", "id", 3))
 	var all, distinct int
 	if err := c.db.QueryRow(t.Context(), `SELECT count(*), count(DISTINCT blob) FROM queen.log_segments`).Scan(&all, &distinct); err != nil || all != 2 || distinct != 1 {
@@ -313,9 +307,9 @@ func TestReleaseBesideTodayHandlesNext(t *testing.T) { forReleases(t, 1, release
 
 func releaseHandlesNext(t *testing.T, rel release) {
 	delivers := rel.format() >= 3
-	for _, mix := range []struct{ gateway, broker string }{{rel.server(), bin}, {bin, rel.server()}} {
-		dir := dataDir(t)
-		startRelease(t, bin, dir).stop(t) // migrates the database
+	for _, mix := range []struct{ gateway, broker string }{{rel.server(), stack.Binary(t)}, {stack.Binary(t), rel.server()}} {
+		dir := testkit.ScratchDir(t)
+		startRelease(t, stack.Binary(t), dir).stop(t) // migrates the database
 		c := startRelease(t, mix.broker, dir).newCluster(t, `{}`)
 		_, url := startGatewayOf(t, mix.gateway, c.system, dir, t.TempDir())
 		c.push(t, items("q", "p", "a", 3))

@@ -3,12 +3,9 @@ package e2e
 import (
 	"bytes"
 	"encoding/csv"
-	"encoding/json"
 	"fmt"
 	"log/slog"
 	"maps"
-	"net/http"
-	"net/http/httptest"
 	"slices"
 	"strings"
 	"testing"
@@ -18,10 +15,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/testutil/promlint"
 
-	"github.com/queengate/queengate/client/control"
 	"github.com/queengate/queengate/internal/testkit"
-	"github.com/queengate/queengate/internal/testkit/pgtest"
-	"github.com/queengate/queengate/internal/testkit/stack"
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/quota"
 	"github.com/queengate/queengate/quota/meter"
@@ -41,120 +35,10 @@ func sumUsage(rows []wire.UsageRow) (u usageTotals) {
 	return u
 }
 
-// traffic sends new, duplicate, large and invalid pushes and a pop through every gateway, and notes the responses.
-func (u *usageTotals) traffic(f *fleet) {
-	for n := range f.gateways {
-		send := func(method, path string, body any) []byte {
-			r, err := f.call(f.t.Context(), n, method, path, body)
-			if err != nil || r.status >= 500 {
-				f.t.Fatalf("%s: %v %d %s", path, err, r.status, r.body)
-			}
-			if r.status >= 400 {
-				u.refusals++
-				return nil
-			}
-			if text, _ := json.Marshal(body); body != nil {
-				u.bytesIn += int64(len(text))
-			}
-			u.requests, u.bytesOut = u.requests+1, u.bytesOut+int64(len(r.body))
-			return r.body
-		}
-		prefix := uuid.NewString()
-		for _, body := range []m{items("q", "p", prefix, 3), items("q", "p", prefix, 400), {"items": 7}} {
-			results := send("POST", "/api/v1/push", body)
-			u.stored += int64(bytes.Count(results, []byte(`"queued"`)) + bytes.Count(results, []byte(`"buffered"`)))
-		}
-		u.delivered += int64(bytes.Count(send("GET", "/api/v1/pop/queue/q?batch=390&autoAck=true&wait=true", nil), []byte(`"transactionId"`)))
-	}
-	u.quota = u.stored
-}
-
 func noError(t *testing.T, err error) {
 	t.Helper()
 	if err != nil {
 		t.Fatal(err)
-	}
-}
-
-func TestUsageEqualsTheClientsLedgerThroughKillsAndAnOutage(t *testing.T) {
-	t.Parallel()
-	ctx, database := t.Context(), pgtest.NewServer(t, nil)
-	f := startFleet(t, 1, stack.Options{ControlDSN: database.DSN()})
-	f.addGateway()
-	operatorKey := "qa_" + uuid.NewString()
-	_, err := f.db.Exec(ctx, "SELECT queengate.issue_operator_key('billing', sha256($1), 'billing0', '{usage}')", []byte(operatorKey))
-	noError(t, err)
-	api, err := control.New(control.Options{URL: "http://" + f.gateways[0].Addr, Key: operatorKey})
-	noError(t, err)
-	restart := func(gateways ...*stack.Server) {
-		for _, g := range gateways {
-			g.Kill()
-			f.start(g)
-		}
-	}
-	var want usageTotals
-	want.traffic(f)
-	restart(f.gateways[0])
-	exported, err := control.Collect(api.ExportUsage(ctx, nil))
-	noError(t, err)
-
-	// Kill all gateways while their flushes wait for a lock. Those statements may still commit, beside their repeats.
-	lock, err := f.db.Begin(ctx)
-	noError(t, err)
-	defer lock.Rollback(ctx)
-	_, err = lock.Exec(ctx, "LOCK queengate.usage_pending")
-	noError(t, err)
-	want.traffic(f)
-	testkit.Eventually(t, time.Minute, "a flush to block", func() bool {
-		return database.Ask("SELECT count(*)::text FROM pg_locks WHERE NOT granted AND mode = 'RowExclusiveLock' AND relation = 'queengate.usage_pending'::regclass") != "0"
-	})
-	for _, g := range f.gateways {
-		g.Kill()
-	}
-	noError(t, lock.Rollback(ctx))
-	restart(f.gateways...)
-
-	// A quota added in mid-month must not count earlier usage twice.
-	want.traffic(f)
-	_, err = f.db.Exec(ctx, `SELECT queengate.set_limit_override($1::uuid, $2::jsonb || '{"monthly_msgs_quota":1000000}')`, f.cluster, unlimited)
-	noError(t, err)
-	want.traffic(f)
-
-	database.Stop()
-	want.traffic(f)
-	restart(f.gateways[1])
-	want.traffic(f)
-	f.gateways[2].Kill()
-	database.Start()
-	f.start(f.gateways[2])
-
-	for _, g := range f.gateways { // a report makes its gateway flush
-		at, _ := control.New(control.Options{URL: "http://" + g.Addr, Key: operatorKey})
-		_, _ = at.UsageCSV(ctx, nil)
-	}
-	for _, group := range []string{"minute", "hour", "day", "month"} {
-		var got usageTotals
-		testkit.Eventually(t, time.Minute, "all requests to be reported", func() bool {
-			rows, _ := control.Collect(api.Usage(ctx, control.Filter{"group": group, "by": "key,op", "limit": "2"}))
-			got = sumUsage(rows)
-			return got.requests >= want.requests
-		})
-		if got != want {
-			t.Errorf("by %s: got %+v, want %+v", group, got, want)
-		}
-	}
-	if got := database.Ask("SELECT sum(messages)::text FROM queengate.usage_months"); got != fmt.Sprint(want.quota) {
-		t.Errorf("the monthly quota counts %s messages, the bill %d", got, want.quota)
-	}
-	var all []wire.UsageRow
-	testkit.Eventually(t, time.Minute, "the export to add up", func() bool {
-		database.Exec("DELETE FROM queengate.leases WHERE task = 'usage_export'") // as if a minute had passed
-		all, _ = control.Collect(api.ExportUsage(ctx, control.Filter{"limit": "2"}))
-		return sumUsage(all) == want
-	})
-	rest, err := control.Collect(api.ExportUsage(ctx, control.Filter{"after_id": fmt.Sprint(all[0].ID), "cluster": "orders"}))
-	if noError(t, err); !slices.Equal(all[:len(exported)], exported) || rest[0] != all[1] {
-		t.Errorf("exported records changed: first %+v, then %+v, after the first id %+v", exported, all, rest)
 	}
 }
 
@@ -205,24 +89,6 @@ func TestUsageAtTheEndOfAMonth(t *testing.T) {
 			t.Errorf("quota of %s: got %v, want %d from each gateway", month, counted, want)
 		}
 	}
-}
-
-func TestUsageSeparatesUnknownOutcomes(t *testing.T) {
-	t.Parallel()
-	broker := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Path == "/api/v1/push" {
-			http.Error(w, `{"code":"database_unavailable","outcome":"unknown"}`, http.StatusServiceUnavailable)
-		}
-	}))
-	t.Cleanup(broker.Close)
-	s := start(t, stack.Options{})
-	op := s.asOperator(t)
-	op.want(201, "POST /cells", m{"slug": "failing", "base_url": broker.URL})
-	app := op.with(key(op.want(200, "POST /bootstrap", m{"tenant_slug": "acme", "cell": "failing", "plan": op.newPlan()}).text("api_key")))
-	testkit.Eventually(t, time.Minute, "a push to reach the broker", func() bool {
-		return app.do("POST /api/v1/push", items("q", "p", "a", 3)).text("outcome") == "unknown"
-	})
-	op.get("/usage?cluster=acme&group=month").has(`{"items":[{"requests":0,"messages_stored":0,"messages_unconfirmed":3,"quota_messages":3}]}`)
 }
 
 func TestARaisedMonthlyQuotaWarnsAgain(t *testing.T) {

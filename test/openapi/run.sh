@@ -18,5 +18,5 @@ fi
 # fuzz.py pins every address that it knows of. The network namespace has only a loopback, so a new route that takes an address
 # cannot make the server contact another host either. PostgreSQL is reached through its Unix socket.
 export PYTHONPATH=$PWD/bin/schemathesis
-exec env -u QUEENGATE_TEST_POSTGRES scripts/testenv.sh unshare --net --map-root-user \
+exec env -u QUEENGATE_TEST_POSTGRES go run ./test/openapi/withpostgres unshare --net --map-root-user \
 	sh -c 'ip link set lo up && exec scripts/python.sh -B test/openapi/fuzz.py "$@"' sh "$@"

@@ -5,7 +5,7 @@ import { expect, password, startSession, Tenant, test } from './support/fixtures
 import { startIdentityProvider, startMailServer } from './support/providers';
 import { client, freeAddress, withServer } from './support/server';
 
-test('without prices, billing and sign-up are hidden', async ({ ui, operator }) => {
+test('without prices, billing and sign-up are hidden @long', async ({ ui, operator }) => {
   await ui.open('usage');
   await ui.expectTitle('Usage');
   await expect(ui.page.getByRole('link', { name: 'Billing' })).toHaveCount(0);
@@ -17,7 +17,7 @@ test('without prices, billing and sign-up are hidden', async ({ ui, operator }) 
   await expect(ui.page.getByRole('link', { name: 'Create an account' })).toHaveCount(0);
 });
 
-test('price a plan, sign up, switch plans and read the statement', async ({ browser }) => {
+test('price a plan, sign up, switch plans and read the statement @long', async ({ browser }) => {
   const address = await freeAddress();
   const baseURL = `http://${address}`;
   const provider = await startIdentityProvider(baseURL, 'sso@example.test');

@@ -4,7 +4,7 @@ import { expect, password, startSession, test } from './support/fixtures';
 import { startIdentityProvider, startMailServer } from './support/providers';
 import { freeAddress, withServer } from './support/server';
 
-test('a deep link survives login and a revoked session', async ({ visitor: ui, operator, tenant }) => {
+test('a deep link survives login and a revoked session @long', async ({ visitor: ui, operator, tenant }) => {
   await tenant.push('orders');
   await ui.open('queues/detail', { queue: 'orders' });
   await ui.logIn(tenant.email, 'not the password');
@@ -21,7 +21,7 @@ test('a deep link survives login and a revoked session', async ({ visitor: ui, o
   await expect(ui.stat('Pending')).toHaveText('1');
 });
 
-test('an expired session returns to the login form', ({ visitor: ui }) =>
+test('an expired session returns to the login form @long', ({ visitor: ui }) =>
   withServer({ QUEENGATE_LOGIN_SESSION_TTL: '2s' }, async (server) => {
     await ui.page.goto(server.dashboard_url);
     await ui.logIn(server.admin_email, server.admin_password);
@@ -29,7 +29,7 @@ test('an expired session returns to the login form', ({ visitor: ui }) =>
     await ui.page.close();
   }));
 
-test('end sessions, change the password and log out', async ({ ui, server, tenant }) => {
+test('end sessions, change the password and log out @long', async ({ ui, server, tenant }) => {
   await startSession(ui, server, tenant.email, password);
   await startSession(ui, server, tenant.email, password);
   await ui.open('account');
@@ -58,7 +58,7 @@ async function enrol(ui: Dashboard) {
   };
 }
 
-test('two-factor authentication', async ({ ui, operator, tenant, server }) => {
+test('two-factor authentication @long', async ({ ui, operator, tenant, server }) => {
   await ui.open('account');
   const first = await enrol(ui);
   await ui.click('Turn off');
@@ -81,7 +81,7 @@ test('two-factor authentication', async ({ ui, operator, tenant, server }) => {
   expect(await server.admin('GET', `/users/${tenant.email}`)).toMatchObject({ totp_enabled: false });
 });
 
-test('single sign-on and mailed links', async ({ visitor: ui }) => {
+test('single sign-on and mailed links @long', async ({ visitor: ui }) => {
   const email = 'sso@example.test';
   const address = await freeAddress();
   const provider = await startIdentityProvider(`http://${address}`, email);
@@ -142,7 +142,11 @@ test('single sign-on and mailed links', async ({ visitor: ui }) => {
   });
 });
 
-test('an existing account accepts an invitation with its current password', async ({ visitor: ui, server, tenant }) => {
+test('an existing account accepts an invitation with its current password @long', async ({
+  visitor: ui,
+  server,
+  tenant,
+}) => {
   const email = `twice@${tenant.slug}.test`;
   const { link } = await server.admin<{ link: { url: string } }>('POST', `/clusters/${tenant.slug}/invites`, {
     email,
@@ -154,7 +158,9 @@ test('an existing account accepts an invitation with its current password', asyn
   await ui.expectTitle('Getting started');
 });
 
-test('an address in any alphabet logs in, and is told when single sign-on removes TOTP', async ({ visitor: ui }) => {
+test('an address in any alphabet logs in, and is told when single sign-on removes TOTP @long', async ({
+  visitor: ui,
+}) => {
   const email = 'zoë@bücher.test';
   const address = await freeAddress();
   const provider = await startIdentityProvider(`http://${address}`, email);

@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import { expect, test } from './support/fixtures';
 import { binary, freeAddress, start } from './support/server';
 
-test('move a cluster to another cell', async ({ operator: ui, server, tenant }) => {
+test('move a cluster to another cell @long', async ({ operator: ui, server, tenant }) => {
   execFileSync('psql', [server.postgres_dsn, '-c', 'CREATE DATABASE second']);
   const key = join(server.data, 'cell.pub');
   const secret = readFileSync(join(server.data, 'keys', 'cell.key'));

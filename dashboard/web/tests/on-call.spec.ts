@@ -49,7 +49,7 @@ const order = (n: number) => ({
 const pushOrders = (tenant: Tenant, from: number, count: number) =>
   tenant.api('POST', '/push', { items: Array.from({ length: count }, (_, i) => order(from + i)) });
 
-test('one of two groups has stopped: name it, and say since when', async ({ ui, tenant }) => {
+test('one of two groups has stopped: name it, and say since when @long', async ({ ui, tenant }) => {
   await pushOrders(tenant, 0, 2);
   await tenant.consume('orders', 'shipping', 2);
   const before = Date.now();
@@ -80,7 +80,11 @@ test('one of two groups has stopped: name it, and say since when', async ({ ui, 
   });
 });
 
-test('nothing reads a queue: name it, and show its backlog over the chosen range', async ({ ui, tenant, server }) => {
+test('nothing reads a queue: name it, and show its backlog over the chosen range @long', async ({
+  ui,
+  tenant,
+  server,
+}) => {
   await tenant.push('never-read', 3);
   execFileSync('psql', [
     server.postgres_dsn,
@@ -97,7 +101,10 @@ test('nothing reads a queue: name it, and show its backlog over the chosen range
   });
 });
 
-test('a message blocks its partition: see its attempts and last error, and dead-letter it', async ({ ui, tenant }) => {
+test('a message blocks its partition: see its attempts and last error, and dead-letter it @long', async ({
+  ui,
+  tenant,
+}) => {
   await tenant.api('POST', '/configure', { queue: 'orders', options: { retryLimit: 100 } });
   await pushOrders(tenant, 0, 5);
   for (const n of [1, 2, 3])
@@ -120,7 +127,7 @@ test('a message blocks its partition: see its attempts and last error, and dead-
   expect(await pop(tenant, 'billing')).toMatchObject({ transactionId: 'order-1' });
 });
 
-test('find order 123 among a million messages, with progress and a way to stop', async ({ ui, tenant }) => {
+test('find order 123 among a million messages, with progress and a way to stop @long', async ({ ui, tenant }) => {
   await tenant.api('POST', '/configure', { queue: 'orders', options: { dedupWindowSeconds: 0 } });
   for (let n = 0; n < 1_000_000; n += 10_000) await pushOrders(tenant, n, 10_000);
 
@@ -154,7 +161,7 @@ test('find order 123 among a million messages, with progress and a way to stop',
   });
 });
 
-test('redrive only the dead letters with one error', async ({ ui, tenant }) => {
+test('redrive only the dead letters with one error @long', async ({ ui, tenant }) => {
   await tenant.push('payments', 9);
   for (const error of ['timeout after 30 s', 'timeout after 5 s', 'timeout after 5 s: card declined'])
     await tenant.consume('payments', 'billing', 3, error);
@@ -169,14 +176,14 @@ test('redrive only the dead letters with one error', async ({ ui, tenant }) => {
   });
 });
 
-test('find a message by the indented text that its page shows', async ({ ui, tenant }) => {
+test('find a message by the indented text that its page shows @long', async ({ ui, tenant }) => {
   await tenant.api('POST', '/push', { items: [{ queue: 'orders', payload: { order: 123 } }] });
   await ui.open('messages');
   await search(ui, '"order": 123');
   await expect(ui.main).toContainText('Search complete · 1 found');
 });
 
-test('select dead letters, and filter them by a part of a name', async ({ ui, tenant }) => {
+test('select dead letters, and filter them by a part of a name @long', async ({ ui, tenant }) => {
   await tenant.push('payments', 5);
   await tenant.push('repairs');
   await tenant.consume('payments', 'billing', 5, 'declined');
@@ -197,7 +204,7 @@ test('select dead letters, and filter them by a part of a name', async ({ ui, te
   await expect(ui.main).toContainText('No dead letters match');
 });
 
-test('timers open on the queues that have some', async ({ ui, tenant }) => {
+test('timers open on the queues that have some @long', async ({ ui, tenant }) => {
   await tenant.push('a-first');
   const timer = (queue: string) => ({
     op: 'schedule',
@@ -215,7 +222,7 @@ test('timers open on the queues that have some', async ({ ui, tenant }) => {
   await expect(ui.row('later')).toHaveText(['later1', 'much-later1']);
 });
 
-test('Messages loads previews only, and Back keeps the page', async ({ ui, tenant }) => {
+test('Messages loads previews only, and Back keeps the page @long', async ({ ui, tenant }) => {
   await pushOrders(tenant, 0, 120);
   await tenant.api('POST', '/push', { items: [{ ...order(120), payload: 'x'.repeat(1_000_000) }] });
   const list = ui.page.waitForResponse(/api\/v1\/messages\?/);
@@ -234,7 +241,7 @@ test('Messages loads previews only, and Back keeps the page', async ({ ui, tenan
   }
 });
 
-test("a threshold selects its webhook's alert", async ({ ui, tenant, server }) => {
+test("a threshold selects its webhook's alert @long", async ({ ui, tenant, server }) => {
   await ui.open('webhooks');
   await ui.click('New webhook');
   const fields = { 'key.expiring': false, 'Oldest unread': '5m', 'Dead letters': '0' };

@@ -2,7 +2,7 @@ import { execSync } from 'node:child_process';
 import { expect, test } from './support/fixtures';
 import { freeAddress, withServer } from './support/server';
 
-test('edit, duplicate and delete a plan', async ({ operator: ui, server }) => {
+test('edit, duplicate and delete a plan @long', async ({ operator: ui, server }) => {
   await server.admin('POST', '/plans', { code: 'gold', limits: { max_queues: 5, max_payload_bytes: 1_000_001 } });
   await ui.open('admin/plans/detail', { id: 'gold' });
   await ui.submit('Review changes', { Storage: '20 G' });
@@ -33,7 +33,7 @@ test('edit, duplicate and delete a plan', async ({ operator: ui, server }) => {
   await expect(server.admin('GET', '/plans/silver')).rejects.toThrow('status 404');
 });
 
-test('shadow mode, plan and status of a cluster', async ({ operator: ui, tenant }) => {
+test('shadow mode, plan and status of a cluster @long', async ({ operator: ui, tenant }) => {
   await ui.open('admin/clusters');
   await ui.field('Search clusters').fill(tenant.slug);
   await expect(ui.row('')).toHaveCount(1);
@@ -60,7 +60,7 @@ test('shadow mode, plan and status of a cluster', async ({ operator: ui, tenant 
   await expect(ui.main).toContainText('Pushes are refused');
 });
 
-test('edit a tenant, add and switch clusters, and delete both', async ({ operator: ui, tenant }) => {
+test('edit a tenant, add and switch clusters, and delete both @long', async ({ operator: ui, tenant }) => {
   await tenant.push('orders');
   await ui.open('admin/tenants/detail', { id: tenant.slug, cluster: tenant.slug });
   await ui.click('Edit');
@@ -89,7 +89,7 @@ test('edit a tenant, add and switch clusters, and delete both', async ({ operato
   await expect(ui.row('Delete tenant')).toContainText(/[1-9]\d* rows? removed/);
 });
 
-test('cells, maintenance and spool depth', async ({ operator: ui, server, tenant }) => {
+test('cells, maintenance and spool depth @long', async ({ operator: ui, server, tenant }) => {
   await tenant.push('orders');
   await ui.open('admin/system');
   await ui.row('1 of 1 ready').getByRole('link').click();
@@ -113,7 +113,7 @@ test('cells, maintenance and spool depth', async ({ operator: ui, server, tenant
   await expect(server.admin('GET', '/cells/spare')).rejects.toThrow('status 404');
 });
 
-test('feature limits and pause switches', async ({ operator: ui, server, tenant }) => {
+test('feature limits and pause switches @long', async ({ operator: ui, server, tenant }) => {
   await server.admin('POST', '/plans', { code: 'stateful', features: { timers: true } });
   await server.admin('PATCH', `/clusters/${tenant.slug}`, { plan: 'stateful' });
   await ui.open('admin/plans/detail', { id: 'stateful' });
@@ -132,7 +132,7 @@ test('feature limits and pause switches', async ({ operator: ui, server, tenant 
   }
 });
 
-test('users and operator keys', async ({ operator: ui, server, tenant }) => {
+test('users and operator keys @long', async ({ operator: ui, server, tenant }) => {
   const Email = 'oncall@example.test';
   await ui.open('admin/users');
   await ui.click('New user');
@@ -159,7 +159,7 @@ test('users and operator keys', async ({ operator: ui, server, tenant }) => {
   expect(String(execSync(command))).toContain('unauthorized');
 });
 
-test('with a private admin listener, operator pages work only there', async ({ visitor: ui }) => {
+test('with a private admin listener, operator pages work only there @long', async ({ visitor: ui }) => {
   const address = await freeAddress();
   await withServer({ QUEENGATE_ADMIN_ADDR: address }, async (server) => {
     await ui.page.goto(`${server.gateway_url}/dashboard/admin/plans`);

@@ -2,7 +2,11 @@ import { expect, test } from './support/fixtures';
 
 const markup = `<img src=x onerror="alert('1')"></td><b>&amp;%2F?#`;
 
-test('every page is accessible, fits a phone and shows markup as text', async ({ operator: ui, tenant, server }) => {
+test('every page is accessible, fits a phone and shows markup as text @long', async ({
+  operator: ui,
+  tenant,
+  server,
+}) => {
   const { page } = ui;
   const { slug, email } = tenant;
   await tenant.api('POST', '/configure', { queue: markup, options: { namespace: markup, task: markup } });

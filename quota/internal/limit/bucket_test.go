@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"pgregory.net/rapid"
+
+	_ "github.com/queengate/queengate/internal/testkit/seeded"
 )
 
 func newBucket(perSecond, burst float64) *Bucket {

@@ -39,6 +39,9 @@ const (
 // testTime bounds one killer.
 const testTime = 4 * time.Minute
 
+// allGroups lets a killer be a test of any group.
+const allGroups = "-tags=system,long"
+
 // Try runs the killer of a mutant without and with it.
 func (l *Lab) Try(ctx context.Context, m *Mutant) (Outcome, error) {
 	if err := l.copy(ctx); err != nil {
@@ -56,7 +59,7 @@ func (l *Lab) Try(ctx context.Context, m *Mutant) (Outcome, error) {
 	defer undo()
 	if m.Kill.Package != "" {
 		// A compile error must not count as a failed test.
-		if err := l.command(ctx, "go", "test", "-c", "-vet=off", "-o", os.DevNull, m.Kill.Package); err != nil {
+		if err := l.command(ctx, "go", "test", "-c", "-vet=off", "-ldflags=-s", allGroups, "-o", os.DevNull, m.Kill.Package); err != nil {
 			return Broken, err
 		}
 		switch err := l.test(ctx, m.Kill); {
@@ -171,7 +174,7 @@ func (l *Lab) control(ctx context.Context, k Kill) error {
 
 // test runs tests of the copy with a PostgreSQL and Redis of their own, unless the environment names some.
 func (l *Lab) test(ctx context.Context, k Kill) error {
-	return l.command(ctx, "scripts/testenv.sh", "go", "test", "-count=1", "-vet=off", "-failfast", "-timeout", testTime.String(), "-run", k.Test, k.Package)
+	return l.command(ctx, "go", "test", "-count=1", "-vet=off", "-ldflags=-s", allGroups, "-failfast", "-timeout", testTime.String(), "-run", k.Test, k.Package)
 }
 
 func (l *Lab) command(ctx context.Context, program string, args ...string) error {

@@ -11,6 +11,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/queengate/queengate/internal/kafkawire"
+	_ "github.com/queengate/queengate/internal/testkit/seeded"
 )
 
 const session, rebalanceTime = 10 * time.Second, time.Minute

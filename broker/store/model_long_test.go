@@ -1,0 +1,11 @@
+//go:build long
+
+package store
+
+import "testing"
+
+func TestModelsWithAllCases(t *testing.T) {
+	t.Parallel()
+	t.Run("ordered", TestTheEngineBehavesAsTheModel)
+	t.Run("unordered", TestUnorderedQueueFollowsItsModel)
+}

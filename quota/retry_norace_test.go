@@ -1,0 +1,28 @@
+//go:build !race
+
+package quota
+
+import (
+	"math/rand/v2"
+	"testing"
+	"time"
+)
+
+func TestRepeatedBodiesOfManySizesDoNotWasteTheRate(t *testing.T) {
+	t.Parallel()
+	const rate, burst, seconds = 60, 20, 12
+	for seed := range uint64(100) {
+		g, c, dice := testGate(), clusterWith(messageRate(rate, burst)), rand.New(rand.NewPCG(seed, 0))
+		admitted := 0
+		for at := -time.Second; at < seconds*time.Second; at += time.Duration(dice.IntN(28_000)) * time.Microsecond {
+			ask := push(1 + dice.IntN(2)*dice.IntN(burst))
+			ask.Fingerprint = uint64(ask.Messages)
+			if _, _, err := g.Admit(c, ask, start.Add(at)); err == nil && at >= 0 {
+				admitted += ask.Messages
+			}
+		}
+		if want := 0.99*rate*seconds - rate/10; float64(admitted) < want {
+			t.Errorf("seed %d: %d messages admitted, want at least %.0f", seed, admitted, want)
+		}
+	}
+}

@@ -1,0 +1,64 @@
+//go:build system
+
+package arch
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+)
+
+// notInCI lists the test files that CI does not run, by the start of their path.
+var notInCI = map[string]string{
+	"test/deploy/":                 "make test/deploy needs root, containers and a Kubernetes API server",
+	"deploy/render_deploy_test.go": "make test/deploy installs Helm",
+}
+
+// TestCIRunsEveryTestFile asks make for the commands of CI's steps, and each call of gotest.sh among them for its files.
+func TestCIRunsEveryTestFile(t *testing.T) {
+	t.Parallel()
+	top, err := filepath.Abs("../..")
+	if err != nil {
+		t.Fatal(err)
+	}
+	shell := func(command string) string {
+		cmd := exec.Command("bash", "-c", command)
+		cmd.Dir, cmd.Stderr = top, os.Stderr
+		cmd.Env = append(os.Environ(), "LIST_FILES=1", "PWD="+top, "PACKAGES=", "ARGS=", "MAKEFLAGS=")
+		out, err := cmd.Output()
+		if err != nil {
+			t.Fatalf("%s: %v", command, err)
+		}
+		return string(out)
+	}
+	steps := regexp.MustCompile(`(?m)^steps=\((.*)\)$`).FindStringSubmatch(readFile(t, ".ci/run"))
+	if steps == nil {
+		t.Fatal(".ci/run has no list of steps")
+	}
+	commands := strings.ReplaceAll(shell("make --dry-run "+steps[1]), "scripts/compat.sh", readFile(t, "scripts/compat.sh"))
+	var selected string
+	for _, call := range regexp.MustCompile(`(?m)^[^#\n]*scripts/gotest\.sh .*`).FindAllString(commands, -1) {
+		if regexp.MustCompile(` -(run|skip|short)\b`).MatchString(call) {
+			t.Errorf("CI must select tests by their build tags only: %s", call)
+		}
+		selected += shell(call)
+	}
+	for _, name := range sourceFiles(t) {
+		if !strings.HasSuffix(name, "_test.go") {
+			continue
+		}
+		excepted := false
+		for prefix := range notInCI {
+			excepted = excepted || strings.HasPrefix(name, prefix)
+		}
+		switch runs := strings.Contains(selected, filepath.Join(top, name)+"\n"); {
+		case !runs && !excepted:
+			t.Errorf("no step of CI runs %s: correct its build tag, or list it in notInCI", name)
+		case runs && excepted:
+			t.Errorf("CI runs %s: remove it from notInCI", name)
+		}
+	}
+}

@@ -1,0 +1,58 @@
+//go:build system
+
+package e2e
+
+import (
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/queengate/queengate/internal/testkit/stack"
+)
+
+const kafkaTokenSecret = "a secret of at least thirty-two bytes"
+
+// TestKafka runs unmodified Kafka clients against one server. Each case has a cluster of its own.
+func TestKafka(t *testing.T) {
+	t.Parallel()
+	env := []string{"QUEENGATE_GATEWAY_JWT_ISSUER=idp", "QUEENGATE_GATEWAY_JWT_SECRET=" + kafkaTokenSecret}
+	s := start(t, stack.Options{Args: []string{"--kafka", "127.0.0.1:0"}, Env: env})
+	for name, test := range map[string]func(*kafkaCluster){
+		"records":      kafkaRecordsComeBackUnchanged,
+		"http":         kafkaAndHTTPReadEachOther,
+		"idempotence":  kafkaRetriesAreStoredOnce,
+		"offsets":      kafkaOffsets,
+		"topics":       kafkaTopicAdministration,
+		"rebalances":   kafkaRebalances,
+		"static":       kafkaStaticMembers,
+		"generations":  kafkaGenerationsFenceCommits,
+		"login":        kafkaLogin,
+		"roles":        kafkaRoles,
+		"rates":        kafkaRates,
+		"unacked":      kafkaUnackedRecordsOutliveTheirProducer,
+		"parts":        kafkaLargeBatchesAreStoredInParts,
+		"idle":         kafkaIdleConsumersLeaveTheRequestRate,
+		"versions":     kafkaRequestVersions,
+		"topic ids":    kafkaFetchByTopicID,
+		"details":      kafkaResponsesAreComplete,
+		"truncation":   kafkaDeleteRecords,
+		"limits":       kafkaHardLimits,
+		"transactions": kafkaTransactionsAreRefused,
+		"kcat":         kafkaWithKcat,
+		"python":       kafkaWithPython,
+		"kafkajs":      kafkaWithKafkaJS,
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			test(newKafkaCluster(t, s.newCluster(t, "")))
+		})
+	}
+}
+
+// offsetAt returns an offset of partition 0: its end for the timestamp -1, and its start for -2.
+func (k *kafkaCluster) offsetAt(topic string, timestamp int64) int64 {
+	k.Helper()
+	return kafkaRequest[*kmsg.ListOffsetsResponse](k, k.client, &kmsg.ListOffsetsRequest{Topics: []kmsg.ListOffsetsRequestTopic{
+		{Topic: topic, Partitions: []kmsg.ListOffsetsRequestTopicPartition{{Timestamp: timestamp}}},
+	}}).Topics[0].Partitions[0].Offset
+}
