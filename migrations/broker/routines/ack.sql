@@ -3,23 +3,19 @@
 -- Groups: one array element per (tenant, partition, consumer group); a (partition, group) may appear only once in a call.
 -- p_named says that a lease was named, p_lease is NULL when what was named cannot be a lease id.
 -- A positional group says where its messages are: p_low and p_high are the lowest and highest offset it names, p_done the
--- highest completed one, p_sig and p_kind the lowest signal and its strength. It is believed only if the lease it names
+-- highest completed one, p_sig and p_kind the lowest signal and its strength. It is trusted only if the lease it names
 -- is live and holds all of it. A hashed group has p_low NULL and its items in p_hash and p_status from p_first[i] to
--- p_last[i]. Status and kind: 0 completed, 1 retry, 2 failed, 3 dead letter.
--- Frames: p_frame[i] is the index of the dead letter that group i may file, 0 for none. A negative one points to errors that
--- follow those of the dead letters in f_error: one for a positional group, one per item for a hashed group. After act 2,
--- the cursor keeps the error of the deciding item.
+-- p_last[i]. 00_constants.sql names the values of p_status, p_kind, outcome and act.
 --
--- Outcomes: 0 decided, 1 not the tenant's, 2 no cursor, 3 not the live lease, 4 resolve by hash, 5 the span is wider
--- than p_width hashes: ask alone, 6 file the frame at `signal` first, 7 the queue is unordered: ask queen.ack_spans.
--- Only 0 changes anything.
--- Acts of a decided group: 0 none, 1 retry, 2 failed, 3 filed, 4 dropped.
+-- Dead letters: p_frame[i] is the index in f_* of the message that group i may dead-letter, 0 for none. A negative one points to
+-- errors that follow those of the dead letters in f_error: one for a positional group, one per item for a hashed group. After
+-- act_count_failure, the cursor keeps the error of the deciding item.
 --
--- A conflated lease has one message out, the last of its span; skipped is how many positions its ack passed over.
+-- A conflated lease delivers only the last message of its batch; skipped is how many positions its ack passed over.
 --
--- p_delay_ms[i] is how long the partition waits after act 1 or 2. NULL means the queue's backoff after act 2 and no wait
--- after act 1; wait_ms returns the wait that was set. p_undelivered[i] says that no client received the released batch,
--- so it does not count as a delivery.
+-- p_delay_ms[i] is how long the partition waits before a redelivery. NULL means the queue's backoff after act_count_failure and
+-- no wait after act_release; wait_ms returns the wait that was set. p_undelivered[i] says that no client received the released
+-- batch, so it does not count as a delivery.
 CREATE OR REPLACE FUNCTION queen.ack_bundle(
     p_tenant uuid[], p_partition uuid[], p_group text[], p_named boolean[], p_lease uuid[],
     p_low bigint[], p_high bigint[], p_done bigint[], p_sig bigint[], p_kind integer[],
@@ -55,26 +51,27 @@ BEGIN
         v_offset := queen.resolve_hashes(p_tenant, p_partition, p_group, p_first, p_last, p_hash, p_width);
     END IF;
     RETURN QUERY
-    WITH asked AS (
+    WITH checked AS (
         -- The rows cannot change any more: this statement's snapshot is later than the locks.
-        SELECT g.*, p.id, p.name AS partition, p.last_offset, p.txns_start, p.queue_id, p.queue, p.retry_limit, p.files,
+        SELECT g.*, p.id, p.name AS partition, p.last_offset, p.txns_start, p.queue_id, p.queue, p.retry_limit, p.has_dlq,
                p.retry_backoff_ms, p.retry_backoff_max_ms,
                k.committed, k.batch_end, k.batch_retry_count, k.retry_offset, k.waiting, k.live, k.conflated,
-               CASE WHEN p.id IS NULL THEN 1
-                    WHEN k.committed IS NULL THEN 2
-                    WHEN p.unordered AND k.batch_end IS NULL THEN 7
-                    WHEN g.named AND (k.live AND k.worker_id = g.lease) IS NOT TRUE THEN 3
-                    WHEN g.low IS NOT NULL AND (g.named AND g.low > k.committed AND g.high <= k.batch_end) IS NOT TRUE THEN 4
+               CASE WHEN p.id IS NULL THEN queen.outcome_not_owned()
+                    WHEN k.committed IS NULL THEN queen.outcome_no_cursor()
+                    WHEN p.unordered AND k.batch_end IS NULL THEN queen.outcome_unordered()
+                    WHEN g.named AND (k.live AND k.worker_id = g.lease) IS NOT TRUE THEN queen.outcome_stale_lease()
+                    WHEN g.low IS NOT NULL AND (g.named AND g.low > k.committed AND g.high <= k.batch_end) IS NOT TRUE
+                        THEN queen.outcome_resolve_ids()
                     WHEN g.low IS NULL AND coalesce(k.batch_end, p.last_offset)
                                          - greatest(CASE WHEN k.conflated THEN k.batch_end - 1 ELSE k.committed END,
-                                                    p.txns_start - 1) > p_width THEN 5
-                    ELSE 0 END AS outcome
+                                                    p.txns_start - 1) > p_width THEN queen.outcome_wide_search()
+                    ELSE queen.outcome_decided() END AS outcome
           FROM unnest(p_tenant, p_partition, p_group, p_named, p_lease, p_low, p_high, p_done, p_sig, p_kind,
                       p_first, p_last, p_frame)
                WITH ORDINALITY AS g(tenant, uid, grp, named, lease, low, high, done, sig, kind, first, last, frame, n)
           LEFT JOIN LATERAL (
                 SELECT p.id, p.name, p.last_offset, p.txns_start, p.queue_id, q.name AS queue, q.retry_limit, q.unordered,
-                       q.dead_letter_queue OR q.dlq_after_max_retries AS files, q.retry_backoff_ms, q.retry_backoff_max_ms
+                       q.dead_letter_queue OR q.dlq_after_max_retries AS has_dlq, q.retry_backoff_ms, q.retry_backoff_max_ms
                   FROM queen.log_partitions p
                   JOIN queen.queues q ON q.id = p.queue_id
                  WHERE p.uid = g.uid AND q.tenant_id = g.tenant LIMIT 1) p ON true
@@ -84,41 +81,45 @@ BEGIN
                        k.lease_conflated AND k.batch_end IS NOT NULL AS conflated
                   FROM queen.log_consumers k
                  WHERE k.partition_id = p.id AND k.consumer_group = g.grp LIMIT 1) k ON true
-    ), heard AS (
-        -- The highest completion and the lowest signal; of signals at one offset the strongest counts.
+    ), summarized AS (
+        -- The highest completion and the lowest signal; of signals at one offset the strongest counts. To find both with one
+        -- min(), signal packs the offset above two bits that hold the inverted status.
         SELECT r.*,
                CASE WHEN r.low IS NULL THEN i.done ELSE r.done END AS top,
                CASE WHEN r.low IS NULL THEN i.signal / 4 ELSE r.sig END AS at,
-               CASE WHEN r.low IS NULL THEN 3 - i.signal % 4 ELSE r.kind END AS how
-          FROM asked r
+               CASE WHEN r.low IS NULL THEN 3 - i.signal % 4 ELSE r.kind END AS status
+          FROM checked r
           LEFT JOIN LATERAL (
-                SELECT max(i.at) FILTER (WHERE i.status = 0) AS done,
-                       min(i.at * 4 + 3 - i.status) FILTER (WHERE i.status > 0) AS signal
+                SELECT max(i.at) FILTER (WHERE i.status = queen.status_completed()) AS done,
+                       min(i.at * 4 + 3 - i.status) FILTER (WHERE i.status > queen.status_completed()) AS signal
                   FROM unnest(v_offset[r.first:r.last], p_status[r.first:r.last]) AS i(at, status)
-                 WHERE r.low IS NULL AND r.outcome = 0 AND i.at >= 0) i ON true
+                 WHERE r.low IS NULL AND r.outcome = queen.outcome_decided() AND i.at >= 0) i ON true
     ), counted AS (
         -- The failure count belongs to one message: it restarts when the cursor moves or another message fails.
         SELECT h.*, CASE WHEN h.prefix > h.committed OR h.retry_offset <> h.at THEN 0 ELSE h.batch_retry_count END AS failures
           FROM (SELECT h.*, greatest(h.committed, CASE WHEN h.top >= h.at THEN h.at - 1 ELSE h.top END) AS prefix
-                  FROM heard h) h
-    ), judged AS (
+                  FROM summarized h) h
+    ), classified AS (
         -- A signal acts only on a batch that is out; the clamp below it holds always.
         SELECT h.*,
-               CASE WHEN h.outcome <> 0 OR h.at IS NULL OR h.batch_end IS NULL THEN 0
-                    WHEN h.how = 1 THEN 1
-                    WHEN h.how = 2 AND h.failures < h.retry_limit THEN 2
-                    WHEN h.how = 2 AND NOT h.files THEN 4
-                    ELSE 3 END AS act
+               CASE WHEN h.outcome <> queen.outcome_decided() OR h.at IS NULL OR h.batch_end IS NULL THEN queen.act_none()
+                    WHEN h.status = queen.status_retry() THEN queen.act_release()
+                    WHEN h.status = queen.status_failed() AND h.failures < h.retry_limit THEN queen.act_count_failure()
+                    WHEN h.status = queen.status_failed() AND NOT h.has_dlq THEN queen.act_drop()
+                    ELSE queen.act_dead_letter() END AS act
           FROM counted h
     ), decided AS MATERIALIZED (
         SELECT j.*,
-               CASE WHEN j.act = 3 AND (j.frame > 0 AND f_offset[j.frame] = j.at) IS NOT TRUE THEN 6 ELSE j.outcome END AS verdict,
-               CASE WHEN j.act >= 3 THEN j.at ELSE j.prefix END AS target,
-               j.act > 0 OR (j.batch_end IS NOT NULL AND j.prefix >= j.batch_end) AS ends,
-               j.act >= 3 OR (j.act = 0 AND j.batch_end IS NOT NULL AND j.prefix >= j.batch_end) AS resets,
-               CASE WHEN j.act IN (1, 2) THEN nullif(coalesce(p_delay_ms[j.n], CASE WHEN j.act = 2 AND j.retry_backoff_ms > 0
-                    THEN queen.retry_backoff_ms(j.retry_backoff_ms, j.retry_backoff_max_ms, j.failures) END), 0) END AS wait_ms
-          FROM judged j
+               CASE WHEN j.act = queen.act_dead_letter() AND (j.frame > 0 AND f_offset[j.frame] = j.at) IS NOT TRUE
+                    THEN queen.outcome_load_dead_letter() ELSE j.outcome END AS verdict,
+               CASE WHEN j.act >= queen.act_dead_letter() THEN j.at ELSE j.prefix END AS target,
+               j.act > queen.act_none() OR (j.batch_end IS NOT NULL AND j.prefix >= j.batch_end) AS ends,
+               j.act >= queen.act_dead_letter()
+                   OR (j.act = queen.act_none() AND j.batch_end IS NOT NULL AND j.prefix >= j.batch_end) AS resets,
+               CASE WHEN j.act IN (queen.act_release(), queen.act_count_failure())
+                    THEN nullif(coalesce(p_delay_ms[j.n], CASE WHEN j.act = queen.act_count_failure() AND j.retry_backoff_ms > 0
+                        THEN queen.retry_backoff_ms(j.retry_backoff_ms, j.retry_backoff_max_ms, j.failures) END), 0) END AS wait_ms
+          FROM classified j
     ), moved AS (
         UPDATE queen.log_consumers k
            SET committed = d.target,
@@ -126,21 +127,23 @@ BEGIN
                worker_id = CASE WHEN NOT d.ends THEN k.worker_id END,
                lease_expires_at = CASE WHEN NOT d.ends THEN k.lease_expires_at END,
                lease_acquired_at = CASE WHEN NOT d.ends THEN k.lease_acquired_at END,
-               batch_retry_count = CASE WHEN d.act = 2 THEN d.failures + 1 WHEN d.target > d.committed THEN 0
+               batch_retry_count = CASE WHEN d.act = queen.act_count_failure() THEN d.failures + 1
+                                        WHEN d.target > d.committed THEN 0
                                         ELSE k.batch_retry_count END,
-               retry_offset = CASE WHEN d.act = 2 THEN d.at ELSE k.retry_offset END,
-               last_error = CASE WHEN d.act = 2 THEN nullif(f_error[CASE WHEN d.frame >= 0 THEN NULL WHEN d.low IS NOT NULL THEN -d.frame
+               retry_offset = CASE WHEN d.act = queen.act_count_failure() THEN d.at ELSE k.retry_offset END,
+               last_error = CASE WHEN d.act = queen.act_count_failure()
+                                 THEN nullif(f_error[CASE WHEN d.frame >= 0 THEN NULL WHEN d.low IS NOT NULL THEN -d.frame
                                      ELSE array_position(v_offset[d.first:d.last], d.at) - d.frame - 1 END], '')
                                  WHEN d.target = d.committed THEN k.last_error END,
                retry_at = v_now + d.wait_ms * interval '1 ms',
-               delivered_to = CASE WHEN d.act = 1 AND p_undelivered[d.n] THEN NULL ELSE k.delivered_to END,
+               delivered_to = CASE WHEN d.act = queen.act_release() AND p_undelivered[d.n] THEN NULL ELSE k.delivered_to END,
                -- What is left of a batch that stays out begins at its first uncommitted message.
                attempt_offset = CASE WHEN d.resets THEN NULL
                                      WHEN NOT d.ends AND k.batch_end IS NOT NULL THEN d.target + 1
                                      ELSE k.attempt_offset END,
                total_consumed = k.total_consumed + d.target - d.committed
           FROM decided d
-         WHERE d.verdict = 0 AND (d.ends OR d.target > d.committed)
+         WHERE d.verdict = queen.outcome_decided() AND (d.ends OR d.target > d.committed)
            AND k.partition_id = d.id AND k.consumer_group = d.grp
     ), filed AS (
         INSERT INTO queen.log_dlq (id, tenant_id, queue, partition_id, partition_name, consumer_group, offset_,
@@ -149,19 +152,21 @@ BEGIN
                f_message[d.frame], f_txn[d.frame], f_payload[d.frame], f_error[d.frame], d.failures,
                f_created[d.frame], v_now
           FROM decided d
-         WHERE d.verdict = 0 AND d.act = 3
+         WHERE d.verdict = queen.outcome_decided() AND d.act = queen.act_dead_letter()
     )
     SELECT d.n, d.verdict, d.id, d.queue_id, d.queue, d.committed,
-           CASE WHEN d.verdict = 0 THEN d.target ELSE d.committed END,
+           CASE WHEN d.verdict = queen.outcome_decided() THEN d.target ELSE d.committed END,
            d.last_offset, d.act, d.at,
-           d.verdict = 0 AND d.ends AND d.live IS TRUE,
-           CASE WHEN d.low IS NULL AND d.outcome = 0 THEN v_offset[d.first:d.last] END,
-           CASE WHEN d.conflated AND d.verdict = 0 AND d.target > d.committed THEN d.target - d.committed - 1 END,
-           CASE WHEN d.verdict = 0 THEN d.wait_ms END
+           d.verdict = queen.outcome_decided() AND d.ends AND d.live IS TRUE,
+           CASE WHEN d.low IS NULL AND d.outcome = queen.outcome_decided() THEN v_offset[d.first:d.last] END,
+           CASE WHEN d.conflated AND d.verdict = queen.outcome_decided() AND d.target > d.committed
+                THEN d.target - d.committed - 1 END,
+           CASE WHEN d.verdict = queen.outcome_decided() THEN d.wait_ms END
       FROM decided d
       -- A completion without a lease ends a wait early, which brokers learn from the change feed.
       LEFT JOIN LATERAL (
-            SELECT queen.mark_move(d.tenant, d.queue, d.grp) WHERE d.waiting AND d.verdict = 0 AND d.target > d.committed) m ON true
+            SELECT queen.mark_move(d.tenant, d.queue, d.grp)
+             WHERE d.waiting AND d.verdict = queen.outcome_decided() AND d.target > d.committed) m ON true
      ORDER BY d.n;
 END $$;
 
@@ -183,10 +188,9 @@ AS $$
         p_last, p_hash, p_status, p_width, p_frame, f_offset, f_id, f_message, f_txn, f_payload, f_error, f_created, NULL, NULL)
 $$;
 
--- resolve_hashes finds the messages of hashed groups: for each item the lowest offset in the group's span, -1 when the
--- span does not hold it. The span is what is out, (committed, batch_end], of a conflated lease its last message alone,
--- or all behind the cursor when nothing is; a
--- group whose span is wider than p_width is not looked at. It costs the width of the span, not the history.
+-- resolve_hashes returns for each item of the hashed groups the lowest offset with its hash in the group's search range, or -1.
+-- The range is the leased batch, (committed, batch_end]. For a conflated lease it is the last message of the batch, and without
+-- a batch it is everything after the cursor. A range wider than p_width is not searched. The cost does not grow with history.
 CREATE OR REPLACE FUNCTION queen.resolve_hashes(
     p_tenant uuid[], p_partition uuid[], p_group text[], p_first integer[], p_last integer[], p_hash bytea[], p_width bigint)
 RETURNS bigint[]
@@ -206,7 +210,7 @@ BEGIN
          CROSS JOIN LATERAL unnest(p_hash[g.first:g.last]) WITH ORDINALITY AS h(hash, k)
          CROSS JOIN LATERAL (SELECT h.hash, g.first + h.k - 1 AS n) i
          WHERE g.first IS NOT NULL
-    ), span AS (
+    ), search_range AS (
         SELECT g.n, k.id, k.low, k.high
           FROM unnest(p_tenant, p_partition, p_group, p_first) WITH ORDINALITY AS g(tenant, uid, grp, first, n)
          CROSS JOIN LATERAL (
@@ -220,7 +224,7 @@ BEGIN
          WHERE g.first IS NOT NULL AND k.high - k.low < p_width
     ), found AS (
         SELECT s.n, t.base_offset + x AS at, substring(t.hashes FROM x::integer * 16 + 1 FOR 16) AS hash, s.low, s.high
-          FROM span s
+          FROM search_range s
          CROSS JOIN LATERAL (
                 -- The concatenation reads a long value out of its side table once, not once per message.
                 SELECT t.base_offset, t.end_offset, t.hashes || ''::bytea AS hashes

@@ -27,8 +27,7 @@
 -- that moved between the snapshot and the lock fails the re-check of `locked` and is left alone; the caller asks again.
 --
 -- Rows: first one per candidate with what the snapshot says, then one per delivered segment of what was taken; a
--- candidate of the second kind is taken whatever its first row says. states: 1 nothing, 2 leased, 3 not looked at,
--- 4 no such partition, 5 no cursor, 6 chosen, 7 over p_memory.
+-- candidate of the second kind is taken whatever its first row says. 00_constants.sql names the states.
 --
 -- Plans: every lookup is by key whatever the statistics say, so the plan is generic, and the ways by which a cached
 -- plan of an empty table could read a grown one whole are closed.
@@ -71,12 +70,12 @@ BEGIN
                           OR p.last_offset - greatest(k.committed, p.log_start - 1) < p_window_full[c.pos])
                     THEN p_window_ms[c.pos] * interval '1 ms' END AS gather,
                CASE WHEN p_delay_ms[c.pos] > 0 THEN p_delay_ms[c.pos] * interval '1 ms' END AS delay,
-               CASE WHEN p.uid IS NULL THEN 4
-                    WHEN k.committed IS NULL THEN 5
-                    WHEN p.paused THEN 1
-                    WHEN k.lease_expires_at > v_now THEN 2
-                    WHEN p.last_offset <= k.committed THEN 1
-                    ELSE 6 END AS state
+               CASE WHEN p.uid IS NULL THEN queen.state_missing()
+                    WHEN k.committed IS NULL THEN queen.state_unseeded()
+                    WHEN p.paused THEN queen.state_empty()
+                    WHEN k.lease_expires_at > v_now THEN queen.state_leased()
+                    WHEN p.last_offset <= k.committed THEN queen.state_empty()
+                    ELSE queen.state_chosen() END AS state
           FROM unnest(p_wish, p_candidate) WITH ORDINALITY AS c(wish, id, pos)
           LEFT JOIN LATERAL (
                 -- Outside this LIMIT, the planner would copy the lookup of the pause to every use of state.
@@ -111,12 +110,12 @@ BEGIN
           LEFT JOIN LATERAL (
                 SELECT * FROM (
                     SELECT g.base_offset, g.end_offset, g.created_at FROM queen.log_segments g
-                     WHERE s.state = 6 AND g.partition_id = s.id AND g.base_offset <= s.want
+                     WHERE s.state = queen.state_chosen() AND g.partition_id = s.id AND g.base_offset <= s.want
                      ORDER BY g.base_offset DESC LIMIT 1) g
                  WHERE g.end_offset >= s.want) h ON true
           LEFT JOIN LATERAL (
                 SELECT g.base_offset, g.end_offset, g.created_at FROM queen.log_segments g
-                 WHERE s.state = 6 AND h.base_offset IS NULL AND g.partition_id = s.id AND g.base_offset > s.want
+                 WHERE s.state = queen.state_chosen() AND h.base_offset IS NULL AND g.partition_id = s.id AND g.base_offset > s.want
                  ORDER BY g.base_offset LIMIT 1) f ON true
     ), gated AS (
         -- sure is the number of messages this candidate is certain to yield: exact without a delay, else its first
@@ -124,8 +123,8 @@ BEGIN
         --
         -- A window gathers for so long from the oldest message that waits: counted from the newest one, a partition that
         -- is written without pause would never deliver. One in which enough has gathered has none.
-        SELECT h.*, h.state = 6 AND h.head IS NULL AS hollow,
-               h.state = 6 AND h.head IS NOT NULL AND (h.delay IS NULL OR h.head_at + h.delay <= v_now)
+        SELECT h.*, h.state = queen.state_chosen() AND h.head IS NULL AS hollow,
+               h.state = queen.state_chosen() AND h.head IS NOT NULL AND (h.delay IS NULL OR h.head_at + h.delay <= v_now)
                    AND (h.gather IS NULL OR h.head_at + h.gather <= v_now) AND (h.retry_at > v_now) IS NOT TRUE AS open,
                greatest(h.head_at + greatest(h.delay, h.gather), h.retry_at) AS ripe_at,
                -- One expiry may be a restart. Isolation begins after two, or sooner if the limit leaves no more room.
@@ -167,7 +166,7 @@ BEGIN
         -- delivery begins, and its segment.
         SELECT c.*, c.chosen AND sum(c.retained_bytes) FILTER (WHERE c.chosen) OVER pop > p_bytes[c.wish] AS heavy,
                sum(c.retained_bytes) FILTER (WHERE c.chosen) OVER pop > nullif(p_memory[c.wish], 0) AS may_overflow,
-               bool_or(c.state = 5 AND c.last_offset >= c.want) OVER pop
+               bool_or(c.state = queen.state_unseeded() AND c.last_offset >= c.want) OVER pop
                    AND sum(CASE WHEN c.conflate THEN 1 ELSE c.through - c.start + 1 END) FILTER (WHERE c.chosen) OVER pop < c.budget
                    AND (p_partitions[c.wish] <= 0 OR count(*) FILTER (WHERE c.chosen) OVER pop < p_partitions[c.wish]) AS seed_first,
                CASE WHEN c.conflate THEN c.through ELSE c.start END AS first,
@@ -259,18 +258,19 @@ BEGIN
          WHERE k.partition_id = l.id AND k.consumer_group = l.grp
         RETURNING l.*, 1 + coalesce(queen.count_deliveries(l.history, l.first, false), 0)::integer AS attempt, k.lease_expires_at
     )
-    SELECT c.pos, CASE WHEN c.chosen THEN 6
-                       WHEN c.wanted THEN 7
-                       WHEN c.state <> 6 THEN c.state
-                       WHEN c.open THEN 3
-                       ELSE 1 END,
+    SELECT c.pos, CASE WHEN c.chosen THEN queen.state_chosen()
+                       WHEN c.wanted THEN queen.state_too_large()
+                       WHEN c.state <> queen.state_chosen() THEN c.state
+                       WHEN c.open THEN queen.state_skipped()
+                       ELSE queen.state_empty() END,
            c.uid, NULL::text, c.committed, NULL::bigint, NULL::integer,
-           CASE WHEN c.state = 2 THEN c.lease_expires_at WHEN c.chosen THEN v_now + interval '250 ms' END,
-           CASE WHEN c.state = 6 AND NOT c.open AND NOT c.hollow THEN c.ripe_at END,
+           CASE WHEN c.state = queen.state_leased() THEN c.lease_expires_at WHEN c.chosen THEN v_now + interval '250 ms' END,
+           CASE WHEN c.state = queen.state_chosen() AND NOT c.open AND NOT c.hollow THEN c.ripe_at END,
            c.last_offset, NULL::bigint, NULL::bigint, NULL::timestamptz, NULL::bytea, c.memory, NULL::bigint[], false
       FROM fitted c
     UNION ALL
-    SELECT m.pos, 0, m.uid, m.name, m.first - 1, m.through, m.attempt, m.lease_expires_at, NULL::timestamptz, m.last_offset,
+    SELECT m.pos, queen.state_took(), m.uid, m.name, m.first - 1, m.through, m.attempt, m.lease_expires_at,
+           NULL::timestamptz, m.last_offset,
            g.base_offset, g.end_offset, g.created_at, g.blob, m.first - m.start, m.history, m.exhausted
       FROM moved m
       CROSS JOIN LATERAL (

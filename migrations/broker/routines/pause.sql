@@ -1,6 +1,6 @@
--- Pausing a consumer group on a queue: docs/design/delivery.md. claim_ready, claim_bundle and claim_spans report the partitions
--- of a paused group as empty. They spell out the lookup with OFFSET 0, which keeps it on the key, because a function call would
--- cost several times as much.
+-- Pausing a consumer group on a queue. claim_bundle, claim_ready, lease_pushed, claim_spans and broker/store/pending.go each check
+-- for a pause: "When a partition may be leased" in docs/design/delivery.md. They spell out the lookup with OFFSET 0, which keeps
+-- it on the key, because a function call would cost several times as much.
 
 -- set_group_paused pauses or resumes a group, and returns since when it is paused. Repeating it changes nothing. outcome is
 -- 'done', or why not: 'no queue', 'no group', 'kafka' (it has Kafka members) or 'unregistered' (its cursors come from Kafka

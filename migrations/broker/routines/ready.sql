@@ -176,7 +176,8 @@ BEGIN
      -- The clock is read again when a row had to be waited for and has changed.
      WHERE k.ctid = g.ctid AND k.worker_id = p_lease[g.n] AND k.lease_expires_at > clock_timestamp()
        AND k.committed = g.before AND k.committed < p_low[g.n] AND k.batch_end >= g.done
-    RETURNING g.n, 0, k.partition_id, g.queue_id, g.queue, g.before, k.committed, g.last_offset, 0, NULL::bigint,
+    RETURNING g.n, queen.outcome_decided(), k.partition_id, g.queue_id, g.queue, g.before, k.committed, g.last_offset,
+              queen.act_none(), NULL::bigint,
               k.batch_end IS NULL, NULL::bigint[], CASE WHEN k.lease_conflated THEN k.committed - g.before - 1 END;
 END $$;
 

@@ -5,9 +5,8 @@
 -- p_only lists the groups to decide; NULL is all. A group that names no lease is looked up in the live spans of the leases
 -- p_among or, if that is NULL, in all spans with a lease.
 --
--- Outcomes are those of ack_bundle, except that 8 replaces 0, and 9 refuses a group with failures in several spans. With
--- outcome 8, skipped counts the finished messages, and wait_ms is not NULL if a pop may now get, after that wait, what it
--- could not get before. before and committed are both the cursor before the call.
+-- A decided group has outcome_decided_spans (00_constants.sql). Then skipped counts the finished messages, and wait_ms is not NULL
+-- if a pop may now get, after that wait, what it could not get before. before and committed are both the cursor before the call.
 CREATE OR REPLACE FUNCTION queen.ack_spans(
     p_tenant uuid[], p_partition uuid[], p_group text[], p_named boolean[], p_lease uuid[],
     p_low bigint[], p_high bigint[], p_done bigint[], p_sig bigint[], p_kind integer[],
@@ -49,7 +48,7 @@ BEGIN
                  WHERE p_only IS NULL OR g.n = ANY (p_only) GROUP BY 1, 2, 3) g
           LEFT JOIN LATERAL (
                 SELECT p.id, p.name, p.last_offset, p.queue_id, q.name AS queue, q.retry_limit, q.retry_backoff_ms,
-                       q.retry_backoff_max_ms, q.dead_letter_queue OR q.dlq_after_max_retries AS files, nullif(q.max_leases, 0) AS max_leases
+                       q.retry_backoff_max_ms, q.dead_letter_queue OR q.dlq_after_max_retries AS has_dlq, nullif(q.max_leases, 0) AS max_leases
                   FROM (SELECT * FROM queen.log_partitions p WHERE p.uid BETWEEN g.uid AND g.uid ORDER BY p.uid DESC LIMIT 1) p
                  CROSS JOIN LATERAL queen.queue_row(p.queue_id) q
                  WHERE q.tenant_id = g.tenant) p ON true
@@ -63,11 +62,12 @@ BEGIN
         before := k.committed; committed := k.committed;
 
         FOREACH i IN ARRAY w.groups LOOP
-            ordinal := i; outcome := 8; act := 0; signal := NULL; released := false; offsets := NULL; skipped := 0; wait_ms := NULL;
+            ordinal := i; outcome := queen.outcome_decided_spans(); act := queen.act_none();
+            signal := NULL; released := false; offsets := NULL; skipped := 0; wait_ms := NULL;
             <<decision>>
             BEGIN
                 IF k.partition_id IS NULL THEN
-                    outcome := CASE WHEN w.id IS NULL THEN 1 ELSE 2 END;
+                    outcome := CASE WHEN w.id IS NULL THEN queen.outcome_not_owned() ELSE queen.outcome_no_cursor() END;
                     EXIT decision;
                 END IF;
 
@@ -87,13 +87,13 @@ BEGIN
                 IF p_named[i] OR p_among IS NOT NULL THEN
                     v_spans := ARRAY(SELECT x FROM queen.spans_of_leases(CASE WHEN p_named[i] THEN ARRAY[p_lease[i]] ELSE p_among END) x
                                       WHERE x.partition_id = w.id AND x.consumer_group = w.grp AND x.due > v_now);
-                    outcome := CASE WHEN cardinality(v_spans) = 0 THEN 3 ELSE 8 END;
+                    outcome := CASE WHEN cardinality(v_spans) = 0 THEN queen.outcome_stale_lease() ELSE queen.outcome_decided_spans() END;
                 ELSIF k.leases::bigint * 256 > p_width THEN -- searching a span costs as much as many hashes
-                    outcome := 5;
+                    outcome := queen.outcome_wide_search();
                 ELSE
                     v_spans := ARRAY(SELECT x FROM queen.leased_spans(w.id, w.grp, k.next_expiry) x);
                 END IF;
-                EXIT decision WHEN outcome <> 8;
+                EXIT decision WHEN outcome <> queen.outcome_decided_spans();
 
                 IF p_low[i] IS NULL THEN
                     v_status := p_status[p_first[i]:p_last[i]];
@@ -101,18 +101,18 @@ BEGIN
                     offsets := v_at;
                 ELSIF p_low[i] < (v_spans[1]).leased_from OR p_high[i] > (v_spans[1]).last_offset OR p_sig[i] < (v_spans[1]).first_offset
                    OR p_done[i] > p_sig[i] THEN -- only the items say which messages between those two have failed too
-                    outcome := 4;
+                    outcome := queen.outcome_resolve_ids();
                     EXIT decision;
                 ELSE
-                    v_status := ARRAY[0, p_kind[i]];
+                    v_status := ARRAY[queen.status_completed(), p_kind[i]];
                     v_at := ARRAY[p_done[i], p_sig[i]];
                 END IF;
 
-                -- The span with a signal comes first, since it alone can refuse the group. Of signals at one offset the strongest counts.
+                -- The span with a signal comes first, since it alone can refuse the group. signal is packed as in ack_bundle.
                 FOR d IN
-                    SELECT v_spans[x.n] AS span, x.top, x.signal / 4 AS at, 3 - x.signal % 4 AS how, count(x.signal) OVER () AS signals
-                      FROM (SELECT x.ordinality AS n, max(a.at) FILTER (WHERE a.status = 0) AS top,
-                                   min(a.at * 4 + 3 - a.status) FILTER (WHERE a.status > 0) AS signal
+                    SELECT v_spans[x.n] AS span, x.top, x.signal / 4 AS at, 3 - x.signal % 4 AS status, count(x.signal) OVER () AS signals
+                      FROM (SELECT x.ordinality AS n, max(a.at) FILTER (WHERE a.status = queen.status_completed()) AS top,
+                                   min(a.at * 4 + 3 - a.status) FILTER (WHERE a.status > queen.status_completed()) AS signal
                               FROM unnest(v_spans) WITH ORDINALITY x
                               JOIN unnest(v_at, v_status) AS a (at, status) ON a.at BETWEEN x.first_offset AND x.last_offset
                              GROUP BY 1) x
@@ -129,11 +129,15 @@ BEGIN
                         END IF;
                     ELSE
                         signal := d.at;
-                        act := CASE WHEN d.how = 1 THEN 1 WHEN d.how = 2 AND s.failures < w.retry_limit THEN 2
-                                    WHEN d.how = 2 AND NOT w.files THEN 4 ELSE 3 END;
-                        outcome := CASE WHEN d.signals > 1 THEN 9
-                                        WHEN act = 3 AND (p_frame[i] > 0 AND f_offset[p_frame[i]] = d.at) IS NOT TRUE THEN 6 ELSE 8 END;
-                        EXIT decision WHEN outcome <> 8;
+                        act := CASE WHEN d.status = queen.status_retry() THEN queen.act_release()
+                                    WHEN d.status = queen.status_failed() AND s.failures < w.retry_limit THEN queen.act_count_failure()
+                                    WHEN d.status = queen.status_failed() AND NOT w.has_dlq THEN queen.act_drop()
+                                    ELSE queen.act_dead_letter() END;
+                        outcome := CASE WHEN d.signals > 1 THEN queen.outcome_needs_lease()
+                                        WHEN act = queen.act_dead_letter() AND (p_frame[i] > 0 AND f_offset[p_frame[i]] = d.at) IS NOT TRUE
+                                            THEN queen.outcome_load_dead_letter()
+                                        ELSE queen.outcome_decided_spans() END;
+                        EXIT decision WHEN outcome <> queen.outcome_decided_spans();
                     END IF;
 
                     DELETE FROM queen.log_spans x WHERE x.partition_id = w.id AND x.consumer_group = w.grp AND x.last_offset = s.last_offset;
@@ -141,29 +145,29 @@ BEGIN
                     k.leases := k.leases - 1;
                     CONTINUE WHEN d.at IS NULL;
 
-                    IF act = 3 THEN
+                    IF act = queen.act_dead_letter() THEN
                         INSERT INTO queen.log_dlq (id, tenant_id, queue, partition_id, partition_name, consumer_group, offset_,
                                                    message_id, transaction_id, payload, error, retry_count, created_at, failed_at)
                         VALUES (f_id[p_frame[i]], w.tenant, w.queue, w.id, w.name, w.grp, d.at, f_message[p_frame[i]], f_txn[p_frame[i]],
                                 f_payload[p_frame[i]], f_error[p_frame[i]], s.failures, f_created[p_frame[i]], v_now);
                     END IF;
-                    v_delay := coalesce(p_delay_ms[i], CASE WHEN act = 2 AND w.retry_backoff_ms > 0
+                    v_delay := coalesce(p_delay_ms[i], CASE WHEN act = queen.act_count_failure() AND w.retry_backoff_ms > 0
                         THEN queen.retry_backoff_ms(w.retry_backoff_ms, w.retry_backoff_max_ms, s.failures) END, 0);
                     WITH kept AS (
                         INSERT INTO queen.log_spans (partition_id, consumer_group, first_offset, last_offset, leased_from, due,
                                                      deliveries, expiries, failures, last_error)
                         SELECT w.id, w.grp, r.first, r.last, s.leased_from,
                                v_now + CASE WHEN r.own OR p_undelivered[i] THEN v_delay ELSE 0 END * interval '1 ms',
-                               s.deliveries - ((act = 1 AND p_undelivered[i]) IS TRUE)::integer, s.expiries,
-                               s.failures + (r.own AND act = 2)::integer,
-                               CASE WHEN r.own AND act = 2 THEN nullif(queen.cut_text(f_error[
+                               s.deliveries - ((act = queen.act_release() AND p_undelivered[i]) IS TRUE)::integer, s.expiries,
+                               s.failures + (r.own AND act = queen.act_count_failure())::integer,
+                               CASE WHEN r.own AND act = queen.act_count_failure() THEN nullif(queen.cut_text(f_error[
                                         CASE WHEN p_frame[i] >= 0 THEN NULL WHEN p_low[i] IS NOT NULL THEN -p_frame[i]
                                              ELSE array_position(v_at, d.at) - p_frame[i] - 1 END], 256), '')
                                     ELSE s.last_error END
                           FROM (VALUES (v_keep, d.at - 1, false), (d.at, d.at, true), (greatest(d.at, d.top) + 1, s.last_offset, false)
                                 UNION SELECT a.at, a.at, false FROM unnest(v_at, v_status) AS a (at, status)
-                                       WHERE a.status > 0 AND a.at > d.at AND a.at <= d.top) AS r (first, last, own)
-                         WHERE r.first <= r.last AND NOT (r.own AND act >= 3)
+                                       WHERE a.status > queen.status_completed() AND a.at > d.at AND a.at <= d.top) AS r (first, last, own)
+                         WHERE r.first <= r.last AND NOT (r.own AND act >= queen.act_dead_letter())
                         RETURNING due, last_offset - first_offset + 1 AS messages)
                     SELECT min(x.due), s.last_offset - s.first_offset + 1 - coalesce(sum(x.messages), 0) INTO s.due, skipped FROM kept x;
                     k.next_retry := least(k.next_retry, s.due);
@@ -171,7 +175,7 @@ BEGIN
                 END LOOP;
             END decision;
 
-            IF outcome = 8 AND (skipped > 0 OR released) THEN
+            IF outcome = queen.outcome_decided_spans() AND (skipped > 0 OR released) THEN
                 k.unfinished := k.unfinished - skipped;
                 k.total_consumed := k.total_consumed + skipped;
                 IF v_full THEN
@@ -205,7 +209,7 @@ BEGIN
                              ORDER BY h.base_offset DESC LIMIT 1), s.leased_from)
                     OFFSET 0) t
              CROSS JOIN LATERAL generate_series(0, octet_length(t.hashes) / 16 - 1) AS x)
-        SELECT coalesce(min(f.at) FILTER (WHERE f.at >= f.first_offset), min(f.at) FILTER (WHERE i.status = 0), -1)
+        SELECT coalesce(min(f.at) FILTER (WHERE f.at >= f.first_offset), min(f.at) FILTER (WHERE i.status = queen.status_completed()), -1)
           FROM unnest(p_hash, p_status) WITH ORDINALITY AS i (hash, status, n) LEFT JOIN found f ON f.hash = i.hash
          GROUP BY i.n ORDER BY i.n);
 END $$;

@@ -5,13 +5,14 @@
 -- that has something, by partition id. p_queue, p_bytes, p_memory, p_auto and p_window_full are as in claim_bundle. The queue's
 -- options are read here, so that max_leases holds whatever a broker has cached.
 --
--- Rows, by state:
---   0  a segment of what the candidate took. Its blob is NULL if it begins at p_cached[i], or if it is the previous row's
---   2  an ordered lease or another session holds the cursor, until `until`
---   4  no such partition; 5 no cursor
---   7  the pop needs `amount` bytes, which is more than p_memory
---   8  after the other rows of a cursor, for its first candidate: what is left. About `amount` messages can be claimed now, and
---      more at `until`. `leased` says that the cursor has live leases. A paused group has nothing left
+-- Rows, by state (00_constants.sql):
+--   took       a segment of what the candidate took. Its blob is NULL if it begins at p_cached[i], or if it is the previous row's
+--   leased     an ordered lease or another session holds the cursor, until `until`
+--   missing    no such partition
+--   unseeded   no cursor
+--   too_large  the pop needs `amount` bytes, which is more than p_memory
+--   remainder  after the other rows of a cursor, for its first candidate: what is left. About `amount` messages can be claimed now,
+--              and more at `until`. `leased` says that the cursor has live leases. A paused group has nothing left
 -- A candidate whose pop was served from another cursor may have no row.
 --
 -- Acks hold a busy cursor most of the time, so this waits for cursors, in key order, but only briefly. After a lock timeout
@@ -76,16 +77,18 @@ BEGIN
           FROM (SELECT * FROM queen.log_partitions p WHERE p.id BETWEEN w.id AND w.id ORDER BY p.id DESC LIMIT 1) p
          CROSS JOIN LATERAL queen.queue_row(p.queue_id) q;
         uid := p.uid; name := p.name; last_offset := p.last_offset; blob := NULL;
-        state := CASE WHEN (p.unordered AND p_queue[i] IN (0, p.queue_id)) IS NOT TRUE THEN 4
-                      WHEN k.lease_expires_at > v_now THEN 2
-                      WHEN k.partition_id IS NULL THEN 5 END;
-        IF p.paused AND state IS DISTINCT FROM 4 THEN
-            candidate := w.candidates[1]; state := 8; amount := 0; max_batch := p.max_batch; leased := false; until := NULL;
+        state := CASE WHEN (p.unordered AND p_queue[i] IN (0, p.queue_id)) IS NOT TRUE THEN queen.state_missing()
+                      WHEN k.lease_expires_at > v_now THEN queen.state_leased()
+                      WHEN k.partition_id IS NULL THEN queen.state_unseeded() END;
+        IF p.paused AND state IS DISTINCT FROM queen.state_missing() THEN
+            candidate := w.candidates[1]; state := queen.state_remainder();
+            amount := 0; max_batch := p.max_batch; leased := false; until := NULL;
             RETURN NEXT;
             CONTINUE;
         ELSIF state IS NOT NULL THEN
-            IF state = 5 AND EXISTS (SELECT FROM queen.log_consumers c WHERE c.partition_id = w.id AND c.consumer_group = w.grp) THEN
-                state := 2;
+            IF state = queen.state_unseeded()
+               AND EXISTS (SELECT FROM queen.log_consumers c WHERE c.partition_id = w.id AND c.consumer_group = w.grp) THEN
+                state := queen.state_leased();
             END IF;
             until := coalesce(k.lease_expires_at, v_now + interval '250 ms');
             FOREACH candidate IN ARRAY w.candidates LOOP
@@ -190,7 +193,7 @@ BEGIN
             candidate := i;
             v_served[p_pop[i]] := true;
             IF v_memory > nullif(p_memory[i], 0) THEN
-                state := 7; amount := v_memory; blob := NULL;
+                state := queen.state_too_large(); amount := v_memory; blob := NULL;
                 RETURN NEXT;
                 CONTINUE;
             END IF;
@@ -220,7 +223,7 @@ BEGIN
                 k.lease_acquired_at := v_now;
             END IF;
 
-            state := 0; after := v_first - 1; through := v_last;
+            state := queen.state_took(); after := v_first - 1; through := v_last;
             base_offset := g.base_offset; end_offset := g.end_offset; created_at := g.created_at; blob := NULL;
             IF g.base_offset IS DISTINCT FROM p_cached[i] AND g.base_offset IS DISTINCT FROM v_sent THEN
                 blob := g.blob; v_sent := g.base_offset;
@@ -260,7 +263,7 @@ BEGIN
         IF k IS DISTINCT FROM v_before THEN
             PERFORM queen.store_span_cursor(k);
         END IF;
-        candidate := w.candidates[1]; state := 8; blob := NULL;
+        candidate := w.candidates[1]; state := queen.state_remainder(); blob := NULL;
         RETURN NEXT;
     END LOOP;
 END $$;

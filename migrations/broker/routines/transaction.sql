@@ -3,7 +3,7 @@
 --
 -- t_*: the segments, at most one per partition, ascending by partition: as in queen.push_bundle.
 -- p_*, f_*: the acknowledgements, at most one group per (partition, consumer group, lease): as in queen.ack_bundle and
--- queen.ack_spans. t_passed says of each of p_hash that the cursor is known to have passed its message, so that the span need not hold it.
+-- queen.ack_spans. t_passed says of each of p_hash that the cursor is known to have passed its message, so that the batch need not hold it.
 -- t_fenced: a lease was named somewhere. Then every group must be covered by one of t_leases that is live and the
 -- group's own: the one it names, else the one that holds it. And every one of t_leases must be live somewhere.
 --
@@ -50,10 +50,10 @@ BEGIN
         PERFORM 1 FROM queen.log_partitions p WHERE p.id = ANY (t_partitions) ORDER BY p.id FOR NO KEY UPDATE;
 
         SELECT count(p.id), array_agg(p.last_offset ORDER BY i.n),
-               array_agg(i.n::integer) FILTER (WHERE i.span > 0 AND p.last_offset > i.verified),
+               array_agg(i.n::integer) FILTER (WHERE i.dedup_window > 0 AND p.last_offset > i.verified),
                array_agg(i.n::integer) FILTER (WHERE p.encrypted AND i.sealed IS NOT TRUE)
         INTO v_found, v_lasts, v_probe, v_plain
-        FROM unnest(t_partitions, t_verified, t_windows, t_sealed) WITH ORDINALITY AS i (id, verified, span, sealed, n)
+        FROM unnest(t_partitions, t_verified, t_windows, t_sealed) WITH ORDINALITY AS i (id, verified, dedup_window, sealed, n)
         LEFT JOIN queen.log_partitions p ON p.id = i.id;
 
         IF v_found < cardinality(t_partitions) THEN
@@ -122,9 +122,10 @@ BEGIN
                         p_first, p_last, p_hash, p_status, p_width, p_frame, f_offset, f_id, f_message, f_txn, f_payload,
                         f_error, f_created, p_delay_ms, NULL))
                 SELECT a.*, i.missing
-                FROM (SELECT * FROM ordered o WHERE o.outcome <> 7
+                FROM (SELECT * FROM ordered o WHERE o.outcome <> queen.outcome_unordered()
                       UNION ALL
-                      SELECT s.* FROM (SELECT array_agg(o.ordinal) AS groups FROM ordered o WHERE o.outcome = 7 HAVING count(*) > 0) u,
+                      SELECT s.* FROM (SELECT array_agg(o.ordinal) AS groups FROM ordered o
+                                        WHERE o.outcome = queen.outcome_unordered() HAVING count(*) > 0) u,
                           queen.ack_spans(p_tenant, p_partition, p_group, p_named, p_lease, p_low, p_high, p_done, p_sig, p_kind,
                               p_first, p_last, p_hash, p_status, p_width, p_frame, f_offset, f_id, f_message, f_txn, f_payload,
                               f_error, f_created, p_delay_ms, NULL, u.groups, CASE WHEN t_fenced THEN t_leases END) s) a
@@ -138,7 +139,7 @@ BEGIN
                 last_offset := v_row.last_offset; act := v_row.act; signal := v_row.signal;
                 released := v_row.released; offsets := v_row.offsets; skipped := v_row.skipped; wait_ms := v_row.wait_ms;
                 RETURN NEXT;
-                IF v_row.outcome NOT IN (0, 8) OR v_row.missing THEN
+                IF v_row.outcome NOT IN (queen.outcome_decided(), queen.outcome_decided_spans()) OR v_row.missing THEN
                     v_found := v_found + 1;
                 END IF;
             END LOOP;

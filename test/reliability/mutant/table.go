@@ -129,7 +129,7 @@ var All = append([]Mutant{
 		"a lease that has ended may still acknowledge",
 		[]Edit{
 			{claimReady, "k.worker_id = p_lease[g.n] AND k.lease_expires_at > clock_timestamp()", "true"},
-			{ack, "WHEN g.named AND (k.live AND k.worker_id = g.lease) IS NOT TRUE THEN 3", ""},
+			{ack, "WHEN g.named AND (k.live AND k.worker_id = g.lease) IS NOT TRUE THEN queen.outcome_stale_lease()", ""},
 		},
 		test("./broker/store", "TestAnEndedLeaseCannotAcknowledge"),
 	},
@@ -140,7 +140,7 @@ var All = append([]Mutant{
 	},
 	{
 		"a dead letter is not filed",
-		edit(ack, "         WHERE d.verdict = 0 AND d.act = 3\n", "         WHERE false\n"),
+		edit(ack, "         WHERE d.verdict = queen.outcome_decided() AND d.act = queen.act_dead_letter()\n", "         WHERE false\n"),
 		test("./broker/store", "TestDeadLetterReason"),
 	},
 	{
