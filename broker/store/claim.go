@@ -15,7 +15,7 @@ var claimBundleCall = hotStatement("claim", `SELECT candidate, state, uid, name,
   last_offset, base_offset, end_offset, created_at, blob, skipped, history, exhausted
 FROM queen.claim_bundle($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17)`, true)
 
-// Columns and states of queen.claim_bundle.
+// Columns of queen.claim_bundle.
 const (
 	claimCandidate = iota
 	claimState
@@ -36,6 +36,7 @@ const (
 	claimExhausted
 )
 
+// States of a candidate, as described in routines/00_constants.sql.
 const (
 	stateTook = iota
 	stateEmpty
@@ -45,6 +46,7 @@ const (
 	stateUnseeded
 	stateChosen // chosen by the snapshot; without rows of stateTook the lock was lost
 	stateTooLarge
+	stateRemainder // only from queen.claim_spans
 )
 
 // claimRounds bounds how often one call asks again for a pop that got nothing: a first contact costs a second round,

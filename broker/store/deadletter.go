@@ -2,6 +2,7 @@ package store
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"strings"
 	"time"
@@ -9,6 +10,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/queengate/queengate/broker/segment"
+	"github.com/queengate/queengate/wire"
 )
 
 // openFrame returns frame i of a segment.
@@ -83,6 +85,51 @@ func (s *Store) frames(ctx context.Context, at []frameAddress) ([]*frame, error)
 		f.txn, f.payload, f.flaw = storable(stored.TransactionID), stored.Payload, ""
 	})
 	return out, err
+}
+
+// loadDeadLetters reads the message of each job in ackLoadDeadLetter, and readies the job for its next round. After an error the
+// jobs keep their state.
+func (s *Store) loadDeadLetters(ctx context.Context, b *ackBundle) error {
+	jobs := b.inState(ackLoadDeadLetter)
+	if len(jobs) == 0 {
+		return nil
+	}
+	at := make([]frameAddress, len(jobs))
+	for i, j := range jobs {
+		g := b.group(j)
+		at[i] = frameAddress{g.Tenant, g.Partition, j.summary.signal}
+	}
+	frames, err := s.frames(ctx, at)
+	if err != nil {
+		return err
+	}
+	for i, j := range jobs {
+		j.deadLetter, j.state = frames[i], j.needs.state()
+		b.setDeadLetterReason(j)
+	}
+	return nil
+}
+
+// setDeadLetterReason takes the reason of the item that decided, else the first given in the group. A message that
+// could not be read takes the transaction id that was sent.
+func (b *ackBundle) setDeadLetterReason(j *ackJob) {
+	var hit, first string
+	strongest := wire.AckCompleted
+	b.items(j, func(_, _ int, it *AckItem, at int64) {
+		if first == "" {
+			first = it.Reason
+		}
+		if at != j.summary.signal || it.Status == wire.AckCompleted {
+			return
+		}
+		if it.Status > strongest || (it.Status == strongest && hit == "") {
+			strongest, hit = it.Status, it.Reason
+		}
+		if j.deadLetter.txn == "" {
+			j.deadLetter.txn = storable(it.TransactionID)
+		}
+	})
+	j.deadLetter.reason = storable(cmp.Or(hit, first, reasonExhausted)) + j.deadLetter.flaw
 }
 
 // storable makes s a text that PostgreSQL takes: valid UTF-8 without NUL. What a client sent must not be able to fail

@@ -10,8 +10,8 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-// The common claim and the common acknowledgement have short routines of their own (routines/ready.sql). What those
-// leave undecided goes on to the general ones, so that only one place says what is wrong with a call.
+// The common claim has a short routine of its own (routines/ready.sql). What it leaves undecided goes on to the general one, so
+// that only one place says what is wrong with a call.
 
 var claimReadyCall = hotStatement("claim ready", `SELECT candidate, uid, name, after, through, attempt, until, last_offset,
   base_offset, end_offset, created_at, blob
@@ -107,45 +107,4 @@ func (b *claimBundle) readyCandidates(i int) int {
 		b.keys[key] = slot{i, j}
 	}
 	return n
-}
-
-var ackCompletedCall = hotStatement("ack completed", `SELECT ordinal, outcome, partition_id, queue_id, queue, before, committed,
-  last_offset, act, signal, released, offsets, skipped
-FROM queen.ack_completed($1, $2, $3, $4, $5, $6)`, true)
-
-// ackCompleted decides the jobs that only complete, under a lease they name, at offsets they know. The others, and
-// those whose lease is not what they think, stay as they were. took is as in ackAndClaim.
-func (s *Store) ackCompleted(ctx context.Context, b *ackBundle) (took bool, err error) {
-	jobs := make([]*ackJob, 0, len(b.jobs))
-	for i := range b.jobs {
-		j := &b.jobs[i]
-		g := &b.groups[j.members[0]]
-		key := ackKey{g.Partition, g.Group}
-		if _, earlier := b.used[key]; earlier || j.unordered {
-			continue // decided after the one before it, or by queen.ack_spans
-		}
-		b.used[key] = struct{}{}
-		if !j.hashed && j.readable && j.sig < 0 && j.top >= 0 {
-			jobs = append(jobs, j)
-		}
-	}
-	clear(b.used)
-	if len(jobs) == 0 {
-		return false, nil
-	}
-	conn, err := s.acquire(ctx, ackCompletedCall.op)
-	if err != nil {
-		return false, err
-	}
-	defer conn.Release()
-	c := newCall()
-	defer c.release()
-	n, group := len(jobs), func(i int) *AckGroup { return &b.groups[jobs[i].members[0]] }
-	c.uuids(n, func(i int) uuid.UUID { return group(i).Tenant })
-	c.uuids(n, func(i int) uuid.UUID { return group(i).Partition })
-	c.texts(n, func(i int) string { return group(i).Group })
-	c.uuids(n, func(i int) uuid.UUID { return jobs[i].lease })
-	c.int8s(n, func(i int) int64 { return jobs[i].low })
-	c.int8s(n, func(i int) int64 { return jobs[i].top })
-	return b.ackAndClaim(ctx, conn.Conn(), jobs, execution{ackCompletedCall, c, func(r [][]byte) { b.absorb(jobs[asInt8(r[ackOrdinal])-1], r) }})
 }

@@ -108,7 +108,7 @@ func (s *Store) Transact(ctx context.Context, t *Transaction) (TransactionVerdic
 	if x.refused() {
 		return x.verdict(TransactionRejected), nil
 	}
-	if err := s.foresee(ctx, x.bundle); err != nil {
+	if err := s.loadDeadLetters(ctx, x.bundle); err != nil {
 		return TransactionVerdict{}, untouched(err)
 	}
 	for range transactRounds {
@@ -182,27 +182,21 @@ func (x *transact) round(ctx context.Context) (status TransactionStatus, done bo
 	if x.stale >= 0 || x.refused() {
 		return TransactionRejected, true, nil
 	}
-	if err := x.lookBehind(ctx); err != nil {
+	if err := x.checkLateAcks(ctx); err != nil {
 		return 0, false, untouched(err)
 	}
 	if x.refused() {
 		return TransactionRejected, true, nil
 	}
-	var wanting []*ackJob
-	for i := range x.bundle.jobs {
-		if j := &x.bundle.jobs[i]; j.wants {
-			wanting = append(wanting, j)
-		}
-	}
-	if err := x.store.readFrames(ctx, x.bundle, wanting); err != nil {
+	if err := x.store.loadDeadLetters(ctx, x.bundle); err != nil {
 		return 0, false, untouched(err)
 	}
 	return 0, false, nil
 }
 
-// settle turns what was not found in a span into the answer for it: the cursor had passed it.
+// settle marks the unresolved items of a committed transaction as no-ops: the cursor had passed them.
 func (x *transact) settle() error {
-	for _, m := range x.bundle.missed {
+	for _, m := range x.bundle.unresolved {
 		if !x.passed[m.group][m.item] {
 			// The routine refuses what it cannot find.
 			e := wire.Wrap(wire.Internal, errors.New("transaction: committed with an unresolved acknowledgement"))
@@ -214,19 +208,14 @@ func (x *transact) settle() error {
 	return nil
 }
 
-// lookBehind sorts what the spans did not hold, without locks: a completion that the cursor has passed stays so, and
+// checkLateAcks looks up the unresolved items without locks: a completion that the cursor has passed stays so, and
 // everything else refuses the transaction.
-func (x *transact) lookBehind(ctx context.Context) error {
+func (x *transact) checkLateAcks(ctx context.Context) error {
 	b := x.bundle
-	for i := 0; i < len(b.missed); {
-		first := b.missed[i]
-		n := i
-		for n < len(b.missed) && b.missed[n].group == first.group {
-			n++
-		}
-		run := b.missed[i:n]
-		i = n
-		found, err := x.store.passed(ctx, b.verdicts[first.group].PartitionID, first.before, run, &b.groups[first.group])
+	for rest := b.unresolved; len(rest) > 0; {
+		var run []unresolvedItem
+		run, rest = cutGroup(rest)
+		found, err := x.store.passed(ctx, b, run)
 		if err != nil {
 			return err
 		}
@@ -250,11 +239,11 @@ func (x *transact) lookBehind(ctx context.Context) error {
 func (x *transact) ask(ctx context.Context) (applied bool, err error) {
 	width := int64(ackWidth)
 	for i := range x.bundle.jobs {
-		if x.bundle.jobs[i].alone {
-			width = ackWidthAlone
+		if x.bundle.jobs[i].needs.wide {
+			width = ackWidthUnlimited
 		}
 	}
-	if width == ackWidthAlone {
+	if width == ackWidthUnlimited {
 		if err := x.store.enterWide(ctx); err != nil {
 			return false, err
 		}
@@ -342,7 +331,7 @@ const (
 // reset forgets what an earlier attempt said.
 func (x *transact) reset() {
 	b := x.bundle
-	b.missed, x.stale = b.missed[:0], -1
+	b.unresolved, x.stale = b.unresolved[:0], -1
 	x.pushes = make([]PushVerdict, len(x.in.Pushes))
 	for i := range b.verdicts {
 		items := b.verdicts[i].Items
@@ -350,7 +339,7 @@ func (x *transact) reset() {
 		b.verdicts[i] = AckVerdict{Items: items}
 	}
 	for i := range b.jobs {
-		b.jobs[i].done = false
+		b.jobs[i].state = b.jobs[i].needs.state()
 	}
 }
 
@@ -366,7 +355,7 @@ func (x *transact) write(c *call, width int64) {
 	for i := range x.bundle.jobs {
 		j := &x.bundle.jobs[i]
 		jobs[i] = j
-		if j.hashed {
+		if j.needs.hashes {
 			x.bundle.items(j, func(group, item int, _ *AckItem, _ int64) { passed = append(passed, x.passed[group][item]) })
 		}
 	}
@@ -390,10 +379,10 @@ func (x *transact) absorb(r [][]byte) (applied bool) {
 		}
 	case kindAcks:
 		acks := r[transactAck:]
-		x.bundle.absorb(&x.bundle.jobs[asInt8(acks[ackOrdinal])-1], acks)
+		x.bundle.advance(&x.bundle.jobs[asInt8(acks[ackColOrdinal])-1], acks)
 	case kindLease:
 		if x.stale < 0 {
-			x.stale = int(asInt8(r[transactAck+ackOrdinal])) - 1
+			x.stale = int(asInt8(r[transactAck+ackColOrdinal])) - 1
 		}
 	case kindApplied:
 		return true

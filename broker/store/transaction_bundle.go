@@ -57,18 +57,17 @@ func (s *Store) TransactBundle(ctx context.Context, segs []Segment, groups []Ack
 	c.uuids(n, func(i int) uuid.UUID { return groups[i].Tenant })
 	c.uuids(n, func(i int) uuid.UUID { return groups[i].Partition })
 	c.texts(n, func(i int) string { return groups[i].Group })
-	c.nullableUUIDs(n, func(i int) (uuid.UUID, bool) { j := &jobs[i]; return j.lease, j.readable && !j.hashed && j.sig < 0 })
-	c.int8s(n, func(i int) int64 { return jobs[i].low })
-	c.int8s(n, func(i int) int64 { return jobs[i].top })
+	c.nullableUUIDs(n, func(i int) (uuid.UUID, bool) { return jobs[i].lease.UUID, jobs[i].completesKnownOffsets() })
+	c.int8s(n, func(i int) int64 { return jobs[i].summary.low })
+	c.int8s(n, func(i int) int64 { return jobs[i].summary.completed })
 
 	pushes := make([]PushVerdict, len(segs))
-	round, _ := acks.next()
-	_, err = acks.ackAndClaim(ctx, conn.Conn(), round, execution{transactBundleCall, c, func(r [][]byte) {
+	_, err = acks.ackAndClaim(ctx, conn.Conn(), acks.nextRound(), execution{transactBundleCall, c, func(r [][]byte) {
 		base, created, ack := r[0], r[1], r[2:]
-		if i := asInt8(ack[ackOrdinal]) - 1; base == nil {
-			acks.absorb(&jobs[i], ack)
+		if i := asInt8(ack[ackColOrdinal]) - 1; base == nil {
+			acks.advance(&jobs[i], ack)
 		} else {
-			pushes[order[i]] = PushVerdict{Status: PushStored, Base: asInt8(base), CreatedAt: asTime(created), LastOffset: asInt8(ack[ackLast]), Life: life}
+			pushes[order[i]] = PushVerdict{Status: PushStored, Base: asInt8(base), CreatedAt: asTime(created), LastOffset: asInt8(ack[ackColLast]), Life: life}
 		}
 	}})
 	if errors.Is(err, errClaimFailed) {
@@ -78,7 +77,7 @@ func (s *Store) TransactBundle(ctx context.Context, segs []Segment, groups []Ack
 	if err != nil {
 		return BundleVerdict{}, contended(err)
 	}
-	if refused := indexesWhere(jobs, func(j *ackJob) bool { return !j.done }); refused != nil {
+	if refused := indexesWhere(jobs, func(j *ackJob) bool { return j.state != ackDone }); refused != nil {
 		return BundleVerdict{RefusedAcks: refused}, nil
 	}
 	if refused := indexesWhere(pushes, func(v *PushVerdict) bool { return v.CreatedAt.IsZero() }); refused != nil {
@@ -89,8 +88,7 @@ func (s *Store) TransactBundle(ctx context.Context, segs []Segment, groups []Ack
 
 // onePerCursor reports whether every group is a job of its own and all fit in one round.
 func (b *ackBundle) onePerCursor() bool {
-	round, _ := b.next()
-	return len(round) == len(b.groups)
+	return len(b.nextRound()) == len(b.groups)
 }
 
 func indexesWhere[T any](all []T, match func(*T) bool) (indexes []int) {

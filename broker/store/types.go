@@ -218,10 +218,10 @@ type Claimed struct {
 	Status      ClaimStatus
 	UID         uuid.UUID
 	Name        string
-	After       int64 // ClaimTook: span (After, Through] is delivered; ClaimEmpty: the cursor
+	After       int64 // ClaimTook: the batch (After, Through] is delivered; ClaimEmpty: the cursor
 	Through     int64
 	Skipped     int64           // positions before After that are leased with it and stay untold: a conflating claim
-	Segments    []StoredSegment // cover the span; the first and last may reach beyond it
+	Segments    []StoredSegment // cover the batch; the first and last may reach beyond it
 	Attempt     int             // delivery attempt of the first message, from 1; AttemptAt has the others
 	Exhausted   bool            // the only message has used up MaxDeliveries: dead-letter it under the lease instead of delivering it
 	Expires     time.Time       // of our lease, database clock; zero under AutoAck when the cursor has moved
@@ -262,7 +262,7 @@ type AckItem struct {
 	Status wire.AckStatus
 	Reason string
 	// Offset is the message's offset when the broker knows it from the lease it granted, else -1: the routine then
-	// resolves Hash inside the leased span.
+	// resolves Hash inside the leased batch.
 	Offset int64
 	// TransactionID is the id as sent; a dead letter whose segment retention removed is filed under it. Optional.
 	TransactionID string

@@ -40,9 +40,6 @@ const (
 	spanBlob
 )
 
-// stateRemainder is the state that queen.claim_spans adds to those of queen.claim_bundle.
-const stateRemainder = 8
-
 // claimSpans serves the pops of unordered queues, and marks them as done for the ordered routines.
 func (s *Store) claimSpans(ctx context.Context, conn *pgx.Conn, b *claimBundle) error {
 	var slots []slot
@@ -173,21 +170,6 @@ func (r *spanRows) noteRemainder(cursor claimKey, row [][]byte) {
 			out.Status = ClaimEmpty
 		}
 	}
-}
-
-var ackSpansCall = hotStatement("ack spans", `SELECT ordinal, outcome, partition_id, queue_id, queue, before, committed, last_offset,
-  act, signal, released, offsets, skipped, wait_ms
-FROM queen.ack_spans($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18, $19, $20, $21, $22, $23,
-  $24, $25, NULL, NULL)`, true)
-
-// decideSpans is decide for a row of queen.ack_spans, whose column skipped counts the finished messages.
-func (b *ackBundle) decideSpans(j *ackJob, r [][]byte) {
-	b.decide(j, r)
-	for _, g := range j.members {
-		b.verdicts[g].Unordered = true
-	}
-	v := &b.verdicts[j.members[0]]
-	v.Advanced, v.Conflated, v.Freed = v.Conflated, 0, r[ackWait] != nil
 }
 
 // A broker records itself every minute.

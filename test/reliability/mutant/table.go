@@ -190,7 +190,7 @@ var All = append([]Mutant{
 	},
 	{
 		"an ack that lost its answer has failed",
-		edit("broker/store/ack.go", "			b.blame(round, err)\n", ""),
+		edit("broker/store/ack.go", "b.abandon(round, err)", "b.abandon(round, nil)"),
 		test("./broker", "TestLostAckResponseReportsUnknownOutcome"),
 	},
 	{
