@@ -172,6 +172,14 @@ rel: ## the reliability run: all workloads under injected faults (two minutes); 
 	@scripts/need.sh postgres
 	cd test/reliability && go run ./cmd/rel run $(ARGS)
 
+# W12 runs apart, so that its operations do not count towards the minimum that the other workloads must reach.
+rel-ci: ## the reliability runs of CI
+	@scripts/need.sh postgres redis haproxy
+	go build -o $(BIN) ./cmd/queengate
+	cd test/reliability && status=0 && for run in run "run -workloads W12 -nemeses N1,N3 -load 20s" "gate -part ci"; do \
+		go run ./cmd/rel $$run -binary "$(CURDIR)/$(BIN)" || status=1; \
+	done && exit $$status
+
 rel-gateway: ## the same for gateways: limits, tenant isolation and broker pools (five minutes); ARGS="-part ci" runs a subset
 	@scripts/need.sh postgres redis haproxy
 	cd test/reliability && go run ./cmd/rel gate $(ARGS)

@@ -63,4 +63,4 @@ for release in "${releases[@]}"; do
 	trees+=("$old")
 done
 
-QUEENGATE_TEST_RELEASES=$(IFS=:; echo "${trees[*]}") scripts/testenv.sh go test -tags compat -run '^TestRelease' ./test/e2e
+QUEENGATE_TEST_RELEASES=$(IFS=:; echo "${trees[*]}") scripts/gotest.sh compat -parallel 3

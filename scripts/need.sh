@@ -21,7 +21,7 @@ has() {
 		;;
 	redis) command -v redis-server >/dev/null ;;
 	rabbitmq) [ -x /usr/lib/rabbitmq/bin/rabbitmq-server ] ;;
-	curl | jq) command -v "$1" >/dev/null ;; # the lines to paste, which the tests paste too
+	curl | jq | openssl) command -v "$1" >/dev/null ;; # the lines to paste, which the tests paste too
 	nginx | haproxy | caddy) PATH=$PATH:/usr/sbin command -v "$1" >/dev/null ;; # what the bench measures the gateway beside
 	knot) PATH=$PATH:/usr/sbin command -v knotd >/dev/null ;; # the name server of the ACME tests
 	node) node_from 18018 ;;
@@ -32,6 +32,7 @@ has() {
 	pgbouncer) PATH=$PATH:/usr/sbin command -v pgbouncer >/dev/null ;;
 	kafka) command -v kcat >/dev/null && /usr/bin/python3 -c 'import confluent_kafka' 2>/dev/null ;; # librdkafka's clients
 	java) command -v javac >/dev/null && command -v mvn >/dev/null ;; # Kafka's official client
+	systemd) command -v systemd-analyze >/dev/null ;; # checks the units
 	promtool) command -v promtool >/dev/null ;; # evaluates the alert rules
 	nspawn) for p in systemd-nspawn debootstrap apt-ftparchive ip; do command -v $p >/dev/null || return 1; done ;; # make test/deploy
 	podman) for p in podman runc catatonit busybox iptables /usr/lib/podman/{netavark,aardvark-dns}; do command -v "$p" >/dev/null || return 1; done ;;
@@ -44,8 +45,8 @@ packages() {
 	postgres) echo "postgresql" ;;
 	redis) echo "redis-server" ;;
 	rabbitmq) echo "rabbitmq-server" ;;
-	curl | jq) echo "$1" ;;
-	nginx | haproxy | caddy | pgbouncer) echo "$1" ;;
+	curl | jq | openssl) echo "$1" ;;
+	nginx | haproxy | caddy | pgbouncer | systemd) echo "$1" ;;
 	knot) echo "knot" ;;
 	node | node20) echo "nodejs npm" ;;
 	python) echo "python3-aiohttp flit python3-pip" ;;

@@ -24,7 +24,7 @@ var runCommand = command{name: "run", usage: runUsage, run: run}
 
 // smoke is the combined run of every day: all workloads under all nemeses, once each.
 var smoke = cell{
-	Workloads: []string{"W1", "W2", "W5", "W6", "W7", "W8", "W11", "W11b", "W12", "W13"},
+	Workloads: []string{"W1", "W2", "W5", "W6", "W7", "W8", "W11", "W11b", "W13"},
 	Nemeses:   []string{"N1", "N3", "N8", "N5", "N6", "N16", "N14", "N17", "N10"}, Once: true,
 	Brokers: 3, Polls: 3,
 }
