@@ -1,0 +1,2 @@
+// Package conformance tests every SDK with the same scenarios, against the real server. See README.md.
+package conformance
