@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -288,10 +289,10 @@ func TestAWipeSurvivesTheEndOfEveryGateway(t *testing.T) {
 		}
 		// It ends when its first, second or third step has been taken and before that is noted.
 		ctx, cancel := context.WithTimeout(context.Background(), testkit.Patience)
-		steps := 0
+		var steps atomic.Int64 // both clusters are wiped at once
 		w.cells.mu.Lock()
 		w.cells.after = func(*plans.Cluster) {
-			if steps++; steps > lives%3 {
+			if int(steps.Add(1)) > lives%3 {
 				cancel()
 			}
 		}
