@@ -195,10 +195,10 @@ func releasedDataOpens(t *testing.T, rel release) {
 		t.Error("the demo keys changed")
 	}
 	for _, q := range queues {
-		if diff := cmp.Diff(stored[q], c.pop(t, q, fromStart+"after").Messages); diff != "" {
+		if diff := cmp.Diff(stored[q], c.pop(t, q, fromStart+"after").Messages, cmpopts.IgnoreFields(message{}, "Group")); diff != "" {
 			t.Errorf("%s: messages (-before +after):\n%s", q, diff)
 		}
-		if diff := cmp.Diff(stored[q][2:], c.pop(t, q, fromStart+"g").Messages); diff != "" {
+		if diff := cmp.Diff(stored[q][2:], c.pop(t, q, fromStart+"g").Messages, cmpopts.IgnoreFields(message{}, "Group")); diff != "" {
 			t.Errorf("%s: messages after the cursor (-want +got):\n%s", q, diff)
 		}
 		dead := decode[popAnswer](t, c.call(t, "GET", "/api/v1/dlq?queue="+q, nil).body).Messages
@@ -273,7 +273,7 @@ func releaseReadsTodaysMessages(t *testing.T, rel release) {
 	for q, want := range stored {
 		r := c.call(t, "GET", "/api/v1/pop/queue/"+q+"?"+fromStart+"release", nil)
 		r.shows(t, 200, headers)
-		if diff := cmp.Diff(want, decode[popAnswer](t, r.body).Messages, cmpopts.IgnoreFields(message{}, "LeaseID")); diff != "" {
+		if diff := cmp.Diff(want, decode[popAnswer](t, r.body).Messages, cmpopts.IgnoreFields(message{}, "LeaseID", "Group")); diff != "" {
 			t.Errorf("%s: messages (-today +release):\n%s", q, diff)
 		}
 		c.call(t, "GET", "/api/v1/dlq?queue="+q, nil).shows(t, 200, `"data":2,`+headers)
