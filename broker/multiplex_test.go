@@ -23,7 +23,9 @@ func exchangeOn(t *testing.T, c net.Conn, method, path, body string, headers ...
 	for i := 0; i < len(headers); i += 2 {
 		req.Header.Set(headers[i], headers[i+1])
 	}
-	c.SetDeadline(time.Now().Add(testkit.Patience))
+	if err := c.SetDeadline(time.Now().Add(testkit.Patience)); err != nil {
+		t.Fatal(err)
+	}
 	defer c.SetDeadline(time.Time{})
 	if err := req.Write(c); err != nil {
 		t.Fatal(err)

@@ -72,7 +72,7 @@ func TestUsageEqualsTheClientsLedgerThroughKillsAndAnOutage(t *testing.T) {
 	// Kill all gateways while their flushes wait for a lock. Those statements may still commit, beside their repeats.
 	lock, err := f.db.Begin(ctx)
 	noError(t, err)
-	defer lock.Rollback(ctx)
+	defer func() { _ = lock.Rollback(ctx) }() // fails if the transaction has already ended
 	_, err = lock.Exec(ctx, "LOCK queengate.usage_pending")
 	noError(t, err)
 	want.traffic(f)
