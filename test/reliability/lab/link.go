@@ -286,7 +286,6 @@ func (l *Link) pass(way Way) bool {
 		}
 		if w.Delay > 0 && !noted {
 			l.held.Add(1)
-			noted = true
 		}
 		if late := w.Delay + l.far; late > 0 {
 			time.Sleep(late)
