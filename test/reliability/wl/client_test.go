@@ -155,7 +155,7 @@ func TestWorkloadsSayWhatTheyAre(t *testing.T) {
 	t.Parallel()
 	for name := range all {
 		w, ok := Named(name)
-		if !ok || w.Name != name || len(w.Threads) == 0 || len(w.Queues)+len(w.Clusters) == 0 && w.final == nil {
+		if !ok || w.Name != name || len(w.Threads) == 0 && w.afterDrain == nil || len(w.Queues)+len(w.Clusters) == 0 && w.final == nil {
 			t.Errorf("%s: %+v", name, w)
 		}
 		for _, c := range w.Clusters {
