@@ -69,10 +69,12 @@ func (d *decision) starved(i limitID, b *limit.Bucket) bool {
 	if recent.Delivered == 0 { // deliveries are measured only after a refusal; until then, the shorter wait decides
 		return debt > (limit.ShareDivisor-1)*max(limit.Units(d.ask.Messages)-b.Share.Level, 0)
 	}
-	if t := &d.position.Ticket; t.ID != 0 && d.acc.waitlist.OnlyDeliveredSince(d.t-(d.now.UnixNano()-t.Arrived)) {
+	// During its first wait, the deliveries may be those of the producer's previous batch.
+	if t := &d.position.Ticket; t.Rank > waitlist.Refused && d.acc.waitlist.OnlyDeliveredSince(d.t-(d.now.UnixNano()-t.Arrived)) {
 		return true // deliveries have taken the tokens that it was told to wait for
 	}
-	return debt > b.Burst || recent.Delivered > (limit.ShareDivisor-1)*recent.Pushed
+	// Up to a burst of the deliveries may stem from pushes before the first refusal, which were not measured.
+	return debt > b.Burst || recent.Delivered > max((limit.ShareDivisor-1)*recent.Pushed, float64(b.Burst))
 }
 
 // openShares opens the share of each rate that starves the ledger's current request, which has just been refused. It

@@ -184,3 +184,36 @@ func TestProducersKeepAShareInDegradedMode(t *testing.T) {
 		}
 	}
 }
+
+// The share must not slow a producer whose only competitor is the delivery of its own messages.
+func TestProducerWithoutABacklogGetsHalfTheRate(t *testing.T) {
+	t.Parallel()
+	const length = 5 * time.Minute
+	for _, batch := range []int{1, 10, 50, 100} {
+		for _, pollEvery := range []time.Duration{5 * time.Millisecond, 70 * time.Millisecond, 300 * time.Millisecond} {
+			g, c, ask := gatewaysOf(t, 1)[0], clusterWith(messageRate(20, 100)), retriedPush(batch)
+			var pushed, consumed int
+			producer := &caller{at: start, step: func(who *caller) {
+				if _, err := send(g, c, ask, stored, who.at); err != nil {
+					who.at = who.at.Add(err.RetryAfter)
+				} else {
+					pushed += batch
+					ask.Fingerprint++
+				}
+				who.at = who.at.Add(time.Millisecond)
+			}}
+			consumer := &caller{at: start, step: func(who *caller) {
+				n := min(10, pushed-consumed)
+				if _, err := send(g, c, pop(), delivered(n), who.at); err != nil {
+					t.Fatal(err)
+				}
+				consumed, who.at = consumed+n, who.at.Add(pollEvery)
+			}}
+			all := crowd{producer, consumer}
+			all.run(start.Add(length))
+			if rate := float64(pushed) / length.Seconds(); rate < 9.5 {
+				t.Errorf("batches of %d, a poll every %v: %.1f pushes a second, want 10", batch, pollEvery, rate)
+			}
+		}
+	}
+}

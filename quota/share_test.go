@@ -61,6 +61,19 @@ func TestDeliveriesDoNotLowerTheProducersShare(t *testing.T) {
 	})
 }
 
+func TestDeliveriesOfABurstAreNotTakenForABacklog(t *testing.T) {
+	eachBackend(t, func(t *testing.T, a, b *Gate) {
+		c := clusterWith(messageRate(20, 100))
+		wantWait(t, a, c, retriedPush(80), 0, 0)
+		wantWait(t, a, c, retriedPush(60), 0, 2*time.Second)
+		if _, err := send(a, c, pop(), delivered(80), start); err != nil {
+			t.Fatal(err)
+		}
+		wantWait(t, a, c, retriedPush(60), 2*time.Second, 4*time.Second) // the share would need 12 seconds
+		wantWait(t, b, c, retriedPush(60), 6*time.Second, 0)
+	})
+}
+
 func TestConsumersLeaveTheProducersShareOfRequests(t *testing.T) {
 	eachBackend(t, func(t *testing.T, a, b *Gate) {
 		c, ack := clusterWith(requestRate(4, 8)), &Ask{Cost: wire.CostSettle}
