@@ -119,6 +119,7 @@ func findFeatureStores(deps Deps) (s featureStores) {
 		Levels:    findStore[manage.LevelStore](deps.Store, "usage of plan limits", &s.missing),
 		Meter:     findStore[manage.MeterStore](deps.Store, "metering", &s.missing),
 		Retention: findStore[manage.RetentionPreviewer](deps.Store, "retention preview", &s.missing),
+		Unordered: findStore[manage.UnorderedChecker](deps.Store, "blocked options", &s.missing),
 		Space:     findStore[manage.SpaceStore](deps.Store, "idle partitions, and storage by group", &s.missing),
 		Seeker:    findStore[manage.LimitedSeeker](deps.Store, "consumer group limit on seeks", &s.missing),
 		Inventory: findStore[manage.InventoryStore](deps.Store, "reconcile", &s.missing),

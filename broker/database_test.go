@@ -44,7 +44,7 @@ func TestMissingFeatureStoresAreNamed(t *testing.T) {
 	got := findFeatureStores(Deps{Store: struct{ hidden }{db}, Streams: db})
 	want := []string{
 		"key-value store", "ephemeral queues", "Kafka clients", "statistics cache", "usage of plan limits", "metering", "retention preview",
-		"idle partitions, and storage by group",
+		"blocked options", "idle partitions, and storage by group",
 		"consumer group limit on seeks", "reconcile", "pausing groups, and tenant metrics", "message search and diagnosis",
 		"retrying and cancelling jobs", "expiry of registrations, and purge metrics", "moves",
 		"acks of repeated transaction ids",

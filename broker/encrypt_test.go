@@ -421,7 +421,14 @@ func TestEnablingEncryptionWithoutAKeyIsRefused(t *testing.T) {
 	if a := w.do("POST", "/api/v1/configure", `{"queue":"q","encryptionEnabled":true}`).want(t, 400); !strings.Contains(a.body, "broker.encryption_key") {
 		t.Errorf("the setting is not named: %s", a.body)
 	}
+	const blocked = "/api/v1/resources/queues/q/blocked-options"
+	if a := w.do("GET", blocked, "").want(t, 200); !strings.Contains(a.body, `"encryptionEnabled":"encryptionEnabled needs`) {
+		t.Errorf("encryption is not listed as blocked: %s", a.body)
+	}
 	w.one("q", "still works")
 	serve(t, w.pool, with(testKey(t, 1))).encrypt("q", true)
 	w.encrypt("q", true)
+	if a := w.do("GET", blocked, "").want(t, 200); strings.TrimSpace(a.body) != "{}" {
+		t.Errorf("options of the encrypted queue are blocked: %s", a.body)
+	}
 }

@@ -138,6 +138,14 @@ func (c *Client) Queues(ctx context.Context) ([]Queue, error) {
 	return answer.Queues, err
 }
 
+// BlockedOptions returns the options that [Client.Configure] would refuse to switch on, by their names in the HTTP API, each
+// with the reason. The queue need not exist.
+func (c *Client) BlockedOptions(ctx context.Context, queue string) (reasons map[string]string, err error) {
+	path := "/api/v1/resources/queues/" + url.PathEscape(queue) + "/blocked-options"
+	_, err = c.ask(ctx, &call{method: "GET", path: path, repeatable: true}, &reasons)
+	return reasons, err
+}
+
 // QueueDetail is one queue with its options and partitions.
 type QueueDetail struct {
 	ID            string            `json:"id"`

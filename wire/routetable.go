@@ -147,6 +147,8 @@ const (
 	OpCancelJob
 	OpRunSchedule
 	OpListJobs
+
+	OpBlockedOptions
 )
 
 // queueRoutes are the routes of durable queues and of the broker itself.
@@ -179,6 +181,10 @@ var queueRoutes = []routeSpec{
 	{
 		Route: Route{"POST", "/api/v1/configure", OpConfigure, ClassQueueAdmin, CostConfigure, AccessReadWrite, true, ByQueue, "create a queue or set its options"},
 		flow:  FlowWrite, id: "configure", tag: "queues", body: "ConfigureRequest", responses: returns("ConfigureAnswer"),
+	},
+	{
+		Route: Route{"GET", "/api/v1/resources/queues/:queue/blocked-options", OpBlockedOptions, ClassRead, CostRequest, AccessReadOnly, true, ByQueue, "which options cannot be switched on, and why"},
+		flow:  FlowRead, id: "blockedOptions", tag: "queues", responses: returns("BlockedOptions"),
 	},
 	{
 		Route: Route{"GET", "/api/v1/resources/queues", OpListQueues, ClassRead, CostRequest, AccessReadOnly, true, ByTenant, "list the queues"},

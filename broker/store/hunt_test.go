@@ -28,7 +28,7 @@ var readers = strings.Fields(`
 	EphemeralQueues Fences Inventory
 	Jobs MessageStates QueueGroups RemovedReplays
 	FindLeases SearchLeases
-	PreviewRetention PurgeDelays QueueStorage IdlePartitions
+	PreviewRetention PurgeDelays QueueStorage IdlePartitions UnorderedObstacle
 	FindKafkaOffsets KafkaCommits KafkaGroup KafkaGroups KafkaTopics
 	KVNamespaces TenantsWithExpiredKV
 	Levels Lingering Liveness Lookup LookupQueue Message Names Namespaces Overview Parked PartitionGrowth Partitions Pending PendingIn

@@ -3,6 +3,7 @@ package store
 import (
 	"bytes"
 	"context"
+	"fmt"
 	"slices"
 	"time"
 
@@ -193,17 +194,33 @@ func checkUnordered(ctx context.Context, tx pgx.Tx, q *Queue, was bool) error {
 	case was || !o.Unordered:
 		return nil
 	}
+	reason, err := scanUnorderedObstacle(tx.QueryRow(ctx, unorderedObstacles, q.Tenant, q.Name, brokerSilence))
+	if reason != "" {
+		return wire.Errorf(wire.Conflict, "%s", reason)
+	}
+	return err
+}
+
+// UnorderedObstacle returns why Configure would refuse to make an ordered or new queue unordered, or "". One read, no lock.
+func (s *Store) UnorderedObstacle(ctx context.Context, tenant uuid.UUID, queue string) (reason string, err error) {
+	err = s.query(ctx, "check for unordered", unorderedObstacles, []any{tenant, queue, brokerSilence}, func(rows pgx.Rows) (err error) {
+		reason, err = scanUnorderedObstacle(rows)
+		return err
+	})
+	return reason, err
+}
+
+func scanUnorderedObstacle(row pgx.Row) (reason string, err error) {
 	var oldBroker bool
 	var group, stream *string
-	switch err := tx.QueryRow(ctx, unorderedObstacles, q.Tenant, q.Name, brokerSilence).Scan(&oldBroker, &group, &stream); {
+	switch err = row.Scan(&oldBroker, &group, &stream); {
 	case err != nil:
-		return err
 	case oldBroker:
-		return wire.Errorf(wire.Conflict, "unordered needs every broker of the cell to be upgraded; an older one ran within the last %v", brokerSilence)
+		reason = fmt.Sprintf("unordered needs every broker of the cell to be upgraded; an older one ran within the last %v", brokerSilence)
 	case group != nil:
-		return wire.Errorf(wire.Conflict, "unordered does not work with conflation, which the consumer group %q uses; delete that group first", *group)
+		reason = fmt.Sprintf("unordered does not work with conflation, which the consumer group %q uses; delete that group first", *group)
 	case stream != nil:
-		return wire.Errorf(wire.Conflict, "unordered does not work with streams, and the query %q reads this queue; delete that query first", *stream)
+		reason = fmt.Sprintf("unordered does not work with streams, and the query %q reads this queue; delete that query first", *stream)
 	}
-	return nil
+	return reason, err
 }

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/queengate/queengate/client"
 	"github.com/queengate/queengate/cmd/queenctl/internal/manifest"
 	"github.com/queengate/queengate/internal/testkit/stack"
 	"github.com/queengate/queengate/wire"
@@ -145,6 +146,32 @@ func TestApplyChecksTheWholeFileFirst(t *testing.T) {
 	c.config("clusters:\n- schedules:\n  - cron: */5 * * * *").fails("in quotes", "apply", "-f", "-")
 	c.config("plans: [{code: $}]").fails("is a directory", "apply", "-f", "-", "--secrets-file", t.TempDir())
 	c.fails("not found", "plans", "export", c.cluster)
+}
+
+func TestApplyFindsBlockedOptionsFirst(t *testing.T) {
+	t.Parallel()
+	c := newCLI(t)
+	c.ok("push", "prices", "1")
+	sdk, err := c.app(nil, nil, nil).data()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer sdk.Close()
+	_, popErr := sdk.Pop(t.Context(), "prices", client.PopOptions{Group: "ticker", Conflation: true})
+	_, streamErr := sdk.RegisterStream(t.Context(), wire.StreamRegistration{Name: "totals", SourceQueue: "sales", ConfigHash: "1"})
+	if err := errors.Join(popErr, streamErr); err != nil {
+		t.Fatal(err)
+	}
+	file := func(queue string) *cli {
+		return c.part("queues: [{name: first}, {name: " + queue + ", encryptionEnabled: true,\n unordered: true}]")
+	}
+	file("prices").fails("line 2: queue prices: unordered: does not work with conflation", "apply", "-f", "-", "--yes")
+	file("sales").fails("line 2: queue sales: unordered: does not work with streams", "apply", "-f", "-", "--yes")
+	c.fails("not found", "queues", "get", "first")
+	if _, err := sdk.DeleteStream(t.Context(), "totals"); err != nil {
+		t.Fatal(err)
+	}
+	file("sales").converges("--yes")
 }
 
 func TestApplyNeedsConsent(t *testing.T) {

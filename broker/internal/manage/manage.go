@@ -46,6 +46,7 @@ type FeatureStores struct {
 	Levels    LevelStore
 	Meter     MeterStore
 	Retention RetentionPreviewer
+	Unordered UnorderedChecker
 	Space     SpaceStore
 	Seeker    LimitedSeeker
 	Inventory InventoryStore
@@ -94,6 +95,7 @@ func (api *API) Routes() httpapi.Routes {
 		wire.OpQueueDepth:       api.queueDepth,
 		wire.OpPreviewRetention: api.previewRetention,
 		wire.OpQueueStorage:     api.queueStorage,
+		wire.OpBlockedOptions:   httpapi.Needing(api.Features.Unordered, api.blockedOptions),
 		wire.OpClearQueue:       api.clearQueue,
 		wire.OpListGroups:       api.listGroups,
 		wire.OpLaggingGroups:    api.laggingGroups,

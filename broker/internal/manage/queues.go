@@ -28,8 +28,9 @@ func (api *API) configure(x *httpapi.Exchange) error {
 	if err != nil {
 		return err
 	}
-	if err := api.checkEncryptionKey(before, &req); err != nil {
-		return err
+	var none wire.QueueOptions
+	if reason := api.encryptionObstacle(before); reason != "" && req.Apply(none, none, wire.ConfigureReplace).EncryptionEnabled {
+		return wire.Errorf(wire.InvalidRequest, "%s", reason)
 	}
 	q, err := api.DB.Configure(ctx, x.Caller.Tenant, &req, api.ConfigureMode, x.Caller.Caps)
 	if err != nil {
@@ -250,17 +251,4 @@ type queueHeader struct {
 
 func headerOf(q *store.Queue) queueHeader {
 	return queueHeader{q.UID, q.Name, q.Options.Namespace, q.Options.Task, httpapi.Millis(q.Created)}
-}
-
-// checkEncryptionKey refuses to switch encryption on without a key, since the queue would then refuse every push. A queue
-// that is encrypted already may be configured again, and a read-only key shows that a key is being rolled out.
-func (api *API) checkEncryptionKey(existing *store.Queue, req *wire.ConfigureRequest) error {
-	var none wire.QueueOptions
-	if len(api.Keys.IDs()) > 0 || !req.Apply(none, none, wire.ConfigureReplace).EncryptionEnabled {
-		return nil
-	}
-	if existing != nil && existing.Options.EncryptionEnabled {
-		return nil
-	}
-	return wire.Errorf(wire.InvalidRequest, "encryptionEnabled needs an encryption key and the broker has none: set broker.encryption_key (QUEEN_ENCRYPTION_KEY)")
 }

@@ -2,8 +2,10 @@ package manifest
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 
 	"github.com/queengate/queengate/client"
@@ -57,6 +59,11 @@ func (d *differ) diffQueue(ctx context.Context, api *client.Client, e *entry, t 
 	if err != nil {
 		return err
 	}
+	if !t.isNew {
+		if err := checkBlockedOptions(ctx, api, e, changed); err != nil {
+			return err
+		}
+	}
 	if !change.New {
 		assessQueue(ctx, api, change, before, after)
 	}
@@ -103,6 +110,27 @@ func predictOptions(e *entry, before wire.QueueOptions, changed values, t terms)
 		return o, e.errorf(f.Field, "the option's range or the plan's retention ceiling turns %s into %s; write that instead", f.To, f.From)
 	}
 	return o, nil
+}
+
+// checkBlockedOptions asks the broker about the options that depend on its keys or on the queue's readers.
+func checkBlockedOptions(ctx context.Context, api *client.Client, e *entry, changed values) error {
+	enabled := slices.DeleteFunc([]string{"encryptionEnabled", "unordered"}, func(name string) bool { return changed[name] != true })
+	if len(enabled) == 0 {
+		return nil
+	}
+	reasons, err := api.BlockedOptions(ctx, e.name)
+	if refusal, ok := errors.AsType[*client.Error](err); ok && (refusal.Status == http.StatusNotFound || refusal.Code == wire.FeatureGated) {
+		return nil // a broker of 0.4.0, or one with a custom store, cannot tell
+	}
+	if err != nil {
+		return e.wrap("", err)
+	}
+	for _, name := range enabled {
+		if reason := reasons[name]; reason != "" {
+			return e.errorf(name, "%s", strings.TrimPrefix(reason, name+" "))
+		}
+	}
+	return nil
 }
 
 // assessQueue finds the risks of new options. A stricter retention is one even if no message is old enough yet.
