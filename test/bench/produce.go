@@ -3,6 +3,7 @@ package main
 import (
 	"bytes"
 	"context"
+	"encoding/json"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -10,6 +11,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/queengate/queengate/wire"
 )
 
 // A message of the loads has places of fixed width, which are overwritten from one request to the next: the lane, the
@@ -171,14 +174,33 @@ func (t *target) fillBy(queue string, lanes, messages, size int) error {
 			for k := range m.lanes {
 				m.lane(k, (at+k)/size%lanes)
 			}
-			if err := conns[i].SetDeadline(time.Now().Add(patience)); err != nil {
-				return err
-			}
-			if err := conns[i].expect(201, "fill", m.next(time.Now())); err != nil {
-				return err
+			if err := conns[i].pushWithRetries(m.next(time.Now())); err != nil {
+				return fmt.Errorf("fill: %w", err)
 			}
 		}
 	})
+}
+
+// pushWithRetries repeats a push that an overloaded broker has refused, for up to patience.
+func (c *conn) pushWithRetries(request []byte) error {
+	if err := c.SetDeadline(time.Now().Add(patience)); err != nil {
+		return err
+	}
+	for {
+		status, body, err := c.do(request)
+		if err != nil || status == 201 {
+			return err
+		}
+		var refusal struct {
+			Code         wire.Code
+			Outcome      wire.Outcome
+			RetryAfterMs int64 `json:"retry_after_ms"`
+		}
+		if json.Unmarshal(body, &refusal) != nil || refusal.Code != wire.BrokerOverloaded || refusal.Outcome != wire.OutcomeNone {
+			return fmt.Errorf("%d %s", status, body)
+		}
+		time.Sleep(time.Duration(refusal.RetryAfterMs) * time.Millisecond)
+	}
 }
 
 // configure creates a queue with options, the text of a JSON object.
