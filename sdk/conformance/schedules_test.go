@@ -8,7 +8,6 @@ import (
 )
 
 func schedules(s *session) {
-	s.limit(fields{}) // names belong to the cluster
 	type schedule struct {
 		Paused bool
 		Next   []time.Time

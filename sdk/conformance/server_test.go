@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 
@@ -32,6 +33,7 @@ type server struct {
 	stop, start func()
 	operator    string
 	stack       *stack.Stack
+	adminMu     sync.Mutex // dozens of admin requests at once take seconds each on a busy machine
 }
 
 func newServer(t *testing.T, env ...string) *server {
@@ -78,6 +80,8 @@ func (s *server) newCluster(t *testing.T, slug, cell string, limits fields, scop
 
 func (s *server) admin(t *testing.T, path string, body, result any) {
 	t.Helper()
+	s.adminMu.Lock()
+	defer s.adminMu.Unlock()
 	if err := s.request(t.Context(), s.operator, "POST", "/api/admin/v1"+path, body, result); err != nil {
 		t.Fatal(err)
 	}

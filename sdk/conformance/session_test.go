@@ -18,7 +18,8 @@ import (
 	"github.com/queengate/queengate/internal/testkit/sdkdriver"
 )
 
-// session is one run of a scenario: an SDK, a proxy, and a queue of its own.
+// session is one run of a scenario: an SDK, a proxy, and a cluster and queue of its own. Scenarios do not share a cluster, because a
+// busy broker with few cores runs a cluster's slow requests one at a time.
 type session struct {
 	*testing.T
 	*proxy
@@ -34,7 +35,7 @@ type session struct {
 func newSession(t *testing.T, d *sdk, server *server) *session {
 	return &session{
 		T: t, proxy: newProxy(t, server.url), sdk: d, server: server,
-		queue: fmt.Sprint("q", serial.Add(1)), key: server.key, client: fields{},
+		queue: fmt.Sprint("q", serial.Add(1)), key: server.newKey(t, fields{}), client: fields{},
 	}
 }
 
