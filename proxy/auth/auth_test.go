@@ -288,6 +288,20 @@ func TestWhoSeesPayloads(t *testing.T) {
 	}
 }
 
+func TestRefusalNamesTheMissingScope(t *testing.T) {
+	t.Parallel()
+	cluster := &plans.Cluster{}
+	reader := &Principal{Key: &plans.Key{Cluster: cluster, Scopes: plans.ScopeRead}}
+	for class, want := range map[wire.Class]string{
+		wire.ClassProduce:        "use a key with the scope produce",
+		wire.ClassConsumeOrAdmin: "use a key with the scope consume or admin",
+	} {
+		if err := Allow(nil, reader, cluster, class); codeOf(err) != wire.Forbidden || !strings.HasSuffix(err.Error(), want) {
+			t.Errorf("class %v: got %v, want a refusal that ends with %q", class, err, want)
+		}
+	}
+}
+
 func TestAllow(t *testing.T) {
 	t.Parallel()
 	w := setup()

@@ -1,6 +1,8 @@
 package auth
 
 import (
+	"math"
+	"strings"
 	"time"
 
 	"github.com/google/uuid"
@@ -54,11 +56,19 @@ func (p *Principal) Subject() string {
 // Refusals are made once: they carry nothing of the request.
 var (
 	errOtherCluster = wire.Errorf(wire.Forbidden, "the credential does not belong to this cluster")
-	errNoScope      = wire.Errorf(wire.Forbidden, "the API key lacks the scope for this")
 	errNoRole       = wire.Errorf(wire.Forbidden, "the user lacks the role for this")
 	errNoRule       = wire.Errorf(wire.Forbidden, "no rule of the issuer gives this token the role for this")
 	errNeverAllowed = wire.Errorf(wire.Forbidden, "no credential allows this route")
 )
+
+// missingScopeErrors holds the refusal for each set of accepted scopes, so that refusing a key does not allocate.
+var missingScopeErrors = func() (errs [math.MaxUint8 + 1]error) {
+	for set := range errs {
+		errs[set] = wire.Errorf(wire.Forbidden, "the API key lacks the scope for this; use a key with the scope %s",
+			strings.Join(plans.Scope(set).Names(), " or "))
+	}
+	return errs
+}()
 
 // grant is what a class asks for: any one of the scopes of a key, or any one of the roles of a user.
 type grant struct {

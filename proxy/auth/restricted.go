@@ -37,7 +37,7 @@ func (p *Principal) holdsNamed(c *plans.Cluster, need grant, n restrict.Need) er
 		case k.Cluster.ID != c.ID:
 			return errOtherCluster
 		case !k.Scopes.Has(need.scopes):
-			return errNoScope
+			return missingScopeErrors[need.scopes]
 		case !n.MetBy(k.Only):
 			return n.Refusal()
 		}
