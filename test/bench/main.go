@@ -67,6 +67,8 @@ type settings struct {
 	profile  string
 	separate bool
 	plot     string
+	binary   string
+	rate     uint
 }
 
 func app(args []string) int {
@@ -80,6 +82,8 @@ func app(args []string) int {
 	fs.BoolVar(&s.separate, "separate", false, "reach the broker through a gateway in a process of its own, over TCP, as in a fleet")
 	fs.StringVar(&s.profile, "profile", "", "folder for a CPU profile of queengate per case, of the last repetition; in the group proxies of the gateway")
 	fs.StringVar(&s.plot, "plot", "", "file for the SVG plot of the group overload or soak")
+	fs.StringVar(&s.binary, "binary", "", "queengate program to measure, such as an earlier release (default: build this checkout)")
+	fs.UintVar(&s.rate, "rate", 0, "messages a second that the group soak offers (default: 70 % of the measured peak)")
 	fs.BoolVar(&hexPayloads, "hex", false, "fill the 256-byte payloads with random hex instead of order events")
 	if err := fs.Parse(args); err != nil {
 		return 2
@@ -109,9 +113,11 @@ func run(ctx context.Context, s settings) error {
 	if err := os.Chmod(dir, 0o755); err != nil {
 		return err
 	}
-	bin, err := launch.Build(ctx, dir)
-	if err != nil {
-		return err
+	bin := s.binary
+	if bin == "" {
+		if bin, err = launch.Build(ctx, dir); err != nil {
+			return err
+		}
 	}
 	var flags []string // only if needed, so that the other groups can measure a binary without the listener
 	if s.groups == "" && s.only == "" || strings.Contains(s.groups+s.only, "kafka") {
@@ -127,7 +133,7 @@ func run(ctx context.Context, s settings) error {
 		return err
 	}
 	defer w.close()
-	w.plotTo = s.plot
+	w.plotTo, w.soakRate = s.plot, float64(s.rate)
 	if s.separate {
 		err := w.useSeparateGateway(ctx)
 		if w.separate != nil {

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -43,7 +44,7 @@ func (w *world) soak() group {
 			return sample{}, err
 		}
 		system.profileTo = w.profileTo
-		r := &soakRun{w: system, length: d}
+		r := &soakRun{w: system, length: d, offered: w.soakRate}
 		s, err := r.run(ctx)
 		system.close()
 		if err == nil {
@@ -68,6 +69,7 @@ type soakRun struct {
 	askNext bool // acks ask for the next batch
 
 	peak    float64 // messages per second
+	offered float64 // messages per second
 	points  []soakPoint
 	removed int64 // messages, by retention
 
@@ -85,6 +87,7 @@ func (r *soakRun) run(ctx context.Context) (s sample, err error) {
 		if err := r.measurePeak(ctx); err != nil {
 			return sample{}, err
 		}
+		r.offered = cmp.Or(r.offered, soakLoad*r.peak)
 		return r.sustain(ctx)
 	})
 }
@@ -171,7 +174,7 @@ func (r *soakRun) measurePeak(ctx context.Context) error {
 func (r *soakRun) sustain(ctx context.Context) (sample, error) {
 	r.takeLatencies()
 	before, window := r.verified.Load(), r.w.open()
-	period := time.Duration(soakTenants / (soakLoad * r.peak) * float64(time.Second))
+	period := time.Duration(soakTenants / r.offered * float64(time.Second))
 	g, running := errgroup.WithContext(ctx)
 	g.Go(func() error { return r.produce(running, window.began, r.length, period) })
 	g.Go(r.w.profile(r.w.up.Credentials.OpsURL, min(r.length, 20*time.Second)))
@@ -248,7 +251,7 @@ func (r *soakRun) openSnapshot(ctx context.Context) (*pgx.Conn, error) {
 
 // observe records one point per interval.
 func (r *soakRun) observe(ctx context.Context, start time.Time) error {
-	n, last := min(soakIntervals, r.length/time.Second/3*3), start
+	n, window := min(soakIntervals, r.length/time.Second/3*3), r.w.open()
 	lastTicks, err := readCPUTicks()
 	if err != nil {
 		return err
@@ -258,7 +261,9 @@ func (r *soakRun) observe(ctx context.Context, start time.Time) error {
 		if err := sleepUntil(ctx, start.Add(p.at)); err != nil {
 			return err
 		}
-		latencies, now := r.takeLatencies(), time.Now()
+		latencies := r.takeLatencies()
+		s := window.close(int64(len(latencies)))
+		window = r.w.open()
 		_, p99 := percentiles(latencies)
 		resident, err := residentBytes(r.w.up.PID())
 		if err != nil {
@@ -272,8 +277,11 @@ func (r *soakRun) observe(ctx context.Context, start time.Time) error {
 		if err != nil {
 			return err
 		}
-		p.values = [...]float64{float64(len(latencies)) / now.Sub(last).Seconds(), ms(p99), resident / 1e6, size / 1e6, 100 * ticks.stolenSince(lastTicks)}
-		r.points, last, lastTicks = append(r.points, p), now, ticks
+		p.values = [...]float64{
+			s.rate, ms(p99), resident / 1e6, size / 1e6,
+			float64(s.ours.Microseconds()), float64(s.postgres.Microseconds()), 100 * ticks.stolenSince(lastTicks),
+		}
+		r.points, lastTicks = append(r.points, p), ticks
 		fmt.Fprintln(os.Stderr, "soak:", p)
 	}
 	return nil

@@ -17,6 +17,8 @@ var soakSeries = [...]struct {
 	{"Push to ack, p99", "ms", true},
 	{"RSS of gateway and broker", "MB", false},
 	{"Database size", "MB", false},
+	{"CPU of gateway and broker", "µs/message", false},
+	{"CPU of PostgreSQL", "µs/message", false},
 	{"Stolen CPU time", "%", false},
 }
 
@@ -27,8 +29,8 @@ type soakPoint struct {
 }
 
 func (p soakPoint) String() string {
-	return fmt.Sprintf("%7v %6.0f/s  p99 %7.1f ms  RSS %4.0f MB  database %5.0f MB  stolen %2.0f%%",
-		p.at.Round(time.Second), p.values[0], p.values[1], p.values[2], p.values[3], p.values[4])
+	return fmt.Sprintf("%7v %6.0f/s  p99 %7.1f ms  RSS %4.0f MB  database %5.0f MB  CPU %4.0f + %4.0f µs  stolen %2.0f%%",
+		p.at.Round(time.Second), p.values[0], p.values[1], p.values[2], p.values[3], p.values[4], p.values[5], p.values[6])
 }
 
 func sortedSeries(points []soakPoint, series int) (values []float64) {
@@ -43,7 +45,7 @@ func (r *soakRun) summary() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "Peak %.0f messages/s; offered %.0f/s for %v. Including the peak measurement: %d messages pushed, %d verified, "+
 		"%d removed by retention, %d redelivered; %d acks rejected, %d requests retried.\n\n",
-		r.peak, soakLoad*r.peak, r.length, r.pushed.Load(), r.verified.Load(), r.removed, r.redelivered.Load(), r.rejectedAcks.Load(), r.retries.Load())
+		r.peak, r.offered, r.length, r.pushed.Load(), r.verified.Load(), r.removed, r.redelivered.Load(), r.rejectedAcks.Load(), r.retries.Load())
 	b.WriteString("| Median [range] of intervals | Before | Snapshot held | After |\n|---|---|---|---|")
 	for i, series := range soakSeries {
 		fmt.Fprintf(&b, "\n| %s (%s) |", series.name, series.unit)

@@ -44,6 +44,7 @@ type world struct {
 	tenants   tenants    // of the group about proxies
 	profileTo string     // file for a CPU profile of the case that runs; "": none
 	plotTo    string     // file for the plot of the group overload or soak; "": none
+	soakRate  float64    // messages per second; 0: a share of the peak
 
 	broker, gateway, gatewayTLS *target
 }
