@@ -77,7 +77,8 @@ async def push(client: Queen) -> None:
     message = {"data": {"name": "Zoë", "tags": [1, None]}, "transactionId": "first"}
     for status in "queued", "duplicate":
         equal([result["status"] for result in await client.queue(QUEUE).push(message)], [status])
-    await client.queue(QUEUE).buffer({"message_count": 2}).push(items(1, 2, 3))
+    # 0.15 sends the batches of a buffer concurrently, so it keeps the order only within one batch.
+    await client.queue(QUEUE).buffer({"message_count": 2 if MAJOR > 0 else 3}).push(items(1, 2, 3))
     await client.flush_all_buffers()
 
     messages = await pop(client.queue(QUEUE).batch(10))
