@@ -140,6 +140,16 @@ func (r *reader) position() position {
 	return position{Key: hex.EncodeToString(r.key[:]), Done: r.pos, Sent: max(r.pos, r.sent), At: r.since, Early: r.early}
 }
 
+// KeepTogether makes Next exceed its limits rather than end a batch between two records for which together is true. A batch
+// still ends with its file, which never splits an Append. Call it before Next.
+func (s *Spool) KeepTogether(together func(previous, next []byte) bool) { s.together = together }
+
+// canEndBefore reports whether the batch may end before the record next.
+func (b *Batch) canEndBefore(next []byte) bool {
+	n := len(b.Records)
+	return n > 0 && (b.s.together == nil || !b.s.together(b.Records[n-1].Data, next))
+}
+
 // Next returns up to records records of at most bytes bytes in all, one at least; nil when the spool is empty. A file
 // that is still written ends with it. An error leaves everything as it is.
 func (s *Spool) Next(records int, bytes int64) (*Batch, error) {
@@ -150,7 +160,7 @@ func (s *Spool) Next(records int, bytes int64) (*Batch, error) {
 		}
 		b := &Batch{s: s, before: r.sent}
 		at := r.early.skip(r.pos)
-		for ; len(b.Records) < records && at < int64(len(r.data)); at = r.early.skip(at) {
+		for ; at < int64(len(r.data)); at = r.early.skip(at) {
 			data, skipped, size := r.key.next(r.data[at:])
 			if skipped > 0 {
 				if err := s.spoil(at, int64(skipped)); err != nil {
@@ -159,7 +169,7 @@ func (s *Spool) Next(records int, bytes int64) (*Batch, error) {
 				at += int64(skipped)
 				continue
 			}
-			if bytes -= int64(size); bytes < 0 && len(b.Records) > 0 {
+			if bytes -= int64(size); (bytes < 0 || len(b.Records) >= records) && b.canEndBefore(data) {
 				break
 			}
 			rec := Record{Data: data, Unsure: at < r.sent}

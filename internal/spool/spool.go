@@ -61,7 +61,8 @@ type Spool struct {
 	out    *output
 	number int
 
-	reader reader
+	reader   reader
+	together func(previous, next []byte) bool // see KeepTogether; may be nil
 }
 
 // Open takes the folder. What an earlier process left in it is there to be read.

@@ -8,7 +8,7 @@ import (
 )
 
 const (
-	// drainRecords and drainBytes limit one batch.
+	// drainRecords and drainBytes limit one batch, except for the rest of its last push to a partition.
 	drainRecords = 1000
 	drainBytes   = 8 << 20
 	// minBackoff and maxBackoff bound the backoff between attempts.

@@ -103,6 +103,14 @@ func DecodeRecord(data []byte) (rec Record, err error) {
 	return rec, nil
 }
 
+// samePush reports whether two adjacent records may be items of one push to one partition. Records do not name their
+// request, so pushes that were accepted in the same millisecond count as one.
+func samePush(previous, next []byte) bool {
+	a, errA := DecodeRecord(previous)
+	b, errB := DecodeRecord(next)
+	return errA == nil && errB == nil && a.Accepted.Equal(b.Accepted) && a.Tenant == b.Tenant && a.Pair == b.Pair
+}
+
 // Encrypt encrypts a record's payload if the broker has an active key. It does so for every queue, because a queue's
 // options cannot be read during an outage.
 func (s *Spool) Encrypt(r *Record) error {

@@ -87,6 +87,10 @@ type Spool struct {
 
 // New returns a Spool. Call Load before using it.
 func New(deps Deps) *Spool {
+	if disk, ok := deps.Disk.(*spool.Spool); ok {
+		// If a push took two batches, other brokers could store messages between its items.
+		disk.KeepTogether(samePush)
+	}
 	return &Spool{deps: deps, wakeC: make(chan struct{}, 1), counts: map[Key]int{}}
 }
 
