@@ -300,6 +300,8 @@ func (j *judge) note(e *hist.Event) {
 		}
 	case *hist.MachineNote:
 		j.machine.noted(int64(e.T), n)
+	case *hist.DiskStallNote:
+		j.machine.stalls = append(j.machine.stalls, busyTime{from: int64(e.T) - n.ForMs*milli, to: int64(e.T)})
 	default:
 		j.gateNote(e)
 	}

@@ -22,7 +22,8 @@ const aftermath = 2 * time.Second
 type machine struct {
 	known, busy int // how many times were looked at, and at how many it was busy
 	times       []busyTime
-	always      string // why all of the run counts as a busy time, "" if it does not
+	stalls      []busyTime // of the disk; they count only for I2
+	always      string     // why all of the run counts as a busy time, "" if it does not
 	over        []overtime
 }
 
@@ -70,6 +71,15 @@ func (m *machine) within(from, to int64) string {
 	return m.always
 }
 
+// withoutStalls returns the length of a period, less the time for which the disk stalled in it.
+func (m *machine) withoutStalls(from, to int64) time.Duration {
+	length := to - from
+	for _, s := range m.stalls {
+		length -= max(0, min(to, s.to)-max(from, s.from))
+	}
+	return time.Duration(length)
+}
+
 // overtime is something that was late, or not enough, in a time: a violation, unless the machine was busy then.
 type overtime struct {
 	rule     Rule
@@ -89,16 +99,21 @@ func (j *judge) lacking(r Rule, from, to int64, format string, args ...any) {
 	j.machine.over = append(j.machine.over, overtime{rule: r, from: from, to: to, open: true, violation: violation{fmt.Sprintf(format, args...), nil}})
 }
 
+// notJudged records a finding that the machine explains.
+func (j *judge) notJudged(r Rule, what, why string) {
+	f := &j.rules[r]
+	if f.busy == "" {
+		f.busy = fmt.Sprintf("%s; and %s", what, why)
+	}
+	f.unjudged++
+}
+
 // settleOvertime judges what was late, when it is known what the machine was like.
 func (j *judge) settleOvertime() {
 	for _, o := range j.machine.over {
-		f := &j.rules[o.rule]
 		switch why := j.machine.within(o.from, o.to); {
 		case why != "":
-			if f.busy == "" {
-				f.busy = fmt.Sprintf("%s; and %s", o.text, why)
-			}
-			f.unjudged++
+			j.notJudged(o.rule, o.text, why)
 		case o.open:
 			j.unknown(o.rule, "%s", o.text)
 		default:

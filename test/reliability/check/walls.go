@@ -62,7 +62,7 @@ const (
 // noisy judges I2: a victim's p99 beside a neighbour that offers fifty times its plan, or its p90 beside one without a rate that
 // has all places of a full gateway but those which turns give to others.
 func (j *judge) noisy(c *hist.Cluster, asks []*ask) {
-	took := map[string][]time.Duration{}
+	took, withoutStalls := map[string][]time.Duration{}, map[string][]time.Duration{}
 	from, to := never, int64(0) // when both were measured
 	for _, a := range asks {
 		if a.Part == "solo" || a.Part == "beside" {
@@ -74,6 +74,7 @@ func (j *judge) noisy(c *hist.Cluster, asks []*ask) {
 			}
 			if j.faults.quiet(a.inv, a.ret) {
 				took[a.Part] = append(took[a.Part], time.Duration(a.ret-a.inv))
+				withoutStalls[a.Part] = append(withoutStalls[a.Part], j.machine.withoutStalls(a.inv, a.ret))
 				from, to = min(from, a.inv), max(to, a.ret)
 			}
 		}
@@ -114,9 +115,12 @@ func (j *judge) noisy(c *hist.Cluster, asks []*ask) {
 	}
 	what := fmt.Sprintf("%s: %s is %s beside a noisy neighbour and %s alone; %s is allowed", c.Name, of, beside.Round(100*time.Microsecond),
 		solo.Round(100*time.Microsecond), bound.Round(100*time.Microsecond))
-	if beside > none {
+	switch rest := percentile(withoutStalls["beside"], nth); {
+	case beside > none:
 		j.bad(I2, nil, "%s", what)
-	} else {
+	case rest <= bound: // not a pass, because the neighbour may have caused the stalls
+		j.notJudged(I2, what, fmt.Sprintf("it is %s without the stalls of the disk", rest.Round(100*time.Microsecond)))
+	default:
 		j.late(I2, from, to, nil, "%s", what)
 	}
 }

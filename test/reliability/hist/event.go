@@ -55,6 +55,7 @@ const (
 	Log       Func = "log"       // *LogNote
 	Noise     Func = "noise"     // *NoiseNote
 	Machine   Func = "machine"   // *MachineNote
+	DiskStall Func = "diskstall" // *DiskStallNote
 	Remark    Func = "remark"    // *RemarkNote
 	Edit      Func = "edit"      // *PlanNote
 	Truth     Func = "truth"     // *TruthNote
@@ -92,6 +93,7 @@ var funcs = map[Func]struct{ args, answer func() any }{
 	Log:         {make1[LogNote], nil},
 	Noise:       {make1[NoiseNote], nil},
 	Machine:     {make1[MachineNote], nil},
+	DiskStall:   {make1[DiskStallNote], nil},
 	Remark:      {make1[RemarkNote], nil},
 	Ask:         {make1[AskArgs], make1[AskAnswer]},
 	Edit:        {make1[PlanNote], nil},

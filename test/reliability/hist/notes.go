@@ -92,6 +92,11 @@ type MachineNote struct {
 	Wait   float64 `json:"wait,omitzero"`   // part of the time in which somebody waited for a CPU, or in which none was idle where the kernel does not say
 }
 
+// DiskStallNote records a slow synchronous write of the harness, which ends with the note.
+type DiskStallNote struct {
+	ForMs int64 `json:"for"`
+}
+
 // RemarkNote is for people.
 type RemarkNote struct {
 	Text string `json:"text"`

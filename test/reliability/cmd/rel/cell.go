@@ -288,6 +288,13 @@ func (b *bench) play(ctx context.Context, rec *hist.Writer, c *cell, cfg lab.Con
 		}
 	})
 	aside.Go(func() { l.Sample(quiet) })
+	if slices.Contains(c.Workloads, "G6") { // two short stalls can decide its p99
+		aside.Go(func() {
+			if err := watchDisk(quiet, rec, cfg.Dir); err != nil {
+				b.say("  cannot measure disk stalls: %v", err)
+			}
+		})
+	}
 	defer aside.Wait()
 	defer listen()
 
