@@ -12,6 +12,6 @@ linters:
   exclusions:
     presets: [std-error-handling] # Close, Flush, Remove and printing
 issues:
-  new-from-rev: f6faec9
+  new-from-rev: 3acd358
   max-issues-per-linter: 0
   max-same-issues: 0

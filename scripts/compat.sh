@@ -5,7 +5,7 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 
 # Oldest first: a release's position is the version of its stored formats.
-releases=(02adfe1 528cc83 97016f5 f6faec9)
+releases=(02adfe1 528cc83 97016f5 f6faec9 3acd358)
 apidiff=$(go tool -modfile=tools/go.mod -n apidiff)
 
 # write_api TREE FOLDER writes the exported API of both modules of a source tree to the folder.
@@ -16,14 +16,14 @@ write_api() {
 	(cd "$harness" && "$apidiff" -m -w "$2/reliability.api" "$(go list -m)")
 }
 
-# build_release COMMIT FOLDER fills a new folder with a release's source, API files and server.
+# build_release COMMIT FOLDER fills a new folder with a release's source, API files and programs.
 build_release() (
 	mkdir "$2"
 	git archive "$1" | tar -x -C "$2"
 	# Only the release's own packages are compiled without optimization, so its dependencies come from Go's build cache.
 	GOFLAGS="$(go env GOFLAGS) -buildvcs=false '-gcflags=$(go list -m)/...=-N -l -dwarf=false'"
 	export GOFLAGS GOGC=400
-	go -C "$2" build -ldflags=-s -o . ./cmd/queengate
+	go -C "$2" build -ldflags=-s -o . ./cmd/...
 	write_api "$2" "$2"
 )
 

@@ -1,6 +1,6 @@
 """The Python SDK for Queengate. Start with Queengate, or with AsyncQueengate for asyncio."""
 
-__version__ = "0.5.0"
+__version__ = "0.6.0"
 
 from ._blocking import KV, Batcher, Jobs, Lock, Message, Queengate, Queue, Schedules, Transaction
 from ._codec import RAW_JSON, Codec
