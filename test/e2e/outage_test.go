@@ -3,16 +3,13 @@
 package e2e
 
 import (
-	"context"
-	"encoding/json"
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
 	"os"
 	"path/filepath"
 	"strings"
-	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -21,276 +18,67 @@ import (
 	"github.com/queengate/queengate/internal/testkit/stack"
 )
 
-// outageVariable says how long the cell's database stays away; half a minute is for a machine with time.
-const outageVariable = "QUEENGATE_TEST_OUTAGE"
-
-func outage(t *testing.T) time.Duration {
-	t.Helper()
-	text := os.Getenv(outageVariable)
-	if text == "" {
-		return 4 * time.Second
-	}
-	d, err := time.ParseDuration(text)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return d
-}
-
-// crowd is producers and consumers that go on whatever happens, as published clients do, and what they were told.
-type crowd struct {
-	f       *fleet
-	down    chan struct{} // closed before the database goes: outcomes may be unknown from then on
-	produce context.Context
-	consume context.Context
-	open    [2]atomic.Int64 // requests without an answer: begun before down was closed, and after
-
-	mu       sync.Mutex // guards all below
-	stored   map[string]bool
-	settled  map[string]bool
-	buffered int
-	refused  int
-}
-
-func (c *crowd) isDown() bool {
-	select {
-	case <-c.down:
-		return true
-	default:
-		return false
-	}
-}
-
-// call sends a request through gateway n.
-func (c *crowd) call(ctx context.Context, n int, method, path string, body any) (reply, error) {
-	open := &c.open[0]
-	if c.isDown() {
-		open = &c.open[1]
-	}
-	open.Add(1)
-	defer open.Add(-1)
-	return c.f.call(ctx, n, method, path, body)
-}
-
-// write repeats a write until it succeeds: after 503 with outcome none, and after an unknown outcome once the database
-// has gone; doubtful says that an attempt before the last one may have done it. Anything else is an error of the test.
-func (c *crowd) write(n int, path string, body any) (_ reply, doubtful, ok bool) {
-	for c.f.t.Context().Err() == nil {
-		r, err := c.call(context.Background(), n, "POST", path, body)
-		if err != nil {
-			c.f.t.Errorf("%s: %v", path, err)
-			return r, doubtful, false
-		}
-		if r.status < 300 {
-			return r, doubtful, true
-		}
-		var e errorBody
-		if err := json.Unmarshal(r.body, &e); err != nil || r.status < 500 || e.Outcome != "none" && (e.Outcome != "unknown" || !c.isDown()) {
-			c.f.t.Errorf("%s ended so that it cannot be repeated: %d %s", path, r.status, r.body)
-			return r, doubtful, false
-		}
-		doubtful = doubtful || e.Outcome == "unknown"
-		c.mu.Lock()
-		c.refused++
-		c.mu.Unlock()
-		time.Sleep(50 * time.Millisecond) // as a client would
-	}
-	return reply{}, doubtful, false
-}
-
-func (c *crowd) producer(n int) {
-	queue := fmt.Sprint("load", n)
-	for i := 0; c.produce.Err() == nil && !c.f.t.Failed(); i++ {
-		r, _, ok := c.write(n, "/api/v1/push", items(queue, fmt.Sprint("p", i%2), fmt.Sprintf("w%d-%d", n, i), 2))
-		if !ok {
-			return
-		}
-		c.mu.Lock()
-		for _, res := range decode[[]pushResult](c.f.t, r.body) {
-			switch res.Status {
-			case "buffered":
-				c.buffered++
-			case "queued", "duplicate":
-			default:
-				c.f.t.Errorf("a push ended as %+v", res)
-			}
-			c.stored[queue+"/"+res.TransactionID] = true
-		}
-		c.mu.Unlock()
-		time.Sleep(10 * time.Millisecond) // a load, not a benchmark
-	}
-}
-
-func (c *crowd) consumer(n int) {
-	queue := fmt.Sprint("load", n)
-	for c.consume.Err() == nil && !c.f.t.Failed() {
-		r, err := c.call(c.consume, n, "GET", "/api/v1/pop/queue/"+queue+"?wait=true&timeout=1000&batch=50&partitions=2&consumerGroup=g&subscriptionMode=all", nil)
-		if err != nil {
-			if c.consume.Err() == nil {
-				c.f.t.Errorf("pop: %v", err)
-			}
-			return
-		}
-		switch r.status {
-		case http.StatusNoContent:
-			continue
-		case http.StatusOK:
-		default:
-			c.f.t.Errorf("a waiting pop ended in %d %s", r.status, r.body)
-			return
-		}
-		var acks []m
-		for _, msg := range decode[popAnswer](c.f.t, r.body).Messages {
-			acks = append(acks, ackOf(msg, "completed"))
-		}
-		if r, doubtful, ok := c.write(n, "/api/v1/ack/batch", m{"acknowledgments": acks, "consumerGroup": "g"}); ok {
-			c.mu.Lock()
-			for _, res := range decode[[]ackResult](c.f.t, r.body) {
-				// A lease that is over after a lost answer was ended by that ack, or its messages come again.
-				if res.Success || doubtful {
-					c.settled[queue+"/"+res.TransactionID] = true
-				}
-			}
-			c.mu.Unlock()
-		}
-	}
-}
-
-func (c *crowd) count() int {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return len(c.stored)
-}
-
-func (c *crowd) outstanding() (n int) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	for id := range c.stored {
-		if !c.settled[id] {
-			n++
-		}
-	}
-	return n
-}
-
-// TestTheCellsDatabaseStopsUnderLoad: while PostgreSQL of the cell is away pushes are buffered, pops end in 204, waiting
-// ones with their time, acks, extensions and transactions are 503 with outcome none, and gateways stay ready. Then everything
-// goes on by itself, nothing is lost and nothing is stored twice.
-func TestTheCellsDatabaseStopsUnderLoad(t *testing.T) {
+// Workload W13 of the reliability harness has these outages under load, but does not check the exact responses.
+func TestResponsesWhileTheCellDatabaseIsStopped(t *testing.T) {
 	t.Parallel()
-	underLoad(t, (*pgtest.Server).Stop, (*pgtest.Server).Start)
+	testCellOutage(t, (*pgtest.Server).Stop, (*pgtest.Server).Start)
 }
 
-// TestTheCellsDatabaseStandsStillUnderLoad is the same for one that keeps its connections and says nothing, as when its
-// machine is frozen or the network drops all: no statement of those that wait fails by itself.
-func TestTheCellsDatabaseStandsStillUnderLoad(t *testing.T) {
+// A frozen database keeps its connections open, so no statement fails by itself.
+func TestResponsesWhileTheCellDatabaseHangs(t *testing.T) {
 	t.Parallel()
-	underLoad(t, (*pgtest.Server).Freeze, (*pgtest.Server).Thaw)
+	testCellOutage(t, (*pgtest.Server).Freeze, (*pgtest.Server).Thaw)
 }
 
-func underLoad(t *testing.T, goes, comes func(*pgtest.Server)) {
+func testCellOutage(t *testing.T, fail, repair func(*pgtest.Server)) {
 	cell := pgtest.NewServer(t, nil)
 	f := startFleet(t, 8, stack.Options{DSN: cell.DSN(), ControlDSN: pgtest.DSN(t)})
-	const clients = 4
-	for n := range clients {
-		if _, err := f.call(t.Context(), n, "POST", "/api/v1/configure", m{"queue": fmt.Sprint("load", n), "options": m{"leaseTime": 3}}); err != nil {
-			t.Fatal(err)
-		}
+	api := f.api(0)
+	wake := startPoll(t, api)
+	api.Push(t, items("held", "p", "h", 1))
+	held := api.Pop(t, "held?wait=true&timeout=20000&leaseSeconds=600&consumerGroup=g&subscriptionMode=all")
+	if len(held.Messages) != 1 {
+		t.Fatalf("pop: %+v", held)
 	}
-	c := &crowd{f: f, down: make(chan struct{}), stored: map[string]bool{}, settled: map[string]bool{}}
-	var stopProducing, stopConsuming context.CancelFunc
-	c.produce, stopProducing = context.WithCancel(t.Context())
-	c.consume, stopConsuming = context.WithCancel(t.Context())
-	defer stopProducing()
-	defer stopConsuming()
-	var producers, consumers sync.WaitGroup
-	for n := range clients {
-		producers.Go(func() { c.producer(n) })
-		consumers.Go(func() { c.consumer(n) })
-	}
-	more := func(what string) {
+	checkGateways := func() {
 		t.Helper()
-		n := c.count()
-		testkit.Eventually(t, 30*time.Second, what, func() bool { return t.Failed() || c.count() > n+40 })
-	}
-	more("load")
-
-	// One batch is held over the outage, for acks and extensions.
-	held := func() popAnswer {
-		if _, _, ok := c.write(0, "/api/v1/push", items("held", "p", "h", 1)); !ok {
-			t.FailNow()
-		}
-		r, err := f.call(t.Context(), 0, "GET", "/api/v1/pop/queue/held?wait=true&timeout=20000&consumerGroup=g&subscriptionMode=all", nil)
-		if err != nil || r.status != http.StatusOK {
-			t.Fatalf("pop: %v %d %s", err, r.status, r.body)
-		}
-		return decode[popAnswer](t, r.body)
-	}()
-
-	close(c.down)
-	stopped := time.Now()
-	goes(cell)
-	for _, g := range f.gateways {
-		testkit.Eventually(t, 20*time.Second, "the gateways to know that no broker is ready", func() bool {
-			return metric(t, "http://"+g.Ops+"/metrics", "queengate_proxy_broker_up", `probe="readyz"`) == 0
-		})
-	}
-	// Before the database is back, however it is away: its statement_timeout stands still with it.
-	testkit.Eventually(t, 20*time.Second, "what was in flight to be answered", func() bool { return c.open[0].Load() == 0 })
-	f.duringOutage(held)
-	more("pushes into the spools")
-	for ready := true; ready && time.Since(stopped) < outage(t); {
 		for _, g := range f.gateways {
-			ready = ready && answersOK("http://"+g.Ops+"/readyz")
+			testkit.Eventually(t, 20*time.Second, "the gateway to see no ready broker", func() bool {
+				if !f.isReady(g) {
+					t.Fatal("a gateway is not ready, so its load balancer would send it no pushes to buffer")
+				}
+				return metric(t, "http://"+g.Ops+"/metrics", "queengate_proxy_broker_up", `probe="readyz"`) == 0
+			})
 		}
-		if !ready {
-			t.Error("a gateway is not ready: its balancer would leave nobody to buffer pushes")
-		}
-		time.Sleep(100 * time.Millisecond) // the outage takes its time
-	}
-	c.mu.Lock()
-	buffered := c.buffered
-	c.mu.Unlock()
-	if buffered == 0 {
-		t.Error("no push of the load was buffered: the test proves nothing")
 	}
 
-	comes(cell)
-	for _, b := range f.brokers {
-		testkit.Eventually(t, 30*time.Second, "the spools to be empty", func() bool {
-			return metric(t, "http://"+b.Ops+"/metrics", "queengate_spool_messages") == 0
-		})
+	fail(cell)
+	began := time.Now()
+	if got := api.Push(t, items("quiet", "p", "early", 1))[0]; got.Status != "buffered" || time.Since(began) > 20*time.Second {
+		t.Errorf("a push before the outage is detected: %+v after %v", got, time.Since(began))
 	}
-	more("load after the outage")
-	stopProducing()
-	producers.Wait()
-	testkit.Eventually(t, time.Minute, "everything to be settled", func() bool { return t.Failed() || c.outstanding() == 0 })
-	for n := range clients {
-		f.consumed(fmt.Sprint("load", n), "g")
+	checkGateways()
+	f.duringOutage(held)
+	checkGateways()
+
+	repair(cell)
+	f.awaitEmptySpools()
+	wake()
+	testkit.Eventually(t, 20*time.Second, "the gateway to see all brokers ready", func() bool {
+		return int(metric(t, "http://"+f.gateways[0].Ops+"/metrics", "queengate_proxy_broker_up", `probe="readyz"`)) == len(f.brokers)
+	})
+	if got := api.Ack(t, "completed", "g", held.Messages...)[0]; !got.Success {
+		t.Errorf("ack of a lease from before the outage: %+v", got)
 	}
-	stopConsuming()
-	consumers.Wait()
-	if t.Failed() {
-		return // what follows would only repeat it
+	f.consumed("held", "g")
+	testkit.Eventually(t, 20*time.Second, "an empty pop that is not degraded", func() bool {
+		r := api.Do(t, "GET", "/api/v1/pop/queue/quiet?consumerGroup=g", nil)
+		return r.Status == http.StatusNoContent && r.Header.Get("X-Queen-Degraded") == ""
+	})
+	want := map[string]int{"early-0": 1, "q0-0": 1, "q0-1": 1, "q1-0": 1, "q1-1": 1}
+	if got := f.stored("quiet"); !maps.Equal(got, want) {
+		t.Errorf("stored %v, want %v", got, want)
 	}
-	stored := map[string]int{}
-	for n := range clients {
-		queue := fmt.Sprint("load", n)
-		for id, n := range f.stored(queue) {
-			stored[queue+"/"+id] = n
-		}
-	}
-	for id := range c.stored {
-		if stored[id] != 1 {
-			t.Errorf("%s was acknowledged and is stored %d times", id, stored[id])
-		}
-	}
-	for id := range stored {
-		if !c.stored[id] {
-			t.Errorf("%s is stored and was never acknowledged", id)
-		}
-	}
-	t.Logf("%d messages, %d of them buffered, %d writes were told to come again", len(stored), buffered, c.refused)
 }
 
 // duringOutage holds what single requests are answered, through either gateway, while the cell has no database.

@@ -110,6 +110,9 @@ func matrix(seed uint64) []cell {
 		add(w, "N27:behind+N27:behind+N27:behind+N27:ahead", 0)
 		add(w, "N28", 0)
 	}
+	// G11 spreads the cluster over all brokers and allows no pop a 5xx. W13 adds a group that must receive every message.
+	add("G11+W13", "N1:terminate+N1:kill-9+N8:fast+N8:kill-9+N10", 2)
+	cells[len(cells)-1].Floors = nightFloors["W13"]
 	return cells
 }
 
