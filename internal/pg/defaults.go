@@ -17,6 +17,8 @@ var forced = map[string]string{
 	"default_transaction_isolation": "read committed",
 	// Idle sessions hold the migration lock and LISTEN subscriptions.
 	"idle_session_timeout": "0",
+	// Statements over many partitions would be compiled on every call, which takes far longer than running them.
+	"jit": "off",
 
 	// PostgreSQL's own defaults for how statements are read and values are written.
 	"array_nulls":                 "on",

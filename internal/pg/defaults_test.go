@@ -37,7 +37,7 @@ func TestDatabaseDefaultsAreOverridden(t *testing.T) {
 	for _, setting := range []string{
 		"synchronous_commit = off", "default_transaction_isolation = serializable", "client_encoding = WIN1252",
 		"standard_conforming_strings = off", "array_nulls = off", "transform_null_equals = on", "datestyle = 'German'",
-		"idle_session_timeout = '1min'", "exit_on_error = on", "plpgsql.extra_errors = 'all'", "search_path = nowhere",
+		"idle_session_timeout = '1min'", "exit_on_error = on", "plpgsql.extra_errors = 'all'", "search_path = nowhere", "jit = on",
 	} {
 		server.Exec("ALTER DATABASE odd SET " + setting)
 	}
@@ -46,6 +46,7 @@ func TestDatabaseDefaultsAreOverridden(t *testing.T) {
 		"SHOW synchronous_commit":            "on",
 		"SHOW transaction_isolation":         "read committed",
 		"SHOW idle_session_timeout":          "0",
+		"SHOW jit":                           "off",
 		`SELECT length('Łódź\n')::text`:      "6",
 		"SELECT '{NULL}'::text[]::text":      "{NULL}",
 		"SELECT ((1 = NULL) IS NULL)::text":  "true",
