@@ -68,7 +68,7 @@ func (s *Server) initialize() {
 
 // common are the settings of all servers. They stand in the cluster's own file, since pg_rewind starts the server by
 // itself; it also needs the log from before the fork.
-const common = "fsync = off\nshared_buffers = 16MB\nautovacuum = off\nwal_level = replica\nwal_keep_size = 128MB\n"
+const common = "fsync = off\nwal_keep_size = 128MB\n"
 
 // configure adds lines to the settings of the cluster.
 func (s *Server) configure(lines string) {

@@ -18,9 +18,11 @@ import (
 // Env names the variable with the address of an existing server, in key=value form, for tests to use instead of starting one.
 const Env = "QUEENGATE_TEST_POSTGRES"
 
-// sharedSettings trade durability for speed. Small lock tables make pg_locks cheap to poll.
-const sharedSettings = `--listen_addresses= --fsync=off --full_page_writes=off --shared_preload_libraries=plpgsql --max_connections=400
-	--shared_buffers=128MB --jit=off --max_locks_per_transaction=32 --max_pred_locks_per_transaction=10`
+// sharedSettings trade durability for speed, and make room for parallel tests. None may change a result or a plan.
+const sharedSettings = "--listen_addresses= --fsync=off --full_page_writes=off --max_connections=400"
+
+// sharedCollation sorts text as most managed servers do. The other test servers have the locale C, like our own installations.
+const sharedCollation = "en-US"
 
 // SharedDSN returns the address of the server that holds the databases of this process. The first call starts it.
 var SharedDSN = sync.OnceValues(func() (string, error) {
@@ -33,7 +35,7 @@ var SharedDSN = sync.OnceValues(func() (string, error) {
 	if err != nil {
 		return "", err
 	}
-	key := migrations.Fingerprint(migrations.Broker) + migrations.Fingerprint(migrations.Gateway)
+	key := sharedCollation + migrations.Fingerprint(migrations.Broker) + migrations.Fingerprint(migrations.Gateway)
 	if err := c.fromCache("migrated", key, c.migrate); err != nil {
 		return "", errors.Join(err, os.RemoveAll(c.work))
 	}
@@ -54,7 +56,7 @@ func (c *cluster) socketDSN() string {
 
 // migrate creates the cluster with the templates that tests clone, and leaves it stopped.
 func (c *cluster) migrate() (err error) {
-	if err := c.initdb(); err != nil {
+	if err := c.initdb("--locale-provider=icu", "--icu-locale="+sharedCollation); err != nil {
 		return err
 	}
 	server := c.command("postgres", "-D", c.dir, "-k", c.work, "--listen_addresses=", "--fsync=off")

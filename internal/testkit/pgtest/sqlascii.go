@@ -18,7 +18,7 @@ func NewSQLASCII(t testing.TB) *pgxpool.Pool {
 	t.Helper()
 	name := fmt.Sprintf("t_%d_ascii_%d", os.Getpid(), serial.Add(1))
 	err := asAdmin(func(ctx context.Context, conn *pgx.Conn) error {
-		_, err := conn.Exec(ctx, "CREATE DATABASE "+name+" ENCODING 'SQL_ASCII' LOCALE 'C' TEMPLATE template0")
+		_, err := conn.Exec(ctx, "CREATE DATABASE "+name+" ENCODING 'SQL_ASCII' LOCALE 'C' LOCALE_PROVIDER libc TEMPLATE template0")
 		return err
 	})
 	if err != nil {

@@ -139,7 +139,6 @@ var settings = map[string]string{
 	"fsync":                   "on",
 	"synchronous_commit":      "on",
 	"full_page_writes":        "on",
-	"jit":                     "off",
 	"wal_keep_size":           "256MB",
 	"max_wal_size":            "512MB",
 	"log_line_prefix":         "%m [%p] %a ",
