@@ -95,7 +95,11 @@ type modelJob struct {
 	lease                string // live
 	done, dead, waits    bool
 	deliveries, failures int
+	expiries             int
 }
+
+func (j modelJob) due() bool     { return !j.done && !j.waits && j.lease == "" }
+func (j modelJob) suspect() bool { return j.expiries >= 2 }
 
 type jobsModel struct {
 	*jobs
@@ -123,10 +127,17 @@ func TestUnorderedQueueFollowsItsModel(t *testing.T) {
 			"ack again": m.ackOne,
 			"expire": func(t *rapid.T) {
 				lease := m.pick(t)
-				m.makeDue("lease = $2", lease)
-				m.release(lease)
+				m.expire(lease)
 				if v := m.ack(m.group(m.lane, lease, known(0, wire.AckCompleted)))[0]; v.Items[0].Error != AckStaleLease {
 					t.Fatalf("ack after the expiry: %+v", v)
+				}
+			},
+			"crash loop": func(t *rapid.T) {
+				for range rapid.IntRange(1, 3).Draw(t, "crashes") {
+					for len(m.leases) > 0 {
+						m.expire(m.pick(t))
+					}
+					m.claimSome(t)
 				}
 			},
 			"end waits": func(*rapid.T) {
@@ -148,6 +159,14 @@ func (m *jobsModel) pick(t *rapid.T) string {
 	return byOffset[rapid.IntRange(0, len(byOffset)-1).Draw(t, "lease")]
 }
 
+func (m *jobsModel) expire(lease string) {
+	m.makeDue("lease = $2", lease)
+	for _, at := range m.leases[lease] {
+		m.all[at].expiries++
+	}
+	m.release(lease)
+}
+
 func (m *jobsModel) release(lease string) {
 	for _, at := range m.leases[lease] {
 		m.all[at].lease = ""
@@ -155,9 +174,29 @@ func (m *jobsModel) release(lease string) {
 	delete(m.leases, lease)
 }
 
+// mayRun reports whether a job can be delivered now. A suspect waits for due suspects with fewer expiries, and runs only beside
+// a limited number with as many as its own.
+func (m *jobsModel) mayRun(j modelJob) bool {
+	if !j.due() || !j.suspect() {
+		return j.due()
+	}
+	room := max(1, map[int]int{2: 64, 3: 8}[j.expiries])
+	for _, other := range m.all {
+		switch {
+		case !other.suspect():
+		case other.due() && other.expiries < min(j.expiries, 5), other.lease != "" && other.expiries != j.expiries:
+			return false
+		case other.lease != "":
+			room--
+		}
+	}
+	return room > 0
+}
+
+func (m *jobsModel) belowMaxLeases() bool { return m.maxLeases == 0 || len(m.leases) < m.maxLeases }
+
 func (m *jobsModel) claimable() bool {
-	return (m.maxLeases == 0 || len(m.leases) < m.maxLeases) &&
-		slices.ContainsFunc(m.all, func(j modelJob) bool { return !j.done && !j.waits && j.lease == "" })
+	return m.belowMaxLeases() && slices.ContainsFunc(m.all, m.mayRun)
 }
 
 func (m *jobsModel) claimSome(t *rapid.T) {
@@ -176,7 +215,7 @@ func (m *jobsModel) claimSome(t *rapid.T) {
 		}
 		for at := v.After + 1; v.Status == ClaimTook && at <= v.Through; at++ {
 			j := &m.all[at]
-			if j.deliveries++; j.done || j.waits || j.lease != "" || j.deliveries != v.Attempt {
+			if j.deliveries++; !m.mayRun(*j) || j.suspect() && v.Through-v.After > 1 || j.deliveries != v.Attempt {
 				t.Fatalf("message %d is delivered in attempt %d; the model has %+v", at, v.Attempt, *j)
 			}
 			j.lease, m.leases[lease] = lease, append(m.leases[lease], at)
@@ -188,7 +227,10 @@ func (m *jobsModel) claimSome(t *rapid.T) {
 			}
 		}
 	}
-	if left := results[len(claims)-1][0].Left; (left.Messages > 0) != m.claimable() || left.Leased != (len(m.leases) > 0) {
+	// Only a pop finds out that a suspect must wait. If all pops were served, waiting suspects may still count as left.
+	last := results[len(claims)-1][0]
+	uncertain := last.Status == ClaimTook && !m.claimable() && m.belowMaxLeases() && slices.ContainsFunc(m.all, modelJob.due)
+	if left := last.Left; !uncertain && (left.Messages > 0) != m.claimable() || left.Leased != (len(m.leases) > 0) {
 		t.Fatalf("left %+v; the model has %+v", left, m.all)
 	}
 }
