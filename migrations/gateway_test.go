@@ -164,6 +164,10 @@ func TestWritersRefuse(t *testing.T) {
 	ending := scan[uuid.UUID](w, "SELECT queengate.create_tenant('ending')")
 	endingOne := scan[uuid.UUID](w, "SELECT queengate.create_cluster($1, 'ending-one', 'free', 'eu1')", ending)
 	w.exec("SELECT queengate.set_tenant_status($1, 'deleting')", ending)
+	restricted := "23503" // ON DELETE RESTRICT has a code of its own since PostgreSQL 18
+	if scan[int](w, "SELECT current_setting('server_version_num')::int") >= 18_00_00 {
+		restricted = "23001"
+	}
 	cases := map[string]struct {
 		state string
 		sql   string
@@ -259,7 +263,7 @@ func TestWritersRefuse(t *testing.T) {
 		"a time zone means the same in SQL and Go":    {invalid, "SELECT queengate.set_tenant_time_zone($1, 'CET')", []any{w.acme}},
 		"an unknown tenant has no time zone":          {unknown, "SELECT queengate.set_tenant_time_zone($1, 'UTC')", []any{nobody}},
 		"a month begins on its first day":             {check, "INSERT INTO queengate.usage_months VALUES ($1, '2025-05-02', 'g', 1)", []any{w.acmeMain}},
-		"a plan in use is not deleted":                {"23503", "DELETE FROM queengate.plans WHERE code = 'free'", nil},
+		"a plan in use is not deleted":                {restricted, "DELETE FROM queengate.plans WHERE code = 'free'", nil},
 		"bootstrap takes no foreign cluster":          {foreign, "SELECT queengate.bootstrap_tenant('acme', 'Acme', 'rival-one', 'free', 'eu1')", nil},
 		"bootstrap takes no foreign address":          {foreign, "SELECT queengate.bootstrap_tenant('acme', 'Acme', 'acme-main', 'free', 'eu1', 'rob@rival.example')", nil},
 		"an actor is of the set":                      {check, "SELECT queengate.record_operation(NULL, NULL, 'ghost', NULL, 'x', NULL)", nil},
