@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"sync"
 	"testing"
 	"time"
@@ -14,6 +13,7 @@ import (
 	"github.com/queengate/queengate/broker/store"
 	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
+	"github.com/queengate/queengate/internal/testkit/seeded"
 	"github.com/queengate/queengate/migrations"
 )
 
@@ -236,9 +236,10 @@ func TestRetentionUnderTraffic(t *testing.T) {
 	var segments sync.Mutex // guards w.segment
 	for i, p := range parts {
 		pushers.Go(func() {
+			random := seeded.Rand(i)
 			for range 40 {
 				segments.Lock()
-				s := w.segment(p, 1+rand.IntN(3))
+				s := w.segment(p, 1+random.IntN(3))
 				segments.Unlock()
 				for {
 					vs, err := w.PushBundle(t.Context(), []store.Segment{s})

@@ -2,7 +2,6 @@ package park
 
 import (
 	"fmt"
-	"math/rand/v2"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -10,6 +9,8 @@ import (
 	"time"
 
 	"github.com/google/uuid"
+
+	"github.com/queengate/queengate/internal/testkit/seeded"
 )
 
 var (
@@ -567,8 +568,9 @@ func TestNoWakeIsLost(t *testing.T) {
 		left.Store(pushes)
 		stop := make(chan struct{})
 		var wg sync.WaitGroup
-		for range consumers {
+		for consumer := range consumers {
 			wg.Go(func() {
+				random := seeded.Rand(consumer)
 				for {
 					select {
 					case <-stop:
@@ -577,11 +579,11 @@ func TestNoWakeIsLost(t *testing.T) {
 					}
 					tk := reg.Join(key, Pin{})
 					gone := make(chan struct{})
-					timer := time.AfterFunc(rand.N(20*time.Millisecond), func() { close(gone) })
-					switch tk.Wait(time.Now().Add(rand.N(40*time.Millisecond)), gone) {
+					timer := time.AfterFunc(time.Duration(random.IntN(20_000))*time.Microsecond, func() { close(gone) })
+					switch tk.Wait(time.Now().Add(time.Duration(random.IntN(40_000))*time.Microsecond), gone) {
 					case Ready:
-						ids := tk.Take(1 + rand.IntN(3))
-						if rand.IntN(4) == 0 {
+						ids := tk.Take(1 + random.IntN(3))
+						if random.IntN(4) == 0 {
 							break // gone before the claim
 						}
 						out := make([]Outcome, len(ids))
@@ -589,7 +591,7 @@ func TestNoWakeIsLost(t *testing.T) {
 							through := last[id].Load()
 							left.Add(committed[id].Swap(through) - through)
 							out[i] = Outcome{Kind: Acked, Last: through, Through: through}
-							time.Sleep(rand.N(time.Millisecond))
+							time.Sleep(time.Duration(random.IntN(1_000)) * time.Microsecond)
 						}
 						tk.Report(out)
 					}
@@ -598,11 +600,12 @@ func TestNoWakeIsLost(t *testing.T) {
 				}
 			})
 		}
+		random := seeded.Rand(consumers)
 		for range pushes {
-			id := rand.Int64N(partitions)
+			id := random.Int64N(partitions)
 			at := last[id].Add(1)
 			reg.Mark(tenant, "orders", id, at, 0)
-			time.Sleep(rand.N(2 * time.Millisecond))
+			time.Sleep(time.Duration(random.IntN(2_000)) * time.Microsecond)
 		}
 		time.Sleep(time.Minute)
 		if n := left.Load(); n != 0 {

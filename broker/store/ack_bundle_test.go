@@ -2,7 +2,6 @@ package store
 
 import (
 	"fmt"
-	"math/rand/v2"
 	"sync"
 	"testing"
 	"time"
@@ -11,6 +10,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/queengate/queengate/broker/segment"
+	"github.com/queengate/queengate/internal/testkit/seeded"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -49,7 +49,7 @@ func TestAckAnswersEveryGroupInOrder(t *testing.T) {
 		}
 		groups = append(groups, w.group(l, lease, it))
 	}
-	rand.Shuffle(len(groups), func(i, j int) { groups[i], groups[j] = groups[j], groups[i] })
+	seeded.Rand(0).Shuffle(len(groups), func(i, j int) { groups[i], groups[j] = groups[j], groups[i] })
 	groups = append(groups, AckGroup{Tenant: w.tenant, Partition: groups[0].Partition, Group: "nobody", Items: groups[0].Items}, AckGroup{})
 	vs := w.ack(groups...)
 	for i, g := range groups[:20] {
@@ -268,7 +268,7 @@ func TestConcurrentAcksOfTheSameGroups(t *testing.T) {
 	for s := range sessions {
 		wg.Go(func() {
 			var groups []AckGroup
-			for _, i := range rand.Perm(n) {
+			for _, i := range seeded.Rand(s).Perm(n) {
 				groups = append(groups, w.group(ls[i], leases[i], known(int64(s), wire.AckCompleted)))
 			}
 			if _, err := w.store.AckBundle(w.ctx, groups); err != nil {

@@ -3,7 +3,6 @@ package store
 import (
 	"cmp"
 	"fmt"
-	"math/rand/v2"
 	"slices"
 	"sync"
 	"testing"
@@ -11,6 +10,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/queengate/queengate/internal/testkit/seeded"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -394,8 +394,9 @@ func TestConcurrentClaimsNeverOverlap(t *testing.T) {
 	spans := map[int64][][2]int64{}
 	delivered := 0
 	var wg sync.WaitGroup
-	for range sessions {
+	for session := range sessions {
 		wg.Go(func() {
+			random := seeded.Rand(session)
 			for {
 				mu.Lock()
 				done := delivered >= partitions*messages
@@ -404,12 +405,12 @@ func TestConcurrentClaimsNeverOverlap(t *testing.T) {
 					return
 				}
 				var picked []lane
-				for _, i := range rand.Perm(partitions)[:6] {
+				for _, i := range random.Perm(partitions)[:6] {
 					picked = append(picked, ls[i])
 				}
-				auto := rand.IntN(2) == 0
+				auto := random.IntN(2) == 0
 				c := w.claim("g", picked...)
-				c.Budget, c.MaxPartitions, c.AutoAck = 1+rand.IntN(20), rand.IntN(4), auto
+				c.Budget, c.MaxPartitions, c.AutoAck = 1+random.IntN(20), random.IntN(4), auto
 				rs, err := w.store.ClaimBundle(w.ctx, []Claim{c, func() Claim {
 					d := c
 					d.Worker = uuid.Must(uuid.NewV7())

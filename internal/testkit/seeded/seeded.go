@@ -4,7 +4,9 @@ package seeded
 
 import (
 	"flag"
+	"math/rand/v2"
 	"os"
+	"strconv"
 	"strings"
 
 	_ "pgregory.net/rapid" // declares the flags
@@ -20,4 +22,13 @@ func SetDefault(option, value string) {
 	if err := flag.Set("rapid."+option, value); err != nil {
 		panic(err)
 	}
+}
+
+// Rand returns a generator with the seed of the property tests. Each goroutine needs one with a stream number of its own.
+func Rand(stream int) *rand.Rand {
+	seed, err := strconv.ParseUint(flag.Lookup("rapid.seed").Value.String(), 10, 64)
+	if err != nil || seed == 0 {
+		seed = rand.Uint64()
+	}
+	return rand.New(rand.NewPCG(seed, uint64(stream)))
 }
