@@ -377,6 +377,19 @@ var badGates = []bad{
 		s.workload = "G12"
 		s.begin(hist.Push, messages("q", 1)).fail()
 	}, "ended in"},
+	{"a restart makes a broker buffer a push", U1, plain, func(s *story) {
+		s.workload = "G13"
+		s.verdictOf("q", 1, "buffered", true)
+	}, "was buffered"},
+	{"a 5xx states no outcome", P3, plain, func(s *story) {
+		s.workload = "G11"
+		s.begin(hist.Push, messages("q", 1)).back(hist.Info, 503, nil)
+		s.events[len(s.events)-1].Err = "{}" + hist.NoOutcome
+	}, "no outcome"},
+	{"a gateway drops a connection", P3, plain, func(s *story) {
+		s.workload = "G11"
+		s.begin(hist.Push, messages("q", 1)).info()
+	}, "ended in 0"},
 	{"a restart strands a lease", U2, plain, func(s *story) {
 		s.verdictOf("q", 1, "queued", true)
 		s.h.Began, s.workload = s.logs["q/p0"][0].TS, "G13"
@@ -649,6 +662,7 @@ var explained = []string{
 	"a gateway that starts without its control database serves nobody",
 	"a broker that failed is waited for until it is back", "a broker that failed is asked", "a broker that failed is waited for",
 	"what is under way at a broker that failed waits for it", "a push fails beside a lost cell",
+	"a restart makes a broker buffer a push",
 }
 
 func TestWhatABusyMachineExplainsOfGateways(t *testing.T) {
@@ -657,6 +671,9 @@ func TestWhatABusyMachineExplainsOfGateways(t *testing.T) {
 	for _, b := range badGates {
 		want := Fail
 		if slices.Contains(explained, b.name) {
+			if !slices.Contains(timedRules, b.rule) {
+				t.Errorf("a busy machine can break %s: add it to timedRules", b.rule)
+			}
 			want = NotJudged
 			found++
 		}

@@ -150,6 +150,7 @@ func (j *judge) event(e hist.Event) error {
 		j.live.completed(j, o, &e)
 		j.outage(o, &e)
 		j.pool(o, &e)
+		j.checkErrorResponse(o, &e)
 		j.undisturbed(o, &e)
 		return j.completed(o, &e)
 	case hist.Nemesis:
@@ -292,6 +293,9 @@ func (j *judge) note(e *hist.Event) {
 			j.bad(SQL, nil, "%s: %s", n.Name, n.Detail)
 		}
 	case *hist.NoiseNote:
+		if j.header.NoDeadlines {
+			break
+		}
 		if n.TimerP99Ms > busyMs {
 			j.machine.always = fmt.Sprintf("a timer of 1 ms was late by %.0f ms at p99", n.TimerP99Ms)
 		}
@@ -299,7 +303,9 @@ func (j *judge) note(e *hist.Event) {
 			j.noise = append(j.noise, fmt.Sprintf("the machine is too noisy: a timer of 1 ms is late by %.0f ms at p99", n.TimerP99Ms))
 		}
 	case *hist.MachineNote:
-		j.machine.noted(int64(e.T), n)
+		if !j.header.NoDeadlines {
+			j.machine.noted(int64(e.T), n)
+		}
 	case *hist.DiskStallNote:
 		j.machine.stalls = append(j.machine.stalls, busyTime{from: int64(e.T) - n.ForMs*milli, to: int64(e.T)})
 	default:

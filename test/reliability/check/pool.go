@@ -2,6 +2,7 @@ package check
 
 import (
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/queengate/queengate/deploy/rel/hist"
@@ -57,6 +58,19 @@ func (j *judge) pool(o *operation, e *hist.Event) {
 				j.late(P2, f.observed, int64(e.T), []int64{e.Op}, "a push ended in %d %s, %s after %s had failed (%s)", e.Status, e.Err, clockTime(o.inv-f.observed), f.Target, f.Action)
 			}
 		}
+	}
+}
+
+// checkErrorResponse checks P3. It ends at a fault of a gateway or of its links, which can break or replace any response.
+func (j *judge) checkErrorResponse(o *operation, e *hist.Event) {
+	if o.event.W != "G11" || e.F != hist.Push && e.F != hist.Pop && e.F != hist.Ack ||
+		slices.ContainsFunc(j.faults.all, func(f *fault) bool { return f.Name == "N2" || f.Name == "N4" }) {
+		return
+	}
+	j.rules[P3].checked++
+	broken := e.Status == 0 && !strings.Contains(e.Err, "timeout") // P2 and V1 bound the waits
+	if broken || e.Status/100 == 4 || strings.HasSuffix(e.Err, hist.NoOutcome) {
+		j.bad(P3, []int64{e.Op}, "a request (%s) ended in %d %s", e.F, e.Status, e.Err)
 	}
 }
 

@@ -16,7 +16,7 @@ import (
 // Verdict is what a run, or a rule, comes to.
 type Verdict string
 
-// The verdicts. Unjudged is for rules only: no workload of the run touches them. NotJudged is UNKNOWN for no other reason
+// The verdicts. Unjudged is for rules only: the run does not check them. NotJudged is UNKNOWN for no other reason
 // than that the machine was busy.
 const (
 	Pass      Verdict = "PASS"
@@ -112,6 +112,10 @@ func (j *judge) report() *Report {
 		}
 	}
 	for rule := range ruleCount {
+		if h.NoDeadlines && slices.Contains(timedRules, rule) {
+			r.Rules = append(r.Rules, RuleReport{Rule: rule.String(), Promise: promises[rule].text, Verdict: Unjudged})
+			continue
+		}
 		f := &j.rules[rule]
 		x := RuleReport{Rule: rule.String(), Promise: promises[rule].text, Checked: f.checked, Violations: f.broken, Unjudged: f.unjudged, Verdict: Pass}
 		for _, v := range f.violations {

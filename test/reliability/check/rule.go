@@ -76,6 +76,7 @@ const (
 	J1              // no job of an unordered queue is lost
 	J2              // no job has two live leases
 	J3              // no job returns after a successful ack
+	P3              // errors during a fault are well formed
 	ruleCount
 )
 
@@ -128,6 +129,7 @@ var promises = [ruleCount]struct{ name, text string }{
 	Y2:  {"Y2", "without the control database, what is known is served, by a gateway that starts then as well"},
 	P1:  {"P1", "no pop ends in a 5xx for its broker"},
 	P2:  {"P2", "2.5 s after a broker has failed, pushes go elsewhere, and half of a pool is always asked"},
+	P3:  {"P3", "a fault of a broker or database causes no 4xx or broken connection, and every 5xx states its outcome"},
 	U1:  {"U1", "no request fails or waits because another cell is lost, or because of a rolling restart"},
 	U2:  {"U2", "no message waits for a lease that no consumer holds"},
 	F1:  {"F1", "after a storm of clients a process holds no more goroutines and files than before"},
@@ -159,6 +161,9 @@ func (r Rule) String() string {
 	}
 	return promises[r].name
 }
+
+// timedRules have a deadline or a rate to reach, so a slow machine can break them.
+var timedRules = []Rule{V1, V2, M5, C1, C2, C3, C4, C5, C6, I2, Y1, Y2, P2, U1, U2, F1}
 
 // mustSee are the rules that a workload must have tested on something, else the run proves nothing about it.
 var mustSee = map[string][]Rule{

@@ -1,6 +1,7 @@
 package check
 
 import (
+	"slices"
 	"time"
 
 	"github.com/queengate/queengate/deploy/rel/hist"
@@ -23,6 +24,8 @@ func (j *judge) undisturbed(o *operation, e *hist.Event) {
 	switch took := time.Duration(ret - o.inv); {
 	case e.Kind != hist.OK || e.Err != "":
 		j.late(U1, o.inv, ret, []int64{e.Op}, "a request (%s) ended in %d %s", e.F, e.Status, e.Err)
+	case hasDisturbedItem(e):
+		j.late(U1, o.inv, ret, []int64{e.Op}, "an item of a request (%s) failed or was buffered", e.F)
 	case took > allowed:
 		j.late(U1, o.inv, ret, []int64{e.Op}, "a request (%s) took %s", e.F, took.Round(time.Millisecond))
 	}
@@ -38,4 +41,15 @@ func (j *judge) undisturbed(o *operation, e *hist.Event) {
 			j.bad(U2, []int64{e.Op}, "%s was delivered %s after its push", m.TransactionID, waited.Round(time.Millisecond))
 		}
 	}
+}
+
+// hasDisturbedItem reports whether a 2xx response has an ack that failed, or a pushed message that is not in the database.
+func hasDisturbedItem(e *hist.Event) bool {
+	switch v := e.V.(type) {
+	case *hist.AckAnswer:
+		return slices.ContainsFunc(*v, func(r hist.AckResult) bool { return !r.Success })
+	case *hist.PushAnswer:
+		return slices.ContainsFunc(*v, func(r hist.PushResult) bool { return r.Status != "queued" && r.Status != "duplicate" })
+	}
+	return false
 }

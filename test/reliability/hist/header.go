@@ -24,6 +24,9 @@ type Header struct {
 	Floors   Floors            `json:"floors"`
 
 	Workloads []string `json:"workloads,omitempty"` // including those without a queue or cluster
+
+	// NoDeadlines leaves out the rules that a slow machine can break. A busy machine then excuses nothing.
+	NoDeadlines bool `json:"noDeadlines,omitzero"`
 }
 
 // Topology is who took part. Addresses are those of Event.Node.

@@ -13,6 +13,9 @@ type Seen struct {
 	Refused bool
 }
 
+// NoOutcome ends the recorded error of a 5xx whose body states no outcome.
+const NoOutcome = " (no outcome)"
+
 // Outcome labels an operation. It is, with ItemOutcome, the only place where the meaning of answers is defined:
 //
 //   - 2xx: OK, Fail if the body refuses the operation as a whole. Items of a push and of an ack have their own outcome.

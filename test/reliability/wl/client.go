@@ -135,6 +135,9 @@ func exchange(ctx context.Context, at Node, method, path string, body []byte, wa
 			s.Outcome, s.code = refusal.Outcome, refusal.Code
 			s.err = fmt.Errorf("%s: %s", refusal.Code, refusal.Error)
 		}
+		if s.Status >= 500 && s.Outcome == "" {
+			s.err = fmt.Errorf("%.200s%s", s.body, hist.NoOutcome)
+		}
 	}
 	return conn, s
 }

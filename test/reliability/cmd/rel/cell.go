@@ -40,6 +40,8 @@ type cell struct {
 	Polls     int               // empty polls that end a drain
 	Floors    hist.Floors
 	Seed      uint64
+
+	NoDeadlines bool // see hist.Header
 }
 
 // name is the cell without its seed.
@@ -66,6 +68,9 @@ func (c *cell) args() []string {
 	} // else it is the whole smoke run, with its floors
 	args = append(args, "-brokers", strconv.Itoa(c.Brokers), "-gateways", strconv.Itoa(c.Gateways), "-polls", strconv.Itoa(c.Polls),
 		"-standby", cmp.Or(string(c.Standby), "none"))
+	if c.NoDeadlines {
+		args = append(args, "-no-deadlines")
+	}
 	if c.Quota != "" {
 		args = append(args, "-quota", c.Quota)
 	}
@@ -108,6 +113,9 @@ const (
 	finalTime = time.Minute
 )
 
+// searchTime bounds a search for a linearization. It is long so that a slow machine reaches the same verdict.
+const searchTime = 2 * time.Minute
+
 // run runs a cell and judges it. The folder of the run is returned whatever came of it.
 func (b *bench) run(ctx context.Context, c cell) (report *check.Report, dir string, err error) {
 	if c.Standby == lab.NoStandby && slices.Contains(c.Nemeses, "N10") {
@@ -146,8 +154,8 @@ func (b *bench) run(ctx context.Context, c cell) (report *check.Report, dir stri
 	plan := nem.Schedule(c.Seed, c.Nemeses, nem.Shape{Load: c.Load, Quiet: cmp.Or(c.Quiet, quietTime), Once: c.Once, Brokers: c.Brokers, Gateways: c.Gateways})
 	header := hist.Header{
 		Run: id, Seed: c.Seed, Git: lab.Revision(ctx, b.root), Cmd: c.command(), Queues: queues, Clusters: clusters, Floors: c.Floors,
-		Workloads: c.Workloads,
-		Versions:  map[string]string{"go": runtime.Version()}, Topology: hist.Topology{Mesh: true, Spool: b.spool, Quota: c.Quota},
+		Workloads: c.Workloads, NoDeadlines: c.NoDeadlines,
+		Versions: map[string]string{"go": runtime.Version()}, Topology: hist.Topology{Mesh: true, Spool: b.spool, Quota: c.Quota},
 	}
 	for i := range c.Brokers {
 		header.Topology.Brokers = append(header.Topology.Brokers, fmt.Sprintf("br%d", i+1))
@@ -169,7 +177,7 @@ func (b *bench) run(ctx context.Context, c cell) (report *check.Report, dir stri
 		return report, dir, errors.Join(err, jerr)
 	}
 	b.say("  judging after %s", time.Since(began).Round(100*time.Millisecond))
-	report, err = check.Dir(dir, id, check.Options{})
+	report, err = check.Dir(dir, id, check.Options{Search: searchTime})
 	if err == nil && report.Verdict == check.Pass && !b.keep {
 		err = discard(dir)
 	}

@@ -87,7 +87,7 @@ func ciRounds() [][]lane {
 
 // gate runs the cells of gateways, one round after the other. Exit codes are those of run, the worst of all cells; one that
 // could not be judged is run once more, and one that failed never is. What a busy machine kept from being judged is listed at
-// the end. It fails the full run, but not the part for CI, whose machine is often shared.
+// the end, and never passes.
 func gate(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 	flags := flag.NewFlagSet("rel gate", flag.ContinueOnError)
 	flags.SetOutput(stderr)
@@ -148,9 +148,6 @@ func gate(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 	}
 	if len(unjudged) > 0 {
 		b.say("%s: the %d checks above neither passed nor failed; run again on a quiet machine", check.NotJudged, len(unjudged))
-		if *part == "all" && worst == exitPass {
-			return exitUnknown
-		}
 	}
 	return worst
 }
@@ -172,7 +169,7 @@ func gateOne(ctx context.Context, b *bench, c cell, stdout, stderr io.Writer) ga
 		case code != exitUnknown || ctx.Err() != nil:
 			return gated{code: code}
 		case busy && (again || report.Busy > mostly):
-			g := gated{code: exitPass}
+			g := gated{code: code}
 			for _, why := range report.Reasons {
 				g.unjudged = append(g.unjudged, c.name()+": "+why)
 			}

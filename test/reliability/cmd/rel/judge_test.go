@@ -12,9 +12,9 @@ import (
 
 func TestExitCodesOfJudge(t *testing.T) {
 	t.Parallel()
-	run := func(notes ...func(*hist.Writer)) string {
+	record := func(h hist.Header, notes ...func(*hist.Writer)) string {
 		dir := t.TempDir()
-		w, err := hist.Create(filepath.Join(dir, check.HistoryFile), hist.Header{Run: "r1", Cmd: "rel run"})
+		w, err := hist.Create(filepath.Join(dir, check.HistoryFile), h)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -26,6 +26,12 @@ func TestExitCodesOfJudge(t *testing.T) {
 		}
 		return dir
 	}
+	run := func(notes ...func(*hist.Writer)) string {
+		return record(hist.Header{Run: "r1", Cmd: "rel run"}, notes...)
+	}
+	untimed := hist.Header{Run: "r1", NoDeadlines: true}
+	untested := hist.Header{Run: "r1", NoDeadlines: true, Workloads: []string{"W12"}}
+	noisy := func(w *hist.Writer) { w.Note(hist.Noise, &hist.NoiseNote{TimerP99Ms: 500}) }
 	done := func(w *hist.Writer) {
 		w.Invoke(hist.Call{F: hist.Health}, &hist.HealthArgs{}).Complete(hist.OK, 200, &hist.HealthAnswer{}, nil)
 		w.Phase(hist.Done)
@@ -52,6 +58,10 @@ func TestExitCodesOfJudge(t *testing.T) {
 		"no command":          {nil, exitUsage, "rel judge"},
 		"an unknown command":  {[]string{"jugde"}, exitUsage, "rel judge"},
 		"an unknown argument": {[]string{"judge", "-x"}, exitUsage, "-x"},
+
+		"no deadlines, late":           {[]string{"judge", record(untimed, late, noisy, done)}, exitPass, "| F1 | - |"},
+		"no deadlines, a failure":      {[]string{"judge", record(untimed, late, noisy, panicked, done)}, exitFail, "panic: boom"},
+		"no deadlines, untested rules": {[]string{"judge", record(untested, late, noisy, done)}, exitUnknown, "| J1 | UNKNOWN |"},
 	} {
 		var out bytes.Buffer
 		if got := app(t.Context(), c.args, &out, &out); got != c.want || !strings.Contains(out.String(), c.says) {

@@ -133,11 +133,12 @@ const nightLoad, gateQuiet = 70 * time.Second, 8 * time.Second
 
 // night runs the matrix, resuming from its state file.
 type night struct {
-	state    string // path of the state file
-	only     string // a part of the names of the cells to run
-	parallel int    // cells at a time
-	repeat   int    // reruns of a cell that did not pass
-	runCell  func(ctx context.Context, c cell, out io.Writer) check.Verdict
+	state         string // path of the state file
+	only          string // a part of the names of the cells to run
+	shard, shards int    // run every shards-th of those cells, starting with number shard; all if zero
+	parallel      int    // cells at a time
+	repeat        int    // reruns of a cell that did not pass
+	runCell       func(ctx context.Context, c cell, out io.Writer) check.Verdict
 }
 
 // run runs every cell that has neither passed nor failed yet, prints a summary and returns the exit code.
@@ -149,6 +150,13 @@ func (n *night) run(ctx context.Context, seed uint64, stdout io.Writer) (int, er
 	cells := slices.DeleteFunc(matrix(seed), func(c cell) bool { return !strings.Contains(c.name(), n.only) })
 	if len(cells) == 0 {
 		return exitUsage, fmt.Errorf("-only %s: no cell has that in its name", n.only)
+	}
+	if n.shards > 0 {
+		var own []cell
+		for i := n.shard - 1; i < len(cells); i += n.shards {
+			own = append(own, cells[i])
+		}
+		cells = own
 	}
 	verdicts, errs := make([]check.Verdict, len(cells)), make([]error, len(cells))
 	pending := make(chan int, len(cells))

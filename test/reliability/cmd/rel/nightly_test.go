@@ -82,6 +82,26 @@ func TestNightRunsCellsInParallel(t *testing.T) {
 	}
 }
 
+func TestShardsTogetherRunEveryCellOnce(t *testing.T) {
+	t.Parallel()
+	runs := map[string]int{}
+	for shard := 1; shard <= 3; shard++ {
+		n := night{state: filepath.Join(t.TempDir(), stateFile), parallel: 1, shard: shard, shards: 3}
+		n.runCell = func(_ context.Context, c cell, _ io.Writer) check.Verdict {
+			runs[c.name()]++
+			return check.NotJudged
+		}
+		if code, err := n.run(t.Context(), 1, io.Discard); code != exitUnknown || err != nil {
+			t.Errorf("shard %d: exit %d, %v", shard, code, err)
+		}
+	}
+	for _, c := range matrix(1) {
+		if runs[c.name()] != 1 {
+			t.Errorf("%s ran %d times", c.name(), runs[c.name()])
+		}
+	}
+}
+
 func TestCellsOfANightHaveNamesAndSeedsOfTheirOwn(t *testing.T) {
 	t.Parallel()
 	names, seeds := map[string]bool{}, map[uint64]bool{}

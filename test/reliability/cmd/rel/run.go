@@ -43,6 +43,7 @@ type runFlags struct {
 	only                 string
 	keep, nightly        bool
 	parallel, repeat     int
+	shard, shards        int
 }
 
 func newRunFlags(stderr io.Writer) *runFlags {
@@ -53,6 +54,7 @@ func newRunFlags(stderr io.Writer) *runFlags {
 	f.listVar(&c.Workloads, "workloads", "all that take part")
 	f.listVar(&c.Nemeses, "nemeses", "in their order; NAME:ACTION asks for one action, none for a quiet run")
 	f.BoolVar(&c.Once, "once", c.Once, "every nemesis comes once and the load lasts for all of them; else they rotate until it is over")
+	f.BoolVar(&c.NoDeadlines, "no-deadlines", false, "check only the rules that hold at any speed of the machine")
 	f.DurationVar(&c.Load, "load", 0, "how long the load lasts, at least")
 	f.IntVar(&c.Brokers, "brokers", c.Brokers, "how many")
 	f.IntVar(&c.Gateways, "gateways", c.Gateways, "how many stand between clients and brokers")
@@ -78,6 +80,12 @@ func newRunFlags(stderr io.Writer) *runFlags {
 	f.BoolVar(&f.keep, "keep", false, "keep the data of runs that pass, too")
 	f.BoolVar(&f.nightly, "nightly", false, "all cells of a night; a state file in -out lists those that are done")
 	f.StringVar(&f.only, "only", "", "with -nightly: run only the cells whose name contains this text, such as N26")
+	f.Func("shard", "with -nightly: run only a part of the cells, such as 2/3 for the second of three parts", func(s string) error {
+		if _, err := fmt.Sscanf(s+"\n", "%d/%d\n", &f.shard, &f.shards); err != nil || f.shard < 1 || f.shard > f.shards {
+			return errors.New("want I/N, with I from 1 to N")
+		}
+		return nil
+	})
 	f.IntVar(&f.parallel, "parallel", 1, "with -nightly: how many cells run side by side")
 	f.IntVar(&f.repeat, "repeat", 3, "with -nightly: how often a cell that did not pass is rerun")
 	return f
@@ -136,6 +144,8 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 	b = b.printingTo(stdout)
 	if f.whole() {
 		f.cell.Floors = smokeFloors
+	}
+	if !f.given("nemeses") {
 		f.cell.Nemeses = slices.DeleteFunc(slices.Clone(f.cell.Nemeses), func(n string) bool {
 			_, why := nem.Known(n, &lab.Config{Spool: b.spool, Volume: b.spool && lab.CanMount() == nil, Mesh: true, Standby: lab.SyncStandby})
 			if why != "" {
@@ -145,8 +155,9 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 		})
 	}
 	if f.nightly {
-		n := night{state: filepath.Join(b.out, stateFile), only: f.only, parallel: f.parallel, repeat: f.repeat}
+		n := night{state: filepath.Join(b.out, stateFile), only: f.only, shard: f.shard, shards: f.shards, parallel: f.parallel, repeat: f.repeat}
 		n.runCell = func(ctx context.Context, c cell, out io.Writer) check.Verdict {
+			c.NoDeadlines = f.cell.NoDeadlines
 			report, _ := one(ctx, b.printingTo(out), c, out, stderr)
 			return verdict(report)
 		}
@@ -166,10 +177,12 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 }
 
 // whole reports that the smoke run is asked for, and not a part of it.
-func (f *runFlags) whole() bool {
-	whole := true
-	f.Visit(func(x *flag.Flag) { whole = whole && x.Name != "workloads" && x.Name != "nemeses" && x.Name != "load" })
-	return whole
+func (f *runFlags) whole() bool { return !f.given("workloads", "nemeses", "load") }
+
+// given reports whether the command line has one of these flags.
+func (f *runFlags) given(names ...string) (found bool) {
+	f.Visit(func(x *flag.Flag) { found = found || slices.Contains(names, x.Name) })
+	return found
 }
 
 // one runs a cell and prints what came of it.
