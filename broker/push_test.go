@@ -57,3 +57,16 @@ func TestPooledPushBatchRetainsNoRequestMemory(t *testing.T) {
 		t.Errorf("left behind: %+v in %+v, %+v", frames[0], g.pair, answer[0])
 	}
 }
+
+func TestPushResultsFollowTheOrderOfItsItems(t *testing.T) {
+	t.Parallel()
+	got := setup(t, nil).push(`{"items":[
+		{"queue":"q","partition":"a","payload":1},
+		{"queue":"q","partition":"b","payload":2},
+		{"queue":"q","partition":"a","payload":3}]}`)
+	for i, want := range []int64{0, 0, 1} {
+		if offset := *got[i].Offset; offset != want {
+			t.Errorf("item %d has offset %d, want %d", i, offset, want)
+		}
+	}
+}

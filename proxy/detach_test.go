@@ -244,3 +244,18 @@ func (w witness) Handle(_ context.Context, r slog.Record) error {
 	}
 	return nil
 }
+
+func TestADetachedPollEndsWhenItsClientDisconnects(t *testing.T) {
+	t.Parallel()
+	address, parked, ended := parking(t)
+	w := setup(t, options{address: address})
+	c := w.dial()
+	c.send(w.head("GET", waiting))
+	await(t, parked)
+	w.awaitDetached(1)
+	if err := c.Close(); err != nil {
+		t.Fatal(err)
+	}
+	await(t, ended)
+	testkit.Eventually(t, testkit.Patience, "the slot", func() bool { return w.slots() == 0 })
+}

@@ -107,3 +107,31 @@ func TestSpoolFalseIsNotSentToAnOlderBroker(t *testing.T) {
 		t.Errorf("spool=true: got %d %s", r.StatusCode, r.body)
 	}
 }
+
+// pausingListener pauses the drain that closes it, until resume is closed.
+type pausingListener struct {
+	net.Listener
+	paused, resume chan struct{}
+}
+
+func (l pausingListener) Close() error {
+	close(l.paused)
+	<-l.resume
+	return l.Listener.Close()
+}
+
+func TestAStoppingGatewayTellsClientsToReconnect(t *testing.T) {
+	t.Parallel()
+	w := setup(t, options{})
+	testkit.Eventually(t, testkit.Patience, "Run to start the listeners", w.gateway.serving.Load)
+	ln := pausingListener{w.gateway.listeners[0], make(chan struct{}), make(chan struct{})}
+	w.gateway.listeners[0] = ln
+	defer close(ln.resume)
+	w.stop()
+	await(t, ln.paused)
+	c := w.dial()
+	c.send(w.push(aPush))
+	if r := c.read(); r.StatusCode != 201 || !r.Close {
+		t.Errorf("got %d, close %t; want 201 with Connection: close", r.StatusCode, r.Close)
+	}
+}

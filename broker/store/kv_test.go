@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/queengate/queengate/internal/pg"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -213,4 +214,49 @@ func TestSimpleAndGeneralKVCallsExcludeEachOther(t *testing.T) {
 		t.Errorf("40 increments gave %s", got)
 	}
 	w.wantKVRows(21)
+}
+
+func TestKVDeleteRemovesTheRow(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.runKV(putKey("a"), putKey("b"))
+	w.runKV(wire.KVOp{Kind: wire.KVDelete, Namespace: "n", Key: "a"})
+	w.wantKVRows(1)
+}
+
+func TestAKVCallLocksEachOfItsKeys(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	rival := w.connect()
+	if _, err := rival.Exec(w.ctx, "SET lock_timeout = '1ms'"); err != nil {
+		t.Fatal(err)
+	}
+	ops := []wire.KVOp{incrKey("a", 1), incrKey("b", 1)}
+	rollBack := func() (bool, error) { return false, nil }
+	err := withKV(w.ctx, w.connect(), w.tenant, []*KVCall{{Ops: ops}}, func() (bool, error) {
+		for _, op := range ops {
+			if err := withKV(w.ctx, rival, w.tenant, []*KVCall{{Ops: []wire.KVOp{op}}}, rollBack); pg.State(err) != lockNotAvailable {
+				t.Errorf("a second call on key %s: got %v, want a lock timeout", op.Key, err)
+			}
+		}
+		return rollBack()
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestARejectedTransactionWritesNoKeys(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	l := w.lane("a")
+	w.push(l, 1)
+	lease, _ := w.lease(l, 1)
+	for _, want := range []TransactionStatus{TransactionCommitted, TransactionRejected} {
+		v := w.transact(Transaction{Fenced: true, Leases: []string{lease}, KV: &KVCall{Ops: []wire.KVOp{incrKey("k", 1)}}})
+		if got := w.runKV(incrKey("k", 0)).Results[0].Value; v.Status != want || string(got) != "1" {
+			t.Errorf("status %d and counter %s, want %d and 1", v.Status, got, want)
+		}
+		w.expire()
+	}
 }

@@ -74,3 +74,27 @@ func TestStreamStatePreventsPartitionCleanup(t *testing.T) {
 	check(cycleOn(w.ctx, w.store, &Cycle{Source: ps[0]}), 0)
 	check(only(w.store.DeleteStream(w.ctx, w.tenant, "s")), 1)
 }
+
+func TestACycleWithAnEndedLeaseWritesNothing(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	l := w.lane("a")
+	w.push(l, 1)
+	ps, err := w.store.Provision(w.ctx, w.tenant, []Pair{{w.queue, "a"}}, Caps{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	wantRows := func(when, lease string, want int) {
+		t.Helper()
+		err := cycleOn(w.ctx, w.store, &Cycle{Source: ps[0], Group: wire.QueueModeGroup, Ack: &wire.CycleAck{LeaseID: lease}})
+		if got := w.count("SELECT count(*) FROM queen.stream_state"); err != nil || got != want {
+			t.Fatalf("%s: %d state rows, want %d; error %v", when, got, want, err)
+		}
+	}
+	ended, _ := w.lease(l, 1)
+	w.expire()
+	wantRows("after expiry", ended, 0)
+	current, _ := w.lease(l, 1)
+	wantRows("after redelivery", ended, 0)
+	wantRows("with the current lease", current, 1)
+}

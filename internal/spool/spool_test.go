@@ -582,3 +582,20 @@ func TestCloseUnlocksWhileAChildProcessSharesTheDescriptor(t *testing.T) {
 	defer func() { _ = syscall.Close(inherited) }()
 	open(t, cfg) // fails if the folder is still locked
 }
+
+func TestAppendFailsIfItsFileCannotBeSynced(t *testing.T) {
+	t.Parallel()
+	s := open(t, Config{Dir: t.TempDir()})
+	add(t, s, "a")
+	null, err := os.OpenFile(os.DevNull, os.O_WRONLY, 0) // accepts writes, but not fsync
+	if err != nil {
+		t.Fatal(err)
+	}
+	s.mu.Lock()
+	defer s.out.f.Close()
+	s.out.f = null
+	s.mu.Unlock()
+	if err := s.Append([]byte("b")); !errors.Is(err, ErrUnknown) {
+		t.Errorf("got %v, want %v", err, ErrUnknown)
+	}
+}
