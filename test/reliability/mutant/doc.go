@@ -1,7 +1,6 @@
-// Package mutant proves that the proofs are worth something: it breaks the product on purpose, one small edit at a time, in
-// a copy of its source, and runs the test or the reliability run that must turn red. A check that no mutant ever turned red
-// is no evidence.
+// Package mutant checks that tests and reliability rules catch bugs. It compiles the product with one deliberate bug at a
+// time, and runs the test and the reliability run that must then fail. The edits go into a build overlay, so the source tree
+// stays unchanged and the build cache is reused.
 //
-// A mutant whose edit does not apply any more is an error, not a pass; so is a killer that is red without the mutant. What
-// a killer prints is kept.
+// An edit that no longer applies is an error. So are a test that fails without the edit and a pattern that matches no test.
 package mutant

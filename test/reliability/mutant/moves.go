@@ -14,9 +14,10 @@ var moveMutants = []Mutant{
 	{
 		"moves: the old cell accepts the writes of a stale gateway",
 		slices.Concat(noDatabaseFence, noBrokerFence),
-		Kill{Run: []string{"-workloads", "W1", "-nemeses", "N26:stale", "-brokers", "1", "-gateways", "2"}, Rule: "O4"},
+		Kill{Run: []string{"-workloads", "W1", "-nemeses", "N26:stale", "-brokers", "1", "-gateways", "2"}, Rule: "O4"}.
+			andTest("./broker/store", "TestCopiedPartitionsAreFencedWithoutHarmToOtherTenants"),
 	},
-	{"moves: only brokers enforce the fence", noDatabaseFence, test("./test/e2e", "TestMoves/the_old_cell_refuses")},
+	{"moves: only brokers enforce the fence", noDatabaseFence, test("./broker/store", "TestCopiedPartitionsAreFencedWithoutHarmToOtherTenants")},
 	{
 		"moves: changes during the copy are not recorded",
 		edit(transfer, "CONTINUE WHEN v_round IS NULL OR TG_NARGS = 0;", "CONTINUE;"),

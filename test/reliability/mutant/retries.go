@@ -10,7 +10,8 @@ var retryMutants = []Mutant{
 	{
 		"retries: a batch shares one delivery attempt",
 		edit("broker/pop_respond.go", "v.AttemptAt(offset)", "v.Attempt"),
-		caughtBy("W7", "A6"),
+		caughtBy("W7", "A6").
+			andTest("./broker", "TestEachMessageHasItsOwnRetriesAndAttemptsAndIsBilledOnce"),
 	},
 	{
 		"retries: a delay is ignored",

@@ -1,7 +1,10 @@
 package mutant
 
 import (
+	"bytes"
+	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -13,17 +16,17 @@ import (
 	"time"
 )
 
-// Lab runs mutants in a copy of the product's source.
+// Lab runs mutants without changing the product's source.
 type Lab struct {
 	Root string // the product's source
-	Work string // an empty folder for the copy, binaries and runs
+	Work string // an empty folder for edited files, binaries and runs
 	// Rel runs `rel run` with a binary and arguments, in a folder of runs, and returns the rules that failed, and those that
 	// could not be judged.
 	Rel func(ctx context.Context, binary string, args []string) (failed, unjudged []string, err error)
 	Out io.Writer // what killers print
 
-	copied string
-	clean  map[string]error // killers without a mutant
+	binaries map[string]string // test binaries without a mutant, by package
+	passed   map[string]bool   // tests that passed without a mutant
 }
 
 // Outcome is what became of a mutant.
@@ -39,118 +42,78 @@ const (
 // testTime bounds one killer.
 const testTime = 4 * time.Minute
 
-// allGroups lets a killer be a test of any group.
-const allGroups = "-tags=system,long"
-
-// Try runs the killer of a mutant without and with it.
+// Try runs the test and the reliability run that m names. The mutant is killed only if each of them catches it.
 func (l *Lab) Try(ctx context.Context, m *Mutant) (Outcome, error) {
-	if err := l.copy(ctx); err != nil {
-		return Broken, err
-	}
-	if m.Kill.Package != "" {
-		if err := l.control(ctx, m.Kill); err != nil {
-			return Broken, fmt.Errorf("the killer is red without the mutant: %w", err)
-		}
-	}
-	undo, err := l.apply(m)
+	overlay, err := l.writeOverlay(m.Edits)
 	if err != nil {
 		return Broken, err
 	}
-	defer undo()
 	if m.Kill.Package != "" {
-		// A compile error must not count as a failed test.
-		if err := l.command(ctx, "go", "test", "-c", "-vet=off", "-ldflags=-s", allGroups, "-o", os.DevNull, m.Kill.Package); err != nil {
-			return Broken, err
+		if outcome, err := l.tryTest(ctx, m.Kill, overlay); outcome != Killed || m.Kill.Rule == "" {
+			return outcome, err
 		}
-		switch err := l.test(ctx, m.Kill); {
-		case err == nil:
-			return Survived, nil
-		case ctx.Err() != nil:
-			return Broken, ctx.Err()
-		}
-		return Killed, nil
 	}
-	binary := filepath.Join(l.Work, "queengate")
-	if err := l.command(ctx, "go", "build", "-o", binary, "./cmd/queengate"); err != nil {
+	return l.tryRun(ctx, m.Kill, overlay)
+}
+
+func (l *Lab) tryTest(ctx context.Context, k Kill, overlay string) (Outcome, error) {
+	if err := l.control(ctx, k); err != nil {
+		return Broken, fmt.Errorf("without the mutant: %w", err)
+	}
+	binary := filepath.Join(l.Work, "mutant.test")
+	if err := l.compileTest(ctx, k.Package, binary, overlay); err != nil {
 		return Broken, err
 	}
-	failed, unjudged, err := l.Rel(ctx, binary, m.Kill.Run)
+	err := l.test(ctx, k, binary)
+	if err == nil {
+		return Survived, fmt.Errorf("want %s to fail, but it passed", k.Test)
+	}
+	if exit, ok := errors.AsType[*exec.ExitError](err); ok && exit.Exited() && ctx.Err() == nil {
+		return Killed, nil
+	}
+	return Broken, cmp.Or(ctx.Err(), err)
+}
+
+func (l *Lab) tryRun(ctx context.Context, k Kill, overlay string) (Outcome, error) {
+	binary := filepath.Join(l.Work, "queengate")
+	if err := l.command(ctx, "go", "build", "-overlay="+overlay, "-o", binary, "./cmd/queengate"); err != nil {
+		return Broken, err
+	}
+	failed, unjudged, err := l.Rel(ctx, binary, k.Run)
 	switch {
 	case err != nil:
 		return Broken, err
-	case slices.Contains(failed, m.Kill.Rule):
+	case slices.Contains(failed, k.Rule):
 		return Killed, nil
-	case slices.Contains(unjudged, m.Kill.Rule):
-		return Broken, fmt.Errorf("%s could not be judged", m.Kill.Rule)
+	case slices.Contains(unjudged, k.Rule):
+		return Broken, fmt.Errorf("%s could not be judged", k.Rule)
 	}
-	return Survived, fmt.Errorf("want %s to fail, failed were %v", m.Kill.Rule, failed)
+	return Survived, fmt.Errorf("want %s to fail, failed were %v", k.Rule, failed)
 }
 
-// copy copies what git knows of the source, once.
-func (l *Lab) copy(ctx context.Context) error {
-	if l.copied != "" {
-		return nil
-	}
-	dir := filepath.Join(l.Work, "source")
-	cmd := exec.CommandContext(ctx, "git", "ls-files", "-z", "--cached", "--others", "--exclude-standard", "--", ".", ":!test/reliability")
-	cmd.Dir = l.Root
-	list, err := cmd.Output()
-	if err != nil {
-		return fmt.Errorf("list the source: %w", err)
-	}
-	for name := range strings.SplitSeq(strings.TrimSuffix(string(list), "\x00"), "\x00") {
-		if err := copyFile(filepath.Join(dir, name), filepath.Join(l.Root, name)); err != nil && !errors.Is(err, os.ErrNotExist) {
-			return fmt.Errorf("copy the source: %w", err)
-		}
-	}
-	l.copied, l.clean = dir, map[string]error{}
-	return nil
-}
-
-func copyFile(to, from string) error {
-	info, err := os.Lstat(from)
-	if err != nil || !info.Mode().IsRegular() {
-		return err
-	}
-	b, err := os.ReadFile(from)
-	if err != nil {
-		return err
-	}
-	if err := os.MkdirAll(filepath.Dir(to), 0o755); err != nil {
-		return err
-	}
-	return os.WriteFile(to, b, info.Mode().Perm())
-}
-
-// apply makes the edits of a mutant in the copy.
-func (l *Lab) apply(m *Mutant) (undo func(), err error) {
-	before := map[string][]byte{}
-	undo = func() {
-		for path, b := range before {
-			_ = os.WriteFile(path, b, 0o644) // the next build would say
-		}
-	}
-	for _, e := range m.Edits {
-		path := filepath.Join(l.copied, e.File)
-		b, err := os.ReadFile(path)
+// writeOverlay writes edited copies of the files to l.Work, and returns the file to pass to go build -overlay.
+func (l *Lab) writeOverlay(edits []Edit) (string, error) {
+	copies := map[string]string{}
+	for i, e := range edits {
+		b, err := os.ReadFile(cmp.Or(copies[e.File], filepath.Join(l.Root, e.File)))
 		if err != nil {
-			undo()
-			return nil, err
+			return "", err
 		}
 		changed, err := e.Apply(string(b))
 		if err != nil {
-			undo()
-			return nil, err
+			return "", err
 		}
-		if _, again := before[path]; !again {
-			before[path] = b
-		}
-		if err := os.WriteFile(path, []byte(changed), 0o644); err != nil {
-			undo()
-			return nil, err
+		copies[e.File] = filepath.Join(l.Work, fmt.Sprint("edit-", i))
+		if err := os.WriteFile(copies[e.File], []byte(changed), 0o644); err != nil {
+			return "", err
 		}
 	}
-	return undo, nil
+	b, err := json.Marshal(map[string]any{"Replace": copies})
+	if err != nil {
+		return "", err
+	}
+	path := filepath.Join(l.Work, "overlay.json")
+	return path, os.WriteFile(path, b, 0o644)
 }
 
 // Apply makes the edit in the text of its file.
@@ -161,25 +124,56 @@ func (e *Edit) Apply(text string) (string, error) {
 	return strings.Replace(text, e.Old, e.New, 1), nil
 }
 
-// control runs a killer without any mutant, once.
+// control checks that a test passes without any mutant.
 func (l *Lab) control(ctx context.Context, k Kill) error {
-	key := k.Package + " " + k.Test
-	err, known := l.clean[key]
-	if !known {
-		err = l.test(ctx, k)
-		l.clean[key] = err
+	if l.binaries == nil {
+		l.binaries, l.passed = map[string]string{}, map[string]bool{}
 	}
+	key := k.Package + " " + k.Test
+	if l.passed[key] {
+		return nil
+	}
+	if l.binaries[k.Package] == "" {
+		binary := filepath.Join(l.Work, fmt.Sprintf("control-%d.test", len(l.binaries)))
+		if err := l.compileTest(ctx, k.Package, binary, ""); err != nil {
+			return err
+		}
+		l.binaries[k.Package] = binary
+	}
+	err := l.test(ctx, k, l.binaries[k.Package])
+	l.passed[key] = err == nil
 	return err
 }
 
-// test runs tests of the copy with a PostgreSQL and Redis of their own, unless the environment names some.
-func (l *Lab) test(ctx context.Context, k Kill) error {
-	return l.command(ctx, "go", "test", "-count=1", "-vet=off", "-ldflags=-s", allGroups, "-failfast", "-timeout", testTime.String(), "-run", k.Test, k.Package)
+// compileTest builds the default group of pkg. It does not optimize pkg itself, because compiling takes longer than the test.
+func (l *Lab) compileTest(ctx context.Context, pkg, binary, overlay string) error {
+	return l.command(ctx, "go", "test", "-c", "-vet=off", "-ldflags=-s", "-gcflags=-N -l -dwarf=false", "-overlay="+overlay, "-o", binary, pkg)
+}
+
+// test runs the tests of k with a PostgreSQL and Redis of their own, unless the environment names some.
+func (l *Lab) test(ctx context.Context, k Kill, binary string) error {
+	cmd := exec.CommandContext(ctx, binary, "-test.failfast", "-test.timeout", testTime.String(), "-test.run", k.Test)
+	cmd.Dir = filepath.Join(l.Root, k.Package)
+	// By default, a failed property test minimizes its input and saves it in the source tree.
+	cmd.Env = append(cmd.Environ(), "RAPID_NOFAILFILE=true", "RAPID_SHRINKTIME=0s")
+	out, err := cmd.CombinedOutput()
+	if l.Out != nil {
+		fmt.Fprintf(l.Out, "%s", out)
+	}
+	switch {
+	case bytes.Contains(out, []byte("panic: test timed out")): // a busy machine could cause this without the mutant
+		return fmt.Errorf("test %s %s did not end within %v", k.Package, k.Test, testTime)
+	case err != nil:
+		return fmt.Errorf("test %s %s: %w", k.Package, k.Test, err)
+	case bytes.Contains(out, []byte("testing: warning: no tests to run")):
+		return fmt.Errorf("%q matches no default test of %s", k.Test, k.Package)
+	}
+	return nil
 }
 
 func (l *Lab) command(ctx context.Context, program string, args ...string) error {
 	cmd := exec.CommandContext(ctx, program, args...)
-	cmd.Dir, cmd.Stdout, cmd.Stderr = l.copied, l.Out, l.Out
+	cmd.Dir, cmd.Stdout, cmd.Stderr = l.Root, l.Out, l.Out
 	if err := cmd.Run(); err != nil {
 		return fmt.Errorf("%s %s: %w", program, strings.Join(args, " "), err)
 	}

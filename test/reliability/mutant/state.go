@@ -16,36 +16,43 @@ var stateMutants = []Mutant{
 	{
 		"kv: a delete leaves the row",
 		edit(kvRoutines, "array_positions(p_versions, 0::bigint)", "array_positions(p_versions, -1::bigint)"),
-		caughtBy("W3", "K1"),
+		caughtBy("W3", "K1").
+			andTest("./broker/store", "TestKVDeleteRemovesTheRow"),
 	},
 	{
 		"kv: incr reads and writes without a lock",
 		edit(kvRoutines, "PERFORM pg_advisory_xact_lock(l) FROM unnest(p_locks) l;", ""),
-		caughtBy("W3b", "K4"),
+		caughtBy("W3b", "K4").
+			andTest("./broker/store", "TestAKVCallLocksEachOfItsKeys"),
 	},
 	{
 		"kv: rival claims share the key's lock",
 		edit(kvRoutines, "pg_advisory_xact_lock(l)", "pg_advisory_xact_lock_shared(l)"),
-		caughtBy("W3c", "K3"),
+		caughtBy("W3c", "K3").
+			andTest("./broker/store", "TestAKVCallLocksEachOfItsKeys"),
 	},
 	{
 		"kv: a batch locks only its first key",
 		edit(kvRoutines, "unnest(p_locks)", "unnest(p_locks[1:1])"),
-		caughtBy("W4", "K2"),
+		caughtBy("W4", "K2").
+			andTest("./broker/store", "TestAKVCallLocksEachOfItsKeys"),
 	},
 	{
 		"kv: a refused transaction commits its incr",
 		edit("broker/store/kv_tx.go", "commit, err := rest(); err != nil || !commit", "_, err := rest(); err != nil"),
-		caughtBy("W5b", "T4"),
+		caughtBy("W5b", "T4").
+			andTest("./broker/store", "TestARejectedTransactionWritesNoKeys"),
 	},
 	{
 		"streams: a cycle commits after its lease was lost",
 		edit(streamRoutines, "outcome := 'lease';", "a_lease := NULL;"),
-		caughtBy("W9", "S9"),
+		caughtBy("W9", "S9").
+			andTest("./broker/store", "TestACycleWithAnEndedLeaseWritesNothing"),
 	},
 	{
 		"timers: a cancel leaves the timer pending",
 		edit(timerRoutines, "DELETE FROM queen.timers t WHERE t.ctid = ANY (v_cancelled);", "NULL;"),
-		caughtBy("W10", "M2"),
+		caughtBy("W10", "M2").
+			andTest("./broker/store", "TestTimerChangedAfterReadingDoesNotFire"),
 	},
 }

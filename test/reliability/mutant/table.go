@@ -15,7 +15,8 @@ type Mutant struct {
 // Edit replaces text of a file, which must be there exactly once.
 type Edit struct{ File, Old, New string }
 
-// Kill is who must turn red: tests of a package of the product, or a run.
+// Kill names the checks that must fail with a mutant: a test, a reliability run, or both. A mutant with edits needs a test of
+// the default group. That test must run the edited code in its own process, because programs that it builds lack the edits.
 type Kill struct {
 	Package, Test string // ./broker and a pattern of go test -run
 
@@ -24,6 +25,11 @@ type Kill struct {
 }
 
 func test(pkg, pattern string) Kill { return Kill{Package: pkg, Test: pattern} }
+
+func (k Kill) andTest(pkg, pattern string) Kill {
+	k.Package, k.Test = pkg, pattern
+	return k
+}
 
 func edit(file, old, changed string) []Edit { return []Edit{{file, old, changed}} }
 
@@ -57,12 +63,14 @@ var All = append([]Mutant{
 		Kill{Run: []string{
 			"-workloads", "W1", "-nemeses", "N8:immediate", "-brokers", "1",
 			"-postgres", "synchronous_commit=off", "-postgres", "wal_writer_delay=10s",
-		}, Rule: "D1"},
+		}, Rule: "D1"}.
+				andTest("./internal/pg", "TestDatabaseDefaultsAreOverridden"),
 	},
 	{
 		"creation times follow a clock that jumps back",
 		edit(push, "last_created_at = greatest(", "last_created_at = coalesce("),
-		Kill{Run: []string{"-workloads", "W1", "-nemeses", "N27:behind", "-brokers", "1"}, Rule: "O3"},
+		Kill{Run: []string{"-workloads", "W1", "-nemeses", "N27:behind", "-brokers", "1"}, Rule: "O3"}.
+			andTest("./broker/store", "TestStampsNeverFall"),
 	},
 	{
 		"PostgreSQL does not sync its writes",
@@ -92,7 +100,7 @@ var All = append([]Mutant{
 			{"internal/pg/fence.go", "case id.timeline < newest:", "case false:"},
 			{"internal/pg/fence.go", "s.id.timeline < newest {\n\t\treturn f.timelines", "false {\n\t\treturn f.timelines"},
 		},
-		test("./internal/pg", "TestFailoverStartsAnIncarnation"),
+		test("./internal/pg", "TestFailoverStartsAnIncarnationAndFencesTheOldPrimary"),
 	},
 	{
 		"what was learned of one life of the database is believed in the next", // four checks prevent that
@@ -164,19 +172,20 @@ var All = append([]Mutant{
 		return fmt.Errorf("spool: %w", err)
 	}
 	o.synced`, "	o.synced"),
-		Kill{Run: []string{"-workloads", "W13", "-nemeses", "N16"}, Rule: "D4"},
+		Kill{Run: []string{"-workloads", "W13", "-nemeses", "N16"}, Rule: "D4"}.
+			andTest("./internal/spool", "TestAppendFailsIfItsFileCannotBeSynced"),
 	},
 	{
 		"the spool does not check what it reads",
 		edit("internal/spool/file.go", "if binary.LittleEndian.Uint32(b[8:]) != k.check(n, data) {", "if false {"),
-		test("./internal/spool", "."),
+		test("./internal/spool", "TestDamageIsNoticedWhereverItIs"),
 	},
 	{
 		"the spool lets go of messages before the database has them",
 		[]Edit{
 			{"broker/internal/spooling/drain.go", "	failure := d.store()\n", "	_ = batch.Settle()\n	failure := d.store()\n"},
 		},
-		test("./broker", "TestAKillInTheDrainStoresNothingTwice|TestPushesOfAnOutageAreStoredInOrderAfterIt|TestAnUnknownOutcome"),
+		test("./broker", "TestAKillInTheDrainStoresNothingTwice|TestPushesOfAnOutageAreStoredInOrderAfterIt|TestAnUnknownOutcomeIsNeitherLostNorStoredTwice"),
 	},
 	{
 		"the drain gives messages new transaction ids",
@@ -191,7 +200,8 @@ var All = append([]Mutant{
 	{
 		"answers of a push stand at the wrong items",
 		edit("broker/push.go", "		v := &g.out[at.frame]", "		v := &g.out[len(g.out)-1-at.frame]"),
-		Kill{Run: []string{"-workloads", "W1", "-nemeses", "none", "-load", "10s", "-brokers", "1"}, Rule: "O4"},
+		Kill{Run: []string{"-workloads", "W1", "-nemeses", "none", "-load", "10s", "-brokers", "1"}, Rule: "O4"}.
+			andTest("./broker", "TestPushResultsFollowTheOrderOfItsItems"),
 	},
 	{
 		"a lost claim that acknowledges by itself ends in 204",
@@ -216,7 +226,7 @@ var All = append([]Mutant{
 	{
 		"the mesh believes every certificate",
 		edit("mesh/keys.go", "return a.believe(s.PeerCertificates[0])", "return nil"),
-		test("./mesh", "TestAStrangerIsRefused|TestCertificateFiles"),
+		test("./mesh", "TestAStrangerIsRefusedByBothSidesAndCounted|TestCertificateFilesTrustTheirAuthorityOnly"),
 	},
 	{
 		"a place under a cap is not given back",
@@ -231,12 +241,14 @@ var All = append([]Mutant{
 	{
 		"a tenth of the rate is kept back",
 		edit("quota/internal/redispipe/decide.lua", "  return b.rate\nend", "  return floor(b.rate * 0.9)\nend"),
-		Kill{Run: gates("G1", "none"), Rule: "C2"},
+		Kill{Run: gates("G1", "none"), Rule: "C2"}.
+			andTest("./quota", "TestTheScriptCountsAsTheBucketDoes"),
 	},
 	{
 		"Retry-After is rounded down",
 		edit("wire/catalogue.go", "return max(1, int(math.Ceil(e.RetryAfter.Seconds())))", "return max(1, int(math.Floor(e.RetryAfter.Seconds())))"),
-		Kill{Run: gates("G1", "none"), Rule: "C3"},
+		Kill{Run: gates("G1", "none"), Rule: "C3"}.
+			andTest("./wire", "TestRetryAfterIsRoundedUpAndAtLeastOne"),
 	},
 	{
 		"the gateway's estimate of retained bytes refuses nothing",
@@ -244,42 +256,50 @@ var All = append([]Mutant{
 			{"quota/internal/limit/storage.go", "return s.Blocked || s.Total(parts) >= cap }", "return s.Blocked }"},
 			{"quota/internal/redispipe/decide.lua", "  return p.blocked or used >= p.most\n", "  return p.blocked\n"},
 		},
-		Kill{Run: gates("G3", "none"), Rule: "C6"},
+		Kill{Run: gates("G3", "none"), Rule: "C6"}.
+			andTest("./quota", "TestBytesInFlightCountForTheFleet"),
 	},
 	{
 		"the size of a payload is judged before the plan's counts",
 		edit("quota/decision.go", "	for i := from; i < to; i++ {\n", "	for i := from; i < to; i++ {\n		i := i\n		switch i {\n		case limitQueues:\n			i = limitPayload\n		case limitPartitions, limitBody, limitPayload:\n			i--\n		}\n"),
-		Kill{Run: gates("G4", "none"), Rule: "C7"},
+		Kill{Run: gates("G4", "none"), Rule: "C7"}.
+			andTest("./quota", "TestFirstRefusalInOrderWins"),
 	},
 	{
 		"queues are remembered without their tenant, and read by a neighbour",
 		edit("broker/internal/cache/names.go", "k := queueKey{tenant, name}", "k := queueKey{name: name}"),
-		Kill{Run: gates("G5", "none"), Rule: "I1"},
+		Kill{Run: gates("G5", "none"), Rule: "I1"}.
+			andTest("./broker", "TestTenantsWithTheSameNamesAreIsolated"),
 	},
 	{
 		"a hang-up is noticed at the end of its poll",
 		edit("proxy/internal/upstream/call.go", "		call.hangUpLocked()\n	}\n	call.notifyLocked()", "	}\n	call.notifyLocked()"),
-		Kill{Run: gates("G2", "none", "-load", "24s"), Rule: "C4"},
+		Kill{Run: gates("G2", "none", "-load", "24s"), Rule: "C4"}.
+			andTest("./proxy", "TestAClientThatHangsUpGivesItsPollUp"),
 	},
 	{
 		"a poll whose client hung up keeps its slot",
 		edit("proxy/poll.go", "		g.endCanceled(ctx, c, p.Err())\n", "		ex.admission = nil\n		g.endCanceled(ctx, c, p.Err())\n"),
-		Kill{Run: gates("G2", "none", "-load", "24s"), Rule: "C4"},
+		Kill{Run: gates("G2", "none", "-load", "24s"), Rule: "C4"}.
+			andTest("./proxy", "TestAClientThatHangsUpGivesItsPollUp"),
 	},
 	{
 		"some more polls wait than a plan has slots",
 		edit("quota/internal/redispipe/decide.lua", "judge(16, slot_mode, used >= most_slots)", "judge(16, slot_mode, used >= most_slots + 5)"),
-		Kill{Run: gates("G2", "none", "-load", "24s"), Rule: "C4"},
+		Kill{Run: gates("G2", "none", "-load", "24s"), Rule: "C4"}.
+			andTest("./quota", "TestSlotsAreSharedByTheFleet"),
 	},
 	{
 		"a broker lets a poll wait whose client is gone",
 		edit("broker/pop_wait.go", "conn.Watch(false, p.hangUp)", "conn.Watch(false, func() {})"),
-		Kill{Run: gates("G2", "none", "-load", "24s"), Rule: "C4"},
+		Kill{Run: gates("G2", "none", "-load", "24s"), Rule: "C4"}.
+			andTest("./broker", "TestDisconnectedClientReceivesNothing"),
 	},
 	{
 		"a poll whose client hung up is forgotten with all that it holds",
 		edit("proxy/internal/longpoll/poll.go", "			p.Cancel(ErrClientGone)\n		} else {", "			return\n		} else {"),
-		Kill{Run: gates("G2", "none", "-load", "24s"), Rule: "F1"},
+		Kill{Run: gates("G2", "none", "-load", "24s"), Rule: "F1"}.
+			andTest("./proxy", "TestADetachedPollEndsWhenItsClientDisconnects"),
 	},
 	{
 		"a push that a broker refused keeps its places",
@@ -292,7 +312,8 @@ var All = append([]Mutant{
 			{"proxy/forward.go", "			g.gate.QueueDeleted(ex.cluster, ex.params[0])\n", ""},
 			{"quota/seed.go", "	return !early && g.ensureNames(ctx, c, true) == nil", "	return early && g.ensureNames(ctx, c, true) == nil"},
 		},
-		Kill{Run: gates("G3", "none", "-load", "20s"), Rule: "C5"},
+		Kill{Run: gates("G3", "none", "-load", "20s"), Rule: "C5"}.
+			andTest("./proxy", "TestDeliveriesAndDeletionsReachTheLedger"),
 	},
 	{
 		"neither gateways nor brokers count queues and partitions",
@@ -302,7 +323,8 @@ var All = append([]Mutant{
 			{"quota/internal/redispipe/decide.lua", "  judge(4, queue_mode, new_queues > 0 and queues + new_queues > most_queues)\n  judge(8, partition_mode, grows_to > most_partitions)\n", ""},
 			{"broker/internal/authn/authn.go", "caps := store.Caps{MaxQueues: c.MaxQueues, MaxPartitions: c.MaxPartitions, Grants: c.Grants}", "caps := store.Caps{Grants: c.Grants}"},
 		},
-		Kill{Run: gates("G3", "none"), Rule: "C5"},
+		Kill{Run: gates("G3", "none"), Rule: "C5"}.
+			andTest("./quota", "TestEveryLimitRefusesAlone"),
 	},
 	{
 		"every gateway of a fleet counts the month by itself",
@@ -315,35 +337,42 @@ var All = append([]Mutant{
 		Kill{Run: []string{
 			"-workloads", "G6-turns", "-nemeses", "none", "-brokers", "1", "-gateways", "2", "-quota", "exact", "-load", "10s", "-far", "20ms",
 			"-setting", "QUEENGATE_GATEWAY_MAX_IN_FLIGHT=8",
-		}, Rule: "I2"},
+		}, Rule: "I2"}.
+				andTest("./internal/fair", "TestSemaphoreServesOwnersRoundRobin"),
 	},
 	{
 		"a lost notification is not made up for",
 		edit("plans/book.go", "			case <-wakeC:\n			case <-tick.C:\n", "			case <-wakeC:\n"),
 		// The second credentials are made before, and revoked meanwhile; the third ones would tell of it.
-		Kill{Run: gates("G8", "N23:mute", "-quiet", "7300ms"), Rule: "Y1"},
+		Kill{Run: gates("G8", "N23:mute", "-quiet", "7300ms"), Rule: "Y1"}.
+			andTest("./plans", "TestLostNotificationsAreRepaired"),
 	},
 	{
 		"a gateway keeps nothing for a start without its control database",
 		edit("plans/book.go", "func WithFile(f File) Option { return func(b *Book) { b.file = newFileWriter(b.log, f) } }", "func WithFile(File) Option { return func(*Book) {} }"),
-		Kill{Run: gates("G8", "N23:reboot"), Rule: "EXT"},
+		Kill{Run: gates("G8", "N23:reboot"), Rule: "EXT"}.
+			andTest("./plans", "TestCacheStartsFromItsFileDuringAnOutage"),
 	},
 	{
 		"a revoked session is believed",
 		edit("plans/snapshot.go", "	_, revoked := s.revoked[jti]\n	return revoked", "	_, revoked := s.revoked[jti]\n	return revoked && jti == \"\""),
-		Kill{Run: gates("G8", "none"), Rule: "Y1"},
+		Kill{Run: gates("G8", "none"), Rule: "Y1"}.
+			andTest("./plans", "TestComposeByHand"),
 	},
 	{
 		"what is under way at a broker that hangs is left there",
 		edit("proxy/internal/upstream/broker.go", "		b.conns.abortBusy()\n		b.streams.abortBusy()", "		_ = b.conns.abortBusy"),
-		Kill{Run: append(pooled("N4:deaf-back"), "-once=false", "-load", "50s"), Rule: "P2"}, // a single fault may be too short for P2
+		// A single fault may be too short for P2.
+		Kill{Run: append(pooled("N4:deaf-back"), "-once=false", "-load", "50s"), Rule: "P2"}.
+			andTest("./proxy", "TestRequestsAtAHungBrokerAreAborted/^read$"),
 	},
 	{
 		"a pop hands on what its broker says",
 		edit("proxy/forward.go", "return a.Status() >= 500 &&", "return a.Status() >= 999 &&"),
 		Kill{Run: []string{
 			"-workloads", "G11", "-nemeses", "N4:errors", "-brokers", "3", "-gateways", "2", "-quiet", "3s", "-once=false", "-load", "50s",
-		}, Rule: "P1"},
+		}, Rule: "P1"}.
+				andTest("./proxy", "TestAPopNeverEndsInA5xxForItsCell"),
 	},
 	{
 		"a broker that does not answer stays in its pool",
@@ -351,33 +380,43 @@ var All = append([]Mutant{
 			{"proxy/internal/upstream/broker.go", "	unhealthyThreshold = 2\n", "	unhealthyThreshold = 1 << 30\n"},
 			{"proxy/internal/upstream/broker.go", "	ejectionThreshold = 3\n", "	ejectionThreshold = 1 << 30\n"},
 		},
-		Kill{Run: append(pooled("N4:deaf-back"), "-once=false", "-load", "50s"), Rule: "P2"}, // some of them are long
+		// Some of the repeated faults are long enough for P2.
+		Kill{Run: append(pooled("N4:deaf-back"), "-once=false", "-load", "50s"), Rule: "P2"}.
+			andTest("./proxy/internal/upstream", "TestABrokerThatDiesOrHangsIsOutWithinTwoAndAHalfSeconds"),
 	},
 	{
 		"a push goes to another broker when its answer was lost",
 		edit("proxy/call.go", "	case !read:\n", "	case !read && progress == upstream.Partial:\n"),
-		Kill{Run: pooled("N4:lost"), Rule: "D2"},
+		Kill{Run: pooled("N4:lost"), Rule: "D2"}.
+			andTest("./proxy", "TestWhichRequestsAreRetried/^push"),
 	},
 	{
 		"a pool takes out all of its brokers",
 		edit("proxy/internal/upstream/pool.go", "	return 2*others >= len(all)", "	return others < len(all)"),
-		Kill{Run: pooled("N4:lost"), Rule: "P2"},
+		Kill{Run: pooled("N4:lost"), Rule: "P2"}.
+			andTest("./proxy/internal/upstream", "TestEjectionNeverGoesBelowHalfOfThePool"),
 	},
 	{
 		"one lost cell makes gateways unready",
 		edit("proxy/health.go", "if len(lost) < len(cells) ||", "if len(lost) == 0 ||"),
-		Kill{Run: []string{"-workloads", "G12", "-nemeses", "N24:kill-9", "-brokers", "1", "-gateways", "2"}, Rule: "U1"},
+		Kill{Run: []string{"-workloads", "G12", "-nemeses", "N24:kill-9", "-brokers", "1", "-gateways", "2"}, Rule: "U1"}.
+			andTest("./proxy", "TestAGatewayIsReadyWhileAnyCellIsServed"),
 	},
 	{
 		"a stopping gateway keeps its clients' connections",
 		edit("proxy/gateway.go", "	g.stopping.Store(true)\n", ""),
-		Kill{Run: []string{"-workloads", "G13", "-nemeses", "N25:gateways", "-brokers", "2", "-gateways", "2"}, Rule: "U1"},
+		Kill{Run: []string{"-workloads", "G13", "-nemeses", "N25:gateways", "-brokers", "2", "-gateways", "2"}, Rule: "U1"}.
+			andTest("./proxy", "TestAStoppingGatewayTellsClientsToReconnect"),
 	},
 }, slices.Concat(stateMutants, retryMutants, moveMutants, jobMutants, shortcutMutants)...)
 
 func (k Kill) String() string {
+	var checks []string
 	if k.Package != "" {
-		return k.Package + " " + k.Test
+		checks = append(checks, k.Package+" "+k.Test)
 	}
-	return k.Rule + " in rel run " + strings.Join(k.Run, " ")
+	if k.Rule != "" {
+		checks = append(checks, k.Rule+" in rel run "+strings.Join(k.Run, " "))
+	}
+	return strings.Join(checks, " and ")
 }

@@ -17,7 +17,7 @@ import (
 	"github.com/queengate/queengate/deploy/rel/mutant"
 )
 
-const mutantsUsage = "[-only PATTERN] [-seed N] [-list]    break the product on purpose, and see who notices"
+const mutantsUsage = "[-only PATTERN] [-by tests|runs|all] [-seed N] [-list] [-v]    break the product on purpose, and see who notices"
 
 var mutantsCommand = command{name: "mutants", usage: mutantsUsage, run: mutants}
 
@@ -27,13 +27,15 @@ func mutants(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 	flags := flag.NewFlagSet("rel mutants", flag.ContinueOnError)
 	flags.SetOutput(stderr)
 	only := flags.String("only", "", "those whose name matches")
+	by := flags.String("by", "all", "the checks to run: tests, runs or all")
+	verbose := flags.Bool("v", false, "also print the test output of killed mutants")
 	seed := flags.Uint64("seed", 1, "of runs")
 	names := flags.Bool("list", false, "print the names and who must notice, and try nothing")
 	product := flags.String("product", ".", "the product's source, or a folder below it")
 	if err := flags.Parse(args); err != nil {
 		return exitUsage
 	}
-	pattern, err := regexp.Compile(*only)
+	selected, err := selectMutants(*only, *by)
 	if err != nil {
 		fmt.Fprintln(stderr, "rel mutants:", err)
 		return exitUsage
@@ -55,11 +57,8 @@ func mutants(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 	}
 	l := &mutant.Lab{Root: root, Work: work, Rel: reds(root, filepath.Join(work, "runs"), *seed)}
 	counts := map[mutant.Outcome]int{}
-	for i := range mutant.All {
-		m := &mutant.All[i]
-		if !pattern.MatchString(m.Name) {
-			continue
-		}
+	for i := range selected {
+		m := &selected[i]
 		if *names {
 			fmt.Fprintf(stdout, "%s: %s\n", m.Name, m.Kill)
 			continue
@@ -72,6 +71,8 @@ func mutants(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 		fmt.Fprintf(stdout, "%-8s %5.1fs  %s (%s)\n", o, time.Since(began).Seconds(), m.Name, m.Kill)
 		if o != mutant.Killed {
 			fmt.Fprintf(stderr, "%v\n%s\n", err, tail(said.Bytes()))
+		} else if *verbose {
+			fmt.Fprintf(stderr, "%s\n", tail(said.Bytes()))
 		}
 		if ctx.Err() != nil {
 			return exitUnknown
@@ -85,6 +86,33 @@ func mutants(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 		return exitUnknown
 	}
 	return exitPass
+}
+
+// selectMutants returns the mutants whose name matches only, each with just the checks that by selects.
+func selectMutants(only, by string) ([]mutant.Mutant, error) {
+	pattern, err := regexp.Compile(only)
+	if err != nil {
+		return nil, err
+	}
+	var selected []mutant.Mutant
+	for _, m := range mutant.All {
+		switch by {
+		case "tests":
+			m.Kill.Run, m.Kill.Rule = nil, ""
+		case "runs":
+			m.Kill.Package, m.Kill.Test = "", ""
+		case "all":
+		default:
+			return nil, fmt.Errorf("invalid -by %q: want tests, runs or all", by)
+		}
+		if pattern.MatchString(m.Name) && (m.Kill.Package != "" || m.Kill.Rule != "") {
+			selected = append(selected, m)
+		}
+	}
+	if len(selected) == 0 {
+		return nil, fmt.Errorf("no mutant matches -only %q with -by %s", only, by)
+	}
+	return selected, nil
 }
 
 // tail is the end of what a killer said.
