@@ -3,6 +3,7 @@
 #
 # `go test -tags system` runs the default group too. This script runs only the tests in the files that the tag adds.
 #   PACKAGES        limits the run to these packages
+#   TEST_SEED       decides the order of tests and the cases of property tests; default: 1
 #   TEST_REPORTS    names a folder that receives the output of go test -json
 #   LIST_FILES=1    prints the group's files instead of running them
 set -euo pipefail
@@ -12,8 +13,12 @@ shift
 
 race=false
 [[ " $* " != *" -race "* ]] || race=true
-helpers=""
-[ "$group" != compat ] || helpers=system,long # the release tests use the helpers of both groups
+# A group may use the helpers of the cheaper groups.
+case $group in
+long | rust) helpers=system ;;
+compat) helpers=system,long ;;
+*) helpers="" ;;
+esac
 
 test_files() {
 	# shellcheck disable=SC2016,SC2086 # a Go template, and a list of words
@@ -21,7 +26,9 @@ test_files() {
 }
 for_files() { tr '\n' '\0' <<<"$files" | xargs -0 "$@"; }
 
-flags=(-shuffle=on -vet=off -ldflags=-s -timeout 30m)
+seed=${TEST_SEED:-1}
+export RAPID_SEED=${RAPID_SEED:-$seed}
+flags=(-shuffle="$seed" -vet=off -ldflags=-s -timeout 50m)
 files=$(test_files "$helpers")
 if [ "$group" != default ]; then
 	files=$(test_files "$group,$helpers" | grep -vxF -e "$files") || { echo "no test file has the build tag $group" >&2; exit 1; }

@@ -6,7 +6,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"sync"
 	"testing"
 
 	"github.com/queengate/queengate/internal/testkit/pgtest"
@@ -23,25 +22,18 @@ var acrossReleases = []scenario{
 	{"push", pushResponseLost, 0},
 }
 
-// lastRelease returns the source tree of the last release, in which scripts/compat.sh has built its server.
-func lastRelease(t *testing.T) string {
-	trees := filepath.SplitList(os.Getenv("QUEENGATE_TEST_RELEASES"))
-	if len(trees) == 0 {
-		t.Fatal("QUEENGATE_TEST_RELEASES names no release: run make compat")
-	}
-	return trees[len(trees)-1]
-}
+func TestSDKsOnReleasedServer(t *testing.T) { stack.ForReleases(t, 4, sdksOnReleasedServer) }
 
-func TestSDKsOnReleasedServer(t *testing.T) {
-	t.Parallel()
-	server := startServer(t, stack.Options{Binary: filepath.Join(lastRelease(t), "queengate"), DSN: pgtest.DSN(t)})
+func sdksOnReleasedServer(t *testing.T, tree string) {
+	server := startServer(t, stack.Options{Binary: filepath.Join(tree, "queengate"), DSN: pgtest.DSN(t)})
 	drivers := slices.DeleteFunc(slices.Clone(sdkdriver.Drivers), func(d sdkdriver.Driver) bool { return d.Partial })
 	runAcrossReleases(t, drivers, server, append(slices.Clip(acrossReleases), scenario{"shared pushes", sharedPushResponseLost, 0}))
 }
 
-func TestReleasedSDKs(t *testing.T) {
-	t.Parallel()
-	tree, built := lastRelease(t), t.TempDir()
+func TestReleasedSDKs(t *testing.T) { stack.ForReleases(t, 4, releasedSDKs) }
+
+func releasedSDKs(t *testing.T, tree string) {
+	built := t.TempDir()
 	project{dir: "../typescript"}.run(t, "node_modules/.bin/tsc", "--project", tree+"/sdk/typescript", "--outDir", built,
 		"--noCheck", "--declaration", "false", "--typeRoots", "node_modules/@types")
 	if err := os.WriteFile(filepath.Join(built, "package.json"), []byte(`{"type": "module"}`), 0o600); err != nil {
@@ -56,13 +48,6 @@ func TestReleasedSDKs(t *testing.T) {
 
 func runAcrossReleases(t *testing.T, drivers []sdkdriver.Driver, server *server, list []scenario) {
 	for _, driver := range drivers {
-		t.Run(driver.Name, func(t *testing.T) {
-			d := startDriver(t, driver, server)
-			var running sync.WaitGroup
-			for _, sc := range list {
-				running.Go(func() { t.Run(sc.name, func(t *testing.T) { sc.run(newSession(t, d, server)) }) })
-			}
-			running.Wait()
-		})
+		t.Run(driver.Name, func(t *testing.T) { runScenarios(t, startDriver(t, driver, server), server, list) })
 	}
 }

@@ -24,7 +24,7 @@ type scenario struct {
 const (
 	// everyRuntime marks a scenario that depends on the runtime's HTTP client, timers or text handling.
 	everyRuntime = 1 << iota
-	// slow marks a scenario that mostly waits. It starts at once instead of taking one of its driver's slots.
+	// slow marks a scenario that mostly waits. It belongs to the long group.
 	slow
 )
 
@@ -122,11 +122,11 @@ var scenarios = []scenario{
 var (
 	restartScenarios = []scenario{
 		{"restart", restart, everyRuntime},
-		{"defaults lose nothing", defaultsLoseNothing, 0},
+		{"defaults lose nothing", defaultsLoseNothing, slow},
 	}
 	outageScenarios = []scenario{
 		{"buffered", buffered, 0},
-		{"database outage", databaseOutage, 0},
+		{"database outage", databaseOutage, slow},
 	}
 )
 
@@ -134,7 +134,6 @@ var (
 type sdk struct {
 	sdkdriver.Driver
 	process *sdkdriver.Process
-	slots   chan struct{}
 }
 
 func (d *sdk) filter(list []scenario) []scenario {
@@ -144,8 +143,12 @@ func (d *sdk) filter(list []scenario) []scenario {
 	return slices.DeleteFunc(slices.Clone(list), func(sc scenario) bool { return sc.flags&everyRuntime == 0 })
 }
 
-// TestConformance runs its subtests from goroutines, because they mostly wait and -parallel would allow only a few at once.
-func TestConformance(t *testing.T) {
+// isMain is true for one driver of each SDK. The others belong to the long group.
+func isMain(d sdkdriver.Driver) bool { return d.Name == "go" || d.Name == "node" || d.Name == "python" }
+
+// runConformance runs the scenarios of the long group, or those of the system group. It starts subtests from goroutines, because
+// they mostly wait and -parallel would allow only a few at once.
+func runConformance(t *testing.T, long bool) {
 	t.Parallel()
 	stack.ReserveCore(t)
 	steady := newServer(t)
@@ -153,37 +156,52 @@ func TestConformance(t *testing.T) {
 	defer running.Wait()
 	slots := make(chan struct{}, driversAtOnce)
 	for _, d := range sdkdriver.Drivers {
+		if !long && !isMain(d) {
+			continue
+		}
 		slots <- struct{}{}
 		running.Go(func() {
 			defer func() { <-slots }()
-			t.Run(d.Name, func(t *testing.T) { runScenarios(t, d, steady) })
+			t.Run(d.Name, func(t *testing.T) { runDriver(t, d, steady, long) })
 		})
 	}
 }
 
-func runScenarios(t *testing.T, driver sdkdriver.Driver, steady *server) {
+func runDriver(t *testing.T, driver sdkdriver.Driver, steady *server, long bool) {
 	d := startDriver(t, driver, steady)
 	t.Cleanup(func() {
 		if err := d.process.Close(); err != nil {
 			t.Error(err)
 		}
 	})
-	var running sync.WaitGroup
-	defer running.Wait()
-	for _, sc := range d.filter(scenarios) {
-		running.Go(func() {
-			if sc.flags&slow == 0 {
-				d.slots <- struct{}{}
-				defer func() { <-d.slots }()
-			}
-			t.Run(sc.name, func(t *testing.T) { sc.run(newSession(t, d, steady)) })
+	inGroup := func(list []scenario) []scenario {
+		return slices.DeleteFunc(slices.Clone(d.filter(list)), func(sc scenario) bool {
+			isLong := sc.flags&slow != 0 || !isMain(driver)
+			return isLong != long
 		})
 	}
+	var running sync.WaitGroup
+	defer running.Wait()
+	running.Go(func() { runScenarios(t, d, steady, inGroup(scenarios)) })
 	restarting := newServer(t)
-	running.Go(func() { runDisrupted(t, d, d.filter(restartScenarios), restarting, restarting.stop, restarting.start) })
-	if list := d.filter(outageScenarios); len(list) > 0 {
+	running.Go(func() { runDisrupted(t, d, inGroup(restartScenarios), restarting, restarting.stop, restarting.start) })
+	if list := inGroup(outageScenarios); len(list) > 0 {
 		database := pgtest.NewServer(t, nil)
 		runDisrupted(t, d, list, startServer(t, stack.Options{DSN: database.DSN()}), database.Stop, database.Start)
+	}
+}
+
+// runScenarios runs a few scenarios at a time.
+func runScenarios(t *testing.T, d *sdk, server *server, list []scenario) {
+	var running sync.WaitGroup
+	defer running.Wait()
+	slots := make(chan struct{}, slotsPerDriver)
+	for _, sc := range list {
+		slots <- struct{}{}
+		running.Go(func() {
+			defer func() { <-slots }()
+			t.Run(sc.name, func(t *testing.T) { sc.run(newSession(t, d, server)) })
+		})
 	}
 }
 
@@ -199,7 +217,7 @@ func startDriver(t *testing.T, d sdkdriver.Driver, server *server) *sdk {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return &sdk{d, p, make(chan struct{}, slotsPerDriver)}
+	return &sdk{d, p}
 }
 
 // runDisrupted runs scenarios side by side, and each action once all of them have asked for it or ended.

@@ -3,11 +3,11 @@
 package conformance
 
 import (
+	"maps"
 	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
-	"sync"
 	"testing"
 
 	"github.com/queengate/queengate/internal/testkit"
@@ -31,43 +31,45 @@ var automaticTracingScenarios = []scenario{
 	{"payload limit", traceYieldsToPayloadLimit, 0},
 }
 
-// TestTracing starts drivers of its own, because OpenTelemetry is set up for a whole process.
-func TestTracing(t *testing.T) {
-	pythonPackages := testkit.Installed(t, "../../bin/opentelemetry")
-	recorders := filepath.Dir(testkit.Installed(t, "testdata/opentelemetry/node_modules"))
+// tracingPackages returns the folder of Python's OpenTelemetry packages, and that of the recorders and their node_modules.
+func tracingPackages(t *testing.T) (python, recorders string) {
+	return testkit.Installed(t, "../../bin/opentelemetry"), filepath.Dir(testkit.Installed(t, "testdata/opentelemetry/node_modules"))
+}
+
+// runTracing tests the drivers that are the keys of producers. It starts processes of its own, because OpenTelemetry is set up
+// for a whole process.
+func runTracing(t *testing.T, producers map[string]string) *server {
+	pythonPackages, recorders := tracingPackages(t)
 	t.Parallel()
 	stack.ReserveCore(t)
 	server := newServer(t)
 	drivers := map[string]*sdk{}
 	for _, d := range sdkdriver.Drivers {
+		if producers[d.Name] == "" && !slices.Contains(slices.Collect(maps.Values(producers)), d.Name) {
+			continue
+		}
 		if d.Name == "deno" {
 			d.Command = slices.Insert(slices.Clone(d.Command), 2, "--allow-read", "--allow-env", "--allow-sys")
 		}
 		d.Command = slices.Concat([]string{"env", "PYTHONPATH=" + recorders + ":" + pythonPackages}, d.Command, []string{"--trace"})
 		drivers[d.Name] = startDriver(t, d, server)
 	}
-	producers := map[string]string{"node": "python", "deno": "python-async", "bun": "go", "go": "python", "python": "go", "python-async": "node"}
-	for name, d := range drivers {
-		t.Run(name, func(t *testing.T) {
-			job := scenario{"job from " + producers[name], func(s *session) { oneTracePerJob(s, drivers[producers[name]]) }, 0}
-			var running sync.WaitGroup
-			list := append([]scenario{job}, d.filter(tracingScenarios)...)
-			if name != "go" {
-				list = append(list, d.filter(automaticTracingScenarios)...)
-			}
-			for _, sc := range list {
-				running.Go(func() { t.Run(sc.name, func(t *testing.T) { sc.run(newSession(t, d, server)) }) })
-			}
-			running.Wait()
-		})
+	for name, from := range producers {
+		d, producer := drivers[name], drivers[from]
+		job := scenario{"job from " + from, func(s *session) { oneTracePerJob(s, producer) }, 0}
+		list := append([]scenario{job}, d.filter(tracingScenarios)...)
+		if name != "go" {
+			list = append(list, d.filter(automaticTracingScenarios)...)
+		}
+		t.Run(name, func(t *testing.T) { runScenarios(t, d, server, list) })
 	}
-	t.Run("guide", func(t *testing.T) {
-		runTracingGuide(t, project{t.TempDir(), server.url, server.key}, pythonPackages, recorders+"/node_modules")
-	})
+	return server
 }
 
 // runTracingGuide bundles the guide's worker, so that it also shows tracing to work without node_modules.
-func runTracingGuide(t *testing.T, app project, pythonPackages, nodePackages string) {
+func runTracingGuide(t *testing.T, app project) {
+	pythonPackages, recorders := tracingPackages(t)
+	nodePackages := recorders + "/node_modules"
 	const page = "../../docs/guides/job-tracing.md"
 	root, err := sdkdriver.Root()
 	if err != nil {

@@ -13,7 +13,6 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -33,23 +32,10 @@ type release string
 func (r release) server() string { return filepath.Join(string(r), "queengate") }
 
 // format returns the version of the release's stored formats.
-func (r release) format() int {
-	return 1 + slices.Index(filepath.SplitList(os.Getenv("QUEENGATE_TEST_RELEASES")), string(r))
-}
+func (r release) format() int { return 1 + slices.Index(stack.Releases(), string(r)) }
 
-// forReleases runs a test with each release whose stored formats have at least this version.
 func forReleases(t *testing.T, format int, test func(*testing.T, release)) {
-	t.Parallel()
-	trees := filepath.SplitList(os.Getenv("QUEENGATE_TEST_RELEASES"))
-	if len(trees) < format {
-		t.Fatal("QUEENGATE_TEST_RELEASES names too few releases: run make compat")
-	}
-	for _, tree := range trees[format-1:] {
-		t.Run(filepath.Base(tree), func(t *testing.T) {
-			t.Parallel()
-			test(t, release(tree))
-		})
-	}
+	stack.ForReleases(t, format, func(t *testing.T, tree string) { test(t, release(tree)) })
 }
 
 const releaseEncryptionKey = "QUEENGATE_BROKER_ENCRYPTION_KEY=0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef"
@@ -131,16 +117,16 @@ func publicNames(t *testing.T, binary, source string) map[string][]string {
 	return names
 }
 
+// This test covers every release, also under make compat/quick.
 func TestReleasedNamesStillExist(t *testing.T) {
-	var once sync.Once
-	var today map[string][]string
-	forReleases(t, 1, func(t *testing.T, rel release) {
-		once.Do(func() { today = publicNames(t, stack.Binary(t), "../..") })
-		if today == nil {
-			t.Fatal("another subtest failed to list today's names")
-		}
-		releasedNamesStillExist(t, rel, today)
-	})
+	t.Parallel()
+	if len(stack.Releases()) == 0 {
+		t.Fatal("QUEENGATE_TEST_RELEASES names no release: run make compat")
+	}
+	today := publicNames(t, stack.Binary(t), "../..")
+	for _, tree := range stack.Releases() {
+		t.Run(filepath.Base(tree), func(t *testing.T) { releasedNamesStillExist(t, release(tree), today) })
+	}
 }
 
 func releasedNamesStillExist(t *testing.T, rel release, today map[string][]string) {
