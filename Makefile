@@ -16,11 +16,13 @@ OTEL := sdk/conformance/testdata/opentelemetry
 APPS := test/bench/peerload/apps
 PIP_INSTALL := PYTHON_MODULES=pip scripts/python.sh -m pip install --quiet --no-deps --disable-pip-version-check --root-user-action ignore
 ARGS ?=
+SEED_FLAG := $(if $(TEST_SEED),-seed $(TEST_SEED))
 
-.PHONY: help build dashboard sdk-packages run install dist cross compat fuzz bench
+.PHONY: help build dashboard sdk-packages run install dist cross compat compat/quick fuzz bench
 .PHONY: test test/all test/go test/race test/system test/system-go test/system-browser test/long test/long-go test/long-browser test/long-race
+.PHONY: test/race-quick test/system-race test/postgres18 rel-jobs rel-mutant-tests rel-mutant-runs rel-nightly-1 rel-nightly-2 rel-nightly-3
 .PHONY: test/sdk test/queen test/queen-rust test/clients test/browser test/e2e test/deploy
-.PHONY: lint fmt generate baseline verify check rel rel-ci rel-gateway rel-kafka rel-nightly rel-mutants rel-test need-node apps-setup browser-setup sdk-setup test-setup
+.PHONY: lint fmt generate baseline verify verify/source check rel rel-ci rel-gateway rel-kafka rel-nightly rel-mutants rel-test need-node apps-setup browser-setup sdk-setup test-setup
 
 # Compilers and linters run faster with less garbage collection.
 build cross lint verify: export GOGC ?= 400
@@ -143,15 +145,27 @@ test/race: ## the default group with the race detector
 	$(GOTEST) default -race -p 2 -parallel 4 $(ARGS)
 	cd test/reliability && ../../$(GOTEST) default -race
 
-test/system: test/system-go test/system-browser ## the tests that start their own servers or need other programs, with the race detector
+# A package counts as concurrent if it imports sync or sync/atomic. These do, but share little memory or are test code.
+RACE_EXEMPT := broker/store|migrations|wire|cmd|test|testkit
+test/race-quick: ## the same for the concurrent packages only
+	@scripts/need.sh postgres redis cc
+	PACKAGES=$$(go list -f '{{.ImportPath}} {{.Imports}}' ./... | awk '/[[ ]sync/ && $$1 !~ "/($(RACE_EXEMPT))(/|$$)" {print $$1}') $(GOTEST) default -race -p 3 -parallel 4 $(ARGS)
+
+test/postgres18: ## the store and migration tests on PostgreSQL 18; needs micromamba
+	PACKAGES="./broker/store ./migrations ./internal/pg" scripts/with-postgres.sh 18 $(GOTEST) default -p 3 -parallel 4 $(ARGS)
+
+test/system: test/system-go test/system-browser ## the tests that start their own servers or need other programs
 
 test/system-go: test-setup
+	$(GOTEST) system -p 2 -parallel 3 $(ARGS)
+
+test/system-race: test-setup ## their Go tests with the race detector
 	$(GOTEST) system -race -p 2 -parallel 3 $(ARGS)
 
 test/system-browser: browser-setup
 	$(NPM) test -- --grep-invert @long
 
-test/long: test/long-go test/long-browser ## outages, failovers, load, simulations and the slow browser tests
+test/long: test/long-go test/long-browser ## outages, failovers, load, simulations, and the slow SDK and browser tests
 
 test/long-go: test-setup
 	$(GOTEST) long -p 2 -parallel 3 $(ARGS)
@@ -164,7 +178,7 @@ test/long-race: test-setup ## the long Go tests with the race detector
 
 test/sdk: sdk-setup ## only the conformance suite of the SDKs, and their packages and guides
 	@scripts/need.sh postgres
-	PACKAGES=./sdk/conformance $(GOTEST) system -run '^Test(Conformance|Tracing|Python|TypeScript|FrontPage|Install)' $(ARGS)
+	PACKAGES=./sdk/conformance $(GOTEST) long -run '^Test(Conformance|Tracing|Python|TypeScript|FrontPage|Install)' $(ARGS)
 
 test/queen: bin/queen-mq/.packages ## only three releases of Queen's Python SDK
 	@scripts/need.sh postgres
@@ -173,10 +187,10 @@ test/queen: bin/queen-mq/.packages ## only three releases of Queen's Python SDK
 test/queen-rust: ## a program with Queen's Rust SDK; needs Rust 1.88 or newer
 	@scripts/need.sh postgres cc
 	cargo build --locked --manifest-path sdk/conformance/testdata/queen/rust/Cargo.toml --target-dir bin/queen-rust
-	go test -count 1 -tags system,rust ./sdk/conformance -run '^TestQueenRustSDK$$' $(ARGS)
+	$(GOTEST) rust $(ARGS)
 
 test/clients: test-setup test/queen ## only Queen's SDK, our SDKs inside frameworks, Kafka's clients and the comparison with Apache Kafka
-	PACKAGES="./sdk/conformance ./test/e2e" $(GOTEST) system -run '^Test(Frameworks|KafkaClients|KafkaOracle)$$' $(ARGS)
+	PACKAGES="./sdk/conformance ./test/e2e" $(GOTEST) long -run '^Test(Frameworks|KafkaClients|KafkaOracle)$$' $(ARGS)
 
 test/browser: browser-setup ## only the dashboard in Chromium; ARGS passes flags to Playwright
 	$(NPM) test -- $(ARGS)
@@ -191,24 +205,26 @@ compat: sdk-setup ## check compatibility with every release
 	@scripts/need.sh postgres redis knot
 	scripts/compat.sh
 
+compat/quick: ## the same, but with the stored data of only the oldest and the newest
+	@QUEENGATE_TEST_RELEASES_QUICK=1 $(MAKE) --no-print-directory compat
+
 rel-test: ## the self-tests of the reliability harness (test/reliability, a separate module)
 	cd test/reliability && ../../$(GOTEST) default
 
 rel: ## the reliability run: all workloads under injected faults (two minutes); ARGS="-seed 7" repeats one
 	@scripts/need.sh postgres
-	cd test/reliability && go run ./cmd/rel run $(ARGS)
+	cd test/reliability && go run ./cmd/rel run $(SEED_FLAG) $(ARGS)
 
 # W12 runs apart, so that its operations do not count towards the minimum that the other workloads must reach.
-rel-ci: ## the reliability runs of CI
-	@scripts/need.sh postgres redis haproxy
-	go build -o $(BIN) ./cmd/queengate
-	cd test/reliability && status=0 && for run in run "run -workloads W12 -nemeses N1,N3 -load 20s" "gate -part ci"; do \
-		go run ./cmd/rel $$run -binary "$(CURDIR)/$(BIN)" || status=1; \
-	done && exit $$status
+rel-jobs: ## the same for an unordered queue
+	@$(MAKE) --no-print-directory rel ARGS="-workloads W12 -nemeses N1,N3 -load 20s $(ARGS)"
+
+rel-ci: ## the same for both kinds of queue, with a fixed seed and without the rules that have a deadline
+	@$(MAKE) --no-print-directory rel TEST_SEED=$(or $(TEST_SEED),1) ARGS="-no-deadlines -workloads W1,W2,W5,W6,W7,W8,W12,W13 $(ARGS)"
 
 rel-gateway: ## the same for gateways: limits, tenant isolation and broker pools (five minutes); ARGS="-part ci" runs a subset
 	@scripts/need.sh postgres redis haproxy
-	cd test/reliability && go run ./cmd/rel gate $(ARGS)
+	cd test/reliability && go run ./cmd/rel gate $(SEED_FLAG) $(ARGS)
 
 rel-kafka: ## the same for Kafka clients, behind HAProxy (two minutes)
 	@scripts/need.sh postgres redis haproxy
@@ -216,11 +232,18 @@ rel-kafka: ## the same for Kafka clients, behind HAProxy (two minutes)
 
 rel-nightly: ## the full reliability matrix (over an hour, resumable); ARGS="-parallel 4" runs cells side by side
 	@scripts/need.sh postgres redis faketime
-	cd test/reliability && go run ./cmd/rel run -nightly $(ARGS)
+	cd test/reliability && go run ./cmd/rel run -nightly $(SEED_FLAG) $(ARGS)
+
+# A third of the matrix. It gets a new folder, because it would skip the cells that an earlier run has finished.
+rel-nightly-1 rel-nightly-2 rel-nightly-3: rel-nightly-%:
+	@$(MAKE) --no-print-directory rel-nightly ARGS="-shard $*/3 -repeat 1 -out $$(mktemp -du) $(ARGS)"
 
 rel-mutants: ## check that the tests catch deliberate bugs; ARGS="-only PATTERN" selects some
-	@scripts/need.sh postgres redis haproxy
+	@scripts/need.sh postgres redis haproxy faketime
 	cd test/reliability && go run ./cmd/rel mutants $(ARGS)
+
+rel-mutant-tests rel-mutant-runs: rel-mutant-%:
+	@$(MAKE) --no-print-directory rel-mutants ARGS="-by $* $(ARGS)"
 
 FUZZTIME ?= 10s
 fuzz: ## every fuzz target for FUZZTIME (10s)
@@ -275,13 +298,16 @@ generate: ## regenerate the tables in the manual, the list of exported names and
 baseline: ## with a release: record its schema and statements, which the next one must not break
 	go test ./broker/store -run '^TestTheBaselineIsRecorded$$' -baseline $$(git rev-parse --short=7 HEAD)
 
-verify: ## fail when formatting or something generated is stale
+verify: verify/source ## fail when formatting or something generated is stale
+	go test ./cmd/queengate -run '^TestTheReferenceOfSettingsIsUpToDate$$'
+	go test -count=1 -tags system ./test/arch
+
+# The part of verify that the test groups do not repeat.
+verify/source:
 	@out=$$($(TOOL) gofumpt -l -extra $$(git ls-files --cached --others --exclude-standard '*.go')); \
 		[ -z "$$out" ] || { echo "not formatted, run make fmt:"; echo "$$out"; exit 1; }
 	go mod verify
 	cd test/reliability && go mod verify
-	go test ./cmd/queengate -run '^TestTheReferenceOfSettingsIsUpToDate$$'
-	go test -count=1 -tags system ./test/arch
 
-check: ## everything that CI runs
+check: ## the checks that a change must pass; `.ci/run all` has the rest
 	.ci/run

@@ -12,13 +12,18 @@ jobs:
       fail-fast: false
       matrix:
         command:
-          - make rel-nightly
-          - make rel-gateway
-          - make rel-kafka
-          - make rel-mutants
+          - .ci/run all gate
+          - .ci/run all race
+          - .ci/run all long
+          - .ci/run all long-race
+          - .ci/run all platforms
+          - .ci/run all reliability
+          - .ci/run all nightly-1
+          - .ci/run all nightly-2
+          - .ci/run all nightly-3
+          - .ci/run all mutant-tests
+          - .ci/run all mutant-runs
           - make fuzz FUZZTIME=1m
-          - make test/long-race
-          - make test/queen-rust
           - make test test/long RAPID_SEED=0 RAPID_CHECKS=300
           - go run golang.org/x/vuln/cmd/govulncheck@latest ./...
     runs-on: ubuntu-latest
@@ -28,10 +33,14 @@ jobs:
       options: --init --shm-size=8g
     steps:
       - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0 # make compat builds the releases
       - uses: actions/setup-node@v4
         with:
           node-version: 20
       - uses: dtolnay/rust-toolchain@stable
-        if: matrix.command == 'make test/queen-rust'
+        if: matrix.command == '.ci/run all platforms'
+      - uses: mamba-org/setup-micromamba@v2
+        if: matrix.command == '.ci/run all platforms'
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: ${{ matrix.command }}

@@ -11,11 +11,10 @@ import (
 	"testing"
 )
 
-// notInCI lists the test files that CI does not run, by the start of their path.
+// notInCI lists the test files that `.ci/run all` does not run, by the start of their path.
 var notInCI = map[string]string{
-	"test/deploy/":                       "make test/deploy needs root, containers and a Kubernetes API server",
-	"deploy/render_deploy_test.go":       "make test/deploy installs Helm",
-	"sdk/conformance/queen_rust_test.go": "make test/queen-rust compiles a Rust program, in the nightly workflow",
+	"test/deploy/":                 "make test/deploy needs root, containers and a Kubernetes API server",
+	"deploy/render_deploy_test.go": "make test/deploy installs Helm",
 }
 
 // TestCIRunsEveryTestFile asks make for the commands of CI's steps, and each call of gotest.sh among them for its files.
@@ -35,11 +34,8 @@ func TestCIRunsEveryTestFile(t *testing.T) {
 		}
 		return string(out)
 	}
-	steps := regexp.MustCompile(`(?m)^steps=\((.*)\)$`).FindStringSubmatch(readFile(t, ".ci/run"))
-	if steps == nil {
-		t.Fatal(".ci/run has no list of steps")
-	}
-	commands := strings.ReplaceAll(shell("make --dry-run "+steps[1]), "scripts/compat.sh", readFile(t, "scripts/compat.sh"))
+	commands := strings.ReplaceAll(shell("make --dry-run $(DRY_RUN=1 .ci/run all)"), "scripts/compat.sh", readFile(t, "scripts/compat.sh"))
+	commands = regexp.MustCompile(`scripts/with-postgres\.sh \d+`).ReplaceAllString(commands, "") // listing files needs no server
 	var selected string
 	for _, call := range regexp.MustCompile(`(?m)^[^#\n]*scripts/gotest\.sh .*`).FindAllString(commands, -1) {
 		if regexp.MustCompile(` -(run|skip|short)\b`).MatchString(call) {
