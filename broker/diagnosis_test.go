@@ -133,7 +133,7 @@ func TestABlockingMessageIsFoundAndDeadLetteredWhileLeased(t *testing.T) {
 	if b.Deliveries != 3 || b.Failures != 2 || b.Lag != 2 || !b.Next || b.LeaseExpiresAt == nil || w.groupActivity()["g"].BlockedPartitions != 1 {
 		t.Errorf("%+v", b)
 	}
-	w.alter("DELETE FROM queen.log_txns") // as after the deduplication window
+	w.alter("UPDATE queen.log_partitions SET txns_start = last_offset + 1; DELETE FROM queen.log_txns") // as after the deduplication window
 	at := "/partitions/" + m.PartitionID + "/messages/1"
 	detail := fetchJSON[struct {
 		TransactionID  string
@@ -160,6 +160,7 @@ func TestABlockingMessageIsFoundAndDeadLetteredWhileLeased(t *testing.T) {
 	if len(rest) != 1 || rest[0].TransactionID != "behind" {
 		t.Fatalf("after dead-lettering: %+v", rest)
 	}
+	w.b.leases.Clear() // as when the change feed reports the moved cursor just now
 	w.ack("completed", "g", rest...)
 	if got := fetchJSON[struct{ Status string }](w, at); got.Status != "dead_letter" || blocked().Total != 0 {
 		t.Errorf("status %q, blocked %+v", got.Status, blocked())

@@ -47,7 +47,7 @@ func TestCancelAJobInEachState(t *testing.T) {
 	w := setup(t, nil)
 	w.unordered(`"maxLeases":1`)
 	w.pushNumbered("Default", 6)
-	w.sql(`DELETE FROM queen.log_txns`) // as after the deduplication window
+	w.sql(`UPDATE queen.log_partitions SET txns_start = last_offset + 1; DELETE FROM queen.log_txns`) // as after the deduplication window
 	w.act("cancel", `{"offset":4}`, 404, "no consumer group has polled")
 	w.act("cancel", `{"transactionId":"Default4","consumerGroup":"__QUEUE_MODE__"}`, 200, `{"previousState":"waiting","offset":4}`)
 	w.act("cancel", `{"offset":4}`, 200, `"cancelled"`)
