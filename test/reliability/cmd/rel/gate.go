@@ -28,7 +28,7 @@ type lane []cell
 
 // gateRounds are the runs of gateways: rounds of lanes. The first keeps the machine busy, and the next two wait most of the time.
 // The fourth moves a cluster.
-// G6 comes last and alone, because it compares latencies, which any other workload would decide.
+// G6-turns and G6 come last and alone, because they compare latencies, which any other workload would decide.
 // Each cell has quiet load first, in which what a fault forgives is not forgiven.
 func gateRounds() [][]lane {
 	floors := hist.Floors{Admitted: 300, Refused: 200}
@@ -46,10 +46,7 @@ func gateRounds() [][]lane {
 				Workloads: []string{"G11"}, Brokers: 3, Gateways: 2, Quiet: 3 * time.Second,
 				Nemeses: []string{"N1:kill-9", "N4:slow", "N3", "N4:errors", "N4:deaf-back", "N4:lost"}, Floors: hist.Floors{Pushes: 300},
 			}},
-			{
-				{Workloads: []string{"G1"}, Brokers: 1, Gateways: 1, Quota: "local", Load: 8 * time.Second, Floors: floors},
-				turns,
-			},
+			{{Workloads: []string{"G1"}, Brokers: 1, Gateways: 1, Quota: "local", Load: 8 * time.Second, Floors: floors}},
 		},
 		{
 			{{
@@ -62,6 +59,7 @@ func gateRounds() [][]lane {
 			}},
 		},
 		{{moves("move", "stale")}},
+		{{turns}},
 		{{{Workloads: []string{"G6"}, Brokers: 2, Gateways: 3, Quota: "exact", Load: 25 * time.Second, Floors: hist.Floors{Admitted: 300}}}},
 	}
 }
@@ -75,14 +73,13 @@ var turns = cell{
 // ciRounds are the part of them that fits into four minutes: fewer faults, no full gateway and no move, but every rule.
 func ciRounds() [][]lane {
 	rounds := gateRounds()
-	all, leased, pool, alone := &rounds[0][0][0], &rounds[1][0][0], &rounds[1][1][0], &rounds[1][2]
+	all, leased, pool := &rounds[0][0][0], &rounds[1][0][0], &rounds[1][1][0]
 	all.Nemeses = []string{"N2:kill-9", "N20:pause", "N23:cut"}
 	leased.Workloads, leased.Nemeses = []string{"G1", "G2"}, []string{"N20:kill-9"}
 	pool.Nemeses = []string{"N1:kill-9", "N4:slow"}
-	*alone = (*alone)[:1]
 	rolls := &rounds[2][1][0]
 	rolls.Nemeses = rolls.Nemeses[:2]
-	return slices.Delete(rounds, 3, 4)
+	return slices.Delete(rounds, 3, 5)
 }
 
 // gate runs the cells of gateways, one round after the other. Exit codes are those of run, the worst of all cells; one that
