@@ -30,6 +30,8 @@ const (
 
 	// HeaderDegraded says on a pop's empty answer that the gateway's cell could not serve it.
 	HeaderDegraded = "X-Queen-Degraded"
+	// HeaderDegradedReason accompanies HeaderDegraded with the cause, as a short fixed phrase for logs.
+	HeaderDegradedReason = "X-Queen-Degraded-Reason"
 	// HeaderDraining is from broker to gateway, on every answer of a broker that stops: it wants no further requests.
 	HeaderDraining = "X-Queen-Draining"
 

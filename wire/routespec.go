@@ -74,7 +74,7 @@ var (
 	listed          = []queryParam{{name: "namespace", kind: "string"}, {name: "task", kind: "string"}, {name: "limit", kind: "integer"}, {name: "offset", kind: "integer"}}
 	optionalPage    = []queryParam{{name: "limit", kind: "integer"}, {name: "offset", kind: "integer"}}
 	previewParam    = queryParam{name: "preview", kind: "integer", most: MaxPreviewBytes}
-	popResponses    = []response{{200, "messages", "PopAnswer"}, {204, "no messages; with X-Queen-Degraded: the cell is unavailable", ""}}
+	popResponses    = []response{{200, "messages", "PopAnswer"}, {204, "no messages; with X-Queen-Degraded: the cell is unavailable, and X-Queen-Degraded-Reason says why", ""}}
 	healthResponses = func(schema string) []response {
 		return []response{{200, "healthy", schema}, {503, "unhealthy", schema}}
 	}
