@@ -139,11 +139,11 @@ var mayImport = map[string][]string{
 	"internal/fair":                       {},
 	"internal/conf":                       {"internal/parse", "internal/textfile"},
 	"internal/parse":                      {},
-	"internal/controlplane/demand":        {"plans", "quota", "wire"},
-	"internal/controlplane/audit":         {"internal/datadir"},
+	"internal/controlplane/demand":        {"internal/pg", "plans", "quota", "wire"},
+	"internal/controlplane/audit":         {"internal/pg", "internal/datadir"},
 	"internal/controlplane/billing":       {"internal/controlplane/billing/money", "wire"},
 	"internal/controlplane/billing/money": {"wire"},
-	"internal/controlplane/refusals":      {"plans", "wire"},
+	"internal/controlplane/refusals":      {"internal/pg", "plans", "wire"},
 	"internal/sdkfiles":                   {"wire"},
 	"internal/textfile":                   {},
 	"internal/run":                        {},
@@ -155,14 +155,15 @@ var mayImport = map[string][]string{
 	"internal/small":                      {},
 	"internal/testkit/benchdata":          {},
 	"internal/spool":                      {"internal/datadir"},
-	"internal/controlplane/certstore":     {"internal/keyring"},
+	"internal/controlplane/certstore":     {"internal/pg", "internal/keyring"},
 	"internal/keyrules":                   {"wire"},
 	"internal/cronexpr":                   {"wire"},
 	"internal/keyring":                    {},
-	"internal/controlplane/schedule":      {"plans", "wire", "internal/cronexpr", "internal/fair", "internal/keyring"},
-	"internal/controlplane/webhook":       {"plans", "wire", "internal/bearer", "internal/keyring"},
+	"internal/controlplane/schedule":      {"internal/pg", "plans", "wire", "internal/cronexpr", "internal/fair", "internal/keyring"},
+	"internal/controlplane/webhook":       {"internal/pg", "plans", "wire", "internal/bearer", "internal/keyring"},
 	"internal/testkit/dnstest":            {"internal/dnsname", "internal/testkit", "internal/rfc2136"},
 	"internal/dnscache":                   {},
+	"internal/dbfault":                    {},
 	"internal/dnsname":                    {},
 	"internal/rfc2136":                    {},
 	"internal/dns01":                      {"internal/rfc2136"},
@@ -179,7 +180,7 @@ var mayImport = map[string][]string{
 	"internal/controlplane/reconcile":     {"wire", "internal/cellclient", "internal/movewire"},
 	"internal/cellclient":                 {"wire"},
 	"internal/controlplane/exportcheck":   {"broker/seal", "broker/segment", "internal/movewire"},
-	"internal/controlplane/move":          {"internal/cellclient", "internal/movewire", "plans", "wire"},
+	"internal/controlplane/move":          {"internal/pg", "internal/cellclient", "internal/movewire", "plans", "wire"},
 	"internal/movewire":                   {},
 	// It writes what a control plane would, so it stands on the same ground.
 	"internal/controlplane/bootstrap": {"plans", "proxy/auth", "internal/conf", "internal/parse", "internal/pg"},
@@ -201,7 +202,7 @@ var mayImport = map[string][]string{
 }
 
 // basics may be imported by every package of the server. They import nothing of this module.
-var basics = []string{"internal/dnscache", "internal/metric", "internal/wait"}
+var basics = []string{"internal/dbfault", "internal/dnscache", "internal/metric", "internal/wait"}
 
 // walls are the arrows that must not exist even by a detour, with their reasons.
 var walls = []struct {
