@@ -44,6 +44,7 @@ import (
 	"github.com/queengate/queengate/broker/internal/history"
 	"github.com/queengate/queengate/broker/internal/httpapi"
 	"github.com/queengate/queengate/broker/internal/kv"
+	"github.com/queengate/queengate/broker/internal/lease"
 	"github.com/queengate/queengate/broker/internal/maintenance"
 	"github.com/queengate/queengate/broker/internal/payload"
 	"github.com/queengate/queengate/broker/internal/spooling"
@@ -52,6 +53,7 @@ import (
 	"github.com/queengate/queengate/broker/internal/transfer"
 	"github.com/queengate/queengate/broker/janitor"
 	"github.com/queengate/queengate/broker/park"
+	"github.com/queengate/queengate/internal/dbfault"
 	"github.com/queengate/queengate/internal/fair"
 	"github.com/queengate/queengate/internal/netconn"
 	"github.com/queengate/queengate/internal/tracing"
@@ -82,6 +84,9 @@ type Deps struct {
 	// It hangs if it has been silent for quiet although a request was sent at asked or earlier. nil: statements keep
 	// waiting.
 	Cut func(asked time.Time, quiet time.Duration) (sessions int, still bool)
+
+	// Fault returns the reason that the database last gave for refusing work, without I/O; nil: outages have no named cause.
+	Fault func() dbfault.Fault
 }
 
 // Broker serves the tenants of one cell. New does no I/O; Run starts everything.
@@ -117,6 +122,7 @@ type Broker struct {
 	// The database, and its fair use by tenants.
 	features    featureStores
 	dbHealth    *dbhealth.Monitor
+	heartbeat   *lease.Heartbeat
 	clock       clock
 	connections *dbwork.Connections
 	resources   *httpapi.Resources
@@ -146,6 +152,7 @@ func New(log *slog.Logger, deps Deps, cfg Config) *Broker {
 	b := &Broker{log: log, db: deps.Store, deps: deps, cfg: cfg.withDefaults()}
 	b.features = findFeatureStores(deps)
 	b.dbHealth = dbhealth.New(deps.Ping, b.onPingFailure)
+	b.heartbeat = b.newHeartbeat()
 	b.names = cache.NewNames()
 	b.weights = &fair.Weights[uuid.UUID]{}
 	b.cfg.Fuse.Weigh = b.weights.Of
@@ -226,6 +233,10 @@ func (b *Broker) Run(ctx context.Context) error {
 	start("ephemeral", cellWide(b.ephemeral.Run))
 	start("fuser", b.fuser.Run)
 	start("feed", cellWide(b.runFeed))
+	if db := b.features.extensions; db != nil {
+		heartbeats := db.UseHeartbeat(b.heartbeat)
+		start("heartbeat", cellWide(heartbeats))
+	}
 	start("sweep", b.runSweep)
 	start("fences", b.fences.Run)
 	if b.statistics != nil {

@@ -19,6 +19,7 @@ import (
 	"github.com/queengate/queengate/broker/internal/changefeed"
 	"github.com/queengate/queengate/broker/internal/dlq"
 	"github.com/queengate/queengate/broker/internal/history"
+	"github.com/queengate/queengate/broker/internal/lease"
 	"github.com/queengate/queengate/broker/store"
 	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
@@ -217,6 +218,11 @@ func TestIdleBrokerQueryRateIsBounded(t *testing.T) {
 		{"readiness, while the feed runs", time.Second, func() { w.do("GET", "/readyz", "").want(t, 200) }},
 		{"janitor, as it is set by default", 5 * time.Second, func() {
 			if err := w.b.janitor.Turn(ctx); err != nil {
+				t.Error(err)
+			}
+		}},
+		{"heartbeat", lease.HeartbeatInterval, func() {
+			if err := w.b.heartbeat.Write(ctx, pool.QueryRow); err != nil {
 				t.Error(err)
 			}
 		}},

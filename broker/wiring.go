@@ -15,11 +15,13 @@ import (
 	"github.com/queengate/queengate/broker/internal/kafka"
 	"github.com/queengate/queengate/broker/internal/kafka/coordinator"
 	"github.com/queengate/queengate/broker/internal/kv"
+	"github.com/queengate/queengate/broker/internal/lease"
 	"github.com/queengate/queengate/broker/internal/maintenance"
 	"github.com/queengate/queengate/broker/internal/timers"
 	"github.com/queengate/queengate/broker/internal/transfer"
 	"github.com/queengate/queengate/broker/janitor"
 	"github.com/queengate/queengate/broker/store"
+	"github.com/queengate/queengate/internal/metric"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -224,6 +226,13 @@ func (b *Broker) newExtensions() *extend.Extender {
 		DB: b.features.extensions, DBContext: sharedDBContext, Available: b.dbHealth.RefuseIfHung,
 		Weigh: b.weights.Of, Observe: b.metrics.bundle("extend"),
 	})
+}
+
+func (b *Broker) newHeartbeat() *lease.Heartbeat {
+	return &lease.Heartbeat{
+		Log: b.log, BehindGateways: b.cfg.Tenancy,
+		Outages: metric.Counter(b.deps.Registry, "queengate_broker_cell_outages_total", "Outages of the cell after which this broker extended the leases."),
+	}
 }
 
 func (b *Broker) newAcks() *batch.Combiner[store.AckGroup, store.AckVerdict, ackKey] {

@@ -67,8 +67,9 @@ var tableBounds = map[string]bound{
 	"config_version":      {other: "16 rows"},
 	"cell_totals":         {other: "one row"},
 	"system_state":        {other: "a row per switch"},
+	"heartbeat":           {other: "one row"},
 	"maintenance_leases":  {other: "a row per task"},
-	"crash_suspects":      {other: "two rows per cursor, and 64 more per group and queue; deleted with the cursor"},
+	"crash_suspects":      {other: "two rows per cursor, and 133 more per group and queue; deleted with the cursor"},
 	"expired_groups":      {other: "emptied by gateways, or else after 30 days; see expire_kafka_groups"},
 }
 

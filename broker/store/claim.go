@@ -13,7 +13,8 @@ import (
 
 var claimBundleCall = hotStatement("claim", `SELECT candidate, state, uid, name, after, through, attempt, until, visible_at,
   last_offset, base_offset, end_offset, created_at, blob, skipped, history, exhausted
-FROM queen.claim_bundle($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17)`, true)
+FROM queen.claim_bundle($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17)
+WHERE queen.check_claim_deadline($18)`, true)
 
 // Columns of queen.claim_bundle.
 const (
@@ -102,10 +103,14 @@ func (s *Store) ClaimBundle(ctx context.Context, claims []Claim) ([][]Claimed, e
 }
 
 func (s *Store) claimRound(ctx context.Context, conn *pgx.Conn, b *claimBundle) error {
-	c := newCall()
-	defer c.release()
-	b.write(c, s.leaseAsync)
-	if err := runOn(ctx, conn, claimBundleCall, c, b.absorb); err != nil {
+	err := s.withClaimDeadline(ctx, conn, func(deadline int64) error {
+		c := newCall()
+		defer c.release()
+		b.write(c, s.leaseAsync)
+		c.int8(deadline)
+		return runOn(ctx, conn, claimBundleCall, c, b.absorb)
+	})
+	if err != nil {
 		return err
 	}
 	b.settle()
@@ -257,7 +262,7 @@ func (b *claimBundle) absorb(r [][]byte) {
 	case stateEmpty:
 		*open, out.Status = false, ClaimEmpty
 		out.LastOffset, out.VisibleAt, out.UID = asInt8(r[claimLast]), asTimeOrZero(r[claimVisible]), uuid.UUID(r[claimUID])
-		out.After = asInt8(r[claimAfter])
+		out.After, out.SuspectLevel = asInt8(r[claimAfter]), int(asInt4OrZero(r[claimAttempt]))
 	case stateLeased:
 		*open, out.Status = false, ClaimLeased
 		out.Until, out.UID = asTime(r[claimUntil]), uuid.UUID(r[claimUID])

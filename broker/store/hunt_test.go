@@ -325,6 +325,9 @@ var writers = map[string]func(h *hunter) error{
 		renewals, err := renewalsOf(h.ctx, h.db, h.tenant, append(cs, cs...)...) // twice, to update cursors twice
 		return errors.Join(err, only(h.db.RenewLeases(h.ctx, renewals, h.IntN(2) == 0)))
 	},
+	"UseHeartbeat": func(h *hunter) error {
+		return h.db.commit(h.ctx, heartbeatOp, "SELECT written FROM queen.write_heartbeat('0')", nil, []any{nil}) // every gap is an outage
+	},
 	"ShortenLease": func(h *hunter) error {
 		cs := h.claims()
 		got, err := h.db.ClaimBundle(h.ctx, cs)

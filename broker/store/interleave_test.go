@@ -44,7 +44,7 @@ func pops(worker int, auto bool) op {
 		}
 		defer conn.Release()
 		b := newClaimBundle([]Claim{{
-			Candidates: []int64{sc.lane.id}, Group: stageGroup, Worker: sc.workers[worker], Lease: wait, Budget: 2, MaxPartitions: 1, AutoAck: auto,
+			Candidates: []int64{sc.lane.id}, Group: stageGroup, Worker: sc.workers[worker], Lease: sceneLease, Budget: 2, MaxPartitions: 1, AutoAck: auto,
 		}}, pg.LifeOf(conn.Conn()))
 		if err := s.claimReady(sc.ctx, conn.Conn(), b); err != nil {
 			return failed(err)
@@ -65,7 +65,7 @@ func pops(worker int, auto bool) op {
 			return verdict{"unregistered", false}
 		case ClaimLeased:
 			// By a lease, or only by somebody who is at the row.
-			if r.Until.After(time.Now().Add(wait / 2)) {
+			if r.Until.After(time.Now().Add(sceneLease / 2)) {
 				return verdict{"leased", false}
 			}
 		}
@@ -277,7 +277,7 @@ func TestTwoSessionsInEveryOrderOfTheirSteps(t *testing.T) {
 		"extend and expiry, with the next pop": {
 			leased,
 			[]op{func(s *Store, sc *scene) verdict {
-				n, _, err := s.Extend(sc.ctx, sc.tenant, sc.workers[0].String(), int(2*wait/time.Second))
+				n, _, err := s.Extend(sc.ctx, sc.tenant, sc.workers[0].String(), int(2*sceneLease/time.Second))
 				if err != nil {
 					return failed(err)
 				}

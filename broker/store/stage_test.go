@@ -375,5 +375,5 @@ func merges(n, m int) (all [][]int) {
 	return all
 }
 
-// wait is how long a claim holds in a scene: nothing expires by itself.
-const wait = time.Hour
+// sceneLease is how long a claim holds in a scene: nothing expires by itself.
+const sceneLease = time.Hour

@@ -21,20 +21,23 @@ package store
 import (
 	"context"
 	"fmt"
+	"sync/atomic"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/queengate/queengate/broker/internal/lease"
 	"github.com/queengate/queengate/internal/pg"
 	"github.com/queengate/queengate/wire"
 )
 
 // Store runs every SQL statement on messages, cursors and leases. Safe for concurrent use.
 type Store struct {
-	pool    *pgxpool.Pool // used in pool.go only
-	strays  strays
-	commits commitTimes
+	pool      *pgxpool.Pool // used in pool.go only
+	strays    strays
+	commits   commitTimes
+	heartbeat atomic.Pointer[lease.Heartbeat] // nil unless a broker runs
 	options
 }
 

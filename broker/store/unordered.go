@@ -18,7 +18,8 @@ import (
 
 var claimSpansCall = hotStatement("claim spans", `SELECT candidate, state, uid, name, last_offset, until, amount, max_batch, leased,
   after, through, attempt, exhausted, base_offset, end_offset, created_at, blob
-FROM queen.claim_spans($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14)`, true)
+FROM queen.claim_spans($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14)
+WHERE queen.check_claim_deadline($15)`, true)
 
 // Columns of queen.claim_spans.
 const (
@@ -78,12 +79,16 @@ func (s *Store) claimSpans(ctx context.Context, conn *pgx.Conn, b *claimBundle) 
 // transaction does not hold up the other pops.
 func (s *Store) spansRound(ctx context.Context, conn *pgx.Conn, b *claimBundle, slots []slot) (err error) {
 	for _, wait := range []bool{true, false} {
-		r := spanRows{b: b, slots: slots}
-		c := newCall()
-		r.write(c, s.leaseAsync)
-		c.bool(wait)
-		err = s.runClaimSpans(ctx, conn, c, r.absorb)
-		if c.release(); pg.State(err) != lockNotAvailable {
+		err = s.withClaimDeadline(ctx, conn, func(deadline int64) error {
+			r := spanRows{b: b, slots: slots}
+			c := newCall()
+			defer c.release()
+			r.write(c, s.leaseAsync)
+			c.bool(wait)
+			c.int8(deadline)
+			return s.runClaimSpans(ctx, conn, c, r.absorb)
+		})
+		if pg.State(err) != lockNotAvailable {
 			break
 		}
 	}
@@ -166,7 +171,7 @@ func (r *spanRows) noteRemainder(cursor claimKey, row [][]byte) {
 		if (claimKey{out.PartitionID, r.b.claims[at.claim].Group}) != cursor {
 			continue
 		}
-		out.Left, out.LastOffset = left, asInt8(row[spanLast])
+		out.Left, out.LastOffset, out.SuspectLevel = left, asInt8(row[spanLast]), int(asInt4OrZero(row[spanAttempt]))
 		if out.Status == ClaimSkipped && left.Messages == 0 {
 			out.Status = ClaimEmpty
 		}

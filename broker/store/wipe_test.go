@@ -21,6 +21,7 @@ var cellTables = map[string]string{
 	"config_version":     "a counter of the cell",
 	"system_state":       "switches of the cell",
 	"maintenance_leases": "tasks of the cell",
+	"heartbeat":          "a time of the cell",
 	"brokers":            "processes",
 	"broker_metrics":     "minutes of processes",
 	"cell_totals":        "sums over all tenants",

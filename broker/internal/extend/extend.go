@@ -36,6 +36,7 @@ type Store interface {
 	FindLeases(ctx context.Context, lookups []lease.Lookup) ([]*lease.Held, error)
 	SearchLeases(ctx context.Context, tenant uuid.UUID, ids []uuid.UUID) (map[uuid.UUID][]lease.Cursor, error)
 	RenewLeases(ctx context.Context, renewals []lease.Renewal, wait bool) ([]lease.Result, error)
+	UseHeartbeat(h *lease.Heartbeat) (run func(context.Context) error)
 }
 
 // Deps holds the dependencies of an Extender.

@@ -1,4 +1,4 @@
-// Package lease holds what the store and package extend exchange to extend leases in shared commits.
+// Package lease holds the types with which the broker and its store extend leases, in shared commits and after an outage.
 package lease
 
 import (

@@ -1,0 +1,81 @@
+package lease
+
+import (
+	"context"
+	"log/slog"
+	"sync/atomic"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/prometheus/client_golang/prometheus"
+)
+
+const (
+	// HeartbeatInterval is the time between two heartbeats of a broker.
+	HeartbeatInterval = 2 * time.Second
+	// maxHeartbeatAge is the age from which a statement about leases needs a new heartbeat first.
+	maxHeartbeatAge = 3 * time.Second
+	// minOutage is how long all brokers' heartbeats must be missing to count as an outage.
+	minOutage = 5 * time.Second
+)
+
+// Heartbeat records in the database that a broker can write to it. The first heartbeat after an outage of the cell extends the
+// leases: docs/adr/0055-leases-outlast-outages.md. It is safe for concurrent use.
+type Heartbeat struct {
+	Log     *slog.Logger
+	Outages prometheus.Counter
+	// BehindGateways makes the time before the broker's start count as an outage, because gateways keep workers waiting meanwhile.
+	// Otherwise the workers may have stopped with the broker, and a program that always runs briefly would never see a lease end.
+	BehindGateways bool
+
+	tried atomic.Bool
+	last  atomic.Pointer[heartbeatTimes]
+}
+
+type heartbeatTimes struct {
+	sent    time.Time // on the local clock
+	written time.Time // on the database's clock
+}
+
+// Stale reports whether an outage may have passed since the last heartbeat.
+func (h *Heartbeat) Stale() bool {
+	last := h.last.Load()
+	return last == nil || time.Since(last.sent) > maxHeartbeatAge
+}
+
+// ClaimDeadline returns the argument of queen.check_claim_deadline.
+func (h *Heartbeat) ClaimDeadline() int64 {
+	last := h.last.Load()
+	if last == nil {
+		return 0
+	}
+	return last.written.Add(minOutage).UnixMilli()
+}
+
+// Write writes one heartbeat with queryRow.
+func (h *Heartbeat) Write(ctx context.Context, queryRow func(ctx context.Context, sql string, args ...any) pgx.Row) error {
+	defer h.tried.Store(true)
+	var threshold *time.Duration
+	if h.BehindGateways || h.tried.Load() {
+		threshold = new(minOutage)
+	}
+	times := heartbeatTimes{sent: time.Now()}
+	var outage time.Duration
+	var extended, skipped int64
+	err := queryRow(ctx, `SELECT written, outage, extended, skipped FROM queen.write_heartbeat($1)`, threshold).
+		Scan(&times.written, &outage, &extended, &skipped)
+	if err != nil {
+		return err
+	}
+	h.last.Store(&times)
+	if outage > 0 {
+		h.Outages.Inc()
+	}
+	if extended > 0 {
+		h.Log.Warn("extended leases after an outage of the cell", "outage_ms", outage.Milliseconds(), "leases", extended)
+	}
+	if skipped > 0 {
+		h.Log.Warn("cannot extend some leases after an outage; their messages may be delivered again", "cursors", skipped)
+	}
+	return nil
+}

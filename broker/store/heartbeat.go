@@ -1,0 +1,72 @@
+package store
+
+import (
+	"context"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/queengate/queengate/broker/internal/lease"
+	"github.com/queengate/queengate/internal/pg"
+	"github.com/queengate/queengate/internal/wait"
+)
+
+const (
+	heartbeatOp = "heartbeat"
+	// heartbeatTimeout exceeds the time that queen.extend_live_leases may take.
+	heartbeatTimeout = 20 * time.Second
+	// claimTooLate is the SQLSTATE of queen.check_claim_deadline.
+	claimTooLate = "QG007"
+)
+
+// leaseOps are the operations that act on the expiry of a lease or a Kafka session.
+var leaseOps = map[string]bool{
+	claimBundleCall.op: true, findLeasesCall.op: true, ackCall.op: true, ackSpansCall.op: true,
+	transactCall.op: true, transactBundleCall.op: true,
+	"claim stream": true, "stream cycle": true, "dead-letter message": true,
+	"Kafka heartbeat": true, "update Kafka group": true, "commit Kafka offsets": true,
+}
+
+// UseHeartbeat makes leases outlast outages of the cell, from now until run returns. run writes heartbeats until its context
+// ends. It is for the broker's own use.
+func (s *Store) UseHeartbeat(h *lease.Heartbeat) (run func(context.Context) error) {
+	s.heartbeat.Store(h)
+	queryRow := func(ctx context.Context, sql string, args ...any) pgx.Row {
+		return s.queryRow(ctx, heartbeatOp, sql, args...)
+	}
+	return func(ctx context.Context) error {
+		defer s.heartbeat.CompareAndSwap(h, nil)
+		for range wait.NowAndEvery(ctx, lease.HeartbeatInterval) {
+			attempt, cancel := context.WithTimeout(ctx, heartbeatTimeout)
+			if err := h.Write(attempt, queryRow); err != nil && ctx.Err() == nil {
+				h.Log.Debug("cannot write the heartbeat; will retry", "err", err)
+			}
+			cancel()
+		}
+		return nil
+	}
+}
+
+// heartbeatBefore writes a heartbeat if op could otherwise find a lease expired because of an outage.
+func (s *Store) heartbeatBefore(ctx context.Context, op string, conn *pgx.Conn) error {
+	if h := s.heartbeat.Load(); h != nil && leaseOps[op] && h.Stale() {
+		return h.Write(context.WithoutCancel(ctx), conn.QueryRow)
+	}
+	return nil
+}
+
+// withClaimDeadline runs a claim that passes deadline to queen.check_claim_deadline. One that started too late has changed nothing,
+// and runs again after a heartbeat.
+func (s *Store) withClaimDeadline(ctx context.Context, conn *pgx.Conn, claim func(deadline int64) error) error {
+	h := s.heartbeat.Load()
+	if h == nil {
+		return claim(0)
+	}
+	if err := claim(h.ClaimDeadline()); pg.State(err) != claimTooLate {
+		return err
+	}
+	if err := h.Write(context.WithoutCancel(ctx), conn.QueryRow); err != nil {
+		return pg.Error(heartbeatOp, err)
+	}
+	return claim(h.ClaimDeadline())
+}

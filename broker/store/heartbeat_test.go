@@ -1,0 +1,199 @@
+package store
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/queengate/queengate/broker/internal/lease"
+	"github.com/queengate/queengate/wire"
+)
+
+func newHeartbeat(behindGateways bool) *lease.Heartbeat {
+	return &lease.Heartbeat{
+		Log: slog.New(slog.DiscardHandler), BehindGateways: behindGateways, Outages: prometheus.NewCounter(prometheus.CounterOpts{Name: "outages"}),
+	}
+}
+
+// runningJob is a leased message, in a store that has not written a heartbeat yet.
+type runningJob struct {
+	*jobs
+	held Claim
+}
+
+func forRunningJobs(t *testing.T, name string, test func(*testing.T, runningJob)) {
+	for _, unordered := range []bool{true, false} {
+		t.Run(fmt.Sprintf("%s/unordered=%v", name, unordered), func(t *testing.T) {
+			t.Parallel()
+			j := runningJob{jobs: newWorld(t).newJobs("")}
+			if !unordered {
+				j.set("unordered = false, max_batch = 0")
+			}
+			j.push(j.lane, 1)
+			j.held = j.wish(1)
+			j.held.Unordered = unordered
+			j.pop(j.held)
+			j.store.UseHeartbeat(newHeartbeat(true))
+			test(t, j)
+		})
+	}
+}
+
+// setTimes sets the cell's last heartbeat and the lease's expiry, relative to now.
+func (j runningJob) setTimes(heartbeat, expiry time.Duration) {
+	j.exec(`INSERT INTO queen.heartbeat VALUES (true, now() + $1::interval)
+		ON CONFLICT (only_row) DO UPDATE SET written_at = excluded.written_at`, heartbeat)
+	j.exec(`WITH spans AS (UPDATE queen.log_spans SET due = now() + $1::interval)
+		UPDATE queen.log_consumers SET next_expiry = CASE WHEN leases > 0 THEN now() + $1::interval END,
+		lease_expires_at = CASE WHEN worker_id IS NOT NULL THEN now() + $1::interval END`, expiry)
+}
+
+func (j runningJob) redelivered() bool {
+	c := j.wish(1)
+	c.Unordered = j.held.Unordered
+	return j.pop(c)[0].Status == ClaimTook
+}
+
+func (j runningJob) completion() AckGroup {
+	return j.group(j.lane, j.held.Worker.String(), known(0, wire.AckCompleted))
+}
+
+func (j runningJob) completes() bool {
+	j.ack(j.completion())
+	return j.cursor(j.lane, wire.QueueModeGroup).Committed == 0
+}
+
+func TestLeasesOutlastAnOutageOfTheCell(t *testing.T) {
+	t.Parallel()
+	for first, kept := range map[string]func(runningJob) bool{
+		"claim": func(j runningJob) bool { return !j.redelivered() && j.completes() },
+		"ack":   runningJob.completes,
+		"renewal": func(j runningJob) bool {
+			return !j.renew(j.waitingExtensions(j.held))[0].Expires.IsZero()
+		},
+		"transaction": func(j runningJob) bool {
+			_, err := j.store.Transact(j.ctx, &Transaction{Tenant: j.tenant, Acks: []AckGroup{j.completion()}})
+			return err == nil && j.cursor(j.lane, wire.QueueModeGroup).Committed == 0
+		},
+	} {
+		forRunningJobs(t, first, func(t *testing.T, j runningJob) {
+			j.setTimes(-5*time.Minute, -4*time.Minute)
+			if !kept(j) {
+				t.Error("the lease ended during the outage")
+			}
+		})
+	}
+}
+
+func TestLeasesEndOnTimeWhileOneBrokerWrites(t *testing.T) {
+	t.Parallel()
+	forRunningJobs(t, "late ack", func(t *testing.T, j runningJob) {
+		j.setTimes(0, 100*time.Millisecond)
+		j.exec("SELECT pg_sleep(0.1)")
+		if j.completes() || !j.redelivered() {
+			t.Error("a broker that was cut off revived the lease")
+		}
+	})
+}
+
+func TestAnOutageExtendsALeaseOnceAndWithinBounds(t *testing.T) {
+	t.Parallel()
+	const week = 7 * 24 * time.Hour
+	forRunningJobs(t, "four brokers", func(t *testing.T, j runningJob) {
+		for _, c := range []struct {
+			name                    string
+			behindGateways          bool
+			heartbeat, expiry, want time.Duration
+		}{
+			{"expired during the outage", true, -time.Minute, -40 * time.Second, 20 * time.Second},
+			{"still live", true, -time.Minute, time.Hour, time.Hour + time.Minute},
+			{"almost expired before", true, -time.Minute, -59 * time.Second, 5 * time.Second},
+			{"expired before", true, -time.Minute, -2 * time.Minute, -2 * time.Minute},
+			{"a week on the previous release", true, -week, time.Minute, 6 * time.Minute},
+			{"the clock jumped back", true, time.Hour, time.Minute, time.Minute},
+			{"standalone brokers start", false, -time.Minute, -40 * time.Second, -40 * time.Second},
+		} {
+			before := j.now()
+			j.setTimes(c.heartbeat, c.expiry)
+			var brokers sync.WaitGroup
+			for range 4 {
+				brokers.Go(func() {
+					if err := newHeartbeat(c.behindGateways).Write(j.ctx, j.pool.QueryRow); err != nil {
+						t.Error(err)
+					}
+				})
+			}
+			brokers.Wait()
+			var got time.Time
+			j.scan("SELECT coalesce(lease_expires_at, (SELECT due FROM queen.log_spans)) FROM queen.log_consumers", nil, &got)
+			if after := j.now(); got.Before(before.Add(c.want)) || got.After(after.Add(c.want+after.Sub(before))) {
+				t.Errorf("%s: the lease ends in %v, want %v", c.name, got.Sub(before), c.want)
+			}
+		}
+	})
+}
+
+func TestAClaimSentBeforeAnOutageEndsNoLease(t *testing.T) {
+	t.Parallel()
+	forRunningJobs(t, "hang", func(t *testing.T, j runningJob) {
+		// The heartbeat is recent for the broker, but five minutes old when the server runs the claim.
+		err := j.store.heartbeat.Load().Write(j.ctx, func(ctx context.Context, _ string, _ ...any) pgx.Row {
+			return j.pool.QueryRow(ctx, "SELECT now() - interval '5 min', interval '0', 0, 0")
+		})
+		j.setTimes(-5*time.Minute, -4*time.Minute)
+		if err != nil || j.redelivered() || !j.completes() {
+			t.Errorf("the claim ended the lease; %v", err)
+		}
+	})
+}
+
+func TestALockedCursorDoesNotProlongAnOutage(t *testing.T) {
+	t.Parallel()
+	forRunningJobs(t, "locked", func(t *testing.T, j runningJob) {
+		j.setTimes(-time.Minute, -time.Second)
+		var skipped int
+		err := pgx.BeginFunc(j.ctx, j.pool, func(tx pgx.Tx) error {
+			_, err := tx.Exec(j.ctx, "SELECT FROM queen.log_consumers FOR UPDATE")
+			j.scan("SELECT skipped FROM queen.write_heartbeat('5 s')", nil, &skipped)
+			return err
+		})
+		if err != nil || skipped != 1 || !j.redelivered() {
+			t.Errorf("skipped %d cursors, want 1 whose message returns; %v", skipped, err)
+		}
+	})
+}
+
+func TestKafkaSessionsOutlastAnOutageOfTheCell(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.exec("INSERT INTO queen.heartbeat VALUES (true, now() - interval '5 min')")
+	w.exec(`INSERT INTO queen.kafka_members
+		SELECT $1, 'g', id, '', '', '', 60000, 60000, '{range}', NULL, 1, 1, NULL, now() - ago::interval
+		  FROM (VALUES ('live', '4 min'), ('gone', '6 min')) m (id, ago)`, w.tenant)
+	w.store.UseHeartbeat(newHeartbeat(true))
+	if _, err := w.store.TouchKafkaMember(w.ctx, w.tenant, "g", "live"); err != nil {
+		t.Fatal(err)
+	}
+	var members string
+	w.scan("SELECT coalesce(string_agg(id, ' '), '') FROM queen.kafka_members WHERE expires_at > now()", nil, &members)
+	if members != "live" {
+		t.Errorf("members with a session: %q, want live", members)
+	}
+}
+
+// BenchmarkEndOfOutage measures how long claims wait after an outage, in a cell of 100,000 cursors of which 10,000 are leased.
+func BenchmarkEndOfOutage(b *testing.B) {
+	w := newWorld(b)
+	w.exec(`INSERT INTO queen.log_consumers (partition_id, consumer_group) SELECT $1, g::text FROM generate_series(1, 100000) g`, w.lane("a").id)
+	w.exec(`UPDATE queen.log_consumers SET batch_end = 0, worker_id = gen_random_uuid(), lease_expires_at = now() + interval '1 hour'
+		WHERE consumer_group LIKE '%0'`)
+	for b.Loop() {
+		w.exec("SELECT queen.extend_live_leases(now() - interval '30 s')")
+	}
+}

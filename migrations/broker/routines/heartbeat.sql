@@ -1,0 +1,101 @@
+-- Leases do not run out during an outage of the cell: docs/adr/0055-leases-outlast-outages.md.
+
+-- expiry_after_outage adds an outage's length to a lease that was live when it began. The worker gets at least five seconds to
+-- reconnect. The upper bound limits the cost of a false alarm, such as a week served by brokers that write no heartbeat.
+CREATE OR REPLACE FUNCTION queen.expiry_after_outage(p_expiry timestamptz, p_began timestamptz) RETURNS timestamptz
+LANGUAGE sql AS $$
+    SELECT least(greatest(p_expiry + (clock_timestamp() - p_began), clock_timestamp() + interval '5 s'),
+                 greatest(p_expiry, clock_timestamp()) + interval '5 min')
+$$;
+
+-- extend_cursor_leases extends a cursor's leases that were live at p_began, and counts them. It returns NULL if the cursor is
+-- locked or gone. next_expiry stays, because it may be early.
+CREATE OR REPLACE FUNCTION queen.extend_cursor_leases(p_partition bigint, p_group text, p_began timestamptz) RETURNS bigint
+LANGUAGE plpgsql SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET lock_timeout = '50ms' AS $$
+DECLARE
+    k        queen.log_consumers := queen.lock_span_cursor(p_partition, p_group, false);
+    v_leases bigint;
+BEGIN
+    IF k.partition_id IS NULL THEN
+        RETURN NULL;
+    ELSIF k.moving_tenant IS NOT NULL THEN
+        BEGIN
+            PERFORM queen.pass_fence(k.moving_tenant);
+        EXCEPTION
+            WHEN SQLSTATE 'QG003' THEN RETURN 0; -- the move adds its own pause
+            WHEN lock_not_available THEN RETURN NULL;
+        END;
+    END IF;
+    IF k.handed_to IS NULL THEN
+        UPDATE queen.log_consumers c SET lease_expires_at = queen.expiry_after_outage(c.lease_expires_at, p_began)
+         WHERE c.partition_id = p_partition AND c.consumer_group = p_group AND c.lease_expires_at > p_began;
+    ELSE
+        UPDATE queen.log_spans s SET due = queen.expiry_after_outage(s.due, p_began)
+         WHERE s.partition_id = p_partition AND s.consumer_group = p_group AND num_nonnulls(s.lease) = 1 AND s.due > p_began;
+    END IF;
+    GET DIAGNOSTICS v_leases = ROW_COUNT;
+    RETURN v_leases;
+END $$;
+
+-- extend_live_leases extends all leases and Kafka sessions that were live at p_began. Claims wait for it, so it must end: it
+-- retries locked cursors for a second, and stops after a third of the statement timeout. skipped counts the cursors that it left.
+CREATE OR REPLACE FUNCTION queen.extend_live_leases(p_began timestamptz, OUT extended bigint, OUT skipped bigint)
+LANGUAGE plpgsql AS $$
+DECLARE
+    v_stop   timestamptz := clock_timestamp() + least(nullif(current_setting('statement_timeout')::interval, '0'), '30 s') / 3;
+    v_todo   queen.log_consumers[] := ARRAY(SELECT c FROM queen.log_consumers c WHERE c.lease_expires_at > p_began OR c.leases > 0);
+    v_left   queen.log_consumers[];
+    v_leases bigint;
+    k        queen.log_consumers;
+BEGIN
+    extended := 0;
+    FOR attempt IN 1..20 LOOP
+        v_left := '{}';
+        FOREACH k IN ARRAY v_todo LOOP
+            v_leases := CASE WHEN clock_timestamp() < v_stop THEN queen.extend_cursor_leases(k.partition_id, k.consumer_group, p_began) END;
+            IF v_leases IS NULL THEN
+                v_left := array_append(v_left, k);
+            ELSE
+                extended := extended + v_leases;
+            END IF;
+        END LOOP;
+        v_todo := v_left;
+        skipped := cardinality(v_left);
+        EXIT WHEN skipped = 0 OR clock_timestamp() >= v_stop;
+        PERFORM pg_sleep(0.05);
+    END LOOP;
+
+    UPDATE queen.kafka_members m SET expires_at = greatest(m.expires_at, clock_timestamp() + m.session_ms * interval '1 ms')
+     WHERE m.ctid = ANY (ARRAY(SELECT x.ctid FROM queen.kafka_members x WHERE x.expires_at > p_began FOR NO KEY UPDATE SKIP LOCKED));
+END $$;
+
+-- write_heartbeat records that a broker can write. If none has for over p_min_outage (NULL: never), it first extends the leases.
+-- It does not wait for the disk: if the commit is lost, so are the extensions, and the next call repeats them.
+-- Locks: the heartbeat's row, which makes other brokers wait for the extensions. It never waits for a cursor.
+CREATE OR REPLACE FUNCTION queen.write_heartbeat(
+    p_min_outage interval, OUT written timestamptz, OUT outage interval, OUT extended bigint, OUT skipped bigint)
+LANGUAGE plpgsql AS $$
+DECLARE
+    v_last timestamptz;
+BEGIN
+    PERFORM set_config('synchronous_commit', 'off', true);
+    SELECT h.written_at INTO v_last FROM queen.heartbeat h FOR UPDATE;
+    outage := '0'; extended := 0; skipped := 0;
+    IF clock_timestamp() - v_last > p_min_outage THEN
+        outage := clock_timestamp() - v_last;
+        SELECT e.extended, e.skipped INTO extended, skipped FROM queen.extend_live_leases(v_last) e;
+    END IF;
+    written := clock_timestamp();
+    INSERT INTO queen.heartbeat (written_at) VALUES (written) ON CONFLICT (only_row) DO UPDATE SET written_at = written;
+END $$;
+
+-- check_claim_deadline fails a claim that starts after p_unix_ms (0: no deadline). A server that hung would otherwise run a claim
+-- from before the outage ahead of the first heartbeat, and end the leases.
+CREATE OR REPLACE FUNCTION queen.check_claim_deadline(p_unix_ms bigint) RETURNS boolean
+LANGUAGE plpgsql STABLE AS $$
+BEGIN
+    IF p_unix_ms <> 0 AND clock_timestamp() > to_timestamp(p_unix_ms / 1000::float8) THEN
+        RAISE EXCEPTION SQLSTATE 'QG007' USING MESSAGE = 'the claim started too long after the last heartbeat';
+    END IF;
+    RETURN true;
+END $$;
