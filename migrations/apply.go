@@ -3,6 +3,7 @@ package migrations
 import (
 	"context"
 	"database/sql"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -23,12 +24,24 @@ const (
 	tries     = 20
 )
 
+// The transaction of the routines keeps its locks while it waits for more. Its first attempts wait for much less than
+// deadlock_timeout, so that it backs out of a deadlock before PostgreSQL aborts a request. The others wait for tableWait,
+// because only a wait beyond deadlock_timeout interrupts autovacuum.
+const (
+	shortWait  = 200 * time.Millisecond
+	shortTries = 5
+	idleLimit  = 10 * time.Second // frees the locks of a process that hangs
+)
+
 // ErrBusy says that another process has been migrating all the time.
 var ErrBusy = errors.New("another process has been migrating the database for " + turnWait.String())
 
 // Apply brings the database to the newest schema of the set. It waits for another process that is doing the same (up to
 // five minutes, then ErrBusy) and gives way to long transactions, up to twenty times. Statements have no bound of their
 // own. A schema that a newer program has made is left as it is.
+//
+// The routines change in one transaction, after the numbered migrations. If Apply fails or is interrupted, the previous
+// release keeps working, and another call continues.
 func Apply(ctx context.Context, cfg *pgx.ConnConfig, set Set) error {
 	if err := apply(ctx, cfg, set, turnWait); err != nil {
 		return fmt.Errorf("migrate %s: %w", set, err)
@@ -60,7 +73,7 @@ func apply(ctx context.Context, cfg *pgx.ConnConfig, set Set, turn time.Duration
 	if err := givingWay(ctx, func() error { _, err := p.Up(ctx); return err }); err != nil {
 		return err
 	}
-	return applyRoutines(ctx, conn, set)
+	return conn.Raw(func(dc any) error { return applyRoutines(ctx, dc.(*stdlib.Conn).Conn(), set) })
 }
 
 // unbounded replaces the bounds of a session: a migration may take its time, but not wait for others.
@@ -86,11 +99,11 @@ func takeTurn(ctx context.Context, conn *sql.Conn, turn time.Duration) error {
 	return wait(tableWait)
 }
 
-// givingWay runs step until it is not kept waiting for a table. A step is one or more transactions, each undone then.
+// givingWay repeats step after a lock timeout or a deadlock, which have rolled back its current transaction.
 func givingWay(ctx context.Context, step func() error) error {
 	for n := 1; ; n++ {
 		err := step()
-		if n == tries || !lockedOut(err) {
+		if n == tries || !lockedOut(err) && state(err) != "40P01" {
 			return err
 		}
 		select {
@@ -106,58 +119,56 @@ func lockedOut(err error) bool {
 	return state(err) == "55P03"
 }
 
-// applyRoutines runs every routine file whose text is not the one last applied, unless a newer program was here.
-func applyRoutines(ctx context.Context, conn *sql.Conn, set Set) error {
-	if _, err := conn.ExecContext(ctx, `CREATE TABLE IF NOT EXISTS public.queengate_routines (
+// applyRoutines commits the changed routines, their hashes and the generation together, because routines call each other
+// across files, and a broker refuses hashes that do not belong to the generation.
+func applyRoutines(ctx context.Context, conn *pgx.Conn, set Set) error {
+	attempts := 0
+	return givingWay(ctx, func() error {
+		wait := shortWait
+		if attempts++; attempts > shortTries {
+			wait = tableWait
+		}
+		begin := fmt.Sprintf("BEGIN; SET LOCAL lock_timeout = %d; SET LOCAL idle_in_transaction_session_timeout = %d", wait.Milliseconds(), idleLimit.Milliseconds())
+		return pgx.BeginTxFunc(ctx, conn, pgx.TxOptions{BeginQuery: begin}, func(tx pgx.Tx) error { return replaceRoutines(ctx, tx, set) })
+	})
+}
+
+// replaceRoutines runs every routine file whose text is not the one last applied, unless the database has a newer generation.
+func replaceRoutines(ctx context.Context, tx pgx.Tx, set Set) error {
+	if _, err := tx.Exec(ctx, `CREATE TABLE IF NOT EXISTS public.queengate_routines (
 		name text PRIMARY KEY, hash text NOT NULL, applied_at timestamptz NOT NULL DEFAULT now())`); err != nil {
 		return fmt.Errorf("routines: %w", err)
 	}
-	have := func(name string) (hash string, err error) {
-		err = conn.QueryRowContext(ctx, "SELECT hash FROM public.queengate_routines WHERE name = $1", name).Scan(&hash)
-		if errors.Is(err, sql.ErrNoRows) {
-			err = nil
-		}
-		return hash, err
-	}
-	note := func(name, hash string) error {
-		_, err := conn.ExecContext(ctx, `INSERT INTO public.queengate_routines (name, hash) VALUES ($1, $2)
-			ON CONFLICT (name) DO UPDATE SET hash = excluded.hash, applied_at = now()`, name, hash)
-		return err
-	}
-	found, err := have(set.generation())
-	if err != nil {
-		return fmt.Errorf("routines: %w", err)
-	}
-	generation, err := generationOf(found)
+	conn := tx.Conn().PgConn()
+	have, generation, err := appliedRoutines(ctx, conn, set)
 	if err != nil || generation > generations[set] {
 		return err
 	}
+	changed := map[string]string{}
 	for _, r := range set.routines() {
-		hash, err := have(r.name)
-		if err != nil {
-			return fmt.Errorf("routines: %w", err)
-		}
-		if hash == r.hash {
+		if have[r.name] == r.hash {
 			continue
 		}
-		err = givingWay(ctx, func() error {
-			return conn.Raw(func(dc any) error {
-				// The simple protocol takes a whole file of statements in one implicit transaction.
-				_, err := dc.(*stdlib.Conn).Conn().PgConn().Exec(ctx, r.text).ReadAll()
-				return err
-			})
-		})
-		if err == nil {
-			err = note(r.name, r.hash)
-		}
-		if err != nil {
+		if _, err := conn.Exec(ctx, r.text).ReadAll(); err != nil {
 			return fmt.Errorf("%s: %w", r.name, err)
 		}
+		changed[r.name] = r.hash
 	}
-	if generation == generations[set] {
+	if generation < generations[set] {
+		changed[set.generation()] = strconv.Itoa(generations[set])
+	}
+	if len(changed) == 0 {
 		return nil
 	}
-	return note(set.generation(), strconv.Itoa(generations[set]))
+	hashes, err := json.Marshal(changed)
+	if err != nil {
+		return err
+	}
+	if _, err := tx.Exec(ctx, `INSERT INTO public.queengate_routines (name, hash) SELECT * FROM json_each_text($1)
+		ON CONFLICT (name) DO UPDATE SET hash = excluded.hash, applied_at = now()`, string(hashes)); err != nil {
+		return fmt.Errorf("save the hashes of the routines: %w", err)
+	}
+	return nil
 }
 
 // generationOf reads a generation as it is stored; "" is 0, before there were any.

@@ -31,15 +31,7 @@ func Check(ctx context.Context, conn *pgconn.PgConn, set Set) error {
 	if version < set.newest() {
 		return fmt.Errorf("%w: it is at migration %d, and %d is needed; %s", ErrOutdated, version, set.newest(), remedy)
 	}
-	rows, err = read(ctx, conn, "SELECT name, hash FROM public.queengate_routines WHERE name LIKE '"+string(set)+"/%'")
-	if err != nil && state(err) != "42P01" {
-		return fmt.Errorf("see which %s routines there are: %w", set, err)
-	}
-	have := map[string]string{}
-	for _, row := range rows {
-		have[row[0]] = row[1]
-	}
-	generation, err := generationOf(have[set.generation()])
+	have, generation, err := appliedRoutines(ctx, conn, set)
 	if err != nil || generation > generations[set] {
 		return err
 	}
@@ -56,6 +48,20 @@ func Check(ctx context.Context, conn *pgconn.PgConn, set Set) error {
 		return fmt.Errorf("%w: %s differ; %s", ErrOutdated, strings.Join(stale, ", "), remedy)
 	}
 	return nil
+}
+
+// appliedRoutines returns the hashes of the set's routine files in the database, by name, and their generation.
+func appliedRoutines(ctx context.Context, conn *pgconn.PgConn, set Set) (hashes map[string]string, generation int, err error) {
+	rows, err := read(ctx, conn, "SELECT name, hash FROM public.queengate_routines WHERE name LIKE '"+string(set)+"/%'")
+	if err != nil && state(err) != "42P01" {
+		return nil, 0, fmt.Errorf("see which %s routines there are: %w", set, err)
+	}
+	hashes = map[string]string{}
+	for _, row := range rows {
+		hashes[row[0]] = row[1]
+	}
+	generation, err = generationOf(hashes[set.generation()])
+	return hashes, generation, err
 }
 
 // read returns the rows of a query as text.

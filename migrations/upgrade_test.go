@@ -150,6 +150,7 @@ func TestAMigrationGivesWayAndComesAgain(t *testing.T) {
 	}{
 		"free":                   {[]error{nil}, 1, nil},
 		"free the third time":    {[]error{locked, locked, nil}, 3, nil},
+		"deadlock":               {[]error{&pgconn.PgError{Code: "40P01"}, nil}, 2, nil},
 		"never free":             {[]error{locked}, 20, locked},
 		"broken":                 {[]error{broken}, 1, broken},
 		"broken the second time": {[]error{locked, broken}, 2, broken},

@@ -1,0 +1,81 @@
+package migrations_test
+
+import (
+	"context"
+	"testing"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/queengate/queengate/internal/testkit"
+	"github.com/queengate/queengate/migrations"
+)
+
+func queryText(t *testing.T, conn *pgx.Conn, sql string, args ...any) (text string) {
+	t.Helper()
+	if err := conn.QueryRow(t.Context(), sql, args...).Scan(&text); err != nil {
+		t.Fatalf("%s: %v", sql, err)
+	}
+	return text
+}
+
+// blockMigration starts a migration, and returns when conn's open transaction keeps it from its last write.
+func blockMigration(ctx context.Context, t *testing.T, conn *pgx.Conn, set migrations.Set) <-chan error {
+	t.Helper()
+	exec(t, conn, "BEGIN; SELECT FROM public.queengate_routines WHERE name LIKE '%/generation' FOR UPDATE")
+	done := make(chan error, 1)
+	go func() { done <- migrations.Apply(ctx, conn.Config(), set) }()
+	testkit.Eventually(t, testkit.Patience, "the migration to wait", func() bool {
+		return len(done) > 0 || queryText(t, conn, "SELECT count(*)::text FROM pg_locks WHERE NOT granted AND transactionid = pg_current_xact_id()::xid") != "0"
+	})
+	if len(done) > 0 {
+		t.Fatalf("the migration did not wait: %v", <-done)
+	}
+	return done
+}
+
+const outdateRoutines = "UPDATE public.queengate_routines SET hash = '1'"
+
+func TestAnInterruptedMigrationChangesNoRoutine(t *testing.T) {
+	t.Parallel()
+	const versions = `SELECT md5((SELECT string_agg(name || hash, ' ' ORDER BY name) FROM public.queengate_routines) ||
+		(SELECT string_agg(xmin::text, ' ' ORDER BY oid) FROM pg_proc WHERE pronamespace::regnamespace::text LIKE 'queen%'))`
+	for _, set := range []migrations.Set{migrations.Broker, migrations.Gateway} {
+		t.Run(string(set), func(t *testing.T) {
+			t.Parallel()
+			conn := connect(t, set)
+			exec(t, conn, outdateRoutines)
+			before := queryText(t, conn, versions)
+			ctx, interrupt := context.WithCancel(t.Context())
+			defer interrupt()
+			done := blockMigration(ctx, t, conn, set)
+			interrupt()
+			if err := <-done; err == nil {
+				t.Error("the interrupted migration reported success")
+			}
+			exec(t, conn, "ROLLBACK; SELECT pg_advisory_xact_lock(778120010)") // waits for the end of its session
+			if queryText(t, conn, versions) != before {
+				t.Error("routines or their hashes changed")
+			}
+			if err := migrations.Apply(t.Context(), conn.Config(), set); err != nil {
+				t.Fatal(err)
+			}
+			if err := migrations.Check(t.Context(), conn.PgConn(), set); err != nil {
+				t.Error(err)
+			}
+		})
+	}
+}
+
+func TestAMigrationBacksOutOfADeadlockAndFinishes(t *testing.T) {
+	t.Parallel()
+	conn := connect(t, migrations.Broker)
+	exec(t, conn, outdateRoutines)
+	done := blockMigration(t.Context(), t, conn, migrations.Broker)
+	exec(t, conn, "SET deadlock_timeout = '1min'; SELECT FROM queen.retention_rules; COMMIT") // the migration has locked the view
+	if err := <-done; err != nil {
+		t.Fatal(err)
+	}
+	if err := migrations.Check(t.Context(), conn.PgConn(), migrations.Broker); err != nil {
+		t.Error(err)
+	}
+}
