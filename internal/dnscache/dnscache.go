@@ -34,7 +34,7 @@ var (
 
 // entry is the state of one name. At most one lookup of it runs at a time.
 type entry struct {
-	addresses []string      // from the last successful lookup
+	addresses []string      // from the last successful lookup, unless the name was deleted since
 	err       error         // of the last lookup
 	done      chan struct{} // closed when the running lookup ends; nil if none runs
 	started   time.Time
@@ -47,8 +47,8 @@ func SetLogger(log *slog.Logger) {
 	logger = log
 }
 
-// LookupHost returns the current addresses of a host, or else its last ones. It fails only for a name that has never
-// resolved. "No such host" keeps the addresses too: with search domains, it can hide the failure of the relevant query.
+// LookupHost returns the current addresses of a host, or its last ones if DNS fails or is slow. A name that no longer exists
+// loses its addresses, because another server may get them.
 func LookupHost(ctx context.Context, host string) ([]string, error) {
 	if isLiteral(host) {
 		return []string{host}, nil
@@ -57,7 +57,7 @@ func LookupHost(ctx context.Context, host string) ([]string, error) {
 	e := entryOf(host)
 	if e.done == nil {
 		e.done, e.started = make(chan struct{}), time.Now()
-		go e.refresh(context.WithoutCancel(ctx), host)
+		go e.refresh(context.WithoutCancel(ctx), host, e.addresses != nil)
 	}
 	done := e.done
 	var slow <-chan time.Time
@@ -82,6 +82,12 @@ func LookupHost(ctx context.Context, host string) ([]string, error) {
 	return nil, e.err
 }
 
+// IsNotFound reports whether err says that a name does not exist or has no address.
+func IsNotFound(err error) bool {
+	dns, ok := errors.AsType[*net.DNSError](err)
+	return ok && dns.IsNotFound
+}
+
 func isLiteral(host string) bool {
 	_, err := netip.ParseAddr(host)
 	return err == nil
@@ -99,23 +105,32 @@ func entryOf(host string) *entry {
 }
 
 // refresh outlives its callers, so that a slow resolver's response serves the next connection.
-func (e *entry) refresh(ctx context.Context, host string) {
+func (e *entry) refresh(ctx context.Context, host string, cached bool) {
 	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
 	defer cancel()
 	found, err := net.DefaultResolver.LookupHost(ctx, host)
+	if cached && IsNotFound(err) {
+		// "No such host" for one search domain or address family can hide the failure of the relevant query. The first
+		// lookup is not strict, because it would then fail whenever an irrelevant query does.
+		strict := net.Resolver{PreferGo: true, StrictErrors: true, Dial: net.DefaultResolver.Dial}
+		found, err = strict.LookupHost(ctx, host)
+	}
 
 	mu.Lock()
-	log, changed := cmp.Or(logger, slog.Default()), e.addresses != nil && (err == nil) != (e.err == nil)
-	if e.err = err; err == nil {
+	log, failed := cmp.Or(logger, slog.Default()), e.err != nil
+	if e.err = err; err == nil || IsNotFound(err) {
 		e.addresses = found
 	}
 	close(e.done)
 	e.done = nil
 	mu.Unlock()
 
-	if changed && err != nil {
+	switch {
+	case cached && IsNotFound(err):
+		log.Warn("DNS name no longer exists; forgetting its addresses", "host", host)
+	case cached && err != nil && !failed:
 		log.Warn("DNS lookup failed; using the last known addresses", "host", host, "err", err)
-	} else if changed {
+	case err == nil && failed:
 		log.Info("DNS lookup works again", "host", host)
 	}
 }

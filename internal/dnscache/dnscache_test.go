@@ -72,3 +72,28 @@ func TestDialPassesAddressesThatHangOrRefuse(t *testing.T) {
 	}
 	_ = conn.Close()
 }
+
+func TestADeletedNameLosesItsAddress(t *testing.T) {
+	t.Parallel()
+	name := resolver.Add(dnstest.NoSuchName)
+	for _, step := range [][2]string{
+		{"127.0.0.1", "127.0.0.1"}, {dnstest.NoSuchName, ""}, {dnstest.ServerFailure, ""}, {"127.0.0.2", "127.0.0.2"}, {"", ""},
+	} {
+		resolver.Set(name, step[0])
+		testkit.Eventually(t, testkit.Patience, "the result of "+step[0], func() bool {
+			got, err := LookupHost(t.Context(), name)
+			return strings.Join(got, " ") == step[1] && (err != nil) == (step[1] == "")
+		})
+	}
+}
+
+func TestAFailureThatLooksLikeADeletionKeepsTheAddress(t *testing.T) {
+	t.Parallel()
+	name := resolver.Add("127.0.0.1")
+	for range 50 { // Go reports the error of whichever query ends first
+		if _, err := LookupHost(t.Context(), name); err != nil {
+			t.Fatal(err)
+		}
+		resolver.Set(name, dnstest.HiddenFailure)
+	}
+}

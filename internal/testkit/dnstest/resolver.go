@@ -18,6 +18,8 @@ const (
 	ServerFailure = "SERVFAIL"
 	NoSuchName    = "NXDOMAIN"
 	NoResponse    = "no response"
+	// HiddenFailure fails the query for IPv4 addresses and finds no IPv6 address, which Go can report as "no such host".
+	HiddenFailure = "SERVFAIL for A"
 )
 
 // Resolver is a DNS server on loopback, within the test process, whose names can fail one by one.
@@ -53,7 +55,7 @@ func (r *Resolver) Set(name, response string) { r.responses.Store(name, response
 func (r *Resolver) CheckOutages(t testing.TB, connect func(host string) error) {
 	t.Helper()
 	name := r.Add(NoSuchName)
-	for _, response := range []string{"127.0.0.1", ServerFailure, NoSuchName, NoResponse} {
+	for _, response := range []string{"127.0.0.1", ServerFailure, HiddenFailure, NoResponse} {
 		r.Set(name, response)
 		err := connect(name)
 		for retries := 2; err != nil && retries > 0; retries-- { // a loaded machine can miss a client's own timeout
@@ -73,6 +75,10 @@ func (r *Resolver) serve(w dns.ResponseWriter, query *dns.Msg) {
 		return
 	case ServerFailure:
 		reply.Rcode = dns.RcodeServerFailure
+	case HiddenFailure:
+		if q.Qtype == dns.TypeA {
+			reply.Rcode = dns.RcodeServerFailure
+		}
 	case NoSuchName, nil:
 		reply.Rcode = dns.RcodeNameError
 	default:
