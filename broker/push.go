@@ -45,11 +45,6 @@ func (p *pushBatch) run(x *httpapi.Exchange) error {
 	if err := x.Parser.ScanPush(x.Ctx.PostBody(), p.each); err != nil {
 		return err
 	}
-	if !p.b.spool.Enabled() {
-		if err := p.b.switches.CheckPush(x.Begin); err != nil {
-			return err
-		}
-	}
 	if err := p.storeOrSpool(x); err != nil {
 		return err
 	}
@@ -75,10 +70,7 @@ func (b *Broker) pushKafka(x *httpapi.Exchange, appends []kafka.Append) error {
 	for _, a := range appends {
 		p.groups, messages = append(p.groups, &pushGroup{pair: a.Pair, frames: a.Frames}), messages+len(a.Frames)
 	}
-	if p.diverts(x.Begin) {
-		return p.refuseUnspooled(x.Begin)
-	}
-	if err := b.switches.CheckPush(x.Begin); err != nil {
+	if err := p.checkDirect(x, false); err != nil {
 		return err
 	}
 	if err := p.admit(); err != nil {
@@ -110,15 +102,19 @@ func (p *pushBatch) store(now time.Time, spools bool) error {
 	if !p.b.spool.Enabled() || !spools {
 		return err
 	}
-	outage := spooling.Spoolable(err)
+	failure := err
 	for _, g := range p.groups {
-		outage = outage || slices.ContainsFunc(g.out, func(v fuse.Result) bool { return spooling.Spoolable(v.Err) })
+		if i := slices.IndexFunc(g.out, func(v fuse.Result) bool { return spooling.Spoolable(v.Err) }); i >= 0 {
+			failure = g.out[i].Err
+		}
 	}
-	if !outage {
+	if !spooling.Spoolable(failure) {
 		return err
 	}
-	p.b.spool.NoteOutage()
-	p.spool(now)
+	if p.b.isOutage(failure) {
+		p.b.spool.NoteOutage()
+	}
+	p.spool(now, errDatabaseLost)
 	return nil
 }
 

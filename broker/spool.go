@@ -1,7 +1,6 @@
 package broker
 
 import (
-	"slices"
 	"sync"
 	"time"
 
@@ -9,6 +8,7 @@ import (
 
 	"github.com/queengate/queengate/broker/fuse"
 	"github.com/queengate/queengate/broker/internal/dbhealth"
+	"github.com/queengate/queengate/broker/internal/dbwork"
 	"github.com/queengate/queengate/broker/internal/httpapi"
 	"github.com/queengate/queengate/broker/internal/spooling"
 	"github.com/queengate/queengate/broker/store"
@@ -48,10 +48,11 @@ func ReadSpooledMessage(record []byte) (*SpooledMessage, error) {
 // newSpool connects the spool's drain to the database.
 func (b *Broker) newSpool() *spooling.Spool {
 	return spooling.New(spooling.Deps{
-		Disk: b.deps.Spool, Log: b.log, Keys: b.cfg.Encryption, Payloads: b.payloads,
+		Disk: b.deps.Spool, Tenancy: b.cfg.Tenancy, Log: b.log, Keys: b.cfg.Encryption, Payloads: b.payloads,
 		Resolve: b.resolvePartitions, Store: b.storeSpooled, Strand: b.strand,
 		OnStored:     func(tenant uuid.UUID, queue string) { b.history.Add(tenant, queue, store.Activity{PushMessages: 1}) },
 		Available:    b.dbHealth.Available,
+		IsOutage:     b.isOutage,
 		DrainAllowed: func() (bool, error) { return b.switches.DrainAllowed() }, // the switches are created after the spool
 		Probe: func() error {
 			ctx, cancel := sharedDBContext()
@@ -112,6 +113,12 @@ func (b *Broker) databaseLost() bool {
 	return b.spool.Outage() || b.feed.Failing() || !b.dbHealth.Available()
 }
 
+// isOutage reports whether a push's error means that all other pushes would fail too. A timeout on a database that responds
+// does not.
+func (b *Broker) isOutage(err error) bool {
+	return spooling.Spoolable(err) && wire.AsError(err).Detail != dbwork.PushTimedOut && !b.dbHealth.Slow(err)
+}
+
 // divertQueuedPushes fails the pushes that are still queued for the database, so that they go to the spool. Without a spool they
 // keep waiting.
 func (b *Broker) divertQueuedPushes() {
@@ -120,65 +127,80 @@ func (b *Broker) divertQueuedPushes() {
 	}
 }
 
+// scheduleSubject is the subject with which gateways push the ticks of schedules.
+const scheduleSubject = "schedule"
+
+var errDatabaseLost = &wire.Error{Code: wire.DatabaseUnavailable, RetryAfter: time.Second, Outcome: wire.OutcomeNone}
+
 // storeOrSpool gives every item a result. With spool=false it refuses the items that it would otherwise spool.
 func (p *pushBatch) storeOrSpool(x *httpapi.Exchange) error {
 	spools, err := wire.SpoolAllowed(x.Ctx.URI().QueryString())
-	switch {
-	case err != nil:
+	if err != nil {
 		return err
-	case !p.diverts(x.Begin):
+	}
+	cause := p.checkDirect(x, spools)
+	switch {
+	case cause == nil:
 		return p.store(x.Begin, spools)
-	case spools:
-		p.spool(x.Begin)
+	case !spools || !p.b.spool.Enabled() || cause == spooling.ErrThrottled:
+		return cause
+	}
+	p.spool(x.Begin, cause)
+	return nil
+}
+
+// checkDirect returns why a push must not go to the database: the operator has stopped pushes, the database is unavailable,
+// or the push would overtake spooled messages. It may wait for those to be stored.
+func (p *pushBatch) checkDirect(x *httpapi.Exchange, spools bool) error {
+	if err := p.b.switches.CheckPush(x.Begin); err != nil || !p.b.spool.Enabled() {
+		return err
+	}
+	switch {
+	case !spools && p.b.cfg.Tenancy && p.caller.Subject == scheduleSubject:
+		// Ticks are never spooled, so they cannot overtake each other. One that waited for the spool could be dropped.
+		return nil
+	case p.b.databaseLost():
+		return errDatabaseLost
+	case p.b.spool.Messages() == 0:
 		return nil
 	}
-	return p.refuseUnspooled(x.Begin)
+	hadTurn := x.EndTurn() // only a large Kafka request has one
+	err := p.awaitDrain(spools)
+	if err == nil && hadTurn {
+		return x.TakeTurn()
+	}
+	return err
 }
 
-// refuseUnspooled returns the error for a push that would be spooled but forbids it.
-func (p *pushBatch) refuseUnspooled(now time.Time) error {
-	if err := p.b.switches.CheckPush(now); err != nil {
+func (p *pushBatch) awaitDrain(spools bool) error {
+	push := spooling.Push{Tenant: p.caller.Tenant, MaySpool: spools}
+	for _, g := range p.groups {
+		push.Partitions = append(push.Partitions, g.pair)
+		push.Size.Messages += len(g.frames)
+		for i := range g.frames {
+			push.Size.Bytes += int64(len(g.frames[i].TransactionID) + len(g.frames[i].Payload))
+		}
+	}
+	if err := p.b.spool.AwaitDrain(&push); err != nil {
 		return err
 	}
-	e := &wire.Error{Code: wire.DatabaseUnavailable, RetryAfter: time.Second, Outcome: wire.OutcomeNone}
-	if !p.b.databaseLost() {
-		e.Detail = "earlier messages of a partition are still in the spool, and spool=false forbids queueing behind them"
-	}
-	return e
-}
-
-// diverts reports whether a push goes to the spool without trying the database: the operator has stopped pushes, the
-// database is unavailable, or older messages of one of its partitions are in the spool and must not be overtaken.
-func (p *pushBatch) diverts(now time.Time) bool {
-	if !p.b.spool.Enabled() {
-		return false
-	}
-	p.b.switches.Refresh(now)
-	return p.b.switches.PushesStopped() || p.b.databaseLost() || p.behindSpool()
-}
-
-// behindSpool reports whether one of the push's partitions has messages in the spool.
-func (p *pushBatch) behindSpool() bool {
-	return p.b.spool.Messages() > 0 && slices.ContainsFunc(p.groups, func(g *pushGroup) bool {
-		return p.b.spool.Has(spooling.Key{Tenant: p.caller.Tenant, Pair: g.pair})
-	})
+	return p.b.switches.CheckPush(time.Now()) // maintenance may have begun meanwhile
 }
 
 // spool writes the messages that have no result yet, or a spoolable error, to the spool and marks them as buffered. Each
-// partition keeps its request order. If the write fails, they fail.
-func (p *pushBatch) spool(now time.Time) {
-	var records [][]byte
-	counts := map[spooling.Key]int{}
+// partition keeps its request order. If the write fails, they fail. cause says why messages have no result.
+func (p *pushBatch) spool(now time.Time, cause error) {
+	var records spooling.Records
 	for _, g := range p.groups {
-		if len(g.out) == 0 {
-			g.out = append(g.out, make([]fuse.Result, len(g.frames))...)
-			for i := range g.out {
-				g.out[i].Err = &wire.Error{Code: wire.DatabaseUnavailable, Outcome: wire.OutcomeNone}
+		untried := len(g.out) == 0
+		if untried {
+			for range g.frames {
+				g.out = append(g.out, fuse.Result{Err: cause})
 			}
 		}
 		for i := range g.out {
 			v := &g.out[i]
-			if v.Err == nil || !spooling.Spoolable(v.Err) {
+			if !untried && !spooling.Spoolable(v.Err) {
 				continue
 			}
 			rec := spooling.Record{
@@ -194,18 +216,13 @@ func (p *pushBatch) spool(now time.Time) {
 				g.buffered = make([]bool, len(g.out))
 			}
 			g.buffered[i] = true
-			records = append(records, rec.Encode(nil))
-			counts[spooling.Key{Tenant: p.caller.Tenant, Pair: g.pair}]++
+			records.Add(&rec)
 		}
 	}
-	if len(records) == 0 {
-		return
-	}
-	err := p.b.spool.Append(records, counts)
+	err := p.b.spool.Append(p.caller.Tenant, &records)
 	if err == nil {
 		return
 	}
-	p.b.log.Warn("cannot write to the spool; refusing pushes", "messages", len(records), "err", err)
 	for _, g := range p.groups {
 		for i := range g.buffered {
 			if g.buffered[i] {

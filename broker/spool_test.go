@@ -110,31 +110,36 @@ func TestPushesOfAnOutageAreStoredInOrderAfterIt(t *testing.T) {
 // A later push does not overtake spooled messages, although the database is available.
 func TestPushDoesNotOvertakeSpooledMessages(t *testing.T) {
 	t.Parallel()
-	pool := pgtest.New(t, migrations.Broker)
-	w := serveWith(t, pool, Deps{Store: store.New(pool), Spool: openSpool(t, spool.Config{Dir: t.TempDir()})}, nil)
-	w.push(items(item("q", "a", "0")))
-	w.do("POST", "/api/v1/system/maintenance", `{"enabled":true}`).want(t, 200)
-	w.buffered(items(item("q", "a", "1")))
-	hold(t, w.b.spool, func() {
-		w.do("POST", "/api/v1/system/maintenance", `{"enabled":false}`).want(t, 200)
-		w.buffered(items(item("q", "a", "2")))
-		if got := w.push(items(item("q", "b", "x")))[0].Status; got != "queued" {
-			t.Errorf("a push to another partition is %s", got)
-		}
-	})
-	w.drained()
-	if d := cmp.Diff([]string{"0", "1", "2"}, w.all("q", "a")); d != "" {
-		t.Error(d)
+	w, resume := setupWithBlockedDrain(t, nil, recordFor("q", "1"))
+	w.buffered(items(item("q", "a", "2")))
+	w.refusedUnspooled("behind the spool", `"outcome":"none"`, "still in the spool")
+	if got := w.push(items(item("q", "b", "x")))[0].Status; got != "queued" {
+		t.Errorf("a push to another partition is %s", got)
 	}
+	resume()
+	w.drained()
+	w.wantStored("q", "a", "1", "2")
 }
 
-// hold makes a partition count as having spooled messages while f runs, however fast the drain is.
-func hold(t *testing.T, l *spooling.Spool, f func()) {
+// blockedSpool cannot be read until it is resumed.
+type blockedSpool struct {
+	Spool
+	resumed atomic.Bool
+}
+
+func (s *blockedSpool) Next(records int, bytes int64) (*spool.Batch, error) {
+	if !s.resumed.Load() {
+		return nil, errors.New("the test blocks the drain")
+	}
+	return s.Spool.Next(records, bytes)
+}
+
+// setupWithBlockedDrain returns a broker with a working database, whose spool keeps the record until resume is called.
+func setupWithBlockedDrain(t *testing.T, change func(*Config), record *spooling.Record) (w *world, resume func()) {
 	t.Helper()
-	lane := spooling.Key{Tenant: DefaultTenant, Pair: store.Pair{Queue: "q", Partition: "a"}}
-	l.Adjust(lane, 1)
-	f()
-	l.Adjust(lane, -1)
+	pool := pgtest.New(t, migrations.Broker)
+	disk := &blockedSpool{Spool: spoolOf(t, t.TempDir(), record)}
+	return serveWith(t, pool, Deps{Store: store.New(pool), Spool: disk}, change), func() { disk.resumed.Store(true) }
 }
 
 func TestMaintenanceDivertsPushesAndSurvivesARestart(t *testing.T) {

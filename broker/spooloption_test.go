@@ -34,7 +34,6 @@ func TestSpoolFalseRefusesWhatWouldBeBuffered(t *testing.T) {
 	for _, query := range []string{"spool=0", "spool=", "spool", "spool=false&spool=true"} {
 		w.do("POST", "/api/v1/push?"+query, items(item("q", "a", query))).want(t, 400)
 	}
-	hold(t, w.b.spool, func() { w.refusedUnspooled("behind the spool", none, "still in the spool") })
 
 	w.do("POST", "/api/v1/system/maintenance", `{"enabled":true}`).want(t, 200)
 	w.refusedUnspooled("maintenance", none, `"maintenance"`)

@@ -20,7 +20,7 @@ import (
 )
 
 const (
-	// tickProducer is the producerSub of a schedule's messages.
+	// tickProducer is the producerSub of a schedule's messages. Brokers let this subject overtake their spools.
 	tickProducer = "schedule"
 	// The search for a tick reads at most tickSearchSteps pages. It starts tickClockSkew before the tick, because the
 	// cell's clock may be behind the control database's.

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/queengate/queengate/broker/internal/dbwork"
 	"github.com/queengate/queengate/internal/pg"
 	"github.com/queengate/queengate/wire"
 )
@@ -128,6 +129,6 @@ func internal(outcome wire.Outcome, cause error) *wire.Error {
 // timeoutError is the error for frames whose call hit the session's statement or lock timeout.
 func timeoutError(cause error) *wire.Error {
 	e := wire.Wrap(wire.DatabaseUnavailable, cause)
-	e.Detail, e.RetryAfter, e.Outcome = "the database hit its statement or lock time limit; retry the push", time.Second, wire.OutcomeNone
+	e.Detail, e.RetryAfter, e.Outcome = dbwork.PushTimedOut, time.Second, wire.OutcomeNone
 	return e
 }

@@ -28,9 +28,26 @@ const replayBytes = 256 << 10
 
 // Quarantine keeps a record that cannot be delivered, with the reason, until an operator replays or deletes it.
 func (s *Spool) Quarantine(data []byte, reason string) error {
-	n := s.quarantined.Add(1)
-	name := filepath.Join(s.cfg.Dir, quarantineName, fmt.Sprintf("%013d-%08d", time.Now().UnixMilli(), n))
-	return errors.Join(keep(name+".record", data), keep(name+".reason", []byte(reason+"\n")), syncDir(filepath.Dir(name)))
+	err := writeEntry(s.newEntryPath(), data, reason)
+	if err == nil {
+		s.quarantined.Add(1)
+	}
+	return err
+}
+
+// newEntryPath returns the path of a new quarantine entry, without its extension.
+func (s *Spool) newEntryPath() string {
+	return filepath.Join(s.cfg.Dir, quarantineName, fmt.Sprintf("%013d-%08d", time.Now().UnixMilli(), s.lastEntry.Add(1)))
+}
+
+func writeEntry(path string, data []byte, reason string) error {
+	if err := keep(path+".record", data); err != nil {
+		return err
+	}
+	if err := keep(path+".reason", []byte(reason+"\n")); err != nil {
+		return errors.Join(err, os.Remove(path+".record"))
+	}
+	return syncDir(filepath.Dir(path))
 }
 
 // Entry is one item in quarantine.
@@ -50,7 +67,7 @@ func EachQuarantined(dir string, f func(Entry) error) error {
 		var e Entry
 		switch id, isRecord := strings.CutSuffix(file.Name(), ".record"); {
 		case fileName.MatchString(file.Name()):
-			e = Entry{ID: file.Name(), Reason: "whole spool file: its header is damaged, or it is a copy of a delivered file"}
+			e = Entry{ID: file.Name(), Reason: "whole spool file: its header is damaged, it is a copy of a delivered file, or the volume had no room for its quarantined records"}
 		case isRecord && entryID.MatchString(id):
 			if e, err = readEntry(dir, id); errors.Is(err, fs.ErrNotExist) {
 				continue // replayed meanwhile
@@ -98,8 +115,9 @@ func RequestReplay(dir string, ids []string) error {
 
 // Replay carries out pending replay requests: it passes their records to save, in order, and removes them from
 // quarantine after save has returned nil. After an error the next call continues. A crash between the two steps passes
-// those records again.
+// those records again. It first writes the entries that a full volume has deferred.
 func (s *Spool) Replay(save func(records [][]byte) error) error {
+	s.writeDeferred()
 	files, err := os.ReadDir(s.cfg.Dir)
 	if err != nil {
 		return fmt.Errorf("spool: %w", err)

@@ -3,19 +3,15 @@ package spool
 import (
 	"cmp"
 	"encoding/hex"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
-	"reflect"
 	"slices"
 	"time"
 
 	"golang.org/x/sys/unix"
-
-	"github.com/queengate/queengate/internal/datadir"
 )
 
 // Record is one that was appended.
@@ -78,66 +74,6 @@ type reader struct {
 	place   position
 	blind   bool         // the position could not be read: all of the oldest file may have been delivered
 	past    map[key]bool // files that were settled
-}
-
-// position is what a crash must not forget. Records of the file between Done and Sent were handed out.
-type position struct {
-	Key  string `json:"key"` // of the file, hexadecimal
-	Done int64  `json:"done"`
-	Sent int64  `json:"sent"`
-	At   int64  `json:"at"` // when the first of those was handed out, in milliseconds
-
-	Early extents `json:"early,omitempty"` // settled ahead of Done
-}
-
-// recall reads the position that an earlier process noted.
-func (s *Spool) recall() error {
-	s.reader.past = map[key]bool{}
-	name := filepath.Join(s.cfg.Dir, stateName)
-	if err := datadir.RemoveDrafts(name); err != nil {
-		return fmt.Errorf("spool: %w", err)
-	}
-	text, err := os.ReadFile(name)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
-	if err != nil {
-		return fmt.Errorf("spool: %w", err)
-	}
-	if err := json.Unmarshal(text, &s.reader.place); err != nil {
-		s.log.Error("the spool position is damaged; replaying the oldest file from its start", "err", err)
-		s.reader.blind = true
-	}
-	return nil
-}
-
-// note puts the position on disk.
-func (s *Spool) note(p position) error {
-	if reflect.DeepEqual(p, s.reader.place) {
-		return nil
-	}
-	text, err := json.Marshal(p)
-	if err != nil {
-		return fmt.Errorf("spool: %w", err)
-	}
-	if err := datadir.WriteFile(filepath.Join(s.cfg.Dir, stateName), text, 0o600); err != nil {
-		return fmt.Errorf("spool: %w", err)
-	}
-	s.reader.place = p
-	return nil
-}
-
-// remember notes what was settled.
-func (s *Spool) remember() error {
-	r := &s.reader
-	if r.name == "" {
-		return nil
-	}
-	return s.note(r.position())
-}
-
-func (r *reader) position() position {
-	return position{Key: hex.EncodeToString(r.key[:]), Done: r.pos, Sent: max(r.pos, r.sent), At: r.since, Early: r.early}
 }
 
 // KeepTogether makes Next exceed its limits rather than end a batch between two records for which together is true. A batch
@@ -300,7 +236,7 @@ func (s *Spool) spoil(at, n int64) error {
 	}
 	s.log.Warn("a spool file is damaged; what could not be read is in quarantine", "name", r.name, "offset", at, "bytes", n)
 	s.damaged.Add(1)
-	err := s.Quarantine(r.data[at:at+n], fmt.Sprintf("%s has no whole record in %d bytes from offset %d", r.name, n, at))
+	err := s.quarantineExtent(extent{at, at + n}, fmt.Sprintf("%s has no whole record in %d bytes from offset %d", r.name, n, at))
 	if err == nil {
 		r.spoiled = at + n
 	}
@@ -324,11 +260,16 @@ func (s *Spool) finish() error {
 	if err := os.Remove(filepath.Join(s.cfg.Dir, r.name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("spool: %w", err)
 	}
-	if err := s.dropped(int64(len(r.data))); err != nil {
-		return err
-	}
+	size := int64(len(r.data))
 	r.past[r.key] = true
 	r.name, r.data = "", nil
+	if err := s.dropped(size); err != nil {
+		return err
+	}
+	s.writeDeferred()
+	if s.positionUnsaved { // an invalid position must not apply to the next file
+		return s.savePosition(position{})
+	}
 	return nil
 }
 
@@ -347,15 +288,17 @@ func (s *Spool) Each(f func(data []byte)) error {
 	s.mu.Lock()
 	names := append([]string(nil), s.files...)
 	s.mu.Unlock()
+	seen := map[key]bool{}
 	for _, name := range names {
 		data, err := readFile(filepath.Join(s.cfg.Dir, name))
 		if err != nil {
 			return err
 		}
 		k, err := readHead(data)
-		if err != nil {
+		if err != nil || seen[k] {
 			continue // Next puts it aside
 		}
+		seen[k] = true
 		at := int64(fileHead)
 		var early extents
 		if p := s.reader.place; p.Key == hex.EncodeToString(k[:]) && p.Done >= at && p.Done <= int64(len(data)) {

@@ -26,9 +26,10 @@ type Config struct {
 
 // Errors of Append. After any of them nothing of the call is in the spool, but after ErrUnknown, where something may be.
 var (
-	ErrFull    = errors.New("spool: it is full")
-	ErrClosed  = errors.New("spool: it is closed")
-	ErrUnknown = errors.New("spool: the disk failed and may hold the records or not")
+	ErrFull       = errors.New("spool: it is full")
+	ErrVolumeFull = errors.New("spool: its volume is full")
+	ErrClosed     = errors.New("spool: it is closed")
+	ErrUnknown    = errors.New("spool: the disk failed and may hold the records or not")
 )
 
 const (
@@ -37,7 +38,7 @@ const (
 	quarantineName = "quarantine"
 )
 
-// Spool is an open folder. Append, Each, Stats and Quarantine may be called concurrently; Next and the Batch it returns
+// Spool is an open folder. Append, Each, Room, Stats and Quarantine may be called concurrently; Replay, Next and its Batch
 // belong to one goroutine.
 type Spool struct {
 	log  *slog.Logger
@@ -50,6 +51,7 @@ type Spool struct {
 	done   chan struct{}
 
 	bytes       atomic.Int64 // of all files
+	lastEntry   atomic.Int64 // number of the latest quarantine entry
 	quarantined atomic.Int64
 	damaged     atomic.Int64
 	appended    atomic.Int64
@@ -61,8 +63,10 @@ type Spool struct {
 	out    *output
 	number int
 
-	reader   reader
-	together func(previous, next []byte) bool // see KeepTogether; may be nil
+	reader          reader
+	positionUnsaved bool                             // the position file does not hold reader.place
+	deferred        []*deferredFile                  // oldest first
+	together        func(previous, next []byte) bool // see KeepTogether; may be nil
 }
 
 // Open takes the folder. What an earlier process left in it is there to be read.
@@ -195,7 +199,26 @@ func (s *Spool) Empty() bool {
 	return len(s.files) == 0
 }
 
-// keep writes a file and waits for the disk.
+// volumeHeadroom is the free space that appends leave on the volume, for the position, the quarantine and the other small
+// files of the folder.
+const volumeHeadroom = 256 << 10
+
+// Room returns how many more bytes may be appended, and the error for exceeding that: ErrFull or ErrVolumeFull.
+func (s *Spool) Room() (bytes int64, limit error) {
+	bytes = s.cfg.MaxBytes - s.bytes.Load()
+	var volume unix.Statfs_t
+	if unix.Statfs(s.cfg.Dir, &volume) == nil && volume.Blocks > 0 { // some file systems report no size
+		if free := float64(volume.Bavail)*float64(volume.Bsize) - volumeHeadroom; free < float64(bytes) {
+			return int64(free), ErrVolumeFull
+		}
+	}
+	return bytes, ErrFull
+}
+
+// RecordBytes returns the size of a record in a spool file.
+func RecordBytes(record []byte) int64 { return int64(recordHead + len(record)) }
+
+// keep writes a file and waits for the disk. It leaves no partial file.
 func keep(name string, data []byte) error {
 	f, err := os.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_EXCL|unix.O_NOFOLLOW, 0o600)
 	if err != nil {
@@ -204,7 +227,7 @@ func keep(name string, data []byte) error {
 	_, err = f.Write(data)
 	err = cmp.Or(err, f.Sync())
 	if err = errors.Join(err, f.Close()); err != nil {
-		return fmt.Errorf("spool: %w", err)
+		return fmt.Errorf("spool: %w", errors.Join(err, os.Remove(name)))
 	}
 	return nil
 }

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"slices"
 	"time"
+
+	"github.com/queengate/queengate/internal/datadir"
 )
 
 // job is one Append.
@@ -26,10 +28,13 @@ func (s *Spool) Append(records ...[]byte) error {
 		if len(r) > MaxRecord {
 			return fmt.Errorf("spool: a record of %d bytes", len(r))
 		}
-		j.bytes += int64(recordHead + len(r))
+		j.bytes += RecordBytes(r)
 	}
 	if err := s.pass(j); err != nil {
 		s.refused.Add(int64(len(records)))
+		if datadir.IsFull(err) {
+			return errors.Join(ErrVolumeFull, err)
+		}
 		return err
 	}
 	s.appended.Add(int64(len(records)))
@@ -99,11 +104,11 @@ func (s *Spool) writeGroup(group []*job, buf []byte) []byte {
 		}
 		return buf
 	}
-	room := s.cfg.MaxBytes - s.bytes.Load()
+	room, limit := s.Room()
 	var stored []*job
 	for _, j := range group {
 		if j.bytes > room {
-			j.err <- ErrFull
+			j.err <- limit
 			continue
 		}
 		room -= j.bytes
@@ -136,8 +141,8 @@ func (s *Spool) output() (*output, error) {
 		return s.out, nil
 	}
 	s.endLocked()
-	if s.bytes.Load()+int64(fileHead) > s.cfg.MaxBytes {
-		return nil, ErrFull
+	if room, limit := s.Room(); room < int64(fileHead) {
+		return nil, limit
 	}
 	s.number++
 	at := time.Now()

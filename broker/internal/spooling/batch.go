@@ -113,8 +113,9 @@ func (d *drainBatch) partitionOf(rec *Record) *partition {
 	return p
 }
 
-func (d *drainBatch) quarantine(r *batchRecord) {
-	if err := d.s.deps.Disk.Quarantine(r.data, r.err.Error()); err != nil {
+// noteQuarantine records the result of writing a record to the quarantine.
+func (d *drainBatch) noteQuarantine(r *batchRecord, err error) {
+	if err != nil {
 		r.err = err
 		return
 	}
@@ -314,7 +315,7 @@ func (d *drainBatch) lookback(run []*batchRecord) time.Duration {
 
 // updateCounts updates the counters for the records that have left the spool. Their requests were counted when they were
 // accepted.
-func (d *drainBatch) updateCounts() {
+func (d *drainBatch) updateCounts() (drained Size) {
 	dropped := map[uuid.UUID]int64{}
 	for _, r := range d.records {
 		switch {
@@ -326,9 +327,13 @@ func (d *drainBatch) updateCounts() {
 			dropped[r.rec.Tenant]++
 			d.s.dropped.Add(1)
 		}
-		d.s.Adjust(Key{r.rec.Tenant, r.rec.Pair}, -1)
+		drained = drained.plus(sizeOf(r.data))
+		d.s.mu.Lock()
+		d.s.contents.add(Key{r.rec.Tenant, r.rec.Pair}, sizeOf(r.data).negated())
+		d.s.mu.Unlock()
 	}
 	for tenant, n := range dropped {
 		d.s.deps.Log.Info("buffered messages of a removed tenant are dropped", "tenant", tenant, "messages", n)
 	}
+	return drained
 }

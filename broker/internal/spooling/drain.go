@@ -11,11 +11,13 @@ const (
 	// drainRecords and drainBytes limit one batch, except for the rest of its last push to a partition.
 	drainRecords = 1000
 	drainBytes   = 8 << 20
+	// catchUpRecords replaces drainRecords while producers wait for the drain, so that slow commits carry more.
+	catchUpRecords = 8 * drainRecords
 	// minBackoff and maxBackoff bound the backoff between attempts.
 	minBackoff = 100 * time.Millisecond
 	maxBackoff = time.Second
-	// drainWarnEvery is the interval between log lines about an error that blocks the spool.
-	drainWarnEvery = time.Minute
+	// warnEvery is the interval between log lines about an error that blocks the spool.
+	warnEvery = time.Minute
 
 	// minIDRetention is the least time for which the database keeps every transaction id (keep_txn in retention.sql).
 	minIDRetention = 15 * time.Minute
@@ -43,21 +45,23 @@ func (s *Spool) Run(ctx context.Context) error {
 		case <-timer.C:
 		}
 		// Drain only into a healthy database: a write without a response leaves the outcome of its whole batch unknown.
-		for ctx.Err() == nil && !s.deps.Disk.Empty() && s.deps.Available() {
+		for records := drainRecords; ctx.Err() == nil && !s.deps.Disk.Empty() && s.deps.Available(); {
+			var drained Size
 			allowed, err := s.drainReady()
 			if allowed {
-				err = s.drainOnce()
+				drained, err = s.drainOnce(records)
 			}
-			s.outage.Store(Spoolable(err))
-			if err != nil && time.Since(warned) >= drainWarnEvery {
+			s.outage.Store(s.deps.IsOutage(err))
+			if err != nil && time.Since(warned) >= warnEvery {
 				warned = time.Now()
 				s.deps.Log.Warn("cannot store buffered messages; they stay in the spool", "messages", s.Messages(), "err", err)
 			}
 			if !allowed || err != nil {
 				break
 			}
-			pause = minBackoff
+			pause, records = minBackoff, s.batchStored(drained)
 		}
+		s.drainStopped()
 		switch {
 		case s.deps.Disk.Empty():
 			s.outage.Store(false)
@@ -81,10 +85,10 @@ func (s *Spool) drainReady() (bool, error) {
 
 // drainOnce tries to store the oldest batch. Messages that are stored, dropped or quarantined leave the spool; the error
 // says why others stay.
-func (s *Spool) drainOnce() error {
-	batch, err := s.deps.Disk.Next(drainRecords, drainBytes)
+func (s *Spool) drainOnce(records int) (drained Size, err error) {
+	batch, err := s.deps.Disk.Next(records, drainBytes)
 	if err != nil || batch == nil {
-		return err
+		return Size{}, err
 	}
 	d := &drainBatch{s: s, started: time.Now()}
 	for i := range batch.Records {
@@ -94,7 +98,7 @@ func (s *Spool) drainOnce() error {
 	var settled []int
 	for i, r := range d.records {
 		if messageFault(r.err) {
-			d.quarantine(r)
+			d.noteQuarantine(r, batch.Quarantine(i, r.err.Error()))
 		}
 		if r.state == recordPending {
 			failure = cmp.Or(failure, r.err)
@@ -108,6 +112,5 @@ func (s *Spool) drainOnce() error {
 	} else {
 		batch.SettleSome(settled, slices.ContainsFunc(d.records, func(r *batchRecord) bool { return OutcomeUnknown(r.err) }))
 	}
-	d.updateCounts()
-	return failure
+	return d.updateCounts(), failure
 }

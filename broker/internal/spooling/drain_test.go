@@ -66,7 +66,7 @@ func drainRuns(t *testing.T, disk Disk) (calls [][]int) {
 		OnStored: func(uuid.UUID, string) {},
 	})
 	for !disk.Empty() {
-		if err := s.drainOnce(); err != nil {
+		if _, err := s.drainOnce(drainRecords); err != nil {
 			t.Fatal(err)
 		}
 	}

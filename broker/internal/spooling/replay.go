@@ -27,19 +27,19 @@ func (s *Spool) replayQuarantine() {
 		return
 	}
 	err := disk.Replay(func(records [][]byte) error {
-		counts := map[Key]int{}
-		for i := range records {
-			r, err := DecodeRecord(records[i])
+		var replayed Records
+		for _, data := range records {
+			r, err := DecodeRecord(data)
 			if err != nil {
-				continue // the drain quarantines it again
+				replayed.data = append(replayed.data, data) // the drain quarantines it again
+				continue
 			}
-			counts[Key{r.Tenant, r.Pair}]++
 			if oldest := time.Now().Add(-quarantineLookback); r.Unsure && r.Accepted.Before(oldest) {
 				r.Accepted = oldest
-				records[i] = r.Encode(nil)
 			}
+			replayed.Add(&r)
 		}
-		if err := s.Append(records, counts); err != nil {
+		if err := s.write(&replayed, false); err != nil {
 			return err
 		}
 		s.deps.Log.Info("moved quarantined messages back to the spool", "messages", len(records))
@@ -109,7 +109,7 @@ func (s *Spool) StoreStranded(tenant uuid.UUID, records [][]byte) error {
 	failure := d.store()
 	for _, r := range d.records {
 		if messageFault(r.err) && s.Enabled() {
-			d.quarantine(r)
+			d.noteQuarantine(r, s.deps.Disk.Quarantine(r.data, r.err.Error()))
 		}
 		if r.state == recordPending {
 			return cmp.Or[error](failure, r.err, &wire.Error{Code: wire.QueueChanging, RetryAfter: time.Second, Outcome: wire.OutcomeNone})

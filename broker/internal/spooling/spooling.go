@@ -1,7 +1,7 @@
 // Package spooling keeps pushed messages on disk while the database cannot take them, and stores them when it can.
 //
-// It owns the record format, the count of spooled messages per partition, and the drain. The files themselves belong to
-// internal/spool, and the broker decides which pushes to spool.
+// It owns the record format, the tenants' shares, the drain and its backpressure. The files themselves belong to
+// internal/spool, and the broker decides when the database is unavailable.
 //
 // The drain stores each partition's messages in order. A message whose earlier write had an unknown outcome is searched for
 // first, so it is not stored twice. A message that can never be stored goes to the quarantine; any other error leaves it in
@@ -40,6 +40,7 @@ type Disk interface {
 // Deps connects a Spool to its broker.
 type Deps struct {
 	Disk     Disk // nil disables the spool
+	Tenancy  bool // the spool is shared among tenants
 	Log      *slog.Logger
 	Keys     *seal.Ring
 	Payloads *payload.Cipher
@@ -54,6 +55,7 @@ type Deps struct {
 	OnStored func(tenant uuid.UUID, queue string)
 
 	Available    func() bool          // the database passed its last health check
+	IsOutage     func(error) bool     // the error of a write means that the whole database is unavailable
 	Probe        func() error         // runs one read on the database
 	DrainAllowed func() (bool, error) // false while the operator has stopped pushes
 	Lingering    func() (int, error)  // counts the broken sessions whose pushes may still commit
@@ -75,14 +77,17 @@ type Key struct {
 
 // Spool is a broker's outage spool. It is safe for concurrent use.
 type Spool struct {
-	deps    Deps
-	wakeC   chan struct{} // capacity 1: there may be something to drain
-	dropped atomic.Int64
-	outage  atomic.Bool // see Outage
+	deps     Deps
+	wakeC    chan struct{} // capacity 1: there may be something to drain
+	dropped  atomic.Int64
+	refused  atomic.Int64 // messages beyond their tenant's share
+	outage   atomic.Bool  // see Outage
+	warnedAt atomic.Int64 // of the last log line about a refusal, in Unix nanoseconds
 
-	mu     sync.Mutex  // guards the fields below
-	counts map[Key]int // spooled messages
-	total  int
+	mu       sync.Mutex // guards the fields below
+	contents contents
+	writing  int64 // bytes of the appends in progress
+	pressure backpressure
 }
 
 // New returns a Spool. Call Load before using it.
@@ -91,7 +96,7 @@ func New(deps Deps) *Spool {
 		// If a push took two batches, other brokers could store messages between its items.
 		disk.KeepTogether(samePush)
 	}
-	return &Spool{deps: deps, wakeC: make(chan struct{}, 1), counts: map[Key]int{}}
+	return &Spool{deps: deps, wakeC: make(chan struct{}, 1), pressure: newBackpressure()}
 }
 
 // Enabled reports whether there is a disk. Without one, Append and Run must not be called.
@@ -111,68 +116,28 @@ func (s *Spool) Load() error {
 	if s.deps.Disk == nil {
 		return nil
 	}
-	err := s.deps.Disk.Each(func(data []byte) {
+	defer s.Wake()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.deps.Disk.Each(func(data []byte) {
 		if rec, err := DecodeRecord(data); err == nil {
-			s.Adjust(Key{rec.Tenant, rec.Pair}, 1)
+			s.contents.add(Key{rec.Tenant, rec.Pair}, sizeOf(data))
 		}
 	})
-	s.Wake()
-	return err
-}
-
-// Adjust changes the count of a partition's spooled messages by n.
-func (s *Spool) Adjust(key Key, n int) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.total += n
-	if s.counts[key] += n; s.counts[key] <= 0 {
-		delete(s.counts, key)
-	}
-	if len(s.counts) == 0 {
-		s.counts = map[Key]int{} // frees the old map, which never shrinks
-	}
-}
-
-// Append writes encoded records and wakes the drain. counts has their number per partition.
-func (s *Spool) Append(records [][]byte, counts map[Key]int) error {
-	defer s.Wake() // also after a failure, because only the drain resets outage
-	// Count first, so that a push during the write is spooled behind these records.
-	for key, n := range counts {
-		s.Adjust(key, n)
-	}
-	err := s.deps.Disk.Append(records...)
-	if err != nil {
-		for key, n := range counts {
-			s.Adjust(key, -n)
-		}
-	}
-	return err
-}
-
-// Has reports whether a partition has messages in the spool.
-func (s *Spool) Has(k Key) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.counts[k] > 0
 }
 
 // Messages returns the number of spooled messages.
 func (s *Spool) Messages() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.total
+	return s.contents.total.Messages
 }
 
 // MessagesOf returns the number of a tenant's spooled messages.
-func (s *Spool) MessagesOf(tenant uuid.UUID) (n int) {
+func (s *Spool) MessagesOf(tenant uuid.UUID) int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for key, count := range s.counts {
-		if key.Tenant == tenant {
-			n += count
-		}
-	}
-	return n
+	return s.contents.tenants[tenant].Messages
 }
 
 // Wake makes the drain check the spool now.
@@ -188,7 +153,9 @@ func (s *Spool) Stats() spool.Stats {
 	if s.deps.Disk == nil {
 		return spool.Stats{}
 	}
-	return s.deps.Disk.Stats()
+	stats := s.deps.Disk.Stats()
+	stats.Refused += s.refused.Load()
+	return stats
 }
 
 // Spoolable reports whether a push that failed with err should be spooled: the database is unavailable, or the outcome is
@@ -202,18 +169,4 @@ func Spoolable(err error) bool {
 func OutcomeUnknown(err error) bool {
 	var e *wire.Error
 	return errors.As(err, &e) && e.Outcome == wire.OutcomeUnknown
-}
-
-// AppendError is the error for a message that failed both in the database and in Append.
-func AppendError(dbErr, diskErr error) error {
-	e := wire.Wrap(wire.DatabaseUnavailable, errors.Join(dbErr, diskErr))
-	e.Detail = "the database is unavailable and the spool cannot be written"
-	if errors.Is(diskErr, spool.ErrFull) {
-		e.Detail = "the database is unavailable and the spool is full"
-	}
-	e.Outcome = wire.OutcomeNone
-	if OutcomeUnknown(dbErr) || errors.Is(diskErr, spool.ErrUnknown) {
-		e.Outcome = wire.OutcomeUnknown
-	}
-	return e
 }

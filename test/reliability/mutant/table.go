@@ -194,7 +194,7 @@ var All = append([]Mutant{
 	},
 	{
 		"a push overtakes what waits in the spool",
-		edit("broker/spool.go", " || p.behindSpool()", ""),
+		edit("broker/spool.go", "case p.b.spool.Messages() == 0:", "case true:"),
 		test("./broker", "TestPushDoesNotOvertakeSpooledMessages"),
 	},
 	{
