@@ -12,8 +12,14 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// maxPushPause bounds how long pushes leave the database to consumers after a commit.
-const maxPushPause = time.Second
+const (
+	// maxPushPause bounds how long pushes leave the database to consumers after a commit.
+	maxPushPause = time.Second
+	// partitionCost and messageCost are added to the payload bytes, as in the fuser's scheduling.
+	partitionCost, messageCost = 4 << 10, 64
+	// smallCommit is the cost up to which a commit's time counts as latency. A database needs about a millisecond for the work.
+	smallCommit = 64 * partitionCost
+)
 
 // overloadControl keeps a cell working when its database cannot keep up with pushes. It refuses the pushes that would wait too
 // long, and pauses the others for consumers. See docs/design/overload.md.
@@ -33,13 +39,12 @@ func (b *Broker) consumersWait() bool {
 		all.extensions != nil && all.extensions.Backlog().Pending > 0
 }
 
-// pushCost estimates the database's work for groups, with the weights by which the fuser schedules them.
+// pushCost estimates the database's work for groups.
 func pushCost(groups []*pushGroup) int64 {
-	const perPartition, perMessage = 4 << 10, 64
-	cost := 1 + len(groups)*perPartition
+	cost := 1 + len(groups)*partitionCost
 	for _, g := range groups {
 		for i := range g.frames {
-			cost += perMessage + len(g.frames[i].Payload)
+			cost += messageCost + len(g.frames[i].Payload)
 		}
 	}
 	return int64(cost)
@@ -69,9 +74,10 @@ func (p *pushBatch) endWait(groups []*pushGroup, cost int64, began time.Time) {
 	}
 }
 
-// stored starts a pause after a commit of pushes. A message needs a claim and an ack besides its push, so consumers get up to
-// twice the time of that commit.
+// stored records a commit of pushes, and starts a pause during an overload. A message needs a claim and an ack besides its
+// push, so consumers get up to twice the time of that commit.
 func (o *overloadControl) stored(segs []store.Segment, began time.Time) {
+	o.committed(segs, 0, began)
 	if !o.Overloaded() {
 		return
 	}
@@ -83,6 +89,18 @@ func (o *overloadControl) stored(segs []store.Segment, began time.Time) {
 	for i := range segs {
 		o.undelivered += segs[i].Count
 	}
+}
+
+// committed reports the time of a commit with segments, and with acks for a number of partitions, to the admission.
+func (o *overloadControl) committed(segs []store.Segment, acks int, began time.Time) {
+	if len(segs) == 0 {
+		return
+	}
+	cost := int64(len(segs)+acks) * partitionCost
+	for i := range segs {
+		cost += int64(segs[i].Count)*messageCost + segs[i].RawBytes
+	}
+	o.Committed(cost, smallCommit, time.Since(began))
 }
 
 func (o *overloadControl) delivered(messages int) {

@@ -151,11 +151,13 @@ func (b *Broker) commitBundle(ctx context.Context, calls []*transactionCall) ([]
 		if err := u.merge(); err != nil {
 			return nil, err
 		}
+		began := time.Now()
 		verdict, err := b.features.bundles.TransactBundle(ctx, u.segments, u.acks)
 		if err != nil {
 			return nil, err
 		}
 		if verdict.Committed() {
+			b.overload.committed(u.segments, len(u.acks), began)
 			u.finish(&verdict)
 			break
 		}

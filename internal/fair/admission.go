@@ -14,6 +14,8 @@ const (
 	slowPeriod = time.Second
 	// targetWait is how much work an overloaded queue holds, at its drain rate.
 	targetWait = 1500 * time.Millisecond
+	// maxCommitLatency bounds the latency that is not counted as queueing.
+	maxCommitLatency = 4 * time.Second
 	// maxRetryAfter leaves the SDKs several attempts within their 30 seconds.
 	maxRetryAfter = 10 * time.Second
 )
@@ -29,6 +31,10 @@ type Admission[K comparable] struct {
 	owners  map[K]load // those with unfinished work
 	total   load
 	lastEnd time.Time
+
+	// Set by Committed, and zero for a queue without group commits.
+	latency     time.Duration // of a commit, whatever it carries
+	smallCommit int64
 
 	// Sums over finished work, which decay exponentially.
 	waited, finished float64 // cost × seconds of wait, and cost
@@ -62,9 +68,11 @@ func (a *Admission[K]) Admit(k K, cost int64) (retryAfter time.Duration, ok bool
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if !a.Overloaded() {
+	// Even without overload, work waits for the commit in flight and for its own. Refusals would shorten neither.
+	if !a.Overloaded() || a.total.cost+cost <= 2*a.smallCommit {
 		return 0, true
 	}
+	target := targetWait + 2*a.latency
 	rate := a.drained / a.seconds
 	timeFor := func(cost int64) time.Duration {
 		return time.Duration(min(float64(cost)/rate, time.Hour.Seconds()) * float64(time.Second))
@@ -74,9 +82,9 @@ func (a *Admission[K]) Admit(k K, cost int64) (retryAfter time.Duration, ok bool
 	if !waiting {
 		own.weight = a.weigh(k)
 	}
-	share := targetWait * time.Duration(own.weight) / time.Duration(max(a.total.weight, own.weight))
+	share := target * time.Duration(own.weight) / time.Duration(max(a.total.weight, own.weight))
 	// An owner's first request may exceed its share, or large requests would never get in beside small ones.
-	if backlog <= targetWait || timeFor(own.cost+cost) <= share || !waiting && backlog <= targetWait*3/2 {
+	if backlog <= target || timeFor(own.cost+cost) <= share || !waiting && backlog <= target*3/2 {
 		return 0, true
 	}
 	a.refused.Add(1)
@@ -84,6 +92,17 @@ func (a *Admission[K]) Admit(k K, cost int64) (retryAfter time.Duration, ok bool
 	a.retriesEnd = time.Now().Add(retries)
 	latest := min(backlog+retries, maxRetryAfter)
 	return latest - rand.N(latest/2), false
+}
+
+// Committed records a group commit. One that costs at most small would not get faster by carrying less, so its time is
+// latency. A larger one can only lower that estimate: if its size made it slow, admitting more would make the next slower.
+func (a *Admission[K]) Committed(cost, small int64, took time.Duration) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.smallCommit = small
+	if cost <= small || took < a.latency {
+		a.latency = min(took, maxCommitLatency)
+	}
 }
 
 // Begin records that work of a positive cost starts to wait. Pass its result to End.

@@ -114,3 +114,69 @@ func TestLargeRequestsInAQuietQueueCauseNoRefusal(t *testing.T) {
 		}
 	})
 }
+
+// groupCommits offers requests for a minute to a queue whose commits carry up to limit of them. It returns the number of
+// refusals, and the longest wait in the second half.
+func groupCommits(perSecond, limit int, latency, perRequest time.Duration) (refused uint64, longest time.Duration) {
+	const small = 64
+	a := NewAdmission(func(int) Weight { return Usual })
+	var waiting, committing []time.Time
+	var commitStart time.Time
+	for start := time.Now(); time.Since(start) < time.Minute; time.Sleep(time.Second / time.Duration(perSecond)) {
+		if n := len(committing); n > 0 && time.Since(commitStart) >= latency+time.Duration(n)*perRequest {
+			a.Committed(int64(n), small, time.Since(commitStart))
+			for _, began := range committing {
+				if a.End(0, 1, began); time.Since(start) > time.Minute/2 {
+					longest = max(longest, time.Since(began))
+				}
+			}
+			committing = nil
+		}
+		if _, ok := a.Admit(0, 1); ok {
+			waiting = append(waiting, a.Begin(0, 1))
+		}
+		if n := min(len(waiting), limit); len(committing) == 0 {
+			committing, waiting, commitStart = waiting[:n], waiting[n:], time.Now()
+		}
+	}
+	return a.Refused(), longest
+}
+
+func TestCommitLatencyIsNoOverload(t *testing.T) {
+	t.Parallel()
+	const slow, unlimited = 1200 * time.Millisecond, 1 << 20
+	for name, c := range map[string]struct {
+		perSecond, limit             int
+		latency, perRequest, maxWait time.Duration
+		refuses                      bool
+	}{
+		"slow commits":                     {20, 256, slow, 0, 2 * slow, false},
+		"slow commits, many requests":      {500, unlimited, slow, 0, 2 * slow, false},
+		"very slow commits":                {100, unlimited, 4 * time.Second, 0, 8 * time.Second, false},
+		"slow commits that are full":       {500, 256, slow, 0, 5 * time.Second, true},
+		"commits that slow down with size": {1000, unlimited, 0, 3 * time.Millisecond, 2500 * time.Millisecond, true},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			if refused, longest := groupCommits(c.perSecond, c.limit, c.latency, c.perRequest); (refused > 0) != c.refuses || longest > c.maxWait {
+				t.Errorf("%s: %d refusals, longest wait %v", name, refused, longest)
+			}
+		})
+	}
+}
+
+func TestOverloadEndsWhileLoadContinues(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r := newAdmissionRun()
+		r.offer(0, 70, 30)
+		r.offer(0, 200, 10)
+		time.Sleep(12 * time.Second)
+		refused := r.admission.Refused()
+		time.Sleep(8 * time.Second)
+		overloaded := r.admission.Overloaded()
+		r.requests.Wait()
+		if later := r.admission.Refused() - refused; refused == 0 || later > 0 || overloaded {
+			t.Errorf("%d refusals in the overload and %d after it; still overloaded: %t", refused, later, overloaded)
+		}
+	})
+}
