@@ -112,7 +112,7 @@ var mayImport = map[string][]string{
 	"broker/internal/changefeed":  {"broker/internal/httpapi", "broker/store"},
 	"broker/internal/transfer":    {"broker/internal/httpapi", "broker/internal/spooling", "broker/seal", "broker/store", "internal/movewire", "wire", "internal/kafkawire"},
 	"broker/internal/dbhealth":    {"wire"},
-	"broker/internal/spooling":    {"broker/fuse", "broker/internal/authn", "broker/internal/hint", "broker/internal/payload", "broker/seal", "broker/segment", "broker/store", "internal/spool", "wire"},
+	"broker/internal/spooling":    {"broker/fuse", "broker/internal/authn", "broker/internal/dbwork", "broker/internal/hint", "broker/internal/payload", "broker/seal", "broker/segment", "broker/store", "internal/fair", "internal/spool", "wire"},
 	"broker/internal/maintenance": {"broker/internal/httpapi", "broker/store", "wire"},
 
 	"mesh":           {"internal/textfile"},
@@ -195,6 +195,7 @@ var mayImport = map[string][]string{
 	"test/openapi/withpostgres":  {"internal/testkit/pgtest"},
 	"internal/testkit/apitest":   {},
 	"internal/testkit/seeded":    {},
+	"internal/testkit/volume":    {},
 	"internal/testkit/routetest": {"internal/testkit", "internal/testkit/apitest", "wire"},
 	"internal/testkit/sdkdriver": {"internal/testkit/launch"},
 	"sdk/conformance":            {"..."},
