@@ -166,8 +166,8 @@ func (c *Client) Settle(ctx context.Context, list ...Settlement) ([]AckResult, e
 		return nil, err
 	}
 	all := append(slices.Clip(list), reports...)
-	finish := c.trackSettlements(all)
-	results, err := c.settle(ctx, all, nil)
+	leased, finish := c.trackSettlements(all)
+	results, err := leased.settle(ctx, all)
 	finish(func(i int) effect {
 		switch {
 		case results != nil && results[i].Success:
@@ -198,7 +198,53 @@ func outcomeUnknown(err error) bool {
 	return ok && e.Outcome != wire.OutcomeNone
 }
 
-func (c *Client) settle(ctx context.Context, list []Settlement, next *nextPop) ([]AckResult, error) {
+func (c *Client) settle(ctx context.Context, list []Settlement) ([]AckResult, error) {
+	results, err := c.sendAcks(ctx, list, nil)
+	return c.repeatUndecided(ctx, list, results, err)
+}
+
+func (r AckResult) undecided() bool { return !r.Success && r.Outcome != "" }
+
+// repeatUndecided resends a consumer's settlements that failed in the database, and returns the final results and error.
+func (c *Client) repeatUndecided(ctx context.Context, list []Settlement, results []AckResult, err error) ([]AckResult, error) {
+	var faults streak
+	for c.lease.length > 0 && slices.ContainsFunc(results, AckResult.undecided) {
+		var again []Settlement
+		var places []int
+		unsure := outcomeUnknown(err)
+		for i, r := range results {
+			if r.undecided() && list[i].repeatable() {
+				again, places, unsure = append(again, list[i]), append(places, i), unsure || r.Outcome == wire.OutcomeUnknown
+			}
+		}
+		if faults.add(); again == nil || c.retry.givesUp(faults, false) && c.leaseLeft() <= 0 {
+			break
+		}
+		pause := c.pauseAfter(faults.count, new(Error))
+		if c.logRetry(ctx, faults.count, pause, err); !sleep(ctx, pause) {
+			break
+		}
+		repeated, repeatErr := c.sendAcks(ctx, again, nil)
+		for i, r := range repeated {
+			results[places[i]] = r
+		}
+		if err = ackError(results, unsure || outcomeUnknown(repeatErr)); repeated == nil {
+			break
+		}
+	}
+	return results, err
+}
+
+// ackError returns nil if all results are successes.
+func ackError(results []AckResult, unsure bool) error {
+	if slices.ContainsFunc(results, func(r AckResult) bool { return !r.Success }) {
+		return &AckError{results, unsure}
+	}
+	return nil
+}
+
+// sendAcks makes one call. next may be nil.
+func (c *Client) sendAcks(ctx context.Context, list []Settlement, next *nextPop) ([]AckResult, error) {
 	if len(list) == 0 {
 		return []AckResult{}, nil
 	}
@@ -207,7 +253,7 @@ func (c *Client) settle(ctx context.Context, list []Settlement, next *nextPop) (
 		Group string `json:"consumerGroup,omitempty"`
 	}
 	body.Acks, body.Group = make([]ack, 0, len(list)), list[0].Message.Group
-	k := call{method: "POST", path: "/api/v1/ack/batch", repeatable: true}
+	k := call{method: "POST", path: "/api/v1/ack/batch", repeatable: true, leaseSlot: true}
 	for i := range list {
 		if list[i].Message.Group != body.Group {
 			return nil, errors.New("messages of different groups cannot be settled in one call")
@@ -225,11 +271,9 @@ func (c *Client) settle(ctx context.Context, list []Settlement, next *nextPop) (
 		return nil, r.strange(fmt.Errorf("%d results for %d messages", len(results), len(list)))
 	}
 	for i := range results {
-		if !results[i].Success {
-			return results, &AckError{results, r.unsure}
-		}
+		c.noteOutage(results[i].Code)
 	}
-	return results, nil
+	return results, ackError(results, r.unsure)
 }
 
 // Extend makes a lease end d from now, in whole seconds, in all its partitions, and never earlier than it would; 0 means
@@ -243,7 +287,7 @@ func (c *Client) Extend(ctx context.Context, leaseID string, d time.Duration) (t
 		Success   bool      `json:"success"`
 		ExpiresAt time.Time `json:"expiresAt"`
 	}
-	k := call{method: "POST", path: "/api/v1/lease/" + url.PathEscape(leaseID) + "/extend", body: body, repeatable: true}
+	k := call{method: "POST", path: "/api/v1/lease/" + url.PathEscape(leaseID) + "/extend", body: body, repeatable: true, leaseSlot: true}
 	if _, err := c.ask(ctx, &k, &answer); err != nil {
 		return time.Time{}, err
 	}

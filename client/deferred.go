@@ -71,9 +71,9 @@ func deferredFor(list []Settlement) (reports []Settlement, err error) {
 }
 
 // commitWith commits a copy of t that includes reports. The result and the error count only t's own operations.
-func (t *Transaction) commitWith(ctx context.Context, reports []Settlement) (TransactionResult, error) {
+func (t *Transaction) commitWith(ctx context.Context, c *Client, reports []Settlement) (TransactionResult, error) {
 	all, own := *t, len(t.isPush)
-	result, err := all.Settle(reports...).commit(ctx, nil)
+	result, err := all.Settle(reports...).commit(ctx, c)
 	result.Results = result.Results[:min(own, len(result.Results))]
 	if e, ok := errors.AsType[*TransactionError](err); ok && e.Index >= own {
 		if e.Index -= len(reports); e.Index < own {

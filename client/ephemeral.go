@@ -74,7 +74,7 @@ func (q Ephemeral) settle(ctx context.Context, group, status string, messages []
 	body := map[string]any{"queue": q.name, "group": group, "acks": acks}
 	var response struct{ Results []wire.EphemeralAckResult }
 	// A repeated nack could fail the next delivery.
-	_, err := q.client.ask(ctx, &call{method: "POST", path: ephemeralPath + "ack", body: body, repeatable: status == "completed"}, &response)
+	_, err := q.client.ask(ctx, &call{method: "POST", path: ephemeralPath + "ack", body: body, repeatable: status == "completed", leaseSlot: true}, &response)
 	return response.Results, err
 }
 

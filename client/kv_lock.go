@@ -82,7 +82,7 @@ func (c *Client) lock(ctx context.Context, op lockOp) (lockResult, error) {
 	var response struct{ Results []lockResult }
 	// The server recognises a repeated acquire or renew by its owner.
 	repeatable := op.Op == wire.KVGet || op.Op != wire.LockRelease && op.Owner != ""
-	r, err := c.ask(ctx, &call{method: "POST", path: "/api/v1/locks", body: map[string][]lockOp{"operations": {op}}, repeatable: repeatable}, &response)
+	r, err := c.ask(ctx, &call{method: "POST", path: "/api/v1/locks", body: map[string][]lockOp{"operations": {op}}, repeatable: repeatable, leaseSlot: op.Op == wire.LockRenew}, &response)
 	switch {
 	case err != nil:
 		return lockResult{}, err

@@ -3,11 +3,15 @@ package client
 import (
 	"context"
 	"math/rand/v2"
+	"net/http"
 	"sync"
 	"time"
+
+	"github.com/queengate/queengate/wire"
 )
 
-// Retry says how often and how patiently a call is repeated. The zero value means the defaults.
+// Retry says how often and how patiently a call is repeated. The zero value means the defaults. Renewals, acks and
+// commits of a consumer's messages are also retried beyond these limits, for as long as their lease lasts.
 type Retry struct {
 	// Attempts limits the requests of a call that fail with 5xx or get no response; 1 turns these retries off. With
 	// several URLs, each attempt goes to one that is not known to fail.
@@ -42,6 +46,47 @@ func (c *Client) withoutRetries() *Client {
 	once := *c
 	once.retry.Attempts, once.retry.Refusals, once.retry.Duration = 1, 1, 0
 	return &once
+}
+
+// maxOutageExtension is how long outage reports can keep a lease beyond its expiry.
+const maxOutageExtension = 10 * time.Minute
+
+// leaseTerm describes a consumer's lease by the local clock. Without an expiry, it adds no retries.
+type leaseTerm struct {
+	length time.Duration
+	expiry time.Time
+}
+
+// underLease returns a copy of c whose timeouts and retries follow a consumer's lease.
+func (c *Client) underLease(lease leaseTerm) *Client {
+	leased := *c
+	leased.lease = lease
+	return &leased
+}
+
+// noteOutage records an outage report. The server extends leases after such an outage.
+func (c *Client) noteOutage(code wire.Code) {
+	if c.lease.length > 0 && (code == wire.DatabaseUnavailable || code == wire.BrokerUnavailable || code == wire.ClusterMoving) {
+		c.lastOutageReport.Store(new(time.Now()))
+	}
+}
+
+// leaseLeft returns the time until the lease deadline. It is not positive after that, or without a lease.
+func (c *Client) leaseLeft() time.Duration {
+	left := time.Until(c.lease.expiry)
+	if report := c.lastOutageReport.Load(); report != nil {
+		left = max(left, min(c.lease.length-time.Since(*report), left+maxOutageExtension))
+	}
+	return left
+}
+
+// pauseAfter returns the pause after e, the nth failure in a row.
+func (c *Client) pauseAfter(n int, e *Error) time.Duration {
+	pause := max(c.retry.pause(n), spread(e.RetryAfter))
+	if c.lease.length > 0 && e.Status != http.StatusTooManyRequests {
+		return min(pause, c.lease.length/3)
+	}
+	return pause
 }
 
 // streak counts the consecutive failures of one kind in a call.
@@ -104,9 +149,15 @@ func (r Retry) pause(n int) time.Duration {
 // the plan's rate when a batch needs the whole burst.
 func spread(d time.Duration) time.Duration { return d + rand.N(d/20+1) }
 
+// hasTime reports whether the deadline of ctx, if any, is more than d away.
+func hasTime(ctx context.Context, d time.Duration) bool {
+	deadline, ok := ctx.Deadline()
+	return !ok || time.Until(deadline) > d
+}
+
 // sleep waits for d, and reports at once that it cannot when ctx ends before that.
 func sleep(ctx context.Context, d time.Duration) bool {
-	if deadline, ok := ctx.Deadline(); ok && time.Until(deadline) <= d {
+	if !hasTime(ctx, d) {
 		return false
 	}
 	t := time.NewTimer(d)

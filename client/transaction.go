@@ -149,15 +149,12 @@ func (t *Transaction) Commit(ctx context.Context) (TransactionResult, error) {
 		return TransactionResult{}, err
 	}
 	ctx, span := t.startCommit(ctx)
-	finish := t.c.trackSettlements(append(slices.Clip(t.settled), reports...))
+	leased, finish := t.c.trackSettlements(append(slices.Clip(t.settled), reports...))
 	var result TransactionResult
 	if len(reports) > 0 {
-		result, err = t.commitWith(ctx, reports)
+		result, err = t.commitWith(ctx, leased, reports)
 	} else {
-		d, next := t.c.nextPopFor(t.settled)
-		if result, err = t.commit(ctx, next); next != nil && next.got != nil {
-			d.keep(next.got.Messages)
-		}
+		result, err = t.commit(ctx, leased)
 	}
 	finish(func(int) effect {
 		switch {
@@ -191,7 +188,7 @@ func (t *Transaction) AckAndCommit(ctx context.Context, messages ...Message) (Tr
 	return TransactionResult{AlreadyDone: true}, ackErr
 }
 
-func (t *Transaction) commit(ctx context.Context, next *nextPop) (TransactionResult, error) {
+func (t *Transaction) commit(ctx context.Context, c *Client) (TransactionResult, error) {
 	if t.err == nil && len(t.operations)+len(t.kv)+len(t.timers) == 0 {
 		t.err = errors.New("the transaction is empty")
 	}
@@ -214,7 +211,7 @@ func (t *Transaction) commit(ctx context.Context, next *nextPop) (TransactionRes
 		Index   *int              `json:"failedIndex"`
 		Order   string            `json:"resultOrder"`
 	}
-	r, err := t.c.askWithNext(ctx, &call{method: "POST", path: "/api/v1/transaction", body: body, repeatable: t.safeToRepeat()}, next, &answer)
+	r, err := c.ask(ctx, &call{method: "POST", path: "/api/v1/transaction", body: body, repeatable: t.safeToRepeat()}, &answer)
 	if err != nil {
 		return TransactionResult{}, err
 	}

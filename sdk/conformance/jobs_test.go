@@ -59,9 +59,7 @@ func failedJob(s *session) {
 	c.expect("m0", 1).throw("down")
 	c.expect("m1", 1).reply("later", fields{"delayMs": hour})
 	equal(s, "the error of the commit", c.expect("m2", 1).commit(pushStep(s.queue+"-out", "m2")).Error, nil)
-	d := c.next() // a stalled consumer may have given it back once
-	equal(s, "the last job", d.TransactionID, "m3")
-	d.complete()
+	c.expect("m3", 1).complete()
 	s.awaitDepth(2)
 	c.stop()
 	s.wantStored(s.queue+"-out", "m2")

@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// Scenarios of acks and commits that ask for the next batch.
+// Scenarios of acks that ask for the next batch.
 
 // withNext counts the requests to path that have asked for the next batch.
 func (s *session) withNext(path string) int {
@@ -20,61 +20,35 @@ func ackBringsNextBatch(s *session) {
 	s.seed("Default", "a", "b")
 	c := s.consume(fields{"batch": 1, "leaseMs": 300_000}) // so long that no stall keeps the ack from asking
 	c.expect("a", 1).complete()
-	c.expect("b", 1).complete()
-	s.await("the second ack", func() bool { return s.withNext("/ack") == 2 })
-	s.seed("Default", "c")
-	d := c.expect("c", 1)
-	equal(s, "the payload", string(d.Data), `"c"`)
+	d := c.expect("b", 1)
+	equal(s, "the payload", string(d.Data), `"b"`)
 	equal(s, "pops", len(s.requests("/pop")), 1)
 
-	// The consumer stops while its ack waits. It must still find out that the ack has taken effect.
+	// The second ack finds nothing and does not wait, so a poll follows and the third ack does not ask.
 	d.complete()
-	s.await("the third ack", func() bool { return s.withNext("/ack") == 3 })
+	s.await("a poll", func() bool { return len(s.requests("/pop")) > 1 })
+	s.seed("Default", "c")
+	c.expect("c", 1).complete()
+	s.awaitDepth(0)
+	equal(s, "acks that ask for a batch", s.withNext("/ack"), 2)
 	c.stop()
 	c.wantNoLog()
 	s.wantDrained()
 }
 
-func commitBringsNextBatch(s *session) {
-	s.seed("Default", "a", "b")
-	c := s.consume(fields{"batch": 1})
-	equal(s, "the error of the commit", c.expect("a", 1).commit(pushStep(s.queue+"-out", "a")).Error, nil)
-	// On a stalled machine the consumer gives the batch back before the handler returns, and pops it again.
-	d := c.next()
-	equal(s, "the next message", d.TransactionID, "b")
-	equal(s, "pops", len(s.requests("/pop")), d.DeliveryAttempt)
-	equal(s, "commits that ask for a batch", s.withNext("/transaction"), 1)
-	d.complete()
-	c.stop()
-	s.wantStored(s.queue+"-out", "a")
-	s.wantDrained()
-}
-
-func slowAfterCommit(s *session) {
-	s.seed("Default", "a", "b")
-	c := s.consume(fields{"batch": 1})
-	c.expect("a", 1).reply("commit", fields{"steps": []fields{pushStep(s.queue+"-out", "a")}, "delayMs": 8000})
-	equal(s, "the error of the next commit", c.expect("b", 2).commit(pushStep(s.queue+"-out", "b")).Error, nil)
-	equal(s, "acks that release", s.delays("retry"), []int{0})
-	equal(s, "commits that ask for a batch", s.withNext("/transaction"), 1)
-	c.stop()
-	c.wantNoLog()
-	s.wantDrained()
-}
-
-// stopWithNextBatch stops a consumer while the response to its commit, with the next batch, is on its way.
+// stopWithNextBatch stops a consumer while the response to its ack, with the next batch, is on its way.
 func stopWithNextBatch(s *session) {
 	s.seed("Default", "a", "b")
-	c := s.consume(fields{"batch": 1})
+	c := s.consume(fields{"batch": 1, "leaseMs": hour})
 	d := c.expect("a", 1)
 	arrived, stopped := new(atomic.Bool), make(chan struct{})
-	s.inject("/transaction", 1, func(_ *exchange, forward func()) {
+	s.inject("/ack", 1, func(_ *exchange, forward func()) {
 		forward()
 		arrived.Store(true)
 		<-stopped
 	})
-	d.reply("commit", steps(pushStep(s.queue+"-out", "a")))
-	s.await("the commit", arrived.Load)
+	d.complete()
+	s.await("the ack", arrived.Load)
 	c.send(fields{"op": "stop"})
 	close(stopped)
 	s.await("an ack that releases the batch", func() bool {
@@ -88,16 +62,15 @@ func stopWithNextBatch(s *session) {
 }
 
 func serverWithoutNext(s *session) {
-	for _, path := range []string{"/ack", "/transaction"} {
-		s.inject(path, always, func(x *exchange, forward func()) {
-			x.uri, _, _ = strings.Cut(x.uri, "?") // as an older gateway does
-			forward()
-		})
-	}
+	s.inject("/ack", always, func(x *exchange, forward func()) {
+		x.uri, _, _ = strings.Cut(x.uri, "?") // as an older gateway does
+		forward()
+	})
 	s.seed("Default", "a", "b", "c")
 	c := s.consume(fields{"batch": 1})
 	c.expect("a", 1).complete()
 	equal(s, "the error of the commit", c.expect("b", 1).commit(pushStep(s.queue+"-out", "b")).Error, nil)
+	equal(s, "commits that ask for a batch", s.withNext("/transaction"), 0)
 	c.expect("c", 1).complete()
 	c.stop()
 	c.wantNoLog()

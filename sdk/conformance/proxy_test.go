@@ -7,6 +7,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"math"
 	"net/http"
 	"net/http/httptest"
 	"slices"
@@ -20,8 +21,10 @@ import (
 type exchange struct {
 	uri, body     string
 	requestHeader http.Header
-	began, ended  time.Time // ended is zero while the request is open
-	aborted       bool      // by the client
+	began, ended  time.Time       // ended is zero while the request is open
+	aborted       bool            // by the client
+	connection    string          // the client's address
+	gone          <-chan struct{} // closed when the client aborts
 
 	status   int // 0: the connection is cut instead
 	header   http.Header
@@ -35,6 +38,28 @@ type fault func(x *exchange, forward func())
 func loseResponse(x *exchange, forward func()) {
 	forward()
 	x.status = 0
+}
+
+// hang neither forwards a request nor responds.
+func hang(x *exchange, _ func()) { <-x.gone }
+
+// holdUntil forwards requests once release is closed.
+func holdUntil(release <-chan struct{}) fault {
+	return func(x *exchange, forward func()) {
+		select {
+		case <-release:
+			forward()
+		case <-x.gone:
+		}
+	}
+}
+
+// refuse responds with an error that asks for a wait.
+func refuse(status int, code string, wait time.Duration) fault {
+	return func(x *exchange, _ func()) {
+		x.respond(status, fmt.Sprintf(`{"error":"try later","code":%q,"request_id":"injected","retry_after_ms":%d,"outcome":"none"}`, code, wait.Milliseconds()))
+		x.header.Set("Retry-After", fmt.Sprint(math.Ceil(wait.Seconds())))
+	}
 }
 
 // unavailable responds 503. With the outcome unknown, the request takes effect first.
@@ -127,7 +152,7 @@ func (p *proxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if err != nil {
 		panic(http.ErrAbortHandler)
 	}
-	x := exchange{uri: r.RequestURI, body: string(body), requestHeader: r.Header, began: time.Now()}
+	x := exchange{uri: r.RequestURI, body: string(body), requestHeader: r.Header, began: time.Now(), connection: r.RemoteAddr, gone: r.Context().Done()}
 	index, handle := p.begin(x)
 	handle(&x, func() {
 		p.forward(r.Context(), r.Method, &x)

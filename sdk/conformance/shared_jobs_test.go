@@ -114,10 +114,7 @@ func sharingWithinLimits(s *session) {
 	s.limit(fields{"max_msgs_per_sec": 40, "msgs_burst": 20, "max_body_bytes": 2048})
 	do[any](s, "configure", fields{"options": fields{"unordered": true}})
 	for _, path := range []string{"/push", "/pop", "/ack"} { // a slow machine may stay below the rate
-		s.inject(path, 2, func(x *exchange, _ func()) {
-			x.respond(429, `{"error":"slow down","code":"rate_limited","request_id":"injected","retry_after_ms":100,"outcome":"none"}`)
-			x.header.Set("Retry-After", "1")
-		})
+		s.inject(path, 2, refuse(429, "rate_limited", 100*time.Millisecond))
 	}
 	ids := numbered(2 * workers)
 	for half := range slices.Chunk(ids, workers) {

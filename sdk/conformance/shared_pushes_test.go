@@ -5,6 +5,7 @@ package conformance
 import (
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/queengate/queengate/internal/testkit/sdkdriver"
@@ -114,4 +115,31 @@ func sharedPushResponseLost(s *session) {
 		return slices.ContainsFunc(s.requests("/push"), hasStatus(0))
 	})
 	s.wantStoredInAnyOrder(want)
+}
+
+// throttledPushStaysShared refuses the first attempt of every shared request.
+func throttledPushStaysShared(s *session) {
+	const wait = 300 * time.Millisecond
+	var seen sync.Map
+	s.inject("/push", always, func(x *exchange, forward func()) {
+		if _, repeated := seen.LoadOrStore(x.body, true); repeated || strings.Count(x.body, `"payload"`) == 1 {
+			forward()
+		} else {
+			refuse(429, "rate_limited", wait)(x, nil)
+		}
+	})
+	ids := numbered(320)
+	s.pushEach(namedItems(ids...)).wantPushed(ids)
+	s.wantStoredInAnyOrder(ids)
+	all := s.requests("/push")
+	for i, x := range all {
+		// A timer may start from the event loop's last reading of the clock.
+		repeats := func(y exchange) bool { return y.body == x.body && y.began.Sub(x.began) >= wait*9/10 }
+		if x.status == 429 && !slices.ContainsFunc(all[i+1:], repeats) {
+			s.Fatalf("request %d was not repeated with the same bytes after %v", i, wait)
+		}
+	}
+	if len(all) > len(ids)/2 {
+		s.Fatalf("%d pushes took %d requests, want at most half", len(ids), len(all))
+	}
 }

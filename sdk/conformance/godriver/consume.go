@@ -50,10 +50,15 @@ func (s *session) handle(ctx context.Context, m *client.Message, delivery int) e
 		return client.AsRejected(errors.New(reply.Text))
 	case "later":
 		return client.Snooze(reply.DelayMs.duration())
+	case "pushEach":
+		for _, r := range (&session{command: reply, c: s.c}).pushEach(ctx) {
+			if r["error"] != nil {
+				return fmt.Errorf("push: %v", r["error"])
+			}
+		}
 	case "commit":
 		r, err := s.transaction(reply.Steps).AckAndCommit(ctx, *m)
 		s.emit(object{"event": "committed", "delivery": delivery, "alreadyDone": r.AlreadyDone, "error": describe(err)})
-		time.Sleep(reply.DelayMs.duration())
 		return err
 	}
 	return nil

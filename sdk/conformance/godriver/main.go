@@ -33,11 +33,12 @@ type command struct {
 	ID     int
 	Op     string
 	Client struct {
-		URL, Key string
-		Keys     []string
-		RetryMs  *millis
-		Spool    *bool
-		Tracing  *bool
+		URL, Key  string
+		Keys      []string
+		RetryMs   *millis
+		TimeoutMs millis
+		Spool     *bool
+		Tracing   *bool
 	}
 	Queue, Group, From, NS, Key, Prefix, Name, DeadLetter, Action, Text   string
 	Raw, Ack, Numbers, Stubborn                                           bool
@@ -126,7 +127,7 @@ func (s *session) serve(ctx context.Context) {
 
 func (s *session) connect() (err error) {
 	o := client.Options{
-		URLs: []string{s.Client.URL}, Key: s.Client.Key,
+		URLs: []string{s.Client.URL}, Key: s.Client.Key, Timeout: s.Client.TimeoutMs.duration(),
 		Logger: slog.New(slog.NewTextHandler(s, &slog.HandlerOptions{Level: slog.LevelWarn})),
 	}
 	if ms := s.Client.RetryMs; ms != nil {

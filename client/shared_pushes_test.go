@@ -57,7 +57,9 @@ func wantPushSizes(t *testing.T, s *server, want ...int) {
 	t.Helper()
 	var got []int
 	for _, r := range s.seen() {
-		got = append(got, itemsIn(r))
+		if !strings.Contains(r.body, "stalled") {
+			got = append(got, itemsIn(r))
+		}
 	}
 	if d := cmp.Diff(want, got); d != "" {
 		t.Errorf("items per request: %s", d)
@@ -108,7 +110,7 @@ func TestCallersHooksTurnPushSharingOff(t *testing.T) {
 	custom, _ := start(t, nil)
 	for c, want := range map[*Client]bool{plain: true, token: false, custom: false} {
 		if got := c.mayShare(t.Context(), make([]item, 1)); got != want {
-			t.Errorf("transport %T, token function %t: shares %t", c.http.Transport, c.token != nil, got)
+			t.Errorf("transport %T, token function %t: shares %t", c.http.Load().Transport, c.token != nil, got)
 		}
 	}
 }
@@ -131,7 +133,7 @@ func TestFailedSharedPush(t *testing.T) {
 		"waits for a server's relief": {shared: overloaded, outcome: wire.OutcomeNone, sizes: []int{2, 1, 1}, pause: 2 * time.Second},
 		"fails over at once":          {shared: overloaded, spare: []string{"http://spare"}, outcome: wire.OutcomeNone, sizes: []int{2, 1, 1}},
 		"pauses sharing after a 413":  {shared: answer{status: 413}, attempts: 1, outcome: wire.OutcomeNone, sizes: []int{2, 1, 1}, alone: true},
-		"pauses sharing after a 429":  {shared: answer{status: 429}, outcome: wire.OutcomeNone, sizes: []int{2, 1, 1}, alone: true},
+		"stays shared through 429s":   {shared: answer{status: 429, retryAfter: "20"}, outcome: wire.OutcomeNone, sizes: times(10, 2, 1, 1), pause: 3 * time.Minute},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -158,6 +160,30 @@ func TestFailedSharedPush(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestSharedPushThatCannotWaitGoesAlone(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c, s := startSharing(t, func(r request) answer {
+			if r.at < 2*time.Second {
+				return answer{status: 429, retryAfter: "2"}
+			}
+			return queued(r)
+		})
+		go func() {
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			defer cancel()
+			_, err := c.Push(ctx, Item{Queue: "q"})
+			if e, ok := errors.AsType[*Error](err); !ok || e.Status != 429 || e.Outcome != wire.OutcomeNone {
+				t.Errorf("got %v, want the refusal", err)
+			}
+		}()
+		if err := errors.Join(pushAtOnce(t.Context(), c, 2, Item{Queue: "q"})...); err != nil {
+			t.Error(err)
+		}
+		wantPushSizes(t, s, 3, 1, 2)
+	})
 }
 
 func TestCancelledSharedPush(t *testing.T) {

@@ -1,18 +1,21 @@
 package client
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"net/http"
 	"net/http/httptrace"
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/queengate/queengate/wire"
 )
 
-// Concurrent pushes of single items to one queue share a request, which gets one attempt. An item that it does not store
-// then goes alone with the same id, so every caller has its own retries and its own error.
+// Concurrent pushes of single items to one queue share a request, which is repeated only after a 429. An item that it
+// does not store then goes alone with the same id, so every caller has its own retries and its own error.
 
 // maxSharedItem is the size of the largest item that shares a request, in bytes.
 const maxSharedItem = 8 << 10
@@ -40,14 +43,16 @@ type targetPushes struct {
 
 // sharedPush is one caller's part of a request.
 type sharedPush struct {
+	ctx  context.Context // the caller's
 	item item
 	// leave is set by whoever comes first: by the request that takes the item, or by a caller that gives up before that.
 	// The request is aborted when all its callers have called it.
 	leave atomic.Pointer[func()]
 
-	done   chan struct{}
-	result PushResult
-	err    *Error // of the whole request
+	done    chan struct{}
+	result  PushResult
+	err     *Error // of the whole request
+	repeats int    // after a 429
 }
 
 // mayShare reports whether a push may share its request.
@@ -90,7 +95,7 @@ func (p *pushJob) runShared(ctx context.Context) {
 
 // attemptWith sends the item in a shared request, and reports whether the result is final.
 func (p *pushJob) attemptWith(ctx context.Context, others *coalescer[*sharedPush]) (final bool) {
-	push := &sharedPush{item: p.items[0], done: make(chan struct{})}
+	push := &sharedPush{ctx: ctx, item: p.items[0], done: make(chan struct{})}
 	others.add(push)
 	select {
 	case <-push.done:
@@ -103,6 +108,13 @@ func (p *pushJob) attemptWith(ctx context.Context, others *coalescer[*sharedPush
 		p.fail([]int{0}, e)
 		return true
 	}
+	if leave := push.leave.Load(); leave != nil {
+		(*leave)()
+	}
+	if p.c.retry.Refusals > 0 && push.repeats > 0 {
+		p.c = new(*p.c)
+		p.c.retry.Refusals -= push.repeats
+	}
 	p.results[0] = push.result
 	e, retry := push.err, p.c.retry
 	if e == nil || !e.Temporary() || e.Status == http.StatusTooManyRequests {
@@ -110,7 +122,7 @@ func (p *pushJob) attemptWith(ctx context.Context, others *coalescer[*sharedPush
 	}
 	// The server has failed, so going alone is a retry. An overloaded server must not get 50 of those at once.
 	failover := len(p.c.endpoints.urls) > 1 && p.c.endpoints.anyUp()
-	if retry.Attempts == 1 || !failover && (retry.tooLong(e.RetryAfter) || !sleep(ctx, spread(e.RetryAfter))) {
+	if retry.Attempts == 1 || errors.Is(e, errNoSlot) || !failover && (retry.tooLong(e.RetryAfter) || !sleep(ctx, spread(e.RetryAfter))) {
 		p.errs[0] = e
 		return true
 	}
@@ -128,7 +140,7 @@ func (c *Client) sendPushes(pushes []*sharedPush) {
 			cancel()
 		}
 	}
-	items, taken := make([]item, 0, len(pushes)), pushes[:0]
+	taken := pushes[:0]
 	for _, push := range pushes {
 		// A repeated id goes alone, so that the queue's dedup window decides whether it is a duplicate.
 		repeated := slices.ContainsFunc(taken, func(p *sharedPush) bool { return p.item.TransactionID == push.item.TransactionID })
@@ -137,14 +149,45 @@ func (c *Client) sendPushes(pushes []*sharedPush) {
 			close(push.done)
 			continue
 		}
-		items, taken = append(items, push.item), append(taken, push)
+		taken = append(taken, push)
+	}
+	var refusals streak
+	for len(taken) > 0 {
+		taken = c.attemptPushes(ctx, taken, &refusals)
+	}
+}
+
+// attemptPushes sends one request. After a 429 it waits, and returns the pushes to send again. All others get their result.
+func (c *Client) attemptPushes(ctx context.Context, pushes []*sharedPush, refusals *streak) (again []*sharedPush) {
+	items := make([]item, len(pushes))
+	for i, push := range pushes {
+		items[i] = push.item
 	}
 	job := c.withoutRetries().newPushJob(items, neverSplit)
-	if job.run(ctx); job.abort != nil && (tooLarge(job.abort) || job.abort.Status == http.StatusTooManyRequests) {
+	job.run(ctx)
+	var pause time.Duration
+	switch e := job.abort; {
+	case e == nil:
+	case tooLarge(e):
 		c.pushes.refused.start(aloneAfterRefusal)
+	case e.Status == http.StatusTooManyRequests && c.waitOut == nil: // WaitOut needs each caller's context
+		if refusals.add(); !c.retry.givesUpThrottled(*refusals) && !c.retry.tooLong(e.RetryAfter) {
+			pause = cmp.Or(spread(e.RetryAfter), c.retry.pause(refusals.count))
+			c.logRetry(ctx, refusals.count, pause, e)
+		}
 	}
-	for i, push := range taken {
+	for i, push := range pushes {
+		// A caller that cannot wait so long goes alone, since one message needs fewer tokens.
+		if pause > 0 && hasTime(push.ctx, pause) {
+			push.repeats++
+			again = append(again, push)
+			continue
+		}
 		push.result, push.err = job.results[i], job.abort
 		close(push.done)
 	}
+	if len(again) > 0 {
+		sleep(ctx, pause)
+	}
+	return slices.DeleteFunc(again, func(push *sharedPush) bool { return push.ctx.Err() != nil })
 }

@@ -39,8 +39,8 @@ type ConsumeOptions struct {
 
 // Consume pops messages of a queue and passes them to h one by one, until ctx ends. On an ordered queue, each partition's
 // come in order. It renews the lease while h runs, and settles finished messages about every second and at the end of a
-// batch. If that fails, it reports the error, and the messages are delivered again. The request that completes a batch
-// also asks for the next. Workers share their polls and acks, but each has a lease of its own.
+// batch. If that fails until the lease ends, it reports the error, and the messages are delivered again. While the server
+// reports an outage, a lease lasts up to ten minutes longer. Workers share their polls and acks, but each has its own lease.
 //
 // When ctx ends, Consume gives its polls a second to respond, waits for running handlers, settles their messages, releases
 // the others and returns nil. It stops in the same way and returns the [*Error] when a pop gets a 4xx other than 429, as for
@@ -62,16 +62,13 @@ type consumer struct {
 	handle   func(*delivery)
 	failures failureCounts
 	backlog  backlogWatch
-	pops     openPops
 
-	acks        coalescer[*completion]
-	acksRefused cooldown
+	acks          coalescer[*completion]
+	acksRefused   cooldown
+	popsToSkip    atomic.Int64 // see skipsAfterEmptyPop
+	severalLeases atomic.Bool  // false if the server ignores leases, because it is older or this kind of pop does not support it
 
-	singleLeases   atomic.Bool // the server ignores leases, because it is older or this kind of pop does not support it
-	hasIdleWorkers atomic.Bool
-
-	// How many commits and lone acks do not ask for the next batch; see skipsAfterEmptyNext.
-	commitsToSkip, acksToSkip atomic.Int64
+	pollsEnded chan struct{} // closed after a stop
 
 	// The stages of a shutdown, each ending after the one before.
 	polling  context.Context // nothing new starts
@@ -99,7 +96,7 @@ func (o ConsumeOptions) withDefaults() ConsumeOptions {
 	if o.StopTimeout <= 0 {
 		o.StopTimeout = defaultStopTimeout
 	}
-	o.Workers = max(o.Workers, 1)
+	o.Workers, o.Lease = max(o.Workers, 1), time.Duration(seconds(o.Lease))*time.Second
 	return o
 }
 
@@ -116,7 +113,7 @@ func (c *Client) consume(ctx context.Context, queue string, o ConsumeOptions, ha
 	work, endWork := context.WithCancel(settling)
 	waiting, endWaiting := context.WithCancel(work)
 	w := &consumer{c: c, queue: queue, o: o.withDefaults(), handle: handle, polling: polling, waiting: waiting, work: work, settling: settling}
-	w.backlog.partitions, w.pops.none.L = map[queuePartition]*watchedPartition{}, &w.pops.mu
+	w.backlog.partitions, w.pollsEnded = map[queuePartition]*watchedPartition{}, make(chan struct{})
 	w.acks.send, w.acks.limit = w.sendCompletions, maxCoalescedAcks(w.o.Workers)
 
 	var shutdown sync.WaitGroup

@@ -12,7 +12,7 @@ import (
 func TestConsumerRepeatsAnUndecidedAck(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		var repeats, handled atomic.Int32
+		var repeats, releases, handled atomic.Int32
 		c, _ := start(t, func(n int, r request) answer {
 			switch {
 			case n == 0:
@@ -24,6 +24,8 @@ func TestConsumerRepeatsAnUndecidedAck(t *testing.T) {
 				return answer{err: errBroken, after: time.Hour}
 			case strings.Contains(r.body, "first"):
 				repeats.Add(1)
+			case strings.Contains(r.body, `"retry","leaseId":"second"`):
+				releases.Add(1)
 			}
 			return acked(r)
 		})
@@ -31,8 +33,8 @@ func TestConsumerRepeatsAnUndecidedAck(t *testing.T) {
 		defer cancel()
 		err := c.Consume(ctx, "jobs", func(context.Context, *Message) error { handled.Add(1); return nil },
 			ConsumeOptions{Workers: 1, OnError: func(err error) { t.Error(err) }})
-		if err != nil || repeats.Load() != 1 || handled.Load() != 2 {
-			t.Errorf("repeated %d acks and handled %d jobs, want 1 and 2; error: %v", repeats.Load(), handled.Load(), err)
+		if err != nil || repeats.Load() != 1 || releases.Load() != 1 || handled.Load() != 1 {
+			t.Errorf("repeated %d acks, released %d and handled %d jobs, want one each; error: %v", repeats.Load(), releases.Load(), handled.Load(), err)
 		}
 	})
 }

@@ -10,9 +10,13 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
-
-	"github.com/queengate/queengate/wire"
 )
+
+// batch is the messages of one lease.
+type batch struct {
+	messages []Message
+	received time.Time
+}
 
 // delivery is one lease on its way through a consumer's handler.
 type delivery struct {
@@ -22,16 +26,16 @@ type delivery struct {
 	ctx        context.Context             // of handlers
 	cancel     context.CancelCauseFunc
 	slow       *time.Ticker // see slowHandler
-	renewing   sync.WaitGroup
 
 	decided []bool // per message
 	unsent  []Settlement
 	sentAt  time.Time
 
-	prefetched atomic.Pointer[prefetched]
-	watched    *watchedPartition
+	lastAck atomic.Bool // it is under way, so its result decides whether the lease was lost
+	watched *watchedPartition
 
-	mu sync.Mutex // guards the lease state of partitions, which handlers and renewals change too
+	mu     sync.Mutex // guards expiry and the lease state of partitions, which handlers and renewals change too
+	expiry time.Time
 }
 
 // settleEvery is how long finished messages wait at most, between two handlers, to be settled together.
@@ -39,16 +43,17 @@ const settleEvery = time.Second
 
 // deliver handles and settles the messages of one lease, and renews it meanwhile. It returns the next batch, if a
 // response has brought one.
-func (w *consumer) deliver(b *batch) (next *batch) {
+func (w *consumer) deliver(b *batch, handle func(*delivery)) (next *batch) {
 	messages := b.messages
 	d := &delivery{consumer: w, messages: messages, decided: make([]bool, len(messages)), slow: time.NewTicker(slowHandler), sentAt: time.Now()}
 	defer d.slow.Stop()
 	d.ctx, d.cancel = context.WithCancelCause(w.work)
+	d.expiry = b.received.Add(w.o.Lease)
 	defer d.register()()
+	defer d.startRenewals()()
 
-	awaitRenewal := d.scheduleRenewal(b.received)
 	unwatch := d.watch()
-	w.handle(d)
+	handle(d)
 	unwatch()
 	for i := range messages {
 		if !d.decided[i] {
@@ -56,12 +61,11 @@ func (w *consumer) deliver(b *batch) (next *batch) {
 		}
 	}
 	if d.polling.Err() != nil {
-		d.pops.wait() // or they would receive the messages that the end of this lease frees
+		<-d.pollsEnded // or they would receive the messages that the end of this lease frees
 	}
 	d.cancel(nil)
-	awaitRenewal()
-	next = d.takePrefetched()
-	return cmp.Or(d.flush(next == nil && d.polling.Err() == nil), next)
+	d.lastAck.Store(true)
+	return d.flush(d.polling.Err() == nil)
 }
 
 func (d *delivery) partition(i int) *leasedPartition { return d.partitions[d.messages[i].PartitionID] }
@@ -191,99 +195,30 @@ func (d *delivery) flush(pop bool) (next *batch) {
 	if len(list) == 0 {
 		return nil
 	}
-	var sent settled
+	var results []AckResult
+	var err error
 	if pop && !slices.ContainsFunc(list, func(s Settlement) bool { return s.Status != Completed }) {
-		sent = d.complete(list)
+		results, next, err = d.complete(list)
 	} else {
-		sent.results, sent.err = d.c.settle(d.settling, list, nil)
+		results, err = d.c.underLease(d.term()).settle(d.settling, list)
 	}
-	d.repeatUndecided(list, &sent)
 	d.sentAt = time.Now()
-	report := sent.results == nil
-	for i, r := range sent.results {
+	report := results == nil
+	for i, r := range results {
 		s := &list[i]
 		p := d.partitions[s.Message.PartitionID]
 		switch {
 		case r.Success:
 			p.record(s, applied)
 		case leaseLost(r.Error):
-			report = !sent.aborted && !p.maybeReleased() || report
+			report = !p.maybeReleased() || report
 			p.record(s, leaseGone)
 		default:
 			report = true
 		}
 	}
 	if report {
-		d.report(fmt.Errorf("settle %d messages of %s: %w", len(list), list[0].Message.Queue, sent.err))
+		d.report(fmt.Errorf("settle %d messages of %s: %w", len(list), list[0].Message.Queue, err))
 	}
-	return sent.next
-}
-
-// repeatUndecided resends the settlements that failed in the database while others of their request succeeded, and updates sent.
-func (d *delivery) repeatUndecided(list []Settlement, sent *settled) {
-	var again []Settlement
-	var places []int
-	unsure := outcomeUnknown(sent.err)
-	for i, r := range sent.results {
-		if !r.Success && r.Outcome != "" {
-			again, places = append(again, list[i]), append(places, i)
-			unsure = unsure || r.Outcome == wire.OutcomeUnknown
-		}
-	}
-	if len(again) == 0 {
-		return
-	}
-	if sent.next != nil { // its lease is not renewed yet, and could expire during the retries
-		d.keep(sent.next.messages)
-		defer func() { sent.next = d.takePrefetched() }()
-	}
-	results, err := d.c.settle(d.settling, again, nil)
-	for i, r := range results {
-		sent.results[places[i]] = r
-	}
-	sent.err = &AckError{sent.results, unsure || outcomeUnknown(err)}
-}
-
-// scheduleRenewal starts renew when the first renewal is due, which most leases never reach. The returned function waits
-// for it, and must be called after the context of handlers has ended.
-func (d *delivery) scheduleRenewal(began time.Time) (wait func()) {
-	d.renewing.Add(1)
-	first := time.AfterFunc(d.o.Lease/3-time.Since(began), func() {
-		defer d.renewing.Done()
-		d.renew(began)
-	})
-	return func() {
-		if first.Stop() {
-			d.renewing.Done()
-		}
-		d.renewing.Wait()
-	}
-}
-
-// renew extends the lease, which began about then, after every third of its length until the context of handlers ends.
-func (d *delivery) renew(began time.Time) {
-	lease := time.Duration(seconds(d.o.Lease)) * time.Second
-	ends := began.Add(lease)
-	for pause := lease/3 - time.Since(began); sleep(d.ctx, pause); pause = lease / 3 {
-		ctx, cancel := context.WithDeadline(d.ctx, ends)
-		asked := time.Now()
-		_, err := d.c.Extend(ctx, d.messages[0].LeaseID, lease)
-		cancel()
-		if err == nil {
-			ends = asked.Add(lease)
-			continue
-		}
-		if d.ctx.Err() != nil || d.maybeAllReleased() {
-			return
-		}
-		lost := errors.Is(err, ErrLeaseLost)
-		if !lost && !time.Now().Before(ends) {
-			lost, err = true, fmt.Errorf("%w: %w", ErrLeaseLost, err)
-		}
-		d.report(fmt.Errorf("renew the lease of %d messages of %s: %w", len(d.messages), d.messages[0].Queue, err))
-		if lost {
-			d.loseLease()
-			return
-		}
-	}
+	return next
 }

@@ -65,7 +65,7 @@ func (s *jobServer) pop(r *http.Request) string {
 }
 
 // Each case has 64 workers, jobs of 10 ms and a round trip of 20 ms. With a poll per worker, a job is charged two requests,
-// and the mean wait is 10 ms, or 155 ms in the backlog.
+// and the mean wait is 10 ms, or 155 ms in the backlog. On an older server, four polls need 16 round trips to start all workers.
 func TestConsumerAdaptsItsPolls(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {
@@ -75,7 +75,7 @@ func TestConsumerAdaptsItsPolls(t *testing.T) {
 		requestsPerJob  float64
 	}{
 		"backlog":               {jobs: 640, meanWait: 170 * time.Millisecond, requestsPerJob: 0.2},
-		"backlog, older server": {old: true, jobs: 640, meanWait: 250 * time.Millisecond, requestsPerJob: 2.3},
+		"backlog, older server": {old: true, jobs: 640, meanWait: 350 * time.Millisecond, requestsPerJob: 2.3},
 		"200/s":                 {jobs: 400, every: 5 * time.Millisecond, meanWait: 20 * time.Millisecond, requestsPerJob: 2.3},
 		"200/s, older server":   {old: true, jobs: 400, every: 5 * time.Millisecond, meanWait: 20 * time.Millisecond, requestsPerJob: 2.5},
 		"light load":            {jobs: 50, every: 3 * time.Second, meanWait: 11 * time.Millisecond, requestsPerJob: 2.2},
@@ -92,7 +92,7 @@ func TestConsumerAdaptsItsPolls(t *testing.T) {
 						s.jobs <- time.Now()
 						time.Sleep(tt.every)
 					}
-					if time.Sleep(3 * shortPollWait); s.open.Load() != 1 {
+					if time.Sleep(3 * extraPollWait); s.open.Load() != 1 {
 						t.Errorf("the idle consumer has %d open requests", s.open.Load())
 					}
 				}()
@@ -117,24 +117,6 @@ func TestConsumerAdaptsItsPolls(t *testing.T) {
 			})
 		})
 	}
-}
-
-func TestConsumerDoublesItsPollsOnASlowOlderServer(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		const workers = 64
-		s := &jobServer{jobs: make(chan time.Time, workers), roundTrip: time.Second, old: true}
-		for range workers {
-			s.jobs <- time.Now()
-		}
-		c, _ := start(t, nil, func(o *Options) { o.HTTPClient.Transport = s })
-		ctx, cancel := context.WithTimeout(t.Context(), 7*s.roundTrip)
-		defer cancel()
-		err := c.Consume(ctx, "jobs", func(context.Context, *Message) error { <-ctx.Done(); return nil }, ConsumeOptions{Workers: workers})
-		if err != nil || len(s.jobs) > 0 {
-			t.Errorf("%d jobs were not leased; error: %v", len(s.jobs), err)
-		}
-	})
 }
 
 func TestConsumerWarnsOfFullPollSlotsOnceAMinute(t *testing.T) {

@@ -239,7 +239,7 @@ func TestConsumeALostLease(t *testing.T) {
 		told    int
 	}{
 		"told by the broker":         {onLease: func(int) answer { return gone }, want: 10 * time.Second, told: 2},
-		"not renewed before its end": {onLease: func(int) answer { return refused(400, "invalid_request", "none") }, want: 30 * time.Second, told: 4},
+		"not renewed before its end": {onLease: func(int) answer { return refused(400, "invalid_request", "none") }, want: 30 * time.Second, told: 2},
 		"an answer that comes in time saves it": {onLease: func(n int) answer {
 			if n == 1 {
 				return answer{err: errBroken}
@@ -389,7 +389,7 @@ func TestConsumeSurvives(t *testing.T) {
 		"broken connections":         {pops: times(8, answer{err: errBroken}), took: 2 * time.Second, most: 6 * time.Second, told: 2},
 		"a database outage":          {pops: times(2, answer{status: 204, degraded: true}), took: 375 * time.Millisecond, most: time.Second, told: 2},
 		"answers that make no sense": {pops: times(3, answer{status: 200, body: "<html>"}), took: 875 * time.Millisecond, most: 1750 * time.Millisecond, told: 3},
-		"empty answers that come at once, without a busy loop": {pops: times(20, answer{status: 204}), took: 30 * time.Second, most: 40 * time.Second},
+		"empty answers that come at once, without a busy loop": {pops: times(20, answer{status: 204}), took: 17 * time.Second, most: 36 * time.Second},
 		"empty answers that come late, without a pause": {
 			pops: times(3, answer{status: 204, after: 29750 * time.Millisecond}), took: 89250 * time.Millisecond, most: 89250 * time.Millisecond,
 		},

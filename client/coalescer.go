@@ -13,7 +13,7 @@ const (
 	coalesceHold = 5 * time.Millisecond
 	// maxCoalescedPushes is half the smallest burst of a built-in plan.
 	maxCoalescedPushes = 50
-	// aloneAfterRefusal is how long calls go alone after a limit of the plan has refused a shared request.
+	// aloneAfterRefusal is how long calls go alone after a shared request was too large.
 	aloneAfterRefusal = 10 * time.Second
 )
 
@@ -64,6 +64,12 @@ func (c *coalescer[T]) drain() {
 type cooldown struct{ until atomic.Pointer[time.Time] }
 
 func (c *cooldown) start(d time.Duration) { c.until.Store(new(time.Now().Add(d))) }
+
+// tryStart starts the cooldown unless it is active, and reports whether it did.
+func (c *cooldown) tryStart(d time.Duration) bool {
+	until := c.until.Load()
+	return !c.active() && c.until.CompareAndSwap(until, new(time.Now().Add(d)))
+}
 
 func (c *cooldown) active() bool {
 	until := c.until.Load()

@@ -55,8 +55,9 @@ func (d *delivery) register() (unregister func()) {
 	}
 }
 
-// trackSettlements announces settlements that are about to be sent. finish must be called with the effect of each.
-func (c *Client) trackSettlements(list []Settlement) (finish func(effectOf func(i int) effect)) {
+// trackSettlements announces settlements that are about to be sent through leased. finish must be called with the effect of each.
+func (c *Client) trackSettlements(list []Settlement) (leased *Client, finish func(effectOf func(i int) effect)) {
+	leased = c
 	partitions := make([]*leasedPartition, len(list))
 	for i := range list {
 		key := leaseKey{list[i].Message.LeaseID, list[i].Message.PartitionID}
@@ -67,9 +68,12 @@ func (c *Client) trackSettlements(list []Settlement) (finish func(effectOf func(
 		if ok {
 			partitions[i] = p.(*leasedPartition)
 			partitions[i].addUnsure(&list[i], 1)
+			if leased == c {
+				leased = c.underLease(partitions[i].d.term())
+			}
 		}
 	}
-	return func(effectOf func(int) effect) {
+	return leased, func(effectOf func(int) effect) {
 		for i, p := range partitions {
 			if p == nil {
 				continue

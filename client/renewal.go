@@ -1,0 +1,82 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+)
+
+func (d *delivery) term() leaseTerm {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return leaseTerm{d.o.Lease, d.expiry}
+}
+
+func (d *delivery) untilRenewal() time.Duration { return time.Until(d.term().expiry) - d.o.Lease/3*2 }
+
+// startRenewals keeps the lease until stop is called. Most leases end before their first renewal, and cost only a timer.
+func (d *delivery) startRenewals() (stop func()) {
+	ctx, cancel := context.WithCancel(context.WithoutCancel(d.ctx))
+	var renewing sync.WaitGroup
+	renewing.Add(1)
+	first := time.AfterFunc(d.untilRenewal(), func() {
+		defer renewing.Done()
+		d.keepLease(ctx)
+	})
+	return func() {
+		if cancel(); !first.Stop() {
+			renewing.Wait()
+		}
+	}
+}
+
+// keepLease renews the lease until ctx ends, and cancels the handler if the lease is lost.
+func (d *delivery) keepLease(ctx context.Context) {
+	for pause := time.Duration(0); sleep(ctx, pause); {
+		err := d.renew(ctx)
+		switch {
+		case err == nil:
+			pause = d.untilRenewal()
+		case ctx.Err() != nil || d.lastAck.Load():
+			return
+		case !d.maybeAllReleased():
+			d.loseLease()
+			d.report(fmt.Errorf("renew the lease of %d messages of %s: %w", len(d.messages), d.messages[0].Queue, err))
+			return
+		case err == ErrLeaseLost: // the server's word, which the handler's own ack explains or also gets
+			return
+		default: // the deadline has passed, and the handler's own ack may still fail
+			pause = time.Second
+		}
+	}
+}
+
+// renew extends the lease, with retries until its deadline. Any error matches ErrLeaseLost.
+func (d *delivery) renew(ctx context.Context) error {
+	c, once := d.c.underLease(d.term()), d.c.withoutRetries().underLease(leaseTerm{length: d.o.Lease})
+	err := context.DeadlineExceeded
+	for attempts := 1; c.leaseLeft() > 0; attempts++ {
+		within, cancel := context.WithTimeout(ctx, c.leaseLeft())
+		asked := time.Now()
+		_, err = once.Extend(within, d.messages[0].LeaseID, d.o.Lease)
+		if cancel(); err == nil {
+			d.mu.Lock()
+			d.expiry = asked.Add(d.o.Lease)
+			d.mu.Unlock()
+		}
+		e, failed := errors.AsType[*Error](err)
+		if !failed {
+			return err
+		}
+		pause := min(c.pauseAfter(attempts, e), c.leaseLeft())
+		if ctx.Err() == nil && pause > 0 {
+			c.logRetry(ctx, attempts, pause, e)
+		}
+		if !sleep(ctx, pause) {
+			break
+		}
+	}
+	return fmt.Errorf("%w: %w", ErrLeaseLost, err)
+}

@@ -1,0 +1,142 @@
+package client
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"net/http"
+	"slices"
+	"sync"
+
+	"github.com/queengate/queengate/wire"
+)
+
+// Workers that complete their batches at about the same time share one ack, which asks for a new lease for each of them.
+
+const (
+	// maxSharedAcks is the size of the largest batch that shares its ack.
+	maxSharedAcks = 8
+	// minSharingWorkers is the fewest workers that save more by sharing than they lose by waiting for each other.
+	minSharingWorkers = 5
+	// skipsAfterEmptyPop is how many lone completions do not ask for a lease after one has asked in vain. Each pop is charged.
+	skipsAfterEmptyPop = 15
+)
+
+// maxCoalescedAcks is how many workers fill an ack. With half of them in each, the process handles one half while the server
+// commits for the other. A response brings at most 128 leases.
+func maxCoalescedAcks(workers int) int { return min(max((workers+1)/2, 16), 128) }
+
+// completion is one worker's part of an ack.
+type completion struct {
+	list []Settlement
+	done chan struct{}
+
+	results []AckResult // nil if the whole request failed
+	err     error
+	next    *batch // nil if the response brought none for this worker
+}
+
+// complete sends the completions that end a lease, and asks for the worker's next batch. After a failure it goes alone.
+func (d *delivery) complete(list []Settlement) (results []AckResult, next *batch, err error) {
+	own := &completion{list: list, done: make(chan struct{})}
+	if d.o.Workers >= minSharingWorkers && len(list) <= maxSharedAcks && d.severalLeases.Load() && !d.acksRefused.active() {
+		d.acks.add(own)
+	} else {
+		d.sendCompletions([]*completion{own})
+	}
+	if <-own.done; own.results != nil && !slices.ContainsFunc(own.results, AckResult.undecided) {
+		return own.results, own.next, own.err
+	}
+	if own.next != nil { // it must not wait for a worker that is retrying
+		var release sync.WaitGroup
+		defer release.Wait()
+		release.Go(func() { d.deliver(own.next, func(*delivery) {}) })
+	}
+	c := d.c.underLease(d.term())
+	e, failed := errors.AsType[*Error](own.err)
+	if !failed {
+		results, err = c.repeatUndecided(d.settling, list, own.results, own.err)
+		return results, nil, err
+	}
+	if e.Status != http.StatusTooManyRequests && e.Temporary() && !sleep(d.settling, c.pauseAfter(1, e)) {
+		return nil, nil, e
+	}
+	if results, err = c.settle(d.settling, list); results != nil {
+		err = ackError(results, outcomeUnknown(e) || outcomeUnknown(err))
+	}
+	return results, nil, err
+}
+
+// sendCompletions sends one ack, which is repeated only after a 429. Each worker gets its results and at most one new lease.
+func (w *consumer) sendCompletions(all []*completion) {
+	list := make([]Settlement, 0, len(all))
+	for _, c := range all {
+		list = append(list, c.list...)
+	}
+	once, pop := w.c.underLease(leaseTerm{length: w.o.Lease}), w.nextPopAfter(len(list), len(all))
+	once.retry.Attempts = 1
+	results, err := once.sendAcks(w.settling, list, pop)
+	if e, ok := errors.AsType[*Error](err); ok && tooLarge(e) && len(all) > 1 {
+		w.acksRefused.start(aloneAfterRefusal)
+	}
+	var leases []*batch
+	if pop != nil && pop.got != nil {
+		if leases = w.splitLeases(*pop.got); len(leases) == 0 {
+			w.popsToSkip.Store(skipsAfterEmptyPop)
+		} else {
+			w.popsToSkip.Store(0)
+		}
+	}
+	for i, c := range all {
+		if c.err = err; results != nil {
+			c.results, results = results[:len(c.list)], results[len(c.list):]
+			c.err = ackError(c.results, outcomeUnknown(err))
+		}
+		if i < len(leases) {
+			c.next = leases[i]
+		}
+		close(c.done)
+	}
+}
+
+// nextPop is a pop that is added to an ack. See docs/adr/0037-next-batch.md.
+type nextPop struct {
+	query string
+	got   *popResponse // nil if the server is older or has refused the pop
+}
+
+// nextPopAfter returns the pop for an ack that frees some workers, or nil if there is no reason to ask.
+func (w *consumer) nextPopAfter(messages, workers int) *nextPop {
+	if w.polling.Err() != nil || workers == 1 && messages <= maxSharedAcks && w.popsToSkip.Add(-1) >= 0 {
+		return nil
+	}
+	n := wire.NextPop{Query: w.query(workers)}
+	if n.Query.Timeout = 0; w.queue != "" {
+		n.Params = wire.Params{w.queue, w.o.Partition}
+	}
+	return &nextPop{query: "?" + string(n.AppendQuery(nil))}
+}
+
+// askWithNext is ask for an ack. next may be nil. The reply has the body of the plain call.
+func (c *Client) askWithNext(ctx context.Context, k *call, next *nextPop, out any) (*reply, error) {
+	if next == nil {
+		return c.ask(ctx, k, out)
+	}
+	k.path += next.query
+	r, err := c.do(ctx, k)
+	if err != nil {
+		return nil, err
+	}
+	if bytes.HasPrefix(r.body, []byte(wire.NextPrefix)) {
+		var both struct {
+			Result json.RawMessage `json:"result"`
+			popResponse
+		}
+		if err := r.decode(&both); err != nil {
+			return nil, err
+		}
+		r.body, next.got = both.Result, &both.popResponse
+	}
+	return r, r.decode(out)
+}

@@ -1,0 +1,208 @@
+//go:build system
+
+package conformance
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+)
+
+// Scenarios of the bounds on requests in flight, and of connections that go silent.
+
+const generalSlots, leaseSlots = 128, 64
+
+// pushAlone gives the client a token function, with which every push has its own request.
+func (s *session) pushAlone() {
+	s.client["keys"] = []string{s.key}
+}
+
+// fanOut returns the fields of n pushes that all start at once.
+func (s *session) fanOut(n int) fields {
+	return fields{"queue": s.queue + "-out", "items": namedItems(numbered(n)...), "concurrency": n}
+}
+
+func (s *session) awaitRequests(path string, n int) {
+	s.Helper()
+	s.await(fmt.Sprint(n, " requests to ", path), func() bool { return len(s.requests(path)) >= n })
+}
+
+// awaitRenewals waits until n leases have had a successful renewal that began after this call.
+func (s *session) awaitRenewals(n int) {
+	s.Helper()
+	before := len(s.requests("/lease"))
+	s.await("renewals", func() bool {
+		renewed := map[string]bool{}
+		for _, x := range s.requests("/lease")[before:] {
+			if x.status == 200 {
+				renewed[x.uri] = true
+			}
+		}
+		return len(renewed) >= n
+	})
+}
+
+// wantUndisturbed stops the consumer when the numbered jobs are done. Each must have run once, without a cancellation.
+func (c *consumer) wantUndisturbed(jobs int) {
+	c.s.Helper()
+	c.s.await("the jobs to end", func() bool { return c.s.depth() == 0 || len(c.Events("cancelled")) > 0 })
+	equal(c.s, "cancelled handlers", len(c.Events("cancelled")), 0)
+	c.stop()
+	c.wantEachOnce(jobs)
+}
+
+func leaseRequestsPassPushes(s *session) {
+	const pushes = generalSlots + 12
+	s.seedUnordered(2)
+	s.pushAlone()
+	s.client["timeoutMs"] = hour
+	release := make(chan struct{})
+	s.inject("/push", always, holdUntil(release))
+	c := s.consume(fields{"concurrency": 2, "leaseMs": 12_000})
+	running := c.take(2)
+	running[0].reply("pushEach", s.fanOut(pushes))
+	s.awaitRequests("/push", generalSlots)
+	running[1].complete()
+	s.awaitDepth(1)
+	s.awaitRenewals(1)
+	equal(s, "pushes in flight", len(s.requests("/push")), generalSlots)
+	close(release)
+	c.wantUndisturbed(2)
+	equal(s, "stored pushes", len(s.stored(s.queue+"-out")), pushes)
+}
+
+func acksAreBounded(s *session) {
+	const workers = leaseSlots + 8
+	s.seedUnordered(workers)
+	s.client["timeoutMs"] = hour
+	release := make(chan struct{})
+	s.inject("/ack", always, holdUntil(release))
+	c := s.consume(fields{"concurrency": workers, "leaseMs": hour})
+	for _, d := range c.take(workers) {
+		d.reply("reject", fields{"text": "unwanted"}) // such an ack goes alone
+	}
+	s.await("all handlers to end", func() bool { return len(c.Events("log")) >= workers })
+	s.awaitRequests("/ack", leaseSlots)
+	equal(s, "the depth", s.depth(), workers)
+	equal(s, "acks in flight", len(s.requests("/ack")), leaseSlots)
+	close(release)
+	c.wantUndisturbed(workers)
+}
+
+func waitingCallsTimeOut(s *session) {
+	s.pushAlone()
+	s.client["timeoutMs"], s.client["retryMs"] = 2000, 0
+	s.inject("/push", always, hang)
+	outcomes := map[string]int{}
+	for _, r := range s.begin("pushEach", s.fanOut(400)).results() {
+		if r.Error == nil {
+			s.Fatalf("a push ended with %+v", r)
+		}
+		outcomes[r.Error.Outcome]++
+	}
+	if sent := len(s.requests("/push")); outcomes["none"] == 0 || outcomes["unknown"] < sent {
+		s.Fatalf("%d pushes were sent, and the outcomes are %v; want unknown for those, and none for some others", sent, outcomes)
+	}
+}
+
+// waitingCallsOutlastSlowServer makes the last push wait for longer than its timeout, and allows it no retry.
+func waitingCallsOutlastSlowServer(s *session) {
+	const pushes = 4*generalSlots + 1
+	s.pushAlone()
+	s.client["timeoutMs"], s.client["retryMs"] = 15_000, 0
+	s.inject("/push", always, func(_ *exchange, forward func()) {
+		time.Sleep(4 * time.Second) // as a gateway with max_delay_ms does
+		forward()
+	})
+	s.begin("pushEach", s.fanOut(pushes)).wantPushed(numbered(pushes))
+}
+
+// silenceConnections starts a job in each worker of a client with 20 idle connections, and then lets all its connections hang.
+// An earlier job opens them.
+func (s *session) silenceConnections(workers int) (*consumer, []delivery) {
+	const idle = 20
+	s.seedUnordered(1)
+	s.pushAlone()
+	release := make(chan struct{})
+	s.inject("/push", always, holdUntil(release))
+	c := s.consume(fields{"concurrency": workers, "leaseMs": 12_000})
+	c.next().reply("pushEach", s.fanOut(idle))
+	s.awaitRequests("/push", idle)
+	close(release)
+	s.awaitDepth(0)
+	s.seed("Default", numbered(1 + workers)[1:]...)
+	running, earlier := c.take(workers), s.requests("")
+	s.inject("", always, func(x *exchange, forward func()) {
+		if slices.ContainsFunc(earlier, func(y exchange) bool { return y.connection == x.connection }) {
+			hang(x, nil)
+		} else {
+			forward()
+		}
+	})
+	return c, running
+}
+
+func silentDuringRenewal(s *session) {
+	c, running := s.silenceConnections(5)
+	s.awaitRenewals(5)
+	completeAll(running)
+	c.wantUndisturbed(6)
+}
+
+func silentDuringAck(s *session) {
+	c, running := s.silenceConnections(1)
+	completeAll(running)
+	c.wantUndisturbed(2)
+}
+
+// largeFanOut takes 95 seconds on the free plan.
+const largeFanOut = 2000
+
+func (s *session) limitAsFree(more fields) {
+	limits := fields{"max_req_per_sec": 60, "req_burst": 120, "max_msgs_per_sec": 20, "msgs_burst": 100, "max_batch_items": 100}
+	maps.Copy(limits, more)
+	s.limit(limits)
+}
+
+// awaitFanOut waits in steps, because the whole may take longer than one wait of a scenario.
+func (s *session) awaitFanOut() {
+	s.Helper()
+	for want := 500; want <= largeFanOut; want += 500 {
+		s.await(fmt.Sprint(want, " stored messages"), func() bool {
+			stored := 0
+			for _, x := range s.requests("/push") {
+				stored += strings.Count(x.response, `"queued"`)
+			}
+			return stored >= want
+		})
+	}
+}
+
+func fanOutOnFree(s *session) {
+	s.limitAsFree(nil)
+	push := s.begin("pushEach", s.fanOut(largeFanOut))
+	s.awaitFanOut()
+	push.wantPushed(numbered(largeFanOut))
+	all, connections := s.requests("/push"), map[string]bool{}
+	for _, x := range all {
+		connections[x.connection] = true
+	}
+	if s.Logf("%d requests on %d connections", len(all), len(connections)); len(all) >= largeFanOut {
+		s.Error("want fewer requests than pushes")
+	}
+}
+
+// fanOutInHandler keeps all general slots waiting at the gateway for several leases.
+func fanOutInHandler(s *session) {
+	s.limitAsFree(fields{"max_delay_ms": 25_000})
+	s.seedUnordered(2)
+	s.pushAlone()
+	c := s.consume(fields{"concurrency": 2})
+	running := c.take(2)
+	running[0].reply("pushEach", s.fanOut(largeFanOut))
+	s.awaitFanOut()
+	running[1].complete()
+	c.wantUndisturbed(2)
+}
