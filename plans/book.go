@@ -51,7 +51,7 @@ const (
 // The cache expires some time after the last successful refresh (WithMaxAge), and can be saved across restarts (WithFile).
 type Book struct {
 	log         *slog.Logger
-	pool        *pgxpool.Pool
+	pool        pg.Pool
 	poll        time.Duration
 	maxAge      time.Duration
 	file        *fileWriter // nil without a snapshot file
@@ -94,7 +94,7 @@ func NewBook(log *slog.Logger, pool *pgxpool.Pool, poll time.Duration, options .
 		poll = defaultPoll
 	}
 	b := &Book{
-		log: log, pool: pool, poll: poll, maxAge: DefaultMaxAge, catchUpC: make(chan struct{}, 1), refreshed: make(chan struct{}),
+		log: log, pool: pg.Wrap(pool), poll: poll, maxAge: DefaultMaxAge, catchUpC: make(chan struct{}, 1), refreshed: make(chan struct{}),
 	}
 	for _, o := range options {
 		o(b)

@@ -33,8 +33,11 @@ func (s *Store) acquire(ctx context.Context, op string) (session, error) {
 	turn, err := dbwork.Begin(ctx, op)
 	if err == nil || !s.requireScheduling && errors.Is(err, dbwork.ErrUnmarked) {
 		var conn *pgxpool.Conn
-		if conn, err = s.pool.Acquire(ctx); err == nil {
-			return session{conn, turn}, nil
+		if conn, err = pg.Wrap(s.pool).Acquire(ctx); err == nil {
+			if err = s.heartbeatBefore(ctx, op, conn.Conn()); err == nil {
+				return session{conn, turn}, nil
+			}
+			conn.Release()
 		}
 		turn.End()
 	}
@@ -47,7 +50,7 @@ func (s *Store) acquire(ctx context.Context, op string) (session, error) {
 
 // queryRow returns a read of one row, which runs when it is scanned.
 func (s *Store) queryRow(ctx context.Context, op, sql string, args ...any) pgx.Row {
-	return rowFunc(func(dest ...any) error {
+	return pg.RowFunc(func(dest ...any) error {
 		conn, err := s.acquire(ctx, op)
 		if err != nil {
 			return err
@@ -56,11 +59,6 @@ func (s *Store) queryRow(ctx context.Context, op, sql string, args ...any) pgx.R
 		return conn.QueryRow(ctx, sql, args...).Scan(dest...)
 	})
 }
-
-type rowFunc func(dest ...any) error
-
-// Scan implements pgx.Row.
-func (f rowFunc) Scan(dest ...any) error { return f(dest...) }
 
 // InTx lets a feature under broker/internal run its own SQL, so that it needs no further method here. It runs f in a
 // transaction, in the turn of the tenant that ctx names. After a deadlock or a serialization failure it runs f again, so f

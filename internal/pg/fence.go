@@ -14,6 +14,8 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/queengate/queengate/internal/dbfault"
 )
 
 // fence validates the sessions of one pool. It accepts only primaries, and never one that a later primary has replaced, so a
@@ -33,6 +35,9 @@ type fence struct {
 
 	mustWrite  bool         // read-only sessions are refused
 	readOnlyAt atomic.Int64 // stamp of when an open session last found the database read-only
+
+	refusal atomic.Pointer[refusal] // nil once a session has been accepted
+	disk    diskMonitor
 
 	admission sync.Mutex // held while Admit checks a new incarnation
 
@@ -69,6 +74,9 @@ func (f *fence) install(pc *pgxpool.Config) {
 	cc.ValidateConnect = func(ctx context.Context, c *pgconn.PgConn) error {
 		if validateConnect != nil {
 			if err := validateConnect(ctx, c); err != nil {
+				if reportsReadOnly(c) { // target_session_attrs=read-write
+					f.noteFault(dbfault.ReadOnly)
+				}
 				return err
 			}
 		}
@@ -87,6 +95,7 @@ func (f *fence) install(pc *pgxpool.Config) {
 		if e.Code == stateReadOnly {
 			f.readOnlyAt.Store(stamp(time.Now()))
 		}
+		f.noteFault(faultOf(e))
 		return keepOpen(c, e)
 	}
 	pc.BeforeConnect = func(ctx context.Context, c *pgx.ConnConfig) error {
@@ -130,6 +139,7 @@ func (f *fence) validate(ctx context.Context, c *pgconn.PgConn) error {
 		return err
 	}
 	if readOnly && f.mustWrite {
+		f.noteFault(dbfault.ReadOnly)
 		return errReadOnly
 	}
 	if err := f.admitOnce(ctx, c, life); err != nil {
@@ -151,7 +161,9 @@ func (f *fence) checkTimeline(id identity) (Life, error) {
 		return 0, f.timelines.replaced(id.timeline, newest)
 	case id.timeline > newest:
 		f.newest[id.system] = id.timeline
-		f.closeReplacedLocked(id)
+		if newest > 0 {
+			f.closeReplacedLocked(id)
+		}
 		f.unsaved = true
 	}
 	if f.unsaved { // after a failed save, each new session tries again
@@ -216,13 +228,8 @@ func (f *fence) register(c *pgconn.PgConn, s *session) error {
 	if newest := f.newest[s.id.system]; s.id.timeline < newest {
 		return f.timelines.replaced(s.id.timeline, newest)
 	}
-	for s, l := range f.links {
-		select {
-		case <-l.done:
-			delete(f.links, s)
-		default:
-		}
-	}
+	f.dropEndedLocked()
+	f.refusal.Store(nil)
 	conn := c.Conn()
 	if t, ok := conn.(*tls.Conn); ok {
 		conn = t.NetConn() // closing TLS would send an alert first, and wait for a blocked writer
@@ -233,4 +240,22 @@ func (f *fence) register(c *pgconn.PgConn, s *session) error {
 	f.links[s] = link{conn, c.CleanupDone()}
 	c.CustomData()[sessionKey] = s
 	return nil
+}
+
+func (f *fence) dropEndedLocked() {
+	for s, l := range f.links {
+		select {
+		case <-l.done:
+			delete(f.links, s)
+		default:
+		}
+	}
+}
+
+// hasSessions reports whether any session is open.
+func (f *fence) hasSessions() bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.dropEndedLocked()
+	return len(f.links) > 0
 }

@@ -126,6 +126,7 @@ func Parse(c Config) (*pgxpool.Config, error) {
 	f.install(pc)
 	if c.Watch != nil {
 		c.Watch.fence, c.Watch.config = f, pc.ConnConfig.Config.Copy()
+		f.disk.log, f.disk.config = f.log, c.Watch.config
 	}
 	return pc, nil
 }
@@ -164,7 +165,7 @@ func Open(ctx context.Context, c Config) (*pgxpool.Pool, error) {
 // Tx runs f in a transaction and commits, running it again after a serialization failure or a deadlock: f must have
 // no effects outside the transaction. ErrUnconfirmed means that a failover could lose the commit.
 func Tx(ctx context.Context, pool *pgxpool.Pool, f func(pgx.Tx) error) error {
-	conn, err := pool.Acquire(ctx)
+	conn, err := Wrap(pool).Acquire(ctx)
 	if err != nil {
 		return err
 	}
@@ -280,6 +281,6 @@ func Error(op string, err error) error {
 		code = wire.ClusterMoving
 	}
 	e := wire.Wrap(code, wrapped)
-	e.Outcome = Outcome(err)
+	e.Outcome, e.Detail = Outcome(err), string(faultOf(err))
 	return e
 }

@@ -48,6 +48,9 @@ func (w *Watch) pingLocked(ctx context.Context) error {
 		config := w.config.Copy()
 		w.fence.trackConns(config)
 		conn, err := pgconn.ConnectConfig(ctx, config)
+		if atConnectionLimit(err) && w.fence.hasSessions() {
+			return nil // the server has responded, and the pool works with the sessions that it has
+		}
 		if err != nil {
 			return err
 		}
@@ -68,8 +71,11 @@ func (w *Watch) pingLocked(ctx context.Context) error {
 	return err
 }
 
-// Close ends the session. A later Ping opens a new one.
+// Close ends the session and the monitoring of the disk. A later Ping opens a new session.
 func (w *Watch) Close() {
+	if w.fence != nil {
+		w.fence.disk.close()
+	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.conn != nil {

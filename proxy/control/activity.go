@@ -9,6 +9,7 @@ import (
 
 	"github.com/go-json-experiment/json"
 
+	"github.com/queengate/queengate/internal/pg"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -86,7 +87,7 @@ func (a *API) loadActivity(ctx context.Context, w activityWindow) (out wire.Acti
 	out.To = time.Now().UTC()
 	out.From = out.To.Add(-w.length).Truncate(w.step)
 	var text []byte
-	if err := a.opts.Pool.QueryRow(ctx, selectActivity, w.period, out.From).Scan(&text); err != nil {
+	if err := pg.Wrap(a.opts.Pool).QueryRow(ctx, selectActivity, w.period, out.From).Scan(&text); err != nil {
 		return out, err
 	}
 	if err := json.Unmarshal(text, &out); err != nil {

@@ -28,6 +28,7 @@ import (
 	"github.com/queengate/queengate/internal/controlplane/refusals"
 	"github.com/queengate/queengate/internal/controlplane/webhook"
 	"github.com/queengate/queengate/internal/metric"
+	"github.com/queengate/queengate/internal/pg"
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/proxy"
 	"github.com/queengate/queengate/proxy/login"
@@ -118,7 +119,7 @@ func (a *API) Run(ctx context.Context) error {
 	defer recording.Wait()
 	recording.Go(func() { a.saveRecordings(ctx) })
 	recording.Go(func() { a.audit.Run(ctx) })
-	recording.Go(func() { billing.Run(ctx, a.opts.Log, a.opts.Pool) })
+	recording.Go(func() { billing.Run(ctx, a.opts.Log, pg.Wrap(a.opts.Pool)) })
 	keyUse, sweep := time.Tick(keyUseInterval), time.Tick(sweepInterval)
 	for {
 		var err error
@@ -140,7 +141,7 @@ func (a *API) saveKeyUse(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	return a.opts.Gateway.FlushUsedKeys(func(keys []uuid.UUID) error {
-		_, err := a.opts.Pool.Exec(ctx, "SELECT queengate.touch_api_keys($1, now())", keys)
+		_, err := pg.Wrap(a.opts.Pool).Exec(ctx, "SELECT queengate.touch_api_keys($1, now())", keys)
 		return err
 	})
 }
@@ -149,7 +150,7 @@ func (a *API) sweep(ctx context.Context) (err error) {
 	a.budgets.Clear()
 	for _, routine := range []string{"sweep_admin_api", "sweep_revoked_tokens", "prune_inval_log", "sweep_data_operations", "sweep_records"} {
 		err = errors.Join(err, purge(ctx, func(ctx context.Context) error {
-			_, err := a.opts.Pool.Exec(ctx, "SELECT queengate."+routine+"()")
+			_, err := pg.Wrap(a.opts.Pool).Exec(ctx, "SELECT queengate."+routine+"()")
 			return err
 		}))
 	}

@@ -70,7 +70,7 @@ func newResponse(out any) (*response, error) {
 func (a *API) serve(w http.ResponseWriter, r *http.Request, console bool, methods map[string]*route) {
 	ctx, cancel := context.WithTimeout(r.Context(), requestTimeout)
 	defer cancel()
-	c := &call{ctx: ctx, api: a, r: r.WithContext(ctx), console: console, db: a.opts.Pool}
+	c := &call{ctx: ctx, api: a, r: r.WithContext(ctx), console: console, db: pg.Wrap(a.opts.Pool)}
 	res, err := c.handle(methods)
 	if err != nil {
 		a.writeError(w, r, err)
@@ -179,7 +179,7 @@ func (c *call) transact(f func() error) error {
 		return err
 	}
 	defer c.api.writer.Release(1)
-	defer func() { c.db = c.api.opts.Pool }()
+	defer func() { c.db = pg.Wrap(c.api.opts.Pool) }()
 	return pg.Tx(c.ctx, c.api.opts.Pool, func(tx pgx.Tx) error {
 		c.db, c.committed = tx, nil
 		actor, id := c.caller.actor()

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/queengate/queengate/internal/metric"
+	"github.com/queengate/queengate/internal/pg"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -31,7 +32,7 @@ type capacityReport struct {
 }
 
 func (a *API) readCapacity(ctx context.Context) (r capacityReport, err error) {
-	err = a.opts.Pool.QueryRow(ctx, `SELECT (SELECT json_agg(c) FROM queengate.cell_capacity c WHERE status <> 'dead'),
+	err = pg.Wrap(a.opts.Pool).QueryRow(ctx, `SELECT (SELECT json_agg(c) FROM queengate.cell_capacity c WHERE status <> 'dead'),
 		(SELECT json_object_agg(relname, pg_total_relation_size(oid)) FROM pg_class WHERE relnamespace = 'queengate'::regnamespace AND relkind = 'r'),
 		(SELECT json_object_agg(name, seconds) FROM queengate.purge_delays)`).Scan(&r.cells, &r.tableBytes, &r.purgeDelays)
 	return r, err

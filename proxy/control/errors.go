@@ -74,7 +74,7 @@ var constraintRules = map[string]string{
 }
 
 func (a *API) writeError(w http.ResponseWriter, r *http.Request, err error) {
-	if _, refused := errors.AsType[*pgconn.ConnectError](err); refused {
+	if _, refused := errors.AsType[*pgconn.ConnectError](err); refused && !pg.Unavailable(err) {
 		err = wire.Wrap(wire.DatabaseUnavailable, err)
 	}
 	e, id := wire.AsError(pg.Error("control API", err)), r.Header.Get(wire.HeaderRequestID)

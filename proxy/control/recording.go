@@ -10,6 +10,7 @@ import (
 
 	"github.com/queengate/queengate/internal/controlplane/demand"
 	"github.com/queengate/queengate/internal/controlplane/refusals"
+	"github.com/queengate/queengate/internal/pg"
 	"github.com/queengate/queengate/internal/wait"
 )
 
@@ -53,7 +54,7 @@ func (a *API) repeat(ctx context.Context, interval time.Duration, task func(cont
 // compactRecordings samples the storage of idle clusters too, and deletes old rows. It does nothing if another gateway has begun within the interval.
 func (a *API) compactRecordings(ctx context.Context) error {
 	var leased bool
-	err := a.opts.Pool.QueryRow(ctx, "SELECT queengate.take_lease('recordings', $1, $2) IS NOT NULL",
+	err := pg.Wrap(a.opts.Pool).QueryRow(ctx, "SELECT queengate.take_lease('recordings', $1, $2) IS NOT NULL",
 		uuid.NewString(), compactInterval-requestTimeout).Scan(&leased)
 	if !leased {
 		return err

@@ -14,6 +14,7 @@ import (
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
 
+	"github.com/queengate/queengate/internal/pg"
 	"github.com/queengate/queengate/quota/meter"
 	"github.com/queengate/queengate/wire"
 )
@@ -244,7 +245,7 @@ func getForecast(c *call) (wire.UsageForecast, error) {
 func (a *API) pruneUsage(ctx context.Context) error {
 	for {
 		var deleted int64
-		if err := a.opts.Pool.QueryRow(ctx, "SELECT queengate.prune_usage()").Scan(&deleted); err != nil || deleted == 0 {
+		if err := pg.Wrap(a.opts.Pool).QueryRow(ctx, "SELECT queengate.prune_usage()").Scan(&deleted); err != nil || deleted == 0 {
 			return err
 		}
 	}

@@ -20,12 +20,12 @@ const databaseTimeout = 10 * time.Second
 
 // store uses at most half of the pool, so that anonymous requests cannot starve its other users.
 type store struct {
-	pool  *pgxpool.Pool
+	pool  pg.Pool
 	slots *semaphore.Weighted
 }
 
 func newStore(pool *pgxpool.Pool) *store {
-	return &store{pool, semaphore.NewWeighted(int64(max(1, pool.Config().MaxConns/2)))}
+	return &store{pg.Wrap(pool), semaphore.NewWeighted(int64(max(1, pool.Config().MaxConns/2)))}
 }
 
 // do runs f with a slot and a timeout, and turns the refusals of SQL routines into *wire.Error.
@@ -90,7 +90,7 @@ var errCredentialsChanged = wire.Errorf(wire.Unauthorized, "the account's creden
 // so a login that overlaps a password reset cannot outlast it.
 func (db *store) execAs(ctx context.Context, a account, sql string, args ...any) error {
 	return db.do(ctx, func(ctx context.Context) error {
-		return pg.Tx(ctx, db.pool, func(tx pgx.Tx) error {
+		return pg.Tx(ctx, db.pool.Pool, func(tx pgx.Tx) error {
 			if _, err := tx.Exec(ctx, `SELECT queengate.lock_changes(), queengate.act_as('user', $1)`, a.ID.String()); err != nil {
 				return err
 			}

@@ -7,15 +7,15 @@ import (
 
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/queengate/queengate/internal/pg"
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/wire"
 )
 
 // store is the SQL of a Wiper: calls of migrations/gateway/routines/80_life_cycle.sql.
 type store struct {
-	pool   *pgxpool.Pool
+	pool   pg.Pool
 	holder string // this process, for the lease
 }
 
@@ -61,7 +61,7 @@ func (s *store) dying(ctx context.Context, settle time.Duration) (clusters []dyi
 		}
 		return rows.Err()
 	})
-	if err := s.pool.SendBatch(ctx, &b).Close(); err != nil {
+	if err := s.pool.ExecBatch(ctx, &b); err != nil {
 		return nil, nil, fmt.Errorf("read what is deleting: %w", err)
 	}
 	return clusters, tenants, nil

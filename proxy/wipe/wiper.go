@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/queengate/queengate/internal/pg"
 	"github.com/queengate/queengate/internal/wait"
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/wire"
@@ -81,7 +82,7 @@ type turn struct {
 // New returns a Wiper. It does no I/O and starts nothing.
 func New(o Options) *Wiper {
 	return &Wiper{
-		log: o.Log, db: store{pool: o.Pool, holder: uuid.NewString()}, cells: o.Cells, erase: o.Erase, settle: o.Settle,
+		log: o.Log, db: store{pool: pg.Wrap(o.Pool), holder: uuid.NewString()}, cells: o.Cells, erase: o.Erase, settle: o.Settle,
 		metrics: newMetrics(o.Metrics), wakeC: make(chan struct{}, 1),
 	}
 }

@@ -30,10 +30,10 @@ type Warning struct {
 }
 
 // Store keeps months in the control database, and who decides without Redis (alone.go). Its writes take no lock that writers of the catalogue want.
-type Store struct{ pool *pgxpool.Pool }
+type Store struct{ pool pg.Pool }
 
 // NewStore returns the store of a control database. It does no I/O.
-func NewStore(pool *pgxpool.Pool) *Store { return &Store{pool} }
+func NewStore(pool *pgxpool.Pool) *Store { return &Store{pg.Wrap(pool)} }
 
 // The statements of the store. Index: the primary key of usage_months.
 const (

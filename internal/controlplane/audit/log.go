@@ -12,6 +12,8 @@ import (
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5/pgxpool"
 	"golang.org/x/time/rate"
+
+	"github.com/queengate/queengate/internal/pg"
 )
 
 const (
@@ -60,7 +62,7 @@ type sourceState struct {
 // Log buffers entries and saves them. It is safe for concurrent use.
 type Log struct {
 	log  *slog.Logger
-	pool *pgxpool.Pool
+	pool pg.Pool
 	file string
 
 	mu         sync.Mutex
@@ -78,7 +80,7 @@ type Log struct {
 // New returns a Log that keeps unsaved entries in file across restarts, unless file is empty. It does no I/O.
 func New(log *slog.Logger, pool *pgxpool.Pool, file string) *Log {
 	return &Log{
-		log: log, pool: pool, file: file, saving: make(chan struct{}, 1),
+		log: log, pool: pg.Wrap(pool), file: file, saving: make(chan struct{}, 1),
 		sources: map[Source]*sourceState{}, perCluster: map[uuid.UUID]int{}, untilTrim: map[uuid.UUID]int{},
 	}
 }

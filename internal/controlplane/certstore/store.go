@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/queengate/queengate/internal/keyring"
+	"github.com/queengate/queengate/internal/pg"
 )
 
 // Timeout bounds a database call whose context may have no deadline.
@@ -22,7 +23,7 @@ var ErrWrongKey = keyring.ErrWrongKey
 
 // Store is one gateway's access to the shared state. It is safe for concurrent use.
 type Store struct {
-	pool  *pgxpool.Pool
+	pool  pg.Pool
 	keys  keyring.Ring
 	lease time.Duration // a lock outlives a crashed holder by this long
 	held  sync.Map      // lock name to *heldLock
@@ -34,7 +35,7 @@ func New(pool *pgxpool.Pool, secrets ...[]byte) (*Store, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Store{pool: pool, keys: keys, lease: 30 * time.Second}, nil
+	return &Store{pool: pg.Wrap(pool), keys: keys, lease: 30 * time.Second}, nil
 }
 
 // Reencrypt rewrites the values of older keys with the first key. It skips values that it cannot decrypt, and returns

@@ -144,7 +144,7 @@ func TestPruneKeepsWhatIsValidOrRetried(t *testing.T) {
 			('valid', 'tomorrow', 'epoch', now(), ''), ('retried', 'epoch', now(), now(), ''), ('abandoned', NULL, 'epoch', now(), '');
 		INSERT INTO queengate.acme_storage VALUES ('account', '', 'epoch'), ('ca/challenge_tokens/a', '', 'epoch')`))
 	check(t, s.Prune(t.Context()))
-	got := query[[]string](t, s.pool, `SELECT ARRAY(SELECT name FROM queengate.certificates UNION SELECT key FROM queengate.acme_storage ORDER BY 1)`)
+	got := query[[]string](t, s.pool.Pool, `SELECT ARRAY(SELECT name FROM queengate.certificates UNION SELECT key FROM queengate.acme_storage ORDER BY 1)`)
 	if want := []string{"account", "retried", "valid"}; !slices.Equal(got, want) {
 		t.Errorf("got %v, want %v", got, want)
 	}

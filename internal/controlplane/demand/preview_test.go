@@ -197,7 +197,7 @@ func TestCompactionBoundsTheTableAndKeepsTheResult(t *testing.T) {
 func TestFlushSkipsAClusterThatIsDeletedMeanwhile(t *testing.T) {
 	w := newWorld(t)
 	w.gateways[0].Delivered(1, start)
-	w.check(pgtest.CommitDuring(t, w.recorder.pool, "SELECT queengate.delete_tenant(id, true) FROM queengate.tenants",
+	w.check(pgtest.CommitDuring(t, w.recorder.pool.Pool, "SELECT queengate.delete_tenant(id, true) FROM queengate.tenants",
 		func() error { return w.recorder.Flush(t.Context(), start) }))
 }
 

@@ -10,6 +10,8 @@ import (
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5/pgxpool"
 	"golang.org/x/sync/semaphore"
+
+	"github.com/queengate/queengate/internal/pg"
 )
 
 const (
@@ -23,7 +25,7 @@ const (
 // Recorder saves a gateway's demand in the control database, and replays that of all gateways. It is safe for
 // concurrent use.
 type Recorder struct {
-	pool       *pgxpool.Pool
+	pool       pg.Pool
 	previewing *semaphore.Weighted
 
 	mu     sync.Mutex
@@ -35,7 +37,7 @@ type Recorder struct {
 
 // NewRecorder returns a Recorder. Its owner calls Flush and Compact regularly.
 func NewRecorder(pool *pgxpool.Pool) *Recorder {
-	return &Recorder{pool: pool, previewing: semaphore.NewWeighted(1), flushing: semaphore.NewWeighted(1)}
+	return &Recorder{pool: pg.Wrap(pool), previewing: semaphore.NewWeighted(1), flushing: semaphore.NewWeighted(1)}
 }
 
 // Track returns a new Tracker for a cluster, or nil if r is nil.

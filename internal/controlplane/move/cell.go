@@ -17,6 +17,7 @@ import (
 
 	"github.com/queengate/queengate/internal/cellclient"
 	"github.com/queengate/queengate/internal/movewire"
+	"github.com/queengate/queengate/internal/pg"
 	"github.com/queengate/queengate/internal/wait"
 )
 
@@ -44,7 +45,7 @@ type cell struct {
 
 func (m *Mover) openCell(ctx context.Context, slug string, tenant uuid.UUID) (*cell, error) {
 	var addresses string
-	err := m.Pool.QueryRow(ctx, `SELECT base_url FROM queengate.cells WHERE slug = $1 AND status <> 'dead'`, slug).Scan(&addresses)
+	err := pg.Wrap(m.Pool).QueryRow(ctx, `SELECT base_url FROM queengate.cells WHERE slug = $1 AND status <> 'dead'`, slug).Scan(&addresses)
 	if errors.Is(err, pgx.ErrNoRows) {
 		err = errCellGone
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/queengate/queengate/internal/cellclient"
 	"github.com/queengate/queengate/internal/movewire"
+	"github.com/queengate/queengate/internal/pg"
 )
 
 // PrepareDeletion precedes each step of a cluster's deletion, and returns an error if that step must wait. After a restore,
@@ -27,7 +28,7 @@ func (m *Mover) PrepareDeletion(ctx context.Context, cluster, tenant uuid.UUID, 
 		return err
 	}
 	var moving, detached bool
-	err = m.Pool.QueryRow(ctx, `SELECT EXISTS (SELECT FROM queengate.moves WHERE broker_tenant = $2 AND finished_at IS NULL)
+	err = pg.Wrap(m.Pool).QueryRow(ctx, `SELECT EXISTS (SELECT FROM queengate.moves WHERE broker_tenant = $2 AND finished_at IS NULL)
 		OR NOT EXISTS (SELECT FROM queengate.clusters WHERE id = $1 AND cell = $4), queengate.spare_newer_data($1, $2, $3)`,
 		cluster, tenant, held.Version(), slug).Scan(&moving, &detached)
 	switch {

@@ -14,6 +14,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/queengate/queengate/internal/movewire"
+	"github.com/queengate/queengate/internal/pg"
 )
 
 // abortTime is how long an interrupted command cleans up before it leaves that to the gateways.
@@ -32,7 +33,7 @@ func (m *Mover) Export(ctx context.Context, to io.Writer, e Export) error {
 	h := &Header{Cluster: e.Cluster, Release: e.Release, CreatedAt: time.Now().UTC().Truncate(time.Second)}
 	var cluster uuid.UUID
 	var slug string
-	err := m.Pool.QueryRow(ctx, `SELECT c.id, c.cell, t.slug, c.plan_code, c.broker_tenant_uuid
+	err := pg.Wrap(m.Pool).QueryRow(ctx, `SELECT c.id, c.cell, t.slug, c.plan_code, c.broker_tenant_uuid
 		FROM queengate.clusters c JOIN queengate.tenants t ON t.id = c.tenant_id WHERE c.slug = $1::text`, e.Cluster).
 		Scan(&cluster, &slug, &h.Tenant, &h.Plan, &h.BrokerTenant)
 	if errors.Is(err, pgx.ErrNoRows) {
@@ -95,7 +96,7 @@ func copyToFile(ctx context.Context, j *job, w *fileWriter, h *Header) error {
 func (m *Mover) runCommand(ctx context.Context, copy func(context.Context, *job) error, start string, args ...any) error {
 	j := &job{mover: m, holder: uuid.New(), copy: copy}
 	// One statement, so that no job is ever queued without a lease.
-	err := m.Pool.QueryRow(ctx, fmt.Sprintf(`SELECT queengate.claim_move($%d, $%d, (%s))`, len(args)+1, len(args)+2, start),
+	err := pg.Wrap(m.Pool).QueryRow(ctx, fmt.Sprintf(`SELECT queengate.claim_move($%d, $%d, (%s))`, len(args)+1, len(args)+2, start),
 		append(args, j.holder, leaseTime)...).Scan(&j.id)
 	if err != nil {
 		return plainError(err)
@@ -104,7 +105,7 @@ func (m *Mover) runCommand(ctx context.Context, copy func(context.Context, *job)
 	defer stop()
 	defer context.AfterFunc(ctx, func() {
 		time.AfterFunc(abortTime, stop)
-		_, _ = m.Pool.Exec(running, `SELECT queengate.cancel_move($1)`, j.id) // refused past the commit point
+		_, _ = pg.Wrap(m.Pool).Exec(running, `SELECT queengate.cancel_move($1)`, j.id) // refused past the commit point
 	})()
 	j.run(running)
 	switch j.State {

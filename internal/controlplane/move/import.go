@@ -13,6 +13,7 @@ import (
 
 	"github.com/queengate/queengate/internal/cellclient"
 	"github.com/queengate/queengate/internal/movewire"
+	"github.com/queengate/queengate/internal/pg"
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/wire"
 )
@@ -40,7 +41,7 @@ func (m *Mover) Import(ctx context.Context, from io.Reader, f *File, as Import) 
 		return "", err
 	}
 	if as.Cell == "" {
-		if err := m.Pool.QueryRow(ctx, `SELECT queengate.least_loaded_cell($1)`, as.Plan).Scan(&as.Cell); err != nil {
+		if err := pg.Wrap(m.Pool).QueryRow(ctx, `SELECT queengate.least_loaded_cell($1)`, as.Plan).Scan(&as.Cell); err != nil {
 			return "", plainError(err)
 		}
 	}
@@ -58,7 +59,7 @@ func (m *Mover) checkTenant(ctx context.Context, as *Import) error {
 		return nil
 	}
 	var exists bool
-	err := m.Pool.QueryRow(ctx, `SELECT EXISTS (SELECT FROM queengate.tenants WHERE slug = $1::text)`, as.Tenant).Scan(&exists)
+	err := pg.Wrap(m.Pool).QueryRow(ctx, `SELECT EXISTS (SELECT FROM queengate.tenants WHERE slug = $1::text)`, as.Tenant).Scan(&exists)
 	if err == nil && exists {
 		return fmt.Errorf("the file names the tenant %q, which exists; pass --tenant to add the cluster to that tenant or another", as.Tenant)
 	}
@@ -122,7 +123,7 @@ func (c *cell) checkValidates(ctx context.Context, b *cellclient.Broker) error {
 // ExceededLimits returns a line for each limit of the plan that the data of a broker tenant exceeds.
 func (m *Mover) ExceededLimits(ctx context.Context, slug string, tenant uuid.UUID, plan string) (lines []string, _ error) {
 	var limits map[string]any
-	if err := m.Pool.QueryRow(ctx, `SELECT to_jsonb(p) FROM queengate.plans p WHERE code = $1`, plan).Scan(&limits); err != nil {
+	if err := pg.Wrap(m.Pool).QueryRow(ctx, `SELECT to_jsonb(p) FROM queengate.plans p WHERE code = $1`, plan).Scan(&limits); err != nil {
 		return nil, err
 	}
 	c, err := m.openCell(ctx, slug, tenant)

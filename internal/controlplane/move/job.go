@@ -13,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/queengate/queengate/internal/movewire"
+	"github.com/queengate/queengate/internal/pg"
 	"github.com/queengate/queengate/internal/wait"
 )
 
@@ -72,7 +73,7 @@ func (j *job) run(ctx context.Context) {
 	defer func() { // so that another process need not wait for the lease to end
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
 		defer cancel()
-		_, _ = j.mover.Pool.Exec(ctx, `SELECT queengate.renew_move($1, $2, '0', 0, '')`, j.id, j.holder)
+		_, _ = pg.Wrap(j.mover.Pool).Exec(ctx, `SELECT queengate.renew_move($1, $2, '0', 0, '')`, j.id, j.holder)
 	}()
 	for j.persist(ctx, j.load) && j.Holder == j.holder {
 		log.Info("cluster transfer state", "cluster", j.Cluster, "from", j.Source, "to", j.Target, "state", j.State, "err", j.Error)
@@ -91,7 +92,7 @@ func (j *job) run(ctx context.Context) {
 			outcome, cause = "failed", new(err.Error())
 		}
 		j.persist(ctx, func(ctx context.Context) error {
-			_, err := j.mover.Pool.Exec(ctx, `SELECT queengate.renew_move($1, $2, $8, $9, ''), queengate.advance_move($1, $2, $3, $4, $5, $6, $7)
+			_, err := pg.Wrap(j.mover.Pool).Exec(ctx, `SELECT queengate.renew_move($1, $2, $8, $9, ''), queengate.advance_move($1, $2, $3, $4, $5, $6, $7)
 				FROM queengate.lock_changes()`, j.id, j.holder, j.Attempt, j.State, outcome, cause, pauseMS, leaseTime, j.copied.Swap(0))
 			return err
 		})
@@ -116,7 +117,7 @@ func (j *job) persist(ctx context.Context, statement func(context.Context) error
 }
 
 func (j *job) load(ctx context.Context) error {
-	rows, _ := j.mover.Pool.Query(ctx, `SELECT cluster, broker_tenant, coalesce(source, ''), coalesce(target, ''), state, attempt, holder,
+	rows, _ := pg.Wrap(j.mover.Pool).Query(ctx, `SELECT cluster, broker_tenant, coalesce(source, ''), coalesce(target, ''), state, attempt, holder,
 		max_bytes_per_sec, max_pause_ms, coalesce(error, ''), finished_at IS NOT NULL FROM queengate.moves WHERE id = $1`, j.id)
 	r, err := pgx.CollectOneRow(rows, pgx.RowToStructByPos[record]) // reports the error of Query too
 	if errors.Is(err, pgx.ErrNoRows) {                              // a restore has removed the job
@@ -133,7 +134,7 @@ func (j *job) renew(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, statementTimeout)
 	defer cancel()
 	var attempt *int64
-	err := j.mover.Pool.QueryRow(ctx, `SELECT queengate.renew_move($1, $2, $3, $4, $5)`,
+	err := pg.Wrap(j.mover.Pool).QueryRow(ctx, `SELECT queengate.renew_move($1, $2, $3, $4, $5)`,
 		j.id, j.holder, leaseTime, j.copied.Load(), j.waitingFor.Load()).Scan(&attempt)
 	if err == nil && (attempt == nil || *attempt != j.Attempt) {
 		return errReplaced

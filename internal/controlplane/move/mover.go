@@ -17,6 +17,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/queengate/queengate/internal/metric"
+	"github.com/queengate/queengate/internal/pg"
 )
 
 const (
@@ -92,7 +93,7 @@ func (m *Mover) claim(ctx context.Context, id *uuid.UUID, copy func(context.Cont
 	defer cancel()
 	holder := uuid.New()
 	var claimed *uuid.UUID
-	if err := m.Pool.QueryRow(ctx, `SELECT queengate.claim_move($1, $2, $3)`, holder, leaseTime, id).Scan(&claimed); err != nil || claimed == nil {
+	if err := pg.Wrap(m.Pool).QueryRow(ctx, `SELECT queengate.claim_move($1, $2, $3)`, holder, leaseTime, id).Scan(&claimed); err != nil || claimed == nil {
 		return nil, err
 	}
 	return &job{mover: m, id: *claimed, holder: holder, copy: copy}, nil

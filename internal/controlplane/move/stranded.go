@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/queengate/queengate/internal/movewire"
+	"github.com/queengate/queengate/internal/pg"
 	"github.com/queengate/queengate/internal/wait"
 )
 
@@ -58,7 +59,7 @@ func (m *Mover) countStranded() (total int64) {
 
 // formerSources returns the cells that can have stranded messages.
 func (m *Mover) formerSources(ctx context.Context) ([]string, error) {
-	rows, _ := m.Pool.Query(ctx, `SELECT slug FROM queengate.cells WHERE status <> 'dead' AND slug IN (SELECT source FROM queengate.moves)`)
+	rows, _ := pg.Wrap(m.Pool).Query(ctx, `SELECT slug FROM queengate.cells WHERE status <> 'dead' AND slug IN (SELECT source FROM queengate.moves)`)
 	return pgx.CollectRows(rows, pgx.RowTo[string]) // reports the error of Query too
 }
 
@@ -116,7 +117,7 @@ func (m *Mover) forward(ctx context.Context, source *cell) error {
 	defer cancel()
 	var slug string
 	var target *cell
-	err := m.Pool.QueryRow(ctx, `SELECT cell FROM queengate.clusters WHERE broker_tenant_uuid = $1`, source.tenant).Scan(&slug)
+	err := pg.Wrap(m.Pool).QueryRow(ctx, `SELECT cell FROM queengate.clusters WHERE broker_tenant_uuid = $1`, source.tenant).Scan(&slug)
 	if err == nil {
 		if target, err = m.openCell(ctx, slug, source.tenant); err != nil {
 			return err
@@ -146,7 +147,7 @@ func (m *Mover) forward(ctx context.Context, source *cell) error {
 // checkDeleted fails for a tenant that has no cluster only because the control database was restored.
 func (m *Mover) checkDeleted(ctx context.Context, tenant uuid.UUID) error {
 	var deleted bool
-	err := m.Pool.QueryRow(ctx, `SELECT EXISTS (SELECT FROM queengate.deleted_broker_tenants WHERE broker_tenant = $1::text)
+	err := pg.Wrap(m.Pool).QueryRow(ctx, `SELECT EXISTS (SELECT FROM queengate.deleted_broker_tenants WHERE broker_tenant = $1::text)
 		OR EXISTS (SELECT FROM queengate.operations WHERE action = 'cell_data_wiped' AND target = $1::text)`, tenant.String()).Scan(&deleted)
 	if err == nil && !deleted {
 		err = errors.New("no cluster owns them; run queengate reconcile")

@@ -16,6 +16,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 	"golang.org/x/sync/semaphore"
 
+	"github.com/queengate/queengate/internal/pg"
 	"github.com/queengate/queengate/internal/wait"
 	"github.com/queengate/queengate/wire"
 )
@@ -32,7 +33,7 @@ const (
 
 // Log records and finds refusals. It is safe for concurrent use.
 type Log struct {
-	pool     *pgxpool.Pool
+	pool     pg.Pool
 	flushing *semaphore.Weighted
 
 	mu       sync.Mutex
@@ -47,7 +48,7 @@ type entry struct {
 
 // New returns a Log. Its owner calls Flush and Sweep regularly.
 func New(pool *pgxpool.Pool) *Log {
-	return &Log{pool: pool, flushing: semaphore.NewWeighted(1), samplers: samplers{byCluster: map[uuid.UUID]*sampler{}}}
+	return &Log{pool: pg.Wrap(pool), flushing: semaphore.NewWeighted(1), samplers: samplers{byCluster: map[uuid.UUID]*sampler{}}}
 }
 
 // Record keeps a refusal unless sampling leaves it out. For a kept one it calls request, which describes the request and

@@ -71,7 +71,7 @@ func (s *Service) reencryptAfter(ctx context.Context, after *rowKey) (more bool,
 		return nil
 	})
 	if err == nil {
-		err = s.pool.SendBatch(ctx, &updates).Close()
+		err = s.pool.ExecBatch(ctx, &updates)
 	}
 	if err == nil {
 		*after = row

@@ -168,7 +168,7 @@ func (s *Service) runBatch(ctx context.Context, g Gateway, cluster uuid.UUID) (m
 	}
 	ctx, cancel = context.WithTimeout(ctx, databaseTimeout)
 	defer cancel()
-	if err := s.pool.SendBatch(ctx, &updates).Close(); err != nil {
+	if err := s.pool.ExecBatch(ctx, &updates); err != nil {
 		s.log.Warn("cannot advance schedules; will retry when their lease ends", "cluster", c.Slug, "err", err)
 		return false
 	}

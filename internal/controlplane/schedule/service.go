@@ -18,6 +18,7 @@ import (
 	"github.com/queengate/queengate/internal/cronexpr"
 	"github.com/queengate/queengate/internal/fair"
 	"github.com/queengate/queengate/internal/keyring"
+	"github.com/queengate/queengate/internal/pg"
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/wire"
 )
@@ -35,7 +36,7 @@ const (
 // Service is one gateway's access to the schedules. It is safe for concurrent use. Its errors for requests are *wire.Error.
 type Service struct {
 	log      *slog.Logger
-	pool     *pgxpool.Pool
+	pool     pg.Pool
 	keys     keyring.Ring
 	keyID    int64 // of the key that encrypts
 	requests *fair.Places[uuid.UUID]
@@ -49,7 +50,7 @@ func New(log *slog.Logger, pool *pgxpool.Pool, storageKeys [][]byte) (*Service, 
 	}
 	fingerprint := sha256.Sum256(append([]byte("queengate schedule key id 1"), storageKeys[0]...))
 	return &Service{
-		log: log, pool: pool, keys: keys, keyID: int64(binary.BigEndian.Uint64(fingerprint[:])),
+		log: log, pool: pg.Wrap(pool), keys: keys, keyID: int64(binary.BigEndian.Uint64(fingerprint[:])),
 		requests: fair.NewPlaces[uuid.UUID](requestConnections, 1, maxWaitingRequests, nil),
 	}, nil
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/queengate/queengate/internal/pg"
 	"github.com/queengate/queengate/internal/wait"
 	"github.com/queengate/queengate/plans"
 )
@@ -39,7 +40,7 @@ func (s *Service) check(ctx context.Context) error {
 	defer cancel()
 	var leader, watchAll bool
 	var watched []uuid.UUID
-	err := s.opts.Pool.QueryRow(reading, `SELECT queengate.take_lease('webhook_checks', $1, $2) IS NOT NULL,
+	err := pg.Wrap(s.opts.Pool).QueryRow(reading, `SELECT queengate.take_lease('webhook_checks', $1, $2) IS NOT NULL,
 			bool_or(active AND cluster_id IS NULL), array_agg(DISTINCT cluster_id) FILTER (WHERE active AND cluster_id IS NOT NULL)
 		FROM queengate.webhooks HAVING count(*) > 0`, s.id, 2*s.opts.CheckInterval).Scan(&leader, &watchAll, &watched)
 	if errors.Is(err, pgx.ErrNoRows) {

@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/queengate/queengate/internal/pg"
 	"github.com/queengate/queengate/plans"
 )
 
@@ -33,7 +34,7 @@ func (s *Service) checkExpired(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, cellTimeout)
 	defer cancel()
 	// In random order, so that a slow cluster does not always use up the time of the same others.
-	rows, _ := s.opts.Pool.Query(ctx, "SELECT * FROM queengate.start_expiry_checks($1) ORDER BY random()", maxExpiryChecks)
+	rows, _ := pg.Wrap(s.opts.Pool).Query(ctx, "SELECT * FROM queengate.start_expiry_checks($1) ORDER BY random()", maxExpiryChecks)
 	due, err := pgx.CollectRows(rows, pgx.RowToStructByPos[expiryCheck]) // reports the query's error too
 	if err != nil {
 		return err

@@ -14,6 +14,8 @@ import (
 
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
+
+	"github.com/queengate/queengate/internal/pg"
 )
 
 var errSecretUnreadable = errors.New("cannot decrypt the signing secret: rotate it, or ask the operator to restore the storage key")
@@ -56,7 +58,7 @@ func (s *Service) reencrypt(ctx context.Context) error {
 	for _, column := range []string{"secret", "previous_secret"} {
 		var id uuid.UUID
 		var stored []byte
-		rows, _ := s.opts.Pool.Query(ctx, "SELECT id, "+column+" FROM queengate.webhooks") // ForEachRow reports the error
+		rows, _ := pg.Wrap(s.opts.Pool).Query(ctx, "SELECT id, "+column+" FROM queengate.webhooks") // ForEachRow reports the error
 		_, err := pgx.ForEachRow(rows, []any{&id, &stored}, func() error {
 			if secret, key, err := s.keys.Decrypt(id.String(), stored); err == nil && key > 0 {
 				updates.Queue("UPDATE queengate.webhooks SET "+column+" = $3 WHERE id = $1 AND "+column+" = $2",
@@ -68,5 +70,5 @@ func (s *Service) reencrypt(ctx context.Context) error {
 			return err
 		}
 	}
-	return s.opts.Pool.SendBatch(ctx, &updates).Close()
+	return pg.Wrap(s.opts.Pool).ExecBatch(ctx, &updates)
 }

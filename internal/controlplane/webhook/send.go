@@ -13,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/queengate/queengate/internal/pg"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -87,7 +88,7 @@ func (s *Service) runSenders(ctx context.Context) {
 func (s *Service) claim(ctx context.Context) (*delivery, error) {
 	ctx, cancel := context.WithTimeout(ctx, databaseTimeout)
 	defer cancel()
-	rows, _ := s.opts.Pool.Query(ctx, "SELECT * FROM queengate.claim_webhook_delivery($1)", leaseTime) // CollectOneRow reports the error
+	rows, _ := pg.Wrap(s.opts.Pool).Query(ctx, "SELECT * FROM queengate.claim_webhook_delivery($1)", leaseTime) // CollectOneRow reports the error
 	d, err := pgx.CollectOneRow(rows, pgx.RowToStructByPos[delivery])
 	if errors.Is(err, pgx.ErrNoRows) {
 		return nil, nil

@@ -21,6 +21,7 @@ import (
 
 	"github.com/queengate/queengate/internal/bearer"
 	"github.com/queengate/queengate/internal/keyring"
+	"github.com/queengate/queengate/internal/pg"
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/wire"
 )
@@ -100,6 +101,6 @@ func (s *Service) Run(ctx context.Context) error {
 func (s *Service) exec(ctx context.Context, sql string, args ...any) error {
 	ctx, cancel := context.WithTimeout(ctx, databaseTimeout)
 	defer cancel()
-	_, err := s.opts.Pool.Exec(ctx, sql, args...)
+	_, err := pg.Wrap(s.opts.Pool).Exec(ctx, sql, args...)
 	return err
 }

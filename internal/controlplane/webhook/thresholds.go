@@ -14,6 +14,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/queengate/queengate/internal/pg"
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/wire"
 )
@@ -59,7 +60,7 @@ func (r *reading) above(thresholds []*int64, divisor int64) bool {
 func (s *Service) checkThresholds(ctx context.Context) error {
 	listing, cancel := context.WithTimeout(ctx, databaseTimeout)
 	defer cancel()
-	rows, _ := s.opts.Pool.Query(listing, `SELECT w.id, w.cluster_id, w.thresholds, a.names FROM queengate.webhooks w,
+	rows, _ := pg.Wrap(s.opts.Pool).Query(listing, `SELECT w.id, w.cluster_id, w.thresholds, a.names FROM queengate.webhooks w,
 		LATERAL (SELECT array_agg(name) AS names FROM queengate.webhook_alerts WHERE webhook_id = w.id AND name LIKE 'alert.%') a
 		WHERE w.active AND w.cluster_id IS NOT NULL AND (w.thresholds <> '{}' OR a.names IS NOT NULL)`)
 	watchers, err := pgx.CollectRows(rows, pgx.RowToStructByPos[watcher])
