@@ -15,6 +15,8 @@ import (
 
 	"github.com/google/uuid"
 	"golang.org/x/sys/unix"
+
+	"github.com/queengate/queengate/internal/datadir"
 )
 
 // A batch is an array of records, little-endian, unused ones all zero. A record never crosses a disk sector, so a power
@@ -43,6 +45,11 @@ type batch struct {
 
 // createFile writes the whole file first, so that a full disk is usually an error here and not a fault on a later store.
 func (b *batch) createFile(dir string) error {
+	if os.Mkdir(dir, 0o700) == nil { // the disk was full at startup
+		if err := datadir.SyncDir(filepath.Dir(dir)); err != nil {
+			return err
+		}
+	}
 	path := filepath.Join(dir, fmt.Sprintf(batchName, b.sequence, b.gateway))
 	err := os.WriteFile(path, make([]byte, batchSize), 0o600)
 	if err == nil {

@@ -103,8 +103,7 @@ func OpenJournal(log *slog.Logger, store *Store, dir, gateway string, reg promet
 		return j, nil
 	}
 	if err := os.MkdirAll(dir, 0o700); datadir.IsFull(err) {
-		log.Error("cannot create the usage journal; keeping usage in memory until the next start", "err", err)
-		j.dir = ""
+		log.Error("cannot create the usage journal; keeping usage in memory until the disk has room", "err", err)
 		return j, nil
 	} else if err != nil {
 		return nil, err

@@ -169,6 +169,7 @@ func TestJournalWithoutDiskUsesBoundedMemory(t *testing.T) {
 	w, dir := newJournalWorld(t), filepath.Join(t.TempDir(), "usage")
 	j := w.open(dir, "1")
 	w.must(os.Remove(dir))
+	w.must(os.WriteFile(dir, nil, 0o600)) // as on a full disk, the folder cannot be created
 	for range maxMemoryBatches + 1 {
 		w.add(j, 1)
 		j.closeBatches() // as if it were full
@@ -178,6 +179,13 @@ func TestJournalWithoutDiskUsesBoundedMemory(t *testing.T) {
 	}
 	w.must(j.Flush(t.Context()))
 	w.want(maxMemoryBatches, monthlyRequests)
+
+	w.add(j, 1)
+	w.must(os.Remove(dir))
+	w.must(j.Flush(t.Context()))
+	w.add(j, 1)
+	w.must(w.open(dir, "2").Flush(t.Context())) // files are used again, so this survives a crash
+	w.want(maxMemoryBatches+2, monthlyRequests)
 }
 
 // A mapped page past the end of its file raises SIGBUS, as a store on a full copy-on-write file system does.
