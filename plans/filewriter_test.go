@@ -344,6 +344,10 @@ func TestAFileThatCannotBeWrittenIsCounted(t *testing.T) {
 	if b.Snapshot().ClusterBySlug("acme-main") == nil {
 		t.Error("the book is not in force")
 	}
+	if err := os.MkdirAll(filepath.Dir(file.Path), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	testkit.Eventually(t, testkit.Patience, "the file to be written", func() bool { return b.file.stored.Load() != 0 })
 }
 
 // A failed statement has no column descriptions to read.

@@ -196,3 +196,19 @@ func TestSharingOrCrashedGatewaysAreNoProblem(t *testing.T) {
 		}
 	}
 }
+
+func TestTheWarningOfMultipliedPlansEndsWithItsCause(t *testing.T) {
+	t.Parallel()
+	store := meter.NewStore(pgtest.New(t, migrations.Gateway))
+	g, withoutRedis := newFleetWorld(t, redistest.Options(t), false).gate(nil, WithPeers(store)), testGate(WithPeers(store))
+	multiplied := func() bool {
+		admit(t, g, clusterWith(requestRate(1, 2)), pop(), start)
+		g.countPeers(t.Context())
+		return reports("plans are enforced more than once")(g.FleetStatus())
+	}
+	awaitStatus(t, func(FleetStatus) bool { withoutRedis.countPeers(t.Context()); return multiplied() }, g)
+	if err := store.Retire(t.Context(), withoutRedis.name); err != nil {
+		t.Fatal(err)
+	}
+	awaitStatus(t, func(FleetStatus) bool { return !multiplied() }, g)
+}

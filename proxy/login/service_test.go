@@ -78,3 +78,23 @@ func TestTablesStayBounded(t *testing.T) {
 		}
 	}
 }
+
+func TestThrottlingEndsWhileAttemptsContinue(t *testing.T) {
+	t.Parallel()
+	db, ctx := newStore(pgtest.New(t, migrations.Gateway)), t.Context()
+	throttled := func() bool {
+		delay, err := value[time.Duration](ctx, db, sqlCountAttempt, "login", "client", "a@example.com")
+		must(t, err)
+		return delay > 0
+	}
+	throttled()
+	must(t, db.exec(ctx, "UPDATE queengate.login_attempts SET failures = 30"))
+	throttled() // starts the longest delay
+	minutes := 0
+	for ; minutes <= 15 && throttled(); minutes++ {
+		must(t, db.exec(ctx, "UPDATE queengate.login_attempts SET blocked_until = blocked_until - interval '1 minute'"))
+	}
+	if minutes == 0 || minutes > 15 {
+		t.Errorf("throttled for %d minutes, want up to 15", minutes)
+	}
+}

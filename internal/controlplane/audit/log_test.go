@@ -161,3 +161,24 @@ func TestFieldsAreBoundedAndHoldNoData(t *testing.T) {
 		t.Errorf("%d bytes", n)
 	}
 }
+
+func TestTheBufferDrainsWhileEntriesArrive(t *testing.T) {
+	t.Parallel()
+	pool, cluster := newCluster(t)
+	l := New(quiet, pool, filepath.Join(t.TempDir(), "audit.json"))
+	for i, change := range []string{"ADD CONSTRAINT broken CHECK (false)", "DROP CONSTRAINT broken"} {
+		if _, err := pool.Exec(t.Context(), "ALTER TABLE queengate.data_operations "+change); err != nil {
+			t.Fatal(err)
+		}
+		for round := range 3 {
+			record(l, cluster, fmt.Sprint(i, round), batchSize/2)
+			if err := l.Flush(t.Context()); (err != nil) != (i == 0) {
+				t.Fatalf("after %s: %v", change, err)
+			}
+		}
+	}
+	saved := query[int](t, pool, "SELECT count(*) FROM queengate.data_operations")
+	if _, err := os.Stat(l.file); saved != 3*batchSize || err == nil {
+		t.Errorf("saved %d entries, want %d; the file is gone: %v", saved, 3*batchSize, err)
+	}
+}

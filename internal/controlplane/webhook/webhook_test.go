@@ -306,3 +306,33 @@ func TestRotationOfSecretsAndStorageKeys(t *testing.T) {
 		h.queue(1)
 	}
 }
+
+func TestPausedAndDisabledWebhooksResumeWhileEventsArrive(t *testing.T) {
+	w := newWorld(t)
+	for status, end := range map[int]string{
+		429: "UPDATE queengate.webhooks SET paused_until = paused_until - interval '1 hour' WHERE id = $1",
+		410: "SELECT queengate.update_webhook($1, NULL, NULL, true)",
+	} {
+		h := w.hook(w.acme, status, "Retry-After", "3600")
+		h.queue(2)
+		h.attempt()
+		if status == 429 { // a disabled webhook records no events
+			h.queue(2)
+		}
+		if w.claim() != nil {
+			t.Fatalf("status %d did not stop the webhook", status)
+		}
+		// The receiver recovers. A change through update_webhook would end the pause.
+		healthy := w.hook(w.rival, 204)
+		w.query("UPDATE queengate.webhooks SET url = (SELECT url FROM queengate.webhooks WHERE id = $2) WHERE id = $1", h.id, healthy.id)
+		w.query(end, h.id)
+		for round := 0; len(w.query("SELECT status FROM queengate.webhook_deliveries WHERE status = 'pending'")) > 0; round++ {
+			if round == 4 {
+				t.Fatalf("deliveries are still pending after status %d", status)
+			}
+			h.queue(1)
+			h.attempt()
+			h.attempt()
+		}
+	}
+}
