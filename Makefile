@@ -22,7 +22,7 @@ SEED_FLAG := $(if $(TEST_SEED),-seed $(TEST_SEED))
 .PHONY: test test/all test/go test/race test/system test/system-go test/system-browser test/long test/long-go test/long-browser test/long-race
 .PHONY: test/race-quick test/system-race test/postgres18 rel-jobs rel-mutant-tests rel-mutant-runs rel-nightly-1 rel-nightly-2 rel-nightly-3
 .PHONY: test/sdk test/queen test/queen-rust test/clients test/browser test/e2e test/deploy
-.PHONY: lint fmt generate baseline verify verify/source check rel rel-ci rel-gateway rel-kafka rel-nightly rel-mutants rel-test need-node apps-setup browser-setup sdk-setup test-setup
+.PHONY: lint fmt generate baseline verify verify/source check rel rel-ci rel-gateway rel-kafka rel-recovery rel-nightly rel-mutants rel-test need-node apps-setup browser-setup sdk-setup test-setup
 
 # Compilers and linters run faster with less garbage collection.
 build cross lint verify: export GOGC ?= 400
@@ -129,7 +129,7 @@ browser-setup: sdk-packages $(WEB)/node_modules/.all-packages $(TS)/dist/.built
 test-setup: $(WEB)/node_modules/.all-packages sdk-setup $(KAFKAJS)/node_modules/.packages $(FRAMEWORKS)/node_modules/.packages
 test-setup test/sdk: bin/opentelemetry/.packages $(OTEL)/node_modules/.packages
 test-setup: bin/queen-mq/.packages bin/frameworks/.packages bin/kafka-clients/.packages
-	@scripts/need.sh postgres redis cc curl jq openssl pgbouncer knot promtool systemd kafka chromium nginx haproxy caddy
+	@scripts/need.sh postgres redis cc curl jq openssl pgbouncer knot promtool systemd kafka chromium nginx haproxy caddy uwsgi
 
 # A test's build tag decides its group; see docs/testing.md. Many tests wait for leases, so more run at once than there are cores.
 test: rel-test ## the default group of tests, which needs only Go, PostgreSQL and Redis; ARGS passes flags to go test
@@ -229,6 +229,10 @@ rel-gateway: ## the same for gateways: limits, tenant isolation and broker pools
 rel-kafka: ## the same for Kafka clients, behind HAProxy (two minutes)
 	@scripts/need.sh postgres redis haproxy
 	cd test/reliability && go run ./cmd/rel kafka $(ARGS)
+
+rel-recovery: $(TS)/dist/.built ## what each fault costs SDK workers, as a table (needs root); ARGS="-faults redis" selects some
+	@scripts/need.sh postgres redis haproxy node20 python
+	cd test/reliability && go run ./cmd/rel recovery $(ARGS)
 
 rel-nightly: ## the full reliability matrix (over an hour, resumable); ARGS="-parallel 4" runs cells side by side
 	@scripts/need.sh postgres redis faketime

@@ -44,7 +44,7 @@ func (l *Lab) pooled(ctx context.Context, process string) (connections, streams 
 			if process != g.Name && process != b.Name {
 				continue
 			}
-			text, _ := g.metrics(ctx)
+			text, _ := g.Metrics(ctx)
 			idle := func(kind string) int {
 				n, _ := gauge(text, fmt.Sprintf("queengate_proxy_broker_idle_%s{broker=%q,cell=%q}", kind, b.Gate.Addr(), cellName))
 				return int(n)

@@ -21,6 +21,9 @@ func (p *Postgres) mountVolume() (err error) {
 	return os.Chown(dir, int(p.account.Uid), int(p.account.Gid)) // only root can mount, so there is an account
 }
 
+// Volume returns the volume of the data folder, or nil without Config.PostgresVolume.
+func (p *Postgres) Volume() *Volume { return p.volume }
+
 // CutPower crashes the server and discards the unsynced writes of its volume. It fails if an unsynced marker file survives.
 // It needs Config.PostgresVolume.
 func (p *Postgres) CutPower(ctx context.Context) error {

@@ -90,10 +90,10 @@ func (l *Lab) Parked(ctx context.Context, every time.Duration) {
 			}
 		}
 		for _, g := range l.Gateways {
-			note(g.Name, g.metrics, parkedSeries)
+			note(g.Name, g.Metrics, parkedSeries)
 		}
 		for _, b := range l.Brokers {
-			note(b.Name, b.metrics, waitingSeries)
+			note(b.Name, b.Metrics, waitingSeries)
 		}
 	}
 }
@@ -145,10 +145,10 @@ func (l *Lab) AtRest(ctx context.Context, after bool) {
 		}
 	}
 	for _, g := range l.Gateways {
-		note(g.Name, g.PID(), false, g.metrics)
+		note(g.Name, g.PID(), false, g.Metrics)
 	}
 	for _, b := range l.Brokers {
-		note(b.Name, b.PID(), true, b.metrics)
+		note(b.Name, b.PID(), true, b.Metrics)
 	}
 }
 
@@ -161,7 +161,7 @@ func (l *Lab) Pools(ctx context.Context, every time.Duration) {
 			return
 		}
 		for _, g := range l.Gateways {
-			text, err := g.metrics(ctx)
+			text, err := g.Metrics(ctx)
 			if err != nil {
 				continue
 			}
@@ -186,13 +186,13 @@ func (l *Lab) Pools(ctx context.Context, every time.Duration) {
 	}
 }
 
-// metrics are those that an operator sees of a broker.
-func (b *Broker) metrics(ctx context.Context) ([]byte, error) {
+// Metrics returns the broker's metrics in the Prometheus text format.
+func (b *Broker) Metrics(ctx context.Context) ([]byte, error) {
 	return page(ctx, "http://"+b.Addr+"/metrics/prometheus")
 }
 
-// metrics are those that an operator sees of a gateway.
-func (g *Gateway) metrics(ctx context.Context) ([]byte, error) {
+// Metrics returns the gateway's metrics in the Prometheus text format.
+func (g *Gateway) Metrics(ctx context.Context) ([]byte, error) {
 	return page(ctx, "http://"+g.ops+"/metrics")
 }
 
@@ -242,7 +242,7 @@ func (l *Lab) ScanFor(ctx context.Context, canaries []string) error {
 		found(filepath.Base(name), text)
 	}
 	for _, g := range l.Gateways {
-		text, err := g.metrics(ctx)
+		text, err := g.Metrics(ctx)
 		if err != nil {
 			return err
 		}

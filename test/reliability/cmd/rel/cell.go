@@ -326,6 +326,9 @@ func (b *bench) play(ctx context.Context, rec *hist.Writer, c *cell, cfg lab.Con
 
 	rec.Phase(hist.Healed)
 	wait(ctx, warmTime)
+	if leasesExtended(cfg.Dir) {
+		wait(ctx, outageGrace)
+	}
 
 	rec.Phase(hist.Drain)
 	s.Drain()

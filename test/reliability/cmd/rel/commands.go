@@ -1,4 +1,4 @@
 package main
 
 // commands are the subcommands, in the order of the help.
-var commands = []command{runCommand, gateCommand, kafkaCommand, judgeCommand, mutantsCommand, noiseCommand, pollsCommand}
+var commands = []command{runCommand, gateCommand, kafkaCommand, recoveryCommand, judgeCommand, mutantsCommand, noiseCommand, pollsCommand}

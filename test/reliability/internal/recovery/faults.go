@@ -1,0 +1,212 @@
+package recovery
+
+import (
+	"context"
+	"errors"
+	"syscall"
+	"time"
+
+	"github.com/queengate/queengate/deploy/rel/lab"
+)
+
+// Fault is one row of the report. No fault may lose, repeat or dead-letter a job.
+type Fault struct {
+	Name string
+
+	title      string
+	config     lab.Config
+	inject     func(*run, context.Context) error // returns when the fault has ended
+	symptom    string                            // proves that the fault had an effect
+	limit      time.Duration                     // of the time to normal service
+	noLongJobs bool
+}
+
+const (
+	outageTime = 25 * time.Second
+	// brokerFaultTime is longer than a lease, so workers must renew theirs through the other broker.
+	brokerFaultTime = 40 * time.Second
+
+	bufferingLimit = 10 * time.Second
+	quickLimit     = 20 * time.Second
+	// leaseLimit is for faults that can lose the response to a claim, whose job then waits for its 30-second lease.
+	leaseLimit = 50 * time.Second
+)
+
+// Faults lists all faults.
+var Faults = []Fault{
+	{Name: "outage", title: "PostgreSQL is unreachable for 25 s", inject: (*run).outage, symptom: bufferedPushes, limit: leaseLimit},
+	{
+		Name: "promotion", title: "The primary is killed, and its standby promoted 25 s later", config: lab.Config{Standby: lab.SyncStandby},
+		inject: (*run).promotion, symptom: bufferedPushes, limit: leaseLimit,
+	},
+	{
+		Name: "slow-restart", title: "PostgreSQL restarts, with 100 ms commits and 50 more pushes a second",
+		inject: (*run).slowRestart, symptom: bufferedPushes, limit: leaseLimit,
+	},
+	{
+		Name: "full-disk", title: "The database's disk is full for 40 s", config: lab.Config{PostgresVolume: true},
+		inject: (*run).fullDisk, symptom: bufferedPushes, limit: quickLimit,
+	},
+	{
+		Name: "full-spool", title: "The spools' volumes fill up during an outage, and stay full", config: lab.Config{Volume: true},
+		inject: (*run).fullSpool, symptom: refusedPushes, limit: leaseLimit,
+	},
+	{Name: "redis", title: "Redis is killed, and starts empty 25 s later", inject: (*run).redisOutage, symptom: redisAway, limit: quickLimit},
+	{
+		Name: "bad-deploy", title: "A worker with 50 four-second jobs is killed eight times", noLongJobs: true,
+		inject: (*run).badDeploy, symptom: overdueJobs, limit: 45 * time.Second,
+	},
+	{Name: "cut-broker", title: "One broker's packets to PostgreSQL are dropped for 40 s", inject: (*run).cutBroker, symptom: databaseAway, limit: quickLimit},
+	{Name: "starved-broker", title: "One broker gets under 1% of a core for 40 s", inject: (*run).starveBroker, symptom: brokerUnused, limit: leaseLimit},
+	{Name: "slow-connect", title: "After a short outage, each new connection takes 2 s", inject: (*run).slowConnect, symptom: bufferedPushes, limit: leaseLimit},
+}
+
+// cutDatabase resets all connections to PostgreSQL and refuses new ones, until restore is called.
+func (r *run) cutDatabase() (restore func()) {
+	set := func(w lab.Weather) {
+		for _, b := range r.lab.Brokers {
+			b.Weather(w)
+		}
+		for _, g := range r.lab.Gateways {
+			g.Weather(w)
+		}
+	}
+	set(lab.Weather{Cut: true})
+	return func() { set(lab.Weather{}) }
+}
+
+func (r *run) outage(ctx context.Context) error {
+	defer r.cutDatabase()()
+	sleep(ctx, outageTime)
+	return nil
+}
+
+func (r *run) promotion(ctx context.Context) error {
+	if err := r.lab.Primary.Stop(ctx, syscall.SIGKILL); err != nil {
+		return err
+	}
+	sleep(ctx, outageTime)
+	return r.lab.Promote(ctx)
+}
+
+// slowRestart pushes so often that more messages arrive during every commit that drains the spool.
+func (r *run) slowRestart(ctx context.Context) error {
+	if err := r.lab.Primary.Exec(ctx, "ALTER SYSTEM SET commit_delay = 100000", "ALTER SYSTEM SET commit_siblings = 0"); err != nil {
+		return err
+	}
+	r.produce(ctx, "go", 50, 0)
+	if err := r.lab.Primary.Stop(ctx, syscall.SIGINT); err != nil {
+		return err
+	}
+	sleep(ctx, 5*time.Second)
+	return r.lab.Primary.Start(ctx)
+}
+
+func (r *run) fullDisk(ctx context.Context) error {
+	// PostgreSQL stops if it cannot create a WAL file. With a new one it stays up, and fails only the writes that need space.
+	if err := r.lab.Primary.Exec(ctx, "SELECT pg_switch_wal()", "CHECKPOINT"); err != nil {
+		return err
+	}
+	volume := r.lab.Primary.Volume()
+	if err := volume.Fill(); err != nil {
+		return err
+	}
+	sleep(ctx, 40*time.Second)
+	return volume.Empty()
+}
+
+func (r *run) fullSpool(ctx context.Context) error {
+	defer r.cutDatabase()()
+	sleep(ctx, 5*time.Second)
+	for _, b := range r.lab.Brokers {
+		if err := b.Spool.Fill(); err != nil {
+			return err
+		}
+	}
+	if filled := time.Now(); !until(ctx, func() bool { return r.seenSince(refusedPushes, filled) }) {
+		return errors.New("the full spools refused no push")
+	}
+	sleep(ctx, 3*time.Second)
+	return nil
+}
+
+func (r *run) redisOutage(ctx context.Context) error {
+	if err := r.lab.Redis.End(ctx, syscall.SIGKILL); err != nil {
+		return err
+	}
+	sleep(ctx, outageTime)
+	return r.lab.Redis.Restart(ctx)
+}
+
+// badDeploy replaces the Go worker with one that dies two seconds after each start. Its short lease only shortens the run.
+func (r *run) badDeploy(ctx context.Context) error {
+	const sdk, lease = "go", 3 * time.Second
+	r.killWorker[sdk]()
+	r.forgetStarts(sdk)
+	r.push(ctx, sdk, 50, 4*time.Second)
+	for range 8 {
+		if err := r.startWorker(ctx, sdk, object{"leaseMs": lease.Milliseconds()}); err != nil {
+			return err
+		}
+		sleep(ctx, 2*time.Second)
+		r.killWorker[sdk]()
+		r.forgetStarts(sdk)
+		sleep(ctx, lease)
+	}
+	return r.startWorker(ctx, sdk, nil)
+}
+
+// busiestBroker returns the broker that has stored the most messages. Gateways send a small tenant to only one.
+func (r *run) busiestBroker(ctx context.Context) (busiest *lab.Broker, _ error) {
+	most := -1
+	for _, b := range r.lab.Brokers {
+		stored, err := brokerMetric(ctx, b, "queengate_broker_fuse_stored_total")
+		if err != nil {
+			return nil, err
+		}
+		if stored > most {
+			busiest, most = b, stored
+		}
+	}
+	return busiest, nil
+}
+
+func (r *run) cutBroker(ctx context.Context) error {
+	b, err := r.busiestBroker(ctx)
+	if err != nil {
+		return err
+	}
+	b.Weather(lab.Weather{Deaf: [2]bool{true, true}})
+	sleep(ctx, brokerFaultTime)
+	b.Weather(lab.Weather{})
+	return nil
+}
+
+// starveBroker stops a broker for ever longer times, to exceed each of its timeouts, and lets it run briefly in between.
+func (r *run) starveBroker(ctx context.Context) error {
+	b, err := r.busiestBroker(ctx)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, brokerFaultTime)
+	defer cancel()
+	for pause := 250 * time.Millisecond; ctx.Err() == nil; pause += pause / 3 {
+		stopErr := b.Signal(syscall.SIGSTOP)
+		sleep(ctx, pause)
+		if err := errors.Join(stopErr, b.Signal(syscall.SIGCONT)); err != nil {
+			return err
+		}
+		sleep(ctx, 10*time.Millisecond)
+	}
+	return nil
+}
+
+// slowConnect imitates a database host that is short of CPU: open sessions respond, but new ones are slow to start.
+func (r *run) slowConnect(ctx context.Context) error {
+	if err := r.lab.Primary.Exec(ctx, "ALTER SYSTEM SET pre_auth_delay = 2", "SELECT pg_reload_conf()"); err != nil {
+		return err
+	}
+	defer r.cutDatabase()()
+	sleep(ctx, 5*time.Second)
+	return nil
+}
