@@ -63,6 +63,7 @@ LANGUAGE sql IMMUTABLE AS $$
         ('dropped_partitions', 'cell', NULL, NULL),
         ('expired_groups', 'cell', NULL, NULL),
         ('fences', 'cell', NULL, NULL),
+        ('heartbeat', 'cell', NULL, NULL),
         ('log_trims', 'cell', NULL, NULL),
         ('log_writes', 'cell', NULL, NULL),
         ('maintenance_leases', 'cell', NULL, NULL),
@@ -166,8 +167,6 @@ BEGIN
         EXECUTE format('CREATE TRIGGER fence_%1$s AFTER %1$s ON queen.%2$I %3$s EXECUTE FUNCTION queen.fence_writes(%4$s)',
             r.event, r.name, r.level, r.key);
     END LOOP;
-EXCEPTION WHEN deadlock_detected THEN
-    RAISE lock_not_available; -- the migration is retried
 END $$;
 
 -- enter_transfer locks the tenant's fence and lets the transaction write past it. It raises unless the fence is in one of
@@ -270,7 +269,8 @@ BEGIN
 END $$;
 
 -- unpark_rows puts the parked rows into their tables, with ids in p_block (NULL: unchanged). Leases that were live at
--- p_paused get the pause back. Columns that the rows lack take their defaults.
+-- p_paused get the pause back. That time is on the source's clock, which may be ahead of ours, and no lease may become shorter.
+-- Columns that the rows lack take their defaults.
 CREATE OR REPLACE FUNCTION queen.unpark_rows(p_tenant uuid, p_block bigint, p_paused timestamptz) RETURNS void
 LANGUAGE plpgsql SET enable_seqscan = off SET jit = off AS $$
 DECLARE
@@ -284,9 +284,9 @@ BEGIN
                    WHEN c.name = 'tenant_id' THEN '$1'
                    WHEN c.renumbered THEN 'queen.renumber(u.%1$I::bigint, $2)'
                    WHEN (l.name, c.name) = ('log_consumers', 'lease_expires_at')
-                       THEN 'u.%1$I::timestamptz + CASE WHEN u.%1$I::timestamptz > $3 THEN clock_timestamp() - $3 ELSE ''0'' END'
+                       THEN 'u.%1$I::timestamptz + CASE WHEN u.%1$I::timestamptz > $3 THEN greatest(clock_timestamp() - $3, ''0'') ELSE ''0'' END'
                    WHEN (l.name, c.name) = ('log_spans', 'due')
-                       THEN 'u.due::timestamptz + CASE WHEN u.lease IS NOT NULL AND u.due::timestamptz > $3 THEN clock_timestamp() - $3 ELSE ''0'' END'
+                       THEN 'u.due::timestamptz + CASE WHEN u.lease IS NOT NULL AND u.due::timestamptz > $3 THEN greatest(clock_timestamp() - $3, ''0'') ELSE ''0'' END'
                    ELSE 'u.%1$I::%2$s' END, c.name, c.type), ', ') AS sources
           FROM queen.transfer_tables() l
           JOIN (SELECT DISTINCT table_name, columns FROM queen.parked_rows WHERE tenant = p_tenant) p ON p.table_name = l.name
@@ -298,6 +298,10 @@ BEGIN
               WHERE p.tenant = $1 AND p.table_name = %1$L AND p.columns = $4', t.name, t.targets, t.sources, t.arrays)
         USING p_tenant, p_block, p_paused, t.columns;
     END LOOP;
+    PERFORM queen.repair_next_expiry(ARRAY(
+        SELECT DISTINCT queen.renumber(i.id, p_block)
+          FROM queen.parked_rows p, unnest(p.data[array_position(p.columns, 'partition_id')]::bigint[]) AS i (id)
+         WHERE p.tenant = p_tenant AND p.table_name = 'log_spans'));
     UPDATE queen.redrives SET holder = NULL, lease_until = NULL, fence = fence + 1 WHERE tenant_id = p_tenant AND state = 'running';
     INSERT INTO queen.log_writes VALUES (clock_timestamp(), '{}'); -- the log of writes may not list these partitions
 END $$;
