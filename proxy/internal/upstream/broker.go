@@ -85,6 +85,7 @@ type Broker struct {
 	losses      atomic.Int32          // consecutive lost responses
 	rejection   atomic.Pointer[error] // see Rejection
 	spoolOption atomic.Bool           // its last liveness probe said that it honours spool=false
+	fault       atomic.Value          // see DatabaseFault
 
 	ejectionsTotal atomic.Int64
 	lossesTotal    atomic.Int64

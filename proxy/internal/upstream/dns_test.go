@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/dnstest"
 )
 
@@ -22,5 +23,20 @@ func TestBrokersAreReachedDuringADNSOutage(t *testing.T) {
 			return err
 		}
 		return conn.Close()
+	})
+}
+
+func TestABrokerWhoseNameIsDeletedIsUnreachable(t *testing.T) {
+	t.Parallel()
+	server := httptest.NewServer(nil)
+	defer server.Close()
+	name := resolver.Add("127.0.0.1")
+	testkit.Eventually(t, testkit.Patience, "the name to be forgotten", func() bool {
+		conn, err := new(dialer).dial(strings.Replace(server.URL, "http://127.0.0.1", name, 1), time.Now().Add(testkit.Patience))
+		if err == nil {
+			resolver.Set(name, dnstest.NoSuchName)
+			_ = conn.Close()
+		}
+		return unreachable(err)
 	})
 }

@@ -4,6 +4,8 @@ import (
 	"errors"
 	"io"
 	"syscall"
+
+	"github.com/queengate/queengate/internal/dnscache"
 )
 
 // ErrBrokerDead ends a request whose broker stopped responding to probes.
@@ -21,7 +23,7 @@ func IsTimeout(err error) bool {
 // unreachable reports whether a connection failure is the broker's fault rather than local (no free descriptor or port)
 // or a cancellation.
 func unreachable(err error) bool {
-	return IsTimeout(err) || errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, syscall.ECONNRESET) ||
+	return IsTimeout(err) || dnscache.IsNotFound(err) || errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, syscall.ECONNRESET) ||
 		errors.Is(err, syscall.EHOSTUNREACH) || errors.Is(err, syscall.ENETUNREACH) || errors.Is(err, syscall.ENOENT) // no socket
 }
 

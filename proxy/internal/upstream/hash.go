@@ -25,13 +25,20 @@ func HashKey(tenant uuid.UUID, share uint64) uint64 {
 }
 
 // Pick chooses an available, non-excluded broker by rendezvous hashing, or returns nil. When a broker fails, only its
-// keys move; they return gradually during slow start. A draining broker is the last resort.
+// keys move; they return gradually during slow start. A draining broker comes next, and one that rejects the gateway's key last.
 func (p *Pool) Pick(key uint64, n Need, exclude []*Broker) *Broker {
+	if b := p.pick(key, n, func(b *Broker) bool { return b.RejectsKey() || slices.Contains(exclude, b) }); b != nil {
+		return b
+	}
+	return p.pick(key, n, func(b *Broker) bool { return slices.Contains(exclude, b) })
+}
+
+func (p *Pool) pick(key uint64, n Need, skip func(*Broker) bool) *Broker {
 	var best, warming *Broker
 	var bestScore, warmingScore uint64
 	var now time.Time
 	for _, b := range p.Brokers() {
-		if slices.Contains(exclude, b) || !b.Available(n) {
+		if skip(b) || !b.Available(n) {
 			continue
 		}
 		s := mix(key ^ b.seed)
@@ -56,7 +63,7 @@ func (p *Pool) Pick(key uint64, n Need, exclude []*Broker) *Broker {
 	// A stopping broker serves for its drain delay. In a rolling restart that covers the time until probes have found the
 	// broker that was restarted before it.
 	for _, b := range p.Brokers() {
-		if s := mix(key ^ b.seed); b.Is(Live|Draining) && !slices.Contains(exclude, b) && (best == nil || s > bestScore) {
+		if s := mix(key ^ b.seed); b.Is(Live|Draining) && !skip(b) && (best == nil || s > bestScore) {
 			best, bestScore = b, s
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"net"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -87,6 +88,10 @@ func TestDNSEndpointExpandsToAllAddresses(t *testing.T) {
 		}
 		ps.Update(nil, facts("dns+http://brokers.local:6632"))
 		check("an address less", "10.0.0.2:6632", "10.0.0.3:6632")
+		now.Store(&finding{err: &net.DNSError{IsNotFound: true}})
+		p.Brokers()[0].rejection.Store(new(errors.New("another cell's broker")))
+		time.Sleep(resolveInterval)
+		check("a deleted name keeps only the broker that serves", "10.0.0.3:6632")
 		ps.Close()
 	})
 }
