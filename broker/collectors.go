@@ -12,6 +12,7 @@ import (
 	"github.com/queengate/queengate/broker/internal/spooling"
 	"github.com/queengate/queengate/broker/janitor"
 	"github.com/queengate/queengate/broker/store"
+	"github.com/queengate/queengate/internal/dbfault"
 	"github.com/queengate/queengate/internal/fair"
 	"github.com/queengate/queengate/internal/metric"
 	"github.com/queengate/queengate/mesh"
@@ -76,8 +77,12 @@ func (b *Broker) collectProcess(s metric.Scrape) {
 	for state, n := range map[string]int{"size": pool.Size, "idle": pool.Idle, "active": pool.Active} {
 		s.Gauge("queen_db_pool_"+state, "Database sessions of the broker: "+state+".", float64(n))
 	}
-	s.Flag("queen_file_buffer_db_healthy", "1 while the change feed can query the database.", !b.feed.Failing())
-	s.Flag("queengate_broker_database_away", "1 while the change feed cannot query the database.", b.feed.Failing())
+	fault := b.databaseFault()
+	s.Flag("queen_file_buffer_db_healthy", "1 while the database serves reads and writes.", fault == dbfault.None)
+	s.Flag("queengate_broker_database_away", "1 while the database is unreachable or refuses writes.", fault != dbfault.None)
+	for f, cause := range dbfault.Labels {
+		s.Flag("queengate_broker_database_fault", "1 for the cause of queengate_broker_database_away: disk_full, read_only, no_connections or unavailable.", f == fault, "cause", cause)
+	}
 	s.Gauge("queengate_broker_database_timeline", "Last observed PostgreSQL timeline; 0 before the first.", float64(incarnation.Timeline))
 	s.Gauge("queengate_broker_database_lives", "Database incarnations seen; rises with each failover or restart.", float64(incarnation.Life))
 }

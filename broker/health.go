@@ -1,15 +1,18 @@
 package broker
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/valyala/fasthttp"
 
 	"github.com/queengate/queengate/broker/internal/dbhealth"
 	"github.com/queengate/queengate/broker/internal/httpapi"
+	"github.com/queengate/queengate/internal/dbfault"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -27,7 +30,50 @@ func (b *Broker) onPingFailure(sent time.Time) (hung bool) {
 	return hung
 }
 
-// health responds 200 or 503 after a round trip to the database.
+// databaseFault returns what is wrong with the database, without I/O. A full disk is reported but refuses nothing, because
+// reads and some writes still work.
+func (b *Broker) databaseFault() dbfault.Fault {
+	if cause := b.outageCause(); cause == dbfault.DiskFull || b.databaseLost() {
+		return cause
+	}
+	return dbfault.None
+}
+
+// outageCause explains a call that has found the database unavailable.
+func (b *Broker) outageCause() dbfault.Fault {
+	if b.deps.Fault == nil {
+		return dbfault.Unavailable
+	}
+	return cmp.Or(b.deps.Fault(), dbfault.Unavailable)
+}
+
+// explainOutage names the cause in the message of a DatabaseUnavailable error, and in a header for the gateway.
+func (b *Broker) explainOutage(h *fasthttp.ResponseHeader, e *wire.Error) *wire.Error {
+	if e.Code != wire.DatabaseUnavailable {
+		return e
+	}
+	named, cause := *e, string(b.outageCause())
+	named.Detail = strings.Replace(e.Text(), string(dbfault.Unavailable), cause, 1)
+	h.Set(wire.HeaderDegradedReason, cause)
+	return &named
+}
+
+// healthPingWait keeps a hung database from timing out the health checks of a broker that still spools.
+const healthPingWait = 250 * time.Millisecond
+
+// DatabaseProblem returns a phrase for what is wrong with the database, or "", and whether the broker should still get
+// requests: its database responds, or it has a spool. It waits up to 250 ms for a ping, and is safe for concurrent use.
+func (b *Broker) DatabaseProblem() (problem string, inService bool) {
+	pinged := make(chan error, 1)
+	go func() { pinged <- b.dbHealth.Check(dbhealth.ReadyMaxAge) }()
+	select {
+	case <-pinged:
+	case <-time.After(healthPingWait):
+	}
+	return string(b.databaseFault()), b.dbHealth.Available() || b.spool.Enabled()
+}
+
+// health responds 200 or 503 after a round trip to the database. Load balancers use it, so a full disk leaves it at 200.
 func (b *Broker) health(x *httpapi.Exchange) error {
 	status, state, database := fasthttp.StatusOK, "healthy", "connected"
 	if err := b.dbHealth.Check(dbhealth.HealthMaxAge); err != nil {
@@ -35,7 +81,11 @@ func (b *Broker) health(x *httpapi.Exchange) error {
 	}
 	x.Reply(status, func(dst []byte) []byte {
 		dst = append(dst, `{"status":"`+state+`","database":"`+database+`","engine":"postgres","version":`...)
-		return append(wire.AppendString(dst, b.cfg.Version), '}')
+		dst = wire.AppendString(dst, b.cfg.Version)
+		if fault := b.databaseFault(); fault != dbfault.None {
+			dst = wire.AppendString(append(dst, `,"problem":`...), string(fault))
+		}
+		return append(dst, '}')
 	})
 	return nil
 }
@@ -59,10 +109,14 @@ func (b *Broker) livez(x *httpapi.Exchange) error {
 	return nil
 }
 
-// readyz responds 200 if the database has responded recently and the broker is not draining.
+// readyz responds 200 if the database has responded recently and the broker is not draining. A header tells gateways of
+// any database fault.
 func (b *Broker) readyz(x *httpapi.Exchange) error {
 	draining := b.draining.Load()
 	ready := !draining && b.dbHealth.Check(dbhealth.ReadyMaxAge) == nil
+	if fault := b.databaseFault(); fault != dbfault.None {
+		x.Ctx.Response.Header.Set(wire.HeaderDegradedReason, string(fault))
+	}
 	status := fasthttp.StatusOK
 	if !ready {
 		status = fasthttp.StatusServiceUnavailable

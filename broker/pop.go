@@ -92,6 +92,7 @@ func (p *popCall) run() error {
 			return p.deliver(a.got...)
 		}
 		p.x.ReleaseResponse()
+		p.wait.noteAttempt(a)
 
 		var wake park.Wake
 		switch p.nextState(a, attempts) {

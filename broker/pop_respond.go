@@ -150,6 +150,11 @@ func (p *popCall) respondEmpty(w park.Wake) error {
 		p.b.metrics.hangups.Inc()
 		p.x.Gone = true
 		p.x.Ctx.SetConnectionClose()
+	case park.Deadline:
+		if reason := p.degradedReason(); reason != "" {
+			p.x.Ctx.Response.Header.Set(wire.HeaderDegraded, "upstream")
+			p.x.Ctx.Response.Header.Set(wire.HeaderDegradedReason, reason)
+		}
 	}
 	p.b.metrics.popped(0)
 	if !p.req.Wait && p.b.names.Exists(p.req.key.Tenant, p.req.key.Queue) {
@@ -170,6 +175,20 @@ func (p *popCall) respondEmpty(w park.Wake) error {
 	}
 	httpkit.WriteNoContent(p.x.Ctx)
 	return nil
+}
+
+// degradedReason returns why the empty end of a long poll does not mean that its queue is empty, or "". During a database
+// fault that holds for every poll: messages may be in a spool, or held back after another poll's failed claim.
+func (p *popCall) degradedReason() string {
+	switch err := p.wait.claimErr; {
+	case !p.req.Wait || p.ackResult != nil:
+		return ""
+	case httpapi.DBUnavailable(err):
+		return string(p.b.outageCause())
+	case err != nil && !errors.Is(err, httpapi.ErrResponseBudget):
+		return wire.BrokerOverloaded.Text()
+	}
+	return string(p.b.databaseFault())
 }
 
 // reply responds with the JSON that pop appends, about size bytes, after the ack's result if there is one. With a result,
@@ -210,7 +229,7 @@ func (b *Broker) decodeClaim(got *claimed, key park.Key, autoAck bool) (*wire.Po
 	var lastDecryptErr error
 	for i := range got.verdicts {
 		v := &got.verdicts[i]
-		d := cache.Delivered{Partition: v.PartitionID, UID: v.UID, After: v.After, Unordered: v.Left != nil}
+		d := cache.Delivered{Partition: v.PartitionID, UID: v.UID, After: v.After, Unordered: v.Left != nil, Attempt: v.Attempt}
 		before := len(a.Messages)
 		at := seal.Place{Tenant: key.Tenant, Queue: got.queues[i], Partition: v.PartitionID}
 		entry := &d

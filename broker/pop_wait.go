@@ -57,6 +57,8 @@ const (
 type popWait struct {
 	batchDeadline time.Time            // end of minPopWaitTime, counted from the first reserved partition
 	handlerWatch  *netconn.HangUpWatch // from the first wait that blocks in the handler
+	claimErr      error                // of the last claim
+	failedAt      time.Time            // when that failed
 
 	// For a detached pop.
 	conn           *netconn.Detached // nil while a handler owns the connection
@@ -64,6 +66,16 @@ type popWait struct {
 	hungUpDetached atomic.Bool       // set by detachedWatch
 	wake           park.Wake         // why the last detached wait ended
 	cannotDetach   bool              // the detached connection could not be watched
+}
+
+// noteAttempt records whether the last claim failed. Finding nothing ready right after a failure is no recovery: the
+// partitions are still held back, or another poll is failing on them.
+func (w *popWait) noteAttempt(a claimAttempt) {
+	if a.err != nil {
+		w.claimErr, w.failedAt = a.err, time.Now()
+	} else if w.claimErr != nil && (!a.nothingReady() || time.Since(w.failedAt) > 2*databaseBackoff) {
+		w.claimErr = nil
+	}
 }
 
 // clientGone reports whether the client has hung up. It is always false before the pop's first wait.

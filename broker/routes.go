@@ -114,7 +114,7 @@ func (b *Broker) serve(ctx *fasthttp.RequestCtx) {
 	}
 	var e *wire.Error
 	if err != nil {
-		e = wire.AsError(err)
+		e = b.explainOutage(&ctx.Response.Header, wire.AsError(err))
 		httpkit.WriteError(ctx, e, x.RequestID)
 		x.PrefixErrorBody()
 	}

@@ -54,7 +54,7 @@ func beside(t *testing.T, maxConn int32, on func(*store.Store) Deps) (w *world, 
 	t.Cleanup(pool.Close)
 	t.Cleanup(watch.Close)
 	deps := on(store.New(pool))
-	deps.Ping, deps.Cut, deps.Spool = watch.Ping, watch.Cut, openSpool(t, spool.Config{Dir: t.TempDir()})
+	deps.Ping, deps.Cut, deps.Fault, deps.Spool = watch.Ping, watch.Cut, watch.Fault, openSpool(t, spool.Config{Dir: t.TempDir()})
 	w = serveWith(t, pool, deps, nil)
 	w.client.Timeout = 4 * testkit.Patience
 	return w, server, sent

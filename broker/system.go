@@ -7,6 +7,7 @@ import (
 	"github.com/queengate/queengate/broker/internal/dbhealth"
 	"github.com/queengate/queengate/broker/internal/history"
 	"github.com/queengate/queengate/broker/internal/httpapi"
+	"github.com/queengate/queengate/internal/dbfault"
 	"github.com/queengate/queengate/internal/httpkit"
 	"github.com/queengate/queengate/wire"
 )
@@ -55,13 +56,15 @@ func (b *Broker) metricsJSON(x *httpapi.Exchange) error {
 
 // statusBuffers responds with the state of this broker's outage spool.
 func (b *Broker) statusBuffers(x *httpapi.Exchange) error {
-	healthy := b.dbHealth.Check(dbhealth.HealthMaxAge) == nil
+	_ = b.dbHealth.Check(dbhealth.HealthMaxAge) // Check updates the state
+	fault := b.databaseFault()
 	return x.JSON(struct {
-		Pending   int  `json:"pending"`
-		Failed    int  `json:"failed"`
-		DBHealthy bool `json:"dbHealthy"`
-		Worker    int  `json:"worker"`
-	}{b.spool.Messages(), int(b.spool.Stats().Quarantined), healthy, 0})
+		Pending   int           `json:"pending"`
+		Failed    int           `json:"failed"`
+		DBHealthy bool          `json:"dbHealthy"`
+		Problem   dbfault.Fault `json:"problem,omitzero"`
+		Worker    int           `json:"worker"`
+	}{b.spool.Messages(), int(b.spool.Stats().Quarantined), fault == dbfault.None, fault, 0})
 }
 
 // openAPIDocument is built once, because it never changes at run time.

@@ -82,6 +82,10 @@ func (call *brokerCall) tryBrokers(ctx *fasthttp.RequestCtx, ask *quota.Ask) {
 				return
 			}
 			continue
+		case err == nil && call.retryAfterRejection(b, a, key):
+			a.Discard()
+			reason = repeatUnsent
+			continue
 		case err == nil:
 			g.conclude(ctx, c, a, ask)
 			return
@@ -195,7 +199,7 @@ func (call *brokerCall) errNoBrokerLeft() *wire.Error {
 		return unanswered(call.lastErr)
 	}
 	e := wire.Wrap(wire.BrokerUnavailable, call.lastErr)
-	e.RetryAfter = unavailableRetry
+	e.RetryAfter, e.Detail = unavailableRetry, string(call.pool.DatabaseFault())
 	if call.lastErr == upstream.ErrAlwaysSpools {
 		e.Detail = call.lastErr.Error()
 	}

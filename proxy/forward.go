@@ -2,6 +2,7 @@ package proxy
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"strconv"
@@ -11,6 +12,7 @@ import (
 	"github.com/google/uuid"
 	"github.com/valyala/fasthttp"
 
+	"github.com/queengate/queengate/internal/dbfault"
 	"github.com/queengate/queengate/internal/httpkit"
 	"github.com/queengate/queengate/internal/tracing"
 	"github.com/queengate/queengate/plans"
@@ -175,7 +177,7 @@ func (g *Gateway) conclude(ctx *fasthttp.RequestCtx, c *clientConn, a *upstream.
 	case ex.foundNothing(a): // forwardWithoutSlot responds
 		a.Discard()
 		return
-	case failed(a) && ex.pops():
+	case ex.pops() && (failed(a) || degraded(a)):
 		g.degrade(ctx, c, failure(a))
 		a.Discard()
 		return
@@ -233,10 +235,20 @@ func failed(a *upstream.Response) bool {
 	return a.Status() >= 500 && !refusesEphemeral(a) || a.Status() == fasthttp.StatusUnauthorized
 }
 
-// failure converts such a response to an error. A 401 rejects the gateway's token, not the client's credential.
+// degraded reports the empty response to a poll that its broker could not serve.
+func degraded(a *upstream.Response) bool { return a.HTTP.Header.Peek(wire.HeaderDegraded) != nil }
+
+// failure converts a failed or degraded response to an error. A 401 rejects the gateway's token, not the client's credential.
 func failure(a *upstream.Response) *wire.Error {
 	if a.Status() == fasthttp.StatusUnauthorized {
 		return wire.Wrap(wire.BadGateway, errors.New("the broker refused the gateway's token"))
+	}
+	reason := a.DegradedReason()
+	switch {
+	case dbfault.Labels[dbfault.Fault(reason)] != "":
+		return wire.Errorf(wire.DatabaseUnavailable, "%s", reason).Because(errors.New(reason))
+	case degraded(a):
+		return wire.Wrap(wire.BrokerOverloaded, errors.New(reason))
 	}
 	return wire.Wrap(codeOfResponse(a.Status(), a.Peek()), fmt.Errorf("the broker answered %d", a.Status()))
 }
@@ -251,7 +263,21 @@ func (g *Gateway) degrade(ctx *fasthttp.RequestCtx, c *clientConn, e *wire.Error
 	}
 	g.settle(ex, quota.Outcome{})
 	ctx.Response.Header.Set(wire.HeaderDegraded, "upstream")
+	ctx.Response.Header.Set(wire.HeaderDegradedReason, g.degradedReason(ex, e))
 	g.noContent(ctx, c, e.Code)
+}
+
+// degradedReason returns a fixed phrase for the error that degrades a pop.
+func (g *Gateway) degradedReason(ex *exchange, e *wire.Error) string {
+	if e.Code == wire.DatabaseUnavailable {
+		return e.Text()
+	}
+	if pool, err := g.pools.Get(g.book.Snapshot(), ex.cluster.Cell); err == nil {
+		if fault := pool.DatabaseFault(); fault != dbfault.None {
+			return string(fault)
+		}
+	}
+	return cmp.Or(e.Code.Text(), wire.BadGateway.Text())
 }
 
 // noContent responds to a pop without messages: 204 without Content-Length or Content-Type. A pop that asked for

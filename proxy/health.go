@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/queengate/queengate/internal/dbfault"
 	"github.com/queengate/queengate/internal/obs"
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/proxy/internal/upstream"
@@ -46,18 +47,33 @@ func (g *Gateway) hasBrokers(context.Context) (string, error) {
 	}
 	var lost []error
 	var facts []string
+	impaired := false
 	cells := upstream.WatchedCells(s)
 	for _, cell := range cells {
 		fact, err := g.cells.health(s, cell)
 		if err != nil {
 			lost, fact = append(lost, err), err.Error()+" ("+fact+")"
 		}
+		impaired = impaired || err != nil || g.cells.databaseFault(cell) != dbfault.None
 		facts = append(facts, fact)
 	}
 	if len(lost) < len(cells) || len(s.Clusters()) == 0 {
 		lost = nil
 	}
-	return strings.Join(facts, "; "), errors.Join(lost...)
+	fact := strings.Join(facts, "; ")
+	if impaired {
+		fact = obs.Degraded(fact)
+	}
+	return fact, errors.Join(lost...)
+}
+
+// databaseFault returns what the probes of a cell's brokers say about its database.
+func (cs *Cells) databaseFault(cell string) dbfault.Fault {
+	p, err := cs.pools.Get(cs.book.Snapshot(), cell)
+	if err != nil {
+		return dbfault.None
+	}
+	return p.DatabaseFault()
 }
 
 // health describes a cell's brokers, and fails unless a live one accepts the gateway's token. A cell whose database is
@@ -79,6 +95,9 @@ func (cs *Cells) health(s *plans.Snapshot, cell string) (fact string, _ error) {
 				served = true
 			}
 		}
+		if fault := b.DatabaseFault(); fault != dbfault.None {
+			word += " (" + string(fault) + ")"
+		}
 		each = append(each, b.Address+" "+word)
 	}
 	if served {
@@ -90,12 +109,16 @@ func (cs *Cells) health(s *plans.Snapshot, cell string) (fact string, _ error) {
 // downBrokerTimeout is how long CheckReady waits for a broker that probes report as down. It may just have started.
 const downBrokerTimeout = 250 * time.Millisecond
 
-// CheckReady fails, with the cause, unless a broker of the cell accepts the gateway's token and reaches its database. It
-// asks the brokers, because probes lag behind a cell that was just added, started or lost. ctx needs a deadline.
+// CheckReady fails, with the cause, unless a broker of the cell accepts the gateway's token and reaches a database whose
+// disk is not full. It asks the brokers, because probes lag behind a cell that was just added, started or lost.
+// ctx needs a deadline.
 func (cs *Cells) CheckReady(ctx context.Context, cell string) error {
 	p, err := cs.pools.Get(cs.book.Snapshot(), cell)
 	if err != nil {
 		return err
+	}
+	if p.DatabaseFault() == dbfault.DiskFull {
+		return fmt.Errorf("cell %s: %s", cell, dbfault.DiskFull)
 	}
 	var asking sync.WaitGroup
 	defer asking.Wait()

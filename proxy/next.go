@@ -154,7 +154,7 @@ func (ex *exchange) addResult(r *fasthttp.Response) {
 	}
 	switch status := r.StatusCode(); {
 	case status >= 300 || r.Header.Peek(wire.HeaderDegraded) != nil:
-		for _, name := range []string{wire.HeaderDegraded, wire.HeaderRetryAfter, fasthttp.HeaderWWWAuthenticate} {
+		for _, name := range []string{wire.HeaderDegraded, wire.HeaderDegradedReason, wire.HeaderRetryAfter, fasthttp.HeaderWWWAuthenticate} {
 			r.Header.Del(name)
 		}
 		r.SetBodyRaw(ex.result)

@@ -52,6 +52,7 @@ func (cs *Cells) brokerHealth(ctx context.Context, b *upstream.Broker) wire.Brok
 	var spool struct {
 		Pending, Failed *int64
 		DBHealthy       bool
+		Problem         string // absent from older brokers
 	}
 	err := cs.callBroker(ctx, b, &b.Pool.Self, "GET", "/api/v1/status/buffers", nil, &spool)
 	h := wire.BrokerHealth{
@@ -68,7 +69,7 @@ func (cs *Cells) brokerHealth(ctx context.Context, b *upstream.Broker) wire.Brok
 	case err != nil:
 		h.State = "down"
 	case !spool.DBHealthy:
-		h.State = "database_down"
+		h.State, h.Error = "database_down", spool.Problem
 	case b.Is(upstream.Ejected):
 		h.State = "ejected"
 	}
@@ -124,6 +125,6 @@ func (cs *Cells) Maintenance(ctx context.Context, cell string, change wire.CellM
 		Paused wire.CellMaintenance `json:"pausedFeatures"` // absent from older brokers
 	}
 	err := cs.call(ctx, cell, nil, "GET", system+"maintenance", nil, &now)
-	now.Paused.Push, now.Paused.Pop = now.Push, now.Pop
+	now.Paused.Push, now.Paused.Pop, now.Paused.Problem = now.Push, now.Pop, string(cs.databaseFault(cell))
 	return now.Paused, err
 }

@@ -75,6 +75,8 @@ type CellMaintenance struct {
 	TimersFire     *bool `json:"timers_fire,omitzero" doc:"True holds due timers until it is cleared."`
 	Streams        *bool `json:"streams,omitzero" doc:"True pauses stream processing."`
 	Ephemeral      *bool `json:"ephemeral,omitzero" doc:"True pauses ephemeral queues."`
+
+	Problem string `json:"problem,omitzero" doc:"Why the cell's database refuses writes, such as a full disk. Ignored in requests."`
 }
 
 // GatewayStatus describes the installation as the responding gateway sees it.

@@ -3,8 +3,10 @@ package main
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
+	"net/http"
 	"slices"
 	"strings"
 	"sync"
@@ -75,6 +77,33 @@ func (r *statusReport) readCluster(ctx context.Context, a *app) error {
 		r.Cluster.DeadLetters += q.Messages.DeadLetter
 		r.Cluster.RetainedBytes += q.RetainedBytes
 	}
+	return checkDatabase(ctx, a)
+}
+
+// checkDatabase returns the problem that /health reports. Queues can still be listed on a database that refuses writes.
+func checkDatabase(ctx context.Context, a *app) error {
+	t, h, err := a.connect()
+	if err != nil {
+		return err
+	}
+	defer h.CloseIdleConnections()
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, strings.TrimSuffix(t.URL, "/")+"/health", nil)
+	if err != nil {
+		return err
+	}
+	if t.Key != "" {
+		req.Header.Set("Authorization", "Bearer "+t.Key)
+	}
+	resp, err := h.Do(req)
+	if err != nil {
+		return err
+	}
+	defer resp.Body.Close()
+	// A refusal, such as a rate limit, says nothing about the database.
+	var health struct{ Problem string }
+	if json.NewDecoder(resp.Body).Decode(&health) == nil && health.Problem != "" {
+		return errors.New(health.Problem)
+	}
 	return nil
 }
 
@@ -113,7 +142,7 @@ func (r *statusReport) readService(ctx context.Context, a *app) error {
 		for _, b := range brokers {
 			r.Brokers = append(r.Brokers, cellBroker{cell.Slug, b})
 			if b.State != "ready" {
-				r.problemf("broker %s of cell %s: %s", b.Address, cell.Slug, b.State)
+				r.problemf("broker %s of cell %s: %s", b.Address, cell.Slug, strings.TrimSuffix(b.State+": "+b.Error, ": "))
 			}
 		}
 	}

@@ -97,7 +97,7 @@ func (p *process) addBroker(ctx context.Context, o brokerOptions) error {
 	if err != nil {
 		return usageError{err}
 	}
-	p.health["database"], p.health["broker"] = o.database.health, b.Serving
+	p.health["database"], p.health["broker"] = o.database.health(b), b.Serving
 	p.group.Add("memory limit", c.MemoryLimit)
 	if os.Getenv("GOGC") == "" {
 		p.group.Add("garbage collection", memory.Growth(heapGrowth))

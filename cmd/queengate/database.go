@@ -1,15 +1,19 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"log/slog"
+	"sync/atomic"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/queengate/queengate/broker"
 	"github.com/queengate/queengate/internal/cell"
+	"github.com/queengate/queengate/internal/obs"
 	"github.com/queengate/queengate/internal/pg"
 	"github.com/queengate/queengate/internal/wait"
 	"github.com/queengate/queengate/migrations"
@@ -37,7 +41,7 @@ func newPool(ctx context.Context, key string, at pg.Config, size int32, app stri
 	if at.DSN == "" {
 		return nil, usageError{fmt.Errorf("%s is missing: want the address of a PostgreSQL", key)}
 	}
-	at.MaxConn, at.AppName, at.Admit = size, app, cell.RefuseQueen(migrations.Gateway)
+	at.MaxConn, at.AppName, at.Admit = size, app, cell.SameControlDatabase()
 	pool, err := pg.Open(ctx, at)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", key, err)
@@ -66,10 +70,11 @@ func (p *process) openControlDatabase(ctx context.Context) (*pgxpool.Pool, error
 	return pool, nil
 }
 
-// queueDatabase is a broker's database. It refuses an outdated schema and a primary that was replaced.
+// queueDatabase is a broker's database. It refuses an outdated schema, a replaced primary and another installation's database.
 type queueDatabase struct {
 	*cell.Database
-	log *slog.Logger
+	log       *slog.Logger
+	connected atomic.Bool // at least once
 }
 
 // openQueueDatabase returns the broker's database without waiting for the server.
@@ -80,12 +85,13 @@ func (p *process) openQueueDatabase(ctx context.Context) (*queueDatabase, error)
 		return nil, usageError{errors.New("postgres.dsn is missing: want the address of a PostgreSQL")}
 	}
 	at.TimelineFile, at.Log, at.MaxConn, at.AppName = c.Broker.TimelinePath(), p.log, c.BrokerPool, "queengate-broker"
+	at.Admit = cell.SameQueueDatabase(p.log, c.Broker.SpoolDir)
 	d, err := cell.OpenDatabase(ctx, at, c.Broker.Migrate)
 	if err != nil {
 		return nil, fmt.Errorf("postgres.dsn: %w", err)
 	}
 	p.onClose(func() error { d.Close(); return nil })
-	return &queueDatabase{d, p.log}, nil
+	return &queueDatabase{Database: d, log: p.log}, nil
 }
 
 // transient reports whether err is an outage, which may end without an operator's help.
@@ -103,6 +109,7 @@ func (d *queueDatabase) Run(ctx context.Context) error {
 	for range wait.NowAndEvery(ctx, databaseRetry) {
 		err := d.Prepare(ctx)
 		if err == nil {
+			d.connected.Store(true)
 			if last != "" {
 				d.log.Info("connected to the database")
 			}
@@ -117,6 +124,17 @@ func (d *queueDatabase) Run(ctx context.Context) error {
 	return nil
 }
 
-func (d *queueDatabase) health(ctx context.Context) (string, error) {
-	return fmt.Sprintf("%d connections", d.Pool.Stat().TotalConns()), d.Pool.Ping(ctx)
+// health returns the check of b's database. A broker that can spool stays ready during an outage, but not before its first
+// connection, so that a rollout with a wrong address stops.
+func (d *queueDatabase) health(b *broker.Broker) obs.Health {
+	return func(context.Context) (string, error) {
+		switch problem, inService := b.DatabaseProblem(); {
+		case !inService || !d.connected.Load():
+			problem = cmp.Or(problem, "not connected yet")
+			return problem, errors.New(problem)
+		case problem != "":
+			return obs.Degraded(problem), nil
+		}
+		return fmt.Sprintf("%d connections", d.Pool.Stat().TotalConns()), nil
+	}
 }

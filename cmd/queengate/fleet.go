@@ -45,7 +45,7 @@ func rememberFleet(o *quota.FleetOptions, dir *datadir.Dir, log *slog.Logger) {
 func fleetHealth(gate *quota.Gate) obs.Health {
 	return func(context.Context) (string, error) {
 		if problem := gate.FleetStatus().Problem; problem != "" {
-			return gate.Standing() + "; " + problem, nil
+			return obs.Degraded(gate.Standing() + "; " + problem), nil
 		}
 		return gate.Standing(), nil
 	}

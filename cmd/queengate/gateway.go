@@ -16,6 +16,7 @@ import (
 
 	"github.com/queengate/queengate/internal/controlplane/move"
 	"github.com/queengate/queengate/internal/datadir"
+	"github.com/queengate/queengate/internal/obs"
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/proxy"
 	"github.com/queengate/queengate/proxy/auth"
@@ -106,7 +107,7 @@ func (p *process) addGateway(ctx context.Context, o gatewayOptions) error {
 	}
 	gate := g.proxy.Gate()
 	maps.Copy(p.health, g.proxy.Health())
-	p.health["redis"], p.health["control"] = fleetHealth(gate), g.book.Health
+	p.health["redis"], p.health["control"] = fleetHealth(gate), controlHealth(g.book)
 	p.group.Add("book", g.book)
 	p.group.Add("quota", gate)
 
@@ -257,6 +258,17 @@ func (g *gateway) listenForKafka(ctx context.Context) error {
 	}
 	g.proxy.ListenKafka(ln, proxy.KafkaConfig{TLS: secure, AdvertisedHost: c.AdvertisedHost, AdvertisedPort: c.AdvertisedPort})
 	return nil
+}
+
+// controlHealth reports a gateway that serves from its cache of the control database as degraded.
+func controlHealth(book *plans.Book) obs.Health {
+	return func(ctx context.Context) (string, error) {
+		fact, err := book.Health(ctx)
+		if strings.HasPrefix(fact, "unavailable") {
+			fact = obs.Degraded(fact)
+		}
+		return fact, err
+	}
 }
 
 // origin identifies the database of a pool by its hosts and name, without credentials.

@@ -56,6 +56,7 @@ func runUp(ctx context.Context, in *invocation) (ended error) {
 	if err != nil {
 		return err
 	}
+	defer func() { ended = explainFullDisk(ended, c.DataDir()) }()
 	dir, err := datadir.Open(c.DataDir())
 	if err != nil {
 		return err
@@ -116,6 +117,9 @@ func (u *up) addComponents(ctx context.Context) error {
 	}
 	if err := queues.Prepare(ctx); err != nil {
 		return fmt.Errorf("postgres.dsn: %w", err)
+	}
+	if u.private {
+		u.group.Add("disk space", watchDiskSpace(u.dir.Path("postgres"), queues.Watch))
 	}
 	control, err := u.prepareControlDatabase(ctx)
 	if err != nil {

@@ -18,7 +18,7 @@ func NewBroker(log *slog.Logger, pool *pgxpool.Pool, watch *pg.Watch, deps broke
 		return nil, err
 	}
 	db := store.New(pool, append([]store.Option{store.RequireScheduling()}, opts...)...)
-	deps.Store, deps.Timers, deps.Ping, deps.Cut = db, db, watch.Ping, watch.Cut
+	deps.Store, deps.Timers, deps.Ping, deps.Cut, deps.Fault = db, db, watch.Ping, watch.Cut, watch.Fault
 	return broker.New(log, deps, cfg), nil
 }
 

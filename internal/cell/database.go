@@ -29,7 +29,7 @@ func OpenDatabase(ctx context.Context, at pg.Config, migrate bool) (d *Database,
 	d = &Database{Watch: new(pg.Watch), at: at, migrate: migrate}
 	at.Watch = d.Watch
 	at.Admit = func(ctx context.Context, conn *pgconn.PgConn) error {
-		if err := RefuseQueen(migrations.Broker)(ctx, conn); err != nil {
+		if err := admitAll(RefuseQueen(migrations.Broker), d.at.Admit)(ctx, conn); err != nil {
 			return err
 		}
 		return migrations.Check(ctx, conn, migrations.Broker)
@@ -61,7 +61,7 @@ func (d *Database) Close() {
 
 // Migrate updates a schema on a separate connection, so that the pool's timeouts do not apply.
 func Migrate(ctx context.Context, at pg.Config, set migrations.Set) error {
-	at.AppName, at.Admit = "queengate-migrate", RefuseQueen(set)
+	at.AppName, at.Admit = "queengate-migrate", admitAll(RefuseQueen(set), at.Admit)
 	pc, err := pg.Parse(at)
 	if err != nil {
 		return err

@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/pprof"
+	"strings"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -17,6 +18,12 @@ import (
 // Health tells whether a part serves. It is asked on every request to /readyz and /healthz, must answer within ctx and
 // be safe for concurrent use. fact is shown beside the verdict and may be empty; it is no secret.
 type Health func(ctx context.Context) (fact string, err error)
+
+const degradedPrefix = "degraded: "
+
+// Degraded returns the fact of a part that has a problem but should keep getting requests. The part and the report get the
+// status "degraded", and /readyz still passes.
+func Degraded(fact string) string { return degradedPrefix + fact }
 
 // Ops is the operators' port: GET /metrics, /livez (the process answers), /readyz (every part serves: 200 or 503 with
 // the failing parts), /healthz (the facts behind readiness; 200 as long as the process answers) and /debug/pprof (the
@@ -96,6 +103,12 @@ func (o *Ops) ask(ctx context.Context) (report, bool) {
 	rep := report{Status: "ok", Version: Version(), Parts: map[string]part{}}
 	for range o.parts {
 		a := <-answers
+		if fact, degraded := strings.CutPrefix(a.Fact, degradedPrefix); degraded {
+			a.part = part{"degraded", fact}
+			if rep.Status == "ok" {
+				rep.Status = "degraded"
+			}
+		}
 		if a.err != nil {
 			// The cause goes to the log: an error may quote an address.
 			o.log.Warn("part is not ready", "failing", a.name, "err", a.err)
@@ -103,7 +116,7 @@ func (o *Ops) ask(ctx context.Context) (report, bool) {
 		}
 		rep.Parts[a.name] = a.part
 	}
-	return rep, rep.Status == "ok"
+	return rep, rep.Status != "failing"
 }
 
 func (o *Ops) answer(w http.ResponseWriter, status int, rep report) {

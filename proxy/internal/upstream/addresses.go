@@ -9,6 +9,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/queengate/queengate/internal/dnscache"
 )
 
 // DNS refresh interval and timeout for dns+ endpoints.
@@ -109,8 +111,9 @@ func (r resolved) addresses(endpoints []Endpoint) []string {
 }
 
 // resolve looks up every dns+ endpoint. A failed or empty lookup keeps the previous addresses, so a DNS outage does not
-// remove reachable brokers.
-func (r resolved) resolve(ctx context.Context, endpoints []Endpoint, look lookup) (_ resolved, errs error) {
+// remove reachable brokers. A deleted name keeps an address only while it serves: a platform may list only ready brokers,
+// and the others can still spool pushes.
+func (r resolved) resolve(ctx context.Context, endpoints []Endpoint, look lookup, serves func(address string) bool) (_ resolved, errs error) {
 	next := resolved{}
 	for _, e := range endpoints {
 		if !e.expand {
@@ -122,6 +125,9 @@ func (r resolved) resolve(ctx context.Context, endpoints []Endpoint, look lookup
 			defer cancel()
 			return look(ctx, e.host)
 		}()
+		if dnscache.IsNotFound(err) {
+			next[e] = slices.DeleteFunc(slices.Clone(r[e]), func(host string) bool { return !serves(net.JoinHostPort(host, e.Port)) })
+		}
 		switch {
 		case err != nil:
 			errs = errors.Join(errs, err)

@@ -69,11 +69,16 @@ func (p *Pool) Available(n Need) bool {
 	return slices.ContainsFunc(p.Brokers(), func(b *Broker) bool { return b.Available(n) })
 }
 
+// serves reports whether the address has a live broker that accepts the gateway's key.
+func (p *Pool) serves(address string) bool {
+	return slices.ContainsFunc(p.Brokers(), func(b *Broker) bool { return b.Address == address && b.Is(Live) && !b.RejectsKey() })
+}
+
 // canEject reports whether at least half of the brokers would remain in service without b.
 func (p *Pool) canEject(b *Broker) bool {
 	all, others := p.Brokers(), 0
 	for _, o := range all {
-		if o != b && o.Available(NeedLive) {
+		if o != b && o.Available(NeedLive) && !o.RejectsKey() {
 			others++
 		}
 	}
@@ -297,9 +302,9 @@ func (ps *Pools) resolve(p *Pool) {
 		if endpoints == nil {
 			return // the pool was removed
 		}
-		next, err := known.resolve(ps.probing, endpoints, ps.lookup)
+		next, err := known.resolve(ps.probing, endpoints, ps.lookup, p.serves)
 		if err != nil && ps.probing.Err() == nil {
-			ps.log.Warn("cannot resolve broker addresses; keeping the previous ones", "cell", p.Cell, "err", err)
+			ps.log.Warn("cannot resolve broker addresses; using the known brokers", "cell", p.Cell, "err", err)
 		}
 		ps.mu.Lock()
 		if slices.Equal(p.endpoints, endpoints) && !ps.closed {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/valyala/fasthttp"
 
+	"github.com/queengate/queengate/internal/dbfault"
 	"github.com/queengate/queengate/internal/httpkit"
 	"github.com/queengate/queengate/internal/multiplex"
 	"github.com/queengate/queengate/internal/wait"
@@ -66,7 +67,9 @@ func (ps *Pools) watch(ctx context.Context, b *Broker, which probe) {
 func (ps *Pools) watchKey(ctx context.Context, b *Broker) {
 	var asked time.Time
 	for range wait.NowAndEvery(ctx, ps.interval) {
-		if now := time.Now(); b.Available(NeedReady) && (b.RejectsKey() || now.Sub(asked) >= keyInterval) {
+		if now := time.Now(); !b.Available(NeedReady) {
+			asked = time.Time{} // another broker may come up at this address
+		} else if b.RejectsKey() || now.Sub(asked) >= keyInterval {
 			asked = now
 			ps.checkKey(b)
 		}
@@ -118,6 +121,39 @@ func (b *Broker) CheckSpoolOption() error {
 	return nil
 }
 
+// DegradedReason returns the cause that the broker gives for a failure or a degraded response, or "".
+func (r *Response) DegradedReason() string {
+	return string(r.HTTP.Header.Peek(wire.HeaderDegradedReason))
+}
+
+// DatabaseFault returns the fault that a live broker reported to the last readiness probe.
+func (b *Broker) DatabaseFault() dbfault.Fault {
+	if fault, ok := b.fault.Load().(dbfault.Fault); ok && b.Is(Live) {
+		return fault
+	}
+	return dbfault.None
+}
+
+// DatabaseFault returns the fault of the cell's database. One broker's report of a full disk suffices, because idle brokers
+// do not notice it. Other faults may be one broker's own, and count only if no ready broker is free of them.
+func (p *Pool) DatabaseFault() dbfault.Fault {
+	fault, healthy := dbfault.None, false
+	for _, b := range p.Brokers() {
+		switch f := b.DatabaseFault(); f {
+		case dbfault.DiskFull:
+			return f
+		case dbfault.None:
+			healthy = healthy || b.Available(NeedReady)
+		default:
+			fault = f
+		}
+	}
+	if healthy {
+		return dbfault.None
+	}
+	return fault
+}
+
 // probeHTTP is the default prober.
 func (ps *Pools) probeHTTP(b *Broker, which probe) probeResult {
 	path := "/livez"
@@ -128,6 +164,8 @@ func (ps *Pools) probeHTTP(b *Broker, which probe) probeResult {
 	resp, _, err := ps.dialer.sendProbe(b, req, time.Now().Add(ps.ProbeTimeouts[which]))
 	if which == livez {
 		b.noteSpoolOption(resp)
+	} else if err == nil {
+		b.fault.Store(dbfault.Fault(resp.DegradedReason()))
 	}
 	if err != nil {
 		return probeResult{unresponsive: unreachable(err) || closedByPeer(err)}

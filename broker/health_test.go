@@ -1,0 +1,84 @@
+package broker
+
+import (
+	"fmt"
+	"sync"
+	"testing"
+
+	"github.com/queengate/queengate/broker/store"
+	"github.com/queengate/queengate/internal/dbfault"
+	"github.com/queengate/queengate/internal/testkit"
+	"github.com/queengate/queengate/internal/testkit/pgtest"
+	"github.com/queengate/queengate/migrations"
+	"github.com/queengate/queengate/wire"
+)
+
+// Only the claim fails here, so the broker itself sees no outage.
+func TestPollWhoseLastClaimFailedIsDegraded(t *testing.T) {
+	t.Parallel()
+	w := serve(t, pgtest.New(t, migrations.Broker), nil)
+	w.one("q", "1")
+	w.ack("completed", "", w.pop("q?wait=true&timeout=20000").Messages...)
+	w.one("q", "2")
+	w.sql(`CREATE FUNCTION refuse() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RAISE io_error; END $$;
+		CREATE TRIGGER refuse BEFORE UPDATE ON queen.log_consumers FOR EACH ROW EXECUTE FUNCTION refuse()`)
+	h := w.do("GET", "/api/v1/pop/queue/q?wait=true&timeout=1400", "").want(t, 204).header
+	if h.Get(wire.HeaderDegraded) != "upstream" || h.Get(wire.HeaderDegradedReason) != string(dbfault.Unavailable) {
+		t.Errorf("the poll looks like that of an empty queue: %v", h)
+	}
+	w.sql("DROP FUNCTION refuse CASCADE")
+	w.do("GET", "/api/v1/pop/queue/q?wait=true&timeout=20000", "").want(t, 200)
+	if h := w.do("GET", "/api/v1/pop/queue/q?wait=true&timeout=100", "").want(t, 204).header; h.Get(wire.HeaderDegraded) != "" {
+		t.Errorf("an empty poll is degraded: %v", h)
+	}
+}
+
+func TestRefusedConnectionsAreNoOutage(t *testing.T) {
+	t.Parallel()
+	w, server, _ := beside(t, 16, func(s *store.Store) Deps { return Deps{Store: s} })
+	server.Exec("ALTER SYSTEM SET max_connections = 3")
+	server.Exec("ALTER SYSTEM SET superuser_reserved_connections = 0")
+	server.Stop()
+	server.Start()
+	w.pool.Reset()
+	testkit.Eventually(t, testkit.Patience, "recovery", func() bool { return w.one("first", "1").Status != "buffered" && !w.b.databaseLost() })
+
+	var clients sync.WaitGroup
+	for c := range 24 {
+		clients.Go(func() {
+			queue := fmt.Sprint("q", c)
+			for i := range 4 {
+				if r := w.one(queue, fmt.Sprint(i)); r.Status != "queued" {
+					t.Errorf("push: %+v", r)
+				}
+				if r := w.ack("completed", "", w.pop(queue+"?wait=true&timeout=20000").Messages...); !r[0].Success {
+					t.Errorf("ack: %+v", r)
+				}
+				if problem, _ := w.b.DatabaseProblem(); problem != "" {
+					t.Error(problem)
+				}
+			}
+		})
+	}
+	clients.Wait()
+	if s := w.pool.Stat(); s.IdleConns()+s.AcquiredConns() > 3 {
+		t.Error("the connection limit did not apply")
+	}
+}
+
+// Slow commits can occupy the whole pool.
+func TestBusyPoolIsNoOutage(t *testing.T) {
+	t.Parallel()
+	w, _, _ := beside(t, 2, unprobed)
+	for range 2 {
+		conn, err := w.pool.Acquire(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer conn.Release()
+	}
+	w.do("GET", "/readyz", "").want(t, 200)
+	if problem, inService := w.b.DatabaseProblem(); problem != "" || !inService {
+		t.Errorf("problem %q, in service %v", problem, inService)
+	}
+}
