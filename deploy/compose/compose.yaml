@@ -28,8 +28,7 @@ x-queengate: &queengate
 x-broker: &broker
   <<: *queengate
   command: [broker]
-  # Readiness, for `up --wait` and `ps`. Docker neither restarts nor disconnects an unhealthy container, so a broker
-  # without its database still spools pushes.
+  # Readiness, for `up --wait` and `ps`. A broker that loses its database stays healthy, because it spools pushes.
   healthcheck: &ready
     test: [CMD, queengate, probe]
     interval: 5s

@@ -197,13 +197,29 @@ groups:
           description: 'Other brokers serve its tenants. Restart it, so that its spool is replayed.'
           runbook: docs/operations/runbook.md#queengatebrokerdown
       - alert: QueengateDatabaseAway
-        expr: 'queengate_broker_database_away == 1'
+        expr: 'queengate_broker_database_away == 1 unless on (instance) queengate_broker_database_fault{cause=~"disk_full|read_only"} == 1'
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: 'Broker {{ $labels.instance }} cannot query its database.'
+          summary: 'Broker {{ $labels.instance }} cannot use its database.'
           description: 'Pushes are buffered where there is a spool, everything else answers 503. Look at PostgreSQL, then at its failover.'
           runbook: docs/operations/runbook.md#queengatedatabaseaway
+      - alert: QueengateDatabaseDiskFull
+        expr: 'queengate_broker_database_fault{cause="disk_full"} == 1'
+        for: 15s
+        labels: {severity: critical}
+        annotations:
+          summary: 'The disk of the database of broker {{ $labels.instance }} is full.'
+          description: 'Deliveries stop, pushes are spooled, and PostgreSQL may shut down. Add space first: deleting data needs space too.'
+          runbook: docs/operations/runbook.md#queengatedatabasediskfull
+      - alert: QueengateDatabaseReadOnly
+        expr: 'queengate_broker_database_fault{cause="read_only"} == 1'
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: 'The database of broker {{ $labels.instance }} is read-only.'
+          description: 'Deliveries stop and pushes are spooled. Managed services do this when the disk is nearly full.'
+          runbook: docs/operations/runbook.md#queengatedatabasereadonly
       - alert: QueengateWritesStand
         expr: 'sum by (instance) (queengate_broker_pending_calls{class="push"}) > 0 and sum by (instance) (rate(queengate_broker_fuse_flushes_total[1m])) == 0'
         for: 30s
@@ -273,7 +289,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: '{{ $labels.instance }} holds {{ $value }} messages that are not in the database.'
-          description: 'Normal during an outage and soon after. Do not delete the volume.'
+          description: 'They are not delivered yet. Unless pushes are paused, /healthz on the broker names the cause. Do not delete the volume.'
           runbook: docs/operations/runbook.md#queengatespooling
       - alert: QueengateSpoolOld
         expr: 'queengate_spool_oldest_seconds > 900'
@@ -287,7 +303,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: 'The spool of {{ $labels.instance }} refuses pushes.'
-          description: 'broker.spool_max_bytes is reached or the volume is full; clients are told that the push failed.'
+          description: 'broker.spool_max_bytes is reached, the volume is full or a cluster has used its share; clients are told that the push failed.'
           runbook: docs/operations/runbook.md#queengatespoolrefuses
       - alert: QueengateSpoolQuarantine
         expr: 'increase(queengate_spool_quarantined_total[15m]) > 0'

@@ -29,6 +29,26 @@ tests:
           - {labels: '{alertname="QueengateDeadLetters", cell="a"}', value: 1}
           - {labels: '{alertname="QueengateAcksFail", cell="a"}', value: 1}
 
+  - name: one alert for each database fault
+    interval: 1m
+    input_series:
+      - {series: 'queengate_broker_database_away{instance="full"}', values: 1x2}
+      - {series: 'queengate_broker_database_fault{instance="full", cause="disk_full"}', values: 1x2}
+      - {series: 'queengate_broker_database_away{instance="read-only"}', values: 1x2}
+      - {series: 'queengate_broker_database_fault{instance="read-only", cause="read_only"}', values: 1x2}
+      - {series: 'queengate_broker_database_away{instance="down"}', values: 1x2}
+      - {series: 'queengate_broker_database_fault{instance="down", cause="disk_full"}', values: 0x2}
+      - {series: 'queengate_broker_database_fault{instance="down", cause="unavailable"}', values: 1x2}
+      - {series: 'queengate_broker_database_away{instance="older"}', values: 1x2}
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 2m
+        exp_samples:
+          - {labels: '{alertname="QueengateDatabaseDiskFull", instance="full"}', value: 1}
+          - {labels: '{alertname="QueengateDatabaseReadOnly", instance="read-only"}', value: 1}
+          - {labels: '{alertname="QueengateDatabaseAway", instance="down"}', value: 1}
+          - {labels: '{alertname="QueengateDatabaseAway", instance="older"}', value: 1}
+
   - name: decryption and timers
     interval: 1m
     input_series:
