@@ -16,11 +16,13 @@ import (
 // announcePushed announces committed messages. Every code path that stores messages calls it. It wakes this broker's waiters,
 // notifies the other brokers, and marks the offsets as seen for the change feed. It does not block.
 func (b *Broker) announcePushed(all []fuse.Landed) {
+	pushes := make([]park.Push, len(all))
 	for i := range all {
 		l := &all[i]
 		b.feed.MarkSeen(l.Partition, l.LastOffset)
-		b.park.Mark(l.Tenant, l.Queue, l.Partition, l.LastOffset, int64(l.Count))
+		pushes[i] = park.Push{Tenant: l.Tenant, Queue: l.Queue, Partition: l.Partition, Last: l.LastOffset, Count: int64(l.Count)}
 	}
+	b.park.MarkAll(pushes)
 	b.hints.Pushed(all)
 	b.cleanup.usageChanged()
 }
@@ -60,6 +62,9 @@ func (b *Broker) wakeGroup(tenant uuid.UUID, queue, group string) {
 	b.park.ResetGroup(park.Key{Tenant: tenant, Queue: queue, Group: group})
 }
 
+// firstSuspectAttempt is the earliest delivery in which a message can be a crash suspect.
+const firstSuspectAttempt = 3
+
 // announceAck records a group's progress after an ack. If the ack ended the lease, it updates the ready set and notifies the
 // other brokers.
 func (b *Broker) announceAck(g *store.AckGroup, v *store.AckVerdict) {
@@ -73,7 +78,9 @@ func (b *Broker) announceAck(g *store.AckGroup, v *store.AckVerdict) {
 	if v.PartitionID == 0 || !v.LeaseReleased {
 		return
 	}
-	b.leases.Release(g.Lease, v.PartitionID)
+	if b.leases.Release(g.Lease, v.PartitionID) >= firstSuspectAttempt {
+		defer b.park.WakeHeld(key) // after the release below, since the partition's next message may have the turn
+	}
 	if v.Reclaimed || v.Unordered {
 		return
 	}
@@ -120,9 +127,9 @@ func (b *Broker) applyHint(_ string, kind mesh.Kind, payload []byte) {
 	var err error
 	switch kind {
 	case hint.KindPushed:
-		err = hint.Read(payload, (*hint.FieldReader).Pushed, func(m hint.Pushed) {
-			b.park.Mark(m.Tenant, m.Queue, m.Partition, m.Last, m.Count)
-		})
+		var pushes []park.Push
+		err = hint.Read(payload, (*hint.FieldReader).Pushed, func(m hint.Pushed) { pushes = append(pushes, park.Push(m)) })
+		b.park.MarkAll(pushes)
 	case hint.KindReleased:
 		err = hint.Read(payload, (*hint.FieldReader).Released, func(f hint.Released) {
 			b.park.Release(park.Key{Tenant: f.Tenant, Queue: f.Queue, Group: f.Group}, f.Partition, f.Committed, f.Last)

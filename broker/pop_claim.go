@@ -139,6 +139,7 @@ func (p *popCall) claimFromQueue() claimAttempt {
 	if err := cmp.Or(p.refuseConflation(queue), p.waiter.Lookup(p.lookUpPartition)); err != nil {
 		return claimAttempt{err: err}
 	}
+	p.declareLeases(queue)
 	ids := p.reservePartitions(queue)
 	if len(ids) == 0 {
 		return claimAttempt{}
@@ -196,6 +197,7 @@ func (p *popCall) claimFromScope() claimAttempt {
 		return claimAttempt{err: err}
 	}
 	p.applyGroupConflation()
+	p.declareLeases(nil)
 	ids := p.waiter.Take(p.req.maxCandidates)
 	if len(ids) == 0 {
 		return claimAttempt{}
@@ -389,7 +391,7 @@ func (p *popCall) report(queues []string, gates []store.Gate, verdicts []store.C
 	unregistered := false
 	for i := range verdicts {
 		v, o := &verdicts[i], &out[i]
-		o.Last, o.Through = v.LastOffset, v.Through
+		o.Last, o.Through, o.Held = v.LastOffset, v.Through, v.SuspectLevel
 		switch v.Status {
 		case store.ClaimTook:
 			o.Kind = park.Acked

@@ -36,6 +36,13 @@ type leaseSet struct {
 	missed   bool // a claim delivered nothing, or an unordered partition has more
 }
 
+// declareLeases tells the ready set how much a long poll can take, so that other pops leave it its part of a burst. queue may be nil.
+func (p *popCall) declareLeases(queue *store.Queue) {
+	if p.req.Wait && p.req.maxLeases > 1 && (queue == nil || !p.req.waitsForFullBatch(queue)) {
+		p.waiter.WantLeases(p.req.maxLeases, p.req.maxMessages)
+	}
+}
+
 // claimLeases claims for a pop that may get several leases. The ready set's counts can be wrong, for example after leases
 // have expired. If the first round of claims shows that, a second one tops up the response.
 func (p *popCall) claimLeases(queue *store.Queue) claimAttempt {
@@ -75,11 +82,12 @@ func (s *leaseSet) responseBytes(n int) int64 {
 }
 
 // topUpCandidates reserves the candidates of the second round. It repeats those of an unordered queue to fill the response,
-// because the database only estimates how many jobs are left, and a surplus claim on the same cursor reads nothing.
+// because the database only estimates how many jobs are left, and a surplus claim on the same cursor reads nothing. If
+// the work was divided, a surplus claim would take another poll's job.
 func (s *leaseSet) topUpCandidates() []park.Candidate {
 	n := s.room()
 	all := s.pop.waiter.TakeLeases(n)
-	if len(all) > 0 && s.queue != nil && s.queue.Options.Unordered {
+	if len(all) > 0 && s.queue != nil && s.queue.Options.Unordered && !s.pop.waiter.Divided() {
 		for i := 0; len(all) < n; i++ {
 			all = append(all, all[i])
 		}

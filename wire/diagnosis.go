@@ -14,6 +14,9 @@ type Delivery struct {
 	RetryAt        *time.Time `json:"retryAt"`        // nil unless the partition waits for a retry
 	LeaseExpiresAt *time.Time `json:"leaseExpiresAt"` // nil unless it is leased
 	Next           bool       `json:"next"`           // the group has completed all earlier messages, so it can be dead-lettered
+
+	// Suspect is as in [JobState].
+	Suspect bool `json:"suspect,omitempty"`
 }
 
 // BlockedPartition is a partition on which a group cannot advance, because the message at Offset has failed, waits for a

@@ -28,6 +28,10 @@ type JobState struct {
 	DeadLetterID *uuid.UUID `json:"deadLetterId"`
 	FailedAt     *time.Time `json:"failedAt"` // when it became a dead letter
 	Replay       *JobReplay `json:"replay,omitempty"`
+
+	// Suspect says that the job's leases have expired repeatedly, so it waits for its turn among such jobs. It is false while
+	// the job runs.
+	Suspect bool `json:"suspect,omitempty"`
 }
 
 // JobReplay is the latest replay of a message's dead letter.

@@ -25,7 +25,8 @@
 // ignored.
 //
 // A partition that becomes ready goes to the oldest waiter, and each waiter gets one. So n ready partitions wake n waiters
-// in arrival order. If a waiter leaves with a partition reserved, the next waiter gets it.
+// in arrival order. If a waiter leaves with a partition reserved, the next waiter gets it. Waiters that want several leases
+// divide the rest; see leases.go.
 //
 // Partitions of unordered queues are shared instead of reserved; see shared.go.
 //

@@ -1,6 +1,9 @@
 package park
 
 import (
+	"bytes"
+	"cmp"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -101,12 +104,38 @@ func (reg *Registry) find(k queueKey) *queueState {
 // Mark notifies every ready set of the queue that the partition has messages up to offset last. count is the number of
 // new messages, or 0 if unknown.
 func (reg *Registry) Mark(tenant uuid.UUID, queue string, partition, last, count int64) {
-	reg.withQueueAndScopes(queueKey{tenant, queue}, func(b *queueState) {
-		for _, r := range b.rings.All() {
-			r.notifyLocked(queue, partition, last, count)
+	reg.MarkAll([]Push{{tenant, queue, partition, last, count}})
+}
+
+// Push has the arguments of Mark.
+type Push struct {
+	Tenant                 uuid.UUID
+	Queue                  string
+	Partition, Last, Count int64
+}
+
+// MarkAll is Mark for the pushes of one commit, which it reorders. A queue's partitions become ready together, so that they
+// are divided among all waiting polls.
+func (reg *Registry) MarkAll(pushes []Push) {
+	byQueue := func(a, b Push) int {
+		return cmp.Or(bytes.Compare(a.Tenant[:], b.Tenant[:]), cmp.Compare(a.Queue, b.Queue))
+	}
+	slices.SortStableFunc(pushes, byQueue)
+	for len(pushes) > 0 {
+		n := 1
+		for n < len(pushes) && byQueue(pushes[0], pushes[n]) == 0 {
+			n++
 		}
-		b.wakeWatchesLocked(partition)
-	})
+		reg.withQueueAndScopes(queueKey{pushes[0].Tenant, pushes[0].Queue}, func(b *queueState) {
+			for _, p := range pushes[:n] {
+				for _, r := range b.rings.All() {
+					r.notifyLocked(p.Queue, p.Partition, p.Last, p.Count)
+				}
+				b.wakeWatchesLocked(p.Partition)
+			}
+		})
+		pushes = pushes[n:]
+	}
 }
 
 // Release reports that an ack or a nack has ended the group's lease on a partition. committed is the group's cursor, and

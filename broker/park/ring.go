@@ -28,7 +28,9 @@ type entry struct {
 	notified  bool  // new messages were announced while it was reserved
 	dead      bool  // dropped from the ready set; reports about it are ignored
 	foreign   bool  // leased by another broker
+	recount   bool  // a report's count was lowered, so one more claim must follow the last share
 	shares    int32 // given to waiters that have not reported yet
+	promised  int64 // the messages in those shares
 	last      int64 // highest known offset, or -1
 	full      int64 // if delayed or leased: becomes ready early at this many messages; 0: never
 	base      int64 // offset of the group's cursor or of the end of its lease, or unknown
@@ -86,6 +88,9 @@ type Ring struct {
 	pinned       map[int64]*list[*Ticket] // wait for one partition
 	pinnedByName map[string][]*Ticket     // wait for a partition that does not exist yet
 	holders      list[*Ticket]            // in Hold or Rest
+	woken        list[*Ticket]            // about to call TakeLeases
+	held         map[*entry]int           // see Outcome.Held
+	turnEnded    time.Time                // of the last WakeHeld
 	tickets      int
 	used         time.Time // time of the last Join, Take or Leave
 	stale        bool      // invalidated since the last Prepare began
@@ -253,6 +258,7 @@ func (e *entry) due(now time.Time) {
 func (r *Ring) dropLocked(e *entry) {
 	e.enterLocked(idle)
 	e.dead = true
+	delete(r.held, e)
 	r.entries.Delete(e.partition)
 }
 

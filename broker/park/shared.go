@@ -2,6 +2,7 @@ package park
 
 import (
 	"cmp"
+	"math"
 	"slices"
 	"time"
 )
@@ -20,11 +21,16 @@ func (r *Ring) SetShared(maxBatch int) { r.maxBatch.Store(int64(maxBatch)) }
 // shareSize returns the messages of one share, or 0 if the partition is not shared.
 func (e *entry) shareSize() int64 { return max(e.maxBatch, e.ring.maxBatch.Load()) }
 
+// shareOf is shareSize for a waiter whose batch may be smaller.
+func (t *Ticket) shareOf(e *entry) int64 { return min(e.shareSize(), cmp.Or(t.batch, math.MaxInt64)) }
+
 // shareLocked gives the waiter a share, and reports whether messages are left. If not, the entry becomes idle.
 func (t *Ticket) shareLocked(e *entry) (more bool) {
 	t.reserved = append(t.reserved, e)
 	e.shares++
-	if size := e.shareSize(); e.known() > size {
+	size := t.shareOf(e)
+	e.promised += size
+	if e.known() > size {
 		e.base += size
 		return true
 	}
@@ -60,19 +66,21 @@ func (t *Ticket) takeLocked(e *entry) bool {
 
 // endSharesLocked ends the waiter's shares, before it reports on its partitions or gives them back.
 func (t *Ticket) endSharesLocked() {
+	t.leaveWokenLocked()
 	for _, e := range t.reserved {
 		if e.owner != t && e.shares > 0 {
 			e.shares--
+			e.promised = min(max(e.promised-t.shareOf(e), 0), int64(e.shares)*e.shareSize()) // maxBatch may have changed
 		}
 	}
 }
 
 // giveBackLocked makes a partition that no claim has tried the first to be taken again.
-func (r *Ring) giveBackLocked(e *entry) {
+func (t *Ticket) giveBackLocked(e *entry) {
 	if e.base != unknown {
-		e.base -= e.shareSize()
+		e.base -= t.shareOf(e)
 	}
-	r.offerLocked(e, true)
+	t.ring.offerLocked(e, true)
 }
 
 // freeSharedLocked records that a shared partition has at least one message to claim.
@@ -85,9 +93,16 @@ func (r *Ring) freeSharedLocked(e *entry, last int64) {
 
 // reportSharedLocked applies an Outcome of the kind Shared. An entry with running jobs counts as leased, so that it is probed
 // while somebody waits: another broker may end those leases.
-func (r *Ring) reportSharedLocked(e *entry, o Outcome, soonest time.Time) {
+func (t *Ticket) reportSharedLocked(e *entry, o Outcome, soonest time.Time) {
+	r := t.ring
 	e.maxBatch, e.segment = int64(o.MaxBatch), cmp.Or(o.Segment, e.segment)
-	left := max(o.Left-int64(e.shares)*e.maxBatch, 0)
+	left := max(o.Left-e.promised, 0)
+	if expected := e.known() + max(o.Last-e.last, 0); t.divided && e.shares > 0 && left > expected {
+		// A later claim may have reported first. Counting its jobs again would offer those of the polls that have yet to claim.
+		left, e.recount = expected, true
+	} else if e.recount && e.shares == 0 {
+		left, e.recount = max(left, 1), false
+	}
 	if e.state == reserved && e.notified { // by a waiter that took it before it was known to be shared
 		left++
 	}

@@ -36,6 +36,9 @@ type Ticket struct {
 	parked           func(Wake) // the callback of Park
 	poll             any        // see Attach
 	holding          bool
+	divided          bool  // see Divided
+	leases           int   // see WantLeases
+	batch            int64 // likewise
 	need             int64 // in Hold: wake when this many messages are available
 	width            int   // in Hold: the most partitions to count
 	alarm            alarm
@@ -169,6 +172,7 @@ type Outcome struct {
 	Through int64     // Leased, Acked: the last offset delivered; Empty with Until: the group's cursor
 	Full    int64     // Empty with Until: become ready early if new messages bring the backlog to this size; 0: never
 	Segment int64     // Leased: base offset of the last segment delivered, where the next claim may continue
+	Held    int       // Empty, Shared: the level of a crash suspect that waits for its turn, or 0
 
 	// Shared also uses Last and Segment, and Until for the next end of a lease or a wait.
 	Left     int64 // messages that can be claimed now
@@ -206,40 +210,48 @@ func (t *Ticket) Report(outcomes []Outcome) {
 	for i := len(entries) - 1; i >= 0; i-- { // backwards, so that skipped partitions keep their order at the front
 		e := entries[i]
 		if !e.dead && (i >= len(outcomes) || outcomes[i].Kind == Skipped) {
-			r.giveBackLocked(e)
+			t.giveBackLocked(e)
 		}
 	}
 	for i, e := range entries {
-		if e.dead || i >= len(outcomes) {
+		if e.dead || i >= len(outcomes) || outcomes[i].Kind == Skipped {
 			continue
 		}
-		switch o := outcomes[i]; o.Kind {
-		case Leased:
-			e.base, e.last, e.foreign, e.segment = o.Through, max(e.last, o.Last), false, o.Segment
-			r.enterUntilLocked(e, leased, later(o.Until, soonest))
-		case Acked:
-			e.base = o.Through
-			e.setLastLocked(o.Last)
-			r.idleOrOfferLocked(e, o.Through)
-		case Empty:
-			if !o.Until.IsZero() {
-				e.last = max(e.last, o.Last)
-				r.delayForWindowLocked(e, o, later(o.Until, soonest))
-				continue
-			}
-			e.base = o.Last
-			e.setLastLocked(o.Last)
-			r.idleOrOfferLocked(e, o.Last)
-		case Foreign:
-			e.base, e.foreign = unknown, true
-			r.enterUntilLocked(e, leased, later(o.Until, soonest))
-		case Vanished:
-			r.dropLocked(e)
-		case Shared:
-			r.reportSharedLocked(e, o, soonest)
-		}
+		began := e.touched
+		t.applyLocked(e, outcomes[i], soonest)
+		r.reportHeldLocked(e, outcomes[i].Held, began)
 	}
 	clear(entries)
+}
+
+// applyLocked gives e the state that follows from a claim's outcome. It sets no alarm before soonest.
+func (t *Ticket) applyLocked(e *entry, o Outcome, soonest time.Time) {
+	r := t.ring
+	switch o.Kind {
+	case Leased:
+		e.base, e.last, e.foreign, e.segment = o.Through, max(e.last, o.Last), false, o.Segment
+		r.enterUntilLocked(e, leased, later(o.Until, soonest))
+	case Acked:
+		e.base = o.Through
+		e.setLastLocked(o.Last)
+		r.idleOrOfferLocked(e, o.Through)
+	case Empty:
+		if !o.Until.IsZero() {
+			e.last = max(e.last, o.Last)
+			r.delayForWindowLocked(e, o, later(o.Until, soonest))
+			return
+		}
+		e.base = o.Last
+		e.setLastLocked(o.Last)
+		r.idleOrOfferLocked(e, o.Last)
+	case Foreign:
+		e.base, e.foreign = unknown, true
+		r.enterUntilLocked(e, leased, later(o.Until, soonest))
+	case Vanished:
+		r.dropLocked(e)
+	case Shared:
+		t.reportSharedLocked(e, o, soonest)
+	}
 }
 
 // setLastLocked sets the last offset from a claim's result. Only a notification that arrived during the claim can be newer.
@@ -284,7 +296,7 @@ func (t *Ticket) Leave() {
 	t.endSharesLocked()
 	for i := len(t.reserved) - 1; i >= 0; i-- {
 		if e := t.reserved[i]; !e.dead {
-			r.giveBackLocked(e)
+			t.giveBackLocked(e)
 		}
 	}
 	t.reserved = nil
@@ -344,6 +356,8 @@ func (t *Ticket) waitLocked(until time.Time) (w Wake, waits bool) {
 	if t.seq == 0 {
 		t.seq = reg.seq.Add(1)
 	}
+	t.leaveWokenLocked()
+	t.divided = false
 	t.enqueueLocked()
 	reg.timers.set(&t.alarm, until)
 	return Ready, true
@@ -377,6 +391,7 @@ func (t *Ticket) Hold(need, width int, until time.Time, gone <-chan struct{}) Wa
 	}
 	reg.waiting.Add(1)
 	t.waiting, t.holding = true, true
+	t.leaveWokenLocked()
 	r.holders.pushBack(&t.link)
 	t.makeWakeChannelLocked()
 	reg.timers.set(&t.alarm, until)
@@ -400,6 +415,7 @@ func (t *Ticket) Rest(d time.Duration, until time.Time, gone <-chan struct{}) Wa
 	reg.waiting.Add(1)
 	t.need, t.width = math.MaxInt64, 0
 	t.waiting, t.holding = true, true
+	t.leaveWokenLocked()
 	r.holders.pushBack(&t.link)
 	t.makeWakeChannelLocked()
 	reg.timers.set(&t.alarm, until)
@@ -541,6 +557,9 @@ func (t *Ticket) wakeLocked(w Wake) {
 	t.stopWaitingLocked()
 	if w == Ready {
 		t.ring.queue.registry.wakes.Add(1)
+		if t.leases > 1 {
+			t.joinWokenLocked()
+		}
 	}
 	if wake := t.parked; wake != nil {
 		t.parked = nil

@@ -219,3 +219,11 @@ func asTime(b []byte) time.Time { return time.UnixMicro(asInt8(b) + epoch).UTC()
 
 // epoch is where PostgreSQL counts its microseconds from, in Unix microseconds.
 var epoch = time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC).UnixMicro()
+
+// asInt4OrZero reads an integer that may be NULL.
+func asInt4OrZero(b []byte) int32 {
+	if b == nil {
+		return 0
+	}
+	return asInt4(b)
+}

@@ -27,7 +27,8 @@ const (
     CASE WHEN k.retry_at > now() THEN k.retry_at WHEN s.lease IS NULL AND s.due > now() THEN s.due END AS retry_at,
     CASE WHEN k.lease_expires_at > now() AND m.at <= k.batch_end THEN k.lease_expires_at
          WHEN s.lease IS NOT NULL AND s.due > now() THEN s.due END AS leased_until,
-    m.at = greatest(coalesce(k.handed_to, k.committed) + 1, p.log_start) OR s.due IS NOT NULL AS is_next`
+    m.at = greatest(coalesce(k.handed_to, k.committed) + 1, p.log_start) OR s.due IS NOT NULL AS is_next,
+    queen.waits_as_suspect(k, m.at, s.expiries, s.lease, s.due) AS suspect`
 	// spanAt joins the span s that holds the offset m.at, if there is one. Index: log_spans_pkey.
 	spanAt = `
 LEFT JOIN LATERAL (
@@ -53,7 +54,7 @@ WHERE p.id = $1 AND m.at >= ` + nextOffset + ` AND (m.at > coalesce(k.handed_to,
 )
 
 func scanDelivery(rows pgx.Rows, d *wire.Delivery, before ...any) error {
-	err := rows.Scan(append(before, &d.Deliveries, &d.Failures, &d.LastError, &d.RetryAt, &d.LeaseExpiresAt, &d.Next)...)
+	err := rows.Scan(append(before, &d.Deliveries, &d.Failures, &d.LastError, &d.RetryAt, &d.LeaseExpiresAt, &d.Next, &d.Suspect)...)
 	d.RetryAt, d.LeaseExpiresAt = inMillis(d.RetryAt), inMillis(d.LeaseExpiresAt)
 	return err
 }

@@ -28,6 +28,7 @@ type crashJob struct {
 	poison, done, dead bool
 	lease              string
 	runs, age          int // age is in ticks of the current run
+	exempt             int // runs of a poison job that the acks of other suspects allowed
 }
 
 // forBothKinds runs a test with a function that creates ordered queues, and with one that creates unordered ones.
@@ -90,7 +91,9 @@ func (q *crashQueue) start(n int) (started []*crashJob) {
 				q.report(j, wire.AckDLQ)
 				continue
 			}
-			j.runs++
+			if j.runs++; j.poison {
+				q.scan("SELECT $4 + queen.is_exempt_lease($1, $2, $3)::integer", []any{j.lane.id, wire.QueueModeGroup, j.lease, j.exempt}, &j.exempt)
+			}
 			started = append(started, j)
 		}
 	}
@@ -167,7 +170,7 @@ func TestOnlyTheJobThatCrashesItsWorkerDies(t *testing.T) {
 				}
 			}
 			for i, j := range q.all {
-				if j.dead != (j.poison && c.limit > 0) || j.dead && (j.runs < c.limit || j.runs > max(c.limit, 7)) {
+				if j.dead != (j.poison && c.limit > 0) || j.dead && (j.runs < c.limit || j.runs-j.exempt > max(c.limit, 7) || j.exempt > 2) {
 					t.Errorf("%+v: job %d is %+v", c, i, *j)
 				}
 			}
@@ -187,7 +190,7 @@ func TestSuspectsOverlapLessWithEachExpiry(t *testing.T) {
 			q.report(j, wire.AckCompleted)
 		}
 		q.report(q.wantStarted(8)[0], wire.AckCompleted)
-		q.wantStarted(1)
+		q.wantStarted(3) // its own place and two more
 	})
 }
 

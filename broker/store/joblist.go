@@ -76,7 +76,7 @@ CROSS JOIN LATERAL (
 
 // Each branch of the union finds the groups in some states, and rank puts the worst first. No lock.
 // Indexes: log_dlq_offset, replays_offset, log_consumers_pkey, log_spans_pkey.
-var messageStates = statement(`SELECT m.n, w.state, w.consumer_group, w.attempts, w.failures, w.error, w.retry_at, w.id, w.failed_at,
+var messageStates = statement(`SELECT m.n, w.state, w.consumer_group, w.attempts, w.failures, w.error, w.retry_at, w.id, w.failed_at, w.suspect,
     r.replayed_at, r.copy_partition, coalesce(r.copy_offset, 0), coalesce(r.dead_letter_id::text, '')
 FROM (` + offsetsWithBacklogStart + `) m
 LEFT JOIN LATERAL (
@@ -84,23 +84,23 @@ LEFT JOIN LATERAL (
      WHERE r.tenant_id = $1 ORDER BY r.seq DESC LIMIT 1) r ON true
 CROSS JOIN LATERAL (
     SELECT 1 AS rank, 'dead' AS state, d.consumer_group, d.retry_count::bigint + 1 AS attempts, d.retry_count::bigint + 1 AS failures,
-           queen.cut_text(d.error, 1024) AS error, NULL::timestamptz AS retry_at, d.id, d.failed_at
+           queen.cut_text(d.error, 1024) AS error, NULL::timestamptz AS retry_at, d.id, d.failed_at, false AS suspect
       FROM (SELECT * FROM queen.log_dlq d WHERE d.partition_id = m.id AND d.offset_ = m.at OFFSET 0) d WHERE d.tenant_id = $1
     UNION ALL
     SELECT 2, CASE WHEN s.deliveries = 0 THEN 'waiting' WHEN d.leased_until IS NULL THEN 'retrying' ELSE 'running' END, k.consumer_group, d.deliveries, d.failures,
-           d.last_error, d.retry_at, NULL, NULL
+           d.last_error, d.retry_at, NULL, NULL, d.suspect
       FROM queen.log_consumers k CROSS JOIN LATERAL queen.partition_row(k.partition_id) p` + spanAt + `
      CROSS JOIN LATERAL (SELECT ` + deliveryColumns + `) d
      WHERE k.partition_id = m.id AND m.at > k.committed AND m.at <= queen.last_delivered(k) AND m.at >= p.log_start
        AND (k.handed_to IS NULL OR s.due IS NOT NULL)
     UNION ALL
-    SELECT 3, 'replayed', r.consumer_group, r.retry_count::bigint + 1, r.retry_count::bigint + 1, r.error, NULL, NULL, r.failed_at
+    SELECT 3, 'replayed', r.consumer_group, r.retry_count::bigint + 1, r.retry_count::bigint + 1, r.error, NULL, NULL, r.failed_at, false
      WHERE r.seq IS NOT NULL
     UNION ALL
-    SELECT 4, 'cancelled', k.consumer_group, 0, 0, NULL, NULL, NULL, NULL FROM queen.log_consumers k
+    SELECT 4, 'cancelled', k.consumer_group, 0, 0, NULL, NULL, NULL, NULL, false FROM queen.log_consumers k
      WHERE k.partition_id = m.id AND k.cancels > 0 AND queen.is_cancelled(k, m.at)
     UNION ALL
-    SELECT 5, 'waiting', NULL, 0, 0, NULL, NULL, NULL, NULL WHERE m.at >= m.waiting_from
+    SELECT 5, 'waiting', NULL, 0, 0, NULL, NULL, NULL, NULL, false WHERE m.at >= m.waiting_from
     ORDER BY rank, failed_at DESC, failures DESC, state, attempts DESC, consumer_group LIMIT 1) w`)
 
 // MessageStates returns the state of the message at each range's Low, in the group that has fared worst. It is zero for a
@@ -116,7 +116,7 @@ func (s *Store) MessageStates(ctx context.Context, tenant uuid.UUID, known Life,
 		var partition *uuid.UUID
 		var deadLetter string
 		if err := rows.Scan(&n, &j.State, &j.Group, &j.Attempts, &j.Failures, &j.LastError, &j.RetryAt, &j.DeadLetterID, &j.FailedAt,
-			&replayed, &partition, &c.Offset, &deadLetter); err != nil {
+			&j.Suspect, &replayed, &partition, &c.Offset, &deadLetter); err != nil {
 			return err
 		}
 		j.RetryAt, j.FailedAt = inMillis(j.RetryAt), inMillis(j.FailedAt)

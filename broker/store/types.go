@@ -236,6 +236,8 @@ type Claimed struct {
 	History []int64
 	// Left is set for a candidate of an unordered queue whose cursor was read, whatever its Status.
 	Left *Remainder
+	// SuspectLevel is above 0 if a message whose leases keep expiring waits for its turn. Lower levels usually go first.
+	SuspectLevel int
 }
 
 // Remainder is what a group can still claim in a partition of an unordered queue.

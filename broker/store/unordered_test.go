@@ -106,6 +106,10 @@ type jobsModel struct {
 	all       []modelJob
 	leases    map[string][]int64 // the unfinished offsets of each live lease
 	maxLeases int
+
+	levels  map[string]int // of each live lease of a suspect
+	acks    [6]int         // acknowledged suspects by level, since one last expired
+	crashed bool           // a suspect has expired, and no claim has noticed
 }
 
 const modelRetryLimit = 1
@@ -114,7 +118,7 @@ func TestUnorderedQueueFollowsItsModel(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	rapid.Check(t, func(t *rapid.T) {
-		m := &jobsModel{leases: map[string][]int64{}, maxLeases: rapid.SampledFrom([]int{0, 3}).Draw(t, "maxLeases")}
+		m := &jobsModel{leases: map[string][]int64{}, levels: map[string]int{}, maxLeases: rapid.SampledFrom([]int{0, 3}).Draw(t, "maxLeases")}
 		m.jobs = w.newJobs(fmt.Sprintf("max_batch = 4, max_leases = %d, retry_limit = %d", m.maxLeases, modelRetryLimit))
 		t.Repeat(map[string]func(*rapid.T){
 			"push": func(t *rapid.T) {
@@ -161,6 +165,7 @@ func (m *jobsModel) pick(t *rapid.T) string {
 
 func (m *jobsModel) expire(lease string) {
 	m.makeDue("lease = $2", lease)
+	m.crashed = m.crashed || m.levels[lease] > 0
 	for _, at := range m.leases[lease] {
 		m.all[at].expiries++
 	}
@@ -172,25 +177,39 @@ func (m *jobsModel) release(lease string) {
 		m.all[at].lease = ""
 	}
 	delete(m.leases, lease)
+	delete(m.levels, lease)
 }
 
 // mayRun reports whether a job can be delivered now. A suspect waits for due suspects with fewer expiries, and runs only beside
-// a limited number with as many as its own.
+// a limited number of its own level.
 func (m *jobsModel) mayRun(j modelJob) bool {
 	if !j.due() || !j.suspect() {
 		return j.due()
 	}
-	room := max(1, map[int]int{2: 64, 3: 8}[j.expiries])
-	for _, other := range m.all {
-		switch {
-		case !other.suspect():
-		case other.due() && other.expiries < min(j.expiries, 5), other.lease != "" && other.expiries != j.expiries:
+	level := min(j.expiries, 5)
+	for _, running := range m.levels {
+		if running != level {
 			return false
-		case other.lease != "":
-			room--
 		}
 	}
-	return room > 0
+	ahead := slices.ContainsFunc(m.all, func(other modelJob) bool { return other.suspect() && other.due() && other.expiries < level })
+	return !ahead && len(m.levels) < max(1, map[int]int{2: 64, 3: 8}[level])+2*m.acks[level]
+}
+
+// admit records the lease of a suspect. If acks have lifted its limit of one, the lease's expiry is subtracted in advance.
+func (m *jobsModel) admit(j *modelJob, lease string) {
+	level := min(j.expiries, 5)
+	if m.levels[lease] = level; level >= 4 && m.acks[level] > 0 {
+		j.expiries--
+	}
+}
+
+// noticeCrash forgets the acks once a claim has counted a suspect's expiry. The model has no order of due jobs, so it cannot tell which claim does.
+func (m *jobsModel) noticeCrash() {
+	if m.crashed {
+		m.scan("SELECT EXISTS (SELECT FROM queen.crash_suspects WHERE partition_id = $1 AND kind = 'expired')", []any{m.lane.id}, &m.crashed)
+		m.acks = [6]int{}
+	}
 }
 
 func (m *jobsModel) belowMaxLeases() bool { return m.maxLeases == 0 || len(m.leases) < m.maxLeases }
@@ -208,6 +227,7 @@ func (m *jobsModel) claimSome(t *rapid.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	m.noticeCrash()
 	for i, c := range claims {
 		v, lease := results[i][0], c.Worker.String()
 		if took := v.Status == ClaimTook; took != m.claimable() || took && v.Through-v.After > int64(min(c.Budget, 4)) {
@@ -217,6 +237,9 @@ func (m *jobsModel) claimSome(t *rapid.T) {
 			j := &m.all[at]
 			if j.deliveries++; !m.mayRun(*j) || j.suspect() && v.Through-v.After > 1 || j.deliveries != v.Attempt {
 				t.Fatalf("message %d is delivered in attempt %d; the model has %+v", at, v.Attempt, *j)
+			}
+			if j.suspect() {
+				m.admit(j, lease)
 			}
 			j.lease, m.leases[lease] = lease, append(m.leases[lease], at)
 			if !slices.ContainsFunc(v.Segments, func(s StoredSegment) bool {
@@ -286,6 +309,7 @@ func (m *jobsModel) ackOne(t *rapid.T) {
 	}
 	ends := signal >= 0 || done == len(held)
 	if m.leases[lease] = held[done:]; ends {
+		m.acks[m.levels[lease]]++
 		m.release(lease)
 	}
 	if !v.Unordered || v.LeaseReleased != ends || v.Advanced != finished || slices.ContainsFunc(v.Items, func(it AckItemVerdict) bool { return !it.Success }) {

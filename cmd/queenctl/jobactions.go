@@ -34,7 +34,7 @@ func (a *app) jobActionCommand(name, summary string, act func(ctx context.Contex
 }
 
 func (a *app) retryJobCommand() *cobra.Command {
-	return a.jobActionCommand("retry", "End a job's retry delay", func(ctx context.Context, c *client.Client, queue string, job wire.JobRef) error {
+	return a.jobActionCommand("retry", "End a job's retry delay, or its wait as a crash suspect", func(ctx context.Context, c *client.Client, queue string, job wire.JobRef) error {
 		retried, err := c.RetryJob(ctx, queue, job)
 		if err != nil {
 			return err
@@ -63,7 +63,7 @@ func (a *app) cancelJobCommand() *cobra.Command {
 
 func (a *app) retryAllJobsCommand() *cobra.Command {
 	var jobs wire.RetryAllRequest
-	cmd := command(a.data, "retry-all QUEUE", "End all retry delays of a group", func(ctx context.Context, c *client.Client, args []string) error {
+	cmd := command(a.data, "retry-all QUEUE", "End all retry delays of a group, and clear its crash suspects", func(ctx context.Context, c *client.Client, args []string) error {
 		retried, err := c.RetryAllJobs(ctx, args[0], jobs)
 		if err != nil && retried == 0 {
 			return err

@@ -1,6 +1,11 @@
 package main
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/queengate/queengate/client"
+	"github.com/queengate/queengate/wire"
+)
 
 func TestJobActionCommands(t *testing.T) {
 	t.Parallel()
@@ -16,4 +21,14 @@ func TestJobActionCommands(t *testing.T) {
 	c.fails("no consumer group has polled", "messages", "cancel", "mail", "p", "0")
 	c.prints("Cancelled the waiting job", "messages", "cancel", "mail", "p", "0", "-g", "__QUEUE_MODE__")
 	c.prints("already cancelled", "messages", "cancel", "mail", "p", "0")
+}
+
+func TestJobRowsSayWhyAJobWaits(t *testing.T) {
+	t.Parallel()
+	for suspect, want := range map[bool]any{false: "due", true: "suspect"} {
+		rows := jobRows(&client.JobPage{Jobs: []client.ListedJob{{JobState: wire.JobState{State: wire.JobStateRetrying, Suspect: suspect}}}})
+		if got := rows[1][5]; got != want {
+			t.Errorf("%v is %v, want %v", rows[0][5], got, want)
+		}
+	}
 }

@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"context"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -25,6 +26,9 @@ func (a *app) listJobsCommand() *cobra.Command {
 				a.notef("Several groups read this queue. Choose one with --group: %s", strings.Join(page.Groups, ", "))
 			}
 			a.notef("Listing %s jobs. Choose another state with --state.", cmp.Or(filter.State, wire.JobStateWaiting))
+			if slices.ContainsFunc(page.Jobs, func(j client.ListedJob) bool { return j.Suspect }) {
+				a.notef("Suspects take turns, because their leases expired repeatedly. To run them now, use: queenctl messages retry-all %q --group %q", filter.Queue, page.Group)
+			}
 			if page.NextCursor != "" {
 				a.notef("For the next page, add --resume %s", page.NextCursor)
 			}
@@ -46,7 +50,9 @@ func jobRows(page *client.JobPage) (rows []row) {
 	rows = append(rows, row{"PARTITION", "OFFSET", "TRANSACTION", "STATE", "ATTEMPTS", "NEXT-TRY", "LAST-ERROR"})
 	for _, j := range page.Jobs {
 		var next any = j.RetryAt
-		if j.State == wire.JobStateRetrying && j.RetryAt == nil {
+		if j.Suspect && j.RetryAt == nil {
+			next = "suspect"
+		} else if j.State == wire.JobStateRetrying && j.RetryAt == nil {
 			next = "due"
 		}
 		rows = append(rows, row{j.Partition, j.Offset, j.TransactionID, j.State, j.Attempts, next, j.LastError})
@@ -64,6 +70,8 @@ func (a *app) noteJobState(id string, s *wire.JobState) {
 		a.notef("%q was replayed. Its copy was deleted or is in another queue.", id)
 	case s.State == wire.JobStateCancelled:
 		a.notef("%q was cancelled.", id)
+	case s.Suspect:
+		a.notef("%q is a crash suspect: its leases expired repeatedly, so it waits for its turn.", id)
 	case s.State == wire.JobStateRetrying && s.LastError != nil:
 		a.notef("%q is retrying after %s: %q", id, count(s.Attempts, "attempt"), *s.LastError)
 	}

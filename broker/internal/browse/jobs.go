@@ -156,7 +156,10 @@ func (api *API) unfinishedJobs(x *httpapi.Exchange, f *joblist.Filter, cursor st
 		j := &jobs[i]
 		lane := &store.BrowseLane{ID: j.PartitionID, UID: j.PartitionUID, Name: j.Partition, Life: life, Queue: store.Queue{Tenant: x.Caller.Tenant, Name: j.Queue}}
 		row, d := pageRow{lane: &partitionScan{BrowseLane: lane}, head: j.Segment, at: j.Offset}, &j.Delivery
-		row.job = wire.JobState{State: f.State, Group: &j.Group, Attempts: d.Deliveries, Failures: int64(d.Failures), LastError: d.LastError, RetryAt: d.RetryAt}
+		row.job = wire.JobState{
+			State: f.State, Group: &j.Group, Attempts: d.Deliveries, Failures: int64(d.Failures), LastError: d.LastError, RetryAt: d.RetryAt,
+			Suspect: d.Suspect,
+		}
 		if d.LeaseExpiresAt != nil {
 			row.state.leasedUntil = *d.LeaseExpiresAt
 		}

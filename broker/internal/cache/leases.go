@@ -42,6 +42,7 @@ type Delivered struct {
 	UID       uuid.UUID
 	After     int64
 	Unordered bool         // the partition's queue is
+	Attempt   int          // of the first message
 	hashes    []store.Hash // of the offsets after+1, after+2, …; empty after a gap
 	gap       bool
 }
@@ -114,16 +115,17 @@ func (c *Leases) Grant(worker uuid.UUID, key park.Key, d time.Duration, parts []
 // Clear forgets every lease.
 func (c *Leases) Clear() { c.eachShard((*leaseShard).clear) }
 
-// Release forgets a partition of a lease, and the lease with its last one.
-func (c *Leases) Release(id string, partition int64) {
+// Release forgets a partition of a lease, and the lease with its last one. It returns the partition's Attempt, or 0.
+func (c *Leases) Release(id string, partition int64) (attempt int) {
 	r := c.lock(id)
 	defer r.mu.Unlock()
 	l := r.get(id)
 	if l == nil {
-		return
+		return 0
 	}
 	for i := range l.parts {
 		if l.parts[i].Partition == partition {
+			attempt = l.parts[i].Attempt
 			// Readers outside the lock hold the old slice: make a new one.
 			l.parts = append(l.parts[:i:i], l.parts[i+1:]...)
 			break
@@ -132,6 +134,7 @@ func (c *Leases) Release(id string, partition int64) {
 	if len(l.parts) == 0 {
 		r.remove(id)
 	}
+	return attempt
 }
 
 // Forget drops a group's leases on a queue, or those of all groups if k.Group is empty.

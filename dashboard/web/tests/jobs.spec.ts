@@ -30,6 +30,17 @@ test("from the overview, two clicks reach a failing job's error and the third re
   expect(await pop(tenant)).toMatchObject({ transactionId: 'mail/1' });
 });
 
+test('a crash suspect says why it waits, and can be retried @long', async ({ ui, tenant }) => {
+  await runJobs(tenant, 1);
+  for (let i = 0; i < 2; i++) await tenant.api('GET', '/pop/queue/mail?wait=true&leaseSeconds=1');
+  await expect
+    .poll(() => tenant.api('GET', '/jobs?queue=mail&state=retrying'))
+    .toMatchObject({ jobs: [{ suspect: true }] });
+  await ui.open('queues/detail', { queue: 'mail', tab: 'jobs', state: 'retrying' });
+  await ui.click('Retry now', ui.row('Crash suspect'));
+  await expect(ui.row('mail/0')).toContainText('Due now');
+});
+
 test("count, retry and cancel a group's jobs, as far as the role allows @long", async ({ ui, tenant, server }) => {
   const counts = ui.main.locator('.stats strong');
   await runJobs(tenant, 60, 'dlq', 'failed', 'failed', 'failed');

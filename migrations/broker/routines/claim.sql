@@ -20,8 +20,8 @@
 --
 -- p_max_deliveries[i] is the queue's option, 0 or NULL for none. A message whose leases keep expiring is isolated: a pop
 -- takes it alone or stops before its partition. A suspect (01_suspects.sql) also waits for its turn, and has nothing until
--- visible_at. A message is exhausted when that many of its leases have expired and it caused the last expiry. It is still
--- leased then, so that the caller can dead-letter it with an ordinary ack.
+-- visible_at; attempt then has its queen.suspect_level. A message is exhausted when that many of its leases have expired and it
+-- caused the last expiry. It is still leased then, so that the caller can dead-letter it with an ordinary ack.
 --
 -- It decides on what the snapshot shows and only then locks, and only the rows it takes: a lock writes, and a candidate
 -- that is not needed must not look busy to another broker. SKIP LOCKED never waits, so claims join no lock cycle. A row
@@ -205,7 +205,7 @@ BEGIN
         -- What is too heavy ends with the last message that fits; the very first message of a pop always does.
         SELECT r.pos, r.wish, r.id, r.grp, r.conflate, r.uid, r.name, r.last_offset, r.committed, r.lease_expires_at, r.state,
                r.hollow, r.open, r.ripe_at, r.start, r.first, r.first_base, p_auto[r.wish] AND NOT r.sealed AS auto, r.may_overflow,
-               r.version, r.history, r.expired, r.exhausted_at, r.queue_id,
+               r.version, r.history, r.expired, r.exhausted_at, r.queue_id, r.held_until,
                CASE WHEN r.bytes > r.room AND NOT r.conflate THEN f.reach ELSE r.through END AS through,
                r.chosen AND NOT r.seed_first
                    AND (NOT r.heavy OR r.bytes <= r.room OR r.foremost OR (f.reach IS NOT NULL AND NOT r.conflate)) AS wanted
@@ -265,7 +265,9 @@ BEGIN
                batch_retry_count = CASE WHEN l.hollow OR l.auto THEN 0 ELSE k.batch_retry_count END,
                attempt_offset = CASE WHEN l.hollow OR l.auto THEN NULL ELSE l.start END,
                delivered_to = CASE WHEN NOT l.hollow THEN l.through END,
-               earlier_deliveries = l.history,
+               earlier_deliveries = CASE WHEN queen.is_suspect(l.expired) IS NOT TRUE THEN l.history
+                                         WHEN queen.is_exempt_lease(l.id, l.grp, p_worker[l.wish]) THEN queen.cap_expiries(l.history, l.expired - 1)
+                                         ELSE l.history END,
                last_expiry = coalesce(nullif(k.lease_expires_at, '-infinity'), k.last_expiry),
                lease_alone = NOT l.hollow AND l.partitions = 1 AND l.first = l.through,
                total_consumed = k.total_consumed
@@ -279,7 +281,7 @@ BEGIN
                        WHEN c.state <> queen.state_chosen() THEN c.state
                        WHEN c.open THEN queen.state_skipped()
                        ELSE queen.state_empty() END,
-           c.uid, NULL::text, c.committed, NULL::bigint, NULL::integer,
+           c.uid, NULL::text, c.committed, NULL::bigint, CASE WHEN c.held_until IS NULL THEN 0 ELSE queen.suspect_level(c.expired) END,
            CASE WHEN c.state = queen.state_leased() THEN c.lease_expires_at WHEN c.chosen THEN v_now + interval '250 ms' END,
            CASE WHEN c.state = queen.state_chosen() AND NOT c.open AND NOT c.hollow THEN c.ripe_at END,
            c.last_offset, NULL::bigint, NULL::bigint, NULL::timestamptz, NULL::bytea, c.memory, NULL::bigint[], false

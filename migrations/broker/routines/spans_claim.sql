@@ -13,7 +13,8 @@
 --   unseeded   no cursor
 --   too_large  the pop needs `amount` bytes, which is more than p_memory
 --   remainder  after the other rows of a cursor, for its first candidate: what is left. About `amount` messages can be claimed now,
---              and more at `until`. `leased` says that the cursor has live leases. A paused group has nothing left
+--              and more at `until`. `leased` says that the cursor has live leases. A paused group has nothing left.
+--              `attempt` is the queen.suspect_level of a suspect that must wait, or 0
 -- A candidate whose pop was served from another cursor may have no row.
 --
 -- Acks hold a busy cursor most of the time, so this waits for cursors, in key order, but only briefly. After a lock timeout
@@ -48,6 +49,7 @@ DECLARE
     v_now    timestamptz;
     v_ripe   timestamptz;         -- when the next new message may be delivered, if that is later
     v_held   timestamptz;         -- when to ask again for the cursor's suspects, if they must wait
+    v_level  integer;             -- of the suspect that is next
     v_other  timestamptz;         -- while they wait, no other span without a lease is due before this; NULL: there is none
     v_began  timestamptz;
     v_blamed boolean;
@@ -87,7 +89,7 @@ BEGIN
                       WHEN k.partition_id IS NULL THEN queen.state_unseeded() END;
         IF p.paused AND state IS DISTINCT FROM queen.state_missing() THEN
             candidate := w.candidates[1]; state := queen.state_remainder();
-            amount := 0; max_batch := p.max_batch; leased := false; until := NULL;
+            amount := 0; max_batch := p.max_batch; leased := false; until := NULL; attempt := 0;
             RETURN NEXT;
             CONTINUE;
         ELSIF state IS NOT NULL THEN
@@ -124,6 +126,9 @@ BEGIN
                 v_blamed := p.max_deliveries BETWEEN 1 AND s.expiries + 1 AND s.leased_from = s.last_offset AND queen.caused_expiry(
                     p.queue_id, w.id, w.grp, s.lease, CASE WHEN (k.last_expiry >= v_began) IS NOT TRUE THEN v_began END);
                 k.last_expiry := s.due;
+                IF queen.is_suspect(s.expiries) THEN
+                    PERFORM queen.note_suspect_expiry(w.id, w.grp, s.lease);
+                END IF;
                 UPDATE queen.log_spans x
                    SET lease = NULL, expiries = x.expiries + 1, leased_from = CASE WHEN v_blamed THEN queen.blamed_span() ELSE x.leased_from END
                  WHERE x.partition_id = w.id AND x.consumer_group = w.grp AND x.last_offset = s.last_offset;
@@ -156,6 +161,7 @@ BEGIN
                         IF s.last_offset >= p.log_start THEN
                             v_held := queen.admit_suspect(p.queue_id, w.id, w.grp, s.expiries, s.due, p_worker[i]);
                             v_other := CASE WHEN v_held IS NOT NULL THEN k.next_retry END;
+                            v_level := queen.suspect_level(s.expiries);
                         END IF;
                     END IF;
                 END IF;
@@ -226,6 +232,9 @@ BEGIN
             candidate := i;
             v_served[p_pop[i]] := true;
             IF v_memory > nullif(p_memory[i], 0) THEN
+                IF queen.is_suspect(s.expiries) THEN -- it was admitted in vain, and must not look acknowledged
+                    PERFORM queen.delete_suspect_rows(ARRAY(SELECT x.id FROM queen.suspect_records(p.queue_id, w.grp) x WHERE x.lease = p_worker[i]));
+                END IF;
                 state := queen.state_too_large(); amount := v_memory; blob := NULL;
                 RETURN NEXT;
                 CONTINUE;
@@ -248,6 +257,9 @@ BEGIN
                 k.total_consumed := k.total_consumed + v_last - v_first + 1;
             ELSE
                 until := v_now + p_lease_ms[i] * interval '1 ms';
+                IF queen.is_suspect(s.expiries) THEN
+                    s.expiries := s.expiries - queen.is_exempt_lease(w.id, w.grp, p_worker[i])::integer;
+                END IF;
                 v_new := v_new || ROW(w.id, v_first, v_last, v_first, until, attempt, coalesce(s.expiries, 0), coalesce(s.failures, 0),
                                       p_worker[i], w.grp, s.last_error)::queen.log_spans;
                 k.unfinished := k.unfinished + v_last - v_first + 1;
@@ -297,6 +309,7 @@ BEGIN
         amount := greatest(least(amount, (p.max_leases - k.leases)::bigint * p.max_batch), 0);
         max_batch := p.max_batch;
         leased := k.leases > 0;
+        attempt := CASE WHEN v_held IS NULL THEN 0 ELSE v_level END;
         until := least(CASE WHEN leased THEN k.next_expiry END, CASE WHEN k.next_retry > v_now THEN k.next_retry END, v_ripe,
                        v_held, CASE WHEN v_other > v_now THEN v_other END);
         IF k IS DISTINCT FROM v_before THEN

@@ -16,6 +16,8 @@ export interface Job extends Payload {
   lastError: string | null;
   /** Null on a retrying job that is due. */
   retryAt: string | null;
+  /** Its leases expired repeatedly, so it waits for its turn. */
+  suspect?: boolean;
   leaseExpiresAt: string | null;
   deadLetterId: string | null;
   failedAt: string | null;

@@ -81,6 +81,7 @@ export interface Delivery {
   failures: number;
   lastError: string | null;
   retryAt: string | null;
+  suspect?: boolean;
   leaseExpiresAt: string | null;
   /** The group has completed all earlier messages. */
   next: boolean;

@@ -60,6 +60,15 @@ export const groupColumns: Column<Group>[] = [
   { title: 'Last ack', value: (g) => g.lastAckAt ?? '', cell: (g) => <Ago at={g.lastAckAt} /> },
 ];
 
+export function CrashSuspect() {
+  return (
+    <>
+      <Badge tone="warn">Crash suspect</Badge>
+      <small>waits for its turn after repeated lease expiries</small>
+    </>
+  );
+}
+
 export function NextAttempt({ of }: { of: Delivery }) {
   if (of.leaseExpiresAt)
     return (
@@ -71,6 +80,7 @@ export function NextAttempt({ of }: { of: Delivery }) {
       </>
     );
   if (of.retryAt) return <Time at={of.retryAt} />;
+  if (of.suspect) return <CrashSuspect />;
   return <>{of.next ? 'With the next poll' : 'After earlier messages'}</>;
 }
 

@@ -33,7 +33,7 @@ export function RetryAll({ of }: { of: JobGroup }) {
       <FormDialog title="Retry all now?" submit="Retry all now" onSubmit={retry}>
         <p>
           Every job of <strong>{groupLabel(of.consumerGroup)}</strong> that waits for a retry in this queue becomes due,
-          including those that a worker postponed. A job that fails again uses up one of its retries.
+          including postponed jobs and crash suspects. A job that fails again uses up one of its retries.
         </p>
       </FormDialog>
     </Opens>

@@ -13,7 +13,7 @@ import { Select } from '../../ui/form';
 import { Card, Stat } from '../../ui/layout';
 import { actions, CursorPages, numeric, Table, type Column } from '../../ui/table';
 import { Ago, Time } from '../../ui/values';
-import { messageHref } from './delivery';
+import { CrashSuspect, messageHref } from './delivery';
 import { CancelJob, RetryAll, RetryNow } from './job-actions';
 import { Preview, previewBytes } from './messages';
 import { ReplayButton } from './replay';
@@ -54,7 +54,13 @@ const views: Record<JobState, { note: string; columns: Column<Job>[] }> = {
   },
   retrying: {
     note: 'to be delivered again',
-    columns: [...attemptColumns, { title: 'Next try', cell: (j) => <Time at={j.retryAt} absent="Due now" /> }],
+    columns: [
+      ...attemptColumns,
+      {
+        title: 'Next try',
+        cell: (j) => (j.suspect && !j.retryAt ? <CrashSuspect /> : <Time at={j.retryAt} absent="Due now" />),
+      },
+    ],
   },
   dead: {
     note: 'failed and set aside',
@@ -143,7 +149,7 @@ function Actions({ job, page: { queue, consumerGroup, consumerGroups, unordered 
   const target = { ...job, queue, consumerGroup };
   return (
     <>
-      {job.retryAt && <RetryNow job={target} />}
+      {(job.retryAt ?? job.suspect) && <RetryNow job={target} />}
       {unordered && <CancelJob job={target} unread={!consumerGroups.length} />}
     </>
   );

@@ -332,7 +332,7 @@ function Deliveries({ of: message }: { of: Message }) {
             const job = { ...message, consumerGroup: g.name };
             return (
               <>
-                {can('consumer') && g.retryAt && <RetryNow job={job} />}
+                {can('consumer') && (g.retryAt ?? g.suspect) && <RetryNow job={job} />}
                 {can('admin') && g.next && (
                   <Opens label="Move to dead letters">
                     <DeadLetterMessage message={message} group={g} />

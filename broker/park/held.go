@@ -1,0 +1,53 @@
+package park
+
+import "time"
+
+// A partition is held while a crash suspect in it waits for its turn: docs/design/crash-loops.md. Its alarm makes it ready after
+// a second or more. To save that wait, the end of a suspect's lease wakes a few held partitions, and so does each of those
+// that gets its turn. Waking them all would cost a claim for each of them after every ack.
+
+// heldPerWake is how many held partitions one event wakes.
+const heldPerWake = 2
+
+// WakeHeld reports that a lease has ended for which the group's held partitions may be waiting. See Outcome.Held.
+func (reg *Registry) WakeHeld(k Key) {
+	reg.withRings(k, func(r *Ring) {
+		r.turnEnded = time.Now()
+		r.wakeHeldLocked()
+	})
+}
+
+// wakeHeldLocked wakes held partitions of the lowest level.
+func (r *Ring) wakeHeldLocked() {
+	for range heldPerWake {
+		var first *entry
+		for e, level := range r.held {
+			if e.state != ready && e.state != reserved && (first == nil || level < r.held[first]) {
+				first = e
+			}
+		}
+		if first == nil {
+			return
+		}
+		r.offerLocked(first, false)
+	}
+}
+
+// reportHeldLocked applies Outcome.Held of a claim that began at the given time, after the rest of its outcome.
+func (r *Ring) reportHeldLocked(e *entry, level int, began time.Time) {
+	was := r.held[e]
+	if level == 0 || e.dead {
+		delete(r.held, e)
+	} else {
+		if r.held == nil {
+			r.held = map[*entry]int{}
+		}
+		r.held[e] = level
+		if began.Before(r.turnEnded) && (e.state == delayed || e.state == leased) { // the claim may have missed that ack
+			r.offerLocked(e, false)
+		}
+	}
+	if was != 0 && was != level {
+		r.wakeHeldLocked()
+	}
+}

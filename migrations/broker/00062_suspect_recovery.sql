@@ -1,0 +1,12 @@
+-- More suspects run together as suspects are acknowledged: docs/design/crash-loops.md.
+-- Locks: ACCESS EXCLUSIVE on crash_suspects for milliseconds; no row is rewritten.
+-- Back out: apply the previous routines, which delete the rows that stand for no lease, then drop the columns.
+-- +goose Up
+-- kind is NULL for a waiting cursor and for an ordinary lease. Otherwise the row is:
+--   exempt    a lease whose expiry will not count against its suspect
+--   expired   a lease that a claim has found expired and removed from its span
+--   decisive  an expired lease that proves its suspect to be the cause
+--   acks      the number of acknowledged suspects of one level since the last expiry
+--   retry     a note that a user cleared a suspect at the time in turn
+-- The last two belong to the whole queue and group, and have a random lease id.
+ALTER TABLE queen.crash_suspects ADD COLUMN kind text, ADD COLUMN acks smallint;
