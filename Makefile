@@ -126,8 +126,8 @@ browser-setup: sdk-packages $(WEB)/node_modules/.all-packages $(TS)/dist/.built
 	go build -o $(BIN) ./cmd/queengate
 
 # What the groups system and long need.
-test-setup: $(WEB)/node_modules/.all-packages sdk-setup $(KAFKAJS)/node_modules/.packages $(FRAMEWORKS)/node_modules/.packages
-test-setup test/sdk: bin/opentelemetry/.packages $(OTEL)/node_modules/.packages
+test-setup: $(WEB)/node_modules/.all-packages sdk-setup $(KAFKAJS)/node_modules/.packages
+test-setup test/sdk: bin/opentelemetry/.packages $(OTEL)/node_modules/.packages $(FRAMEWORKS)/node_modules/.packages
 test-setup: bin/queen-mq/.packages bin/frameworks/.packages bin/kafka-clients/.packages
 	@scripts/need.sh postgres redis cc curl jq openssl pgbouncer knot promtool systemd kafka chromium nginx haproxy caddy uwsgi
 
