@@ -99,9 +99,8 @@ func (n *Nemesis) clockJump(f *fault) {
 		return fmt.Sprintf("clock_timestamp() is off by %s", offset), pg.SetClock(ctx, offset)
 	}
 	f.repair = func(ctx context.Context) error { return pg.SetClock(ctx, 0) }
-	// Leases and timers from a clock that was ahead are late by its offset. So are leases after a clock that was behind, because
-	// its correction counts as an outage of the cell. Any that take longer miss the drain.
-	f.recovery = offset.Abs()
+	// Leases and timers from a clock that was ahead are late by its offset. Any that take longer miss the drain.
+	f.recovery = max(offset, 0)
 }
 
 // postgresPower is N28: PostgreSQL crashes, and restarts on a volume that has lost its unsynced writes.
