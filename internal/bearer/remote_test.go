@@ -367,3 +367,21 @@ func FuzzKeySet(f *testing.F) {
 		}
 	})
 }
+
+func TestAnIssuersOutageEndsWhileTokensKeepComing(t *testing.T) {
+	t.Parallel()
+	good := setOf(jwkOf("a", &pairs().rsa.PublicKey))
+	is := newIssuer(t, good)
+	is.answers(http.NotFound)
+	r := is.remote(t, nil)
+	const outage = 12
+	for second := range 2 * outage {
+		if second == outage {
+			is.serve(good)
+		}
+		got := ask(t, r, "RS256", pairs().rsa, "a", now.Add(time.Duration(second)*time.Second))
+		if second < outage && got == 0 || second >= outage+10 && got != 0 {
+			t.Errorf("second %d: got verdict %d", second, got)
+		}
+	}
+}

@@ -420,3 +420,24 @@ func BenchmarkRequest(b *testing.B) {
 		})
 	}
 }
+
+func TestDroppingEndsWhileSpansKeepComing(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := &collector{hold: make(chan struct{})}
+		w := setup(t, Config{Ratio: 1}, c)
+		load := func(name string, spans int) {
+			for range spans {
+				time.Sleep(100 * time.Microsecond)
+				w.Serve(name, time.Now(), nil, false).End()
+			}
+		}
+		load("during", queueSpans+3*batchSpans)
+		close(c.hold)
+		load("after", batchSpans)
+		w.stop()
+		if dropped, after := w.count(t, "dropped"), len(w.named("after")); dropped == 0 || after != batchSpans {
+			t.Errorf("%v spans dropped during the hang, and %d of %d exported after it", dropped, after, batchSpans)
+		}
+	})
+}

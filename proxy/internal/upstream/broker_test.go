@@ -299,3 +299,18 @@ func TestTriggeredProbesAreRateLimited(t *testing.T) {
 		}
 	})
 }
+
+func TestEjectionEndsOnTimeWhileOlderRequestsKeepFailing(t *testing.T) {
+	t.Parallel()
+	withProbedPool(t, 3, func(p *Pool, _ []*fakeBroker) {
+		b := p.Brokers()[0]
+		for range 100 {
+			b.recordError(Sent, syscall.ECONNRESET)
+			time.Sleep(firstEjection / 100)
+		}
+		if b.State() != "ejected" {
+			t.Fatalf("the broker is %s", b.State())
+		}
+		waitForState(t, b, "ready", 2*time.Second)
+	})
+}

@@ -4,6 +4,9 @@ import (
 	"encoding/json"
 	"io"
 	"log"
+	"os"
+	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -41,4 +44,32 @@ func TestCancelledAndRepeatedJobsAreCounted(t *testing.T) {
 			t.Errorf("%d jobs overdue and %d repeated, want 2 and 1", overdue, repeated)
 		}
 	})
+}
+
+// test/arch checks that the named Go tests exist.
+func TestEveryDegradedStateNamesItsTest(t *testing.T) {
+	t.Parallel()
+	page, err := os.ReadFile("../../../../docs/operations/degraded-states.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, table, found := strings.Cut(string(page), "---|\n")
+	if !found {
+		t.Fatal("the page has no table")
+	}
+	faultName := regexp.MustCompile("[Ff]ault `([a-z-]+)`")
+	for row := range strings.Lines(table) {
+		if !strings.HasPrefix(row, "| ") || strings.HasPrefix(row, "| **") { // not a row, or a heading
+			continue
+		}
+		faults := faultName.FindAllStringSubmatch(row, -1)
+		if faults == nil && !strings.Contains(row, "`Test") {
+			t.Errorf("no test is named in %s", row)
+		}
+		for _, m := range faults {
+			if !slices.ContainsFunc(Faults, func(f Fault) bool { return f.Name == m[1] }) {
+				t.Errorf("the fault %s does not exist", m[1])
+			}
+		}
+	}
 }
