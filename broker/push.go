@@ -319,6 +319,7 @@ func (p *pushBatch) resolve(groups []*pushGroup) error {
 func (p *pushBatch) submit(groups []*pushGroup) {
 	cost := pushCost(groups)
 	defer p.endWait(groups, cost, p.b.overload.Begin(p.caller.Tenant, cost))
+	defer p.b.announceBursts(p.caller.Tenant, groups)()
 	p.pending.Add(len(groups))
 	for _, g := range groups {
 		if g.retry == nil {
