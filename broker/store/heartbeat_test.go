@@ -1,7 +1,6 @@
 package store
 
 import (
-	"context"
 	"fmt"
 	"log/slog"
 	"sync"
@@ -12,6 +11,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/queengate/queengate/broker/internal/lease"
+	"github.com/queengate/queengate/internal/pg"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -142,13 +142,36 @@ func TestAnOutageExtendsALeaseOnceAndWithinBounds(t *testing.T) {
 func TestAClaimSentBeforeAnOutageEndsNoLease(t *testing.T) {
 	t.Parallel()
 	forRunningJobs(t, "hang", func(t *testing.T, j runningJob) {
-		// The heartbeat is recent for the broker, but five minutes old when the server runs the claim.
-		err := j.store.heartbeat.Load().Write(j.ctx, func(ctx context.Context, _ string, _ ...any) pgx.Row {
-			return j.pool.QueryRow(ctx, "SELECT now() - interval '5 min', interval '0', 0, 0")
-		})
-		j.setTimes(-5*time.Minute, -4*time.Minute)
-		if err != nil || j.redelivered() || !j.completes() {
+		if j.redelivered() {
+			t.Fatal("the lease ended early")
+		}
+		conn, err := j.store.acquire(j.ctx, claimBundleCall.op)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer conn.Release()
+		j.setTimes(0, 3*time.Second)
+		j.exec("SELECT pg_sleep(5.1)")
+		c := j.wish(1)
+		c.Unordered = j.held.Unordered
+		b := newClaimBundle([]Claim{c}, pg.LifeOf(conn.Conn()))
+		if err = j.store.claimSpans(j.ctx, conn.Conn(), b); err == nil && b.next() {
+			err = j.store.claimRound(j.ctx, conn.Conn(), b)
+		}
+		if err != nil || b.results[0][0].Status == ClaimTook || !j.completes() {
 			t.Errorf("the claim ended the lease; %v", err)
+		}
+	})
+}
+
+func TestAClockJumpIsNoOutage(t *testing.T) {
+	t.Parallel()
+	forRunningJobs(t, "forward", func(t *testing.T, j runningJob) {
+		h := j.store.heartbeat.Load()
+		before := h.Write(j.ctx, j.pool.QueryRow)
+		j.setTimes(-5*time.Minute, -4*time.Minute)
+		if after := h.Write(j.ctx, j.pool.QueryRow); before != nil || after != nil || !j.redelivered() {
+			t.Errorf("the lease was extended; %v, %v", before, after)
 		}
 	})
 }
@@ -160,7 +183,7 @@ func TestALockedCursorDoesNotProlongAnOutage(t *testing.T) {
 		var skipped int
 		err := pgx.BeginFunc(j.ctx, j.pool, func(tx pgx.Tx) error {
 			_, err := tx.Exec(j.ctx, "SELECT FROM queen.log_consumers FOR UPDATE")
-			j.scan("SELECT skipped FROM queen.write_heartbeat('5 s')", nil, &skipped)
+			j.scan("SELECT skipped FROM queen.write_heartbeat('5 s', true)", nil, &skipped)
 			return err
 		})
 		if err != nil || skipped != 1 || !j.redelivered() {

@@ -55,19 +55,22 @@ func (h *Heartbeat) ClaimDeadline() int64 {
 // Write writes one heartbeat with queryRow.
 func (h *Heartbeat) Write(ctx context.Context, queryRow func(ctx context.Context, sql string, args ...any) pgx.Row) error {
 	defer h.tried.Store(true)
-	var threshold *time.Duration
-	if h.BehindGateways || h.tried.Load() {
-		threshold = new(minOutage)
-	}
-	times := heartbeatTimes{sent: time.Now()}
+	previous, sent := h.last.Load(), time.Now()
+	var written *time.Time
 	var outage time.Duration
 	var extended, skipped int64
-	err := queryRow(ctx, `SELECT written, outage, extended, skipped FROM queen.write_heartbeat($1)`, threshold).
-		Scan(&times.written, &outage, &extended, &skipped)
+	write := func(extend *bool) error {
+		return queryRow(ctx, `SELECT written, outage, extended, skipped FROM queen.write_heartbeat($1, $2)`, minOutage, extend).
+			Scan(&written, &outage, &extended, &skipped)
+	}
+	err := write(nil)
+	if err == nil && written == nil {
+		err = write(new(h.confirmsOutage(previous)))
+	}
 	if err != nil {
 		return err
 	}
-	h.last.Store(&times)
+	h.last.Store(&heartbeatTimes{sent, *written})
 	if outage > 0 {
 		h.Outages.Inc()
 	}
@@ -78,4 +81,13 @@ func (h *Heartbeat) Write(ctx context.Context, queryRow func(ctx context.Context
 		h.Log.Warn("cannot extend some leases after an outage; their messages may be delivered again", "cursors", skipped)
 	}
 	return nil
+}
+
+// confirmsOutage reports whether a gap that the database has just reported is an outage, and not a jump of its clock. That cannot be
+// decided before the report, because the outage may begin while a heartbeat is in flight.
+func (h *Heartbeat) confirmsOutage(previous *heartbeatTimes) bool {
+	if previous == nil {
+		return h.BehindGateways || h.tried.Load()
+	}
+	return time.Since(previous.sent) > minOutage
 }

@@ -69,11 +69,13 @@ BEGIN
      WHERE m.ctid = ANY (ARRAY(SELECT x.ctid FROM queen.kafka_members x WHERE x.expires_at > p_began FOR NO KEY UPDATE SKIP LOCKED));
 END $$;
 
--- write_heartbeat records that a broker can write. If none has for over p_min_outage (NULL: never), it first extends the leases.
+-- write_heartbeat records that a broker can write. If none has for over p_min_outage, p_extend says whether to extend the
+-- leases first. If that is NULL, it changes nothing and returns no time, so that the broker can rule out a clock jump.
+--
 -- It does not wait for the disk: if the commit is lost, so are the extensions, and the next call repeats them.
 -- Locks: the heartbeat's row, which makes other brokers wait for the extensions. It never waits for a cursor.
 CREATE OR REPLACE FUNCTION queen.write_heartbeat(
-    p_min_outage interval, OUT written timestamptz, OUT outage interval, OUT extended bigint, OUT skipped bigint)
+    p_min_outage interval, p_extend boolean, OUT written timestamptz, OUT outage interval, OUT extended bigint, OUT skipped bigint)
 LANGUAGE plpgsql AS $$
 DECLARE
     v_last timestamptz;
@@ -81,7 +83,10 @@ BEGIN
     PERFORM set_config('synchronous_commit', 'off', true);
     SELECT h.written_at INTO v_last FROM queen.heartbeat h FOR UPDATE;
     outage := '0'; extended := 0; skipped := 0;
-    IF clock_timestamp() - v_last > p_min_outage THEN
+    IF clock_timestamp() - v_last > p_min_outage AND p_extend IS NOT FALSE THEN
+        IF p_extend IS NULL THEN
+            RETURN;
+        END IF;
         outage := clock_timestamp() - v_last;
         SELECT e.extended, e.skipped INTO extended, skipped FROM queen.extend_live_leases(v_last) e;
     END IF;
