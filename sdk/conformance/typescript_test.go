@@ -45,8 +45,18 @@ func TestTypeScript(t *testing.T) {
 	source := project{filepath.Join(root, "sdk/typescript"), server.url, server.key}
 
 	t.Run("own tests", func(t *testing.T) {
-		source.run(t, "node", "--test", "dist/test/sdk.test.js", "dist/test/sharing.test.js", "dist/test/wire.test.js")
+		source.run(t, "node", "--test", "dist/test/sdk.test.js", "dist/test/sharing.test.js", "dist/test/wire.test.js",
+			"dist/test/transport.test.js", "dist/test/imports.test.js")
 	})
+
+	for _, library := range []string{"sinon", "node"} {
+		for _, loaded := range []string{"before", "during"} {
+			t.Run("loaded "+loaded+" the fake timers of "+library, func(t *testing.T) {
+				t.Parallel()
+				source.run(t, "node", "../conformance/testdata/frameworks/fake-timers.mjs", library, loaded)
+			})
+		}
+	}
 
 	// The examples are compiled against the packed file, outside the checkout.
 	app := project{t.TempDir(), server.url, server.key}

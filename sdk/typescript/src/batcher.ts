@@ -1,15 +1,9 @@
+import { type CancelTimer, startTimer } from './clock.js';
 import type { Codec } from './codec.js';
-import { integer, invalidArgument, PushError } from './errors.js';
+import { integer, invalidArgument, PushError, type PushFailure } from './errors.js';
+import { ITEM_OPTIONS, type ItemOptions, type PushResult } from './item.js';
 import { checkOptions } from './options.js';
-import {
-  type EncodedItem,
-  encodeItem,
-  ITEM_OPTIONS,
-  type ItemOptions,
-  type PushFailure,
-  type PushResult,
-  store,
-} from './push.js';
+import { type EncodedItem, encodeItem, store } from './push.js';
 import type { Span } from './tracing/span.js';
 import type { CallOptions, Transport } from './transport.js';
 
@@ -50,7 +44,7 @@ export class Batcher<T> {
   #maxItems: number;
 
   readonly #waiting: Entry[] = [];
-  #timer: ReturnType<typeof setTimeout> | undefined;
+  #cancelLinger: CancelTimer | undefined;
   #sending = false;
   #closed = false;
   // Items get their results in order, so two counts tell how far the batcher is.
@@ -84,7 +78,7 @@ export class Batcher<T> {
     if (span) void result.then((done) => (done.status === 'failed' ? span.fail(done.error) : span.end(done)));
     this.#added++;
     if (this.#waiting.length >= Math.min(this.#maxItems, this.#buffer)) void this.#send();
-    else if (!this.#sending) this.#timer ??= setTimeout(() => void this.#send(), this.#lingerMs);
+    else if (!this.#sending) this.#cancelLinger ??= startTimer(() => void this.#send(), this.#lingerMs);
     await this.#finishedUpTo(this.#added - this.#buffer);
     return { transactionId, result };
   }
@@ -122,8 +116,8 @@ export class Batcher<T> {
   async #send(): Promise<void> {
     if (this.#sending) return;
     this.#sending = true;
-    clearTimeout(this.#timer);
-    this.#timer = undefined;
+    this.#cancelLinger?.();
+    this.#cancelLinger = undefined;
     while (this.#waiting.length > 0) {
       const batch = this.#nextBatch();
       const send = () =>

@@ -1,8 +1,8 @@
-import { afterTurn } from './runtime.js';
+import { afterTurn, type CancelTimer, startTimer } from './clock.js';
 
 /** How long a request that is under way holds back the next. A distant or stalled one delays others no longer. */
 const HOLD_MS = 5;
-/** How long calls are sent alone after the plan has refused a shared request. */
+/** How long calls are sent alone after a shared request was refused as too large. */
 export const ALONE_AFTER_REFUSAL_MS = 10_000;
 
 /**
@@ -39,12 +39,12 @@ export class Coalescer<Call> {
 
   async #flush(): Promise<void> {
     if (this.#waiting.length > 0) {
-      let timer;
-      await new Promise((release) => {
-        timer = setTimeout(release, HOLD_MS);
+      let cancelTimer: CancelTimer | undefined;
+      await new Promise<void>((release) => {
+        cancelTimer = startTimer(release, HOLD_MS);
         void this.send(this.#waiting.splice(0)).then(release);
       });
-      clearTimeout(timer);
+      cancelTimer?.();
     }
     this.#holding = false;
     this.#schedule();

@@ -1,4 +1,4 @@
-import type { PushFailure, PushResult } from './push.js';
+import type { PushResult } from './item.js';
 
 /** The plan limit that refused a request. */
 export interface Limit {
@@ -80,6 +80,12 @@ export class LeaseLostError extends QueengateError {
 /** The server rolled a transaction back. `code` says why, such as `duplicate` or `kv_precondition`. */
 export class TransactionError extends QueengateError {
   override name = 'TransactionError';
+}
+
+export interface PushFailure {
+  status: 'failed';
+  transactionId: string;
+  error: QueengateError;
 }
 
 /** Some items were not stored. */

@@ -1,8 +1,9 @@
 import { acknowledge } from './ack.js';
+import { now } from './clock.js';
 import { encode } from './codec.js';
-import { invalidArgument, LeaseLostError } from './errors.js';
-import type { NextPop } from './next.js';
-import { seconds } from './time.js';
+import { invalidArgument, LeaseLostError, type QueengateError } from './errors.js';
+import { Retry } from './retry.js';
+import { seconds, sleep } from './time.js';
 import type { Transaction, TransactionResult } from './transaction.js';
 import { type Call, type CallOptions, segment, type Transport } from './transport.js';
 import type * as wire from './wire.js';
@@ -12,6 +13,14 @@ export interface Nack {
   status: 'failed' | 'retry' | 'dlq';
   error?: string;
   delayMs?: number;
+}
+
+/** How a consumer times and retries the requests of its leases. */
+export interface LeasePolicy {
+  readonly leaseMs: number;
+  /** The timeout of one ack or renewal. */
+  readonly attemptMs: number;
+  readonly onRetry: (error: unknown) => void;
 }
 
 /** Bounds the size of a request, since each nack carries an error text. */
@@ -31,9 +40,9 @@ export function leaseLost(message: string, cause?: unknown): LeaseLostError {
 export class Lease {
   /** How many messages are finished or have a deferred nack. The server may not know of all of them yet. */
   completed = 0;
-  /** Set by a consumer. Returns the pop, if any, for a commit of the last message. */
-  nextPop: (() => NextPop | undefined) | undefined;
-  /** When the first nack was deferred, by `performance.now()`. */
+  /** Whether a commit that ends the lease is in flight. */
+  ending = false;
+  /** When the first nack was deferred, by `now()`. */
   deferredAt: number | undefined;
   /** By the index of the message, in order. */
   readonly #deferred = new Map<number, Nack>();
@@ -45,10 +54,11 @@ export class Lease {
   constructor(
     readonly transport: Transport,
     readonly messages: wire.Message[],
-    /** By `performance.now()`. */
-    readonly receivedAt: number,
+    /** When the lease arrived or its last successful renewal was sent, by `now()`. */
+    public renewedAt: number,
     /** The text of each payload, if the queue has a codec. */
     readonly payloadTexts: (string | undefined)[] | undefined,
+    private readonly policy?: LeasePolicy,
   ) {}
 
   /** Whether this client has ended the lease, by a nack or by acknowledging every message. */
@@ -69,7 +79,7 @@ export class Lease {
 
   /** Keeps the nack of the current message for a later request, and moves on to the next message. */
   defer(nack: Nack): void {
-    this.deferredAt ??= performance.now();
+    this.deferredAt ??= now();
     this.#deferred.set(this.completed++, nack);
   }
 
@@ -88,11 +98,20 @@ export class Lease {
     });
   }
 
-  /** Like `flush`, when every message is completed. `send` must throw unless the server has accepted the acks. */
-  completeWith(send: (acks: wire.AckRequest[]) => Promise<unknown>): Promise<void> {
+  /** Like `flush`, when every message is completed. `send` makes the first attempt, and returns a failure to retry. */
+  completeWith(
+    send: (acks: wire.AckRequest[]) => Promise<QueengateError | undefined>,
+    signal: AbortSignal,
+  ): Promise<void> {
     return this.#inTurn(async () => {
       if (this.ended) return;
-      await send(this.#wireAcks(this.completed));
+      const failure = await send(this.#wireAcks(this.completed));
+      if (failure) {
+        const retry = this.#retry();
+        // Even a final error gets a lone attempt, since the pop or another worker's ack may have caused it.
+        await sleep(retry.next(failure, true) ?? 0, signal);
+        await this.#send(this.completed, undefined, { signal }, retry);
+      }
       this.#acknowledged = this.completed;
     });
   }
@@ -120,25 +139,36 @@ export class Lease {
       this.#checkOrder(index);
       if (index < this.completed) throw invalidArgument('the message is already acknowledged');
       const deferred = [...this.#deferred].map(([at, nack]) => this.#wireAck(at, nack));
-      const next = index === this.messages.length - 1 && deferred.length === 0 ? this.nextPop?.() : undefined;
-      const result = await transaction.commit(this.transport, options, [...deferred, this.#wireAck(index)], next);
+      this.ending = index === this.messages.length - 1 || deferred.length > 0;
+      const acks = [...deferred, this.#wireAck(index)];
+      const result = await transaction.commit(this.transport, options, acks, this.#retry());
       // An existing marker rolls the ack back as well.
       if (result.alreadyDone) await this.#send(index + 1, undefined, options);
       this.completed = this.#acknowledged = index + 1;
       this.#nacked = deferred.length > 0;
       return result;
-    });
+    }).finally(() => (this.ending = false));
   }
 
   async extend(leaseMs: number, call: Pick<Call<unknown>, 'signal' | 'retry' | 'timeoutMs'>): Promise<void> {
-    const { body } = await this.transport.send<wire.ExtendResult>({
+    const { body, sentAt } = await this.transport.send<wire.ExtendResult>({
       ...call,
       method: 'POST',
+      slots: 'lease',
+      underLease: true,
       path: `/lease/${segment(this.#wireAck(0).leaseId)}/extend`,
       body: encode<wire.ExtendRequest>({ seconds: seconds('leaseMs', leaseMs) }),
       repeatable: true,
     });
     if (!body.success) throw leaseLost('the lease has expired or ended');
+    this.renewedAt = sentAt;
+  }
+
+  /** The deadline ignores later renewals, or they would keep a failing call alive for ever. */
+  #retry(): Retry {
+    const { transport, policy, renewedAt } = this;
+    const lease = policy && { ...policy, deadline: () => transport.leaseDeadline(renewedAt, policy.leaseMs) };
+    return new Retry(transport.retryMs, false, lease);
   }
 
   #inTurn<T>(request: () => Promise<T>): Promise<T> {
@@ -166,11 +196,15 @@ export class Lease {
   }
 
   /** Settles the first `count` messages, and reports `nack` for the next. */
-  async #send(count: number, nack: Nack | undefined, { signal }: CallOptions): Promise<void> {
+  async #send(count: number, nack: Nack | undefined, { signal }: CallOptions, retry?: Retry): Promise<void> {
     const acks = this.#wireAcks(count);
     if (nack) acks.push(this.#wireAck(count, nack));
     if (acks.length === 0) return;
-    await acknowledge(this.transport, acks, { signal });
+    await acknowledge(this.transport, acks, {
+      signal,
+      retry: retry ?? this.#retry(),
+      timeoutMs: this.policy?.attemptMs,
+    });
     this.#acknowledged = Math.max(this.#acknowledged, count);
     this.completed = Math.max(this.completed, count);
     this.#nacked = acks.some(({ status }) => status !== 'completed');

@@ -14,8 +14,9 @@ export interface LockOptions extends CallOptions {
 }
 
 function send(transport: Transport, operation: wire.LockOperation, options?: CallOptions): Promise<wire.LockResult> {
+  const slots = operation.op === 'renew' ? 'lease' : 'general';
   // The server recognises a repeated acquire or renew by its owner.
-  return transport.operate('/locks', encode(operation), operation.op !== 'release', options);
+  return transport.operate('/locks', encode(operation), operation.op !== 'release', { ...options, slots });
 }
 
 /** A held lock. It can expire while its holder is stalled, so protect writes with `Transaction.guard` or `token`. */

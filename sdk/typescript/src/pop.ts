@@ -1,7 +1,8 @@
+import type { Popped } from './ack.js';
+import { now } from './clock.js';
 import { payloadTexts } from './codec.js';
 import { integer, invalidArgument, UnavailableError } from './errors.js';
-import { Lease } from './lease.js';
-import type { Popped } from './next.js';
+import { Lease, type LeasePolicy } from './lease.js';
 import type { Retry } from './retry.js';
 import { seconds } from './time.js';
 import { type CallOptions, invalidResponse, segment, type Transport } from './transport.js';
@@ -60,14 +61,19 @@ export function popQuery(options: ReadOptions): Record<string, string | number> 
 }
 
 /** Splits a response that has just arrived into its leases. The messages of each are adjacent. */
-export function toLeases(transport: Transport, { messages, text }: Popped, hasCodec: boolean): Lease[] {
-  const now = performance.now();
+export function toLeases(
+  transport: Transport,
+  { messages, text }: Popped,
+  hasCodec: boolean,
+  policy?: LeasePolicy,
+): Lease[] {
+  const receivedAt = now();
   // The results of an ack may precede the messages.
   const texts = hasCodec ? payloadTexts(text).slice(-messages.length) : undefined;
   const leases = [];
   for (let first = 0, end = 1; first < messages.length; end++) {
     if (end < messages.length && messages[end]?.leaseId === messages[first]?.leaseId) continue;
-    leases.push(new Lease(transport, messages.slice(first, end), now, texts?.slice(first, end)));
+    leases.push(new Lease(transport, messages.slice(first, end), receivedAt, texts?.slice(first, end), policy));
     first = end;
   }
   return leases;
@@ -83,6 +89,7 @@ export async function pop(
   const partition = options.partition === undefined ? '' : `/partition/${segment(options.partition)}`;
   const { body, text, headers, status, requestId } = await transport.send<wire.PopAnswer | undefined>({
     method: 'GET',
+    slots: waitMs > 0 ? 'none' : 'general',
     path: `/pop/queue/${segment(queue)}${partition}`,
     query: { ...popQuery(options), leases, wait: waitMs > 0, timeout: waitMs || undefined },
     timeoutMs: waitMs + transport.timeoutMs,
@@ -91,7 +98,9 @@ export async function pop(
     check: (reply) => (!reply.body || Array.isArray(reply.body.messages) ? undefined : invalidResponse(reply)),
   });
   if (headers.get('x-queen-degraded')) {
-    throw new UnavailableError('the service cannot deliver messages now', { code: 'degraded', status, requestId });
+    const reason = headers.get('x-queen-degraded-reason');
+    const message = `the service cannot deliver messages now${reason ? `: ${reason}` : ''}`;
+    throw new UnavailableError(message, { code: 'degraded', status, requestId });
   }
   return { messages: body?.messages ?? [], leases: body?.leases, text };
 }

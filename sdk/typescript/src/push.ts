@@ -1,37 +1,10 @@
 import { type Codec, encode } from './codec.js';
-import { PushError, QueengateError, UnavailableError } from './errors.js';
+import { PushError, type PushFailure, QueengateError, UnavailableError } from './errors.js';
+import type { ItemOptions, PushResult } from './item.js';
 import { Retry } from './retry.js';
 import { sleep } from './time.js';
 import { type CallOptions, invalidResponse, type Transport } from './transport.js';
 import type * as wire from './wire.js';
-
-export interface ItemOptions {
-  /** Messages of one partition are delivered in order. Default: `Default`. */
-  partition?: string;
-  /** A partition stores each id once within the deduplication window. Default: a random UUID. */
-  transactionId?: string;
-  headers?: Record<string, string>;
-}
-
-export const ITEM_OPTIONS = ['partition', 'transactionId', 'headers'] as const;
-
-export interface Item<T> extends ItemOptions {
-  data: T;
-}
-
-export interface PushResult {
-  /** `buffered`: a broker holds the message on disk until its database is back. It has no id or offset yet. */
-  status: 'queued' | 'duplicate' | 'buffered';
-  transactionId: string;
-  messageId: string | null;
-  offset: number | null;
-}
-
-export interface PushFailure {
-  status: 'failed';
-  transactionId: string;
-  error: QueengateError;
-}
 
 /** An item or a timer operation. */
 export interface Encoded {

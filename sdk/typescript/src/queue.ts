@@ -1,15 +1,16 @@
 import { Batcher, type BatcherOptions } from './batcher.js';
 import { encode, type PayloadOptions } from './codec.js';
-import { Consumer } from './consumer/consumer.js';
+import { consume } from './consumer/consumer.js';
 import { type ConsumeOptions, createContext } from './consumer/context.js';
 import type { Handler } from './consumer/handler.js';
 import { DeadLetters } from './dead-letters.js';
 import { invalidArgument } from './errors.js';
+import { type Item, ITEM_OPTIONS, type ItemOptions, type PushResult } from './item.js';
 import { Jobs } from './jobs.js';
 import { PoppedMessage } from './message.js';
 import { checkOptions, signalOf } from './options.js';
 import { pop, type PopOptions, READ_OPTIONS, toLeases } from './pop.js';
-import { encodeItem, type Item, ITEM_OPTIONS, type ItemOptions, push, type PushResult } from './push.js';
+import { encodeItem, push } from './push.js';
 import type { SharedPushes } from './shared-pushes.js';
 import { seconds } from './time.js';
 import { Timers } from './timers.js';
@@ -94,7 +95,7 @@ export class Queue<T = unknown> {
   async consume(options: ConsumeOptions, handler: Handler<T>): Promise<void> {
     if (typeof handler !== 'function') throw invalidArgument('consume takes its options first, then the handler');
     checkOptions(options, ...READ_OPTIONS, 'concurrency', 'backoff', 'timeoutMs', 'stopTimeoutMs');
-    await new Consumer(createContext(this.#transport, this.name, options), this.payload, handler).run();
+    await consume(createContext(this.#transport, this.name, options), this.payload, handler);
   }
 
   /** Leases messages of one partition. You must settle them and extend their lease; `consume` does both for you. */

@@ -15,13 +15,24 @@ export interface Dispatcher {
   ): unknown;
 }
 
+interface Closable {
+  close(): void;
+}
+
+/** The options with which the `fetch` of Deno or Bun uses a separate connection pool. */
+export interface FetchPool {
+  client?: Closable;
+  session?: Closable;
+}
+
 /** Where all copies of undici keep the global dispatcher. The number is the version of its interface. */
 const DISPATCHER = Symbol.for('undici.globalDispatcher.1');
 
 const globals = globalThis as {
   fetch?: unknown;
   process?: Partial<NodeJS.Process>;
-  setImmediate?: typeof setImmediate;
+  Deno?: { createHttpClient?: (options: object) => Closable };
+  Bun?: { FetchSession?: new () => Closable };
   [DISPATCHER]?: Dispatcher;
 };
 
@@ -47,10 +58,10 @@ export function fetchIgnoresCaller(messagesCarryTrace: boolean): boolean {
   return isNodeFetch ? messagesCarryTrace || !requestChannel?.hasSubscribers : 'Deno' in globals || 'Bun' in globals;
 }
 
-const immediate = globals.process?.getBuiltinModule?.('node:timers').setImmediate ?? globals.setImmediate;
-
-/** Calls back after the events of this turn of the event loop, even while Jest fakes the global timers. */
-export function afterTurn(callback: () => void): void {
-  if (immediate) immediate(callback);
-  else queueMicrotask(callback);
+/** Returns a new pool, if the global `fetch` accepts one. A wrapper may pass a pool of its own. */
+export function createFetchPool(): FetchPool | undefined {
+  const { fetch, Deno, Bun } = globals;
+  if (fetch !== initialFetch) return undefined;
+  if (Deno?.createHttpClient) return { client: Deno.createHttpClient({}) };
+  return Bun?.FetchSession && { session: new Bun.FetchSession() };
 }

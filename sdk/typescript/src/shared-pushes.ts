@@ -1,7 +1,9 @@
+import { now } from './clock.js';
 import { ALONE_AFTER_REFUSAL_MS, Coalescer } from './coalescer.js';
 import { QueengateError, UnavailableError } from './errors.js';
-import { type EncodedItem, push, type PushResult, requireStored, sendItems } from './push.js';
-import { NoRetry, Retry } from './retry.js';
+import type { PushResult } from './item.js';
+import { type EncodedItem, push, requireStored, sendItems } from './push.js';
+import { RateLimitRetry, Retry } from './retry.js';
 import { onAbort, sleep } from './time.js';
 import type { Span } from './tracing/span.js';
 import type { Transport } from './transport.js';
@@ -29,8 +31,8 @@ interface PushCall {
 }
 
 /**
- * Gives a client's concurrent single pushes to a queue one attempt together. An item that this does not store is sent
- * alone with the same id, so every caller gets its own retries and its own error.
+ * Sends a client's concurrent single pushes to a queue in one request, which is repeated only after a 429. An item that
+ * it does not store is sent alone with the same id, so every caller gets its own retries and its own error.
  */
 export class SharedPushes {
   /** The queues that have pushes under way, with the transaction ids of those. */
@@ -70,9 +72,7 @@ export class SharedPushes {
   }
 
   #mayShare({ json }: EncodedItem): boolean {
-    return (
-      json.length <= MAX_SHARED_LENGTH && this.transport.sameForAllCallers && performance.now() >= this.#aloneUntil
-    );
+    return json.length <= MAX_SHARED_LENGTH && this.transport.sameForAllCallers && now() >= this.#aloneUntil;
   }
 
   async #sendAlone(item: EncodedItem, signal: AbortSignal | undefined, unsure: boolean): Promise<PushResult> {
@@ -89,18 +89,24 @@ export class SharedPushes {
       await result.catch(() => undefined);
       return;
     }
+    const abandoned = calls.every((call) => call.signal) ? new AbortController() : undefined;
+    let callers = calls.length;
+    const subscriptions =
+      abandoned && calls.map(({ signal }) => onAbort(signal, () => --callers === 0 && abandoned.abort()));
     try {
       const items = calls.map((call) => call.item);
-      const send = () => sendItems(this.transport, items, new NoRetry());
+      const send = () => sendItems(this.transport, items, new RateLimitRetry(), { signal: abandoned?.signal });
       const results = await (this.transport.tracer()?.detached(send) ?? send());
       results.forEach((result, i) =>
         calls[i]?.resolve(result.status === 'failed' ? this.#unstored(result.error) : result),
       );
     } catch (error) {
-      if (error instanceof QueengateError && (error.status === 413 || error.status === 429)) {
-        this.#aloneUntil = performance.now() + ALONE_AFTER_REFUSAL_MS;
+      if (error instanceof QueengateError && error.status === 413) {
+        this.#aloneUntil = now() + ALONE_AFTER_REFUSAL_MS;
       }
       for (const call of calls) call.resolve(this.#unstored(error));
+    } finally {
+      subscriptions?.forEach((unsubscribe) => unsubscribe());
     }
   }
 

@@ -1,3 +1,4 @@
+import { startTimer } from './clock.js';
 import { integer } from './errors.js';
 
 const callbacks = new WeakMap<AbortSignal, Set<() => void>>();
@@ -23,12 +24,12 @@ export function onAbort(signal: AbortSignal | undefined, callback: () => void): 
 /** Waits, and resolves to false if the signal ended the wait. */
 export function sleep(ms: number, signal?: AbortSignal): Promise<boolean> {
   return new Promise((resolve) => {
-    const timer = setTimeout(() => {
+    const cancel = startTimer(() => {
       unsubscribe();
       resolve(true);
-    }, Math.ceil(ms));
+    }, ms);
     const unsubscribe = onAbort(signal, () => {
-      clearTimeout(timer);
+      cancel();
       resolve(false);
     });
   });

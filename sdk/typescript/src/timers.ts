@@ -1,7 +1,8 @@
 import { type Codec, decode, encode, fromBase64, type PayloadOptions, toBase64 } from './codec.js';
 import { invalidArgument, QueengateError } from './errors.js';
+import { ITEM_OPTIONS, type ItemOptions } from './item.js';
 import { checkOptions, signalOf } from './options.js';
-import { type Encoded, encodeMessage, ITEM_OPTIONS, type ItemOptions } from './push.js';
+import { type Encoded, encodeMessage } from './push.js';
 import { type CallOptions, segment, type Transport } from './transport.js';
 import type * as wire from './wire.js';
 

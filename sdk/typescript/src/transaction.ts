@@ -1,12 +1,12 @@
-import { encode } from './codec.js';
+import { encode, type PayloadOptions } from './codec.js';
 import { invalidArgument, LeaseLostError, QueengateError, TransactionError } from './errors.js';
+import { ITEM_OPTIONS, type ItemOptions } from './item.js';
 import { expiry, type IncrOptions, type PutOptions } from './kv.js';
 import type { Lock } from './lock.js';
-import { type NextPop, sendWithNext } from './next.js';
 import { checkOptions } from './options.js';
-import { type Encoded, type EncodedItem, encodeItem, ITEM_OPTIONS, type ItemOptions } from './push.js';
-import type { Queue } from './queue.js';
-import { encodeTimer, TIMER_OPTIONS, type TimerOptions } from './timers.js';
+import { type Encoded, type EncodedItem, encodeItem } from './push.js';
+import type { Retry } from './retry.js';
+import { encodeTimer, TIMER_OPTIONS, type TimerOptions, type Timers } from './timers.js';
 import type { Tracer } from './tracing/tracer.js';
 import type { CallOptions, Transport } from './transport.js';
 import type * as wire from './wire.js';
@@ -19,7 +19,16 @@ export interface TransactionResult {
   alreadyDone: boolean;
 }
 
-function target<T>(queue: string | Queue<T>) {
+/** A `Queue<T>`. Importing that class would form a cycle, because its messages start transactions. */
+interface TypedQueue<T> {
+  readonly name: string;
+  /** Carries `T` in the published declarations, which omit `payload`. */
+  readonly timers: Timers<T>;
+  /** @internal */
+  readonly payload: PayloadOptions<T>;
+}
+
+function target<T>(queue: string | TypedQueue<T>) {
   return typeof queue === 'string'
     ? { name: queue, codec: undefined }
     : { name: queue.name, codec: queue.payload.codec };
@@ -41,7 +50,7 @@ export class Transaction {
   }
 
   /** Unlike in a plain push, a duplicate `transactionId` rolls the transaction back. */
-  push<T>(queue: string | Queue<T>, data: T, options: ItemOptions = {}): this {
+  push<T>(queue: string | TypedQueue<T>, data: T, options: ItemOptions = {}): this {
     checkOptions(options, ...ITEM_OPTIONS);
     const { name, codec } = target(queue);
     this.#items.push({
@@ -84,14 +93,14 @@ export class Transaction {
   }
 
   /** Schedules a timer, replacing a pending one with this key. */
-  schedule<T>(queue: string | Queue<T>, key: string, data: T, options: TimerOptions): this {
+  schedule<T>(queue: string | TypedQueue<T>, key: string, data: T, options: TimerOptions): this {
     checkOptions(options, ...TIMER_OPTIONS);
     const { name, codec } = target(queue);
     this.#timers.push(encodeTimer(name, key, data, options, codec, this.#trace(name, options)));
     return this;
   }
 
-  cancelTimer<T>(queue: string | Queue<T>, key: string): this {
+  cancelTimer<T>(queue: string | TypedQueue<T>, key: string): this {
     this.#timers.push({
       json: encode<wire.TimerOperation>({ op: 'cancel', queue: target(queue).name, timerKey: key }),
     });
@@ -115,9 +124,9 @@ export class Transaction {
     transport: Transport,
     options: CallOptions,
     acks: wire.AckRequest[] = [],
-    next?: NextPop,
+    retry?: Retry,
   ): Promise<TransactionResult> {
-    const send = () => this.#send(transport, options, acks, next);
+    const send = () => this.#send(transport, options, acks, retry);
     const [first] = this.#traced;
     if (!first || !this.#tracer) return send();
     const oneQueue = this.#traced.every(({ queue }) => queue === first.queue);
@@ -136,25 +145,23 @@ export class Transaction {
     transport: Transport,
     { signal }: CallOptions,
     acks: wire.AckRequest[],
-    next?: NextPop,
+    retry?: Retry,
   ): Promise<TransactionResult> {
     const operations = this.#items.length + acks.length;
     if (operations + this.#kv.length + this.#timers.length === 0) throw invalidArgument('the transaction is empty');
     const hasMarker = this.#kv.some(({ op }) => op === 'putIfAbsent');
     try {
-      const { body, status, requestId, unsure } = await sendWithNext<wire.TransactionResult>(
-        transport,
-        {
-          method: 'POST',
-          path: '/transaction',
-          body: this.#body(acks, (each) => each.json),
-          untraced:
-            this.#traced.length > 0 ? () => this.#body(acks, (each) => each.untraced?.() ?? each.json) : undefined,
-          repeatable: hasMarker || (this.#timers.length === 0 && this.#kv.every(({ op }) => op === 'check')),
-          signal,
-        },
-        next,
-      );
+      const { body, status, requestId, unsure } = await transport.send<wire.TransactionResult>({
+        method: 'POST',
+        underLease: acks.length > 0,
+        path: '/transaction',
+        body: this.#body(acks, (each) => each.json),
+        untraced:
+          this.#traced.length > 0 ? () => this.#body(acks, (each) => each.untraced?.() ?? each.json) : undefined,
+        repeatable: hasMarker || (this.#timers.length === 0 && this.#kv.every(({ op }) => op === 'check')),
+        signal,
+        retry,
+      });
       if (body.success) return { alreadyDone: false };
 
       const index = body.failedIndex ?? -1;

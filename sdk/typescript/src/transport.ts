@@ -1,3 +1,4 @@
+import { now, runFakeTicksDuring, startTimer } from './clock.js';
 import {
   AuthenticationError,
   describe,
@@ -10,10 +11,11 @@ import {
   RateLimitError,
   UnavailableError,
 } from './errors.js';
-import { type HttpResponse, type Pending, type ResponseHeaders, sendHttp } from './http.js';
+import { abortable, Connections, type HttpResponse, type Pending, type ResponseHeaders } from './http.js';
 import { checkOptions } from './options.js';
 import { Retry, retryAfterMs } from './retry.js';
 import { fetchIgnoresCaller } from './runtime.js';
+import { GENERAL_SLOTS, LEASE_SLOTS, Slots } from './slots.js';
 import { onAbort, sleep } from './time.js';
 import { createGuard } from './tracing/guard.js';
 import { type Tracer, tracerSource } from './tracing/tracer.js';
@@ -51,6 +53,10 @@ export interface CallOptions {
 
 export interface Call<T> extends CallOptions {
   method: 'GET' | 'POST' | 'PUT' | 'DELETE';
+  /** Default: `general`. A read that waits takes no slot. */
+  slots?: 'general' | 'lease' | 'none';
+  /** It renews or settles messages, so its failure can be an outage report. */
+  underLease?: boolean;
   /** The path below /api/v1. */
   path: string;
   query?: Record<string, string | number | boolean | undefined>;
@@ -74,6 +80,8 @@ export interface Reply<T> {
   body: T;
   /** Whether an earlier attempt may have taken effect. */
   unsure: boolean;
+  /** When this attempt began, by `now()`. */
+  sentAt: number;
 }
 
 // How Node, Bun and Deno report that no connection was made, so that nothing was sent.
@@ -90,6 +98,10 @@ const ERROR_CLASSES: Partial<Record<number, typeof QueengateError>> = {
 /** These statuses mean the same when a proxy sends them. */
 const ABOUT_THE_REQUEST = [413, 414, 429, 431];
 
+const OUTAGE_CODES = ['database_unavailable', 'broker_unavailable', 'cluster_moving'];
+/** How long outage reports can keep a lease beyond its expiry. */
+const MAX_OUTAGE_MS = 600_000;
+
 /** Sends requests and retries them. */
 export class Transport {
   readonly timeoutMs: number;
@@ -99,6 +111,9 @@ export class Transport {
   readonly #base: string;
   readonly #options: ClientOptions;
   readonly #warnings = new SeenWarnings();
+  readonly #connections: Connections;
+  readonly #slots = { general: new Slots(GENERAL_SLOTS), lease: new Slots(LEASE_SLOTS), none: undefined };
+  #outageReportedAt = -Infinity;
   #urlWorks = false;
 
   constructor(options: ClientOptions) {
@@ -108,6 +123,7 @@ export class Transport {
     }
     this.#base = `${options.url.replace(/\/+$/, '')}/api/v1`;
     this.#options = options;
+    this.#connections = new Connections(options.fetch);
     this.timeoutMs = integer('timeoutMs', options.timeoutMs ?? 30_000, 1, 86_400_000);
     this.retryMs = integer('retryMs', options.retryMs ?? 30_000, 0);
     this.spool = options.spool ?? true;
@@ -128,6 +144,17 @@ export class Transport {
     else logger.warn(`queengate: ${event}: ${describe(error)}`, error);
   }
 
+  /** Takes the code with which a renewal, an ack or a commit has failed, and remembers if it reports an outage. */
+  recordOutage(code = ''): void {
+    if (OUTAGE_CODES.includes(code)) this.#outageReportedAt = now();
+  }
+
+  /** Returns when to give a lease up. The server extends leases after an outage, so its reports postpone that. */
+  leaseDeadline(renewedAt: number, leaseMs: number): number {
+    const expiry = renewedAt + leaseMs;
+    return Math.max(expiry, Math.min(this.#outageReportedAt + leaseMs, expiry + MAX_OUTAGE_MS));
+  }
+
   async send<T>(call: Call<T>): Promise<Reply<T>> {
     const url = this.#base + call.path + queryString(call.query);
     const retry = call.retry ?? new Retry(this.retryMs);
@@ -135,7 +162,8 @@ export class Transport {
     for (;;) {
       const reply = await this.#attempt(url, call, repeatable);
       const error = reply instanceof QueengateError ? reply : call.check?.(reply);
-      if (!error) return { ...(reply as Reply<T>), unsure: retry.unsure };
+      if (!error) return Object.assign(reply as Reply<T>, { unsure: retry.unsure });
+      if (error.status === 503 && call.underLease) this.recordOutage(error.code);
       if (error.status === 413 && call.untraced) {
         return this.send({ ...call, retry, body: call.untraced(), untraced: undefined });
       }
@@ -150,7 +178,7 @@ export class Transport {
     path: string,
     operation: string,
     repeatable: boolean,
-    options: CallOptions = {},
+    options: Pick<Call<T>, 'signal' | 'slots'> = {},
     untraced?: () => string,
   ): Promise<T> {
     const { body } = await this.send<{ results: [T] }>({
@@ -160,54 +188,78 @@ export class Transport {
       untraced: untraced && (() => `{"operations":[${untraced()}]}`),
       repeatable,
       signal: options.signal,
+      slots: options.slots,
     });
     return body.results[0];
   }
 
   async #attempt<T>(url: string, call: Call<T>, repeatable: boolean): Promise<Reply<T> | QueengateError> {
     const { method, body, signal, timeoutMs = this.timeoutMs } = call;
+    const slots = this.#slots[call.slots ?? 'general'];
+    if (slots && !slots.tryAcquire()) {
+      const error = await waitForSlot(slots, timeoutMs, signal);
+      if (error) return error;
+    }
+    const sentAt = now();
     let pending: Pending<unknown> | undefined;
-    const timer = setTimeout(() => pending?.abort(new Error(`no response within ${timeoutMs} ms`)), timeoutMs);
+    let poolGeneration: number | undefined;
+    let status: number | undefined;
+    const cancelTimer = startTimer(() => {
+      pending?.abort(new Error(`no response within ${timeoutMs} ms`));
+      if (poolGeneration !== undefined) this.#connections.replacePool(poolGeneration);
+    }, timeoutMs);
     const unsubscribe = onAbort(signal, () => pending?.abort(signal?.reason as Error));
-    let sent = false;
     try {
       let { key } = this.#options;
-      if (typeof key === 'function') key = signal?.aborted ? undefined : await (pending = requestKey(key)).result;
+      if (typeof key === 'function') key = signal?.aborted ? undefined : await (pending = abortable(key())).result;
       if (signal?.aborted) throw signal.reason;
       const headers = requestHeaders(key);
-      sent = true;
-      const request = (pending = sendHttp({ url, method, headers, body, repeatable }, this.#options.fetch));
+      poolGeneration = this.#connections.generation;
+      const request = (pending = this.#connections.send({ url, method, headers, body, repeatable }));
+      runFakeTicksDuring(request.result);
       const response = await request.result;
+      status = response.status;
       const warnings = response.headers.get('x-queen-warning');
       if (warnings) for (const text of this.#warnings.add(warnings)) this.warn(`server warning: ${text}`);
-      const reply = parseResponse<T>(response, this.#urlWorks);
+      const reply = parseResponse<T>(response, sentAt, this.#urlWorks);
       this.#urlWorks ||= !(reply instanceof QueengateError);
       return reply;
     } catch (cause) {
+      const sent = poolGeneration !== undefined;
       if (!sent && cause instanceof InvalidRequestError) return cause;
       const reason = causeChain(cause);
       const outcome = sent && !NOT_CONNECTED.test(reason) ? 'unknown' : 'none';
       return signal?.aborted
-        ? new QueengateError('the call was aborted', { code: 'aborted', outcome, cause })
+        ? aborted(outcome, cause)
         : new UnavailableError(`${sent ? 'request failed' : 'cannot get a key'}: ${reason}`, {
             code: 'connection_failed',
             outcome,
             cause,
           });
     } finally {
-      clearTimeout(timer);
+      slots?.release(status);
+      cancelTimer();
       unsubscribe();
     }
   }
 }
 
-function requestKey(source: () => string | Promise<string>): Pending<string> {
-  let fail: (reason: Error) => void;
-  const result = new Promise<string>((resolve, reject) => {
-    fail = reject;
-    Promise.resolve(source()).then(resolve, reject);
-  });
-  return { result, abort: (reason) => fail(reason) };
+/** Resolves to an error unless it has acquired a slot. */
+async function waitForSlot(slots: Slots, timeoutMs: number, signal?: AbortSignal): Promise<QueengateError | undefined> {
+  const waiting = slots.wait(timeoutMs);
+  const unsubscribe = onAbort(signal, () => waiting.abort(aborted('none', signal?.reason)));
+  try {
+    await waiting.result;
+    return undefined;
+  } catch (error) {
+    return error as QueengateError;
+  } finally {
+    unsubscribe();
+  }
+}
+
+function aborted(outcome: QueengateError['outcome'], cause: unknown): QueengateError {
+  return new QueengateError('the call was aborted', { code: 'aborted', outcome, cause });
 }
 
 function requestHeaders(key: string | undefined): Record<string, string> {
@@ -219,7 +271,11 @@ function requestHeaders(key: string | undefined): Record<string, string> {
   return headers;
 }
 
-function parseResponse<T>({ status, headers, text }: HttpResponse, urlWorks: boolean): Reply<T> | QueengateError {
+function parseResponse<T>(
+  { status, headers, text }: HttpResponse,
+  sentAt: number,
+  urlWorks: boolean,
+): Reply<T> | QueengateError {
   const requestId = headers.get('x-queen-request-id') ?? undefined;
   let body: unknown;
   try {
@@ -229,7 +285,7 @@ function parseResponse<T>({ status, headers, text }: HttpResponse, urlWorks: boo
   }
   if (status >= 200 && status < 300) {
     if (status === 204 || (typeof body === 'object' && body !== null)) {
-      return { status, headers, requestId, text, body: body as T, unsure: false };
+      return { status, headers, requestId, text, body: body as T, unsure: false, sentAt };
     }
     return invalidResponse({ status, requestId });
   }

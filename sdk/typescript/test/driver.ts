@@ -80,7 +80,7 @@ async function collect<T, U>(iterable: AsyncIterable<T>, map: (value: T) => U): 
   return all;
 }
 
-async function handle({ id, stubborn }: Command, message: Message): Promise<void> {
+async function handle(qg: Queengate, { id, stubborn }: Command, message: Message): Promise<void> {
   const delivery = ++deliveries;
   const reply = await new Promise<Reply>((resolve, reject) => {
     waitingHandlers.set(delivery, resolve);
@@ -94,6 +94,10 @@ async function handle({ id, stubborn }: Command, message: Message): Promise<void
   if (reply.action === 'throw') throw new Error(reply.text);
   if (reply.action === 'reject') throw new Reject(reply.text);
   if (reply.action === 'later') throw new Later(reply.delayMs);
+  if (reply.action === 'pushEach') {
+    const failed = (await pushEach(qg.queue(reply.queue), reply)).find((result) => 'error' in result);
+    if (failed) throw new Error(JSON.stringify(failed));
+  }
   if (reply.action !== 'commit') return;
   try {
     write({ id, event: 'committed', delivery, ...(await message.commit((tx) => addSteps(tx, reply.steps))) });
@@ -101,10 +105,9 @@ async function handle({ id, stubborn }: Command, message: Message): Promise<void
     write({ id, event: 'committed', delivery, error: errorFields(error) });
     throw error;
   }
-  if (reply.delayMs) await new Promise((resolve) => setTimeout(resolve, reply.delayMs));
 }
 
-async function pushEach(queue: Queue, { items, concurrency = 1 }: Command): Promise<object[]> {
+async function pushEach(queue: Queue, { items, concurrency = 1 }: Command | Reply): Promise<object[]> {
   const results: object[] = [];
   const remaining = items.entries();
   const caller = async () => {
@@ -210,7 +213,7 @@ async function run(c: Command): Promise<unknown> {
         timeoutMs,
         stopTimeoutMs,
       };
-      return queue.consume({ ...options, signal: stop.signal }, (message) => handle(c, message));
+      return queue.consume({ ...options, signal: stop.signal }, (message) => handle(qg, c, message));
     }
     case 'transaction':
       return qg.transaction((tx) => addSteps(tx, c.steps));

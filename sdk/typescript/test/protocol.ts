@@ -22,7 +22,10 @@ export interface Step {
 
 export interface Reply {
   delivery: number;
-  action: 'return' | 'throw' | 'reject' | 'later' | 'commit';
+  action: 'return' | 'throw' | 'reject' | 'later' | 'commit' | 'pushEach';
+  queue: string;
+  items: Item[];
+  concurrency?: number;
   text: string;
   delayMs: number;
   steps: Step[];
@@ -30,7 +33,15 @@ export interface Reply {
 
 export interface Command extends Omit<Step, 'queue'> {
   id: number;
-  client: { url: string; key?: string; keys?: string[]; retryMs?: number; spool?: boolean; tracing?: boolean };
+  client: {
+    url: string;
+    key?: string;
+    keys?: string[];
+    retryMs?: number;
+    timeoutMs?: number;
+    spool?: boolean;
+    tracing?: boolean;
+  };
   trace?: Record<string, string>;
   queue?: string;
   items: Item[];

@@ -89,6 +89,12 @@ await describe('the SDK', { concurrency: true }, () => {
     assert.equal(await queue.timers.get('k'), null);
   });
 
+  void it("checks a transaction's payloads against the type of their queue", async () => {
+    const queue = qg.queue<{ n: number }>(crypto.randomUUID());
+    // @ts-expect-error n is not a number
+    await qg.transaction((tx) => tx.push(queue, { n: 'one' }));
+  });
+
   void it('reads settings and deletes a queue', async () => {
     const queue = qg.queue(crypto.randomUUID());
     await queue.configure({ retryBackoffMs: 500 });
@@ -134,7 +140,7 @@ await describe('the SDK', { concurrency: true }, () => {
     assert.deepEqual(await queue.pop(), []);
   });
 
-  void it('gives a codec the payloads of batches that come with an ack or a commit', async () => {
+  void it('gives a codec the payloads of batches that come with an ack or after a commit', async () => {
     const { name } = await filled([1, 2, 3]);
     const queue = qg.queue<string>(name, { codec: { encode: String, decode: (json) => json } });
     const stop = new AbortController();

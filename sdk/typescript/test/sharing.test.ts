@@ -103,11 +103,12 @@ await it('repeats only the undecided ack of a shared request, and gives a codec 
   const stop = new AbortController();
   const handled: string[] = [];
   const deadline = setTimeout(() => stop.abort(), 60_000);
-  await queue.consume({ concurrency: 4, batch: 1, leaseMs: 3_600_000, signal: stop.signal }, ({ data }) => {
+  await queue.consume({ concurrency: 6, batch: 1, leaseMs: 3_600_000, signal: stop.signal }, ({ data }) => {
     if (handled.push(data) === all.length) stop.abort();
   });
   clearTimeout(deadline);
-  assert.deepEqual([injected, handled.sort(), warnings], [true, all, []]);
+  assert.deepEqual([injected, handled.sort(), warnings.length], [true, all, 1]);
+  assert.match(warnings.join(), /will retry/);
 });
 
 await it('keeps all workers in use if the plan refuses every poll but one', async () => {
@@ -141,4 +142,20 @@ await it('does not repeat a shared push with retries off', async (t) => {
     assert.rejects(queue.push(0, { transactionId }), { outcome: 'unknown', transactionIds: [transactionId] });
   await withDispatcher(hang, () => Promise.all(['a', 'b'].map(fails)));
   assert.equal(hang.mock.callCount(), 1);
+});
+
+await it('aborts a shared push when its last caller has left', async (t) => {
+  const queue = qg.queue(crypto.randomUUID());
+  const disconnect = t.mock.fn<(reason: Error) => void>();
+  const hang: Dispatcher['dispatch'] = (_, handler) => handler.onConnect(disconnect);
+  await withDispatcher(hang, async () => {
+    const callers = [new AbortController(), new AbortController()];
+    const calls = callers.map(({ signal }) => assert.rejects(queue.push(0, { signal }), { outcome: 'unknown' }));
+    await new Promise(setImmediate);
+    for (const [i, caller] of callers.entries()) {
+      caller.abort();
+      await calls[i];
+      assert.equal(disconnect.mock.callCount(), i);
+    }
+  });
 });

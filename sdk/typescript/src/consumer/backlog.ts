@@ -1,6 +1,7 @@
+import { now } from '../clock.js';
 import { QueengateError } from '../errors.js';
 import type { Lease } from '../lease.js';
-import { Retry } from '../retry.js';
+import { RateLimitRetry } from '../retry.js';
 import { sleep } from '../time.js';
 import { segment, type Transport } from '../transport.js';
 import type * as wire from '../wire.js';
@@ -11,7 +12,7 @@ const CHECKS = 3;
 interface Partition {
   /** The batches that are being handled. */
   leases: Set<Lease>;
-  /** When the message returns that others wait behind, by `performance.now()`. */
+  /** When the message returns that others wait behind, by `now()`. */
   retryAt: number;
   /** Since the last check, a full batch has arrived late. */
   behind: boolean;
@@ -46,7 +47,7 @@ export class BacklogWatch {
       state.behind ||= Date.now() - Date.parse(createdAt) > 1000;
     }
     return (retryDelayMs = 0) => {
-      if (state.leases.delete(lease)) state.retryAt = hasUnstarted(lease) ? performance.now() + retryDelayMs : 0;
+      if (state.leases.delete(lease)) state.retryAt = hasUnstarted(lease) ? now() + retryDelayMs : 0;
     };
   }
 
@@ -76,7 +77,7 @@ export class BacklogWatch {
 
   async #read<T>(suffix: string, query: Record<string, string | number | undefined>, signal: AbortSignal): Promise<T> {
     const path = `/resources/queues/${segment(this.queue)}${suffix}`;
-    return (await this.transport.send<T>({ method: 'GET', path, query, signal, retry: new Retry(0) })).body;
+    return (await this.transport.send<T>({ method: 'GET', path, query, signal, retry: new RateLimitRetry() })).body;
   }
 
   /** Returns a partition that has been busy for long, and whether it is known to have a backlog. */
@@ -85,7 +86,7 @@ export class BacklogWatch {
     const idle = this.#partitions.size < this.options.concurrency;
     for (const [name, state] of this.#partitions) {
       const { leases, behind } = state;
-      const delayed = leases.size === 0 && performance.now() < state.retryAt;
+      const delayed = leases.size === 0 && now() < state.retryAt;
       if (leases.size === 0 && !delayed && !behind) {
         this.#partitions.delete(name);
         continue;

@@ -1,7 +1,12 @@
+import { now } from '../clock.js';
 import { integer, MAX_DELAY_MS } from '../errors.js';
+import type { LeasePolicy } from '../lease.js';
 import { DEFAULT_LEASE_MS, type ReadOptions } from '../pop.js';
 import type { Transport } from '../transport.js';
 import { Shutdown } from './shutdown.js';
+
+const MIN_ATTEMPT_MS = 2000;
+const LOG_RETRIES_EVERY_MS = 30_000;
 
 export type ConsumeOptions = ReadOptions & {
   /** Stops the consumer gracefully. */
@@ -21,12 +26,11 @@ export type ConsumeOptions = ReadOptions & {
 };
 
 /** What all parts of one consumer use. */
-export interface Context {
+export interface Context extends LeasePolicy {
   readonly transport: Transport;
   readonly queue: string;
   readonly options: ConsumeOptions;
   readonly concurrency: number;
-  readonly leaseMs: number;
   readonly shutdown: Shutdown;
 }
 
@@ -36,5 +40,13 @@ export function createContext(transport: Transport, queue: string, options: Cons
   const concurrency = integer('concurrency', options.concurrency ?? 1, 1, 10_000);
   if (options.timeoutMs !== undefined) integer('timeoutMs', options.timeoutMs, 1);
   if (typeof options.backoff === 'number') integer('backoff', options.backoff, 0, MAX_DELAY_MS);
-  return { transport, queue, options, concurrency, leaseMs, shutdown: new Shutdown(options.stopTimeoutMs) };
+  const shutdown = new Shutdown(options.stopTimeoutMs);
+  const attemptMs = Math.min(Math.max(Math.ceil(leaseMs / 3), MIN_ATTEMPT_MS), transport.timeoutMs);
+  let loggedAt = -Infinity;
+  const onRetry = (error: unknown) => {
+    if (now() - loggedAt < LOG_RETRIES_EVERY_MS) return;
+    loggedAt = now();
+    transport.warn(`cannot renew or acknowledge messages of ${queue}; will retry`, error);
+  };
+  return { transport, queue, options, concurrency, leaseMs, attemptMs, onRetry, shutdown };
 }

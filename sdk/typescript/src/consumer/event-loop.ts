@@ -1,5 +1,6 @@
 // Keeps handlers that block the event loop from starving lease renewals and acks. Left alone, each turn of the loop would run
 // one handler of every worker, and a renewal needs several turns. The state is global, because the loop is.
+import { afterTurn, type CancelTimer, now, startTimer } from '../clock.js';
 import { sleep } from '../time.js';
 
 const TICK_MS = 25;
@@ -9,22 +10,23 @@ const MAX_PAUSE_MS = 2000;
 
 const watches = new Set<BlockWatch>();
 const requests = new Set<Promise<unknown>>();
-let timer: ReturnType<typeof setInterval> | undefined;
+let cancelTick: CancelTimer | undefined;
 let tickedAt = 0;
 let blocked = false;
 let pause: Promise<void> | undefined;
 
 function check(): void {
-  const now = performance.now();
-  if (now - tickedAt < BLOCKED_AFTER_MS) return;
-  for (const watch of watches) watch.record(now - tickedAt);
+  const time = now();
+  if (time - tickedAt < BLOCKED_AFTER_MS) return;
+  for (const watch of watches) watch.record(time - tickedAt);
   blocked = true;
-  tickedAt = now;
+  tickedAt = time;
 }
 
 function tick(): void {
   check();
-  tickedAt = performance.now();
+  tickedAt = now();
+  cancelTick = startTimer(tick, TICK_MS);
 }
 
 /** Records the longest block of the event loop until `end`. The loop is monitored while there is a watch. */
@@ -33,9 +35,9 @@ export class BlockWatch {
 
   constructor() {
     if (watches.size === 0) {
-      tickedAt = performance.now();
+      tickedAt = now();
       blocked = false;
-      timer = setInterval(tick, TICK_MS);
+      cancelTick = startTimer(tick, TICK_MS);
     }
     watches.add(this);
   }
@@ -50,7 +52,7 @@ export class BlockWatch {
   }
 
   end(): void {
-    if (watches.delete(this) && watches.size === 0) clearInterval(timer);
+    if (watches.delete(this) && watches.size === 0) cancelTick?.();
   }
 }
 
@@ -70,10 +72,12 @@ export function pauseAfterBlock(): Promise<void> | undefined {
 
 async function letRequestsFinish(): Promise<void> {
   await sleep(5); // renewals and acks that are due start now
+  await new Promise<void>(afterTurn); // overdue timers of different lengths may fire out of order
   const done = new AbortController();
   await Promise.race([Promise.all(requests), sleep(MAX_PAUSE_MS, done.signal)]);
   done.abort();
-  tick();
+  check();
+  tickedAt = now();
   blocked = false;
   pause = undefined;
 }

@@ -1,10 +1,11 @@
+import { type CancelTimer, now, startTimer } from '../clock.js';
 import { Later, Reject } from '../errors.js';
 import type { Nack } from '../lease.js';
 import { errorText, type Message } from '../message.js';
 import { onAbort } from '../time.js';
 import type { Backoff } from './backoff.js';
 import type { Context } from './context.js';
-import type { Heartbeat } from './heartbeat.js';
+import type { Renewal } from './renewal.js';
 
 /** Returning completes the message. Throwing retries it; see also `Reject` and `Later`. */
 export type Handler<T> = (message: Message<T>) => unknown;
@@ -12,27 +13,38 @@ export type Handler<T> = (message: Message<T>) => unknown;
 /** The interval of warnings about a handler that has not returned. */
 const SLOW_HANDLER_MS = 300_000;
 
-/** Calls the application's handler, and turns its failure into a nack. */
+/** Calls the application's handler for one worker, and turns its failure into a nack. */
 export class HandlerRunner<T> {
+  #running: { message: Message<T>; since: number; abandon(text: string): void } | undefined;
+  /** One timer serves all calls, because a timer costs more than a short handler. */
+  #cancelWarning: CancelTimer | undefined;
+
   constructor(
     private readonly context: Context,
     private readonly backoff: Backoff,
     private readonly handler: Handler<T>,
-  ) {}
+  ) {
+    onAbort(context.shutdown.cancellingHandlers, () => {
+      this.#running?.abandon('the consumer has stopped');
+      this.close();
+    });
+  }
+
+  close(): void {
+    this.#cancelWarning?.();
+  }
 
   /**
    * Waits for the handler, but not beyond its timeout or the stop timeout. Returns how to report the message, unless it
    * is completed or its lease is lost.
    */
-  async run(message: Message<T>, heartbeat: Heartbeat): Promise<Nack | undefined> {
-    const { transport, options, shutdown } = this.context;
+  async run(message: Message<T>, renewal: Renewal): Promise<Nack | undefined> {
+    const { transport, options } = this.context;
     const { timeoutMs } = options;
     const span = transport.tracer()?.process(message, options.group);
-    const warnings = this.#warnWhileRunning(message);
-    let timeout: ReturnType<typeof setTimeout> | undefined;
-    let unsubscribe: (() => void) | undefined;
+    let cancelTimeout: CancelTimer | undefined;
     let failure: unknown;
-    heartbeat.onLost = (error) => message.cancel(error);
+    renewal.onLost = (error) => message.cancel(error);
     try {
       await new Promise<void>((resolve, reject) => {
         const abandon = (text: string) => {
@@ -40,8 +52,9 @@ export class HandlerRunner<T> {
           reject(reason);
           message.cancel(reason);
         };
-        unsubscribe = onAbort(shutdown.cancellingHandlers, () => abandon('the consumer has stopped'));
-        if (timeoutMs) timeout = setTimeout(abandon, timeoutMs, `handler timed out after ${timeoutMs} ms`);
+        this.#running = { message, since: now(), abandon };
+        this.#cancelWarning ??= startTimer(() => this.#warnIfSlow(), SLOW_HANDLER_MS);
+        if (timeoutMs) cancelTimeout = startTimer(() => abandon(`handler timed out after ${timeoutMs} ms`), timeoutMs);
         (span?.within(() => this.#call(message)) ?? this.#call(message)).then(resolve, reject);
       });
       span?.end();
@@ -52,12 +65,11 @@ export class HandlerRunner<T> {
       if (error instanceof Later) span?.end();
       else span?.fail(error);
     } finally {
-      heartbeat.onLost = undefined;
-      clearInterval(warnings);
-      clearTimeout(timeout);
-      unsubscribe?.();
+      renewal.onLost = undefined;
+      this.#running = undefined;
+      cancelTimeout?.();
     }
-    return heartbeat.lost ? undefined : this.#toNack(message, failure);
+    return renewal.lost ? undefined : this.#toNack(message, failure);
   }
 
   async #call(message: Message<T>): Promise<void> {
@@ -67,12 +79,15 @@ export class HandlerRunner<T> {
     if (message.committing) await message.committing;
   }
 
-  #warnWhileRunning(message: Message<T>): ReturnType<typeof setInterval> {
-    let seconds = 0;
-    return setInterval(() => {
-      seconds += SLOW_HANDLER_MS / 1000;
-      this.context.transport.warn(`handler is still running after ${seconds} s on ${this.#name(message)}`);
-    }, SLOW_HANDLER_MS);
+  #warnIfSlow(): void {
+    this.#cancelWarning = undefined;
+    if (!this.#running) return;
+    const { message, since } = this.#running;
+    const ms = now() - since;
+    const slow = ms >= SLOW_HANDLER_MS;
+    this.#cancelWarning = startTimer(() => this.#warnIfSlow(), SLOW_HANDLER_MS - (slow ? 0 : ms));
+    const seconds = (Math.round(ms / SLOW_HANDLER_MS) * SLOW_HANDLER_MS) / 1000;
+    if (slow) this.context.transport.warn(`handler is still running after ${seconds} s on ${this.#name(message)}`);
   }
 
   async #toNack(message: Message<T>, error: unknown): Promise<Nack | undefined> {

@@ -1,31 +1,30 @@
+import type { Popped } from '../ack.js';
+import { afterTurn, now } from '../clock.js';
 import { MAX_DELAY_MS } from '../errors.js';
 import type { Lease } from '../lease.js';
-import { isTemporary, NoRetry, pauseMs, Retry } from '../retry.js';
-import { afterTurn } from '../runtime.js';
+import { pop, toLeases } from '../pop.js';
+import { isTemporary, NoRetry, pauseMs, RateLimitRetry } from '../retry.js';
 import { onAbort, sleep } from '../time.js';
 import type { Context } from './context.js';
-import type { Source } from './source.js';
 
-export const POLL_MS = 30_000;
+const POLL_MS = 30_000;
 /** The wait of every poll but the main one, and thus the time until an idle consumer is back to one. */
-const EXTRA_POLL_MS = 2000;
+const EXTRA_POLL_MS = 1000;
 const MAX_POLLS = 4;
 /** A poll that gets messages within this time shows that the queue is busy. */
 const BUSY_MS = 500;
 /** An empty response within this time is from a paused or draining broker, and must not cause a busy loop. */
 const MIN_EMPTY_POLL_MS = 200;
-const LOG_OUTAGE_EVERY_MS = 10_000;
 
 interface IdleWorker {
   resolve(lease: Lease | undefined): void;
   reject(error: unknown): void;
 }
 
-/**
- * Lets a consumer's idle workers share long polls. It keeps a main poll open, and adds one with each prompt delivery:
- * up to `MAX_POLLS`, or one per worker if the server returns only one lease per response. An empty poll resets that.
- */
+/** Lets free workers share polls. A poll asks for one lease per worker, so no job waits behind another. */
 export class Polls {
+  /** False while the server returns one lease per response, as 0.4.0 does. Every delivery updates it. */
+  severalLeases = true;
   /** The workers for which no poll is asking. */
   readonly #idle: IdleWorker[] = [];
   readonly #requests = new Set<Promise<unknown>>();
@@ -35,11 +34,11 @@ export class Polls {
   #hasMainPoll = false;
   #scheduled = false;
   #failures = 0;
-  #outageLoggedAt = -Infinity;
+  #loggedCause: string | undefined;
 
   constructor(
     private readonly context: Context,
-    private readonly source: Source,
+    private readonly hasCodec: boolean,
   ) {
     onAbort(context.shutdown.stopping, () => this.#schedule());
   }
@@ -52,9 +51,10 @@ export class Polls {
     });
   }
 
-  /** Whether any worker is waiting for messages. */
-  get waiting(): boolean {
-    return this.#running > 0 || this.#idle.length > 0;
+  /** Returns the leases that a poll or an ack has brought. */
+  receive(popped: Popped): Lease[] {
+    if (popped.messages.length > 0) this.severalLeases = Boolean(popped.leases);
+    return toLeases(this.context.transport, popped, this.hasCodec, this.context);
   }
 
   /** Resolves when the polls that are open now have ended. */
@@ -74,7 +74,7 @@ export class Polls {
   #start(): void {
     const { concurrency, shutdown } = this.context;
     if (shutdown.hasBegun()) for (const worker of this.#idle.splice(0)) worker.resolve(undefined);
-    const size = this.source.severalLeases ? Math.ceil(concurrency / this.#limit) : 1;
+    const size = Math.ceil(concurrency / this.#limit);
     while (this.#idle.length > 0 && (!this.#hasMainPoll || this.#running < this.#limit)) {
       void this.#run(this.#idle.splice(0, size), !this.#hasMainPoll);
     }
@@ -101,17 +101,20 @@ export class Polls {
 
   /** Removes the workers that get a lease, and returns the pause before the next poll. */
   async #poll(workers: IdleWorker[], main: boolean): Promise<number> {
-    const began = performance.now();
+    const { transport, queue, options, shutdown } = this.context;
+    const began = now();
     // No poll retries an outage, so that it is logged at once. Only the main one waits for a rate limit or a poll slot.
-    const retry = main ? new Retry(0) : new NoRetry();
-    const request = this.source.poll(workers.length, main ? POLL_MS : EXTRA_POLL_MS, retry);
+    const retry = main ? new RateLimitRetry() : new NoRetry();
+    const poll = { leases: workers.length, waitMs: main ? POLL_MS : EXTRA_POLL_MS, signal: shutdown.abortingPolls };
+    const request = pop(transport, queue, { ...options, ...poll, retry });
     this.#requests.add(request);
-    const leases = await request.finally(() => this.#requests.delete(request));
+    const leases = this.receive(await request.finally(() => this.#requests.delete(request)));
     for (const lease of leases) workers.pop()?.resolve(lease);
 
-    const tookMs = performance.now() - began;
-    const most = this.source.severalLeases ? MAX_POLLS : this.context.concurrency;
-    this.#limit = leases.length === 0 ? 1 : Math.min(this.#limit + (tookMs < BUSY_MS ? 1 : 0), most);
+    const tookMs = now() - began;
+    this.#limit = leases.length === 0 ? 1 : Math.min(this.#limit + (tookMs < BUSY_MS ? 1 : 0), MAX_POLLS);
+    if (!main) return 0;
+    this.#loggedCause = undefined;
     if (leases.length === 0 && tookMs < MIN_EMPTY_POLL_MS) return pauseMs(++this.#failures);
     this.#failures = 0;
     return 0;
@@ -123,9 +126,11 @@ export class Polls {
     this.#limit = 1;
     if (shutdown.hasBegun()) return 0;
     if (!isTemporary(error)) throw error;
-    if (main && performance.now() - this.#outageLoggedAt >= LOG_OUTAGE_EVERY_MS) {
-      this.#outageLoggedAt = performance.now();
-      transport.warn(`cannot pop from ${queue}; will retry`, error);
+    if (!main) return error.retryAfterMs ?? 0;
+    const cause = error.code === 'degraded' ? error.message : error.code;
+    if (cause !== this.#loggedCause) {
+      this.#loggedCause = cause;
+      transport.warn(`cannot pop from ${queue} (${error.code}); will retry`, error);
     }
     return Math.min(pauseMs(++this.#failures, error.retryAfterMs), MAX_DELAY_MS);
   }

@@ -1,3 +1,4 @@
+import { type CancelTimer, startTimer } from '../clock.js';
 import { integer, MAX_DELAY_MS } from '../errors.js';
 
 /** From a stop to the abort of open polls. A response that is on its way has leases, which must be released. */
@@ -15,7 +16,7 @@ export class Shutdown {
   readonly cancellingHandlers: AbortSignal;
   readonly abandoningAcks: AbortSignal;
   readonly #stop = new AbortController();
-  readonly #timers: ReturnType<typeof setTimeout>[] = [];
+  readonly #timers: CancelTimer[] = [];
 
   constructor(stopTimeoutMs: number | undefined) {
     const timeoutMs = integer('stopTimeoutMs', stopTimeoutMs ?? STOP_TIMEOUT_MS, 0, MAX_DELAY_MS);
@@ -35,12 +36,12 @@ export class Shutdown {
 
   /** Skips the stages that have not been reached. */
   end(): void {
-    for (const timer of this.#timers) clearTimeout(timer);
+    for (const cancel of this.#timers) cancel();
   }
 
   #stage(afterMs: number): AbortSignal {
     const stage = new AbortController();
-    this.stopping.addEventListener('abort', () => this.#timers.push(setTimeout(() => stage.abort(), afterMs)));
+    this.stopping.addEventListener('abort', () => this.#timers.push(startTimer(() => stage.abort(), afterMs)));
     return stage.signal;
   }
 }

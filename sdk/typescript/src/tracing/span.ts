@@ -1,5 +1,5 @@
 import { describe, isError, QueengateError } from '../errors.js';
-import type { ItemOptions } from '../push.js';
+import type { ItemOptions } from '../item.js';
 import type { Guard } from './guard.js';
 import { headerAccess, withTrace } from './headers.js';
 import * as otel from './opentelemetry.js';

@@ -1,4 +1,4 @@
-import type { ItemOptions } from '../push.js';
+import type { ItemOptions } from '../item.js';
 import type * as wire from '../wire.js';
 import type { Guard } from './guard.js';
 import { headerAccess } from './headers.js';

@@ -1,0 +1,104 @@
+import { type AckReply, refusal, sendAcks, serverFault } from '../ack.js';
+import { now } from '../clock.js';
+import { ALONE_AFTER_REFUSAL_MS, Coalescer } from '../coalescer.js';
+import { QueengateError } from '../errors.js';
+import type { Lease } from '../lease.js';
+import { popQuery } from '../pop.js';
+import { RateLimitRetry } from '../retry.js';
+import type * as wire from '../wire.js';
+import type { Backoff } from './backoff.js';
+import type { Context } from './context.js';
+import type { Polls } from './polls.js';
+
+/** Bounds on the workers that fill a request. The server returns at most 128 leases for one pop. */
+const [MIN_SHARED_LEASES, MAX_SHARED_LEASES] = [16, 128];
+const MAX_UNSHARED_WORKERS = 4;
+/** A batch with more messages is worth a request of its own. */
+const MAX_SHARED_MESSAGES = 8;
+/** How many small, lone completions ask for no lease after an empty pop, which is charged too. */
+const ACKS_WITHOUT_POP = 15;
+
+/** The lease that a completion has brought, or its release. */
+export type NextLease = Lease | Promise<undefined> | undefined;
+
+interface Completion {
+  acks: wire.AckRequest[];
+  receive(next: NextLease): void;
+  /** With a failure, the lease repeats its ack alone. */
+  resolve(failure: QueengateError | undefined): void;
+  reject(error: unknown): void;
+}
+
+/** Completes the batches of a consumer's workers in shared requests, which also fetch their next leases. */
+export class SharedAcks {
+  readonly #calls: Coalescer<Completion>;
+  #popsToSkip = 0;
+  #aloneUntil = 0;
+
+  constructor(
+    private readonly context: Context,
+    private readonly polls: Polls,
+    private readonly backoff: Backoff,
+  ) {
+    // With half of the workers in each request, the process handles one half while the server commits for the other.
+    const limit = Math.min(Math.max(Math.ceil(context.concurrency / 2), MIN_SHARED_LEASES), MAX_SHARED_LEASES);
+    this.#calls = new Coalescer(limit, (calls) => this.#send(calls));
+  }
+
+  /** Acknowledges a lease whose messages are all completed. `receive` may get the next lease even if the ack fails. */
+  complete(lease: Lease, receive: Completion['receive']): Promise<void> {
+    return lease.completeWith(
+      (acks) => new Promise((resolve, reject) => this.#add({ acks, receive, resolve, reject })),
+      this.context.shutdown.abandoningAcks,
+    );
+  }
+
+  #add(call: Completion): void {
+    const shares = this.context.concurrency > MAX_UNSHARED_WORKERS && this.polls.severalLeases;
+    if (shares && call.acks.length <= MAX_SHARED_MESSAGES && now() >= this.#aloneUntil) this.#calls.add(call);
+    else void this.#send([call]);
+  }
+
+  async #send(calls: Completion[]): Promise<void> {
+    const { transport, queue, options, shutdown, attemptMs, onRetry } = this.context;
+    const acks = calls.flatMap((call) => call.acks);
+    const pops =
+      !shutdown.hasBegun() && (calls.length > 1 || acks.length > MAX_SHARED_MESSAGES || this.#popsToSkip-- <= 0);
+    try {
+      const pop = pops
+        ? { queue, partition: options.partition, ...popQuery(options), leases: calls.length }
+        : undefined;
+      const call = { signal: shutdown.abandoningAcks, retry: new RateLimitRetry(onRetry), timeoutMs: attemptMs };
+      const reply = await sendAcks(transport, acks, call, pop);
+      const leases = reply.popped ? this.polls.receive(reply.popped) : [];
+      if (reply.popped) this.#popsToSkip = leases.length > 0 ? 0 : ACKS_WITHOUT_POP;
+      this.#distribute(calls, reply, leases);
+    } catch (error) {
+      if (error instanceof QueengateError) {
+        if (error.status === 413 && calls.length > 1) this.#aloneUntil = now() + ALONE_AFTER_REFUSAL_MS;
+        for (const call of calls) call.resolve(error);
+      } else for (const call of calls) call.reject(error);
+    }
+  }
+
+  /** Gives each worker its own result and its next lease. */
+  #distribute(calls: Completion[], reply: AckReply, leases: Lease[]): void {
+    let end = 0;
+    calls.forEach((call, i) => {
+      const results = reply.body.slice(end, (end += call.acks.length));
+      const failed = results.find((result) => !result.success);
+      const fault = failed && serverFault(results, reply);
+      // Repeating the ack may take long, so other workers get the next lease.
+      call.receive(fault && leases[i] ? this.#release(leases[i]) : leases[i]);
+      if (failed && !fault) call.reject(refusal(failed, reply));
+      else call.resolve(fault);
+    });
+  }
+
+  async #release(lease: Lease): Promise<undefined> {
+    const { transport, queue, shutdown } = this.context;
+    this.backoff.recordNack(lease, { status: 'retry' });
+    const released = lease.nack(0, { status: 'retry' }, { signal: shutdown.abandoningAcks });
+    await released.catch((error: unknown) => transport.warn(`cannot release messages of ${queue}`, error));
+  }
+}

@@ -1,0 +1,100 @@
+import { now } from '../clock.js';
+import type { PayloadOptions } from '../codec.js';
+import type { Lease, Nack } from '../lease.js';
+import { Message } from '../message.js';
+import type { BacklogWatch } from './backlog.js';
+import type { Backoff } from './backoff.js';
+import type { Context } from './context.js';
+import { pauseAfterBlock, urgent } from './event-loop.js';
+import type { HandlerRunner } from './handler.js';
+import type { Polls } from './polls.js';
+import { Renewal } from './renewal.js';
+import type { NextLease, SharedAcks } from './shared-acks.js';
+
+/** What the workers of a consumer share. */
+interface Parts<T> {
+  payload: PayloadOptions<T>;
+  polls: Polls;
+  acks: SharedAcks;
+  backoff: Backoff;
+  backlog: BacklogWatch;
+}
+
+/** Handles one lease at a time, and gets the next with its ack or from a poll. */
+export class Worker<T> {
+  constructor(
+    private readonly context: Context,
+    private readonly parts: Parts<T>,
+    private readonly runner: HandlerRunner<T>,
+  ) {}
+
+  async run(): Promise<void> {
+    try {
+      while (!this.context.shutdown.hasBegun()) {
+        let lease = await this.parts.polls.take();
+        while (lease) lease = await this.#process(lease);
+      }
+    } finally {
+      this.runner.close();
+    }
+  }
+
+  /** Handles and settles a lease. Returns the next one, if the ack has brought it. */
+  async #process(lease: Lease): Promise<Lease | undefined> {
+    const renewal = new Renewal(this.context, lease);
+    const endBatch = this.parts.backlog.begin(lease);
+    let next: NextLease;
+    try {
+      const nack = await this.#handleMessages(lease, renewal);
+      if (renewal.lost) return undefined;
+      renewal.acknowledging = true;
+      endBatch(nack?.delayMs ?? (nack?.status === 'failed' ? lease.messages[0]?.retryBackoffMs : 0));
+      if (nack || this.#mustSettleAlone(lease, renewal)) await this.#settleAlone(lease, nack);
+      else await this.parts.acks.complete(lease, (received) => void (next = received));
+    } catch (error) {
+      renewal.ackFailed(error);
+    } finally {
+      renewal.stop();
+      endBatch();
+    }
+    return next;
+  }
+
+  /** Calls the handler for each message in order. Returns the nack that ends the batch early, if any. */
+  async #handleMessages(lease: Lease, renewal: Renewal): Promise<Nack | undefined> {
+    const { leaseMs, shutdown } = this.context;
+    let overdue = false;
+    for (let index = 0; index < lease.messages.length; index++) {
+      for (let pause; (pause = pauseAfterBlock());) await pause;
+      const skip: boolean = overdue || lease.ended || shutdown.hasBegun() || renewal.lost;
+      const nack: Nack | undefined = skip
+        ? { status: 'retry' }
+        : await this.runner.run(new Message({ lease, index, payload: this.parts.payload }), renewal);
+      if (renewal.lost) break;
+      if (nack) {
+        this.parts.backoff.recordNack(lease, nack);
+        if (skip || shutdown.hasBegun() || !lease.mayDefer) return nack;
+        lease.defer(nack);
+      } else {
+        lease.completed = index + 1;
+        // A crash would repeat the jobs that were completed behind a deferred nack.
+        overdue = lease.deferredAt !== undefined && now() - lease.deferredAt >= leaseMs;
+      }
+    }
+    return undefined;
+  }
+
+  #mustSettleAlone(lease: Lease, { blocks }: Renewal): boolean {
+    const { leaseMs, shutdown } = this.context;
+    // After a long block of the event loop, an ack that is not urgent could starve unnoticed.
+    return lease.ended || lease.deferredAt !== undefined || shutdown.hasBegun() || blocks.longestMs() >= leaseMs / 10;
+  }
+
+  async #settleAlone(lease: Lease, nack: Nack | undefined): Promise<void> {
+    const { shutdown } = this.context;
+    const options = { signal: shutdown.abandoningAcks };
+    // Ending the lease earlier would give the freed messages to this consumer's own polls.
+    if (shutdown.hasBegun()) await this.parts.polls.ended();
+    await urgent(nack && !lease.ended ? lease.nack(lease.completed, nack, options) : lease.flush(options));
+  }
+}

@@ -1,0 +1,109 @@
+// Slots, deadlines and connections, without a Queengate server. Fake timers skip the minutes that some rules take.
+import assert from 'node:assert/strict';
+import { once } from 'node:events';
+import { createServer } from 'node:http';
+import type { AddressInfo, Socket } from 'node:net';
+import { it } from 'node:test';
+import { now } from '../src/clock.js';
+import { Retry } from '../src/retry.js';
+import { GENERAL_SLOTS, Slots, type SlotTimeoutError } from '../src/slots.js';
+import { sleep } from '../src/time.js';
+import { Transport } from '../src/transport.js';
+import { connect } from './connect.js';
+
+const url = 'http://localhost';
+const turn = () => new Promise(setImmediate);
+
+/** Returns a client whose requests never end, and their signals. */
+function silentClient() {
+  const requests: RequestInit['signal'][] = [];
+  return { requests, client: connect({ url, fetch: (_, { signal }) => new Promise(() => requests.push(signal)) }) };
+}
+
+await it('grants slots in order of arrival, also after the queue was empty', async () => {
+  const slots = new Slots(1);
+  for (let round = 0; round < 2; round++) {
+    assert.deepEqual([slots.tryAcquire(), slots.tryAcquire()], [true, false]);
+    const [first, cancelled, last] = [slots.wait(60_000), slots.wait(60_000), slots.wait(60_000)];
+    cancelled.abort(new Error('cancelled'));
+    await assert.rejects(cancelled.result);
+    for (const { result } of [first, last]) {
+      slots.release(200);
+      assert.equal(slots.tryAcquire(), false);
+      await result;
+    }
+    slots.release(200);
+  }
+});
+
+await it('waits for a slot for one timeout without progress, and for ten minutes with it', async (t) => {
+  t.mock.timers.enable({ apis: ['setTimeout'] });
+  const waitBehind = async (status: number) => {
+    const slots = new Slots(1);
+    slots.tryAcquire();
+    for (let n = 0; n < 20; n++) slots.wait(120_000).result.catch(() => undefined);
+    const began = now();
+    let waitedMs = 0;
+    let error: SlotTimeoutError | undefined;
+    slots.wait(120_000).result.catch((reason: unknown) => {
+      error = reason as SlotTimeoutError;
+      waitedMs = now() - began;
+    });
+    while (!error) {
+      slots.release(status);
+      for (let seconds = 0; seconds < 60; seconds++) {
+        const second = sleep(1000);
+        t.mock.timers.tick(1000);
+        await second;
+      }
+    }
+    const retried = new Retry(1000).next(error, false) !== undefined;
+    return [Math.round(waitedMs / 60_000), error.outcome, retried];
+  };
+  assert.deepEqual(await waitBehind(503), [2, 'none', true]);
+  assert.deepEqual(await waitBehind(429), [10, 'none', false]);
+});
+
+await it('ends the wait for a slot when the caller cancels', async () => {
+  const { client, requests } = silentClient();
+  const stop = new AbortController();
+  const calls = Array.from({ length: GENERAL_SLOTS + 1 }, (_, n) =>
+    assert.rejects(client.queue('q').push(n, { signal: stop.signal }), {
+      code: 'aborted',
+      outcome: n < GENERAL_SLOTS ? 'unknown' : 'none',
+    }),
+  );
+  await turn();
+  stop.abort();
+  await Promise.all(calls);
+  assert.equal(requests.filter((signal) => signal?.aborted).length, GENERAL_SLOTS);
+});
+
+await it('lets outage reports postpone the loss of a lease by at most ten minutes', () => {
+  const transport = new Transport({ url });
+  const time = Math.floor(now());
+  transport.recordOutage('internal');
+  assert.equal(transport.leaseDeadline(time - 60_000, 30_000), time - 30_000);
+  transport.recordOutage('database_unavailable');
+  assert.ok(transport.leaseDeadline(time - 60_000, 30_000) >= time + 30_000);
+  assert.equal(transport.leaseDeadline(time - 630_000, 30_000), time);
+});
+
+await it('uses no pooled connection after a timeout', async (t) => {
+  const sockets = new Set<Socket>();
+  const server = createServer({ keepAliveTimeout: 60_000 }, (request, response) => {
+    sockets.add(request.socket);
+    if (!request.url?.endsWith('/silent')) response.end('{}');
+  });
+  await once(server.listen(0, '127.0.0.1'), 'listening');
+  t.after(() => server.close().closeAllConnections());
+  const transport = new Transport({ url: `http://127.0.0.1:${(server.address() as AddressInfo).port}`, retryMs: 0 });
+  const burst = async () => {
+    sockets.clear();
+    await Promise.all(Array.from({ length: 8 }, () => transport.send({ method: 'GET', path: '/' })));
+    return [...sockets];
+  };
+  const pooled = await burst();
+  await assert.rejects(transport.send({ method: 'GET', path: '/silent', timeoutMs: 50 }));
+  assert.equal((await burst()).filter((socket) => pooled.includes(socket)).length, 0);
+});
