@@ -3,6 +3,7 @@ package pg
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net"
 	"sync"
 	"sync/atomic"
@@ -21,8 +22,17 @@ type Watch struct {
 	fence  *fence
 	config *pgconn.Config
 
-	mu   sync.Mutex // guards conn; held during a round trip
-	conn *pgconn.PgConn
+	mu      sync.Mutex // guards below; held during a round trip
+	conn    *pgconn.PgConn
+	attempt *connectAttempt // nil unless it has outlasted a ping
+}
+
+// connectAttempt opens a Watch's session in the background.
+type connectAttempt struct {
+	cancel context.CancelFunc
+	done   chan struct{} // closed when conn and err are set
+	conn   *pgconn.PgConn
+	err    error
 }
 
 // recheckDelay is the pause before Cut checks again. If this process was suspended, responses may be waiting unread.
@@ -32,7 +42,7 @@ const recheckDelay = 100 * time.Millisecond
 func (w *Watch) Ping(ctx context.Context) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	reused := w.conn != nil
+	reused := w.conn != nil || w.attempt != nil
 	err := w.pingLocked(ctx)
 	if err != nil && reused && ctx.Err() == nil {
 		return w.pingLocked(ctx) // the session had ended, as after a server restart
@@ -45,9 +55,7 @@ func (w *Watch) pingLocked(ctx context.Context) error {
 		w.closeLocked()
 	}
 	if w.conn == nil {
-		config := w.config.Copy()
-		w.fence.trackConns(config)
-		conn, err := pgconn.ConnectConfig(ctx, config)
+		conn, err := w.connectLocked(ctx)
 		if atConnectionLimit(err) && w.fence.hasSessions() {
 			return nil // the server has responded, and the pool works with the sessions that it has
 		}
@@ -71,6 +79,31 @@ func (w *Watch) pingLocked(ctx context.Context) error {
 	return err
 }
 
+// connectLocked waits for a new session. If ctx ends first, the next call waits for the same attempt. Connecting can take longer
+// than any ping may, on a busy server or behind a first host that is silent.
+func (w *Watch) connectLocked(ctx context.Context) (*pgconn.PgConn, error) {
+	if w.attempt == nil {
+		config := w.config.Copy()
+		w.fence.trackConns(config)
+		connecting, cancel := context.WithCancel(context.Background()) // connect_timeout bounds it
+		a := &connectAttempt{cancel: cancel, done: make(chan struct{})}
+		w.attempt = a
+		go func() {
+			defer close(a.done)
+			defer cancel()
+			a.conn, a.err = pgconn.ConnectConfig(connecting, config)
+		}()
+	}
+	a := w.attempt
+	select {
+	case <-a.done:
+		w.attempt = nil
+		return a.conn, a.err
+	case <-ctx.Done():
+		return nil, fmt.Errorf("connect to the database: %w", ctx.Err())
+	}
+}
+
 // Close ends the session and the monitoring of the disk. A later Ping opens a new session.
 func (w *Watch) Close() {
 	if w.fence != nil {
@@ -78,6 +111,11 @@ func (w *Watch) Close() {
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	if a := w.attempt; a != nil {
+		a.cancel()
+		<-a.done
+		w.conn, w.attempt = a.conn, nil
+	}
 	if w.conn != nil {
 		w.closeLocked()
 	}

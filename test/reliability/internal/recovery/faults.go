@@ -206,6 +206,13 @@ func (r *run) slowConnect(ctx context.Context) error {
 	if err := r.lab.Primary.Exec(ctx, "ALTER SYSTEM SET pre_auth_delay = 2", "SELECT pg_reload_conf()"); err != nil {
 		return err
 	}
+	for _, b := range r.lab.Brokers { // health checks have a session of their own, which must recover too
+		r.every(sampleInterval, func() {
+			if healthy, _ := b.SeesDatabase(ctx); !healthy {
+				r.observe("failed health checks")
+			}
+		})
+	}
 	defer r.cutDatabase()()
 	sleep(ctx, 5*time.Second)
 	return nil
