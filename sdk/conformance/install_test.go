@@ -106,7 +106,11 @@ func TestInstallManifestsAgree(t *testing.T) {
 	if diff := cmp.Diff(sdk, read("../../package.json")); diff != "" {
 		t.Errorf("package.json (-SDK +root):\n%s", diff)
 	}
-	for path, field := range map[string]string{"../python/queengate/__init__.py": "__version__ = ", "../../deploy/helm/queengate/Chart.yaml": "appVersion: "} {
+	for path, field := range map[string]string{
+		"../python/pyproject.toml":               "version = ",
+		"../python/queengate/_version.py":        "__version__ = ",
+		"../../deploy/helm/queengate/Chart.yaml": "appVersion: ",
+	} {
 		if want := field + `"` + sdk.Version + `"`; !strings.Contains(readText(t, path), want) {
 			t.Errorf("%s lacks %s", path, want)
 		}

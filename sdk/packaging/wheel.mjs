@@ -7,7 +7,7 @@ import { parse } from 'smol-toml';
 const source = 'sdk/python';
 const read = (name) => readFileSync(`${source}/${name}`, 'utf8');
 
-export const pythonVersion = /^__version__ = "(.+)"$/m.exec(read('queengate/__init__.py'))[1];
+export const pythonVersion = parse(read('pyproject.toml')).project.version;
 
 function metadata(version) {
   const { project } = parse(read('pyproject.toml'));

@@ -1,20 +1,19 @@
 """The Python SDK for Queengate. Start with Queengate, or with AsyncQueengate for asyncio."""
 
-__version__ = "0.6.0"
-
 from ._blocking import KV, Batcher, Jobs, Lock, Message, Queengate, Queue, Schedules, Transaction
 from ._codec import RAW_JSON, Codec
 from ._errors import (
     AuthenticationError, InvalidRequestError, Later, LeaseLostError, Limit, LockError, NotFoundError,
-    PermissionDeniedError, PushError, QueengateError, RateLimitError, Reject, TransactionError, UnavailableError,
+    PermissionDeniedError, PushError, PushResult, QueengateError, RateLimitError, Reject, TransactionError, UnavailableError,
 )
 from ._jobs import AsyncJobs, Job
 from ._kv import AsyncKV, AsyncLock, Entry, WriteResult
-from ._push import AsyncBatcher, Item, PushResult
+from ._push import AsyncBatcher, Item
 from ._queue import AsyncQueengate, AsyncQueue, DeadLetter, Timer
 from ._schedules import AsyncSchedules, Schedule, ScheduleResult
 from ._settings import QueueSettings
 from ._transaction import AsyncMessage, AsyncTransaction
+from ._version import __version__ as __version__  # noqa: F401
 
 __all__ = [
     "Queengate", "Queue", "Message", "Batcher", "Transaction", "KV", "Lock",

@@ -1,14 +1,15 @@
 """Tells the user when the order of a partition keeps a consumer from using its concurrency."""
 
-import asyncio
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
 from datetime import datetime
 
-from ._delivery import Claim
+from ._clock import now, sleep
 from ._errors import QueengateError
-from ._transport import Response, Retry, Transport, path
+from ._lease import Ack, Lease
+from ._retry import Retry
+from ._transport import Response, Transport, path
 
 _CHECK_SECONDS = 4
 _CHECKS = 3  # in a row
@@ -16,7 +17,7 @@ _CHECKS = 3  # in a row
 
 @dataclass
 class _Partition:
-    claim: Claim | None = None  # the last, until it ends
+    lease: Lease | None = None  # the last, until it ends
     batches: int = 0  # being handled
     retry_at: float = 0  # of a message that others wait behind
     behind: bool = False  # since the last check, a full batch has arrived late
@@ -35,27 +36,29 @@ class BacklogWatch:
         self._partitions: dict[str, _Partition] = {}
         self._may_read = True
 
-    def begin(self, claim: Claim) -> Callable[[], None]:
-        """Records the start of a batch, and returns the function that records its end."""
-        first = claim.messages[0]
+    def begin(self, lease: Lease) -> Callable[[Ack | None], None]:
+        """Records the start of a batch, and returns the function that records its end and the ack that cut it short."""
+        first = lease.messages[0]
         state = self._partitions.get(first["partition"]) or _Partition()
         if len(self._partitions) < self._concurrency:
             self._partitions[first["partition"]] = state
-        state.claim = claim
+        state.lease = lease
         state.batches += 1
-        if len(claim.messages) == self._batch and first["deliveryAttempt"] == 1:
+        if len(lease.messages) == self._batch and first["deliveryAttempt"] == 1:
             state.behind |= time.time() - datetime.fromisoformat(first["createdAt"]).timestamp() > 1
 
-        def end() -> None:
-            state.claim = None
+        def end(last: Ack | None) -> None:
+            state.lease, state.retry_at = None, 0
             state.batches -= 1
-            state.retry_at = claim.retry_at if claim.finished + 1 < len(claim.messages) else 0
+            if last and lease.finished + 1 < len(lease.messages):
+                queue_delay = first.get("retryBackoffMs", 0) / 1000 if last.status == "failed" else 0
+                state.retry_at = now() + (queue_delay if last.delay is None else last.delay)
 
         return end
 
     async def run(self) -> None:
         while self._concurrency > 1:
-            await asyncio.sleep(_CHECK_SECONDS)
+            await sleep(_CHECK_SECONDS)
             if not (suspect := self._check()):
                 continue
             partition, backlog = suspect
@@ -76,20 +79,20 @@ class BacklogWatch:
 
     async def _read(self, *segments: str, **query: object) -> Response:
         target = path("resources", "queues", self._queue, *segments, **query)
-        return await self._transport.request("GET", target, retry=Retry(0, lambda _: None))
+        return await self._transport.request("GET", target, retry=Retry())
 
     def _check(self) -> tuple[str, bool] | None:
         """Returns a partition that has been busy for long, and whether it is known to have a backlog."""
         suspects = []
         idle = len(self._partitions) < self._concurrency
         for name, state in list(self._partitions.items()):
-            delayed = not state.batches and time.monotonic() < state.retry_at
+            delayed = not state.batches and now() < state.retry_at
             if not (state.batches or delayed or state.behind):
                 del self._partitions[name]
                 continue
             state.checks = state.checks + 1 if idle and state.batches <= 1 else 0
             if state.checks == _CHECKS:
-                unstarted = state.claim is not None and state.claim.finished + 1 < len(state.claim.messages)
+                unstarted = state.lease is not None and state.lease.finished + 1 < len(state.lease.messages)
                 suspects.append((name, delayed or state.behind or unstarted))
                 state.checks = 0
             state.behind = False

@@ -4,7 +4,7 @@ import math
 import random
 from typing import Any
 
-from ._delivery import Ack, Delivery
+from ._lease import Ack, Delivery
 
 _MAX_TRACKED_MESSAGES = 20_000
 
@@ -23,8 +23,8 @@ class Attempts:
         self._given_back: dict[str, int] = {}  # by message id
 
     def give_back(self, ack: Ack, end: int | None = None) -> None:
-        claim, position = ack.delivery
-        for message in claim.messages[position if ack.status == "retry" else position + 1:end]:
+        lease, position = ack.delivery
+        for message in lease.messages[position if ack.status == "retry" else position + 1:end]:
             self._given_back[message["id"]] = self._given_back.pop(message["id"], 0) + 1
         while len(self._given_back) > _MAX_TRACKED_MESSAGES:
             del self._given_back[next(iter(self._given_back))]

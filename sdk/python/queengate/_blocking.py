@@ -15,14 +15,15 @@ from typing import Any, Concatenate, Generic, ParamSpec, TypeVar, overload
 
 from ._codec import JSON, Codec
 from ._consumer import STOP_TIMEOUT
-from ._delivery import BaseMessage, Delivery, Start
-from ._errors import Duration, invalid
+from ._delivery import BaseMessage, Start
+from ._errors import Duration, PushResult, invalid
 from ._fork import reset_after_fork
 from ._handler import check_payload
 from ._jobs import AsyncJobs, Job, JobState
 from ._kv import AsyncKV, AsyncLock, Entry
+from ._lease import Delivery
 from ._loop_thread import LoopThread
-from ._push import AsyncBatcher, EncodedItem, Headers, Item, PushResult, encode_item
+from ._push import AsyncBatcher, EncodedItem, Headers, Item, encode_item
 from ._queue import AsyncQueengate, AsyncQueue, Backoff, DeadLetter, Timer
 from ._run import Run
 from ._schedules import AsyncSchedules, Schedule
@@ -30,6 +31,7 @@ from ._threads import HandlerThreads
 from ._tracing import Span
 from ._transaction import TransactionBuilder
 from ._transport import Transport
+from ._uwsgi import warn_without_threads
 
 T = TypeVar("T")
 R = TypeVar("R")
@@ -44,7 +46,7 @@ class _Runtime:
 
     def __init__(self, transport: Transport) -> None:
         self.transport = transport
-        self.loop = LoopThread()
+        self.loop = LoopThread(transport.log)
         self.close = weakref.finalize(self, self.loop.close, transport.close)
 
 
@@ -135,7 +137,6 @@ class Batcher(_Handle, Generic[T]):
     def _enqueue(self, item: EncodedItem, span: Span) -> "concurrent.futures.Future[PushResult]":
         result: concurrent.futures.Future[PushResult] = concurrent.futures.Future()
         result.set_running_or_notify_cancel()  # a buffered message cannot be cancelled
-        self._runtime.loop.check_caller()
         self._runtime.loop.start()
         self._room.acquire()
         # Waiting for the event loop would cost two thread switches per message.
@@ -192,6 +193,7 @@ class Queue(_Handle, Generic[T]):
 
     @_documented_by(AsyncQueue.batcher)
     def batcher(self, *, max_items: int = 100, linger: Duration = 0.01, max_buffered: int = 1000) -> Batcher[T]:
+        warn_without_threads(self._runtime.transport.log, "a batcher")
         return Batcher(self._runtime, self._async.batcher(max_items=max_items, linger=linger, max_buffered=max_buffered))
 
     @_documented_by(AsyncQueue.consume)
@@ -221,6 +223,7 @@ class Queue(_Handle, Generic[T]):
 
         consumer = self._async._consumer(handle, group, start, partition, concurrency, batch, lease, backoff, timeout,
                                          stop_timeout, stop or threading.Event(), threaded=True)
+        warn_without_threads(self._runtime.transport.log, "a consumer on a background thread")
         running = self._runtime.loop.submit(consumer.run)
         try:
             # stop.wait() could deadlock with a signal handler that calls stop.set() on this thread.

@@ -4,12 +4,20 @@ import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Generic, TypeVar
 
+from ._clock import Cancellable, call_later, now
+
 Call = TypeVar("Call")
 Result = TypeVar("Result")
 T = TypeVar("T")
 
-ALONE_SECONDS = 10  # after a refusal, because a shared request may exceed a limit that single calls fit
+ALONE_SECONDS = 10  # after a 413, because a shared request may exceed a limit that single calls fit
 _HOLD_SECONDS = 0.005
+
+
+class _Request(Generic[Call, Result]):
+    def __init__(self) -> None:
+        self.calls: dict[asyncio.Future[Result], Call] = {}  # whose callers still wait
+        self.task: asyncio.Task[None] | None = None
 
 
 class Coalescer(Generic[Call, Result]):
@@ -22,25 +30,31 @@ class Coalescer(Generic[Call, Result]):
         self._send = send
         self._max_calls = max_calls
         self._loop = asyncio.get_running_loop()
-        self._waiting: list[tuple[Call, asyncio.Future[Result]]] = []
-        self._requests: set[asyncio.Task[None]] = set()
+        self._next: _Request[Call, Result] = _Request()
         self._hold_until = 0.0
-        self._timer: asyncio.Handle | None = None
+        self._timer: Cancellable | None = None
 
-    def add(self, call: Call) -> "asyncio.Future[Result]":
-        """Queues a call. Cancelling its future withdraws it if it is unsent, and affects no other call."""
+    async def add(self, call: Call) -> Result:
+        """Returns a call's result. Cancelling withdraws an unsent call, and aborts a request that has no other caller."""
         future: asyncio.Future[Result] = self._loop.create_future()
-        self._waiting.append((call, future))
-        if len(self._waiting) == self._max_calls:
+        request = self._next
+        request.calls[future] = call
+        if len(request.calls) == self._max_calls:
             self._flush()
         elif not self._timer:
             # Even without a hold this waits for the next turn of the loop, so calls of the same turn stay together.
-            self._timer = self._loop.call_at(self._hold_until, self._flush)
-        return future
+            self._timer = call_later(self._hold_until - now(), self._flush)
+        try:
+            return await future
+        except asyncio.CancelledError:
+            del request.calls[future]
+            if request.task and not request.calls:
+                request.task.cancel()
+            raise
 
     async def hold_during(self, request: Awaitable[T]) -> T:
         """Awaits a request, and holds new calls while it is young."""
-        self._hold_until = until = self._loop.time() + _HOLD_SECONDS
+        self._hold_until = until = now() + _HOLD_SECONDS
         try:
             return await request
         finally:
@@ -48,20 +62,13 @@ class Coalescer(Generic[Call, Result]):
                 self._hold_until = 0
                 self._flush()
 
-    def abort(self) -> None:
-        """Aborts the requests under way, when none of their callers is left."""
-        for request in self._requests:
-            request.cancel()
-
     def _flush(self) -> None:
         if self._timer:
             self._timer.cancel()
-        calls = {future: call for call, future in self._waiting if not future.done()}
-        self._waiting, self._timer = [], None
-        if calls:
-            request = self._loop.create_task(self._request(calls))
-            self._requests.add(request)
-            request.add_done_callback(self._requests.remove)
+            self._timer = None
+        if calls := {future: call for future, call in self._next.calls.items() if not future.done()}:
+            self._next.task = self._loop.create_task(self._request(calls))
+            self._next = _Request()
 
     async def _request(self, calls: "dict[asyncio.Future[Result], Call]") -> None:
         try:

@@ -1,23 +1,20 @@
 """What a client has on each event loop that uses it: connections, consumers and batchers."""
 
 import asyncio
+import functools
 import os
 import socket
 import ssl
-from collections.abc import AsyncGenerator, Awaitable, Callable
-from contextlib import suppress
-from typing import TYPE_CHECKING, Any
+from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator
+from contextlib import contextmanager, suppress
+from typing import Any
 
 import aiohttp
 from aiohttp.abc import AbstractResolver
 
 from ._errors import invalid
+from ._slots import GENERAL_SLOTS, LEASE_SLOTS, Slots
 from ._threads import HandlerThreads
-
-if TYPE_CHECKING:
-    from ._shared_push import SharedPushes
-
-_MAX_REQUESTS = 64  # in flight; long polls are not counted, so they cannot hold up acks
 
 
 class _Resolver(AbstractResolver):
@@ -40,50 +37,77 @@ class _Resolver(AbstractResolver):
         pass
 
 
+class _Pool:
+    def __init__(self, threads: HandlerThreads, connect_timeout: float, ssl_context: ssl.SSLContext | None) -> None:
+        options: dict[str, Any] = {"ssl": ssl_context} if ssl_context else {}
+        self.connector = aiohttp.TCPConnector(limit=0, resolver=_Resolver(threads), **options)
+        self.session = aiohttp.ClientSession(connector=self.connector, cookie_jar=aiohttp.DummyCookieJar(),
+                                             timeout=aiohttp.ClientTimeout(total=None, connect=connect_timeout))
+        self.requests = 0
+        self.closing: asyncio.Task[None] | None = None
+
+
 class Connections:
     """It must be created on its loop. `asyncio.run` closes it at its end, if the application has not."""
 
     def __init__(self, threads: HandlerThreads, connect_timeout: float, ssl_context: ssl.SSLContext | None) -> None:
         self.loop = asyncio.get_running_loop()
-        self.slots = asyncio.Semaphore(_MAX_REQUESTS)
+        self.general_slots = Slots(GENERAL_SLOTS)
+        self.lease_slots = Slots(LEASE_SLOTS)
         # The functions that close the running consumers and the open batchers.
         self.consumers: set[Callable[[], Awaitable[None]]] = set()
         self.batchers: set[Callable[[], Awaitable[None]]] = set()
-        self.pushes: dict[str, SharedPushes] = {}  # by queue, while it has a push under way
-        options: dict[str, Any] = {"ssl": ssl_context} if ssl_context else {}
-        self._connector = aiohttp.TCPConnector(limit=0, resolver=_Resolver(threads), **options)
-        self._session = aiohttp.ClientSession(connector=self._connector, cookie_jar=aiohttp.DummyCookieJar(),
-                                              timeout=aiohttp.ClientTimeout(total=None, connect=connect_timeout))
-        self.traced = bool(self._session.trace_configs)  # instrumentation such as OpenTelemetry's adds them
+        self.closed = False
+        self._new_pool = functools.partial(_Pool, threads, connect_timeout, ssl_context)
+        self._pool = self._new_pool()
+        self._retired: set[_Pool] = set()  # until their requests have ended
+        self.traced = bool(self._pool.session.trace_configs)  # instrumentation such as OpenTelemetry's adds them
         # asyncio has no hook for the end of a loop, but it finalizes the async generators that have started on it.
         self._finalizer = self._close_with_loop()
         with suppress(StopIteration):
             self._finalizer.asend(None).__await__().send(None)
 
-    @property
-    def closed(self) -> bool:
-        return self._session.closed
-
-    @property
-    def session(self) -> aiohttp.ClientSession:
+    @contextmanager
+    def session(self) -> Iterator[aiohttp.ClientSession]:
+        """Lends the session for one request. A timeout replaces it, because its other connections may be silent too."""
         if self.closed:
             raise invalid("the client is closed")
-        return self._session
+        pool = self._pool
+        pool.requests += 1
+        try:
+            yield pool.session
+        except TimeoutError:
+            if pool is self._pool and not self.closed:
+                self._retired.add(pool)
+                self._pool = self._new_pool()
+            raise
+        finally:
+            pool.requests -= 1
+            if pool is not self._pool and not pool.requests and not self.closed:
+                pool.closing = self.loop.create_task(self._close_retired(pool))
+
+    async def _close_retired(self, pool: _Pool) -> None:
+        await pool.session.close()
+        self._retired.remove(pool)
 
     async def close(self) -> None:
         try:
             await asyncio.gather(*(close() for close in self.consumers))  # first, because handlers may use batchers
             results = await asyncio.gather(*(close() for close in self.batchers), return_exceptions=True)
         finally:
-            await self._session.close()
+            self.closed = True
+            for pool in (self._pool, *self._retired):
+                await pool.session.close()
         for result in results:
             if isinstance(result, BaseException):
                 raise result
 
     def disown(self) -> None:
         """Leaves the sockets to the parent process: closing them here would also end them there."""
-        self._session.detach()
-        self._connector._closed = True
+        self.closed = True
+        for pool in (self._pool, *self._retired):
+            pool.session.detach()
+            pool.connector._closed = True
 
     async def _close_with_loop(self) -> AsyncGenerator[None, None]:
         pid = os.getpid()

@@ -1,12 +1,12 @@
 """Starts and stops a consumer: its polls, and one worker for each batch that they bring."""
 
 import asyncio
-import time
 
-from ._acks import Acks
 from ._backlog import BacklogWatch
-from ._delivery import Claim
+from ._clock import now, wait_all
+from ._lease import Lease
 from ._polls import Polls
+from ._shared_acks import SharedAcks
 from ._subscription import Subscription
 from ._worker import Worker
 
@@ -28,12 +28,11 @@ class Consumer:
     async def run(self) -> None:
         sub = self._sub
         consumers = sub.transport.connections().consumers
-        self._acks = Acks(sub, self._polls)  # it needs the running loop
+        self._acks = SharedAcks(sub)  # it needs the running loop
         consumers.add(self.shut_down)
         try:
             deadline = await self._poll_until_stopped()
-            if self._workers:
-                await asyncio.wait(self._workers, timeout=deadline - time.monotonic())
+            await wait_all(self._workers, deadline - now())
         finally:
             try:
                 await self._interrupt_workers()
@@ -58,13 +57,13 @@ class Consumer:
             if not sub.is_stopping():
                 await asyncio.wait(signals, return_when=asyncio.FIRST_COMPLETED)
             sub.stopping.set()
-            deadline = time.monotonic() + sub.stop_timeout
-            await self._polls.wait(min(_ABORT_AFTER, sub.stop_timeout))
+            deadline = now() + sub.stop_timeout
+            await wait_all(sub.polls, min(_ABORT_AFTER, sub.stop_timeout))
         finally:
             sub.stopping.set()
-            for task in (watch, *signals, *self._polls.open):
+            for task in (watch, *signals, *sub.polls):
                 task.cancel()
-        await self._polls.wait()
+        await sub.yield_to_polls()
         return deadline
 
     async def _interrupt_workers(self) -> None:
@@ -73,17 +72,15 @@ class Consumer:
         for worker in self._workers.values():
             worker.runner.wake()
         try:
-            if self._workers:
-                await asyncio.wait(self._workers, timeout=_FINAL_ACK_SECONDS)
+            await wait_all(self._workers, _FINAL_ACK_SECONDS)
         finally:
             for task in self._workers:
                 if task.cancel():
                     sub.log.warning("queue %r: stopped before an ack was confirmed; messages may repeat", sub.queue)
-            self._acks.shared.abort()
 
-    def _start_worker(self, claim: Claim) -> None:
+    def _start_worker(self, lease: Lease) -> None:
         worker = Worker(self._sub, self._acks, self._backlog)
-        task = self._sub.spawn(worker.run(claim))
+        task = self._sub.spawn(worker.run(lease))
         self._workers[task] = worker
         task.add_done_callback(self._end_worker)
 

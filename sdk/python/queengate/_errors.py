@@ -3,10 +3,7 @@
 from collections.abc import Sequence
 from dataclasses import dataclass
 from datetime import timedelta
-from typing import TYPE_CHECKING, Literal
-
-if TYPE_CHECKING:
-    from ._push import PushResult
+from typing import Literal
 
 Outcome = Literal["none", "unknown"]
 Duration = float | timedelta
@@ -87,10 +84,21 @@ class LockError(QueengateError):
     """Another owner holds the lock (`lock_held`), or this owner no longer does (`lock_lost`)."""
 
 
+@dataclass(frozen=True)
+class PushResult:
+    """What happened to one pushed message. A `buffered` message is accepted but has no id or offset yet."""
+
+    transaction_id: str
+    status: Literal["queued", "duplicate", "buffered", "failed"]
+    message_id: str | None = None
+    offset: int | None = None
+    error: QueengateError | None = None
+
+
 class PushError(QueengateError):
     """Some items were not stored. Each failed entry of `results` has its own `error`."""
 
-    results: Sequence["PushResult"] = ()
+    results: Sequence[PushResult] = ()
 
 
 class Reject(Exception):

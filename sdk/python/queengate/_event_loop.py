@@ -1,9 +1,10 @@
 """Keeps async handlers that block the event loop from starving lease renewals and acks."""
 
 import asyncio
-import time
 from collections.abc import Iterator
 from contextlib import contextmanager
+
+from ._clock import call_later, now, sleep, wait_all
 
 _TICK = 0.025
 _BLOCKED_AFTER = 0.1
@@ -22,19 +23,8 @@ class LoopMonitor:
         self._requests: set[asyncio.Future[None]] = set()
         self._blocked = False
         self._pause: asyncio.Task[None] | None = None
-        self._ticked = time.monotonic()
-        self._timer = loop.call_later(_TICK, self._tick)
-
-    @contextmanager
-    def request(self) -> Iterator[None]:
-        """Marks a renewal or an ack that handlers must not starve."""
-        done: asyncio.Future[None] = self._loop.create_future()
-        self._requests.add(done)
-        try:
-            yield
-        finally:
-            self._requests.remove(done)
-            done.cancel()
+        self._ticked = now()
+        self._timer = call_later(_TICK, self._tick)
 
     def holds_handlers(self) -> bool:
         return bool(self._pause) or self.check() or self._blocked
@@ -52,26 +42,37 @@ class LoopMonitor:
 
     def check(self) -> bool:
         """Records whether the loop has been blocked since the last tick."""
-        now = time.monotonic()
-        if (lag := now - self._ticked) < _BLOCKED_AFTER:
+        if (lag := now() - self._ticked) < _BLOCKED_AFTER:
             return False
-        self._blocked, self._ticked = True, now
+        self._blocked, self._ticked = True, now()
         for watch in self._watches:
             watch.longest = max(watch.longest, lag)
         return True
 
     def _tick(self) -> None:
         self.check()
-        self._ticked = time.monotonic()
-        self._timer = self._loop.call_later(_TICK, self._tick)
+        self._ticked = now()
+        self._timer = call_later(_TICK, self._tick)
 
     async def _let_requests_finish(self) -> None:
-        await asyncio.sleep(0.005)  # renewals and acks that are due start now
-        if self._requests:
-            await asyncio.wait(self._requests, timeout=_MAX_PAUSE)
+        await sleep(0.005)  # renewals and acks that are due start now
+        await wait_all(self._requests, _MAX_PAUSE)
 
 
 _monitors: dict[asyncio.AbstractEventLoop, LoopMonitor] = {}
+
+
+@contextmanager
+def before_handlers() -> Iterator[None]:
+    """Marks a renewal or an ack that handlers must not starve."""
+    done: asyncio.Future[None] = asyncio.Future()
+    requests = monitor._requests if (monitor := _monitors.get(done.get_loop())) else set()
+    requests.add(done)
+    try:
+        yield
+    finally:
+        requests.remove(done)
+        done.cancel()
 
 
 class BlockWatch:

@@ -12,7 +12,7 @@ from typing import Any
 _loops: dict[object, asyncio.AbstractEventLoop] = {}  # by the greenlet that runs them
 
 
-def _patched() -> bool:
+def patched() -> bool:
     monkey = sys.modules.get("gevent.monkey")
     return bool(monkey and monkey.is_module_patched("threading"))
 
@@ -24,7 +24,7 @@ def halt_after_fork(pid: int) -> None:
 
 
 def new_event_loop() -> asyncio.AbstractEventLoop:
-    if not _patched():
+    if not patched():
         return asyncio.new_event_loop()
     pid = os.getpid()
     selector: Any = selectors.DefaultSelector()
@@ -56,7 +56,7 @@ class _Tracer:
 @contextmanager
 def hidden_from_other_greenlets(loop: asyncio.AbstractEventLoop) -> Iterator[None]:
     """asyncio records a running loop per thread, so Django would take every greenlet for async code and refuse queries."""
-    if not _patched():
+    if not patched():
         yield
         return
     greenlet = sys.modules["greenlet"]

@@ -2,13 +2,14 @@
 
 import asyncio
 import math
-import time
 from contextlib import suppress
 from typing import Any
 
-from ._delivery import Ack, BaseMessage, Delivery
+from ._clock import call_later, now
+from ._delivery import BaseMessage
 from ._errors import Later, Reject
-from ._lease import LeaseKeeper
+from ._event_loop import LoopMonitor
+from ._lease import Ack, Delivery
 from ._run import Run
 from ._subscription import Subscription
 
@@ -26,6 +27,7 @@ class HandlerRunner:
     """Runs one worker's handlers as tasks or on threads, so that it can go on without one that ignores its cancellation."""
 
     def __init__(self, subscription: Subscription) -> None:
+        self.lease_lost = False
         self._sub = subscription
         self._loop = asyncio.get_running_loop()
         self._woken: asyncio.Future[None] = self._loop.create_future()
@@ -35,14 +37,18 @@ class HandlerRunner:
         if not self._woken.done():
             self._woken.set_result(None)
 
-    async def handle(self, first: Delivery, keeper: LeaseKeeper) -> Ack:
+    def lose_lease(self) -> None:
+        self.lease_lost = True
+        self.wake()
+
+    async def handle(self, first: Delivery, monitor: LoopMonitor) -> Ack:
         """Runs the handler, and returns the ack that its outcome calls for. Earlier messages of the run are completed."""
         sub, run = self._sub, Run(first, self._sub.is_stopping, self._sub.transport.tracer)
-        first.claim.unsent_transactions = 0
-        task = self._start(run, keeper)
+        first.lease.count_transactions(-first.lease.unsent_transactions)  # those of a handler that failed
+        task = self._start(run, monitor)
         task.add_done_callback(self.wake)
         while True:
-            interrupted = keeper.lost or sub.out_of_time
+            interrupted = self.lease_lost or sub.out_of_time
             may_cancel = interrupted or sub.timeout is not None and run.started is not None
             if task.done() or may_cancel and run.cancel(None if interrupted else sub.timeout):
                 break
@@ -53,45 +59,45 @@ class HandlerRunner:
             run.span.end()
             return Ack(run.delivery, "retry")
         if not task.done():
-            await self._abandon(task, keeper)
+            await self._abandon(task)
             timed_out = None if interrupted else TimeoutError(f"the handler timed out after {sub.timeout:g} s")
             run.span.end(timed_out or asyncio.CancelledError("the handler was cancelled"))
             return self._unfinished(run.delivery, timed_out)
         error = RuntimeError("the handler was cancelled") if task.cancelled() else task.exception()
-        if not error and first.claim.unsent_transactions > 0:
+        if not error and first.lease.unsent_transactions > 0:
             error = RuntimeError("the transaction was never sent; use message.commit() in a with statement")
         run.span.end(error)
         return self._unfinished(run.delivery, error) if error else Ack(run.delivery)
 
-    def _start(self, run: Run, keeper: LeaseKeeper) -> "asyncio.Future[None]":
-        if self._sub.threaded and not keeper.blocks.monitor.holds_handlers() and run.start():
+    def _start(self, run: Run, monitor: LoopMonitor) -> "asyncio.Future[None]":
+        if self._sub.threaded and not monitor.holds_handlers() and run.start():
             with suppress(RuntimeError):  # no thread could start; in a task, that fails only this message
                 return asyncio.ensure_future(self._sub.handler(run))
             run.started = None
-        return self._loop.create_task(self._call(run, keeper))
+        return self._loop.create_task(self._call(run, monitor))
 
-    async def _call(self, run: Run, keeper: LeaseKeeper) -> None:
-        await keeper.blocks.monitor.wait_for_turn()
+    async def _call(self, run: Run, monitor: LoopMonitor) -> None:
+        await monitor.wait_for_turn()
         if run.start():
             await self._sub.handler(run)
 
     async def _sleep(self, seconds: float) -> None:
         self._woken = self._loop.create_future()
-        timer = self._loop.call_later(seconds, self.wake)
+        timer = call_later(seconds, self.wake)
         try:
             await self._woken
         finally:
             timer.cancel()
 
-    async def _abandon(self, task: "asyncio.Future[None]", keeper: LeaseKeeper) -> None:
+    async def _abandon(self, task: "asyncio.Future[None]") -> None:
         """Cancels a handler. After a lost lease it counts towards the concurrency until it ends or times out."""
         sub = self._sub
         if not sub.threaded:
             task.cancel()
         sub.abandoned.add(task)
         task.add_done_callback(self._forget)
-        deadline = time.monotonic() + (math.inf if sub.timeout is None else sub.timeout)
-        while keeper.lost and not (task.done() or sub.out_of_time) and (left := deadline - time.monotonic()) > 0:
+        deadline = now() + (math.inf if sub.timeout is None else sub.timeout)
+        while self.lease_lost and not (task.done() or sub.out_of_time) and (left := deadline - now()) > 0:
             await self._sleep(min(left, _SLOW_HANDLER_SECONDS))
         task.remove_done_callback(self.wake)
 
@@ -104,7 +110,7 @@ class HandlerRunner:
         """Returns the ack for a handler that has raised or, without an error, was interrupted."""
         sub = self._sub
         subject = f"queue {sub.queue!r}: message {delivery.fields['transactionId']!r}"
-        if delivery.claim.acked > delivery.position:
+        if delivery.lease.acked > delivery.position:
             sub.log.warning("%s is committed, but its handler did not finish: %r", subject, error, exc_info=error)
             return Ack(delivery)
         if error is None or sub.out_of_time and not isinstance(error, Later):
@@ -121,7 +127,7 @@ class HandlerRunner:
 
     def _warn_if_slow(self, run: Run) -> float:
         """Logs a handler that has run for long. Returns the seconds until the next warning is due."""
-        running = 0 if run.started is None else time.monotonic() - run.started
+        running = 0 if run.started is None else now() - run.started
         if running >= _SLOW_HANDLER_SECONDS:
             self._sub.log.warning("queue %r: message %r: handler is still running after %.0f s",
                                   self._sub.queue, run.delivery.fields["transactionId"], running)

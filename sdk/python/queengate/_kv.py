@@ -1,15 +1,14 @@
 """The key-value store and locks."""
 
-import asyncio
 import math
 import random
-import time
 import uuid
 from collections.abc import AsyncIterator, Mapping
 from dataclasses import dataclass
 from datetime import datetime
 from typing import Any
 
+from ._clock import now, sleep
 from ._codec import encode_array, encode_object, encode_payload
 from ._errors import Duration, LockError, seconds
 from ._transport import Response, Transport
@@ -44,7 +43,7 @@ def expiry(ttl: Duration | None) -> dict[str, object]:
 
 async def _operate(transport: Transport, route: str, repeatable: bool, **operation: object) -> Response:
     body = encode_object(operations=encode_array([encode_object(**operation)]))
-    response = await transport.request("POST", route, body, repeatable=repeatable)
+    response = await transport.request("POST", route, body, repeatable=repeatable, lease_slot=operation["op"] == "renew")
     response.body = response.body["results"][0]
     return response
 
@@ -120,15 +119,15 @@ class AsyncLock:
     async def acquire(self) -> bool:
         """Takes the lock, trying for as long as its `wait` allows. Returns whether it succeeded."""
         owner = str(uuid.uuid4())  # lets the server recognise a repeated request
-        deadline = time.monotonic() + self._wait
+        deadline = now() + self._wait
         while True:
             result = (await self._run("acquire", owner=owner, ttlSeconds=self._ttl, limit=self._permits)).body
             if result["acquired"]:
                 self._permit = result
                 return True
-            if (remaining := deadline - time.monotonic()) <= 0:
+            if (remaining := deadline - now()) <= 0:
                 return False
-            await asyncio.sleep(min(random.uniform(0.25, 0.5), remaining))
+            await sleep(min(random.uniform(0.25, 0.5), remaining))
 
     async def renew(self) -> None:
         """Restarts the TTL. Raises LockError if the lock has expired."""

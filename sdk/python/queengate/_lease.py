@@ -1,77 +1,151 @@
-"""Keeps the lease of a batch while its handlers run."""
+"""Which messages of a lease are settled. Only this module changes a Lease."""
 
 import asyncio
 import math
-import time
-from collections.abc import Callable
+from collections.abc import AsyncIterator, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager
+from itertools import groupby
+from operator import itemgetter
+from typing import Any, Literal, NamedTuple
 
-from ._acks import Acks
-from ._delivery import Claim, extend
-from ._errors import LeaseLostError
-from ._event_loop import BlockWatch
-from ._subscription import Subscription
-from ._transport import Retry
+from ._clock import now
+from ._errors import LeaseLostError, invalid
+from ._retry import Notify
 
-_ACK_INTERVAL = 1
+_MAX_DELAY = 86_400
+_MAX_FAILURES = 100  # in one request of a consumer; each carries an error text
 
 
-class LeaseKeeper:
-    """Renews a lease and acknowledges its finished messages, until `end`."""
+class Lease:
+    """The messages of one lease and partition in a pop. Only a consumer's lease has a `length` and `warn_of_retry`.
 
-    def __init__(self, subscription: Subscription, acks: Acks, claim: Claim, on_loss: Callable[[], None]) -> None:
-        self.lost = False
-        self.blocks = BlockWatch()
-        self._sub = subscription
-        self._acks = acks
-        self._claim = claim
-        self._on_loss = on_loss
-        # Most batches end before they need either task.
-        due = claim.received + min(_ACK_INTERVAL, subscription.lease / 3) - time.monotonic()
-        self._running: list[asyncio.Handle | asyncio.Task[None]] = [asyncio.get_running_loop().call_later(due, self._start)]
+    An ack other than "completed" ends the lease. On an unordered queue a consumer therefore defers it and runs the rest
+    of the batch. Any request that settles a later message carries the deferred acks, or it would complete their messages.
+
+    A handler's thread may call `finish` and `count_transactions`. All other changes happen on the event loop.
+    """
+
+    def __init__(self, messages: list[dict[str, Any]], length: int, warn_of_retry: Notify | None) -> None:
+        self.messages = messages
+        self.length = length
+        self.warn_of_retry = warn_of_retry
+        self.expiry = now() + length
+        self.held = True
+        self.acked = 0  # leading messages that the server knows to be done
+        self.lock = asyncio.Lock()  # held during acks, so that they reach the server in order
+        self.ending = False  # the request that holds the lock may end the lease
+        self.unsent_transactions = 0
+        self.deferred: dict[int, Ack] = {}  # by position
+        self.deferred_at = math.inf  # of the first
+        self.deferred_sent = False
+        self._handled = 0
+        self._request_failed = False  # so the server may have completed more than `acked`
+
+    @property
+    def finished(self) -> int:
+        """The number of leading messages whose work is done, or whose ack is deferred."""
+        return self._handled if self._handled > self.acked else self.acked
+
+    def completions(self, end: int | None = None) -> list["Ack"]:
+        """Returns the acks of the finished messages before `end` that the server does not know to be done."""
+        unsent = range(self.acked, self.finished if end is None else end)
+        return [Ack(Delivery(self, position)) for position in unsent if position not in self.deferred]
+
+    def finish(self, position: int) -> None:
+        self._handled = position + 1
+
+    def count_transactions(self, change: int) -> None:
+        self.unsent_transactions += change
+
+    def renewed(self, sent_at: float) -> None:
+        self.expiry = sent_at + self.length
 
     def end(self) -> None:
-        while self._running:
-            self._running.pop().cancel()
-        self.blocks.end()
+        self.held = False
 
-    def _start(self) -> None:
-        self._running = [self._sub.spawn(self._renew()), self._sub.spawn(self._ack_periodically())]
+    def apply(self, ack: "Ack") -> None:
+        """Records that the server has accepted an ack."""
+        if ack.status == "completed":
+            self.acked = max(self.acked, ack.delivery.position + 1)
+            self.held = self.held and self.acked < len(self.messages)
+        else:
+            self.held, self.deferred_sent = False, bool(self.deferred)
 
-    def _lose(self) -> None:
-        self.lost = True
-        self._on_loss()
+    def defer(self, ack: "Ack") -> bool:
+        """Keeps an ack for a later request and moves on to the next message. Returns False if it must be sent now."""
+        position = ack.delivery.position
+        if (not ack.delivery.fields.get("unordered") or position + 1 == len(self.messages) or self._request_failed
+                or len(self.deferred) + 1 >= _MAX_FAILURES):
+            return False
+        self.deferred[position] = ack
+        self.deferred_at = min(self.deferred_at, now())
+        self.finish(position)
+        return True
 
-    async def _ack_periodically(self) -> None:
-        claim = self._claim
-        while True:
-            await self._acks.send(claim, blocks=self.blocks, end=min(claim.deferred, default=None))
-            if not claim.leased:
-                break
-            await asyncio.sleep(_ACK_INTERVAL)
-        if claim.acked < len(claim.messages) and not claim.deferred_sent:
-            self._lose()
-
-    async def _renew(self) -> None:
-        sub, claim = self._sub, self._claim
-        renewed = claim.received
-        while True:
-            await asyncio.sleep(renewed + sub.lease / 3 - time.monotonic())
-            if not claim.leased:
-                return
-            asked = time.monotonic()
+    @asynccontextmanager
+    async def _settling(self, acks: list["Ack"]) -> AsyncIterator[list["Ack"]]:
+        async with self.lock:
+            finished, positions = self.finished, sorted(ack.delivery.position for ack in acks)
+            for position in positions:
+                if position > finished:
+                    skipped = self.messages[finished]["transactionId"]
+                    raise invalid(f"acknowledge message {skipped!r} first: settling a later one would skip it")
+                if position in self.deferred:  # from a handler that has outlived its timeout
+                    raise LeaseLostError("the consumer has already failed this message", code="invalid_lease")
+                finished = max(finished, position + 1)
+            deferred = [ack for position, ack in self.deferred.items() if self.acked <= position < positions[-1]]
+            self.ending = positions[-1] + 1 == len(self.messages) or any(ack.status != "completed" for ack in deferred + acks)
             try:
-                # One attempt is always worth making: the server's lease may have started later than we assume.
-                async with asyncio.timeout(max(renewed + sub.lease - asked, sub.lease / 3)):
-                    with self.blocks.monitor.request():
-                        await extend(sub.transport, claim, sub.lease, Retry(math.inf, sub.warn_of_retry))
-            except LeaseLostError:
-                async with claim.lock:  # our own last ack may have ended the lease
-                    break
-            except TimeoutError:
-                break
-            renewed = time.monotonic()
-        if claim.leased:
-            claim.leased = False
-            sub.log.warning("queue %r: lease lost on partition %r; its messages will be delivered again%s",
-                            sub.queue, claim.messages[0]["partition"], self.blocks.advice(sub.lease))
-            self._lose()
+                yield deferred
+            except BaseException:
+                self._request_failed = True
+                raise
+            finally:
+                self.ending = False
+
+
+class Delivery(NamedTuple):
+    lease: Lease
+    position: int
+
+    @property
+    def fields(self) -> dict[str, Any]:
+        return self.lease.messages[self.position]
+
+
+class Ack(NamedTuple):
+    delivery: Delivery
+    status: Literal["completed", "failed", "retry", "dlq"] = "completed"
+    error: str | None = None
+    delay: float | None = None
+
+    def members(self) -> dict[str, object]:
+        """Returns the ack as a JSON object."""
+        fields = self.delivery.fields
+        members = {"transactionId": fields["transactionId"], "partitionId": fields["partitionId"],
+                   "leaseId": fields["leaseId"], "status": self.status}
+        if self.error is not None:
+            members["error"] = self.error[:4096].encode(errors="replace").decode()
+        if self.delay is not None:
+            members["delayMs"] = math.ceil(min(self.delay, _MAX_DELAY) * 1000)
+        return members
+
+
+def split_leases(messages: list[dict[str, Any]], length: int = 0, warn_of_retry: Notify | None = None) -> list[Lease]:
+    return [Lease(list(part), length, warn_of_retry) for _, part in groupby(messages, itemgetter("leaseId", "partitionId"))]
+
+
+@asynccontextmanager
+async def settling(acks: Sequence[Ack]) -> AsyncIterator[list[Ack]]:
+    """Locks the leases of acks, and refuses acks that would move a cursor past unfinished messages.
+
+    Yields the acks to send: the deferred ones that these would skip, and these.
+    """
+    by_lease: dict[Lease, list[Ack]] = {}
+    for ack in acks:
+        by_lease.setdefault(ack.delivery.lease, []).append(ack)
+    async with AsyncExitStack() as stack:
+        deferred = []
+        for lease in sorted(by_lease, key=id):
+            deferred += await stack.enter_async_context(lease._settling(by_lease[lease]))
+        yield [*deferred, *acks]

@@ -3,15 +3,16 @@
 import asyncio
 import concurrent.futures
 import contextvars
-import functools
+import logging
 import threading
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import suppress
 from typing import Generic, TypeVar
 
-from . import _gevent
+from . import _gevent, _uwsgi
+from ._clock import use_real_time
 from ._errors import InvalidRequestError, invalid
-from ._fork import inherited, reset_after_fork
+from ._fork import detect_fork, inherited, reset_after_fork
 from ._inbox import Inbox
 
 R = TypeVar("R")
@@ -31,7 +32,11 @@ class _Call(Generic[R]):
         self._task.add_done_callback(lambda _: self.running.release())
 
     def cancel(self) -> None:
-        self._task.cancel()
+        if hasattr(self, "_task"):  # an interrupt may come before the start
+            self._task.cancel()
+
+    async def wait(self) -> None:
+        await asyncio.wait([self._task])
 
     def result(self) -> R:
         if self._task.cancelled():
@@ -45,7 +50,8 @@ class _Call(Generic[R]):
 class LoopThread:
     """An event loop that starts on first use. Lease renewals run here, so a blocked handler cannot stop them."""
 
-    def __init__(self) -> None:
+    def __init__(self, log: logging.Logger) -> None:
+        self._log = log
         # Nothing may block under this lock: if it is older than gevent's patches, it would stop all greenlets.
         self._lock = threading.Lock()
         self._loop: asyncio.AbstractEventLoop | None = None
@@ -62,7 +68,6 @@ class LoopThread:
         async def call() -> R:
             return await work()
 
-        self.check_caller()
         self.start()
         with self._lock:
             loop = self._open_loop()
@@ -73,19 +78,39 @@ class LoopThread:
         with self._lock:
             self._open_loop().call_soon_threadsafe(function)
 
-    def check_caller(self) -> None:
-        """Raises if the caller would wait for the loop forever."""
-        if threading.current_thread() is self._thread:
-            raise invalid("a blocking call from a future's callback, a logger or a codec would deadlock the client")
-
     def start(self) -> None:
+        """Starts the thread unless this process has it. Raises if the caller would wait for the loop forever."""
+        detect_fork()
+        if self._called_from_loop():
+            raise invalid("a blocking call from a future's callback, a logger or a codec would deadlock the client")
         with self._lock:
-            if self._loop or self._closed:
+            if self._thread or self._closed:
                 return
-            self._loop = _gevent.new_event_loop()
-            self.inbox = Inbox(self._loop)
-            self._thread = threading.Thread(target=self._serve, args=[self._loop], name="queengate", daemon=True)
+            self._thread = threading.Thread(target=self._serve, args=[self._ensure_loop()], name="queengate", daemon=True)
+        if _uwsgi.in_master() and not _gevent.patched():
+            self._log.warning("background work in uWSGI's master can hang the workers that it forks; pass --lazy-apps")
         self._thread.start()
+
+    def _called_from_loop(self) -> bool:
+        return threading.current_thread() is self._thread or bool(self._loop) and asyncio._get_running_loop() is self._loop
+
+    def _ensure_loop(self) -> asyncio.AbstractEventLoop:
+        if not self._loop:
+            self._loop = _gevent.new_event_loop()
+            use_real_time(self._loop)
+            self.inbox = Inbox(self._loop)
+            self._stop = self._loop.create_future()
+            self._in_use = threading.Lock()  # held by the thread that runs the loop
+        return self._loop
+
+    def _borrow_loop(self) -> asyncio.AbstractEventLoop | None:
+        """In uWSGI's master, lets the caller run the loop instead of a new thread. It must then release `_in_use`."""
+        if self._thread or self._closed or not _uwsgi.in_master() or _gevent.patched() or asyncio._get_running_loop():
+            return None
+        detect_fork()
+        with self._lock:
+            loop = self._ensure_loop()
+            return loop if self._in_use.acquire(blocking=False) else None
 
     def _open_loop(self) -> asyncio.AbstractEventLoop:
         if self._closed or not self._loop:
@@ -93,16 +118,21 @@ class LoopThread:
         return self._loop
 
     def run(self, work: Callable[[], Awaitable[R]]) -> R:
-        self.check_caller()
-        self.start()
+        if not (borrowed := self._borrow_loop()):
+            self.start()
         call = _Call(work)
-        self._post(call.start)
         try:
+            self._post(call.start)
+            if borrowed:
+                borrowed.run_until_complete(call.wait())
             call.running.acquire()
         except BaseException:  # an interrupt such as Ctrl-C
             with suppress(InvalidRequestError):  # a client that has closed meanwhile has cancelled the call
                 self._post(call.cancel)
             raise
+        finally:
+            if borrowed:
+                self._in_use.release()
         return call.result()
 
     def _post(self, function: Callable[[], None]) -> None:
@@ -117,10 +147,11 @@ class LoopThread:
 
     def close(self, cleanup: Callable[[], Awaitable[None]]) -> None:
         """Runs `cleanup` on the loop, then ends the thread."""
-        loop, thread = self._loop, self._thread
-        if self._closed or not loop or not thread:
+        detect_fork()
+        loop = self._loop
+        if self._closed or not loop:
             self._closed = True
-        elif threading.current_thread() is thread:  # the garbage collector can call this on any thread
+        elif self._called_from_loop():  # the garbage collector can call this on any thread
             threading.Thread(target=self.close, args=[cleanup]).start()
         else:
             try:
@@ -129,13 +160,15 @@ class LoopThread:
                 with self._lock:
                     if not self._closed:
                         self._closed = True
-                        self.inbox.post(functools.partial(loop.call_soon, loop.stop))  # behind all accepted calls
+                        self.inbox.post(lambda: self._stop.set_result(None))  # behind all accepted calls
+                if not self._thread:
+                    self._serve(loop)
                 self._ended.wait()
 
     def _serve(self, loop: asyncio.AbstractEventLoop) -> None:
         try:
-            with _gevent.hidden_from_other_greenlets(loop):
-                loop.run_forever()
+            with self._in_use, _gevent.hidden_from_other_greenlets(loop):
+                loop.run_until_complete(self._stop)
                 # Calls that other threads still wait for must end with an error rather than hang.
                 if tasks := asyncio.all_tasks(loop):
                     for task in tasks:

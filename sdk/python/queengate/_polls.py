@@ -2,24 +2,21 @@
 
 import asyncio
 import math
-import time
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable
 from contextlib import suppress
-from typing import Any, TypeVar
 
-from ._delivery import Claim, pop
-from ._errors import RateLimitError, UnavailableError
+from ._clock import now
+from ._delivery import pop
+from ._errors import QueengateError
+from ._lease import Lease
+from ._retry import NOTHING, RATE_LIMIT_SECONDS, TRANSIENT, Retry
 from ._subscription import Subscription
-from ._transport import NO_RETRY, Retry
-
-T = TypeVar("T")
-
-POLL_SECONDS = 25
 
 _MAX_POLLS = 4
+_MAIN_POLL_SECONDS = 25
 _EXTRA_POLL_SECONDS = 1
-_BUSY_SECONDS = 0.25  # a poll that gets messages sooner allows one more poll
-_MIN_POLL_INTERVAL = 0.25  # a draining server ends polls at once
+_QUICK_SECONDS = 0.5  # a poll that gets messages sooner allows one more poll
+_EARLY_SECONDS = 0.2  # a main poll that is empty sooner, as from a draining broker, is followed by a pause
 
 
 class Polls:
@@ -29,61 +26,59 @@ class Polls:
     only briefly, because each takes one of the plan's parked polls, and aborting one could lose a response with leases.
     """
 
-    def __init__(self, subscription: Subscription, start_worker: Callable[[Claim], None]) -> None:
-        self.open: set[asyncio.Task[Any]] = set()  # requests that wait for messages
+    def __init__(self, subscription: Subscription, start_worker: Callable[[Lease], None]) -> None:
         self._sub = subscription
         self._start_worker = start_worker
         self._free = subscription.concurrency  # workers that have no batch, and for which no poll asks
-        self._busy = 0
         self._limit = 1
         self._main: asyncio.Task[None] | None = None
+        self._pauses = Retry()
+        self._logged: str | None = None  # why the main poll is failing
 
     def start(self) -> None:
         """Divides the free workers among the polls that may start."""
         while self._free and not self._sub.is_stopping():
-            extra = self._main in self.open
-            if extra and len(self.open) >= self._limit:
+            extra = self._main in self._sub.polls
+            if extra and len(self._sub.polls) >= self._limit:
                 return
             leases = min(self._free, math.ceil(self._sub.concurrency / self._limit))
             self._free -= leases
-            poll = self.track(self._poll(leases, extra))
+            poll = self._sub.spawn(self._poll(leases, extra))
+            self._sub.polls.add(poll)
+            poll.add_done_callback(self._sub.polls.remove)
             poll.add_done_callback(lambda _: self.start())
             if not extra:
                 self._main = poll
 
     def free_worker(self) -> None:
-        self._busy -= 1
         self._free += 1
         if self._free == 1:  # workers that become free in the same turn of the loop share a poll
             asyncio.get_running_loop().call_soon(self.start)
 
-    def track(self, request: Coroutine[Any, Any, T]) -> "asyncio.Task[T]":
-        """Starts a request that waits for messages. A stop aborts it."""
-        task = self._sub.spawn(request)
-        self.open.add(task)
-        task.add_done_callback(self.open.remove)
-        return task
+    async def _poll(self, workers: int, extra: bool) -> None:
+        sub, began = self._sub, now()
+        wait = _EXTRA_POLL_SECONDS if extra else _MAIN_POLL_SECONDS
+        target = f"{sub.pop_target}&timeout={wait * 1000}&leases={workers}"
+        retry = Retry(math.inf, lambda error: self._main_failed(error, now() - began), NOTHING if extra else TRANSIENT)
+        leases: list[Lease] = []
+        with suppress(*TRANSIENT):
+            leases = sub.receive(await pop(sub.transport, target, wait, retry))
+        for lease in leases:
+            self._start_worker(lease)
+        took = now() - began
+        self._limit = min(self._limit + (took < _QUICK_SECONDS), _MAX_POLLS) if leases else 1
+        if not extra:
+            self._logged = None
+            if leases or took >= _EARLY_SECONDS:
+                self._pauses = Retry()
+            else:
+                await self._pauses.pause()
+        self._free += workers - len(leases)
 
-    async def wait(self, timeout: float | None = None) -> None:
-        if self.open:
-            await asyncio.wait(self.open, timeout=timeout)
-
-    async def _poll(self, leases: int, extra: bool) -> None:
-        sub, began = self._sub, time.monotonic()
-        wait, retry = (_EXTRA_POLL_SECONDS, NO_RETRY) if extra else (POLL_SECONDS, Retry(math.inf, sub.warn_of_retry))
-        target = f"{sub.pop_target}&timeout={wait * 1000}&leases={leases}"
-        claims: list[Claim] = []
-        with suppress(RateLimitError, UnavailableError):  # only the main poll retries and reports them
-            claims = sub.receive(await pop(sub.transport, target, wait, retry))
-        for claim in claims:
-            self._start_worker(claim)
-        self._busy += len(claims)
-        took = time.monotonic() - began
-        if not claims:
-            self._limit = 1
-            await asyncio.sleep(_MIN_POLL_INTERVAL - took)
-        else:
-            # An older server grants one lease per poll, so it takes more polls to keep as many workers busy.
-            most = _MAX_POLLS if sub.grants_leases else max(_MAX_POLLS, self._busy)
-            self._limit = min(self._limit + (took < _BUSY_SECONDS), most)
-        self._free += leases - len(claims)
+    def _main_failed(self, error: QueengateError, took: float) -> None:
+        if error.status == 429 and took < RATE_LIMIT_SECONDS:
+            return
+        self._limit = 1
+        if (cause := error.message if error.code == "degraded" else error.code) != self._logged:
+            self._logged = cause
+            self._sub.log.warning("queue %r: cannot poll for messages; will retry: %s", self._sub.queue, error)

@@ -11,14 +11,16 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import KW_ONLY, dataclass
 from itertools import islice
-from typing import Any, Generic, Literal, NamedTuple, TypeVar
+from typing import Any, Generic, NamedTuple, TypeVar
 
+from ._clock import time_limit
 from ._codec import encode_array, encode_object
 from ._connections import Connections
-from ._errors import PushError, QueengateError, UnavailableError, invalid
-from ._fork import reset_after_fork
+from ._errors import PushError, PushResult, QueengateError, UnavailableError, invalid
+from ._fork import detect_fork, reset_after_fork
+from ._retry import Retry
 from ._tracing import Span
-from ._transport import Response, Retry, Transport
+from ._transport import Response, Transport
 
 T = TypeVar("T")
 Headers = Mapping[str, str]
@@ -36,17 +38,6 @@ class Item(Generic[T]):
     partition: str | None = None
     transaction_id: str | None = None
     headers: Headers | None = None
-
-
-@dataclass(frozen=True)
-class PushResult:
-    """What happened to one pushed message. A `buffered` message is accepted but has no id or offset yet."""
-
-    transaction_id: str
-    status: Literal["queued", "duplicate", "buffered", "failed"]
-    message_id: str | None = None
-    offset: int | None = None
-    error: QueengateError | None = None
 
 
 _Future = asyncio.Future[PushResult] | concurrent.futures.Future[PushResult]
@@ -217,6 +208,7 @@ class AsyncBatcher(Generic[T]):
 
     def _bind(self) -> None:
         """Moves the batcher to the running loop. It is flushed when that ends or the client closes."""
+        detect_fork()
         if self._connections and self._connections.loop is asyncio.get_running_loop():
             return
         if self._connections and not self._connections.loop.is_closed():
@@ -307,7 +299,7 @@ class AsyncBatcher(Generic[T]):
             if len(self._buffer) < self._batch_size() and self._flush_through <= self._finished:
                 self._send_now.clear()
                 with suppress(TimeoutError):
-                    async with asyncio.timeout(self._linger):
+                    async with time_limit(self._linger):
                         await self._send_now.wait()
             items = self._pusher.first_request([item for item, _, _ in islice(self._buffer, self._batch_size())])
             try:

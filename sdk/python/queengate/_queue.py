@@ -16,16 +16,17 @@ from typing import Any, Generic, TypeVar, overload
 from ._backoff import default_backoff
 from ._codec import JSON, Codec, encode_array, encode_object, encode_payload
 from ._consumer import STOP_TIMEOUT, Consumer
-from ._delivery import Ack, BaseMessage, Delivery, Start, check_pop, extend, pop, pop_path, pop_query, settle, split_claims
-from ._errors import Duration, invalid, seconds
+from ._delivery import BaseMessage, Start, check_pop, extend, pop, pop_path, pop_query, settle
+from ._errors import Duration, PushResult, invalid, seconds
 from ._handler import check_payload
 from ._jobs import AsyncJobs
 from ._kv import AsyncKV, AsyncLock
-from ._push import AsyncBatcher, Headers, Item, PushResult, encode_item, push_all, untraced_request
+from ._lease import Ack, Delivery, split_leases
+from ._push import AsyncBatcher, Headers, Item, encode_item, push_all, untraced_request
 from ._run import Run
 from ._schedules import AsyncSchedules
 from ._settings import QueueSettings, decode_settings, encode_settings
-from ._shared_push import push_one
+from ._shared_pushes import push_one
 from ._subscription import Subscription
 from ._transaction import AsyncMessage, AsyncTransaction, encode_timer
 from ._transport import AsyncKey, Transport, path
@@ -144,9 +145,8 @@ class AsyncQueue(Generic[T]):
             self._transport.tracer.received(self.name, group, began, [], error)
             raise
         self._transport.tracer.received(self.name, group, began, messages)
-        claims = split_claims(messages)
-        return [AsyncMessage(Delivery(claim, position), self._decode_payload, self._transport)
-                for claim in claims for position in range(len(claim.messages))]
+        return [AsyncMessage(Delivery(each, position), self._decode_payload, self._transport)
+                for each in split_leases(messages) for position in range(len(each.messages))]
 
     async def ack(self, *messages: BaseMessage[T]) -> None:
         """Completes popped messages. Earlier ones of their partitions must be included or already completed."""
@@ -167,7 +167,7 @@ class AsyncQueue(Generic[T]):
 
     async def extend(self, message: BaseMessage[T], lease: Duration) -> None:
         """Makes the lease of a message's pop last at least `lease` from now."""
-        await extend(self._transport, message._delivery.claim, seconds(lease, "lease"))
+        await extend(self._transport, message._delivery.lease, seconds(lease, "lease"))
 
     async def schedule(self, key: str, data: T, *, delay: Duration | None = None, at: datetime | None = None,
                        partition: str | None = None, transaction_id: str | None = None,

@@ -1,10 +1,10 @@
 """Consecutive messages that a handler thread works through without returning to the event loop."""
 
 import threading
-import time
 from collections.abc import Callable
 
-from ._delivery import Delivery
+from ._clock import now
+from ._lease import Delivery
 from ._tracing import NO_SPAN, Tracer
 
 
@@ -22,23 +22,23 @@ class Run:
 
     def start(self) -> bool:
         """Starts the first message's timeout. Returns False if its handler must not start any more."""
-        if self._stopping() or not self.delivery.claim.leased:
+        if self._stopping() or not self.delivery.lease.held:
             return False
         if self.span is NO_SPAN:  # a run starts twice if it gets no thread
             self.span = self._tracer.process(self.delivery.fields)
-        self.started = time.monotonic()
+        self.started = now()
         return True
 
     def advance(self) -> bool:
         """Completes the message and moves to the next. Returns False if the consumer must decide instead."""
-        claim, position = self.delivery
+        lease, position = self.delivery
         with self._lock:
-            if (position + 1 == len(claim.messages) or self.cancelled.is_set() or self._stopping() or not claim.leased
-                    or claim.unsent_transactions > 0 or claim.deferred):
+            if (position + 1 == len(lease.messages) or self.cancelled.is_set() or self._stopping() or not lease.held
+                    or lease.unsent_transactions > 0 or lease.deferred):
                 return False
-            claim.finished = max(claim.finished, position + 1)
-            self.delivery = Delivery(claim, position + 1)
-            self.cancelled, self.started = threading.Event(), time.monotonic()
+            lease.finish(position)
+            self.delivery = Delivery(lease, position + 1)
+            self.cancelled, self.started = threading.Event(), now()
             if self.span is NO_SPAN:
                 return True
             finished, self.span = self.span, self._tracer.process(self.delivery.fields)
@@ -46,7 +46,7 @@ class Run:
         return True
 
     def time_left(self, timeout: float | None) -> float | None:
-        return timeout if timeout is None or self.started is None else self.started + timeout - time.monotonic()
+        return timeout if timeout is None or self.started is None else self.started + timeout - now()
 
     def cancel(self, timeout: float | None = None) -> bool:
         """Cancels the message and ends the run; with `timeout`, only if this message has run for so long."""

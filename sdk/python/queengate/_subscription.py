@@ -3,14 +3,15 @@
 import asyncio
 import math
 import threading
-import time
 from collections.abc import Awaitable, Callable, Coroutine
 from dataclasses import dataclass
 from typing import Any, TypeVar
 
 from ._backoff import Attempts
-from ._delivery import Claim, Delivery, Start, check_pop, pop_path, pop_query, split_claims
+from ._clock import now
+from ._delivery import Start, check_pop, pop_path, pop_query
 from ._errors import QueengateError, invalid
+from ._lease import Delivery, Lease, split_leases
 from ._run import Run
 from ._transport import Transport, path
 
@@ -42,7 +43,7 @@ class Subscription:
             raise invalid("concurrency and lease must be at least 1")
         query = pop_query(self.group, self.start, self.batch, 1, self.lease)
         self.pop_target = pop_path(self.queue, self.partition, wait="true", **query)
-        self.next_query = path(next="true", queue=self.queue, partition=self.partition, wait="true", **query)
+        self.next_query = path(next="true", queue=self.queue, partition=self.partition, wait="true", timeout=0, **query)
         self.log = self.transport.log
         self.attempts = Attempts()
         self.stopping = asyncio.Event()
@@ -50,16 +51,23 @@ class Subscription:
         self.fatal: BaseException | None = None
         self.grants_leases = False  # the last delivery came from a server that can put several leases into a response
         self.abandoned: set[asyncio.Future[None]] = set()  # cancelled handlers; asyncio holds tasks only weakly
-        self._warned: dict[str, float] = {}
+        self.polls: set[asyncio.Task[None]] = set()
+        self._warned_at = -math.inf
 
     def is_stopping(self) -> bool:
         return self.stopping.is_set() or self.stop.is_set()
 
-    def receive(self, response: dict[str, Any]) -> list[Claim]:
-        """Returns the batches of a pop. Every pop asks for `leases`, so this notices an upgrade or a rollback."""
+    async def yield_to_polls(self) -> None:
+        """While stopping, delays the end of a lease, or this consumer's own polls would receive the freed messages."""
+        if self.polls and self.is_stopping():
+            self.stopping.set()
+            await asyncio.wait(self.polls)
+
+    def receive(self, response: dict[str, Any]) -> list[Lease]:
+        """Returns the leases of a pop. Every pop asks for `leases`, so this notices an upgrade or a rollback."""
         if response["messages"]:
             self.grants_leases = bool(response.get("leases"))
-        return split_claims(response["messages"])
+        return split_leases(response["messages"], self.lease, self._warn_of_retry)
 
     def spawn(self, work: Coroutine[Any, Any, T]) -> "asyncio.Task[T]":
         """Starts a task that ends the consumer if it raises."""
@@ -72,8 +80,7 @@ class Subscription:
             self.fatal = self.fatal or error
             self.stopping.set()
 
-    def warn_of_retry(self, error: QueengateError) -> None:
-        now = time.monotonic()
-        if now - self._warned.get(error.code, -math.inf) >= _REPEAT_WARNING_AFTER:
-            self._warned[error.code] = now
-            self.log.warning("queue %r: request failed; will retry: %s", self.queue, error)
+    def _warn_of_retry(self, error: QueengateError) -> None:
+        if now() - self._warned_at >= _REPEAT_WARNING_AFTER:
+            self._warned_at = now()
+            self.log.warning("queue %r: an ack or lease renewal failed; will retry: %s", self.queue, error)

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import TypeVar
 
-from . import _gevent
+from . import _gevent, _uwsgi
 from ._fork import reset_after_fork
 from ._inbox import Inbox
 
@@ -56,6 +56,8 @@ class HandlerThreads:
 
     async def run_even_at_exit(self, function: Callable[[], R]) -> R:
         """Like `run`, but blocks the loop if no thread can start, as in an exit handler from Python 3.12 on."""
+        if _uwsgi.in_master() and threading.current_thread() is threading.main_thread():
+            return function()
         try:
             running = self.run(function, Inbox(asyncio.get_running_loop()))
         except RuntimeError:

@@ -11,9 +11,9 @@ from typing import Any
 
 from yarl import URL
 
-from . import __version__
 from ._errors import Later, QueengateError
 from ._trace_headers import HeaderAccess, with_trace
+from ._version import __version__
 
 _Headers = Mapping[str, str] | None
 Outgoing = tuple[str, str | None, _Headers]

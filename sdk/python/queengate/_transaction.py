@@ -5,23 +5,34 @@ import math
 import uuid
 from collections.abc import Callable
 from datetime import datetime, timezone
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import Any, Protocol, TypeVar
 
 from ._codec import JSON, encode_array, encode_object, encode_payload
-from ._delivery import Ack, BaseMessage, Delivery, settle, settling
+from ._delivery import BaseMessage, lease_retry, settle
 from ._errors import Duration, LeaseLostError, QueengateError, TransactionError, invalid, seconds
-from ._kv import AsyncLock, expiry
-from ._next import NextPop, post
+from ._kv import expiry
+from ._lease import Ack, Delivery, settling
 from ._push import EncodedItem, Headers, encode_item, encode_message
 from ._tracing import Outgoing
 from ._transport import Response, Transport
 
-if TYPE_CHECKING:
-    from ._blocking import Lock, Queue
-    from ._queue import AsyncQueue
-
 T = TypeVar("T")
 Builder = TypeVar("Builder", bound="TransactionBuilder")
+Payload = TypeVar("Payload", contravariant=True)
+
+
+class AnyQueue(Protocol[Payload]):
+    """A Queue or an AsyncQueue."""
+
+    name: str
+
+    def _encode_payload(self, data: Payload) -> bytes: ...
+
+
+class AnyLock(Protocol):
+    """A Lock or an AsyncLock."""
+
+    def _held(self) -> dict[str, Any]: ...
 
 
 def encode_timer(queue: str, key: str, payload: bytes, delay: Duration | None, at: datetime | None,
@@ -54,11 +65,11 @@ class TransactionBuilder:
         self._outgoing: list[Outgoing] = []
         self._repeatable = True
         self._open = True
-        self._origin = delivery.claim if delivery else None
+        self._origin = delivery.lease if delivery else None
         if self._origin:
-            self._origin.unsent_transactions += 1
+            self._origin.count_transactions(1)
 
-    def push(self: Builder, queue: "str | Queue[T] | AsyncQueue[T]", data: T, *, partition: str | None = None,
+    def push(self: Builder, queue: str | AnyQueue[T], data: T, *, partition: str | None = None,
              transaction_id: str | None = None, headers: Headers | None = None) -> Builder:
         """Adds a message. A `transaction_id` that the partition already has rolls the transaction back."""
         name, payload = self._encode(queue, data)
@@ -93,11 +104,11 @@ class TransactionBuilder:
         """Adds to a number. If that would pass `min` or `max`, the transaction rolls back."""
         return self._write(True, op="incr", ns=namespace, key=key, delta=delta, min=min, max=max, **expiry(ttl))
 
-    def guard(self: Builder, lock: "Lock | AsyncLock") -> Builder:
+    def guard(self: Builder, lock: AnyLock) -> Builder:
         """Commits only if the lock is still held with its current token."""
         return self._add(self._kv, encode_object(**lock._held()["guard"]))
 
-    def schedule(self: Builder, queue: "str | Queue[T] | AsyncQueue[T]", key: str, data: T, *,
+    def schedule(self: Builder, queue: str | AnyQueue[T], key: str, data: T, *,
                  delay: Duration | None = None, at: datetime | None = None, partition: str | None = None,
                  transaction_id: str | None = None, headers: Headers | None = None) -> Builder:
         """Adds a timer, replacing a pending one with the same key."""
@@ -106,13 +117,13 @@ class TransactionBuilder:
         self._repeatable = False
         return self._add(self._timers, encode_timer(name, key, payload, delay, at, partition, transaction_id, headers, traced))
 
-    def cancel_timer(self: Builder, queue: "str | Queue[Any] | AsyncQueue[Any]", key: str) -> Builder:
+    def cancel_timer(self: Builder, queue: str | AnyQueue[Any], key: str) -> Builder:
         """Cancels a timer if it is pending."""
         name = queue if isinstance(queue, str) else queue.name
         self._repeatable = False
         return self._add(self._timers, EncodedItem("", encode_object(op="cancel", queue=name, timerKey=key)))
 
-    def _encode(self, queue: "str | Queue[T] | AsyncQueue[T]", data: T) -> tuple[str, bytes]:
+    def _encode(self, queue: str | AnyQueue[T], data: T) -> tuple[str, bytes]:
         if isinstance(queue, str):
             return queue, encode_payload(self._transport.codec, data)
         return queue.name, queue._encode_payload(data)
@@ -134,7 +145,7 @@ class TransactionBuilder:
 
     def _end(self) -> None:
         if self._open and self._origin:
-            self._origin.unsent_transactions -= 1
+            self._origin.count_transactions(-1)
         self._open = False
 
     async def _commit(self) -> None:
@@ -149,21 +160,16 @@ class TransactionBuilder:
         traced = any(item.untraced for item in self._pushes + self._timers)
         try:
             async with settling(self._acks) as acks:
-                response = await post(self._transport, "transaction", self._body(acks), self._next_pop(),
-                                      repeatable=self._repeatable or bool(self._markers),
-                                      untraced=(lambda: self._body(acks, untraced=True)) if traced else None)
+                response = await self._transport.request(
+                    "POST", "transaction", self._body(acks), repeatable=self._repeatable or bool(self._markers),
+                    retry=lease_retry(self._transport, (ack.delivery.lease for ack in acks)),
+                    untraced=(lambda: self._body(acks, untraced=True)) if traced else None)
                 self._check(response, acks)
             if self.already_done:
                 await settle(self._transport, self._acks)  # the rollback undid them too
         except QueengateError as error:
             error.transaction_ids = [item.transaction_id for item in self._pushes]
             raise
-
-    def _next_pop(self) -> NextPop | None:
-        claim = self._origin
-        if claim and claim.leased and not claim.deferred and Ack(Delivery(claim, len(claim.messages) - 1)) in self._acks:
-            return claim.next_pop()
-        return None
 
     def _body(self, acks: list[Ack], *, untraced: bool = False) -> bytes:
         def encode(items: list[EncodedItem]) -> bytes:
@@ -187,12 +193,12 @@ class TransactionBuilder:
                     and self._pushes[index].transaction_id in self._generated_ids)
         if result["success"] or own_marker or own_push:
             for ack in acks:
-                ack.applied()
+                ack.delivery.lease.apply(ack)
         elif marker_exists:
             self.already_done = True
         elif result.get("code") == "invalid_lease":
-            if len(claims := {ack.delivery.claim for ack in self._acks}) == 1:
-                claims.pop().leased = False
+            if len(leases := {ack.delivery.lease for ack in self._acks}) == 1:
+                leases.pop().end()
             raise response.error(LeaseLostError, result)
         else:
             text = result.get("error") or f"a key-value condition failed: {result.get('kvReason')}"

@@ -1,15 +1,13 @@
-"""HTTP requests, and the rules for repeating them."""
+"""HTTP requests: their attempts, timeouts and errors."""
 
 import asyncio
 import inspect
 import json
 import logging
-import random
 import re
 import ssl
-import time
 from collections.abc import Awaitable, Callable, Mapping
-from contextlib import AbstractAsyncContextManager, nullcontext, suppress
+from contextlib import suppress
 from dataclasses import dataclass
 from datetime import datetime, timezone
 from email.utils import parsedate_to_datetime
@@ -19,18 +17,22 @@ from urllib.parse import quote, urlencode
 import aiohttp
 from yarl import URL
 
-from . import __version__, _errors as errors
+from . import _errors as errors
+from ._clock import time_limit
 from ._codec import Codec, decode_response
 from ._connections import Connections
 from ._errors import QueengateError, UnavailableError, invalid
-from ._fork import inherited, reset_after_fork
+from ._fork import detect_fork, inherited, reset_after_fork
+from ._retry import TRANSIENT, LeaseTerm, Notify, Outages, Retried, Retry
+from ._slots import Slots
 from ._threads import HandlerThreads
 from ._tracing import Tracer
+from ._version import __version__
 
 AsyncKey = str | Callable[[], str | Awaitable[str]]
 E = TypeVar("E", bound=QueengateError)
 
-_RATE_LIMIT_PATIENCE = 120.0
+_MIN_LEASE_TIMEOUT = 2  # of an ack or renewal, however short its lease
 _MAX_WARNINGS = 100  # distinct warnings of the server that a client logs
 _MAX_WARNING_HEADER = 2048
 _ABOUT_THE_REQUEST = (413, 414, 429, 431)  # statuses that mean the same when a proxy sends them
@@ -40,52 +42,6 @@ _ERROR_CLASSES: dict[int, type[QueengateError]] = {
     404: errors.NotFoundError, 408: UnavailableError, 413: errors.InvalidRequestError,
     414: errors.InvalidRequestError, 429: errors.RateLimitError, 500: UnavailableError,
 }
-
-
-class Retry:
-    """The retry budget of one call, and whether any of its attempts may have taken effect."""
-
-    def __init__(self, budget: float, notify: Callable[[QueengateError], None]) -> None:
-        self.unsure = False
-        self._notify = notify
-        self._budget = budget
-        self._started = time.monotonic()
-        self._failing_since: float | None = None
-        self._pause = 0.25
-
-    async def wait(self, error: QueengateError, repeatable: bool = True) -> bool:
-        """Sleeps until the next attempt is due. Returns False if there must be none."""
-        self.unsure = self.unsure or error.outcome == "unknown"
-        if self.unsure:
-            error.outcome = "unknown"
-        now = time.monotonic()
-        if isinstance(error, errors.RateLimitError):
-            self._failing_since = None
-            remaining = self._started + max(self._budget, _RATE_LIMIT_PATIENCE) - now
-        elif isinstance(error, UnavailableError) and (repeatable or not self.unsure):
-            self._failing_since = self._failing_since or now
-            remaining = self._failing_since + self._budget - now
-        else:
-            return False
-        if remaining <= (error.retry_after or 0):
-            return False
-        if error.retry_after:
-            pause = error.retry_after * random.uniform(1, 1.05)
-        else:
-            pause = self._pause * random.uniform(0.5, 1)
-            self._pause = min(2 * self._pause, 2)
-        self._notify(error)
-        await asyncio.sleep(min(pause, remaining))
-        return True
-
-
-class _NoRetry(Retry):
-    async def wait(self, error: QueengateError, repeatable: bool = True) -> bool:
-        return False
-
-
-NO_RETRY: Retry = _NoRetry(0, lambda _: None)
-"""Allows one attempt. A budget of zero would still wait out rate limits."""
 
 
 @dataclass
@@ -159,6 +115,7 @@ class Transport:
         self.log = logger or logging.getLogger("queengate")
         self.message_burst: int | None = None  # of the plan, once a response has named it
         self.push_alone_until = 0.0
+        self.outages = Outages()
         self.has_key_function = callable(key)
         self.tracer = Tracer(base, self.log, tracing)
         self.threads = HandlerThreads()
@@ -181,6 +138,7 @@ class Transport:
 
     def connections(self) -> Connections:
         """Returns the connections of the running loop."""
+        detect_fork()
         loop = asyncio.get_running_loop()
         if loop not in self._connections:
             if self.closed:
@@ -191,24 +149,34 @@ class Transport:
             self._connections[loop] = Connections(self.threads, self._timeout / 3, self._ssl_context)
         return self._connections[loop]
 
-    def retry(self, notify: Callable[[QueengateError], None] | None = None) -> Retry:
-        return Retry(self._retry_for, notify or (lambda error: self.log.info("request failed; will retry: %s", error)))
+    def retry(self, retried: Retried = TRANSIENT, notify: Notify | None = None, lease: LeaseTerm | None = None) -> Retry:
+        return Retry(self._retry_for, notify or self._log_retry, retried, lease)
+
+    def _log_retry(self, error: QueengateError) -> None:
+        self.log.info("request failed; will retry: %s", error)
 
     async def request(self, method: str, target: str, body: bytes | None = None, *, repeatable: bool = True,
-                      wait: float = 0, retry: Retry | None = None, untraced: Callable[[], bytes] | None = None) -> Response:
-        """Sends a request until it succeeds or `retry` gives up. `wait` is the length of a long poll.
+                      wait: float = 0, lease_slot: bool = False, retry: Retry | None = None,
+                      untraced: Callable[[], bytes] | None = None) -> Response:
+        """Sends a request until it succeeds or `retry` gives up.
 
-        `untraced` returns the body without the added trace headers. That is sent if `body` is refused as too large.
+        `wait` is the length of a poll, and `lease_slot` marks an ack or a renewal. `untraced` returns the body without the
+        added trace headers. That is sent if `body` is refused as too large.
         """
-        retry = retry or self.retry()
-        slot: AbstractAsyncContextManager[None] = self.connections().slots
-        if wait:
-            slot = nullcontext()
+        retry, connections = retry or self.retry(), self.connections()
+        slots = connections.lease_slots if lease_slot else connections.general_slots
+        timeout = self._timeout + wait
+        if lease_slot and retry.lease:
+            timeout = min(timeout, max(retry.lease.length / 3, _MIN_LEASE_TIMEOUT))
         while True:
             try:
-                async with slot:
-                    response = await self._attempt(method, target, body, wait)
+                if wait:
+                    response = await self._attempt(method, target, body, timeout)
+                else:
+                    response = await self._attempt_in_slot(slots, method, target, body, timeout)
             except QueengateError as error:
+                if lease_slot or retry.lease:
+                    self.outages.record(error)
                 if error.status == 413 and untraced:
                     body, untraced = untraced(), None
                 elif not await retry.wait(error, repeatable):
@@ -218,6 +186,7 @@ class Transport:
                 return response
 
     async def close(self) -> None:
+        detect_fork()
         self.closed = True
         closing: list[Awaitable[None]] = []
         for loop, connections in list(self._connections.items()):
@@ -227,12 +196,13 @@ class Transport:
                 closing.append(asyncio.wrap_future(asyncio.run_coroutine_threadsafe(connections.close(), loop)))
         await asyncio.gather(*closing)
 
-    async def _headers(self) -> dict[str, str]:
+    async def _headers(self, timeout: float) -> dict[str, str]:
         headers = {"User-Agent": f"queengate-python/{__version__}", "Content-Type": "application/json"}
         try:
             key = self._key() if callable(self._key) else self._key
             if inspect.isawaitable(key):
-                key = await key
+                async with time_limit(timeout):
+                    key = await key
         except Exception as error:
             raise UnavailableError(f"the key function failed: {error!r}", code="connection_failed") from error
         if key:
@@ -252,14 +222,26 @@ class Transport:
                 self._warnings.add(text)
                 self.log.warning("server warning: %s", text)
 
-    async def _attempt(self, method: str, target: str, body: bytes | None, wait: float) -> Response:
-        headers = await self._headers()
-        session = self.connections().session
+    async def _attempt_in_slot(self, slots: Slots, method: str, target: str, body: bytes | None, timeout: float) -> Response:
+        await slots.acquire(timeout)
+        status = 0
         try:
-            async with asyncio.timeout(self._timeout + wait):
-                async with session.request(method, URL(self._base + target, encoded=True), data=body, headers=headers,
-                                           allow_redirects=False) as response:
-                    content = await response.read()
+            response = await self._attempt(method, target, body, timeout)
+            status = response.status
+            return response
+        except QueengateError as error:
+            status = error.status
+            raise
+        finally:
+            slots.release(status)
+
+    async def _attempt(self, method: str, target: str, body: bytes | None, timeout: float) -> Response:
+        headers, url = await self._headers(timeout), URL(self._base + target, encoded=True)
+        try:
+            with self.connections().session() as session:
+                async with time_limit(timeout):
+                    async with session.request(method, url, data=body, headers=headers, allow_redirects=False) as response:
+                        content = await response.read()
         except (aiohttp.ClientError, OSError) as error:  # TimeoutError is an OSError
             # Only the connect timeout is left to aiohttp, so its timeout error means that nothing was sent.
             unsent = isinstance(error, (aiohttp.ClientConnectorError, aiohttp.ServerTimeoutError))
@@ -273,7 +255,8 @@ class Transport:
             raise _refusal(response.status, response.headers, content, self._url_works)
         result = Response(response.status, None, response.headers.get("X-Queen-Request-Id"))
         if "X-Queen-Degraded" in response.headers:
-            raise result.error(UnavailableError, {"error": "the server cannot serve pops at the moment"}, "degraded")
+            reason = response.headers.get("X-Queen-Degraded-Reason", "the cell is unavailable")
+            raise result.error(UnavailableError, {"error": f"the server cannot serve pops at the moment: {reason}"}, "degraded")
         try:
             result.body = None if response.status == 204 else decode_response(content)
         except ValueError as error:

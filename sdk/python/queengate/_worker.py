@@ -1,103 +1,134 @@
-"""A worker handles one batch after another, for as long as its acks and commits bring the next."""
+"""One lease, from its arrival to its last ack."""
 
 import asyncio
-import time
 
-from ._acks import Acks
 from ._backlog import BacklogWatch
-from ._delivery import Ack, Claim, Delivery
+from ._clock import call_later, now, sleep
+from ._delivery import lease_retry, settle
+from ._errors import QueengateError
+from ._event_loop import BlockWatch, before_handlers
 from ._handler import HandlerRunner
-from ._lease import LeaseKeeper
-from ._next import NextPop
+from ._lease import Ack, Delivery, Lease
+from ._renewal import keep_lease
+from ._retry import Retry
+from ._shared_acks import SharedAcks
 from ._subscription import Subscription
 
-_MAX_PREFETCH_SECONDS = 1  # that a batch waits for the handler whose commit has fetched it; then it is released
+_ACK_INTERVAL = 1
 
 
-class _Prefetch:
-    """The batch that a handler's commit fetches while that handler is still running."""
-
-    def __init__(self, subscription: Subscription, acks: Acks) -> None:
-        self._sub = subscription
-        self._acks = acks
-        self._held: tuple[Claim, asyncio.Handle] | None = None
-        self._releasing: asyncio.Task[None] | None = None
-
-    def next_pop(self) -> NextPop | None:
-        return self._acks.optional_pop(self._hold)
-
-    async def take(self) -> Claim | None:
-        if self._releasing:
-            await self._releasing
-        elif self._held:
-            claim, timer = self._held
-            timer.cancel()
-            return claim
-        return None
-
-    def _hold(self, claims: list[Claim]) -> None:
-        if claims:
-            delay = min(_MAX_PREFETCH_SECONDS, self._sub.lease / 3)
-            self._held = claims[0], asyncio.get_running_loop().call_later(delay, self._release, claims[0])
-
-    def _release(self, claim: Claim) -> None:
-        self._acks.skip_optional_pops()
-        self._releasing = self._sub.spawn(self._acks.release(claim))
+def _describe(error: QueengateError) -> str:
+    return f"the outcome of an ack is unknown: {error}" if error.outcome == "unknown" else f"ack failed: {error}"
 
 
 class Worker:
-    def __init__(self, subscription: Subscription, acks: Acks, backlog: BacklogWatch) -> None:
-        self.runner = HandlerRunner(subscription)
-        self._sub = subscription
+    """Handles one lease after another, for as long as its completions bring the next."""
+
+    def __init__(self, sub: Subscription, acks: SharedAcks, backlog: BacklogWatch) -> None:
+        self.runner = HandlerRunner(sub)
+        self._sub = sub
         self._acks = acks
         self._backlog = backlog
+        self._reported: Lease | None = None
 
-    async def run(self, claim: Claim | None) -> None:
-        while claim:
-            prefetch = _Prefetch(self._sub, self._acks)
-            keeper = LeaseKeeper(self._sub, self._acks, claim, self.runner.wake)
-            end_batch = self._backlog.begin(claim)
-            claim.next_pop = prefetch.next_pop
-            try:
-                needs_ack = await self._handle_all(claim, keeper)
-            finally:
-                claim.next_pop = lambda: None  # it refers to the next batch, which would chain all batches together
-                keeper.end()
-                end_batch()
-            claim = await (self._acks.complete(claim) if needs_ack else prefetch.take())
+    async def run(self, lease: Lease | None) -> None:
+        while lease:
+            lease = await self._process(lease)
 
-    async def _handle_all(self, claim: Claim, keeper: LeaseKeeper) -> bool:
-        """Handles a batch and reports its failures. Returns whether its completion remains to be sent."""
-        sub, acks, blocks = self._sub, self._acks, keeper.blocks
-        while claim.leased and claim.finished < len(claim.messages):
-            first = claim.finished
-            ack = await self.runner.handle(Delivery(claim, first), keeper)
+    async def _process(self, lease: Lease) -> Lease | None:
+        def start_tasks() -> None:  # most leases end before they need either
+            running.extend(map(self._sub.spawn, (self._keep(lease), self._ack_periodically(lease))))
+
+        self._blocks, self._completing, self.runner.lease_lost = BlockWatch(), False, False
+        running = [call_later(lease.expiry - lease.length + min(_ACK_INTERVAL, lease.length / 3) - now(), start_tasks)]
+        try:
+            end_batch = self._backlog.begin(lease)
+            end_batch(last := await self._handle_all(lease))
+            return await self._complete(lease) if lease.held and not last else None
+        finally:
+            while running:
+                running.pop().cancel()
+            self._blocks.end()
+
+    async def _handle_all(self, lease: Lease) -> Ack | None:
+        """Handles a batch. If a failure or a stop ends it early, returns the ack that was sent for that."""
+        sub = self._sub
+        while lease.held and (first := lease.finished) < len(lease.messages):
+            ack = await self.runner.handle(Delivery(lease, first), self._blocks.monitor)
             position = ack.delivery.position
-            completed = position + 1 if ack.status == "completed" else position
-            claim.finished = max(claim.finished, completed)
-            sub.attempts.forget(claim.messages[first:completed])
+            sub.attempts.forget(lease.messages[first:position + (ack.status == "completed")])
             if ack.status == "completed":
+                lease.finish(position)
                 # A crash would repeat the jobs that were completed behind a deferred ack.
-                overdue = time.monotonic() - claim.deferred_at >= sub.lease
-                if not (overdue or claim.deferred_sent) or claim.finished == len(claim.messages):
+                if lease.finished == len(lease.messages) or not (lease.deferred_sent or now() - lease.deferred_at >= sub.lease):
                     continue
-                position = claim.finished
-                ack = Ack(Delivery(claim, position), "retry")
-            elif not sub.is_stopping() and claim.defer(ack):
+                ack = Ack(Delivery(lease, lease.finished), "retry")
+            elif not sub.is_stopping() and lease.defer(ack):
                 sub.attempts.give_back(ack, end=position + 1)
                 continue
-            sub.attempts.give_back(ack)
-            queue_delay = ack.delivery.fields.get("retryBackoffMs", 0) / 1000 if ack.status == "failed" else 0
-            claim.retry_at = time.monotonic() + (queue_delay if ack.delay is None else ack.delay)
-            await acks.yield_to_polls()
-            await acks.send(claim, ack, blocks=blocks)
-            if claim.finished == position:
-                return False
-        await acks.yield_to_polls()
-        blocks.monitor.check()
-        # After a long block, an ack that waits for the next batch could starve unnoticed.
-        if claim.deferred or blocks.longest >= sub.lease / 10:
-            await acks.send(claim, blocks=blocks)
-            return False
-        async with claim.lock:  # lets a periodic ack finish
-            return claim.leased
+            await self._give_back(ack)
+            if lease.finished == ack.delivery.position:
+                return ack
+        return None
+
+    async def _give_back(self, ack: Ack) -> None:
+        self._sub.attempts.give_back(ack)
+        await self._sub.yield_to_polls()
+        await self._send(ack.delivery.lease, ack)
+
+    async def _complete(self, lease: Lease) -> Lease | None:
+        self._completing = True
+        await self._sub.yield_to_polls()
+        async with lease.lock:  # lets a periodic ack finish
+            self._blocks.monitor.check()
+        # After a long block, the next lease could expire in a response that the loop does not get to read.
+        if lease.deferred or not lease.held or self._blocks.longest >= lease.length / 10:
+            await self._send(lease)
+            return None
+        following, error = await self._acks.complete(lease)
+        if error and lease.held:  # the next lease must not wait for a worker that is retrying
+            releases = [self._give_back(Ack(Delivery(following, 0), "retry"))] if following else []
+            await asyncio.gather(self._repeat(lease, error), *releases)
+            return None
+        if error:
+            self._report(lease, _describe(error))
+        return following
+
+    async def _repeat(self, lease: Lease, error: QueengateError) -> None:
+        """Sends a completion alone, because the failure may have been due to another one or to the request's size."""
+        retry = lease_retry(self._sub.transport, [lease])
+        await retry.wait(error)  # obeys Retry-After, and remembers an unknown outcome
+        await self._send(lease, retry=retry)
+
+    async def _send(self, lease: Lease, *last: Ack, end: int | None = None, retry: Retry | None = None) -> None:
+        """Sends the unsent completions before `end`, then `last`, alone and without a pop."""
+        try:
+            if lease.held:
+                with before_handlers():
+                    await settle(self._sub.transport, [*lease.completions(end), *last], retry)
+        except QueengateError as error:
+            if error.code == "already_committed" and last:  # a commit whose response was lost did take effect
+                lease.apply(Ack(last[0].delivery))
+            else:
+                self._report(lease, _describe(error))
+
+    async def _ack_periodically(self, lease: Lease) -> None:
+        while lease.held and not self._completing:
+            await self._send(lease, end=min(lease.deferred, default=None))
+            if lease.held:
+                await sleep(_ACK_INTERVAL)
+        if not lease.held and lease.acked < len(lease.messages) and not lease.deferred_sent:
+            self.runner.lose_lease()
+
+    async def _keep(self, lease: Lease) -> None:
+        await keep_lease(self._sub, lease)
+        if lease.held and not self._completing:  # otherwise the ack decides
+            lease.end()
+            self._report(lease, f"lease lost on partition {lease.messages[0]['partition']!r}")
+            self.runner.lose_lease()
+
+    def _report(self, lease: Lease, problem: str) -> None:
+        if lease is not self._reported:
+            self._reported = lease
+            self._sub.log.warning("queue %r: %s; its messages may be delivered again%s",
+                                  self._sub.queue, problem, self._blocks.advice(lease.length))

@@ -13,7 +13,6 @@ import logging
 import os
 import sys
 import threading
-import time
 from contextlib import suppress
 from pathlib import Path
 
@@ -118,6 +117,7 @@ class Command(logging.Handler):
     def __init__(self, fields):
         super().__init__(logging.WARNING)
         self.fields = fields
+        self.loop = asyncio.get_running_loop()
         self.stop = stops[fields["id"]] = self.Event()
         self.counts = {"pushed": 0, "consumed": 0, "errors": 0, "firstError": ""}
 
@@ -135,13 +135,13 @@ class Command(logging.Handler):
         logger.addHandler(self)
         codec = {"codec": queengate.RAW_JSON} if self.fields.get("raw") else {}
         return self.Client(settings["url"], key, logger=logger, **codec,
-                           **options(settings, retry_for="retryMs", spool="spool", tracing="tracing"))
+                           **options(settings, timeout="timeoutMs", retry_for="retryMs", spool="spool", tracing="tracing"))
 
     async def respond(self):
         if "trace" in self.fields:
             recorder.enter(self.fields["trace"])
         try:
-            client = self.connect()
+            client = self.client = self.connect()
             try:
                 result = await self.execute(client)
             finally:
@@ -162,7 +162,8 @@ class Command(logging.Handler):
                 items = [queengate.Item(**item_arguments(item)) for item in c["items"]]
                 return [result_fields(result) for result in await call(queue.push_many, items)]
             case "pushEach":
-                return await self.push_each(queue)
+                return [{"error": error_fields(result)} if isinstance(result, Exception) else result_fields(result)
+                        for result in await self.push_each(c)]
             case "batch":
                 return await self.batch(await call(queue.batcher, linger=60))
             case "pop":
@@ -251,11 +252,17 @@ class Command(logging.Handler):
                 return await self.load(queue)
         raise ValueError(f"unknown op {c['op']}")
 
-    async def push_each(self, queue):
-        items = self.fields["items"]
-        pending, results = enumerate(items), [None] * len(items)
-        await self.run_callers(queue, pending, results)
+    async def push_each(self, source):
+        """Returns the result or the exception of each push."""
+        results = [None] * len(source["items"])
+        callers = min(source["concurrency"], len(results))
+        await self.run_callers(self.client.queue(source["queue"]), callers, enumerate(source["items"]), results)
         return results
+
+    async def push_in_handler(self, reply):
+        for result in await self.push_each(reply):
+            if isinstance(result, Exception):
+                raise result
 
     async def batch(self, batcher):
         added, close_error = [], None
@@ -337,16 +344,16 @@ class Async(Command):
     async def collect(self, iterator):
         return [value async for value in iterator]
 
-    async def run_callers(self, queue, pending, results):
+    async def run_callers(self, queue, callers, pending, results):
         async def caller():
             for i, item in pending:
                 try:
                     async with asyncio.timeout(options(item, delay="cancelAfterMs").get("delay")):
-                        results[i] = result_fields(await queue.push(**item_arguments(item)))
+                        results[i] = await queue.push(**item_arguments(item))
                 except Exception as error:
-                    results[i] = {"error": error_fields(error)}
+                    results[i] = error
 
-        await asyncio.gather(*(caller() for _ in range(self.fields["concurrency"])))
+        await asyncio.gather(*(caller() for _ in range(callers)))
 
     async def produce(self, batcher):
         async with batcher:
@@ -364,6 +371,8 @@ class Async(Command):
                 raise
             reply = await waiting
         raise_reply(reply)
+        if reply["action"] == "pushEach":
+            await self.push_in_handler(reply)
         if reply["action"] == "commit":
             try:
                 async with message.commit() as tx:
@@ -372,7 +381,6 @@ class Async(Command):
                 self.event("committed", delivery=delivery, error=error_fields(error))
                 raise
             self.event("committed", delivery=delivery, alreadyDone=tx.already_done)
-            await asyncio.sleep(reply.get("delayMs", 0) / 1000)
 
 
 class Blocking(Command):
@@ -385,18 +393,18 @@ class Blocking(Command):
     async def collect(self, iterator):
         return await self.call(list, iterator)
 
-    async def run_callers(self, queue, pending, results):
-        started = threading.Barrier(min(self.fields["concurrency"], len(results)))  # threads start slowly on a busy machine
+    async def run_callers(self, queue, callers, pending, results):
+        started = threading.Barrier(callers)  # threads start slowly on a busy machine
 
         def caller():
             started.wait()
             for i, item in pending:
                 try:
-                    results[i] = result_fields(queue.push(**item_arguments(item)))
+                    results[i] = queue.push(**item_arguments(item))
                 except Exception as error:
-                    results[i] = {"error": error_fields(error)}
+                    results[i] = error
 
-        await asyncio.gather(*(self.call(caller) for _ in range(started.parties)))
+        await asyncio.gather(*(self.call(caller) for _ in range(callers)))
 
     def produce(self, batcher):
         with batcher:
@@ -414,6 +422,8 @@ class Blocking(Command):
                 raise RuntimeError("cancelled")
         reply = pending.result()
         raise_reply(reply)
+        if reply["action"] == "pushEach":
+            asyncio.run_coroutine_threadsafe(self.push_in_handler(reply), self.loop).result()
         if reply["action"] == "commit":
             try:
                 with message.commit() as tx:
@@ -422,11 +432,10 @@ class Blocking(Command):
                 self.event("committed", delivery=delivery, error=error_fields(error))
                 raise
             self.event("committed", delivery=delivery, alreadyDone=tx.already_done)
-            time.sleep(reply.get("delayMs", 0) / 1000)
 
 
 async def main(kind):
-    asyncio.get_running_loop().set_default_executor(concurrent.futures.ThreadPoolExecutor(1000))
+    asyncio.get_running_loop().set_default_executor(concurrent.futures.ThreadPoolExecutor(10_000))
     running = set()
     # Lines that arrive together are handled in one turn of the loop, so that their handlers finish together.
     commands = asyncio.StreamReader(limit=1 << 30)

@@ -10,6 +10,7 @@ import threading
 import time
 import unittest
 import weakref
+from unittest import mock
 
 import queengate
 from queengate import InvalidRequestError, Item, Queengate
@@ -141,12 +142,28 @@ class BlockingTest(unittest.TestCase):
         self.assertEqual([message.data for message in self.queue.pop(wait=PATIENCE)],
                          ["before", "child", "batched by the child", "after", "batched by the parent"])
 
+    def test_batcher_warns_if_uwsgi_has_no_threads(self):
+        with mock.patch.dict(sys.modules, uwsgi=mock.Mock(has_threads=0)), self.assertLogs("queengate") as log:
+            self.queue.batcher()
+        self.assertIn("--enable-threads", log.output[0])
+
+    def test_calls_in_the_master_of_uwsgi_start_no_thread(self):
+        output = self.run_program("""
+            import sys, types
+            sys.modules["uwsgi"] = types.SimpleNamespace(worker_id=lambda: 0)
+            with queengate.Queengate(os.environ["URL"], lambda: os.environ["KEY"]) as qg:
+                qg.queue(queue.name).schedule("later", 0, delay=600)
+            print([timer.key for timer in queue.timers()], threading.active_count(), flush=True)
+            print(queue.batcher().add(1).result().status)
+        """)
+        self.assertRegex(output, r"^\['later'\] 1\n.*--lazy-apps\nqueued\n$")
+
     def test_consumer_frees_finished_batches(self):
         self.queue.push_many(Item(n) for n in range(30))
         batches, alive, stop = weakref.WeakSet(), [], threading.Event()
 
         def handler(message):
-            batches.add(message._delivery.claim)
+            batches.add(message._delivery.lease)
             if message.data == 29:
                 gc.collect()
                 alive.append(len(batches))

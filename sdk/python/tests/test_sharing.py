@@ -10,6 +10,7 @@ from unittest import mock
 import aiohttp
 
 from queengate import AsyncQueengate, InvalidRequestError, Item, PermissionDeniedError, RateLimitError, UnavailableError
+from queengate._shared_pushes import _under_way
 
 from .support import KEY, PATIENCE, URL, unique
 
@@ -18,14 +19,15 @@ class SharingTest(unittest.IsolatedAsyncioTestCase):
     async def connect(self, key=KEY, fault=lambda send, body: send(body), **options):
         """Opens `queue`. Its requests pass through `fault`, and `sizes` gets the number of items in each push."""
         asyncio.get_running_loop().set_debug(False)
+        self.enterContext(mock.patch("queengate._shared_acks._SHARE_ABOVE_WORKERS", 1))
         qg = await self.enterAsyncContext(AsyncQueengate(URL, key, **options))
         self.queue, self.sizes, attempt = qg.queue(unique()), [], qg._transport._attempt
 
-        async def intercept(method, target, body, wait):
+        async def intercept(method, target, body, timeout):
             body = json.loads(body or "{}")
             if target == "push":
                 self.sizes.append(len(body["items"]))
-            return await fault(lambda sent: attempt(method, target, json.dumps(sent).encode() if sent else None, wait), body)
+            return await fault(lambda sent: attempt(method, target, json.dumps(sent).encode() if sent else None, timeout), body)
 
         qg._transport._attempt = intercept
 
@@ -36,7 +38,7 @@ class SharingTest(unittest.IsolatedAsyncioTestCase):
         await self.connect()
         await asyncio.gather(*self.push_each([*range(60), "x" * 8192]))
         self.assertEqual(sorted(self.sizes), [1, 1, 9, 50])
-        self.assertEqual(self.queue._transport.connections().pushes, {})
+        self.assertEqual(_under_way, {})
 
     async def test_stalled_push_holds_no_other_and_a_cancelled_one_is_not_sent(self):
         await self.connect(fault=lambda send, body: asyncio.Future() if "stalled" in str(body) else send(body))
@@ -74,17 +76,47 @@ class SharingTest(unittest.IsolatedAsyncioTestCase):
         errors = await asyncio.gather(*self.push_each(range(3)), return_exceptions=True)
         self.assertEqual([error.outcome for error in errors], ["none", "unknown", "unknown"])
 
-    async def test_rate_limit_pauses_sharing(self):
+    async def test_rate_limited_pushes_stay_shared(self):
         def fault(send, body):
-            if len(body["items"]) > 1:
+            if self.sizes == [1, 2]:
                 raise RateLimitError("slow down", status=429, retry_after=0.01)
             return send(body)
 
         await self.connect(fault=fault)
-        with mock.patch("queengate._shared_push.ALONE_SECONDS", 3600):
-            for _ in range(2):
-                await asyncio.gather(*self.push_each(range(3)))
-        self.assertEqual(self.sizes, [1, 2, 1, 1, 1, 1, 1])
+        for _ in range(2):
+            await asyncio.gather(*self.push_each(range(3)))
+        self.assertEqual(self.sizes, [1, 2, 2, 1, 2])
+
+    async def test_request_is_aborted_when_its_last_caller_leaves(self):
+        requests = asyncio.Queue()
+
+        def fault(send, body):
+            requests.put_nowait(response := asyncio.Future())
+            return response
+
+        await self.connect(fault=fault)
+        _, *sharing = self.push_each(range(3))
+        alone, shared = await requests.get(), await requests.get()
+        for caller in sharing:
+            self.assertFalse(shared.cancelled())
+            caller.cancel()
+            await asyncio.wait([caller])
+        self.assertEqual((alone.cancelled(), shared.cancelled()), (False, True))
+
+    async def test_refused_ack_is_logged_once_and_does_not_end_the_consumer(self):
+        stop = asyncio.Event()
+
+        def fault(send, body):
+            if "acknowledgments" in body and not stop.is_set():
+                raise PermissionDeniedError("forbidden", status=403)
+            return send(body)
+
+        await self.connect(fault=fault)
+        await self.queue.configure(unordered=True)
+        await self.queue.push_many(Item(n) for n in range(2))
+        with self.assertLogs("queengate") as log:
+            await self.queue.consume(lambda message: message.data and stop.set(), lease=3600, stop=stop)
+        self.assertEqual((len(log.output), await self.queue.depth()), (1, 1))
 
     async def test_undecided_ack_is_repeated_and_strands_no_job(self):
         undecided, seen, stop, pair = [], [], asyncio.Event(), asyncio.Event()
@@ -155,6 +187,6 @@ class SharingTest(unittest.IsolatedAsyncioTestCase):
         await self.connect(fault=fault)
         await self.queue.configure(unordered=True)
         await self.queue.push_many(Item(n) for n in range(6))
-        with mock.patch("queengate._acks.ALONE_SECONDS", 3600):
+        with mock.patch("queengate._shared_acks.ALONE_SECONDS", 3600):
             await asyncio.wait_for(self.queue.consume(handler, concurrency=2, lease=3600, stop=stop), PATIENCE)
         self.assertEqual((len(refused), await self.queue.depth()), (1, 0))

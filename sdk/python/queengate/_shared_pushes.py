@@ -2,16 +2,20 @@
 
 import copy
 import functools
-import time
 from dataclasses import replace
 
+from ._clock import now
 from ._coalescer import ALONE_SECONDS, Coalescer
-from ._errors import UnavailableError
-from ._push import EncodedItem, PushResult, push_all, require_stored, send_items
-from ._transport import NO_RETRY, Transport
+from ._connections import Connections
+from ._errors import PushResult, UnavailableError
+from ._push import EncodedItem, push_all, require_stored, send_items
+from ._retry import ONLY_429
+from ._transport import Transport
 
 _MAX_ITEMS = 50  # half the smallest burst of a built-in plan
 _MAX_ITEM_BYTES = 8 << 10
+
+_under_way: "dict[tuple[Connections, str], SharedPushes]" = {}  # by queue, while it has a push
 
 
 async def push_one(transport: Transport, queue: str, item: EncodedItem) -> PushResult:
@@ -19,9 +23,10 @@ async def push_one(transport: Transport, queue: str, item: EncodedItem) -> PushR
     connections = transport.connections()
     # Instrumentation of aiohttp needs a request per caller, unless the messages carry the trace.
     depends_on_caller = transport.has_key_function or connections.traced and not transport.tracer.is_active()
-    if len(item.body) > _MAX_ITEM_BYTES or depends_on_caller or time.monotonic() < transport.push_alone_until:
+    if len(item.body) > _MAX_ITEM_BYTES or depends_on_caller or now() < transport.push_alone_until:
         return (await push_all(transport, [item]))[0]
-    pushes = connections.pushes[queue] = connections.pushes.get(queue) or SharedPushes(transport)
+    key = connections, queue
+    pushes = _under_way[key] = _under_way.get(key) or SharedPushes(transport)
     if item.transaction_id in pushes.ids:  # the server stores an id once per request, even without deduplication
         return (await push_all(transport, [item]))[0]
     pushes.ids.add(item.transaction_id)
@@ -30,21 +35,21 @@ async def push_one(transport: Transport, queue: str, item: EncodedItem) -> PushR
     finally:
         pushes.ids.remove(item.transaction_id)
         if not pushes.ids:
-            connections.pushes.pop(queue).coalescer.abort()
+            del _under_way[key]
 
 
 class SharedPushes:
-    """The pushes under way to one queue. A shared request gets one attempt; an unstored item then goes alone."""
+    """The pushes under way to one queue. A shared request is repeated only after a 429; an unstored item then goes alone."""
 
     def __init__(self, transport: Transport) -> None:
         self.ids: set[str] = set()
-        self.coalescer: Coalescer[EncodedItem, PushResult] = Coalescer(functools.partial(_send, transport), _MAX_ITEMS)
+        self._coalescer: Coalescer[EncodedItem, PushResult] = Coalescer(functools.partial(_send, transport), _MAX_ITEMS)
         self._transport = transport
 
     async def push(self, item: EncodedItem) -> PushResult:
         if len(self.ids) == 1:
-            return (await self.coalescer.hold_during(push_all(self._transport, [item])))[0]
-        result = await self.coalescer.add(item)
+            return (await self._coalescer.hold_during(push_all(self._transport, [item])))[0]
+        result = await self._coalescer.add(item)
         if not result.error:
             return result
         retry = self._transport.retry()
@@ -58,7 +63,7 @@ class SharedPushes:
 
 async def _send(transport: Transport, items: list[EncodedItem]) -> list[PushResult]:
     transport.tracer.detach_task()
-    results = await send_items(transport, items, NO_RETRY)
-    if (error := results[0].error) and error.status in (413, 429):
-        transport.push_alone_until = time.monotonic() + ALONE_SECONDS
+    results = await send_items(transport, items, transport.retry(ONLY_429))
+    if (error := results[0].error) and error.status == 413:
+        transport.push_alone_until = now() + ALONE_SECONDS
     return results
