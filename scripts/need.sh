@@ -29,6 +29,7 @@ has() {
 	python) PYTHON_MODULES="flit_core pip" "$(dirname "$0")/python.sh" -c '' 2>/dev/null ;; # the Python SDK and its wheel
 	pytest) PYTHON_MODULES=pytest "$(dirname "$0")/python.sh" -c '' 2>/dev/null ;;
 	python-lint) PYTHON_MODULES="flake8 mypy" "$(dirname "$0")/python.sh" -c '' 2>/dev/null ;;
+	uwsgi) command -v uwsgi_python3 >/dev/null ;; # forks without running Python's hooks
 	chromium) command -v "${CHROMIUM_BIN:-chromium-headless-shell}" chromium chromium-browser google-chrome >/dev/null ;;
 	pgbouncer) PATH=$PATH:/usr/sbin command -v pgbouncer >/dev/null ;;
 	kafka) command -v kcat >/dev/null && /usr/bin/python3 -c 'import confluent_kafka' 2>/dev/null ;; # librdkafka's clients
@@ -54,6 +55,7 @@ packages() {
 	python) echo "python3-aiohttp flit python3-pip" ;;
 	pytest) echo "python3-aiohttp python3-pytest" ;;
 	python-lint) echo "python3-aiohttp flake8 mypy" ;;
+	uwsgi) echo "uwsgi-core uwsgi-plugin-python3" ;;
 	chromium) echo "chromium-headless-shell" ;;
 	kafka) echo "kcat python3-confluent-kafka" ;;
 	java) echo "default-jdk-headless maven" ;;

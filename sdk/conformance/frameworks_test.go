@@ -30,6 +30,7 @@ func TestFrameworks(t *testing.T) {
 	}
 	// An IP address would skip name resolution, which needs threads.
 	apps := project{filepath.Join(root, "sdk/conformance/testdata/frameworks"), strings.Replace(server.url, "127.0.0.1", "localhost", 1), server.key}
+	pythonPath := "PYTHONPATH=" + root + "/sdk/python:" + packages
 
 	gunicorn := func(flags string) string {
 		return "gunicorn django_app --bind localhost:%d --workers 2 --timeout 120 --no-control-socket " + flags
@@ -49,7 +50,7 @@ func TestFrameworks(t *testing.T) {
 			t.Parallel()
 			s := &session{T: t, server: server, key: server.key, queue: fmt.Sprint("q", serial.Add(1))}
 			port := testkit.FreePort(t)
-			stop := s.serve(apps, port, slices.Concat([]string{"env", "QUEUE=" + s.queue, "PYTHONPATH=" + root + "/sdk/python:" + packages, root + "/scripts/python.sh", "-B", "-m"},
+			stop := s.serve(apps, port, slices.Concat([]string{"env", "QUEUE=" + s.queue, pythonPath, root + "/scripts/python.sh", "-B", "-m"},
 				strings.Fields(fmt.Sprintf(app.command, port))))
 			want := s.visit(port, app.views)
 			if name == "FastAPI" {
@@ -59,6 +60,16 @@ func TestFrameworks(t *testing.T) {
 			equal(s, "the stored jobs", slices.Sorted(slices.Values(s.stored(s.queue))), want)
 		})
 	}
+
+	t.Run("uWSGI", func(t *testing.T) {
+		t.Parallel()
+		testUWSGI(t, server, apps, pythonPath)
+	})
+
+	t.Run("freezegun", func(t *testing.T) {
+		t.Parallel()
+		apps.run(t, "env", pythonPath, root+"/scripts/python.sh", "-B", "-m", "unittest", "frozen_time")
+	})
 
 	t.Run("Jest", func(t *testing.T) {
 		t.Parallel()

@@ -1,6 +1,8 @@
-"""A Django project in one file. It uses its client at import, so under --preload before the workers fork."""
+"""A Django project in one file. It uses its client at import, so under uWSGI or --preload before the workers fork."""
 
 import os
+import sys
+import threading
 
 import django
 from django.conf import settings
@@ -20,6 +22,7 @@ jobs = Queengate(os.environ["URL"], lambda: os.environ["KEY"]).queue(os.environ[
 jobs.configure(retry_limit=5)
 batcher = jobs.batcher(linger=600)
 async_jobs = AsyncQueengate(os.environ["URL"], os.environ["KEY"]).queue(os.environ["QUEUE"])
+assert "uwsgi" not in sys.modules or threading.active_count() == 1, "a thread in uWSGI's master can hang its workers"
 
 
 def push(request, job):
