@@ -19,6 +19,7 @@ type Fault struct {
 	symptom    string                            // proves that the fault had an effect
 	limit      time.Duration                     // of the time to normal service
 	noLongJobs bool
+	consume    object // options of the workers that differ
 }
 
 const (
@@ -42,6 +43,7 @@ var Faults = []Fault{
 	{
 		Name: "slow-restart", title: "PostgreSQL restarts, with 100 ms commits and 50 more pushes a second",
 		inject: (*run).slowRestart, symptom: bufferedPushes, limit: leaseLimit,
+		consume: object{"concurrency": 4 * concurrency}, // handlers wait for slow commits, so the usual number would barely keep up
 	},
 	{
 		Name: "full-disk", title: "The database's disk is full for 40 s", config: lab.Config{PostgresVolume: true},

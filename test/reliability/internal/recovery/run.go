@@ -96,14 +96,14 @@ func Run(ctx context.Context, f Fault, binary, dir string, drivers Drivers) (_ R
 }
 
 // startLoad returns when every SDK's worker runs jobs.
-func (r *run) startLoad(ctx context.Context) error {
+func (r *run) startLoad(ctx context.Context, consume object) error {
 	for sdk := range r.drivers {
 		queue := object{"queue": sdk, "options": object{"unordered": true, "maxDeliveries": 5, "deadLetterQueue": true}}
 		var err error // gateways may not know the key yet
 		if !until(ctx, func() bool { err = r.call(ctx, "/configure", queue, new(any)); return err == nil }) {
 			return err
 		}
-		if err := r.startWorker(ctx, sdk, nil); err != nil {
+		if err := r.startWorker(ctx, sdk, consume); err != nil {
 			return err
 		}
 		r.produce(ctx, sdk, 4, time.Second)
@@ -123,7 +123,7 @@ func (r *run) stableSince(since time.Time, length time.Duration) bool {
 
 // measure injects the fault under load, and waits for normal service while the load continues.
 func (r *run) measure(ctx context.Context, f Fault) (Result, error) {
-	if err := r.startLoad(ctx); err != nil {
+	if err := r.startLoad(ctx, f.consume); err != nil {
 		return Result{}, err
 	}
 	if !f.noLongJobs {
