@@ -27,6 +27,25 @@ func (b *Broker) announcePushed(all []fuse.Landed) {
 	b.cleanup.usageChanged()
 }
 
+// announceBursts announces a push before it is stored, in each queue where it has several partitions. Call end when it has finished.
+func (b *Broker) announceBursts(tenant uuid.UUID, groups []*pushGroup) (end func()) {
+	if len(groups) < 2 {
+		return func() {}
+	}
+	var ends []func()
+	partitions := map[string]int{}
+	for _, g := range groups {
+		if partitions[g.pair.Queue]++; partitions[g.pair.Queue] == 2 {
+			ends = append(ends, b.park.BeginBurst(tenant, g.pair.Queue))
+		}
+	}
+	return func() {
+		for _, endBurst := range ends {
+			endBurst()
+		}
+	}
+}
+
 // announcePartition announces a new partition to the polls that wait for it by name.
 func (b *Broker) announcePartition(p *store.Partition) {
 	b.park.Named(p.Tenant, p.Queue, p.Name, p.ID)

@@ -22,7 +22,7 @@ func (reg *Registry) Expect(tenant uuid.UUID, queue string, partition int64, acc
 		if e == nil || e.state != idle {
 			continue
 		}
-		if t := r.oldestWaiterLocked(partition); t != nil && t.parked != nil && t.poll != nil && accept(t.poll) {
+		if t := r.oldestWaiterLocked(partition); t != nil && t.parked != nil && t.poll != nil && t.burstLocked() == nil && accept(t.poll) {
 			r.offerLocked(e, false)
 			t.leaveWokenLocked() // the push carries its only claim
 		}

@@ -26,8 +26,10 @@ func (t *Ticket) Divided() bool {
 }
 
 // TakeLeases is Take for a pop that makes up to n separate claims. It takes the ready partitions in turn, and a shared one
-// once for each batch that it is known to hold. Polls that have woken and not yet claimed get equal parts.
+// once for each batch that it is known to hold. Polls that have woken and not yet claimed get equal parts. After
+// WantLeases and a wait, it may block briefly; see BeginBurst.
 func (t *Ticket) TakeLeases(n int) []Candidate {
+	t.awaitBurst()
 	r := t.ring
 	r.queue.mu.Lock()
 	defer r.queue.mu.Unlock()

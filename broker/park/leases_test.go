@@ -91,3 +91,28 @@ func TestALateReportDoesNotOfferAnotherPollsPart(t *testing.T) {
 		wantLeases(t, polls[0], 20, 1) // in case the higher count was right
 	})
 }
+
+func TestPollsWaitForAllCommitsOfAPush(t *testing.T) {
+	bubble(t, func(t *testing.T, reg *Registry) {
+		polls := parkForLeases(reg, 0, 20, 20)
+		end := reg.BeginBurst(tenant, key.Queue)
+		pushBurst(reg, 0, 2)
+		time.AfterFunc(maxBurstWait/2, func() { pushBurst(reg, 0, 20); end() })
+		wantLeases(t, polls[0], 20, 10)
+		wantLeases(t, polls[1], 20, 10)
+	})
+}
+
+func TestAStuckPushDelaysPollsOnlyOnce(t *testing.T) {
+	bubble(t, func(t *testing.T, reg *Registry) {
+		polls, begin := parkForLeases(reg, 0, 20, 20), time.Now()
+		defer reg.BeginBurst(tenant, key.Queue)()
+		for i, p := range polls {
+			pushBurst(reg, 0, int64(i+1))
+			wantLeases(t, p, 20, 1)
+		}
+		if waited := time.Since(begin); waited != maxBurstWait {
+			t.Errorf("the polls waited %v, want %v", waited, maxBurstWait)
+		}
+	})
+}

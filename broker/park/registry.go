@@ -33,6 +33,7 @@ type queueState struct {
 	mu               sync.Mutex // guards the fields below, and the ready sets with their entries and waiters
 	rings            small.Map[string, *Ring]
 	watched          map[int64]map[*Watch]struct{} // by partition; 0 means any partition
+	bursts           []burst                       // oldest first
 	partitionVersion uint64                        // incremented whenever a partition appears
 	unknownPartition bool                          // an unknown partition got messages while a poll waited for a missing one
 	dead             bool                          // removed from the registry; look it up again

@@ -32,6 +32,7 @@ type Ticket struct {
 	seq              uint64 // arrival order, assigned by the first wait
 	reserved         []*entry
 	wakeC            chan Wake  // capacity 1; nil before the first wait that blocks
+	burst            burst      // set by the wake-up; see awaitBurst
 	waiting          bool       // in a wait list; queue.mu guards this and the fields below
 	parked           func(Wake) // the callback of Park
 	poll             any        // see Attach
@@ -559,6 +560,7 @@ func (t *Ticket) wakeLocked(w Wake) {
 		t.ring.queue.registry.wakes.Add(1)
 		if t.leases > 1 {
 			t.joinWokenLocked()
+			t.burst = t.burstLocked()
 		}
 	}
 	if wake := t.parked; wake != nil {
