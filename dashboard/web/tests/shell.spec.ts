@@ -61,6 +61,17 @@ test('long names are shown whole, and leave the buttons in view', async ({ ui, t
   await expect(inspect).toBeInViewport({ ratio: 1 });
 });
 
+test('a full disk is named until it has room again', async ({ ui }) => {
+  const problem = "the database's disk is full";
+  await ui.page.route('**/api/console/maintenance', (route) => route.fulfill({ json: { problem } }));
+  await ui.open('');
+  await expect(ui.main.getByRole('link', { name: problem })).toBeVisible();
+  await ui.go('Queues');
+  await expect(ui.page.getByRole('alert')).toContainText("The database's disk is full.");
+  await ui.page.unrouteAll();
+  await expect(ui.page.getByRole('alert')).toHaveCount(0);
+});
+
 test('an outage is one banner, and a suspension offers no retry', async ({ ui, tenant, server }) => {
   const alerts = ui.page.getByRole('alert');
   await ui.open('');

@@ -4,7 +4,10 @@ import { api } from './client';
 import { useQuery } from './query';
 import { standalone } from './session';
 
-export type Maintenance = Partial<Record<string, boolean>>;
+export interface Maintenance extends Partial<Record<(typeof switches)[number]['name'], boolean>> {
+  /** Why the cell's database refuses writes, such as a full disk. */
+  problem?: string;
+}
 
 export const switches = [
   {
@@ -24,12 +27,16 @@ export const switches = [
 export const pausesOf = (maintenance: Maintenance = {}) =>
   switches.filter((s) => maintenance[s.name]).map((s) => ({ ...s, label: `${sentence(s.noun)} paused` }));
 
+export const explainProblem = (problem: string) =>
+  `${sentence(problem)}. Deliveries may stop, and pushes are spooled or refused, until an operator fixes it.`;
+
 async function loadFromBroker(url: string, signal: AbortSignal): Promise<Maintenance> {
   const now = await api.get<{ maintenanceMode: boolean; popMaintenanceMode: boolean; pausedFeatures: Maintenance }>(
     url,
     signal,
   );
-  return { ...now.pausedFeatures, push: now.maintenanceMode, pop: now.popMaintenanceMode };
+  const { problem } = await api.get<{ problem?: string }>('/health', signal);
+  return { ...now.pausedFeatures, push: now.maintenanceMode, pop: now.popMaintenanceMode, problem };
 }
 
 export const maintenanceInterval = 5000;

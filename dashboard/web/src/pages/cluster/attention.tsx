@@ -6,7 +6,7 @@ import { live, useQuery, type Query } from '../../api/query';
 import type { QueueSummary } from '../../api/queues';
 import { useFailingSchedules } from '../../api/schedules';
 import { standalone } from '../../api/session';
-import { plural } from '../../lib/format';
+import { plural, sentence } from '../../lib/format';
 import { href } from '../../lib/router';
 import { Findings, type Finding } from '../../ui/findings';
 import { useBlocked } from '../queues/delivery';
@@ -14,12 +14,11 @@ import { queueFindings, scheduleFindings } from '../queues/findings';
 import { useGroups } from '../queues/groups';
 import { explainBlock, remedies } from './limits';
 
-const pauseFindings = (maintenance?: Maintenance) =>
-  pausesOf(maintenance).map(({ label, effect }): Finding => [
-    'bad',
-    `${label} by an operator. ${effect}`,
-    href('queues'),
-  ]);
+function* cellFindings(maintenance?: Maintenance): Generator<Finding> {
+  if (maintenance?.problem) yield ['bad', sentence(maintenance.problem), href('queues')];
+  for (const { label, effect } of pausesOf(maintenance))
+    yield ['bad', `${label} by an operator. ${effect}`, href('queues')];
+}
 
 function* limitFindings(limits?: EffectiveLimits): Generator<Finding> {
   for (const reason of limits?.block_reasons ?? []) yield ['bad', explainBlock(reason), href('limits')];
@@ -51,7 +50,7 @@ export function Attention({ queues }: { queues: Query<{ queues: QueueSummary[] }
         ...(standalone ? [] : [limits, schedules]),
       ]}
       found={[
-        ...pauseFindings(maintenance.data),
+        ...cellFindings(maintenance.data),
         ...limitFindings(limits.data),
         ...queueFindings(groups.data, blocked.data?.partitions, queues.data?.queues),
         ...scheduleFindings(schedules.data),

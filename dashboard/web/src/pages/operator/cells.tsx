@@ -94,6 +94,7 @@ function Health({ cell }: { cell: string }) {
     );
   if (!data) return <span class="muted">Checking…</span>;
   const ready = data.items.filter((b) => b.state === 'ready').length;
+  const problem = data.items.find((b) => b.state === 'database_down')?.error;
   const spooled = sum(data.items, (b) => b.spool_pending ?? 0);
   return (
     <>
@@ -101,6 +102,7 @@ function Health({ cell }: { cell: string }) {
         {ready} of {data.items.length} ready
       </Badge>{' '}
       {spooled > 0 && <Badge tone="warn">{count(spooled)} spooled</Badge>}
+      {problem && <small>{sentence(problem)}</small>}
     </>
   );
 }

@@ -76,6 +76,7 @@ function* findings({ cells, by_refusals }: Activity): Generator<Finding> {
   for (const { cell, status, maintenance } of cells) {
     const link = resourceHref({ kind: 'cell', id: cell });
     if (!maintenance && status !== 'dead') yield ['bad', `Cell ${cell} does not respond`, link];
+    if (maintenance?.problem) yield ['bad', `Cell ${cell}: ${maintenance.problem}`, link];
     for (const { label } of pausesOf(maintenance)) yield ['bad', `${label} on cell ${cell}`, link];
   }
   for (const c of by_refusals.filter((c) => c.cause?.limit).slice(0, throttledShown)) {
