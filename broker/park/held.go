@@ -33,19 +33,16 @@ func (r *Ring) wakeHeldLocked() {
 	}
 }
 
-// reportHeldLocked applies Outcome.Held of a claim that began at the given time, after the rest of its outcome.
-func (r *Ring) reportHeldLocked(e *entry, level int, began time.Time) {
+// reportHeldLocked applies Outcome.Held, after the rest of the outcome.
+func (r *Ring) reportHeldLocked(e *entry, level int) {
 	was := r.held[e]
-	if level == 0 || e.dead {
+	switch {
+	case level == 0 || e.dead:
 		delete(r.held, e)
-	} else {
-		if r.held == nil {
-			r.held = map[*entry]int{}
-		}
+	case r.held == nil:
+		r.held = map[*entry]int{e: level}
+	default:
 		r.held[e] = level
-		if began.Before(r.turnEnded) && (e.state == delayed || e.state == leased) { // the claim may have missed that ack
-			r.offerLocked(e, false)
-		}
 	}
 	if was != 0 && was != level {
 		r.wakeHeldLocked()

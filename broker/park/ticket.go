@@ -214,13 +214,17 @@ func (t *Ticket) Report(outcomes []Outcome) {
 			t.giveBackLocked(e)
 		}
 	}
+	missedTurn := false // a suspect was refused, but another's lease ended during the claim
 	for i, e := range entries {
 		if e.dead || i >= len(outcomes) || outcomes[i].Kind == Skipped {
 			continue
 		}
-		began := e.touched
+		missedTurn = missedTurn || outcomes[i].Held > 0 && e.touched.Before(r.turnEnded)
 		t.applyLocked(e, outcomes[i], soonest)
-		r.reportHeldLocked(e, outcomes[i].Held, began)
+		r.reportHeldLocked(e, outcomes[i].Held)
+	}
+	if missedTurn {
+		r.wakeHeldLocked()
 	}
 	clear(entries)
 }
