@@ -133,7 +133,8 @@ func (f *fleet) awaitTimeline(timeline float64) {
 	f.t.Helper()
 	for _, b := range f.brokers {
 		testkit.Eventually(f.t, followWithin, fmt.Sprintf("%s to follow to timeline %v", b.Addr, timeline), func() bool {
-			return f.isReady(b) && (!f.hadPush(b) || metric(f.t, "http://"+b.Ops+"/metrics", "queengate_broker_database_timeline") == timeline)
+			return f.isReady(b) && metric(f.t, "http://"+b.Ops+"/metrics", "queengate_broker_database_away") == 0 &&
+				(!f.hadPush(b) || metric(f.t, "http://"+b.Ops+"/metrics", "queengate_broker_database_timeline") == timeline)
 		})
 	}
 }

@@ -38,7 +38,7 @@ func newWorld(t *testing.T) *world {
 
 func (w world) newCluster(t *testing.T) *world {
 	w.T = t
-	slug, pool := uuid.NewString(), w.recorder.pool
+	slug, pool := uuid.NewString(), w.recorder.pool.Pool
 	w.exec("SELECT queengate.bootstrap_tenant($1, NULL, $1, 'free', 'c', $1 || '@example.com')", slug)
 	w.check(pool.QueryRow(t.Context(), "SELECT id FROM queengate.clusters WHERE slug = $1", slug).Scan(&w.id))
 	w.gateways = [3]*Tracker{w.recorder.Track(w.id), NewRecorder(pool).Track(w.id), NewRecorder(pool).Track(w.id)}

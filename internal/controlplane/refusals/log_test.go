@@ -93,7 +93,7 @@ func TestRefusalsEndAfterADayOrWithTheirTenant(t *testing.T) {
 func TestFlushSkipsAClusterThatIsDeletedMeanwhile(t *testing.T) {
 	w := newWorld(t)
 	deleted, other := w.refuse(w.cluster, limited, start), w.refuse(uuid.Nil, limited, start)
-	err := pgtest.CommitDuring(t, w.pool, "SELECT queengate.delete_tenant(id, true) FROM queengate.tenants",
+	err := pgtest.CommitDuring(t, w.pool.Pool, "SELECT queengate.delete_tenant(id, true) FROM queengate.tenants",
 		func() error { return w.Flush(t.Context()) })
 	if err != nil {
 		t.Fatal(err)

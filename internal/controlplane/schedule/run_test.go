@@ -250,11 +250,11 @@ func TestPayloadsAreEncryptedAndFollowAKeyRotation(t *testing.T) {
 	w.exec(`INSERT INTO queengate.schedules (cluster_id, name, queue, partition, cron, timezone, payload, key_id)
 		SELECT cluster_id, n, queue, partition, cron, timezone, payload, key_id FROM queengate.schedules, generate_series(1, $1) n`, reencryptPage)
 
-	w.useKeys(w.pool, "second")
+	w.useKeys(w.pool.Pool, "second")
 	w.step(c, "00:01:00", "", "retrying")
-	w.useKeys(w.pool, "second", "first")
+	w.useKeys(w.pool.Pool, "second", "first")
 	w.reencrypt(t.Context())
-	w.useKeys(w.pool, "second")
+	w.useKeys(w.pool.Pool, "second")
 	w.step(c, "00:01:30", "00:01", "pushed")
 	if s, err := w.Get(c.ID, "a0", true); err != nil || string(s.Payload) != `"secret"` {
 		t.Errorf("got %s, %v", s.Payload, err)
