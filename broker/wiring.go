@@ -21,6 +21,7 @@ import (
 	"github.com/queengate/queengate/broker/internal/transfer"
 	"github.com/queengate/queengate/broker/janitor"
 	"github.com/queengate/queengate/broker/store"
+	"github.com/queengate/queengate/internal/dbfault"
 	"github.com/queengate/queengate/internal/metric"
 	"github.com/queengate/queengate/wire"
 )
@@ -231,7 +232,8 @@ func (b *Broker) newExtensions() *extend.Extender {
 func (b *Broker) newHeartbeat() *lease.Heartbeat {
 	return &lease.Heartbeat{
 		Log: b.log, BehindGateways: b.cfg.Tenancy,
-		Outages: metric.Counter(b.deps.Registry, "queengate_broker_cell_outages_total", "Outages of the cell after which this broker extended the leases."),
+		DiskFull: func() bool { return b.databaseFault() == dbfault.DiskFull },
+		Outages:  metric.Counter(b.deps.Registry, "queengate_broker_cell_outages_total", "Outages of the cell after which this broker extended the leases."),
 	}
 }
 

@@ -18,6 +18,7 @@ import (
 func newHeartbeat(behindGateways bool) *lease.Heartbeat {
 	return &lease.Heartbeat{
 		Log: slog.New(slog.DiscardHandler), BehindGateways: behindGateways, Outages: prometheus.NewCounter(prometheus.CounterOpts{Name: "outages"}),
+		DiskFull: func() bool { return false },
 	}
 }
 
@@ -176,6 +177,31 @@ func TestAClockJumpIsNoOutage(t *testing.T) {
 	})
 }
 
+func TestLeasesOutlastAFullDisk(t *testing.T) {
+	t.Parallel()
+	forRunningJobs(t, "reported by another broker", func(t *testing.T, j runningJob) {
+		other := newHeartbeat(true)
+		other.DiskFull = func() bool { return true }
+		if err := other.Write(j.ctx, j.pool.QueryRow); err != nil {
+			t.Fatal(err)
+		}
+		j.setTimes(-time.Second, 0)
+		if j.redelivered() {
+			t.Error("the lease ended although the disk is full")
+		}
+
+		j.exec(`CREATE FUNCTION no_space() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RAISE disk_full; END';
+			CREATE TRIGGER no_space BEFORE UPDATE ON queen.log_spans FOR EACH ROW WHEN (NEW.due > now()) EXECUTE FUNCTION no_space();
+			CREATE TRIGGER no_space BEFORE UPDATE ON queen.log_consumers FOR EACH ROW WHEN (NEW.lease_expires_at > now()) EXECUTE FUNCTION no_space()`)
+		for age, want := range map[time.Duration]string{time.Minute: "53100", 11 * time.Minute: ""} {
+			j.setTimes(-age, 0)
+			if err := newHeartbeat(true).Write(j.ctx, j.pool.QueryRow); pg.State(err) != want {
+				t.Errorf("after %v without room to extend the lease: %v, want SQLSTATE %q", age, err, want)
+			}
+		}
+	})
+}
+
 func TestALockedCursorDoesNotProlongAnOutage(t *testing.T) {
 	t.Parallel()
 	forRunningJobs(t, "locked", func(t *testing.T, j runningJob) {
@@ -183,7 +209,7 @@ func TestALockedCursorDoesNotProlongAnOutage(t *testing.T) {
 		var skipped int
 		err := pgx.BeginFunc(j.ctx, j.pool, func(tx pgx.Tx) error {
 			_, err := tx.Exec(j.ctx, "SELECT FROM queen.log_consumers FOR UPDATE")
-			j.scan("SELECT skipped FROM queen.write_heartbeat('5 s', true)", nil, &skipped)
+			j.scan("SELECT skipped FROM queen.write_heartbeat('5 s', true, false)", nil, &skipped)
 			return err
 		})
 		if err != nil || skipped != 1 || !j.redelivered() {
@@ -217,6 +243,6 @@ func BenchmarkEndOfOutage(b *testing.B) {
 	w.exec(`UPDATE queen.log_consumers SET batch_end = 0, worker_id = gen_random_uuid(), lease_expires_at = now() + interval '1 hour'
 		WHERE consumer_group LIKE '%0'`)
 	for b.Loop() {
-		w.exec("SELECT queen.extend_live_leases(now() - interval '30 s')")
+		w.exec("SELECT queen.extend_live_leases(now() - interval '30 s', 'infinity')")
 	}
 }

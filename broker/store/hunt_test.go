@@ -326,7 +326,7 @@ var writers = map[string]func(h *hunter) error{
 		return errors.Join(err, only(h.db.RenewLeases(h.ctx, renewals, h.IntN(2) == 0)))
 	},
 	"UseHeartbeat": func(h *hunter) error {
-		return h.db.commit(h.ctx, heartbeatOp, "SELECT written FROM queen.write_heartbeat('0', true)", nil, []any{nil}) // every gap is an outage
+		return h.db.commit(h.ctx, heartbeatOp, "SELECT written FROM queen.write_heartbeat('0', true, false)", nil, []any{nil}) // every gap is an outage
 	},
 	"ShortenLease": func(h *hunter) error {
 		cs := h.claims()

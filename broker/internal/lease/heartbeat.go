@@ -17,19 +17,23 @@ const (
 	maxHeartbeatAge = 3 * time.Second
 	// minOutage is how long all brokers' heartbeats must be missing to count as an outage.
 	minOutage = 5 * time.Second
+	// maxDiskFull is how long a full disk keeps leases from ending. The SDKs wait no longer.
+	maxDiskFull = 10 * time.Minute
 )
 
 // Heartbeat records in the database that a broker can write to it. The first heartbeat after an outage of the cell extends the
 // leases: docs/adr/0055-leases-outlast-outages.md. It is safe for concurrent use.
 type Heartbeat struct {
-	Log     *slog.Logger
-	Outages prometheus.Counter
+	Log      *slog.Logger
+	Outages  prometheus.Counter
+	DiskFull func() bool
 	// BehindGateways makes the time before the broker's start count as an outage, because gateways keep workers waiting meanwhile.
 	// Otherwise the workers may have stopped with the broker, and a program that always runs briefly would never see a lease end.
 	BehindGateways bool
 
-	tried atomic.Bool
-	last  atomic.Pointer[heartbeatTimes]
+	tried     atomic.Bool
+	fullSince atomic.Pointer[time.Time]
+	last      atomic.Pointer[heartbeatTimes]
 }
 
 type heartbeatTimes struct {
@@ -60,7 +64,7 @@ func (h *Heartbeat) Write(ctx context.Context, queryRow func(ctx context.Context
 	var outage time.Duration
 	var extended, skipped int64
 	write := func(extend *bool) error {
-		return queryRow(ctx, `SELECT written, outage, extended, skipped FROM queen.write_heartbeat($1, $2)`, minOutage, extend).
+		return queryRow(ctx, `SELECT written, outage, extended, skipped FROM queen.write_heartbeat($1, $2, $3)`, minOutage, extend, h.diskRecentlyFilled()).
 			Scan(&written, &outage, &extended, &skipped)
 	}
 	err := write(nil)
@@ -74,10 +78,10 @@ func (h *Heartbeat) Write(ctx context.Context, queryRow func(ctx context.Context
 	if outage > 0 {
 		h.Outages.Inc()
 	}
-	if extended > 0 {
+	if outage > 0 && extended > 0 {
 		h.Log.Warn("extended leases after an outage of the cell", "outage_ms", outage.Milliseconds(), "leases", extended)
 	}
-	if skipped > 0 {
+	if outage > 0 && skipped > 0 {
 		h.Log.Warn("cannot extend some leases after an outage; their messages may be delivered again", "cursors", skipped)
 	}
 	return nil
@@ -90,4 +94,17 @@ func (h *Heartbeat) confirmsOutage(previous *heartbeatTimes) bool {
 		return h.BehindGateways || h.tried.Load()
 	}
 	return time.Since(previous.sent) > minOutage
+}
+
+// diskRecentlyFilled reports whether the disk is full, and has been for less than maxDiskFull.
+func (h *Heartbeat) diskRecentlyFilled() bool {
+	if !h.DiskFull() {
+		h.fullSince.Store(nil)
+		return false
+	}
+	since := h.fullSince.Load()
+	if since == nil {
+		h.fullSince.Store(new(time.Now()))
+	}
+	return since == nil || time.Since(*since) < maxDiskFull
 }

@@ -8,9 +8,9 @@ LANGUAGE sql AS $$
                  greatest(p_expiry, clock_timestamp()) + interval '5 min')
 $$;
 
--- extend_cursor_leases extends a cursor's leases that were live at p_began, and counts them. It returns NULL if the cursor is
--- locked or gone. next_expiry stays, because it may be early.
-CREATE OR REPLACE FUNCTION queen.extend_cursor_leases(p_partition bigint, p_group text, p_began timestamptz) RETURNS bigint
+-- extend_cursor_leases extends a cursor's leases that end after p_began and by p_until, and counts them. It returns NULL if the
+-- cursor is locked or gone. next_expiry stays, because it may be early.
+CREATE OR REPLACE FUNCTION queen.extend_cursor_leases(p_partition bigint, p_group text, p_began timestamptz, p_until timestamptz) RETURNS bigint
 LANGUAGE plpgsql SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET lock_timeout = '50ms' AS $$
 DECLARE
     k        queen.log_consumers := queen.lock_span_cursor(p_partition, p_group, false);
@@ -28,18 +28,18 @@ BEGIN
     END IF;
     IF k.handed_to IS NULL THEN
         UPDATE queen.log_consumers c SET lease_expires_at = queen.expiry_after_outage(c.lease_expires_at, p_began)
-         WHERE c.partition_id = p_partition AND c.consumer_group = p_group AND c.lease_expires_at > p_began;
+         WHERE c.partition_id = p_partition AND c.consumer_group = p_group AND c.lease_expires_at > p_began AND c.lease_expires_at <= p_until;
     ELSE
         UPDATE queen.log_spans s SET due = queen.expiry_after_outage(s.due, p_began)
-         WHERE s.partition_id = p_partition AND s.consumer_group = p_group AND num_nonnulls(s.lease) = 1 AND s.due > p_began;
+         WHERE s.partition_id = p_partition AND s.consumer_group = p_group AND num_nonnulls(s.lease) = 1 AND s.due > p_began AND s.due <= p_until;
     END IF;
     GET DIAGNOSTICS v_leases = ROW_COUNT;
     RETURN v_leases;
 END $$;
 
--- extend_live_leases extends all leases and Kafka sessions that were live at p_began. Claims wait for it, so it must end: it
+-- extend_live_leases does so for all cursors, and renews the Kafka sessions. Claims wait for it, so it must end: it
 -- retries locked cursors for a second, and stops after a third of the statement timeout. skipped counts the cursors that it left.
-CREATE OR REPLACE FUNCTION queen.extend_live_leases(p_began timestamptz, OUT extended bigint, OUT skipped bigint)
+CREATE OR REPLACE FUNCTION queen.extend_live_leases(p_began timestamptz, p_until timestamptz, OUT extended bigint, OUT skipped bigint)
 LANGUAGE plpgsql AS $$
 DECLARE
     v_stop   timestamptz := clock_timestamp() + least(nullif(current_setting('statement_timeout')::interval, '0'), '30 s') / 3;
@@ -52,7 +52,7 @@ BEGIN
     FOR attempt IN 1..20 LOOP
         v_left := '{}';
         FOREACH k IN ARRAY v_todo LOOP
-            v_leases := CASE WHEN clock_timestamp() < v_stop THEN queen.extend_cursor_leases(k.partition_id, k.consumer_group, p_began) END;
+            v_leases := CASE WHEN clock_timestamp() < v_stop THEN queen.extend_cursor_leases(k.partition_id, k.consumer_group, p_began, p_until) END;
             IF v_leases IS NULL THEN
                 v_left := array_append(v_left, k);
             ELSE
@@ -66,32 +66,51 @@ BEGIN
     END LOOP;
 
     UPDATE queen.kafka_members m SET expires_at = greatest(m.expires_at, clock_timestamp() + m.session_ms * interval '1 ms')
-     WHERE m.ctid = ANY (ARRAY(SELECT x.ctid FROM queen.kafka_members x WHERE x.expires_at > p_began FOR NO KEY UPDATE SKIP LOCKED));
+     WHERE m.ctid = ANY (ARRAY(SELECT x.ctid FROM queen.kafka_members x WHERE x.expires_at > p_began AND x.expires_at <= p_until
+                                  FOR NO KEY UPDATE SKIP LOCKED));
 END $$;
 
 -- write_heartbeat records that a broker can write. If none has for over p_min_outage, p_extend says whether to extend the
 -- leases first. If that is NULL, it changes nothing and returns no time, so that the broker can rule out a clock jump.
 --
+-- On a full disk this row can still be updated while renewals fail. After a broker has reported p_disk_full, every heartbeat therefore
+-- extends the leases that are about to end. If that fails too, the heartbeats stop and an outage begins. It ends after ten minutes
+-- at the latest, because the acks that need no space may be what frees some.
+--
 -- It does not wait for the disk: if the commit is lost, so are the extensions, and the next call repeats them.
 -- Locks: the heartbeat's row, which makes other brokers wait for the extensions. It never waits for a cursor.
 CREATE OR REPLACE FUNCTION queen.write_heartbeat(
-    p_min_outage interval, p_extend boolean, OUT written timestamptz, OUT outage interval, OUT extended bigint, OUT skipped bigint)
+    p_min_outage interval, p_extend boolean, p_disk_full boolean,
+    OUT written timestamptz, OUT outage interval, OUT extended bigint, OUT skipped bigint)
 LANGUAGE plpgsql AS $$
 DECLARE
-    v_last timestamptz;
+    v_last  queen.heartbeat;
+    v_until timestamptz;
 BEGIN
     PERFORM set_config('synchronous_commit', 'off', true);
-    SELECT h.written_at INTO v_last FROM queen.heartbeat h FOR UPDATE;
+    SELECT * INTO v_last FROM queen.heartbeat FOR UPDATE;
     outage := '0'; extended := 0; skipped := 0;
-    IF clock_timestamp() - v_last > p_min_outage AND p_extend IS NOT FALSE THEN
+    IF clock_timestamp() - v_last.written_at > p_min_outage AND p_extend IS NOT FALSE THEN
         IF p_extend IS NULL THEN
             RETURN;
         END IF;
-        outage := clock_timestamp() - v_last;
-        SELECT e.extended, e.skipped INTO extended, skipped FROM queen.extend_live_leases(v_last) e;
+        outage := clock_timestamp() - v_last.written_at;
+        v_until := 'infinity';
+    ELSIF clock_timestamp() - v_last.disk_full_at BETWEEN '0' AND 2 * p_min_outage THEN
+        v_until := clock_timestamp() + p_min_outage;
+    END IF;
+    IF v_until IS NOT NULL THEN
+        BEGIN
+            SELECT e.extended, e.skipped INTO extended, skipped FROM queen.extend_live_leases(v_last.written_at, v_until) e;
+        EXCEPTION WHEN disk_full THEN
+            IF outage < interval '10 min' THEN
+                RAISE;
+            END IF;
+        END;
     END IF;
     written := clock_timestamp();
-    INSERT INTO queen.heartbeat (written_at) VALUES (written) ON CONFLICT (only_row) DO UPDATE SET written_at = written;
+    INSERT INTO queen.heartbeat (written_at, disk_full_at) VALUES (written, CASE WHEN p_disk_full THEN written ELSE v_last.disk_full_at END)
+    ON CONFLICT (only_row) DO UPDATE SET written_at = written, disk_full_at = excluded.disk_full_at;
 END $$;
 
 -- check_claim_deadline fails a claim that starts after p_unix_ms (0: no deadline). A server that hung would otherwise run a claim
