@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 )
 
@@ -166,24 +167,27 @@ func (s *session) limitAsFree(more fields) {
 	s.limit(limits)
 }
 
-// awaitFanOut waits in steps, because the whole may take longer than one wait of a scenario.
-func (s *session) awaitFanOut() {
-	s.Helper()
-	for want := 500; want <= largeFanOut; want += 500 {
-		s.await(fmt.Sprint(want, " stored messages"), func() bool {
-			stored := 0
-			for _, x := range s.requests("/push") {
-				stored += strings.Count(x.response, `"queued"`)
-			}
-			return stored >= want
-		})
+// watchFanOut returns a function that waits until the large fan-out is stored. It waits in steps, because the whole may take
+// longer than one wait of a scenario.
+func (s *session) watchFanOut() (await func()) {
+	var stored atomic.Int64
+	s.inject("/push", always, func(x *exchange, forward func()) {
+		forward()
+		stored.Add(int64(strings.Count(x.response, `"queued"`)))
+	})
+	return func() {
+		for began, want := time.Now(), int64(500); want <= largeFanOut; want += 500 {
+			s.await(fmt.Sprint(want, " stored messages"), func() bool { return stored.Load() >= want })
+			s.Logf("%d messages after %v", want, time.Since(began).Round(time.Second))
+		}
 	}
 }
 
 func fanOutOnFree(s *session) {
 	s.limitAsFree(nil)
+	awaitFanOut := s.watchFanOut()
 	push := s.begin("pushEach", s.fanOut(largeFanOut))
-	s.awaitFanOut()
+	awaitFanOut()
 	push.wantPushed(numbered(largeFanOut))
 	all, connections := s.requests("/push"), map[string]bool{}
 	for _, x := range all {
@@ -197,12 +201,13 @@ func fanOutOnFree(s *session) {
 // fanOutInHandler keeps all general slots waiting at the gateway for several leases.
 func fanOutInHandler(s *session) {
 	s.limitAsFree(fields{"max_delay_ms": 25_000})
+	awaitFanOut := s.watchFanOut()
 	s.seedUnordered(2)
 	s.pushAlone()
 	c := s.consume(fields{"concurrency": 2})
 	running := c.take(2)
 	running[0].reply("pushEach", s.fanOut(largeFanOut))
-	s.awaitFanOut()
+	awaitFanOut()
 	running[1].complete()
 	c.wantUndisturbed(2)
 }

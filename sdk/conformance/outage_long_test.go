@@ -58,9 +58,9 @@ func runDatabaseOutage(t *testing.T, length time.Duration) {
 		c.wantUndisturbed(short + long)
 		equal(c.s, "dead letters", len(c.s.deadLetters()), 0)
 		// Besides one line in 30 seconds, there is one for each way in which polls fail.
-		logs := c.Events("log")
-		if t.Logf("%d log lines, %d requests", len(logs), len(c.s.requests(""))); len(logs) == 0 || len(logs) > 6+int(length/(30*time.Second)) {
-			t.Errorf("got the log %+v", logs)
+		logs := c.logsWith("") - c.logsWith("still running") // every job of five minutes gets that warning
+		if t.Logf("%d log lines, %d requests", logs, len(c.s.requests(""))); logs == 0 || logs > 6+int(length/(30*time.Second)) {
+			t.Errorf("got the log %+v", c.Events("log"))
 		}
 	}
 }
