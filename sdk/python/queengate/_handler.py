@@ -5,7 +5,7 @@ import math
 from contextlib import suppress
 from typing import Any
 
-from ._clock import call_later, now
+from ._clock import Cancellable, call_later, now
 from ._delivery import BaseMessage
 from ._errors import Later, Reject
 from ._event_loop import LoopMonitor
@@ -31,6 +31,8 @@ class HandlerRunner:
         self._sub = subscription
         self._loop = asyncio.get_running_loop()
         self._woken: asyncio.Future[None] = self._loop.create_future()
+        self._timer: Cancellable | None = None
+        self._timer_due = math.inf
 
     def wake(self, _: object = None) -> None:
         """Makes `handle` check its handler, the lease and the stop timeout."""
@@ -70,7 +72,7 @@ class HandlerRunner:
         return self._unfinished(run.delivery, error) if error else Ack(run.delivery)
 
     def _start(self, run: Run, monitor: LoopMonitor) -> "asyncio.Future[None]":
-        if self._sub.threaded and not monitor.holds_handlers() and run.start():
+        if self._sub.threaded and run.start():
             with suppress(RuntimeError):  # no thread could start; in a task, that fails only this message
                 return asyncio.ensure_future(self._sub.handler(run))
             run.started = None
@@ -81,13 +83,21 @@ class HandlerRunner:
         if run.start():
             await self._sub.handler(run)
 
-    async def _sleep(self, seconds: float) -> None:
+    def _sleep(self, seconds: float) -> "asyncio.Future[None]":
+        """Sleeps for at most `seconds`. An earlier handler's timer is kept, because one per job costs much CPU."""
         self._woken = self._loop.create_future()
-        timer = call_later(seconds, self.wake)
-        try:
-            await self._woken
-        finally:
-            timer.cancel()
+        if (due := now() + seconds) < self._timer_due:
+            self.cancel_timer()
+            self._timer, self._timer_due = call_later(seconds, self._on_timer), due
+        return self._woken
+
+    def _on_timer(self) -> None:
+        self._timer_due = math.inf
+        self.wake()
+
+    def cancel_timer(self) -> None:
+        if self._timer:
+            self._timer.cancel()
 
     async def _abandon(self, task: "asyncio.Future[None]") -> None:
         """Cancels a handler. After a lost lease it counts towards the concurrency until it ends or times out."""

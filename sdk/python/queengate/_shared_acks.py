@@ -6,7 +6,6 @@ from ._clock import now
 from ._coalescer import ALONE_SECONDS, Coalescer
 from ._delivery import lease_retry, send_acks
 from ._errors import QueengateError
-from ._event_loop import before_handlers
 from ._lease import Lease
 from ._retry import ONLY_429
 from ._subscription import Subscription
@@ -48,8 +47,7 @@ class SharedAcks:
             self._pops_to_skip -= 1
             query = ""
         try:
-            with before_handlers():
-                await send_acks(sub.transport, acks, lease_retry(sub.transport, leases, ONLY_429), query, receive)
+            await send_acks(sub.transport, acks, lease_retry(sub.transport, leases, ONLY_429), query, receive)
         except QueengateError as error:
             failure = error
             if error.status == 413 and len(leases) > 1:
