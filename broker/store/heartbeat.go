@@ -19,6 +19,8 @@ const (
 	claimTooLate = "QG007"
 )
 
+var sqlHeartbeat = statement(`SELECT written, outage, extended, skipped FROM queen.write_heartbeat($1, $2, $3)`)
+
 // leaseOps are the operations that act on the expiry of a lease or a Kafka session.
 var leaseOps = map[string]bool{
 	claimBundleCall.op: true, findLeasesCall.op: true, ackCall.op: true, ackSpansCall.op: true,
@@ -38,7 +40,7 @@ func (s *Store) UseHeartbeat(h *lease.Heartbeat) (run func(context.Context) erro
 		defer s.heartbeat.CompareAndSwap(h, nil)
 		for range wait.NowAndEvery(ctx, lease.HeartbeatInterval) {
 			attempt, cancel := context.WithTimeout(ctx, heartbeatTimeout)
-			if err := h.Write(attempt, queryRow); err != nil && ctx.Err() == nil {
+			if err := writeHeartbeat(attempt, h, queryRow); err != nil && ctx.Err() == nil {
 				h.Log.Debug("cannot write the heartbeat; will retry", "err", err)
 			}
 			cancel()
@@ -47,10 +49,17 @@ func (s *Store) UseHeartbeat(h *lease.Heartbeat) (run func(context.Context) erro
 	}
 }
 
+func writeHeartbeat(ctx context.Context, h *lease.Heartbeat, queryRow func(context.Context, string, ...any) pgx.Row) error {
+	return h.Write(func(c lease.HeartbeatCall) (r lease.HeartbeatResult, err error) {
+		err = queryRow(ctx, sqlHeartbeat, c.MinOutage, c.Extend, c.DiskFull).Scan(&r.Written, &r.Outage, &r.Extended, &r.Skipped)
+		return r, err
+	})
+}
+
 // heartbeatBefore writes a heartbeat if op could otherwise find a lease expired because of an outage.
 func (s *Store) heartbeatBefore(ctx context.Context, op string, conn *pgx.Conn) error {
 	if h := s.heartbeat.Load(); h != nil && leaseOps[op] && h.Stale() {
-		return h.Write(context.WithoutCancel(ctx), conn.QueryRow)
+		return writeHeartbeat(context.WithoutCancel(ctx), h, conn.QueryRow)
 	}
 	return nil
 }
@@ -65,7 +74,7 @@ func (s *Store) withClaimDeadline(ctx context.Context, conn *pgx.Conn, claim fun
 	if err := claim(h.ClaimDeadline()); pg.State(err) != claimTooLate {
 		return err
 	}
-	if err := h.Write(context.WithoutCancel(ctx), conn.QueryRow); err != nil {
+	if err := writeHeartbeat(context.WithoutCancel(ctx), h, conn.QueryRow); err != nil {
 		return pg.Error(heartbeatOp, err)
 	}
 	return claim(h.ClaimDeadline())

@@ -1,12 +1,10 @@
 package lease
 
 import (
-	"context"
 	"log/slog"
 	"sync/atomic"
 	"time"
 
-	"github.com/jackc/pgx/v5"
 	"github.com/prometheus/client_golang/prometheus"
 )
 
@@ -56,33 +54,43 @@ func (h *Heartbeat) ClaimDeadline() int64 {
 	return last.written.Add(minOutage).UnixMilli()
 }
 
-// Write writes one heartbeat with queryRow.
-func (h *Heartbeat) Write(ctx context.Context, queryRow func(ctx context.Context, sql string, args ...any) pgx.Row) error {
+// HeartbeatCall has the arguments of queen.write_heartbeat.
+type HeartbeatCall struct {
+	MinOutage time.Duration
+	Extend    *bool
+	DiskFull  bool
+}
+
+// HeartbeatResult has its results.
+type HeartbeatResult struct {
+	Written           *time.Time
+	Outage            time.Duration
+	Extended, Skipped int64
+}
+
+// Write writes one heartbeat with write.
+func (h *Heartbeat) Write(write func(HeartbeatCall) (HeartbeatResult, error)) error {
 	defer h.tried.Store(true)
 	previous, sent := h.last.Load(), time.Now()
-	var written *time.Time
-	var outage time.Duration
-	var extended, skipped int64
-	write := func(extend *bool) error {
-		return queryRow(ctx, `SELECT written, outage, extended, skipped FROM queen.write_heartbeat($1, $2, $3)`, minOutage, extend, h.diskRecentlyFilled()).
-			Scan(&written, &outage, &extended, &skipped)
-	}
-	err := write(nil)
-	if err == nil && written == nil {
-		err = write(new(h.confirmsOutage(previous)))
+	call := HeartbeatCall{MinOutage: minOutage, DiskFull: h.diskRecentlyFilled()}
+	r, err := write(call)
+	if err == nil && r.Written == nil {
+		call.Extend = new(h.confirmsOutage(previous))
+		r, err = write(call)
 	}
 	if err != nil {
 		return err
 	}
-	h.last.Store(&heartbeatTimes{sent, *written})
-	if outage > 0 {
-		h.Outages.Inc()
+	h.last.Store(&heartbeatTimes{sent, *r.Written})
+	if r.Outage == 0 {
+		return nil
 	}
-	if outage > 0 && extended > 0 {
-		h.Log.Warn("extended leases after an outage of the cell", "outage_ms", outage.Milliseconds(), "leases", extended)
+	h.Outages.Inc()
+	if r.Extended > 0 {
+		h.Log.Warn("extended leases after an outage of the cell", "outage_ms", r.Outage.Milliseconds(), "leases", r.Extended)
 	}
-	if outage > 0 && skipped > 0 {
-		h.Log.Warn("cannot extend some leases after an outage; their messages may be delivered again", "cursors", skipped)
+	if r.Skipped > 0 {
+		h.Log.Warn("cannot extend some leases after an outage; their messages may be delivered again", "cursors", r.Skipped)
 	}
 	return nil
 }
