@@ -14,6 +14,7 @@ import (
 	"github.com/queengate/queengate/broker/segment"
 	"github.com/queengate/queengate/broker/store"
 	"github.com/queengate/queengate/internal/testkit"
+	"github.com/queengate/queengate/internal/testkit/steady"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -274,6 +275,23 @@ func TestAMissingKeyLosesNothing(t *testing.T) {
 	a := lost.do("GET", "/api/v1/messages?queue=q&partition=a", "").want(t, 200)
 	if !strings.Contains(a.body, `"payloadAvailable":false`) || !strings.Contains(a.body, `"payload":null,"isEncrypted":true,"payloadError":"the message is encrypted with the key `+old.String()) {
 		t.Errorf("browsing shows %s", a.body)
+	}
+
+	// A client keeps pushing and popping while a broker with both keys replaces its broker.
+	target, received := lost, ""
+	load := steady.StartFailing(t, func() error {
+		a, err := target.try("POST", "/api/v1/push", items(`{"queue":"q2","partition":"a","payload":"load"}`))
+		if err := a.check(err, 201, `"queued"`); err != nil {
+			return err
+		}
+		a, err = target.try("GET", "/api/v1/pop/queue/q2/partition/a?autoAck=true&leaseSeconds=1&subscriptionMode=all&consumerGroup=load", "")
+		received += a.body
+		return a.check(err, 200, `"transactionId"`)
+	})
+	repaired := serve(t, w.pool, with(next, old))
+	load.Between(func() { target = repaired })
+	if load.Finish(); strings.Count(received, `{"n":1}`) != 1 {
+		t.Errorf("want the message with the old key once, got %s", received)
 	}
 }
 

@@ -12,6 +12,7 @@ import (
 	"github.com/queengate/queengate/broker/store"
 	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
+	"github.com/queengate/queengate/internal/testkit/steady"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -178,10 +179,15 @@ func TestEphemeralQueuesOfAnUnreachableOwnerWaitForItsLease(t *testing.T) {
 		t.Fatal(err)
 	}
 	w.ephemeral("POST push", oneEphemeral, 503, `"outcome":"none"`)
+	load := steady.StartFailing(t, func() error {
+		a, err := w.try("POST", "/api/v1/ephemeral/push", oneEphemeral)
+		return a.check(err, 201, "")
+	})
 	if _, err := db.RenewEphemeral(t.Context(), []store.EphemeralLease{lease}, 0); err != nil {
 		t.Fatal(err)
 	}
-	w.ephemeral("POST push", oneEphemeral, 201, "")
+	load.Between(func() { w.ephemeral("POST push", oneEphemeral, 201, "") })
+	load.Finish()
 }
 
 func TestEphemeralConsumerGroupMeansGroup(t *testing.T) {

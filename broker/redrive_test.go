@@ -173,11 +173,13 @@ func TestARedriveSurvivesItsBroker(t *testing.T) {
 	if v, err := db.MoveLetters(t.Context(), first); err != nil || v.Outcome != store.MoveDone {
 		t.Fatalf("%+v %v", v, err)
 	}
+	load := w.keepPushing()
 	if _, err := w.pool.Exec(t.Context(), "UPDATE queen.redrives SET lease_until = clock_timestamp() - interval '1 second'"); err != nil {
 		t.Fatal(err)
 	}
 	w.b.deadLetters.Redrives.Wake()
 	end := w.ended(r.ID.String())
+	load.wantAllStored()
 	if p := end.Progress; end.State != "done" || p.Moved != 400 || p.Matched != 400 || p.Gone != 0 {
 		t.Errorf("%+v", end)
 	}

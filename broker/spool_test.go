@@ -163,8 +163,10 @@ func TestMaintenanceDivertsPushesAndSurvivesARestart(t *testing.T) {
 	if n := w.object("/api/v1/system/maintenance")["bufferedMessages"]; n != 3.0 {
 		t.Errorf("%v messages are buffered: a broker that starts under maintenance drains", n)
 	}
+	load := w.keepPushing()
 	w.do("POST", "/api/v1/system/maintenance", `{"enabled":false}`).want(t, 200)
 	w.drained()
+	load.wantAllStored()
 	if d := cmp.Diff([]string{"1", "2", "3"}, w.all("q", "a")); d != "" {
 		t.Error(d)
 	}

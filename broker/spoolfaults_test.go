@@ -116,13 +116,18 @@ func TestMissingKeyKeepsMessagesInTheSpool(t *testing.T) {
 	disk := spoolOf(t, dir, sealed, recordFor("other", "x"), recordFor("q", "2"), recordFor("secret", "s"), recordFor("nul\x00", "bad"))
 	w = serveWith(t, pool, Deps{Store: store.New(pool), Spool: disk}, nil)
 	testkit.Eventually(w.t, testkit.Patience, "the messages that need no key", func() bool { return disk.Stats().Settled == 2 })
-	w.stop()
-	if err := disk.Close(); err != nil || disk.Stats().Quarantined != 1 {
-		t.Fatalf("%+v, %v", disk.Stats(), err)
-	}
+	load := w.keepPushing()
+	load.Between(func() {
+		w.stop()
+		if err := disk.Close(); err != nil || disk.Stats().Quarantined != 1 {
+			t.Fatalf("%+v, %v", disk.Stats(), err)
+		}
 
-	w = serveWith(t, pool, Deps{Store: store.New(pool), Spool: spoolOf(t, dir)}, withKey)
+		w = serveWith(t, pool, Deps{Store: store.New(pool), Spool: spoolOf(t, dir)}, withKey)
+		load.target = w
+	})
 	w.drained()
+	load.wantAllStored()
 	w.wantStored("q", "a", "1", "2")
 	w.wantStored("secret", "a", "s")
 	w.wantStored("other", "a", "x")
@@ -140,6 +145,7 @@ func TestRunningBrokerReplaysQuarantine(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+	load := w.keepPushing()
 	var ids []string
 	err := spool.EachQuarantined(dir, func(e spool.Entry) error { ids = append(ids, e.ID); return nil })
 	// Asking twice stores nothing twice.
@@ -151,6 +157,7 @@ func TestRunningBrokerReplaysQuarantine(t *testing.T) {
 		return err == nil && len(left) == 0
 	})
 	w.drained()
+	load.wantAllStored()
 	w.wantStored("q", "a", "stored", "old", "plain")
 }
 

@@ -18,6 +18,7 @@ import (
 	"github.com/queengate/queengate/internal/spool"
 	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
+	"github.com/queengate/queengate/internal/testkit/steady"
 	"github.com/queengate/queengate/migrations"
 	"github.com/queengate/queengate/wire"
 )
@@ -100,8 +101,9 @@ func checkSpoolShares(t *testing.T, cfg spool.Config, beforeRecovery func()) {
 	pool, cable := plug(t)
 	m := newMint(t)
 	w := serveWith(t, pool, Deps{Store: store.New(pool), Spool: openSpool(t, cfg)}, m.tenancy)
+	body := items(`{"queue":"q","payload":"` + strings.Repeat("x", 50<<10) + `"}`)
 	push := func(tenant uuid.UUID) answer {
-		return w.do("POST", "/api/v1/push", items(`{"queue":"q","payload":"`+strings.Repeat("x", 50<<10)+`"}`), m.headers(tenant, wire.AccessReadWrite)...)
+		return w.do("POST", "/api/v1/push", body, m.headers(tenant, wire.AccessReadWrite)...)
 	}
 	cable.pull()
 	for i, tenant := range []uuid.UUID{tenantA, tenantB} {
@@ -114,10 +116,22 @@ func checkSpoolShares(t *testing.T, cfg spool.Config, beforeRecovery func()) {
 	}
 	push(uuid.New()).want(t, 201)
 	beforeRecovery()
+	settled, refused := 16, 2
+	headers := m.headers(tenantA, wire.AccessReadWrite)
+	load := steady.StartFailing(t, func() error {
+		a, err := w.try("POST", "/api/v1/push", body, headers...)
+		settled += strings.Count(a.body, `"status":"buffered"`)
+		if a.status == 503 && !strings.Contains(a.body, "broker_overloaded") {
+			refused++
+		}
+		return a.check(err, 201, `"queued"`)
+	})
 	cable.plugIn()
 	w.drained()
-	if st := w.b.spool.Stats(); st.Settled != 16 || st.Refused != 2 || st.Quarantined != 0 {
-		t.Errorf("counters are %+v", st)
+	load.Finish()
+	w.drained()
+	if st := w.b.spool.Stats(); int(st.Settled) != settled || int(st.Refused) != refused || st.Quarantined != 0 {
+		t.Errorf("counters are %+v, want %d settled and %d refused", st, settled, refused)
 	}
 	push(tenantA).want(t, 201)
 }

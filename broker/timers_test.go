@@ -7,10 +7,12 @@ import (
 	"testing"
 	"time"
 
+	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/queengate/queengate/broker/store"
 	"github.com/queengate/queengate/internal/testkit"
+	"github.com/queengate/queengate/internal/testkit/steady"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -94,10 +96,28 @@ func TestLockedRowsDoNotHoldUpOtherTimers(t *testing.T) {
 		w.switchTimers(`{"timersFire":true}`)
 		w.schedule(scheduleOp("behind-"+table, "k", 0))
 		w.awaitFired("behind-" + table)
+		load := steady.Start(t, func() error {
+			a, err := w.try("POST", "/api/v1/timers", "["+scheduleOp(table, "load-"+uuid.NewString(), 0)+"]")
+			return a.check(err, 200, "")
+		})
 		if err := tx.Rollback(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		if got := w.awaitFired(table); len(got) != 1000 || got[0].TransactionID != "0-0" || got[999].TransactionID != "3-249" {
+		var got []message
+		fired := 0 // timers of the load
+		receive := func() {
+			for _, m := range w.pop(table + "?autoAck=true&batch=1000").Messages {
+				if strings.HasPrefix(m.TransactionID, "load-") {
+					fired++
+				} else {
+					got = append(got, m)
+				}
+			}
+		}
+		testkit.Eventually(t, testkit.Patience, "the postponed timers to fire", func() bool { receive(); return len(got) >= 1000 })
+		scheduled := load.FinishWithoutFailures()
+		testkit.Eventually(t, testkit.Patience, "all timers to fire", func() bool { receive(); return fired == scheduled && w.pendingTimers(table) == 0 })
+		if len(got) != 1000 || got[0].TransactionID != "0-0" || got[999].TransactionID != "3-249" {
 			t.Errorf("%s: %d messages, want 1000 in order", table, len(got))
 		}
 	}

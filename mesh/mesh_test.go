@@ -7,6 +7,7 @@ import (
 	"crypto/x509"
 	"crypto/x509/pkix"
 	"encoding/pem"
+	"errors"
 	"fmt"
 	"math/big"
 	"net"
@@ -16,6 +17,7 @@ import (
 	"time"
 
 	"github.com/queengate/queengate/internal/testkit"
+	"github.com/queengate/queengate/internal/testkit/steady"
 )
 
 func TestEveryNodeHearsEveryOtherOnce(t *testing.T) {
@@ -223,14 +225,23 @@ func TestAPeerThatComesBackIsFoundAgain(t *testing.T) {
 	if a.Stats().Dropped != 1 {
 		t.Errorf("a frame without a peer is not counted as dropped: %+v", a.Stats())
 	}
+	load := steady.StartFailing(t, func() error {
+		before := a.Stats().Dropped
+		if a.Broadcast(FirstKind, []byte("x")); a.Stats().Dropped > before {
+			return errors.New("the frame was dropped")
+		}
+		return nil
+	})
 	again, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", b.addr)
 	if err != nil {
 		t.Fatal(err)
 	}
 	b = start(t, "b2", again, Config{Secrets: []string{secret}})
 	a.connected(1, 0)
-	a.Broadcast(FirstKind, []byte("x"))
-	b.hears(heard{"a", FirstKind, "x"})
+	sent, _ := load.Finish()
+	for range sent {
+		b.hears(heard{"a", FirstKind, "x"})
+	}
 }
 
 func TestASilentPeerIsGivenUp(t *testing.T) {

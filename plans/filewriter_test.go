@@ -18,6 +18,7 @@ import (
 
 	"github.com/queengate/queengate/internal/datadir"
 	"github.com/queengate/queengate/internal/testkit"
+	"github.com/queengate/queengate/internal/testkit/steady"
 )
 
 // line is a network path to the database that a test can cut.
@@ -309,8 +310,15 @@ func TestCacheExpiresDuringALongOutage(t *testing.T) {
 			if b.Snapshot().KeyByID(f.key) != nil || len(b.Snapshot().Cells()) != 0 {
 				t.Error("something is still known")
 			}
+			load := steady.StartFailing(t, func() error {
+				if b.Snapshot().KeyByID(f.key) == nil {
+					return errors.New("the key is unknown")
+				}
+				return nil
+			})
 			wire.set(false)
 			testkit.Eventually(t, time.Minute, "the database to be followed again", func() bool { return b.Snapshot().KeyByID(f.key) != nil })
+			load.Finish()
 		})
 	}
 }
@@ -344,10 +352,23 @@ func TestAFileThatCannotBeWrittenIsCounted(t *testing.T) {
 	if b.Snapshot().ClusterBySlug("acme-main") == nil {
 		t.Error("the book is not in force")
 	}
+	quota, pace := 0, time.Tick(50*time.Millisecond)
+	load := steady.Start(t, func() error { // every change outdates the file
+		<-pace
+		quota++
+		_, err := f.pool.Exec(t.Context(), `SELECT queengate.set_limit_override(id, jsonb_build_object('monthly_msgs_quota', $1::int))
+			FROM queengate.clusters WHERE slug = 'acme-main'`, quota)
+		return err
+	})
 	if err := os.MkdirAll(filepath.Dir(file.Path), 0o700); err != nil {
 		t.Fatal(err)
 	}
 	testkit.Eventually(t, testkit.Patience, "the file to be written", func() bool { return b.file.stored.Load() != 0 })
+	last := int64(load.FinishWithoutFailures())
+	testkit.Eventually(t, testkit.Patience, "the last change", func() bool {
+		got := b.Snapshot().ClusterBySlug("acme-main").Limits.MonthlyMessages
+		return got != nil && *got == last
+	})
 }
 
 // A failed statement has no column descriptions to read.

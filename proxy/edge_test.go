@@ -211,6 +211,11 @@ func TestBadCredentialsAreThrottledAndValidOnesPass(t *testing.T) {
 	a, sameNetwork := netip.MustParseAddr("2001:db8::1"), netip.MustParseAddr("2001:db8::2")
 	_ = f.Record(a, now)
 	e := f.Record(sameNetwork, now)
+	for d := time.Duration(0); d < time.Minute; d += 10 * time.Millisecond { // further attempts must not prolong the throttling
+		if f.Record(a, now.Add(d)) == nil {
+			t.Fatalf("the throttling ended after %v", d)
+		}
+	}
 	if e == nil || e.RetryAfterSeconds() != 60 || f.Record(a, now.Add(time.Minute)) != nil {
 		t.Errorf("want the /64 throttled for one minute, got %+v", e)
 	}

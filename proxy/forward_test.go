@@ -1,8 +1,10 @@
 package proxy
 
 import (
+	"bufio"
 	"bytes"
 	"crypto/rand"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -15,6 +17,7 @@ import (
 	"github.com/valyala/fasthttp"
 
 	"github.com/queengate/queengate/internal/testkit"
+	"github.com/queengate/queengate/internal/testkit/steady"
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/wire"
 )
@@ -416,10 +419,25 @@ func TestMemoryForBodiesIsBounded(t *testing.T) {
 	if promised != 1 {
 		t.Errorf("promised waits of a second: %d counted, want 1", promised)
 	}
+	load := steady.StartFailing(t, func() error {
+		conn, err := net.Dial("tcp", w.plain)
+		if err != nil {
+			return err
+		}
+		defer conn.Close()
+		_ = conn.SetDeadline(time.Now().Add(testkit.Patience))
+		_, _ = io.WriteString(conn, w.push(big)) // a refusal may close the connection early
+		r, err := http.ReadResponse(bufio.NewReader(conn), nil)
+		if err == nil && r.StatusCode != 201 {
+			return errors.New(r.Status)
+		}
+		return err
+	})
 	close(release)
 	if r := c.read(); r.StatusCode != 201 {
 		t.Errorf("got %d %q", r.StatusCode, r.body)
 	}
+	load.Finish()
 	testkit.Eventually(t, testkit.Patience, "the memory", func() bool { return w.gateway.budget.Used() == 0 })
 	if r := w.ask(w.push(big)); r.StatusCode != 201 {
 		t.Errorf("afterwards: got %d %q", r.StatusCode, r.body)

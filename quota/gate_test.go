@@ -149,6 +149,11 @@ func TestRefusedBodiesSpendABudget(t *testing.T) {
 	if g.BodyRefusalAllowed(c, later) {
 		t.Fatal("a refusal of the reader is free")
 	}
+	for d := time.Duration(0); d < 2*time.Second; d += time.Millisecond { // further requests must not keep the budget empty
+		if _, err := g.AskHead(c, nil, wire.CostMessages, later.Add(d)); (err == nil) != (d >= time.Second/refusalsPerSecond) {
+			t.Fatalf("%v after the last refused body: got %v", d, err)
+		}
+	}
 }
 
 func TestBodyBudgetRefusalWaitsForTheMessageRate(t *testing.T) {

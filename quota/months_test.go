@@ -277,9 +277,15 @@ func TestMonthlyUsageIsCountedDuringADatabaseOutage(t *testing.T) {
 		for _, g := range o.gates {
 			o.offer(g, 10, 10)
 		}
-		o.pass(2 * time.Second)
-		o.months.set(func(f *fakeMonths) { f.down = false })
-		o.pass(8 * time.Second)
+		for second := range 10 {
+			o.months.set(func(f *fakeMonths) { f.down = second < 2 })
+			for _, g := range o.gates {
+				if !o.offer(g, 1, 10) {
+					t.Fatalf("a push was refused in second %d", second)
+				}
+			}
+			o.pass(time.Second)
+		}
 		if saved := o.months.total(o.cluster.ID, monthOf(o.now)); saved != o.stored {
 			t.Fatalf("%d messages were saved, want %d", saved, o.stored)
 		}

@@ -16,6 +16,9 @@ func TestDeliveriesAreFreeWhileACellRecovers(t *testing.T) {
 		c.Cell, other.Cell = "hit", "well"
 		g.(*Gate).BrokerLost("hit", start)
 		last := start.Add(recoveryTime - time.Millisecond)
+		for now := start; now.Before(last); now = now.Add(500 * time.Millisecond) { // deliveries must not prolong the recovery
+			g.Settle(admit(t, g, c, pop(), now), Outcome{Delivered: 50}, now)
+		}
 		g.Settle(admit(t, g, c, pop(), last), Outcome{Delivered: 50}, last)
 		admit(t, g, c, push(20), last)
 		g.Settle(admit(t, g, other, pop(), last), Outcome{Delivered: 50}, last)

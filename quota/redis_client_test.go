@@ -10,6 +10,7 @@ import (
 
 	"github.com/queengate/queengate/internal/testkit/pgtest"
 	"github.com/queengate/queengate/internal/testkit/redistest"
+	"github.com/queengate/queengate/internal/testkit/steady"
 	"github.com/queengate/queengate/migrations"
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/quota/meter"
@@ -126,6 +127,15 @@ func TestAnEvictionPolicyIsReported(t *testing.T) {
 	t.Parallel()
 	server := redistest.New(t)
 	g := newFleetWorld(t, server.Options(), false).gate(nil)
+	c := clusterWith(messageRate(1_000_000, 1_000_000))
+	load := steady.Start(t, func() error {
+		a, _, err := g.Admit(c, push(1), start)
+		if err != nil {
+			return err
+		}
+		g.Settle(a, stored, start)
+		return nil
+	})
 	for _, test := range []struct {
 		memory, policy string
 		reported       bool
@@ -136,6 +146,7 @@ func TestAnEvictionPolicyIsReported(t *testing.T) {
 			return reports("may evict")(g.FleetStatus()) == test.reported
 		}, g)
 	}
+	load.FinishWithoutFailures()
 }
 
 func TestGatewaysCountEachOtherInTheDatabase(t *testing.T) {

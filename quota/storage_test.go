@@ -50,6 +50,19 @@ func TestRetainedBytes(t *testing.T) {
 			store(t, g, c, 1, after(4*time.Second))
 			refused(t, g, c, bytesOf(1), after(4*time.Second), wire.StorageQuotaExceeded, plans.LimitStorage)
 		},
+		"a block ends while pushes keep arriving": func(t *testing.T, g ledgerUnderTest, c *plans.Cluster) {
+			for size, now := int64(100), start; size > 85; size-- {
+				g.Measured(c, Usage{RetainedBytes: size, ComputedAt: now})
+				for range 4 {
+					if size > 90 {
+						refused(t, g, c, bytesOf(1), now, wire.StorageQuotaExceeded, plans.LimitStorage)
+					} else {
+						store(t, g, c, 1, now)
+					}
+					now = now.Add(500 * time.Millisecond)
+				}
+			}
+		},
 		"a measure replaces what was stored before it, even with the same figure": func(t *testing.T, g ledgerUnderTest, c *plans.Cluster) {
 			g.Measured(c, Usage{RetainedBytes: 50, ComputedAt: after(0)})
 			store(t, g, c, 60, after(time.Second))
@@ -156,6 +169,17 @@ func TestMonth(t *testing.T) {
 			}
 			settle(t, g, c, 10, last.Add(time.Second))
 			refused(t, g, c, push(1), last.Add(time.Second), wire.QuotaExceeded, plans.LimitMonth)
+		},
+		"a block ends with the month while pushes keep arriving": func(t *testing.T, g ledgerUnderTest, c *plans.Cluster) {
+			april := time.Date(2025, 4, 1, 0, 0, 0, 0, time.UTC)
+			settle(t, g, c, 10, april.Add(-3*time.Second))
+			for d := -3 * time.Second; d < time.Second; d += 100 * time.Millisecond {
+				if d < 0 {
+					refused(t, g, c, push(1), april.Add(d), wire.QuotaExceeded, plans.LimitMonth)
+				} else {
+					settle(t, g, c, 1, april.Add(d))
+				}
+			}
 		},
 		"a plan edit keeps the count": func(t *testing.T, g ledgerUnderTest, c *plans.Cluster) {
 			settle(t, g, c, 10, start)

@@ -3,6 +3,7 @@ package tls
 import (
 	"crypto/tls"
 	"crypto/x509"
+	"errors"
 	"io"
 	"log/slog"
 	"os"
@@ -10,6 +11,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/queengate/queengate/internal/testkit/steady"
 )
 
 var quiet = slog.New(slog.DiscardHandler)
@@ -222,8 +225,20 @@ func TestAChangedPairIsTakenWhenItIsWhole(t *testing.T) {
 	serves(first, "within a second of the last look")
 	c.t = c.t.Add(checkEvery)
 	serves(first, "with half a pair")
-	put(newKey, c.t.Add(2*time.Minute))
-	c.t = c.t.Add(checkEvery)
+	var due time.Time // of the new certificate
+	load := steady.StartFailing(t, func() error {
+		c.t = c.t.Add(checkEvery / 10)
+		got, err := f.certificate(nil)
+		if err == nil && !got.Leaf.Equal(second.Leaf) {
+			if !due.IsZero() && !c.t.Before(due) {
+				t.Error("the whole pair was not loaded at the next check")
+			}
+			return errors.New("the old certificate is served")
+		}
+		return err
+	})
+	load.Between(func() { put(newKey, c.t.Add(2*time.Minute)); due = c.t.Add(checkEvery) })
+	load.Finish()
 	serves(second, "with the whole pair")
 	if err := os.Remove(cert); err != nil {
 		t.Fatal(err)

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/queengate/queengate/broker/store"
+	"github.com/queengate/queengate/internal/testkit/steady"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -131,6 +132,15 @@ func TestPurgesKeepUpWithAThousandTenants(t *testing.T) {
 	if got := w.overdue(); got != "backlog_history log_segments log_txns queue_metrics retention_history" {
 		t.Errorf("overdue before the purge: %s", got)
 	}
+	busy := w.partition("q", "load")
+	load := steady.Start(t, func() error {
+		if vs, err := w.PushBundle(t.Context(), []store.Segment{w.segment(busy, 1)}); err != nil || vs[0].Status != store.PushStored {
+			return fmt.Errorf("push: %+v, %v", vs, err)
+		}
+		_, err := w.pool.Exec(t.Context(), `INSERT INTO queen.retention_history (tenant_id, queue, partition_id, kind, messages, raw_bytes, at)
+			VALUES ($1, 'q', $2, 'retention', 1, 1, now())`, w.tenant, busy.ID)
+		return err
+	})
 	l := w.lease(store.TaskHistory)
 	w.purgeHistory(l, 1500)
 	if n := w.number("SELECT count(*) FROM queen.retention_history WHERE partition_id IS NULL AND messages = 3"); n != 1000 {
@@ -139,6 +149,7 @@ func TestPurgesKeepUpWithAThousandTenants(t *testing.T) {
 	if w.turn(); w.overdue() != "" {
 		t.Errorf("overdue after the purge: %s", w.overdue())
 	}
+	load.FinishWithoutFailures()
 	// The least of several calls leaves out the planning. The smallest of the tables has 250 pages.
 	buffers := int64(math.MaxInt64)
 	for range 8 {

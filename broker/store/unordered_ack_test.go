@@ -2,11 +2,13 @@ package store
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/queengate/queengate/broker/segment"
+	"github.com/queengate/queengate/internal/testkit/steady"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -77,11 +79,17 @@ func TestRemovingItsWaitingJobsUnblocksAFullCursor(t *testing.T) {
 	g.Undelivered = true // delays the whole batch
 	j.ack(g)
 	j.expect(1, "none")
-	j.exec("SELECT queen.delete_kafka_records($1, $2, 0, 10000)", j.tenant, j.queue)
-	if p, err := j.store.Pending(j.ctx, j.world.id, g.Group, 0); err != nil || len(p) != 1 || !p[0].LeasedUntil.IsZero() {
-		t.Errorf("pending: %+v, %v", p, err)
+	var taken []string
+	load := steady.StartFailing(t, j.claimInto(&taken, true))
+	load.Between(func() {
+		j.exec("SELECT queen.delete_kafka_records($1, $2, 0, 10000)", j.tenant, j.queue)
+		if p, err := j.store.Pending(j.ctx, j.world.id, g.Group, 0); err != nil || len(p) != 1 || !p[0].LeasedUntil.IsZero() {
+			t.Errorf("pending: %+v, %v", p, err)
+		}
+	})
+	if load.Finish(); !slices.Equal(taken, []string{"10000-10000#1"}) {
+		t.Errorf("claimed %v, want the first attempt of job 10000", taken)
 	}
-	j.expect(1, "10000-10000#1")
 }
 
 // Brokers of 0.4.0 send no reports, and load only the dead letter of the lowest signal.

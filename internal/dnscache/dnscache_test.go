@@ -13,17 +13,19 @@ import (
 
 	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/dnstest"
+	"github.com/queengate/queengate/internal/testkit/steady"
 )
 
 var resolver = dnstest.ReplaceDefaultResolver()
 
 func TestANewAddressReplacesTheLastOne(t *testing.T) {
 	t.Parallel()
-	name := resolver.Add(dnstest.NoSuchName)
+	name := resolver.Add("127.0.0.1")
+	load := steady.Start(t, func() error { _, err := LookupHost(t.Context(), name); return err })
 	for _, step := range [][2]string{
 		{"127.0.0.1", "127.0.0.1"}, {"127.0.0.2", "127.0.0.2"}, {dnstest.ServerFailure, "127.0.0.2"}, {"127.0.0.3", "127.0.0.3"}, {dnstest.NoResponse, "127.0.0.3"},
 	} {
-		resolver.Set(name, step[0])
+		load.Between(func() { resolver.Set(name, step[0]) })
 		testkit.Eventually(t, testkit.Patience, "the address after "+step[0], func() bool {
 			got, err := LookupHost(t.Context(), name)
 			if err != nil {
@@ -32,6 +34,7 @@ func TestANewAddressReplacesTheLastOne(t *testing.T) {
 			return slices.Equal(got, step[1:])
 		})
 	}
+	load.FinishWithoutFailures()
 	mu.Lock()
 	defer mu.Unlock()
 	if names[name].err != nil {
@@ -76,15 +79,17 @@ func TestDialPassesAddressesThatHangOrRefuse(t *testing.T) {
 func TestADeletedNameLosesItsAddress(t *testing.T) {
 	t.Parallel()
 	name := resolver.Add(dnstest.NoSuchName)
+	load := steady.StartFailing(t, func() error { _, err := LookupHost(t.Context(), name); return err })
 	for _, step := range [][2]string{
-		{"127.0.0.1", "127.0.0.1"}, {dnstest.NoSuchName, ""}, {dnstest.ServerFailure, ""}, {"127.0.0.2", "127.0.0.2"}, {"", ""},
+		{"127.0.0.1", "127.0.0.1"}, {dnstest.NoSuchName, ""}, {dnstest.ServerFailure, ""}, {"127.0.0.2", "127.0.0.2"}, {"", ""}, {"127.0.0.3", "127.0.0.3"},
 	} {
-		resolver.Set(name, step[0])
+		load.Between(func() { resolver.Set(name, step[0]) })
 		testkit.Eventually(t, testkit.Patience, "the result of "+step[0], func() bool {
 			got, err := LookupHost(t.Context(), name)
 			return strings.Join(got, " ") == step[1] && (err != nil) == (step[1] == "")
 		})
 	}
+	load.Finish()
 }
 
 func TestAFailureThatLooksLikeADeletionKeepsTheAddress(t *testing.T) {

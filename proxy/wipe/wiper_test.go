@@ -20,6 +20,7 @@ import (
 
 	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
+	"github.com/queengate/queengate/internal/testkit/steady"
 	"github.com/queengate/queengate/migrations"
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/wire"
@@ -417,10 +418,22 @@ func TestAFailingCellHoldsUpNobodyElse(t *testing.T) {
 	if got := scan[string](w, "SELECT concat_ws(' ', cluster, state, rows_removed, failure) FROM queengate.wipe_progress"); got != "acme-one removing 0 the cell is away" {
 		t.Errorf("shown: %q", got)
 	}
+	pace := time.Tick(50 * time.Millisecond)
+	load := steady.Start(t, func() error { // further deletions in the same cell
+		<-pace
+		_, err := w.pool.Exec(ctx, "SELECT queengate.set_cluster_status(queengate.create_cluster($1, $2, 'free', 'c1'), 'deleting')",
+			w.rival, "load-"+uuid.NewString()[:8])
+		return err
+	})
 	mu.Lock()
 	broken = false
 	mu.Unlock()
 	testkit.Eventually(w.t, testkit.Patience, "the end of acme", func() bool { wiper.wake(); return !w.exists("tenants", w.acme) })
+	load.FinishWithoutFailures()
+	testkit.Eventually(t, testkit.Patience, "the further deletions", func() bool {
+		wiper.wake()
+		return scan[int](w, "SELECT count(*) FROM queengate.clusters") == 1
+	})
 }
 
 func TestAHungCellDelaysNoOtherCellsWipe(t *testing.T) {

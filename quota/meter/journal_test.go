@@ -16,6 +16,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/testutil"
 
 	"github.com/queengate/queengate/internal/testkit/pgtest"
+	"github.com/queengate/queengate/internal/testkit/steady"
 	"github.com/queengate/queengate/migrations"
 )
 
@@ -180,12 +181,12 @@ func TestJournalWithoutDiskUsesBoundedMemory(t *testing.T) {
 	w.must(j.Flush(t.Context()))
 	w.want(maxMemoryBatches, monthlyRequests)
 
-	w.add(j, 1)
+	load := steady.Start(t, func() error { w.add(j, 1); return nil })
 	w.must(os.Remove(dir))
 	w.must(j.Flush(t.Context()))
-	w.add(j, 1)
+	added := load.FinishWithoutFailures()
 	w.must(w.open(dir, "2").Flush(t.Context())) // files are used again, so this survives a crash
-	w.want(maxMemoryBatches+2, monthlyRequests)
+	w.want(maxMemoryBatches+added, monthlyRequests)
 }
 
 // A mapped page past the end of its file raises SIGBUS, as a store on a full copy-on-write file system does.

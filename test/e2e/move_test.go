@@ -18,10 +18,12 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+	"github.com/google/uuid"
 
 	"github.com/queengate/queengate/internal/pg"
 	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
+	"github.com/queengate/queengate/internal/testkit/steady"
 	"github.com/queengate/queengate/migrations"
 	"github.com/queengate/queengate/wire"
 )
@@ -332,7 +334,8 @@ func testMoveDeletion(t *testing.T, s *twoCells) {
 func testMoveStrandedSpool(t *testing.T, s *twoCells) {
 	c, neighbour := s.newMovable(t), s.newMovable(t)
 	c.push(t, items("orders", "p", "first", 1))
-	spool := "QUEENGATE_BROKER_SPOOL_DIR=" + t.TempDir()
+	dir := t.TempDir()
+	spool := "QUEENGATE_BROKER_SPOOL_DIR=" + dir
 	elsewhere := pgtest.New(t, migrations.Broker) // with pushes stopped, the broker spools them
 	_, err := elsewhere.Exec(t.Context(), `INSERT INTO queen.system_state VALUES ('maintenance_mode', '{"enabled": true}') ON CONFLICT (key) DO UPDATE SET value = excluded.value`)
 	noError(t, err)
@@ -341,13 +344,23 @@ func testMoveStrandedSpool(t *testing.T, s *twoCells) {
 		tenant.atBroker(url).do("POST /api/v1/push", items("orders", "p", "spooled", 3)).shows(t, 201, `"spooled-2","queueName":"orders","status":"buffered"`)
 	}
 	broker.Kill()
+	noError(t, os.Remove(filepath.Join(dir, "database-id"))) // lets the spool drain into the cell's real database
 	c.moveTo("second")
+	load := steady.Start(t, func() error {
+		r, err := c.try(t.Context(), "POST", "/api/v1/push", items("orders", "p", "load-"+uuid.NewString(), 1))
+		if err == nil && r.status != 201 {
+			return fmt.Errorf("push: %d %s", r.status, r.body)
+		}
+		return err
+	})
 	s.startBroker(t, "local", s.dsn["local"], movePayloadKey, spool)
 	for tenant, want := range map[*movable]string{c: "first-0 spooled-0 spooled-1 spooled-2", neighbour: "spooled-0 spooled-1 spooled-2"} {
 		var got []string
 		testkit.Eventually(t, time.Minute, "the spooled messages", func() bool {
-			for _, msg := range tenant.pop(t, "orders", "autoAck=true&wait=true&timeout=1000&batch=10").Messages {
-				got = append(got, msg.TransactionID)
+			for _, msg := range tenant.pop(t, "orders", "autoAck=true&wait=true&timeout=1000&batch=500").Messages {
+				if !strings.HasPrefix(msg.TransactionID, "load-") {
+					got = append(got, msg.TransactionID)
+				}
 			}
 			return slices.Contains(got, "spooled-2")
 		})
@@ -358,6 +371,7 @@ func testMoveStrandedSpool(t *testing.T, s *twoCells) {
 	testkit.Eventually(t, time.Minute, "the forwarded records to be deleted", func() bool {
 		return c.number("local", "SELECT count(*) FROM queen.stranded_messages WHERE tenant = $1") == 0
 	})
+	load.Finish()
 }
 
 func testExportAndImport(t *testing.T, s *twoCells) {

@@ -16,6 +16,7 @@ import (
 	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
 	"github.com/queengate/queengate/internal/testkit/stack"
+	"github.com/queengate/queengate/internal/testkit/steady"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -96,6 +97,17 @@ func TestUsageEqualsTheClientsLedgerThroughKillsAndAnOutage(t *testing.T) {
 	restart(f.gateways[1])
 	want.traffic(f)
 	f.gateways[2].Kill()
+	load := steady.Start(t, func() error {
+		body := items("load", "p", uuid.NewString(), 1)
+		r, err := f.call(ctx, 0, "POST", "/api/v1/push", body)
+		if err != nil || r.status != 201 {
+			return fmt.Errorf("push: %d %s, %v", r.status, r.body, err)
+		}
+		text, err := json.Marshal(body)
+		want.requests, want.stored, want.quota = want.requests+1, want.stored+1, want.quota+1
+		want.bytesIn, want.bytesOut = want.bytesIn+int64(len(text)), want.bytesOut+int64(len(r.body))
+		return err
+	})
 	database.Start()
 	f.start(f.gateways[2])
 
@@ -103,6 +115,13 @@ func TestUsageEqualsTheClientsLedgerThroughKillsAndAnOutage(t *testing.T) {
 		at, _ := control.New(control.Options{URL: "http://" + g.Addr, Key: operatorKey})
 		_, _ = at.UsageCSV(ctx, nil)
 	}
+	testkit.Eventually(t, time.Minute, "saved usage to catch up with the load", func() bool {
+		var sent int64
+		load.Between(func() { sent = want.requests })
+		rows, _ := control.Collect(api.Usage(ctx, control.Filter{"group": "month"}))
+		return sumUsage(rows).requests >= sent
+	})
+	load.FinishWithoutFailures()
 	for _, group := range []string{"minute", "hour", "day", "month"} {
 		var got usageTotals
 		testkit.Eventually(t, time.Minute, "all requests to be reported", func() bool {

@@ -1,6 +1,7 @@
 package refusals
 
 import (
+	"errors"
 	"strings"
 	"testing"
 	"time"
@@ -8,6 +9,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/queengate/queengate/internal/testkit/pgtest"
+	"github.com/queengate/queengate/internal/testkit/steady"
 	"github.com/queengate/queengate/migrations"
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/wire"
@@ -112,10 +114,22 @@ func TestRefusalsSurviveAnOutageInBoundedMemory(t *testing.T) {
 	if err := w.Flush(t.Context()); err == nil || len(w.unsaved) != maxUnsaved {
 		t.Fatalf("got %v with %d unsaved", err, len(w.unsaved))
 	}
+	last, now := uuid.Nil, start
+	load := steady.StartFailing(t, func() error {
+		err := errors.New("the refusal was dropped")
+		now = now.Add(time.Minute) // slow enough for sampling to keep each one
+		w.Record(w.cluster, limited, now, func() wire.Refusal {
+			last, err = uuid.New(), nil
+			return wire.Refusal{RequestID: last.String()}
+		})
+		return err
+	})
 	w.exec("ALTER TABLE queengate.refusals DROP CONSTRAINT broken")
 	if m := w.want(true, id, start).Message; !strings.HasPrefix(m, "\x00é") || len(m) > maxMessageBytes+len("…") {
 		t.Errorf("got message %q", m)
 	}
+	load.Finish()
+	w.want(true, last, now)
 }
 
 func TestEveryLimitHasAFix(t *testing.T) {

@@ -1,8 +1,11 @@
 package edge
 
 import (
+	"errors"
 	"net/netip"
 	"testing"
+
+	"github.com/queengate/queengate/internal/testkit/steady"
 )
 
 func TestConnectionsAreLimitedPerAddress(t *testing.T) {
@@ -26,11 +29,24 @@ func TestConnectionsAreLimitedPerAddress(t *testing.T) {
 		l.release(open[addr][0])
 		open[addr] = open[addr][1:]
 	}
+	releaseUnderLoad := func(addr netip.Addr) {
+		t.Helper()
+		load := steady.StartFailing(t, func() error {
+			c := &Conn{Client: Client{Addr: addr}}
+			if !l.acquire(c) {
+				return errors.New("the connection was refused")
+			}
+			l.release(c)
+			return nil
+		})
+		release(addr)
+		load.Finish()
+	}
 	acquire(a, true)
 	acquire(a, true)
 	acquire(a, false)
 	acquire(b, true)
-	release(a)
+	releaseUnderLoad(a)
 	acquire(a, true)
 	release(a)
 	release(a)
@@ -44,7 +60,8 @@ func TestConnectionsAreLimitedPerAddress(t *testing.T) {
 		acquire(local, true)
 	}
 	acquire(local, false)
-	for range 5 {
+	releaseUnderLoad(local)
+	for range 4 {
 		release(local)
 	}
 	if len(l.conns) != 0 || len(l.perAddress) != 0 {
