@@ -30,6 +30,8 @@ class Job:
     headers: Headers
     _payload: str = field(repr=False)
     _codec: Codec = field(repr=False)
+    suspect: bool = False
+    """True while the job waits for its turn because its leases have expired repeatedly."""
 
     @property
     def data(self) -> Any:
@@ -61,7 +63,7 @@ class AsyncJobs:
             for row in page["jobs"]:
                 yield Job(row["transactionId"], listed_group, row["partition"], row["offset"], state, row["attempts"],
                           row["lastError"], row["retryAt"] and datetime.fromisoformat(row["retryAt"]), row["deadLetterId"],
-                          row.get("headers", {}), row["data"], self._transport.codec)
+                          row.get("headers", {}), row["data"], self._transport.codec, row.get("suspect", False))
             if not (cursor := page["nextCursor"]):
                 return
 

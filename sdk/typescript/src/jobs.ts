@@ -20,6 +20,8 @@ export interface Job {
   lastError: string | null;
   /** Null unless the job waits for a retry that is not due yet. */
   retryAt: Date | null;
+  /** True while the job waits for its turn because its leases have expired repeatedly. */
+  suspect?: boolean;
   /** For `deadLetters.replay`. Null unless the job is dead. */
   deadLetterId: string | null;
   headers: Record<string, string>;
@@ -68,6 +70,7 @@ export class Jobs {
         attempts: job.attempts,
         lastError: job.lastError,
         retryAt: job.retryAt === null ? null : new Date(job.retryAt),
+        ...(job.suspect && { suspect: true }),
         deadLetterId: job.deadLetterId,
         headers: job.headers ?? {},
         data: job.data ?? null,

@@ -216,6 +216,7 @@ export interface JobPage {
     offset: number;
     attempts: number;
     lastError: string | null;
+    suspect?: boolean;
     retryAt: string | null;
     deadLetterId: string | null;
     headers?: Record<string, string>;
