@@ -86,6 +86,8 @@ CREATE TABLE queen.crash_suspects (
     expiries integer NOT NULL,
     lease uuid,
     consumer_group text COLLATE "C" NOT NULL,
+    kind text,
+    acks smallint,
     UNIQUE (partition_id, consumer_group, lease),
     FOREIGN KEY (partition_id, consumer_group) REFERENCES queen.log_consumers(partition_id, consumer_group) ON DELETE CASCADE
 );
@@ -175,6 +177,14 @@ CREATE TABLE queen.group_registrations (
 CREATE INDEX group_registrations_group ON queen.group_registrations USING btree (tenant_id, consumer_group, queue);
 CREATE INDEX group_registrations_unseeded ON queen.group_registrations USING btree (tenant_id, queue, consumer_group) WHERE (seeded_to IS NOT NULL);
 CREATE TRIGGER fence_insert AFTER INSERT ON queen.group_registrations FOR EACH ROW EXECUTE FUNCTION queen.fence_writes();
+
+CREATE TABLE queen.heartbeat (
+    only_row boolean NOT NULL DEFAULT true,
+    written_at timestamp with time zone NOT NULL,
+    disk_full_at timestamp with time zone,
+    PRIMARY KEY (only_row),
+    CHECK (only_row)
+);
 
 CREATE TABLE queen.kafka_groups (
     tenant_id uuid NOT NULL,

@@ -121,7 +121,7 @@ var mayImport = map[string][]string{
 	"migrations":     {},
 	"cmd/queengate":  {"..."},
 	"engine":         {"broker", "client", "internal/cell", "internal/pg"},
-	"internal/cell":  {"broker", "broker/store", "internal/pg", "internal/spool", "migrations"},
+	"internal/cell":  {"broker", "broker/store", "internal/datadir", "internal/pg", "internal/spool", "migrations"},
 	"cmd/queenctl":   {"cmd/queenctl/...", "client/...", "wire", "internal/controlplane/billing/money", "internal/datadir", "internal/keyrules", "internal/obs", "internal/parse", "internal/textfile"},
 	"client/control": {"wire"},
 	// Tests only: they hold the files for operators against the program.
@@ -196,6 +196,7 @@ var mayImport = map[string][]string{
 	"internal/testkit/apitest":   {},
 	"internal/testkit/seeded":    {},
 	"internal/testkit/volume":    {},
+	"internal/testkit/steady":    {"internal/testkit"},
 	"internal/testkit/routetest": {"internal/testkit", "internal/testkit/apitest", "wire"},
 	"internal/testkit/sdkdriver": {"internal/testkit/launch"},
 	"sdk/conformance":            {"..."},
