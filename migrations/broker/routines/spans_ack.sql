@@ -50,11 +50,14 @@ DECLARE
     v_frames  integer[];
     v_acts    bigint[];
     v_loaded  boolean;
+    v_whole   bigint[]; -- the groups that completed their whole lease
+    v_sizes   bigint[]; -- their numbers of messages
 BEGIN
     FOR w IN
         SELECT g.*, p.*
-          FROM (SELECT g.tenant, g.uid, g.grp COLLATE "C" AS grp, array_agg(g.n ORDER BY g.n) AS groups
-                  FROM unnest(p_tenant, p_partition, p_group) WITH ORDINALITY AS g (tenant, uid, grp, n)
+          FROM (SELECT g.tenant, g.uid, g.grp COLLATE "C" AS grp, array_agg(g.n ORDER BY g.n) AS groups,
+                       count(DISTINCT g.lease) = count(*) AS independent -- each has a lease of its own, so their order does not matter
+                  FROM unnest(p_tenant, p_partition, p_group, p_lease) WITH ORDINALITY AS g (tenant, uid, grp, lease, n)
                  WHERE p_only IS NULL OR g.n = ANY (p_only) GROUP BY 1, 2, 3) g
           LEFT JOIN LATERAL (
                 SELECT p.id, p.name, p.last_offset, p.txns_start, p.queue_id, q.name AS queue, q.retry_limit, q.retry_backoff_ms,
@@ -71,6 +74,16 @@ BEGIN
         partition_id := w.id; queue_id := w.queue_id; queue := w.queue; last_offset := w.last_offset;
         before := k.committed; committed := k.committed;
 
+        -- The common case: workers complete their whole leases. IS TRUE keeps the planner on the index of leases.
+        WITH whole AS (
+            DELETE FROM queen.log_spans x
+             USING unnest(w.groups) AS g (n) CROSS JOIN LATERAL (SELECT l.ctid FROM queen.log_spans l WHERE l.lease = p_lease[g.n] OFFSET 0) l
+             WHERE w.independent AND k.partition_id IS NOT NULL AND p_low[g.n] IS NOT NULL AND p_sig[g.n] IS NULL
+               AND x.ctid = l.ctid AND (x.partition_id = w.id AND x.consumer_group = w.grp AND x.due > v_now
+                   AND x.last_offset = p_done[g.n] AND x.leased_from <= p_low[g.n]) IS TRUE
+            RETURNING g.n, x.last_offset - x.first_offset + 1 AS messages)
+        SELECT array_agg(x.n), array_agg(x.messages) INTO v_whole, v_sizes FROM whole x;
+
         FOREACH i IN ARRAY w.groups LOOP
             ordinal := i; outcome := queen.outcome_decided_spans(); act := queen.act_none();
             signal := NULL; released := false; offsets := NULL; skipped := 0; wait_ms := NULL;
@@ -81,17 +94,10 @@ BEGIN
                     EXIT decision;
                 END IF;
 
-                -- The common case: a worker completes its whole lease. IS TRUE keeps the planner on the index of leases.
-                IF p_low[i] IS NOT NULL AND p_sig[i] IS NULL THEN
-                    DELETE FROM queen.log_spans x
-                     WHERE x.lease = p_lease[i] AND (x.partition_id = w.id AND x.consumer_group = w.grp AND x.due > v_now
-                           AND x.last_offset = p_done[i] AND x.leased_from <= p_low[i]) IS TRUE
-                    RETURNING x.last_offset - x.first_offset + 1 INTO v_keep;
-                    IF FOUND THEN
-                        released := true; skipped := v_keep;
-                        k.leases := k.leases - 1;
-                        EXIT decision;
-                    END IF;
+                IF i = ANY (v_whole) THEN
+                    released := true; skipped := v_sizes[array_position(v_whole, i)];
+                    k.leases := k.leases - 1;
+                    EXIT decision;
                 END IF;
 
                 IF p_named[i] OR p_among IS NOT NULL THEN
