@@ -71,7 +71,7 @@ func TestSuspectsAreListedAndCanBeRetried(t *testing.T) {
 		wantListed := func(n int) {
 			t.Helper()
 			for _, path := range []string{"jobs?queue=q&state=retrying", "messages?queue=q"} {
-				if body := string(w.do("GET", "/api/v1/"+path, "").want(t, 200).body); strings.Count(body, `"suspect":true`) != n {
+				if body := w.do("GET", "/api/v1/"+path, "").want(t, 200).body; strings.Count(body, `"suspect":true`) != n {
 					t.Errorf("%s: want %d suspects in %s", path, n, body)
 				}
 			}

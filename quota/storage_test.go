@@ -55,7 +55,7 @@ func TestRetainedBytes(t *testing.T) {
 				g.Measured(c, Usage{RetainedBytes: size, ComputedAt: now})
 				for range 4 {
 					if size > 90 {
-						refused(t, g, c, bytesOf(1), now, wire.StorageQuotaExceeded, plans.LimitStorage)
+						_ = refused(t, g, c, bytesOf(1), now, wire.StorageQuotaExceeded, plans.LimitStorage)
 					} else {
 						store(t, g, c, 1, now)
 					}
@@ -175,7 +175,7 @@ func TestMonth(t *testing.T) {
 			settle(t, g, c, 10, april.Add(-3*time.Second))
 			for d := -3 * time.Second; d < time.Second; d += 100 * time.Millisecond {
 				if d < 0 {
-					refused(t, g, c, push(1), april.Add(d), wire.QuotaExceeded, plans.LimitMonth)
+					_ = refused(t, g, c, push(1), april.Add(d), wire.QuotaExceeded, plans.LimitMonth)
 				} else {
 					settle(t, g, c, 1, april.Add(d))
 				}
