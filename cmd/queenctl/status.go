@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -107,13 +108,20 @@ func checkDatabase(ctx context.Context, a *app) error {
 	return nil
 }
 
+// serviceStatusTimeout ends the wait for a gateway whose control database hangs.
+const serviceStatusTimeout = 15 * time.Second
+
 func (r *statusReport) readService(ctx context.Context, a *app) error {
 	c, err := a.admin()
 	if err != nil {
 		return err
 	}
-	service, err := c.Status(ctx)
-	if err != nil {
+	within, cancel := context.WithTimeout(ctx, serviceStatusTimeout)
+	defer cancel()
+	service, err := c.Status(within)
+	if errors.Is(err, context.DeadlineExceeded) {
+		return fmt.Errorf("no response within %v; check the gateway and its control database", serviceStatusTimeout)
+	} else if err != nil {
 		return err
 	}
 	r.Service = &service

@@ -73,3 +73,14 @@ func TestDatabaseFaultsAreNamedEverywhereAndEnd(t *testing.T) {
 		operator.ok("status")
 	}
 }
+
+func TestStatusEndsWhileTheControlDatabaseHangs(t *testing.T) {
+	t.Parallel()
+	server := pgtest.NewServer(t, nil)
+	s := stack.Start(t, stack.Options{DSN: server.DSN()})
+	operator := offlineCLI(t)
+	operator.ok("context", "import", s.Dir)
+	server.Freeze()
+	defer server.Thaw()
+	operator.fails("check the gateway and its control database", "status")
+}
