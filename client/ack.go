@@ -48,6 +48,9 @@ type AckResult struct {
 
 	// Outcome is set when the item could not be decided: unknown when it may have been carried out all the same.
 	Outcome wire.Outcome `json:"outcome"`
+
+	// CancelledOffset names the job whose cancel has ended the lease, if that is why the item was refused.
+	CancelledOffset *int64 `json:"cancelledOffset,omitempty"`
 }
 
 // AckError says that some settlements were not carried out. errors.Is finds [ErrLeaseLost] in it.
@@ -65,7 +68,9 @@ func (e *AckError) Error() string {
 	for i := range e.Results {
 		if r := &e.Results[i]; !r.Success {
 			if n++; n == 1 {
-				text = r.Error
+				if text = r.Error; r.CancelledOffset != nil {
+					text = leaseLoss(r.CancelledOffset).Error()
+				}
 			}
 		}
 	}
@@ -168,16 +173,16 @@ func (c *Client) Settle(ctx context.Context, list ...Settlement) ([]AckResult, e
 	all := append(slices.Clip(list), reports...)
 	leased, finish := c.trackSettlements(all)
 	results, err := leased.settle(ctx, all)
-	finish(func(i int) effect {
+	finish(func(i int) (effect, error) {
 		switch {
 		case results != nil && results[i].Success:
-			return applied
+			return applied, nil
 		case outcomeUnknown(err) || results != nil && results[i].Outcome == wire.OutcomeUnknown:
-			return maybeApplied
+			return maybeApplied, nil
 		case results != nil && leaseLost(results[i].Error):
-			return leaseGone
+			return leaseGone, leaseLoss(results[i].CancelledOffset)
 		}
-		return notApplied
+		return notApplied, nil
 	})
 	results = results[:min(len(list), len(results))]
 	if e, ok := errors.AsType[*AckError](err); ok {
@@ -284,15 +289,16 @@ func (c *Client) Extend(ctx context.Context, leaseID string, d time.Duration) (t
 	}
 	body.Seconds = seconds(d)
 	var answer struct {
-		Success   bool      `json:"success"`
-		ExpiresAt time.Time `json:"expiresAt"`
+		Success         bool      `json:"success"`
+		ExpiresAt       time.Time `json:"expiresAt"`
+		CancelledOffset *int64    `json:"cancelledOffset"`
 	}
 	k := call{method: "POST", path: "/api/v1/lease/" + url.PathEscape(leaseID) + "/extend", body: body, repeatable: true, leaseSlot: true}
 	if _, err := c.ask(ctx, &k, &answer); err != nil {
 		return time.Time{}, err
 	}
 	if !answer.Success {
-		return time.Time{}, ErrLeaseLost
+		return time.Time{}, leaseLoss(answer.CancelledOffset)
 	}
 	return answer.ExpiresAt, nil
 }

@@ -93,7 +93,7 @@ func TestSettle(t *testing.T) {
 	if !errors.As(err, &e) || !errors.Is(err, ErrLeaseLost) || e.Unsure || err.Error() != "2 of 6 messages were not settled: invalid or expired lease (invalid_lease)" {
 		t.Errorf("got %v", err)
 	}
-	if got := fmt.Sprintf("%+v", results[2]); got != "{TransactionID:c Success:true Error: LeaseReleased:false DLQ:true Noop:false Code: Outcome:}" {
+	if got := fmt.Sprintf("%+v", results[2]); got != "{TransactionID:c Success:true Error: LeaseReleased:false DLQ:true Noop:false Code: Outcome: CancelledOffset:<nil>}" {
 		t.Errorf("got %s", got)
 	}
 	if got := results[5].Outcome; got != wire.OutcomeUnknown {

@@ -29,10 +29,11 @@ type QueueOptions struct {
 	DedupWindow        *time.Duration // whole seconds: how long a transaction id is remembered; 0 switches that off
 
 	// Unordered lets the messages of one partition be handled in parallel, and a retry delays no other. It cannot be
-	// turned off again. The other two need it.
+	// turned off again. The next three need it.
 	Unordered *bool
-	MaxBatch  *int // messages per pop at most; 1 unless set
-	MaxLeases *int // leases per partition and group at most; 0: no limit
+	MaxBatch  *int    // messages per pop at most; 1 unless set
+	MaxLeases *int    // leases per partition and group at most; 0: no limit
+	RateLimit *string // deliveries per partition and group at most, such as "10/s" or "100/15m"; "": no limit
 
 	// RetainCompleted deletes messages of this age once every group has completed them. It sets both CompletedRetention and
 	// RetentionEnabled.
@@ -74,7 +75,7 @@ func (o *QueueOptions) encode() map[string]any {
 			m[name] = *v
 		}
 	}
-	for name, v := range map[string]*string{"namespace": o.Namespace, "task": o.Task, "retentionSinkHold": o.RetentionSinkHold} {
+	for name, v := range map[string]*string{"namespace": o.Namespace, "task": o.Task, "retentionSinkHold": o.RetentionSinkHold, "rateLimit": o.RateLimit} {
 		if v != nil {
 			m[name] = *v
 		}
@@ -104,6 +105,9 @@ func (c *Client) Configure(ctx context.Context, queue string, o QueueOptions, mo
 	}
 	if err == nil && o.Unordered != nil && *o.Unordered && !answer.Options.Unordered { // an older server ignores the option
 		err = errors.New("this server has no unordered queues; upgrade it")
+	}
+	if err == nil && o.RateLimit != nil && *o.RateLimit != "" && answer.Options.RateLimit == "" {
+		err = errors.New("this server has no rateLimit option and applied only the others; upgrade it")
 	}
 	return answer.Options, err
 }

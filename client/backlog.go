@@ -29,6 +29,7 @@ type watchedPartition struct {
 	unstarted bool      // messages of the last batch wait behind the current one
 	retryAt   time.Time // of a message that others wait behind
 	behind    bool      // since the last check, a full batch has arrived late
+	unordered bool      // so its order holds no job back, though a rate limit may
 	checks    int
 }
 
@@ -48,7 +49,7 @@ func (d *delivery) watch() (end func()) {
 		}
 	}
 	p.batches++
-	p.unstarted, p.retryAt, d.watched = false, time.Time{}, p
+	p.unstarted, p.retryAt, p.unordered, d.watched = false, time.Time{}, m.Unordered, p
 	full := len(d.messages) == d.o.Batch || d.o.Batch == 0 && len(d.messages) == defaultBatch
 	p.behind = p.behind || full && m.DeliveryAttempt == 1 && time.Since(m.CreatedAt) > time.Second
 	return func() {
@@ -81,7 +82,7 @@ func (b *backlogWatch) check(workers int) (suspect *queuePartition, backlog bool
 			delete(b.partitions, key)
 			continue
 		}
-		if p.checks++; !idle || p.batches > 1 {
+		if p.checks++; !idle || p.batches > 1 || p.unordered {
 			p.checks = 0
 		}
 		if p.checks == backlogChecks {

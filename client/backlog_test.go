@@ -22,6 +22,7 @@ func (l *timedLog) Write(line []byte) (int, error) {
 func TestConsumeWarnsOfABacklogWithin15Seconds(t *testing.T) {
 	t.Parallel()
 	batch := delivered(time.Hour, "a/1", "a/2")
+	jobs := answer{status: 200, body: strings.ReplaceAll(batch.body, `"deliveryAttempt"`, `"unordered":true,"deliveryAttempt"`)}
 	for name, tt := range map[string]struct {
 		pops     []answer
 		settings string
@@ -31,6 +32,7 @@ func TestConsumeWarnsOfABacklogWithin15Seconds(t *testing.T) {
 		"all workers busy": {[]answer{batch, delivered(time.Hour, "b/3", "b/4")}, `{"options":{}}`, 0},
 		"one slow message": {[]answer{delivered(time.Hour, "a/1")}, `{"options":{},"ready":0}`, 0},
 		"unordered":        {[]answer{batch}, `{"options":{"unordered":true}}`, 0},
+		"unordered jobs":   {[]answer{jobs}, `{"options":{}}`, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -135,7 +135,7 @@ func (c *Client) NewBatcher(o BatcherOptions) *Batcher {
 }
 
 // Add takes an item and returns at once, unless Buffer items are on their way: then it waits for room. It fails with
-// [ErrClosed], with the error of ctx, or because the payload cannot be marshalled; the item is then not taken. The result
+// [ErrClosed], with the error of ctx, or because the item cannot be encoded; the item is then not taken. The result
 // need not be waited for.
 func (b *Batcher) Add(ctx context.Context, i Item) (*Pending, error) {
 	encoded, err := i.encode()
@@ -378,7 +378,8 @@ func (b *Batcher) send(batch []*Pending) {
 }
 
 // causedByItems reports whether a part of a refused push may pass: it was too large, or an item is invalid or needs a
-// queue or partition beyond the plan.
+// queue, partition or delay beyond the plan.
 func causedByItems(e *Error) bool {
-	return tooLarge(e) || e.Status == http.StatusBadRequest || e.Status == http.StatusForbidden && limitIs(e, "queues", "partitions")
+	return tooLarge(e) || e.Status == http.StatusBadRequest || e.Code == wire.TimerHorizonExceeded ||
+		e.Status == http.StatusForbidden && limitIs(e, "queues", "partitions")
 }

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -75,8 +76,8 @@ func (e *Error) Temporary() bool {
 // gives it instead of a 5xx. A pop that does not wait returns it, and a consumer reports it; match it with errors.Is.
 var ErrDegraded = errors.New("the cell cannot serve pops at the moment")
 
-// ErrLeaseLost says that a lease had ended before it was used: its messages are delivered again, maybe to others. It is
-// found with errors.Is in what settling, extending and committing return.
+// ErrLeaseLost says that a lease had ended before it was used: its messages are delivered again, maybe to others,
+// except for a cancelled job; see [JobCancelled]. It is found with errors.Is in what settling, extending and committing return.
 var ErrLeaseLost = errors.New("the lease is lost")
 
 // ErrClosed is what a closed [Batcher] returns.
@@ -109,6 +110,9 @@ func refusal(status int, header http.Header, body []byte) *Error {
 	var b errorBody
 	if json.Unmarshal(body, &b) == nil {
 		e.Message, e.Code = b.Error, b.Code
+		if b.Code == wire.TimersBadRequest && bytes.Contains(body, []byte(`"timers_unknown_op"`)) { // as reason or as detail
+			e.Message = "this server is too old for a delayed push; upgrade it, or schedule a timer"
+		}
 		if b.RequestID != "" {
 			e.RequestID = b.RequestID
 		}

@@ -7,8 +7,8 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// RetryJob ends a job's retry delay, on either kind of queue. It reports false if the job is unfinished but has no delay. A
-// finished job is an [*Error] with Status 409. Like the other actions on jobs, it needs the scope consume or admin.
+// RetryJob makes a retrying or delayed job due now, on either kind of queue. It reports false if the job is unfinished but has
+// no delay. A finished job is an [*Error] with Status 409. Like the other actions on jobs, it needs the scope consume or admin.
 func (c *Client) RetryJob(ctx context.Context, queue string, job wire.JobRef) (bool, error) {
 	var r wire.JobRetried
 	_, err := c.ask(ctx, &call{method: "POST", path: jobActionPath(queue, "retry"), body: job}, &r)
@@ -16,6 +16,7 @@ func (c *Client) RetryJob(ctx context.Context, queue string, job wire.JobRef) (b
 }
 
 // RetryAllJobs ends all retry delays of a group, in as many requests as it takes. It returns their number, with an error too.
+// Delayed jobs keep their times.
 func (c *Client) RetryAllJobs(ctx context.Context, queue string, jobs wire.RetryAllRequest) (retried int64, err error) {
 	for {
 		var r wire.JobsRetried
@@ -30,6 +31,9 @@ func (c *Client) RetryAllJobs(ctx context.Context, queue string, jobs wire.Retry
 // CancelJob finishes a job of an unordered queue for one group, without delivering it again. It returns the job's previous
 // state: "waiting", "running", "retrying" or "cancelled". A running job loses its lease. A job that has otherwise finished is an
 // [*Error] with Status 409.
+//
+// A "delayed" job can be cancelled on either kind of queue. That deletes it for all groups, so a repeat fails, and naming
+// a group gets 409 if another one reads the queue too.
 func (c *Client) CancelJob(ctx context.Context, queue string, job wire.JobRef) (previousState string, err error) {
 	var r wire.JobCancelled
 	_, err = c.ask(ctx, &call{method: "POST", path: jobActionPath(queue, "cancel"), body: job, repeatable: true}, &r)

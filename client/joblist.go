@@ -13,7 +13,7 @@ import (
 type JobFilter struct {
 	Queue     string
 	Group     string // "": the default group, or the first one if only named groups read the queue
-	State     string // "waiting" (the default), "running", "retrying" or "dead"
+	State     string // "waiting" (the default), "delayed", "running", "retrying" or "dead"
 	Partition string // "": all
 	Limit     int    // jobs per page; 0 means 100, at most 1,000
 }
@@ -25,9 +25,12 @@ type JobPage struct {
 	Counts     *wire.JobCounts `json:"counts"`         // nil after the first page
 	Jobs       []ListedJob     `json:"jobs"`
 	NextCursor string          `json:"nextCursor,omitempty"` // "" on the last page
+
+	// WaitingFor names the queue options that keep the group from getting its due jobs. Only the first page has it.
+	WaitingFor []wire.JobWait `json:"waitingFor,omitempty"`
 }
 
-// ListedJob is a message with its state in one group.
+// ListedJob is a message with its state in one group. A delayed job has the Offset -1; name it by its TimerKey.
 type ListedJob struct {
 	ID            string    `json:"id"`
 	TransactionID string    `json:"transactionId"`
@@ -42,9 +45,9 @@ type ListedJob struct {
 	Headers        Headers         `json:"headers,omitempty"`
 }
 
-// Jobs returns a page of jobs, on either kind of queue. They come by partition and offset, and dead jobs by their failure, the
-// latest first. cursor is "" for the first page, then the NextCursor of the previous one. An unknown queue or group is an
-// [*Error] with Status 404.
+// Jobs returns a page of jobs, on either kind of queue. They come by partition and offset; dead jobs come with the latest
+// failure first, and delayed jobs with the next one due. cursor is "" for the first page, then the NextCursor of the previous
+// one. An unknown queue or group is an [*Error] with Status 404.
 func (c *Client) Jobs(ctx context.Context, f JobFilter, cursor string) (page JobPage, err error) {
 	q := (&DeadLetterFilter{Queue: f.Queue, Group: f.Group, Partition: f.Partition}).query()
 	set(q, "state", f.State)

@@ -55,8 +55,9 @@ func (d *delivery) register() (unregister func()) {
 	}
 }
 
-// trackSettlements announces settlements that are about to be sent through leased. finish must be called with the effect of each.
-func (c *Client) trackSettlements(list []Settlement) (leased *Client, finish func(effectOf func(i int) effect)) {
+// trackSettlements announces settlements that are about to be sent through leased. finish must be called with the effect of each,
+// and for leaseGone with its cause.
+func (c *Client) trackSettlements(list []Settlement) (leased *Client, finish func(effectOf func(i int) (effect, error))) {
 	leased = c
 	partitions := make([]*leasedPartition, len(list))
 	for i := range list {
@@ -73,20 +74,20 @@ func (c *Client) trackSettlements(list []Settlement) (leased *Client, finish fun
 			}
 		}
 	}
-	return leased, func(effectOf func(int) effect) {
+	return leased, func(effectOf func(int) (effect, error)) {
 		for i, p := range partitions {
 			if p == nil {
 				continue
 			}
-			switch e := effectOf(i); e {
+			switch e, cause := effectOf(i); e {
 			case applied: // first, so that a renewal never sees the lease as held
-				p.record(&list[i], e)
+				p.record(&list[i], e, nil)
 				p.addUnsure(&list[i], -1)
 			case maybeApplied:
-				p.record(&list[i], e)
+				p.record(&list[i], e, nil)
 			case notApplied, leaseGone:
 				p.addUnsure(&list[i], -1)
-				p.record(&list[i], e)
+				p.record(&list[i], e, cause)
 			}
 		}
 	}
@@ -104,8 +105,8 @@ func (p *leasedPartition) addUnsure(s *Settlement, n int) {
 	}
 }
 
-// record notes the effect of a settlement. It cancels the handler when the last held partition turns out to be lost.
-func (p *leasedPartition) record(s *Settlement, e effect) {
+// record notes the effect of a settlement. When the last held partition turns out to be lost, it cancels the handler with cause.
+func (p *leasedPartition) record(s *Settlement, e effect, cause error) {
 	p.d.mu.Lock()
 	defer p.d.mu.Unlock()
 	switch {
@@ -124,7 +125,7 @@ func (p *leasedPartition) record(s *Settlement, e effect) {
 				return
 			}
 		}
-		p.d.cancel(ErrLeaseLost)
+		p.d.cancel(cause)
 	}
 }
 
@@ -151,11 +152,11 @@ func (d *delivery) maybeAllReleased() bool {
 	return true
 }
 
-func (d *delivery) loseLease() {
+func (d *delivery) loseLease(cause error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for _, p := range d.partitions {
 		p.ended = true
 	}
-	d.cancel(ErrLeaseLost)
+	d.cancel(cause)
 }

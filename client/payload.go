@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"strconv"
+	"time"
 	"unicode/utf16"
 	"unicode/utf8"
 )
@@ -24,11 +25,13 @@ type ItemOptions struct {
 	Partition     string
 	TransactionID string
 	Headers       *Headers
+	Delay         time.Duration
+	At            time.Time
 }
 
 // Item returns an item for this queue, for a [Batcher], a [Transaction] or a [Timer].
 func (q TypedQueue[T]) Item(payload T, o ItemOptions) Item {
-	return Item{Queue: q.name, Partition: o.Partition, TransactionID: o.TransactionID, Payload: payload, Headers: o.Headers}
+	return Item{Queue: q.name, Partition: o.Partition, TransactionID: o.TransactionID, Payload: payload, Headers: o.Headers, Delay: o.Delay, At: o.At}
 }
 
 // Push stores one message. See [Client.Push].

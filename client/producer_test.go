@@ -192,6 +192,19 @@ func TestTokenAndUserAgent(t *testing.T) {
 	})
 }
 
+func TestADelayIsRefusedWhereItWouldBeIgnored(t *testing.T) {
+	t.Parallel()
+	c, _ := start(t, script(t))
+	delayed := QueueOf[int](c, "q").Item(1, ItemOptions{Delay: time.Hour})
+	_, timerErr := c.Schedule(t.Context(), Timer{Key: "k", Item: delayed})
+	_, cycleErr := (&Cycle{c: c}).Push(QueueOf[int](c, "q").Item(1, ItemOptions{At: time.Now()})).Commit(t.Context())
+	for _, err := range []error{timerErr, cycleErr} {
+		if err == nil || !strings.Contains(err.Error(), "Delay") {
+			t.Errorf("got %v, want an error that names Delay", err)
+		}
+	}
+}
+
 func TestTimerAtATime(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

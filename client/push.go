@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/google/uuid"
 
@@ -25,11 +26,17 @@ type Item struct {
 	// would lose is refused: a string that is not UTF-8, or a struct with data but no exported field, as most errors are.
 	Payload any
 
-	// TraceID joins messages in traces; only a transaction keeps it, and only if it is a UUID.
+	// TraceID joins messages in traces; only a transaction keeps it, and only if it is a UUID and the item has no delay.
 	TraceID string
 
 	// Headers are optional: &Headers{"type": "order"}. The pointer keeps Item comparable.
 	Headers *Headers
+
+	// Delay or At makes the message a delayed job, which enters its partition only then. With neither it enters at once.
+	// A delayed job needs a plan with timers and is never buffered. It is a duplicate also while another delayed job of
+	// the partition has its id; an item without a delay is not compared with those.
+	Delay time.Duration // negative: due now
+	At    time.Time     // by the server's clock
 }
 
 // item is an Item on the wire.
@@ -40,6 +47,8 @@ type item struct {
 	Payload       json.RawMessage `json:"payload"`
 	TraceID       string          `json:"traceId,omitempty"`
 	Headers       Headers         `json:"headers,omitempty"`
+
+	due *dueTime // nil unless it is delayed
 }
 
 // encode fixes the id and the bytes of an item, so that every repeat sends the same.
@@ -59,7 +68,8 @@ func (i Item) encode() (item, error) {
 	if i.Headers != nil {
 		headers = maps.Clone(*i.Headers)
 	}
-	return item{i.Queue, i.Partition, i.TransactionID, payload, i.TraceID, headers}, nil
+	due, err := i.dueTime()
+	return item{i.Queue, i.Partition, i.TransactionID, payload, i.TraceID, headers, due}, err
 }
 
 func (i *item) size() int { return len(i.Payload) + i.Headers.size() }
@@ -70,7 +80,7 @@ type PushResult struct {
 	TransactionID string       `json:"transaction_id"`
 	Queue         string       `json:"queueName"`
 	Status        wire.Verdict `json:"status"`
-	Offset        int64        `json:"offset"`  // in the partition; -1 when it is not known yet (buffered) or there is none
+	Offset        int64        `json:"offset"`  // in the partition; -1 when it is not known yet (buffered, delayed) or there is none
 	Error         string       `json:"error"`   // of a failed one
 	Code          wire.Code    `json:"code"`    // of a failed one; older servers send none
 	Outcome       wire.Outcome `json:"outcome"` // of a failed one: unknown when it may have been stored all the same
@@ -103,9 +113,10 @@ func (e *PushError) Error() string {
 //
 // The items of one partition are stored together or not at all; those of different partitions are not. Items that fail
 // temporarily are retried under [Options.Retry]. For more items than the plan allows at once, use [Client.PushAll].
+// Delayed items follow the others in requests of their own, [wire.MaxTimerOps] at a time.
 //
-// Concurrent calls that each push one small item to the same queue share requests. Each still has its own result, retries
-// and context.
+// Concurrent calls that each push one small item without a delay to the same queue share requests. Each still has its
+// own result, retries and context.
 //
 // The error is a [*PushError] if single items failed, and an [*Error] if the whole call did; then nothing is stored,
 // unless its outcome is unknown. In both cases the results carry every item's transaction id, generated ones included:

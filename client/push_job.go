@@ -27,12 +27,24 @@ func (c *Client) newPushJob(items []item, splitOn func(*Error) bool) *pushJob {
 	return &pushJob{c: c, items: items, results: make([]PushResult, len(items)), errs: make([]*Error, len(items)), splitOn: splitOn}
 }
 
-// run pushes all items, then retries those that the broker reported as failed for a temporary reason.
+// run pushes all items. The delayed ones go last, so that the server compares their ids with those of the others.
 func (p *pushJob) run(ctx context.Context) {
-	todo := make([]int, len(p.items))
-	for i := range todo {
-		todo[i] = i
+	immediate, delayed := make([]int, 0, len(p.items)), []int(nil)
+	for i := range p.items {
+		if p.items[i].due == nil {
+			immediate = append(immediate, i)
+		} else {
+			delayed = append(delayed, i)
+		}
 	}
+	p.sendAndRetry(ctx, immediate)
+	for indexes := range slices.Chunk(delayed, wire.MaxTimerOps) {
+		p.send(ctx, indexes)
+	}
+}
+
+// sendAndRetry pushes items, then retries those that the broker reported as failed for a temporary reason.
+func (p *pushJob) sendAndRetry(ctx context.Context, todo []int) {
 	var faults streak
 	for len(todo) > 0 {
 		p.send(ctx, todo)
@@ -96,8 +108,21 @@ func (p *pushJob) record(i int, r PushResult) {
 	p.results[i] = r
 }
 
-// request pushes items in one call and records their results.
+// request pushes items in one call and records their results. Either all of them are delayed or none is.
 func (p *pushJob) request(ctx context.Context, indexes []int) *Error {
+	var err error
+	if p.items[indexes[0]].due == nil {
+		err = p.requestImmediate(ctx, indexes)
+	} else {
+		err = p.requestDelayed(ctx, indexes)
+	}
+	if e, ok := errors.AsType[*Error](err); ok || err == nil {
+		return e
+	}
+	return &Error{Outcome: wire.OutcomeNone, cause: err}
+}
+
+func (p *pushJob) requestImmediate(ctx context.Context, indexes []int) error {
 	var body struct {
 		Items []*item `json:"items"`
 	}
@@ -113,10 +138,8 @@ func (p *pushJob) request(ctx context.Context, indexes []int) *Error {
 		Offset *int64 `json:"offset"`
 	}
 	r, err := p.c.ask(ctx, &call{method: "POST", path: path, body: body, repeatable: true}, &response)
-	if e, ok := errors.AsType[*Error](err); ok {
-		return e
-	} else if err != nil {
-		return &Error{Outcome: wire.OutcomeNone, cause: err}
+	if err != nil {
+		return err
 	}
 	if len(response) != len(indexes) {
 		return r.strange(fmt.Errorf("%d results for %d items", len(response), len(indexes)))

@@ -41,8 +41,8 @@ func (d *delivery) keepLease(ctx context.Context) {
 			pause = d.untilRenewal()
 		case ctx.Err() != nil || d.lastAck.Load():
 			return
-		case !d.maybeAllReleased():
-			d.loseLease()
+		case !d.maybeAllReleased() || lossCause(err) != ErrLeaseLost: // no ack of the handler explains a cancel
+			d.loseLease(lossCause(err))
 			d.report(fmt.Errorf("renew the lease of %d messages of %s: %w", len(d.messages), d.messages[0].Queue, err))
 			return
 		case err == ErrLeaseLost: // the server's word, which the handler's own ack explains or also gets

@@ -159,10 +159,13 @@ func (c *Cycle) Delete(key string) *Cycle {
 	return c
 }
 
-// Push adds sink messages. Duplicates of stored messages are dropped.
+// Push adds sink messages. Duplicates of stored messages are dropped. They cannot have a delay.
 func (c *Cycle) Push(items ...Item) *Cycle {
 	for _, it := range items {
 		encoded, err := it.encode()
+		if encoded.due != nil {
+			err = errors.New("a stream's sink messages cannot have Delay or At")
+		}
 		c.body.Items, c.err = append(c.body.Items, encoded), errors.Join(c.err, err)
 	}
 	return c

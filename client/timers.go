@@ -18,48 +18,70 @@ type Timer struct {
 	At    time.Time // instead of Delay; converted to a delay by this machine's clock
 }
 
-// timerOp is a schedule or a cancel on the wire.
+// timerOp is a schedule, a cancel or a delayed push on the wire.
 type timerOp struct {
-	Op            string  `json:"op"`
-	Queue         string  `json:"queue"`
-	Key           string  `json:"timerKey"`
-	Partition     string  `json:"partition,omitempty"`
-	DelayMillis   float64 `json:"delayMs"`
+	Op        string `json:"op"`
+	Queue     string `json:"queue"`
+	Key       string `json:"timerKey,omitempty"`
+	Partition string `json:"partition,omitempty"`
+	dueTime
 	TransactionID string  `json:"txn,omitempty"`
 	Payload       []byte  `json:"payload,omitempty"`
 	Headers       Headers `json:"headers,omitempty"`
 }
 
-func (t *Timer) encode() (timerOp, error) {
-	it, err := t.Item.encode()
-	delay := t.Delay
-	if !t.At.IsZero() {
-		if delay = time.Until(t.At); t.Delay != 0 {
-			err = fmt.Errorf("timer %q: set At or Delay, not both", t.Key)
-		}
+func (t *Timer) delay() time.Duration {
+	if t.At.IsZero() {
+		return t.Delay
 	}
-	return timerOp{"schedule", it.Queue, t.Key, it.Partition, float64(delay) / float64(time.Millisecond), it.TransactionID, it.Payload, it.Headers}, err
+	return time.Until(t.At)
 }
 
+func (t *Timer) encode() (timerOp, error) {
+	it, err := t.Item.encode()
+	switch {
+	case !t.At.IsZero() && t.Delay != 0:
+		err = fmt.Errorf("timer %q: set At or Delay, not both", t.Key)
+	case it.due != nil:
+		err = fmt.Errorf("timer %q: set At or Delay on the timer, not on its item", t.Key)
+	}
+	return it.timerOp("schedule", t.Key, dueAfter(t.delay())), err
+}
+
+// repeatMargin is how long the server may take to store a timer after the request has timed out.
+const repeatMargin = 10 * time.Second
+
 // Schedule stores up to wire.MaxTimerOps timers, all or none, and returns a result for each. A timer replaces a pending one
-// with the same queue and key. The call is not retried after an unknown outcome, since a timer that has fired meanwhile
-// would fire again.
+// with the same queue and key. After an unknown outcome the call is retried only while no timer is due within
+// [Options].Timeout plus ten seconds, since a timer that has fired would fire again. A push with [Item].Delay is always retried.
 func (c *Client) Schedule(ctx context.Context, timers ...Timer) ([]wire.TimerResult, error) {
-	ops := make([]timerOp, len(timers))
+	ops, shortest := make([]timerOp, len(timers)), wire.MaxTimerDelay
 	for i := range timers {
 		var err error
 		if ops[i], err = timers[i].encode(); err != nil {
 			return nil, err
 		}
+		shortest = min(shortest, max(timers[i].delay(), 0))
 	}
 	ctx, span := c.startSend(ctx, c.toTrace(nil, ops)...)
-	var response struct{ Results []wire.TimerResult }
-	r, err := c.ask(ctx, &call{method: "POST", path: "/api/v1/timers", body: map[string]any{"operations": ops}}, &response)
-	if err == nil && len(response.Results) != len(ops) {
-		response.Results, err = nil, r.strange(fmt.Errorf("%d results for %d timers", len(response.Results), len(ops)))
-	}
+	// Round selects the wall clock. The monotonic one stops while the machine is suspended.
+	results, err := c.applyTimers(ctx, &call{repeatUntil: time.Now().Round(0).Add(shortest - c.timeout - repeatMargin)}, ops)
 	span.end(err)
-	return response.Results, err
+	return results, err
+}
+
+// applyTimers sends operations under the retry rules of k, and returns a result for each.
+func (c *Client) applyTimers(ctx context.Context, k *call, ops []timerOp) ([]wire.TimerResult, error) {
+	k.method, k.path, k.body = "POST", "/api/v1/timers", map[string]any{"operations": ops}
+	var response struct{ Results []wire.TimerResult }
+	r, err := c.ask(ctx, k, &response)
+	if err != nil {
+		return nil, err
+	}
+	if len(response.Results) != len(ops) {
+		return nil, r.strange(fmt.Errorf("%d results for %d timers", len(response.Results), len(ops)))
+	}
+	return response.Results, nil
 }
 
 // CancelTimer reports whether it removed a pending timer, which then never fires. After false the timer may have fired.

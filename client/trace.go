@@ -64,7 +64,7 @@ func (c *Client) toTrace(items []item, timers []timerOp) (list []outgoing) {
 		list = append(list, items[i].outgoing())
 	}
 	for i := range timers {
-		if op := &timers[i]; op.Op == "schedule" {
+		if op := &timers[i]; op.Op != "cancel" {
 			list = append(list, outgoing{op.Queue, op.Partition, &op.Headers})
 		}
 	}

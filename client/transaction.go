@@ -30,18 +30,23 @@ func (c *Client) Transaction() *Transaction {
 	return &Transaction{c: c, operations: []any{}, made: map[string]bool{}, repeatable: true}
 }
 
-// Push adds items. Unlike in a [Client.Push] a duplicate of a stored message undoes the transaction.
+// Push adds items. Unlike in a [Client.Push] a duplicate of a stored message undoes the transaction. Delayed items
+// are the exception: a duplicate is skipped, and their results are in [TransactionResult].Timers.
 func (t *Transaction) Push(items ...Item) *Transaction {
-	encoded := make([]item, len(items))
+	encoded := make([]item, 0, len(items))
 	for i := range items {
 		e, err := items[i].encode()
 		if err != nil && t.err == nil {
 			t.err = err
 		}
+		if e.due != nil {
+			t.timers = append(t.timers, e.delayedPush())
+			continue
+		}
 		if items[i].TransactionID == "" {
 			t.made[e.TransactionID] = true
 		}
-		encoded[i] = e
+		encoded = append(encoded, e)
 		t.isPush = append(t.isPush, true)
 	}
 	if len(encoded) > 0 {
@@ -94,7 +99,7 @@ type TransactionResult struct {
 	Before bool
 
 	KV     []KVResult         // in the order added
-	Timers []wire.TimerResult // in the order added
+	Timers []wire.TimerResult // of timers and delayed items, in the order added
 
 	// AlreadyDone says that [Transaction.AckAndCommit] found the marker of [Transaction.Once]: this or another worker has
 	// committed the step. There are no results.
@@ -125,6 +130,7 @@ type TransactionError struct {
 
 	Precondition *PreconditionError // set if a required KV operation was the reason
 	alreadyDone  bool
+	cancel       error // a cancelledJob, or nil
 }
 
 // Error returns the reason and the text.
@@ -140,9 +146,13 @@ func (e *TransactionError) Is(target error) bool {
 	return target == ErrLeaseLost && leaseLost(e.Message) || target == ErrAlreadyDone && e.alreadyDone
 }
 
+// Unwrap returns the cancel that ended the transaction's lease, for [JobCancelled], or nil.
+func (e *TransactionError) Unwrap() error { return e.cancel }
+
 // Commit carries the transaction out. Errors: [*TransactionError] when it was undone, [*Error] when the call failed; the
 // outcome of that says whether it may have been committed. It is repeated only if a repeat is recognised: settlements
-// without a lease, other than completions, are not, nor are KV writes and timers. With [Transaction.Once] everything is.
+// without a lease, other than completions, are not, nor are KV writes and timers; delayed items are. With
+// [Transaction.Once] everything is.
 func (t *Transaction) Commit(ctx context.Context) (TransactionResult, error) {
 	reports, err := deferredFor(t.settled)
 	if err != nil {
@@ -156,16 +166,16 @@ func (t *Transaction) Commit(ctx context.Context) (TransactionResult, error) {
 	} else {
 		result, err = t.commit(ctx, leased)
 	}
-	finish(func(int) effect {
+	finish(func(int) (effect, error) {
 		switch {
 		case err == nil:
-			return applied
+			return applied, nil
 		case outcomeUnknown(err):
-			return maybeApplied
+			return maybeApplied, nil
 		case errors.Is(err, ErrLeaseLost) && len(t.leases) == 1:
-			return leaseGone
+			return leaseGone, lossCause(err)
 		}
-		return notApplied
+		return notApplied, nil
 	})
 	span.endCommit(err)
 	return result, err
@@ -210,6 +220,8 @@ func (t *Transaction) commit(ctx context.Context, c *Client) (TransactionResult,
 		Error   string            `json:"error"`
 		Index   *int              `json:"failedIndex"`
 		Order   string            `json:"resultOrder"`
+
+		CancelledOffset *int64 `json:"cancelledOffset"`
 	}
 	r, err := c.ask(ctx, &call{method: "POST", path: "/api/v1/transaction", body: body, repeatable: t.safeToRepeat()}, &answer)
 	if err != nil {
@@ -224,6 +236,9 @@ func (t *Transaction) commit(ctx context.Context, c *Client) (TransactionResult,
 	e := &TransactionError{Reason: answer.Reason, Code: answer.Code, Message: answer.Error, Index: -1, Unsure: r.unsure}
 	if answer.Index != nil {
 		e.Index = *answer.Index
+	}
+	if answer.CancelledOffset != nil && len(t.leases) == 1 { // with several, the offset names no job
+		e.cancel = cancelledJob(*answer.CancelledOffset)
 	}
 	t.explainPrecondition(r, e)
 	// Pushes are counted before acks, so the index of a duplicate is that of an item.

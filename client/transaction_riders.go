@@ -43,7 +43,8 @@ func (t *Transaction) CancelTimer(queue, key string) *Transaction {
 
 // safeToRepeat reports whether sending the transaction again after it committed would change nothing.
 func (t *Transaction) safeToRepeat() bool {
-	return slices.ContainsFunc(t.kv, KVOp.isMarker) || t.repeatable && len(t.timers) == 0 && !slices.ContainsFunc(t.kv, KVOp.writes)
+	keyedTimers := slices.ContainsFunc(t.timers, func(op timerOp) bool { return op.Op != "push" })
+	return slices.ContainsFunc(t.kv, KVOp.isMarker) || t.repeatable && !keyedTimers && !slices.ContainsFunc(t.kv, KVOp.writes)
 }
 
 // withRiders moves the results of KV and timer operations, which come last, to their own fields.

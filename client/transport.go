@@ -30,6 +30,9 @@ type call struct {
 	// repeatable says that carrying it out twice is harmless, so that it may be repeated after an unknown outcome.
 	repeatable bool
 
+	// repeatUntil makes a call repeatable before this time.
+	repeatUntil time.Time
+
 	// wait is how long the server may hold the request back; then refusals are waited out for as long as they last.
 	wait time.Duration
 
@@ -39,6 +42,10 @@ type call struct {
 	// leaseSlot marks an ack or a renewal, which must not wait behind other calls.
 	leaseSlot bool
 }
+
+func (k *call) mayRepeat() bool { return k.repeatable || time.Now().Before(k.repeatUntil) }
+
+var errTooLateToRepeat = errors.New("a response was lost, and it is too late to repeat the request safely")
 
 // reply is a success.
 type reply struct {
@@ -61,7 +68,7 @@ func (c *Client) do(ctx context.Context, k *call) (*reply, error) {
 	unsure := false
 	var faults, refusals streak
 	for attempts := 1; ; attempts++ {
-		r, at, e := c.attemptInSlot(ctx, k, body)
+		r, at, e := c.attemptInSlot(ctx, k, body, unsure)
 		if e == nil {
 			c.endpoints.answered(at)
 			r.unsure = unsure
@@ -69,11 +76,10 @@ func (c *Client) do(ctx context.Context, k *call) (*reply, error) {
 		}
 		e.Attempts = attempts
 		c.noteOutage(e.Code)
-		safe := k.repeatable || e.Outcome == wire.OutcomeNone
 		if unsure = unsure || e.Outcome != wire.OutcomeNone; unsure {
 			e.Outcome = wire.OutcomeUnknown
 		}
-		if ctx.Err() != nil || errors.Is(e, errNoSlot) {
+		if ctx.Err() != nil || errors.Is(e, errNoSlot) || errors.Is(e, errTooLateToRepeat) {
 			return nil, e
 		}
 		var pause time.Duration
@@ -99,7 +105,7 @@ func (c *Client) do(ctx context.Context, k *call) (*reply, error) {
 			other := c.endpoints.failed(at)
 			faults.add()
 			_, untrusted := errors.AsType[*tls.CertificateVerificationError](e) // waiting does not fix that
-			if !safe || c.retry.givesUp(faults, k.method == http.MethodGet || untrusted) && c.leaseLeft() <= 0 {
+			if unsure && !k.mayRepeat() || c.retry.givesUp(faults, k.method == http.MethodGet || untrusted) && c.leaseLeft() <= 0 {
 				return nil, e
 			}
 			if other {
@@ -168,8 +174,9 @@ func (c *Client) dropConnections(sender *http.Client) {
 	sender.CloseIdleConnections()
 }
 
-// attemptInSlot waits for a slot, unless k is a poll, and sends one request to the URL with the returned index.
-func (c *Client) attemptInSlot(ctx context.Context, k *call, body []byte) (r *reply, at int, e *Error) {
+// attemptInSlot waits for a slot, unless k is a poll, and sends one request to the URL with the returned index. unsure
+// says that an earlier attempt may have been carried out.
+func (c *Client) attemptInSlot(ctx context.Context, k *call, body []byte, unsure bool) (r *reply, at int, e *Error) {
 	at = c.endpoints.pick()
 	if k.wait <= 0 && k.hold <= 0 {
 		s := &c.generalSlots
@@ -183,6 +190,9 @@ func (c *Client) attemptInSlot(ctx context.Context, k *call, body []byte) (r *re
 			at = c.endpoints.pick() // the URL may have failed meanwhile
 		}
 		defer func() { s.release(e == nil || e.Status > 0 && e.Status < 500) }()
+	}
+	if unsure && !k.mayRepeat() { // the pause or the wait for a slot has taken too long
+		return nil, at, &Error{Outcome: wire.OutcomeNone, cause: errTooLateToRepeat}
 	}
 	r, e = c.attempt(ctx, c.endpoints.urls[at], k, body)
 	return r, at, e

@@ -209,10 +209,10 @@ func (d *delivery) flush(pop bool) (next *batch) {
 		p := d.partitions[s.Message.PartitionID]
 		switch {
 		case r.Success:
-			p.record(s, applied)
+			p.record(s, applied, nil)
 		case leaseLost(r.Error):
 			report = !p.maybeReleased() || report
-			p.record(s, leaseGone)
+			p.record(s, leaseGone, leaseLoss(r.CancelledOffset))
 		default:
 			report = true
 		}
