@@ -59,8 +59,11 @@ export function serverFault(results: wire.AckResult[], reply: Reply<unknown>): Q
   return new UnavailableError(fault.error ?? 'the ack failed', details);
 }
 
-export function refusal({ code = 'ack_rejected', error }: wire.AckResult, reply: AckReply): QueengateError {
-  const details = { code, status: reply.status, requestId: reply.requestId };
+export function refusal(
+  { code = 'ack_rejected', error, cancelledOffset }: wire.AckResult,
+  reply: AckReply,
+): QueengateError {
+  const details = { code, status: reply.status, requestId: reply.requestId, cancelledOffset };
   if (reply.unsure) {
     const message = 'the response to an ack was lost and its repeat was refused; the ack has probably taken effect';
     return new QueengateError(message, { ...details, outcome: 'unknown' });

@@ -1,7 +1,7 @@
 import { type CancelTimer, startTimer } from './clock.js';
 import type { Codec } from './codec.js';
 import { integer, invalidArgument, PushError, type PushFailure } from './errors.js';
-import { ITEM_OPTIONS, type ItemOptions, type PushResult } from './item.js';
+import { PUSH_OPTIONS, type PushOptions, type PushResult } from './item.js';
 import { checkOptions } from './options.js';
 import { type EncodedItem, encodeItem, store } from './push.js';
 import type { Span } from './tracing/span.js';
@@ -67,13 +67,13 @@ export class Batcher<T> {
   }
 
   /** Queues an item. It resolves when the buffer has room, not when the item is stored; await it to bound memory. */
-  async add(data: T, options: ItemOptions = {}): Promise<PendingItem> {
+  async add(data: T, options: PushOptions = {}): Promise<PendingItem> {
     if (this.#closed) throw invalidArgument('the batcher is closed');
-    checkOptions(options, ...ITEM_OPTIONS);
+    checkOptions(options, ...PUSH_OPTIONS);
     const span = this.#transport.tracer()?.send(this.#queue, [options]);
-    const { transactionId, json, untraced } = this.#encode(data, options, span);
+    const { transactionId, json, untraced, delayed } = this.#encode(data, options, span);
     const result = new Promise<PushResult | PushFailure>((resolve) => {
-      this.#waiting.push({ transactionId, json, untraced, resolve });
+      this.#waiting.push({ transactionId, json, untraced, delayed, resolve });
     });
     if (span) void result.then((done) => (done.status === 'failed' ? span.fail(done.error) : span.end(done)));
     this.#added++;
@@ -99,7 +99,7 @@ export class Batcher<T> {
     return this.flush();
   }
 
-  #encode(data: T, options: ItemOptions, span: Span | undefined): EncodedItem {
+  #encode(data: T, options: PushOptions, span: Span | undefined): EncodedItem {
     try {
       return encodeItem(this.#queue, data, options, this.#codec, span?.inject(options));
     } catch (error) {

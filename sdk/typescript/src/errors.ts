@@ -15,6 +15,7 @@ export interface ErrorDetails {
   limit?: Limit;
   requestId?: string;
   retryAfterMs?: number;
+  cancelledOffset?: number;
   cause?: unknown;
 }
 
@@ -35,6 +36,8 @@ export class QueengateError extends Error {
   readonly retryAfterMs: number | undefined;
   /** The ids of a push's items, generated ones included. Pushing again with them stores nothing twice. */
   transactionIds: string[] = [];
+  /** With `invalid_lease`, the offset of the job whose cancel has ended the lease. See a message's `jobCancelled`. */
+  readonly cancelledOffset: number | undefined;
 
   constructor(message: string, details: ErrorDetails) {
     super(message, details.cause === undefined ? undefined : { cause: details.cause });
@@ -44,6 +47,7 @@ export class QueengateError extends Error {
     this.limit = details.limit;
     this.requestId = details.requestId;
     this.retryAfterMs = details.retryAfterMs;
+    this.cancelledOffset = details.cancelledOffset;
   }
 }
 
@@ -72,7 +76,7 @@ export class UnavailableError extends QueengateError {
   override name = 'UnavailableError';
 }
 
-/** The lease has ended. Its unacknowledged messages are delivered again, perhaps to another consumer. */
+/** The lease has ended. Its unacknowledged messages are delivered again, except for a cancelled job. */
 export class LeaseLostError extends QueengateError {
   override name = 'LeaseLostError';
 }

@@ -6,9 +6,19 @@ export interface ItemOptions {
   headers?: Record<string, string>;
 }
 
-export const ITEM_OPTIONS = ['partition', 'transactionId', 'headers'] as const;
+/**
+ * `delayMs` or `at` makes the message a delayed job, which enters its partition only then. It needs a plan with timers. It
+ * is a duplicate also while another delayed job of the partition has its id; a push without a delay does not see those.
+ */
+export interface PushOptions extends ItemOptions {
+  delayMs?: number;
+  /** By the server's clock. */
+  at?: Date;
+}
 
-export interface Item<T> extends ItemOptions {
+export const PUSH_OPTIONS = ['partition', 'transactionId', 'headers', 'delayMs', 'at'] as const;
+
+export interface Item<T> extends PushOptions {
   data: T;
 }
 
@@ -17,5 +27,6 @@ export interface PushResult {
   status: 'queued' | 'duplicate' | 'buffered';
   transactionId: string;
   messageId: string | null;
+  /** Null for a delayed job. */
   offset: number | null;
 }

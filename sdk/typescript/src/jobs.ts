@@ -3,16 +3,22 @@ import { checkOptions, signalOf } from './options.js';
 import { type CallOptions, segment, type Transport } from './transport.js';
 import type * as wire from './wire.js';
 
-export type JobState = 'waiting' | 'running' | 'retrying' | 'dead';
+export type JobState = 'delayed' | 'waiting' | 'running' | 'retrying' | 'dead';
 
-/** Names a job by its offset or, without one, as the partition's newest job with the id. A listed `Job` will do. */
-export type JobRef = { group?: string; partition?: string } & ({ offset: number } | { transactionId: string });
+/**
+ * Names a job by its timer key, its offset or, without those, as the partition's newest job with the id. A listed `Job`
+ * will do.
+ */
+export type JobRef = { group?: string; partition?: string } & (
+  { offset: number } | { transactionId: string } | { timerKey: string }
+);
 
 /** A message with its state in one consumer group. */
 export interface Job {
   transactionId: string;
   group: string;
   partition: string;
+  /** -1 for a delayed job. */
   offset: number;
   state: JobState;
   /** Deliveries so far. */
@@ -22,6 +28,10 @@ export interface Job {
   retryAt: Date | null;
   /** True while the job waits for its turn because its leases have expired repeatedly. */
   suspect?: boolean;
+  /** When a delayed job is due. */
+  deliverAt?: Date;
+  /** The key of a delayed job's timer. */
+  timerKey?: string;
   /** For `deadLetters.replay`. Null unless the job is dead. */
   deadLetterId: string | null;
   headers: Record<string, string>;
@@ -29,6 +39,17 @@ export interface Job {
   data: unknown;
   /** The payload's JSON text, for a codec. */
   json: string;
+}
+
+/** A queue setting that keeps a group from getting its due jobs. */
+export interface JobWait {
+  reason: 'rateLimit' | 'maxLeases';
+  /** The setting's value. */
+  limit: string;
+  /** How many partitions are at the limit. */
+  partitions: number;
+  /** When the rate limit allows the next delivery. */
+  until: Date | null;
 }
 
 export interface JobFilter extends CallOptions {
@@ -39,8 +60,10 @@ export interface JobFilter extends CallOptions {
 
 function encodeRef(job: Partial<Job>): string {
   // A misspelt group or partition would name another job. Only a listed job may have more members.
-  if (job.state === undefined) checkOptions(job, 'group', 'partition', 'offset', 'transactionId');
-  const { group, partition, offset, transactionId } = job;
+  if (job.state === undefined) checkOptions(job, 'group', 'partition', 'offset', 'transactionId', 'timerKey');
+  const { group, partition, offset, transactionId, timerKey } = job;
+  // A delayed job belongs to all groups, whichever one it was listed for.
+  if (timerKey !== undefined) return encode<wire.JobRef>({ consumerGroup: job.state ? undefined : group, timerKey });
   const name = offset === undefined ? { transactionId } : { offset };
   // A list shows the default group even if nobody reads the queue. Naming it in a cancel would make it a reader.
   const consumerGroup = job.state !== undefined && group === '__QUEUE_MODE__' ? undefined : group;
@@ -55,7 +78,10 @@ export class Jobs {
     private readonly queue: string,
   ) {}
 
-  /** Iterates over a group's jobs in one state, by partition and offset. Dead jobs come with the latest failure first. */
+  /**
+   * Iterates over a group's jobs in one state, by partition and offset. Dead jobs come with the latest failure first, and
+   * delayed jobs with the next one due.
+   */
   async *list(state: JobState, filter: JobFilter = {}): AsyncGenerator<Job, void> {
     let cursor: string | undefined;
     do {
@@ -71,6 +97,7 @@ export class Jobs {
         lastError: job.lastError,
         retryAt: job.retryAt === null ? null : new Date(job.retryAt),
         ...(job.suspect && { suspect: true }),
+        ...(job.deliverAt && { deliverAt: new Date(job.deliverAt), timerKey: job.timerKey }),
         deadLetterId: job.deadLetterId,
         headers: job.headers ?? {},
         data: job.data ?? null,
@@ -82,15 +109,21 @@ export class Jobs {
 
   /** Counts a group's jobs in each state. */
   async counts(filter: JobFilter = {}): Promise<Record<JobState, number>> {
-    return (await this.#page(filter, { limit: 1, preview: 1 })).body.counts;
+    return { delayed: 0, ...(await this.#page(filter, { limit: 1, preview: 1 })).body.counts };
   }
 
-  /** Ends a job's retry delay. It resolves to false if the job has none, and rejects with 409 if it is finished. */
+  /** Returns the settings that keep a group from getting its due jobs at the moment. */
+  async waitingFor(filter: JobFilter = {}): Promise<JobWait[]> {
+    const { waitingFor = [] } = (await this.#page(filter, { limit: 1, preview: 1 })).body;
+    return waitingFor.map((wait) => ({ ...wait, until: wait.until === null ? null : new Date(wait.until) }));
+  }
+
+  /** Makes a retrying or delayed job due. It resolves to false if it has no delay, and rejects with 409 if finished. */
   async retry(job: JobRef, options: CallOptions = {}): Promise<boolean> {
     return (await this.#act<wire.JobRetried>('retry', encodeRef(job), signalOf(options))).retried;
   }
 
-  /** Ends all retry delays of a group, and returns how many. */
+  /** Ends all retry delays of a group, and returns how many. Delayed jobs keep their times. */
   async retryAll(filter: JobFilter = {}): Promise<number> {
     checkOptions(filter, 'group', 'partition', 'signal');
     const request: wire.RetryAllRequest = { consumerGroup: filter.group, partition: filter.partition };
@@ -104,9 +137,13 @@ export class Jobs {
 
   /**
    * Cancels a job of an unordered queue for one group, and returns its previous state. A running job loses its lease.
-   * It rejects with 409 if the job has otherwise finished.
+   * It rejects with 409 if the job has otherwise finished. A delayed job, also of an ordered queue, is deleted for all
+   * groups, so a repeat fails.
    */
-  async cancel(job: JobRef, options: CallOptions = {}): Promise<'waiting' | 'running' | 'retrying' | 'cancelled'> {
+  async cancel(
+    job: JobRef,
+    options: CallOptions = {},
+  ): Promise<'delayed' | 'waiting' | 'running' | 'retrying' | 'cancelled'> {
     return (await this.#act<wire.JobCancelled>('cancel', encodeRef(job), signalOf(options))).previousState;
   }
 

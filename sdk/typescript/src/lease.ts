@@ -1,7 +1,7 @@
 import { acknowledge } from './ack.js';
 import { now } from './clock.js';
 import { encode } from './codec.js';
-import { invalidArgument, LeaseLostError, type QueengateError } from './errors.js';
+import { invalidArgument, LeaseLostError, QueengateError } from './errors.js';
 import { Retry } from './retry.js';
 import { seconds, sleep } from './time.js';
 import type { Transaction, TransactionResult } from './transaction.js';
@@ -44,6 +44,8 @@ export class Lease {
   ending = false;
   /** When the first nack was deferred, by `now()`. */
   deferredAt: number | undefined;
+  /** The offset of the job whose cancel has ended the lease, once the server has said so. */
+  cancelledOffset: number | undefined;
   /** By the index of the message, in order. */
   readonly #deferred = new Map<number, Nack>();
   #requestFailed = false;
@@ -160,7 +162,12 @@ export class Lease {
       body: encode<wire.ExtendRequest>({ seconds: seconds('leaseMs', leaseMs) }),
       repeatable: true,
     });
-    if (!body.success) throw leaseLost('the lease has expired or ended');
+    if (!body.success) {
+      const cancelledOffset = (this.cancelledOffset ??= body.cancelledOffset);
+      if (cancelledOffset === undefined) throw leaseLost('the lease has expired or ended');
+      const message = `the lease has ended, because the job at offset ${cancelledOffset} was cancelled`;
+      throw new LeaseLostError(message, { code: 'invalid_lease', cancelledOffset });
+    }
     this.renewedAt = sentAt;
   }
 
@@ -173,7 +180,10 @@ export class Lease {
 
   #inTurn<T>(request: () => Promise<T>): Promise<T> {
     const result = this.#lastRequest.then(request);
-    this.#lastRequest = result.catch(() => (this.#requestFailed = true));
+    this.#lastRequest = result.catch((error: unknown) => {
+      this.#requestFailed = true;
+      if (error instanceof QueengateError) this.cancelledOffset ??= error.cancelledOffset;
+    });
     return result;
   }
 

@@ -56,6 +56,14 @@ export abstract class BaseMessage<T> {
   }
 
   /**
+   * Whether this job was cancelled, so that it will not be delivered again. That is known once the server has refused a
+   * renewal, an ack or a commit of its lease.
+   */
+  get jobCancelled(): boolean {
+    return this.#delivery.lease.cancelledOffset === this.offset;
+  }
+
+  /**
    * Commits a transaction that includes this message's ack. If a `once` marker exists, it only acknowledges the message
    * and reports `alreadyDone`.
    */
@@ -73,7 +81,7 @@ export class Message<T = unknown> extends BaseMessage<T> {
   #controller: AbortController | undefined;
   #committing: Promise<unknown> | undefined;
 
-  /** Aborts when the lease is lost, the handler times out, or a stopping consumer waits no longer. */
+  /** Aborts when the lease is lost (see `jobCancelled`), the handler times out, or a stopping consumer waits no longer. */
   get signal(): AbortSignal {
     return (this.#controller ??= new AbortController()).signal;
   }

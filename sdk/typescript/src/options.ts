@@ -10,9 +10,7 @@ export function checkOptions<T extends object>(options: T | undefined, ...known:
   const names: string[] = known;
   for (const [name, value] of Object.entries(given)) {
     if (value === undefined || names.includes(name)) continue;
-    const delaysPush = name.startsWith('delay') && names.includes('transactionId') && !names.includes('delayMs');
-    const advice = delaysPush ? 'to delay a message, use timers.schedule' : `the options are: ${known.join(', ')}`;
-    throw invalidArgument(`unknown option ${JSON.stringify(name)}; ${advice}`);
+    throw invalidArgument(`unknown option ${JSON.stringify(name)}; the options are: ${known.join(', ')}`);
   }
 }
 

@@ -1,10 +1,13 @@
-import { type Codec, encode } from './codec.js';
-import { PushError, type PushFailure, QueengateError, UnavailableError } from './errors.js';
-import type { ItemOptions, PushResult } from './item.js';
+import { type Codec, encode, toBase64 } from './codec.js';
+import { invalidArgument, PushError, type PushFailure, QueengateError, UnavailableError } from './errors.js';
+import type { ItemOptions, PushOptions, PushResult } from './item.js';
 import { Retry } from './retry.js';
 import { sleep } from './time.js';
-import { type CallOptions, invalidResponse, type Transport } from './transport.js';
+import { type Call, type CallOptions, invalidResponse, type Transport } from './transport.js';
 import type * as wire from './wire.js';
+
+/** The most timer operations that one request may have. */
+const MAX_DELAYED_ITEMS = 256;
 
 /** An item or a timer operation. */
 export interface Encoded {
@@ -27,12 +30,27 @@ export function encodeMessage(
 /** An item whose id and bytes are fixed, so that every attempt sends the same. */
 export interface EncodedItem extends Encoded {
   transactionId: string;
+  /** It is the timer operation `push`, which the server deduplicates by the id. */
+  delayed?: boolean;
+}
+
+/** Returns when a timer or a delayed job is due, or undefined if the options do not say. */
+export function dueTime({ delayMs, at }: PushOptions): { delayMs: number } | { runAt: string } | undefined {
+  if (at === undefined) {
+    if (delayMs === undefined) return undefined;
+    if (!Number.isFinite(delayMs)) throw invalidArgument('delayMs must be a finite number');
+    return { delayMs: Math.max(0, delayMs) };
+  }
+  if (delayMs !== undefined) throw invalidArgument('give delayMs or at, not both');
+  // Plain JavaScript may pass anything, and instanceof fails for a Date of another realm.
+  if (!Number.isFinite((at as Partial<Date> | null)?.getTime?.())) throw invalidArgument('at must be a valid Date');
+  return { runAt: at.toISOString() };
 }
 
 export function encodeItem<T>(
   queue: string,
   data: T,
-  options: ItemOptions,
+  options: PushOptions,
   codec?: Codec<T>,
   traced?: ItemOptions,
 ): EncodedItem {
@@ -40,6 +58,12 @@ export function encodeItem<T>(
   // The server would give an empty id a new value on every attempt.
   const transactionId = options.transactionId || crypto.randomUUID();
   const payload = encode(data, codec);
+  const due = dueTime(options);
+  if (due) {
+    const timer = { op: 'push', queue, partition, txn: transactionId, payload: toBase64(payload), ...due } as const;
+    const encoded = encodeMessage(options, traced, (headers) => encode<wire.TimerOperation>({ ...timer, headers }));
+    return { transactionId, delayed: true, ...encoded };
+  }
   const { json, untraced } = encodeMessage(options, traced, (headers) => {
     const fields = encode<wire.PushItem>({ queue, partition, transactionId, headers });
     return `${fields.slice(0, -1)},"payload":${payload}}`;
@@ -56,6 +80,37 @@ export interface StoreOptions extends CallOptions {
   onLimit?: (items: number) => void;
 }
 
+/** Returns the body of a request that lists the items as `member`. */
+function requestBody(member: string, items: EncodedItem[]): Pick<Call<unknown>, 'body' | 'untraced'> {
+  const untraced = items.length === 1 ? items[0]?.untraced : undefined; // a batch is split first
+  return {
+    body: `{"${member}":[${items.map((item) => item.json).join(',')}]}`,
+    untraced: untraced && (() => `{"${member}":[${untraced()}]}`),
+  };
+}
+
+/** Like `sendItems` for delayed items, which are stored all or none. */
+async function sendDelayed(
+  transport: Transport,
+  items: EncodedItem[],
+  retry: Retry,
+  { signal }: CallOptions,
+): Promise<PushResult[]> {
+  const { body } = await transport.send<{ results?: Partial<wire.TimerResult>[] } | undefined>({
+    method: 'POST',
+    path: '/timers',
+    ...requestBody('operations', items),
+    repeatable: true,
+    retry,
+    signal,
+    check: (reply) => (reply.body?.results?.length === items.length ? undefined : invalidResponse(reply)),
+  });
+  return items.map(({ transactionId }, i) => {
+    const { status, messageId = null } = body?.results?.[i] ?? {};
+    return { status: status === 'duplicate' ? status : 'queued', transactionId, messageId, offset: null };
+  });
+}
+
 /** Sends items in one request and returns a result for each. Some may have failed although the request succeeded. */
 export async function sendItems(
   transport: Transport,
@@ -63,13 +118,11 @@ export async function sendItems(
   retry: Retry,
   { signal, onLimit }: Pick<StoreOptions, 'signal' | 'onLimit'> = {},
 ): Promise<(PushResult | PushFailure)[]> {
-  const untraced = items.length === 1 ? items[0]?.untraced : undefined; // a batch is split first
   const { body, status, requestId, headers } = await transport.send<wire.PushResult[] | undefined>({
     method: 'POST',
     path: '/push',
     query: { spool: transport.spool ? undefined : false },
-    body: `{"items":[${items.map((item) => item.json).join(',')}]}`,
-    untraced: untraced && (() => `{"items":[${untraced()}]}`),
+    ...requestBody('items', items),
     repeatable: true,
     retry,
     signal,
@@ -92,6 +145,20 @@ export async function sendItems(
   });
 }
 
+/** Groups items into requests. Delayed ones go last, so that the server compares their ids with those of the others. */
+function toRequests(items: EncodedItem[]): EncodedItem[][] {
+  const immediate = items.filter((item) => !item.delayed);
+  const delayed = items.filter((item) => item.delayed);
+  const requests = immediate.length > 0 ? [immediate] : [];
+  while (delayed.length > 0) requests.push(delayed.splice(0, MAX_DELAYED_ITEMS));
+  return requests;
+}
+
+/** Whether a single item can have caused the refusal of a request. */
+function causedByItem({ status, code, limit }: QueengateError): boolean {
+  return status === 400 || code === 'timer_horizon_exceeded' || limit?.name === 'partitions';
+}
+
 /** Pushes items and returns a result for each. It splits batches that are too large and retries failed items. */
 export async function store(
   transport: Transport,
@@ -103,13 +170,14 @@ export async function store(
     for (const item of failed) results.set(item, { status: 'failed', transactionId: item.transactionId, error });
   };
 
-  const batches = items.length > 0 ? [{ batch: items, unsure }] : [];
+  const batches = toRequests(items).map((batch) => ({ batch, unsure }));
   for (let next; (next = batches.shift());) {
     let { batch } = next;
     const retry = new Retry(transport.retryMs, next.unsure);
+    const send = batch[0]?.delayed ? sendDelayed : sendItems;
     try {
       for (;;) {
-        const sent = await sendItems(transport, batch, retry, { signal, onLimit });
+        const sent: (PushResult | PushFailure)[] = await send(transport, batch, retry, { signal, onLimit });
         sent.forEach((result, i) => results.set(batch[i] as EncodedItem, result));
         const error = sent.findLast((result) => result.status === 'failed')?.error;
         if (!error) break;
@@ -124,8 +192,7 @@ export async function store(
       }
     } catch (error) {
       if (!(error instanceof QueengateError)) throw error;
-      const splittable =
-        error.status === 413 || (isolate && (error.status === 400 || error.limit?.name === 'partitions'));
+      const splittable = error.status === 413 || (isolate && causedByItem(error));
       if (splittable && batch.length > 1) {
         const half = Math.ceil(batch.length / 2);
         const { unsure } = retry;

@@ -5,7 +5,7 @@ import { type ConsumeOptions, createContext } from './consumer/context.js';
 import type { Handler } from './consumer/handler.js';
 import { DeadLetters } from './dead-letters.js';
 import { invalidArgument } from './errors.js';
-import { type Item, ITEM_OPTIONS, type ItemOptions, type PushResult } from './item.js';
+import { type Item, PUSH_OPTIONS, type PushOptions, type PushResult } from './item.js';
 import { Jobs } from './jobs.js';
 import { PoppedMessage } from './message.js';
 import { checkOptions, signalOf } from './options.js';
@@ -60,9 +60,9 @@ export class Queue<T = unknown> {
     this.jobs = new Jobs(transport, name);
   }
 
-  /** Stores one message. Concurrent calls may share a request, but each has its own result. */
-  async push(data: T, options: ItemOptions & CallOptions = {}): Promise<PushResult> {
-    checkOptions(options, ...ITEM_OPTIONS, 'signal');
+  /** Stores one message, for now or for later. Concurrent calls may share a request, but each has its own result. */
+  async push(data: T, options: PushOptions & CallOptions = {}): Promise<PushResult> {
+    checkOptions(options, ...PUSH_OPTIONS, 'signal');
     const span = this.#transport.tracer()?.send(this.name, [options]);
     const send = () => {
       const item = encodeItem(this.name, data, options, this.payload.codec, span?.inject(options));
@@ -74,7 +74,7 @@ export class Queue<T = unknown> {
   /** Stores messages in order, but not atomically. If only some are stored, it throws a `PushError` with all results. */
   async pushMany(items: readonly Item<T>[], options: CallOptions = {}): Promise<PushResult[]> {
     checkOptions(options, 'signal');
-    for (const item of items) checkOptions(item, 'data', ...ITEM_OPTIONS);
+    for (const item of items) checkOptions(item, 'data', ...PUSH_OPTIONS);
     const span = items.length > 0 ? this.#transport.tracer()?.send(this.name, items) : undefined;
     const encodeOne = (item: Item<T>) => encodeItem(this.name, item.data, item, this.payload.codec, span?.inject(item));
     const send = () => push(this.#transport, items.map(encodeOne), options);

@@ -71,8 +71,10 @@ export class SharedPushes {
     }
   }
 
-  #mayShare({ json }: EncodedItem): boolean {
-    return json.length <= MAX_SHARED_LENGTH && this.transport.sameForAllCallers && now() >= this.#aloneUntil;
+  #mayShare({ json, delayed }: EncodedItem): boolean {
+    return (
+      !delayed && json.length <= MAX_SHARED_LENGTH && this.transport.sameForAllCallers && now() >= this.#aloneUntil
+    );
   }
 
   async #sendAlone(item: EncodedItem, signal: AbortSignal | undefined, unsure: boolean): Promise<PushResult> {

@@ -1,20 +1,27 @@
 import { type Codec, decode, encode, fromBase64, type PayloadOptions, toBase64 } from './codec.js';
 import { invalidArgument, QueengateError } from './errors.js';
-import { ITEM_OPTIONS, type ItemOptions } from './item.js';
+import { type ItemOptions, PUSH_OPTIONS } from './item.js';
 import { checkOptions, signalOf } from './options.js';
-import { type Encoded, encodeMessage } from './push.js';
+import { dueTime, type Encoded, encodeMessage } from './push.js';
 import { type CallOptions, segment, type Transport } from './transport.js';
 import type * as wire from './wire.js';
 
 /** When a timer fires. `at` is converted to a delay by the local clock. */
 export type TimerOptions = ItemOptions & ({ delayMs: number; at?: undefined } | { at: Date; delayMs?: undefined });
 
-export const TIMER_OPTIONS = [...ITEM_OPTIONS, 'delayMs', 'at'] as const;
+/** How long the server may take to store a timer after the request has timed out. */
+const REPEAT_MARGIN_MS = 10_000;
 
 export interface Timer {
   key: string;
   partition: string;
   deliverAt: Date;
+}
+
+function delayOf(options: TimerOptions): number {
+  const due = dueTime({ delayMs: options.delayMs, at: options.at ?? undefined }); // a null at means none
+  if (!due) throw invalidArgument('a timer needs delayMs or at');
+  return 'delayMs' in due ? due.delayMs : Math.max(0, Date.parse(due.runAt) - Date.now());
 }
 
 export function encodeTimer<T>(
@@ -25,16 +32,12 @@ export function encodeTimer<T>(
   codec?: Codec<T>,
   traced?: ItemOptions,
 ): Encoded {
-  const { at, delayMs: given }: { at?: Date; delayMs?: number } = options;
-  if (at && given !== undefined) throw invalidArgument('a timer takes delayMs or at, not both');
-  const delayMs = options.at ? options.at.getTime() - Date.now() : options.delayMs;
-  if (!Number.isFinite(delayMs)) throw invalidArgument('a timer needs delayMs, or a valid Date in at');
   const timer: wire.TimerOperation = {
     op: 'schedule',
     queue,
     timerKey: key,
     partition: options.partition,
-    delayMs: Math.max(0, delayMs),
+    delayMs: delayOf(options),
     txn: options.transactionId || crypto.randomUUID(),
     payload: toBase64(encode(data, codec)),
   };
@@ -55,19 +58,21 @@ export class Timers<T> {
   ) {}
 
   /**
-   * Schedules a timer, replacing a pending one with this key. It is not retried after an unknown outcome, because the
-   * timer could fire twice; use a transaction with `once` for that.
+   * Schedules a timer, replacing a pending one with this key. After an unknown outcome it is retried only until the
+   * client's timeout plus ten seconds before the timer is due, or it could fire twice. A delayed `push` is always retried.
    */
   async schedule(
     key: string,
     data: T,
     options: TimerOptions & CallOptions,
   ): Promise<{ messageId: string; deliverAt: Date }> {
-    checkOptions(options, ...TIMER_OPTIONS, 'signal');
+    checkOptions(options, ...PUSH_OPTIONS, 'signal');
     const span = this.transport.tracer()?.send(this.queue, [options]);
     const send = () => {
       const { json, untraced } = encodeTimer(this.queue, key, data, options, this.payload.codec, span?.inject(options));
-      return this.transport.operate<wire.TimerResult>('/timers', json, false, options, untraced);
+      const repeatUntil = Date.now() + delayOf(options) - this.transport.timeoutMs - REPEAT_MARGIN_MS;
+      const call = { signal: options.signal, repeatUntil };
+      return this.transport.operate<wire.TimerResult>('/timers', json, false, call, untraced);
     };
     const result = await (span ? span.run(send) : send());
     return { messageId: result.messageId, deliverAt: new Date(result.deliverAt) };

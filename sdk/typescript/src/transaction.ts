@@ -1,12 +1,12 @@
 import { encode, type PayloadOptions } from './codec.js';
 import { invalidArgument, LeaseLostError, QueengateError, TransactionError } from './errors.js';
-import { ITEM_OPTIONS, type ItemOptions } from './item.js';
+import { type ItemOptions, PUSH_OPTIONS, type PushOptions } from './item.js';
 import { expiry, type IncrOptions, type PutOptions } from './kv.js';
 import type { Lock } from './lock.js';
 import { checkOptions } from './options.js';
 import { type Encoded, type EncodedItem, encodeItem } from './push.js';
 import type { Retry } from './retry.js';
-import { encodeTimer, TIMER_OPTIONS, type TimerOptions, type Timers } from './timers.js';
+import { encodeTimer, type TimerOptions, type Timers } from './timers.js';
 import type { Tracer } from './tracing/tracer.js';
 import type { CallOptions, Transport } from './transport.js';
 import type * as wire from './wire.js';
@@ -38,7 +38,8 @@ function target<T>(queue: string | TypedQueue<T>) {
 export class Transaction {
   readonly #items: (EncodedItem & { generatedId: boolean })[] = [];
   readonly #kv: { json: string; op: wire.KVOperation['op'] }[] = [];
-  readonly #timers: Encoded[] = [];
+  readonly #timers: (Encoded & { delayed?: boolean })[] = [];
+  readonly #transactionIds: string[] = [];
   /** The value of this transaction's `once` markers. It identifies them after a lost response. */
   readonly #marker = crypto.randomUUID();
   readonly #tracer: Tracer | undefined;
@@ -49,14 +50,14 @@ export class Transaction {
     this.#tracer = tracer;
   }
 
-  /** Unlike in a plain push, a duplicate `transactionId` rolls the transaction back. */
-  push<T>(queue: string | TypedQueue<T>, data: T, options: ItemOptions = {}): this {
-    checkOptions(options, ...ITEM_OPTIONS);
+  /** Unlike in a plain push, a duplicate `transactionId` rolls the transaction back. A delayed duplicate is only skipped. */
+  push<T>(queue: string | TypedQueue<T>, data: T, options: PushOptions = {}): this {
+    checkOptions(options, ...PUSH_OPTIONS);
     const { name, codec } = target(queue);
-    this.#items.push({
-      ...encodeItem(name, data, options, codec, this.#trace(name, options)),
-      generatedId: !options.transactionId,
-    });
+    const item = encodeItem(name, data, options, codec, this.#trace(name, options));
+    if (item.delayed) this.#timers.push(item);
+    else this.#items.push({ ...item, generatedId: !options.transactionId });
+    this.#transactionIds.push(item.transactionId);
     return this;
   }
 
@@ -94,7 +95,7 @@ export class Transaction {
 
   /** Schedules a timer, replacing a pending one with this key. */
   schedule<T>(queue: string | TypedQueue<T>, key: string, data: T, options: TimerOptions): this {
-    checkOptions(options, ...TIMER_OPTIONS);
+    checkOptions(options, ...PUSH_OPTIONS);
     const { name, codec } = target(queue);
     this.#timers.push(encodeTimer(name, key, data, options, codec, this.#trace(name, options)));
     return this;
@@ -158,7 +159,8 @@ export class Transaction {
         body: this.#body(acks, (each) => each.json),
         untraced:
           this.#traced.length > 0 ? () => this.#body(acks, (each) => each.untraced?.() ?? each.json) : undefined,
-        repeatable: hasMarker || (this.#timers.length === 0 && this.#kv.every(({ op }) => op === 'check')),
+        repeatable:
+          hasMarker || (this.#timers.every(({ delayed }) => delayed) && this.#kv.every(({ op }) => op === 'check')),
         signal,
         retry,
       });
@@ -171,7 +173,8 @@ export class Transaction {
       // Nobody else knows a generated id, so the attempt whose response was lost has committed.
       if (unsure && body.reason === 'duplicate' && this.#items[index]?.generatedId) return { alreadyDone: false };
 
-      const details = { code: body.code ?? body.reason ?? 'invalid_response', status, requestId };
+      const { cancelledOffset } = body;
+      const details = { code: body.code ?? body.reason ?? 'invalid_response', status, requestId, cancelledOffset };
       const reason = body.error ?? `${details.code} ${body.kvReason ?? ''}`.trim();
       if (unsure) {
         const message = `the response to the transaction was lost and its repeat was refused: ${reason}`;
@@ -180,7 +183,7 @@ export class Transaction {
       const Class = body.code === 'invalid_lease' ? LeaseLostError : TransactionError;
       throw new Class(`the transaction was rolled back: ${reason}`, details);
     } catch (error) {
-      if (error instanceof QueengateError) error.transactionIds = this.#items.map((item) => item.transactionId);
+      if (error instanceof QueengateError) error.transactionIds = this.#transactionIds;
       throw error;
     }
   }

@@ -65,6 +65,8 @@ export interface Call<T> extends CallOptions {
   untraced?: () => string;
   /** Whether sending it again is harmless if it has taken effect. Default: only for GET. */
   repeatable?: boolean;
+  /** Lets it be repeated before this time, by `Date.now()`. The monotonic clock stops while a machine is suspended. */
+  repeatUntil?: number;
   retry?: Retry;
   timeoutMs?: number;
   /** Finds a failure inside a successful response, so that it is retried like any other. */
@@ -159,15 +161,17 @@ export class Transport {
     const url = this.#base + call.path + queryString(call.query);
     const retry = call.retry ?? new Retry(this.retryMs);
     const repeatable = call.repeatable ?? call.method === 'GET';
+    const mayRepeat = () => repeatable || Date.now() < (call.repeatUntil ?? -Infinity);
+    const tooLate = () => retry.unsure && !mayRepeat();
     for (;;) {
-      const reply = await this.#attempt(url, call, repeatable);
+      const reply = await this.#attempt(url, call, repeatable, tooLate);
       const error = reply instanceof QueengateError ? reply : call.check?.(reply);
       if (!error) return Object.assign(reply as Reply<T>, { unsure: retry.unsure });
       if (error.status === 503 && call.underLease) this.recordOutage(error.code);
       if (error.status === 413 && call.untraced) {
         return this.send({ ...call, retry, body: call.untraced(), untraced: undefined });
       }
-      const pause = retry.next(error, repeatable);
+      const pause = retry.next(error, mayRepeat());
       if (pause === undefined) throw error;
       await sleep(pause, call.signal);
     }
@@ -178,7 +182,7 @@ export class Transport {
     path: string,
     operation: string,
     repeatable: boolean,
-    options: Pick<Call<T>, 'signal' | 'slots'> = {},
+    options: Pick<Call<T>, 'signal' | 'slots' | 'repeatUntil'> = {},
     untraced?: () => string,
   ): Promise<T> {
     const { body } = await this.send<{ results: [T] }>({
@@ -187,13 +191,19 @@ export class Transport {
       body: `{"operations":[${operation}]}`,
       untraced: untraced && (() => `{"operations":[${untraced()}]}`),
       repeatable,
+      repeatUntil: options.repeatUntil,
       signal: options.signal,
       slots: options.slots,
     });
     return body.results[0];
   }
 
-  async #attempt<T>(url: string, call: Call<T>, repeatable: boolean): Promise<Reply<T> | QueengateError> {
+  async #attempt<T>(
+    url: string,
+    call: Call<T>,
+    repeatable: boolean,
+    tooLate: () => boolean,
+  ): Promise<Reply<T> | QueengateError> {
     const { method, body, signal, timeoutMs = this.timeoutMs } = call;
     const slots = this.#slots[call.slots ?? 'general'];
     if (slots && !slots.tryAcquire()) {
@@ -213,6 +223,10 @@ export class Transport {
       let { key } = this.#options;
       if (typeof key === 'function') key = signal?.aborted ? undefined : await (pending = abortable(key())).result;
       if (signal?.aborted) throw signal.reason;
+      if (tooLate()) {
+        const message = 'a response was lost, and it is too late to repeat the request safely';
+        return new UnavailableError(message, { code: 'connection_failed' });
+      }
       const headers = requestHeaders(key);
       poolGeneration = this.#connections.generation;
       const request = (pending = this.#connections.send({ url, method, headers, body, repeatable }));
@@ -292,6 +306,10 @@ function parseResponse<T>(
   const claimed = (body ?? {}) as Partial<wire.Error>;
   const ours = typeof claimed.error === 'string' && typeof claimed.code === 'string';
   const refusal = ours ? claimed : {};
+  // The word is the `reason`, or a transaction's `detail`.
+  if (refusal.code === 'timers_bad_request' && text.includes('"timers_unknown_op"')) {
+    refusal.error = 'this server is too old for a delayed push; upgrade it, or schedule a timer';
+  }
   // A reverse proxy may answer 404 while its backend restarts.
   const outage = urlWorks && !ours && !requestId && !ABOUT_THE_REQUEST.includes(status);
   const Class = outage || status >= 500 ? UnavailableError : (ERROR_CLASSES[status] ?? QueengateError);

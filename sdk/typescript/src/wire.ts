@@ -68,6 +68,7 @@ export interface AckResult {
   error: string | null;
   code?: string;
   outcome?: 'none' | 'unknown';
+  cancelledOffset?: number;
 }
 
 export interface ExtendRequest {
@@ -76,6 +77,7 @@ export interface ExtendRequest {
 
 export interface ExtendResult {
   success: boolean;
+  cancelledOffset?: number;
 }
 
 export interface TransactionResult {
@@ -85,6 +87,7 @@ export interface TransactionResult {
   error?: string;
   failedIndex?: number;
   kvReason?: string;
+  cancelledOffset?: number;
   value?: unknown;
 }
 
@@ -142,18 +145,19 @@ export interface LockResult {
 }
 
 export interface TimerOperation {
-  op: 'schedule' | 'reschedule' | 'cancel';
+  op: 'schedule' | 'reschedule' | 'cancel' | 'push';
   queue: string;
-  timerKey: string;
+  timerKey?: string;
   partition?: string;
   delayMs?: number;
+  runAt?: string;
   txn?: string;
   payload?: string;
   headers?: Record<string, string>;
 }
 
 export interface TimerResult {
-  status: 'scheduled' | 'rescheduled' | 'cancelled' | 'absent';
+  status: 'scheduled' | 'rescheduled' | 'cancelled' | 'absent' | 'duplicate';
   messageId: string;
   deliverAt: string;
 }
@@ -209,7 +213,8 @@ export interface ScheduleRun {
 export interface JobPage {
   consumerGroup: string;
   /** Null after the first page. */
-  counts: { waiting: number; running: number; retrying: number; dead: number };
+  counts: { waiting: number; running: number; retrying: number; dead: number; delayed?: number };
+  waitingFor?: { reason: 'rateLimit' | 'maxLeases'; limit: string; partitions: number; until: string | null }[];
   jobs: {
     transactionId: string;
     partition: string;
@@ -218,6 +223,8 @@ export interface JobPage {
     lastError: string | null;
     suspect?: boolean;
     retryAt: string | null;
+    deliverAt?: string;
+    timerKey?: string;
     deadLetterId: string | null;
     headers?: Record<string, string>;
     data: unknown;
@@ -230,6 +237,7 @@ export interface JobRef {
   partition?: string;
   offset?: number;
   transactionId?: string;
+  timerKey?: string;
 }
 
 export interface JobRetried {
@@ -237,7 +245,7 @@ export interface JobRetried {
 }
 
 export interface JobCancelled {
-  previousState: 'waiting' | 'running' | 'retrying' | 'cancelled';
+  previousState: 'delayed' | 'waiting' | 'running' | 'retrying' | 'cancelled';
 }
 
 export interface RetryAllRequest {
@@ -320,6 +328,8 @@ export interface QueueOptions {
   maxBatch: number;
   /** With `unordered`, the most leases per partition and group; 0 for no limit. */
   maxLeases: number;
+  /** With `unordered`, the most deliveries per partition and group, such as `10/s` or `100/15m`; empty for no limit. */
+  rateLimit: string;
 }
 
 export interface ConfigureAnswer {

@@ -7,10 +7,12 @@ import { type BaseMessageFields, type Command, type Item, type Reply, type Step 
 import {
   type ConsumeOptions,
   type ItemOptions,
+  type JobRef,
   Later,
   type Message,
   PushError,
   type PushFailure,
+  type PushOptions,
   type PushResult,
   Queengate,
   QueengateError,
@@ -61,13 +63,21 @@ function itemOptions({ partition, transactionId, headers }: Item): ItemOptions {
   return { partition, transactionId, headers };
 }
 
+function pushOptions(item: Item): PushOptions {
+  return { ...itemOptions(item), delayMs: item.delayMs, at: item.at ? new Date(item.at) : undefined };
+}
+
+function jobRef({ group, key, timerKey }: Command): JobRef {
+  return timerKey ? { group, timerKey } : { group, transactionId: key };
+}
+
 function payload(item: Item): unknown {
   return item.bad ? BAD_PAYLOADS[item.bad] : item.data;
 }
 
 function addSteps(tx: Transaction, steps: Step[]): void {
   for (const step of steps) {
-    if (step.op === 'push') tx.push(step.queue, payload(step.item), itemOptions(step.item));
+    if (step.op === 'push') tx.push(step.queue, payload(step.item), pushOptions(step.item));
     else if (step.op === 'once') tx.once(step.ns, step.key, { ttlMs: step.ttlMs });
     else if (step.op === 'kvPut') tx.put(step.ns, step.key, step.value, { ttlMs: step.ttlMs });
     else tx.schedule(step.queue, step.key, payload(step.item), { ...itemOptions(step.item), delayMs: step.delayMs });
@@ -82,11 +92,12 @@ async function collect<T, U>(iterable: AsyncIterable<T>, map: (value: T) => U): 
 
 async function handle(qg: Queengate, { id, stubborn }: Command, message: Message): Promise<void> {
   const delivery = ++deliveries;
+  const text = () => (message.jobCancelled ? 'job' : '');
   const reply = await new Promise<Reply>((resolve, reject) => {
     waitingHandlers.set(delivery, resolve);
     message.signal.addEventListener('abort', () => {
       if (!waitingHandlers.has(delivery)) return;
-      write({ id, event: 'cancelled', delivery });
+      write({ id, event: 'cancelled', delivery, text: text() });
       if (!stubborn) reject(message.signal.reason as Error);
     });
     write({ id, event: 'message', delivery, message: messageFields(message) });
@@ -102,7 +113,7 @@ async function handle(qg: Queengate, { id, stubborn }: Command, message: Message
   try {
     write({ id, event: 'committed', delivery, ...(await message.commit((tx) => addSteps(tx, reply.steps))) });
   } catch (error) {
-    write({ id, event: 'committed', delivery, error: errorFields(error) });
+    write({ id, event: 'committed', delivery, error: errorFields(error), text: text() });
     throw error;
   }
 }
@@ -114,7 +125,7 @@ async function pushEach(queue: Queue, { items, concurrency = 1 }: Command | Repl
     for (const [i, item] of remaining) {
       const signal = item.cancelAfterMs ? AbortSignal.timeout(item.cancelAfterMs) : undefined;
       results[i] = await queue
-        .push(payload(item), { ...itemOptions(item), signal })
+        .push(payload(item), { ...pushOptions(item), signal })
         .catch((error: unknown) => ({ error: errorFields(error) }));
     }
   };
@@ -179,15 +190,15 @@ async function run(c: Command): Promise<unknown> {
   switch (c.op) {
     case 'push': {
       const [first, second] = c.items;
-      if (first && !second) return [await queue.push(payload(first), itemOptions(first))];
-      return queue.pushMany(c.items.map((item) => ({ ...itemOptions(item), data: payload(item) })));
+      if (first && !second) return [await queue.push(payload(first), pushOptions(first))];
+      return queue.pushMany(c.items.map((item) => ({ ...pushOptions(item), data: payload(item) })));
     }
     case 'pushEach':
       return pushEach(queue, c);
     case 'batch': {
       const batcher = queue.batcher({ lingerMs: 60_000 });
       const results = c.items.map((item) =>
-        batcher.add(payload(item), itemOptions(item)).then(
+        batcher.add(payload(item), pushOptions(item)).then(
           async ({ result }) => resultFields(await result),
           (error: unknown) => ({ error: errorFields(error) }),
         ),
@@ -240,12 +251,14 @@ async function run(c: Command): Promise<unknown> {
       }));
     case 'jobCounts':
       return queue.jobs.counts({ group: c.group });
+    case 'waitingFor':
+      return queue.jobs.waitingFor({ group: c.group });
     case 'retryJob':
-      return queue.jobs.retry({ group: c.group, transactionId: c.key });
+      return queue.jobs.retry(jobRef(c));
     case 'retryAllJobs':
       return queue.jobs.retryAll({ group: c.group });
     case 'cancelJob':
-      return queue.jobs.cancel({ group: c.group, transactionId: c.key });
+      return queue.jobs.cancel(jobRef(c));
     case 'cancelFirstJob':
       for await (const job of queue.jobs.list(c.state, { group: c.group })) return queue.jobs.cancel(job);
       return null;

@@ -7,6 +7,8 @@ export interface Item extends ItemOptions {
   data?: unknown;
   bad?: 'nan' | 'surrogate' | 'missing';
   cancelAfterMs?: number;
+  delayMs?: number;
+  at?: string;
 }
 
 export interface Step {
@@ -67,6 +69,7 @@ export interface Command extends Omit<Step, 'queue'> {
   cron: string;
   timezone: string;
   state: JobState;
+  timerKey?: string;
   deadLetter: string;
   durationMs: number;
   count: number;

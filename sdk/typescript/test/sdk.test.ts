@@ -227,7 +227,16 @@ await describe('the SDK', { concurrency: true }, () => {
 
   void it('refuses options that it would ignore', async () => {
     const queue = qg.queue(crypto.randomUUID());
-    await assert.rejects(queue.push(1, { delayMs: 60_000 } as never), /"delayMs"; to delay a message, use timers/);
+    await assert.rejects(queue.push(1, { delay: 60_000 } as never), /"delay"; the options are: .*delayMs, at/);
+    for (const wrong of [
+      { delayMs: NaN },
+      { delayMs: '5' },
+      { delayMs: null },
+      { at: '2030-01-01' },
+      { at: new Date('x') },
+    ]) {
+      await assert.rejects(queue.push(1, wrong as never), invalid);
+    }
     await assert.rejects(queue.push(1, 'partition' as never), /options must be an object/);
     await assert.rejects(queue.pop(AbortSignal.abort() as never), /options must be an object/);
     await assert.rejects(queue.timers.schedule('k', 1, { delayMs: 1, at: new Date() } as never), /not both/);

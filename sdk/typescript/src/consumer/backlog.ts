@@ -39,7 +39,8 @@ export class BacklogWatch {
 
   /** Records the start of a batch, and returns the function that records its end. */
   begin(lease: Lease): (retryDelayMs?: number) => void {
-    const { partition, deliveryAttempt, createdAt } = lease.messages[0] as wire.Message;
+    const { partition, deliveryAttempt, createdAt, unordered } = lease.messages[0] as wire.Message;
+    if (unordered) return () => undefined; // no order holds its jobs back, though a rate limit may
     const state = this.#partitions.get(partition) ?? { leases: new Set(), retryAt: 0, behind: false, checks: 0 };
     if (this.#partitions.size < this.options.concurrency) this.#partitions.set(partition, state);
     state.leases.add(lease);

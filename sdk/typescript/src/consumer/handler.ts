@@ -100,6 +100,7 @@ export class HandlerRunner<T> {
       this.backoff.forget(message);
       return undefined;
     }
+    if (message.jobCancelled) return { status: 'retry' }; // its refusal is logged as the cancel
     if (error instanceof Later) return { status: 'retry', delayMs: error.delayMs };
     if (error instanceof Reject) {
       transport.warn(`rejected ${name}; it becomes a dead letter`, error);

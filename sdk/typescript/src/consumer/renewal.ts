@@ -40,7 +40,7 @@ export class Renewal {
 
   ackFailed(error: unknown): void {
     const { transport, queue } = this.context;
-    if (error instanceof LeaseLostError) this.#lose(error);
+    if (error instanceof LeaseLostError || this.lease.cancelledOffset !== undefined) this.#lose(error as Error);
     if (this.lost || this.#ackFailed) return;
     this.#ackFailed = true;
     transport.warn(`cannot confirm an ack on ${queue}; messages may be delivered again`, error);
@@ -96,15 +96,24 @@ export class Renewal {
 
   #lose(error: Error): void {
     if (this.lost || this.lease.ended) return;
-    const { transport, queue, leaseMs } = this.context;
+    this.context.transport.warn(this.#describeLoss(), error);
+    this.lost = true;
+    this.stop();
+    this.onLost?.(error);
+  }
+
+  #describeLoss(): string {
+    const { queue, leaseMs } = this.context;
+    const { messages, cancelledOffset } = this.lease;
+    if (cancelledOffset !== undefined) {
+      const others = messages.length > 1 ? '; the other unacknowledged jobs of its lease will be delivered again' : '';
+      return `the job at offset ${cancelledOffset} of ${queue} was cancelled${others}`;
+    }
     const blockedMs = Math.round(this.blocks.longestMs());
     const cause =
       blockedMs < leaseMs / 3
         ? ''
         : ` because the event loop was blocked for ${blockedMs} ms (raise leaseMs from ${leaseMs}, or use a worker thread)`;
-    transport.warn(`lost a lease on ${queue}${cause}; its unacknowledged messages will be delivered again`, error);
-    this.lost = true;
-    this.stop();
-    this.onLost?.(error);
+    return `lost a lease on ${queue}${cause}; its unacknowledged messages will be delivered again`;
   }
 }
