@@ -6,7 +6,7 @@ from ._errors import (
     AuthenticationError, InvalidRequestError, Later, LeaseLostError, Limit, LockError, NotFoundError,
     PermissionDeniedError, PushError, PushResult, QueengateError, RateLimitError, Reject, TransactionError, UnavailableError,
 )
-from ._jobs import AsyncJobs, Job
+from ._jobs import AsyncJobs, Job, JobWait
 from ._kv import AsyncKV, AsyncLock, Entry, WriteResult
 from ._push import AsyncBatcher, Item
 from ._queue import AsyncQueengate, AsyncQueue, DeadLetter, Timer
@@ -19,7 +19,7 @@ __all__ = [
     "Queengate", "Queue", "Message", "Batcher", "Transaction", "KV", "Lock",
     "AsyncQueengate", "AsyncQueue", "AsyncMessage", "AsyncBatcher", "AsyncTransaction", "AsyncKV", "AsyncLock",
     "Item", "PushResult", "Timer", "DeadLetter", "QueueSettings", "Entry", "WriteResult", "Limit", "Codec", "RAW_JSON",
-    "Schedules", "AsyncSchedules", "Schedule", "ScheduleResult", "Jobs", "AsyncJobs", "Job",
+    "Schedules", "AsyncSchedules", "Schedule", "ScheduleResult", "Jobs", "AsyncJobs", "Job", "JobWait",
     "Reject", "Later",
     "QueengateError", "InvalidRequestError", "AuthenticationError", "PermissionDeniedError", "NotFoundError",
     "RateLimitError", "UnavailableError", "LeaseLostError", "TransactionError", "LockError", "PushError",

@@ -39,6 +39,8 @@ class BacklogWatch:
     def begin(self, lease: Lease) -> Callable[[Ack | None], None]:
         """Records the start of a batch, and returns the function that records its end and the ack that cut it short."""
         first = lease.messages[0]
+        if first.get("unordered"):  # no order holds its jobs back, though a rate limit may
+            return lambda _: None
         state = self._partitions.get(first["partition"]) or _Partition()
         if len(self._partitions) < self._concurrency:
             self._partitions[first["partition"]] = state

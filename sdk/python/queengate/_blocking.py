@@ -103,7 +103,10 @@ class Message(BaseMessage[T]):
         super().__init__(delivery, decode)
         self._runtime = runtime
         self.cancelled = cancelled or threading.Event()
-        """Set when the consumer cancels the handler. A thread cannot be interrupted, so long work should check it."""
+        """Set when the consumer cancels the handler. A thread cannot be interrupted, so long work should check it.
+
+        `job_cancelled` then says whether the job itself was cancelled.
+        """
 
     def commit(self) -> Transaction:
         """Starts a transaction that includes this message's ack. Use it in `with`."""
@@ -125,11 +128,13 @@ class Batcher(_Handle, Generic[T]):
 
     @_documented_by(AsyncBatcher.add)
     def add(self, data: T, *, partition: str | None = None, transaction_id: str | None = None,
-            headers: Headers | None = None) -> "concurrent.futures.Future[PushResult]":
+            headers: Headers | None = None, delay: Duration | None = None,
+            at: datetime | None = None) -> "concurrent.futures.Future[PushResult]":
         queue, encode = self._async._queue, self._async._encode_payload
         span = self._runtime.transport.tracer.send([(queue, partition, headers)])
         try:
-            return self._enqueue(encode_item(queue, encode(data), partition, transaction_id, headers, span.inject(headers)), span)
+            item = encode_item(queue, encode(data), partition, transaction_id, headers, span.inject(headers), delay, at)
+            return self._enqueue(item, span)
         except BaseException as error:
             span.end(error)
             raise
@@ -169,6 +174,7 @@ class Jobs(_Handle):
         yield from self._runtime.loop.iterate(self._async.list(state, group=group, partition=partition))
 
     counts = _blocking(AsyncJobs.counts)
+    waiting_for = _blocking(AsyncJobs.waiting_for)
     retry = _blocking(AsyncJobs.retry)
     retry_all = _blocking(AsyncJobs.retry_all)
     cancel = _blocking(AsyncJobs.cancel)
@@ -184,8 +190,9 @@ class Queue(_Handle, Generic[T]):
 
     @_documented_by(AsyncQueue.push)
     def push(self, data: T, *, partition: str | None = None, transaction_id: str | None = None,
-             headers: Headers | None = None) -> PushResult:
-        return self._run(self._async.push, data, partition=partition, transaction_id=transaction_id, headers=headers)
+             headers: Headers | None = None, delay: Duration | None = None, at: datetime | None = None) -> PushResult:
+        return self._run(self._async.push, data, partition=partition, transaction_id=transaction_id, headers=headers,
+                         delay=delay, at=at)
 
     @_documented_by(AsyncQueue.push_many)
     def push_many(self, items: Iterable[Item[T]]) -> list[PushResult]:

@@ -40,6 +40,14 @@ class BaseMessage(Generic[T]):
         """The payload. It is decoded on first use, so one bad payload does not fail a whole pop."""
         return self._decode(self._delivery.fields["data"])
 
+    @property
+    def job_cancelled(self) -> bool:
+        """Whether this job was cancelled, so that it will not be delivered again.
+
+        That is known once the server has refused a renewal, an ack or a commit of its lease.
+        """
+        return self._delivery.job_cancelled
+
     def __repr__(self) -> str:
         return f"<Message {self.transaction_id!r} of queue {self.queue!r}, partition {self.partition!r}>"
 
@@ -115,7 +123,7 @@ async def send_acks(transport: Transport, pending: list[Ack], retry: Retry, quer
             if result["success"]:
                 ack.delivery.lease.apply(ack)
             elif code == "invalid_lease":
-                ack.delivery.lease.end()
+                ack.delivery.lease.end(result.get("cancelledOffset"))
                 refusal = refusal or response.error(LeaseLostError, result)
             elif code in _REFUSED_ACKS:
                 refusal = refusal or response.error(QueengateError, result)
@@ -133,4 +141,5 @@ async def extend(transport: Transport, lease: Lease, seconds: float, retry: Retr
     target, body = path("lease", lease.messages[0]["leaseId"], "extend"), encode_object(seconds=max(math.ceil(seconds), 1))
     response = await transport.request("POST", target, body, lease_slot=True, retry=retry)
     if not response.body["success"]:
+        lease.note_cancel(response.body.get("cancelledOffset"))
         raise response.error(LeaseLostError, {"error": "the lease has expired or ended"}, "invalid_lease")

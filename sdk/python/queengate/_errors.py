@@ -73,7 +73,7 @@ class UnavailableError(QueengateError):
 
 
 class LeaseLostError(QueengateError):
-    """The lease has ended. Messages that it did not complete are delivered again."""
+    """The lease has ended. Messages that it did not complete are delivered again, except for a cancelled job."""
 
 
 class TransactionError(QueengateError):
@@ -86,7 +86,7 @@ class LockError(QueengateError):
 
 @dataclass(frozen=True)
 class PushResult:
-    """What happened to one pushed message. A `buffered` message is accepted but has no id or offset yet."""
+    """What happened to one pushed message. A delayed job has no offset yet, and a `buffered` message no id either."""
 
     transaction_id: str
     status: Literal["queued", "duplicate", "buffered", "failed"]

@@ -123,6 +123,9 @@ class HandlerRunner:
         if delivery.lease.acked > delivery.position:
             sub.log.warning("%s is committed, but its handler did not finish: %r", subject, error, exc_info=error)
             return Ack(delivery)
+        if delivery.job_cancelled:
+            sub.log.warning("%s: the job was cancelled, and its handler did not finish", subject)
+            return Ack(delivery, "retry")
         if error is None or sub.out_of_time and not isinstance(error, Later):
             sub.log.warning("%s: handler cancelled; the message will be delivered again", subject)
             return Ack(delivery, "retry")

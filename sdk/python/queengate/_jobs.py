@@ -1,6 +1,6 @@
 """Listing, retrying and cancelling the jobs of a queue."""
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any, Literal, cast
@@ -10,8 +10,8 @@ from ._errors import invalid
 from ._push import Headers
 from ._transport import Transport, path
 
-JobState = Literal["waiting", "running", "retrying", "dead"]
-PreviousState = Literal["waiting", "running", "retrying", "cancelled"]
+JobState = Literal["delayed", "waiting", "running", "retrying", "dead"]
+PreviousState = Literal["delayed", "waiting", "running", "retrying", "cancelled"]
 
 
 @dataclass(frozen=True)
@@ -32,6 +32,10 @@ class Job:
     _codec: Codec = field(repr=False)
     suspect: bool = False
     """True while the job waits for its turn because its leases have expired repeatedly."""
+    deliver_at: datetime | None = None
+    """When a delayed job is due. Such a job has the offset -1 and belongs to all groups, so `group` is None."""
+    timer_key: str | None = None
+    """The key of a delayed job's timer."""
 
     @property
     def data(self) -> Any:
@@ -39,11 +43,29 @@ class Job:
         return self._codec.loads(self._payload)
 
 
-def _encode_job(job: Job | str | None, offset: int | None, group: str | None, partition: str | None) -> bytes:
+@dataclass(frozen=True)
+class JobWait:
+    """A queue setting that keeps a group from getting its due jobs, with its value and how many partitions are at it."""
+
+    reason: Literal["rateLimit", "maxLeases"]
+    limit: str
+    partitions: int
+    until: datetime | None
+    """When the rate limit allows the next delivery."""
+
+
+def _time(text: str | None) -> datetime | None:
+    return datetime.fromisoformat(text) if text else None
+
+
+def _encode_job(job: Job | str | None, offset: int | None, group: str | None, partition: str | None,
+                timer_key: str | None) -> bytes:
     if not isinstance(job, Job):
-        return encode_object(consumerGroup=group, partition=partition, offset=offset, transactionId=job)
-    if (offset, group, partition) != (None, None, None):
-        raise invalid("a listed job has its own offset, group and partition; omit those")
+        return encode_object(consumerGroup=group, partition=partition, offset=offset, transactionId=job, timerKey=timer_key)
+    if (offset, group, partition, timer_key) != (None, None, None, None):
+        raise invalid("a listed job has its own offset, group, partition and timer key; omit those")
+    if job.timer_key:
+        return encode_object(timerKey=job.timer_key)
     return encode_object(consumerGroup=job.group, partition=job.partition, offset=job.offset)
 
 
@@ -55,32 +77,41 @@ class AsyncJobs:
         self._queue = queue
 
     async def list(self, state: JobState, *, group: str | None = None, partition: str | None = None) -> AsyncIterator[Job]:
-        """Yields a group's jobs in one state, by partition and offset. Dead jobs come with the latest failure first."""
+        """Yields a group's jobs in one state, by partition and offset.
+
+        Dead jobs come with the latest failure first, and delayed jobs with the next one due.
+        """
         cursor = None
         while True:
             page = await self._page(consumerGroup=group, partition=partition, state=state, cursor=cursor)
-            listed_group = None if page["consumerGroup"] == "__QUEUE_MODE__" else page["consumerGroup"]
+            listed_group = None if state == "delayed" or page["consumerGroup"] == "__QUEUE_MODE__" else page["consumerGroup"]
             for row in page["jobs"]:
                 yield Job(row["transactionId"], listed_group, row["partition"], row["offset"], state, row["attempts"],
-                          row["lastError"], row["retryAt"] and datetime.fromisoformat(row["retryAt"]), row["deadLetterId"],
-                          row.get("headers", {}), row["data"], self._transport.codec, row.get("suspect", False))
+                          row["lastError"], _time(row["retryAt"]), row["deadLetterId"], row.get("headers", {}), row["data"],
+                          self._transport.codec, row.get("suspect", False), _time(row.get("deliverAt")), row.get("timerKey"))
             if not (cursor := page["nextCursor"]):
                 return
 
     async def counts(self, *, group: str | None = None, partition: str | None = None) -> dict[JobState, int]:
         """Counts a group's jobs in each state."""
-        return dict((await self._page(consumerGroup=group, partition=partition, limit=1, preview=1))["counts"])
+        return {"delayed": 0, **(await self._page(consumerGroup=group, partition=partition, limit=1, preview=1))["counts"]}
+
+    async def waiting_for(self, *, group: str | None = None, partition: str | None = None) -> Sequence[JobWait]:
+        """Returns the settings that keep a group from getting its due jobs at the moment."""
+        page = await self._page(consumerGroup=group, partition=partition, limit=1, preview=1)
+        return [JobWait(row["reason"], row["limit"], row["partitions"], _time(row["until"]))
+                for row in page.get("waitingFor", [])]
 
     async def retry(self, job: Job | str | None = None, *, offset: int | None = None, group: str | None = None,
-                    partition: str | None = None) -> bool:
-        """Ends a job's retry delay. Returns False if it has none, and raises with status 409 if it is finished.
+                    partition: str | None = None, timer_key: str | None = None) -> bool:
+        """Makes a retrying or delayed job due. Returns False if it has no delay, and raises with status 409 if it is finished.
 
-        Pass a listed job, a transaction id or an `offset`. An id names the partition's newest job that has it.
+        Pass a listed job, a transaction id, an `offset` or a `timer_key`. An id names the partition's newest job that has it.
         """
-        return bool((await self._act("retry", _encode_job(job, offset, group, partition)))["retried"])
+        return bool((await self._act("retry", _encode_job(job, offset, group, partition, timer_key)))["retried"])
 
     async def retry_all(self, *, group: str | None = None, partition: str | None = None) -> int:
-        """Ends all retry delays of a group, and returns how many."""
+        """Ends all retry delays of a group, and returns how many. Delayed jobs keep their times."""
         retried, cursor = 0, None
         while True:
             step = await self._act("retry-all", encode_object(consumerGroup=group, partition=partition, cursor=cursor))
@@ -89,12 +120,14 @@ class AsyncJobs:
                 return retried
 
     async def cancel(self, job: Job | str | None = None, *, offset: int | None = None, group: str | None = None,
-                     partition: str | None = None) -> PreviousState:
+                     partition: str | None = None, timer_key: str | None = None) -> PreviousState:
         """Cancels a job of an unordered queue for one group, and returns its previous state. Name it as in `retry`.
 
-        A running job loses its lease. Raises with status 409 if the job has otherwise finished.
+        A running job loses its lease. Raises with status 409 if the job has otherwise finished. A delayed job, also of an
+        ordered queue, is deleted for all groups, so a repeat fails.
         """
-        return cast(PreviousState, (await self._act("cancel", _encode_job(job, offset, group, partition)))["previousState"])
+        result = await self._act("cancel", _encode_job(job, offset, group, partition, timer_key))
+        return cast(PreviousState, result["previousState"])
 
     async def _page(self, **query: object) -> Any:
         return (await self._transport.request("GET", path("jobs", queue=self._queue, **query))).body

@@ -31,6 +31,7 @@ class Lease:
         self.warn_of_retry = warn_of_retry
         self.expiry = now() + length
         self.held = True
+        self.cancelled_offset: int | None = None  # of the job whose cancel has ended it
         self.acked = 0  # leading messages that the server knows to be done
         self.lock = asyncio.Lock()  # held during acks, so that they reach the server in order
         self.ending = False  # the request that holds the lock may end the lease
@@ -60,7 +61,13 @@ class Lease:
     def renewed(self, sent_at: float) -> None:
         self.expiry = sent_at + self.length
 
-    def end(self) -> None:
+    def note_cancel(self, offset: int | None) -> None:
+        """Takes the `cancelledOffset` of a refusal."""
+        if offset is not None:
+            self.cancelled_offset = offset
+
+    def end(self, cancelled_offset: int | None = None) -> None:
+        self.note_cancel(cancelled_offset)
         self.held = False
 
     def apply(self, ack: "Ack") -> None:
@@ -111,6 +118,10 @@ class Delivery(NamedTuple):
     @property
     def fields(self) -> dict[str, Any]:
         return self.lease.messages[self.position]
+
+    @property
+    def job_cancelled(self) -> bool:
+        return bool(self.lease.cancelled_offset == self.fields["offset"])
 
 
 class Ack(NamedTuple):

@@ -1,22 +1,25 @@
 """Pushing: splitting batches, retrying failed items, and the batcher."""
 
 import asyncio
+import base64
 import concurrent.futures
 import copy
 import functools
+import math
 import threading
 import uuid
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import KW_ONLY, dataclass
-from itertools import islice
+from datetime import datetime, timezone
+from itertools import islice, takewhile
 from typing import Any, Generic, NamedTuple, TypeVar
 
 from ._clock import time_limit
 from ._codec import encode_array, encode_object
 from ._connections import Connections
-from ._errors import PushError, PushResult, QueengateError, UnavailableError, invalid
+from ._errors import Duration, PushError, PushResult, QueengateError, UnavailableError, invalid, seconds
 from ._fork import detect_fork, reset_after_fork
 from ._retry import Retry
 from ._tracing import Span
@@ -26,6 +29,7 @@ T = TypeVar("T")
 Headers = Mapping[str, str]
 
 _MAX_REQUEST_BYTES = 1 << 20
+_MAX_DELAYED_ITEMS = 256  # the most timer operations that one request may have
 _MAX_REPORTED_FAILURES = 10_000
 
 
@@ -38,6 +42,8 @@ class Item(Generic[T]):
     partition: str | None = None
     transaction_id: str | None = None
     headers: Headers | None = None
+    delay: Duration | None = None
+    at: datetime | None = None
 
 
 _Future = asyncio.Future[PushResult] | concurrent.futures.Future[PushResult]
@@ -50,6 +56,8 @@ class EncodedItem(NamedTuple):
     body: bytes
     untraced: Callable[[], bytes] | None = None
     """Encodes it without the added trace headers, if it has any."""
+    delayed: bool = False
+    """It is the timer operation `push`, which the server deduplicates by the id."""
 
 
 def encode_message(transaction_id: str, own: Headers | None, traced: Headers | None, **members: object) -> EncodedItem:
@@ -69,11 +77,18 @@ def untraced_request(member: str, item: EncodedItem) -> Callable[[], bytes] | No
 
 
 def encode_item(queue: str, payload: bytes, partition: str | None, transaction_id: str | None,
-                headers: Headers | None, traced: Headers | None) -> EncodedItem:
+                headers: Headers | None, traced: Headers | None, delay: Duration | None, at: datetime | None) -> EncodedItem:
     if not transaction_id:  # the server would give an empty id a new value on every attempt
         transaction_id = str(uuid.uuid4())
-    return encode_message(transaction_id, headers, traced, queue=queue, partition=partition, transactionId=transaction_id,
-                          payload=payload)
+    if delay is None and at is None:
+        return encode_message(transaction_id, headers, traced, queue=queue, partition=partition, transactionId=transaction_id,
+                              payload=payload)
+    if at is not None and not (delay is None and isinstance(at, datetime) and at.tzinfo):
+        raise invalid("a delayed push needs either delay, or a datetime with a time zone as at")
+    return encode_message(
+        transaction_id, headers, traced, op="push", queue=queue, partition=partition, txn=transaction_id,
+        payload=base64.b64encode(payload).decode(), runAt=at and at.astimezone(timezone.utc).isoformat(),
+        delayMs=None if delay is None else math.ceil(seconds(delay, "delay") * 1000))._replace(delayed=True)
 
 
 def _result(response: Response, entry: Mapping[str, Any]) -> PushResult:
@@ -82,6 +97,10 @@ def _result(response: Response, entry: Mapping[str, Any]) -> PushResult:
     if entry["status"] == "buffered":
         return PushResult(entry["transaction_id"], "buffered")
     return PushResult(entry["transaction_id"], entry["status"], entry["message_id"], entry.get("offset"))
+
+
+def _delayed_result(entry: Mapping[str, Any]) -> PushResult:
+    return PushResult(entry["txn"], "duplicate" if entry["status"] == "duplicate" else "queued", entry.get("messageId"))
 
 
 def _failed(items: Sequence[EncodedItem], error: QueengateError) -> list[PushResult]:
@@ -106,17 +125,30 @@ class Pusher:
     def __init__(self, transport: Transport, max_items: int, *, isolate_invalid: bool) -> None:
         self.max_items = max_items
         self._transport = transport
-        self._split_on = (400, 413) if isolate_invalid else (413,)
+        self._isolate_invalid = isolate_invalid
 
     async def push(self, items: Sequence[EncodedItem], retry: Retry | None = None) -> list[PushResult]:
         """Returns a result for each item. After a failure that is not one item's fault, the rest is not sent."""
+        if not any(item.delayed for item in items):
+            return await self._push_in_order(items, retry)
+        # Delayed items go last, so that the server compares their ids with those of the others.
+        order = sorted(range(len(items)), key=lambda i: items[i].delayed)
+        results = dict(zip(order, await self._push_in_order([items[i] for i in order], retry)))
+        return [results[i] for i in range(len(items))]
+
+    def _splits_on(self, error: QueengateError) -> bool:
+        return error.status == 413 or self._isolate_invalid and (error.status == 400 or error.code == "timer_horizon_exceeded")
+
+    async def _push_in_order(self, items: Sequence[EncodedItem], retry: Retry | None) -> list[PushResult]:
         results: list[PushResult] = []
         size = self.max_items
         while len(results) < len(items):
             chunk = self.first_request(items[len(results):len(results) + size])
+            if chunk[-1].delayed:
+                chunk = chunk[:_MAX_DELAYED_ITEMS] if chunk[0].delayed else list(takewhile(lambda i: not i.delayed, chunk))
             sent = await send_items(self._transport, chunk, retry or self._transport.retry())
             error = next((result.error for result in sent if result.error), None)
-            if error and error.status in self._split_on:
+            if error and self._splits_on(error):
                 if len(chunk) > 1 and error.outcome == "none" and all(result.error for result in sent):
                     size = (len(chunk) + 1) // 2
                     if error.limit and error.limit.name in ("batch", "msgs", "key_msgs"):
@@ -142,16 +174,18 @@ class Pusher:
 
 
 async def send_items(transport: Transport, items: Sequence[EncodedItem], retry: Retry) -> list[PushResult]:
-    """Sends one request, and repeats its failed items for as long as `retry` allows."""
-    target = "push" if transport.spool else "push?spool=false"
+    """Sends one request, and repeats its failed items for as long as `retry` allows. All items are delayed, or none."""
+    delayed = items[0].delayed
+    target, member = ("timers", "operations") if delayed else ("push" if transport.spool else "push?spool=false", "items")
     results: dict[int, PushResult] = {}
     pending = list(range(len(items)))
     while True:
-        body = encode_object(items=encode_array(items[i].body for i in pending))
-        untraced = untraced_request("items", items[pending[0]]) if len(pending) == 1 else None  # a batch is split first
+        body = encode_object(**{member: encode_array(items[i].body for i in pending)})
+        untraced = untraced_request(member, items[pending[0]]) if len(pending) == 1 else None  # a batch is split first
         try:
             response = await transport.request("POST", target, body, retry=retry, untraced=untraced)
-            results.update(zip(pending, (_result(response, entry) for entry in response.body), strict=True))
+            sent = map(_delayed_result, response.body["results"]) if delayed else (_result(response, e) for e in response.body)
+            results.update(zip(pending, sent, strict=True))
         except QueengateError as error:
             results.update(zip(pending, _failed([items[i] for i in pending], error)))
             break
@@ -224,14 +258,16 @@ class AsyncBatcher(Generic[T]):
         await (self.close() if self._transport.closed else self.flush())
 
     async def add(self, data: T, *, partition: str | None = None, transaction_id: str | None = None,
-                  headers: Headers | None = None) -> "asyncio.Future[PushResult]":
+                  headers: Headers | None = None, delay: Duration | None = None,
+                  at: datetime | None = None) -> "asyncio.Future[PushResult]":
         """Buffers a message, waiting while the buffer is full.
 
         You may ignore the returned future: `flush` and `close` also report a failure.
         """
         span = self._transport.tracer.send([(self._queue, partition, headers)])
         try:
-            item = encode_item(self._queue, self._encode_payload(data), partition, transaction_id, headers, span.inject(headers))
+            item = encode_item(self._queue, self._encode_payload(data), partition, transaction_id, headers, span.inject(headers),
+                               delay, at)
             self._bind()
             await self._room.acquire()
             if self._closed or self._transport.connections().closed:

@@ -28,11 +28,13 @@ from ._schedules import AsyncSchedules
 from ._settings import QueueSettings, decode_settings, encode_settings
 from ._shared_pushes import push_one
 from ._subscription import Subscription
-from ._transaction import AsyncMessage, AsyncTransaction, encode_timer
+from ._transaction import AsyncMessage, AsyncTransaction, encode_timer, timer_delay
 from ._transport import AsyncKey, Transport, path
 
 T = TypeVar("T")
 Backoff = Duration | Callable[[int], Duration]
+
+_REPEAT_MARGIN = 10  # seconds that the server may take to store a timer after the request has timed out
 
 
 @dataclass(frozen=True)
@@ -80,10 +82,15 @@ class AsyncQueue(Generic[T]):
         self._encode: Callable[[T], object] = encode or _unchanged
 
     async def push(self, data: T, *, partition: str | None = None, transaction_id: str | None = None,
-                   headers: Headers | None = None) -> PushResult:
-        """Stores one message. A partition keeps its messages in order, and stores a `transaction_id` only once."""
+                   headers: Headers | None = None, delay: Duration | None = None, at: datetime | None = None) -> PushResult:
+        """Stores one message. A partition keeps its messages in order, and stores a `transaction_id` only once.
+
+        `delay` or `at` makes it a delayed job, which enters its partition only then and needs a plan with timers. It is a
+        duplicate also while another delayed job of the partition has its id; a push without a delay does not see those.
+        """
         with self._transport.tracer.send([(self.name, partition, headers)]) as span:
-            item = encode_item(self.name, self._encode_payload(data), partition, transaction_id, headers, span.inject(headers))
+            item = encode_item(self.name, self._encode_payload(data), partition, transaction_id, headers, span.inject(headers),
+                               delay, at)
             result = await push_one(self._transport, self.name, item)
             span.set_message_id(result.message_id)
             return result
@@ -91,11 +98,11 @@ class AsyncQueue(Generic[T]):
     async def push_many(self, items: Iterable[Item[T]]) -> list[PushResult]:
         """Stores messages in order, in several requests if needed. Raises PushError if only some were stored."""
         # A generator may reuse its objects, so each item is copied before the next is read.
-        copies = [(self._encode_payload(item.data), item.partition, item.transaction_id, item.headers and dict(item.headers))
-                  for item in items]
-        with self._transport.tracer.send((self.name, partition, headers) for _, partition, _, headers in copies) as span:
-            encoded = [encode_item(self.name, payload, partition, transaction_id, headers, span.inject(headers))
-                       for payload, partition, transaction_id, headers in copies]
+        copies = [(self._encode_payload(item.data), item.partition, item.transaction_id, item.headers and dict(item.headers),
+                   item.delay, item.at) for item in items]
+        with self._transport.tracer.send((self.name, partition, headers) for _, partition, _, headers, _, _ in copies) as span:
+            encoded = [encode_item(self.name, payload, partition, transaction_id, headers, span.inject(headers), delay, at)
+                       for payload, partition, transaction_id, headers, delay, at in copies]
             copies.clear()
             return await push_all(self._transport, encoded)
 
@@ -174,14 +181,16 @@ class AsyncQueue(Generic[T]):
                        headers: Headers | None = None) -> None:
         """Pushes a message after `delay` or `at` a time, replacing a pending timer with the same key.
 
-        A repeat could fire twice, so a lost response raises with the outcome "unknown". To avoid that, schedule in a
-        transaction with `once`.
+        After an unknown outcome it is retried only until the client's timeout plus ten seconds before the timer is due, or
+        it could fire twice. A delayed `push` is always retried.
         """
         with self._transport.tracer.send([(self.name, partition, headers)]) as span:
-            timer = encode_timer(self.name, key, self._encode_payload(data), delay, at, partition, transaction_id, headers,
+            wait = timer_delay(delay, at)
+            timer = encode_timer(self.name, key, self._encode_payload(data), wait, partition, transaction_id, headers,
                                  span.inject(headers))
             await self._transport.request("POST", "timers", encode_object(operations=encode_array([timer.body])),
-                                          repeatable=False, untraced=untraced_request("operations", timer))
+                                          repeatable=False, repeat_until=time.time() + wait - _REPEAT_MARGIN,
+                                          untraced=untraced_request("operations", timer))
 
     async def cancel_timer(self, key: str) -> bool:
         """Cancels a timer. Returns False if it was not pending, in which case it may have fired."""
@@ -236,11 +245,13 @@ class AsyncQueue(Generic[T]):
         completed_retention: Duration | None = None, encryption_enabled: bool | None = None,
         namespace: str | None = None, task: str | None = None, unordered: bool | None = None,
         max_batch: int | None = None, max_leases: int | None = None, retain_completed: Duration | None = None,
+        rate_limit: str | None = None,
     ) -> QueueSettings:
         """Creates the queue if needed, changes the given settings and keeps the others. Returns all of them.
 
         `retain_completed` deletes messages of that age once every group has completed them. It sets `completed_retention`
         and `retention_enabled`, which also puts the queue's `retention` into effect if it has one.
+        `rate_limit` is a text such as "10/s" or "100/15m", and "" removes it.
         """
         if retain_completed is not None:
             if completed_retention is not None or retention_enabled is False:
@@ -252,6 +263,8 @@ class AsyncQueue(Generic[T]):
         options = (await self._transport.request("POST", "configure", body)).body["options"]
         if unordered and not options.get("unordered"):
             raise invalid("this server has no unordered queues; upgrade it")
+        if rate_limit and not options.get("rateLimit"):
+            raise invalid("this server has no rate_limit setting and applied only the others; upgrade it")
         return decode_settings(options)
 
     async def settings(self) -> QueueSettings:

@@ -40,6 +40,8 @@ class QueueSettings:
     """With `unordered`, the most messages per pop; 1 unless set."""
     max_leases: int = 0
     """With `unordered`, the most leases per partition and group; 0 means no limit."""
+    rate_limit: str = ""
+    """With `unordered`, the most deliveries per partition and group, such as "10/s" or "100/15m"; empty for no limit."""
 
 
 # Each setting's name on the server and, for a duration, its units per second.
@@ -51,6 +53,7 @@ OPTIONS = {
     "completed_retention": ("completedRetentionSeconds", 1), "encryption_enabled": ("encryptionEnabled", 0),
     "namespace": ("namespace", 0), "task": ("task", 0),
     "unordered": ("unordered", 0), "max_batch": ("maxBatch", 0), "max_leases": ("maxLeases", 0),
+    "rate_limit": ("rateLimit", 0),
 }
 
 

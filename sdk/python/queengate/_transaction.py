@@ -35,16 +35,20 @@ class AnyLock(Protocol):
     def _held(self) -> dict[str, Any]: ...
 
 
-def encode_timer(queue: str, key: str, payload: bytes, delay: Duration | None, at: datetime | None,
-                 partition: str | None, transaction_id: str | None, headers: Headers | None,
-                 traced: Headers | None) -> EncodedItem:
+def timer_delay(delay: Duration | None, at: datetime | None) -> float:
+    """Returns the seconds until a timer is due."""
     if at is not None and at.tzinfo and delay is None:
-        delay = max((at - datetime.now(timezone.utc)).total_seconds(), 0)
-    elif at is not None or delay is None:
+        return max((at - datetime.now(timezone.utc)).total_seconds(), 0)
+    if at is not None or delay is None:
         raise invalid("a timer needs either delay, or at with a time zone")
+    return seconds(delay, "delay")
+
+
+def encode_timer(queue: str, key: str, payload: bytes, delay: float, partition: str | None, transaction_id: str | None,
+                 headers: Headers | None, traced: Headers | None) -> EncodedItem:
     txn = transaction_id or str(uuid.uuid4())
     return encode_message(
-        txn, headers, traced, op="schedule", queue=queue, timerKey=key, delayMs=math.ceil(seconds(delay, "delay") * 1000),
+        txn, headers, traced, op="schedule", queue=queue, timerKey=key, delayMs=math.ceil(delay * 1000),
         txn=txn, payload=base64.b64encode(payload).decode(), partition=partition)
 
 
@@ -56,6 +60,7 @@ class TransactionBuilder:
         """True after the commit if a `once` marker existed, so that only the acks took effect."""
         self._transport = transport
         self._pushes: list[EncodedItem] = []
+        self._transaction_ids: list[str] = []  # of the pushes, delayed ones too
         self._generated_ids: set[str] = set()
         self._acks = [Ack(delivery)] if delivery else []
         self._kv: list[bytes] = []
@@ -70,13 +75,15 @@ class TransactionBuilder:
             self._origin.count_transactions(1)
 
     def push(self: Builder, queue: str | AnyQueue[T], data: T, *, partition: str | None = None,
-             transaction_id: str | None = None, headers: Headers | None = None) -> Builder:
-        """Adds a message. A `transaction_id` that the partition already has rolls the transaction back."""
+             transaction_id: str | None = None, headers: Headers | None = None, delay: Duration | None = None,
+             at: datetime | None = None) -> Builder:
+        """Adds a message. A duplicate `transaction_id` rolls the transaction back, but a delayed duplicate is only skipped."""
         name, payload = self._encode(queue, data)
-        item = encode_item(name, payload, partition, transaction_id, headers, self._trace(name, partition, headers))
+        item = encode_item(name, payload, partition, transaction_id, headers, self._trace(name, partition, headers), delay, at)
+        self._transaction_ids.append(item.transaction_id)
         if not transaction_id:
             self._generated_ids.add(item.transaction_id)
-        return self._add(self._pushes, item)
+        return self._add(self._timers if item.delayed else self._pushes, item)
 
     def ack(self: Builder, message: BaseMessage[Any]) -> Builder:
         """Completes a popped message. The transaction commits only while its lease is held."""
@@ -115,7 +122,8 @@ class TransactionBuilder:
         name, payload = self._encode(queue, data)
         traced = self._trace(name, partition, headers)
         self._repeatable = False
-        return self._add(self._timers, encode_timer(name, key, payload, delay, at, partition, transaction_id, headers, traced))
+        timer = encode_timer(name, key, payload, timer_delay(delay, at), partition, transaction_id, headers, traced)
+        return self._add(self._timers, timer)
 
     def cancel_timer(self: Builder, queue: str | AnyQueue[Any], key: str) -> Builder:
         """Cancels a timer if it is pending."""
@@ -168,7 +176,7 @@ class TransactionBuilder:
             if self.already_done:
                 await settle(self._transport, self._acks)  # the rollback undid them too
         except QueengateError as error:
-            error.transaction_ids = [item.transaction_id for item in self._pushes]
+            error.transaction_ids = self._transaction_ids
             raise
 
     def _body(self, acks: list[Ack], *, untraced: bool = False) -> bytes:
@@ -198,7 +206,7 @@ class TransactionBuilder:
             self.already_done = True
         elif result.get("code") == "invalid_lease":
             if len(leases := {ack.delivery.lease for ack in self._acks}) == 1:
-                leases.pop().end()
+                leases.pop().end(result.get("cancelledOffset"))
             raise response.error(LeaseLostError, result)
         else:
             text = result.get("error") or f"a key-value condition failed: {result.get('kvReason')}"

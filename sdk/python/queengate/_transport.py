@@ -4,8 +4,10 @@ import asyncio
 import inspect
 import json
 import logging
+import math
 import re
 import ssl
+import time
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
@@ -92,6 +94,8 @@ def _refusal(status: int, headers: Mapping[str, str], content: bytes, url_works:
         # A reverse proxy may answer 404 while its backend restarts.
         if url_works and status not in _ABOUT_THE_REQUEST and "X-Queen-Request-Id" not in headers:
             kind = UnavailableError
+    if "timers_unknown_op" in (body.get("reason"), body.get("detail")):
+        body["error"] = "this server is too old for a delayed push; upgrade it, or schedule a timer"
     limit = body.get("limit")
     return kind(
         body.get("error") or f"the server responded with HTTP {status}",
@@ -157,29 +161,33 @@ class Transport:
 
     async def request(self, method: str, target: str, body: bytes | None = None, *, repeatable: bool = True,
                       wait: float = 0, lease_slot: bool = False, retry: Retry | None = None,
-                      untraced: Callable[[], bytes] | None = None) -> Response:
+                      untraced: Callable[[], bytes] | None = None, repeat_until: float = 0) -> Response:
         """Sends a request until it succeeds or `retry` gives up.
 
         `wait` is the length of a poll, and `lease_slot` marks an ack or a renewal. `untraced` returns the body without the
-        added trace headers. That is sent if `body` is refused as too large.
+        added trace headers. That is sent if `body` is refused as too large. A request that is not `repeatable` is still
+        repeated after an unknown outcome if the attempt would time out before `repeat_until`. That is a time of the wall
+        clock, because the monotonic one stops while a machine is suspended.
         """
         retry, connections = retry or self.retry(), self.connections()
         slots = connections.lease_slots if lease_slot else connections.general_slots
         timeout = self._timeout + wait
         if lease_slot and retry.lease:
             timeout = min(timeout, max(retry.lease.length / 3, _MIN_LEASE_TIMEOUT))
+        last_start = math.inf if repeatable else repeat_until - timeout
         while True:
             try:
                 if wait:
                     response = await self._attempt(method, target, body, timeout)
                 else:
-                    response = await self._attempt_in_slot(slots, method, target, body, timeout)
+                    deadline = last_start if retry.unsure else math.inf
+                    response = await self._attempt_in_slot(slots, method, target, body, timeout, deadline)
             except QueengateError as error:
                 if lease_slot or retry.lease:
                     self.outages.record(error)
                 if error.status == 413 and untraced:
                     body, untraced = untraced(), None
-                elif not await retry.wait(error, repeatable):
+                elif not await retry.wait(error, time.time() < last_start):
                     raise
             else:
                 response.unsure = retry.unsure
@@ -222,10 +230,14 @@ class Transport:
                 self._warnings.add(text)
                 self.log.warning("server warning: %s", text)
 
-    async def _attempt_in_slot(self, slots: Slots, method: str, target: str, body: bytes | None, timeout: float) -> Response:
+    async def _attempt_in_slot(self, slots: Slots, method: str, target: str, body: bytes | None, timeout: float,
+                               deadline: float) -> Response:
         await slots.acquire(timeout)
         status = 0
         try:
+            if time.time() >= deadline:
+                raise UnavailableError("a response was lost, and it is too late to repeat the request safely",
+                                       code="connection_failed")
             response = await self._attempt(method, target, body, timeout)
             status = response.status
             return response

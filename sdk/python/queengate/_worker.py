@@ -128,7 +128,13 @@ class Worker:
             self.runner.lose_lease()
 
     def _report(self, lease: Lease, problem: str) -> None:
-        if lease is not self._reported:
-            self._reported = lease
+        if lease is self._reported:
+            return
+        self._reported = lease
+        if lease.cancelled_offset is not None:
+            others = "; the other unacknowledged jobs of its lease will be delivered again" if len(lease.messages) > 1 else ""
+            self._sub.log.warning("queue %r: the job at offset %d was cancelled%s",
+                                  self._sub.queue, lease.cancelled_offset, others)
+        else:
             self._sub.log.warning("queue %r: %s; its messages may be delivered again%s",
                                   self._sub.queue, problem, self._blocks.advice(lease.length))

@@ -14,6 +14,7 @@ import os
 import sys
 import threading
 from contextlib import suppress
+from datetime import datetime
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
@@ -65,7 +66,12 @@ def options(source, **names):
 
 def item_arguments(item):
     data = BAD_PAYLOADS[item["bad"]] if item.get("bad") else item.get("data")
-    return {"data": data, **options(item, partition="partition", transaction_id="transactionId", headers="headers")}
+    return {"data": data, "at": item.get("at") and datetime.fromisoformat(item["at"]),
+            **options(item, partition="partition", transaction_id="transactionId", headers="headers", delay="delayMs")}
+
+
+def cancel_text(message):
+    return "job" if message.job_cancelled else ""
 
 
 def schedule_fields(schedule):
@@ -181,9 +187,10 @@ class Command(logging.Handler):
                 return {"alreadyDone": tx.already_done}
             case "configure":
                 changes = options(c["options"], retry_limit="retryLimit", max_deliveries="maxDeliveries",
-                                  unordered="unordered", max_batch="maxBatch", max_leases="maxLeases")
+                                  unordered="unordered", max_batch="maxBatch", max_leases="maxLeases", rate_limit="rateLimit")
                 settings = await call(queue.configure, **changes)
-                return {"retryLimit": settings.retry_limit, "maxDeliveries": settings.max_deliveries}
+                return {"retryLimit": settings.retry_limit, "maxDeliveries": settings.max_deliveries,
+                        "rateLimit": settings.rate_limit}
             case "schedule":
                 return await call(queue.schedule, **timer_arguments(c))
             case "timer":
@@ -197,12 +204,17 @@ class Command(logging.Handler):
                 return await call(getattr(queue, c["op"]), group=c["group"])
             case "jobs":
                 return [{"transactionId": job.transaction_id, "data": job.data, "attempts": job.attempts,
-                         "lastError": job.last_error, "delayed": job.retry_at is not None}
+                         "lastError": job.last_error, "delayed": job.retry_at is not None,
+                         "deliverAt": job.deliver_at and job.deliver_at.isoformat(), "timerKey": job.timer_key}
                         for job in await self.collect(queue.jobs().list(c["state"], group=c["group"]))]
             case "jobCounts":
                 return await call(queue.jobs().counts, group=c["group"])
+            case "waitingFor":
+                return [{**vars(wait), "until": wait.until and wait.until.isoformat()}
+                        for wait in await call(queue.jobs().waiting_for, group=c["group"])]
             case "retryJob" | "cancelJob":
-                return await call(getattr(queue.jobs(), c["op"].removesuffix("Job")), c["key"], group=c["group"])
+                return await call(getattr(queue.jobs(), c["op"].removesuffix("Job")),
+                                  **options(c, job="key", timer_key="timerKey", group="group"))
             case "retryAllJobs":
                 return await call(queue.jobs().retry_all, group=c["group"])
             case "cancelFirstJob":
@@ -366,7 +378,7 @@ class Async(Command):
         try:
             reply = await asyncio.shield(waiting)
         except asyncio.CancelledError:
-            self.event("cancelled", delivery=delivery)
+            self.event("cancelled", delivery=delivery, text=cancel_text(message))
             if not self.fields.get("stubborn"):
                 raise
             reply = await waiting
@@ -378,7 +390,7 @@ class Async(Command):
                 async with message.commit() as tx:
                     add_steps(tx, reply["steps"])
             except queengate.QueengateError as error:
-                self.event("committed", delivery=delivery, error=error_fields(error))
+                self.event("committed", delivery=delivery, error=error_fields(error), text=cancel_text(message))
                 raise
             self.event("committed", delivery=delivery, alreadyDone=tx.already_done)
 
@@ -417,7 +429,7 @@ class Blocking(Command):
             with suppress(TimeoutError):
                 pending.result(0.05)
         if not pending.done():
-            self.event("cancelled", delivery=delivery)
+            self.event("cancelled", delivery=delivery, text=cancel_text(message))
             if not self.fields.get("stubborn"):
                 raise RuntimeError("cancelled")
         reply = pending.result()
@@ -429,7 +441,7 @@ class Blocking(Command):
                 with message.commit() as tx:
                     add_steps(tx, reply["steps"])
             except queengate.QueengateError as error:
-                self.event("committed", delivery=delivery, error=error_fields(error))
+                self.event("committed", delivery=delivery, error=error_fields(error), text=cancel_text(message))
                 raise
             self.event("committed", delivery=delivery, alreadyDone=tx.already_done)
 

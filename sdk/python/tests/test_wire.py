@@ -129,7 +129,8 @@ class WireTest(unittest.TestCase):
             lease=timedelta(seconds=5), retry_limit=0, max_deliveries=4, retry_backoff=timedelta(milliseconds=1500),
             retry_backoff_max=timedelta(minutes=1), dedup_window=timedelta(hours=2), delivery_delay=timedelta(seconds=1),
             retention_enabled=True, retention=timedelta(hours=3), completed_retention=timedelta(hours=1),
-            encryption_enabled=False, namespace="shop", task="bill", unordered=True, max_batch=2, max_leases=3)
+            encryption_enabled=False, namespace="shop", task="bill", unordered=True, max_batch=2, max_leases=3,
+            rate_limit="10/s")
         self.assertEqual(vars(self.queue.configure(**changes)), changes)
         self.assertEqual(vars(self.queue.settings()), changes)
 
@@ -150,6 +151,19 @@ class WireTest(unittest.TestCase):
         self.assertEqual([timer.key for timer in self.queue.timers("cart")], ["cart/1"])
         self.assertTrue(self.queue.cancel_timer("cart/1"))
         self.assertIsNone(self.queue.timer("cart/1"))
+
+    def test_delayed_jobs(self):
+        queue, jobs = self.queue, self.queue.jobs()
+        tomorrow = datetime.now(timezone(timedelta(hours=-7))) + timedelta(days=1)
+        pushed = queue.push({"é": 1}, at=tomorrow, partition="p", headers={"a": "b"})
+        job, = jobs.list("delayed")
+        self.assertEqual((job.transaction_id, job.group, job.offset, job.data), (pushed.transaction_id, None, -1, {"é": 1}))
+        self.assertAlmostEqual(job.deliver_at, tomorrow, delta=timedelta(seconds=PATIENCE))
+        self.assertEqual(jobs.waiting_for(), [])
+        self.assertEqual(jobs.cancel(job), "delayed")
+        for wrong in ({"at": datetime(2030, 1, 1)}, {"at": "2030-01-01"}, {"delay": -1}, {"delay": float("nan")}):
+            self.assertRaises(InvalidRequestError, queue.push, 1, **wrong)
+        self.assertEqual(sum(jobs.counts().values()), 0)
 
     def test_key_value_store(self):
         kv = self.qg.kv(unique())
