@@ -53,7 +53,7 @@ clusters:
     modes: {msgs: shadow}
     cors_origins: ["HTTPS://B.example:443/", https://a.example]
     queues:
-      - &jobs {name: mail, unordered: yes, maxBatch: 010, leaseTime: 120, retryBackoffMs: 1.5s, completedRetentionSeconds: 1h}
+      - &jobs {name: mail, unordered: yes, maxBatch: 010, rateLimit: 100/15m, leaseTime: 120, retryBackoffMs: 1.5s, completedRetentionSeconds: 1h}
       - {<<: *jobs, name: "null", deadLetterQueue: false, retentionSinkHold: archive, retentionSinkHoldMaxSeconds: 1d}
       - name: "a/b\u00a0: c"
     schedules:
@@ -88,7 +88,7 @@ func TestApplyConvergesAndExports(t *testing.T) {
 	c.eventually(`{"z":12345678901234567890123,"day":"2030-01-01","a":[1.50,"1e999","<b>",null],"<<":"no"}`, "schedules", "get", "yearly", "--key", admin)
 	c.ok("schedules", "set", "escapes", "mail", "@yearly", `"\ud83d\ude00 \/ \u0085\u007f"`, "--key", admin)
 	exported := c.ok("export", "--cluster", cluster)
-	if strings.Contains(exported, "qk_") || !contains(exported, "maxBatch: 10 maxLeases: 0 leaseTime: 2m") {
+	if strings.Contains(exported, "qk_") || !contains(exported, "maxBatch: 10 maxLeases: 0 rateLimit: 100/15m leaseTime: 2m") {
 		t.Errorf("unexpected export:\n%s", exported)
 	}
 	c.with(exported).prints("No changes.", "apply", "-f", "-")
@@ -125,6 +125,8 @@ func TestApplyChecksTheWholeFileFirst(t *testing.T) {
 		"slug: $, queues: [{name: a, leaseTime: 0}]":                   "leaseTime must be 1",
 		"slug: $, queues: [{name: a, retryLimit: }]":                   "has no value",
 		"slug: $, queues: [{name: a, maxBatch: 2}]":                    "need unordered",
+		"slug: $, queues: [{name: a, rateLimit: 1/s}]":                 "rateLimit: needs unordered",
+		"slug: $, queues: [{name: jobs, rateLimit: 10}]":               `such as "10/s"`,
 		"slug: $, queues: [{name: a, minPopWaitTime: 2m}]":             "turns 2m into 1m",
 		"slug: $, queues: [{name: jobs, unordered: false}]":            "cannot be turned off",
 		"slug: $, unbounded_retention: refuse, queues: [{name: a}]":    "the plan requires one",
@@ -146,6 +148,18 @@ func TestApplyChecksTheWholeFileFirst(t *testing.T) {
 	c.config("clusters:\n- schedules:\n  - cron: */5 * * * *").fails("in quotes", "apply", "-f", "-")
 	c.config("plans: [{code: $}]").fails("is a directory", "apply", "-f", "-", "--secrets-file", t.TempDir())
 	c.fails("not found", "plans", "export", c.cluster)
+}
+
+func TestApplyChangesARateLimitOnlyIfTheFileNamesIt(t *testing.T) {
+	t.Parallel()
+	c := newCLI(t)
+	c.part("queues: [{name: q, unordered: true}]").converges()
+	unlimited := c.with(c.ok("export", "--cluster", c.cluster))
+	c.part("queues: [{name: q, rateLimit: 10/s}]").prints(`rateLimit "" -> 10/s`, "apply", "-f", "-")
+	c.part("queues: [{name: q, unordered: true, maxLeases: 2}]").converges()
+	c.prints("rateLimit 10/s", "queues", "get", "q")
+	unlimited.prints(`rateLimit 10/s -> ""`, "apply", "-f", "-")
+	c.prints(`"rateLimit": ""`, "queues", "get", "q", "--json")
 }
 
 func TestApplyFindsBlockedOptionsFirst(t *testing.T) {

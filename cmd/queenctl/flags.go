@@ -54,7 +54,7 @@ func trimLists(cmd *cobra.Command) (err error) {
 }
 
 // clearable are the flags for which an empty value means "remove the setting".
-var clearable = []string{"namespace", "task", "region", "external-id"}
+var clearable = []string{"namespace", "task", "rate-limit", "region", "external-id"}
 
 // rejectEmpty refuses empty arguments. They usually come from an unset shell variable, and as a filter of a deleting
 // command they would select everything.

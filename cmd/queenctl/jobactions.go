@@ -12,12 +12,12 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// jobActionCommand builds a command for one job, which its offset or --id names.
+// jobActionCommand builds a command for one job, which its offset, --id or --timer-key names.
 func (a *app) jobActionCommand(name, summary string, act func(ctx context.Context, c *client.Client, queue string, job wire.JobRef) error) *cobra.Command {
 	var job wire.JobRef
 	cmd := command(a.data, name+" QUEUE PARTITION [OFFSET]", summary, func(ctx context.Context, c *client.Client, args []string) error {
-		if (len(args) > 2) == (job.TransactionID != "") {
-			return errors.New("name the job by either OFFSET or --id")
+		if (len(args) > 2) == (job.TransactionID != "" || job.TimerKey != "") {
+			return errors.New("name the job by either OFFSET or --id, or a delayed one by --timer-key")
 		}
 		if job.Partition = args[1]; len(args) > 2 {
 			offset, err := strconv.ParseInt(args[2], 10, 64)
@@ -29,12 +29,14 @@ func (a *app) jobActionCommand(name, summary string, act func(ctx context.Contex
 		return act(ctx, c, args[0], job)
 	}, a.queueNames())
 	cmd.Flags().StringVar(&job.TransactionID, "id", "", "the job's transaction `id`, instead of OFFSET")
+	cmd.Flags().StringVar(&job.TimerKey, "timer-key", "", "the timer `key` of a delayed job, instead of OFFSET")
+	cmd.MarkFlagsMutuallyExclusive("id", "timer-key")
 	cmd.Flags().StringVarP(&job.Group, "group", "g", "", "`name` of the consumer group")
 	return cmd
 }
 
 func (a *app) retryJobCommand() *cobra.Command {
-	return a.jobActionCommand("retry", "End a job's retry delay, or its wait as a crash suspect", func(ctx context.Context, c *client.Client, queue string, job wire.JobRef) error {
+	return a.jobActionCommand("retry", "End a job's delay or retry delay, or its wait as a crash suspect", func(ctx context.Context, c *client.Client, queue string, job wire.JobRef) error {
 		retried, err := c.RetryJob(ctx, queue, job)
 		if err != nil {
 			return err
@@ -48,7 +50,7 @@ func (a *app) retryJobCommand() *cobra.Command {
 }
 
 func (a *app) cancelJobCommand() *cobra.Command {
-	return a.jobActionCommand("cancel", "Cancel an unfinished job of an unordered queue", func(ctx context.Context, c *client.Client, queue string, job wire.JobRef) error {
+	return a.jobActionCommand("cancel", "Cancel a delayed job, or an unfinished job of an unordered queue", func(ctx context.Context, c *client.Client, queue string, job wire.JobRef) error {
 		state, err := c.CancelJob(ctx, queue, job)
 		if err != nil {
 			return err

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/queengate/queengate/client"
@@ -21,6 +22,29 @@ func TestJobActionCommands(t *testing.T) {
 	c.fails("no consumer group has polled", "messages", "cancel", "mail", "p", "0")
 	c.prints("Cancelled the waiting job", "messages", "cancel", "mail", "p", "0", "-g", "__QUEUE_MODE__")
 	c.prints("already cancelled", "messages", "cancel", "mail", "p", "0")
+}
+
+func TestDelayedJobCommands(t *testing.T) {
+	t.Parallel()
+	c := newCLI(t)
+	c.prints("1 queued", "push", "q", `"first"`, "--id", "a", "--delay", "1h")
+	c.prints("1 duplicate", "push", "q", `"again"`, "--id", "a", "--delay", "1h")
+	c.ok("push", "q", `"second"`, "--id", "b", "--at", "2h", "-p", "p")
+	c.with(strings.Repeat("1\n", 300)).prints("300 queued", "push", "q", "--delay", "3h", "--batch", "1000")
+	c.fails("none of the others", "push", "q", "1", "--delay", "1h", "--at", "2030-01-01")
+	c.fails("has no unit", "push", "q", "1", "--delay", "30")
+	c.fails("timer_horizon_exceeded", "push", "q", "1", "--at", "2999-01-01")
+
+	jobs := decode[client.JobPage](c, "messages", "list", "q", "--state", "delayed").Jobs
+	c.prints("DEAD DELAYED __QUEUE_MODE__ 0 0 0 0 302", "messages", "list", "q")
+	c.prints("p b "+cell(jobs[1].DeliverAt)+" "+jobs[1].TimerKey, "messages", "list", "q", "--state", "delayed")
+	c.eventually("also has 302 delayed jobs", "queues", "get", "q")
+	c.eventually(`"b" is delayed until`, "messages", "search", "second", "q")
+
+	c.prints("Cancelled the delayed job", "messages", "cancel", "q", "p", "--timer-key", jobs[1].TimerKey)
+	c.prints(`"delayed": 301`, "messages", "list", "q", "--json")
+	c.prints("due now", "messages", "retry", "q", "Default", "--id", "a")
+	c.eventually(`"first"`, "tail", "q")
 }
 
 func TestJobRowsSayWhyAJobWaits(t *testing.T) {

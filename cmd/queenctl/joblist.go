@@ -29,13 +29,14 @@ func (a *app) listJobsCommand() *cobra.Command {
 			if slices.ContainsFunc(page.Jobs, func(j client.ListedJob) bool { return j.Suspect }) {
 				a.notef("Suspects take turns, because their leases expired repeatedly. To run them now, use: queenctl messages retry-all %q --group %q", filter.Queue, page.Group)
 			}
+			a.noteWaits(&page)
 			if page.NextCursor != "" {
 				a.notef("For the next page, add --resume %s", page.NextCursor)
 			}
 			return a.print(page, jobRows(&page)...)
 		}, a.queueNames())
 	f := cmd.Flags()
-	f.StringVar(&filter.State, "state", wire.JobStateWaiting, "list the jobs in this `state`: waiting, running, retrying or dead")
+	f.StringVar(&filter.State, "state", wire.JobStateWaiting, "list the jobs in this `state`: delayed, waiting, running, retrying or dead")
 	f.StringVarP(&filter.Group, "group", "g", "", "`name` of the consumer group")
 	f.StringVarP(&filter.Partition, "partition", "p", "", "only the partition with this `name`")
 	f.Var(parsed(&filter.Limit, parsePositive), "limit", "`number` of jobs on a page, at most 1000 (default 100)")
@@ -45,7 +46,14 @@ func (a *app) listJobsCommand() *cobra.Command {
 
 func jobRows(page *client.JobPage) (rows []row) {
 	if n := page.Counts; n != nil {
-		rows = []row{{"GROUP", "WAITING", "RUNNING", "RETRYING", "DEAD"}, {page.Group, n.Waiting, n.Running, n.Retrying, n.Dead}, {}}
+		rows = []row{{"GROUP", "WAITING", "RUNNING", "RETRYING", "DEAD", "DELAYED"}, {page.Group, n.Waiting, n.Running, n.Retrying, n.Dead, n.Delayed}, {}}
+	}
+	if len(page.Jobs) > 0 && page.Jobs[0].State == wire.JobStateDelayed {
+		rows = append(rows, row{"PARTITION", "TRANSACTION", "DUE", "TIMER-KEY"})
+		for _, j := range page.Jobs {
+			rows = append(rows, row{j.Partition, j.TransactionID, j.DeliverAt, j.TimerKey})
+		}
+		return rows
 	}
 	rows = append(rows, row{"PARTITION", "OFFSET", "TRANSACTION", "STATE", "ATTEMPTS", "NEXT-TRY", "LAST-ERROR"})
 	for _, j := range page.Jobs {
@@ -60,7 +68,18 @@ func jobRows(page *client.JobPage) (rows []row) {
 	return rows
 }
 
-// noteJobState says what a message's status does not: that it is retrying or cancelled, or where a replay has taken it.
+// noteWaits names the queue options that keep a group from getting its due jobs.
+func (a *app) noteWaits(page *client.JobPage) {
+	for _, w := range page.WaitingFor {
+		until := ""
+		if w.Until != nil {
+			until = " until " + cell(w.Until)
+		}
+		a.notef("Jobs of the group %q wait in %s for %s %s%s.", page.Group, count(w.Partitions, "partition"), w.Reason, w.Limit, until)
+	}
+}
+
+// noteJobState says what a message's status does not: that it is delayed, retrying or cancelled, or where a replay has taken it.
 func (a *app) noteJobState(id string, s *wire.JobState) {
 	switch {
 	case s.Replay != nil && s.Replay.Copy != nil:
@@ -68,6 +87,8 @@ func (a *app) noteJobState(id string, s *wire.JobState) {
 		a.notef("%q was replayed. Its copy is %s: queue %q, partition %q, offset %d.", id, c.State, c.Queue, c.Partition, c.Offset)
 	case s.Replay != nil:
 		a.notef("%q was replayed. Its copy was deleted or is in another queue.", id)
+	case s.State == wire.JobStateDelayed:
+		a.notef("%q is delayed until %s, so it has no offset yet. Its timer key is %q.", id, cell(s.DeliverAt), s.TimerKey)
 	case s.State == wire.JobStateCancelled:
 		a.notef("%q was cancelled.", id)
 	case s.Suspect:

@@ -46,11 +46,14 @@ func (a *app) pushCommand() *cobra.Command {
 	p := &pusher{app: a, batchSize: 100, nextLine: 1}
 	cmd := command(a.data, "push QUEUE [JSON]", "Push one message, or JSON Lines from a file or standard input", p.run, a.queueNames())
 	cmd.Example = `  queenctl push orders '{"id": 1}' --partition customer-7
+  queenctl push reminders '{"cart": 42}' --delay 30m --id cart-42
   queenctl push orders -f orders.jsonl --id-field id --partition-field customer.id
   queenctl tail orders --all --json | queenctl push orders-copy --envelope`
 	f := cmd.Flags()
 	f.StringArrayVarP(&p.files, "file", "f", nil, "JSON Lines `file` with one payload per line; repeat for more (default standard input)")
 	itemFlags(cmd, &p.format.defaults)
+	f.Var(parsed(&p.format.defaults.Delay, parseDuration), "delay", "deliver each message only after this `duration`")
+	f.Var(parsed(&p.format.defaults.At, parseFuture), "at", "deliver each message only at this `time`")
 	f.StringVar(&p.format.partitionField, "partition-field", "", "take the partition from this payload `field`")
 	f.StringVar(&p.format.idField, "id-field", "", "take the transaction id from this payload `field`, which makes a rerun safe")
 	f.BoolVar(&p.format.envelope, "envelope", false, "read objects with payload, headers, partition and transactionId, as 'tail --json' prints")
@@ -58,6 +61,7 @@ func (a *app) pushCommand() *cobra.Command {
 	f.Var(parsed(&p.batchSize, parsePositive), "batch", "most `messages` per request (default 100)")
 	f.Var(parsed(&p.nextLine, parsePositive), "from-line", "start at this `line` of the first file")
 	cmd.MarkFlagsMutuallyExclusive("partition", "partition-field")
+	cmd.MarkFlagsMutuallyExclusive("delay", "at")
 	cmd.MarkFlagsMutuallyExclusive("id", "id-field", "envelope")
 	return cmd
 }
@@ -67,6 +71,9 @@ func (p *pusher) run(ctx context.Context, c *client.Client, args []string) (err 
 		c = c.WithoutSpool()
 	}
 	p.client, p.format.defaults.Queue = c, args[0]
+	if d := &p.format.defaults; d.Delay != 0 || !d.At.IsZero() {
+		p.batchSize = min(p.batchSize, wire.MaxTimerOps) // a batch must be one request, so that nextLine is exact
+	}
 	switch payload := optional(args, 1); {
 	case payload != "" && p.files != nil:
 		err = errors.New("give either a JSON argument or --file")

@@ -56,6 +56,13 @@ func (a *app) getQueue(ctx context.Context, c *client.Client, args []string) err
 	if t := q.Totals; q.Options.Unordered {
 		rows = append(rows, row{}, row{"JOBS", "RUNNING", "WAITING"}, row{q.Name, t.Processing, t.Pending - t.Processing})
 	}
+	// The counts above omit these. An error is ignored, because older servers and custom stores cannot list jobs.
+	if page, err := c.Jobs(ctx, client.JobFilter{Queue: q.Name, Limit: 1}, ""); err == nil && page.Counts != nil {
+		if n := page.Counts.Delayed; n > 0 {
+			a.notef("The queue also has %s. To list them, use: queenctl messages list %q --state delayed", count(n, "delayed job"), q.Name)
+		}
+		a.noteWaits(&page)
+	}
 	return a.print(struct {
 		client.QueueDetail
 		Options map[string]any `json:"options"`
@@ -97,6 +104,7 @@ func (a *app) configureCommand() *cobra.Command {
 	f.Var(ifGiven(&o.MaxDeliveries, parseInt), "max-deliveries", "`number` of expired leases before a message becomes a dead letter; 0 for no limit")
 	f.Var(ifGiven(&o.MaxBatch, parseInt), "max-batch", "`number` of jobs per pop from an unordered queue")
 	f.Var(ifGiven(&o.MaxLeases, parseInt), "max-leases", "`number` of leases per partition and group of an unordered queue; 0 for no limit")
+	f.Var(ifGiven(&o.RateLimit, verbatim), "rate-limit", "most deliveries per partition and group of an unordered queue, as a `rate` such as 10/s or 100/15m; empty for no limit")
 	f.Var(ifGiven(&o.LeaseTime, parseSeconds), "lease", "`duration` of a lease")
 	f.Var(ifGiven(&o.DelayedProcessing, parseSeconds), "delay", "deliver a message only after this `duration`")
 	f.Var(ifGiven(&o.WindowBuffer, parseSeconds), "window-buffer", "deliver from a partition only after it was idle for this `duration`")

@@ -1,6 +1,10 @@
 package main
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/queengate/queengate/client"
+)
 
 func TestUnorderedQueueShowsRunningAndWaitingJobs(t *testing.T) {
 	t.Parallel()
@@ -9,6 +13,20 @@ func TestUnorderedQueueShowsRunningAndWaitingJobs(t *testing.T) {
 	c.ok("push", "jobs", "1")
 	c.prints("WAITING", "queues", "get", "jobs")
 	c.fails("cannot be turned off", "queues", "configure", "jobs", "--unordered=false")
+}
+
+func TestRateLimitSaysWhyJobsWait(t *testing.T) {
+	t.Parallel()
+	c := newCLI(t)
+	c.fails("unordered", "queues", "configure", "q", "--rate-limit", "1/h")
+	c.fails(`such as "10/s"`, "queues", "configure", "q", "--unordered", "--rate-limit", "60")
+	c.prints("rateLimit 1/h", "queues", "configure", "q", "--unordered", "--rate-limit", "1/h")
+	c.with("1\n2").ok("push", "q")
+	c.consume("q", "", 1, client.Completed, "")
+	c.eventually("wait in 1 partition for rateLimit 1/h until 2", "messages", "list", "q")
+	c.eventually("wait in 1 partition for rateLimit 1/h", "queues", "get", "q")
+	c.prints(`"reason": "rateLimit"`, "messages", "list", "q", "--json")
+	c.prints(`"rateLimit": ""`, "queues", "configure", "q", "--rate-limit", "", "--json")
 }
 
 func TestRetryOptions(t *testing.T) {

@@ -164,6 +164,7 @@ func exportQueues(ctx context.Context, api *client.Client) (objects []object, _ 
 		if !q.Options.Unordered {
 			delete(v, "maxBatch")
 			delete(v, "maxLeases")
+			delete(v, "rateLimit")
 		}
 		objects = append(objects, queueKind.object(name, v))
 	}

@@ -26,6 +26,7 @@ var queueOptions = []queueOption{
 	{"unordered", "Unordered", 0},
 	{"maxBatch", "MaxBatch", 0},
 	{"maxLeases", "MaxLeases", 0},
+	{"rateLimit", "RateLimit", 0},
 	{"leaseTime", "LeaseTime", time.Second},
 	{"retryLimit", "RetryLimit", 0},
 	{"retryBackoffMs", "RetryBackoff", time.Millisecond},

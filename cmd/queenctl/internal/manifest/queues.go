@@ -86,6 +86,8 @@ func predictOptions(e *entry, before wire.QueueOptions, changed values, t terms)
 		return o, e.errorf("unordered", "cannot be turned off; create another queue")
 	case !o.Unordered && o.MaxBatch+o.MaxLeases > 0:
 		return o, e.errorf("", "maxBatch and maxLeases need unordered: true")
+	case !o.Unordered && o.RateLimit != "":
+		return o, e.errorf("rateLimit", "needs unordered: true")
 	case o.Unordered && o.MinPopWaitTime > 0:
 		return o, e.errorf("minPopWaitTime", "does not work on an unordered queue; use windowBuffer")
 	}
