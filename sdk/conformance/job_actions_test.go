@@ -28,7 +28,7 @@ func jobActions(s *session) {
 	equal(s, "the state of a cancelled job", do[string](s, "cancelJob", named(50)), "waiting")
 	equal(s, "the state of a listed, cancelled job", do[string](s, "cancelFirstJob", in("retrying")), "retrying")
 	equal(s, "the waiting jobs", len(do[[]job](s, "jobs", in("waiting"))), total-5)
-	equal(s, "the counts", do[map[string]int](s, "jobCounts", g), map[string]int{"waiting": total - 5, "running": 0, "retrying": 3, "dead": 0})
+	equal(s, "the counts", do[map[string]int](s, "jobCounts", g), map[string]int{"waiting": total - 5, "running": 0, "retrying": 3, "dead": 0, "delayed": 0})
 	s.fail("retryJob", named(0), "conflict", "none")
 
 	do[any](s, "pause", g)

@@ -79,6 +79,52 @@ func unorderedLimits(s *session) {
 	s.fail("configure", fields{"options": fields{"unordered": true}}, "invalid_argument", "none")
 }
 
+func queueRateLimit(s *session) {
+	configure := func(options fields) string {
+		return do[struct{ RateLimit string }](s, "configure", fields{"options": options}).RateLimit
+	}
+	type wait struct {
+		Reason, Limit string
+		Partitions    int
+		Until         time.Time
+	}
+	waits := func() []wait { return do[[]wait](s, "waitingFor", fields{"group": "g"}) }
+	equal(s, "the limit", configure(fields{"unordered": true, "rateLimit": "1/h"}), "1/h")
+	equal(s, "the limit after another change", configure(fields{"retryLimit": 5}), "1/h")
+	s.seed("Default", "a", "b")
+	equal(s, "the first job", s.popIDs(), []string{"a"})
+	s.wantNothingDue()
+	got := waits()
+	if len(got) != 1 || got[0] != (wait{"rateLimit", "1/h", 1, got[0].Until}) || time.Until(got[0].Until) < 50*time.Minute {
+		s.Fatalf("the jobs wait for %+v, want the rate limit for about an hour", got)
+	}
+	equal(s, "the removed limit", configure(fields{"rateLimit": ""}), "")
+	equal(s, "the reasons to wait", len(waits()), 0)
+	equal(s, "the second job", s.popIDs(), []string{"b"})
+
+	s.fail("configure", fields{"options": fields{"rateLimit": "10 a second"}}, "invalid_request", "none")
+	// An older server ignores the option, which must not pass unnoticed.
+	s.inject("/configure", 1, func(x *exchange, forward func()) {
+		forward()
+		x.response = strings.Replace(x.response, `"rateLimit"`, `"other"`, 1)
+	})
+	s.fail("configure", fields{"options": fields{"rateLimit": "1/s"}}, "invalid_argument", "none")
+}
+
+// rateLimitIsNoBacklog has a consumer that may not read the queue's options. Every batch is full and arrives late.
+func rateLimitIsNoBacklog(s *session) {
+	const jobs = 18 // seconds, which is more than the warning takes
+	s.inject("/resources", always, func(x *exchange, _ func()) { x.respond(403, `{"error":"not allowed","code":"forbidden"}`) })
+	do[any](s, "configure", fields{"options": fields{"unordered": true, "rateLimit": "1/s"}})
+	s.seed("Default", numbered(jobs)...)
+	c := s.consume(fields{"concurrency": 4, "batch": 1})
+	for range jobs {
+		c.next().complete()
+	}
+	c.stop()
+	c.wantNoLog()
+}
+
 const backlogWarningText = "has a backlog while workers are idle"
 
 // backlogWarnings returns the consumer's warnings of a backlog. Each must name the remedy.

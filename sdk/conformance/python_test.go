@@ -42,6 +42,10 @@ func TestPython(t *testing.T) {
 		savePythonBlocks(t, app.dir, "../python/README.md")
 		app.runExample(t, "# prints: hello, world", python, "example.py")
 	})
+	t.Run("application", func(t *testing.T) {
+		savePythonBlocks(t, app.dir, "../../docs/guides/python.md")
+		checkApplication(t, server, app.dir, python, "-u", "app.py")
+	})
 	t.Run("guide", func(t *testing.T) {
 		var script string
 		for _, block := range pythonSession.FindAllStringSubmatch(savePythonBlocks(t, app.dir, "../../docs/guides/python.md"), -1) {

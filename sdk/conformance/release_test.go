@@ -6,7 +6,9 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
+	"time"
 
 	"github.com/queengate/queengate/internal/testkit/pgtest"
 	"github.com/queengate/queengate/internal/testkit/sdkdriver"
@@ -27,7 +29,32 @@ func TestSDKsOnReleasedServer(t *testing.T) { stack.ForReleases(t, 4, sdksOnRele
 func sdksOnReleasedServer(t *testing.T, tree string) {
 	server := startServer(t, stack.Options{Binary: filepath.Join(tree, "queengate"), DSN: pgtest.DSN(t)})
 	drivers := slices.DeleteFunc(slices.Clone(sdkdriver.Drivers), func(d sdkdriver.Driver) bool { return d.Partial })
-	runAcrossReleases(t, drivers, server, append(slices.Clip(acrossReleases), scenario{"shared pushes", sharedPushResponseLost, 0}))
+	runAcrossReleases(t, drivers, server, append(slices.Clip(acrossReleases), scenario{"shared pushes", sharedPushResponseLost, 0},
+		scenario{"newer options", newerOptionsWorkOrFail, 0}))
+}
+
+// newerOptionsWorkOrFail requires that a server which lacks delayed pushes or rate limits does not just ignore them.
+func newerOptionsWorkOrFail(s *session) {
+	succeeds := func(op string, args fields, refusal string) bool {
+		err := s.begin(op, args).wait(nil)
+		if err != nil && !strings.Contains(err.Message, refusal) {
+			s.Errorf("%s: got %v, want an error with %q", op, err, refusal)
+		}
+		return err == nil
+	}
+	if succeeds("configure", fields{"options": fields{"unordered": true, "rateLimit": "1/s"}}, "server has no") {
+		var queue struct{ Options struct{ RateLimit string } }
+		s.api("GET", "/resources/queues/"+s.queue, nil, &queue)
+		equal(s, "the rate limit", queue.Options.RateLimit, "1/s")
+	}
+	succeeds("push", fields{"items": []fields{delayed("a", hour)}}, "too old")
+	succeeds("push", fields{"items": []fields{{"data": "b", "at": time.Now().Add(time.Hour)}}}, "too old")
+	succeeds("transaction", steps(s.delayedStep("c", hour)), "too old")
+	s.wantNothingDue()
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.warned = "" // such a server rightly warns of the fields that it does not know
 }
 
 func TestReleasedSDKs(t *testing.T) { stack.ForReleases(t, 4, releasedSDKs) }

@@ -233,14 +233,28 @@ func transactionResponseLost(s *session) {
 }
 
 func timerResponseLost(s *session) {
+	timerIn := func(ms int) fields { return fields{"key": "a", "item": fields{"data": "a"}, "delayMs": ms} }
 	for path, op := range map[string]string{"/timers": "schedule", "/transaction": "transaction", "/kv": "kvIncr"} {
 		// An HTTP client may resend a request by itself if the connection has been used before.
 		s.push("warm")
 		s.inject(path, 1, loseResponse)
-		args := map[string]fields{"schedule": s.timerStep("a"), "transaction": steps(s.timerStep("b")), "kvIncr": increment}
+		args := map[string]fields{"schedule": timerIn(30_000), "transaction": steps(s.timerStep("b")), "kvIncr": increment}
 		s.fail(op, args[op], "connection_failed", "unknown")
 		equal(s, "requests to "+path, len(s.requests(path)), 1)
 	}
+
+	// A schedule may be repeated until 40 seconds before it is due. Here that time passes during the pause.
+	s.inject("/timers", 1, func(x *exchange, forward func()) {
+		unavailable("unknown")(x, forward)
+		x.response = strings.Replace(x.response, `"retry_after_ms":100`, `"retry_after_ms":1000`, 1)
+	})
+	s.fail("schedule", timerIn(40_900), "", "unknown")
+	equal(s, "requests to /timers", len(s.requests("/timers")), 2)
+
+	s.inject("/timers", 1, loseResponse)
+	do[any](s, "schedule", timerIn(hour))
+	equal(s, "requests to /timers", len(s.requests("/timers")), 4)
+	equal(s, "the timers", do[[]string](s, "timers", nil), []string{"a", "b"})
 }
 
 // failItem makes the item with the id "bad" fail inside a successful response, while the server stores the others.

@@ -130,6 +130,17 @@ func everyPushCarriesTrace(s *session) {
 	equal(s, "the links of the pop", sorted(received.Links), slices.Compact(sorted(origins)))
 }
 
+func delayedPushesCarryTrace(s *session) {
+	do[any](s, "pushEach", caller.within(fields{"items": []fields{delayed("single", 1)}, "concurrency": 1}))
+	do[any](s, "push", caller.within(fields{"items": []fields{delayed("first", 1), delayed("second", 1)}}))
+	do[any](s, "batch", caller.within(fields{"items": []fields{delayed("buffered", 1)}}))
+	do[any](s, "transaction", caller.within(steps(s.delayedStep("committed", 1))))
+	origins := slices.Concat(s.spans("send", 4), s.spans("create", 1))
+	for _, got := range s.popHeaders(5) {
+		s.wantChild(s.spanNamedBy(got["traceparent"], origins), "producer", caller)
+	}
+}
+
 // tracedPushesShare pushes outside any span, so that each call starts a trace.
 func tracedPushesShare(s *session) {
 	const n = 128

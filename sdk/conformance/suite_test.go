@@ -90,6 +90,11 @@ var scenarios = []scenario{
 	{"unordered: shutdown after a failure", shutdownAfterFailure, 0},
 	{"unordered: server without queue options in pops", serverWithoutQueueOptions, 0},
 	{"unordered: limits", unorderedLimits, 0},
+	{"unordered: rate limit", queueRateLimit, 0},
+	{"unordered: a rate limit is no backlog", rateLimitIsNoBacklog, slow},
+	{"cancel: found by a renewal", cancelFoundByRenewal, 0},
+	{"cancel: found by an ack or commit", cancelFoundBySettling, 0},
+	{"cancel: another job of the lease", cancelOfAnotherJob, 0},
 	{"backlog in one partition", backlogWarning, slow},
 	{"backlog behind a failing message", backlogBehindFailure, slow},
 	{"backlog behind a slow message", backlogBehindSlowMessage, slow},
@@ -124,6 +129,11 @@ var scenarios = []scenario{
 	{"outage: reports end", outageReportsEnd, slow},
 	{"outage: shutdown", shutdownDuringOutage, slow},
 	{"outage: degraded polls are logged", degradedPollsAreLogged, 0},
+
+	{"delayed: every way to push", delayedPushes, everyRuntime},
+	{"delayed: job actions", delayedJobActions, 0},
+	{"delayed: retries", delayedPushRetries, 0},
+	{"delayed: limits and refusals", delayedPushLimits, 0},
 
 	{"timers", timers, everyRuntime},
 	{"schedules", schedules, 0},

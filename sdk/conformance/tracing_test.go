@@ -17,6 +17,7 @@ import (
 
 var tracingScenarios = []scenario{
 	{"every way to push", everyPushCarriesTrace, everyRuntime},
+	{"delayed pushes", delayedPushesCarryTrace, 0},
 	{"shared pushes", tracedPushesShare, everyRuntime},
 	{"failed pushes", failedPushSpans, 0},
 	{"own headers and limits", traceHeaderLimits, 0},

@@ -73,7 +73,7 @@ func TestTypeScript(t *testing.T) {
 		t.Error(err)
 	}
 	app.run(t, source.dir+"/node_modules/.bin/tsc", "--strict", "--module", "nodenext", "--rewriteRelativeImportExtensions", "--skipLibCheck",
-		"--typeRoots", source.dir+"/node_modules/@types", "--types", "node", "readme.ts", "jobs.ts", "producer.ts", "worker.ts", "features.ts")
+		"--typeRoots", source.dir+"/node_modules/@types", "--types", "node", "readme.ts", "jobs.ts", "app.ts", "producer.ts", "worker.ts", "features.ts")
 
 	// With two copies of the package, a consumer would not recognise the other's Reject.
 	t.Run("require and import", func(t *testing.T) {
@@ -96,6 +96,7 @@ func TestTypeScript(t *testing.T) {
 			app.runExample(t, files["readme.ts"], command("readme")...)
 		})
 	}
+	t.Run("application", func(t *testing.T) { checkApplication(t, server, app.dir, "node", "app.js") })
 	t.Run("guide", func(t *testing.T) {
 		app.key = server.newKey(t, fields{})
 		app.runExample(t, files["jobs.ts"], "node", "jobs.js")

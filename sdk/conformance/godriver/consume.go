@@ -37,7 +37,7 @@ func (s *session) handle(ctx context.Context, m *client.Message, delivery int) e
 	select {
 	case reply = <-replies:
 	case <-ctx.Done():
-		s.emit(object{"event": "cancelled", "delivery": delivery})
+		s.emit(object{"event": "cancelled", "delivery": delivery, "text": cancelText(context.Cause(ctx), m)})
 		if !s.Stubborn {
 			return errors.New("signal: killed") // like a subprocess, it does not wrap the error of ctx
 		}
@@ -58,10 +58,17 @@ func (s *session) handle(ctx context.Context, m *client.Message, delivery int) e
 		}
 	case "commit":
 		r, err := s.transaction(reply.Steps).AckAndCommit(ctx, *m)
-		s.emit(object{"event": "committed", "delivery": delivery, "alreadyDone": r.AlreadyDone, "error": describe(err)})
+		s.emit(object{"event": "committed", "delivery": delivery, "alreadyDone": r.AlreadyDone, "error": describe(err), "text": cancelText(err, m)})
 		return err
 	}
 	return nil
+}
+
+func cancelText(err error, m *client.Message) string {
+	if client.JobCancelled(err, m) {
+		return "job"
+	}
+	return ""
 }
 
 // drain handles a number of messages for a benchmark, and reports the memory after a fifth of them and after all.

@@ -8,7 +8,7 @@ import (
 )
 
 func (s *session) runJobs(ctx context.Context) (any, error) {
-	job := wire.JobRef{Group: s.Group, TransactionID: s.Key}
+	job := wire.JobRef{Group: s.Group, TransactionID: s.Key, TimerKey: s.TimerKey}
 	filter := client.JobFilter{Queue: s.Queue, Group: s.Group, State: s.State}
 	switch s.Op {
 	case "pause":
@@ -26,12 +26,20 @@ func (s *session) runJobs(ctx context.Context) (any, error) {
 			page, err := s.c.Jobs(ctx, filter, cursor)
 			return page.Jobs, page.NextCursor, err
 		}, func(j client.ListedJob) any {
-			return object{"transactionId": j.TransactionID, "data": j.Data, "attempts": j.Attempts, "lastError": j.LastError, "delayed": j.RetryAt != nil}
+			return object{
+				"transactionId": j.TransactionID, "data": j.Data, "attempts": j.Attempts, "lastError": j.LastError, "delayed": j.RetryAt != nil,
+				"deliverAt": j.DeliverAt, "timerKey": j.TimerKey,
+			}
 		})
 	}
 	page, err := s.c.Jobs(ctx, filter, "")
-	if err != nil || s.Op == "jobCounts" {
+	switch {
+	case err != nil || s.Op == "jobCounts":
 		return page.Counts, err
+	case s.Op == "waitingFor":
+		return page.WaitingFor, nil
+	case s.State == wire.JobStateDelayed:
+		return s.c.CancelJob(ctx, s.Queue, wire.JobRef{TimerKey: page.Jobs[0].TimerKey})
 	}
 	return s.c.CancelJob(ctx, s.Queue, wire.JobRef{Group: page.Group, Partition: page.Jobs[0].Partition, Offset: &page.Jobs[0].Offset})
 }

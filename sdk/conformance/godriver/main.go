@@ -46,7 +46,7 @@ type command struct {
 
 	WaitMs, DelayMs, TTLMs, LeaseMs, BackoffMs, TimeoutMs, StopTimeoutMs, DurationMs millis
 
-	Cron, Timezone, State string
+	Cron, Timezone, State, TimerKey string
 
 	Trace   propagation.MapCarrier
 	Items   []item

@@ -17,7 +17,8 @@ type item struct {
 	Data                          json.RawMessage
 	Partition, TransactionID, Bad string
 	Headers                       *client.Headers
-	CancelAfterMs                 millis
+	CancelAfterMs, DelayMs        millis
+	At                            time.Time
 }
 
 func (c *command) toItem(i item) client.Item {
@@ -29,7 +30,10 @@ func (c *command) toItem(i item) client.Item {
 	case c.Raw && json.Unmarshal(i.Data, &text) == nil:
 		payload = json.RawMessage(text)
 	}
-	return client.Item{Queue: c.Queue, Partition: i.Partition, TransactionID: i.TransactionID, Headers: i.Headers, Payload: payload}
+	return client.Item{
+		Queue: c.Queue, Partition: i.Partition, TransactionID: i.TransactionID, Headers: i.Headers, Payload: payload,
+		Delay: i.DelayMs.duration(), At: i.At,
+	}
 }
 
 func (c *command) timer() client.Timer {
@@ -38,8 +42,11 @@ func (c *command) timer() client.Timer {
 
 func pushResult(r client.PushResult) object {
 	out := object{"transactionId": r.TransactionID, "status": r.Status}
+	if r.MessageID != "" {
+		out["messageId"] = r.MessageID
+	}
 	if r.Offset >= 0 {
-		out["messageId"], out["offset"] = r.MessageID, r.Offset
+		out["offset"] = r.Offset
 	}
 	return out
 }
@@ -88,7 +95,7 @@ func (s *session) run(ctx context.Context) (any, error) {
 		return object{"alreadyDone": r.AlreadyDone}, err
 	case "configure":
 		o, err := c.Configure(ctx, s.Queue, s.Options, wire.ConfigureMerge)
-		return object{"retryLimit": o.RetryLimit, "maxDeliveries": o.MaxDeliveries}, err
+		return object{"retryLimit": o.RetryLimit, "maxDeliveries": o.MaxDeliveries, "rateLimit": o.RateLimit}, err
 	case "schedule":
 		_, err := c.Schedule(ctx, s.timer())
 		return nil, err
@@ -105,7 +112,7 @@ func (s *session) run(ctx context.Context) (any, error) {
 		return c.CancelTimer(ctx, s.Queue, s.Key)
 	case "putSchedule", "getSchedule", "pauseSchedule", "resumeSchedule", "runSchedule", "deleteSchedule", "listSchedules":
 		return s.runSchedules(ctx)
-	case "pause", "resume", "jobs", "jobCounts", "retryJob", "retryAllJobs", "cancelJob", "cancelFirstJob":
+	case "pause", "resume", "jobs", "jobCounts", "waitingFor", "retryJob", "retryAllJobs", "cancelJob", "cancelFirstJob":
 		return s.runJobs(ctx)
 	case "lock":
 		return s.lock(ctx)
