@@ -2,6 +2,7 @@ package broker
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 
 	"github.com/google/uuid"
@@ -81,6 +82,7 @@ func (b *Broker) ack(x *httpapi.Exchange) error {
 	if refusal != nil && !decided {
 		return refusal
 	}
+	b.explainCancels(x, req.Items, results)
 	b.metrics.acked(len(results))
 	render := func(dst []byte) []byte { return wire.AppendAckResults(dst, results) }
 	if slices.ContainsFunc(results, func(r wire.AckResult) bool { return !r.Success }) && !next.continueAfterRefusal() {
@@ -88,6 +90,32 @@ func (b *Broker) ack(x *httpapi.Exchange) error {
 		return nil
 	}
 	return next.respond(x, render)
+}
+
+// explainCancels adds the reason to the results of leases that a cancel has ended.
+func (b *Broker) explainCancels(x *httpapi.Exchange, items []wire.AckItem, results []wire.AckResult) {
+	var leases []string
+	var refused []*wire.AckResult
+	for i := range results {
+		if results[i].Code == wire.InvalidLease && items[i].LeaseID != "" {
+			leases, refused = append(leases, items[i].LeaseID), append(refused, &results[i])
+		}
+	}
+	if leases == nil {
+		return
+	}
+	for i, offset := range b.jobActions.CancelledOffsets(x, leases...) {
+		refused[i].CancelledOffset = offset
+		refused[i].Error += cancelledText(offset)
+	}
+}
+
+// cancelledText returns the end of the error text for a lease that a cancel has ended, or "" for nil.
+func cancelledText(offset *int64) string {
+	if offset == nil {
+		return ""
+	}
+	return fmt.Sprintf("; the job at offset %d was cancelled", *offset)
 }
 
 // ackGroups groups the items by partition and lease; the database decides each group atomically. It also returns, per

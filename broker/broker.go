@@ -43,6 +43,7 @@ import (
 	"github.com/queengate/queengate/broker/internal/hint"
 	"github.com/queengate/queengate/broker/internal/history"
 	"github.com/queengate/queengate/broker/internal/httpapi"
+	"github.com/queengate/queengate/broker/internal/jobactions"
 	"github.com/queengate/queengate/broker/internal/kv"
 	"github.com/queengate/queengate/broker/internal/lease"
 	"github.com/queengate/queengate/broker/internal/maintenance"
@@ -132,6 +133,7 @@ type Broker struct {
 	deadLetters *dlq.API
 	ephemeral   *ephemeral.Service
 	timers      *timers.Service
+	jobActions  *jobactions.API
 	kv          *kv.API
 	janitor     *janitor.Janitor
 	cleanup     cleanup
@@ -183,6 +185,7 @@ func New(log *slog.Logger, deps Deps, cfg Config) *Broker {
 		PushesOpen: b.switches.CheckPush, OnPushed: b.announcePushed, OnCreated: b.announcePartition, OnReleased: b.announceRelease,
 	}
 	b.timers = b.newTimers()
+	b.jobActions = &jobactions.API{DB: b.features.jobActions, Wake: b.announceJobsDue, TimerChanged: b.timerChanged}
 	b.kv = b.newKV()
 	b.batchers.claims, b.batchers.acks = b.newClaims(), b.newAcks()
 	b.batchers.extensions = b.newExtensions()

@@ -305,7 +305,7 @@ func TestQueueAdministration(t *testing.T) {
 		}
 		Totals counts
 	}](t, w.do("GET", "/api/v1/resources/queues/a.b.c", "").want(t, 200))
-	if len(detail.Options) != 27 || len(detail.Partitions) != 1 || detail.Totals != (counts{Total: 2, Pending: 1, Completed: 1}) || detail.Partitions[0].NewestMessage == nil {
+	if len(detail.Options) != 28 || len(detail.Partitions) != 1 || detail.Totals != (counts{Total: 2, Pending: 1, Completed: 1}) || detail.Partitions[0].NewestMessage == nil {
 		t.Errorf("detail: %+v", detail)
 	}
 	if a := w.do("GET", "/api/v1/resources/queues/none", ""); a.status != 404 || !strings.Contains(a.body, `"error":"Queue not found"`) {

@@ -60,6 +60,8 @@ func (b *Broker) extend(x *httpapi.Exchange) error {
 				b.park.Extend(key, parts[i].Partition, until)
 			}
 		}
+	} else if parts == nil { // not known to be of an ordered queue
+		result.CancelledOffset = b.jobActions.CancelledOffsets(x, id)[0]
 	}
 	x.Reply(fasthttp.StatusOK, func(dst []byte) []byte { return wire.AppendExtendResult(dst, result) })
 	return nil

@@ -16,6 +16,11 @@ import (
 // pair returns two brokers on one database that notify each other only through the mesh.
 func pair(t *testing.T) (a, b *world) {
 	t.Helper()
+	return pairWith(t, func(db *store.Store) Deps { return Deps{Store: db} })
+}
+
+func pairWith(t testing.TB, depsOn func(*store.Store) Deps) (a, b *world) {
+	t.Helper()
 	pool := pgtest.New(t, migrations.Broker)
 	lns := [2]net.Listener{}
 	var peers []string
@@ -34,7 +39,9 @@ func pair(t *testing.T) (a, b *world) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		both[i] = serveWith(t, pool, Deps{Store: store.New(pool), Mesh: m}, nil)
+		deps := depsOn(store.New(pool))
+		deps.Mesh = m
+		both[i] = serveWith(t, pool, deps, nil)
 	}
 	for _, w := range both {
 		testkit.Eventually(w.t, testkit.Patience, "the other broker", func() bool { s := w.b.deps.Mesh.Stats(); return s.Out == 1 && s.In == 1 })

@@ -13,7 +13,6 @@ import (
 
 	"github.com/queengate/queengate/broker/internal/browse"
 	"github.com/queengate/queengate/broker/internal/httpapi"
-	"github.com/queengate/queengate/broker/internal/jobactions"
 	"github.com/queengate/queengate/broker/internal/maintenance"
 	"github.com/queengate/queengate/broker/internal/manage"
 	"github.com/queengate/queengate/broker/internal/stats"
@@ -44,7 +43,7 @@ func (b *Broker) routes() httpapi.Routes {
 		b.ephemeral.Routes(),
 		switches.Routes(),
 		management.Routes(),
-		(&jobactions.API{DB: b.features.jobActions, Wake: b.announceJobsDue}).Routes(),
+		b.jobActions.Routes(),
 		b.streamRoutes(),
 		b.timers.Routes(),
 		b.kv.Routes(),

@@ -50,13 +50,17 @@ func (b *Broker) transaction(x *httpapi.Exchange) error {
 	id := httpkit.NewUUID()
 	if t.rejected != nil {
 		x.Ctx.Response.Header.Set(wire.HeaderStored, "0")
+		cancelled := t.cancelledOffset()
 		x.Reply(fasthttp.StatusOK, func(dst []byte) []byte {
 			if kv := t.in.KV; t.rejected.reason == wire.ReasonKVPrecondition {
 				return wire.AppendPreconditionFailure(dst, id, &req, kv.Failed, &kv.Results[kv.Failed])
 			}
-			dst = wire.AppendTransactionFailure(dst, id, t.rejected.reason, t.rejected.text, order.index(t.rejected.index))
+			dst = wire.AppendTransactionFailure(dst, id, t.rejected.reason, t.rejected.text+cancelledText(cancelled), order.index(t.rejected.index))
 			if t.rejected.code != "" {
 				dst = append(wire.AppendString(append(dst[:len(dst)-1], `,"code":`...), string(t.rejected.code)), '}')
+			}
+			if cancelled != nil {
+				dst = append(httpapi.AppendInt(dst[:len(dst)-1], `,"cancelledOffset":`, *cancelled), '}')
 			}
 			return order.mark(dst)
 		})
@@ -64,7 +68,7 @@ func (b *Broker) transaction(x *httpapi.Exchange) error {
 	}
 	results, stored := t.results()
 	if t.in.Timers != nil {
-		stored += b.timers.Committed(t.in.Timers)
+		stored += b.timers.Committed(t.in.Timers, t.verdict.Timers)
 	}
 	b.metrics.pushed(len(req.Pushes))
 	b.metrics.acked(len(req.Acks))
@@ -341,6 +345,18 @@ func (t *transactionCall) explainRollback() {
 				return
 			}
 		}
+	}
+}
+
+// cancelledOffset returns the offset of the job whose cancel ended the lease that caused the rollback, or nil.
+func (t *transactionCall) cancelledOffset() *int64 {
+	switch r := t.rejected; {
+	case r.code != wire.InvalidLease:
+		return nil
+	case r.index >= 0:
+		return t.b.jobActions.CancelledOffsets(t.x, t.req.Acks[r.index-len(t.req.Pushes)].LeaseID)[0]
+	default:
+		return t.b.jobActions.CancelledOffsets(t.x, t.in.Leases[t.verdict.StaleLease])[0]
 	}
 }
 

@@ -53,7 +53,7 @@ func (w *world) jobCounts() jobCounts {
 
 // work runs workers on the brokers in turn until handle has returned true total times. A job for which it returns false
 // stays leased and its worker stops.
-func work(t *testing.T, brokers []*world, path string, workers, total int, handle func(message) bool) {
+func work(t testing.TB, brokers []*world, path string, workers, total int, handle func(message) bool) {
 	t.Helper()
 	var finished atomic.Int64
 	var all sync.WaitGroup

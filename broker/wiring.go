@@ -2,6 +2,8 @@ package broker
 
 import (
 	"context"
+	"maps"
+	"slices"
 
 	"github.com/google/uuid"
 	"github.com/valyala/fasthttp"
@@ -20,6 +22,7 @@ import (
 	"github.com/queengate/queengate/broker/internal/timers"
 	"github.com/queengate/queengate/broker/internal/transfer"
 	"github.com/queengate/queengate/broker/janitor"
+	"github.com/queengate/queengate/broker/segment"
 	"github.com/queengate/queengate/broker/store"
 	"github.com/queengate/queengate/internal/dbfault"
 	"github.com/queengate/queengate/internal/metric"
@@ -74,7 +77,7 @@ func (b *Broker) newTimers() *timers.Service {
 	deps := timers.Deps{
 		DB: b.deps.Timers, Log: b.log, Registry: b.deps.Registry, Payloads: b.payloads, Weights: b.weights,
 		Paused: b.switches.Paused, PushesOpen: b.switches.CheckPush, Resolve: b.resolvePartitions, ForgetQueue: b.names.Forget,
-		UsageChanged: b.cleanup.usageChanged, Fired: b.timersFired,
+		UsageChanged: b.cleanup.usageChanged, Fired: b.timersFired, Vouch: b.vouchForTimers,
 	}
 	if deps.DB != nil {
 		deps.Commit = guarded(b, deps.DB.ApplyTimers)
@@ -96,6 +99,26 @@ func (b *Broker) resolvePartitions(caller *authn.Identity, pairs []store.Pair) (
 		partitions[i] = p.group(pair).partition
 	}
 	return partitions, nil
+}
+
+// vouchForTimers tells delayed pushes how much of the log the deduplication cache has checked for them.
+func (b *Broker) vouchForTimers(pushes []*store.TimerWrite) {
+	partitions := map[int64]store.Partition{}
+	for _, w := range pushes {
+		partitions[w.Partition.ID] = w.Partition
+	}
+	held := b.fuser.Hold(slices.Collect(maps.Values(partitions)))
+	defer held.Release()
+	for _, w := range pushes {
+		hash := segment.HashID(string(w.Op.TransactionID))
+		w.Verified = held.Vouched(w.Partition.ID, hash[:])
+	}
+	held.ExpectOtherWriters()
+}
+
+func (b *Broker) timerChanged() {
+	b.timers.Wake()
+	b.cleanup.usageChanged()
 }
 
 func (b *Broker) timersFired(fired []fuse.Landed) {

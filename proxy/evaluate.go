@@ -209,6 +209,9 @@ func authorizeBody(book Book, ex *exchange) *wire.Error {
 			return e
 		}
 		if r.feature != "" && r.flow.In() && !ex.cluster.Features[string(r.feature)] {
+			if r.feature == wire.FeatureTimers {
+				return wire.AsError(wire.Grants{NoTimers: true}.Require(r.feature))
+			}
 			return wire.Errorf(wire.FeatureGated, "the plan does not include %s", r.feature)
 		}
 		if e := ex.allow(book, r.class); e != nil {

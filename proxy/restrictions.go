@@ -43,6 +43,8 @@ var nameSources = map[wire.Op]nameSource{
 
 	wire.OpTimers:      {body: timerNames},
 	wire.OpCancelTimer: {list: restrict.Produce, url: queueInPath},
+	wire.OpListTimers:  {list: restrict.Describe, url: queueInPath},
+	wire.OpGetTimer:    {list: restrict.Describe, url: queueInPath},
 
 	wire.OpRetryJob:     {list: restrict.Consume, url: queueInPath},
 	wire.OpRetryAllJobs: {list: restrict.Consume, url: queueInPath},

@@ -52,10 +52,13 @@ var namedRequests = map[wire.Op][]string{
 	wire.OpBlockedPartitions:    {`/api/v1/blocked-partitions?queue={D}`},
 
 	wire.OpTimers: {
+		`/api/v1/timers {"operations":[{"op":"push","queue":"{P}","txn":"t","delayMs":1,"payload":"MQ=="}]}`,
 		`/api/v1/timers {"operations":[{"op":"schedule","queue":"{P}","timerKey":"k","txn":"t","delayMs":1,"payload":"MQ=="}]}`,
 		`/api/v1/timers {"operations":[{"op":"cancel","queue":"out","timerKey":"k"},{"op":"cancel","queue":"{P}","timerKey":"l"}]}`,
 	},
 	wire.OpCancelTimer:    {`/api/v1/timers/{P}/out`},
+	wire.OpListTimers:     {`/api/v1/timers/{D}`},
+	wire.OpGetTimer:       {`/api/v1/timers/{D}/out`},
 	wire.OpRetryJob:       {`/api/v1/queues/{C}/jobs/retry {"offset":0}`},
 	wire.OpRetryAllJobs:   {`/api/v1/queues/{C}/jobs/retry-all`},
 	wire.OpCancelJob:      {`/api/v1/queues/{C}/jobs/cancel {"offset":0}`},

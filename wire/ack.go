@@ -41,6 +41,8 @@ type AckResult struct {
 	Noop          bool    // the cursor had passed it already
 	Outcome       Outcome // of an item whose statement failed: unknown when it may have been carried out all the same; "" is not rendered
 	Conflated     int64   // positions that a conflating ack skipped: on the first item of its group, 0 is not rendered
+
+	CancelledOffset *int64 // of the job whose cancel ended the item's lease; nil is not rendered
 }
 
 // ExtendResult answers a lease extension. ExpiresAt is the earliest new expiry, "" is rendered as null.
@@ -48,4 +50,6 @@ type ExtendResult struct {
 	LeaseID   string
 	Renewed   int
 	ExpiresAt string
+
+	CancelledOffset *int64 // as in AckResult
 }

@@ -1,8 +1,11 @@
 package wire
 
 import (
+	"errors"
 	"fmt"
+	"regexp"
 	"slices"
+	"strconv"
 )
 
 // QueueOptions are the options of a queue with the units of the wire.
@@ -35,6 +38,8 @@ type QueueOptions struct {
 	Unordered bool // a group may hold many leases on a partition; cannot be turned off
 	MaxBatch  int  // of an unordered queue: messages per pop, at least 1
 	MaxLeases int  // of an unordered queue: live leases per partition and group; 0: no limit
+
+	RateLimit string // of an unordered queue: deliveries per partition and group, as CheckRateLimit describes; "": no limit
 }
 
 // DefaultOptions returns what an omitted option means to configure.
@@ -76,13 +81,13 @@ type option struct {
 	num      func(*QueueOptions) *int
 	str      func(*QueueOptions) *string
 	flag     func(*QueueOptions) *bool
-	min, max int  // for num
-	clamp    bool // a number beyond them becomes the nearest of them, as the answer then shows
-	pattern  func(string) bool
-	kept     bool // a request that omits it keeps it, also in replace mode
+	min, max int                // for num
+	clamp    bool               // a number beyond them becomes the nearest of them, as the answer then shows
+	check    func(string) error // for str
+	kept     bool               // a request that omits it keeps it, also in replace mode
 }
 
-const optionCount = 27
+const optionCount = 28
 
 // options lists the queue options. Values out of range are refused, but for the one that the protocol
 // clamps; its answer echoes what became of it.
@@ -106,7 +111,7 @@ var options = [optionCount]option{
 	{name: "minPopWaitTime", num: func(o *QueueOptions) *int { return &o.MinPopWaitTime }, max: 60000, clamp: true},
 	{name: "encryptionEnabled", flag: func(o *QueueOptions) *bool { return &o.EncryptionEnabled }},
 	{name: "dedupWindowSeconds", num: func(o *QueueOptions) *int { return &o.DedupWindowSeconds }},
-	{name: "retentionSinkHold", str: func(o *QueueOptions) *string { return &o.RetentionSinkHold }, pattern: sinkName},
+	{name: "retentionSinkHold", str: func(o *QueueOptions) *string { return &o.RetentionSinkHold }, check: checkSinkName},
 	{name: "retentionSinkHoldMaxSeconds", num: func(o *QueueOptions) *int { return &o.RetentionSinkHoldMaxSeconds }, min: 60, max: 31536000},
 	{name: "retryBackoffMs", num: func(o *QueueOptions) *int { return &o.RetryBackoffMs }, max: maxRetryDelayMs},
 	{name: "retryBackoffMaxMs", num: func(o *QueueOptions) *int { return &o.RetryBackoffMaxMs }, max: maxRetryDelayMs},
@@ -114,6 +119,7 @@ var options = [optionCount]option{
 	{name: "unordered", flag: func(o *QueueOptions) *bool { return &o.Unordered }, kept: true},
 	{name: "maxBatch", num: func(o *QueueOptions) *int { return &o.MaxBatch }, kept: true},
 	{name: "maxLeases", num: func(o *QueueOptions) *int { return &o.MaxLeases }, kept: true},
+	{name: "rateLimit", str: func(o *QueueOptions) *string { return &o.RateLimit }, check: CheckRateLimit, kept: true},
 }
 
 const maxOption = 1<<31 - 1
@@ -131,17 +137,29 @@ var optDedupWindow = slices.IndexFunc(options[:], func(o option) bool { return o
 // freeDedupWindow is the longest deduplication window, in seconds, that every plan allows.
 const freeDedupWindow = 86400
 
-func sinkName(s string) bool {
-	if len(s) > 64 {
-		return false
+var sinkName = regexp.MustCompile(`^[a-zA-Z0-9._-]{0,64}$`)
+
+func checkSinkName(name string) error {
+	if !sinkName.MatchString(name) {
+		return errors.New("retentionSinkHold has characters that are not allowed or is too long")
 	}
-	for i := range len(s) {
-		c := s[i]
-		if !(c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z' || c >= '0' && c <= '9' || c == '.' || c == '_' || c == '-') {
-			return false
+	return nil
+}
+
+// rateLimit is also a constraint of the table queen.queues.
+var rateLimit = regexp.MustCompile(`^[1-9][0-9]{0,5}/([1-9][0-9]{0,4})?([smhd])$`)
+
+// CheckRateLimit validates the option rateLimit. It is "" or a number of deliveries per period, such as "10/s" or "100/15m".
+func CheckRateLimit(limit string) error {
+	if m := rateLimit.FindStringSubmatch(limit); m != nil {
+		unitsPerDay := map[string]int{"s": 86400, "m": 1440, "h": 24, "d": 1}
+		if units, _ := strconv.Atoi(m[1]); units <= unitsPerDay[m[2]] {
+			return nil
 		}
+	} else if limit == "" {
+		return nil
 	}
-	return true
+	return errors.New(`rateLimit must be 1 to 999999 deliveries per period of at most a day, such as "10/s", "100/15m", "5000/h" or "20000/d"`)
 }
 
 var (
@@ -182,6 +200,8 @@ func (r *ConfigureRequest) Apply(stored, defaults QueueOptions, absent Configure
 		switch {
 		case !v.named && o.kept && o.num != nil:
 			*o.num(&out) = *o.num(&stored)
+		case !v.named && o.kept && o.str != nil:
+			*o.str(&out) = *o.str(&stored)
 		case !v.named && o.kept:
 			*o.flag(&out) = *o.flag(&stored)
 		case !v.named:
@@ -359,8 +379,10 @@ func (s *scanner) option(key []byte, known *seen, set *[optionCount]optionValue)
 		if v.str, err = s.text(); err == nil {
 			err = checkName(o.name, v.str)
 		}
-		if err == nil && o.pattern != nil && !o.pattern(v.str) {
-			err = bad("%s has characters that are not allowed or is too long", o.name)
+		if err == nil && o.check != nil {
+			if invalid := o.check(v.str); invalid != nil {
+				err = bad("%v", invalid)
+			}
 		}
 	case o.flag != nil && k == kindTrue:
 		v.flag = true
@@ -369,6 +391,8 @@ func (s *scanner) option(key []byte, known *seen, set *[optionCount]optionValue)
 		err = s.literal("false")
 	case o.num != nil:
 		err = bad("%s must be a whole number", o.name)
+	case o.name == "rateLimit":
+		err = bad(`rateLimit must be a string, such as "10/s"`)
 	case o.str != nil:
 		err = bad("%s must be a string", o.name)
 	default:

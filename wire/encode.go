@@ -298,9 +298,17 @@ func AppendAckResults(dst []byte, rs []AckResult) []byte {
 			dst = append(dst, `,"conflated":`...)
 			dst = strconv.AppendInt(dst, r.Conflated, 10)
 		}
+		dst = appendCancelledOffset(dst, r.CancelledOffset)
 		dst = append(appendOutcome(appendCode(dst, r.Code), r.Outcome), '}')
 	}
 	return append(dst, ']')
+}
+
+func appendCancelledOffset(dst []byte, offset *int64) []byte {
+	if offset == nil {
+		return dst
+	}
+	return strconv.AppendInt(append(dst, `,"cancelledOffset":`...), *offset, 10)
 }
 
 // AppendExtendResult appends the answer to a lease extension. Three keys carry the one expiry: each SDK generation
@@ -317,7 +325,7 @@ func AppendExtendResult(dst []byte, r ExtendResult) []byte {
 		dst = appendNullable(dst, r.ExpiresAt)
 	}
 	if r.Renewed == 0 {
-		dst = appendCode(dst, InvalidLease)
+		dst = appendCancelledOffset(appendCode(dst, InvalidLease), r.CancelledOffset)
 	}
 	return append(dst, '}')
 }

@@ -71,8 +71,8 @@ func TestGolden(t *testing.T) {
 			{Index: 4, TransactionID: "e", Success: true, LeaseReleased: true, Conflated: 7},
 			{Index: 5, TransactionID: "f", Error: "ack flush failed; lease will expire and redeliver", Outcome: OutcomeUnknown},
 		}),
-		"extend_renewed.json": AppendExtendResult(nil, ExtendResult{lease, 2, FormatMillis(at)}),
-		"extend_lost.json":    AppendExtendResult(nil, ExtendResult{lease, 0, ""}),
+		"extend_renewed.json": AppendExtendResult(nil, ExtendResult{LeaseID: lease, Renewed: 2, ExpiresAt: FormatMillis(at)}),
+		"extend_lost.json":    AppendExtendResult(nil, ExtendResult{LeaseID: lease}),
 		"options.json":        AppendOptions(nil, DefaultOptions()),
 	}
 	golden(t, files)

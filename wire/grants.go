@@ -48,8 +48,10 @@ type Grants struct {
 // Require returns a FeatureGated error if the plan does not include f. Only writes need a feature: existing data can
 // still be read and deleted after it is withdrawn.
 func (g Grants) Require(f Feature) error {
-	if f == FeatureKV && g.NoKV || f == FeatureTimers && g.NoTimers ||
-		f == FeatureStreams && g.NoStreams || f == FeatureEphemeral && g.NoEphemeral {
+	if f == FeatureTimers && g.NoTimers {
+		return Errorf(FeatureGated, "the plan does not include timers, which a delayed push also needs")
+	}
+	if f == FeatureKV && g.NoKV || f == FeatureStreams && g.NoStreams || f == FeatureEphemeral && g.NoEphemeral {
 		return Errorf(FeatureGated, "the plan does not include %s", f)
 	}
 	return nil

@@ -1,10 +1,13 @@
 package wire
 
-import "cmp"
+import (
+	"cmp"
+	"slices"
+)
 
 var jobActionRoutes = []routeSpec{
 	{
-		Route: Route{"POST", "/api/v1/queues/:queue/jobs/retry", OpRetryJob, ClassConsumeOrAdmin, CostRequest, AccessReadWrite, true, ByQueue, "end a job's retry delay"},
+		Route: Route{"POST", "/api/v1/queues/:queue/jobs/retry", OpRetryJob, ClassConsumeOrAdmin, CostRequest, AccessReadWrite, true, ByQueue, "end a job's delay"},
 		flow:  FlowOut, id: "retryJob", tag: "groups", body: "JobRef", responses: returns("JobRetried"),
 	},
 	{
@@ -12,29 +15,30 @@ var jobActionRoutes = []routeSpec{
 		flow:  FlowOut, id: "retryAllJobs", tag: "groups", body: "RetryAllRequest", optional: true, responses: returns("JobsRetried"),
 	},
 	{
-		Route: Route{"POST", "/api/v1/queues/:queue/jobs/cancel", OpCancelJob, ClassConsumeOrAdmin, CostRequest, AccessReadWrite, true, ByQueue, "cancel an unfinished job of an unordered queue"},
+		Route: Route{"POST", "/api/v1/queues/:queue/jobs/cancel", OpCancelJob, ClassConsumeOrAdmin, CostRequest, AccessReadWrite, true, ByQueue, "cancel a delayed job, or an unfinished job of an unordered queue"},
 		flow:  FlowOut, id: "cancelJob", tag: "groups", body: "JobRef", responses: returns("JobCancelled"),
 	},
 }
 
-// JobRef names a job of a queue, by either Offset or TransactionID.
+// JobRef names a job of a queue, by one of Offset, TransactionID and TimerKey.
 type JobRef struct {
 	Group         string `json:"consumerGroup,omitempty"` // "": the default group
 	Partition     string `json:"partition,omitempty"`     // "": DefaultPartition
 	Offset        *int64 `json:"offset,omitempty"`
 	TransactionID string `json:"transactionId,omitempty"` // the partition's newest job with this id
+	TimerKey      string `json:"timerKey,omitempty"`      // of a delayed job, in any partition
 }
 
 // JobRetried is the result of retrying a job now.
 type JobRetried struct {
-	Retried bool  `json:"retried"` // false: the job is unfinished, but had no retry delay
-	Offset  int64 `json:"offset"`
+	Retried bool  `json:"retried"` // false: the job is unfinished, but had no delay
+	Offset  int64 `json:"offset"`  // -1 for a delayed job
 }
 
 // JobCancelled is the result of cancelling a job.
 type JobCancelled struct {
-	PreviousState string `json:"previousState"` // waiting, running, retrying or cancelled
-	Offset        int64  `json:"offset"`
+	PreviousState string `json:"previousState"` // delayed, waiting, running, retrying or cancelled
+	Offset        int64  `json:"offset"`        // -1 for a delayed job
 }
 
 // RetryAllRequest selects the jobs of a queue whose retry delays end.
@@ -51,7 +55,7 @@ type JobsRetried struct {
 }
 
 var (
-	jobRefKeys   = closedKeys("the request", "consumerGroup", "partition", "offset", "transactionId")
+	jobRefKeys   = closedKeys("the request", "consumerGroup", "partition", "offset", "transactionId", "timerKey")
 	retryAllKeys = closedKeys("the request", "consumerGroup", "partition", "cursor")
 )
 
@@ -68,6 +72,8 @@ func ScanJobRef(body []byte) (JobRef, error) {
 			return s.filled(&keys, 1, name, &r.Partition)
 		case "transactionId":
 			return s.anyText(&keys, 2, name, &r.TransactionID)
+		case "timerKey":
+			return s.filled(&keys, 4, name, &r.TimerKey)
 		case "offset":
 			given, err := s.known(&keys, 3, name, kindNumber, "a whole number")
 			if given {
@@ -78,8 +84,9 @@ func ScanJobRef(body []byte) (JobRef, error) {
 		}
 		return errUnknownKey
 	})
-	if err = cmp.Or(err, s.end()); err == nil && (r.Offset == nil) == (r.TransactionID == "") {
-		err = bad("name the job by exactly one of offset and transactionId")
+	names := slices.DeleteFunc([]bool{r.Offset != nil, r.TransactionID != "", r.TimerKey != ""}, func(given bool) bool { return !given })
+	if err = cmp.Or(err, s.end()); err == nil && len(names) != 1 {
+		err = bad("name the job by exactly one of offset and transactionId, or a delayed one by its timerKey")
 	}
 	return r, err
 }

@@ -6,8 +6,9 @@ import (
 	"github.com/google/uuid"
 )
 
-// The states of a job. The first four can be listed and counted.
+// The states of a job. The first five can be listed and counted.
 const (
+	JobStateDelayed   = "delayed"  // a pending timer; it has no offset yet and belongs to all groups
 	JobStateWaiting   = "waiting"  // never delivered
 	JobStateRunning   = "running"  // under a live lease
 	JobStateRetrying  = "retrying" // delivered before, and waiting to be delivered again
@@ -32,6 +33,10 @@ type JobState struct {
 	// Suspect says that the job's leases have expired repeatedly, so it waits for its turn among such jobs. It is false while
 	// the job runs.
 	Suspect bool `json:"suspect,omitempty"`
+
+	// Only a delayed job has these.
+	DeliverAt *time.Time `json:"deliverAt,omitempty"`
+	TimerKey  string     `json:"timerKey,omitempty"`
 }
 
 // JobReplay is the latest replay of a message's dead letter.
@@ -55,16 +60,25 @@ type JobCounts struct {
 	Waiting  int64 `json:"waiting"`
 	Running  int64 `json:"running"`
 	Retrying int64 `json:"retrying"`
-	Dead     int64 `json:"dead"` // counted up to 100,000
+	Dead     int64 `json:"dead"`    // counted up to 100,000
+	Delayed  int64 `json:"delayed"` // likewise
+}
+
+// JobWait is a queue option that keeps a group from getting its due jobs.
+type JobWait struct {
+	Reason     string     `json:"reason"`     // the option: rateLimit or maxLeases
+	Limit      string     `json:"limit"`      // its value
+	Partitions int64      `json:"partitions"` // how many are at the limit
+	Until      *time.Time `json:"until"`      // when the rate limit allows the next delivery; nil for maxLeases
 }
 
 var jobListRoutes = []routeSpec{{
-	Route: Route{"GET", "/api/v1/jobs", OpListJobs, ClassRead, CostRequest, AccessReadOnly, true, ByTenant, "a group's waiting, running, retrying or dead jobs, with their counts"},
+	Route: Route{"GET", "/api/v1/jobs", OpListJobs, ClassRead, CostRequest, AccessReadOnly, true, ByTenant, "a group's delayed, waiting, running, retrying or dead jobs, with their counts"},
 	flow:  FlowRead, id: "listJobs", tag: "browse", responses: returns("JobPage"),
 	query: []queryParam{
 		{name: "queue", kind: "string", required: true},
 		{name: "consumerGroup", kind: "string"},
-		{name: "state", kind: "waiting|running|retrying|dead", def: JobStateWaiting},
+		{name: "state", kind: "waiting|running|retrying|dead|delayed", def: JobStateWaiting},
 		{name: "partition", kind: "string"},
 		{name: "limit", kind: "integer", def: 100, clamp: 1000},
 		{name: "cursor", kind: "string"},

@@ -367,7 +367,7 @@ func oracleConfigure(body []byte) (string, QueueOptions, error) {
 					*o.num(&opts) = int(x)
 				}
 			case o.str != nil:
-				if v.kind != '"' || !oracleName(v.text) || (o.pattern != nil && !o.pattern(v.text)) {
+				if v.kind != '"' || !oracleName(v.text) || (o.check != nil && o.check(v.text) != nil) {
 					return errOracle
 				}
 				if keep(o.name) {

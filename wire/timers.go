@@ -2,6 +2,8 @@ package wire
 
 import (
 	"cmp"
+	"crypto/sha256"
+	"encoding/hex"
 	"encoding/json"
 	"strconv"
 	"time"
@@ -22,7 +24,7 @@ const HeaderTimersHint = "X-Queen-Timers-Hint"
 var timerRoutes = []routeSpec{
 	{
 		// Declared as a batch of cancels, which no plan blocks. Gateways treat each schedule in it as a push.
-		Route: Route{"POST", "/api/v1/timers", OpTimers, ClassProduceOrAdmin, CostRequest, AccessWriteOnly, true, ByQueue, "schedule, replace and cancel timers"},
+		Route: Route{"POST", "/api/v1/timers", OpTimers, ClassProduceOrAdmin, CostRequest, AccessWriteOnly, true, ByQueue, "schedule, replace and cancel timers, and push with a delay"},
 		flow:  FlowOut, feature: FeatureTimers, id: "applyTimers", tag: "timers", body: "TimersRequest", responses: returns("TimerResults"),
 	},
 	{
@@ -46,7 +48,14 @@ type TimerOp struct {
 	PushItem // the message, with its payload decoded; a cancel uses only Queue and TransactionID
 	Key      string
 	Cancel   bool
+	Push     bool          // a delayed push: a schedule that is deduplicated by its transaction id, and whose Key is DelayedPushKey
 	Delay    time.Duration // never negative
+}
+
+// DelayedPushKey returns the key of the timer that holds a delayed push.
+func DelayedPushKey(partition, transactionID string) string {
+	sum := sha256.Sum256([]byte(partition + "\x00" + transactionID))
+	return "push:" + hex.EncodeToString(sum[:16])
 }
 
 // TimerStatus is the outcome of a TimerOp.
@@ -57,9 +66,10 @@ const (
 	TimerRescheduled TimerStatus = "rescheduled" // it replaced a pending timer
 	TimerCancelled   TimerStatus = "cancelled"   // it will not fire
 	TimerAbsent      TimerStatus = "absent"      // nothing to cancel; it may have fired
+	TimerDuplicate   TimerStatus = "duplicate"   // a delayed push whose id the partition has already
 )
 
-// TimerResult is the result of a TimerOp. Only a schedule has MessageID and DeliverAt.
+// TimerResult is the result of a TimerOp. MessageID and DeliverAt are those of the timer that is now pending, if any.
 type TimerResult struct {
 	Status        TimerStatus `json:"status"`
 	Queue         string      `json:"queue"`

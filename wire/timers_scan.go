@@ -19,7 +19,7 @@ const maxInflatedTimerBytes = 4 * MaxTimerPayloadBytes
 
 var (
 	timerBodyKeys = keysOf("operations")
-	timerOpKeys   = keysOf("op", "queue", "timerKey", "partition", "delayMs", "txn", "payload", "payloadZstd", "encrypted", "headers", "delaySeconds", "cron")
+	timerOpKeys   = keysOf("op", "queue", "timerKey", "partition", "delayMs", "txn", "payload", "payloadZstd", "encrypted", "headers", "delaySeconds", "cron", "runAt")
 
 	serverOwnedTimerKeys = []string{"producerSub", "messageId", "tenant", "tenantId", "deliverAt", "attempts"}
 
@@ -73,7 +73,7 @@ func (s *scanner) timerOps(depth int) (ops []TimerOp, err error) {
 		if err := t.finish(); err != nil {
 			return err
 		}
-		if slices.ContainsFunc(ops, func(o TimerOp) bool { return o.Key == t.op.Key && o.Queue == t.op.Queue }) {
+		if slices.ContainsFunc(ops, func(o TimerOp) bool { return o.Key == t.op.Key && o.Queue == t.op.Queue && !(o.Push && t.op.Push) }) {
 			return t.refuse("duplicate_key", "an earlier operation has the same queue and timerKey")
 		}
 		if t.compressed {
@@ -96,6 +96,7 @@ type timerScanner struct {
 
 	verb                            string
 	encoded                         []byte // the payload in base64
+	runAt                           []byte // as JSON
 	decoded                         int    // its length after decoding
 	hasDelay, compressed, encrypted bool
 }
@@ -146,6 +147,8 @@ func (t *timerScanner) field(key []byte) (err error) {
 		t.encrypted, err = t.flag(name)
 	case "delayMs":
 		err = t.delay()
+	case "runAt":
+		t.runAt, err = t.skip(3)
 	case "delaySeconds":
 		err = t.refuse("delay_required", "delaySeconds is not supported; use delayMs")
 	case "cron":
@@ -164,27 +167,36 @@ func (t *timerScanner) flag(name string) (bool, error) {
 	return false, t.refuse("malformed", name+" must be true or false")
 }
 
-// delay rounds up to microseconds, so that no timer is early, and caps huge values where they still exceed every horizon.
+// maxDelayMillis caps huge delays where they still exceed every horizon.
+const maxDelayMillis = 1e12
+
+// delay rounds up to microseconds, so that no timer is early.
 func (t *timerScanner) delay() error {
-	const maxMillis = 1e12
 	start := t.i
 	if t.number() != nil {
 		return t.refuse("delay_required", "delayMs must be a number")
 	}
 	millis, _ := strconv.ParseFloat(string(t.b[start:t.i]), 64) // infinite when out of range
-	t.op.Delay, t.hasDelay = time.Duration(math.Ceil(min(max(millis, 0), maxMillis)*1000))*time.Microsecond, true
+	t.op.Delay, t.hasDelay = time.Duration(math.Ceil(min(max(millis, 0), maxDelayMillis)*1000))*time.Microsecond, true
 	return nil
 }
 
 // finish validates the operation as a whole.
 func (t *timerScanner) finish() error {
 	op := &t.op
-	op.Cancel = t.verb == "cancel"
+	op.Cancel, op.Push = t.verb == "cancel", t.verb == "push"
+	if op.Push {
+		if err := t.finishPush(); err != nil {
+			return err
+		}
+	} else if t.runAt != nil {
+		t.parser.ignored("field", []byte("runAt"), "only the op push takes a time")
+	}
 	err := cmp.Or(checkName("queue", op.Queue), checkName("timerKey", op.Key), checkName("partition", op.Partition),
 		checkTransactionID("txn", t.index, op.TransactionID))
 	switch {
-	case !op.Cancel && t.verb != "schedule" && t.verb != "reschedule":
-		return t.refuse("unknown_op", "op must be schedule, reschedule or cancel")
+	case !op.Cancel && !op.Push && t.verb != "schedule" && t.verb != "reschedule":
+		return t.refuse("unknown_op", "op must be schedule, reschedule, cancel or push")
 	case op.Queue == "":
 		return t.refuse("queue_required", "queue is required")
 	case op.Key == "":
@@ -203,6 +215,26 @@ func (t *timerScanner) finish() error {
 		return t.refuse("encrypted_conflict", "encrypted must be false; set encryptionEnabled on the queue instead")
 	}
 	return t.decodePayload()
+}
+
+// finishPush derives the key of a delayed push, and turns its time into a delay by this machine's clock.
+func (t *timerScanner) finishPush() error {
+	switch {
+	case t.op.Key != "":
+		return t.refuse("server_owned_field", "a push takes no timerKey, because its txn identifies it")
+	case t.hasDelay == (t.runAt != nil):
+		return t.refuse("delay_required", "a push needs exactly one of delayMs and runAt")
+	}
+	t.op.Key = DelayedPushKey(t.op.Partition, string(t.op.TransactionID))
+	if t.hasDelay {
+		return nil
+	}
+	var at time.Time
+	if at.UnmarshalJSON(t.runAt) != nil {
+		return t.refuse("delay_required", "runAt must be a time with its zone, such as 2030-01-24T09:00:00Z")
+	}
+	t.op.Delay, t.hasDelay = min(max(time.Until(at), 0), maxDelayMillis*time.Millisecond), true
+	return nil
 }
 
 func (t *timerScanner) decodePayload() error {

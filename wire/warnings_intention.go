@@ -29,6 +29,7 @@ var foreignNames = []struct{ names, known, advice string }{
 	{"visibilityTimeout leaseTime lease", "leaseSeconds", ""},
 	{"leaseSeconds leaseTime duration", "seconds", ""},
 	{"backoff backoffMs", "retryBackoffMs", ""},
+	{"limiter throttle", "rateLimit", ""},
 	{"dlq", "deadLetterQueue", ""},
 	{"encrypted", "encryptionEnabled", ""},
 	{"ordered fifo", "unordered", "a queue is ordered unless unordered is true"},

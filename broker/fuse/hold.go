@@ -190,6 +190,19 @@ func (h *Held) Stored(partition int64, hashes []byte, v *store.PushVerdict) {
 	}
 }
 
+// ExpectOtherWriters is for a holder that stores nothing, and so never learns what others have stored. It makes the next use of
+// each cache load that, at most once a second.
+func (h *Held) ExpectOtherWriters() {
+	now := time.Now()
+	for i := range h.parts {
+		if p := &h.parts[i]; p.queue != nil {
+			if e := h.entry(p); e != nil && e.complete && now.Sub(e.expected) >= time.Second {
+				e.stale, e.expected = true, now
+			}
+		}
+	}
+}
+
 // Release unlocks the write queues. A second call does nothing.
 func (h *Held) Release() {
 	f, now := h.f, time.Now()

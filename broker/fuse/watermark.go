@@ -27,6 +27,7 @@ type entry struct {
 	slices    []slice
 	bytes     int64     // of the slices
 	notBefore time.Time // no load before this time
+	expected  time.Time // when ExpectOtherWriters last made it stale
 
 	// Guarded by Fuser.mu (see cache).
 	pinned     bool // a write queue is using it

@@ -62,6 +62,47 @@ func (s *Store) QueueGroups(ctx context.Context, q *Queue, wanted string) ([]str
 	return names, err
 }
 
+var (
+	delayedJobs      = statement(`SELECT * FROM queen.delayed_jobs($1, $2, $3, $4, $5, $6, $7, $8, $9)`)
+	countDelayedJobs = statement(`SELECT queen.count_delayed_jobs($1, $2, $3, $4)`)
+	jobWaits         = statement(`SELECT * FROM queen.job_waits($1, $2, $3)`)
+)
+
+// DelayedJobs returns a page of pending timers, and whether more follow. It is for the broker's own use.
+func (s *Store) DelayedJobs(ctx context.Context, tenant uuid.UUID, p joblist.DelayedPage) (page []joblist.Delayed, more bool, err error) {
+	args := []any{tenant, optional(p.Queue), optional(p.Partition), p.After.Queue, p.After.DeliverAt, p.After.Key, p.Limit, p.MaxBytes, p.Payloads}
+	err = s.query(ctx, "list delayed jobs", delayedJobs, args, func(rows pgx.Rows) error {
+		var d joblist.Delayed
+		err := rows.Scan(&d.Queue, &d.DeliverAt, &d.Key, &d.Partition, &d.PartitionID, &d.PartitionUID,
+			&d.ID, &d.TransactionID, &d.CreatedAt, &d.Payload, &d.Encrypted, &more)
+		page = append(page, d)
+		return err
+	})
+	return page, more, err
+}
+
+// CountDelayedJobs counts pending timers, up to limit. queue may be empty, and then so must partition.
+func (s *Store) CountDelayedJobs(ctx context.Context, tenant uuid.UUID, queue, partition string, limit int) (n int64, err error) {
+	err = s.query(ctx, "count delayed jobs", countDelayedJobs, []any{tenant, optional(queue), optional(partition), limit},
+		func(rows pgx.Rows) error { return rows.Scan(&n) })
+	return n, err
+}
+
+// JobWaits returns the options that keep a group from getting its due jobs, in one partition or ("") in all. It reads each once.
+func (s *Store) JobWaits(ctx context.Context, q *Queue, group, partition string) (waits []wire.JobWait, err error) {
+	if q.Options.RateLimit == "" && q.Options.MaxLeases == 0 {
+		return nil, nil
+	}
+	_, err = s.queryIn(ctx, q.Life, "find why jobs wait", jobWaits, []any{q.ID, group, optional(partition)}, func(rows pgx.Rows) error {
+		var w wire.JobWait
+		err := rows.Scan(&w.Reason, &w.Limit, &w.Partitions, &w.Until)
+		w.Until = inMillis(w.Until)
+		waits = append(waits, w)
+		return err
+	})
+	return waits, err
+}
+
 // jobRanges reads the ranges of all readers, and adds the latest dead letter and replay of each offset. No lock.
 // Indexes: those of queen.job_ranges, log_dlq_offset, replays_offset.
 var jobRanges = statement(`SELECT w.n - 1, r.last_offset < p.log_start, r.*

@@ -13,6 +13,8 @@ type mixedPartition struct {
 	number   int32
 	start    int64 // the first retained offset
 	messages []mixedMessage
+	delayed  []string // the ids of its pending timers, earliest first
+	rate     int      // deliveries to each group in two periods; 0: no limit
 }
 
 type mixedMessage struct {
@@ -34,6 +36,7 @@ type mixedProgress struct {
 	jobs   []mixedJob    // by offset
 	leases []*mixedLease // an expired lease stays until the next pop
 	dead   []int64
+	recent [2]int // deliveries under a rate limit, in this period and the previous one
 }
 
 type mixedJob struct {
@@ -76,11 +79,11 @@ func (p *mixedProgress) state(at int64) string {
 	return wire.JobStateWaiting
 }
 
-// free returns the offsets that no pause, lease or retry delay holds back.
+// free returns the offsets that no pause, rate limit, lease or retry delay holds back.
 func (p *mixedProgress) free(unordered bool) []int64 {
 	offsets := p.unfinished()
 	held := func(at int64) bool { return p.jobs[at].waits || p.leased(at) }
-	if p.group.paused || !unordered && slices.ContainsFunc(offsets, held) ||
+	if p.group.paused || p.rate > 0 && p.recent[0]+p.recent[1] >= p.rate || !unordered && slices.ContainsFunc(offsets, held) ||
 		slices.ContainsFunc(p.leases, func(l *mixedLease) bool { return l.ordered && !l.expired }) {
 		return nil
 	}

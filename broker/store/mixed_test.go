@@ -19,6 +19,8 @@ import (
 //   - a message leaves a group only through an ack that covers it, a dead letter, a cancel, a seek, an age limit or DeleteRecords;
 //   - repeated failures end in a dead letter;
 //   - a message that is due is listed by Pending and delivered;
+//   - a rate limit is never exceeded, and holds back nothing below it;
+//   - a delayed push is stored once, and stays pending until it is cancelled or due;
 //   - queen.job_ranges, queen.job_counts and the retention preview agree with the model.
 func TestMixedUseLosesNoWork(t *testing.T) {
 	t.Parallel()
@@ -45,6 +47,10 @@ var mixedSteps = map[string]func(*mixed, *mixedProgress){
 	"ack again":      (*mixed).report,
 	"cancel":         (*mixed).cancelSome,
 	"delay":          (*mixed).toggleDelay,
+	"delay a push":   (*mixed).pushDelayed,
+	"end a delay":    (*mixed).endDelay,
+	"limit rate":     (*mixed).limitRate,
+	"renew rate":     (*mixed).ageDeliveries,
 	"delete records": (*mixed).deleteRecords,
 	"drain":          (*mixed).drain,
 	"end waits":      (*mixed).endWaits,
@@ -131,16 +137,20 @@ func (m *mixed) produce(p *mixedProgress) {
 				n %= 3
 			}
 			ids[i] = txn(n)
-			p.messages = append(p.messages, mixedMessage{id: ids[i], segmentEnd: end})
-			for _, g := range m.groups {
-				g.progress[p.number].jobs = append(g.progress[p.number].jobs, mixedJob{})
-			}
+			m.addMessage(p, mixedMessage{id: ids[i], segmentEnd: end})
 		}
 		s := m.segmentOf(p.lane, ids...)
 		s.DedupWindow = 0
 		vs, err := m.store.PushBundle(m.ctx, []Segment{s})
 		m.must(err)
 		m.check("push", vs[0].Status, PushStored)
+	}
+}
+
+func (m *mixed) addMessage(p *mixedProgress, message mixedMessage) {
+	p.messages = append(p.messages, message)
+	for _, g := range m.groups {
+		g.progress[p.number].jobs = append(g.progress[p.number].jobs, mixedJob{})
 	}
 }
 
@@ -167,6 +177,7 @@ func (m *mixed) take(p *mixedProgress) *mixedLease {
 		return nil
 	}
 	free := p.free(m.unordered)
+	m.countDeliveries(p, int(v.Through-v.After))
 	l := &mixedLease{id: c.Worker.String(), ordered: !m.unordered}
 	for at := v.After + 1; at <= v.Through; at++ {
 		if !slices.Contains(free, at) || l.ordered && free[len(l.offsets)] != at {

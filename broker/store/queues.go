@@ -17,7 +17,7 @@ const queueColumns = `q.id, q.uid, q.tenant_id, q.name, q.created_at, q.namespac
 q.retry_delay, q.priority, q.max_size, q.ttl, q.dead_letter_queue, q.dlq_after_max_retries, q.delayed_processing,
 q.window_buffer, q.retention_enabled, q.retention_seconds, q.completed_retention_seconds, q.max_wait_time_seconds,
 q.min_pop_wait_time, q.encryption_enabled, q.dedup_window_seconds, q.retention_sink_hold, q.retention_sink_hold_max_seconds,
-q.retry_backoff_ms, q.retry_backoff_max_ms, q.max_deliveries, q.unordered, q.max_batch, q.max_leases`
+q.retry_backoff_ms, q.retry_backoff_max_ms, q.max_deliveries, q.unordered, q.max_batch, q.max_leases, q.rate_limit`
 
 // fields are the destinations of queueColumns.
 func (q *Queue) fields() []any {
@@ -27,7 +27,7 @@ func (q *Queue) fields() []any {
 		&o.RetryDelay, &o.Priority, &o.MaxSize, &o.TTL, &o.DeadLetterQueue, &o.DLQAfterMaxRetries, &o.DelayedProcessing,
 		&o.WindowBuffer, &o.RetentionEnabled, &o.RetentionSeconds, &o.CompletedRetentionSeconds, &o.MaxWaitTimeSeconds,
 		&o.MinPopWaitTime, &o.EncryptionEnabled, &o.DedupWindowSeconds, &o.RetentionSinkHold, &o.RetentionSinkHoldMaxSeconds,
-		&o.RetryBackoffMs, &o.RetryBackoffMaxMs, &o.MaxDeliveries, &o.Unordered, &o.MaxBatch, &o.MaxLeases,
+		&o.RetryBackoffMs, &o.RetryBackoffMaxMs, &o.MaxDeliveries, &o.Unordered, &o.MaxBatch, &o.MaxLeases, &o.RateLimit,
 	}
 }
 
@@ -44,7 +44,7 @@ var rewriteQueue = statement(`UPDATE queen.queues SET
     retention_enabled = $14, retention_seconds = $15, completed_retention_seconds = $16, max_wait_time_seconds = $17,
     min_pop_wait_time = $18, encryption_enabled = $19, dedup_window_seconds = $20, retention_sink_hold = $21,
     retention_sink_hold_max_seconds = $22, retry_backoff_ms = $23, retry_backoff_max_ms = $24, max_deliveries = $25,
-    unordered = $26, max_batch = $27, max_leases = $28
+    unordered = $26, max_batch = $27, max_leases = $28, rate_limit = $29
 WHERE id = $1`)
 
 var (
@@ -120,7 +120,7 @@ func (s *Store) Configure(ctx context.Context, tenant uuid.UUID, req *wire.Confi
 		if _, err := tx.Exec(ctx, rewriteQueue, args...); err != nil {
 			return err
 		}
-		if q.Options.Unordered && !stored.Unordered {
+		if q.Options.Unordered && !stored.Unordered || q.Options.RateLimit != stored.RateLimit {
 			if _, err := tx.Exec(ctx, wakeWaitingGroups, q.ID); err != nil {
 				return err
 			}

@@ -9,12 +9,17 @@ import (
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
 
+	"github.com/queengate/queengate/broker/segment"
 	"github.com/queengate/queengate/internal/pg"
 	"github.com/queengate/queengate/wire"
 )
 
-var applyTimersCall = statement(`SELECT refused, pending, applied_at, old_txns
+var (
+	applyTimersCall = statement(`SELECT refused, pending, applied_at, old_txns
 FROM queen.apply_timers($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12)`)
+	pushTimersCall = statement(`SELECT refused, pending, applied_at, old_txns, duplicates, pending_ids, pending_times
+FROM queen.push_timers($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15)`)
+)
 
 // ErrTimerPartitionChanged means that a partition of a TimerCall was deleted or encrypted after it was looked up.
 // Nothing was written: look the partitions up again and repeat.
@@ -33,7 +38,8 @@ type TimerWrite struct {
 	Op        *wire.TimerOp
 	Partition Partition
 	MessageID uuid.UUID
-	Content   []byte // sealed if the partition is encrypted
+	Content   []byte    // sealed if the partition is encrypted
+	Verified  Watermark // of a delayed push, as in Segment
 }
 
 // TimerOutcome is the results of a TimerCall, or its refusal: wire.TimersQuotaExceeded or ErrTimerPartitionChanged.
@@ -77,7 +83,11 @@ func sendTimerCalls(ctx context.Context, conn *pgx.Conn, calls []*TimerCall) ([]
 			outcomes[i].Err = ErrTimerPartitionChanged
 			continue
 		}
-		batch.Queue(applyTimersCall, calls[i].args()...).QueryRow(func(row pgx.Row) error { return calls[i].scan(row, &outcomes[i]) })
+		sql, args := applyTimersCall, calls[i].args()
+		if calls[i].pushes() {
+			sql, args = pushTimersCall, append(args, calls[i].dedupArgs(pg.LifeOf(conn))...)
+		}
+		batch.Queue(sql, args...).QueryRow(func(row pgx.Row) error { return calls[i].scan(row, &outcomes[i]) })
 	}
 	return outcomes, conn.SendBatch(context.WithoutCancel(ctx), &batch).Close()
 }
@@ -92,12 +102,30 @@ func (c *TimerCall) delay(i int) time.Duration {
 	return c.Writes[i].Op.Delay + time.Duration(i)*time.Microsecond
 }
 
+// pushes reports whether the call has a delayed push.
+func (c *TimerCall) pushes() bool {
+	return slices.ContainsFunc(c.Writes, func(w TimerWrite) bool { return w.Op.Push })
+}
+
+// original returns the index of the first operation with the key of operation i. Only delayed pushes can share a key.
+func (c *TimerCall) original(i int) int {
+	op := c.Writes[i].Op
+	if !op.Push {
+		return i
+	}
+	return slices.IndexFunc(c.Writes, func(w TimerWrite) bool { return w.Op.Key == op.Key && w.Op.Queue == op.Queue })
+}
+
+// args returns the arguments of queen.apply_timers. A repeated push becomes the cancel of a key that no timer has.
 func (c *TimerCall) args() []any {
 	n := len(c.Writes)
 	queues, keys, txns := make([]string, n), make([]string, n), make([]string, n)
 	partitions, delays, sizes := make([]int64, n), make([]int64, n), make([]int32, n)
 	ids, contents, sealed := make([][16]byte, n), make([][]byte, n), make([]bool, n)
 	for i, w := range c.Writes {
+		if c.original(i) != i {
+			continue
+		}
 		queues[i], keys[i] = w.Op.Queue, w.Op.Key
 		if !w.Op.Cancel {
 			partitions[i], delays[i], sizes[i] = w.Partition.ID, c.delay(i).Microseconds(), int32(w.Op.Size())
@@ -107,12 +135,32 @@ func (c *TimerCall) args() []any {
 	return []any{c.Tenant, c.MaxTimers, storable(c.Producer), queues, keys, partitions, delays, txns, ids, contents, sizes, sealed}
 }
 
+// dedupArgs returns the arguments that queen.push_timers adds.
+func (c *TimerCall) dedupArgs(life Life) []any {
+	n := len(c.Writes)
+	hashes, verified, windows := make([][]byte, n), make([]int64, n), make([]int64, n)
+	for i, w := range c.Writes {
+		if w.Op.Push && c.original(i) == i {
+			hash := segment.HashID(string(w.Op.TransactionID))
+			hashes[i], verified[i], windows[i] = hash[:], w.Verified.in(life), w.Partition.DedupWindow.Microseconds()
+		}
+	}
+	return []any{hashes, verified, windows}
+}
+
 func (c *TimerCall) scan(row pgx.Row, out *TimerOutcome) error {
 	var refused string
 	var pending int64
 	var now time.Time
 	var oldTxns []string
-	if err := row.Scan(&refused, &pending, &now, &oldTxns); err != nil {
+	var duplicates []int
+	var pendingIDs [][16]byte
+	var pendingTimes []time.Time
+	into := []any{&refused, &pending, &now, &oldTxns}
+	if c.pushes() {
+		into = append(into, &duplicates, &pendingIDs, &pendingTimes)
+	}
+	if err := row.Scan(into...); err != nil {
 		return err
 	}
 	switch refused {
@@ -125,7 +173,16 @@ func (c *TimerCall) scan(row pgx.Row, out *TimerOutcome) error {
 		}
 	default:
 		for i, old := range oldTxns {
-			out.Results = append(out.Results, c.result(i, old, now))
+			r := c.result(i, old, now)
+			if first := c.original(i); first != i {
+				r = out.Results[first]
+				r.Status = wire.TimerDuplicate
+			} else if d := slices.Index(duplicates, i+1); d >= len(pendingIDs) {
+				r.Status, r.MessageID, r.DeliverAt = wire.TimerDuplicate, uuid.Nil, time.Time{}
+			} else if d >= 0 {
+				r.Status, r.MessageID, r.DeliverAt = wire.TimerDuplicate, pendingIDs[d], pendingTimes[d]
+			}
+			out.Results = append(out.Results, r)
 		}
 	}
 	return nil

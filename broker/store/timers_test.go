@@ -12,12 +12,13 @@ import (
 )
 
 func init() {
-	readers = append(readers, "CountTimers", "DueTimers", "ListTimers", "NextTimers", "Timer")
+	readers = append(readers, "CountDelayedJobs", "CountTimers", "DelayedJobs", "JobWaits", "DueTimers", "ListTimers", "NextTimers", "Timer")
 	writers["ApplyTimers"] = func(h *hunter) error {
 		var calls []*TimerCall
 		for _, p := range h.partitions() {
 			call := scheduleCall(p, 0, h.name(), h.group())
 			call.Writes[0].Op.Cancel = h.IntN(3) == 0
+			call.Writes[1].Op.Push = h.IntN(2) == 0
 			calls = append(calls, call)
 		}
 		return only(h.db.ApplyTimers(h.ctx, calls))

@@ -194,6 +194,8 @@ func checkUnordered(ctx context.Context, tx pgx.Tx, q *Queue, was bool) error {
 		return wire.Errorf(wire.Conflict, "unordered cannot be turned off, because jobs may have finished out of order; create another queue")
 	case !o.Unordered && (o.MaxBatch > 0 || o.MaxLeases > 0):
 		return wire.Errorf(wire.InvalidRequest, "maxBatch and maxLeases need unordered: true")
+	case !o.Unordered && o.RateLimit != "":
+		return wire.Errorf(wire.InvalidRequest, "rateLimit needs unordered: true")
 	case o.Unordered && o.MinPopWaitTime > 0:
 		return wire.Errorf(wire.InvalidRequest, "minPopWaitTime does not work on an unordered queue; use windowBuffer to fill batches")
 	case was || !o.Unordered:

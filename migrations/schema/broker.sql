@@ -46,9 +46,11 @@ CREATE TABLE queen.cancelled_jobs (
     offset_ bigint NOT NULL,
     consumer_group text COLLATE "C" NOT NULL,
     expires_at timestamp with time zone NOT NULL DEFAULT now() + '24:00:00'::interval,
+    lease uuid,
     PRIMARY KEY (partition_id, consumer_group, offset_)
 );
 CREATE INDEX cancelled_jobs_expires_at ON queen.cancelled_jobs USING btree (expires_at);
+CREATE INDEX cancelled_jobs_lease ON queen.cancelled_jobs USING btree (lease) WHERE (lease IS NOT NULL);
 
 CREATE TABLE queen.cell_totals (
     singleton boolean NOT NULL DEFAULT true,
@@ -311,6 +313,7 @@ CREATE TABLE queen.log_consumers (
     moving_tenant uuid,
     cancels integer,
     next_cancelled bigint,
+    recent_deliveries bigint[],
     PRIMARY KEY (partition_id, consumer_group),
     FOREIGN KEY (partition_id) REFERENCES queen.log_partitions(id) ON DELETE CASCADE,
     CHECK (batch_end >= committed) NOT VALID,
@@ -570,10 +573,12 @@ CREATE TABLE queen.queues (
     max_batch integer NOT NULL DEFAULT 0,
     max_leases integer NOT NULL DEFAULT 0,
     default_deleted_at timestamp with time zone,
+    rate_limit text NOT NULL DEFAULT ''::text,
     UNIQUE (tenant_id, name),
     UNIQUE (uid),
     PRIMARY KEY (id),
-    FOREIGN KEY (tenant_id) REFERENCES queen.tenants(tenant_id)
+    FOREIGN KEY (tenant_id) REFERENCES queen.tenants(tenant_id),
+    CHECK (rate_limit ~ '^([1-9][0-9]{0,5}/([1-9][0-9]{0,4})?[smhd])?$'::text)
 );
 CREATE INDEX queues_retained ON queen.queues USING btree (id) WHERE (retention_enabled OR (max_wait_time_seconds > 0));
 CREATE INDEX queues_scope ON queen.queues USING btree (tenant_id, namespace, task);
@@ -764,6 +769,7 @@ CREATE TABLE queen.timers (
     payload bytea NOT NULL,
     PRIMARY KEY (tenant_id, queue, timer_key)
 );
+CREATE INDEX timers_by_queue ON queen.timers USING btree (tenant_id, queue, deliver_at);
 CREATE INDEX timers_due ON queen.timers USING btree (shard, deliver_at);
 CREATE INDEX timers_partition ON queen.timers USING btree (partition_id);
 CREATE TRIGGER account_delete AFTER DELETE ON queen.timers FOR EACH ROW WHEN (queen.id_bytes(old.txn) > 0) EXECUTE FUNCTION queen.account_timer_id();

@@ -10,8 +10,10 @@ import (
 // ofCluster selects the partitions of the tenant $1.
 const ofCluster = "partition_id IN (SELECT p.id FROM queen.log_partitions p JOIN queen.queues q ON q.id = p.queue_id WHERE q.tenant_id = $1)"
 
+var delayedCall = m{"op": "push", "queue": "calls", "txn": "later", "payload": "MQ==", "delayMs": 3_600_000}
+
 // startJobs fills an unordered queue and returns j-0, which is running. j-1 and j-3 are finished, j-2 has used its only
-// retry and waits for an hour, and j-4 is new.
+// retry and waits for an hour, and j-4 is new. Another queue has used up its rate limit, and has a delayed job.
 func (c *movable) startJobs() (running message) {
 	c.t.Helper()
 	c.api.want(200, "POST /api/v1/configure", m{"queue": "jobs", "options": m{"unordered": true, "leaseTime": 3600, "retryLimit": 1}})
@@ -22,6 +24,11 @@ func (c *movable) startJobs() (running message) {
 	failure["delayMs"] = 3_600_000
 	c.ackJob(failure)
 	c.ackJob(ackOf(c.nextJob("j-3", 1), "completed"))
+
+	c.api.want(200, "POST /api/v1/configure", m{"queue": "calls", "options": m{"unordered": true, "rateLimit": "1/h"}})
+	c.push(c.t, items("calls", "p", "call", 2))
+	c.pop(c.t, "calls", "wait=true&autoAck=true")
+	c.api.want(200, "POST /api/v1/timers", []m{delayedCall})
 	return running
 }
 
@@ -65,6 +72,12 @@ func (c *movable) wantPauseAdded(before, after jobTimes) {
 // finishJobs requires the state that startJobs left, and empties the queue.
 func (c *movable) finishJobs(cell string, running message) {
 	c.t.Helper()
+	if got := c.pop(c.t, "calls", "wait=true&timeout=200").Messages; len(got) > 0 {
+		c.t.Errorf("the rate limit allows %+v", got)
+	}
+	c.api.want(200, "POST /api/v1/timers", []m{delayedCall})
+	c.api.get("/api/v1/jobs?queue=calls").has(`{"counts":{"waiting":1,"delayed":1},"waitingFor":[{"reason":"rateLimit"}]}`)
+
 	const depth = "/api/v1/resources/queues/jobs/depth"
 	c.api.get(depth).has(`{"pending":3,"processing":1}`)
 	c.ackJob(ackOf(c.nextJob("j-4", 1), "completed")) // any job that was wrongly due would come first

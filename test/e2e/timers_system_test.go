@@ -36,6 +36,7 @@ func TestTimersPausedAndWithdrawn(t *testing.T) {
 	c.exec(t, `UPDATE queengate.plans SET features = features - 'timers'`)
 	c.settle(t)
 	c.call(t, "POST", timersPath, mixed).shows(t, 403, "feature_gated")
+	c.call(t, "POST", timersPath, []m{{"op": "push", "queue": "q", "txn": "e", "payload": "MQ==", "delayMs": 1}}).shows(t, 403, "a delayed push also needs")
 	c.call(t, "POST", timersPath, mixed[:1]).shows(t, 200, `"cancelled"`)
 	c.call(t, "DELETE", timersPath+"/q/b", nil).shows(t, 200, `"cancelled"`)
 

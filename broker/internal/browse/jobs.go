@@ -18,8 +18,8 @@ import (
 )
 
 const (
-	defaultJobs  = 100
-	maxDeadCount = 100_000 // dead letters are counted row by row
+	defaultJobs = 100
+	maxRowCount = 100_000 // dead letters and timers are counted row by row
 )
 
 // jobStore is the part of SearchStore that knows the states of jobs.
@@ -29,18 +29,22 @@ type jobStore interface {
 	EachDepth(ctx context.Context, q *store.Queue, group string, each func(store.PartitionDepth)) (conflation bool, err error)
 	CountLetters(ctx context.Context, tenant uuid.UUID, f store.LetterFilter, limit int) (int64, error)
 	Jobs(ctx context.Context, tenant uuid.UUID, f joblist.Filter, after joblist.Position, limit, skip int) ([]joblist.Job, store.Life, error)
+	DelayedJobs(ctx context.Context, tenant uuid.UUID, p joblist.DelayedPage) ([]joblist.Delayed, bool, error)
+	CountDelayedJobs(ctx context.Context, tenant uuid.UUID, queue, partition string, limit int) (int64, error)
+	JobWaits(ctx context.Context, q *store.Queue, group, partition string) ([]wire.JobWait, error)
 	EachJobRange(ctx context.Context, tenant uuid.UUID, known store.Life, windows []store.OffsetRange, state string, each func(int, *joblist.Range)) error
 	RemovedReplays(ctx context.Context, tenant uuid.UUID, f store.BrowseFilter, transactionID string, messageID uuid.UUID, page wire.Page) ([]wire.SearchMatch, error)
 }
 
 // jobSummary is a page of jobs without its rows.
 type jobSummary struct {
-	Queue     string          `json:"queue"`
-	Group     string          `json:"consumerGroup"`
-	Groups    []string        `json:"consumerGroups"`
-	Unordered bool            `json:"unordered"`
-	State     string          `json:"state"`
-	Counts    *wire.JobCounts `json:"counts"`
+	Queue      string          `json:"queue"`
+	Group      string          `json:"consumerGroup"`
+	Groups     []string        `json:"consumerGroups"`
+	Unordered  bool            `json:"unordered"`
+	State      string          `json:"state"`
+	Counts     *wire.JobCounts `json:"counts"`
+	WaitingFor []wire.JobWait  `json:"waitingFor,omitempty"`
 
 	deleted bool // only dead letters are left of the group
 }
@@ -50,7 +54,7 @@ func (api *API) listJobs(x *httpapi.Exchange) error {
 	q := x.Args("queue", "consumerGroup", "state", "partition", "limit", "cursor", "preview")
 	f := joblist.Filter{
 		Queue: q.Name("queue"), Partition: q.Name("partition"), Group: q.Name("consumerGroup"),
-		State: q.OneOf("state", wire.JobStateWaiting, wire.JobStateRunning, wire.JobStateRetrying, wire.JobStateDead),
+		State: q.OneOf("state", wire.JobStateWaiting, wire.JobStateRunning, wire.JobStateRetrying, wire.JobStateDead, wire.JobStateDelayed),
 	}
 	cursor, limit, preview := q.Text("cursor"), q.Limit(defaultJobs, dlq.MaxPage), q.Int("preview", 0, 1, wire.MaxPreviewBytes)
 	if err := q.Err(); err != nil {
@@ -65,9 +69,12 @@ func (api *API) listJobs(x *httpapi.Exchange) error {
 	}
 	var rows []messageRow
 	var next string
-	if f.Group = summary.Group; f.State == wire.JobStateDead {
+	switch f.Group = summary.Group; {
+	case f.State == wire.JobStateDead:
 		rows, next, err = api.deadJobs(x, &f, cursor, limit)
-	} else if !summary.deleted {
+	case f.State == wire.JobStateDelayed:
+		rows, next, err = api.delayedJobs(x, &f, cursor, limit)
+	case !summary.deleted:
 		rows, next, err = api.unfinishedJobs(x, &f, cursor, limit, 0)
 	}
 	if err != nil {
@@ -109,7 +116,10 @@ func (api *API) summarizeJobs(x *httpapi.Exchange, f *joblist.Filter, count bool
 		return s, nil
 	}
 	s.Counts = new(wire.JobCounts)
-	s.Counts.Dead, err = api.Search.CountLetters(ctx, q.Tenant, store.LetterFilter{Queue: q.Name, Group: s.Group, Partition: f.Partition}, maxDeadCount)
+	if s.Counts.Delayed, err = api.Search.CountDelayedJobs(ctx, q.Tenant, q.Name, f.Partition, maxRowCount); err != nil {
+		return nil, err
+	}
+	s.Counts.Dead, err = api.Search.CountLetters(ctx, q.Tenant, store.LetterFilter{Queue: q.Name, Group: s.Group, Partition: f.Partition}, maxRowCount)
 	switch {
 	case err != nil:
 		return nil, err
@@ -117,6 +127,9 @@ func (api *API) summarizeJobs(x *httpapi.Exchange, f *joblist.Filter, count bool
 		return nil, wire.Errorf(wire.NotFound, "the consumer group %q does not read this queue", s.Group)
 	case s.deleted:
 		return s, nil
+	}
+	if s.WaitingFor, err = api.Search.JobWaits(ctx, q, s.Group, f.Partition); err != nil {
+		return nil, err
 	}
 	_, err = api.Search.EachDepth(ctx, q, s.Group, func(p store.PartitionDepth) {
 		if f.Partition == "" || f.Partition == p.Partition {
@@ -141,9 +154,9 @@ func (api *API) deadJobs(x *httpapi.Exchange, f *joblist.Filter, cursor string, 
 
 // unfinishedJobs is deadJobs for the other states.
 func (api *API) unfinishedJobs(x *httpapi.Exchange, f *joblist.Filter, cursor string, limit, skip int) (rows []messageRow, next string, err error) {
-	after, err := parseJobCursor(cursor)
-	if err != nil {
-		return nil, "", err
+	var after joblist.Position
+	if !decodeCursor(cursor, &after) || strings.ContainsRune(after.Queue+after.Partition+after.Group, 0) {
+		return nil, "", dlq.BadCursor()
 	}
 	ctx, cancel := x.DBContext()
 	defer cancel()
@@ -185,12 +198,10 @@ func countFitting(jobs []joblist.Job) int {
 	return len(jobs)
 }
 
-func parseJobCursor(text string) (at joblist.Position, err error) {
+// decodeCursor reads a cursor that is JSON in base64, and reports whether it is valid. The empty one leaves into unchanged.
+func decodeCursor(text string, into any) bool {
 	raw, err := base64.RawURLEncoding.DecodeString(text)
-	if text != "" && (err != nil || json.Unmarshal(raw, &at) != nil || strings.ContainsRune(at.Queue+at.Partition+at.Group, 0)) {
-		return at, dlq.BadCursor()
-	}
-	return at, nil
+	return text == "" || err == nil && json.Unmarshal(raw, into) == nil
 }
 
 // listRetryingMessages lists the retrying jobs of all groups in the form of listMessages. Merging partitions by time, as that

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/base64"
 	"encoding/json"
+	"slices"
 	"strings"
 	"time"
 
@@ -11,14 +12,15 @@ import (
 
 	"github.com/queengate/queengate/broker/internal/dlq"
 	"github.com/queengate/queengate/broker/internal/httpapi"
+	"github.com/queengate/queengate/broker/internal/joblist"
 	"github.com/queengate/queengate/broker/seal"
 	"github.com/queengate/queengate/broker/segment"
 	"github.com/queengate/queengate/broker/store"
 	"github.com/queengate/queengate/wire"
 )
 
-// A search has no index and no state on the server. Each request reads a bounded part of the log, and after the log the dead
-// letters, and returns a cursor that says where to continue. See docs/adr/0031-diagnosis-data.md.
+// A search has no index and no state on the server. Each request reads a bounded part of the delayed jobs, the log and the dead
+// letters, in this order, and returns a cursor that says where to continue. See docs/adr/0031-diagnosis-data.md.
 
 // SearchStore holds the methods that cannot be in Store, which is part of the exported broker.Store.
 type SearchStore interface {
@@ -49,6 +51,7 @@ const (
 
 // searchCursor is the state of a search between two requests. A forged one can only misplace the caller's own search.
 type searchCursor struct {
+	Timers                     *joblist.DelayedPosition // not nil: the delayed jobs continue after this one
 	At                         store.SearchPosition
 	Letters                    *store.LetterKey // not nil: the log is done, and the dead letters continue after this one
 	Replays                    uint32           // matches of findRemovedReplays so far
@@ -56,8 +59,7 @@ type searchCursor struct {
 }
 
 func parseSearchCursor(text string) (c searchCursor, err error) {
-	raw, err := base64.RawURLEncoding.DecodeString(text)
-	if text != "" && (err != nil || json.Unmarshal(raw, &c) != nil || strings.ContainsRune(c.At.Queue+c.At.Partition, 0)) {
+	if !decodeCursor(text, &c) || strings.ContainsRune(c.At.Queue+c.At.Partition, 0) || c.Timers != nil && strings.ContainsRune(c.Timers.Queue+c.Timers.Key, 0) {
 		return c, dlq.BadCursor()
 	}
 	return c, nil
@@ -150,6 +152,18 @@ func (s *search) step(ctx context.Context) (err error) {
 			return err
 		}
 		if s.Total, err = s.api.Search.SearchSize(ctx, s.tenant, s.filter); err != nil {
+			return err
+		}
+		timers, err := s.api.Search.CountDelayedJobs(ctx, s.tenant, s.filter.Queue, "", maxRowCount)
+		if err != nil {
+			return err
+		}
+		if s.Total += timers; timers > 0 {
+			s.Timers = new(joblist.DelayedPosition)
+		}
+	}
+	if s.Timers != nil {
+		if err := s.scanTimers(ctx); err != nil || s.Timers != nil || len(s.matches) == s.limit {
 			return err
 		}
 	}
@@ -319,11 +333,15 @@ func (s *search) compare(m *wire.SearchMatch, open func() ([]byte, error)) bool 
 	return true
 }
 
-// addStatuses completes the matches, and drops those whose partition has been deleted meanwhile.
+// addStatuses completes the matches after the delayed jobs, and drops those whose partition has been deleted meanwhile.
 func (s *search) addStatuses(ctx context.Context) error {
-	kept := s.matches[:0]
+	first := slices.IndexFunc(s.matches, func(m wire.SearchMatch) bool { return m.Offset != noOffset })
+	if first < 0 {
+		return nil
+	}
+	kept := s.matches[first:first]
 	var rows []messageRow
-	for _, m := range s.matches {
+	for _, m := range s.matches[first:] {
 		lane, err := s.lane(ctx, m.PartitionID)
 		if err != nil {
 			return err
@@ -332,7 +350,7 @@ func (s *search) addStatuses(ctx context.Context) error {
 			kept, rows = append(kept, m), append(rows, messageRow{lane: lane, offset: m.Offset})
 		}
 	}
-	s.matches = kept
+	s.matches = s.matches[:first+len(kept)]
 	err := s.read(ctx, rows, maxReplayChain)
 	for i := range kept {
 		kept[i].Status, kept[i].JobState = rows[i].state.status, rows[i].job

@@ -1,10 +1,11 @@
 // Package jobactions serves the routes that retry and cancel jobs. The database decides each of them, in the routines of
-// retry_now.sql and cancel.sql, so the result holds on every broker from the commit.
+// retry_now.sql, cancel.sql and delayed.sql, so the result holds on every broker from the commit.
 package jobactions
 
 import (
 	"cmp"
 	"context"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -39,8 +40,9 @@ type Store interface {
 
 // API serves the routes of this package.
 type API struct {
-	DB   Store                                       // may be nil
-	Wake func(tenant uuid.UUID, queue, group string) // makes the group's parked polls look for jobs again
+	DB           Store                                       // may be nil
+	Wake         func(tenant uuid.UUID, queue, group string) // makes the group's parked polls look for jobs again
+	TimerChanged func()                                      // one has become due, or was deleted
 }
 
 // Routes returns the handlers.
@@ -75,12 +77,50 @@ type result struct {
 	wakes   bool
 }
 
-// actOnJob calls a routine for the job that the request names.
+// actOnJob retries or cancels the job that the request names. sql does that for a job in the log.
+//
+// A transaction id means a delayed push if there is one, and otherwise an unfinished job in the log. Other timers come last,
+// because a job may schedule its successor under its own id.
 func (api *API) actOnJob(x *httpapi.Exchange, sql string) (r result, err error) {
 	job, err := wire.ScanJobRef(x.Ctx.PostBody())
-	if err != nil {
+	switch {
+	case err != nil:
+		return r, err
+	case job.Offset != nil:
+		return api.actOnLog(x, sql, job)
+	}
+	r, err = api.actOnTimer(x, job, cmp.Or(job.TimerKey, wire.DelayedPushKey(job.Partition, job.TransactionID)))
+	if r.outcome != noTimer || job.TimerKey != "" {
 		return r, err
 	}
+	if r, err = api.actOnLog(x, sql, job); err == nil || !slices.Contains(notInLog, wire.AsError(err).Code) {
+		return r, err
+	}
+	if timer, err := api.actOnTimer(x, job, ""); timer.outcome != noTimer {
+		return timer, err
+	}
+	return r, err
+}
+
+// notInLog has the errors after which a timer may still be the job.
+var notInLog = []wire.Code{wire.NotFound, wire.Conflict, wire.InvalidRequest}
+
+const noTimer = "no timer"
+
+// actOnTimer acts on the delayed job with a key or, if that is "", on the earliest one with the job's transaction id.
+func (api *API) actOnTimer(x *httpapi.Exchange, job wire.JobRef, key string) (result, error) {
+	r, id := result{offset: -1}, strings.ReplaceAll(job.TransactionID, "\x00", "\n") // PostgreSQL refuses the first, and no id has either
+	args := []any{x.Caller.Tenant, x.Params[0], job.Group, key, job.Partition, id, x.Route.Op == wire.OpCancelJob}
+	if err := api.call(x, `SELECT * FROM queen.end_delay($1, $2, nullif($3, ''), nullif($4, ''), $5, $6, $7)`, args, &r.outcome, &r.wakes); err != nil {
+		return r, err
+	}
+	if r.outcome == wire.JobStateDelayed {
+		api.TimerChanged()
+	}
+	return r, api.refusal(x, r.outcome)
+}
+
+func (api *API) actOnLog(x *httpapi.Exchange, sql string, job wire.JobRef) (r result, err error) {
 	if r.offset, err = api.offsetOf(x, job); err != nil {
 		return r, err
 	}
@@ -91,6 +131,9 @@ func (api *API) actOnJob(x *httpapi.Exchange, sql string) (r result, err error) 
 	}
 	if r.wakes {
 		api.Wake(tenant, queue, group)
+	}
+	if r.outcome == "ordered" && r.offset < 0 { // it may have been a delayed job, which an ordered queue can cancel
+		r.outcome = "no job"
 	}
 	return r, api.refusal(x, r.outcome)
 }
@@ -227,7 +270,11 @@ func (api *API) refusal(x *httpapi.Exchange, outcome string) error {
 	case "no partition":
 		return wire.Errorf(wire.NotFound, "the queue has no such partition; set partition to the name of the job's partition")
 	case "no job":
-		return wire.Errorf(wire.NotFound, "the partition has no such job; it may be in another partition, or retention has removed it")
+		return wire.Errorf(wire.NotFound, "the partition has no such job; it may be in another partition, or retention has removed it, or it was cancelled while delayed")
+	case noTimer:
+		return wire.Errorf(wire.NotFound, "the queue has no delayed job with this timerKey; it has become due or was cancelled")
+	case "shared":
+		return wire.Errorf(wire.Conflict, "a delayed job belongs to all consumer groups, and another one reads the queue; omit consumerGroup to act for all of them")
 	case "no group":
 		return api.unknownGroup(x)
 	case "no reader":

@@ -34,3 +34,35 @@ type Job struct {
 		RawBytes  int64
 	}
 }
+
+// DelayedPosition is a place in the order of delayed jobs. The zero value is the start.
+type DelayedPosition struct {
+	Queue     string
+	DeliverAt time.Time
+	Key       string
+}
+
+// DelayedPage selects a page of delayed jobs. Queue may be empty, and then so must Partition.
+type DelayedPage struct {
+	Queue, Partition string
+	After            DelayedPosition
+	Limit, MaxBytes  int
+	Payloads         bool
+}
+
+// Delayed is a pending timer.
+type Delayed struct {
+	DelayedPosition
+	Partition        string
+	PartitionID      int64
+	PartitionUID, ID uuid.UUID
+	TransactionID    string
+	CreatedAt        time.Time
+	Payload          []byte // as stored
+	Encrypted        bool
+}
+
+// State returns the job's state.
+func (d *Delayed) State() wire.JobState {
+	return wire.JobState{State: wire.JobStateDelayed, DeliverAt: new(d.DeliverAt.UTC().Truncate(time.Millisecond)), TimerKey: d.Key}
+}

@@ -3,6 +3,8 @@ package timers
 import (
 	"errors"
 	"fmt"
+	"slices"
+	"strconv"
 	"time"
 
 	"github.com/queengate/queengate/broker/internal/authn"
@@ -54,6 +56,9 @@ func (s *Service) Prepare(caller *authn.Identity, ops []wire.TimerOp) (*store.Ti
 		}
 		w.Partition, w.MessageID, w.Content = partitions[i], httpkit.NewUUID(), frames[0].Payload
 	}
+	if pushes := slices.DeleteFunc(schedules, func(w *store.TimerWrite) bool { return !w.Op.Push }); len(pushes) > 0 {
+		s.deps.Vouch(pushes)
+	}
 	return call, nil
 }
 
@@ -87,22 +92,27 @@ func (s *Service) Forget(call *store.TimerCall) {
 	}
 }
 
-// Committed wakes the firing loop if a timer of the call is due before its next poll, and counts the call's schedules.
-func (s *Service) Committed(call *store.TimerCall) (scheduled int) {
+// Committed wakes the firing loop if a timer of the call is due before its next poll, and counts the timers that it stored.
+func (s *Service) Committed(call *store.TimerCall, results []wire.TimerResult) (scheduled int) {
 	s.deps.UsageChanged()
-	for _, w := range call.Writes {
-		if w.Op.Cancel {
+	for i, w := range call.Writes {
+		if w.Op.Cancel || results[i].Status == wire.TimerDuplicate {
 			continue
 		}
 		scheduled++
 		if w.Op.Delay < 2*pollInterval { // the delay began before the commit
-			select {
-			case s.wake <- struct{}{}:
-			default:
-			}
+			s.Wake()
 		}
 	}
 	return scheduled
+}
+
+// Wake makes the firing loop look for due timers now.
+func (s *Service) Wake() {
+	select {
+	case s.wake <- struct{}{}:
+	default:
+	}
 }
 
 // apply runs the operations of a request, in a commit shared with concurrent requests.
@@ -124,7 +134,10 @@ func (s *Service) apply(x *httpapi.Exchange, ops []wire.TimerOp) ([]wire.TimerRe
 		case done.Out.Err != nil:
 			return nil, done.Out.Err
 		default:
-			s.Committed(call)
+			stored := s.Committed(call, done.Out.Results)
+			if slices.ContainsFunc(done.Out.Results, func(r wire.TimerResult) bool { return r.Status == wire.TimerDuplicate }) {
+				x.Ctx.Response.Header.Set(wire.HeaderStored, strconv.Itoa(stored))
+			}
 			return done.Out.Results, nil
 		}
 	}

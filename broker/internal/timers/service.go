@@ -43,6 +43,7 @@ type Deps struct {
 
 	Paused       func() store.Paused
 	PushesOpen   func(time.Time) error
+	Vouch        func([]*store.TimerWrite)                                      // sets Verified
 	Resolve      func(*authn.Identity, []store.Pair) ([]store.Partition, error) // creates missing partitions
 	ForgetQueue  func(tenant uuid.UUID, queue string)                           // drops what Resolve has cached
 	UsageChanged func()                                                         // retained bytes have changed

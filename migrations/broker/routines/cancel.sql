@@ -11,6 +11,14 @@ BEGIN
         SELECT FROM queen.cancelled_jobs c WHERE c.partition_id = k.partition_id AND c.consumer_group = k.consumer_group AND c.offset_ = p_offset);
 END $$;
 
+-- cancelled_offset returns the offset of the job whose cancel ended a tenant's lease, or NULL. Index: cancelled_jobs_lease.
+CREATE OR REPLACE FUNCTION queen.cancelled_offset(p_tenant uuid, p_lease uuid) RETURNS bigint
+LANGUAGE plpgsql STABLE SET enable_seqscan = off AS $$
+BEGIN
+    RETURN (SELECT min(c.offset_) FROM (SELECT * FROM queen.cancelled_jobs c WHERE c.lease = p_lease OFFSET 0) c
+             WHERE p_tenant = (SELECT q.tenant_id FROM queen.partition_row(c.partition_id) p, queen.queue_row(p.queue_id) q));
+END $$;
+
 -- skip_cancelled moves a cursor's handed_to past the cancelled jobs that follow it, and returns the cursor to store.
 CREATE OR REPLACE FUNCTION queen.skip_cancelled(k queen.log_consumers) RETURNS queen.log_consumers
 LANGUAGE plpgsql SET enable_seqscan = off SET enable_bitmapscan = off AS $$
@@ -138,7 +146,8 @@ BEGIN
         RETURN;
     END IF;
 
-    INSERT INTO queen.cancelled_jobs (partition_id, consumer_group, offset_) VALUES (k.partition_id, p_group, p_offset);
+    s := queen.span_at(k, p_offset);
+    INSERT INTO queen.cancelled_jobs (partition_id, consumer_group, offset_, lease) VALUES (k.partition_id, p_group, p_offset, s.lease);
     IF k.cancels >= queen.max_cancels() THEN -- no claim needs the lowest record
         DELETE FROM queen.cancelled_jobs c WHERE c.partition_id = k.partition_id AND c.consumer_group = p_group AND c.offset_ = (
             SELECT min(x.offset_) FROM queen.cancelled_jobs x WHERE x.partition_id = k.partition_id AND x.consumer_group = p_group);
@@ -152,7 +161,6 @@ BEGIN
     ELSIF p_offset = k.handed_to + 1 THEN
         k.handed_to := p_offset;
     ELSE
-        s := queen.span_at(k, p_offset);
         outcome := queen.span_state(s, clock_timestamp());
         wakes := outcome = 'running' OR k.unfinished >= queen.max_unfinished();
         k := queen.split_span(k, s, p_offset);

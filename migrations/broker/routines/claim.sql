@@ -27,6 +27,9 @@
 -- that is not needed must not look busy to another broker. SKIP LOCKED never waits, so claims join no lock cycle. A row
 -- that moved between the snapshot and the lock fails the re-check of `locked` and is left alone; the caller asks again.
 --
+-- Each stage keeps a row per candidate. One named with_X adds facts, and one named within_X cuts the range to a limit. The last three
+-- lock the chosen cursors, admit suspects and write the leases.
+--
 -- Rows: first one per candidate with what the snapshot says, then one per delivered segment of what was taken; a
 -- candidate of the second kind is taken whatever its first row says. 00_constants.sql names the states.
 --
@@ -60,7 +63,7 @@ BEGIN
         PERFORM set_config('synchronous_commit', 'off', true);
     END IF;
     RETURN QUERY
-    WITH seen AS (
+    WITH candidates AS (
         -- What the snapshot shows of each candidate. want is the first offset that can exist behind the cursor.
         SELECT c.pos, c.wish, c.id, p_group[c.wish] AS grp, p_budget[c.wish] AS budget,
                p_conflate[c.wish] AS conflate, p.uid, p.name, p.last_offset, p.retained_bytes, p.sealed, k.committed, k.lease_expires_at,
@@ -108,7 +111,7 @@ BEGIN
                                     CASE WHEN p_conflate[c.wish] THEN p.last_offset ELSE greatest(k.committed + 1, p.log_start) END,
                                     p_max_deliveries[c.pos]) END AS expired) e
                  LIMIT 1) k ON true
-    ), headed AS (
+    ), with_first_segment AS (
         -- The segment to begin with: the greatest base at or below want if it reaches want, else the next one, which
         -- steps over what retention removed. The test of its reach stays outside the LIMIT: inside, a miss would walk
         -- the dead head of the partition.
@@ -116,7 +119,7 @@ BEGIN
                CASE WHEN h.base_offset IS NULL THEN f.base_offset ELSE s.want END AS start,
                coalesce(h.end_offset, f.end_offset) AS head_end,
                coalesce(h.created_at, f.created_at) AS head_at
-          FROM seen s
+          FROM candidates s
           LEFT JOIN LATERAL (
                 SELECT * FROM (
                     SELECT g.base_offset, g.end_offset, g.created_at FROM queen.log_segments g
@@ -127,7 +130,7 @@ BEGIN
                 SELECT g.base_offset, g.end_offset, g.created_at FROM queen.log_segments g
                  WHERE s.state = queen.state_chosen() AND h.base_offset IS NULL AND g.partition_id = s.id AND g.base_offset > s.want
                  ORDER BY g.base_offset LIMIT 1) f ON true
-    ), gated AS (
+    ), with_gates AS (
         -- sure is the number of messages this candidate is certain to yield: exact without a delay, else its first
         -- segment; one when it conflates. The running sum over earlier candidates says how much of the budget can be left.
         --
@@ -139,39 +142,39 @@ BEGIN
                    AND h.held_until IS NULL AS open,
                greatest(h.head_at + greatest(h.delay, h.gather), h.retry_at, h.held_until) AS ripe_at,
                queen.is_isolated(h.expired, p_max_deliveries[h.pos]) IS TRUE AS isolated
-          FROM headed h
-    ), ranked AS (
+          FROM with_first_segment h
+    ), with_earlier_counts AS (
         SELECT g.*,
                coalesce(sum(CASE WHEN NOT g.open THEN NULL WHEN g.conflate THEN 1
                                  ELSE CASE WHEN g.delay IS NULL THEN g.last_offset ELSE g.head_end END - g.start + 1 END)
                    OVER earlier, 0) AS sure_before,
                count(*) FILTER (WHERE g.open) OVER earlier AS open_before,
                count(*) FILTER (WHERE g.open AND g.isolated) OVER earlier AS isolated_before
-          FROM gated g
+          FROM with_gates g
         WINDOW earlier AS (PARTITION BY g.wish ORDER BY g.pos ROWS BETWEEN UNBOUNDED PRECEDING AND 1 PRECEDING)
-    ), ranged AS (
+    ), with_visible_end AS (
         -- How far a chosen candidate reaches. With a delay only the segments say; they are read up to the budget.
         SELECT r.*, CASE WHEN r.isolated AND NOT r.conflate THEN r.start
                          WHEN r.delay IS NULL THEN r.last_offset
                          WHEN NOT r.conflate THEN d.ripe_end
                          WHEN r.open AND r.sure_before < r.budget
                              THEN queen.offset_before(r.id, v_now - r.delay + interval '1 microsecond') END AS tail
-          FROM ranked r
+          FROM with_earlier_counts r
           LEFT JOIN LATERAL (
                 SELECT max(g.end_offset) AS ripe_end FROM queen.log_segments g
                  WHERE r.delay IS NOT NULL AND NOT r.conflate AND r.open AND r.sure_before < r.budget
                    AND g.partition_id = r.id AND g.base_offset >= r.head
                    AND g.base_offset < r.start + r.budget - r.sure_before
                    AND g.created_at + r.delay <= v_now) d ON true
-    ), cut AS (
+    ), within_batch AS (
         SELECT c.*, CASE WHEN c.conflate THEN c.tail ELSE least(c.tail, c.start + c.budget - c.taken_before - 1)::bigint END AS through,
                c.open AND c.taken_before < c.budget AND c.isolated_before = 0 AND (c.open_before = 0 OR NOT c.isolated)
                    AND (p_partitions[c.wish] <= 0 OR c.open_before < p_partitions[c.wish]) AS chosen
           FROM (SELECT r.*, coalesce(sum(CASE WHEN NOT r.open THEN NULL WHEN r.conflate THEN 1 ELSE r.tail - r.start + 1 END)
                                    OVER earlier, 0) AS taken_before
-                  FROM ranged r
+                  FROM with_visible_end r
                 WINDOW earlier AS (PARTITION BY r.wish ORDER BY r.pos ROWS BETWEEN UNBOUNDED PRECEDING AND 1 PRECEDING)) c
-    ), scaled AS (
+    ), with_size_estimate AS (
         -- Segments are weighed only where all that the chosen partitions retain could be too much. first is where
         -- delivery begins, and its segment.
         SELECT c.*, c.chosen AND sum(c.retained_bytes) FILTER (WHERE c.chosen) OVER pop > p_bytes[c.wish] AS heavy,
@@ -185,23 +188,23 @@ BEGIN
                      WHERE g.partition_id = c.id AND g.base_offset <= c.through
                      ORDER BY g.base_offset DESC LIMIT 1)
                     ELSE c.head END AS first_base
-          FROM cut c
+          FROM within_batch c
         WINDOW pop AS (PARTITION BY c.wish)
-    ), weighed AS (
+    ), with_bytes AS (
         -- A part of a segment weighs its share of it.
         SELECT s.*, b.bytes
-          FROM scaled s
+          FROM with_size_estimate s
           LEFT JOIN LATERAL (
                 SELECT sum(g.raw_bytes * (least(g.end_offset, s.through) - greatest(g.base_offset, s.first) + 1)
                            / (g.end_offset - g.base_offset + 1)) AS bytes
                   FROM queen.log_segments g
                  WHERE s.heavy AND g.partition_id = s.id AND g.base_offset >= s.first_base AND g.base_offset <= s.through) b ON true
-    ), roomed AS (
+    ), with_bytes_left AS (
         SELECT w.*, p_bytes[w.wish] - coalesce(sum(w.bytes) OVER earlier, 0) AS room,
                w.heavy AND coalesce(sum(w.bytes) OVER earlier, 0) = 0 AS foremost
-          FROM weighed w
+          FROM with_bytes w
         WINDOW earlier AS (PARTITION BY w.wish ORDER BY w.pos ROWS BETWEEN UNBOUNDED PRECEDING AND 1 PRECEDING)
-    ), trimmed AS (
+    ), within_bytes AS (
         -- What is too heavy ends with the last message that fits; the very first message of a pop always does.
         SELECT r.pos, r.wish, r.id, r.grp, r.conflate, r.uid, r.name, r.last_offset, r.committed, r.lease_expires_at, r.state,
                r.hollow, r.open, r.ripe_at, r.start, r.first, r.first_base, p_auto[r.wish] AND NOT r.sealed AS auto, r.may_overflow,
@@ -209,7 +212,7 @@ BEGIN
                CASE WHEN r.bytes > r.room AND NOT r.conflate THEN f.reach ELSE r.through END AS through,
                r.chosen AND NOT r.seed_first
                    AND (NOT r.heavy OR r.bytes <= r.room OR r.foremost OR (f.reach IS NOT NULL AND NOT r.conflate)) AS wanted
-          FROM roomed r
+          FROM with_bytes_left r
           LEFT JOIN LATERAL (
                 SELECT max(g.low + g.n - 1)::bigint AS reach
                   FROM (SELECT g.low,
@@ -227,20 +230,20 @@ BEGIN
                                ) g
                        ) g
                  WHERE g.n > 0) f ON true
-    ), fitted AS MATERIALIZED (
+    ), within_memory AS MATERIALIZED (
         SELECT t.*, t.wanted AND (t.memory > p_memory[t.wish]) IS NOT TRUE AS chosen
           FROM (SELECT t.*, sum(CASE WHEN t.wanted AND t.may_overflow THEN (
                             SELECT sum(g.raw_bytes) FROM queen.log_segments g
                              WHERE g.partition_id = t.id AND g.base_offset >= t.first_base AND g.base_offset <= t.through) END)
                             OVER (PARTITION BY t.wish)::bigint AS memory,
                        count(*) FILTER (WHERE t.wanted) OVER (PARTITION BY t.wish) AS partitions
-                  FROM trimmed t) t
+                  FROM within_bytes t) t
     ), locked AS MATERIALIZED (
         SELECT c.pos, c.wish, c.id, c.grp, c.conflate, c.auto, c.uid, c.name, c.hollow, c.last_offset, c.start,
                CASE WHEN c.conflate THEN c.through ELSE c.start END AS first, c.first_base,
                c.through, c.history, c.partitions, c.queue_id, c.expired, coalesce(c.lease_expires_at, v_now) AS due,
                (c.exhausted_at = c.through) IS TRUE AS exhausted
-          FROM fitted c
+          FROM within_memory c
           JOIN queen.log_consumers k ON k.partition_id = c.id AND k.consumer_group = c.grp
          WHERE (c.chosen OR c.hollow) AND k.xmin = c.version
            AND k.committed = c.committed AND (k.lease_expires_at IS NULL OR k.lease_expires_at <= v_now)
@@ -251,7 +254,7 @@ BEGIN
         SELECT l.* FROM locked l
          WHERE CASE WHEN queen.is_suspect(l.expired) AND NOT l.exhausted AND NOT l.hollow
                     THEN queen.admit_suspect(l.queue_id, l.id, l.grp, l.expired, l.due, p_worker[l.wish]) END IS NULL
-    ), moved AS (
+    ), leased AS (
         -- A hollow partition, emptied by retention, is sealed: its cursor goes to the end, else it would look pending
         -- for ever.
         UPDATE queen.log_consumers k
@@ -285,12 +288,12 @@ BEGIN
            CASE WHEN c.state = queen.state_leased() THEN c.lease_expires_at WHEN c.chosen THEN v_now + interval '250 ms' END,
            CASE WHEN c.state = queen.state_chosen() AND NOT c.open AND NOT c.hollow THEN c.ripe_at END,
            c.last_offset, NULL::bigint, NULL::bigint, NULL::timestamptz, NULL::bytea, c.memory, NULL::bigint[], false
-      FROM fitted c
+      FROM within_memory c
     UNION ALL
     SELECT m.pos, queen.state_took(), m.uid, m.name, m.first - 1, m.through, m.attempt, m.lease_expires_at,
            NULL::timestamptz, m.last_offset,
            g.base_offset, g.end_offset, g.created_at, g.blob, m.first - m.start, m.history, m.exhausted
-      FROM moved m
+      FROM leased m
       CROSS JOIN LATERAL (
             SELECT g.base_offset, g.end_offset, g.created_at, g.blob FROM queen.log_segments g
              WHERE g.partition_id = m.id AND g.base_offset >= m.first_base AND g.base_offset <= m.through

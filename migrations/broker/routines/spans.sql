@@ -40,6 +40,7 @@ BEGIN
            next_retry = CASE WHEN k.unfinished > 0 THEN k.next_retry END,
            total_consumed = k.total_consumed, lease_acquired_at = k.lease_acquired_at,
            last_expiry = k.last_expiry, busy_since = k.busy_since, cancels = k.cancels, next_cancelled = k.next_cancelled,
+           recent_deliveries = k.recent_deliveries,
            batch_end = NULL, worker_id = NULL, lease_expires_at = NULL, lease_conflated = false, batch_retry_count = 0,
            attempt_offset = NULL, retry_at = NULL, last_error = NULL, delivered_to = NULL, earlier_deliveries = NULL
      WHERE c.ctid = (SELECT l.ctid FROM queen.log_consumers l

@@ -4,7 +4,7 @@
 --
 -- The arrays have one element per candidate. Candidates with the same p_pop[i] belong to one pop, which takes from the first
 -- that has something, by partition id. p_queue, p_bytes, p_memory, p_auto and p_window_full are as in claim_bundle. The queue's
--- options are read here, so that max_leases holds whatever a broker has cached.
+-- options are read here, so that max_leases and rate_limit hold whatever a broker has cached.
 --
 -- Rows, by state (00_constants.sql):
 --   took       a segment of what the candidate took. Its blob is NULL if it begins at p_cached[i], or if it is the previous row's
@@ -13,7 +13,7 @@
 --   unseeded   no cursor
 --   too_large  the pop needs `amount` bytes, which is more than p_memory
 --   remainder  after the other rows of a cursor, for its first candidate: what is left. About `amount` messages can be claimed now,
---              and more at `until`. `leased` says that the cursor has live leases. A paused group has nothing left.
+--              and more at `until`. `leased` says that the end of a live lease may leave more. A paused group has nothing left.
 --              `attempt` is the queen.suspect_level of a suspect that must wait, or 0
 -- A candidate whose pop was served from another cursor may have no row.
 --
@@ -58,6 +58,8 @@ DECLARE
     v_memory bigint;
     v_sent   bigint;              -- base offset of the previous row's blob
     v_count  bigint;
+    v_rate   record;              -- of queen.rate_window
+    v_quota  bigint;              -- deliveries that the rate limit still allows; NULL: there is none
 BEGIN
     IF p_relaxed THEN
         PERFORM set_config('synchronous_commit', 'off', true);
@@ -74,10 +76,11 @@ BEGIN
         END LOOP;
         CONTINUE WHEN v_served[p_pop[i]];
 
+        -- Lock the cursor, and check that it can deliver.
         k := queen.lock_span_cursor(w.id, w.grp, p_wait);
         v_now := clock_timestamp();
         SELECT p.uid, p.name, p.last_offset, p.log_start, p.sealed, p.queue_id, q.unordered, q.max_deliveries,
-               greatest(q.max_batch, 1) AS max_batch, nullif(q.max_leases, 0) AS max_leases,
+               greatest(q.max_batch, 1) AS max_batch, nullif(q.max_leases, 0) AS max_leases, q.rate_limit,
                q.delayed_processing * interval '1 s' AS delay, q.window_buffer * interval '1 s' AS gather,
                EXISTS (SELECT FROM queen.paused_groups z WHERE z.queue_id = p.queue_id AND z.consumer_group = w.grp OFFSET 0) AS paused
           INTO p
@@ -104,7 +107,8 @@ BEGIN
             CONTINUE;
         END IF;
 
-        v_before := k; v_new := '{}'; g := NULL; v_sent := NULL; v_ripe := NULL; v_held := NULL; v_other := NULL;
+        -- Catch up with a change of the queue's kind, and with retention.
+        v_before := k; v_new := '{}'; g := NULL; v_sent := NULL; v_ripe := NULL; v_held := NULL; v_other := NULL; v_quota := NULL;
         IF k.handed_to IS NULL THEN
             k.committed := greatest(k.committed, p.log_start - 1);
             k.last_expiry := coalesce(nullif(k.lease_expires_at, '-infinity'), k.last_expiry);
@@ -120,6 +124,8 @@ BEGIN
                 RETURNING x.last_offset - x.first_offset + 1 AS messages)
             SELECT k.unfinished - coalesce(sum(r.messages), 0) INTO k.unfinished FROM removed r;
         END IF;
+
+        -- End the expired leases.
         IF k.next_expiry <= v_now THEN
             FOR s IN SELECT * FROM queen.leased_spans(w.id, w.grp, k.next_expiry) x WHERE x.due <= v_now LOOP
                 v_began := CASE WHEN k.busy_since > s.due THEN s.due ELSE k.busy_since END; -- the clock may have gone back
@@ -138,10 +144,15 @@ BEGIN
             SELECT x.due INTO k.next_expiry FROM queen.leased_spans(w.id, w.grp, v_now) x WHERE k.leases > 0 ORDER BY x.due LIMIT 1;
         END IF;
 
+        IF p.rate_limit <> '' THEN
+            v_rate := queen.rate_window(p.rate_limit, k.recent_deliveries, v_now, 0);
+            v_quota := v_rate.allowed;
+        END IF;
+
         <<pops>>
         FOREACH i IN ARRAY w.candidates LOOP
             CONTINUE WHEN v_served[p_pop[i]];
-            EXIT WHEN k.leases >= p.max_leases;
+            EXIT WHEN k.leases >= p.max_leases OR v_quota = 0;
 
             -- Find the first message. What retention has removed counts as finished.
             LOOP
@@ -203,7 +214,7 @@ BEGIN
             END LOOP;
 
             -- Find the last one. Isolation and windows follow the rules of claim_bundle.
-            v_last := least(v_last, v_first + least(p_budget[i], p.max_batch) - 1);
+            v_last := least(v_last, v_first + least(p_budget[i], p.max_batch, v_quota) - 1);
             IF s.due IS NULL THEN
                 v_last := least(v_last, v_first + queen.max_unfinished() - k.unfinished - 1);
                 IF p.delay > '0' OR p.gather > '0' THEN
@@ -240,6 +251,7 @@ BEGIN
                 CONTINUE;
             END IF;
 
+            -- Lease the messages.
             IF s.due IS NULL THEN
                 k.handed_to := v_last;
             ELSIF v_last < s.last_offset THEN
@@ -252,6 +264,9 @@ BEGIN
             END IF;
             attempt := coalesce(s.deliveries, 0) + 1;
             exhausted := (NOT p_auto[i] AND queen.span_is_exhausted(s.leased_from, s.expiries, p.max_deliveries)) IS TRUE;
+            IF v_quota > 0 AND NOT exhausted THEN -- no worker gets an exhausted message
+                v_quota := v_quota - (v_last - v_first + 1);
+            END IF;
             IF p_auto[i] AND NOT p.sealed THEN
                 until := NULL;
                 k.total_consumed := k.total_consumed + v_last - v_first + 1;
@@ -271,6 +286,7 @@ BEGIN
                 k.lease_acquired_at := v_now;
             END IF;
 
+            -- Return their segments.
             state := queen.state_took(); after := v_first - 1; through := v_last;
             base_offset := g.base_offset; end_offset := g.end_offset; created_at := g.created_at; blob := NULL;
             IF g.base_offset IS DISTINCT FROM p_cached[i] AND g.base_offset IS DISTINCT FROM v_sent THEN
@@ -292,7 +308,7 @@ BEGIN
             INSERT INTO queen.log_spans SELECT * FROM unnest(v_new);
         END IF;
 
-        -- What is left. An estimate that is too high costs an empty claim, and one that is too low the wait for the next claim.
+        -- Report what is left. An estimate that is too high costs an empty claim, and one that is too low the wait for the next claim.
         amount := CASE WHEN v_ripe IS NULL THEN greatest(least(p.last_offset - k.handed_to, queen.max_unfinished() - k.unfinished), 0) ELSE 0 END;
         IF p.delay > '0' OR p.gather > '0' THEN
             amount := least(amount, greatest(g.end_offset - k.handed_to, 1));
@@ -312,6 +328,17 @@ BEGIN
         attempt := CASE WHEN v_held IS NULL THEN 0 ELSE v_level END;
         until := least(CASE WHEN leased THEN k.next_expiry END, CASE WHEN k.next_retry > v_now THEN k.next_retry END, v_ripe,
                        v_held, CASE WHEN v_other > v_now THEN v_other END);
+        IF v_quota IS NOT NULL THEN
+            v_rate := queen.rate_window(p.rate_limit, v_rate.recent, v_now, v_rate.allowed - v_quota);
+            k.recent_deliveries := v_rate.recent;
+            IF amount > v_quota THEN
+                amount := v_quota;
+                leased := leased AND v_quota > 0;
+                until := least(v_rate.renews, CASE WHEN v_quota > 0 THEN until END);
+            END IF;
+        ELSIF k.recent_deliveries IS NOT NULL THEN
+            k.recent_deliveries := NULL;
+        END IF;
         IF k IS DISTINCT FROM v_before THEN
             PERFORM queen.store_span_cursor(k);
         END IF;

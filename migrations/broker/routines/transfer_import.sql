@@ -32,7 +32,7 @@ LANGUAGE sql IMMUTABLE AS $rules$
         least(t.lease_time, t.retry_limit, t.retry_delay, t.max_size, t.ttl, t.delayed_processing, t.window_buffer, t.retention_seconds,
               t.completed_retention_seconds, t.max_wait_time_seconds, t.min_pop_wait_time, t.dedup_window_seconds,
               t.retention_sink_hold_max_seconds, t.retry_backoff_ms, t.retry_backoff_max_ms, t.max_deliveries, t.max_batch, t.max_leases) >= 0
-        AND t.min_pop_wait_time <= 60000 AND t.unordered = (t.max_batch > 0)$$),
+        AND t.min_pop_wait_time <= 60000 AND t.unordered = (t.max_batch > 0) AND (t.unordered OR t.rate_limit = '')$$),
     ('queues', 'kafka_partitions is out of range', 't.kafka_partitions BETWEEN 1 AND 1024'),
 
     ('log_partitions', 'the name is empty or too long', 'octet_length(t.name) BETWEEN 1 AND 512'),
@@ -59,6 +59,9 @@ LANGUAGE sql IMMUTABLE AS $rules$
                 SELECT count(*) = count(h.value) AND min(h.value) >= 0 AND sum(h.value) FILTER (WHERE h.n % 3 <> 1) <= 2e9
                    AND max(h.value) FILTER (WHERE h.n % 3 = 1) <= (SELECT p.last_offset FROM queen.log_partitions p WHERE p.id = t.partition_id)
                   FROM unnest(t.earlier_deliveries) WITH ORDINALITY AS h (value, n))) IS TRUE$$),
+    ('log_consumers', 'recent_deliveries is not a list of times and counts', $$
+        t.recent_deliveries IS NULL OR (array_dims(t.recent_deliveries) = format('[1:%s]', cardinality(t.recent_deliveries) / 2 * 2)
+            AND cardinality(t.recent_deliveries) <= 2 * 64 AND 0 < ALL (t.recent_deliveries) AND 9007199254740991 >= ALL (t.recent_deliveries)) IS TRUE$$),
     ('log_consumers', 'the cursor does not match its spans', $$
         CASE WHEN t.handed_to IS NULL THEN num_nonnulls(t.unfinished, t.leases, t.next_expiry, t.next_retry) = 0 ELSE (
             SELECT t.handed_to >= t.committed AND t.batch_end IS NULL AND count(*) <= 2 * queen.max_unfinished()

@@ -27,12 +27,13 @@ BEGIN
     END LOOP;
 END $$;
 
--- wake_waiting_groups is for a queue that has become unordered, where the messages behind a waiting one are now due. It locks no cursor.
+-- wake_waiting_groups is for a queue that has become unordered, where the messages behind a waiting one are now due, or whose
+-- rate limit has changed. It locks no cursor.
 CREATE OR REPLACE FUNCTION queen.wake_waiting_groups(p_queue bigint) RETURNS void
 LANGUAGE plpgsql AS $$
 BEGIN
     PERFORM queen.mark_move(q.tenant_id, q.name, g.consumer_group)
        FROM queen.queue_row(p_queue) q,
             (SELECT DISTINCT k.consumer_group FROM queen.log_partitions p JOIN queen.log_consumers k ON k.partition_id = p.id
-              WHERE p.queue_id = p_queue AND k.retry_at > now()) g;
+              WHERE p.queue_id = p_queue AND (k.retry_at > now() OR k.recent_deliveries IS NOT NULL)) g;
 END $$;

@@ -1,0 +1,136 @@
+package broker
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/queengate/queengate/broker/store"
+)
+
+// claimLog records when the database leased each job, and counts the statements that claim.
+type claimLog struct {
+	mu         sync.Mutex
+	leased     []time.Time
+	statements int
+}
+
+type loggedClaims struct {
+	Store
+	log *claimLog
+}
+
+func (s loggedClaims) ClaimBundle(ctx context.Context, claims []store.Claim) ([][]store.Claimed, error) {
+	all, err := s.Store.ClaimBundle(ctx, claims)
+	s.log.mu.Lock()
+	defer s.log.mu.Unlock()
+	s.log.statements++
+	for i, verdicts := range all {
+		for _, v := range verdicts {
+			if v.Status == store.ClaimTook {
+				s.log.leased = append(s.log.leased, v.Expires.Add(-claims[i].Lease))
+			}
+		}
+	}
+	return all, err
+}
+
+func (l *claimLog) count() int {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.statements
+}
+
+func pairLoggingClaims(t testing.TB) (a, b *world, log *claimLog) {
+	t.Helper()
+	log = new(claimLog)
+	a, b = pairWith(t, func(db *store.Store) Deps { return Deps{Store: loggedClaims{db, log}} })
+	return a, b, log
+}
+
+// runTenASecond lets 30 workers on two brokers finish jobs at that limit, and checks every window. It returns the share of the
+// rate that they used, and the claim statements per job.
+func runTenASecond(t testing.TB, jobs int) (used, statements float64) {
+	t.Helper()
+	a, b, log := pairLoggingClaims(t)
+	a.unordered(`"rateLimit":"10/s"`)
+	a.pushNumbered("Default", jobs)
+	work(t, []*world{a, b}, "/queue/q?", 30, jobs, func(message) bool { return true })
+	slices.SortFunc(log.leased, time.Time.Compare)
+	for i, at := range log.leased[10:] {
+		if window := at.Sub(log.leased[i]); window < time.Second {
+			t.Fatalf("deliveries %d to %d lie within %v", i, i+10, window)
+		}
+	}
+	return float64(jobs-10) / 10 / log.leased[jobs-10].Sub(log.leased[0]).Seconds(), float64(log.count()) / float64(jobs)
+}
+
+func TestARateLimitHoldsAcrossBrokers(t *testing.T) {
+	t.Parallel()
+	runTenASecond(t, 30)
+}
+
+func BenchmarkRateLimit(b *testing.B) {
+	for b.Loop() {
+		used, statements := runTenASecond(b, 310)
+		b.ReportMetric(100*used, "%rate")
+		b.ReportMetric(statements, "claims/job")
+	}
+}
+
+func TestJobsWaitForARateLimitWithoutAttemptsOrClaims(t *testing.T) {
+	t.Parallel()
+	a, b, log := pairLoggingClaims(t)
+	a.unordered(`"rateLimit":"3/h"`, `"maxBatch":2`)
+	a.pushNumbered("Default", 5)
+	first := a.pop("q?wait=true&batch=9").Messages
+	a.mustSucceed("/api/v1/ack", ackJSON(first[1], `"status":"completed"`))
+	a.mustSucceed("/api/v1/ack", ackJSON(b.job(""), `"status":"failed"`)) // the batch ends at the limit
+	b.wantInResponse("/jobs?queue=q", `"waiting":2,"running":0,"retrying":1,"dead":0,"delayed":0},"waitingFor":[{"reason":"rateLimit","limit":"3/h","partitions":1,"until":"20`)
+
+	a.pushNumbered("other", 1)
+	a.wantOnly(a.pop("q?wait=true&autoAck=true"), "other0")
+	a.wantOnly(a.pop("q/partition/Default?wait=true&batch=1&consumerGroup=g&subscriptionMode=all"), "Default0")
+
+	poll, before := b.parks("q?batch=1"), log.count()
+	if got := a.pop("q?wait=true&timeout=1200").Messages; len(got) > 0 || log.count() > before+4 {
+		t.Errorf("while waiting: %d claims, and the jobs %+v", log.count()-before, got)
+	}
+	a.unordered(`"retryLimit":5`)
+	a.wantInResponse("/resources/queues/q", `"rateLimit":"3/h"`)
+	a.unordered(`"rateLimit":"4/h"`)
+	if m := only(t, b.receive("the job that the higher limit allows", poll)); m.TransactionID != "Default2" || m.DeliveryAttempt != 2 {
+		t.Errorf("got %+v, want the second attempt of Default2", m)
+	}
+	poll = b.parks("q?batch=1")
+	a.unordered(`"rateLimit":null`, `"maxLeases":2`)
+	if m := only(t, b.receive("a job without the limit", poll)); m.DeliveryAttempt != 1 {
+		t.Errorf("waiting has used an attempt: %+v", m)
+	}
+	b.wantInResponse("/jobs?queue=q", `"waitingFor":[{"reason":"maxLeases","limit":"2","partitions":1,"until":null}]`)
+}
+
+func TestInvalidRateLimitsAreRefused(t *testing.T) {
+	t.Parallel()
+	w := setup(t, nil)
+	configure := func(options string) answer {
+		return w.do("POST", "/api/v1/configure", `{"queue":"q","options":{`+options+`}}`)
+	}
+	if a := configure(`"rateLimit":"1/s"`); a.status != 400 || !strings.Contains(a.body, "needs unordered") {
+		t.Errorf("on an ordered queue: %d %s", a.status, a.body)
+	}
+	for _, limit := range []string{`10`, `"10"`, `"0/s"`, `"1000000/s"`, `"1/ms"`, `"1/0s"`, `"1/25h"`, `"1/2d"`, `"1.5/s"`, `"1/M"`, `{"max":1}`} {
+		if a := configure(`"unordered":true,"rateLimit":` + limit); a.status != 400 || !strings.Contains(a.body, "10/s") {
+			t.Errorf("%s: %d %s", limit, a.status, a.body)
+		}
+	}
+	for i, limit := range []string{"999999/s", "99/86400s", "99/1440m", "99/24h", "99/d"} {
+		configure(`"unordered":true,"rateLimit":"`+limit+`"`).want(t, 200)
+		w.one("q", fmt.Sprint(i))
+		w.job("")
+	}
+}

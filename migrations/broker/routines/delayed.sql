@@ -1,0 +1,130 @@
+-- Delayed jobs, which are pending timers: docs/adr/0057-rate-limits-and-delayed-pushes.md.
+
+-- push_timers is queen.apply_timers for a request with delayed pushes. p_hashes[i] is the hash of such a push's transaction id, and NULL
+-- for another operation. p_verified and p_windows are as in queen.push_bundle.
+--
+-- A push is left out if its key is pending, or if the log has its id within the window. `duplicates` has their ordinals, first those
+-- that are pending, whose timers the other two arrays describe. Timers are read before the log, so one that fires meanwhile is seen.
+CREATE OR REPLACE FUNCTION queen.push_timers(
+    p_tenant uuid, p_max bigint, p_producer text, p_queues text[], p_keys text[], p_partitions bigint[], p_delays bigint[],
+    p_txns text[], p_ids uuid[], p_payloads bytea[], p_raw_bytes integer[], p_sealed boolean[],
+    p_hashes bytea[], p_verified bigint[], p_windows bigint[],
+    OUT refused text, OUT pending bigint, OUT applied_at timestamptz, OUT old_txns text[],
+    OUT duplicates bigint[], OUT pending_ids uuid[], OUT pending_times timestamptz[])
+LANGUAGE plpgsql SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET enable_bitmapscan = off SET jit = off AS $$
+DECLARE
+    r record;
+    i bigint;
+BEGIN
+    PERFORM queen.lock_timers(p_tenant);
+    SELECT coalesce(array_agg(o.n), '{}'), array_agg(t.message_id), array_agg(t.deliver_at) INTO duplicates, pending_ids, pending_times
+      FROM unnest(p_queues, p_keys, p_hashes) WITH ORDINALITY AS o (queue, key, hash, n)
+     CROSS JOIN LATERAL (
+           SELECT x.message_id, x.deliver_at FROM queen.timers x
+            WHERE x.tenant_id = p_tenant AND x.queue = o.queue AND x.timer_key = o.key ORDER BY x.timer_key LIMIT 1) t
+     WHERE o.hash IS NOT NULL;
+    FOR r IN
+        SELECT o.id, array_agg(o.n ORDER BY o.n) AS ordinals, string_agg(o.hash, '' ORDER BY o.n) AS hashes,
+               min(o.verified) AS verified, max(o.span) AS span
+          FROM unnest(p_partitions, p_hashes, p_verified, p_windows) WITH ORDINALITY AS o (id, hash, verified, span, n)
+         WHERE o.hash IS NOT NULL AND o.span > 0 AND o.n <> ALL (duplicates) GROUP BY o.id
+    LOOP
+        duplicates := duplicates || ARRAY(SELECT r.ordinals[d.frame + 1] FROM queen.push_probe(
+            ARRAY[r.id], ARRAY[cardinality(r.ordinals)], ARRAY[r.verified], ARRAY[r.span], ARRAY[r.hashes], '{1}', clock_timestamp()) d);
+    END LOOP;
+    FOREACH i IN ARRAY duplicates LOOP -- becomes the cancel of a key that no timer has
+        p_partitions[i] := 0; p_keys[i] := ''; p_raw_bytes[i] := 0;
+    END LOOP;
+    SELECT * INTO refused, pending, applied_at, old_txns FROM queen.apply_timers(
+        p_tenant, p_max, p_producer, p_queues, p_keys, p_partitions, p_delays, p_txns, p_ids, p_payloads, p_raw_bytes, p_sealed);
+END $$;
+
+-- partition_named returns the id of a tenant's partition, or 0.
+CREATE OR REPLACE FUNCTION queen.partition_named(p_tenant uuid, p_queue text, p_partition text) RETURNS bigint
+LANGUAGE sql STABLE AS $$
+    SELECT coalesce((SELECT p.id FROM queen.queues q JOIN queen.log_partitions p ON p.queue_id = q.id
+                      WHERE q.tenant_id = p_tenant AND q.name = p_queue AND p.name = p_partition), 0)
+$$;
+
+-- delayed_jobs returns a page of a tenant's timers by queue and time, after the position in p_after_*. p_queue may be NULL; p_partition
+-- needs it. The page ends after p_limit rows, or after the row that reaches p_bytes. `more` says that another row follows.
+-- No lock. Whatever the statistics say, it reads timers_by_queue in order. Only a small partition is read whole and sorted.
+CREATE OR REPLACE FUNCTION queen.delayed_jobs(p_tenant uuid, p_queue text, p_partition text,
+    p_after_queue text, p_after_time timestamptz, p_after_key text, p_limit integer, p_bytes bigint, p_payloads boolean)
+RETURNS TABLE (queue text, deliver_at timestamptz, timer_key text, partition text, partition_id bigint, partition_uid uuid,
+               message_id uuid, txn text, created_at timestamptz, payload bytea, encrypted boolean, more boolean)
+LANGUAGE plpgsql STABLE SET plan_cache_mode = force_custom_plan SET enable_seqscan = off SET enable_sort = off SET jit = off AS $$
+DECLARE
+    v_partition bigint := CASE WHEN p_partition IS NOT NULL THEN queen.partition_named(p_tenant, p_queue, p_partition) END;
+    v_small     boolean := p_partition IS NOT NULL AND queen.count_delayed_jobs(p_tenant, p_queue, p_partition, 1000) < 1000;
+BEGIN
+    RETURN QUERY
+    SELECT t.queue, t.deliver_at, t.timer_key, p.name, p.id, p.uid, t.message_id, t.txn, t.created_at,
+           CASE WHEN p_payloads THEN t.payload END, octet_length(t.payload) > t.raw_bytes, t.more
+      FROM (SELECT t.*, row_number() OVER page AS n, lead(true, 1, false) OVER page AS more,
+                   sum(octet_length(t.txn) + CASE WHEN p_payloads THEN t.raw_bytes ELSE 0 END)
+                       OVER (page ROWS BETWEEN UNBOUNDED PRECEDING AND 1 PRECEDING) AS bytes_before
+              FROM (SELECT * FROM (SELECT * FROM queen.timers x WHERE v_small AND x.partition_id = v_partition OFFSET 0) x
+                     WHERE (x.deliver_at, x.timer_key) > (p_after_time, p_after_key)
+                     UNION ALL
+                   (SELECT * FROM queen.timers x
+                     WHERE NOT v_small AND x.tenant_id = p_tenant AND (v_partition IS NULL OR x.partition_id = v_partition)
+                       AND CASE WHEN p_queue IS NULL THEN (x.queue, x.deliver_at, x.timer_key) > (p_after_queue, p_after_time, p_after_key)
+                                ELSE x.queue = p_queue AND (x.deliver_at, x.timer_key) > (p_after_time, p_after_key) END
+                     ORDER BY x.queue, x.deliver_at, x.timer_key LIMIT p_limit + 1)) t
+            WINDOW page AS (ORDER BY t.queue, t.deliver_at, t.timer_key)) t
+     CROSS JOIN LATERAL queen.partition_row(t.partition_id) p
+     WHERE t.n <= p_limit AND coalesce(t.bytes_before, 0) < p_bytes
+     ORDER BY t.n;
+END $$;
+
+-- count_delayed_jobs counts what delayed_jobs would return, up to p_most.
+CREATE OR REPLACE FUNCTION queen.count_delayed_jobs(p_tenant uuid, p_queue text, p_partition text, p_most integer) RETURNS bigint
+LANGUAGE plpgsql STABLE SET plan_cache_mode = force_custom_plan SET enable_seqscan = off SET jit = off AS $$
+DECLARE
+    v_partition bigint := CASE WHEN p_partition IS NOT NULL THEN queen.partition_named(p_tenant, p_queue, p_partition) END;
+BEGIN
+    RETURN (SELECT count(*) FROM (
+        SELECT FROM queen.timers x
+         WHERE CASE WHEN v_partition IS NOT NULL THEN x.partition_id = v_partition
+                    ELSE x.tenant_id = p_tenant AND (p_queue IS NULL OR x.queue = p_queue) END LIMIT p_most) t);
+END $$;
+
+-- end_delay cancels a delayed job, or makes it due. p_key names its timer. If that is NULL, the job is the earliest with the id p_txn in
+-- p_partition, which takes a scan of the partition's timers. p_group is the group that the request names, or NULL.
+--
+-- outcome is 'delayed', 'no timer', or 'shared' if a group other than p_group would be affected. wakes says that the job has become due.
+-- Locks: the tenant's fence, lock_timers, then the timer. It waits for one that is being fired, and then finds it absent.
+CREATE OR REPLACE FUNCTION queen.end_delay(p_tenant uuid, p_queue text, p_group text, p_key text, p_partition text, p_txn text, p_cancel boolean,
+    OUT outcome text, OUT wakes boolean)
+LANGUAGE plpgsql SET enable_seqscan = off SET jit = off AS $$
+DECLARE
+    v_row tid;
+BEGIN
+    outcome := 'no timer'; wakes := false;
+    PERFORM queen.pass_fence(p_tenant);
+    IF p_key IS NULL THEN
+        SELECT t.timer_key INTO p_key FROM queen.timers t
+         WHERE t.partition_id = queen.partition_named(p_tenant, p_queue, p_partition) AND t.txn = p_txn ORDER BY t.deliver_at LIMIT 1;
+    END IF;
+    IF NOT EXISTS (SELECT FROM queen.timers t WHERE t.tenant_id = p_tenant AND t.queue = p_queue AND t.timer_key = p_key) THEN
+        RETURN;
+    ELSIF EXISTS (SELECT FROM queen.queues q, unnest(queen.queue_readers(q.id)) r
+                   WHERE q.tenant_id = p_tenant AND q.name = p_queue AND r.consumer_group <> p_group) THEN
+        outcome := 'shared';
+        RETURN;
+    END IF;
+    PERFORM queen.lock_timers(p_tenant);
+    SELECT t.ctid, NOT p_cancel AND t.deliver_at > now() INTO v_row, wakes FROM queen.timers t
+     WHERE t.tenant_id = p_tenant AND t.queue = p_queue AND t.timer_key = p_key FOR UPDATE;
+    IF NOT FOUND THEN
+        wakes := false;
+        RETURN;
+    END IF;
+    outcome := 'delayed';
+    IF p_cancel THEN
+        PERFORM queen.delete_timers(p_tenant, ARRAY[v_row]);
+    ELSIF wakes THEN
+        UPDATE queen.timers t SET deliver_at = now(), updated_at = now() WHERE t.ctid = v_row;
+    END IF;
+END $$;
