@@ -40,6 +40,32 @@ test('the message filter selects the state that the list shows', async ({ ui, te
   await expect(ui.row('mail/')).toHaveText([/^mail\/0.*Completed/]);
 });
 
+test('delayed jobs can be found, run and cancelled, and a rate limit says why jobs wait', async ({ ui, tenant }) => {
+  await runJobs(tenant, 1);
+  await ui.open('queues/detail', { queue: 'mail', tab: 'options' });
+  await ui.submit('Review changes', { 'Rate limit': '1/h' });
+  await ui.save('Save options');
+  await pop(tenant);
+  const operations = ['a', 'b', 'c'].map((id) => ({
+    op: 'push',
+    queue: 'mail',
+    txn: `later/${id}`,
+    payload: btoa('1'),
+    delayMs: 3_600_000,
+  }));
+  await tenant.api('POST', '/timers', { operations });
+
+  await ui.open('messages', { q: 'later/c' });
+  await ui.click('Cancel', ui.row('Delayed'));
+  await ui.save('Cancel job');
+  await ui.open('queues/detail', { queue: 'mail', tab: 'jobs' });
+  await ui.follow('Delayed');
+  await expect(ui.row('later/')).toHaveText([/^later\/a/, /^later\/b/]);
+  await ui.click('Retry now', ui.row('later/b'));
+  await expect(ui.main).toContainText('Jobs in 1 partition wait for the rate limit of 1/h');
+  await expect(ui.main.locator('.stats strong')).toHaveText(['1', '1', '1', '0', '0']);
+});
+
 test('a crash suspect says why it waits, and can be retried @long', async ({ ui, tenant }) => {
   await runJobs(tenant, 1);
   for (let i = 0; i < 2; i++) await tenant.api('GET', '/pop/queue/mail?wait=true&leaseSeconds=1');
@@ -57,13 +83,13 @@ test("count, retry and cancel a group's jobs, as far as the role allows @long", 
   await pop(tenant);
   await pop(tenant, 'archive');
   await ui.open('queues/detail', { queue: 'mail', tab: 'jobs' });
-  await expect(counts).toHaveText(['59', '1', '0', '0']);
+  await expect(counts).toHaveText(['0', '59', '1', '0', '0']);
   await ui.field('Consumer group').selectOption('mailers');
-  await expect(counts).toHaveText(['55', '1', '3', '1']);
+  await expect(counts).toHaveText(['0', '55', '1', '3', '1']);
   await ui.click('Next');
   await ui.click('Cancel', ui.row('mail/58'));
   await ui.save('Cancel job');
-  await expect(counts).toHaveText(['54', '1', '3', '1']);
+  await expect(counts).toHaveText(['0', '54', '1', '3', '1']);
   await expect(ui.row('mail/')).toHaveText([/^mail\/55/, /^mail\/56/, /^mail\/57/, /^mail\/59/]);
 
   await ui.follow('Retrying');

@@ -3,7 +3,7 @@ import { api } from './client';
 import { path } from './http';
 import type { Payload } from './queues';
 
-export type JobState = 'waiting' | 'running' | 'retrying' | 'dead';
+export type JobState = 'delayed' | 'waiting' | 'running' | 'retrying' | 'dead';
 
 export interface Job extends Payload {
   transactionId: string | null;
@@ -21,6 +21,9 @@ export interface Job extends Payload {
   leaseExpiresAt: string | null;
   deadLetterId: string | null;
   failedAt: string | null;
+  /** Only a delayed job has these two. It has no offset yet. */
+  deliverAt?: string;
+  timerKey?: string;
 }
 
 export interface JobGroup {
@@ -28,22 +31,34 @@ export interface JobGroup {
   consumerGroup: string;
 }
 
+/** A queue option that keeps the group from getting its due jobs. */
+export interface JobWait {
+  reason: 'rateLimit' | 'maxLeases';
+  limit: string;
+  partitions: number;
+  until: string | null;
+}
+
 export interface JobPage extends JobGroup {
   consumerGroups: string[];
   unordered: boolean;
   /** Only on the first page. */
-  counts: Record<JobState, number> | null;
+  counts: Partial<Record<JobState, number>> | null;
+  waitingFor?: JobWait[];
   jobs: Job[];
   nextCursor: string | null;
 }
 
-/** The server stops counting dead jobs here. */
-export const maxDeadCount = 100_000;
+/** The server stops counting dead and delayed jobs here. */
+export const maxRowCount = 100_000;
 
-export type JobRef = JobGroup & Pick<Job, 'partition' | 'offset' | 'transactionId'>;
+export type JobRef = JobGroup & Pick<Job, 'partition' | 'offset' | 'transactionId' | 'timerKey'>;
 
-const act = <T>(action: string, { queue, consumerGroup, partition, offset }: JobRef) =>
-  api.post<T>(path`/api/v1/queues/${queue}/jobs/${action}`, { consumerGroup, partition, offset });
+const act = <T>(action: string, { queue, consumerGroup, partition, offset, timerKey }: JobRef) =>
+  api.post<T>(
+    path`/api/v1/queues/${queue}/jobs/${action}`,
+    timerKey ? { timerKey } : { consumerGroup, partition, offset },
+  );
 
 export const retryJob = (job: JobRef) => act<{ retried: boolean }>('retry', job);
 export const cancelJob = (job: JobRef) => act('cancel', job);

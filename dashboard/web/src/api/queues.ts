@@ -113,6 +113,9 @@ export interface MessageRow {
   attempts?: number;
   lastError?: string | null;
   retryAt?: string | null;
+  /** Only a delayed job has these two. */
+  deliverAt?: string;
+  timerKey?: string;
   deadLetterId?: string | null;
   replay?: {
     replayedAt: string;

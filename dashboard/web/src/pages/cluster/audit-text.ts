@@ -56,6 +56,7 @@ function queueFacts({ request, result }: AuditEntry['meta']): string[] {
   return [
     typeof consumerGroup === 'string' && `For ${groupLabel(consumerGroup)}`,
     typeof offset === 'number' &&
+      offset >= 0 &&
       `Offset ${offset}${typeof partition === 'string' ? ` in ${showName(partition)}` : ''}`,
     typeof previousState === 'string' && `Was ${previousState}`,
     typeof retried === 'number' && plural(retried, 'job'),

@@ -8,7 +8,7 @@ import { showName } from '../../lib/names';
 import { FormDialog, Opens } from '../../ui/dialog';
 import { toast } from '../../ui/feedback';
 
-/** Asks for no confirmation, since the retry would happen anyway. */
+/** Asks for no confirmation, since the job would run anyway. */
 export function RetryNow({ job }: { job: JobRef }) {
   async function retry() {
     try {
@@ -43,15 +43,22 @@ export function RetryAll({ of }: { of: JobGroup }) {
 /** `unread` means that no group has polled the queue yet. */
 export function CancelJob({ job, unread }: { job: JobRef; unread?: boolean }) {
   const cancel = () => cancelJob(job).then(() => 'Job cancelled');
+  const name = <code>{showName(job.transactionId ?? '')}</code>;
   return (
     <Opens label="Cancel" kind="danger">
       <FormDialog title="Cancel this job?" submit="Cancel job" dismiss="Keep job" danger onSubmit={cancel}>
-        <p>
-          <code>{showName(job.transactionId ?? '')}</code> will no longer be delivered to{' '}
-          <strong>{groupLabel(job.consumerGroup)}</strong>, and leaves no dead letter. Other groups are not affected.
-        </p>
-        <p>A worker that is running it loses its lease, but may still finish the work.</p>
-        {unread && (
+        {job.timerKey ? (
+          <p>The delayed job {name} will be deleted, so no consumer group receives it.</p>
+        ) : (
+          <>
+            <p>
+              {name} will no longer be delivered to <strong>{groupLabel(job.consumerGroup)}</strong>, and leaves no dead
+              letter. Other groups are not affected.
+            </p>
+            <p>A worker that is running it loses its lease, but may still finish the work.</p>
+          </>
+        )}
+        {unread && !job.timerKey && (
           <p>
             <strong>No worker has read this queue yet.</strong> If yours will use a named group, start one first.
             Otherwise that group will still get this job, and completed retention will wait for the default group until

@@ -1,14 +1,14 @@
 // The jobs of one consumer group on one queue, by state.
 import { useCallback, useState } from 'preact/hooks';
 import { api } from '../../api/client';
-import { maxDeadCount, type Job, type JobPage, type JobState } from '../../api/jobs';
+import { maxRowCount, type Job, type JobPage, type JobState, type JobWait } from '../../api/jobs';
 import { live } from '../../api/query';
 import { groupLabel } from '../../api/queues';
 import { can } from '../../api/session';
-import { clip, count, sentence } from '../../lib/format';
+import { clip, count, plural, sentence } from '../../lib/format';
 import { showName } from '../../lib/names';
 import { here, href, setParams, useParams, withQuery } from '../../lib/router';
-import { Empty } from '../../ui/feedback';
+import { Empty, Notice } from '../../ui/feedback';
 import { Select } from '../../ui/form';
 import { Card, Stat } from '../../ui/layout';
 import { actions, CursorPages, numeric, Table, type Column } from '../../ui/table';
@@ -20,11 +20,11 @@ import { ReplayButton } from './replay';
 
 const nameColumn: Column<Job> = {
   title: 'Job',
-  cell: ({ transactionId, partition, partitionId, offset }) => {
+  cell: ({ transactionId, partition, partitionId, offset, timerKey }) => {
     const name = <code>{showName(transactionId ?? '–')}</code>;
     return (
       <>
-        {partitionId ? <a href={messageHref({ partitionId, offset })}>{name}</a> : name}
+        {partitionId && !timerKey ? <a href={messageHref({ partitionId, offset })}>{name}</a> : name}
         <small>{showName(partition)}</small>
       </>
     );
@@ -41,6 +41,13 @@ const attemptColumns: Column<Job>[] = [
 ];
 
 const views: Record<JobState, { note: string; columns: Column<Job>[] }> = {
+  delayed: {
+    note: 'pushed for later',
+    columns: [
+      { title: 'Payload', cell: (j) => <Preview of={j} /> },
+      { title: 'Due', cell: (j) => <Time at={j.deliverAt} /> },
+    ],
+  },
   waiting: {
     note: 'not yet delivered',
     columns: [
@@ -87,6 +94,9 @@ export function Jobs({ queue, group }: { queue: string; group?: string }) {
   return (
     <>
       <Counts counts={summary?.counts} current={state} />
+      {summary?.waitingFor?.map((wait) => (
+        <WhyWaiting key={wait.reason} queue={queue} wait={wait} />
+      ))}
       <Card>
         {summary && <Toolbar of={summary} state={state} />}
         <CursorPages<JobPage> url={withQuery(url, { state })} interval={live} fetcher={load} next={(p) => p.nextCursor}>
@@ -104,6 +114,26 @@ export function Jobs({ queue, group }: { queue: string; group?: string }) {
   );
 }
 
+function showCount(state: JobState, jobs?: number) {
+  if (jobs === undefined) return '–';
+  return count(jobs) + ((state === 'dead' || state === 'delayed') && jobs >= maxRowCount ? '+' : '');
+}
+
+function WhyWaiting({ queue, wait: { reason, limit, partitions, until } }: { queue: string; wait: JobWait }) {
+  return (
+    <Notice action={<a href={href('queues/detail', { queue, tab: 'options' })}>Options</a>}>
+      Jobs in {plural(partitions, 'partition')} wait for{' '}
+      {reason === 'rateLimit' ? (
+        <>
+          the rate limit of {limit}. The next one can start on <Time at={until} />.
+        </>
+      ) : (
+        `a running job to end, because the queue allows ${plural(Number(limit), 'lease')} in each partition.`
+      )}
+    </Notice>
+  );
+}
+
 function Counts({ counts, current }: { counts?: JobPage['counts']; current: JobState }) {
   return (
     <dl class="stats">
@@ -111,7 +141,7 @@ function Counts({ counts, current }: { counts?: JobPage['counts']; current: JobS
         <Stat
           key={state}
           label={sentence(state)}
-          value={counts ? count(counts[state]) + (state === 'dead' && counts.dead >= maxDeadCount ? '+' : '') : '–'}
+          value={showCount(state, counts?.[state])}
           note={views[state].note}
           link={here({ state })}
           current={state === current}
@@ -149,8 +179,8 @@ function Actions({ job, page: { queue, consumerGroup, consumerGroups, unordered 
   const target = { ...job, queue, consumerGroup };
   return (
     <>
-      {(job.retryAt ?? job.suspect) && <RetryNow job={target} />}
-      {unordered && <CancelJob job={target} unread={!consumerGroups.length} />}
+      {(job.timerKey ?? job.retryAt ?? job.suspect) && <RetryNow job={target} />}
+      {(job.timerKey ?? unordered) && <CancelJob job={target} unread={!consumerGroups.length} />}
     </>
   );
 }

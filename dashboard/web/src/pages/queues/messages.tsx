@@ -104,6 +104,11 @@ function Outcome({ of: m }: { of: MessageRow }) {
         <CopyLink of={m} />
       </small>
       {m.lastError && <small>{clip(m.lastError)}</small>}
+      {m.deliverAt && (
+        <small>
+          due on <Time at={m.deliverAt} />
+        </small>
+      )}
       {m.retryAt && (
         <small>
           {plural(m.attempts ?? 0, 'attempt')}, next on <Time at={m.retryAt} />
@@ -118,9 +123,13 @@ const rowColumns: Column<MessageRow>[] = [
     title: 'Transaction ID',
     cell: (m) => (
       <>
-        <a href={messageHref(m)}>
+        {m.timerKey ? (
           <code>{showName(m.transactionId)}</code>
-        </a>
+        ) : (
+          <a href={messageHref(m)}>
+            <code>{showName(m.transactionId)}</code>
+          </a>
+        )}
         <small>
           <Time at={m.createdAt} />
         </small>
@@ -138,6 +147,18 @@ const rowColumns: Column<MessageRow>[] = [
   },
   { title: 'Status', cell: (m) => <Outcome of={m} /> },
 ];
+
+/** A delayed job has no page of its own, so a search offers its actions. */
+function DelayedActions({ of }: { of: MessageRow }) {
+  if (!of.timerKey || !can('consumer')) return null;
+  const job = { ...of, consumerGroup: '' };
+  return (
+    <>
+      <RetryNow job={job} />
+      <CancelJob job={job} />
+    </>
+  );
+}
 
 export function Messages() {
   const { q, in: field, queue, partition, state, from, to } = useParams();
@@ -166,7 +187,11 @@ export function Messages() {
           <SearchResults
             key={searchUrl}
             url={searchUrl}
-            columns={[...rowColumns, { title: 'Payload', kind: 'wrap', cell: (m) => <code>{m.excerpt}</code> }]}
+            columns={[
+              ...rowColumns,
+              { title: 'Payload', kind: 'wrap', cell: (m) => <code>{m.excerpt}</code> },
+              actions((m) => <DelayedActions of={m} />),
+            ]}
           />
         ) : (
           <Newest

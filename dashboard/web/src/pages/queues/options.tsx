@@ -39,6 +39,7 @@ const sections: Record<string, Option[]> = {
     ['unordered', 'Unordered', { hint: 'Runs the jobs of a partition in parallel. It cannot be turned off again.' }],
     ['maxBatch', 'Jobs per pop', { hint: 'For an unordered queue. 0 becomes 1.' }],
     ['maxLeases', 'Leases per partition', { hint: 'For each group of an unordered queue. 0 is no limit.' }],
+    ['rateLimit', 'Rate limit', { hint: 'Deliveries per partition and group, such as 10/s, 100/15m or 5000/h.' }],
   ],
   Failures: [
     ['retryLimit', 'Retry limit', { hint: 'Retries after the first failed delivery.' }],

@@ -106,7 +106,7 @@ export function SearchResults({ url, columns }: { url: string; columns: Column<S
           complete ? (
             <Unmatched>
               <Empty icon={SearchX} title="No message found">
-                Pending timers, ephemeral queues and messages that retention has removed are not searched.
+                Ephemeral queues and messages that retention has removed are not searched.
               </Empty>
             </Unmatched>
           ) : (
