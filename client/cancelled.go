@@ -1,21 +1,31 @@
 package client
 
 import (
+	"context"
 	"errors"
 	"fmt"
-	"slices"
 )
 
-// JobCancelled reports whether m's lease has ended because m itself was cancelled, so that it will not be delivered again.
-// err is context.Cause(ctx) in a handler, or the error of settling, extending or committing m. Such an error also matches
-// [ErrLeaseLost]. A transaction that settles the messages of several leases does not report a cancel.
-func JobCancelled(err error, m *Message) bool {
-	if e, ok := errors.AsType[*AckError](err); ok {
-		return slices.ContainsFunc(e.Results, func(r AckResult) bool {
-			return r.TransactionID == m.TransactionID && r.CancelledOffset != nil && *r.CancelledOffset == m.Offset
-		})
+// JobCancelled reports whether a handler's context has ended because its message m was cancelled, so that m will not be
+// delivered again. Outside a consumer, see [AckResult].CancelledOffset.
+func JobCancelled(ctx context.Context, m *Message) bool {
+	lease, ok := ctx.Value(leaseContextKey{}).(context.Context)
+	return ok && errors.Is(context.Cause(lease), cancelledJob(m.Offset))
+}
+
+type leaseContextKey struct{}
+
+// handlerContext returns the context of a lease's handlers. A cancel that ends it is kept for JobCancelled, and its cause is
+// ErrLeaseLost itself, because programs may compare that with ==.
+func handlerContext(parent context.Context) (context.Context, context.CancelCauseFunc) {
+	lease, endLease := context.WithCancelCause(context.Background())
+	ctx, cancel := context.WithCancelCause(context.WithValue(parent, leaseContextKey{}, lease))
+	return ctx, func(cause error) {
+		if endLease(cause); errors.Is(cause, ErrLeaseLost) {
+			cause = ErrLeaseLost
+		}
+		cancel(cause)
 	}
-	return errors.Is(err, cancelledJob(m.Offset))
 }
 
 // cancelledJob is the loss of a lease through the cancel of its job at this offset.
@@ -35,7 +45,7 @@ func leaseLoss(cancelledOffset *int64) error {
 	return cancelledJob(*cancelledOffset)
 }
 
-// lossCause returns the cause with which a handler's context ends after err.
+// lossCause returns why a lease was lost, given the error that says so.
 func lossCause(err error) error {
 	if cancel, ok := errors.AsType[cancelledJob](err); ok {
 		return cancel

@@ -1,7 +1,9 @@
 package client
 
 import (
+	"context"
 	"errors"
+	"strings"
 	"testing"
 )
 
@@ -17,8 +19,13 @@ func TestJobCancelledNamesOnlyTheCancelledJobOfALease(t *testing.T) {
 	ackErr := c.Ack(t.Context(), other, cancelled)
 	_, commitErr := c.Transaction().AckAndCommit(t.Context(), other, cancelled)
 	for _, err := range []error{extendErr, ackErr, commitErr} {
-		if !errors.Is(err, ErrLeaseLost) || !JobCancelled(err, &cancelled) || JobCancelled(err, &other) {
-			t.Errorf("%v does not name the cancel of offset 8 alone", err)
+		if !errors.Is(err, ErrLeaseLost) || !strings.Contains(err.Error(), "offset 8 was cancelled") && !errors.Is(err, cancelledJob(8)) {
+			t.Errorf("%v does not name the cancel of offset 8", err)
 		}
+	}
+	ctx, end := handlerContext(t.Context())
+	end(lossCause(commitErr))
+	if cause := context.Cause(ctx); errors.Is(cause, cancelledJob(8)) || !errors.Is(cause, ErrLeaseLost) || !JobCancelled(ctx, &cancelled) || JobCancelled(ctx, &other) {
+		t.Errorf("the handler's context ends with %v, and must name the cancel only through JobCancelled", cause)
 	}
 }

@@ -15,7 +15,7 @@ import (
 // and becomes a dead letter when the queue's retries are used up. [AsRejected], [AsReleased] and [Snooze] choose another
 // outcome. The later messages of its partition wait for it, unless the queue is unordered.
 //
-// ctx ends when the lease is lost (its cause matches [ErrLeaseLost]; see also [JobCancelled]), after
+// ctx ends when the lease is lost (cause [ErrLeaseLost]; see also [JobCancelled]), after
 // [ConsumeOptions].HandlerTimeout (cause [ErrHandlerTimeout]), or when a stopping consumer waits no longer. In the last
 // case, any error or panic releases the message without using a retry.
 type Handler func(ctx context.Context, m *Message) error

@@ -47,7 +47,7 @@ func (w *consumer) deliver(b *batch, handle func(*delivery)) (next *batch) {
 	messages := b.messages
 	d := &delivery{consumer: w, messages: messages, decided: make([]bool, len(messages)), slow: time.NewTicker(slowHandler), sentAt: time.Now()}
 	defer d.slow.Stop()
-	d.ctx, d.cancel = context.WithCancelCause(w.work)
+	d.ctx, d.cancel = handlerContext(w.work)
 	d.expiry = b.received.Add(w.o.Lease)
 	defer d.register()()
 	defer d.startRenewals()()

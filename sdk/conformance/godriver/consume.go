@@ -37,7 +37,7 @@ func (s *session) handle(ctx context.Context, m *client.Message, delivery int) e
 	select {
 	case reply = <-replies:
 	case <-ctx.Done():
-		s.emit(object{"event": "cancelled", "delivery": delivery, "text": cancelText(context.Cause(ctx), m)})
+		s.emit(object{"event": "cancelled", "delivery": delivery, "text": cancelText(ctx, m)})
 		if !s.Stubborn {
 			return errors.New("signal: killed") // like a subprocess, it does not wrap the error of ctx
 		}
@@ -58,14 +58,14 @@ func (s *session) handle(ctx context.Context, m *client.Message, delivery int) e
 		}
 	case "commit":
 		r, err := s.transaction(reply.Steps).AckAndCommit(ctx, *m)
-		s.emit(object{"event": "committed", "delivery": delivery, "alreadyDone": r.AlreadyDone, "error": describe(err), "text": cancelText(err, m)})
+		s.emit(object{"event": "committed", "delivery": delivery, "alreadyDone": r.AlreadyDone, "error": describe(err), "text": cancelText(ctx, m)})
 		return err
 	}
 	return nil
 }
 
-func cancelText(err error, m *client.Message) string {
-	if client.JobCancelled(err, m) {
+func cancelText(ctx context.Context, m *client.Message) string {
+	if client.JobCancelled(ctx, m) {
 		return "job"
 	}
 	return ""
