@@ -769,7 +769,7 @@ CREATE TABLE queen.timers (
     payload bytea NOT NULL,
     PRIMARY KEY (tenant_id, queue, timer_key)
 );
-CREATE INDEX timers_by_queue ON queen.timers USING btree (tenant_id, queue, deliver_at);
+CREATE INDEX timers_by_queue ON queen.timers USING btree (tenant_id, queue, deliver_at) WHERE (raw_bytes >= 0);
 CREATE INDEX timers_due ON queen.timers USING btree (shard, deliver_at);
 CREATE INDEX timers_partition ON queen.timers USING btree (partition_id);
 CREATE TRIGGER account_delete AFTER DELETE ON queen.timers FOR EACH ROW WHEN (queen.id_bytes(old.txn) > 0) EXECUTE FUNCTION queen.account_timer_id();

@@ -21,7 +21,7 @@ BEGIN
       FROM unnest(p_queues, p_keys, p_hashes) WITH ORDINALITY AS o (queue, key, hash, n)
      CROSS JOIN LATERAL (
            SELECT x.message_id, x.deliver_at FROM queen.timers x
-            WHERE x.tenant_id = p_tenant AND x.queue = o.queue AND x.timer_key = o.key ORDER BY x.timer_key LIMIT 1) t
+            WHERE x.tenant_id = p_tenant AND x.queue = o.queue AND x.timer_key = o.key LIMIT 1) t
      WHERE o.hash IS NOT NULL;
     FOR r IN
         SELECT o.id, array_agg(o.n ORDER BY o.n) AS ordinals, string_agg(o.hash, '' ORDER BY o.n) AS hashes,
@@ -68,7 +68,7 @@ BEGIN
                      WHERE (x.deliver_at, x.timer_key) > (p_after_time, p_after_key)
                      UNION ALL
                    (SELECT * FROM queen.timers x
-                     WHERE NOT v_small AND x.tenant_id = p_tenant AND (v_partition IS NULL OR x.partition_id = v_partition)
+                     WHERE NOT v_small AND x.raw_bytes >= 0 AND x.tenant_id = p_tenant AND (v_partition IS NULL OR x.partition_id = v_partition)
                        AND CASE WHEN p_queue IS NULL THEN (x.queue, x.deliver_at, x.timer_key) > (p_after_queue, p_after_time, p_after_key)
                                 ELSE x.queue = p_queue AND (x.deliver_at, x.timer_key) > (p_after_time, p_after_key) END
                      ORDER BY x.queue, x.deliver_at, x.timer_key LIMIT p_limit + 1)) t
@@ -87,7 +87,7 @@ BEGIN
     RETURN (SELECT count(*) FROM (
         SELECT FROM queen.timers x
          WHERE CASE WHEN v_partition IS NOT NULL THEN x.partition_id = v_partition
-                    ELSE x.tenant_id = p_tenant AND (p_queue IS NULL OR x.queue = p_queue) END LIMIT p_most) t);
+                    ELSE x.raw_bytes >= 0 AND x.tenant_id = p_tenant AND (p_queue IS NULL OR x.queue = p_queue) END LIMIT p_most) t);
 END $$;
 
 -- end_delay cancels a delayed job, or makes it due. p_key names its timer. If that is NULL, the job is the earliest with the id p_txn in
