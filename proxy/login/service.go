@@ -18,9 +18,11 @@ import (
 	"log/slog"
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
 	"sync"
 	"time"
+	"unicode"
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
@@ -37,6 +39,9 @@ type Config struct {
 	SharedHosts []string // hosts that may appear in a link when PublicURL is empty
 	SessionTTL  time.Duration
 	SignUpPlans []string // codes of the plans that new tenants can choose; empty turns sign-up off
+	PaymentURL  string   // the operator's payment page; with one, a priced plan needs a tenant with an external id
+	SupportURL  string   // where tenants reach the operator; may be a mailto: URL
+	TermsURL    string   // the terms of service that sign-up shows
 	OIDC        OIDC
 	SMTP        SMTP
 }
@@ -56,7 +61,22 @@ func (c Config) Validate() error {
 	if c.offersSignUp() && c.OIDC.Issuer == "" && c.SMTP.Addr == "" {
 		err = errors.Join(err, errors.New("login.signup_plans needs smtp.addr or oidc.issuer to verify addresses"))
 	}
-	return errors.Join(err, c.OIDC.validate(), c.SMTP.validate())
+	if c.PaymentURL != "" && c.PublicURL == "" {
+		err = errors.Join(err, errors.New("login.public_url is required with login.payment_url"))
+	}
+	return errors.Join(err, checkLink("payment_url", c.PaymentURL), checkLink("terms_url", c.TermsURL),
+		checkLink("support_url", c.SupportURL, "mailto"), c.OIDC.validate(), c.SMTP.validate())
+}
+
+// checkLink checks a setting that pages and emails link to. It accepts http, https and the other schemes given.
+func checkLink(setting, link string, schemes ...string) error {
+	u, err := url.Parse(link)
+	if link == "" || err == nil && u.User == nil && !strings.ContainsFunc(link, unicode.IsSpace) &&
+		((u.Scheme == "http" || u.Scheme == "https") && u.Hostname() != "" || slices.Contains(schemes, u.Scheme) && u.Opaque != "") {
+		return nil
+	}
+	return fmt.Errorf("login.%s: want a URL without spaces or credentials, with the scheme %s", setting,
+		strings.Join(append([]string{"https", "http"}, schemes...), " or "))
 }
 
 // Options are the settings and dependencies of a Service.

@@ -23,6 +23,9 @@ func (c *Config) declareLogin(s *conf.Set) {
 	s.String(&l.PublicURL, "public_url", "Address at which browsers reach the gateway, such as https://queues.example.com. Links point to it. Required for single sign-on and email.")
 	s.Duration(&l.SessionTTL, "session_ttl", "How long a login lasts.", time.Second, 30*24*time.Hour)
 	s.List(&l.SignUpPlans, "signup_plans", "Codes of the plans on which anyone with a verified email address can create a tenant. Without any, sign-up is off. Needs email or single sign-on.")
+	s.String(&l.PaymentURL, "payment_url", "Your payment page. With one, a priced plan starts only for a tenant that has an external_id. See docs/guides/billing.md.")
+	s.String(&l.SupportURL, "support_url", "Where tenants reach you, as an https or mailto URL. The dashboard links to it, also when a tenant is suspended.")
+	s.String(&l.TermsURL, "terms_url", "Your terms of service. Sign-up links to them, and records the URL in the audit log.")
 
 	s.Section("oidc", "Single sign-on. Register login.public_url + /auth/oidc/callback as the redirect URI.", "up", "gateway")
 	s.String(&l.OIDC.Issuer, "issuer", "Issuer URL of the OpenID Connect provider; without one, single sign-on is off.")
