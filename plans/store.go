@@ -107,13 +107,16 @@ func (c *changes) add(kind, id string) {
 	*ids = append(*ids, u)
 }
 
+// sqlStatus stops the writes of a tenant or cluster whose deletion is scheduled.
+const sqlStatus = `CASE WHEN delete_at IS NOT NULL AND status IN ('active', 'grace', 'push_blocked') THEN 'export_only' ELSE status END`
+
 // The statements that read the catalogue. Each is run whole, or with " WHERE <key> = ANY ($1)" for what changed; the
 // keys are primary keys, except that of roles, which leads the primary key. No locks: they run in one read-only
 // snapshot.
 const (
-	sqlTenants  = `SELECT id, slug, status, time_zone FROM queengate.tenants`
+	sqlTenants  = `SELECT id, slug, ` + sqlStatus + `, time_zone FROM queengate.tenants`
 	sqlCells    = `SELECT slug, base_url, status FROM queengate.cells`
-	sqlClusters = `SELECT id, slug, tenant_id, broker_tenant_uuid, cell, spread, plan_code, status, overrides,
+	sqlClusters = `SELECT id, slug, tenant_id, broker_tenant_uuid, cell, spread, plan_code, ` + sqlStatus + `, overrides,
 	unbounded_retention, monthly_basis, modes, cors_origins
 	FROM queengate.clusters`
 	sqlOperators = `SELECT id FROM (SELECT id FROM queengate.users WHERE is_operator) AS operators`

@@ -176,6 +176,8 @@ CREATE TABLE queengate.clusters (
     unbounded_retention text,
     monthly_basis text,
     cors_origins text[] NOT NULL DEFAULT '{}'::text[],
+    status_reason text,
+    delete_at timestamp with time zone,
     UNIQUE (broker_tenant_uuid),
     UNIQUE (slug),
     UNIQUE (tenant_id, id),
@@ -188,14 +190,17 @@ CREATE TABLE queengate.clusters (
     CHECK (queengate.valid_limits(overrides)),
     CHECK (spread >= 1 AND spread <= 256),
     CHECK (status = ANY (ARRAY['active'::text, 'grace'::text, 'push_blocked'::text, 'export_only'::text, 'paused'::text, 'suspended'::text, 'deleting'::text])),
+    CHECK (length(status_reason) >= 1 AND length(status_reason) <= 500 AND status_reason !~ '[[:cntrl:]]'::text),
     CHECK (unbounded_retention = ANY (ARRAY['allow'::text, 'ceiling'::text, 'refuse'::text]))
 );
 CREATE INDEX clusters_cell ON queengate.clusters USING btree (cell);
+CREATE INDEX clusters_delete_at ON queengate.clusters USING btree (delete_at) WHERE (delete_at IS NOT NULL);
 CREATE INDEX clusters_plan ON queengate.clusters USING btree (plan_code);
 CREATE TRIGGER a_lock BEFORE INSERT OR DELETE OR UPDATE ON queengate.clusters FOR EACH STATEMENT EXECUTE FUNCTION queengate.lock_changes_first();
 CREATE TRIGGER deletion_event AFTER DELETE ON queengate.clusters FOR EACH ROW EXECUTE FUNCTION queengate.raise_deletion_event();
 CREATE TRIGGER keep_usage_labels AFTER DELETE ON queengate.clusters FOR EACH ROW EXECUTE FUNCTION queengate.keep_usage_labels();
-CREATE TRIGGER plan_history AFTER INSERT OR DELETE OR UPDATE OF plan_code, status ON queengate.clusters FOR EACH ROW EXECUTE FUNCTION queengate.track_plan_history();
+CREATE TRIGGER owner_roles AFTER INSERT ON queengate.clusters FOR EACH ROW EXECUTE FUNCTION queengate.complete_ownership();
+CREATE TRIGGER plan_history AFTER INSERT OR DELETE OR UPDATE OF plan_code, status, delete_at ON queengate.clusters FOR EACH ROW EXECUTE FUNCTION queengate.track_plan_history();
 CREATE TRIGGER status_events AFTER UPDATE OF status ON queengate.clusters FOR EACH ROW EXECUTE FUNCTION queengate.raise_status_events();
 CREATE TRIGGER z_log AFTER INSERT OR DELETE OR UPDATE ON queengate.clusters FOR EACH ROW EXECUTE FUNCTION queengate.log_change('cluster', 'id');
 
@@ -504,6 +509,7 @@ CREATE INDEX plan_history_age ON queengate.plan_history USING btree (until) WHER
 CREATE INDEX plan_history_cluster ON queengate.plan_history USING btree (cluster_id, since, id);
 CREATE UNIQUE INDEX plan_history_current ON queengate.plan_history USING btree (cluster_id) WHERE (until IS NULL);
 CREATE INDEX plan_history_tenant ON queengate.plan_history USING btree (tenant_id) WHERE (price IS NOT NULL);
+CREATE TRIGGER check_payment BEFORE INSERT ON queengate.plan_history FOR EACH ROW WHEN (new.price IS NOT NULL) EXECUTE FUNCTION queengate.check_new_charge();
 
 CREATE TABLE queengate.plan_offers (
     plan_code queengate.plan_code NOT NULL,
@@ -680,6 +686,17 @@ CREATE TABLE queengate.statements (
 CREATE INDEX statements_month ON queengate.statements USING btree (month, tenant, id);
 CREATE TRIGGER statements_append_only BEFORE DELETE OR UPDATE OR TRUNCATE ON queengate.statements FOR EACH STATEMENT EXECUTE FUNCTION queengate.refuse_change();
 
+CREATE TABLE queengate.tenant_owners (
+    tenant_id uuid NOT NULL,
+    user_id uuid NOT NULL,
+    created_at timestamp with time zone NOT NULL DEFAULT now(),
+    PRIMARY KEY (user_id),
+    FOREIGN KEY (tenant_id, user_id) REFERENCES queengate.users(tenant_id, id) ON DELETE CASCADE
+);
+CREATE INDEX tenant_owners_tenant ON queengate.tenant_owners USING btree (tenant_id);
+CREATE TRIGGER a_lock BEFORE INSERT OR DELETE OR UPDATE ON queengate.tenant_owners FOR EACH STATEMENT EXECUTE FUNCTION queengate.lock_changes_first();
+CREATE TRIGGER owner_roles AFTER INSERT OR UPDATE ON queengate.tenant_owners FOR EACH ROW EXECUTE FUNCTION queengate.complete_ownership();
+
 CREATE TABLE queengate.tenants (
     id uuid NOT NULL DEFAULT gen_random_uuid(),
     slug queengate.slug NOT NULL,
@@ -688,14 +705,21 @@ CREATE TABLE queengate.tenants (
     created_at timestamp with time zone NOT NULL DEFAULT now(),
     time_zone queengate.time_zone NOT NULL DEFAULT 'UTC'::text,
     external_id text,
+    status_reason text,
+    delete_at timestamp with time zone,
+    max_clusters integer,
+    first_admin_owns boolean NOT NULL DEFAULT true,
     UNIQUE (slug),
     PRIMARY KEY (id),
     CHECK (length(external_id) >= 1 AND length(external_id) <= 200 AND external_id !~ '[[:cntrl:]]'::text),
-    CHECK (status = ANY (ARRAY['active'::text, 'grace'::text, 'push_blocked'::text, 'export_only'::text, 'paused'::text, 'suspended'::text, 'deleting'::text]))
+    CHECK (max_clusters >= 0),
+    CHECK (status = ANY (ARRAY['active'::text, 'grace'::text, 'push_blocked'::text, 'export_only'::text, 'paused'::text, 'suspended'::text, 'deleting'::text])),
+    CHECK (length(status_reason) >= 1 AND length(status_reason) <= 500 AND status_reason !~ '[[:cntrl:]]'::text)
 );
+CREATE INDEX tenants_delete_at ON queengate.tenants USING btree (delete_at) WHERE (delete_at IS NOT NULL);
 CREATE TRIGGER a_lock BEFORE INSERT OR DELETE OR UPDATE ON queengate.tenants FOR EACH STATEMENT EXECUTE FUNCTION queengate.lock_changes_first();
 CREATE TRIGGER keep_usage_labels AFTER DELETE ON queengate.tenants FOR EACH ROW EXECUTE FUNCTION queengate.keep_usage_labels();
-CREATE TRIGGER plan_history AFTER UPDATE OF status ON queengate.tenants FOR EACH ROW EXECUTE FUNCTION queengate.track_plan_history();
+CREATE TRIGGER plan_history AFTER UPDATE OF status, delete_at ON queengate.tenants FOR EACH ROW EXECUTE FUNCTION queengate.track_plan_history();
 CREATE TRIGGER status_events AFTER UPDATE OF status ON queengate.tenants FOR EACH ROW EXECUTE FUNCTION queengate.raise_status_events();
 CREATE TRIGGER z_log AFTER INSERT OR DELETE OR UPDATE ON queengate.tenants FOR EACH ROW EXECUTE FUNCTION queengate.log_change('tenant', 'id');
 
@@ -832,6 +856,7 @@ CREATE TABLE queengate.users (
     totp_encrypted text,
     totp_removed_at timestamp with time zone,
     password_also_exposed_to uuid[] NOT NULL DEFAULT '{}'::uuid[],
+    former_tenants uuid[] NOT NULL DEFAULT '{}'::uuid[],
     UNIQUE (email),
     UNIQUE (tenant_id, id),
     PRIMARY KEY (id),

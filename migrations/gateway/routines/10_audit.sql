@@ -9,6 +9,7 @@
 --   22023 invalid_parameter_value           an argument is malformed or inconsistent; also 23514 check_violation
 --   55000 object_not_in_prerequisite_state  it exists, but its state forbids this
 --   42501 insufficient_privilege            it belongs to another tenant
+--   QG402                                   a priced plan needs the tenant's external id (89_payment.sql)
 -- Where several arguments could be at fault, the error's COLUMN names the field of the admin API.
 
 -- act_as says who the writers of this transaction act for; without it the actor is "system".

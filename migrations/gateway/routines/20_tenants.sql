@@ -19,25 +19,32 @@ $$;
 
 -- set_tenant_status moves a tenant, and with it all its clusters as far as they are not in a worse state, to a state of the
 -- life cycle. Deleting is one way: gateways begin at once to remove what the cells hold (80_life_cycle.sql). The state it
--- has already is no change and leaves no audit row.
-CREATE OR REPLACE FUNCTION queengate.set_tenant_status(p_tenant uuid, p_status text) RETURNS void
+-- has already is no change and leaves no audit row, unless p_reason is a new reason for it. An empty reason removes the old one.
+CREATE OR REPLACE FUNCTION queengate.set_tenant_status(p_tenant uuid, p_status text, p_reason text) RETURNS void
 LANGUAGE plpgsql
 SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
-    v_old text;
+    v_old queengate.tenants;
 BEGIN
     PERFORM queengate.lock_changes();
-    SELECT status INTO v_old FROM queengate.tenants WHERE id = p_tenant;
+    SELECT * INTO v_old FROM queengate.tenants WHERE id = p_tenant;
     IF NOT FOUND THEN
         RAISE EXCEPTION 'unknown tenant %', p_tenant USING ERRCODE = 'no_data_found';
     END IF;
-    IF NOT queengate.change_status('tenant ' || p_tenant, v_old, p_status) THEN
-        RETURN;
+    IF queengate.change_status('tenant ' || p_tenant, v_old.status, p_status) OR p_reason <> coalesce(v_old.status_reason, '') THEN
+        UPDATE queengate.tenants SET status = p_status, status_reason = nullif(p_reason, '') WHERE id = p_tenant;
+        PERFORM queengate.audit(p_tenant, NULL, 'tenant_status_changed', p_status,
+            jsonb_strip_nulls(jsonb_build_object('from', v_old.status, 'reason', nullif(p_reason, ''))));
     END IF;
-    UPDATE queengate.tenants SET status = p_status WHERE id = p_tenant;
-    PERFORM queengate.audit(p_tenant, NULL, 'tenant_status_changed', p_status, jsonb_build_object('from', v_old));
 END
+$$;
+
+CREATE OR REPLACE FUNCTION queengate.set_tenant_status(p_tenant uuid, p_status text) RETURNS void
+LANGUAGE sql
+SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$
+    SELECT queengate.set_tenant_status(p_tenant, p_status, NULL)
 $$;
 
 -- delete_tenant forgets a tenant: it is deleting and its clusters are gone, or their data is removed for certain. Gateways

@@ -139,8 +139,8 @@ END
 $$;
 
 -- set_cluster_status moves a cluster to a state of the life cycle; what counts is the worse of its own and its tenant's.
--- Deleting is one way, as for tenants.
-CREATE OR REPLACE FUNCTION queengate.set_cluster_status(p_cluster uuid, p_status text) RETURNS void
+-- Deleting is one way, and p_reason works, as for tenants.
+CREATE OR REPLACE FUNCTION queengate.set_cluster_status(p_cluster uuid, p_status text, p_reason text) RETURNS void
 LANGUAGE plpgsql
 SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS $$
@@ -149,12 +149,27 @@ DECLARE
 BEGIN
     PERFORM queengate.lock_changes();
     v_cluster := queengate.cluster(p_cluster);
-    IF NOT queengate.change_status('cluster ' || v_cluster.slug, v_cluster.status, p_status) THEN
-        RETURN;
+    IF queengate.change_status('cluster ' || v_cluster.slug, v_cluster.status, p_status) OR p_reason <> coalesce(v_cluster.status_reason, '') THEN
+        UPDATE queengate.clusters SET status = p_status, status_reason = nullif(p_reason, '') WHERE id = p_cluster;
+        PERFORM queengate.audit(v_cluster.tenant_id, p_cluster, 'cluster_status_changed', p_status,
+            jsonb_strip_nulls(jsonb_build_object('from', v_cluster.status, 'reason', nullif(p_reason, ''))));
     END IF;
-    UPDATE queengate.clusters SET status = p_status WHERE id = p_cluster;
-    PERFORM queengate.audit(v_cluster.tenant_id, p_cluster, 'cluster_status_changed', p_status,
-        jsonb_build_object('from', v_cluster.status));
 END
+$$;
+
+CREATE OR REPLACE FUNCTION queengate.set_cluster_status(p_cluster uuid, p_status text) RETURNS void
+LANGUAGE sql
+SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$
+    SELECT queengate.set_cluster_status(p_cluster, p_status, NULL)
+$$;
+
+-- cluster_status_reason returns the reasons for the states of a cluster's tenant and of the cluster itself, or NULL.
+CREATE OR REPLACE FUNCTION queengate.cluster_status_reason(p_cluster queengate.clusters, p_tenant queengate.tenants) RETURNS text
+LANGUAGE sql IMMUTABLE
+SET search_path = pg_catalog, pg_temp
+AS $$
+    SELECT nullif(concat_ws(' ', CASE WHEN p_tenant.status <> 'active' THEN p_tenant.status_reason END,
+        CASE WHEN p_cluster.status <> 'active' THEN p_cluster.status_reason END), '')
 $$;
 REVOKE ALL ON ALL ROUTINES IN SCHEMA queengate FROM PUBLIC;

@@ -95,7 +95,8 @@ END
 $$;
 
 -- revoke_cluster_role takes one role, or all with NULL. It raises when there was none to take. Roles that the user's tokens
--- state of the cluster end with it: from then on such a token has those that the user holds.
+-- state of the cluster end with it: from then on such a token has those that the user holds. Only an operator can take an
+-- owner's admin role, which ends the ownership too.
 CREATE OR REPLACE FUNCTION queengate.revoke_cluster_role(p_cluster uuid, p_email text, p_role text DEFAULT NULL) RETURNS void
 LANGUAGE plpgsql
 SECURITY DEFINER SET search_path = pg_catalog, pg_temp
@@ -114,6 +115,12 @@ BEGIN
     SELECT array_agg(role ORDER BY role) INTO v_roles FROM gone;
     IF v_roles IS NULL THEN
         RAISE EXCEPTION 'user % holds no such role on cluster %', p_email, v_cluster.slug USING ERRCODE = 'no_data_found';
+    END IF;
+    IF 'admin' = ANY (v_roles) AND queengate.is_owner(v_user) THEN
+        IF queengate.actor_is_tenant_user() THEN
+            RAISE EXCEPTION 'an owner is an admin of every cluster; end the ownership first' USING ERRCODE = 'object_not_in_prerequisite_state';
+        END IF;
+        PERFORM queengate.remove_owner(v_cluster.tenant_id, v_user);
     END IF;
     PERFORM queengate.cut_off(v_cluster.tenant_id, NULL, p_cluster, v_user::text, clock_timestamp());
     PERFORM queengate.audit(v_cluster.tenant_id, p_cluster, 'cluster_role_revoked', v_user::text,

@@ -23,6 +23,22 @@ AS $$
     SELECT EXISTS (SELECT FROM queengate.users WHERE id = p_user AND is_operator)
 $$;
 
+CREATE OR REPLACE FUNCTION queengate.is_owner(p_user uuid) RETURNS boolean
+LANGUAGE sql STABLE
+SET search_path = pg_catalog, pg_temp
+AS $$
+    SELECT EXISTS (SELECT FROM queengate.tenant_owners WHERE user_id = p_user)
+$$;
+
+-- actor_is_tenant_user reports whether the transaction acts for a user who is not an operator.
+CREATE OR REPLACE FUNCTION queengate.actor_is_tenant_user() RETURNS boolean
+LANGUAGE sql STABLE
+SET search_path = pg_catalog, pg_temp
+AS $$
+    SELECT current_setting('queengate.actor', true) IS NOT DISTINCT FROM 'user'
+        AND NOT EXISTS (SELECT FROM queengate.users WHERE is_operator AND id::text = current_setting('queengate.actor_id', true))
+$$;
+
 CREATE OR REPLACE FUNCTION queengate.administers(p_user uuid, p_cluster uuid) RETURNS boolean
 LANGUAGE sql STABLE
 SET search_path = pg_catalog, pg_temp

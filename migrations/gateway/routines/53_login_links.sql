@@ -1,11 +1,12 @@
 -- Invitations and password resets. The issuer's rights are checked when a link is issued and again when it is used.
 
--- may_reset reports whether the admin already has every right of the user, and so gains nothing from a reset link.
+-- may_reset reports whether the admin already has every right of the user, and so gains nothing from a reset link. Not even
+-- an owner may reset an owner: with the link, a stolen session could pass the fresh login that a deletion needs.
 CREATE OR REPLACE FUNCTION queengate.may_reset(p_admin uuid, p_user uuid) RETURNS boolean
 LANGUAGE sql STABLE
 SET search_path = pg_catalog, pg_temp
 AS $$
-    SELECT queengate.is_operator(p_admin) OR NOT queengate.is_operator(p_user)
+    SELECT queengate.is_operator(p_admin) OR NOT queengate.is_operator(p_user) AND NOT queengate.is_owner(p_user)
         AND (SELECT bool_and(queengate.administers(p_admin, cluster_id)) FROM queengate.cluster_roles WHERE user_id = p_user) IS TRUE
 $$;
 
@@ -103,8 +104,9 @@ BEGIN
 END
 $$;
 
--- accept_invite grants the role and returns the user. It never changes the credentials of an existing account: the caller
--- must have authenticated that account, and passes it as p_user. With p_user NULL the account is created.
+-- accept_invite grants the role and returns the user. The caller must have authenticated an existing account, and passes it as
+-- p_user. With p_user NULL the account is created. An existing account keeps its password, unless it comes from another tenant
+-- in which someone may know that password.
 CREATE OR REPLACE FUNCTION queengate.accept_invite(p_token_hash bytea, p_user uuid, p_password_hash text, p_name text) RETURNS uuid
 LANGUAGE plpgsql
 SECURITY DEFINER SET search_path = pg_catalog, pg_temp
@@ -119,8 +121,8 @@ BEGIN
     v_link := queengate.valid_link(p_token_hash, 'invite');
     v_tenant := (queengate.cluster(v_link.cluster_id)).tenant_id;
     SELECT * INTO v_user FROM queengate.users WHERE email = v_link.email;
-    IF v_user.id IS DISTINCT FROM p_user OR FOUND AND v_user.tenant_id IS DISTINCT FROM v_tenant THEN
-        RAISE EXCEPTION 'this email address cannot join the tenant; ask for an invitation to another address'
+    IF v_user.id IS DISTINCT FROM p_user OR FOUND AND v_user.tenant_id IS DISTINCT FROM v_tenant AND NOT queengate.may_change_tenant(p_user) THEN
+        RAISE EXCEPTION 'this email address cannot join the tenant; leave or close your current organization first, or ask for an invitation to another address'
             USING ERRCODE = 'object_not_in_prerequisite_state';
     END IF;
     PERFORM queengate.act_as('user', v_id::text);
@@ -129,12 +131,22 @@ BEGIN
             VALUES (v_id, v_tenant, v_link.email, p_name, p_password_hash,
                 CASE WHEN p_password_hash IS NOT NULL THEN queengate.link_exposed_to(v_link) END);
         PERFORM queengate.audit(v_tenant, NULL, 'user_created', v_id::text, jsonb_build_object('password', p_password_hash IS NOT NULL));
+    ELSIF v_user.tenant_id IS DISTINCT FROM v_tenant THEN
+        IF NOT queengate.grant_is_safe(p_user, v_link.cluster_id, v_link.role) THEN
+            IF p_password_hash IS NULL THEN
+                RAISE EXCEPTION 'someone in your former organization may know your password; choose a new one'
+                    USING ERRCODE = 'object_not_in_prerequisite_state';
+            END IF;
+            PERFORM queengate.set_password(p_user, p_password_hash, queengate.link_exposed_to(v_link));
+        END IF;
+        PERFORM queengate.change_tenant(p_user, v_tenant);
     END IF;
     DELETE FROM queengate.login_links WHERE id = v_link.id;
     PERFORM queengate.audit(v_tenant, v_link.cluster_id, 'invite_accepted', v_link.id::text);
     PERFORM set_config('queengate.invited', concat(v_id, v_link.cluster_id, v_link.role), true); -- for check_grant
     PERFORM queengate.grant_cluster_role(v_link.cluster_id, v_link.email, v_link.role);
     PERFORM set_config('queengate.invited', '', true);
+    PERFORM queengate.adopt_first_admin(v_tenant, v_id) WHERE v_link.role = 'admin';
     RETURN v_id;
 END
 $$;

@@ -11,6 +11,8 @@ SET search_path = pg_catalog, pg_temp
 AS $$
     SELECT EXISTS (SELECT FROM queengate.cluster_roles -- the account gains nothing
             WHERE user_id = p_user AND cluster_id = p_cluster AND (role IN ('admin', p_role) OR p_role = 'viewer'))
+        OR p_cluster IS NOT NULL AND EXISTS (SELECT FROM queengate.tenant_owners JOIN queengate.clusters c USING (tenant_id)
+            WHERE user_id = p_user AND c.id = p_cluster)
         OR NOT EXISTS (SELECT FROM queengate.users u, unnest(queengate.password_holders(u)) holder
             WHERE u.id = p_user
                 AND (p_cluster IS NULL OR NOT (queengate.administers(holder, p_cluster) OR queengate.key_manages_users(holder))))

@@ -42,6 +42,7 @@ BEGIN
                 USING ERRCODE = 'insufficient_privilege', COLUMN = 'admin_email';
         END IF;
         PERFORM queengate.grant_cluster_role(v_cluster.id, p_email, 'admin');
+        PERFORM queengate.adopt_first_admin(v_tenant, v_user.id);
     END IF;
 
     v_result := jsonb_build_object('tenant_id', v_tenant, 'cluster_id', v_cluster.id, 'user_id', v_user.id,

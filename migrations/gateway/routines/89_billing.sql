@@ -50,7 +50,7 @@ BEGIN
 END
 $$;
 
--- record_plan_history brings the history of some clusters up to date. It ends when a cluster's deletion begins.
+-- record_plan_history brings the history of some clusters up to date. It ends when a cluster's deletion is scheduled or begins.
 CREATE OR REPLACE FUNCTION queengate.record_plan_history(p_clusters uuid[]) RETURNS void
 LANGUAGE plpgsql
 SET search_path = pg_catalog, pg_temp
@@ -61,14 +61,15 @@ BEGIN
     UPDATE queengate.plan_history h SET until = greatest(v_now, h.since)
     WHERE h.cluster_id = ANY (p_clusters) AND h.until IS NULL AND NOT EXISTS (
         SELECT FROM queengate.clusters c JOIN queengate.tenants t ON t.id = c.tenant_id LEFT JOIN queengate.plan_offers o USING (plan_code)
-        WHERE c.id = h.cluster_id AND 'deleting' NOT IN (c.status, t.status) AND c.plan_code = h.plan AND o.price IS NOT DISTINCT FROM h.price);
+        WHERE c.id = h.cluster_id AND 'deleting' NOT IN (c.status, t.status) AND coalesce(c.delete_at, t.delete_at) IS NULL
+            AND c.plan_code = h.plan AND o.price IS NOT DISTINCT FROM h.price);
 
     WITH added AS (
         INSERT INTO queengate.plan_history (tenant_id, cluster_id, cluster, plan, price, since)
         SELECT t.id, c.id, c.slug, c.plan_code, o.price, -- the clock may have been set back
             greatest(v_now, (SELECT max(until) FROM queengate.plan_history WHERE cluster_id = c.id))
         FROM queengate.clusters c JOIN queengate.tenants t ON t.id = c.tenant_id LEFT JOIN queengate.plan_offers o USING (plan_code)
-        WHERE c.id = ANY (p_clusters) AND 'deleting' NOT IN (c.status, t.status)
+        WHERE c.id = ANY (p_clusters) AND 'deleting' NOT IN (c.status, t.status) AND coalesce(c.delete_at, t.delete_at) IS NULL
             AND NOT EXISTS (SELECT FROM queengate.plan_history WHERE cluster_id = c.id AND until IS NULL)
         RETURNING tenant_id, price
     )
@@ -93,9 +94,9 @@ BEGIN
     RETURN NULL;
 END
 $$;
-CREATE OR REPLACE TRIGGER plan_history AFTER UPDATE OF status ON queengate.tenants
+CREATE OR REPLACE TRIGGER plan_history AFTER UPDATE OF status, delete_at ON queengate.tenants
     FOR EACH ROW EXECUTE FUNCTION queengate.track_plan_history();
-CREATE OR REPLACE TRIGGER plan_history AFTER INSERT OR UPDATE OF plan_code, status OR DELETE ON queengate.clusters
+CREATE OR REPLACE TRIGGER plan_history AFTER INSERT OR UPDATE OF plan_code, status, delete_at OR DELETE ON queengate.clusters
     FOR EACH ROW EXECUTE FUNCTION queengate.track_plan_history();
 CREATE OR REPLACE TRIGGER a_lock BEFORE INSERT OR UPDATE OR DELETE ON queengate.plan_offers
     FOR EACH STATEMENT EXECUTE FUNCTION queengate.lock_changes_first();
@@ -166,6 +167,7 @@ AS $$
         WHEN c.plan_code = p_plan THEN NULL
         WHEN (queengate.is_self_service(p_plan, p_signup_plans) AND p.active) IS NOT TRUE THEN format('plan %s is not offered', p_plan)
         WHEN NOT queengate.is_self_service(c.plan_code, p_signup_plans) THEN 'only the operator can change the current plan'
+        WHEN coalesce(c.delete_at, t.delete_at) IS NOT NULL THEN 'the cluster is scheduled for deletion; undo that first'
         WHEN c.status <> 'active' OR t.status <> 'active' THEN 'the cluster is not active; ask the operator'
         WHEN c.overrides <> '{}' OR c.modes <> '{}' THEN 'the cluster has custom limits; ask the operator'
         WHEN p.cell_class <> (SELECT cell_class FROM queengate.plans WHERE code = c.plan_code) THEN format('this plan needs a %s cell; ask the operator', p.cell_class)
@@ -207,12 +209,12 @@ BEGIN
 END
 $$;
 
--- tenant_without_clusters returns the user's tenant if it has no cluster and the user was an admin of its last one, or NULL.
+-- tenant_without_clusters returns the user's tenant if it has no cluster and the user owns it or was an admin of its last one, or NULL.
 CREATE OR REPLACE FUNCTION queengate.tenant_without_clusters(p_user uuid) RETURNS uuid
 LANGUAGE sql STABLE
 SET search_path = pg_catalog, pg_temp
 AS $$
-    SELECT tenant_id FROM queengate.former_admins a
+    SELECT tenant_id FROM (SELECT tenant_id, user_id FROM queengate.former_admins UNION SELECT tenant_id, user_id FROM queengate.tenant_owners) a
     WHERE user_id = p_user AND NOT EXISTS (SELECT FROM queengate.clusters WHERE tenant_id = a.tenant_id)
 $$;
 

@@ -1,0 +1,80 @@
+-- Clusters that owners create. p_signup_plans and p_max_clusters are settings of the gateway.
+
+-- offered_for_new_clusters leaves out plans for dedicated cells, which may belong to another tenant, unless sign-up offers them.
+CREATE OR REPLACE FUNCTION queengate.offered_for_new_clusters(p_signup_plans text[]) RETURNS SETOF text
+LANGUAGE sql STABLE
+SET search_path = pg_catalog, pg_temp
+AS $$
+    SELECT code::text FROM queengate.plans
+    WHERE active AND queengate.is_self_service(code, p_signup_plans) AND (cell_class = 'shared' OR code = ANY (p_signup_plans))
+$$;
+
+-- counted_clusters includes a deleted cluster until the end of the last month in which it had messages. Otherwise deleting and
+-- creating clusters would renew the monthly quota.
+CREATE OR REPLACE FUNCTION queengate.counted_clusters(p_tenant uuid) RETURNS bigint
+LANGUAGE sql STABLE
+SET search_path = pg_catalog, pg_temp
+AS $$
+    SELECT (SELECT count(*) FROM queengate.clusters WHERE tenant_id = t.id) + (
+        SELECT count(*) FROM queengate.deleted_clusters d WHERE d.tenant_id = t.id AND d.deleted_at >= first AND EXISTS (
+            SELECT FROM queengate.usage_all u
+            WHERE u.cluster_id = d.id AND u.period = 'hour' AND u.start >= first AT TIME ZONE 'UTC' AND u.quota_messages > 0))
+    FROM queengate.tenants t, date_trunc('month', now(), t.time_zone) first WHERE t.id = p_tenant
+$$;
+
+-- new_cluster_obstacle returns why an owner cannot create a cluster now, or NULL. A new cluster must not be a way around the
+-- operator's restriction of another.
+CREATE OR REPLACE FUNCTION queengate.new_cluster_obstacle(p_tenant uuid, p_signup_plans text[], p_max_clusters integer) RETURNS text
+LANGUAGE sql STABLE
+SET search_path = pg_catalog, pg_temp
+AS $$
+    SELECT CASE
+        WHEN t.delete_at IS NOT NULL THEN 'the account is being closed; undo that first'
+        WHEN t.status <> 'active' OR EXISTS (SELECT FROM queengate.clusters WHERE tenant_id = t.id AND status NOT IN ('active', 'deleting'))
+            THEN 'the account or one of its clusters is not active; ask the operator'
+        WHEN NOT EXISTS (SELECT FROM queengate.offered_for_new_clusters(p_signup_plans)) THEN 'no plan is offered for new clusters; ask the operator'
+        WHEN queengate.counted_clusters(t.id) >= coalesce(t.max_clusters, p_max_clusters) THEN format(
+            'the account has reached its limit of clusters (%s), which counts recently deleted ones; ask the operator to raise it',
+            coalesce(t.max_clusters, p_max_clusters))
+    END
+    FROM queengate.tenants t WHERE t.id = p_tenant
+$$;
+
+-- create_own_cluster is create_cluster for owners. The slug begins with the tenant's, so nobody can claim a host name such as www.
+CREATE OR REPLACE FUNCTION queengate.create_own_cluster(
+    p_tenant uuid, p_name text, p_plan text, p_signup_plans text[], p_max_clusters integer, p_ready_cells text[]) RETURNS uuid
+LANGUAGE plpgsql
+SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+    v_obstacle text;
+    v_cell     text;
+    v_slug     text;
+    v_cluster  uuid;
+BEGIN
+    PERFORM queengate.lock_changes();
+    v_obstacle := queengate.new_cluster_obstacle(p_tenant, p_signup_plans, p_max_clusters);
+    IF v_obstacle IS NOT NULL THEN
+        RAISE EXCEPTION '%', v_obstacle USING ERRCODE = 'object_not_in_prerequisite_state';
+    END IF;
+    IF p_plan NOT IN (SELECT queengate.offered_for_new_clusters(p_signup_plans)) THEN
+        RAISE EXCEPTION 'not offered for new clusters' USING ERRCODE = 'invalid_parameter_value', COLUMN = 'plan';
+    END IF;
+    IF EXISTS (SELECT FROM queengate.clusters c JOIN queengate.plan_offers o USING (plan_code), queengate.plan_offers n
+        WHERE c.tenant_id = p_tenant AND n.plan_code = p_plan AND o.price ->> 'currency' <> n.price ->> 'currency') THEN
+        RAISE EXCEPTION 'this plan has another currency than your clusters; ask the operator' USING ERRCODE = 'object_not_in_prerequisite_state', COLUMN = 'plan';
+    END IF;
+    SELECT rtrim(left(slug, 62 - length(p_name)), '-') || '-' || p_name INTO v_slug FROM queengate.tenants WHERE id = p_tenant;
+    IF EXISTS (SELECT FROM queengate.clusters WHERE slug = v_slug) THEN
+        RAISE EXCEPTION 'is taken; choose another' USING ERRCODE = 'unique_violation', COLUMN = 'name';
+    END IF;
+    v_cell := queengate.least_loaded_ready_cell(p_plan, p_ready_cells);
+    IF v_cell IS NULL THEN
+        RAISE EXCEPTION 'no server can take a new cluster now; try again later' USING ERRCODE = 'object_not_in_prerequisite_state';
+    END IF;
+    v_cluster := queengate.create_cluster(p_tenant, v_slug, p_plan, v_cell);
+    PERFORM queengate.warn_if_oversold(v_cluster);
+    RETURN v_cluster;
+END
+$$;
+REVOKE ALL ON ALL ROUTINES IN SCHEMA queengate FROM PUBLIC;

@@ -1,0 +1,107 @@
+-- Deletions that an owner asks for, and that can be undone until delete_at. Meanwhile gateways treat the cluster as export_only,
+-- and its plan history has no open row, so nothing is charged. p_cluster NULL stands for the whole tenant.
+
+CREATE OR REPLACE FUNCTION queengate.undo_period() RETURNS interval
+LANGUAGE sql IMMUTABLE
+SET search_path = pg_catalog, pg_temp
+AS $$
+    SELECT interval '168 hours'
+$$;
+
+-- set_delete_at schedules a deletion, or cancels it with NULL. It returns false if there was nothing to do.
+CREATE OR REPLACE FUNCTION queengate.set_delete_at(p_tenant uuid, p_cluster uuid, p_at timestamptz) RETURNS boolean
+LANGUAGE plpgsql
+SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+    v_slug text;
+BEGIN
+    PERFORM queengate.lock_changes();
+    IF EXISTS (SELECT FROM queengate.tenants WHERE id = p_tenant AND status = 'deleting')
+        OR EXISTS (SELECT FROM queengate.clusters WHERE id = p_cluster AND status = 'deleting') THEN
+        RAISE EXCEPTION 'the deletion has begun, and cannot be undone' USING ERRCODE = 'object_not_in_prerequisite_state';
+    END IF;
+    IF p_cluster IS NULL THEN
+        UPDATE queengate.tenants SET delete_at = p_at WHERE id = p_tenant AND (delete_at IS NULL) <> (p_at IS NULL) RETURNING slug INTO v_slug;
+    ELSE
+        UPDATE queengate.clusters SET delete_at = p_at
+            WHERE id = p_cluster AND tenant_id = p_tenant AND (delete_at IS NULL) <> (p_at IS NULL) RETURNING slug INTO v_slug;
+    END IF;
+    IF v_slug IS NOT NULL THEN
+        PERFORM queengate.audit(p_tenant, p_cluster,
+            CASE WHEN p_cluster IS NULL THEN 'tenant' ELSE 'cluster' END || CASE WHEN p_at IS NULL THEN '_deletion_undone' ELSE '_deletion_scheduled' END,
+            v_slug, jsonb_strip_nulls(jsonb_build_object('delete_at', p_at)));
+    END IF;
+    RETURN v_slug IS NOT NULL;
+END
+$$;
+
+-- schedule_deletion keeps the time of a deletion that is already scheduled.
+CREATE OR REPLACE FUNCTION queengate.schedule_deletion(p_tenant uuid, p_cluster uuid) RETURNS void
+LANGUAGE plpgsql
+SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+    PERFORM queengate.lock_changes();
+    IF p_cluster IS NULL AND EXISTS (SELECT FROM queengate.users WHERE tenant_id = p_tenant AND is_operator) THEN
+        RAISE EXCEPTION 'the tenant has operator accounts; only an operator can delete it' USING ERRCODE = 'object_not_in_prerequisite_state';
+    END IF;
+    PERFORM queengate.set_delete_at(p_tenant, p_cluster, date_trunc('second', now()) + queengate.undo_period());
+END
+$$;
+
+-- undo_deletion charges the fee for the time in between, as far as it lies in the current month. Otherwise a nightly deletion
+-- would cut the fee, whatever the rules for switching plans.
+CREATE OR REPLACE FUNCTION queengate.undo_deletion(p_tenant uuid, p_cluster uuid) RETURNS void
+LANGUAGE plpgsql
+SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+    IF NOT queengate.set_delete_at(p_tenant, p_cluster, NULL) THEN
+        RETURN;
+    END IF;
+    UPDATE queengate.plan_history h
+    SET since = least(h.since, greatest(last.until, a.since, date_trunc('month', h.since, t.time_zone)))
+    FROM queengate.tenants t JOIN queengate.billing_accounts a ON a.tenant_id = t.id JOIN queengate.clusters c ON c.tenant_id = t.id,
+        LATERAL (SELECT * FROM queengate.plan_history WHERE cluster_id = c.id AND until IS NOT NULL ORDER BY since DESC, id DESC LIMIT 1) last
+    WHERE t.id = p_tenant AND c.id = coalesce(p_cluster, c.id) AND h.cluster_id = c.id AND h.until IS NULL
+        AND h.plan = last.plan AND h.price = last.price;
+END
+$$;
+
+-- start_due_deletions hands deletions whose time has come to the wipe, at most 100 of each kind. Every gateway calls it every ten
+-- seconds. A deletion that is more than an hour late is postponed by a day instead: after an outage, a restore or a jump of the
+-- clock, the owner may have been unable to undo it, or the undo may have been lost. So is that of a tenant with operator accounts.
+CREATE OR REPLACE FUNCTION queengate.start_due_deletions() RETURNS void
+LANGUAGE plpgsql
+SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+    c_later CONSTANT timestamptz := date_trunc('second', now()) + interval '24 hours';
+    v_due   record;
+BEGIN
+    IF NOT EXISTS (SELECT FROM queengate.tenants WHERE delete_at <= now() AND status <> 'deleting')
+        AND NOT EXISTS (SELECT FROM queengate.clusters WHERE delete_at <= now() AND status <> 'deleting') THEN
+        RETURN; -- the usual case, which locks nothing
+    END IF;
+    PERFORM queengate.lock_changes();
+    FOR v_due IN
+        (SELECT id AS tenant, NULL::uuid AS cluster, slug, delete_at FROM queengate.tenants WHERE delete_at <= now() AND status <> 'deleting' LIMIT 100)
+        UNION ALL
+        (SELECT tenant_id, id, slug, delete_at FROM queengate.clusters WHERE delete_at <= now() AND status <> 'deleting' LIMIT 100)
+    LOOP
+        IF v_due.delete_at < now() - interval '1 hour'
+            OR v_due.cluster IS NULL AND EXISTS (SELECT FROM queengate.users WHERE tenant_id = v_due.tenant AND is_operator) THEN
+            UPDATE queengate.tenants SET delete_at = c_later WHERE id = v_due.tenant AND v_due.cluster IS NULL;
+            UPDATE queengate.clusters SET delete_at = c_later WHERE id = v_due.cluster;
+            PERFORM queengate.audit(v_due.tenant, v_due.cluster, 'deletion_postponed', v_due.slug, jsonb_build_object('delete_at', c_later));
+        ELSIF v_due.cluster IS NULL THEN
+            PERFORM queengate.count_restart((queengate.account(user_id)).email) FROM queengate.tenant_owners WHERE tenant_id = v_due.tenant;
+            PERFORM queengate.set_tenant_status(v_due.tenant, 'deleting');
+        ELSE
+            PERFORM queengate.set_cluster_status(v_due.cluster, 'deleting');
+        END IF;
+    END LOOP;
+END
+$$;
+REVOKE ALL ON ALL ROUTINES IN SCHEMA queengate FROM PUBLIC;
