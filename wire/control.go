@@ -78,6 +78,11 @@ type Tenant struct {
 	ExternalID string    `json:"external_id,omitzero"`
 	Clusters   int       `json:"clusters" etag:"-"`
 	CreatedAt  time.Time `json:"created_at"`
+
+	StatusReason   string    `json:"status_reason,omitzero"`
+	DeleteAt       time.Time `json:"delete_at,omitzero" doc:"When the deletion begins that an owner has scheduled."`
+	MaxClusters    int       `json:"max_clusters,omitzero" doc:"Absent if the setting login.max_clusters applies."`
+	FirstAdminOwns bool      `json:"first_admin_owns,omitzero" etag:"-" doc:"An invitation or bootstrap that makes a user the only admin of all its clusters also makes them its owner."`
 }
 
 // TenantCreate creates a tenant without clusters.
@@ -91,11 +96,15 @@ type TenantPatch struct {
 	Name       *string `json:"name,omitzero" format:"label"`
 	TimeZone   *string `json:"time_zone,omitzero" doc:"IANA time zone in which monthly quotas reset."`
 	ExternalID *string `json:"external_id,omitzero" pattern:"^[^\\x00-\\x1f\\x7f-\\x9f]{0,200}$" patternDescription:"up to 200 characters without control characters" doc:"The tenant's id in your billing system, without surrounding white space. An empty string removes it."`
+
+	MaxClusters    *int  `json:"max_clusters,omitzero" minimum:"0" maximum:"1000" doc:"Owners can create clusters up to this number. 0 returns to the setting login.max_clusters."`
+	FirstAdminOwns *bool `json:"first_admin_owns,omitzero" doc:"True for a new tenant. With false it has no owner until you name one."`
 }
 
 // StatusChange sets the lifecycle state of a tenant or cluster. Deletion has a route of its own.
 type StatusChange struct {
-	Status string `json:"status" enum:"active,grace,push_blocked,export_only,paused,suspended"`
+	Status string  `json:"status" enum:"active,grace,push_blocked,export_only,paused,suspended"`
+	Reason *string `json:"reason,omitzero" pattern:"^[^\\x00-\\x1f\\x7f-\\x9f\u2028\u2029]{0,500}$" patternDescription:"up to 500 characters on one line" doc:"Shown to the tenant's users. It ends with the state, and an empty string removes it."`
 }
 
 // Bootstrap creates whatever is missing of a tenant, a cluster, an admin account and a key that may produce, consume, read and administer.

@@ -95,6 +95,8 @@ type PlanSwitchPreview struct {
 	Before   CostEstimate `json:"before,omitzero"`
 	After    CostEstimate `json:"after,omitzero"`
 	Limits   PlanPreview  `json:"limits"`
+
+	PaymentRequired bool `json:"payment_required,omitzero" doc:"The only obstacle is that the tenant must visit the payment page first."`
 }
 
 // CostChange is what one cluster would cost in one currency, without and with a change.
@@ -116,15 +118,19 @@ type CostEstimate struct {
 type SignUpLink struct {
 	Email      string      `json:"email"`
 	SSO        bool        `json:"sso" doc:"The account will use single sign-on, and has no password."`
-	HasAccount bool        `json:"has_account" doc:"The address has an account, and cannot sign up."`
+	HasAccount bool        `json:"has_account" doc:"The address has an account with rights, and cannot sign up."`
 	Plans      []PlanOffer `json:"plans"`
+
+	ChangesTenant bool     `json:"changes_tenant,omitzero" doc:"The address has an account that will leave its tenant and get new credentials."`
+	TimeZones     []string `json:"time_zones" doc:"The time zones that the tenant can have."`
 }
 
-// SignUp creates a tenant, its first cluster and its admin.
+// SignUp creates a tenant, its owner and its first cluster. If the plan needs payment details, the cluster is left out.
 type SignUp struct {
 	Token    string `json:"token"`
 	Name     string `json:"name" doc:"Of the tenant. Its slug is derived from it."`
 	Plan     string `json:"plan"`
 	TimeZone string `json:"time_zone,omitempty" doc:"Default: UTC."`
 	Password string `json:"password,omitempty" doc:"Required unless the link came from single sign-on."`
+	Code     string `json:"code,omitempty" doc:"Required if the address has an account with TOTP."`
 }

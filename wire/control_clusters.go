@@ -25,6 +25,9 @@ type Cluster struct {
 	CORSOrigins        []string  `json:"cors_origins"`
 	CreatedAt          time.Time `json:"created_at"`
 	Warning            string    `json:"warning,omitzero" etag:"-" doc:"Only in the response that creates the cluster, if its cell is oversold."`
+
+	StatusReason string    `json:"status_reason,omitzero"`
+	DeleteAt     time.Time `json:"delete_at,omitzero" doc:"When the deletion begins that an owner has scheduled for this cluster."`
 }
 
 // ClusterCreate creates a cluster. The default plan is free.

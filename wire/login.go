@@ -9,6 +9,10 @@ type LoginOptions struct {
 	Mail              bool   `json:"mail"` // invitations and password resets are sent by email
 	MinPasswordLength int    `json:"min_password_length"`
 	SignUp            bool   `json:"sign_up,omitzero"` // anyone with a verified address can create a tenant
+
+	SupportURL string `json:"support_url,omitzero"`
+	TermsURL   string `json:"terms_url,omitzero"`
+	Payment    bool   `json:"payment,omitzero"` // there is a payment page, which a tenant must visit before it has a priced plan
 }
 
 // Login is a password login. Code is needed only if the account uses TOTP, and may be a recovery code.
@@ -35,6 +39,10 @@ type Me struct {
 	ActingCluster     *MeCluster  `json:"acting_cluster,omitempty"` // named by X-Queen-Act-Cluster, if the user has a role there
 	ActClusterHeader  string      `json:"act_cluster_header"`
 	Billing           bool        `json:"billing,omitzero"` // there are costs or self-service plans that the user may see
+
+	Owner          bool      `json:"owner,omitzero"`            // of the user's tenant
+	PaymentMissing bool      `json:"payment_missing,omitzero"`  // the tenant must visit the payment page before it has a priced plan
+	TenantDeleteAt time.Time `json:"tenant_delete_at,omitzero"` // set while the account is being closed
 }
 
 // MeCluster is a cluster on which the user has a role.
@@ -47,6 +55,9 @@ type MeCluster struct {
 	TenantSlug string   `json:"tenant_slug"`
 	Status     string   `json:"status"`
 	CellSlug   string   `json:"cell_slug"`
+
+	StatusReason string    `json:"status_reason,omitzero"` // the operator's, for Status
+	DeleteAt     time.Time `json:"delete_at,omitzero"`     // when a scheduled deletion of the cluster or its tenant begins
 }
 
 // SessionToken is a short-lived bearer token for the queue routes. It is revoked with its session.
@@ -89,8 +100,11 @@ type LinkInfo struct {
 	TenantName  string    `json:"tenant_name,omitempty"`
 	ClusterSlug string    `json:"cluster_slug,omitempty"`
 	Role        string    `json:"role,omitempty"`
-	HasAccount  bool      `json:"has_account,omitempty"` // the invited address already has an account in this tenant
+	HasAccount  bool      `json:"has_account,omitempty"` // the invited address has an account, whose credentials are needed
 	ExpiresAt   time.Time `json:"expires_at"`
+
+	ChangesTenant    bool `json:"changes_tenant,omitzero"`     // that account will leave another tenant
+	NeedsNewPassword bool `json:"needs_new_password,omitzero"` // someone there may know its password
 }
 
 // InviteAccept creates the account of an invited user. If the account exists, Password and Code are its current credentials.
@@ -99,6 +113,8 @@ type InviteAccept struct {
 	Password string `json:"password"`
 	Name     string `json:"name,omitempty"`
 	Code     string `json:"code,omitempty"`
+
+	NewPassword string `json:"new_password,omitempty"` // only if LinkInfo.NeedsNewPassword
 }
 
 // PasswordReset sets a password with a reset link.

@@ -61,6 +61,7 @@ type Member struct {
 	TOTPEnabled bool       `json:"totp_enabled"`
 	GrantedAt   time.Time  `json:"granted_at"`
 	LastLoginAt *time.Time `json:"last_login_at"`
+	Owner       bool       `json:"owner,omitzero"` // of the tenant
 }
 
 // MemberGrant replaces the roles that a user of the tenant has on a cluster. Set either Role or Roles.

@@ -4,11 +4,13 @@ import (
 	"context"
 	"fmt"
 	"net/http"
+	"strings"
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/queengate/queengate/dashboard"
 	"github.com/queengate/queengate/internal/controlplane/move"
+	"github.com/queengate/queengate/internal/controlplane/payment"
 	"github.com/queengate/queengate/internal/controlplane/schedule"
 	"github.com/queengate/queengate/internal/controlplane/webhook"
 	"github.com/queengate/queengate/internal/obs"
@@ -88,10 +90,16 @@ func (g *gateway) addControlPlane(ctx context.Context, mover *move.Mover) error 
 	if g.options.dir != nil {
 		auditFile = g.options.dir.Path("audit.json")
 	}
+	paymentPage, err := payment.New(c.Login.PaymentURL, storageKeys)
+	if err != nil {
+		return usageError{err}
+	}
 	api = control.New(control.Options{
 		Log: g.log.With("part", "control"), Pool: pool, Book: g.book, Gateway: g.proxy, Version: obs.Version(), Secret: secret,
 		Login: logins, Webhooks: webhooks, Usage: usage, AuditFile: auditFile, Mover: mover, Metrics: g.metrics,
 		Domains: c.Gateway.Domains, Resolvers: c.ACME.Resolvers,
+		Payment: paymentPage, DashboardURL: strings.TrimSuffix(c.Login.PublicURL, "/") + dashboard.Prefix,
+		SupportURL: c.Login.SupportURL, MaxClusters: c.Login.MaxClusters,
 	})
 	if private != nil {
 		g.proxy.ListenPrivate(private)

@@ -62,12 +62,14 @@ const (
 	roleMember role = iota + 1
 	roleAdmin
 	roleTenantAdmin
+	roleOwner // its routes work without a cluster, and while suspended
 )
 
 var roleDescriptions = map[role]string{
 	roleMember:      "a role on the cluster",
 	roleAdmin:       "the admin role on the cluster",
 	roleTenantAdmin: "the admin role on every cluster of the tenant",
+	roleOwner:       "ownership of the tenant",
 }
 
 // caller is an authenticated user, operator key or API key.
@@ -214,12 +216,18 @@ func (c *call) require(s scope) error {
 	return nil
 }
 
-// errNoRole is the same for an unknown cluster and for another tenant's.
-var errNoRole = wire.Errorf(wire.Forbidden, "you have no role on this cluster")
+// Each is the same for an unknown cluster and for another tenant's.
+var (
+	errNoRole   = wire.Errorf(wire.Forbidden, "you have no role on this cluster")
+	errNotOwner = wire.Errorf(wire.Forbidden, "this needs %s", roleDescriptions[roleOwner])
+)
 
 func (c *call) authorizeConsole() error {
 	if c.caller.user == uuid.Nil {
 		return wire.Errorf(wire.Forbidden, "the console API needs a login; operator keys work under %s", wire.AdminPrefix)
+	}
+	if c.route.role == roleOwner {
+		return c.authorizeOwner()
 	}
 	if c.route.withoutCluster && !c.caller.has(scopeAll) {
 		tenant, err := value[uuid.NullUUID](c, "", "SELECT queengate.tenant_without_clusters($1)", c.caller.user)
@@ -233,12 +241,13 @@ func (c *call) authorizeConsole() error {
 	}
 	var roles []string
 	var tenantAdmin, suspended bool
-	err := c.db.QueryRow(c.ctx, `SELECT t.id, ARRAY[c.status, t.status] && '{suspended,deleting}',
+	var reason string
+	err := c.db.QueryRow(c.ctx, `SELECT t.id, ARRAY[c.status, t.status] && '{suspended,deleting}', coalesce(queengate.cluster_status_reason(c, t), ''),
 			ARRAY(SELECT role FROM queengate.cluster_roles WHERE user_id = $2 AND cluster_id = c.id),
 			NOT EXISTS (SELECT id FROM queengate.clusters WHERE tenant_id = t.id
 				EXCEPT SELECT cluster_id FROM queengate.cluster_roles WHERE user_id = $2 AND role = 'admin')
 		FROM queengate.clusters c JOIN queengate.tenants t ON t.id = c.tenant_id WHERE c.id = $1`,
-		c.cluster, c.caller.user).Scan(&c.tenant, &suspended, &roles, &tenantAdmin)
+		c.cluster, c.caller.user).Scan(&c.tenant, &suspended, &reason, &roles, &tenantAdmin)
 	if errors.Is(err, pgx.ErrNoRows) {
 		return errNoRole
 	} else if err != nil {
@@ -254,7 +263,7 @@ func (c *call) authorizeConsole() error {
 	case highest == plans.RoleNone:
 		return errNoRole
 	case suspended && !c.route.whileSuspended:
-		return &wire.Error{Code: wire.ClusterSuspended}
+		return c.suspendedError(reason)
 	case tenantAdmin:
 		c.caller.role = roleTenantAdmin
 	case highest == plans.RoleAdmin:
@@ -265,6 +274,42 @@ func (c *call) authorizeConsole() error {
 	c.caller.roleName = highest.String()
 	if c.caller.role < c.route.role {
 		return wire.Errorf(wire.Forbidden, "this needs %s", roleDescriptions[c.route.role])
+	}
+	return nil
+}
+
+// suspendedError is for members. An API key does not learn the reason, which may concern money.
+func (c *call) suspendedError(reason string) error {
+	var members []string
+	for _, m := range [][2]string{{`"status_reason":`, reason}, {`"support_url":`, c.api.opts.SupportURL}} {
+		if m[1] != "" {
+			members = append(members, string(wire.AppendString([]byte(m[0]), m[1])))
+		}
+	}
+	return &wire.Error{Code: wire.ClusterSuspended, Members: strings.Join(members, ",")}
+}
+
+// authorizeOwner selects the owner's tenant. A cluster that the request names must belong to it. An operator has to name one.
+func (c *call) authorizeOwner() error {
+	operator := c.caller.has(scopeAll)
+	if _, shared := c.api.opts.Gateway.HostCluster(c.r.Host); operator || !shared || c.r.Header.Get(wire.HeaderActCluster) != "" {
+		if err := c.selectCluster(); errors.Is(err, errNoRole) {
+			return errNotOwner
+		} else if err != nil {
+			return err
+		}
+	}
+	err := c.db.QueryRow(c.ctx, `SELECT tenant_id FROM queengate.clusters WHERE id = $2 AND $3
+		UNION ALL SELECT o.tenant_id FROM queengate.tenant_owners o WHERE user_id = $1 AND NOT $3
+			AND ($2::uuid IS NULL OR EXISTS (SELECT FROM queengate.clusters WHERE id = $2 AND tenant_id = o.tenant_id))`,
+		c.caller.user, optionalID(c.cluster), operator).Scan(&c.tenant)
+	if errors.Is(err, pgx.ErrNoRows) {
+		return errNotOwner
+	} else if err != nil {
+		return err
+	}
+	if c.caller.role = roleOwner; c.route.freshLogin {
+		return c.api.opts.Login.RequireFreshLogin(c.r)
 	}
 	return nil
 }

@@ -25,6 +25,7 @@ import (
 	"github.com/queengate/queengate/internal/controlplane/billing"
 	"github.com/queengate/queengate/internal/controlplane/demand"
 	"github.com/queengate/queengate/internal/controlplane/move"
+	"github.com/queengate/queengate/internal/controlplane/payment"
 	"github.com/queengate/queengate/internal/controlplane/refusals"
 	"github.com/queengate/queengate/internal/controlplane/webhook"
 	"github.com/queengate/queengate/internal/metric"
@@ -60,6 +61,15 @@ type Options struct {
 	Mover *move.Mover
 	// Metrics receives the capacity of cells and the size of the control database. Nil: they are not exported.
 	Metrics prometheus.Registerer
+
+	// Payment is the operator's payment page. Nil: priced plans start without it.
+	Payment *payment.Page
+	// DashboardURL is where the payment page sends users back to. It ends with a slash.
+	DashboardURL string
+	// SupportURL is returned to the members of a suspended cluster.
+	SupportURL string
+	// MaxClusters caps the clusters of a tenant that has no cap of its own. It binds only owners.
+	MaxClusters int
 }
 
 // API is the admin API and the console API. It is safe for concurrent use.
@@ -113,13 +123,15 @@ const (
 	sweepInterval  = 10 * time.Minute
 )
 
-// Run saves audit entries, refusals, demand and the last use of API keys, issues statements and deletes expired rows, until ctx ends.
+// Run saves audit entries, refusals, demand and the last use of API keys, issues statements, starts scheduled deletions and deletes
+// expired rows, until ctx ends.
 func (a *API) Run(ctx context.Context) error {
 	var recording sync.WaitGroup
 	defer recording.Wait()
 	recording.Go(func() { a.saveRecordings(ctx) })
 	recording.Go(func() { a.audit.Run(ctx) })
 	recording.Go(func() { billing.Run(ctx, a.opts.Log, pg.Wrap(a.opts.Pool)) })
+	recording.Go(func() { a.startDueDeletions(ctx) })
 	keyUse, sweep := time.Tick(keyUseInterval), time.Tick(sweepInterval)
 	for {
 		var err error

@@ -24,14 +24,14 @@ func auditRoutes() []route {
 }
 
 // selectAudit joins the entries of the control plane and of queue operations, and names the actors and targets. Unless $1
-// is true, actors from outside the row's tenant appear only as "operator", and such targets have no name.
+// is true, actors who never belonged to the row's tenant appear only as "operator", and such targets have no name.
 const selectAudit = `SELECT o.id, o.at, o.tenant_id, o.cluster_id, o.actor, o.actor_id, o.action, o.target, o.meta, o.stored_name,
 		(SELECT slug FROM queengate.tenants WHERE id = o.tenant_id) AS tenant,
 		(SELECT slug FROM queengate.clusters WHERE id = o.cluster_id) AS cluster,
-		coalesce(o.stored_name, (SELECT CASE WHEN $1 OR a.tenant_id = o.tenant_id THEN a.name ELSE 'operator' END FROM ` + actors + `
+		coalesce(o.stored_name, (SELECT CASE WHEN $1 OR o.tenant_id = ANY (a.tenants) THEN a.name ELSE 'operator' END FROM ` + actors + `
 			WHERE a.id = CASE WHEN o.actor_id ~ ` + uuidPattern + ` THEN o.actor_id::uuid END)) AS actor_name,
 		(SELECT t.name FROM ` + targets + ` WHERE t.id = CASE WHEN o.administrative AND o.target ~ ` + uuidPattern + ` THEN o.target::uuid END
-			AND ($1 OR t.tenant_id = o.tenant_id OR t.cluster_id = o.cluster_id) LIMIT 1) AS target_name
+			AND ($1 OR o.tenant_id = ANY (t.tenants) OR t.cluster_id = o.cluster_id) LIMIT 1) AS target_name
 	FROM (SELECT id, at, tenant_id, cluster_id, actor, actor_id, action, target, meta, NULL::text AS stored_name, true AS administrative
 		FROM queengate.operations
 		UNION ALL
@@ -40,19 +40,19 @@ const selectAudit = `SELECT o.id, o.at, o.tenant_id, o.cluster_id, o.actor, o.ac
 const uuidPattern = `'^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$'`
 
 // targets are the objects that entries name by id. A webhook is named by its host, since the rest of its URL may be a secret.
-const targets = `(SELECT id, email::text AS name, tenant_id, NULL::uuid AS cluster_id FROM queengate.users
+const targets = `(SELECT id, email::text AS name, former_tenants || tenant_id AS tenants, NULL::uuid AS cluster_id FROM queengate.users
 	UNION ALL SELECT id, name::text, NULL, NULL FROM queengate.operator_keys
 	UNION ALL SELECT id, name::text, NULL, cluster_id FROM queengate.billed_keys
-	UNION ALL SELECT id, name::text, tenant_id, NULL FROM queengate.issuers
+	UNION ALL SELECT id, name::text, ARRAY[tenant_id], NULL FROM queengate.issuers
 	UNION ALL SELECT id, email::text, NULL, cluster_id FROM queengate.login_links
 	UNION ALL SELECT id, substring(url FROM '//(?:[^/?#]*@)?([^/?#]*)'), NULL, cluster_id FROM queengate.webhooks) t`
 
 // auditFlushWait bounds how long a listing waits for this gateway's newest entries.
 const auditFlushWait = 2 * time.Second
 
-const actors = `(SELECT id, email::text AS name, tenant_id FROM queengate.users
+const actors = `(SELECT id, email::text AS name, former_tenants || tenant_id AS tenants FROM queengate.users
 	UNION ALL SELECT id, name::text, NULL FROM queengate.operator_keys
-	UNION ALL SELECT id, name::text, (SELECT tenant_id FROM queengate.clusters WHERE id = k.cluster_id) FROM queengate.billed_keys k) a`
+	UNION ALL SELECT id, name::text, ARRAY(SELECT tenant_id FROM queengate.clusters WHERE id = k.cluster_id) FROM queengate.billed_keys k) a`
 
 func listAudit(c *call) (page wire.List[wire.AuditEntry], err error) {
 	ctx, cancel := context.WithTimeout(c.ctx, auditFlushWait)
@@ -84,7 +84,7 @@ func listAudit(c *call) (page wire.List[wire.AuditEntry], err error) {
 		named := listing{args: []any{actor, operator, c.tenant, parse.OptionalEmail(actor)}}
 		folded, fold := named.foldCase(actor)
 		ids, err := value[[]string](c, "actor", "SELECT ARRAY(SELECT id::text FROM "+actors+" WHERE ("+fold("name")+" = "+folded+
-			" OR name = queengate.stored_email($1, $4)) AND ($2 OR tenant_id = $3))", named.args...)
+			" OR name = queengate.stored_email($1, $4)) AND ($2 OR $3 = ANY (tenants)))", named.args...)
 		if err != nil {
 			return page, err
 		}

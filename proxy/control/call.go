@@ -5,6 +5,7 @@ import (
 	"context"
 	"net/http"
 	"net/url"
+	"strconv"
 	"time"
 
 	"github.com/go-json-experiment/json"
@@ -112,7 +113,11 @@ func (c *call) handle(methods map[string]*route) (_ *response, err error) {
 		}
 	}
 	if c.route.writes() {
-		return c.write()
+		res, err := c.write()
+		if err != nil {
+			return nil, c.addPaymentLink(err)
+		}
+		return res, nil
 	}
 	out, err := c.run()
 	if err != nil {
@@ -183,7 +188,8 @@ func (c *call) transact(f func() error) error {
 	return pg.Tx(c.ctx, c.api.opts.Pool, func(tx pgx.Tx) error {
 		c.db, c.committed = tx, nil
 		actor, id := c.caller.actor()
-		if _, err := tx.Exec(c.ctx, "SELECT queengate.lock_changes(), queengate.act_as($1, $2)", actor, id.String()); err != nil {
+		if _, err := tx.Exec(c.ctx, "SELECT queengate.lock_changes(), queengate.act_as($1, $2), set_config('queengate.require_payment', $3, true)",
+			actor, id.String(), strconv.FormatBool(c.api.opts.Payment != nil)); err != nil {
 			return err
 		}
 		return f()

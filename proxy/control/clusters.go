@@ -44,7 +44,7 @@ func clusterRoutes() []route {
 }
 
 const selectClusters = `SELECT c.id, c.slug, c.tenant_id, t.slug AS tenant, c.broker_tenant_uuid, c.plan_code AS plan, c.cell,
-		c.status, t.status AS tenant_status, c.overrides, c.modes, c.spread, c.cors_origins, c.created_at,
+		c.status, t.status AS tenant_status, c.overrides, c.modes, c.spread, c.cors_origins, c.created_at, c.status_reason, c.delete_at,
 		coalesce(c.unbounded_retention, 'inherit') AS unbounded_retention, coalesce(c.monthly_basis, 'inherit') AS monthly_basis
 	FROM queengate.clusters c JOIN queengate.tenants t ON t.id = c.tenant_id`
 
@@ -115,7 +115,7 @@ func setClusterPlan(c *call, in wire.PlanChange) (wire.Cluster, error) {
 }
 
 func setClusterStatus(c *call, in wire.StatusChange) (wire.Cluster, error) {
-	return edited(edit{c, c.exec("status", "SELECT queengate.set_cluster_status($1, $2)", c.cluster, in.Status)}, getCluster)
+	return edited(edit{c, setStatus(c, "cluster", c.cluster, in)}, getCluster)
 }
 
 func putOverrides(c *call, in wire.Limits) (wire.Cluster, error) {

@@ -45,6 +45,8 @@ func refusal(field string, err error) error {
 	switch {
 	case pe.Code == "P0002" && field == "":
 		code = wire.NotFound
+	case pe.Code == "QG402":
+		code = wire.PaymentRequired
 	case pe.Code == "23505":
 		code, message = wire.Conflict, "already exists"
 	case raised && (pe.Code == "55000" || pe.Code == "42501"):

@@ -44,9 +44,11 @@ func createInvite(c *call, in wire.InviteCreate) (wire.Invite, error) {
 	case c.inTenant(user):
 		return inviteTenantUser(c, user, in.Role, ttl)
 	case c.caller.has(scopeUsers):
-		return wire.Invite{}, fieldError(wire.Conflict, "email", "this address has an account outside the tenant")
+		if free, err := value[bool](c, "", "SELECT queengate.may_change_tenant($1)", user.ID); err != nil || !free {
+			return wire.Invite{}, cmp.Or[error](err, fieldError(wire.Conflict, "email", "this address has an account outside the tenant, with rights there"))
+		}
 	}
-	// A tenant's admin gets the same response for an outside account as for a new address. accept_invite refuses that link.
+	// A tenant's admin gets the same response for an outside account as for a new address. accept_invite decides whether it can join.
 	email, err := parse.Email(in.Email)
 	if err != nil {
 		return wire.Invite{}, badField("email", "%v", err)
@@ -69,7 +71,10 @@ func inviteTenantUser(c *call, user wire.User, role string, ttl time.Duration) (
 		return out, err
 	}
 	out = wire.Invite{Email: user.Email, Role: role, Status: "added"}
-	if _, err := setMemberRoles(c, user.ID, []string{role}); err != nil || canLogIn {
+	if _, err := setMemberRoles(c, user.ID, []string{role}); err != nil {
+		return out, err
+	}
+	if err := c.exec("", "SELECT queengate.adopt_first_admin($1, $2)", c.tenant, user.ID); err != nil || canLogIn {
 		return out, err
 	}
 	if out.Link, err = issueReset(c, user.ID, ttl); errors.Is(err, errResetForbidden) {

@@ -23,7 +23,8 @@ func memberRoutes() []route {
 	})
 }
 
-const selectMembers = `SELECT u.id AS user_id, u.email, u.name, u.totp_enabled, u.last_login_at, g.roles[1] AS role, g.roles, g.granted_at
+const selectMembers = `SELECT u.id AS user_id, u.email, u.name, u.totp_enabled, u.last_login_at, g.roles[1] AS role, g.roles, g.granted_at,
+		queengate.is_owner(u.id) AS owner
 	FROM queengate.users u JOIN (SELECT user_id, array_agg(role ORDER BY role) AS roles, min(created_at) AS granted_at
 		FROM queengate.cluster_roles WHERE cluster_id = $1 GROUP BY user_id) g ON g.user_id = u.id`
 
@@ -41,6 +42,15 @@ func (c *call) inTenant(user wire.User) bool {
 	return user.TenantID != nil && *user.TenantID == c.tenant.String()
 }
 
+// findTenantUser responds alike to an unknown address and to one of another tenant.
+func findTenantUser(c *call, email string) (wire.User, error) {
+	user, err := findUser(c, email)
+	if isNotFound(err) || err == nil && !c.inTenant(user) {
+		err = fieldError(wire.NotFound, "email", "no user of this tenant has this address; send an invitation")
+	}
+	return user, err
+}
+
 func setMemberRoles(c *call, user string, roles []string) (wire.OK, error) {
 	return c.act("SELECT queengate.set_member_roles($1, $2, $3)", c.cluster, user, roles)
 }
@@ -51,10 +61,7 @@ func grantMember(c *call, in wire.MemberGrant) (wire.Member, error) {
 	} else if in.Role != "" {
 		in.Roles = []string{in.Role}
 	}
-	user, err := findUser(c, in.Email)
-	if isNotFound(err) || err == nil && !c.inTenant(user) {
-		err = fieldError(wire.NotFound, "email", "no user of this tenant has this address; send an invitation")
-	}
+	user, err := findTenantUser(c, in.Email)
 	if err == nil {
 		_, err = setMemberRoles(c, user.ID, in.Roles)
 	}

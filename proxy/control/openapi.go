@@ -24,6 +24,9 @@ type errorBody struct {
 	Retryable    bool   `json:"retryable"`
 	RetryAfterMS int64  `json:"retry_after_ms"`
 	Outcome      string `json:"outcome" enum:"none,unknown"`
+	PaymentURL   string `json:"payment_url,omitzero" doc:"With payment_required in the console API: a link to the payment page."`
+	StatusReason string `json:"status_reason,omitzero" doc:"With cluster_suspended, for members."`
+	SupportURL   string `json:"support_url,omitzero" doc:"With cluster_suspended, for members."`
 }
 
 var parameterDocs = map[string]string{
@@ -139,11 +142,14 @@ func (a *API) operation(schemas huma.Registry, rt *route, console bool) *huma.Op
 	if console {
 		addParameter(op, "header", wire.HeaderActCluster)
 		op.Description = "Needs " + roleDescriptions[rt.role] + "."
-		if rt.whileSuspended {
+		if rt.freshLogin {
+			op.Description += " The login must be at most five minutes old."
+		}
+		if rt.whileSuspended || rt.role == roleOwner {
 			op.Description += " Works while the cluster is suspended."
 		}
 		if rt.withoutCluster {
-			op.Description += " After the tenant's last cluster is deleted, its admins keep access."
+			op.Description += " After the tenant's last cluster is deleted, its admins and the owners keep access."
 		}
 		return op
 	}

@@ -82,6 +82,11 @@ func previewSwitch(c *call, in wire.PlanChange) (out wire.PlanSwitchPreview, _ e
 	if err == nil && out.Obstacle == "" {
 		out.Obstacle, err = usageObstacle(c, next)
 	}
+	if err == nil && out.Obstacle == "" && !next.Current && c.api.opts.Payment != nil {
+		if out.PaymentRequired, err = value[bool](c, "", "SELECT queengate.needs_payment($1, $2)", c.tenant, next.Code); out.PaymentRequired {
+			out.Obstacle = wire.PaymentRequired.Text()
+		}
+	}
 	return out, err
 }
 

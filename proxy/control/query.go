@@ -94,13 +94,17 @@ func (c *call) find(kind, ref string) (uuid.UUID, error) {
 	return id, err
 }
 
-// resolvePath sets c.tenant and c.cluster from the path.
+// resolvePath sets c.tenant and c.cluster from the path. In the console, another tenant's cluster is not found.
 func (c *call) resolvePath() (err error) {
 	if ref := c.r.PathValue("tenant"); ref != "" {
 		c.tenant, err = c.findTenant(ref)
 	} else if ref := c.r.PathValue("cluster"); ref != "" {
+		authorized := c.tenant
 		if c.cluster, err = c.findCluster(ref); err == nil {
 			c.tenant, err = value[uuid.UUID](c, "", "SELECT (queengate.cluster($1)).tenant_id", c.cluster)
+		}
+		if err == nil && c.console && c.tenant != authorized {
+			c.tenant, err = authorized, notFound("cluster")
 		}
 	}
 	return err

@@ -15,6 +15,9 @@ func allRoutes() []route {
 		planRoutes(),
 		refusalRoutes(),
 		tenantRoutes(),
+		ownerRoutes(),
+		ownTenantRoutes(),
+		paymentRoutes(),
 		clusterRoutes(),
 		jobRoutes(),
 		moveRoutes(),
@@ -64,8 +67,10 @@ type route struct {
 	keyManagers bool
 	// whileSuspended keeps a console route open while its cluster is suspended or being deleted.
 	whileSuspended bool
-	// withoutCluster opens a console route to the admins of a tenant's last cluster after its deletion.
+	// withoutCluster opens a console route to the owners of a tenant without clusters, and to the admins of its last one.
 	withoutCluster bool
+	// freshLogin closes a console route to sessions that are older than a few minutes.
+	freshLogin bool
 }
 
 func (rt *route) writes() bool { return rt.method != http.MethodGet && !rt.readOnly }

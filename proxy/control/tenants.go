@@ -59,9 +59,19 @@ func patchTenant(c *call, in wire.TenantPatch) (wire.Tenant, error) {
 	e.set(differs(in.Name, old.Name), "name", "SELECT queengate.set_tenant_name($1, $2)", c.tenant, in.Name)
 	e.set(differs(in.TimeZone, old.TimeZone), "time_zone", "SELECT queengate.set_tenant_time_zone($1, $2)", c.tenant, in.TimeZone)
 	e.set(differs(in.ExternalID, old.ExternalID), "external_id", "SELECT queengate.set_tenant_external_id($1, $2)", c.tenant, in.ExternalID)
+	e.set(differs(in.MaxClusters, old.MaxClusters) || differs(in.FirstAdminOwns, old.FirstAdminOwns), "",
+		"SELECT queengate.set_tenant_self_service($1, $2, $3)", c.tenant, in.MaxClusters, in.FirstAdminOwns)
 	return edited(e, getTenant)
 }
 
 func setTenantStatus(c *call, in wire.StatusChange) (wire.Tenant, error) {
-	return edited(edit{c, c.exec("status", "SELECT queengate.set_tenant_status($1, $2)", c.tenant, in.Status)}, getTenant)
+	return edited(edit{c, setStatus(c, "tenant", c.tenant, in)}, getTenant)
+}
+
+// setStatus changes the state of a tenant or cluster.
+func setStatus(c *call, kind string, id uuid.UUID, in wire.StatusChange) error {
+	if in.Status == "active" && differs(in.Reason, "") {
+		return badField("reason", "the state active has no reason; leave it out")
+	}
+	return c.exec("status", "SELECT queengate.set_"+kind+"_status($1, $2, btrim($3))", id, in.Status, in.Reason)
 }

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"golang.org/x/text/unicode/norm"
 
 	"github.com/queengate/queengate/internal/parse"
 	"github.com/queengate/queengate/wire"
@@ -78,10 +79,12 @@ func (s *Service) linkOrigin(r *http.Request) string {
 func (c *call) findLink(token, kind string) (wire.LinkInfo, error) {
 	return value[wire.LinkInfo](c.ctx, c.db, `SELECT to_jsonb(i) FROM (
 		SELECT CASE WHEN l.user_id IS NULL THEN 'invite' ELSE 'reset' END AS kind, l.email, l.role, l.expires_at,
-			t.name AS tenant_name, c.slug AS cluster_slug,
-			EXISTS (SELECT FROM queengate.users u WHERE u.email = l.email AND u.tenant_id = t.id) AS has_account
+			t.name AS tenant_name, c.slug AS cluster_slug, u.tenant_id = t.id OR changes_tenant AS has_account, changes_tenant,
+			changes_tenant AND NOT queengate.grant_is_safe(u.id, c.id, l.role) AS needs_new_password
 		FROM queengate.valid_link($1, nullif($2, '')) l
-		LEFT JOIN queengate.clusters c ON c.id = l.cluster_id LEFT JOIN queengate.tenants t ON t.id = c.tenant_id) i`,
+		LEFT JOIN queengate.clusters c ON c.id = l.cluster_id LEFT JOIN queengate.tenants t ON t.id = c.tenant_id
+		LEFT JOIN queengate.users u ON u.email = l.email,
+		LATERAL (SELECT t.id IS NOT NULL AND u.tenant_id IS DISTINCT FROM t.id AND queengate.may_change_tenant(u.id)) m (changes_tenant)) i`,
 		Token(token).Hash(), kind)
 }
 
@@ -91,6 +94,14 @@ func (c *call) describeLink(in wire.LinkToken) (wire.LinkInfo, error) {
 
 func (c *call) acceptInvite(in wire.InviteAccept) (wire.Me, error) {
 	link, err := c.findLink(in.Token, kindInvite)
+	if err != nil {
+		return wire.Me{}, err
+	}
+	if link.NeedsNewPassword {
+		err = CheckPassword("new_password", in.NewPassword)
+	} else if in.NewPassword != "" {
+		err = badField("new_password", "must be left out, because this invitation does not change a password")
+	}
 	if err != nil {
 		return wire.Me{}, err
 	}
@@ -132,7 +143,17 @@ func (c *call) joinAsExistingUser(email string, in wire.InviteAccept) (account, 
 	if err != nil {
 		return a, err
 	}
-	return a, c.db.execAs(c.ctx, a, `SELECT queengate.accept_invite($1, $2, NULL, NULL)`, Token(in.Token).Hash(), a.ID)
+	joined := a
+	if in.NewPassword != "" {
+		if norm.NFC.String(in.NewPassword) == norm.NFC.String(in.Password) {
+			return a, badField("new_password", "must differ from the current password")
+		}
+		if joined.PasswordHash, err = c.HashPassword(c.ctx, in.NewPassword); err != nil {
+			return a, err
+		}
+	}
+	return joined, c.db.execAs(c.ctx, a, `SELECT queengate.accept_invite($1, $2, nullif($3, $4), NULL)`,
+		Token(in.Token).Hash(), a.ID, joined.PasswordHash, a.PasswordHash)
 }
 
 // resetPassword does not log the user in, so that a link cannot bypass TOTP.

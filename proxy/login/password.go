@@ -16,6 +16,7 @@ func (c *call) options() (wire.LoginOptions, error) {
 	return wire.LoginOptions{
 		SSO: c.opts.OIDC.Issuer != "", SSOName: cmp.Or(c.opts.OIDC.Name, "single sign-on"),
 		Mail: c.opts.SMTP.Addr != "", MinPasswordLength: minPasswordLength, SignUp: c.opts.offersSignUp(),
+		SupportURL: c.opts.SupportURL, TermsURL: c.opts.TermsURL, Payment: c.opts.PaymentURL != "",
 	}, nil
 }
 

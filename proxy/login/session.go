@@ -23,6 +23,7 @@ const (
 
 const (
 	bearerTTL     = 15 * time.Minute // end_sessions and publish_session_key depend on it
+	freshLoginAge = 5 * time.Minute  // the text of wire.FreshLoginRequired states it
 	maxMeClusters = 1000
 )
 
@@ -31,6 +32,7 @@ var errNoSession = wire.Errorf(wire.Unauthorized, "you are not logged in, or you
 type session struct {
 	ID        uuid.UUID
 	Method    string
+	CreatedAt time.Time `json:"created_at"`
 	ExpiresAt time.Time `json:"expires_at"`
 	CheckedAt time.Time `json:"checked_at"` // by the database's clock, which also dates revocations
 	Account   account
@@ -41,6 +43,15 @@ type session struct {
 func (s *Service) Authenticate(r *http.Request) (user uuid.UUID, err error) {
 	found, err := s.authenticate(r)
 	return found.Account.ID, err
+}
+
+// RequireFreshLogin refuses a request whose session began more than five minutes ago. Refusals are *wire.Error.
+func (s *Service) RequireFreshLogin(r *http.Request) error {
+	found, err := s.authenticate(r)
+	if err == nil && found.CheckedAt.Sub(found.CreatedAt) > freshLoginAge {
+		return &wire.Error{Code: wire.FreshLoginRequired}
+	}
+	return err
 }
 
 func (s *Service) authenticate(r *http.Request) (session, error) {
@@ -92,6 +103,7 @@ const sqlMe = `
 		WHERE user_id = $1 AND NOT queengate.is_operator($1) GROUP BY cluster_id
 	), mine AS (
 		SELECT c.id, c.slug, a.roles[1] AS role, a.roles, c.tenant_id, t.slug AS tenant_slug, c.cell AS cell_slug,
+			queengate.cluster_status_reason(c, t) AS status_reason, least(c.delete_at, t.delete_at) AS delete_at,
 			states[greatest(array_position(states, c.status), array_position(states, t.status))] AS status
 		FROM access a JOIN queengate.clusters c USING (id) JOIN queengate.tenants t ON t.id = c.tenant_id,
 			CAST('{active,grace,push_blocked,export_only,paused,suspended,deleting}' AS text[]) states
@@ -99,6 +111,7 @@ const sqlMe = `
 	SELECT jsonb_build_object('user_id', u.id, 'email', u.email, 'name', u.name, 'tenant_slug', t.slug,
 		'is_operator', u.is_operator, 'has_local_password', u.password_hash IS NOT NULL, 'totp_enabled', u.totp_enabled,
 		'totp_removed_at', u.totp_removed_at, 'recovery_codes_left', (SELECT count(*) FROM queengate.recovery_codes WHERE user_id = u.id), 'billing', queengate.shows_billing(u, $4),
+		'owner', queengate.is_owner(u.id), 'payment_missing', $5 AND t.id IS NOT NULL AND t.external_id IS NULL, 'tenant_delete_at', t.delete_at,
 		'clusters', (SELECT jsonb_agg(m) FROM (SELECT * FROM mine ORDER BY slug LIMIT $3) m),
 		'more_clusters', (SELECT count(*) > $3 FROM mine),
 		'acting_cluster', (SELECT to_jsonb(m) FROM mine m WHERE $2 IN (id::text, slug) ORDER BY slug = $2 LIMIT 1))
@@ -106,7 +119,7 @@ const sqlMe = `
 
 func (c *call) me() (wire.Me, error) {
 	acting := strings.ToLower(c.r.Header.Get(wire.HeaderActCluster))
-	me, err := value[wire.Me](c.ctx, c.db, sqlMe, c.session.Account.ID, acting, maxMeClusters, c.opts.SignUpPlans)
+	me, err := value[wire.Me](c.ctx, c.db, sqlMe, c.session.Account.ID, acting, maxMeClusters, c.opts.SignUpPlans, c.opts.PaymentURL != "")
 	me.ExpiresAt, me.ActClusterHeader = c.session.ExpiresAt, wire.HeaderActCluster
 	return me, err
 }

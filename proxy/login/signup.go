@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5/pgconn"
 	"golang.org/x/text/unicode/norm"
 
@@ -73,7 +74,7 @@ func (c *call) requestSignUp(in wire.EmailAddress) (wire.OK, error) {
 	return done, nil
 }
 
-// signUpIdentity returns the page for an identity without an account: the sign-up form if possible, or else the login page.
+// signUpIdentity returns the page for an identity without a tenant: the sign-up form if possible, or else the login page.
 func (c *call) signUpIdentity(who identity, cause error) string {
 	email, err := parse.Email(who.email)
 	if !c.opts.offersSignUp() || err != nil {
@@ -87,20 +88,27 @@ func (c *call) signUpIdentity(who identity, cause error) string {
 }
 
 func (c *call) describeSignUp(in wire.LinkToken) (wire.SignUpLink, error) {
+	return c.findSignUp(in.Token, true)
+}
+
+// findSignUp describes a usable link. Listing the time zones makes the database read every zone file.
+func (c *call) findSignUp(token string, withTimeZones bool) (wire.SignUpLink, error) {
 	if !c.opts.offersSignUp() {
 		return wire.SignUpLink{}, errNoSignUp
 	}
 	return value[wire.SignUpLink](c.ctx, c.db, `SELECT jsonb_build_object('email', s.email, 'sso', s.provider IS NOT NULL,
-			'has_account', EXISTS (SELECT FROM queengate.users WHERE email = queengate.stored_email(s.email)),
+			'has_account', u.id IS NOT NULL AND NOT queengate.may_change_tenant(u.id), 'changes_tenant', queengate.may_change_tenant(u.id),
+			'time_zones', CASE WHEN $3 THEN ARRAY(SELECT queengate.time_zones() ORDER BY 1) END,
 			'plans', (SELECT jsonb_agg(jsonb_build_object('code', p.code, 'name', p.name, 'price', o.price, 'features', p.features, 'limits',
 					(SELECT jsonb_object_agg(key, value) FROM jsonb_each(to_jsonb(p)) WHERE jsonb_typeof(value) IN ('number', 'null')))
 					ORDER BY array_position($2, p.code::text))
 				FROM queengate.plans p LEFT JOIN queengate.plan_offers o ON o.plan_code = p.code WHERE p.code::text = ANY ($2::text[]) AND p.active))
-		FROM queengate.valid_signup($1) s`, Token(in.Token).Hash(), c.opts.SignUpPlans)
+		FROM queengate.valid_signup($1) s LEFT JOIN queengate.users u ON u.email = queengate.stored_email(s.email)`,
+		Token(token).Hash(), c.opts.SignUpPlans, withTimeZones)
 }
 
 func (c *call) completeSignUp(in wire.SignUp) (wire.Me, error) {
-	link, err := c.describeSignUp(wire.LinkToken{Token: in.Token})
+	link, err := c.findSignUp(in.Token, false)
 	if err != nil {
 		return wire.Me{}, err
 	}
@@ -123,6 +131,10 @@ func (c *call) completeSignUp(in wire.SignUp) (wire.Me, error) {
 	if err := c.throttle(sqlCountAttempt, "complete "+kindSignUp, link.Email); err != nil {
 		return wire.Me{}, err
 	}
+	existing, err := c.returningUser(link, in.Code)
+	if err != nil {
+		return wire.Me{}, err
+	}
 	if !link.SSO {
 		hash, err := c.HashPassword(c.ctx, in.Password)
 		if err != nil {
@@ -131,8 +143,9 @@ func (c *call) completeSignUp(in wire.SignUp) (wire.Me, error) {
 		method, passwordHash = methodPassword, &hash
 	}
 	a, err := value[*account](c.ctx, c.db, `SELECT CASE WHEN id IS NOT NULL THEN to_jsonb(queengate.account(id)) END
-		FROM queengate.complete_signup($1, $2, $3, $4, $5, $6, $7) id`,
-		Token(in.Token).Hash(), signUpSlug(in.Name), in.Name, in.TimeZone, in.Plan, c.opts.ReadyCells(c.ctx), passwordHash)
+		FROM queengate.complete_signup($1, $2, $3, $4, $5, $6, $7, $8, $9, $10) id`,
+		Token(in.Token).Hash(), signUpSlug(in.Name), in.Name, in.TimeZone, in.Plan, c.opts.ReadyCells(c.ctx), passwordHash,
+		existing, c.opts.PaymentURL != "", c.opts.TermsURL)
 	if e, ok := errors.AsType[*pgconn.PgError](err); ok && strings.HasPrefix(e.Code, "22") {
 		return wire.Me{}, badField("time_zone", "must be a region and city, such as Europe/Berlin")
 	} else if err != nil {
@@ -141,6 +154,34 @@ func (c *call) completeSignUp(in wire.SignUp) (wire.Me, error) {
 		return wire.Me{}, errTooManySignUps
 	}
 	return c.startSession(*a, method)
+}
+
+// returningUser returns the account that signs up again, if any. Like a reset link, a sign-up link does not bypass TOTP.
+func (c *call) returningUser(link wire.SignUpLink, code string) (*uuid.UUID, error) {
+	if !link.ChangesTenant {
+		return nil, nil
+	}
+	a, err := c.db.account(c.ctx, link.Email)
+	switch {
+	case err != nil || !a.TOTPEnabled:
+		return &a.ID, err
+	case code == "":
+		return nil, &wire.Error{Code: wire.TOTPRequired}
+	}
+	return &a.ID, c.confirmCode(a, code, errWrongLoginCode)
+}
+
+// leave frees the user's address for another tenant.
+func (c *call) leave(in wire.Confirmation) (wire.OK, error) {
+	me, err := c.me()
+	if err != nil {
+		return done, err
+	}
+	if me.TenantSlug == nil || in.Confirm != *me.TenantSlug {
+		return done, badField("confirm", "must be the slug of your tenant")
+	}
+	a := c.session.Account
+	return c.applied(c.db.execAs(c.ctx, a, `SELECT queengate.leave_tenant($1)`, a.ID))
 }
 
 var slugWord = regexp.MustCompile(`[a-z0-9]+`)

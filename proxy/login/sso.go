@@ -48,8 +48,8 @@ func (c *call) loginPage(code string, cause error) string {
 }
 
 // beginSSO returns the provider's login URL. The flow's secrets stay in a cookie, which ties the callback to this browser
-// and lets any gateway serve it.
-func (c *call) beginSSO(next, invite string) (string, error) {
+// and lets any gateway serve it. With fresh, the provider is asked not to reuse its own session.
+func (c *call) beginSSO(next, invite string, fresh bool) (string, error) {
 	if c.sso.Issuer == "" {
 		return "", errNoSSO
 	}
@@ -60,7 +60,11 @@ func (c *call) beginSSO(next, invite string) (string, error) {
 	state, nonce, verifier := rand.Text(), rand.Text(), oauth2.GenerateVerifier()
 	flow := url.Values{"state": {state}, "nonce": {nonce}, "verifier": {verifier}, "next": {next}, "invite": {invite}}
 	c.setCookie(ssoCookie, flow.Encode(), ssoTTL)
-	return config.AuthCodeURL(state, oidc.Nonce(nonce), oauth2.S256ChallengeOption(verifier)), nil
+	options := []oauth2.AuthCodeOption{oidc.Nonce(nonce), oauth2.S256ChallengeOption(verifier)}
+	if fresh {
+		options = append(options, oauth2.SetAuthURLParam("prompt", "login"))
+	}
+	return config.AuthCodeURL(state, options...), nil
 }
 
 func (c *call) startSSO() string {
@@ -68,9 +72,13 @@ func (c *call) startSSO() string {
 	next := safeNext(query.Get("next"))
 	// The cookie must be set on the host of the callback. "moved" prevents a loop behind a proxy that rewrites Host.
 	if c.sso.Issuer != "" && !strings.EqualFold(c.origin(c.r), c.opts.PublicURL) && !query.Has("moved") {
-		return c.opts.PublicURL + startPath + "?moved&next=" + url.QueryEscape(next)
+		to := c.opts.PublicURL + startPath + "?moved&next=" + url.QueryEscape(next)
+		if query.Has("fresh") {
+			to += "&fresh"
+		}
+		return to
 	}
-	to, err := c.beginSSO(next, "")
+	to, err := c.beginSSO(next, "", query.Has("fresh"))
 	if err != nil {
 		return c.loginPage("sso_unavailable", errors.Unwrap(err))
 	}
@@ -81,7 +89,7 @@ func (c *call) inviteSSO(in wire.LinkToken) (wire.SSORedirect, error) {
 	if _, err := c.findLink(in.Token, kindInvite); err != nil {
 		return wire.SSORedirect{}, err
 	}
-	to, err := c.beginSSO(dashboardPath, in.Token)
+	to, err := c.beginSSO(dashboardPath, in.Token, false)
 	return wire.SSORedirect{URL: to}, err
 }
 
@@ -123,6 +131,14 @@ func (c *call) loginIdentity(who identity, invite Token, next string) string {
 		return c.signUpIdentity(who, err)
 	default:
 		return c.loginPage("not_provisioned", err)
+	}
+	if next == dashboardPath+kindSignUp { // the user has an account, but asked for a new tenant
+		if free, err := value[bool](c.ctx, c.db, `SELECT queengate.may_change_tenant($1)`, a.ID); err != nil {
+			return c.loginPage("sso_unavailable", err)
+		} else if free {
+			return c.signUpIdentity(who, nil)
+		}
+		next = dashboardPath
 	}
 	method := methodSSO
 	if a.TOTPEnabled {

@@ -62,7 +62,7 @@ type matrix struct {
 }
 
 func newMatrix(t *testing.T) *matrix {
-	s := startTwoCells(t)
+	s := startTwoCells(t, "QUEENGATE_LOGIN_PUBLIC_URL=https://queues.example", "QUEENGATE_LOGIN_PAYMENT_URL=https://pay.example")
 	op := s.asOperator(t)
 	own, clusterKey := op.newTenant()
 	other, _ := op.newTenant()
@@ -89,7 +89,7 @@ func newMatrix(t *testing.T) *matrix {
 	}
 
 	add("operator", op.loggedIn(s.proc.Credentials.AdminEmail, s.proc.Credentials.AdminPassword),
-		slices.Concat(allScopes, []string{"all", "login", "member", "admin", "tenant-admin"})...)
+		slices.Concat(allScopes, []string{"all", "login", "member", "admin", "tenant-admin", "owner"})...)
 	for _, role := range []string{"viewer", "consumer", "producer", "admin"} {
 		_, member := op.newMember(own, role)
 		add(role, member, "login", "member", role)
@@ -103,6 +103,12 @@ func newMatrix(t *testing.T) *matrix {
 	op.want(200, "POST /clusters/sibling/members", m{"email": email, "role": "admin"})
 	op.want(200, "DELETE /clusters/"+own+"/members/"+email, nil)
 	add("admin of the sibling cluster", member, "login")
+	email, member = op.newMember(own, "viewer")
+	op.want(201, "POST /tenants/"+own+"/owners", m{"email": email})
+	add("owner", member, "login", "member", "admin", "tenant-admin", "owner")
+	op.want(201, "POST /tenants/"+other+"/owners", m{"email": x.callers["other tenant's admin"].get("/auth/me").text("email")})
+	op.want(200, "PATCH /plans/free", m{"self_service": true})
+	op.want(200, "PATCH /tenants/"+own, m{"max_clusters": 10})
 	return x
 }
 
@@ -172,7 +178,12 @@ func (x *matrix) create(placeholder, request string) string {
 	case "{user}":
 		op.want(201, "POST /users", m{"email": email, "tenant": x.own})
 		op.want(200, cluster+"/members", m{"email": email, "role": "viewer"})
+		if strings.Contains(request, "/owners/") {
+			op.want(201, "POST /tenants/"+x.own+"/owners", m{"email": email})
+		}
 		return email
+	case "{token}":
+		_, name, _ = strings.Cut(x.callers["owner"].want(200, "POST /api/console/payment-link", nil).text("url"), "token=")
 	case "{invite}":
 		return op.want(201, cluster+"/invites", m{"email": email, "role": "viewer"}).text("id")
 	}
@@ -261,6 +272,9 @@ func TestAdminAuthorizationMatrix(t *testing.T) {
 	x, rows := newMatrix(t), accessRows()
 	x.checkCoverage(t, rows)
 	for _, row := range rows {
+		if row.who == "owner" {
+			x.op.exec(t, "UPDATE queengate.sessions SET created_at = now()") // some need a fresh login
+		}
 		x.checkRefused(t, row)
 		x.checkAllowed(t, row)
 	}

@@ -123,7 +123,11 @@ func checkShownResponses(t *testing.T, text, out string) {
 // appear in order.
 func runGuide(t *testing.T, script string, env ...string) (*system, string) {
 	t.Helper()
-	s := start(t, stack.Options{Args: []string{"--kafka", "127.0.0.1:0"}})
+	options := stack.Options{Args: []string{"--kafka", "127.0.0.1:0"}}
+	if strings.Contains(script, "/payment-tokens/") { // the settings that the billing guide shows
+		options.Env = []string{"QUEENGATE_LOGIN_PUBLIC_URL=https://queues.example.com", "QUEENGATE_LOGIN_PAYMENT_URL=https://pay.example.com/start"}
+	}
+	s := start(t, options)
 	c, helpers := s.proc.Credentials, guideScript(t, "../../docs/README.md")
 	bash := exec.CommandContext(t.Context(), "bash", "-c", guidePrelude+helpers+script)
 	bash.Dir = t.TempDir()

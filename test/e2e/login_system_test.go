@@ -50,6 +50,7 @@ func TestLoginAuthorizationMatrix(t *testing.T) {
 		{"GET /auth/session-token", 401, 200},
 		{"POST /auth/session-token", 401, 200},
 		{"POST /auth/password", 401, 400},
+		{"POST /auth/leave", 401, 400},
 		{"GET /auth/sessions", 401, 200},
 		{"DELETE /auth/sessions", 401, 200},
 		{"DELETE /auth/sessions/" + foreignSession, 401, 404},

@@ -33,10 +33,10 @@ type twoCells struct {
 	cells map[string]*pgxpool.Pool
 }
 
-func startTwoCells(t *testing.T) *twoCells {
+func startTwoCells(t *testing.T, env ...string) *twoCells {
 	stack.ReserveCore(t)
 	s := &twoCells{dir: t.TempDir(), dsn: map[string]string{"local": migratedDSN(t), "second": pgtest.DSN(t, migrations.Broker)}}
-	s.system = start(t, stack.Options{Dir: s.dir, DSN: s.dsn["local"], Args: []string{"--kafka", "127.0.0.1:0"}, Env: []string{movePayloadKey, "QUEENGATE_GATEWAY_WIPE_SETTLE=0s"}})
+	s.system = start(t, stack.Options{Dir: s.dir, DSN: s.dsn["local"], Args: []string{"--kafka", "127.0.0.1:0"}, Env: append(env, movePayloadKey, "QUEENGATE_GATEWAY_WIPE_SETTLE=0s")})
 	second, err := pgxpool.New(t.Context(), s.dsn["second"])
 	noError(t, err)
 	t.Cleanup(second.Close)

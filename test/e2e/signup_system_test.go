@@ -5,8 +5,11 @@ package e2e
 import (
 	"fmt"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
+
+	"github.com/queengate/queengate/wire"
 )
 
 func TestSignUpByEmail(t *testing.T) {
@@ -82,6 +85,19 @@ func TestSignUpBySingleSignOn(t *testing.T) {
 	b = s.browser()
 	form = b.follow(b.authorize(b.begin().String(), "2|ada@example.com"))
 	b.want(409, "POST /auth/signup/complete", m{"token": form.Fragment, "name": "Other", "plan": "free"})
+
+	// Its first holder reaches the form again only after closing the account.
+	again := func(b ssoBrowser) string {
+		return b.authorize(b.follow(b.proc.Credentials.GatewayURL+"/auth/oidc/start?next=/dashboard/signup").String(), "1|ada@example.com")
+	}
+	b = s.browser()
+	b.landsOn("", again(b))
+	if prompt := b.follow(b.proc.Credentials.GatewayURL + "/auth/oidc/start?fresh=1").Query().Get("prompt"); prompt != "login" {
+		t.Errorf("a fresh login has the prompt %q", prompt)
+	}
+	b.want(202, "POST "+ownTenant+"/deletion", m{"confirm": b.get(ownTenant).text("slug")})
+	b.post("/auth/signup/complete", m{"token": b.follow(again(b)).Fragment, "name": "Again", "plan": "free"})
+	s.signOn("1|ada@example.com", "queues").get(ownTenant).has(`{"name":"Again"}`)
 }
 
 // signUp creates a tenant on the plan free, and returns its admin.
@@ -168,4 +184,57 @@ func TestATenantSwitchesAmongThePlansOfSignUp(t *testing.T) {
 	if obstacle := admin.want(200, "POST /api/console/plan/preview", m{"plan": "free"}).text("obstacle"); !strings.Contains(obstacle, "24 hours") {
 		t.Errorf("the way back to free: %q", obstacle)
 	}
+}
+
+func TestSignUpOnAPricedPlanWaitsForPayment(t *testing.T) {
+	t.Parallel()
+	op, inbox := startMail(t, "off", "QUEENGATE_LOGIN_SIGNUP_PLANS=dev", "QUEENGATE_LOGIN_PAYMENT_URL=https://pay.example", "QUEENGATE_LOGIN_TERMS_URL=https://example.com/terms")
+	op.want(200, "PATCH /plans/dev", m{"price": m{"currency": "EUR", "monthly_fee": "19"}})
+	anyone := op.anonymous()
+	anyone.get("/auth/config").has(`{"payment":true,"terms_url":"https://example.com/terms"}`)
+	anyone.want(200, "POST /auth/signup", m{"email": "ada@example.com"})
+	token := mailedToken(t, inbox, "ada@example.com", "signup")
+	if zones := decode[wire.SignUpLink](t, anyone.want(200, "POST /auth/signup/link", m{"token": token}).body).TimeZones; !slices.Contains(zones, "Asia/Kolkata") {
+		t.Errorf("time zones: %v", zones)
+	}
+	slug := anyone.want(200, "POST /auth/signup/complete", m{"token": token, "name": "Acme", "plan": "dev", "password": memberPassword}).
+		has(`{"owner":true,"payment_missing":true,"clusters":[]}`).text("tenant_slug")
+	op.get("/audit?action=tenant_signed_up").has(`{"items":[{"meta":{"terms_url":"https://example.com/terms"}}]}`)
+	op.get("/tenants/" + slug + "/cost").has(`{"totals":[]}`)
+
+	ada := op.loggedIn("ada@example.com", memberPassword)
+	ada.want(402, "POST "+ownClusters, m{"name": "main", "plan": "dev"})
+	_, token, _ = strings.Cut(ada.want(200, "POST /api/console/payment-link", m{"next": "organization?plan=dev"}).text("url"), "token=")
+	op.want(200, "POST /payment-tokens/verify", m{"token": token}).has(`{"return_url":"https://queues.example/dashboard/organization?plan=dev"}`)
+	op.want(200, "PATCH /tenants/"+slug, m{"external_id": "cus_1"})
+	ada.bearer(ada.want(201, "POST "+ownClusters, m{"name": "main", "plan": "dev"}).text("slug")).pushOne(201)
+}
+
+func TestAnAddressSignsUpAgainTwiceAMonth(t *testing.T) {
+	t.Parallel()
+	op, inbox := startMail(t, "off", "QUEENGATE_LOGIN_SIGNUP_PLANS=free")
+	const email = "ada@example.com"
+	anyone := op.anonymous()
+	closeAndAsk := func(owner adminClient) m {
+		owner.want(202, "POST "+ownTenant+"/deletion", m{"confirm": owner.get(ownTenant).text("slug")})
+		op.exec(t, "DELETE FROM queengate.login_attempts WHERE key <> queengate.attempt_key('restart', $1)", email)
+		anyone.want(200, "POST /auth/signup", m{"email": email})
+		return m{"token": mailedToken(t, inbox, email, "signup"), "name": "Again", "plan": "free", "password": memberPassword}
+	}
+	first := signUp(op, inbox, email)
+	form := closeAndAsk(first)
+	anyone.want(200, "POST /auth/signup/link", m{"token": form["token"]}).has(`{"has_account":false,"changes_tenant":true}`)
+	anyone.want(200, "POST /auth/signup/complete", form).has(`{"owner":true,"clusters":[{"role":"admin"}]}`)
+	first.want(401, "GET /auth/me", nil)
+
+	second := op.loggedIn(email, memberPassword)
+	code := second.enableTOTP()
+	form = closeAndAsk(second)
+	anyone.want(401, "POST /auth/signup/complete", form).has(`{"code":"totp_required"}`)
+	form["code"] = code()
+	cookie, _, _ := strings.Cut(anyone.want(200, "POST /auth/signup/complete", form).header.Get("Set-Cookie"), ";")
+
+	form = closeAndAsk(anyone.with(header("Cookie", cookie)))
+	form["code"] = code()
+	anyone.want(409, "POST /auth/signup/complete", form).says("twice in 30 days")
 }

@@ -1,0 +1,51 @@
+package control
+
+import (
+	"net/http"
+
+	"github.com/queengate/queengate/internal/parse"
+	"github.com/queengate/queengate/wire"
+)
+
+func ownerRoutes() []route {
+	return under("/tenants/{tenant}", scopeTenants|scopeUsers, roleOwner, []route{
+		{method: "GET", console: "/owners", summary: "List the tenant's owners", query: paged(), handler: noBody(listOwners)},
+		{
+			method: "POST", console: "/owners", freshLogin: true, status: http.StatusCreated,
+			summary: "Make a user of the tenant an owner, and an admin of all its clusters", handler: withBody(addOwner),
+		},
+		{method: "DELETE", console: "/owners/{user}", freshLogin: true, summary: "End a user's ownership, and leave their roles", handler: noBody(removeOwner)},
+	})
+}
+
+const selectOwners = `SELECT u.id AS user_id, u.email, u.name, o.created_at
+	FROM queengate.tenant_owners o JOIN queengate.users u ON u.id = o.user_id WHERE o.tenant_id = $1`
+
+func listOwners(c *call) (wire.List[wire.Owner], error) {
+	return list[wire.Owner](c, listing{sql: selectOwners, args: []any{c.tenant}, key: "email"})
+}
+
+// findOwner resolves an id or an email address among the tenant's owners.
+func findOwner(c *call, ref string) (wire.Owner, error) {
+	return one[wire.Owner](c, "owner", selectOwners+" AND (u.id = $2 OR u.email = queengate.stored_email($3, $4))",
+		c.tenant, asID(ref), ref, parse.OptionalEmail(ref))
+}
+
+func addOwner(c *call, in wire.EmailAddress) (wire.Owner, error) {
+	user, err := findTenantUser(c, in.Email)
+	if err == nil {
+		err = c.exec("email", "SELECT queengate.add_owner($1, $2)", c.tenant, user.ID)
+	}
+	if err != nil {
+		return wire.Owner{}, err
+	}
+	return findOwner(c, user.ID)
+}
+
+func removeOwner(c *call) (wire.OK, error) {
+	owner, err := findOwner(c, c.r.PathValue("user"))
+	if err != nil {
+		return wire.OK{}, err
+	}
+	return c.act("SELECT queengate.remove_owner($1, $2)", c.tenant, owner.UserID)
+}

@@ -1,0 +1,128 @@
+package control
+
+import (
+	"context"
+	"net/http"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/queengate/queengate/internal/pg"
+	"github.com/queengate/queengate/internal/wait"
+	"github.com/queengate/queengate/wire"
+)
+
+// ownTenantRoutes let owners create and delete clusters and close the account, and let operators undo those deletions.
+func ownTenantRoutes() []route {
+	const clusterDeletion = "/clusters/{cluster}/deletion"
+	return []route{
+		{method: "GET", console: "/tenant", role: roleOwner, summary: "Get the tenant, and the plans for a new cluster", handler: noBody(getOwnTenant)},
+		{
+			method: "POST", console: "/tenant/deletion", role: roleOwner, freshLogin: true, status: http.StatusAccepted,
+			summary: "Close the account: schedule the deletion of the tenant", prepare: flushBeforeDeletion, handler: withBody(closeTenant),
+		},
+		{method: "DELETE", console: "/tenant/deletion", role: roleOwner, summary: "Undo the closing of the account", handler: undoDeletion(getOwnTenant, false)},
+		{
+			method: "DELETE", admin: "/tenants/{tenant}/deletion", scope: scopeTenants,
+			summary: "Undo a deletion that an owner has scheduled", handler: undoDeletion(getTenant, false),
+		},
+		{method: "GET", console: "/clusters", role: roleOwner, summary: "List the tenant's clusters", query: paged(), handler: noBody(listOwnClusters)},
+		{
+			method: "POST", console: "/clusters", role: roleOwner, status: http.StatusCreated, summary: "Create a cluster on a self-service plan",
+			prepare: func(c *call) error { checkCells(c); return nil }, handler: withBody(createOwnCluster),
+		},
+		{
+			method: "POST", console: clusterDeletion, role: roleOwner, freshLogin: true, status: http.StatusAccepted,
+			summary: "Schedule the deletion of a cluster", prepare: flushBeforeDeletion, handler: withBody(deleteOwnCluster),
+		},
+		{method: "DELETE", console: clusterDeletion, role: roleOwner, summary: "Undo the deletion of a cluster", handler: undoDeletion(getOwnCluster, true)},
+		{
+			method: "DELETE", admin: clusterDeletion, scope: scopeClusters,
+			summary: "Undo a deletion that an owner has scheduled", handler: undoDeletion(getCluster, true),
+		},
+	}
+}
+
+func getOwnTenant(c *call) (wire.OwnTenant, error) {
+	return one[wire.OwnTenant](c, "tenant", `SELECT slug, name, status, status_reason, delete_at,
+			extract(epoch FROM queengate.undo_period())::integer / 86400 AS undo_days, coalesce(max_clusters, $3) AS max_clusters,
+			queengate.counted_clusters(id) AS counted_clusters, queengate.new_cluster_obstacle(id, $2, $3) AS obstacle,
+			ARRAY(SELECT to_json(p) FROM (`+selectPlans+`) p WHERE code IN (SELECT queengate.offered_for_new_clusters($2))
+				ORDER BY queengate.is_priced(price), (price ->> 'monthly_fee')::numeric NULLS FIRST, code) AS plans
+		FROM queengate.tenants WHERE id = $1`, c.tenant, c.api.opts.Login.SignUpPlans(), c.api.opts.MaxClusters)
+}
+
+const selectOwnClusters = `SELECT c.id, c.slug, c.plan_code AS plan, queengate.effective_status(c.status, t.status) AS status,
+		queengate.cluster_status_reason(c, t) AS status_reason, c.delete_at, c.created_at
+	FROM queengate.clusters c JOIN queengate.tenants t ON t.id = c.tenant_id WHERE t.id = $1`
+
+func listOwnClusters(c *call) (wire.List[wire.OwnCluster], error) {
+	return list[wire.OwnCluster](c, listing{sql: selectOwnClusters, args: []any{c.tenant}, key: "slug"})
+}
+
+func getOwnCluster(c *call) (wire.OwnCluster, error) {
+	return one[wire.OwnCluster](c, "cluster", selectOwnClusters+" AND c.id = $2", c.tenant, c.cluster)
+}
+
+func createOwnCluster(c *call, in wire.OwnClusterCreate) (wire.OwnCluster, error) {
+	id, err := value[uuid.UUID](c, "", "SELECT queengate.create_own_cluster($1, $2, $3, $4, $5, $6)",
+		c.tenant, in.Name, in.Plan, c.api.opts.Login.SignUpPlans(), c.api.opts.MaxClusters, c.readyCells)
+	if err != nil {
+		return wire.OwnCluster{}, err
+	}
+	return one[wire.OwnCluster](c, "cluster", selectOwnClusters+" AND c.id = $2", c.tenant, id)
+}
+
+// flushBeforeDeletion saves this gateway's usage while it still has a price.
+func flushBeforeDeletion(c *call) error {
+	c.flushUsage()
+	return nil
+}
+
+func deleteOwnCluster(c *call, in wire.Confirmation) (wire.OwnCluster, error) {
+	cluster, err := getOwnCluster(c)
+	if err == nil {
+		err = scheduleDeletion(c, optionalID(c.cluster), cluster.Slug, in)
+	}
+	return edited(edit{c, err}, getOwnCluster)
+}
+
+func closeTenant(c *call, in wire.Confirmation) (wire.OwnTenant, error) {
+	tenant, err := getTenant(c)
+	if err == nil {
+		err = scheduleDeletion(c, uuid.NullUUID{}, tenant.Slug, in)
+	}
+	return edited(edit{c, err}, getOwnTenant)
+}
+
+func scheduleDeletion(c *call, cluster uuid.NullUUID, slug string, in wire.Confirmation) error {
+	if in.Confirm != slug {
+		return badField("confirm", "expected the slug of the cluster or tenant that is to be deleted")
+	}
+	return c.exec("", "SELECT queengate.schedule_deletion($1, $2)", c.tenant, cluster)
+}
+
+// undoDeletion returns a handler that cancels the deletion of the path's cluster, or of the tenant, and responds with get.
+func undoDeletion[T any](get func(*call) (T, error), ofCluster bool) handler {
+	return noBody(func(c *call) (T, error) {
+		cluster := uuid.NullUUID{UUID: c.cluster, Valid: ofCluster}
+		return edited(edit{c, c.exec("", "SELECT queengate.undo_deletion($1, $2)", c.tenant, cluster)}, get)
+	})
+}
+
+const dueDeletionsInterval = 10 * time.Second
+
+// startDueDeletions starts each scheduled deletion when its time has come, until ctx ends.
+func (a *API) startDueDeletions(ctx context.Context) {
+	failing := false
+	for range wait.Every(ctx, dueDeletionsInterval) {
+		err := purge(ctx, func(ctx context.Context) error {
+			_, err := pg.Wrap(a.opts.Pool).Exec(ctx, "SELECT queengate.start_due_deletions()")
+			return err
+		})
+		if err != nil && !failing && ctx.Err() == nil {
+			a.opts.Log.Warn("cannot start scheduled deletions; will retry", "err", err)
+		}
+		failing = err != nil
+	}
+}
