@@ -37,7 +37,17 @@ func (c *Client) PreviewCluster(ctx context.Context, cluster string, in wire.Clu
 
 // SetClusterStatus sets a cluster's lifecycle state.
 func (c *Client) SetClusterStatus(ctx context.Context, cluster, status string) (wire.Cluster, error) {
-	return call[wire.Cluster](ctx, c, http.MethodPut, path("clusters", cluster, "status"), wire.StatusChange{Status: status})
+	return c.ChangeClusterStatus(ctx, cluster, wire.StatusChange{Status: status})
+}
+
+// ChangeClusterStatus is SetClusterStatus with a reason for the cluster's members.
+func (c *Client) ChangeClusterStatus(ctx context.Context, cluster string, in wire.StatusChange) (wire.Cluster, error) {
+	return call[wire.Cluster](ctx, c, http.MethodPut, path("clusters", cluster, "status"), in)
+}
+
+// UndoClusterDeletion cancels the deletion that an owner has scheduled, if there is one.
+func (c *Client) UndoClusterDeletion(ctx context.Context, cluster string) (wire.Cluster, error) {
+	return call[wire.Cluster](ctx, c, http.MethodDelete, path("clusters", cluster, "deletion"), nil)
 }
 
 // EffectiveLimits returns the limits in force for a cluster, with their current use.

@@ -33,7 +33,38 @@ func (c *Client) UpdateTenant(ctx context.Context, tenant string, in wire.Tenant
 
 // SetTenantStatus sets the lifecycle state that applies to all of a tenant's clusters.
 func (c *Client) SetTenantStatus(ctx context.Context, tenant, status string) (wire.Tenant, error) {
-	return call[wire.Tenant](ctx, c, http.MethodPut, path("tenants", tenant, "status"), wire.StatusChange{Status: status})
+	return c.ChangeTenantStatus(ctx, tenant, wire.StatusChange{Status: status})
+}
+
+// ChangeTenantStatus is SetTenantStatus with a reason for the tenant's users.
+func (c *Client) ChangeTenantStatus(ctx context.Context, tenant string, in wire.StatusChange) (wire.Tenant, error) {
+	return call[wire.Tenant](ctx, c, http.MethodPut, path("tenants", tenant, "status"), in)
+}
+
+// UndoTenantDeletion cancels the deletion that an owner has scheduled, if there is one.
+func (c *Client) UndoTenantDeletion(ctx context.Context, tenant string) (wire.Tenant, error) {
+	return call[wire.Tenant](ctx, c, http.MethodDelete, path("tenants", tenant, "deletion"), nil)
+}
+
+// Owners lists the owners of a tenant.
+func (c *Client) Owners(ctx context.Context, tenant string) iter.Seq2[wire.Owner, error] {
+	return list[wire.Owner](ctx, c, path("tenants", tenant, "owners"), nil)
+}
+
+// AddOwner makes a user of a tenant its owner, and an admin of all its clusters.
+func (c *Client) AddOwner(ctx context.Context, tenant, email string) (wire.Owner, error) {
+	return call[wire.Owner](ctx, c, http.MethodPost, path("tenants", tenant, "owners"), wire.EmailAddress{Email: email})
+}
+
+// RemoveOwner ends the ownership of a user, given by id or email address. The user keeps their roles.
+func (c *Client) RemoveOwner(ctx context.Context, tenant, user string) error {
+	_, err := call[wire.OK](ctx, c, http.MethodDelete, path("tenants", tenant, "owners", user), nil)
+	return err
+}
+
+// VerifyPaymentToken tells a payment page which tenant and user have opened it. An invalid token fails with status 400.
+func (c *Client) VerifyPaymentToken(ctx context.Context, token string) (wire.PaymentVisit, error) {
+	return call[wire.PaymentVisit](ctx, c, http.MethodPost, "/payment-tokens/verify", wire.PaymentToken{Token: token})
 }
 
 // DeleteTenant starts deleting a tenant and all its data. With force, meant for a lost cell, it deletes the tenant's

@@ -218,3 +218,25 @@ func TestAdminClientRetriesWithoutDuplicatesAndFollowsPages(t *testing.T) {
 		t.Errorf("got %d keys, %v; want 2", len(keys), err)
 	}
 }
+
+func TestOwnersCapAndReason(t *testing.T) {
+	t.Parallel()
+	c := newCLI(t)
+	tenant, email := c.cluster+"-owned", c.cluster+"@example.com"
+	if got := decode[wire.Tenant](c, "tenants", "create", tenant, "--max-clusters", "5", "--first-admin-owns=false"); got.MaxClusters != 5 || got.FirstAdminOwns {
+		t.Errorf("created %+v", got)
+	}
+	c.ok("users", "create", email, "--tenant", tenant)
+	c.ok("owners", "add", email, tenant)
+	c.prints(email, "owners", "list", tenant)
+	c.prints("no longer an owner", "owners", "remove", email, tenant)
+	c.fails("owner not found", "owners", "remove", email, tenant)
+	if got := decode[wire.Tenant](c, "tenants", "set-status", tenant, "suspended", "--reason", "Unpaid"); got.StatusReason != "Unpaid" {
+		t.Errorf("suspended %+v", got)
+	}
+	if got := decode[wire.Cluster](c, "clusters", "set-status", c.cluster, "paused", "--reason", "Repair"); got.StatusReason != "Repair" {
+		t.Errorf("paused %+v", got)
+	}
+	c.prints(tenant, "tenants", "undo-deletion", tenant)
+	c.prints(c.cluster, "clusters", "undo-deletion", c.cluster)
+}

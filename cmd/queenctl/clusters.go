@@ -15,7 +15,7 @@ import (
 )
 
 var clusterTable = table[wire.Cluster]{"CLUSTER TENANT PLAN CELL STATUS OVERRIDES MODES", func(c wire.Cluster) row {
-	status := c.Status
+	status := describeStatus(c.Status, c.DeleteAt)
 	if c.TenantStatus != "active" {
 		status += " (tenant " + c.TenantStatus + ")"
 	}
@@ -39,12 +39,10 @@ func (a *app) clustersCommand() *cobra.Command {
 		a.createClusterCommand(),
 		a.updateClusterCommand(),
 		command(a.admin, "limits CLUSTER", "Show the limits in force, their use and their refusals", a.showLimits, a.clusterNames()),
-		command(a.admin, "set-status CLUSTER STATUS", "Set a cluster to "+strings.Join(lifecycleStates, ", "),
-			func(ctx context.Context, c *control.Client, args []string) error {
-				return show(c.SetClusterStatus(ctx, args[0], args[1]))
-			}, a.clusterNames(), oneOf(lifecycleStates...)),
+		setStatusCommand(a, "cluster", (*control.Client).ChangeClusterStatus, show, a.clusterNames()),
 		a.moveClusterCommand(),
 		a.deletionCommand("cluster", (*control.Client).DeleteCluster, a.clusterNames()),
+		undoDeletionCommand(a, "cluster", (*control.Client).UndoClusterDeletion, show, a.clusterNames()),
 	)
 }
 

@@ -111,6 +111,7 @@ func (a *app) rootCommand() *cobra.Command {
 		a.clustersCommand(),
 		a.keysCommand(),
 		a.usersCommand(),
+		a.ownersCommand(),
 		a.domainsCommand(),
 		a.webhooksCommand(),
 		a.operatorWebhooksCommand(),
