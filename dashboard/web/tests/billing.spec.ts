@@ -1,9 +1,8 @@
-import { execFileSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { Dashboard } from './support/dashboard';
 import { expect, password, startSession, Tenant, test } from './support/fixtures';
 import { startIdentityProvider, startMailServer } from './support/providers';
-import { client, freeAddress, withServer } from './support/server';
+import { client, freeAddress, setBillingClock, sql, withServer } from './support/server';
 
 test('without prices, billing and sign-up are hidden @long', async ({ ui, operator }) => {
   await ui.open('usage');
@@ -39,11 +38,7 @@ test('price a plan, sign up, switch plans and read the statement @long', async (
   await withServer(
     settings,
     async (server) => {
-      const sql = (text: string) => execFileSync('psql', [server.postgres_dsn, '-Atc', text]).toString();
-      const setClock = (time: string) =>
-        sql(`CREATE OR REPLACE FUNCTION queengate.billing_clock() RETURNS timestamptz LANGUAGE sql
-          AS $$ SELECT date_trunc('month', now(), 'UTC') + interval '${time}' $$`);
-      setClock('0'); // the start of the month, so that the fee is a whole one
+      setBillingClock(server, '0'); // the start of the month, so that the fee is a whole one
 
       await startSession(operator, server, server.admin_email, server.admin_password);
       await operator.open('admin/plans/detail', { id: 'dev' });
@@ -101,7 +96,7 @@ test('price a plan, sign up, switch plans and read the statement @long', async (
       await expect(ui.stat('Cost so far')).toHaveText('3.00 EUR');
       await ui.expectAccessible();
 
-      setClock('32 days');
+      setBillingClock(server, '32 days');
       await operator.follow('Cost and statements');
       await expect(operator.row('cus_1042')).toContainText('22.90 EUR', { timeout: 90_000 });
       await ui.page.reload();
@@ -133,7 +128,7 @@ test('price a plan, sign up, switch plans and read the statement @long', async (
       await expect(ui.main).not.toContainText('Could not load');
       await ui.expectAccessible();
       await server.admin('DELETE', `/clusters/${slug}`);
-      const remaining = () => sql(`SELECT slug FROM queengate.clusters WHERE slug = '${slug}'`);
+      const remaining = () => sql(server, `SELECT slug FROM queengate.clusters WHERE slug = '${slug}'`);
       await expect.poll(remaining, { timeout: 90_000 }).toBe('');
       await ui.open('');
       await ui.row('22.90 EUR').getByRole('link').click();

@@ -80,14 +80,7 @@ test('every page is accessible, fits a phone and shows markup as text @long', as
   async function check(shows: string) {
     await expect(page.locator('main, dialog').last()).toContainText(shows);
     await expect(page.locator('[role=progressbar], [role=alert], img, b')).toHaveText([]);
-    await ui.expectAccessible();
-    await page.emulateMedia({ colorScheme: 'dark' });
-    await page.setViewportSize({ width: 375, height: 700 });
-    await expect(page.locator('html')).toHaveAttribute('data-theme', 'dark');
-    await expect(page.locator('html')).toHaveJSProperty('scrollWidth', 375);
-    await ui.expectAccessible('color-contrast');
-    await page.emulateMedia({ colorScheme: 'light' });
-    await page.setViewportSize({ width: 1440, height: 900 });
+    await ui.expectUsableEverywhere();
   }
 
   async function visit(tour: Tour) {

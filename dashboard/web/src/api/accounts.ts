@@ -6,6 +6,10 @@ export interface LoginOptions {
   mail: boolean;
   min_password_length: number;
   sign_up?: boolean;
+  support_url?: string;
+  terms_url?: string;
+  /** Whether the operator has a payment page. */
+  payment?: boolean;
 }
 
 export interface MeCluster {
@@ -13,6 +17,8 @@ export interface MeCluster {
   roles: string[];
   tenant_slug: string;
   status: string;
+  status_reason?: string;
+  delete_at?: string;
 }
 
 interface Account {
@@ -26,6 +32,11 @@ export interface Me extends Account {
   is_operator: boolean;
   /** Whether there are costs or self-service plans that the user may see. */
   billing?: boolean;
+  owner?: boolean;
+  /** Whether the tenant must visit the payment page before it has a priced plan. */
+  payment_missing?: boolean;
+  tenant_slug: string | null;
+  tenant_delete_at?: string;
   has_local_password: boolean;
   totp_removed_at?: string;
   recovery_codes_left: number;
@@ -47,6 +58,7 @@ export interface User extends Account {
 export interface Member extends Account {
   user_id: string;
   roles: string[];
+  owner?: boolean;
   last_login_at: string | null;
 }
 
@@ -68,6 +80,8 @@ export interface LinkInfo {
   kind: 'invite' | 'reset';
   email: string;
   has_account?: boolean;
+  changes_tenant?: boolean;
+  needs_new_password?: boolean;
   tenant_name?: string;
   cluster_slug?: string;
   role?: string;

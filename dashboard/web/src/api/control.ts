@@ -52,6 +52,10 @@ export interface Tenant {
   slug: string;
   name: string;
   status: string;
+  status_reason?: string;
+  delete_at?: string;
+  max_clusters?: number;
+  first_admin_owns?: boolean;
   time_zone: string;
   clusters: number;
   created_at: string;
@@ -65,6 +69,8 @@ export interface Cluster extends Policies {
   cell: string;
   status: string;
   tenant_status: string;
+  status_reason?: string;
+  delete_at?: string;
   overrides: Limits;
   spread: number;
   /** Only in the response that creates it. */

@@ -9,6 +9,7 @@ interface Envelope {
   field?: string;
   request_id?: string;
   retry_after_ms?: number;
+  payment_url?: string;
 }
 
 export class ApiError extends Error {
@@ -16,6 +17,7 @@ export class ApiError extends Error {
   readonly field?: string;
   readonly requestId?: string;
   readonly retryAfterMs?: number;
+  readonly paymentURL?: string;
 
   /** Status 0 means that the error arose in the browser. */
   constructor(
@@ -27,6 +29,7 @@ export class ApiError extends Error {
     this.field = body.field;
     this.requestId = body.request_id;
     this.retryAfterMs = body.retry_after_ms;
+    this.paymentURL = body.payment_url;
   }
 }
 

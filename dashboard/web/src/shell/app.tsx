@@ -10,7 +10,7 @@ import { href, navigate, route, setParams, useParams } from '../lib/router';
 import { useStore } from '../lib/store';
 import { TOTPRemovedNotice } from '../pages/account/account';
 import { ForgotPassword, SetPassword } from '../pages/account/links';
-import { Login } from '../pages/account/login';
+import { Login, useLoginOptions } from '../pages/account/login';
 import { ClusterPauses } from '../pages/cluster/paused';
 import { DialogHost } from '../ui/dialog';
 import { Empty, Failure, Loaded, Notice, ToastHost } from '../ui/feedback';
@@ -19,6 +19,7 @@ import { lazy } from '../ui/lazy';
 import { SectionTabs } from './navigation';
 import { audiences, findRoute } from './routes';
 import { Sidebar } from './sidebar';
+import { DeletionNotice, StatusNotice } from './status';
 
 const SignUp = lazy(() => import('../pages/account/signup').then((m) => m.SignUp));
 
@@ -57,7 +58,8 @@ function Authenticated() {
   // A cluster's own host name starts with its slug, and serves no other cluster.
   const preferred = named(location.hostname.split('.')[0]) ?? named(localStorage.getItem('cluster')) ?? me?.clusters[0];
   useLayoutEffect(() => {
-    if (hasOnlyBilling() && !route.get().page) navigate(href('billing'), { replace: true });
+    if (audiences.owner.allowed() && !preferred && !route.get().page) navigate(href('organization'), { replace: true });
+    else if (hasOnlyBilling() && !route.get().page) navigate(href('billing'), { replace: true });
     else if (cluster) localStorage.setItem('cluster', cluster);
     else if (preferred) setParams({ cluster: preferred.slug });
     else if (me?.is_operator && !route.get().page) navigate(href('admin'), { replace: true });
@@ -105,7 +107,12 @@ function Shell({ user }: { user: Query<unknown> }) {
         <main ref={main} tabIndex={-1}>
           <TOTPRemovedNotice />
           {showsPauses && !isClosed() && <ClusterPauses key={params.cluster} />}
-          {isClosed() && <ClosedNotice />}
+          {findRoute(page)?.for !== 'operator' && (
+            <>
+              <StatusNotice />
+              <DeletionNotice />
+            </>
+          )}
           <Content key={key} user={user} />
         </main>
       </div>
@@ -113,19 +120,6 @@ function Shell({ user }: { user: Query<unknown> }) {
     </div>
   );
 }
-
-const ClosedNotice = () => (
-  <Notice tone="warn">
-    This cluster is {currentCluster()?.status === 'deleting' ? 'being deleted' : 'suspended'}.{' '}
-    {audiences.billing.allowed() ? (
-      <>
-        You can still read its <a href={href('billing')}>cost and statements</a>.
-      </>
-    ) : (
-      'Ask your admin or the operator.'
-    )}
-  </Notice>
-);
 
 function Content({ user }: { user: Query<unknown> }) {
   const [crash, retry] = useErrorBoundary() as [unknown, () => void];
@@ -162,6 +156,8 @@ function Content({ user }: { user: Query<unknown> }) {
     );
   }
   if (current.state === 'in' && current.cluster !== cluster) return <Pending query={user} />;
+  if (current.me && !current.me.clusters.length && !current.me.owner && !current.me.is_operator)
+    return <NoOrganization />;
   return (
     <Page title="No access">
       <Card>
@@ -179,6 +175,17 @@ function Content({ user }: { user: Query<unknown> }) {
     </Page>
   );
 }
+
+const NoOrganization = () => (
+  <Page title="No access">
+    <Card>
+      <Empty icon={Lock} title="You are not a member of any cluster">
+        You can accept an invitation from any organization.{' '}
+        {useLoginOptions()?.sign_up && <a href={href('signup', { cluster: undefined })}>Create your own</a>}
+      </Empty>
+    </Card>
+  </Page>
+);
 
 /** The admin API is absent from cluster hosts, and from all public listeners once it has a private one. */
 function NeedsAdminAPI({ children }: RenderableProps<object>) {

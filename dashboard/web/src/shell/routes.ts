@@ -60,6 +60,7 @@ export const audiences = {
   admin: { allowed: () => !standalone && can('admin') },
   operator: { allowed: () => !!session.get().me?.is_operator },
   billing: { allowed: () => (!!currentCluster() && !!session.get().me?.billing) || hasOnlyBilling() },
+  owner: { allowed: () => !!session.get().me?.owner && !session.get().me?.is_operator },
   user: { allowed: () => !standalone },
 };
 
@@ -148,6 +149,17 @@ const sections: Section[] = [
       { path: 'settings', title: 'Settings', for: 'admin', page: ClusterSettings },
       { path: 'domains', title: 'Domains', for: 'admin', page: Domains },
       { path: 'webhooks', title: 'Webhooks', for: 'admin', page: Webhooks, detail: WebhookDetail },
+    ],
+  },
+  {
+    icon: Building2,
+    pages: [
+      {
+        path: 'organization',
+        title: 'Organization',
+        for: 'owner',
+        page: lazy(() => import('../pages/organization/organization').then((m) => m.Organization)),
+      },
     ],
   },
   { icon: Rocket, pages: [{ path: 'start', title: 'Getting started', for: 'queues', page: GettingStarted }] },

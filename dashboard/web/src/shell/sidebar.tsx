@@ -1,4 +1,4 @@
-import { ChevronsUpDown, LogOut, Menu, Moon, Sun } from 'lucide-preact';
+import { ChevronsUpDown, LifeBuoy, LogOut, Menu, Moon, Sun } from 'lucide-preact';
 import { useEffect, useState } from 'preact/hooks';
 import type { Me } from '../api/accounts';
 import { logOut } from '../api/client';
@@ -10,6 +10,7 @@ import { theme, toggleTheme } from '../lib/theme';
 import { Dialog, openDialog } from '../ui/dialog';
 import { toast } from '../ui/feedback';
 import { IconButton } from '../ui/layout';
+import { SupportLink } from '../ui/support';
 import { NoMatches, SearchBox, Table } from '../ui/table';
 import { Badges } from '../ui/values';
 import { Navigation } from './navigation';
@@ -53,6 +54,10 @@ export function Sidebar() {
         </button>
       )}
       <Navigation active={active?.path} operating={operating} />
+      <SupportLink>
+        <LifeBuoy />
+        Support
+      </SupportLink>
       <div class="sidebar-footer">
         {me ? (
           <a href={href('account')} title="Your account">

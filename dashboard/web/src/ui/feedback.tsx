@@ -5,6 +5,7 @@ import { ageOf, type ApiError } from '../api/http';
 import { refresh, type Query } from '../api/query';
 import { sentence } from '../lib/format';
 import { Store, useStore } from '../lib/store';
+import { SupportLink } from './support';
 
 export type Tone = 'neutral' | 'info' | 'good' | 'warn' | 'bad';
 
@@ -43,6 +44,16 @@ export function Failure({ error, retry, children }: RenderableProps<{ error: Api
       }
     >
       {children} {explain(error)}
+      {error.paymentURL && (
+        <p>
+          <a href={error.paymentURL}>Add payment details</a>
+        </p>
+      )}
+      {/\b(the|an) operator\b(?! key)/i.test(explain(error)) && (
+        <p>
+          <SupportLink />
+        </p>
+      )}
       {error.requestId && error.status >= 500 && <small>Request ID {error.requestId}</small>}
     </Notice>
   );

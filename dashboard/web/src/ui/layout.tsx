@@ -3,6 +3,7 @@ import type { ComponentChildren, RenderableProps } from 'preact';
 import { useEffect } from 'preact/hooks';
 import { here, href } from '../lib/router';
 import { OneBanner } from './feedback';
+import { SupportLink } from './support';
 
 interface Heading {
   title: string;
@@ -56,6 +57,7 @@ export function Entrance({ title, children }: RenderableProps<{ title: string }>
           {children}
         </div>
       </div>
+      <SupportLink />
     </main>
   );
 }

@@ -132,6 +132,19 @@ export class Dashboard {
     await expect(this.front.getByRole('alert').first()).toContainText(text);
   }
 
+  /** Checks the page as it is, and again in the dark theme at the width of a phone. */
+  async expectUsableEverywhere() {
+    const { page } = this;
+    await this.expectAccessible();
+    await page.emulateMedia({ colorScheme: 'dark' });
+    await page.setViewportSize({ width: 375, height: 700 });
+    await expect(page.locator('html')).toHaveAttribute('data-theme', 'dark');
+    await expect(page.locator('html')).toHaveJSProperty('scrollWidth', 375);
+    await this.expectAccessible('color-contrast');
+    await page.emulateMedia({ colorScheme: 'light' });
+    await page.setViewportSize({ width: 1440, height: 900 });
+  }
+
   /** Runs axe-core: all its default rules, or only the named ones. */
   async expectAccessible(...rules: string[]) {
     // Loading axe-core takes longer than running it, so it is loaded once per document.

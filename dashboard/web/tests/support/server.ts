@@ -1,4 +1,4 @@
-import { spawn } from 'node:child_process';
+import { execFileSync, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { chmodSync, mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { createServer, type AddressInfo } from 'node:net';
@@ -102,6 +102,18 @@ export async function withServer(
     rmSync(folder, { recursive: true });
   }
 }
+
+/** Runs SQL on the control database. */
+export const sql = (server: Server, text: string) =>
+  execFileSync('psql', [server.postgres_dsn, '-Atc', text]).toString();
+
+/** Stops the clock of billing at an interval after the start of this month. */
+export const setBillingClock = (server: Server, time: string) =>
+  sql(
+    server,
+    `CREATE OR REPLACE FUNCTION queengate.billing_clock() RETURNS timestamptz LANGUAGE sql
+      AS $$ SELECT date_trunc('month', now(), 'UTC') + interval '${time}' $$`,
+  );
 
 export interface Server extends Credentials {
   data: string;

@@ -3,8 +3,9 @@ import type { LoginSession } from '../../api/accounts';
 import { api } from '../../api/client';
 import { path } from '../../api/http';
 import { session } from '../../api/session';
+import { href, navigate } from '../../lib/router';
 import { useStore } from '../../lib/store';
-import { Action, FormDialog, Opens } from '../../ui/dialog';
+import { Action, ConfirmDialog, FormDialog, Opens } from '../../ui/dialog';
 import { Notice } from '../../ui/feedback';
 import type { Values } from '../../ui/form';
 import { Card, Page } from '../../ui/layout';
@@ -113,7 +114,29 @@ export function Account() {
           ]}
         />
       </Card>
+      {!me.is_operator && !me.owner && me.tenant_slug && me.clusters.length > 0 && <Leave tenant={me.tenant_slug} />}
     </Page>
+  );
+}
+
+function Leave({ tenant }: { tenant: string }) {
+  async function leave() {
+    await api.post('/auth/leave', { confirm: tenant });
+    navigate(href('', { cluster: undefined }));
+    return 'You have left';
+  }
+  return (
+    <Card
+      title="Organization"
+      about="After leaving, you can join or create another with this address."
+      actions={
+        <Opens label="Leave organization" kind="danger">
+          <ConfirmDialog title="Leave organization" name={tenant} onSubmit={leave}>
+            You lose your roles on all its clusters. API keys that you created keep working.
+          </ConfirmDialog>
+        </Opens>
+      }
+    />
   );
 }
 

@@ -82,11 +82,22 @@ export function SetPassword() {
   );
 }
 
+export const ChangesTenant = () => (
+  <Notice>
+    Your login will leave its former organization. If you closed that one, you can then no longer reopen it or read its
+    statements.
+  </Notice>
+);
+
 function AcceptInvite({ link }: { link: LinkInfo }) {
   const options = useLoginOptions();
   const [needsCode, authenticate] = useAuthenticate();
   async function accept(values: Values) {
-    await authenticate('/auth/invite', values, { token: token(), name: values.optional('name') });
+    await authenticate('/auth/invite', values, {
+      token: token(),
+      name: values.optional('name'),
+      new_password: values.optional('new_password'),
+    });
     navigate(href('start', { cluster: link.cluster_slug }), { replace: true });
   }
   function acceptBySSO() {
@@ -101,13 +112,16 @@ function AcceptInvite({ link }: { link: LinkInfo }) {
         <strong>{link.email}</strong> is invited to {link.tenant_name}, as {link.role} of the cluster{' '}
         <strong>{link.cluster_slug}</strong>.
       </p>
+      {link.changes_tenant && <ChangesTenant />}
       <Form submit="Accept invitation" onSubmit={accept}>
         {!link.has_account && <Input name="name" label="Your name" autocomplete="name" />}
         <input hidden autocomplete="username" value={link.email} />
         {link.has_account ? <CurrentPassword /> : <NewPassword name="password" />}
+        {link.needs_new_password && <NewPassword name="new_password" />}
         {needsCode && <CodeInput recovery />}
       </Form>
       {options?.sso && <button onClick={acceptBySSO}>Continue with {options.sso_name}</button>}
+      {link.has_account && options?.mail && <a href={href('forgot')}>Forgot your password?</a>}
     </>
   );
 }

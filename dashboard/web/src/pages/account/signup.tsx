@@ -1,21 +1,24 @@
 import { useState } from 'preact/hooks';
 import { describePrice, type Offer } from '../../api/billing';
-import { api, setUser } from '../../api/client';
-import { send } from '../../api/http';
+import { api } from '../../api/client';
+import { isPriced, openPaymentPage } from '../../api/payment';
 import { useQuery } from '../../api/query';
+import { session } from '../../api/session';
 import { href, navigate, withQuery } from '../../lib/router';
 import { Loaded, Notice, Skeleton } from '../../ui/feedback';
 import { Form, Input, Select, type Values } from '../../ui/form';
 import { Entrance } from '../../ui/layout';
 import { EmailInput, readNewEmail } from './email';
-import { NewPassword } from './links';
-import { useLoginOptions } from './login';
+import { ChangesTenant, NewPassword } from './links';
+import { CodeInput, useAuthenticate, useLoginOptions } from './login';
 
 interface SignUpLink {
   email: string;
   sso: boolean;
   has_account: boolean;
+  changes_tenant?: boolean;
   plans: Offer[];
+  time_zones: string[];
 }
 
 const token = () => location.hash.slice(1);
@@ -47,7 +50,7 @@ function RequestLink() {
         </Form>
       )}
       {options.sso && (
-        <a class="button" href={withQuery('/auth/oidc/start', { next: href('') })}>
+        <a class="button" href={withQuery('/auth/oidc/start', { next: href('signup', { cluster: undefined }) })}>
           Continue with {options.sso_name}
         </a>
       )}
@@ -66,27 +69,52 @@ function OpenedLink() {
   return (
     <Loaded query={query}>
       {(link) => {
-        if (link.has_account) return <Notice>{link.email} already has an account. Log in instead.</Notice>;
+        if (link.has_account)
+          return (
+            <Notice>
+              {link.email} already has an account. Log in instead, or leave or close its organization first.
+            </Notice>
+          );
         return link.plans.length ? <NewTenant {...link} /> : <Notice>No plan is on offer at the moment.</Notice>;
       }}
     </Loaded>
   );
 }
 
-const ownZone = Intl.DateTimeFormat().resolvedOptions().timeZone;
-const zones = Object.fromEntries(['UTC', ownZone, ...Intl.supportedValuesOf('timeZone')].map((zone) => [zone, zone]));
+/** Finds the browser's zone among the server's. The two can have different names for it, such as Calcutta and Kolkata. */
+function ownZone(zones: string[]) {
+  const resolve = (timeZone?: string) => {
+    try {
+      return new Intl.DateTimeFormat('en', { timeZone }).resolvedOptions().timeZone;
+    } catch {
+      return undefined; // the browser does not know this zone
+    }
+  };
+  const own = resolve() ?? '';
+  return zones.includes(own) ? own : (zones.find((zone) => zone.includes('/') && resolve(zone) === own) ?? 'UTC');
+}
 
-function NewTenant({ email, sso, plans }: SignUpLink) {
+function NewTenant({ email, sso, plans, changes_tenant, time_zones }: SignUpLink) {
+  const options = useLoginOptions();
   const [plan, setPlan] = useState(plans[0]);
+  const [zone] = useState(() => ownZone(time_zones));
+  const [needsCode, authenticate] = useAuthenticate();
+  const pays = options?.payment && isPriced(plan);
   async function create(values: Values) {
-    setUser(await send('POST', '/auth/signup/complete', { body: { ...Object.fromEntries(values), token: token() } }));
-    navigate(href('start'), { replace: true });
+    await authenticate('/auth/signup/complete', values, { ...Object.fromEntries(values), token: token() });
+    if (session.get().me?.clusters.length) return navigate(href('start'), { replace: true });
+    // The plan has a price, so the cluster is created after the visit to the payment page.
+    const chosen = { plan: values.text('plan') };
+    await openPaymentPage('organization', chosen).catch(() =>
+      navigate(href('organization', chosen), { replace: true }),
+    );
   }
   return (
-    <Form submit="Create account" onSubmit={create}>
+    <Form submit={pays ? 'Continue to payment' : 'Create account'} onSubmit={create}>
       <p>
         For <strong>{email}</strong>.
       </p>
+      {changes_tenant && <ChangesTenant />}
       <Input name="name" label="Organization" autocomplete="organization" required />
       <Select
         name="plan"
@@ -95,9 +123,24 @@ function NewTenant({ email, sso, plans }: SignUpLink) {
         options={Object.fromEntries(plans.map((p) => [p.code, p.name]))}
         onChange={(code) => setPlan(plans.find((p) => p.code === code))}
       />
-      <Select name="time_zone" label="Time zone" options={zones} initial={ownZone} />
+      <Select
+        name="time_zone"
+        label="Time zone"
+        options={Object.fromEntries(time_zones.map((name) => [name, name]))}
+        initial={zone}
+      />
       <input hidden autocomplete="username" value={email} />
       {!sso && <NewPassword name="password" />}
+      {needsCode && <CodeInput recovery />}
+      {options?.terms_url && (
+        <p>
+          By creating an account, you accept the{' '}
+          <a href={options.terms_url} target="_blank" rel="noreferrer">
+            terms of service
+          </a>
+          .
+        </p>
+      )}
     </Form>
   );
 }

@@ -2,20 +2,25 @@ import { useCallback } from 'preact/hooks';
 import { describeFee, describeRates, money, type Estimate, type Offer } from '../../api/billing';
 import { api } from '../../api/client';
 import { listAll } from '../../api/control';
+import { toApiError } from '../../api/http';
 import { planLimits, showLimit } from '../../api/limits';
+import { openPaymentPage, useChosenPlan } from '../../api/payment';
 import { useQuery } from '../../api/query';
-import { currentCluster } from '../../api/session';
+import { currentCluster, session } from '../../api/session';
 import { sentence } from '../../lib/format';
-import { FormDialog, Opens } from '../../ui/dialog';
-import { Loaded, Notice } from '../../ui/feedback';
+import { FormDialog, openDialog, Opens } from '../../ui/dialog';
+import { Loaded, Notice, toast } from '../../ui/feedback';
 import { Card, Page } from '../../ui/layout';
+import { SupportLink } from '../../ui/support';
 import { actions, Table } from '../../ui/table';
 import { Badge } from '../../ui/values';
+import { useLoginOptions } from '../account/login';
 import { PreviewResult, type Preview } from '../operator/plan-preview';
 import { CurrentCost, StatementList } from './statements';
 
 interface SwitchPreview {
   obstacle?: string;
+  payment_required?: boolean;
   currency?: string;
   before?: Estimate;
   after?: Estimate;
@@ -26,7 +31,7 @@ export function Billing() {
   const cluster = currentCluster();
   const offers = useQuery(cluster ? '/api/console/plans' : null, undefined, listAll<Offer>);
   return (
-    <Page title="Billing">
+    <Page title="Billing" actions={useLoginOptions()?.payment && <PaymentButton />}>
       <CurrentCost url="/api/console/cost" />
       {cluster && (
         <Card title={`Plan of ${cluster.slug}`}>
@@ -40,8 +45,17 @@ export function Billing() {
   );
 }
 
+const PaymentButton = () => (
+  <button
+    onClick={() => void openPaymentPage('billing').catch((error: unknown) => toast(toApiError(error).message, 'bad'))}
+  >
+    {session.get().me?.payment_missing ? 'Add payment details' : 'Payment details'}
+  </button>
+);
+
 function Offers({ all }: { all: Offer[] }) {
   const current = all.find((o) => o.current);
+  useChosenPlan(all, (to) => current && openDialog(<SwitchPlan from={current} to={to} />));
   const fee = (o: Offer) => Number(o.price?.monthly_fee ?? 0);
   return (
     <Table<Offer>
@@ -79,19 +93,29 @@ function Offers({ all }: { all: Offer[] }) {
 function SwitchPlan({ from, to }: { from: Offer; to: Offer }) {
   const load = useCallback((url: string) => api.post<SwitchPreview>(url, { plan: to.code }), [to]);
   const preview = useQuery('/api/console/plan/preview', undefined, load);
+  const pays = preview.data?.payment_required;
+  const choice = { plan: to.code };
   return (
     <FormDialog
       title={`Switch to ${to.name}`}
-      submit="Switch plan"
+      submit={pays ? 'Continue to payment' : 'Switch plan'}
       wide
-      disabled={!preview.data || !!preview.data.obstacle}
-      onSubmit={() => api.put('/api/console/plan', { plan: to.code }).then(() => `Switched to ${to.name}`)}
+      disabled={!preview.data || (!!preview.data.obstacle && !pays)}
+      onSubmit={() =>
+        pays
+          ? openPaymentPage('billing', choice)
+          : api.put('/api/console/plan', choice).then(() => `Switched to ${to.name}`)
+      }
     >
       <Loaded query={preview}>
         {(p) => (
           <>
-            {p.obstacle ? (
-              <Notice tone="warn">{sentence(p.obstacle)}.</Notice>
+            {pays ? (
+              <Notice>This plan needs your payment details. You will come back here to confirm the switch.</Notice>
+            ) : p.obstacle ? (
+              <Notice tone="warn">
+                {sentence(p.obstacle)}. {p.obstacle.includes('operator') && <SupportLink />}
+              </Notice>
             ) : (
               <p>
                 The change applies at once, and fees are prorated. For the next 24 hours you can switch only to a plan

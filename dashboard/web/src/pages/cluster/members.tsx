@@ -1,5 +1,6 @@
 import type { Invite, Member } from '../../api/accounts';
 import { api } from '../../api/client';
+import { session } from '../../api/session';
 import { Action, ConfirmDialog, FormDialog, Opens } from '../../ui/dialog';
 import { Choices, Select, type Values } from '../../ui/form';
 import { Card, Page } from '../../ui/layout';
@@ -65,10 +66,10 @@ export function Members() {
                 </>
               ),
             },
-            { title: 'Roles', cell: (m) => <Badges of={m.roles} /> },
+            { title: 'Roles', cell: (m) => <Badges of={m.owner ? ['owner', ...m.roles] : m.roles} /> },
             { title: 'Two-factor', cell: (m) => (m.totp_enabled ? 'On' : 'Off') },
             { title: 'Last login', cell: (m) => <Time at={m.last_login_at} absent="Never" /> },
-            actions((m) => <MemberActions member={m} />),
+            actions((m) => (!m.owner || session.get().me?.is_operator) && <MemberActions member={m} />),
           ]}
         />
       </Card>

@@ -21,7 +21,7 @@ import { describeSettings, differences, LimitEditor, readSettings } from './limi
 import { PlanPreview } from './plan-preview';
 import { MoveDialog } from './moves';
 import { PlanSelect } from './plans';
-import { DeleteResource, resourceHref, ResourceLink, SlugInput, StatusDialog } from './resource';
+import { DeleteResource, resourceHref, ResourceLink, ScheduledDeletion, SlugInput, StatusDialog } from './resource';
 
 export function Clusters() {
   const { plan } = useParams();
@@ -144,7 +144,7 @@ export function ClusterDetail() {
               </FormDialog>
             </Opens>
             <Opens label="Change status">
-              <StatusDialog kind="cluster" id={id} current={cluster.status} />
+              <StatusDialog kind="cluster" id={id} current={cluster.status} reason={cluster.status_reason} />
             </Opens>
             <Opens label="Move">
               <MoveDialog cluster={id} from={cluster.cell} />
@@ -163,10 +163,12 @@ export function ClusterDetail() {
         {(c) => (
           <>
             <Pauses of={maintenance.data} />
+            <ScheduledDeletion kind="cluster" id={id} of={c} />
             <Card>
               <Facts
                 of={{
                   Status: statusOf(c),
+                  ...(c.status_reason && { Reason: c.status_reason }),
                   Tenant: <ResourceLink kind="tenant" id={c.tenant} />,
                   Plan: planOf(c),
                   Cell: <ResourceLink kind="cell" id={c.cell} />,

@@ -6,7 +6,10 @@ import { admin } from '../../api/control';
 import { sentence } from '../../lib/format';
 import { href, navigate } from '../../lib/router';
 import { ConfirmDialog, FormDialog, Opens } from '../../ui/dialog';
+import { Notice } from '../../ui/feedback';
 import { Input, Select } from '../../ui/form';
+import { Time } from '../../ui/values';
+import { UndoDeletion } from '../organization/deletion';
 
 interface Resource {
   kind: 'plan' | 'tenant' | 'cluster' | 'cell' | 'user';
@@ -48,14 +51,16 @@ const statuses: Record<string, string> = {
   suspended: 'Every request gets 403.',
 };
 
-export function StatusDialog({ kind, id, current }: Resource & { current: string }) {
+export function StatusDialog({ kind, id, current, reason }: Resource & { current: string; reason?: string }) {
   const [status, setStatus] = useState(current);
   const names = Object.keys(statuses).filter((name) => kind === 'tenant' || name !== 'grace');
   return (
     <FormDialog
       title={`Status of ${id}`}
       submit="Change status"
-      onSubmit={() => api.put(admin`/${kind}s/${id}/status`, { status }).then(() => 'Status changed')}
+      onSubmit={(values) =>
+        api.put(admin`/${kind}s/${id}/status`, { status, reason: values.text('reason') }).then(() => 'Status changed')
+      }
     >
       <Select
         name="status"
@@ -65,6 +70,17 @@ export function StatusDialog({ kind, id, current }: Resource & { current: string
         options={Object.fromEntries(names.map((name) => [name, sentence(name)]))}
         onChange={setStatus}
       />
+      {status !== 'active' && (
+        <Input name="reason" label="Reason" initial={reason} hint={`Shown to the ${kind}'s users.`} />
+      )}
     </FormDialog>
   );
 }
+
+/** Shows a deletion that an owner has scheduled. */
+export const ScheduledDeletion = ({ kind, id, of }: Resource & { of: { status: string; delete_at?: string } }) =>
+  of.delete_at && of.status !== 'deleting' ? (
+    <Notice tone="warn" action={<UndoDeletion label="Undo deletion" url={admin`/${kind}s/${id}`} />}>
+      An owner has scheduled the deletion of this {kind} for <Time at={of.delete_at} />.
+    </Notice>
+  ) : null;

@@ -8,16 +8,17 @@ import { session } from '../../api/session';
 import { href, navigate, useParams } from '../../lib/router';
 import { Action, FormDialog, Opens } from '../../ui/dialog';
 import { Empty, Loaded } from '../../ui/feedback';
-import { Input, Select, type Values } from '../../ui/form';
+import { AmountInput, Checkbox, Input, Select, type Values } from '../../ui/form';
 import { Card, Facts, Page } from '../../ui/layout';
 import { SearchList } from '../../ui/list';
 import { numeric } from '../../ui/table';
 import { Status, Time } from '../../ui/values';
 import { Issuers } from '../cluster/issuers';
+import { Owners } from '../organization/owners';
 import { confirmPlacement } from './capacity';
 import { ClusterList, NewClusterButton } from './clusters';
 import { PlanSelect } from './plans';
-import { DeleteResource, resourceHref, ResourceLink, SlugInput, StatusDialog } from './resource';
+import { DeleteResource, resourceHref, ResourceLink, ScheduledDeletion, SlugInput, StatusDialog } from './resource';
 
 export function Tenants() {
   return (
@@ -56,7 +57,12 @@ function NewTenant() {
   const created = useRef<string>(); // lets the user retry when only the cluster failed
   async function create(values: Values) {
     const slug = values.text('slug');
-    if (created.current !== slug) await api.post(admin`/tenants`, { slug, name: values.optional('name') });
+    if (created.current !== slug)
+      await api.post(admin`/tenants`, {
+        slug,
+        name: values.optional('name'),
+        first_admin_owns: values.has('first_admin_owns'),
+      });
     created.current = slug;
     const cluster = await api
       .post<Cluster>(admin`/clusters`, {
@@ -78,6 +84,12 @@ function NewTenant() {
         <Input name="cluster" label="First cluster" placeholder="Same as the slug" />
         <PlanSelect />
       </div>
+      <Checkbox
+        name="first_admin_owns"
+        label="Its first admin becomes its owner"
+        hint="Owners create and delete clusters, and can close the account."
+        initial
+      />
     </FormDialog>
   );
 }
@@ -116,7 +128,15 @@ export function TenantDetail() {
               <FormDialog
                 title="Edit tenant"
                 submit="Save"
-                onSubmit={(values) => api.patch(url, Object.fromEntries(values), tenant).then(() => 'Tenant saved')}
+                onSubmit={(values) =>
+                  api
+                    .patch(
+                      url,
+                      { ...Object.fromEntries(values), max_clusters: values.number('max_clusters') ?? 0 },
+                      tenant,
+                    )
+                    .then(() => 'Tenant saved')
+                }
               >
                 <Input name="name" label="Name" required initial={tenant.name} />
                 <TimeZoneSelect current={tenant.time_zone} />
@@ -126,10 +146,19 @@ export function TenantDetail() {
                   hint="The tenant's ID in your own systems. Exports carry it."
                   initial={tenant.external_id}
                 />
+                <AmountInput
+                  name="max_clusters"
+                  label="Cluster limit"
+                  kind="count"
+                  min={1}
+                  placeholder="The gateway's setting"
+                  hint="Owners can create clusters up to this number."
+                  initial={tenant.max_clusters}
+                />
               </FormDialog>
             </Opens>
             <Opens label="Change status">
-              <StatusDialog kind="tenant" id={id} current={tenant.status} />
+              <StatusDialog kind="tenant" id={id} current={tenant.status} reason={tenant.status_reason} />
             </Opens>
             <Action label="Revoke all tokens" run={() => api.post(`${url}/tokens/revoke`)} done="Tokens revoked">
               Tokens issued for this tenant until now stop working. API keys are not affected.
@@ -144,11 +173,14 @@ export function TenantDetail() {
       <Loaded query={query}>
         {(t) => (
           <>
+            <ScheduledDeletion kind="tenant" id={id} of={t} />
             <Card>
               <Facts
                 of={{
                   Status: <Status of={t.status} />,
+                  ...(t.status_reason && { Reason: t.status_reason }),
                   'Time zone': t.time_zone,
+                  ...(t.max_clusters && { 'Cluster limit': t.max_clusters }),
                   ...(t.external_id && { 'External ID': t.external_id }),
                   Created: <Time at={t.created_at} />,
                   ...(session.get().me?.billing && {
@@ -161,6 +193,7 @@ export function TenantDetail() {
             <Card title="Clusters" actions={<NewClusterButton tenant={id} />}>
               <ClusterList filter={{ tenant: id }} />
             </Card>
+            <Owners tenant={url} />
             <Issuers url={`${url}/issuers`} />
           </>
         )}

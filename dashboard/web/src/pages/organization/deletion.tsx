@@ -1,0 +1,67 @@
+// Deleting a cluster, closing the account, and undoing both.
+import type { RenderableProps } from 'preact';
+import { useState } from 'preact/hooks';
+import { api } from '../../api/client';
+import { Action } from '../../ui/dialog';
+import { Notice } from '../../ui/feedback';
+import { Input } from '../../ui/form';
+import { SupportLink } from '../../ui/support';
+import { Code } from '../../ui/values';
+import { FreshLoginDialog } from './fresh';
+
+const exportCommands = (cluster: string) => `export QUEENCTL_URL=${location.origin}
+export QUEENCTL_KEY=YOUR_API_KEY
+queenctl export --cluster ${cluster} > config.yaml
+queenctl tail QUEUE --all --json > QUEUE.jsonl`;
+
+interface DeleteProps {
+  title: string;
+  /** The cluster's or the tenant's route. */
+  url: string;
+  slug: string;
+  /** The cluster that the export commands name. */
+  cluster: string;
+  days: number;
+  /** Whether the operator has closed the data to requests. */
+  unreadable: boolean;
+}
+
+export function DeleteDialog({ title, url, slug, cluster, days, unreadable, children }: RenderableProps<DeleteProps>) {
+  const [typed, setTyped] = useState('');
+  return (
+    <FreshLoginDialog
+      title={title}
+      submit={title}
+      danger
+      disabled={typed.trim() !== slug}
+      onSubmit={() => api.post(`${url}/deletion`, { confirm: slug }).then(() => `You can undo this for ${days} days`)}
+    >
+      <p>
+        {children} Pushes and charges stop now. You can undo this for <strong>{days} days</strong>. After that,
+        everything is deleted for good.
+      </p>
+      <h3>Export your data first</h3>
+      {unreadable ? (
+        <Notice tone="warn">
+          A suspended or paused cluster cannot be read. Ask the operator for an export. <SupportLink />
+        </Notice>
+      ) : (
+        <>
+          <p>
+            These commands save a cluster's configuration and one queue's messages. They need an API key with the scopes
+            admin, consume and keys, and work until the data is deleted.
+          </p>
+          <Code label="Export commands" text={exportCommands(cluster)} />
+        </>
+      )}
+      <Input name="confirm" label={`Type “${slug}” to confirm`} onInput={(e) => setTyped(e.currentTarget.value)} />
+    </FreshLoginDialog>
+  );
+}
+
+export const UndoDeletion = ({ label, url }: { label: string; url: string }) => (
+  <Action label={label} run={() => api.delete(`${url}/deletion`)} done="Deletion undone">
+    The data stays, and pushes work again. The fee of a plan is also charged for the time since the deletion was
+    requested.
+  </Action>
+);
