@@ -147,8 +147,8 @@ func (b *Broker) dispatch(x *httpapi.Exchange) error {
 		return b.pointToGateway(h, denied)
 	}
 	if missing != nil {
-		if b.serveDashboard(x.Ctx) {
-			return nil
+		if b.isDashboard(string(path)) {
+			return b.serveDashboard(x)
 		}
 		return b.pointToGateway(h, missing)
 	}
@@ -228,15 +228,16 @@ func (b *Broker) refuseUnreadable(ctx *fasthttp.RequestCtx, err error) {
 	b.finishRequest(x, e)
 }
 
-// serveDashboard responds to a request for the dashboard and reports whether it did. A broker has no logins, so it serves
-// the dashboard only with authentication off.
-func (b *Broker) serveDashboard(ctx *fasthttp.RequestCtx) bool {
-	if b.deps.Dashboard == nil || b.cfg.Tenancy || b.cfg.JWT != nil {
-		return false
+// isDashboard reports whether the broker serves a path as part of the dashboard. A broker has no logins, so it does so only with
+// authentication off.
+func (b *Broker) isDashboard(path string) bool {
+	return b.deps.Dashboard != nil && !b.cfg.Tenancy && b.cfg.JWT == nil && (path == "/" || strings.HasPrefix(path+"/", "/dashboard/"))
+}
+
+func (b *Broker) serveDashboard(x *httpapi.Exchange) error {
+	if x.Ctx.IsGet() && string(x.Ctx.URI().PathOriginal()) == findingsPath {
+		return b.serveFindings(x)
 	}
-	if path := string(ctx.URI().PathOriginal()); path != "/" && !strings.HasPrefix(path+"/", "/dashboard/") {
-		return false
-	}
-	fasthttpadaptor.NewFastHTTPHandler(b.deps.Dashboard)(ctx)
-	return true
+	fasthttpadaptor.NewFastHTTPHandler(b.deps.Dashboard)(x.Ctx)
+	return nil
 }

@@ -1,0 +1,138 @@
+// Package findings describes what needs attention in a cluster. It has the rules about queues and cells, which a gateway
+// and a standalone broker share. The rules about plans, keys and schedules are in package webhook.
+package findings
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"fmt"
+	"net/url"
+	"slices"
+	"strings"
+	"time"
+)
+
+// Kinds of finding.
+const (
+	FailingJobs = "failing_jobs"
+	Stopped     = "stopped_group"
+	Paused      = "paused_group"
+	Lagging     = "lagging_group"
+	Unread      = "unread_queue"
+	DeadLetters = "dead_letters"
+	Schedule    = "failing_schedule"
+	Limit       = "limit"
+	Refusals    = "refusals"
+	ExpiringKey = "expiring_key"
+	Status      = "status"
+	Deletion    = "deletion"
+	Maintenance = "maintenance"
+)
+
+// Severities of a finding.
+const (
+	Critical = "critical"
+	Warning  = "warning"
+)
+
+// Finding is one problem of a cluster. Its sentences have no final period, and never contain payloads or error texts.
+// The control database stores its JSON form.
+type Finding struct {
+	ID       string `json:"id"` // the same for as long as the problem lasts; see ID
+	Kind     string `json:"kind"`
+	Severity string `json:"severity"`
+	Text     string `json:"text"`
+	Ended    string `json:"ended"` // the sentence for its end
+	Page     string `json:"page"`  // see Page
+	Queue    string `json:"queue,omitzero"`
+	Group    string `json:"group,omitzero"`
+
+	// Expired replaces Ended if the finding ends after Expires.
+	Expired string    `json:"expired,omitzero"`
+	Expires time.Time `json:"expires,omitzero"`
+
+	// Error is a job's or schedule's last error. It may quote a payload, so only the dashboard shows it.
+	Error string `json:"-"`
+	// LastSeen is set if the problem consists of single events, and is the time of the latest.
+	LastSeen time.Time `json:"-"`
+	// Fading marks a figure just below its threshold. It keeps a reported finding open, and is otherwise ignored.
+	Fading bool `json:"-"`
+}
+
+// ID identifies a finding within its cluster by its kind and the names that it is about.
+func ID(kind string, names ...string) string {
+	return fmt.Sprintf("%.12x", sha256.Sum256([]byte(kind+"\x00"+strings.Join(names, "\x00"))))
+}
+
+// Page returns the address of a dashboard page, relative to the dashboard and without the cluster. params alternates
+// between names and values.
+func Page(path string, params ...string) string {
+	query := url.Values{}
+	for pair := range slices.Chunk(params, 2) {
+		query.Set(pair[0], pair[1])
+	}
+	return strings.TrimSuffix(path+"?"+query.Encode(), "?")
+}
+
+// Link returns the absolute path of a page in a cluster, which may be "".
+func Link(page, cluster string) string {
+	switch {
+	case cluster == "":
+	case strings.Contains(page, "?"):
+		page += "&cluster=" + cluster
+	default:
+		page += "?cluster=" + cluster
+	}
+	return "/dashboard/" + page
+}
+
+// Attention is the card "Needs attention".
+type Attention struct {
+	Items    []AttentionItem `json:"items" doc:"Critical ones first. After three of a kind, one item counts the rest."`
+	Complete bool            `json:"complete" doc:"False if a part of the cluster could not be checked, so that findings may be missing."`
+}
+
+// AttentionItem is one line of the card.
+type AttentionItem struct {
+	Kind     string `json:"kind"`
+	Severity string `json:"severity" enum:"critical,warning"`
+	Text     string `json:"text"`
+	Error    string `json:"error,omitzero" doc:"The last error of the job or schedule. Events and emails leave it out."`
+	Link     string `json:"link" doc:"The path of the page on which the problem can be fixed."`
+}
+
+const shownPerKind = 3
+
+// overflow names the rest of a kind, and the page that lists it. Kinds without an entry have few findings.
+var overflow = map[string]struct{ noun, page string }{
+	FailingJobs: {"failing group", "groups"},
+	Stopped:     {"stopped group", "groups"},
+	Paused:      {"paused group", "groups"},
+	Lagging:     {"lagging group", "groups"},
+	Unread:      {"unread queue", "queues"},
+	DeadLetters: {"affected queue", "dead-letters"},
+	Schedule:    {"failing schedule", "schedules"},
+	ExpiringKey: {"expiring key", "keys"},
+}
+
+// Summarize turns a cluster's findings, each kind's worst first, into the card.
+func Summarize(all []Finding, cluster string, complete bool) Attention {
+	card := Attention{Items: []AttentionItem{}, Complete: complete}
+	total, seen := map[string]int64{}, map[string]int64{}
+	for _, f := range all {
+		total[f.Kind]++
+	}
+	for _, f := range all {
+		seen[f.Kind]++
+		switch rest, bounded := overflow[f.Kind]; {
+		case f.Fading:
+		case !bounded || seen[f.Kind] <= shownPerKind:
+			card.Items = append(card.Items, AttentionItem{f.Kind, f.Severity, f.Text, clip(f.Error, maxErrorLength), Link(f.Page, cluster)})
+		case seen[f.Kind] == shownPerKind+1:
+			text := Plural(total[f.Kind]-shownPerKind, "more "+rest.noun)
+			card.Items = append(card.Items, AttentionItem{Kind: f.Kind, Severity: Warning, Text: text, Link: Link(rest.page, cluster)})
+		}
+	}
+	slices.SortStableFunc(card.Items, func(a, b AttentionItem) int { return cmp.Compare(a.Severity, b.Severity) }) // critical < warning
+	return card
+}
