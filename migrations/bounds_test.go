@@ -13,6 +13,7 @@ var purgedTables = map[string][]string{
 	"prune_inval_log":       {"inval_log"},
 	"sweep_data_operations": {"data_operations"},
 	"prune_webhooks":        {"webhook_deliveries", "webhook_alerts"},
+	"prune_mail":            {"mail_queue", "mailboxes"},
 	"roll_up_usage":         {"usage_pending"},
 	"begin_signup":          {"signups"},
 	"say_alone":             {"gateways_alone"},
@@ -35,10 +36,12 @@ var boundedTables = map[string][]string{
 	"a row per task":                                                      {"leases"},
 	"20 per cluster":                                                      {"custom_domains"},
 	"10 per cluster":                                                      {"webhooks"},
-	"8 per tenant":                                                        {"issuers"},
-	"10,000 per issuer, and a row per user and cluster":                   {"token_cutoffs"},
-	"the plan limit on schedules":                                         {"schedules"},
-	"a row per tenant, month and currency, kept for the accounts":         {"statements"},
+	"20 of a kind per cluster":                                            {"findings"},
+	"a row per user, and per admin of a closed tenant until its last statement": {"mail_settings", "final_recipients"},
+	"8 per tenant": {"issuers"},
+	"10,000 per issuer, and a row per user and cluster":           {"token_cutoffs"},
+	"the plan limit on schedules":                                 {"schedules"},
+	"a row per tenant, month and currency, kept for the accounts": {"statements"},
 }
 
 func TestEveryControlTableHasABoundOrAPurge(t *testing.T) {

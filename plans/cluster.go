@@ -67,9 +67,10 @@ const (
 	ScopeRead
 	ScopeReadPayload // ScopeRead plus payloads, which ScopeConsume also shows
 	ScopeKeys        // managing the keys that have no more rights; it opens no queue route
+	ScopeWebhooks    // managing the cluster's webhooks; it opens no queue route
 )
 
-var scopeNames = [...]string{"produce", "consume", "admin", "read", "read:payload", "keys"}
+var scopeNames = [...]string{"produce", "consume", "admin", "read", "read:payload", "keys", "webhooks"}
 
 // ParseScopes returns the set of the named scopes; unknown names grant nothing.
 func ParseScopes(names []string) Scope {

@@ -43,6 +43,12 @@ func recentClusters(loads *capacity.Tracker, snap *plans.Snapshot, now time.Time
 	return byCell
 }
 
+// StorageChanges returns the broker tenants of a cell whose storage may have changed since a cursor. It is for the gateway's own use.
+func (cs *Cells) StorageChanges(ctx context.Context, cell string, since usagewire.Cursor) (changes usagewire.Changes, err error) {
+	err = cs.call(ctx, cell, nil, "POST", usagePath, usagewire.ChangesRequest{ChangedSince: &since}, &changes)
+	return changes, err
+}
+
 // changeFilter lets a periodic task skip the clusters whose storage has not changed since it measured them. The zero value
 // is ready, and safe for concurrent use.
 type changeFilter struct {
@@ -67,8 +73,7 @@ func (f *changeFilter) changed(ctx context.Context, cells *Cells, cell string, r
 	if m == nil || !m.period.Equal(period) {
 		m = &measuredClusters{period: period, byTenant: make(map[uuid.UUID]*plans.Cluster, len(readers))}
 	}
-	var changes usagewire.Changes
-	err := cells.call(ctx, cell, nil, "POST", usagePath, usagewire.ChangesRequest{ChangedSince: &m.cursor}, &changes)
+	changes, err := cells.StorageChanges(ctx, cell, m.cursor)
 	if err != nil || changes.Next == (usagewire.Cursor{}) {
 		return readers, false
 	}

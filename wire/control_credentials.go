@@ -28,7 +28,7 @@ type APIKey struct {
 // APIKeyCreate creates an API key.
 type APIKeyCreate struct {
 	Name         string       `json:"name" format:"label"`
-	Scopes       []string     `json:"scopes" minItems:"1" enum:"produce,consume,admin,read,read:payload,keys"`
+	Scopes       []string     `json:"scopes" minItems:"1" enum:"produce,consume,admin,read,read:payload,keys,webhooks"`
 	Only         *Restriction `json:"only,omitzero" doc:"Restricts the key to some queues and KV namespaces. Not with the admin scope."`
 	NotBefore    *time.Time   `json:"not_before,omitzero"`
 	ExpiresAt    *time.Time   `json:"expires_at,omitzero"`

@@ -21,7 +21,7 @@ type Webhook struct {
 // WebhookConfig creates a webhook, or changes the fields that it sets.
 type WebhookConfig struct {
 	URL    string   `json:"url,omitzero" minLength:"1" maxLength:"2048" doc:"Required for a new webhook."`
-	Events []string `json:"events,omitzero" uniqueItems:"true" enum:"alert.lag,alert.dead_letters,quota.threshold_reached,cluster.status_changed,cluster.deleted,key.expiring,certificate.expiring,statement.issued,tenant.signed_up,messages.expired" doc:"Empty means all, which is the default."`
+	Events []string `json:"events,omitzero" uniqueItems:"true" enum:"alert.lag,alert.dead_letters,quota.threshold_reached,cluster.status_changed,cluster.deleted,key.expiring,certificate.expiring,statement.issued,tenant.signed_up,messages.expired,finding.opened,finding.resolved,cluster.plan_changed" doc:"Empty means all, which is the default."`
 	Active *bool    `json:"active,omitzero" doc:"Default: true."`
 
 	Thresholds *AlertThresholds `json:"thresholds,omitzero" doc:"Replaces all thresholds. Only for a cluster's webhooks."`

@@ -4,8 +4,8 @@
 //
 // Applications should use this package to administer the service, and package client to use queues.
 //
-// With a cluster's API key instead of an operator key, only [Client.EffectiveLimits] and the methods for API keys work. The
-// latter need the scope keys. The cluster is the key's own, and may be given as "".
+// With a cluster's API key instead of an operator key, only [Client.EffectiveLimits], the methods for API keys and
+// [Client.Webhooks] work. The latter two need the scopes keys and webhooks. The cluster is the key's own, and may be given as "".
 //
 // A call that gets no response, a 429 or a 502 to 504 is tried up to three times. Writes carry an Idempotency-Key, so
 // a retry never applies a change twice.

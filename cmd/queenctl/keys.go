@@ -74,7 +74,7 @@ func (a *app) createKeyCommand() *cobra.Command {
 			return a.printSecret(k, k.PublicID, k.Key)
 		}, a.clusterNames())
 	f := cmd.Flags()
-	f.StringSliceVar(&in.Scopes, "scopes", []string{"produce", "consume", "read"}, "`list` of produce, consume, read, read:payload, admin, keys")
+	f.StringSliceVar(&in.Scopes, "scopes", []string{"produce", "consume", "read"}, "`list` of produce, consume, read, read:payload, admin, keys, webhooks")
 	restrictionFlags(f, &only)
 	f.Var(ifGiven(&in.ExpiresAt, parseFuture), "expires", expiresHelp)
 	f.StringSliceVar(&in.AllowedCIDRs, "cidr", nil, "`networks` that may use the key")

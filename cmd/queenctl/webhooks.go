@@ -34,7 +34,7 @@ type webhookAction func(ctx context.Context, w control.Webhooks, args []string) 
 
 func (a *app) webhooksCommand() *cobra.Command {
 	return group("webhooks", "Manage the webhooks of a cluster", a.webhookCommands(func(verb, params, summary string, run webhookAction) *cobra.Command {
-		return command(a.admin, verb+" CLUSTER "+params, summary, func(ctx context.Context, c *control.Client, args []string) error {
+		return command(a.adminOrTenant, verb+" CLUSTER "+params, summary, func(ctx context.Context, c *control.Client, args []string) error {
 			return run(ctx, c.Webhooks(args[0]), args[1:])
 		}, a.clusterNames())
 	})...)

@@ -33,3 +33,20 @@ func TestWebhookCommands(t *testing.T) {
 	c.ok("webhooks", "delete", c.cluster, id, "--yes")
 	c.fails("not found", "webhooks", "deliveries", c.cluster, id)
 }
+
+func TestWebhookCommandsWorkWithATenantsKey(t *testing.T) {
+	t.Parallel()
+	c := newCLI(t)
+	key := decode[wire.APIKey](c, "keys", "create", c.cluster, "hooks", "--scopes", "webhooks").Key
+	c.fails("cannot be combined with webhooks", "keys", "create", c.cluster, "narrow", "--scopes", "webhooks", "--only-produce", "q")
+	delete(c.env, "QUEENCTL_OPERATOR_KEY")
+	c.fails("needs the scope webhooks", "webhooks", "list", c.cluster)
+
+	c.env["QUEENCTL_KEY"] = key
+	id := decode[wire.Webhook](c, "webhooks", "create", c.cluster, "https://hooks.invalid", "--events", "finding.opened", "--active", "false").ID.String()
+	c.prints("finding.opened", "webhooks", "list", c.cluster)
+	c.ok("webhooks", "deliveries", c.cluster, id)
+	c.fails("403", "webhooks", "list", "demo")
+	c.fails("operator key", "operator-webhooks", "list")
+	c.ok("webhooks", "delete", c.cluster, id, "--yes")
+}

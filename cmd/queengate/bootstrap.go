@@ -52,7 +52,7 @@ func runBootstrap(ctx context.Context, in *invocation) error {
 			}
 			r.Keys = append(r.Keys, spec)
 			return err
-		}), "key", "`NAME=SCOPE,…` of a key, instead of the usual five; may be given again. Scopes: produce, consume, read, read:payload, admin, keys")
+		}), "key", "`NAME=SCOPE,…` of a key, instead of the usual five; may be given again. Scopes: produce, consume, read, read:payload, admin, keys, webhooks")
 		fs.StringVar(&passwordFile, "password-file", "", "`file` with the administrator's password")
 	})
 	if err != nil {

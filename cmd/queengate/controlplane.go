@@ -13,6 +13,7 @@ import (
 	"github.com/queengate/queengate/internal/controlplane/payment"
 	"github.com/queengate/queengate/internal/controlplane/schedule"
 	"github.com/queengate/queengate/internal/controlplane/webhook"
+	"github.com/queengate/queengate/internal/mailer"
 	"github.com/queengate/queengate/internal/obs"
 	"github.com/queengate/queengate/internal/run"
 	"github.com/queengate/queengate/internal/sdkfiles"
@@ -127,7 +128,9 @@ func (g *gateway) newWebhooks(pool *pgxpool.Pool, storageKeys [][]byte) (*webhoo
 	}
 	o.Log, o.Pool, o.Metrics = g.log.With("part", "webhooks"), pool, g.metrics
 	o.StorageKeys, o.Read = storageKeys, g.proxy.Cells().Read
-	o.Levels = g.proxy.Cells().Levels
+	o.Levels, o.Changes, o.Maintenance = g.proxy.Cells().Levels, g.proxy.Cells().StorageChanges, g.proxy.Cells().Maintenance
+	logins := g.config.LoginOptions()
+	o.Mail, o.PublicURL, o.SupportURL = mailer.Server(logins.SMTP), strings.TrimSuffix(logins.PublicURL, "/"), logins.SupportURL
 	o.Snapshot, o.Retained, o.FileCertificates = g.book.Snapshot, g.proxy.Cells().RetainedByTenant, g.options.certificates.FileCertificates
 	return webhook.New(o)
 }

@@ -35,6 +35,14 @@ groups:
           summary: 'Gateway {{ $labels.instance }} is out of memory for request bodies.'
           description: 'Add a gateway, or memory with GOMEMLIMIT.'
           runbook: docs/operations/runbook.md#queengategatewayfull
+      - alert: QueengateMailFailing
+        expr: 'sum(increase(queengate_mail_attempts_total{result="failed"}[30m])) > 0 unless sum(increase(queengate_mail_attempts_total{result="delivered"}[30m])) > 0'
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: 'The mail server accepts no notification emails.'
+          description: 'They are kept for seven days. Check the server and the smtp settings; the gateways log the cause.'
+          runbook: docs/operations/runbook.md#queengatemailfailing
       - alert: QueengateCertificateExpiring
         expr: 'max by (kind) (queengate_tls_certificates{kind!="custom", state="expiring"}) > 0'
         for: 15m

@@ -109,3 +109,17 @@ tests:
           - {labels: '{alertname="QueengateCellDiskUnknown", cell="c"}', value: 1}
           - {labels: '{alertname="QueengatePurgeBehind", cell="a", table="queue_metrics"}', value: 1}
           - {labels: '{alertname="QueengateControlPurgeBehind", table="usage"}', value: 1}
+
+  - name: a mail server fails for an hour, and then accepts some emails
+    interval: 1m
+    input_series:
+      - {series: 'queengate_mail_attempts_total{instance="g1", result="failed"}', values: 0+1x100}
+      - {series: 'queengate_mail_attempts_total{instance="g2", result="delivered"}', values: 0x60 1+1x39}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 50m
+        exp_samples:
+          - {labels: '{alertname="QueengateMailFailing"}', value: 1}
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 70m
+        exp_samples: []

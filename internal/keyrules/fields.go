@@ -35,6 +35,8 @@ func CheckRestriction(field string, only *wire.Restriction, rights []string) *Vi
 		return nil
 	case slices.Contains(rights, "admin"):
 		return violation(field, "cannot be combined with admin")
+	case slices.Contains(rights, "webhooks"):
+		return violation(field, "cannot be combined with webhooks, whose events name all queues")
 	case len(only.Produce)+len(only.Consume)+len(only.KV) == 0:
 		return violation(field, "allows nothing; give a pattern in produce, consume or kv, or leave the field out")
 	}

@@ -84,7 +84,7 @@ CREATE TABLE queengate.api_keys (
     CHECK (octet_length(hash) = 32),
     CHECK (public_id ~ '^[0-9A-Za-z]{8}$'::text),
     CHECK (restricted IS NULL OR scopes = '{}'::text[] AND NOT restricted ? 'roles'::text AND queengate.valid_restricted_grant(restricted)),
-    CHECK ((cardinality(scopes) > 0 OR restricted IS NOT NULL) AND scopes <@ ARRAY['produce'::text, 'consume'::text, 'admin'::text, 'read'::text, 'read:payload'::text, 'keys'::text])
+    CHECK ((cardinality(scopes) > 0 OR restricted IS NOT NULL) AND scopes <@ ARRAY['produce'::text, 'consume'::text, 'admin'::text, 'read'::text, 'read:payload'::text, 'keys'::text, 'webhooks'::text])
 );
 CREATE INDEX api_keys_age ON queengate.api_keys USING btree (LEAST(revoked_at, expires_at));
 CREATE INDEX api_keys_cluster ON queengate.api_keys USING btree (cluster_id);
@@ -287,6 +287,25 @@ CREATE TABLE queengate.expiry_checks (
     FOREIGN KEY (cluster_id) REFERENCES queengate.clusters(id) ON DELETE CASCADE
 );
 
+CREATE TABLE queengate.final_recipients (
+    tenant_id uuid NOT NULL,
+    email text NOT NULL,
+    PRIMARY KEY (tenant_id, email),
+    FOREIGN KEY (tenant_id) REFERENCES queengate.billing_accounts(tenant_id) ON DELETE CASCADE
+);
+
+CREATE TABLE queengate.findings (
+    cluster_id uuid NOT NULL,
+    id text NOT NULL,
+    source text NOT NULL,
+    state text NOT NULL,
+    since timestamp with time zone NOT NULL DEFAULT now(),
+    finding jsonb NOT NULL,
+    PRIMARY KEY (cluster_id, id),
+    FOREIGN KEY (cluster_id) REFERENCES queengate.clusters(id) ON DELETE CASCADE,
+    CHECK (state = ANY (ARRAY['pending'::text, 'open'::text, 'ending'::text]))
+);
+
 CREATE TABLE queengate.former_admins (
     user_id uuid NOT NULL,
     tenant_id uuid NOT NULL,
@@ -404,6 +423,43 @@ CREATE TABLE queengate.login_links (
 CREATE INDEX login_links_issuer ON queengate.login_links USING btree (issued_by);
 CREATE INDEX login_links_user ON queengate.login_links USING btree (user_id);
 
+CREATE TABLE queengate.mail_queue (
+    id bigint NOT NULL GENERATED ALWAYS AS IDENTITY,
+    email text NOT NULL,
+    topic text NOT NULL,
+    user_id uuid,
+    cluster_id uuid,
+    type text NOT NULL,
+    data jsonb NOT NULL,
+    created_at timestamp with time zone NOT NULL DEFAULT clock_timestamp(),
+    PRIMARY KEY (id),
+    FOREIGN KEY (cluster_id) REFERENCES queengate.clusters(id) ON DELETE CASCADE,
+    FOREIGN KEY (user_id) REFERENCES queengate.users(id) ON DELETE CASCADE,
+    CHECK (topic = ANY (ARRAY['problems'::text, 'account'::text]))
+);
+CREATE INDEX mail_queue_cluster ON queengate.mail_queue USING btree (cluster_id);
+CREATE INDEX mail_queue_mailbox ON queengate.mail_queue USING btree (email, topic, id);
+CREATE INDEX mail_queue_user ON queengate.mail_queue USING btree (user_id);
+
+CREATE TABLE queengate.mail_settings (
+    user_id uuid NOT NULL,
+    problems boolean,
+    billing boolean,
+    muted_clusters uuid[] NOT NULL DEFAULT '{}'::uuid[],
+    PRIMARY KEY (user_id),
+    FOREIGN KEY (user_id) REFERENCES queengate.users(id) ON DELETE CASCADE
+);
+
+CREATE TABLE queengate.mailboxes (
+    email text NOT NULL,
+    topic text NOT NULL,
+    due_at timestamp with time zone NOT NULL,
+    failures integer NOT NULL DEFAULT 0,
+    sent integer NOT NULL DEFAULT 0,
+    day_ends timestamp with time zone NOT NULL DEFAULT now(),
+    PRIMARY KEY (email, topic)
+);
+
 CREATE TABLE queengate.moves (
     id uuid NOT NULL DEFAULT gen_random_uuid(),
     kind text NOT NULL,
@@ -510,6 +566,7 @@ CREATE INDEX plan_history_cluster ON queengate.plan_history USING btree (cluster
 CREATE UNIQUE INDEX plan_history_current ON queengate.plan_history USING btree (cluster_id) WHERE (until IS NULL);
 CREATE INDEX plan_history_tenant ON queengate.plan_history USING btree (tenant_id) WHERE (price IS NOT NULL);
 CREATE TRIGGER check_payment BEFORE INSERT ON queengate.plan_history FOR EACH ROW WHEN (new.price IS NOT NULL) EXECUTE FUNCTION queengate.check_new_charge();
+CREATE TRIGGER plan_event AFTER INSERT ON queengate.plan_history FOR EACH ROW EXECUTE FUNCTION queengate.raise_plan_event();
 
 CREATE TABLE queengate.plan_offers (
     plan_code queengate.plan_code NOT NULL,
@@ -633,6 +690,7 @@ CREATE TABLE queengate.schedules (
 );
 CREATE INDEX schedules_cluster_due ON queengate.schedules USING btree (cluster_id, due_at);
 CREATE INDEX schedules_due ON queengate.schedules USING btree (due_at);
+CREATE INDEX schedules_failing ON queengate.schedules USING btree (cluster_id, name) WHERE ((last_result ->> 'status'::text) <> 'pushed'::text);
 
 CREATE TABLE queengate.session_keys (
     public_key bytea NOT NULL,
@@ -684,6 +742,7 @@ CREATE TABLE queengate.statements (
     PRIMARY KEY (id)
 );
 CREATE INDEX statements_month ON queengate.statements USING btree (month, tenant, id);
+CREATE TRIGGER mail AFTER INSERT ON queengate.statements FOR EACH ROW EXECUTE FUNCTION queengate.mail_statement();
 CREATE TRIGGER statements_append_only BEFORE DELETE OR UPDATE OR TRUNCATE ON queengate.statements FOR EACH STATEMENT EXECUTE FUNCTION queengate.refuse_change();
 
 CREATE TABLE queengate.tenant_owners (
@@ -709,6 +768,7 @@ CREATE TABLE queengate.tenants (
     delete_at timestamp with time zone,
     max_clusters integer,
     first_admin_owns boolean NOT NULL DEFAULT true,
+    mail_by_default boolean NOT NULL DEFAULT true,
     UNIQUE (slug),
     PRIMARY KEY (id),
     CHECK (length(external_id) >= 1 AND length(external_id) <= 200 AND external_id !~ '[[:cntrl:]]'::text),
@@ -718,6 +778,7 @@ CREATE TABLE queengate.tenants (
 );
 CREATE INDEX tenants_delete_at ON queengate.tenants USING btree (delete_at) WHERE (delete_at IS NOT NULL);
 CREATE TRIGGER a_lock BEFORE INSERT OR DELETE OR UPDATE ON queengate.tenants FOR EACH STATEMENT EXECUTE FUNCTION queengate.lock_changes_first();
+CREATE TRIGGER final_recipients AFTER UPDATE OF status, delete_at ON queengate.tenants FOR EACH ROW WHEN (old.status <> 'deleting'::text) EXECUTE FUNCTION queengate.keep_final_recipients();
 CREATE TRIGGER keep_usage_labels AFTER DELETE ON queengate.tenants FOR EACH ROW EXECUTE FUNCTION queengate.keep_usage_labels();
 CREATE TRIGGER plan_history AFTER UPDATE OF status, delete_at ON queengate.tenants FOR EACH ROW EXECUTE FUNCTION queengate.track_plan_history();
 CREATE TRIGGER status_events AFTER UPDATE OF status ON queengate.tenants FOR EACH ROW EXECUTE FUNCTION queengate.raise_status_events();

@@ -112,7 +112,7 @@ func (c *call) authenticate(rt *route) (err error) {
 			return c.authenticateKey(hash[:])
 		}
 		if c.api.opts.Book.Snapshot().KeyByHash(hash) != nil {
-			if c.console && rt != nil && (rt.apiKeys || rt.keyManagers) {
+			if c.console && rt != nil && (rt.apiKeys || rt.keyManagers || rt.webhookManagers) {
 				return c.authenticateClusterKey(rt)
 			}
 			return wire.Errorf(wire.Forbidden, "a cluster's API key works only on queue routes; log in or use an operator key (qa_...)")
@@ -171,6 +171,10 @@ func (c *call) authenticateClusterKey(rt *route) error {
 	}
 	switch {
 	case rt.keyManagers && p.Key.Scopes.Has(plans.ScopeKeys):
+	case rt.webhookManagers:
+		if !p.Key.Scopes.Has(plans.ScopeWebhooks) {
+			return wire.Errorf(wire.Forbidden, "managing webhooks needs the scope webhooks, which this API key lacks")
+		}
 	case rt.apiKeys:
 		if err := auth.Allow(snap, &p, own, wire.ClassRead); err != nil {
 			return err

@@ -28,6 +28,7 @@ import (
 	"github.com/queengate/queengate/internal/controlplane/payment"
 	"github.com/queengate/queengate/internal/controlplane/refusals"
 	"github.com/queengate/queengate/internal/controlplane/webhook"
+	"github.com/queengate/queengate/internal/findings"
 	"github.com/queengate/queengate/internal/metric"
 	"github.com/queengate/queengate/internal/pg"
 	"github.com/queengate/queengate/plans"
@@ -51,7 +52,7 @@ type Options struct {
 	Domains []string
 	// Resolvers (host:port) look up the ownership records of custom domains. Empty: the system's.
 	Resolvers []string
-	// Webhooks checks the URLs of webhooks and creates their secrets.
+	// Webhooks checks the URLs of webhooks, creates their secrets and computes findings.
 	Webhooks *webhook.Service
 	// Usage is where the gateway counts usage. The caller runs it. Nil: this gateway counts none.
 	Usage *meter.Journal
@@ -93,6 +94,7 @@ type API struct {
 	maintenance memo[wire.CellMaintenance] // by cell
 	databases   memo[wire.CellDatabase]    // by cell
 	capacity    memo[capacityReport]
+	attention   memo[findings.Attention] // by cluster
 }
 
 // New returns an API, and makes the gateway record usage, refusals, demand and audit entries for it. It does no I/O.

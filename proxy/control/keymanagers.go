@@ -14,10 +14,10 @@ import (
 // maxDailyKeys stops a looping script, since revoked keys stay in the database for years.
 const maxDailyKeys = 1000
 
-// loadManager reads the rights of a calling key manager. A write does so under the write lock, so a revocation or a new
+// loadManager reads the rights of a key that manages keys or webhooks. A write does so under the write lock, so a revocation or a new
 // restriction applies at once, and a key that edits itself is compared with its rights before the edit.
 func (c *call) loadManager() error {
-	if !c.caller.clusterKey || !c.route.keyManagers {
+	if !c.caller.clusterKey || !c.route.keyManagers && !c.route.webhookManagers {
 		return nil
 	}
 	key, err := readKey(c, c.caller.key.String())

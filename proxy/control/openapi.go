@@ -133,6 +133,9 @@ func (a *API) operation(schemas huma.Registry, rt *route, console bool) *huma.Op
 	if console && rt.keyManagers {
 		op.Security = append(op.Security, map[string][]string{"apiKey": {"keys"}})
 	}
+	if console && rt.webhookManagers {
+		op.Security = append(op.Security, map[string][]string{"apiKey": {"webhooks"}})
+	}
 	if rt.writes() {
 		addParameter(op, "header", idempotencyHeader)
 		if a.resourceRoute(rt, console) != nil {

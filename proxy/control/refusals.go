@@ -26,7 +26,15 @@ func refusalRoutes() []route {
 }
 
 func getRefusal(c *call) (wire.Refusal, error) {
-	return c.api.refusals.Find(c.ctx, asID(strings.TrimSpace(c.r.PathValue("request_id"))), c.cluster, time.Now())
+	r, err := c.api.refusals.Find(c.ctx, asID(strings.TrimSpace(c.r.PathValue("request_id"))), c.cluster, time.Now())
+	if err == nil {
+		err = newAdvisor(c).Advise(c.ctx, &r)
+	}
+	return r, err
+}
+
+func newAdvisor(c *call) *refusals.Advisor {
+	return c.api.refusals.NewAdvisor(c.api.opts.Login.SignUpPlans(), c.api.opts.Webhooks.SupportURL())
 }
 
 // listRefusals has only filters that an index serves, so a page costs the same during a flood of refusals.
@@ -48,8 +56,12 @@ func listRefusals(c *call) (out wire.List[wire.Refusal], err error) {
 		Detail wire.Refusal `json:"detail"`
 	}](c, l)
 	out.Next = page.Next
+	advisor := newAdvisor(c)
 	for _, row := range page.Items {
 		refusals.Explain(&row.Detail)
+		if err := advisor.Advise(c.ctx, &row.Detail); err != nil {
+			return out, err
+		}
 		out.Items = append(out.Items, row.Detail)
 	}
 	return out, err

@@ -28,6 +28,7 @@ func allRoutes() []route {
 		producerRoutes(),
 		issuerRoutes(),
 		webhookRoutes(),
+		notificationRoutes(),
 		userRoutes(),
 		memberRoutes(),
 		inviteRoutes(),
@@ -65,6 +66,8 @@ type route struct {
 	apiKeys bool
 	// keyManagers opens a console route to the cluster's API keys that have the keys scope.
 	keyManagers bool
+	// webhookManagers opens a console route to the cluster's API keys that have the webhooks scope.
+	webhookManagers bool
 	// whileSuspended keeps a console route open while its cluster is suspended or being deleted.
 	whileSuspended bool
 	// withoutCluster opens a console route to the owners of a tenant without clusters, and to the admins of its last one.

@@ -32,7 +32,8 @@ func webhookRoutes() []route {
 			status: http.StatusAccepted, handler: noBody(resendDelivery),
 		},
 	})
-	for _, rt := range routes {
+	for i, rt := range routes {
+		routes[i].webhookManagers = true
 		// The operator's webhooks also report operator keys, so they need every scope.
 		rt.admin, rt.console, rt.scope = rt.console, "", scopeAll
 		routes = append(routes, rt)

@@ -81,6 +81,7 @@ func newMatrix(t *testing.T) *matrix {
 	add("revoked key", op.with(key(revoked.text("key"))))
 	add("cluster key", clusterKey, "key")
 	add("key manager", op.usingNewKey(own, `"scopes": ["keys", "read"]`), "key", "keys")
+	add("webhook manager", op.usingNewKey(own, `"scopes": ["webhooks", "read"]`), "key", "webhooks")
 	add("full key", op, slices.Concat(allScopes, []string{"all", "qa"})...)
 	for i, scope := range allScopes {
 		rest := slices.Concat(allScopes[:i], allScopes[i+1:])

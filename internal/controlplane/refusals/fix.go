@@ -37,25 +37,40 @@ var retryFixes = map[wire.Retry]string{
 	wire.Backoff:    "Retry with backoff and the same transaction ids, since the request may have taken effect. Tell the operator if it persists.",
 }
 
-// fix says what would make a refused request pass.
-func fix(r *wire.Refusal) string {
+// fix says what would make a refused request pass. upgrade names a plan with a higher limit to which the tenant can switch, or is "".
+func fix(r *wire.Refusal, upgrade string) string {
 	general := cmp.Or(codeFixes[r.Code], retryFixes[r.Code.Retry()])
 	if r.Limit == nil {
 		return general
 	}
 	d, inPlan := plans.Define(r.Limit.Name)
 	advice := cmp.Or(d.Advice, limitFixes[r.Limit.Name], general)
-	field := d.Column
 	switch {
 	case !inPlan:
 		return advice
 	case r.Limit.Limit == 0:
 		advice = "The limit is zero, so retrying will not help."
 	case r.Code == wire.BatchExceedsBurst:
-		advice, field = fmt.Sprintf("Send at most %.0f %s per request.", r.Limit.Limit, r.Limit.Unit), d.Burst
+		advice = fmt.Sprintf("Send at most %.0f %s per request.", r.Limit.Limit, r.Limit.Unit)
 	}
-	if field == "" {
+	switch field := planField(r); {
+	case field == "":
 		return advice + " An admin of the cluster can raise the key's own limits."
+	case upgrade != "":
+		return fmt.Sprintf("%s To raise %s, an owner or admin can switch to plan %s under Billing.", advice, field, upgrade)
+	default:
+		return fmt.Sprintf("%s An operator can raise %s in plan %s or in the cluster's overrides.", advice, field, r.Plan)
 	}
-	return fmt.Sprintf("%s An operator can raise %s in plan %s or in the cluster's overrides.", advice, field, r.Plan)
+}
+
+// planField returns the column of plans that refused a request, or "".
+func planField(r *wire.Refusal) string {
+	if r.Limit == nil {
+		return ""
+	}
+	d, _ := plans.Define(r.Limit.Name)
+	if r.Code == wire.BatchExceedsBurst && r.Limit.Limit != 0 {
+		return d.Burst
+	}
+	return d.Column
 }

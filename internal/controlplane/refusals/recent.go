@@ -15,7 +15,7 @@ import (
 func Oldest(now time.Time) time.Time { return now.Add(-retention) }
 
 // Explain adds the fields that are not stored.
-func Explain(r *wire.Refusal) { r.Fix, r.Sampling = fix(r), samplingRule }
+func Explain(r *wire.Refusal) { r.Fix, r.Sampling = fix(r, ""), samplingRule }
 
 // MainCause returns the most frequent cause among a cluster's last 100 refusals since a time, or nil if none was kept.
 func (l *Log) MainCause(ctx context.Context, cluster uuid.UUID, since time.Time) (*wire.RefusalCause, error) {

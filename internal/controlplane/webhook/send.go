@@ -48,11 +48,17 @@ type delivery struct {
 	Data                   json.RawMessage
 }
 
+// withStopGrace returns a context that ends stopGrace after ctx.
+func withStopGrace(ctx context.Context) (context.Context, context.CancelFunc) {
+	sending, abort := context.WithCancel(context.WithoutCancel(ctx))
+	context.AfterFunc(ctx, func() { time.AfterFunc(stopGrace, abort) })
+	return sending, abort
+}
+
 // runSenders claims deliveries and sends each from a goroutine of its own.
 func (s *Service) runSenders(ctx context.Context) {
-	sending, abort := context.WithCancel(context.WithoutCancel(ctx))
+	sending, abort := withStopGrace(ctx)
 	defer abort()
-	context.AfterFunc(ctx, func() { time.AfterFunc(stopGrace, abort) })
 	var senders errgroup.Group
 	senders.SetLimit(maxSenders)
 	defer senders.Wait()
@@ -139,7 +145,12 @@ func pauseAfter(code int, header http.Header, failures int) time.Duration {
 }
 
 func (s *Service) post(ctx context.Context, d *delivery) (int, http.Header, error) {
-	body, err := json.Marshal(map[string]any{"type": d.Type, "timestamp": d.CreatedAt.UTC(), "data": d.Data})
+	about := s.describe(d.Type, d.Data, d.OfOperator)
+	body, err := json.Marshal(map[string]any{
+		"type": d.Type, "timestamp": d.CreatedAt.UTC(), "data": d.Data, "url": about.link,
+		// Slack shows text. The other three keep it from formatting names and from fetching what looks like an address.
+		"text": about.forChat(), "mrkdwn": false, "unfurl_links": false, "unfurl_media": false,
+	})
 	if err != nil {
 		return 0, nil, err
 	}

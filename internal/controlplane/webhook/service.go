@@ -1,7 +1,7 @@
-// Package webhook sends events in the Standard Webhooks format.
+// Package webhook finds the problems of clusters, and sends events to webhooks, in the Standard Webhooks format, and by email.
 //
-// The control database is the outbox: its routines queue each event once per webhook, and any gateway claims and sends
-// it. A gateway that dies between sending and recording causes a repeat with the same webhook-id.
+// The control database is the outbox: its routines queue each event once per webhook and address, and any gateway claims and
+// sends it. A gateway that dies between sending and recording causes a repeat, which has the same webhook-id.
 package webhook
 
 import (
@@ -15,13 +15,16 @@ import (
 	"time"
 
 	"github.com/google/uuid"
+	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promauto"
 
 	"github.com/queengate/queengate/internal/bearer"
 	"github.com/queengate/queengate/internal/keyring"
+	"github.com/queengate/queengate/internal/mailer"
 	"github.com/queengate/queengate/internal/pg"
+	"github.com/queengate/queengate/internal/usagewire"
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/wire"
 )
@@ -37,8 +40,12 @@ type Options struct {
 	StorageKeys [][]byte
 	// Networks are private networks open to all webhooks. OperatorNetworks are open to the operator's only.
 	Networks, OperatorNetworks []netip.Prefix
-	// CheckInterval is the time between checks of storage quotas, alert thresholds and expiry dates.
+	// CheckInterval is the time between checks of findings, storage quotas, alert thresholds and expiry dates.
 	CheckInterval time.Duration
+	// Mail sends notifications. Without its Addr, none are sent.
+	Mail mailer.Server
+	// PublicURL is the origin of links, without a final slash. SupportURL is where tenants reach the operator. Both may be empty.
+	PublicURL, SupportURL string
 
 	Snapshot func() *plans.Snapshot
 	// Retained asks a cell for the storage of broker tenants.
@@ -47,6 +54,10 @@ type Options struct {
 	Levels func(ctx context.Context, cell string, tenants []uuid.UUID, each func(tenant uuid.UUID, limit string, level int64)) error
 	// Read sends a GET of the queue API to a cluster's cell and decodes the response.
 	Read func(ctx context.Context, c *plans.Cluster, path string, out any) error
+	// Changes asks a cell for the broker tenants whose storage has changed since a cursor.
+	Changes func(ctx context.Context, cell string, since usagewire.Cursor) (usagewire.Changes, error)
+	// Maintenance sets those of a cell's switches that change names, and returns all.
+	Maintenance func(ctx context.Context, cell string, change wire.CellMaintenance) (wire.CellMaintenance, error)
 	// FileCertificates returns the certificates that this gateway reads from files.
 	FileCertificates func() []*x509.Certificate
 }
@@ -58,6 +69,8 @@ type Service struct {
 	keys             keyring.Ring
 	tenant, operator *bearer.Fetcher
 	attempts         *prometheus.CounterVec
+	mailAttempts     *prometheus.CounterVec
+	clusterReads     *prometheus.CounterVec
 	checks           atomic.Int64 // that this gateway has led
 }
 
@@ -74,6 +87,12 @@ func New(o Options) (*Service, error) {
 		attempts: promauto.With(o.Metrics).NewCounterVec(prometheus.CounterOpts{
 			Name: "queengate_webhook_attempts_total", Help: "Webhook requests by the resulting status: delivered, pending (will be retried) or failed.",
 		}, []string{"status"}),
+		mailAttempts: promauto.With(o.Metrics).NewCounterVec(prometheus.CounterOpts{
+			Name: "queengate_mail_attempts_total", Help: "Attempts to send a notification email, by result: delivered, refused (the recipient) or failed. Both of the latter are retried.",
+		}, []string{"result"}),
+		clusterReads: promauto.With(o.Metrics).NewCounterVec(prometheus.CounterOpts{
+			Name: "queengate_finding_checks_total", Help: "Checks of a cluster's queues for findings to report, by result: ok or failed.",
+		}, []string{"result"}),
 	}, nil
 }
 
@@ -94,6 +113,10 @@ func (s *Service) Run(ctx context.Context) error {
 	var checks sync.WaitGroup
 	defer checks.Wait()
 	checks.Go(func() { s.runChecks(ctx) })
+	checks.Go(func() { s.runWatch(ctx) })
+	if s.SendsMail() {
+		checks.Go(func() { s.runMail(ctx) })
+	}
 	s.runSenders(ctx)
 	return nil
 }
@@ -102,5 +125,14 @@ func (s *Service) exec(ctx context.Context, sql string, args ...any) error {
 	ctx, cancel := context.WithTimeout(ctx, databaseTimeout)
 	defer cancel()
 	_, err := pg.Wrap(s.opts.Pool).Exec(ctx, sql, args...)
+	return err
+}
+
+// each scans the rows of a query into columns, and calls row after each.
+func (s *Service) each(ctx context.Context, sql string, args, columns []any, row func()) error {
+	ctx, cancel := context.WithTimeout(ctx, databaseTimeout)
+	defer cancel()
+	rows, _ := pg.Wrap(s.opts.Pool).Query(ctx, sql, args...) // ForEachRow reports the error
+	_, err := pgx.ForEachRow(rows, columns, func() error { row(); return nil })
 	return err
 }

@@ -50,7 +50,8 @@ LANGUAGE plpgsql
 SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
-    PERFORM queengate.raise_event(c.id, 'cluster.status_changed', jsonb_build_object('status', v_new, 'previous_status', v_old))
+    PERFORM queengate.raise_event(c.id, 'cluster.status_changed', jsonb_strip_nulls(jsonb_build_object('status', v_new, 'previous_status', v_old, 'reason', (
+        SELECT queengate.cluster_status_reason(k, t) FROM queengate.clusters k JOIN queengate.tenants t ON t.id = k.tenant_id WHERE k.id = c.id))))
     FROM (
         SELECT id, status FROM queengate.clusters WHERE TG_TABLE_NAME = 'tenants' AND tenant_id = NEW.id
         UNION ALL

@@ -18,7 +18,7 @@ func (w *Webhooks) declare(s *conf.Set) {
 	s.Section("webhooks", "Webhooks; see docs/guides/webhooks.md.", "up", "gateway")
 	s.List(&w.Networks, "networks", "Private networks (CIDR) that webhooks may reach, also over http. Any cluster admin can make the gateway call them.")
 	s.List(&w.OperatorNetworks, "operator_networks", "Private networks (CIDR) that only the operator's webhooks may reach, also over http.")
-	s.Duration(&w.CheckInterval, "check_interval", "Time between checks of storage quotas and of the expiry of keys and certificates.", 100*time.Millisecond, time.Hour)
+	s.Duration(&w.CheckInterval, "check_interval", "Time between checks of findings, storage quotas and expiry dates. A finding is reported after three intervals.", 100*time.Millisecond, time.Hour)
 	s.Check(func() error { _, err := w.Options(); return err })
 }
 

@@ -1,0 +1,154 @@
+package webhook
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/queengate/queengate/internal/findings"
+	"github.com/queengate/queengate/plans"
+)
+
+// controlReading collects the findings that the control database shows. Each rule is one statement for all clusters, whose ids
+// are $1.
+type controlReading struct {
+	*Service
+	ids      []uuid.UUID
+	clusters map[uuid.UUID]*plans.Cluster
+	found    map[uuid.UUID][]findings.Finding
+}
+
+func (s *Service) readControl(ctx context.Context, clusters []*plans.Cluster) (map[uuid.UUID][]findings.Finding, error) {
+	r := controlReading{Service: s, clusters: map[uuid.UUID]*plans.Cluster{}, found: map[uuid.UUID][]findings.Finding{}}
+	for _, c := range clusters {
+		r.ids, r.clusters[c.ID] = append(r.ids, c.ID), c
+	}
+	for _, rule := range []func(context.Context) error{r.statuses, r.monthlyQuotas, r.refusals, r.schedules, r.keys} {
+		if err := rule(ctx); err != nil {
+			return nil, fmt.Errorf("read findings from the control database: %w", err)
+		}
+	}
+	return r.found, nil
+}
+
+// scan runs a rule's statement, whose first column is a cluster's id, and adds what row returns for each row.
+func (r *controlReading) scan(ctx context.Context, sql string, columns []any, row func(*plans.Cluster) []findings.Finding) error {
+	var id uuid.UUID
+	return r.each(ctx, sql, []any{r.ids}, append([]any{&id}, columns...), func() {
+		if found := row(r.clusters[id]); found != nil {
+			r.found[id] = append(r.found[id], found...)
+		}
+	})
+}
+
+func (r *controlReading) statuses(ctx context.Context) error {
+	var status, reason string
+	var deleteAt *time.Time
+	return r.scan(ctx, `SELECT c.id, queengate.effective_status(c.status, t.status), coalesce(queengate.cluster_status_reason(c, t), ''), least(c.delete_at, t.delete_at)
+		FROM queengate.clusters c JOIN queengate.tenants t ON t.id = c.tenant_id
+		WHERE c.id = ANY ($1) AND (c.status <> 'active' OR t.status <> 'active' OR least(c.delete_at, t.delete_at) IS NOT NULL)`,
+		[]any{&status, &reason, &deleteAt}, func(*plans.Cluster) (all []findings.Finding) {
+			if status != plans.Active.String() {
+				all = append(all, findings.Finding{
+					ID: findings.ID(findings.Status, status), Kind: findings.Status, Severity: findings.Critical, Page: statusPage(status),
+					Text: r.statusSentence(status, reason), Ended: fmt.Sprintf("The status %q has ended", strings.ReplaceAll(status, "_", " ")),
+				})
+			}
+			if deleteAt != nil {
+				all = append(all, findings.Finding{
+					ID: findings.ID(findings.Deletion), Kind: findings.Deletion, Severity: findings.Critical,
+					Text:  "The cluster and its data will be deleted on " + formatTime(*deleteAt) + ", unless an owner undoes that",
+					Ended: "The cluster is no longer scheduled for deletion",
+				})
+			}
+			return all
+		})
+}
+
+func (r *controlReading) monthlyQuotas(ctx context.Context) error {
+	d, _ := plans.Define(plans.LimitMonth)
+	var month time.Time
+	var messages int64
+	used := map[uuid.UUID]int64{}
+	err := r.scan(ctx, `SELECT cluster_id, month, sum(messages)::bigint FROM queengate.usage_months
+		WHERE cluster_id = ANY ($1) AND month >= date_trunc('month', now() - interval '2 days')::date GROUP BY 1, 2`,
+		[]any{&month, &messages}, func(c *plans.Cluster) []findings.Finding {
+			if time.Now().In(c.Limits.Zone.Location()).Month() == month.Month() {
+				used[c.ID] = messages
+			}
+			return nil
+		})
+	for id, c := range r.clusters { // a quota of zero is full without any usage
+		if found := limitFindings(c, d, used[id]); found != nil {
+			r.found[id] = append(r.found[id], found...)
+		}
+	}
+	return err
+}
+
+// selectRefusals counts a cluster's newest 300 refusals of the last five minutes by limit. It searches the text, because the JSON
+// operators fail on a message that contains \u0000.
+const selectRefusals = `SELECT cluster_id, name, count(*), max(at), bool_or(sampled OR n = 300) FROM (
+		SELECT r.*, row_number() OVER (PARTITION BY r.cluster_id) AS n FROM unnest($1::uuid[]) c (id), LATERAL (
+			SELECT cluster_id, at, substring(detail::text FROM '"limit":\{"name":"(\w+)"') AS name, strpos(detail::text, '"sampled":true') > 0 AS sampled
+			FROM queengate.refusals WHERE cluster_id = c.id AND at > now() - interval '5 minutes' ORDER BY at DESC LIMIT 300) r) r
+	WHERE name IS NOT NULL GROUP BY 1, 2 ORDER BY 3 DESC, 2`
+
+func (r *controlReading) refusals(ctx context.Context) error {
+	var limit string
+	var count int64
+	var last time.Time
+	var incomplete bool
+	return r.scan(ctx, selectRefusals, []any{&limit, &count, &last, &incomplete}, func(*plans.Cluster) []findings.Finding {
+		d, inPlan := plans.Define(limit)
+		if !inPlan {
+			return nil
+		}
+		requests := findings.Plural(count, "request")
+		if incomplete {
+			requests = "at least " + requests
+		}
+		return []findings.Finding{{
+			ID: findings.ID(findings.Refusals, limit), Kind: findings.Refusals, Severity: findings.Critical, Page: "limits", LastSeen: last,
+			Text: fmt.Sprintf("%s limit: %s refused", d.Label, requests), Ended: d.Label + " limit: no request refused for five minutes",
+		}}
+	})
+}
+
+func (r *controlReading) schedules(ctx context.Context) error {
+	var name, status, cause string
+	return r.scan(ctx, `SELECT c.id, s.* FROM unnest($1::uuid[]) c (id), LATERAL (
+			SELECT name, last_result ->> 'status', coalesce(last_result ->> 'error', '') FROM queengate.schedules
+			WHERE cluster_id = c.id AND last_result ->> 'status' <> 'pushed' AND next_tick IS NOT NULL ORDER BY name LIMIT 100) s`,
+		[]any{&name, &status, &cause}, func(*plans.Cluster) []findings.Finding {
+			subject := "The schedule " + findings.Name(name)
+			f := findings.Finding{
+				ID: findings.ID(findings.Schedule, name), Kind: findings.Schedule, Severity: findings.Warning, Page: "schedules", Error: cause,
+				Text: subject + " is retrying its last tick", Ended: subject + " is no longer failing",
+			}
+			if status == "skipped" {
+				f.Severity, f.Text = findings.Critical, subject+" skipped its last tick"
+			}
+			return []findings.Finding{f}
+		})
+}
+
+// keys leaves out those that were rotated, and those that were made to last a day or less, as a pipeline's are.
+func (r *controlReading) keys(ctx context.Context) error {
+	var name, publicID string
+	var expires time.Time
+	return r.scan(ctx, `SELECT cluster_id, name, public_id, expires_at FROM queengate.api_keys k
+		WHERE least(revoked_at, expires_at) BETWEEN now() AND now() + interval '7 days' AND revoked_at IS NULL AND cluster_id = ANY ($1)
+			AND expires_at > created_at + interval '25 hours' AND NOT EXISTS (SELECT FROM queengate.api_keys n WHERE n.rotated_from = k.id)
+		ORDER BY expires_at, id`,
+		[]any{&name, &publicID, &expires}, func(*plans.Cluster) []findings.Finding {
+			subject := keyLabel("API", name, publicID)
+			return []findings.Finding{{
+				ID: findings.ID(findings.ExpiringKey, publicID), Kind: findings.ExpiringKey, Severity: findings.Warning, Page: "keys",
+				Text: subject + " expires on " + formatTime(expires), Ended: subject + " was rotated or revoked", Expired: subject + " has expired", Expires: expires,
+			}}
+		})
+}

@@ -1,0 +1,203 @@
+package webhook
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/queengate/queengate/internal/findings"
+	"github.com/queengate/queengate/plans"
+	"github.com/queengate/queengate/wire"
+)
+
+// description is an event in words.
+type description struct {
+	sentence string
+	link     string // a URL, or only its path if the gateway has no public URL
+	subject  string // of an email
+}
+
+// slackEscapes are the three characters with which Slack starts a link, a mention or an escape.
+var slackEscapes = strings.NewReplacer("&", "&amp;", "<", "&lt;", ">", "&gt;")
+
+func (d description) forChat() string {
+	if strings.HasPrefix(d.link, "/") {
+		return slackEscapes.Replace(d.sentence)
+	}
+	return slackEscapes.Replace(d.sentence + " " + d.link)
+}
+
+// eventData has those fields of all events that their descriptions use.
+type eventData struct {
+	Tenant, Cluster, Summary, Path, State, Queue, Group string
+	Quota, Status, Reason, Name, Month, Plan            string
+	Currency, Total                                     string
+	Percent, Unfinished                                 int64
+	Price                                               *wire.Price
+	Final                                               bool
+	Lines                                               []wire.StatementLine
+
+	LagMessages   int64       `json:"lag_messages"`
+	LagSeconds    int64       `json:"lag_seconds"`
+	DeadLetters   int64       `json:"dead_letters"`
+	PublicID      string      `json:"public_id"`
+	ExpiresAt     time.Time   `json:"expires_at"`
+	StatementID   string      `json:"statement_id"`
+	WebhookID     string      `json:"webhook_id"`
+	PreviousPlan  string      `json:"previous_plan"`
+	PreviousPrice *wire.Price `json:"previous_price"`
+}
+
+// describe words an event for the operator or for its tenant. It works from the stored data, so it also covers events that a gateway of
+// another release has raised.
+func (s *Service) describe(event string, data json.RawMessage, forOperator bool) description {
+	var e eventData
+	_ = json.Unmarshal(data, &e) // a field of another type stays empty
+	sentence, page, operatorPage := s.words(event, &e)
+	path := cmp.Or(e.Path, findings.Link(page, e.Cluster))
+	if forOperator && operatorPage != "" {
+		path = findings.Link(operatorPage, "")
+	}
+	d := description{sentence: sentence + ".", link: s.opts.PublicURL + path}
+	if about := cmp.Or(e.Cluster, e.Tenant); about != "" {
+		d.sentence = about + ": " + d.sentence
+	}
+	switch event {
+	case openedEvent:
+		d.subject = e.Cluster + " needs attention"
+	case resolvedEvent:
+		d.subject = "A problem of " + e.Cluster + " has ended"
+	case "statement.issued":
+		d.subject = "Your Queengate statement for " + e.Month
+	default:
+		d.subject = "The plan or price of " + e.Cluster + " has changed"
+	}
+	return d
+}
+
+// words returns an event's sentence and page, and the operator's page if that is another.
+func (s *Service) words(event string, e *eventData) (sentence, page, operatorPage string) {
+	queue := findings.Name(e.Queue)
+	clusterPage := findings.Page("admin/clusters/detail", "id", e.Cluster)
+	switch event {
+	case openedEvent, resolvedEvent:
+		return e.Summary, "", ""
+	case LagEvent:
+		group := findings.Name(e.Group)
+		if e.Group == wire.QueueModeGroup {
+			group = "the default group"
+		}
+		if page = findings.Page("groups/detail", "group", e.Group, "queue", e.Queue); e.State != "firing" {
+			return fmt.Sprintf("The lag of %s on %s is no longer above its threshold", group, queue), page, ""
+		}
+		return fmt.Sprintf("The lag of %s on %s is %s and %s", group, queue, findings.Plural(e.LagMessages, "message"), findings.Plural(e.LagSeconds, "second")), page, ""
+	case DeadLetterEvent:
+		if page = findings.Page("dead-letters", "queue", e.Queue); e.State != "firing" {
+			return "The dead letters of " + queue + " are no longer above their threshold", page, ""
+		}
+		return queue + " has " + findings.Plural(e.DeadLetters, "dead letter"), page, ""
+	case "messages.expired":
+		return "An age limit has removed " + findings.Plural(e.Unfinished, "unfinished message"), "queues", ""
+	case "quota.threshold_reached":
+		d, _ := plans.Define(e.Quota)
+		return fmt.Sprintf("%s limit: %d%% used", cmp.Or(d.Label, e.Quota), e.Percent), "limits", clusterPage
+	case "cluster.status_changed":
+		return s.statusSentence(e.Status, e.Reason), statusPage(e.Status), clusterPage
+	case "cluster.plan_changed":
+		return planSentence(e), "billing", clusterPage
+	case "cluster.deleted":
+		return "The cluster has been deleted", "", "admin/clusters"
+	case "key.expiring":
+		if e.Cluster == "" {
+			return keyLabel("operator", e.Name, e.PublicID) + " expires on " + formatTime(e.ExpiresAt), "admin/keys", ""
+		}
+		return keyLabel("API", e.Name, e.PublicID) + " expires on " + formatTime(e.ExpiresAt), "keys", ""
+	case "certificate.expiring":
+		if page = "domains"; e.Cluster == "" {
+			page = "admin/system"
+		}
+		return "The certificate for " + findings.Name(e.Name) + " expires on " + formatTime(e.ExpiresAt), page, ""
+	case "statement.issued":
+		if sentence = "The statement for " + e.Month + " is ready"; e.Total != "" {
+			sentence += ", with a total of " + e.Total + " " + e.Currency
+		}
+		return sentence, findings.Page("billing/detail", "id", e.StatementID), findings.Page("admin/statements/detail", "id", e.StatementID)
+	case "tenant.signed_up":
+		return "The tenant has signed up for the plan " + e.Plan, findings.Page("admin/tenants/detail", "id", e.Tenant), ""
+	case "webhook.test":
+		return "This is a test of your Queengate webhook", findings.Page("webhooks/detail", "id", e.WebhookID), findings.Page("admin/webhooks/detail", "id", e.WebhookID)
+	}
+	return "Queengate reports the event " + event, "", "admin"
+}
+
+var statusSentences = map[string]string{
+	"active":       "The cluster is active again",
+	"push_blocked": "Pushes are refused, because the operator has blocked them",
+	"export_only":  "Pushes are refused, because the cluster is open only for reading, consuming and deleting",
+	"paused":       "The cluster is paused, so its requests must be retried later",
+	"suspended":    "The cluster is suspended, so its requests are refused",
+	"deleting":     "The cluster is being deleted",
+}
+
+func (s *Service) statusSentence(status, reason string) string {
+	sentence := cmp.Or(statusSentences[status], "The status of the cluster is "+status)
+	if reason != "" {
+		sentence += " (" + strings.TrimSuffix(reason, ".") + ")"
+	}
+	if status != plans.Active.String() && s.opts.SupportURL != "" {
+		sentence += "; for help, see " + s.opts.SupportURL
+	}
+	return sentence
+}
+
+// statusPage is the overview if the cluster's other pages are closed.
+func statusPage(status string) string {
+	if plans.ParseStatus(status) >= plans.Suspended {
+		return ""
+	}
+	return "limits"
+}
+
+// SupportURL returns where tenants reach the operator, or "".
+func (s *Service) SupportURL() string { return s.opts.SupportURL }
+
+// planSentence names prices only if the event has any.
+func planSentence(e *eventData) string {
+	priced := e.Price != nil || e.PreviousPrice != nil
+	switch {
+	case e.PreviousPlan == "":
+		return fmt.Sprintf("The cluster has started on the plan %s (%s)", e.Plan, formatPrice(e.Price))
+	case e.PreviousPlan == e.Plan && priced:
+		return fmt.Sprintf("The price of the plan %s has changed from %s to %s", e.Plan, formatPrice(e.PreviousPrice), formatPrice(e.Price))
+	case e.PreviousPlan == e.Plan:
+		return fmt.Sprintf("The price of the plan %s has changed", e.Plan)
+	case priced:
+		return fmt.Sprintf("The plan has changed from %s (%s) to %s (%s)", e.PreviousPlan, formatPrice(e.PreviousPrice), e.Plan, formatPrice(e.Price))
+	}
+	return fmt.Sprintf("The plan has changed from %s to %s", e.PreviousPlan, e.Plan)
+}
+
+func formatPrice(p *wire.Price) string {
+	if p == nil {
+		return "no charge"
+	}
+	text := cmp.Or(p.MonthlyFee, "0") + " " + p.Currency + " a month"
+	add := func(amount, unit string, included int64, beyond string) {
+		if amount != "" {
+			if text += fmt.Sprintf(" plus %s %s per %s", amount, p.Currency, unit); included > 0 {
+				text += " beyond " + beyond
+			}
+		}
+	}
+	add(p.PerMillionMessages, "million messages", p.IncludedMessages, findings.Plural(p.IncludedMessages, "message"))
+	add(p.PerGiBMonth, "GiB and month", p.IncludedBytes, fmt.Sprintf("%.6g GiB", float64(p.IncludedBytes)/(1<<30)))
+	return text
+}
+
+func keyLabel(kind, name, publicID string) string {
+	return fmt.Sprintf("The %s key %s (%s)", kind, findings.Name(name), publicID)
+}
+
+func formatTime(t time.Time) string { return t.UTC().Format("2 January 2006 at 15:04 MST") }
