@@ -58,6 +58,7 @@ test('every page is accessible, fits a phone and shows markup as text @long', as
     Members: [markup],
     Domains: ['domain'],
     Webhooks: ['No webhooks yet'],
+    Notifications: ['Problems in my clusters'],
     'Audit log': ['Details'],
     Settings: [markup],
   };

@@ -193,7 +193,7 @@ test('page, replay, delete, redrive and purge dead letters', async ({ ui, tenant
 
 test('a failed call is shown as a failure, never as zero', async ({ ui, tenant }) => {
   await tenant.push('orders', 2);
-  await ui.page.route('**/api/v1/**', (route) => route.abort());
+  await ui.page.route('**/api/{v1/**,console/findings}', (route) => route.abort());
   await ui.open('');
   await expect(ui.main.locator('.unavailable')).toHaveCount(3);
   await expect(ui.main.getByRole('alert')).toHaveText([/Could not load/]);
@@ -242,6 +242,11 @@ test('a broker serves the queue pages only with authentication off', async ({ vi
     await ui.go('Queues');
     for (const link of ['bare', 'Jobs']) await ui.follow(link);
     await expect(ui.stat('Running')).toHaveText('1');
+    const { messages } = (await parked) as { messages: [object] };
+    await client(`http://${address}/api/v1`)('POST', '/ack', { ...messages[0], status: 'dlq' });
+    await ui.go('Overview');
+    await ui.follow('1 dead letter to review in bare');
+    await expect(ui.row('bare')).toBeVisible();
   } finally {
     await ui.page.close();
     await broker.stop();

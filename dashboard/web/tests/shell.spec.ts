@@ -64,9 +64,7 @@ test('long names are shown whole, and leave the buttons in view', async ({ ui, t
 test('a full disk is named until it has room again', async ({ ui }) => {
   const problem = "the database's disk is full";
   await ui.page.route('**/api/console/maintenance', (route) => route.fulfill({ json: { problem } }));
-  await ui.open('');
-  await expect(ui.main.getByRole('link', { name: problem })).toBeVisible();
-  await ui.go('Queues');
+  await ui.open('queues');
   await expect(ui.page.getByRole('alert')).toContainText("The database's disk is full.");
   await ui.page.unrouteAll();
   await expect(ui.page.getByRole('alert')).toHaveCount(0);

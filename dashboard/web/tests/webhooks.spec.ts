@@ -40,3 +40,20 @@ test('create a webhook, read its delivery log and delete it', async ({ ui }) => 
   await expect(ui.main).toContainText('No webhooks yet');
   receiver.close();
 });
+
+test('switch emails off, also while suspended', async ({ ui, tenant, server }) => {
+  await server.admin('PUT', `/clusters/${tenant.slug}/status`, { status: 'suspended' });
+  await ui.open('notifications');
+  await expect(ui.main).toContainText('the operator has set no mail server');
+  await expect(ui.field('Problems in my clusters')).toBeChecked();
+  await ui.expectAccessible();
+  await ui.submit('Save', { [`Mute ${tenant.slug}`]: true, Billing: false });
+  await ui.expectToast('Notifications saved');
+  await ui.page.reload();
+  for (const [label, checked] of Object.entries({
+    'Problems in my clusters': true,
+    [`Mute ${tenant.slug}`]: true,
+    Billing: false,
+  }))
+    await expect(ui.field(label)).toBeChecked({ checked });
+});

@@ -61,6 +61,7 @@ export const audiences = {
   operator: { allowed: () => !!session.get().me?.is_operator },
   billing: { allowed: () => (!!currentCluster() && !!session.get().me?.billing) || hasOnlyBilling() },
   owner: { allowed: () => !!session.get().me?.owner && !session.get().me?.is_operator },
+  recipient: { allowed: () => !!currentCluster() || hasOnlyBilling() },
   user: { allowed: () => !standalone },
 };
 
@@ -149,6 +150,12 @@ const sections: Section[] = [
       { path: 'settings', title: 'Settings', for: 'admin', page: ClusterSettings },
       { path: 'domains', title: 'Domains', for: 'admin', page: Domains },
       { path: 'webhooks', title: 'Webhooks', for: 'admin', page: Webhooks, detail: WebhookDetail },
+      {
+        path: 'notifications',
+        title: 'Notifications',
+        for: 'recipient',
+        page: lazy(() => import('../pages/cluster/notifications').then((m) => m.Notifications)),
+      },
     ],
   },
   {

@@ -1,60 +1,27 @@
-// What needs attention in a cluster. Findings about queues and groups come from ../queues/findings.
-import type { EffectiveLimits } from '../../api/control';
-import { limitOf, nearlyFull, refusedRecently, usedShare } from '../../api/limits';
-import { pausesOf, useMaintenance, type Maintenance } from '../../api/maintenance';
-import { live, useQuery, type Query } from '../../api/query';
-import type { QueueSummary } from '../../api/queues';
-import { useFailingSchedules } from '../../api/schedules';
+// What needs attention in a cluster. The server computes the list, and also sends it to webhooks and by email.
+import { live, useQuery } from '../../api/query';
 import { standalone } from '../../api/session';
-import { plural, sentence } from '../../lib/format';
 import { href } from '../../lib/router';
 import { Findings, type Finding } from '../../ui/findings';
-import { useBlocked } from '../queues/delivery';
-import { queueFindings, scheduleFindings } from '../queues/findings';
-import { useGroups } from '../queues/groups';
-import { explainBlock, remedies } from './limits';
 
-function* cellFindings(maintenance?: Maintenance): Generator<Finding> {
-  if (maintenance?.problem) yield ['bad', sentence(maintenance.problem), href('queues')];
-  for (const { label, effect } of pausesOf(maintenance))
-    yield ['bad', `${label} by an operator. ${effect}`, href('queues')];
+interface Report {
+  items: { severity: 'critical' | 'warning'; text: string; error?: string; link: string }[];
+  complete: boolean;
 }
 
-function* limitFindings(limits?: EffectiveLimits): Generator<Finding> {
-  for (const reason of limits?.block_reasons ?? []) yield ['bad', explainBlock(reason), href('limits')];
-  for (const level of limits?.levels ?? []) {
-    const { label } = limitOf(level);
-    const share = usedShare(level) ?? 0;
-    const remedy = remedies[level.name];
-    if (refusedRecently(level))
-      yield ['bad', `${label} limit: ${plural(level.refused, 'request')} refused`, href('limits')];
-    else if (share >= nearlyFull && level.mode !== 'off')
-      yield ['warn', `${label} limit: ${Math.floor(share * 100)}% used${remedy ? `. ${remedy}` : ''}`, href('limits')];
-  }
-}
-
-export function Attention({ queues }: { queues: Query<{ queues: QueueSummary[] }> }) {
-  const limits = useQuery<EffectiveLimits>(standalone ? null : '/api/console/limits', live);
-  const groups = useGroups();
-  const anyBlocked = !!groups.data?.some((g) => g.blockedPartitions);
-  const blocked = useBlocked(anyBlocked);
-  const maintenance = useMaintenance();
-  const schedules = useFailingSchedules();
+export function Attention() {
+  const query = useQuery<Report>(standalone ? '/dashboard/findings' : '/api/console/findings', live);
+  const found = (query.data?.items ?? []).map(({ severity, text, error, link }): Finding => [
+    severity === 'critical' ? 'bad' : 'warn',
+    error ? `${text}: ${error}` : text,
+    link,
+  ]);
+  if (query.data?.complete === false)
+    found.push(['warn', 'Part of the cluster could not be checked, so this list may be incomplete', href('queues')]);
   return (
     <Findings
-      sources={[
-        queues,
-        groups,
-        maintenance,
-        ...(anyBlocked ? [blocked] : []),
-        ...(standalone ? [] : [limits, schedules]),
-      ]}
-      found={[
-        ...cellFindings(maintenance.data),
-        ...limitFindings(limits.data),
-        ...queueFindings(groups.data, blocked.data?.partitions, queues.data?.queues),
-        ...scheduleFindings(schedules.data),
-      ]}
+      sources={[query]}
+      found={found}
       allClear="No failing jobs, refused requests, stopped or lagging groups, unread queues, or dead letters."
     />
   );

@@ -21,6 +21,7 @@ const scopes = {
   'read:payload': 'Also read payloads',
   admin: 'Configure and delete queues',
   keys: 'Manage keys that have no more rights than this one',
+  webhooks: "Manage the cluster's webhooks",
 };
 
 export const keyColumns: Column<Key>[] = [

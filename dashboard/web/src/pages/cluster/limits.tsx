@@ -22,11 +22,11 @@ const featureNames: Partial<Record<string, string>> = {
   ephemeral: 'Ephemeral queues',
 };
 
-export const explainBlock = (...reasons: string[]) =>
+const explainBlock = (...reasons: string[]) =>
   `Pushes are refused: ${reasons.map((r) => blockReasons[r] ?? `the cluster's status is “${sentence(r)}”`).join('. Also, ')}.`;
 
 /** What to do about the limits that finished work fills, by name. */
-export const remedies: Partial<Record<string, string>> = {
+const remedies: Partial<Record<string, string>> = {
   storage: 'Set a retention to delete completed messages.',
   partitions: 'Set a retention: empty partitions do not count.',
 };

@@ -21,7 +21,7 @@ export function Overview() {
       title="Overview"
       about={standalone ? 'Live state of this broker.' : `Live state of the cluster ${cluster ?? ''}.`}
     >
-      <Attention queues={queueList} />
+      <Attention />
       <Loaded query={totals}>
         {(t) => (
           <>

@@ -31,7 +31,8 @@ function restrictedCommand(key: string, scopes: string[], only: Restriction) {
 
 /** A command that a key with these rights may run. */
 export function firstCommand(key: string, scopes: string[], only?: Restriction) {
-  if (scopes.every((scope) => scope === 'keys')) return `${curl(key)} '${location.origin}/api/console/keys'`;
+  if (scopes.every((scope) => scope === 'keys' || scope === 'webhooks'))
+    return `${curl(key)} '${location.origin}/api/console/${scopes[0] ?? 'keys'}'`;
   if (only) return restrictedCommand(key, scopes, only);
   if (scopes.includes('produce')) return curlPush(key);
   return scopes.includes('consume') ? curlPop(key) : `${curl(key)} '${api}/resources/queues'`;

@@ -51,10 +51,13 @@ interface Owner {
 
 const cluster: Owner = {
   title: 'Webhooks',
-  about: "Signed notifications about this cluster's lag, dead letters, quotas, status, keys and certificates.",
+  about: "Send this cluster's problems and other events to Slack, or signed to your own service.",
   page: 'webhooks',
   url: '/api/console/webhooks',
   events: {
+    'finding.opened': 'A line of Needs attention has lasted about a minute',
+    'finding.resolved': 'That problem has ended',
+    'cluster.plan_changed': 'Another plan, or a new price',
     'quota.threshold_reached': 'Monthly messages, storage or a count at 80, 90 or 100%',
     'cluster.status_changed': 'For example paused or suspended',
     'messages.expired': 'An age limit removed unfinished messages',
@@ -136,7 +139,14 @@ function Editor({ owner, hook }: { owner: Owner; hook?: Webhook }) {
   }
   return (
     <FormDialog title={hook ? 'Edit webhook' : 'New webhook'} submit="Save" onSubmit={save}>
-      <Input name="url" label="URL" required placeholder="https://example.com/hooks" initial={hook?.url} />
+      <Input
+        name="url"
+        label="URL"
+        required
+        placeholder="https://example.com/hooks"
+        hint="The URL of a Slack incoming webhook works too."
+        initial={hook?.url}
+      />
       <Choices
         name="events"
         legend="Events"
@@ -163,7 +173,7 @@ function List({ owner }: { owner: Owner }) {
           interval={live}
           empty={
             <Empty icon={WebhookIcon} title="No webhooks yet">
-              Add a URL to be notified before a quota runs out or a key expires.
+              Add a URL to be notified when jobs fail, a quota runs out or a key expires.
             </Empty>
           }
           columns={[

@@ -20,7 +20,7 @@ export const jobsHref = (queue: string, group?: string, state?: JobState) =>
   href('queues/detail', { queue, tab: 'jobs', group, state });
 
 /** A failed job is running again while none waits for a retry. */
-export const failuresHref = (g: Group) => jobsHref(g.queue, g.name, g.retrying ? 'retrying' : 'running');
+const failuresHref = (g: Group) => jobsHref(g.queue, g.name, g.retrying ? 'retrying' : 'running');
 
 /** The offset is text, because `href` leaves out a zero. */
 export const messageHref = (m: { partitionId: string; offset: number }) =>
@@ -92,16 +92,12 @@ export function LastError({ of }: { of: Delivery }) {
 
 const blockedShown = 5;
 
-/** The most delivered of the blocking messages. Loads nothing unless `wanted`. */
-export const useBlocked = (wanted: boolean, queue?: string, consumerGroup?: string) =>
-  useQuery<{ partitions: BlockedPartition[]; total: number }>(
-    wanted ? withQuery('/api/v1/blocked-partitions', { queue, consumerGroup, limit: blockedShown }) : null,
-    live,
-  );
-
 /** Renders nothing while no partition is blocked. */
 export function BlockedPartitions({ queue, group }: { queue: string; group?: string }) {
-  const query = useBlocked(true, queue, group);
+  const query = useQuery<{ partitions: BlockedPartition[]; total: number }>(
+    withQuery('/api/v1/blocked-partitions', { queue, consumerGroup: group, limit: blockedShown }),
+    live,
+  );
   const total = query.data?.total ?? 0;
   if (!query.error && !total) return null;
   return (

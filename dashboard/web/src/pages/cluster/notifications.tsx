@@ -1,0 +1,95 @@
+import { api } from '../../api/client';
+import { refresh, slow, useQuery } from '../../api/query';
+import { currentCluster, session } from '../../api/session';
+import { plural } from '../../lib/format';
+import { Loaded, Notice, toast } from '../../ui/feedback';
+import { Checkbox, Form, type Values } from '../../ui/form';
+import { Card, Page } from '../../ui/layout';
+import { Time } from '../../ui/values';
+
+const url = '/api/console/notifications';
+
+interface Settings {
+  problems: boolean;
+  muted: boolean;
+  billing: boolean;
+  reads_billing: boolean;
+  available: boolean;
+  daily_limit: number;
+  waiting: number;
+  failing: boolean;
+  next_attempt_at?: string;
+}
+
+export function Notifications() {
+  const query = useQuery<Settings>(url, slow);
+  return (
+    <Page title="Notifications" about={`The emails that go to ${session.get().me?.email ?? 'you'}.`}>
+      <Loaded query={query}>
+        {(settings) => (
+          <>
+            <Delivery of={settings} />
+            <Choices of={settings} />
+          </>
+        )}
+      </Loaded>
+    </Page>
+  );
+}
+
+/** Says why emails do not arrive. */
+function Delivery({ of }: { of: Settings }) {
+  if (!of.available)
+    return <Notice tone="warn">No emails are sent, because the operator has set no mail server.</Notice>;
+  if (!of.next_attempt_at) return null;
+  return (
+    <Notice tone="warn">
+      {of.failing ? 'The last email to you could not be sent.' : "You have reached today's limit of emails."} The next
+      one, with {plural(of.waiting, 'update')}, is due at <Time at={of.next_attempt_at} />.
+    </Notice>
+  );
+}
+
+function Choices({ of }: { of: Settings }) {
+  const cluster = currentCluster()?.slug;
+  async function save(values: Values) {
+    await api.patch(url, {
+      problems: values.has('problems'),
+      ...(cluster && { muted: values.has('muted') }),
+      ...(of.reads_billing && { billing: values.has('billing') }),
+    });
+    toast('Notifications saved');
+    refresh();
+  }
+  return (
+    <Card
+      title="Email"
+      about={`After ${of.daily_limit} emails about problems in 24 hours, further news waits and comes in one email.`}
+    >
+      <Form submit="Save" onSubmit={save}>
+        <Checkbox
+          name="problems"
+          label="Problems in my clusters"
+          hint="When a line of Needs attention has lasted about a minute, and when it ends."
+          initial={of.problems}
+        />
+        {cluster && (
+          <Checkbox
+            name="muted"
+            label={`Mute ${cluster}`}
+            hint="Leaves out the problems of this cluster only."
+            initial={of.muted}
+          />
+        )}
+        {of.reads_billing && (
+          <Checkbox
+            name="billing"
+            label="Billing"
+            hint="Statements, and changes of a plan or its price."
+            initial={of.billing}
+          />
+        )}
+      </Form>
+    </Card>
+  );
+}
