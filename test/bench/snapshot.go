@@ -56,7 +56,9 @@ END $$`
 func (w *world) snapshots() group {
 	measure := func(createdBefore, upgraded bool) func(context.Context, time.Duration) (sample, error) {
 		return func(ctx context.Context, d time.Duration) (sample, error) {
-			system, err := w.startSystem(ctx, w.bin, upWithStatementStatistics)
+			system, err := w.startSystem(ctx, w.bin, func(ctx context.Context, bin, data string) (*launch.Process, error) {
+				return upWithStatementStatistics(ctx, bin, data, "QUEENGATE_BROKER_RETENTION_INTERVAL=1h") // see countBuffers
+			})
 			if err != nil {
 				return sample{}, err
 			}
@@ -75,7 +77,7 @@ func (w *world) snapshots() group {
 }
 
 // upWithStatementStatistics starts a new system twice, because PostgreSQL loads pg_stat_statements only at its start.
-func upWithStatementStatistics(ctx context.Context, bin, data string) (*launch.Process, error) {
+func upWithStatementStatistics(ctx context.Context, bin, data string, env ...string) (*launch.Process, error) {
 	up, err := launch.Up(ctx, bin, data, nil)
 	if err != nil {
 		return nil, err
@@ -90,7 +92,7 @@ func upWithStatementStatistics(ctx context.Context, bin, data string) (*launch.P
 	if err := errors.Join(loaded, created, db.Close(ctx), up.Stop(ctx)); err != nil {
 		return nil, err
 	}
-	return launch.Up(ctx, bin, data, []string{"QUEENGATE_BROKER_RETENTION_INTERVAL=1h"}) // see countBuffers
+	return launch.Up(ctx, bin, data, env)
 }
 
 func (r *tenantLoad) compareBuffers(ctx context.Context, d time.Duration, createdBefore, upgraded bool) (s sample, err error) {
