@@ -44,7 +44,9 @@ func TestWebhooksReportLagAndDeadLetters(t *testing.T) {
 	op.want(400, "POST "+hooks, m{"url": receiver.URL, "events": []string{"key.expiring"}, "thresholds": m{"dead_letters": 0}})
 	op.want(400, "POST "+hooks, m{"url": receiver.URL, "thresholds": m{"lag_seconds": -1}})
 	op.want(400, "POST /webhooks", m{"url": receiver.URL, "thresholds": m{"dead_letters": 0}})
-	hook := hooks + "/" + op.want(201, "POST "+hooks, m{"url": receiver.URL, "thresholds": m{"lag_messages": 8, "dead_letters": 0}}).text("id")
+	hook := hooks + "/" + op.want(201, "POST "+hooks, m{
+		"url": receiver.URL, "events": []string{"alert.lag", "alert.dead_letters", "messages.expired"}, "thresholds": m{"lag_messages": 8, "dead_letters": 0},
+	}).text("id")
 	op.want(400, "PATCH "+hook, m{"events": []string{"alert.lag"}})
 
 	c.push(t, items("q", "p", "m", 10))
