@@ -42,7 +42,7 @@ func TestRulesAboutGroups(t *testing.T) {
 			group: `"failing":true,"retrying":1200,"lagMessages":1200,"lagSeconds":900,"lastError":"card 4111"`,
 			want:  []string{"critical: Jobs in q are failing for g, with 1,200 retrying -> queues/detail?group=g&queue=q&state=retrying&tab=jobs&cluster=c card 4111"},
 		},
-		"failing and behind": {group: `"failing":true,"lagMessages":9,"lagSeconds":5400`, options: `{}`, want: []string{
+		"failing and behind": {group: `"failing":true,"lagMessages":9,"lagSeconds":5400`, options: `{"rateLimit":""}`, want: []string{
 			"critical: Jobs in q are failing for g -> queues/detail?group=g&queue=q&state=running&tab=jobs&cluster=c",
 			"warning: g is 1.5 h behind on q -> groups/detail?group=g&queue=q&cluster=c",
 		}},
@@ -59,7 +59,7 @@ func TestRulesAboutGroups(t *testing.T) {
 			group: `"lagMessages":2,"lagSeconds":900,"pausedAt":"` + polled + `"`,
 			want:  []string{"warning: g is paused on q, with 2 messages waiting -> groups/detail?group=g&queue=q&cluster=c"},
 		},
-		"behind a rate limit": {group: `"lagMessages":9,"lagSeconds":9000`, options: `{"rateLimit":10,"rateLimitPeriodMs":1000}`},
+		"behind a rate limit": {group: `"lagMessages":9,"lagSeconds":9000`, options: `{"rateLimit":"10/s"}`},
 		"delayed on purpose":  {group: `"lagMessages":9,"lagSeconds":3700`, options: `{"delayedProcessing":3600}`},
 	} {
 		b := broker{

@@ -106,10 +106,13 @@ func (d *deliveryDelays) of(queue string) (*int64, error) {
 		return delay, nil
 	}
 	var q struct {
-		Options struct{ DelayedProcessing, WindowBuffer, RateLimit int64 }
+		Options struct {
+			DelayedProcessing, WindowBuffer int64
+			RateLimit                       string
+		}
 	}
 	err := d.read("/api/v1/resources/queues/"+url.PathEscape(queue)+"?limit=1", &q)
-	if d.byQueue[queue] = nil; q.Options.RateLimit == 0 {
+	if d.byQueue[queue] = nil; q.Options.RateLimit == "" {
 		d.byQueue[queue] = new(q.Options.DelayedProcessing + q.Options.WindowBuffer)
 	}
 	return d.byQueue[queue], err
