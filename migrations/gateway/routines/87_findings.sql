@@ -72,12 +72,3 @@ AS $$
     FROM queengate.users u WHERE p_mail AND u.id IN (SELECT user_id FROM queengate.problem_recipients WHERE cluster_id = p_cluster) FOR KEY SHARE;
 $$;
 REVOKE ALL ON ALL ROUTINES IN SCHEMA queengate FROM PUBLIC;
--- TEMP
-CREATE OR REPLACE FUNCTION queengate.cluster_status_reason(p_cluster queengate.clusters, p_tenant queengate.tenants) RETURNS text
-LANGUAGE sql IMMUTABLE
-SET search_path = pg_catalog, pg_temp
-AS $$
-    SELECT nullif(concat_ws(' ', CASE WHEN p_tenant.status <> 'active' THEN p_tenant.status_reason END,
-        CASE WHEN p_cluster.status <> 'active' THEN p_cluster.status_reason END), '')
-$$;
-REVOKE ALL ON ALL ROUTINES IN SCHEMA queengate FROM PUBLIC;
