@@ -25,7 +25,7 @@ var codeFixes = map[wire.Code]string{
 	wire.FeatureGated:     "Ask the operator for a plan that includes the feature.",
 	wire.ClusterSuspended: "Ask the operator to reactivate the cluster or its tenant.",
 	wire.PushBlocked:      "Ask the operator to reactivate the cluster or its tenant. Consuming still works.",
-	wire.ExportOnly:       "Ask the operator to reactivate the cluster or its tenant. Reading and deleting still work.",
+	wire.ExportOnly:       "Ask the operator to reactivate the cluster or its tenant, or an owner to undo its deletion. Reading and deleting still work.",
 	wire.RateLimited:      "Retry after Retry-After. If the cluster is paused, ask the operator to resume it.",
 	wire.QueueFull:        "Consume from the queue, or configure it with more room.",
 	wire.PayloadTooLarge:  "Send a smaller request.",

@@ -13,7 +13,7 @@ import { ForgotPassword, SetPassword } from '../pages/account/links';
 import { Login, useLoginOptions } from '../pages/account/login';
 import { ClusterPauses } from '../pages/cluster/paused';
 import { DialogHost } from '../ui/dialog';
-import { Empty, Failure, Loaded, Notice, ToastHost } from '../ui/feedback';
+import { Empty, Failure, Loaded, ToastHost } from '../ui/feedback';
 import { Card, Page } from '../ui/layout';
 import { lazy } from '../ui/lazy';
 import { SectionTabs } from './navigation';

@@ -28,6 +28,8 @@ export function StatusNotice() {
             <>
               You can still read its <a href={href('billing')}>cost and statements</a>.
             </>
+          ) : audiences.admin.allowed() ? (
+            'Ask the operator.'
           ) : (
             'Ask your admin or the operator.'
           ))}{' '}
@@ -48,7 +50,7 @@ export function DeletionNotice() {
       <strong>
         {at === closing ? 'This account is closed, and its data' : 'This cluster'} will be deleted on <Time at={at} />.
       </strong>{' '}
-      Until then, data can be read but not added.{' '}
+      {!isClosed() && 'Until then, data can be read but not added. '}
       {!audiences.owner.allowed()
         ? 'An owner can undo this.'
         : route.get().page !== 'organization' && <a href={href('organization')}>Undo</a>}

@@ -102,7 +102,10 @@ function NewTenant({ email, sso, plans, changes_tenant, time_zones }: SignUpLink
   const pays = options?.payment && isPriced(plan);
   async function create(values: Values) {
     await authenticate('/auth/signup/complete', values, { ...Object.fromEntries(values), token: token() });
-    if (session.get().me?.clusters.length) return navigate(href('start'), { replace: true });
+    if (session.get().me?.clusters.length) {
+      navigate(href('start'), { replace: true });
+      return;
+    }
     // The plan has a price, so the cluster is created after the visit to the payment page.
     const chosen = { plan: values.text('plan') };
     await openPaymentPage('organization', chosen).catch(() =>

@@ -34,7 +34,7 @@ export function DeleteDialog({ title, url, slug, cluster, days, unreadable, chil
       submit={title}
       danger
       disabled={typed.trim() !== slug}
-      onSubmit={() => api.post(`${url}/deletion`, { confirm: slug }).then(() => `You can undo this for ${days} days`)}
+      onSubmit={() => api.post(`${url}/deletion`, { confirm: slug }).then(() => 'Deletion scheduled')}
     >
       <p>
         {children} Pushes and charges stop now. You can undo this for <strong>{days} days</strong>. After that,
@@ -61,7 +61,7 @@ export function DeleteDialog({ title, url, slug, cluster, days, unreadable, chil
 
 export const UndoDeletion = ({ label, url }: { label: string; url: string }) => (
   <Action label={label} run={() => api.delete(`${url}/deletion`)} done="Deletion undone">
-    The data stays, and pushes work again. The fee of a plan is also charged for the time since the deletion was
-    requested.
+    The data stays, and pushes work again unless the operator has blocked them. The fee of a plan is also charged for
+    the time since the deletion was requested.
   </Action>
 );

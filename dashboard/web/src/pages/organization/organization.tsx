@@ -46,7 +46,9 @@ const unreadable = ({ status }: { status: string }) => ['suspended', 'paused'].i
 export function Organization() {
   // The address can name a cluster that has been deleted since.
   const stale = !!useParams().cluster && !currentCluster();
-  useLayoutEffect(() => void (stale && setParams({ cluster: undefined })), [stale]);
+  useLayoutEffect(() => {
+    if (stale) setParams({ cluster: undefined });
+  }, [stale]);
   const query = useQuery<Tenant>(stale ? null : `${base}/tenant`);
   return (
     <Page title="Organization" about={query.data?.name}>
