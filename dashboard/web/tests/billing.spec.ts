@@ -24,6 +24,7 @@ test('price a plan, sign up, switch plans and read the statement @long', async (
   const settings = {
     QUEENGATE_LOGIN_PUBLIC_URL: baseURL,
     QUEENGATE_LOGIN_SIGNUP_PLANS: 'free,dev',
+    QUEENGATE_LOGIN_SUPPORT_URL: 'mailto:help@example.test',
     QUEENGATE_GATEWAY_WIPE_SETTLE: '0s',
     QUEENGATE_OIDC_ISSUER: provider.issuer,
     QUEENGATE_OIDC_CLIENT_ID: 'queengate',
@@ -119,8 +120,11 @@ test('price a plan, sign up, switch plans and read the statement @long', async (
       await ui.click('Cancel');
 
       // The statement stays readable while the tenant is suspended, and after its only cluster is gone.
-      await server.admin('PUT', `/tenants/${slug}/status`, { status: 'suspended' });
+      await server.admin('PUT', `/tenants/${slug}/status`, { status: 'suspended', reason: 'Unpaid.' });
       await ui.open('');
+      await expect(
+        ui.main.locator('.notice', { hasText: 'Unpaid.' }).getByRole('link', { name: 'Contact support' }).first(),
+      ).toHaveAttribute('href', settings.QUEENGATE_LOGIN_SUPPORT_URL);
       await ui.follow('cost and statements');
       await expect(ui.row('Current')).toContainText('Pro');
       await expect(ui.row('22.90 EUR').getByRole('link')).toBeVisible();
@@ -131,6 +135,8 @@ test('price a plan, sign up, switch plans and read the statement @long', async (
       const remaining = () => sql(server, `SELECT slug FROM queengate.clusters WHERE slug = '${slug}'`);
       await expect.poll(remaining, { timeout: 90_000 }).toBe('');
       await ui.open('');
+      await ui.expectTitle('Organization');
+      await ui.go('Billing');
       await ui.row('22.90 EUR').getByRole('link').click();
       await expect(ui.row('Monthly fee')).toContainText('19.90 EUR');
 

@@ -1,6 +1,6 @@
 import { expect, password, test } from './support/fixtures';
 
-test('a suspension shows its reason, and an owner hands over, leaves and joins another tenant', async ({
+test('a suspension shows its reason, and an owner hands over, leaves and joins another tenant @long', async ({
   ui,
   operator,
   tenant: { slug, email },

@@ -74,6 +74,7 @@ test('an outage is one banner, and a suspension offers no retry', async ({ ui, t
   const alerts = ui.page.getByRole('alert');
   await ui.open('');
   await expect(ui.main).toContainText('All clear');
+  await expect(ui.main.getByRole('progressbar')).toHaveCount(0); // the findings can arrive before the figures
   await ui.page.route('**/api/**', (route) => route.abort());
   await expect(ui.main.locator('.unavailable').nth(2)).toContainText('Not updated since');
   await expect(alerts).toHaveText([/The server did not respond.*Retry/]);
