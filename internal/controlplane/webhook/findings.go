@@ -41,14 +41,16 @@ func (s *Service) Attention(ctx context.Context, c *plans.Cluster) (findings.Att
 	if err != nil {
 		return findings.Attention{}, err
 	}
-	var cell observed
+	var found observed
 	var levels clusterLevels
 	var asking sync.WaitGroup
-	asking.Go(func() { cell, _ = s.readCell(ctx, c.Cell) }) // a failure shows as a missing source
+	asking.Go(func() { found, _ = s.readCell(ctx, c.Cell) }) // a failure shows as a missing source
 	asking.Go(func() { levels, _ = s.readLevels(ctx, c.Cell, []*plans.Cluster{c}) })
 	asking.Wait()
-	found, _, _ := s.readCluster(ctx, c, levels)
-	maps.Copy(found, cell)
+	if _, responds := found[fromCell]; responds {
+		own, _, _ := s.readCluster(ctx, c, levels)
+		maps.Copy(found, own)
+	}
 	found[fromControl] = control[c.ID]
 	var all []findings.Finding
 	for _, source := range sources {
