@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/queengate/queengate/internal/testkit/stack"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -39,7 +40,9 @@ func TestWebhookCommandsWorkWithATenantsKey(t *testing.T) {
 	c := newCLI(t)
 	key := decode[wire.APIKey](c, "keys", "create", c.cluster, "hooks", "--scopes", "webhooks").Key
 	c.fails("cannot be combined with webhooks", "keys", "create", c.cluster, "narrow", "--scopes", "webhooks", "--only-produce", "q")
-	delete(c.env, "QUEENCTL_OPERATOR_KEY")
+	// An explicit address bypasses the context, which has the operator's key.
+	c.env["QUEENCTL_KEY"] = c.ok("keys", "create", c.cluster, "admin", "--scopes", "admin,keys")
+	c.env["QUEENCTL_URL"] = stack.Shared(t).Credentials.GatewayURL
 	c.fails("needs the scope webhooks", "webhooks", "list", c.cluster)
 
 	c.env["QUEENCTL_KEY"] = key

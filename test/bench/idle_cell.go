@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"time"
+
+	"github.com/queengate/queengate/internal/testkit/launch"
 )
 
 const (
@@ -16,29 +18,39 @@ const (
 
 // idleCell measures what tenants cost who have consumed their only message and keep one poll parked.
 func (w *world) idleCell() group {
-	measure := func(ctx context.Context, d time.Duration) (s sample, err error) {
-		system, err := w.startSystem(ctx, w.bin, upWithDefaults)
-		if err != nil {
-			return s, err
-		}
-		defer func() { err = errors.Join(err, system.stop()) }()
-		r := newTenantLoad(system, 24*time.Hour)
-		r.rampUp, r.pollTimeout = idlePollTimeout, idlePollTimeout
-		if err := r.createTenants(ctx, idleTenants); err != nil {
-			return s, err
-		}
-		if err := r.eachTenant(func(t *soakTenant) error {
-			defer t.producer.close()
-			return t.push(ctx, time.Now())
-		}); err != nil {
-			return s, err
-		}
-		return r.whileConsuming(ctx, func(ctx context.Context) (sample, error) { return r.measureIdle(ctx, max(d, idleCellWindow)) })
+	measure := func(ctx context.Context, d time.Duration) (sample, error) {
+		return w.withIdleTenants(ctx, upWithDefaults, idleTenants, func(ctx context.Context, r *tenantLoad) (sample, error) {
+			return r.measureIdle(ctx, max(d, idleCellWindow))
+		})
 	}
 	return group{
 		name: "idle-cell", alone: true, once: []string{"idle-tenants"},
 		cases: []kase{{"idle-tenants", "10,000 tenants with one parked poll of 30 seconds each, through TLS", measure}},
 	}
+}
+
+// withIdleTenants calls measure on a new system with n tenants, each of which gets one message and keeps polling.
+func (w *world) withIdleTenants(
+	ctx context.Context, start func(ctx context.Context, bin, data string) (*launch.Process, error), n int,
+	measure func(context.Context, *tenantLoad) (sample, error),
+) (s sample, err error) {
+	system, err := w.startSystem(ctx, w.bin, start)
+	if err != nil {
+		return s, err
+	}
+	defer func() { err = errors.Join(err, system.stop()) }()
+	r := newTenantLoad(system, 24*time.Hour)
+	r.rampUp, r.pollTimeout = idlePollTimeout, idlePollTimeout
+	if err := r.createTenants(ctx, n); err != nil {
+		return s, err
+	}
+	if err := r.eachTenant(func(t *soakTenant) error {
+		defer t.producer.close()
+		return t.push(ctx, time.Now())
+	}); err != nil {
+		return s, err
+	}
+	return r.whileConsuming(ctx, func(ctx context.Context) (sample, error) { return measure(ctx, r) })
 }
 
 // measureIdle begins with a checkpoint, so that the WAL includes the full-page writes that follow one.

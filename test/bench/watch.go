@@ -28,24 +28,10 @@ func (w *world) watching() group {
 		return upWithStatementStatistics(ctx, bin, data,
 			"QUEENGATE_LOGIN_PUBLIC_URL=http://localhost", "QUEENGATE_SMTP_ADDR=127.0.0.1:1", "QUEENGATE_SMTP_FROM=bench@example.com")
 	}
-	measure := func(ctx context.Context, d time.Duration) (s sample, err error) {
-		system, err := w.startSystem(ctx, w.bin, start)
-		if err != nil {
-			return s, err
-		}
-		defer func() { err = errors.Join(err, system.stop()) }()
-		r := newTenantLoad(system, 24*time.Hour)
-		r.rampUp, r.pollTimeout = idlePollTimeout, idlePollTimeout
-		if err := r.createTenants(ctx, watchedClusters); err != nil {
-			return s, err
-		}
-		if err := r.eachTenant(func(t *soakTenant) error {
-			defer t.producer.close()
-			return t.push(ctx, time.Now())
-		}); err != nil {
-			return s, err
-		}
-		return r.whileConsuming(ctx, func(ctx context.Context) (sample, error) { return system.measureWatching(ctx, max(d, watchWindow)) })
+	measure := func(ctx context.Context, d time.Duration) (sample, error) {
+		return w.withIdleTenants(ctx, start, watchedClusters, func(ctx context.Context, r *tenantLoad) (sample, error) {
+			return r.w.measureWatching(ctx, max(d, watchWindow))
+		})
 	}
 	return group{
 		name: "findings", alone: true, once: []string{"quiet-clusters"},

@@ -75,3 +75,28 @@ func TestFailingJobReachesThePageChatAndMail(t *testing.T) {
 		t.Errorf("%d emails and %d chat messages were sent twice", len(inbox), len(chat))
 	}
 }
+
+func TestFindingsFollowAMovedCluster(t *testing.T) {
+	t.Parallel()
+	c := startTwoCells(t, "QUEENGATE_WEBHOOKS_CHECK_INTERVAL=100ms").newMovable(t)
+	hooks := "/clusters/" + c.slug + "/webhooks"
+	// Only the delivery log is read, and a private address is never called.
+	hook := c.operator.want(201, "POST "+hooks, m{"url": "https://localhost:1", "events": []string{"finding.opened", "finding.resolved"}}).text("id")
+	await := func(n int) adminReply {
+		t.Helper()
+		var log adminReply
+		testkit.Eventually(t, time.Minute, "the next event", func() bool {
+			log = c.operator.get(hooks + "/" + hook + "/deliveries")
+			return len(log.column("id")) >= n
+		})
+		return log
+	}
+	c.push(t, items("q", "p", "m", 1))
+	partition := c.pop(t, "q", "consumerGroup=g&subscriptionMode=all&wait=true").PartitionID
+	c.api.want(200, "POST /api/v1/ack", m{"transactionId": "m-0", "partitionId": partition, "consumerGroup": "g", "status": "dlq"})
+	await(1)
+
+	c.moveTo("second")
+	c.api.want(200, "POST /api/v1/consumer-groups/g/queues/q/pause", nil)
+	await(2).has(`{"items":[{"type":"finding.opened","data":{"kind":"paused_group"}},{"type":"finding.opened","data":{"kind":"dead_letters"}}]}`)
+}
