@@ -42,7 +42,7 @@ func TestWebhookCommandsWorkWithATenantsKey(t *testing.T) {
 	c.fails("cannot be combined with webhooks", "keys", "create", c.cluster, "narrow", "--scopes", "webhooks", "--only-produce", "q")
 	// An explicit address bypasses the context, which has the operator's key.
 	c.env["QUEENCTL_KEY"] = c.ok("keys", "create", c.cluster, "admin", "--scopes", "admin,keys")
-	c.env["QUEENCTL_URL"] = stack.Shared(t).Credentials.GatewayURL
+	c.env["QUEENCTL_URL"] = stack.Shared(t).Up.Credentials.GatewayURL
 	c.fails("needs the scope webhooks", "webhooks", "list", c.cluster)
 
 	c.env["QUEENCTL_KEY"] = key
