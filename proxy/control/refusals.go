@@ -34,7 +34,7 @@ func getRefusal(c *call) (wire.Refusal, error) {
 }
 
 func newAdvisor(c *call) *refusals.Advisor {
-	return c.api.refusals.NewAdvisor(c.api.opts.Login.SignUpPlans(), c.api.opts.Webhooks.SupportURL())
+	return c.api.refusals.NewAdvisor(c.api.opts.Login.SignUpPlans(), c.api.opts.SupportURL)
 }
 
 // listRefusals has only filters that an index serves, so a page costs the same during a flood of refusals.

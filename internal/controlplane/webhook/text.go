@@ -160,9 +160,6 @@ func statusPage(status string) string {
 	return "limits"
 }
 
-// SupportURL returns where tenants reach the operator, or "".
-func (s *Service) SupportURL() string { return s.opts.SupportURL }
-
 // planSentence names prices only if the event has any.
 func planSentence(e *eventData) string {
 	priced := e.Price != nil || e.PreviousPrice != nil

@@ -61,7 +61,7 @@ export const audiences = {
   operator: { allowed: () => !!session.get().me?.is_operator },
   billing: { allowed: () => (!!currentCluster() && !!session.get().me?.billing) || hasOnlyBilling() },
   owner: { allowed: () => !!session.get().me?.owner && !session.get().me?.is_operator },
-  recipient: { allowed: () => !!currentCluster() || hasOnlyBilling() },
+  recipient: { allowed: () => !!currentCluster() || hasOnlyBilling() || !!session.get().me?.owner },
   user: { allowed: () => !standalone },
 };
 
