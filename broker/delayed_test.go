@@ -131,6 +131,15 @@ func TestDelayedJobsCanBeRetriedAndCancelled(t *testing.T) {
 	a.wantOnly(b.receive("the delayed job", poll), "run")
 	a.act("cancel", `{"transactionId":"run"}`, 200, `{"previousState":"running","offset":0}`)
 
+	listed := func(id string) string {
+		return fmt.Sprintf(`{"timerKey":%q,"transactionId":%q,"consumerGroup":"g"}`, wire.DelayedPushKey("Default", id), id)
+	}
+	a.pop("q?consumerGroup=g")
+	a.schedule(delayedPush("listed", inAnHour))
+	a.act("retry", listed("listed"), 200, `"offset":-1`)
+	a.wantOnly(a.pop("q?wait=true&consumerGroup=g"), "listed")
+	a.act("cancel", listed("listed"), 200, `{"previousState":"running","offset":1}`)
+
 	a.one("q", "by id") // an unfinished job comes before a timer that is no delayed push
 	a.act("cancel", `{"transactionId":"by id"}`, 200, `"waiting"`)
 	a.act("cancel", `{"transactionId":"by id"}`, 200, `"cancelled"`)

@@ -90,7 +90,9 @@ func TestJobsWaitForARateLimitWithoutAttemptsOrClaims(t *testing.T) {
 	first := a.pop("q?wait=true&batch=9").Messages
 	a.mustSucceed("/api/v1/ack", ackJSON(first[1], `"status":"completed"`))
 	a.mustSucceed("/api/v1/ack", ackJSON(b.job(""), `"status":"failed"`)) // the batch ends at the limit
-	b.wantInResponse("/jobs?queue=q", `"waiting":2,"running":0,"retrying":1,"dead":0,"delayed":0},"waitingFor":[{"reason":"rateLimit","limit":"3/h","partitions":1,"until":"20`)
+	b.wantInResponse("/jobs?queue=q", `"waiting":2,"running":0,"retrying":1,"dead":0,"delayed":0},"jobs":[{`)
+	// The TypeScript SDK of 0.5.0 would pair the jobs with the wrong payloads if this list came first.
+	b.wantInResponse("/jobs?queue=q", `}],"waitingFor":[{"reason":"rateLimit","limit":"3/h","partitions":1,"until":"20`)
 
 	a.pushNumbered("other", 1)
 	a.wantOnly(a.pop("q?wait=true&autoAck=true"), "other0")

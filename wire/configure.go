@@ -159,7 +159,7 @@ func CheckRateLimit(limit string) error {
 	} else if limit == "" {
 		return nil
 	}
-	return errors.New(`rateLimit must be 1 to 999999 deliveries per period of at most a day, such as "10/s", "100/15m", "5000/h" or "20000/d"`)
+	return errors.New(`rateLimit must be 1 to 999999 deliveries, a slash, and a whole number of s, m, h or d up to a day, such as "10/s", "100/15m", "5000/h" or "20000/d"`)
 }
 
 var (

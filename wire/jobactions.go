@@ -1,9 +1,6 @@
 package wire
 
-import (
-	"cmp"
-	"slices"
-)
+import "cmp"
 
 var jobActionRoutes = []routeSpec{
 	{
@@ -20,7 +17,8 @@ var jobActionRoutes = []routeSpec{
 	},
 }
 
-// JobRef names a job of a queue, by one of Offset, TransactionID and TimerKey.
+// JobRef names a job of a queue, by one of Offset, TransactionID and TimerKey. A delayed push may have the last two. It is
+// then found for all groups while it is delayed, and for Group once it is due.
 type JobRef struct {
 	Group         string `json:"consumerGroup,omitempty"` // "": the default group
 	Partition     string `json:"partition,omitempty"`     // "": DefaultPartition
@@ -84,8 +82,7 @@ func ScanJobRef(body []byte) (JobRef, error) {
 		}
 		return errUnknownKey
 	})
-	names := slices.DeleteFunc([]bool{r.Offset != nil, r.TransactionID != "", r.TimerKey != ""}, func(given bool) bool { return !given })
-	if err = cmp.Or(err, s.end()); err == nil && len(names) != 1 {
+	if err = cmp.Or(err, s.end()); err == nil && (r.Offset == nil) == (r.TransactionID == "" && r.TimerKey == "") {
 		err = bad("name the job by exactly one of offset and transactionId, or a delayed one by its timerKey")
 	}
 	return r, err

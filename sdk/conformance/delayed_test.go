@@ -87,7 +87,7 @@ func delayedJobActions(s *session) {
 	equal(s, "retried", do[bool](s, "retryJob", fields{"timerKey": jobs[3].TimerKey}), true)
 	equal(s, "the retried job", s.popIDs(), []string{"d"})
 
-	// A delayed job belongs to all groups, so a listed one names none.
+	// A delayed job belongs to all groups, whichever one it was listed for.
 	do[any](s, "pop", group(fields{"group": "other"}))
 	s.fail("cancelJob", fields{"group": "g", "key": "a"}, "conflict", "none")
 	equal(s, "the state of a listed job", do[string](s, "cancelFirstJob", fields{"group": "g", "state": "delayed"}), "delayed")

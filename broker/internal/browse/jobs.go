@@ -44,7 +44,7 @@ type jobSummary struct {
 	Unordered  bool            `json:"unordered"`
 	State      string          `json:"state"`
 	Counts     *wire.JobCounts `json:"counts"`
-	WaitingFor []wire.JobWait  `json:"waitingFor,omitempty"`
+	WaitingFor []wire.JobWait  `json:"-"` // follows the jobs, because released SDKs take the objects of any earlier list for jobs
 
 	deleted bool // only dead letters are left of the group
 }
@@ -84,9 +84,16 @@ func (api *API) listJobs(x *httpapi.Exchange) error {
 	if err != nil {
 		return err
 	}
-	x.ReplySized(len(head)+shorten(rows, preview), func(dst []byte) []byte {
+	waits, err := json.Marshal(summary.WaitingFor)
+	if err != nil {
+		return err
+	}
+	x.ReplySized(len(head)+len(waits)+shorten(rows, preview), func(dst []byte) []byte {
 		dst = append(append(dst, head[:len(head)-1]...), `,"jobs":`...)
 		dst = appendRows(dst, rows, (*messageRow).appendJob)
+		if summary.WaitingFor != nil {
+			dst = append(append(dst, `,"waitingFor":`...), waits...)
+		}
 		return append(httpapi.AppendOptional(append(dst, `,"nextCursor":`...), next), '}')
 	})
 	return nil

@@ -89,8 +89,12 @@ func (api *API) actOnJob(x *httpapi.Exchange, sql string) (r result, err error) 
 	case job.Offset != nil:
 		return api.actOnLog(x, sql, job)
 	}
-	r, err = api.actOnTimer(x, job, cmp.Or(job.TimerKey, wire.DelayedPushKey(job.Partition, job.TransactionID)))
-	if r.outcome != noTimer || job.TimerKey != "" {
+	pushKey, delayed := wire.DelayedPushKey(job.Partition, job.TransactionID), job
+	if job.TimerKey != "" && job.TransactionID != "" {
+		delayed.Group = ""
+	}
+	key := cmp.Or(job.TimerKey, pushKey)
+	if r, err = api.actOnTimer(x, delayed, key); r.outcome != noTimer || key != pushKey {
 		return r, err
 	}
 	if r, err = api.actOnLog(x, sql, job); err == nil || !slices.Contains(notInLog, wire.AsError(err).Code) {
@@ -284,7 +288,7 @@ func (api *API) refusal(x *httpapi.Exchange, outcome string) error {
 	case "kafka":
 		return wire.Errorf(wire.Conflict, "a Kafka consumer group reads by offset, so its jobs cannot be retried or cancelled")
 	case "ordered":
-		return wire.Errorf(wire.Conflict, "only jobs of unordered queues can be cancelled; on an ordered queue, dead-letter the next message or seek")
+		return wire.Errorf(wire.Conflict, "only jobs of unordered queues can be cancelled once they are due; on an ordered queue, dead-letter the next message or seek")
 	case "switching":
 		return wire.Errorf(wire.Conflict, "the partition still runs a batch from before the queue became unordered; cancel the job when that batch has ended")
 	case "full":

@@ -75,7 +75,7 @@ func (s *Service) allowSchedule(grants *wire.Grants, delay time.Duration) error 
 			return s.allowSchedule(grants, delay)
 		}
 		return &wire.Error{
-			Code: wire.TimerHorizonExceeded, Detail: fmt.Sprintf("delayMs exceeds the timer horizon of %.0f seconds; use a shorter delay", horizon),
+			Code: wire.TimerHorizonExceeded, Detail: fmt.Sprintf("delayMs exceeds the timer horizon of %.0f seconds; use a shorter delay or an earlier time (at most %.4g days ahead)", horizon, horizon/86400),
 			Limit: &wire.Limit{Name: wire.LimitTimerHorizon, Limit: horizon, Used: delay.Seconds(), Unit: "seconds"},
 		}
 	}

@@ -33,7 +33,7 @@ class Job:
     suspect: bool = False
     """True while the job waits for its turn because its leases have expired repeatedly."""
     deliver_at: datetime | None = None
-    """When a delayed job is due. Such a job has the offset -1 and belongs to all groups, so `group` is None."""
+    """When a delayed job is due. Such a job has the offset -1, and belongs to all groups until then."""
     timer_key: str | None = None
     """The key of a delayed job's timer."""
 
@@ -64,8 +64,9 @@ def _encode_job(job: Job | str | None, offset: int | None, group: str | None, pa
         return encode_object(consumerGroup=group, partition=partition, offset=offset, transactionId=job, timerKey=timer_key)
     if (offset, group, partition, timer_key) != (None, None, None, None):
         raise invalid("a listed job has its own offset, group, partition and timer key; omit those")
-    if job.timer_key:
-        return encode_object(timerKey=job.timer_key)
+    if job.timer_key:  # with its id too, it is also found once it is due
+        return encode_object(consumerGroup=job.group, partition=job.partition, transactionId=job.transaction_id,
+                             timerKey=job.timer_key)
     return encode_object(consumerGroup=job.group, partition=job.partition, offset=job.offset)
 
 
@@ -84,7 +85,7 @@ class AsyncJobs:
         cursor = None
         while True:
             page = await self._page(consumerGroup=group, partition=partition, state=state, cursor=cursor)
-            listed_group = None if state == "delayed" or page["consumerGroup"] == "__QUEUE_MODE__" else page["consumerGroup"]
+            listed_group = None if page["consumerGroup"] == "__QUEUE_MODE__" else page["consumerGroup"]
             for row in page["jobs"]:
                 yield Job(row["transactionId"], listed_group, row["partition"], row["offset"], state, row["attempts"],
                           row["lastError"], _time(row["retryAt"]), row["deadLetterId"], row.get("headers", {}), row["data"],

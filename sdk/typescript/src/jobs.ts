@@ -62,9 +62,8 @@ function encodeRef(job: Partial<Job>): string {
   // A misspelt group or partition would name another job. Only a listed job may have more members.
   if (job.state === undefined) checkOptions(job, 'group', 'partition', 'offset', 'transactionId', 'timerKey');
   const { group, partition, offset, transactionId, timerKey } = job;
-  // A delayed job belongs to all groups, whichever one it was listed for.
-  if (timerKey !== undefined) return encode<wire.JobRef>({ consumerGroup: job.state ? undefined : group, timerKey });
-  const name = offset === undefined ? { transactionId } : { offset };
+  // With both its key and its id, a delayed job is also found once it is due.
+  const name = offset === undefined || timerKey !== undefined ? { transactionId, timerKey } : { offset };
   // A list shows the default group even if nobody reads the queue. Naming it in a cancel would make it a reader.
   const consumerGroup = job.state !== undefined && group === '__QUEUE_MODE__' ? undefined : group;
   return encode<wire.JobRef>({ consumerGroup, partition, ...name });

@@ -54,11 +54,12 @@ export const maxRowCount = 100_000;
 
 export type JobRef = JobGroup & Pick<Job, 'partition' | 'offset' | 'transactionId' | 'timerKey'>;
 
-const act = <T>(action: string, { queue, consumerGroup, partition, offset, timerKey }: JobRef) =>
-  api.post<T>(
-    path`/api/v1/queues/${queue}/jobs/${action}`,
-    timerKey ? { timerKey } : { consumerGroup, partition, offset },
-  );
+const act = <T>(action: string, { queue, consumerGroup, partition, offset, transactionId, timerKey }: JobRef) =>
+  api.post<T>(path`/api/v1/queues/${queue}/jobs/${action}`, {
+    consumerGroup: consumerGroup === '' ? undefined : consumerGroup,
+    partition,
+    ...(timerKey ? { timerKey, transactionId } : { offset }),
+  });
 
 export const retryJob = (job: JobRef) => act<{ retried: boolean }>('retry', job);
 export const cancelJob = (job: JobRef) => act('cancel', job);
