@@ -37,7 +37,7 @@ func testConfigure(t *testing.T, s *service) {
 		{"options at top level", `{"queue":"conf","leaseTime":40,"mode":null}`, 40, 3, 0},
 		{"no options at all", `{"queue":"conf"}`, 300, 3, 0},
 	} {
-		if o := configure(c.body); o["leaseTime"] != c.lease || o["retryLimit"] != c.retry || o["maxWaitTimeSeconds"] != c.wait || len(o) != 27 {
+		if o := configure(c.body); o["leaseTime"] != c.lease || o["retryLimit"] != c.retry || o["maxWaitTimeSeconds"] != c.wait || len(o) != 28 {
 			t.Errorf("%s: %v", c.what, o)
 		}
 	}
