@@ -26,6 +26,7 @@ const (
 	ExpiringKey = "expiring_key"
 	Status      = "status"
 	Deletion    = "deletion"
+	Closed      = "closed_account"
 	Maintenance = "maintenance"
 )
 
@@ -46,6 +47,7 @@ type Finding struct {
 	Page     string `json:"page"`  // see Page
 	Queue    string `json:"queue,omitzero"`
 	Group    string `json:"group,omitzero"`
+	Status   string `json:"status,omitzero"` // for the kind Status
 
 	// Expired replaces Ended if the finding ends after Expires.
 	Expired string    `json:"expired,omitzero"`

@@ -201,7 +201,7 @@ CREATE TRIGGER deletion_event AFTER DELETE ON queengate.clusters FOR EACH ROW EX
 CREATE TRIGGER keep_usage_labels AFTER DELETE ON queengate.clusters FOR EACH ROW EXECUTE FUNCTION queengate.keep_usage_labels();
 CREATE TRIGGER owner_roles AFTER INSERT ON queengate.clusters FOR EACH ROW EXECUTE FUNCTION queengate.complete_ownership();
 CREATE TRIGGER plan_history AFTER INSERT OR DELETE OR UPDATE OF plan_code, status, delete_at ON queengate.clusters FOR EACH ROW EXECUTE FUNCTION queengate.track_plan_history();
-CREATE TRIGGER status_events AFTER UPDATE OF status ON queengate.clusters FOR EACH ROW EXECUTE FUNCTION queengate.raise_status_events();
+CREATE TRIGGER status_events AFTER UPDATE OF status, delete_at ON queengate.clusters FOR EACH ROW EXECUTE FUNCTION queengate.raise_status_events();
 CREATE TRIGGER z_log AFTER INSERT OR DELETE OR UPDATE ON queengate.clusters FOR EACH ROW EXECUTE FUNCTION queengate.log_change('cluster', 'id');
 
 CREATE TABLE queengate.custom_domains (
@@ -781,7 +781,7 @@ CREATE TRIGGER a_lock BEFORE INSERT OR DELETE OR UPDATE ON queengate.tenants FOR
 CREATE TRIGGER final_recipients AFTER UPDATE OF status, delete_at ON queengate.tenants FOR EACH ROW WHEN (old.status <> 'deleting'::text) EXECUTE FUNCTION queengate.keep_final_recipients();
 CREATE TRIGGER keep_usage_labels AFTER DELETE ON queengate.tenants FOR EACH ROW EXECUTE FUNCTION queengate.keep_usage_labels();
 CREATE TRIGGER plan_history AFTER UPDATE OF status, delete_at ON queengate.tenants FOR EACH ROW EXECUTE FUNCTION queengate.track_plan_history();
-CREATE TRIGGER status_events AFTER UPDATE OF status ON queengate.tenants FOR EACH ROW EXECUTE FUNCTION queengate.raise_status_events();
+CREATE TRIGGER status_events AFTER UPDATE OF status, delete_at ON queengate.tenants FOR EACH ROW EXECUTE FUNCTION queengate.raise_status_events();
 CREATE TRIGGER z_log AFTER INSERT OR DELETE OR UPDATE ON queengate.tenants FOR EACH ROW EXECUTE FUNCTION queengate.log_change('tenant', 'id');
 
 CREATE TABLE queengate.token_cutoffs (

@@ -44,7 +44,7 @@ func getFindings(c *call) (findings.Attention, error) {
 type emailSettings struct {
 	Problems     bool `json:"problems" doc:"Whether you get the findings of the clusters in which you have a role."`
 	Muted        bool `json:"muted" doc:"Whether the findings of this cluster are left out."`
-	Billing      bool `json:"billing" doc:"Whether you get statements and changes of plans and prices."`
+	Billing      bool `json:"billing" doc:"Whether you get statements, changes of plans and prices, and the status and deletion of every cluster, muted or not."`
 	ReadsBilling bool `json:"reads_billing" doc:"False if you may not read statements, so that billing stays off."`
 	Available    bool `json:"available" doc:"False if the operator has set no mail server."`
 	DailyLimit   int  `json:"daily_limit" doc:"The most emails about problems in 24 hours. Status and billing have a second limit of that size."`

@@ -29,6 +29,22 @@ func TestStatusEventsFollowTheEffectiveStatusAndEndWithTheTenant(t *testing.T) {
 	operator.want("type, data->>'cluster'", "cluster.deleted acme")
 }
 
+func TestScheduledDeletionsAndTheirUndoAreStatusEvents(t *testing.T) {
+	w := newWorld(t)
+	operator := w.hook(nil, 200)
+	for _, call := range []string{
+		"schedule_deletion(tenant_id, id)", "schedule_deletion(tenant_id, id)", "undo_deletion(tenant_id, id)",
+		"set_cluster_status(id, 'suspended')", "schedule_deletion(tenant_id, NULL)", "set_cluster_status(id, 'active')", "undo_deletion(tenant_id, NULL)",
+		"set_cluster_status(id, 'deleting')", "schedule_deletion(tenant_id, NULL)",
+	} {
+		w.query("SELECT queengate."+call+" FROM queengate.clusters WHERE id = $1", w.acme)
+	}
+	operator.want("data->>'previous_status', data->>'status', data->>'cause', round(extract(epoch FROM (data->>'delete_at')::timestamptz - now()) / 86400)",
+		"active export_only cluster_deletion_scheduled 7", "export_only active cluster_deletion_undone",
+		"active suspended", "suspended suspended tenant_deletion_scheduled 7", "suspended export_only 7", "export_only active tenant_deletion_undone",
+		"active deleting")
+}
+
 func TestStorageThresholdIsReportedAgainOnlyAfterUsageFalls(t *testing.T) {
 	w := newWorld(t)
 	h := w.hook(w.acme, 200)

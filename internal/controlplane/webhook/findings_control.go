@@ -3,7 +3,6 @@ package webhook
 import (
 	"context"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/google/uuid"
@@ -46,22 +45,29 @@ func (r *controlReading) scan(ctx context.Context, sql string, columns []any, ro
 
 func (r *controlReading) statuses(ctx context.Context) error {
 	var status, reason string
-	var deleteAt *time.Time
-	return r.scan(ctx, `SELECT c.id, queengate.effective_status(c.status, t.status), coalesce(queengate.cluster_status_reason(c, t), ''), least(c.delete_at, t.delete_at)
+	var deleteAt, tenantDeleteAt *time.Time
+	return r.scan(ctx, `SELECT c.id, queengate.effective_status(c.status, t.status), coalesce(queengate.cluster_status_reason(c, t), ''), c.delete_at, t.delete_at
 		FROM queengate.clusters c JOIN queengate.tenants t ON t.id = c.tenant_id
 		WHERE c.id = ANY ($1) AND (c.status <> 'active' OR t.status <> 'active' OR least(c.delete_at, t.delete_at) IS NOT NULL)`,
-		[]any{&status, &reason, &deleteAt}, func(*plans.Cluster) (all []findings.Finding) {
+		[]any{&status, &reason, &deleteAt, &tenantDeleteAt}, func(*plans.Cluster) (all []findings.Finding) {
 			if status != plans.Active.String() {
 				all = append(all, findings.Finding{
 					ID: findings.ID(findings.Status, status), Kind: findings.Status, Severity: findings.Critical, Page: statusPage(status),
-					Text: r.statusSentence(status, reason), Ended: fmt.Sprintf("The status %q has ended", strings.ReplaceAll(status, "_", " ")),
+					Text: r.statusSentence(status, reason), Ended: "The cluster is no longer " + statusName(status), Status: status,
 				})
 			}
 			if deleteAt != nil {
 				all = append(all, findings.Finding{
-					ID: findings.ID(findings.Deletion), Kind: findings.Deletion, Severity: findings.Critical,
+					ID: findings.ID(findings.Deletion), Kind: findings.Deletion, Severity: findings.Critical, Page: "organization",
 					Text:  "The cluster and its data will be deleted on " + formatTime(*deleteAt) + ", unless an owner undoes that",
 					Ended: "The cluster is no longer scheduled for deletion",
+				})
+			}
+			if tenantDeleteAt != nil {
+				all = append(all, findings.Finding{
+					ID: findings.ID(findings.Closed), Kind: findings.Closed, Severity: findings.Critical, Page: "organization",
+					Text:  accountClosed + ", so its clusters and their data will be deleted on " + formatTime(*tenantDeleteAt) + ", unless an owner reopens it",
+					Ended: accountReopened,
 				})
 			}
 			return all

@@ -97,16 +97,23 @@ func (s *Service) sendMail(ctx context.Context) (claimed bool, _ error) {
 
 func (m *mail) isLastToday() bool { return m.sentToday+1 >= DailyMails }
 
-// compose writes plain text, in which nothing that a user has named can be markup. The subject names only a cluster's slug.
+// compose writes plain text, in which nothing that a user has named can be markup. The subject names only a slug.
 func (s *Service) compose(m *mail) mailer.Message {
 	var body strings.Builder
-	var subject, cluster string
-	hasLogin := false
+	var subject, cluster, closing string
+	hasLogin, more := false, len(m.events)-1
 	headline := max(0, slices.IndexFunc(m.events, func(e mailEvent) bool { return e.Type != resolvedEvent }))
 	for i, event := range m.events {
 		var e eventData
 		_ = json.Unmarshal(event.Data, &e) // as in describe
 		about := s.describe(event.Type, event.Data, false)
+		if e.Kind == findings.Closed { // each cluster of the account reports it
+			if about.sentence == closing {
+				more--
+				continue
+			}
+			closing = about.sentence
+		}
 		if i == headline {
 			subject, cluster = about.subject, e.Cluster
 		}
@@ -120,7 +127,7 @@ func (s *Service) compose(m *mail) mailer.Message {
 		}
 		body.WriteString(formatLines(e.Lines, e.Currency) + "\n")
 	}
-	if more := len(m.events) - 1; more > 0 {
+	if more > 0 {
 		subject += ", and " + findings.Plural(int64(more), "more update")
 	}
 	if m.isLastToday() {

@@ -83,7 +83,9 @@ func (s *mailServer) choose(name string, problems, billing, muted any) {
 }
 
 func (s *mailServer) raise(kind, summary string) {
-	s.query("SELECT queengate.raise_finding_event($1, 'finding.opened', $2, true)", s.acme, map[string]string{"kind": kind, "summary": summary, "cluster": "acme"})
+	s.query("SELECT queengate.raise_finding_event($1, 'finding.opened', $2, true)", s.acme, map[string]string{
+		"kind": kind, "summary": summary, "cluster": "acme", "status": "suspended",
+	})
 }
 
 // collect lets three gateways send all that is due, and returns it by recipient.
@@ -177,6 +179,61 @@ func TestWhoGetsMail(t *testing.T) {
 	wantRows(t, s.query("SELECT email FROM queengate.mail_queue"))
 }
 
+func TestAccountMailIgnoresTheProblemSwitchAndMuting(t *testing.T) {
+	s := newMailServer(t)
+	raise := func() {
+		s.raise("dead_letters", "Problem")
+		s.raise("deletion", "The cluster will be deleted")
+	}
+	s.choose("vic", nil, true, nil) // who may not read statements
+	for _, problems := range []bool{false, true} {
+		s.choose("ann", problems, nil, problems)
+		raise()
+		s.wantMail("ann: acme is scheduled for deletion")
+	}
+
+	s.query("UPDATE queengate.tenants SET mail_by_default = false RETURNING ''")
+	raise()
+	s.wantMail()
+
+	// Switching off drops what is queued under that switch.
+	s.choose("ann", true, true, false)
+	raise()
+	s.choose("ann", false, nil, nil)
+	s.wantMail("ann: acme is scheduled for deletion")
+	raise()
+	s.choose("ann", nil, false, nil)
+	raise()
+	s.wantMail()
+}
+
+func TestSuspensionAndDeletionHaveTheirOwnSubjects(t *testing.T) {
+	s := newMailServer(t)
+	s.choose("ann", false, nil, nil)
+	s.choose("sam", false, nil, nil)
+	w, h := s.watcher(), s.hook(s.acme, 200)
+	after := func(call, subject string) received {
+		t.Helper()
+		s.query("SELECT queengate."+call+" FROM queengate.clusters WHERE id = $1", s.acme)
+		s.pass(6, w)
+		return s.wantMail("ann: " + subject)
+	}
+	after("set_cluster_status(id, 'suspended')", "acme is suspended")
+	if m := after("set_cluster_status(id, 'push_blocked')", "acme is closed to pushes, and 1 more update"); !strings.Contains(m.body, "The cluster is no longer suspended.") {
+		t.Errorf("got:\n%s", m.body)
+	}
+	after("set_cluster_status(id, 'active')", "acme: The cluster is active again")
+	after("schedule_deletion(tenant_id, id)", "acme is scheduled for deletion")
+	after("undo_deletion(tenant_id, id)", "acme: The cluster is no longer scheduled for deletion")
+
+	m := after("schedule_deletion(tenant_id, NULL)", "acme: The account has been closed") // which has two clusters
+	if strings.Count(m.body, "will be deleted on") != 1 || !strings.Contains(m.body, "reopens it.\nhttps://queues.example/dashboard/organization?cluster=") {
+		t.Errorf("want one sentence, and the link to Organization:\n%s", m.body)
+	}
+	after("undo_deletion(tenant_id, NULL)", "acme: The account has been reopened")
+	h.want("type", slices.Repeat([]string{"cluster.status_changed"}, 7)...)
+}
+
 func TestDailyLimitCollectsProblemsAndSparesTheAccount(t *testing.T) {
 	s := newMailServer(t)
 	var last received
@@ -195,7 +252,7 @@ func TestDailyLimitCollectsProblemsAndSparesTheAccount(t *testing.T) {
 	}
 	s.wantMail()
 	s.raise("status", "The cluster is suspended")
-	s.wantMail("ann: acme needs attention")
+	s.wantMail("ann: acme is suspended")
 
 	s.query("UPDATE queengate.mailboxes SET due_at = due_at - interval '24 hours', day_ends = day_ends - interval '24 hours' RETURNING ''")
 	s.query("SELECT queengate.prune_mail()")

@@ -130,12 +130,15 @@ func (s *Service) move(ctx context.Context, c *plans.Cluster, source string, f *
 		event, summary = openedEvent, f.Text
 	case from == ending && to == absent && f.Expired != "" && time.Now().After(f.Expires):
 		event, summary = resolvedEvent, f.Expired
+	case from == ending && to == absent && f.Kind == findings.Status && c.Status == plans.Active:
+		event, summary = resolvedEvent, statusSentences[plans.Active.String()]
 	case from == ending && to == absent:
 		event, summary = resolvedEvent, f.Ended
 	}
 	data := map[string]string{
 		"tenant": c.Tenant, "tenant_id": c.TenantID.String(), "cluster": c.Slug, "cluster_id": c.ID.String(),
-		"finding_id": f.ID, "kind": f.Kind, "severity": f.Severity, "summary": summary, "path": findings.Link(f.Page, c.Slug), "queue": f.Queue, "group": f.Group,
+		"finding_id": f.ID, "kind": f.Kind, "severity": f.Severity, "summary": summary, "path": findings.Link(f.Page, c.Slug),
+		"queue": f.Queue, "group": f.Group, "status": f.Status,
 	}
 	maps.DeleteFunc(data, func(_, value string) bool { return value == "" })
 	err := s.exec(ctx, `SELECT CASE WHEN queengate.move_finding($1, $2, $3, $4, $5, $6) THEN (SELECT queengate.raise_finding_event($1, $7, $8, $9) WHERE $7 <> '') END`,

@@ -33,7 +33,7 @@ func (d description) forChat() string {
 type eventData struct {
 	Tenant, Cluster, Summary, Path, State, Queue, Group string
 	Quota, Status, Reason, Name, Month, Plan            string
-	Currency, Total                                     string
+	Currency, Total, Kind, Cause                        string
 	Percent, Unfinished                                 int64
 	Price                                               *wire.Price
 	Final                                               bool
@@ -48,6 +48,9 @@ type eventData struct {
 	WebhookID     string      `json:"webhook_id"`
 	PreviousPlan  string      `json:"previous_plan"`
 	PreviousPrice *wire.Price `json:"previous_price"`
+
+	DeleteAt        time.Time `json:"delete_at"`
+	PaymentRequired bool      `json:"payment_required"`
 }
 
 // describe words an event for the operator or for its tenant. It works from the stored data, so it also covers events that a gateway of
@@ -61,15 +64,27 @@ func (s *Service) describe(event string, data json.RawMessage, forOperator bool)
 		path = findings.Link(operatorPage, "")
 	}
 	d := description{sentence: sentence + ".", link: s.opts.PublicURL + path}
-	if about := cmp.Or(e.Cluster, e.Tenant); about != "" {
+	about := cmp.Or(e.Cluster, e.Tenant)
+	if e.Kind == findings.Closed {
+		about = e.Tenant
+	}
+	if about != "" {
 		d.sentence = about + ": " + d.sentence
 	}
-	switch event {
-	case openedEvent:
-		d.subject = e.Cluster + " needs attention"
-	case resolvedEvent:
-		d.subject = "A problem of " + e.Cluster + " has ended"
-	case "statement.issued":
+	switch {
+	case event == resolvedEvent && (e.Kind == findings.Status || e.Kind == findings.Deletion || e.Kind == findings.Closed):
+		d.subject = about + ": " + sentence // which has no text of a user
+	case event == resolvedEvent:
+		d.subject = "A problem of " + about + " has ended"
+	case e.Kind == findings.Status:
+		d.subject = about + " is " + statusName(e.Status)
+	case e.Kind == findings.Deletion:
+		d.subject = about + " is scheduled for deletion"
+	case e.Kind == findings.Closed:
+		d.subject = about + ": " + accountClosed
+	case event == openedEvent:
+		d.subject = about + " needs attention"
+	case event == "statement.issued":
 		d.subject = "Your Queengate statement for " + e.Month
 	default:
 		d.subject = "The plan or price of " + e.Cluster + " has changed"
@@ -104,6 +119,12 @@ func (s *Service) words(event string, e *eventData) (sentence, page, operatorPag
 		d, _ := plans.Define(e.Quota)
 		return fmt.Sprintf("%s limit: %d%% used", cmp.Or(d.Label, e.Quota), e.Percent), "limits", clusterPage
 	case "cluster.status_changed":
+		if sentence = causeSentences[e.Cause]; sentence != "" {
+			if !e.DeleteAt.IsZero() {
+				sentence += "; the cluster will be deleted on " + formatTime(e.DeleteAt)
+			}
+			return sentence, "organization", clusterPage
+		}
 		return s.statusSentence(e.Status, e.Reason), statusPage(e.Status), clusterPage
 	case "cluster.plan_changed":
 		return planSentence(e), "billing", clusterPage
@@ -125,12 +146,32 @@ func (s *Service) words(event string, e *eventData) (sentence, page, operatorPag
 		}
 		return sentence, findings.Page("billing/detail", "id", e.StatementID), findings.Page("admin/statements/detail", "id", e.StatementID)
 	case "tenant.signed_up":
-		return "The tenant has signed up for the plan " + e.Plan, findings.Page("admin/tenants/detail", "id", e.Tenant), ""
+		if sentence = "The tenant has signed up for the plan " + e.Plan; e.PaymentRequired {
+			sentence += ", but has no cluster until it has given its payment details"
+		}
+		return sentence, findings.Page("admin/tenants/detail", "id", e.Tenant), ""
 	case "webhook.test":
 		return "This is a test of your Queengate webhook", findings.Page("webhooks/detail", "id", e.WebhookID), findings.Page("admin/webhooks/detail", "id", e.WebhookID)
 	}
 	return "Queengate reports the event " + event, "", "admin"
 }
+
+const (
+	accountClosed   = "The account has been closed"
+	accountReopened = "The account has been reopened"
+)
+
+var causeSentences = map[string]string{
+	"cluster_deletion_scheduled": "An owner has scheduled a deletion",
+	"cluster_deletion_undone":    "The deletion of the cluster has been undone",
+	"tenant_deletion_scheduled":  accountClosed,
+	"tenant_deletion_undone":     accountReopened,
+}
+
+var statusNames = map[string]string{"push_blocked": "closed to pushes", "export_only": "open only for export", "deleting": "being deleted"}
+
+// statusName completes "The cluster is".
+func statusName(status string) string { return cmp.Or(statusNames[status], status) }
 
 var statusSentences = map[string]string{
 	"active":       "The cluster is active again",

@@ -24,6 +24,11 @@ func TestEveryEventHasASentenceAndALink(t *testing.T) {
 		{"messages.expired", `"cluster":"c","unfinished":7`, "c: An age limit has removed 7 unfinished messages.", "queues?cluster=c"},
 		{"quota.threshold_reached", `"cluster":"c","quota":"storage","percent":90`, "c: Storage limit: 90% used.", "limits?cluster=c"},
 		{"cluster.status_changed", `"cluster":"c","status":"suspended","reason":"Unpaid"`, "c: The cluster is suspended, so its requests are refused (Unpaid); for help, see mailto:help@q.example.", "?cluster=c"},
+		{
+			"cluster.status_changed", `"cluster":"c","status":"export_only","cause":"tenant_deletion_scheduled","delete_at":"2030-01-02T03:04:05+00:00"`,
+			"c: The account has been closed; the cluster will be deleted on 2 January 2030 at 03:04 UTC.", "organization?cluster=c",
+		},
+		{"cluster.status_changed", `"cluster":"c","status":"active","cause":"cluster_deletion_undone"`, "c: The deletion of the cluster has been undone.", "organization?cluster=c"},
 		{"cluster.plan_changed", `"cluster":"c","plan":"pro","previous_plan":"pro"`, "c: The price of the plan pro has changed.", "billing?cluster=c"},
 		{
 			"cluster.plan_changed", `"cluster":"c","plan":"pro","previous_plan":"free","price":{"currency":"EUR","monthly_fee":"49.00","per_gib_month":"0.10","included_bytes":2147483648}`,
@@ -34,6 +39,10 @@ func TestEveryEventHasASentenceAndALink(t *testing.T) {
 		{"certificate.expiring", `"cluster":"c",` + expires, "c: The certificate for ci expires on 2 January 2030 at 03:04 UTC.", "domains?cluster=c"},
 		{"statement.issued", `"cluster":"c","month":"2030-01","statement_id":"1"`, "c: The statement for 2030-01 is ready.", "billing/detail?id=1&cluster=c"},
 		{"tenant.signed_up", `"tenant":"t","plan":"free"`, "t: The tenant has signed up for the plan free.", "admin/tenants/detail?id=t"},
+		{
+			"tenant.signed_up", `"tenant":"t","plan":"pro","payment_required":true`,
+			"t: The tenant has signed up for the plan pro, but has no cluster until it has given its payment details.", "admin/tenants/detail?id=t",
+		},
 		{"webhook.test", `"webhook_id":"1"`, "This is a test of your Queengate webhook.", "webhooks/detail?id=1"},
 	} {
 		missing = slices.DeleteFunc(missing, func(event string) bool { return event == tt.event })

@@ -17,10 +17,12 @@ CREATE OR REPLACE VIEW queengate.mail_choices AS
                 FROM queengate.clusters c WHERE c.tenant_id = u.tenant_id),
             EXISTS (SELECT FROM queengate.former_admins a WHERE a.user_id = u.id)) AS reads_billing) x;
 
--- problem_recipients has a row for each user and each cluster whose findings are mailed to them.
+-- problem_recipients has a row for each user and each cluster whose findings are mailed to them. Without all_kinds, they get
+-- only the topic account, which has the cluster's status and deletion.
 CREATE OR REPLACE VIEW queengate.problem_recipients AS
-    SELECT m.user_id, m.email, c.id AS cluster_id FROM queengate.mail_choices m JOIN queengate.clusters c ON c.tenant_id = m.tenant_id
-    WHERE m.problems AND c.id <> ALL (m.muted_clusters)
+    SELECT m.user_id, m.email, c.id AS cluster_id, x.all_kinds FROM queengate.mail_choices m JOIN queengate.clusters c ON c.tenant_id = m.tenant_id,
+        LATERAL (SELECT m.problems AND c.id <> ALL (m.muted_clusters) AS all_kinds) x
+    WHERE (x.all_kinds OR m.billing)
         AND (m.owns OR EXISTS (SELECT FROM queengate.cluster_roles r WHERE r.user_id = m.user_id AND r.cluster_id = c.id));
 REVOKE ALL ON queengate.mail_choices, queengate.problem_recipients FROM PUBLIC;
 
@@ -73,7 +75,8 @@ BEGIN
         DELETE FROM queengate.mail_queue q WHERE q.email = address AND q.topic = mailbox_topic AND q.user_id IS NOT NULL AND NOT CASE
             WHEN q.cluster_id IS NULL THEN EXISTS (SELECT FROM queengate.mail_choices m
                 WHERE m.user_id = q.user_id AND m.billing AND m.tenant_id = (q.data ->> 'tenant_id')::uuid)
-            ELSE EXISTS (SELECT FROM queengate.problem_recipients r WHERE r.user_id = q.user_id AND r.cluster_id = q.cluster_id) END;
+            ELSE EXISTS (SELECT FROM queengate.problem_recipients r
+                WHERE r.user_id = q.user_id AND r.cluster_id = q.cluster_id AND (r.all_kinds OR q.topic = 'account')) END;
         SELECT jsonb_agg(jsonb_build_object('id', q.id, 'type', q.type, 'data', q.data, 'at', q.created_at) ORDER BY q.id) INTO events
         FROM (SELECT * FROM queengate.mail_queue WHERE email = address AND topic = mailbox_topic ORDER BY id LIMIT 200) q;
         IF events IS NOT NULL THEN

@@ -62,13 +62,15 @@ LANGUAGE sql
 SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS $$
     SELECT queengate.queue_deliveries(p_cluster, p_type, p_data, CASE WHEN p_data ->> 'kind' <> 'maintenance' THEN p_data END, CASE
-        WHEN p_data ->> 'kind' = 'status' THEN 'cluster.status_changed'
+        WHEN p_data ->> 'kind' IN ('status', 'deletion', 'closed_account') THEN 'cluster.status_changed'
         WHEN p_type = 'finding.resolved' THEN NULL
         WHEN p_data ->> 'kind' = 'limit' THEN 'quota.threshold_reached'
         WHEN p_data ->> 'kind' = 'expiring_key' THEN 'key.expiring' END);
 
     INSERT INTO queengate.mail_queue (email, topic, user_id, cluster_id, type, data)
-    SELECT u.email, CASE WHEN p_data ->> 'kind' IN ('status', 'deletion') THEN 'account' ELSE 'problems' END, u.id, p_cluster, p_type, p_data
-    FROM queengate.users u WHERE p_mail AND u.id IN (SELECT user_id FROM queengate.problem_recipients WHERE cluster_id = p_cluster) FOR KEY SHARE;
+    SELECT u.email, x.topic, u.id, p_cluster, p_type, p_data FROM queengate.users u,
+        (SELECT CASE WHEN p_data ->> 'kind' IN ('status', 'deletion', 'closed_account') THEN 'account' ELSE 'problems' END AS topic) x
+    WHERE p_mail AND u.id IN (SELECT user_id FROM queengate.problem_recipients WHERE cluster_id = p_cluster AND (all_kinds OR x.topic = 'account'))
+    FOR KEY SHARE OF u;
 $$;
 REVOKE ALL ON ALL ROUTINES IN SCHEMA queengate FROM PUBLIC;

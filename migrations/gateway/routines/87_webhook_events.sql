@@ -45,27 +45,37 @@ AS $$
     ORDER BY array_position('{deleting,suspended,paused,export_only,push_blocked,grace,active}', s) LIMIT 1
 $$;
 
+-- raise_status_events counts a scheduled deletion as export_only. It also reports a deletion that is scheduled or undone without
+-- changing the status, as in a suspended cluster, because charges end or resume then.
 CREATE OR REPLACE FUNCTION queengate.raise_status_events() RETURNS trigger
 LANGUAGE plpgsql
-SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET timezone = 'UTC'
 AS $$
+DECLARE
+    v_cause text := CASE TG_TABLE_NAME WHEN 'tenants' THEN 'tenant' ELSE 'cluster' END || CASE
+        WHEN OLD.delete_at IS NULL AND NEW.delete_at IS NOT NULL THEN '_deletion_scheduled'
+        WHEN OLD.delete_at IS NOT NULL AND NEW.delete_at IS NULL THEN '_deletion_undone' END;
 BEGIN
-    PERFORM queengate.raise_event(c.id, 'cluster.status_changed', jsonb_strip_nulls(jsonb_build_object('status', v_new, 'previous_status', v_old, 'reason', (
+    PERFORM queengate.raise_event(c.id, 'cluster.status_changed', jsonb_strip_nulls(jsonb_build_object(
+        'status', v_new, 'previous_status', v_old, 'cause', v_cause, 'delete_at', least(NEW.delete_at, c.other_delete_at), 'reason', (
         SELECT queengate.cluster_status_reason(k, t) FROM queengate.clusters k JOIN queengate.tenants t ON t.id = k.tenant_id WHERE k.id = c.id))))
     FROM (
-        SELECT id, status FROM queengate.clusters WHERE TG_TABLE_NAME = 'tenants' AND tenant_id = NEW.id
+        SELECT id, status, delete_at FROM queengate.clusters WHERE TG_TABLE_NAME = 'tenants' AND tenant_id = NEW.id
         UNION ALL
-        SELECT k.id, t.status FROM queengate.clusters k JOIN queengate.tenants t ON t.id = k.tenant_id
+        SELECT k.id, t.status, t.delete_at FROM queengate.clusters k JOIN queengate.tenants t ON t.id = k.tenant_id
         WHERE TG_TABLE_NAME = 'clusters' AND k.id = NEW.id
-    ) c (id, other_status),
-        queengate.effective_status(OLD.status, c.other_status) v_old, queengate.effective_status(NEW.status, c.other_status) v_new
-    WHERE v_old <> v_new;
+    ) c (id, other_status, other_delete_at),
+        queengate.effective_status(queengate.effective_status(OLD.status, c.other_status),
+            CASE WHEN least(OLD.delete_at, c.other_delete_at) IS NULL THEN 'active' ELSE 'export_only' END) v_old,
+        queengate.effective_status(queengate.effective_status(NEW.status, c.other_status),
+            CASE WHEN least(NEW.delete_at, c.other_delete_at) IS NULL THEN 'active' ELSE 'export_only' END) v_new
+    WHERE v_old <> v_new OR v_cause IS NOT NULL AND v_new <> 'deleting';
     RETURN NULL;
 END
 $$;
-CREATE OR REPLACE TRIGGER status_events AFTER UPDATE OF status ON queengate.tenants
+CREATE OR REPLACE TRIGGER status_events AFTER UPDATE OF status, delete_at ON queengate.tenants
     FOR EACH ROW EXECUTE FUNCTION queengate.raise_status_events();
-CREATE OR REPLACE TRIGGER status_events AFTER UPDATE OF status ON queengate.clusters
+CREATE OR REPLACE TRIGGER status_events AFTER UPDATE OF status, delete_at ON queengate.clusters
     FOR EACH ROW EXECUTE FUNCTION queengate.raise_status_events();
 
 -- The event belongs to no cluster, so that it outlives the deleted one.
