@@ -24,6 +24,7 @@ type OwnTenant struct {
 	UndoDays        int         `json:"undo_days" doc:"For how many days a deletion can be undone."`
 	MaxClusters     int         `json:"max_clusters"`
 	CountedClusters int         `json:"counted_clusters" etag:"-" doc:"Includes deleted clusters that had messages this month."`
+	PricedClusters  []string    `json:"priced_clusters" doc:"The slugs of the clusters whose plan has a price."`
 	Plans           []PlanOffer `json:"plans" doc:"The plans that a new cluster can have."`
 	Obstacle        string      `json:"obstacle,omitzero" doc:"Why a new cluster would be refused."`
 }

@@ -48,7 +48,9 @@ func getOwnTenant(c *call) (wire.OwnTenant, error) {
 			extract(epoch FROM queengate.undo_period())::integer / 86400 AS undo_days, coalesce(max_clusters, $3) AS max_clusters,
 			queengate.counted_clusters(id) AS counted_clusters, queengate.new_cluster_obstacle(id, $2, $3) AS obstacle,
 			ARRAY(SELECT to_json(p) FROM (`+selectPlans+`) p WHERE code IN (SELECT queengate.offered_for_new_clusters($2))
-				ORDER BY queengate.is_priced(price), (price ->> 'monthly_fee')::numeric NULLS FIRST, code) AS plans
+				ORDER BY queengate.is_priced(price), (price ->> 'monthly_fee')::numeric NULLS FIRST, code) AS plans,
+			ARRAY(SELECT c.slug::text FROM queengate.clusters c JOIN queengate.plan_offers o USING (plan_code)
+				WHERE c.tenant_id = $1 AND queengate.is_priced(o.price) ORDER BY 1) AS priced_clusters
 		FROM queengate.tenants WHERE id = $1`, c.tenant, c.api.opts.Login.SignUpPlans(), c.api.opts.MaxClusters)
 }
 

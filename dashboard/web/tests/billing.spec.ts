@@ -109,12 +109,12 @@ test('price a plan, sign up, switch plans and read the statement @long', async (
       expect(readFileSync(await (await download).path(), 'utf8')).toContain(',70,10,50000.00,1000000,3.00,EUR');
 
       await ui.go('Plan and usage', 'Billing');
-      await ui.click('Preview', ui.row('1,200.00 EUR'));
+      await ui.click('Choose plan', ui.row('1,200.00 EUR'));
       await expect(ui.row('A full month')).toContainText('1,200.00 EUR');
       await ui.expectAccessible();
       await ui.save('Switch plan');
       await expect(ui.row('Current')).toContainText('Pro');
-      await ui.click('Preview', ui.row('Developer'));
+      await ui.click('Choose plan', ui.row('Developer'));
       await expect(ui.dialog).toContainText('For 24 hours after a change');
       await expect(ui.dialog.getByRole('button', { name: 'Switch plan' })).toBeDisabled();
       await ui.click('Cancel');
@@ -125,6 +125,7 @@ test('price a plan, sign up, switch plans and read the statement @long', async (
       await expect(
         ui.main.locator('.notice', { hasText: 'Unpaid.' }).getByRole('link', { name: 'Contact support' }).first(),
       ).toHaveAttribute('href', settings.QUEENGATE_LOGIN_SUPPORT_URL);
+      await expect(ui.main.getByRole('link', { name: 'Billing' })).toBeVisible();
       await ui.follow('cost and statements');
       await expect(ui.row('Current')).toContainText('Pro');
       await expect(ui.row('22.90 EUR').getByRole('link')).toBeVisible();
@@ -145,7 +146,7 @@ test('price a plan, sign up, switch plans and read the statement @long', async (
       await ui.submit('Create account', { Organization: 'Globex' });
       await ui.expectTitle('Getting started');
       await ui.go('Plan and usage', 'Billing'); // free has no price, but sign-up offers it
-      await ui.click('Preview', ui.row('Developer'));
+      await ui.click('Choose plan', ui.row('Developer'));
       await ui.save('Switch plan');
       await expect(ui.row('Current')).toContainText('Developer');
       expect([...ui.problems, ...operator.problems]).toEqual([]);

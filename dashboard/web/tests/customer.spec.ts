@@ -80,6 +80,8 @@ test('a customer signs up, grows, is warned, pays and leaves without the operato
         await bob.submit('Accept invitation', { 'New password': password });
         await bob.expectTitle('Getting started');
         await expect(bob.sidebar.getByRole('link', { name: 'Organization' })).toHaveCount(0);
+        await bob.open('organization');
+        await expect(bob.main).toContainText('Only an owner of the organization can open it');
       });
 
       const app = await test.step('add staging', async () => {
@@ -114,7 +116,7 @@ test('a customer signs up, grows, is warned, pays and leaves without the operato
 
       await test.step('upgrade through the payment page', async () => {
         await ada.open('billing', { cluster: slug });
-        await ada.click('Preview', ada.row('499.00 EUR'));
+        await ada.click('Choose plan', ada.row('499.00 EUR'));
         await expect(ada.dialog).toContainText('needs your payment details');
         await ada.expectUsableEverywhere();
         await ada.click('Continue to payment');
@@ -137,6 +139,8 @@ test('a customer signs up, grows, is warned, pays and leaves without the operato
         await ada.go('Organization');
         await ada.click('Delete', ada.row(staging));
         await expect(ada.field('Export commands')).toContainText(`--cluster ${staging}`);
+        await expect(ada.dialog).toContainText(/counts towards your limit.*the SDKs, the HTTP API or queenctl/);
+        await expect(ada.dialog).not.toContainText('chargeable');
         await ada.expectUsableEverywhere();
         await ada.submit('Delete cluster', { [`Type “${staging}” to confirm`]: staging, 'Current password': 'wrong' });
         await ada.expectError('That password is wrong');
@@ -151,10 +155,15 @@ test('a customer signs up, grows, is warned, pays and leaves without the operato
       await test.step('leave', async () => {
         await ada.click('Close account');
         await expect(ada.dialog).toContainText('undo this for 7 days');
+        await expect(ada.dialog).toContainText('earlier usage can become chargeable');
         await ada.save('Close account', { [`Type “${slug}” to confirm`]: slug, 'Current password': password });
         await expect(ada.main).toContainText('You can reopen it until');
         await ada.expectUsableEverywhere();
-        await receive(colleague, 'will be deleted on');
+        const mail = await receive(colleague, 'unless an owner reopens it');
+        expect(mail.subject).toContain(`${slug}: The account has been closed`);
+        await expect
+          .poll(() => billing.events.filter((e) => e.type === 'cluster.status_changed').map((e) => e.data))
+          .toContainEqual(expect.objectContaining({ cluster: slug, cause: 'tenant_deletion_scheduled' }));
       });
 
       await test.step('the colleague starts over on the priced plan', async () => {
@@ -163,6 +172,12 @@ test('a customer signs up, grows, is warned, pays and leaves without the operato
           server,
           `CREATE OR REPLACE FUNCTION queengate.time_zones() RETURNS SETOF text LANGUAGE sql AS $$ VALUES ('UTC'), ('Asia/Kolkata') $$`,
         );
+        await bob.open('account');
+        await expect(bob.main).toContainText('An owner can undo this');
+        await bob.click('Leave organization');
+        await bob.confirm('Leave organization', slug);
+        await expect(bob.main).toContainText('You are not a member of any cluster');
+        await expect(bob.main).not.toContainText('An owner can undo this');
         await bob.open('signup');
         await openSignUp(bob, colleague);
         await expect(bob.field('Time zone')).toHaveValue('Asia/Kolkata');

@@ -9,13 +9,19 @@ test('a suspension shows its reason, and an owner hands over, leaves and joins a
   const next = `next@${slug}.test`;
   await server.admin('POST', '/users', { email: next, tenant: slug, password });
   await operator.open('admin/tenants/detail', { id: slug });
-  await expect(operator.row(email)).toBeVisible();
+  await expect(operator.row(email).getByRole('button', { name: 'Remove' })).toBeVisible();
   await operator.click('Edit');
   await operator.save('Save', { 'Cluster limit': '7' });
   await operator.click('Change status');
   await operator.save('Change status', { Status: ['suspended'], Reason: 'Invoice <b>7</b> is overdue.' });
 
-  await ui.open('organization');
+  await ui.open('');
+  await expect(ui.main).toContainText('The queues of this cluster cannot be read');
+  await expect(ui.main).not.toContainText(/Could not load|Needs attention/);
+  await ui.expectUsableEverywhere();
+  await ui.follow('Organization');
+  await expect(ui.row(email)).toContainText('The last owner cannot be removed');
+  await expect(ui.row(email).getByRole('button')).toHaveCount(0);
   await expect(ui.main).toContainText('This cluster is suspended.Invoice <b>7</b> is overdue.');
   await expect(ui.main).toContainText('1 of 7 used');
   await ui.expectUsableEverywhere();
@@ -29,7 +35,7 @@ test('a suspension shows its reason, and an owner hands over, leaves and joins a
 
   await ui.click('Add owner');
   await ui.expectUsableEverywhere();
-  await ui.save('Add owner', { Email: next, 'Hand over': true, 'Current password': password });
+  await ui.save('Hand over ownership', { Email: next, 'Hand over': true, 'Current password': password });
   await expect(ui.sidebar.getByRole('link', { name: 'Organization' })).toHaveCount(0);
   await ui.open('account');
   await ui.click('Leave organization');

@@ -82,7 +82,7 @@ test('an outage is one banner, and a suspension offers no retry', async ({ ui, t
   await ui.page.unrouteAll();
 
   await server.admin('PUT', `/clusters/${tenant.slug}/status`, { status: 'suspended' });
-  await ui.page.reload();
+  await ui.open('queues');
   await expect(alerts).toHaveText([/The cluster is suspended/]);
   await expect(ui.main.getByRole('button', { name: 'Retry' })).toHaveCount(0);
 });

@@ -47,13 +47,13 @@ test('switch emails off, also while suspended', async ({ ui, tenant, server }) =
   await expect(ui.main).toContainText('the operator has set no mail server');
   await expect(ui.field('Problems in my clusters')).toBeChecked();
   await ui.expectAccessible();
-  await ui.submit('Save', { [`Mute ${tenant.slug}`]: true, Billing: false });
+  await ui.submit('Save', { [`Mute ${tenant.slug}`]: true, 'Account and billing': false });
   await ui.expectToast('Notifications saved');
   await ui.page.reload();
   for (const [label, checked] of Object.entries({
     'Problems in my clusters': true,
     [`Mute ${tenant.slug}`]: true,
-    Billing: false,
+    'Account and billing': false,
   }))
     await expect(ui.field(label)).toBeChecked({ checked });
 });

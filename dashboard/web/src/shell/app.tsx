@@ -19,7 +19,7 @@ import { lazy } from '../ui/lazy';
 import { SectionTabs } from './navigation';
 import { audiences, findRoute } from './routes';
 import { Sidebar } from './sidebar';
-import { DeletionNotice, StatusNotice } from './status';
+import { ClosedOverview, DeletionNotice, StatusNotice } from './status';
 
 const SignUp = lazy(() => import('../pages/account/signup').then((m) => m.SignUp));
 
@@ -145,6 +145,7 @@ function Content({ user }: { user: Query<unknown> }) {
         </Card>
       </Page>
     );
+  if (!page && isClosed()) return <ClosedOverview />;
   if (audiences[found.for].allowed()) {
     const View = (page !== found.path && found.detail) || found.page;
     return found.for === 'operator' ? (
@@ -169,7 +170,11 @@ function Content({ user }: { user: Query<unknown> }) {
               : 'This cluster does not exist, or you are not a member'
           }
         >
-          {standalone ? 'It needs a gateway.' : 'Select another cluster, or ask an admin for access.'}
+          {standalone
+            ? 'It needs a gateway.'
+            : found.for === 'owner'
+              ? 'Only an owner of the organization can open it. Ask an owner.'
+              : 'Select another cluster, or ask an admin for access.'}
         </Empty>
       </Card>
     </Page>

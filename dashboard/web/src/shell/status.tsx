@@ -1,7 +1,9 @@
 // The notices above every page of a cluster that the operator has restricted, or that is about to be deleted.
 import { currentCluster, isClosed, session } from '../api/session';
 import { href, route } from '../lib/router';
+import { PaymentButton } from '../pages/billing/payment';
 import { Notice } from '../ui/feedback';
+import { Page } from '../ui/layout';
 import { SupportLink } from '../ui/support';
 import { Time } from '../ui/values';
 import { audiences } from './routes';
@@ -39,12 +41,33 @@ export function StatusNotice() {
   );
 }
 
+/** Replaces the overview of a cluster that refuses all reads. The notice above it has the reason. */
+export const ClosedOverview = () => (
+  <Page title="Overview" about="The queues of this cluster cannot be read.">
+    <div class="row">
+      {audiences.billing.allowed() && (
+        <>
+          <PaymentButton />
+          <a class="button" href={href('billing')}>
+            Billing
+          </a>
+        </>
+      )}
+      {audiences.owner.allowed() && (
+        <a class="button" href={href('organization')}>
+          Organization
+        </a>
+      )}
+    </div>
+  </Page>
+);
+
 export function DeletionNotice() {
   const cluster = currentCluster();
   const { me } = session.get();
   const closing = me?.is_operator ? undefined : me?.tenant_delete_at;
   const at = cluster?.delete_at ?? closing;
-  if (!at || cluster?.status === 'deleting') return null;
+  if (!at || cluster?.status === 'deleting' || !audiences.recipient.allowed()) return null;
   return (
     <Notice tone="warn">
       <strong>

@@ -277,12 +277,14 @@ export function Checkbox({
   label,
   hint,
   initial,
+  onChange,
 }: {
   name: string;
   value?: string;
   label: string;
   hint?: string;
   initial?: boolean;
+  onChange?: (checked: boolean) => void;
 }) {
   const id = useId();
   return (
@@ -293,6 +295,7 @@ export function Checkbox({
         name={name}
         value={value}
         defaultChecked={initial}
+        onChange={(e) => onChange?.(e.currentTarget.checked)}
         aria-describedby={hint && `${id}-hint`}
       />
       <div>

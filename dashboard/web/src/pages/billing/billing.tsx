@@ -2,20 +2,19 @@ import { useCallback } from 'preact/hooks';
 import { describeFee, describeRates, money, type Estimate, type Offer } from '../../api/billing';
 import { api } from '../../api/client';
 import { listAll } from '../../api/control';
-import { toApiError } from '../../api/http';
 import { planLimits, showLimit } from '../../api/limits';
 import { openPaymentPage, useChosenPlan } from '../../api/payment';
 import { useQuery } from '../../api/query';
-import { currentCluster, session } from '../../api/session';
+import { currentCluster } from '../../api/session';
 import { sentence } from '../../lib/format';
 import { FormDialog, openDialog, Opens } from '../../ui/dialog';
-import { Loaded, Notice, toast } from '../../ui/feedback';
+import { Loaded, Notice } from '../../ui/feedback';
 import { Card, Page } from '../../ui/layout';
 import { SupportLink } from '../../ui/support';
 import { actions, Table } from '../../ui/table';
 import { Badge } from '../../ui/values';
-import { useLoginOptions } from '../account/login';
 import { PreviewResult, type Preview } from '../operator/plan-preview';
+import { PaymentButton } from './payment';
 import { CurrentCost, StatementList } from './statements';
 
 interface SwitchPreview {
@@ -31,7 +30,7 @@ export function Billing() {
   const cluster = currentCluster();
   const offers = useQuery(cluster ? '/api/console/plans' : null, undefined, listAll<Offer>);
   return (
-    <Page title="Billing" actions={useLoginOptions()?.payment && <PaymentButton />}>
+    <Page title="Billing" actions={<PaymentButton />}>
       <CurrentCost url="/api/console/cost" />
       {cluster && (
         <Card title={`Plan of ${cluster.slug}`}>
@@ -44,14 +43,6 @@ export function Billing() {
     </Page>
   );
 }
-
-const PaymentButton = () => (
-  <button
-    onClick={() => void openPaymentPage('billing').catch((error: unknown) => toast(toApiError(error).message, 'bad'))}
-  >
-    {session.get().me?.payment_missing ? 'Add payment details' : 'Payment details'}
-  </button>
-);
 
 function Offers({ all }: { all: Offer[] }) {
   const current = all.find((o) => o.current);
@@ -80,7 +71,7 @@ function Offers({ all }: { all: Offer[] }) {
           o.current || !current ? (
             <Badge tone="good">Current</Badge>
           ) : (
-            <Opens label="Preview">
+            <Opens label="Choose plan">
               <SwitchPlan from={current} to={o} />
             </Opens>
           ),

@@ -84,8 +84,8 @@ function Choices({ of }: { of: Settings }) {
         {of.reads_billing && (
           <Checkbox
             name="billing"
-            label="Billing"
-            hint="Statements, and changes of a plan or its price."
+            label="Account and billing"
+            hint="Suspensions and deletions, even of a muted cluster. Also statements, and changes of a plan or its price."
             initial={of.billing}
           />
         )}

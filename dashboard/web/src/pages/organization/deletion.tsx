@@ -24,9 +24,20 @@ interface DeleteProps {
   days: number;
   /** Whether the operator has closed the data to requests. */
   unreadable: boolean;
+  /** Whether a plan with a price is affected. */
+  priced: boolean;
 }
 
-export function DeleteDialog({ title, url, slug, cluster, days, unreadable, children }: RenderableProps<DeleteProps>) {
+export function DeleteDialog({
+  title,
+  url,
+  slug,
+  cluster,
+  days,
+  unreadable,
+  priced,
+  children,
+}: RenderableProps<DeleteProps>) {
   const [typed, setTyped] = useState('');
   return (
     <FreshLoginDialog
@@ -40,6 +51,12 @@ export function DeleteDialog({ title, url, slug, cluster, days, unreadable, chil
         {children} Pushes and charges stop now. You can undo this for <strong>{days} days</strong>. After that,
         everything is deleted for good.
       </p>
+      <p>
+        {priced &&
+          "A plan's included amounts for this month shrink with the shorter time, so earlier usage can become chargeable. "}
+        A deleted cluster counts towards your limit of clusters until it is gone, and at least until the month ends if
+        it had messages this month.
+      </p>
       <h3>Export your data first</h3>
       {unreadable ? (
         <Notice tone="warn">
@@ -48,8 +65,9 @@ export function DeleteDialog({ title, url, slug, cluster, days, unreadable, chil
       ) : (
         <>
           <p>
-            These commands save a cluster's configuration and one queue's messages. They need an API key with the scopes
-            admin, consume and keys, and work until the data is deleted.
+            You can read your data with the SDKs, the HTTP API or <code>queenctl</code>, which is Queengate's
+            command-line client. These commands save a cluster's configuration and one queue's messages. They need an
+            API key with the scopes admin, consume and keys, and work until the data is deleted.
           </p>
           <Code label="Export commands" text={exportCommands(cluster)} />
         </>

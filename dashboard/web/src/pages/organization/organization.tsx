@@ -31,6 +31,7 @@ interface Tenant extends State {
   undo_days: number;
   max_clusters: number;
   counted_clusters: number;
+  priced_clusters: string[];
   plans: Offer[];
   obstacle?: string;
 }
@@ -123,6 +124,7 @@ function ClusterAction({ cluster, tenant }: { cluster: Cluster; tenant: Tenant }
         cluster={slug}
         days={tenant.undo_days}
         unreadable={unreadable(cluster)}
+        priced={tenant.priced_clusters.includes(slug)}
       >
         This deletes <strong>{slug}</strong> with its queues, messages and keys.
       </DeleteDialog>
@@ -204,6 +206,7 @@ function Closing({ tenant }: { tenant: Tenant }) {
             cluster={clusters.length === 1 && clusters[0] ? clusters[0].slug : 'CLUSTER'}
             days={tenant.undo_days}
             unreadable={[tenant, ...clusters].some(unreadable)}
+            priced={tenant.priced_clusters.length > 0}
           >
             This deletes <strong>{tenant.name}</strong> with all its clusters, logins and access to its statements.
           </DeleteDialog>

@@ -1,12 +1,13 @@
+import { useState } from 'preact/hooks';
 import { api } from '../../api/client';
+import type { List } from '../../api/control';
 import { session } from '../../api/session';
 import { href, navigate } from '../../lib/router';
 import { FormDialog, Opens } from '../../ui/dialog';
 import { Empty } from '../../ui/feedback';
 import { Checkbox, type Values } from '../../ui/form';
 import { Card } from '../../ui/layout';
-import { ListTable } from '../../ui/list';
-import { actions } from '../../ui/table';
+import { actions, CursorPages, Table } from '../../ui/table';
 import { Time } from '../../ui/values';
 import { EmailInput } from '../account/email';
 import { FreshLoginDialog } from './fresh';
@@ -39,45 +40,68 @@ export function Owners({ tenant }: { tenant: string }) {
       about="Owners are admins of every cluster. They create and delete clusters, and can close the account."
       actions={
         <Opens label="Add owner">
-          <Dialog title="Add an owner" submit="Add owner" onSubmit={add}>
-            <p>The new owner must have accepted an invitation to one of the clusters.</p>
-            <EmailInput />
-            {own && <Checkbox name="hand_over" label="Hand over" hint="You stop being an owner, and stay an admin." />}
-          </Dialog>
+          <AddOwner own={own} onSubmit={add} />
         </Opens>
       }
     >
-      <ListTable<Owner>
-        label="Owners"
-        url={url}
-        empty={<Empty title="No owner">Only operators can create or delete its clusters.</Empty>}
-        columns={[
-          {
-            title: 'Owner',
-            cell: (o) => (
-              <>
-                <strong>{o.email}</strong>
-                <small>{o.name}</small>
-              </>
-            ),
-          },
-          { title: 'Since', cell: (o) => <Time at={o.created_at} /> },
-          actions((o) => (
-            <Opens label="Remove" kind="danger">
-              <Dialog
-                title="Remove owner"
-                submit="Remove owner"
-                danger
-                onSubmit={() => remove(o.user_id).then(() => 'Owner removed')}
-              >
-                <p>
-                  <strong>{o.email}</strong> stays an admin of each cluster until removed from its members.
-                </p>
-              </Dialog>
-            </Opens>
-          )),
-        ]}
-      />
+      <CursorPages<List<Owner>> url={url} param="after" next={(page) => page.next}>
+        {({ items }) => (
+          <Table<Owner>
+            label="Owners"
+            rows={items}
+            empty={<Empty title="No owner">Only operators can create or delete its clusters.</Empty>}
+            columns={[
+              {
+                title: 'Owner',
+                cell: (o) => (
+                  <>
+                    <strong>{o.email}</strong>
+                    <small>{o.name}</small>
+                  </>
+                ),
+              },
+              { title: 'Since', cell: (o) => <Time at={o.created_at} /> },
+              actions((o) =>
+                own && items.length === 1 ? (
+                  <small>The last owner cannot be removed.</small>
+                ) : (
+                  <Opens label="Remove" kind="danger">
+                    <Dialog
+                      title="Remove owner"
+                      submit="Remove owner"
+                      danger
+                      onSubmit={() => remove(o.user_id).then(() => 'Owner removed')}
+                    >
+                      <p>
+                        <strong>{o.email}</strong> stays an admin of each cluster until removed from its members.
+                      </p>
+                    </Dialog>
+                  </Opens>
+                ),
+              ),
+            ]}
+          />
+        )}
+      </CursorPages>
     </Card>
+  );
+}
+
+function AddOwner({ own, onSubmit }: { own: boolean; onSubmit: (values: Values) => Promise<string> }) {
+  const [handOver, setHandOver] = useState(false);
+  const Dialog = own ? FreshLoginDialog : FormDialog;
+  return (
+    <Dialog title="Add an owner" submit={handOver ? 'Hand over ownership' : 'Add owner'} onSubmit={onSubmit}>
+      <p>The new owner must have accepted an invitation to one of the clusters.</p>
+      <EmailInput />
+      {own && (
+        <Checkbox
+          name="hand_over"
+          label="Hand over"
+          hint="You stop being an owner, and stay an admin."
+          onChange={setHandOver}
+        />
+      )}
+    </Dialog>
   );
 }
