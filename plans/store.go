@@ -107,17 +107,14 @@ func (c *changes) add(kind, id string) {
 	*ids = append(*ids, u)
 }
 
-// sqlStatus stops the writes of a tenant or cluster whose deletion is scheduled.
-const sqlStatus = `CASE WHEN delete_at IS NOT NULL AND status IN ('active', 'grace', 'push_blocked') THEN 'export_only' ELSE status END`
-
 // The statements that read the catalogue. Each is run whole, or with " WHERE <key> = ANY ($1)" for what changed; the
 // keys are primary keys, except that of roles, which leads the primary key. No locks: they run in one read-only
 // snapshot.
 const (
-	sqlTenants  = `SELECT id, slug, ` + sqlStatus + `, time_zone FROM queengate.tenants`
+	sqlTenants  = `SELECT id, slug, status, time_zone, delete_at FROM queengate.tenants`
 	sqlCells    = `SELECT slug, base_url, status FROM queengate.cells`
-	sqlClusters = `SELECT id, slug, tenant_id, broker_tenant_uuid, cell, spread, plan_code, ` + sqlStatus + `, overrides,
-	unbounded_retention, monthly_basis, modes, cors_origins
+	sqlClusters = `SELECT id, slug, tenant_id, broker_tenant_uuid, cell, spread, plan_code, status, overrides,
+	unbounded_retention, monthly_basis, modes, cors_origins, delete_at
 	FROM queengate.clusters`
 	sqlOperators = `SELECT id FROM (SELECT id FROM queengate.users WHERE is_operator) AS operators`
 	sqlRoles     = `SELECT user_id, cluster_id, role FROM queengate.cluster_roles`
@@ -191,14 +188,23 @@ func restore(raw rawRows) (*catalogue, error) {
 	return c, nil
 }
 
+// enforcedStatus stops the writes of a tenant or cluster whose deletion is scheduled.
+func enforcedStatus(stored string, deleteAt *time.Time) Status {
+	if deleteAt != nil {
+		return max(ParseStatus(stored), ExportOnly)
+	}
+	return ParseStatus(stored)
+}
+
 func (c *catalogue) scanTenant(rows pgx.Rows) error {
 	var id uuid.UUID
 	var r tenantRow
 	var status, zone string
-	if err := rows.Scan(&id, &r.slug, &status, &zone); err != nil {
+	var deleteAt *time.Time
+	if err := rows.Scan(&id, &r.slug, &status, &zone, &deleteAt); err != nil {
 		return err
 	}
-	r.status, r.zone = ParseStatus(status), Zone(zone)
+	r.status, r.zone = enforcedStatus(status, deleteAt), Zone(zone)
 	c.tenants[id] = r
 	return nil
 }
@@ -240,15 +246,16 @@ func (c *catalogue) scanCluster(rows pgx.Rows) error {
 	var status string
 	var overrides, modes []byte
 	var unbounded, basis *string
+	var deleteAt *time.Time
 	err := rows.Scan(&id, &r.slug, &r.tenant, &r.brokerTenant, &r.cell, &r.spread, &r.plan, &status, &overrides,
-		&unbounded, &basis, &modes, &r.corsOrigins)
+		&unbounded, &basis, &modes, &r.corsOrigins, &deleteAt)
 	if err != nil {
 		return err
 	}
 	if len(r.corsOrigins) == 0 {
 		r.corsOrigins = nil
 	}
-	r.status, r.policies = ParseStatus(status), parsePolicies(unbounded, basis)
+	r.status, r.policies = enforcedStatus(status, deleteAt), parsePolicies(unbounded, basis)
 	// Most clusters have neither, and at ten thousand of them the parser would be half the cost of a load.
 	if len(overrides) > len("{}") {
 		if r.overrides, err = ParseOverrides(overrides); err != nil {
