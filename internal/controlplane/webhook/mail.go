@@ -47,9 +47,6 @@ func (s *Service) SendsMail() bool { return s.opts.Mail.Addr != "" }
 func (s *Service) runMail(ctx context.Context) {
 	sending, abort := withStopGrace(ctx)
 	defer abort()
-	for _, result := range []string{"delivered", "failed"} {
-		s.mailAttempts.WithLabelValues(result) // so that an alert sees the first
-	}
 	failing := false
 	for range wait.Every(ctx, min(mailPollInterval, s.opts.CheckInterval)) {
 		for ctx.Err() == nil {

@@ -114,6 +114,9 @@ func (s *Service) Run(ctx context.Context) error {
 	defer checks.Wait()
 	checks.Go(func() { s.runChecks(ctx) })
 	checks.Go(func() { s.runWatch(ctx) })
+	for _, result := range []string{"delivered", "failed"} {
+		s.mailAttempts.WithLabelValues(result) // so that an alert sees the first
+	}
 	if s.SendsMail() {
 		checks.Go(func() { s.runMail(ctx) })
 	}
