@@ -10,10 +10,8 @@ import (
 // ofCluster selects the partitions of the tenant $1.
 const ofCluster = "partition_id IN (SELECT p.id FROM queen.log_partitions p JOIN queen.queues q ON q.id = p.queue_id WHERE q.tenant_id = $1)"
 
-var delayedCall = m{"op": "push", "queue": "calls", "txn": "later", "payload": "MQ==", "delayMs": 3_600_000}
-
 // startJobs fills an unordered queue and returns j-0, which is running. j-1 and j-3 are finished, j-2 has used its only
-// retry and waits for an hour, and j-4 is new. Another queue has used up its rate limit, and has a delayed job.
+// retry and waits for an hour, and j-4 is new.
 func (c *movable) startJobs() (running message) {
 	c.t.Helper()
 	c.api.want(200, "POST /api/v1/configure", m{"queue": "jobs", "options": m{"unordered": true, "leaseTime": 3600, "retryLimit": 1}})
@@ -24,11 +22,6 @@ func (c *movable) startJobs() (running message) {
 	failure["delayMs"] = 3_600_000
 	c.ackJob(failure)
 	c.ackJob(ackOf(c.nextJob("j-3", 1), "completed"))
-
-	c.api.want(200, "POST /api/v1/configure", m{"queue": "calls", "options": m{"unordered": true, "rateLimit": "1/h"}})
-	c.push(c.t, items("calls", "p", "call", 2))
-	c.pop(c.t, "calls", "wait=true&autoAck=true")
-	c.api.want(200, "POST /api/v1/timers", []m{delayedCall})
 	return running
 }
 
@@ -72,12 +65,6 @@ func (c *movable) wantPauseAdded(before, after jobTimes) {
 // finishJobs requires the state that startJobs left, and empties the queue.
 func (c *movable) finishJobs(cell string, running message) {
 	c.t.Helper()
-	if got := c.pop(c.t, "calls", "wait=true&timeout=200").Messages; len(got) > 0 {
-		c.t.Errorf("the rate limit allows %+v", got)
-	}
-	c.api.want(200, "POST /api/v1/timers", []m{delayedCall})
-	c.api.get("/api/v1/jobs?queue=calls").has(`{"counts":{"waiting":1,"delayed":1},"waitingFor":[{"reason":"rateLimit"}]}`)
-
 	const depth = "/api/v1/resources/queues/jobs/depth"
 	c.api.get(depth).has(`{"pending":3,"processing":1}`)
 	c.ackJob(ackOf(c.nextJob("j-4", 1), "completed")) // any job that was wrongly due would come first
@@ -95,18 +82,41 @@ func (c *movable) finishJobs(cell string, running message) {
 	c.api.get(depth).has(`{"pending":0,"processing":0}`)
 }
 
+var delayedCall = m{"op": "push", "queue": "calls", "txn": "later", "payload": "MQ==", "delayMs": 3_600_000}
+
+// holdCalls makes one job wait for a rate limit, and delays another.
+func (c *movable) holdCalls() {
+	c.t.Helper()
+	c.api.want(200, "POST /api/v1/configure", m{"queue": "calls", "options": m{"unordered": true, "rateLimit": "1/h"}})
+	c.push(c.t, items("calls", "p", "call", 2))
+	c.pop(c.t, "calls", "wait=true&autoAck=true")
+	c.api.want(200, "POST /api/v1/timers", []m{delayedCall})
+}
+
+func (c *movable) wantCallsHeld() {
+	c.t.Helper()
+	if got := c.pop(c.t, "calls", "wait=true&timeout=200").Messages; len(got) > 0 {
+		c.t.Errorf("the rate limit allows %+v", got)
+	}
+	c.api.want(200, "POST /api/v1/timers", []m{delayedCall})
+	c.api.get("/api/v1/jobs?queue=calls").has(`{"counts":{"waiting":1,"delayed":1},"waitingFor":[{"reason":"rateLimit"}]}`)
+}
+
 func testMoveKeepsJobs(t *testing.T, s *twoCells) {
 	c := s.newMovable(t)
+	c.holdCalls()
 	running := c.startJobs()
 	before := c.jobTimes("local")
 	c.moveTo("second")
 	c.wantPauseAdded(before, c.jobTimes("second"))
 	c.wantNothingIn("local")
+	c.wantCallsHeld()
 	c.finishJobs("second", running)
 }
 
 func testExportKeepsJobs(t *testing.T, s *twoCells) {
 	c := s.newMovable(t)
+	c.holdCalls()
 	running := c.startJobs()
 	before, file := c.jobTimes("local"), filepath.Join(t.TempDir(), "cluster.qgx")
 	s.command("export", "--cluster", c.slug, "--file", file, "--max-pause", "2m").shows(t, 0, "exported")
@@ -117,6 +127,7 @@ func testExportKeepsJobs(t *testing.T, s *twoCells) {
 
 	s.command("import", "--file", file, "--cell", "second", "--tenant", c.slug).shows(t, 0, "imported")
 	c = s.open(t, c.slug)
+	c.wantCallsHeld()
 	if got := c.jobTimes("second"); got.expiry != before.expiry || got.retry != before.retry {
 		t.Errorf("the import has the times %+v, want those of the export, %+v", got, before)
 	}
