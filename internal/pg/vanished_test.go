@@ -61,6 +61,7 @@ func TestAVanishedBrokerHoldsARowForAtMostFiveSeconds(t *testing.T) {
 	t.Parallel()
 	server := pgtest.NewServer(t, nil)
 	server.Exec("CREATE TABLE partitions AS SELECT i AS id, repeat('x', 1000) AS body FROM generate_series(0, 40000) i")
+	server.Exec("ALTER DATABASE postgres SET synchronize_seqscans = off") // or one case's scan would begin where the other's is
 	dsn := fmt.Sprintf("host=127.0.0.1 port=%d user=postgres dbname=postgres connect_timeout=30", server.Port)
 	// The cases run in parallel, so they lock different rows. Each tests the row whose id is its index.
 	for id, c := range []struct{ name, sql string }{

@@ -95,7 +95,8 @@ func asAdmin(f func(context.Context, *pgx.Conn) error) error {
 			return err
 		}
 	}
-	if err = f(ctx, conn); err == nil {
+	// After a slow write, pgx reads in a goroutine, which the leak checks would find too. SyncConn ends it.
+	if err = f(ctx, conn); err == nil && conn.PgConn().SyncConn(ctx) == nil {
 		select {
 		case idleAdmins <- conn:
 			return nil
