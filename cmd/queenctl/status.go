@@ -121,6 +121,8 @@ func (r *statusReport) readService(ctx context.Context, a *app) error {
 	service, err := c.Status(within)
 	if errors.Is(err, context.DeadlineExceeded) {
 		return fmt.Errorf("no response within %v; check the gateway and its control database", serviceStatusTimeout)
+	} else if e, ok := errors.AsType[*control.Error](err); ok && e.Code == wire.DatabaseUnavailable { // the gateway gave up first
+		return fmt.Errorf("%w; check the gateway and its control database", err)
 	} else if err != nil {
 		return err
 	}
