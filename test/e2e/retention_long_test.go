@@ -151,7 +151,7 @@ func (q *quarter) age() {
 	testkit.Eventually(q.t, time.Minute, "retention and the purges", func() bool {
 		return len(q.column(`UPDATE queen.maintenance_leases SET next_due_at = now() WHERE task = ANY ('{retention,sidecar,partitions,writes,history}')
 			AND (last_run_at - last_run_ms * interval '1 ms' > $1) IS NOT TRUE RETURNING task`, aged)) == 0 &&
-			len(q.column(`SELECT t FROM unnest('{sidecar,partitions}'::text[]) t WHERE queen.task_due(t, '30 days')
+			len(q.column(`SELECT 'partitions' WHERE queen.task_due('partitions', '30 days') UNION ALL SELECT 'sidecar' FROM queen.sidecar_due(1)
 				UNION ALL SELECT 'retention' FROM queen.retention_soft(NULL, NULL, NULL, 5000) WHERE ids <> '{}' AND $1`, len(q.pending) == 0)) == 0
 	})
 }
