@@ -190,7 +190,7 @@ func (w *watch) checkCell(ctx context.Context, name string, cell *watchedCell) e
 }
 
 // due returns the clusters to read now. Those with unsettled findings come first, and then those that have waited longest. Paused and
-// suspended clusters refuse their workers, so their queues are not judged.
+// suspended clusters refuse their workers, so their queues are not checked.
 func (cell *watchedCell) due(changes usagewire.Changes, now time.Time, interval time.Duration) []*watchedCluster {
 	if cell.cursor = changes.Next; !changes.Complete {
 		// Any cluster may have changed. Half of each check goes to them, and the rest to those that become active.
