@@ -21,11 +21,13 @@ var (
 )
 
 // movedPages are cited by released migrations, which cannot be edited. CONTRIBUTING.md says where they went.
-var movedPages = []string{"docs/design/credentials.md", "docs/design/encryption.md", "docs/design/leases.md", "docs/design/retention.md"}
+var movedPages = []string{
+	"docs/design/credentials.md", "docs/design/encryption.md", "docs/design/leases.md", "docs/design/retention.md", "docs/guides/billing.md",
+}
 
 func TestLinksResolveAndPagesAreIndexed(t *testing.T) {
 	t.Parallel()
-	index := readFile(t, "docs/README.md")
+	linkedFrom := map[string][]string{}
 	for _, name := range sourceFiles(t) {
 		if path.Ext(name) != ".md" {
 			continue
@@ -38,9 +40,19 @@ func TestLinksResolveAndPagesAreIndexed(t *testing.T) {
 			if !resolves(t, target) {
 				t.Errorf("%s: broken link %s", name, m[1])
 			}
+			linkedFrom[target] = append(linkedFrom[target], name)
 		}
-		if page, ok := strings.CutPrefix(name, "docs/"); ok && page != "README.md" && path.Dir(page) != "adr" && !strings.Contains(index, "("+page+")") {
-			t.Errorf("docs/README.md does not list %s", page)
+	}
+	const tenants, operators = "docs/guides/README.md", "docs/operations/README.md"
+	indexesOf := map[string][]string{
+		"docs": {"docs/README.md"}, "docs/design": {"docs/README.md"},
+		"docs/guides": {tenants}, "docs/operations": {operators}, "docs/reference": {tenants, operators},
+	}
+	for _, name := range sourceFiles(t) {
+		indexes := indexesOf[path.Dir(name)]
+		listed := slices.ContainsFunc(indexes, func(index string) bool { return slices.Contains(linkedFrom[name], index) })
+		if indexes != nil && path.Ext(name) == ".md" && path.Base(name) != "README.md" && !listed {
+			t.Errorf("%s is not listed in %s", name, strings.Join(indexes, " or "))
 		}
 	}
 }

@@ -41,7 +41,10 @@ func TestGuides(t *testing.T) {
 	if out, err := exec.CommandContext(t.Context(), "go", "build", "-o", tools, "../../cmd/queenctl").CombinedOutput(); err != nil {
 		t.Fatalf("build queenctl: %v\n%s", err, out)
 	}
-	for _, page := range []string{"concepts.md", "tutorial.md", "reference/queue-options.md", "operations/encryption.md", "operations/edge.md"} {
+	for _, page := range []string{
+		"reference/queue-options.md", "operations/encryption.md", "operations/edge.md",
+		"operations/activity.md", "operations/billing.md", "operations/plan-preview.md",
+	} {
 		pages = append(pages, "../../docs/"+page)
 	}
 	for _, page := range pages {
@@ -128,7 +131,7 @@ func runGuide(t *testing.T, script string, env ...string) (*system, string) {
 		options.Env = []string{"QUEENGATE_LOGIN_PUBLIC_URL=https://queues.example.com", "QUEENGATE_LOGIN_PAYMENT_URL=https://pay.example.com/start"}
 	}
 	s := start(t, options)
-	c, helpers := s.proc.Credentials, guideScript(t, "../../docs/README.md")
+	c, helpers := s.proc.Credentials, guideScript(t, "../../docs/operations/README.md")
 	bash := exec.CommandContext(t.Context(), "bash", "-c", guidePrelude+helpers+script)
 	bash.Dir = t.TempDir()
 	bash.Env = append(append(os.Environ(), env...),

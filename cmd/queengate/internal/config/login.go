@@ -25,7 +25,7 @@ func (c *Config) declareLogin(s *conf.Set) {
 	s.Duration(&l.SessionTTL, "session_ttl", "How long a login lasts.", time.Second, 30*24*time.Hour)
 	s.List(&l.SignUpPlans, "signup_plans", "Codes of the plans on which anyone with a verified email address can create a tenant. Without any, sign-up is off. Needs email or single sign-on.")
 	conf.Int(s, &l.MaxClusters, "max_clusters", "Owners can create clusters until their tenant has this many. A tenant's own max_clusters replaces it.", 1, 1000)
-	s.String(&l.PaymentURL, "payment_url", "Your payment page. With one, a priced plan starts only for a tenant that has an external_id. See docs/guides/billing.md.")
+	s.String(&l.PaymentURL, "payment_url", "Your payment page. With one, a priced plan starts only for a tenant that has an external_id. See docs/operations/billing.md.")
 	s.String(&l.SupportURL, "support_url", "Where tenants reach you, as an https or mailto URL. The dashboard links to it, also when a tenant is suspended.")
 	s.String(&l.TermsURL, "terms_url", "Your terms of service. Sign-up links to them, and records the URL in the audit log.")
 
