@@ -81,6 +81,8 @@ func routeTable() string {
 		}
 		rows[title] += tableRow(codeList(r.Method+" "+r.Pattern), r.Flow().String()+", "+r.Access.String(), purpose)
 	}
+	last := []string{"Other routes", scopes[wire.ClassBlocked]} // after the scopes, which tenants look for
+	slices.SortStableFunc(titles, func(a, b string) int { return slices.Index(last, a) - slices.Index(last, b) })
 	var sections []string
 	for _, title := range titles {
 		sections = append(sections, "## "+title+"\n\n"+tableHeader("Route", "Kind, level", "Purpose")+rows[title])

@@ -4,10 +4,12 @@ package e2e
 
 import (
 	"encoding/json"
+	"io/fs"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -23,6 +25,10 @@ var (
 	memberName    = regexp.MustCompile(`"(\w+)":`)
 	// goProgram is a go block that is a whole command. Its first comment names it.
 	goProgram = regexp.MustCompile("(?s)```go\n(// Command (\\w+) .*?)```")
+	// keyPlaceholder is a key that the reader creates in the dashboard, with the scopes that the comment names.
+	keyPlaceholder = regexp.MustCompile(`(?m)your-key +# scopes: (.+)$`)
+	// referenceLink leads from an index to a reference page.
+	referenceLink = regexp.MustCompile(`\]\(\.\./(reference/[\w-]+\.md)\)`)
 )
 
 // guidePrelude ends a script at the first failed command or HTTP error, and names the command.
@@ -31,35 +37,53 @@ trap 'echo "failed: $BASH_COMMAND" >&2' ERR
 curl() { command curl --no-progress-meter --fail-with-body "$@"; }
 `
 
-func TestGuides(t *testing.T) {
-	t.Parallel()
-	pages, err := filepath.Glob("../../docs/guides/*.md")
+const manualRoot = "../../docs/"
+
+// operatorPages are run with the operator key. test/deploy runs the pages that install or restart a server.
+var operatorPages = []string{
+	"guides/configuration-in-git.md",
+	"operations/activity.md", "operations/billing.md", "operations/edge.md", "operations/encryption.md", "operations/plan-preview.md",
+	"operations/queenctl.md", "operations/usage.md", "operations/webhooks.md",
+}
+
+// tenantPages returns the guides, and the reference pages that their index lists.
+func tenantPages(t *testing.T) []string {
+	t.Helper()
+	pages, err := fs.Glob(os.DirFS(manualRoot), "guides/*.md")
 	if err != nil || len(pages) == 0 {
 		t.Fatalf("found no guides: %v", err)
 	}
+	for _, link := range referenceLink.FindAllStringSubmatch(readPage(t, "guides/README.md"), -1) {
+		if !slices.Contains(pages, link[1]) {
+			pages = append(pages, link[1])
+		}
+	}
+	return slices.DeleteFunc(pages, func(page string) bool { return slices.Contains(operatorPages, page) })
+}
+
+func TestGuides(t *testing.T) {
+	t.Parallel()
 	tools := t.TempDir()
 	if out, err := exec.CommandContext(t.Context(), "go", "build", "-o", tools, "../../cmd/queenctl").CombinedOutput(); err != nil {
 		t.Fatalf("build queenctl: %v\n%s", err, out)
 	}
-	for _, page := range []string{
-		"reference/queue-options.md", "operations/encryption.md", "operations/edge.md",
-		"operations/activity.md", "operations/billing.md", "operations/plan-preview.md",
-	} {
-		pages = append(pages, "../../docs/"+page)
-	}
-	for _, page := range pages {
+	for _, page := range append(tenantPages(t), operatorPages...) {
 		script := guideScript(t, page)
 		if script == "" {
 			continue
 		}
-		t.Run(filepath.Base(page), func(t *testing.T) {
+		name, reader := filepath.Base(page), tenantReader
+		if slices.Contains(operatorPages, page) {
+			name, reader = "operator-"+name, operatorReader
+		}
+		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			text := readPage(t, page)
-			env := []string{"PATH=" + buildPrograms(t, text) + ":" + tools + ":" + os.Getenv("PATH")}
+			env := []string{"PATH=" + buildPrograms(t, text, script) + ":" + tools + ":" + os.Getenv("PATH")}
 			if strings.Contains(script, "$DATABASE_URL") { // the application's own database
 				env = append(env, "DATABASE_URL="+pgtest.DSN(t))
 			}
-			_, out := runGuide(t, script, env...)
+			_, out := runGuide(t, reader, script, env...)
 			checkShownResponses(t, text, out)
 		})
 	}
@@ -67,13 +91,55 @@ func TestGuides(t *testing.T) {
 
 func TestAdminGuideRuns(t *testing.T) {
 	t.Parallel()
-	s, _ := runGuide(t, guideScript(t, "../../docs/operations/tenants-and-plans.md"))
+	s, _ := runGuide(t, operatorReader, guideScript(t, "operations/tenants-and-plans.md"))
 	s.asOperator(t).get("/tenants/acme").has(`{"status":"deleting"}`)
+}
+
+// A guideReader gives a script the credentials and helpers of its audience. It returns the script to run and its variables.
+type guideReader func(t *testing.T, s *system, script string) (string, []string)
+
+func operatorReader(t *testing.T, s *system, script string) (string, []string) {
+	t.Helper()
+	operatorKey := s.proc.Credentials.OperatorKey
+	return guideScript(t, "operations/README.md") + script, []string{"OPERATOR_KEY=" + operatorKey, "QUEENCTL_OPERATOR_KEY=" + operatorKey}
+}
+
+// tenantReader has the login of a cluster's admin, and the API keys that this admin can create.
+func tenantReader(t *testing.T, s *system, script string) (string, []string) {
+	t.Helper()
+	c, operator := s.proc.Credentials, s.asOperator(t)
+	env := []string{"CLUSTER=" + c.Cluster}
+	if strings.Contains(script, "$KAFKA") { // stands in for a public certificate authority
+		env = append(env, "SSL_CERT_FILE="+c.CAFile)
+	}
+	callsConsole := callsCommand(script, "console")
+	if !callsConsole && !keyPlaceholder.MatchString(script) {
+		return script, env
+	}
+	if strings.Contains(script, "console PUT /plan ") { // the offer that the billing guide supposes
+		operator.want(200, "PATCH /plans/free", m{"self_service": true})
+		operator.want(201, "POST /plans", m{"code": "team", "self_service": true, "price": m{"currency": "EUR", "monthly_fee": "49.00"}})
+		operator.want(200, "PATCH /clusters/"+c.Cluster, m{"plan": "free", "overrides": m{}})
+	}
+	email, admin := operator.newMember(c.Cluster, "admin")
+	script = keyPlaceholder.ReplaceAllStringFunc(script, func(placeholder string) string {
+		scopes := strings.Split(keyPlaceholder.FindStringSubmatch(placeholder)[1], ", ")
+		return admin.want(201, "POST /api/console/keys", m{"name": "reader", "scopes": scopes}).text("key")
+	})
+	if login := shellBlock.FindStringSubmatch(readPage(t, "guides/console-api.md"))[1]; callsConsole && !strings.HasPrefix(script, login) {
+		script = login + script
+	}
+	return script, append(env, "EMAIL="+email, "PASSWORD="+memberPassword)
+}
+
+// callsCommand reports whether a script has the name as a word of its own, outside comments.
+func callsCommand(script, name string) bool {
+	return regexp.MustCompile(`(?m)^([^#\n]*[\s(|;&])?` + name + `([\s)|;&]|$)`).MatchString(script)
 }
 
 func readPage(t *testing.T, page string) string {
 	t.Helper()
-	text, err := os.ReadFile(page)
+	text, err := os.ReadFile(manualRoot + page)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -90,11 +156,14 @@ func guideScript(t *testing.T, page string) string {
 	return script.String()
 }
 
-// buildPrograms compiles the Go commands that a page lists, and returns the folder that holds them.
-func buildPrograms(t *testing.T, text string) string {
+// buildPrograms compiles the Go commands that a page lists and its script calls, and returns the folder that holds them.
+func buildPrograms(t *testing.T, text, script string) string {
 	t.Helper()
 	dir := t.TempDir()
 	for _, m := range goProgram.FindAllStringSubmatch(text, -1) {
+		if !callsCommand(script, m[2]) { // sdk/conformance runs the other programs
+			continue
+		}
 		program := filepath.Join(dir, m[2])
 		if err := os.WriteFile(program+".go", []byte(m[1]), 0o600); err != nil {
 			t.Fatal(err)
@@ -124,20 +193,24 @@ func checkShownResponses(t *testing.T, text, out string) {
 
 // runGuide runs a script against a fresh `up` and returns its output, in which the texts of its "# prints:" comments must
 // appear in order.
-func runGuide(t *testing.T, script string, env ...string) (*system, string) {
+func runGuide(t *testing.T, reader guideReader, script string, env ...string) (*system, string) {
 	t.Helper()
 	options := stack.Options{Args: []string{"--kafka", "127.0.0.1:0"}}
 	if strings.Contains(script, "/payment-tokens/") { // the settings that the billing guide shows
 		options.Env = []string{"QUEENGATE_LOGIN_PUBLIC_URL=https://queues.example.com", "QUEENGATE_LOGIN_PAYMENT_URL=https://pay.example.com/start"}
 	}
 	s := start(t, options)
-	c, helpers := s.proc.Credentials, guideScript(t, "../../docs/operations/README.md")
-	bash := exec.CommandContext(t.Context(), "bash", "-c", guidePrelude+helpers+script)
+	c := s.proc.Credentials
+	script, credentials := reader(t, s, script)
+	bash := exec.CommandContext(t.Context(), "bash", "-c", guidePrelude+script)
 	bash.Dir = t.TempDir()
-	bash.Env = append(append(os.Environ(), env...),
-		"URL="+c.GatewayURL, "KAFKA="+c.KafkaAddr, "KEY="+c.APIKey, "OPERATOR_KEY="+c.OperatorKey,
-		"QUEENCTL_URL="+c.GatewayURL, "QUEENCTL_KEY="+c.APIKey, "QUEENCTL_OPERATOR_KEY="+c.OperatorKey,
-		"QUEENCTL_CONFIG="+filepath.Join(bash.Dir, "contexts.yaml"))
+	inherited := slices.DeleteFunc(os.Environ(), func(variable string) bool {
+		return strings.HasPrefix(variable, "OPERATOR_KEY=") || strings.HasPrefix(variable, "QUEENCTL_")
+	})
+	bash.Env = slices.Concat(inherited, env, credentials, []string{
+		"URL=" + c.GatewayURL, "KAFKA=" + c.KafkaAddr, "KEY=" + c.APIKey, "TMPDIR=" + bash.Dir,
+		"QUEENCTL_URL=" + c.GatewayURL, "QUEENCTL_KEY=" + c.APIKey, "QUEENCTL_CONFIG=" + filepath.Join(bash.Dir, "contexts.yaml"),
+	})
 	out, err := bash.CombinedOutput()
 	if err != nil {
 		t.Fatalf("%v\n%s", err, out)

@@ -15,7 +15,7 @@ type Webhooks struct {
 }
 
 func (w *Webhooks) declare(s *conf.Set) {
-	s.Section("webhooks", "Webhooks; see docs/guides/webhooks.md.", "up", "gateway")
+	s.Section("webhooks", "Webhooks; see docs/operations/webhooks.md.", "up", "gateway")
 	s.List(&w.Networks, "networks", "Private networks (CIDR) that webhooks may reach, also over http. Any cluster admin can make the gateway call them.")
 	s.List(&w.OperatorNetworks, "operator_networks", "Private networks (CIDR) that only the operator's webhooks may reach, also over http.")
 	s.Duration(&w.CheckInterval, "check_interval", "Time between checks of findings, storage quotas and expiry dates. A finding is reported after three intervals.", 100*time.Millisecond, time.Hour)
