@@ -127,8 +127,8 @@ browser-setup: sdk-packages $(WEB)/node_modules/.all-packages $(TS)/dist/.built
 
 # What the groups system and long need.
 test-setup: $(WEB)/node_modules/.all-packages sdk-setup $(KAFKAJS)/node_modules/.packages
-test-setup test/sdk: bin/opentelemetry/.packages $(OTEL)/node_modules/.packages $(FRAMEWORKS)/node_modules/.packages
-test-setup: bin/queen-mq/.packages bin/frameworks/.packages bin/kafka-clients/.packages
+test-setup test/sdk: bin/frameworks/.packages bin/opentelemetry/.packages $(OTEL)/node_modules/.packages $(FRAMEWORKS)/node_modules/.packages
+test-setup: bin/queen-mq/.packages bin/kafka-clients/.packages
 	@scripts/need.sh postgres redis cc curl jq openssl pgbouncer knot promtool systemd kafka chromium nginx haproxy caddy uwsgi
 
 # A test's build tag decides its group; see docs/testing.md. Many tests wait for leases, so more run at once than there are cores.
@@ -178,7 +178,7 @@ test/long-race: test-setup ## the long Go tests with the race detector
 
 test/sdk: sdk-setup ## only the conformance suite of the SDKs, and their packages and guides
 	@scripts/need.sh postgres
-	PACKAGES=./sdk/conformance $(GOTEST) long -run '^Test(Conformance|Tracing|Python|TypeScript|FrontPage|Install)' $(ARGS)
+	PACKAGES=./sdk/conformance $(GOTEST) long -run '^Test(Conformance|Tracing|Python|TypeScript|GuidePrograms|FrontPage|Install)' $(ARGS)
 
 test/queen: bin/queen-mq/.packages ## only three releases of Queen's Python SDK
 	@scripts/need.sh postgres

@@ -15,7 +15,7 @@ import (
 	"time"
 )
 
-// goApplication is the application of the Go guide. TestGuides runs that page's other programs.
+// goApplication is the application of the Go guide. TestGuidePrograms runs that page's other programs.
 var goApplication = regexp.MustCompile("(?s)```go\n// app.go\n(.*?)```")
 
 func TestGoApplication(t *testing.T) {

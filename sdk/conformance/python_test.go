@@ -13,12 +13,8 @@ import (
 	"github.com/queengate/queengate/internal/testkit/sdkdriver"
 )
 
-var (
-	// pythonBlock is a python block of a page. Its first line may name its file.
-	pythonBlock = regexp.MustCompile("(?s)```python\n(?:# (\\w+\\.py)\n)?(.*?)```")
-	// pythonSession is a shell block that runs such files.
-	pythonSession = regexp.MustCompile("(?s)```shell\n(python3 .*?)```")
-)
+// pythonBlock is a python block of a page. Its first line may name its file.
+var pythonBlock = regexp.MustCompile("(?s)```python\n(?:# (\\w+\\.py)\n)?(.*?)```")
 
 func TestPython(t *testing.T) {
 	t.Parallel()
@@ -45,17 +41,6 @@ func TestPython(t *testing.T) {
 	t.Run("application", func(t *testing.T) {
 		savePythonBlocks(t, app.dir, "../../docs/guides/python.md")
 		checkApplication(t, server, app.dir, python, "-u", "app.py")
-	})
-	t.Run("guide", func(t *testing.T) {
-		var script string
-		for _, block := range pythonSession.FindAllStringSubmatch(savePythonBlocks(t, app.dir, "../../docs/guides/python.md"), -1) {
-			script += strings.ReplaceAll(block[1], "python3 ", `"$0" `)
-		}
-		if !strings.Contains(script, "worker.py") {
-			t.Fatalf("the guide does not run its worker:\n%s", script)
-		}
-		const stopWorker = `trap 'kill $(jobs -p) 2>/dev/null || true' EXIT;`
-		app.runExample(t, script, "bash", "-ec", stopWorker+script, python)
 	})
 }
 

@@ -9,7 +9,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/sdkdriver"
 )
 
@@ -62,7 +61,7 @@ func TestTypeScript(t *testing.T) {
 	app := project{t.TempDir(), server.url, server.key}
 	files := map[string]string{"package.json": `{"type": "module"}`}
 	addExamples(t, files, "../typescript/README.md", "readme.ts")
-	addExamples(t, files, "../../docs/guides/typescript.md", "features.ts")
+	addExamples(t, files, "../../docs/guides/typescript.md", "rest.ts")
 	for name, text := range files {
 		if err := os.WriteFile(filepath.Join(app.dir, name), []byte(text), 0o600); err != nil {
 			t.Fatal(err)
@@ -73,7 +72,7 @@ func TestTypeScript(t *testing.T) {
 		t.Error(err)
 	}
 	app.run(t, source.dir+"/node_modules/.bin/tsc", "--strict", "--module", "nodenext", "--rewriteRelativeImportExtensions", "--skipLibCheck",
-		"--typeRoots", source.dir+"/node_modules/@types", "--types", "node", "readme.ts", "jobs.ts", "app.ts", "producer.ts", "worker.ts", "features.ts")
+		"--typeRoots", source.dir+"/node_modules/@types", "--types", "node", "readme.ts", "app.ts")
 
 	// With two copies of the package, a consumer would not recognise the other's Reject.
 	t.Run("require and import", func(t *testing.T) {
@@ -97,43 +96,4 @@ func TestTypeScript(t *testing.T) {
 		})
 	}
 	t.Run("application", func(t *testing.T) { checkApplication(t, server, app.dir, "node", "app.js") })
-	t.Run("guide", func(t *testing.T) {
-		app.key = server.newKey(t, fields{})
-		app.runExample(t, files["jobs.ts"], "node", "jobs.js")
-		app.runExample(t, files["producer.ts"], "node", "producer.js")
-		app.runExample(t, "// prints: order-3 duplicate", "node", "producer.js")
-		runWorker(t, server, app)
-		app.runExample(t, files["features.ts"], "node", "features.js")
-	})
-}
-
-// runWorker runs the guide's worker until it has handled the producer's orders and a second copy of one, and interrupts it.
-func runWorker(t *testing.T, server *server, app project) {
-	s := &session{T: t, server: server, key: app.key, queue: "orders"}
-	again := fields{"id": "order-3", "customer": "bob", "total": 7}
-	s.api("POST", "/push", fields{"items": []fields{{"queue": "orders", "partition": "bob", "payload": again}}}, nil)
-
-	log, err := os.Create(filepath.Join(app.dir, "worker.log"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer log.Close()
-	worker := app.command(t.Context(), "node", "worker.js")
-	worker.Stdout, worker.Stderr = log, log
-	if err := worker.Start(); err != nil {
-		t.Fatal(err)
-	}
-	testkit.Eventually(t, scenarioTimeout, "the worker to bill the orders", func() bool {
-		out, err := os.ReadFile(log.Name())
-		return err == nil && strings.Contains(string(out), "order-1 billed") && strings.Contains(string(out), "order-3 was already billed")
-	})
-	if err := worker.Process.Signal(os.Interrupt); err != nil {
-		t.Fatal(err)
-	}
-	if err := worker.Wait(); err != nil {
-		t.Fatalf("the worker did not stop cleanly: %v", err)
-	}
-	s.wantDeadLetter("order-2", "negative total")
-	s.queue = "invoices"
-	equal(s, "invoices", len(s.popIDs()), 2)
 }
