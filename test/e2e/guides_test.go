@@ -13,7 +13,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/queengate/queengate/internal/testkit/pgtest"
 	"github.com/queengate/queengate/internal/testkit/stack"
 )
 
@@ -23,8 +22,6 @@ var (
 	// shownResponse is a json block that directly follows another block, as its output.
 	shownResponse = regexp.MustCompile("(?s)```\n\n```json\n(.*?)```")
 	memberName    = regexp.MustCompile(`"(\w+)":`)
-	// goProgram is a go block that is a whole command. Its first comment names it.
-	goProgram = regexp.MustCompile("(?s)```go\n(// Command (\\w+) .*?)```")
 	// keyPlaceholder is a key that the reader creates in the dashboard, with the scopes that the comment names.
 	keyPlaceholder = regexp.MustCompile(`(?m)your-key +# scopes: (.+)$`)
 	// referenceLink leads from an index to a reference page.
@@ -41,7 +38,7 @@ const manualRoot = "../../docs/"
 
 // operatorPages are run with the operator key. test/deploy runs the pages that install or restart a server.
 var operatorPages = []string{
-	"guides/configuration-in-git.md",
+	"operations/configuration-in-git.md",
 	"operations/activity.md", "operations/billing.md", "operations/edge.md", "operations/encryption.md", "operations/plan-preview.md",
 	"operations/queenctl.md", "operations/usage.md", "operations/webhooks.md",
 }
@@ -78,13 +75,8 @@ func TestGuides(t *testing.T) {
 		}
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			text := readPage(t, page)
-			env := []string{"PATH=" + buildPrograms(t, text, script) + ":" + tools + ":" + os.Getenv("PATH")}
-			if strings.Contains(script, "$DATABASE_URL") { // the application's own database
-				env = append(env, "DATABASE_URL="+pgtest.DSN(t))
-			}
-			_, out := runGuide(t, reader, script, env...)
-			checkShownResponses(t, text, out)
+			_, out := runGuide(t, reader, script, "PATH="+tools+":"+os.Getenv("PATH"))
+			checkShownResponses(t, readPage(t, page), out)
 		})
 	}
 }
@@ -154,25 +146,6 @@ func guideScript(t *testing.T, page string) string {
 		script.WriteString(block[1])
 	}
 	return script.String()
-}
-
-// buildPrograms compiles the Go commands that a page lists and its script calls, and returns the folder that holds them.
-func buildPrograms(t *testing.T, text, script string) string {
-	t.Helper()
-	dir := t.TempDir()
-	for _, m := range goProgram.FindAllStringSubmatch(text, -1) {
-		if !callsCommand(script, m[2]) { // sdk/conformance runs the other programs
-			continue
-		}
-		program := filepath.Join(dir, m[2])
-		if err := os.WriteFile(program+".go", []byte(m[1]), 0o600); err != nil {
-			t.Fatal(err)
-		}
-		if out, err := exec.CommandContext(t.Context(), "go", "build", "-o", program, program+".go").CombinedOutput(); err != nil {
-			t.Fatalf("build %s: %v\n%s", m[2], err, out)
-		}
-	}
-	return dir
 }
 
 // checkShownResponses requires that the responses that a page shows are JSON, and that the real output has all their members.

@@ -20,7 +20,7 @@ class QueueSettings:
     max_deliveries: int
     """Expired leases before a message becomes a dead letter; 0 means no limit."""
     retry_backoff: timedelta
-    """The first delay after a failed ack that names none. This SDK always names one."""
+    """The delay before the first retry, unless the consumer has a backoff of its own."""
     retry_backoff_max: timedelta
     dedup_window: timedelta
     """How long a transaction id is remembered."""
