@@ -109,9 +109,10 @@ func (g *Gateway) admit(ctx *fasthttp.RequestCtx, c *clientConn, ask *quota.Ask,
 // cluster's counts. A refusal for a count or for storage is retried once with fresh figures, because other gateways delete
 // too and retained bytes are an estimate.
 func (g *Gateway) tryAdmit(ex *exchange, ask *quota.Ask) (*quota.Admission, quota.Report, *wire.Error) {
-	if ex.dashboardRead() {
+	if ex.dashboardRead() || ex.hasScopedToken() && ex.onlyReads() {
 		return nil, quota.Report{}, nil
 	}
+	ask.SkipRequestRates = ex.hasScopedToken()
 	ctx := context.Background() // the gate bounds its listings itself
 	span := ex.span.Child(spanAdmission, tracing.Internal)
 	counts := len(ask.Pairs) > 0

@@ -159,6 +159,9 @@ func (g *Gateway) countConnection(c *clientConn) *wire.Error {
 
 // authorize checks the request's route, and for a restricted principal also its names.
 func (ex *exchange) authorize(snap *plans.Snapshot, p *auth.Principal, cluster *plans.Cluster) *wire.Error {
+	if p.Scope != "" {
+		return authorizeScope(p, cluster, ex.route)
+	}
 	if p.Restricted() {
 		return ex.authorizeRestricted(p, cluster)
 	}
@@ -195,7 +198,11 @@ func (g *Gateway) precheck(rh *fasthttp.RequestHeader, ex *exchange) (e *wire.Er
 	if ex.dashboardRead() {
 		return ex.load.Dashboard.Take(ex.principal.User, ex.start)
 	}
-	if ex.report, e = g.gate.AskHead(ex.cluster, ex.principal.Key, headCost(ex.route), ex.start); e != nil {
+	if ex.hasScopedToken() {
+		if e = ex.load.ScopedTokens.Take(ex.start); e != nil {
+			return e
+		}
+	} else if ex.report, e = g.gate.AskHead(ex.cluster, ex.principal.Key, headCost(ex.route), ex.start); e != nil {
 		endAdmission(ex.span.Child(spanAdmission, tracing.Internal), &ex.report, e)
 		return e
 	}

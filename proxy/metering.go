@@ -54,7 +54,7 @@ func operation(r *wire.Route) string {
 // meter charges u to the cluster, key and operation of an exchange. It runs before the response is written, so a client
 // never has a response that a kill of the gateway could leave uncounted.
 func (b *biller) meter(ex *exchange, u meter.Usage) {
-	if b.journal == nil || ex.cluster == nil || ex.route == nil || ex.dashboardRead() {
+	if b.journal == nil || ex.cluster == nil || ex.route == nil || ex.dashboardRead() || ex.hasScopedToken() {
 		return
 	}
 	u.Cluster, u.Op = ex.cluster.ID, operation(ex.route)

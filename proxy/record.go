@@ -38,6 +38,9 @@ func beforeBody(l *wire.Limit) bool {
 
 // recordDemand records a request that the plan has admitted, or refused with e.
 func (ex *exchange) recordDemand(ask *quota.Ask, e *wire.Error) {
+	if ex.hasScopedToken() {
+		return
+	}
 	t := ex.load.Demand
 	if ex.admission == nil {
 		if e != nil && e.Limit != nil && !beforeBody(e.Limit) {
@@ -63,7 +66,7 @@ func (ex *exchange) recordDemand(ask *quota.Ask, e *wire.Error) {
 }
 
 func (rec *recorder) recordGatewayRefusal(ex *exchange, e *wire.Error) {
-	if ex.mount != nil {
+	if ex.mount != nil || ex.hasScopedToken() && e.Code == wire.RateLimited { // a long diff is throttled routinely
 		return
 	}
 	if l := e.Limit; l != nil && beforeBody(l) {

@@ -62,7 +62,7 @@ func (g *Gateway) callSchedules(ex *exchange, body []byte) (any, error) {
 		}
 		return saved, err
 	case wire.OpGetSchedule:
-		return s.Get(cluster, name, auth.SeesPayloads(g.book.Snapshot(), &ex.principal, ex.cluster))
+		return s.Get(cluster, name, ex.hasScopedToken() || auth.SeesPayloads(g.book.Snapshot(), &ex.principal, ex.cluster))
 	case wire.OpPauseSchedule, wire.OpResumeSchedule:
 		return s.SetPaused(cluster, name, op == wire.OpPauseSchedule)
 	case wire.OpRunSchedule:

@@ -178,6 +178,9 @@ type Ask struct {
 	// Continues marks a waiting request that continues a long poll which has been charged. It takes nothing from the request
 	// rates. Without Wait it has no effect.
 	Continues bool
+	// SkipRequestRates is for a request that the operator sends. It takes nothing from the request rates, and passes them even
+	// if they are 0. All other limits apply.
+	SkipRequestRates bool
 
 	// Fingerprint is the same for a request and its retries, and should differ between requests. With it, a retry has
 	// priority over newer requests. Zero keeps the request out of the waitlist: no priority, no delay, and its refusal does
@@ -198,7 +201,7 @@ func (a *Ask) amount(i limitID) int {
 	if amount := specs[i].amount; amount != nil {
 		return amount(a)
 	}
-	if a.Continues && a.Wait && i.countsRequests() {
+	if (a.SkipRequestRates || a.Continues && a.Wait) && i.countsRequests() {
 		return 0
 	}
 	return 1

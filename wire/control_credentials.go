@@ -25,6 +25,17 @@ type APIKey struct {
 	CreatedAt    time.Time    `json:"created_at"`
 }
 
+// The scopes of an operator's cluster token. Neither allows a route that returns messages.
+const (
+	TokenScopeConfiguration     = "configuration"      // read and change queue options and schedules
+	TokenScopeConfigurationRead = "configuration:read" // only read them
+)
+
+// ClusterTokenCreate asks for an operator's short-lived token for one cluster.
+type ClusterTokenCreate struct {
+	Scope string `json:"scope,omitzero" enum:"configuration,configuration:read" doc:"Limits the token to reading and changing queue options and schedules, or to reading them. Its requests then do not count against the cluster's rate or usage. Without a scope, the token has the admin role."`
+}
+
 // APIKeyCreate creates an API key.
 type APIKeyCreate struct {
 	Name         string       `json:"name" format:"label"`
@@ -34,6 +45,7 @@ type APIKeyCreate struct {
 	ExpiresAt    *time.Time   `json:"expires_at,omitzero"`
 	AllowedCIDRs []string     `json:"allowed_cidrs,omitzero" maxItems:"64" doc:"Networks or addresses. Empty allows all."`
 	Limits       Limits       `json:"limits,omitzero" doc:"max_req_per_sec, req_burst, max_msgs_per_sec and msgs_burst."`
+	UniqueName   bool         `json:"unique_name,omitzero" doc:"Fail with 409 if an active or pending key of the cluster has this name."`
 }
 
 // Restriction limits a key or an issuer's rule to some names. A pattern is a name, or a prefix followed by "*". An omitted list

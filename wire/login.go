@@ -64,6 +64,7 @@ type MeCluster struct {
 type SessionToken struct {
 	Token     string `json:"token"`
 	ExpiresIn int    `json:"expires_in"` // seconds
+	Scope     string `json:"scope,omitzero" enum:"configuration,configuration:read" doc:"Only on a cluster token that was requested with a scope."`
 }
 
 // Session is one login of a user.

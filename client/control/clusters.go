@@ -60,6 +60,12 @@ func (c *Client) ClusterToken(ctx context.Context, cluster string) (wire.Session
 	return call[wire.SessionToken](ctx, c, http.MethodPost, path("clusters", cluster, "token"), nil)
 }
 
+// ScopedClusterToken is [Client.ClusterToken] for a token that is limited to wire.TokenScopeConfiguration or
+// wire.TokenScopeConfigurationRead. A gateway of 0.5.0 refuses the request with status 400 and the field "scope".
+func (c *Client) ScopedClusterToken(ctx context.Context, cluster, scope string) (wire.SessionToken, error) {
+	return call[wire.SessionToken](ctx, c, http.MethodPost, path("clusters", cluster, "token"), map[string]string{"scope": scope})
+}
+
 // DeleteCluster starts deleting a cluster and all its data.
 func (c *Client) DeleteCluster(ctx context.Context, cluster string) (wire.Job, error) {
 	return call[wire.Job](ctx, c, http.MethodDelete, path("clusters", cluster), nil)

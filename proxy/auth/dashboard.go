@@ -12,7 +12,11 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-const dashboardIssuer = "urn:queengate:dashboard"
+const (
+	dashboardIssuer = "urn:queengate:dashboard"
+	// scopedIssuer makes a gateway of 0.5.0 reject a token with a scope. It would ignore the claim and grant the admin role.
+	scopedIssuer = "urn:queengate:scoped"
+)
 
 // DashboardToken is a bearer token derived from a login session. It states no roles: the user's current ones apply.
 type DashboardToken struct {
@@ -21,6 +25,8 @@ type DashboardToken struct {
 
 	// With a Cluster, the token is derived from an operator key instead. User is that key's id, and it is admin of this cluster.
 	Cluster uuid.UUID
+	// Scope replaces that admin role with the routes of a scope, such as wire.TokenScopeConfiguration. It needs a Cluster.
+	Scope string
 }
 
 type dashboardClaims struct {
@@ -29,15 +35,20 @@ type dashboardClaims struct {
 	// Issued replaces iat, whose whole seconds would put a login just after a revocation before it.
 	Issued  time.Time `json:"issued"`
 	Cluster uuid.UUID `json:"cluster,omitzero"`
+	Scope   string    `json:"scope,omitzero"`
 }
 
 // Sign returns the token as a JWT.
 func (d DashboardToken) Sign(key ed25519.PrivateKey) (string, error) {
+	issuer := dashboardIssuer
+	if d.Scope != "" {
+		issuer = scopedIssuer
+	}
 	token := jwt.NewWithClaims(jwt.SigningMethodEdDSA, dashboardClaims{
 		RegisteredClaims: jwt.RegisteredClaims{
-			Issuer: dashboardIssuer, Subject: d.User.String(), ID: uuid.NewString(), ExpiresAt: jwt.NewNumericDate(d.Expires),
+			Issuer: issuer, Subject: d.User.String(), ID: uuid.NewString(), ExpiresAt: jwt.NewNumericDate(d.Expires),
 		},
-		Session: d.Session.String(), Issued: d.Issued, Cluster: d.Cluster,
+		Session: d.Session.String(), Issued: d.Issued, Cluster: d.Cluster, Scope: d.Scope,
 	})
 	token.Header["kid"] = wire.KeyID(key.Public().(ed25519.PublicKey))
 	return token.SignedString(key)
@@ -73,9 +84,14 @@ func (v *Verifier) parseDashboard(token string, now time.Time) (*session, error)
 		return nil, err
 	}
 	p := Principal{User: user, JTI: c.ID, Issued: c.Issued, Ends: c.ExpiresAt.Time}
-	if c.Cluster == uuid.Nil {
+	switch {
+	case c.Scope != "" && c.Cluster == uuid.Nil:
+		return nil, errors.New("a token with a scope needs a cluster")
+	case c.Scope != "":
+		p.Cluster, p.Roles, p.OperatorKey, p.Scope = c.Cluster, []plans.Role{}, true, c.Scope
+	case c.Cluster == uuid.Nil:
 		p.SID, p.Dashboard = c.Session, true
-	} else {
+	default:
 		p.Cluster, p.Roles, p.OperatorKey = c.Cluster, []plans.Role{plans.RoleAdmin}, true
 	}
 	return &session{principal: p}, nil

@@ -7,7 +7,9 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/queengate/queengate/internal/bearer"
 	"github.com/queengate/queengate/plans"
+	"github.com/queengate/queengate/wire"
 )
 
 func TestDashboardTokensNeedATrustedKeyAndExpire(t *testing.T) {
@@ -37,6 +39,33 @@ func TestDashboardTokensNeedATrustedKeyAndExpire(t *testing.T) {
 		p, err := v.Verify(new(plans.Snapshot), Request{Authorization: []byte("Bearer " + token), Now: issued.Add(c.age)})
 		if (err == nil) != c.valid || p.Dashboard != c.valid {
 			t.Errorf("%s: got %+v, %v", name, p, err)
+		}
+	}
+}
+
+func TestScopedTokenHasNoRoleAndItsOwnIssuer(t *testing.T) {
+	t.Parallel()
+	public, key, _ := ed25519.GenerateKey(nil)
+	v, err := New(Config{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	v.SetDashboardKeys([]ed25519.PublicKey{public})
+	snap, cluster, now := new(plans.Snapshot), &plans.Cluster{ID: uuid.New()}, time.Now()
+	token, err := DashboardToken{User: uuid.New(), Cluster: cluster.ID, Scope: wire.TokenScopeConfiguration, Issued: now, Expires: now.Add(time.Minute)}.Sign(key)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if bearer.StatedIssuer(token) == "urn:queengate:dashboard" {
+		t.Error("a gateway of 0.5.0 would grant this token the admin role")
+	}
+	p, err := v.Verify(snap, Request{Authorization: []byte("Bearer " + token), Now: now})
+	if err != nil || p.Scope != wire.TokenScopeConfiguration || SeesPayloads(snap, &p, cluster) {
+		t.Fatalf("got %+v, %v", p, err)
+	}
+	for class := range grants {
+		if Allow(snap, &p, cluster, wire.Class(class)) == nil {
+			t.Errorf("class %d is allowed", class)
 		}
 	}
 }

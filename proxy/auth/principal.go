@@ -29,6 +29,9 @@ type Principal struct {
 
 	Dashboard   bool // the credential is a DashboardToken; with it an operator is admin of every cluster
 	OperatorKey bool // the credential is a token for one cluster, and User is the operator key that obtained it
+
+	// Scope is set if that token is limited to the routes of a scope. It then has no role, so Allow refuses every class.
+	Scope string
 }
 
 // Foreign is the bearer of a token by an issuer of the tenant's own. Immutable.

@@ -90,7 +90,7 @@ func (v *Verifier) parseToken(snap *plans.Snapshot, token string, r *Request) (*
 	if v.tokens != nil && issuer == v.issuer {
 		return v.parseOurs(token, r.Now)
 	}
-	if issuer == dashboardIssuer {
+	if issuer == dashboardIssuer || issuer == scopedIssuer {
 		return v.parseDashboard(token, r.Now)
 	}
 	if i := snap.Issuer(r.Tenant, issuer); i != nil && v.foreign != nil {

@@ -36,7 +36,7 @@ func clusterRoutes() []route {
 		{method: "PUT", admin: cluster + "/mode", scope: scopeClusters, summary: "Replace the modes of all limits", handler: withBody(putModes)},
 		{
 			method: "POST", admin: cluster + "/token", scope: scopeClusters, readOnly: true,
-			summary: "Exchange an operator key for a one-minute token for the cluster's queues", handler: noBody(issueClusterToken),
+			summary: "Exchange an operator key for a one-minute token for the cluster's queues", handler: withBody(issueClusterToken),
 		},
 		{method: "GET", console: "/settings", role: roleMember, summary: "Get the cluster's settings", handler: noBody(getSettings)},
 		{method: "PATCH", console: "/settings", role: roleAdmin, summary: "Change the cluster's settings", handler: withBody(patchSettings)},
@@ -136,16 +136,16 @@ func putModes(c *call, in wire.Modes) (wire.Cluster, error) {
 }
 
 // issueClusterToken gives no new power, since the scope clusters can also create API keys. It leaves no key behind.
-func issueClusterToken(c *call) (token wire.SessionToken, _ error) {
+func issueClusterToken(c *call, in wire.ClusterTokenCreate) (token wire.SessionToken, _ error) {
 	if c.caller.key == uuid.Nil {
 		return token, wire.Errorf(wire.Forbidden, "this route is for operator keys; a login has its own token")
 	}
-	err := c.exec("", `SELECT queengate.record_operation(tenant_id, id, 'api_key', $2, 'cluster_token_issued', slug) FROM queengate.cluster($1)`,
-		c.cluster, c.caller.key.String())
+	err := c.exec("", `SELECT queengate.record_operation(tenant_id, id, 'api_key', $2, 'cluster_token_issued', slug,
+		jsonb_build_object('scope', $3::text)) FROM queengate.cluster($1)`, c.cluster, c.caller.key.String(), cmp.Or(in.Scope, "admin"))
 	if err != nil {
 		return token, err
 	}
-	return c.api.opts.Login.ClusterToken(c.caller.key, c.cluster)
+	return c.api.opts.Login.ScopedClusterToken(c.caller.key, c.cluster, in.Scope)
 }
 
 func getSettings(c *call) (wire.ClusterSettings, error) {

@@ -66,6 +66,11 @@ func createKey(c *call, in wire.APIKeyCreate) (wire.APIKey, error) {
 	if in.NotBefore != nil && in.ExpiresAt != nil && !in.ExpiresAt.After(*in.NotBefore) {
 		return wire.APIKey{}, badField("expires_at", "must be after not_before")
 	}
+	if in.UniqueName {
+		if err := checkKeyNameUnused(c, in.Name); err != nil {
+			return wire.APIKey{}, err
+		}
+	}
 	return mintKey(c, func(hash []byte, publicID string) error {
 		id, err := value[uuid.UUID](c, "", "SELECT queengate.issue_api_key($1, $2, $3, $4, $5, $6, $7, $8, $9)",
 			c.cluster, in.Name, hash, publicID, in.Scopes, in.NotBefore, in.ExpiresAt, networks, in.Only)
@@ -74,6 +79,16 @@ func createKey(c *call, in wire.APIKeyCreate) (wire.APIKey, error) {
 		}
 		return setKeyLimits(c, wire.APIKey{ID: id}, in.Limits)
 	})
+}
+
+// checkKeyNameUnused runs under the write lock, so no other request can take the name before this one commits. Its error
+// says nothing about the key that has the name.
+func checkKeyNameUnused(c *call, name string) error {
+	taken, err := value[bool](c, "", "SELECT EXISTS (SELECT FROM queengate.api_keys WHERE cluster_id = $1 AND name = $2 AND "+keyIsLive+")", c.cluster, name)
+	if err == nil && taken {
+		return fieldError(wire.Conflict, "name", "the cluster already has a key with this name; choose another name, or revoke that key")
+	}
+	return err
 }
 
 func rotateKey(c *call, in wire.APIKeyRotate) (wire.APIKey, error) {

@@ -127,6 +127,9 @@ func (a *API) operation(schemas huma.Registry, rt *route, console bool) *huma.Op
 		maps.Copy(content, ok.Content)
 		ok.Content = content
 	}
+	if in := rt.handler.in; op.RequestBody != nil && rt.method == http.MethodPost && in.Kind() == reflect.Struct {
+		op.RequestBody.Required = len(schemas.Schema(in, false, "").Required) > 0 // readBody reads no body as {}
+	}
 	if console && rt.apiKeys {
 		op.Security = append(op.Security, map[string][]string{"apiKey": {"read"}})
 	}

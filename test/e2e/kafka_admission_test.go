@@ -24,6 +24,8 @@ import (
 func kafkaLogin(k *kafkaCluster) {
 	k.create("t", 1)
 	k.wantErr("a wrong key", k.dial("qk_test_wrong").Ping(k.ctx), kerr.SaslAuthenticationFailed)
+	scoped := k.c.asOperator(k.T).want(200, "POST /clusters/"+k.c.slug+"/token", m{"scope": "configuration"}).text("token")
+	k.wantErr("a configuration token", k.dialWith(kgo.SASL(oauth.Auth{Token: scoped}.AsMechanism())).Ping(k.ctx), kerr.SaslAuthenticationFailed)
 	if _, err := k.dialWith().SeedBrokers()[0].Request(k.ctx, &kmsg.MetadataRequest{}); err == nil {
 		k.Error("metadata is served without a login")
 	}

@@ -2,6 +2,8 @@ package e2e
 
 import (
 	"bytes"
+	"slices"
+	"sync"
 	"testing"
 
 	"github.com/queengate/queengate/internal/testkit"
@@ -98,6 +100,40 @@ func TestKeyManagerCannotCreateKeysWithoutEnd(t *testing.T) {
 	ci.want(201, "POST /api/console/keys", another)
 	ci.want(409, "POST /api/console/keys", another)
 	op.want(201, "POST /clusters/"+slug+"/keys", another)
+}
+
+func TestUniqueKeyNames(t *testing.T) {
+	t.Parallel()
+	s := shared(t)
+	op := s.asOperator(t)
+	slug, _ := op.newTenant()
+	other, _ := op.newTenant()
+	keys := "/clusters/" + slug + "/keys"
+	const worker = `{"name": "worker", "scopes": ["produce"], "only": {"produce": ["team.a"]}, "unique_name": true}`
+
+	statuses := make([]int, 4)
+	var requests sync.WaitGroup
+	for i := range statuses {
+		requests.Go(func() { statuses[i] = op.do("POST "+keys, worker).status })
+	}
+	requests.Wait()
+	if slices.Sort(statuses); !slices.Equal(statuses, []int{201, 409, 409, 409}) {
+		t.Fatalf("simultaneous requests got %v", statuses)
+	}
+	op.want(201, "POST /clusters/"+other+"/keys", worker)
+	op.want(200, "DELETE "+keys+"/"+op.get(keys + "?q=worker").column("id")[0], nil)
+	expired := op.want(201, "POST "+keys, worker).text("id")
+	s.exec(t, "UPDATE queengate.api_keys SET expires_at = now() WHERE id = $1::uuid", expired)
+	op.want(201, "POST "+keys, `{"name": "worker", "scopes": ["admin"], "not_before": "2999-01-01T00:00:00Z", "unique_name": true}`)
+
+	_, admin := op.newMember(slug, "admin")
+	team := op.usingNewKey(slug, `"scopes": ["keys", "produce"], "only": {"produce": ["team.*"]}`)
+	for _, caller := range []adminClient{admin, team} {
+		caller.want(409, "POST /api/console/keys", worker).has(
+			`{"code": "conflict", "field": "name", "error": "name: the cluster already has a key with this name; choose another name, or revoke that key"}`,
+		)
+	}
+	op.want(201, "POST "+keys, `{"name": "worker", "scopes": ["read"]}`)
 }
 
 func TestClusterTokenOpensOnlyOneClustersQueues(t *testing.T) {

@@ -23,11 +23,12 @@ type Plans interface {
 // Cluster is what a cluster uses of this gateway. Safe for concurrent use. The zero value belongs to no cell and can only
 // be charged for bodies.
 type Cluster struct {
-	ID        uuid.UUID
-	Cell      *Cell
-	Conns     atomic.Int64 // open connections
-	Dashboard DashboardBudget
-	Demand    *demand.Tracker
+	ID           uuid.UUID
+	Cell         *Cell
+	Conns        atomic.Int64 // open connections
+	Dashboard    DashboardBudget
+	ScopedTokens ScopedTokenBudget
+	Demand       *demand.Tracker
 
 	bodyBytes atomic.Int64
 	lastUsed  atomic.Int64 // Unix seconds
