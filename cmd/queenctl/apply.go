@@ -17,6 +17,7 @@ import (
 	"github.com/queengate/queengate/client/control"
 	"github.com/queengate/queengate/cmd/queenctl/internal/manifest"
 	"github.com/queengate/queengate/cmd/queenctl/internal/yamlfile"
+	"github.com/queengate/queengate/internal/parse"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -26,21 +27,31 @@ const clusterPartHelp = "only the queues, schedules and keys of this `cluster`"
 type fileFlags struct {
 	paths   []string
 	cluster string
+	skip    []string
 }
 
 func (f *fileFlags) register(cmd *cobra.Command) {
 	cmd.Flags().StringArrayVarP(&f.paths, "file", "f", nil, "YAML `file`, or - for standard input (repeatable)")
 	cmd.Flags().StringVar(&f.cluster, "cluster", "", clusterPartHelp)
+	cmd.Flags().StringSliceVar(&f.skip, "skip", nil, "leave out these `lists` of all clusters: queues, schedules or keys")
 	must(cmd.MarkFlagRequired("file"))
 }
 
 func (a *app) exportCommand() *cobra.Command {
-	var cluster string
-	cmd := command(a.server, "export", "Print plans, tenants, clusters, queues, schedules and keys as YAML",
+	var (
+		cluster string
+		exact   bool
+	)
+	cmd := command(a.server(wire.TokenScopeConfigurationRead), "export", "Print plans, tenants, clusters, queues, schedules and keys as YAML",
 		func(ctx context.Context, s *manifest.Server, _ []string) error {
-			return a.printDocument(s.Export(ctx, cluster))
+			document, err := s.Export(ctx, cluster, exact)
+			if err := a.printDocument(document, err); err != nil {
+				return err
+			}
+			return document.Incomplete
 		})
 	cmd.Flags().StringVar(&cluster, "cluster", "", clusterPartHelp)
+	cmd.Flags().BoolVar(&exact, "exact", false, "write a file with 'exact: true', which leaves out defaults")
 	return cmd
 }
 
@@ -49,12 +60,12 @@ func (a *app) diffCommand() *cobra.Command {
 		files    fileFlags
 		exitCode bool
 	)
-	cmd := command(a.server, "diff", "Check a file and show what apply would change", func(ctx context.Context, s *manifest.Server, _ []string) error {
+	cmd := command(a.server(wire.TokenScopeConfigurationRead), "diff", "Check a file and show what apply would change", func(ctx context.Context, s *manifest.Server, _ []string) error {
 		changes, err := a.diff(ctx, s, files)
 		if err != nil {
 			return err
 		}
-		if err := a.printChanges(changes); err != nil || len(changes) == 0 || !exitCode {
+		if err := cmp.Or(a.printChanges(changes), manifest.Unresolved(changes, false)); err != nil || len(changes) == 0 || !exitCode {
 			return err
 		}
 		return errDiffers
@@ -69,7 +80,7 @@ func (a *app) applyCommand() *cobra.Command {
 		files       fileFlags
 		secretsFile string
 	)
-	cmd := command(a.server, "apply", "Create and update whatever differs from a file", func(ctx context.Context, s *manifest.Server, _ []string) error {
+	cmd := command(a.server(wire.TokenScopeConfiguration), "apply", "Create and update whatever differs from a file", func(ctx context.Context, s *manifest.Server, _ []string) error {
 		changes, err := a.diff(ctx, s, files)
 		if err != nil {
 			return err
@@ -87,37 +98,46 @@ func (a *app) applyCommand() *cobra.Command {
 	return cmd
 }
 
-func (a *app) server() (*manifest.Server, error) {
-	api, err := a.adminOrTenant()
-	if err != nil {
-		return nil, err
-	}
-	t, h, err := a.connect()
-	s := &manifest.Server{Control: api, Notef: a.notef}
-	if t.OperatorKey == "" {
-		s.APIKey = t.Key
-	}
-	t.URL, t.Key = cmp.Or(t.URL, t.AdminURL), s.APIKey
-	s.Queues = func(cluster string) (*client.Client, error) {
-		options := a.clientOptions(t, h)
-		if s.APIKey == "" {
-			options.Token = clusterTokens(api, cluster)
+// server connects to the service. An operator reaches a cluster's queues and schedules with a token of this scope.
+func (a *app) server(scope string) func() (*manifest.Server, error) {
+	return func() (*manifest.Server, error) {
+		api, err := a.adminOrTenant()
+		if err != nil {
+			return nil, err
 		}
-		return client.New(options)
+		t, h, err := a.connect()
+		s := &manifest.Server{Control: api, Notef: a.notef}
+		if t.OperatorKey == "" {
+			s.APIKey = t.Key
+		}
+		t.URL, t.Key = cmp.Or(t.URL, t.AdminURL), s.APIKey
+		s.Queues = func(cluster string) (*client.Client, error) {
+			options := a.clientOptions(t, h)
+			if s.APIKey == "" {
+				options.Token = a.clusterTokens(api, cluster, scope)
+			}
+			return client.New(options)
+		}
+		return s, err
 	}
-	return s, err
 }
 
 // clusterTokens returns an operator's credential for a cluster's queues, and renews it halfway through its life. The result
 // is not safe for concurrent use.
-func clusterTokens(api *control.Client, cluster string) func(context.Context) (string, error) {
+func (a *app) clusterTokens(api *control.Client, cluster, scope string) func(context.Context) (string, error) {
 	var (
 		current wire.SessionToken
 		renewal time.Time
 	)
 	return func(ctx context.Context) (_ string, err error) {
 		if now := time.Now(); !now.Before(renewal) {
-			current, err = api.ClusterToken(ctx, cluster)
+			current, err = api.ScopedClusterToken(ctx, cluster, scope)
+			if refusal, ok := errors.AsType[*control.Error](err); ok && refusal.Field == "scope" {
+				a.tokenNote.Do(func() {
+					a.notef("Warning: the gateway is too old to limit a token to configuration; using one with the admin role.")
+				})
+				current, err = api.ClusterToken(ctx, cluster)
+			}
 			renewal = now.Add(time.Duration(current.ExpiresIn) * time.Second / 2)
 		}
 		return current.Token, err
@@ -130,10 +150,17 @@ func (a *app) diff(ctx context.Context, s *manifest.Server, files fileFlags) ([]
 	if err == nil && files.cluster != "" {
 		err = wanted.Select(files.cluster)
 	}
+	for _, list := range files.skip {
+		err = cmp.Or(err, wanted.Skip(list))
+	}
 	if err != nil {
 		return nil, err
 	}
-	return s.Diff(ctx, &wanted)
+	changes, err := s.Diff(ctx, &wanted)
+	if err != nil && len(changes) > 0 && !a.json { // scripts expect no JSON from a failed comparison
+		err = errors.Join(err, a.printChanges(changes))
+	}
+	return changes, err
 }
 
 func (a *app) apply(ctx context.Context, changes []*manifest.Change, secretsFile string) (err error) {
@@ -149,11 +176,19 @@ func (a *app) apply(ctx context.Context, changes []*manifest.Change, secretsFile
 	}
 	ctx, stop := interruptible(ctx)
 	defer stop()
-	err = manifest.Apply(ctx, changes, func(c *manifest.Change) error { return a.deliverSecret(c, secrets) })
-	if err == nil && len(changes) > 0 {
-		a.notef("Applied %s.", count(len(changes), "change"))
+	applied := 0
+	err = manifest.Apply(ctx, changes, func(c *manifest.Change) error {
+		if !c.Applied {
+			a.notef("Error: %s; skipping the rest of its cluster.", c.Error)
+			return nil
+		}
+		applied++
+		return a.deliverSecret(c, secrets)
+	})
+	if err == nil && applied > 0 {
+		a.notef("Applied %s.", count(applied, "change"))
 	}
-	return err
+	return cmp.Or(err, manifest.Unresolved(changes, true))
 }
 
 func (a *app) confirmRisks(changes []*manifest.Change) error {
@@ -191,13 +226,26 @@ func (a *app) printChanges(changes []*manifest.Change) error {
 	}
 	var rows []row
 	for _, c := range changes {
-		sign := "~ "
-		if c.New {
+		sign, remark := "~ ", ""
+		switch {
+		case c.Unlisted:
+			sign, remark = "? ", "Not in the file: list it, or delete it by hand"
+			if c.PublicID != "" {
+				remark = fmt.Sprintf("Not in the file: list it, or run 'queenctl keys revoke %s %s'", c.Cluster, c.PublicID)
+			}
+		case c.Error != "":
+			sign, remark = "! ", "Cannot be compared: "+c.Error
+		case c.Blocked != "":
+			sign, remark = "! ", "Cannot be applied: "+c.Blocked
+		case c.New:
 			sign = "+ "
 		}
 		rows = append(rows, slices.Concat([]row{{sign + c.String()}}, fieldRows(c.Fields), previewRows(c.Preview))...)
 		for _, risk := range c.Risks {
 			rows = append(rows, row{"  Needs consent: " + risk})
+		}
+		if remark != "" {
+			rows = append(rows, row{"  " + remark})
 		}
 	}
 	return a.print(changes, rows...)
@@ -219,6 +267,9 @@ func (a *app) printDocument(document any, err error) error {
 		return a.printJSON(document)
 	}
 	text, err := yamlfile.Encode(document)
+	if len(text) > maxDocumentBytes {
+		a.notef("Warning: the export is larger than the %s that apply reads; use --exact or --cluster.", parse.FormatBytes(maxDocumentBytes))
+	}
 	if err == nil {
 		_, err = a.stdout.Write(text)
 	}

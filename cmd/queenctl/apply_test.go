@@ -266,7 +266,7 @@ func TestInterruptedApplyContinues(t *testing.T) {
 	c := newCLI(t).config(everyKind)
 	for left := 9; left > 0; left-- {
 		a := c.app(strings.NewReader(c.stdin), io.Discard, io.Discard)
-		server, err := a.server()
+		server, err := a.server(wire.TokenScopeConfiguration)()
 		if err != nil {
 			t.Fatal(err)
 		}

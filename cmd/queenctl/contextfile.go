@@ -46,7 +46,7 @@ func (a *app) loadConfig() (*config, error) {
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
 		return nil, err
 	}
-	documents, err := yamlfile.Decode[config](text)
+	documents, _, err := yamlfile.Decode[config](text)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", path, err)
 	}

@@ -33,12 +33,19 @@ func offlineCLI(t *testing.T) *cli {
 	return &cli{t: t, env: map[string]string{"QUEENCTL_CONFIG": filepath.Join(t.TempDir(), "queenctl", "config.yaml")}}
 }
 
-// newCLI returns a cli whose context has the operator key and the key of a new cluster.
-func newCLI(t *testing.T, clusterFlags ...string) *cli {
+// operatorCLI returns a cli whose context has the operator key, and an unused name for a cluster.
+func operatorCLI(t *testing.T) *cli {
 	t.Helper()
 	c := offlineCLI(t)
 	c.cluster = fmt.Sprintf("team-%03d", clusterSerial.Add(1))
 	c.ok("context", "import", stack.Shared(t).Dir)
+	return c
+}
+
+// newCLI returns a cli whose context has the operator key and the key of a new cluster.
+func newCLI(t *testing.T, clusterFlags ...string) *cli {
+	t.Helper()
+	c := operatorCLI(t)
 	c.ok("tenants", "create", c.cluster)
 	c.ok(append([]string{"clusters", "create", c.cluster, "--tenant", c.cluster, "--plan", "pro"}, clusterFlags...)...)
 	c.ok("context", "set", "local", "--key", c.ok("keys", "create", c.cluster, "tests", "--scopes", "produce,consume,read,admin"))

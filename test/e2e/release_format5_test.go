@@ -155,6 +155,8 @@ func TestReleasedConfigurationFilesKeepTheirMeaning(t *testing.T) {
 		}
 		withFile(old, "apply", releasedConfiguration, "Applied 8 changes.")
 		exported := run(old, "export")
+		// The released gateway knows neither scoped tokens nor unique key names.
+		withFile(today, "apply", "exact: true\nclusters: [{slug: acme-prod, ignore_unlisted: [queues, schedules, keys], queues: [{name: a.b}], keys: [{name: k, scopes: [read]}]}]", "Applied 2 changes.")
 
 		upgrade()
 		for _, program := range []string{old, today} {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 	"time"
 
 	"github.com/queengate/queengate/client"
@@ -17,14 +18,27 @@ const (
 	propagationPause = 250 * time.Millisecond
 )
 
-// Apply makes the changes in order, calls done after each, and stops at the first error.
+// Apply makes the changes in order, and calls done after each. If the server refuses a change of an exact file's tenant or
+// cluster, Apply sets its Error, skips the rest of that cluster and continues. Any other error stops it.
 func Apply(ctx context.Context, changes []*Change, done func(*Change) error) error {
 	var settled time.Time
-	for i, c := range changes {
-		if err := c.apply(ctx, settled); err != nil {
-			return fmt.Errorf("%w; %d of %d changes were applied, and the next apply continues from there", c.at.wrap("", err), i, len(changes))
+	changes = slices.DeleteFunc(slices.Clone(changes), func(c *Change) bool { return c.write == nil })
+	applied, failed := 0, map[string]bool{}
+	for _, c := range changes {
+		cluster := c.Cluster
+		if c.Kind == clusterKind.name {
+			cluster = c.Name
 		}
-		if c.Applied = true; c.Cluster == "" {
+		if cluster != "" && failed[cluster] {
+			continue
+		}
+		err := c.at.wrap("", c.apply(ctx, settled))
+		if err != nil && (!c.at.exact || c.Kind == "plan" || ctx.Err() != nil) {
+			return fmt.Errorf("%w; %d of %d changes were applied, and the next apply continues from there", err, applied, len(changes))
+		}
+		if err != nil {
+			c.Error, failed[cluster] = err.Error(), true
+		} else if applied, c.Applied = applied+1, true; c.Cluster == "" {
 			settled = time.Now().Add(propagationTime)
 		}
 		if err := done(c); err != nil {

@@ -28,10 +28,31 @@ var clusterKind = &kind{"cluster", field{"slug", readSlug}, []field{
 	{"monthly_basis", scalar(enumOf[wire.ClusterPatch]("MonthlyBasis"))},
 	{"spread", scalar(parseSpread)},
 	{"cors_origins", list(50, parseOrigin)},
+	{exceedsPlan, readBool},
+	{ignoreUnlisted, keepNode},
 	{"queues", keepNode},
 	{"schedules", keepNode},
 	{"keys", keepNode},
-}}
+}, []string{"tenant", "plan"}}
+
+func clusterDefaults() values {
+	return values{
+		"overrides": planLimits{}, "modes": wire.Modes{}, "spread": 1,
+		"unbounded_retention": "inherit", "monthly_basis": "inherit", "cors_origins": []string{},
+	}
+}
+
+// liveClusters returns the clusters that are not being deleted, by slug.
+func (s *Server) liveClusters(ctx context.Context) (map[string]wire.Cluster, error) {
+	all, err := control.Collect(s.Control.Clusters(ctx, largePages()))
+	live := map[string]wire.Cluster{}
+	for _, c := range all {
+		if stateOf(c) != "deleting" {
+			live[c.Slug] = c
+		}
+	}
+	return live, err
+}
 
 func clusterValues(c wire.Cluster) values {
 	return values{
@@ -81,21 +102,26 @@ func (d *differ) diffCluster(ctx context.Context, c *clusterSpec) (terms, error)
 	case err != nil:
 		return terms{}, c.wrap("", err)
 	case cluster.Status == "deleting" || cluster.TenantStatus == "deleting":
-		return terms{}, c.wrap("", errDeleting)
+		return terms{}, trouble(c.wrap("", errDeleting))
 	case tenant != "" && tenant != cluster.Tenant:
-		return terms{}, c.errorf("tenant", "the cluster belongs to %s, which cannot be changed", cluster.Tenant)
+		return terms{}, trouble(c.errorf("tenant", "the cluster belongs to %s, which cannot be changed", cluster.Tenant))
 	}
 	if cell := c.values.text("cell"); cell != "" && cell != cluster.Cell {
 		d.Notef("Cluster %s stays on cell %s; 'queenctl clusters move' moves it to %s.", c.name, cluster.Cell, cell)
 	}
 	delete(c.values, "cell")
-	change, changed := c.compare(clusterValues(cluster))
-	if _, planChanges := d.changedPlans[cluster.Plan]; change == nil && !planChanges {
+	var defaults values
+	if len(c.values) > 0 { // otherwise the file describes only the contents
+		defaults = clusterDefaults()
+	}
+	finalModes := c.beginRestore(&cluster)
+	change, changed := d.compare(c.entry, clusterValues(cluster), clusterValues(cluster), defaults)
+	if _, planChanges := d.changedPlans[cluster.Plan]; change == nil && !planChanges && finalModes == nil {
 		if !c.needsQueueAPI() {
 			return terms{}, nil
 		}
 		limits, err := d.Control.EffectiveLimits(ctx, c.name)
-		return currentTerms(limits), c.wrap("", err)
+		return currentTerms(limits), trouble(c.wrap("", err))
 	}
 
 	var patch wire.ClusterPatch
@@ -108,13 +134,15 @@ func (d *differ) diffCluster(ctx context.Context, c *clusterSpec) (terms, error)
 		return terms{}, c.errorf("plan", "%w", err)
 	}
 	if change != nil {
+		if err := d.assessCluster(ctx, change, patch, cluster, after, plan); err != nil {
+			return terms{}, c.wrap("", err)
+		}
 		d.add(change, func(ctx context.Context) error {
 			_, err := d.Control.UpdateCluster(ctx, c.name, patch, etag)
 			return err
 		})
-		err = d.assessCluster(ctx, change, patch, cluster, after, plan)
 	}
-	return futureTerms(plan, after), c.wrap("", err)
+	return restoreTerms(plan, after, finalModes), nil
 }
 
 // assessCluster finds the risks of a patch, and has the server validate it.
@@ -144,13 +172,14 @@ func (d *differ) assessCluster(ctx context.Context, change *Change, patch wire.C
 
 func (d *differ) createCluster(ctx context.Context, c *clusterSpec) (terms, error) {
 	in, cluster := wire.ClusterCreate{Slug: c.name}, wire.Cluster{}
-	if err := cmp.Or(c.require("tenant", "plan"), c.values.into(&in), c.values.into(&cluster)); err != nil {
+	finalModes := c.beginRestore(nil)
+	if err := cmp.Or(c.require(true, clusterKind.required...), c.values.into(&in), c.values.into(&cluster)); err != nil {
 		return terms{}, err
 	}
 	if !d.newTenants[in.Tenant] {
 		tenant, _, err := d.Control.Tenant(ctx, in.Tenant)
 		if tenant.Status == "deleting" {
-			err = errDeleting
+			err = trouble(errDeleting)
 		}
 		if err != nil {
 			return terms{}, c.errorf("tenant", "%w", err)
@@ -167,7 +196,7 @@ func (d *differ) createCluster(ctx context.Context, c *clusterSpec) (terms, erro
 	if err := d.checkOverrides(ctx, plan, cluster); err != nil {
 		return terms{}, c.wrap("", err)
 	}
-	change, _ := c.compare(nil)
+	change, _ := c.entry.compare(nil)
 	d.add(change, func(ctx context.Context) error {
 		created, err := d.Control.CreateCluster(ctx, in)
 		if created.Warning != "" {
@@ -175,7 +204,7 @@ func (d *differ) createCluster(ctx context.Context, c *clusterSpec) (terms, erro
 		}
 		return err
 	})
-	t := futureTerms(plan, cluster)
+	t := restoreTerms(plan, cluster, finalModes)
 	t.isNew = true
 	return t, nil
 }

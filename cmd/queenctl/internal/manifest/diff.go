@@ -1,12 +1,12 @@
 package manifest
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"maps"
 	"net/http"
-	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -24,58 +24,15 @@ type Server struct {
 	Notef   func(format string, args ...any)             // reports what is skipped or left alone
 }
 
-// Change creates or updates one object.
-type Change struct {
-	Kind    string            `json:"kind"`
-	Cluster string            `json:"cluster,omitempty"` // of a queue, schedule or key
-	Name    string            `json:"name"`
-	New     bool              `json:"new"`
-	Fields  []FieldChange     `json:"fields,omitempty"`
-	Preview *wire.PlanPreview `json:"preview,omitempty"`
-	Risks   []string          `json:"risks,omitempty"` // why it needs consent
-
-	Applied  bool   `json:"applied"`
-	PublicID string `json:"public_id,omitempty"` // of a key that Apply has created
-	Secret   string `json:"secret,omitempty"`
-
-	at    source
-	write func(context.Context) error
-}
-
-// String names the object, as in "queue acme/mail".
-func (c *Change) String() string {
-	return c.Kind + " " + strings.TrimPrefix(c.Cluster+"/"+c.Name, "/")
-}
-
-func (c *Change) riskf(format string, args ...any) {
-	c.Risks = append(c.Risks, fmt.Sprintf(format, args...))
-}
-
-// addPreview also asks for consent if the preview is incomplete, which its warnings say.
-func (c *Change) addPreview(p *wire.PlanPreview) {
-	c.Preview = p
-	for _, i := range p.Items {
-		c.riskf("restricts cluster %s by %s", i.Cluster, i.Limit)
-	}
-	if len(p.Warnings) > 0 {
-		c.riskf("has a warning in its preview")
-	}
-}
-
-// riskOmitted asks for consent if a map in the file leaves out entries that the server has.
-func riskOmitted[M ~map[string]V, V any](c *Change, field string, current, wanted M) {
-	for _, name := range slices.Sorted(maps.Keys(current)) {
-		if _, kept := wanted[name]; !kept && wanted != nil {
-			c.riskf("removes %s.%s, which the file leaves out", field, name)
-		}
-	}
-}
-
 // differ is one run of Diff.
 type differ struct {
 	*Server
+	exact        bool // some file is exact
 	changes      []*Change
+	troubles     []error             // if no file is exact
+	warnings     []string            // where exact rules would differ
 	changedPlans map[string]planSpec // as they will be
+	assigned     map[string]bool     // the plans that get another cluster
 	newTenants   map[string]bool
 
 	// These are loaded on first use, so that an operator key needs only the scopes for what the file has.
@@ -84,10 +41,25 @@ type differ struct {
 	timeZones func() ([]string, error)
 }
 
-// Diff checks a file against the server, and returns the changes in the order in which they must be applied.
+// troubleError is caused by the state of one tenant or cluster, or by its cell being unavailable. Every other error is a
+// mistake in the file, and ends the comparison.
+type troubleError struct{ error }
+
+func (e troubleError) Unwrap() error { return e.error }
+
+func trouble(err error) error {
+	if err == nil {
+		return nil
+	}
+	return troubleError{err}
+}
+
+// Diff checks a file against the server, and returns the changes in the order in which they must be applied. If no file is
+// exact, a cluster's trouble is returned as an error, together with the changes of the others, which must not be applied.
 func (s *Server) Diff(ctx context.Context, f *File) ([]*Change, error) {
 	d := &differ{
-		Server: s, changes: []*Change{}, changedPlans: map[string]planSpec{}, newTenants: map[string]bool{},
+		Server: s, exact: f.exact, changes: []*Change{},
+		changedPlans: map[string]planSpec{}, assigned: map[string]bool{}, newTenants: map[string]bool{},
 		plans:     sync.OnceValues(func() (map[string]wire.Plan, error) { return plansByCode(ctx, s.Control) }),
 		cells:     sync.OnceValues(func() ([]wire.Cell, error) { return control.Collect(s.Control.Cells(ctx, largePages())) }),
 		timeZones: sync.OnceValues(func() ([]string, error) { return s.Control.TimeZones(ctx) }),
@@ -96,31 +68,46 @@ func (s *Server) Diff(ctx context.Context, f *File) ([]*Change, error) {
 	if s.APIKey != "" {
 		diff = d.asTenant
 	}
-	if err := diff(ctx, f); err != nil {
+	if err := cmp.Or(diff(ctx, f), ctx.Err()); err != nil {
 		return nil, err
 	}
-	return d.changes, nil
+	d.printWarnings()
+	if d.troubles == nil {
+		return d.changes, nil
+	}
+	for _, err := range d.troubles[1:] {
+		s.Notef("Error: %v", err)
+	}
+	if len(d.changes) > 0 {
+		d.Notef("Warning: apply makes none of the changes while there is an error. With 'exact: true' it would.")
+	}
+	return d.changes, d.troubles[0]
 }
 
 func (d *differ) asOperator(ctx context.Context, f *File) error {
-	if err := d.diffPlans(ctx, f); err != nil {
+	plans, err := DiffPlans(ctx, d.Control, f)
+	if err != nil {
 		return err
 	}
+	for _, p := range plans {
+		d.changedPlans[p.Code] = p.wanted
+	}
 	for _, e := range f.tenants {
-		if err := d.diffTenant(ctx, e); err != nil {
+		if err := d.contain(e, d.diffTenant(ctx, e)); err != nil {
 			return err
 		}
 	}
 	for _, c := range f.clusters {
 		t, err := d.diffCluster(ctx, c)
-		if err != nil {
-			return err
+		if err == nil {
+			err = d.diffContents(ctx, c, t)
 		}
-		if err := d.diffContents(ctx, c, t); err != nil {
+		if err := d.contain(c.entry, err); err != nil {
 			return err
 		}
 	}
-	return nil
+	d.addPlans(ctx, plans)
+	return d.findUnlisted(ctx, f)
 }
 
 func (d *differ) asTenant(ctx context.Context, f *File) error {
@@ -134,6 +121,28 @@ func (d *differ) asTenant(ctx context.Context, f *File) error {
 	return d.diffContents(ctx, f.cluster(own.Cluster), currentTerms(own))
 }
 
+// contain records the trouble of a tenant or cluster, so that the comparison can continue. It returns any other error.
+func (d *differ) contain(e *entry, err error) error {
+	switch _, contained := errors.AsType[troubleError](err); {
+	case !contained:
+		return err
+	case d.exact:
+		d.changes = append(d.changes, &Change{Kind: e.kind.name, Name: e.name, Error: err.Error()})
+	default:
+		d.troubles = append(d.troubles, err)
+	}
+	return nil
+}
+
+// block reports a difference that no apply can remove.
+func (d *differ) block(c *Change, reason error) {
+	if !d.exact {
+		d.troubles = append(d.troubles, reason)
+		return
+	}
+	c.Blocked, d.changes = reason.Error(), append(d.changes, c)
+}
+
 func (s *Server) ownCluster(ctx context.Context) (wire.EffectiveLimits, error) {
 	own, err := s.Control.EffectiveLimits(ctx, "")
 	if status(err) == http.StatusNotFound {
@@ -144,22 +153,32 @@ func (s *Server) ownCluster(ctx context.Context) (wire.EffectiveLimits, error) {
 
 // diffContents puts queues before the schedules and keys that could otherwise create them with default options.
 func (d *differ) diffContents(ctx context.Context, c *clusterSpec, t terms) error {
-	// For an operator, one blocked cluster must not hold up the others, or the change that unblocks it.
-	const skipping = "Warning: skipping the queues and schedules of cluster %s, which is %s."
-	switch operator := d.APIKey == ""; {
+	var err error
+	switch skippable := d.APIKey == "" && !c.exact; {
 	case !c.needsQueueAPI():
-	case operator && (closed(t.status) || t.status == "export_only"):
-		d.Notef(skipping, c.name, t.status)
-	case operator && t.allowsNoRequests():
-		d.Notef(skipping, c.name, "allowed no requests")
+	case skippable && (closed(t.status) || t.status == "export_only"):
+		d.skip(c, t.status)
+	case skippable && t.allowsNoRequests():
+		d.skip(c, "allowed no requests")
 	default:
-		if err := d.diffQueuesAndSchedules(ctx, c, t); operator && rateIsZero(err) {
-			d.Notef(skipping, c.name, "allowed no requests")
-		} else if err != nil {
-			return err
+		if err = d.diffQueuesAndSchedules(ctx, c, t); skippable && rateIsZero(err) {
+			err = nil
+			d.skip(c, "allowed no requests")
 		}
 	}
-	return d.diffKeys(ctx, c, t)
+	if err := d.contain(c.entry, err); err != nil {
+		return err
+	}
+	if t.restoring {
+		d.enforcePlan(c, t)
+	}
+	return d.contain(c.entry, d.diffKeys(ctx, c, t))
+}
+
+// skip keeps the released result of a file that is not exact: a blocked cluster does not fail an operator's run.
+func (d *differ) skip(c *clusterSpec, state string) {
+	d.Notef("Warning: skipping the queues and schedules of cluster %s, which is %s.", c.name, state)
+	d.warnf("cluster %s would be compared, or fail the command", c.name)
 }
 
 func (d *differ) diffQueuesAndSchedules(ctx context.Context, c *clusterSpec, t terms) error {
@@ -189,37 +208,48 @@ func (c *clusterSpec) lists(k *kind) bool {
 // closed reports whether a cluster in this state refuses even reads.
 func closed(state string) bool { return state == "paused" || state == "suspended" }
 
+// add appends a change, and decides whether it needs consent.
 func (d *differ) add(c *Change, write func(context.Context) error) {
+	if c.riskUnlessHarmless(); c.at.exact {
+		c.Risks = append(c.Risks, c.exactRisks...)
+	} else if c.Risks == nil && c.exactRisks != nil {
+		d.warnf("%s would need consent, since it %s", c, strings.Join(c.exactRisks, " and "))
+	}
 	c.write, d.changes = write, append(d.changes, c)
 }
 
-// checkInventory compares the names that a cluster has with the file's. It notes those that the file lacks, and refuses a
-// new object that exceeds the plan's limit, if there is one.
-func (d *differ) checkInventory(c *clusterSpec, k *kind, existing []string, limit *float64) error {
-	unlisted, total := map[string]bool{}, len(existing)
-	for _, name := range existing {
-		unlisted[name] = true
-	}
-	for _, e := range c.contents[k] {
-		if !unlisted[e.name] {
-			if total++; limit != nil && float64(total) > *limit {
-				return e.errorf("", "the plan of cluster %s allows only %.0f %s", c.name, *limit, k.plural())
-			}
+// compare is entry.compare, after it has dealt with the omitted fields whose defaults differ from base. An exact entry gets
+// those defaults, and any other a warning. base is current, or for a new object what the server would store by itself.
+func (d *differ) compare(e *entry, current, base, defaults values) (_ *Change, changed values) {
+	omitted := entry{source: e.source, kind: e.kind, cluster: e.cluster, name: e.name, values: maps.Clone(defaults)}
+	maps.DeleteFunc(omitted.values, func(name string, _ any) bool { return e.values[name] != nil })
+	switch change, differing := omitted.compare(base); {
+	case change == nil || base == nil:
+	case e.exact:
+		e.values = e.values.with(differing)
+	default:
+		var fields []string
+		for _, f := range change.Fields {
+			fields = append(fields, fmt.Sprintf("%s %s instead of %s", f.Field, cmp.Or(f.To, "none"), f.From))
 		}
-		delete(unlisted, e.name)
+		d.warnf("%s would get %s", change, strings.Join(fields, ", "))
 	}
-	if len(unlisted) > 0 {
-		d.Notef("Leaving alone the %s of %s that are not in the file: %s.", k.plural(), c.name, abbreviate(slices.Sorted(maps.Keys(unlisted))))
-	}
-	return nil
+	return e.compare(current)
 }
 
-func abbreviate(names []string) string {
+// warnf says what would be different if the file were exact.
+func (d *differ) warnf(format string, args ...any) {
+	d.warnings = append(d.warnings, fmt.Sprintf(format, args...))
+}
+
+func (d *differ) printWarnings() {
 	const shown = 20
-	if len(names) > shown {
-		return fmt.Sprintf("%s and %d more", strings.Join(names[:shown], ", "), len(names)-shown)
+	for _, warning := range d.warnings[:min(shown, len(d.warnings))] {
+		d.Notef("Warning: with 'exact: true', %s.", warning)
 	}
-	return strings.Join(names, ", ")
+	if len(d.warnings) > shown {
+		d.Notef("Warning: 'exact: true' would make %d more differences.", len(d.warnings)-shown)
+	}
 }
 
 // status returns the HTTP status of an error of either API, or 0.
@@ -231,6 +261,12 @@ func status(err error) int {
 		return e.Status
 	}
 	return 0
+}
+
+// refusedField reports whether the admin API refused a request with this status because of a field.
+func refusedField(err error, status int, field string) bool {
+	e, ok := errors.AsType[*control.Error](err)
+	return ok && e.Status == status && e.Field == field
 }
 
 const pageSize = 1000

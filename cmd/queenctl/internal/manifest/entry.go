@@ -18,6 +18,13 @@ type source struct {
 	file  string
 	node  *yaml.Node
 	label string // such as "queue mail"
+	exact bool   // the file has exact: true
+}
+
+// child returns the place of an object within s.
+func (s source) child(node *yaml.Node, label string) source {
+	s.node, s.label = node, label
+	return s
 }
 
 // errorf returns an error about a field, such as limits.max_queues, or with "" about the whole object.
@@ -61,6 +68,8 @@ type kind struct {
 	name   string
 	id     field   // holds the object's name
 	fields []field // in the order in which they are printed
+
+	required []string // the fields that have no default
 }
 
 type field struct {
@@ -83,12 +92,12 @@ func (e *entry) id() [4]string {
 }
 
 // each reads a list of objects, which may be absent.
-func (k *kind) each(file string, list *yaml.Node, add func(*entry) error) error {
+func (k *kind) each(in source, list *yaml.Node, add func(*entry) error) error {
 	if !list.IsZero() && resolve(list).Kind != yaml.SequenceNode {
-		return source{file, list, k.plural()}.errorf("", "want a list whose entries begin with '- %s:'", k.id.name)
+		return in.child(list, k.plural()).errorf("", "want a list whose entries begin with '- %s:'", k.id.name)
 	}
 	for _, node := range resolve(list).Content {
-		e := &entry{source: source{file, node, k.name}, kind: k, values: values{}}
+		e := &entry{source: in.child(node, k.name), kind: k, values: values{}}
 		if err := e.read(); err != nil {
 			return err
 		}
@@ -141,11 +150,16 @@ func findUnknown[V any](given map[string]V, known []string) (name string, _ erro
 	return "", nil
 }
 
-// require checks that an entry has the fields without which it cannot be created.
-func (e *entry) require(names ...string) error {
+// require checks that an entry has the fields that have no default. An exact entry always needs them, and any other only to
+// create the object.
+func (e *entry) require(isNew bool, names ...string) error {
 	for _, name := range names {
-		if e.values[name] == nil {
+		switch {
+		case e.values[name] != nil:
+		case isNew:
 			return e.errorf("", "does not exist, and creating it needs the field %s", name)
+		case e.exact:
+			return e.errorf("", "needs the field %s, since the file is exact", name)
 		}
 	}
 	return nil
@@ -158,7 +172,7 @@ func (e *entry) compare(current values) (_ *Change, changed values) {
 	changed = values{}
 	for _, f := range e.kind.fields {
 		if wanted, given := e.values[f.name]; given && format(wanted) != format(current[f.name]) {
-			c.Fields = append(c.Fields, FieldChange{f.name, format(current[f.name]), format(wanted)})
+			c.Fields = append(c.Fields, FieldChange{f.name, format(current[f.name]), format(wanted), current[f.name], wanted})
 			changed[f.name] = wanted
 		}
 	}

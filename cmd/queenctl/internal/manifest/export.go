@@ -1,202 +1,218 @@
 package manifest
 
 import (
-	"bytes"
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"net/http"
-	"regexp"
 	"slices"
-	"strings"
-
-	"go.yaml.in/yaml/v3"
 
 	"github.com/queengate/queengate/client"
+	"github.com/queengate/queengate/client/control"
+	"github.com/queengate/queengate/wire"
 )
 
-// object is an entry of an export.
-type object struct {
-	kind   *kind
-	values values
+// Document is a configuration to encode as YAML or JSON.
+type Document struct {
+	Exact    bool       `yaml:"exact,omitempty" json:"exact,omitempty"`
+	Plans    []planSpec `yaml:"plans,omitempty" json:"plans,omitempty"`
+	Tenants  []object   `yaml:"tenants,omitempty" json:"tenants,omitempty"`
+	Clusters []object   `yaml:"clusters,omitempty" json:"clusters,omitempty"`
+
+	// Incomplete is set if an exact export lacks some lists because of an error.
+	Incomplete error `yaml:"-" json:"-"`
 }
 
-func (k *kind) object(name string, v values) object {
-	return object{k, v.with(values{k.id.name: name})}
+// exporter is one run of Server.Export.
+type exporter struct {
+	*Server
+	*Document
 }
 
-// unsafeInYAML matches the characters that JSON allows unescaped, but that YAML refuses or reads as a line break.
-var unsafeInYAML = regexp.MustCompile(`[\x7f-\x9f\x{fffe}\x{ffff}]`)
-
-// MarshalJSON writes JSON that apply can read as YAML.
-func (o object) MarshalJSON() ([]byte, error) {
-	v := o.values
-	if p, ok := v["payload"].(payload); ok {
-		v = v.with(values{"payload": payload(p.String())}) // YAML has no escapes for surrogate pairs
+// Export returns the configuration. With a cluster, or with an API key, it has only that cluster's queues, schedules and
+// keys. An exact export omits defaults. Any other names them, since its diff compares only what it names.
+func (s *Server) Export(ctx context.Context, cluster string, exact bool) (*Document, error) {
+	x := &exporter{s, &Document{Exact: exact}}
+	if s.APIKey == "" && cluster == "" {
+		return x.Document, x.addAll(ctx)
 	}
-	text, err := encodeJSON(v)
-	return unsafeInYAML.ReplaceAllFunc(text, func(char []byte) []byte { return fmt.Appendf(nil, `\u%04x`, bytes.Runes(char)[0]) }), err
-}
-
-// MarshalYAML writes the fields in the order of their kind.
-func (o object) MarshalYAML() (any, error) {
-	mapping := &yaml.Node{Kind: yaml.MappingNode}
-	for _, f := range slices.Concat([]field{o.kind.id}, o.kind.fields) {
-		value, given := o.values[f.name]
-		if !given {
-			continue
-		}
-		n := new(yaml.Node)
-		if err := n.Encode(value); err != nil {
-			return nil, err
-		}
-		restyle(n, false)
-		mapping.Content = append(mapping.Content, &yaml.Node{Kind: yaml.ScalarNode, Value: f.name}, n)
+	var own wire.EffectiveLimits
+	var err error
+	if s.APIKey == "" {
+		own, err = s.Control.EffectiveLimits(ctx, cluster)
+	} else if own, err = s.ownCluster(ctx); err == nil && cmp.Or(cluster, own.Cluster) != own.Cluster {
+		err = fmt.Errorf("the API key belongs to cluster %s, not %s", own.Cluster, cluster)
 	}
-	return mapping, nil
-}
-
-// restyle puts a list of names on one line, and quotes the names that would be refused as likely mistakes.
-func restyle(n *yaml.Node, inList bool) {
-	if looksPasted(n.Value) || inList && strings.ContainsAny(n.Value, listSeparators) {
-		n.Style = yaml.DoubleQuotedStyle
-	}
-	for _, child := range n.Content {
-		if n.Kind == yaml.SequenceNode && child.Kind == yaml.ScalarNode {
-			n.Style = yaml.FlowStyle
-		}
-		restyle(child, n.Kind == yaml.SequenceNode)
-	}
-}
-
-// Export returns the configuration as a value to encode as YAML or JSON. With a cluster, or with an API key, it has only
-// that cluster's queues, schedules and keys.
-func (s *Server) Export(ctx context.Context, cluster string) (any, error) {
-	if s.APIKey != "" {
-		own, err := s.ownCluster(ctx)
-		if err != nil {
-			return nil, err
-		}
-		if cluster = cmp.Or(cluster, own.Cluster); cluster != own.Cluster {
-			return nil, fmt.Errorf("the API key belongs to cluster %s, not %s", own.Cluster, cluster)
-		}
-	}
-	if cluster == "" {
-		return s.exportAll(ctx)
-	}
-	contents, err := s.exportContents(ctx, cluster, "")
-	return export{Clusters: []object{clusterKind.object(cluster, contents)}}, err
-}
-
-type export = document[[]planSpec, []object]
-
-func (s *Server) exportAll(ctx context.Context) (all export, err error) {
-	if all.Plans, err = exportPlans(ctx, s.Control, nil); err != nil {
-		return all, err
-	}
-	for t, err := range s.Control.Tenants(ctx, largePages()) {
-		if err != nil {
-			return all, err
-		}
-		if t.Status != "deleting" {
-			all.Tenants = append(all.Tenants, tenantKind.object(t.Slug, tenantValues(t)))
-		}
-	}
-	for c, err := range s.Control.Clusters(ctx, largePages()) {
-		if err != nil {
-			return all, err
-		}
-		if stateOf(c) == "deleting" {
-			continue
-		}
-		contents, err := s.exportContents(ctx, c.Slug, stateOf(c))
-		if err != nil {
-			return all, err
-		}
-		all.Clusters = append(all.Clusters, clusterKind.object(c.Slug, clusterValues(c).with(contents)))
-	}
-	return all, nil
-}
-
-func (s *Server) exportContents(ctx context.Context, cluster, state string) (values, error) {
-	api, err := s.Queues(cluster)
 	if err != nil {
 		return nil, err
 	}
-	contents := values{}
+	t := currentTerms(own)
+	t.status = "" // a closed cluster fails such an export
+	contents, _, err := x.contents(ctx, own.Cluster, t)
+	x.Clusters = []object{clusterKind.object(own.Cluster, contents)}
+	return x.Document, err
+}
+
+// values returns v, for an exact export without the fields that have their defaults.
+func (x *exporter) values(v, defaults values) values {
+	maps.DeleteFunc(v, func(name string, value any) bool {
+		standard, hasDefault := defaults[name]
+		return x.Exact && hasDefault && format(value) == format(standard)
+	})
+	return v
+}
+
+func (x *exporter) addAll(ctx context.Context) (err error) {
+	if x.Plans, err = exportPlans(ctx, x.Control, nil); err != nil {
+		return err
+	}
+	plans := map[string]planSpec{}
+	for i, p := range x.Plans {
+		if plans[p.Code] = p; x.Exact {
+			x.Plans[i] = p.withoutDefaults()
+		}
+	}
+	tenants, tenantsErr := x.liveTenants(ctx)
+	clusters, clustersErr := x.liveClusters(ctx)
+	cells, cellsErr := control.Collect(x.Control.Cells(ctx, largePages()))
+	if status(cellsErr) == http.StatusForbidden { // the key needs no scope for cells
+		cellsErr = nil
+	}
+	if err := cmp.Or(tenantsErr, clustersErr, cellsErr); err != nil {
+		return err
+	}
+	for _, slug := range slices.Sorted(maps.Keys(tenants)) {
+		x.Tenants = append(x.Tenants, tenantKind.object(slug, x.values(tenantValues(tenants[slug]), tenantDefaults(slug))))
+	}
+	for _, slug := range slices.Sorted(maps.Keys(clusters)) {
+		c := clusters[slug]
+		v, exceeds, err := x.contents(ctx, slug, futureTerms(plans[c.Plan], c))
+		if err != nil {
+			return err
+		}
+		if exceeds {
+			v[exceedsPlan] = true
+		}
+		// Another installation would look for a cell of the plan's class, and may have none either.
+		if slices.ContainsFunc(cells, func(cell wire.Cell) bool { return cell.Slug == c.Cell && cell.Class != plans[c.Plan].CellClass }) {
+			v["cell"] = c.Cell
+		}
+		x.Clusters = append(x.Clusters, clusterKind.object(slug, x.values(clusterValues(c), clusterDefaults()).with(v)))
+	}
+	return nil
+}
+
+// contents returns the lists of a cluster, and whether they exceed its plan.
+func (x *exporter) contents(ctx context.Context, cluster string, t terms) (_ values, exceeds bool, _ error) {
+	api, err := x.Queues(cluster)
+	if err != nil {
+		return nil, false, err
+	}
+	var (
+		contents  = values{}
+		queues    map[string]wire.QueueOptions
+		schedules []object
+		lacking   []string
+	)
 	for _, k := range contentKinds {
 		var objects []object
 		var err error
 		switch {
 		case k == keyKind:
-			objects, err = s.exportKeys(ctx, cluster)
-		case closed(state):
-			s.Notef("Warning: the export lacks the %s of cluster %s, which is %s.", k.plural(), cluster, state)
+			objects, err = x.keys(ctx, cluster)
+		case closed(t.status) && !x.Exact:
+			x.Notef("Warning: the export lacks the %s of cluster %s, which is %s.", k.plural(), cluster, t.status)
 		case k == queueKind:
-			objects, err = exportQueues(ctx, api)
+			queues, err = loadQueues(ctx, api)
+			objects = x.queues(queues, t)
 		default:
-			objects, err = s.exportSchedules(ctx, api)
+			schedules, err = x.schedules(ctx, api)
+			objects = schedules
 		}
-		switch {
-		case s.APIKey != "" && status(err) == http.StatusForbidden, rateIsZero(err):
-			s.Notef("Warning: the export lacks the %s of cluster %s: %v", k.plural(), cluster, err)
-		case err != nil:
-			return nil, fmt.Errorf("%s of cluster %s: %w", k.plural(), cluster, err)
-		case len(objects) > 0:
-			contents[k.plural()] = objects
+		switch expected := x.APIKey != "" && status(err) == http.StatusForbidden || rateIsZero(err) || errors.Is(err, errWithheld); {
+		case err == nil:
+			if len(objects) > 0 {
+				contents[k.plural()] = objects
+			}
+			continue
+		case !expected && (!x.Exact || ctx.Err() != nil):
+			return nil, false, fmt.Errorf("%s of cluster %s: %w", k.plural(), cluster, err)
+		case !expected:
+			x.Incomplete = errors.New("the export is incomplete")
 		}
+		x.Notef("Warning: the export lacks the %s of cluster %s: %v", k.plural(), cluster, err)
+		lacking = append(lacking, k.plural())
 	}
-	return contents, nil
+	if x.Exact && lacking != nil {
+		contents[ignoreUnlisted] = lacking
+	}
+	return contents, t.exceededBy(queues, len(schedules)), nil
 }
 
-// exportQueues also writes the options that have their defaults, since a diff compares only what the file names.
-func exportQueues(ctx context.Context, api *client.Client) (objects []object, _ error) {
+func loadQueues(ctx context.Context, api *client.Client) (map[string]wire.QueueOptions, error) {
 	names, err := queueNames(ctx, api)
+	queues := map[string]wire.QueueOptions{}
 	for _, name := range names {
-		q, err := api.Queue(ctx, name)
-		if status(err) == http.StatusNotFound { // deleted meanwhile
-			continue
-		} else if err != nil {
+		if q, err := api.Queue(ctx, name); err == nil {
+			queues[name] = q.Options
+		} else if status(err) != http.StatusNotFound { // unless it was deleted meanwhile
 			return nil, err
 		}
-		v := queueValues(q.Options)
-		if !q.Options.Unordered {
+	}
+	return queues, err
+}
+
+func (x *exporter) queues(queues map[string]wire.QueueOptions, t terms) (objects []object) {
+	for _, name := range slices.Sorted(maps.Keys(queues)) {
+		o := queues[name]
+		v := queueValues(o)
+		if !o.Unordered {
 			delete(v, "maxBatch")
 			delete(v, "maxLeases")
 			delete(v, "rateLimit")
 		}
-		objects = append(objects, queueKind.object(name, v))
+		defaults := queueValues(queueDefaults(name, o.Unordered, t))
+		if impliesRetention(x.values(maps.Clone(v), defaults)) {
+			defaults["retentionEnabled"] = true
+		}
+		objects = append(objects, queueKind.object(name, x.values(v, defaults)))
 	}
-	return objects, err
+	return objects
 }
 
-func (s *Server) exportSchedules(ctx context.Context, api *client.Client) (objects []object, _ error) {
+var errWithheld = errors.New("the API key needs the scope read:payload or consume")
+
+func (x *exporter) schedules(ctx context.Context, api *client.Client) (objects []object, _ error) {
 	names, err := scheduleNames(ctx, api)
 	for _, name := range names {
 		schedule, err := api.GetSchedule(ctx, name)
-		if status(err) == http.StatusNotFound {
+		switch {
+		case status(err) == http.StatusNotFound:
 			continue
-		} else if err != nil {
+		case err != nil:
 			return nil, err
-		}
-		if schedule.PayloadWithheld {
-			s.Notef("Warning: the export lacks the payload of schedule %s; the API key needs the scope read:payload or consume.", name)
+		case schedule.PayloadWithheld && x.Exact:
+			return nil, errWithheld
+		case schedule.PayloadWithheld:
+			x.Notef("Warning: the export lacks the payload of schedule %s; %v.", name, errWithheld)
 		}
 		v := scheduleValues(schedule)
 		if !schedule.Paused {
 			delete(v, "paused") // or the next apply would end a pause that somebody made during an incident
 		}
-		objects = append(objects, scheduleKind.object(name, v))
+		objects = append(objects, scheduleKind.object(name, x.values(v, scheduleDefaults())))
 	}
 	return objects, err
 }
 
-func (s *Server) exportKeys(ctx context.Context, cluster string) (objects []object, _ error) {
-	keys, err := s.loadKeys(ctx, cluster)
+func (x *exporter) keys(ctx context.Context, cluster string) (objects []object, _ error) {
+	keys, err := x.loadKeys(ctx, cluster)
 	for _, name := range slices.Sorted(maps.Keys(keys.current)) {
+		slices.SortFunc(keys.current[name], func(a, b wire.APIKey) int { return a.CreatedAt.Compare(b.CreatedAt) }) // as apply creates them
 		for _, k := range keys.current[name] {
-			v := keyValues(k)
+			v := x.values(keyValues(k), keyDefaults())
 			if len(keys.current[name]) > 1 {
 				v["public_id"] = k.PublicID
 			}

@@ -7,8 +7,11 @@ package manifest
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
+	"maps"
 	"slices"
+	"strings"
 
 	"go.yaml.in/yaml/v3"
 
@@ -21,48 +24,124 @@ type File struct {
 	tenants  []*entry
 	clusters []*clusterSpec
 	defined  map[[4]string]source // by kind, cluster, name and public id
+	exact    bool                 // some file is exact
+	complete completeLists
 }
 
 // clusterSpec gathers all entries with one slug, so that an operator's file can set the plan and a team's file list the queues.
 type clusterSpec struct {
-	*entry
-	contents map[*kind][]*entry // has the kinds that a file lists, even if the list is empty
+	*entry                      // the one with the cluster's own settings, if any
+	contents map[*kind][]*entry // has the kinds that are listed or complete, even if the list is empty
+	exact    bool               // some entry is exact
+	complete completeLists
 }
+
+// completeLists names the lists, such as "queues", in which an object that the files lack counts as drift.
+type completeLists map[string]bool
+
+// add marks the lists of an exact document or cluster, except for those that its ignore_unlisted names.
+func (c *completeLists) add(at source, ignored *yaml.Node, lists ...string) error {
+	if ignored != nil {
+		names, err := readList(resolve(ignored), oneOf(lists...))
+		if !at.exact {
+			err = errors.New("needs 'exact: true' at the top of the file")
+		}
+		if err != nil {
+			return at.errorf(ignoreUnlisted, "%w", err)
+		}
+		lists = slices.DeleteFunc(lists, func(list string) bool { return slices.Contains(names, list) })
+	}
+	for _, list := range lists {
+		*c = merged(*c, completeLists{list: at.exact || (*c)[list]})
+	}
+	return nil
+}
+
+const ignoreUnlisted = "ignore_unlisted"
 
 // contentKinds are the objects that belong to a cluster's tenant.
 var contentKinds = []*kind{queueKind, scheduleKind, keyKind}
 
-// document is one YAML document, with its lists decoded as P and T.
-type document[P, T any] struct {
-	Plans    P `yaml:"plans,omitempty" json:"plans,omitempty"`
-	Tenants  T `yaml:"tenants,omitempty" json:"tenants,omitempty"`
-	Clusters T `yaml:"clusters,omitempty" json:"clusters,omitempty"`
+// document is one YAML document. Plans are decoded by the YAML library, and everything else from the nodes.
+type document struct {
+	Plans []planSpec           `yaml:"plans"`
+	Other map[string]yaml.Node `yaml:",inline"`
 }
 
 // Add reads a file. Errors begin with its name and the line.
 func (f *File) Add(name string, text []byte) error {
-	// Decoding into values finds repeated keys and endless aliases. The nodes have the lines, and the text as it was written.
-	decoded, err := yamlfile.Decode[document[[]planSpec, any]](text)
-	documents, nodesErr := yamlfile.Decode[document[yaml.Node, yaml.Node]](text)
-	if err := cmp.Or(err, nodesErr); err != nil {
+	documents, nodes, err := yamlfile.Decode[document](text)
+	if err != nil {
 		return fmt.Errorf("%s: %w", name, err)
 	}
-	found := 0
-	for i, d := range documents {
-		err := cmp.Or(
-			f.addPlans(name, &d.Plans, decoded[i].Plans),
-			tenantKind.each(name, &d.Tenants, f.addTenant),
-			clusterKind.each(name, &d.Clusters, f.addCluster),
-		)
+	found, exact := 0, false
+	for i, node := range nodes {
+		at := source{file: name, node: node, label: "top level"}
+		fields, err := readTopLevel(&at)
 		if err != nil {
 			return err
 		}
-		found += len(d.Plans.Content) + len(d.Tenants.Content) + len(d.Clusters.Content)
+		if i > 0 && at.exact != exact {
+			return at.errorf("", "'exact: true' must be in all documents of a file, or in none")
+		}
+		exact = at.exact
+		if err := f.addDocument(at, fields, documents[i].Plans); err != nil {
+			return err
+		}
+		for _, list := range operatorLists {
+			found += len(resolve(new(fields[list])).Content)
+		}
 	}
 	if found == 0 {
 		return fmt.Errorf("%s: no plans found, nor tenants or clusters: want a list under 'plans:', 'tenants:' or 'clusters:', as 'queenctl export' writes", name)
 	}
+	f.exact = f.exact || exact
 	return nil
+}
+
+var operatorLists = []string{"plans", "tenants", "clusters"}
+
+// readTopLevel returns the fields of a document, and sets at.exact. Fields that begin with x- only hold anchors.
+func readTopLevel(at *source) (map[string]yaml.Node, error) {
+	fields, err := readMapping(at.node)
+	if err != nil {
+		return nil, at.wrap("", err)
+	}
+	maps.DeleteFunc(fields, func(name string, _ yaml.Node) bool { return strings.HasPrefix(name, "x-") })
+	if name, err := findUnknown(fields, slices.Concat([]string{"exact", ignoreUnlisted}, operatorLists)); err != nil {
+		return nil, at.wrap(name, fmt.Errorf("%w, and names that begin with x- for anchors", err))
+	}
+	if n, given := fields["exact"]; given {
+		exact, err := readBool(resolve(&n))
+		if err != nil {
+			return nil, at.errorf("exact", "%w", err)
+		}
+		at.exact = exact.(bool)
+	}
+	return fields, nil
+}
+
+func (f *File) addDocument(at source, fields map[string]yaml.Node, plans []planSpec) error {
+	before := len(f.plans) + len(f.tenants)
+	hasSettings := false
+	err := cmp.Or(
+		f.addPlans(at, new(fields["plans"]), plans),
+		tenantKind.each(at, new(fields["tenants"]), f.addTenant),
+		clusterKind.each(at, new(fields["clusters"]), func(e *entry) error {
+			err := f.addCluster(e)
+			hasSettings = hasSettings || len(e.values) > 0
+			return err
+		}),
+	)
+	var ignored *yaml.Node
+	if n, given := fields[ignoreUnlisted]; given {
+		ignored = &n
+	}
+	complete := &f.complete
+	if !hasSettings && len(f.plans)+len(f.tenants) == before {
+		complete = new(completeLists) // a team's file says nothing about the rest of the service
+	}
+	return cmp.Or(err, complete.add(at, ignored, slices.Clone(operatorLists)...))
 }
 
 // define refuses a second definition of an object.
@@ -82,22 +161,29 @@ func (f *File) addTenant(e *entry) error {
 	return f.define(e.id(), e.source)
 }
 
+// addCluster leaves only the cluster's own settings in e.
 func (f *File) addCluster(e *entry) error {
 	c := f.cluster(e.name)
 	if c == nil {
-		c = &clusterSpec{e, map[*kind][]*entry{}}
+		c = &clusterSpec{entry: e, contents: map[*kind][]*entry{}}
 		f.clusters = append(f.clusters, c)
+	}
+	c.exact = c.exact || e.exact
+	ignored, _ := e.values[ignoreUnlisted].(*yaml.Node)
+	delete(e.values, ignoreUnlisted)
+	if err := c.complete.add(e.source, ignored, "queues", "schedules", "keys"); err != nil {
+		return err
 	}
 	for _, k := range contentKinds {
 		list, listed := e.values[k.plural()].(*yaml.Node)
-		if !listed {
+		if !listed && !c.complete[k.plural()] {
 			continue
 		}
 		delete(e.values, k.plural())
 		items := c.contents[k]
-		err := k.each(e.file, list, func(item *entry) error {
+		err := k.each(e.source, cmp.Or(list, new(yaml.Node)), func(item *entry) error {
 			item.cluster, items = e.name, append(items, item)
-			return f.define(item.id(), item.source)
+			return cmp.Or(item.require(false, k.required...), f.define(item.id(), item.source))
 		})
 		if err != nil {
 			return err
@@ -108,7 +194,7 @@ func (f *File) addCluster(e *entry) error {
 		return nil
 	}
 	c.entry = e
-	return f.define(e.id(), e.source)
+	return cmp.Or(e.require(false, clusterKind.required...), f.define(e.id(), e.source))
 }
 
 func (f *File) cluster(slug string) *clusterSpec {
@@ -125,7 +211,20 @@ func (f *File) Select(slug string) error {
 		return fmt.Errorf("the configuration has no cluster %q", slug)
 	}
 	c.values = nil
-	*f = File{clusters: []*clusterSpec{c}}
+	*f = File{clusters: []*clusterSpec{c}, exact: c.exact}
+	return nil
+}
+
+// Skip drops the queues, schedules or keys of all clusters.
+func (f *File) Skip(list string) error {
+	i := slices.IndexFunc(contentKinds, func(k *kind) bool { return k.plural() == list })
+	if i < 0 {
+		return fmt.Errorf("cannot skip %q: want queues, schedules or keys", list)
+	}
+	for _, c := range f.clusters {
+		delete(c.contents, contentKinds[i])
+		delete(c.complete, list)
+	}
 	return nil
 }
 

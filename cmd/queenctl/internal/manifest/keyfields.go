@@ -21,7 +21,11 @@ var keyKind = &kind{"key", field{"name", readLabel}, []field{
 	{"allowed_cidrs", list(64, parseNetwork)},
 	{"not_before", scalar(parseTime)},
 	{"expires_at", scalar(parseTime)},
-}}
+}, []string{"scopes"}}
+
+func keyDefaults() values {
+	return values{"only": unrestricted, "limits": planLimits{}, "allowed_cidrs": []string{}, "not_before": nil, "expires_at": nil}
+}
 
 func keyValues(k wire.APIKey) values {
 	v := values{"scopes": sortedSet(k.Scopes), "only": unrestricted, "limits": planLimits(k.Limits), "allowed_cidrs": sortedSet(k.AllowedCIDRs)}

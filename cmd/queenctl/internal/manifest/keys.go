@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"maps"
+	"net/http"
 	"slices"
 	"strings"
 	"time"
@@ -62,6 +63,54 @@ func (keys clusterKeys) find(e *entry) (*wire.APIKey, error) {
 	return nil, nil
 }
 
+// adopt handles an export from another installation, in which several keys have one name and ids that this cluster has never
+// had. It gives each such entry the id of an equal key, and returns those for which a key must still be created.
+func (keys clusterKeys) adopt(entries []*entry) (missing map[*entry]bool) {
+	known, byName := map[string]bool{"": true}, map[string][]*entry{}
+	for _, k := range keys.all {
+		known[k.PublicID] = true
+	}
+	for _, e := range entries {
+		byName[e.name] = append(byName[e.name], e)
+	}
+	missing = map[*entry]bool{}
+	for name, group := range byName {
+		if len(group) < 2 || slices.ContainsFunc(group, func(e *entry) bool { return known[e.values.text("public_id")] }) {
+			continue
+		}
+		free := slices.Clone(keys.current[name])
+		var unmatched []*entry
+		for _, e := range group {
+			if i := slices.IndexFunc(free, func(k wire.APIKey) bool { return describes(e, k) }); i >= 0 {
+				e.values["public_id"] = free[i].PublicID
+				free = slices.Delete(free, i, i+1)
+			} else {
+				unmatched = append(unmatched, e)
+			}
+		}
+		for _, e := range unmatched {
+			missing[e] = len(free) == 0 // otherwise it is not clear which key the entry means
+		}
+	}
+	return missing
+}
+
+// describes reports whether an entry would create a key like k.
+func describes(e *entry, k wire.APIKey) bool {
+	wanted := entry{kind: keyKind, values: keyDefaults().with(e.values)}
+	delete(wanted.values, "public_id")
+	wanted.values["limits"] = setLimits(wanted.values["limits"].(planLimits))
+	change, _ := wanted.compare(keyValues(k))
+	return change == nil
+}
+
+// setLimits returns the limits as the server lists them for a key.
+func setLimits(limits planLimits) planLimits {
+	limits = maps.Clone(limits)
+	maps.DeleteFunc(limits, func(_ string, value *float64) bool { return value == nil })
+	return limits
+}
+
 // callerLast moves the caller's own key to the end, since the other entries are checked against the rights that it has now.
 func (keys clusterKeys) callerLast(entries []*entry) []*entry {
 	for i, e := range entries {
@@ -109,58 +158,96 @@ func (d *differ) diffKeys(ctx context.Context, c *clusterSpec, t terms) (err err
 	var keys clusterKeys
 	if c.lists(keyKind) && !t.isNew {
 		if keys, err = d.loadKeys(ctx, c.name); err != nil {
-			return c.wrap("keys", err)
+			return trouble(c.wrap("keys", err))
 		}
 	}
+	missing, listed := keys.adopt(c.contents[keyKind]), map[uuid.UUID]bool{}
+	named := map[string]bool{} // by an earlier entry
 	for _, e := range keys.callerLast(c.contents[keyKind]) {
-		key, err := keys.find(e)
-		if key != nil {
-			err = d.updateKey(e, *key, keys)
-		} else if err == nil {
-			err = d.createKey(e, keys)
+		switch key, findErr := keys.find(e); {
+		case key != nil:
+			listed[key.ID], err = true, d.updateKey(e, *key, keys)
+		case findErr == nil || missing[e]:
+			err = d.createKey(e, keys, !named[e.name] && keys.current[e.name] == nil)
+		default:
+			d.block(&Change{Kind: keyKind.name, Cluster: c.name, Name: e.name}, findErr)
 		}
-		if err != nil {
+		if named[e.name] = true; err != nil {
 			return err
 		}
 	}
-	return d.checkInventory(c, keyKind, slices.Collect(maps.Keys(keys.current)), nil)
+	for _, name := range slices.Sorted(maps.Keys(keys.current)) {
+		for _, k := range keys.current[name] {
+			if !listed[k.ID] && c.complete[keyKind.plural()] {
+				d.changes = append(d.changes, &Change{Kind: keyKind.name, Cluster: c.name, Name: name, PublicID: k.PublicID, Unlisted: true})
+			}
+		}
+	}
+	d.noteUnlisted(c, keyKind, unlisted(slices.Collect(maps.Keys(keys.current)), c.contents[keyKind]))
+	return nil
 }
 
-func (d *differ) createKey(e *entry, keys clusterKeys) error {
+// createKey asks the server to refuse the key if unique is set and another run has taken the name meanwhile.
+func (d *differ) createKey(e *entry, keys clusterKeys, unique bool) error {
 	if hasExpired(e) {
 		d.Notef("Warning: %v", e.errorf("expires_at", "has passed, so the key is not created; set a later time or remove the key"))
 		return nil
 	}
-	in := wire.APIKeyCreate{Name: e.name}
+	delete(e.values, "public_id")
+	in := wire.APIKeyCreate{Name: e.name, UniqueName: unique}
 	_, err := keys.check(e, e.values)
 	if err := cmp.Or(err, keyFrom(e.values, &in)); err != nil {
 		return err
 	}
 	change, _ := e.compare(nil)
+	for _, k := range keys.all {
+		if k.Name == e.name && k.Status == "revoked" && change.exactRisks == nil {
+			change.exactRiskf("creates a revoked key again, with a new secret")
+		}
+	}
 	d.add(change, func(ctx context.Context) error {
-		key, err := d.Control.CreateKey(context.WithoutCancel(ctx), e.cluster, in) // an interrupt must not lose the secret
+		ctx = context.WithoutCancel(ctx) // an interrupt must not lose the secret
+		key, err := d.Control.CreateKey(ctx, e.cluster, in)
+		if refusedField(err, http.StatusBadRequest, "unique_name") { // a gateway of 0.5.0
+			in.UniqueName = false
+			key, err = d.Control.CreateKey(ctx, e.cluster, in)
+		}
+		if refusedField(err, http.StatusConflict, "name") && d.createdMeanwhile(ctx, e) {
+			d.Notef("Another run has just created %s, and has its secret.", change)
+			return nil
+		}
 		change.PublicID, change.Secret = key.PublicID, key.Key
 		return err
 	})
 	return nil
 }
 
+func (d *differ) createdMeanwhile(ctx context.Context, e *entry) bool {
+	keys, _ := d.loadKeys(ctx, e.cluster) // without them, the caller reports the conflict
+	return slices.ContainsFunc(keys.current[e.name], func(k wire.APIKey) bool { return describes(e, k) })
+}
+
 func (d *differ) updateKey(e *entry, key wire.APIKey, keys clusterKeys) error {
 	delete(e.values, "public_id")
+	current := keyValues(key)
 	if key.RotatedFrom != uuid.Nil { // the rotation has set new times
-		delete(e.values, "not_before")
-		delete(e.values, "expires_at")
+		for _, name := range []string{"not_before", "expires_at"} {
+			delete(e.values, name)
+			delete(current, name)
+		}
 	}
-	limits, _ := e.values["limits"].(planLimits)
-	named := wire.Limits(maps.Clone(limits))
-	maps.DeleteFunc(limits, func(_ string, value *float64) bool { return value == nil }) // as the server lists them
-	change, changed := e.compare(keyValues(key))
+	named, hasLimits := e.values["limits"].(planLimits)
+	if hasLimits {
+		e.values["limits"] = setLimits(named)
+	}
+	change, changed := d.compare(e, current, current, keyDefaults())
 	if change == nil {
 		return nil
 	}
 	for _, f := range change.Fields {
 		if f.Field != "only" && f.Field != "limits" {
-			return e.errorf(f.Field, "the key has %s, which cannot be changed; add a key with another name, then revoke %s", cmp.Or(f.From, "none"), key.PublicID)
+			d.block(change, e.errorf(f.Field, "the key has %s, which cannot be changed; add a key with another name, then revoke %s", cmp.Or(f.From, "none"), key.PublicID))
+			return nil
 		}
 	}
 	var patch wire.APIKeyPatch
@@ -171,9 +258,12 @@ func (d *differ) updateKey(e *entry, key wire.APIKey, keys clusterKeys) error {
 	if patch.Limits != nil {
 		patch.Limits = replacing(key.Limits, patch.Limits)
 	}
-	riskOmitted(change, "limits", key.Limits, named)
+	riskOmitted(change, "limits", key.Limits, wire.Limits(named))
 	if v := keyrules.Exceeds(key, after); v != nil {
 		change.riskf("refuses requests, since the key then %s", v.Reason)
+	}
+	if v := keyrules.Exceeds(after, key); v != nil {
+		change.exactRiskf("gives more rights to whoever holds key %s, which now %s", key.PublicID, v.Reason)
 	}
 	d.add(change, func(ctx context.Context) error {
 		_, err := d.Control.UpdateKey(ctx, e.cluster, key.PublicID, patch)

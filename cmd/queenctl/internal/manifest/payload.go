@@ -9,7 +9,12 @@ import (
 	"strings"
 
 	"go.yaml.in/yaml/v3"
+
+	"github.com/queengate/queengate/internal/parse"
 )
+
+// maxPayloadBytes is the server's limit. Stopping there keeps aliases from using much memory.
+const maxPayloadBytes = 16 << 10
 
 // payload is the JSON text of a schedule's message. Its numbers never pass through a float, which would round large ids.
 type payload string
@@ -88,7 +93,9 @@ func toJSON(n *yaml.Node) (string, error) {
 		if err != nil {
 			return "", err
 		}
-		b.WriteString(text + separator)
+		if b.WriteString(text + separator); b.Len() > maxPayloadBytes {
+			return "", fmt.Errorf("is larger than %s as JSON", parse.FormatBytes(maxPayloadBytes))
+		}
 	}
 	items := strings.TrimSuffix(b.String(), ",")
 	if n.Kind == yaml.MappingNode {

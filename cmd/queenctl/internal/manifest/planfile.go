@@ -17,12 +17,12 @@ import (
 // planSpec describes a plan completely: a field that is left out has its default.
 type planSpec struct {
 	Code               string          `yaml:"code" json:"code"`
-	Name               string          `yaml:"name" json:"name"`
-	CellClass          string          `yaml:"cell_class" json:"cell_class"`
-	Active             *bool           `yaml:"active" json:"active"`
-	UnboundedRetention string          `yaml:"unbounded_retention" json:"unbounded_retention"`
-	MonthlyBasis       string          `yaml:"monthly_basis" json:"monthly_basis"`
-	Limits             planLimits      `yaml:"limits" json:"limits"`
+	Name               string          `yaml:"name,omitempty" json:"name,omitempty"`
+	CellClass          string          `yaml:"cell_class,omitempty" json:"cell_class,omitempty"`
+	Active             *bool           `yaml:"active,omitempty" json:"active,omitempty"`
+	UnboundedRetention string          `yaml:"unbounded_retention,omitempty" json:"unbounded_retention,omitempty"`
+	MonthlyBasis       string          `yaml:"monthly_basis,omitempty" json:"monthly_basis,omitempty"`
+	Limits             planLimits      `yaml:"limits,omitempty" json:"limits,omitempty"`
 	Features           map[string]bool `yaml:"features,omitempty" json:"features,omitempty"`
 	Modes              wire.Modes      `yaml:"modes,omitempty" json:"modes,omitempty"`
 	Price              planPrice       `yaml:"price,omitempty" json:"price,omitzero"`
@@ -38,6 +38,34 @@ func specOf(p wire.Plan) planSpec {
 		MonthlyBasis: p.MonthlyBasis, Limits: planLimits(p.Limits), Features: p.Features, Modes: p.Modes,
 		Price: planPrice(*cmp.Or(p.Price, &wire.Price{})), SelfService: p.SelfService,
 	}
+}
+
+// withoutDefaults is the inverse of what addPlans fills in. It also drops unknown features, which have no effect.
+func (s planSpec) withoutDefaults() planSpec {
+	for field, standard := range s.defaults() {
+		if *field == standard {
+			*field = ""
+		}
+	}
+	if *s.Active {
+		s.Active = nil
+	}
+	s.Limits, s.Features, s.Modes = maps.Clone(s.Limits), knownFeatures(s.Features), maps.Clone(s.Modes)
+	maps.DeleteFunc(s.Limits, func(_ string, value *float64) bool { return value == nil })
+	maps.DeleteFunc(s.Modes, func(_, mode string) bool { return mode == "enforce" })
+	return s
+}
+
+func (s *planSpec) defaults() map[*string]string {
+	return map[*string]string{&s.Name: s.Code, &s.CellClass: "shared", &s.UnboundedRetention: "allow", &s.MonthlyBasis: "push"}
+}
+
+func knownFeatures(features map[string]bool) map[string]bool {
+	features = maps.Clone(features)
+	maps.DeleteFunc(features, func(name string, on bool) bool {
+		return !on || !slices.Contains(wire.PlanFeatures(), wire.Feature(name))
+	})
+	return features
 }
 
 // planLimits are limits written with units.
@@ -70,25 +98,25 @@ func (l *planLimits) UnmarshalYAML(node *yaml.Node) error {
 }
 
 // addPlans checks the plans that were decoded from a list, and fills in their defaults.
-func (f *File) addPlans(file string, list *yaml.Node, specs []planSpec) error {
+func (f *File) addPlans(in source, list *yaml.Node, specs []planSpec) error {
 	if list.IsZero() {
 		return nil
 	}
+	file := in.file
 	var written []struct{ Price map[string]yaml.Node }
 	if err := cmp.Or(rejectEmptyValues(&yaml.Node{Content: []*yaml.Node{resolve(list)}}, "plans"), list.Decode(&written)); err != nil {
 		return fmt.Errorf("%s: %w", file, err)
 	}
 	for i, s := range specs {
-		s.at = source{file, resolve(list).Content[i], "plan " + s.Code}
+		s.at = in.child(resolve(list).Content[i], "plan "+s.Code)
 		if s.Code == "" {
 			return fmt.Errorf("%s: line %d: plan number %d has no code", file, s.at.node.Line, i+1)
 		}
 		s.namedInPrice = slices.Collect(maps.Keys(written[i].Price))
-		s.Name = cmp.Or(s.Name, s.Code)
-		s.CellClass = cmp.Or(s.CellClass, "shared")
 		s.Active = cmp.Or(s.Active, new(true))
-		s.UnboundedRetention = cmp.Or(s.UnboundedRetention, "allow")
-		s.MonthlyBasis = cmp.Or(s.MonthlyBasis, "push")
+		for field, standard := range s.defaults() {
+			*field = cmp.Or(*field, standard)
+		}
 		if err := cmp.Or(f.define([4]string{"plan", "", s.Code}, s.at), s.checkKeywords()); err != nil {
 			return err
 		}
@@ -103,6 +131,9 @@ func (f *File) AddPlans(name string, text []byte) (replaced []string, _ error) {
 	var added File
 	if err := added.Add(name, text); err != nil {
 		return nil, err
+	}
+	if added.exact {
+		return nil, fmt.Errorf("%s is exact: use 'queenctl diff' and 'queenctl apply'", name)
 	}
 	if len(added.tenants)+len(added.clusters) > 0 {
 		return nil, fmt.Errorf("%s has more than plans: use 'queenctl diff' and 'queenctl apply'", name)
@@ -194,6 +225,8 @@ type FieldChange struct {
 	Field string `json:"field"`
 	From  string `json:"from,omitempty"`
 	To    string `json:"to"`
+
+	from, to any // not set for a plan
 }
 
 // changesFrom compares values, not spellings: 1024KiB equals 1MiB, and an absent mode equals enforce.
@@ -205,7 +238,7 @@ func (s planSpec) changesFrom(old planSpec) (changes []FieldChange) {
 		if old.Code == "" {
 			from = ""
 		}
-		changes = append(changes, FieldChange{field, from, to})
+		changes = append(changes, FieldChange{Field: field, From: from, To: to})
 	}
 	compare("name", old.Name, s.Name)
 	compare("cell_class", old.CellClass, s.CellClass)

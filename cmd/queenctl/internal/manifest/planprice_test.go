@@ -22,7 +22,7 @@ func TestPlanFilePrices(t *testing.T) {
 	if err != nil || specs[0].Price != want {
 		t.Fatalf("got %+v, %v", specs, err)
 	}
-	text, _ := yamlfile.Encode(export{Plans: specs})
+	text, _ := yamlfile.Encode(Document{Plans: specs})
 	if again, err := parsePlans(text); err != nil || len(again[0].changesFrom(specs[0])) > 0 {
 		t.Errorf("the export does not read back: %v\n%s", err, text)
 	}

@@ -83,6 +83,9 @@ func DiffPlans(ctx context.Context, c *control.Client, f *File) ([]PlanChange, e
 				return nil, err
 			}
 			change.New, change.Clusters, change.current, change.etag = false, p.Clusters, specOf(p), etag
+			if wanted.at.exact { // as in an exact export
+				change.current.Features, wanted.Features = knownFeatures(p.Features), knownFeatures(wanted.Features)
+			}
 		}
 		if change.Fields = wanted.changesFrom(change.current); len(change.Fields) == 0 {
 			continue
@@ -95,23 +98,44 @@ func DiffPlans(ctx context.Context, c *control.Client, f *File) ([]PlanChange, e
 	return changes, nil
 }
 
-func (d *differ) diffPlans(ctx context.Context, f *File) error {
-	changes, err := DiffPlans(ctx, d.Control, f)
-	for _, p := range changes {
-		c := &Change{Kind: "plan", Name: p.Code, New: p.New, Fields: p.Fields, at: p.wanted.at}
-		for _, omitted := range p.Omissions() {
-			c.riskf("removes %s", omitted)
+// addPlans puts the plans before the other changes. An inactive plan takes no clusters, so a plan that gets one is
+// deactivated last.
+func (d *differ) addPlans(ctx context.Context, plans []PlanChange) {
+	rest := d.changes
+	d.changes = []*Change{}
+	var last []*Change
+	for _, p := range plans {
+		if !*p.wanted.Active && d.assigned[p.Code] {
+			last = append(last, &Change{Kind: "plan", Name: p.Code, New: p.New, Fields: []FieldChange{{Field: "active", From: "true", To: "false"}}, at: p.wanted.at})
+			p.wanted.Active = new(true)
+			if p.Fields = p.wanted.changesFrom(p.current); p.Fields == nil {
+				continue
+			}
 		}
-		if loss := p.FeatureLoss(ctx, d.Control); loss != "" {
-			c.riskf("%s", loss)
-		}
-		if p.Clusters > 0 {
-			c.addPreview(p.Preview)
-		}
-		d.changedPlans[p.Code] = p.wanted
-		d.add(c, func(ctx context.Context) error { return p.Apply(ctx, d.Control) })
+		d.addPlan(ctx, p)
 	}
-	return err
+	d.changes = append(d.changes, rest...)
+	for _, c := range last {
+		d.add(c, func(ctx context.Context) error {
+			_, err := d.Control.UpdatePlan(ctx, c.Name, wire.PlanPatch{Active: new(false)}, "")
+			return err
+		})
+		c.New = false // it was set so that a new plan needs no consent
+	}
+}
+
+func (d *differ) addPlan(ctx context.Context, p PlanChange) {
+	c := &Change{Kind: "plan", Name: p.Code, New: p.New, Fields: p.Fields, at: p.wanted.at}
+	for _, omitted := range p.Omissions() {
+		c.riskf("removes %s", omitted)
+	}
+	if loss := p.FeatureLoss(ctx, d.Control); loss != "" {
+		c.riskf("%s", loss)
+	}
+	if p.Clusters > 0 {
+		c.addPreview(p.Preview)
+	}
+	d.add(c, func(ctx context.Context) error { return p.Apply(ctx, d.Control) })
 }
 
 // checkNames finds misspelt limits and features before anything is applied. Every plan from the server lists all limits.

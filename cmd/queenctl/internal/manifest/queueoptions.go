@@ -1,7 +1,10 @@
 package manifest
 
 import (
+	"cmp"
 	"encoding/json"
+	"errors"
+	"math"
 	"reflect"
 	"strings"
 	"time"
@@ -9,6 +12,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/queengate/queengate/client"
+	"github.com/queengate/queengate/cmd/queenctl/internal/limittext"
 	"github.com/queengate/queengate/internal/parse"
 	"github.com/queengate/queengate/wire"
 )
@@ -86,6 +90,9 @@ func (o queueOption) read(n *yaml.Node) (any, error) {
 	case duration:
 		read = scalar(o.parseDuration)
 	}
+	if _, isText := o.of(wire.QueueOptions{}).(string); isText && n.Tag == "!!null" {
+		return nil, errors.New(`has no value: write "" for none`)
+	}
 	value, err := read(n)
 	if err == nil {
 		_, err = scanOptions(values{o.name: value})
@@ -122,6 +129,34 @@ func queueValues(options wire.QueueOptions) values {
 		v[o.name] = o.of(options)
 	}
 	return v
+}
+
+// pushedLeaseTime is the lease, in seconds, of a queue that a push creates.
+const pushedLeaseTime = 60
+
+// queueDefaults returns the options of a queue that a push creates under these terms, as the routine queen.provision does.
+// The plan's retention ceiling is no default if the plan refuses such a push.
+func queueDefaults(name string, unordered bool, t terms) wire.QueueOptions {
+	o := wire.DefaultOptions()
+	o.LeaseTime = pushedLeaseTime
+	if parts := strings.Split(name, "."); len(parts) > 1 {
+		o.Namespace, o.Task = parts[0], parts[1]
+	}
+	if unordered {
+		o.MaxBatch = 1
+	}
+	most := min(*cmp.Or(t.limit("max_retention_seconds", "retention"), new(math.Inf(1))), math.MaxInt32)
+	if t.unbounded == "ceiling" && t.limit("max_retention_seconds", "retention") != nil {
+		o.RetentionSeconds = int(most)
+	}
+	o.CompletedRetentionSeconds = int(min(*cmp.Or(t.limits[limittext.DefaultRetention], new(0.0)), most))
+	o.RetentionEnabled = o.RetentionSeconds > 0 || o.CompletedRetentionSeconds > 0
+	return o
+}
+
+// impliesRetention reports whether a file's options have a period, which would have no effect without retentionEnabled.
+func impliesRetention(v values) bool {
+	return number(v["retentionSeconds"]) > 0 || number(v["completedRetentionSeconds"]) > 0
 }
 
 func keepsDeadLetters(o wire.QueueOptions) bool { return o.DeadLetterQueue || o.DLQAfterMaxRetries }

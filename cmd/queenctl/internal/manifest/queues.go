@@ -25,15 +25,19 @@ func (d *differ) diffQueues(ctx context.Context, api *client.Client, c *clusterS
 	var existing []string
 	if c.lists(queueKind) && !t.isNew {
 		if existing, err = queueNames(ctx, api); err != nil {
-			return c.wrap("queues", err)
+			return trouble(c.wrap("queues", err))
 		}
+	}
+	d.reportUnlisted(c, queueKind, unlisted(existing, c.contents[queueKind]))
+	if err := checkCount(c, queueKind, existing, t); err != nil {
+		return err
 	}
 	for _, e := range c.contents[queueKind] {
 		if err := d.diffQueue(ctx, api, e, t); err != nil {
 			return err
 		}
 	}
-	return d.checkInventory(c, queueKind, existing, t.enforced("max_queues", "queues"))
+	return nil
 }
 
 func (d *differ) diffQueue(ctx context.Context, api *client.Client, e *entry, t terms) error {
@@ -43,27 +47,24 @@ func (d *differ) diffQueue(ctx context.Context, api *client.Client, e *entry, t 
 		if q, err := api.Queue(ctx, e.name); err == nil {
 			before, current = q.Options, queueValues(q.Options)
 		} else if status(err) != http.StatusNotFound {
-			return e.wrap("", err)
+			return trouble(e.wrap("", err))
 		}
 	}
-	for _, name := range []string{"retentionSeconds", "completedRetentionSeconds"} {
-		if period, _ := e.values[name].(duration); period.count > 0 && e.values["retentionEnabled"] == nil {
-			e.values["retentionEnabled"] = true // the period would have no effect without it
-		}
-	}
-	change, changed := e.compare(current)
+	change, changed := d.compareQueue(e, before, current, t)
 	if change == nil {
 		return nil
 	}
 	after, err := predictOptions(e, before, changed, t)
-	if err != nil {
+	if err == nil && !t.isNew {
+		err = checkBlockedOptions(ctx, api, e, changed)
+	}
+	if _, blocked := errors.AsType[troubleError](err); blocked && !change.New {
+		d.block(change, err)
+		return nil
+	} else if err != nil { // a missing queue also holds up the schedules, which would create it with default options
 		return err
 	}
-	if !t.isNew {
-		if err := checkBlockedOptions(ctx, api, e, changed); err != nil {
-			return err
-		}
-	}
+	assessDelay(change, before, after)
 	if !change.New {
 		assessQueue(ctx, api, change, before, after)
 	}
@@ -74,6 +75,30 @@ func (d *differ) diffQueue(ctx context.Context, api *client.Client, e *entry, t 
 	return nil
 }
 
+// compareQueue also reports a queue that the file wants ordered again. Its other options can still change.
+func (d *differ) compareQueue(e *entry, before wire.QueueOptions, current values, t terms) (_ *Change, changed values) {
+	if before.Unordered && (e.values["unordered"] == false || e.exact && e.values["unordered"] == nil) {
+		ordered := entry{source: e.source, kind: e.kind, cluster: e.cluster, name: e.name, values: values{"unordered": false}}
+		change, _ := ordered.compare(current)
+		d.block(change, e.errorf("unordered", "cannot be turned off; create another queue"))
+		e.values["unordered"] = true
+		if number(e.values["minPopWaitTime"]) > 0 {
+			delete(e.values, "minPopWaitTime")
+		}
+	}
+	if impliesRetention(e.values) && e.values["retentionEnabled"] == nil {
+		e.values["retentionEnabled"] = true
+	}
+	unordered := before.Unordered || e.values["unordered"] == true
+	defaults, base := queueDefaults(e.name, unordered, t), before
+	if current == nil && !e.exact { // /configure applies the plan's retention by itself
+		base = defaults
+		base.LeaseTime, base.Namespace, base.Task = before.LeaseTime, "", ""
+	}
+	base.MaxBatch = max(base.MaxBatch, defaults.MaxBatch) // as the broker stores it
+	return d.compare(e, current, queueValues(base), queueValues(defaults))
+}
+
 // predictOptions returns the options that the broker would store, or the reason why the gateway or broker would refuse them.
 func predictOptions(e *entry, before wire.QueueOptions, changed values, t terms) (wire.QueueOptions, error) {
 	request, err := scanOptions(changed)
@@ -82,8 +107,6 @@ func predictOptions(e *entry, before wire.QueueOptions, changed values, t terms)
 	}
 	o := request.Apply(before, wire.DefaultOptions(), wire.ConfigureMerge)
 	switch {
-	case before.Unordered && !o.Unordered:
-		return o, e.errorf("unordered", "cannot be turned off; create another queue")
 	case !o.Unordered && o.MaxBatch+o.MaxLeases > 0:
 		return o, e.errorf("", "maxBatch and maxLeases need unordered: true")
 	case !o.Unordered && o.RateLimit != "":
@@ -91,27 +114,44 @@ func predictOptions(e *entry, before wire.QueueOptions, changed values, t terms)
 	case o.Unordered && o.MinPopWaitTime > 0:
 		return o, e.errorf("minPopWaitTime", "does not work on an unordered queue; use windowBuffer")
 	}
-	if most := t.enforced("max_retention_seconds", "retention"); most != nil {
-		ceiling := parse.FormatSeconds(int64(*most))
-		switch {
-		case float64(request.Retention()) > *most:
-			return o, e.errorf("", "a retention or deduplication window of %s exceeds the plan's %s", parse.FormatSeconds(request.Retention()), ceiling)
-		case o.RetentionEnabled && o.RetentionSeconds > 0, *most == 0: // a limit of 0 is no ceiling
-		case t.unbounded == "refuse":
-			return o, e.errorf("retentionSeconds", "the plan requires one, of at most %s", ceiling)
-		case t.unbounded == "ceiling":
-			if !o.RetentionEnabled {
-				o.CompletedRetentionSeconds = 0
-			}
-			o.RetentionEnabled, o.RetentionSeconds = true, int(*most)
-		}
+	if err := checkUnadjusted(e, o); err != nil {
+		return o, err
 	}
-	// A value that the server adjusts would show as a difference after every apply.
-	if rest, _ := e.compare(queueValues(o)); rest != nil {
+	o, field, err := t.limitRetention(&request, o)
+	if err != nil {
+		return o, t.refusal(e.errorf(field, "%w", err))
+	}
+	return o, t.refusal(checkUnadjusted(e, o))
+}
+
+// checkUnadjusted refuses a value that the server adjusts, since it would show as a difference after every apply.
+func checkUnadjusted(e *entry, stored wire.QueueOptions) error {
+	if rest, _ := e.compare(queueValues(stored)); rest != nil {
 		f := rest.Fields[0]
-		return o, e.errorf(f.Field, "the option's range or the plan's retention ceiling turns %s into %s; write that instead", f.To, f.From)
+		return e.errorf(f.Field, "the option's range or the plan's retention ceiling turns %s into %s; write that instead", f.To, f.From)
 	}
-	return o, nil
+	return nil
+}
+
+// limitRetention returns a request's result o as the plan adjusts it, or the reason and field for which the plan refuses it.
+func (t terms) limitRetention(request *wire.ConfigureRequest, o wire.QueueOptions) (_ wire.QueueOptions, field string, _ error) {
+	most := t.enforced("max_retention_seconds", "retention")
+	if most == nil {
+		return o, "", nil
+	}
+	switch ceiling := parse.FormatSeconds(int64(*most)); {
+	case float64(request.Retention()) > *most:
+		return o, "", fmt.Errorf("a retention or deduplication window of %s exceeds the plan's %s", parse.FormatSeconds(request.Retention()), ceiling)
+	case o.RetentionEnabled && o.RetentionSeconds > 0, *most == 0: // a limit of 0 is no ceiling
+	case t.unbounded == "refuse":
+		return o, "retentionSeconds", fmt.Errorf("the plan requires one, of at most %s", ceiling)
+	case t.unbounded == "ceiling":
+		if !o.RetentionEnabled {
+			o.CompletedRetentionSeconds = 0
+		}
+		o.RetentionEnabled, o.RetentionSeconds = true, int(*most)
+	}
+	return o, "", nil
 }
 
 // checkBlockedOptions asks the broker about the options that depend on its keys or on the queue's readers.
@@ -125,18 +165,34 @@ func checkBlockedOptions(ctx context.Context, api *client.Client, e *entry, chan
 		return nil // a broker of 0.4.0, or one with a custom store, cannot tell
 	}
 	if err != nil {
-		return e.wrap("", err)
+		return trouble(e.wrap("", err))
 	}
 	for _, name := range enabled {
 		if reason := reasons[name]; reason != "" {
-			return e.errorf(name, "%s", strings.TrimPrefix(reason, name+" "))
+			return trouble(e.errorf(name, "%s", strings.TrimPrefix(reason, name+" ")))
 		}
 	}
 	return nil
 }
 
+// assessDelay asks for consent, also for a new queue, if messages would from now on expire before they can be delivered.
+func assessDelay(change *Change, before, after wire.QueueOptions) {
+	expiresFirst := func(o wire.QueueOptions) bool {
+		return slices.ContainsFunc([]string{"retentionSeconds", "maxWaitTimeSeconds"}, func(name string) bool {
+			period := retentionPeriods(o)[name]
+			return period > 0 && period <= o.DelayedProcessing
+		})
+	}
+	if expiresFirst(after) && !expiresFirst(before) {
+		change.exactRiskf("deletes messages before delayedProcessing lets them be delivered")
+	}
+}
+
 // assessQueue finds the risks of new options. A stricter retention is one even if no message is old enough yet.
 func assessQueue(ctx context.Context, api *client.Client, change *Change, before, after wire.QueueOptions) {
+	if before.EncryptionEnabled && !after.EncryptionEnabled {
+		change.exactRiskf("stores new messages unencrypted")
+	}
 	if after.Unordered && !before.Unordered {
 		change.riskf("gives up the order of messages, which cannot be undone")
 	}

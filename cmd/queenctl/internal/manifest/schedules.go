@@ -19,7 +19,11 @@ var scheduleKind = &kind{"schedule", field{"name", readName}, []field{
 	{"timezone", scalar(parseZone)},
 	{"paused", readBool},
 	{"payload", readPayload},
-}}
+}, []string{"queue", "cron", "payload"}}
+
+func scheduleDefaults() values {
+	return values{"partition": wire.DefaultPartition, "timezone": "UTC", "paused": false}
+}
 
 func parseCron(text string) (string, error) {
 	if _, err := cronexpr.Parse(text); err != nil {
@@ -64,15 +68,19 @@ func (d *differ) diffSchedules(ctx context.Context, api *client.Client, c *clust
 	var existing []string
 	if c.lists(scheduleKind) && !t.isNew {
 		if existing, err = scheduleNames(ctx, api); err != nil {
-			return c.wrap("schedules", err)
+			return trouble(c.wrap("schedules", err))
 		}
+	}
+	d.reportUnlisted(c, scheduleKind, unlisted(existing, c.contents[scheduleKind]))
+	if err := checkCount(c, scheduleKind, existing, t); err != nil {
+		return err
 	}
 	for _, e := range c.contents[scheduleKind] {
 		if err := d.diffSchedule(ctx, api, e, slices.Contains(existing, e.name)); err != nil {
 			return err
 		}
 	}
-	return d.checkInventory(c, scheduleKind, existing, t.enforced("max_schedules", "schedules"))
+	return nil
 }
 
 func (d *differ) diffSchedule(ctx context.Context, api *client.Client, e *entry, exists bool) error {
@@ -80,18 +88,18 @@ func (d *differ) diffSchedule(ctx context.Context, api *client.Client, e *entry,
 	if exists {
 		s, err := api.GetSchedule(ctx, e.name)
 		if err != nil {
-			return e.wrap("", err)
+			return trouble(e.wrap("", err))
 		}
 		current = scheduleValues(s)
-	} else if err := e.require("queue", "cron", "payload"); err != nil {
+	} else if err := e.require(true, scheduleKind.required...); err != nil {
 		return err
 	}
-	change, changed := e.compare(current)
+	change, changed := d.compare(e, current, current, scheduleDefaults())
 	if change == nil {
 		return nil
 	}
 	if exists && current["payload"] == nil {
-		return e.errorf("payload", "cannot be compared: the API key needs the scope read:payload or consume")
+		return trouble(e.errorf("payload", "cannot be compared: the API key needs the scope read:payload or consume"))
 	}
 	delete(current, "paused") // the server keeps it, also if somebody pauses the schedule meanwhile
 	body, err := encodeJSON(current.with(changed))
@@ -101,6 +109,9 @@ func (d *differ) diffSchedule(ctx context.Context, api *client.Client, e *entry,
 	s, err := wire.ScanSchedule(body)
 	if err != nil {
 		return e.wrap("", detail(err))
+	}
+	if exists && changed["paused"] == false {
+		change.exactRiskf("resumes the schedule")
 	}
 	d.add(change, func(ctx context.Context) error {
 		_, err := api.PutSchedule(ctx, e.name, client.ScheduleConfig{

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/queengate/queengate/client/control"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -16,7 +17,23 @@ var tenantKind = &kind{"tenant", field{"slug", readSlug}, []field{
 	{"name", readLabel},
 	{"time_zone", readString},
 	{"external_id", scalar(matching(`^([^\pC\pZ]([^\p{Cc}\p{Cf}]{0,198}[^\pC\pZ])?)?$`, "up to 200 visible characters, without spaces around them"))},
-}}
+}, nil}
+
+func tenantDefaults(slug string) values {
+	return values{"name": slug, "time_zone": "UTC", "external_id": ""}
+}
+
+// liveTenants returns the tenants that are not being deleted, by slug.
+func (s *Server) liveTenants(ctx context.Context) (map[string]wire.Tenant, error) {
+	all, err := control.Collect(s.Control.Tenants(ctx, largePages()))
+	live := map[string]wire.Tenant{}
+	for _, t := range all {
+		if t.Status != "deleting" {
+			live[t.Slug] = t
+		}
+	}
+	return live, err
+}
 
 func tenantValues(t wire.Tenant) values {
 	return values{"name": t.Name, "time_zone": t.TimeZone, "external_id": t.ExternalID}
@@ -31,7 +48,7 @@ func (d *differ) diffTenant(ctx context.Context, e *entry) error {
 	case err != nil:
 		return e.wrap("", err)
 	case tenant.Status == "deleting":
-		return e.wrap("", errDeleting)
+		return trouble(e.wrap("", errDeleting))
 	default:
 		current = tenantValues(tenant)
 	}
@@ -40,7 +57,7 @@ func (d *differ) diffTenant(ctx context.Context, e *entry) error {
 			return e.errorf("time_zone", "%w", err)
 		}
 	}
-	change, changed := e.compare(current)
+	change, changed := d.compare(e, current, current, tenantDefaults(e.name))
 	if change == nil {
 		return nil
 	}

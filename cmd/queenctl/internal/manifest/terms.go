@@ -14,6 +14,11 @@ type terms struct {
 	limits    wire.Limits
 	modes     wire.Modes
 	unbounded string // the policy for queues without retention
+
+	// A cluster with exceeds_plan is restoring from its creation until its queues and schedules exist. Its restoreModes
+	// are in force meanwhile, and then finalModes.
+	restoring  bool
+	finalModes wire.Modes
 }
 
 func currentTerms(l wire.EffectiveLimits) terms {
@@ -31,12 +36,28 @@ func futureTerms(plan planSpec, c wire.Cluster) terms {
 	}
 }
 
-// enforced returns a limit, given by its names in limits and in modes, or nil if it refuses nothing.
-func (t terms) enforced(field, name string) *float64 {
+// limit returns a limit, given by its names in limits and in modes, or nil if it refuses nothing.
+func (t terms) limit(field, name string) *float64 {
 	if cmp.Or(t.modes[name], "enforce") != "enforce" {
 		return nil
 	}
 	return t.limits[field]
+}
+
+// enforced is limit for the requests of this apply.
+func (t terms) enforced(field, name string) *float64 {
+	if t.restoring {
+		return nil
+	}
+	return t.limit(field, name)
+}
+
+// refusal classifies an error in which the plan refuses an object. Once the cluster exists, its tenant can be the cause.
+func (t terms) refusal(err error) error {
+	if t.isNew {
+		return err
+	}
+	return trouble(err)
 }
 
 func (t terms) allowsNoRequests() bool {
@@ -72,8 +93,10 @@ func (d *differ) futurePlan(code string, newlyAssigned bool) (planSpec, error) {
 	case err != nil:
 	case plan.Code == "":
 		err = fmt.Errorf("%s is neither in the file nor on the server", code)
-	case newlyAssigned && !*plan.Active:
-		err = fmt.Errorf("%s is not active, and takes no more clusters", code)
+	case newlyAssigned && !*plan.Active && plans[code].Code != "" && !plans[code].Active:
+		err = trouble(fmt.Errorf("%s is not active, and takes no more clusters", code))
+	case newlyAssigned:
+		d.assigned[code] = true
 	}
 	return plan, err
 }

@@ -1,17 +1,14 @@
-// Package yamlfile reads and writes the YAML files of queenctl.
+// Package yamlfile reads and writes the YAML files of queenctl. It reads JSON too.
 package yamlfile
 
 import (
 	"bytes"
 	"errors"
-	"fmt"
 	"io"
 	"regexp"
 	"strings"
 
 	"go.yaml.in/yaml/v3"
-
-	"github.com/queengate/queengate/internal/textfile"
 )
 
 // The YAML library's errors name Go types, which mean nothing to the author of the file, and quote values, which may be keys.
@@ -20,42 +17,49 @@ var (
 	wrongKind    = regexp.MustCompile(`cannot unmarshal !!(\w+) .*`)
 )
 
-// Decode returns the non-empty documents of a YAML stream. Unknown and repeated keys are errors.
-func Decode[T any](text []byte) ([]T, error) {
-	dec := yaml.NewDecoder(bytes.NewReader(text))
+// Decode returns the non-empty documents of a YAML stream, as values and as nodes. Unknown and repeated keys are errors.
+func Decode[T any](text []byte) (documents []T, nodes []*yaml.Node, _ error) {
+	text, err := fromJSON(text)
+	if err != nil {
+		return nil, nil, err
+	}
+	all, err := parseStream(text)
+	if err != nil {
+		return nil, nil, explain(err, text)
+	}
+	if err := checkNodes(all); err != nil {
+		return nil, nil, err
+	}
+	dec := yaml.NewDecoder(bytes.NewReader(text)) // a node's own Decode would ignore unknown keys
 	dec.KnownFields(true)
-	var documents []T
-	for {
+	for _, node := range all {
 		var document *T
 		err := dec.Decode(&document)
-		if errors.Is(err, io.EOF) {
-			return documents, nil
-		}
 		if mismatch, ok := errors.AsType[*yaml.TypeError](err); ok {
 			message := unknownField.ReplaceAllString(strings.Join(mismatch.Errors, "\n"), `unknown field "$1"`)
 			message = wrongKind.ReplaceAllString(message, "a YAML $1 is not expected here")
-			return nil, errors.New(strings.ReplaceAll(message, "\n", "; "))
+			err = errors.New(strings.ReplaceAll(message, "\n", "; "))
 		}
 		if err != nil {
-			return nil, explain(err, text)
+			return nil, nil, err
 		}
 		if document != nil {
-			documents = append(documents, *document)
+			documents, nodes = append(documents, *document), append(nodes, node.Content[0])
 		}
 	}
+	return documents, nodes, nil
 }
 
-// reservedStart matches a cron expression or a pattern that YAML would read as its own syntax.
-var reservedStart = regexp.MustCompile(`(: |- |[\[,]) *(@|\*(\W|$))`)
-
-// explain adds the likely cause to a syntax error.
-func explain(err error, text []byte) error {
-	for i, line := range strings.Split(string(text), "\n") {
-		if reservedStart.MatchString(line) && strings.HasPrefix(err.Error(), fmt.Sprintf("yaml: line %d:", i+1)) {
-			return fmt.Errorf("%w (put a value that begins with * or @ in quotes)", err)
+func parseStream(text []byte) (documents []*yaml.Node, _ error) {
+	for dec := yaml.NewDecoder(bytes.NewReader(text)); ; {
+		document := new(yaml.Node)
+		if err := dec.Decode(document); errors.Is(err, io.EOF) {
+			return documents, nil
+		} else if err != nil {
+			return nil, err
 		}
+		documents = append(documents, document)
 	}
-	return textfile.ExplainYAML(err, text)
 }
 
 // Encode returns v as one document.

@@ -1,0 +1,91 @@
+package manifest
+
+import (
+	"context"
+	"fmt"
+	"iter"
+	"maps"
+	"slices"
+	"strings"
+)
+
+// unlisted returns the existing names that no entry has, in order.
+func unlisted(existing []string, entries []*entry) []string {
+	listed := map[string]bool{}
+	for _, e := range entries {
+		listed[e.name] = true
+	}
+	return slices.DeleteFunc(sortedSet(existing), func(name string) bool { return listed[name] })
+}
+
+// checkCount refuses the first new object that exceeds the plan's limit, if there is one.
+func checkCount(c *clusterSpec, k *kind, existing []string, t terms) error {
+	limit, total := t.enforced("max_"+k.plural(), k.plural()), len(existing)
+	existing = sortedSet(existing)
+	for _, e := range c.contents[k] {
+		if _, exists := slices.BinarySearch(existing, e.name); !exists {
+			if total++; limit != nil && float64(total) > *limit {
+				return t.refusal(e.errorf("", "the plan of cluster %s allows only %.0f %s", c.name, *limit, k.plural()))
+			}
+		}
+	}
+	return nil
+}
+
+// reportUnlisted adds the queues or schedules that the file lacks.
+func (d *differ) reportUnlisted(c *clusterSpec, k *kind, names []string) {
+	if c.complete[k.plural()] {
+		for _, name := range names {
+			d.changes = append(d.changes, &Change{Kind: k.name, Cluster: c.name, Name: name, Unlisted: true})
+		}
+	}
+	d.noteUnlisted(c, k, names)
+}
+
+// noteUnlisted tells the author of a file that is not exact which objects it lacks.
+func (d *differ) noteUnlisted(c *clusterSpec, k *kind, names []string) {
+	if len(names) > 0 && !c.exact {
+		d.Notef("Leaving alone the %s of %s that are not in the file: %s.", k.plural(), c.name, abbreviate(names))
+		d.warnf("the unlisted %s of %s would count as drift", k.plural(), c.name)
+	}
+}
+
+// findUnlisted adds the plans, tenants and clusters that an operator's exact file lacks.
+func (d *differ) findUnlisted(ctx context.Context, f *File) error {
+	for _, k := range []string{"plan", "tenant", "cluster"} {
+		if !f.complete[k+"s"] {
+			continue
+		}
+		names, err := d.existing(ctx, k)
+		if err != nil {
+			return fmt.Errorf("cannot list the %ss: %w; 'ignore_unlisted: [%[1]ss]' at the top of the file skips this", k, err)
+		}
+		for _, name := range slices.Sorted(names) {
+			if _, defined := f.defined[[4]string{k, "", name}]; !defined && (k != "cluster" || f.cluster(name) == nil) {
+				d.changes = append(d.changes, &Change{Kind: k, Name: name, Unlisted: true})
+			}
+		}
+	}
+	return nil
+}
+
+func (d *differ) existing(ctx context.Context, kind string) (iter.Seq[string], error) {
+	switch kind {
+	case "plan":
+		plans, err := d.plans()
+		return maps.Keys(plans), err
+	case "tenant":
+		tenants, err := d.liveTenants(ctx)
+		return maps.Keys(tenants), err
+	}
+	clusters, err := d.liveClusters(ctx)
+	return maps.Keys(clusters), err
+}
+
+func abbreviate(names []string) string {
+	const shown = 20
+	if len(names) > shown {
+		return fmt.Sprintf("%s and %d more", strings.Join(names[:shown], ", "), len(names)-shown)
+	}
+	return strings.Join(names, ", ")
+}
