@@ -19,7 +19,7 @@ func TestConfigureWarnsAboutIgnoredOptions(t *testing.T) {
 		`{"retryDelay":0,"priority":0,"maxSize":0,"ttl":null}`:  nil,
 		`{"retryDelay":1000,"priority":-1,"maxSize":5,"ttl":9}`: {"retryDelay", "priority", "maxSize", "ttl"},
 	} {
-		got := decode[configured](t, w.do("POST", "/api/v1/configure", `{"queue":"q","options":`+options+`}`).want(t, 200))
+		got := decode[configured](t, w.do("POST", "/api/v1/configure", `{"queue":"q","mode":"merge","options":`+options+`}`).want(t, 200))
 		if got.Options.RetryBackoffMs != 0 || !slices.EqualFunc(got.Warnings, want, strings.HasPrefix) {
 			t.Errorf("%s: got %+v, want no backoff and warnings about %v", options, got, want)
 		}
@@ -32,7 +32,7 @@ func TestConfigureWarnsAboutResetRetryOptions(t *testing.T) {
 	for fields, want := range map[string][]string{
 		`"leaseTime":5`:                        {"retryBackoffMs", "retryBackoffMaxMs", "maxDeliveries"},
 		`"retryBackoffMs":5,"maxDeliveries":0`: {"retryBackoffMaxMs"},
-		`"mode":"replace"`:                     nil,
+		`"mode":"replace"`:                     {"retryBackoffMs", "retryBackoffMaxMs", "maxDeliveries"},
 		`"mode":"merge"`:                       nil,
 	} {
 		w.do("POST", "/api/v1/configure", `{"queue":"q","retryBackoffMs":10,"retryBackoffMaxMs":20,"maxDeliveries":5}`).want(t, 200)

@@ -29,7 +29,7 @@ func (rec *recorder) recordAudit(res *fasthttp.Response, ex *exchange, body []by
 		return
 	}
 	source := audit.Source{Cluster: ex.cluster.ID, Actor: actorOf(&ex.principal), Action: ex.route.AuditAction()}
-	rec.audit.Record(source, time.Now(), func(e *audit.Entry) {
+	describe := func(e *audit.Entry) {
 		e.Target = audit.Text(auditTarget(ex, body))
 		e.Meta["route"], e.Meta["request_id"] = ex.route.Name(), ex.id
 		if !ex.principal.OperatorKey && !rec.book.Snapshot().Operator(ex.principal.User) { // tenants read the log
@@ -52,7 +52,13 @@ func (rec *recorder) recordAudit(res *fasthttp.Response, ex *exchange, body []by
 		} else if fields := audit.Fields(result); len(fields) > 0 {
 			e.Meta["result"] = fields
 		}
-	})
+	}
+	rec.audit.Record(source, time.Now(), describe)
+	// With an action of its own, this entry is not summarized or trimmed along with a flood of configure requests.
+	if ex.route.Op == wire.OpConfigure && bytes.Contains(result, []byte(`"encryptionEnded":true`)) {
+		source.Action = "queue_encryption_ended"
+		rec.audit.Record(source, time.Now(), describe)
+	}
 }
 
 // actorOf names a credential. All tokens of an issuer get the same name.

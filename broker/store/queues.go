@@ -126,6 +126,7 @@ func (s *Store) Configure(ctx context.Context, tenant uuid.UUID, req *wire.Confi
 			}
 		}
 		if stored.EncryptionEnabled != q.Options.EncryptionEnabled {
+			q.EncryptionEnded = stored.EncryptionEnabled
 			if _, err := tx.Exec(ctx, setEncryption, q.ID, q.Options.EncryptionEnabled); err != nil {
 				return err
 			}

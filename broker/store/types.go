@@ -19,6 +19,9 @@ type Queue struct {
 	Options wire.QueueOptions
 	Created time.Time
 	Life    pg.Life // in which ID is the queue's
+
+	// EncryptionEnded is set only in the result of Configure, if that call switched encryption off.
+	EncryptionEnded bool
 }
 
 // Partition is a resolved partition with the facts of its queue that a push or pop needs. ID 0 means it does not exist.

@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 )
@@ -70,4 +71,27 @@ func TestDestructiveActionsAreAudited(t *testing.T) {
 	other, _ := op.newTenant()
 	_, outsider := op.newMember(other, "admin")
 	outsider.get("/api/console/audit?actor=default").has(`{"items":[]}`)
+}
+
+func TestTheEndOfEncryptionIsAudited(t *testing.T) {
+	t.Parallel()
+	op := shared(t).asOperator(t)
+	slug, app := op.newTenant()
+	for _, c := range []struct {
+		caller      adminClient
+		queue, rest string
+	}{
+		{app, "omitted", `"leaseTime": 30`},
+		{app, "merged", `"mode": "merge", "leaseTime": 30`},
+		{app, `"encryptionEnded":true`, `"encryptionEnabled": true`},
+		{op.scopedToken(slug, "configuration"), "explicit", `"mode": "merge", "encryptionEnabled": false`},
+	} {
+		app.want(200, configureRoute, m{"queue": c.queue, "encryptionEnabled": true})
+		for range 2 {
+			c.caller.want(200, configureRoute, fmt.Sprintf(`{"queue": %q, %s}`, c.queue, c.rest))
+		}
+	}
+	op.get("/audit?action=queue_encryption_ended&cluster=" + slug).has(`{"items": [
+		{"target": "explicit", "actor": "api_key", "meta": {"request": {"encryptionEnabled": false}}},
+		{"target": "omitted", "actor_name": "default", "meta": {"request": {"leaseTime": 30}}}]}`)
 }

@@ -38,11 +38,14 @@ func TestMistakesKeepTheirResultsAndGetWarnings(t *testing.T) {
 		{"POST /consumer-groups/billing/queues/q/seek {}", 200, `"warnings":["no target`, "no target"},
 		{configure + `"options":{"encryption":true}}`, 200, `"warnings":["field 'encryption'`, "did you mean encryptionEnabled?"},
 		{configure + `"options":{"retentionSeconds":3600}}`, 200, `"retentionEnabled":false`, "retentionSeconds has no effect"},
-		{configure + `"completedRetentionSeconds":3600}`, 200, `"warnings":[`, "completedRetentionSeconds has no effect"},
-		{configure + `"retentionEnabled":true}`, 200, "", "retentionEnabled has no effect"},
+		{`POST /configure {"queue":"d","completedRetentionSeconds":3600}`, 200, `"warnings":[`, "completedRetentionSeconds has no effect"},
+		{`POST /configure {"queue":"e","retentionEnabled":true}`, 200, "", "retentionEnabled has no effect"},
 		{configure + `"retentionEnabled":false,"retentionSeconds":60,"leaseTime":"30"}`, 200, `"leaseTime":30,`, ""},
 		{configure + `"mode":"merge","retentionEnabled":"true"}`, 200, `"retentionEnabled":true`, ""},
 		{configure + `"mode":"merge","retentionSeconds":120}`, 200, "", ""},
+		{configure + `"retentionEnabled":true,"retentionSeconds":120}`, 200, `"leaseTime":300,`, "which changed leaseTime;"},
+		{configure + `"encryptionEnabled":true,"retentionEnabled":false,"retentionSeconds":0}`, 200, "", ""},
+		{configure + `"leaseTime":30}`, 200, `"encryptionEnded":true`, "encryptionEnabled is now off"},
 	} {
 		f := append(strings.SplitN(step.request, " ", 3), "")
 		r := c.call(t, f[0], "/api/v1"+f[1], f[2])

@@ -40,9 +40,12 @@ func (api *API) configure(x *httpapi.Exchange) error {
 	if q.Options.EncryptionEnabled && !api.Keys.Seals() {
 		api.Log.Warn("no active encryption key; this broker rejects pushes to the encrypted queue", "tenant", q.Tenant, "queue", q.Name)
 	}
+	if q.EncryptionEnded {
+		api.Log.Warn("queue encryption was switched off; new messages are stored unencrypted", "tenant", q.Tenant, "queue", q.Name, "principal", x.Caller.Subject)
+	}
 	x.Parser.Warn(ignoredOptions(&req, &q.Options)...)
 	if before != nil {
-		x.Parser.Warn(droppedOptions(req, &before.Options, &q.Options)...)
+		x.Parser.Warn(resetWarnings(req, api.ConfigureMode, before.Options, q.Options)...)
 	}
 	return x.JSON(struct {
 		Configured  bool            `json:"configured"`
@@ -54,7 +57,9 @@ func (api *API) configure(x *httpapi.Exchange) error {
 		Storage     string          `json:"storage"`
 		Options     json.RawMessage `json:"options"`
 		Warnings    []string        `json:"warnings,omitempty"`
-	}{true, q.UID, nil, q.Name, q.Options.Namespace, q.Options.Task, "segments", wire.AppendOptions(nil, q.Options), x.Parser.Warnings()})
+
+		EncryptionEnded bool `json:"encryptionEnded,omitempty"` // gateways audit it
+	}{true, q.UID, nil, q.Name, q.Options.Namespace, q.Options.Task, "segments", wire.AppendOptions(nil, q.Options), x.Parser.Warnings(), q.EncryptionEnded})
 }
 
 // ignoredOptions returns a warning for each option that the request sets and that has no effect. Refusing them would

@@ -2,7 +2,6 @@ package manage
 
 import (
 	"context"
-	"fmt"
 	"math"
 
 	"github.com/queengate/queengate/broker/internal/httpapi"
@@ -46,25 +45,4 @@ func (api *API) previewRetention(x *httpapi.Exchange) error {
 		return err
 	}
 	return x.JSON(preview)
-}
-
-// droppedOptions returns a warning for each retention or retry rule that a configure switched off only by omitting an option.
-// A request that names its mode gets none for retry rules.
-func droppedOptions(req wire.ConfigureRequest, before, after *wire.QueueOptions) (warnings []string) {
-	noMode := req.Mode == wire.ConfigureDefault
-	inForce := func(o *wire.QueueOptions) [6]bool {
-		return [...]bool{
-			o.RetentionEnabled && o.RetentionSeconds > 0, o.RetentionEnabled && o.CompletedRetentionSeconds > 0, o.MaxWaitTimeSeconds > 0,
-			noMode && o.RetryBackoffMs > 0, noMode && o.RetryBackoffMaxMs > 0, noMode && o.MaxDeliveries > 0,
-		}
-	}
-	req.Mode = wire.ConfigureMerge
-	merged := req.Apply(*before, wire.DefaultOptions(), wire.ConfigureMerge)
-	for i, name := range [...]string{"retentionSeconds", "completedRetentionSeconds", "maxWaitTimeSeconds", "retryBackoffMs", "retryBackoffMaxMs", "maxDeliveries"} {
-		if inForce(before)[i] && inForce(&merged)[i] && !inForce(after)[i] {
-			warnings = append(warnings, fmt.Sprintf(`%s is now off, because this request reset the options that it omitted; `+
-				`set it again, and send "mode": "merge" to keep omitted options`, name))
-		}
-	}
-	return warnings
 }
