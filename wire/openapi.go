@@ -128,6 +128,7 @@ func operation(r *Route, info *OpenAPIInfo, used map[string]bool) object {
 		}
 	}
 	op := object{"operationId": id, "summary": r.Doc, "tags": []string{d.tag}, "responses": responses, "x-access": r.Access.String()}
+	describeOperation(op, r, info.Gateway)
 	if parameters := parametersOf(r, d); len(parameters) > 0 {
 		op["parameters"] = parameters
 	}
@@ -148,7 +149,11 @@ func parametersOf(r *Route, d routeSpec) []any {
 		}
 	}
 	for _, p := range d.query {
-		all = append(all, object{"name": p.name, "in": "query", "required": p.required, "schema": p.schema()})
+		parameter := object{"name": p.name, "in": "query", "required": p.required, "schema": p.schema()}
+		if text := parameterDoc(r, p.name); text != "" {
+			parameter["description"] = text
+		}
+		all = append(all, parameter)
 	}
 	return all
 }
@@ -177,7 +182,7 @@ func (p queryParam) schema() object {
 		s["default"] = p.def
 	}
 	if p.clamp > 0 {
-		s["description"] = "a larger value than " + strconv.Itoa(p.clamp) + " is served as that"
+		s["description"] = "larger values are reduced to " + strconv.Itoa(p.clamp)
 	}
 	if p.most > 0 {
 		s["maximum"] = p.most

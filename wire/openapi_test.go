@@ -27,6 +27,14 @@ func TestEveryOperationIsDescribed(t *testing.T) {
 		if d.id == "" || d.tag == "" || len(d.responses) == 0 {
 			t.Errorf("%s %s: the description is not complete: %+v", r.Method, r.Pattern, d)
 		}
+		if doc := operationDocs[r.Op]; r.Class != ClassBlocked && (doc.text == "" || doc.guide == "" || classScopes[r.Class] == nil) {
+			t.Errorf("%s %s needs a text and a guide in operationDocs, and its class in classScopes", r.Method, r.Pattern)
+		}
+		for _, code := range strings.Fields(operationDocs[r.Op].errors) {
+			if !slices.Contains(Codes(), Code(code)) {
+				t.Errorf("%s %s: there is no error code %s", r.Method, r.Pattern, code)
+			}
+		}
 		if other, twice := ids[d.id]; twice && other != r.Op {
 			t.Errorf("%s names two operations", d.id)
 		}
