@@ -7,6 +7,7 @@ TOOL := go tool -modfile=tools/go.mod
 GOTEST := scripts/gotest.sh
 ALL_TAGS := system,long,compat,deploy,rust
 WEB := dashboard/web
+MANUAL := internal/manual/static/dist
 KAFKAJS := test/e2e/testdata/kafka
 NPM_FLAGS := --no-audit --no-fund --no-update-notifier
 NPM := npm --prefix $(WEB) $(NPM_FLAGS)
@@ -18,7 +19,7 @@ PIP_INSTALL := PYTHON_MODULES=pip scripts/python.sh -m pip install --quiet --no-
 ARGS ?=
 SEED_FLAG := $(if $(TEST_SEED),-seed $(TEST_SEED))
 
-.PHONY: help build dashboard sdk-packages run install dist cross compat compat/quick fuzz bench
+.PHONY: FORCE help build dashboard manual sdk-packages run install dist cross compat compat/quick fuzz bench
 .PHONY: test test/all test/go test/race test/system test/system-go test/system-browser test/long test/long-go test/long-browser test/long-race
 .PHONY: test/race-quick test/system-race test/postgres18 rel-jobs rel-mutant-tests rel-mutant-runs rel-nightly-1 rel-nightly-2 rel-nightly-3
 .PHONY: test/sdk test/queen test/queen-rust test/clients test/browser test/e2e test/deploy
@@ -30,8 +31,8 @@ build cross lint verify: export GOGC ?= 400
 help: ## print this help
 	@awk -F ':.*## ' '/^[a-z0-9\/-]+:.*## /{printf "  %-15s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 
-build: ## build queengate and queenctl into bin/, with the dashboard and the SDK packages if Node is available
-	@$(MAKE) --no-print-directory -k -j2 dashboard sdk-packages || echo "The dashboard or the SDK packages were not built; continuing. Everything else works without them." >&2
+build: ## build queengate and queenctl into bin/, with the dashboard, the manual and the SDK packages if Node is available
+	@$(MAKE) --no-print-directory -k -j2 dashboard manual sdk-packages || echo "The dashboard, the manual or the SDK packages were not built; continuing. Everything else works without them." >&2
 	go build -o bin/ ./cmd/...
 
 dashboard: dashboard/static/dist/broker.html ## build the dashboard, which the next Go build embeds
@@ -39,6 +40,18 @@ dashboard: dashboard/static/dist/broker.html ## build the dashboard, which the n
 # The build writes this file last.
 dashboard/static/dist/broker.html: $(WEB)/node_modules/.build-packages $(WEB)/build.js $(WEB)/tsconfig.json $(shell find $(WEB)/src)
 	$(NPM) run --silent build
+
+manual: $(MANUAL)/index.html ## build the tenants' manual for /docs/, which the next Go build embeds
+
+# The build writes this file last. Folders are prerequisites too, so that deleting a page counts as a change.
+$(MANUAL)/index.html: $(WEB)/node_modules/.build-packages bin/openapi.json $(shell find $(WEB)/manual $(WEB)/src/styles $(WEB)/src/lib docs/guides docs/reference docs/images)
+	$(NPM) run --silent build:manual
+
+# Go's cache decides whether the program has changed. The file keeps its time unless its content changes.
+bin/openapi.json: FORCE | need-node
+	@mkdir -p $(@D)
+	@GOOS= GOARCH= go run ./proxy/control/internal/printopenapi > $@.new
+	@cmp -s $@.new $@ && rm $@.new || mv $@.new $@
 
 sdk-packages: internal/sdkfiles/static/dist/index.json ## build the npm package and the wheel, which the next Go build embeds
 
@@ -88,10 +101,10 @@ run: ## build, then run everything on this machine; ARGS="--http 127.0.0.1:8081"
 	@$(MAKE) --no-print-directory build
 	@exec $(BIN) up $(ARGS)
 
-install: dashboard sdk-packages ## install queengate and queenctl into GOBIN (default ~/go/bin)
+install: dashboard manual sdk-packages ## install queengate and queenctl into GOBIN (default ~/go/bin)
 	go install ./cmd/...
 
-dist: dashboard sdk-packages $(TS)/dist/.built ## write archives, Debian and SDK packages and checksums to dist/; PLATFORMS="linux/amd64 linux/arm64" (default: this machine's)
+dist: dashboard manual sdk-packages $(TS)/dist/.built ## write archives, Debian and SDK packages and checksums to dist/; PLATFORMS="linux/amd64 linux/arm64" (default: this machine's)
 	@scripts/need.sh python
 	scripts/dist.sh $(PLATFORMS)
 
@@ -122,7 +135,7 @@ bin/kafka-clients/.packages: $(wildcard test/clients/kafka/*)
 # The browser tests run the dashboard's examples for every SDK.
 browser-setup: sdk-packages $(WEB)/node_modules/.all-packages $(TS)/dist/.built
 	@scripts/need.sh curl postgres chromium python kafka
-	@$(MAKE) --no-print-directory dashboard
+	@$(MAKE) --no-print-directory dashboard manual
 	go build -o $(BIN) ./cmd/queengate
 
 # What the groups system and long need.

@@ -13,10 +13,10 @@ import (
 var script = strings.Repeat("console.log(1);", 100)
 
 func built() http.Handler {
-	return &handler{page: "gateway.html", files: fstest.MapFS{
+	return newHandler(fstest.MapFS{
 		"static/dist/gateway.html":     {Data: []byte("the page")},
 		"static/dist/assets/main-1.js": {Data: []byte(script)},
-	}}
+	}, "gateway.html")
 }
 
 func request(h http.Handler, method, target string, header http.Header) *httptest.ResponseRecorder {
@@ -81,7 +81,7 @@ func TestRevalidation(t *testing.T) {
 
 func TestWithoutBuildExplainsHowToAddIt(t *testing.T) {
 	t.Parallel()
-	w := request(&handler{files: static, page: "absent.html"}, "GET", "/dashboard/queues", nil)
+	w := request(newHandler(static, "absent.html"), "GET", "/dashboard/queues", nil)
 	if w.Code != http.StatusOK || !strings.Contains(w.Body.String(), "make dashboard") {
 		t.Errorf("%d %q", w.Code, w.Body)
 	}

@@ -71,7 +71,7 @@ cached kubernetes conda kubernetes-helm kubernetes-server kubernetes-client etcd
 cached postgresql-17 conda postgresql=17.10
 cached $keyless-static static_release $keyless
 CGO_ENABLED=0 go -C tools build -trimpath -o "$cache/" github.com/letsencrypt/pebble/v2/cmd/pebble
-make --no-print-directory dashboard sdk-packages
+make --no-print-directory dashboard manual sdk-packages
 stage .
 
 if [ -z "${QUEENGATE_TEST_ENGINE:-}" ]; then

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Replaces dist/ with one archive per platform, a Debian package for each Linux one, the SDK packages and SHA256SUMS: dist.sh [OS/ARCH...]
-# Run it through `make dist`, which builds the dashboard and the TypeScript SDK first.
+# Run it through `make dist`, which builds the dashboard, the manual and the TypeScript SDK first.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 [ $# -gt 0 ] || set -- "$(go env GOOS)/$(go env GOARCH)"

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"strings"
@@ -8,6 +9,7 @@ import (
 
 	"github.com/queengate/queengate/dashboard"
 	"github.com/queengate/queengate/internal/datadir"
+	"github.com/queengate/queengate/internal/manual"
 	"github.com/queengate/queengate/internal/sdkfiles"
 )
 
@@ -22,6 +24,7 @@ func printBanner(w io.Writer, dir *datadir.Dir, c *credentials, took time.Durati
 	}
 	for _, line := range [][2]string{
 		{"dashboard", c.DashboardURL},
+		{"manual", manualURL(c)},
 		{"login", c.AdminEmail},
 		{"password", password},
 		{"gateway", strings.TrimSpace(c.GatewayURL + "  " + c.GatewayHTTPSURL)},
@@ -48,11 +51,22 @@ func printBanner(w io.Writer, dir *datadir.Dir, c *credentials, took time.Durati
 	_, _ = io.WriteString(w, b.String())
 }
 
+// manualURL returns the manual's address on the gateway, or "" if this build has no manual.
+func manualURL(c *credentials) string {
+	if !manual.Built() {
+		return ""
+	}
+	return cmp.Or(c.GatewayURL, c.GatewayHTTPSURL) + manual.Prefix
+}
+
 // incompleteBuildNote names what a build with Go alone lacks. It is empty for a complete build.
 func incompleteBuildNote() string {
 	var missing []string
 	if !dashboard.Built() {
 		missing = append(missing, "the dashboard")
+	}
+	if !manual.Built() {
+		missing = append(missing, "the manual")
 	}
 	if !sdkfiles.Built() {
 		missing = append(missing, "the SDK packages")
@@ -60,5 +74,5 @@ func incompleteBuildNote() string {
 	if missing == nil {
 		return ""
 	}
-	return "this build lacks " + strings.Join(missing, " and ") + "; for a complete one, install Node.js and run 'make install' in a clone of the repository"
+	return "this build lacks " + strings.Replace(strings.Join(missing, " and "), " and ", ", ", max(len(missing)-2, 0)) + "; for a complete one, install Node.js and run 'make install' in a clone of the repository"
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/queengate/queengate/internal/controlplane/schedule"
 	"github.com/queengate/queengate/internal/controlplane/webhook"
 	"github.com/queengate/queengate/internal/mailer"
+	"github.com/queengate/queengate/internal/manual"
 	"github.com/queengate/queengate/internal/obs"
 	"github.com/queengate/queengate/internal/run"
 	"github.com/queengate/queengate/internal/sdkfiles"
@@ -43,7 +44,7 @@ func (g *gateway) openUsageJournal(pool *pgxpool.Pool) (*meter.Journal, error) {
 	return j, nil
 }
 
-// addControlPlane mounts logins, the control APIs and the dashboard on the gateway, and adds their background work.
+// addControlPlane mounts logins, the control APIs, the dashboard and the manual on the gateway, and adds their background work.
 func (g *gateway) addControlPlane(ctx context.Context, mover *move.Mover) error {
 	c, secret := g.config, g.options.key.Seed()
 	private, err := g.listen(ctx, "admin.addr", c.Admin)
@@ -109,6 +110,9 @@ func (g *gateway) addControlPlane(ctx context.Context, mover *move.Mover) error 
 	g.proxy.Mount(proxy.Mount{Prefix: wire.ConsolePrefix, Handler: api.Console()})
 	g.proxy.Mount(proxy.Mount{Prefix: login.Prefix, Handler: logins})
 	g.proxy.Mount(proxy.Mount{Prefix: dashboard.Prefix, Handler: dashboard.Handler()})
+	g.proxy.Mount(proxy.Mount{Prefix: manual.Prefix, Handler: manual.Handler(dashboard.Prefix)})
+	// A custom domain has no dashboard, so there the manual links to the public one.
+	g.proxy.Mount(proxy.Mount{Prefix: manual.Prefix, Handler: manual.Handler(g.publicDashboardURL()), CustomDomains: true})
 	g.proxy.Mount(proxy.Mount{Prefix: sdkfiles.Prefix, Handler: sdkfiles.Handler(), CustomDomains: true})
 	g.proxy.Mount(proxy.Mount{Prefix: "/", Handler: http.RedirectHandler(dashboard.Prefix, http.StatusFound)})
 	if note := incompleteBuildNote(); note != "" {
@@ -119,6 +123,14 @@ func (g *gateway) addControlPlane(ctx context.Context, mover *move.Mover) error 
 	g.group.Add("move", mover)
 	g.group.Add("control", api)
 	return nil
+}
+
+// publicDashboardURL is empty without login.public_url.
+func (g *gateway) publicDashboardURL() string {
+	if g.config.Login.PublicURL == "" {
+		return ""
+	}
+	return strings.TrimSuffix(g.config.Login.PublicURL, "/") + dashboard.Prefix
 }
 
 func (g *gateway) newWebhooks(pool *pgxpool.Pool, storageKeys [][]byte) (*webhook.Service, error) {

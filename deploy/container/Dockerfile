@@ -1,7 +1,17 @@
 # syntax=docker/dockerfile:1
-# queengate with its dashboard and the SDK packages, and queenctl. Build from the root of the repository:
+# queengate with its dashboard, the manual and the SDK packages, and queenctl. Build from the root of the repository:
 #   docker build -f deploy/container/Dockerfile -t queengate:local .
 # The build sees .git, because the version that /metrics and /readyz show is the commit's.
+
+FROM golang:1.26-bookworm AS source
+WORKDIR /src
+COPY go.mod go.sum ./
+RUN --mount=type=cache,target=/go/pkg/mod go mod download
+COPY . .
+
+FROM source AS openapi
+RUN --mount=type=cache,target=/go/pkg/mod --mount=type=cache,target=/root/.cache/go-build \
+    CGO_ENABLED=0 go run -trimpath ./proxy/control/internal/printopenapi > /openapi.json
 
 FROM node:22-bookworm-slim AS dashboard
 WORKDIR /src/dashboard/web
@@ -9,6 +19,9 @@ COPY dashboard/web/package.json dashboard/web/package-lock.json ./
 RUN --mount=type=cache,target=/root/.npm npm ci --omit=dev --no-audit --no-fund
 COPY dashboard/web ./
 RUN npm run build
+COPY docs /src/docs
+COPY --from=openapi /openapi.json /src/bin/openapi.json
+RUN npm run build:manual
 
 FROM node:22-bookworm-slim AS sdk
 WORKDIR /src
@@ -17,12 +30,9 @@ RUN --mount=type=cache,target=/root/.npm npm ci --ignore-scripts --no-audit --no
 COPY sdk sdk
 RUN node sdk/packaging/compile.mjs && node sdk/packaging/pack.mjs
 
-FROM golang:1.26-bookworm AS build
-WORKDIR /src
-COPY go.mod go.sum ./
-RUN --mount=type=cache,target=/go/pkg/mod go mod download
-COPY . .
+FROM source AS build
 COPY --from=dashboard /src/dashboard/static/dist dashboard/static/dist
+COPY --from=dashboard /src/internal/manual/static/dist internal/manual/static/dist
 COPY --from=sdk /src/internal/sdkfiles/static/dist internal/sdkfiles/static/dist
 RUN --mount=type=cache,target=/go/pkg/mod --mount=type=cache,target=/root/.cache/go-build \
     git config --global --add safe.directory /src && \

@@ -103,10 +103,12 @@ func New(o Options) *API {
 	a.schemas = newSchemas(a.routes)
 	a.openAPI = sync.OnceValues(a.buildOpenAPI)
 	a.demand, a.refusals = demand.NewRecorder(o.Pool), refusals.New(o.Pool)
-	o.Gateway.RecordTo(a.demand, a.refusals)
 	a.audit = audit.New(o.Log, o.Pool, o.AuditFile)
-	o.Gateway.AuditTo(a.audit)
-	o.Gateway.MeterTo(o.Usage)
+	if o.Gateway != nil { // the manual's build needs only the OpenAPI document
+		o.Gateway.RecordTo(a.demand, a.refusals)
+		o.Gateway.AuditTo(a.audit)
+		o.Gateway.MeterTo(o.Usage)
+	}
 	a.usageFlushes = rate.NewLimiter(1, 10)
 	if o.Metrics != nil {
 		o.Metrics.MustRegister(metric.OnScrape(a.collectCapacity))

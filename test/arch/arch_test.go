@@ -119,7 +119,7 @@ var mayImport = map[string][]string{
 
 	"mesh":           {"internal/textfile"},
 	"tls":            {"internal/controlplane/certstore", "internal/datadir", "internal/dns01"},
-	"dashboard":      {"internal/httpkit"},
+	"dashboard":      {"internal/webfiles"},
 	"migrations":     {},
 	"cmd/queengate":  {"..."},
 	"engine":         {"broker", "client", "internal/cell", "internal/pg"},
@@ -128,6 +128,9 @@ var mayImport = map[string][]string{
 	"client/control": {"wire"},
 	// Tests only: they hold the files for operators against the program.
 	"deploy": {"..."},
+
+	// It prints the OpenAPI documents for the manual's build.
+	"proxy/control/internal/printopenapi": {"proxy/control", "wire"},
 
 	"cmd/queengate/internal/config": {"..."},
 
@@ -149,6 +152,8 @@ var mayImport = map[string][]string{
 	"internal/controlplane/refusals":      {"internal/pg", "plans", "wire"},
 	"internal/sdkfiles":                   {"wire"},
 	"internal/textfile":                   {},
+	"internal/webfiles":                   {},
+	"internal/manual":                     {"internal/webfiles"},
 	"internal/run":                        {},
 	"internal/metric":                     {},
 	"internal/wait":                       {},

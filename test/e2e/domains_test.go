@@ -60,6 +60,9 @@ func TestCustomDomainBelongsToWhoeverControlsItsDNS(t *testing.T) {
 			t.Errorf("%s on a custom domain: got %d, want 404", path, r.status)
 		}
 	}
+	if r := owner.call(t, "GET", "/docs/", nil, host("shop.example")); !strings.Contains(string(r.body), "<title>Queengate") {
+		t.Errorf("a custom domain does not serve the manual: %d %s", r.status, r.body)
+	}
 
 	t.Log("only the owner sees the certificate")
 	s.exec(t, `INSERT INTO queengate.certificates (name, cluster_id, due_at, ca) VALUES ('shop.example', $1, now(), '')`, owner.id)

@@ -1,0 +1,39 @@
+export function applyLanguage() {
+  const language = localStorage.getItem('language') ?? '';
+  document.documentElement.dataset.language = ['python', 'go'].includes(language) ? language : 'ts';
+}
+
+export function startExamples() {
+  // The address that reached this page also reaches the API, whatever proxy or domain lies between.
+  for (const placeholder of document.querySelectorAll('[data-address]')) placeholder.textContent = location.origin;
+  for (const tab of document.querySelectorAll<HTMLElement>('[data-choose]'))
+    tab.addEventListener('click', () => chooseLanguage(tab));
+  for (const button of document.querySelectorAll('[data-copy]'))
+    button.addEventListener('click', () => void copy(button));
+}
+
+/** Switches every group on the page, and keeps the tab's group where it is on the screen. */
+function chooseLanguage(tab: HTMLElement) {
+  const group = tab.closest('.languages');
+  const language = tab.dataset.choose;
+  if (!group || !language) return;
+  const before = group.getBoundingClientRect().top;
+  localStorage.setItem('language', language);
+  applyLanguage();
+  scrollBy(0, group.getBoundingClientRect().top - before);
+  group.querySelector<HTMLElement>(`[data-choose="${language}"][aria-pressed="true"]`)?.focus({ preventScroll: true });
+}
+
+async function copy(button: Element) {
+  const code = button.closest('.code')?.querySelector('pre');
+  if (!code) return;
+  try {
+    await navigator.clipboard.writeText(code.textContent);
+    button.textContent = 'Copied';
+  } catch {
+    // Browsers offer no clipboard over plain HTTP.
+    getSelection()?.selectAllChildren(code);
+    button.textContent = 'Selected; copy it now';
+  }
+  setTimeout(() => (button.textContent = 'Copy'), 2000);
+}
