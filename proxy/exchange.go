@@ -253,6 +253,7 @@ func (g *Gateway) writeRefusal(ctx *fasthttp.RequestCtx, c *clientConn, e *wire.
 	setLimitHeaders(&ctx.Response.Header, &ex.report)
 	ex.setTraceHeader(&ctx.Response.Header)
 	httpkit.WriteError(ctx, e, ex.id)
+	g.linkError(&ctx.Response)
 	limit := ""
 	if e.Limit != nil {
 		limit = e.Limit.Name

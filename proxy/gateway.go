@@ -69,8 +69,10 @@ type Gateway struct {
 	listeners []net.Listener   // set before Run
 	mounts    []Mount          // set before Run
 	mountLoad capacity.Cluster // all mounts together get one cluster's share of the body budget
-	cors      corsPolicy
-	hsts      []byte // value of the header
+
+	servesManual bool // one of the mounts is at manualPath
+	cors         corsPolicy
+	hsts         []byte // value of the header
 
 	kafka         *kafka.Server // nil without ListenKafka
 	kafkaListener net.Listener

@@ -36,8 +36,12 @@ type Mount struct {
 	CustomDomains bool
 }
 
-// Mount adds a handler. The first matching one wins. Call it before Run, not concurrently.
-func (g *Gateway) Mount(m Mount) { g.mounts = append(g.mounts, m) }
+// Mount adds a handler. The first matching one wins. Call it before Run, not concurrently. With a handler at
+// /docs/, errors and warnings link to the manual there.
+func (g *Gateway) Mount(m Mount) {
+	g.mounts = append(g.mounts, m)
+	g.servesManual = g.servesManual || m.matches([]byte(manualPath))
+}
 
 func (m *Mount) matches(path []byte) bool {
 	p := strings.TrimSuffix(m.Prefix, "/")
@@ -89,6 +93,7 @@ func (g *Gateway) serveMount(ctx *fasthttp.RequestCtx, c *clientConn) {
 	w := &mountWriter{response: &ctx.Response, header: http.Header{}}
 	ex.mount.Handler.ServeHTTP(w, r.WithContext(deadline))
 	w.WriteHeader(http.StatusOK)
+	g.linkError(&ctx.Response)
 	httpkit.SetRequestID(&ctx.Response.Header, ex.id)
 	g.finish(ex, ctx.Response.StatusCode(), "", "", len(ctx.Response.Body()))
 }

@@ -106,7 +106,7 @@ func (g *Gateway) concludeNext(ctx *fasthttp.RequestCtx, c *clientConn, a *upstr
 		g.conclude(ctx, c, a, &n.ask)
 		return true
 	}
-	if _, err = g.copyWhole(&ctx.Response, a, a.Size()); err == nil && len(ctx.Response.Body()) < len(wire.NextPrefix)+length {
+	if err = g.copyWhole(&ctx.Response, a, a.Size()); err == nil && len(ctx.Response.Body()) < len(wire.NextPrefix)+length {
 		err = io.ErrUnexpectedEOF
 	}
 	if err != nil {

@@ -58,8 +58,7 @@ func (g *Gateway) relay(ctx *fasthttp.RequestCtx, c *clientConn, a *upstream.Res
 			ctx.Response.SetBodyStream(stream, size)
 		}
 	default:
-		n, err := g.copyWhole(&ctx.Response, a, size)
-		if err != nil {
+		if err := g.copyWhole(&ctx.Response, a, size); err != nil {
 			if a.BrokerDied() {
 				err = upstream.ErrBrokerDead
 			}
@@ -69,7 +68,8 @@ func (g *Gateway) relay(ctx *fasthttp.RequestCtx, c *clientConn, a *upstream.Res
 		}
 		a.Release()
 		g.recorder.recordBrokerResponse(ex, status, ctx.Response.Body())
-		g.finish(ex, status, codeOfResponse(status, ctx.Response.Body()), "", n)
+		g.linkError(&ctx.Response)
+		g.finish(ex, status, codeOfResponse(status, ctx.Response.Body()), "", len(ctx.Response.Body()))
 	}
 }
 
@@ -77,24 +77,24 @@ var errTooLongForOldHTTP = errors.New("a response of unknown length is too long 
 
 // copyWhole reads a body to its end. Its size is unknown only for HTTP/1.0 clients: they cannot read chunks, which
 // fasthttp would send them.
-func (g *Gateway) copyWhole(into *fasthttp.Response, a *upstream.Response, size int) (int, error) {
+func (g *Gateway) copyWhole(into *fasthttp.Response, a *upstream.Response, size int) error {
 	if size < 0 {
 		all, err := io.ReadAll(io.LimitReader(a.HTTP.BodyStream(), g.cfg.MaxBodyBytes+1))
 		if err == nil && int64(len(all)) > g.cfg.MaxBodyBytes {
 			err = errTooLongForOldHTTP
 		}
 		into.SetBodyRaw(all)
-		return len(all), err
+		return err
 	}
 	room := capacity.Borrow(size)
 	defer capacity.Return(room)
 	body := (*room)[:size]
 	if _, err := io.ReadFull(a.HTTP.BodyStream(), body); err != nil {
-		return 0, err
+		return err
 	}
 	into.SetBody(body)
 	a.ReadEOF()
-	return size, nil
+	return nil
 }
 
 // truncated responds after a broker's response was cut off. The client cannot tell whether its request took effect.

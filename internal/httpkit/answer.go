@@ -45,7 +45,10 @@ func WriteError(ctx *fasthttp.RequestCtx, e *wire.Error, requestID string) {
 	if e.Close {
 		CloseAfter(ctx)
 	}
-	WriteJSON(ctx, e.Code.Status(), e.AppendJSON(make([]byte, 0, 256), requestID))
+	h.SetStatusCode(e.Code.Status())
+	h.SetContentType(ContentTypeJSON)
+	var scratch [512]byte // on the stack; SetBody copies it to the response's pooled buffer
+	ctx.Response.SetBody(e.AppendJSON(scratch[:0], requestID))
 }
 
 // SetWarnings puts the warnings of a request, if it has any, on its response.

@@ -24,6 +24,7 @@ type errorBody struct {
 	Retryable    bool   `json:"retryable"`
 	RetryAfterMS int64  `json:"retry_after_ms"`
 	Outcome      string `json:"outcome" enum:"none,unknown"`
+	Docs         string `json:"docs,omitzero" doc:"The path at which the gateway explains the code."`
 	PaymentURL   string `json:"payment_url,omitzero" doc:"With payment_required in the console API: a link to the payment page."`
 	StatusReason string `json:"status_reason,omitzero" doc:"With cluster_suspended, for members."`
 	SupportURL   string `json:"support_url,omitzero" doc:"With cluster_suspended, for members."`
