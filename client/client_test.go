@@ -239,7 +239,7 @@ func TestEveryCodeOfTheCatalogueIsUnderstood(t *testing.T) {
 		if in.RetryAfterSeconds() > 0 {
 			h.Set("Retry-After", "2")
 		}
-		e := refusal(code.Status(), h, in.AppendJSON(nil, "r-1"))
+		e := refusal("", code.Status(), h, in.AppendJSON(nil, "r-1"))
 		if e.Code != code || e.Outcome != wire.OutcomeNone || e.RequestID != "r-1" || e.Message != code.Text() || cmp.Diff(in.Limit, e.Limit) != "" {
 			t.Errorf("%s: got %+v", code, e)
 		}

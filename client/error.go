@@ -21,6 +21,7 @@ type Error struct {
 	Code      wire.Code // "" when the answer had none
 	Message   string    // for people
 	RequestID string    // quote it to whoever runs the service; "" when there is none
+	DocsURL   string    // where the gateway's manual explains Code; "" if the response has no link
 
 	// Outcome is OutcomeUnknown when this attempt or an earlier one of the same call may have taken effect: repeat then
 	// only what is harmless twice.
@@ -59,6 +60,9 @@ func (e *Error) Error() string {
 	if e.RequestID != "" {
 		fmt.Fprintf(&b, " [request %s]", e.RequestID)
 	}
+	if e.DocsURL != "" {
+		fmt.Fprintf(&b, " (see %s)", e.DocsURL)
+	}
 	return b.String()
 }
 
@@ -90,6 +94,7 @@ type errorBody struct {
 	RequestID    string       `json:"request_id"`
 	RetryAfterMs int64        `json:"retry_after_ms"`
 	Outcome      wire.Outcome `json:"outcome"`
+	Docs         string       `json:"docs"`
 	Limit        *struct {
 		Name  string  `json:"name"`
 		Limit float64 `json:"limit"`
@@ -101,8 +106,8 @@ type errorBody struct {
 
 const shownText = 300 // bytes of a body that is not ours which an error shows
 
-// refusal makes an Error of an answer that is no success.
-func refusal(status int, header http.Header, body []byte) *Error {
+// refusal makes an Error of an answer that is no success. base is the URL that it came from.
+func refusal(base string, status int, header http.Header, body []byte) *Error {
 	e := &Error{Status: status, RequestID: header.Get(wire.HeaderRequestID), Outcome: wire.OutcomeUnknown}
 	if status < 500 {
 		e.Outcome = wire.OutcomeNone // whoever says so: the request was judged and not carried out
@@ -118,6 +123,9 @@ func refusal(status int, header http.Header, body []byte) *Error {
 		}
 		if b.Outcome != "" {
 			e.Outcome = b.Outcome
+		}
+		if strings.HasPrefix(b.Docs, "/docs/") {
+			e.DocsURL = base + b.Docs
 		}
 		if l := b.Limit; l != nil {
 			e.Limit = &wire.Limit{Name: l.Name, Limit: l.Limit, Used: l.Used, Unit: l.Unit, ResetSeconds: l.Reset}

@@ -267,11 +267,11 @@ func (c *Client) attempt(ctx context.Context, base string, k *call, body []byte)
 		return nil, broken(err)
 	}
 	defer resp.Body.Close()
-	c.reportWarnings(ctx, resp.Header.Get(wire.HeaderWarning))
+	c.reportWarnings(ctx, base, resp.Header)
 	text, err := io.ReadAll(resp.Body)
 	if resp.StatusCode < 200 || resp.StatusCode > 299 {
 		// A refusal counts by its status, even if its text did not come whole.
-		e := refusal(resp.StatusCode, resp.Header, text)
+		e := refusal(base, resp.StatusCode, resp.Header, text)
 		e.outage = err == nil && c.urlWorks.Load() && e.fromProxy()
 		return nil, e
 	}

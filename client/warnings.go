@@ -2,7 +2,9 @@ package client
 
 import (
 	"context"
+	"net/http"
 	"slices"
+	"strings"
 	"sync"
 
 	"github.com/queengate/queengate/wire"
@@ -10,6 +12,9 @@ import (
 
 // maxWarnings is how many distinct warnings of the server a client reports.
 const maxWarnings = 100
+
+// warningsPage explains warnings. A gateway that serves it says so in a Link header.
+const warningsPage = "/docs/reference/warnings"
 
 // seenWarnings holds the warnings that have been reported. Safe for concurrent use.
 type seenWarnings struct {
@@ -28,14 +33,17 @@ func (s *seenWarnings) add(text string) bool {
 	return true
 }
 
-// reportWarnings reports the new warnings in a value of wire.HeaderWarning.
-func (s *shared) reportWarnings(ctx context.Context, header string) {
-	for _, text := range wire.ParseWarnings(header) {
+// reportWarnings reports the new warnings of a response from the URL base.
+func (s *shared) reportWarnings(ctx context.Context, base string, header http.Header) {
+	for _, text := range wire.ParseWarnings(header.Get(wire.HeaderWarning)) {
 		switch {
 		case !s.warnings.add(text):
 		case s.onWarning != nil:
 			s.onWarning(text)
 		default:
+			if strings.Contains(strings.Join(header.Values("Link"), ","), "<"+warningsPage+">") {
+				text += " (see " + base + warningsPage + ")"
+			}
 			s.log().WarnContext(ctx, "queengate: server warning: "+text)
 		}
 	}

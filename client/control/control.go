@@ -68,6 +68,7 @@ type Error struct {
 	Message   string    `json:"error"`
 	Field     string    `json:"field"` // the invalid field, such as limits.max_queues, if any
 	RequestID string    `json:"request_id"`
+	DocsURL   string    `json:"-"` // where the gateway's manual explains Code; "" if the response has no link
 
 	retryAfter time.Duration
 }
@@ -80,6 +81,9 @@ func (e *Error) Error() string {
 	}
 	if e.RequestID != "" {
 		text += " [request " + e.RequestID + "]"
+	}
+	if e.DocsURL != "" {
+		text += " (see " + e.DocsURL + ")"
 	}
 	return text
 }
@@ -229,7 +233,14 @@ func (c *Client) send(req *http.Request, out any) (etag string, err error) {
 	if resp.StatusCode/100 != 2 {
 		seconds, _ := strconv.Atoi(resp.Header.Get(wire.HeaderRetryAfter))
 		e := &Error{Status: resp.StatusCode, retryAfter: time.Duration(seconds) * time.Second}
-		_ = body.Decode(e) // a load balancer's error page leaves just the status
+		envelope := struct {
+			*Error
+			Docs string `json:"docs"`
+		}{Error: e}
+		_ = body.Decode(&envelope) // a load balancer's error page leaves just the status
+		if strings.HasPrefix(envelope.Docs, "/docs/") {
+			e.DocsURL = c.base + envelope.Docs
+		}
 		return "", e
 	}
 	if raw, ok := out.(*[]byte); ok {

@@ -190,7 +190,7 @@ func (a *app) clientOptions(t target, h *http.Client) client.Options {
 	return client.Options{
 		URLs: []string{t.URL}, Key: t.Key, HTTPClient: h, WaitOut: a.waitOut(), UserAgent: "queenctl",
 		Retry:  client.Retry{Attempts: 4, Refusals: -1}, // a wrong URL should fail in seconds
-		Logger: slog.New(slog.DiscardHandler), OnWarning: func(text string) { a.notef("Warning: %s", text) },
+		Logger: slog.New(warningPrinter{a}),
 	}
 }
 

@@ -66,9 +66,11 @@ func permanentRefusals(s *session) {
 		s.Helper()
 		before := len(s.requests(""))
 		for op, args := range map[string]fields{"push": {"items": items("a")}, "consume": group(nil)} {
-			if err := s.fail(op, args, code, "none"); err.Status != status || err.RequestID == "" {
+			err := s.fail(op, args, code, "none")
+			if err.Status != status || err.RequestID == "" {
 				s.Fatalf("%s: got %v with the request id %q, want status %d and an id", op, err, err.RequestID, status)
 			}
+			equal(s, "the link to the manual", err.DocsURL, s.url+"/docs/reference/errors#"+code)
 		}
 		equal(s, "requests", len(s.requests(""))-before, 2)
 	}

@@ -29,7 +29,8 @@ func serverWarnings(s *session) {
 	for _, e := range c.Events("log") {
 		log.WriteString(e.Text + "\n")
 	}
-	for text, want := range map[string]int{"'bacth' is ignored; did you mean batch?": 1, "warning: m0": 1, "unfit": 0, "server warning: ": 100} {
+	linked := "'bacth' is ignored; did you mean batch? (see " + s.url + "/docs/reference/warnings)" // the injected ones have no Link
+	for text, want := range map[string]int{linked: 1, "(see ": 1, "warning: m0": 1, "unfit": 0, "server warning: ": 100} {
 		equal(s, "log lines with "+text, strings.Count(log.String(), text), want)
 	}
 }

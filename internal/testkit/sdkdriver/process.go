@@ -20,7 +20,7 @@ import (
 
 // Error is an SDK's error, as its driver reports it.
 type Error struct {
-	Message, Code, Outcome, Limit, RequestID string
+	Message, Code, Outcome, Limit, RequestID, DocsURL string
 
 	Status         int
 	TransactionIDs []string

@@ -165,6 +165,7 @@ func describe(err error) object {
 	unknown := false
 	if e, ok := errors.AsType[*client.Error](err); ok {
 		out["code"], out["status"], out["requestId"] = cmp.Or(e.Code, "connection_failed"), e.Status, e.RequestID
+		out["docsUrl"] = e.DocsURL
 		if unknown = e.Outcome == wire.OutcomeUnknown; e.Limit != nil {
 			out["limit"] = e.Limit.Name
 		}

@@ -25,10 +25,12 @@ class QueengateError(Exception):
 
     Match on `code`. `status` is 0 without an HTTP response. `outcome` is "unknown" if any attempt of the call may
     have taken effect. `transaction_ids` are those of the call's pushes: reuse them to repeat it safely.
+    `docs_url` is where the gateway's manual explains the code, if the response links to it.
     """
 
     def __init__(self, message: str, *, code: str = "", status: int = 0, outcome: Outcome = "none",
-                 request_id: str | None = None, limit: Limit | None = None, retry_after: float | None = None) -> None:
+                 request_id: str | None = None, limit: Limit | None = None, retry_after: float | None = None,
+                 docs_url: str | None = None) -> None:
         super().__init__(message)
         self.message = message
         self.code = code
@@ -37,6 +39,7 @@ class QueengateError(Exception):
         self.request_id = request_id
         self.limit = limit
         self.retry_after = retry_after
+        self.docs_url = docs_url
         self.transaction_ids: Sequence[str] = ()
 
     def __str__(self) -> str:
@@ -45,6 +48,8 @@ class QueengateError(Exception):
             details.append("outcome unknown")
         if self.request_id:
             details.append(f"request {self.request_id}")
+        if self.docs_url:
+            details.append(f"see {self.docs_url}")
         return f"{self.message} ({', '.join(details)})"
 
 

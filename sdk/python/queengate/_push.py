@@ -112,7 +112,7 @@ def _push_error(results: Sequence[PushResult], summary: str) -> PushError:
     first = causes[0]
     error = PushError(f"{summary}: {first.message}", code="push_failed", status=first.status, limit=first.limit,
                       outcome="unknown" if any(cause.outcome == "unknown" for cause in causes) else "none",
-                      request_id=first.request_id)
+                      request_id=first.request_id, docs_url=first.docs_url)
     error.results = results
     error.transaction_ids = [result.transaction_id for result in results]
     error.__cause__ = first

@@ -37,6 +37,7 @@ E = TypeVar("E", bound=QueengateError)
 _MIN_LEASE_TIMEOUT = 2  # of an ack or renewal, however short its lease
 _MAX_WARNINGS = 100  # distinct warnings of the server that a client logs
 _MAX_WARNING_HEADER = 2048
+_WARNINGS_PAGE = "/docs/reference/warnings"  # a gateway that serves it says so in a Link header
 _ABOUT_THE_REQUEST = (413, 414, 429, 431)  # statuses that mean the same when a proxy sends them
 _MESSAGE_BURST = re.compile(r'"(?:key_)?msgs";q=(\d+)')
 _ERROR_CLASSES: dict[int, type[QueengateError]] = {
@@ -83,7 +84,7 @@ def _retry_after(headers: Mapping[str, str]) -> float | None:
     return None
 
 
-def _refusal(status: int, headers: Mapping[str, str], content: bytes, url_works: bool) -> QueengateError:
+def _refusal(base: str, status: int, headers: Mapping[str, str], content: bytes, url_works: bool) -> QueengateError:
     try:
         body = dict(json.loads(content))
     except (TypeError, ValueError):
@@ -96,14 +97,15 @@ def _refusal(status: int, headers: Mapping[str, str], content: bytes, url_works:
             kind = UnavailableError
     if "timers_unknown_op" in (body.get("reason"), body.get("detail")):
         body["error"] = "this server is too old for a delayed push; upgrade it, or schedule a timer"
-    limit = body.get("limit")
+    limit, docs = body.get("limit"), str(body.get("docs"))
     return kind(
         body.get("error") or f"the server responded with HTTP {status}",
         code=body.get("code") or ("rate_limited" if status == 429 else f"http_{status}"), status=status,
         outcome=body.get("outcome") or ("unknown" if status >= 500 else "none"),
         request_id=body.get("request_id") or headers.get("X-Queen-Request-Id"),
         limit=errors.Limit(*map(limit.get, ("name", "limit", "used", "unit"))) if limit else None,
-        retry_after=(body.get("retry_after_ms") or 0) / 1000 or _retry_after(headers))
+        retry_after=(body.get("retry_after_ms") or 0) / 1000 or _retry_after(headers),
+        docs_url=base + docs if docs.startswith("/docs/") else None)
 
 
 class Transport:
@@ -123,7 +125,7 @@ class Transport:
         self.has_key_function = callable(key)
         self.tracer = Tracer(base, self.log, tracing)
         self.threads = HandlerThreads()
-        self._base = str(base).rstrip("/") + "/api/v1/"
+        self._base = str(base).rstrip("/")
         self._key = key
         self._timeout = timeout
         self._retry_for = retry_for
@@ -219,16 +221,17 @@ class Transport:
             headers["Authorization"] = "Bearer " + key
         return headers
 
-    def _log_new_warnings(self, header: str) -> None:
+    def _log_new_warnings(self, header: str, links: str) -> None:
         try:
             texts = json.loads(f"[{header[:_MAX_WARNING_HEADER]}]")
         except (ValueError, RecursionError):
             return
+        see = f" (see {self._base}{_WARNINGS_PAGE})" if f"<{_WARNINGS_PAGE}>" in links else ""
         for text in texts:
             printable = isinstance(text, str) and text.isascii() and text.isprintable()
             if printable and text not in self._warnings and len(self._warnings) < _MAX_WARNINGS:
                 self._warnings.add(text)
-                self.log.warning("server warning: %s", text)
+                self.log.warning("server warning: %s%s", text, see)
 
     async def _attempt_in_slot(self, slots: Slots, method: str, target: str, body: bytes | None, timeout: float,
                                deadline: float) -> Response:
@@ -248,7 +251,7 @@ class Transport:
             slots.release(status)
 
     async def _attempt(self, method: str, target: str, body: bytes | None, timeout: float) -> Response:
-        headers, url = await self._headers(timeout), URL(self._base + target, encoded=True)
+        headers, url = await self._headers(timeout), URL(f"{self._base}/api/v1/{target}", encoded=True)
         try:
             with self.connections().session() as session:
                 async with time_limit(timeout):
@@ -260,11 +263,11 @@ class Transport:
             raise UnavailableError(f"no response from the server: {str(error) or 'timed out'}",
                                    code="connection_failed", outcome="none" if unsent else "unknown") from error
         if warnings := response.headers.get("X-Queen-Warning"):
-            self._log_new_warnings(warnings)
+            self._log_new_warnings(warnings, ",".join(response.headers.getall("Link", ())))
         if burst := _MESSAGE_BURST.search(response.headers.get("RateLimit-Policy", "")):
             self.message_burst = int(burst[1])
         if response.status >= 300:
-            raise _refusal(response.status, response.headers, content, self._url_works)
+            raise _refusal(self._base, response.status, response.headers, content, self._url_works)
         result = Response(response.status, None, response.headers.get("X-Queen-Request-Id"))
         if "X-Queen-Degraded" in response.headers:
             reason = response.headers.get("X-Queen-Degraded-Reason", "the cell is unavailable")

@@ -41,7 +41,7 @@ def error_fields(error):
     if not isinstance(error, queengate.QueengateError):
         return {"message": repr(error)}
     fields = {"message": str(error), "code": error.code, "status": error.status, "outcome": error.outcome,
-              "limit": error.limit and error.limit.name, "requestId": error.request_id,
+              "limit": error.limit and error.limit.name, "requestId": error.request_id, "docsUrl": error.docs_url,
               "transactionIds": list(error.transaction_ids)}
     if isinstance(error, queengate.PushError):
         fields["results"] = [result_fields(result) for result in error.results]

@@ -14,6 +14,7 @@ export interface ErrorDetails {
   outcome?: 'none' | 'unknown';
   limit?: Limit;
   requestId?: string;
+  docsUrl?: string;
   retryAfterMs?: number;
   cancelledOffset?: number;
   cause?: unknown;
@@ -33,6 +34,8 @@ export class QueengateError extends Error {
   outcome: 'none' | 'unknown';
   readonly limit: Limit | undefined;
   readonly requestId: string | undefined;
+  /** Where the gateway's manual explains `code`, if the response links to it. */
+  readonly docsUrl: string | undefined;
   readonly retryAfterMs: number | undefined;
   /** The ids of a push's items, generated ones included. Pushing again with them stores nothing twice. */
   transactionIds: string[] = [];
@@ -46,6 +49,7 @@ export class QueengateError extends Error {
     this.outcome = details.outcome ?? 'none';
     this.limit = details.limit;
     this.requestId = details.requestId;
+    this.docsUrl = details.docsUrl;
     this.retryAfterMs = details.retryAfterMs;
     this.cancelledOffset = details.cancelledOffset;
   }
@@ -109,6 +113,7 @@ export class PushError extends QueengateError {
       outcome: errors.some((error) => error.outcome === 'unknown') ? 'unknown' : 'none',
       limit: first?.limit,
       requestId: first?.requestId,
+      docsUrl: first?.docsUrl,
       cause: first,
     });
     this.transactionIds = results.map((result) => result.transactionId);

@@ -19,7 +19,7 @@ import { GENERAL_SLOTS, LEASE_SLOTS, Slots } from './slots.js';
 import { onAbort, sleep } from './time.js';
 import { createGuard } from './tracing/guard.js';
 import { type Tracer, tracerSource } from './tracing/tracer.js';
-import { SeenWarnings } from './warnings.js';
+import { SeenWarnings, WARNINGS_PAGE } from './warnings.js';
 import type * as wire from './wire.js';
 
 /** Receives the failures that the SDK survives, with the error's text in the message, and advice, which has no error. */
@@ -123,7 +123,7 @@ export class Transport {
     if (!/^https?:\/\/[^\s/?#@]+(\/[^\s?#]*)?$/i.test(options.url) || !URL.canParse(options.url)) {
       throw invalidArgument('url must be an http or https address without credentials or a query');
     }
-    this.#base = `${options.url.replace(/\/+$/, '')}/api/v1`;
+    this.#base = options.url.replace(/\/+$/, '');
     this.#options = options;
     this.#connections = new Connections(options.fetch);
     this.timeoutMs = integer('timeoutMs', options.timeoutMs ?? 30_000, 1, 86_400_000);
@@ -158,7 +158,7 @@ export class Transport {
   }
 
   async send<T>(call: Call<T>): Promise<Reply<T>> {
-    const url = this.#base + call.path + queryString(call.query);
+    const url = `${this.#base}/api/v1${call.path}${queryString(call.query)}`;
     const retry = call.retry ?? new Retry(this.retryMs);
     const repeatable = call.repeatable ?? call.method === 'GET';
     const mayRepeat = () => repeatable || Date.now() < (call.repeatUntil ?? -Infinity);
@@ -234,8 +234,13 @@ export class Transport {
       const response = await request.result;
       status = response.status;
       const warnings = response.headers.get('x-queen-warning');
-      if (warnings) for (const text of this.#warnings.add(warnings)) this.warn(`server warning: ${text}`);
-      const reply = parseResponse<T>(response, sentAt, this.#urlWorks);
+      if (warnings) {
+        const see = response.headers.get('link')?.includes(`<${WARNINGS_PAGE}>`)
+          ? ` (see ${this.#base}${WARNINGS_PAGE})`
+          : '';
+        for (const text of this.#warnings.add(warnings)) this.warn(`server warning: ${text}${see}`);
+      }
+      const reply = parseResponse<T>(response, sentAt, this.#base, this.#urlWorks);
       this.#urlWorks ||= !(reply instanceof QueengateError);
       return reply;
     } catch (cause) {
@@ -288,6 +293,7 @@ function requestHeaders(key: string | undefined): Record<string, string> {
 function parseResponse<T>(
   { status, headers, text }: HttpResponse,
   sentAt: number,
+  base: string,
   urlWorks: boolean,
 ): Reply<T> | QueengateError {
   const requestId = headers.get('x-queen-request-id') ?? undefined;
@@ -319,6 +325,7 @@ function parseResponse<T>(
     outcome: refusal.outcome ?? (status < 500 ? 'none' : 'unknown'),
     limit: refusal.limit,
     requestId: requestId ?? refusal.request_id,
+    docsUrl: typeof refusal.docs === 'string' && refusal.docs.startsWith('/docs/') ? base + refusal.docs : undefined,
     retryAfterMs: refusal.retry_after_ms || retryAfterMs(headers),
   });
 }

@@ -2,6 +2,9 @@
 const MAX_WARNINGS = 100;
 const MAX_HEADER_LENGTH = 2048;
 
+/** Explains warnings. A gateway that serves it says so in a Link header. */
+export const WARNINGS_PAGE = '/docs/reference/warnings';
+
 /** Remembers the server's warnings, so that each is logged once. */
 export class SeenWarnings {
   readonly #texts = new Set<string>();

@@ -8,6 +8,7 @@ export interface Error {
   retry_after_ms: number;
   outcome: 'none' | 'unknown';
   limit?: { name: string; limit: number; used: number; unit: string };
+  docs?: string;
 }
 
 export interface PushItem {

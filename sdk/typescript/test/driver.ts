@@ -42,9 +42,9 @@ function write(line: object): void {
 
 function errorFields(error: unknown): object {
   if (!(error instanceof QueengateError)) return { message: String(error) };
-  const { message, code, status, outcome, limit, requestId, transactionIds } = error;
+  const { message, code, status, outcome, limit, requestId, docsUrl, transactionIds } = error;
   const results = error instanceof PushError ? error.results.map(resultFields) : undefined;
-  return { message, code, status, outcome, limit: limit?.name, requestId, transactionIds, results };
+  return { message, code, status, outcome, limit: limit?.name, requestId, docsUrl, transactionIds, results };
 }
 
 function resultFields(result: PushResult | PushFailure): object {

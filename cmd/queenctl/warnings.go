@@ -1,0 +1,24 @@
+package main
+
+import (
+	"context"
+	"log/slog"
+	"strings"
+)
+
+// warningPrinter is the SDK's log handler. It prints the server's warnings, which the SDK logs with their link to the
+// manual, and drops the rest, because commands report their own failures.
+type warningPrinter struct{ a *app }
+
+func (warningPrinter) Enabled(_ context.Context, level slog.Level) bool {
+	return level == slog.LevelWarn
+}
+func (p warningPrinter) WithAttrs([]slog.Attr) slog.Handler { return p }
+func (p warningPrinter) WithGroup(string) slog.Handler      { return p }
+
+func (p warningPrinter) Handle(_ context.Context, r slog.Record) error {
+	if text, ok := strings.CutPrefix(r.Message, "queengate: server warning: "); ok {
+		p.a.notef("Warning: %s", text)
+	}
+	return nil
+}
