@@ -30,6 +30,25 @@ const (
 	Maintenance = "maintenance"
 )
 
+// guides has the page of the manual that helps with each kind.
+var guides = map[string]string{
+	FailingJobs: "/docs/guides/failing-jobs",
+	Stopped:     "/docs/guides/incidents",
+	Paused:      "/docs/guides/workers",
+	Lagging:     "/docs/guides/incidents",
+	Unread:      "/docs/guides/consume",
+	DeadLetters: "/docs/guides/dead-letters",
+	Schedule:    "/docs/guides/schedules",
+	Limit:       "/docs/guides/handle-limits",
+	Refusals:    "/docs/guides/refusals",
+	ExpiringKey: "/docs/guides/authentication",
+	Deletion:    "/docs/guides/organization",
+	Closed:      "/docs/guides/organization",
+}
+
+// Guide returns the path of the guide to a kind of finding on a gateway, or "" if only the operator can help.
+func Guide(kind string) string { return guides[kind] }
+
 // Severities of a finding.
 const (
 	Critical = "critical"
@@ -101,6 +120,7 @@ type AttentionItem struct {
 	Text     string `json:"text"`
 	Error    string `json:"error,omitzero" doc:"The last error of the job or schedule. Events and emails leave it out."`
 	Link     string `json:"link" doc:"The path of the page on which the problem can be fixed."`
+	Guide    string `json:"guide,omitzero" doc:"The path of the page of the manual that helps."`
 }
 
 const shownPerKind = 3
@@ -129,7 +149,7 @@ func Summarize(all []Finding, cluster string, complete bool) Attention {
 		switch rest, bounded := overflow[f.Kind]; {
 		case f.Fading:
 		case !bounded || seen[f.Kind] <= shownPerKind:
-			card.Items = append(card.Items, AttentionItem{f.Kind, f.Severity, f.Text, clip(f.Error, maxErrorLength), Link(f.Page, cluster)})
+			card.Items = append(card.Items, AttentionItem{f.Kind, f.Severity, f.Text, clip(f.Error, maxErrorLength), Link(f.Page, cluster), Guide(f.Kind)})
 		case seen[f.Kind] == shownPerKind+1:
 			text := Plural(total[f.Kind]-shownPerKind, "more "+rest.noun)
 			card.Items = append(card.Items, AttentionItem{Kind: f.Kind, Severity: Warning, Text: text, Link: Link(rest.page, cluster)})

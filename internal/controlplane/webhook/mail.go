@@ -121,6 +121,9 @@ func (s *Service) compose(m *mail) mailer.Message {
 		if !e.Final {
 			hasLogin = true
 			body.WriteString(about.link + "\n")
+			if guide := findings.Guide(e.Kind); guide != "" && event.Type == openedEvent {
+				body.WriteString("Guide: " + s.opts.PublicURL + guide + "\n")
+			}
 		}
 		body.WriteString(formatLines(e.Lines, e.Currency) + "\n")
 	}

@@ -129,9 +129,11 @@ func TestProblemsAreMailedTogetherAndWithoutErrorTexts(t *testing.T) {
 	m := s.wantMail("ann: acme needs attention, and 1 more update")
 	if diff := cmp.Diff(`acme: Jobs in q are failing for g, with 2 retrying.
 https://queues.example/dashboard/queues/detail?group=g&queue=q&state=retrying&tab=jobs&cluster=acme
+Guide: https://queues.example/docs/guides/failing-jobs
 
 acme: 2 dead letters to review in "a\u000aBcc: x@example.com".
 https://queues.example/dashboard/dead-letters?queue=a%0ABcc%3A+x%40example.com&cluster=acme
+Guide: https://queues.example/docs/guides/dead-letters
 
 `+"-- "+`
 Sent by Queengate. To choose your emails or switch them off, open
