@@ -234,6 +234,7 @@ test('a broker serves the queue pages only with authentication off', async ({ vi
     await ui.page.goto(`http://${address}/`);
     await expect(ui.main).toContainText('All clear');
     await expect(ui.sidebar).not.toContainText(/Schedules|Plan|Access|Tenants/);
+    await expect(ui.page.locator('a[href^="/docs"]')).toHaveCount(0); // a broker has no manual
     await ui.go('Messages');
     await ui.click('Push message');
     await ui.save('Push', { Queue: 'bare' });

@@ -13,11 +13,12 @@ import { ForgotPassword, SetPassword } from '../pages/account/links';
 import { Login, useLoginOptions } from '../pages/account/login';
 import { ClusterPauses } from '../pages/cluster/paused';
 import { DialogHost } from '../ui/dialog';
+import { PageGuide } from '../ui/docs';
 import { Empty, Failure, Loaded, ToastHost } from '../ui/feedback';
 import { Card, Page } from '../ui/layout';
 import { lazy } from '../ui/lazy';
 import { SectionTabs } from './navigation';
-import { audiences, findRoute } from './routes';
+import { audiences, findRoute, guides } from './routes';
 import { Sidebar } from './sidebar';
 import { ClosedOverview, DeletionNotice, StatusNotice } from './status';
 
@@ -153,7 +154,9 @@ function Content({ user }: { user: Query<unknown> }) {
         <View />
       </NeedsAdminAPI>
     ) : (
-      <View />
+      <PageGuide.Provider value={guides[found.path]}>
+        <View />
+      </PageGuide.Provider>
     );
   }
   if (current.state === 'in' && current.cluster !== cluster) return <Pending query={user} />;

@@ -234,6 +234,35 @@ const sections: Section[] = [
   },
 ];
 
+/** The guide to each of the tenants' pages and its detail page. The manual that gateways serve has no operators' part. */
+export const guides: Partial<Record<string, string>> = {
+  '': '/docs/guides/dashboard',
+  queues: '/docs/guides/concepts',
+  groups: '/docs/guides/consume',
+  ephemeral: '/docs/guides/ephemeral',
+  messages: '/docs/guides/produce',
+  'dead-letters': '/docs/guides/dead-letters',
+  traces: '/docs/guides/trace-events',
+  schedules: '/docs/guides/schedules',
+  timers: '/docs/guides/timers',
+  kv: '/docs/guides/kv',
+  streams: '/docs/guides/streams',
+  limits: '/docs/guides/handle-limits',
+  refusals: '/docs/guides/refusals',
+  usage: '/docs/guides/usage',
+  billing: '/docs/guides/plans-and-billing',
+  keys: '/docs/guides/authentication',
+  members: '/docs/guides/organization',
+  audit: '/docs/guides/audit-log',
+  settings: '/docs/guides/authentication',
+  domains: '/docs/guides/dashboard',
+  webhooks: '/docs/guides/webhooks',
+  notifications: '/docs/guides/notifications',
+  organization: '/docs/guides/organization',
+  start: '/docs/guides/tutorial',
+  account: '/docs/guides/dashboard',
+};
+
 const routes: PageRoute[] = [
   ...sections.flatMap((s) => s.pages),
   { path: 'account', title: 'Account', for: 'user', page: Account },

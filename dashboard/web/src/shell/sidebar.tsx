@@ -1,4 +1,4 @@
-import { ChevronsUpDown, LifeBuoy, LogOut, Menu, Moon, Sun } from 'lucide-preact';
+import { BookOpen, ChevronsUpDown, LifeBuoy, LogOut, Menu, Moon, Sun } from 'lucide-preact';
 import { useEffect, useState } from 'preact/hooks';
 import type { Me } from '../api/accounts';
 import { logOut } from '../api/client';
@@ -8,6 +8,7 @@ import { href, route } from '../lib/router';
 import { useStore } from '../lib/store';
 import { theme, toggleTheme } from '../lib/theme';
 import { Dialog, openDialog } from '../ui/dialog';
+import { DocsLink } from '../ui/docs';
 import { toast } from '../ui/feedback';
 import { IconButton } from '../ui/layout';
 import { SupportLink } from '../ui/support';
@@ -54,6 +55,15 @@ export function Sidebar() {
         </button>
       )}
       <Navigation active={active?.path} operating={operating} />
+      {me && !operating && (
+        <div class="sidebar-docs">
+          <DocsLink to="/docs/">
+            <BookOpen />
+            Manual
+          </DocsLink>
+          <DocsLink to="/docs/api">API reference</DocsLink>
+        </div>
+      )}
       <SupportLink>
         <LifeBuoy />
         Support

@@ -5,6 +5,7 @@ import { ageOf, type ApiError } from '../api/http';
 import { refresh, type Query } from '../api/query';
 import { sentence } from '../lib/format';
 import { Store, useStore } from '../lib/store';
+import { DocsLink } from './docs';
 import { SupportLink } from './support';
 
 export type Tone = 'neutral' | 'info' | 'good' | 'warn' | 'bad';
@@ -44,6 +45,11 @@ export function Failure({ error, retry, children }: RenderableProps<{ error: Api
       }
     >
       {children} {explain(error)}
+      {error.docs && !error.field && (
+        <p>
+          <DocsLink to={error.docs}>About this error</DocsLink>
+        </p>
+      )}
       {error.paymentURL && (
         <p>
           <a href={error.paymentURL}>Add payment details</a>
@@ -59,12 +65,18 @@ export function Failure({ error, retry, children }: RenderableProps<{ error: Api
   );
 }
 
-export function Empty({ title, icon: Icon = Inbox, children }: RenderableProps<{ title: string; icon?: LucideIcon }>) {
+export function Empty({
+  title,
+  icon: Icon = Inbox,
+  guide,
+  children,
+}: RenderableProps<{ title: string; icon?: LucideIcon; guide?: string }>) {
   return (
     <div class="empty">
       <Icon />
       <strong>{title}</strong>
       {children && <p>{children}</p>}
+      <DocsLink to={guide}>Read the guide</DocsLink>
     </div>
   );
 }

@@ -1,9 +1,10 @@
 import { ChevronRight, CircleCheck, TriangleAlert } from 'lucide-preact';
 import type { Query } from '../api/query';
+import { DocsLink } from './docs';
 import { Loaded, type Tone } from './feedback';
 import { Card } from './layout';
 
-export type Finding = [tone: Tone, text: string, link: string];
+export type Finding = [tone: Tone, text: string, link: string, guide?: string];
 
 /** The card "Needs attention", with the worst first. It says `allClear` only once every source has loaded. */
 export function Findings({
@@ -23,10 +24,13 @@ export function Findings({
       <Loaded query={{ ...failed, data: known ? sorted : undefined }}>
         {(list) => (
           <ul class="findings">
-            {list.map(([tone, text, link], i) => (
+            {list.map(([tone, text, link, guide], i) => (
               <li key={i} class={tone}>
                 <TriangleAlert />
                 <a href={link}>{text}</a>
+                <DocsLink to={guide} class="guide">
+                  Guide
+                </DocsLink>
                 <ChevronRight />
               </li>
             ))}

@@ -1,7 +1,8 @@
-import { ChevronLeft, type LucideIcon } from 'lucide-preact';
+import { BookOpen, ChevronLeft, type LucideIcon } from 'lucide-preact';
 import type { ComponentChildren, RenderableProps } from 'preact';
-import { useEffect } from 'preact/hooks';
+import { useContext, useEffect } from 'preact/hooks';
 import { here, href } from '../lib/router';
+import { DocsLink, PageGuide } from './docs';
 import { OneBanner } from './feedback';
 import { SupportLink } from './support';
 
@@ -25,6 +26,7 @@ export function Page({
   children,
 }: RenderableProps<Heading & { parent?: [label: string, page: string] }>) {
   useTitle(title);
+  const guide = useContext(PageGuide);
   return (
     <div class="stack">
       <div class="page-header">
@@ -35,7 +37,13 @@ export function Page({
               {parent[0]}
             </a>
           )}
-          <h1>{title}</h1>
+          <div class="page-title">
+            <h1>{title}</h1>
+            <DocsLink to={guide} class="row">
+              <BookOpen />
+              Guide
+            </DocsLink>
+          </div>
           {about && <p class="muted">{about}</p>}
         </div>
         {actions && <div class="row">{actions}</div>}
@@ -57,7 +65,10 @@ export function Entrance({ title, children }: RenderableProps<{ title: string }>
           {children}
         </div>
       </div>
-      <SupportLink />
+      <div class="row">
+        <DocsLink to="/docs/">Manual</DocsLink>
+        <SupportLink />
+      </div>
     </main>
   );
 }

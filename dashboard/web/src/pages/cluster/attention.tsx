@@ -5,16 +5,17 @@ import { href } from '../../lib/router';
 import { Findings, type Finding } from '../../ui/findings';
 
 interface Report {
-  items: { severity: 'critical' | 'warning'; text: string; error?: string; link: string }[];
+  items: { severity: 'critical' | 'warning'; text: string; error?: string; link: string; guide?: string }[];
   complete: boolean;
 }
 
 export function Attention() {
   const query = useQuery<Report>(standalone ? '/dashboard/findings' : '/api/console/findings', live);
-  const found = (query.data?.items ?? []).map(({ severity, text, error, link }): Finding => [
+  const found = (query.data?.items ?? []).map(({ severity, text, error, link, guide }): Finding => [
     severity === 'critical' ? 'bad' : 'warn',
     error ? `${text}: ${error}` : text,
     link,
+    guide,
   ]);
   if (query.data?.complete === false)
     found.push(['warn', 'Part of the cluster could not be checked, so this list may be incomplete', href('queues')]);

@@ -33,7 +33,7 @@ export function Issuers({ url }: { url: string }) {
         label="Token issuers"
         url={url}
         empty={
-          <Empty icon={ShieldCheck} title="No token issuers">
+          <Empty icon={ShieldCheck} title="No token issuers" guide="/docs/guides/authentication">
             Add one to let applications use its tokens instead of API keys.
           </Empty>
         }

@@ -99,7 +99,7 @@ export function Keys() {
           label="Keys"
           url={url}
           empty={
-            <Empty icon={KeyRound} title="No API keys yet">
+            <Empty icon={KeyRound} title="No API keys yet" guide="/docs/guides/authentication">
               Create one for each application, so that you can revoke them separately.
             </Empty>
           }

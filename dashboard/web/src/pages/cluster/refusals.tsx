@@ -4,6 +4,7 @@ import { limitOf } from '../../api/limits';
 import { slow, useQuery } from '../../api/query';
 import { sentence } from '../../lib/format';
 import { here, useParams, withQuery } from '../../lib/router';
+import { DocsLink } from '../../ui/docs';
 import { Empty, Loaded, Notice } from '../../ui/feedback';
 import { Filters, Input } from '../../ui/form';
 import { Card, Facts, Page } from '../../ui/layout';
@@ -31,6 +32,8 @@ interface Refusal {
 export const ClusterRefusals = () => <Lookup title="Refusals" url="/api/console/refusals" />;
 export const OperatorRefusals = () => <Lookup title="Refusal lookup" url={admin`/refusals`} global />;
 
+const docsOf = ({ code }: Refusal) => `/docs/reference/errors#${code}`;
+
 const columns: Column<Refusal>[] = [
   {
     title: 'Cause',
@@ -42,6 +45,14 @@ const columns: Column<Refusal>[] = [
         <Badge tone="bad">{r.status}</Badge>
         <small class="preview">{r.message}</small>
       </>
+    ),
+  },
+  {
+    title: 'Code',
+    cell: (r) => (
+      <DocsLink to={docsOf(r)}>
+        <code>{r.code}</code>
+      </DocsLink>
     ),
   },
   { title: 'Time', cell: (r) => <Time at={r.at} /> },
@@ -106,7 +117,7 @@ function Explanation({ refusal: r }: { refusal: Refusal }) {
         />
       </Card>
       <Notice>
-        <strong>How to fix it.</strong> {r.fix}
+        <strong>How to fix it.</strong> {r.fix} <DocsLink to={docsOf(r)}>About this error</DocsLink>
       </Notice>
       <small>{r.sampling}</small>
     </>

@@ -172,7 +172,7 @@ function List({ owner }: { owner: Owner }) {
           url={owner.url}
           interval={live}
           empty={
-            <Empty icon={WebhookIcon} title="No webhooks yet">
+            <Empty icon={WebhookIcon} title="No webhooks yet" guide="/docs/guides/webhooks">
               Add a URL to be notified when jobs fail, a quota runs out or a key expires.
             </Empty>
           }

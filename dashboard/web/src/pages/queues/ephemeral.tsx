@@ -59,7 +59,11 @@ export function EphemeralQueues() {
               label="Ephemeral queues"
               rows={queues}
               text={(q) => q.queue}
-              empty={<Empty title="No ephemeral queues yet">The first push or pop creates one.</Empty>}
+              empty={
+                <Empty title="No ephemeral queues yet" guide="/docs/guides/ephemeral">
+                  The first push or pop creates one.
+                </Empty>
+              }
               columns={[
                 {
                   title: 'Queue',

@@ -61,7 +61,11 @@ export function Groups() {
               label="Groups"
               rows={groups}
               text={(g) => `${groupLabel(g.name)} ${g.queue}`}
-              empty={<Empty title="No consumer groups yet">A group appears when it first polls a queue.</Empty>}
+              empty={
+                <Empty title="No consumer groups yet" guide="/docs/guides/consume">
+                  A group appears when it first polls a queue.
+                </Empty>
+              }
               columns={[
                 nameColumn,
                 { title: 'Queue', value: (g) => g.queue, cell: (g) => showName(g.queue) },

@@ -44,7 +44,7 @@ const Namespaces = () => (
         label="Namespaces"
         rows={page.namespaces}
         empty={
-          <Empty icon={Database} title="No keys yet">
+          <Empty icon={Database} title="No keys yet" guide="/docs/guides/kv">
             Applications write them with <code>POST /api/v1/kv</code>, if the plan includes the key-value store.
           </Empty>
         }

@@ -42,7 +42,7 @@ export function Schedules() {
               label="Schedules"
               rows={page.schedules}
               empty={
-                <Empty icon={CalendarClock} title="No schedules">
+                <Empty icon={CalendarClock} title="No schedules" guide="/docs/guides/schedules">
                   A schedule starts recurring work, such as a nightly report.
                 </Empty>
               }

@@ -62,7 +62,11 @@ export function Streams() {
               label="Queries"
               rows={queries}
               text={(q) => `${q.name} ${q.source_queue} ${q.sink_queue}`}
-              empty={<Empty title="No stream queries yet">A query appears when its runner first starts.</Empty>}
+              empty={
+                <Empty title="No stream queries yet" guide="/docs/guides/streams">
+                  A query appears when its runner first starts.
+                </Empty>
+              }
               columns={[
                 {
                   title: 'Query',

@@ -54,7 +54,7 @@ function TimerQueues() {
           rows={queues}
           text={(q) => q.queue}
           empty={
-            <Empty icon={AlarmClock} title="No pending timers">
+            <Empty icon={AlarmClock} title="No pending timers" guide="/docs/guides/timers">
               A timer is listed until it fires or is cancelled.
             </Empty>
           }
