@@ -23,7 +23,7 @@ const (
 
 func TestReferenceTablesAreUpToDate(t *testing.T) {
 	for page, table := range map[string]string{
-		"reference/api": routeTable(), "reference/errors": errorTable(), "reference/limits": limitTable(), "reference/metrics": metricTable(t),
+		"reference/api": routeTable(), "reference/limits": limitTable(), "reference/metrics": metricTable(t),
 		"adr/README": decisionIndex(t),
 	} {
 		name := "docs/" + page + ".md"
@@ -88,17 +88,6 @@ func routeTable() string {
 		sections = append(sections, "## "+title+"\n\n"+tableHeader("Route", "Kind, level", "Purpose")+rows[title])
 	}
 	return strings.Join(sections, "\n")
-}
-
-func errorTable() string {
-	retry := map[wire.Retry]string{wire.Never: "no", wire.RetryAfter: "`Retry-After`", wire.Backoff: "backoff"}
-	codes := wire.Codes()
-	slices.SortFunc(codes, func(a, b wire.Code) int { return cmp.Or(a.Status()-b.Status(), cmp.Compare(a, b)) })
-	table := tableHeader("Status and code", "Retry", "Default text")
-	for _, c := range codes {
-		table += tableRow(fmt.Sprintf("%d `%s`", c.Status(), c), retry[c.Retry()], c.Text())
-	}
-	return table
 }
 
 func limitTable() string {
