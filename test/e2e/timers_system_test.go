@@ -30,12 +30,12 @@ func TestTimersPausedAndWithdrawn(t *testing.T) {
 	c.maintain(t, m{"timers_schedule": true})
 	mixed := []m{{"op": "cancel", "queue": "q", "timerKey": "a"}, timerIn(0, "q", "d")}
 	r := c.call(t, "POST", timersPath, mixed)
-	if r.shows(t, 503, "timers_disabled"); r.header.Get(wire.HeaderTimersHint) == "" {
+	if r.shows(t, 503, `"code":"timers_disabled"`); r.header.Get(wire.HeaderTimersHint) == "" {
 		t.Error("the refusal of a mixed request has no hint")
 	}
 	c.exec(t, `UPDATE queengate.plans SET features = features - 'timers'`)
 	c.settle(t)
-	c.call(t, "POST", timersPath, mixed).shows(t, 403, "feature_gated")
+	c.call(t, "POST", timersPath, mixed).shows(t, 403, `"code":"feature_gated"`)
 	c.call(t, "POST", timersPath, []m{{"op": "push", "queue": "q", "txn": "e", "payload": "MQ==", "delayMs": 1}}).shows(t, 403, "a delayed push also needs")
 	c.call(t, "POST", timersPath, mixed[:1]).shows(t, 200, `"cancelled"`)
 	c.call(t, "DELETE", timersPath+"/q/b", nil).shows(t, 200, `"cancelled"`)

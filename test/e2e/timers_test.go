@@ -46,7 +46,7 @@ func TestTimersListAndIsolation(t *testing.T) {
 		c.call(t, "POST", timersPath, []m{timerIn(0, "q", "b")}, key(k)).shows(t, 403)
 		c.call(t, "DELETE", timersPath+"/q/b", nil, key(k)).shows(t, 403)
 	}
-	c.call(t, "POST", timersPath, []m{timerIn(time.Hour, "q", "c"), {"op": "schedule"}}).shows(t, 400, "timers_bad_request", "timers_queue_required")
+	c.call(t, "POST", timersPath, []m{timerIn(time.Hour, "q", "c"), {"op": "schedule"}}).shows(t, 400, `"code":"timers_bad_request"`, "timers_queue_required")
 
 	c.call(t, "POST", timersPath, []m{timerIn(0, "q", "b")}, key(c.admin)).shows(t, 403)
 
@@ -61,7 +61,7 @@ func TestTimersListAndIsolation(t *testing.T) {
 		t.Errorf("peek without the payload scope: %+v, %v", got, err)
 	}
 	c.call(t, "GET", timersPath+"/q?mode=count&prefix=a", nil).shows(t, 200, `"count":3`)
-	c.call(t, "GET", timersPath+"/q?mode=count&prefix=a&limit=1", nil).shows(t, 400, "timers_bad_request")
+	c.call(t, "GET", timersPath+"/q?mode=count&prefix=a&limit=1", nil).shows(t, 400, `"code":"timers_bad_request"`)
 	c.call(t, "DELETE", timersPath+"/q/a/b%20c?txn=other", nil, key(c.admin)).shows(t, 200, `"cancelled"`, `"txn":"a/b c"`)
 }
 
