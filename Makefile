@@ -53,11 +53,18 @@ bin/openapi.json: FORCE | need-node
 	@GOOS= GOARCH= go run ./proxy/control/internal/printopenapi > $@.new
 	@cmp -s $@.new $@ && rm $@.new || mv $@.new $@
 
-sdk-packages: internal/sdkfiles/static/dist/index.json ## build the npm package and the wheel, which the next Go build embeds
+sdk-packages: internal/sdkfiles/static/dist/index.json ## build the npm package, the wheel and the Go source archive, which the next Go build embeds
 
 internal/sdkfiles/static/dist/index.json: sdk/packaging/npm/package.json $(wildcard sdk/python/*.* sdk/python/queengate sdk/python/queengate/*.*)
+internal/sdkfiles/static/dist/index.json: sdk/packaging/go-sources.txt $(wildcard sdk/packaging/go/*) docs/guides/python.md docs/guides/go-client.md
 	node sdk/packaging/pack.mjs
 
+# The list depends on the files that it named last time, and on their folders for files that are added or deleted.
+GO_SOURCES := $(shell cat sdk/packaging/go-sources.txt 2>/dev/null)
+sdk/packaging/go-sources.txt: sdk/packaging/list-go-sources.sh go.mod go.sum $(wildcard $(GO_SOURCES) $(sort $(dir $(GO_SOURCES))))
+	sdk/packaging/list-go-sources.sh
+
+sdk/packaging/npm/package.json: docs/guides/README.md docs/guides/typescript.md
 sdk/packaging/npm/package.json: node_modules/.packages $(wildcard sdk/packaging/*.mjs $(TS)/*.json $(TS)/README.md) $(shell find $(TS)/src)
 	node sdk/packaging/compile.mjs
 
@@ -104,8 +111,7 @@ run: ## build, then run everything on this machine; ARGS="--http 127.0.0.1:8081"
 install: dashboard manual sdk-packages ## install queengate and queenctl into GOBIN (default ~/go/bin)
 	go install ./cmd/...
 
-dist: dashboard manual sdk-packages $(TS)/dist/.built ## write archives, Debian and SDK packages and checksums to dist/; PLATFORMS="linux/amd64 linux/arm64" (default: this machine's)
-	@scripts/need.sh python
+dist: dashboard manual sdk-packages ## write archives, Debian and SDK packages and checksums to dist/; PLATFORMS="linux/amd64 linux/arm64" (default: this machine's)
 	scripts/dist.sh $(PLATFORMS)
 
 cross: ## check that both programs compile for macOS and linux/arm64
@@ -136,7 +142,7 @@ bin/kafka-clients/.packages: $(wildcard test/clients/kafka/*)
 browser-setup: sdk-packages $(WEB)/node_modules/.all-packages $(TS)/dist/.built
 	@scripts/need.sh curl postgres chromium python kafka
 	@$(MAKE) --no-print-directory dashboard manual
-	go build -o $(BIN) ./cmd/queengate
+	go build -o bin/ ./cmd/...
 
 # What the groups system and long need.
 test-setup: $(WEB)/node_modules/.all-packages sdk-setup $(KAFKAJS)/node_modules/.packages

@@ -1,6 +1,7 @@
 // Package client is the Go SDK of Queengate: pushing, popping and consuming messages of a cluster over HTTP.
 //
-// Applications should use this package. It depends on no server code.
+// Applications should use this package. It depends on no server code. Its guide is at /docs/guides/go-client on your
+// gateway, and the source archive from the gateway has a copy. The whole manual is at /docs/.
 //
 // A [Client] belongs to one cluster and one API key, and is safe for concurrent use. Messages are pushed with
 // [Client.Push] or, many small ones, through a [Batcher]. They are read with [Client.Pop] and settled with [Client.Ack]

@@ -3,6 +3,7 @@ package proxy
 import (
 	"bytes"
 	"compress/gzip"
+	"crypto/rand"
 	"crypto/tls"
 	"fmt"
 	"io"
@@ -65,6 +66,26 @@ func TestMount(t *testing.T) {
 	w.ask(onHost("localhost", w.head("GET", "/"))).want(t, 200)
 	w.ask(onHost("localhost", w.head("GET", "/other"))).want(t, 404)
 	w.ask(w.head("POST", "/echo/", "Content-Length: 1048577")).want(t, 413)
+}
+
+// The body is far too large to buffer, so a client gets its start only if it is streamed.
+func TestMountStreamsALargeBody(t *testing.T) {
+	t.Parallel()
+	const size = 1 << 40
+	w := setup(t, options{mounts: []Mount{{Prefix: "/file", Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		w.(interface{ StreamBody(io.Reader, int) }).StreamBody(rand.Reader, size)
+	})}}})
+	c := w.dial()
+	for _, method := range []string{"HEAD", "GET"} {
+		c.send(w.head(method, "/file"))
+		r, err := http.ReadResponse(c.br, &http.Request{Method: method})
+		if err != nil || r.StatusCode != 200 || r.ContentLength != size {
+			t.Fatalf("%s: got %v, %v", method, r, err)
+		}
+	}
+	if _, err := c.br.Discard(1 << 20); err != nil {
+		t.Error(err)
+	}
 }
 
 func TestForwardedHeaders(t *testing.T) {

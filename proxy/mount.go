@@ -95,7 +95,7 @@ func (g *Gateway) serveMount(ctx *fasthttp.RequestCtx, c *clientConn) {
 	w.WriteHeader(http.StatusOK)
 	g.linkError(&ctx.Response)
 	httpkit.SetRequestID(&ctx.Response.Header, ex.id)
-	g.finish(ex, ctx.Response.StatusCode(), "", "", len(ctx.Response.Body()))
+	g.finish(ex, ctx.Response.StatusCode(), "", "", w.size)
 }
 
 // standardRequest converts a request for net/http. Unlike fasthttpadaptor it copies every string, so handlers may keep them.
@@ -132,6 +132,7 @@ type mountWriter struct {
 	response *fasthttp.Response
 	header   http.Header
 	started  bool
+	size     int // of the body
 }
 
 func (w *mountWriter) Header() http.Header { return w.header }
@@ -152,5 +153,14 @@ func (w *mountWriter) WriteHeader(status int) {
 func (w *mountWriter) Write(p []byte) (int, error) {
 	w.WriteHeader(http.StatusOK)
 	w.response.AppendBody(p)
+	w.size += len(p)
 	return len(p), nil
+}
+
+// StreamBody takes the place of Write for a large body. The body is not buffered: it is read after the handler has
+// returned, as fast as the client takes it.
+func (w *mountWriter) StreamBody(body io.Reader, size int) {
+	w.WriteHeader(http.StatusOK)
+	w.response.SetBodyStream(body, size)
+	w.size = size
 }

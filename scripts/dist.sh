@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Replaces dist/ with one archive per platform, a Debian package for each Linux one, the SDK packages and SHA256SUMS: dist.sh [OS/ARCH...]
-# Run it through `make dist`, which builds the dashboard, the manual and the TypeScript SDK first.
+# Run it through `make dist`, which builds the dashboard, the manual and the SDK packages first.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 [ $# -gt 0 ] || set -- "$(go env GOOS)/$(go env GOARCH)"
@@ -17,8 +17,11 @@ for platform in "$@"; do
 	[ "${platform%/*}" != linux ] || scripts/deb.sh "dist/$name" "$version" "${platform#*/}" dist
 	rm -r "dist/$name"
 done
-(cd sdk/typescript && npm pack --silent --pack-destination ../../dist)
-PYTHON_MODULES=flit_core scripts/python.sh -m flit_core.wheel sdk/python --outdir dist
+npm pack ./sdk/packaging/npm --silent --pack-destination dist
+node --input-type=module -e '
+	import { writeFileSync } from "node:fs";
+	import { pythonVersion, wheel } from "./sdk/packaging/wheel.mjs";
+	writeFileSync(`dist/queengate-${pythonVersion}-py3-none-any.whl`, wheel(pythonVersion));'
 
 cd dist
 checksum=(sha256sum)

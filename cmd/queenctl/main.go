@@ -15,7 +15,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/queengate/queengate/internal/obs"
+	"github.com/queengate/queengate/internal/version"
 )
 
 // Exit statuses other than 0.
@@ -79,7 +79,7 @@ func (a *app) rootCommand() *cobra.Command {
 		Example: `  queenctl context import /var/lib/queengate/credentials.json
   queenctl push orders '{"id": 1}'
   queenctl tail orders`,
-		Version:       obs.Version(),
+		Version:       version.String(),
 		SilenceErrors: true,
 		SilenceUsage:  true,
 	}
@@ -125,8 +125,17 @@ func (a *app) rootCommand() *cobra.Command {
 		a.refusalCommand(),
 		a.auditCommand(),
 	)
-	root.AddCommand(a.contextCommand(), a.statusCommand())
+	root.AddCommand(a.contextCommand(), a.statusCommand(), a.versionCommand())
 	return root
+}
+
+func (a *app) versionCommand() *cobra.Command {
+	return &cobra.Command{
+		Use: "version", Short: "Print the version of queenctl", Args: cobra.NoArgs,
+		RunE: func(*cobra.Command, []string) error {
+			return a.printf(map[string]string{"version": version.String()}, "queenctl version %s", version.String())
+		},
+	}
 }
 
 var negativeArgument = regexp.MustCompile(`^unknown shorthand flag: '[\d.]' in (\S+)`)

@@ -8,6 +8,7 @@ WORKDIR /src
 COPY go.mod go.sum ./
 RUN --mount=type=cache,target=/go/pkg/mod go mod download
 COPY . .
+RUN --mount=type=cache,target=/go/pkg/mod sdk/packaging/list-go-sources.sh
 
 FROM source AS openapi
 RUN --mount=type=cache,target=/go/pkg/mod --mount=type=cache,target=/root/.cache/go-build \
@@ -25,9 +26,9 @@ RUN npm run build:manual
 
 FROM node:22-bookworm-slim AS sdk
 WORKDIR /src
-COPY package.json package-lock.json LICENSE ./
+COPY package.json package-lock.json ./
 RUN --mount=type=cache,target=/root/.npm npm ci --ignore-scripts --no-audit --no-fund
-COPY sdk sdk
+COPY --from=source /src ./
 RUN node sdk/packaging/compile.mjs && node sdk/packaging/pack.mjs
 
 FROM source AS build

@@ -9,10 +9,11 @@ import (
 	"io"
 	"log/slog"
 	"runtime/debug"
-	"strings"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
+
+	"github.com/queengate/queengate/internal/version"
 )
 
 // NewLogger returns a logger that writes to w, which may be a *Buffer. format is json or text, level debug, info, warn
@@ -54,22 +55,8 @@ func NewRegistry() *prometheus.Registry {
 	return r
 }
 
-// Version returns what the build says of itself: the module's version, or the commit it was built from.
-func Version() string {
-	b, ok := debug.ReadBuildInfo()
-	if !ok {
-		return "unknown"
-	}
-	if v := b.Main.Version; v != "" && v != "(devel)" {
-		return strings.TrimPrefix(v, "v")
-	}
-	for _, s := range b.Settings {
-		if s.Key == "vcs.revision" && len(s.Value) >= 12 {
-			return s.Value[:12]
-		}
-	}
-	return "devel"
-}
+// Version returns the version of the running program.
+func Version() string { return version.String() }
 
 func goVersion() string {
 	if b, ok := debug.ReadBuildInfo(); ok {

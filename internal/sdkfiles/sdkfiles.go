@@ -1,16 +1,18 @@
-// Package sdkfiles serves the npm package and the Python wheel that "make sdk-packages" embeds in the binary.
+// Package sdkfiles serves the SDK packages that "make sdk-packages" embeds in the binary, and the queenctl that is
+// installed beside it.
 package sdkfiles
 
 import (
-	"cmp"
+	"bytes"
 	"embed"
-	"hash/maphash"
+	"encoding/json"
+	"io"
 	"io/fs"
+	"log/slog"
 	"net/http"
-	"net/netip"
+	"strconv"
 	"strings"
-
-	"golang.org/x/time/rate"
+	"time"
 
 	"github.com/queengate/queengate/wire"
 )
@@ -21,12 +23,6 @@ const Prefix = "/sdk/"
 const (
 	folder = "static/dist/"
 	index  = "index.json"
-
-	// Downloads need no key. Clients are hashed into a fixed number of token buckets, which bounds each client's rate,
-	// the total rate and the memory.
-	buckets            = 32
-	downloadsPerSecond = 1
-	downloadBurst      = 20
 )
 
 //go:embed static
@@ -41,62 +37,91 @@ func Built() bool {
 	return err == nil
 }
 
-// Handler serves the index and the packages. It takes the full request path.
-func Handler() http.Handler { return newHandler(static) }
-
-type handler struct {
-	files    map[string][]byte
-	seed     maphash.Seed
-	limiters [buckets]*rate.Limiter
+// Handler serves the index and the files that it names. It takes the full request path.
+func Handler(log *slog.Logger) http.Handler {
+	if !Built() {
+		return newHandler(static, nil)
+	}
+	queenctl, err := openQueenctl()
+	if err != nil {
+		log.Info("cannot offer queenctl at "+Prefix+"; tenants can still build it from source", "err", err)
+	}
+	return newHandler(static, queenctl)
 }
 
-func newHandler(embedded fs.FS) *handler {
-	h := &handler{files: map[string][]byte{}, seed: maphash.MakeSeed()}
-	entries, _ := fs.Glob(embedded, folder+"*") // fails only for a malformed pattern
-	for _, path := range entries {
-		if body, err := fs.ReadFile(embedded, path); err == nil {
-			h.files[strings.TrimPrefix(path, folder)] = body
+type handler struct {
+	index []byte // nil without the packages
+	files map[string]download
+}
+
+type download struct {
+	content *io.SectionReader // shared by all requests, which use only ReadAt
+	limiter *limiter
+}
+
+// streamer is the ResponseWriter of a gateway. Its Write would keep a copy of the file for each client that reads it.
+type streamer interface {
+	StreamBody(body io.Reader, size int)
+}
+
+// newHandler serves the embedded packages, and queenctl unless it is nil.
+func newHandler(embedded fs.FS, queenctl *program) *handler {
+	h := &handler{files: map[string]download{}}
+	var members map[string]string
+	if text, err := fs.ReadFile(embedded, folder+index); err != nil || json.Unmarshal(text, &members) != nil {
+		return h
+	}
+	packages := newLimiter(packageInterval, packageBurst)
+	for _, name := range members {
+		if body, err := fs.ReadFile(embedded, folder+name); err == nil {
+			h.files[name] = download{io.NewSectionReader(bytes.NewReader(body), 0, int64(len(body))), packages}
 		}
 	}
-	for i := range h.limiters {
-		h.limiters[i] = rate.NewLimiter(downloadsPerSecond, downloadBurst)
+	if queenctl != nil {
+		// All members are strings, because clients may decode the index as a map of them.
+		members["queenctl"] = queenctl.fileName()
+		members["queenctlPlatform"] = queenctl.os + "/" + queenctl.arch
+		members["queenctlSha256"] = queenctl.sha256
+		h.files[queenctl.fileName()] = download{queenctl.content, newLimiter(queenctlInterval, queenctlBurst)}
 	}
+	text, _ := json.Marshal(members) // strings always encode
+	h.index = append(text, '\n')
 	return h
 }
 
 func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	_, name, _ := strings.Cut(r.URL.Path, Prefix)
-	name = cmp.Or(name, index)
 	header := w.Header()
 	header.Set("Content-Type", "application/json")
 	header.Set("Cache-Control", "no-store")
 	header.Set("X-Content-Type-Options", "nosniff")
-	switch body := h.files[name]; {
+	switch file, found := h.files[name]; {
 	case r.Method != http.MethodGet && r.Method != http.MethodHead:
 		header.Set("Allow", "GET, HEAD")
 		refuse(w, r, wire.MethodNotAllowed, "use GET")
-	case h.files[index] == nil:
+	case h.index == nil:
 		refuse(w, r, wire.NotFound, strings.TrimSpace(notBuilt))
-	case body == nil:
+	case name == "" || name == index:
+		_, _ = w.Write(h.index)
+	case !found:
 		refuse(w, r, wire.NotFound, "a gateway serves only the SDK packages of its own build: download one that "+Prefix+" lists, and keep it in your project")
-	case name == index:
-		_, _ = w.Write(body)
-	case !h.limiter(r.RemoteAddr).Allow():
-		header.Set("Retry-After", "1")
+	case !file.limiter.allow(r.RemoteAddr):
+		header.Set("Retry-After", strconv.Itoa(int(file.limiter.interval.Seconds())))
 		refuse(w, r, wire.RateLimited, "too many SDK downloads: keep the file in your project instead of downloading it for every build")
 	default:
 		header.Set("Content-Type", "application/octet-stream")
 		header.Set("Cache-Control", "public, max-age=31536000, immutable") // the name contains a hash
-		_, _ = w.Write(body)
+		send(w, file.content)
 	}
 }
 
-// limiter returns the bucket of a client. An IPv6 client usually owns a whole /64.
-func (h *handler) limiter(remote string) *rate.Limiter {
-	peer, _ := netip.ParseAddrPort(remote) // clients without an address share a bucket
-	addr := peer.Addr().Unmap()
-	network, _ := addr.Prefix(min(addr.BitLen(), 64))
-	return h.limiters[maphash.Comparable(h.seed, network)%buckets]
+func send(w http.ResponseWriter, content *io.SectionReader) {
+	body := deadlineReader{io.NewSectionReader(content, 0, content.Size()), time.Now().Add(maxDownloadTime)}
+	if s, ok := w.(streamer); ok {
+		s.StreamBody(body, int(content.Size()))
+		return
+	}
+	_, _ = io.Copy(w, body)
 }
 
 func refuse(w http.ResponseWriter, r *http.Request, code wire.Code, detail string) {

@@ -1,9 +1,17 @@
 package sdkfiles
 
 import (
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
 	"fmt"
+	"io"
 	"net/http"
 	"net/http/httptest"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"runtime"
 	"strings"
 	"testing"
 	"testing/fstest"
@@ -11,7 +19,7 @@ import (
 	"time"
 )
 
-var built = fstest.MapFS{folder + index: {Data: []byte("the index")}, folder + "q-1+h2.whl": {Data: []byte("the wheel")}}
+var built = fstest.MapFS{folder + index: {Data: []byte(`{"python":"q-1+h2.whl"}`)}, folder + "q-1+h2.whl": {Data: []byte("the wheel")}}
 
 func request(h http.Handler, method, path, client string) *httptest.ResponseRecorder {
 	r, w := httptest.NewRequest(method, path, nil), httptest.NewRecorder()
@@ -28,15 +36,15 @@ func TestRouting(t *testing.T) {
 		status       int
 		body, cache  string
 	}{
-		{built, "GET", "/sdk", 200, "the index", "no-store"},
-		{built, "GET", "/sdk/", 200, "the index", "no-store"},
+		{built, "GET", "/sdk", 200, `{"python":"q-1+h2.whl"}`, "no-store"},
+		{built, "GET", "/sdk/", 200, `{"python":"q-1+h2.whl"}`, "no-store"},
 		{built, "GET", "/sdk/q-1+h2.whl", 200, "the wheel", "immutable"},
 		{built, "GET", "/sdk/q-1%2Bh2.whl", 200, "the wheel", "immutable"},
 		{built, "GET", "/sdk/q-1+h1.whl", 404, "of its own build", "no-store"},
 		{built, "PUT", "/sdk/q-1+h2.whl", 405, "use GET", "no-store"},
 		{nil, "GET", "/sdk/", 404, "built without the SDK packages", "no-store"},
 	} {
-		w := request(newHandler(c.files), c.method, c.path, "192.0.2.1")
+		w := request(newHandler(c.files, nil), c.method, c.path, "192.0.2.1")
 		if w.Code != c.status || !strings.Contains(w.Body.String(), c.body) || !strings.Contains(w.Header().Get("Cache-Control"), c.cache) {
 			t.Errorf("%s %s: %d %v %s", c.method, c.path, w.Code, w.Header(), w.Body)
 		}
@@ -45,22 +53,105 @@ func TestRouting(t *testing.T) {
 
 func TestDownloadsAreLimited(t *testing.T) {
 	t.Parallel()
+	queenctl := &program{content: io.NewSectionReader(strings.NewReader("x"), 0, 1), sha256: "0123456789"}
 	synctest.Test(t, func(t *testing.T) {
-		h := newHandler(built)
-		expect := func(clients string, want int) {
-			t.Helper()
-			statuses := map[int]int{}
-			for i := range 4000 {
-				statuses[request(h, "GET", "/sdk/q-1+h2.whl", fmt.Sprintf(clients, i)).Code]++
+		h := newHandler(built, queenctl)
+		for _, file := range []struct {
+			name, retryAfter string
+			burst            int
+			interval         time.Duration
+		}{
+			{queenctl.fileName(), "60", queenctlBurst, queenctlInterval},
+			{"q-1+h2.whl", "1", packageBurst, packageInterval},
+		} {
+			expect := func(clients string, want int) {
+				t.Helper()
+				got := map[string]int{}
+				for i := range 4000 {
+					w := request(h, "GET", Prefix+file.name, fmt.Sprintf(clients, i))
+					got[fmt.Sprint(w.Code, " ", w.Header().Get("Retry-After"))]++
+				}
+				if got["200 "] != want || got["429 "+file.retryAfter] != 4000-want {
+					t.Errorf("%s from %s: got %v, want %d downloads", file.name, clients, got, want)
+				}
 			}
-			if statuses[200] != want || statuses[429] != 4000-want {
-				t.Errorf("%s: got %v, want %d downloads", clients, statuses, want)
+			const oneNetwork, manyNetworks = "[2001:db8::%x]", "[2001:db8:%x::1]"
+			expect(oneNetwork, file.burst)
+			expect(manyNetworks, (buckets-1)*file.burst)
+			time.Sleep(file.interval)
+			expect(manyNetworks, buckets)
+		}
+	})
+}
+
+// streamRecorder keeps the body unread, as a gateway does for a slow client.
+type streamRecorder struct {
+	http.ResponseWriter
+	body io.Reader
+}
+
+func (s *streamRecorder) StreamBody(body io.Reader, _ int) { s.body = body }
+
+func TestSlowDownloadsEnd(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w := &streamRecorder{ResponseWriter: httptest.NewRecorder()}
+		newHandler(built, nil).ServeHTTP(w, httptest.NewRequest("GET", "/sdk/q-1+h2.whl", nil))
+		for _, want := range []error{nil, errDownloadTooSlow} {
+			time.Sleep(maxDownloadTime - time.Second)
+			if _, err := w.body.Read(make([]byte, 1)); !errors.Is(err, want) {
+				t.Errorf("got %v, want %v", err, want)
 			}
 		}
-		const oneNetwork, manyNetworks = "[2001:db8::%x]", "[2001:db8:%x::1]"
-		expect(oneNetwork, downloadBurst)
-		expect(manyNetworks, (buckets-1)*downloadBurst)
-		time.Sleep(time.Second)
-		expect(manyNetworks, buckets*downloadsPerSecond)
 	})
+}
+
+func TestOnlyQueenctlOfTheSameVersionIsOffered(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	build := exec.CommandContext(t.Context(), "sh", "-ec", `go mod init queenctl; echo 'package main; func main() {}' >main.go; go build -buildvcs=false`)
+	build.Dir = dir
+	if out, err := build.CombinedOutput(); err != nil {
+		t.Fatalf("%v\n%s", err, out)
+	}
+	inspect := func(path, version string) (*program, error) {
+		file, err := os.Open(path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { file.Close() })
+		return inspectQueenctl(file, version)
+	}
+	path := filepath.Join(dir, "queenctl")
+	for _, c := range [][3]string{
+		{path, "0.6.0", "found queenctl devel, want queenctl 0.6.0"},
+		{os.Args[0], "devel", "found sdkfiles.test"},
+		{filepath.Join(dir, "main.go"), "devel", "unrecognized file format"},
+	} {
+		if _, err := inspect(c[0], c[1]); err == nil || !strings.Contains(err.Error(), c[2]) {
+			t.Errorf("%s: got %v, want %q", c[0], err, c[2])
+		}
+	}
+
+	queenctl, err := inspect(path, "devel")
+	if err != nil {
+		t.Fatal(err)
+	}
+	want, err := os.ReadFile(path)
+	if err = errors.Join(err, os.Remove(path)); err != nil { // as an upgrade does
+		t.Fatal(err)
+	}
+	h := newHandler(built, queenctl)
+	var members map[string]string
+	if err := json.Unmarshal(request(h, "GET", Prefix, "192.0.2.1").Body.Bytes(), &members); err != nil {
+		t.Fatal(err)
+	}
+	if members["queenctlPlatform"] != runtime.GOOS+"/"+runtime.GOARCH || members["queenctlSha256"] != fmt.Sprintf("%x", sha256.Sum256(want)) {
+		t.Errorf("the index is %v", members)
+	}
+	for range 2 {
+		if got := request(h, "GET", Prefix+members["queenctl"], "192.0.2.1").Body.String(); got != string(want) {
+			t.Errorf("the download of %d bytes differs from the file of %d", len(got), len(want))
+		}
+	}
 }

@@ -26,6 +26,9 @@ const (
 // namedBlock is a code block whose first line is a comment with its file name.
 var namedBlock = regexp.MustCompile("(?s)```\\w+\n(?://|#) ([\\w.]+)\n(.*?)```")
 
+// fileLink is the target of a link that works only in a checkout.
+var fileLink = regexp.MustCompile(`\]\((\.\./|[\w./-]+\.md\b)[^)]*\)`)
+
 func readText(t *testing.T, path string) string {
 	t.Helper()
 	text, err := os.ReadFile(path)
@@ -60,8 +63,8 @@ func TestInstallAndTestAnApplication(t *testing.T) {
 	app := project{dir: t.TempDir(), url: server.url}
 	shell := func(t *testing.T, script, dsn string) {
 		t.Helper()
-		// The virtual environment takes pip, pytest and aiohttp from the system.
-		const prelude = `export PATH=$PWD/venv/bin:$PATH PIP_NO_INDEX=1 npm_config_offline=true no_proxy='*'
+		// The virtual environment takes pip, pytest and aiohttp from the system, and Go takes modules from its cache.
+		const prelude = `export PATH=$PWD/venv/bin:$PATH PIP_NO_INDEX=1 npm_config_offline=true GOPROXY=off GOSUMDB=off no_proxy='*'
 			pip() { python3 -m pip "$@"; };`
 		app.runExample(t, script, "env", "QUEENGATE_POSTGRES_DSN="+dsn, "bash", "-ec", prelude+script)
 	}
@@ -69,12 +72,18 @@ func TestInstallAndTestAnApplication(t *testing.T) {
 	app.run(t, "ln", "-s", stack.Binary(t), "venv/bin/queengate")
 	shell(t, shellLine(t, "jq -r .python", installGuide, "../../docs/guides/python.md", "../python/README.md"), "")
 	shell(t, "echo {} > package.json;"+shellLine(t, "jq -r .npm", installGuide, "../../docs/guides/typescript.md", "../typescript/README.md"), "")
+	shell(t, shellLine(t, "install.sh", installGuide), "")
 	server.stop()
 	shell(t, `npm ci --cache empty-cache
 		ls node_modules/queengate/{LICENSE,dist/{cjs,src}/index.{js,d.ts}} venv/lib/*/site-packages/queengate/py.typed
-		cat venv/lib/*/site-packages/queengate-*/METADATA   # prints: Requires-Dist: aiohttp`, "")
-	app.run(t, "go", "mod", "init", "reports")
-	app.run(t, "go", "work", "init", ".", root)
+		cat venv/lib/*/site-packages/queengate-*/METADATA   # prints: Requires-Dist: aiohttp
+		ls queengate-go-*/{LICENSE,README.md}`, "")
+	for _, folder := range []string{"node_modules/queengate", "venv/lib/*/site-packages/queengate", "queengate-go-*"} {
+		guide := app.run(t, "sh", "-c", "cat "+folder+"/GUIDE.md")
+		if link := fileLink.FindString(guide); link != "" || !strings.Contains(guide, "](/docs/guides/") {
+			t.Errorf("%s/GUIDE.md must link to pages on the gateway, and not to a file: %q", folder, link)
+		}
+	}
 
 	for _, block := range namedBlock.FindAllStringSubmatch(readText(t, testingGuide), -1) {
 		if err := os.WriteFile(filepath.Join(app.dir, block[1]), []byte(block[2]), 0o600); err != nil {

@@ -2,6 +2,7 @@
 // Unlike the SDK's own build it omits the tests and the type check, so it needs none of their packages.
 import { execFileSync } from 'node:child_process';
 import { copyFileSync, cpSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { guide } from './guide.mjs';
 
 const source = 'sdk/typescript';
 const target = 'sdk/packaging/npm';
@@ -18,7 +19,9 @@ compile('src', '--module', 'es2022', '--declaration', 'false');
 writeFileSync(`${target}/dist/cjs/package.json`, '{"type":"commonjs"}\n');
 copyFileSync('LICENSE', `${target}/LICENSE`);
 copyFileSync(`${source}/README.md`, `${target}/README.md`);
+writeFileSync(`${target}/GUIDE.md`, guide('typescript'));
 
 const manifest = JSON.parse(readFileSync(`${source}/package.json`, 'utf8'));
 delete manifest.scripts; // they work only in the source folder
+manifest.files.push('GUIDE.md');
 writeFileSync(`${target}/package.json`, `${JSON.stringify(manifest, null, 2)}\n`);

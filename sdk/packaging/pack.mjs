@@ -1,8 +1,9 @@
-// Writes the SDK packages that the gateway embeds. Run it from the root of the repository, after compile.mjs.
+// Writes the SDK packages that the gateway embeds. Run it from the root of the repository, after compile.mjs and list-go-sources.sh.
 // Each file name contains a hash, because builds between two releases share a version number but not their contents.
 import { execFileSync } from 'node:child_process';
 import { createHash } from 'node:crypto';
 import { mkdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs';
+import { goArchive } from './gosdk.mjs';
 import { pythonVersion, wheel } from './wheel.mjs';
 
 const target = 'internal/sdkfiles/static/dist';
@@ -21,5 +22,11 @@ const version = `${pythonVersion}+h${hash(wheel(pythonVersion))}`;
 const python = `queengate-${version}-py3-none-any.whl`;
 writeFileSync(`${target}/${python}`, wheel(version));
 
+const release = JSON.parse(readFileSync('package.json', 'utf8')).version;
+const goHash = hash(await goArchive('queengate', release));
+const goFolder = `queengate-go-${release}-${goHash}`;
+const go = `${goFolder}.tar.gz`;
+writeFileSync(`${target}/${go}`, await goArchive(goFolder, `${release}+h${goHash}`));
+
 // The index comes last: make and the gateway take it as the sign of a complete build.
-writeFileSync(`${target}/index.json`, `${JSON.stringify({ npm, python })}\n`);
+writeFileSync(`${target}/index.json`, `${JSON.stringify({ npm, python, go })}\n`);

@@ -3,6 +3,7 @@ import { createHash } from 'node:crypto';
 import { readdirSync, readFileSync } from 'node:fs';
 import { zipSync } from 'fflate';
 import { parse } from 'smol-toml';
+import { guide } from './guide.mjs';
 
 const source = 'sdk/python';
 const read = (name) => readFileSync(`${source}/${name}`, 'utf8');
@@ -36,6 +37,7 @@ export function wheel(version) {
   const modules = readdirSync(`${source}/queengate`, { recursive: true }).filter((name) => /\.(py|typed)$/.test(name));
   const files = [
     ...modules.sort().map((name) => [`queengate/${name}`, read(`queengate/${name}`)]),
+    ['queengate/GUIDE.md', guide('python')],
     [`${info}/LICENSE`, read('LICENSE')],
     [`${info}/METADATA`, metadata(version)],
     [`${info}/WHEEL`, 'Wheel-Version: 1.0\nGenerator: queengate\nRoot-Is-Purelib: true\nTag: py3-none-any\n'],

@@ -89,12 +89,13 @@ func resolves(t *testing.T, target string) bool {
 func sourceFiles(t *testing.T) (names []string) {
 	t.Helper()
 	skipped := strings.Fields("node_modules dist bin data testdata test-results playwright-report")
+	const builtPackage = "sdk/packaging/npm"
 	extensions := strings.Fields(".go .sql .lua .md .ts .tsx .sh .yml .yaml .json .env .conf .service .txt .tpl")
 	err := fs.WalkDir(os.DirFS(repositoryRoot), ".", func(name string, d fs.DirEntry, err error) error {
 		switch {
 		case err != nil:
 			return err
-		case d.IsDir() && name != "." && (strings.HasPrefix(d.Name(), ".") || slices.Contains(skipped, d.Name())):
+		case d.IsDir() && name != "." && (strings.HasPrefix(d.Name(), ".") || slices.Contains(skipped, d.Name()) || name == builtPackage):
 			return fs.SkipDir
 		case !d.IsDir() && (slices.Contains(extensions, path.Ext(name)) || name == "Makefile"):
 			names = append(names, name)

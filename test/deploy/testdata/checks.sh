@@ -16,12 +16,14 @@ messages() {
 	[ "$got" = "$*" ] || { echo "the queue holds '$got', want '$*'" && return 1; }
 }
 
-# sdk_packages ORIGIN checks that a gateway serves the npm package and the wheel. A ZIP file has its file names in clear.
+# sdk_packages ORIGIN checks that a gateway serves the SDK packages and queenctl. A ZIP file has its file names in clear.
 sdk_packages() {
 	local index
 	index=$(curl -fsS "$1/sdk/")
 	curl -fsS "$1/sdk/$(jq -r .npm <<<"$index")" | tar -tz | grep -x package/dist/cjs/index.js
 	curl -fsS "$1/sdk/$(jq -r .python <<<"$index")" | grep -ac queengate/__init__.py
+	curl -fsS "$1/sdk/$(jq -r .go <<<"$index")" | tar -tz | grep /client/client.go
+	curl -fsS "$1/sdk/$(jq -r .queenctl <<<"$index")" | sha256sum | grep "$(jq -r .queenctlSha256 <<<"$index")"
 }
 
 # settings prints a checksum of every key and setting.

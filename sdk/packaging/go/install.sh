@@ -1,0 +1,23 @@
+#!/bin/sh
+# Adds the Queengate SDK in this script's folder to the Go module in the current folder. Outside a module it creates one.
+set -eu
+export GOWORK=off # a workspace forbids -mod=mod
+module=github.com/queengate/queengate
+sdk=$(dirname "$0")
+case $sdk in /* | ./* | ../*) ;; *) sdk=./$sdk ;; esac # Go takes other paths for module names
+
+if [ ! -f go.mod ]; then
+	outer=$(go env GOMOD)
+	if [ -f "$outer" ]; then
+		echo "Install the SDK in the folder of $outer, or run 'go mod init NAME' here first." >&2
+		exit 1
+	fi
+	go mod init app
+fi
+go mod edit -replace "$module=$sdk"
+
+# Loading each package by name records its module in go.mod and go.sum. "go mod tidy" would record nothing until the
+# project imports the SDK, and "go get" would look for the SDK on the public module proxy.
+packages=$(go list -mod=mod -deps -f '{{if not .Standard}}{{.ImportPath}}{{end}}' "$module/client" "$module/client/control")
+go list -mod=mod $packages >/dev/null
+echo "Installed the SDK. Import $module/client, and commit $sdk with your project."
