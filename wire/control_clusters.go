@@ -104,6 +104,7 @@ type ConsoleOverview struct {
 	Storage   OverviewStorage `json:"storage"`
 	Limits    Limits          `json:"limits"`
 	Features  map[string]bool `json:"features"`
+	KafkaAddr string          `json:"kafka_addr,omitzero" doc:"The host:port for Kafka clients, if Kafka is on. Without a host, use that of this request."`
 }
 
 // OverviewPlan is the plan in a ConsoleOverview.

@@ -101,7 +101,7 @@ func (g *gateway) addControlPlane(ctx context.Context, mover *move.Mover) error 
 		Login: logins, Webhooks: webhooks, Usage: usage, AuditFile: auditFile, Mover: mover, Metrics: g.metrics,
 		Domains: c.Gateway.Domains, Resolvers: c.ACME.Resolvers,
 		Payment: paymentPage, DashboardURL: strings.TrimSuffix(c.Login.PublicURL, "/") + dashboard.Prefix,
-		SupportURL: c.Login.SupportURL, MaxClusters: c.Login.MaxClusters,
+		SupportURL: c.Login.SupportURL, MaxClusters: c.Login.MaxClusters, KafkaAddr: g.kafkaAddr,
 	})
 	if private != nil {
 		g.proxy.ListenPrivate(private)

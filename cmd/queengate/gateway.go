@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"crypto/ed25519"
 	"errors"
@@ -91,6 +92,8 @@ type gateway struct {
 	options gatewayOptions
 	book    *plans.Book // the cache of the control database
 	proxy   *proxy.Gateway
+
+	kafkaAddr string // see control.Options.KafkaAddr
 }
 
 // addGateway adds a gateway and its supporting components to the process. The gateway comes last, so it drains before
@@ -260,6 +263,8 @@ func (g *gateway) listenForKafka(ctx context.Context) error {
 		return usageError{fmt.Errorf("kafka.addr = %s: clients beyond loopback need TLS; set acme.email, or tls.cert with tls.key", c.Addr)}
 	}
 	g.proxy.ListenKafka(ln, proxy.KafkaConfig{TLS: secure, AdvertisedHost: c.AdvertisedHost, AdvertisedPort: c.AdvertisedPort})
+	port := cmp.Or(c.AdvertisedPort, ln.Addr().(*net.TCPAddr).Port)
+	g.kafkaAddr = net.JoinHostPort(c.AdvertisedHost, strconv.Itoa(port))
 	return nil
 }
 

@@ -71,6 +71,8 @@ type Options struct {
 	SupportURL string
 	// MaxClusters caps the clusters of a tenant that has no cap of its own. It binds only owners.
 	MaxClusters int
+	// KafkaAddr is the host:port that Kafka clients dial, without a host if that is the one of HTTP requests. Empty: Kafka is off.
+	KafkaAddr string
 }
 
 // API is the admin API and the console API. It is safe for concurrent use.

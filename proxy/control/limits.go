@@ -140,7 +140,7 @@ func getOverview(c *call) (wire.ConsoleOverview, error) {
 		Plan:    wire.OverviewPlan{Code: u.plan.Code, Name: u.plan.Name, MonthlyMessages: cluster.Limits.MonthlyMessages},
 		Usage:   wire.OverviewUsage{Month: u.month, Messages: u.levels.MonthMessages},
 		Storage: wire.OverviewStorage{MaxRetainedBytes: cluster.Limits.MaxRetainedBytes, RetainedBytes: u.retained},
-		Limits:  cluster.Limits.ByName(), Features: cluster.Features,
+		Limits:  cluster.Limits.ByName(), Features: cluster.Features, KafkaAddr: c.api.opts.KafkaAddr,
 	}
 	if len(u.blocks) > 0 {
 		out.PushBlock, out.Storage.OverQuota = &u.blocks[0], u.blocks[0] == "storage"

@@ -75,7 +75,7 @@ export function Meter({ label, share, tone = 'info' }: { label: string; share: n
   );
 }
 
-export function Code({ label, text }: { label: string; text: string }) {
+export function Code({ label, text, whole }: { label: string; text: string; whole?: boolean }) {
   const [copied, setCopied] = useState<string>();
   const block = useRef<HTMLPreElement>(null);
   async function copy() {
@@ -88,7 +88,7 @@ export function Code({ label, text }: { label: string; text: string }) {
     }
   }
   return (
-    <div class="code">
+    <div class={whole ? 'code whole' : 'code'}>
       <pre ref={block} tabIndex={0} role="group" aria-label={label}>
         {text}
       </pre>

@@ -40,7 +40,7 @@ export function firstCommand(key: string, scopes: string[], only?: Restriction) 
 
 export const languages = { curl: 'curl', go: 'Go', ts: 'TypeScript', python: 'Python' };
 
-/** The consume example continues the push example. */
+/** The consume example continues the push example, except in Go, where each is a program. */
 interface Snippets {
   push: string;
   consume: string;
@@ -73,24 +73,48 @@ orders.push({"hello": "world"})`,
 orders.consume(handle, group="workers", start="all")`,
 };
 
-const go: Snippets = {
-  push: `// import "github.com/queengate/queengate/client"
-c, err := client.New(client.Options{URLs: []string{"${location.origin}"}${standalone ? '' : ', Key: os.Getenv("API_KEY")'}})
-if err != nil {
-	return err
-}
-defer c.Close()
+function goProgram(name: string, imports: string[], body: string) {
+  const standard = ['context', 'log', ...imports, ...(standalone ? [] : ['os'])].sort();
+  return `// Save as ${name}/main.go, then: go run ./${name}
+package main
 
-if _, err := c.Configure(ctx, "orders", client.QueueOptions{RetainCompleted: new(time.Hour)}, "merge"); err != nil {
-	return err
+import (
+${standard.map((path) => `\t"${path}"`).join('\n')}
+
+	"github.com/queengate/queengate/client"
+)
+
+func main() {
+	ctx := context.Background()
+	c, err := client.New(client.Options{URLs: []string{"${location.origin}"}${standalone ? '' : ', Key: os.Getenv("API_KEY")'}})
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer c.Close()
+
+${body}
+}`;
 }
-if _, err := c.Push(ctx, client.Item{Queue: "orders", Payload: map[string]string{"hello": "world"}}); err != nil {
-	return err
-}`,
-  consume: `return c.Consume(ctx, "orders", func(ctx context.Context, m *client.Message) error {
-	fmt.Println(string(m.Data))
-	return nil // acknowledges the message
-}, client.ConsumeOptions{PopOptions: client.PopOptions{Group: "workers", SubscriptionMode: client.FromAll}})`,
+
+const go: Snippets = {
+  push: goProgram(
+    'push',
+    ['time'],
+    `	if _, err := c.Configure(ctx, "orders", client.QueueOptions{RetainCompleted: new(time.Hour)}, "merge"); err != nil {
+		log.Fatal(err)
+	}
+	if _, err := c.Push(ctx, client.Item{Queue: "orders", Payload: map[string]string{"hello": "world"}}); err != nil {
+		log.Fatal(err)
+	}`,
+  ),
+  consume: goProgram(
+    'consume',
+    ['fmt'],
+    `	log.Fatal(c.Consume(ctx, "orders", func(ctx context.Context, m *client.Message) error {
+		fmt.Println(string(m.Data))
+		return nil // acknowledges the message
+	}, client.ConsumeOptions{PopOptions: client.PopOptions{Group: "workers", SubscriptionMode: client.FromAll}}))`,
+  ),
 };
 
 export function snippets(language: string): Snippets {
@@ -101,32 +125,73 @@ export function snippets(language: string): Snippets {
     : { push: `${curlConfigure('$API_KEY')}\n${curlPush('$API_KEY')}`, consume: curlPop('$API_KEY') };
 }
 
-/** The file names of the packages that the gateway serves. */
-export type Packages = Record<'npm' | 'python', string>;
+/** The page of the manual that continues the examples. */
+export function guide(language: string) {
+  const pages: Record<string, string> = { go: 'go-client', ts: 'typescript', python: 'python' };
+  return `/docs/guides/${Object.hasOwn(pages, language) ? pages[language] : 'produce'}`;
+}
+
+/** The index of the files that the gateway serves. */
+export interface Packages {
+  npm: string;
+  python: string;
+  /** The source archive of the Go SDK and queenctl. A gateway of release 0.5.0 has none. */
+  go?: string;
+  queenctl?: string;
+  queenctlPlatform?: string;
+}
+
+const fileUrl = (file: string) => `'${location.origin}/sdk/${file}'`;
 
 // A lock file must name the downloaded file, because the URL ends with the gateway's next upgrade.
 const download = (installer: string, file: string) => ({
   about: 'Run this in your project, and commit the downloaded file, so that your builds do not depend on this server.',
-  command: `curl -fsSO '${location.origin}/sdk/${file}' && ${installer} install ./${file}`,
+  command: `curl -fsSO ${fileUrl(file)} && ${installer} install ./${file}`,
 });
 
-const fromGit = (command: string, reason = 'This server offers no SDK packages, so install from git.') => ({
-  about: `${reason} Set REPO to the https://….git address of the Queengate repository and REF to a commit; your operator knows both.`,
+const unpackGo = (file: string) => ({
+  about:
+    'Run this in your module or an empty folder. Commit the folder that it adds, so that your builds do not depend on this server.',
+  command: `curl -fsS ${fileUrl(file)} | tar -xz && sh ${file.replace('.tar.gz', '')}/install.sh`,
+});
+
+const fromGit = (command: string, when = '') => ({
+  about: `This server offers no SDK packages, so install from git${when}. Set REPO to the https://….git address of the Queengate repository and REF to a commit; your operator knows both.`,
   command,
 });
 
 export function installation(language: string, packages?: Packages) {
   switch (language) {
     case 'ts':
-      return packages ? download('npm', packages.npm) : fromGit('npm install "git+$REPO#$REF"');
+      return packages ? download('npm', packages.npm) : fromGit('npm install --allow-git=root "git+$REPO#$REF"');
     case 'python':
       return packages
         ? download('pip', packages.python)
         : fromGit('pip install "git+$REPO@$REF#subdirectory=sdk/python"');
     case 'go':
+      if (packages?.go) return unpackGo(packages.go);
       return fromGit(
         'go mod edit -replace "github.com/queengate/queengate=${REPO#https://}@$REF" && GOPRIVATE="${REPO#https://}" go mod tidy',
-        'Run this in your module once it contains the code below.',
+        ' once your module contains the code below',
       );
   }
+}
+
+export const downloadQueenctl = (file: string) => `curl -fsS -o queenctl ${fileUrl(file)} && chmod +x queenctl`;
+
+export const buildQueenctl = (file: string) =>
+  `src=$(mktemp -d) && curl -fsS ${fileUrl(file)} | tar -xz -C "$src" --strip-components 1 && go build -C "$src" -o "$PWD/queenctl" ./cmd/queenctl`;
+
+export const connectQueenctl = `export QUEENCTL_URL=${location.origin} QUEENCTL_KEY=$API_KEY
+./queenctl queues list`;
+
+/** The settings of a Kafka client. An address without a host means the dashboard's host. Only loopback works without TLS. */
+export function kafkaSettings(address: string) {
+  const server = address.startsWith(':') ? location.hostname + address : address;
+  const loopback = /^(localhost|127(\.\d+){3}|\[::1\]):/.test(server);
+  return `bootstrap.servers=${server}
+security.protocol=${loopback ? 'SASL_PLAINTEXT' : 'SASL_SSL'}
+sasl.mechanism=PLAIN
+sasl.username=any
+sasl.password=your-key`;
 }

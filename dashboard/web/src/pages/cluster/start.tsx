@@ -8,7 +8,17 @@ import { Loaded, Notice } from '../../ui/feedback';
 import { Card, Page, Segmented } from '../../ui/layout';
 import { Code } from '../../ui/values';
 import { NewKeyButton } from './keys';
-import { installation, languages, snippets, type Packages } from './snippets';
+import {
+  buildQueenctl,
+  connectQueenctl,
+  downloadQueenctl,
+  guide,
+  installation,
+  kafkaSettings,
+  languages,
+  snippets,
+  type Packages,
+} from './snippets';
 
 /** A broker has no packages, nor has a gateway that was built without them. */
 async function loadPackages(url: string, signal: AbortSignal): Promise<{ packages?: Packages }> {
@@ -18,6 +28,49 @@ async function loadPackages(url: string, signal: AbortSignal): Promise<{ package
     if (toApiError(error).status === 404) return {};
     throw error;
   }
+}
+
+function Queenctl({ packages }: { packages?: Packages }) {
+  return (
+    <Card title="Use the command line" about="queenctl pushes and reads messages, and manages queues.">
+      <div class="stack">
+        {packages?.queenctl && (
+          <>
+            <p>On {packages.queenctlPlatform}, download it:</p>
+            <Code label="Download queenctl" text={downloadQueenctl(packages.queenctl)} />
+          </>
+        )}
+        {packages?.go ? (
+          <>
+            <p>On {packages.queenctl ? 'any other Linux or macOS machine' : 'Linux or macOS'}, build it with Go:</p>
+            <Code label="Build queenctl" text={buildQueenctl(packages.go)} />
+          </>
+        ) : (
+          <p>This server does not offer it, so ask your operator for a copy.</p>
+        )}
+        <p>
+          Then connect it to this cluster. <a href="/docs/guides/queenctl">Its guide</a> describes the commands.
+        </p>
+        <Code label="Connect queenctl" text={connectQueenctl} />
+      </div>
+    </Card>
+  );
+}
+
+function Kafka() {
+  const overview = useQuery<{ kafka_addr?: string }>('/api/console/overview');
+  const address = overview.data?.kafka_addr;
+  if (!address) return null;
+  return (
+    <Card title="Connect a Kafka client" about="A topic is a queue, and the password is an API key.">
+      <div class="stack">
+        <Code label="Kafka settings" text={kafkaSettings(address)} />
+        <p>
+          <a href="/docs/guides/kafka">The Kafka guide</a> has examples for common clients.
+        </p>
+      </div>
+    </Card>
+  );
 }
 
 export function GettingStarted() {
@@ -55,7 +108,7 @@ export function GettingStarted() {
         title={`${first}. Push a message`}
         about="The queue keeps completed messages for an hour, so that they do not fill your storage."
       >
-        <Code label="Push example" text={push} />
+        <Code label="Push example" text={push} whole />
         <Loaded query={totals}>
           {({ messages }) =>
             messages.total ? (
@@ -72,11 +125,22 @@ export function GettingStarted() {
         title={`${first + 1}. Consume it`}
         about="Consumers with the same group name share the work; each group receives every message."
       >
-        <Code label="Consume example" text={consume} />
+        <Code label="Consume example" text={consume} whole />
       </Card>
-      <p class="muted">
-        Every route is described in the <a href="/openapi.json">OpenAPI document</a>.
-      </p>
+      {standalone ? (
+        <p class="muted">
+          Every route is described in the <a href="/openapi.json">OpenAPI document</a>.
+        </p>
+      ) : (
+        <>
+          <p>
+            Continue with <a href={guide(language)}>the guide</a>, or browse <a href="/docs/">the manual</a> and{' '}
+            <a href="/docs/api">the API reference</a>.
+          </p>
+          {served.data && <Queenctl packages={served.data.packages} />}
+          <Kafka />
+        </>
+      )}
     </Page>
   );
 }

@@ -65,9 +65,13 @@ export function DeleteDialog({
       ) : (
         <>
           <p>
-            You can read your data with the SDKs, the HTTP API or <code>queenctl</code>, which is Queengate's
-            command-line client. These commands save a cluster's configuration and one queue's messages. They need an
-            API key with the scopes admin, consume and keys, and work until the data is deleted.
+            You can read your data with the SDKs, the HTTP API or <code>queenctl</code>, the command-line client, which
+            you can{' '}
+            <a href="/docs/guides/installing-sdks#queenctl" target="_blank" rel="noreferrer">
+              install from this server
+            </a>
+            . These commands save a cluster's configuration and one queue's messages. They need an API key with the
+            scopes admin, consume and keys, and work until the data is deleted.
           </p>
           <Code label="Export commands" text={exportCommands(cluster)} />
         </>
