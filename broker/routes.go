@@ -104,7 +104,9 @@ func (b *Broker) serve(ctx *fasthttp.RequestCtx) {
 	}()
 	var err error
 	if resumed {
-		err = p.runResumed()
+		if err = p.runResumed(); err == nil {
+			x.ReportShadowed()
+		}
 	} else {
 		err = b.dispatch(x)
 	}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/queengate/queengate/internal/testkit"
+	"github.com/queengate/queengate/wire"
 )
 
 // retained returns the storage that the cell has measured.
@@ -174,5 +175,8 @@ func TestEveryWayToCreateAGroupIsLimited(t *testing.T) {
 
 	c.asOperator(t).want(200, "PUT /clusters/"+c.slug+"/mode", m{"groups": "shadow"})
 	c.settle(t)
-	app.want(204, "GET /api/v1/pop/queue/q?consumerGroup=shadowed&wait=true&timeout=300", nil)
+	poll := app.want(204, "GET /api/v1/pop/queue/q?consumerGroup=shadowed&wait=true&timeout=300", nil)
+	if name := poll.header.Get(wire.HeaderLimitName); name != wire.LimitGroups {
+		t.Errorf("a parked poll reports the shadow limit %q, want groups", name)
+	}
 }

@@ -12,9 +12,7 @@ func HandleWithShadowLimits(x *Exchange, handle Handler) error {
 	for {
 		err := handle(x)
 		if err == nil {
-			if lifted := grants.Lifted(); lifted != "" {
-				x.Ctx.Response.Header.Set(wire.HeaderShadowed, lifted)
-			}
+			x.ReportShadowed()
 			return nil
 		}
 		if limit := wire.AsError(err).Limit; limit == nil || !grants.Lift(limit.Name) {
@@ -22,5 +20,13 @@ func HandleWithShadowLimits(x *Exchange, handle Handler) error {
 		}
 		x.ReleaseResponse()
 		x.Ctx.Response.Header.Del(wire.HeaderTimersHint)
+	}
+}
+
+// ReportShadowed names the limits in shadow mode that the request has exceeded. A detached pop has no response yet, and
+// reports them when it is resumed.
+func (x *Exchange) ReportShadowed() {
+	if lifted := x.Caller.Caps.Grants.Lifted(); lifted != "" && !x.Parked {
+		x.Ctx.Response.Header.Set(wire.HeaderShadowed, lifted)
 	}
 }
