@@ -72,7 +72,7 @@ func TestInstallAndTestAnApplication(t *testing.T) {
 	app.run(t, "ln", "-s", stack.Binary(t), "venv/bin/queengate")
 	shell(t, shellLine(t, "jq -r .python", installGuide, "../../docs/guides/python.md", "../python/README.md"), "")
 	shell(t, "echo {} > package.json;"+shellLine(t, "jq -r .npm", installGuide, "../../docs/guides/typescript.md", "../typescript/README.md"), "")
-	shell(t, shellLine(t, "install.sh", installGuide), "")
+	shell(t, shellLine(t, "install.sh", installGuide, "../../docs/guides/go-client.md"), "")
 	server.stop()
 	shell(t, `npm ci --cache empty-cache
 		ls node_modules/queengate/{LICENSE,dist/{cjs,src}/index.{js,d.ts}} venv/lib/*/site-packages/queengate/py.typed

@@ -255,7 +255,7 @@ export const guides: Partial<Record<string, string>> = {
   members: '/docs/guides/organization',
   audit: '/docs/guides/audit-log',
   settings: '/docs/guides/authentication',
-  domains: '/docs/guides/dashboard',
+  domains: '/docs/guides/custom-domains',
   webhooks: '/docs/guides/webhooks',
   notifications: '/docs/guides/notifications',
   organization: '/docs/guides/organization',
