@@ -1,4 +1,7 @@
-"""The Python SDK for Queengate. Start with Queengate, or with AsyncQueengate for asyncio."""
+"""The Python SDK for Queengate. Start with Queengate, or with AsyncQueengate for asyncio.
+
+Its guide is at /docs/guides/python on your gateway, and the wheel has a copy, GUIDE.md. The whole manual is at /docs/.
+"""
 
 from ._blocking import KV, Batcher, Jobs, Lock, Message, Queengate, Queue, Schedules, Transaction
 from ._codec import RAW_JSON, Codec

@@ -54,7 +54,7 @@ class QueengateError(Exception):
 
 
 class InvalidRequestError(QueengateError, ValueError):
-    """The request is malformed or too large. The code is `invalid_argument` if it was never sent."""
+    """The request is malformed or too large. The code is `invalid_argument` if the SDK found the fault."""
 
 
 class AuthenticationError(QueengateError):
@@ -118,8 +118,8 @@ class Later(Exception):
         self.delay = seconds(delay, "delay")
 
 
-def invalid(message: str) -> InvalidRequestError:
-    return InvalidRequestError(message, code="invalid_argument")
+def invalid(message: str, outcome: Outcome = "none") -> InvalidRequestError:
+    return InvalidRequestError(message, code="invalid_argument", outcome=outcome)
 
 
 def seconds(duration: Duration, name: str) -> float:

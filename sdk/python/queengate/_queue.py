@@ -262,9 +262,9 @@ class AsyncQueue(Generic[T]):
         body = encode_object(queue=self.name, mode="merge", options=encode_settings(locals()))
         options = (await self._transport.request("POST", "configure", body)).body["options"]
         if unordered and not options.get("unordered"):
-            raise invalid("this server has no unordered queues; upgrade it")
+            raise invalid("this server has no unordered queues; upgrade it", outcome="unknown")
         if rate_limit and not options.get("rateLimit"):
-            raise invalid("this server has no rate_limit setting and applied only the others; upgrade it")
+            raise invalid("this server has no rate_limit setting and applied only the others; upgrade it", outcome="unknown")
         return decode_settings(options)
 
     async def settings(self) -> QueueSettings:

@@ -39,6 +39,7 @@ _MAX_WARNINGS = 100  # distinct warnings of the server that a client logs
 _MAX_WARNING_HEADER = 2048
 _WARNINGS_PAGE = "/docs/reference/warnings"  # a gateway that serves it says so in a Link header
 _ABOUT_THE_REQUEST = (413, 414, 429, 431)  # statuses that mean the same when a proxy sends them
+_NO_ROUTE_CODES = ("route_blocked", "no_such_route", "http_404", "http_405")
 _MESSAGE_BURST = re.compile(r'"(?:key_)?msgs";q=(\d+)')
 _ERROR_CLASSES: dict[int, type[QueengateError]] = {
     400: errors.InvalidRequestError, 401: errors.AuthenticationError, 403: errors.PermissionDeniedError,
@@ -98,9 +99,14 @@ def _refusal(base: str, status: int, headers: Mapping[str, str], content: bytes,
     if "timers_unknown_op" in (body.get("reason"), body.get("detail")):
         body["error"] = "this server is too old for a delayed push; upgrade it, or schedule a timer"
     limit, docs = body.get("limit"), str(body.get("docs"))
+    message = body.get("error") or f"the server responded with HTTP {status}"
+    code = body.get("code") or ("rate_limited" if status == 429 else f"http_{status}")
+    # A path can be a proxy's prefix, so it is suspected only until a request has succeeded.
+    if code in _NO_ROUTE_CODES and not url_works and (prefix := URL(base).path) != "/":
+        message += f"; check the url: it has the path {prefix}, but a cluster's address usually has none"
+        docs = ""
     return kind(
-        body.get("error") or f"the server responded with HTTP {status}",
-        code=body.get("code") or ("rate_limited" if status == 429 else f"http_{status}"), status=status,
+        message, code=code, status=status,
         outcome=body.get("outcome") or ("unknown" if status >= 500 else "none"),
         request_id=body.get("request_id") or headers.get("X-Queen-Request-Id"),
         limit=errors.Limit(*map(limit.get, ("name", "limit", "used", "unit"))) if limit else None,

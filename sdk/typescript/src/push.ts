@@ -171,8 +171,18 @@ export async function store(
   };
 
   const batches = toRequests(items).map((batch) => ({ batch, unsure }));
+  const split = (batch: EncodedItem[], unsure: boolean) => {
+    const half = Math.ceil(batch.length / 2);
+    batches.unshift({ batch: batch.slice(0, half), unsure }, { batch: batch.slice(half), unsure });
+    return half;
+  };
+  let maxItems = Infinity;
   for (let next; (next = batches.shift());) {
     let { batch } = next;
+    if (batch.length > maxItems) {
+      split(batch, next.unsure);
+      continue;
+    }
     const retry = new Retry(transport.retryMs, next.unsure);
     const send = batch[0]?.delayed ? sendDelayed : sendItems;
     try {
@@ -194,10 +204,11 @@ export async function store(
       if (!(error instanceof QueengateError)) throw error;
       const splittable = error.status === 413 || (isolate && causedByItem(error));
       if (splittable && batch.length > 1) {
-        const half = Math.ceil(batch.length / 2);
-        const { unsure } = retry;
-        batches.unshift({ batch: batch.slice(0, half), unsure }, { batch: batch.slice(half), unsure });
-        if (['msgs', 'key_msgs', 'batch'].includes(error.limit?.name ?? '')) onLimit?.(half);
+        const half = split(batch, retry.unsure);
+        if (['msgs', 'key_msgs', 'batch'].includes(error.limit?.name ?? '')) {
+          maxItems = half;
+          onLimit?.(half);
+        }
         continue;
       }
       fail(batch, error);

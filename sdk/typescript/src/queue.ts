@@ -4,7 +4,7 @@ import { consume } from './consumer/consumer.js';
 import { type ConsumeOptions, createContext } from './consumer/context.js';
 import type { Handler } from './consumer/handler.js';
 import { DeadLetters } from './dead-letters.js';
-import { invalidArgument } from './errors.js';
+import { invalidArgument, InvalidRequestError } from './errors.js';
 import { type Item, PUSH_OPTIONS, type PushOptions, type PushResult } from './item.js';
 import { Jobs } from './jobs.js';
 import { PoppedMessage } from './message.js';
@@ -119,7 +119,10 @@ export class Queue<T = unknown> {
     await lease.ack(index, index + messages.length - 1, options);
   }
 
-  /** Changes the given settings, keeps the others, and returns them all. It creates the queue if necessary. */
+  /**
+   * Changes the given settings, keeps the others, and returns them all. It creates the queue if necessary.
+   * If the server does not know a setting, it applies the others and the call throws `invalid_argument`.
+   */
   async configure(changes: QueueChanges, options: CallOptions = {}): Promise<QueueSettings> {
     const signal = signalOf(options);
     const settings = toSettings(changes);
@@ -128,8 +131,10 @@ export class Queue<T = unknown> {
     const result = (await this.#transport.send<wire.ConfigureAnswer>(call)).body.options;
     // The server ignores settings that it does not know, and an older one knows fewer.
     const ignored = Object.entries<unknown>(settings).find(([name, value]) => value !== undefined && !(name in result));
-    if (ignored)
-      throw invalidArgument(`the server has no setting ${JSON.stringify(ignored[0])}; it applied the others`);
+    if (ignored) {
+      const message = `the server has no setting ${JSON.stringify(ignored[0])}; it applied the others`;
+      throw new InvalidRequestError(message, { code: 'invalid_argument', outcome: 'unknown' });
+    }
     return result;
   }
 

@@ -100,6 +100,7 @@ const ERROR_CLASSES: Partial<Record<number, typeof QueengateError>> = {
 /** These statuses mean the same when a proxy sends them. */
 const ABOUT_THE_REQUEST = [413, 414, 429, 431];
 
+const NO_ROUTE_CODES = ['route_blocked', 'no_such_route'];
 const OUTAGE_CODES = ['database_unavailable', 'broker_unavailable', 'cluster_moving'];
 /** How long outage reports can keep a lease beyond its expiry. */
 const MAX_OUTAGE_MS = 600_000;
@@ -319,13 +320,21 @@ function parseResponse<T>(
   // A reverse proxy may answer 404 while its backend restarts.
   const outage = urlWorks && !ours && !requestId && !ABOUT_THE_REQUEST.includes(status);
   const Class = outage || status >= 500 ? UnavailableError : (ERROR_CLASSES[status] ?? QueengateError);
-  return new Class(typeof refusal.error === 'string' ? refusal.error : `HTTP ${status} ${text.slice(0, 200)}`.trim(), {
+  let message = refusal.error ?? `HTTP ${status} ${text.slice(0, 200)}`.trim();
+  let docsUrl = typeof refusal.docs === 'string' && refusal.docs.startsWith('/docs/') ? base + refusal.docs : undefined;
+  const noRoute = ours ? NO_ROUTE_CODES.includes(refusal.code ?? '') : status === 404 || status === 405;
+  // A path can be a proxy's prefix, so it is suspected only until a request has succeeded.
+  if (noRoute && !urlWorks && new URL(base).pathname !== '/') {
+    message += `; check the url: it has the path ${new URL(base).pathname}, but a cluster's address usually has none`;
+    docsUrl = undefined;
+  }
+  return new Class(message, {
     code: refusal.code ?? (status === 429 ? 'rate_limited' : 'invalid_response'),
     status,
     outcome: refusal.outcome ?? (status < 500 ? 'none' : 'unknown'),
     limit: refusal.limit,
     requestId: requestId ?? refusal.request_id,
-    docsUrl: typeof refusal.docs === 'string' && refusal.docs.startsWith('/docs/') ? base + refusal.docs : undefined,
+    docsUrl,
     retryAfterMs: refusal.retry_after_ms || retryAfterMs(headers),
   });
 }

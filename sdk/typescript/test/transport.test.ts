@@ -107,3 +107,42 @@ await it('uses no pooled connection after a timeout', async (t) => {
   await assert.rejects(transport.send({ method: 'GET', path: '/silent', timeoutMs: 50 }));
   assert.equal((await burst()).filter((socket) => pooled.includes(socket)).length, 0);
 });
+
+await it('suspects the path of a url that has never worked', async () => {
+  const docs = '/docs/reference/errors#route_blocked';
+  const blocked = () => Response.json({ error: 'not served', code: 'route_blocked', docs }, { status: 404 });
+  const sender = (path: string, ...responses: Response[]) => {
+    const transport = new Transport({ url: url + path, fetch: () => Promise.resolve(responses.shift() as Response) });
+    return () => transport.send({ method: 'POST', path: '/push' });
+  };
+  await assert.rejects(sender('/api/v1', blocked()), { message: /^not served; check the url/, docsUrl: undefined });
+  await assert.rejects(sender('/dashboard', new Response('', { status: 405 })), { message: /^HTTP 405; check the/ });
+  await assert.rejects(sender('/', blocked()), { message: 'not served', docsUrl: url + docs });
+  const behindProxy = sender('/prefix', Response.json({}), blocked());
+  await behindProxy();
+  await assert.rejects(behindProxy, { message: 'not served', docsUrl: `${url}/prefix${docs}` });
+});
+
+await it('does not claim that nothing changed when configure finds an ignored setting', async () => {
+  const client = connect({ url, fetch: () => Promise.resolve(Response.json({ options: { retryLimit: 5 } })) });
+  const configuring = client.queue('q').configure({ retryLimit: 5, unordered: true });
+  await assert.rejects(configuring, { code: 'invalid_argument', outcome: 'unknown' });
+});
+
+await it('does not send a batch size again that the plan has refused', async () => {
+  const sizes: number[] = [];
+  const fetch = (_: string, { body }: RequestInit) => {
+    const { items } = JSON.parse(body as string) as { items: { payload: number }[] };
+    sizes.push(items.length);
+    const refusal = { error: 'too many', code: 'batch_exceeds_burst', limit: { name: 'msgs' } };
+    const results = items.map(({ payload }) => ({ status: 'queued', offset: payload }));
+    return Promise.resolve(items.length > 2 ? Response.json(refusal, { status: 413 }) : Response.json(results));
+  };
+  const items = Array.from({ length: 8 }, (_, data) => ({ data }));
+  const results = await connect({ url, fetch }).queue('q').pushMany(items);
+  assert.deepEqual(sizes, [8, 4, 2, 2, 2, 2]);
+  assert.deepEqual(
+    results.map(({ offset }) => ({ data: offset })),
+    items,
+  );
+});
