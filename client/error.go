@@ -55,7 +55,8 @@ func (e *Error) Error() string {
 		}
 	}
 	if e.Limit != nil {
-		fmt.Fprintf(&b, " (limit %s: %g of %g %s)", e.Limit.Name, e.Limit.Used, e.Limit.Limit, e.Limit.Unit)
+		used, limit := strconv.FormatFloat(e.Limit.Used, 'f', -1, 64), strconv.FormatFloat(e.Limit.Limit, 'f', -1, 64)
+		fmt.Fprintf(&b, " (limit %s: %s of %s %s)", e.Limit.Name, used, limit, e.Limit.Unit)
 	}
 	if e.RequestID != "" {
 		fmt.Fprintf(&b, " [request %s]", e.RequestID)
