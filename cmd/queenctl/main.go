@@ -76,9 +76,12 @@ func (a *app) rootCommand() *cobra.Command {
 	root := &cobra.Command{
 		Use:   "queenctl",
 		Short: "Work with Queengate's queues and administer its tenants",
-		Example: `  queenctl context import /var/lib/queengate/credentials.json
+		Example: `  export QUEENCTL_URL=https://acme.example.com QUEENCTL_KEY=your-key
   queenctl push orders '{"id": 1}'
-  queenctl tail orders`,
+  queenctl tail orders
+
+  # As the operator, on the server:
+  queenctl context import /var/lib/queengate/credentials.json`,
 		Version:       version.String(),
 		SilenceErrors: true,
 		SilenceUsage:  true,
