@@ -157,8 +157,8 @@ func (a *app) diff(ctx context.Context, s *manifest.Server, files fileFlags) ([]
 		return nil, err
 	}
 	changes, err := s.Diff(ctx, &wanted)
-	if err != nil && len(changes) > 0 && !a.json { // scripts expect no JSON from a failed comparison
-		err = errors.Join(err, a.printChanges(changes))
+	if err != nil && len(changes) > 0 { // scripts expect no standard output from a failed comparison
+		err = errors.Join(err, (&app{stdout: a.stderr}).printChanges(changes))
 	}
 	return changes, err
 }
@@ -185,7 +185,7 @@ func (a *app) apply(ctx context.Context, changes []*manifest.Change, secretsFile
 		applied++
 		return a.deliverSecret(c, secrets)
 	})
-	if err == nil && applied > 0 {
+	if err == nil && len(changes) > 0 {
 		a.notef("Applied %s.", count(applied, "change"))
 	}
 	return cmp.Or(err, manifest.Unresolved(changes, true))

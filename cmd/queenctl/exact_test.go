@@ -139,6 +139,34 @@ func TestOneClustersTroubleLeavesTheOthers(t *testing.T) {
 		exits(exitFailure, "apply -f -", "export_only", "skipping the rest of its cluster", "Applied 1 change.")
 }
 
+func TestAnObjectThatThePlanRefusesLeavesTheOthers(t *testing.T) {
+	t.Parallel()
+	c := newCLI(t, "--limit", "max_queues=2")
+	c.exactPart("queues: [{name: old, retentionSeconds: 2s}, {name: manual}]").converges()
+	c.exactPart(`queues: [{name: new}, {name: old}], schedules: [{name: s, queue: new, cron: "@yearly", payload: 1}]`).
+		exits(exitFailure, "apply -f - --yes", "allows only 2 queues", "retentionSeconds 2s -> 0", "Applied 1 change.", "cannot reconcile queue $/new, schedule $/s")
+
+	// A tenant's own file is at fault if it exceeds the plan's retention.
+	const tooLong = "queues: [{name: manual, retryLimit: 9}, {name: old, retentionSeconds: 31d}]"
+	c.asTenant("--scopes", "admin,keys").exactPart(tooLong).exits(exitFailure, "apply -f - --yes", "exceeds the plan's 30d")
+	c.exactPart(tooLong).exits(exitDiffers, "diff -f -", "retryLimit 3 -> 9", "! queue $/old")
+}
+
+func TestUnlistedKeys(t *testing.T) {
+	t.Parallel()
+	c := newCLI(t)
+	file := c.config(c.ok("export", "--exact", "--cluster", c.cluster))
+	first := decode[wire.APIKey](c, "keys", "create", c.cluster, "manual")
+	second := decode[wire.APIKey](c, "keys", "rotate", c.cluster, first.PublicID)
+	c.ok("keys", "revoke", c.cluster, second.PublicID, "--yes")
+	file.exits(exitDiffers, "diff -f -", "keys revoke $ "+first.PublicID)
+
+	// Another entry can ignore a list that this one omits, but not one that it has.
+	const ignoring = exactHeader + "clusters: [{slug: $, ignore_unlisted: [keys]}, {slug: $, "
+	c.config(ignoring+"queues: []}]").exits(0, "diff -f -", "No changes.")
+	c.config(ignoring+"keys: []}]").exits(exitDiffers, "diff -f -", "? key $/manual")
+}
+
 func TestSimultaneousAppliesCreateOneKey(t *testing.T) {
 	t.Parallel()
 	c := newCLI(t)

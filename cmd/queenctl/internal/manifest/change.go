@@ -96,7 +96,7 @@ func number(value any) int64 {
 	return n
 }
 
-// riskUnlessHarmless applies the rule of exact files, unless the change already has a more specific reason for consent.
+// riskUnlessHarmless applies the rule of exact files, unless the change has a more specific reason for each field.
 func (c *Change) riskUnlessHarmless() {
 	var names []string
 	for _, f := range c.Fields {
@@ -104,7 +104,7 @@ func (c *Change) riskUnlessHarmless() {
 			names = append(names, f.Field)
 		}
 	}
-	if !c.New && names != nil && c.Risks == nil && c.exactRisks == nil {
+	if !c.New && len(names) > len(c.Risks)+len(c.exactRisks) {
 		c.exactRiskf("changes %s", strings.Join(names, ", "))
 	}
 }

@@ -143,6 +143,15 @@ func (d *differ) block(c *Change, reason error) {
 	c.Blocked, d.changes = reason.Error(), append(d.changes, c)
 }
 
+// blockIfTrouble is block for an error that may be a mistake in the file instead, which it returns.
+func (d *differ) blockIfTrouble(c *Change, err error) error {
+	if _, contained := errors.AsType[troubleError](err); !contained {
+		return err
+	}
+	d.block(c, err)
+	return nil
+}
+
 func (s *Server) ownCluster(ctx context.Context) (wire.EffectiveLimits, error) {
 	own, err := s.Control.EffectiveLimits(ctx, "")
 	if status(err) == http.StatusNotFound {
@@ -202,7 +211,7 @@ func (c *clusterSpec) needsQueueAPI() bool { return c.lists(queueKind) || c.list
 
 func (c *clusterSpec) lists(k *kind) bool {
 	_, listed := c.contents[k]
-	return listed
+	return listed || c.complete.has(k.plural())
 }
 
 // closed reports whether a cluster in this state refuses even reads.

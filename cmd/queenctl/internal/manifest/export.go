@@ -208,7 +208,7 @@ func (x *exporter) schedules(ctx context.Context, api *client.Client) (objects [
 }
 
 func (x *exporter) keys(ctx context.Context, cluster string) (objects []object, _ error) {
-	keys, err := x.loadKeys(ctx, cluster)
+	keys, err := x.loadKeys(ctx, cluster, x.Exact)
 	for _, name := range slices.Sorted(maps.Keys(keys.current)) {
 		slices.SortFunc(keys.current[name], func(a, b wire.APIKey) int { return a.CreatedAt.Compare(b.CreatedAt) }) // as apply creates them
 		for _, k := range keys.current[name] {

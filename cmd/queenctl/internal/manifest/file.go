@@ -31,28 +31,50 @@ type File struct {
 // clusterSpec gathers all entries with one slug, so that an operator's file can set the plan and a team's file list the queues.
 type clusterSpec struct {
 	*entry                      // the one with the cluster's own settings, if any
-	contents map[*kind][]*entry // has the kinds that are listed or complete, even if the list is empty
+	contents map[*kind][]*entry // has the kinds that a file lists, even if the list is empty
 	exact    bool               // some entry is exact
 	complete completeLists
+
+	blockedQueues []string // the queues that Diff has found it cannot create
 }
 
-// completeLists names the lists, such as "queues", in which an object that the files lack counts as drift.
-type completeLists map[string]bool
+// completeLists says of each list, such as "queues", whether an object that the files lack counts as drift. If several entries
+// describe a list, the highest coverage applies.
+type completeLists map[string]coverage
 
-// add marks the lists of an exact document or cluster, except for those that its ignore_unlisted names.
-func (c *completeLists) add(at source, ignored *yaml.Node, lists ...string) error {
-	if ignored != nil {
-		names, err := readList(resolve(ignored), oneOf(lists...))
-		if !at.exact {
+type coverage int
+
+const (
+	omitted coverage = iota + 1 // an exact entry lacks the list, so it is empty
+	ignored                     // ignore_unlisted names it
+	written                     // an exact entry has it, and does not ignore it
+)
+
+func (c completeLists) has(list string) bool { return c[list] == omitted || c[list] == written }
+
+// add records the lists of a document or cluster. field returns nil for a field that it lacks.
+func (c *completeLists) add(at source, field func(name string) *yaml.Node, lists ...string) error {
+	var names []string
+	if n := field(ignoreUnlisted); n != nil {
+		var err error
+		if names, err = readList(resolve(n), oneOf(lists...)); !at.exact {
 			err = errors.New("needs 'exact: true' at the top of the file")
 		}
 		if err != nil {
 			return at.errorf(ignoreUnlisted, "%w", err)
 		}
-		lists = slices.DeleteFunc(lists, func(list string) bool { return slices.Contains(names, list) })
 	}
 	for _, list := range lists {
-		*c = merged(*c, completeLists{list: at.exact || (*c)[list]})
+		level := omitted
+		switch {
+		case !at.exact:
+			continue
+		case slices.Contains(names, list):
+			level = ignored
+		case field(list) != nil:
+			level = written
+		}
+		*c = merged(*c, completeLists{list: max(level, (*c)[list])})
 	}
 	return nil
 }
@@ -133,15 +155,17 @@ func (f *File) addDocument(at source, fields map[string]yaml.Node, plans []planS
 			return err
 		}),
 	)
-	var ignored *yaml.Node
-	if n, given := fields[ignoreUnlisted]; given {
-		ignored = &n
+	field := func(name string) *yaml.Node {
+		if n, given := fields[name]; given {
+			return &n
+		}
+		return nil
 	}
 	complete := &f.complete
 	if !hasSettings && len(f.plans)+len(f.tenants) == before {
 		complete = new(completeLists) // a team's file says nothing about the rest of the service
 	}
-	return cmp.Or(err, complete.add(at, ignored, slices.Clone(operatorLists)...))
+	return cmp.Or(err, complete.add(at, field, operatorLists...))
 }
 
 // define refuses a second definition of an object.
@@ -169,19 +193,22 @@ func (f *File) addCluster(e *entry) error {
 		f.clusters = append(f.clusters, c)
 	}
 	c.exact = c.exact || e.exact
-	ignored, _ := e.values[ignoreUnlisted].(*yaml.Node)
-	delete(e.values, ignoreUnlisted)
-	if err := c.complete.add(e.source, ignored, "queues", "schedules", "keys"); err != nil {
+	field := func(name string) *yaml.Node {
+		n, _ := e.values[name].(*yaml.Node)
+		return n
+	}
+	if err := c.complete.add(e.source, field, "queues", "schedules", "keys"); err != nil {
 		return err
 	}
+	delete(e.values, ignoreUnlisted)
 	for _, k := range contentKinds {
-		list, listed := e.values[k.plural()].(*yaml.Node)
-		if !listed && !c.complete[k.plural()] {
+		list := field(k.plural())
+		if list == nil {
 			continue
 		}
 		delete(e.values, k.plural())
 		items := c.contents[k]
-		err := k.each(e.source, cmp.Or(list, new(yaml.Node)), func(item *entry) error {
+		err := k.each(e.source, list, func(item *entry) error {
 			item.cluster, items = e.name, append(items, item)
 			return cmp.Or(item.require(false, k.required...), f.define(item.id(), item.source))
 		})

@@ -18,23 +18,23 @@ func unlisted(existing []string, entries []*entry) []string {
 	return slices.DeleteFunc(sortedSet(existing), func(name string) bool { return listed[name] })
 }
 
-// checkCount refuses the first new object that exceeds the plan's limit, if there is one.
-func checkCount(c *clusterSpec, k *kind, existing []string, t terms) error {
-	limit, total := t.enforced("max_"+k.plural(), k.plural()), len(existing)
+// overLimit returns an error for each new object that exceeds the plan's limit, if there is one.
+func overLimit(c *clusterSpec, k *kind, existing []string, t terms) map[*entry]error {
+	limit, total, refused := t.enforced("max_"+k.plural(), k.plural()), len(existing), map[*entry]error{}
 	existing = sortedSet(existing)
 	for _, e := range c.contents[k] {
 		if _, exists := slices.BinarySearch(existing, e.name); !exists {
 			if total++; limit != nil && float64(total) > *limit {
-				return t.refusal(e.errorf("", "the plan of cluster %s allows only %.0f %s", c.name, *limit, k.plural()))
+				refused[e] = t.refusal(e.errorf("", "the plan of cluster %s allows only %.0f %s", c.name, *limit, k.plural()))
 			}
 		}
 	}
-	return nil
+	return refused
 }
 
 // reportUnlisted adds the queues or schedules that the file lacks.
 func (d *differ) reportUnlisted(c *clusterSpec, k *kind, names []string) {
-	if c.complete[k.plural()] {
+	if c.complete.has(k.plural()) {
 		for _, name := range names {
 			d.changes = append(d.changes, &Change{Kind: k.name, Cluster: c.name, Name: name, Unlisted: true})
 		}
@@ -53,7 +53,7 @@ func (d *differ) noteUnlisted(c *clusterSpec, k *kind, names []string) {
 // findUnlisted adds the plans, tenants and clusters that an operator's exact file lacks.
 func (d *differ) findUnlisted(ctx context.Context, f *File) error {
 	for _, k := range []string{"plan", "tenant", "cluster"} {
-		if !f.complete[k+"s"] {
+		if !f.complete.has(k + "s") {
 			continue
 		}
 		names, err := d.existing(ctx, k)

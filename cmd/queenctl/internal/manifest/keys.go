@@ -23,15 +23,22 @@ type clusterKeys struct {
 	caller  *wire.APIKey             // Server.APIKey; nil for an operator
 }
 
-func (s *Server) loadKeys(ctx context.Context, cluster string) (clusterKeys, error) {
+// loadKeys for an exact file does not count a key as replaced once its successors have ended, since it may still be valid.
+func (s *Server) loadKeys(ctx context.Context, cluster string, exact bool) (clusterKeys, error) {
 	all, err := control.Collect(s.Control.Keys(ctx, cluster, largePages()))
 	keys := clusterKeys{all: map[uuid.UUID]wire.APIKey{}, current: map[string][]wire.APIKey{}}
-	replaced := map[uuid.UUID]bool{}
+	valid := func(k wire.APIKey) bool { return k.Status == "active" || k.Status == "pending" }
 	for _, k := range all {
-		keys.all[k.ID], replaced[k.RotatedFrom] = k, true
+		keys.all[k.ID] = k
+	}
+	replaced := map[uuid.UUID]bool{uuid.Nil: true}
+	for _, k := range all {
+		for old := k.RotatedFrom; !replaced[old] && (valid(k) || !exact); old = keys.all[old].RotatedFrom {
+			replaced[old] = true
+		}
 	}
 	for _, k := range all {
-		if (k.Status == "active" || k.Status == "pending") && !replaced[k.ID] {
+		if valid(k) && !replaced[k.ID] {
 			keys.current[k.Name] = append(keys.current[k.Name], k)
 		}
 		if strings.Contains(s.APIKey, "_"+k.PublicID+"_") {
@@ -157,7 +164,7 @@ func (keys clusterKeys) check(e *entry, result values) (key wire.APIKey, _ error
 func (d *differ) diffKeys(ctx context.Context, c *clusterSpec, t terms) (err error) {
 	var keys clusterKeys
 	if c.lists(keyKind) && !t.isNew {
-		if keys, err = d.loadKeys(ctx, c.name); err != nil {
+		if keys, err = d.loadKeys(ctx, c.name, c.exact); err != nil {
 			return trouble(c.wrap("keys", err))
 		}
 	}
@@ -171,6 +178,9 @@ func (d *differ) diffKeys(ctx context.Context, c *clusterSpec, t terms) (err err
 			err = d.createKey(e, keys, !named[e.name] && keys.current[e.name] == nil)
 		default:
 			d.block(&Change{Kind: keyKind.name, Cluster: c.name, Name: e.name}, findErr)
+			for _, k := range keys.current[e.name] {
+				listed[k.ID] = true
+			}
 		}
 		if named[e.name] = true; err != nil {
 			return err
@@ -178,7 +188,7 @@ func (d *differ) diffKeys(ctx context.Context, c *clusterSpec, t terms) (err err
 	}
 	for _, name := range slices.Sorted(maps.Keys(keys.current)) {
 		for _, k := range keys.current[name] {
-			if !listed[k.ID] && c.complete[keyKind.plural()] {
+			if !listed[k.ID] && c.complete.has(keyKind.plural()) {
 				d.changes = append(d.changes, &Change{Kind: keyKind.name, Cluster: c.name, Name: name, PublicID: k.PublicID, Unlisted: true})
 			}
 		}
@@ -223,7 +233,7 @@ func (d *differ) createKey(e *entry, keys clusterKeys, unique bool) error {
 }
 
 func (d *differ) createdMeanwhile(ctx context.Context, e *entry) bool {
-	keys, _ := d.loadKeys(ctx, e.cluster) // without them, the caller reports the conflict
+	keys, _ := d.loadKeys(ctx, e.cluster, true) // without them, the caller reports the conflict
 	return slices.ContainsFunc(keys.current[e.name], func(k wire.APIKey) bool { return describes(e, k) })
 }
 
@@ -231,6 +241,9 @@ func (d *differ) updateKey(e *entry, key wire.APIKey, keys clusterKeys) error {
 	delete(e.values, "public_id")
 	current := keyValues(key)
 	if key.RotatedFrom != uuid.Nil { // the rotation has set new times
+		if end, given := e.values["expires_at"].(time.Time); given && e.exact && (key.ExpiresAt == nil || key.ExpiresAt.After(end)) {
+			d.Notef("Warning: %v", e.errorf("expires_at", "key %s was rotated, and stays valid beyond this time", key.PublicID))
+		}
 		for _, name := range []string{"not_before", "expires_at"} {
 			delete(e.values, name)
 			delete(current, name)

@@ -1,6 +1,7 @@
 package manifest
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -29,18 +30,17 @@ func (d *differ) diffQueues(ctx context.Context, api *client.Client, c *clusterS
 		}
 	}
 	d.reportUnlisted(c, queueKind, unlisted(existing, c.contents[queueKind]))
-	if err := checkCount(c, queueKind, existing, t); err != nil {
-		return err
-	}
+	refused := overLimit(c, queueKind, existing, t)
 	for _, e := range c.contents[queueKind] {
-		if err := d.diffQueue(ctx, api, e, t); err != nil {
+		if err := d.diffQueue(ctx, api, c, e, t, refused[e]); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (d *differ) diffQueue(ctx context.Context, api *client.Client, e *entry, t terms) error {
+// diffQueue blocks the queue's change if refusal is set.
+func (d *differ) diffQueue(ctx context.Context, api *client.Client, c *clusterSpec, e *entry, t terms, refusal error) error {
 	var current values
 	before := wire.DefaultOptions()
 	if !t.isNew {
@@ -54,15 +54,15 @@ func (d *differ) diffQueue(ctx context.Context, api *client.Client, e *entry, t 
 	if change == nil {
 		return nil
 	}
-	after, err := predictOptions(e, before, changed, t)
-	if err == nil && !t.isNew {
+	after, err := d.predictOptions(e, before, changed, t)
+	if err = cmp.Or(err, refusal); err == nil && !t.isNew {
 		err = checkBlockedOptions(ctx, api, e, changed)
 	}
-	if _, blocked := errors.AsType[troubleError](err); blocked && !change.New {
-		d.block(change, err)
-		return nil
-	} else if err != nil { // a missing queue also holds up the schedules, which would create it with default options
-		return err
+	if err != nil {
+		if change.New {
+			c.blockedQueues = append(c.blockedQueues, e.name)
+		}
+		return d.blockIfTrouble(change, err)
 	}
 	assessDelay(change, before, after)
 	if !change.New {
@@ -100,7 +100,7 @@ func (d *differ) compareQueue(e *entry, before wire.QueueOptions, current values
 }
 
 // predictOptions returns the options that the broker would store, or the reason why the gateway or broker would refuse them.
-func predictOptions(e *entry, before wire.QueueOptions, changed values, t terms) (wire.QueueOptions, error) {
+func (d *differ) predictOptions(e *entry, before wire.QueueOptions, changed values, t terms) (wire.QueueOptions, error) {
 	request, err := scanOptions(changed)
 	if err != nil {
 		return before, e.wrap("", err)
@@ -114,21 +114,26 @@ func predictOptions(e *entry, before wire.QueueOptions, changed values, t terms)
 	case o.Unordered && o.MinPopWaitTime > 0:
 		return o, e.errorf("minPopWaitTime", "does not work on an unordered queue; use windowBuffer")
 	}
-	if err := checkUnadjusted(e, o); err != nil {
+	if err := checkUnadjusted(e, o, "the option's range"); err != nil {
 		return o, err
 	}
 	o, field, err := t.limitRetention(&request, o)
 	if err != nil {
-		return o, t.refusal(e.errorf(field, "%w", err))
+		err = e.errorf(field, "%w", err)
+	} else {
+		err = checkUnadjusted(e, o, "the plan's retention ceiling")
 	}
-	return o, t.refusal(checkUnadjusted(e, o))
+	if d.APIKey != "" { // the tenant's own mistake
+		return o, err
+	}
+	return o, t.refusal(err)
 }
 
 // checkUnadjusted refuses a value that the server adjusts, since it would show as a difference after every apply.
-func checkUnadjusted(e *entry, stored wire.QueueOptions) error {
+func checkUnadjusted(e *entry, stored wire.QueueOptions, cause string) error {
 	if rest, _ := e.compare(queueValues(stored)); rest != nil {
 		f := rest.Fields[0]
-		return e.errorf(f.Field, "the option's range or the plan's retention ceiling turns %s into %s; write that instead", f.To, f.From)
+		return e.errorf(f.Field, "%s turns %s into %s; write that instead", cause, f.To, f.From)
 	}
 	return nil
 }

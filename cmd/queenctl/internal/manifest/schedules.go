@@ -72,18 +72,20 @@ func (d *differ) diffSchedules(ctx context.Context, api *client.Client, c *clust
 		}
 	}
 	d.reportUnlisted(c, scheduleKind, unlisted(existing, c.contents[scheduleKind]))
-	if err := checkCount(c, scheduleKind, existing, t); err != nil {
-		return err
-	}
+	refused := overLimit(c, scheduleKind, existing, t)
 	for _, e := range c.contents[scheduleKind] {
-		if err := d.diffSchedule(ctx, api, e, slices.Contains(existing, e.name)); err != nil {
+		if queue := e.values.text("queue"); slices.Contains(c.blockedQueues, queue) { // its first tick would create it with default options
+			refused[e] = trouble(e.errorf("queue", "%s cannot be created", queue))
+		}
+		if err := d.diffSchedule(ctx, api, e, slices.Contains(existing, e.name), refused[e]); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (d *differ) diffSchedule(ctx context.Context, api *client.Client, e *entry, exists bool) error {
+// diffSchedule blocks the schedule's change if refusal is set.
+func (d *differ) diffSchedule(ctx context.Context, api *client.Client, e *entry, exists bool, refusal error) error {
 	var current values
 	if exists {
 		s, err := api.GetSchedule(ctx, e.name)
@@ -109,6 +111,9 @@ func (d *differ) diffSchedule(ctx context.Context, api *client.Client, e *entry,
 	s, err := wire.ScanSchedule(body)
 	if err != nil {
 		return e.wrap("", detail(err))
+	}
+	if refusal != nil {
+		return d.blockIfTrouble(change, refusal)
 	}
 	if exists && changed["paused"] == false {
 		change.exactRiskf("resumes the schedule")
