@@ -1,74 +1,93 @@
 import { execFileSync, execSync, spawn } from 'node:child_process';
 import { createHash } from 'node:crypto';
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { dirname } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { expect, test } from './support/fixtures';
 
 const root = fileURLToPath(new URL('../../..', import.meta.url));
 
 // Go takes the SDK's dependencies from the module cache.
-const offline = { no_proxy: '*', FORCE_COLOR: '0', GOPROXY: 'off', GOSUMDB: 'off' };
+const offline = { no_proxy: '*', FORCE_COLOR: '0', GOPROXY: 'off', GOSUMDB: 'off', npm_config_offline: 'true' };
 
 /** Runs a consumer until it has printed the message, and then stops it. */
-async function expectMessage(program: string, args: string[], cwd: string, env: NodeJS.ProcessEnv) {
-  const child = spawn(program, args, { cwd, env, stdio: ['ignore', 'pipe', 'inherit'] });
+async function expectMessage(command: string, cwd: string, env: NodeJS.ProcessEnv) {
+  const child = spawn(command, { cwd, env, shell: true, detached: true, stdio: ['ignore', 'pipe', 'inherit'] });
   let output = '';
   child.stdout.on('data', (chunk) => (output += String(chunk)));
   try {
     await expect.poll(() => output, { timeout: 120_000 }).toMatch(/hello\W+world/);
   } finally {
-    child.kill('SIGKILL');
+    if (child.pid && child.exitCode === null) process.kill(-child.pid, 'SIGKILL');
   }
 }
 
 test('the getting-started examples run as shown, in every language', async ({ ui, tenant }, info) => {
   await ui.open('start');
   await ui.click('New key');
+  for (const scope of ['produce', 'consume', 'read', 'admin'])
+    await expect(ui.dialog.locator(`input[value="${scope}"]`)).toBeChecked();
   await ui.submit('Create key', { Name: 'snippets' });
-  const env = { ...process.env, ...offline, API_KEY: await ui.take('Key') };
-  const script = async () =>
-    `${await ui.field('Push example').innerText()}\n${await ui.field('Consume example').innerText()}`;
-  expect(String(execSync(await script(), { env }))).toContain('"data":{"hello":"world"}');
+  const key = await ui.take('Key');
+  await expect(ui.field('Kafka settings')).toContainText(key);
+  const shown = (label: string) => ui.field(label).innerText();
+  const project = info.outputPath();
+  const env = { ...process.env, ...offline, PYTHONUNBUFFERED: '1', PATH: `${project}/venv/bin:${process.env.PATH}` };
+  const inProject = { cwd: project, env };
+  const withEnvironment = async (script: string) => `set -e\n${await shown('Environment')}\n${script}`;
+  const script = await withEnvironment(`${await shown('Push example')}\n${await shown('Consume example')}`);
+  expect(String(execSync(script, inProject))).toContain('"data":{"hello":"world"}');
 
-  // Each language gets its own queue, so that it must read its own push.
-  const ownQueue = (text: string, language: string) => text.replace(/(["'])orders\1/g, `$1orders-${language}$1`);
-  const example = async (language: string, install: string, guide: string) => {
+  const choose = async (language: string, install: string, guide: string) => {
     await ui.follow(language);
     await expect(ui.field('Install commands')).toContainText(install);
     await expect(ui.main.getByRole('link', { name: 'the guide' })).toHaveAttribute('href', `/docs/guides/${guide}`);
-    return ownQueue(await script(), language);
   };
+  const installLine = () => shown('Install commands');
 
-  const installLine = () => ui.field('Install commands').innerText();
-  const project = info.outputPath();
-  const inProject = { cwd: project, env };
+  /** Saves a program as the page says, and returns its command. Each language gets its own queue, so that it must read its own push. */
+  async function save(name: string, language: string) {
+    const card = ui.main.locator('.card').filter({ hasText: new RegExp(`\\d\\. ${name} `) });
+    const file = `${project}/${await card.locator('p code').innerText()}`;
+    mkdirSync(dirname(file), { recursive: true });
+    writeFileSync(file, (await shown(`${name} example`)).replace(/(["'])orders\1/g, `$1orders-${language}$1`));
+    // The compiler and Node's types come from the dashboard's packages, because the test has no registry.
+    return withEnvironment((await shown(`${name} command`)).replace(/^npm install .*/, ''));
+  }
+  async function runPrograms(language: string) {
+    execSync(await save('Push', language), inProject);
+    await expectMessage(await save('Consume', language), project, env);
+  }
 
-  await example('Go', 'install.sh', 'go-client');
+  await choose('Go', 'install.sh', 'go-client');
   // The test's folder is inside the repository's module, so it needs one of its own.
   const install = await installLine();
   expect(() => execSync(install, { ...inProject, stdio: 'pipe' })).toThrow(/run 'go mod init NAME' here first/);
   execSync(`go mod init app 2>&1 && ${install}`, inProject);
-  for (const [name, label] of Object.entries({ push: 'Push example', consume: 'Consume example' })) {
-    mkdirSync(`${project}/${name}`);
-    writeFileSync(`${project}/${name}/main.go`, ownQueue(await ui.field(label).innerText(), 'Go'));
-  }
-  execSync('go build -o bin/ ./push ./consume && bin/push', inProject);
-  await expectMessage(`${project}/bin/consume`, [], project, env);
+  await runPrograms('Go');
 
-  writeFileSync(`${project}/package.json`, '{}');
-  const typescript = await example('TypeScript', 'npm install', 'typescript');
-  execSync(`${await installLine()} --offline`, inProject);
-  await expectMessage(process.execPath, ['--input-type=module', '-e', typescript], project, env);
+  writeFileSync(`${project}/package.json`, '{"type": "commonjs"}');
+  await choose('TypeScript', 'npm install', 'typescript');
+  execSync(await installLine(), inProject);
+  await runPrograms('TypeScript');
 
   // The virtual environment takes pip and aiohttp from the system.
-  const python = await example('Python', 'pip install', 'python');
-  execFileSync(
-    `${root}/scripts/python.sh`,
-    ['-m', 'venv', '--system-site-packages', '--without-pip', 'venv'],
-    inProject,
-  );
+  await choose('Python', 'pip install', 'python');
+  execFileSync(`${root}/scripts/python.sh`, ['-m', 'venv', '--system-site-packages', '--without-pip', 'venv'], {
+    cwd: project,
+  });
   execSync(`pip() { venv/bin/python -m pip "$@"; }; ${await installLine()} --no-index`, inProject);
-  await expectMessage(`${project}/venv/bin/python`, ['-uc', python], project, env);
+  await runPrograms('Python');
+
+  // The manual and the dashboard share the language, and the secret is gone after leaving the page.
+  await expect(ui.main.getByRole('link', { name: 'Guide', exact: true })).toHaveAttribute('href', '/docs/');
+  await ui.page.goto('/docs/guides/produce');
+  const example = ui.main.locator('.languages').first();
+  await expect(example.locator('pre:visible')).toContainText('os.environ');
+  await ui.click('Go', example);
+  await ui.open('start');
+  await expect(ui.field('Push example')).toContainText('package main');
+  await expect(ui.field('Environment')).toContainText('KEY=your-key');
 
   for (const queue of ['orders', 'orders-Go', 'orders-TypeScript', 'orders-Python']) {
     expect(await tenant.api('GET', `/resources/queues/${queue}/storage`)).toMatchObject({
@@ -80,7 +99,7 @@ test('the getting-started examples run as shown, in every language', async ({ ui
 test('queenctl and a Kafka client connect as Getting started says', async ({ server, tenant, ui }, info) => {
   await ui.open('start');
   const shown = (label: string) => ui.field(label).innerText();
-  const env = { ...process.env, ...offline, API_KEY: tenant.key, URL: server.gateway_url };
+  const env = { ...process.env, ...offline, KEY: tenant.key, URL: server.gateway_url };
   const shell = (script: string) => String(execSync(script, { cwd: info.outputPath(), env }));
 
   writeFileSync(info.outputPath('kafka.conf'), `${await shown('Kafka settings')}\n`.replace('your-key', tenant.key));

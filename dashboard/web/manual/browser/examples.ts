@@ -1,5 +1,7 @@
+import { savedLanguage, saveLanguage } from '../../src/lib/language';
+
 export function applyLanguage() {
-  const language = localStorage.getItem('language') ?? '';
+  const language = savedLanguage();
   document.documentElement.dataset.language = ['python', 'go'].includes(language) ? language : 'ts';
 }
 
@@ -18,7 +20,7 @@ function chooseLanguage(tab: HTMLElement) {
   const language = tab.dataset.choose;
   if (!group || !language) return;
   const before = group.getBoundingClientRect().top;
-  localStorage.setItem('language', language);
+  saveLanguage(language);
   applyLanguage();
   scrollBy(0, group.getBoundingClientRect().top - before);
   group.querySelector<HTMLElement>(`[data-choose="${language}"][aria-pressed="true"]`)?.focus({ preventScroll: true });

@@ -259,7 +259,7 @@ export const guides: Partial<Record<string, string>> = {
   webhooks: '/docs/guides/webhooks',
   notifications: '/docs/guides/notifications',
   organization: '/docs/guides/organization',
-  start: '/docs/guides/tutorial',
+  start: '/docs/',
   account: '/docs/guides/dashboard',
 };
 

@@ -69,7 +69,7 @@ export function Revoke({ url, name }: { url: string; name: string }) {
 export function Secret({ secret, command }: { secret: string; command: string }) {
   return (
     <Dialog title="Your new key" wide>
-      <Notice tone="warn">Copy the key now. It is not shown again.</Notice>
+      <Notice tone="warn">Copy the key now. You cannot look it up later.</Notice>
       <Code label="Key" text={secret} />
       <h3>Try it</h3>
       <Code label="Command" text={command} />
@@ -152,18 +152,23 @@ function LimitFields({ limits }: { limits: Limits }) {
 const readLimits = (values: Values) =>
   Object.fromEntries(keyLimits.map((l) => [l.field, values.amount(l.field) ?? null]));
 
-export function NewKeyButton({ initialScopes = ['produce', 'consume'] }: { initialScopes?: string[] }) {
+interface NewKeyProps {
+  initialScopes?: string[];
+  onCreated?: (secret?: string) => void;
+}
+
+export function NewKeyButton({ initialScopes = ['produce', 'consume'], onCreated }: NewKeyProps) {
   async function create(values: Values) {
-    return reveal(
-      await api.post(url, {
-        name: values.text('name'),
-        scopes: values.checked('scopes'),
-        only: readRestriction(values),
-        expires_at: values.optional('expires_at'),
-        allowed_cidrs: values.list('allowed_cidrs'),
-        limits: readLimits(values),
-      }),
-    );
+    const created = await api.post<ApiKey>(url, {
+      name: values.text('name'),
+      scopes: values.checked('scopes'),
+      only: readRestriction(values),
+      expires_at: values.optional('expires_at'),
+      allowed_cidrs: values.list('allowed_cidrs'),
+      limits: readLimits(values),
+    });
+    onCreated?.(created.key);
+    return reveal(created);
   }
   return (
     <Opens label="New key" kind="create">

@@ -40,43 +40,73 @@ export function firstCommand(key: string, scopes: string[], only?: Restriction) 
 
 export const languages = { curl: 'curl', go: 'Go', ts: 'TypeScript', python: 'Python' };
 
-/** The consume example continues the push example, except in Go, where each is a program. */
-interface Snippets {
-  push: string;
-  consume: string;
+export const environment = (key: string) => `export URL=${location.origin}${standalone ? '' : ` KEY=${key}`}`;
+
+/** A whole program, with the file to save it in and the command that runs it, or only shell commands. */
+export interface Example {
+  code: string;
+  file?: string;
+  run?: string;
 }
 
-const typescript: Snippets = {
-  push: `import { Queengate } from 'queengate';
+// The extension .mts allows await at the top level, whatever the type in package.json is.
+const typescriptProgram = (name: string, body: string, setUp = ''): Example => ({
+  file: `${name}.mts`,
+  run: `${setUp}npx tsc --strict --module nodenext --types node ${name}.mts && node ${name}.mjs`,
+  code: `import { Queengate } from 'queengate';
 
-const qg = new Queengate({ url: '${location.origin}'${standalone ? '' : ', key: process.env.API_KEY'} });
+const qg = new Queengate({ url: process.env.URL!${standalone ? '' : ', key: process.env.KEY'} });
 const orders = qg.queue('orders');
 
-await orders.configure({ completedRetentionMs: 3_600_000 });
+${body}`,
+});
+
+const typescript = {
+  push: typescriptProgram(
+    'push',
+    `await orders.configure({ completedRetentionMs: 3_600_000 });
 await orders.push({ hello: 'world' });`,
-  consume: `await orders.consume({ group: 'workers', from: 'all' }, (message) => {
+    'npm install --save-dev typescript @types/node\n',
+  ),
+  consume: typescriptProgram(
+    'consume',
+    `await orders.consume({ group: 'workers', from: 'all' }, (message) => {
   console.log(message.data); // returning acknowledges the message
 });`,
+  ),
 };
 
-const python: Snippets = {
-  push: `${standalone ? '' : 'import os\n\n'}from queengate import Queengate
+const pythonProgram = (name: string, body: string): Example => ({
+  file: `${name}.py`,
+  run: `python3 ${name}.py`,
+  code: `import os
 
-qg = Queengate("${location.origin}"${standalone ? '' : ', os.environ["API_KEY"]'})
-orders = qg.queue("orders")
+from queengate import Queengate
 
-orders.configure(retain_completed=3600)
-orders.push({"hello": "world"})`,
-  consume: `def handle(message):
-    print(message.data)  # returning acknowledges the message
+with Queengate(os.environ["URL"]${standalone ? '' : ', os.environ["KEY"]'}) as qg:
+    orders = qg.queue("orders")
 
-orders.consume(handle, group="workers", start="all")`,
+${body}`,
+});
+
+const python = {
+  push: pythonProgram(
+    'push',
+    `    orders.configure(retain_completed=3600)
+    orders.push({"hello": "world"})`,
+  ),
+  consume: pythonProgram(
+    'consume',
+    `    def handle(message):
+        print(message.data)  # returning acknowledges the message
+
+    orders.consume(handle, group="workers", start="all")`,
+  ),
 };
 
-function goProgram(name: string, imports: string[], body: string) {
-  const standard = ['context', 'log', ...imports, ...(standalone ? [] : ['os'])].sort();
-  return `// Save as ${name}/main.go, then: go run ./${name}
-package main
+function goProgram(name: string, imports: string[], body: string): Example {
+  const standard = ['context', 'log', 'os', ...imports].sort();
+  const code = `package main
 
 import (
 ${standard.map((path) => `\t"${path}"`).join('\n')}
@@ -86,7 +116,7 @@ ${standard.map((path) => `\t"${path}"`).join('\n')}
 
 func main() {
 	ctx := context.Background()
-	c, err := client.New(client.Options{URLs: []string{"${location.origin}"}${standalone ? '' : ', Key: os.Getenv("API_KEY")'}})
+	c, err := client.New(client.Options{URLs: []string{os.Getenv("URL")}${standalone ? '' : ', Key: os.Getenv("KEY")'}})
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -94,9 +124,10 @@ func main() {
 
 ${body}
 }`;
+  return { file: `${name}/main.go`, run: `go run ./${name}`, code };
 }
 
-const go: Snippets = {
+const go = {
   push: goProgram(
     'push',
     ['time'],
@@ -117,12 +148,11 @@ const go: Snippets = {
   ),
 };
 
-export function snippets(language: string): Snippets {
+export function snippets(language: string): Record<'push' | 'consume', Example> {
   if (language === 'ts') return typescript;
   if (language === 'python') return python;
-  return language === 'go'
-    ? go
-    : { push: `${curlConfigure('$API_KEY')}\n${curlPush('$API_KEY')}`, consume: curlPop('$API_KEY') };
+  if (language === 'go') return go;
+  return { push: { code: `${curlConfigure('$KEY')}\n${curlPush('$KEY')}` }, consume: { code: curlPop('$KEY') } };
 }
 
 /** The page of the manual that continues the examples. */
@@ -182,16 +212,16 @@ export const downloadQueenctl = (file: string) => `curl -fsS -o queenctl ${fileU
 export const buildQueenctl = (file: string) =>
   `src=$(mktemp -d) && curl -fsS ${fileUrl(file)} | tar -xz -C "$src" --strip-components 1 && go build -C "$src" -o "$PWD/queenctl" ./cmd/queenctl`;
 
-export const connectQueenctl = `export QUEENCTL_URL=${location.origin} QUEENCTL_KEY=$API_KEY
+export const connectQueenctl = `export QUEENCTL_URL=$URL QUEENCTL_KEY=$KEY
 ./queenctl queues list`;
 
 /** The settings of a Kafka client. An address without a host means the dashboard's host. Only loopback works without TLS. */
-export function kafkaSettings(address: string) {
+export function kafkaSettings(address: string, key: string) {
   const server = address.startsWith(':') ? location.hostname + address : address;
   const loopback = /^(localhost|127(\.\d+){3}|\[::1\]):/.test(server);
   return `bootstrap.servers=${server}
 security.protocol=${loopback ? 'SASL_PLAINTEXT' : 'SASL_SSL'}
 sasl.mechanism=PLAIN
 sasl.username=any
-sasl.password=your-key`;
+sasl.password=${key}`;
 }

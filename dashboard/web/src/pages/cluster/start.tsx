@@ -1,8 +1,10 @@
+import { useEffect, useState } from 'preact/hooks';
 import { send, toApiError } from '../../api/http';
 import { useQuery, useSizedQuery } from '../../api/query';
 import type { Totals } from '../../api/queues';
 import { can, standalone } from '../../api/session';
 import { plural } from '../../lib/format';
+import { savedLanguage, saveLanguage } from '../../lib/language';
 import { href, useParams } from '../../lib/router';
 import { Loaded, Notice } from '../../ui/feedback';
 import { Card, Page, Segmented } from '../../ui/layout';
@@ -12,11 +14,13 @@ import {
   buildQueenctl,
   connectQueenctl,
   downloadQueenctl,
+  environment,
   guide,
   installation,
   kafkaSettings,
   languages,
   snippets,
+  type Example,
   type Packages,
 } from './snippets';
 
@@ -28,6 +32,22 @@ async function loadPackages(url: string, signal: AbortSignal): Promise<{ package
     if (toApiError(error).status === 404) return {};
     throw error;
   }
+}
+
+function Program({ name, of: { code, file, run } }: { name: string; of: Example }) {
+  return (
+    <div class="stack">
+      <Code label={`${name} example`} text={code} whole />
+      {run && (
+        <>
+          <p>
+            Save it as <code>{file}</code>, and run it:
+          </p>
+          <Code label={`${name} command`} text={run} />
+        </>
+      )}
+    </div>
+  );
 }
 
 function Queenctl({ packages }: { packages?: Packages }) {
@@ -57,50 +77,71 @@ function Queenctl({ packages }: { packages?: Packages }) {
   );
 }
 
-function Kafka() {
+function Kafka({ password }: { password: string }) {
   const overview = useQuery<{ kafka_addr?: string }>('/api/console/overview');
   const address = overview.data?.kafka_addr;
   if (!address) return null;
   return (
     <Card title="Connect a Kafka client" about="A topic is a queue, and the password is an API key.">
       <div class="stack">
-        <Code label="Kafka settings" text={kafkaSettings(address)} />
+        <Code label="Kafka settings" text={kafkaSettings(address, password)} />
         <p>
-          <a href="/docs/guides/kafka">The Kafka guide</a> has examples for common clients.
+          Kafka clients see only a queue's <code>Default</code> partition and{' '}
+          <a href="/docs/guides/kafka#topics-and-records">its numbered partitions</a>, so they do not get messages that
+          you push to a partition with another name. <a href="/docs/guides/kafka">The Kafka guide</a> has examples for
+          common clients.
         </p>
       </div>
     </Card>
   );
 }
 
+/** The language in the address, or else the last one chosen here or in the manual. */
+function useLanguage() {
+  const { language = savedLanguage() } = useParams();
+  const known = Object.hasOwn(languages, language);
+  useEffect(() => {
+    if (known) saveLanguage(language);
+  }, [known, language]);
+  return known ? language : 'curl';
+}
+
 export function GettingStarted() {
-  const { language = 'curl' } = useParams();
+  const language = useLanguage();
+  // A new key's secret stays in memory only, until the user leaves the page.
+  const [key = 'your-key', setKey] = useState<string>();
   const totals = useSizedQuery<Totals>('/api/v1/resources/overview', (t) => t.partitions);
   const served = useQuery('/sdk/', undefined, loadPackages);
   const install = installation(language, served.data?.packages);
   const { push, consume } = snippets(language);
-  const first = 1 + Number(!standalone) + Number(!!install);
+  const first = install ? 3 : 2;
   return (
     <Page
       title="Getting started"
       about="Send and receive your first message."
       actions={<Segmented param="language" value={language} options={languages} />}
     >
-      {!standalone && (
+      {standalone ? (
+        <Card title="1. Set the address">
+          <Code label="Environment" text={environment(key)} />
+        </Card>
+      ) : (
         <Card
           title="1. Get an API key"
           about={
             can('admin')
-              ? 'It needs the produce and consume scopes, and admin to set the retention.'
+              ? 'The examples here and in the manual need the scopes produce, consume, read and admin.'
               : 'Ask an admin of this cluster for a key.'
           }
-          actions={can('admin') && <NewKeyButton initialScopes={['produce', 'consume', 'admin']} />}
+          actions={
+            can('admin') && <NewKeyButton initialScopes={['produce', 'consume', 'read', 'admin']} onCreated={setKey} />
+          }
         >
-          <Code label="Environment" text="export API_KEY=your-key" />
+          <Code label="Environment" text={environment(key)} />
         </Card>
       )}
       {install && (
-        <Card title={`${first - 1}. Install the SDK`} about={served.data && install.about}>
+        <Card title="2. Install the SDK" about={served.data && install.about}>
           <Loaded query={served}>{() => <Code label="Install commands" text={install.command} />}</Loaded>
         </Card>
       )}
@@ -108,7 +149,7 @@ export function GettingStarted() {
         title={`${first}. Push a message`}
         about="The queue keeps completed messages for an hour, so that they do not fill your storage."
       >
-        <Code label="Push example" text={push} whole />
+        <Program name="Push" of={push} />
         <Loaded query={totals}>
           {({ messages }) =>
             messages.total ? (
@@ -125,7 +166,7 @@ export function GettingStarted() {
         title={`${first + 1}. Consume it`}
         about="Consumers with the same group name share the work; each group receives every message."
       >
-        <Code label="Consume example" text={consume} whole />
+        <Program name="Consume" of={consume} />
       </Card>
       {standalone ? (
         <p class="muted">
@@ -138,7 +179,7 @@ export function GettingStarted() {
             <a href="/docs/api">the API reference</a>.
           </p>
           {served.data && <Queenctl packages={served.data.packages} />}
-          <Kafka />
+          <Kafka password={key} />
         </>
       )}
     </Page>
