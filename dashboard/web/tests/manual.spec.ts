@@ -1,3 +1,4 @@
+import { loadIndex } from '../manual/browser/search-index';
 import { markdown, plainText } from '../manual/build/contents';
 import { expect, test } from './support/fixtures';
 
@@ -113,6 +114,27 @@ test('a reader chooses a language and a theme, copies an example and searches', 
   await expect(page.locator('html')).toHaveAttribute('data-theme', 'dark');
 });
 
+test("search leads from a beginner's words to the page that explains them", async ({ request, server }) => {
+  const path = /data-index="([^"]+)"/.exec(await (await request.get('/docs/')).text())?.[1] ?? '';
+  const search = await loadIndex(server.gateway_url + path);
+  for (const [query, target] of Object.entries({
+    'api key': '/docs/guides/authentication',
+    'missing scope': '/docs/reference/errors#forbidden',
+    idempotency: '/docs/guides/jobs#unique-jobs',
+    'visibility timeout': '/docs/guides/concepts#4-the-lease-expires',
+    backoff: '/docs/guides/retries#wait-before-a-retry',
+  })) {
+    const firstResults = search(query).slice(0, 3);
+    expect
+      .soft(
+        firstResults.map(({ url }) => url),
+        query,
+      )
+      .toContain(target);
+  }
+  expect(search('backoff').map(({ title }) => title)).toContain('backoff');
+});
+
 test.describe('on a phone without JavaScript', () => {
   test.use({ javaScriptEnabled: false, viewport: { width: 375, height: 700 } });
 
@@ -121,6 +143,14 @@ test.describe('on a phone without JavaScript', () => {
     await visitor.click('Menu', visitor.page.getByRole('banner'));
     await visitor.go('Produce messages');
     await expect(visitor.main.locator('.languages').first().locator('pre:visible')).toHaveCount(3);
+  });
+
+  test('reference tables fit the screen and keep their headers', async ({ visitor: { page, main } }) => {
+    for (const target of ['errors#forbidden', 'queue-options#leaseTime']) {
+      await page.goto(`/docs/reference/${target}`);
+      await expect(page.locator(':target').getByRole('cell').last()).toBeInViewport({ ratio: 1 });
+    }
+    await expect(main.getByRole('columnheader', { name: 'Range' })).toBeAttached();
   });
 });
 

@@ -3,6 +3,21 @@ import type { SearchEntry } from '../build/page';
 
 const maxResults = 20;
 
+const httpRequest = /^(get|post|put|patch|delete) |\//;
+
+/** Common terms, many from other queues, and the manual's words for them. A search looks for both. */
+const synonyms: [RegExp, string][] = [
+  [/\bvisibility( timeout)?|\back (deadline|wait)/, 'lease'],
+  [/\bidempoten\w*( key)?|\bdedup(e|lication)\b/, 'unique jobs'],
+  [/\b(api (key|token)|access token|credential|(^|missing )scope)s?\b/, 'authenticate'],
+  [/\b(missing|insufficient) (scope|permission)s?|\b(permission|access) denied/, 'forbidden'],
+  [/\bdlq\b/, 'dead letters'],
+  [/\bcron\b/, 'schedules'],
+  [/\benqueue\b|^push$/, 'produce'],
+  [/\b(dequeue|subscribe)\b/, 'consume'],
+  [/\bfifo\b/, 'ordered'],
+];
+
 export interface Match extends SearchEntry {
   /** The words of the entry that matched, in lower case. */
   terms: string[];
@@ -29,15 +44,18 @@ export async function loadIndex(url: string) {
 
   return (query: string): Match[] => {
     const whole = query.trim().toLowerCase();
+    const phrases = [...new Set([whole, ...synonyms.map(([theirs, ours]) => whole.replace(theirs, ours))])];
     const search = (combineWith: 'AND' | 'OR') =>
-      index.search(query, {
-        combineWith,
-        processTerm: (term) => term.toLowerCase(),
-        prefix: true,
-        fuzzy: (term) => term.length > 4 && 1,
-        boost: { title: 3 },
-        boostDocument: (id: number) => weight(entries[id], whole),
-      });
+      index.search(
+        { combineWith: 'OR', queries: phrases.map((phrase) => ({ combineWith, queries: [phrase] })) },
+        {
+          processTerm: (term) => term.toLowerCase(),
+          prefix: true,
+          fuzzy: (term) => term.length > 4 && 1,
+          boost: { title: 3 },
+          boostDocument: (id: number) => (entries[id] ? weight(entries[id], whole, phrases) : 0),
+        },
+      );
     const results = search('AND');
     return (results.length > 0 ? results : search('OR')).slice(0, maxResults).flatMap(({ id, terms }) => {
       const entry = entries[id as number];
@@ -46,10 +64,15 @@ export async function loadIndex(url: string) {
   };
 }
 
-/** Puts the reference row for an exact name first, and whole pages before their sections. */
-function weight(entry: SearchEntry | undefined, query: string) {
-  const [path = '', anchor] = entry?.url.split('#') ?? [];
-  if (anchor === undefined) return 2;
-  if (anchor.toLowerCase() !== query) return path.endsWith('/reference/api') ? 0.3 : 1; // the API reference says more
-  return path.includes('/guides/') ? 1 : 4;
+/** Orders a row or operation that the query names, then pages, sections, and other rows and operations. */
+function weight({ url, title, text, detail }: SearchEntry, query: string, phrases: string[]) {
+  const [path = '', anchor] = url.toLowerCase().split('#');
+  const guide = path.includes('/guides/');
+  const names = [anchor, ...title.toLowerCase().split(', ')];
+  if (detail && phrases.some((phrase) => names.includes(phrase))) return guide ? 2 : 4;
+  if (path.endsWith('/reference/api')) return 0.1; // the API reference says more
+  if (detail) return path.endsWith('/api') && httpRequest.test(query) ? 4 : 0.3;
+  const content = `${title} ${text}`.toLowerCase();
+  const hasPhrase = phrases.some((phrase) => phrase.includes(' ') && content.includes(phrase));
+  return (anchor === undefined ? 2 : 1) * (guide ? 1.5 : 1) * (hasPhrase ? 2 : 1);
 }

@@ -162,6 +162,7 @@ function searchEntry(operation: Operation) {
     url: `${url}#${operationId}`,
     page: title,
     title: `${method} ${path}`,
+    detail: true,
     text: `${summary}. ${description.replaceAll('`', '')} ${[...inputs].join(' ')}`,
   };
 }

@@ -9,6 +9,9 @@ import { AnchoredHeading } from './layout';
 import { addAsset } from './output';
 import type { Heading, Page, SearchEntry } from './page';
 
+/** On a phone, a table with more characters in a row shows each row's cells below each other. */
+const maxNarrowRow = 50;
+
 /** Renders a served page. Tokens become elements, so none of the page's text can become markup. */
 export function markdownPage(path: string, sources: Sources): Page {
   const url = pageURL(path);
@@ -83,19 +86,32 @@ export function markdownPage(path: string, sources: Sources): Page {
 
   function renderTable({ header, rows }: Tokens.Table) {
     const align = (cell: Tokens.TableCell) => cell.align ?? undefined;
+    const labels = header.map((cell) => plainText(cell.tokens) || undefined);
+    const stacks = rows.some((row) => row.map((cell) => plainText(cell.tokens)).join('').length > maxNarrowRow);
+    // Some browsers drop a table's implicit roles when its rows are stacked.
     return (
-      <div class="table" tabIndex={0}>
-        <table>
-          <thead>
-            <tr>
-              {header.map((cell) => (cell.text ? <th class={align(cell)}>{renderAll(cell.tokens)}</th> : <td />))}
+      <div class={stacks ? 'table stacks' : 'table'} tabIndex={0}>
+        <table role="table">
+          <thead role="rowgroup">
+            <tr role="row">
+              {header.map((cell) =>
+                cell.text ? (
+                  <th role="columnheader" class={align(cell)}>
+                    {renderAll(cell.tokens)}
+                  </th>
+                ) : (
+                  <td role="cell" />
+                ),
+              )}
             </tr>
           </thead>
-          <tbody>
+          <tbody role="rowgroup">
             {rows.map((row) => (
-              <tr id={ids.get(row)}>
-                {row.map((cell) => (
-                  <td class={align(cell)}>{renderAll(cell.tokens)}</td>
+              <tr role="row" id={ids.get(row)}>
+                {row.map((cell, i) => (
+                  <td role="cell" class={align(cell)} data-label={labels[i]}>
+                    {renderAll(cell.tokens)}
+                  </td>
                 ))}
               </tr>
             ))}
@@ -142,6 +158,10 @@ function outlineOf(blocks: MarkedToken[], ids: IDs) {
   return outline;
 }
 
+/** A row can name an option once for each SDK, as in "Backoff, backoff, backoff". */
+const withoutRepeats = (names: string) =>
+  [...new Map(names.split(', ').map((name) => [name.toLowerCase(), name])).values()].join(', ');
+
 function searchEntries(blocks: MarkedToken[], ids: IDs, top: SearchEntry) {
   const entries = [top];
   let section = top;
@@ -152,9 +172,11 @@ function searchEntries(blocks: MarkedToken[], ids: IDs, top: SearchEntry) {
       entries.push(section);
     } else if (block.type === 'table') {
       for (const row of block.rows) {
-        const [title = '', ...rest] = row.map((cell) => plainText(cell.tokens));
+        const [first = '', ...rest] = row.map((cell) => plainText(cell.tokens));
+        const title = withoutRepeats(first);
         const text = rest.filter(Boolean).join(' · ');
-        if (ids.has(row)) entries.push({ url: top.url + fragment(ids.get(row)), page: top.page, title, text });
+        if (ids.has(row))
+          entries.push({ url: top.url + fragment(ids.get(row)), page: top.page, title, text, detail: true });
         else section.text += `${title}: ${text} `;
       }
     } else {
