@@ -21,7 +21,7 @@ func kafkaExpiriesAreReported(k *kafkaCluster) {
 	seek("abandoned", "t").shows(k.T, 200, `"success":true`)
 	tenant := k.c.tenantOf(k.T)
 	k.c.exec(k.T, `UPDATE queen.unregistered_groups SET last_poll_at = now() - interval '8 days' WHERE tenant_id = $1`, tenant)
-	if seek("new", "misspelt").shows(k.T, 404, "not_found"); k.committed("abandoned") != 1 {
+	if seek("new", "misspelt").shows(k.T, 404, `"code":"not_found"`); k.committed("abandoned") != 1 {
 		k.Fatal("a refused seek deleted another group's offset")
 	}
 
