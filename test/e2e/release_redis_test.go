@@ -34,7 +34,7 @@ func releasedGatewaySharesRedis(t *testing.T, rel release) {
 	push(0, "a").shows(t, http.StatusCreated)
 	push(1, "b").shows(t, http.StatusCreated)
 	for turn := range 2 { // a refusal by the broker would cost a token
-		push(turn, "c").shows(t, http.StatusForbidden, "quota_exceeded")
+		push(turn, "c").shows(t, http.StatusForbidden, `"code":"quota_exceeded"`)
 	}
 	for turn := range 7 {
 		push(turn, "a").shows(t, http.StatusCreated)
