@@ -152,8 +152,8 @@ func downAndUp(t *testing.T, e *engine) {
 	e.run(t, inCompose, `next() { api 'pop/queue/checks?consumerGroup=kept&subscriptionMode=all&autoAck=true&batch=1' | jq -c '[.messages[].data]'; }
 		next   # prints: ["one"]
 		docker compose stop postgres
-		unready() { ! docker compose exec broker-1 queengate probe; }
-		retry unready   # prints: 503 Service Unavailable
+		degraded() { local health; health=$(docker compose exec broker-1 queengate probe) && grep -q '"status":"degraded"' <<<"$health"; }
+		retry degraded # a broker with a spool stays ready
 		api push --json '{"items": [{"queue": "checks", "payload": "spooled"}]}'   # prints: "buffered"
 		docker compose down
 		test -z "$(docker compose ps -aq)"

@@ -36,8 +36,8 @@ func TestContainersChartPods(t *testing.T) {
 		log_in http://127.0.0.1:8080 you@example.com >/dev/null
 
 		podman stop postgres
-		unready() { ! podman exec queengate-broker-0-broker queengate probe; }
-		retry unready
+		degraded() { local health; health=$(podman exec queengate-broker-0-broker queengate probe) && grep -q '"status":"degraded"' <<<"$health"; }
+		retry degraded # a broker with a spool stays ready
 		api push --json '{"items": [{"queue": "checks", "payload": "spooled"}]}'   # prints: "buffered"
 		for pod in queengate-broker-{0,1,2}; do
 			podman stop --time 60 $pod-broker
