@@ -63,7 +63,7 @@ func AppendHost(dst, host []byte) (_ []byte, ok bool) {
 			}
 			dst = append(dst, c)
 		}
-		return dst, end > 1
+		return dst, bytes.IndexByte(host[:end], ':') > 0 // only an IPv6 address has brackets
 	}
 	if i := bytes.IndexByte(host, ':'); i >= 0 {
 		if !isPort(host[i:]) {
