@@ -76,6 +76,21 @@ func TestKVUndoesOnlyTheFailedCallOfABatch(t *testing.T) {
 	w.wantKVRows(1)
 }
 
+// A request's body is reused once it has its response, which may be before the other calls of its batch have theirs.
+func TestAKVResultSharesNoMemoryWithAnotherCall(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	put, get := &KVCall{Ops: []wire.KVOp{putKey("a")}}, &KVCall{Ops: []wire.KVOp{{Kind: wire.KVGet, Namespace: "n", Key: "a"}}}
+	w.store.RunKV(w.ctx, w.tenant, []*KVCall{put, get})
+	if put.Err != nil || get.Err != nil {
+		t.Fatal(put.Err, get.Err)
+	}
+	copy(put.Ops[0].Value, "9")
+	if got := string(get.Results[0].Value); got != "1" {
+		t.Errorf("the get returns %s, want 1", got)
+	}
+}
+
 func TestKVCallsOfConcurrentSessionsAreSerializable(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
