@@ -119,10 +119,10 @@ func oracleTrace(body []byte) (TraceRequest, error) {
 		return t, errOracle
 	}
 	for _, n := range list {
-		if n.kind != '"' || checkName("", n.text) != nil {
+		if n.kind != '"' || n.text == "" || checkName("", n.text) != nil {
 			return t, errOracle
 		}
-		if n.text != "" && !slices.Contains(t.Names, n.text) {
+		if !slices.Contains(t.Names, n.text) {
 			t.Names = append(t.Names, n.text)
 		}
 	}
@@ -137,6 +137,7 @@ func FuzzScanTrace(f *testing.F) {
 	f.Add([]byte(`{"transactionId":"t","partitionId":"p","data":{"n":[1,2]},"traceNames":["a","b"],"eventType":"e","consumerGroup":"g"}`))
 	f.Add([]byte(`{"transactionId":"\u0074","partitionId":"p","data":null,"traceNames":"a","traceNames":"a"}`))
 	f.Add([]byte(`{"transactionId":null,"data":1}`))
+	f.Add([]byte(`{"transactionId":"t","partitionId":"p","data":{},"traceNames":""}`))
 	f.Fuzz(func(t *testing.T, body []byte) {
 		got, err := ScanTrace(body)
 		want, wantErr := oracleTrace(body)
