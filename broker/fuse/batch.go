@@ -254,6 +254,9 @@ func (bt *batch) keep(live []int32, verified store.Watermark) {
 func (bt *batch) advance() {
 	bt.live, bt.next = bt.next, bt.live[:0]
 	bt.verified = bt.nextVerified
+	// Other requests will reuse the completed pushes, so the next flush may reach pushes only through undecided items.
+	clear(bt.pushes)
+	bt.pushes = bt.pushes[:0]
 }
 
 // inherit gives followers their leader's result, as a duplicate if the leader is stored. It appends the pushes that this

@@ -530,6 +530,33 @@ func TestAPanickingDatabaseFailsThePushesOnly(t *testing.T) {
 	want(t, "afterwards", show(w.push(partition(1, 0), "a")), "[0]")
 }
 
+// A push that the first flush of a batch completed is reused by a later request, which the retry must leave alone.
+func TestAPanicInARetryDoesNotFailALaterPush(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		db, p := newFake(t, 1), partition(1, hour)
+		w := start(t, db, fuse.Config{})
+		var later func() []fuse.Result
+		db.enter = func(n int, _ bool, _ []store.Segment) error {
+			switch n {
+			case 0:
+				db.foreign(1, "a")
+			case 1:
+				later = w.begin(p, "c")
+				panic("boom")
+			}
+			return nil
+		}
+		held := w.Hold([]store.Partition{p})
+		duplicate, retried := w.begin(p, "a"), w.begin(p, "b")
+		held.Release()
+		want(t, "the duplicate", show(duplicate()), "[d0]")
+		want(t, "the retried push", show(retried()), "[internal/unknown]")
+		want(t, "the later push", show(later()), "[1]")
+		w.stop()
+	})
+}
+
 func TestInvalidVerdictsFail(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {
