@@ -5,7 +5,9 @@ package e2e
 import (
 	"bytes"
 	"fmt"
+	"os"
 	"os/exec"
+	"os/signal"
 	"path/filepath"
 	"strings"
 	"syscall"
@@ -43,7 +45,11 @@ func TestExportAndImportAsCommands(t *testing.T) {
 		return found
 	}
 	slow := command("export", "--cluster", c.slug, "--file", filepath.Join(dir, "slow.qgx"), "--rate", "1KiB", "--max-pause", "2m")
+	// If the tests run under nohup, the command would inherit an ignored SIGHUP. It does not inherit a handler.
+	hangups := make(chan os.Signal, 1)
+	signal.Notify(hangups, syscall.SIGHUP)
 	noError(t, slow.Start())
+	signal.Stop(hangups)
 	testkit.Eventually(t, time.Minute, "the partial file", func() bool { return len(files()) > 0 })
 	noError(t, slow.Process.Signal(syscall.SIGHUP))
 	if err := slow.Wait(); slow.ProcessState.ExitCode() != 1 || len(files()) > 0 {
