@@ -254,7 +254,7 @@ func (bt *batch) keep(live []int32, verified store.Watermark) {
 func (bt *batch) advance() {
 	bt.live, bt.next = bt.next, bt.live[:0]
 	bt.verified = bt.nextVerified
-	// Other requests will reuse the completed pushes, so the next flush may reach pushes only through undecided items.
+	// Completed pushes return to the pool, so a retry must not see them. It finds the others through its items.
 	clear(bt.pushes)
 	bt.pushes = bt.pushes[:0]
 }
