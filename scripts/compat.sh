@@ -5,7 +5,7 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 
 # Oldest first: a release's position is the version of its stored formats.
-releases=(02adfe1 528cc83 97016f5 f6faec9 3acd358)
+releases=(02adfe1 528cc83 97016f5 f6faec9 3acd358 46c8941)
 apidiff=$(go tool -modfile=tools/go.mod -n apidiff)
 
 # write_api TREE FOLDER writes the exported API of both modules of a source tree to the folder.
