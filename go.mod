@@ -22,7 +22,7 @@ require (
 	github.com/libdns/libdns v1.1.1
 	github.com/mholt/acmez/v3 v3.2.0
 	github.com/miekg/dns v1.1.74
-	github.com/netresearch/go-cron v0.19.0
+	github.com/netresearch/go-cron v0.15.1 // 0.18 refuses ranges that stored schedules can have, such as the hours 24-6
 	github.com/pierrec/lz4/v4 v4.2.0
 	github.com/pires/go-proxyproto v0.15.0
 	github.com/pquerna/otp v1.5.0
