@@ -15,30 +15,28 @@ import (
 	"github.com/pressly/goose/v3"
 )
 
-// Bounds of a migration. Brokers work on while it runs, so it must not stand in the queue of a table for long: every
-// statement of theirs would stand behind it. It gives way instead, and comes again.
 const (
-	turnWait  = 5 * time.Minute // for another process that migrates
-	tableWait = 3 * time.Second // for a table that others use
-	pauseWait = 2 * time.Second // before it comes again
-	tries     = 20
+	turnWait  = 5 * time.Minute  // for another process that migrates
+	idleLimit = 10 * time.Second // frees the locks of a process that hangs while it replaces the routines
 )
 
-// The transaction of the routines keeps its locks while it waits for more. Its first attempts wait for much less than
-// deadlock_timeout, so that it backs out of a deadlock before PostgreSQL aborts a request. The others wait for tableWait,
-// because only a wait beyond deadlock_timeout interrupts autovacuum.
+// Requests queue behind a migration that waits for a lock, and can deadlock with one that already holds another. The first
+// attempts of each step therefore wait for much less than deadlock_timeout, and back out before PostgreSQL aborts a request.
+// The others wait for tableWait, because only a wait beyond deadlock_timeout interrupts autovacuum.
 const (
 	shortWait  = 200 * time.Millisecond
 	shortTries = 5
-	idleLimit  = 10 * time.Second // frees the locks of a process that hangs
+	tableWait  = 3 * time.Second
+	tries      = 20
+	pauseWait  = 2 * time.Second // between attempts
 )
 
 // ErrBusy says that another process has been migrating all the time.
 var ErrBusy = errors.New("another process has been migrating the database for " + turnWait.String())
 
 // Apply brings the database to the newest schema of the set. It waits for another process that is doing the same (up to
-// five minutes, then ErrBusy) and gives way to long transactions, up to twenty times. Statements have no bound of their
-// own. A schema that a newer program has made is left as it is.
+// five minutes, then ErrBusy) and gives way to long transactions, up to twenty times per migration. Statements have no
+// bound of their own. A schema that a newer program has made is left as it is.
 //
 // The routines change in one transaction, after the numbered migrations. If Apply fails or is interrupted, the previous
 // release keeps working, and another call continues.
@@ -52,6 +50,7 @@ func Apply(ctx context.Context, cfg *pgx.ConnConfig, set Set) error {
 func apply(ctx context.Context, cfg *pgx.ConnConfig, set Set, turn time.Duration) error {
 	db := stdlib.OpenDB(*cfg, stdlib.OptionAfterConnect(unbounded))
 	defer db.Close()
+	db.SetMaxOpenConns(2) // one holds the advisory lock, so applyNumbered always gets the other
 	conn, err := db.Conn(ctx)
 	if err != nil {
 		return err
@@ -62,19 +61,36 @@ func apply(ctx context.Context, cfg *pgx.ConnConfig, set Set, turn time.Duration
 	}
 	defer conn.ExecContext(context.WithoutCancel(ctx), "SELECT pg_advisory_unlock($1)", lockID)
 
+	if err := applyNumbered(ctx, db, set); err != nil {
+		return err
+	}
+	return conn.Raw(func(dc any) error { return applyRoutines(ctx, dc.(*stdlib.Conn).Conn(), set) })
+}
+
+// applyNumbered runs the missing migrations one at a time, so that each starts with short waits and has all its attempts.
+func applyNumbered(ctx context.Context, db *sql.DB, set Set) error {
 	sub, err := fs.Sub(files, string(set))
 	if err != nil {
 		return err
 	}
 	p, err := goose.NewProvider(goose.DialectPostgres, db, sub, goose.WithTableName(set.table()), goose.WithDisableGlobalRegistry(true))
-	if err != nil {
-		return err
+	for err == nil {
+		err = givingWay(ctx, func(lockWait time.Duration) error {
+			// A session setting also covers the migrations that run outside a transaction.
+			if _, err := db.ExecContext(ctx, setLockTimeout, strconv.FormatInt(lockWait.Milliseconds(), 10)); err != nil {
+				return err
+			}
+			_, err := p.UpByOne(ctx)
+			return err
+		})
 	}
-	if err := givingWay(ctx, func() error { _, err := p.Up(ctx); return err }); err != nil {
-		return err
+	if errors.Is(err, goose.ErrNoNextVersion) {
+		return nil
 	}
-	return conn.Raw(func(dc any) error { return applyRoutines(ctx, dc.(*stdlib.Conn).Conn(), set) })
+	return err
 }
+
+const setLockTimeout = "SELECT set_config('lock_timeout', $1, false)"
 
 // unbounded replaces the bounds of a session: a migration may take its time, but not wait for others.
 func unbounded(ctx context.Context, c *pgx.Conn) error {
@@ -85,7 +101,7 @@ func unbounded(ctx context.Context, c *pgx.Conn) error {
 // takeTurn waits for the advisory lock, which holds until conn ends.
 func takeTurn(ctx context.Context, conn *sql.Conn, turn time.Duration) error {
 	wait := func(d time.Duration) error {
-		_, err := conn.ExecContext(ctx, "SELECT set_config('lock_timeout', $1, false)", strconv.FormatInt(d.Milliseconds(), 10))
+		_, err := conn.ExecContext(ctx, setLockTimeout, strconv.FormatInt(d.Milliseconds(), 10))
 		return err
 	}
 	if err := wait(turn); err != nil {
@@ -100,9 +116,13 @@ func takeTurn(ctx context.Context, conn *sql.Conn, turn time.Duration) error {
 }
 
 // givingWay repeats step after a lock timeout or a deadlock, which have rolled back its current transaction.
-func givingWay(ctx context.Context, step func() error) error {
+func givingWay(ctx context.Context, step func(lockWait time.Duration) error) error {
 	for n := 1; ; n++ {
-		err := step()
+		lockWait := shortWait
+		if n > shortTries {
+			lockWait = tableWait
+		}
+		err := step(lockWait)
 		if n == tries || !lockedOut(err) && state(err) != "40P01" {
 			return err
 		}
@@ -122,13 +142,8 @@ func lockedOut(err error) bool {
 // applyRoutines commits the changed routines, their hashes and the generation together, because routines call each other
 // across files, and a broker refuses hashes that do not belong to the generation.
 func applyRoutines(ctx context.Context, conn *pgx.Conn, set Set) error {
-	attempts := 0
-	return givingWay(ctx, func() error {
-		wait := shortWait
-		if attempts++; attempts > shortTries {
-			wait = tableWait
-		}
-		begin := fmt.Sprintf("BEGIN; SET LOCAL lock_timeout = %d; SET LOCAL idle_in_transaction_session_timeout = %d", wait.Milliseconds(), idleLimit.Milliseconds())
+	return givingWay(ctx, func(lockWait time.Duration) error {
+		begin := fmt.Sprintf("BEGIN; SET LOCAL lock_timeout = %d; SET LOCAL idle_in_transaction_session_timeout = %d", lockWait.Milliseconds(), idleLimit.Milliseconds())
 		return pgx.BeginTxFunc(ctx, conn, pgx.TxOptions{BeginQuery: begin}, func(tx pgx.Tx) error { return replaceRoutines(ctx, tx, set) })
 	})
 }

@@ -2,6 +2,7 @@ package migrations_test
 
 import (
 	"context"
+	"os"
 	"testing"
 
 	"github.com/jackc/pgx/v5"
@@ -72,6 +73,31 @@ func TestAMigrationBacksOutOfADeadlockAndFinishes(t *testing.T) {
 	exec(t, conn, outdateRoutines)
 	done := blockMigration(t.Context(), t, conn, migrations.Broker)
 	exec(t, conn, "SET deadlock_timeout = '1min'; SELECT FROM queen.retention_rules; COMMIT") // the migration has locked the view
+	if err := <-done; err != nil {
+		t.Fatal(err)
+	}
+	if err := migrations.Check(t.Context(), conn.PgConn(), migrations.Broker); err != nil {
+		t.Error(err)
+	}
+}
+
+// Migration 66 locks queues and then log_consumers. An ack locks them in the other order.
+func TestANumberedMigrationBacksOutBeforeARequestIsAborted(t *testing.T) {
+	t.Parallel()
+	conn := connect(t)
+	schema, err := os.ReadFile("testdata/broker-3acd358.sql")
+	if err != nil {
+		t.Fatal(err)
+	}
+	exec(t, conn, string(schema))
+	exec(t, conn, "BEGIN; SET LOCAL deadlock_timeout = '2s'; SELECT FROM queen.log_consumers")
+	config, done := conn.Config(), make(chan error, 1)
+	config.RuntimeParams["deadlock_timeout"] = "1min" // makes the request the victim of a deadlock
+	go func() { done <- migrations.Apply(t.Context(), config, migrations.Broker) }()
+	testkit.Eventually(t, testkit.Patience, "the migration to wait", func() bool {
+		return queryText(t, conn, "SELECT count(*)::text FROM pg_locks WHERE NOT granted AND pg_backend_pid() = ANY (pg_blocking_pids(pid))") != "0"
+	})
+	exec(t, conn, "SELECT FROM queen.queues; COMMIT")
 	if err := <-done; err != nil {
 		t.Fatal(err)
 	}

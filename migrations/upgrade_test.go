@@ -159,8 +159,11 @@ func TestAMigrationGivesWayAndComesAgain(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				asked := 0
-				err := migrations.GivingWay(t.Context(), func() error {
-					asked++
+				err := migrations.GivingWay(t.Context(), func(lockWait time.Duration) error {
+					// Only a wait beyond the default deadlock_timeout interrupts autovacuum.
+					if asked++; (lockWait > time.Second) != (asked > 5) {
+						t.Errorf("attempt %d waits for %v", asked, lockWait)
+					}
 					return tc.answers[min(asked, len(tc.answers))-1]
 				})
 				if !errors.Is(err, tc.want) || asked != tc.asked {
