@@ -84,17 +84,34 @@ func (p tlsSetup) address(dsn string) string {
 // finish applies the mode to every host of the address. Otherwise a root.crt in the home folder or the environment would
 // make pgx verify the certificate chain under sslmode=require.
 func (p tlsSetup) finish(c *pgconn.Config) error {
-	if p.mode == "" || p.mode == TLSOff {
-		return nil
-	}
 	hosts := slices.Concat([]*pgconn.FallbackConfig{{Host: c.Host, TLSConfig: c.TLSConfig}}, c.Fallbacks)
 	for _, h := range hosts {
-		if h.TLSConfig == nil {
+		if h.TLSConfig != nil {
+			// Both change it in place: pgx would not present sslcert with a clone.
+			p.harden(h.TLSConfig)
+			explainNameMismatch(h.TLSConfig)
+		} else if p.mode != "" && p.mode != TLSOff {
 			return fmt.Errorf("tls = %s, and %s is a Unix socket, which has none: want a host name", p.mode, h.Host)
 		}
-		p.harden(h.TLSConfig)
 	}
 	return nil
+}
+
+// explainNameMismatch adds the remedy to pgx's refusal of a host name under sslmode=verify-ca. It also gives the error the
+// type that it has under verify-full, by which Away tells a wrong certificate from an outage.
+func explainNameMismatch(t *tls.Config) {
+	verify := t.VerifyPeerCertificate
+	if verify == nil {
+		return
+	}
+	t.VerifyPeerCertificate = func(certificates [][]byte, chains [][]*x509.Certificate) error {
+		err := verify(certificates, chains)
+		if mismatch, ok := errors.AsType[x509.HostnameError](err); ok {
+			return fmt.Errorf("%w; sslmode=verify-ca without sslrootcert trusts every public authority, so the host name must match: "+
+				"connect to a name in the certificate, or set sslrootcert to the server's own authority", &tls.CertificateVerificationError{Err: mismatch})
+		}
+		return err
+	}
 }
 
 func (p tlsSetup) harden(t *tls.Config) {

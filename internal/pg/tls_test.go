@@ -11,6 +11,8 @@ import (
 	"encoding/pem"
 	"fmt"
 	"math/big"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -49,7 +51,7 @@ func newAuthority(t *testing.T) *authority {
 	return a
 }
 
-// issue returns a server's certificate for the host, and its key.
+// issue returns a certificate for a server or client of that name, and its key.
 func (a *authority) issue(host string) (cert, key string) {
 	a.t.Helper()
 	k, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
@@ -58,7 +60,7 @@ func (a *authority) issue(host string) (cert, key string) {
 	}
 	der, err := x509.CreateCertificate(rand.Reader, &x509.Certificate{
 		SerialNumber: big.NewInt(2), DNSNames: []string{host}, NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour),
-		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
+		Subject: pkix.Name{CommonName: host}, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
 	}, a.cert, &k.PublicKey, a.key)
 	if err != nil {
 		a.t.Fatal(err)
@@ -129,6 +131,46 @@ func TestTLSModes(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestCertificateFiles(t *testing.T) {
+	t.Parallel()
+	ca, dir := newAuthority(t), t.TempDir()
+	cert, key := ca.issue("localhost")
+	server := pgtest.NewServer(t, map[string]string{"server.crt": cert, "server.key": key, "ca.crt": ca.PEM}, "ssl=on", "ssl_ca_file=ca.crt")
+	at := fmt.Sprintf("port=%d user=postgres dbname=postgres ", server.Port)
+	write := func(t *testing.T, name, text string) string {
+		path := filepath.Join(dir, name)
+		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		return path
+	}
+
+	t.Run("new connections present a renewed client certificate", func(t *testing.T) {
+		t.Parallel()
+		renew := func(name string) string {
+			cert, key := ca.issue(name)
+			return fmt.Sprintf("sslcert='%s' sslkey='%s'", write(t, "client.crt", cert), write(t, "client.key", key))
+		}
+		const subject = "SELECT client_dn FROM pg_stat_ssl WHERE pid = pg_backend_pid()"
+		pool := open(t, pg.Config{DSN: at + "host=localhost " + renew("first"), CA: ca.PEM})
+		wantText(t, pool, subject, "/CN=first")
+		renew("second")
+		pool.Reset()
+		wantText(t, pool, subject, "/CN=second")
+	})
+	t.Run("verify-ca accepts another name only with sslrootcert", func(t *testing.T) {
+		t.Parallel()
+		dsn := at + "host=127.0.0.1 sslmode=verify-ca"
+		err := open(t, pg.Config{DSN: dsn}).Ping(t.Context())
+		if err == nil || !strings.Contains(err.Error(), "or set sslrootcert") || pg.Away(err) {
+			t.Errorf("got %v, want a configuration error that names the remedy", err)
+		}
+		if err := open(t, pg.Config{DSN: dsn + " sslrootcert='" + write(t, "ca.crt", ca.PEM) + "'"}).Ping(t.Context()); err != nil {
+			t.Error(err)
+		}
+	})
 }
 
 func TestContradictionsAboutTLSAreRefusedWithoutQuotingTheAddress(t *testing.T) {
