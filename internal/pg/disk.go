@@ -2,6 +2,7 @@ package pg
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"sync"
@@ -18,7 +19,7 @@ const (
 	// diskTestInterval is how long no write must have failed before the disk is tested. It exceeds the spool's retry interval.
 	diskTestInterval = 2 * time.Second
 	diskTestTimeout  = 30 * time.Second
-	// untestedDiskExpiry ends the state if the server forbids the test, for example to a role without the TEMP privilege.
+	// untestedDiskExpiry ends the state if the test cannot run, for lack of the TEMP privilege or of a free connection.
 	untestedDiskExpiry = time.Minute
 )
 
@@ -70,7 +71,7 @@ func (d *diskMonitor) awaitSpace(ctx context.Context) {
 		}
 		pause = diskTestInterval
 		err := d.test(ctx)
-		forbidden := atConnectionLimit(err) || !Unavailable(err)
+		forbidden := atConnectionLimit(err) || errors.Is(err, errQueued) || !Unavailable(err)
 		if (err == nil || forbidden && quiet >= untestedDiskExpiry) && d.failedAt.CompareAndSwap(failedAt, 0) {
 			d.log.Info("the database's disk is no longer full")
 			return

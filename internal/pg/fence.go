@@ -77,7 +77,7 @@ func (f *fence) install(pc *pgxpool.Config) {
 				if reportsReadOnly(c) { // target_session_attrs=read-write
 					f.noteFault(dbfault.ReadOnly)
 				}
-				return err
+				return explainQueued(err)
 			}
 		}
 		return f.validate(ctx, c)
@@ -123,7 +123,7 @@ func (f *fence) install(pc *pgxpool.Config) {
 func (f *fence) validate(ctx context.Context, c *pgconn.PgConn) error {
 	id, backend, direct, err := f.identify(ctx, c)
 	if err != nil {
-		return err
+		return explainQueued(err)
 	}
 	if !direct {
 		if err := f.poolers.check(ctx, c, id); err != nil {

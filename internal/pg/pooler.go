@@ -14,6 +14,20 @@ import (
 // and knowledge of the incarnation would then apply to the wrong session.
 var ErrPooled = errors.New("a pooler in front of PostgreSQL shares sessions by transaction or statement: want its session mode (PgBouncer: pool_mode = session)")
 
+// errQueued reports a session that logged in but got no response to its first statement. A pooler at its limit queues a
+// client in this way, where PostgreSQL would refuse it.
+var errQueued = errors.New("timeout after logging in: the server is overloaded, or a pooler has no free connection to it (PgBouncer: raise pool_size)")
+
+// explainQueued turns a timeout of a session's first statements, ours or PgBouncer's, into errQueued. It does not wrap the
+// timeout, because pgx would then discard the wrapper.
+func explainQueued(err error) error {
+	refusal, refused := errors.AsType[*pgconn.PgError](err)
+	if errors.Is(err, context.DeadlineExceeded) || refused && refusal.Message == "query_wait_timeout" {
+		return errQueued
+	}
+	return err
+}
+
 // poolers detects a pooler's mode, which no pooler reports, once per incarnation of the database behind it.
 //
 // It opens two clients, and keeps the first idle while the second is in a transaction. A transaction pooler then gives the

@@ -4,11 +4,14 @@ package pg_test
 
 import (
 	"errors"
+	"strings"
 	"testing"
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/queengate/queengate/internal/dbfault"
 	"github.com/queengate/queengate/internal/pg"
+	"github.com/queengate/queengate/internal/testkit"
 	"github.com/queengate/queengate/internal/testkit/pgtest"
 	"github.com/queengate/queengate/wire"
 )
@@ -79,5 +82,26 @@ func TestRefusedPoolerSessionIsUnchanged(t *testing.T) {
 	}
 	if got := pooler.Ask(t, "SHOW lock_timeout"); got != "0" {
 		t.Errorf("lock_timeout = %s in the pooler's only session, want 0", got)
+	}
+}
+
+func TestFullDiskEndsBehindAPoolerWithoutAFreeConnection(t *testing.T) {
+	t.Parallel()
+	pooler := pgtest.NewPooler(t, pgtest.NewServer(t, nil), "pool_mode = session", "default_pool_size = 1")
+	pooler.Busy(t, 1)
+	var watches []*pg.Watch
+	for _, attrs := range []string{"any", "read-write"} { // with the latter, pgx sends the first statement
+		watch := new(pg.Watch)
+		open(t, pg.Config{DSN: pooler.DSN() + " connect_timeout=1 target_session_attrs=" + attrs, Watch: watch})
+		t.Cleanup(watch.Close)
+		watch.NoteDiskFull()
+		watch.AgeDiskFault()
+		watches = append(watches, watch)
+	}
+	if err := open(t, pg.Config{DSN: pooler.DSN()}).Ping(t.Context()); !pg.Away(err) || !strings.Contains(err.Error(), "raise pool_size") {
+		t.Errorf("got %v, want an outage that names the pooler's limit", err)
+	}
+	for _, watch := range watches {
+		testkit.Eventually(t, testkit.Patience, "the end of the fault", func() bool { return watch.Fault() == dbfault.None })
 	}
 }
