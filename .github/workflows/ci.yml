@@ -8,6 +8,10 @@ permissions:
   contents: read
 jobs:
   check:
+    strategy:
+      fail-fast: false
+      matrix:
+        node: [20, 24] # the oldest that the TypeScript SDK supports, and a maintained one
     runs-on: ubuntu-latest
     timeout-minutes: 60
     container:
@@ -19,6 +23,6 @@ jobs:
           fetch-depth: 0 # make compat builds the releases
       - uses: actions/setup-node@v4
         with:
-          node-version: 20
+          node-version: ${{ matrix.node }}
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: .ci/run

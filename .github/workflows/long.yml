@@ -37,7 +37,7 @@ jobs:
           fetch-depth: 0 # make compat builds the releases
       - uses: actions/setup-node@v4
         with:
-          node-version: 20
+          node-version: 24
       - uses: dtolnay/rust-toolchain@stable
         if: matrix.command == '.ci/run all platforms'
       - uses: mamba-org/setup-micromamba@v2
