@@ -89,6 +89,13 @@ type option struct {
 
 const optionCount = 28
 
+// Options may stand at the top level of a configure body, so its other keys take the bits of seen that follow theirs.
+const (
+	configureOptionsBit = optionCount + iota
+	configureModeBit
+	configureQueueBit // last, so that ScanConfigure stops compiling when the bits outgrow seen
+)
+
 // options lists the queue options. Values out of range are refused, but for the one that the protocol
 // clamps; its answer echoes what became of it.
 var options = [optionCount]option{
@@ -253,7 +260,7 @@ func (p *Parser) ScanConfigure(body []byte) (ConfigureRequest, error) {
 	err := s.object(configureKeys, 1, func(key []byte) error {
 		switch string(key) {
 		case "queue":
-			if err := keys.add(30, "queue"); err != nil {
+			if err := keys.add(configureQueueBit, "queue"); err != nil {
 				return err
 			}
 			if k, err := s.peek(); err != nil {
@@ -265,12 +272,12 @@ func (p *Parser) ScanConfigure(body []byte) (ConfigureRequest, error) {
 			req.Queue, err = s.name("queue", "")
 			return err
 		case "mode":
-			if err := keys.add(29, "mode"); err != nil {
+			if err := keys.add(configureModeBit, "mode"); err != nil {
 				return err
 			}
 			return s.configureMode(&req.Mode)
 		case "options":
-			if err := keys.add(28, "options"); err != nil {
+			if err := keys.add(configureOptionsBit, "options"); err != nil {
 				return err
 			}
 			switch k, err := s.peek(); {
@@ -293,7 +300,7 @@ func (p *Parser) ScanConfigure(body []byte) (ConfigureRequest, error) {
 	if err != nil {
 		return ConfigureRequest{}, err
 	}
-	if keys&(1<<30) == 0 {
+	if keys&(1<<configureQueueBit) == 0 {
 		return ConfigureRequest{}, bad("queue is missing")
 	}
 	if nested {
