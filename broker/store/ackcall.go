@@ -88,7 +88,7 @@ func (s *Store) ackRound(ctx context.Context, b *ackBundle, jobs []*ackJob) erro
 		routine = ackSpansCall
 		b.writeReports(c, jobs)
 	}
-	err := s.run(ctx, routine, c, func(r [][]byte) {
+	err := s.run(needsHeartbeat(ctx), routine, c, func(r [][]byte) {
 		answered++
 		b.advance(jobs[asInt8(r[ackColOrdinal])-1], r)
 	})

@@ -73,7 +73,7 @@ const claimRounds = 4
 // A candidate whose Origin was looked up in another life of the database than it is in now is ClaimStale.
 func (s *Store) ClaimBundle(ctx context.Context, claims []Claim) ([][]Claimed, error) {
 	// One session for all rounds, and before the first: what the ids are worth depends on the life of the database.
-	conn, err := s.acquire(ctx, claimBundleCall.op)
+	conn, err := s.acquire(needsHeartbeat(ctx), claimBundleCall.op)
 	if err != nil {
 		return nil, err
 	}

@@ -21,12 +21,12 @@ const (
 
 var sqlHeartbeat = statement(`SELECT written, outage, extended, skipped FROM queen.write_heartbeat($1, $2, $3)`)
 
-// leaseOps are the operations that act on the expiry of a lease or a Kafka session.
-var leaseOps = map[string]bool{
-	claimBundleCall.op: true, findLeasesCall.op: true, ackCall.op: true, ackSpansCall.op: true,
-	transactCall.op: true, transactBundleCall.op: true,
-	"claim stream": true, "stream cycle": true, "dead-letter message": true,
-	"Kafka heartbeat": true, "update Kafka group": true, "commit Kafka offsets": true,
+type needsHeartbeatKey struct{}
+
+// needsHeartbeat marks a call that acts on the expiry of a lease or a Kafka session. After an outage, acquire extends them
+// before such a call gets its connection.
+func needsHeartbeat(ctx context.Context) context.Context {
+	return context.WithValue(ctx, needsHeartbeatKey{}, true)
 }
 
 // UseHeartbeat makes leases outlast outages of the cell, from now until run returns. run writes heartbeats until its context
@@ -56,9 +56,9 @@ func writeHeartbeat(ctx context.Context, h *lease.Heartbeat, queryRow func(conte
 	})
 }
 
-// heartbeatBefore writes a heartbeat if op could otherwise find a lease expired because of an outage.
-func (s *Store) heartbeatBefore(ctx context.Context, op string, conn *pgx.Conn) error {
-	if h := s.heartbeat.Load(); h != nil && leaseOps[op] && h.Stale() {
+// heartbeatBefore writes a heartbeat if a call could otherwise find a lease expired because of an outage.
+func (s *Store) heartbeatBefore(ctx context.Context, conn *pgx.Conn) error {
+	if h := s.heartbeat.Load(); h != nil && ctx.Value(needsHeartbeatKey{}) != nil && h.Stale() {
 		return writeHeartbeat(context.WithoutCancel(ctx), h, conn.QueryRow)
 	}
 	return nil

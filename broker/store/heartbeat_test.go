@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/queengate/queengate/broker/internal/kafka/coordinator"
 	"github.com/queengate/queengate/broker/internal/lease"
 	"github.com/queengate/queengate/internal/pg"
 	"github.com/queengate/queengate/wire"
@@ -92,6 +93,31 @@ func TestLeasesOutlastAnOutageOfTheCell(t *testing.T) {
 	}
 }
 
+// The calls find nothing to work on, so only their effect on the heartbeat is checked.
+func TestOnlyCallsThatCheckExpiryWaitForAHeartbeat(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	s, ctx := w.store, w.ctx
+	for name, c := range map[string]struct {
+		call func()
+		want bool
+	}{
+		"stream claim":                    {func() { _, _ = s.ClaimStream(ctx, w.tenant, &wire.StreamClaim{}, w.tenant) }, true},
+		"stream cycle":                    {func() { _, _ = s.CommitCycle(ctx, &Cycle{}) }, true},
+		"Kafka group":                     {func() { _ = s.UpdateKafkaGroup(ctx, w.tenant, "g", false, nil, func(*coordinator.Group) {}) }, true},
+		"other work with a claim's label": {func() { _ = s.InTx(ctx, claimBundleCall.op, func(pgx.Tx) error { return nil }) }, false},
+	} {
+		w.exec("DELETE FROM queen.heartbeat")
+		s.UseHeartbeat(newHeartbeat(false))
+		c.call()
+		var written bool
+		w.scan("SELECT EXISTS (SELECT FROM queen.heartbeat)", nil, &written)
+		if written != c.want {
+			t.Errorf("%s: heartbeat written = %v, want %v", name, written, c.want)
+		}
+	}
+}
+
 func TestLeasesEndOnTimeWhileOneBrokerWrites(t *testing.T) {
 	t.Parallel()
 	forRunningJobs(t, "late ack", func(t *testing.T, j runningJob) {
@@ -146,7 +172,7 @@ func TestAClaimSentBeforeAnOutageEndsNoLease(t *testing.T) {
 		if j.redelivered() {
 			t.Fatal("the lease ended early")
 		}
-		conn, err := j.store.acquire(j.ctx, claimBundleCall.op)
+		conn, err := j.store.acquire(needsHeartbeat(j.ctx), claimBundleCall.op)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -98,7 +98,7 @@ func (s *Store) KafkaGroups(ctx context.Context, tenant uuid.UUID, names []strin
 // limit) or the fixed limits.
 func (s *Store) UpdateKafkaGroup(ctx context.Context, tenant uuid.UUID, name string, create bool, maxGroups *int64, apply func(*coordinator.Group)) error {
 	const op = "update Kafka group"
-	err := s.inTx(ctx, op, func(tx pgx.Tx) error {
+	err := s.inTx(needsHeartbeat(ctx), op, func(tx pgx.Tx) error {
 		ctx := context.WithoutCancel(ctx)
 		var locked bool
 		var existing *int64
@@ -170,7 +170,7 @@ func kafkaGroupWrites(tenant uuid.UUID, name string, g *coordinator.Group, befor
 
 // TouchKafkaMember renews a member's session and returns the state of its group, which it does not lock.
 func (s *Store) TouchKafkaMember(ctx context.Context, tenant uuid.UUID, group, member string) (st coordinator.Status, err error) {
-	err = s.commit(ctx, "Kafka heartbeat", touchKafkaMember, []any{tenant, group, member},
+	err = s.commit(needsHeartbeat(ctx), "Kafka heartbeat", touchKafkaMember, []any{tenant, group, member},
 		[]any{&st.Known, &st.Due, &st.State, &st.Generation, &st.JoinedFor})
 	return st, err
 }

@@ -200,7 +200,7 @@ func (s *Store) KafkaCommits(ctx context.Context, tenant uuid.UUID, group string
 func (s *Store) CommitKafkaOffsets(ctx context.Context, c *coordinator.Commit, maxGroups *int64) (r coordinator.Committed, err error) {
 	var existing *int64
 	var advanced []int64
-	err = s.commit(ctx, "commit Kafka offsets", commitKafkaOffsets,
+	err = s.commit(needsHeartbeat(ctx), "commit Kafka offsets", commitKafkaOffsets,
 		[]any{c.Tenant, c.Group, c.Member, c.Instance, c.Generation, maxGroups, c.Partitions, c.Offsets, c.Metadata},
 		[]any{&r.Code, &existing, &r.InRange, &r.Rewound, &advanced})
 	for i, stored := range r.InRange {

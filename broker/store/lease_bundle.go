@@ -31,7 +31,7 @@ FROM queen.renew_leases($1, $2, $3, $4, $5, $6, $7, $8, $9, $10)`, true)
 // FindLeases reads leases by index, and never waits for a row lock. Result i answers lookups[i], and is nil if the lease was not
 // live or is another tenant's. It is for the broker's own use.
 func (s *Store) FindLeases(ctx context.Context, lookups []lease.Lookup) ([]*lease.Held, error) {
-	conn, err := s.acquire(ctx, findLeasesCall.op)
+	conn, err := s.acquire(needsHeartbeat(ctx), findLeasesCall.op)
 	if err != nil {
 		return nil, err
 	}

@@ -165,7 +165,7 @@ func (s *Store) deadLetter(ctx context.Context, sql string, tenant uuid.UUID, m 
 	var partition, head, committed, last *int64
 	var queue *string
 	var until *time.Time
-	err := s.commit(ctx, "dead-letter message", sql, []any{
+	err := s.commit(needsHeartbeat(ctx), "dead-letter message", sql, []any{
 		tenant, m.PartitionUID, group, m.Offset, v.ID, m.Frame.MessageID(m.CreatedAt, m.Offset, m.PartitionID),
 		storable(m.Frame.TransactionID), m.Frame.Payload, storable(reason), m.CreatedAt,
 	}, []any{&v.Outcome, &partition, &queue, &head, &committed, &last, &until})

@@ -34,7 +34,7 @@ func (s *Store) acquire(ctx context.Context, op string) (session, error) {
 	if err == nil || !s.requireScheduling && errors.Is(err, dbwork.ErrUnmarked) {
 		var conn *pgxpool.Conn
 		if conn, err = pg.Wrap(s.pool).Acquire(ctx); err == nil {
-			if err = s.heartbeatBefore(ctx, op, conn.Conn()); err == nil {
+			if err = s.heartbeatBefore(ctx, conn.Conn()); err == nil {
 				return session{conn, turn}, nil
 			}
 			conn.Release()

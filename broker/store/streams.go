@@ -149,7 +149,7 @@ var claimStream = statement(`SELECT (extract(epoch FROM clock_timestamp()) * 100
 // ClaimStream puts the idle ones of the partitions under the lease. Error: ErrUnknownStream, for the query.
 func (s *Store) ClaimStream(ctx context.Context, tenant uuid.UUID, c *wire.StreamClaim, lease uuid.UUID) (wire.StreamClaimed, error) {
 	out := wire.StreamClaimed{Success: true, LeaseID: lease, LeaseSeconds: c.LeaseSeconds}
-	err := s.commit(ctx, "claim stream", claimStream,
+	err := s.commit(needsHeartbeat(ctx), "claim stream", claimStream,
 		[]any{tenant, c.QueryID, c.PartitionIDs, c.Group, lease, c.LeaseSeconds}, []any{&out.NowMillis, &out.Partitions})
 	if err == nil && out.Partitions == nil {
 		return out, ErrUnknownStream

@@ -65,7 +65,7 @@ func (s *Store) CommitCycle(ctx context.Context, c *Cycle) (CycleVerdict, error)
 	if err != nil {
 		return v, err
 	}
-	conn, err := s.acquire(ctx, op)
+	conn, err := s.acquire(needsHeartbeat(ctx), op)
 	if err != nil {
 		return v, err
 	}

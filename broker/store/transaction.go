@@ -264,7 +264,7 @@ func (x *transact) ask(ctx context.Context) (applied bool, err error) {
 		}
 	}
 	// The session comes first: what ids and watermarks are worth depends on the life of the database it began in.
-	conn, err := x.store.acquire(ctx, transactCall.op)
+	conn, err := x.store.acquire(needsHeartbeat(ctx), transactCall.op)
 	if err != nil {
 		return false, err
 	}

@@ -42,7 +42,7 @@ func (s *Store) TransactBundle(ctx context.Context, segs []Segment, groups []Ack
 	if len(round) < len(groups) {
 		return BundleVerdict{}, wire.Wrap(wire.Internal, errors.New("transaction bundle: an ack group is empty, invalid or repeated"))
 	}
-	conn, err := s.acquire(ctx, transactBundleCall.op)
+	conn, err := s.acquire(needsHeartbeat(ctx), transactBundleCall.op)
 	if err != nil {
 		return BundleVerdict{}, err
 	}
