@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"errors"
 	"sync"
 	"time"
 
@@ -116,7 +117,7 @@ func (b *Broker) databaseLost() bool {
 // isOutage reports whether a push's error means that all other pushes would fail too. A timeout on a database that responds
 // does not.
 func (b *Broker) isOutage(err error) bool {
-	return spooling.Spoolable(err) && wire.AsError(err).Detail != dbwork.PushTimedOut && !b.dbHealth.Slow(err)
+	return spooling.Spoolable(err) && !errors.Is(err, dbwork.ErrPushTimedOut) && !b.dbHealth.Slow(err)
 }
 
 // divertQueuedPushes fails the pushes that are still queued for the database, so that they go to the spool. Without a spool they

@@ -1,6 +1,7 @@
 package fuse
 
 import (
+	"fmt"
 	"slices"
 	"time"
 
@@ -128,7 +129,7 @@ func internal(outcome wire.Outcome, cause error) *wire.Error {
 
 // timeoutError is the error for frames whose call hit the session's statement or lock timeout.
 func timeoutError(cause error) *wire.Error {
-	e := wire.Wrap(wire.DatabaseUnavailable, cause)
-	e.Detail, e.RetryAfter, e.Outcome = dbwork.PushTimedOut, time.Second, wire.OutcomeNone
+	e := wire.Wrap(wire.DatabaseUnavailable, fmt.Errorf("%w: %w", dbwork.ErrPushTimedOut, cause))
+	e.Detail, e.RetryAfter, e.Outcome = "the database hit its statement or lock time limit; retry the push", time.Second, wire.OutcomeNone
 	return e
 }

@@ -1,5 +1,7 @@
 package dbwork
 
-// PushTimedOut is the error detail of a push that hit statement_timeout or lock_timeout. It tells that error from an outage,
-// which has the same code.
-const PushTimedOut = "the database hit its statement or lock time limit; retry the push"
+import "errors"
+
+// ErrPushTimedOut is wrapped by the error of a push that hit statement_timeout or lock_timeout. It distinguishes that error from
+// an outage, which has the same code.
+var ErrPushTimedOut = errors.New("push timed out")

@@ -30,16 +30,16 @@ const turnWait = 10 * time.Second
 
 // NoTurn returns the error for work that waited too long behind other work.
 func NoTurn() error {
-	return &wire.Error{Code: wire.BrokerOverloaded, Detail: noTurnDetail, RetryAfter: time.Second, Outcome: wire.OutcomeNone}
+	e := wire.Wrap(wire.BrokerOverloaded, errNoTurn)
+	e.Detail = "too many of the tenant's requests are waiting for their turn; send fewer at once"
+	e.RetryAfter, e.Outcome = time.Second, wire.OutcomeNone
+	return e
 }
 
-const noTurnDetail = "too many of the tenant's requests are waiting for their turn; send fewer at once"
+var errNoTurn = errors.New("timed out waiting for a turn")
 
 // IsNoTurn reports whether err comes from NoTurn.
-func IsNoTurn(err error) bool {
-	e, ok := errors.AsType[*wire.Error](err)
-	return ok && e.Detail == noTurnDetail
-}
+func IsNoTurn(err error) bool { return errors.Is(err, errNoTurn) }
 
 // DBContext returns the context for one statement of a tenant. Writes observe it only until they have a connection.
 func (r *Resources) DBContext(tenant uuid.UUID) (context.Context, context.CancelFunc) {

@@ -93,7 +93,7 @@ func AppendError(cause, diskErr error) error {
 	switch {
 	case cause == ErrBehind:
 		e.Detail = ErrBehind.Detail
-	case wire.AsError(cause).Detail == dbwork.PushTimedOut:
+	case errors.Is(cause, dbwork.ErrPushTimedOut):
 		e.Detail = "the database hit its statement or lock time limit"
 	case wire.AsError(cause).Code == wire.Maintenance:
 		e.Code, e.Detail = wire.Maintenance, "pushes are stopped for maintenance"
