@@ -29,7 +29,7 @@ var ackCodes = map[string]wire.Code{
 // ack serves both ack routes. It responds 200 with one result per item, in request order, even if items were refused. The
 // request as a whole fails only if the database decided none of them.
 func (b *Broker) ack(x *httpapi.Exchange) error {
-	req, err := x.Parser.ScanAck(x.Ctx.PostBody(), x.Route.Op == wire.OpAckBatch)
+	req, err := x.Parser.ScanAck(x.Body, x.Route.Op == wire.OpAckBatch)
 	if err != nil {
 		return err
 	}

@@ -16,7 +16,7 @@ import (
 // extend renews a lease. It responds 200 even if the lease has ended.
 func (b *Broker) extend(x *httpapi.Exchange) error {
 	id := x.Params[0]
-	n, ok, err := x.Parser.ScanExtend(x.Ctx.PostBody())
+	n, ok, err := x.Parser.ScanExtend(x.Body)
 	if err != nil {
 		return err
 	}

@@ -29,7 +29,7 @@ const (
 // fetch reads messages by offset, without a cursor or a lease, and responds 200 with one result per entry. It may wait
 // for minBytes; an error in any entry ends the wait. A waiting fetch holds no turn and runs no queries.
 func (b *Broker) fetch(x *httpapi.Exchange) error {
-	req, err := x.Parser.ScanFetch(x.Ctx.PostBody())
+	req, err := x.Parser.ScanFetch(x.Body)
 	if err != nil {
 		return err
 	}
@@ -274,7 +274,7 @@ func (b *Broker) openAll(x *httpapi.Exchange, ranges []store.Range) (map[cache.S
 // partitionsChanged lists the partitions of queues that were written since a given time. It also returns the time up to
 // which the lists are complete, so a reader that continues from there misses nothing.
 func (b *Broker) partitionsChanged(x *httpapi.Exchange) error {
-	entries, err := x.Parser.ScanChanged(x.Ctx.PostBody())
+	entries, err := x.Parser.ScanChanged(x.Body)
 	if err != nil {
 		return err
 	}

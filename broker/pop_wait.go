@@ -163,9 +163,7 @@ func (p *popCall) waitForFullBatch(queue *store.Queue) park.Wake {
 // detach tries to take the connection from the HTTP server. If it reports true, the handler must return without using the
 // pop again, and the server then calls parkDetached.
 func (p *popCall) detach() bool {
-	if p.ackResult != nil {
-		p.x.Ctx.Request.ResetBody() // a request with a body cannot be detached
-	}
+	p.x.Body = nil // a parked pop must not retain it
 	if !p.detachBy(netconn.Detach) {
 		return false
 	}

@@ -42,7 +42,7 @@ func (b *Broker) push(x *httpapi.Exchange) error {
 }
 
 func (p *pushBatch) run(x *httpapi.Exchange) error {
-	if err := x.Parser.ScanPush(x.Ctx.PostBody(), p.each); err != nil {
+	if err := x.Parser.ScanPush(x.Body, p.each); err != nil {
 		return err
 	}
 	if err := p.storeOrSpool(x); err != nil {

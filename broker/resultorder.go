@@ -12,9 +12,9 @@ type resultOrder []int
 
 func (b *Broker) scanTransaction(x *httpapi.Exchange) (wire.Transaction, resultOrder, error) {
 	if b.cfg.ResultsInRequestOrder {
-		return x.Parser.ScanOrderedTransaction(x.Ctx.PostBody())
+		return x.Parser.ScanOrderedTransaction(x.Body)
 	}
-	t, err := x.Parser.ScanTransaction(x.Ctx.PostBody())
+	t, err := x.Parser.ScanTransaction(x.Body)
 	return t, nil, err
 }
 

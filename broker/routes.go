@@ -17,6 +17,7 @@ import (
 	"github.com/queengate/queengate/broker/internal/manage"
 	"github.com/queengate/queengate/broker/internal/stats"
 	"github.com/queengate/queengate/internal/httpkit"
+	"github.com/queengate/queengate/internal/kafkawire"
 	"github.com/queengate/queengate/internal/netconn"
 	"github.com/queengate/queengate/wire"
 )
@@ -154,7 +155,10 @@ func (b *Broker) dispatch(x *httpapi.Exchange) error {
 		}
 		return b.pointToGateway(h, missing)
 	}
-	if err := x.Route.CheckFilters(x.Ctx.URI().QueryString(), x.Ctx.PostBody()); err != nil {
+	if !borrowsBody(x.Route.Op) {
+		x.OwnBody()
+	}
+	if err := x.Route.CheckFilters(x.Ctx.URI().QueryString(), x.Body); err != nil {
 		return err
 	}
 	if h.Peek(fasthttp.HeaderIfMatch) != nil || h.Peek(fasthttp.HeaderIfNoneMatch) != nil || h.Peek(fasthttp.HeaderIfUnmodifiedSince) != nil {
@@ -166,7 +170,7 @@ func (b *Broker) dispatch(x *httpapi.Exchange) error {
 	if !b.cfg.Tenancy { // otherwise a gateway has checked them, and sent its own
 		clientHeaders = h.RawHeaders()
 	}
-	x.Parser.CheckRequest(x.Route, clientHeaders, x.Ctx.URI().QueryString(), x.Ctx.PostBody())
+	x.Parser.CheckRequest(x.Route, clientHeaders, x.Ctx.URI().QueryString(), x.Body)
 	if b.deps.Tracer != nil && x.Route.Tenant {
 		// With tenancy the caller has just proved that it is a gateway of the cell.
 		x.Span = b.deps.Tracer.Serve(x.Route.Name(), x.Begin, h.Peek("Traceparent"), b.cfg.Tenancy)
@@ -177,12 +181,16 @@ func (b *Broker) dispatch(x *httpapi.Exchange) error {
 	return b.server.handlers[x.Route.Op](x)
 }
 
+// borrowsBody reports whether a route reads its body in the server's buffer, to save a copy of every message. Its handler must
+// keep no reference to the body after it returns.
+func borrowsBody(op wire.Op) bool { return op == wire.OpPush || op == kafkawire.Produce.Op }
+
 // finishRequest counts and logs a finished request.
 func (b *Broker) finishRequest(x *httpapi.Exchange, e *wire.Error) {
 	now := time.Now()
 	a := httpkit.Access{
 		RequestID: x.RequestID, Cluster: x.Caller.Cluster, Status: x.Ctx.Response.StatusCode(),
-		At: now, Duration: now.Sub(x.Begin), BytesIn: len(x.Ctx.Request.Body()), BytesOut: x.ResponseSize(),
+		At: now, Duration: now.Sub(x.Begin), BytesIn: len(x.Body), BytesOut: x.ResponseSize(),
 		Principal: x.Caller.Subject, Echo: b.cfg.Tenancy,
 	}
 	if x.Gone {

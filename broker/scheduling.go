@@ -111,7 +111,7 @@ func (b *Broker) scheduled(all httpapi.Routes) httpapi.Routes {
 			}
 			b.seen(x.Caller.Tenant, x.Begin)
 			switch {
-			case concurrent && (op == wire.OpPush || len(x.Ctx.PostBody()) < largeBody):
+			case concurrent && (op == wire.OpPush || len(x.Body) < largeBody):
 				return handle(x)
 			case reusable:
 				return statistics.Serve(x, handle)

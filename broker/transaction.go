@@ -112,7 +112,7 @@ type ackIndex struct{ group, item int }
 
 func newTransaction(b *Broker, x *httpapi.Exchange, req *wire.Transaction) *transactionCall {
 	caller := &x.Caller
-	t := &transactionCall{b: b, x: x, caller: caller, req: req, batch: &pushBatch{b: b, caller: caller, span: x.Span}, bytes: len(x.Ctx.PostBody())}
+	t := &transactionCall{b: b, x: x, caller: caller, req: req, batch: &pushBatch{b: b, caller: caller, span: x.Span}, bytes: len(x.Body)}
 	for i := range req.Pushes {
 		p := &req.Pushes[i]
 		t.batch.add(p.PushItem)

@@ -223,7 +223,7 @@ const manualReason = "Dead-lettered by request"
 // deadLetterMessage dead-letters a group's next message and advances its cursor, to unblock a partition. Later
 // messages are rejected, and so are leased ones without force.
 func (api *API) deadLetterMessage(x *httpapi.Exchange) error {
-	req, err := x.Parser.ScanDeadLetter(x.Ctx.PostBody())
+	req, err := x.Parser.ScanDeadLetter(x.Body)
 	if err != nil {
 		return err
 	}

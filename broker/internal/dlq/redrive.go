@@ -19,7 +19,7 @@ const countWait = 25 * time.Second
 
 // startRedrive records a redrive and responds 202 with its state, or with a dry run only counts.
 func (api *API) startRedrive(x *httpapi.Exchange) error {
-	req, err := wire.ScanRedrive(x.Ctx.PostBody())
+	req, err := wire.ScanRedrive(x.Body)
 	if err != nil {
 		return err
 	}

@@ -28,7 +28,7 @@ func (api *API) replayDeadLetter(x *httpapi.Exchange) error {
 	if err != nil || len(x.Params[0]) != 36 {
 		return wire.Errorf(wire.InvalidRequest, "the id is not a UUID")
 	}
-	to, err := x.Parser.ScanReplay(x.Ctx.PostBody())
+	to, err := x.Parser.ScanReplay(x.Body)
 	if err != nil {
 		return err
 	}
@@ -46,7 +46,7 @@ func (api *API) replayDeadLetter(x *httpapi.Exchange) error {
 
 // retryMessage replays the newest dead letter of a message.
 func (api *API) retryMessage(x *httpapi.Exchange) error {
-	to, err := x.Parser.ScanReplay(x.Ctx.PostBody())
+	to, err := x.Parser.ScanReplay(x.Body)
 	if err != nil {
 		return err
 	}

@@ -117,8 +117,7 @@ func (s *Service) forward(x *httpapi.Exchange, p *poll, to store.EphemeralOwner)
 // relay repeats the request at the owner, which checks the credentials again, and copies the response.
 func (s *Service) relay(ctx context.Context, x *httpapi.Exchange, to store.EphemeralOwner, query []byte) error {
 	url := "http://" + to.Addr + string(wire.AppendPath(nil, x.Route, x.Params))
-	// The transport may still read the body after this handler has returned its buffer.
-	req, err := http.NewRequestWithContext(ctx, x.Route.Method, url, bytes.NewReader(bytes.Clone(x.Ctx.PostBody())))
+	req, err := http.NewRequestWithContext(ctx, x.Route.Method, url, bytes.NewReader(x.Body))
 	if err != nil {
 		return wire.Wrap(wire.EphemeralForwardFailed, err)
 	}

@@ -62,7 +62,7 @@ func (s *Service) respondAtOwner(x *httpapi.Exchange, f func(*tenant) (any, erro
 }
 
 func (s *Service) push(x *httpapi.Exchange) error {
-	r, err := x.Parser.ScanEphemeralPush(x.Ctx.PostBody())
+	r, err := x.Parser.ScanEphemeralPush(x.Body)
 	if err != nil {
 		return err
 	}
@@ -84,7 +84,7 @@ func (s *Service) push(x *httpapi.Exchange) error {
 }
 
 func (s *Service) ack(x *httpapi.Exchange) error {
-	r, err := x.Parser.ScanEphemeralAcks(x.Ctx.PostBody())
+	r, err := x.Parser.ScanEphemeralAcks(x.Body)
 	if err != nil {
 		return err
 	}
@@ -98,7 +98,7 @@ func (s *Service) ack(x *httpapi.Exchange) error {
 }
 
 func (s *Service) configure(x *httpapi.Exchange) error {
-	c, err := wire.ScanEphemeralConfig(x.Ctx.PostBody())
+	c, err := wire.ScanEphemeralConfig(x.Body)
 	if err != nil {
 		return err
 	}
@@ -124,7 +124,7 @@ func (s *Service) configure(x *httpapi.Exchange) error {
 }
 
 func (s *Service) reset(x *httpapi.Exchange) error {
-	name, err := wire.ScanEphemeralReset(x.Ctx.PostBody())
+	name, err := wire.ScanEphemeralReset(x.Body)
 	if err != nil {
 		return err
 	}

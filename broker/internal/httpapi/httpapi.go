@@ -35,6 +35,7 @@ type Exchange struct {
 	RequestID   string
 	Route       *wire.Route
 	Params      wire.Params
+	Body        []byte      // private to the request after OwnBody; until then, valid only while the handler runs
 	Parser      wire.Parser // reads the body and collects the warnings
 	Caller      authn.Identity
 	Span        tracing.Span
@@ -50,6 +51,7 @@ type Exchange struct {
 // NewExchange starts a request and sets its id on the response.
 func NewExchange(ctx *fasthttp.RequestCtx, resources *Resources) *Exchange {
 	x := &Exchange{Ctx: ctx, resources: resources, Begin: time.Now(), RequestID: httpkit.TakeRequestID(ctx.Request.Header.Peek(wire.HeaderRequestID))}
+	x.Body = ctx.PostBody()
 	httpkit.SetRequestID(&ctx.Response.Header, x.RequestID)
 	return x
 }
@@ -59,7 +61,7 @@ func NewExchange(ctx *fasthttp.RequestCtx, resources *Resources) *Exchange {
 func (x *Exchange) CopyForBackground(database context.Context) *Exchange {
 	resources := *x.resources
 	resources.Database = database
-	c := &Exchange{Ctx: &fasthttp.RequestCtx{}, Begin: x.Begin, RequestID: x.RequestID, Route: x.Route, Params: x.Params, Caller: x.Caller, resources: &resources}
+	c := &Exchange{Ctx: &fasthttp.RequestCtx{}, Begin: x.Begin, RequestID: x.RequestID, Route: x.Route, Params: x.Params, Body: x.Body, Caller: x.Caller, resources: &resources}
 	x.Ctx.Request.CopyTo(&c.Ctx.Request)
 	return c
 }

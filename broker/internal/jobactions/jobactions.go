@@ -82,7 +82,7 @@ type result struct {
 // A transaction id means a delayed push if there is one, and otherwise an unfinished job in the log. Other timers come last,
 // because a job may schedule its successor under its own id.
 func (api *API) actOnJob(x *httpapi.Exchange, sql string) (r result, err error) {
-	job, err := wire.ScanJobRef(x.Ctx.PostBody())
+	job, err := wire.ScanJobRef(x.Body)
 	switch {
 	case err != nil:
 		return r, err
@@ -193,7 +193,7 @@ func findID(segments []store.SearchSegment, id string) (int64, error) {
 }
 
 func (api *API) retryAll(x *httpapi.Exchange) error {
-	req, err := wire.ScanRetryAll(x.Ctx.PostBody())
+	req, err := wire.ScanRetryAll(x.Body)
 	if err != nil {
 		return err
 	}

@@ -119,7 +119,7 @@ func withKafka[T any, Request interface {
 ) httpapi.Handler {
 	return func(x *httpapi.Exchange) (err error) {
 		c, req := &call{Exchange: x}, Request(new(T))
-		if c.from, err = kafkawire.ReadRequest(x.Ctx.PostBody(), req); err != nil {
+		if c.from, err = kafkawire.ReadRequest(x.Body, req); err != nil {
 			return err
 		}
 		resp, err := handle(c, req)
@@ -137,7 +137,7 @@ func withKafka[T any, Request interface {
 func withJSON[T any](handle func(*httpapi.Exchange, T) error) httpapi.Handler {
 	return func(x *httpapi.Exchange) error {
 		var body T
-		if err := json.Unmarshal(x.Ctx.PostBody(), &body); err != nil {
+		if err := json.Unmarshal(x.Body, &body); err != nil {
 			return wire.Errorf(wire.InvalidRequest, "bad body: %v", err)
 		}
 		return handle(x, body)

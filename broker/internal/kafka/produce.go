@@ -26,7 +26,7 @@ const (
 
 // produce stores batches as one push, without the spool: a spooled message has no offset to report.
 func (api *API) produce(x *httpapi.Exchange) error {
-	batches, err := kafkawire.ReadBatches(x.Ctx.PostBody())
+	batches, err := kafkawire.ReadBatches(x.Body)
 	if err != nil {
 		return err
 	}

@@ -100,7 +100,7 @@ func (a *API) Prepare(x *httpapi.Exchange, ops []wire.KVOp) (*store.KVCall, erro
 
 func (a *API) serve(x *httpapi.Exchange) error {
 	route := x.Route.Op
-	ops, err := x.Parser.ScanKV(route, x.Params, x.Ctx.PostBody())
+	ops, err := x.Parser.ScanKV(route, x.Params, x.Body)
 	if err != nil {
 		return err
 	}

@@ -52,7 +52,7 @@ func (api *API) pauseHandler(keys map[string]string, describe func(store.Paused)
 	fields := slices.Sorted(maps.Keys(keys))
 	return func(x *httpapi.Exchange) error {
 		if x.Ctx.IsPost() {
-			changes, err := x.Parser.ScanSwitches(x.Ctx.PostBody(), fields...)
+			changes, err := x.Parser.ScanSwitches(x.Body, fields...)
 			if err != nil {
 				return err
 			}
@@ -123,7 +123,7 @@ func (api *API) status(x *httpapi.Exchange) error {
 
 // setPushMaintenance stops or resumes pushes.
 func (api *API) setPushMaintenance(x *httpapi.Exchange) error {
-	on, err := x.Parser.ScanSwitch(x.Ctx.PostBody())
+	on, err := x.Parser.ScanSwitch(x.Body)
 	if err != nil {
 		return err
 	}
@@ -151,7 +151,7 @@ func (api *API) popMaintenance(x *httpapi.Exchange) error {
 	var on bool
 	if x.Route.Op == wire.OpSetPopMaintenance {
 		var err error
-		if on, err = x.Parser.ScanSwitch(x.Ctx.PostBody()); err != nil {
+		if on, err = x.Parser.ScanSwitch(x.Body); err != nil {
 			return err
 		}
 		if err := api.Switches.set(store.StatePopMaintenance, on); err != nil {

@@ -200,7 +200,7 @@ func (api *API) groupDetail(x *httpapi.Exchange) error {
 
 // setSubscription changes where a group starts on partitions that it has not read yet.
 func (api *API) setSubscription(x *httpapi.Exchange) error {
-	from, err := x.Parser.ScanSubscription(x.Ctx.PostBody())
+	from, err := x.Parser.ScanSubscription(x.Body)
 	if err != nil {
 		return err
 	}
@@ -222,7 +222,7 @@ func (api *API) setSubscription(x *httpapi.Exchange) error {
 func (api *API) seek(x *httpapi.Exchange) error {
 	group, queue, partition := x.Params[0], x.Params[1], x.Params[2]
 	one := x.Route.Op == wire.OpSeekPartition
-	to, err := x.Parser.ScanSeek(x.Ctx.PostBody())
+	to, err := x.Parser.ScanSeek(x.Body)
 	if err != nil {
 		return err
 	}

@@ -13,7 +13,7 @@ import (
 
 // configure creates a queue or sets its options, and returns the effective ones.
 func (api *API) configure(x *httpapi.Exchange) error {
-	req, err := x.Parser.ScanConfigure(x.Ctx.PostBody())
+	req, err := x.Parser.ScanConfigure(x.Body)
 	if err != nil {
 		return err
 	}

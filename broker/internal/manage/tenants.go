@@ -28,7 +28,7 @@ func (api *API) tenantUsage(x *httpapi.Exchange) error {
 		usagewire.ChangesRequest
 		Levels bool `json:"levels"`
 	}
-	if err := json.Unmarshal(x.Ctx.PostBody(), &req); err != nil || len(req.Tenants) > maxUsageTenants {
+	if err := json.Unmarshal(x.Body, &req); err != nil || len(req.Tenants) > maxUsageTenants {
 		return wire.Errorf(wire.InvalidRequest, `bad body: want {"tenants":[…]} with at most %d UUIDs`, maxUsageTenants)
 	}
 	if req.Tenants == nil {

@@ -15,7 +15,7 @@ import (
 
 // addTrace records an event for a message: 201, or 404 if the tenant has no such partition.
 func (api *API) addTrace(x *httpapi.Exchange) error {
-	req, err := x.Parser.ScanTrace(x.Ctx.PostBody())
+	req, err := x.Parser.ScanTrace(x.Body)
 	if err != nil {
 		return err
 	}

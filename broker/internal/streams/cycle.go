@@ -18,7 +18,7 @@ var rejections = map[store.CycleOutcome]*wire.Error{
 
 // cycle responds with 200 whether the cycle is committed or rejected; success says which.
 func (a *API) cycle(x *httpapi.Exchange) error {
-	req, err := x.Parser.ScanCycle(x.Ctx.PostBody())
+	req, err := x.Parser.ScanCycle(x.Body)
 	if err != nil {
 		return err
 	}
@@ -62,7 +62,7 @@ func (a *API) prepare(x *httpapi.Exchange, req *wire.Cycle) (c *store.Cycle, err
 		return nil, err
 	}
 	if !c.ReleaseLease {
-		sum := sha256.Sum256(x.Ctx.PostBody())
+		sum := sha256.Sum256(x.Body)
 		c.Digest = int64(binary.BigEndian.Uint64(sum[:]))
 	}
 	c.State, err = a.changes(req, &c.Source)

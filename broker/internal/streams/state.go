@@ -18,7 +18,7 @@ const (
 )
 
 func (a *API) state(x *httpapi.Exchange) error {
-	r, err := x.Parser.ScanStateRequest(x.Ctx.PostBody())
+	r, err := x.Parser.ScanStateRequest(x.Body)
 	if err != nil {
 		return err
 	}

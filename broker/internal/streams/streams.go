@@ -81,7 +81,7 @@ func respond(x *httpapi.Exchange, call func(context.Context) (any, error)) error
 }
 
 func (a *API) register(x *httpapi.Exchange) error {
-	r, err := x.Parser.ScanStreamRegistration(x.Ctx.PostBody())
+	r, err := x.Parser.ScanStreamRegistration(x.Body)
 	if err != nil {
 		return err
 	}
@@ -110,7 +110,7 @@ func (a *API) delete(x *httpapi.Exchange) error {
 }
 
 func (a *API) partitions(x *httpapi.Exchange) error {
-	r, err := x.Parser.ScanStatePartitions(x.Ctx.PostBody())
+	r, err := x.Parser.ScanStatePartitions(x.Body)
 	if err != nil {
 		return err
 	}
@@ -118,7 +118,7 @@ func (a *API) partitions(x *httpapi.Exchange) error {
 }
 
 func (a *API) claim(x *httpapi.Exchange) error {
-	c, err := x.Parser.ScanStreamClaim(x.Ctx.PostBody())
+	c, err := x.Parser.ScanStreamClaim(x.Body)
 	if err != nil {
 		return err
 	}

@@ -44,7 +44,7 @@ func (s *Service) handler(serve func(*httpapi.Exchange) (any, error)) httpapi.Ha
 }
 
 func (s *Service) post(x *httpapi.Exchange) (any, error) {
-	ops, err := x.Parser.ScanTimers(x.Ctx.PostBody())
+	ops, err := x.Parser.ScanTimers(x.Body)
 	if err != nil {
 		return nil, err
 	}

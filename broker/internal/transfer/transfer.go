@@ -47,7 +47,7 @@ func (api *API) serve(x *httpapi.Exchange) error {
 	if api.DB == nil {
 		return wire.Errorf(wire.Forbidden, "only brokers behind gateways take part in moves, exports and imports")
 	}
-	in, err := movewire.Decode(x.Ctx.PostBody())
+	in, err := movewire.Decode(x.Body)
 	if err != nil {
 		return wire.Errorf(wire.InvalidRequest, "%v", err)
 	}
