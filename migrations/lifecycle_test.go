@@ -213,3 +213,14 @@ func TestNoTableOutlivesItsTenantOrStopsItsEnd(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyAnotherTenantsRecentSlugCountsAsReissued(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.exec(`INSERT INTO queengate.deleted_clusters SELECT gen_random_uuid(), tenant, slug, now() - days * interval '1 day'
+		FROM (VALUES ($1::uuid, 'own', 1), ($2::uuid, 'recent', 29), ($2, 'old', 31)) d (tenant, slug, days)`, w.acme, w.rival)
+	w.exec("SELECT queengate.create_cluster($1, unnest('{own,recent,old,new}'::text[]), 'free', 'eu1')", w.acme)
+	if got := scan[string](w, "SELECT string_agg(target, ' ') FROM queengate.operations WHERE action = 'cluster_slug_reissued'"); got != "recent" {
+		t.Errorf("the audit log warns of %q, want recent", got)
+	}
+}

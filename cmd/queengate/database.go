@@ -138,3 +138,14 @@ func (d *queueDatabase) health(b *broker.Broker) obs.Health {
 		return fmt.Sprintf("%d connections", d.Pool.Stat().TotalConns()), nil
 	}
 }
+
+// warnOfReissuedSlug prints a warning if another tenant recently had the slug of a new cluster.
+func warnOfReissuedSlug(ctx context.Context, in *invocation, control *pgxpool.Pool, slug string) {
+	var warning string
+	if err := pg.Wrap(control).QueryRow(ctx, "SELECT queengate.reissued_slug_warning($1)", slug).Scan(&warning); err != nil {
+		warning = fmt.Sprintf("cannot check whether another tenant had the slug %s: %v", slug, err)
+	}
+	if warning != "" {
+		fmt.Fprintln(in.stderr, "warning:", warning)
+	}
+}

@@ -71,6 +71,7 @@ func runReconcile(ctx context.Context, in *invocation) error {
 			if changed[id] || tried[title(d)] {
 				continue
 			}
+			attaching := want.attaches(d)
 			done, repairErr := want.apply(ctx, r, d)
 			if done == "" && repairErr == nil {
 				continue
@@ -78,8 +79,11 @@ func runReconcile(ctx context.Context, in *invocation) error {
 			changed[id], tried[title(d)] = true, true
 			if repairErr != nil {
 				err = errors.Join(err, fmt.Errorf("cannot repair %s: %w", id, repairErr))
-			} else {
-				printDifference(in.stdout, d, done)
+				continue
+			}
+			printDifference(in.stdout, d, done)
+			if attaching {
+				warnOfReissuedSlug(ctx, in, r.Control, want.cluster)
 			}
 		}
 		if len(changed) == 0 {

@@ -55,7 +55,7 @@ func bootstrap(c *call, in wire.Bootstrap) (out wire.Bootstrapped, err error) {
 	c.tenant, c.cluster, out.PasswordSet = out.TenantID, out.ClusterID, c.prepared != nil
 	out.Plan, out.Cell = cmp.Or(existing.Plan, plan), cmp.Or(existing.Cell, in.Cell)
 	if existing.ID != out.ClusterID {
-		if out.Warning, err = warnIfOversold(c); err != nil {
+		if out.Warning, err = warnOfNewCluster(c); err != nil {
 			return out, err
 		}
 	} else if in.Plan != "" && in.Plan != out.Plan || in.Cell != "" && in.Cell != out.Cell {

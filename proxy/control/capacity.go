@@ -20,11 +20,6 @@ func getDatabase(c *call) (wire.CellDatabase, error) {
 	})
 }
 
-// warnIfOversold returns and audits a warning if the cell of the cluster that the call has created is oversold.
-func warnIfOversold(c *call) (string, error) {
-	return value[string](c, "", "SELECT queengate.warn_if_oversold($1)", c.cluster)
-}
-
 // capacityReport is what a scrape reads from the control database.
 type capacityReport struct {
 	cells                   []wire.Cell

@@ -73,9 +73,14 @@ func createCluster(c *call, in wire.ClusterCreate) (out wire.Cluster, err error)
 		return out, err
 	}
 	if out, err = patchCluster(c, in.ClusterPatch); err == nil {
-		out.Warning, err = warnIfOversold(c)
+		out.Warning, err = warnOfNewCluster(c)
 	}
 	return out, err
+}
+
+// warnOfNewCluster returns the warnings about the cluster that the call has created. Only operators may see them.
+func warnOfNewCluster(c *call) (string, error) {
+	return value[string](c, "", "SELECT queengate.warn_of_new_cluster($1)", c.cluster)
 }
 
 func patchCluster(c *call, in wire.ClusterPatch) (wire.Cluster, error) {

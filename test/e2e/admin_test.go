@@ -168,3 +168,23 @@ func TestAdminAuditNamesTheActor(t *testing.T) {
 	op.want(201, "POST /clusters", m{"tenant": slug, "slug": uniqueSlug()}) // now the user is not admin of the whole tenant
 	admin.get("/api/console/audit?action=tenant_created").has(`{"items":[]}`)
 }
+
+func TestOnlyOperatorsAreWarnedOfAReissuedSlug(t *testing.T) {
+	t.Parallel()
+	op := shared(t).asOperator(t)
+	slug, _ := op.newTenant()
+	warning, second := "another tenant had the slug "+slug, uniqueSlug()
+	op.want(202, "DELETE /tenants/"+slug+"?force=true", nil)
+	op.want(201, "POST /tenants", m{"slug": second})
+	op.do("POST /clusters", m{"tenant": second, "slug": slug, "cell": "local"}).shows(t, 201, warning)
+	op.want(202, "DELETE /tenants/"+second+"?force=true", nil)
+	op.do("POST /bootstrap", m{"tenant_slug": slug, "cell": "local"}).shows(t, 200, warning)
+
+	if slugs := op.get("/audit?action=cluster_slug_reissued").column("target"); !slices.Contains(slugs, slug) {
+		t.Errorf("the operators are warned of %v, want %s", slugs, slug)
+	}
+	_, admin := op.newMember(slug, "admin")
+	if actions := admin.get("/api/console/audit").column("action"); !slices.Contains(actions, "cluster_created") || slices.Contains(actions, "cluster_slug_reissued") {
+		t.Errorf("the tenant's audit log has %v, want the creation without the warning", actions)
+	}
+}

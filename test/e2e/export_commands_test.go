@@ -70,10 +70,10 @@ func TestExportAndImportAsCommands(t *testing.T) {
 	url, _ := s.startBroker(t, "small", s.dsn["second"], movePayloadKey, "QUEENGATE_BROKER_MAX_BODY_BYTES=12000")
 	c.operator.want(201, "POST /cells", m{"slug": "small", "base_url": url, "class": "dedicated"})
 	s.exec(t, "UPDATE queengate.plans SET max_queues = 1, max_retained_bytes = 10000 WHERE code = 'dedicated-s'")
-	load := command("import", "--file", "-", "--tenant", c.slug, "--cell", "small")
+	load := command("import", "--file", "-", "--tenant", "demo", "--cell", "small")
 	load.Stdin = &file
 	out, _ := load.CombinedOutput()
-	reply{status: load.ProcessState.ExitCode(), body: out}.shows(t, 0, "imported cluster "+c.slug,
+	reply{status: load.ProcessState.ExitCode(), body: out}.shows(t, 0, "imported cluster "+c.slug, "warning: another tenant had the slug",
 		"max_queues is 1, but the cluster has 2 queues", fmt.Sprintf("max_retained_bytes is 10000, but the cluster has %d bytes", retained))
 	c.wantRows("second", rows, retained)
 }

@@ -122,10 +122,11 @@ func TestReconcileAfterRestoringTheControlDatabase(t *testing.T) {
 	r.reconcile("--attach "+keptID, 2, "needs --tenant")
 	r.reconcile("--repair", 3, "orphaned "+keptID, "orphaned "+droppedID, "queenctl tenants delete "+deleted)
 	r.awaitStatus(404, "GET /clusters/"+deleted)
-	r.reconcile("--wipe "+droppedID+" --attach "+keptID+" --tenant back --cluster back --plan pro", 0, "wiped", "attached as cluster back")
+	r.reconcile("--wipe "+droppedID+" --attach "+keptID+" --tenant back --plan pro --cluster "+deleted, 0,
+		"wiped", "attached as cluster "+deleted, "warning: another tenant had the slug")
 	r.reconcile("", 0, "agree")
 
-	owner := r.with(key(r.want(201, "POST /clusters/back/keys", m{"name": "k", "scopes": []string{"consume"}}).text("key")))
+	owner := r.with(key(r.want(201, "POST /clusters/"+deleted+"/keys", m{"name": "k", "scopes": []string{"consume"}}).text("key")))
 	owner.awaitStatus(200, "GET /api/v1/pop/queue/orders")
 	r.get("/audit?action=cell_data_wiped").shows(t, 200, droppedID)
 	if left := r.postgres("psql", "-At", "-d", r.cell, "-c", "SELECT count(*) FROM queen.kv"); left != "0" {

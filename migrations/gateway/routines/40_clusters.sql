@@ -31,8 +31,32 @@ BEGIN
     INSERT INTO queengate.clusters (tenant_id, slug, plan_code, cell) VALUES (p_tenant, p_slug, p_plan, p_cell)
         RETURNING id INTO v_id;
     PERFORM queengate.audit(p_tenant, v_id, 'cluster_created', p_slug, jsonb_build_object('plan', p_plan, 'cell', p_cell));
+    -- The entry has no tenant, so that only operators see it.
+    PERFORM queengate.record_operation(NULL, NULL, 'system', NULL, 'cluster_slug_reissued', p_slug, jsonb_build_object('warning', warning))
+        FROM queengate.reissued_slug_warning(p_slug) warning WHERE warning <> '';
     RETURN v_id;
 END
+$$;
+
+-- reissued_slug_warning returns a warning for operators if another tenant had a cluster's slug within 30 days, or ''.
+-- prune_usage keeps deleted_clusters for longer than that.
+CREATE OR REPLACE FUNCTION queengate.reissued_slug_warning(p_slug text) RETURNS text
+LANGUAGE sql STABLE
+SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$
+    SELECT coalesce('another tenant had the slug ' || p_slug || ' until ' || to_char(max(d.deleted_at) AT TIME ZONE 'UTC', 'YYYY-MM-DD')
+        || '; make sure that its clients have stopped, or that no issuer of this tenant accepts their tokens', '')
+    FROM queengate.clusters c JOIN queengate.deleted_clusters d ON d.slug = c.slug AND d.tenant_id <> c.tenant_id
+    WHERE c.slug = p_slug AND d.deleted_at > now() - interval '30 days'
+$$;
+
+-- warn_of_new_cluster returns all warnings for the operator who has created a cluster, or ''.
+CREATE OR REPLACE FUNCTION queengate.warn_of_new_cluster(p_cluster uuid) RETURNS text
+LANGUAGE sql
+SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$
+    SELECT concat_ws('. Also, ', nullif(queengate.warn_if_oversold(id), ''), nullif(queengate.reissued_slug_warning(slug), ''))
+    FROM queengate.clusters WHERE id = p_cluster
 $$;
 
 CREATE OR REPLACE FUNCTION queengate.check_assignable(p_plan text) RETURNS void

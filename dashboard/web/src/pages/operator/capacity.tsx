@@ -115,11 +115,11 @@ export function Capacity({ cell }: { cell: Cell }) {
   );
 }
 
-/** The result of a form that has created a cluster: its message, or a dialog if the cell is oversold. */
+/** The result of a form that has created a cluster: its message, or a dialog with its warning. */
 export function confirmPlacement({ warning }: Cluster, message: string) {
   if (!warning) return message;
   return (
-    <Dialog title="Cluster created on an oversold cell">
+    <Dialog title="Cluster created with a warning">
       <Notice tone="warn">{sentence(warning)}.</Notice>
     </Dialog>
   );
