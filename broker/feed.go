@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"sync/atomic"
@@ -8,7 +9,6 @@ import (
 
 	"github.com/queengate/queengate/broker/internal/changefeed"
 	"github.com/queengate/queengate/broker/internal/httpapi"
-	"github.com/queengate/queengate/broker/park"
 	"github.com/queengate/queengate/broker/store"
 	"github.com/queengate/queengate/internal/wait"
 )
@@ -122,13 +122,14 @@ func (b *Broker) probeLeases(ctx context.Context) error {
 		return err
 	}
 	// Each partition was probed for one group only, so its id identifies the result.
-	byID := make(map[int64]park.Pending, len(found))
+	byID := make(map[int64]*store.Pending, len(found))
 	for i := range found {
-		byID[found[i].PartitionID] = b.localPending(&found[i])
+		byID[found[i].PartitionID] = &found[i]
 	}
 	for _, s := range suspects {
-		if p, ok := byID[s.Partition]; ok {
-			b.park.Probed(s, &p)
+		// Other implementations of Store may name no tenant.
+		if p := byID[s.Partition]; p != nil && cmp.Or(p.Tenant, s.Key.Tenant) == s.Key.Tenant {
+			b.park.Probed(s, new(b.localPending(p)))
 		} else {
 			b.park.Probed(s, nil)
 		}

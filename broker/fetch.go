@@ -139,7 +139,7 @@ func (f *fetchCall) memory() (total int64) {
 }
 
 // open reserves the response's memory and opens the segments that were found.
-func (f *fetchCall) open() (map[cache.SegmentKey]*segment.Reader, error) {
+func (f *fetchCall) open() (map[store.SegmentKey]*segment.Reader, error) {
 	if err := f.x.ReserveResponse(f.memory()); err != nil {
 		return nil, err
 	}
@@ -148,10 +148,10 @@ func (f *fetchCall) open() (map[cache.SegmentKey]*segment.Reader, error) {
 
 // dropTrimmed moves the start of each log past the leading segments that retention removed after they were found, and
 // reports whether there were any. Such an entry is out of range; without records or an error it would look caught up.
-func (f *fetchCall) dropTrimmed(opened map[cache.SegmentKey]*segment.Reader) (trimmed bool) {
+func (f *fetchCall) dropTrimmed(opened map[store.SegmentKey]*segment.Reader) (trimmed bool) {
 	for i := range f.ranges {
 		r := &f.ranges[i]
-		for len(r.Segments) > 0 && opened[cache.SegmentKey{Life: r.Life, Partition: r.PartitionID, Base: r.Segments[0].Base}] == nil {
+		for len(r.Segments) > 0 && opened[store.SegmentKey{Partition: r.PartitionID, Base: r.Segments[0].Base}] == nil {
 			r.LogStart, r.Segments, trimmed = r.Segments[0].End+1, r.Segments[1:], true
 		}
 	}
@@ -192,12 +192,12 @@ func (f *fetchCall) results() ([]wire.FetchResult, error) {
 // cutRecords takes an entry's messages up to its limits on bytes and records, and the response's limit on bytes. It takes
 // the first whatever its size, unless the response is full. It stops before a message that cannot be decrypted, and
 // reports a fault if that is the first.
-func (f *fetchCall) cutRecords(e *wire.FetchEntry, r *store.Range, opened map[cache.SegmentKey]*segment.Reader, total *int64) (out []wire.Record, fault string) {
+func (f *fetchCall) cutRecords(e *wire.FetchEntry, r *store.Range, opened map[store.SegmentKey]*segment.Reader, total *int64) (out []wire.Record, fault string) {
 	at := seal.Place{Tenant: f.x.Caller.Tenant, Queue: e.Queue, Partition: r.PartitionID}
 	var bytes int64
 	for j := range r.Segments {
 		s := &r.Segments[j]
-		reader := opened[cache.SegmentKey{Life: r.Life, Partition: r.PartitionID, Base: s.Base}]
+		reader := opened[store.SegmentKey{Partition: r.PartitionID, Base: s.Base}]
 		if reader == nil {
 			return out, "" // retention has removed it; the next fetch reports the new start of the log
 		}
@@ -227,21 +227,22 @@ func (f *fetchCall) cutRecords(e *wire.FetchEntry, r *store.Range, opened map[ca
 
 // openAll opens the segments of all ranges, which must come from one database incarnation. It reads those that are not
 // cached in one statement. A segment that retention has removed meanwhile is absent from the result.
-func (b *Broker) openAll(x *httpapi.Exchange, ranges []store.Range) (map[cache.SegmentKey]*segment.Reader, error) {
-	opened := map[cache.SegmentKey]*segment.Reader{}
-	asked := map[cache.SegmentKey]struct{}{}
+func (b *Broker) openAll(x *httpapi.Exchange, ranges []store.Range) (map[store.SegmentKey]*segment.Reader, error) {
+	opened := map[store.SegmentKey]*segment.Reader{}
+	asked := map[store.SegmentKey]struct{}{}
 	var missing []store.SegmentKey
 	for i := range ranges {
 		for j := range ranges[i].Segments {
-			k := cache.SegmentKey{Life: ranges[i].Life, Partition: ranges[i].PartitionID, Base: ranges[i].Segments[j].Base}
+			k := store.SegmentKey{Partition: ranges[i].PartitionID, Base: ranges[i].Segments[j].Base}
 			if _, again := asked[k]; again {
 				continue
 			}
 			asked[k] = struct{}{}
-			if r := b.segments.Get(k); r != nil {
-				opened[k] = r
+			cached := b.segments.Get(cache.SegmentKey{Tenant: x.Caller.Tenant, Life: ranges[i].Life, Partition: k.Partition, Base: k.Base})
+			if cached.Is(&ranges[i].Segments[j]) {
+				opened[k] = cached.Reader
 			} else {
-				missing = append(missing, store.SegmentKey{Partition: k.Partition, Base: k.Base})
+				missing = append(missing, k)
 			}
 		}
 	}
@@ -258,7 +259,7 @@ func (b *Broker) openAll(x *httpapi.Exchange, ranges []store.Range) (map[cache.S
 		if blobs[i].Blob == nil {
 			continue
 		}
-		r, err := b.segments.Open(missing[i].Partition, &blobs[i])
+		r, err := b.segments.Open(x.Caller.Tenant, missing[i].Partition, &blobs[i])
 		if err != nil {
 			return nil, fmt.Errorf("segment %d of partition %d: %w", missing[i].Base, missing[i].Partition, err)
 		}
@@ -266,7 +267,7 @@ func (b *Broker) openAll(x *httpapi.Exchange, ranges []store.Range) (map[cache.S
 			return nil, fmt.Errorf("segment %d of partition %d has %d messages, its row says %d",
 				missing[i].Base, missing[i].Partition, r.Len(), blobs[i].End-blobs[i].Base+1)
 		}
-		opened[cache.SegmentKey{Life: blobs[i].Life, Partition: missing[i].Partition, Base: missing[i].Base}] = r
+		opened[missing[i]] = r
 	}
 	return opened, nil
 }

@@ -7,8 +7,8 @@ import (
 
 	"github.com/valyala/fasthttp"
 
+	"github.com/queengate/queengate/broker/internal/cache"
 	"github.com/queengate/queengate/broker/internal/httpapi"
-	"github.com/queengate/queengate/broker/segment"
 	"github.com/queengate/queengate/broker/store"
 	"github.com/queengate/queengate/internal/netconn"
 	"github.com/queengate/queengate/wire"
@@ -28,7 +28,7 @@ type nextPop struct {
 	// The claim that shares the ack's commit.
 	shared    *store.Claim // nil if there is none
 	claimGate store.Gate
-	cached    *segment.Reader
+	cached    cache.Segment
 	retakes   bool // its candidates are the partitions that the ack releases
 
 	got     *claimed

@@ -11,7 +11,6 @@ import (
 	"github.com/queengate/queengate/broker/internal/cache"
 	"github.com/queengate/queengate/broker/internal/httpapi"
 	"github.com/queengate/queengate/broker/park"
-	"github.com/queengate/queengate/broker/segment"
 	"github.com/queengate/queengate/broker/store"
 	"github.com/queengate/queengate/internal/httpkit"
 	"github.com/queengate/queengate/wire"
@@ -71,6 +70,7 @@ func (a claimAttempt) failedTemporarily() bool {
 
 // claimed holds the messages of a successful claim, still encoded.
 type claimed struct {
+	tenant   uuid.UUID
 	queue    string // "" for a discovery pop
 	leaseID  uuid.UUID
 	lease    time.Duration   // the longest lease time of its queues
@@ -78,7 +78,7 @@ type claimed struct {
 	queues   []string        // the queue of each verdict
 	backoffs map[string]int  // retryBackoffMs of the queues that have one
 	cut      []int           // the verdicts that end before a repeated transaction id; see pop_repeats.go
-	cached   *segment.Reader // the cached segment that the database left out of the result, or nil
+	cached   cache.Segment   // the segment that the database left out of the result, if any
 
 	onlyGroup bool // no other group is expected to read its segments
 }
@@ -270,7 +270,7 @@ func (p *popCall) claimPartitions(ids []int64, queues []string, gates []store.Ga
 func (p *popCall) newClaim(ids []int64, g store.Gate) store.Claim {
 	return store.Claim{
 		Candidates: ids, Group: p.req.key.Group, Worker: p.req.leaseShare().Stamp(httpkit.NewUUID()),
-		Of: g.Of, Lease: g.Lease, Delay: g.Delay, Window: g.Window, WindowFull: p.b.cfg.WindowFull, MaxDeliveries: g.MaxDeliveries,
+		Of: g.Of, QueueUID: g.QueueUID, Lease: g.Lease, Delay: g.Delay, Window: g.Window, WindowFull: p.b.cfg.WindowFull, MaxDeliveries: g.MaxDeliveries,
 		Budget: p.req.maxMessages, Bytes: maxPopBytes, MaxPartitions: p.req.maxPartitions, AutoAck: p.req.AutoAck, Conflate: p.claim.conflate,
 		Unordered: g.Unordered, Ready: len(ids) == 1 || p.req.scope == nil && !p.claim.lastWasEmpty, // try the short routine, queen.claim_ready, first
 	}
@@ -278,9 +278,9 @@ func (p *popCall) newClaim(ids []int64, g store.Gate) store.Claim {
 
 // useCachedSegment tells the database not to return the first candidate's segment at offset base, if it is cached. The
 // caller keeps the reader, because the cache may evict it during the claim.
-func (p *popCall) useCachedSegment(c *store.Claim, base int64) *segment.Reader {
-	cached := p.b.segments.Get(cache.SegmentKey{Life: c.Of.Life, Partition: c.Candidates[0], Base: base})
-	if cached != nil {
+func (p *popCall) useCachedSegment(c *store.Claim, base int64) cache.Segment {
+	cached := p.b.segments.Get(cache.SegmentKey{Tenant: p.req.key.Tenant, Life: c.Of.Life, Partition: c.Candidates[0], Base: base})
+	if cached.Reader != nil {
 		c.Cached = &store.StoredSegment{Base: base, Life: c.Of.Life}
 	}
 	return cached
@@ -364,7 +364,7 @@ func (p *popCall) collect(c *store.Claim, queues []string, gates []store.Gate, v
 
 // newClaimed returns the messages among a claim's verdicts, or nil.
 func (p *popCall) newClaimed(c *store.Claim, queues []string, gates []store.Gate, verdicts []store.Claimed) *claimed {
-	got := &claimed{leaseID: c.Worker, lease: c.Lease}
+	got := &claimed{tenant: p.req.key.Tenant, leaseID: c.Worker, lease: c.Lease}
 	if p.req.scope == nil {
 		got.queue = queues[0]
 	}

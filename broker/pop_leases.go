@@ -5,9 +5,9 @@ import (
 	"slices"
 	"time"
 
+	"github.com/queengate/queengate/broker/internal/cache"
 	"github.com/queengate/queengate/broker/internal/httpapi"
 	"github.com/queengate/queengate/broker/park"
-	"github.com/queengate/queengate/broker/segment"
 	"github.com/queengate/queengate/broker/store"
 	"github.com/queengate/queengate/wire"
 )
@@ -106,7 +106,7 @@ func (s *leaseSet) claim(candidates []park.Candidate) error {
 	if err != nil {
 		return err
 	}
-	claims, cached := make([]store.Claim, n), make([]*segment.Reader, n)
+	claims, cached := make([]store.Claim, n), make([]cache.Segment, n)
 	for i, c := range candidates[:n] {
 		claims[i] = p.newClaim([]int64{c.Partition}, gates[i])
 		claims[i].Budget, claims[i].Memory = s.batch, s.memory

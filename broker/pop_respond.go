@@ -309,14 +309,22 @@ func (b *Broker) decodePartition(a *wire.PopAnswer, d *cache.Delivered, got *cla
 // openSegment returns a reader for a segment of a claim.
 func (b *Broker) openSegment(got *claimed, v *store.Claimed, s *store.StoredSegment) (*segment.Reader, error) {
 	switch {
-	case s.Blob == nil && got.cached != nil:
-		return got.cached, nil
+	case s.Blob == nil && got.cached.Is(s):
+		return got.cached.Reader, nil
+	case s.Blob == nil: // a restored database has other messages at the cached offsets
+		ctx, cancel := b.resources.DBContext(got.tenant)
+		defer cancel()
+		stored, err := b.db.Blobs(ctx, s.Life, []store.SegmentKey{{Partition: v.PartitionID, Base: s.Base}})
+		if err != nil {
+			return nil, err
+		}
+		s = &stored[0]
 	case len(s.Blob) < minCachedSegment && s.End <= v.Through:
 		return segment.Open(s.Blob)
 	case got.onlyGroup && s.Base > v.After && s.End <= v.Through: // only a redelivery would read it again
 		return segment.Open(s.Blob)
 	}
-	return b.segments.Open(v.PartitionID, s)
+	return b.segments.Open(got.tenant, v.PartitionID, s)
 }
 
 // minCachedSegment is the stored size below which opening a segment again costs less than caching it.

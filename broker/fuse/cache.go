@@ -13,7 +13,7 @@ type cache struct {
 }
 
 const (
-	// entryBytes is the memory charged for an entry without its ids. The struct and its map slot take 200 bytes. They and
+	// entryBytes is the memory charged for an entry without its ids. The struct and its map slot take 216 bytes. They and
 	// a slice header count twice, because the garbage collector gets as much headroom as there is memory with pointers.
 	entryBytes = 480
 	// An entry used this recently is not evicted, because it would only be loaded again.
@@ -43,8 +43,9 @@ func (c *cache) attach(wq *writeQueue) {
 		return
 	}
 	e := c.entries[wq.part.ID]
-	if e == nil {
-		e = &entry{partition: wq.part.ID, charge: entryBytes}
+	if e == nil || e.uid != wq.part.UID {
+		c.forget(wq.part.ID) // a restored database has given the id to another partition
+		e = &entry{partition: wq.part.ID, uid: wq.part.UID, charge: entryBytes}
 		c.entries[e.partition] = e
 		c.bytes += e.charge
 		e.linkBefore(c.root.next)

@@ -167,15 +167,16 @@ func (w *worker) encode(parts []part) []store.Segment {
 		w.cuts = append(w.cuts, len(w.blob), len(w.hashes)-16*len(p.live))
 		w.blob = w.builder.Append(w.blob)
 		w.segs = append(w.segs, store.Segment{
-			PartitionID: p.batch.part.ID,
-			Known:       p.batch.part.Life,
-			Tenant:      p.batch.part.Tenant,
-			Queue:       p.batch.part.Queue,
-			Count:       len(p.live),
-			RawBytes:    raw,
-			Verified:    p.batch.verified,
-			DedupWindow: p.batch.part.DedupWindow,
-			Sealed:      sealed,
+			PartitionID:  p.batch.part.ID,
+			PartitionUID: p.batch.part.UID,
+			Known:        p.batch.part.Life,
+			Tenant:       p.batch.part.Tenant,
+			Queue:        p.batch.part.Queue,
+			Count:        len(p.live),
+			RawBytes:     raw,
+			Verified:     p.batch.verified,
+			DedupWindow:  p.batch.part.DedupWindow,
+			Sealed:       sealed,
 		})
 	}
 	// Slice the buffers only now, because they may have moved while growing.

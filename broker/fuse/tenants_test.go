@@ -209,3 +209,17 @@ func TestASmallPushPassesAnotherTenantsLargeOnes(t *testing.T) {
 		})
 	}
 }
+
+func TestAPartitionDoesNotInheritTheCacheOfItsID(t *testing.T) {
+	t.Parallel()
+	db := newFake(t, 1)
+	w := start(t, db, fuse.Config{})
+	w.push(partition(1, hour), "a")
+	db.mu.Lock()
+	db.parts[1] = &fakePart{}
+	db.mu.Unlock()
+	db.foreign(1, "b")
+	successor := partition(1, hour)
+	successor.UID = uuid.New()
+	want(t, "a duplicate in the new partition", show(w.push(successor, "b")), "[d0]")
+}

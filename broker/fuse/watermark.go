@@ -4,6 +4,8 @@ import (
 	"math"
 	"time"
 
+	"github.com/google/uuid"
+
 	"github.com/queengate/queengate/broker/store"
 	"github.com/queengate/queengate/internal/pg"
 )
@@ -18,6 +20,7 @@ import (
 // part.
 type entry struct {
 	partition int64
+	uid       uuid.UUID
 	window    time.Duration
 	complete  bool
 	stale     bool    // another broker has written after verified: load the gap before the next push

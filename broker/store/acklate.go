@@ -21,7 +21,7 @@ func cutGroup(items []unresolvedItem) (first, rest []unresolvedItem) {
 	return items[:n], items[n:]
 }
 
-var passedCall = hotStatement("passed", `SELECT queen.passed_hash($1, $2, $3)`, false)
+var passedCall = hotStatement("passed", `SELECT queen.passed_hash($1, $2, $3) WHERE queen.owns_partition($4, $1)`, false)
 
 // checkLateAcks gives the unresolved items their verdicts. If the cursor had passed the message, a completion succeeds as a no-op
 // and a signal is too late. Any other item is unresolvable, as are all if the search fails or times out. No cursor depends on the
@@ -63,6 +63,7 @@ func (s *Store) passed(ctx context.Context, b *ackBundle, run []unresolvedItem) 
 	c.int8(b.verdicts[group].PartitionID)
 	c.int8(run[0].before)
 	c.byteas(len(run), func(i int) []byte { return b.groups[group].Items[run[i].item].Hash[:] })
+	c.uuid(b.groups[group].Tenant)
 	err := s.run(ctx, passedCall, c, func(r [][]byte) { found[asInt8(r[0])-1] = true })
 	return found, err
 }

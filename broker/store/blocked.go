@@ -22,7 +22,7 @@ var (
 
 	messageDeliveries = statement(`SELECT k.consumer_group, d.*
 FROM queen.log_partitions p JOIN queen.log_consumers k ON k.partition_id = p.id, queen.job_delivery(k, p.log_start, $2) d
-WHERE p.id = $1 AND $2 >= p.log_start AND NOT queen.is_finished(k, $2)`)
+WHERE p.id = $1 AND queen.owns_queue($3, p.queue_id) AND $2 >= p.log_start AND NOT queen.is_finished(k, $2)`)
 )
 
 // scanDelivery reads a row that ends with the columns of queen.job_delivery.
@@ -61,7 +61,7 @@ func (s *Store) BlockedPartitions(ctx context.Context, tenant uuid.UUID, queue, 
 // Deliveries returns the delivery state of a message for each group that has not finished it.
 func (s *Store) Deliveries(ctx context.Context, l *BrowseLane, offset int64) (map[string]wire.Delivery, error) {
 	all := map[string]wire.Delivery{}
-	_, err := s.queryIn(ctx, l.Life, "read deliveries", messageDeliveries, []any{l.ID, offset}, func(rows pgx.Rows) error {
+	_, err := s.queryIn(ctx, l.Life, "read deliveries", messageDeliveries, []any{l.ID, offset, optionalUUID(l.Queue.Tenant)}, func(rows pgx.Rows) error {
 		var group string
 		var d wire.Delivery
 		err := scanDelivery(rows, &d, &group)

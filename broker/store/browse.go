@@ -75,7 +75,7 @@ WHERE p.uid = $2 AND q.tenant_id = $1`)
 
 	// Heads of segments, newest first; no blob is touched. Index: log_segments_pkey.
 	segmentHeads = statement(`SELECT w.n, g.base_offset, g.end_offset, g.created_at, g.raw_bytes
-FROM unnest($1::bigint[], $2::bigint[], $3::bigint[], $4::bigint[]) WITH ORDINALITY AS w (id, low, high, most, n)
+FROM unnest(queen.owned_partitions($5, $1), $2::bigint[], $3::bigint[], $4::bigint[]) WITH ORDINALITY AS w (id, low, high, most, n)
 CROSS JOIN LATERAL (
     SELECT g.base_offset, g.end_offset, g.created_at, g.raw_bytes FROM queen.log_segments g
     WHERE g.partition_id = w.id AND g.base_offset <= w.high
@@ -87,7 +87,7 @@ CROSS JOIN LATERAL (
 WHERE g.end_offset >= w.low ORDER BY w.n, g.base_offset DESC`)
 
 	segmentBlobs = statement(`SELECT w.n, g.end_offset, g.created_at, g.blob
-FROM unnest($1::bigint[], $2::bigint[]) WITH ORDINALITY AS w (id, base, n)
+FROM unnest(queen.owned_partitions($3, $1), $2::bigint[]) WITH ORDINALITY AS w (id, base, n)
 JOIN queen.log_segments g ON g.partition_id = w.id AND g.base_offset = w.base`)
 
 	// Index: log_dlq_offset.
@@ -114,7 +114,7 @@ CROSS JOIN LATERAL (
     SELECT g.base_offset, g.end_offset, g.created_at, g.blob FROM queen.log_segments g
     WHERE g.partition_id = $1 AND g.base_offset <= f.at ORDER BY g.base_offset DESC LIMIT 1
 ) g
-WHERE g.end_offset >= f.at`)
+WHERE g.end_offset >= f.at AND queen.owns_partition($4, $1)`)
 )
 
 func scanLane(row pgx.Row) (*BrowseLane, error) {
@@ -192,7 +192,7 @@ func (s *Store) SegmentHeads(ctx context.Context, ranges []OffsetRange) ([][]Seg
 		most[i] = ranges[i].Most
 	}
 	out := make([][]SegmentHead, len(ranges))
-	err := s.query(ctx, "browse segments", segmentHeads, []any{ids, lows, highs, most}, func(rows pgx.Rows) error {
+	err := s.query(ctx, "browse segments", segmentHeads, []any{ids, lows, highs, most, contextOwner(ctx)}, func(rows pgx.Rows) error {
 		var n int64
 		var h SegmentHead
 		err := rows.Scan(&n, &h.Base, &h.End, &h.CreatedAt, &h.RawBytes)
@@ -222,7 +222,7 @@ func (s *Store) Segments(ctx context.Context, known Life, at []SegmentAddress) (
 		ids[i], bases[i] = a.Partition, a.Base
 		out[i].Base = a.Base
 	}
-	life, err := s.queryIn(ctx, known, "read segments", segmentBlobs, []any{ids, bases}, func(rows pgx.Rows) error {
+	life, err := s.queryIn(ctx, known, "read segments", segmentBlobs, []any{ids, bases, contextOwner(ctx)}, func(rows pgx.Rows) error {
 		var n int64
 		var g StoredSegment
 		err := rows.Scan(&n, &g.End, &g.CreatedAt, &g.Blob)
@@ -271,7 +271,7 @@ type UnfinishedSpan struct {
 
 // Indexes: log_consumers_pkey, log_spans_pkey, cancelled_jobs_pkey.
 var spansInRanges = statement(`SELECT w.n, k.consumer_group, r.first_offset, r.last_offset, r.leased_until, r.state = 'cancelled'
-FROM unnest($1::bigint[], $2::bigint[], $3::bigint[]) WITH ORDINALITY AS w (id, low, high, n), queen.partition_row(w.id) p,
+FROM unnest(queen.owned_partitions($4, $1), $2::bigint[], $3::bigint[]) WITH ORDINALITY AS w (id, low, high, n), queen.partition_row(w.id) p,
      queen.log_consumers k, queen.cursor_summary(k, p) s, queen.job_ranges(k, 0, p.last_offset) r
 WHERE k.partition_id = w.id AND s.unordered AND r.first_offset <= w.high AND r.last_offset >= w.low
   AND (r.state = 'cancelled') = (r.first_offset > queen.last_delivered(k))
@@ -281,7 +281,7 @@ ORDER BY 1, 2, 4`)
 func (s *Store) Spans(ctx context.Context, ranges []OffsetRange) ([][]UnfinishedSpan, error) {
 	ids, lows, highs := splitRanges(ranges)
 	out := make([][]UnfinishedSpan, len(ranges))
-	err := s.query(ctx, "browse spans", spansInRanges, []any{ids, lows, highs}, func(rows pgx.Rows) error {
+	err := s.query(ctx, "browse spans", spansInRanges, []any{ids, lows, highs, contextOwner(ctx)}, func(rows pgx.Rows) error {
 		var n int64
 		var u UnfinishedSpan
 		err := rows.Scan(&n, &u.Group, &u.First, &u.Last, &u.LeasedUntil, &u.Cancelled)
@@ -308,7 +308,7 @@ type StoredMessage struct {
 func (s *Store) Message(ctx context.Context, l *BrowseLane, transactionID string) (*StoredMessage, error) {
 	hash := segment.HashID(transactionID)
 	var m *StoredMessage
-	_, err := s.queryIn(ctx, l.Life, "find message", messageByHash, []any{l.ID, l.LogStart, hash[:]}, func(rows pgx.Rows) error {
+	_, err := s.queryIn(ctx, l.Life, "find message", messageByHash, []any{l.ID, l.LogStart, hash[:], optionalUUID(l.Queue.Tenant)}, func(rows pgx.Rows) error {
 		found := StoredMessage{PartitionID: l.ID, PartitionUID: l.UID}
 		var end int64
 		var blob []byte

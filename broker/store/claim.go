@@ -13,8 +13,8 @@ import (
 
 var claimBundleCall = hotStatement("claim", `SELECT candidate, state, uid, name, after, through, attempt, until, visible_at,
   last_offset, base_offset, end_offset, created_at, blob, skipped, history, exhausted
-FROM queen.claim_bundle($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17)
-WHERE queen.check_claim_deadline($18)`, true)
+FROM queen.claim_bundle($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18)
+WHERE queen.check_claim_deadline($19)`, true)
 
 // Columns of queen.claim_bundle.
 const (
@@ -239,6 +239,7 @@ func (b *claimBundle) write(c *call, leaseAsync bool) {
 	c.int8s(m, func(i int) int64 { return gate(i).Of.Queue })
 	c.int8s(n, func(i int) int64 { return pop(i).Memory })
 	c.int4s(m, func(i int) int32 { return int32(gate(i).MaxDeliveries) })
+	c.optionalUUIDs(m, func(i int) uuid.UUID { return gate(i).QueueUID })
 }
 
 // absorb takes one row of a round.
@@ -288,12 +289,20 @@ func (b *claimBundle) absorb(r [][]byte) {
 	}
 }
 
+// sameQueue reports whether two candidates expect their partitions in the same queue.
+func (b *claimBundle) sameQueue(x, y slot) bool {
+	g, h := b.claims[x.claim].gate(x.candidate), b.claims[y.claim].gate(y.candidate)
+	return g.Of == h.Of && g.QueueUID == h.QueueUID
+}
+
 // settle gives the shadows of a round their verdict where the earlier pop's says it; the others stay open.
 func (b *claimBundle) settle() {
 	for _, sh := range b.shadows {
 		first := &b.results[sh.by.claim][sh.by.candidate]
 		out, open := &b.results[sh.of.claim][sh.of.candidate], &b.open[sh.of.claim][sh.of.candidate]
 		switch {
+		case !b.sameQueue(sh.of, sh.by):
+			// One of them has a stale id, so the verdict says nothing about the other.
 		case first.Status == ClaimTook && !first.Expires.IsZero():
 			*out = Claimed{PartitionID: out.PartitionID, Status: ClaimLeased, UID: first.UID, Until: first.Expires}
 			*open = false

@@ -508,7 +508,7 @@ func TestOnlyABundleOfLeasesCommitsAsynchronously(t *testing.T) {
 		b.next()
 		cl := newCall()
 		b.write(cl, w.store.leaseAsync)
-		if got := cl.buf[cl.ends[len(cl.ends)-4]-1] == 1; got == auto { // p_relaxed, the fourth parameter from the end
+		if got := cl.buf[cl.ends[13]-1] == 1; got == auto { // p_relaxed, the 14th parameter
 			t.Errorf("auto ack %v: relaxed %v", auto, got)
 		}
 		cl.release()

@@ -28,7 +28,7 @@ LEFT JOIN queen.log_txns t ON t.partition_id = p.id
   AND t.base_offset >= coalesce((
     SELECT c.base_offset FROM queen.log_txns c
     WHERE c.partition_id = $1 AND c.base_offset <= $2 ORDER BY c.base_offset DESC LIMIT 1), 0)
-WHERE p.id = $1
+WHERE p.id = $1 AND queen.owns_queue(($4::uuid[])[1], p.queue_id)
 ORDER BY t.base_offset`, false)
 
 // Sidecar reads the hashes of a partition within window and with end offset above after (-1: all), oldest first,
@@ -48,6 +48,7 @@ func (s *Store) Sidecar(ctx context.Context, partition int64, window time.Durati
 	c.int8(partition)
 	c.int8(after)
 	c.int8((window + skewSlack).Microseconds())
+	c.contextOwner(ctx)
 	last := int64(-1)
 	err = runOn(ctx, conn.Conn(), sidecar, c, func(row [][]byte) {
 		last = asInt8(row[0])

@@ -16,14 +16,14 @@ import (
 // The switches travel along, so that every broker obeys them within a second and nobody asks for them alone, and so do
 // the markers of moved cursors. Index: cursor_moves (moved_at).
 var changes = statement(`WITH v AS MATERIALIZED (
-      SELECT sum(c.version)::bigint AS version, (` + switchesOn + `) AS switches
+      SELECT sum(c.version)::bigint AS version, (` + switchesOn + `) AS switches, pg_relation_filenode('queen.log_partitions') AS file
         FROM queen.config_version c)
-SELECT v.version, v.switches, p.id, p.queue_id, q.tenant_id, q.name, p.last_offset, NULL::bigint AS move, NULL AS consumer_group, now(), false AS wake_only
+SELECT v.version, v.switches, p.id, p.queue_id, q.tenant_id, q.name, p.last_offset, NULL::bigint AS move, NULL AS consumer_group, now(), false AS wake_only, v.file
 FROM v
 LEFT JOIN (queen.written_since(now() - $1::bigint * interval '1 microsecond') p
      CROSS JOIN LATERAL queen.queue_row(p.queue_id) q) ON true
 UNION ALL
-SELECT v.version, v.switches, NULL, NULL, m.tenant_id, m.queue, NULL, m.id, coalesce(m.consumer_group, ''), now(), m.wake_only
+SELECT v.version, v.switches, NULL, NULL, m.tenant_id, m.queue, NULL, m.id, coalesce(m.consumer_group, ''), now(), m.wake_only, v.file
 FROM v
 JOIN queen.cursor_moves m ON m.moved_at >= now() - greatest($1::bigint, 60000000) * interval '1 microsecond'`)
 
@@ -66,12 +66,12 @@ func (s *Store) NewChanges(ctx context.Context, window time.Duration, known func
 		var queue, group *string
 		if first {
 			var on []string
-			if err := rows.Scan(&now.ConfigVersion, &on, nil, nil, nil, nil, nil, nil, nil, &now.Clock, nil); err != nil {
+			if err := rows.Scan(&now.ConfigVersion, &on, nil, nil, nil, nil, nil, nil, nil, &now.Clock, nil, &now.TableFile); err != nil {
 				return err
 			}
 			now.Switches, first = switchesOf(on), false
 		}
-		if err := rows.Scan(nil, nil, &id, &queueID, &tenant, &queue, &last, &move, &group, nil, &wakeOnly); err != nil {
+		if err := rows.Scan(nil, nil, &id, &queueID, &tenant, &queue, &last, &move, &group, nil, &wakeOnly, nil); err != nil {
 			return err
 		}
 		if id != nil && !known(*id, *last) {

@@ -25,11 +25,11 @@ LEFT JOIN LATERAL (
 ) c ON true, queen.job_delivery(c.k, p.log_start, m.at) d
 ORDER BY m.ordinality`)
 
-	queueGroups = statement(`SELECT r.consumer_group COLLATE "C" FROM unnest(queen.queue_readers($1)) r
+	queueGroups = statement(`SELECT * FROM (SELECT r.consumer_group COLLATE "C" FROM unnest(queen.queue_readers($1)) r
 UNION SELECT u.consumer_group FROM queen.unregistered_groups u WHERE u.queue_id = $1
 UNION (SELECT k.consumer_group FROM queen.log_partitions p JOIN queen.log_consumers k ON k.partition_id = p.id
-        WHERE $2 <> '' AND p.queue_id = $1 AND k.consumer_group = $2 LIMIT 1)
-ORDER BY 1`)
+        WHERE $2 <> '' AND p.queue_id = $1 AND k.consumer_group = $2 LIMIT 1)) g
+WHERE queen.owns_queue($3, $1) ORDER BY 1`)
 )
 
 // Jobs returns up to limit jobs after a position, skipping some, and the database incarnation of their partition ids. One read,
@@ -53,7 +53,7 @@ func (s *Store) Jobs(ctx context.Context, tenant uuid.UUID, f joblist.Filter, af
 // certain to be among them only if it is the wanted one, which may be "".
 func (s *Store) QueueGroups(ctx context.Context, q *Queue, wanted string) ([]string, error) {
 	names := []string{}
-	_, err := s.queryIn(ctx, q.Life, "list the groups of a queue", queueGroups, []any{q.ID, wanted}, func(rows pgx.Rows) error {
+	_, err := s.queryIn(ctx, q.Life, "list the groups of a queue", queueGroups, []any{q.ID, wanted, optionalUUID(q.Tenant)}, func(rows pgx.Rows) error {
 		var name string
 		err := rows.Scan(&name)
 		names = append(names, name)
@@ -65,7 +65,7 @@ func (s *Store) QueueGroups(ctx context.Context, q *Queue, wanted string) ([]str
 var (
 	delayedJobs      = statement(`SELECT * FROM queen.delayed_jobs($1, $2, $3, $4, $5, $6, $7, $8, $9)`)
 	countDelayedJobs = statement(`SELECT queen.count_delayed_jobs($1, $2, $3, $4)`)
-	jobWaits         = statement(`SELECT * FROM queen.job_waits($1, $2, $3)`)
+	jobWaits         = statement(`SELECT * FROM queen.job_waits($1, $2, $3) WHERE queen.owns_queue($4, $1)`)
 )
 
 // DelayedJobs returns a page of pending timers, and whether more follow. It is for the broker's own use.
@@ -93,7 +93,7 @@ func (s *Store) JobWaits(ctx context.Context, q *Queue, group, partition string)
 	if q.Options.RateLimit == "" && q.Options.MaxLeases == 0 {
 		return nil, nil
 	}
-	_, err = s.queryIn(ctx, q.Life, "find why jobs wait", jobWaits, []any{q.ID, group, optional(partition)}, func(rows pgx.Rows) error {
+	_, err = s.queryIn(ctx, q.Life, "find why jobs wait", jobWaits, []any{q.ID, group, optional(partition), optionalUUID(q.Tenant)}, func(rows pgx.Rows) error {
 		var w wire.JobWait
 		err := rows.Scan(&w.Reason, &w.Limit, &w.Partitions, &w.Until)
 		w.Until = inMillis(w.Until)
@@ -106,7 +106,8 @@ func (s *Store) JobWaits(ctx context.Context, q *Queue, group, partition string)
 // jobRanges reads the ranges of all readers, and adds the latest dead letter and replay of each offset. No lock.
 // Indexes: those of queen.job_ranges, log_dlq_offset, replays_offset.
 var jobRanges = statement(`SELECT w.n - 1, r.last_offset < p.log_start, r.*
-FROM unnest($2::bigint[], $3::bigint[], $4::bigint[]) WITH ORDINALITY AS w (id, low, high, n), queen.partition_row(w.id) p, LATERAL (
+FROM unnest(queen.owned_partitions($1, $2), $3::bigint[], $4::bigint[]) WITH ORDINALITY AS w (id, low, high, n),
+     queen.partition_row(w.id) p, LATERAL (
     SELECT coalesce(g.consumer_group, '') COLLATE "C", r.*, NULL::uuid AS dead_letter, NULL::timestamptz AS failed_at,
            NULL::timestamptz AS replayed_at, NULL::uuid AS copy_partition, 0 AS copy_offset
       FROM queen.reader_cursors(w.id) g, queen.job_ranges(g.k, greatest(w.low, g.low), w.high, $5) r

@@ -167,7 +167,7 @@ var (
 FROM (SELECT coalesce(array_agg(r), ARRAY[ROW($4::text, NULL, NULL, NULL, NULL)::queen.reader]) AS readers
         FROM unnest(queen.queue_readers($2)) r WHERE r.consumer_group = $4::text) g
 LEFT JOIN queen.group_registrations r ON r.tenant_id = $1 AND r.queue = $3 AND r.consumer_group = $4
-LEFT JOIN queen.log_partitions p ON p.queue_id = $2
+LEFT JOIN queen.log_partitions p ON p.queue_id = $2 AND (SELECT queen.owns_queue($1, $2))
 LEFT JOIN LATERAL (
     SELECT c.* FROM queen.log_consumers k, queen.job_counts(k, p.log_start, p.last_offset) c
      WHERE k.partition_id = p.id AND k.consumer_group = $4 OFFSET 0) c ON true
@@ -199,9 +199,9 @@ func (s *Store) QueueDepth(ctx context.Context, q *Queue, group string) (d Depth
 
 // EachDepth calls each for the partitions that QueueDepth would return, as they arrive. each must not block.
 func (s *Store) EachDepth(ctx context.Context, q *Queue, group string, each func(PartitionDepth)) (conflation bool, err error) {
-	sql, args := queueDepth, []any{q.Tenant, q.ID, q.Name, group}
+	sql, args := queueDepth, []any{optionalUUID(q.Tenant), q.ID, q.Name, group}
 	if group == "" {
-		sql, args = slowestDepth, []any{q.ID}
+		sql, args = slowestDepth, []any{q.ID, optionalUUID(q.Tenant)}
 	}
 	_, err = s.queryIn(ctx, q.Life, "queue depth", sql, args, func(rows pgx.Rows) error {
 		var name *string

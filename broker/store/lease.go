@@ -54,7 +54,7 @@ var (
 	sqlExtend      = statement(sqlExtendFind + sqlExtendRenew)
 	sqlExtendKnown = statement(sqlExtendFindKnown + sqlExtendRenew)
 	sqlExtendSpan  = statement(`SELECT count(until), min(until) FROM queen.extend_span($1, $2, $3) until`)
-	sqlShorten     = statement(`SELECT queen.shorten_lease($1, $2, $3, $4)`)
+	sqlShorten     = statement(`SELECT CASE WHEN queen.owns_partition($5, $1) THEN queen.shorten_lease($1, $2, $3, $4) END`)
 )
 
 // Extend renews every live lease with that id held by the tenant, never shortens, never revives; seconds 0 means
@@ -108,7 +108,7 @@ func (s *Store) extend(ctx context.Context, tenant uuid.UUID, leaseID string, se
 // ShortenLease ends a lease on a partition after the offset through, before its client has seen it. The later messages do not
 // count as delivered. It changes nothing if the lease has ended.
 func (s *Store) ShortenLease(ctx context.Context, partition int64, group string, id uuid.UUID, through int64) error {
-	return s.commit(ctx, "shorten lease", sqlShorten, []any{partition, group, id, through}, []any{nil})
+	return s.commit(ctx, "shorten lease", sqlShorten, []any{partition, group, id, through, contextOwner(ctx)}, []any{nil})
 }
 
 // maxExtendSeconds keeps the sum inside PostgreSQL's calendar.

@@ -48,8 +48,8 @@ type PartitionDetail struct {
 // queueReaders joins the queue q with its readers as rd.readers.
 const queueReaders = ` CROSS JOIN LATERAL queen.queue_readers(q.id) rd (readers)`
 
-// partitionsOfQueue is the partitions p of the queue $1, with their counts.
-const partitionsOfQueue = `queen.queue_readers($1) rd (readers) JOIN queen.log_partitions p ON p.queue_id = $1` + partitionCounts
+// partitionsOfQueue is the partitions p of the queue $1 of the tenant $2, with their counts.
+const partitionsOfQueue = `queen.queue_readers($1) rd (readers) JOIN queen.log_partitions p ON p.queue_id = $1 AND queen.owns_queue($2, $1)` + partitionCounts
 
 // partitionCounts joins the partition p with its totals c. It needs the readers of p's queue as rd.readers.
 const partitionCounts = ` CROSS JOIN LATERAL queen.partition_totals(rd.readers, p) c`
@@ -113,7 +113,7 @@ func (s *Store) QueuePartitions(ctx context.Context, q *Queue) ([]PartitionDetai
 
 // EachPartition calls each for the partitions that QueuePartitions would return, as they arrive. each must not block.
 func (s *Store) EachPartition(ctx context.Context, q *Queue, each func(*PartitionDetail)) error {
-	_, err := s.queryIn(ctx, q.Life, "list partitions", queuePartitions, []any{q.ID}, func(rows pgx.Rows) error {
+	_, err := s.queryIn(ctx, q.Life, "list partitions", queuePartitions, []any{q.ID, optionalUUID(q.Tenant)}, func(rows pgx.Rows) error {
 		var p PartitionDetail
 		if err := p.scan(rows); err != nil {
 			return err

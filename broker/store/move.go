@@ -14,7 +14,7 @@ import (
 
 var (
 	moveLetters = statement(`SELECT outcome, frame, at_offset, last_offset, created_at
-FROM queen.move_letters($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12)`)
+FROM queen.move_letters($1, $2, $3, $4, $5, (queen.owned_partitions($1, ARRAY[$6::bigint], ARRAY[$13::uuid]))[1], $7, $8, $9, $10, $11, $12)`)
 	deadLetterHead = statement(`SELECT outcome, partition_id, queue, head, committed, last_offset, until
 FROM queen.dead_letter_head($1, $2, $3, $4, $5, $6, $7, $8, $9, $10)`)
 	forceDeadLetterHead = statement(`SELECT outcome, partition_id, queue, head, committed, last_offset, until
@@ -81,7 +81,7 @@ func (s *Store) MoveLetters(ctx context.Context, m *Move) (MoveVerdict, error) {
 	}
 	err = commitRows(ctx, conn.Conn(), op, moveLetters, []any{
 		m.Tenant, redrive, fence, redriveLease.Milliseconds(), m.Letters, m.Partition.ID, m.RawBytes, m.Verified.in(pg.LifeOf(conn.Conn())),
-		m.Partition.DedupWindow.Microseconds(), m.Blob, m.Hashes, m.Sealed,
+		m.Partition.DedupWindow.Microseconds(), m.Blob, m.Hashes, m.Sealed, optionalUUID(m.Partition.UID),
 	}, func(rows pgx.Rows) error {
 		var outcome int
 		var frame *int

@@ -50,16 +50,16 @@ var (
 	sqlPending = statement(sqlPendingColumns + `
   FROM (SELECT q.id AS queue_id, q.max_leases, q.unordered, w.consumer_group, $3::bigint * interval '1 ms' AS delay, r.mode, r.seed_from, r.last_partition
           FROM (SELECT $2::text COLLATE "C" AS consumer_group) w
-          JOIN queen.queues q ON q.id = $1` + sqlPendingRegistration + `) d
+          JOIN queen.queues q ON q.id = $1 AND (q.tenant_id = $4) IS NOT FALSE` + sqlPendingRegistration + `) d
   JOIN queen.log_partitions p ON p.queue_id = d.queue_id` + sqlPendingJoins + ` ORDER BY p.id`)
 	sqlPendingIn = statement(sqlPendingColumns + `, d.queue
   FROM (SELECT q.id AS queue_id, q.name AS queue, q.max_leases, q.unordered, w.consumer_group, q.delayed_processing * interval '1 s' AS delay,
                r.mode, r.seed_from, r.last_partition
           FROM (SELECT $2::text COLLATE "C" AS consumer_group) w
-          JOIN queen.queues q ON q.id = ANY ($1::bigint[])` + sqlPendingRegistration + `) d
+          JOIN queen.queues q ON q.id = ANY ($1::bigint[]) AND (q.tenant_id = $3) IS NOT FALSE` + sqlPendingRegistration + `) d
   JOIN queen.log_partitions p ON p.queue_id = d.queue_id` + sqlPendingJoins + ` ORDER BY p.id`)
-	sqlPendingOf = statement(sqlPendingColumns + `
-  FROM (SELECT w.n, w.id, q.max_leases, q.unordered, w.consumer_group, w.delay * interval '1 ms' AS delay, r.mode, r.seed_from, r.last_partition
+	sqlPendingOf = statement(sqlPendingColumns + `, '', d.tenant_id
+  FROM (SELECT w.n, w.id, q.tenant_id, q.max_leases, q.unordered, w.consumer_group, w.delay * interval '1 ms' AS delay, r.mode, r.seed_from, r.last_partition
           FROM (SELECT n, id, consumer_group COLLATE "C" AS consumer_group, delay
                   FROM unnest($1::bigint[], $2::text[], $3::bigint[]) WITH ORDINALITY AS u(id, consumer_group, delay, n)) w
           JOIN queen.log_partitions o ON o.id = w.id
@@ -71,7 +71,7 @@ var (
 // ready ring. A partition without a cursor counts as pending while its registration may start the group before its end;
 // one that retention emptied counts until a claim seals it. So it may say too much, never too little. A paused group has none.
 func (s *Store) Pending(ctx context.Context, queueID int64, group string, delay time.Duration) ([]Pending, error) {
-	return s.pending(ctx, sqlPending, queueID, group, delay.Milliseconds())
+	return s.pending(ctx, sqlPending, queueID, group, delay.Milliseconds(), contextOwner(ctx))
 }
 
 // PendingOf is Pending for some (partition, group) pairs, given as parallel slices: the one set-based probe per second
@@ -86,17 +86,17 @@ func (s *Store) PendingOf(ctx context.Context, partitions []int64, groups []stri
 
 // PendingIn is Pending for several queues, each with its own delay.
 func (s *Store) PendingIn(ctx context.Context, queues []int64, group string) ([]Pending, error) {
-	return s.pending(ctx, sqlPendingIn, queues, group)
+	return s.pending(ctx, sqlPendingIn, queues, group, contextOwner(ctx))
 }
 
 // EachPending calls each for the partitions that Pending would return, as they arrive. each must not block.
 func (s *Store) EachPending(ctx context.Context, queueID int64, group string, delay time.Duration, each func(*Pending)) error {
-	return s.eachPending(ctx, each, sqlPending, queueID, group, delay.Milliseconds())
+	return s.eachPending(ctx, each, sqlPending, queueID, group, delay.Milliseconds(), contextOwner(ctx))
 }
 
 // EachPendingIn does the same for PendingIn.
 func (s *Store) EachPendingIn(ctx context.Context, queues []int64, group string, each func(*Pending)) error {
-	return s.eachPending(ctx, each, sqlPendingIn, queues, group)
+	return s.eachPending(ctx, each, sqlPendingIn, queues, group, contextOwner(ctx))
 }
 
 func (s *Store) pending(ctx context.Context, sql string, args ...any) (out []Pending, err error) {
@@ -108,7 +108,7 @@ func (s *Store) eachPending(ctx context.Context, each func(*Pending), sql string
 	return s.query(ctx, "pending partitions", sql, args, func(rows pgx.Rows) error {
 		var p Pending
 		var leased, visible *time.Time
-		into := []any{&p.PartitionID, &p.LastOffset, &p.Committed, &leased, &visible, &p.Group, &p.Queue}
+		into := []any{&p.PartitionID, &p.LastOffset, &p.Committed, &leased, &visible, &p.Group, &p.Queue, &p.Tenant}
 		if err := rows.Scan(into[:len(rows.FieldDescriptions())]...); err != nil {
 			return err
 		}

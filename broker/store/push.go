@@ -14,7 +14,7 @@ import (
 )
 
 var pushBundle = hotStatement("push", `SELECT ordinal, status, frame, at_offset, last_offset, created_at
-FROM queen.push_bundle($1, $2, $3, $4, $5, $6, $7, $8, $9, $10)`, true)
+FROM queen.push_bundle($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11)`, true)
 
 // PushBundle stores many segments in one statement and one commit. Verdicts are in input order; each segment stands
 // for itself, so one that is busy, missing, plaintext or holds a duplicate leaves the others stored.
@@ -70,6 +70,7 @@ func (s *Store) push(ctx context.Context, segs []Segment, wait bool) ([]PushVerd
 	c.bool(wait)
 	c.transactionSegments(segs, order, life)
 	c.bools(n, func(i int) bool { return segs[order[i]].Sealed })
+	c.optionalUUIDs(n, func(i int) uuid.UUID { return segs[order[i]].PartitionUID })
 
 	answered := 0
 	claimed, err := pushAndClaim(ctx, conn.Conn(), segs, c, func(row [][]byte) {

@@ -19,7 +19,8 @@ FROM queen.fetch_ranges($1, $2, $3, $4, $5, $6, $7)`)
 	sqlChanged  = statement(`SELECT name, last_offset, log_start, last_write_at, uid FROM queen.written_partitions($1, $2, $3, $4, $5)`)
 )
 
-var blobsCall = hotStatement("segments", `SELECT n, base_offset, end_offset, created_at, blob FROM queen.segment_blobs($1, $2)`, false)
+var blobsCall = hotStatement("segments", `SELECT n, base_offset, end_offset, created_at, blob
+FROM queen.segment_blobs(queen.owned_partitions(($3::uuid[])[1], $1), $2)`, false)
 
 // Range is what a reader gets of one entry, before the bytes of its segments are read.
 type Range struct {
@@ -87,6 +88,7 @@ func (s *Store) Blobs(ctx context.Context, life Life, keys []SegmentKey) ([]Stor
 	defer c.release()
 	c.int8s(len(keys), func(i int) int64 { return keys[i].Partition })
 	c.int8s(len(keys), func(i int) int64 { return keys[i].Base })
+	c.contextOwner(ctx)
 	err = runOn(ctx, conn.Conn(), blobsCall, c, func(r [][]byte) {
 		out[asInt8(r[0])-1] = StoredSegment{Base: asInt8(r[1]), End: asInt8(r[2]), CreatedAt: asTime(r[3]), Blob: bytes.Clone(r[4]), Life: life}
 	})

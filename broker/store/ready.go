@@ -15,7 +15,7 @@ import (
 
 var claimReadyCall = hotStatement("claim ready", `SELECT candidate, uid, name, after, through, attempt, until, last_offset,
   base_offset, end_offset, created_at, blob
-FROM queen.claim_ready($1, $2, $3, $4, $5, $6, $7, $8, $9, $10)`, true)
+FROM queen.claim_ready($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11)`, true)
 
 // Columns of queen.claim_ready.
 const (
@@ -72,6 +72,7 @@ func (b *claimBundle) ready(async bool) (execution, bool) {
 		return -1
 	})
 	c.int4s(n, func(i int) int32 { return int32(slots[i].claim) })
+	c.optionalUUIDs(n, func(i int) uuid.UUID { return pop(i).gate(slots[i].candidate).QueueUID })
 	return execution{claimReadyCall, c, func(r [][]byte) {
 		at := slots[asInt8(r[readyCandidate])-1]
 		out := &b.results[at.claim][at.candidate]

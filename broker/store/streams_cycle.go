@@ -6,6 +6,7 @@ import (
 
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgtype"
 
 	"github.com/queengate/queengate/internal/pg"
 	"github.com/queengate/queengate/wire"
@@ -55,7 +56,8 @@ type CycleVerdict struct {
 
 var streamCycle = statement(`SELECT outcome, coalesce(segment, 0), coalesce(status, 0), coalesce(frame, 0), coalesce(at_offset, -1),
     coalesce(end_offset, -1), coalesce(created_at, now()), coalesce(acked, 0)
-FROM queen.stream_cycle($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18, $19, $20, $21, $22, $23, $24)`)
+FROM queen.stream_cycle($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, queen.owned_partitions($1, $16, $25),
+    $17, $18, $19, $20, $21, $22, $23, $24)`)
 
 // CommitCycle applies c in one statement and one commit, or not at all. ctx bounds the wait for a connection.
 func (s *Store) CommitCycle(ctx context.Context, c *Cycle) (CycleVerdict, error) {
@@ -127,6 +129,7 @@ func (c *Cycle) args(order []int, life Life) []any {
 		arrayOf(order, func(i int) []byte { return c.Pushes[i].Hashes }),
 		arrayOf(order, func(i int) bool { return c.Pushes[i].Sealed }),
 		ack.Delay.Milliseconds(),
+		arrayOf(order, func(i int) pgtype.UUID { return optionalUUID(c.Pushes[i].PartitionUID) }),
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgtype"
 
 	"github.com/queengate/queengate/broker/segment"
 	"github.com/queengate/queengate/internal/pg"
@@ -16,9 +17,9 @@ import (
 
 var (
 	applyTimersCall = statement(`SELECT refused, pending, applied_at, old_txns
-FROM queen.apply_timers($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12)`)
+FROM queen.apply_timers($1, $2, $3, $4, $5, queen.owned_partitions($1, $6, $13), $7, $8, $9, $10, $11, $12)`)
 	pushTimersCall = statement(`SELECT refused, pending, applied_at, old_txns, duplicates, pending_ids, pending_times
-FROM queen.push_timers($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15)`)
+FROM queen.push_timers($1, $2, $3, $4, $5, queen.owned_partitions($1, $6, $13), $7, $8, $9, $10, $11, $12, $14, $15, $16)`)
 )
 
 // ErrTimerPartitionChanged means that a partition of a TimerCall was deleted or encrypted after it was looked up.
@@ -132,7 +133,8 @@ func (c *TimerCall) args() []any {
 			txns[i], ids[i], contents[i], sealed[i] = string(w.Op.TransactionID), w.MessageID, w.Content, w.Partition.Encrypted
 		}
 	}
-	return []any{c.Tenant, c.MaxTimers, storable(c.Producer), queues, keys, partitions, delays, txns, ids, contents, sizes, sealed}
+	uids := arrayOf(c.Writes, func(w TimerWrite) pgtype.UUID { return optionalUUID(w.Partition.UID) })
+	return []any{c.Tenant, c.MaxTimers, storable(c.Producer), queues, keys, partitions, delays, txns, ids, contents, sizes, sealed, uids}
 }
 
 // dedupArgs returns the arguments that queen.push_timers adds.

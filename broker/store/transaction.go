@@ -49,8 +49,8 @@ type TransactionVerdict struct {
 
 var transactCall = hotStatement("transaction", `SELECT kind, segment, status, frame, at_offset, end_offset, created_at,
   ordinal, outcome, partition_id, queue_id, queue, before, committed, last_offset, act, signal, released, offsets, skipped, wait_ms
-FROM queen.transact($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18, $19, $20, $21, $22,
-  $23, $24, $25, $26, $27, $28, $29, $30, $31, $32, $33, $34, $35, $36, $37, $38)`, true)
+FROM queen.transact($1, $2, $3, queen.owned_partitions($1, $4, $39), $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16,
+  $17, $18, $19, $20, $21, $22, $23, $24, $25, $26, $27, $28, $29, $30, $31, $32, $33, $34, $35, $36, $37, $38)`, true)
 
 // Columns and kinds of queen.transact; the columns of queen.ack_bundle begin at transactAck.
 const (
@@ -377,6 +377,7 @@ func (x *transact) write(c *call, width int64) {
 	x.bundle.write(c, jobs, width)
 	c.bools(n, func(i int) bool { return segs[order[i]].Sealed })
 	x.bundle.writeReports(c, jobs)
+	c.optionalUUIDs(n, func(i int) uuid.UUID { return segs[order[i]].PartitionUID })
 }
 
 // absorb takes one row. It reports whether the row says that the transaction was carried out.

@@ -12,7 +12,7 @@ import (
 
 var transactBundleCall = hotStatement("transaction bundle", `SELECT at_offset, created_at,
   ordinal, outcome, partition_id, queue_id, queue, before, committed, last_offset, act, signal, released, offsets, skipped, wait_ms
-FROM queen.transact_bundle($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16)`, true)
+FROM queen.transact_bundle($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17)`, true)
 
 // BundleVerdict is the result of TransactBundle.
 type BundleVerdict struct {
@@ -64,6 +64,7 @@ func (s *Store) TransactBundle(ctx context.Context, segs []Segment, groups []Ack
 	c.int8s(n, func(i int) int64 { return jobs[i].summary.completed })
 	spans := indexesWhere(jobs, func(j *ackJob) bool { return j.needs.spans && j.completesKnownOffsets() })
 	c.int8s(len(spans), func(i int) int64 { return int64(spans[i] + 1) })
+	c.optionalUUIDs(len(segs), func(i int) uuid.UUID { return segs[order[i]].PartitionUID })
 
 	pushes := make([]PushVerdict, len(segs))
 	_, err = acks.ackAndClaim(ctx, conn.Conn(), round, execution{transactBundleCall, c, func(r [][]byte) {

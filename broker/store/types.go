@@ -72,6 +72,9 @@ type Segment struct {
 	Hashes      []byte        // 16 × Count
 	Sealed      bool          // every payload in it is encrypted
 
+	// PartitionUID must match, or the partition is missing. If it is uuid.Nil, the partition must be the tenant's, which costs a lookup.
+	PartitionUID uuid.UUID
+
 	Queue string // of the partition, for whoever adds Claims; the store does not read it
 	// Claims are tried after the push, in its commit. Each has this partition as its only candidate, and is Ready.
 	// It leases only messages of this segment, and only if its group has no earlier ones left.
@@ -166,7 +169,7 @@ type Claim struct {
 	Window        time.Duration  // windowBuffer: nothing before the oldest message that waits is so old
 	WindowFull    int            // but when so many messages wait the window is over; 0: it never is before its time
 	MaxDeliveries int            // the queue's option, see Claimed.Exhausted; 0: no limit
-	Gates         []Gate         // by candidate, instead of Of, Lease, Delay, Window and MaxDeliveries; nil: those hold for all
+	Gates         []Gate         // by candidate, instead of Of, QueueUID, Lease, Delay, Window and MaxDeliveries; nil: those hold for all
 	Budget        int            // messages, at least 1
 	Bytes         int64          // of payload; the first message is delivered whatever its size; 0: no bound
 	MaxPartitions int            // 0: no cap
@@ -176,6 +179,7 @@ type Claim struct {
 	Cached        *StoredSegment // a segment of the first candidate that the caller has; it may come back without its Blob
 	Unordered     bool           // the queue is; its delay, window and limits are then read from the database
 	Ready         bool           // every candidate is probably free and needed, so a shorter statement is tried first
+	QueueUID      uuid.UUID      // of that queue, whose id a restored database may reuse; uuid.Nil: not checked
 }
 
 // Gate is what the queue of one candidate asks for.
@@ -185,6 +189,7 @@ type Gate struct {
 	MaxDeliveries        int
 	Unordered            bool
 	RetryBackoffMs       int // reported with the delivered messages; it does not affect the claim
+	QueueUID             uuid.UUID
 }
 
 // Origin is the queue that a partition is believed to be of. What believes it hears of partitions from others, who may
@@ -206,7 +211,7 @@ func (c *Claim) gate(candidate int) Gate {
 	if c.Gates != nil {
 		return c.Gates[candidate]
 	}
-	return Gate{Of: c.Of, Lease: c.Lease, Delay: c.Delay, Window: c.Window, MaxDeliveries: c.MaxDeliveries, Unordered: c.Unordered}
+	return Gate{Of: c.Of, QueueUID: c.QueueUID, Lease: c.Lease, Delay: c.Delay, Window: c.Window, MaxDeliveries: c.MaxDeliveries, Unordered: c.Unordered}
 }
 
 // StoredSegment is a segment as delivered by a claim.
@@ -336,6 +341,7 @@ type Pending struct {
 	Committed   int64     // -1 when the group has no cursor yet
 	LeasedUntil time.Time // zero when free
 	VisibleAt   time.Time // when its first pending message may be delivered; zero: now
+	Tenant      uuid.UUID // PendingOf only: the partition's owner, which the caller must check
 }
 
 // Change is one line of the change feed: a partition written lately.
@@ -374,6 +380,9 @@ type Shared struct {
 	ConfigVersion int64
 	Switches
 	Moves []CursorMove // of the last minute, or of a wider window
+
+	// TableFile identifies the file that stores the partitions. It changes when a dump is restored into the running database.
+	TableFile uint32
 }
 
 // Usage is what a tenant occupies.

@@ -18,8 +18,8 @@ import (
 
 var claimSpansCall = hotStatement("claim spans", `SELECT candidate, state, uid, name, last_offset, until, amount, max_batch, leased,
   after, through, attempt, exhausted, base_offset, end_offset, created_at, blob
-FROM queen.claim_spans($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14)
-WHERE queen.check_claim_deadline($15)`, true)
+FROM queen.claim_spans($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15)
+WHERE queen.check_claim_deadline($16)`, true)
 
 // Columns of queen.claim_spans.
 const (
@@ -83,8 +83,7 @@ func (s *Store) spansRound(ctx context.Context, conn *pgx.Conn, b *claimBundle, 
 			r := spanRows{b: b, slots: slots}
 			c := newCall()
 			defer c.release()
-			r.write(c, s.leaseAsync)
-			c.bool(wait)
+			r.write(c, s.leaseAsync, wait)
 			c.int8(deadline)
 			return s.runClaimSpans(ctx, conn, c, r.absorb)
 		})
@@ -102,7 +101,7 @@ type spanRows struct {
 	last  StoredSegment // the latest that came with its blob; pops of the same segment share it
 }
 
-func (r *spanRows) write(c *call, leaseAsync bool) {
+func (r *spanRows) write(c *call, leaseAsync, wait bool) {
 	n, pop := len(r.slots), func(i int) *Claim { return &r.b.claims[r.slots[i].claim] }
 	gate := func(i int) Gate { return pop(i).gate(r.slots[i].candidate) }
 	c.int4s(n, func(i int) int32 { return int32(r.slots[i].claim) })
@@ -118,6 +117,8 @@ func (r *spanRows) write(c *call, leaseAsync bool) {
 	c.int8s(n, func(i int) int64 { return int64(pop(i).WindowFull) })
 	c.int8s(n, func(i int) int64 { return r.cached(r.slots[i]) })
 	c.bool(leaseAsync && !slices.ContainsFunc(r.slots, func(at slot) bool { return r.b.claims[at.claim].AutoAck }))
+	c.bool(wait)
+	c.optionalUUIDs(n, func(i int) uuid.UUID { return gate(i).QueueUID })
 }
 
 // cached returns the base offset of the segment that the caller has for a candidate, or -1.
@@ -157,18 +158,18 @@ func (r *spanRows) absorb(row [][]byte) {
 	case stateTooLarge:
 		out.Status, out.Memory = ClaimTooLarge, asInt8(row[spanAmount])
 	case stateRemainder:
-		r.noteRemainder(claimKey{out.PartitionID, r.b.claims[at.claim].Group}, row)
+		r.noteRemainder(at, claimKey{out.PartitionID, r.b.claims[at.claim].Group}, row)
 	}
 }
 
 // noteRemainder gives what is left of a cursor to all candidates that wanted it.
-func (r *spanRows) noteRemainder(cursor claimKey, row [][]byte) {
+func (r *spanRows) noteRemainder(first slot, cursor claimKey, row [][]byte) {
 	left := &Remainder{
 		Messages: asInt8(row[spanAmount]), Next: asTimeOrZero(row[spanUntil]), MaxBatch: int(asInt4(row[spanBatch])), Leased: asBool(row[spanLeased]),
 	}
 	for _, at := range r.slots {
 		out := &r.b.results[at.claim][at.candidate]
-		if (claimKey{out.PartitionID, r.b.claims[at.claim].Group}) != cursor {
+		if (claimKey{out.PartitionID, r.b.claims[at.claim].Group}) != cursor || !r.b.sameQueue(at, first) {
 			continue
 		}
 		out.Left, out.LastOffset, out.SuspectLevel = left, asInt8(row[spanLast]), int(asInt4OrZero(row[spanAttempt]))

@@ -28,9 +28,11 @@ type identity struct {
 	system   string // system identifier, which copies of a server share
 	timeline uint32
 	started  string // when the server process began
+	database string // its OID, which tells a database from a restored copy that took its name
 }
 
-const whoami = `SELECT pg_is_in_recovery(), extract(epoch FROM pg_postmaster_start_time()), pg_backend_pid(), (` + backend + `)`
+const whoami = `SELECT pg_is_in_recovery(), extract(epoch FROM pg_postmaster_start_time()), pg_backend_pid(), (` + backend + `),
+    (SELECT oid FROM pg_database WHERE datname = current_database())`
 
 // whichTimeline uses pg_walfile_name, which names the timeline that is written to now; pg_control_checkpoint would name
 // the one before until a promoted server has made its first checkpoint.
@@ -94,7 +96,7 @@ func (f *fence) identify(ctx context.Context, c *pgconn.PgConn) (id identity, ba
 	if string(row[0]) == "t" {
 		return id, "", false, errors.New("the server is a standby")
 	}
-	id.started = string(row[1])
+	id.started, id.database = string(row[1]), string(row[4])
 	if id.system, id.timeline, err = f.timeline(ctx, c); err != nil {
 		return id, "", false, fmt.Errorf("ask for the timeline: %w", err)
 	}

@@ -372,6 +372,7 @@ CREATE TABLE queen.log_partitions (
     sealed boolean NOT NULL DEFAULT false,
     idle_since timestamp with time zone,
     moving_tenant uuid,
+    queue_uid uuid,
     UNIQUE (queue_id, name),
     UNIQUE (uid),
     PRIMARY KEY (id)

@@ -343,7 +343,7 @@ func (pg *pager) open(ctx context.Context) error {
 				row.gone = true
 				continue
 			}
-			r, err := pg.api.Segments.Open(row.lane.ID, s)
+			r, err := pg.api.Segments.Open(row.lane.Queue.Tenant, row.lane.ID, s)
 			if err != nil || int64(r.Len()) != s.End-s.Base+1 {
 				return fmt.Errorf("segment %d of partition %d cannot be opened: %w", s.Base, row.lane.ID, err)
 			}

@@ -4,45 +4,54 @@ import (
 	"sync"
 	"time"
 
+	"github.com/google/uuid"
+
 	"github.com/queengate/queengate/broker/segment"
 	"github.com/queengate/queengate/broker/store"
 )
 
 // Segments is an LRU cache of decoded segments, so that groups and redeliveries decompress and verify the same bytes
 // once. Segments are immutable, but ids and offsets can be reused after a failover or restore, so the key includes the
-// database incarnation (store.Life).
+// tenant and the database incarnation, and callers check a result with Segment.Is.
 type Segments struct {
 	mu sync.Mutex
-	*lru[SegmentKey, cachedSegment]
+	*lru[SegmentKey, Segment]
 }
 
-// SegmentKey identifies a segment within one database incarnation.
+// SegmentKey is the position of a segment.
 type SegmentKey struct {
+	Tenant          uuid.UUID
 	Life            store.Life
 	Partition, Base int64
 }
 
-type cachedSegment struct {
-	reader *segment.Reader
-	used   time.Time
+// Segment is a cached segment. The zero value is a cache miss.
+type Segment struct {
+	Reader        *segment.Reader
+	created, used time.Time
+}
+
+// Is reports whether the database's segment at the same position is the cached one.
+func (s Segment) Is(stored *store.StoredSegment) bool {
+	return s.Reader != nil && s.created.Equal(stored.CreatedAt)
 }
 
 // NewSegments returns a cache of at most limit bytes.
 func NewSegments(limit int64) *Segments {
-	return &Segments{lru: newLRU[SegmentKey, cachedSegment](limit)}
+	return &Segments{lru: newLRU[SegmentKey, Segment](limit)}
 }
 
-// Get returns a cached reader, or nil.
-func (c *Segments) Get(k SegmentKey) *segment.Reader {
+// Get returns the segment that is cached for a position.
+func (c *Segments) Get(k SegmentKey) Segment {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	s := c.get(k)
 	if s == nil {
-		return nil
+		return Segment{}
 	}
 	c.touch(k)
 	s.used = time.Now()
-	return s.reader
+	return *s
 }
 
 // Sweep drops what has not been used since before.
@@ -57,11 +66,11 @@ func (c *Segments) Sweep(before time.Time) {
 	}
 }
 
-// Open returns a reader of a stored segment. Two callers may open the same one at once; the earlier stays.
-func (c *Segments) Open(partition int64, s *store.StoredSegment) (*segment.Reader, error) {
-	k := SegmentKey{Life: s.Life, Partition: partition, Base: s.Base}
-	if r := c.Get(k); r != nil {
-		return r, nil
+// Open returns a reader of a stored segment. Two callers may open the same one at once; the later stays.
+func (c *Segments) Open(tenant uuid.UUID, partition int64, s *store.StoredSegment) (*segment.Reader, error) {
+	k := SegmentKey{Tenant: tenant, Life: s.Life, Partition: partition, Base: s.Base}
+	if cached := c.Get(k); cached.Is(s) {
+		return cached.Reader, nil
 	}
 	r, err := segment.Open(s.Blob)
 	if err != nil {
@@ -73,9 +82,7 @@ func (c *Segments) Open(partition int64, s *store.StoredSegment) (*segment.Reade
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.get(k) == nil {
-		c.put(k, cachedSegment{r, time.Now()}, size)
-	}
+	c.put(k, Segment{r, s.CreatedAt, time.Now()}, size)
 	return r, nil
 }
 

@@ -5,6 +5,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/google/uuid"
+
 	"github.com/queengate/queengate/broker/segment"
 	"github.com/queengate/queengate/broker/store"
 )
@@ -21,7 +23,7 @@ func TestASegmentOfAnotherLifeIsNotTakenForTheCachedOne(t *testing.T) {
 	t.Parallel()
 	c := NewSegments(1 << 20)
 	payload := func(s *store.StoredSegment) string {
-		r, err := c.Open(7, s)
+		r, err := c.Open(uuid.Nil, 7, s)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -36,17 +38,17 @@ func TestASegmentOfAnotherLifeIsNotTakenForTheCachedOne(t *testing.T) {
 			t.Errorf("%d: got %s, want %s", i, got, want)
 		}
 	}
-	if c.Get(SegmentKey{Life: 2, Partition: 7, Base: 0}) == nil || c.bytes <= 0 {
+	if c.Get(SegmentKey{Life: 2, Partition: 7, Base: 0}).Reader == nil || c.bytes <= 0 {
 		t.Error("the newer one is not kept")
 	}
-	if c.Get(SegmentKey{Life: 3, Partition: 7, Base: 0}) != nil {
+	if c.Get(SegmentKey{Life: 3, Partition: 7, Base: 0}).Reader != nil {
 		t.Error("a segment of an earlier life is found in a later one")
 	}
-	if payload(stored(0, "unknown")); c.Get(SegmentKey{Life: 0, Partition: 7, Base: 0}) != nil {
+	if payload(stored(0, "unknown")); c.Get(SegmentKey{Life: 0, Partition: 7, Base: 0}).Reader != nil {
 		t.Error("a segment of no life is kept")
 	}
 	c.Clear()
-	if c.Get(SegmentKey{Life: 2, Partition: 7, Base: 0}) != nil || c.bytes != 0 || c.order.Len() != 0 {
+	if c.Get(SegmentKey{Life: 2, Partition: 7, Base: 0}).Reader != nil || c.bytes != 0 || c.order.Len() != 0 {
 		t.Error("something is left after a clear")
 	}
 }
@@ -54,7 +56,7 @@ func TestASegmentOfAnotherLifeIsNotTakenForTheCachedOne(t *testing.T) {
 func TestACacheOfNothingKeepsNothing(t *testing.T) {
 	t.Parallel()
 	c := NewSegments(-1)
-	if _, err := c.Open(7, stored(1, "x")); err != nil || c.bytes != 0 {
+	if _, err := c.Open(uuid.Nil, 7, stored(1, "x")); err != nil || c.bytes != 0 {
 		t.Errorf("got %d bytes, %v", c.bytes, err)
 	}
 }
@@ -65,15 +67,15 @@ func TestSegmentsThatNobodyReadsAreForgotten(t *testing.T) {
 		c := NewSegments(1 << 20)
 		blob := segment.Encode(nil, []segment.Frame{{TransactionID: "a", Payload: []byte("1")}})
 		for base := range int64(2) {
-			if _, err := c.Open(1, &store.StoredSegment{Base: base, Blob: blob, Life: 1}); err != nil {
+			if _, err := c.Open(uuid.Nil, 1, &store.StoredSegment{Base: base, Blob: blob, Life: 1}); err != nil {
 				t.Fatal(err)
 			}
 		}
 		time.Sleep(time.Minute)
 		c.Get(SegmentKey{Life: 1, Partition: 1, Base: 0})
 		c.Sweep(time.Now().Add(-time.Second))
-		if c.Get(SegmentKey{Life: 1, Partition: 1, Base: 0}) == nil || c.Get(SegmentKey{Life: 1, Partition: 1, Base: 1}) != nil {
-			t.Errorf("kept: the one in use %v, the other %v", c.Get(SegmentKey{Life: 1, Partition: 1, Base: 0}) != nil, c.Get(SegmentKey{Life: 1, Partition: 1, Base: 1}) != nil)
+		if c.Get(SegmentKey{Life: 1, Partition: 1, Base: 0}).Reader == nil || c.Get(SegmentKey{Life: 1, Partition: 1, Base: 1}).Reader != nil {
+			t.Errorf("kept: the one in use %v, the other %v", c.Get(SegmentKey{Life: 1, Partition: 1, Base: 0}).Reader != nil, c.Get(SegmentKey{Life: 1, Partition: 1, Base: 1}).Reader != nil)
 		}
 		c.Sweep(time.Now().Add(time.Second))
 		if len(c.items) != 0 || c.bytes != 0 {

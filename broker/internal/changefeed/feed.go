@@ -90,6 +90,7 @@ type Feed struct {
 	lastPoll, lastWidePoll time.Time    // that succeeded
 	clock                  clockReading // of the last poll; the local clock before the first
 	config                 configPosition
+	tableFile              uint32 // of the last poll
 }
 
 // New returns a feed that has not polled yet.
@@ -185,12 +186,14 @@ func (f *Feed) read(ctx context.Context, window time.Duration, now time.Time) er
 	}
 	f.deps.OnSuccess()
 	f.checkClock(clockReading{shared.Clock, sent, time.Now()})
-	if last := f.Incarnation().Life; last != 0 && last != shared.Life && !f.Failing() {
+	replaced := f.Incarnation().Life != shared.Life || f.tableFile != shared.TableFile
+	f.tableFile = shared.TableFile
+	if replaced && f.Incarnation().Life != 0 && !f.Failing() {
 		// A failover may fit between two polls.
 		f.deps.Log.Info("the database restarted, failed over or was restored")
 		f.deps.OnReset()
 	}
-	if f.Incarnation().Life != shared.Life || f.Failing() {
+	if replaced || f.Failing() {
 		f.config = unknownConfig // a database that lost commits uses their versions again
 	}
 	f.incarnation.Store(&Incarnation{shared.Life, shared.Timeline})

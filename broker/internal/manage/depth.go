@@ -18,8 +18,9 @@ func (api *API) impliedGroup(ctx context.Context, q *store.Queue) (group string,
 	var onlyNamed bool
 	if api.Features.Tx != nil {
 		err = api.Features.Tx.InTx(ctx, "list queue readers", func(tx pgx.Tx) error {
-			return tx.QueryRow(ctx, `SELECT coalesce(bool_and(r.consumer_group <> $2), EXISTS (SELECT FROM queen.unregistered_groups WHERE queue_id = $1))
-				FROM unnest(queen.queue_readers($1)) r`, q.ID, wire.QueueModeGroup).Scan(&onlyNamed)
+			return tx.QueryRow(ctx, `SELECT EXISTS (SELECT FROM queen.queues q WHERE q.tenant_id = $1 AND q.name = $2 AND coalesce(
+				(SELECT bool_and(r.consumer_group <> $3) FROM unnest(queen.queue_readers(q.id)) r),
+				EXISTS (SELECT FROM queen.unregistered_groups u WHERE u.queue_id = q.id)))`, q.Tenant, q.Name, wire.QueueModeGroup).Scan(&onlyNamed)
 		})
 	}
 	if onlyNamed {

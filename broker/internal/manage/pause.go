@@ -8,6 +8,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/queengate/queengate/broker/internal/httpapi"
+	"github.com/queengate/queengate/broker/store"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -74,12 +75,13 @@ func (api *API) unusedDefaultGroup(ctx context.Context, tenant uuid.UUID, queue 
 }
 
 // isPaused reports whether a group is paused on a queue.
-func (api *API) isPaused(ctx context.Context, queueID int64, group string) (paused bool, err error) {
+func (api *API) isPaused(ctx context.Context, q *store.Queue, group string) (paused bool, err error) {
 	if api.Features.Tx == nil {
 		return false, nil
 	}
 	err = api.Features.Tx.InTx(ctx, "read group pause", func(tx pgx.Tx) error {
-		return tx.QueryRow(ctx, `SELECT EXISTS (SELECT FROM queen.paused_groups WHERE queue_id = $1 AND consumer_group = $2)`, queueID, group).Scan(&paused)
+		return tx.QueryRow(ctx, `SELECT EXISTS (SELECT FROM queen.paused_groups z JOIN queen.queues q ON q.id = z.queue_id
+			WHERE q.tenant_id = $1 AND q.name = $2 AND z.consumer_group = $3)`, q.Tenant, q.Name, group).Scan(&paused)
 	})
 	return paused, err
 }

@@ -233,7 +233,7 @@ func (api *API) queueDepth(x *httpapi.Exchange) error {
 		Partitions        httpapi.ListField `json:"partitions"`
 	}
 	a.Queue, a.Group = q.Name, group
-	if a.Paused, err = api.isPaused(ctx, q.ID, group); err != nil {
+	if a.Paused, err = api.isPaused(ctx, q, group); err != nil {
 		return err
 	}
 	list := httpapi.NewList(api.Log)

@@ -5,7 +5,8 @@
 -- Wishes: one array element per pop; p_bytes bounds the payload of what it takes. Candidates: p_wish[i] is the 1-based
 -- pop that wants partition p_candidate[i], in order of preference, under the lease time, the delay and the window of
 -- the partition's queue; p_window_full[i] messages end the window before its time, 0 never. p_queue[i] is that queue, 0
--- whichever it is: a partition of another one is missing. A (partition, group) may appear only once in a call.
+-- whichever it is, and p_queue_uid[i] its uid or NULL: a partition of another one is missing.
+-- A (partition, group) may appear only once in a call.
 --
 -- A conflating pop leases everything that is visible behind the cursor and is given the newest message of it alone,
 -- which counts as one; skipped says how many positions that leaves out.
@@ -41,7 +42,7 @@ CREATE OR REPLACE FUNCTION queen.claim_bundle(
     p_group text[], p_worker uuid[], p_budget bigint[], p_bytes bigint[], p_partitions bigint[], p_auto boolean[],
     p_conflate boolean[],
     p_wish integer[], p_candidate bigint[], p_lease_ms bigint[], p_delay_ms bigint[], p_window_ms bigint[],
-    p_window_full bigint[], p_relaxed boolean, p_queue bigint[], p_memory bigint[], p_max_deliveries integer[])
+    p_window_full bigint[], p_relaxed boolean, p_queue bigint[], p_memory bigint[], p_max_deliveries integer[], p_queue_uid uuid[])
 RETURNS TABLE (
     candidate bigint, state integer, uid uuid, name text, after bigint, through bigint, attempt integer,
     until timestamptz, visible_at timestamptz, last_offset bigint,
@@ -86,11 +87,12 @@ BEGIN
           FROM unnest(p_wish, p_candidate) WITH ORDINALITY AS c(wish, id, pos)
           LEFT JOIN LATERAL (
                 -- Outside this LIMIT, the planner would copy the lookup of the pause to every use of state.
-                SELECT p.uid, p.name, p.last_offset, p.log_start, p.retained_bytes, p.sealed, p.queue_id,
+                SELECT p.id, p.uid, p.name, p.last_offset, p.log_start, p.retained_bytes, p.sealed, p.queue_id,
                        EXISTS (SELECT FROM queen.paused_groups z
                                 WHERE z.queue_id = p.queue_id AND z.consumer_group = p_group[c.wish] OFFSET 0) AS paused
                   FROM queen.log_partitions p
                  WHERE p.id = c.id AND queen.is_frozen(p.moving_tenant) IS NOT TRUE
+                   AND (p_queue_uid[c.pos] IS NULL OR p_queue_uid[c.pos] = coalesce(p.queue_uid, queen.queue_uid(p.queue_id)))
                    AND p.queue_id = coalesce(nullif(p_queue[c.pos], 0), p.queue_id) LIMIT 1) p ON true
           LEFT JOIN LATERAL (
                 SELECT k.*, e.expired,
@@ -105,7 +107,7 @@ BEGIN
                                     THEN queen.past_deliveries(k.earlier_deliveries, k.delivered_to, k.batch_end IS NOT NULL, k.committed)
                                END AS history
                           FROM queen.log_consumers k
-                         WHERE k.partition_id = c.id AND k.consumer_group = p_group[c.wish] LIMIT 1) k
+                         WHERE k.partition_id = p.id AND k.consumer_group = p_group[c.wish] LIMIT 1) k
                  CROSS JOIN LATERAL (
                         SELECT CASE WHEN k.history IS NOT NULL AND NOT p_auto[c.wish] THEN queen.expiries_against(p.queue_id, k.history,
                                     CASE WHEN p_conflate[c.wish] THEN p.last_offset ELSE greatest(k.committed + 1, p.log_start) END,
@@ -301,7 +303,24 @@ BEGIN
      WHERE NOT m.hollow;
 END $$;
 
--- As brokers of the previous release call it: without p_max_deliveries.
+-- As brokers up to 0.6.0 call it: without p_queue_uid.
+CREATE OR REPLACE FUNCTION queen.claim_bundle(
+    p_group text[], p_worker uuid[], p_budget bigint[], p_bytes bigint[], p_partitions bigint[], p_auto boolean[],
+    p_conflate boolean[],
+    p_wish integer[], p_candidate bigint[], p_lease_ms bigint[], p_delay_ms bigint[], p_window_ms bigint[],
+    p_window_full bigint[], p_relaxed boolean, p_queue bigint[], p_memory bigint[], p_max_deliveries integer[])
+RETURNS TABLE (
+    candidate bigint, state integer, uid uuid, name text, after bigint, through bigint, attempt integer,
+    until timestamptz, visible_at timestamptz, last_offset bigint,
+    base_offset bigint, end_offset bigint, created_at timestamptz, blob bytea, skipped bigint,
+    history bigint[], exhausted boolean)
+LANGUAGE sql
+AS $$
+    SELECT * FROM queen.claim_bundle(p_group, p_worker, p_budget, p_bytes, p_partitions, p_auto, p_conflate, p_wish,
+        p_candidate, p_lease_ms, p_delay_ms, p_window_ms, p_window_full, p_relaxed, p_queue, p_memory, p_max_deliveries, NULL)
+$$;
+
+-- As older brokers call it: without p_max_deliveries.
 CREATE OR REPLACE FUNCTION queen.claim_bundle(
     p_group text[], p_worker uuid[], p_budget bigint[], p_bytes bigint[], p_partitions bigint[], p_auto boolean[],
     p_conflate boolean[],

@@ -63,7 +63,7 @@ BEGIN
     FOR r IN
         SELECT b.status, b.frame, b.at_offset, b.last_offset, b.created_at
         FROM queen.push_bundle(true, ARRAY[p_partition], ARRAY[v_count], ARRAY[p_raw_bytes], ARRAY[p_verified],
-                               ARRAY[p_window], ARRAY[p_tenant], ARRAY[p_blob], ARRAY[p_hashes], ARRAY[p_sealed]) b
+                               ARRAY[p_window], ARRAY[p_tenant], ARRAY[p_blob], ARRAY[p_hashes], ARRAY[p_sealed], NULL) b
     LOOP
         CASE r.status
             WHEN 0 THEN

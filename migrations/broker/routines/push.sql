@@ -55,7 +55,7 @@ $$;
 --   status 1  duplicate: one row per frame seen before, in frame order; frame counts from 0, at_offset and created_at
 --             are the original's
 --   status 2  busy: another session holds the partition row
---   status 3  missing: the partition does not exist, or a move has frozen its tenant
+--   status 3  missing: the partition does not exist, is not the caller's, or a move has frozen its tenant
 --   status 4  plaintext: the partition's queue is encrypted and p_sealed does not say that every frame is
 -- last_offset is the partition's, as seen under its lock and after this push. Only status 0 wrote anything.
 --
@@ -71,6 +71,8 @@ $$;
 -- The probe covers what the caller's cache does not vouch for: sidecar rows above p_verified, inside the window.
 -- Windows are microseconds, 0 is no probe. A transaction id occurs once in a segment: the caller sees to that.
 --
+-- p_uids has the uid that each partition must have. Where it is NULL, the partition must be the tenant's, which costs a lookup.
+--
 -- p_sealed says of each segment that it holds no plaintext; NULL says it of none. The flag it is held against is on the
 -- locked row, so no broker's memory of the queue's options can let plaintext in.
 --
@@ -83,7 +85,7 @@ $$;
 -- from 16 partitions on, and as much as the loop for one.
 CREATE OR REPLACE FUNCTION queen.push_bundle(
     p_wait bool, p_partitions bigint[], p_counts integer[], p_raw_bytes bigint[], p_verified bigint[],
-    p_windows bigint[], p_tenants uuid[], p_blobs bytea[], p_hashes bytea[], p_sealed boolean[] DEFAULT NULL
+    p_windows bigint[], p_tenants uuid[], p_blobs bytea[], p_hashes bytea[], p_sealed boolean[], p_uids uuid[]
 ) RETURNS TABLE (ordinal integer, status smallint, frame integer, at_offset bigint, last_offset bigint, created_at timestamptz)
 LANGUAGE plpgsql SET plan_cache_mode = force_generic_plan
 SET enable_seqscan = off SET enable_bitmapscan = off SET enable_memoize = off SET jit = off AS $$
@@ -101,7 +103,8 @@ DECLARE
     v_now    timestamptz;
 BEGIN
     IF p_wait THEN
-        PERFORM 1 FROM queen.log_partitions p WHERE p.id = ANY (p_partitions) ORDER BY p.id FOR NO KEY UPDATE;
+        PERFORM 1 FROM queen.log_partitions p WHERE p.id = ANY (p_partitions) AND (p.uid = ANY (p_uids)) IS NOT FALSE
+        ORDER BY p.id FOR NO KEY UPDATE;
     END IF;
 
     SELECT array_agg(i.ordinal), array_agg(l.ctid), array_agg(i.ordinal) FILTER (WHERE l.unvouched AND NOT l.plain),
@@ -113,6 +116,7 @@ BEGIN
             p.encrypted AND p_sealed[i.ordinal] IS NOT TRUE AS plain
         FROM queen.log_partitions p
         WHERE p.id BETWEEN p_partitions[i.ordinal] AND p_partitions[i.ordinal] AND queen.is_frozen(p.moving_tenant) IS NOT TRUE
+          AND coalesce(p.uid = p_uids[i.ordinal], queen.owns_queue(p_tenants[i.ordinal], p.queue_id))
         ORDER BY p.id DESC LIMIT 1
         FOR NO KEY UPDATE OF p SKIP LOCKED
     ) l;
@@ -123,6 +127,7 @@ BEGIN
         SELECT i.ordinal::integer, (CASE WHEN p.id IS NULL THEN 3 ELSE 2 END)::smallint, NULL::integer, NULL::bigint, NULL::bigint, NULL::timestamptz
         FROM unnest(p_partitions) WITH ORDINALITY AS i (id, ordinal)
         LEFT JOIN queen.log_partitions p ON p.id = i.id AND queen.is_frozen(p.moving_tenant) IS NOT TRUE
+              AND coalesce(p.uid = p_uids[i.ordinal], queen.owns_queue(p_tenants[i.ordinal], p.queue_id))
         WHERE i.ordinal <> ALL (coalesce(v_locked, '{}'));
         IF v_locked IS NULL THEN
             RETURN;
@@ -169,6 +174,7 @@ BEGIN
             oldest_live_at  = coalesce(p.oldest_live_at, greatest(v_now, p.last_created_at, v_starts[i.ordinal])),
             oldest_txn_at   = coalesce(p.oldest_txn_at, greatest(v_now, p.last_created_at, v_starts[i.ordinal])),
             retained_bytes  = p.retained_bytes + i.raw_bytes,
+            queue_uid       = coalesce(p.queue_uid, queen.queue_uid(p.queue_id)),
             segments        = p.segments + 1,
             sealed          = p.sealed OR i.sealed IS TRUE
         FROM (SELECT l.*, p_counts[l.ordinal] AS count, p_raw_bytes[l.ordinal] AS raw_bytes, p_sealed[l.ordinal] AS sealed
@@ -191,6 +197,15 @@ BEGIN
     )
     SELECT s.ordinal, 0::smallint, NULL::integer, s.base_offset, s.last_offset, s.last_created_at FROM stored s;
 END
+$$;
+
+-- As brokers up to 0.6.0 call it: without p_uids.
+CREATE OR REPLACE FUNCTION queen.push_bundle(
+    p_wait bool, p_partitions bigint[], p_counts integer[], p_raw_bytes bigint[], p_verified bigint[],
+    p_windows bigint[], p_tenants uuid[], p_blobs bytea[], p_hashes bytea[], p_sealed boolean[] DEFAULT NULL
+) RETURNS TABLE (ordinal integer, status smallint, frame integer, at_offset bigint, last_offset bigint, created_at timestamptz)
+LANGUAGE sql AS $$
+    SELECT * FROM queen.push_bundle(p_wait, p_partitions, p_counts, p_raw_bytes, p_verified, p_windows, p_tenants, p_blobs, p_hashes, p_sealed, NULL)
 $$;
 
 -- Until now a routine that wrote no log may have been here, and calls of it may still be under way.

@@ -15,7 +15,7 @@ $$;
 -- claim_ready leases the next messages of many (partition, group) pairs, for pops whose queue defers nothing.
 -- A pair is taken if its cursor is free and not paused, messages wait behind it, none was delivered before and retention has
 -- removed none of them, nor are they too much: at most p_budget[i] messages from the cursor, of p_bytes[i] in whole segments.
--- p_queue[i] is the queue that the partition is of, 0 whichever it is. A pair may appear only once in a call.
+-- p_queue and p_queue_uid are as in queen.claim_bundle. A pair may appear only once in a call.
 -- The blob is NULL for the segment that begins at p_cached[i], which the caller has already.
 --
 -- Pairs with the same p_pop[i] belong to one pop and share its budget and bytes, in order. If one of them cannot be
@@ -24,7 +24,7 @@ $$;
 -- Cursors are locked with SKIP LOCKED. One that changed after the statement's snapshot is not taken.
 CREATE OR REPLACE FUNCTION queen.claim_ready(
     p_group text[], p_worker uuid[], p_lease_ms bigint[], p_budget bigint[], p_bytes bigint[], p_candidate bigint[],
-    p_relaxed boolean, p_queue bigint[], p_cached bigint[], p_pop integer[])
+    p_relaxed boolean, p_queue bigint[], p_cached bigint[], p_pop integer[], p_queue_uid uuid[])
 RETURNS TABLE (
     candidate bigint, uid uuid, name text, after bigint, through bigint, attempt integer, until timestamptz,
     last_offset bigint, base_offset bigint, end_offset bigint, created_at timestamptz, blob bytea)
@@ -50,7 +50,9 @@ BEGIN
           FROM unnest(p_candidate) WITH ORDINALITY AS c(id, pos)
          CROSS JOIN LATERAL (
                 SELECT p.queue_id, p.uid, p.name, p.last_offset, p.log_start FROM queen.log_partitions p
-                 WHERE p.id BETWEEN c.id AND c.id AND queen.is_frozen(p.moving_tenant) IS NOT TRUE ORDER BY p.id DESC LIMIT 1) p
+                 WHERE p.id BETWEEN c.id AND c.id AND queen.is_frozen(p.moving_tenant) IS NOT TRUE
+                   AND (p_queue_uid[c.pos] IS NULL OR p_queue_uid[c.pos] = coalesce(p.queue_uid, queen.queue_uid(p.queue_id)))
+                 ORDER BY p.id DESC LIMIT 1) p
          CROSS JOIN LATERAL (
                 SELECT l.ctid, l.committed FROM queen.log_consumers l
                  WHERE l.partition_id = c.id AND l.consumer_group BETWEEN p_group[c.pos] AND p_group[c.pos]
@@ -103,7 +105,19 @@ BEGIN
              ORDER BY g.base_offset) g;
 END $$;
 
--- As the brokers of the release before call it: without p_cached and p_pop.
+-- As brokers up to 0.6.0 call it: without p_queue_uid.
+CREATE OR REPLACE FUNCTION queen.claim_ready(
+    p_group text[], p_worker uuid[], p_lease_ms bigint[], p_budget bigint[], p_bytes bigint[], p_candidate bigint[],
+    p_relaxed boolean, p_queue bigint[], p_cached bigint[], p_pop integer[])
+RETURNS TABLE (
+    candidate bigint, uid uuid, name text, after bigint, through bigint, attempt integer, until timestamptz,
+    last_offset bigint, base_offset bigint, end_offset bigint, created_at timestamptz, blob bytea)
+LANGUAGE sql
+AS $$
+    SELECT * FROM queen.claim_ready(p_group, p_worker, p_lease_ms, p_budget, p_bytes, p_candidate, p_relaxed, p_queue, p_cached, p_pop, NULL)
+$$;
+
+-- As older brokers call it: without p_cached and p_pop.
 CREATE OR REPLACE FUNCTION queen.claim_ready(
     p_group text[], p_worker uuid[], p_lease_ms bigint[], p_budget bigint[], p_bytes bigint[], p_candidate bigint[],
     p_relaxed boolean, p_queue bigint[])
@@ -182,7 +196,8 @@ BEGIN
 END $$;
 
 -- lease_pushed is claim_ready for the transaction of a push. It takes a pair only if this transaction has appended p_count[i]
--- messages to the partition and the cursor stands just before them. It reads no segment, because the caller has it.
+-- messages to the partition and the cursor stands just before them. The push has checked the owner. It reads no segment, because the
+-- caller has it.
 CREATE OR REPLACE FUNCTION queen.lease_pushed(
     p_group text[], p_worker uuid[], p_lease_ms bigint[], p_budget bigint[], p_candidate bigint[], p_queue bigint[], p_count integer[])
 RETURNS TABLE (candidate bigint, uid uuid, name text, after bigint, through bigint, until timestamptz, created_at timestamptz)

@@ -3,7 +3,7 @@
 -- Suspects (01_suspects.sql) are passed over while they wait for their turn, and a batch ends before a cancelled job (cancel.sql).
 --
 -- The arrays have one element per candidate. Candidates with the same p_pop[i] belong to one pop, which takes from the first
--- that has something, by partition id. p_queue, p_bytes, p_memory, p_auto and p_window_full are as in claim_bundle. The queue's
+-- that has something, by partition id. p_queue, p_queue_uid, p_bytes, p_memory, p_auto and p_window_full are as in claim_bundle. The queue's
 -- options are read here, so that max_leases and rate_limit hold whatever a broker has cached.
 --
 -- Rows, by state (00_constants.sql):
@@ -22,7 +22,7 @@
 CREATE OR REPLACE FUNCTION queen.claim_spans(
     p_pop integer[], p_candidate bigint[], p_queue bigint[], p_group text[], p_worker uuid[], p_lease_ms bigint[],
     p_budget bigint[], p_bytes bigint[], p_memory bigint[], p_auto boolean[], p_window_full bigint[], p_cached bigint[],
-    p_relaxed boolean, p_wait boolean)
+    p_relaxed boolean, p_wait boolean, p_queue_uid uuid[])
 RETURNS TABLE (
     candidate bigint, state integer, uid uuid, name text, last_offset bigint, until timestamptz, amount bigint,
     max_batch integer, leased boolean, after bigint, through bigint, attempt integer, exhausted boolean,
@@ -69,7 +69,7 @@ BEGIN
     END IF;
     FOR w IN
         SELECT c.id, c.grp COLLATE "C" AS grp, array_agg(c.n ORDER BY c.n) AS candidates
-          FROM unnest(p_candidate, p_group) WITH ORDINALITY AS c (id, grp, n) GROUP BY 1, 2 ORDER BY 1, 2
+          FROM unnest(p_candidate, p_group, p_queue, p_queue_uid) WITH ORDINALITY AS c (id, grp, queue, queue_uid, n) GROUP BY 1, 2, c.queue, c.queue_uid ORDER BY 1, 2
     LOOP
         FOREACH i IN ARRAY w.candidates LOOP
             EXIT WHEN v_served[p_pop[i]] IS NULL;
@@ -85,7 +85,7 @@ BEGIN
                EXISTS (SELECT FROM queen.paused_groups z WHERE z.queue_id = p.queue_id AND z.consumer_group = w.grp OFFSET 0) AS paused
           INTO p
           FROM (SELECT * FROM queen.log_partitions p WHERE p.id BETWEEN w.id AND w.id ORDER BY p.id DESC LIMIT 1) p
-         CROSS JOIN LATERAL queen.queue_row(p.queue_id) q;
+         CROSS JOIN LATERAL queen.queue_row(p.queue_id) q WHERE (q.uid = p_queue_uid[i]) IS NOT FALSE;
         uid := p.uid; name := p.name; last_offset := p.last_offset; blob := NULL;
         state := CASE WHEN (p.unordered AND p_queue[i] IN (0, p.queue_id)) IS NOT TRUE THEN queen.state_missing()
                       WHEN k.lease_expires_at > v_now THEN queen.state_leased()
@@ -346,3 +346,18 @@ BEGIN
         RETURN NEXT;
     END LOOP;
 END $$;
+
+-- As brokers up to 0.6.0 call it: without p_queue_uid.
+CREATE OR REPLACE FUNCTION queen.claim_spans(
+    p_pop integer[], p_candidate bigint[], p_queue bigint[], p_group text[], p_worker uuid[], p_lease_ms bigint[],
+    p_budget bigint[], p_bytes bigint[], p_memory bigint[], p_auto boolean[], p_window_full bigint[], p_cached bigint[],
+    p_relaxed boolean, p_wait boolean)
+RETURNS TABLE (
+    candidate bigint, state integer, uid uuid, name text, last_offset bigint, until timestamptz, amount bigint,
+    max_batch integer, leased boolean, after bigint, through bigint, attempt integer, exhausted boolean,
+    base_offset bigint, end_offset bigint, created_at timestamptz, blob bytea)
+LANGUAGE sql
+AS $$
+    SELECT * FROM queen.claim_spans(p_pop, p_candidate, p_queue, p_group, p_worker, p_lease_ms, p_budget, p_bytes, p_memory, p_auto,
+        p_window_full, p_cached, p_relaxed, p_wait, NULL)
+$$;

@@ -165,7 +165,7 @@ BEGIN
 
     FOR ordinal, status, last_offset, created_at IN
         SELECT b.ordinal, b.status, coalesce(b.last_offset, -1), coalesce(b.created_at, now())
-          FROM queen.push_bundle(false, p_partitions, p_counts, p_raw_bytes, v_zeros, v_zeros, p_tenants, p_blobs, p_hashes, p_sealed) b
+          FROM queen.push_bundle(false, p_partitions, p_counts, p_raw_bytes, v_zeros, v_zeros, p_tenants, p_blobs, p_hashes, p_sealed, NULL) b
     LOOP
         v_stored[ordinal] := status = 0;
         RETURN NEXT;

@@ -174,7 +174,7 @@ BEGIN
     IF cardinality(t_partitions) > 0 THEN
         -- All up to v_lasts has been probed, and the rows are ours.
         FOR v_row IN
-            SELECT * FROM queen.push_bundle(false, t_partitions, t_counts, t_raw_bytes, v_lasts, t_windows, t_tenants, t_blobs, t_hashes, t_sealed)
+            SELECT * FROM queen.push_bundle(false, t_partitions, t_counts, t_raw_bytes, v_lasts, t_windows, t_tenants, t_blobs, t_hashes, t_sealed, NULL)
         LOOP
             IF v_row.status <> 0 THEN
                 RAISE EXCEPTION 'segment % of a transaction has status % under its own lock', v_row.ordinal, v_row.status;
@@ -250,7 +250,8 @@ $$;
 CREATE OR REPLACE FUNCTION queen.transact_bundle(
     t_partitions bigint[], t_counts integer[], t_raw_bytes bigint[], t_verified bigint[], t_windows bigint[],
     t_tenants uuid[], t_blobs bytea[], t_hashes bytea[], t_sealed boolean[],
-    p_tenant uuid[], p_partition uuid[], p_group text[], p_lease uuid[], p_low bigint[], p_done bigint[], p_spans bigint[])
+    p_tenant uuid[], p_partition uuid[], p_group text[], p_lease uuid[], p_low bigint[], p_done bigint[], p_spans bigint[],
+    t_uids uuid[])
 RETURNS TABLE (
     at_offset bigint, created_at timestamptz, ordinal bigint, outcome integer, partition_id bigint, queue_id bigint, queue text,
     before bigint, committed bigint, last_offset bigint, act integer, signal bigint, released boolean, offsets bigint[],
@@ -289,7 +290,7 @@ BEGIN
         RETURN QUERY
         SELECT s.at_offset, s.created_at, s.ordinal::bigint, NULL::integer, NULL::bigint, NULL::bigint, NULL::text, NULL::bigint,
                NULL::bigint, s.last_offset, NULL::integer, NULL::bigint, NULL::boolean, NULL::bigint[], NULL::bigint, NULL::integer
-        FROM queen.push_bundle(false, t_partitions, t_counts, t_raw_bytes, t_verified, t_windows, t_tenants, t_blobs, t_hashes, t_sealed) s
+        FROM queen.push_bundle(false, t_partitions, t_counts, t_raw_bytes, t_verified, t_windows, t_tenants, t_blobs, t_hashes, t_sealed, t_uids) s
         WHERE s.status = 0;
         GET DIAGNOSTICS v_rows = ROW_COUNT;
         IF v_rows < cardinality(t_partitions) THEN
@@ -299,6 +300,20 @@ BEGIN
 EXCEPTION WHEN SQLSTATE 'QG001' OR lock_not_available THEN
     PERFORM set_config('synchronous_commit', 'off', true); -- nothing is left to make durable
 END
+$$;
+
+-- As brokers up to 0.6.0 call it: without t_uids.
+CREATE OR REPLACE FUNCTION queen.transact_bundle(
+    t_partitions bigint[], t_counts integer[], t_raw_bytes bigint[], t_verified bigint[], t_windows bigint[],
+    t_tenants uuid[], t_blobs bytea[], t_hashes bytea[], t_sealed boolean[],
+    p_tenant uuid[], p_partition uuid[], p_group text[], p_lease uuid[], p_low bigint[], p_done bigint[], p_spans bigint[])
+RETURNS TABLE (
+    at_offset bigint, created_at timestamptz, ordinal bigint, outcome integer, partition_id bigint, queue_id bigint, queue text,
+    before bigint, committed bigint, last_offset bigint, act integer, signal bigint, released boolean, offsets bigint[],
+    skipped bigint, wait_ms integer)
+LANGUAGE sql AS $$
+    SELECT * FROM queen.transact_bundle(t_partitions, t_counts, t_raw_bytes, t_verified, t_windows, t_tenants, t_blobs, t_hashes, t_sealed,
+        p_tenant, p_partition, p_group, p_lease, p_low, p_done, p_spans, NULL)
 $$;
 
 -- As brokers up to 0.4.0 call it: without p_spans.

@@ -87,7 +87,7 @@ LANGUAGE sql STABLE AS $$
                OR a.attname = 'id' AND p_table IN ('queues', 'log_partitions'))
       FROM pg_attribute a
      WHERE a.attrelid = format('queen.%I', p_table)::regclass AND a.attnum > 0 AND NOT a.attisdropped AND a.attgenerated = ''
-       AND a.attname <> 'moving_tenant'
+       AND a.attname <> 'moving_tenant' AND (p_table, a.attname) <> ('log_partitions', 'queue_uid') -- a file must not choose it
      ORDER BY a.attname
 $$;
 

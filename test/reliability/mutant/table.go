@@ -116,7 +116,7 @@ var All = append([]Mutant{
 		"ids are looked for before the partition is locked",
 		[]Edit{
 			{push, "        FOR NO KEY UPDATE OF p SKIP LOCKED\n    ) l;\n    v_now", "    ) l;\n    v_now"},
-			{push, "        PERFORM 1 FROM queen.log_partitions p WHERE p.id = ANY (p_partitions) ORDER BY p.id FOR NO KEY UPDATE;", "        NULL;"},
+			{push, "    IF p_wait THEN", "    IF false THEN"},
 		},
 		test("./broker/store", "TestRacingSessionsStoreEveryIDOnce"),
 	},
