@@ -299,6 +299,9 @@ func printable(id string) string {
 func (c *conn) respond(resp kmsg.Response, version int16) error {
 	resp.SetVersion(version)
 	out := resp.AppendTo(bytes.Clone(c.header))
+	if out == nil {
+		return errors.New("cannot encode the response: it has a string of more than 32,767 bytes")
+	}
 	binary.BigEndian.PutUint32(out, uint32(len(out)-4))
 	_, err := c.stream.Write(out)
 	return err

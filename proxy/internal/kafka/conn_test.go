@@ -397,13 +397,26 @@ func TestConnectionsEndOnWhatTheyCannotServe(t *testing.T) {
 		"no login":                   {frame(&kmsg.MetadataRequest{}), 0},
 		"no handshake":               {frame(&kmsg.SASLAuthenticateRequest{}), 1},
 		"SCRAM":                      {frame(&kmsg.SASLHandshakeRequest{Mechanism: "SCRAM-SHA-256"}), 1},
-		"a large frame before login": {frame(&kmsg.ApiVersionsRequest{Version: 3, ClientSoftwareName: strings.Repeat("x", maxLoginFrame)}), 0},
+		"a large frame before login": {frame(&kmsg.ApiVersionsRequest{Version: 3, ClientSoftwareName: strings.Repeat("x", maxLoginFrame-1)}), 0},
 		"a large frame":              {slices.Concat(login, frame(&kmsg.SASLAuthenticateRequest{SASLAuthBytes: make([]byte, maxControlFrame)})), 2},
 		"too many names":             {slices.Concat(login, frame(&kmsg.DeleteGroupsRequest{Groups: make([]string, maxNames+1)})), 2},
 		"an unsupported request":     {slices.Concat(login, frame(&kmsg.DescribeACLsRequest{})), 2},
 	} {
 		if got := len(newScripted(unavailable).serve(t, c.input, probe)); got != c.responses {
 			t.Errorf("%s: %d responses, want %d", name, got, c.responses)
+		}
+	}
+}
+
+// A flexible request can carry a longer string than Kafka allows, and FindCoordinator repeats it in the response.
+func TestAResponseThatCannotBeEncodedEndsTheConnection(t *testing.T) {
+	t.Parallel()
+	for length, responses := range map[int]int{1<<15 - 1: 3, 1 << 15: 2} {
+		key := append(binary.AppendUvarint(nil, uint64(length+1)), strings.Repeat("x", length)...)
+		request := bytes.Replace(frame(&kmsg.FindCoordinatorRequest{Version: 4, CoordinatorType: 1, CoordinatorKeys: []string{"key"}}), []byte("\x04key"), key, 1)
+		binary.BigEndian.PutUint32(request, uint32(len(request)-4))
+		if got := len(newScripted(unavailable).serve(t, login, request)); got != responses {
+			t.Errorf("a key of %d bytes: %d responses, want %d", length, got, responses)
 		}
 	}
 }
