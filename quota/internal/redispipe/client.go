@@ -46,10 +46,34 @@ func newSentinelClient(o redis.FailoverOptions) *redis.Client {
 func newClusterClient(o redis.ClusterOptions) *redis.ClusterClient {
 	o.PoolSize, o.ContextTimeoutEnabled, o.DisableRoutingPolicies = max(o.PoolSize, readyConnections), true, true
 	o.MinRetryBackoff, o.MaxRetryBackoff = -1, -1 // follow redirects at once
-	o.NewClient = func(node *redis.Options) *redis.Client { return newSingleClient(*node) }
+	o.NewClient = func(node *redis.Options) *redis.Client {
+		client := newSingleClient(*node)
+		client.AddHook(slotOwnersOnly{})
+		return client
+	}
 	client := redis.NewClusterClient(&o)
 	client.AddHook(noResend{})
 	return client
+}
+
+// slotOwnersOnly drops the shards without slots from a node's reply to CLUSTER SHARDS. After a failover, Redis can list the
+// dead primary as such a shard, and EachPrimary would fail until that server returned.
+type slotOwnersOnly struct{}
+
+func (slotOwnersOnly) DialHook(next redis.DialHook) redis.DialHook { return next }
+
+func (slotOwnersOnly) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.ProcessPipelineHook {
+	return next
+}
+
+func (slotOwnersOnly) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
+	return func(ctx context.Context, cmd redis.Cmder) error {
+		err := next(ctx, cmd)
+		if shards, ok := cmd.(*redis.ClusterShardsCmd); ok && err == nil {
+			shards.SetVal(slices.DeleteFunc(shards.Val(), func(s redis.ClusterShard) bool { return len(s.Slots) == 0 }))
+		}
+		return err
+	}
 }
 
 // noResend keeps a cluster client from sending a pipeline again after a network error. It still follows redirects.
