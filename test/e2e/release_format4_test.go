@@ -70,10 +70,15 @@ func releasedSpansAndPausesAreKept(t *testing.T, rel release) {
 	running, checkPause := c.startJobs(), writePause(c)
 	const options = `{"unordered":true,"maxBatch":3,"maxLeases":2}`
 	c.api.want(200, "POST /api/v1/configure", `{"queue":"batches","options":`+options+`}`)
+	var heartbeat int64 // from before the upgrade, in microseconds
 	check := func(c *movable, cell string, want jobTimes) {
 		c.api.awaitStatus(200, "GET /api/v1/resources/queues/batches")
 		c.api.get("/api/v1/resources/queues/batches").has(`{"options":%s}`, options)
-		if got := c.jobTimes(cell); got.expiry != want.expiry || got.retry != want.retry {
+		got, latest := c.jobTimes(cell), want.expiry
+		if heartbeat != 0 {
+			latest += got.now - heartbeat // a slow restart is an outage, which extends the lease
+		}
+		if got.expiry < want.expiry || got.expiry > latest || got.retry != want.retry {
 			t.Errorf("the jobs in %s have the times %+v, want %+v", cell, got, want)
 		}
 		c.finishJobs(cell, running)
@@ -83,6 +88,9 @@ func releasedSpansAndPausesAreKept(t *testing.T, rel release) {
 	times := c.jobTimes("local")
 	check(s.exportToToday(rel, c), "second", times)
 
+	if rel.format() >= 6 {
+		noError(t, s.cells["local"].QueryRow(t.Context(), "SELECT (extract(epoch FROM written_at) * 1e6)::bigint FROM queen.heartbeat").Scan(&heartbeat))
+	}
 	times = c.jobTimes("local") // the export has extended the lease
 	s.upgrade()
 	check(c, "local", times)

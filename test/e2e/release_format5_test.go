@@ -18,6 +18,9 @@ func TestReleasedReadersAndJobsAreKept(t *testing.T) {
 		s := startReleasedCells(t, rel)
 		c := s.newMovable(t)
 		checks := []func(*movable){writeReaders(c), writeSuspects(c), writeJobStates(c)}
+		if rel.format() >= 6 {
+			checks = append(checks, writeRateLimit(c), writeDelayedJob(c))
+		}
 		imported := s.exportToToday(rel, c)
 		s.upgrade()
 		for _, c := range []*movable{imported, c} {
@@ -155,7 +158,7 @@ func TestReleasedConfigurationFilesKeepTheirMeaning(t *testing.T) {
 		}
 		withFile(old, "apply", releasedConfiguration, "Applied 8 changes.")
 		exported := run(old, "export")
-		// The released gateway knows neither scoped tokens nor unique key names.
+		// A gateway of 0.5.0 knows neither scoped tokens nor unique key names.
 		withFile(today, "apply", "exact: true\nclusters: [{slug: acme-prod, ignore_unlisted: [queues, schedules, keys], queues: [{name: a.b}], keys: [{name: k, scopes: [read]}]}]", "Applied 2 changes.")
 
 		upgrade()
