@@ -98,8 +98,9 @@ type Fuser struct {
 	pace     pace
 	governor lanes.Governor
 	cache    cache
-	loads    limiter // cache loads
-	blocking limiter // blocking calls that wait for a partition's row
+	loads    limiter                     // cache loads
+	blocking limiter                     // blocking calls that wait for a partition's row
+	blocked  map[uuid.UUID][]*writeQueue // all that need a blocking call, by tenant; the first maxTenantBlockingCalls are in blocking
 	stats    Stats
 	loadCtx  context.Context // ends when draining begins, to cancel long cache loads
 }
@@ -148,6 +149,8 @@ const (
 	// size.
 	maxLoads         = 4
 	maxBlockingCalls = 4
+	// maxTenantBlockingCalls leaves a blocking call to the others while many partitions of one tenant are locked.
+	maxTenantBlockingCalls = maxBlockingCalls - 1
 	// frameCost is the cost of a pending frame in addition to its bytes.
 	frameCost = 64
 	// partitionCost is the cost of a partition in a bundle in addition to its bytes. The database takes about 13 us per
@@ -180,6 +183,7 @@ func New(log *slog.Logger, db Pusher, cfg Config, landed func([]Landed)) *Fuser 
 		queues:   make(map[int64]*writeQueue),
 		ready:    fair.New(quantum, (*writeQueue).minCost, cfg.Weigh),
 		loads:    newLimiter(maxLoads, cfg.Weigh),
+		blocked:  map[uuid.UUID][]*writeQueue{},
 		blocking: newLimiter(maxBlockingCalls, cfg.Weigh),
 		pace:     newPace(),
 	}

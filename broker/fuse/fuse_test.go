@@ -676,3 +676,38 @@ func TestPushesBeforeRunCompleteOnceItRuns(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+func TestOneTenantCannotUseAllBlockingCalls(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const neighbour = 6
+		db, unlocked := newFake(t, 1, 2, 3, 4, 5, neighbour), make(chan struct{})
+		for id := range db.parts {
+			db.busy[id] = 100
+		}
+		db.enter = func(_ int, wait bool, segs []store.Segment) error {
+			if wait && segs[0].PartitionID != neighbour {
+				<-unlocked
+			}
+			return nil
+		}
+		w := start(t, db, fuse.Config{})
+		var pushes []func() []fuse.Result
+		for id := int64(1); id < neighbour; id++ {
+			p := partition(id, 0)
+			p.Tenant = [16]byte{0xa}
+			pushes = append(pushes, w.begin(p, "a"))
+		}
+		synctest.Wait()
+		results := w.push(partition(neighbour, 0), "b")
+		close(unlocked)
+		for _, wait := range pushes {
+			results = append(results, wait()...)
+		}
+		for _, r := range results {
+			if r.Err != nil {
+				t.Error(r.Err)
+			}
+		}
+	})
+}

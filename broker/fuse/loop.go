@@ -2,7 +2,10 @@ package fuse
 
 import (
 	"runtime"
+	"slices"
 	"time"
+
+	"github.com/google/uuid"
 
 	"github.com/queengate/queengate/internal/fair"
 )
@@ -162,7 +165,11 @@ func (w *worker) fillLocked(beside int64) int64 {
 // startBlockingCallLocked schedules a blocking call for the write queue's undecided batch.
 func (f *Fuser) startBlockingCallLocked(wq *writeQueue) {
 	wq.state = queueInFlight
-	f.blocking.queue.Push(wq.part.Tenant, wq)
+	tenant := wq.part.Tenant
+	if f.blocked[tenant] = append(f.blocked[tenant], wq); len(f.blocked[tenant]) > maxTenantBlockingCalls {
+		return
+	}
+	f.blocking.queue.Push(tenant, wq)
 	if f.blocking.active < f.blocking.limit {
 		f.blocking.active++
 		f.workers.Go(f.blockingCallLoop)
@@ -172,14 +179,10 @@ func (f *Fuser) startBlockingCallLocked(wq *writeQueue) {
 // blockingCallLoop makes blocking calls until no write queue needs one.
 func (f *Fuser) blockingCallLoop() {
 	w := &worker{f: f, index: -1}
-	for {
-		f.mu.Lock()
-		wq := f.blocking.next()
-		if wq == nil {
-			f.blocking.active--
-			f.mu.Unlock()
-			return
-		}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for wq := f.blocking.next(); wq != nil; wq = f.blocking.next() {
+		tenant := wq.part.Tenant
 		f.cache.attach(wq)
 		wq.takeLocked(0, true)
 		bt, _ := wq.detachBatchLocked()
@@ -188,5 +191,20 @@ func (f *Fuser) blockingCallLoop() {
 		f.mu.Unlock()
 		w.batches = append(w.batches, bt)
 		w.flush()
+		f.mu.Lock()
+		f.endBlockingCallLocked(tenant, wq)
+	}
+	f.blocking.active--
+}
+
+// endBlockingCallLocked schedules the tenant's next blocking call in place of that of wq.
+func (f *Fuser) endBlockingCallLocked(tenant uuid.UUID, wq *writeQueue) {
+	i := slices.Index(f.blocked[tenant], wq)
+	rest := slices.Delete(f.blocked[tenant], i, i+1)
+	f.blocked[tenant] = rest
+	if len(rest) == 0 {
+		delete(f.blocked, tenant)
+	} else if len(rest) >= maxTenantBlockingCalls {
+		f.blocking.queue.Push(tenant, rest[maxTenantBlockingCalls-1])
 	}
 }
