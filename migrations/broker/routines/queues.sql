@@ -70,6 +70,9 @@ BEGIN
         RETURN;
     END IF;
 
+    -- Trace events go first, because delete_partitions locks a row of config_version that other tenants need. Those that are added
+    -- meanwhile go with the queue's row.
+    PERFORM queen.delete_traces(ARRAY(SELECT t.id FROM queen.message_traces t WHERE t.tenant_id = p_tenant AND t.queue = p_queue));
     PERFORM queen.mark_move(p_tenant, p_queue, NULL); -- who waits on the queue registers anew
     partitions := queen.delete_partitions(p_tenant, ARRAY(SELECT p.id FROM queen.log_partitions p WHERE p.queue_id = v_queue));
     -- After the partitions, under whose locks seed_cursors registers the default group.
