@@ -8,6 +8,7 @@ import (
 	"github.com/google/uuid"
 	"github.com/valyala/fasthttp"
 
+	"github.com/queengate/queengate/broker/internal/dbwork"
 	"github.com/queengate/queengate/broker/internal/httpapi"
 	"github.com/queengate/queengate/broker/segment"
 	"github.com/queengate/queengate/broker/store"
@@ -45,6 +46,9 @@ func (b *Broker) ack(x *httpapi.Exchange) error {
 	calls := b.batchers.acks.Do(x.Span, x.Caller.Tenant, groups...)
 	if n := len(calls); n > 0 {
 		next.leaveCommit(groups, calls[n-1].Out.Claimed)
+		if dbwork.LockTimeout(calls[n-1].Out.Err) { // see ackLocked
+			calls[n-1] = b.batchers.acks.Do(x.Span, x.Caller.Tenant, groups[n-1])[0]
+		}
 	}
 	var refusal *wire.Error
 	decided := false
@@ -90,6 +94,12 @@ func (b *Broker) ack(x *httpapi.Exchange) error {
 		return nil
 	}
 	return next.respond(x, render)
+}
+
+// ackLocked reports whether a lock has left a group undecided and the combiner may repeat it. If the group's Next claim has
+// leased messages, a repeat would lose them, so the handler collects them and repeats only the ack.
+func ackLocked(v store.AckVerdict) bool {
+	return v.Err != nil && dbwork.LockTimeout(v.Err) && countMessages(v.Claimed) == 0
 }
 
 // explainCancels adds the reason to the results of leases that a cancel has ended.

@@ -12,6 +12,7 @@ import (
 	"github.com/queengate/queengate/broker/internal/batch"
 	"github.com/queengate/queengate/broker/internal/browse"
 	"github.com/queengate/queengate/broker/internal/changefeed"
+	"github.com/queengate/queengate/broker/internal/dbwork"
 	"github.com/queengate/queengate/broker/internal/dlq"
 	"github.com/queengate/queengate/broker/internal/ephemeral"
 	"github.com/queengate/queengate/broker/internal/extend"
@@ -172,15 +173,15 @@ func embeddedStore(wrapper Store) Store {
 	return inner
 }
 
-// guarded wraps a shared commit so that it has the usual timeout and fails at once while the database hangs.
-func guarded[In, Out any](b *Broker, run func(context.Context, In) (Out, error)) func(In) (Out, error) {
-	return func(in In) (none Out, err error) {
+// guarded wraps a shared commit so that it has the usual timeout, limits its lock waits and fails at once while the database hangs.
+func guarded[In, Out any](b *Broker, run func(context.Context, In) (Out, error)) func(In, dbwork.LockWait) (Out, error) {
+	return func(in In, wait dbwork.LockWait) (none Out, err error) {
 		if err := b.dbHealth.RefuseIfHung(); err != nil {
 			return none, err
 		}
 		ctx, cancel := sharedDBContext()
 		defer cancel()
-		return run(ctx, in)
+		return run(dbwork.WithLockWait(ctx, wait), in)
 	}
 }
 

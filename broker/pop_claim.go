@@ -9,6 +9,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/queengate/queengate/broker/internal/cache"
+	"github.com/queengate/queengate/broker/internal/dbwork"
 	"github.com/queengate/queengate/broker/internal/httpapi"
 	"github.com/queengate/queengate/broker/park"
 	"github.com/queengate/queengate/broker/store"
@@ -65,7 +66,7 @@ func (a claimAttempt) failedTemporarily() bool {
 	if a.err == nil || errors.Is(a.err, httpapi.ErrResponseBudget) {
 		return false
 	}
-	return (httpapi.DBUnavailable(a.err) || httpapi.IsNoTurn(a.err)) && !a.mayHaveConsumed
+	return (httpapi.DBUnavailable(a.err) || httpapi.IsNoTurn(a.err) || dbwork.LockTimeout(a.err)) && !a.mayHaveConsumed
 }
 
 // claimed holds the messages of a successful claim, still encoded.
@@ -96,6 +97,11 @@ func (c *claimed) noteBackoff(queue string, ms int) {
 		c.backoffs = map[string]int{}
 	}
 	c.backoffs[queue] = ms
+}
+
+// claimLocked reports whether the store has skipped all candidates of a claim, as it does after a lock timeout.
+func claimLocked(vs []store.Claimed) bool {
+	return len(vs) > 0 && !slices.ContainsFunc(vs, func(v store.Claimed) bool { return v.Status != store.ClaimSkipped || v.Left != nil })
 }
 
 func countMessages(vs []store.Claimed) (n int64) {

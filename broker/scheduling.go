@@ -8,6 +8,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/queengate/queengate/broker/internal/batch"
 	"github.com/queengate/queengate/broker/internal/dbwork"
 	"github.com/queengate/queengate/broker/internal/httpapi"
 	"github.com/queengate/queengate/broker/internal/lanes"
@@ -59,6 +60,7 @@ func (b *Broker) initScheduling() {
 	}
 	limits := fair.LimitsFor(size/2, b.cfg.cores)
 	b.connections = &dbwork.Connections{Scheduler: fair.NewScheduler(limits, b.weights.Of), Refusal: b.noConnectionTurn}
+	b.batchers.waits = batch.NewWaitSlots(size)
 	b.cfg.Fuse.Lanes = lanes.ForPool(size)
 	b.cfg.Fuse.Contended = b.connections.Contended
 	b.resources = &httpapi.Resources{

@@ -54,7 +54,7 @@ func (b *Broker) newKafka() *kafka.API {
 		return b.features.kafka.AdvanceKafkaOffsets(ctx, commits)
 	})
 	return &kafka.API{
-		Commits: kafka.NewCommits(advance, b.metrics.bundle("ack"), b.weights.Of),
+		Commits: kafka.NewCommits(advance, b.batchers.waits, b.metrics.bundle("ack"), b.weights.Of),
 		DB:      b.features.kafka, Queue: b.queue, Resolve: b.resolvePartitions, Push: b.pushKafka, Fetch: b.fetchRecords,
 		Draining: b.draining.Load, ForgetQueue: b.names.Forget, OnConfigured: b.announceConfigured, OnCursorsMoved: b.announceCursorsMoved,
 		OnFreed: b.cleanup.usageChanged,
@@ -77,7 +77,7 @@ func (b *Broker) newTimers() *timers.Service {
 	deps := timers.Deps{
 		DB: b.deps.Timers, Log: b.log, Registry: b.deps.Registry, Payloads: b.payloads, Weights: b.weights,
 		Paused: b.switches.Paused, PushesOpen: b.switches.CheckPush, Resolve: b.resolvePartitions, ForgetQueue: b.names.Forget,
-		UsageChanged: b.cleanup.usageChanged, Fired: b.timersFired, Vouch: b.vouchForTimers,
+		UsageChanged: b.cleanup.usageChanged, Fired: b.timersFired, Vouch: b.vouchForTimers, Waits: b.batchers.waits,
 	}
 	if deps.DB != nil {
 		deps.Commit = guarded(b, deps.DB.ApplyTimers)
@@ -190,6 +190,7 @@ type batchers struct {
 	transactions *transactionBundles
 	extensions   *extend.Extender   // nil if the store lacks its methods
 	provisions   *batch.Provisioner // finds or creates partitions
+	waits        *batch.WaitSlots
 }
 
 type claimKey struct {
@@ -223,7 +224,7 @@ const ackItemsPerCost = 64
 
 func (b *Broker) newClaims() *batch.Combiner[store.Claim, []store.Claimed, claimKey] {
 	return batch.NewCombiner(batch.Config[store.Claim, []store.Claimed, claimKey]{
-		Name: "claim", Run: guarded(b, b.claimBatch),
+		Name: "claim", Run: guarded(b, b.claimBatch), Waits: b.batchers.waits, Locked: claimLocked,
 		Keys: func(c store.Claim, each func(claimKey)) {
 			if c.Unordered { // any number of them may share a statement
 				return
@@ -247,7 +248,7 @@ func (b *Broker) newExtensions() *extend.Extender {
 	}
 	return extend.New(extend.Deps{
 		DB: b.features.extensions, DBContext: sharedDBContext, Available: b.dbHealth.RefuseIfHung,
-		Weigh: b.weights.Of, Observe: b.metrics.bundle("extend"),
+		Weigh: b.weights.Of, Observe: b.metrics.bundle("extend"), Waits: b.batchers.waits,
 	})
 }
 
@@ -261,7 +262,7 @@ func (b *Broker) newHeartbeat() *lease.Heartbeat {
 
 func (b *Broker) newAcks() *batch.Combiner[store.AckGroup, store.AckVerdict, ackKey] {
 	return batch.NewCombiner(batch.Config[store.AckGroup, store.AckVerdict, ackKey]{
-		Name: "ack", Run: guarded(b, b.ackBatch),
+		Name: "ack", Run: guarded(b, b.ackBatch), Waits: b.batchers.waits, Locked: ackLocked,
 		Keys:     func(g store.AckGroup, each func(ackKey)) { each(ackKeyOf(&g)) },
 		Cost:     func(g store.AckGroup) int64 { return 1 + int64(len(g.Items))/ackItemsPerCost + claimCost(g) },
 		Items:    func(g store.AckGroup) int { return len(g.Items) },

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"math"
+	"slices"
 	"time"
 
 	"github.com/queengate/queengate/wire"
@@ -45,7 +46,7 @@ const (
 // and has Err set if it may have been decided nevertheless. An error concerns the whole bundle, and its Outcome is none or unknown;
 // repeating an ack is harmless. ctx bounds only waits for a connection. The call may wait for other acks of the same cursors.
 func (s *Store) AckBundle(ctx context.Context, groups []AckGroup) ([]AckVerdict, error) {
-	b := newAckBundle(groups)
+	b, began := newAckBundle(groups), time.Now()
 
 	// 1. Load the explicit dead letters, which saves their jobs a round.
 	if err := s.loadDeadLetters(ctx, b); err != nil {
@@ -67,7 +68,7 @@ func (s *Store) AckBundle(ctx context.Context, groups []AckGroup) ([]AckVerdict,
 	for round := b.nextRound(); len(round) > 0; round = b.nextRound() {
 		earlier := len(b.unresolved)
 		if err := s.ackRound(ctx, b, round); err != nil {
-			if mayFailBundle {
+			if mayFailBundle && !callerRepeats(ctx, err) {
 				return nil, err
 			}
 			b.unresolved = b.unresolved[:earlier]
@@ -82,6 +83,9 @@ func (s *Store) AckBundle(ctx context.Context, groups []AckGroup) ([]AckVerdict,
 			b.abandon(b.inState(ackPostponed), nil) // nothing was written for these jobs
 		}
 		mayFailBundle = false // the caller must learn what this round committed
+	}
+	if slices.ContainsFunc(b.verdicts, func(v AckVerdict) bool { return v.Advanced > 0 }) {
+		s.commits.observe(time.Since(began))
 	}
 
 	// 4. All jobs are done. Check whether the ids that were not found had been acked before.

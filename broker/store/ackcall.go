@@ -63,7 +63,7 @@ func (s *Store) ackCompleted(ctx context.Context, b *ackBundle, jobs []*ackJob) 
 	c.uuids(n, func(i int) uuid.UUID { return jobs[i].lease.UUID })
 	c.int8s(n, func(i int) int64 { return jobs[i].summary.low })
 	c.int8s(n, func(i int) int64 { return jobs[i].summary.completed })
-	return b.ackAndClaim(ctx, conn.Conn(), jobs, execution{ackCompletedCall, c, func(r [][]byte) { b.advance(jobs[asInt8(r[ackColOrdinal])-1], r) }})
+	return s.ackAndClaim(ctx, conn.Conn(), b, jobs, execution{ackCompletedCall, c, func(r [][]byte) { b.advance(jobs[asInt8(r[ackColOrdinal])-1], r) }})
 }
 
 // ackRound runs one statement for the jobs of nextRound, and advances each of them.

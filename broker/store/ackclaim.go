@@ -21,7 +21,7 @@ WHERE current_setting('synchronous_commit') <> 'off' AND (SELECT set_config('loc
 
 // ackAndClaim runs a statement that decides jobs, and the Next claims of their groups in the same commit. took reports that
 // a lease was granted. After errClaimFailed, the caller starts over without the claims.
-func (b *ackBundle) ackAndClaim(ctx context.Context, conn *pgx.Conn, jobs []*ackJob, ack execution) (took bool, err error) {
+func (s *Store) ackAndClaim(ctx context.Context, conn *pgx.Conn, b *ackBundle, jobs []*ackJob, ack execution) (took bool, err error) {
 	var claims []Claim
 	var owners []int
 	for _, j := range jobs {
@@ -32,16 +32,16 @@ func (b *ackBundle) ackAndClaim(ctx context.Context, conn *pgx.Conn, jobs []*ack
 		}
 	}
 	if len(claims) == 0 {
-		return false, runOn(ctx, conn, ack.hot, ack.call, ack.each)
+		return false, s.runLimited(ctx, conn, ack)
 	}
 	bundle := newClaimBundle(claims, pg.LifeOf(conn))
 	claim, ok := bundle.ready(false)
 	if !ok {
-		return false, runOn(ctx, conn, ack.hot, ack.call, ack.each)
+		return false, s.runLimited(ctx, conn, ack)
 	}
 	defer claim.call.release()
 	claim.hot = claimAfterAckCall
-	completed, err := commitTogether(conn, ack, claim)
+	completed, err := s.commitLimited(ctx, conn, ack, claim)
 	if err != nil {
 		if completed == 1 && wire.AsError(err).Outcome == wire.OutcomeNone {
 			return false, errClaimFailed

@@ -136,10 +136,10 @@ func (s *Store) run(ctx context.Context, h *hot, c *call, each func(row [][]byte
 		return err
 	}
 	defer conn.Release()
-	return runOn(ctx, conn.Conn(), h, c, each)
+	return s.runLimited(ctx, conn.Conn(), execution{h, c, each})
 }
 
-// runOn is run on a session that the caller holds.
+// runOn is run on a session that the caller holds, under the session's lock timeout.
 func runOn(ctx context.Context, conn *pgx.Conn, h *hot, c *call, each func(row [][]byte)) error {
 	if h.commits {
 		ctx = context.Background()
@@ -176,7 +176,7 @@ func commitTogether(conn *pgx.Conn, all ...execution) (completed int, err error)
 			completed++
 		}
 	}
-	return completed, all[0].conclude(conn, cmp.Or(results.Close(), err))
+	return completed, all[min(completed, len(all)-1)].conclude(conn, cmp.Or(results.Close(), err))
 }
 
 func (c *call) parameters() [][]byte {

@@ -79,27 +79,37 @@ func (s *Store) ClaimBundle(ctx context.Context, claims []Claim) ([][]Claimed, e
 	}
 	defer conn.Release()
 	b := newClaimBundle(claims, pg.LifeOf(conn.Conn()))
-	if err := s.claimSpans(ctx, conn.Conn(), b); err != nil {
-		return nil, err
+	if err := s.claimAll(ctx, conn.Conn(), b); err != nil {
+		if !callerRepeats(ctx, err) {
+			return nil, err
+		}
+		b.skipUnserved()
 	}
-	if err := s.claimReady(ctx, conn.Conn(), b); err != nil {
-		return nil, err
+	b.finish()
+	return b.results, nil
+}
+
+func (s *Store) claimAll(ctx context.Context, conn *pgx.Conn, b *claimBundle) error {
+	if err := s.claimSpans(ctx, conn, b); err != nil {
+		return err
+	}
+	if err := s.claimReady(ctx, conn, b); err != nil {
+		return err
 	}
 	for range claimRounds {
 		if !b.next() {
 			break
 		}
-		if err := s.claimRound(ctx, conn.Conn(), b); err != nil {
-			return nil, err
+		if err := s.claimRound(ctx, conn, b); err != nil {
+			return err
 		}
 		if len(b.unseededPartitions) > 0 {
-			if err := seedOn(ctx, conn.Conn(), b.unseededPartitions, b.unseededGroups); err != nil {
-				return nil, err
+			if err := s.seedOn(ctx, conn, b.unseededPartitions, b.unseededGroups); err != nil {
+				return err
 			}
 		}
 	}
-	b.finish()
-	return b.results, nil
+	return nil
 }
 
 func (s *Store) claimRound(ctx context.Context, conn *pgx.Conn, b *claimBundle) error {
@@ -205,6 +215,18 @@ func (b *claimBundle) next() bool {
 		}
 	}
 	return len(b.slots) > 0
+}
+
+// skipUnserved marks all candidates of the pops that took nothing as skipped, which makes the broker repeat these pops.
+func (b *claimBundle) skipUnserved() {
+	for _, verdicts := range b.results {
+		if slices.ContainsFunc(verdicts, func(v Claimed) bool { return v.Status == ClaimTook }) {
+			continue
+		}
+		for j := range verdicts {
+			verdicts[j] = Claimed{PartitionID: verdicts[j].PartitionID, Status: ClaimSkipped}
+		}
+	}
 }
 
 // finish gives candidates that were not asked for again their verdict.

@@ -7,7 +7,6 @@ import (
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
 
-	"github.com/queengate/queengate/internal/pg"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -18,7 +17,7 @@ const maxAbsentRegistrations = 10_000
 var (
 	sqlRegister = statement(`SELECT existing, coalesce(outcome, ''), coalesce(conflating, false)
 FROM queen.register_group_within($1, $2, $3, $4, $5, $6, $7, $8, $9)`)
-	sqlSeed     = statement(`SELECT queen.seed_cursors($1, $2)`)
+	seedCall    = hotStatement(seedOp, `SELECT queen.seed_cursors($1, $2)`, true)
 	sqlSeedNext = statement(`SELECT queen.seed_registered($1, $2, $3, $4)`)
 
 	recordDefaultPoll = statement(`SELECT queen.record_default_poll($1, $2, $3, $4, $5)`)
@@ -88,13 +87,16 @@ func (s *Store) seedCursors(ctx context.Context, partitions []int64, groups []st
 		return err
 	}
 	defer conn.Release()
-	return seedOn(ctx, conn.Conn(), partitions, groups)
+	return s.seedOn(ctx, conn.Conn(), partitions, groups)
 }
 
 const seedOp = "seed cursors"
 
 // seedOn is seedCursors on a session that the caller holds.
-func seedOn(ctx context.Context, conn *pgx.Conn, partitions []int64, groups []string) error {
-	err := conn.QueryRow(context.WithoutCancel(ctx), sqlSeed, partitions, groups).Scan(new(int64))
-	return pg.Error(seedOp, pg.Confirmed(conn, err))
+func (s *Store) seedOn(ctx context.Context, conn *pgx.Conn, partitions []int64, groups []string) error {
+	c := newCall()
+	defer c.release()
+	c.int8s(len(partitions), func(i int) int64 { return partitions[i] })
+	c.texts(len(groups), func(i int) string { return groups[i] })
+	return s.runLimited(ctx, conn, execution{seedCall, c, func([][]byte) {}})
 }

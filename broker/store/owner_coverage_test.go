@@ -30,7 +30,7 @@ var needNoOwnerProbe = []string{
 	trimPartitions,
 
 	// No parameter is the id of a queue or partition.
-	ackCompletedCall.sql, ackCall.sql, ackSpansCall.sql, framesCall.sql, setCursorWaitCall.sql, deadLetterHead, forceDeadLetterHead,
+	ackCompletedCall.sql, ackCall.sql, ackSpansCall.sql, framesCall.sql, setLockTimeoutCall.sql, deadLetterHead, forceDeadLetterHead,
 	provision, changes, names, seekGroup, sqlRegister, sqlRegisterScope, sqlSeedNext, recordDefaultPoll, saveIdlePolls,
 	blockedPartitions, browseLanes, listJobs, delayedJobs, removedReplays, searchSegments, sqlFetchRanges, sqlChanged, sqlLiveness,
 	laggingLanes, groupLanes, listQueues, listPartitions, idlePartitionCounts, partitionGrowth, inventory, tenantHasRows,

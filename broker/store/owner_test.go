@@ -48,7 +48,7 @@ func (w *world) newCaller(tenant uuid.UUID, name string) *caller {
 	for _, group := range []string{"dead", "leased", "ready", "next", "pushed", "free"} {
 		for _, p := range []Partition{c.p, c.jobs} {
 			noError(w.store.Register(w.ctx, tenant, group, p.Queue, Seed{Mode: wire.SeedAll}))
-			w.exec(sqlSeed, []int64{p.ID}, []string{group})
+			w.exec(seedCall.sql, []int64{p.ID}, []string{group})
 		}
 	}
 	dead, leased := c.claimOf(&c.q, c.p, "dead"), c.claimOf(&c.q, c.p, "leased")
@@ -214,7 +214,7 @@ var uidProbes = []ownerProbe{
 	{claimReadyCall.sql, func(c *caller) bool { return c.pop(c.claimOf(&c.q, c.p, "ready"))[0].Status != ClaimMissing }},
 	{claimBundleCall.sql, func(c *caller) bool { return c.pop(c.claimOf(&c.q, c.p, "leased"))[0].Status != ClaimMissing }},
 	{claimSpansCall.sql, func(c *caller) bool { return c.pop(c.claimOf(&c.jobQueue, c.jobs, "ready"))[0].Status != ClaimMissing }},
-	{sqlSeed, func(c *caller) bool {
+	{seedCall.sql, func(c *caller) bool {
 		return c.pop(c.claimOf(&c.q, c.p, wire.QueueModeGroup))[0].Status != ClaimMissing
 	}},
 	{claimAfterAckCall.sql, func(c *caller) bool {

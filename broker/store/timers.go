@@ -57,21 +57,25 @@ func (s *Store) ApplyTimers(ctx context.Context, calls []*TimerCall) ([]TimerOut
 		return nil, err
 	}
 	defer conn.Release()
-	outcomes, err := sendTimerCalls(ctx, conn.Conn(), calls)
+	began := time.Now()
+	outcomes, err := sendTimerCalls(ctx, conn.Conn(), calls, s.lockTimeout(ctx))
+	if err == nil {
+		s.commits.observe(time.Since(began))
+	}
 	return outcomes, pg.Error(op, pg.Confirmed(conn.Conn(), err))
 }
 
 // applyTimers runs one call inside the caller's transaction.
 func applyTimers(ctx context.Context, conn *pgx.Conn, call *TimerCall) ([]wire.TimerResult, error) {
-	outcomes, err := sendTimerCalls(ctx, conn, []*TimerCall{call})
+	outcomes, err := sendTimerCalls(ctx, conn, []*TimerCall{call}, 0)
 	if err != nil {
 		return nil, pg.Error("apply timers", err)
 	}
 	return outcomes[0].Results, outcomes[0].Err
 }
 
-// sendTimerCalls pipelines calls in the order of their tenants, which is the lock order.
-func sendTimerCalls(ctx context.Context, conn *pgx.Conn, calls []*TimerCall) ([]TimerOutcome, error) {
+// sendTimerCalls pipelines calls in the order of their tenants, which is the lock order. A lockTimeout of 0 keeps the session's.
+func sendTimerCalls(ctx context.Context, conn *pgx.Conn, calls []*TimerCall, lockTimeout time.Duration) ([]TimerOutcome, error) {
 	order := make([]int, len(calls))
 	for i := range order {
 		order[i] = i
@@ -79,6 +83,9 @@ func sendTimerCalls(ctx context.Context, conn *pgx.Conn, calls []*TimerCall) ([]
 	slices.SortStableFunc(order, func(a, b int) int { return bytes.Compare(calls[a].Tenant[:], calls[b].Tenant[:]) })
 	outcomes := make([]TimerOutcome, len(calls))
 	var batch pgx.Batch
+	if lockTimeout > 0 {
+		batch.Queue(setLockTimeoutCall.sql, lockTimeout.Milliseconds())
+	}
 	for _, i := range order {
 		if calls[i].resolvedBefore(pg.LifeOf(conn)) {
 			outcomes[i].Err = ErrTimerPartitionChanged

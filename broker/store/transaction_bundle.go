@@ -3,6 +3,7 @@ package store
 import (
 	"context"
 	"errors"
+	"time"
 
 	"github.com/google/uuid"
 
@@ -66,8 +67,8 @@ func (s *Store) TransactBundle(ctx context.Context, segs []Segment, groups []Ack
 	c.int8s(len(spans), func(i int) int64 { return int64(spans[i] + 1) })
 	c.optionalUUIDs(len(segs), func(i int) uuid.UUID { return segs[order[i]].PartitionUID })
 
-	pushes := make([]PushVerdict, len(segs))
-	_, err = acks.ackAndClaim(ctx, conn.Conn(), round, execution{transactBundleCall, c, func(r [][]byte) {
+	pushes, began := make([]PushVerdict, len(segs)), time.Now()
+	_, err = s.ackAndClaim(ctx, conn.Conn(), acks, round, execution{transactBundleCall, c, func(r [][]byte) {
 		base, created, ack := r[0], r[1], r[2:]
 		if i := asInt8(ack[ackColOrdinal]) - 1; base == nil {
 			acks.advance(&jobs[i], ack)
@@ -88,6 +89,7 @@ func (s *Store) TransactBundle(ctx context.Context, segs []Segment, groups []Ack
 	if refused := indexesWhere(pushes, func(v *PushVerdict) bool { return v.CreatedAt.IsZero() }); refused != nil {
 		return BundleVerdict{RefusedPushes: refused}, nil
 	}
+	s.commits.observe(time.Since(began))
 	return BundleVerdict{Pushes: pushes, Acks: acks.verdicts}, nil
 }
 

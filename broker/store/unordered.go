@@ -10,6 +10,7 @@ import (
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
 
+	"github.com/queengate/queengate/broker/internal/dbwork"
 	"github.com/queengate/queengate/internal/pg"
 	"github.com/queengate/queengate/wire"
 )
@@ -67,7 +68,7 @@ func (s *Store) claimSpans(ctx context.Context, conn *pgx.Conn, b *claimBundle) 
 		out := &b.results[at.claim][at.candidate]
 		out.Status, partitions[i], groups[i] = ClaimSkipped, out.PartitionID, b.claims[at.claim].Group
 	}
-	if err := seedOn(ctx, conn, partitions, groups); err != nil {
+	if err := s.seedOn(ctx, conn, partitions, groups); err != nil {
 		return err
 	}
 	return s.spansRound(ctx, conn, b, slices.DeleteFunc(slots, func(at slot) bool {
@@ -75,9 +76,14 @@ func (s *Store) claimSpans(ctx context.Context, conn *pgx.Conn, b *claimBundle) 
 	}))
 }
 
-// spansRound runs queen.claim_spans. If a cursor stays locked, it runs it again without waiting, so that one tenant's long
-// transaction does not hold up the other pops.
+// spansRound runs queen.claim_spans. If a cursor stays locked, it runs it again without waiting, so that pops can take other
+// partitions. A statement that tenants share fails instead, or each of them would wait for that cursor again.
 func (s *Store) spansRound(ctx context.Context, conn *pgx.Conn, b *claimBundle, slots []slot) (err error) {
+	limit, limited := dbwork.LockWaitOf(ctx)
+	if !limited {
+		limit = dbwork.LockWait{Timeout: defaultCursorWait, Alone: true}
+		ctx = dbwork.WithLockWait(ctx, limit)
+	}
 	for _, wait := range []bool{true, false} {
 		err = s.withClaimDeadline(ctx, conn, func(deadline int64) error {
 			r := spanRows{b: b, slots: slots}
@@ -85,11 +91,27 @@ func (s *Store) spansRound(ctx context.Context, conn *pgx.Conn, b *claimBundle, 
 			defer c.release()
 			r.write(c, s.leaseAsync, wait)
 			c.int8(deadline)
+			if !wait {
+				return runOn(ctx, conn, claimSpansCall, c, r.absorb)
+			}
 			return s.runClaimSpans(ctx, conn, c, r.absorb)
 		})
-		if pg.State(err) != lockNotAvailable {
+		if pg.State(err) != lockNotAvailable || !limit.Alone {
 			break
 		}
+	}
+	return err
+}
+
+// runClaimSpans runs queen.claim_spans under the lock timeout of ctx, and records the duration of its commit.
+func (s *Store) runClaimSpans(ctx context.Context, conn *pgx.Conn, c *call, each func([][]byte)) error {
+	began, wrote := time.Now(), false
+	err := s.runLimited(ctx, conn, execution{claimSpansCall, c, func(row [][]byte) {
+		wrote = wrote || asInt4(row[spanState]) == stateTook
+		each(row)
+	}})
+	if err == nil && wrote && !s.leaseAsync {
+		s.commits.observe(time.Since(began))
 	}
 	return err
 }

@@ -265,7 +265,34 @@ func Outcome(err error) wire.Outcome {
 // stateFenced is how a cell refuses a write of a tenant that is moving or has moved away.
 const stateFenced = "QG003"
 
-// Error converts a database error to the API error DatabaseUnavailable, ClusterMoving or Internal, with its outcome.
+// errLocked is wrapped by every LockError.
+var errLocked = errors.New("locked")
+
+// LockTimeout reports whether err means that a statement gave up waiting for a lock, and wrote nothing.
+func LockTimeout(err error) bool {
+	return errors.Is(err, errLocked) || State(err) == "55P03" && !errors.Is(err, ErrUnconfirmed)
+}
+
+// LockError returns the API error for a lock timeout. It is not DatabaseUnavailable, which a broker takes for an outage of
+// all its tenants.
+func LockError(cause error) error {
+	e := wire.Wrap(wire.BrokerOverloaded, fmt.Errorf("%w: %w", errLocked, cause))
+	e.Detail = "the data is locked by another operation, such as the deletion of a queue; retry the request"
+	e.RetryAfter, e.Outcome = time.Second, wire.OutcomeNone
+	return e
+}
+
+// ControlError is Error for a request to the control database, in which no broker takes part.
+func ControlError(op string, err error) error {
+	if !LockTimeout(err) {
+		return Error(op, err)
+	}
+	e := wire.Wrap(wire.DatabaseUnavailable, fmt.Errorf("%s: %w", op, err))
+	e.Detail, e.RetryAfter, e.Outcome = "the database hit its lock time limit; retry the request", time.Second, wire.OutcomeNone
+	return e
+}
+
+// Error converts a database error to a LockError or to the API error DatabaseUnavailable, ClusterMoving or Internal, with its outcome.
 func Error(op string, err error) error {
 	if err == nil {
 		return nil
@@ -275,6 +302,9 @@ func Error(op string, err error) error {
 		return err
 	}
 	wrapped := fmt.Errorf("%s: %w", op, err)
+	if LockTimeout(err) {
+		return LockError(wrapped)
+	}
 	code := wire.Internal
 	if Unavailable(err) {
 		code = wire.DatabaseUnavailable

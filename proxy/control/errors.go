@@ -79,7 +79,7 @@ func (a *API) writeError(w http.ResponseWriter, r *http.Request, err error) {
 	if _, refused := errors.AsType[*pgconn.ConnectError](err); refused && !pg.Unavailable(err) {
 		err = wire.Wrap(wire.DatabaseUnavailable, err)
 	}
-	e, id := wire.AsError(pg.Error("control API", err)), r.Header.Get(wire.HeaderRequestID)
+	e, id := wire.AsError(pg.ControlError("control API", err)), r.Header.Get(wire.HeaderRequestID)
 	status := e.Code.Status()
 	switch {
 	case status >= http.StatusInternalServerError:

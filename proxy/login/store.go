@@ -48,7 +48,7 @@ func (db *store) do(ctx context.Context, f func(context.Context) error) error {
 			return &wire.Error{Code: wire.Conflict, Detail: e.Message}
 		}
 	}
-	return pg.Error("login query", err)
+	return pg.ControlError("login query", err)
 }
 
 func (db *store) exec(ctx context.Context, sql string, args ...any) error {

@@ -9,8 +9,10 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/queengate/queengate/broker/internal/dbwork"
 	"github.com/queengate/queengate/broker/internal/lanes"
 	"github.com/queengate/queengate/internal/fair"
+	"github.com/queengate/queengate/internal/pg"
 	"github.com/queengate/queengate/internal/tracing"
 	"github.com/queengate/queengate/wire"
 )
@@ -22,6 +24,8 @@ import (
 // Batches are filled by weighted round-robin over tenants, and a tenant that exceeds its share of pending calls is
 // rejected. Concurrent batches are smaller, so another one starts only when the first is slow, or when enough calls wait to
 // fill a lane. A call starts after the earlier calls that share a key with it have ended.
+//
+// A call whose rows are locked leaves the shared statement, and waits in one of its tenant alone: see isolation.go.
 type Combiner[In, Out any, K comparable] struct {
 	Config[In, Out, K]
 
@@ -31,7 +35,8 @@ type Combiner[In, Out any, K comparable] struct {
 	blocked    int                                    // calls waiting behind another with the same key
 	forLanes   int                                    // ready calls that count towards a lane
 	last       map[K]*Call[In, Out]                   // the latest unfinished call per key
-	leftBehind bool                                   // some ready calls have already waited for a batch to end
+	isolated   map[uuid.UUID]*isolation[In, Out]
+	leftBehind bool // some ready calls have already waited for a batch to end
 	inFlight   int
 	started    time.Time // of the latest batch
 	callers    int       // in Do
@@ -44,8 +49,8 @@ type Combiner[In, Out any, K comparable] struct {
 
 // Config describes the statement that a Combiner runs.
 type Config[In, Out any, K comparable] struct {
-	Name     string                    // of the round trip, in traces
-	Run      func([]In) ([]Out, error) // returns one output per input, in order
+	Name     string                                     // of the round trip, in traces
+	Run      func([]In, dbwork.LockWait) ([]Out, error) // returns one output per input, in order
 	Keys     func(In, func(K))
 	Cost     func(In) int64                   // scheduling cost, at least 1; see callQuantum
 	Items    func(In) int                     // of a call, for traces
@@ -56,6 +61,11 @@ type Config[In, Out any, K comparable] struct {
 	Serial   bool          // no second batch starts beside a slow one
 	Lanes    int           // see package lanes; 0: one
 	Parallel func(In) bool // required with Lanes: false for a call that locks the same rows as calls with other keys
+
+	// A call is repeated if Run fails with a lock timeout, which must have written nothing, or if Locked is true of its output.
+	Waits       *WaitSlots     // nil: the statement takes no locks, and no call is repeated
+	Locked      func(Out) bool // optional
+	SkipsLocked bool           // the shared statement never waits, and Locked is true only of the calls that it skipped
 }
 
 // Call is one input with its result.
@@ -66,10 +76,12 @@ type Call[In, Out any] struct {
 	done *sync.WaitGroup
 	span tracing.Span // of the request that makes the call
 
-	tenant uuid.UUID
-	first  bool             // of its caller
-	waits  int              // number of earlier calls that block this one
-	next   []*Call[In, Out] // calls blocked by this one, once per key
+	tenant  uuid.UUID
+	arrived time.Time
+	locked  bool             // it has no result yet because of a lock
+	first   bool             // of its caller
+	waits   int              // number of earlier calls that block this one
+	next    []*Call[In, Out] // calls blocked by this one, once per key
 }
 
 // Without lanes, up to MaxInFlight batches run at once, if the first has taken at least slowBatch.
@@ -92,6 +104,7 @@ func NewCombiner[In, Out any, K comparable](b Config[In, Out, K], weigh func(uui
 		governor: lanes.NewGovernor(b.Lanes),
 		budget:   fair.NewBudget[uuid.UUID](maxPendingCalls),
 		ready:    fair.New[uuid.UUID](callQuantum, func(p *Call[In, Out]) int64 { return b.Cost(p.In) }, weigh),
+		isolated: map[uuid.UUID]*isolation[In, Out]{},
 		last:     map[K]*Call[In, Out]{},
 	}
 }
@@ -105,8 +118,9 @@ func (c *Combiner[In, Out, K]) Do(span tracing.Span, tenant uuid.UUID, ins ...In
 	calls := make([]Call[In, Out], len(ins))
 	var done sync.WaitGroup
 	done.Add(len(ins))
+	now := time.Now()
 	for i, in := range ins {
-		calls[i] = Call[In, Out]{In: in, done: &done, span: span, tenant: tenant}
+		calls[i] = Call[In, Out]{In: in, done: &done, span: span, tenant: tenant, arrived: now}
 	}
 	c.mu.Lock()
 	if !c.budget.Hold(tenant, int64(len(ins))) {
@@ -121,7 +135,7 @@ func (c *Combiner[In, Out, K]) Do(span tracing.Span, tenant uuid.UUID, ins ...In
 	c.arrived++
 	c.load.peak = max(c.load.peak, float64(c.callers))
 	var mine []*Call[In, Out]
-	if c.inFlight == 0 && len(calls) == 1 && c.ready.Len() == 0 && !c.lingerLocked() {
+	if c.inFlight == 0 && c.budget.Used() == 1 && !c.isIsolatedLocked(tenant) && !c.lingerLocked() {
 		c.startLocked()
 		c.addKeysLocked(&calls[0])
 		mine = []*Call[In, Out]{&calls[0]}
@@ -131,7 +145,7 @@ func (c *Combiner[In, Out, K]) Do(span tracing.Span, tenant uuid.UUID, ins ...In
 		}
 		if c.inFlight > 0 {
 			c.scheduleLocked()
-		} else if !c.lingerLocked() {
+		} else if c.ready.Len() > 0 && !c.lingerLocked() {
 			mine = c.takeBatchLocked()
 		}
 		c.openLanesLocked()
@@ -196,8 +210,12 @@ func (c *Combiner[In, Out, K]) openLanesLocked() {
 	}
 }
 
-// unblockLocked queues the calls that waited for p to end.
-func (c *Combiner[In, Out, K]) unblockLocked(p *Call[In, Out]) {
+// releaseLocked stops counting a call that has ended, and queues the calls that waited for it.
+func (c *Combiner[In, Out, K]) releaseLocked(p *Call[In, Out]) {
+	c.budget.Release(p.tenant, 1)
+	if p.first {
+		c.callers--
+	}
 	c.Keys(p.In, func(k K) {
 		if c.last[k] == p {
 			delete(c.last, k)
@@ -213,7 +231,7 @@ func (c *Combiner[In, Out, K]) unblockLocked(p *Call[In, Out]) {
 	p.next = nil
 }
 
-// takeBatchLocked removes the next batch from the queue and counts it as running.
+// takeBatchLocked removes the next batch from the queue and counts it as running. It is empty if only isolated tenants had calls.
 func (c *Combiner[In, Out, K]) takeBatchLocked() []*Call[In, Out] {
 	c.startLocked()
 	batch := make([]*Call[In, Out], 0, min(c.ready.Len(), c.Max))
@@ -223,7 +241,11 @@ func (c *Combiner[In, Out, K]) takeBatchLocked() []*Call[In, Out] {
 			break
 		}
 		c.ready.Take(c.Cost(p.In))
-		batch = append(batch, p)
+		if c.isIsolatedLocked(p.tenant) {
+			c.isolateLocked(p)
+		} else {
+			batch = append(batch, p)
+		}
 		if c.countsForLane(p) {
 			c.forLanes--
 		}
@@ -284,14 +306,21 @@ func (c *Combiner[In, Out, K]) scheduleLocked() {
 
 func (c *Combiner[In, Out, K]) runBatch(batch []*Call[In, Out]) {
 	begin := time.Now()
-	c.bisect(batch)
+	if len(batch) > 0 {
+		c.runShared(batch)
+	}
 	took := time.Since(begin)
 	c.mu.Lock()
 	c.inFlight--
 	callers, messages := 0, 0
+	finished := batch[:0]
 	for _, p := range batch {
-		c.budget.Release(p.tenant, 1)
-		c.unblockLocked(p)
+		if p.locked {
+			c.isolateLocked(p)
+			continue
+		}
+		finished = append(finished, p)
+		c.releaseLocked(p)
 		if p.first {
 			callers++
 		}
@@ -299,24 +328,35 @@ func (c *Combiner[In, Out, K]) runBatch(batch []*Call[In, Out]) {
 			messages += c.Messages(p.In, p.Out)
 		}
 	}
-	c.callers -= callers
-	c.load.observe(took, callers, messages)
-	c.governor.Done(begin.Add(took), len(batch))
+	if len(finished) > 0 {
+		c.load.observe(took, callers, messages)
+		c.governor.Done(begin.Add(took), len(finished))
+	}
 	if c.ready.Len() > 0 && c.inFlight < MaxInFlight && !c.lingerLocked() {
 		go c.runBatch(c.takeBatchLocked())
 	}
 	c.openLanesLocked()
 	c.mu.Unlock()
-	c.Observe(len(batch), took)
-	for _, p := range batch {
+	if len(batch) > 0 {
+		c.Observe(len(batch), took)
+	}
+	for _, p := range finished {
 		p.done.Done()
 	}
 }
 
 // bisect runs a batch. If one call makes it fail, it retries each half until only that call has the error.
-func (c *Combiner[In, Out, K]) bisect(batch []*Call[In, Out]) {
-	err := c.try(batch)
+// It marks the calls that a lock has left without a result.
+func (c *Combiner[In, Out, K]) bisect(batch []*Call[In, Out], wait dbwork.LockWait) {
+	err := c.try(batch, wait)
 	if err == nil {
+		return
+	}
+	locked := c.Waits != nil && pg.LockTimeout(err)
+	for _, p := range batch {
+		p.locked = locked
+	}
+	if locked {
 		return
 	}
 	if len(batch) == 1 || !splittable(err) {
@@ -326,11 +366,11 @@ func (c *Combiner[In, Out, K]) bisect(batch []*Call[In, Out]) {
 		return
 	}
 	half := len(batch) / 2
-	c.bisect(batch[:half])
-	c.bisect(batch[half:])
+	c.bisect(batch[:half], wait)
+	c.bisect(batch[half:], wait)
 }
 
-func (c *Combiner[In, Out, K]) try(batch []*Call[In, Out]) (err error) {
+func (c *Combiner[In, Out, K]) try(batch []*Call[In, Out], wait dbwork.LockWait) (err error) {
 	var trip tracing.Trip
 	began := time.Now()
 	defer func() {
@@ -346,7 +386,7 @@ func (c *Combiner[In, Out, K]) try(batch []*Call[In, Out]) (err error) {
 		ins[i] = p.In
 		trip.Board(p.span)
 	}
-	outs, err := c.Run(ins)
+	outs, err := c.Run(ins, wait)
 	if err != nil {
 		return err
 	}
@@ -354,7 +394,9 @@ func (c *Combiner[In, Out, K]) try(batch []*Call[In, Out]) (err error) {
 		return fmt.Errorf("batch of %d calls returned %d results", len(ins), len(outs))
 	}
 	for i, p := range batch {
-		p.Out = outs[i]
+		if p.locked = c.Locked != nil && c.Locked(outs[i]); !p.locked {
+			p.Out = outs[i]
+		}
 	}
 	return nil
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/queengate/queengate/broker/internal/dbwork"
 	"github.com/queengate/queengate/internal/fair"
 	"github.com/queengate/queengate/internal/tracing"
 	"github.com/queengate/queengate/wire"
@@ -29,7 +30,7 @@ func echo(run func([]int) ([]int, error)) (*Combiner[int, int, int], func() [][]
 		run = func([]int) ([]int, error) { return nil, nil }
 	}
 	c := NewCombiner(Config[int, int, int]{
-		Run: func(ins []int) ([]int, error) {
+		Run: func(ins []int, _ dbwork.LockWait) ([]int, error) {
 			mu.Lock()
 			bundles = append(bundles, slices.Clone(ins))
 			mu.Unlock()

@@ -9,6 +9,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/queengate/queengate/broker/internal/dbwork"
 	"github.com/queengate/queengate/broker/internal/lanes"
 	"github.com/queengate/queengate/internal/tracing"
 )
@@ -23,7 +24,7 @@ type slowRows struct {
 	running, atMax int
 }
 
-func (db *slowRows) run(ins []int) ([]int, error) {
+func (db *slowRows) run(ins []int, _ dbwork.LockWait) ([]int, error) {
 	db.lock(ins, true)
 	time.Sleep(time.Duration(len(ins)) * 2 * time.Millisecond)
 	db.lock(ins, false)

@@ -155,7 +155,7 @@ func (run *redriveRun) runWithRetries(ctx context.Context) (reason string, err e
 	for tries, done := 1, 0; ; tries++ {
 		reason, err = run.moveAll(ctx)
 		e := wire.AsError(err)
-		if e == nil || e.Code != wire.Internal || e.Outcome != wire.OutcomeNone || errors.Is(err, errLost) {
+		if e == nil || e.Code != wire.Internal && !dbwork.LockTimeout(err) || e.Outcome != wire.OutcomeNone || errors.Is(err, errLost) {
 			return reason, err
 		}
 		if run.done > done {

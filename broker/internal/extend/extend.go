@@ -18,15 +18,10 @@ import (
 const (
 	maxPerStatement = 512
 
-	// Searches and waits for a cursor each have a few connections, of which a tenant uses one at a time.
-	searchSlots = 2
-	waitSlots   = 4
-	// A renewal that gets no slot within waitSlotTimeout tries the shared commit again. A search fails.
-	waitSlotTimeout   = 100 * time.Millisecond
+	// Searches have a few connections, of which a tenant uses one at a time.
+	searchSlots       = 2
 	searchSlotTimeout = 4 * time.Second
 
-	// busyTimeout is how long after its arrival an extension gives up on a locked cursor.
-	busyTimeout = 10 * time.Second
 	// lateMemory is how long a late renewal is remembered for the pop that took its message.
 	lateMemory = 5 * time.Second
 )
@@ -44,6 +39,7 @@ type Deps struct {
 	DB        Store
 	DBContext func() (context.Context, context.CancelFunc) // for one statement that takes no turn
 	Available func() error                                 // fails while the database hangs
+	Waits     *batch.WaitSlots
 	Weigh     func(uuid.UUID) fair.Weight
 	Observe   func(items int, d time.Duration) // called after each batch of renewals
 }
@@ -53,7 +49,6 @@ type Extender struct {
 	lookups  *batch.Combiner[lease.Lookup, *lease.Held, noKey]
 	searches *batch.PerTenant[lease.Lookup, []lease.Cursor, noKey]
 	renewals *batch.Combiner[lease.Renewal, lease.Result, noKey]
-	waits    *batch.PerTenant[lease.Renewal, lease.Result, noKey] // renewals whose cursor was locked
 
 	pending sync.Map // lastMessage to *pendingRenewal
 }
@@ -85,25 +80,15 @@ func (e *Extender) Extend(l lease.Lookup, seconds int32, partitions []int64) (re
 	}
 	defer e.forget(pending)
 
-	// Try the shared commit and the tenant's waiting one in turn.
-	for try, next := e.renewals.Do, e.waits.Do; len(todo) > 0 && err == nil; try, next = next, try {
-		calls := try(tracing.Span{}, l.Tenant, todo...)
-		todo = todo[:0]
-		for _, c := range calls {
-			pending[c.In.Held].result = c.Out
-			switch {
-			case c.Err != nil:
-				err = c.Err
-			case c.Out.Busy:
-				todo = append(todo, c.In)
-			case !c.Out.Expires.IsZero():
-				if renewed++; renewed == 1 || c.Out.Expires.Before(earliest) {
-					earliest = c.Out.Expires
-				}
+	for _, c := range e.renewals.Do(tracing.Span{}, l.Tenant, todo...) {
+		pending[c.In.Held].result = c.Out
+		switch {
+		case c.Err != nil:
+			err = c.Err
+		case !c.Out.Expires.IsZero():
+			if renewed++; renewed == 1 || c.Out.Expires.Before(earliest) {
+				earliest = c.Out.Expires
 			}
-		}
-		if err == nil && len(todo) > 0 && time.Since(l.Arrived) > busyTimeout {
-			err = overloaded("the lease's cursor is locked by another operation; retry the extension")
 		}
 	}
 	if err != nil && renewed > 0 {
@@ -171,7 +156,7 @@ func (e *Extender) Find(tenant uuid.UUID, lookups ...lease.Lookup) (held []*leas
 	return held, nil
 }
 
-// Backlog counts the renewals that wait for the shared commit or are in it.
+// Backlog counts the unfinished renewals.
 func (e *Extender) Backlog() batch.Backlog { return e.renewals.Backlog() }
 
 func overloaded(detail string) error {

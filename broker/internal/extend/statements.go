@@ -2,18 +2,18 @@ package extend
 
 import (
 	"context"
-	"slices"
 	"time"
 
 	"github.com/google/uuid"
 
 	"github.com/queengate/queengate/broker/internal/batch"
+	"github.com/queengate/queengate/broker/internal/dbwork"
 	"github.com/queengate/queengate/broker/internal/lease"
 )
 
 // New returns an Extender. It does no I/O.
 func New(d Deps) *Extender {
-	searching, waiting := make(slots, searchSlots), make(slots, waitSlots)
+	searching := make(slots, searchSlots)
 	search := statement(d, func(ctx context.Context, lookups []lease.Lookup) ([][]lease.Cursor, error) {
 		if !searching.acquire(searchSlotTimeout) {
 			return nil, overloaded("too many searches for unknown leases are running; retry the extension")
@@ -22,19 +22,14 @@ func New(d Deps) *Extender {
 		return searchLeases(ctx, d.DB, lookups)
 	})
 	renew := statement(d, func(ctx context.Context, renewals []lease.Renewal) ([]lease.Result, error) {
-		return d.DB.RenewLeases(ctx, renewals, false)
+		wait, _ := dbwork.LockWaitOf(ctx)
+		return d.DB.RenewLeases(ctx, renewals, wait.Alone)
 	})
-	wait := statement(d, func(ctx context.Context, renewals []lease.Renewal) ([]lease.Result, error) {
-		if !waiting.acquire(waitSlotTimeout) {
-			return slices.Repeat([]lease.Result{{Busy: true}}, len(renewals)), nil
-		}
-		defer waiting.release()
-		return d.DB.RenewLeases(ctx, renewals, true)
-	})
-	renew.Observe, wait.Observe = d.Observe, d.Observe
+	renew.Observe, renew.Waits = d.Observe, d.Waits
+	renew.SkipsLocked, renew.Locked = true, func(r lease.Result) bool { return r.Busy }
 	return &Extender{
 		lookups: batch.NewCombiner(statement(d, d.DB.FindLeases), d.Weigh), searches: batch.NewPerTenant(search),
-		renewals: batch.NewCombiner(renew, d.Weigh), waits: batch.NewPerTenant(wait),
+		renewals: batch.NewCombiner(renew, d.Weigh),
 	}
 }
 
@@ -44,13 +39,13 @@ type noKey struct{}
 // statement configures a combiner that runs one batch at a time. A second batch of renewals would find the cursors locked by the first.
 func statement[In, Out any](d Deps, run func(context.Context, []In) ([]Out, error)) batch.Config[In, Out, noKey] {
 	return batch.Config[In, Out, noKey]{
-		Run: func(ins []In) ([]Out, error) {
+		Run: func(ins []In, wait dbwork.LockWait) ([]Out, error) {
 			if err := d.Available(); err != nil {
 				return nil, err
 			}
 			ctx, cancel := d.DBContext()
 			defer cancel()
-			return run(ctx, ins)
+			return run(dbwork.WithLockWait(ctx, wait), ins)
 		},
 		Keys: func(In, func(noKey)) {}, Cost: func(In) int64 { return 1 }, Observe: func(int, time.Duration) {},
 		Max: maxPerStatement, Serial: true,

@@ -6,6 +6,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/queengate/queengate/broker/internal/batch"
+	"github.com/queengate/queengate/broker/internal/dbwork"
 	"github.com/queengate/queengate/broker/internal/kafka/coordinator"
 	"github.com/queengate/queengate/internal/fair"
 )
@@ -26,9 +27,12 @@ type cursor struct {
 }
 
 // NewCommits returns a combiner that runs its batches with advance, which calls Store.AdvanceKafkaOffsets.
-func NewCommits(advance func([]*coordinator.Commit) ([]bool, error), observe func(int, time.Duration), weigh func(uuid.UUID) fair.Weight) *Commits {
+func NewCommits(
+	advance func([]*coordinator.Commit, dbwork.LockWait) ([]bool, error), waits *batch.WaitSlots,
+	observe func(int, time.Duration), weigh func(uuid.UUID) fair.Weight,
+) *Commits {
 	return batch.NewCombiner(batch.Config[*coordinator.Commit, bool, cursor]{
-		Name: "offset commit", Run: advance, Max: maxCommitsPerBatch, Observe: observe,
+		Name: "offset commit", Run: advance, Waits: waits, Max: maxCommitsPerBatch, Observe: observe,
 		Keys: func(c *coordinator.Commit, each func(cursor)) {
 			for _, p := range c.Partitions {
 				each(cursor{p, c.Group})

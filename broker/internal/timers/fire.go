@@ -7,6 +7,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/google/uuid"
+
 	"github.com/queengate/queengate/broker/fuse"
 	"github.com/queengate/queengate/broker/internal/httpapi"
 	"github.com/queengate/queengate/broker/segment"
@@ -30,12 +32,13 @@ const (
 	maxConflicts = 20
 )
 
-// firer is the state of the firing loop. Its maps are keyed by partition id.
+// firer is the state of the firing loop. An int64 key is a partition id.
 type firer struct {
 	*Service
 	skipUntil map[int64]time.Time
-	conflicts map[int64]int // consecutive rounds in which a timer changed between reading and firing
-	warned    time.Time     // of invalid rows
+	conflicts map[int64]int           // consecutive rounds in which a timer changed between reading and firing
+	warned    time.Time               // of invalid rows
+	waits     map[uuid.UUID]*lockWait // by tenant
 }
 
 // Run fires due timers until ctx ends.
@@ -43,7 +46,7 @@ func (s *Service) Run(ctx context.Context) error {
 	if s.deps.DB == nil {
 		return nil
 	}
-	f := firer{Service: s, skipUntil: map[int64]time.Time{}}
+	f := firer{Service: s, skipUntil: map[int64]time.Time{}, conflicts: map[int64]int{}, waits: map[uuid.UUID]*lockWait{}}
 	for failing := false; ctx.Err() == nil; {
 		pace := time.After(roundInterval)
 		wait, err := f.round(ctx)
@@ -60,6 +63,10 @@ func (s *Service) Run(ctx context.Context) error {
 		}
 		<-pace
 	}
+	for _, w := range f.waits {
+		<-w.done
+		f.finishWait(w)
+	}
 	return nil
 }
 
@@ -69,13 +76,14 @@ func (f *firer) round(ctx context.Context) (time.Duration, error) {
 	defer cancel()
 	now, maxWait := time.Now(), pollInterval
 	maps.DeleteFunc(f.skipUntil, func(_ int64, until time.Time) bool { return until.Before(now) })
-	skip := slices.Collect(maps.Keys(f.skipUntil))
+	skip := f.collectWaits()
+	skip = slices.AppendSeq(skip, maps.Keys(f.skipUntil))
 	if len(skip) > 0 {
 		maxWait = retryInterval
 	}
 	shards, wait, err := f.deps.DB.NextTimers(ctx, skip, maxWait)
 	if err != nil || len(shards) == 0 {
-		f.conflicts = nil
+		clear(f.conflicts)
 		return wait, err
 	}
 	if f.deps.Paused().TimersFire || f.deps.PushesOpen(now) != nil {
@@ -85,13 +93,8 @@ func (f *firer) round(ctx context.Context) (time.Duration, error) {
 	if err != nil {
 		return 0, err
 	}
-	busy, err := f.fire(ctx, f.prepareBatches(due), false)
-	if err == nil {
-		busy, err = f.fire(ctx, busy, true)
-	}
-	for _, b := range busy {
-		f.postpone(b, "the partition is locked")
-	}
+	busy, err := f.fire(ctx, f.prepareBatches(due))
+	f.startWaits(ctx, busy)
 	return 0, err
 }
 
@@ -143,24 +146,22 @@ func (f *firer) encrypt(b *store.TimerBatch) error {
 }
 
 // fire commits batches, announces their messages and returns the batches whose partition was locked.
-func (f *firer) fire(ctx context.Context, batches []*store.TimerBatch, wait bool) (busy []*store.TimerBatch, err error) {
+func (f *firer) fire(ctx context.Context, batches []*store.TimerBatch) (busy []*store.TimerBatch, err error) {
 	if len(batches) == 0 {
 		return nil, nil
 	}
 	err = pg.Isolate(batches, func(some []*store.TimerBatch) error {
-		locked, err := f.commit(ctx, some, wait)
-		busy = append(busy, locked...)
+		verdicts, err := f.deps.DB.FireTimers(ctx, some, false)
+		if err == nil {
+			busy = append(busy, f.record(some, verdicts)...)
+		}
 		return err
 	}, f.skipInvalid)
 	return busy, err
 }
 
-// commit is fire in one transaction.
-func (f *firer) commit(ctx context.Context, batches []*store.TimerBatch, wait bool) (busy []*store.TimerBatch, err error) {
-	verdicts, err := f.deps.DB.FireTimers(ctx, batches, wait)
-	if err != nil {
-		return nil, err
-	}
+// record announces the batches that were fired, counts conflicts and returns the batches whose partition was locked.
+func (f *firer) record(batches []*store.TimerBatch, verdicts []store.PushVerdict) (busy []*store.TimerBatch) {
 	var fired []fuse.Landed
 	for i, b := range batches {
 		switch p, v := &b.Partition, &verdicts[i]; v.Status {
@@ -179,7 +180,7 @@ func (f *firer) commit(ctx context.Context, batches []*store.TimerBatch, wait bo
 	if len(fired) > 0 {
 		f.deps.Fired(fired)
 	}
-	return busy, nil
+	return busy
 }
 
 // postpone leaves a partition out for a while, so that it does not hold up the timers behind it.

@@ -13,6 +13,7 @@ import (
 	"github.com/queengate/queengate/broker/fuse"
 	"github.com/queengate/queengate/broker/internal/authn"
 	"github.com/queengate/queengate/broker/internal/batch"
+	"github.com/queengate/queengate/broker/internal/dbwork"
 	"github.com/queengate/queengate/broker/internal/payload"
 	"github.com/queengate/queengate/broker/store"
 	"github.com/queengate/queengate/internal/fair"
@@ -39,7 +40,8 @@ type Deps struct {
 	Payloads *payload.Cipher
 	Weights  *fair.Weights[uuid.UUID]
 
-	Commit func([]*store.TimerCall) ([]store.TimerOutcome, error) // DB.ApplyTimers with the broker's timeout
+	Waits  *batch.WaitSlots
+	Commit func([]*store.TimerCall, dbwork.LockWait) ([]store.TimerOutcome, error) // DB.ApplyTimers with the broker's timeout
 
 	Paused       func() store.Paused
 	PushesOpen   func(time.Time) error
@@ -71,7 +73,7 @@ func New(deps Deps) *Service {
 		deps: deps,
 		wake: make(chan struct{}, 1),
 		commits: batch.NewCombiner(batch.Config[*store.TimerCall, store.TimerOutcome, struct{}]{
-			Name: "timers", Max: maxCallsPerCommit, Run: deps.Commit,
+			Name: "timers", Max: maxCallsPerCommit, Run: deps.Commit, Waits: deps.Waits,
 			Observe: func(_ int, d time.Duration) { commitTime.Observe(d.Seconds()) },
 			Keys:    func(*store.TimerCall, func(struct{})) {}, // calls run one after the other, so none conflict
 			Cost:    func(c *store.TimerCall) int64 { return int64(len(c.Writes)) },

@@ -247,6 +247,8 @@ $$;
 -- p_spans lists the groups of unordered queues, which go to queen.ack_spans. All workers of a partition share its cursor, so that is
 -- often locked. The routine waits briefly for these cursors, first and in the order of other acks. Every other locked row is skipped,
 -- so the routine joins no lock cycle, although it takes cursors before partitions.
+--
+-- A caller may replace the lock timeout by setting queen.cursor_wait. A timeout is then an error instead of a refusal.
 CREATE OR REPLACE FUNCTION queen.transact_bundle(
     t_partitions bigint[], t_counts integer[], t_raw_bytes bigint[], t_verified bigint[], t_windows bigint[],
     t_tenants uuid[], t_blobs bytea[], t_hashes bytea[], t_sealed boolean[],
@@ -262,7 +264,11 @@ SET lock_timeout = '500ms' AS $$
 DECLARE
     v_spans bigint := 0;
     v_rows  bigint := 0;
+    v_wait  text := nullif(current_setting('queen.cursor_wait', true), '');
 BEGIN
+    IF v_wait IS NOT NULL THEN
+        v_wait := set_config('lock_timeout', v_wait, true);
+    END IF;
     IF cardinality(p_spans) > 0 THEN
         RETURN QUERY
         SELECT NULL::bigint, NULL::timestamptz, a.*
@@ -298,6 +304,9 @@ BEGIN
         END IF;
     END IF;
 EXCEPTION WHEN SQLSTATE 'QG001' OR lock_not_available THEN
+    IF v_wait IS NOT NULL AND SQLSTATE <> 'QG001' THEN
+        RAISE;
+    END IF;
     PERFORM set_config('synchronous_commit', 'off', true); -- nothing is left to make durable
 END
 $$;

@@ -1,0 +1,79 @@
+package store
+
+import (
+	"context"
+	"sync/atomic"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/queengate/queengate/broker/internal/dbwork"
+	"github.com/queengate/queengate/internal/pg"
+)
+
+const (
+	// defaultCursorWait is how long a claim on an unordered queue waits for its cursor if its context has no dbwork.LockWait.
+	defaultCursorWait = 100 * time.Millisecond
+	maxLockTimeout    = 2 * time.Second
+)
+
+// Routines that set their own lock_timeout take it from queen.cursor_wait. Both settings end with the transaction.
+var setLockTimeoutCall = hotStatement("set lock timeout",
+	`SELECT set_config('lock_timeout', set_config('queen.cursor_wait', $1::bigint::text, true), true)`, true)
+
+// commitTimes holds the durations of the latest batches that wrote something.
+type commitTimes struct {
+	recent [4]atomic.Int64
+	count  atomic.Uint32
+}
+
+func (t *commitTimes) observe(d time.Duration) {
+	t.recent[t.count.Add(1)%uint32(len(t.recent))].Store(int64(d))
+}
+
+// lockTimeout returns the lock timeout for the dbwork.LockWait of ctx, or 0 if it has none. A wait must outlast the commit of the
+// lock's holder, so it is at least three times the shortest recent duration. The shortest includes the least waiting for locks.
+func (s *Store) lockTimeout(ctx context.Context) time.Duration {
+	wait, limited := dbwork.LockWaitOf(ctx)
+	if !limited {
+		return 0
+	}
+	if wait.Timeout == 0 {
+		return time.Millisecond // to PostgreSQL, zero means no limit
+	}
+	timeout := maxLockTimeout
+	for i := range s.commits.recent {
+		timeout = min(timeout, 3*time.Duration(s.commits.recent[i].Load()))
+	}
+	return max(timeout, wait.Timeout)
+}
+
+// commitLimited is commitTogether under the lock timeout of ctx, which it sets in the same round trip.
+func (s *Store) commitLimited(ctx context.Context, conn *pgx.Conn, all ...execution) (completed int, err error) {
+	timeout := s.lockTimeout(ctx)
+	if timeout == 0 {
+		return commitTogether(conn, all...)
+	}
+	setting := newCall()
+	defer setting.release()
+	setting.int8(timeout.Milliseconds())
+	all = append([]execution{{setLockTimeoutCall, setting, func([][]byte) {}}}, all...)
+	completed, err = commitTogether(conn, all...)
+	return max(completed-1, 0), err
+}
+
+// runLimited is runOn under the lock timeout of ctx. Reads wait for no row, so they need none.
+func (s *Store) runLimited(ctx context.Context, conn *pgx.Conn, e execution) error {
+	if _, limited := dbwork.LockWaitOf(ctx); !limited || !e.commits {
+		return runOn(ctx, conn, e.hot, e.call, e.each)
+	}
+	_, err := s.commitLimited(ctx, conn, e)
+	return err
+}
+
+// callerRepeats reports whether err is a lock timeout after which the caller repeats what is undecided. A call of several
+// commits must then return the results of the earlier ones instead of the error.
+func callerRepeats(ctx context.Context, err error) bool {
+	_, limited := dbwork.LockWaitOf(ctx)
+	return limited && pg.LockTimeout(err)
+}
