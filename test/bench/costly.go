@@ -38,7 +38,7 @@ type costlyTenant struct {
 	queryID      string
 }
 
-// addCostlyCases adds a case for each of costlyCases, and one for the CPU time of polled statistics. All run once.
+// addCostlyCases adds a case for each of costlyCases, and those that measure something other than pushes. All run once.
 func (w *world) addCostlyCases(g *group) {
 	t := &costlyTenant{w: w, loaded: map[string]bool{}}
 	add := func(name, what string, needs []string, run func(context.Context, time.Duration) (sample, error)) {
@@ -54,6 +54,8 @@ func (w *world) addCostlyCases(g *group) {
 	add("leases-job", "a job's push, pop and ack beside the load of the case leases", []string{"jobs"}, func(ctx context.Context, d time.Duration) (sample, error) {
 		return t.disturb(ctx, d, poppingLeases("jobs")(t), "job", (*target).steadyJobs)
 	})
+	add("removal-clear", "beside the clearing of a queue with 5,000 partitions and 20 groups, while four workers ack", nil, t.clearLargeQueue)
+	add("removal-delete", "beside the deletion of a queue with 450,000 timers, while four clients schedule into another", nil, t.deleteLargeQueue)
 	for _, c := range costlyCases {
 		add(c.name, "beside "+c.what, c.needs, func(ctx context.Context, d time.Duration) (sample, error) {
 			return t.disturb(ctx, d, c.loads(t), "push", (*target).steady)
