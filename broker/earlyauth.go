@@ -7,6 +7,7 @@ import (
 
 	"github.com/queengate/queengate/broker/internal/httpapi"
 	"github.com/queengate/queengate/internal/httpkit"
+	"github.com/queengate/queengate/internal/poison"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -33,7 +34,10 @@ func (b *Broker) headerReceived(h *fasthttp.RequestHeader) (none fasthttp.Reques
 		}
 	}()
 	u := fasthttp.AcquireURI()
-	defer fasthttp.ReleaseURI(u)
+	defer func() {
+		poison.Bytes(u.PathOriginal())
+		fasthttp.ReleaseURI(u)
+	}()
 	if u.Parse(h.Host(), h.RequestURI()) != nil {
 		allowed = true // fasthttp refuses the malformed target itself
 		return none

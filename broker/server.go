@@ -35,7 +35,7 @@ func (b *Broker) initServer() {
 	b.server.conns, b.server.multiplexed = newConns(), multiplex.NewListener()
 	b.server.Server = &fasthttp.Server{
 		ConnState:    b.server.conns.track,
-		Handler:      httpkit.Barrier(b.log, b.metrics.panics, b.serve),
+		Handler:      httpkit.PoisonOnRelease(httpkit.Barrier(b.log, b.metrics.panics, b.serve)),
 		ErrorHandler: b.refuseUnreadable,
 		Logger:       httpkit.ServerLog{Log: b.log},
 

@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/queengate/queengate/internal/poison"
 	"github.com/queengate/queengate/internal/wait"
 )
 
@@ -155,6 +156,7 @@ func (l *link) send(ctx context.Context, conn *tls.Conn, heard chan error) error
 		if _, err := w.Write(buf); err != nil {
 			return err
 		}
+		poison.Bytes(buf)
 		if len(l.queue) == 0 {
 			if err := w.Flush(); err != nil {
 				return err

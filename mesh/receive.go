@@ -9,6 +9,8 @@ import (
 	"io"
 	"net"
 	"time"
+
+	"github.com/queengate/queengate/internal/poison"
 )
 
 // maxName bounds the name a node gives itself.
@@ -52,6 +54,7 @@ func (m *Mesh) receive(ctx context.Context, raw net.Conn, handle Handler) {
 		case kind >= FirstKind:
 			m.received.Add(1)
 			handle(peer, kind, payload)
+			poison.Bytes(payload)
 		}
 	}
 }

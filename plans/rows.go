@@ -11,6 +11,8 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgtype"
+
+	"github.com/queengate/queengate/internal/poison"
 )
 
 // rawRows holds unparsed rows, by statement and then by the key that the change log uses. The snapshot file stores them, and
@@ -81,6 +83,7 @@ func (q query) send(b *pgx.Batch, raw rawRows) {
 			values := rows.RawValues()
 			key := keyText(fields[at], values[at])
 			kept[key] = appendRow(kept[key], fields, values)
+			poison.Bytes(values...)
 		}
 		return rows.Err()
 	})

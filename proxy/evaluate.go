@@ -50,6 +50,9 @@ func (g *Gateway) evaluate(ctx *fasthttp.RequestCtx, c *clientConn, upTo extent)
 
 	buffer, ask, e := g.bodies.readAndMeasure(ctx, c)
 	defer func() { buffer.Release() }()
+	if ex.route.GatewayOnly() {
+		buffer.Own()
+	}
 	ex.warnOfIgnoredInput(&ctx.Request.Header, buffer)
 	if e == nil {
 		e = authorizeBody(g.book, ex)

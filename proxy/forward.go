@@ -14,6 +14,7 @@ import (
 
 	"github.com/queengate/queengate/internal/dbfault"
 	"github.com/queengate/queengate/internal/httpkit"
+	"github.com/queengate/queengate/internal/poison"
 	"github.com/queengate/queengate/internal/tracing"
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/proxy/auth"
@@ -73,7 +74,10 @@ func (g *Gateway) attempt(ex *exchange, tok *upstream.Token, b *upstream.Broker,
 func (g *Gateway) send(ex *exchange, tok *upstream.Token, b *upstream.Broker, call *upstream.Call, body []byte, now time.Time, wait time.Duration, deadline time.Time) (f *upstream.Request, err error) {
 	span := ex.span.Child("upstream", tracing.Client)
 	buf := heads.Get().(*[]byte)
-	defer heads.Put(buf)
+	defer func() {
+		poison.Bytes(*buf)
+		heads.Put(buf)
+	}()
 	*buf = appendHead((*buf)[:0], ex, tok, span, b.Host, wait, len(body))
 	if len(body) <= smallBody {
 		*buf, body = append(*buf, body...), nil

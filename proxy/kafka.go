@@ -77,7 +77,10 @@ type kafkaSession struct {
 func (s *kafkaSession) Peer() edge.Client { return s.Client }
 
 // Finish implements kafka.Session. It also closes a streamed body, which ends its exchange.
-func (s *kafkaSession) Finish() { s.ctx.Response.Reset() }
+func (s *kafkaSession) Finish() {
+	httpkit.PoisonResponse(&s.ctx.Response)
+	s.ctx.Response.Reset()
+}
 
 // authorize starts the exchange of a call and checks its access. Unlike an HTTP request, a call needs no precheck: its body
 // has been read already, and it waits for a rate limit instead of being refused.

@@ -83,6 +83,7 @@ func (g *Gateway) serveMount(ctx *fasthttp.RequestCtx, c *clientConn) {
 		return
 	}
 	defer body.Release()
+	body.Own()
 	r, e := standardRequest(&ctx.Request.Header, ex, body)
 	if e != nil {
 		g.refuse(ctx, c, e)

@@ -9,6 +9,7 @@ import (
 	"github.com/valyala/fasthttp"
 
 	"github.com/queengate/queengate/internal/httpkit"
+	"github.com/queengate/queengate/internal/poison"
 	"github.com/queengate/queengate/internal/tracing"
 	"github.com/queengate/queengate/proxy/auth"
 	"github.com/queengate/queengate/proxy/internal/upstream"
@@ -117,6 +118,7 @@ func (g *Gateway) concludeNext(ctx *fasthttp.RequestCtx, c *clientConn, a *upstr
 	g.recorder.countShadowed(ex, string(a.HTTP.Header.PeekCanonical(shadowedHeader)))
 	n.started = a.ReleaseForPoll()
 	ex.result = bytes.Clone(ctx.Response.Body()[len(wire.NextPrefix):][:length])
+	poison.Bytes(ctx.Response.Body())
 	ctx.Response.ResetBody()
 	g.becomePop(ex, length)
 	return true

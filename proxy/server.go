@@ -37,7 +37,7 @@ const responseBuffer = 16 << 10
 //   - edge.ParseHeaders refuses ambiguous framing that fasthttp accepts. What fasthttp refuses goes to handleReadError.
 func (g *Gateway) newServer() *fasthttp.Server {
 	return &fasthttp.Server{
-		Handler:                      g.handle,
+		Handler:                      httpkit.PoisonOnRelease(g.handle),
 		ErrorHandler:                 g.handleReadError,
 		HeaderReceived:               g.headerReceived,
 		ExpectHandler:                g.expect,

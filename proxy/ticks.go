@@ -12,6 +12,7 @@ import (
 	"github.com/valyala/fasthttp"
 
 	"github.com/queengate/queengate/internal/controlplane/schedule"
+	"github.com/queengate/queengate/internal/httpkit"
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/proxy/auth"
 	"github.com/queengate/queengate/proxy/internal/edge"
@@ -45,6 +46,7 @@ func (g tickPusher) Push(cluster *plans.Cluster, t schedule.Tick) *wire.Error {
 
 	ctx, c := new(fasthttp.RequestCtx), &clientConn{Conn: new(edge.Conn), gateway: g.Gateway}
 	defer ctx.Response.Reset()
+	defer httpkit.PoisonResponse(&ctx.Response)
 	c.beginExchange()
 	ex := &c.ex
 	ex.route, ex.query, ex.cluster, ex.subject, ex.bytesIn = pushRoute, noSpoolQuery, cluster, tickProducer, len(body)

@@ -3,6 +3,7 @@ package quota
 import (
 	"time"
 
+	"github.com/queengate/queengate/internal/poison"
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/quota/internal/limit"
 	"github.com/queengate/queengate/quota/internal/waitlist"
@@ -54,6 +55,7 @@ func (d *decision) clear() {
 	d.c, d.key, d.ask.Key, d.ask.Pairs, d.ask.Delay, d.verdict = nil, nil, nil, nil, nil, nil
 	d.position.Waiter = nil
 	if d.previewed && cap(d.names.Reservations) <= maxScratch {
+		poison.Values(d.names.Reservations)
 		d.scratch = d.names.Reservations[:0]
 	}
 	d.names = limit.CountChange{}

@@ -12,6 +12,7 @@ import (
 	"github.com/queengate/queengate/broker/internal/dbwork"
 	"github.com/queengate/queengate/broker/segment"
 	"github.com/queengate/queengate/broker/store"
+	"github.com/queengate/queengate/internal/poison"
 	"github.com/queengate/queengate/internal/tracing"
 	"github.com/queengate/queengate/wire"
 )
@@ -337,6 +338,7 @@ func (w *worker) finish(began time.Time) {
 
 // reset clears the flush's references, so that an idle worker retains no request's memory.
 func (w *worker) reset() {
+	poison.Bytes(w.blob, w.hashes)
 	clear(w.batches)
 	clear(w.parts)
 	clear(w.segs)

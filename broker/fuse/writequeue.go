@@ -8,6 +8,7 @@ import (
 
 	"github.com/queengate/queengate/broker/segment"
 	"github.com/queengate/queengate/broker/store"
+	"github.com/queengate/queengate/internal/poison"
 	"github.com/queengate/queengate/internal/tracing"
 	"github.com/queengate/queengate/wire"
 )
@@ -65,6 +66,7 @@ func (q *push) free() {
 		q.hashes = nil
 	}
 	q.frames, q.out, q.done, q.window, q.span = nil, nil, nil, 0, tracing.Span{}
+	poison.Values(q.hashes)
 	pushes.Put(q)
 }
 

@@ -10,6 +10,8 @@ import (
 
 	"github.com/google/uuid"
 	"golang.org/x/crypto/chacha20poly1305"
+
+	"github.com/queengate/queengate/internal/poison"
 )
 
 const (
@@ -69,7 +71,7 @@ func (r *Ring) Seal(dst []byte, at *Place, transactionID string, payload []byte)
 		panic(err) // crypto/rand ends the process rather than fail
 	}
 	bound := bounds.Get().(*[]byte)
-	defer bounds.Put(bound)
+	defer releaseBound(bound)
 	*bound = at.bind((*bound)[:0], dst[start:start+headLen], transactionID, 0)
 	return r.active.aead.Seal(dst, nonce, payload, *bound), nil
 }
@@ -89,7 +91,7 @@ func (r *Ring) Open(dst []byte, at *Place, transactionID string, envelope []byte
 		return dst, fmt.Errorf("%w: %s", ErrKey, id)
 	}
 	bound := bounds.Get().(*[]byte)
-	defer bounds.Put(bound)
+	defer releaseBound(bound)
 	open := func(block int64) ([]byte, error) {
 		*bound = at.bind((*bound)[:0], envelope[:headLen], transactionID, block)
 		return k.aead.Open(dst, envelope[headLen:openLen], envelope[openLen:], *bound)
@@ -110,6 +112,11 @@ func (r *Ring) Open(dst []byte, at *Place, transactionID string, envelope []byte
 
 // bounds holds associated data for the length of a call: it goes through an interface, so it cannot live on the stack.
 var bounds = sync.Pool{New: func() any { return new(make([]byte, 0, 256)) }}
+
+func releaseBound(bound *[]byte) {
+	poison.Bytes(*bound)
+	bounds.Put(bound)
+}
 
 // bind appends the associated data. The name of the queue is the only part of unknown length before the last, so no two
 // places and ids give the same bytes. block replaces the high bits of the partition's id.

@@ -10,6 +10,8 @@ import (
 
 	"github.com/google/uuid"
 	"github.com/klauspost/compress/zstd"
+
+	"github.com/queengate/queengate/internal/poison"
 )
 
 // Frame is one message of a segment. Slices are the caller's; encoding copies them, Reader.Frame aliases the decoded
@@ -88,7 +90,10 @@ type Builder struct {
 }
 
 // Reset forgets the frames added so far and keeps the buffers.
-func (b *Builder) Reset() { b.ends, b.frames, b.sealed = b.ends[:0], b.frames[:0], 0 }
+func (b *Builder) Reset() {
+	poison.Bytes(b.frames, b.body)
+	b.ends, b.frames, b.sealed = b.ends[:0], b.frames[:0], 0
+}
 
 // Len returns the number of frames added since the last Reset.
 func (b *Builder) Len() int { return len(b.ends) }
@@ -177,6 +182,7 @@ func Encode(dst []byte, frames []Frame) []byte {
 		b.Add(&frames[i])
 	}
 	dst = b.Append(dst)
+	poison.Bytes(b.frames, b.body)
 	b.Shrink(1 << 20)
 	builders.Put(b)
 	return dst

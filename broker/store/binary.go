@@ -13,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5/pgtype"
 
 	"github.com/queengate/queengate/internal/pg"
+	"github.com/queengate/queengate/internal/poison"
 )
 
 // hot is a statement that goes past pgx's type map: its parameters are arrays of many values, which pgx would encode
@@ -45,6 +46,7 @@ func (c *call) release() {
 	if cap(c.buf) > maxKeptCall {
 		return
 	}
+	poison.Bytes(c.buf)
 	c.buf, c.ends = c.buf[:0], c.ends[:0]
 	calls.Put(c)
 }
@@ -205,6 +207,7 @@ func (h *hot) conclude(conn *pgx.Conn, err error) error {
 func drain(rows *pgconn.ResultReader, each func(row [][]byte)) error {
 	for rows.NextRow() {
 		each(rows.Values())
+		poison.Bytes(rows.Values()...)
 	}
 	_, err := rows.Close()
 	return err

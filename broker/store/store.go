@@ -30,6 +30,7 @@ import (
 
 	"github.com/queengate/queengate/broker/internal/lease"
 	"github.com/queengate/queengate/internal/pg"
+	"github.com/queengate/queengate/internal/poison"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -114,6 +115,7 @@ func queryOn(ctx context.Context, on queryer, op, sql string, args []any, each f
 		if err := each(rows); err != nil {
 			return pg.Error(op, err)
 		}
+		poison.Bytes(rows.RawValues()...)
 	}
 	return pg.Error(op, rows.Err())
 }

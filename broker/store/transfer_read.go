@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/queengate/queengate/internal/movewire"
+	"github.com/queengate/queengate/internal/poison"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -121,6 +122,7 @@ func (t *transferStep) readRows(ctx context.Context, table *movingTable, round i
 		if table.Name == "log_segments" {
 			t.out.Number += int64(binary.BigEndian.Uint64(row[rawBytes]))
 		}
+		poison.Bytes(values...)
 	}
 	if _, err := result.Close(); err != nil || data == nil {
 		return nil, err

@@ -17,6 +17,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/queengate/queengate/internal/poison"
 )
 
 // Protocol names this format in the HTTP Upgrade header.
@@ -169,6 +171,7 @@ func (s *Session) writeLoop() {
 		if _, err := s.conn.Write(batch); err != nil {
 			break
 		}
+		poison.Bytes(batch)
 	}
 	if s.accept == nil {
 		s.Close()
@@ -217,6 +220,7 @@ func (s *Session) readLoop() error {
 		if opened != nil {
 			s.accept(opened)
 		}
+		poison.Bytes(frame)
 		_, _ = in.Discard(len(frame)) // it is buffered
 	}
 }

@@ -9,6 +9,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/queengate/queengate/internal/poison"
 )
 
 // maxKeptBuffer is the largest read buffer that an idle stream keeps.
@@ -52,7 +54,9 @@ func (st *Stream) Read(p []byte) (int, error) {
 		}
 		st.readable.Wait()
 	}
+	buffered := st.unread.Bytes()
 	n, err := st.unread.Read(p)
+	poison.Bytes(buffered[:n])
 	if st.unread.Len() == 0 && st.unread.Cap() > maxKeptBuffer {
 		st.unread = bytes.Buffer{}
 	}

@@ -7,6 +7,7 @@ import (
 	"syscall"
 
 	"github.com/queengate/queengate/internal/netconn/rawio"
+	"github.com/queengate/queengate/internal/poison"
 )
 
 // firstRead reads the start of a request in one system call. To keep no buffer on an idle connection, fasthttp waits for
@@ -72,6 +73,7 @@ func (f *firstRead) take(fd uintptr) bool {
 // done releases the bytes that wait returned.
 func (f *firstRead) done() {
 	if f != nil && f.buf != nil {
+		poison.Bytes(f.buf[:])
 		firstBuffers.Put(f.buf)
 		f.buf = nil
 	}

@@ -8,6 +8,8 @@ import (
 	"sync"
 	"syscall"
 	"time"
+
+	"github.com/queengate/queengate/internal/poison"
 )
 
 // pipeCapacity is the most that one direction of a Pipe holds. Beyond it, writes wait.
@@ -59,7 +61,9 @@ func (p *Pipe) Read(dst []byte) (int, error) {
 		case b.readDeadline.expired:
 			return 0, os.ErrDeadlineExceeded
 		case b.unread != nil:
+			buffered := b.unread.Bytes()
 			n, err := b.unread.Read(dst)
+			poison.Bytes(buffered[:n])
 			if b.unread.Len() == 0 {
 				pipeBuffers.Put(b.unread)
 				b.unread = nil

@@ -8,6 +8,8 @@ import (
 	"log/slog"
 	"sync"
 	"time"
+
+	"github.com/queengate/queengate/internal/poison"
 )
 
 // Buffer is a writer in front of a log file that gathers lines for a moment: a system call per request would cost more
@@ -71,6 +73,7 @@ func (b *Buffer) flushLocked() {
 	if _, err := b.w.Write(b.lines.Bytes()); err != nil {
 		b.err = err
 	}
+	poison.Bytes(b.lines.Bytes())
 	b.lines.Reset()
 }
 

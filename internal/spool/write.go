@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/queengate/queengate/internal/datadir"
+	"github.com/queengate/queengate/internal/poison"
 )
 
 // job is one Append.
@@ -72,6 +73,7 @@ func (s *Spool) write() {
 			}
 		}
 		buf = s.writeGroup(group, buf[:0])
+		poison.Bytes(buf)
 		if cap(buf) > maxGroup {
 			buf = nil
 		}

@@ -157,6 +157,7 @@ var mayImport = map[string][]string{
 	"internal/manual":                     {"internal/webfiles"},
 	"internal/run":                        {},
 	"internal/metric":                     {},
+	"internal/poison":                     {},
 	"internal/wait":                       {},
 	"internal/testkit":                    {},
 	"internal/obs":                        {"internal/version"},
@@ -216,7 +217,7 @@ var mayImport = map[string][]string{
 }
 
 // basics may be imported by every package of the server. They import nothing of this module.
-var basics = []string{"internal/dbfault", "internal/dnscache", "internal/metric", "internal/wait"}
+var basics = []string{"internal/dbfault", "internal/dnscache", "internal/metric", "internal/poison", "internal/wait"}
 
 // walls are the arrows that must not exist even by a detour, with their reasons.
 var walls = []struct {

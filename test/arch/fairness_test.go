@@ -9,10 +9,10 @@ import (
 	"testing"
 )
 
-// brokerFiles calls visit with each non-test file of the broker's packages and its path in the repository.
-func brokerFiles(t *testing.T, visit func(path string, f *ast.File)) {
+// parseFiles calls visit with each non-test file of the packages and its path in the repository.
+func parseFiles(t *testing.T, packages []string, visit func(path string, f *ast.File)) {
 	for _, p := range list(t) {
-		if !within(p.short(), []string{"broker/..."}) {
+		if !within(p.short(), packages) {
 			continue
 		}
 		for _, name := range p.GoFiles {
@@ -28,7 +28,7 @@ func brokerFiles(t *testing.T, visit func(path string, f *ast.File)) {
 // A connection that does not come from Store.acquire would go around the tenant's turn.
 func TestOnlyOneFileUsesTheBrokersPool(t *testing.T) {
 	t.Parallel()
-	brokerFiles(t, func(path string, f *ast.File) {
+	parseFiles(t, []string{"broker/..."}, func(path string, f *ast.File) {
 		if filepath.Dir(path) != "broker/store" || path == "broker/store/pool.go" {
 			return
 		}
@@ -66,7 +66,7 @@ var sharedDatabaseWork = map[string]string{
 func TestSharedDatabaseWork(t *testing.T) {
 	t.Parallel()
 	used := map[string]bool{}
-	brokerFiles(t, func(path string, f *ast.File) {
+	parseFiles(t, []string{"broker/..."}, func(path string, f *ast.File) {
 		ast.Inspect(f, func(n ast.Node) bool {
 			switch n := n.(type) {
 			case *ast.CallExpr:
@@ -86,14 +86,20 @@ func TestSharedDatabaseWork(t *testing.T) {
 			return true
 		})
 	})
-	for use := range used {
-		if sharedDatabaseWork[use] == "" {
-			t.Errorf("%s works outside fair scheduling: use x.DBContext or dbwork.ForTenant, or give the reason in sharedDatabaseWork", use)
+	wantListed(t, used, sharedDatabaseWork, "sharedDatabaseWork", "works outside fair scheduling: use x.DBContext or dbwork.ForTenant")
+}
+
+// wantListed checks that the table of reasons has exactly the exceptions that were found.
+func wantListed(t *testing.T, found map[string]bool, reasons map[string]string, table, problem string) {
+	t.Helper()
+	for use := range found {
+		if reasons[use] == "" {
+			t.Errorf("%s %s, or give the reason in %s", use, problem, table)
 		}
 	}
-	for use := range sharedDatabaseWork {
-		if !used[use] {
-			t.Errorf("%s no longer needs its entry in sharedDatabaseWork", use)
+	for use := range reasons {
+		if !found[use] {
+			t.Errorf("%s no longer needs its entry in %s", use, table)
 		}
 	}
 }

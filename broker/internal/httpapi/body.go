@@ -3,6 +3,8 @@ package httpapi
 import (
 	"bytes"
 	"slices"
+
+	"github.com/queengate/queengate/internal/poison"
 )
 
 // maxCopiedBody is the largest body that OwnBody copies. A larger one keeps its buffer, so that it is never in memory twice.
@@ -15,6 +17,7 @@ func (x *Exchange) OwnBody() {
 		x.Body = slices.Clip(r.SwapBody(nil)) // the spare capacity holds earlier requests
 	} else {
 		x.Body = bytes.Clone(x.Body)
+		poison.Bytes(r.Body())
 		r.ResetBody()
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgtype"
 
+	"github.com/queengate/queengate/internal/poison"
 	"github.com/queengate/queengate/internal/wait"
 )
 
@@ -83,6 +84,7 @@ func (h *hourSum) each(rows pgx.Rows, done func()) error {
 	}
 	h.reset(uuid.Nil, 0)
 	_, err := pgx.ForEachRow(rows, targets, func() error {
+		defer poison.Bytes(rows.RawValues()...)
 		if r.cluster != h.cluster || r.hour != h.hour {
 			if h.cluster != uuid.Nil {
 				done()

@@ -2,8 +2,11 @@ package capacity
 
 import (
 	"math/bits"
+	"slices"
 	"sync"
 	"sync/atomic"
+
+	"github.com/queengate/queengate/internal/poison"
 )
 
 // Budget bounds the bytes of all buffered bodies, with a share per cluster and, if there are several, per cell.
@@ -63,6 +66,7 @@ var bodies [24]sync.Pool
 type Buffer struct {
 	Bytes  []byte // the body so far; read into its spare capacity
 	room   *[]byte
+	owned  bool // room does not return to the pool
 	class  int
 	budget *Budget
 	load   *Cluster
@@ -107,12 +111,22 @@ func (b *Buffer) Grow() bool {
 	return true
 }
 
-// Release returns the buffer and its bytes of the budget. The body must not be used afterwards. nil is allowed.
+// Own takes a complete body out of the pool, so that references to it stay valid. It counts against the budget until Release.
+// nil is allowed.
+func (b *Buffer) Own() {
+	if b != nil {
+		b.Bytes, b.owned = slices.Clip(b.Bytes), true
+	}
+}
+
+// Release returns the buffer and its bytes of the budget. Without Own, the body must not be used afterwards. nil is allowed.
 func (b *Buffer) Release() {
 	if b == nil {
 		return
 	}
-	Return(b.room)
+	if !b.owned {
+		Return(b.room)
+	}
 	b.budget.Release(b.load, MinBuffer<<b.class)
 	b.Bytes, b.room = nil, nil
 }
@@ -121,4 +135,7 @@ func (b *Buffer) Release() {
 func Borrow(size int) *[]byte { return takeBody(classOf(int64(size))) }
 
 // Return gives a slice from Borrow back to its pool.
-func Return(room *[]byte) { bodies[classOf(int64(len(*room)))].Put(room) }
+func Return(room *[]byte) {
+	poison.Bytes(*room)
+	bodies[classOf(int64(len(*room)))].Put(room)
+}

@@ -45,3 +45,20 @@ func TestBodyBuffersGrowWithinTheirClass(t *testing.T) {
 		t.Errorf("%d bytes are kept", budget.used.Load())
 	}
 }
+
+func TestAnOwnedBodyIsNotReused(t *testing.T) {
+	t.Parallel()
+	budget, load := NewBudget(MinBuffer, MinBuffer), &Cluster{}
+	first := NewBuffer(budget, load, 1)
+	first.Bytes = append(first.Bytes, "first"...)
+	first.Own()
+	kept := first.Bytes
+	first.Release()
+	next := NewBuffer(budget, load, 1)
+	if next == nil {
+		t.Fatal("the released body still counts against the budget")
+	}
+	if next.Bytes = append(next.Bytes, "other"...); string(kept) != "first" {
+		t.Errorf("the owned body is %q", kept)
+	}
+}

@@ -13,6 +13,7 @@ import (
 	"github.com/queengate/queengate/internal/dnscache"
 	"github.com/queengate/queengate/internal/multiplex"
 	"github.com/queengate/queengate/internal/netconn"
+	"github.com/queengate/queengate/internal/poison"
 )
 
 // dialer sends requests over HTTP/1.1 keep-alive connections. Unlike fasthttp's client, it reports whether any byte was
@@ -295,6 +296,7 @@ func (c *conn) acquireReader() {
 func (c *conn) releaseReader() {
 	if br := c.br; br != nil && br.Buffered() == 0 {
 		c.br = nil
+		poison.Reader(br, nil)
 		br.Reset(nil)
 		readers.Put(br)
 	}

@@ -151,7 +151,7 @@ func (req *Request) readResponse() (*Response, Progress, error) {
 			req.response = Response{HTTP: resp, conn: c, broker: req.Broker, Received: time.Now()}
 			return req.finish(&req.response, Partial, nil)
 		}
-		fasthttp.ReleaseResponse(resp)
+		releaseHTTP(resp)
 	}
 	if req.sendErr != nil {
 		err = req.sendErr

@@ -6,6 +6,8 @@ import (
 
 	"github.com/valyala/fasthttp"
 
+	"github.com/queengate/queengate/internal/httpkit"
+	"github.com/queengate/queengate/internal/poison"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -39,12 +41,18 @@ func (resp *Response) Release() {
 	conn, keep := resp.conn, !resp.HTTP.ConnectionClose() && !resp.draining() && !resp.pollFollows()
 	// Closing gives the stream back to its pool; it was read to the end.
 	_ = resp.HTTP.CloseBodyStream()
-	fasthttp.ReleaseResponse(resp.HTTP)
+	releaseHTTP(resp.HTTP)
 	if keep && conn.br.Buffered() == 0 && conn.SetDeadline(time.Time{}) == nil {
+		poison.Reader(conn.br, conn.Conn)
 		conn.pool.put(conn, resp.Received)
 		return
 	}
 	_ = conn.Close()
+}
+
+func releaseHTTP(r *fasthttp.Response) {
+	httpkit.PoisonResponse(r)
+	fasthttp.ReleaseResponse(r)
 }
 
 // ReleaseForPoll is Release, except if the broker has left a poll waiting on the connection: then it returns that poll. The
@@ -55,7 +63,7 @@ func (resp *Response) ReleaseForPoll() *Request {
 		return nil
 	}
 	_ = resp.HTTP.CloseBodyStream() // as in Release
-	fasthttp.ReleaseResponse(resp.HTTP)
+	releaseHTTP(resp.HTTP)
 	return &Request{Broker: resp.broker, conn: resp.conn}
 }
 
@@ -68,7 +76,7 @@ func (resp *Response) pollFollows() bool {
 func (resp *Response) Abort() {
 	_ = resp.conn.Close()
 	_ = resp.HTTP.CloseBodyStream()
-	fasthttp.ReleaseResponse(resp.HTTP)
+	releaseHTTP(resp.HTTP)
 }
 
 // Discard drains a short body and releases the response. It aborts if the body is long.
