@@ -44,6 +44,15 @@ var stateMutants = []Mutant{
 			andTest("./broker/store", "TestARejectedTransactionWritesNoKeys"),
 	},
 	{
+		"kv: a value points into a reused request body",
+		[]Edit{
+			{"broker/store/kv_ops.go", "slices.Clone(value)", "slices.Clip(value)"},
+			{"broker/routes.go", "x.OwnBody()", ""},
+			{"internal/poison/norace.go", "= false", "= true"}, // as in the gate; without it, the fault shows only in some runs
+		},
+		test("./cmd/queengate", "TestTenantsSeeOnlyTheirOwnBytes"),
+	},
+	{
 		"streams: a cycle commits after its lease was lost",
 		edit(streamRoutines, "outcome := 'lease';", "a_lease := NULL;"),
 		caughtBy("W9", "S9").
