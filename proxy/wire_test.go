@@ -162,6 +162,15 @@ func TestAmbiguousFramingIsRefused(t *testing.T) {
 	})
 }
 
+// Releases accept this, and newer versions of fasthttp refuse it.
+func TestTwoContentTypesAreAccepted(t *testing.T) {
+	t.Parallel()
+	w := setup(t, options{})
+	if r := w.ask(w.push(aPush, "Content-Type: text/plain", "Content-Type: application/json")); r.StatusCode >= 300 {
+		t.Errorf("got %d %q", r.StatusCode, r.body)
+	}
+}
+
 func TestNothingOfTheClientsHeadersPasses(t *testing.T) {
 	t.Parallel()
 	w := setup(t, options{broker: func(ctx *fasthttp.RequestCtx) {
