@@ -17,10 +17,11 @@ import (
 
 // Unordered queues have routines of their own for claims and acks: docs/design/unordered.md.
 
+// The subquery sets the routine's lock timeout before it runs, which saves a statement.
 var claimSpansCall = hotStatement("claim spans", `SELECT candidate, state, uid, name, last_offset, until, amount, max_batch, leased,
   after, through, attempt, exhausted, base_offset, end_offset, created_at, blob
 FROM queen.claim_spans($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15)
-WHERE queen.check_claim_deadline($16)`, true)
+WHERE queen.check_claim_deadline($16) AND (SELECT set_config('queen.cursor_wait', $17::bigint::text, true)) IS NOT NULL`, true)
 
 // Columns of queen.claim_spans.
 const (
@@ -91,9 +92,7 @@ func (s *Store) spansRound(ctx context.Context, conn *pgx.Conn, b *claimBundle, 
 			defer c.release()
 			r.write(c, s.leaseAsync, wait)
 			c.int8(deadline)
-			if !wait {
-				return runOn(ctx, conn, claimSpansCall, c, r.absorb)
-			}
+			c.int8(s.lockTimeout(ctx).Milliseconds())
 			return s.runClaimSpans(ctx, conn, c, r.absorb)
 		})
 		if pg.State(err) != lockNotAvailable || !limit.Alone {
@@ -103,13 +102,13 @@ func (s *Store) spansRound(ctx context.Context, conn *pgx.Conn, b *claimBundle, 
 	return err
 }
 
-// runClaimSpans runs queen.claim_spans under the lock timeout of ctx, and records the duration of its commit.
+// runClaimSpans runs queen.claim_spans and records the duration of its commit.
 func (s *Store) runClaimSpans(ctx context.Context, conn *pgx.Conn, c *call, each func([][]byte)) error {
 	began, wrote := time.Now(), false
-	err := s.runLimited(ctx, conn, execution{claimSpansCall, c, func(row [][]byte) {
+	err := runOn(ctx, conn, claimSpansCall, c, func(row [][]byte) {
 		wrote = wrote || asInt4(row[spanState]) == stateTook
 		each(row)
-	}})
+	})
 	if err == nil && wrote && !s.leaseAsync {
 		s.commits.observe(time.Since(began))
 	}
