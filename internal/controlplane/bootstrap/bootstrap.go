@@ -76,7 +76,7 @@ type Result struct {
 	Created      bool      // tenant, cluster or user were made by this run
 	CanLogin     bool      // the administrator has a password or an identity
 	Keys         []Key     // minted by this run, in the order asked for
-	Warning      string    // set if something was created, and the cell is oversold or the slug reissued
+	Warning      string    // set if something was created and the cell is oversold
 }
 
 const (
@@ -144,7 +144,7 @@ func Bootstrap(ctx context.Context, pool *pgxpool.Pool, r Request) (Result, erro
 		if !result.Created {
 			return nil
 		}
-		return tx.QueryRow(ctx, "SELECT queengate.warn_of_new_cluster($1)", result.ClusterID).Scan(&result.Warning)
+		return tx.QueryRow(ctx, "SELECT queengate.warn_if_oversold($1)", result.ClusterID).Scan(&result.Warning)
 	})
 	if err != nil {
 		return Result{}, fmt.Errorf("bootstrap %s/%s: %w", r.Tenant, r.Cluster, err)
