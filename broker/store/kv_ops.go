@@ -128,7 +128,7 @@ func (tx *kvTx) set(e *kvEntry, row wire.KVRow) {
 }
 
 func (tx *kvTx) put(e *kvEntry, value []byte, expires time.Time) wire.KVResult {
-	// Copy value: it points into a request body, which may be reused before other calls of the batch have returned this row.
+	// Copy value: its caller may reuse that memory before other calls of the batch have returned this row.
 	row := wire.KVRow{Key: e.key, Value: slices.Clone(value), Version: tx.versions[0], ExpiresAt: expires, CreatedAt: tx.now, UpdatedAt: tx.now}
 	tx.versions = tx.versions[1:]
 	if e.row.Version != 0 {
