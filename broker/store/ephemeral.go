@@ -39,8 +39,11 @@ SELECT (SELECT term FROM claimed), EXISTS (SELECT FROM queen.closed_tenants WHER
 
 	ephemeralOwner = statement(`SELECT epoch, hostname, addr FROM queen.ephemeral_owners WHERE tenant_id = $1`)
 
+	// Tenants share this statement, so it skips a lease that a wipe is deleting. No other write conflicts with KEY SHARE.
 	renewEphemeral = statement(`UPDATE queen.ephemeral_owners o SET expires_at = clock_timestamp() + $3::bigint * interval '1 millisecond'
-FROM unnest($1::uuid[], $2::uuid[]) AS l (tenant, term) WHERE o.tenant_id = l.tenant AND o.term = l.term RETURNING o.tenant_id`)
+FROM unnest($1::uuid[], $2::uuid[]) AS l (tenant, term) WHERE o.tenant_id = l.tenant AND o.term = l.term
+  AND EXISTS (SELECT FROM queen.ephemeral_owners k WHERE k.tenant_id = l.tenant FOR KEY SHARE SKIP LOCKED)
+RETURNING o.tenant_id`)
 
 	ephemeralQueues = statement(`SELECT name, options FROM queen.ephemeral_queues WHERE tenant_id = $1`)
 

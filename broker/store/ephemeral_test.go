@@ -4,6 +4,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/google/uuid"
+
 	"github.com/queengate/queengate/wire"
 )
 
@@ -46,4 +48,19 @@ func TestEphemeralLeaseHasOneHolder(t *testing.T) {
 		t.Errorf("declaration in a past term: %v", e)
 	}
 	claim(restarted, restarted, time.Hour)
+}
+
+func TestRenewingEphemeralLeasesDoesNotWaitForAWipe(t *testing.T) {
+	t.Parallel()
+	w, wiped := newWorld(t), uuid.New()
+	var leases []EphemeralLease
+	for _, tenant := range []uuid.UUID{wiped, w.tenant} {
+		_, l, err := w.store.ClaimEphemeral(w.ctx, tenant, EphemeralOwner{Epoch: "e"}, time.Minute)
+		leases = append(leases, noError(l, err))
+	}
+	wipe := noError(w.connect().Begin(w.ctx))
+	noError(wipe.Exec(w.ctx, "DELETE FROM queen.ephemeral_owners WHERE tenant_id = $1", wiped))
+	if renewed, err := w.store.RenewEphemeral(w.ctx, leases, time.Minute); err != nil || !renewed[w.tenant] || renewed[wiped] {
+		t.Errorf("renewed %v, error %v", renewed, err)
+	}
 }
