@@ -25,10 +25,10 @@ func TestEraseTakesOneClusterAndNoOther(t *testing.T) {
 		t.Helper()
 		found := map[string]string{}
 		keys := client.Scan(t.Context(), 0, w.prefix+"*"+c.ID.String()+"*", 1000).Iterator()
-		for keys.Next(t.Context()) {
-			switch text, err := client.Dump(t.Context(), keys.Val()).Result(); {
+		for key := range keys.Vals(t.Context()) {
+			switch text, err := client.Dump(t.Context(), key).Result(); {
 			case err == nil:
-				found[keys.Val()] = text
+				found[key] = text
 			case !errors.Is(err, redis.Nil): // it went meanwhile
 				t.Fatal(err)
 			}
