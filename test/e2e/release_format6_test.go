@@ -77,7 +77,7 @@ func TestReleasedHeartbeatsOwnersAndNotificationsAreKept(t *testing.T) {
 		inbox := make(chan string, 16)
 		server := smtp.NewServer(smtp.BackendFunc(func(c *smtp.Conn) (smtp.Session, error) { return &mailSession{conn: c, inbox: inbox}, nil }))
 		server.AllowInsecureAuth = true
-		go server.Serve(mailPort)
+		go func() { _ = server.Serve(mailPort) }() // it ends when the server is closed
 		defer server.Close()
 		upgrade()
 
