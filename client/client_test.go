@@ -176,7 +176,7 @@ func TestSilence(t *testing.T) {
 		want   time.Duration
 	}{
 		"an ordinary request": {call: take, want: 30 * time.Second},
-		"a pop that waits":    {call: wait, want: 11 * time.Second},
+		"a pop that waits":    {call: wait, want: 31 * time.Second},
 		"a caller in a hurry": {call: push, within: 3 * time.Second, want: 3 * time.Second},
 	}
 	for name, tt := range tests {

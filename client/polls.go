@@ -143,7 +143,13 @@ func (w *consumer) sendPoll(p *poll) (popResponse, error) {
 		c.retry.Attempts = defaultAttempts // a long Retry.Duration must not delay the report of an outage
 	}
 	k.path = w.o.path(w.queue, q)
-	return c.pop(w.waiting, &k, w.o.Conflation)
+	got, err := c.pop(w.waiting, &k, w.o.Conflation)
+	if len(got.Messages) > 0 {
+		// Only the server's clock tells a long wait from a slow response. If ours is ahead, that costs one early renewal.
+		age := time.Since(got.Messages[0].LeaseExpiresAt.Add(-w.o.Lease))
+		got.leasedAt = time.Now().Add(-min(max(age, 0), time.Since(got.leasedAt)))
+	}
+	return got, err
 }
 
 // query returns the consumer's pop for a number of workers. It names leases even if the server has ignored that so far,
@@ -170,7 +176,7 @@ func (w *consumer) splitLeases(r popResponse) (leases []*batch) {
 		if n < len(r.Messages) {
 			messages = slices.Clone(messages) // or a slow job would keep the payloads of the whole response in memory
 		}
-		leases, rest = append(leases, &batch{messages, now}), rest[n:]
+		leases, rest = append(leases, &batch{messages, r.leasedAt, now}), rest[n:]
 	}
 	return leases
 }

@@ -136,6 +136,8 @@ type popResponse struct {
 	Messages   []Message `json:"messages"`
 	Conflation bool      `json:"conflation"`
 	Leases     bool      `json:"leases"` // the server has applied that parameter
+
+	leasedAt time.Time // by the local clock; see batch
 }
 
 // pop sends a pop. With conflation, the response must confirm that option, and has a body even if it is empty.
@@ -156,5 +158,6 @@ func (c *Client) pop(ctx context.Context, k *call, conflation bool) (popResponse
 	if conflation && !got.Conflation {
 		return popResponse{}, ErrNoConflation
 	}
+	got.leasedAt = r.sentAt
 	return got, nil
 }

@@ -14,7 +14,31 @@ func (d *delivery) term() leaseTerm {
 	return leaseTerm{d.o.Lease, d.expiry}
 }
 
-func (d *delivery) untilRenewal() time.Duration { return time.Until(d.term().expiry) - d.o.Lease/3*2 }
+func (d *delivery) sinceRenewal() time.Duration {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return time.Since(d.renewedAt)
+}
+
+func (d *delivery) untilRenewal() time.Duration { return d.o.Lease/3 - d.sinceRenewal() }
+
+// pausedCheckEvery is how often a paused batch checks for a renewal.
+const pausedCheckEvery = 100 * time.Millisecond
+
+// awaitValidLease reports whether a handler may start. If the lease may have expired, another worker may have its messages,
+// so this waits for a renewal.
+func (d *delivery) awaitValidLease() bool {
+	for !d.interrupted() {
+		if d.sinceRenewal() < d.o.Lease {
+			return true
+		}
+		if d.maybeAllReleased() { // keepLease would not report a loss
+			break
+		}
+		sleep(d.ctx, pausedCheckEvery)
+	}
+	return false
+}
 
 // startRenewals keeps the lease until stop is called. Most leases end before their first renewal, and cost only a timer.
 func (d *delivery) startRenewals() (stop func()) {
@@ -63,7 +87,7 @@ func (d *delivery) renew(ctx context.Context) error {
 		_, err = once.Extend(within, d.messages[0].LeaseID, d.o.Lease)
 		if cancel(); err == nil {
 			d.mu.Lock()
-			d.expiry = asked.Add(d.o.Lease)
+			d.renewedAt, d.expiry = asked, asked.Add(d.o.Lease)
 			d.mu.Unlock()
 		}
 		e, failed := errors.AsType[*Error](err)

@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/queengate/queengate/wire"
 )
@@ -29,29 +30,39 @@ func maxCoalescedAcks(workers int) int { return min(max((workers+1)/2, 16), 128)
 
 // completion is one worker's part of an ack.
 type completion struct {
-	list []Settlement
-	done chan struct{}
+	list    []Settlement
+	overdue chan struct{} // closed when it is time to repeat the ack
+	done    chan struct{} // closed when the fields below are set
 
 	results []AckResult // nil if the whole request failed
 	err     error
 	next    *batch // nil if the response brought none for this worker
 }
 
+func (c *completion) decided() bool {
+	return c.results != nil && !slices.ContainsFunc(c.results, AckResult.undecided)
+}
+
 // complete sends the completions that end a lease, and asks for the worker's next batch. After a failure it goes alone.
 func (d *delivery) complete(list []Settlement) (results []AckResult, next *batch, err error) {
-	own := &completion{list: list, done: make(chan struct{})}
+	own := &completion{list: list, overdue: make(chan struct{}), done: make(chan struct{})}
 	if d.o.Workers >= minSharingWorkers && len(list) <= maxSharedAcks && d.severalLeases.Load() && !d.acksRefused.active() {
 		d.acks.add(own)
 	} else {
-		d.sendCompletions([]*completion{own})
+		go d.sendCompletions([]*completion{own})
 	}
-	if <-own.done; own.results != nil && !slices.ContainsFunc(own.results, AckResult.undecided) {
+	select {
+	case <-own.done:
+	case <-own.overdue:
+		return d.repeatOverdue(own)
+	}
+	if own.decided() {
 		return own.results, own.next, own.err
 	}
 	if own.next != nil { // it must not wait for a worker that is retrying
 		var release sync.WaitGroup
 		defer release.Wait()
-		release.Go(func() { d.deliver(own.next, func(*delivery) {}) })
+		release.Go(func() { d.release(own.next) })
 	}
 	c := d.c.underLease(d.term())
 	e, failed := errors.AsType[*Error](own.err)
@@ -68,6 +79,46 @@ func (d *delivery) complete(list []Settlement) (results []AckResult, next *batch
 	return results, nil, err
 }
 
+var errOverdue = errors.New("no response to an ack within a third of the lease")
+
+// repeatOverdue repeats an ack whose connection may be silent. The first response may still come, and its lease is then
+// used or released.
+func (d *delivery) repeatOverdue(own *completion) (results []AckResult, next *batch, err error) {
+	ctx, cancel := context.WithCancel(d.settling)
+	defer cancel()
+	handOver, left := make(chan struct{}), make(chan struct{})
+	defer close(left)
+	d.lateAcks.Go(func() {
+		<-own.done
+		if own.decided() {
+			cancel()
+			select {
+			case handOver <- struct{}{}:
+				return
+			case <-left:
+			}
+		}
+		close(handOver)
+		d.release(own.next)
+	})
+	c := d.c.underLease(d.term())
+	c.logRetry(ctx, 1, 0, errOverdue)
+	if results, err = c.settle(ctx, own.list); err == nil {
+		return results, nil, nil // the first request had not arrived, so its response is not worth a wait
+	}
+	select {
+	case _, ok := <-handOver:
+		if ok {
+			return own.results, own.next, ackError(own.results, true)
+		}
+	case <-time.After(d.o.Lease):
+	}
+	if results != nil {
+		err = ackError(results, true)
+	}
+	return results, nil, err
+}
+
 // sendCompletions sends one ack, which is repeated only after a 429. Each worker gets its results and at most one new lease.
 func (w *consumer) sendCompletions(all []*completion) {
 	list := make([]Settlement, 0, len(all))
@@ -76,6 +127,13 @@ func (w *consumer) sendCompletions(all []*completion) {
 	}
 	once, pop := w.c.underLease(leaseTerm{length: w.o.Lease}), w.nextPopAfter(len(list), len(all))
 	once.retry.Attempts = 1
+	if pop != nil {
+		pop.onOverdue = sync.OnceFunc(func() {
+			for _, c := range all {
+				close(c.overdue)
+			}
+		})
+	}
 	results, err := once.sendAcks(w.settling, list, pop)
 	if e, ok := errors.AsType[*Error](err); ok && tooLarge(e) && len(all) > 1 {
 		w.acksRefused.start(aloneAfterRefusal)
@@ -102,8 +160,9 @@ func (w *consumer) sendCompletions(all []*completion) {
 
 // nextPop is a pop that is added to an ack. See docs/adr/0037-next-batch.md.
 type nextPop struct {
-	query string
-	got   *popResponse // nil if the server is older or has refused the pop
+	query     string
+	onOverdue func()       // see call
+	got       *popResponse // nil if the server is older or has refused the pop
 }
 
 // nextPopAfter returns the pop for an ack that frees some workers, or nil if there is no reason to ask.
@@ -123,7 +182,7 @@ func (c *Client) askWithNext(ctx context.Context, k *call, next *nextPop, out an
 	if next == nil {
 		return c.ask(ctx, k, out)
 	}
-	k.path += next.query
+	k.path, k.onOverdue = k.path+next.query, next.onOverdue
 	r, err := c.do(ctx, k)
 	if err != nil {
 		return nil, err
@@ -136,6 +195,7 @@ func (c *Client) askWithNext(ctx context.Context, k *call, next *nextPop, out an
 		if err := r.decode(&both); err != nil {
 			return nil, err
 		}
+		both.leasedAt = r.sentAt
 		r.body, next.got = both.Result, &both.popResponse
 	}
 	return r, r.decode(out)

@@ -41,6 +41,10 @@ type call struct {
 
 	// leaseSlot marks an ack or a renewal, which must not wait behind other calls.
 	leaseSlot bool
+
+	// onOverdue is set if the response may carry leases. An attempt that exceeds timeoutOf then calls it, gives up its slot
+	// and goes on until the client's timeout.
+	onOverdue func()
 }
 
 func (k *call) mayRepeat() bool { return k.repeatable || time.Now().Before(k.repeatUntil) }
@@ -54,6 +58,7 @@ type reply struct {
 	body   []byte
 	// unsure says that an earlier attempt of the same call may have been carried out.
 	unsure bool
+	sentAt time.Time // of the last attempt
 }
 
 // do carries out a call under the policy of the client.
@@ -147,7 +152,7 @@ func (c *Client) warnOfPollSlots(ctx context.Context, refusal *Error) {
 	}
 }
 
-// answerGrace is how long after the end of its wait a pop may be answered.
+// answerGrace is the least time that a pop gets beyond its wait.
 const answerGrace = 5 * time.Second
 
 // minLeaseTimeout keeps a very short lease from aborting requests that are merely slow.
@@ -157,7 +162,7 @@ const minLeaseTimeout = 2 * time.Second
 func (c *Client) timeoutOf(k *call) time.Duration {
 	switch {
 	case k.wait > 0:
-		return k.wait + max(answerGrace, min(c.timeout, 2*answerGrace))
+		return k.wait + max(answerGrace, c.timeout)
 	case k.leaseSlot && c.lease.length > 0:
 		return min(c.timeout, max(c.lease.length/3, minLeaseTimeout))
 	}
@@ -189,7 +194,21 @@ func (c *Client) attemptInSlot(ctx context.Context, k *call, body []byte, unsure
 			}
 			at = c.endpoints.pick() // the URL may have failed meanwhile
 		}
-		defer func() { s.release(e == nil || e.Status > 0 && e.Status < 500) }()
+		var overdue *time.Timer
+		if limit := c.timeoutOf(k); k.onOverdue != nil && limit < c.timeout {
+			sender, endpoint := c.http.Load(), at
+			overdue = time.AfterFunc(limit, func() {
+				c.dropConnections(sender)
+				c.endpoints.failed(endpoint)
+				s.release(false)
+				k.onOverdue()
+			})
+		}
+		defer func() {
+			if overdue == nil || overdue.Stop() {
+				s.release(e == nil || e.Status > 0 && e.Status < 500)
+			}
+		}()
 	}
 	if unsure && !k.mayRepeat() { // the pause or the wait for a slot has taken too long
 		return nil, at, &Error{Outcome: wire.OutcomeNone, cause: errTooLateToRepeat}
@@ -200,7 +219,10 @@ func (c *Client) attemptInSlot(ctx context.Context, k *call, body []byte, unsure
 
 // attempt sends one request. Only this function talks HTTP.
 func (c *Client) attempt(ctx context.Context, base string, k *call, body []byte) (*reply, *Error) {
-	limit := c.timeoutOf(k)
+	limit, sentAt := c.timeoutOf(k), time.Now()
+	if k.onOverdue != nil {
+		limit = c.timeout
+	}
 	within, cancel := context.WithTimeoutCause(ctx, limit, fmt.Errorf("nothing came within %s: %w", limit, context.DeadlineExceeded))
 	defer cancel()
 
@@ -279,7 +301,7 @@ func (c *Client) attempt(ctx context.Context, base string, k *call, body []byte)
 		return nil, broken(fmt.Errorf("incomplete response: %w", err))
 	}
 	c.urlWorks.Store(true)
-	r := &reply{status: resp.StatusCode, header: resp.Header, body: text}
+	r := &reply{status: resp.StatusCode, header: resp.Header, body: text, sentAt: sentAt}
 	if e := r.degraded(); e != nil && k.wait <= 0 {
 		return nil, e
 	}

@@ -15,7 +15,8 @@ import (
 // batch is the messages of one lease.
 type batch struct {
 	messages []Message
-	received time.Time
+	leasedAt time.Time // the earliest time at which the lease may have begun
+	received time.Time // the latest
 }
 
 // delivery is one lease on its way through a consumer's handler.
@@ -34,8 +35,9 @@ type delivery struct {
 	lastAck atomic.Bool // it is under way, so its result decides whether the lease was lost
 	watched *watchedPartition
 
-	mu     sync.Mutex // guards expiry and the lease state of partitions, which handlers and renewals change too
-	expiry time.Time
+	mu        sync.Mutex // guards the times below and the lease state of partitions, which handlers and renewals change too
+	renewedAt time.Time  // handlers may start for one lease length after it
+	expiry    time.Time
 }
 
 // settleEvery is how long finished messages wait at most, between two handlers, to be settled together.
@@ -48,7 +50,7 @@ func (w *consumer) deliver(b *batch, handle func(*delivery)) (next *batch) {
 	d := &delivery{consumer: w, messages: messages, decided: make([]bool, len(messages)), slow: time.NewTicker(slowHandler), sentAt: time.Now()}
 	defer d.slow.Stop()
 	d.ctx, d.cancel = handlerContext(w.work)
-	d.expiry = b.received.Add(w.o.Lease)
+	d.renewedAt, d.expiry = b.leasedAt, b.received.Add(w.o.Lease)
 	defer d.register()()
 	defer d.startRenewals()()
 
@@ -68,6 +70,13 @@ func (w *consumer) deliver(b *batch, handle func(*delivery)) (next *batch) {
 	return d.flush(d.polling.Err() == nil)
 }
 
+// release gives a batch back without handling it. b may be nil.
+func (w *consumer) release(b *batch) {
+	if b != nil {
+		w.deliver(b, func(*delivery) {})
+	}
+}
+
 func (d *delivery) partition(i int) *leasedPartition { return d.partitions[d.messages[i].PartitionID] }
 
 func (d *delivery) interrupted() bool { return d.polling.Err() != nil || d.ctx.Err() != nil }
@@ -75,16 +84,14 @@ func (d *delivery) interrupted() bool { return d.polling.Err() != nil || d.ctx.E
 // handleEach passes the messages to h one by one.
 func (d *delivery) handleEach(h Handler) {
 	for i := range d.messages {
-		if d.interrupted() {
-			return
-		}
-		if len(d.unsent) > 0 && time.Since(d.sentAt) >= settleEvery {
-			if d.checkpoint(); d.interrupted() {
-				return
-			}
+		if len(d.unsent) > 0 && time.Since(d.sentAt) >= settleEvery && !d.interrupted() {
+			d.checkpoint()
 		}
 		m := d.messages[i] // a copy, because the handler may change it or outlive this call
 		if p := d.partition(i); !d.decided[i] && !p.blocked && p.open(m.Offset) {
+			if !d.awaitValidLease() {
+				return
+			}
 			d.noteProgress(i, 0)
 			out := d.invoke(d.messages[i:i+1], func(ctx context.Context) error { return h(ctx, &m) })
 			if d.decide(i, out); p.mustReport(out.status) {
@@ -96,7 +103,7 @@ func (d *delivery) handleEach(h Handler) {
 
 // handleAll passes all messages to h at once.
 func (d *delivery) handleAll(h BatchHandler) {
-	if d.interrupted() {
+	if !d.awaitValidLease() {
 		return
 	}
 	given := slices.Clone(d.messages)
