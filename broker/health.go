@@ -33,7 +33,7 @@ func (b *Broker) onPingFailure(sent time.Time) (hung bool) {
 // databaseFault returns what is wrong with the database, without I/O. A full disk is reported but refuses nothing, because
 // reads and some writes still work.
 func (b *Broker) databaseFault() dbfault.Fault {
-	if cause := b.outageCause(); cause == dbfault.DiskFull || b.databaseLost() {
+	if cause := b.outageCause(); cause == dbfault.DiskFull || cause == dbfault.StandbyStalled || b.databaseLost() {
 		return cause
 	}
 	return dbfault.None

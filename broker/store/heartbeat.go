@@ -9,6 +9,7 @@ import (
 	"github.com/queengate/queengate/broker/internal/lease"
 	"github.com/queengate/queengate/internal/pg"
 	"github.com/queengate/queengate/internal/wait"
+	"github.com/queengate/queengate/wire"
 )
 
 const (
@@ -33,33 +34,46 @@ func needsHeartbeat(ctx context.Context) context.Context {
 // ends. It is for the broker's own use.
 func (s *Store) UseHeartbeat(h *lease.Heartbeat) (run func(context.Context) error) {
 	s.heartbeat.Store(h)
-	queryRow := func(ctx context.Context, sql string, args ...any) pgx.Row {
-		return s.queryRow(ctx, heartbeatOp, sql, args...)
+	write := func(ctx context.Context) error {
+		ctx, cancel := context.WithTimeout(ctx, heartbeatTimeout)
+		defer cancel()
+		conn, err := s.acquire(ctx, heartbeatOp)
+		if err != nil {
+			return err
+		}
+		defer conn.Release()
+		return writeHeartbeat(ctx, h, conn.Conn())
 	}
 	return func(ctx context.Context) error {
 		defer s.heartbeat.CompareAndSwap(h, nil)
 		for range wait.NowAndEvery(ctx, lease.HeartbeatInterval) {
-			attempt, cancel := context.WithTimeout(ctx, heartbeatTimeout)
-			if err := writeHeartbeat(attempt, h, queryRow); err != nil && ctx.Err() == nil {
+			if err := write(ctx); err != nil && ctx.Err() == nil {
 				h.Log.Debug("cannot write the heartbeat; will retry", "err", err)
 			}
-			cancel()
 		}
 		return nil
 	}
 }
 
-func writeHeartbeat(ctx context.Context, h *lease.Heartbeat, queryRow func(context.Context, string, ...any) pgx.Row) error {
-	return h.Write(func(c lease.HeartbeatCall) (r lease.HeartbeatResult, err error) {
-		err = queryRow(ctx, sqlHeartbeat, c.MinOutage, c.Extend, c.DiskFull).Scan(&r.Written, &r.Outage, &r.Extended, &r.Skipped)
-		return r, err
-	})
+func writeHeartbeat(ctx context.Context, h *lease.Heartbeat, conn *pgx.Conn) error {
+	write := func(c lease.HeartbeatCall) (r lease.HeartbeatResult, err error) {
+		err = conn.QueryRow(ctx, sqlHeartbeat, c.MinOutage, c.Extend, c.DiskFull).Scan(&r.Written, &r.Outage, &r.Extended, &r.Skipped)
+		return r, pg.Confirmed(conn, err)
+	}
+	err := h.Write(write)
+	if err == nil && h.Stale() { // its own wait for the standby may have been an outage
+		err = h.Write(write)
+	}
+	if pg.LockTimeout(err) { // no broker can write a heartbeat, so this is an outage and not overload
+		return &wire.Error{Code: wire.DatabaseUnavailable, RetryAfter: time.Second, Outcome: wire.OutcomeNone}
+	}
+	return err
 }
 
 // heartbeatBefore writes a heartbeat if a call could otherwise find a lease expired because of an outage.
 func (s *Store) heartbeatBefore(ctx context.Context, conn *pgx.Conn) error {
 	if h := s.heartbeat.Load(); h != nil && ctx.Value(needsHeartbeatKey{}) != nil && h.Stale() {
-		return writeHeartbeat(context.WithoutCancel(ctx), h, conn.QueryRow)
+		return writeHeartbeat(context.WithoutCancel(ctx), h, conn)
 	}
 	return nil
 }
@@ -74,7 +88,7 @@ func (s *Store) withClaimDeadline(ctx context.Context, conn *pgx.Conn, claim fun
 	if err := claim(h.ClaimDeadline()); pg.State(err) != claimTooLate {
 		return err
 	}
-	if err := writeHeartbeat(context.WithoutCancel(ctx), h, conn.QueryRow); err != nil {
+	if err := writeHeartbeat(context.WithoutCancel(ctx), h, conn); err != nil {
 		return pg.Error(heartbeatOp, err)
 	}
 	return claim(h.ClaimDeadline())

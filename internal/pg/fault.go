@@ -21,6 +21,8 @@ func faultOf(err error) dbfault.Fault {
 		return dbfault.ReadOnly
 	case state == stateTooManyConnections:
 		return dbfault.NoConnections
+	case errors.Is(err, errStandbyStalled):
+		return dbfault.StandbyStalled
 	}
 	return dbfault.None
 }
@@ -44,8 +46,12 @@ func (f *fence) noteFault(fault dbfault.Fault) {
 }
 
 // Fault returns the reason that the server last gave for refusing work, without I/O. DiskFull holds until the disk has room
-// again. The other faults only explain an outage that the caller has noticed: open sessions may work despite them.
+// again, and StandbyStalled until commits complete. The other faults only explain an outage that the caller has noticed:
+// open sessions may work despite them.
 func (w *Watch) Fault() dbfault.Fault {
+	if w.fence.standby.stalled.Load() {
+		return dbfault.StandbyStalled
+	}
 	fault := dbfault.None
 	if r := w.fence.refusal.Load(); r != nil && time.Since(r.at) < refusalMaxAge {
 		fault = r.fault

@@ -38,6 +38,7 @@ type fence struct {
 
 	refusal atomic.Pointer[refusal] // nil once a session has been accepted
 	disk    diskMonitor
+	standby standbyMonitor
 
 	admission sync.Mutex // held while Admit checks a new incarnation
 
@@ -99,6 +100,9 @@ func (f *fence) install(pc *pgxpool.Config) {
 		return keepOpen(c, e)
 	}
 	pc.BeforeConnect = func(ctx context.Context, c *pgx.ConnConfig) error {
+		if err := f.standby.refuse(); err != nil {
+			return err
+		}
 		if before != nil {
 			if err := before(ctx, c); err != nil {
 				return err
@@ -111,8 +115,8 @@ func (f *fence) install(pc *pgxpool.Config) {
 		if !f.reusable(c.PgConn()) {
 			return false, nil
 		}
-		if prepare == nil {
-			return true, nil
+		if err := f.standby.refuse(); err != nil || prepare == nil {
+			return true, err
 		}
 		return prepare(ctx, c)
 	}
@@ -230,6 +234,7 @@ func (f *fence) register(c *pgconn.PgConn, s *session) error {
 	}
 	f.dropEndedLocked()
 	f.refusal.Store(nil)
+	f.standby.start()
 	conn := c.Conn()
 	if t, ok := conn.(*tls.Conn); ok {
 		conn = t.NetConn() // closing TLS would send an alert first, and wait for a blocked writer

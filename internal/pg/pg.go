@@ -69,7 +69,7 @@ type Config struct {
 	// and the next session calls Admit again.
 	Admit func(context.Context, *pgconn.PgConn) error
 	// Watch, if set, monitors the pool's database on one session beyond MaxConn. A watched pool is for writing: it treats a
-	// read-only database as unavailable.
+	// read-only database, or one whose synchronous standby is stalled, as unavailable.
 	Watch *Watch
 	Log   *slog.Logger // optional; for failovers, risky server settings and errors of TimelineFile
 }
@@ -128,6 +128,7 @@ func Parse(c Config) (*pgxpool.Config, error) {
 	if c.Watch != nil {
 		c.Watch.fence, c.Watch.config = f, pc.ConnConfig.Config.Copy()
 		f.disk.log, f.disk.config = f.log, c.Watch.config
+		f.standby.watch, f.standby.interval = c.Watch, standbyCheckInterval
 	}
 	return pc, nil
 }
@@ -212,7 +213,7 @@ func Unavailable(err error) bool {
 	if err == nil {
 		return false
 	}
-	if errors.Is(err, ErrUnconfirmed) {
+	if errors.Is(err, ErrUnconfirmed) || errors.Is(err, errStandbyStalled) {
 		return true
 	}
 	var ce *pgconn.ConnectError
@@ -252,7 +253,7 @@ func Outcome(err error) wire.Outcome {
 		return wire.OutcomeUnknown
 	}
 	var ce *pgconn.ConnectError
-	if errors.As(err, &ce) || pgconn.SafeToRetry(err) {
+	if errors.As(err, &ce) || pgconn.SafeToRetry(err) || errors.Is(err, errStandbyStalled) {
 		return wire.OutcomeNone // nothing was sent
 	}
 	switch s := State(err); {

@@ -105,3 +105,9 @@ func TestFullDiskEndsBehindAPoolerWithoutAFreeConnection(t *testing.T) {
 		testkit.Eventually(t, testkit.Patience, "the end of the fault", func() bool { return watch.Fault() == dbfault.None })
 	}
 }
+
+func TestAStalledStandbyIsAnOutageBehindPgBouncer(t *testing.T) {
+	t.Parallel()
+	server := pgtest.NewServer(t, nil)
+	testStalledStandby(t, server, pgtest.NewPooler(t, server, "pool_mode=session").DSN())
+}

@@ -38,8 +38,12 @@ type connectAttempt struct {
 // recheckDelay is the pause before Cut checks again. If this process was suspended, responses may be waiting unread.
 const recheckDelay = 100 * time.Millisecond
 
-// Ping makes a round trip to the database, bypassing the pool: a full pool says nothing about the database's health.
+// Ping makes a round trip to the database, bypassing the pool: a full pool says nothing about the database's health. It
+// also fails while the synchronous standby is stalled.
 func (w *Watch) Ping(ctx context.Context) error {
+	if err := w.fence.standby.refuse(); err != nil {
+		return err
+	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	reused := w.conn != nil || w.attempt != nil
@@ -51,14 +55,20 @@ func (w *Watch) Ping(ctx context.Context) error {
 }
 
 func (w *Watch) pingLocked(ctx context.Context) error {
+	err := w.runLocked(ctx, func(ctx context.Context, c *pgconn.PgConn) error { return c.Ping(ctx) })
+	if atConnectionLimit(err) && w.fence.hasSessions() {
+		return nil // the server has responded, and the pool works with the sessions that it has
+	}
+	return err
+}
+
+// runLocked makes a round trip on the Watch's session, which it opens if necessary.
+func (w *Watch) runLocked(ctx context.Context, roundTrip func(context.Context, *pgconn.PgConn) error) error {
 	if w.conn != nil && !w.fence.reusable(w.conn) {
 		w.closeLocked()
 	}
 	if w.conn == nil {
 		conn, err := w.connectLocked(ctx)
-		if atConnectionLimit(err) && w.fence.hasSessions() {
-			return nil // the server has responded, and the pool works with the sessions that it has
-		}
 		if err != nil {
 			return err
 		}
@@ -67,7 +77,7 @@ func (w *Watch) pingLocked(ctx context.Context) error {
 	// Cancellation closes the connection instead of reaching pgx, which would dial the server again to send a cancel
 	// request.
 	stop := context.AfterFunc(ctx, sessionOf(w.conn).conn.cut)
-	err := w.conn.Ping(context.WithoutCancel(ctx))
+	err := roundTrip(context.WithoutCancel(ctx), w.conn)
 	stop()
 	if err == nil && !w.fence.reusable(w.conn) {
 		err = errors.New("the server was replaced or has become read-only")
@@ -104,10 +114,11 @@ func (w *Watch) connectLocked(ctx context.Context) (*pgconn.PgConn, error) {
 	}
 }
 
-// Close ends the session and the monitoring of the disk. A later Ping opens a new session.
+// Close ends the session and the monitoring of the disk and the standby. A later Ping opens a new session.
 func (w *Watch) Close() {
 	if w.fence != nil {
 		w.fence.disk.close()
+		w.fence.standby.close()
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()

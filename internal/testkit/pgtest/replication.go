@@ -34,6 +34,19 @@ func (s *Server) Synchronous() {
 	s.await("SELECT (count(*) > 0)::text FROM pg_stat_replication WHERE sync_state = 'sync' AND state = 'streaming'")
 }
 
+// StallCommits makes commits wait for a standby that does not exist, until ResumeCommits.
+func (s *Server) StallCommits() {
+	s.t.Helper()
+	s.Set("synchronous_standby_names", "nobody")
+	s.Exec("CHECKPOINT") // the checkpointer is what puts the setting into effect
+}
+
+// ResumeCommits ends StallCommits.
+func (s *Server) ResumeCommits() {
+	s.t.Helper()
+	s.Set("synchronous_standby_names", "")
+}
+
 // Detach cuts the link of a standby to its primary, and returns when nothing comes over it any more.
 func (s *Server) Detach() {
 	s.t.Helper()

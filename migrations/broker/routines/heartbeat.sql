@@ -77,15 +77,18 @@ END $$;
 -- extends the leases that are about to end. If that fails too, the heartbeats stop and an outage begins. It ends after ten minutes
 -- at the latest, because the acks that need no space may be what frees some.
 --
--- It does not wait for the disk: if the commit is lost, so are the extensions, and the next call repeats them.
+-- It need not wait for the disk: if the commit is lost, so are the extensions, and the next call repeats them. But one call in two
+-- seconds waits for the synchronous standby, if there is one. It keeps the row locked, so a stalled standby stops all heartbeats. A call
+-- that was delayed already does not wait, or a slow standby would make the calls pile up.
 -- Locks: the heartbeat's row, which makes other brokers wait for the extensions. It never waits for a cursor.
 CREATE OR REPLACE FUNCTION queen.write_heartbeat(
     p_min_outage interval, p_extend boolean, p_disk_full boolean,
     OUT written timestamptz, OUT outage interval, OUT extended bigint, OUT skipped bigint)
 LANGUAGE plpgsql AS $$
 DECLARE
-    v_last  queen.heartbeat;
-    v_until timestamptz;
+    v_commit text := current_setting('synchronous_commit');
+    v_last   queen.heartbeat;
+    v_until  timestamptz;
 BEGIN
     PERFORM set_config('synchronous_commit', 'off', true);
     SELECT * INTO v_last FROM queen.heartbeat FOR UPDATE;
@@ -108,7 +111,19 @@ BEGIN
             END IF;
         END;
     END IF;
+    IF skipped > 0 THEN
+        -- Renewals that still wait for the standby hold their cursors. Ending the outage now would let those leases expire.
+        PERFORM FROM pg_stat_activity a
+          WHERE a.wait_event = 'SyncRep' AND a.datname = current_database() AND a.usename = session_user AND a.xact_start < now() - p_min_outage;
+        IF FOUND THEN
+            RAISE cannot_connect_now USING MESSAGE = 'commits are waiting for a synchronous standby';
+        END IF;
+    END IF;
     written := clock_timestamp();
+    IF current_setting('synchronous_standby_names') <> '' AND v_last.written_at < date_bin('2 s', written, 'epoch')
+       AND written - now() < interval '250 ms' THEN
+        PERFORM set_config('synchronous_commit', v_commit, true);
+    END IF;
     INSERT INTO queen.heartbeat (written_at, disk_full_at) VALUES (written, CASE WHEN p_disk_full THEN written ELSE v_last.disk_full_at END)
     ON CONFLICT (only_row) DO UPDATE SET written_at = written, disk_full_at = excluded.disk_full_at;
 END $$;
