@@ -35,7 +35,7 @@ func TestExtendedLeasesEndWhileClaimsContinue(t *testing.T) {
 		forRunningJobs(t, fault, func(t *testing.T, j runningJob) {
 			h, full := j.store.heartbeat.Load(), fault == "full disk"
 			h.DiskFull = func() bool { return full }
-			beat := func() error { return writeHeartbeat(j.ctx, h, j.pool.QueryRow) }
+			beat := func() error { return j.store.heartbeatFromPool(j.ctx, h) }
 			if full {
 				if err := beat(); err != nil {
 					t.Fatal(err)

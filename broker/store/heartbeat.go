@@ -34,25 +34,26 @@ func needsHeartbeat(ctx context.Context) context.Context {
 // ends. It is for the broker's own use.
 func (s *Store) UseHeartbeat(h *lease.Heartbeat) (run func(context.Context) error) {
 	s.heartbeat.Store(h)
-	write := func(ctx context.Context) error {
-		ctx, cancel := context.WithTimeout(ctx, heartbeatTimeout)
-		defer cancel()
-		conn, err := s.acquire(ctx, heartbeatOp)
-		if err != nil {
-			return err
-		}
-		defer conn.Release()
-		return writeHeartbeat(ctx, h, conn.Conn())
-	}
 	return func(ctx context.Context) error {
 		defer s.heartbeat.CompareAndSwap(h, nil)
 		for range wait.NowAndEvery(ctx, lease.HeartbeatInterval) {
-			if err := write(ctx); err != nil && ctx.Err() == nil {
+			if err := s.heartbeatFromPool(ctx, h); err != nil && ctx.Err() == nil {
 				h.Log.Debug("cannot write the heartbeat; will retry", "err", err)
 			}
 		}
 		return nil
 	}
+}
+
+func (s *Store) heartbeatFromPool(ctx context.Context, h *lease.Heartbeat) error {
+	ctx, cancel := context.WithTimeout(ctx, heartbeatTimeout)
+	defer cancel()
+	conn, err := s.acquire(ctx, heartbeatOp)
+	if err != nil {
+		return err
+	}
+	defer conn.Release()
+	return writeHeartbeat(ctx, h, conn.Conn())
 }
 
 func writeHeartbeat(ctx context.Context, h *lease.Heartbeat, conn *pgx.Conn) error {

@@ -151,7 +151,7 @@ func TestAnOutageExtendsALeaseOnceAndWithinBounds(t *testing.T) {
 			var brokers sync.WaitGroup
 			for range 4 {
 				brokers.Go(func() {
-					if err := writeHeartbeat(j.ctx, newHeartbeat(c.behindGateways), j.pool.QueryRow); err != nil {
+					if err := j.store.heartbeatFromPool(j.ctx, newHeartbeat(c.behindGateways)); err != nil {
 						t.Error(err)
 					}
 				})
@@ -195,9 +195,9 @@ func TestAClockJumpIsNoOutage(t *testing.T) {
 	t.Parallel()
 	forRunningJobs(t, "forward", func(t *testing.T, j runningJob) {
 		h := j.store.heartbeat.Load()
-		before := writeHeartbeat(j.ctx, h, j.pool.QueryRow)
+		before := j.store.heartbeatFromPool(j.ctx, h)
 		j.setTimes(-5*time.Minute, -4*time.Minute)
-		if after := writeHeartbeat(j.ctx, h, j.pool.QueryRow); before != nil || after != nil || !j.redelivered() {
+		if after := j.store.heartbeatFromPool(j.ctx, h); before != nil || after != nil || !j.redelivered() {
 			t.Errorf("the lease was extended; %v, %v", before, after)
 		}
 	})
@@ -208,7 +208,7 @@ func TestLeasesOutlastAFullDisk(t *testing.T) {
 	forRunningJobs(t, "reported by another broker", func(t *testing.T, j runningJob) {
 		other := newHeartbeat(true)
 		other.DiskFull = func() bool { return true }
-		if err := writeHeartbeat(j.ctx, other, j.pool.QueryRow); err != nil {
+		if err := j.store.heartbeatFromPool(j.ctx, other); err != nil {
 			t.Fatal(err)
 		}
 		j.setTimes(-time.Second, 0)
@@ -221,7 +221,7 @@ func TestLeasesOutlastAFullDisk(t *testing.T) {
 			CREATE TRIGGER no_space BEFORE UPDATE ON queen.log_consumers FOR EACH ROW WHEN (NEW.lease_expires_at > now()) EXECUTE FUNCTION no_space()`)
 		for age, want := range map[time.Duration]string{time.Minute: "53100", 11 * time.Minute: ""} {
 			j.setTimes(-age, 0)
-			if err := writeHeartbeat(j.ctx, newHeartbeat(true), j.pool.QueryRow); pg.State(err) != want {
+			if err := j.store.heartbeatFromPool(j.ctx, newHeartbeat(true)); pg.State(err) != want {
 				t.Errorf("after %v without room to extend the lease: %v, want SQLSTATE %q", age, err, want)
 			}
 		}
