@@ -57,8 +57,8 @@ func TestADelayedPushIsStoredOnce(t *testing.T) {
 		t.Errorf("the transaction stored %s: %s", tx.header.Get(wire.HeaderStored), tx.body)
 	}
 
-	at := time.Now().Add(48 * time.Hour)
-	if got := a.wantStatuses("scheduled", delayedPush("z", `"runAt":"`+at.Format(time.RFC3339Nano)+`"`))[0].DeliverAt; got.Before(at) || got.Sub(at) > time.Minute {
+	at := time.Now().Add(48 * time.Hour).Truncate(time.Second).Add(1)
+	if got := a.wantStatuses("scheduled", delayedPush("z", `"runAt":"`+at.Format(time.RFC3339Nano)+`"`))[0].DeliverAt; got.Sub(at) != time.Microsecond-1 {
 		t.Errorf("due at %v, want %v", got, at)
 	}
 	for members, want := range map[string]string{
@@ -170,6 +170,54 @@ func TestARefusedWorkerLearnsThatItsJobWasCancelled(t *testing.T) {
 					t.Errorf("%v of %s: %s", call, m.TransactionID, body)
 				}
 			}
+		}
+	}
+}
+
+// Two brokers store the jobs, and fire them in several rounds.
+func TestJobsForOneTimeKeepTheirOrder(t *testing.T) {
+	t.Parallel()
+	a, b := pairWithTimers(t)
+	exec := func(sql string) {
+		t.Helper()
+		if _, err := a.pool.Exec(t.Context(), sql); err != nil {
+			t.Fatal(err)
+		}
+	}
+	var want []string
+	list := func(n int, at time.Time) (ops []string) {
+		for range n {
+			want = append(want, fmt.Sprint(len(want)))
+			ops = append(ops, delayedPush(want[len(want)-1], `"runAt":"`+at.Format(time.RFC3339Nano)+`"`))
+		}
+		return ops
+	}
+	for _, w := range []*world{a, b} {
+		w.schedule(list(10, time.Unix(1e9, 0))...)
+	}
+	got := a.awaitFired("q")
+	at := time.Now().Add(time.Hour)
+	for _, w := range []*world{a, b, a, b} {
+		w.schedule(list(wire.MaxTimerOps, at)...)
+		w.schedule(list(1, at)...)
+		w.do("POST", "/api/v1/transaction", `{"operations":[],"timers":[`+strings.Join(list(3, at), ",")+`]}`).want(t, 200)
+		w.schedule(strings.Replace(list(1, at)[0], `"push"`, fmt.Sprintf(`"schedule","timerKey":"%d","delayMs":1`, len(want)), 1))
+		exec("UPDATE queen.timers SET updated_at = updated_at + interval '1 min'") // as if the clock were set back
+	}
+	for i := range 5 {
+		a.schedule(list(1, at.Add(time.Duration(i)*time.Microsecond))...)
+	}
+	// A move copies the rows in the order of their keys.
+	exec("CLUSTER queen.timers USING timers_pkey; UPDATE queen.timers SET deliver_at = deliver_at - interval '1 hour'")
+	for _, w := range []*world{a, b} {
+		w.schedule(scheduleOp("wake", "k", 0))
+	}
+	for len(got) < len(want) {
+		got = append(got, a.awaitFired("q")...)
+	}
+	for i, m := range got {
+		if m.TransactionID != want[i] {
+			t.Fatalf("job %s arrived in place %d", m.TransactionID, i)
 		}
 	}
 }

@@ -229,26 +229,60 @@ func TestACommitThatNoStandbyConfirmedIsUnknownToTheClient(t *testing.T) {
 		"an acknowledgement": {"/api/v1/ack", fmt.Sprintf(`{"transactionId":"a","partitionId":%q,"leaseId":%q,"consumerGroup":"h","status":"completed"}`,
 			lease.Messages[0].PartitionID, lease.LeaseID)},
 	} {
-		done := make(chan answer, 1)
-		go func() { done <- w.do("POST", tc.path, tc.body) }()
-		var got answer
-		tick := time.NewTicker(10 * time.Millisecond)
-		for waiting := true; waiting; {
-			select {
-			case got = <-done:
-				waiting = false
-			case <-tick.C: // the only sign of a wait is what the server shows
-				f.old.Ask("SELECT count(pg_cancel_backend(pid))::text FROM pg_stat_activity WHERE wait_event = 'SyncRep' AND pid <> pg_backend_pid()")
-			}
-		}
-		tick.Stop()
-		if got.status != 503 || !strings.Contains(got.body, `"outcome":"unknown"`) {
-			t.Errorf("%s: got %d %s, want 503 with an unknown outcome", rule, got.status, got.body)
-		}
+		f.wantUnconfirmed(w, rule, tc.path, tc.body)
 	}
 	f.old.Exec("ALTER SYSTEM RESET synchronous_standby_names")
 	f.old.Exec("SELECT pg_reload_conf()")
 	if got := w.insistOn(`{"items":[{"queue":"q","transactionId":"b","payload":1}]}`); got.Status != "duplicate" {
 		t.Errorf("the push again: got %+v, want a duplicate: it was committed", got)
 	}
+}
+
+// wantUnconfirmed sends a request, cancels its wait for the standby and requires an unknown outcome.
+func (f *failover) wantUnconfirmed(w *world, rule, path, body string) {
+	f.t.Helper()
+	done := make(chan answer, 1)
+	go func() { done <- w.do("POST", path, body) }()
+	var got answer
+	tick := time.NewTicker(10 * time.Millisecond)
+	for waiting := true; waiting; {
+		select {
+		case got = <-done:
+			waiting = false
+		case <-tick.C: // the only sign of a wait is what the server shows
+			f.old.Ask("SELECT count(pg_cancel_backend(pid))::text FROM pg_stat_activity WHERE wait_event = 'SyncRep' AND pid <> pg_backend_pid()")
+		}
+	}
+	tick.Stop()
+	if got.status != 503 || !strings.Contains(got.body, `"outcome":"unknown"`) {
+		f.t.Errorf("%s: got %d %s, want 503 with an unknown outcome", rule, got.status, got.body)
+	}
+}
+
+// The first attempt is visible on the primary, but a failover would lose it.
+func TestARepeatedTimerRequestWaitsForTheStandby(t *testing.T) {
+	t.Parallel()
+	f := newFailover(t)
+	f.old.Synchronous()
+	w := serveTimers(t, f.open(f.old.DSN()), nil)
+	w.one("q", "plain")
+	w.switchTimers(`{"timersFire":false}`)
+	f.fork()
+	push := func(id string) string { return "[" + delayedPush(id, inAnHour) + "]" }
+	for _, tc := range []struct{ rule, path, body string }{
+		{"a duplicate of an ordinary push", "/timers", push("plain")},
+		{"a delayed push", "/timers", push("a")},
+		{"a transaction", "/transaction", `{"operations":[],"timers":` + push("b") + `}`},
+		{"a transaction with a push", "/transaction", `{"operations":[{"type":"push","queue":"q","transactionId":"t","payload":1}],"timers":` + push("c") + `}`},
+		{"a timer", "/timers", "[" + scheduleOp("q", "k", 60_000) + "," + scheduleOp("q", "l", 60_000) + "]"},
+		{"a timer's cancel", "/timers", `[{"op":"cancel","queue":"q","timerKey":"k"}]`},
+		{"a cancel by key", "/queues/q/jobs/cancel", `{"timerKey":"l"}`},
+		{"a cancel by id", "/queues/q/jobs/cancel", `{"transactionId":"a"}`},
+		{"a retry", "/queues/q/jobs/retry", `{"transactionId":"b"}`},
+	} {
+		f.wantUnconfirmed(w, tc.rule, "/api/v1"+tc.path, tc.body)
+		f.wantUnconfirmed(w, tc.rule+", repeated", "/api/v1"+tc.path, tc.body)
+	}
+	f.old.Set("synchronous_standby_names", "")
+	w.wantStatuses("scheduled duplicate duplicate", delayedPush("a", inAnHour), delayedPush("b", inAnHour), delayedPush("c", inAnHour))
 }

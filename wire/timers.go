@@ -49,7 +49,8 @@ type TimerOp struct {
 	Key      string
 	Cancel   bool
 	Push     bool          // a delayed push: a schedule that is deduplicated by its transaction id, and whose Key is DelayedPushKey
-	Delay    time.Duration // never negative
+	Delay    time.Duration // never negative; with At, an estimate by this machine's clock
+	At       time.Time     // the requested time, in whole microseconds; zero if only a delay was given
 }
 
 // DelayedPushKey returns the key of the timer that holds a delayed push.

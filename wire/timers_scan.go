@@ -189,8 +189,8 @@ func (t *timerScanner) finish() error {
 		if err := t.finishPush(); err != nil {
 			return err
 		}
-	} else if t.runAt != nil {
-		t.parser.ignored("field", []byte("runAt"), "only the op push takes a time")
+	} else if t.runAt != nil && (op.Cancel || !t.parseTime()) {
+		t.parser.ignored("field", []byte("runAt"), "it must be the time of a schedule or a push, with its zone")
 	}
 	err := cmp.Or(checkName("queue", op.Queue), checkName("timerKey", op.Key), checkName("partition", op.Partition),
 		checkTransactionID("txn", t.index, op.TransactionID))
@@ -206,7 +206,7 @@ func (t *timerScanner) finish() error {
 	case err != nil || op.Cancel:
 		return err
 	case !t.hasDelay:
-		return t.refuse("delay_required", "delayMs is required")
+		return t.refuse("delay_required", "delayMs is required, or runAt as a time with its zone")
 	case len(t.encoded) == 0:
 		return t.refuse("payload_required", "payload is required")
 	case len(op.TransactionID) == 0:
@@ -217,7 +217,7 @@ func (t *timerScanner) finish() error {
 	return t.decodePayload()
 }
 
-// finishPush derives the key of a delayed push, and turns its time into a delay by this machine's clock.
+// finishPush derives the key of a delayed push.
 func (t *timerScanner) finishPush() error {
 	switch {
 	case t.op.Key != "":
@@ -226,15 +226,21 @@ func (t *timerScanner) finishPush() error {
 		return t.refuse("delay_required", "a push needs exactly one of delayMs and runAt")
 	}
 	t.op.Key = DelayedPushKey(t.op.Partition, string(t.op.TransactionID))
-	if t.hasDelay {
-		return nil
-	}
-	var at time.Time
-	if at.UnmarshalJSON(t.runAt) != nil {
+	if !t.hasDelay && !t.parseTime() {
 		return t.refuse("delay_required", "runAt must be a time with its zone, such as 2030-01-24T09:00:00Z")
 	}
-	t.op.Delay, t.hasDelay = min(max(time.Until(at), 0), maxDelayMillis*time.Millisecond), true
 	return nil
+}
+
+// parseTime reports whether runAt is valid. It then overrides delayMs, which a schedule may carry for older servers.
+func (t *timerScanner) parseTime() bool {
+	var at time.Time
+	if at.UnmarshalJSON(t.runAt) != nil {
+		return false
+	}
+	t.op.At = at.Add(time.Microsecond - 1).Truncate(time.Microsecond).UTC() // rounded up, so that no timer is early
+	t.op.Delay, t.hasDelay = min(max(time.Until(at), 0), maxDelayMillis*time.Millisecond), true
+	return true
 }
 
 func (t *timerScanner) decodePayload() error {

@@ -63,18 +63,18 @@ func (s *Store) QueueGroups(ctx context.Context, q *Queue, wanted string) ([]str
 }
 
 var (
-	delayedJobs      = statement(`SELECT * FROM queen.delayed_jobs($1, $2, $3, $4, $5, $6, $7, $8, $9)`)
+	delayedJobs      = statement(`SELECT * FROM queen.delayed_jobs($1, $2, $3, $4, $5, $6, $7, $8, $9, $10)`)
 	countDelayedJobs = statement(`SELECT queen.count_delayed_jobs($1, $2, $3, $4)`)
 	jobWaits         = statement(`SELECT * FROM queen.job_waits($1, $2, $3) WHERE queen.owns_queue($4, $1)`)
 )
 
 // DelayedJobs returns a page of pending timers, and whether more follow. It is for the broker's own use.
 func (s *Store) DelayedJobs(ctx context.Context, tenant uuid.UUID, p joblist.DelayedPage) (page []joblist.Delayed, more bool, err error) {
-	args := []any{tenant, optional(p.Queue), optional(p.Partition), p.After.Queue, p.After.DeliverAt, p.After.Key, p.Limit, p.MaxBytes, p.Payloads}
+	args := []any{tenant, optional(p.Queue), optional(p.Partition), p.After.Queue, p.After.DeliverAt, p.After.Arrival, p.After.Key, p.Limit, p.MaxBytes, p.Payloads}
 	err = s.query(ctx, "list delayed jobs", delayedJobs, args, func(rows pgx.Rows) error {
 		var d joblist.Delayed
 		err := rows.Scan(&d.Queue, &d.DeliverAt, &d.Key, &d.Partition, &d.PartitionID, &d.PartitionUID,
-			&d.ID, &d.TransactionID, &d.CreatedAt, &d.Payload, &d.Encrypted, &more)
+			&d.ID, &d.TransactionID, &d.CreatedAt, &d.Payload, &d.Encrypted, &more, &d.Arrival)
 		page = append(page, d)
 		return err
 	})

@@ -160,7 +160,7 @@ func TestAPageOfDelayedJobsDoesNotReadTheOthers(t *testing.T) {
 	w.exec(`INSERT INTO queen.timers SELECT $1, gen_random_uuid(), CASE WHEN n <= 9990 THEN $2::bigint ELSE $3 END, now() + n * interval '1 min', now(), now(),
     1000, 0, 'timed', md5(n::text), 'id', '', convert_to(repeat('1', 1000), 'UTF8') FROM generate_series(1, 10000) n`, w.tenant, large.ID, small.ID)
 	page := func(name string, queue, partition any) jobRead {
-		return jobRead{name, delayedJobs, []any{w.tenant, queue, partition, "timed", time.Now().Add(80 * time.Hour), "", 10, 1 << 20, true}, 10}
+		return jobRead{name, delayedJobs, []any{w.tenant, queue, partition, "timed", time.Now().Add(80 * time.Hour), nil, "", 10, 1 << 20, true}, 10}
 	}
 	for _, statistics := range []string{"none", "current"} {
 		for _, r := range []jobRead{page("all", nil, nil), page("queue", "timed", nil), page("large", "timed", "large"), page("small", "timed", "small")} {

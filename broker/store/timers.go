@@ -17,9 +17,10 @@ import (
 
 var (
 	applyTimersCall = statement(`SELECT refused, pending, applied_at, old_txns
-FROM queen.apply_timers($1, $2, $3, $4, $5, queen.owned_partitions($1, $6, $13), $7, $8, $9, $10, $11, $12)`)
+FROM queen.apply_timers($1, $2, $3, $4, $5, queen.owned_partitions($1, $6, $13), $7, $8, $9, $10, $11, $12, $14)`)
 	pushTimersCall = statement(`SELECT refused, pending, applied_at, old_txns, duplicates, pending_ids, pending_times
-FROM queen.push_timers($1, $2, $3, $4, $5, queen.owned_partitions($1, $6, $13), $7, $8, $9, $10, $11, $12, $14, $15, $16)`)
+FROM queen.push_timers($1, $2, $3, $4, $5, queen.owned_partitions($1, $6, $13), $7, $8, $9, $10, $11, $12, $14, $15, $16, $17)`)
+	confirmTimers = statement(`SELECT FROM queen.confirm_timers($1)`)
 )
 
 // ErrTimerPartitionChanged means that a partition of a TimerCall was deleted or encrypted after it was looked up.
@@ -105,9 +106,23 @@ func (c *TimerCall) resolvedBefore(life Life) bool {
 	return slices.ContainsFunc(c.Writes, func(w TimerWrite) bool { return w.Partition.Life != 0 && w.Partition.Life != life })
 }
 
-// delay adds a microsecond per position, so that timers with equal delays fire in request order.
+// delay adds a microsecond per position, so that timers with equal delays fire in request order. A time that has passed
+// counts as a delay of zero.
 func (c *TimerCall) delay(i int) time.Duration {
-	return c.Writes[i].Op.Delay + time.Duration(i)*time.Microsecond
+	delay := time.Duration(i) * time.Microsecond
+	if op := c.Writes[i].Op; op.At.IsZero() {
+		delay += op.Delay
+	}
+	return delay
+}
+
+// deliverAt returns the time that queen.apply_timers has stored for operation i.
+func (c *TimerCall) deliverAt(i int, applied time.Time) time.Time {
+	due := applied.Add(c.delay(i))
+	if at := c.Writes[i].Op.At; at.After(due) {
+		return at
+	}
+	return due
 }
 
 // pushes reports whether the call has a delayed push.
@@ -141,7 +156,10 @@ func (c *TimerCall) args() []any {
 		}
 	}
 	uids := arrayOf(c.Writes, func(w TimerWrite) pgtype.UUID { return optionalUUID(w.Partition.UID) })
-	return []any{c.Tenant, c.MaxTimers, storable(c.Producer), queues, keys, partitions, delays, txns, ids, contents, sizes, sealed, uids}
+	times := arrayOf(c.Writes, func(w TimerWrite) pgtype.Timestamptz {
+		return pgtype.Timestamptz{Time: w.Op.At, Valid: !w.Op.At.IsZero()}
+	})
+	return []any{c.Tenant, c.MaxTimers, storable(c.Producer), queues, keys, partitions, delays, txns, ids, contents, sizes, sealed, uids, times}
 }
 
 // dedupArgs returns the arguments that queen.push_timers adds.
@@ -206,9 +224,9 @@ func (c *TimerCall) result(i int, oldTxn string, now time.Time) wire.TimerResult
 	case w.Op.Cancel:
 		r.Status, r.TransactionID = wire.TimerCancelled, oldTxn
 	case oldTxn == "":
-		r.Status, r.DeliverAt = wire.TimerScheduled, now.Add(c.delay(i))
+		r.Status, r.DeliverAt = wire.TimerScheduled, c.deliverAt(i, now)
 	default:
-		r.Status, r.DeliverAt = wire.TimerRescheduled, now.Add(c.delay(i))
+		r.Status, r.DeliverAt = wire.TimerRescheduled, c.deliverAt(i, now)
 	}
 	return r
 }

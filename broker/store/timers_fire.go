@@ -41,8 +41,8 @@ func (s *Store) NextTimers(ctx context.Context, skip []int64, maxWait time.Durat
 	return shards, wait, err
 }
 
-// DueTimers reads due timers without locking them. The shards, at least one, share limit and maxBytes equally, but each
-// yields its first timer regardless.
+// DueTimers reads due timers without locking them. The tenants of the shards, at least one, share limit and maxBytes
+// equally, and so do a tenant's queues. The last timer may exceed maxBytes.
 func (s *Store) DueTimers(ctx context.Context, shards []int32, skip []int64, limit, maxBytes int) (batches []*TimerBatch, err error) {
 	var (
 		row  pgtype.TID

@@ -319,6 +319,9 @@ func (x *transact) execute(ctx context.Context, conn *pgx.Conn, c *call) (applie
 		}
 		return pushAndAck()
 	})
+	if timers != nil && !applied && err == nil { // a refusal can confirm an earlier attempt, and a rollback waits for no standby
+		err = commitRows(ctx, conn, "confirm timers", confirmTimers, []any{x.in.Tenant}, func(pgx.Rows) error { return nil })
+	}
 	return applied, err
 }
 

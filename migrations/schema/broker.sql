@@ -770,8 +770,9 @@ CREATE TABLE queen.timers (
     payload bytea NOT NULL,
     PRIMARY KEY (tenant_id, queue, timer_key)
 );
-CREATE INDEX timers_by_queue ON queen.timers USING btree (tenant_id, queue, deliver_at) WHERE (raw_bytes >= 0);
+CREATE INDEX timers_by_txn ON queen.timers USING btree (hashtextextended(txn, partition_id), deliver_at, updated_at) WHERE (timer_key !~ '^push:[0-9a-f]{32}$'::text);
 CREATE INDEX timers_due ON queen.timers USING btree (shard, deliver_at);
+CREATE INDEX timers_in_order ON queen.timers USING btree (tenant_id, queue, deliver_at, updated_at) WHERE (raw_bytes >= 0);
 CREATE INDEX timers_partition ON queen.timers USING btree (partition_id);
 CREATE TRIGGER account_delete AFTER DELETE ON queen.timers FOR EACH ROW WHEN (queen.id_bytes(old.txn) > 0) EXECUTE FUNCTION queen.account_timer_id();
 CREATE TRIGGER account_insert AFTER INSERT ON queen.timers FOR EACH ROW WHEN (queen.id_bytes(new.txn) > 0) EXECUTE FUNCTION queen.account_timer_id();

@@ -116,7 +116,7 @@ func (api *API) actOnTimer(x *httpapi.Exchange, job wire.JobRef, key string) (re
 	r, id := result{offset: -1}, strings.ReplaceAll(job.TransactionID, "\x00", "\n") // PostgreSQL refuses the first, and no id has either
 	args := []any{x.Caller.Tenant, x.Params[0], job.Group, key, job.Partition, id, x.Route.Op == wire.OpCancelJob}
 	if err := api.call(x, `SELECT * FROM queen.end_delay($1, $2, nullif($3, ''), nullif($4, ''), $5, $6, $7)`, args, &r.outcome, &r.wakes); err != nil {
-		return r, err
+		return result{}, err // an outcome whose commit failed does not count
 	}
 	if r.outcome == wire.JobStateDelayed {
 		api.TimerChanged()

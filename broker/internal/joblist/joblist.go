@@ -39,6 +39,7 @@ type Job struct {
 type DelayedPosition struct {
 	Queue     string
 	DeliverAt time.Time
+	Arrival   *time.Time // orders jobs with the same time; nil in a cursor of 0.6.0
 	Key       string
 }
 

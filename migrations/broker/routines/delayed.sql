@@ -7,7 +7,7 @@
 -- that are pending, whose timers the other two arrays describe. Timers are read before the log, so one that fires meanwhile is seen.
 CREATE OR REPLACE FUNCTION queen.push_timers(
     p_tenant uuid, p_max bigint, p_producer text, p_queues text[], p_keys text[], p_partitions bigint[], p_delays bigint[],
-    p_txns text[], p_ids uuid[], p_payloads bytea[], p_raw_bytes integer[], p_sealed boolean[],
+    p_txns text[], p_ids uuid[], p_payloads bytea[], p_raw_bytes integer[], p_sealed boolean[], p_times timestamptz[],
     p_hashes bytea[], p_verified bigint[], p_windows bigint[],
     OUT refused text, OUT pending bigint, OUT applied_at timestamptz, OUT old_txns text[],
     OUT duplicates bigint[], OUT pending_ids uuid[], OUT pending_times timestamptz[])
@@ -36,8 +36,20 @@ BEGIN
         p_partitions[i] := 0; p_keys[i] := ''; p_raw_bytes[i] := 0;
     END LOOP;
     SELECT * INTO refused, pending, applied_at, old_txns FROM queen.apply_timers(
-        p_tenant, p_max, p_producer, p_queues, p_keys, p_partitions, p_delays, p_txns, p_ids, p_payloads, p_raw_bytes, p_sealed);
+        p_tenant, p_max, p_producer, p_queues, p_keys, p_partitions, p_delays, p_txns, p_ids, p_payloads, p_raw_bytes, p_sealed, p_times);
+    IF refused = '' AND pending = 0 THEN -- the original may be an ordinary push, and then queen.confirm_timers may have found no row
+        INSERT INTO queen.timer_counts VALUES (p_tenant, false, 0) ON CONFLICT DO NOTHING;
+    END IF;
 END $$;
+
+-- As brokers of 0.6.0 call it: without p_times.
+CREATE OR REPLACE FUNCTION queen.push_timers(
+    p_tenant uuid, p_max bigint, p_producer text, p_queues text[], p_keys text[], p_partitions bigint[], p_delays bigint[],
+    p_txns text[], p_ids uuid[], p_payloads bytea[], p_raw_bytes integer[], p_sealed boolean[],
+    p_hashes bytea[], p_verified bigint[], p_windows bigint[],
+    OUT refused text, OUT pending bigint, OUT applied_at timestamptz, OUT old_txns text[],
+    OUT duplicates bigint[], OUT pending_ids uuid[], OUT pending_times timestamptz[])
+LANGUAGE sql AS $$ SELECT * FROM queen.push_timers($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, NULL, $13, $14, $15) $$;
 
 -- partition_named returns the id of a tenant's partition, or 0.
 CREATE OR REPLACE FUNCTION queen.partition_named(p_tenant uuid, p_queue text, p_partition text) RETURNS bigint
@@ -46,37 +58,53 @@ LANGUAGE sql STABLE AS $$
                       WHERE q.tenant_id = p_tenant AND q.name = p_queue AND p.name = p_partition), 0)
 $$;
 
--- delayed_jobs returns a page of a tenant's timers by queue and time, after the position in p_after_*. p_queue may be NULL; p_partition
+-- delayed_jobs returns a page of a tenant's timers in each queue's firing order, after the position in p_after_*. p_queue may be NULL; p_partition
 -- needs it. The page ends after p_limit rows, or after the row that reaches p_bytes. `more` says that another row follows.
--- No lock. Whatever the statistics say, it reads timers_by_queue in order. Only a small partition is read whole and sorted.
+-- No lock. Whatever the statistics say, it reads timers_in_order in order. Only a small partition is read whole and sorted.
 CREATE OR REPLACE FUNCTION queen.delayed_jobs(p_tenant uuid, p_queue text, p_partition text,
-    p_after_queue text, p_after_time timestamptz, p_after_key text, p_limit integer, p_bytes bigint, p_payloads boolean)
+    p_after_queue text, p_after_time timestamptz, p_after_arrival timestamptz, p_after_key text,
+    p_limit integer, p_bytes bigint, p_payloads boolean)
 RETURNS TABLE (queue text, deliver_at timestamptz, timer_key text, partition text, partition_id bigint, partition_uid uuid,
-               message_id uuid, txn text, created_at timestamptz, payload bytea, encrypted boolean, more boolean)
+               message_id uuid, txn text, created_at timestamptz, payload bytea, encrypted boolean, more boolean, arrival timestamptz)
 LANGUAGE plpgsql STABLE SET plan_cache_mode = force_custom_plan SET enable_seqscan = off SET enable_sort = off SET jit = off AS $$
 DECLARE
     v_partition bigint := CASE WHEN p_partition IS NOT NULL THEN queen.partition_named(p_tenant, p_queue, p_partition) END;
     v_small     boolean := p_partition IS NOT NULL AND queen.count_delayed_jobs(p_tenant, p_queue, p_partition, 1000) < 1000;
 BEGIN
+    IF p_after_arrival IS NULL THEN -- a cursor of 0.6.0. If its timer is gone, jobs with the same time may be listed again.
+        p_after_arrival := coalesce((SELECT x.updated_at FROM queen.timers x
+            WHERE x.tenant_id = p_tenant AND x.queue = p_after_queue AND x.timer_key = p_after_key), '-infinity');
+    END IF;
     RETURN QUERY
     SELECT t.queue, t.deliver_at, t.timer_key, p.name, p.id, p.uid, t.message_id, t.txn, t.created_at,
-           CASE WHEN p_payloads THEN t.payload END, octet_length(t.payload) > t.raw_bytes, t.more
+           CASE WHEN p_payloads THEN t.payload END, octet_length(t.payload) > t.raw_bytes, t.more, t.updated_at
       FROM (SELECT t.*, row_number() OVER page AS n, lead(true, 1, false) OVER page AS more,
                    sum(octet_length(t.txn) + CASE WHEN p_payloads THEN t.raw_bytes ELSE 0 END)
                        OVER (page ROWS BETWEEN UNBOUNDED PRECEDING AND 1 PRECEDING) AS bytes_before
               FROM (SELECT * FROM (SELECT * FROM queen.timers x WHERE v_small AND x.partition_id = v_partition OFFSET 0) x
-                     WHERE (x.deliver_at, x.timer_key) > (p_after_time, p_after_key)
+                     WHERE (x.deliver_at, x.updated_at, x.timer_key) > (p_after_time, p_after_arrival, p_after_key)
                      UNION ALL
                    (SELECT * FROM queen.timers x
                      WHERE NOT v_small AND x.raw_bytes >= 0 AND x.tenant_id = p_tenant AND (v_partition IS NULL OR x.partition_id = v_partition)
-                       AND CASE WHEN p_queue IS NULL THEN (x.queue, x.deliver_at, x.timer_key) > (p_after_queue, p_after_time, p_after_key)
-                                ELSE x.queue = p_queue AND (x.deliver_at, x.timer_key) > (p_after_time, p_after_key) END
-                     ORDER BY x.queue, x.deliver_at, x.timer_key LIMIT p_limit + 1)) t
-            WINDOW page AS (ORDER BY t.queue, t.deliver_at, t.timer_key)) t
+                       AND CASE WHEN p_queue IS NULL
+                                THEN (x.queue, x.deliver_at, x.updated_at, x.timer_key) > (p_after_queue, p_after_time, p_after_arrival, p_after_key)
+                                ELSE x.queue = p_queue AND (x.deliver_at, x.updated_at, x.timer_key) > (p_after_time, p_after_arrival, p_after_key) END
+                     ORDER BY x.queue, x.deliver_at, x.updated_at, x.timer_key LIMIT p_limit + 1)) t
+            WINDOW page AS (ORDER BY t.queue, t.deliver_at, t.updated_at, t.timer_key)) t
      CROSS JOIN LATERAL queen.partition_row(t.partition_id) p
      WHERE t.n <= p_limit AND coalesce(t.bytes_before, 0) < p_bytes
      ORDER BY t.n;
 END $$;
+
+-- As brokers of 0.6.0 call it: without the arrival.
+CREATE OR REPLACE FUNCTION queen.delayed_jobs(p_tenant uuid, p_queue text, p_partition text,
+    p_after_queue text, p_after_time timestamptz, p_after_key text, p_limit integer, p_bytes bigint, p_payloads boolean)
+RETURNS TABLE (queue text, deliver_at timestamptz, timer_key text, partition text, partition_id bigint, partition_uid uuid,
+               message_id uuid, txn text, created_at timestamptz, payload bytea, encrypted boolean, more boolean)
+LANGUAGE sql STABLE AS $$
+    SELECT queue, deliver_at, timer_key, partition, partition_id, partition_uid, message_id, txn, created_at, payload, encrypted, more
+      FROM queen.delayed_jobs($1, $2, $3, $4, $5, NULL, $6, $7, $8, $9)
+$$;
 
 -- count_delayed_jobs counts what delayed_jobs would return, up to p_most.
 CREATE OR REPLACE FUNCTION queen.count_delayed_jobs(p_tenant uuid, p_queue text, p_partition text, p_most integer) RETURNS bigint
@@ -90,24 +118,35 @@ BEGIN
                     ELSE x.raw_bytes >= 0 AND x.tenant_id = p_tenant AND (p_queue IS NULL OR x.queue = p_queue) END LIMIT p_most) t);
 END $$;
 
--- end_delay cancels a delayed job, or makes it due. p_key names its timer. If that is NULL, the job is the earliest with the id p_txn in
--- p_partition, which takes a scan of the partition's timers. p_group is the group that the request names, or NULL.
+-- end_delay cancels a delayed job, or makes it due. p_key names its timer. If that is NULL, the job is the earliest timer with the id p_txn
+-- in p_partition (index timers_by_txn), or else the delayed push with that id. p_group is the group that the request names, or NULL.
 --
 -- outcome is 'delayed', 'no timer', or 'shared' if a group other than p_group would be affected. wakes says that the job has become due.
 -- Locks: the tenant's fence, lock_timers, then the timer. It waits for one that is being fired, and then finds it absent.
 CREATE OR REPLACE FUNCTION queen.end_delay(p_tenant uuid, p_queue text, p_group text, p_key text, p_partition text, p_txn text, p_cancel boolean,
     OUT outcome text, OUT wakes boolean)
-LANGUAGE plpgsql SET enable_seqscan = off SET jit = off AS $$
+LANGUAGE plpgsql SET enable_seqscan = off SET enable_sort = off SET jit = off AS $$
 DECLARE
-    v_row tid;
+    v_row       tid;
+    v_partition bigint;
+    -- As wire.DelayedPushKey.
+    v_push_key  text := 'push:' || left(encode(sha256(convert_to(p_partition, 'UTF8') || '\x00'::bytea || convert_to(p_txn, 'UTF8')), 'hex'), 32);
+    -- After a miss of that key the broker goes on to the log, so only other misses are responses.
+    v_final     boolean := (p_key = v_push_key) IS NOT TRUE;
 BEGIN
     outcome := 'no timer'; wakes := false;
     PERFORM queen.pass_fence(p_tenant);
     IF p_key IS NULL THEN
-        SELECT t.timer_key INTO p_key FROM queen.timers t
-         WHERE t.partition_id = queen.partition_named(p_tenant, p_queue, p_partition) AND t.txn = p_txn ORDER BY t.deliver_at LIMIT 1;
+        v_partition := queen.partition_named(p_tenant, p_queue, p_partition);
+        p_key := coalesce((
+            SELECT t.timer_key FROM queen.timers t
+             WHERE t.timer_key !~ '^push:[0-9a-f]{32}$' AND hashtextextended(t.txn, t.partition_id) = hashtextextended(p_txn, v_partition)
+               AND t.partition_id = v_partition AND t.txn = p_txn ORDER BY t.deliver_at, t.updated_at LIMIT 1), v_push_key);
     END IF;
     IF NOT EXISTS (SELECT FROM queen.timers t WHERE t.tenant_id = p_tenant AND t.queue = p_queue AND t.timer_key = p_key) THEN
+        IF v_final THEN
+            PERFORM queen.confirm_timers(p_tenant);
+        END IF;
         RETURN;
     ELSIF EXISTS (SELECT FROM queen.queues q, unnest(queen.queue_readers(q.id)) r
                    WHERE q.tenant_id = p_tenant AND q.name = p_queue AND r.consumer_group <> p_group) THEN
@@ -119,6 +158,7 @@ BEGIN
      WHERE t.tenant_id = p_tenant AND t.queue = p_queue AND t.timer_key = p_key FOR UPDATE;
     IF NOT FOUND THEN
         wakes := false;
+        PERFORM queen.confirm_timers(p_tenant);
         RETURN;
     END IF;
     outcome := 'delayed';

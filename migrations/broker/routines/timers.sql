@@ -37,21 +37,35 @@ BEGIN
 END
 $$;
 
+-- confirm_timers makes the caller's commit wait for the synchronous standby, which a commit that has written nothing does not do.
+-- A response such as "duplicate" or "absent" confirms an earlier attempt, which may be visible although the standby lacks it.
+-- The row lock is written to the WAL, and blocks no update. A tenant without the row has never had a timer.
+CREATE OR REPLACE FUNCTION queen.confirm_timers(p_tenant uuid) RETURNS void
+LANGUAGE plpgsql SET enable_seqscan = off AS $$
+BEGIN
+    PERFORM FROM queen.timer_counts c WHERE c.tenant_id = p_tenant AND NOT c.firing FOR KEY SHARE;
+END
+$$;
+
 -- apply_timers schedules and cancels timers of one tenant, all or none. A (queue, key) occurs once. Partition 0 marks a
--- cancel. Delays are microseconds from applied_at. old_txns has the txn of each timer that was pending, or ''.
+-- cancel. old_txns has the txn of each timer that was pending, or ''.
+--
+-- A timer is due after its delay, in microseconds from applied_at, or at its time in p_times if that is later. Timers of a queue with the
+-- same time fire in order of updated_at. It therefore rises with each of them, even if the clock was set back or the tenant has moved.
 --
 -- A refusal writes nothing: 'stale' (a partition is gone or has become encrypted) or 'limit' (p_max, NULL for none).
 -- Locks: lock_timers, then timer rows. It waits for a timer that is being fired, and then finds it absent.
 CREATE OR REPLACE FUNCTION queen.apply_timers(
     p_tenant uuid, p_max bigint, p_producer text, p_queues text[], p_keys text[], p_partitions bigint[], p_delays bigint[],
-    p_txns text[], p_ids uuid[], p_payloads bytea[], p_raw_bytes integer[], p_sealed boolean[],
+    p_txns text[], p_ids uuid[], p_payloads bytea[], p_raw_bytes integer[], p_sealed boolean[], p_times timestamptz[],
     OUT refused text, OUT pending bigint, OUT applied_at timestamptz, OUT old_txns text[])
-LANGUAGE plpgsql SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET jit = off AS $$
+LANGUAGE plpgsql SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET enable_sort = off SET jit = off AS $$
 DECLARE
     v_cancelled tid[];
     v_added     bigint;
     v_bytes     bigint;
     v_stale     boolean;
+    v_arrival   timestamptz;
 BEGIN
     PERFORM queen.lock_timers(p_tenant);
     SELECT array_agg(coalesce(t.txn, '') ORDER BY o.n),
@@ -76,64 +90,37 @@ BEGIN
     IF v_cancelled IS NOT NULL THEN
         DELETE FROM queen.timers t WHERE t.ctid = ANY (v_cancelled);
     END IF;
+    SELECT greatest(applied_at, max(t.updated_at) + interval '1 microsecond') INTO v_arrival
+      FROM (SELECT DISTINCT * FROM unnest(p_queues, p_times) AS o (queue, due) WHERE o.due IS NOT NULL) o
+     CROSS JOIN LATERAL (
+           SELECT x.updated_at FROM queen.timers x
+            WHERE x.raw_bytes >= 0 AND x.tenant_id = p_tenant AND x.queue = o.queue AND x.deliver_at = o.due
+            ORDER BY x.updated_at DESC LIMIT 1) t;
     INSERT INTO queen.timers (tenant_id, message_id, partition_id, deliver_at, created_at, updated_at, raw_bytes, shard,
                               queue, timer_key, txn, producer_sub, payload)
-    SELECT p_tenant, o.id, o.partition_id, applied_at + o.delay * interval '1 microsecond', applied_at, applied_at, o.raw_bytes,
+    SELECT p_tenant, o.id, o.partition_id, greatest(o.due, applied_at + o.delay * interval '1 microsecond'), applied_at,
+           CASE WHEN o.due IS NULL THEN applied_at ELSE v_arrival + (o.n - 1) * interval '1 microsecond' END, o.raw_bytes,
            abs(uuid_hash(p_tenant) % queen.timer_shards()), o.queue, o.key, o.txn, p_producer, o.payload
-      FROM unnest(p_queues, p_keys, p_partitions, p_delays, p_txns, p_ids, p_payloads, p_raw_bytes)
-           AS o (queue, key, partition_id, delay, txn, id, payload, raw_bytes)
+      FROM unnest(p_queues, p_keys, p_partitions, p_delays, p_txns, p_ids, p_payloads, p_raw_bytes, p_times)
+           WITH ORDINALITY AS o (queue, key, partition_id, delay, txn, id, payload, raw_bytes, due, n)
      WHERE o.partition_id <> 0
     ON CONFLICT (tenant_id, queue, timer_key) DO UPDATE
        SET message_id = excluded.message_id, partition_id = excluded.partition_id, deliver_at = excluded.deliver_at,
            updated_at = excluded.updated_at, raw_bytes = excluded.raw_bytes, txn = excluded.txn,
            producer_sub = excluded.producer_sub, payload = excluded.payload;
+    IF NOT FOUND AND v_cancelled IS NULL THEN
+        PERFORM queen.confirm_timers(p_tenant);
+    END IF;
     PERFORM queen.account_timers(p_tenant, false, v_added, v_bytes);
 END
 $$;
 
--- next_timers returns the shards that have due timers and the time until the earliest timer, at most p_max_wait.
--- It ignores the partitions in p_skip, and tenants that are moving. No lock. Index: timers_due, one probe per shard.
-CREATE OR REPLACE FUNCTION queen.next_timers(p_skip bigint[], p_max_wait interval, OUT shards integer[], OUT wait interval)
-LANGUAGE plpgsql
-SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET enable_bitmapscan = off SET jit = off AS $$
-DECLARE
-    v_fenced uuid[] := queen.fenced_tenants();
-BEGIN
-    SELECT array_agg(s.shard) FILTER (WHERE t.deliver_at <= now()), least(min(greatest(t.deliver_at, 'epoch')) - now(), p_max_wait)
-      INTO shards, wait
-      FROM generate_series(0, queen.timer_shards() - 1) AS s (shard)
-     CROSS JOIN LATERAL (
-           SELECT x.deliver_at FROM queen.timers x
-            WHERE x.shard = s.shard AND x.deliver_at <= now() + p_max_wait AND x.partition_id <> ALL (p_skip) AND x.tenant_id <> ALL (v_fenced)
-            ORDER BY x.deliver_at LIMIT 1) t;
-END
-$$;
-
--- due_timers returns the earliest due timers of each shard: at most p_limit, and none after the one that reaches p_bytes.
--- queue_id is 0 if the partition is missing. No lock. Indexes: timers_due, log_partitions_pkey.
-CREATE OR REPLACE FUNCTION queen.due_timers(p_shards integer[], p_skip bigint[], p_limit integer, p_bytes bigint)
-RETURNS TABLE (address tid, tenant_id uuid, queue text, queue_id bigint, partition_id bigint, encrypted boolean,
-               message_id uuid, txn text, producer_sub text, payload bytea, raw_bytes integer, deliver_at timestamptz)
-LANGUAGE plpgsql
-SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET enable_bitmapscan = off SET jit = off AS $$
-DECLARE
-    v_fenced uuid[] := queen.fenced_tenants();
-BEGIN
-    RETURN QUERY
-    SELECT t.ctid, t.tenant_id, t.queue, coalesce(p.queue_id, 0), t.partition_id, coalesce(p.encrypted, false),
-           t.message_id, t.txn, t.producer_sub, t.payload, t.raw_bytes, queen.clamp_time(t.deliver_at)
-      FROM unnest(p_shards) AS s (shard)
-     CROSS JOIN LATERAL (
-           SELECT x.ctid, x.*, sum(octet_length(x.payload)::bigint + octet_length(x.txn) + octet_length(x.producer_sub))
-                      OVER (ORDER BY x.deliver_at ROWS BETWEEN UNBOUNDED PRECEDING AND 1 PRECEDING) AS bytes_before
-             FROM queen.timers x
-            WHERE x.shard = s.shard AND x.deliver_at <= now() AND x.partition_id <> ALL (p_skip) AND x.tenant_id <> ALL (v_fenced)
-            ORDER BY x.deliver_at LIMIT p_limit) t
-      LEFT JOIN LATERAL (SELECT y.queue_id, y.encrypted FROM queen.log_partitions y WHERE y.id = t.partition_id LIMIT 1) p ON true
-     WHERE coalesce(t.bytes_before, 0) < p_bytes
-     ORDER BY t.partition_id, t.deliver_at;
-END
-$$;
+-- As brokers up to 0.6.0 call it: without p_times.
+CREATE OR REPLACE FUNCTION queen.apply_timers(
+    p_tenant uuid, p_max bigint, p_producer text, p_queues text[], p_keys text[], p_partitions bigint[], p_delays bigint[],
+    p_txns text[], p_ids uuid[], p_payloads bytea[], p_raw_bytes integer[], p_sealed boolean[],
+    OUT refused text, OUT pending bigint, OUT applied_at timestamptz, OUT old_txns text[])
+LANGUAGE sql AS $$ SELECT * FROM queen.apply_timers($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, NULL) $$;
 
 -- fire_timers stores segments (p_*, as in push_bundle) and deletes the timers they were made of (t_*), in one commit.
 -- t_segments has the ordinal of each timer's segment. A segment is stored only if all its timers are unchanged.
