@@ -15,7 +15,7 @@ type Timer struct {
 	Key   string
 	Delay time.Duration // zero or less: due now
 	Item  Item
-	At    time.Time // instead of Delay; converted to a delay by this machine's clock
+	At    time.Time // instead of Delay; by the server's clock
 }
 
 // timerOp is a schedule, a cancel or a delayed push on the wire.
@@ -45,7 +45,11 @@ func (t *Timer) encode() (timerOp, error) {
 	case it.due != nil:
 		err = fmt.Errorf("timer %q: set At or Delay on the timer, not on its item", t.Key)
 	}
-	return it.timerOp("schedule", t.Key, dueAfter(t.delay())), err
+	due := dueAfter(t.delay()) // servers up to 0.6.0 ignore a schedule's runAt
+	if !t.At.IsZero() {
+		due.RunAt = t.At.UTC().Format(time.RFC3339Nano)
+	}
+	return it.timerOp("schedule", t.Key, due), err
 }
 
 // repeatMargin is how long the server may take to store a timer after the request has timed out.

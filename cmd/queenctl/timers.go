@@ -35,7 +35,11 @@ func (a *app) scheduleCommand() *cobra.Command {
 			if err != nil {
 				return fmt.Errorf("payload: %w", err)
 			}
-			results, err := c.Schedule(ctx, client.Timer{Key: args[1], Delay: time.Until(due), Item: item})
+			timer := client.Timer{Key: args[1], At: due, Item: item}
+			if delay, err := parseDuration(args[2]); err == nil { // a delay does not depend on this machine's clock
+				timer.At, timer.Delay = time.Time{}, delay
+			}
+			results, err := c.Schedule(ctx, timer)
 			if err != nil {
 				return err
 			}

@@ -146,3 +146,18 @@ func delayedPushLimits(s *session) {
 		}
 	}
 }
+
+func oneTimeKeepsOrder(s *session) {
+	at := time.Now().Add(time.Hour).Truncate(time.Second)
+	item := func(id string) fields { return fields{"data": id, "at": at.Format(time.RFC3339)} }
+	s.pushItems(item("first"), item("second"))
+	do[any](s, "schedule", fields{"key": "z", "item": item("timer")})
+	do[any](s, "transaction", steps(fields{"op": "schedule", "queue": s.queue, "key": "a", "item": item("committed")}))
+	s.pushItems(item("last"))
+	s.wantDelayed("first", "second", "timer", "committed", "last")
+	for _, job := range s.delayedJobs() {
+		if !job.DeliverAt.Equal(at) {
+			s.Fatalf("%s is due at %s, want %s", job.Data, job.DeliverAt, at)
+		}
+	}
+}

@@ -131,6 +131,7 @@ var scenarios = []scenario{
 	{"outage: degraded polls are logged", degradedPollsAreLogged, 0},
 
 	{"delayed: every way to push", delayedPushes, everyRuntime},
+	{"delayed: jobs and timers for one time keep their order", oneTimeKeepsOrder, 0},
 	{"delayed: job actions", delayedJobActions, 0},
 	{"delayed: retries", delayedPushRetries, 0},
 	{"delayed: limits and refusals", delayedPushLimits, 0},

@@ -37,7 +37,9 @@ func (c *command) toItem(i item) client.Item {
 }
 
 func (c *command) timer() client.Timer {
-	return client.Timer{Key: c.Key, Delay: c.DelayMs.duration(), Item: c.toItem(c.Item)}
+	t := client.Timer{Key: c.Key, Delay: c.DelayMs.duration(), Item: c.toItem(c.Item)}
+	t.At, t.Item.At = t.Item.At, time.Time{}
+	return t
 }
 
 func pushResult(r client.PushResult) object {

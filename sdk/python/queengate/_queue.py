@@ -186,7 +186,7 @@ class AsyncQueue(Generic[T]):
         """
         with self._transport.tracer.send([(self.name, partition, headers)]) as span:
             wait = timer_delay(delay, at)
-            timer = encode_timer(self.name, key, self._encode_payload(data), wait, partition, transaction_id, headers,
+            timer = encode_timer(self.name, key, self._encode_payload(data), wait, at, partition, transaction_id, headers,
                                  span.inject(headers))
             await self._transport.request("POST", "timers", encode_object(operations=encode_array([timer.body])),
                                           repeatable=False, repeat_until=time.time() + wait - _REPEAT_MARGIN,

@@ -44,11 +44,13 @@ def timer_delay(delay: Duration | None, at: datetime | None) -> float:
     return seconds(delay, "delay")
 
 
-def encode_timer(queue: str, key: str, payload: bytes, delay: float, partition: str | None, transaction_id: str | None,
-                 headers: Headers | None, traced: Headers | None) -> EncodedItem:
+def encode_timer(queue: str, key: str, payload: bytes, delay: float, at: datetime | None, partition: str | None,
+                 transaction_id: str | None, headers: Headers | None, traced: Headers | None) -> EncodedItem:
+    """A time is also sent as a delay, because servers up to 0.6.0 ignore a schedule's runAt."""
     txn = transaction_id or str(uuid.uuid4())
     return encode_message(
         txn, headers, traced, op="schedule", queue=queue, timerKey=key, delayMs=math.ceil(delay * 1000),
+        runAt=at and at.astimezone(timezone.utc).isoformat(),
         txn=txn, payload=base64.b64encode(payload).decode(), partition=partition)
 
 
@@ -122,7 +124,7 @@ class TransactionBuilder:
         name, payload = self._encode(queue, data)
         traced = self._trace(name, partition, headers)
         self._repeatable = False
-        timer = encode_timer(name, key, payload, timer_delay(delay, at), partition, transaction_id, headers, traced)
+        timer = encode_timer(name, key, payload, timer_delay(delay, at), at, partition, transaction_id, headers, traced)
         return self._add(self._timers, timer)
 
     def cancel_timer(self: Builder, queue: str | AnyQueue[Any], key: str) -> Builder:

@@ -80,7 +80,8 @@ def schedule_fields(schedule):
 
 
 def timer_arguments(source):
-    return {"key": source["key"], "delay": source.get("delayMs", 0) / 1000, **item_arguments(source["item"])}
+    delay = None if source["item"].get("at") else source.get("delayMs", 0) / 1000
+    return {"key": source["key"], "delay": delay, **item_arguments(source["item"])}
 
 
 def ttl(source):

@@ -6,7 +6,7 @@ import { dueTime, type Encoded, encodeMessage } from './push.js';
 import { type CallOptions, segment, type Transport } from './transport.js';
 import type * as wire from './wire.js';
 
-/** When a timer fires. `at` is converted to a delay by the local clock. */
+/** When a timer fires. `at` goes by the server's clock. */
 export type TimerOptions = ItemOptions & ({ delayMs: number; at?: undefined } | { at: Date; delayMs?: undefined });
 
 /** How long the server may take to store a timer after the request has timed out. */
@@ -37,7 +37,8 @@ export function encodeTimer<T>(
     queue,
     timerKey: key,
     partition: options.partition,
-    delayMs: delayOf(options),
+    delayMs: delayOf(options), // servers up to 0.6.0 ignore a schedule's runAt
+    runAt: options.at?.toISOString(),
     txn: options.transactionId || crypto.randomUUID(),
     payload: toBase64(encode(data, codec)),
   };

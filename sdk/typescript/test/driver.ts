@@ -21,6 +21,7 @@ import {
   type Schedule,
   type Subscription,
   type Transaction,
+  type TimerOptions,
 } from '../src/index.js';
 
 const BAD_PAYLOADS = { nan: { n: NaN }, surrogate: '😀'.slice(0, 1), missing: undefined };
@@ -67,6 +68,10 @@ function pushOptions(item: Item): PushOptions {
   return { ...itemOptions(item), delayMs: item.delayMs, at: item.at ? new Date(item.at) : undefined };
 }
 
+function timerOptions(item: Item, delayMs: number): TimerOptions {
+  return { ...itemOptions(item), ...(item.at ? { at: new Date(item.at) } : { delayMs }) };
+}
+
 function jobRef({ group, key, timerKey }: Command): JobRef {
   return timerKey ? { group, timerKey } : { group, transactionId: key };
 }
@@ -80,7 +85,7 @@ function addSteps(tx: Transaction, steps: Step[]): void {
     if (step.op === 'push') tx.push(step.queue, payload(step.item), pushOptions(step.item));
     else if (step.op === 'once') tx.once(step.ns, step.key, { ttlMs: step.ttlMs });
     else if (step.op === 'kvPut') tx.put(step.ns, step.key, step.value, { ttlMs: step.ttlMs });
-    else tx.schedule(step.queue, step.key, payload(step.item), { ...itemOptions(step.item), delayMs: step.delayMs });
+    else tx.schedule(step.queue, step.key, payload(step.item), timerOptions(step.item, step.delayMs));
   }
 }
 
@@ -231,7 +236,7 @@ async function run(c: Command): Promise<unknown> {
     case 'configure':
       return queue.configure(c.options);
     case 'schedule':
-      await queue.timers.schedule(c.key, payload(c.item), { ...itemOptions(c.item), delayMs: c.delayMs });
+      await queue.timers.schedule(c.key, payload(c.item), timerOptions(c.item, c.delayMs));
       return null;
     case 'timer':
       return queue.timers.get(c.key);
