@@ -8,7 +8,6 @@ import (
 	"github.com/cespare/xxhash/v2"
 	"github.com/valyala/fasthttp"
 
-	"github.com/queengate/queengate/internal/kafkawire"
 	"github.com/queengate/queengate/internal/tracing"
 	"github.com/queengate/queengate/plans"
 	"github.com/queengate/queengate/proxy/internal/capacity"
@@ -148,7 +147,7 @@ func (g *Gateway) delay(c *clientConn, ask *quota.Ask) (refusal *wire.Error, int
 	defer func() { g.gate.EndDelay(ask.Delay, time.Now()) }()
 	parked := g.park(c, ask.DelayUntil)
 	defer g.parked.Remove(parked)
-	if ex.route != kafkawire.Produce { // a Kafka producer with acks=0 hangs up without waiting for a response
+	if !ex.unacked {
 		defer c.WatchHangUp(func() { parked.Cancel(longpoll.ErrClientGone) })()
 	}
 	for ex.report.Delay != nil {

@@ -51,6 +51,7 @@ type exchange struct {
 	// withoutWait rewrites the body of a fetch that asked to wait. It is nil for all other requests, including Kafka's
 	// JoinGroup and SyncGroup, which have no form that does not wait.
 	withoutWait func(body []byte) []byte
+	unacked     bool // see kafka.Call
 
 	// Set by a Kafka session. For an HTTP request, the audit log derives both from the URL and the body.
 	auditTarget string

@@ -89,7 +89,7 @@ func (s *kafkaSession) authorize(call *kafka.Call) *wire.Error {
 	s.beginExchange()
 	g, ex := s.gateway, &s.ex
 	ex.headers, ex.route, ex.params[0] = s.headers, call.Route, call.Target
-	ex.auditTarget, ex.dryRun = call.Target, call.DryRun
+	ex.auditTarget, ex.dryRun, ex.unacked = call.Target, call.DryRun, call.Unacked
 	if s.checks != nil {
 		ex.needs = s.checks.Needs
 	}

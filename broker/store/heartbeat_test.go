@@ -260,6 +260,10 @@ func TestKafkaSessionsOutlastAnOutageOfTheCell(t *testing.T) {
 	if members != "live" {
 		t.Errorf("members with a session: %q, want live", members)
 	}
+	var left time.Duration
+	if w.scan("SELECT max(expires_at) - now() FROM queen.kafka_members", nil, &left); left > 10*time.Second {
+		t.Errorf("an abandoned member would hold up a rebalance for %v", left)
+	}
 }
 
 // BenchmarkEndOfOutage measures how long claims wait after an outage, in a cell of 100,000 cursors of which 10,000 are leased.

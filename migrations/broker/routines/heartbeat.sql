@@ -37,7 +37,7 @@ BEGIN
     RETURN v_leases;
 END $$;
 
--- extend_live_leases does so for all cursors, and renews the Kafka sessions. Claims wait for it, so it must end: it
+-- extend_live_leases does so for all cursors, and extends the Kafka sessions. Claims wait for it, so it must end: it
 -- retries locked cursors for a second, and stops after a third of the statement timeout. skipped counts the cursors that it left.
 CREATE OR REPLACE FUNCTION queen.extend_live_leases(p_began timestamptz, p_until timestamptz, OUT extended bigint, OUT skipped bigint)
 LANGUAGE plpgsql AS $$
@@ -65,7 +65,8 @@ BEGIN
         PERFORM pg_sleep(0.05);
     END LOOP;
 
-    UPDATE queen.kafka_members m SET expires_at = greatest(m.expires_at, clock_timestamp() + m.session_ms * interval '1 ms')
+    -- Only the time to reconnect: a client that has given up its session joins as a new member, and waits for the old one to expire.
+    UPDATE queen.kafka_members m SET expires_at = greatest(m.expires_at, clock_timestamp() + least(m.session_ms, 10000) * interval '1 ms')
      WHERE m.ctid = ANY (ARRAY(SELECT x.ctid FROM queen.kafka_members x WHERE x.expires_at > p_began AND x.expires_at <= p_until
                                   FOR NO KEY UPDATE SKIP LOCKED));
 END $$;

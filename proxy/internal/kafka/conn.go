@@ -59,10 +59,11 @@ type conn struct {
 	idleUntil time.Time           // until when a Fetch continues the long poll of the empty one before it
 
 	// Of the current request.
-	start  time.Time
-	header []byte  // of its response, starting with room for the size
-	ending error   // closes the connection after the response
-	checks *Checks // nil unless the credential is restricted and the handler checks topics
+	start   time.Time
+	header  []byte  // of its response, starting with room for the size
+	ending  error   // closes the connection after the response
+	checks  *Checks // nil unless the credential is restricted and the handler checks topics
+	unacked bool    // it has acks=0, so its client need not stay connected
 
 	// mu guards idle and draining.
 	mu             sync.Mutex

@@ -28,6 +28,7 @@ import (
 
 	"github.com/queengate/queengate/internal/httpkit"
 	"github.com/queengate/queengate/internal/kafkawire"
+	"github.com/queengate/queengate/internal/netconn"
 	"github.com/queengate/queengate/proxy/internal/capacity"
 	"github.com/queengate/queengate/proxy/internal/edge"
 	"github.com/queengate/queengate/wire"
@@ -54,6 +55,7 @@ type scripted struct {
 
 func (s *scripted) Read(p []byte) (int, error)                         { return s.input.Read(p) }
 func (s *scripted) Write(p []byte) (int, error)                        { return s.output.Write(p) }
+func (s *scripted) NetConn() net.Conn                                  { return s.Conn }
 func (s *scripted) Close() error                                       { return nil }
 func (s *scripted) LocalAddr() net.Addr                                { return &net.TCPAddr{} }
 func (s *scripted) SetReadDeadline(time.Time) error                    { return nil }
@@ -271,6 +273,30 @@ func TestRequestsWaitOutAnOutage(t *testing.T) {
 			c.start = time.Now()
 			if _, r := c.topics(nil); r == nil || time.Since(c.start) != min(want, controlDelay) {
 				t.Errorf("%s: another request got %v after %v", e.Code, r, time.Since(c.start))
+			}
+		})
+	}
+}
+
+func TestAWaitingRequestIsDroppedWhenItsClientHangsUp(t *testing.T) {
+	t.Parallel()
+	for acks, wantRetries := range map[int16]bool{-1: false, 1: false, 0: true} {
+		synctest.Test(t, func(t *testing.T) {
+			s, ln := newScripted(unavailable), netconn.NewPipeListener()
+			client, err := ln.Dial()
+			if err != nil {
+				t.Fatal(err)
+			}
+			if s.Conn, err = ln.Accept(); err != nil {
+				t.Fatal(err)
+			}
+			time.AfterFunc(outagePause/2, func() { _ = client.Close() })
+			c := &conn{server: &Server{}, session: s, start: time.Now()}
+			c.produce(&kmsg.ProduceRequest{Version: 8, Acks: acks, TimeoutMillis: 10_000, Topics: []kmsg.ProduceRequestTopic{
+				{Topic: "t", Partitions: []kmsg.ProduceRequestTopicPartition{{Records: batchOf(-1, 0, 1, records("1"))}}},
+			}})
+			if len(s.pushes) > 1 != wantRetries || c.ending == nil {
+				t.Errorf("acks=%d: %d pushes, and the connection ends with %v", acks, len(s.pushes), c.ending)
 			}
 		})
 	}

@@ -61,6 +61,8 @@ type Call struct {
 	Target string // the queue or group, for the choice of a broker and for the audit log
 	Body   []byte // nil: the gateway only admits the call, unless the route's method is DELETE
 	DryRun bool   // it changes nothing, and is not audited
+	// Unacked marks records sent with acks=0, whose producer may hang up without waiting for a response.
+	Unacked bool
 
 	Cost     quota.Ask     // beyond one request
 	MaxDelay time.Duration // how long it may wait for a rate

@@ -168,6 +168,8 @@ func (b *batch) read(req *kmsg.ProduceRequest, data []byte) (_ *kerr.Error, mess
 
 // storeUnacked stores batches sent with acks=0. Their producer will never retry, so the gateway does.
 func (c *conn) storeUnacked(batches []*batch) {
+	c.unacked = true
+	defer func() { c.unacked = false }()
 	stored := func() (n int32) {
 		for _, b := range batches {
 			n += b.done.records
@@ -234,7 +236,7 @@ func (c *conn) store(batches []*batch, deadline time.Time) (debt time.Duration, 
 func (c *conn) push(batches []*batch, deadline time.Time) (debt time.Duration, _ *refusal) {
 	e := encoder{session: c.session}
 	defer func() { e.body.Release() }()
-	call := &Call{Route: kafkawire.Produce, Target: batches[0].topic, MaxDelay: time.Until(deadline)}
+	call := &Call{Route: kafkawire.Produce, Target: batches[0].topic, MaxDelay: time.Until(deadline), Unacked: c.unacked}
 	call.Prepare = func(limit int) *wire.Error {
 		err := e.encode(batches, limit)
 		if err == nil {

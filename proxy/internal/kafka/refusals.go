@@ -13,6 +13,7 @@ import (
 	"github.com/valyala/fasthttp"
 
 	"github.com/queengate/queengate/internal/kafkawire"
+	"github.com/queengate/queengate/internal/netconn"
 	"github.com/queengate/queengate/wire"
 )
 
@@ -96,7 +97,11 @@ func (c *conn) awaitRecovery(r *refusal, deadline time.Time) bool {
 		return false
 	}
 	c.pause(outagePause)
-	return !c.gatewayDrains()
+	// A client that has given up sends its records again, possibly under a new epoch, which deduplication cannot match.
+	if !c.unacked && netconn.HungUp(c.session) {
+		c.ending = io.EOF
+	}
+	return c.ending == nil && !c.gatewayDrains()
 }
 
 var outages = []wire.Code{wire.BadGateway, wire.BrokerUnavailable, wire.DatabaseUnavailable, wire.Draining, wire.ClusterMoving}
