@@ -66,6 +66,9 @@ func (l *Lab) startBalancer(ctx context.Context) error {
 	config := fmt.Appendf(nil, balancerConfig, addrs[0], addrs[1])
 	addServers := func(addrOf func(*Gateway) string) {
 		for _, g := range l.Gateways {
+			if g.pinned {
+				continue
+			}
 			_, opsPort, _ := strings.Cut(g.ops, ":")
 			config = fmt.Appendf(config, "    server %s %s port %s\n", g.Name, addrOf(g), opsPort)
 		}

@@ -36,6 +36,7 @@ type Gateway struct {
 	lab    *Lab
 	ops    string // the operators' port
 	kafka  string
+	pinned bool // see Config.PinnedGateway
 	starts atomic.Int32
 }
 
@@ -124,7 +125,7 @@ func (l *Lab) gateways(ctx context.Context) error {
 		}
 	}
 	for i := range l.cfg.Gateways {
-		g := &Gateway{Name: fmt.Sprintf("gw%d", i+1), lab: l}
+		g := &Gateway{Name: fmt.Sprintf("gw%d", i+1), lab: l, pinned: l.cfg.PinnedGateway && i == l.cfg.Gateways-1}
 		l.Gateways = append(l.Gateways, g)
 		if err := g.place(); err != nil {
 			return fmt.Errorf("place %s: %w", g.Name, err)
@@ -183,6 +184,9 @@ func (g *Gateway) environment() []string {
 	}
 	if g.lab.cfg.Kafka {
 		env = append(env, "QUEENGATE_KAFKA_ADDR="+g.kafka, fmt.Sprint("QUEENGATE_KAFKA_ADVERTISED_PORT=", g.lab.kafkaPort))
+	}
+	if g.pinned {
+		env = append(env, "QUEENGATE_GATEWAY_BROKERS="+cellName+"=http://"+g.lab.Brokers[len(g.lab.Brokers)-1].Gate.Addr())
 	}
 	if g.lab.cfg.Rolling() {
 		env = append(env, "QUEENGATE_GATEWAY_DRAIN_DELAY="+balancerDrainDelay)

@@ -46,6 +46,8 @@ type Config struct {
 	SecondCell bool
 	Moves      bool // the second cell has a PostgreSQL server of its own
 
+	PinnedGateway bool // the last gateway uses only the last broker, and HAProxy does not use it
+
 	FakeClock      bool // PostgreSQL runs under libfaketime; see Faketime
 	PostgresVolume bool // the primary's data is on a volume of its own; see CanMount
 }

@@ -14,7 +14,7 @@ import (
 	"github.com/queengate/queengate/deploy/rel/internal/recovery"
 )
 
-const recoveryUsage = "[-faults A,B] [-parallel N]    what each fault costs SDK workers, and how soon service is normal again"
+const recoveryUsage = "[-faults A,B] [-parallel N] [-baseline DIR]    what each fault costs clients, and how soon service is normal again"
 
 var recoveryCommand = command{name: "recovery", usage: recoveryUsage, run: runRecovery}
 
@@ -26,9 +26,10 @@ func runRecovery(ctx context.Context, args []string, stdout, stderr io.Writer) i
 	flags := flag.NewFlagSet("rel recovery", flag.ContinueOnError)
 	flags.SetOutput(stderr)
 	selected := flags.String("faults", strings.Join(names, ","), "the faults to run")
-	parallel := flags.Int("parallel", 2, "how many faults run side by side, each on a system of its own")
+	parallel := flags.Int("parallel", 3, "how many faults run side by side, each on a system of its own")
 	product := flags.String("product", ".", "the source of the server and the SDKs, or a folder below it")
 	binary := flags.String("binary", "", "a built server instead of its source")
+	baseline := flags.String("baseline", "", "a release's source tree with its built server: run it too, and list the figures that got worse")
 	out := flags.String("out", defaultOut(), "where runs are kept")
 	if err := flags.Parse(args); err != nil {
 		return exitUsage
@@ -42,51 +43,83 @@ func runRecovery(ctx context.Context, args []string, stdout, stderr io.Writer) i
 		}
 		faults = append(faults, recovery.Faults[i])
 	}
-	var drivers recovery.Drivers
-	b, err := prepare(ctx, *product, *binary, *out)
-	if err == nil {
-		drivers, err = recovery.BuildDrivers(ctx, b.root, b.out)
+	current, err := prepareRecovery(ctx, *product, *binary, *out, stderr)
+	versions := []*recoveryVersion{current}
+	if err == nil && *baseline != "" {
+		var old *recoveryVersion
+		old, err = prepareRecovery(ctx, *baseline, filepath.Join(*baseline, "queengate"), filepath.Join(*out, "baseline"), stderr)
+		versions = append(versions, old)
 	}
 	if err != nil {
 		fmt.Fprintln(stderr, "rel recovery:", err)
 		return exitUsage
 	}
-	rows, passed := b.printingTo(stderr).recovery(ctx, faults, drivers, max(*parallel, 1))
-	fmt.Fprint(stdout, recovery.TableHeader, "\n", strings.Join(rows, ""))
-	if slices.Contains(passed, false) {
+	measureRecovery(ctx, versions, faults, max(*parallel, 1))
+	report, passed := recovery.Table(faults, current.results), !slices.Contains(current.passed, false)
+	if *baseline != "" {
+		old := versions[1]
+		var worse string
+		worse, passed = recovery.Compare(faults, old.results, current.results)
+		report = fmt.Sprintf("## Old: %s\n\n%s\n## New: %s\n\n%s\n## Figures that got worse\n\n%s", old.root, recovery.Table(faults, old.results), current.root, report, worse)
+	}
+	if fmt.Fprint(stdout, report); !passed {
 		return exitFail
 	}
 	return exitPass
 }
 
-// recovery runs faults side by side. The row of a fault that could not be measured is empty.
-func (b *bench) recovery(ctx context.Context, faults []recovery.Fault, drivers recovery.Drivers, parallel int) (rows []string, passed []bool) {
-	rows, passed = make([]string, len(faults)), make([]bool, len(faults))
+// recoveryVersion is a server with its SDKs, and its result for each fault.
+type recoveryVersion struct {
+	*bench
+	drivers recovery.Drivers
+	results []*recovery.Result // nil for a fault that could not be measured
+	passed  []bool
+}
+
+func prepareRecovery(ctx context.Context, product, binary, out string, progress io.Writer) (*recoveryVersion, error) {
+	b, err := prepare(ctx, product, binary, out)
+	if err != nil {
+		return nil, err
+	}
+	drivers, err := recovery.BuildDrivers(ctx, b.root, b.out)
+	return &recoveryVersion{bench: b.printingTo(progress), drivers: drivers}, err
+}
+
+// measureRecovery runs faults side by side. The versions take turns, so that other load on the machine affects them alike.
+func measureRecovery(ctx context.Context, versions []*recoveryVersion, faults []recovery.Fault, parallel int) {
+	for _, v := range versions {
+		v.results, v.passed = make([]*recovery.Result, len(faults)), make([]bool, len(faults))
+	}
 	slots := make(chan struct{}, parallel)
 	var all sync.WaitGroup
+	defer all.Wait()
 	for i, f := range faults {
-		if slots <- struct{}{}; ctx.Err() != nil {
-			break
+		for _, v := range versions {
+			if slots <- struct{}{}; ctx.Err() != nil {
+				return
+			}
+			all.Go(func() {
+				defer func() { <-slots }()
+				v.measure(ctx, i, f)
+			})
 		}
-		all.Go(func() {
-			defer func() { <-slots }()
-			began := time.Now()
-			dir := filepath.Join(b.out, fmt.Sprintf("%s_recovery_%d_%s", began.UTC().Format("20060102T150405"), i+1, f.Name))
-			result, err := recovery.Run(ctx, f, b.binary, dir, drivers)
-			if err == nil {
-				rows[i], err = f.Row(result)+"\n", f.Check(result)
-			}
-			if err == nil {
-				err = discard(dir)
-			}
-			took := time.Since(began).Round(time.Second)
-			if passed[i] = err == nil; passed[i] {
-				b.say("%s  PASS after %s", f.Name, took)
-			} else {
-				b.say("%s  FAIL after %s: %v\n  the logs are in %s", f.Name, took, err, dir)
-			}
-		})
 	}
-	all.Wait()
-	return rows, passed
+}
+
+func (v *recoveryVersion) measure(ctx context.Context, i int, f recovery.Fault) {
+	began := time.Now()
+	dir := filepath.Join(v.out, fmt.Sprintf("%s_recovery_%d_%s", began.UTC().Format("20060102T150405"), i+1, f.Name))
+	result, err := recovery.Run(ctx, f, v.binary, dir, v.drivers)
+	if err == nil {
+		v.results[i], err = result, f.Check(result)
+	}
+	if err == nil {
+		err = discard(dir)
+	}
+	name, took := f.Name+" on "+filepath.Base(v.root), time.Since(began).Round(time.Second)
+	if v.passed[i] = err == nil; v.passed[i] {
+		v.say("%s  PASS after %s", name, took)
+	} else {
+		v.say("%s  FAIL after %s: %v\n  the logs are in %s", name, took, err, dir)
+	}
 }

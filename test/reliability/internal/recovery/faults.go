@@ -3,13 +3,15 @@ package recovery
 import (
 	"context"
 	"errors"
+	"fmt"
+	"os"
 	"syscall"
 	"time"
 
 	"github.com/queengate/queengate/deploy/rel/lab"
 )
 
-// Fault is one row of the report. No fault may lose, repeat or dead-letter a job.
+// Fault is one row of the report. No fault may cause a violation.
 type Fault struct {
 	Name string
 
@@ -20,6 +22,9 @@ type Fault struct {
 	limit      time.Duration                     // of the time to normal service
 	noLongJobs bool
 	consume    object // options of the workers that differ
+
+	kafkaProducer object // settings that differ
+	slowProxy     bool   // workers connect through it
 }
 
 const (
@@ -31,6 +36,8 @@ const (
 	quickLimit     = 20 * time.Second
 	// leaseLimit is for faults that can lose the response to a claim, whose job then waits for its 30-second lease.
 	leaseLimit = 50 * time.Second
+	// kafkaLimit allows for librdkafka's pause of up to ten seconds before it reconnects, and a rebalance. It is well below a session.
+	kafkaLimit = 25 * time.Second
 )
 
 // Faults lists all faults.
@@ -56,11 +63,29 @@ var Faults = []Fault{
 	{Name: "redis", title: "Redis is killed, and starts empty 25 s later", inject: (*run).redisOutage, symptom: redisAway, limit: quickLimit},
 	{
 		Name: "bad-deploy", title: "A worker with 50 four-second jobs is killed eight times", noLongJobs: true,
-		inject: (*run).badDeploy, symptom: overdueJobs, limit: 45 * time.Second,
+		inject: (*run).badDeploy, symptom: overdue(unorderedJobs), limit: 45 * time.Second,
 	},
 	{Name: "cut-broker", title: "One broker's packets to PostgreSQL are dropped for 40 s", inject: (*run).cutBroker, symptom: databaseAway, limit: quickLimit},
 	{Name: "starved-broker", title: "One broker gets under 1% of a core for 40 s", inject: (*run).starveBroker, symptom: brokerUnused, limit: leaseLimit},
 	{Name: "slow-connect", title: "After a short outage, each new connection takes 2 s", inject: (*run).slowConnect, symptom: bufferedPushes, limit: leaseLimit},
+	{
+		Name: "stalled-standby", title: "The only synchronous standby stops for 35 s", config: lab.Config{Standby: lab.SyncStandby},
+		inject: (*run).stallStandby, symptom: overdue(kafkaRecords), limit: leaseLimit,
+	},
+	{
+		Name: "slow-responses", title: "For 25 s, every response reaches the workers 12 s late", slowProxy: true,
+		inject: (*run).slowResponses, symptom: overdue(unorderedJobs), limit: quickLimit,
+	},
+	{
+		Name: "long-outage", title: "PostgreSQL stops for 60 s, longer than a Kafka session",
+		inject: (*run).longOutage, symptom: refusedRecords, limit: leaseLimit,
+		kafkaProducer: object{"message.timeout.ms": 30_000}, // it abandons requests, as the default does after five minutes
+	},
+	{Name: "refused-login", title: "PostgreSQL refuses the password for 40 s", inject: (*run).refuseLogin, symptom: overdue(kafkaRecords), limit: leaseLimit},
+	{
+		Name: "takeover", title: "The only broker of a worker with an ordered batch loses PostgreSQL for 45 s", config: lab.Config{PinnedGateway: true},
+		inject: (*run).takeover, symptom: databaseAway, limit: quickLimit,
+	},
 }
 
 // cutDatabase resets all connections to PostgreSQL and refuses new ones, until restore is called.
@@ -97,11 +122,7 @@ func (r *run) slowRestart(ctx context.Context) error {
 		return err
 	}
 	r.produce(ctx, "go", 50, 0)
-	if err := r.lab.Primary.Stop(ctx, syscall.SIGINT); err != nil {
-		return err
-	}
-	sleep(ctx, 5*time.Second)
-	return r.lab.Primary.Start(ctx)
+	return stopFor(ctx, r.lab.Primary, 5*time.Second)
 }
 
 func (r *run) fullDisk(ctx context.Context) error {
@@ -143,16 +164,14 @@ func (r *run) redisOutage(ctx context.Context) error {
 // badDeploy replaces the Go worker with one that dies two seconds after each start. Its short lease only shortens the run.
 func (r *run) badDeploy(ctx context.Context) error {
 	const sdk, lease = "go", 3 * time.Second
-	r.killWorker[sdk]()
-	r.forgetStarts(sdk)
+	r.killWorker(sdk)
 	r.push(ctx, sdk, 50, 4*time.Second)
 	for range 8 {
 		if err := r.startWorker(ctx, sdk, object{"leaseMs": lease.Milliseconds()}); err != nil {
 			return err
 		}
 		sleep(ctx, 2*time.Second)
-		r.killWorker[sdk]()
-		r.forgetStarts(sdk)
+		r.killWorker(sdk)
 		sleep(ctx, lease)
 	}
 	return r.startWorker(ctx, sdk, nil)
@@ -217,5 +236,67 @@ func (r *run) slowConnect(ctx context.Context) error {
 	}
 	defer r.cutDatabase()()
 	sleep(ctx, 5*time.Second)
+	return nil
+}
+
+func stopFor(ctx context.Context, server *lab.Postgres, length time.Duration) error {
+	if err := server.Stop(ctx, syscall.SIGINT); err != nil {
+		return err
+	}
+	sleep(ctx, length)
+	return server.Start(ctx)
+}
+
+func (r *run) stallStandby(ctx context.Context) error {
+	return stopFor(ctx, r.lab.Standby, 35*time.Second)
+}
+
+// longOutage outlasts librdkafka's default session of 45 seconds.
+func (r *run) longOutage(ctx context.Context) error { return stopFor(ctx, r.lab.Primary, time.Minute) }
+
+// slowResponses delays responses by more than a third of a lease, and by less than the SDKs' timeout.
+func (r *run) slowResponses(ctx context.Context) error {
+	const delay = 12 * time.Second
+	if err := r.startSingleDeliveries(ctx); err != nil {
+		return err
+	}
+	r.responseDelay.Store(int64(delay))
+	sleep(ctx, outageTime)
+	r.responseDelay.Store(0)
+	sleep(ctx, delay) // the last slow response arrives
+	return nil
+}
+
+// refuseLogin ends all sessions, and makes PostgreSQL ask for a password that no process has.
+func (r *run) refuseLogin(ctx context.Context) error {
+	file, err := r.lab.Primary.Query(ctx, "SHOW hba_file")
+	if err != nil {
+		return err
+	}
+	authenticate := func(method string) error {
+		return errors.Join(os.WriteFile(file, []byte("host all all 127.0.0.1/32 "+method+"\n"), 0o600), r.lab.Primary.Signal(syscall.SIGHUP))
+	}
+	if err := authenticate("scram-sha-256"); err != nil {
+		return err
+	}
+	if !until(ctx, func() bool { return r.lab.Primary.Exec(ctx) != nil }) {
+		return errors.New("PostgreSQL still accepts logins")
+	}
+	r.cutDatabase()()
+	sleep(ctx, 40*time.Second)
+	return authenticate("trust")
+}
+
+// takeover cuts off the broker of the pinned gateway. Its consumers are told of an outage, while the cell stays up and their leases expire.
+func (r *run) takeover(ctx context.Context) error {
+	b := r.lab.Brokers[len(r.lab.Brokers)-1]
+	b.Weather(lab.Weather{Cut: true})
+	defer b.Weather(lab.Weather{})
+	sleep(ctx, 45*time.Second)
+	for sdk := range r.workers {
+		if r.consumersOf(partition{orderedQueue(sdk), batchPartition}) < 2 {
+			return fmt.Errorf("no consumer took over the batch of %s", sdk)
+		}
+	}
 	return nil
 }

@@ -1,53 +1,126 @@
 package recovery
 
 import (
+	"fmt"
+	"slices"
 	"sync"
 	"time"
 )
 
-// maxDelay is how much longer than its handler a job may take, from its push, in normal service.
+// maxDelay is how much longer than its handler a job may take in normal service, from the time when it could start.
 const maxDelay = 3 * time.Second
 
+// kind is a part of the load.
+type kind string
+
+const (
+	unorderedJobs   kind = "jobs"
+	orderedMessages kind = "ordered messages"
+	delayedJobs     kind = "delayed jobs"
+	kafkaRecords    kind = "Kafka records"
+)
+
+var kinds = []kind{unorderedJobs, orderedMessages, delayedJobs, kafkaRecords}
+
+// workload is one kind of load in one SDK, or in librdkafka.
+type workload struct {
+	kind   kind
+	client string
+}
+
+// job is one message of any kind.
 type job struct {
-	queue    string
-	pushed   time.Time
-	length   time.Duration
-	accepted bool
-	starts   int
-	finished bool
+	workload
+	queue, partition string
+	sequence         string // jobs with the same non-empty value must run in the order of their ids
+	due              time.Time
+	length           time.Duration
+
+	accepted    bool
+	unconfirmed bool // the Kafka producer is still sending it
+	finished    bool
+	dead        bool
+	offsets     []int64 // at which it is stored
+}
+
+func (j job) unfinished() bool { return j.accepted && !j.finished }
+
+func (j *job) storedAt(offset int64) {
+	if !slices.Contains(j.offsets, offset) {
+		j.offsets = append(j.offsets, offset)
+	}
+}
+
+// consumer is one consumer of a queue. Its address is its identity.
+type consumer struct {
+	name string
+	// mayRepeat is set if the jobs that it has started may rightly run again, as after a kill. The ledger's mutex guards it.
+	mayRepeat bool
+}
+
+// execution is one call of a handler.
+type execution struct {
+	job        int
+	consumer   *consumer
+	attempt    int       // the message's deliveryAttempt
+	start, end time.Time // end is zero unless the handler finished
+	repeat     bool      // the job had been started by a consumer without mayRepeat
 }
 
 // ledger records what happens to each job, and when the service was last abnormal. It is safe for concurrent use.
 type ledger struct {
-	mu       sync.Mutex
-	jobs     []job                // by id
-	symptoms map[string]time.Time // when each was last seen
+	mu         sync.Mutex
+	jobs       []job                // by id
+	executions []execution          // in the order of their starts
+	progress   map[string]time.Time // when a job of each sequence last finished
+	symptoms   map[string]time.Time // when each was last seen
 }
 
-func (l *ledger) add(queue string, length time.Duration) (id int) {
+func newLedger() *ledger {
+	return &ledger{progress: map[string]time.Time{}, symptoms: map[string]time.Time{}}
+}
+
+// add records n jobs like j, and returns their ids.
+func (l *ledger) add(j job, n int) (ids []int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.jobs = append(l.jobs, job{queue: queue, pushed: time.Now(), length: length})
-	return len(l.jobs) - 1
+	if j.due.IsZero() {
+		j.due = time.Now()
+	}
+	for range n {
+		ids = append(ids, len(l.jobs))
+		l.jobs = append(l.jobs, j)
+	}
+	return ids
 }
 
-// update changes a job and returns a copy.
-func (l *ledger) update(id int, change func(*job)) job {
+func (l *ledger) update(id int, change func(*job)) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	change(&l.jobs[id])
-	return l.jobs[id]
 }
 
-// forgetStarts excuses the runs of a killed worker, which must be repeated.
-func (l *ledger) forgetStarts(queue string) {
+func (l *ledger) accept(id int) { l.update(id, func(j *job) { j.accepted = true }) }
+
+// start records the call of a handler. Call finish if the handler succeeds.
+func (l *ledger) start(id int, c *consumer, attempt int) (_ job, repeat bool, finish func()) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for i := range l.jobs {
-		if l.jobs[i].queue == queue {
-			l.jobs[i].starts = 0
-		}
+	repeat = slices.ContainsFunc(l.executions, func(e execution) bool { return e.job == id && !e.consumer.mayRepeat })
+	index := len(l.executions)
+	l.executions = append(l.executions, execution{job: id, consumer: c, attempt: attempt, start: time.Now(), repeat: repeat})
+	return l.jobs[id], repeat, func() {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		now := time.Now()
+		l.executions[index].end, l.jobs[id].finished, l.progress[l.jobs[id].sequence] = now, true, now
 	}
+}
+
+func (l *ledger) allowRepeats(c *consumer) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	c.mayRepeat = true
 }
 
 func (l *ledger) count(matches func(job) bool) (n int) {
@@ -61,9 +134,44 @@ func (l *ledger) count(matches func(job) bool) (n int) {
 	return n
 }
 
-func (j job) unfinished() bool { return j.accepted && !j.finished }
-func (j job) overdue() bool    { return j.unfinished() && time.Since(j.pushed) > j.length+maxDelay }
-func (j job) repeated() bool   { return j.starts > 1 }
+// overdue counts the late jobs of a kind. An ordered message is not late while those before it keep finishing.
+func (l *ledger) overdue(k kind) int {
+	return l.count(func(j job) bool {
+		waited := time.Since(j.due)
+		if j.kind == orderedMessages {
+			waited = min(waited, time.Since(l.progress[j.sequence]))
+		}
+		return j.kind == k && (j.unfinished() || j.unconfirmed) && waited > j.length+maxDelay
+	})
+}
+
+// consumersOf counts the consumers that have started a job of a partition.
+func (l *ledger) consumersOf(p partition) int {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	all := map[*consumer]bool{}
+	for _, e := range l.executions {
+		if j := l.jobs[e.job]; j.queue == p.queue && j.partition == p.name {
+			all[e.consumer] = true
+		}
+	}
+	return len(all)
+}
+
+// history describes a job and its executions for the log.
+func (l *ledger) history(id int) string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	const layout = "15:04:05.000"
+	j := l.jobs[id]
+	text := fmt.Appendf(nil, "job %d of %s/%s, %s long, due at %s, offsets %d", id, j.queue, j.partition, j.length, j.due.UTC().Format(layout), j.offsets)
+	for _, e := range l.executions {
+		if e.job == id {
+			text = fmt.Appendf(text, "; attempt %d at %s by %s, finished: %t", e.attempt, e.start.UTC().Format(layout), e.consumer.name, !e.end.IsZero())
+		}
+	}
+	return string(text)
+}
 
 // observe records a symptom of abnormal service.
 func (l *ledger) observe(symptom string) {
@@ -72,10 +180,14 @@ func (l *ledger) observe(symptom string) {
 	l.symptoms[symptom] = time.Now()
 }
 
-func (l *ledger) seenSince(symptom string, since time.Time) bool {
+func (l *ledger) lastSeen(symptom string) time.Time {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.symptoms[symptom].After(since)
+	return l.symptoms[symptom]
+}
+
+func (l *ledger) seenSince(symptom string, since time.Time) bool {
+	return l.lastSeen(symptom).After(since)
 }
 
 // lastSymptom returns the latest symptom after a given time, or else "" and that time.

@@ -12,6 +12,19 @@ import (
 	"time"
 )
 
+const defaultPartition = "Default"
+
+// payload is what the report reads of a message.
+type payload struct{ ID int }
+
+// statusError is a response that refuses a request.
+type statusError struct {
+	status int
+	body   []byte
+}
+
+func (e *statusError) Error() string { return fmt.Sprintf("status %d: %s", e.status, e.body) }
+
 // call sends one request through HAProxy and decodes its response. A request with a body is a POST.
 func (r *run) call(ctx context.Context, path string, body object, response any) error {
 	method, data := http.MethodGet, new(bytes.Buffer)
@@ -36,43 +49,70 @@ func (r *run) call(ctx context.Context, path string, body object, response any) 
 		return err
 	}
 	if res.StatusCode >= http.StatusMultipleChoices {
-		return fmt.Errorf("%s %s: status %d: %s", method, path, res.StatusCode, text)
+		return fmt.Errorf("%s %s: %w", method, path, &statusError{res.StatusCode, text})
 	}
 	return json.Unmarshal(text, response)
 }
 
-// push sends n jobs in one request. It does not retry, since that would hide refusals.
-func (r *run) push(ctx context.Context, queue string, n int, length time.Duration) {
-	ids, items := make([]int, n), make([]object, n)
-	for i := range n {
-		ids[i] = r.add(queue, length)
+// configure creates a queue that keeps dead letters.
+func (r *run) configure(ctx context.Context, queue string, options object) (err error) {
+	r.queues, options["deadLetterQueue"] = append(r.queues, queue), true
+	until(ctx, func() bool { // gateways may not know the key yet
+		err = r.call(ctx, "/configure", object{"queue": queue, "options": options}, new(any))
+		return err == nil
+	})
+	return err
+}
+
+// push sends n jobs to the unordered queue that has an SDK's name. It does not retry, since that would hide refusals.
+func (r *run) push(ctx context.Context, sdk string, n int, length time.Duration) {
+	j := job{workload: workload{unorderedJobs, sdk}, queue: sdk, partition: defaultPartition, length: length}
+	if !r.send(ctx, "/push", j, r.add(j, n)) {
+		r.observe(refusedPushes)
+	}
+}
+
+// send pushes jobs to the partition of j in one request, and reports whether all were accepted.
+func (r *run) send(ctx context.Context, path string, j job, ids []int) bool {
+	items := make([]object, len(ids))
+	for i, id := range ids {
 		padding := make([]byte, 256) // incompressible, so that a full disk soon refuses a write
 		_, _ = rand.Read(padding)    // it never fails
-		items[i] = object{"queue": queue, "transactionId": strconv.Itoa(ids[i]), "payload": object{"id": ids[i], "padding": padding}}
+		items[i] = object{"queue": j.queue, "partition": j.partition, "transactionId": strconv.Itoa(id), "payload": object{"id": id, "padding": padding}}
 	}
 	var results []struct{ Status string }
-	if err := r.call(ctx, "/push", object{"items": items}, &results); err != nil {
-		r.observe(refusedPushes)
+	if err := r.call(ctx, path, object{"items": items}, &results); err != nil {
 		r.log.Print(err)
 	}
+	accepted := 0
 	for i, result := range results {
 		switch result.Status {
 		case "queued", "duplicate": // a gateway may have repeated the request
 		case "buffered":
 			r.observe(bufferedPushes)
 		default:
-			r.observe(refusedPushes)
 			continue
 		}
-		r.update(ids[i], func(j *job) { j.accepted = true })
+		r.accept(ids[i])
+		accepted++
 	}
+	return accepted == len(ids)
 }
 
 // produce pushes jobs at a fixed rate, however slow the responses are, until the load stops.
-func (r *run) produce(ctx context.Context, queue string, perSecond int, length time.Duration) {
+func (r *run) produce(ctx context.Context, sdk string, perSecond int, length time.Duration) {
 	r.every(time.Second/time.Duration(perSecond), func() {
-		r.load.Go(func() { r.push(ctx, queue, 1, length) })
+		r.load.Go(func() { r.push(ctx, sdk, 1, length) })
 	})
+}
+
+func (r *run) stopping() bool {
+	select {
+	case <-r.stopped:
+		return true
+	default:
+		return false
+	}
 }
 
 // every calls f in the background until the load stops.
@@ -81,7 +121,9 @@ func (r *run) every(interval time.Duration, f func()) {
 		for tick := time.Tick(interval); ; {
 			select {
 			case <-tick:
-				f()
+				if !r.stopping() { // both cases are ready after a slow call
+					f()
+				}
 			case <-r.stopped:
 				return
 			}

@@ -2,48 +2,118 @@ package recovery
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
 	"time"
 )
 
+const notMeasured = "not measured"
+
 // Result is what a fault cost.
 type Result struct {
-	Accepted    int // jobs whose push succeeded
-	Lost        int // accepted, never finished, and no longer on the server
-	Repeated    int // started more than once
-	DeadLetters int
-	Waiting     int // still in a queue or spool at the end
+	outcomes map[workload]outcome // lacks the workloads that the server does not support
+	waiting  int                  // jobs still in a queue, timer or spool at the end
 
-	Recovered   bool
-	Time        time.Duration // from the end of the fault to the last symptom
-	LastSymptom string
+	recovered   bool
+	time        time.Duration // from the end of the fault to the last symptom
+	kafkaTime   time.Duration // the same for the symptoms of Kafka clients
+	lastSymptom string
 
-	LateBuffering bool // a push was buffered over bufferingLimit after the fault
+	lateBuffering bool // a push was buffered over bufferingLimit after the fault
 }
 
-// TableHeader starts the Markdown table that [Fault.Row] continues.
-const TableHeader = `| Fault | Jobs | Lost | Repeated | Healthy dead letters | Time to normal, s | Last symptom |
-|---|---:|---:|---:|---:|---:|---|`
+func (w workload) String() string { return fmt.Sprintf("%s (%s)", w.kind, w.client) }
 
-// Row formats a result of the fault.
-func (f Fault) Row(r Result) string {
-	seconds := fmt.Sprintf("%.0f", r.Time.Seconds())
-	if !r.Recovered {
-		seconds = fmt.Sprintf("over %.0f", (patience - stableTime).Seconds())
-	}
-	return fmt.Sprintf("| %s | %d | %d | %d | %d | %s | %s |", f.title, r.Accepted, r.Lost, r.Repeated, r.DeadLetters, seconds, cmp.Or(r.LastSymptom, "none"))
+func sortedWorkloads(outcomes map[workload]outcome) []workload {
+	return slices.SortedFunc(maps.Keys(outcomes), func(a, b workload) int { return cmp.Compare(a.String(), b.String()) })
 }
 
-// Check returns an error if a result misses the fault's expectations.
-func (f Fault) Check(r Result) error {
-	if r.Lost+r.Repeated+r.DeadLetters+r.Waiting > 0 {
-		return fmt.Errorf("%d jobs lost, %d repeated, %d dead-lettered and %d still waiting; want none", r.Lost, r.Repeated, r.DeadLetters, r.Waiting)
+func (r *Result) accepted(k kind) (n int) {
+	for w, o := range r.outcomes {
+		if w.kind == k {
+			n += o.accepted
+		}
 	}
-	if r.LateBuffering {
-		return fmt.Errorf("pushes were still buffered %s after the fault", bufferingLimit)
+	return n
+}
+
+func seconds(d time.Duration) int { return int(d.Round(time.Second).Seconds()) }
+
+func tableRow(cells ...string) string { return "| " + strings.Join(cells, " | ") + " |\n" }
+
+// Table formats the result of each fault in Markdown. A result is nil if its run failed.
+func Table(faults []Fault, results []*Result) string {
+	header := []string{"Fault", "Jobs", "Ordered", "Delayed", "Kafka"}
+	for _, v := range violations {
+		header = append(header, string(v))
 	}
-	if !r.Recovered || r.Time > f.limit {
-		return fmt.Errorf("no normal service within %s: %s", f.limit, r.LastSymptom)
+	header = append(header, "Time to normal, s", "For Kafka, s", "Last symptom")
+	rows := []string{tableRow(header...), "|---|" + strings.Repeat("---:|", len(header)-2) + "---|\n"}
+	for i, f := range faults {
+		cells := slices.Repeat([]string{notMeasured}, len(header)-1)
+		if results[i] != nil {
+			cells = results[i].cells()
+		}
+		rows = append(rows, tableRow(slices.Insert(cells, 0, f.title)...))
 	}
-	return nil
+	return strings.Join(rows, "")
+}
+
+func (r *Result) cells() (cells []string) {
+	for _, k := range kinds {
+		n := r.accepted(k)
+		cells = append(cells, figure{n, n > 0}.String())
+	}
+	for _, v := range violations {
+		n := 0
+		for _, o := range r.outcomes {
+			n += len(o.jobs[v])
+		}
+		cells = append(cells, strconv.Itoa(n))
+	}
+	for _, d := range []time.Duration{r.time, r.kafkaTime} {
+		if longest := patience - stableTime; !r.recovered && d >= min(r.time, longest) {
+			cells = append(cells, fmt.Sprint("over ", seconds(longest)))
+		} else {
+			cells = append(cells, strconv.Itoa(seconds(d)))
+		}
+	}
+	return append(cells, cmp.Or(r.lastSymptom, "none"))
+}
+
+// Check returns an error that lists every expectation of the fault that a result misses.
+func (f Fault) Check(r *Result) error {
+	var missed []string
+	for _, k := range kinds {
+		if r.accepted(k) == 0 {
+			missed = append(missed, fmt.Sprintf("%s were %s", k, notMeasured))
+		}
+	}
+	for _, w := range sortedWorkloads(r.outcomes) {
+		for _, v := range violations {
+			if n := len(r.outcomes[w].jobs[v]); n > 0 {
+				missed = append(missed, fmt.Sprintf("%s: %d %s", strings.ToLower(string(v)), n, w))
+			}
+		}
+	}
+	if r.waiting > 0 {
+		missed = append(missed, fmt.Sprintf("%d jobs are still waiting", r.waiting))
+	}
+	if r.lateBuffering {
+		missed = append(missed, fmt.Sprintf("pushes were still buffered %s after the fault", bufferingLimit))
+	}
+	if !r.recovered || r.time > f.limit {
+		missed = append(missed, fmt.Sprintf("no normal service within %s: %s", f.limit, r.lastSymptom))
+	}
+	if r.kafkaTime > kafkaLimit {
+		missed = append(missed, fmt.Sprintf("Kafka clients did not recover within %s", kafkaLimit))
+	}
+	if missed == nil {
+		return nil
+	}
+	return errors.New(strings.Join(missed, "; "))
 }

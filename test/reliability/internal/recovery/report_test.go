@@ -1,49 +1,64 @@
 package recovery
 
 import (
-	"encoding/json"
-	"io"
-	"log"
 	"os"
 	"regexp"
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 )
+
+// healthy returns a result that passes, with some changes.
+func healthy(edits ...func(*Result)) *Result {
+	r := &Result{recovered: true, outcomes: map[workload]outcome{}}
+	for _, k := range kinds {
+		r.outcomes[workload{k, "go"}] = outcome{accepted: 9, jobs: map[violation][]int{}}
+	}
+	for _, edit := range edits {
+		edit(r)
+	}
+	return r
+}
+
+func with(v violation, k kind) func(*Result) {
+	return func(r *Result) { r.outcomes[workload{k, "go"}].jobs[v] = []int{0} }
+}
+
+func taking(d time.Duration) func(*Result) { return func(r *Result) { r.time = d } }
+
+func withoutDelayed(r *Result) { delete(r.outcomes, workload{delayedJobs, "go"}) }
 
 func TestEveryMissedExpectationFails(t *testing.T) {
 	t.Parallel()
 	f := Fault{limit: time.Second}
-	if err := f.Check(Result{Recovered: true, Time: f.limit}); err != nil {
+	if err := f.Check(healthy(taking(f.limit))); err != nil {
 		t.Error(err)
 	}
-	for _, r := range []Result{{Lost: 1}, {Repeated: 1}, {DeadLetters: 1}, {Waiting: 1}, {LateBuffering: true}, {Time: 2 * f.limit}, {}} {
-		if r.Recovered = r != (Result{}); f.Check(r) == nil {
+	edits := []func(*Result){
+		withoutDelayed, taking(2 * f.limit),
+		func(r *Result) { r.waiting = 1 },
+		func(r *Result) { r.lateBuffering = true },
+		func(r *Result) { r.recovered = false },
+		func(r *Result) { r.kafkaTime = 2 * kafkaLimit },
+	}
+	for _, v := range violations {
+		edits = append(edits, with(v, delayedJobs))
+	}
+	for _, edit := range edits {
+		if r := healthy(edit); f.Check(r) == nil {
 			t.Errorf("%+v passes", r)
 		}
 	}
 }
 
-func TestCancelledAndRepeatedJobsAreCounted(t *testing.T) {
+func TestTableTellsZeroFromNotMeasured(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		r := &run{ledger: ledger{symptoms: map[string]time.Time{}}, log: log.New(io.Discard, "", 0)}
-		for i := range 4 { // job 2 is never delivered, and the push of job 3 is refused
-			r.update(r.add("go", time.Second), func(j *job) { j.accepted = i != 3 })
-		}
-		events := strings.NewReader(`{"event":"message","delivery":1,"message":{"data":{"id":0}}} {"event":"cancelled","delivery":1}
-			{"event":"message","delivery":2,"message":{"data":{"id":1}}} {"event":"message","delivery":3,"message":{"data":{"id":1}}}`)
-		silence, driver := io.Pipe()
-		time.AfterFunc(2*maxDelay, func() { driver.Close() })
-		if err := r.serve("go", json.NewDecoder(io.MultiReader(events, silence)), func(object) {}); err != io.EOF {
-			t.Fatal(err)
-		}
-		if overdue, repeated := r.count(job.overdue), r.count(job.repeated); overdue != 2 || repeated != 1 {
-			t.Errorf("%d jobs overdue and %d repeated, want 2 and 1", overdue, repeated)
-		}
-	})
+	old := healthy(withoutDelayed, with(repeated, unorderedJobs), with(repeated, orderedMessages), taking(4*time.Second))
+	want := "| old | 9 | 9 | not measured | 9 | 0 | 2 | 0 | 0 | 0 | 0 | 0 | 4 | 0 | none |\n| failed |" + strings.Repeat(" not measured |", 14) + "\n"
+	if got := Table([]Fault{{title: "old"}, {title: "failed"}}, []*Result{old, nil}); !strings.HasSuffix(got, want) {
+		t.Errorf("got\n%swant\n%s", got, want)
+	}
 }
 
 // test/arch checks that the named Go tests exist.

@@ -1,4 +1,4 @@
-// Package recovery measures how SDK workers and a small fleet return to normal service after a fault.
+// Package recovery measures how SDK workers, Kafka clients and a small fleet return to normal service after a fault.
 package recovery
 
 import (
@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/queengate/queengate/deploy/rel/hist"
@@ -26,35 +27,44 @@ const (
 
 // run is one fault on a lab of its own.
 type run struct {
-	ledger
-	lab        *lab.Lab
-	drivers    Drivers
-	url, key   string
-	http       http.Client
-	log        *log.Logger
-	abort      context.CancelCauseFunc
-	killWorker map[string]func() // by SDK
-	load       sync.WaitGroup    // producers and monitors
-	stopped    chan struct{}     // closed to stop the load
+	*ledger
+	fault    Fault
+	lab      *lab.Lab
+	drivers  Drivers
+	url, key string
+	http     http.Client
+	log      *log.Logger
+	abort    context.CancelCauseFunc
+	queues   []string // that SDKs consume
+
+	workerURL     string
+	responseDelay atomic.Int64       // of the slow proxy, in nanoseconds
+	workers       map[string]*worker // by SDK
+	processes     sync.WaitGroup     // workers and the Kafka client
+	load          sync.WaitGroup     // producers and monitors
+	stopped       chan struct{}      // closed to stop the load
 }
 
 // Run measures one fault on a new system, whose data and logs it keeps in dir.
-func Run(ctx context.Context, f Fault, binary, dir string, drivers Drivers) (_ Result, err error) {
+func Run(ctx context.Context, f Fault, binary, dir string, drivers Drivers) (_ *Result, err error) {
 	if err := os.MkdirAll(filepath.Join(dir, "log"), 0o755); err != nil {
-		return Result{}, err
+		return nil, err
 	}
 	timeline, err := os.Create(filepath.Join(dir, "log", "timeline.log"))
 	if err != nil {
-		return Result{}, err
+		return nil, err
 	}
 	defer timeline.Close()
 	rec, err := hist.Create(filepath.Join(dir, "history.jsonl.gz"), hist.Header{Run: f.Name})
 	if err != nil {
-		return Result{}, err
+		return nil, err
 	}
 	cfg := f.config
 	cfg.Dir, cfg.Binary, cfg.Brokers, cfg.Gateways = dir, binary, 2, 2
-	cfg.Mesh, cfg.Spool, cfg.Balancer = true, true, true
+	cfg.Mesh, cfg.Spool, cfg.Balancer, cfg.Kafka = true, true, true, true
+	if cfg.PinnedGateway {
+		cfg.Gateways++
+	}
 	cfg.Settings = map[string]string{
 		"QUEENGATE_GATEWAY_DRAIN_DELAY": "0s",
 		"QUEENGATE_REDIS_BUDGET":        "1s", // the start of another fault's system must not look like a Redis outage
@@ -62,58 +72,64 @@ func Run(ctx context.Context, f Fault, binary, dir string, drivers Drivers) (_ R
 	l, ctx, err := lab.Up(ctx, rec, cfg)
 	defer func() { err = errors.Join(err, l.Down(), l.Broken(), rec.Close()) }()
 	if err != nil {
-		return Result{}, err
+		return nil, err
 	}
 	if l.Redis == nil {
-		return Result{}, errors.New("redis-server is not installed")
+		return nil, errors.New("redis-server is not installed")
 	}
 	tenant, err := l.NewTenant(ctx, "recovery", &hist.Limits{RequestRate: 5000, RequestBurst: 5000}) // a rate keeps Redis in use
 	if err != nil {
-		return Result{}, err
+		return nil, err
 	}
 	ctx, abort := context.WithCancelCause(ctx)
 	r := &run{
-		ledger: ledger{symptoms: map[string]time.Time{}},
-		lab:    l, drivers: drivers, url: "http://" + l.Balancer.Addr, key: tenant.Key,
+		ledger: newLedger(), fault: f,
+		lab: l, drivers: drivers, url: "http://" + l.Balancer.Addr, key: tenant.Key,
 		http:  http.Client{Timeout: 30 * time.Second, Transport: &http.Transport{MaxIdleConnsPerHost: 64, IdleConnTimeout: 10 * time.Second}},
 		log:   log.New(timeline, "", log.Ltime|log.Lmicroseconds|log.LUTC),
-		abort: abort, killWorker: map[string]func(){}, stopped: make(chan struct{}),
+		abort: abort, workers: map[string]*worker{}, stopped: make(chan struct{}),
+	}
+	if r.workerURL = r.url; f.slowProxy {
+		defer r.startSlowProxy()()
 	}
 	defer func() {
 		abort(nil)
-		for _, kill := range r.killWorker {
-			kill()
-		}
+		r.processes.Wait()
 		r.http.CloseIdleConnections()
 	}()
-	result, err := r.measure(ctx, f)
+	result, err := r.measure(ctx)
 	close(r.stopped)
 	r.load.Wait()
-	if err == nil {
-		err = r.countJobs(ctx, &result)
+	if err != nil {
+		return nil, err
 	}
-	return result, err
+	if err := r.countJobs(ctx, result); err != nil {
+		return nil, err
+	}
+	return result, nil
 }
 
-// startLoad returns when every SDK's worker runs jobs.
-func (r *run) startLoad(ctx context.Context, consume object) error {
+// startLoad returns when every client has normal service.
+func (r *run) startLoad(ctx context.Context) error {
 	for sdk := range r.drivers {
-		queue := object{"queue": sdk, "options": object{"unordered": true, "maxDeliveries": 5, "deadLetterQueue": true}}
-		var err error // gateways may not know the key yet
-		if !until(ctx, func() bool { err = r.call(ctx, "/configure", queue, new(any)); return err == nil }) {
+		if err := errors.Join(r.configure(ctx, sdk, object{"unordered": true, "maxDeliveries": 5}), r.configure(ctx, orderedQueue(sdk), object{})); err != nil {
 			return err
 		}
-		if err := r.startWorker(ctx, sdk, consume); err != nil {
+		if err := r.startWorker(ctx, sdk, r.fault.consume); err != nil {
 			return err
 		}
 		r.produce(ctx, sdk, 4, time.Second)
+		r.produceOrdered(ctx, sdk)
+	}
+	if err := errors.Join(r.startDelayed(ctx), r.startKafka(ctx)); err != nil {
+		return err
 	}
 	r.monitor(ctx)
 	if began := time.Now(); !until(ctx, func() bool { return r.stableSince(began, 2*maxDelay) }) {
 		symptom, _ := r.lastSymptom(began)
 		return errors.Join(fmt.Errorf("no normal service before the fault: %s", symptom), context.Cause(ctx))
 	}
-	return nil
+	return r.startBatches(ctx)
 }
 
 func (r *run) stableSince(since time.Time, length time.Duration) bool {
@@ -122,9 +138,10 @@ func (r *run) stableSince(since time.Time, length time.Duration) bool {
 }
 
 // measure injects the fault under load, and waits for normal service while the load continues.
-func (r *run) measure(ctx context.Context, f Fault) (Result, error) {
-	if err := r.startLoad(ctx, f.consume); err != nil {
-		return Result{}, err
+func (r *run) measure(ctx context.Context) (*Result, error) {
+	f := r.fault
+	if err := r.startLoad(ctx); err != nil {
+		return nil, err
 	}
 	if !f.noLongJobs {
 		for sdk := range r.drivers {
@@ -136,17 +153,17 @@ func (r *run) measure(ctx context.Context, f Fault) (Result, error) {
 	began := time.Now()
 	r.log.Print("the fault begins")
 	if err := f.inject(r, ctx); err != nil {
-		return Result{}, errors.Join(err, context.Cause(ctx))
+		return nil, errors.Join(err, context.Cause(ctx))
 	}
 	ended := time.Now()
 	r.log.Print("the fault has ended")
-	var result Result
-	result.Recovered = until(ctx, func() bool {
-		return r.stableSince(ended, stableTime) && r.count(func(j job) bool { return j.unfinished() && j.pushed.Before(ended) }) == 0
-	})
+	result := &Result{}
+	interrupted := func(j job) bool { return j.kind == unorderedJobs && j.unfinished() && j.due.Before(ended) }
+	result.recovered = until(ctx, func() bool { return r.stableSince(ended, stableTime) && r.count(interrupted) == 0 })
 	symptom, at := r.lastSymptom(ended)
-	result.LastSymptom, result.Time = symptom, at.Sub(ended)
-	result.LateBuffering = r.seenSince(bufferedPushes, ended.Add(bufferingLimit))
+	result.lastSymptom, result.time = symptom, at.Sub(ended)
+	result.kafkaTime = max(r.lastSeen(overdue(kafkaRecords)).Sub(ended), r.lastSeen(refusedRecords).Sub(ended), 0)
+	result.lateBuffering = r.seenSince(bufferedPushes, ended.Add(bufferingLimit))
 	if ctx.Err() == nil && !r.seenSince(f.symptom, began) {
 		return result, fmt.Errorf("the fault had no effect: expected %s", f.symptom)
 	}
@@ -157,33 +174,20 @@ func (r *run) measure(ctx context.Context, f Fault) (Result, error) {
 func (r *run) countJobs(ctx context.Context, result *Result) error {
 	var err error
 	until(ctx, func() bool {
-		err = r.countStored(ctx, result)
-		return err == nil && result.Waiting == 0
+		unconfirmed := r.count(func(j job) bool { return j.unconfirmed })
+		result.waiting, err = r.countWaiting(ctx)
+		return err == nil && unconfirmed+result.waiting == 0
 	})
-	result.Accepted = r.count(func(j job) bool { return j.accepted })
-	result.Repeated = r.count(job.repeated)
-	result.Lost = max(r.count(job.unfinished)-result.Waiting-result.DeadLetters, 0)
-	return errors.Join(err, context.Cause(ctx))
-}
-
-// countStored counts the jobs that the server still holds. It reads in the order in which jobs move, so that it misses none.
-func (r *run) countStored(ctx context.Context, result *Result) error {
-	result.Waiting, result.DeadLetters = 0, 0
-	for _, b := range r.lab.Brokers {
-		spooled, err := brokerMetric(ctx, b, "queengate_spool_messages")
-		if err != nil {
-			return err
-		}
-		result.Waiting += spooled
+	if err := errors.Join(err, r.readDeadLetters(ctx), r.readOffsets(ctx), context.Cause(ctx)); err != nil {
+		return err
 	}
-	for queue := range r.drivers {
-		var depth struct{ Pending int }
-		var dead struct{ Messages []struct{} }
-		if err := errors.Join(r.call(ctx, "/resources/queues/"+queue+"/depth", nil, &depth), r.call(ctx, "/dlq?limit=1000&queue="+queue, nil, &dead)); err != nil {
-			return err
+	result.outcomes = r.outcomes(result.waiting)
+	for _, w := range sortedWorkloads(result.outcomes) {
+		for _, v := range violations {
+			for _, id := range result.outcomes[w].jobs[v] {
+				r.log.Printf("%s: %s", v, r.history(id))
+			}
 		}
-		result.Waiting += depth.Pending
-		result.DeadLetters += len(dead.Messages)
 	}
 	return nil
 }

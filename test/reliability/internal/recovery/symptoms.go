@@ -10,15 +10,17 @@ import (
 	"github.com/queengate/queengate/deploy/rel/lab"
 )
 
-// Symptoms of abnormal service that faults expect.
+// Symptoms of abnormal service that faults or figures refer to.
 const (
 	bufferedPushes = "buffered pushes"
 	refusedPushes  = "refused pushes"
-	overdueJobs    = "overdue jobs"
+	refusedRecords = "refused Kafka records"
 	brokerUnused   = "broker out of service"
 	databaseAway   = "broker without database"
 	redisAway      = "gateway without Redis"
 )
+
+func overdue(k kind) string { return "overdue " + string(k) }
 
 // metricSymptoms match the metrics of a degraded gateway or broker.
 var metricSymptoms = map[string]*regexp.Regexp{
@@ -33,9 +35,11 @@ var metricSymptoms = map[string]*regexp.Regexp{
 // monitor looks for symptoms until the load stops, and logs them.
 func (r *run) monitor(ctx context.Context) {
 	r.every(sampleInterval, func() {
-		if n := r.count(job.overdue); n > 0 {
-			r.observe(overdueJobs)
-			r.log.Println(n, overdueJobs)
+		for _, k := range kinds {
+			if n := r.overdue(k); n > 0 {
+				r.observe(overdue(k))
+				r.log.Println(n, overdue(k))
+			}
 		}
 	})
 	for _, g := range r.lab.Gateways {

@@ -11,12 +11,12 @@ import (
 	"time"
 )
 
-// concurrency is the number of handlers of each worker.
+// concurrency is the number of handlers for each unordered queue.
 const concurrency = 50
 
 type object = map[string]any
 
-// Drivers holds the command of each SDK's conformance driver. Each SDK consumes the queue that has its name.
+// Drivers holds the command of each SDK's conformance driver.
 type Drivers map[string][]string
 
 // BuildDrivers builds the Go driver of the source tree at root into dir. The TypeScript SDK must be compiled already.
@@ -33,41 +33,65 @@ func BuildDrivers(ctx context.Context, root, dir string) (Drivers, error) {
 	}, nil
 }
 
-// startWorker runs a consumer in a new process. options are further fields of the driver's consume command.
+// worker is a driver's process, which runs several consumers. Each has a client of its own.
+type worker struct {
+	process
+	sdk string
+
+	mu        sync.Mutex
+	consumers []*consumer // by the id of the consume command, less one
+}
+
+// startWorker starts an SDK's process, with a consumer of its unordered queue and one of its ordered queue.
+// options are further fields of the driver's consume command.
 func (r *run) startWorker(ctx context.Context, sdk string, options object) error {
-	ctx, cancel := context.WithCancel(ctx)
-	var running sync.WaitGroup
-	r.killWorker[sdk] = func() { cancel(); running.Wait() }
-	cmd := exec.CommandContext(ctx, r.drivers[sdk][0], r.drivers[sdk][1:]...)
-	cmd.Stderr = r.log.Writer()
-	stdin, err := cmd.StdinPipe()
-	if err != nil {
+	w := &worker{sdk: sdk}
+	if err := r.startProcess(ctx, &w.process, sdk, r.drivers[sdk], func(events *json.Decoder) error { return r.serve(w, events) }); err != nil {
 		return err
 	}
-	stdout, err := cmd.StdoutPipe()
-	if err != nil {
-		return err
+	r.workers[sdk] = w
+	r.consume(w, r.workerURL, object{"queue": sdk, "concurrency": concurrency}, options)
+	if r.fault.config.PinnedGateway { // the fault cuts this consumer off, so it cannot acknowledge what it runs
+		pinned := r.lab.Gateways[len(r.lab.Gateways)-1]
+		r.allowRepeats(r.consume(w, "http://"+pinned.Addr, options, orderedConsumer(sdk)))
+	} else {
+		r.consume(w, r.workerURL, options, orderedConsumer(sdk))
 	}
-	if err := cmd.Start(); err != nil {
-		return err
-	}
-	// Each line is one write, and a file serializes its writes. If the driver has ended, serve reports that.
-	send := func(line object) { _ = json.NewEncoder(stdin).Encode(line) }
-	consume := object{"id": 1, "op": "consume", "client": object{"url": r.url, "key": r.key}, "queue": sdk, "concurrency": concurrency}
-	maps.Copy(consume, options)
-	send(consume)
-	running.Go(func() {
-		if err := r.serve(sdk, json.NewDecoder(stdout), send); ctx.Err() == nil {
-			r.abort(fmt.Errorf("the %s worker stopped: %w", sdk, err))
-		}
-		_ = cmd.Wait() // it was killed, or its failure has been reported
-	})
 	return nil
 }
 
-// serve acts as the handler of a driver's consumer, until that ends.
-func (r *run) serve(sdk string, events *json.Decoder, send func(object)) error {
-	handlers := map[int]*time.Timer{} // by delivery
+// consume adds a consumer to a worker. Later options replace earlier ones.
+func (r *run) consume(w *worker, url string, options ...object) *consumer {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	command := object{"id": len(w.consumers) + 1, "op": "consume", "client": object{"url": url, "key": r.key}}
+	for _, o := range options {
+		maps.Copy(command, o)
+	}
+	c := &consumer{name: fmt.Sprintf("%s consumer %d", command["queue"], command["id"])}
+	w.consumers = append(w.consumers, c)
+	w.send(command)
+	return c
+}
+
+func (w *worker) consumer(id int) *consumer {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.consumers[id-1]
+}
+
+// killWorker ends an SDK's process, whose jobs must then be repeated.
+func (r *run) killWorker(sdk string) {
+	w := r.workers[sdk]
+	w.kill()
+	for _, c := range w.consumers {
+		r.allowRepeats(c)
+	}
+}
+
+// serve acts as the handler of a worker's consumers, until one of them ends.
+func (r *run) serve(w *worker, events *json.Decoder) error {
+	handlers := map[[2]int]*time.Timer{} // by command and delivery
 	defer func() {
 		for _, h := range handlers {
 			h.Stop()
@@ -75,29 +99,34 @@ func (r *run) serve(sdk string, events *json.Decoder, send func(object)) error {
 	}()
 	for {
 		var e struct {
-			Event, Text string
-			Delivery    int
-			Message     struct{ Data struct{ ID int } }
-			Error       json.RawMessage
+			Event, Text  string
+			ID, Delivery int
+			Message      struct {
+				Data            payload
+				DeliveryAttempt int
+			}
+			Error json.RawMessage
 		}
 		if err := events.Decode(&e); err != nil {
 			return err
 		}
-		switch id := e.Message.Data.ID; e.Event {
+		switch id, handler := e.Message.Data.ID, [2]int{e.ID, e.Delivery}; e.Event {
 		case "message":
-			j := r.update(id, func(j *job) { j.starts++ })
-			if j.repeated() {
+			j, repeat, finish := r.start(id, w.consumer(e.ID), e.Message.DeliveryAttempt)
+			if repeat {
 				r.observe("repeated jobs")
-				r.log.Printf("%s: repeats job %d of %s, pushed at %s", sdk, id, j.length, j.pushed.Format(time.StampMilli))
 			}
-			handlers[e.Delivery] = time.AfterFunc(j.length, func() {
-				r.update(id, func(j *job) { j.finished = true })
-				send(object{"id": 1, "op": "reply", "delivery": e.Delivery, "action": "return"})
+			if r.stopping() { // the rest of a long batch would only prolong the run
+				j.length = 0
+			}
+			handlers[handler] = time.AfterFunc(j.length, func() {
+				finish()
+				w.send(object{"id": e.ID, "op": "reply", "delivery": e.Delivery, "action": "return"})
 			})
 		case "cancelled":
-			handlers[e.Delivery].Stop()
+			handlers[handler].Stop()
 		case "log":
-			r.log.Printf("%s: %s", sdk, e.Text)
+			r.log.Printf("%s: %s", w.sdk, e.Text)
 		case "":
 			return fmt.Errorf("consume returned %s", e.Error)
 		}
