@@ -23,7 +23,7 @@ SEED_FLAG := $(if $(TEST_SEED),-seed $(TEST_SEED))
 .PHONY: test test/all test/go test/race test/system test/system-go test/system-browser test/long test/long-go test/long-browser test/long-race
 .PHONY: test/race-quick test/system-race test/postgres18 rel-jobs rel-mutant-tests rel-mutant-runs rel-nightly-1 rel-nightly-2 rel-nightly-3
 .PHONY: test/sdk test/queen test/queen-rust test/clients test/browser test/e2e test/deploy
-.PHONY: lint fmt generate baseline verify verify/source check rel rel-ci rel-gateway rel-kafka rel-recovery rel-nightly rel-mutants rel-test need-node apps-setup browser-setup sdk-setup test-setup
+.PHONY: lint fmt generate baseline verify verify/source check rel rel-ci rel-gateway rel-kafka rel-recovery rel-compare rel-nightly rel-mutants rel-test need-node apps-setup browser-setup sdk-setup test-setup
 
 # Compilers and linters run faster with less garbage collection.
 build cross lint verify: export GOGC ?= 400
@@ -249,9 +249,13 @@ rel-kafka: ## the same for Kafka clients, behind HAProxy (two minutes)
 	@scripts/need.sh postgres redis haproxy
 	cd test/reliability && go run ./cmd/rel kafka $(ARGS)
 
-rel-recovery: $(TS)/dist/.built ## what each fault costs SDK workers, as a table (needs root); ARGS="-faults redis" selects some
-	@scripts/need.sh postgres redis haproxy node20 python
+rel-recovery: $(TS)/dist/.built ## what each fault costs SDK workers and Kafka clients, as a table (needs root); ARGS="-faults redis" selects some
+	@scripts/need.sh postgres redis haproxy node20 python kafka
 	cd test/reliability && go run ./cmd/rel recovery $(ARGS)
+
+rel-compare: $(TS)/dist/.built ## the figures of that table that got worse since the last release; OLD and NEW name other commits
+	@scripts/need.sh postgres redis haproxy node20 python kafka
+	OLD="$(OLD)" NEW="$(NEW)" scripts/compare-recovery.sh $(ARGS)
 
 rel-nightly: ## the full reliability matrix (over an hour, resumable); ARGS="-parallel 4" runs cells side by side
 	@scripts/need.sh postgres redis faketime
