@@ -221,3 +221,35 @@ func TestJobsForOneTimeKeepTheirOrder(t *testing.T) {
 		}
 	}
 }
+
+func TestASearchAlternatesBetweenDelayedJobsAndTheLog(t *testing.T) {
+	t.Parallel()
+	w := serveTimers(t, setup(t, nil).pool, nil)
+	w.push(`{"items":[{"queue":"q","transactionId":"plain","payload":"secret"}]}`)
+	w.schedule(delayedPush("fired", `"delayMs":0`))
+	w.awaitFired("q")
+	w.schedule(delayedPush("fires meanwhile", inAnHour), delayedPush("delayed", inAnHour))
+	if _, err := w.pool.Exec(t.Context(), `INSERT INTO queen.timers
+SELECT tenant_id, message_id, partition_id, deliver_at - n * interval '1 ms', created_at, updated_at, 1, shard, queue, n, n, '', '1'
+FROM queen.timers, generate_series(1, 10000) n WHERE txn = 'delayed'`); err != nil {
+		t.Fatal(err)
+	}
+	var got []string
+	for cursor := new(""); cursor != nil; {
+		page := decode[wire.SearchPage](t, w.do("GET", "/api/v1/messages/search?q=secret&limit=2&cursor="+*cursor, "").want(t, 200))
+		for _, m := range page.Matches {
+			got = append(got, m.TransactionID)
+		}
+		if *cursor == "" {
+			if !slices.Contains(got, "plain") {
+				t.Errorf("the first page has %v, and not the job in the log", got)
+			}
+			w.act("retry", `{"transactionId":"fires meanwhile"}`, 200, `"retried":true`)
+			w.pop("q?wait=true")
+		}
+		cursor = page.NextCursor
+	}
+	if slices.Sort(got); !slices.Equal(got, []string{"delayed", "fired", "fires meanwhile", "plain"}) {
+		t.Errorf("found %q, want each job once", got)
+	}
+}

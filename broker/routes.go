@@ -52,7 +52,7 @@ func (b *Broker) routes() httpapi.Routes {
 		b.transferRoutes(),
 		gatewayOnlyRoutes(),
 		b.deadLetters.Routes(),
-		(&browse.API{DB: b.db, Search: b.features.diagnosis, Segments: b.segments, Payloads: b.payloads}).Routes(),
+		(&browse.API{DB: b.db, Search: b.features.diagnosis, Segments: b.segments, Payloads: b.payloads, DBTime: b.clock.database}).Routes(),
 		(&stats.API{DB: b.db, Queues: management, Diagnosis: b.features.diagnosis, BrokerID: b.history.Broker.ID, PurgeDelays: b.purgeDelays}).Routes(),
 	} {
 		maps.Copy(all, group)

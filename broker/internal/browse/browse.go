@@ -3,6 +3,7 @@ package browse
 
 import (
 	"context"
+	"time"
 
 	"github.com/google/uuid"
 
@@ -31,6 +32,7 @@ type API struct {
 	Search   SearchStore // nil: no search, no reads by offset and no job states
 	Segments *cache.Segments
 	Payloads *payload.Cipher
+	DBTime   func(local time.Time) time.Time // converts to the database's clock
 }
 
 // Routes returns the handlers.

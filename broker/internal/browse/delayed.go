@@ -5,6 +5,9 @@ import (
 	"encoding/base64"
 	"encoding/json"
 	"strings"
+	"time"
+
+	"github.com/google/uuid"
 
 	"github.com/queengate/queengate/broker/internal/dlq"
 	"github.com/queengate/queengate/broker/internal/httpapi"
@@ -20,6 +23,8 @@ const (
 	noOffset = -1
 	// stepTimers is how many timers one step of a search compares.
 	stepTimers = 5000
+	// firingMargin allows for a firing that has not committed when a search first reads the log.
+	firingMargin = 5 * time.Second
 )
 
 func frameOf(d *joblist.Delayed) *segment.Frame {
@@ -53,8 +58,8 @@ func (api *API) delayedJobs(x *httpapi.Exchange, f *joblist.Filter, cursor strin
 	return rows, base64.RawURLEncoding.EncodeToString(raw), err
 }
 
-// scanTimers compares delayed jobs, and sets s.Timers to nil after the last. They come before the log, so that a job which
-// becomes due during the search is not missed. The partition is compared here, because that keeps the step bounded.
+// scanTimers compares delayed jobs, and sets s.Timers to nil after the last. The partition is compared here, because that
+// keeps the step bounded.
 func (s *search) scanTimers(ctx context.Context) error {
 	want := joblist.DelayedPage{Queue: s.filter.Queue, After: *s.Timers, Limit: stepTimers, MaxBytes: stepBytes / 2, Payloads: !s.withhold}
 	page, more, err := s.api.Search.DelayedJobs(ctx, s.tenant, want)
@@ -82,4 +87,25 @@ func (s *search) scanTimers(ctx context.Context) error {
 		s.Timers = nil
 	}
 	return nil
+}
+
+// scanFired reads the log's newest part again once the delayed jobs are done. It finds the jobs that fired before scanTimers
+// reached them, into a partition that the search had passed.
+func (s *search) scanFired(ctx context.Context) (err error) {
+	if s.Timers != nil {
+		return nil
+	}
+	recent := s.filter
+	if s.FiredSince.After(recent.From) {
+		recent.From = *s.FiredSince
+	}
+	s.At = *s.Fired
+	s.done, err = s.scanLog(ctx, recent)
+	*s.Fired = s.At
+	return err
+}
+
+// firedMeanwhile reports whether a message belongs to scanFired. Only a timer's frame stores its id.
+func (s *search) firedMeanwhile(g *store.SearchSegment, f *segment.Frame) bool {
+	return s.FiredSince != nil && f.ID != uuid.Nil && !g.CreatedAt.Before(*s.FiredSince)
 }

@@ -19,8 +19,8 @@ import (
 	"github.com/queengate/queengate/wire"
 )
 
-// A search has no index and no state on the server. Each request reads a bounded part of the delayed jobs, the log and the dead
-// letters, in this order, and returns a cursor that says where to continue. See docs/adr/0031-diagnosis-data.md.
+// A search has no index and no state on the server. Each request reads a bounded part of the delayed jobs, and one of the log and
+// then the dead letters. It returns a cursor that says where to continue. See docs/adr/0031-diagnosis-data.md.
 
 // SearchStore holds the methods that cannot be in Store, which is part of the exported broker.Store.
 type SearchStore interface {
@@ -53,13 +53,17 @@ const (
 type searchCursor struct {
 	Timers                     *joblist.DelayedPosition // not nil: the delayed jobs continue after this one
 	At                         store.SearchPosition
-	Letters                    *store.LetterKey // not nil: the log is done, and the dead letters continue after this one
-	Replays                    uint32           // matches of findRemovedReplays so far
+	Letters                    *store.LetterKey      // not nil: the log is done, and the dead letters continue after this one
+	Replays                    uint32                // matches of findRemovedReplays so far
+	FiredSince                 *time.Time            // not nil: timers that fired from then on are left to scanFired
+	Fired                      *store.SearchPosition // not nil: the dead letters and replays are done, and scanFired continues here
 	Scanned, Total, Unreadable int64
 }
 
 func parseSearchCursor(text string) (c searchCursor, err error) {
-	if !decodeCursor(text, &c) || strings.ContainsRune(c.At.Queue+c.At.Partition, 0) || c.Timers != nil && strings.ContainsRune(c.Timers.Queue+c.Timers.Key, 0) {
+	if !decodeCursor(text, &c) || strings.ContainsRune(c.At.Queue+c.At.Partition, 0) ||
+		c.Fired != nil && (c.FiredSince == nil || strings.ContainsRune(c.Fired.Queue+c.Fired.Partition, 0)) ||
+		c.Timers != nil && strings.ContainsRune(c.Timers.Queue+c.Timers.Key, 0) {
 		return c, dlq.BadCursor()
 	}
 	return c, nil
@@ -163,14 +167,30 @@ func (s *search) step(ctx context.Context) (err error) {
 		}
 	}
 	if s.Timers != nil {
-		if err := s.scanTimers(ctx); err != nil || s.Timers != nil || len(s.matches) == s.limit {
+		if err := s.scanTimers(ctx); err != nil || len(s.matches) == s.limit {
 			return err
 		}
 	}
+	if s.Fired != nil {
+		return s.scanFired(ctx)
+	}
+	if s.Timers != nil && s.FiredSince == nil {
+		s.FiredSince = new(s.api.DBTime(time.Now()).Add(-firingMargin))
+	}
+	if err = s.scanStored(ctx); s.done && s.FiredSince != nil {
+		s.done, s.Fired = false, new(store.SearchPosition)
+	}
+	return err
+}
+
+// scanStored continues with the log, the dead letters and the replays, and sets s.done after them.
+func (s *search) scanStored(ctx context.Context) error {
 	if s.Letters == nil {
-		if err := s.scanLog(ctx); err != nil || s.Letters == nil || len(s.matches) == s.limit {
+		end, err := s.scanLog(ctx, s.filter)
+		if !end {
 			return err
 		}
+		s.Letters = &store.LetterKey{}
 	}
 	if err := s.scanDeadLetters(ctx); err != nil || !s.done {
 		return err
@@ -216,28 +236,27 @@ func (s *search) inTimeRange(pushed time.Time) bool {
 	return !pushed.Before(s.filter.From) && pushed.Before(s.filter.Before)
 }
 
-func (s *search) scanLog(ctx context.Context) error {
+// scanLog continues at s.At. It reports the end of the log only if the page has room for more matches.
+func (s *search) scanLog(ctx context.Context, f store.BrowseFilter) (end bool, _ error) {
 	onlyID := ""
 	if s.text == nil && s.messageID == uuid.Nil {
 		onlyID = s.transactionID
 	}
-	segments, next, err := s.api.Search.SearchSegments(ctx, s.tenant, s.filter, onlyID, s.At)
+	segments, next, err := s.api.Search.SearchSegments(ctx, s.tenant, f, onlyID, s.At)
 	if err != nil {
-		return err
+		return false, err
 	}
 	decoded := 0
 	for i := range segments {
 		decoded += s.scanSegment(&segments[i])
 		if len(s.matches) == s.limit || decoded > stepBytes {
-			return nil
+			return false, nil
 		}
 	}
-	if next == nil {
-		s.Letters = &store.LetterKey{}
-	} else {
+	if next != nil {
 		s.At = *next
 	}
-	return nil
+	return next == nil, nil
 }
 
 // scanSegment compares the messages of a segment, newest first, until the step has enough matches. It moves the cursor behind
@@ -247,18 +266,23 @@ func (s *search) scanSegment(g *store.SearchSegment) (size int) {
 	var r *segment.Reader
 	if g.Blob != nil {
 		var err error
-		if r, err = g.Open(); err != nil {
+		if r, err = g.Open(); err != nil && s.Fired == nil {
 			s.Unreadable += g.High - g.Low + 1
 		}
 	}
 	if r == nil {
-		s.Scanned, s.At.Offset = s.Scanned+g.High-g.Low+1, g.Low-1
+		if s.At.Offset = g.Low - 1; s.Fired == nil { // scanFired would count them again
+			s.Scanned += g.High - g.Low + 1
+		}
 		return 0
 	}
 	place := seal.Place{Tenant: s.tenant, Queue: g.Queue, Partition: g.PartitionID}
 	for ; s.At.Offset >= g.Low && len(s.matches) < s.limit; s.At.Offset-- {
 		f := r.Frame(int(s.At.Offset - g.Base))
 		size += len(f.TransactionID) + len(f.Payload)
+		if s.firedMeanwhile(g, &f) != (s.Fired != nil) {
+			continue
+		}
 		m := wire.SearchMatch{
 			ID: f.MessageID(g.CreatedAt, s.At.Offset, g.PartitionID), TransactionID: f.TransactionID,
 			Queue: g.Queue, Partition: g.Partition, PartitionID: g.PartitionUID, Offset: s.At.Offset, CreatedAt: g.CreatedAt,
