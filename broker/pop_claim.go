@@ -431,6 +431,7 @@ func (p *popCall) report(queues []string, gates []store.Gate, verdicts []store.C
 		}
 		if left := v.Left; left != nil {
 			o.Kind, o.Until, o.Left, o.MaxBatch, o.Running = park.Shared, clock.local(left.Next), left.Messages, left.MaxBatch, left.Leased
+			o.Running = o.Running || p.mayBeThrottled(queues[i], o.Until.Sub(now))
 		}
 	}
 	p.waiter.Report(out)

@@ -136,3 +136,62 @@ func TestInvalidRateLimitsAreRefused(t *testing.T) {
 		w.job("")
 	}
 }
+
+func TestThrottledPartitionsDoNotHideAFreeOne(t *testing.T) {
+	t.Parallel()
+	const partitions = 24
+	pool, log := setup(t, nil).pool, new(claimLog)
+	start := func() *world { return serveWith(t, pool, Deps{Store: loggedClaims{store.New(pool), log}}, nil) }
+	w := start()
+	pushToAll := func() {
+		items := make([]string, partitions)
+		for i := range items {
+			items[i] = fmt.Sprintf(`{"queue":"q","partition":"p%d","payload":1}`, i)
+		}
+		w.push(`{"items":[` + strings.Join(items, ",") + `]}`)
+	}
+	wantFree := func(partition string) {
+		t.Helper()
+		pushToAll()
+		w.pushNumbered(partition, 1)
+		before := log.count()
+		w.wantOnly(w.pop("q?wait=true&batch=1&autoAck=true"), partition+"0")
+		if n := log.count() - before; n > 3 {
+			t.Errorf("%s: %d claims", partition, n)
+		}
+	}
+	w.unordered(`"rateLimit":"1/h"`)
+	pushToAll()
+	pushToAll()
+	for range partitions {
+		only(t, w.pop("q?wait=true&batch=1&autoAck=true"))
+	}
+	for range partitions { // a partition with more jobs stays ready until one claim finds none
+		if got := w.pop("q?wait=false").Messages; len(got) > 0 {
+			t.Fatalf("beyond the limit: %+v", got)
+		}
+	}
+	if err := cellWide(w.b.probeLeases)(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	wantFree("running")
+	w.stop()
+	w = start()
+	wantFree("restarted")
+	wantFree("loaded")
+
+	poll := w.parks("q?batch=1")
+	w.unordered(`"rateLimit":"2/h"`)
+	only(t, w.receive("a job that the higher limit allows", poll))
+}
+
+func TestARestartedBrokerWakesWhenTheRateLimitRenews(t *testing.T) {
+	t.Parallel()
+	w := setup(t, nil)
+	w.unordered(`"rateLimit":"1/2s"`)
+	w.pushNumbered("Default", 2)
+	w.job("")
+	w.stop()
+	w = serve(t, w.pool, nil)
+	w.wantOnly(w.pop("q?wait=true"), "Default1")
+}

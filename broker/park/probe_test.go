@@ -29,3 +29,24 @@ func TestProbesVisitOnlyQueuesWithLeases(t *testing.T) {
 		}
 	})
 }
+
+// The rate limit that the probe saw may have been removed since.
+func TestAProbeFromBeforeAReloadIsIgnored(t *testing.T) {
+	bubble(t, func(t *testing.T, reg *Registry) {
+		p := reg.Join(key, Pin{})
+		load := func() {
+			leased := []Pending{{Partition: 1, Last: 1, LeasedUntil: time.Now().Add(time.Second)}}
+			if err := p.Ring().Prepare(1, func() ([]Pending, error) { return leased, nil }); err != nil {
+				t.Fatal(err)
+			}
+		}
+		load()
+		s := reg.Suspects(1)[0]
+		reg.ResetGroup(key)
+		load()
+		reg.Probed(s, &Pending{Partition: 1, Last: 1, VisibleAt: time.Now().Add(time.Hour)})
+		if p.Wait(time.Now().Add(time.Minute), nil) != Ready {
+			t.Error("the partition waits for the time that the old probe reported")
+		}
+	})
+}

@@ -258,6 +258,8 @@ type Suspect struct {
 	Key       Key
 	Partition int64
 	Delay     time.Duration // delayedProcessing of the queue
+
+	resets int64 // of the ready set; a probe from before a reload is outdated
 }
 
 // ownLeaseGrace is how long this broker's own leases go unprobed. Most acks return to the broker that delivered the
@@ -291,6 +293,7 @@ func (reg *Registry) Suspects(limit int) []Suspect {
 				seen[e.partition] = true
 				found = append(found, Suspect{
 					Key: Key{b.key.tenant, b.key.queue, r.group}, Partition: e.partition, Delay: time.Duration(r.delay.Load()),
+					resets: r.resets.Load(),
 				})
 			}
 		}
@@ -302,7 +305,7 @@ func (reg *Registry) Suspects(limit int) []Suspect {
 func (reg *Registry) Probed(s Suspect, p *Pending) {
 	reg.withRing(s.Key, func(r *Ring) {
 		e := r.entries.At(s.Partition)
-		if e == nil || e.state != leased {
+		if e == nil || e.state != leased || s.resets != r.resets.Load() {
 			return
 		}
 		if p == nil && e.shareSize() > 0 { // a job may have started since the probe, so keep the alarm

@@ -178,7 +178,7 @@ type Outcome struct {
 	// Shared also uses Last and Segment, and Until for the next end of a lease or a wait.
 	Left     int64 // messages that can be claimed now
 	MaxBatch int   // the most that one pop gets
-	Running  bool  // the group has live leases on the partition
+	Running  bool  // the partition needs probing, as when the group has live leases on it
 }
 
 // Kind classifies an Outcome.

@@ -8,16 +8,17 @@ import (
 )
 
 // What a group has not consumed yet, and since when it may have it. The head of a partition is looked up only under a
-// delay. An unordered cursor with nothing to claim counts as leased until its next span is due.
+// delay. An unordered cursor with nothing to claim counts as leased until its next span is due. One that has used up its
+// rate limit is instead visible when the limit renews, because neither an ack nor a push can end that wait.
 // Indexes: log_partitions (queue_id, name) or its key, group_registrations_pkey, log_consumers_pkey,
 // log_segments_pkey. No lock.
 const sqlPendingColumns = `
 SELECT p.id, p.last_offset, coalesce(k.handed_to, k.committed, -1),
        CASE WHEN k.lease_expires_at > clock_timestamp() THEN queen.clamp_time(k.lease_expires_at)
-            WHEN least(k.next_expiry, k.next_retry) > clock_timestamp()
+            WHEN rate.renews IS NULL AND least(k.next_expiry, k.next_retry) > clock_timestamp()
              AND (k.handed_to >= p.last_offset OR k.unfinished >= queen.max_unfinished() OR k.leases >= nullif(d.max_leases, 0))
             THEN least(k.next_expiry, k.next_retry) END,
-       CASE WHEN ` + sqlVisibleAt + ` > clock_timestamp() THEN queen.clamp_time(` + sqlVisibleAt + `) END,
+       greatest(rate.renews, CASE WHEN ` + sqlVisibleAt + ` > clock_timestamp() THEN queen.clamp_time(` + sqlVisibleAt + `) END),
        d.consumer_group`
 
 // sqlVisibleAt is when delays stop holding back the partition, or NULL. On an unordered queue a retry waits only for its own delay.
@@ -37,6 +38,9 @@ const sqlPendingJoins = `
                  ORDER BY f.base_offset DESC LIMIT 1), 0)
            AND g.end_offset > coalesce(k.committed, p.log_start - 1)
          ORDER BY g.base_offset LIMIT 1) h ON true
+  LEFT JOIN LATERAL (
+        SELECT w.renews FROM queen.rate_window(d.rate_limit, k.recent_deliveries, now(), 0) w
+         WHERE d.rate_limit <> '' AND k.recent_deliveries IS NOT NULL AND w.allowed = 0 OFFSET 0) rate ON true
  WHERE coalesce(p.last_offset > k.committed, queen.starts_within(d.mode, d.seed_from, d.last_partition, p))`
 
 // sqlPendingRegistration joins alias r, by which a group starts where it has no cursor, with aliases q and w. It
@@ -48,18 +52,18 @@ const sqlPendingRegistration = `
 
 var (
 	sqlPending = statement(sqlPendingColumns + `
-  FROM (SELECT q.id AS queue_id, q.max_leases, q.unordered, w.consumer_group, $3::bigint * interval '1 ms' AS delay, r.mode, r.seed_from, r.last_partition
+  FROM (SELECT q.id AS queue_id, q.max_leases, q.rate_limit, q.unordered, w.consumer_group, $3::bigint * interval '1 ms' AS delay, r.mode, r.seed_from, r.last_partition
           FROM (SELECT $2::text COLLATE "C" AS consumer_group) w
           JOIN queen.queues q ON q.id = $1 AND (q.tenant_id = $4) IS NOT FALSE` + sqlPendingRegistration + `) d
   JOIN queen.log_partitions p ON p.queue_id = d.queue_id` + sqlPendingJoins + ` ORDER BY p.id`)
 	sqlPendingIn = statement(sqlPendingColumns + `, d.queue
-  FROM (SELECT q.id AS queue_id, q.name AS queue, q.max_leases, q.unordered, w.consumer_group, q.delayed_processing * interval '1 s' AS delay,
+  FROM (SELECT q.id AS queue_id, q.name AS queue, q.max_leases, q.rate_limit, q.unordered, w.consumer_group, q.delayed_processing * interval '1 s' AS delay,
                r.mode, r.seed_from, r.last_partition
           FROM (SELECT $2::text COLLATE "C" AS consumer_group) w
           JOIN queen.queues q ON q.id = ANY ($1::bigint[]) AND (q.tenant_id = $3) IS NOT FALSE` + sqlPendingRegistration + `) d
   JOIN queen.log_partitions p ON p.queue_id = d.queue_id` + sqlPendingJoins + ` ORDER BY p.id`)
 	sqlPendingOf = statement(sqlPendingColumns + `, '', d.tenant_id
-  FROM (SELECT w.n, w.id, q.tenant_id, q.max_leases, q.unordered, w.consumer_group, w.delay * interval '1 ms' AS delay, r.mode, r.seed_from, r.last_partition
+  FROM (SELECT w.n, w.id, q.tenant_id, q.max_leases, q.rate_limit, q.unordered, w.consumer_group, w.delay * interval '1 ms' AS delay, r.mode, r.seed_from, r.last_partition
           FROM (SELECT n, id, consumer_group COLLATE "C" AS consumer_group, delay
                   FROM unnest($1::bigint[], $2::text[], $3::bigint[]) WITH ORDINALITY AS u(id, consumer_group, delay, n)) w
           JOIN queen.log_partitions o ON o.id = w.id
