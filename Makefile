@@ -22,7 +22,7 @@ SEED_FLAG := $(if $(TEST_SEED),-seed $(TEST_SEED))
 .PHONY: FORCE help build dashboard manual sdk-packages run install dist cross compat compat/quick fuzz bench
 .PHONY: test test/all test/go test/race test/system test/system-go test/system-browser test/long test/long-go test/long-browser test/long-race
 .PHONY: test/race-quick test/system-race test/postgres18 rel-jobs rel-mutant-tests rel-mutant-runs rel-nightly-1 rel-nightly-2 rel-nightly-3
-.PHONY: test/sdk test/queen test/queen-rust test/clients test/browser test/e2e test/deploy
+.PHONY: test/sdk test/node test/queen test/queen-rust test/clients test/browser test/e2e test/deploy
 .PHONY: lint fmt generate baseline verify verify/source check rel rel-ci rel-gateway rel-kafka rel-recovery rel-compare rel-nightly rel-mutants rel-test need-node apps-setup browser-setup sdk-setup test-setup
 
 # Compilers and linters run faster with less garbage collection.
@@ -198,6 +198,10 @@ test/long-race: test-setup ## the long Go tests with the race detector
 test/sdk: sdk-setup ## only the conformance suite of the SDKs, and their packages and guides
 	@scripts/need.sh postgres
 	PACKAGES=./sdk/conformance $(GOTEST) long -run '^Test(Conformance|Tracing|Python|TypeScript|GuidePrograms|FrontPage|Install)' $(ARGS)
+
+test/node: sdk-setup $(FRAMEWORKS)/node_modules/.packages sdk/conformance/testdata/undici/node_modules/.packages ## the TypeScript SDK on the maintained Node releases; needs micromamba
+	@scripts/need.sh postgres
+	scripts/test-node.sh $(ARGS)
 
 test/queen: bin/queen-mq/.packages ## only three releases of Queen's Python SDK
 	@scripts/need.sh postgres

@@ -1,6 +1,6 @@
 // Sends one HTTP request. On Node it calls the dispatcher below `fetch`, which avoids the CPU cost of web streams and keeps
 // the connection pool, proxy and certificates that `fetch` would use.
-import { createFetchPool, type Dispatcher, type FetchPool, nodeDispatcher } from './runtime.js';
+import { createFetchPool, type Dispatcher, type FetchPool, isDispatcherMocked, nodeDispatcher } from './runtime.js';
 
 type Fetch = (url: string, init: RequestInit) => Promise<Response>;
 
@@ -57,10 +57,13 @@ export class Connections {
   send(request: HttpRequest): Pending<HttpResponse> {
     const dispatcher = this.customFetch ? undefined : nodeDispatcher();
     if (dispatcher) {
-      // The application shares undici's Agent, so it must stay open. But it keeps one pool per spelling of an origin, and
-      // empties an unused one after four seconds. Other dispatchers, such as mocks, may need the exact origin.
-      const otherPool = this.generation % 2 === 1 && dispatcher.constructor.name === 'Agent';
-      return dispatch(dispatcher, request, otherPool ? '/' : '');
+      // The application shares the dispatcher, so it must stay open. But undici keeps one pool per spelling of an origin,
+      // and empties an unused one after four seconds.
+      const { generation } = this;
+      const url = new URL(request.url);
+      if (generation % 2 === 0 || isDispatcherMocked()) return dispatch(dispatcher, request, url, url.origin);
+      // The application's own dispatcher may accept only the usual spelling.
+      return dispatch(dispatcher, request, url, respellOrigin(url), () => this.replacePool(generation));
     }
     const controller = new AbortController();
     const init = { ...this.#pool, signal: controller.signal };
@@ -92,18 +95,29 @@ async function fetchText(send: Fetch, request: HttpRequest, init: RequestInit): 
   return { status: response.status, headers: response.headers, text: await response.text() };
 }
 
-function dispatch(dispatcher: Dispatcher, request: HttpRequest, originSuffix: string): Pending<HttpResponse> {
-  const { url, method, headers, body } = request;
+/** Names the default port, or gives another a leading zero. A path can still follow, as in a request to a proxy. */
+function respellOrigin({ protocol, hostname, port }: URL): string {
+  return `${protocol}//${hostname}:${port ? `0${port}` : protocol === 'https:' ? 443 : 80}`;
+}
+
+/** `onRefused` is called if the request fails before it has a connection. */
+function dispatch(
+  dispatcher: Dispatcher,
+  request: HttpRequest,
+  { pathname, search }: URL,
+  origin: string,
+  onRefused?: () => void,
+): Pending<HttpResponse> {
+  const { method, headers, body } = request;
   let abortReason: Error | undefined;
   let disconnect: ((reason: Error) => void) | undefined;
   let fail: (reason: Error) => void;
   const result = new Promise<HttpResponse>((resolve, reject) => {
     fail = reject;
-    const { origin, pathname, search } = new URL(url);
     const response = { status: 0, headers: new Map<string, string>(), text: '' };
     const chunks: Uint8Array[] = [];
     dispatcher.dispatch(
-      { origin: origin + originSuffix, path: pathname + search, method, headers, body },
+      { origin, path: pathname + search, method, headers, body },
       {
         onConnect(abort) {
           disconnect = abort;
@@ -128,6 +142,7 @@ function dispatch(dispatcher: Dispatcher, request: HttpRequest, originSuffix: st
       },
     );
   });
+  if (onRefused) result.catch(() => !disconnect && !abortReason && onRefused());
   return {
     result,
     abort(reason) {

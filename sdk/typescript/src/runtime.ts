@@ -2,6 +2,7 @@
 
 /** The interface of undici, the HTTP client below Node's `fetch`. */
 export interface Dispatcher {
+  isMockActive?: boolean;
   dispatch(
     request: { origin: string; path: string; method: string; headers: Record<string, string>; body?: string },
     handler: {
@@ -27,6 +28,8 @@ export interface FetchPool {
 
 /** Where all copies of undici keep the global dispatcher. The number is the version of its interface. */
 const DISPATCHER = Symbol.for('undici.globalDispatcher.1');
+/** From undici 8 on, the application's dispatcher is here, and `DISPATCHER` has an adapter for it. */
+const DISPATCHER_2 = Symbol.for('undici.globalDispatcher.2');
 
 const globals = globalThis as {
   fetch?: unknown;
@@ -34,6 +37,7 @@ const globals = globalThis as {
   Deno?: { createHttpClient?: (options: object) => Closable };
   Bun?: { FetchSession?: new () => Closable };
   [DISPATCHER]?: Dispatcher;
+  [DISPATCHER_2]?: Pick<Dispatcher, 'isMockActive'>;
 };
 
 const initialFetch = globals.fetch;
@@ -47,6 +51,11 @@ const requestChannel = isNodeFetch
 /** Returns the dispatcher that the global `fetch` would use, if that is Node's own. The first `fetch` creates it. */
 export function nodeDispatcher(): Dispatcher | undefined {
   return isNodeFetch && globals.fetch === initialFetch ? globals[DISPATCHER] : undefined;
+}
+
+/** Reports whether undici's `MockAgent` is active. It sends a request to the network unless the origin matches exactly. */
+export function isDispatcherMocked(): boolean {
+  return Boolean(globals[DISPATCHER]?.isMockActive ?? globals[DISPATCHER_2]?.isMockActive);
 }
 
 /**

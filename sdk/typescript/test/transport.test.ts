@@ -6,6 +6,7 @@ import type { AddressInfo, Socket } from 'node:net';
 import { it } from 'node:test';
 import { now } from '../src/clock.js';
 import { Retry } from '../src/retry.js';
+import type { Dispatcher } from '../src/runtime.js';
 import { GENERAL_SLOTS, Slots, type SlotTimeoutError } from '../src/slots.js';
 import { sleep } from '../src/time.js';
 import { Transport } from '../src/transport.js';
@@ -106,6 +107,24 @@ await it('uses no pooled connection after a timeout', async (t) => {
   const pooled = await burst();
   await assert.rejects(transport.send({ method: 'GET', path: '/silent', timeoutMs: 50 }));
   assert.equal((await burst()).filter((socket) => pooled.includes(socket)).length, 0);
+});
+
+await it('keeps working after a timeout with a dispatcher that needs the exact origin', async (t) => {
+  const key = Symbol.for('undici.globalDispatcher.1');
+  const original: unknown = Reflect.get(globalThis, key);
+  t.after(() => Reflect.set(globalThis, key, original));
+  for (const isMockActive of [false, true]) {
+    const origins: string[] = [];
+    const dispatch: Dispatcher['dispatch'] = ({ origin }, handler) => {
+      if (origins.push(origin) === 1) return;
+      if (origin !== url) throw new Error('unknown origin');
+      handler.onHeaders(204, []);
+      handler.onComplete();
+    };
+    Reflect.set(globalThis, key, { dispatch, isMockActive });
+    await new Transport({ url }).send({ method: 'GET', path: '/', timeoutMs: 20 });
+    assert.deepEqual(origins, isMockActive ? [url, url] : [url, `${url}:80`, url]);
+  }
 });
 
 await it('suspects the path of a url that has never worked', async () => {
