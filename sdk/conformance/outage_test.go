@@ -102,6 +102,55 @@ func workerCutOff(s *session) {
 	c.stop()
 }
 
+// finishAfterExpiry lets a handler return while outage reports keep its expired lease. No other handler may start.
+func (c *consumer) finishAfterExpiry(d delivery, lease time.Duration) {
+	c.s.Helper()
+	c.s.awaitRequestAfter("/lease", lease)
+	d.complete()
+	c.s.awaitRequestAfter("/lease", time.Second/2)
+	equal(c.s, "started handlers", len(c.Events("message")), c.seen)
+}
+
+// batchTakenOver cuts only this worker's broker off from the database, so the lease does expire.
+func batchTakenOver(s *session) {
+	s.seed("Default", numbered(3)...)
+	c := s.consume(fields{"leaseMs": 3000})
+	d := c.expect("m0", 1)
+	s.injectLeaseRequests(always, unavailable("none"))
+	equal(s, "the messages for another worker", s.popIDs(), numbered(3))
+	c.finishAfterExpiry(d, 0)
+	s.injectLeaseRequests(0, nil)
+	s.awaitRequests("/pop", 2)
+	c.stop()
+	equal(s, "started handlers", len(c.Events("message")), 1)
+}
+
+// outagePausesBatch fails only renewals, because an accepted ack does not extend a lease.
+func outagePausesBatch(options fields) func(*session) {
+	return func(s *session) {
+		const lease = 3 * time.Second
+		do[any](s, "configure", fields{"options": options})
+		s.seed("Default", numbered(3)...)
+		s.inject("/lease", always, unavailable("none"))
+		c := s.consumeWithLocalLease(lease, 1)
+		c.finishAfterExpiry(c.expect("m0", 1), lease)
+		s.inject("/lease", 0, nil)
+		c.expect("m1", 1).complete()
+		c.expect("m2", 1).complete()
+		c.wantUndisturbed(3)
+	}
+}
+
+func shutdownWithPausedBatch(s *session) {
+	const lease = 3 * time.Second
+	s.seed("Default", "a", "b")
+	s.inject("/lease", always, unavailable("none"))
+	c := s.consumeWithLocalLease(lease, 1)
+	c.finishAfterExpiry(c.expect("a", 1), lease)
+	c.stop()
+	equal(s, "the released messages", s.popIDs(), []string{"b"})
+}
+
 func outageReportsEnd(s *session) {
 	const lease = 6 * time.Second
 	s.seedUnordered(1)

@@ -77,14 +77,18 @@ class Connections:
         try:
             yield pool.session
         except TimeoutError:
-            if pool is self._pool and not self.closed:
-                self._retired.add(pool)
-                self._pool = self._new_pool()
+            self.retire(pool.session)
             raise
         finally:
             pool.requests -= 1
             if pool is not self._pool and not pool.requests and not self.closed:
                 pool.closing = self.loop.create_task(self._close_retired(pool))
+
+    def retire(self, session: aiohttp.ClientSession) -> None:
+        """Gives later requests new connections. The caller must have borrowed `session`."""
+        if session is self._pool.session and not self.closed:
+            self._retired.add(self._pool)
+            self._pool = self._new_pool()
 
     async def _close_retired(self, pool: _Pool) -> None:
         await pool.session.close()

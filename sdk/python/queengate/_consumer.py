@@ -77,6 +77,8 @@ class Consumer:
             for task in self._workers:
                 if task.cancel():
                     sub.log.warning("queue %r: stopped before an ack was confirmed; messages may repeat", sub.queue)
+            for task in sub.background:
+                task.cancel()
 
     def _start_worker(self, lease: Lease) -> None:
         worker = Worker(self._sub, self._acks, self._backlog)

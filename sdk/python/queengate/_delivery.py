@@ -107,13 +107,14 @@ async def settle(transport: Transport, acks: Iterable[Ack], retry: Retry | None 
 
 
 async def send_acks(transport: Transport, pending: list[Ack], retry: Retry, query: str = "",
-                    receive: Callable[[dict[str, Any]], None] | None = None) -> None:
+                    receive: Callable[[dict[str, Any]], None] | None = None,
+                    on_overdue: Callable[[], None] | None = None) -> None:
     """Sends acks of one group without the checks and locks of `settling`. `query` may add a pop, which `receive` gets."""
     refusal: QueengateError | None = None
     while pending:
         group = pending[0].delivery.fields["consumerGroup"]
         body = encode_object(consumerGroup=group, acknowledgments=[ack.members() for ack in pending])
-        response = await transport.request("POST", "ack/batch" + query, body, lease_slot=True, retry=retry)
+        response = await transport.request("POST", "ack/batch" + query, body, lease_slot=True, retry=retry, on_overdue=on_overdue)
         if receive and isinstance(response.body, dict):  # a server that is older, or refuses the pop, sends only a list
             receive(response.body)
             response.body = response.body["result"]

@@ -25,11 +25,12 @@ class Lease:
     A handler's thread may call `finish` and `count_transactions`. All other changes happen on the event loop.
     """
 
-    def __init__(self, messages: list[dict[str, Any]], length: int, warn_of_retry: Notify | None) -> None:
+    def __init__(self, messages: list[dict[str, Any]], length: int, warn_of_retry: Notify | None, age: float = 0) -> None:
         self.messages = messages
         self.length = length
         self.warn_of_retry = warn_of_retry
         self.expiry = now() + length
+        self.valid_until = self.expiry - age  # the earliest that it may expire; no handler starts later
         self.held = True
         self.cancelled_offset: int | None = None  # of the job whose cancel has ended it
         self.acked = 0  # leading messages that the server knows to be done
@@ -59,7 +60,7 @@ class Lease:
         self.unsent_transactions += change
 
     def renewed(self, sent_at: float) -> None:
-        self.expiry = sent_at + self.length
+        self.expiry = self.valid_until = sent_at + self.length
 
     def note_cancel(self, offset: int | None) -> None:
         """Takes the `cancelledOffset` of a refusal."""
@@ -142,8 +143,9 @@ class Ack(NamedTuple):
         return members
 
 
-def split_leases(messages: list[dict[str, Any]], length: int = 0, warn_of_retry: Notify | None = None) -> list[Lease]:
-    return [Lease(list(part), length, warn_of_retry) for _, part in groupby(messages, itemgetter("leaseId", "partitionId"))]
+def split_leases(messages: list[dict[str, Any]], length: int = 0, warn_of_retry: Notify | None = None,
+                 age: float = 0) -> list[Lease]:
+    return [Lease(list(part), length, warn_of_retry, age) for _, part in groupby(messages, itemgetter("leaseId", "partitionId"))]
 
 
 @asynccontextmanager

@@ -2,8 +2,11 @@
 
 import asyncio
 import math
+import time
 from collections.abc import Callable
 from contextlib import suppress
+from datetime import datetime
+from typing import Any
 
 from ._clock import now
 from ._delivery import pop
@@ -17,6 +20,13 @@ _MAIN_POLL_SECONDS = 25
 _EXTRA_POLL_SECONDS = 1
 _QUICK_SECONDS = 0.5  # a poll that gets messages sooner allows one more poll
 _EARLY_SECONDS = 0.2  # a main poll that is empty sooner, as from a draining broker, is followed by a pause
+
+
+def _lease_age(messages: list[dict[str, Any]], length: int) -> float:
+    """Only the server's clock tells a long wait from a slow response. If ours is ahead, that costs one early renewal."""
+    if not messages or not (expiry := messages[0].get("leaseExpiresAt")):
+        return 0
+    return max(time.time() + length - datetime.fromisoformat(expiry).timestamp(), 0)
 
 
 class Polls:
@@ -62,7 +72,8 @@ class Polls:
         retry = Retry(math.inf, lambda error: self._main_failed(error, now() - began), NOTHING if extra else TRANSIENT)
         leases: list[Lease] = []
         with suppress(*TRANSIENT):
-            leases = sub.receive(await pop(sub.transport, target, wait, retry))
+            response = await pop(sub.transport, target, wait, retry)
+            leases = sub.receive(response, min(_lease_age(response["messages"], sub.lease), now() - began))
         for lease in leases:
             self._start_worker(lease)
         took = now() - began

@@ -25,7 +25,7 @@ async def keep_lease(sub: Subscription, lease: Lease) -> None:
 
 async def _renew(transport: Transport, lease: Lease) -> None:
     while lease.held:
-        await sleep(lease.expiry - lease.length * 2 / 3 - now())
+        await sleep(lease.valid_until - lease.length * 2 / 3 - now())
         retry = lease_retry(transport, [lease], NOTHING)
         while lease.held:
             sent_at = now()

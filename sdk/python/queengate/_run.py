@@ -22,7 +22,7 @@ class Run:
 
     def start(self) -> bool:
         """Starts the first message's timeout. Returns False if its handler must not start any more."""
-        if self._stopping() or not self.delivery.lease.held:
+        if self._stopping() or not self.delivery.lease.held or now() >= self.delivery.lease.valid_until:
             return False
         if self.span is NO_SPAN:  # a run starts twice if it gets no thread
             self.span = self._tracer.process(self.delivery.fields)
@@ -34,7 +34,7 @@ class Run:
         lease, position = self.delivery
         with self._lock:
             if (position + 1 == len(lease.messages) or self.cancelled.is_set() or self._stopping() or not lease.held
-                    or lease.unsent_transactions > 0 or lease.deferred):
+                    or lease.unsent_transactions > 0 or lease.deferred or now() >= lease.valid_until):
                 return False
             lease.finish(position)
             self.delivery = Delivery(lease, position + 1)

@@ -52,6 +52,7 @@ class Subscription:
         self.grants_leases = False  # the last delivery came from a server that can put several leases into a response
         self.abandoned: set[asyncio.Future[None]] = set()  # cancelled handlers; asyncio holds tasks only weakly
         self.polls: set[asyncio.Task[None]] = set()
+        self.background: set[asyncio.Task[Any]] = set()
         self._warned_at = -math.inf
 
     def is_stopping(self) -> bool:
@@ -63,11 +64,11 @@ class Subscription:
             self.stopping.set()
             await asyncio.wait(self.polls)
 
-    def receive(self, response: dict[str, Any]) -> list[Lease]:
-        """Returns the leases of a pop. Every pop asks for `leases`, so this notices an upgrade or a rollback."""
-        if response["messages"]:
+    def receive(self, response: dict[str, Any], age: float) -> list[Lease]:
+        """Returns the leases of a pop, which began at most `age` seconds ago."""
+        if response["messages"]:  # every pop asks for `leases`, so this notices an upgrade or a rollback
             self.grants_leases = bool(response.get("leases"))
-        return split_leases(response["messages"], self.lease, self._warn_of_retry)
+        return split_leases(response["messages"], self.lease, self.warn_of_retry, age)
 
     def spawn(self, work: Coroutine[Any, Any, T]) -> "asyncio.Task[T]":
         """Starts a task that ends the consumer if it raises."""
@@ -75,12 +76,19 @@ class Subscription:
         task.add_done_callback(self._check_task)
         return task
 
+    def spawn_in_background(self, work: Coroutine[Any, Any, T]) -> "asyncio.Task[T]":
+        """Starts a task that may outlive its worker. The consumer cancels it at its end."""
+        task = self.spawn(work)
+        self.background.add(task)
+        task.add_done_callback(self.background.remove)
+        return task
+
     def _check_task(self, task: "asyncio.Task[Any]") -> None:
         if not task.cancelled() and (error := task.exception()):
             self.fatal = self.fatal or error
             self.stopping.set()
 
-    def _warn_of_retry(self, error: QueengateError) -> None:
+    def warn_of_retry(self, error: QueengateError) -> None:
         if now() - self._warned_at >= _REPEAT_WARNING_AFTER:
             self._warned_at = now()
             self.log.warning("queue %r: an ack or lease renewal failed; will retry: %s", self.queue, error)

@@ -20,7 +20,7 @@ import aiohttp
 from yarl import URL
 
 from . import _errors as errors
-from ._clock import time_limit
+from ._clock import call_later, time_limit
 from ._codec import Codec, decode_response
 from ._connections import Connections
 from ._errors import QueengateError, UnavailableError, invalid
@@ -169,13 +169,17 @@ class Transport:
 
     async def request(self, method: str, target: str, body: bytes | None = None, *, repeatable: bool = True,
                       wait: float = 0, lease_slot: bool = False, retry: Retry | None = None,
-                      untraced: Callable[[], bytes] | None = None, repeat_until: float = 0) -> Response:
+                      untraced: Callable[[], bytes] | None = None, repeat_until: float = 0,
+                      on_overdue: Callable[[], None] | None = None) -> Response:
         """Sends a request until it succeeds or `retry` gives up.
 
         `wait` is the length of a poll, and `lease_slot` marks an ack or a renewal. `untraced` returns the body without the
         added trace headers. That is sent if `body` is refused as too large. A request that is not `repeatable` is still
         repeated after an unknown outcome if the attempt would time out before `repeat_until`. That is a time of the wall
         clock, because the monotonic one stops while a machine is suspended.
+
+        `on_overdue` is for an ack whose response may carry leases. Where another ack would time out, this one calls it, gives
+        up its slot and goes on until the client's timeout.
         """
         retry, connections = retry or self.retry(), self.connections()
         slots = connections.lease_slots if lease_slot else connections.general_slots
@@ -189,7 +193,7 @@ class Transport:
                     response = await self._attempt(method, target, body, timeout)
                 else:
                     deadline = last_start if retry.unsure else math.inf
-                    response = await self._attempt_in_slot(slots, method, target, body, timeout, deadline)
+                    response = await self._attempt_in_slot(slots, method, target, body, timeout, deadline, on_overdue)
             except QueengateError as error:
                 if lease_slot or retry.lease:
                     self.outages.record(error)
@@ -240,21 +244,39 @@ class Transport:
                 self.log.warning("server warning: %s%s", text, see)
 
     async def _attempt_in_slot(self, slots: Slots, method: str, target: str, body: bytes | None, timeout: float,
-                               deadline: float) -> Response:
+                               deadline: float, on_overdue: Callable[[], None] | None) -> Response:
         await slots.acquire(timeout)
-        status = 0
+        status, has_slot = 0, True
         try:
             if time.time() >= deadline:
                 raise UnavailableError("a response was lost, and it is too late to repeat the request safely",
                                        code="connection_failed")
-            response = await self._attempt(method, target, body, timeout)
+            if on_overdue and timeout < self._timeout:
+                connections, notify = self.connections(), on_overdue
+
+                def overdue() -> None:
+                    nonlocal has_slot
+                    has_slot = False
+                    connections.retire(session)
+                    slots.release()
+                    notify()
+
+                with connections.session() as session:
+                    timer = call_later(timeout, overdue)
+                    try:
+                        response = await self._attempt(method, target, body, self._timeout)
+                    finally:
+                        timer.cancel()
+            else:
+                response = await self._attempt(method, target, body, timeout)
             status = response.status
             return response
         except QueengateError as error:
             status = error.status
             raise
         finally:
-            slots.release(status)
+            if has_slot:
+                slots.release(status)
 
     async def _attempt(self, method: str, target: str, body: bytes | None, timeout: float) -> Response:
         headers, url = await self._headers(timeout), URL(f"{self._base}/api/v1/{target}", encoded=True)

@@ -3,7 +3,7 @@
 import asyncio
 
 from ._backlog import BacklogWatch
-from ._clock import call_later, now, sleep
+from ._clock import call_later, now, sleep, wait_all
 from ._delivery import lease_retry, settle
 from ._errors import QueengateError
 from ._event_loop import BlockWatch, before_handlers
@@ -11,10 +11,11 @@ from ._handler import HandlerRunner
 from ._lease import Ack, Delivery, Lease
 from ._renewal import keep_lease
 from ._retry import Retry
-from ._shared_acks import SharedAcks
+from ._shared_acks import Overdue, SharedAcks
 from ._subscription import Subscription
 
 _ACK_INTERVAL = 1
+_PAUSED_CHECK_SECONDS = 0.1
 
 
 def _describe(error: QueengateError) -> str:
@@ -40,7 +41,7 @@ class Worker:
             running.extend(map(self._sub.spawn, (self._keep(lease), self._ack_periodically(lease))))
 
         self._blocks, self._completing, self.runner.lease_lost = BlockWatch(), False, False
-        running = [call_later(lease.expiry - lease.length + min(_ACK_INTERVAL, lease.length / 3) - now(), start_tasks)]
+        running = [call_later(lease.valid_until - lease.length + min(_ACK_INTERVAL, lease.length / 3) - now(), start_tasks)]
         try:
             end_batch = self._backlog.begin(lease)
             end_batch(last := await self._handle_all(lease))
@@ -54,6 +55,9 @@ class Worker:
         """Handles a batch. If a failure or a stop ends it early, returns the ack that was sent for that."""
         sub = self._sub
         while lease.held and (first := lease.finished) < len(lease.messages):
+            if now() >= lease.valid_until and not sub.is_stopping():
+                await sleep(_PAUSED_CHECK_SECONDS)  # until a renewal shows that no other worker has the messages
+                continue
             ack = await self.runner.handle(Delivery(lease, first), self._blocks.monitor)
             position = ack.delivery.position
             sub.attempts.forget(lease.messages[first:position + (ack.status == "completed")])
@@ -85,7 +89,10 @@ class Worker:
         if lease.deferred or not lease.held or self._blocks.longest >= lease.length / 10:
             await self._send(lease)
             return None
-        following, error = await self._acks.complete(lease)
+        result = await self._acks.complete(lease)
+        if not isinstance(result, tuple):
+            return await self._repeat_overdue(lease, result)
+        following, error = result
         if error and lease.held:  # the next lease must not wait for a worker that is retrying
             releases = [self._give_back(Ack(Delivery(following, 0), "retry"))] if following else []
             await asyncio.gather(self._repeat(lease, error), *releases)
@@ -99,6 +106,37 @@ class Worker:
         retry = lease_retry(self._sub.transport, [lease])
         await retry.wait(error)  # obeys Retry-After, and remembers an unknown outcome
         await self._send(lease, retry=retry)
+
+    async def _repeat_overdue(self, lease: Lease, first: Overdue) -> Lease | None:
+        """Repeats an ack whose connection may be silent. If the first response still comes, its lease is used or released."""
+        async def repeat() -> QueengateError | None:
+            retry = lease_retry(self._sub.transport, [lease])
+            retry.unsure = True
+            try:
+                with before_handlers():
+                    await settle(self._sub.transport, lease.completions(), retry)
+            except QueengateError as error:
+                return error
+            return None
+
+        async def release() -> None:
+            if unused := (await first)[0]:
+                await self._give_back(Ack(Delivery(unused, 0), "retry"))
+
+        second = self._sub.spawn_in_background(repeat())
+        await asyncio.wait([first, second], return_when=asyncio.FIRST_COMPLETED)
+        # If the repeat has succeeded, the first request had not arrived, so its response is not worth a wait.
+        if not first.done() and second.result():
+            await wait_all([first], lease.length)
+        if first.done() and not lease.held:
+            second.cancel()
+            following, error = first.result()
+        else:
+            self._sub.spawn_in_background(release())
+            following, error = None, await second
+        if error:
+            self._report(lease, _describe(error))
+        return following
 
     async def _send(self, lease: Lease, *last: Ack, end: int | None = None, retry: Retry | None = None) -> None:
         """Sends the unsent completions before `end`, then `last`, alone and without a pop."""

@@ -38,6 +38,8 @@ export function leaseLost(message: string, cause?: unknown): LeaseLostError {
  * that settles a later message carries the deferred nacks, or it would complete their messages.
  */
 export class Lease {
+  /** The lease expires one length after this, by `now()`: when it arrived, or its last successful renewal was sent. */
+  confirmedAt = now();
   /** How many messages are finished or have a deferred nack. The server may not know of all of them yet. */
   completed = 0;
   /** Whether a commit that ends the lease is in flight. */
@@ -56,7 +58,7 @@ export class Lease {
   constructor(
     readonly transport: Transport,
     readonly messages: wire.Message[],
-    /** When the lease arrived or its last successful renewal was sent, by `now()`. */
+    /** The earliest time at which the server may have granted or last renewed the lease, by `now()`. */
     public renewedAt: number,
     /** The text of each payload, if the queue has a codec. */
     readonly payloadTexts: (string | undefined)[] | undefined,
@@ -118,6 +120,11 @@ export class Lease {
     });
   }
 
+  /** Repeats the ack of `completeWith` while its first attempt is still in flight. */
+  repeatCompletion(signal: AbortSignal): Promise<void> {
+    return this.#send(this.completed, undefined, { signal }, this.#retry(true));
+  }
+
   /** Acknowledges the messages from `first` to `last`. */
   ack(first: number, last: number, options: CallOptions): Promise<void> {
     return this.#inTurn(async () => {
@@ -168,14 +175,14 @@ export class Lease {
       const message = `the lease has ended, because the job at offset ${cancelledOffset} was cancelled`;
       throw new LeaseLostError(message, { code: 'invalid_lease', cancelledOffset });
     }
-    this.renewedAt = sentAt;
+    this.renewedAt = this.confirmedAt = sentAt;
   }
 
   /** The deadline ignores later renewals, or they would keep a failing call alive for ever. */
-  #retry(): Retry {
-    const { transport, policy, renewedAt } = this;
-    const lease = policy && { ...policy, deadline: () => transport.leaseDeadline(renewedAt, policy.leaseMs) };
-    return new Retry(transport.retryMs, false, lease);
+  #retry(unsure = false): Retry {
+    const { transport, policy, confirmedAt } = this;
+    const lease = policy && { ...policy, deadline: () => transport.leaseDeadline(confirmedAt, policy.leaseMs) };
+    return new Retry(transport.retryMs, unsure, lease);
   }
 
   #inTurn<T>(request: () => Promise<T>): Promise<T> {

@@ -66,14 +66,14 @@ export function toLeases(
   { messages, text }: Popped,
   hasCodec: boolean,
   policy?: LeasePolicy,
+  leasedAt = now(),
 ): Lease[] {
-  const receivedAt = now();
   // The results of an ack may precede the messages.
   const texts = hasCodec ? payloadTexts(text).slice(-messages.length) : undefined;
   const leases = [];
   for (let first = 0, end = 1; first < messages.length; end++) {
     if (end < messages.length && messages[end]?.leaseId === messages[first]?.leaseId) continue;
-    leases.push(new Lease(transport, messages.slice(first, end), receivedAt, texts?.slice(first, end), policy));
+    leases.push(new Lease(transport, messages.slice(first, end), leasedAt, texts?.slice(first, end), policy));
     first = end;
   }
   return leases;

@@ -69,6 +69,11 @@ export interface Call<T> extends CallOptions {
   repeatUntil?: number;
   retry?: Retry;
   timeoutMs?: number;
+  /**
+   * Set if the response may carry leases. An attempt that exceeds `timeoutMs` then calls it, gives up its slot and goes on
+   * until the client's timeout.
+   */
+  onOverdue?: () => void;
   /** Finds a failure inside a successful response, so that it is retried like any other. */
   check?: (reply: Reply<T>) => QueengateError | undefined;
 }
@@ -206,7 +211,7 @@ export class Transport {
     tooLate: () => boolean,
   ): Promise<Reply<T> | QueengateError> {
     const { method, body, signal, timeoutMs = this.timeoutMs } = call;
-    const slots = this.#slots[call.slots ?? 'general'];
+    let slots = this.#slots[call.slots ?? 'general'];
     if (slots && !slots.tryAcquire()) {
       const error = await waitForSlot(slots, timeoutMs, signal);
       if (error) return error;
@@ -215,9 +220,14 @@ export class Transport {
     let pending: Pending<unknown> | undefined;
     let poolGeneration: number | undefined;
     let status: number | undefined;
-    const cancelTimer = startTimer(() => {
-      pending?.abort(new Error(`no response within ${timeoutMs} ms`));
+    const timeOut = (ms: number) => pending?.abort(new Error(`no response within ${ms} ms`));
+    let cancelTimer = startTimer(() => {
       if (poolGeneration !== undefined) this.#connections.replacePool(poolGeneration);
+      if (!call.onOverdue || timeoutMs >= this.timeoutMs) return timeOut(timeoutMs);
+      cancelTimer = startTimer(() => timeOut(this.timeoutMs), this.timeoutMs - timeoutMs);
+      slots?.release(undefined);
+      slots = undefined;
+      call.onOverdue();
     }, timeoutMs);
     const unsubscribe = onAbort(signal, () => pending?.abort(signal?.reason as Error));
     try {

@@ -43,6 +43,7 @@ export interface Message {
   headers?: Record<string, string>;
   createdAt: string;
   leaseId: string;
+  leaseExpiresAt?: string | null;
   consumerGroup: string;
   deliveryAttempt: number;
   retryBackoffMs?: number;

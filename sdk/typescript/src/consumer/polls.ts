@@ -52,9 +52,9 @@ export class Polls {
   }
 
   /** Returns the leases that a poll or an ack has brought. */
-  receive(popped: Popped): Lease[] {
+  receive(popped: Popped, leasedAt: number): Lease[] {
     if (popped.messages.length > 0) this.severalLeases = Boolean(popped.leases);
-    return toLeases(this.context.transport, popped, this.hasCodec, this.context);
+    return toLeases(this.context.transport, popped, this.hasCodec, this.context, leasedAt);
   }
 
   /** Resolves when the polls that are open now have ended. */
@@ -101,14 +101,17 @@ export class Polls {
 
   /** Removes the workers that get a lease, and returns the pause before the next poll. */
   async #poll(workers: IdleWorker[], main: boolean): Promise<number> {
-    const { transport, queue, options, shutdown } = this.context;
+    const { transport, queue, options, leaseMs, shutdown } = this.context;
     const began = now();
     // No poll retries an outage, so that it is logged at once. Only the main one waits for a rate limit or a poll slot.
     const retry = main ? new RateLimitRetry() : new NoRetry();
     const poll = { leases: workers.length, waitMs: main ? POLL_MS : EXTRA_POLL_MS, signal: shutdown.abortingPolls };
     const request = pop(transport, queue, { ...options, ...poll, retry });
     this.#requests.add(request);
-    const leases = this.receive(await request.finally(() => this.#requests.delete(request)));
+    const popped = await request.finally(() => this.#requests.delete(request));
+    // Only the server's clock tells a long wait from a slow response. If ours is ahead, that costs one early renewal.
+    const ageMs = Date.now() + leaseMs - Date.parse(popped.messages[0]?.leaseExpiresAt ?? '');
+    const leases = this.receive(popped, ageMs > 0 ? Math.max(now() - ageMs, began) : now());
     for (const lease of leases) workers.pop()?.resolve(lease);
 
     const tookMs = now() - began;

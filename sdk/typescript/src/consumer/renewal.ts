@@ -7,6 +7,7 @@ import type { Context } from './context.js';
 import { BlockWatch, urgent } from './event-loop.js';
 
 const CHECKPOINT_MS = 1000;
+const PAUSED_CHECK_MS = 100;
 
 /**
  * Renews a lease and acknowledges its completed messages while handlers run, and reports its loss. Most leases end
@@ -36,6 +37,14 @@ export class Renewal {
     for (const cancel of this.#timers) cancel();
     this.#stopped?.abort();
     this.blocks.end();
+  }
+
+  /** Returns a short pause while the lease may have expired, because another worker may then have its messages. */
+  pauseAfterExpiry(): Promise<unknown> | undefined {
+    const { leaseMs, shutdown } = this.context;
+    if (now() - this.lease.renewedAt < leaseMs || this.lost || this.lease.ended || shutdown.hasBegun())
+      return undefined;
+    return sleep(PAUSED_CHECK_MS);
   }
 
   ackFailed(error: unknown): void {
@@ -80,7 +89,7 @@ export class Renewal {
   /** Renewals and outage reports move the deadline while this waits. */
   async #watchDeadline(signal: AbortSignal): Promise<void> {
     const { transport, leaseMs } = this.context;
-    const leftMs = () => transport.leaseDeadline(this.lease.renewedAt, leaseMs) - now();
+    const leftMs = () => transport.leaseDeadline(this.lease.confirmedAt, leaseMs) - now();
     do {
       if (!(await sleep(leftMs(), signal))) return;
     } while (leftMs() > 0);

@@ -5,6 +5,7 @@ import { QueengateError } from '../errors.js';
 import type { Lease } from '../lease.js';
 import { popQuery } from '../pop.js';
 import { RateLimitRetry } from '../retry.js';
+import { onAbort, sleep } from '../time.js';
 import type * as wire from '../wire.js';
 import type { Backoff } from './backoff.js';
 import type { Context } from './context.js';
@@ -22,11 +23,13 @@ const ACKS_WITHOUT_POP = 15;
 export type NextLease = Lease | Promise<undefined> | undefined;
 
 interface Completion {
+  lease: Lease;
   acks: wire.AckRequest[];
-  receive(next: NextLease): void;
+  /** Undefined once the worker has stopped waiting for an overdue response. */
+  receive: ((next: NextLease) => void) | undefined;
   /** With a failure, the lease repeats its ack alone. */
-  resolve(failure: QueengateError | undefined): void;
-  reject(error: unknown): void;
+  resolve: (failure: QueengateError | undefined) => void;
+  reject: (error: unknown) => void;
 }
 
 /** Completes the batches of a consumer's workers in shared requests, which also fetch their next leases. */
@@ -48,7 +51,7 @@ export class SharedAcks {
   /** Acknowledges a lease whose messages are all completed. `receive` may get the next lease even if the ack fails. */
   complete(lease: Lease, receive: Completion['receive']): Promise<void> {
     return lease.completeWith(
-      (acks) => new Promise((resolve, reject) => this.#add({ acks, receive, resolve, reject })),
+      (acks) => new Promise((resolve, reject) => this.#add({ lease, acks, receive, resolve, reject })),
       this.context.shutdown.abandoningAcks,
     );
   }
@@ -64,13 +67,20 @@ export class SharedAcks {
     const acks = calls.flatMap((call) => call.acks);
     const pops =
       !shutdown.hasBegun() && (calls.length > 1 || acks.length > MAX_SHARED_MESSAGES || this.#popsToSkip-- <= 0);
+    let overdue = false;
+    const onOverdue = () => {
+      onRetry(new Error(`no response to an ack within ${attemptMs} ms`));
+      if (!overdue) for (const call of calls) void this.#repeatOverdue(call);
+      overdue = true;
+    };
     try {
       const pop = pops
         ? { queue, partition: options.partition, ...popQuery(options), leases: calls.length }
         : undefined;
       const call = { signal: shutdown.abandoningAcks, retry: new RateLimitRetry(onRetry), timeoutMs: attemptMs };
-      const reply = await sendAcks(transport, acks, call, pop);
-      const leases = reply.popped ? this.polls.receive(reply.popped) : [];
+      const reply = await sendAcks(transport, acks, { ...call, onOverdue: pop && onOverdue }, pop);
+      reply.unsure ||= overdue;
+      const leases = reply.popped ? this.polls.receive(reply.popped, reply.sentAt) : [];
       if (reply.popped) this.#popsToSkip = leases.length > 0 ? 0 : ACKS_WITHOUT_POP;
       this.#distribute(calls, reply, leases);
     } catch (error) {
@@ -81,6 +91,33 @@ export class SharedAcks {
     }
   }
 
+  /** Repeats an ack whose connection may be silent. If the first response still comes, its lease is used or released. */
+  async #repeatOverdue(call: Completion): Promise<void> {
+    const { leaseMs, shutdown } = this.context;
+    const { resolve, reject } = call;
+    const [repeating, waiting] = [new AbortController(), new AbortController()];
+    const stop = () => [repeating, waiting].forEach((each) => each.abort());
+    const unsubscribe = onAbort(shutdown.abandoningAcks, stop);
+    call.resolve = (failure) => {
+      if (failure) return waiting.abort();
+      resolve(undefined);
+      stop();
+    };
+    call.reject = (error) => {
+      reject(error);
+      stop();
+    };
+    try {
+      await call.lease.repeatCompletion(repeating.signal);
+      resolve(undefined); // the first request had not arrived, so its response is not worth a wait
+    } catch (error) {
+      await sleep(leaseMs, waiting.signal);
+      reject(error);
+    }
+    call.receive = undefined;
+    unsubscribe();
+  }
+
   /** Gives each worker its own result and its next lease. */
   #distribute(calls: Completion[], reply: AckReply, leases: Lease[]): void {
     let end = 0;
@@ -89,7 +126,8 @@ export class SharedAcks {
       const failed = results.find((result) => !result.success);
       const fault = failed && serverFault(results, reply);
       // Repeating the ack may take long, so other workers get the next lease.
-      call.receive(fault && leases[i] ? this.#release(leases[i]) : leases[i]);
+      const next = (fault || !call.receive) && leases[i] ? this.#release(leases[i]) : leases[i];
+      call.receive?.(next);
       if (failed && !fault) call.reject(refusal(failed, reply));
       else call.resolve(fault);
     });

@@ -16,6 +16,7 @@ export class Shutdown {
   readonly cancellingHandlers: AbortSignal;
   readonly abandoningAcks: AbortSignal;
   readonly #stop = new AbortController();
+  readonly #abandon = new AbortController();
   readonly #timers: CancelTimer[] = [];
 
   constructor(stopTimeoutMs: number | undefined) {
@@ -23,7 +24,7 @@ export class Shutdown {
     this.stopping = this.#stop.signal;
     this.abortingPolls = this.#stage(Math.min(ABORT_AFTER_MS, timeoutMs));
     this.cancellingHandlers = this.#stage(timeoutMs);
-    this.abandoningAcks = this.#stage(timeoutMs + FINAL_ACK_MS);
+    this.abandoningAcks = this.#stage(timeoutMs + FINAL_ACK_MS, this.#abandon);
   }
 
   begin(): void {
@@ -34,13 +35,13 @@ export class Shutdown {
     return this.stopping.aborted;
   }
 
-  /** Skips the stages that have not been reached. */
+  /** Skips the stages that have not been reached, and aborts the acks that no worker has waited for. */
   end(): void {
     for (const cancel of this.#timers) cancel();
+    this.#abandon.abort();
   }
 
-  #stage(afterMs: number): AbortSignal {
-    const stage = new AbortController();
+  #stage(afterMs: number, stage = new AbortController()): AbortSignal {
     this.stopping.addEventListener('abort', () => this.#timers.push(startTimer(() => stage.abort(), afterMs)));
     return stage.signal;
   }

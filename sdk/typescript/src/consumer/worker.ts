@@ -65,7 +65,7 @@ export class Worker<T> {
     const { leaseMs, shutdown } = this.context;
     let overdue = false;
     for (let index = 0; index < lease.messages.length; index++) {
-      for (let pause; (pause = pauseAfterBlock());) await pause;
+      for (let pause; (pause = pauseAfterBlock() ?? renewal.pauseAfterExpiry());) await pause;
       const skip: boolean = overdue || lease.ended || shutdown.hasBegun() || renewal.lost;
       const nack: Nack | undefined = skip
         ? { status: 'retry' }
