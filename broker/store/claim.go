@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/queengate/queengate/internal/pg"
+	"github.com/queengate/queengate/wire"
 )
 
 var claimBundleCall = hotStatement("claim", `SELECT candidate, state, uid, name, after, through, attempt, until, visible_at,
@@ -66,7 +67,7 @@ const claimRounds = 4
 // Under a lease nothing but the lease changes: expiry redelivers from the cursor and charges nothing. Under AutoAck
 // the cursor moves in the same commit, except on partitions that may hold encrypted messages: the caller gets a lease
 // there, to be acknowledged once they are opened. Times are the database's. Never waits for a lock or for messages. The blobs
-// are the caller's. An error after the first round may leave leases behind; they expire.
+// are the caller's. If a later round is rolled back, its pops are ClaimSkipped. An error with an unknown outcome may leave leases behind; they expire.
 //
 // A pop whose first candidate is Unordered takes one span of one partition instead, and may wait briefly for its cursor.
 //
@@ -80,7 +81,8 @@ func (s *Store) ClaimBundle(ctx context.Context, claims []Claim) ([][]Claimed, e
 	defer conn.Release()
 	b := newClaimBundle(claims, pg.LifeOf(conn.Conn()))
 	if err := s.claimAll(ctx, conn.Conn(), b); err != nil {
-		if !callerRepeats(ctx, err) {
+		// The caller may repeat a bundle that has failed, so it must not fail after one of its statements has committed work.
+		if !callerRepeats(ctx, err) && (!b.wrote || wire.AsError(err).Outcome == wire.OutcomeUnknown) {
 			return nil, err
 		}
 		b.skipUnserved()
@@ -93,14 +95,14 @@ func (s *Store) claimAll(ctx context.Context, conn *pgx.Conn, b *claimBundle) er
 	if err := s.claimSpans(ctx, conn, b); err != nil {
 		return err
 	}
-	if err := s.claimReady(ctx, conn, b); err != nil {
+	if err := b.afterCommit(s.claimReady(ctx, conn, b)); err != nil {
 		return err
 	}
 	for range claimRounds {
 		if !b.next() {
 			break
 		}
-		if err := s.claimRound(ctx, conn, b); err != nil {
+		if err := b.afterCommit(s.claimRound(ctx, conn, b)); err != nil {
 			return err
 		}
 		if len(b.unseededPartitions) > 0 {
@@ -141,6 +143,8 @@ type claimBundle struct {
 	results [][]Claimed
 	open    [][]bool // by claim and candidate: no final verdict yet
 	took    []bool   // by claim: something is taken or too large, so it is not asked again
+	served  []bool   // by claim: a statement that took messages for it has committed
+	wrote   bool     // a statement that took messages or completed leases has committed
 	life    pg.Life  // of the session that is asked
 
 	// The round: the pops that ask, and their candidates, each with the 1-based number of its pop.
@@ -164,7 +168,7 @@ func newClaimBundle(claims []Claim, life pg.Life) *claimBundle {
 	}
 	b := &claimBundle{
 		claims: claims, results: make([][]Claimed, len(claims)), open: make([][]bool, len(claims)), took: make([]bool, len(claims)),
-		keys: make(map[claimKey]slot, total), life: life,
+		keys: make(map[claimKey]slot, total), life: life, served: make([]bool, len(claims)),
 	}
 	all, open := make([]Claimed, total), make([]bool, total)
 	for i := range claims {
@@ -217,14 +221,29 @@ func (b *claimBundle) next() bool {
 	return len(b.slots) > 0
 }
 
+// afterCommit records what has been committed so far, unless the latest statement has failed. It returns err.
+func (b *claimBundle) afterCommit(err error) error {
+	for i := 0; i < len(b.results) && err == nil; i++ {
+		for j := range b.results[i] {
+			v := &b.results[i][j]
+			b.served[i] = b.served[i] || v.Status == ClaimTook
+			b.wrote = b.wrote || b.served[i] || v.Completed != nil
+		}
+	}
+	return err
+}
+
 // skipUnserved marks all candidates of the pops that took nothing as skipped, which makes the broker repeat these pops.
 func (b *claimBundle) skipUnserved() {
-	for _, verdicts := range b.results {
-		if slices.ContainsFunc(verdicts, func(v Claimed) bool { return v.Status == ClaimTook }) {
+	for i, verdicts := range b.results {
+		if b.served[i] {
 			continue
 		}
 		for j := range verdicts {
-			verdicts[j] = Claimed{PartitionID: verdicts[j].PartitionID, Status: ClaimSkipped}
+			completed := verdicts[j].Completed
+			if verdicts[j] = (Claimed{PartitionID: verdicts[j].PartitionID, Status: ClaimSkipped}); b.wrote { // completions are in the first statement
+				verdicts[j].Completed = completed
+			}
 		}
 	}
 }

@@ -81,13 +81,14 @@ func (c *leaseCase) check(want leasePaths) {
 	const group = wire.QueueModeGroup
 	ready := want.bundle || want.spans || c.waitsForTurn
 	for path, result := range map[string]struct{ got, want bool }{
-		"claim_bundle": {c.leases(false, c.viaClaimBundle), want.bundle},
-		"claim_ready":  {c.leases(false, c.viaClaimReady), want.fast},
-		"lease_pushed": {c.leases(false, c.viaLeasePushed), want.fast},
-		"claim_spans":  {c.leases(true, c.viaClaimSpans), want.spans},
-		"Pending":      {c.readyNow(c.store.Pending(c.ctx, c.world.id, group, c.delay)), ready},
-		"PendingIn":    {c.readyNow(c.store.PendingIn(c.ctx, []int64{c.world.id}, group)), ready},
-		"PendingOf":    {c.readyNow(c.store.PendingOf(c.ctx, []int64{c.lane.id}, []string{group}, []time.Duration{c.delay})), ready},
+		"claim_bundle":          {c.leases(false, c.viaClaimBundle), want.bundle},
+		"claim_ready":           {c.leases(false, c.viaClaimReady), want.fast},
+		"lease_pushed":          {c.leases(false, c.viaLeasePushed), want.fast},
+		"claim_spans":           {c.leases(true, c.viaClaimSpans), want.spans},
+		"claim_spans, in a run": {c.leases(true, c.viaRun), want.spans},
+		"Pending":               {c.readyNow(c.store.Pending(c.ctx, c.world.id, group, c.delay)), ready},
+		"PendingIn":             {c.readyNow(c.store.PendingIn(c.ctx, []int64{c.world.id}, group)), ready},
+		"PendingOf":             {c.readyNow(c.store.PendingOf(c.ctx, []int64{c.lane.id}, []string{group}, []time.Duration{c.delay})), ready},
 	} {
 		if result.got != result.want {
 			c.t.Errorf("%s offers a message: %v, want %v", path, result.got, result.want)
@@ -196,6 +197,13 @@ func (c *leaseCase) viaClaimBundle(b *claimBundle) error {
 func (c *leaseCase) viaClaimReady(b *claimBundle) error { return c.store.claimReady(c.ctx, c.conn, b) }
 
 func (c *leaseCase) viaClaimSpans(b *claimBundle) error { return c.store.claimSpans(c.ctx, c.conn, b) }
+
+// viaRun claims as a worker with several free slots does after an ack.
+func (c *leaseCase) viaRun(b *claimBundle) error {
+	b.claims[0].Completes = []Completion{{Partition: c.lane.id, Lease: uuid.New()}}
+	*b = *newClaimBundle(append(b.claims, c.request(true)), b.life)
+	return c.viaClaimSpans(b)
+}
 
 // viaLeasePushed makes the message look as if this transaction had pushed it. After a real push of a second message, the routine
 // would refuse because of the first, whatever the condition.

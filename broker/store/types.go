@@ -180,6 +180,14 @@ type Claim struct {
 	Unordered     bool           // the queue is; its delay, window and limits are then read from the database
 	Ready         bool           // every candidate is probably free and needed, so a shorter statement is tried first
 	QueueUID      uuid.UUID      // of that queue, whose id a restored database may reuse; uuid.Nil: not checked
+	Completes     []Completion   // Unordered: leases of the same queue and group to complete first; see Claimed.Completed
+}
+
+// Completion acknowledges all messages of a lease on an unordered queue.
+type Completion struct {
+	Partition int64
+	Lease     uuid.UUID
+	Through   int64 // the offset of its last message
 }
 
 // Gate is what the queue of one candidate asks for.
@@ -246,6 +254,8 @@ type Claimed struct {
 	Left *Remainder
 	// SuspectLevel is above 0 if a message whose leases keep expiring waits for its turn. Lower levels usually go first.
 	SuspectLevel int
+	// Completed, of the first candidate, has the indexes of the Claim.Completes that were committed. AckBundle must decide the others.
+	Completed []int
 }
 
 // Remainder is what a group can still claim in a partition of an unordered queue.

@@ -105,6 +105,8 @@ type jobsModel struct {
 	*jobs
 	all       []modelJob
 	leases    map[string][]int64 // the unfinished offsets of each live lease
+	shortened map[string]bool    // leases that have had an ack
+	expired   int                // leases, since the last claim
 	maxLeases int
 
 	levels  map[string]int // of each live lease of a suspect
@@ -118,7 +120,7 @@ func TestUnorderedQueueFollowsItsModel(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	rapid.Check(t, func(t *rapid.T) {
-		m := &jobsModel{leases: map[string][]int64{}, levels: map[string]int{}, maxLeases: rapid.SampledFrom([]int{0, 3}).Draw(t, "maxLeases")}
+		m := &jobsModel{leases: map[string][]int64{}, shortened: map[string]bool{}, levels: map[string]int{}, maxLeases: rapid.SampledFrom([]int{0, 3}).Draw(t, "maxLeases")}
 		m.jobs = w.newJobs(fmt.Sprintf("max_batch = 4, max_leases = %d, retry_limit = %d", m.maxLeases, modelRetryLimit))
 		t.Repeat(map[string]func(*rapid.T){
 			"push": func(t *rapid.T) {
@@ -165,6 +167,7 @@ func (m *jobsModel) pick(t *rapid.T) string {
 
 func (m *jobsModel) expire(lease string) {
 	m.makeDue("lease = $2", lease)
+	m.expired++
 	m.crashed = m.crashed || m.levels[lease] > 0
 	for _, at := range m.leases[lease] {
 		m.all[at].expiries++
@@ -218,16 +221,38 @@ func (m *jobsModel) claimable() bool {
 	return m.belowMaxLeases() && slices.ContainsFunc(m.all, m.mayRun)
 }
 
+// completeWithClaim returns the completion of a lease, and 1 if a claim must carry it out. Expired leases count against the
+// limit until a claim has ended them.
+func (m *jobsModel) completeWithClaim(lease string) (_ []Completion, completed int) {
+	held := m.leases[lease]
+	if !m.shortened[lease] && (m.maxLeases == 0 || len(m.leases)+m.expired < m.maxLeases) {
+		for _, at := range held {
+			m.all[at].done = true
+		}
+		m.acks[m.levels[lease]]++
+		m.release(lease)
+		completed = 1
+	}
+	return m.completing(lease, held[len(held)-1]).Completes, completed
+}
+
 func (m *jobsModel) claimSome(t *rapid.T) {
 	claims := make([]Claim, rapid.IntRange(1, 3).Draw(t, "pops"))
 	for i := range claims {
-		claims[i] = m.wish(rapid.IntRange(1, 6).Draw(t, "batch"))
+		if claims[i] = m.wish(rapid.IntRange(1, 6).Draw(t, "batch")); i > 0 && rapid.Bool().Draw(t, "equal") {
+			claims[i].Budget = claims[i-1].Budget
+		}
+	}
+	completed := 0
+	if len(m.leases) > 0 && rapid.Bool().Draw(t, "completes") {
+		claims[0].Completes, completed = m.completeWithClaim(m.pick(t))
 	}
 	results, err := m.store.ClaimBundle(m.ctx, claims)
-	if err != nil {
-		t.Fatal(err)
+	if err != nil || len(results[0][0].Completed) != completed {
+		t.Fatalf("got %+v, %v; want %d completed", results, err, completed)
 	}
 	m.noticeCrash()
+	m.expired = 0
 	for i, c := range claims {
 		v, lease := results[i][0], c.Worker.String()
 		if took := v.Status == ClaimTook; took != m.claimable() || took && v.Through-v.After > int64(min(c.Budget, 4)) {
@@ -307,6 +332,7 @@ func (m *jobsModel) ackOne(t *rapid.T) {
 		}
 		j.waits = it.DelayGiven && !j.done
 	}
+	m.shortened[lease] = true
 	ends := signal >= 0 || done == len(held)
 	if m.leases[lease] = held[done:]; ends {
 		m.acks[m.levels[lease]]++

@@ -134,7 +134,7 @@ BEGIN
         RETURN;
     END IF;
 
-    IF k.handed_to IS NULL THEN -- as in claim_spans
+    IF k.handed_to IS NULL THEN -- as in catch_up_cursor
         k.committed := greatest(k.committed, j.log_start - 1);
         k.last_expiry := coalesce(nullif(k.lease_expires_at, '-infinity'), k.last_expiry);
         k := queen.convert_cursor(k);
