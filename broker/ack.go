@@ -8,6 +8,7 @@ import (
 	"github.com/google/uuid"
 	"github.com/valyala/fasthttp"
 
+	"github.com/queengate/queengate/broker/internal/batch"
 	"github.com/queengate/queengate/broker/internal/dbwork"
 	"github.com/queengate/queengate/broker/internal/httpapi"
 	"github.com/queengate/queengate/broker/segment"
@@ -42,14 +43,7 @@ func (b *Broker) ack(x *httpapi.Exchange) error {
 	results := make([]wire.AckResult, len(req.Items))
 	groups, indexes := b.ackGroups(x.Caller.Tenant, &req, results)
 	b.markUnordered(x, groups)
-	next.joinCommit(groups)
-	calls := b.batchers.acks.Do(x.Span, x.Caller.Tenant, groups...)
-	if n := len(calls); n > 0 {
-		next.leaveCommit(groups, calls[n-1].Out.Claimed)
-		if dbwork.LockTimeout(calls[n-1].Out.Err) { // see ackLocked
-			calls[n-1] = b.batchers.acks.Do(x.Span, x.Caller.Tenant, groups[n-1])[0]
-		}
-	}
+	calls := b.decideAcks(x, groups, next)
 	var refusal *wire.Error
 	decided := false
 	for i := range calls {
@@ -94,6 +88,24 @@ func (b *Broker) ack(x *httpapi.Exchange) error {
 		return nil
 	}
 	return next.respond(x, render)
+}
+
+type ackCall = batch.Call[store.AckGroup, store.AckVerdict]
+
+// decideAcks commits the groups, together with the claim of the next pop if it can.
+func (b *Broker) decideAcks(x *httpapi.Exchange, groups []store.AckGroup, next *nextPop) []ackCall {
+	if calls := next.completeJobs(groups); calls != nil {
+		return calls
+	}
+	next.joinCommit(groups)
+	calls := b.batchers.acks.Do(x.Span, x.Caller.Tenant, groups...)
+	if n := len(calls); n > 0 {
+		next.leaveCommit(groups, calls[n-1].Out.Claimed)
+		if dbwork.LockTimeout(calls[n-1].Out.Err) { // see ackLocked
+			calls[n-1] = b.batchers.acks.Do(x.Span, x.Caller.Tenant, groups[n-1])[0]
+		}
+	}
+	return calls
 }
 
 // ackLocked reports whether a lock has left a group undecided and the combiner may repeat it. If the group's Next claim has

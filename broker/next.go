@@ -31,7 +31,7 @@ type nextPop struct {
 	cached    cache.Segment
 	retakes   bool // its candidates are the partitions that the ack releases
 
-	got     *claimed
+	got     []*claimed
 	started bool // the pop has taken over the request
 }
 
@@ -82,9 +82,7 @@ func (n *nextPop) cancel() {
 	if n == nil || n.started {
 		return
 	}
-	if n.got != nil {
-		n.release(n.got)
-	}
+	n.release(n.got...)
 	n.x.ReleaseResponse()
 	n.close()
 }
@@ -92,14 +90,11 @@ func (n *nextPop) cancel() {
 // joinCommit attaches the pop's claim to the last ack group, if messages are ready and it can do so without waiting.
 // After the commit, the caller must call leaveCommit.
 func (n *nextPop) joinCommit(groups []store.AckGroup) {
-	if n == nil || n.req.scope != nil || len(groups) == 0 || !onlyCompletions(groups) || !n.b.switches.PopsAllowed() {
+	queue := n.queueToShare(groups)
+	if queue == nil {
 		return
 	}
-	queue, readySet := n.cachedQueue(), n.waiter.Ring()
-	if queue == nil || !readySet.Prepared(queue.ID) || n.prepare(queue) != nil || readySet.ExpectedBytes() > maxSharedClaimBytes {
-		return
-	}
-	if n.req.maxLeases > 1 && !n.req.pinned && (len(groups) > 1 || !readySet.Empty()) {
+	if n.req.maxLeases > 1 && !n.req.pinned && (len(groups) > 1 || !n.waiter.Ring().Empty()) {
 		return // the commit carries one claim, and a pop after it may get several leases
 	}
 	n.applyGroupConflation()
@@ -121,6 +116,18 @@ func (n *nextPop) joinCommit(groups []store.AckGroup) {
 	}
 	n.cached = n.useCachedSegment(&c, base)
 	n.shared, groups[len(groups)-1].Next = &c, &c
+}
+
+// queueToShare returns the pop's queue, or nil if its claim would delay the groups in a shared commit.
+func (n *nextPop) queueToShare(groups []store.AckGroup) *store.Queue {
+	if n == nil || n.req.scope != nil || len(groups) == 0 || !onlyCompletions(groups) || !n.b.switches.PopsAllowed() {
+		return nil
+	}
+	queue, readySet := n.cachedQueue(), n.waiter.Ring()
+	if queue == nil || !readySet.Prepared(queue.ID) || n.prepare(queue) != nil || readySet.ExpectedBytes() > maxSharedClaimBytes {
+		return nil
+	}
+	return queue
 }
 
 // onlyCompletions reports whether all acks complete known offsets, as the fast ack routine requires.
@@ -191,8 +198,8 @@ func (n *nextPop) leaveCommit(groups []store.AckGroup, verdicts []store.Claimed)
 		n.waiter.Retake(took)
 	}
 	n.decayMemoryEstimate(c.Memory)
-	n.got = n.collect(c, []string{n.req.key.Queue}, []store.Gate{n.claimGate}, verdicts)
-	n.got.cached = n.cached
+	n.got = []*claimed{n.collect(c, []string{n.req.key.Queue}, []store.Gate{n.claimGate}, verdicts)}
+	n.got[0].cached = n.cached
 }
 
 // continueAfterRefusal reports whether the pop runs although an ack was refused. A pop with leases does, because it serves
@@ -219,7 +226,7 @@ func (n *nextPop) respond(x *httpapi.Exchange, result func(dst []byte) []byte) e
 		p.req.Timeout, p.req.deadline = 0, x.Begin
 	}
 	if n.got != nil {
-		return p.fallBackToAckResult(p.deliver(n.got))
+		return p.fallBackToAckResult(p.deliver(n.got...))
 	}
 	return p.fallBackToAckResult(p.run())
 }

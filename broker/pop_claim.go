@@ -26,7 +26,7 @@ import (
 //   - An ack's or a transaction's, if that request asked for the next batch: next.go.
 //
 // The last two save a round trip and a commit. They apply only to simple pops (mayShareCommit), never wait for memory or a
-// lookup, and fall back to the first if they lease nothing.
+// lookup, and fall back to the first if they lease nothing. On an unordered queue, the first carries the ack instead: next_jobs.go.
 
 const (
 	// maxPopBytes limits the payload of one response. The first message is delivered whatever its size.
@@ -101,7 +101,9 @@ func (c *claimed) noteBackoff(queue string, ms int) {
 
 // claimLocked reports whether the store has skipped all candidates of a claim, as it does after a lock timeout.
 func claimLocked(vs []store.Claimed) bool {
-	return len(vs) > 0 && !slices.ContainsFunc(vs, func(v store.Claimed) bool { return v.Status != store.ClaimSkipped || v.Left != nil })
+	return len(vs) > 0 && !slices.ContainsFunc(vs, func(v store.Claimed) bool {
+		return v.Status != store.ClaimSkipped || v.Left != nil || v.Completed != nil
+	})
 }
 
 func countMessages(vs []store.Claimed) (n int64) {

@@ -28,12 +28,23 @@ type leaseSet struct {
 	queue  *store.Queue // nil for a discovery pop
 	batch  int          // messages per lease
 	memory int64        // bytes of segments that one claim may read
+	began  time.Time
 	got    []*claimed
 	used   int64 // sum of memory over got
+
+	acks *jobAcks // for the next round to carry, or nil
 
 	// What the latest round found.
 	tooLarge bool // a claim needed more memory
 	missed   bool // a claim delivered nothing, or an unordered partition has more
+}
+
+func (p *popCall) newLeaseSet(queue *store.Queue) leaseSet {
+	s := leaseSet{pop: p, queue: queue, batch: p.req.maxMessages, memory: max(p.waiter.Ring().ExpectedBytes(), minClaimBytes), began: time.Now()}
+	if queue != nil && queue.Options.Unordered {
+		s.batch = min(s.batch, max(queue.Options.MaxBatch, 1))
+	}
+	return s
 }
 
 // declareLeases tells the ready set how much a long poll can take, so that other pops leave it its part of a burst. queue may be nil.
@@ -46,11 +57,7 @@ func (p *popCall) declareLeases(queue *store.Queue) {
 // claimLeases claims for a pop that may get several leases. The ready set's counts can be wrong, for example after leases
 // have expired. If the first round of claims shows that, a second one tops up the response.
 func (p *popCall) claimLeases(queue *store.Queue) claimAttempt {
-	s := leaseSet{pop: p, queue: queue, batch: p.req.maxMessages, memory: max(p.waiter.Ring().ExpectedBytes(), minClaimBytes)}
-	if queue != nil && queue.Options.Unordered {
-		s.batch = min(s.batch, max(queue.Options.MaxBatch, 1))
-	}
-	begin := time.Now()
+	s := p.newLeaseSet(queue)
 	for len(s.got) == 0 {
 		// As in claimWithinBudget, the pop waits for memory only while it holds no lease.
 		if p.x.ReleaseResponse(); !p.reserveMemory(s.responseBytes(1)) {
@@ -61,13 +68,18 @@ func (p *popCall) claimLeases(queue *store.Queue) claimAttempt {
 			return claimAttempt{retry: true, err: err}
 		}
 	}
-	if s.missed && time.Since(begin) < s.got[0].lease/topUpFraction {
+	return claimAttempt{got: s.topUp()}
+}
+
+// topUp runs the second round if it may add to the leases of the first, and returns them all.
+func (s *leaseSet) topUp() []*claimed {
+	if s.missed && time.Since(s.began) < s.got[0].lease/topUpFraction {
 		if err := s.claim(s.topUpCandidates()); err != nil {
-			p.waiter.Return(databaseBackoff) // the next pop reports the error if it persists
+			s.pop.waiter.Return(databaseBackoff) // the next pop reports the error if it persists
 		}
 	}
-	p.decayMemoryEstimate(s.memory)
-	return claimAttempt{got: s.got}
+	s.pop.decayMemoryEstimate(s.memory)
+	return s.got
 }
 
 // room returns how many more leases fit in the response. The first always does.
@@ -114,7 +126,7 @@ func (s *leaseSet) claim(candidates []park.Candidate) error {
 	}
 
 	verdicts, failures := make([]store.Claimed, n), 0
-	for i, call := range p.b.batchers.claims.Do(p.x.Span, p.req.key.Tenant, claims...) {
+	for i, call := range s.commit(claims) {
 		if call.Err != nil {
 			verdicts[i].Status, err, failures = store.ClaimSkipped, call.Err, failures+1
 		} else {

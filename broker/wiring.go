@@ -233,8 +233,8 @@ func (b *Broker) newClaims() *batch.Combiner[store.Claim, []store.Claimed, claim
 				each(claimKey{id, c.Group})
 			}
 		},
-		// The cost of a claim grows with its candidate partitions.
-		Cost:     func(c store.Claim) int64 { return int64(max(len(c.Candidates), 1)) },
+		// The cost of a claim grows with its candidate partitions and its completions.
+		Cost:     func(c store.Claim) int64 { return int64(max(len(c.Candidates), 1) + len(c.Completes)) },
 		Items:    func(c store.Claim) int { return len(c.Candidates) },
 		Messages: func(_ store.Claim, got []store.Claimed) int { return int(countMessages(got)) },
 		Max:      maxClaimsPerBundle, Observe: b.metrics.bundle("pop"),

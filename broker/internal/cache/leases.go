@@ -57,6 +57,9 @@ func (d *Delivered) Add(offset int64, h store.Hash) {
 	d.hashes = append(d.hashes, h)
 }
 
+// Through returns the offset of the last message, or After if the offsets are not known.
+func (d *Delivered) Through() int64 { return d.After + int64(len(d.hashes)) }
+
 // Truncate keeps the first n messages.
 func (d *Delivered) Truncate(n int) { d.hashes = d.hashes[:min(n, len(d.hashes))] }
 
