@@ -159,6 +159,7 @@ func New(o Options) (*Client, error) {
 	} else {
 		c.poolTemplate = http.DefaultTransport.(*http.Transport).Clone()
 		c.poolTemplate.MaxIdleConns, c.poolTemplate.MaxIdleConnsPerHost = 0, 256
+		c.poolTemplate.WriteBufferSize = 16 << 10 // so that a shared ack is one write
 		h.Transport = c.poolTemplate.Clone()
 	}
 	h.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }

@@ -28,15 +28,16 @@ type coalescer[T any] struct {
 	held    bool // a young request is under way, or about to start
 }
 
-func (c *coalescer[T]) add(call T) {
+func (c *coalescer[T]) add(calls ...T) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.waiting = append(c.waiting, call)
-	switch {
-	case len(c.waiting) == c.limit:
-		go c.send(c.waiting)
-		c.waiting = nil
-	case !c.held:
+	for _, call := range calls {
+		if c.waiting = append(c.waiting, call); len(c.waiting) == c.limit {
+			go c.send(c.waiting)
+			c.waiting = nil
+		}
+	}
+	if len(c.waiting) > 0 && !c.held {
 		c.held = true
 		go c.drain()
 	}

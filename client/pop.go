@@ -133,9 +133,10 @@ func (c *Client) Pop(ctx context.Context, queue string, o PopOptions) ([]Message
 
 // popResponse is the body of a pop's response.
 type popResponse struct {
-	Messages   []Message `json:"messages"`
-	Conflation bool      `json:"conflation"`
-	Leases     bool      `json:"leases"` // the server has applied that parameter
+	Messages   []Message   `json:"messages"`
+	Conflation bool        `json:"conflation"`
+	Leases     bool        `json:"leases"` // the server has applied that parameter
+	Acks       []AckResult `json:"result"` // of the ack that asked for the pop
 
 	leasedAt time.Time // by the local clock; see batch
 }
@@ -151,13 +152,12 @@ func (c *Client) pop(ctx context.Context, k *call, conflation bool) (popResponse
 	}
 	var got popResponse
 	if r.status != http.StatusNoContent {
-		if err := r.decode(&got); err != nil {
+		if got, err = r.decodePop(); err != nil {
 			return popResponse{}, err
 		}
 	}
 	if conflation && !got.Conflation {
 		return popResponse{}, ErrNoConflation
 	}
-	got.leasedAt = r.sentAt
 	return got, nil
 }

@@ -3,7 +3,6 @@ package client
 import (
 	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"net/http"
 	"slices"
@@ -31,6 +30,7 @@ func maxCoalescedAcks(workers int) int { return min(max((workers+1)/2, 16), 128)
 // completion is one worker's part of an ack.
 type completion struct {
 	list    []Settlement
+	quick   bool          // it has finished before its cohort ended
 	overdue chan struct{} // closed when it is time to repeat the ack
 	done    chan struct{} // closed when the fields below are set
 
@@ -46,8 +46,8 @@ func (c *completion) decided() bool {
 // complete sends the completions that end a lease, and asks for the worker's next batch. After a failure it goes alone.
 func (d *delivery) complete(list []Settlement) (results []AckResult, next *batch, err error) {
 	own := &completion{list: list, overdue: make(chan struct{}), done: make(chan struct{})}
-	if d.o.Workers >= minSharingWorkers && len(list) <= maxSharedAcks && d.severalLeases.Load() && !d.acksRefused.active() {
-		d.acks.add(own)
+	if d.cohort != nil && len(list) <= maxSharedAcks && d.severalLeases.Load() && !d.acksRefused.active() {
+		d.cohort.finish(own)
 	} else {
 		go d.sendCompletions([]*completion{own})
 	}
@@ -156,6 +156,9 @@ func (w *consumer) sendCompletions(all []*completion) {
 		}
 		close(c.done)
 	}
+	if all[0].quick && len(leases) > 0 {
+		<-leases[0].cohort.ended // so that the completions that wait for this request leave with the new jobs
+	}
 }
 
 // nextPop is a pop that is added to an ack. See docs/adr/0037-next-batch.md.
@@ -177,8 +180,8 @@ func (w *consumer) nextPopAfter(messages, workers int) *nextPop {
 	return &nextPop{query: "?" + string(n.AppendQuery(nil))}
 }
 
-// askWithNext is ask for an ack. next may be nil. The reply has the body of the plain call.
-func (c *Client) askWithNext(ctx context.Context, k *call, next *nextPop, out any) (*reply, error) {
+// askWithNext is ask for an ack. next may be nil.
+func (c *Client) askWithNext(ctx context.Context, k *call, next *nextPop, out *[]AckResult) (*reply, error) {
 	if next == nil {
 		return c.ask(ctx, k, out)
 	}
@@ -187,16 +190,12 @@ func (c *Client) askWithNext(ctx context.Context, k *call, next *nextPop, out an
 	if err != nil {
 		return nil, err
 	}
-	if bytes.HasPrefix(r.body, []byte(wire.NextPrefix)) {
-		var both struct {
-			Result json.RawMessage `json:"result"`
-			popResponse
-		}
-		if err := r.decode(&both); err != nil {
-			return nil, err
-		}
-		both.leasedAt = r.sentAt
-		r.body, next.got = both.Result, &both.popResponse
+	if !bytes.HasPrefix(r.body, []byte(wire.NextPrefix)) {
+		return r, r.decode(out)
 	}
-	return r, r.decode(out)
+	got, err := r.decodePop()
+	if err == nil {
+		*out, next.got = got.Acks, &got
+	}
+	return r, err
 }

@@ -290,7 +290,9 @@ func (c *Client) attempt(ctx context.Context, base string, k *call, body []byte)
 	}
 	defer resp.Body.Close()
 	c.reportWarnings(ctx, base, resp.Header)
-	text, err := io.ReadAll(resp.Body)
+	whole := bytes.NewBuffer(make([]byte, 0, min(max(resp.ContentLength, 0), 1<<20)+bytes.MinRead))
+	_, err = whole.ReadFrom(resp.Body)
+	text := whole.Bytes()
 	if resp.StatusCode < 200 || resp.StatusCode > 299 {
 		// A refusal counts by its status, even if its text did not come whole.
 		e := refusal(base, resp.StatusCode, resp.Header, text)

@@ -17,11 +17,13 @@ type batch struct {
 	messages []Message
 	leasedAt time.Time // the earliest time at which the lease may have begun
 	received time.Time // the latest
+	cohort   *cohort   // nil if the consumer does not share acks
 }
 
 // delivery is one lease on its way through a consumer's handler.
 type delivery struct {
 	*consumer
+	cohort     *cohort
 	messages   []Message
 	partitions map[string]*leasedPartition // by id
 	ctx        context.Context             // of handlers
@@ -47,7 +49,7 @@ const settleEvery = time.Second
 // response has brought one.
 func (w *consumer) deliver(b *batch, handle func(*delivery)) (next *batch) {
 	messages := b.messages
-	d := &delivery{consumer: w, messages: messages, decided: make([]bool, len(messages)), slow: time.NewTicker(slowHandler), sentAt: time.Now()}
+	d := &delivery{consumer: w, cohort: b.cohort, messages: messages, decided: make([]bool, len(messages)), slow: time.NewTicker(slowHandler), sentAt: time.Now()}
 	defer d.slow.Stop()
 	d.ctx, d.cancel = handlerContext(w.work)
 	d.renewedAt, d.expiry = b.leasedAt, b.received.Add(w.o.Lease)
@@ -55,6 +57,7 @@ func (w *consumer) deliver(b *batch, handle func(*delivery)) (next *batch) {
 	defer d.startRenewals()()
 
 	unwatch := d.watch()
+	d.cohort.start()
 	handle(d)
 	unwatch()
 	for i := range messages {

@@ -1,0 +1,140 @@
+package client
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"strconv"
+
+	"github.com/queengate/queengate/wire"
+)
+
+// decodePop decodes the response to a pop, or to an ack with a pop. encoding/json is several times slower than the scanner, so it gets
+// only responses without messages and those that the scanner refuses, for example because of a payload with invalid UTF-8.
+func (r *reply) decodePop() (got popResponse, err error) {
+	if wire.WalkResponse(r.body, got.set) != nil || got.Messages == nil {
+		got = popResponse{}
+		err = r.decode(&got)
+	}
+	got.leasedAt = r.sentAt
+	return got, err
+}
+
+var errEmptyObject = errors.New("a list has an empty object")
+
+func (p *popResponse) set(list string, i int, key, value []byte) error {
+	switch {
+	case list == "messages":
+		if p.Messages == nil {
+			p.Messages = make([]Message, 0, len(p.Acks))
+		}
+		if !growTo(&p.Messages, i) {
+			return errEmptyObject
+		}
+		return p.Messages[i].set(key, value, &p.Messages[max(i-1, 0)])
+	case list == "result":
+		if !growTo(&p.Acks, i) {
+			return errEmptyObject
+		}
+		return p.Acks[i].set(key, value)
+	case list != "":
+	case string(key) == "conflation":
+		return setBool(&p.Conflation, value)
+	case string(key) == "leases":
+		return setBool(&p.Leases, value)
+	}
+	return nil
+}
+
+// growTo adds the element i to a list if it is the next one, and reports whether the list has it.
+func growTo[T any](list *[]T, i int) bool {
+	if i == len(*list) {
+		*list = append(*list, *new(T))
+	}
+	return i < len(*list)
+}
+
+func (r *AckResult) set(key, value []byte) error {
+	switch string(key) {
+	case "transactionId":
+		return setText(&r.TransactionID, value, "")
+	case "success":
+		return setBool(&r.Success, value)
+	case "error":
+		return setText(&r.Error, value, "")
+	case "leaseReleased":
+		return setBool(&r.LeaseReleased, value)
+	case "dlq":
+		return setBool(&r.DLQ, value)
+	case "noop":
+		return setBool(&r.Noop, value)
+	case "code":
+		return json.Unmarshal(value, &r.Code)
+	case "outcome":
+		return json.Unmarshal(value, &r.Outcome)
+	case "cancelledOffset":
+		return json.Unmarshal(value, &r.CancelledOffset)
+	}
+	return nil
+}
+
+func (m *Message) set(key, value []byte, previous *Message) (err error) {
+	switch string(key) {
+	case "id":
+		return setText(&m.ID, value, "")
+	case "transactionId":
+		return setText(&m.TransactionID, value, m.ID)
+	case "traceId":
+		return setText(&m.TraceID, value, "")
+	case "data":
+		m.Data = bytes.Clone(value)
+	case "producerSub":
+		return setText(&m.ProducerSub, value, previous.ProducerSub)
+	case "createdAt":
+		return m.CreatedAt.UnmarshalJSON(value)
+	case "partitionId":
+		return setText(&m.PartitionID, value, previous.PartitionID)
+	case "partition":
+		return setText(&m.Partition, value, previous.Partition)
+	case "queue":
+		return setText(&m.Queue, value, previous.Queue)
+	case "offset":
+		m.Offset, err = strconv.ParseInt(string(value), 10, 64)
+	case "leaseId":
+		return setText(&m.LeaseID, value, previous.LeaseID)
+	case "leaseExpiresAt":
+		return m.LeaseExpiresAt.UnmarshalJSON(value)
+	case "consumerGroup":
+		return setText(&m.Group, value, previous.Group)
+	case "deliveryAttempt":
+		m.DeliveryAttempt, err = strconv.Atoi(string(value))
+	case "headers":
+		return json.Unmarshal(value, &m.Headers)
+	case "retryBackoffMs":
+		m.RetryBackoffMs, err = strconv.Atoi(string(value))
+	case "unordered":
+		return setBool(&m.Unordered, value)
+	}
+	return err
+}
+
+// setText decodes a JSON string or null. It allocates nothing if the string equals likely.
+func setText(to *string, value []byte, likely string) error {
+	switch {
+	case string(value) == "null":
+	case value[0] != '"' || bytes.IndexByte(value, '\\') >= 0:
+		return json.Unmarshal(value, to)
+	case string(value[1:len(value)-1]) == likely:
+		*to = likely
+	default:
+		*to = string(value[1 : len(value)-1])
+	}
+	return nil
+}
+
+func setBool(to *bool, value []byte) error {
+	if *to = string(value) == "true"; *to || string(value) == "false" {
+		return nil
+	}
+	return json.Unmarshal(value, to)
+}
