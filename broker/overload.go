@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"container/list"
 	"slices"
 	"sync"
 	"time"
@@ -15,6 +16,8 @@ import (
 const (
 	// maxPushPause bounds how long pushes leave the database to consumers after a commit.
 	maxPushPause = time.Second
+	// latePush is the wait, beyond the commit latency, after which an admitted push ends the pauses until it is stored.
+	latePush = 2500 * time.Millisecond
 	// partitionCost and messageCost are added to the payload bytes, as in the fuser's scheduling.
 	partitionCost, messageCost = 4 << 10, 64
 	// smallCommit is the cost up to which a commit's time counts as latency. A database needs about a millisecond for the work.
@@ -30,6 +33,7 @@ type overloadControl struct {
 	mu          sync.Mutex // guards all below
 	pauseEnd    time.Time  // zero unless pushes are paused
 	undelivered int        // messages stored minus delivered, since the last pause
+	waiting     list.List  // when each admitted push began to wait, oldest first
 }
 
 // consumersWait reports whether a claim, ack, extension or transaction is waiting for the database.
@@ -65,12 +69,22 @@ func (p *pushBatch) admit() error {
 	}
 }
 
-// endWait records that submitted groups have their results.
-func (p *pushBatch) endWait(groups []*pushGroup, cost int64, began time.Time) {
-	if slices.ContainsFunc(groups, func(g *pushGroup) bool { return len(g.out) > 0 && g.out[0].Err != nil }) {
-		p.b.overload.Cancel(p.caller.Tenant, cost)
-	} else {
-		p.b.overload.End(p.caller.Tenant, cost, began)
+// beginWait records that groups are submitted. Call end when they have their results.
+func (o *overloadControl) beginWait(tenant uuid.UUID, groups []*pushGroup) (end func()) {
+	cost := pushCost(groups)
+	began := o.Begin(tenant, cost)
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	entry := o.waiting.PushBack(began)
+	return func() {
+		if slices.ContainsFunc(groups, func(g *pushGroup) bool { return len(g.out) > 0 && g.out[0].Err != nil }) {
+			o.Cancel(tenant, cost)
+		} else {
+			o.End(tenant, cost, began)
+		}
+		o.mu.Lock()
+		defer o.mu.Unlock()
+		o.waiting.Remove(entry)
 	}
 }
 
@@ -112,15 +126,21 @@ func (o *overloadControl) delivered(messages int) {
 	o.undelivered -= messages
 }
 
-// pushesPaused implements fuse.Config.Paused. A pause ends early when consumers have caught up or have no use for it.
+// pushesPaused implements fuse.Config.Paused. A pause ends early when consumers have caught up or have no use for it,
+// or when a push is late.
 func (o *overloadControl) pushesPaused() bool {
 	if !o.Overloaded() {
 		return false
 	}
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if !o.pauseEnd.IsZero() && (time.Now().After(o.pauseEnd) || o.undelivered <= 0 || !o.consumersWait()) {
+	if !o.pauseEnd.IsZero() && (time.Now().After(o.pauseEnd) || o.undelivered <= 0 || !o.consumersWait() || o.hasLatePushLocked()) {
 		o.pauseEnd, o.undelivered = time.Time{}, 0
 	}
 	return !o.pauseEnd.IsZero()
+}
+
+func (o *overloadControl) hasLatePushLocked() bool {
+	oldest := o.waiting.Front()
+	return oldest != nil && time.Since(oldest.Value.(time.Time)) > latePush+2*o.Latency()
 }

@@ -71,3 +71,28 @@ func TestPushesPauseOnlyWhileConsumersNeedIt(t *testing.T) {
 		}
 	})
 }
+
+func TestALatePushEndsThePausesUntilItIsStored(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		o := &overloadControl{Admission: fair.NewAdmission(new(fair.Weights[uuid.UUID]).Of), consumersWait: func() bool { return true }}
+		pausesAfter := func(commit time.Duration) bool {
+			o.stored([]store.Segment{{Count: 10}}, time.Now().Add(-commit))
+			return o.pushesPaused()
+		}
+		simulateOverload(o, tenantA)
+		end := o.beginWait(tenantB, nil)
+		if time.Sleep(2 * time.Second); !pausesAfter(time.Millisecond) {
+			t.Error("a push that is not late ended the pause")
+		}
+		if time.Sleep(time.Second); pausesAfter(time.Millisecond) {
+			t.Error("paused although a push is late")
+		}
+		if !pausesAfter(time.Second) {
+			t.Error("a wait that slow commits explain ended the pause")
+		}
+		if end(); !pausesAfter(time.Millisecond) {
+			t.Error("no pause after the late push was stored")
+		}
+	})
+}

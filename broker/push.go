@@ -317,8 +317,7 @@ func (p *pushBatch) resolve(groups []*pushGroup) error {
 
 // submit hands all groups to the fuser and waits for their results.
 func (p *pushBatch) submit(groups []*pushGroup) {
-	cost := pushCost(groups)
-	defer p.endWait(groups, cost, p.b.overload.Begin(p.caller.Tenant, cost))
+	defer p.b.overload.beginWait(p.caller.Tenant, groups)()
 	defer p.b.announceBursts(p.caller.Tenant, groups)()
 	p.pending.Add(len(groups))
 	for _, g := range groups {

@@ -105,6 +105,13 @@ func (a *Admission[K]) Committed(cost, small int64, took time.Duration) {
 	}
 }
 
+// Latency returns the time that a commit takes whatever it carries.
+func (a *Admission[K]) Latency() time.Duration {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.latency
+}
+
 // Begin records that work of a positive cost starts to wait. Pass its result to End.
 func (a *Admission[K]) Begin(k K, cost int64) time.Time {
 	now := time.Now()

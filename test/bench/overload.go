@@ -21,6 +21,8 @@ const (
 	overloadTenants    = 12
 	overloadPartitions = 2000
 	overloadBatch      = 20
+	// overloadOnset is the start of each load, which is reported apart from the measured time that follows it.
+	overloadOnset = 10 * time.Second
 	// overloadCapacity is in messages a second. A message writes a row each for its push, claim and ack.
 	overloadCapacity = 1000.0 / 3
 )
@@ -119,8 +121,8 @@ func discardBacklog(ctx context.Context, c *client.Client) error {
 type overloadRun struct {
 	accepted, completed, lightFailures, otherFailures atomic.Int64
 
-	mu        sync.Mutex
-	latencies []time.Duration // of all responses to pushes
+	mu               sync.Mutex
+	onset, latencies []time.Duration // of all responses to the pushes that began during the onset, and after it
 }
 
 func (r *overloadRun) measure(ctx context.Context, tenants []*client.Client, load float64, d time.Duration) overloadPoint {
@@ -141,24 +143,29 @@ func (r *overloadRun) measure(ctx context.Context, tenants []*client.Client, loa
 			batch, perSecond = 1, 2
 		}
 		period, began := time.Duration(float64(time.Second)/perSecond), time.Now()
-		for n, at := 0, rand.N(period); at < d; n, at = n+1, at+period {
+		for n, at := 0, rand.N(period); at < overloadOnset+d; n, at = n+1, at+period {
 			producers.Go(func() {
 				time.Sleep(time.Until(began.Add(at)))
-				r.push(ctx, c, overloadItems(n*batch, batch), i == overloadTenants)
+				r.push(ctx, c, overloadItems(n*batch, batch), i == overloadTenants, at < overloadOnset)
 			})
 		}
 	}
+	time.Sleep(overloadOnset)
+	r.accepted.Store(0)
+	early := r.completed.Swap(0)
 	time.Sleep(d)
 	p := overloadPoint{load: load, accepted: float64(r.accepted.Load()) / d.Seconds(), completed: float64(r.completed.Load()) / d.Seconds()}
 	producers.Wait()
 	p.lightFailures, p.otherFailures = float64(r.lightFailures.Load()), float64(r.otherFailures.Load())
 	_, p.p99 = percentiles(r.latencies)
+	_, p.onsetP99 = percentiles(r.onset)
+	p.onsetCompleted = float64(early) / overloadOnset.Seconds()
 	stop()
 	consumers.Wait()
 	return p
 }
 
-func (r *overloadRun) push(ctx context.Context, c *client.Client, items []client.Item, light bool) {
+func (r *overloadRun) push(ctx context.Context, c *client.Client, items []client.Item, light, onset bool) {
 	began := time.Now()
 	_, err := c.Push(ctx, items...)
 	switch e, _ := errors.AsType[*client.Error](err); {
@@ -171,5 +178,9 @@ func (r *overloadRun) push(ctx context.Context, c *client.Client, items []client
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.latencies = append(r.latencies, time.Since(began))
+	if onset {
+		r.onset = append(r.onset, time.Since(began))
+	} else {
+		r.latencies = append(r.latencies, time.Since(began))
+	}
 }

@@ -9,7 +9,8 @@ import (
 // overloadPoint is the result at one multiple of the capacity. Rates are in messages a second.
 type overloadPoint struct {
 	load, accepted, completed    float64
-	p99                          time.Duration
+	onsetCompleted               float64
+	p99, onsetP99                time.Duration
 	lightFailures, otherFailures float64
 }
 
@@ -18,6 +19,8 @@ func (p overloadPoint) sample() sample {
 		{"Accepted messages", "1/s", p.accepted, 0, 0},
 		{"Completed messages", "1/s", p.completed, 0, 0},
 		{"Response to a push, p99", "s", p.p99.Seconds(), 5, 5},
+		{"Onset: completed messages", "1/s", p.onsetCompleted, 0, 0},
+		{"Onset: response to a push, p99", "s", p.onsetP99.Seconds(), 5, 5},
 		{"Failed pushes of the light tenant", "", p.lightFailures, 0, 0},
 		{"Errors other than refusals with outcome none and Retry-After", "", p.otherFailures, 0, 0},
 	}}
