@@ -62,8 +62,8 @@ func (w *world) apps() group {
 		return errors.Join(err, build.Run())
 	}}
 	languages := []appLanguage{
-		{"go", "river", []string{goApp}, 12_000, map[string]float64{"push": 5, "noop": 0.7}},
-		{"node", "bullmq", []string{"node", appsFolder + "/app.js"}, 12_000, map[string]float64{"push": 1, "noop": 0.6}},
+		{"go", "river", []string{goApp}, 24_000, map[string]float64{"push": 5, "noop": 1.5}},
+		{"node", "bullmq", []string{"node", appsFolder + "/app.js"}, 24_000, map[string]float64{"push": 1, "noop": 1.5}},
 		{"python", "dramatiq", []string{"scripts/python.sh", appsFolder + "/app.py"}, 4000, map[string]float64{"push": 1.5, "noop": 1}},
 	}
 	for _, load := range appLoads {
@@ -179,7 +179,7 @@ func (c appCase) fill(ctx context.Context, in appInput, d time.Duration) (jobs i
 	rate := c.lang.rate
 	switch {
 	case c.load.partitions > 0:
-		rate *= 6
+		rate *= 3
 	case c.load.far:
 		rate = 2500
 	case c.load.handlerMs > 0:

@@ -44,7 +44,7 @@ type world struct {
 	tenants   tenants    // of the group about proxies
 	profileTo string     // file for a CPU profile of the case that runs; "": none
 	plotTo    string     // file for the plot of the group overload or soak; "": none
-	against   string     // queengate program that the group hosted compares with; "": none
+	against   string     // queengate program to compare with; "": none
 	soakRate  float64    // messages per second; 0: a share of the peak
 
 	broker, gateway, gatewayTLS *target
