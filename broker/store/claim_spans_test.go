@@ -35,10 +35,10 @@ func TestARunOfJobsIsOneRowAndKeepsItsLimits(t *testing.T) {
 		tx := noError(conn.Begin(w.ctx))
 		noError(0, runOn(w.ctx, conn, claimSpansCall, c, func(row [][]byte) { rows++; r.absorb(row) }))
 		var durability string
-		noError(0, tx.QueryRow(w.ctx, "SELECT source FROM pg_settings WHERE name = 'synchronous_commit'").Scan(&durability))
+		noError(0, tx.QueryRow(w.ctx, "SHOW synchronous_commit").Scan(&durability))
 		noError(0, tx.Commit(w.ctx))
-		if rows != 2 || j.spans() != want || durability == "session" {
-			t.Errorf("%q: %d rows and %d leases, want 2 and %d; synchronous_commit comes from the %s", options, rows, j.spans(), want, durability)
+		if rows != 2 || j.spans() != want || durability == "off" {
+			t.Errorf("%q: %d rows and %d leases, want 2 and %d; synchronous_commit is %s", options, rows, j.spans(), want, durability)
 		}
 		for i, c := range claims[:want] {
 			if v := j.ack(j.group(j.lane, c.Worker.String(), known(b.results[i][0].Through, wire.AckCompleted)))[0]; v.Advanced != 1 {
@@ -92,5 +92,42 @@ func TestAFailedStatementKeepsTheEarlierResultsOfItsBundle(t *testing.T) {
 	}
 	if _, err := w.store.ClaimBundle(w.ctx, claims[2:]); err == nil {
 		t.Error("the skipped claim does not report its error when it is repeated")
+	}
+}
+
+func TestCompletingAndClaimingStaysCheapUnderASnapshot(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	j, conn := w.newJobs(""), w.connect()
+	const rounds, pops = 200, 32
+	for range rounds * pops / 400 {
+		j.push(j.lane, 401)
+	}
+	j.expect(1, "0-0#1") // a slow job keeps the cursor at the start
+	noError(w.connect().Exec(w.ctx, "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1"))
+	buffers := func() (n int) {
+		noError(0, conn.QueryRow(w.ctx, "SELECT sum(pg_stat_get_xact_blocks_fetched(oid)) FROM pg_class WHERE relnamespace = 'queen'::regnamespace").Scan(&n))
+		return n
+	}
+	var done []Completion
+	var used []int
+	for range rounds {
+		claims := make([]Claim, pops)
+		for i := range claims {
+			claims[i] = j.wish(1)
+		}
+		claims[0].Completes, done = done, nil
+		b, tx := newClaimBundle(claims, pg.LifeOf(conn)), noError(conn.Begin(w.ctx))
+		before := buffers()
+		noError(0, w.store.claimSpans(w.ctx, conn, b))
+		used = append(used, buffers()-before)
+		noError(0, tx.Commit(w.ctx))
+		for i, c := range claims {
+			done = append(done, Completion{j.lane.id, c.Worker, b.results[i][0].Through})
+		}
+	}
+	early, late := slices.Min(used[20:30]), slices.Min(used[rounds-10:])
+	if t.Logf("buffers per call: %d at first, %d at the end", early, late); early == 0 || late > early*5/4 || j.spans() != pops+1 {
+		t.Errorf("the cost has grown, or not all jobs were completed: %d spans", j.spans())
 	}
 }

@@ -3,8 +3,16 @@
 package e2e
 
 import (
+	"context"
+	"fmt"
 	"path/filepath"
+	"sync"
+	"sync/atomic"
 	"testing"
+	"time"
+
+	"github.com/queengate/queengate/client"
+	"github.com/queengate/queengate/internal/testkit"
 )
 
 // ofCluster selects the partitions of the tenant $1.
@@ -112,6 +120,47 @@ func testMoveKeepsJobs(t *testing.T, s *twoCells) {
 	c.wantNothingIn("local")
 	c.wantCallsHeld()
 	c.finishJobs("second", running)
+}
+
+// The worker has a backlog throughout, so its claims carry its acks when the cluster is frozen.
+func testMoveUnderAWorker(t *testing.T, s *twoCells) {
+	const jobs = 20_000
+	c := s.newMovable(t)
+	c.api.want(200, "POST /api/v1/configure", m{"queue": "jobs", "options": m{"unordered": true}})
+	for i := range jobs / 500 {
+		c.push(t, items("jobs", "p", fmt.Sprint("j", i), 500))
+	}
+	var seen sync.Map
+	var runs atomic.Int64
+	var moved atomic.Bool
+	var worker sync.WaitGroup
+	ctx, stop := context.WithCancel(t.Context())
+	defer worker.Wait()
+	defer stop()
+	sdk := c.sdk(t, c.full)
+	worker.Go(func() {
+		err := sdk.Consume(ctx, "jobs", func(_ context.Context, job *client.Message) error {
+			if _, twice := seen.LoadOrStore(job.TransactionID, true); twice {
+				t.Errorf("%s ran twice", job.TransactionID)
+			}
+			if runs.Add(1); !moved.Load() {
+				time.Sleep(50 * time.Millisecond)
+			}
+			return nil
+		}, client.ConsumeOptions{Workers: 16})
+		if err != nil {
+			t.Error(err)
+		}
+	})
+	testkit.Eventually(t, testkit.Patience, "the worker runs", func() bool { return runs.Load() > 100 })
+	c.moveTo("second")
+	if moved.Store(true); runs.Load() == jobs {
+		t.Error("the backlog ended before the move")
+	}
+	testkit.Eventually(t, testkit.Patience, "all jobs are completed", func() bool {
+		return runs.Load() >= jobs && c.number("second", "SELECT count(*) FROM queen.log_spans WHERE "+ofCluster) == 0
+	})
+	c.wantNothingIn("local")
 }
 
 func testExportKeepsJobs(t *testing.T, s *twoCells) {

@@ -35,6 +35,7 @@ func TestMoves(t *testing.T) {
 	for name, test := range map[string]func(*testing.T, *twoCells){
 		"everything comes along":              testMoveKeepsEverything,
 		"unordered jobs come along":           testMoveKeepsJobs,
+		"a busy worker runs each job once":    testMoveUnderAWorker,
 		"an export keeps unordered jobs":      testExportKeepsJobs,
 		"clients see no error":                testMoveUnderLoad,
 		"Kafka clients carry on":              testMoveWithKafkaClients,

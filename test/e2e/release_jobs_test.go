@@ -1,0 +1,58 @@
+//go:build compat
+
+package e2e
+
+import (
+	"encoding/json"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/queengate/queengate/internal/testkit/apitest"
+)
+
+func TestReleasedAndCurrentBrokersShareJobs(t *testing.T) { forReleases(t, 6, brokersShareJobs) }
+
+// Four workers complete their jobs and ask for more. Each changes its broker after every third request.
+func brokersShareJobs(t *testing.T, rel release) {
+	const jobs = 2000
+	old, today := brokersSideBySide(t, rel)
+	old("POST", "/configure", `{"queue":"q","options":{"unordered":true,"leaseTime":600}}`).shows(t, 200)
+	for range jobs / 100 {
+		old("POST", "/push", `{"items":[`+strings.Repeat(`,{"queue":"q","payload":1}`, 100)[1:]+`]}`).shows(t, 201)
+	}
+	var delivered sync.Map
+	var workers sync.WaitGroup
+	for worker := range 4 {
+		got := today("GET", "/pop/queue/q?leases=8&wait=true", "")
+		workers.Go(func() {
+			for request := 3 * worker; got.status == 200; request++ {
+				var acks []m
+				for _, job := range decode[apitest.Popped](t, got.body).Messages {
+					if _, twice := delivered.LoadOrStore(job.Offset, true); twice || job.DeliveryAttempt != 1 {
+						t.Errorf("delivered again: %+v", job)
+					}
+					acks = append(acks, ackOf(job, "completed"))
+				}
+				body, err := json.Marshal(m{"acknowledgments": acks})
+				if err != nil || acks == nil {
+					return
+				}
+				broker := today
+				if request/3%2 == 1 {
+					broker = old
+				}
+				if got = broker("POST", "/ack/batch?next=true&queue=q&leases=8", string(body)); strings.Count(string(got.body), `"leaseReleased":true`) != len(acks) {
+					t.Errorf("ack of %d jobs: %s", len(acks), got.body)
+				}
+			}
+		})
+	}
+	workers.Wait()
+	old("GET", "/resources/queues/q/depth", "").shows(t, 200, `"pending":0`)
+	for offset := range int64(jobs) {
+		if _, ok := delivered.Load(offset); !ok {
+			t.Fatalf("job %d was not delivered", offset)
+		}
+	}
+}
